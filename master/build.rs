@@ -15,7 +15,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 paths.push(entry?.path());
             }
         } else if path.extension().is_some_and(|it| it == "md") {
-            pages.push((path.strip_prefix(docs)?.display().to_string(), fs::read_to_string(&path)?));
+            pages
+                .push((path.strip_prefix(docs)?.display().to_string(), fs::read_to_string(&path)?));
         }
     }
     pages.sort();

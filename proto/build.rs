@@ -1,4 +1,5 @@
-//! Compiles `proto/*.proto` without an installed `protoc` and keeps the descriptors for printing messages as JSON.
+//! Compiles `proto/*.proto` without an installed `protoc` and keeps the descriptors for printing
+//! messages as JSON.
 
 use std::{env, error::Error, fs, path::PathBuf};
 
@@ -14,8 +15,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.sort();
     let descriptors = protox::compile(&files, [&folder])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    // Removes all files of earlier builds: those of packages that do not exist any more, and hard links shared with
-    // another folder.
+    // Removes all files of earlier builds: those of packages that do not exist any more, and hard
+    // links shared with another folder.
     for entry in fs::read_dir(&out)? {
         fs::remove_file(entry?.path())?;
     }

@@ -1,11 +1,12 @@
-//! `make bench-ha`: how long replication is interrupted when a master or a worker is lost, compared with etcd on the
-//! same machine in the same run.
+//! `make bench-ha`: how long replication is interrupted when a master or a worker is lost, compared
+//! with etcd on the same machine in the same run.
 //!
-//! Three masters, three workers, two sources and a target run on real servers; every part causes one kind of fault many
-//! times. Everything runs in its own network namespace, so that a packet filter can isolate a worker. The result is a
-//! table with a verdict for each gate and goal; samples that were taken while the disk was slow are printed separately
-//! and not judged. At the end all rows are compared, and the binlogs are checked: if a change was lost, the
-//! measurements are worthless, so the run fails.
+//! Three masters, three workers, two sources and a target run on real servers; every part causes
+//! one kind of fault many times. Everything runs in its own network namespace, so that a packet
+//! filter can isolate a worker. The result is a table with a verdict for each gate and goal;
+//! samples that were taken while the disk was slow are printed separately and not judged. At the
+//! end all rows are compared, and the binlogs are checked: if a change was lost, the measurements
+//! are worthless, so the run fails.
 
 pub mod cold_start;
 pub mod deployment;
@@ -66,7 +67,8 @@ pub enum Part {
     Locks,
     /// A source's primary fails, and its replica is promoted.
     Promotion,
-    /// `--tasks` real tasks on four workers: their start, their idle cost, failovers and a rolling restart.
+    /// `--tasks` real tasks on four workers: their start, their idle cost, failovers and a rolling
+    /// restart.
     Fleet,
 }
 
@@ -109,26 +111,32 @@ pub struct Options {
     pub keep_logs: Option<PathBuf>,
 }
 
-/// Runs the selected parts and prints the results; the table comes last. True when every gate is met.
+/// Runs the selected parts and prints the results; the table comes last. True when every gate is
+/// met.
 ///
 /// # Errors
 /// A process does not start, a cluster does not recover, or rows differ at the end.
 pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     let begun = Instant::now();
-    let folder = tempfile::Builder::new().prefix("dm-bench-ha-").tempdir().context("make a folder")?;
+    let folder =
+        tempfile::Builder::new().prefix("dm-bench-ha-").tempdir().context("make a folder")?;
     let disk = Disk::watch(folder.path())?;
     let mut table = Table::default();
     writeln!(out, "machine\n{}", Machine::measure()?)?;
     if options.parts.iter().any(|part| part.needs_cluster()) {
         let mut env = Deployment::start(folder.path()).await?;
-        writeln!(out, "three masters, three workers, two sources and a target run; writers write\n")?;
+        writeln!(
+            out,
+            "three masters, three workers, two sources and a target run; writers write\n"
+        )?;
         for part in options.parts.iter().filter(|part| part.needs_cluster()) {
             let begun = Instant::now();
             match one(*part, options, &mut env, &disk, &mut table, out).await {
                 Ok(()) => writeln!(out, "  {part:?} took {:.0} s", begun.elapsed().as_secs_f64())?,
                 Err(error) => {
                     let logs = env.cluster.log_tails();
-                    return Err(error.context(format!("{part:?} failed; the processes' last words:\n{logs}")));
+                    return Err(error
+                        .context(format!("{part:?} failed; the processes' last words:\n{logs}")));
                 }
             }
         }
@@ -150,7 +158,14 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     }
     if options.parts.contains(&Part::Fleet) {
         let folder = folder.path().join("fleet");
-        Box::pin(fleet::run(&folder, options.n_tasks, options.keep_logs.as_deref(), &mut table, out)).await?;
+        Box::pin(fleet::run(
+            &folder,
+            options.n_tasks,
+            options.keep_logs.as_deref(),
+            &mut table,
+            out,
+        ))
+        .await?;
     }
     writeln!(out, "\n{table}")?;
     writeln!(out, "machine afterwards\n{}", Machine::measure()?)?;

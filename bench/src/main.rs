@@ -9,7 +9,8 @@ use dm_bench::ratios::{self, Options, Part, subtask};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measures our code beside what it replaces, contenders in turns, and prints goals, medians, spreads and where the time went.
+/// Measures our code beside what it replaces, contenders in turns, and prints goals, medians,
+/// spreads and where the time went.
 #[derive(Debug, Parser)]
 #[command(name = "dm-bench")]
 struct Flags {
@@ -39,7 +40,8 @@ struct Flags {
     /// only make the data that later runs use
     #[arg(long)]
     prepare: bool,
-    /// rows of the smaller table of the part `validation` (a million); the larger has ten times as many
+    /// rows of the smaller table of the part `validation` (a million); the larger has ten times as
+    /// many
     #[arg(long, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     validation_rows: Option<u64>,
     /// transactions per second of the parts `cutover` and `proxy-cutover` (1,000)
@@ -78,15 +80,23 @@ fn main() -> ExitCode {
     let ended = runtime.block_on(async {
         match flags.inner {
             Some(Inner::Subtask { file }) => subtask::run(&file).await,
-            Some(Inner::Chart { file }) => Ok(std::fs::write(file, ratios::production::chart::draw()?)?),
-            Some(Inner::Tidb(options)) => Box::pin(dm_bench::tidb::run(&options, &mut std::io::stdout())).await,
+            Some(Inner::Chart { file }) => {
+                Ok(std::fs::write(file, ratios::production::chart::draw()?)?)
+            }
+            Some(Inner::Tidb(options)) => {
+                Box::pin(dm_bench::tidb::run(&options, &mut std::io::stdout())).await
+            }
             Some(Inner::Original(options)) => {
                 Box::pin(dm_bench::tidb::original::run(&options, &mut std::io::stdout())).await
             }
             None => {
                 let options = Options {
                     quick: flags.quick,
-                    parts: if flags.only.is_empty() { Part::value_variants().to_vec() } else { flags.only },
+                    parts: if flags.only.is_empty() {
+                        Part::value_variants().to_vec()
+                    } else {
+                        flags.only
+                    },
                     n_repetitions: flags.repetitions,
                     target_binlog: flags.target_binlog,
                     worker_count: flags.worker_count,

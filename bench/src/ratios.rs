@@ -1,8 +1,9 @@
 //! `make bench`: our code compared with what it replaces, in one run on one machine.
 //!
-//! Contenders take turns, each with its own copy of the same data. The measurements are printed with verdicts, but only
-//! wrong results are errors, since the measurements depend on the machine. It fails when data cannot be created, or
-//! when a contender fails or ends with other rows than the source.
+//! Contenders take turns, each with its own copy of the same data. The measurements are printed
+//! with verdicts, but only wrong results are errors, since the measurements depend on the machine.
+//! It fails when data cannot be created, or when a contender fails or ends with other rows than the
+//! source.
 
 pub mod cascades;
 pub mod cutover;
@@ -72,7 +73,8 @@ pub enum Part {
     Cascades,
     /// The full copy.
     Snapshot,
-    /// The full copy into a target with slow statements: the default number of writers beside fixed numbers.
+    /// The full copy into a target with slow statements: the default number of writers beside fixed
+    /// numbers.
     Writers,
     /// Decoding a binlog of 300 MB, and recorded events beside the library's decoder.
     Decode,
@@ -130,7 +132,8 @@ impl Options {
     }
 }
 
-/// Of measurements within this process. The best repetition counts, as disturbances only make slower.
+/// Of measurements within this process. The best repetition counts, as disturbances only make
+/// slower.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
     repetition: Duration,
@@ -138,7 +141,8 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Rows per second of this thread's CPU time of `work`, which does some and tells how many, in one repetition.
+    /// Rows per second of this thread's CPU time of `work`, which does some and tells how many, in
+    /// one repetition.
     fn rows_per_second(self, mut work: impl FnMut() -> Result<u64>) -> Result<f64> {
         let begun = Instant::now();
         let before = process::thread_cpu_seconds()?;
@@ -157,8 +161,11 @@ impl Pace {
 pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     let begun = Instant::now();
     let mut verdicts = Verdicts::default();
-    let build =
-        if cfg!(debug_assertions) { "with debug assertions: figures of our side are too low" } else { "optimised" };
+    let build = if cfg!(debug_assertions) {
+        "with debug assertions: figures of our side are too low"
+    } else {
+        "optimised"
+    };
     writeln!(out, "machine\n{}  our programs are built {build}\n", machine::Machine::measure()?)?;
     let data = Data::open(options.quick, &options.parts, out).await?;
     if options.prepare {
@@ -166,20 +173,32 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     }
     for part in &options.parts {
         match part {
-            Part::Copy => production::run(Case::Copy(Distance::Near), options, out, &mut verdicts).await?,
-            Part::CopyFar => production::run(Case::Copy(Distance::Far), options, out, &mut verdicts).await?,
+            Part::Copy => {
+                production::run(Case::Copy(Distance::Near), options, out, &mut verdicts).await?
+            }
+            Part::CopyFar => {
+                production::run(Case::Copy(Distance::Far), options, out, &mut verdicts).await?
+            }
             Part::Replication => {
-                production::run(Case::Replication(Distance::Near), options, out, &mut verdicts).await?
+                production::run(Case::Replication(Distance::Near), options, out, &mut verdicts)
+                    .await?
             }
             Part::ReplicationFar => {
-                production::run(Case::Replication(Distance::Far), options, out, &mut verdicts).await?
+                production::run(Case::Replication(Distance::Far), options, out, &mut verdicts)
+                    .await?
             }
             Part::Rounds => production::run(Case::Rounds, options, out, &mut verdicts).await?,
             Part::Lag => production::run(Case::Lag, options, out, &mut verdicts).await?,
             Part::Relay => Box::pin(production::relay::run(options, out, &mut verdicts)).await?,
-            Part::Proof => Box::pin(production::proof::large_tables(options, out, &mut verdicts)).await?,
-            Part::ProofTables => Box::pin(production::proof::small_tables(options, out, &mut verdicts)).await?,
-            Part::ProofLoad => Box::pin(production::proof::under_load(options, out, &mut verdicts)).await?,
+            Part::Proof => {
+                Box::pin(production::proof::large_tables(options, out, &mut verdicts)).await?
+            }
+            Part::ProofTables => {
+                Box::pin(production::proof::small_tables(options, out, &mut verdicts)).await?
+            }
+            Part::ProofLoad => {
+                Box::pin(production::proof::under_load(options, out, &mut verdicts)).await?
+            }
             Part::Sync1 => sync::run(options, &data, Load::Four, 1, out, &mut verdicts).await?,
             Part::Sync2 => sync::run(options, &data, Load::Four, 2, out, &mut verdicts).await?,
             Part::Hot1 => sync::run(options, &data, Load::Hot, 1, out, &mut verdicts).await?,
@@ -189,16 +208,25 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Writers => Box::pin(writers::run(options, out, &mut verdicts)).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
             Part::Cutover => Box::pin(cutover::run(options, out, &mut verdicts)).await?,
-            Part::Rollback => Box::pin(cutover::comparison::run(options, out, &mut verdicts)).await?,
-            Part::ProxyCutover => Box::pin(proxy::cutovers::run(options, out, &mut verdicts)).await?,
+            Part::Rollback => {
+                Box::pin(cutover::comparison::run(options, out, &mut verdicts)).await?
+            }
+            Part::ProxyCutover => {
+                Box::pin(proxy::cutovers::run(options, out, &mut verdicts)).await?
+            }
             Part::ProxyCost => Box::pin(proxy::cost::run(options, out, &mut verdicts)).await?,
             Part::Tables => Box::pin(tables::growth(options, out, &mut verdicts)).await?,
             Part::TablesFar => Box::pin(tables::distance(options, out, &mut verdicts)).await?,
             Part::Limits => Box::pin(throttle::limits::run(out, &mut verdicts)).await?,
-            Part::BackOff => Box::pin(throttle::application::run(options, out, &mut verdicts)).await?,
+            Part::BackOff => {
+                Box::pin(throttle::application::run(options, out, &mut verdicts)).await?
+            }
             Part::Decode => {
                 decode_file::run(options, &data, out, &mut verdicts)?;
-                writeln!(out, "recorded events: every value of every row, beside the library's own decoder")?;
+                writeln!(
+                    out,
+                    "recorded events: every value of every row, beside the library's own decoder"
+                )?;
                 decode::run(options.pace(), out)?;
             }
             Part::Statements => {

@@ -1,7 +1,8 @@
-//! `make bench TARGET=tidb`: our copy and replication into TiDB, beside plain clients that write the same rows.
+//! `make bench TARGET=tidb`: our copy and replication into TiDB, beside plain clients that write
+//! the same rows.
 //!
-//! Contenders take turns on one server, each into empty tables. The measurements are printed with verdicts; only
-//! different rows are an error.
+//! Contenders take turns on one server, each into empty tables. The measurements are printed with
+//! verdicts; only different rows are an error.
 
 mod copy;
 mod index;
@@ -58,7 +59,12 @@ pub struct Options {
 pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb, Version::TIDB, true).await?;
     pair.syncer = format!("worker-count: {}", options.worker_count);
-    writeln!(out, "machine\n{}  target {}", Machine::measure()?, pair.target.text("SELECT VERSION()").await?)?;
+    writeln!(
+        out,
+        "machine\n{}  target {}",
+        Machine::measure()?,
+        pair.target.text("SELECT VERSION()").await?
+    )?;
     if cfg!(debug_assertions) {
         writeln!(out, "  built with debug assertions: figures of our side are too low")?;
     }
@@ -67,7 +73,10 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     let mut verdicts = Verdicts::default();
     for part in &options.only {
         match part {
-            Part::Copy => copy::run(&mut pair, (options.repetitions, options.copy_rows), out, &mut verdicts).await?,
+            Part::Copy => {
+                copy::run(&mut pair, (options.repetitions, options.copy_rows), out, &mut verdicts)
+                    .await?
+            }
             Part::Replication => {
                 let size = replication::Size {
                     n_repetitions: options.repetitions,

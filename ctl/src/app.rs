@@ -1,4 +1,5 @@
-//! Reads the command line, as DM spells it: global options, and which of the [commands](crate::args) is meant.
+//! Reads the command line, as DM spells it: global options, and which of the
+//! [commands](crate::args) is meant.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -39,7 +40,8 @@ pub(crate) struct Globals {
 }
 
 impl Globals {
-    /// Whether a flag, the environment or a file names the masters. Otherwise dmctl uses the local cluster.
+    /// Whether a flag, the environment or a file names the masters. Otherwise dmctl uses the local
+    /// cluster.
     pub(crate) fn names_master(&self) -> bool {
         self.connection.master_addr.is_some()
     }
@@ -68,9 +70,11 @@ pub(crate) enum CtlInvocation {
 
 #[derive(Debug, Parser)]
 #[command(name = "dmctl", disable_version_flag = true, subcommand_required = false)]
-#[command(about = "Migrates MySQL and MariaDB databases into TiDB, MySQL or MariaDB, and controls a DM cluster")]
+#[command(about = "Migrates MySQL and MariaDB databases into TiDB, MySQL or MariaDB, \
+                   and controls a DM cluster")]
 struct App {
-    /// Addresses of dm-master (host:port), comma separated [env: DM_MASTER_ADDR] [default: 127.0.0.1:8261]
+    /// Addresses of dm-master (host:port), comma separated [env: DM_MASTER_ADDR] [default:
+    /// 127.0.0.1:8261]
     #[arg(long, value_delimiter = ',', global = true)]
     master_addr: Vec<String>,
     /// Timeout of a request to dm-master [default: 10m]
@@ -132,10 +136,12 @@ fn long_options(command: &clap::Command) -> (BTreeSet<String>, BTreeSet<String>)
     (all, switches)
 }
 
-/// DM's spellings in those of an ordinary parser: long options with one dash, and `--switch=true` or `--switch=false`.
+/// DM's spellings in those of an ordinary parser: long options with one dash, and `--switch=true`
+/// or `--switch=false`.
 fn normalize(words: Vec<String>) -> Vec<String> {
     let (all, switches) = long_options(&definition());
-    let known: Vec<&str> = all.iter().map(String::as_str).chain(LONG_FLAGS.iter().copied()).collect();
+    let known: Vec<&str> =
+        all.iter().map(String::as_str).chain(LONG_FLAGS.iter().copied()).collect();
     let mut only_values = false;
     let switched = |word: String| {
         only_values |= word == "--";
@@ -163,7 +169,11 @@ pub(crate) fn parse_line(globals: &Globals, words: Vec<String>) -> CtlInvocation
     parse_words(words, globals, None)
 }
 
-fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<String>) -> CtlInvocation {
+fn parse_words(
+    words: Vec<String>,
+    inherited: &Globals,
+    environment: Option<String>,
+) -> CtlInvocation {
     let (app, output) = match parse_masked(words) {
         Ok(parsed) => parsed,
         Err(error) => return refused(&error),
@@ -181,20 +191,29 @@ fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<Stri
     }
 }
 
-/// Only the operands of `migrate` and `encrypt`, and the traffic commands, get the password of a URL. Anywhere else
-/// the URL is a mistake, and would be repeated in an error or sent to the master.
+/// Only the operands of `migrate` and `encrypt`, and the traffic commands, get the password of a
+/// URL. Anywhere else the URL is a mistake, and would be repeated in an error or sent to the
+/// master.
 fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
     // A URL after a space is part of an SQL statement.
-    let is_url =
-        |word: &str| word.split_once("://").is_some_and(|(before, _)| !before.trim().contains(char::is_whitespace));
-    let masked = words.iter().map(|word| if is_url(word) { redact::url_passwords(word) } else { word.clone() });
+    let is_url = |word: &str| {
+        word.split_once("://")
+            .is_some_and(|(before, _)| !before.trim().contains(char::is_whitespace))
+    };
+    let masked = words
+        .iter()
+        .map(|word| if is_url(word) { redact::url_passwords(word) } else { word.clone() });
     let (mut app, output) = parse_app(masked.collect())?;
     match (&mut app.command, parse_app(words).ok().and_then(|(typed, _)| typed.command)) {
-        (Some(CtlCommand::Migrate(args)), Some(CtlCommand::Migrate(typed))) => args.urls = typed.urls,
+        (Some(CtlCommand::Migrate(args)), Some(CtlCommand::Migrate(typed))) => {
+            args.urls = typed.urls
+        }
         (Some(CtlCommand::Cutover(args)), Some(CtlCommand::Cutover(mut typed))) => {
             std::mem::swap(args.traffic_mut(), typed.traffic_mut());
         }
-        (Some(CtlCommand::Rollback(args)), Some(CtlCommand::Rollback(typed))) => args.traffic = typed.traffic,
+        (Some(CtlCommand::Rollback(args)), Some(CtlCommand::Rollback(typed))) => {
+            args.traffic = typed.traffic
+        }
         (command, typed @ Some(CtlCommand::Encrypt { .. })) => *command = typed,
         _ => {}
     }
@@ -222,7 +241,10 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
     let strict_exit = inherited.strict_exit || app.strict_exit;
     if matches!(&app.command, Some(CtlCommand::OperateSource(args)) if args.print_sample_config)
         || matches!(&app.command, Some(CtlCommand::StartTask(args)) if args.print_sample_config)
-        || matches!(&app.command, Some(CtlCommand::Completion { .. } | CtlCommand::Man { .. } | CtlCommand::Other(_)))
+        || matches!(
+            &app.command,
+            Some(CtlCommand::Completion { .. } | CtlCommand::Man { .. } | CtlCommand::Other(_))
+        )
     {
         // needs no master
         return Ok(Globals { sources, strict_exit, ..Globals::default() });
@@ -234,7 +256,8 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
     let master_addr = environment.filter(|addrs| !addrs.is_empty());
     connection.merge(Connection { master_addr, ..Connection::default() });
     connection.merge(options(app)?);
-    let mut with_default = Connection { master_addr: Some(LOCAL_ADDR.to_owned()), ..Connection::default() };
+    let mut with_default =
+        Connection { master_addr: Some(LOCAL_ADDR.to_owned()), ..Connection::default() };
     with_default.merge(connection.clone());
     let resolved = with_default.finish().map_err(|error| error.to_string())?;
     Ok(Globals {
@@ -251,17 +274,22 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
 
 fn bearer(app: &App, inherited: &Globals) -> Result<Option<Bearer>, String> {
     let token = match (&app.token_file, std::env::var(TOKEN_ENV).unwrap_or_default()) {
-        (Some(path), _) => {
-            token::parse(path, &std::fs::read_to_string(path).map_err(|error| format!("can't read {path}: {error}"))?)
+        (Some(path), _) => token::parse(
+            path,
+            &std::fs::read_to_string(path)
+                .map_err(|error| format!("can't read {path}: {error}"))?,
+        ),
+        (None, text) if text.is_empty() || inherited.token.is_some() => {
+            return Ok(inherited.token.clone());
         }
-        (None, text) if text.is_empty() || inherited.token.is_some() => return Ok(inherited.token.clone()),
         (None, text) => token::parse(TOKEN_ENV, &text),
     };
     Ok(Some(Bearer::new(&token.map_err(|error| error.to_string())?)))
 }
 
 fn read(path: &str) -> Result<Connection, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("can't read config {path}: {error}"))?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| format!("can't read config {path}: {error}"))?;
     let (connection, warnings) = Connection::from_toml(&text).map_err(|error| error.to_string())?;
     for warning in warnings {
         out::complain(&format!("Warning: {path}: {warning}\n"));
@@ -271,7 +299,8 @@ fn read(path: &str) -> Result<Connection, String> {
 
 fn options(app: &App) -> Result<Connection, String> {
     let duration = |text: &String| {
-        GoDuration::parse(text).ok_or_else(|| format!("--rpc-timeout: `{text}` is not a duration such as 30s or 10m"))
+        GoDuration::parse(text)
+            .ok_or_else(|| format!("--rpc-timeout: `{text}` is not a duration such as 30s or 10m"))
     };
     let addrs = app.master_addr.join(",");
     Ok(Connection {
@@ -287,7 +316,8 @@ fn options(app: &App) -> Result<Connection, String> {
 }
 
 fn load(paths: TlsPaths) -> Result<Tls, String> {
-    let files = tls::PemFiles { ca: paths.ca, cert: paths.cert, key: paths.key, allowed_cn: Vec::new() };
+    let files =
+        tls::PemFiles { ca: paths.ca, cert: paths.cert, key: paths.key, allowed_cn: Vec::new() };
     Tls::load(files).map_err(|error| dm_model::error::Chain(&error).to_string())
 }
 
@@ -302,9 +332,17 @@ mod tests {
 
     #[test]
     fn the_password_of_a_url_reaches_only_the_arguments_that_need_it() {
-        for url in ["mysql://u:hush,@/hush@h:1/d", "mysql://u@h:1?password=hush@hush", "s3://b?session-token=hush"] {
-            let has_password = |line: &str| format!("{:?}", parse(words(&line.replace("URL", url)))).contains("hush");
-            for line in ["URL", "migrat URL", "--master-addr URL", "--config=URL", "query-status URL -sURL"] {
+        for url in [
+            "mysql://u:hush,@/hush@h:1/d",
+            "mysql://u@h:1?password=hush@hush",
+            "s3://b?session-token=hush",
+        ] {
+            let has_password = |line: &str| {
+                format!("{:?}", parse(words(&line.replace("URL", url)))).contains("hush")
+            };
+            for line in
+                ["URL", "migrat URL", "--master-addr URL", "--config=URL", "query-status URL -sURL"]
+            {
                 assert!(!has_password(line), "{line}: {url}");
             }
             for flag in ["--port", "--tables", "--merge", "--name", "--replicas", "--state-dir"] {
@@ -341,8 +379,15 @@ mod tests {
             }
         }
         let (_, switches) = long_options(&App::command());
-        assert!(["more", "leader", "strict-exit", "force", "dry-run"].iter().all(|name| switches.contains(*name)));
-        assert!(matches!(parse(words("--master-addr a:1 query-status --more=perhaps")), CtlInvocation::Refused(_)));
+        assert!(
+            ["more", "leader", "strict-exit", "force", "dry-run"]
+                .iter()
+                .all(|name| switches.contains(*name))
+        );
+        assert!(matches!(
+            parse(words("--master-addr a:1 query-status --more=perhaps")),
+            CtlInvocation::Refused(_)
+        ));
     }
 
     #[test]
@@ -390,7 +435,10 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let full = file("full.toml", "master-addr = 'file:1'\nrpc-timeout = '1m'\ncert-allowed-cn = ['dm']\n");
+        let full = file(
+            "full.toml",
+            "master-addr = 'file:1'\nrpc-timeout = '1m'\ncert-allowed-cn = ['dm']\n",
+        );
         let part = file("part.toml", "rpc-timeout = '1m'\n");
         for (line, environment, addr, seconds) in [
             (format!("--config {full}"), None, "file:1", 60),
@@ -400,7 +448,11 @@ mod tests {
             (format!("--config {part} -master-addr=option:1"), None, "option:1", 60),
             ("--master-addr option:1".to_owned(), None, "option:1", 600),
         ] {
-            let globals = asked(parse_words(words(&line), &Globals::default(), environment.map(ToOwned::to_owned)));
+            let globals = asked(parse_words(
+                words(&line),
+                &Globals::default(),
+                environment.map(ToOwned::to_owned),
+            ));
             assert_eq!(globals.master_addrs, [addr], "{line}");
             assert_eq!(globals.rpc_timeout, Duration::from_secs(seconds), "{line}");
         }
@@ -415,13 +467,17 @@ mod tests {
             (begun.master_addrs.clone(), begun.rpc_timeout, true)
         );
         let line = asked(parse_line(&begun, words("list-member --master-addr b:1")));
-        assert_eq!((line.master_addrs, line.rpc_timeout), (vec!["b:1".to_owned()], begun.rpc_timeout));
+        assert_eq!(
+            (line.master_addrs, line.rpc_timeout),
+            (vec!["b:1".to_owned()], begun.rpc_timeout)
+        );
     }
 
     #[test]
     fn paths_of_tls_files_may_have_one_dash() {
         match parse(words(
-            "-master-addr a:1 -ssl-ca /nowhere/ca -ssl-cert /nowhere/cert -ssl-key=/nowhere/key list-member",
+            "-master-addr a:1 -ssl-ca /nowhere/ca -ssl-cert /nowhere/cert -ssl-key=/nowhere/key \
+             list-member",
         )) {
             CtlInvocation::Refused(text) => assert!(text.contains("/nowhere/"), "{text}"),
             other => panic!("{other:?}"),
@@ -430,10 +486,15 @@ mod tests {
 
     #[test]
     fn members_are_told_by_one_letter_too() {
-        for (flag, is_master) in [("-m", true), ("-w", false), ("--master", true), ("--worker", false)] {
+        for (flag, is_master) in
+            [("-m", true), ("-w", false), ("--master", true), ("--worker", false)]
+        {
             match parse(words(&format!("--master-addr a:1 offline-member {flag} -n x"))) {
                 CtlInvocation::Once(_, CtlCommand::OfflineMember(args)) => {
-                    assert_eq!((args.master, args.worker, args.name.as_str()), (is_master, !is_master, "x"));
+                    assert_eq!(
+                        (args.master, args.worker, args.name.as_str()),
+                        (is_master, !is_master, "x")
+                    );
                 }
                 other => panic!("{other:?}"),
             }
@@ -448,13 +509,19 @@ mod tests {
                     (globals.sources, args.task.as_str(), args.operation.as_str()),
                     (vec!["s1".to_owned()], "shop", "replace")
                 );
-                assert_eq!((args.binlog_pos.as_str(), args.sqls), ("f.000001:4", vec!["x;y".to_owned()]));
+                assert_eq!(
+                    (args.binlog_pos.as_str(), args.sqls),
+                    ("f.000001:4", vec!["x;y".to_owned()])
+                );
             }
             other => panic!("{other:?}"),
         }
         match parse(words("--master-addr a:1 get-config source s1 -f out")) {
             CtlInvocation::Once(_, CtlCommand::GetConfig(GetConfig { kind, which })) => {
-                assert_eq!((kind.as_str(), which.name.as_str(), which.file.as_deref()), ("source", "s1", Some("out")));
+                assert_eq!(
+                    (kind.as_str(), which.name.as_str(), which.file.as_deref()),
+                    ("source", "s1", Some("out"))
+                );
             }
             other => panic!("{other:?}"),
         }
@@ -462,14 +529,19 @@ mod tests {
             parse(words("--master-addr a:1 get-task-config shop")),
             CtlInvocation::Once(_, CtlCommand::GetTaskConfig(args)) if args.name == "shop"
         ));
-        assert!(
-            matches!(parse(words("--help")), CtlInvocation::Print(text) if !text.contains("get-config") && !text.contains("handle-error"))
-        );
+        assert!(matches!(
+            parse(words("--help")),
+            CtlInvocation::Print(text)
+                if !text.contains("get-config") && !text.contains("handle-error")
+        ));
     }
 
     #[test]
     fn without_a_command_commands_are_read() {
         assert!(matches!(parse(words("--master-addr a:1")), CtlInvocation::Prompt(_)));
-        assert!(matches!(parse(words("-V")), CtlInvocation::Print(text) if text.starts_with("Release Version: v")));
+        assert!(matches!(
+            parse(words("-V")),
+            CtlInvocation::Print(text) if text.starts_with("Release Version: v")
+        ));
     }
 }

@@ -1,4 +1,5 @@
-//! The commands and their arguments, as the original DM names them. The comments are what `--help` prints.
+//! The commands and their arguments, as the original DM names them. The comments are what `--help`
+//! prints.
 
 pub(crate) mod access;
 pub(crate) mod concealed;
@@ -17,8 +18,8 @@ use clap::{ArgMatches, Args, Command, Subcommand, ValueEnum};
 pub(crate) enum CtlCommand {
     /// Runs the precheck and starts a task, or continues it from its checkpoint
     #[command(after_help = "Examples:\n  \
-        dmctl start-task --print-sample-config > task.yaml\n  \
-        dmctl start-task task.yaml")]
+                            dmctl start-task --print-sample-config > task.yaml\n  \
+                            dmctl start-task task.yaml")]
     StartTask(StartTask),
     /// Removes a task from the cluster; its data and checkpoint stay in the target
     #[command(after_help = "Examples:\n  dmctl stop-task shop")]
@@ -51,10 +52,9 @@ pub(crate) enum CtlCommand {
         task: Option<String>,
     },
     /// Shows or changes the rate limits of a task, which keeps running
-    #[command(after_help = "Examples:\n  \
-        dmctl throttle shop\n  \
-        dmctl throttle shop --copy-bytes-per-second 20MiB --max-threads-running 16\n  \
-        dmctl throttle shop -s mysql-01 --replication-rows-per-second 0")]
+    #[command(after_help = "Examples:\n  dmctl throttle shop\n  dmctl throttle shop \
+                            --copy-bytes-per-second 20MiB --max-threads-running 16\n  \
+                            dmctl throttle shop -s mysql-01 --replication-rows-per-second 0")]
     Throttle {
         /// Task name, or the path of its task file
         task: String,
@@ -63,10 +63,10 @@ pub(crate) enum CtlCommand {
     },
     /// Creates, updates, removes or lists sources
     #[command(after_help = "Examples:\n  \
-        dmctl operate-source --print-sample-config > source.yaml\n  \
-        dmctl operate-source create source.yaml\n  \
-        dmctl operate-source show\n  \
-        dmctl operate-source stop mysql-01")]
+                            dmctl operate-source --print-sample-config > source.yaml\n  \
+                            dmctl operate-source create source.yaml\n  \
+                            dmctl operate-source show\n  \
+                            dmctl operate-source stop mysql-01")]
     OperateSource(OperateSource),
     /// Lists the masters and workers
     #[command(after_help = "Examples:\n  dmctl list-member\n  dmctl list-member --why")]
@@ -101,11 +101,16 @@ pub(crate) enum CtlCommand {
     /// Compares source and target while the task runs, and repairs rows that differ
     #[command(subcommand)]
     Validation(validation::ValidationSubcommand),
-    /// Finds the application's statements that the target refuses, answers differently or runs without an index
-    #[command(after_help = "Examples:\n  dmctl check-statements shop\n  dmctl check-statements shop --log general.log")]
+    /// Finds the application's statements that the target refuses, answers differently or runs
+    /// without an index
+    #[command(after_help = "Examples:\n  dmctl check-statements shop\n  \
+                            dmctl check-statements shop --log general.log")]
     CheckStatements(statements::StatementsArgs),
-    /// Tries the live traffic of dm-proxy in the target, and reports errors and slower queries; changes nothing
-    #[command(after_help = "Examples:\n  dmctl mirror shop\n  dmctl mirror shop --for 1h --percent 10")]
+    /// Tries the live traffic of dm-proxy in the target, and reports errors and slower queries;
+    /// changes nothing
+    #[command(
+        after_help = "Examples:\n  dmctl mirror shop\n  dmctl mirror shop --for 1h --percent 10"
+    )]
     Mirror(statements::MirrorArgs),
     /// Manages the roles of tokens and certificates
     #[command(subcommand)]
@@ -123,7 +128,8 @@ pub(crate) enum CtlCommand {
     #[command(subcommand)]
     OperateLeader(OperateLeader),
     /// Moves all sources off a worker, and assigns it no new ones
-    #[command(after_help = "Examples:\n  dmctl drain-worker worker-2\n  dmctl drain-worker worker-2 --cancel")]
+    #[command(after_help = "Examples:\n  dmctl drain-worker worker-2\n  \
+                            dmctl drain-worker worker-2 --cancel")]
     DrainWorker {
         /// Name of the worker, as in list-member
         name: String,
@@ -183,14 +189,14 @@ pub(crate) enum CtlCommand {
     #[command(after_help = "Examples:\n  dmctl backup --output dm.backup")]
     Backup(BackupArgs),
     /// Archives the status, metrics and logs of all members, without secrets or row values
-    #[command(after_help = "Examples:\n  \
-        dmctl support-bundle\n  \
-        dmctl support-bundle --output incident.tar.gz --log-file dm-worker.log")]
+    #[command(after_help = "Examples:\n  dmctl support-bundle\n  dmctl support-bundle --output \
+                            incident.tar.gz --log-file dm-worker.log")]
     SupportBundle {
         /// The archive to create [default: dm-support-TIME.tar.gz]
         #[arg(long, value_name = "FILE")]
         output: Option<PathBuf>,
-        /// Also redact and include the end of these logs, for members that are down or have restarted
+        /// Also redact and include the end of these logs, for members that are down or have
+        /// restarted
         #[arg(long, value_name = "FILE", num_args = 1..)]
         log_file: Vec<PathBuf>,
     },
@@ -223,8 +229,9 @@ pub(crate) enum CtlCommand {
     GetTaskConfig(GetTaskConfig),
     /// Copies and replicates databases, given only their URLs
     ///
-    /// Without --master-addr it runs a dm-master and a dm-worker of its own, which other dmctl commands on this machine
-    /// use by default. After an interruption, the same command resumes the migration.
+    /// Without --master-addr it runs a dm-master and a dm-worker of its own, which other dmctl
+    /// commands on this machine use by default. After an interruption, the same command resumes the
+    /// migration.
     Migrate(migrate::MigrateArgs),
     #[command(external_subcommand)]
     Other(Vec<String>),
@@ -257,10 +264,12 @@ pub(crate) struct StartTask {
     /// Continue from a checkpoint that another DM cluster has written; stop the task there first
     #[arg(long)]
     pub(crate) take_over: bool,
-    /// When taking over from the original DM: replay events after its checkpoint even in merged and keyless tables
+    /// When taking over from the original DM: replay events after its checkpoint even in merged and
+    /// keyless tables
     #[arg(long)]
     pub(crate) accept_replay: bool,
-    /// When taking over an unfinished load of the original DM: empty the target tables and copy them again
+    /// When taking over an unfinished load of the original DM: empty the target tables and copy
+    /// them again
     #[arg(long)]
     pub(crate) discard_load: bool,
     /// Print a commented task file
@@ -297,10 +306,12 @@ pub(crate) struct CheckTask {
     /// Maximum number of warnings to show
     #[arg(short = 'w', long = "warn", default_value_t = 10)]
     pub(crate) warns: i64,
-    /// When taking over from the original DM: replay events after its checkpoint even in merged and keyless tables
+    /// When taking over from the original DM: replay events after its checkpoint even in merged and
+    /// keyless tables
     #[arg(long)]
     pub(crate) accept_replay: bool,
-    /// When taking over an unfinished load of the original DM: empty the target tables and copy them again
+    /// When taking over an unfinished load of the original DM: empty the target tables and copy
+    /// them again
     #[arg(long)]
     pub(crate) discard_load: bool,
     /// Replicate from the first binlog event at or after this time, e.g. '2021-10-21 00:01:00'
@@ -393,10 +404,12 @@ pub(crate) struct OfflineMember {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
     /// Shows or updates the configuration of a task
-    #[command(after_help = "Examples:\n  dmctl config task shop\n  dmctl config task update task.yaml --dry-run")]
+    #[command(after_help = "Examples:\n  dmctl config task shop\n  \
+                            dmctl config task update task.yaml --dry-run")]
     Task(ConfigArgs),
     /// Shows or updates the configuration of a source
-    #[command(after_help = "Examples:\n  dmctl config source mysql-01\n  dmctl config source update source.yaml")]
+    #[command(after_help = "Examples:\n  dmctl config source mysql-01\n  \
+                            dmctl config source update source.yaml")]
     Source(ConfigArgs),
     /// Shows the effective settings of a master
     #[command(after_help = "Examples:\n  dmctl config master master-1")]
@@ -442,17 +455,21 @@ pub(crate) struct ConfigArgs {
 pub(crate) enum BinlogSubcommand {
     /// Skips the DDL statement that failed, or the one at --binlog-pos
     #[command(after_help = "Examples:\n  \
-        dmctl binlog skip shop\n  \
-        dmctl binlog skip shop -s mysql-01 --binlog-pos mysql-bin.000003:1234")]
+                            dmctl binlog skip shop\n  \
+                            dmctl binlog skip shop -s mysql-01 --binlog-pos mysql-bin.000003:1234")]
     Skip(BinlogArgs),
     /// Executes other statements instead of the DDL statement
-    #[command(after_help = "Examples:\n  dmctl binlog replace shop 'ALTER TABLE shop.orders ADD note TEXT'")]
+    #[command(after_help = "Examples:\n  \
+                            dmctl binlog replace shop 'ALTER TABLE shop.orders ADD note TEXT'")]
     Replace(BinlogArgs),
     /// Cancels a pending skip, replace or inject
-    #[command(after_help = "Examples:\n  dmctl binlog revert shop --binlog-pos mysql-bin.000003:1234")]
+    #[command(
+        after_help = "Examples:\n  dmctl binlog revert shop --binlog-pos mysql-bin.000003:1234"
+    )]
     Revert(BinlogArgs),
     /// Executes additional statements before the DDL statement
-    #[command(after_help = "Examples:\n  dmctl binlog inject shop 'ALTER TABLE shop.orders DROP INDEX by_note'")]
+    #[command(after_help = "Examples:\n  \
+                            dmctl binlog inject shop 'ALTER TABLE shop.orders DROP INDEX by_note'")]
     Inject(BinlogArgs),
     /// Lists the pending operations, or those from --binlog-pos on
     #[command(after_help = "Examples:\n  dmctl binlog list shop")]
@@ -483,7 +500,8 @@ pub(crate) enum BinlogSchema {
         table: Option<String>,
     },
     /// Sets the definition for a table's next row events; the task must be paused
-    #[command(after_help = "Examples:\n  dmctl binlog-schema update shop shop orders -s mysql-01 --from-source")]
+    #[command(after_help = "Examples:\n  dmctl binlog-schema update shop shop orders -s mysql-01 \
+                            --from-source")]
     Update {
         /// Task name, or the path of its task file
         task: String,
@@ -580,7 +598,8 @@ pub(crate) struct ShardDdlLock {
 #[derive(Debug, Subcommand)]
 pub(crate) enum LockCommand {
     /// Resolves a lock manually; try it with --dry-run first
-    #[command(after_help = "Examples:\n  dmctl shard-ddl-lock unlock 'shop-`shop`.`orders`' --action exec --dry-run")]
+    #[command(after_help = "Examples:\n  dmctl shard-ddl-lock unlock 'shop-`shop`.`orders`' \
+                            --action exec --dry-run")]
     Unlock(UnlockArgs),
 }
 
@@ -594,7 +613,8 @@ pub(crate) struct ShowLocks {
 pub(crate) struct UnlockArgs {
     /// ID of the lock as shard-ddl-lock prints it, in single quotes
     pub(crate) lock_id: String,
-    /// What to do with the DDL [default: exec in pessimistic mode, otherwise skip for a named shard]
+    /// What to do with the DDL [default: exec in pessimistic mode, otherwise skip for a named
+    /// shard]
     #[arg(short = 'a', long)]
     pub(crate) action: Option<UnlockAction>,
     /// With -s and -t: the database of one shard
@@ -677,8 +697,8 @@ impl Output {
     /// The commands that never print JSON.
     const TEXT_ONLY: [&str; 4] = ["migrate", "encrypt", "completion", "man"];
 
-    /// Adds the option to a command and its subcommands. It cannot be global, because `backup --output` names a file;
-    /// such a command gets it as `--format`.
+    /// Adds the option to a command and its subcommands. It cannot be global, because
+    /// `backup --output` names a file; such a command gets it as `--format`.
     pub(crate) fn add_to(command: Command) -> Command {
         let has_it = command.get_arguments().any(|it| it.get_id() == "format");
         if has_it || Self::TEXT_ONLY.contains(&command.get_name()) {
@@ -689,7 +709,8 @@ impl Output {
             return command;
         }
         let is_taken = command.get_arguments().any(|it| it.get_long() == Some("output"));
-        Self::augment_args(command).mut_arg("format", |option| if is_taken { option.long("format") } else { option })
+        Self::augment_args(command)
+            .mut_arg("format", |option| if is_taken { option.long("format") } else { option })
     }
 
     /// The option's value in the innermost command.
@@ -706,6 +727,7 @@ impl Output {
     }
 
     pub(crate) fn is_table(&self) -> bool {
-        self.format.map_or_else(|| std::io::stdout().is_terminal(), |format| format == OutputFormat::Table)
+        self.format
+            .map_or_else(|| std::io::stdout().is_terminal(), |format| format == OutputFormat::Table)
     }
 }

@@ -1,4 +1,5 @@
-//! The contents of a support bundle. [`Bundle::add`] is the only way into it, and redacts each kind of content.
+//! The contents of a support bundle. [`Bundle::add`] is the only way into it, and redacts each kind
+//! of content.
 //!
 //! A part that cannot be collected is listed as missing, and never fails the others.
 
@@ -34,7 +35,9 @@ impl Bundle {
         let path = path.iter().map(|name| file_name(name)).collect::<Vec<_>>().join("/");
         let redacted = content.and_then(|content| match content {
             Content::Generated(text) => Ok(text),
-            Content::Status(json) => redact::status(&json).context("the response is not valid JSON"),
+            Content::Status(json) => {
+                redact::status(&json).context("the response is not valid JSON")
+            }
             Content::Config(yaml) => redact::config(&yaml).context("the file is not valid YAML"),
             Content::Log(lines) => Ok(redact::log(&lines)),
         });
@@ -57,7 +60,8 @@ impl Bundle {
 /// Percent-encodes a name, so that it cannot leave its folder or collide with another name.
 fn file_name(name: &str) -> String {
     let encode = |(at, byte): (usize, u8)| {
-        let is_plain = byte.is_ascii_alphanumeric() || b"-_:".contains(&byte) || (byte == b'.' && at > 0);
+        let is_plain =
+            byte.is_ascii_alphanumeric() || b"-_:".contains(&byte) || (byte == b'.' && at > 0);
         if is_plain { char::from(byte).to_string() } else { format!("%{byte:02X}") }
     };
     name.bytes().enumerate().map(encode).collect()
@@ -69,6 +73,9 @@ mod tests {
 
     #[test]
     fn a_name_cannot_leave_its_folder() {
-        assert_eq!(["..", "/etc/a\x1b", "10.0.0.1:8262"].map(file_name), ["%2E.", "%2Fetc%2Fa%1B", "10.0.0.1:8262"]);
+        assert_eq!(
+            ["..", "/etc/a\x1b", "10.0.0.1:8262"].map(file_name),
+            ["%2E.", "%2Fetc%2Fa%1B", "10.0.0.1:8262"]
+        );
     }
 }

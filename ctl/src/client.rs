@@ -1,4 +1,5 @@
-//! Finds a master that answers. Any master accepts any request, so the first one that answers is used.
+//! Finds a master that answers. Any master accepts any request, so the first one that answers is
+//! used.
 
 pub(crate) mod local_token;
 pub(crate) mod retry;
@@ -26,8 +27,8 @@ const DIAL_LIMIT: Duration = Duration::from_secs(3);
 /// How long an address is tried before the next one in the list is tried, too.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-/// A connected client; `rpc_timeout` limits every request. Addresses are dialled at the same time, so one that does not
-/// answer only costs its head start.
+/// A connected client; `rpc_timeout` limits every request. Addresses are dialled at the same time,
+/// so one that does not answer only costs its head start.
 ///
 /// # Errors
 /// None of the addresses answers; each is named with its reason.
@@ -71,18 +72,23 @@ pub(crate) async fn connect(
 async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, String> {
     let answered = async {
         let channel = dialer.connect(addr).await.map_err(|error| Chain(&error).to_string())?;
-        // the kernel accepts connections for a process that hangs, so only an answer shows that it works
+        // the kernel accepts connections for a process that hangs, so only an answer shows that it
+        // works
         let mut grpc = Grpc::new(channel.clone());
         grpc.ready().await.map_err(|error| format!("{addr}: {}", Chain(&error)))?;
         let path = PathAndQuery::from_static("/pb.Master/AreYouThere");
         let codec: ProstCodec<ListMemberRequest, ListMemberResponse> = ProstCodec::default();
         match grpc.unary(Request::new(ListMemberRequest::default()), path, codec).await {
             // there is no such method, but the error is an answer, too
-            Err(status) if status.code() != Code::Unimplemented => Err(format!("{addr}: {}", status.message())),
+            Err(status) if status.code() != Code::Unimplemented => {
+                Err(format!("{addr}: {}", status.message()))
+            }
             Ok(_) | Err(_) => Ok(channel),
         }
     };
-    timeout(DIAL_LIMIT, answered).await.unwrap_or_else(|_| Err(format!("{addr}: no answer within {DIAL_LIMIT:?}")))
+    timeout(DIAL_LIMIT, answered)
+        .await
+        .unwrap_or_else(|_| Err(format!("{addr}: no answer within {DIAL_LIMIT:?}")))
 }
 
 #[cfg(test)]
@@ -112,9 +118,13 @@ mod tests {
     #[tokio::test]
     async fn when_nobody_answers_each_is_named_in_order() {
         let addrs = ["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()];
-        let text = connect(&addrs, None, Bearer::default(), DIAL_LIMIT).await.unwrap_err().to_string();
+        let text =
+            connect(&addrs, None, Bearer::default(), DIAL_LIMIT).await.unwrap_err().to_string();
         let first = text.rfind("127.0.0.1:1:").or(text.rfind("127.0.0.1:1"));
         let second = text.rfind("127.0.0.1:2");
-        assert!(text.starts_with("can't connect to 127.0.0.1:1,127.0.0.1:2: ") && first < second, "{text}");
+        assert!(
+            text.starts_with("can't connect to 127.0.0.1:1,127.0.0.1:2: ") && first < second,
+            "{text}"
+        );
     }
 }

@@ -20,7 +20,8 @@ mod validation;
 
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{
-    QueryStatusListRequest, QueryStatusListResponse, RelayOp, RelayOpV2, TaskOp, master_client::MasterClient,
+    QueryStatusListRequest, QueryStatusListResponse, RelayOp, RelayOpV2, TaskOp,
+    master_client::MasterClient,
 };
 use dm_runtime::token::TokenChannel;
 use prost::Message;
@@ -52,7 +53,8 @@ impl CommandOutput {
         Ok(Self { ok, text: json::render(message, name)? })
     }
 
-    /// Unescapes the precheck's report as DM does, except with `--output json`: the result is not valid JSON.
+    /// Unescapes the precheck's report as DM does, except with `--output json`: the result is not
+    /// valid JSON.
     fn with_report(self, globals: &Globals, report: &str) -> Self {
         if globals.output.is_explicit_json() {
             self
@@ -86,9 +88,15 @@ const NOT_BUILT: [&str; 1] = ["decrypt"];
 pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<CommandOutput> {
     match command {
         CtlCommand::StartTask(args) => task::start_task::run(globals, args).await,
-        CtlCommand::StopTask(args) => task::operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
-        CtlCommand::PauseTask(args) => task::operate_task::run(globals, TaskOp::Pause, args, false).await,
-        CtlCommand::ResumeTask(args) => task::operate_task::run(globals, TaskOp::Resume, args, false).await,
+        CtlCommand::StopTask(args) => {
+            task::operate_task::run(globals, TaskOp::Delete, args.which, args.force).await
+        }
+        CtlCommand::PauseTask(args) => {
+            task::operate_task::run(globals, TaskOp::Pause, args, false).await
+        }
+        CtlCommand::ResumeTask(args) => {
+            task::operate_task::run(globals, TaskOp::Resume, args, false).await
+        }
         CtlCommand::ShowRefusedRow { task } => task::refused_row::run(globals, &task).await,
         CtlCommand::Throttle { task, limits } => task::throttle::run(globals, &task, &limits).await,
         CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
@@ -117,19 +125,29 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::Encrypt { plaintext } => encrypt::run(globals, plaintext).await,
         CtlCommand::OperateLeader(command) => member::operate_leader::run(globals, command).await,
         CtlCommand::Backup(args) => backup::run(globals, args).await,
-        CtlCommand::SupportBundle { output, log_file } => member::support_bundle::run(globals, output, &log_file).await,
+        CtlCommand::SupportBundle { output, log_file } => {
+            member::support_bundle::run(globals, output, &log_file).await
+        }
         CtlCommand::Prepare(args) => Box::pin(cutover::prepare::run(globals, &args)).await,
         CtlCommand::Cutover(args) => cutover::run(globals, args).await,
         CtlCommand::Rollback(args) => cutover::roll_back(globals, &args).await,
         CtlCommand::Completion { shell } => Ok(manual::completion(shell)),
         CtlCommand::Man { folder } => manual::man_pages(&folder),
         CtlCommand::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
-        CtlCommand::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
-        CtlCommand::StartRelay { workers } => relay::switch(globals, RelayOpV2::StartRelayV2, workers).await,
-        CtlCommand::StopRelay { workers } => relay::switch(globals, RelayOpV2::StopRelayV2, workers).await,
+        CtlCommand::TransferSource { source_id, worker } => {
+            placement::transfer(globals, source_id, worker).await
+        }
+        CtlCommand::StartRelay { workers } => {
+            relay::switch(globals, RelayOpV2::StartRelayV2, workers).await
+        }
+        CtlCommand::StopRelay { workers } => {
+            relay::switch(globals, RelayOpV2::StopRelayV2, workers).await
+        }
         CtlCommand::PauseRelay => relay::operate(globals, RelayOp::PauseRelay).await,
         CtlCommand::ResumeRelay => relay::operate(globals, RelayOp::ResumeRelay).await,
-        CtlCommand::PurgeRelay { filename, sub_dir } => relay::purge(globals, filename, sub_dir).await,
+        CtlCommand::PurgeRelay { filename, sub_dir } => {
+            relay::purge(globals, filename, sub_dir).await
+        }
         CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
         CtlCommand::TransferLeader { name } => member::transfer_leader::run(globals, name).await,
         CtlCommand::Migrate(args) => migrate::run(globals, args).await,
@@ -143,7 +161,10 @@ pub(crate) fn complain(globals: &Globals, error: &anyhow::Error) {
         return;
     }
     let text = format!("{error:#}");
-    out::complain(&format!("Error: {}\n", if globals.output.is_table() { view::error::render(&text) } else { text }));
+    out::complain(&format!(
+        "Error: {}\n",
+        if globals.output.is_table() { view::error::render(&text) } else { text }
+    ));
 }
 
 fn refuse(words: &[String]) -> Result<CommandOutput> {
@@ -151,7 +172,8 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
     if NOT_BUILT.contains(&name) {
         bail!("command `{name}` is not implemented yet in this version");
     }
-    let suggestion = did_you_mean(name, app::definition().get_subcommands().map(clap::Command::get_name));
+    let suggestion =
+        did_you_mean(name, app::definition().get_subcommands().map(clap::Command::get_name));
     bail!("unknown command \"{name}\" for \"dmctl\"{suggestion}\nRun 'dmctl --help' for usage.")
 }
 
@@ -159,7 +181,11 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
 async fn suggest_task(globals: &Globals, typed: &str) {
     let Ok(mut client) = connect(globals).await else { return };
     let Ok(all) = rpc(client.query_status(QueryStatusListRequest::default()).await) else { return };
-    let tasks = all.sources.iter().flat_map(|source| &source.sub_task_status).map(|subtask| subtask.name.as_str());
+    let tasks = all
+        .sources
+        .iter()
+        .flat_map(|source| &source.sub_task_status)
+        .map(|subtask| subtask.name.as_str());
     let finished = finished_migrations(globals, &all, Some(typed)).await;
     let hint = if finished.is_empty() { did_you_mean(typed, tasks) } else { finished };
     if let Some(line) = hint.strip_prefix('\n') {
@@ -167,14 +193,23 @@ async fn suggest_task(globals: &Globals, typed: &str) {
     }
 }
 
-/// Points to the cutover of `task`, or of every task, that is not among `all` tasks. Each line begins with a line break.
-async fn finished_migrations(globals: &Globals, all: &QueryStatusListResponse, task: Option<&str>) -> String {
-    let exists = |name: &str| all.sources.iter().flat_map(|source| &source.sub_task_status).any(|it| it.name == name);
+/// Points to the cutover of `task`, or of every task, that is not among `all` tasks. Each line
+/// begins with a line break.
+async fn finished_migrations(
+    globals: &Globals,
+    all: &QueryStatusListResponse,
+    task: Option<&str>,
+) -> String {
+    let exists = |name: &str| {
+        all.sources.iter().flat_map(|source| &source.sub_task_status).any(|it| it.name == name)
+    };
     let Ok(mut client) = connect(globals).await else { return String::new() };
     let mut cutovers = cutover::list(&mut client).await.unwrap_or_default();
     cutovers.dedup_by(|a, b| a.task == b.task);
-    let tasks =
-        cutovers.iter().map(|it| it.task.as_str()).filter(|it| task.is_none_or(|task| task == *it) && !exists(it));
+    let tasks = cutovers
+        .iter()
+        .map(|it| it.task.as_str())
+        .filter(|it| task.is_none_or(|task| task == *it) && !exists(it));
     tasks.map(|task| format!("\n{}", view::cutover::pointer(&globals.dmctl(), task))).collect()
 }
 
@@ -184,13 +219,15 @@ async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {
     } else {
         None
     };
-    let (addrs, bearer) =
-        local.unwrap_or_else(|| (globals.master_addrs.clone(), globals.token.clone().unwrap_or_default()));
+    let (addrs, bearer) = local.unwrap_or_else(|| {
+        (globals.master_addrs.clone(), globals.token.clone().unwrap_or_default())
+    });
     let connected = client::connect(&addrs, globals.tls.clone(), bearer, globals.rpc_timeout).await;
     if connected.is_err() && !globals.names_master() {
         bail!(
             "--master-addr not provided, and no dm-master answers at {}\n\
-             Name a cluster with --master-addr or DM_MASTER_ADDR, or start one with `dmctl migrate` or `dm-master`.",
+             Name a cluster with --master-addr or DM_MASTER_ADDR, or start one with \
+             `dmctl migrate` or `dm-master`.",
             globals.master_addrs.join(",")
         );
     }
@@ -215,7 +252,8 @@ async fn ask_idempotent<Q: Clone, A: Answer>(
     Box::pin(repeat(globals, request, send, Retries::interrupted::<A>)).await
 }
 
-/// Fails at once if no master answers at first, because a wrong address is more likely than a restart of all masters.
+/// Fails at once if no master answers at first, because a wrong address is more likely than a
+/// restart of all masters.
 async fn repeat<Q: Clone, A>(
     globals: &Globals,
     request: Q,
@@ -236,7 +274,8 @@ async fn repeat<Q: Clone, A>(
             let reason = dm_proto::error_text::parse_or_plain(&error).message;
             out::complain(&format!("Repeating the request: {reason}\n"));
         }
-        // A master that is cut off from the leader still accepts connections, so the next address comes first.
+        // A master that is cut off from the leader still accepts connections, so the next address
+        // comes first.
         rotated.master_addrs.rotate_left(globals.master_addrs.len().min(1));
         if let Ok(next) = connect(&rotated).await {
             master = next;
@@ -248,11 +287,15 @@ async fn repeat<Q: Clone, A>(
 fn rpc<T>(answer: std::result::Result<tonic::Response<T>, tonic::Status>) -> Result<T> {
     match answer {
         Ok(response) => Ok(response.into_inner()),
-        Err(status) if matches!(status.code(), tonic::Code::Unauthenticated | tonic::Code::PermissionDenied) => {
+        Err(status)
+            if matches!(
+                status.code(),
+                tonic::Code::Unauthenticated | tonic::Code::PermissionDenied
+            ) =>
+        {
             bail!("{}", status.message())
         }
-        Err(status) => {
-            Err(anyhow::anyhow!("{} (rpc: {:?})", status.message(), status.code())).context("request failed")
-        }
+        Err(status) => Err(anyhow::anyhow!("{} (rpc: {:?})", status.message(), status.code()))
+            .context("request failed"),
     }
 }

@@ -1,5 +1,5 @@
-//! Reads what a user names on the command line: task and source files, with their TLS files inlined, because the masters
-//! cannot read this machine's disk.
+//! Reads what a user names on the command line: task and source files, with their TLS files
+//! inlined, because the masters cannot read this machine's disk.
 
 use std::path::Path;
 
@@ -20,8 +20,8 @@ pub(crate) fn read_config(path: &str) -> Result<String> {
 /// The text of a task file, as [`read_config`] gives it.
 ///
 /// # Errors
-/// Also when it is no YAML, or has a key that is unknown or given twice: DM's dmctl asks no master about such a file. The same
-/// holds if `is-sharding` contradicts `shard-mode`.
+/// Also when it is no YAML, or has a key that is unknown or given twice: DM's dmctl asks no master
+/// about such a file. The same holds if `is-sharding` contradicts `shard-mode`.
 pub(crate) fn read_task(path: &str) -> Result<String> {
     let text = read_config(path)?;
     refuse_bad_yaml(TaskConfig::parse(&text).err())?;
@@ -54,14 +54,16 @@ fn refuse_bad_yaml(error: Option<Error>) -> Result<()> {
 }
 
 pub(crate) fn read(path: &str) -> Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("error in get file content: can't read file {path}"))
+    std::fs::read_to_string(path)
+        .with_context(|| format!("error in get file content: can't read file {path}"))
 }
 
 /// As [`read_config`], for a text that is in memory.
 pub(crate) fn inline_tls(text: &str) -> Result<String> {
     let mut contents = Vec::new();
     for file in tls_files::find(text) {
-        let bytes = std::fs::read(&file.path).with_context(|| format!("can't read {} file {}", file.key, file.path))?;
+        let bytes = std::fs::read(&file.path)
+            .with_context(|| format!("can't read {} file {}", file.key, file.path))?;
         contents.push((file, bytes));
     }
     Ok(tls_files::inline(text, contents))
@@ -72,7 +74,8 @@ pub(crate) fn inline_tls(text: &str) -> Result<String> {
 /// # Errors
 /// The file cannot be read, or is no source file.
 pub(crate) fn source_id(path: &str) -> Result<String> {
-    let (source, _warnings) = SourceConfig::parse(&read(path)?).with_context(|| format!("can't use file {path}"))?;
+    let (source, _warnings) =
+        SourceConfig::parse(&read(path)?).with_context(|| format!("can't use file {path}"))?;
     Ok(source.source_id.to_string())
 }
 
@@ -86,7 +89,8 @@ pub(crate) fn task_name(argument: &str) -> Result<String> {
         return Ok(argument.to_owned());
     }
     let text = read(argument)?;
-    let pattern = Regex::new(r#"(?m)^name[ \t]*:[ \t]*("[^"\n]*"|'[^'\n]*'|[^\s#]+)"#).context("compile pattern")?;
+    let pattern = Regex::new(r#"(?m)^name[ \t]*:[ \t]*("[^"\n]*"|'[^'\n]*'|[^\s#]+)"#)
+        .context("compile pattern")?;
     match pattern.captures(&text) {
         Some(found) => Ok(found[1].trim_matches(['"', '\'']).to_owned()),
         None => bail!("file {argument} has no task name"),
@@ -108,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_missing_tls_file_is_an_error_that_names_it_unless_it_is_a_comment() {
-        let error = inline_tls("from: {security: {ssl-key: /nowhere/key.pem}}").unwrap_err().to_string();
+        let error =
+            inline_tls("from: {security: {ssl-key: /nowhere/key.pem}}").unwrap_err().to_string();
         assert!(error.contains("ssl-key") && error.contains("/nowhere/key.pem"), "{error}");
         assert_eq!(inline_tls(dm_config::source::SAMPLE).unwrap(), dm_config::source::SAMPLE);
     }
@@ -129,14 +134,22 @@ mod tests {
             assert_eq!(error.is_some(), is_refused, "{text}");
             assert!(error.is_none_or(|error| error.starts_with("[code=20003:")), "{text}");
         }
-        assert!(read_source("/nowhere.yaml").unwrap_err().to_string().starts_with("error in get file content"));
+        assert!(
+            read_source("/nowhere.yaml")
+                .unwrap_err()
+                .to_string()
+                .starts_with("error in get file content")
+        );
     }
 
     #[test]
     fn the_two_keys_for_sharding_must_agree() {
-        for (is_sharding, mode, is_refused) in
-            [(false, "optimistic", true), (true, "", true), (true, "optimistic", false), (false, "", false)]
-        {
+        for (is_sharding, mode, is_refused) in [
+            (false, "optimistic", true),
+            (true, "", true),
+            (true, "optimistic", false),
+            (false, "", false),
+        ] {
             let text = format!("is-sharding: {is_sharding}\nshard-mode: '{mode}'\n");
             assert_eq!(refuse_conflicting_shard_keys(&text).is_err(), is_refused, "{text}");
         }

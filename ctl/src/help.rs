@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use clap::Command;
 
-/// The headings of the help, each with the names of its commands. Every visible command is in one group.
+/// The headings of the help, each with the names of its commands. Every visible command is in one
+/// group.
 pub const GROUPS: &[(&str, &[&str])] = &[
     (
         "Migrate",
@@ -23,10 +24,31 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Manage sources and tasks",
-        &["operate-source", "check-task", "start-task", "pause-task", "resume-task", "stop-task", "config"],
+        &[
+            "operate-source",
+            "check-task",
+            "start-task",
+            "pause-task",
+            "resume-task",
+            "stop-task",
+            "config",
+        ],
     ),
-    ("Manage relay logs", &["start-relay", "stop-relay", "pause-relay", "resume-relay", "purge-relay"]),
-    ("Resolve errors", &["show-refused-row", "table", "binlog", "binlog-schema", "shard-ddl-lock", "support-bundle"]),
+    (
+        "Manage relay logs",
+        &["start-relay", "stop-relay", "pause-relay", "resume-relay", "purge-relay"],
+    ),
+    (
+        "Resolve errors",
+        &[
+            "show-refused-row",
+            "table",
+            "binlog",
+            "binlog-schema",
+            "shard-ddl-lock",
+            "support-bundle",
+        ],
+    ),
     (
         "Manage the cluster",
         &[
@@ -57,7 +79,8 @@ pub(crate) fn grouped(dmctl: Command) -> Command {
     }
     let template = format!(
         "{template}\nOptions:\n{{options}}\n\n\
-         `dmctl COMMAND --help` shows a command's flags and examples. Without a command, dmctl opens a prompt."
+         `dmctl COMMAND --help` shows a command's flags and examples. Without a command, \
+         dmctl opens a prompt."
     );
     dmctl.help_template(template).mut_subcommands(with_examples_of_subcommands)
 }
@@ -74,7 +97,11 @@ fn with_examples_of_subcommands(command: Command) -> Command {
 
 fn examples(command: &Command) -> Vec<String> {
     let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    text.lines().map(str::trim).filter(|line| line.starts_with("dmctl ")).map(str::to_owned).collect()
+    text.lines()
+        .map(str::trim)
+        .filter(|line| line.starts_with("dmctl "))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[cfg(test)]
@@ -88,14 +115,25 @@ mod tests {
     fn check(path: &str, command: &Command) {
         assert!(command.get_about().is_some(), "`{path}` has no description");
         for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
-            assert!(argument.get_help().is_some(), "`{path}` does not explain `{}`", argument.get_id());
+            assert!(
+                argument.get_help().is_some(),
+                "`{path}` does not explain `{}`",
+                argument.get_id()
+            );
         }
         let examples = examples(command);
-        assert!(path == "dmctl" || examples.iter().any(|line| line.starts_with(path)), "`{path}` has no example");
+        assert!(
+            path == "dmctl" || examples.iter().any(|line| line.starts_with(path)),
+            "`{path}` has no example"
+        );
         for line in examples {
-            let words =
-                shlex::split(&line).unwrap().into_iter().take_while(|word| ![">", "<", "|", "&&"].contains(&&**word));
-            crate::command().try_get_matches_from(words).unwrap_or_else(|error| panic!("{line}\n{error}"));
+            let words = shlex::split(&line)
+                .unwrap()
+                .into_iter()
+                .take_while(|word| ![">", "<", "|", "&&"].contains(&&**word));
+            crate::command()
+                .try_get_matches_from(words)
+                .unwrap_or_else(|error| panic!("{line}\n{error}"));
         }
         visible(command).for_each(|inner| check(&format!("{path} {}", inner.get_name()), inner));
     }
@@ -110,7 +148,11 @@ mod tests {
     fn the_help_lists_every_command_once() {
         let help = crate::command().render_help().to_string();
         for name in visible(&crate::command()).map(Command::get_name) {
-            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "`{name}` must be in one of GROUPS");
+            assert_eq!(
+                help.matches(&format!("\n  {name} ")).count(),
+                1,
+                "`{name}` must be in one of GROUPS"
+            );
         }
     }
 }

@@ -7,13 +7,17 @@ use prost_reflect::DynamicMessage;
 
 const INDENT: &str = "    ";
 
-/// The JSON text of a message of `dm_proto::pb`. `name` is its protobuf name, such as `pb.StartTaskResponse`.
+/// The JSON text of a message of `dm_proto::pb`. `name` is its protobuf name, such as
+/// `pb.StartTaskResponse`.
 ///
 /// # Errors
 /// The message is not in the descriptors this program was built with.
 pub(crate) fn render<M: Message>(message: &M, name: &str) -> Result<String> {
-    let descriptor = json::descriptors().get_message_by_name(name).with_context(|| format!("find message {name}"))?;
-    let message = DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice()).context("reflect message")?;
+    let descriptor = json::descriptors()
+        .get_message_by_name(name)
+        .with_context(|| format!("find message {name}"))?;
+    let message = DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice())
+        .context("reflect message")?;
     Ok(json::render(&message, INDENT))
 }
 
@@ -26,7 +30,11 @@ mod tests {
 
     #[test]
     fn every_field_is_printed_and_empty_lists_take_two_lines() {
-        let response = pb::OperateTaskResponse { op: pb::TaskOp::Delete.into(), result: true, ..Default::default() };
+        let response = pb::OperateTaskResponse {
+            op: pb::TaskOp::Delete.into(),
+            result: true,
+            ..Default::default()
+        };
         expect![[r#"
             {
                 "op": "Delete",
@@ -42,7 +50,11 @@ mod tests {
     fn status_has_64_bit_numbers_as_strings_and_null_for_unset_messages() {
         let status = pb::QueryStatusResponse {
             result: true,
-            source_status: Some(pb::SourceStatus { source: "s".into(), worker: "w".into(), ..Default::default() }),
+            source_status: Some(pb::SourceStatus {
+                source: "s".into(),
+                worker: "w".into(),
+                ..Default::default()
+            }),
             sub_task_status: vec![pb::SubTaskStatus {
                 name: "t".into(),
                 stage: pb::Stage::Running.into(),
@@ -75,7 +87,11 @@ mod tests {
     #[test]
     fn errors_keep_the_upper_case_names_of_dm() {
         let result = pb::ProcessResult {
-            errors: vec![pb::ProcessError { err_code: 36067, raw_cause: "x\"y".into(), ..Default::default() }],
+            errors: vec![pb::ProcessError {
+                err_code: 36067,
+                raw_cause: "x\"y".into(),
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let text = render(&result, "pb.ProcessResult").unwrap();

@@ -1,8 +1,9 @@
 //! dmctl: the operator's commands. One command per call, or commands on standard input.
 //!
-//! dmctl has no state: it reads files, asks a master and prints the answer. The exit code is 1 when the command could
-//! not be executed. An answer with `"result": false` gives 0, unless `--strict-exit` is given or `offline-member` was
-//! refused, or `cutover`, `mirror` or `check-statements` did not succeed.
+//! dmctl has no state: it reads files, asks a master and prints the answer. The exit code is 1 when
+//! the command could not be executed. An answer with `"result": false` gives 0, unless
+//! `--strict-exit` is given or `offline-member` was refused, or `cutover`, `mirror` or
+//! `check-statements` did not succeed.
 //!
 //! ```
 //! assert!(dmctl::command().find_subcommand("start-task").is_some());
@@ -61,7 +62,9 @@ async fn run() -> ExitCode {
             out::complain(&text);
             ExitCode::FAILURE
         }
-        CtlInvocation::Once(globals, command) => exit_code(commands::run(&globals, command).await, &globals),
+        CtlInvocation::Once(globals, command) => {
+            exit_code(commands::run(&globals, command).await, &globals)
+        }
         CtlInvocation::Prompt(globals) => prompt::run(globals).await,
     }
 }

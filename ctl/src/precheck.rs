@@ -1,4 +1,5 @@
-//! Prints the precheck's report within an answer as the original DM does: unescaped and indented over many lines.
+//! Prints the precheck's report within an answer as the original DM does: unescaped and indented
+//! over many lines.
 //!
 //! An answer with such a report is no valid JSON. One without findings is.
 
@@ -43,8 +44,9 @@ mod tests {
 
     #[test]
     fn a_report_stands_raw_and_indented_in_its_answer() {
-        let msg = "[code=26005], Message: fail to check synchronization configuration with type: no\n\tdetail: {\n  \
-                   \"results\": [\n    {\n      \"id\": 1\n    }\n  ]\n}, Workaround: x";
+        let msg = "[code=26005], Message: fail to check synchronization configuration with type: \
+                   no\n\tdetail: {\n  \"results\": [\n    {\n      \"id\": 1\n    }\n  ]\n\
+                   }, Workaround: x";
         expect![[r#"
             {
                 "result": false,
@@ -62,7 +64,9 @@ mod tests {
 
     #[test]
     fn everything_else_stays_json() {
-        for msg in ["pre-check is passed. ", "", "[code=20031], Message: source \"x\"\n\tis unknown"] {
+        for msg in
+            ["pre-check is passed. ", "", "[code=20031], Message: source \"x\"\n\tis unknown"]
+        {
             assert_eq!(serde_json::from_str::<Value>(&printed(msg)).unwrap()["msg"], msg);
         }
     }

@@ -1,7 +1,7 @@
 //! Commands on standard input: with a prompt and history on a terminal, line by line from a pipe.
 //!
-//! A failing command prints its error and the next one is read; `exit`, ^C, ^D or the end of the input leaves. From a
-//! pipe the exit code shows whether every command could be carried out.
+//! A failing command prints its error and the next one is read; `exit`, ^C, ^D or the end of the
+//! input leaves. From a pipe the exit code shows whether every command could be carried out.
 
 use std::{io::IsTerminal, process::ExitCode};
 
@@ -18,7 +18,11 @@ const HISTORY: &str = ".dmctl_history";
 const SECRET_WORDS: [&str; 6] = ["encrypt", "password", "identified", "migrate", "-command", "://"];
 
 pub(crate) async fn run(globals: Globals) -> ExitCode {
-    if std::io::stdin().is_terminal() { on_terminal(&globals).await } else { from_pipe(&globals).await }
+    if std::io::stdin().is_terminal() {
+        on_terminal(&globals).await
+    } else {
+        from_pipe(&globals).await
+    }
 }
 
 async fn on_terminal(globals: &Globals) -> ExitCode {
@@ -30,7 +34,8 @@ async fn on_terminal(globals: &Globals) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let history = std::env::home_dir().filter(|home| home.is_absolute()).map(|home| home.join(HISTORY));
+    let history =
+        std::env::home_dir().filter(|home| home.is_absolute()).map(|home| home.join(HISTORY));
     if let Some(path) = &history {
         // the history file may not exist yet
         let _ = editor.load_history(path);
@@ -60,7 +65,8 @@ async fn on_terminal(globals: &Globals) -> ExitCode {
 fn may_hold_password(line: &str) -> bool {
     let line = line.to_lowercase();
     let is_mistyped_encrypt = |word| strsim::damerau_levenshtein(word, "encrypt") <= 2;
-    SECRET_WORDS.iter().any(|word| line.contains(word)) || line.split_whitespace().any(is_mistyped_encrypt)
+    SECRET_WORDS.iter().any(|word| line.contains(word))
+        || line.split_whitespace().any(is_mistyped_encrypt)
 }
 
 async fn from_pipe(globals: &Globals) -> ExitCode {
@@ -86,7 +92,10 @@ async fn one(globals: &Globals, line: &str) -> bool {
         return true;
     }
     let Some(words) = shlex::split(line) else {
-        out::complain(&format!("Error: a quote is not closed in: {}\n", dm_config::redact::url_passwords(line)));
+        out::complain(&format!(
+            "Error: a quote is not closed in: {}\n",
+            dm_config::redact::url_passwords(line)
+        ));
         return false;
     };
     match app::parse_line(globals, words) {
@@ -118,7 +127,11 @@ mod tests {
 
     #[test]
     fn lines_with_passwords_stay_out_of_the_history() {
-        for line in ["encrypt s3cret", "encyrpt s3cret", "binlog inject t \"CREATE USER u IDENTIFIED BY 's3cret'\""] {
+        for line in [
+            "encrypt s3cret",
+            "encyrpt s3cret",
+            "binlog inject t \"CREATE USER u IDENTIFIED BY 's3cret'\"",
+        ] {
             assert!(may_hold_password(line), "{line}");
         }
         assert!(!may_hold_password("query-status shop"));

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use dm_model::shell_word;
-use dm_proto::pb::{DetachedState, QueryStatusListResponse, Stage, SubTaskStatus, sub_task_status::Status};
+use dm_proto::pb::{
+    DetachedState, QueryStatusListResponse, Stage, SubTaskStatus, sub_task_status::Status,
+};
 use serde::Serialize;
 
 /// The summary, with DM's field names.
@@ -26,7 +28,8 @@ struct TaskSummary {
     waiting: Option<String>,
 }
 
-/// Sorted by task and source. `None` when a source could not answer: then the whole answer is printed instead.
+/// Sorted by task and source. `None` when a source could not answer: then the whole answer is
+/// printed instead.
 pub(crate) fn of(response: &QueryStatusListResponse) -> Option<Summary> {
     if response.sources.iter().any(|source| !source.result) {
         return None;
@@ -65,17 +68,29 @@ pub(crate) fn render(summary: &Summary) -> anyhow::Result<String> {
     Ok(String::from_utf8(out)?)
 }
 
-fn task_status(task: &str, response: &QueryStatusListResponse, subtasks: &[(&str, &SubTaskStatus)]) -> String {
+fn task_status(
+    task: &str,
+    response: &QueryStatusListResponse,
+    subtasks: &[(&str, &SubTaskStatus)],
+) -> String {
     let has_error = |subtask: &SubTaskStatus| {
-        subtask.stage() == Stage::Paused && subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty())
+        subtask.stage() == Stage::Paused
+            && subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty())
     };
-    if subtasks.iter().any(|(_, subtask)| has_error(subtask) || subtask.failed_tables().next().is_some()) {
+    if subtasks
+        .iter()
+        .any(|(_, subtask)| has_error(subtask) || subtask.failed_tables().next().is_some())
+    {
         return format!(
-            "Error - Some error occurred in subtask. Please run `query-status {}` to get more details.",
+            "Error - Some error occurred in subtask. Please run `query-status {}` to get \
+             more details.",
             shell_word(task)
         );
     }
-    let failing_relay = subtasks.iter().map(|(source, _)| *source).find(|source| is_relay_failing(response, source));
+    let failing_relay = subtasks
+        .iter()
+        .map(|(source, _)| *source)
+        .find(|source| is_relay_failing(response, source));
     match (task_stage(subtasks), failing_relay) {
         // A failing relay log does not stop a task, but it needs attention.
         (Stage::Running, Some(source)) => format!(
@@ -87,10 +102,15 @@ fn task_status(task: &str, response: &QueryStatusListResponse, subtasks: &[(&str
 }
 
 fn waiting(task: &str, subtasks: &[(&str, &SubTaskStatus)]) -> Option<String> {
-    let mut detached =
-        subtasks.iter().filter_map(|(_, subtask)| subtask.replication()).flat_map(|sync| &sync.detached_tables);
+    let mut detached = subtasks
+        .iter()
+        .filter_map(|(_, subtask)| subtask.replication())
+        .flat_map(|sync| &sync.detached_tables);
     detached.any(|table| table.state() == DetachedState::WaitingForLock).then(|| {
-        format!("Some shards wait at a DDL. Please run `shard-ddl-lock {}` to get more details.", shell_word(task))
+        format!(
+            "Some shards wait at a DDL. Please run `shard-ddl-lock {}` to get more details.",
+            shell_word(task)
+        )
     })
 }
 
@@ -99,11 +119,16 @@ fn task_stage(subtasks: &[(&str, &SubTaskStatus)]) -> Stage {
         return Stage::Paused;
     }
     let first = subtasks.first().map_or(Stage::Running, |(_, subtask)| subtask.stage());
-    if subtasks.iter().all(|(_, subtask)| subtask.stage() == first) { first } else { Stage::Running }
+    if subtasks.iter().all(|(_, subtask)| subtask.stage() == first) {
+        first
+    } else {
+        Stage::Running
+    }
 }
 
 fn is_relay_failing(response: &QueryStatusListResponse, source: &str) -> bool {
-    let relay = response.source(source).and_then(|part| part.source_status.as_ref()?.relay_status.as_ref());
+    let relay =
+        response.source(source).and_then(|part| part.source_status.as_ref()?.relay_status.as_ref());
     relay.and_then(|relay| relay.result.as_ref()).is_some_and(|result| !result.errors.is_empty())
 }
 
@@ -114,7 +139,12 @@ mod tests {
 
     use super::*;
 
-    fn source(name: &str, task: &str, stage: Stage, result: Option<ProcessResult>) -> QueryStatusResponse {
+    fn source(
+        name: &str,
+        task: &str,
+        stage: Stage,
+        result: Option<ProcessResult>,
+    ) -> QueryStatusResponse {
         QueryStatusResponse {
             result: true,
             source_status: Some(SourceStatus { source: name.into(), ..SourceStatus::default() }),
@@ -129,7 +159,8 @@ mod tests {
     }
 
     fn status(stages: &[(Stage, Option<ProcessResult>)]) -> String {
-        let sources = stages.iter().map(|(stage, result)| source("s", "t", *stage, result.clone())).collect();
+        let sources =
+            stages.iter().map(|(stage, result)| source("s", "t", *stage, result.clone())).collect();
         let response = QueryStatusListResponse { result: true, sources, ..Default::default() };
         of(&response).unwrap().tasks[0].task_status.clone()
     }

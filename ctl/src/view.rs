@@ -1,4 +1,5 @@
-//! Answers as tables and text for people. Scripts get JSON, so the layout here may change at any time.
+//! Answers as tables and text for people. Scripts get JSON, so the layout here may change at any
+//! time.
 
 pub(crate) mod access;
 pub(crate) mod binlog;

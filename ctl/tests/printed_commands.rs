@@ -1,13 +1,17 @@
-//! dmctl's parser accepts the commands that DM prints: those in the programs' texts, and those of the audit log.
+//! dmctl's parser accepts the commands that DM prints: those in the programs' texts, and those of
+//! the audit log.
 //!
-//! A text may name a command without its operands. `console_commands.rs` checks the console's buttons.
+//! A text may name a command without its operands. `console_commands.rs` checks the console's
+//! buttons.
 
 use std::{fs, path::Path};
 
 use clap::{Command, error::ErrorKind};
 use proc_macro2::{TokenStream, TokenTree};
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value,
+};
 use regex::Regex;
 
 /// Stands for a value that is known only at run time.
@@ -30,7 +34,9 @@ const WITHOUT_COMMAND: [&str; 10] = [
 
 /// Why dmctl rejects `line`, which lacks the program's name.
 fn rejection(dmctl: &mut Command, line: &str) -> Option<String> {
-    let Some(words) = shlex::split(&format!("dmctl {line}")) else { return Some(format!("{line}: open quote")) };
+    let Some(words) = shlex::split(&format!("dmctl {line}")) else {
+        return Some(format!("{line}: open quote"));
+    };
     let problem = match dmctl.try_get_matches_from_mut(words) {
         // Unknown commands are parsed, so that dmctl can suggest another.
         Ok(matches) => {
@@ -38,7 +44,9 @@ fn rejection(dmctl: &mut Command, line: &str) -> Option<String> {
             let mut matches = &matches;
             loop {
                 let (name, inner) = matches.subcommand().filter(|(name, _)| *name != ANY)?;
-                let Some(known) = command.find_subcommand(name) else { break format!("unknown command {name}") };
+                let Some(known) = command.find_subcommand(name) else {
+                    break format!("unknown command {name}");
+                };
                 (command, matches) = (known, inner);
             }
         }
@@ -48,7 +56,9 @@ fn rejection(dmctl: &mut Command, line: &str) -> Option<String> {
                 ErrorKind::DisplayHelp
                 | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
                 | ErrorKind::MissingRequiredArgument => return None,
-                ErrorKind::InvalidValue | ErrorKind::ValueValidation | ErrorKind::InvalidSubcommand
+                ErrorKind::InvalidValue
+                | ErrorKind::ValueValidation
+                | ErrorKind::InvalidSubcommand
                     if text.contains(ANY) || text.contains("none was supplied") =>
                 {
                     return None;
@@ -73,7 +83,10 @@ fn read_texts(path: &Path, texts: &mut Vec<String>) {
         let lines = source.lines().take_while(|it| !it.ends_with("mod tests {"));
         let code = Vec::from_iter(lines.filter(|it| !it.trim_start().starts_with("//"))).join("\n");
         if code.contains('`') || code.contains("dmctl") {
-            literals(code.parse().unwrap_or_else(|_| panic!("cannot read {}", path.display())), texts);
+            literals(
+                code.parse().unwrap_or_else(|_| panic!("cannot read {}", path.display())),
+                texts,
+            );
         }
     } else if name.ends_with(".txt") || name.ends_with(".yaml") {
         texts.push(fs::read_to_string(path).unwrap());
@@ -84,7 +97,9 @@ fn literals(tokens: TokenStream, texts: &mut Vec<String>) {
     for token in tokens {
         match token {
             TokenTree::Group(group) => literals(group.stream(), texts),
-            TokenTree::Literal(it) => texts.extend(syn::parse_str::<syn::LitStr>(&it.to_string()).map(|it| it.value())),
+            TokenTree::Literal(it) => {
+                texts.extend(syn::parse_str::<syn::LitStr>(&it.to_string()).map(|it| it.value()))
+            }
             TokenTree::Ident(_) | TokenTree::Punct(_) => {}
         }
     }
@@ -92,7 +107,13 @@ fn literals(tokens: TokenStream, texts: &mut Vec<String>) {
 
 #[test]
 fn mistakes_are_found() {
-    for line in ["status", "config tasks", "table drop", "pause-task t --sources s", "cutover t --block all"] {
+    for line in [
+        "status",
+        "config tasks",
+        "table drop",
+        "pause-task t --sources s",
+        "cutover t --block all",
+    ] {
         assert!(rejection(&mut dmctl::command(), line).is_some(), "{line}");
     }
 }
@@ -101,20 +122,27 @@ fn mistakes_are_found() {
 fn every_command_in_a_text_is_valid() {
     let mut dmctl = dmctl::command();
     let mut texts = Vec::new();
-    for folder in ["core", "ctl", "cutover", "demo", "master", "proxy", "worker", "docs/reference/causes"] {
+    for folder in
+        ["core", "ctl", "cutover", "demo", "master", "proxy", "worker", "docs/reference/causes"]
+    {
         read_texts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder), &mut texts);
     }
     let names = Vec::from_iter(dmctl.get_subcommands().map(Command::get_name)).join("|");
-    let command = format!(r"(?m)`dmctl ([^`]+)`|`((?:{names}) [^`]+)`|\(dmctl ([^)]+)\)|(?:^ *|[:$&] )dmctl (.+)");
+    let command = format!(
+        r"(?m)`dmctl ([^`]+)`|`((?:{names}) [^`]+)`|\(dmctl ([^)]+)\)|(?:^ *|[:$&] )dmctl (.+)"
+    );
     let command = Regex::new(&command).unwrap();
     let placeholder = Regex::new(r"\{[^}]*\}|<[A-Za-z._-]+>|\b[A-Z]{2,}\b").unwrap();
     let mut lines = Vec::new();
     for found in texts.iter().flat_map(|text| command.captures_iter(text)) {
         let (_, [line]) = found.extract();
-        let line = [" > ", " < ", " && "].iter().fold(line, |line, end| line.split(end).next().unwrap());
+        let line =
+            [" > ", " < ", " && "].iter().fold(line, |line, end| line.split(end).next().unwrap());
         if !PROSE.iter().any(|it| line.starts_with(it)) {
             // A variable with this name holds options.
-            lines.push(placeholder.replace_all(line.split("{flag").next().unwrap(), ANY).into_owned());
+            lines.push(
+                placeholder.replace_all(line.split("{flag").next().unwrap(), ANY).into_owned(),
+            );
         }
     }
     assert!(lines.len() > 300, "only {} commands were found", lines.len());
@@ -132,14 +160,18 @@ fn samples(message: &MessageDescriptor) -> Vec<(FieldDescriptor, Value)> {
             (Kind::String, _) => vec![Value::String(format!("{ANY}'s `a b`"))],
             (Kind::Bool, _) => vec![Value::Bool(true), Value::Bool(false)],
             (Kind::Uint64, _) => vec![Value::U64(5)],
-            (Kind::Enum(it), _) => it.values().skip(1).map(|it| Value::EnumNumber(it.number())).collect(),
+            (Kind::Enum(it), _) => {
+                it.values().skip(1).map(|it| Value::EnumNumber(it.number())).collect()
+            }
             (Kind::Message(inner), _) => {
                 samples(&inner).iter().map(|it| Value::Message(request(&inner, [it]))).collect()
             }
             _ => Vec::new(),
         };
         all.extend(
-            values.into_iter().map(|it| (field.clone(), if field.is_list() { Value::List(vec![it]) } else { it })),
+            values.into_iter().map(|it| {
+                (field.clone(), if field.is_list() { Value::List(vec![it]) } else { it })
+            }),
         );
     }
     all
@@ -154,13 +186,19 @@ fn request<'a>(
     request
 }
 
-/// Each operation must be a command, and each field must be valid with at least one operation of its request.
+/// Each operation must be a command, and each field must be valid with at least one operation of
+/// its request.
 #[test]
 fn every_command_in_the_timeline_is_valid() {
-    let service = DescriptorPool::decode(dm_proto::DESCRIPTORS).unwrap().get_service_by_name("pb.Master").unwrap();
+    let service = DescriptorPool::decode(dm_proto::DESCRIPTORS)
+        .unwrap()
+        .get_service_by_name("pb.Master")
+        .unwrap();
     let writes = Regex::new(r"(?m)^ *(\w+) +\w+ +write (\w+)\(").unwrap();
     let mut methods = Vec::from_iter(
-        writes.captures_iter(include_str!("../../master/src/grpc/commands.rs")).map(|it| it.extract::<2>().1),
+        writes
+            .captures_iter(include_str!("../../master/src/grpc/commands.rs"))
+            .map(|it| it.extract::<2>().1),
     );
     methods.extend([["OperateSource", "operate_source"], ["OperateLeader", "operate_leader"]]);
     assert!(methods.len() > 30);
@@ -168,12 +206,15 @@ fn every_command_in_the_timeline_is_valid() {
     let mut rejected = Vec::new();
     for [name, method] in methods {
         let input = service.methods().find(|it| it.name() == name).unwrap().input();
-        let (ops, fields): (Vec<_>, Vec<_>) = samples(&input).into_iter().partition(|it| it.0.name() == "op");
-        let mut check = |op: Option<&(FieldDescriptor, Value)>, field: Option<&(FieldDescriptor, Value)>| {
+        let (ops, fields): (Vec<_>, Vec<_>) =
+            samples(&input).into_iter().partition(|it| it.0.name() == "op");
+        let mut check = |op: Option<&(FieldDescriptor, Value)>,
+                         field: Option<&(FieldDescriptor, Value)>| {
             let task = fields.iter().filter(|it| it.0.name().starts_with("task"));
             let bytes = request(&input, task.chain(op).chain(field)).encode_to_vec();
             let line = dm_master::audit_summary::of_request(method, &bytes)?.command;
-            (!WITHOUT_COMMAND.iter().any(|it| line.starts_with(it))).then(|| rejection(&mut dmctl, &line))
+            (!WITHOUT_COMMAND.iter().any(|it| line.starts_with(it)))
+                .then(|| rejection(&mut dmctl, &line))
         };
         rejected.extend(ops.iter().filter_map(|op| check(Some(op), None).flatten()));
         for field in &fields {

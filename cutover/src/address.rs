@@ -1,4 +1,5 @@
-//! Says on which server a fix must run. "Source" and "target" are not enough, because they swap in a rollback.
+//! Says on which server a fix must run. "Source" and "target" are not enough, because they swap in
+//! a rollback.
 
 use std::fmt;
 
@@ -13,13 +14,15 @@ impl Address {
         Self(db.address().replace(char::is_control, " "))
     }
 
-    /// A finding's command: the comment `-- on HOST:PORT`, and one statement a line. Empty without statements.
+    /// A finding's command: the comment `-- on HOST:PORT`, and one statement a line. Empty without
+    /// statements.
     pub fn script(&self, statements: impl IntoIterator<Item = String>) -> String {
         let lines: String = statements.into_iter().map(|sql| format!("\n{sql}")).collect();
         if lines.is_empty() { lines } else { format!("-- on {self}{lines}") }
     }
 
-    /// The inverse of [`script`](Self::script). It has none for another server's script, or for a shell command.
+    /// The inverse of [`script`](Self::script). It has none for another server's script, or for a
+    /// shell command.
     pub(crate) fn statements<'a>(&self, command: &'a str) -> std::str::Lines<'a> {
         command.strip_prefix(&format!("-- on {self}\n")).unwrap_or_default().lines()
     }

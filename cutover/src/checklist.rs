@@ -1,7 +1,9 @@
-//! The items of the checklist that say whether the application can run on the target: Schema, Objects, Accounts,
-//! Settings, Statistics and Proxies. It also creates the views and stored programs that replication does not migrate.
+//! The items of the checklist that say whether the application can run on the target: Schema,
+//! Objects, Accounts, Settings, Statistics and Proxies. It also creates the views and stored
+//! programs that replication does not migrate.
 //!
-//! [`review`] only reads. The rules are in `dm-cutover-rules`; this module asks the servers, and words the findings.
+//! [`review`] only reads. The rules are in `dm-cutover-rules`; this module asks the servers, and
+//! words the findings.
 
 mod accounts;
 mod definitions;
@@ -64,17 +66,19 @@ pub struct Review {
     /// Name and text of those that are not empty: `schema`, `objects`, `accounts` and
     /// `restore-source`. They may contain password hashes.
     pub scripts: Vec<(String, String)>,
-    /// Why the source's triggers and events cannot be moved to the target and restored later. Each forbids a reverse
-    /// task.
+    /// Why the source's triggers and events cannot be moved to the target and restored later. Each
+    /// forbids a reverse task.
     pub irreversible: Vec<String>,
-    /// The quoted accounts that reach the migrated databases only in the target, and that are not DM's.
+    /// The quoted accounts that reach the migrated databases only in the target, and that are not
+    /// DM's.
     pub strangers: Vec<String>,
     pub fingerprint: Fingerprint,
 }
 
-/// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the target and will unlock.
-/// `is_set_by_sessions` says whether all recorded sessions set a variable by themselves. `covers_writes_to` says
-/// whether the item Statements has tried the application's writes to the view with this unqualified name.
+/// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the
+/// target and will unlock. `is_set_by_sessions` says whether all recorded sessions set a variable
+/// by themselves. `covers_writes_to` says whether the item Statements has tried the application's
+/// writes to the view with this unqualified name.
 ///
 /// # Errors
 /// A server does not answer. A missing privilege is a finding.
@@ -89,16 +93,23 @@ pub async fn review(
     let of_objects = async {
         // First, so that it notices every change that the review may have missed.
         let fingerprint = Fingerprint::take(migration, inventory).await?;
-        let mut objects = Box::pin(Objects::read(migration, inventory, Occasion::Cutover, Adoption::Refuse)).await?;
+        let mut objects =
+            Box::pin(Objects::read(migration, inventory, Occasion::Cutover, Adoption::Refuse))
+                .await?;
         let terms = Terms { own_locks, adopts: false, verified: &BTreeSet::new() };
         let accounts = Box::pin(Accounts::read(migration, inventory, &objects, terms)).await?;
-        let of_views = Box::pin(view_writes::review(migration, &objects, &accounts, covers_writes_to)).await?;
+        let of_views =
+            Box::pin(view_writes::review(migration, &objects, &accounts, covers_writes_to)).await?;
         objects.findings.extend(of_views);
         Result::Ok((fingerprint, objects, accounts))
     };
     let of_tables = async {
         let Schema { item, repairs, collations } = schema::review(migration, inventory).await?;
-        Result::Ok((item, repairs, settings::review(migration, inventory, collations, is_set_by_sessions).await?))
+        Result::Ok((
+            item,
+            repairs,
+            settings::review(migration, inventory, collations, is_set_by_sessions).await?,
+        ))
     };
     let ((fingerprint, objects, accounts), (schema, repairs, settings), statistics) = tokio::try_join!(
         Box::pin(of_objects),
@@ -115,7 +126,9 @@ pub async fn review(
     Ok(Review {
         items: vec![schema, objects.item(), accounts.item(), settings, statistics],
         programs: objects.programs(),
-        scripts: scripts.map(|(name, sections)| ((*name).to_owned(), script::render(sections))).collect(),
+        scripts: scripts
+            .map(|(name, sections)| ((*name).to_owned(), script::render(sections)))
+            .collect(),
         update: objects.update,
         irreversible: objects.irreversible,
         strangers: accounts.plan.strangers,
@@ -127,27 +140,43 @@ pub async fn review(
 fn script_command(migration: &Migration, script: &str) -> String {
     let server = &migration.target.servers()[0];
     let file = format!("{}-{script}.sql", migration.task);
-    format!("mysql --binary-mode -h {} -P {} -u root -p < {}", shell_word(&server.host), server.port, shell_word(&file))
+    format!(
+        "mysql --binary-mode -h {} -P {} -u root -p < {}",
+        shell_word(&server.host),
+        server.port,
+        shell_word(&file)
+    )
 }
 
-/// The `dmctl prepare` for the migration's accounts. It names the task that the operator knows, and not its reverse task.
+/// The `dmctl prepare` for the migration's accounts. It names the task that the operator knows, and
+/// not its reverse task.
 fn prepare_command(migration: &Migration) -> String {
     let is_rollback = migration.options.rollback.is_some();
-    let task = if is_rollback { reverse_name(migration.task.as_str()) } else { migration.task.to_string() };
+    let task = if is_rollback {
+        reverse_name(migration.task.as_str())
+    } else {
+        migration.task.to_string()
+    };
     match migration.options.accounts.as_slice() {
         [] => format!("dmctl prepare {}", shell_word(&task)),
-        named => format!("dmctl prepare {} --accounts {}", shell_word(&task), shell_word(&named.join(","))),
+        named => format!(
+            "dmctl prepare {} --accounts {}",
+            shell_word(&task),
+            shell_word(&named.join(","))
+        ),
     }
 }
 
-/// Whether a cutover has created the task, so that its target is the application's former server. That holds in a
-/// rollback, and also in a cutover that follows one. `options.rollback` only says which command is running.
+/// Whether a cutover has created the task, so that its target is the application's former server.
+/// That holds in a rollback, and also in a cutover that follows one. `options.rollback` only says
+/// which command is running.
 fn is_return(migration: &Migration) -> bool {
     let id = reverse_source_id(&reverse_name(migration.task.as_str()));
     migration.sources.iter().all(|source| source.id().as_str() == id)
 }
 
 pub(crate) fn dialects(source: &ServerFacts, target: &ServerFacts) -> Dialects {
-    let [source, target] = [source, target].map(|it| (it.product(), it.version_number.0, it.version_number.1));
+    let [source, target] =
+        [source, target].map(|it| (it.product(), it.version_number.0, it.version_number.1));
     if source == target { Dialects::Same } else { Dialects::Different }
 }

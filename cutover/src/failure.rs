@@ -36,6 +36,8 @@ impl<E: Coded + 'static> From<E> for Failure {
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0.iter().map(|finding| finding.text.as_str()).collect::<Vec<_>>().join("; "))
+        f.write_str(
+            &self.0.iter().map(|finding| finding.text.as_str()).collect::<Vec<_>>().join("; "),
+        )
     }
 }

@@ -1,5 +1,6 @@
-//! What the sources and the target contain: each target table with the source tables that are routed to it, and the
-//! objects that no migration brings. It only sees what the users of the task may see.
+//! What the sources and the target contain: each target table with the source tables that are
+//! routed to it, and the objects that no migration brings. It only sees what the users of the task
+//! may see.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,26 +58,43 @@ pub struct Sequence {
 impl Inventory {
     pub async fn read(migration: &Migration) -> Result<Self> {
         let mut target = migration.connect_target().await?;
-        let mut inventory = Self { ignores_case: target.facts().lower_case_table_names != 0, ..Self::default() };
-        let objects = target.objects().await?.into_iter().map(|(kind, name)| (kind, inventory.key(&name))).collect();
+        let mut inventory =
+            Self { ignores_case: target.facts().lower_case_table_names != 0, ..Self::default() };
+        let objects = target
+            .objects()
+            .await?
+            .into_iter()
+            .map(|(kind, name)| (kind, inventory.key(&name)))
+            .collect();
         for (source_idx, source) in migration.sources.iter().enumerate() {
             let mut server = source.connect().await?;
             inventory.add_tables(source_idx, source, &mut server).await?;
             inventory.add_objects(source_idx, source, &mut server, &objects).await?;
         }
-        let schemas: BTreeSet<String> = inventory.tables.keys().map(|name| name.schema.clone()).collect();
+        let schemas: BTreeSet<String> =
+            inventory.tables.keys().map(|name| name.schema.clone()).collect();
         for entry in target.table_names().await? {
             let key = inventory.key(&entry.name);
             match inventory.tables.get_mut(&key) {
-                Some(table) => table.create_sql = Some(target.create_table(&entry.name).await?.unwrap_or_default()),
-                None if entry.is_table() && schemas.contains(&key.schema) => inventory.foreign_tables.push(entry.name),
+                Some(table) => {
+                    table.create_sql =
+                        Some(target.create_table(&entry.name).await?.unwrap_or_default())
+                }
+                None if entry.is_table() && schemas.contains(&key.schema) => {
+                    inventory.foreign_tables.push(entry.name)
+                }
                 None => {}
             }
         }
         Ok(inventory)
     }
 
-    async fn add_tables(&mut self, source_idx: usize, source: &Source, server: &mut Inspector) -> Result<()> {
+    async fn add_tables(
+        &mut self,
+        source_idx: usize,
+        source: &Source,
+        server: &mut Inspector,
+    ) -> Result<()> {
         for entry in server.table_names().await? {
             if !entry.is_table() || !source.rules.block_allow.allows_table(&entry.name) {
                 continue;
@@ -91,13 +109,20 @@ impl Inventory {
             if !projection.keeps_all()
                 && let Ok((.., table_def)) = parse_create(&create_sql, SqlMode::default())
             {
-                self.ignored_columns
-                    .extend(projection.ignored_in(&table_def).map(|it| format!("{}.`{it}`", entry.name)));
+                self.ignored_columns.extend(
+                    projection.ignored_in(&table_def).map(|it| format!("{}.`{it}`", entry.name)),
+                );
             }
             let RouteTarget { table: name, extracted } = route(source, &entry.name)?;
             let table = self.tables.entry(self.key(&name));
             let table = table.or_insert(TargetTable { name, create_sql: None, shards: Vec::new() });
-            table.shards.push(InventoryTable { source_idx, name: entry.name, create_sql, extracted, projection });
+            table.shards.push(InventoryTable {
+                source_idx,
+                name: entry.name,
+                create_sql,
+                extracted,
+                projection,
+            });
         }
         Ok(())
     }
@@ -116,7 +141,8 @@ impl Inventory {
             }
             let routed = route(source, &name).map_or_else(|_| name.clone(), |target| target.table);
             if !in_target.contains(&(kind.clone(), self.key(&routed))) {
-                self.unscripted_objects.push(format!("{} {routed} (not in the script)", kind.to_uppercase()));
+                self.unscripted_objects
+                    .push(format!("{} {routed} (not in the script)", kind.to_uppercase()));
             } else if kind == "sequence" {
                 self.sequences.push(Sequence { source_idx, name, target: routed });
             }
@@ -134,5 +160,9 @@ impl Inventory {
 }
 
 fn route(source: &Source, table: &TableName) -> Result<RouteTarget> {
-    source.rules.router.route_table(table, source.id().as_str()).map_err(|error| dm_config::Error::from(error).into())
+    source
+        .rules
+        .router
+        .route_table(table, source.id().as_str())
+        .map_err(|error| dm_config::Error::from(error).into())
 }

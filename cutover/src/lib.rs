@@ -1,5 +1,6 @@
-//! What a cutover reads and changes in the servers. `dm-cutover-machine` orders the steps, `dm-cutover-rules` computes
-//! the statements and verdicts, and the master calls this crate for each step.
+//! What a cutover reads and changes in the servers. `dm-cutover-machine` orders the steps,
+//! `dm-cutover-rules` computes the statements and verdicts, and the master calls this crate for
+//! each step.
 //!
 //! - [`checklist`] finds out whether the application can run on the target.
 //! - [`write_block`] stops the application's writes to the sources.
@@ -7,8 +8,8 @@
 //! - [`reverse`] plans reverse replication, and judges its health.
 //! - [`repair`] rolls back by comparison, with the help of the first three.
 //!
-//! The first three do not use each other. They share the task's servers ([`Migration`]), their tables ([`Inventory`]), and
-//! the [`Failure`] that ends a step.
+//! The first three do not use each other. They share the task's servers ([`Migration`]), their
+//! tables ([`Inventory`]), and the [`Failure`] that ends a step.
 
 mod address;
 pub mod checklist;

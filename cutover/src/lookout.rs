@@ -1,7 +1,8 @@
 //! Finds the open transactions that hold up a step.
 //!
-//! A statement that waits for a lock cannot ask who holds it. So a step only says where the holder would be, and
-//! [`name_blockers`] looks there with connections of its own. A failure of that look never fails the step.
+//! A statement that waits for a lock cannot ask who holds it. So a step only says where the holder
+//! would be, and [`name_blockers`] looks there with connections of its own. A failure of that look
+//! never fails the step.
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
@@ -12,19 +13,22 @@ use tokio::time::sleep;
 
 use crate::{Blockers, Migration, Side};
 
-/// A transaction is named if two successive looks see it. InnoDB refreshes `innodb_trx` only after 100 ms without a
-/// reader.
+/// A transaction is named if two successive looks see it. InnoDB refreshes `innodb_trx` only after
+/// 100 ms without a reader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The columns of an [`OpenTransaction`].
-const OF_INNODB: &str = "SELECT p.id, CAST(t.trx_started AS CHAR), p.user, COALESCE(p.host, ''), p.command, \
-     t.trx_rows_modified FROM information_schema.innodb_trx t \
-     JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id ORDER BY t.trx_started, p.id";
+const OF_INNODB: &str = "SELECT p.id, CAST(t.trx_started AS CHAR), p.user, COALESCE(p.host, ''), \
+                         p.command, t.trx_rows_modified FROM information_schema.innodb_trx t \
+                         JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
+                         ORDER BY t.trx_started, p.id";
 const OF_TIDB: &str = "SELECT p.id, CAST(t.id AS CHAR), p.user, COALESCE(p.host, ''), p.command, \
-     COALESCE(t.mem_buffer_keys, 0) FROM information_schema.cluster_tidb_trx t \
-     JOIN information_schema.cluster_processlist p ON p.id = t.session_id ORDER BY t.id";
+                       COALESCE(t.mem_buffer_keys, 0) FROM information_schema.cluster_tidb_trx t \
+                       JOIN information_schema.cluster_processlist p ON p.id = t.session_id \
+                       ORDER BY t.id";
 
-/// The connection's ID, the transaction's start, user, host, the connection's command, and the number of changes.
+/// The connection's ID, the transaction's start, user, host, the connection's command, and the
+/// number of changes.
 type OpenTransaction = (u64, String, String, String, String, u64);
 
 /// A server, and the transactions that the previous look has seen in it.
@@ -35,8 +39,8 @@ struct Lookout<'a> {
     seen: BTreeSet<(u64, String)>,
 }
 
-/// Adds the open transactions to each wait that [is held up](Migration::say_held_up). It must run beside the steps,
-/// and connects only during such a wait.
+/// Adds the open transactions to each wait that [is held up](Migration::say_held_up). It must run
+/// beside the steps, and connects only during such a wait.
 pub async fn name_blockers(migration: &Migration) -> Infallible {
     let wait = &migration.wait;
     loop {
@@ -57,11 +61,18 @@ pub async fn name_blockers(migration: &Migration) -> Infallible {
 
 impl<'a> Lookout<'a> {
     fn all(migration: &'a Migration, blockers: Blockers) -> Vec<Self> {
-        let new = |side: Side, config: &'a DbConfig| Self { side, config, connection: None, seen: BTreeSet::new() };
+        let new = |side: Side, config: &'a DbConfig| Self {
+            side,
+            config,
+            connection: None,
+            seen: BTreeSet::new(),
+        };
         match blockers {
-            Blockers::SourceWriters | Blockers::Sources => {
-                migration.sources.iter().map(|source| new(source.side(), &source.config.from)).collect()
-            }
+            Blockers::SourceWriters | Blockers::Sources => migration
+                .sources
+                .iter()
+                .map(|source| new(source.side(), &source.config.from))
+                .collect(),
             Blockers::Target => vec![new(migration.target_side(), &migration.target)],
         }
     }
@@ -71,11 +82,15 @@ impl<'a> Lookout<'a> {
         let mut open = match self.read().await {
             Ok(open) => open,
             Err(error) if error.number() == Some(SPECIFIC_ACCESS_DENIED) => {
-                return format!("; without the PROCESS privilege, DM cannot name open transactions in {}", self.side);
+                return format!(
+                    "; without the PROCESS privilege, DM cannot name open transactions in {}",
+                    self.side
+                );
             }
             Err(_) => Vec::new(),
         };
-        // DM's own transactions are short, or are the ones that wait. It changes no row in a source.
+        // DM's own transactions are short, or are the ones that wait. It changes no row in a
+        // source.
         open.retain(|(_, _, user, _, _, n_changes)| match blockers {
             Blockers::SourceWriters => *n_changes > 0,
             Blockers::Sources | Blockers::Target => *user != self.config.user,
@@ -87,7 +102,10 @@ impl<'a> Lookout<'a> {
             return String::new();
         }
         let names = open.iter().map(|(id, _, user, host, command, _)| {
-            format!("connection {id} of {user} from {host}{}", if command == "Sleep" { " (idle)" } else { "" })
+            format!(
+                "connection {id} of {user} from {host}{}",
+                if command == "Sleep" { " (idle)" } else { "" }
+            )
         });
         format!("; open transactions in {}: {}", self.side, short_list(names))
     }

@@ -31,7 +31,8 @@ pub struct Source {
     pub rules: Rules,
     /// The accounts that the write blocks of finished cutovers keep locked on its server.
     pub own_locks: Vec<Account>,
-    /// The [`strangers`](crate::checklist::Review::strangers) of the cutover that has led to its server.
+    /// The [`strangers`](crate::checklist::Review::strangers) of the cutover that has led to its
+    /// server.
     pub strangers: Vec<String>,
     online_ddl: Option<OnlineDdl>,
 }
@@ -46,15 +47,18 @@ impl Migration {
         options: Options,
         progress: watch::Sender<String>,
     ) -> Result<Option<Self>, dm_config::Error> {
-        let Some((task, target)) = subtasks.first().map(|it| (it.id.task.clone(), it.target.clone())) else {
+        let Some((task, target)) =
+            subtasks.first().map(|it| (it.id.task.clone(), it.target.clone()))
+        else {
             return Ok(None);
         };
         let sources = subtasks.into_iter().map(Source::new).collect::<Result<_, _>>()?;
         Ok(Some(Self { task, sources, target, options, wait: Wait::new(progress) }))
     }
 
-    /// Reports what the step waits for, as a noun phrase: "the open transaction of connection 7 in db1:3306/shop". The
-    /// status shows it, and so does the message of a cutover that runs out of time. A step says it before each wait.
+    /// Reports what the step waits for, as a noun phrase: "the open transaction of connection 7 in
+    /// db1:3306/shop". The status shows it, and so does the message of a cutover that runs out of
+    /// time. A step says it before each wait.
     pub fn say(&self, waiting_for: impl Into<String>) {
         self.wait.begin(waiting_for.into(), None);
     }
@@ -66,16 +70,26 @@ impl Migration {
 
     /// The target's name in messages.
     pub fn target_side(&self) -> Side {
-        Side::of_target(self.target.address(), self.sources.iter().map(|source| (&source.config, &source.rules)))
+        Side::of_target(
+            self.target.address(),
+            self.sources.iter().map(|source| (&source.config, &source.rules)),
+        )
     }
 
     /// Whether `--skip` names this target table. An invalid pattern names none.
     pub fn skips(&self, table: &TableName) -> bool {
-        let mut patterns = self.options.skipped.iter().map(|it| Wildcard::compile(it, CaseSensitivity::Insensitive));
-        patterns.any(|pattern| pattern.is_ok_and(|it| it.matches(&format!("{}.{}", table.schema, table.table))))
+        let mut patterns = self
+            .options
+            .skipped
+            .iter()
+            .map(|it| Wildcard::compile(it, CaseSensitivity::Insensitive));
+        patterns.any(|pattern| {
+            pattern.is_ok_and(|it| it.matches(&format!("{}.{}", table.schema, table.table)))
+        })
     }
 
-    /// The dmctl command that has asked for this, with its task, for messages that advise to repeat it.
+    /// The dmctl command that has asked for this, with its task, for messages that advise to repeat
+    /// it.
     pub fn command(&self) -> String {
         rollback_plan::command(self.task.as_str(), self.options.rollback.is_some())
     }
@@ -95,7 +109,8 @@ impl Source {
     fn new(config: SubtaskConfig) -> Result<Self, dm_config::Error> {
         let patterns = &config.online_ddl;
         // The patterns were checked when the task file was read.
-        let online_ddl = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok();
+        let online_ddl =
+            OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok();
         Ok(Self {
             rules: config.rules()?,
             online_ddl: online_ddl.filter(|_| patterns.enabled),
@@ -125,12 +140,15 @@ impl Source {
 
     /// Whether the task's filters keep rows or row changes of the table from the target.
     pub(crate) fn omits_rows(&self, table: &TableName) -> bool {
-        let has_copy_condition = self.config.mode.has_dump() && self.config.dump.row_condition().is_some();
+        let has_copy_condition =
+            self.config.mode.has_dump() && self.config.dump.row_condition().is_some();
         let has_expression_filter = self.config.expression_filters.iter().any(|filter| {
-            filter.schema.eq_ignore_ascii_case(&table.schema) && filter.table.eq_ignore_ascii_case(&table.table)
+            filter.schema.eq_ignore_ascii_case(&table.schema)
+                && filter.table.eq_ignore_ascii_case(&table.table)
         });
         let event_filter = &self.rules.event_filter;
-        let omission = RowRules { table, event_filter, has_expression_filter, has_copy_condition }.omission();
+        let omission =
+            RowRules { table, event_filter, has_expression_filter, has_copy_condition }.omission();
         omission.is_some_and(|kind| kind != RowOmission::RefusedEvent)
     }
 
@@ -148,7 +166,8 @@ impl Source {
 
 impl writes::Scope for Source {
     fn has_schema(&self, schema: &str) -> bool {
-        // The reverse task creates the meta schema in the source, which is no write by the application.
+        // The reverse task creates the meta schema in the source, which is no write by the
+        // application.
         schema != self.config.meta_schema && self.rules.block_allow.allows_schema(schema)
     }
 

@@ -1,10 +1,11 @@
-//! Establishes that the target has the sources' rows: the checklist's item Data ([`check`]), and the [`Drain`] in the
-//! outage.
+//! Establishes that the target has the sources' rows: the checklist's item Data ([`check`]), and
+//! the [`Drain`] in the outage.
 //!
-//! Each source has a *validator* in its worker, which compares rows and stores its results in the target. In mode `full`
-//! it scans all tables (a *pass*), compares every changed row, and reads the target's binlog for other writers. A
-//! cutover makes it *urgent*: it then runs in that mode without a load limit, and reports promptly. This module reads
-//! those results, and no rows. An *idle* subtask is paused or finished; a worker compares it on request.
+//! Each source has a *validator* in its worker, which compares rows and stores its results in the
+//! target. In mode `full` it scans all tables (a *pass*), compares every changed row, and reads the
+//! target's binlog for other writers. A cutover makes it *urgent*: it then runs in that mode
+//! without a load limit, and reports promptly. This module reads those results, and no rows. An
+//! *idle* subtask is paused or finished; a worker compares it on request.
 
 pub(crate) mod counters;
 mod data;

@@ -1,15 +1,20 @@
-//! The rollback by comparison: makes the former source's rows equal to the target's, without a binlog of the target
-//! (ADR 111). The [`Migration`] is always that of the *cutover*, so its source is the former source.
+//! The rollback by comparison: makes the former source's rows equal to the target's, without a
+//! binlog of the target (ADR 111). The [`Migration`] is always that of the *cutover*, so its source
+//! is the former source.
 //!
 //! 1. The cutover stores a [`baseline`] of how the table definitions of its two sides differ.
-//! 2. [`Repair::plan`] evaluates the safeguards, and [`Repair::measure`] compares all rows. Neither changes anything.
-//! 3. The caller records in Raft that a repair has begun, and stops the reverse task. [`Repair::begin`] drops the former
-//!    source's triggers, and [`Repair::first_pass`] repairs while the application still writes to the target.
-//! 4. The caller blocks the target. [`Repair::finish`] compares and repairs again, and raises the counters.
+//! 2. [`Repair::plan`] evaluates the safeguards, and [`Repair::measure`] compares all rows. Neither
+//!    changes anything.
+//! 3. The caller records in Raft that a repair has begun, and stops the reverse task.
+//!    [`Repair::begin`] drops the former source's triggers, and [`Repair::first_pass`] repairs
+//!    while the application still writes to the target.
+//! 4. The caller blocks the target. [`Repair::finish`] compares and repairs again, and raises the
+//!    counters.
 //! 5. The caller creates the triggers again, and opens the former source.
 //!
-//! A [`Worker`] reads and writes the rows (ADR 76). It keeps no state, so after any failure the steps can be repeated from
-//! the second on. Whoever opens the former source after a failure calls [`revoke`] first.
+//! A [`Worker`] reads and writes the rows (ADR 76). It keeps no state, so after any failure the
+//! steps can be repeated from the second on. Whoever opens the former source after a failure calls
+//! [`revoke`] first.
 
 mod counters;
 mod definitions;
@@ -45,7 +50,10 @@ pub const BASELINE: &str = "baseline";
 /// Runs the job that compares and writes rows.
 pub trait Worker: Sync {
     /// Dropping the future ends the job. The inner error is the worker's own.
-    fn reconcile(&self, request: Request) -> impl Future<Output = Result<std::result::Result<Tally, Report>>> + Send;
+    fn reconcile(
+        &self,
+        request: Request,
+    ) -> impl Future<Output = Result<std::result::Result<Tally, Report>>> + Send;
 }
 
 /// What the cutover has recorded.
@@ -64,7 +72,8 @@ pub struct Repair {
     ends_in_2038: bool,
     /// The former source's triggers that the cutover can create again.
     triggers: Vec<Program>,
-    /// How the table definitions differed when the repair was planned, in the form of a [`baseline`].
+    /// How the table definitions differed when the repair was planned, in the form of a
+    /// [`baseline`].
     differences: BTreeSet<String>,
     strays: StrayWrites,
 }
@@ -73,16 +82,22 @@ pub struct Repair {
 #[derive(Debug, Clone, Copy)]
 pub struct Measurement {
     pub tally: Tally,
-    /// The duration of the comparison, which is about that of [`Repair::finish`] after a first pass.
+    /// The duration of the comparison, which is about that of [`Repair::finish`] after a first
+    /// pass.
     pub elapsed: Duration,
 }
 
-/// How the table definitions of the two sides differ before a cutover, and which of the `compared` tables may differ in
-/// their rows, for [`Recorded::baseline`]. Empty for a task that cannot be rolled back by comparison.
+/// How the table definitions of the two sides differ before a cutover, and which of the `compared`
+/// tables may differ in their rows, for [`Recorded::baseline`]. Empty for a task that cannot be
+/// rolled back by comparison.
 ///
 /// # Errors
 /// A server does not answer.
-pub async fn baseline(migration: &Migration, inventory: &Inventory, compared: &[ComparedTable]) -> Result<String> {
+pub async fn baseline(
+    migration: &Migration,
+    inventory: &Inventory,
+    compared: &[ComparedTable],
+) -> Result<String> {
     if ineligibility(migration, inventory).is_some() {
         return Ok(String::new());
     }
@@ -93,8 +108,9 @@ pub async fn baseline(migration: &Migration, inventory: &Inventory, compared: &[
     Ok(Vec::from_iter(lines).join("\n"))
 }
 
-/// Ends the permission of any worker to write to the former source, on which `session` is. A transaction of a worker that
-/// is under way commits before this returns, or never. It can be repeated, and needs no earlier repair.
+/// Ends the permission of any worker to write to the former source, on which `session` is. A
+/// transaction of a worker that is under way commits before this returns, or never. It can be
+/// repeated, and needs no earlier repair.
 ///
 /// # Errors
 /// The former source refuses that, or does not answer.
@@ -103,12 +119,16 @@ pub async fn revoke(migration: &Migration, session: &mut Inspector) -> Result<()
 }
 
 impl Repair {
-    /// Evaluates the safeguards. The repair may begin only if its [`findings`](Self::findings) allow that. The
-    /// operator has `consented` to these [losses](Finding::of_loss).
+    /// Evaluates the safeguards. The repair may begin only if its [`findings`](Self::findings)
+    /// allow that. The operator has `consented` to these [losses](Finding::of_loss).
     ///
     /// # Errors
     /// The task's [`ineligibility`], or a server does not answer.
-    pub async fn plan(migration: &Migration, recorded: Recorded<'_>, consented: &BTreeSet<FindingId>) -> Result<Self> {
+    pub async fn plan(
+        migration: &Migration,
+        recorded: Recorded<'_>,
+        consented: &BTreeSet<FindingId>,
+    ) -> Result<Self> {
         migration.say("the comparison of the table definitions");
         let inventory = Box::pin(Inventory::read(migration)).await?;
         Failure::unless_empty(Vec::from_iter(ineligibility(migration, &inventory)))?;
@@ -118,13 +138,21 @@ impl Repair {
 
         let source = former_source(migration);
         let tables = definitions.tables().to_vec();
-        let triggers: Vec<Program> =
-            recorded.programs.iter().filter(|program| program.role == Role::SourceTrigger).cloned().collect();
+        let triggers: Vec<Program> = recorded
+            .programs
+            .iter()
+            .filter(|program| program.role == Role::SourceTrigger)
+            .cloned()
+            .collect();
         findings.extend(readiness::of_tables(migration, &inventory, &baseline, consented));
         findings.extend(Box::pin(readiness::of_server(source, &tables, &triggers)).await?);
 
-        migration.say(format!("the binlog of {}, in which DM looks for writes since the cutover", source.side()));
-        let mut strays = StrayWrites::since(source, recorded.point, without_transactions(&inventory));
+        migration.say(format!(
+            "the binlog of {}, in which DM looks for writes since the cutover",
+            source.side()
+        ));
+        let mut strays =
+            StrayWrites::since(source, recorded.point, without_transactions(&inventory));
         let written = Box::pin(stray_writes(source, &mut strays)).await?;
         findings.extend(written.iter().map(|problem| Finding::of_loss(problem, consented)));
         let differences = definitions.differences();
@@ -137,18 +165,24 @@ impl Repair {
         &self.findings
     }
 
-    /// Compares all rows, and changes nothing. Rows that the application is changing count as different.
+    /// Compares all rows, and changes nothing. Rows that the application is changing count as
+    /// different.
     ///
     /// # Errors
     /// No worker answers, or it cannot read a table.
-    pub async fn measure(&self, migration: &Migration, worker: &impl Worker) -> Result<Measurement> {
+    pub async fn measure(
+        &self,
+        migration: &Migration,
+        worker: &impl Worker,
+    ) -> Result<Measurement> {
         let began = Instant::now();
         let tally = self.run(migration, worker, Mode::Compare).await?;
         Ok(Measurement { tally, elapsed: began.elapsed() })
     }
 
-    /// Lets DM write to the former source, on which `session` is, while `block` keeps the application out, and drops
-    /// the triggers there. The connections that proxies have `held` stay open. It can be repeated.
+    /// Lets DM write to the former source, on which `session` is, while `block` keeps the
+    /// application out, and drops the triggers there. The connections that proxies have `held` stay
+    /// open. It can be repeated.
     ///
     /// # Errors
     /// The former source refuses a change, or does not answer.
@@ -162,13 +196,17 @@ impl Repair {
         Box::pin(write_block::admit_reverse(session, block, held)).await?;
         repair_fence::create(session, &former_source(migration).config).await?;
         for trigger in &self.triggers {
-            migration.say_held_up(format!("the metadata lock to remove {}", trigger.title), Blockers::Sources);
+            migration.say_held_up(
+                format!("the metadata lock to remove {}", trigger.title),
+                Blockers::Sources,
+            );
             checklist::remove(session, trigger).await?;
         }
         Ok(())
     }
 
-    /// Repairs the former source while the application writes to the target, so that little is left for the outage.
+    /// Repairs the former source while the application writes to the target, so that little is left
+    /// for the outage.
     ///
     /// # Errors
     /// As [`finish`](Self::finish), except that rows may remain different.
@@ -179,19 +217,21 @@ impl Repair {
         worker: &impl Worker,
     ) -> Result<Tally> {
         let tally = Box::pin(self.write(migration, session, worker, Mode::FirstPass)).await?;
-        // The outage then neither alters tables whose counters stand still, nor reads the binlog of this pass.
+        // The outage then neither alters tables whose counters stand still, nor reads the binlog of
+        // this pass.
         let inventory = Box::pin(Inventory::read(migration)).await?;
         Box::pin(counters::raise(migration, &inventory, session)).await?;
         self.require_no_stray_write(migration).await?;
         Ok(tally)
     }
 
-    /// Succeeds only if the former source has exactly the target's rows, and gives out no ID that the target has used.
-    /// Nobody may write to the target meanwhile. No worker can write to the former source afterwards.
+    /// Succeeds only if the former source has exactly the target's rows, and gives out no ID that
+    /// the target has used. Nobody may write to the target meanwhile. No worker can write to the
+    /// former source afterwards.
     ///
     /// # Errors
-    /// A row cannot be repaired, a table definition has changed since the plan, somebody else has written to the former
-    /// source, or a server or the worker does not answer.
+    /// A row cannot be repaired, a table definition has changed since the plan, somebody else has
+    /// written to the former source, or a server or the worker does not answer.
     pub async fn finish(
         &mut self,
         migration: &Migration,
@@ -203,7 +243,8 @@ impl Repair {
         let unchanged = async {
             let inventory = Box::pin(Inventory::read(migration)).await?;
             let definitions = Box::pin(Definitions::compare(migration, &inventory)).await?;
-            if definitions.tables() != tables || !definitions.differences().is_subset(&differences) {
+            if definitions.tables() != tables || !definitions.differences().is_subset(&differences)
+            {
                 return Err(Failure::from(RepairProblem::Changed));
             }
             Ok(inventory)
@@ -215,7 +256,8 @@ impl Repair {
         Ok(tally)
     }
 
-    /// Runs a job that writes. Each has a token of its own, so an abandoned job cannot disturb a later one.
+    /// Runs a job that writes. Each has a token of its own, so an abandoned job cannot disturb a
+    /// later one.
     async fn write(
         &mut self,
         migration: &Migration,
@@ -232,7 +274,8 @@ impl Repair {
     }
 
     async fn run(&self, migration: &Migration, worker: &impl Worker, mode: Mode) -> Result<Tally> {
-        migration.say(format!("the comparison of {} by a worker", plural(self.tables.len(), "table")));
+        migration
+            .say(format!("the comparison of {} by a worker", plural(self.tables.len(), "table")));
         let request = Request {
             source_address: former_source(migration).config.from.address(),
             tables: self.tables.clone(),
@@ -245,7 +288,9 @@ impl Repair {
     /// The operator has consented only to the writes that the plan has reported.
     async fn require_no_stray_write(&mut self, migration: &Migration) -> Result<()> {
         let found = Box::pin(stray_writes(former_source(migration), &mut self.strays)).await?;
-        Failure::unless_empty(found.iter().map(|problem| Finding::new(Severity::Fatal, problem)).collect())
+        Failure::unless_empty(
+            found.iter().map(|problem| Finding::new(Severity::Fatal, problem)).collect(),
+        )
     }
 }
 
@@ -259,17 +304,24 @@ async fn stray_writes(source: &Source, strays: &mut StrayWrites) -> Result<Vec<R
     let server = source.side();
     let since = strays.position().clone();
     let Strays { last, has_gap } = strays.look(source).await?;
-    let gone = has_gap.then(|| RepairProblem::BinlogGone { server: source.side(), since: since.clone() });
-    let written =
-        last.map(|write| RepairProblem::Written { server, since, what: write.what, position: write.position });
+    let gone =
+        has_gap.then(|| RepairProblem::BinlogGone { server: source.side(), since: since.clone() });
+    let written = last.map(|write| RepairProblem::Written {
+        server,
+        since,
+        what: write.what,
+        position: write.position,
+    });
     Ok(written.into_iter().chain(gone).collect())
 }
 
-/// The former source's tables and sequences whose changes are logged apart from the transaction that makes them.
+/// The former source's tables and sequences whose changes are logged apart from the transaction
+/// that makes them.
 fn without_transactions(inventory: &Inventory) -> BTreeSet<TableName> {
     let shards = inventory.tables.values().flat_map(|table| &table.shards);
     let tables = shards.filter(|shard| {
-        definitions::parse(&shard.create_sql).is_some_and(|def| engine_without_transactions(&def).is_some())
+        definitions::parse(&shard.create_sql)
+            .is_some_and(|def| engine_without_transactions(&def).is_some())
     });
     let sequences = inventory.sequences.iter().map(|sequence| sequence.name.clone());
     tables.map(|shard| shard.name.clone()).chain(sequences).collect()

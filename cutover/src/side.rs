@@ -1,5 +1,5 @@
-//! The name of a side in all messages of a cutover. The IDs of sources mean nothing to the application's owner, and
-//! "source" and "target" swap in a rollback.
+//! The name of a side in all messages of a cutover. The IDs of sources mean nothing to the
+//! application's owner, and "source" and "target" swap in a rollback.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -8,10 +8,11 @@ use dm_config::{SubtaskConfig, subtask::Rules};
 /// A longer list is cut, because the name is repeated in many messages.
 const MAX_DATABASES: usize = 3;
 
-/// A server with the task's databases in it, written as in the URLs of `dmctl migrate`: `db1:3306/shop`.
+/// A server with the task's databases in it, written as in the URLs of `dmctl migrate`:
+/// `db1:3306/shop`.
 ///
-/// It follows from the task file alone, so it is the same whether or not the server answers. A task that names no
-/// database, or uses regular expressions, has only the address.
+/// It follows from the task file alone, so it is the same whether or not the server answers. A task
+/// that names no database, or uses regular expressions, has only the address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Side {
     address: String,
@@ -34,7 +35,11 @@ impl Side {
             if config.is_sharded() && !config.routes.is_empty() {
                 routed.extend(of_routes);
             } else {
-                routed.extend(databases(config).iter().filter_map(|name| rules.router.route_schema(name).ok()));
+                routed.extend(
+                    databases(config)
+                        .iter()
+                        .filter_map(|name| rules.router.route_schema(name).ok()),
+                );
             }
         }
         Self { address, databases: routed }
@@ -49,10 +54,14 @@ impl Side {
 
 impl fmt::Display for Side {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut names: Vec<&str> = self.databases.iter().take(MAX_DATABASES).map(String::as_str).collect();
+        let mut names: Vec<&str> =
+            self.databases.iter().take(MAX_DATABASES).map(String::as_str).collect();
         names.extend((self.databases.len() > MAX_DATABASES).then_some("..."));
-        let text =
-            if names.is_empty() { self.address.clone() } else { format!("{}/{}", self.address, names.join(",")) };
+        let text = if names.is_empty() {
+            self.address.clone()
+        } else {
+            format!("{}/{}", self.address, names.join(","))
+        };
         f.write_str(&text.replace(char::is_control, " "))
     }
 }
@@ -76,9 +85,11 @@ mod tests {
 
     #[test]
     fn a_side_is_its_address_and_its_first_databases() {
-        for (databases, expected) in
-            [(&[][..], "db1:3306"), (&["shop"], "db1:3306/shop"), (&["d", "c", "b", "a\n"], "db1:3306/a ,b,c,...")]
-        {
+        for (databases, expected) in [
+            (&[][..], "db1:3306"),
+            (&["shop"], "db1:3306/shop"),
+            (&["d", "c", "b", "a\n"], "db1:3306/a ,b,c,..."),
+        ] {
             let databases = databases.iter().map(|name| (*name).to_owned()).collect();
             assert_eq!(Side { address: "db1:3306".to_owned(), databases }.to_string(), expected);
         }

@@ -1,4 +1,5 @@
-//! What a step waits for, as the status shows it: the step's own words, and the transactions that hold it up.
+//! What a step waits for, as the status shows it: the step's own words, and the transactions that
+//! hold it up.
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -6,7 +7,8 @@ use tokio::sync::watch;
 /// The transactions that can hold up a wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blockers {
-    /// Those with uncommitted changes in a source. Validation does not compare a row while one has changed it again.
+    /// Those with uncommitted changes in a source. Validation does not compare a row while one has
+    /// changed it again.
     SourceWriters,
     /// Any in a source: even one that has only read holds metadata locks.
     Sources,

@@ -29,7 +29,9 @@ pub async fn wait_flow(env: &Environment, calm: Duration) -> Result<()> {
     let mut conn = shop::connect(env.target().root_opts()).await?;
     let mut before = Vec::new();
     for shop in &SHOPS {
-        before.push(read(&mut conn, shop.source_id).await?.map_or(0, |appliers| appliers.low_watermark));
+        before.push(
+            read(&mut conn, shop.source_id).await?.map_or(0, |appliers| appliers.low_watermark),
+        );
     }
     let begun = std::time::Instant::now();
     let conn = tokio::sync::Mutex::new(conn);
@@ -37,7 +39,9 @@ pub async fn wait_flow(env: &Environment, calm: Duration) -> Result<()> {
         let mut conn = conn.lock().await;
         let mut flows = begun.elapsed() >= calm;
         for (shop, before) in SHOPS.iter().zip(&before) {
-            flows &= read(&mut conn, shop.source_id).await?.is_some_and(|appliers| appliers.low_watermark > *before);
+            flows &= read(&mut conn, shop.source_id)
+                .await?
+                .is_some_and(|appliers| appliers.low_watermark > *before);
         }
         Ok(flows.then_some(()))
     })
@@ -55,7 +59,10 @@ pub async fn wait_low(env: &Environment, ends: &Ends, limit: Duration) -> Result
         for (source, (file, offset)) in ends {
             let appliers = read(&mut conn, source).await?.context("find progress rows")?;
             let low = (appliers.low_watermark_file.as_str(), appliers.low_watermark_offset);
-            anyhow::ensure!(low >= (file.as_str(), *offset), "{source} is at {low:?} of {file} {offset}");
+            anyhow::ensure!(
+                low >= (file.as_str(), *offset),
+                "{source} is at {low:?} of {file} {offset}"
+            );
         }
         Ok(Some(()))
     })

@@ -1,7 +1,9 @@
-//! The demo's output: numbered steps, their results, and a status that says what is going on in between.
+//! The demo's output: numbered steps, their results, and a status that says what is going on in
+//! between.
 //!
-//! On a terminal the status is a spinner; elsewhere it is printed after `MAX_SILENCE`. Either way a dedicated thread
-//! shows it, so neither a slow step nor a blocked async runtime can silence the demo.
+//! On a terminal the status is a spinner; elsewhere it is printed after `MAX_SILENCE`. Either way a
+//! dedicated thread shows it, so neither a slow step nor a blocked async runtime can silence the
+//! demo.
 
 use std::{
     io::{self, Write},
@@ -12,7 +14,8 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// The longest pause between two lines in a pipe. It leaves a loaded machine a margin to the promised 5 s.
+/// The longest pause between two lines in a pipe. It leaves a loaded machine a margin to the
+/// promised 5 s.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(120);
 
@@ -74,7 +77,9 @@ impl Drop for Console {
 
 fn print(messages: &Receiver<Message>, mut out: impl Write, spinner: &ProgressBar) {
     let begun = Instant::now();
-    let stamped = |text: &str| format!("{:>4}s  {}", begun.elapsed().as_secs(), text.replace('\n', "\n       "));
+    let stamped = |text: &str| {
+        format!("{:>4}s  {}", begun.elapsed().as_secs(), text.replace('\n', "\n       "))
+    };
     let mut printed_at = begun;
     let mut n_steps = 0;
     loop {
@@ -90,11 +95,15 @@ fn print(messages: &Receiver<Message>, mut out: impl Write, spinner: &ProgressBa
                 None
             }
             Err(RecvTimeoutError::Timeout) => None,
-            Ok(Message::Close) | Err(RecvTimeoutError::Disconnected) => return spinner.finish_and_clear(),
+            Ok(Message::Close) | Err(RecvTimeoutError::Disconnected) => {
+                return spinner.finish_and_clear();
+            }
         };
         spinner.tick();
         let is_silent = spinner.is_hidden() && printed_at.elapsed() >= MAX_SILENCE;
-        if let Some(text) = text.or_else(|| is_silent.then(|| stamped(&format!("... {}", spinner.message())))) {
+        if let Some(text) =
+            text.or_else(|| is_silent.then(|| stamped(&format!("... {}", spinner.message()))))
+        {
             // A closed pipe must not keep the demo from cleaning up.
             let _closed = spinner.suspend(|| writeln!(out, "{text}"));
             printed_at = Instant::now();
@@ -117,6 +126,11 @@ mod tests {
         reader.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         let console = Console::start_on(writer, ProgressBar::hidden());
         console.status("comparing");
-        assert!(BufReader::new(reader).lines().take(5).any(|line| line.unwrap().ends_with("... comparing")));
+        assert!(
+            BufReader::new(reader)
+                .lines()
+                .take(5)
+                .any(|line| line.unwrap().ends_with("... comparing"))
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! The last step: a cutover through dm-proxy under writes. It moves [`tickets`], because the proxy does not rewrite
-//! statements, which the merged shards would need.
+//! The last step: a cutover through dm-proxy under writes. It moves [`tickets`], because the proxy
+//! does not rewrite statements, which the merged shards would need.
 
 mod tidb;
 
@@ -38,7 +38,10 @@ pub(crate) async fn run(env: &mut Environment, console: &Console) -> Result<Expe
     ));
     console.status("dmctl cutover checks both servers, and moves the connections");
     dmctl(env, &[&["cutover", TASK][..], &LIMITS].concat()).await?;
-    console.line("`dmctl cutover tickets` has locked the application out of the source, and moved its connections.");
+    console.line(
+        "`dmctl cutover tickets` has locked the application out of the source, \
+         and moved its connections.",
+    );
     console.status("looking for every sold ticket in the target");
     application.finish(env.target()).await
 }
@@ -55,7 +58,10 @@ async fn wait_until_synced(env: &Environment) -> Result<()> {
     let dmctl = env.dmctl()?;
     wait::until("the second task to replicate", LIMIT, || async {
         let status = dmctl.status(TASK).await?;
-        ensure!(status.subtasks().any(|subtask| subtask.sync().is_some_and(|sync| sync.synced)), "{status:?}");
+        ensure!(
+            status.subtasks().any(|subtask| subtask.sync().is_some_and(|sync| sync.synced)),
+            "{status:?}"
+        );
         Ok(Some(()))
     })
     .await
@@ -70,6 +76,10 @@ async fn dmctl(env: &mut Environment, words: &[&str]) -> Result<()> {
     let command = words.join(" ");
     let output = timeout(LIMIT, ended).await.with_context(|| format!("wait for `{command}`"))??;
     let printed = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "`{command}` has failed:\n{}", String::from_utf8_lossy(&printed));
+    ensure!(
+        output.status.success(),
+        "`{command}` has failed:\n{}",
+        String::from_utf8_lossy(&printed)
+    );
     Ok(())
 }

@@ -1,7 +1,8 @@
-//! The servers and processes of the demo: two sources, a target, a cluster, and the folder with configs and logs.
+//! The servers and processes of the demo: two sources, a target, a cluster, and the folder with
+//! configs and logs.
 //!
-//! Dropping it ends every process by its id and removes its folders, unless [`Environment::keep`] was called.
-//! Everything listens on free ports of 127.0.0.1.
+//! Dropping it ends every process by its id and removes its folders, unless [`Environment::keep`]
+//! was called. Everything listens on free ports of 127.0.0.1.
 
 use std::{
     fs,
@@ -55,7 +56,8 @@ impl Environment {
     /// # Errors
     /// A server does not start.
     pub async fn start(target: Version) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("dm-demo-").tempdir().context("make a folder")?;
+        let folder =
+            tempfile::Builder::new().prefix("dm-demo-").tempdir().context("make a folder")?;
         let start = |server_id: u32, pool: &str| {
             let options = ServerOptions::default()
                 .with_server_id(server_id)
@@ -71,7 +73,8 @@ impl Environment {
                 start(13, "512M").await
             }
         };
-        let (first, second, target) = tokio::try_join!(start(11, "256M"), start(12, "256M"), target)?;
+        let (first, second, target) =
+            tokio::try_join!(start(11, "256M"), start(12, "256M"), target)?;
         Ok(Self {
             folder: Some(folder),
             sources: vec![first, second],
@@ -137,7 +140,8 @@ impl Environment {
         let dmctl = self.dmctl()?;
         for shop in &SHOPS {
             let text = SOURCE_YAML.replace("${SOURCE_ID}", shop.source_id);
-            let file = self.write_config(&format!("{}.yaml", shop.source_id), &text, self.source(shop)?)?;
+            let file =
+                self.write_config(&format!("{}.yaml", shop.source_id), &text, self.source(shop)?)?;
             dmctl.ok(&["operate-source", "create", &file]).await.context("add a source")?;
         }
         let file = self.write_config("task.yaml", TASK_YAML, self.target())?;
@@ -156,7 +160,11 @@ impl Environment {
     /// The cluster has not been started.
     pub fn console_urls(&mut self) -> Result<String> {
         let addrs = self.cluster()?.master_addrs();
-        Ok(addrs.iter().map(|addr| format!("  http://{addr}/dashboard/")).collect::<Vec<_>>().join("\n"))
+        Ok(addrs
+            .iter()
+            .map(|addr| format!("  http://{addr}/dashboard/"))
+            .collect::<Vec<_>>()
+            .join("\n"))
     }
 
     pub(crate) fn write_config(&self, name: &str, text: &str, server: &Server) -> Result<String> {
@@ -173,7 +181,10 @@ impl Environment {
         let mut sources = Vec::new();
         for shop in &SHOPS {
             let server = self.source(shop)?;
-            sources.push((filled(&SOURCE_YAML.replace("${SOURCE_ID}", shop.source_id), server), server));
+            sources.push((
+                filled(&SOURCE_YAML.replace("${SOURCE_ID}", shop.source_id), server),
+                server,
+            ));
         }
         let task = filled(TASK_YAML, self.target());
         let sources = sources.iter().map(|(text, server)| (text.as_str(), *server));
@@ -196,7 +207,9 @@ impl Environment {
     /// Nobody does.
     pub async fn worker_of(&self, source: &str) -> Result<String> {
         let subtasks = self.subtasks().await?;
-        let found = subtasks.into_iter().find(|subtask| subtask.source == source && !subtask.worker.is_empty());
+        let found = subtasks
+            .into_iter()
+            .find(|subtask| subtask.source == source && !subtask.worker.is_empty());
         Ok(found.with_context(|| format!("find who carries {source}"))?.worker)
     }
 
@@ -204,11 +217,18 @@ impl Environment {
     pub async fn with_complaints(&self, error: anyhow::Error) -> anyhow::Error {
         let states = match self.subtasks().await {
             Ok(states) => states,
-            Err(no_answer) => return error.context(format!("query-status does not answer: {no_answer:#}")),
+            Err(no_answer) => {
+                return error.context(format!("query-status does not answer: {no_answer:#}"));
+            }
         };
         let stopped = states.iter().filter(|state| state.stage != Stage::Running);
         stopped.fold(error, |error, state| {
-            error.context(format!("the subtask of {} is {}: {}", state.source, state.stage.as_str_name(), state.error))
+            error.context(format!(
+                "the subtask of {} is {}: {}",
+                state.source,
+                state.stage.as_str_name(),
+                state.error
+            ))
         })
     }
 
@@ -230,9 +250,12 @@ impl Environment {
     /// A log cannot be copied.
     pub fn keep_folder(mut self) -> Result<PathBuf> {
         let folder = self.folder().to_owned();
-        for (name, server) in self.servers().into_iter().filter(|(_, server)| server.pid().is_some()) {
+        for (name, server) in
+            self.servers().into_iter().filter(|(_, server)| server.pid().is_some())
+        {
             let log = folder.join(format!("{name}.error.log"));
-            fs::copy(server.dir().join("error.log"), log).with_context(|| format!("keep the log of {name}"))?;
+            fs::copy(server.dir().join("error.log"), log)
+                .with_context(|| format!("keep the log of {name}"))?;
         }
         if let Some(folder) = self.folder.take() {
             let _kept = folder.keep();
@@ -241,7 +264,10 @@ impl Environment {
     }
 
     fn servers(&self) -> Vec<(String, &Server)> {
-        let sources = SHOPS.iter().zip(&self.sources).map(|(shop, server)| (shop.source_id.to_owned(), server));
+        let sources = SHOPS
+            .iter()
+            .zip(&self.sources)
+            .map(|(shop, server)| (shop.source_id.to_owned(), server));
         sources.chain(self.target.iter().map(|server| ("target".to_owned(), server))).collect()
     }
 
@@ -255,15 +281,24 @@ impl Environment {
         let mut pids = Vec::new();
         let mut folders = vec![folder.display().to_string()];
         let cluster = self.cluster.as_mut().context("find the cluster")?;
-        let dmctl =
-            format!("{} --master-addr={}", process::binary("dmctl")?.display(), cluster.master_addrs().join(","));
+        let dmctl = format!(
+            "{} --master-addr={}",
+            process::binary("dmctl")?.display(),
+            cluster.master_addrs().join(",")
+        );
         for name in cluster.master_names().into_iter().chain(cluster.worker_names()) {
             pids.push(cluster.process(&name)?.pid().to_string());
         }
-        text.push_str(&format!("The cluster keeps running; its files are in {}\n\nTry:\n", folder.display()));
-        for command in
-            ["list-member", &format!("query-status {TASK}"), "transfer-leader master1", "operate-source show"]
-        {
+        text.push_str(&format!(
+            "The cluster keeps running; its files are in {}\n\nTry:\n",
+            folder.display()
+        ));
+        for command in [
+            "list-member",
+            &format!("query-status {TASK}"),
+            "transfer-leader master1",
+            "operate-source show",
+        ] {
             text.push_str(&format!("  {dmctl} {command}\n"));
         }
         text.push_str(&format!("\nOpen the web console:\n{}\n", self.console_urls()?));
@@ -271,7 +306,10 @@ impl Environment {
         let client = dm_tests::tool::find("mariadb")?;
         text.push_str("\nChange a row in a source, and find it in the target:\n");
         for (name, server) in self.servers() {
-            text.push_str(&format!("  {client} -h127.0.0.1 -P{} -uroot    # {name}\n", server.port()));
+            text.push_str(&format!(
+                "  {client} -h127.0.0.1 -P{} -uroot    # {name}\n",
+                server.port()
+            ));
             pids.extend(server.pid().map(|pid| pid.to_string()));
             folders.push(server.dir().display().to_string());
         }
@@ -310,7 +348,9 @@ fn subtask(answer: &QueryStatusResponse) -> Subtask {
     let errors = status.result.iter().chain(&source.result).flat_map(|result| &result.errors);
     let error = errors.map(|error| format!("{error:?}")).collect::<String>();
     let (n_loaded, n_to_load) = match &status.status {
-        Some(Status::Load(load)) => (load.finished_rows.unsigned_abs(), load.estimate_total_rows.unsigned_abs()),
+        Some(Status::Load(load)) => {
+            (load.finished_rows.unsigned_abs(), load.estimate_total_rows.unsigned_abs())
+        }
         _ => (0, 0),
     };
     Subtask {
@@ -347,8 +387,12 @@ mod tests {
     #[test]
     fn every_blank_of_the_templates_is_filled() {
         for text in [SOURCE_YAML.replace("${SOURCE_ID}", "source-1"), TASK_YAML.to_owned()] {
-            let filled = text.replace("${PORT}", "3306").replace("${USER}", "dm").replace("${PASSWORD}", "dm");
-            let blanks = filled.lines().filter(|line| !line.starts_with('#') && line.contains("${"));
+            let filled = text
+                .replace("${PORT}", "3306")
+                .replace("${USER}", "dm")
+                .replace("${PASSWORD}", "dm");
+            let blanks =
+                filled.lines().filter(|line| !line.starts_with('#') && line.contains("${"));
             assert_eq!(blanks.count(), 0);
         }
         assert!(TASK_YAML.contains(&format!("name: \"{TASK}\"")));

@@ -16,7 +16,8 @@ use dm_tests::{
 use super::{appliers, console::Console, environment::Environment, shop};
 
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
-/// The masters have recovered after this many acknowledged writes, which is more than can be in flight.
+/// The masters have recovered after this many acknowledged writes, which is more than can be in
+/// flight.
 const N_CALM_ACKS: usize = 60;
 
 /// How long the two crashes were felt.
@@ -35,7 +36,8 @@ pub struct Outages {
 pub async fn transfer_leader(env: &mut Environment, console: &Console) -> Result<()> {
     console.status("handing the leadership to another master");
     let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
-    let others: Vec<String> = env.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
+    let others: Vec<String> =
+        env.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
     let dmctl = env.dmctl()?;
     let prober = start_prober(env).await?;
     // A master whose log is slightly behind is refused, so both are tried in turn.
@@ -48,7 +50,9 @@ pub async fn transfer_leader(env: &mut Environment, console: &Console) -> Result
     })
     .await?;
     let seconds = outage(prober, begun).await?.as_secs_f64();
-    console.line(format!("{leader} handed the leadership to {next} in {seconds:.2} s, as it would for maintenance."));
+    console.line(format!(
+        "{leader} handed the leadership to {next} in {seconds:.2} s, as it would for maintenance."
+    ));
     Ok(())
 }
 
@@ -80,7 +84,11 @@ pub async fn kill_leader(env: &mut Environment, console: &Console) -> Result<Dur
 ///
 /// # Errors
 /// No other worker resumes replication in time.
-pub async fn kill_worker(env: &mut Environment, source: &str, console: &Console) -> Result<Duration> {
+pub async fn kill_worker(
+    env: &mut Environment,
+    source: &str,
+    console: &Console,
+) -> Result<Duration> {
     console.status("killing a worker and watching the cluster recover");
     let worker = env.worker_of(source).await?;
     let mut conn = shop::connect(env.target().root_opts()).await?;
@@ -91,10 +99,15 @@ pub async fn kill_worker(env: &mut Environment, source: &str, console: &Console)
     let mut n_at_takeover = None;
     let outage = loop {
         let now = appliers::read(&mut conn, source).await?.context("find progress rows")?;
-        if now.epoch > before.epoch && now.n_transactions > *n_at_takeover.get_or_insert(now.n_transactions) {
+        if now.epoch > before.epoch
+            && now.n_transactions > *n_at_takeover.get_or_insert(now.n_transactions)
+        {
             break begun.elapsed();
         }
-        ensure!(begun.elapsed() < RECOVERY_LIMIT, "no worker took over {source} within {RECOVERY_LIMIT:?}: {now:?}");
+        ensure!(
+            begun.elapsed() < RECOVERY_LIMIT,
+            "no worker took over {source} within {RECOVERY_LIMIT:?}: {now:?}"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     conn.disconnect().await?;

@@ -1,9 +1,10 @@
-//! The demo: three masters and two workers merge sharded MariaDB tables while an application writes to them. Three DDLs
-//! are rolled over the shards, the leader and a worker are killed, and every row is compared. At the end, a cutover moves
-//! a second application through dm-proxy while it writes.
+//! The demo: three masters and two workers merge sharded MariaDB tables while an application writes
+//! to them. Three DDLs are rolled over the shards, the leader and a worker are killed, and every
+//! row is compared. At the end, a cutover moves a second application through dm-proxy while it
+//! writes.
 //!
-//! This file is the script; its output is for people who have never seen DM. If a step does not finish in time, the
-//! demo fails and keeps its logs.
+//! This file is the script; its output is for people who have never seen DM. If a step does not
+//! finish in time, the demo fails and keeps its logs.
 
 pub mod appliers;
 pub mod console;
@@ -66,10 +67,12 @@ const CALM: Duration = Duration::from_millis(1500);
 /// Runs the demo on the servers of `env`, and leaves them and the cluster running.
 ///
 /// # Errors
-/// A step does not finish in time, or a process cannot be started. Rows that differ are part of the report.
+/// A step does not finish in time, or a process cannot be started. Rows that differ are part of the
+/// report.
 pub async fn run(env: &mut Environment, options: &Options, console: &Console) -> Result<Report> {
     set_up(env, options, console).await?;
-    let prometheus = if options.is_monitored { Some(Prometheus::start(env.cluster()?).await?) } else { None };
+    let prometheus =
+        if options.is_monitored { Some(Prometheus::start(env.cluster()?).await?) } else { None };
     let (written, outages) = match migrate(env, options, console).await {
         Ok(done) => done,
         Err(error) => return Err(env.with_complaints(error).await),
@@ -102,17 +105,28 @@ async fn set_up(env: &mut Environment, options: &Options, console: &Console) -> 
     console.status("starting the DM cluster");
     env.start_cluster().await?;
     let leader = env.cluster()?.wait_leader(Duration::from_secs(30)).await?;
-    console.line(format!("DM is up: 2 workers move the data, 3 masters coordinate them, and {leader} is the leader."));
-    console.line(format!("Watch it in a browser. Every master serves the console:\n{}", env.console_urls()?));
+    console.line(format!(
+        "DM is up: 2 workers move the data, 3 masters coordinate them, and {leader} is the leader."
+    ));
+    console.line(format!(
+        "Watch it in a browser. Every master serves the console:\n{}",
+        env.console_urls()?
+    ));
     Ok(())
 }
 
 /// Runs from the application's first write until its last one is in the target.
-async fn migrate(env: &mut Environment, options: &Options, console: &Console) -> Result<(Counts, Outages)> {
+async fn migrate(
+    env: &mut Environment,
+    options: &Options,
+    console: &Console,
+) -> Result<(Counts, Outages)> {
     let mut writers = Vec::new();
     for (shop, seed) in shop::SHOPS.iter().zip(options.seed..) {
         let opts = env.source(shop)?.root_opts();
-        writers.push(Writer::start(opts, shop, options.n_shard_rows, options.tx_per_second, seed).await?);
+        writers.push(
+            Writer::start(opts, shop, options.n_shard_rows, options.tx_per_second, seed).await?,
+        );
     }
     console.line("From now on, an application inserts, updates and deletes rows in the sources.");
     let outages = async {
@@ -147,7 +161,11 @@ async fn copy_shards(env: &mut Environment, console: &Console) -> Result<()> {
     Ok(())
 }
 
-async fn alter_and_crash(env: &mut Environment, writers: &[Writer], console: &Console) -> Result<Outages> {
+async fn alter_and_crash(
+    env: &mut Environment,
+    writers: &[Writer],
+    console: &Console,
+) -> Result<Outages> {
     console.step("Add a column, one shard after another");
     Rollout::begin(Alter::AddPriority, env, writers, console).await?.finish(env).await?;
 

@@ -1,4 +1,5 @@
-//! `dm-demo`: see `dm_demo`. Exits with 0 only if sources and target are equal, and the cutover causes no error.
+//! `dm-demo`: see `dm_demo`. Exits with 0 only if sources and target are equal, and the cutover
+//! causes no error.
 
 use std::{process::ExitCode, time::Instant};
 
@@ -8,8 +9,9 @@ use dm_demo::{Options, console::Console, environment::Environment, report::Repor
 use dm_tests::{Version, server::tidb};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Merges two sharded MariaDB sources into one target with a cluster of three masters and two workers, while writers
-/// write and faults happen, and compares every row. Then moves a second application through dm-proxy.
+/// Merges two sharded MariaDB sources into one target with a cluster of three masters and two
+/// workers, while writers write and faults happen, and compares every row. Then moves a second
+/// application through dm-proxy.
 #[derive(Debug, Parser)]
 #[command(name = "dm-demo", args_override_self = true)]
 struct Flags {
@@ -18,7 +20,8 @@ struct Flags {
     keep: bool,
     #[command(flatten)]
     options: Options,
-    /// the target; for tidb, TIDB_SERVER names a tidb-server program or TIDB_ADDR an empty, running TiDB
+    /// the target; for tidb, TIDB_SERVER names a tidb-server program or TIDB_ADDR an empty, running
+    /// TiDB
     #[arg(long, value_enum, default_value_t = Target::Mariadb)]
     target: Target,
 }
@@ -52,17 +55,26 @@ fn main() -> ExitCode {
 }
 
 async fn demo(flags: &Flags) -> Result<bool> {
-    let is_external = matches!((flags.target, tidb::origin()), (Target::Tidb, Some(tidb::Origin::Address(_))));
+    let is_external =
+        matches!((flags.target, tidb::origin()), (Target::Tidb, Some(tidb::Origin::Address(_))));
     if flags.keep && is_external {
         bail!("--keep needs TIDB_SERVER: the workers reach TIDB_ADDR through this process");
     }
     if flags.options.wants_proof && matches!(flags.target, Target::Tidb) {
         bail!("--proof reads the target's binlog, and TiDB writes none");
     }
-    println!("This demo migrates a live, sharded database, crashes DM twice on the way, and checks the result.");
-    println!("Then it moves a running application to the new server, and counts the errors that it gets.");
+    println!(
+        "This demo migrates a live, sharded database, crashes DM twice on the way, \
+         and checks the result."
+    );
+    println!(
+        "Then it moves a running application to the new server, and counts the errors that it gets."
+    );
     if cfg!(debug_assertions) {
-        println!("Its programs are unoptimised, to keep the build short. `make bench` measures the real speed.");
+        println!(
+            "Its programs are unoptimised, to keep the build short. \
+             `make bench` measures the real speed."
+        );
     }
     let begun = Instant::now();
     let console = Console::start();
@@ -86,17 +98,23 @@ async fn demo(flags: &Flags) -> Result<bool> {
             console.status("cleaning up");
             let remains = clean_up(env, &report, flags)?;
             drop(console);
-            println!("\nFinished in {} s. {}\n\n{report}", begun.elapsed().as_secs(), remains.trim_end());
+            println!(
+                "\nFinished in {} s. {}\n\n{report}",
+                begun.elapsed().as_secs(),
+                remains.trim_end()
+            );
             Ok(report.is_success())
         }
         Err(error) => {
             let folder = env.keep_folder()?;
-            Err(error.context(format!("the demo failed; logs and configs are in {}", folder.display())))
+            Err(error
+                .context(format!("the demo failed; logs and configs are in {}", folder.display())))
         }
     }
 }
 
-/// Stops the processes unless they are to be kept. Returns what the user should know about the remains.
+/// Stops the processes unless they are to be kept. Returns what the user should know about the
+/// remains.
 fn clean_up(env: Environment, report: &Report, flags: &Flags) -> Result<String> {
     if flags.keep {
         env.keep()

@@ -1,4 +1,5 @@
-//! The last rows that the demo writes. When the target has them, replication has reached the end of each source.
+//! The last rows that the demo writes. When the target has them, replication has reached the end of
+//! each source.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,19 +32,27 @@ pub async fn write(env: &Environment) -> Result<Ends> {
         for shard in shop.shards {
             let id = shard * SHARD_STRIDE + MARKER_ID;
             conn.query_drop(format!(
-                "INSERT INTO {} (id, customer, amount, state, placed_at, token) VALUES ({id}, 'the end', 0, 'new', NOW(6), '')",
+                "INSERT INTO {} (id, customer, amount, state, placed_at, token) \
+                 VALUES ({id}, 'the end', 0, 'new', NOW(6), '')",
                 shop.orders(shard)
             ))
             .await?;
         }
         if shop.has_events {
-            let sql = format!("INSERT INTO {}.events VALUES ({MARKER_KIND}, 'the end', NOW(6), NULL)", shop.schema);
+            let sql = format!(
+                "INSERT INTO {}.events VALUES ({MARKER_KIND}, 'the end', NOW(6), NULL)",
+                shop.schema
+            );
             conn.query_drop(sql).await?;
         }
         conn.query_drop("COMMIT").await?;
-        let status: Row = conn.query_first("SHOW MASTER STATUS").await?.context("ask for the end of the binlog")?;
+        let status: Row = conn
+            .query_first("SHOW MASTER STATUS")
+            .await?
+            .context("ask for the end of the binlog")?;
         let file = status.get_opt::<String, _>(0).context("find File")?.context("read File")?;
-        let offset = status.get_opt::<u64, _>(1).context("find Position")?.context("read Position")?;
+        let offset =
+            status.get_opt::<u64, _>(1).context("find Position")?.context("read Position")?;
         ends.insert(shop.source_id, (file, offset));
         conn.disconnect().await?;
     }
@@ -55,11 +64,14 @@ pub async fn write(env: &Environment) -> Result<Ends> {
 /// # Errors
 /// It has not after `limit`.
 pub async fn wait(env: &Environment, limit: Duration) -> Result<()> {
-    let ids: Vec<String> =
-        SHOPS.iter().flat_map(|shop| shop.shards).map(|shard| (shard * SHARD_STRIDE + MARKER_ID).to_string()).collect();
+    let ids: Vec<String> = SHOPS
+        .iter()
+        .flat_map(|shop| shop.shards)
+        .map(|shard| (shard * SHARD_STRIDE + MARKER_ID).to_string())
+        .collect();
     let sql = format!(
-        "SELECT (SELECT COUNT(*) FROM shop.orders WHERE id IN ({})) + (SELECT COUNT(*) FROM shop.events WHERE kind = \
-         {MARKER_KIND})",
+        "SELECT (SELECT COUNT(*) FROM shop.orders WHERE id IN ({})) + \
+         (SELECT COUNT(*) FROM shop.events WHERE kind = {MARKER_KIND})",
         ids.join(",")
     );
     let n_markers = ids.len() as u64 + SHOPS.iter().filter(|shop| shop.has_events).count() as u64;

@@ -1,6 +1,8 @@
-//! Lets Prometheus watch the demo with the files in `deploy/`, and then runs the query of every panel and alert.
+//! Lets Prometheus watch the demo with the files in `deploy/`, and then runs the query of every
+//! panel and alert.
 //!
-//! A query that had no value at any time is an error. For an alert this means the query without its threshold.
+//! A query that had no value at any time is an error. For an alert this means the query without its
+//! threshold.
 
 use std::{
     fs,
@@ -20,8 +22,10 @@ use serde_json::Value;
 
 const CONFIG: &str = include_str!("../../deploy/prometheus/prometheus.yml");
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
-const DASHBOARDS: [&str; 2] =
-    [include_str!("../../deploy/grafana/tasks.json"), include_str!("../../deploy/grafana/cluster.json")];
+const DASHBOARDS: [&str; 2] = [
+    include_str!("../../deploy/grafana/tasks.json"),
+    include_str!("../../deploy/grafana/cluster.json"),
+];
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Dropping it ends the process.
@@ -47,11 +51,23 @@ impl Prometheus {
         fs::write(cluster.folder().join("alerts.yml"), ALERTS)?;
         let program = tool::find("prometheus")?;
         let addr = format!("127.0.0.1:{}", free_port()?);
-        let args = ["--config.file=prometheus.yml", "--storage.tsdb.path=prometheus", "--web.listen-address", &addr];
-        let process = Process::start(cluster.folder(), "prometheus", &program, &args.map(str::to_owned), &[])?;
+        let args = [
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=prometheus",
+            "--web.listen-address",
+            &addr,
+        ];
+        let process = Process::start(
+            cluster.folder(),
+            "prometheus",
+            &program,
+            &args.map(str::to_owned),
+            &[],
+        )?;
         let prometheus = Self { process, addr, started_secs: now_secs()? };
-        let scraped =
-            wait::until("the first scrape", LIMIT, || async { Ok(prometheus.has_data("up").await?.then_some(())) });
+        let scraped = wait::until("the first scrape", LIMIT, || async {
+            Ok(prometheus.has_data("up").await?.then_some(()))
+        });
         scraped.await.with_context(|| prometheus.process.log_tail(10))?;
         Ok(prometheus)
     }
@@ -76,7 +92,11 @@ impl Prometheus {
                 .replace("$source", ".*")
                 .replace("$__rate_interval", "1m");
             let dashboard: Value = serde_json::from_str(&text)?;
-            for panel in dashboard["panels"].as_array().context("find panels")?.iter().filter(|it| it["type"] != "row")
+            for panel in dashboard["panels"]
+                .as_array()
+                .context("find panels")?
+                .iter()
+                .filter(|it| it["type"] != "row")
             {
                 for target in panel["targets"].as_array().context("find a panel's queries")? {
                     queries.push(target["expr"].as_str().context("read a query")?.to_owned());
@@ -86,9 +106,12 @@ impl Prometheus {
         for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
             let _has_fired = self.has_data(alert).await?;
             // The back-off has series only during the copy, which may fall between two scrapes.
-            let comparisons = alert.split(" or ").flat_map(|it| it.split(" unless on (task, source_id) "));
+            let comparisons =
+                alert.split(" or ").flat_map(|it| it.split(" unless on (task, source_id) "));
             for comparison in comparisons.filter(|it| !it.contains("throttle_active")) {
-                queries.push(comparison.rsplitn(3, ' ').nth(2).context("remove a threshold")?.to_owned());
+                queries.push(
+                    comparison.rsplitn(3, ' ').nth(2).context("remove a threshold")?.to_owned(),
+                );
             }
         }
         ensure!(!self.has_data("dm_no_such_metric").await?, "a query without data is not noticed");
@@ -104,11 +127,21 @@ impl Prometheus {
 
     async fn has_data(&self, query: &str) -> Result<bool> {
         let encoded = query.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
-        let path =
-            format!("/api/v1/query_range?query={encoded}&start={}&end={}&step=1", self.started_secs, now_secs()?);
-        let answer: Value = serde_json::from_str(&http::get_within(LIMIT, &self.addr, &path).await?.body)?;
-        let series = answer["data"]["result"].as_array().with_context(|| format!("run {query}: {answer}"))?;
-        Ok(series.iter().filter_map(|it| it["values"].as_array()).flatten().any(|sample| sample[1] != "NaN"))
+        let path = format!(
+            "/api/v1/query_range?query={encoded}&start={}&end={}&step=1",
+            self.started_secs,
+            now_secs()?
+        );
+        let answer: Value =
+            serde_json::from_str(&http::get_within(LIMIT, &self.addr, &path).await?.body)?;
+        let series = answer["data"]["result"]
+            .as_array()
+            .with_context(|| format!("run {query}: {answer}"))?;
+        Ok(series
+            .iter()
+            .filter_map(|it| it["values"].as_array())
+            .flatten()
+            .any(|sample| sample[1] != "NaN"))
     }
 }
 

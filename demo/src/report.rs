@@ -26,7 +26,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether rows were compared, all were equal, the proof, if any, holds, and the cutover caused no error or loss.
+    /// Whether rows were compared, all were equal, the proof, if any, holds, and the cutover caused
+    /// no error or loss.
     pub fn is_success(&self) -> bool {
         self.failure().is_none()
     }
@@ -39,7 +40,10 @@ impl Report {
         } else if self.found.n_rows == 0 {
             Some("there were no rows to compare")
         } else if self.proof.as_ref().is_some_and(|proof| !proof.is_proven()) {
-            Some("the rows are equal, but the binlogs do not prove that every change was applied once")
+            Some(
+                "the rows are equal, but the binlogs do not prove that every change \
+                 was applied once",
+            )
         } else if !self.moved.errors.is_empty() {
             Some("the application got errors during its cutover")
         } else if self.moved.sold != self.moved.stored {
@@ -56,8 +60,15 @@ impl fmt::Display for Report {
         writeln!(f, "{}", found.text)?;
         let n_changed = human::count(written.n_rows);
         let [leader, worker] = [&outages.leader, &outages.worker].map(Duration::as_secs_f64);
-        writeln!(f, "DM merged 8 shards while the application made {n_changed} row changes and 3 schema changes.")?;
-        writeln!(f, "It replaced a killed leader in {leader:.2} s and a killed worker in {worker:.2} s.")?;
+        writeln!(
+            f,
+            "DM merged 8 shards while the application made {n_changed} row changes and 3 \
+             schema changes."
+        )?;
+        writeln!(
+            f,
+            "It replaced a killed leader in {leader:.2} s and a killed worker in {worker:.2} s."
+        )?;
         match proof {
             Some(proof) if proof.is_proven() => {
                 writeln!(f, "The binlogs prove that every change was applied once and in order.")?;
@@ -65,9 +76,15 @@ impl fmt::Display for Report {
             Some(proof) => writeln!(f, "The binlogs show: {proof}")?,
             None => {}
         }
-        let [n_sold, n_stored] = [&moved.sold, &moved.stored].map(|tickets| human::count(tickets.len()));
-        let (and_back, primary) = if moved.is_rolled_back { (", and back", "source") } else { ("", "target") };
-        writeln!(f, "\nDM moved a running application with {N_CLIENTS} open connections to another server{and_back}:")?;
+        let [n_sold, n_stored] =
+            [&moved.sold, &moved.stored].map(|tickets| human::count(tickets.len()));
+        let (and_back, primary) =
+            if moved.is_rolled_back { (", and back", "source") } else { ("", "target") };
+        writeln!(
+            f,
+            "\nDM moved a running application with {N_CLIENTS} open connections to another \
+             server{and_back}:"
+        )?;
         writeln!(f, "  Errors it saw   {}", moved.errors.len())?;
         moved.errors.iter().try_for_each(|error| writeln!(f, "    {error}"))?;
         writeln!(f, "  Longest pause   {} ms", moved.longest_pause.as_millis())?;

@@ -1,4 +1,5 @@
-//! Rolls a DDL over the eight shards while they are written, and shows the masters' lock table in the middle.
+//! Rolls a DDL over the eight shards while they are written, and shows the masters' lock table in
+//! the middle.
 //!
 //! It fails if the target changes too early, or if a lock or a waiting table is left.
 
@@ -37,7 +38,12 @@ impl<'a> Rollout<'a> {
     ///
     /// # Errors
     /// As [`Rollout::wait_for_lock`].
-    pub async fn begin(alter: Alter, env: &Environment, writers: &'a [Writer], console: &'a Console) -> Result<Self> {
+    pub async fn begin(
+        alter: Alter,
+        env: &Environment,
+        writers: &'a [Writer],
+        console: &'a Console,
+    ) -> Result<Self> {
         let rollout = Self { alter, writers, console };
         console.line(format!("ALTER TABLE orders_N {}", alter.clause()));
         rollout.alter(&FIRST).await?;
@@ -72,9 +78,14 @@ impl<'a> Rollout<'a> {
         wait::until_every(PACE, "the altered shards in the lock table", LIMIT, || async {
             let is_altered = self.is_in_target(env).await?;
             let comes_first = self.alter == Alter::AddPriority;
-            wait::always(comes_first || !is_altered, || "the target has changed before the last shard".to_owned())?;
+            wait::always(comes_first || !is_altered, || {
+                "the target has changed before the last shard".to_owned()
+            })?;
             let answer = dmctl.ok(&["shard-ddl-lock", TASK]).await?;
-            ensure!(answer["locks"][0]["synced"].as_array().map(Vec::len) == Some(FIRST.len()), "{answer}");
+            ensure!(
+                answer["locks"][0]["synced"].as_array().map(Vec::len) == Some(FIRST.len()),
+                "{answer}"
+            );
             Ok((is_altered == comes_first).then_some(()))
         })
         .await
@@ -100,7 +111,9 @@ impl<'a> Rollout<'a> {
     async fn alter(&self, shards: &[u64]) -> Result<()> {
         for shard in shards {
             self.console.status(format!("altering orders_{shard}"));
-            for (_, writer) in SHOPS.iter().zip(self.writers).filter(|(shop, _)| shop.shards.contains(shard)) {
+            for (_, writer) in
+                SHOPS.iter().zip(self.writers).filter(|(shop, _)| shop.shards.contains(shard))
+            {
                 writer.alter(*shard, self.alter).await?;
             }
             tokio::time::sleep(PACE).await;
@@ -111,8 +124,8 @@ impl<'a> Rollout<'a> {
 
     async fn is_in_target(&self, env: &Environment) -> Result<bool> {
         let mut conn = shop::connect(env.target().root_opts()).await?;
-        let sql =
-            "SELECT column_name FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = 'orders'";
+        let sql = "SELECT column_name FROM information_schema.columns \
+                   WHERE table_schema = 'shop' AND table_name = 'orders'";
         let columns: Vec<String> = conn.query(sql).await?;
         conn.disconnect().await?;
         let has = |name: &str| columns.iter().any(|it| it == name);

@@ -1,6 +1,7 @@
 //! The data of the demo: eight shards of `orders` and a table without a key, on two sources.
 //!
-//! Owns names, table definitions and the rows that are there before the task starts, made by the servers themselves.
+//! Owns names, table definitions and the rows that are there before the task starts, made by the
+//! servers themselves.
 
 use anyhow::{Context, Result};
 use mysql_async::{Conn, Opts, prelude::Queryable};
@@ -12,8 +13,8 @@ pub struct Shop {
     pub schema: &'static str,
     /// Numbers of its `orders_N`.
     pub shards: [u64; 4],
-    /// It has `events`, which has no key. Only one source may feed a keyless table: it is emptied and copied again when its
-    /// copying is interrupted.
+    /// It has `events`, which has no key. Only one source may feed a keyless table: it is emptied
+    /// and copied again when its copying is interrupted.
     pub has_events: bool,
 }
 
@@ -55,7 +56,8 @@ impl Shop {
         format!("{}.orders_{shard}", self.schema)
     }
 
-    /// Makes the tables with their first rows, without a word in the binlog, and gives how many rows there are.
+    /// Makes the tables with their first rows, without a word in the binlog, and gives how many
+    /// rows there are.
     ///
     /// # Errors
     /// The server refuses.
@@ -71,12 +73,14 @@ impl Shop {
         if self.has_events {
             conn.query_drop(format!("CREATE TABLE {}.events ({EVENTS})", self.schema)).await?;
             conn.query_drop("SET sql_log_bin = 0").await?;
-            conn.query_drop(format!("INSERT INTO {}.events {}", self.schema, first_events())).await?;
+            conn.query_drop(format!("INSERT INTO {}.events {}", self.schema, first_events()))
+                .await?;
             n_rows += N_EVENTS;
         }
         conn.query_drop("SET sql_log_bin = 0, unique_checks = 0").await?;
         for shard in self.shards {
-            let sql = format!("INSERT INTO {} {}", self.orders(shard), first_orders(shard, n_shard_rows));
+            let sql =
+                format!("INSERT INTO {} {}", self.orders(shard), first_orders(shard, n_shard_rows));
             conn.query_drop(sql).await.with_context(|| format!("fill {}", self.orders(shard)))?;
         }
         conn.disconnect().await?;
@@ -106,7 +110,8 @@ fn first_orders(shard: u64, n_rows: u64) -> String {
     format!(
         "SELECT {base} + seq,
   CONCAT(ELT(1 + seq % 4, 'Zoë', 'José', 'Łukasz', '李雷'), ' ', seq),
-  IF(seq % 5 = 0, NULL, CONCAT('deliver to 🏡 ', seq, IF(seq % 7 = 0, ' \"quick\" \\\\ ''soft''', ''))),
+  IF(seq % 5 = 0, NULL, CONCAT('deliver to 🏡 ', seq, IF(seq % 7 = 0, ' \"quick\" \\\\ \
+      ''soft''', ''))),
   CAST(seq * 137 % 9999999 AS DECIMAL(14,4)) / 1000 - 1000,
   1 + seq % 4,
   TIMESTAMP'2024-02-28 23:59:59.000001' + INTERVAL seq * 1000003 MICROSECOND,
@@ -121,8 +126,10 @@ FROM seq_1_to_{n_rows}"
 fn first_events() -> String {
     let n_different = N_EVENTS / 4;
     format!(
-        "SELECT seq % {n_different} % {N_KINDS}, IF(seq % 10 = 0, NULL, CONCAT('🔔 ', seq % {n_different})),
-  TIMESTAMP'2024-05-05 05:05:05.050505' + INTERVAL seq % {n_different} SECOND, UNHEX(MD5(seq % {n_different}))
+        "SELECT seq % {n_different} % {N_KINDS}, IF(seq % 10 = 0, NULL, \
+      CONCAT('🔔 ', seq % {n_different})),
+  TIMESTAMP'2024-05-05 05:05:05.050505' + INTERVAL seq % {n_different} SECOND, \
+      UNHEX(MD5(seq % {n_different}))
 FROM seq_1_to_{N_EVENTS}"
     )
 }

@@ -14,9 +14,12 @@ use tokio::{
 };
 
 pub(crate) const N_CLIENTS: u32 = 10;
-pub(crate) const ACCOUNT: [&str; 2] =
-    ["CREATE USER IF NOT EXISTS app IDENTIFIED BY 'app'", "GRANT SELECT, INSERT ON tickets.* TO app"];
-/// Each client's time between two sales. The clients take turns, so one of them meets a pause within 20 ms.
+pub(crate) const ACCOUNT: [&str; 2] = [
+    "CREATE USER IF NOT EXISTS app IDENTIFIED BY 'app'",
+    "GRANT SELECT, INSERT ON tickets.* TO app",
+];
+/// Each client's time between two sales. The clients take turns, so one of them meets a pause
+/// within 20 ms.
 const PACE: Duration = Duration::from_millis(200);
 /// How many tickets each client sells after [`Application::finish`] was called.
 const N_LAST_SALES: u32 = 5;
@@ -48,20 +51,25 @@ pub(crate) struct Application {
 pub(crate) async fn install(source: &Server) -> Result<()> {
     let schema = [
         "CREATE DATABASE tickets CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
-        "CREATE TABLE tickets.sold (id BIGINT AUTO_INCREMENT PRIMARY KEY, client INT NOT NULL, price INT NOT NULL)",
+        "CREATE TABLE tickets.sold (id BIGINT AUTO_INCREMENT PRIMARY KEY, client INT NOT NULL, \
+         price INT NOT NULL)",
     ];
     source.execute(&schema).await?;
     source.execute_as_root(&ACCOUNT).await
 }
 
 impl Application {
-    /// Returns when every client has a user variable and a prepared statement, and has sold a ticket with them.
+    /// Returns when every client has a user variable and a prepared statement, and has sold a
+    /// ticket with them.
     pub(crate) async fn start(proxy: &Proxy) -> Result<Self> {
         let mut clients = JoinSet::new();
         let is_finishing = watch::Sender::new(false);
         let begun = Instant::now();
         for id in 0..N_CLIENTS {
-            let opts = proxy.opts_as("app", "app").db_name(Some("tickets")).init(vec![format!("SET @client = {id}")]);
+            let opts = proxy
+                .opts_as("app", "app")
+                .db_name(Some("tickets"))
+                .init(vec![format!("SET @client = {id}")]);
             let conn = Conn::new(opts).await.context("connect to dm-proxy")?;
             let mut client = Client { id, conn, seen: Experience::default() };
             client.sell().await.context("sell the first ticket")?;
@@ -74,13 +82,20 @@ impl Application {
     pub(crate) async fn finish(self, primary: &Server) -> Result<Experience> {
         self.is_finishing.send_replace(true);
         let mut all = Experience::default();
-        for seen in timeout(FINISH_LIMIT, self.clients.join_all()).await.context("wait for the last sales")? {
+        for seen in timeout(FINISH_LIMIT, self.clients.join_all())
+            .await
+            .context("wait for the last sales")?
+        {
             all.errors.extend(seen.errors);
             all.sold.extend(seen.sold);
             all.longest_pause = all.longest_pause.max(seen.longest_pause);
         }
         all.sold.sort_unstable();
-        all.stored = primary.connect().await?.query("SELECT id, client FROM tickets.sold ORDER BY id").await?;
+        all.stored = primary
+            .connect()
+            .await?
+            .query("SELECT id, client FROM tickets.sold ORDER BY id")
+            .await?;
         Ok(all)
     }
 }

@@ -36,17 +36,22 @@ pub async fn run(env: &Environment) -> Result<Validation> {
     dmctl.ok(&["validation", "start", TASK, "--mode", "once", "--again"]).await?;
     wait::until_every(POLL_INTERVAL, "the comparison of all rows", LIMIT, || async {
         let status = dmctl.validation_status(TASK).await?;
-        Ok(status.validators.iter().all(|validator| validator.stage() == Stage::Finished).then_some(()))
+        Ok(status
+            .validators
+            .iter()
+            .all(|validator| validator.stage() == Stage::Finished)
+            .then_some(()))
     })
     .await?;
-    // The verdict is stale until the workers have reported that replication has caught up, and again while a source
-    // moves back to the restarted worker.
+    // The verdict is stale until the workers have reported that replication has caught up, and
+    // again while a source moves back to the restarted worker.
     let (report, text) = wait::until_every(POLL_INTERVAL, "a current verdict", LIMIT, || async {
         let answer = dmctl.json(&["validation", "report", TASK]).await?;
         let report: ValidationReportResponse =
             json::read("pb.ValidationReportResponse", &answer).map_err(Error::msg)?;
         let table = dmctl.run(&["validation", "report", TASK, "--output", "table"]).await?;
-        // The table comes from a second request, whose verdict may have turned stale. It succeeds only if it is valid.
+        // The table comes from a second request, whose verdict may have turned stale. It succeeds
+        // only if it is valid.
         let is_current = match report.verdict() {
             Some(ShownVerdict::Stale) => false,
             Some(ShownVerdict::Valid) => table.code == Some(0),

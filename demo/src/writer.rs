@@ -1,7 +1,9 @@
-//! The writer of one source: transactions with one to eight changes in several shards, until it is stopped.
+//! The writer of one source: transactions with one to eight changes in several shards, until it is
+//! stopped.
 //!
-//! It counts what it writes. Each transaction is sent in one packet; after any error the writer ends. Its rate is
-//! limited, and lower on a slow server. The seed determines what it writes, but not when.
+//! It counts what it writes. Each transaction is sent in one packet; after any error the writer
+//! ends. Its rate is limited, and lower on a slow server. The seed determines what it writes, but
+//! not when.
 
 use std::{
     collections::VecDeque,
@@ -20,8 +22,8 @@ use tokio::{
 
 use super::shop::{self, Alter, FRESH_IDS, N_KINDS, SHARD_STRIDE, Shop};
 
-/// If the next ALTER has not come after this long, the demo is waiting for a target that cannot keep up. The writer then
-/// slows down to [`SLOW_PACE`], so that the backlog shrinks.
+/// If the next ALTER has not come after this long, the demo is waiting for a target that cannot
+/// keep up. The writer then slows down to [`SLOW_PACE`], so that the backlog shrinks.
 const PATIENCE: Duration = Duration::from_secs(8);
 const SLOW_PACE: Duration = Duration::from_millis(300);
 
@@ -58,11 +60,13 @@ impl Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { n_transactions, n_inserts, n_updates, n_moves, n_deletes, n_keyless, n_rows } = self;
+        let Self { n_transactions, n_inserts, n_updates, n_moves, n_deletes, n_keyless, n_rows } =
+            self;
         write!(
             f,
-            "{n_rows} rows in {n_transactions} transactions: {n_inserts} inserts, {n_updates} updates, {n_moves} updates of \
-             keys, {n_deletes} deletes; {n_keyless} of them without a key"
+            "{n_rows} rows in {n_transactions} transactions: {n_inserts} inserts, \
+             {n_updates} updates, {n_moves} updates of keys, {n_deletes} deletes; \
+             {n_keyless} of them without a key"
         )
     }
 }
@@ -135,7 +139,8 @@ async fn write(
             altered_at = Some(Instant::now());
         }
         let sql = script.transaction();
-        script.counts.n_rows += execute(&mut conn, &sql).await.with_context(|| format!("execute {sql}"))?;
+        script.counts.n_rows +=
+            execute(&mut conn, &sql).await.with_context(|| format!("execute {sql}"))?;
         script.counts.n_transactions += 1;
     }
     conn.disconnect().await?;
@@ -211,13 +216,19 @@ impl Script {
                 let (shard, id) = self.some_order();
                 let set = match self.random.random_range(0..4) {
                     0 => format!("amount = amount + {}.0625", self.random.random_range(0..100)),
-                    1 => format!("state = {}, changed_at = NOW(3)", self.random.random_range(1..=4)),
-                    2 if self.has(shard, Alter::RenameNote) => format!("remark = {}, weight = NULL", self.text()),
+                    1 => {
+                        format!("state = {}, changed_at = NOW(3)", self.random.random_range(1..=4))
+                    }
+                    2 if self.has(shard, Alter::RenameNote) => {
+                        format!("remark = {}, weight = NULL", self.text())
+                    }
                     2 => format!("note = {}, weight = NULL", self.text()),
                     _ if self.has(shard, Alter::AddPriority) => {
                         format!("customer = {}, priority = priority + 1", self.text())
                     }
-                    _ => format!("customer = {}, placed_at = NOW(6), attributes = NULL", self.text()),
+                    _ => {
+                        format!("customer = {}, placed_at = NOW(6), attributes = NULL", self.text())
+                    }
                 };
                 format!("UPDATE {} SET {set} WHERE id = {id}", self.shop.orders(shard))
             }
@@ -250,8 +261,8 @@ impl Script {
         let attributes = if self.has(shard, Alter::DropAttributes) { "" } else { &attributes };
         let priority = if self.has(shard, Alter::AddPriority) { ", 1" } else { "" };
         format!(
-            "INSERT INTO {} VALUES ({id}, {customer}, {note}, {amount} / 1000, {state}, NOW(6), NOW(3), \
-             {attributes}{weight:e}, x'{token:032x}'{priority})",
+            "INSERT INTO {} VALUES ({id}, {customer}, {note}, {amount} / 1000, {state}, NOW(6), \
+             NOW(3), {attributes}{weight:e}, x'{token:032x}'{priority})",
             self.shop.orders(shard)
         )
     }
@@ -265,7 +276,10 @@ impl Script {
                 self.counts.n_inserts += 1;
                 let what = self.text();
                 let n_copies = self.random.random_range(1..=2);
-                let row = format!("({kind}, {what}, TIMESTAMP'2025-01-01 00:00:00' + INTERVAL {kind} SECOND, NULL)");
+                let row = format!(
+                    "({kind}, {what}, TIMESTAMP'2025-01-01 00:00:00' + INTERVAL {kind} \
+                     SECOND, NULL)"
+                );
                 format!("INSERT INTO {events} VALUES {}", vec![row; n_copies].join(", "))
             }
             2 => {
@@ -333,7 +347,8 @@ mod tests {
     #[test]
     fn every_statement_is_counted_once() {
         let mut script = Script::new(&shop::SHOPS[0], 100, 7);
-        let n_statements: usize = (0..500).map(|_| script.transaction().split(';').count() - 2).sum();
+        let n_statements: usize =
+            (0..500).map(|_| script.transaction().split(';').count() - 2).sum();
         assert_eq!(script.counts.n_statements(), n_statements as u64);
         let Counts { n_inserts, n_updates, n_moves, n_deletes, n_keyless, .. } = script.counts;
         assert!([n_inserts, n_updates, n_moves, n_deletes, n_keyless].iter().all(|n| *n > 0));

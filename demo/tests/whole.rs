@@ -13,9 +13,13 @@ fn the_demo_ends_well() {
 fn the_demo_ends_well_in_tidb() {
     let said = passes(&["--target", "tidb", "--rows", "3000"]);
     assert!(!said.contains("The binlogs prove"), "{said}");
-    for command in
-        ["1. `dmctl migrate", "2. `dmctl prepare", "3. `dmctl mirror", "4. `dmctl cutover", "5. `dmctl rollback"]
-    {
+    for command in [
+        "1. `dmctl migrate",
+        "2. `dmctl prepare",
+        "3. `dmctl mirror",
+        "4. `dmctl cutover",
+        "5. `dmctl rollback",
+    ] {
         assert!(said.contains(command), "{command}: {said}");
     }
     assert!(said.contains("to another server, and back:"), "{said}");
@@ -33,7 +37,12 @@ fn passes(args: &[&str]) -> String {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(said.contains("unoptimised"), cfg!(debug_assertions), "{said}");
-    for text in ["kill -9 master", "The new leader has the lock", "kill -9 worker", "VALID: No difference is open"] {
+    for text in [
+        "kill -9 master",
+        "The new leader has the lock",
+        "kill -9 worker",
+        "VALID: No difference is open",
+    ] {
         assert!(said.contains(text), "{text}: {said}");
     }
     assert!(said.contains("Errors it saw   0\n") && said.contains("Longest pause"), "{said}");

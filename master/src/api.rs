@@ -1,7 +1,8 @@
 //! The request handlers of a master, independent of the transport.
 //!
-//! A handler returns its result or an [`ApiError`]. An adapter such as `grpc` authorizes the caller, forwards to the
-//! leader, and renders errors. Requests and larger results are protobuf messages, used as plain data.
+//! A handler returns its result or an [`ApiError`]. An adapter such as `grpc` authorizes the
+//! caller, forwards to the leader, and renders errors. Requests and larger results are protobuf
+//! messages, used as plain data.
 
 pub(crate) mod access;
 pub(crate) mod backup;
@@ -57,7 +58,8 @@ pub(crate) struct SourceOutcome {
 pub(crate) enum StateView {
     /// The leader's state, with everything that was committed before the request.
     Fresh { state: State, leading: Arc<LeaderState> },
-    /// This master's own state; `note` says since when it may be old. `leading`: this master leads, as far as it knows.
+    /// This master's own state; `note` says since when it may be old. `leading`: this master leads,
+    /// as far as it knows.
     Stale { state: State, note: String, leading: Option<Arc<LeaderState>> },
 }
 
@@ -88,7 +90,8 @@ fn client_seq(request_id: &str) -> Option<ClientSeq> {
     (!request_id.is_empty()).then(|| ClientSeq { client: ClientId(request_id.to_owned()), seq: 1 })
 }
 
-/// As [`client_seq`], for one `part` of a request that proposes a command for each of several sources.
+/// As [`client_seq`], for one `part` of a request that proposes a command for each of several
+/// sources.
 fn client_seq_of_part(request_id: &str, part: impl Display) -> Option<ClientSeq> {
     if request_id.is_empty() { None } else { client_seq(&format!("{request_id}/{part}")) }
 }

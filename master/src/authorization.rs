@@ -1,7 +1,8 @@
 //! Applies the rules of `dm-access` to requests (ADR 49).
 //!
-//! The [`guard`] identifies the caller of every request, and each method of each service then requires a role. Both use
-//! this master's own state, so they work without a leader. The leader checks a forwarded request again.
+//! The [`guard`] identifies the caller of every request, and each method of each service then
+//! requires a role. Both use this master's own state, so they work without a leader. The leader
+//! checks a forwarded request again.
 
 pub mod guard;
 pub mod login;
@@ -49,7 +50,8 @@ impl Caller {
 
     /// This master on its own behalf, with the admin role.
     pub fn master(context: &Context) -> Self {
-        let client = Client { identity: Identity::Master(context.name.to_string()), ..Client::default() };
+        let client =
+            Client { identity: Identity::Master(context.name.to_string()), ..Client::default() };
         Self::new(&context.access.policy(&context.cluster.local()), client)
     }
 
@@ -70,19 +72,26 @@ impl Caller {
     /// # Errors
     /// The caller lacks the role of `rpc`.
     pub fn require(&self, context: &Context, rpc: Rpc) -> Result<(), Error> {
-        let decision = context.access.policy(&context.cluster.local()).require(&self.client.identity, rpc.role);
+        let decision = context
+            .access
+            .policy(&context.cluster.local())
+            .require(&self.client.identity, rpc.role);
         Ok(decision.inspect_err(|_| context.metrics.access_denied())?)
     }
 
-    /// Checks the current rules for a proxy's stream, at its start and whenever they may have changed.
+    /// Checks the current rules for a proxy's stream, at its start and whenever they may have
+    /// changed.
     ///
     /// # Errors
     /// The caller may not, or no longer, be a proxy of `task`.
     pub(crate) fn require_proxy(&self, context: &Context, task: &str) -> Result<(), Error> {
         let state = context.cluster.local();
         let opposite = reverse_name(task);
-        let decision =
-            context.access.policy(&state).require_proxy(&self.client.identity, self.grant.as_ref(), [task, &opposite]);
+        let decision = context.access.policy(&state).require_proxy(
+            &self.client.identity,
+            self.grant.as_ref(),
+            [task, &opposite],
+        );
         Ok(decision.inspect_err(|_| context.metrics.access_denied())?)
     }
 

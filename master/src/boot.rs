@@ -1,12 +1,12 @@
 //! Starts a master from its configuration, and stops it.
 //!
-//! Order: first the port of the API (if it is taken, no log may be touched), then Raft with its own port, the duties
-//! (background tasks), the services. At the end a leader finishes its commands and transfers the leadership; then the
-//! port closes, the duties stop, the last commands are answered, and Raft closes its store. All of that happens within
-//! the limit for draining.
+//! Order: first the port of the API (if it is taken, no log may be touched), then Raft with its own
+//! port, the duties (background tasks), the services. At the end a leader finishes its commands and
+//! transfers the leadership; then the port closes, the duties stop, the last commands are answered,
+//! and Raft closes its store. All of that happens within the limit for draining.
 //!
-//! The caller's runtime serves the ports and the workers' leases. Raft and the handlers of requests get threads of
-//! their own (ADR 91).
+//! The caller's runtime serves the ports and the workers' leases. Raft and the handlers of requests
+//! get threads of their own (ADR 91).
 
 pub mod join;
 pub(crate) mod original_data;
@@ -59,8 +59,9 @@ use crate::{
     metrics::MasterMetrics,
 };
 
-/// How long each of two waits for commands may take: for those that this leader executes, and for the answers to those
-/// that it has forwarded. dmctl repeats a command that is interrupted after that, if it is idempotent.
+/// How long each of two waits for commands may take: for those that this leader executes, and for
+/// the answers to those that it has forwarded. dmctl repeats a command that is interrupted after
+/// that, if it is idempotent.
 const COMMANDS_LIMIT: Duration = Duration::from_secs(2);
 /// How long a transfer of the leadership at the end may take. After that the others elect a leader.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
@@ -96,14 +97,16 @@ pub struct BootOptions {
     /// Between masters, workers and clients.
     pub tls: Option<Tls>,
     pub access: AccessOptions,
-    /// The newest cluster version to announce: this program's own, or an older one in tests of upgrades.
+    /// The newest cluster version to announce: this program's own, or an older one in tests of
+    /// upgrades.
     pub knows_version: u32,
     /// What `config master` shows.
     pub config_text: String,
 }
 
 impl BootOptions {
-    /// Reads the key file and allows the external passwords. Fails for settings that this version does not support.
+    /// Reads the key file and allows the external passwords. Fails for settings that this version
+    /// does not support.
     pub fn of_config(config: ResolvedMaster) -> Result<Self, Error> {
         let config_text = config.to_toml();
         let tls = config.tls.map(|paths| {
@@ -113,8 +116,8 @@ impl BootOptions {
         let secret_key = match &config.secret_key_path {
             None => None,
             Some(path) => {
-                let text =
-                    std::fs::read_to_string(path).map_err(|source| Error::ReadFile { path: path.clone(), source })?;
+                let text = std::fs::read_to_string(path)
+                    .map_err(|source| Error::ReadFile { path: path.clone(), source })?;
                 Some(SecretKey::parse(&text)?)
             }
         };
@@ -125,7 +128,9 @@ impl BootOptions {
             allowed_hosts: config.allowed_hosts,
             operator_pod: Pod::from_env(),
             web_addr: config.web_addr,
-            proxy_port: match [serve::PROXY_PORT_ADDR_ENV, serve::PROXY_PORT_CERT_ENV].map(std::env::var) {
+            proxy_port: match [serve::PROXY_PORT_ADDR_ENV, serve::PROXY_PORT_CERT_ENV]
+                .map(std::env::var)
+            {
                 [Ok(addr), Ok(certificate)] => Some((addr, Tls::pinned_server(&certificate)?)),
                 _ => None,
             },
@@ -142,7 +147,11 @@ impl BootOptions {
             data_dir: config.data_dir.into(),
             membership: config.membership,
             webhook: config.webhook.as_ref().map(Webhook::new).transpose()?,
-            traffic: config.cutover.into_iter().map(|(task, section)| (task, section.into())).collect(),
+            traffic: config
+                .cutover
+                .into_iter()
+                .map(|(task, section)| (task, section.into()))
+                .collect(),
             openapi: config.openapi,
             profile: match config.raft_profile {
                 RaftProfile::Lan => Profile::Lan,
@@ -192,15 +201,20 @@ impl RunningMaster {
     pub async fn start(options: BootOptions, shutdown: Shutdown) -> Result<Self, Error> {
         original_data::refuse(&options.data_dir)?;
         let listener = serve::listen(&options.master_addr).await?;
-        let api_addr =
-            listener.local_addr().map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
+        let api_addr = listener
+            .local_addr()
+            .map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
         let web = serve::listen_if_set(options.access.web_addr.as_deref()).await?;
-        let proxies = serve::listen_if_set(options.access.proxy_port.as_ref().map(|(addr, _)| addr.as_str())).await?;
+        let proxies =
+            serve::listen_if_set(options.access.proxy_port.as_ref().map(|(addr, _)| addr.as_str()))
+                .await?;
         let status = serve::listen_if_set(options.status_addr.as_deref()).await?;
         let metrics = Metrics::new();
         let master_metrics = MasterMetrics::default();
         master_metrics.register(&metrics);
-        let no_threads = |error: std::io::Error| Error::Fatal { reason: format!("cannot start threads: {error}") };
+        let no_threads = |error: std::io::Error| Error::Fatal {
+            reason: format!("cannot start threads: {error}"),
+        };
         let raft_threads = Threads::start_preferred("raft", N_RAFT_THREADS).map_err(no_threads)?;
         let (lanes, lane_threads) = Lanes::start().map_err(no_threads)?;
         let node = raft_threads.host(Box::pin(open_raft(&options))).await?;
@@ -225,20 +239,33 @@ impl RunningMaster {
             let _entered = lanes.runtime(Lane::Urgent).enter();
             duties.spawn("cutovers", cutover::supervise(context.clone(), stop_duties.clone()));
         }
-        duties.spawn("leader", leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()));
+        duties.spawn(
+            "leader",
+            leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()),
+        );
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
         if options.access.operator_pod.is_some() {
-            duties.spawn("cancel eviction", tidb_operator::cancel_eviction(context.clone(), stop_duties.clone()));
+            duties.spawn(
+                "cancel eviction",
+                tidb_operator::cancel_eviction(context.clone(), stop_duties.clone()),
+            );
         }
         duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
         let cluster = context.cluster.clone();
-        let monitoring =
-            serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), move || cluster.readiness()));
-        let status_port = status
-            .map(|listener| probes::spawn_status_port(&context.tasks, listener, lanes.dispatch(monitoring.clone())));
-        let (server, server_shutdown) = start_server(&context, monitoring, listener, web, proxies, &options);
-        info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
+        let monitoring = serve::status_routes(metrics)
+            .merge(probes::routes(shutdown.clone(), move || cluster.readiness()));
+        let status_port = status.map(|listener| {
+            probes::spawn_status_port(&context.tasks, listener, lanes.dispatch(monitoring.clone()))
+        });
+        let (server, server_shutdown) =
+            start_server(&context, monitoring, listener, web, proxies, &options);
+        info!(
+            name = %options.name,
+            api = %api_addr,
+            peer = %context.cluster.node().peer_addr(),
+            "dm-master runs"
+        );
         Ok(Self {
             context,
             shutdown,
@@ -311,9 +338,15 @@ async fn hand_leadership_over(context: &Context) {
     info!(to, "handing leadership over before the end");
     match timeout(HAND_OVER_LIMIT, node.transfer_leader(to, SlowDisk::Accept)).await {
         Ok(Ok(transfer)) => {
-            info!(leader = transfer.leader, gap_ms = transfer.gap.as_millis(), "leadership handed over")
+            info!(
+                leader = transfer.leader,
+                gap_ms = transfer.gap.as_millis(),
+                "leadership handed over"
+            )
         }
-        Ok(Err(error)) => warn!(error = %Chain(&error), "leadership was not handed over, the others elect"),
+        Ok(Err(error)) => {
+            warn!(error = %Chain(&error), "leadership was not handed over, the others elect")
+        }
         Err(_) => warn!("leadership was not handed over in time, the others elect"),
     }
 }
@@ -339,14 +372,19 @@ fn start_server(
     let shutdown = Shutdown::new();
     if let Some(web) = web {
         let tls = tls.as_ref().map(Tls::without_client_certificates);
-        context.tasks.spawn("web", serve::serve_with(web, routes_of(Port::Web), tls, shutdown.clone()));
-    }
-    if let Some((proxies, (_, tls))) = proxies.zip(options.access.proxy_port.clone()) {
         context
             .tasks
-            .spawn("proxies", serve::serve_with(proxies, routes_of(Port::Proxies), Some(tls), shutdown.clone()));
+            .spawn("web", serve::serve_with(web, routes_of(Port::Web), tls, shutdown.clone()));
     }
-    let server = context.tasks.spawn("api", serve::serve_with(listener, routes_of(Port::Main), tls, shutdown.clone()));
+    if let Some((proxies, (_, tls))) = proxies.zip(options.access.proxy_port.clone()) {
+        context.tasks.spawn(
+            "proxies",
+            serve::serve_with(proxies, routes_of(Port::Proxies), Some(tls), shutdown.clone()),
+        );
+    }
+    let server = context
+        .tasks
+        .spawn("api", serve::serve_with(listener, routes_of(Port::Main), tls, shutdown.clone()));
     (server, shutdown)
 }
 
@@ -356,14 +394,23 @@ async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
         tidb_operator::check_mark(&options.data_dir).await?;
     }
     let start = match &options.membership {
-        InitialMembership::Bootstrap(members) => NodeStart::Bootstrap(InitialCluster::new(founders(members))),
-        InitialMembership::Auto(members) => NodeStart::BootstrapOrJoin(InitialCluster::new(founders(members))),
+        InitialMembership::Bootstrap(members) => {
+            NodeStart::Bootstrap(InitialCluster::new(founders(members)))
+        }
+        InitialMembership::Auto(members) => {
+            NodeStart::BootstrapOrJoin(InitialCluster::new(founders(members)))
+        }
         InitialMembership::Existing(members) => {
-            let others = founders(members).into_iter().filter(|(name, _)| name != options.name.as_str());
+            let others =
+                founders(members).into_iter().filter(|(name, _)| name != options.name.as_str());
             NodeStart::Join(others.map(|(_, addr)| addr).collect())
         }
-        InitialMembership::Join(_) if Node::has_joined(&options.data_dir).await? => NodeStart::Join(Vec::new()),
-        InitialMembership::Join(clients) => NodeStart::Join(join::peers_of(clients, options.tls.clone()).await?),
+        InitialMembership::Join(_) if Node::has_joined(&options.data_dir).await? => {
+            NodeStart::Join(Vec::new())
+        }
+        InitialMembership::Join(clients) => {
+            NodeStart::Join(join::peers_of(clients, options.tls.clone()).await?)
+        }
     };
     let peer = std::net::TcpListener::bind(listen_addr(&options.peer_addr))
         .map_err(|source| Error::Listen { addr: options.peer_addr.clone(), source })?;

@@ -1,6 +1,8 @@
-//! The only place where this process uses Raft: it reads the state, proposes commands, and knows who leads.
+//! The only place where this process uses Raft: it reads the state, proposes commands, and knows
+//! who leads.
 //!
-//! This module decides nothing. A refused command is an error here, so callers only see replies of successful commands.
+//! This module decides nothing. A refused command is an error here, so callers only see replies of
+//! successful commands.
 
 pub mod cluster_version;
 pub(crate) mod history;
@@ -23,11 +25,12 @@ pub struct AppliedCommand {
     pub reply: Reply,
 }
 
-/// The address of a member for clients: the registered one, or the one that the member has reported to this node. Empty
-/// when neither is known.
+/// The address of a member for clients: the registered one, or the one that the member has reported
+/// to this node. Empty when neither is known.
 pub fn client_address(state: &State, member: &RaftMember) -> String {
     let known = MasterName::parse(member.master.name.clone()).ok();
-    let known = known.and_then(|name| state.master(&name).map(|master| master.addresses.client.clone()));
+    let known =
+        known.and_then(|name| state.master(&name).map(|master| master.addresses.client.clone()));
     known.filter(|addr| !addr.is_empty()).unwrap_or_else(|| member.master.api_addr.clone())
 }
 
@@ -65,10 +68,15 @@ impl Cluster {
         self.node.leader_hint()
     }
 
-    /// Whether this master is a voter in contact with a leader, so that a rolling restart may stop the next one.
+    /// Whether this master is a voter in contact with a leader, so that a rolling restart may stop
+    /// the next one.
     pub(crate) fn readiness(&self) -> Readiness {
         self.leader().ok_or("no leader")?;
-        let is_voter = self.node.members().iter().any(|member| member.voter && member.node == self.node.node_id());
+        let is_voter = self
+            .node
+            .members()
+            .iter()
+            .any(|member| member.voter && member.node == self.node.node_id());
         is_voter.then_some(()).ok_or("not a voting member")
     }
 
@@ -81,9 +89,13 @@ impl Cluster {
         self.node.changes()
     }
 
-    /// Proposes only under the leadership of `token`. A command that some master may not know is refused before it
-    /// reaches the log.
-    pub async fn propose_as(&self, token: LeaderToken, command: Command) -> Result<AppliedCommand, Error> {
+    /// Proposes only under the leadership of `token`. A command that some master may not know is
+    /// refused before it reaches the log.
+    pub async fn propose_as(
+        &self,
+        token: LeaderToken,
+        command: Command,
+    ) -> Result<AppliedCommand, Error> {
         self.propose_once(token, None, command).await
     }
 
@@ -95,11 +107,17 @@ impl Cluster {
         command: Command,
     ) -> Result<AppliedCommand, Error> {
         cluster_version::require_settled(self, command.since()).await?;
-        self.finish(self.node.propose_as(token, Entry { time: clock::wall(), client, command }).await)
+        self.finish(
+            self.node.propose_as(token, Entry { time: clock::wall(), client, command }).await,
+        )
     }
 
     /// A request of a client, which the state carries out once even if it is repeated.
-    pub async fn propose_for(&self, client: Option<(String, u64)>, command: Command) -> Result<AppliedCommand, Error> {
+    pub async fn propose_for(
+        &self,
+        client: Option<(String, u64)>,
+        command: Command,
+    ) -> Result<AppliedCommand, Error> {
         cluster_version::require_settled(self, command.since()).await?;
         let client = client.map(|(id, seq)| ClientSeq { client: ClientId(id), seq });
         self.finish(self.node.propose(Entry { time: clock::wall(), client, command }).await)
@@ -113,8 +131,9 @@ impl Cluster {
         Ok(AppliedCommand { revision: committed.revision, reply: committed.reply.into_result()? })
     }
 
-    /// The client addresses of all masters, the leader's first. Workers and clients find the leader with them. Empty
-    /// while one address is not known: with half a list they would forget the others.
+    /// The client addresses of all masters, the leader's first. Workers and clients find the leader
+    /// with them. Empty while one address is not known: with half a list they would forget the
+    /// others.
     pub fn client_addresses(&self) -> Vec<String> {
         let leader = self.leader().map(|leader| leader.api_addr).unwrap_or_default();
         let state = self.local();
@@ -130,6 +149,10 @@ impl Cluster {
 
     /// The node id of a member by its name.
     pub fn member_named(&self, name: &MasterName) -> Option<u64> {
-        self.node.members().into_iter().find(|member| member.master.name == name.as_str()).map(|member| member.node)
+        self.node
+            .members()
+            .into_iter()
+            .find(|member| member.master.name == name.as_str())
+            .map(|member| member.node)
     }
 }

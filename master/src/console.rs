@@ -1,7 +1,9 @@
-//! Serves the web console: asks the master's own API on behalf of the caller, and lets `dm-web` render the answers.
+//! Serves the web console: asks the master's own API on behalf of the caller, and lets `dm-web`
+//! render the answers.
 //!
-//! The guard has authenticated the caller and refused cross-site writes. A GET changes nothing, and no page waits long
-//! for a leader, a worker or a database: it shows the last known state with its age instead (ADR 51).
+//! The guard has authenticated the caller and refused cross-site writes. A GET changes nothing, and
+//! no page waits long for a leader, a worker or a database: it shows the last known state with its
+//! age instead (ADR 51).
 
 mod action;
 mod cache;
@@ -29,7 +31,8 @@ use axum::{
 use self::state::Console;
 use crate::context::Context;
 
-/// The routes `/` and `/dashboard/…`. The last known state is refreshed until the router is dropped.
+/// The routes `/` and `/dashboard/…`. The last known state is refreshed until the router is
+/// dropped.
 pub(crate) fn routes(context: &Context) -> Router {
     let home = || get(|| async { Redirect::to("/dashboard/") });
     Router::new()
@@ -56,7 +59,8 @@ pub(crate) fn routes(context: &Context) -> Router {
 async fn asset(Path(name): Path<String>) -> Response {
     match dm_web::ASSETS.into_iter().find(|(known, ..)| *known == name) {
         Some((_, kind, text)) => {
-            ([(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "max-age=3600")], text).into_response()
+            ([(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "max-age=3600")], text)
+                .into_response()
         }
         None => StatusCode::NOT_FOUND.into_response(),
     }

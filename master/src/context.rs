@@ -1,4 +1,5 @@
-//! What all request handlers and duties of this process share. Cheap to clone; all clones are the same context.
+//! What all request handlers and duties of this process share. Cheap to clone; all clones are the
+//! same context.
 
 pub mod access;
 pub(crate) mod admission;
@@ -9,7 +10,12 @@ pub mod lanes;
 pub mod operator_pod;
 pub mod task_lock;
 
-use std::{collections::{BTreeMap, HashMap}, ops::Deref, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::Deref,
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_config::SecretKey;
 use dm_model::MasterName;
@@ -38,8 +44,8 @@ use self::{
 };
 use crate::{cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics};
 
-/// How long a worker may go without a heartbeat. The original DM's `keepalive-ttl` of workers is 60 s, because nothing
-/// fences them. Ours can be short.
+/// How long a worker may go without a heartbeat. The original DM's `keepalive-ttl` of workers is
+/// 60 s, because nothing fences them. Ours can be short.
 pub const SESSION_TTL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -125,25 +131,35 @@ impl Context {
 
     /// This master's TLS identity for connections to workers.
     pub(crate) fn worker_tls(&self) -> Option<Tls> {
-        Some(self.access.tls.as_ref()?.with_server_name(self.access.options.worker_cert_name.as_deref()))
+        Some(
+            self.access
+                .tls
+                .as_ref()?
+                .with_server_name(self.access.options.worker_cert_name.as_deref()),
+        )
     }
 
-    /// A new connection to a worker. It is not cached, because every ephemeral worker has another address.
+    /// A new connection to a worker. It is not cached, because every ephemeral worker has another
+    /// address.
     pub(crate) fn worker_channel(&self, addr: &str) -> Result<Channel, Error> {
         let dialer = Dialer::new(ChannelLimits::default(), self.worker_tls());
         dialer.lazy(addr).map_err(|source| Error::Forward { addr: addr.to_owned(), source })
     }
 
-    /// A connection to another master. It is opened when it is first used, and kept. Each runtime has its own, so that
-    /// an urgent request never waits for the threads or the HTTP/2 streams of ordinary ones.
+    /// A connection to another master. It is opened when it is first used, and kept. Each runtime
+    /// has its own, so that an urgent request never waits for the threads or the HTTP/2 streams of
+    /// ordinary ones.
     pub fn channel(&self, addr: &str) -> Result<Channel, Error> {
         let key = (Handle::current().id(), addr.to_owned());
         let mut channels = self.shared.channels.lock();
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
-        let channel =
-            self.shared.dialer.lazy(addr).map_err(|source| Error::Forward { addr: addr.to_owned(), source })?;
+        let channel = self
+            .shared
+            .dialer
+            .lazy(addr)
+            .map_err(|source| Error::Forward { addr: addr.to_owned(), source })?;
         channels.insert(key, channel.clone());
         Ok(channel)
     }

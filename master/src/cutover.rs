@@ -1,7 +1,9 @@
-//! `dmctl cutover`: the leader's shell around the state machine of `dm_cutover_machine`. See docs/verify/cutover.md.
+//! `dmctl cutover`: the leader's shell around the state machine of `dm_cutover_machine`. See
+//! docs/verify/cutover.md.
 //!
-//! [`requests`] begins a cutover and records an operator's decisions, and [`rollback`] begins a rollback. [`supervise`] gives each unfinished cutover a
-//! [`driver`], which executes the steps of [`handover`], [`completion`] and [`undo`].
+//! [`requests`] begins a cutover and records an operator's decisions, and [`rollback`] begins a
+//! rollback. [`supervise`] gives each unfinished cutover a [`driver`], which executes the steps of
+//! [`handover`], [`completion`] and [`undo`].
 
 mod acceptances;
 mod completion;
@@ -40,7 +42,9 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
                     biased;
                     () = leading.cancel.cancelled() => {}
                     () = drive_all(&context, &leading) => {}
-                    never = Box::pin(revocable::watch_targets(&context, &leading)) => match never {},
+                    never = Box::pin(revocable::watch_targets(&context, &leading)) => {
+                        match never {}
+                    }
                 }
             }
             if leadership.changed().await.is_err() {
@@ -51,14 +55,16 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
     stop.run_until_cancelled(lead).await;
 }
 
-/// Undoes or finishes the running cutovers before the leader shuts down, because there may be no other master.
+/// Undoes or finishes the running cutovers before the leader shuts down, because there may be no
+/// other master.
 pub(crate) async fn wind_down(context: &Context) {
     let Some(leading) = context.leading.borrow().clone() else { return };
     for record in leading.cluster.local().cutovers() {
         if record.cutover.step.is_some_and(Step::precedes_commit)
             && !record.cutover.needs_decision(leading.token.term, clock::wall())
         {
-            let _refused = run::propose(&leading, &record.cutover, Event::Undo(Cause::LeaderChanged)).await;
+            let _refused =
+                run::propose(&leading, &record.cutover, Event::Undo(Cause::LeaderChanged)).await;
         }
     }
     let is_busy = || {
@@ -78,7 +84,8 @@ async fn drive_all(context: &Context, leading: &Arc<LeaderState>) {
         applied.borrow_and_update();
         leading.statements.retain(|task| leading.cluster.local().task(task).is_some());
         leading.mirrors.retain(|task| leading.cluster.local().task(task).is_some());
-        for record in leading.cluster.local().cutovers().filter(|it| driver::has_work(&it.cutover)) {
+        for record in leading.cluster.local().cutovers().filter(|it| driver::has_work(&it.cutover))
+        {
             let id = record.cutover.id;
             let record = Arc::clone(record);
             if driven.insert(id) {

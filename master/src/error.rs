@@ -1,7 +1,8 @@
-//! Errors of a master with the codes of the original DM ("DM" below), and the text that clients see.
+//! Errors of a master with the codes of the original DM ("DM" below), and the text that clients
+//! see.
 //!
-//! Errors of the crates below keep their own codes. Here are only those that this process adds (603xx where DM has no
-//! such case).
+//! Errors of the crates below keep their own codes. Here are only those that this process adds
+//! (603xx where DM has no such case).
 
 mod kind;
 
@@ -30,7 +31,8 @@ pub enum Error {
     #[error(transparent)]
     Broken(std::sync::Arc<dm_raft::Error>),
     #[error(
-        "unsafe-recover may lose what other dm-masters acknowledged, and two clusters arise when one of them still runs"
+        "unsafe-recover may lose what other dm-masters acknowledged, and two clusters arise when \
+         one of them still runs"
     )]
     DataLossNotAccepted,
     #[error(transparent)]
@@ -38,7 +40,10 @@ pub enum Error {
     #[error(transparent)]
     Database(#[from] dm_mysql::Error),
 
-    #[error("some error occurs in dm-master: no leader was elected within {}", dm_model::human::millis(*.waited_ms))]
+    #[error(
+        "some error occurs in dm-master: no leader was elected within {}",
+        dm_model::human::millis(*.waited_ms)
+    )]
     NoLeader { waited_ms: u64 },
     #[error(transparent)]
     Tls(#[from] dm_runtime::tls::TlsError),
@@ -59,7 +64,8 @@ pub enum Error {
     #[error("the command did not run, because its audit record cannot be written: {reason}")]
     NotAudited { reason: String },
     #[error(
-        "the key-value space is full: it has {n_bytes} bytes in {n_keys} keys, and may have {max_bytes} in {max_keys}"
+        "the key-value space is full: it has {n_bytes} bytes in {n_keys} keys, \
+         and may have {max_bytes} in {max_keys}"
     )]
     SpaceFull { n_bytes: u64, n_keys: usize, max_bytes: u64, max_keys: usize },
     #[error("worker {name} takes no sources: it is offline, silent or being drained")]
@@ -78,11 +84,17 @@ pub enum Error {
     Busy { task: TaskName },
     #[error("{key} of a task or source in use cannot change like this: {workaround}")]
     Unchangeable { key: &'static str, workaround: &'static str },
-    #[error("task {opposite} replicates in the opposite direction, so changes would return to their origin")]
+    #[error(
+        "task {opposite} replicates in the opposite direction, so changes would return \
+         to their origin"
+    )]
     Circular { opposite: dm_model::TaskName },
     #[error("current unit is {unit}, and replication has not begun")]
     NotReplicating { unit: dm_model::UnitKind },
-    #[error("cannot reach the {} database at {address}", if matches!(.scope, Scope::Upstream) { "source" } else { "target" })]
+    #[error(
+        "cannot reach the {} database at {address}",
+        if matches!(.scope, Scope::Upstream) { "source" } else { "target" }
+    )]
     Unreachable {
         scope: Scope,
         address: String,
@@ -91,15 +103,24 @@ pub enum Error {
     },
     #[error("cannot take source {source_id} over from DM: {refusal}")]
     DmCheckpoint { source_id: SourceId, refusal: dm_original_checkpoint::plan::ImportRefusal },
-    #[error("the full copy of source {source_id} is unfinished, and was begun with other rules: {conflict}")]
+    #[error(
+        "the full copy of source {source_id} is unfinished, and was begun with other rules: \
+         {conflict}"
+    )]
     CopyRules { source_id: SourceId, conflict: dm_config::subtask::copy_rules::CopyConflict },
     #[error("the plan for the takeover from DM is not the one that was shown; nothing was written")]
     PlanNotShown,
     #[error("the password in `{key}` is encrypted, and dm-master has no key that decrypts it")]
     PasswordKey { key: &'static str },
-    #[error("the password in `{key}` is encrypted, and these dm-workers do not have the masters' key: {workers}")]
+    #[error(
+        "the password in `{key}` is encrypted, and these dm-workers do not have the masters' key: \
+         {workers}"
+    )]
     WorkerKey { key: &'static str, workers: String },
-    #[error("task {task} uses the binlog positions of server {expected}, but the file leads to server {found}")]
+    #[error(
+        "task {task} uses the binlog positions of server {expected}, but the file leads to \
+         server {found}"
+    )]
     OtherServer { task: TaskName, expected: String, found: String },
     #[error("task {task} cannot continue from this server: {why}")]
     ServerBehind { task: TaskName, why: String },
@@ -111,9 +132,14 @@ pub enum Error {
     LockUnknown { id: String },
     #[error("cannot unlock: {why}")]
     UnlockFlags { why: &'static str },
-    #[error("the subtask has already replicated the binlog up to {reached}, so the command would have no effect")]
+    #[error(
+        "the subtask has already replicated the binlog up to {reached}, so the command would \
+         have no effect"
+    )]
     PositionPassed { reached: dm_model::BinlogPosition },
-    #[error("no statement begins at {at} of the source's binlog, so the command would have no effect")]
+    #[error(
+        "no statement begins at {at} of the source's binlog, so the command would have no effect"
+    )]
     NoStatement { at: dm_model::BinlogPosition },
     #[error("table {table}: {why}")]
     Table { table: String, why: String },
@@ -139,7 +165,9 @@ pub enum Error {
     MirrorDuringCopy { task: String },
     #[error("the current leader has run no mirror of task {task}")]
     NoMirror { task: String },
-    #[error("task {other} also writes to {table}, and this command could delete or overwrite its rows")]
+    #[error(
+        "task {other} also writes to {table}, and this command could delete or overwrite its rows"
+    )]
     SharedTable { table: dm_model::TableName, other: TaskName },
     #[error("the task has no difference with ID {id} to which the command applies")]
     DifferenceUnknown { id: u64 },
@@ -155,7 +183,10 @@ pub enum Error {
     TargetSilent { task: TaskName, seconds: u64 },
     #[error("the request was given up because this dm-master lost its leadership")]
     LeadershipLost,
-    #[error("removing {name} leaves {n_voters} voting dm-masters, of which {n_alive} answer: no majority")]
+    #[error(
+        "removing {name} leaves {n_voters} voting dm-masters, of which {n_alive} answer: \
+         no majority"
+    )]
     NoMajorityLeft { name: MasterName, n_alive: usize, n_voters: usize },
     #[error("{name} is evicted from leading")]
     Evicted { name: MasterName },
@@ -206,7 +237,8 @@ impl Coded for Error {
             Self::DataLossNotAccepted => master(
                 60320,
                 Level::High,
-                "If all others are gone for good, and there is no majority to be had, repeat it with --accept-data-loss.",
+                "If all others are gone for good, and there is no majority to be had, \
+                 repeat it with --accept-data-loss.",
             ),
             Self::Transfer(error) => error.code(),
             Self::Database(error) => error.code(),
@@ -214,69 +246,99 @@ impl Coded for Error {
             Self::CopyRules { .. } => master(
                 60664,
                 Level::High,
-                "Start with the former rules; when the copy has ended, `config task update` adds tables and changes routes. Or drop \
-                 the copied tables in the target, and start with `--remove-meta`.",
+                "Start with the former rules; when the copy has ended, `config task update` \
+                 adds tables and changes routes. Or drop the copied tables in the target, \
+                 and start with `--remove-meta`.",
             ),
-            Self::PlanNotShown => {
-                master(60665, Level::Medium, "Please make sure that DM does not run the task, and repeat the command.")
+            Self::PlanNotShown => master(
+                60665,
+                Level::Medium,
+                "Please make sure that DM does not run the task, and repeat the command.",
+            ),
+            Self::TableDef { .. } => {
+                master(60569, Level::Medium, "Please correct this and repeat the command.")
             }
-            Self::TableDef { .. } => master(60569, Level::Medium, "Please correct this and repeat the command."),
             Self::Lock(error) => error.code(),
-            Self::LockUnknown { .. } => {
-                master(60622, Level::Medium, "Please take the ID from `shard-ddl-lock`, and put it in single quotes.")
-            }
+            Self::LockUnknown { .. } => master(
+                60622,
+                Level::Medium,
+                "Please take the ID from `shard-ddl-lock`, and put it in single quotes.",
+            ),
             Self::NoStatement { .. } => master(
                 60834,
                 Level::Medium,
-                "Use the `Pos` of the DDL in SHOW BINLOG EVENTS, and name its source with `-s`. Row events cannot be skipped.",
+                "Use the `Pos` of the DDL in SHOW BINLOG EVENTS, and name its source with `-s`. \
+                 Row events cannot be skipped.",
             ),
-            Self::PositionPassed { .. } => {
-                master(60833, Level::Medium, "Use the `startLocation` of the error, and name its source with `-s`.")
-            }
+            Self::PositionPassed { .. } => master(
+                60833,
+                Level::Medium,
+                "Use the `startLocation` of the error, and name its source with `-s`.",
+            ),
             Self::UnlockFlags { .. } => {
                 master(60623, Level::Medium, "`shard-ddl-lock` prints the command for each lock.")
             }
-            Self::Table { .. } => {
-                master(60624, Level::Medium, "`query-status` lists the lagging tables, and what to do.")
-            }
+            Self::Table { .. } => master(
+                60624,
+                Level::Medium,
+                "`query-status` lists the lagging tables, and what to do.",
+            ),
             Self::PasswordKey { .. } => master(
                 60567,
                 Level::High,
-                "Please set `secret-key-path` to the key file with which it was encrypted, or write the password as plain text.",
+                "Please set `secret-key-path` to the key file with which it was encrypted, \
+                 or write the password as plain text.",
             ),
             Self::WorkerKey { .. } => master(
                 60661,
                 Level::High,
-                "Please start these dm-workers with the masters' key file as `secret-key-path`, or use TLS between masters and workers.",
+                "Please start these dm-workers with the masters' key file as `secret-key-path`, \
+                 or use TLS between masters and workers.",
             ),
             Self::OtherServer { .. } => master(
                 60662,
                 Level::High,
-                "Please check `from`. To move to a replica, first switch `enable-gtid` on in an update that keeps the old server.",
+                "Please check `from`. To move to a replica, first switch `enable-gtid` on in an \
+                 update that keeps the old server.",
             ),
             Self::ServerBehind { .. } => master(
                 60663,
                 Level::High,
-                "Please check `from`. If it is a replica that is behind, use `pause-task`, let it catch up, and repeat the update.",
+                "Please check `from`. If it is a replica that is behind, use `pause-task`, \
+                 let it catch up, and repeat the update.",
             ),
-            Self::NoLeader { .. } => {
-                master(38003, Level::High, "Check that a majority of the dm-masters is running and reachable.")
+            Self::NoLeader { .. } => master(
+                38003,
+                Level::High,
+                "Check that a majority of the dm-masters is running and reachable.",
+            ),
+            Self::ForwardedTwice => master(
+                38043,
+                Level::High,
+                "Please repeat the request; the leader has just changed.",
+            ),
+            Self::Overloaded => master(
+                60327,
+                Level::Medium,
+                "Repeat the command later, and run fewer commands at a time.",
+            ),
+            Self::Forward { .. } => {
+                master(60306, Level::High, "Please check the leader's `advertise-addr`.")
             }
-            Self::ForwardedTwice => {
-                master(38043, Level::High, "Please repeat the request; the leader has just changed.")
+            Self::RequestTooLarge { .. } => {
+                master(60316, Level::Medium, "Please split the task or the source file.")
             }
-            Self::Overloaded => {
-                master(60327, Level::Medium, "Repeat the command later, and run fewer commands at a time.")
-            }
-            Self::Forward { .. } => master(60306, Level::High, "Please check the leader's `advertise-addr`."),
-            Self::RequestTooLarge { .. } => master(60316, Level::Medium, "Please split the task or the source file."),
             Self::Denied(denial) => denial.code(),
-            Self::Token(_) => {
-                master(61036, Level::High, "Generate a token with `openssl rand -hex 32`, or unset the variable.")
-            }
-            Self::NotAudited { .. } => {
-                master(61037, Level::High, "Repeat the command when `dmctl list-member` shows a leader.")
-            }
+            Self::Token(_) => master(
+                61036,
+                Level::High,
+                "Generate a token with `openssl rand -hex 32`, or unset the variable.",
+            ),
+            Self::NotAudited { .. } => master(
+                61037,
+                Level::High,
+                "Repeat the command when `dmctl list-member` shows a leader.",
+            ),
             Self::SpaceFull { .. } => master(
                 60319,
                 Level::Medium,
@@ -287,15 +349,18 @@ impl Coded for Error {
                 Level::Medium,
                 "Please check `list-member --why`, and start the dm-worker or cancel its drain.",
             ),
-            Self::MoveUnfinished { .. } => {
-                master(60318, Level::Medium, "The move goes on; please look with `list-member --why`.")
-            }
+            Self::MoveUnfinished { .. } => master(
+                60318,
+                Level::Medium,
+                "The move goes on; please look with `list-member --why`.",
+            ),
             Self::SubtaskFailed { .. } => master(38045, Level::High, SEE_STATUS),
             Self::WorkerTimeout { .. } => master(38033, Level::High, SEE_STATUS),
             Self::WorkerUnavailable { .. } => master(
                 60322,
                 Level::High,
-                "Check with `list-member` that a dm-worker is online, and that the masters can reach its `advertise-addr`. Then repeat the command.",
+                "Check with `list-member` that a dm-worker is online, and that the masters can \
+                 reach its `advertise-addr`. Then repeat the command.",
             ),
             Self::Busy { .. } => Code::new(
                 46024,
@@ -307,51 +372,71 @@ impl Coded for Error {
             Self::BadOperation { .. } | Self::BadArgument { .. } => {
                 master(60303, Level::Medium, "Please correct the command.")
             }
-            Self::ProxyRuns { .. } => master(61902, Level::Medium, "Stop it with SIGINT; it then removes itself."),
-            Self::ProxyUnknown { .. } => {
-                master(61903, Level::Medium, "Run `dmctl list-member --proxy`, which shows the names.")
+            Self::ProxyRuns { .. } => {
+                master(61902, Level::Medium, "Stop it with SIGINT; it then removes itself.")
             }
+            Self::ProxyUnknown { .. } => master(
+                61903,
+                Level::Medium,
+                "Run `dmctl list-member --proxy`, which shows the names.",
+            ),
             Self::CutOver => master(
                 60969,
                 Level::High,
-                "If the application uses the source again, run `dmctl rollback TASK --method discard` on the cluster that made the cutover. To migrate anew, empty the target, and run `start-task --remove-meta`.",
+                "If the application uses the source again, \
+                 run `dmctl rollback TASK --method discard` on the cluster that made the cutover. \
+                 To migrate anew, empty the target, and run `start-task --remove-meta`.",
             ),
             Self::MirrorWithoutProxy { .. } => master(
                 63503,
                 Level::Medium,
-                "Start dm-proxy, and point the application at it. `dmctl check-statements TASK` works without a proxy.",
+                "Start dm-proxy, and point the application at it. `dmctl check-statements TASK` \
+                 works without a proxy.",
             ),
             Self::MirrorDuringCopy { .. } => master(
                 63504,
                 Level::Medium,
-                "Repeat the command once the task replicates. `dmctl check-statements TASK` finds refused statements now.",
+                "Repeat the command once the task replicates. `dmctl check-statements TASK` finds \
+                 refused statements now.",
             ),
-            Self::NoMirror { .. } => master(63505, Level::Medium, "`dmctl mirror TASK` starts one."),
-            Self::NoCutover { .. } => {
-                master(61606, Level::Medium, "Check the name, or run `dmctl cutover TASK --dry-run`.")
+            Self::NoMirror { .. } => {
+                master(63505, Level::Medium, "`dmctl mirror TASK` starts one.")
             }
+            Self::NoCutover { .. } => master(
+                61606,
+                Level::Medium,
+                "Check the name, or run `dmctl cutover TASK --dry-run`.",
+            ),
             Self::SharedTable { .. } => master(
                 60943,
                 Level::High,
-                "Set `extra-rows: ignore` in the validators of both tasks, and correct rows of this table by hand. Repair other rows by their IDs.",
+                "Set `extra-rows: ignore` in the validators of both tasks, \
+                 and correct rows of this table by hand. Repair other rows by their IDs.",
             ),
-            Self::NoTarget { .. } => master(61265, Level::Medium, "Run this command for the task that loads the dump."),
+            Self::NoTarget { .. } => {
+                master(61265, Level::Medium, "Run this command for the task that loads the dump.")
+            }
             Self::CopyOnly { .. } => master(
                 60940,
                 Level::Medium,
                 "Read the result with `validation report`, or migrate with `task-mode: all`.",
             ),
-            Self::DifferenceUnknown { .. } => {
-                master(60941, Level::Medium, "List the IDs and their states with `validation show-error --error all`.")
-            }
+            Self::DifferenceUnknown { .. } => master(
+                60941,
+                Level::Medium,
+                "List the IDs and their states with `validation show-error --error all`.",
+            ),
             Self::ChangesNotValidated { .. } => {
                 master(60942, Level::Medium, "Run `validation start --mode full` first.")
             }
-            Self::Unchangeable { .. } => master(60321, Level::Medium, "Please do as the message says."),
+            Self::Unchangeable { .. } => {
+                master(60321, Level::Medium, "Please do as the message says.")
+            }
             Self::Circular { .. } => master(
                 60968,
                 Level::Medium,
-                "To change the direction, run `dmctl cutover` or `dmctl rollback`. If that task is left over, stop it.",
+                "To change the direction, run `dmctl cutover` or `dmctl rollback`. \
+                 If that task is left over, stop it.",
             ),
             Self::NotReplicating { .. } => Code::new(
                 40056,
@@ -365,7 +450,8 @@ impl Coded for Error {
                 Class::Database,
                 *scope,
                 Level::High,
-                "Please check the database connection and the database config in configuration file.",
+                "Please check the database connection and the database config in \
+                 configuration file.",
             ),
             Self::OtherFlavor { .. } => Code::new(
                 60311,
@@ -389,32 +475,51 @@ impl Coded for Error {
                 Level::High,
                 "Please check `target-database` in the task file.",
             ),
-            Self::LeadershipLost => master(60305, Level::Medium, "Please look at the status and repeat the request."),
-            Self::NoMajorityLeft { .. } => {
-                master(60312, Level::High, "Please start the other dm-masters, or remove those that are dead first.")
+            Self::LeadershipLost => {
+                master(60305, Level::Medium, "Please look at the status and repeat the request.")
             }
-            Self::Evicted { .. } => master(60314, Level::Low, "Please use `operate-leader cancel-evict` first."),
-            Self::RefusedElsewhere { .. } => master(60313, Level::Medium, "Please repeat the request."),
-            Self::NoSecretKey => master(11127, Level::High, "Please set `secret-key-path` on all dm-masters."),
-            Self::Webhook { .. } => {
-                master(61060, Level::High, "Correct the section `[webhook]` in the master's configuration file.")
+            Self::NoMajorityLeft { .. } => master(
+                60312,
+                Level::High,
+                "Please start the other dm-masters, or remove those that are dead first.",
+            ),
+            Self::Evicted { .. } => {
+                master(60314, Level::Low, "Please use `operate-leader cancel-evict` first.")
             }
+            Self::RefusedElsewhere { .. } => {
+                master(60313, Level::Medium, "Please repeat the request.")
+            }
+            Self::NoSecretKey => {
+                master(11127, Level::High, "Please set `secret-key-path` on all dm-masters.")
+            }
+            Self::Webhook { .. } => master(
+                61060,
+                Level::High,
+                "Correct the section `[webhook]` in the master's configuration file.",
+            ),
             Self::OriginalDataDir { .. } => master(
                 61890,
                 Level::High,
-                "Start the original again, run its `dmctl config export -p configs` and stop its tasks. Then start \
-                 this dm-master with an empty `data-dir`, and run `dmctl config import -p configs`.",
+                "Start the original again, run its `dmctl config export -p configs` and \
+                 stop its tasks. Then start this dm-master with an empty `data-dir`, \
+                 and run `dmctl config import -p configs`.",
             ),
-            Self::NobodyToJoin { .. } => {
-                master(60307, Level::High, "Please check `join`: client addresses of running dm-masters.")
-            }
+            Self::NobodyToJoin { .. } => master(
+                60307,
+                Level::High,
+                "Please check `join`: client addresses of running dm-masters.",
+            ),
             Self::ReadFile { .. } | Self::Tls(_) => {
                 master(60308, Level::High, "Please check the path in the configuration.")
             }
-            Self::Listen { .. } | Self::ListenApi(_) => {
-                master(60309, Level::High, "Please check that the port is free and the address is this machine's.")
+            Self::Listen { .. } | Self::ListenApi(_) => master(
+                60309,
+                Level::High,
+                "Please check that the port is free and the address is this machine's.",
+            ),
+            Self::Fatal { .. } => {
+                master(60310, Level::High, "See the log of this dm-master for the cause.")
             }
-            Self::Fatal { .. } => master(60310, Level::High, "See the log of this dm-master for the cause."),
         }
     }
 }
@@ -429,9 +534,12 @@ impl Error {
     /// An error of a database: DM's code and scope when it cannot be reached.
     pub fn of_database(scope: Scope, error: dm_mysql::Error) -> Self {
         match &error {
-            dm_mysql::Error::Connect { host, port, .. } | dm_mysql::Error::ConnectTimeout { host, port, .. } => {
-                Self::Unreachable { scope, address: format!("{host}:{port}"), source: Box::new(error) }
-            }
+            dm_mysql::Error::Connect { host, port, .. }
+            | dm_mysql::Error::ConnectTimeout { host, port, .. } => Self::Unreachable {
+                scope,
+                address: format!("{host}:{port}"),
+                source: Box::new(error),
+            },
             _ => Self::Database(error),
         }
     }

@@ -1,6 +1,6 @@
-//! dm-master's command line: the original DM's long options, also with one dash. An option wins over the same setting
-//! in the file. With `restore` or `unsafe-recover` as the first word it repairs a cluster instead of running, see
-//! [`crate::boot::restore`].
+//! dm-master's command line: the original DM's long options, also with one dash. An option wins
+//! over the same setting in the file. With `restore` or `unsafe-recover` as the first word it
+//! repairs a cluster instead of running, see [`crate::boot::restore`].
 
 use clap::Parser;
 use dm_config::{
@@ -21,7 +21,8 @@ use dm_config::{
     about = "dm-master of Data Migration",
     after_help = "Instead of running, with the options of this dm-master after it:\n  \
                   dm-master restore --from FILE     makes its data directory from a backup\n  \
-                  dm-master unsafe-recover          makes the last dm-master of a lost majority a cluster of its own"
+                  dm-master unsafe-recover          makes the last dm-master of a lost majority a \
+                  cluster of its own"
 )]
 struct Flags {
     /// path to config file
@@ -108,7 +109,8 @@ struct Flags {
     /// path of file that contains the AES-256 key
     #[arg(long)]
     secret_key_path: Option<String>,
-    /// environment variables that `password-env` may name, comma separated; a final `*` matches any suffix
+    /// environment variables that `password-env` may name, comma separated; a final `*` matches any
+    /// suffix
     #[arg(long, value_delimiter = ',')]
     allowed_password_env: Option<Vec<String>>,
     /// directories and files that `password-file` may name, comma separated
@@ -153,7 +155,8 @@ struct RestoreFlags {
 #[command(
     name = "dm-master unsafe-recover",
     disable_version_flag = true,
-    about = "Makes the last dm-master of a cluster that lost its majority for ever a cluster of its own"
+    about = "Makes the last dm-master of a cluster that lost its majority for ever a \
+             cluster of its own"
 )]
 struct RecoverFlags {
     /// say that all other dm-masters are gone for good, and that what only they have may be lost
@@ -202,7 +205,11 @@ const NO_ADDRESS: &str = "127.0.0.1:8261";
 
 impl RunCommand {
     /// The options together with the file, checked. The default name is derived from the hostname.
-    pub fn resolve(self, file: Option<&str>, hostname: &str) -> Result<(ResolvedMaster, Vec<Warning>), Error> {
+    pub fn resolve(
+        self,
+        file: Option<&str>,
+        hostname: &str,
+    ) -> Result<(ResolvedMaster, Vec<Warning>), Error> {
         let (mut config, mut warnings) = match file {
             Some(text) => Config::from_toml(text)?,
             None => (Config::default(), Vec::new()),
@@ -216,14 +223,16 @@ impl RunCommand {
     }
 }
 
-/// Reads a command line; the first element is the program. The error has clap's text, which may also be the help.
+/// Reads a command line; the first element is the program. The error has clap's text, which may
+/// also be the help.
 pub fn parse(mut args: Vec<String>) -> Result<MasterInvocation, clap::Error> {
     const OWN: [&str; 4] = ["from", "resume", "min-incarnation", "accept-data-loss"];
     let normalize = |args| normalize_args(args, &[LONG_FLAGS, &OWN].concat());
     match args.get(1).map(String::as_str) {
         Some("restore") => {
             args.remove(1);
-            let RestoreFlags { from, resume, min_incarnation, flags } = RestoreFlags::try_parse_from(normalize(args))?;
+            let RestoreFlags { from, resume, min_incarnation, flags } =
+                RestoreFlags::try_parse_from(normalize(args))?;
             let restore = Restore { from, resume, min_incarnation };
             with_command(flags, true, |command| MasterInvocation::Restore(command, restore))
         }
@@ -235,7 +244,11 @@ pub fn parse(mut args: Vec<String>) -> Result<MasterInvocation, clap::Error> {
                 MasterInvocation::Recover(command, Recover { accept_data_loss, min_incarnation })
             })
         }
-        _ => with_command(Flags::try_parse_from(normalize_args(args, LONG_FLAGS))?, false, MasterInvocation::Run),
+        _ => with_command(
+            Flags::try_parse_from(normalize_args(args, LONG_FLAGS))?,
+            false,
+            MasterInvocation::Run,
+        ),
     }
 }
 
@@ -254,7 +267,10 @@ fn with_command(
         None => None,
         Some(Some(timeout)) => Some(timeout),
         Some(None) => {
-            return Err(clap::Error::raw(clap::error::ErrorKind::ValueValidation, "-rpc-timeout is not a duration\n"));
+            return Err(clap::Error::raw(
+                clap::error::ErrorKind::ValueValidation,
+                "-rpc-timeout is not a duration\n",
+            ));
         }
     };
     let config = Config {
@@ -286,7 +302,11 @@ fn with_command(
         initial_cluster: flags.initial_cluster,
         initial_cluster_state: flags.initial_cluster_state,
         join: flags.join,
-        rpc: RawRpc { rpc_timeout, rpc_rate_limit: flags.rpc_rate_limit, rpc_rate_burst: flags.rpc_rate_burst },
+        rpc: RawRpc {
+            rpc_timeout,
+            rpc_rate_limit: flags.rpc_rate_limit,
+            rpc_rate_burst: flags.rpc_rate_burst,
+        },
         experimental: None,
         v1_sources_path: flags.v1_sources_path,
         secrets: RawSecrets {
@@ -325,11 +345,17 @@ mod tests {
     #[test]
     fn repairs_take_the_same_options() {
         let parse = |line: &str| parse(line.split(' ').map(str::to_owned).collect());
-        match parse("dm-master restore -from b.dmb -name=m1 --data-dir d --resume -initial-cluster m1=http://h:1")
-            .unwrap()
+        match parse(
+            "dm-master restore -from b.dmb -name=m1 --data-dir d --resume -initial-cluster \
+             m1=http://h:1",
+        )
+        .unwrap()
         {
             MasterInvocation::Restore(command, restore) => {
-                assert_eq!(restore, Restore { from: "b.dmb".into(), resume: true, min_incarnation: 0 });
+                assert_eq!(
+                    restore,
+                    Restore { from: "b.dmb".into(), resume: true, min_incarnation: 0 }
+                );
                 assert_eq!(command.resolve(None, "host").unwrap().0.data_dir, "d");
             }
             other => panic!("{other:?}"),
@@ -345,7 +371,10 @@ mod tests {
     fn version_and_sample_are_printed() {
         for line in ["dm-master -V", "dm-master -print-sample-config"] {
             assert!(
-                matches!(parse(line.split(' ').map(str::to_owned).collect()), Ok(MasterInvocation::Print(_))),
+                matches!(
+                    parse(line.split(' ').map(str::to_owned).collect()),
+                    Ok(MasterInvocation::Print(_))
+                ),
                 "{line}"
             );
         }

@@ -1,7 +1,7 @@
 //! Which master carries out a request. Any master accepts it and forwards it to the leader.
 //!
-//! A request is forwarded only once. Otherwise two masters that take each other for the leader could forward it for
-//! ever.
+//! A request is forwarded only once. Otherwise two masters that take each other for the leader
+//! could forward it for ever.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +25,8 @@ use crate::{
 pub const FORWARDED: &str = "dm-forwarded";
 /// How long a request waits for a leader, or for a new leader to be ready.
 pub const LEADER_WAIT: Duration = Duration::from_secs(1);
-/// How long a request waits for the next leader when its leader has died. This is enough for several elections.
+/// How long a request waits for the next leader when its leader has died. This is enough for
+/// several elections.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
 /// The longest pause between two checks.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -74,7 +75,9 @@ pub fn decide(leader: LeaderKnown, was_forwarded: bool) -> ForwardDecision {
 pub(crate) fn marked<T>(context: &Context, caller: &Caller, request: T) -> Request<T> {
     let mut request = Bearer::of_cluster().authorize(Request::new(request));
     let signed = caller.client.sign(&context.access.policy(&context.cluster.local()));
-    request.metadata_mut().insert(CALLER_HEADER, signed.parse().expect("invariant: it is hexadecimal"));
+    request
+        .metadata_mut()
+        .insert(CALLER_HEADER, signed.parse().expect("invariant: it is hexadecimal"));
     request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
     request
 }
@@ -90,7 +93,8 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
     let until = Instant::now() + LEADER_WAIT;
     loop {
         let now = leadership.borrow_and_update().clone();
-        let ready = leading.borrow_and_update().clone().filter(|ready| now.token() == Some(ready.token));
+        let ready =
+            leading.borrow_and_update().clone().filter(|ready| now.token() == Some(ready.token));
         let leader = match (&now, &ready) {
             (Leadership::Leader { .. }, Some(_)) => LeaderKnown::LeadsAndReady,
             (Leadership::Leader { .. }, None) => LeaderKnown::LeadsNotReady,
@@ -101,7 +105,9 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
         };
         match (decide(leader, was_forwarded), now, ready) {
             (ForwardDecision::CarryOut, _, Some(ready)) => return Ok(RequestRoute::Here(ready)),
-            (ForwardDecision::PassOn, Leadership::Follower { leader }, _) => return Ok(RequestRoute::There(leader)),
+            (ForwardDecision::PassOn, Leadership::Follower { leader }, _) => {
+                return Ok(RequestRoute::There(leader));
+            }
             (ForwardDecision::Refuse, ..) => return Err(Error::ForwardedTwice),
             (ForwardDecision::CarryOut | ForwardDecision::PassOn | ForwardDecision::Wait, ..) => {
                 let changed = async {
@@ -118,7 +124,8 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRout
     }
 }
 
-/// Whether a forwarded request was certainly not carried out: it was never sent, or the other master says so.
+/// Whether a forwarded request was certainly not carried out: it was never sent, or the other
+/// master says so.
 pub fn is_not_done(status: &Status) -> bool {
     status.code() == tonic::Code::FailedPrecondition || was_never_sent(status)
 }

@@ -1,7 +1,8 @@
 //! The gRPC services of a master. Any master accepts any request; the leader carries it out.
 //!
-//! Without a leader a request is refused with an error code, except reads of status: these are answered from this
-//! master's own state, with a note. When a handler refuses something, the response has DM's text with its code.
+//! Without a leader a request is refused with an error code, except reads of status: these are
+//! answered from this master's own state, with a note. When a handler refuses something, the
+//! response has DM's text with its code.
 
 pub(crate) mod audit;
 pub(crate) mod encoded;
@@ -16,7 +17,9 @@ use std::{sync::Arc, time::Duration};
 use axum::response::IntoResponse;
 use dm_proto::{
     meta::{meta_client::MetaClient, meta_server::MetaServer},
-    pb::{audit_log_server::AuditLogServer, master_client::MasterClient, master_server::MasterServer},
+    pb::{
+        audit_log_server::AuditLogServer, master_client::MasterClient, master_server::MasterServer,
+    },
     proxy::proxies_server::ProxiesServer,
     session::session_server::SessionServer,
 };
@@ -44,7 +47,8 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
     let audit = AuditLogServer::new(service.clone());
-    let proxies = ProxiesServer::new(service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+    let proxies =
+        ProxiesServer::new(service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let session = SessionServer::new(service)
         .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
@@ -58,7 +62,10 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
 }
 
 /// tonic accepts any content type, including those that a web page may send to another site.
-async fn only_grpc(request: axum::extract::Request, next: axum::middleware::Next) -> axum::response::Response {
+async fn only_grpc(
+    request: axum::extract::Request,
+    next: axum::middleware::Next,
+) -> axum::response::Response {
     if serve::is_grpc(&request) { next.run(request).await } else { nobody_answers(request).await }
 }
 
@@ -70,8 +77,8 @@ pub(crate) async fn nobody_answers(request: axum::extract::Request) -> axum::res
     serve::no_such_path(request.method().clone(), request.uri().clone()).await.into_response()
 }
 
-/// How long a reading request tries to reach a leader, before this master answers from what it knows by itself. A leader
-/// that is reachable may take longer.
+/// How long a reading request tries to reach a leader, before this master answers from what it
+/// knows by itself. A leader that is reachable may take longer.
 const READ_LIMIT: Duration = Duration::from_millis(600);
 
 #[derive(Clone)]
@@ -131,8 +138,8 @@ impl ApiService {
         }
     }
 
-    /// Returns when Raft has no contact with a leader, but not before [`READ_LIMIT`]. Raft has its own threads, so a
-    /// leader that is merely busy with requests stays in contact.
+    /// Returns when Raft has no contact with a leader, but not before [`READ_LIMIT`]. Raft has its
+    /// own threads, so a leader that is merely busy with requests stays in contact.
     async fn contact_lost(&self) {
         tokio::time::sleep(READ_LIMIT).await;
         while self.context.cluster.node().has_recent_contact(READ_LIMIT) {
@@ -162,12 +169,21 @@ macro_rules! query {
     ($($argument:tt)*) => { on_leader!(false, $($argument)*) };
 }
 
-/// The request is carried out by the leader or not at all. If it was forwarded and was certainly not carried out,
-/// because that leader is gone or does not lead any more, it is sent to the next leader.
+/// The request is carried out by the leader or not at all. If it was forwarded and was certainly
+/// not carried out, because that leader is gone or does not lead any more, it is sent to the next
+/// leader.
 ///
 /// `$name` is the method's name in the proto file, and `$method` its name in Rust.
 macro_rules! on_leader {
-    ($is_audited:literal, $self:ident, $request:ident, $rpc:expr, $name:ident, $method:ident, $handler:path) => {{
+    (
+        $is_audited:literal,
+        $self:ident,
+        $request:ident,
+        $rpc:expr,
+        $name:ident,
+        $method:ident,
+        $handler:path
+    ) => {{
         let (metadata, extensions, request) = $request.into_parts();
         let caller = Caller::of(&extensions);
         let method = stringify!($method);
@@ -182,7 +198,10 @@ macro_rules! on_leader {
         loop {
             match $self.route(&metadata).await? {
                 RequestRoute::Here(leading) => {
-                    let admitted = leading.cancel.run_until_cancelled($self.context.admission.command($rpc.name)).await;
+                    let admitted = leading
+                        .cancel
+                        .run_until_cancelled($self.context.admission.command($rpc.name))
+                        .await;
                     // the leadership has ended during the wait, so the request is routed again
                     let Some(slot) = admitted.transpose()? else { continue };
                     let Some(executing) = $self.context.commands.execute() else {
@@ -213,18 +232,23 @@ macro_rules! on_leader {
                         let _entered = $self.context.lanes.of_command($rpc.name).enter();
                         $self.context.tasks.complete(method, slot.hold(work))
                     };
-                    return response.await.map_err(|error| Error::Fatal { reason: error.to_string() }.into());
+                    return response
+                        .await
+                        .map_err(|error| Error::Fatal { reason: error.to_string() }.into());
                 }
                 RequestRoute::There(leader) => {
                     let channel = $self.context.channel(&leader.api_addr)?;
                     let request = marked(&$self.context, &caller, request.encode_to_vec());
                     match encoded::call(channel, stringify!($name), request).await {
-                        Err(status) if forward::is_not_done(&status) && retries.once_more(&$self.context).await => {}
+                        Err(status)
+                            if forward::is_not_done(&status)
+                                && retries.once_more(&$self.context).await => {}
                         answer => return answer,
                     }
                 }
                 RequestRoute::Nowhere => {
-                    if !retries.has_seen_a_leader_die() || !retries.once_more(&$self.context).await {
+                    if !retries.has_seen_a_leader_die() || !retries.once_more(&$self.context).await
+                    {
                         return Err(no_leader());
                     }
                 }
@@ -233,8 +257,8 @@ macro_rules! on_leader {
     }};
 }
 
-/// A reading request is answered by the leader, or by the next leader when it is gone, or by this master when nobody
-/// leads.
+/// A reading request is answered by the leader, or by the next leader when it is gone, or by this
+/// master when nobody leads.
 macro_rules! read {
     ($self:ident, $request:ident, $rpc:expr, $name:ident, $method:ident, $handler:path) => {{
         let (metadata, extensions, request) = $request.into_parts();
@@ -247,17 +271,29 @@ macro_rules! read {
                 match $self.route(&metadata).await? {
                     RequestRoute::Here(leading) => {
                         let slot = $self.context.admission.read($rpc.name).await?;
-                        return Ok::<_, Status>(StateLookup::View($self.fresh(leading).await, slot));
+                        return Ok::<_, Status>(StateLookup::View(
+                            $self.fresh(leading).await,
+                            slot,
+                        ));
                     }
                     RequestRoute::There(leader) => {
                         let channel = $self.context.channel(&leader.api_addr)?;
-                        let request = marked(&$self.context, &Caller::of(&extensions), request.encode_to_vec());
+                        let request = marked(
+                            &$self.context,
+                            &Caller::of(&extensions),
+                            request.encode_to_vec(),
+                        );
                         match encoded::call(channel, stringify!($name), request).await {
-                            Err(status) if is_unreachable(&status) => forward::pause(&$self.context).await,
+                            Err(status) if is_unreachable(&status) => {
+                                forward::pause(&$self.context).await
+                            }
                             answer => return Ok(StateLookup::Answer(answer)),
                         }
-                        // Raft may be in contact although the leader's client port cannot be reached.
-                        if failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed() >= READ_LIMIT {
+                        // Raft may be in contact although the leader's client port cannot be
+                        // reached.
+                        if failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed()
+                            >= READ_LIMIT
+                        {
                             return Ok(StateLookup::Unreachable);
                         }
                     }
@@ -274,14 +310,18 @@ macro_rules! read {
             StateLookup::View(view, slot) => (view, slot),
             StateLookup::Answer(answer) => return answer,
             StateLookup::Unreachable => {
-                let since = asked.min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()));
+                let since = asked
+                    .min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()));
                 let slot = $self.context.admission.read($rpc.name).await?;
                 ($self.stale(since), slot)
             }
         };
         // the view may be newer than the rules that admitted the caller
         $self.admit(&extensions, $rpc)?;
-        Ok(respond(request.blank_response(&$self.context.name), $handler(&$self.context, &view, request)))
+        Ok(respond(
+            request.blank_response(&$self.context.name),
+            $handler(&$self.context, &view, request),
+        ))
     }};
 }
 

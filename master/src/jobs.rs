@@ -1,6 +1,7 @@
 //! Has a worker do what needs a subtask's dump or rows, which a master never reads (ADR 76).
 //!
-//! The source's worker runs the job, or any live worker if the source is not bound. Dropping the future ends the job.
+//! The source's worker runs the job, or any live worker if the source is not bound. Dropping the
+//! future ends the job.
 
 use std::{error::Error as _, iter::successors, time::Duration};
 
@@ -29,7 +30,8 @@ use crate::{
     error::Error,
 };
 
-/// A worker reads a dump for ten seconds. Before that it lists the files, and S3 may be slow or need retries.
+/// A worker reads a dump for ten seconds. Before that it lists the files, and S3 may be slow or
+/// need retries.
 const DUMP_LIMIT: Duration = Duration::from_secs(120);
 /// A summary has up to 64 MiB of definitions, which grow in JSON.
 const MAX_RESULT_BYTES: usize = 128 << 20;
@@ -41,40 +43,65 @@ pub(crate) struct Dumps<'a> {
 }
 
 impl DumpReader for Dumps<'_> {
-    fn summarize<'a>(&'a self, source: &'a SourceId, flavor: Flavor) -> BoxFuture<'a, Result<Summary, Report>> {
+    fn summarize<'a>(
+        &'a self,
+        source: &'a SourceId,
+        flavor: Flavor,
+    ) -> BoxFuture<'a, Result<Summary, Report>> {
         let job = Job::SummarizeDump(SummarizeDump { flavor: flavor.as_str().to_owned() });
         Box::pin(async move {
             let answer = timeout(DUMP_LIMIT, run(self.context, self.task_yaml, source, job)).await;
-            let silence = |_| unavailable(source, format!("no answer within {} s", DUMP_LIMIT.as_secs()));
-            answer.map_err(silence).and_then(|it| it).map_err(|error| Report::of(&error, Retry::Backoff))?
+            let silence =
+                |_| unavailable(source, format!("no answer within {} s", DUMP_LIMIT.as_secs()));
+            answer
+                .map_err(silence)
+                .and_then(|it| it)
+                .map_err(|error| Report::of(&error, Retry::Backoff))?
         })
     }
 }
 
-/// Compares all rows of a paused or finished subtask in a new pass, and returns when the results are stored in the
-/// target. The source must take no writes. There is no time limit as long as the worker answers pings.
+/// Compares all rows of a paused or finished subtask in a new pass, and returns when the results
+/// are stored in the target. The source must take no writes. There is no time limit as long as the
+/// worker answers pings.
 ///
 /// # Errors
 /// The outer error: no worker has answered. The inner one: the worker could not compare.
-pub(crate) async fn compare_idle(context: &Context, id: &SubtaskId) -> Result<Result<(), Report>, Error> {
+pub(crate) async fn compare_idle(
+    context: &Context,
+    id: &SubtaskId,
+) -> Result<Result<(), Report>, Error> {
     let state = context.cluster.local();
-    let unknown = || Rejection::SubtasksUnknown { task: id.task.clone(), sources: vec![id.source.clone()] };
+    let unknown =
+        || Rejection::SubtasksUnknown { task: id.task.clone(), sources: vec![id.source.clone()] };
     let subtask = state.subtask(id).ok_or_else(unknown)?;
     let sources = state.subtasks_of_task(&id.task).filter_map(|peer| state.source(&peer.id.source));
-    let peer_source_yamls = sources.filter(|it| it.id != id.source).map(|it| it.config.as_str().to_owned()).collect();
-    run(context, subtask.config.as_str(), &id.source, Job::CompareIdle(CompareIdle { peer_source_yamls })).await
+    let peer_source_yamls =
+        sources.filter(|it| it.id != id.source).map(|it| it.config.as_str().to_owned()).collect();
+    run(
+        context,
+        subtask.config.as_str(),
+        &id.source,
+        Job::CompareIdle(CompareIdle { peer_source_yamls }),
+    )
+    .await
 }
 
-/// The jobs of a rollback by comparison. `files` are those of the cutover's only subtask, which no longer exists.
+/// The jobs of a rollback by comparison. `files` are those of the cutover's only subtask, which no
+/// longer exists.
 pub(crate) struct Reconciler<'a> {
     pub(crate) context: &'a Context,
     pub(crate) files: &'a SubtaskFiles,
 }
 
 impl repair::Worker for Reconciler<'_> {
-    async fn reconcile(&self, request: repair::Request) -> dm_cutover::Result<Result<repair::Tally, Report>> {
+    async fn reconcile(
+        &self,
+        request: repair::Request,
+    ) -> dm_cutover::Result<Result<repair::Tally, Report>> {
         let SubtaskFiles { source, source_file, task_file, .. } = self.files;
-        let request_json = serde_json::to_string(&request).expect("invariant: all keys are strings");
+        let request_json =
+            serde_json::to_string(&request).expect("invariant: all keys are strings");
         let request = JobRequest {
             task_yaml: task_file.as_str().to_owned(),
             source_yaml: source_file.as_str().to_owned(),
@@ -84,7 +111,8 @@ impl repair::Worker for Reconciler<'_> {
     }
 }
 
-/// Why a request to a member has failed. The innermost cause distinguishes a dead member from a frozen one.
+/// Why a request to a member has failed. The innermost cause distinguishes a dead member from a
+/// frozen one.
 pub(crate) fn reason(status: &Status) -> String {
     let cause = successors(status.source(), |&error| error.source()).last();
     cause.map_or_else(|| status.message().to_owned(), ToString::to_string)
@@ -97,9 +125,13 @@ async fn run<T: DeserializeOwned>(
     job: Job,
 ) -> Result<Result<T, Report>, Error> {
     let state = context.cluster.local();
-    let source = state.source(id).ok_or_else(|| dm_config::Error::NoSource { source_id: id.to_string() })?;
-    let request =
-        JobRequest { task_yaml: task_yaml.to_owned(), source_yaml: source.config.as_str().to_owned(), job: Some(job) };
+    let source =
+        state.source(id).ok_or_else(|| dm_config::Error::NoSource { source_id: id.to_string() })?;
+    let request = JobRequest {
+        task_yaml: task_yaml.to_owned(),
+        source_yaml: source.config.as_str().to_owned(),
+        job: Some(job),
+    };
     send(context, id, request).await
 }
 
@@ -110,14 +142,22 @@ async fn send<T: DeserializeOwned>(
     request: JobRequest,
 ) -> Result<Result<T, Report>, Error> {
     let state = context.cluster.local();
-    let worker = state.worker_of(id).or_else(|| state.workers().find(|worker| worker.session.is_some()));
+    let worker =
+        state.worker_of(id).or_else(|| state.workers().find(|worker| worker.session.is_some()));
     let worker = worker.ok_or_else(|| unavailable(id, "none is online".to_owned()))?;
-    let failed = |why: String| unavailable(id, format!("{} at {}: {why}", worker.name, worker.addr));
+    let failed =
+        |why: String| unavailable(id, format!("{} at {}: {why}", worker.name, worker.addr));
     // A busy worker may be silent for as long as it would keep its sources.
-    let dialer = Dialer::new(ChannelLimits { connect: SESSION_TTL, keepalive: SESSION_TTL }, context.worker_tls());
+    let dialer = Dialer::new(
+        ChannelLimits { connect: SESSION_TTL, keepalive: SESSION_TTL },
+        context.worker_tls(),
+    );
     let channel = dialer.lazy(&worker.addr).map_err(|error| failed(error.to_string()))?;
     let mut client = WorkerClient::new(channel).max_decoding_message_size(MAX_RESULT_BYTES);
-    let response = client.run_job(to_worker(&state, &worker.name, request)).await.map_err(|it| failed(reason(&it)))?;
+    let response = client
+        .run_job(to_worker(&state, &worker.name, request))
+        .await
+        .map_err(|it| failed(reason(&it)))?;
     serde_json::from_slice(&response.into_inner().result).map_err(|error| failed(error.to_string()))
 }
 

@@ -1,9 +1,10 @@
-//! What a leader does besides answering requests: it serves the sessions of workers, places sources, sends assignments,
-//! and writes progress.
+//! What a leader does besides answering requests: it serves the sessions of workers, places
+//! sources, sends assignments, and writes progress.
 //!
-//! All of this ends with the leadership. The duties start after a linearizable read. What they still propose after the
-//! leadership has ended is refused, because every command carries the leadership under which it was decided. A new
-//! leader does not restart subtasks: the sessions of workers continue.
+//! All of this ends with the leadership. The duties start after a linearizable read. What they
+//! still propose after the leadership has ended is refused, because every command carries the
+//! leadership under which it was decided. A new leader does not restart subtasks: the sessions of
+//! workers continue.
 
 pub mod assignments;
 pub mod evict;
@@ -38,8 +39,8 @@ use crate::{
     context::Context,
     error::Error,
     leader_state::{
-        LeaderState, now, placements::Placements, progress, progress::ProgressQueue, proxies::Proxies,
-        sessions::Sessions, statuses::Statuses,
+        LeaderState, now, placements::Placements, progress, progress::ProgressQueue,
+        proxies::Proxies, sessions::Sessions, statuses::Statuses,
     },
 };
 
@@ -93,8 +94,8 @@ pub async fn supervise(context: Context, webhook: Option<Webhook>, stop: Cancell
     }
 }
 
-/// How long workers may need to find a new leader. When all masters were down, they may have been looking for a long
-/// time.
+/// How long workers may need to find a new leader. When all masters were down, they may have been
+/// looking for a long time.
 fn grace(context: &Context, was_led: bool) -> Millis {
     if was_led {
         let election = context.cluster.node().election_max();
@@ -104,7 +105,11 @@ fn grace(context: &Context, was_led: bool) -> Millis {
     }
 }
 
-async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<Arc<LeaderState>, Error> {
+async fn begin(
+    context: &Context,
+    token: LeaderToken,
+    grace: Millis,
+) -> Result<Arc<LeaderState>, Error> {
     let state = context.cluster.read().await?;
     registrar::bootstrap(&context.cluster, token, &state).await?;
     Ok(Arc::new(LeaderState {

@@ -1,7 +1,8 @@
-//! What this process knows while it leads: who is heard, what workers report, why sources were placed where they are.
+//! What this process knows while it leads: who is heard, what workers report, why sources were
+//! placed where they are.
 //!
-//! In memory only, and only for one leadership. A new leader learns it again from the workers. The leader's duties are
-//! in [`leader`](crate::leader).
+//! In memory only, and only for one leadership. A new leader learns it again from the workers. The
+//! leader's duties are in [`leader`](crate::leader).
 
 pub(crate) mod observation;
 pub mod placements;
@@ -20,14 +21,17 @@ use dm_state::{Command, State, scheduler::Millis};
 use futures::{StreamExt, stream};
 use tokio_util::sync::CancellationToken;
 
-use self::{placements::Placements, progress::ProgressQueue, proxies::Proxies, sessions::Sessions, statuses::Statuses};
+use self::{
+    placements::Placements, progress::ProgressQueue, proxies::Proxies, sessions::Sessions,
+    statuses::Statuses,
+};
 use crate::{
     cluster::{AppliedCommand, Cluster},
     error::Error,
 };
 
-/// How many commands of one [`LeaderState::propose_all`] wait for their commit together. Other proposals queue behind
-/// them.
+/// How many commands of one [`LeaderState::propose_all`] wait for their commit together. Other
+/// proposals queue behind them.
 const MAX_PIPELINED: usize = 64;
 
 /// What this process knows during one leadership.
@@ -49,9 +53,13 @@ impl LeaderState {
         self.cluster.propose_as(self.token, command).await
     }
 
-    /// Proposes commands without waiting for each commit, so that Raft replicates and syncs them in batches. They must
-    /// not depend on each other, because any of them may fail. The results are in the order of the commands.
-    pub(crate) async fn propose_all(&self, commands: Vec<Command>) -> Vec<Result<AppliedCommand, Error>> {
+    /// Proposes commands without waiting for each commit, so that Raft replicates and syncs them in
+    /// batches. They must not depend on each other, because any of them may fail. The results are
+    /// in the order of the commands.
+    pub(crate) async fn propose_all(
+        &self,
+        commands: Vec<Command>,
+    ) -> Vec<Result<AppliedCommand, Error>> {
         let proposals: Vec<_> = commands.into_iter().map(|command| self.propose(command)).collect();
         stream::iter(proposals).buffered(MAX_PIPELINED).collect().await
     }

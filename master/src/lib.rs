@@ -1,8 +1,9 @@
-//! dm-master: takes requests, keeps the cluster's state together with the other masters, and tells workers what to run
-//! when it leads.
+//! dm-master: takes requests, keeps the cluster's state together with the other masters, and tells
+//! workers what to run when it leads.
 //!
-//! Owns the process: flags, ports, forwarding, the leader's duties, and the API of dmctl. dm-state decides what may
-//! change and how; dm-raft makes the masters agree. If it cannot start, it prints an error with a code and what to do.
+//! Owns the process: flags, ports, forwarding, the leader's duties, and the API of dmctl. dm-state
+//! decides what may change and how; dm-raft makes the masters agree. If it cannot start, it prints
+//! an error with a code and what to do.
 
 mod api;
 pub mod authorization;

@@ -1,4 +1,5 @@
-//! The dm-master program: reads the command line, starts logging, and runs one master until a signal ends it, or one repair command.
+//! The dm-master program: reads the command line, starts logging, and runs one master until a
+//! signal ends it, or one repair command.
 
 use std::process::ExitCode;
 
@@ -12,7 +13,8 @@ use dm_model::error::Chain;
 use dm_runtime::{Shutdown, telemetry};
 use tracing::{error, info, warn};
 
-/// glibc keeps the peak of each blocking thread in that thread's arena, which inflates the heap of a busy leader.
+/// glibc keeps the peak of each blocking thread in that thread's arena, which inflates the heap of
+/// a busy leader.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -49,13 +51,20 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
     match asked {
         MasterInvocation::Print(_) => {}
         MasterInvocation::Run(command) => {
-            let shutdown = Shutdown::on_signals().map_err(|error| Error::Fatal { reason: error.to_string() })?;
-            let start = RunningMaster::start(BootOptions::of_config(configure(*command)?)?, shutdown.clone());
+            let shutdown = Shutdown::on_signals()
+                .map_err(|error| Error::Fatal { reason: error.to_string() })?;
+            let start = RunningMaster::start(
+                BootOptions::of_config(configure(*command)?)?,
+                shutdown.clone(),
+            );
             // A founder may wait for the others indefinitely.
-            let Some(master) = shutdown.drain.run_until_cancelled(start).await.transpose()? else { return Ok(()) };
+            let Some(master) = shutdown.drain.run_until_cancelled(start).await.transpose()? else {
+                return Ok(());
+            };
             if let Some(path) = std::env::var_os(dm_runtime::serve::READY_FILE_ENV) {
-                std::fs::write(path, "")
-                    .map_err(|error| Error::Fatal { reason: format!("cannot create the ready file: {error}") })?;
+                std::fs::write(path, "").map_err(|error| Error::Fatal {
+                    reason: format!("cannot create the ready file: {error}"),
+                })?;
             }
             return master.run().await;
         }
@@ -73,15 +82,17 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
 #[allow(clippy::result_large_err, reason = "an error comes once in a run")]
 fn configure(command: RunCommand) -> Result<ResolvedMaster, Error> {
     let file = match &command.config_file {
-        Some(path) => {
-            Some(std::fs::read_to_string(path).map_err(|source| Error::ReadFile { path: path.clone(), source })?)
-        }
+        Some(path) => Some(
+            std::fs::read_to_string(path)
+                .map_err(|source| Error::ReadFile { path: path.clone(), source })?,
+        ),
         None => None,
     };
     // if the hostname cannot be read, the default name omits it
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let (config, warnings) = command.resolve(file.as_deref(), hostname.trim())?;
-    telemetry::start(&log_options(&config.log)).map_err(|error| Error::Fatal { reason: error.to_string() })?;
+    telemetry::start(&log_options(&config.log))
+        .map_err(|error| Error::Fatal { reason: error.to_string() })?;
     for warning in warnings {
         warn!(%warning, "configuration");
     }

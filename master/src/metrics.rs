@@ -1,5 +1,5 @@
-//! The master's metrics: those of the original DM under the same names (the registry adds the prefix `dm_`), and the
-//! gauges of Raft.
+//! The master's metrics: those of the original DM under the same names (the registry adds the
+//! prefix `dm_`), and the gauges of Raft.
 
 use std::{
     sync::{
@@ -147,7 +147,11 @@ impl MasterMetrics {
                 m.worker_state.clone(),
             );
             // The encoder adds `_total`, which DM's name does not have. Dashboards work with both.
-            registry.register("master_start_leader_counter", "times this master became leader", m.start_leader.clone());
+            registry.register(
+                "master_start_leader_counter",
+                "times this master became leader",
+                m.start_leader.clone(),
+            );
             registry.register(
                 "master_worker_event_error",
                 "errors in handling messages from workers",
@@ -159,8 +163,16 @@ impl MasterMetrics {
                 "shard reports that were too large for the Raft log",
                 m.shard_ddl_error.clone(),
             );
-            registry.register("session_expired", "expired worker sessions", m.session_expired.clone());
-            registry.register("session_rejected", "rejected worker sessions", m.session_rejected.clone());
+            registry.register(
+                "session_expired",
+                "expired worker sessions",
+                m.session_expired.clone(),
+            );
+            registry.register(
+                "session_rejected",
+                "rejected worker sessions",
+                m.session_rejected.clone(),
+            );
             registry.register("session_live", "live worker sessions", m.sessions.clone());
             registry.register(
                 "session_reports_ignored",
@@ -172,14 +184,27 @@ impl MasterMetrics {
                 "placements, moves and expiries that were carried out",
                 m.placements.clone(),
             );
-            registry.register("master_workers_draining", "workers that are being drained", m.workers_draining.clone());
-            registry.register("master_sources_unplaced", "sources without a worker", m.sources_unplaced.clone());
+            registry.register(
+                "master_workers_draining",
+                "workers that are being drained",
+                m.workers_draining.clone(),
+            );
+            registry.register(
+                "master_sources_unplaced",
+                "sources without a worker",
+                m.sources_unplaced.clone(),
+            );
             registry.register(
                 "master_reverse_task_state",
-                "reverse replication of a task that was cut over, 0: current or not in use, 1: behind, 2: broken",
+                "reverse replication of a task that was cut over, 0: current or not in use, 1: \
+                 behind, 2: broken",
                 m.reverse_task_state.clone(),
             );
-            registry.register("epoch", "current epoch (fencing token) of a subtask", m.epoch.clone());
+            registry.register(
+                "epoch",
+                "current epoch (fencing token) of a subtask",
+                m.epoch.clone(),
+            );
             registry.register(
                 "failover_seconds",
                 "from the last heartbeat of a worker to new owners of its sources",
@@ -195,7 +220,11 @@ impl MasterMetrics {
                 "requests to the webhook, by outcome: sent, retried or dropped",
                 m.webhook_requests.clone(),
             );
-            registry.register("cluster_version", "highest version that all masters support", m.cluster_version.clone());
+            registry.register(
+                "cluster_version",
+                "highest version that all masters support",
+                m.cluster_version.clone(),
+            );
             registry.register(
                 "access_denied",
                 "requests that the caller was not authorized for",
@@ -203,12 +232,28 @@ impl MasterMetrics {
             );
             registry.register("raft_is_leader", "1 on the leader", m.raft_is_leader.clone());
             registry.register("raft_term", "current Raft term", m.raft_term.clone());
-            registry.register("raft_last_log_index", "last entry in the log", m.raft_last_log.clone());
-            registry.register("raft_committed_index", "last committed entry", m.raft_committed.clone());
+            registry.register(
+                "raft_last_log_index",
+                "last entry in the log",
+                m.raft_last_log.clone(),
+            );
+            registry.register(
+                "raft_committed_index",
+                "last committed entry",
+                m.raft_committed.clone(),
+            );
             registry.register("raft_applied_index", "last applied entry", m.raft_applied.clone());
-            registry.register("raft_snapshot_index", "last entry in the newest snapshot", m.raft_snapshot.clone());
+            registry.register(
+                "raft_snapshot_index",
+                "last entry in the newest snapshot",
+                m.raft_snapshot.clone(),
+            );
             registry.register("raft_voters", "voting members", m.raft_voters.clone());
-            registry.register("raft_voters_alive", "voters that answer the leader", m.raft_voters_alive.clone());
+            registry.register(
+                "raft_voters_alive",
+                "voters that answer the leader",
+                m.raft_voters_alive.clone(),
+            );
             registry.register(
                 "raft_quorum_silence_seconds",
                 "time since a majority confirmed this leader",
@@ -302,12 +347,18 @@ impl MasterMetrics {
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         m.sessions.set(count(state.sessions().len()));
         m.workers_draining.set(count(n_draining));
-        m.sources_unplaced.set(count(state.sources().filter(|source| source.placement.is_none()).count()));
+        m.sources_unplaced
+            .set(count(state.sources().filter(|source| source.placement.is_none()).count()));
         m.cluster_version.set(i64::from(state.cluster().version));
         m.epoch.clear();
         for subtask in state.subtasks() {
-            let label = SubtaskLabel { task: subtask.id.task.to_string(), source_id: subtask.id.source.to_string() };
-            m.epoch.get_or_create(&label).set(i64::try_from(subtask.last_epoch.0).unwrap_or(i64::MAX));
+            let label = SubtaskLabel {
+                task: subtask.id.task.to_string(),
+                source_id: subtask.id.source.to_string(),
+            };
+            m.epoch
+                .get_or_create(&label)
+                .set(i64::try_from(subtask.last_epoch.0).unwrap_or(i64::MAX));
         }
     }
 
@@ -320,7 +371,10 @@ impl MasterMetrics {
                 Some(WorkerStage::Free) => 1.0,
                 Some(WorkerStage::Bound) => 2.0,
             };
-            self.inner.worker_state.get_or_create(&WorkerLabel { worker: worker.name.to_string() }).set(value);
+            self.inner
+                .worker_state
+                .get_or_create(&WorkerLabel { worker: worker.name.to_string() })
+                .set(value);
         }
     }
 
@@ -331,18 +385,28 @@ impl MasterMetrics {
 
     /// Only the leader shows locks. A lock is `Synced` when no shard is missing.
     pub fn show_locks(&self, state: &State) {
-        let tasks: Vec<_> = state.tasks().filter_map(|task| Some((&task.name, task.locks.as_ref()?.list()))).collect();
+        let tasks: Vec<_> = state
+            .tasks()
+            .filter_map(|task| Some((&task.name, task.locks.as_ref()?.list())))
+            .collect();
         self.inner.ddl_state.clear();
         for (task, locks) in tasks {
-            let n_synced = locks.iter().filter(|it| it.missing.is_empty() && it.missing_sources.is_empty()).count();
+            let n_synced = locks
+                .iter()
+                .filter(|it| it.missing.is_empty() && it.missing_sources.is_empty())
+                .count();
             for (r#type, n) in [("Synced", n_synced), ("Un-synced", locks.len() - n_synced)] {
                 let label = TaskTypeLabel { task: task.to_string(), r#type };
-                self.inner.ddl_state.get_or_create(&label).set(i64::try_from(n).unwrap_or(i64::MAX));
+                self.inner
+                    .ddl_state
+                    .get_or_create(&label)
+                    .set(i64::try_from(n).unwrap_or(i64::MAX));
             }
         }
     }
 
-    /// Only the leader shows them. `cutovers`: each task that was cut over, with the trouble of its reverse task.
+    /// Only the leader shows them. `cutovers`: each task that was cut over, with the trouble of its
+    /// reverse task.
     pub(crate) fn show_reverse_tasks(&self, cutovers: Vec<(TaskName, Option<Trouble>)>) {
         self.inner.reverse_task_state.clear();
         for (task, trouble) in cutovers {
@@ -351,7 +415,10 @@ impl MasterMetrics {
                 Some(Trouble::Behind { .. }) => 1,
                 Some(Trouble::Broken { .. }) => 2,
             };
-            self.inner.reverse_task_state.get_or_create(&TaskLabel { task: task.to_string() }).set(value);
+            self.inner
+                .reverse_task_state
+                .get_or_create(&TaskLabel { task: task.to_string() })
+                .set(value);
         }
     }
 
@@ -360,7 +427,9 @@ impl MasterMetrics {
         self.inner.ddl_state.clear();
         self.inner.worker_state.clear();
         self.inner.epoch.clear();
-        for gauge in [&self.inner.sessions, &self.inner.workers_draining, &self.inner.sources_unplaced] {
+        for gauge in
+            [&self.inner.sessions, &self.inner.workers_draining, &self.inner.sources_unplaced]
+        {
             gauge.set(0);
         }
     }
@@ -376,13 +445,18 @@ impl MasterMetrics {
         m.raft_snapshot.set(index(stats.snapshot));
         m.raft_voters.set(index(Some(stats.n_voters as u64)));
         m.raft_voters_alive.set(index(Some(stats.n_voters_alive as u64)));
-        m.raft_quorum_silence_seconds.set(stats.quorum_silence.map_or(0.0, |silence| silence.as_secs_f64()));
+        m.raft_quorum_silence_seconds
+            .set(stats.quorum_silence.map_or(0.0, |silence| silence.as_secs_f64()));
         m.raft_free_disk_bytes.set(index(Some(stats.free_disk_bytes)));
         m.raft_disk_low.set(i64::from(stats.disk_low));
         let n_entries = stats.last_log.unwrap_or(0).saturating_sub(stats.purged.unwrap_or(0));
         m.raft_log_entries.set(index(Some(n_entries)));
-        for (quantile, took) in [("0.5", stats.writes.p50), ("0.99", stats.writes.p99), ("1", stats.writes.max)] {
-            m.raft_log_sync_seconds.get_or_create(&QuantileLabel { quantile }).set(took.as_secs_f64());
+        for (quantile, took) in
+            [("0.5", stats.writes.p50), ("0.99", stats.writes.p99), ("1", stats.writes.max)]
+        {
+            m.raft_log_sync_seconds
+                .get_or_create(&QuantileLabel { quantile })
+                .set(took.as_secs_f64());
         }
         m.raft_state_checked.set(index(stats.agreement.checked));
         m.raft_states_differing.set(index(Some(stats.agreement.differing.len() as u64)));
@@ -406,7 +480,8 @@ mod tests {
         master.show_cpu();
         let text = metrics.render();
         assert!(text.lines().any(|line| line == "# TYPE dm_master_cpu_usage gauge"), "{text}");
-        let value = text.lines().find_map(|line| line.strip_prefix("dm_master_cpu_usage ")).unwrap();
+        let value =
+            text.lines().find_map(|line| line.strip_prefix("dm_master_cpu_usage ")).unwrap();
         assert!(value.parse::<f64>().unwrap() > 0.0, "{value}");
     }
 }

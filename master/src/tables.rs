@@ -1,6 +1,8 @@
-//! Asks the servers of a subtask which tables it has. Nothing is changed, and every question has a time limit.
+//! Asks the servers of a subtask which tables it has. Nothing is changed, and every question has a
+//! time limit.
 //!
-//! The `stored` tables are those whose definitions the subtask has saved in the target's meta tables.
+//! The `stored` tables are those whose definitions the subtask has saved in the target's meta
+//! tables.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,24 +17,31 @@ use crate::error::Error;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// The tables that the source has now and that the subtask takes in, without those of online schema change tools.
+/// The tables that the source has now and that the subtask takes in, without those of online schema
+/// change tools.
 pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
     let block_allow = subtask.rules()?.block_allow;
     let list = async {
         let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
-        let selected = SelectedSchemas::matching(&mut conn, |name| block_allow.selects_schema(name)).await?;
+        let selected =
+            SelectedSchemas::matching(&mut conn, |name| block_allow.selects_schema(name)).await?;
         let entries = selected.table_names(&mut conn).await;
         let _closed = conn.disconnect().await;
         entries
     };
     let listed = timeout(LIMIT, Box::pin(list)).await;
     let entries = listed
-        .map_err(|_| Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() })?
+        .map_err(|_| Error::SourceSilent {
+            source_id: subtask.id.source.clone(),
+            seconds: LIMIT.as_secs(),
+        })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
-    Ok(subtask.taken_in(entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name))?)
+    Ok(subtask
+        .taken_in(entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name))?)
 }
 
-/// The tables that replication still follows. It is behind the source, which may have dropped or renamed some of them.
+/// The tables that replication still follows. It is behind the source, which may have dropped or
+/// renamed some of them.
 pub(crate) async fn followed(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
     let mut names = subtask.taken_in(stored(subtask).await?)?;
     names.extend(detached(subtask).await?);
@@ -51,7 +60,8 @@ pub(crate) async fn detached(subtask: &SubtaskConfig) -> Result<BTreeSet<TableNa
     in_target(subtask, Box::pin(read)).await
 }
 
-/// The replicated tables that an earlier run of the subtask has not seen. Empty if it has seen none.
+/// The replicated tables that an earlier run of the subtask has not seen. Empty if it has seen
+/// none.
 pub(crate) async fn unknown_to_meta(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
     let known = stored(subtask).await?;
     if known.is_empty() {
@@ -61,7 +71,9 @@ pub(crate) async fn unknown_to_meta(subtask: &SubtaskConfig) -> Result<BTreeSet<
 }
 
 async fn stored(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
-    let read = async { Ok(current_table_def::list(&meta_tables(subtask).await?).await?.into_keys().collect()) };
+    let read = async {
+        Ok(current_table_def::list(&meta_tables(subtask).await?).await?.into_keys().collect())
+    };
     in_target(subtask, Box::pin(read)).await
 }
 
@@ -69,6 +81,7 @@ pub(crate) async fn in_target<T>(
     subtask: &SubtaskConfig,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let silent = |_| Error::TargetSilent { task: subtask.id.task.clone(), seconds: LIMIT.as_secs() };
+    let silent =
+        |_| Error::TargetSilent { task: subtask.id.task.clone(), seconds: LIMIT.as_secs() };
     timeout(LIMIT, work).await.map_err(silent)?
 }

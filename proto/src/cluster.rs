@@ -15,7 +15,8 @@ words! {
         Forwarding = "forwarding",
         Holding = "holding",
         Held = "held",
-        /// The masters were restored from a backup that may lack a cutover, so the proxy does not obey them.
+        /// The masters were restored from a backup that may lack a cutover, so the proxy does not
+        /// obey them.
         Contradicted = "contradicted",
         /// The proxy has no stream to the leader.
         Silent = "silent",

@@ -90,12 +90,15 @@ impl pb::ProcessResult {
 
     /// A pause that an error caused.
     pub fn failed<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Self {
-        Self { errors: reports.into_iter().map(pb::ProcessError::from).collect(), ..Self::default() }
+        Self {
+            errors: reports.into_iter().map(pb::ProcessError::from).collect(),
+            ..Self::default()
+        }
     }
 }
 
-/// A location that was sent in parts. The flavor of the GTID text is recognized by its form: MySQL's contains a colon.
-/// An invalid text counts as absent.
+/// A location that was sent in parts. The flavor of the GTID text is recognized by its form:
+/// MySQL's contains a colon. An invalid text counts as absent.
 pub fn location_of(file: &str, offset: u64, gtid: &str) -> Location {
     let flavor = if gtid.contains(':') { Flavor::MySql } else { Flavor::MariaDb };
     let gtid = if gtid.is_empty() { None } else { GtidSet::parse(flavor, gtid).ok() };

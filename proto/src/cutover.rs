@@ -73,7 +73,8 @@ impl pb::CutoverStatus {
         UndoCause::parse(&self.cause)
     }
 
-    /// Whether this record moves the application back, so that its sources and its target are swapped.
+    /// Whether this record moves the application back, so that its sources and its target are
+    /// swapped.
     pub fn is_rollback(&self) -> bool {
         !self.rollback.is_empty()
     }
@@ -104,7 +105,8 @@ impl pb::CutoverItem {
 
     /// The ids of the listed findings that block until they are accepted.
     pub fn open_ids(&self) -> Vec<&str> {
-        let open = self.findings.iter().filter(|finding| finding.blocks() && !finding.id.is_empty());
+        let open =
+            self.findings.iter().filter(|finding| finding.blocks() && !finding.id.is_empty());
         open.map(|finding| finding.id.as_str()).collect()
     }
 }

@@ -17,7 +17,8 @@ pub struct Parts<'a> {
 impl<'a> Parts<'a> {
     /// Splits an error.
     pub fn of(error: &'a ProcessError) -> Self {
-        let (position, statement, message) = split_event(&error.message).unwrap_or(("", "", &error.message));
+        let (position, statement, message) =
+            split_event(&error.message).unwrap_or(("", "", &error.message));
         // The full copy has the server's error in its message.
         let embedded = message.strip_suffix('\'').and_then(|it| it.split_once(": Server error: `"));
         let (message, cause) = embedded.unwrap_or((message, &error.raw_cause));
@@ -25,7 +26,8 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// The code with which an error text begins. Unlike [`parse`], it does not look at an error that the text quotes.
+/// The code with which an error text begins. Unlike [`parse`], it does not look at an error that
+/// the text quotes.
 pub fn code(text: &str) -> Option<u32> {
     text.strip_prefix("[code=")?.split([':', ']']).next()?.parse().ok()
 }
@@ -51,10 +53,12 @@ pub fn parse(text: &str) -> Option<ProcessError> {
 
 /// As [`parse`], but any other text becomes the message of an error with code 0.
 pub fn parse_or_plain(text: &str) -> ProcessError {
-    parse(text).unwrap_or_else(|| ProcessError { message: text.to_owned(), ..ProcessError::default() })
+    parse(text)
+        .unwrap_or_else(|| ProcessError { message: text.to_owned(), ..ProcessError::default() })
 }
 
-/// Splits an error of replication into the event's start position, its statement if it is a DDL, and the message.
+/// Splits an error of replication into the event's start position, its statement if it is a DDL,
+/// and the message.
 fn split_event(text: &str) -> Option<(&str, &str, &str)> {
     let (event, message) = text.strip_prefix("startLocation: [position: ")?.split_once("]: ")?;
     let (_, statement) = event.split_once(", origin SQL: [").unwrap_or_default();

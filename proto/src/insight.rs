@@ -1,6 +1,8 @@
 //! Conversions between messages and the types of `dm-insight`.
 
-use dm_insight::{explain::Bottleneck, retention::Forecast, throttle::Gauge, timeline::ReplicatedDdl};
+use dm_insight::{
+    explain::Bottleneck, retention::Forecast, throttle::Gauge, timeline::ReplicatedDdl,
+};
 pub use dm_insight::{explain::Component, retention::Risk, timeline::EventKind};
 use dm_model::{SubtaskId, UnixMillis};
 
@@ -68,19 +70,26 @@ impl pb::TimelineEvent {
 }
 
 impl pb::ThrottleGauge {
-    /// Whether this is a limit on rows or bytes per second, and not a threshold at which the copy backs off.
+    /// Whether this is a limit on rows or bytes per second, and not a threshold at which the copy
+    /// backs off.
     pub fn is_rate_limit(&self) -> bool {
         self.key.ends_with("-per-second")
     }
 }
 
 impl pb::SubTaskStatus {
-    /// The sentences about limits that the explanation does not contain already. A limit on work that is not going on,
-    /// such as the copy's after it has ended, has none.
+    /// The sentences about limits that the explanation does not contain already. A limit on work
+    /// that is not going on, such as the copy's after it has ended, has none.
     pub fn throttle_notes(&self) -> impl Iterator<Item = String> {
-        let is_idle = |gauge: &pb::ThrottleGauge| gauge.is_rate_limit() && gauge.measured == Some(0);
-        let summaries = self.throttle.iter().filter(move |it| it.limiting || !is_idle(it)).map(|it| it.summary.clone());
-        summaries.filter(|text| self.explanation.as_ref().is_none_or(|it| !it.summary.contains(text)))
+        let is_idle =
+            |gauge: &pb::ThrottleGauge| gauge.is_rate_limit() && gauge.measured == Some(0);
+        let summaries = self
+            .throttle
+            .iter()
+            .filter(move |it| it.limiting || !is_idle(it))
+            .map(|it| it.summary.clone());
+        summaries
+            .filter(|text| self.explanation.as_ref().is_none_or(|it| !it.summary.contains(text)))
     }
 }
 
@@ -104,9 +113,19 @@ mod tests {
 
     #[test]
     fn a_limit_on_idle_work_has_no_note() {
-        let gauge = |work, rate| Gauge { measure: Measure::Rows(work), limit: 9, value: Ok(rate), limiting_for: None };
-        let throttle = [gauge(Work::Copy, 0), gauge(Work::Replication, 5)].iter().map(Into::into).collect();
-        let notes = Vec::from_iter(pb::SubTaskStatus { throttle, ..Default::default() }.throttle_notes());
-        assert_eq!(notes, ["The replication rate is 5 rows/s, and `replication-rows-per-second` is 9 rows/s."]);
+        let gauge = |work, rate| Gauge {
+            measure: Measure::Rows(work),
+            limit: 9,
+            value: Ok(rate),
+            limiting_for: None,
+        };
+        let throttle =
+            [gauge(Work::Copy, 0), gauge(Work::Replication, 5)].iter().map(Into::into).collect();
+        let notes =
+            Vec::from_iter(pb::SubTaskStatus { throttle, ..Default::default() }.throttle_notes());
+        assert_eq!(
+            notes,
+            ["The replication rate is 5 rows/s, and `replication-rows-per-second` is 9 rows/s."]
+        );
     }
 }

@@ -1,14 +1,16 @@
-//! The wire formats: generated messages and services, and their conversions to the types of `dm-model`. No other crate
-//! converts them.
+//! The wire formats: generated messages and services, and their conversions to the types of
+//! `dm-model`. No other crate converts them.
 //!
-//! * [`pb`] — between dmctl or other clients and a master. Names and field names are DM's: they appear in the JSON.
+//! * [`pb`] — between dmctl or other clients and a master. Names and field names are DM's: they
+//!   appear in the JSON.
 //! * [`session`] — a worker's stream to the leader.
 //! * [`proxy`] — a dm-proxy's stream to the leader.
 //! * [`meta`] — the replicated key-value store.
 //! * [`raft`] — between masters. [`raftlog`] — log entries and snapshots on disk.
 //!
-//! Where a message has a state or a position as text, a method of the message returns it typed, and clients decide by
-//! that method (ADR 93). It returns `None` if the field is empty, or has a word that only a newer version knows.
+//! Where a message has a state or a position as text, a method of the message returns it typed, and
+//! clients decide by that method (ADR 93). It returns `None` if the field is empty, or has a word
+//! that only a newer version knows.
 //!
 //! Compatibility: fields are only added, with new numbers; a removed field is reserved.
 
@@ -71,9 +73,10 @@ pub use pass_through::PassedOn;
 /// Descriptors of all messages, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// The connection attribute by which a proxy marks its logins. Its value is the UUID and the address of the proxy's
-/// `Hello`, separated by a space.
+/// The connection attribute by which a proxy marks its logins. Its value is the UUID and the
+/// address of the proxy's `Hello`, separated by a space.
 pub const PROXY_ATTRIBUTE: &str = "dm_proxy";
 
-/// The largest message a client, a worker or a master may send. Commands are limited to 1 MiB at the API.
+/// The largest message a client, a worker or a master may send. Commands are limited to 1 MiB at
+/// the API.
 pub const MAX_MESSAGE_BYTES: usize = 32 * 1024 * 1024;

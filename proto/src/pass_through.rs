@@ -1,6 +1,7 @@
 //! Messages that a master carries from a worker to dmctl without reading them.
 
-/// A message that nobody looks into on its way. So a new field in it changes only who writes it and who prints it.
+/// A message that nobody looks into on its way. So a new field in it changes only who writes it and
+/// who prints it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PassedOn<M>(M);
 

@@ -1,6 +1,7 @@
 //! Typed access to the progress of the full copy, of replication and of shards at a DDL.
 //!
-//! DM's messages have positions and percentages as text, and scripts read that text. Only this module reads it back.
+//! DM's messages have positions and percentages as text, and scripts read that text. Only this
+//! module reads it back.
 
 use dm_model::{BinlogPosition, Flavor, GtidSet};
 
@@ -42,7 +43,8 @@ words! {
     }
 }
 
-/// The value of a `progress` field. `total` is an estimate, so only a copy that `is_complete` reaches 100 %.
+/// The value of a `progress` field. `total` is an estimate, so only a copy that `is_complete`
+/// reaches 100 %.
 pub fn percent_text(done: u64, total: u64, is_complete: bool) -> String {
     if is_complete {
         return COMPLETE.to_owned();
@@ -59,7 +61,9 @@ impl pb::QueryStatusListResponse {
 
     /// The part of the answer about the source with this ID.
     pub fn source(&self, id: &str) -> Option<&pb::QueryStatusResponse> {
-        self.sources.iter().find(|part| part.source_status.as_ref().is_some_and(|status| status.source == id))
+        self.sources
+            .iter()
+            .find(|part| part.source_status.as_ref().is_some_and(|status| status.source == id))
     }
 
     /// The subtask on the source with this ID, in an answer about one task.
@@ -69,7 +73,8 @@ impl pb::QueryStatusListResponse {
 
     /// The worker that has the source with this ID.
     pub fn worker_of(&self, id: &str) -> Option<&str> {
-        Some(self.source(id)?.source_status.as_ref()?.worker.as_str()).filter(|worker| !worker.is_empty())
+        Some(self.source(id)?.source_status.as_ref()?.worker.as_str())
+            .filter(|worker| !worker.is_empty())
     }
 }
 
@@ -88,7 +93,8 @@ impl pb::CopyProgress {
 }
 
 impl pb::SyncStatus {
-    /// The position up to which every transaction is committed in the target; `None` before there is one.
+    /// The position up to which every transaction is committed in the target; `None` before there
+    /// is one.
     pub fn applied_position(&self) -> Option<BinlogPosition> {
         BinlogPosition::parse(&self.syncer_binlog)
     }
@@ -123,10 +129,16 @@ mod tests {
 
     #[test]
     fn a_copy_that_exceeds_its_estimate_is_not_complete() {
-        for (done, total, is_complete, text) in
-            [(0, 0, false, "0.00 %"), (1, 3, false, "33.33 %"), (4, 3, false, "99.99 %"), (2, 3, true, "100.00 %")]
-        {
-            let load = pb::LoadStatus { progress: percent_text(done, total, is_complete), ..Default::default() };
+        for (done, total, is_complete, text) in [
+            (0, 0, false, "0.00 %"),
+            (1, 3, false, "33.33 %"),
+            (4, 3, false, "99.99 %"),
+            (2, 3, true, "100.00 %"),
+        ] {
+            let load = pb::LoadStatus {
+                progress: percent_text(done, total, is_complete),
+                ..Default::default()
+            };
             assert_eq!((load.progress.as_str(), load.is_complete()), (text, is_complete));
         }
     }
@@ -135,7 +147,8 @@ mod tests {
     fn a_position_is_read_as_the_worker_writes_it() {
         for file in ["mysql-bin.000003", "a, b (c).000001", ""] {
             let position = BinlogPosition::new(file, 5 << 30);
-            let sync = pb::SyncStatus { syncer_binlog: position_text(&position), ..Default::default() };
+            let sync =
+                pb::SyncStatus { syncer_binlog: position_text(&position), ..Default::default() };
             assert_eq!(sync.applied_position(), (!file.is_empty()).then_some(position));
         }
     }

@@ -1,6 +1,7 @@
 //! Texts that many subtasks have in common, once per message.
 //!
-//! A task's text may have a megabyte and a worker hundreds of its subtasks; a message has [`crate::MAX_MESSAGE_BYTES`].
+//! A task's text may have a megabyte and a worker hundreds of its subtasks; a message has
+//! [`crate::MAX_MESSAGE_BYTES`].
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -11,9 +12,10 @@ impl Assignments {
     pub fn share_texts(&mut self) {
         let mut places: BTreeMap<String, u32> = BTreeMap::new();
         for one in &mut self.subtasks {
-            for (text, place) in
-                [(&mut one.task_yaml, &mut one.task_text), (&mut one.source_yaml, &mut one.source_text)]
-            {
+            for (text, place) in [
+                (&mut one.task_yaml, &mut one.task_text),
+                (&mut one.source_yaml, &mut one.source_text),
+            ] {
                 if text.is_empty() {
                     continue;
                 }
@@ -32,9 +34,10 @@ impl Assignments {
     pub fn restore_texts(&mut self) {
         let texts = std::mem::take(&mut self.texts);
         for one in &mut self.subtasks {
-            for (text, place) in
-                [(&mut one.task_yaml, &mut one.task_text), (&mut one.source_yaml, &mut one.source_text)]
-            {
+            for (text, place) in [
+                (&mut one.task_yaml, &mut one.task_text),
+                (&mut one.source_yaml, &mut one.source_text),
+            ] {
                 let at = usize::try_from(std::mem::take(place)).unwrap_or(usize::MAX);
                 if let Some(shared) = at.checked_sub(1).and_then(|at| texts.get(at)) {
                     text.clone_from(shared);
@@ -62,7 +65,11 @@ mod tests {
             source_yaml: if n == 7 { String::new() } else { text("t1") },
             ..Assignment::default()
         };
-        let whole = Assignments { revision: 9, subtasks: (0..200).map(subtask).collect(), ..Assignments::default() };
+        let whole = Assignments {
+            revision: 9,
+            subtasks: (0..200).map(subtask).collect(),
+            ..Assignments::default()
+        };
         assert!(whole.encoded_len() > MAX_MESSAGE_BYTES);
         let mut sent = whole.clone();
         sent.share_texts();

@@ -76,7 +76,10 @@ impl State {
     }
 
     fn parse(text: &str) -> Self {
-        Self::NAMES.iter().find(|(_, name)| *name == text).map_or(Self::Unknown, |(state, _)| *state)
+        Self::NAMES
+            .iter()
+            .find(|(_, name)| *name == text)
+            .map_or(Self::Unknown, |(state, _)| *state)
     }
 }
 
@@ -113,7 +116,11 @@ impl pb::SubTaskStatus {
 
     /// As [`sync`](Self::sync), but also during the full copy, once its first round has ended.
     pub fn replication(&self) -> Option<&pb::SyncStatus> {
-        if let Some(Status::Load(load)) = &self.status { load.replication.as_ref() } else { self.sync() }
+        if let Some(Status::Load(load)) = &self.status {
+            load.replication.as_ref()
+        } else {
+            self.sync()
+        }
     }
 
     /// For the fields of [`replication`](Self::replication) that the master fills in.
@@ -125,7 +132,8 @@ impl pb::SubTaskStatus {
         }
     }
 
-    /// The tables that an error has stopped, which is in their `reason`. The subtask itself may be running.
+    /// The tables that an error has stopped, which is in their `reason`. The subtask itself may be
+    /// running.
     pub fn failed_tables(&self) -> impl Iterator<Item = &pb::DetachedTable> {
         self.replication().into_iter().flat_map(|sync| &sync.detached_tables).filter(|it| {
             it.state() == DetachedState::NeedsCopy

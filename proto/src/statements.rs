@@ -57,7 +57,8 @@ impl pb::MirrorReport {
         self.findings.iter().any(|group| group.effect() == Some(StatementEffect::Refused))
     }
 
-    /// The first digests, and the further ones that are slower or have errors. Each comes with its rank, from 1.
+    /// The first digests, and the further ones that are slower or have errors. Each comes with its
+    /// rank, from 1.
     pub fn notable_digests(&self) -> Vec<(usize, &pb::MirroredDigest)> {
         let ranked = (1..).zip(&self.digests);
         ranked
@@ -66,10 +67,12 @@ impl pb::MirrorReport {
             .collect()
     }
 
-    /// The slower digests that have a plan, or else the one with a plan that adds the most time. Each comes with its rank.
+    /// The slower digests that have a plan, or else the one with a plan that adds the most time.
+    /// Each comes with its rank.
     pub fn worst_digests(&self) -> Vec<(usize, &pb::MirroredDigest)> {
-        let has_plan =
-            |digest: &pb::MirroredDigest| digest.source.iter().chain(&digest.target).any(|side| !side.plan.is_empty());
+        let has_plan = |digest: &pb::MirroredDigest| {
+            digest.source.iter().chain(&digest.target).any(|side| !side.plan.is_empty())
+        };
         let explained = (1..).zip(&self.digests).filter(|(_, digest)| has_plan(digest));
         let (slower, others): (Vec<_>, Vec<_>) = explained.partition(|(_, digest)| digest.slower);
         if slower.is_empty() {

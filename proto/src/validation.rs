@@ -1,4 +1,5 @@
-//! A validator's status in DM's form, for `query-status` and `validation status`, and typed access to its results.
+//! A validator's status in DM's form, for `query-status` and `validation status`, and typed access
+//! to its results.
 
 use dm_model::{Location, Stage, SubtaskId};
 use dm_validation::record::{ChangeCounts, DifferenceCounts, Status, Verdict};
@@ -55,8 +56,11 @@ impl pb::ValidationStatus {
 
     /// Turns the verdict `valid` into `stale`. Other verdicts stay.
     pub fn mark_stale(&mut self, reason: &str) {
-        if let Some(comparison) = self.comparison.as_mut().filter(|it| it.verdict() == Some(ShownVerdict::Valid)) {
-            (comparison.verdict, comparison.stale_reason) = (ShownVerdict::Stale.into(), reason.to_owned());
+        if let Some(comparison) =
+            self.comparison.as_mut().filter(|it| it.verdict() == Some(ShownVerdict::Valid))
+        {
+            (comparison.verdict, comparison.stale_reason) =
+                (ShownVerdict::Stale.into(), reason.to_owned());
         }
     }
 
@@ -112,7 +116,8 @@ impl pb::ValidationError {
 
 /// The status of the validator of a subtask that is in `subtask_stage`.
 pub fn status(id: &SubtaskId, status: &Status, subtask_stage: Stage) -> pb::ValidationStatus {
-    let is_ahead = |cutover: &&Location| !status.validated.as_ref().is_some_and(|it| it.has_reached(cutover));
+    let is_ahead =
+        |cutover: &&Location| !status.validated.as_ref().is_some_and(|it| it.has_reached(cutover));
     let (validator_binlog, validator_binlog_gtid) = texts(status.validated.as_ref());
     let (cutover_binlog_pos, cutover_binlog_gtid) = texts(status.cutover.as_ref().filter(is_ahead));
     let DifferenceCounts { n_open, n_ignored, n_resolved, n_repaired } = status.differences;
@@ -126,7 +131,10 @@ pub fn status(id: &SubtaskId, status: &Status, subtask_stage: Stage) -> pb::Vali
         result: status.error.as_ref().map(|error| pb::ProcessResult::failed([error])),
         processed_rows_status: changes(status.processed),
         pending_rows_status: changes(status.pending),
-        error_rows_status: format!("new/ignored/resolved: {n_open}/{n_ignored}/{}", n_resolved + n_repaired),
+        error_rows_status: format!(
+            "new/ignored/resolved: {n_open}/{n_ignored}/{}",
+            n_resolved + n_repaired
+        ),
         cutover_binlog_pos,
         cutover_binlog_gtid,
         comparison: Some(comparison(status)),
@@ -136,7 +144,8 @@ pub fn status(id: &SubtaskId, status: &Status, subtask_stage: Stage) -> pb::Vali
 fn stage(status: &Status, subtask_stage: Stage) -> pb::Stage {
     if status.is_stopped || status.mode == Mode::None {
         pb::Stage::Stopped
-    } else if status.mode == Mode::Once && status.tables.is_some_and(|tables| tables.n_pending == 0) {
+    } else if status.mode == Mode::Once && status.tables.is_some_and(|tables| tables.n_pending == 0)
+    {
         pb::Stage::Finished
     } else {
         subtask_stage.into()
@@ -151,7 +160,10 @@ fn comparison(status: &Status) -> pb::ValidationComparison {
         finished_round: status.finished_pass,
         rows: status.n_pass_rows,
         estimate_total_rows: status.n_estimated_rows,
-        total_tables: tables.n_pending + tables.n_compared + tables.n_different + tables.n_not_compared,
+        total_tables: tables.n_pending
+            + tables.n_compared
+            + tables.n_different
+            + tables.n_not_compared,
         pending_tables: tables.n_pending,
         different_tables: tables.n_different,
         not_compared_tables: tables.n_not_compared,
@@ -175,7 +187,10 @@ fn sum_of_counts(text: &str) -> Option<u64> {
 /// The position and the GTID set.
 fn texts(location: Option<&Location>) -> (String, String) {
     let Some(location) = location else { return Default::default() };
-    (position_text(&location.position), location.gtid.as_ref().map(ToString::to_string).unwrap_or_default())
+    (
+        position_text(&location.position),
+        location.gtid.as_ref().map(ToString::to_string).unwrap_or_default(),
+    )
 }
 
 #[cfg(test)]
@@ -184,7 +199,8 @@ mod tests {
 
     #[test]
     fn the_counts_of_changes_are_read_as_they_are_written() {
-        let processed_rows_status = changes(ChangeCounts { n_inserts: 1, n_updates: 20, n_deletes: 300 });
+        let processed_rows_status =
+            changes(ChangeCounts { n_inserts: 1, n_updates: 20, n_deletes: 300 });
         let status = pb::ValidationStatus { processed_rows_status, ..Default::default() };
         assert_eq!((status.n_processed_changes(), status.n_differences()), (Some(321), None));
     }

@@ -1,8 +1,13 @@
 //! Defines the enums whose values travel as words in string fields, such as `"timed-out"` (ADR 93).
 
-/// Defines an enum, and the word of each variant. The words appear in dmctl's JSON, so they must not change.
+/// Defines an enum, and the word of each variant. The words appear in dmctl's JSON, so they must
+/// not change.
 macro_rules! words {
-    ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $word:literal,)+ }) => {
+    (
+        $(#[$meta:meta])* $name:ident {
+            $($(#[$variant_meta:meta])* $variant:ident = $word:literal,)+
+        }
+    ) => {
         $(#[$meta])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum $name {

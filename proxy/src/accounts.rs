@@ -1,5 +1,6 @@
-//! What lets sessions log in to the other server: the password file, and the hashes that the leader sends for the logins
-//! that the proxy shows it (ADR 99). No password is logged or leaves the process.
+//! What lets sessions log in to the other server: the password file, and the hashes that the leader
+//! sends for the logins that the proxy shows it (ADR 99). No password is logged or leaves the
+//! process.
 
 use anyhow::{Context, Result};
 use dm_proto::proxy::{Logins, NativeHash, NativeLogin};
@@ -18,30 +19,36 @@ impl Accounts {
     pub(crate) async fn read_passwords(&self) -> Result<()> {
         let Some(path) = &self.password_file else { return Ok(()) };
         let passwords = async { parse_passwords(&tokio::fs::read_to_string(path).await?) };
-        self.authenticator.set_passwords(passwords.await.with_context(|| format!("read --password-file {path}"))?);
+        self.authenticator.set_passwords(
+            passwords.await.with_context(|| format!("read --password-file {path}"))?,
+        );
         Ok(())
     }
 
     /// The logins that the proxy can repeat only with their account's hash.
     pub(crate) fn unknown_logins(&self) -> Logins {
-        let logins = self.authenticator.unknown_logins().into_iter().map(|(user, proof)| NativeLogin {
-            user: user.into(),
-            nonce: proof.nonce.into(),
-            answer: proof.answer.into(),
-        });
+        let logins =
+            self.authenticator.unknown_logins().into_iter().map(|(user, proof)| NativeLogin {
+                user: user.into(),
+                nonce: proof.nonce.into(),
+                answer: proof.answer.into(),
+            });
         Logins { logins: logins.collect() }
     }
 
     pub(crate) fn add_hashes(&self, hashes: Vec<NativeHash>) {
-        self.authenticator
-            .add_native_hashes(hashes.into_iter().map(|NativeHash { user, hash }| (user, hash)).collect());
+        self.authenticator.add_native_hashes(
+            hashes.into_iter().map(|NativeHash { user, hash }| (user, hash)).collect(),
+        );
     }
 }
 
 fn parse_passwords(text: &str) -> Result<Vec<(String, String)>> {
-    let entries = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty() && !line.starts_with('#'));
+    let entries =
+        text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty() && !line.starts_with('#'));
     let parse = |(line, number): (&str, u64)| {
-        let (user, password) = line.split_once(':').with_context(|| format!("line {number} is not USER:PASSWORD"))?;
+        let (user, password) =
+            line.split_once(':').with_context(|| format!("line {number} is not USER:PASSWORD"))?;
         Ok((user.to_owned(), password.to_owned()))
     };
     entries.map(parse).collect()
@@ -53,7 +60,13 @@ mod tests {
 
     #[test]
     fn a_password_keeps_its_colons_and_spaces_and_is_in_no_error() {
-        assert_eq!(parse_passwords("# shop\n\napp:a:b \r\n").unwrap(), [("app".to_owned(), "a:b ".to_owned())]);
-        assert_eq!(format!("{:#}", parse_passwords("a:b\nsecret").unwrap_err()), "line 2 is not USER:PASSWORD");
+        assert_eq!(
+            parse_passwords("# shop\n\napp:a:b \r\n").unwrap(),
+            [("app".to_owned(), "a:b ".to_owned())]
+        );
+        assert_eq!(
+            format!("{:#}", parse_passwords("a:b\nsecret").unwrap_err()),
+            "line 2 is not USER:PASSWORD"
+        );
     }
 }

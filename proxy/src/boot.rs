@@ -1,5 +1,5 @@
-//! Starts the parts of the process. Whatever can be wrong with the flags fails before the proxy attaches or replaces
-//! another, because every cutover waits for an attached proxy.
+//! Starts the parts of the process. Whatever can be wrong with the flags fails before the proxy
+//! attaches or replaces another, because every cutover waits for an attached proxy.
 
 use std::{
     io,
@@ -52,19 +52,22 @@ use crate::{
     store::{SideWriter, Store, Stored},
 };
 
-/// New clients wait in the kernel's queue during a hold. The kernel limits it to `net.core.somaxconn`.
+/// New clients wait in the kernel's queue during a hold. The kernel limits it to
+/// `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
 /// Directives and questions that wait for the gatekeeper.
 const INBOX: usize = 64;
 /// Holds the token, unless `--token-file` is given.
 const TOKEN_ENV: &str = "DM_PROXY_TOKEN";
-/// How long the sessions of a replaced proxy may end by themselves, as those of a web request do, before it drains.
+/// How long the sessions of a replaced proxy may end by themselves, as those of a web request do,
+/// before it drains.
 const LINGER: Duration = Duration::from_secs(3);
 /// Longer than a predecessor needs to drain and to leave.
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
 /// What clients are told while the proxy has neither a leader nor a stored side.
-const NO_SIDE: &str = "the active server is unknown, because this proxy is new or was stopped during a cutover, and no \
-     dm-master has accepted it; start the masters, or `dmctl migrate`";
+const NO_SIDE: &str = "the active server is unknown, because this proxy is new or was stopped \
+                       during a cutover, and no dm-master has accepted it; start the masters, \
+                       or `dmctl migrate`";
 
 struct Ports {
     application: TcpListener,
@@ -87,13 +90,18 @@ pub fn start(flags: &Flags) -> Result<()> {
     start_logging(flags).context("start logging")?;
     // A session needs three file descriptors, and the usual soft limit is 1,024.
     let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files).context("raise the limit of open files")?;
-    // The address proves that a predecessor has ended, so a host without a name must not resemble another one.
-    let host =
-        std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| uuid::Uuid::new_v4().to_string());
+    setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)
+        .context("raise the limit of open files")?;
+    // The address proves that a predecessor has ended, so a host without a name must not resemble
+    // another one.
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
+        .unwrap_or_else(|_| uuid::Uuid::new_v4().to_string());
     // Its lock tells a successor that no session is left, so it outlives the runtime.
     let store = Arc::new(Store::open(flags, host.trim())?);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("start the runtime")?;
     // The connection to the leader runs on this thread, so busy sessions do not delay it.
     let ended = runtime.block_on(Box::pin(run(flags, host.trim(), &store)));
     runtime.shutdown_timeout(Duration::from_millis(500));
@@ -109,9 +117,11 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     let accounts = Accounts::new(authenticator.clone(), flags.password_file.clone());
     accounts.read_passwords().await?;
     let bearer = token::from_env(TOKEN_ENV)?.as_deref().map(Bearer::new).unwrap_or_default();
-    let recording = Recording::start(!flags.no_workload && store.has_lost_statements()).context("start a thread")?;
+    let recording = Recording::start(!flags.no_workload && store.has_lost_statements())
+        .context("start a thread")?;
     let tls = cluster_tls(flags)?;
-    let Ports { application: listener, status: status_listener, is_successor } = open_ports(flags, store).await?;
+    let Ports { application: listener, status: status_listener, is_successor } =
+        open_ports(flags, store).await?;
     let offer = Offer::new(&listener, status_listener.as_ref())?;
     let addr = listener.local_addr()?;
     let registry = Metrics::new();
@@ -119,23 +129,37 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     metrics::register(&registry, view.subscribe());
     let readiness = move || seen.borrow().readiness();
     let routes = serve::status_routes(registry).merge(probes::routes(shutdown.clone(), readiness));
-    let status_port = status_listener.map(|listener| probes::spawn_status_port(&tasks, listener, routes));
+    let status_port =
+        status_listener.map(|listener| probes::spawn_status_port(&tasks, listener, routes));
 
     let hello = hello(flags, host, addr);
-    info!(name = hello.name, task = hello.task, %addr, version = version::VERSION, "dm-proxy starts");
-    authenticator.mark_logins(dm_proto::PROXY_ATTRIBUTE, format!("{} {}", hello.instance_uuid, hello.address));
+    info!(
+        name = hello.name,
+        task = hello.task,
+        %addr,
+        version = version::VERSION,
+        "dm-proxy starts"
+    );
+    authenticator.mark_logins(
+        dm_proto::PROXY_ATTRIBUTE,
+        format!("{} {}", hello.instance_uuid, hello.address),
+    );
     let is_exposed = !addr.ip().is_loopback();
     if is_exposed {
         warn!(
             %addr,
-            "any host that reaches this port can try the accounts that are restricted to this host; protect the port \
-             with a firewall. The dry run of a cutover names these accounts"
+            "any host that reaches this port can try the accounts that are restricted to this \
+             host; protect the port with a firewall. The dry run of a cutover names these accounts"
         );
     }
     let mut leader = Leader::new(hello, flags, tls, bearer);
     let first = Box::pin(first_side(&mut leader, store, &listener, is_successor));
-    let Some((welcome, resumed)) = shutdown.drain.run_until_cancelled(first).await.transpose()? else { return Ok(()) };
-    let decoded = Servers::decode(welcome.clone()).and_then(|servers| Ok((servers.for_sessions(flags)?, servers)));
+    let Some((welcome, resumed)) = shutdown.drain.run_until_cancelled(first).await.transpose()?
+    else {
+        return Ok(());
+    };
+    let decoded = Servers::decode(welcome.clone())
+        .and_then(|servers| Ok((servers.for_sessions(flags)?, servers)));
     let ([source, target], servers) = match decoded {
         Ok(decoded) => decoded,
         Err(error) => {
@@ -148,20 +172,29 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     }
     let tap = Tap::default();
     let recorder = Some(recorders(tap.clone(), (!flags.no_workload).then(|| recording.clone())));
-    let (service, sessions) = Service::new(listener, Options { source, target, authenticator, recorder });
+    let (service, sessions) =
+        Service::new(listener, Options { source, target, authenticator, recorder });
     let (orders, inbox) = mpsc::channel(INBOX);
     let mirror = Mirror::new(tap, sessions.clone());
-    let respondent =
-        Arc::new(Respondent { sessions, accounts, recording, mirror, servers: servers.clone(), is_exposed });
+    let respondent = Arc::new(Respondent {
+        sessions,
+        accounts,
+        recording,
+        mirror,
+        servers: servers.clone(),
+        is_exposed,
+    });
     let side = SideWriter::new(store.clone(), welcome);
-    let gatekeeper = Gatekeeper::start(respondent, side, resumed, view.clone(), shutdown.drain.clone()).await;
+    let gatekeeper =
+        Gatekeeper::start(respondent, side, resumed, view.clone(), shutdown.drain.clone()).await;
     let follow = async {
         store.outlast_predecessor().await;
         leader.follow(&servers, &orders, &view).await
     };
     let replaced = service.replaced();
     let mut serving = service.run(shutdown.drain.clone());
-    // One task polls all of these, so the gatekeeper reports and stores nothing after the offer is taken.
+    // One task polls all of these, so the gatekeeper reports and stores nothing after the offer is
+    // taken.
     let end = tokio::select! {
         biased;
         () = shutdown.kill.cancelled() => End::Stopped,
@@ -181,7 +214,8 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
         }
         End::Replaced => {
             info!("a new dm-proxy has taken over the port");
-            // The successor serves under this process's membership, which must stay silent until it has attached.
+            // The successor serves under this process's membership, which must stay silent until it
+            // has attached.
             drop((leader, status_port));
             replaced.cancel();
             if timeout(LINGER, &mut serving).await.is_err() {
@@ -194,8 +228,12 @@ async fn run(flags: &Flags, host: &str, store: &Arc<Store>) -> Result<()> {
     Ok(())
 }
 
-/// Creates the recorders of each session. The mirror's comes first, because it measures the time since the command.
-fn recorders(tap: Tap, recording: Option<Recording>) -> Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync> {
+/// Creates the recorders of each session. The mirror's comes first, because it measures the time
+/// since the command.
+fn recorders(
+    tap: Tap,
+    recording: Option<Recording>,
+) -> Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync> {
     Arc::new(move || -> Box<dyn Recorder> {
         let mut all = vec![tap.recorder()];
         all.extend(recording.as_ref().map(Recording::recorder));
@@ -208,8 +246,8 @@ async fn open_ports(flags: &Flags, store: &Store) -> Result<Ports> {
     let bind = || {
         listen(flags.listen).with_context(|| {
             format!(
-                "cannot listen on {} (a running dm-proxy is replaced only with the same --task, --listen and \
-                 --data-dir, and not during a cutover)",
+                "cannot listen on {} (a running dm-proxy is replaced only with the same --task, \
+                 --listen and --data-dir, and not during a cutover)",
                 flags.listen
             )
         })
@@ -218,24 +256,31 @@ async fn open_ports(flags: &Flags, store: &Store) -> Result<Ports> {
     let Some(mut inheritance) = Inheritance::claim(store).await? else {
         let application = bind()?;
         let exited = timeout(EXIT_LIMIT, store.outlast_predecessor()).await;
-        exited.context("an earlier dm-proxy with this --task and --listen has not exited; kill it")?;
-        return Ok(Ports { application, status: serve::listen_if_set(status_addr).await?, is_successor: false });
+        exited
+            .context("an earlier dm-proxy with this --task and --listen has not exited; kill it")?;
+        return Ok(Ports {
+            application,
+            status: serve::listen_if_set(status_addr).await?,
+            is_successor: false,
+        });
     };
     info!("this process replaces a running dm-proxy, and attaches when that has exited");
     let application = inheritance.take(|addr| addr == flags.listen).map_or_else(bind, Ok)?;
-    let status =
-        match inheritance.take(|addr| status_addr.is_some_and(|own| own.ends_with(&format!(":{}", addr.port())))) {
-            Some(listener) => Some(listener),
-            // The application depends on this process by now.
-            None => serve::listen_if_set(status_addr).await.unwrap_or_else(|error| {
-                warn!(%error, "this proxy runs without its status port");
-                None
-            }),
-        };
+    let status = match inheritance
+        .take(|addr| status_addr.is_some_and(|own| own.ends_with(&format!(":{}", addr.port()))))
+    {
+        Some(listener) => Some(listener),
+        // The application depends on this process by now.
+        None => serve::listen_if_set(status_addr).await.unwrap_or_else(|error| {
+            warn!(%error, "this proxy runs without its status port");
+            None
+        }),
+    };
     Ok(Ports { application, status, is_successor: true })
 }
 
-/// The servers, and the stored directive if the proxy begins without a leader. Until it knows either, clients get an error.
+/// The servers, and the stored directive if the proxy begins without a leader. Until it knows
+/// either, clients get an error.
 async fn first_side(
     leader: &mut Leader,
     store: &Store,
@@ -286,7 +331,11 @@ fn hello(flags: &Flags, host: &str, addr: SocketAddr) -> Hello {
     Hello {
         name: flags.name.as_deref().unwrap_or(host).to_owned(),
         instance_uuid: uuid::Uuid::new_v4().to_string(),
-        address: if is_on_every_host { format!("{host}:{}", addr.port()) } else { addr.to_string() },
+        address: if is_on_every_host {
+            format!("{host}:{}", addr.port())
+        } else {
+            addr.to_string()
+        },
         task: flags.task.clone(),
         cluster_id: String::new(),
         version: version::VERSION.to_owned(),
@@ -301,7 +350,9 @@ fn cluster_tls(flags: &Flags) -> Result<Option<Tls>> {
     let ssl_cert = flags.ssl_cert.clone();
     let ssl_key = flags.ssl_key.clone();
     let paths = RawTls { ssl_ca, ssl_cert, ssl_key, cert_allowed_cn: None }.finish()?;
-    let tls = paths.map(|TlsPaths { ca, cert, key, allowed_cn }| Tls::load(PemFiles { ca, cert, key, allowed_cn }));
+    let tls = paths.map(|TlsPaths { ca, cert, key, allowed_cn }| {
+        Tls::load(PemFiles { ca, cert, key, allowed_cn })
+    });
     tls.transpose().context("set up TLS to the masters")
 }
 
@@ -309,11 +360,15 @@ fn client_tls(flags: &Flags) -> Result<ClientTls> {
     let (Some(cert), Some(key)) = (&flags.listen_ssl_cert, &flags.listen_ssl_key) else {
         return Ok(ClientTls::SelfSigned);
     };
-    let chain = CertificateDer::pem_file_iter(cert).and_then(Iterator::collect).context("read --listen-ssl-cert")?;
-    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_file(key).context("read --listen-ssl-key")?)
-        .context("use --listen-ssl-cert with --listen-ssl-key")?;
+    let chain = CertificateDer::pem_file_iter(cert)
+        .and_then(Iterator::collect)
+        .context("read --listen-ssl-cert")?;
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(
+        rustls::crypto::ring::default_provider(),
+    ))
+    .with_safe_default_protocol_versions()?
+    .with_no_client_auth()
+    .with_single_cert(chain, PrivateKeyDer::from_pem_file(key).context("read --listen-ssl-key")?)
+    .context("use --listen-ssl-cert with --listen-ssl-key")?;
     Ok(ClientTls::Certificate(Arc::new(config)))
 }

@@ -8,12 +8,19 @@ use std::{
 use clap::Parser;
 use dm_runtime::tls::Fingerprint;
 
-/// forwards an application's connections to the source of a task, and moves them to the target at the cutover
+/// forwards an application's connections to the source of a task, and moves them to the target at
+/// the cutover
 #[derive(Debug, Parser)]
 #[command(name = "dm-proxy", version)]
 pub struct Flags {
     /// client addresses of masters, comma separated
-    #[arg(long, env = "DM_MASTER_ADDR", value_delimiter = ',', value_parser = master, default_value = "127.0.0.1:8261")]
+    #[arg(
+        long,
+        env = "DM_MASTER_ADDR",
+        value_delimiter = ',',
+        value_parser = master,
+        default_value = "127.0.0.1:8261"
+    )]
     pub(crate) master_addr: Vec<String>,
     /// the task, which must have one source
     #[arg(long, env = "DM_TASK")]
@@ -24,16 +31,19 @@ pub struct Flags {
     /// name in the member list; default: the host's name
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// where the proxy stores its side, so that it can restart without a master; default: ~/.local/state/dm/proxy
+    /// where the proxy stores its side, so that it can restart without a master; default:
+    /// ~/.local/state/dm/proxy
     #[arg(long, env = "DM_PROXY_DATA_DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// leave the cluster on SIGTERM, as on SIGINT; otherwise the proxy stays a member, and cutovers wait for its restart
+    /// leave the cluster on SIGTERM, as on SIGINT; otherwise the proxy stays a member, and cutovers
+    /// wait for its restart
     #[arg(long)]
     pub(crate) leave_on_terminate: bool,
     /// address for probes and metrics, in plain HTTP
     #[arg(long)]
     pub(crate) status_addr: Option<String>,
-    /// file of USER:PASSWORD lines, for accounts whose login reveals no password; read again at every dry run and cutover
+    /// file of USER:PASSWORD lines, for accounts whose login reveals no password; read again at
+    /// every dry run and cutover
     #[arg(long)]
     pub(crate) password_file: Option<String>,
     /// certificate for the application's TLS, in PEM format; default: a self-signed one
@@ -42,7 +52,8 @@ pub struct Flags {
     /// key of that certificate, in PEM format
     #[arg(long, requires = "listen_ssl_cert")]
     pub(crate) listen_ssl_key: Option<String>,
-    /// use TLS to the servers also for clients without TLS, which opens REQUIRE SSL accounts to them
+    /// use TLS to the servers also for clients without TLS, which opens REQUIRE SSL accounts to
+    /// them
     #[arg(long)]
     pub(crate) always_encrypt: bool,
     /// record no statements for `dmctl check-statements`
@@ -57,10 +68,12 @@ pub struct Flags {
     /// the format of the log, text or json
     #[arg(long)]
     pub(crate) log_format: Option<String>,
-    /// file with a token of the proxy role, instead of DM_PROXY_TOKEN; read again for each connection to a master
+    /// file with a token of the proxy role, instead of DM_PROXY_TOKEN; read again for each
+    /// connection to a master
     #[arg(long)]
     pub(crate) token_file: Option<String>,
-    /// use TLS to the master, and accept only this certificate; printed by `dmctl migrate --proxy-addr HOST:PORT`
+    /// use TLS to the master, and accept only this certificate; printed by
+    /// `dmctl migrate --proxy-addr HOST:PORT`
     #[arg(long, value_name = "sha256:HEX", conflicts_with_all = ["ssl_ca", "ssl_cert", "ssl_key"])]
     pub(crate) master_fingerprint: Option<Fingerprint>,
     /// path of file that contains the CAs of the masters' certificates
@@ -76,7 +89,9 @@ pub struct Flags {
 
 fn master(text: &str) -> Result<String, &'static str> {
     let bare = text.split_once("://").map_or(text, |(_, rest)| rest).trim().trim_end_matches('/');
-    let is_valid = bare.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let is_valid = bare
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     is_valid.then(|| bare.to_owned()).ok_or("expected HOST:PORT")
 }
 

@@ -1,4 +1,5 @@
-//! Owns the [`Gate`], executes its actions on the sessions, stores its side, and only then publishes its status.
+//! Owns the [`Gate`], executes its actions on the sessions, stores its side, and only then
+//! publishes its status.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +26,8 @@ const MAX_NAMED: usize = 100;
 
 type HoldResult = Result<Held, Vec<dm_proxy_sessions::Report>>;
 
-/// What the leader sends. A question passes through here so that the directive before it has taken effect.
+/// What the leader sends. A question passes through here so that the directive before it has taken
+/// effect.
 pub(crate) enum Input {
     /// The directives that follow are this cluster's.
     Welcome(Box<Welcome>),
@@ -33,7 +35,8 @@ pub(crate) enum Input {
     Question(Question, mpsc::WeakSender<Up>),
 }
 
-/// The proxy as the leader, the probes and the metrics see it. It is published at least once a second.
+/// The proxy as the leader, the probes and the metrics see it. It is published at least once a
+/// second.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     pub(crate) status: Status,
@@ -43,7 +46,8 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// A hold, or the loss of the masters, affects all proxies at once, so neither may take one out of a load balancer.
+    /// A hold, or the loss of the masters, affects all proxies at once, so neither may take one out
+    /// of a load balancer.
     pub(crate) fn readiness(&self) -> Readiness {
         self.status.directive.map(drop).ok_or("no leader has named the server yet")
     }
@@ -63,7 +67,8 @@ pub(crate) struct Gatekeeper {
 }
 
 impl Gatekeeper {
-    /// Obeys the directive that a predecessor has stored, if it is `resumed`, and publishes the first report.
+    /// Obeys the directive that a predecessor has stored, if it is `resumed`, and publishes the
+    /// first report.
     pub(crate) async fn start(
         respondent: Arc<Respondent>,
         side: SideWriter,
@@ -73,7 +78,8 @@ impl Gatekeeper {
     ) -> Self {
         let gate = Gate::default();
         let outcome = Report::default();
-        let mut keeper = Self { gate, side, welcome: None, respondent, holding: None, outcome, view, drain };
+        let mut keeper =
+            Self { gate, side, welcome: None, respondent, holding: None, outcome, view, drain };
         if let Some(directive) = resumed {
             keeper.on_directive(directive).await;
         }
@@ -100,7 +106,9 @@ impl Gatekeeper {
                     }
                     None => return,
                 },
-                Some((hold, result)) = OptionFuture::from(self.holding.as_mut()) => self.on_hold(hold, result).await,
+                Some((hold, result)) = OptionFuture::from(self.holding.as_mut()) => {
+                    self.on_hold(hold, result).await
+                }
                 _ = beat.tick() => {}
             }
             self.publish();
@@ -108,9 +116,13 @@ impl Gatekeeper {
     }
 
     async fn on_directive(&mut self, directive: Directive) {
-        let is_foreign = self.welcome.as_ref().is_some_and(|new| new.cluster_id != self.side.welcome.cluster_id);
-        let actions =
-            if is_foreign { self.gate.on_foreign_directive(directive) } else { self.gate.on_directive(directive) };
+        let is_foreign =
+            self.welcome.as_ref().is_some_and(|new| new.cluster_id != self.side.welcome.cluster_id);
+        let actions = if is_foreign {
+            self.gate.on_foreign_directive(directive)
+        } else {
+            self.gate.on_directive(directive)
+        };
         let is_obeyed = !self.gate.status().is_contradicted;
         if let Some(welcome) = self.welcome.take_if(|_| is_obeyed) {
             self.side.welcome = *welcome;
@@ -125,7 +137,9 @@ impl Gatekeeper {
             match action {
                 Action::Forward(side) => sessions.forward(side),
                 Action::Prepare(policy) => sessions.prepare(policy),
-                Action::Hold(hold) => self.holding = Some(sessions.hold(hold).map(move |it| (hold, it)).boxed()),
+                Action::Hold(hold) => {
+                    self.holding = Some(sessions.hold(hold).map(move |it| (hold, it)).boxed())
+                }
                 Action::Close => sessions.close().await,
             }
         }
@@ -146,7 +160,11 @@ impl Gatekeeper {
             Err(obstacles) => {
                 let actions = self.gate.on_hold_failed(hold);
                 self.execute(actions).await;
-                warn!(attempt = hold.attempt, sessions = obstacles.len(), "hold released: some sessions cannot move");
+                warn!(
+                    attempt = hold.attempt,
+                    sessions = obstacles.len(),
+                    "hold released: some sessions cannot move"
+                );
                 self.outcome.obstacles = named(obstacles);
             }
         }
@@ -164,16 +182,26 @@ impl Gatekeeper {
             draining: self.drain.is_cancelled(),
             ..self.outcome.clone()
         };
-        self.view.send_modify(|view| (view.status, view.report, view.counters) = (status, report, counters));
+        self.view.send_modify(|view| {
+            (view.status, view.report, view.counters) = (status, report, counters)
+        });
 
         let shown = |status: Status| Some((status.as_str(), status.directive?.side));
-        let Some((state, side)) = shown(status).filter(|it| Some(*it) != shown(old)) else { return };
+        let Some((state, side)) = shown(status).filter(|it| Some(*it) != shown(old)) else {
+            return;
+        };
         if status.is_contradicted {
             error!(
-                "the masters were restored from a backup or replaced; restart this proxy only if they miss no cutover"
+                "the masters were restored from a backup or replaced; \
+                 restart this proxy only if they miss no cutover"
             );
         } else if status.phase == Phase::Forwarding {
-            info!(side = side.as_str(), server = self.respondent.servers.address(side), sessions, "{state}");
+            info!(
+                side = side.as_str(),
+                server = self.respondent.servers.address(side),
+                sessions,
+                "{state}"
+            );
         } else if status.phase != old.phase {
             info!(sessions, "{state}");
         }

@@ -1,8 +1,10 @@
-//! Passes the listening sockets of a running proxy to a new process with the same directory (ADR 116).
+//! Passes the listening sockets of a running proxy to a new process with the same directory
+//! (ADR 116).
 //!
-//! The sockets are never closed, so the kernel refuses no connection and keeps those that are queued. The protocol is one
-//! message on a Unix socket: the predecessor sends a byte with the descriptors, or closes the connection to refuse.
-//! Only the proxy's user can reach that socket, because the store's directory is private.
+//! The sockets are never closed, so the kernel refuses no connection and keeps those that are
+//! queued. The protocol is one message on a Unix socket: the predecessor sends a byte with the
+//! descriptors, or closes the connection to refuse. Only the proxy's user can reach that socket,
+//! because the store's directory is private.
 
 use std::{
     env, fs,
@@ -20,8 +22,8 @@ use std::{
 use anyhow::{Context, Result};
 use dm_proxy_gate::{Order, Phase};
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use tokio::{
     io::Interest,
@@ -43,7 +45,8 @@ const NOTIFY_SOCKET_ENV: &str = "NOTIFY_SOCKET";
 /// For the application's port and the status port.
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(2));
 
-/// The sockets of a predecessor. It obeys no leader any more, and leaves the stored side to this process.
+/// The sockets of a predecessor. It obeys no leader any more, and leaves the stored side to this
+/// process.
 pub(crate) struct Inheritance(Vec<net::TcpListener>);
 
 /// Copies of this process's listening sockets, for a successor.
@@ -55,9 +58,14 @@ pub(crate) struct Offer {
 impl Inheritance {
     /// `None`: no proxy serves with this directory, or it has refused.
     pub(crate) async fn claim(store: &Store) -> Result<Option<Self>> {
-        let Ok(predecessor) = UnixStream::connect(store.socket_path()).await else { return Ok(None) };
+        let Ok(predecessor) = UnixStream::connect(store.socket_path()).await else {
+            return Ok(None);
+        };
         let answer = predecessor.async_io(Interest::READABLE, || receive(&predecessor));
-        match timeout(ANSWER_LIMIT, answer).await.context("the running dm-proxy does not answer; kill it")? {
+        match timeout(ANSWER_LIMIT, answer)
+            .await
+            .context("the running dm-proxy does not answer; kill it")?
+        {
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(None),
             answer => answer.context("receive the ports of the running dm-proxy"),
         }
@@ -76,8 +84,14 @@ impl Offer {
         Ok(Self { application: copy(application)?, status: status.map(copy).transpose()? })
     }
 
-    /// Returns when a successor has the sockets. The caller must stop the gatekeeper before it polls that again.
-    pub(crate) async fn until_taken(self, store: &Store, view: &watch::Sender<View>, drain: &CancellationToken) {
+    /// Returns when a successor has the sockets. The caller must stop the gatekeeper before it
+    /// polls that again.
+    pub(crate) async fn until_taken(
+        self,
+        store: &Store,
+        view: &watch::Sender<View>,
+        drain: &CancellationToken,
+    ) {
         let Self { application, status } = self;
         let status = Vec::from_iter(status.as_ref().map(OwnedFd::as_fd));
         let all = [&status[..], &[application.as_fd()]].concat();
@@ -97,30 +111,40 @@ async fn offer(store: &Store, view: &watch::Sender<View>, sockets: &[BorrowedFd<
     }
 }
 
-async fn try_offer(store: &Store, view: &watch::Sender<View>, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
+async fn try_offer(
+    store: &Store,
+    view: &watch::Sender<View>,
+    sockets: &[BorrowedFd<'_>],
+) -> io::Result<()> {
     let _absent = fs::remove_file(store.socket_path());
     let listener = UnixListener::bind(store.socket_path())?;
     loop {
         let (successor, _) = listener.accept().await?;
         let status = view.borrow().status;
         // The successor serves by the stored side, and a running cutover needs this process.
-        let is_at_rest =
-            status.phase == Phase::Forwarding && status.directive.is_some_and(|own| own.order == Order::Forward);
+        let is_at_rest = status.phase == Phase::Forwarding
+            && status.directive.is_some_and(|own| own.order == Order::Forward);
         if !is_at_rest || store.read().is_none() {
-            warn!("a new dm-proxy cannot replace this one during a cutover, or without a stored side");
+            warn!(
+                "a new dm-proxy cannot replace this one during a cutover, or without a stored side"
+            );
         } else if send(&successor, sockets).is_ok() {
             if let Some(systemd) = env::var_os(NOTIFY_SOCKET_ENV)
                 && let Err(error) = name_main_process(Path::new(&systemd), &successor)
             {
-                warn!(%error, "cannot name the new dm-proxy to systemd, which will stop the unit when this one exits");
+                warn!(
+                    %error,
+                    "cannot name the new dm-proxy to systemd, which will stop the unit when \
+                     this one exits"
+                );
             }
             return Ok(());
         }
     }
 }
 
-/// Makes systemd supervise the successor, as in `sd_notify(3)`. The successor cannot do that itself: this process may exit
-/// first, and systemd would then stop the whole unit.
+/// Makes systemd supervise the successor, as in `sd_notify(3)`. The successor cannot do that
+/// itself: this process may exit first, and systemd would then stop the whole unit.
 fn name_main_process(systemd: &Path, successor: &UnixStream) -> io::Result<()> {
     let pid = successor.peer_cred()?.pid().ok_or(io::ErrorKind::Unsupported)?;
     UnixDatagram::unbound()?.send_to(format!("MAINPID={pid}").as_bytes(), systemd).map(drop)
@@ -141,7 +165,13 @@ fn receive(predecessor: &UnixStream) -> io::Result<Option<Inheritance>> {
     let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
     let mut byte = [0];
     let mut control = RecvAncillaryBuffer::new(&mut space);
-    let n_bytes = recvmsg(predecessor, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
+    let n_bytes = recvmsg(
+        predecessor,
+        &mut [IoSliceMut::new(&mut byte)],
+        &mut control,
+        RecvFlags::CMSG_CLOEXEC,
+    )?
+    .bytes;
     let mut listeners = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(sockets) = message {
@@ -164,6 +194,9 @@ mod tests {
         name_main_process(&path, &successor).unwrap();
         let mut message = [0; 64];
         let n_bytes = systemd.recv(&mut message).unwrap();
-        assert_eq!(String::from_utf8_lossy(&message[..n_bytes]), format!("MAINPID={}", std::process::id()));
+        assert_eq!(
+            String::from_utf8_lossy(&message[..n_bytes]),
+            format!("MAINPID={}", std::process::id())
+        );
     }
 }

@@ -1,13 +1,13 @@
-//! The stream to the leader. Its loss changes nothing for the sessions, and once the proxy serves clients, no answer
-//! of a master ends the process.
+//! The stream to the leader. Its loss changes nothing for the sessions, and once the proxy serves
+//! clients, no answer of a master ends the process.
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_model::Pauses;
 use dm_proto::proxy::{
-    Goodbye, Hello, LeaderMessage, ProxyMessage, Welcome, leader_message::Body as Down, proxies_client::ProxiesClient,
-    proxy_message::Body as Up,
+    Goodbye, Hello, LeaderMessage, ProxyMessage, Welcome, leader_message::Body as Down,
+    proxies_client::ProxiesClient, proxy_message::Body as Up,
 };
 use dm_proxy_gate::Side;
 use dm_runtime::{
@@ -46,7 +46,8 @@ const MAX_LOGGED: usize = 100;
 pub(crate) struct Leader {
     hello: Hello,
     configured: Vec<String>,
-    /// In the order in which they are tried. The last leader is at the end, since it has failed by then.
+    /// In the order in which they are tried. The last leader is at the end, since it has failed by
+    /// then.
     masters: Vec<String>,
     dialer: Dialer,
     token_file: Option<String>,
@@ -66,7 +67,8 @@ struct Stream {
 
 impl Leader {
     pub(crate) fn new(hello: Hello, flags: &Flags, tls: Option<Tls>, bearer: Bearer) -> Self {
-        let dialer = Dialer::new(ChannelLimits { connect: SILENCE, ..ChannelLimits::default() }, tls);
+        let dialer =
+            Dialer::new(ChannelLimits { connect: SILENCE, ..ChannelLimits::default() }, tls);
         let masters = flags.master_addr.clone();
         let token_file = flags.token_file.clone();
         Self {
@@ -84,8 +86,8 @@ impl Leader {
 
     /// Tries each master once. `None`: no leader has answered.
     ///
-    /// A master that was reached in time gets [`SILENCE`] for its answer. It may have to query the source first, and
-    /// the stored side may be that of an earlier migration.
+    /// A master that was reached in time gets [`SILENCE`] for its answer. It may have to query the
+    /// source first, and the stored side may be that of an earlier migration.
     ///
     /// # Errors
     /// As [`Self::attach`].
@@ -115,7 +117,9 @@ impl Leader {
 
     /// Notes that the proxy serves by the welcome that a predecessor has stored.
     pub(crate) fn resume(&mut self, welcome: &Welcome) {
-        self.masters.extend(welcome.master_addrs.iter().filter(|addr| !self.configured.contains(addr)).cloned());
+        self.masters.extend(
+            welcome.master_addrs.iter().filter(|addr| !self.configured.contains(addr)).cloned(),
+        );
         self.is_serving = true;
     }
 
@@ -130,30 +134,40 @@ impl Leader {
                     self.on_welcome(addr, &welcome, stream);
                     return Ok(Some(welcome));
                 }
-                Ok(Ok((Down::Rejected(it), _))) if !is_hinted && !["", &addr].contains(&it.leader_addr.as_str()) => {
+                Ok(Ok((Down::Rejected(it), _)))
+                    if !is_hinted && !["", &addr].contains(&it.leader_addr.as_str()) =>
+                {
                     (addr, is_hinted) = (it.leader_addr, true);
                 }
                 Ok(Ok((Down::Rejected(it), _))) => break (it.message, it.permanent),
                 Ok(Err(error)) => match error.downcast_ref::<tonic::Status>() {
                     Some(status) => {
-                        break (status.message().to_owned(), status.code() == tonic::Code::PermissionDenied);
+                        break (
+                            status.message().to_owned(),
+                            status.code() == tonic::Code::PermissionDenied,
+                        );
                     }
                     None => break (format!("{error:#}"), false),
                 },
-                Ok(Ok((Down::Directive(_) | Down::Question(_), _))) | Err(_) => break ("no answer".to_owned(), false),
+                Ok(Ok((Down::Directive(_) | Down::Question(_), _))) | Err(_) => {
+                    break ("no answer".to_owned(), false);
+                }
             }
         };
         if is_permanent && !self.is_serving {
             bail!("dm-master {addr} refuses this proxy: {reason}");
         }
         // A certificate error can contain the current time.
-        if self.logged.len() < MAX_LOGGED && self.logged.insert(reason.replace(char::is_numeric, "")) {
+        if self.logged.len() < MAX_LOGGED
+            && self.logged.insert(reason.replace(char::is_numeric, ""))
+        {
             warn!(addr, reason, "waiting for dm-master");
         }
         Ok(None)
     }
 
-    /// Passes on what every leader sends, and reports each change of `view`. Obeys no leader that has other `servers`.
+    /// Passes on what every leader sends, and reports each change of `view`. Obeys no leader that
+    /// has other `servers`.
     pub(crate) async fn follow(
         &mut self,
         servers: &Servers,
@@ -164,7 +178,10 @@ impl Leader {
             if let Some(stream) = &mut self.stream {
                 view.send_modify(|it| it.is_attached = true);
                 let Err(error) = stream.converse(orders, view.subscribe()).await;
-                warn!(reason = error.root_cause().to_string(), "lost the leader; sessions stay as they are");
+                warn!(
+                    reason = error.root_cause().to_string(),
+                    "lost the leader; sessions stay as they are"
+                );
                 view.send_modify(|it| it.is_attached = false);
                 self.stream = None;
             }
@@ -180,7 +197,10 @@ impl Leader {
             match welcomed {
                 Ok(welcome) => drop(orders.send(Input::Welcome(Box::new(welcome))).await),
                 Err(error) => {
-                    error!(error = format!("{error:#}"), "this proxy obeys the leader only after a stop and a start");
+                    error!(
+                        error = format!("{error:#}"),
+                        "this proxy obeys the leader only after a stop and a start"
+                    );
                     self.stream = None;
                     sleep(REFUSAL_PAUSE).await;
                 }
@@ -188,21 +208,25 @@ impl Leader {
         }
     }
 
-    /// Detaches the proxy, which must have no listener and no session any more. Without a leader, the proxy stays a member
-    /// and keeps its stored side.
+    /// Detaches the proxy, which must have no listener and no session any more. Without a leader,
+    /// the proxy stays a member and keeps its stored side.
     pub(crate) async fn leave(mut self, store: &Store) {
         let goodbye = async {
             store.outlast_predecessor().await;
             // The last leader comes first.
             self.masters.rotate_right(1);
             loop {
-                // A stream may have ended unnoticed, so only a new welcome proves that there is a leader.
+                // A stream may have ended unnoticed, so only a new welcome proves that there is a
+                // leader.
                 self.attach().await?;
                 // After the goodbye, the side can change without this proxy.
                 store.clear()?;
                 if let Some(mut stream) = self.stream.take()
                     && stream.outbox.send(Up::Goodbye(Goodbye {})).await.is_ok()
-                    && stream.inbox.all(|it| it.is_ok_and(|it| !matches!(it.body, Some(Down::Rejected(_))))).await
+                    && stream
+                        .inbox
+                        .all(|it| it.is_ok_and(|it| !matches!(it.body, Some(Down::Rejected(_)))))
+                        .await
                 {
                     return anyhow::Ok(());
                 }
@@ -210,36 +234,51 @@ impl Leader {
         };
         if !matches!(timeout(SILENCE, goodbye).await, Ok(Ok(()))) {
             let name = &self.hello.name;
-            warn!("this proxy is still a member; start it again, or run `dmctl offline-member --proxy --name {name}`");
+            warn!(
+                "this proxy is still a member; start it again, \
+                 or run `dmctl offline-member --proxy --name {name}`"
+            );
         }
     }
 
-    /// Ends the stream, and leaves the proxy in the route. No cutover passes it until a successor has attached.
+    /// Ends the stream, and leaves the proxy in the route. No cutover passes it until a successor
+    /// has attached.
     pub(crate) fn stay(self) {
         let name = &self.hello.name;
         info!(
-            "this proxy stays a member; if it will not start again, run `dmctl offline-member --proxy --name {name}`"
+            "this proxy stays a member; if it will not start again, \
+             run `dmctl offline-member --proxy --name {name}`"
         );
     }
 
     async fn open(&self, addr: &str, reach_by: Instant) -> Result<(Down, Stream)> {
-        // `dmctl migrate` removes the file while it does not run, because its port may then be somebody else's.
+        // `dmctl migrate` removes the file while it does not run, because its port may then be
+        // somebody else's.
         let bearer = match &self.token_file {
             Some(path) => {
-                let text =
-                    tokio::fs::read_to_string(path).await.with_context(|| format!("read --token-file {path}"))?;
+                let text = tokio::fs::read_to_string(path)
+                    .await
+                    .with_context(|| format!("read --token-file {path}"))?;
                 Bearer::new(&token::parse(path, text.trim())?)
             }
             None => self.bearer.clone(),
         };
-        let channel = timeout_at(reach_by, self.dialer.connect(addr)).await.context("no answer")??;
-        let mut client =
-            ProxiesClient::with_interceptor(channel, bearer).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+        let channel =
+            timeout_at(reach_by, self.dialer.connect(addr)).await.context("no answer")??;
+        let mut client = ProxiesClient::with_interceptor(channel, bearer)
+            .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
         let (outbox, queue) = mpsc::channel(OUTBOX);
         outbox.try_send(Up::Hello(self.hello.clone()))?;
         let messages = ReceiverStream::new(queue).map(|body| ProxyMessage { body: Some(body) });
-        let mut inbox = timeout_at(reach_by, client.attach_proxy(messages)).await.context("no answer")??.into_inner();
-        let first = inbox.message().await?.and_then(|it| it.body).context("the master has closed the stream")?;
+        let mut inbox = timeout_at(reach_by, client.attach_proxy(messages))
+            .await
+            .context("no answer")??
+            .into_inner();
+        let first = inbox
+            .message()
+            .await?
+            .and_then(|it| it.body)
+            .context("the master has closed the stream")?;
         Ok((first, Stream { outbox, inbox }))
     }
 
@@ -255,7 +294,11 @@ impl Leader {
 }
 
 impl Stream {
-    async fn converse(&mut self, orders: &mpsc::Sender<Input>, mut view: watch::Receiver<View>) -> Result<Infallible> {
+    async fn converse(
+        &mut self,
+        orders: &mpsc::Sender<Input>,
+        mut view: watch::Receiver<View>,
+    ) -> Result<Infallible> {
         let mut heard_at = Instant::now();
         view.mark_changed();
         loop {
@@ -265,14 +308,20 @@ impl Stream {
                 message = self.inbox.message() => {
                     heard_at = Instant::now();
                     let input = match message?.context("it has closed the stream")?.body {
-                        Some(Down::Directive(json)) => Input::Directive(serde_json::from_slice(&json)?),
-                        Some(Down::Question(question)) => Input::Question(question, self.outbox.downgrade()),
+                        Some(Down::Directive(json)) => {
+                            Input::Directive(serde_json::from_slice(&json)?)
+                        }
+                        Some(Down::Question(question)) => {
+                            Input::Question(question, self.outbox.downgrade())
+                        }
                         Some(Down::Rejected(rejected)) => bail!(rejected.message),
                         Some(Down::Welcome(_)) | None => continue,
                     };
                     orders.send(input).await?;
                 }
-                Ok(()) = view.changed() => self.outbox.try_send(Up::Report(view.borrow_and_update().report.clone()))?,
+                Ok(()) = view.changed() => {
+                    self.outbox.try_send(Up::Report(view.borrow_and_update().report.clone()))?
+                }
                 () = sleep_until(heard_at + SILENCE) => bail!("it is silent"),
             }
         }

@@ -1,7 +1,13 @@
-//! Records the workload for `dmctl check-statements`, in memory. A session only hashes its statement; one thread parses
-//! those that the sampler chooses. No session ever waits for that thread.
+//! Records the workload for `dmctl check-statements`, in memory. A session only hashes its
+//! statement; one thread parses those that the sampler chooses. No session ever waits for that
+//! thread.
 
-use std::{io::{self, Write}, sync::Arc, thread, time::{Duration, Instant}};
+use std::{
+    io::{self, Write},
+    sync::Arc,
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::Result;
 use dm_proxy_protocol::SessionTracker;
@@ -13,7 +19,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Statements of up to 64 KiB that wait for the thread.
 const QUEUE: usize = 512;
-/// The thread rests this many times as long as it has worked, for an application whose statements never repeat.
+/// The thread rests this many times as long as it has worked, for an application whose statements
+/// never repeat.
 const REST: u32 = 4;
 /// A longer time of work means that the thread was not running.
 const MAX_REST: Duration = Duration::from_millis(5);
@@ -41,10 +48,13 @@ struct SessionRecorder {
 }
 
 impl Recording {
-    /// `follows_restart`: an earlier process has taken its statements with it, which every export then says.
+    /// `follows_restart`: an earlier process has taken its statements with it, which every export
+    /// then says.
     pub(crate) fn start(follows_restart: bool) -> io::Result<Self> {
         let (queue, jobs) = mpsc::channel(QUEUE);
-        thread::Builder::new().name("workload".to_owned()).spawn(move || work(jobs, follows_restart))?;
+        thread::Builder::new()
+            .name("workload".to_owned())
+            .spawn(move || work(jobs, follows_restart))?;
         Ok(Self { sampler: Arc::default(), queue })
     }
 
@@ -78,7 +88,12 @@ impl Recorder for SessionRecorder {
         let Recording { sampler, queue } = &self.recording;
         sampler.lock().on_call(shape, |n_calls| {
             let Ok(slot) = queue.try_reserve() else { return false };
-            slot.send(Job::Record { database: database.to_vec(), settings: self.settings.clone(), sql, n_calls });
+            slot.send(Job::Record {
+                database: database.to_vec(),
+                settings: self.settings.clone(),
+                sql,
+                n_calls,
+            });
             true
         });
     }
@@ -92,14 +107,19 @@ fn work(mut jobs: mpsc::Receiver<Job>, follows_restart: bool) {
             Job::Record { sql: None, n_calls, .. } => workload.omit(n_calls),
             Job::Record { database, settings, sql: Some(sql), n_calls } => {
                 let began = Instant::now();
-                let sql = Sql::new(String::from_utf8_lossy(&sql).trim_ascii().trim_end_matches(';'));
+                let sql =
+                    Sql::new(String::from_utf8_lossy(&sql).trim_ascii().trim_end_matches(';'));
                 let sample = Sample { sql, form: Form::Complete, settings };
                 workload.record(&String::from_utf8_lossy(&database), sample, n_calls);
                 thread::sleep((began.elapsed() * REST).min(MAX_REST));
             }
             Job::Export(reply) => {
                 let period_ms = started_at.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
-                drop(reply.send(encode(&Recorded { workload: workload.clone(), period_ms, follows_restart })));
+                drop(reply.send(encode(&Recorded {
+                    workload: workload.clone(),
+                    period_ms,
+                    follows_restart,
+                })));
             }
         }
     }

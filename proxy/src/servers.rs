@@ -26,7 +26,8 @@ pub(crate) struct Servers {
 impl Servers {
     pub(crate) fn decode(welcome: Welcome) -> Result<Self> {
         let servers = welcome.source.zip(welcome.target);
-        let (source, target) = servers.context("the leader is older than this dm-proxy; upgrade the masters first")?;
+        let (source, target) =
+            servers.context("the leader is older than this dm-proxy; upgrade the masters first")?;
         Ok(Self { source, target })
     }
 
@@ -40,7 +41,8 @@ impl Servers {
         let server = |side| {
             let given = &self.server(side).tls;
             let unverified = TlsConfig { skip_verify: true, ..TlsConfig::default() };
-            let config = dm_mysql::tls::client_config(&given.as_ref().map_or(unverified, tls_config))?;
+            let config =
+                dm_mysql::tls::client_config(&given.as_ref().map_or(unverified, tls_config))?;
             let tls = match given {
                 _ if flags.always_encrypt => ServerTls::Always(config),
                 Some(_) => ServerTls::Required(config),
@@ -51,7 +53,8 @@ impl Servers {
         Ok([server(Side::Source)?, server(Side::Target)?])
     }
 
-    /// The addresses from which this host reaches the servers. A server that it cannot reach is left out.
+    /// The addresses from which this host reaches the servers. A server that it cannot reach is
+    /// left out.
     pub(crate) async fn local_ips(&self) -> Vec<String> {
         let mut ips = Vec::new();
         for side in [Side::Source, Side::Target] {

@@ -1,7 +1,9 @@
-//! The proxy's directory, with the side on which its next process may serve without a master (ADR 116).
+//! The proxy's directory, with the side on which its next process may serve without a master
+//! (ADR 116).
 //!
-//! The file exists only while no cutover can pass this proxy. It contains addresses and CA certificates, and no secret.
-//! Whoever could write to the directory could redirect the application or take its port, so only the proxy's user may.
+//! The file exists only while no cutover can pass this proxy. It contains addresses and CA
+//! certificates, and no secret. Whoever could write to the directory could redirect the application
+//! or take its port, so only the proxy's user may.
 
 use std::{
     env,
@@ -72,12 +74,19 @@ enum Written {
 impl Store {
     /// Creates the directory if it is missing.
     pub(crate) fn open(flags: &Flags, host: &str) -> Result<Self> {
-        let parent = flags.data_dir.clone().or_else(default_parent).context("HOME is not set; pass --data-dir")?;
+        let parent = flags
+            .data_dir
+            .clone()
+            .or_else(default_parent)
+            .context("HOME is not set; pass --data-dir")?;
         // A home directory may be shared by several hosts.
         let path = parent.join(format!("{}@{host}@{}", flags.task, flags.listen).replace('/', "_"));
         let shown = path.display().to_string();
         Self::at(path).with_context(|| {
-            format!("cannot use the directory {shown} (run dm-proxy as its owner, or pass another --data-dir)")
+            format!(
+                "cannot use the directory {shown} (run dm-proxy as its owner, \
+                 or pass another --data-dir)"
+            )
         })
     }
 
@@ -94,8 +103,8 @@ impl Store {
         Ok(Self { path, directory, lock, is_locked: is_locked.into() })
     }
 
-    /// Returns once the previous process has exited. Only then may this one attach, which removes the previous one from
-    /// the route. Cancel-safe.
+    /// Returns once the previous process has exited. Only then may this one attach, which removes
+    /// the previous one from the route. Cancel-safe.
     pub(crate) async fn outlast_predecessor(&self) {
         while !self.is_locked.load(Ordering::Relaxed) && self.lock.try_lock().is_err() {
             sleep(LOCK_POLL).await;
@@ -116,7 +125,10 @@ impl Store {
     /// Lets the next process know that this one records statements.
     pub(crate) fn note_recording(&self) {
         if let Err(error) = File::create(entry(&self.directory, RECORDED_FILE)) {
-            warn!(path = %self.path.display(), %error, "the check of statements will not learn of a restart");
+            warn!(
+                path = %self.path.display(),
+                %error, "the check of statements will not learn of a restart"
+            );
         }
     }
 
@@ -128,7 +140,11 @@ impl Store {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => Err(error.into()),
         };
-        stored.inspect_err(|error| warn!(path = %path.display(), %error, "cannot read the stored side")).ok()
+        stored
+            .inspect_err(
+                |error| warn!(path = %path.display(), %error, "cannot read the stored side"),
+            )
+            .ok()
     }
 
     /// Deletes the stored side durably. That also works on a full disk.
@@ -152,11 +168,15 @@ impl Store {
 impl Stored {
     fn decode(bytes: &[u8]) -> Result<Self> {
         let StoredSide { welcome, directive } = StoredSide::decode(bytes)?;
-        Ok(Self { welcome: welcome.context("it names no servers")?, directive: serde_json::from_slice(&directive)? })
+        Ok(Self {
+            welcome: welcome.context("it names no servers")?,
+            directive: serde_json::from_slice(&directive)?,
+        })
     }
 
     fn encode(&self) -> Vec<u8> {
-        let directive = serde_json::to_vec(&self.directive).expect("invariant: all keys are strings").into();
+        let directive =
+            serde_json::to_vec(&self.directive).expect("invariant: all keys are strings").into();
         StoredSide { welcome: Some(self.welcome.clone()), directive }.encode_to_vec()
     }
 }
@@ -166,20 +186,23 @@ impl SideWriter {
         Self { store, welcome, written: Written::Unknown }
     }
 
-    /// Makes the file match `status`, and returns whether the leader may learn that status. It blocks the thread, so
-    /// that no write can follow the end of the gatekeeper.
+    /// Makes the file match `status`, and returns whether the leader may learn that status. It
+    /// blocks the thread, so that no write can follow the end of the gatekeeper.
     pub(crate) fn update(&mut self, status: Status) -> bool {
         // The leader counts on no proxy that has not obeyed it yet.
         if status.directive.is_none() {
             return true;
         }
-        let stored = status.resumable().map(|directive| Stored { welcome: self.welcome.clone(), directive });
+        let stored =
+            status.resumable().map(|directive| Stored { welcome: self.welcome.clone(), directive });
         let wanted = stored.map_or(Written::Nothing, |stored| Written::Side(Box::new(stored)));
         if wanted == self.written {
             return true;
         }
         let result = match &wanted {
-            Written::Side(stored) => self.store.write(stored).inspect_err(|_| drop(self.store.clear())),
+            Written::Side(stored) => {
+                self.store.write(stored).inspect_err(|_| drop(self.store.clear()))
+            }
             Written::Unknown | Written::Failed | Written::Nothing => self.store.clear(),
         };
         let Err(error) = result else {
@@ -188,19 +211,25 @@ impl SideWriter {
         };
         if std::mem::replace(&mut self.written, Written::Failed) != Written::Failed {
             error!(
-                path = %self.store.path.display(), %error,
-                "cannot store the side; until that works, a restart needs a master, and a cutover may not get this proxy's hold"
+                path = %self.store.path.display(),
+                %error,
+                "cannot store the side; until that works, a restart needs a master, \
+                 and a cutover may not get this proxy's hold"
             );
         }
         wanted != Written::Nothing
     }
 }
 
-/// Another user can have created the directory beforehand, if `--data-dir` is a shared one such as `/tmp`.
+/// Another user can have created the directory beforehand, if `--data-dir` is a shared one such as
+/// `/tmp`.
 fn make_private(directory: &File, user: Uid) -> io::Result<()> {
     let metadata = directory.metadata()?;
     if metadata.uid() != user.as_raw() {
-        return Err(io::Error::other(format!("it belongs to the user with the ID {}", metadata.uid())));
+        return Err(io::Error::other(format!(
+            "it belongs to the user with the ID {}",
+            metadata.uid()
+        )));
     }
     if metadata.mode() & 0o777 != PRIVATE_MODE {
         directory.set_permissions(Permissions::from_mode(PRIVATE_MODE))?;
@@ -208,8 +237,8 @@ fn make_private(directory: &File, user: Uid) -> io::Result<()> {
     Ok(())
 }
 
-/// A path through the descriptor. It stays in the checked directory if somebody renames that, and it fits into the 107
-/// bytes of a socket's address.
+/// A path through the descriptor. It stays in the checked directory if somebody renames that, and
+/// it fits into the 107 bytes of a socket's address.
 fn entry(directory: &File, name: &str) -> PathBuf {
     format!("/proc/self/fd/{}/{name}", directory.as_raw_fd()).into()
 }
@@ -227,7 +256,8 @@ mod tests {
 
     use super::*;
 
-    const DIRECTIVE: Directive = Directive { incarnation: 1, revision: 7, side: Side::Target, order: Order::Forward };
+    const DIRECTIVE: Directive =
+        Directive { incarnation: 1, revision: 7, side: Side::Target, order: Order::Forward };
 
     fn status(phase: Phase) -> Status {
         Status { directive: Some(DIRECTIVE), phase, is_contradicted: false }

@@ -1,4 +1,5 @@
-//! Sources and targets with several addresses: failovers, servers with another history, and cutovers.
+//! Sources and targets with several addresses: failovers, servers with another history, and
+//! cutovers.
 
 use anyhow::{Result, ensure};
 use dm_tests::{
@@ -80,7 +81,8 @@ async fn the_full_copy_continues_on_the_new_primary() -> Result<()> {
     set.task_keys = "throttle: {copy-rows-per-second: 100}";
     set.with_task("start-task", &[set.target.port()]).await?;
     let n_rows = async || set.target.number("SELECT COUNT(*) FROM app.t").await;
-    wait::until("a copied row", LIMIT, || async { Ok((n_rows().await? > 0).then_some(())) }).await?;
+    wait::until("a copied row", LIMIT, || async { Ok((n_rows().await? > 0).then_some(())) })
+        .await?;
     set.shows(r#""unit":"Load""#).await?;
     set.old.freeze()?;
     set.promote().await?;
@@ -88,7 +90,10 @@ async fn the_full_copy_continues_on_the_new_primary() -> Result<()> {
     reads_from(&set, &set.new).await?;
     set.cluster.dmctl().ok(&["throttle", "app", "--copy-rows-per-second", "0"]).await?;
     set.flows(&set.new, 2).await?;
-    wait::until("equal tables", LIMIT, || async { has_rows(&set.target, "2,101,20000").await.map(Some) }).await
+    wait::until("equal tables", LIMIT, || async {
+        has_rows(&set.target, "2,101,20000").await.map(Some)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,7 +115,9 @@ async fn a_promoted_replica_that_lacks_applied_transactions_is_not_read() -> Res
 async fn a_cutover_blocks_only_a_confirmed_primary() -> Result<()> {
     let mut set = replicating(ServerKind::MariaDb, "").await?;
     for server in [&set.old, &set.target] {
-        server.execute_as_root(&["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON app.* TO app"]).await?;
+        server
+            .execute_as_root(&["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON app.* TO app"])
+            .await?;
     }
     replica::caught_up(&set.old, &set.new).await?;
     let dmctl = set.cluster.dmctl();
@@ -120,7 +127,8 @@ async fn a_cutover_blocks_only_a_confirmed_primary() -> Result<()> {
     };
     // The replica is promoted while the cutover runs.
     let promote = format!(
-        "mariadb --no-defaults -uroot -h127.0.0.1 -P{} -e 'STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF'",
+        "mariadb --no-defaults -uroot -h127.0.0.1 -P{} -e 'STOP REPLICA; RESET REPLICA ALL; \
+         SET GLOBAL read_only = OFF'",
         set.new.port()
     );
     let answer = cutover(&[
@@ -159,7 +167,9 @@ async fn unsuitable_lists_are_refused() -> Result<()> {
         is_refused(&set.with_task("start-task", &[target, other.port()]).await?, "is no TiDB")?;
     }
     let id = set.old.number("SELECT @@server_id").await?;
-    set.new.execute(&["SET GLOBAL binlog_format = MIXED", &format!("SET GLOBAL server_id = {id}")]).await?;
+    set.new
+        .execute(&["SET GLOBAL binlog_format = MIXED", &format!("SET GLOBAL server_id = {id}")])
+        .await?;
     let answer = set.with_task("check-task", &[target]).await?;
     is_refused(&answer, "could not take over: binlog_format is MIXED, and should be ROW")?;
     is_refused(&answer, "have the same server_id")?;
@@ -167,8 +177,14 @@ async fn unsuitable_lists_are_refused() -> Result<()> {
         (database(&[set.new.port(), 1]), "is a read-only replica; 127.0.0.1:1 refuses connections"),
         (database(&[1, target]).replace("password: dm", "password: wrong"), "Access denied"),
     ] {
-        std::fs::write(set.cluster.folder().join("bad.yaml"), config_text::source("bad", &from, true))?;
-        is_refused(&set.cluster.dmctl().json(&["operate-source", "create", "bad.yaml"]).await?, text)?;
+        std::fs::write(
+            set.cluster.folder().join("bad.yaml"),
+            config_text::source("bad", &from, true),
+        )?;
+        is_refused(
+            &set.cluster.dmctl().json(&["operate-source", "create", "bad.yaml"]).await?,
+            text,
+        )?;
     }
     Ok(())
 }
@@ -180,7 +196,10 @@ async fn a_target_moves_only_within_its_cluster_on_its_own_tidb() -> Result<()> 
     let set = ReplicaSet::start(ServerKind::MariaDb, Version::TIDB, "").await?;
     let target = set.target.port();
     let stranger = Server::start(Version::TIDB, ServerOptions::default()).await?;
-    is_refused(&set.with_task("start-task", &[target, stranger.port()]).await?, "one TiDB cluster")?;
+    is_refused(
+        &set.with_task("start-task", &[target, stranger.port()]).await?,
+        "one TiDB cluster",
+    )?;
     let first = Middleman::start(target).await?;
     set.migrate(&[first.port(), target]).await?;
     set.shows(&format!(r#""targetAddress":"127.0.0.1:{}""#, first.port())).await?;
@@ -191,6 +210,11 @@ async fn a_target_moves_only_within_its_cluster_on_its_own_tidb() -> Result<()> 
     set.target.freeze()?;
     first.switch(stranger.port());
     set.shows("checkpoint has vanished").await?;
-    ensure!(stranger.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'app'").await? == 0);
+    ensure!(
+        stranger
+            .number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'app'")
+            .await?
+            == 0
+    );
     set.target.thaw()
 }

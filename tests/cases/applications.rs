@@ -1,6 +1,6 @@
-//! `make applications`: real applications are migrated while they upgrade their schemas, and the predictions of
-//! `dmctl check-statements` are compared with what fails on the target. `dmctl mirror` tries them in TiDB.
-//! docs/development/proofs.md has the results.
+//! `make applications`: real applications are migrated while they upgrade their schemas, and the
+//! predictions of `dmctl check-statements` are compared with what fails on the target.
+//! `dmctl mirror` tries them in TiDB. docs/development/proofs.md has the results.
 
 mod application;
 mod migration;
@@ -17,16 +17,34 @@ const TIDB: Version = Version::TIDB;
 const WITH_RETURNING: [&str; 3] = ["editor", "new order", "publish"];
 
 macro_rules! cases {
-    ($($name:ident: $application:ident, $source:ident, $target:ident, $n_broken:literal, $false_alarms:expr;)*) => {$(
-        #[tokio::test]
-        #[ignore = "downloads an application: make applications"]
-        async fn $name() -> Result<()> {
-            prove(Application::$application().await?, $source, $target, $n_broken, &$false_alarms).await
-        }
-    )*};
+    (
+        $(
+            $name:ident: $application:ident,
+            $source:ident,
+            $target:ident,
+            $n_broken:literal,
+            $false_alarms:expr;
+        )*
+    ) => {
+        $(
+            #[tokio::test]
+            #[ignore = "downloads an application: make applications"]
+            async fn $name() -> Result<()> {
+                prove(
+                    Application::$application().await?,
+                    $source,
+                    $target,
+                    $n_broken,
+                    &$false_alarms,
+                )
+                .await
+            }
+        )*
+    };
 }
 
-// After the servers: how many actions fail without the fixes, and the actions that work despite a finding.
+// After the servers: how many actions fail without the fixes, and the actions that work despite a
+// finding.
 cases! {
     wordpress_mariadb_to_mysql: wordpress, MARIADB, MYSQL, 0, [];
     wordpress_mysql_to_mariadb: wordpress, MYSQL, MARIADB, 0, [];
@@ -54,7 +72,8 @@ async fn django_is_mirrored_into_tidb() -> Result<()> {
     mirror(Application::django().await?, &["use"; 3], "MATCH").await.map(drop)
 }
 
-/// Runs `steps` through a proxy that mirrors them. A finding must name `refused`, and the target must stay equal.
+/// Runs `steps` through a proxy that mirrors them. A finding must name `refused`, and the target
+/// must stay equal.
 async fn mirror(app: Application, steps: &[&str], refused: &str) -> Result<serde_json::Value> {
     let migration = Migration::prepare(app.name, MARIADB, TIDB).await?;
     let Migration { source, target, .. } = &migration;
@@ -73,7 +92,10 @@ async fn mirror(app: Application, steps: &[&str], refused: &str) -> Result<serde
         Ok(())
     };
     let report = migration.mirror(usage).await?;
-    ensure!(items(&report["findings"]).any(|it| text(&it["msg"]).contains(refused)), "no finding names {refused}");
+    ensure!(
+        items(&report["findings"]).any(|it| text(&it["msg"]).contains(refused)),
+        "no finding names {refused}"
+    );
     wait::until("equal rows", LIMIT, || async {
         contents::same((source, app.name), (target, app.name)).await.map(Some)
     })
@@ -81,7 +103,13 @@ async fn mirror(app: Application, steps: &[&str], refused: &str) -> Result<serde
     Ok(report)
 }
 
-async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize, false_alarms: &[&str]) -> Result<()> {
+async fn prove(
+    mut app: Application,
+    from: Version,
+    to: Version,
+    n_broken: usize,
+    false_alarms: &[&str],
+) -> Result<()> {
     let migration = Migration::prepare(app.name, from, to).await?;
     let Migration { source, target, .. } = &migration;
     app.run("install", source).await?;
@@ -89,7 +117,10 @@ async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize
     app.run("upgrade", source).await?;
     migration.wait_until_synced().await?;
     let (expected, log) = migration.record(app.outcomes("use", source)).await?;
-    ensure!(!expected.values().any(|it| it.starts_with("error")), "actions fail on the source: {expected:#?}");
+    ensure!(
+        !expected.values().any(|it| it.starts_with("error")),
+        "actions fail on the source: {expected:#?}"
+    );
 
     migration::print("performance_schema", &migration.check(None).await?);
     // Not earlier, because its prepared statements would count as workload.
@@ -105,7 +136,8 @@ async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize
         let check = migration.check(Some(&log)).await?;
         // A finding without statements is about the connection, not about this action.
         let has = |effect: &str| {
-            items(&check["findings"]).any(|it| it["effect"] == effect && it["statements"][0].is_object())
+            items(&check["findings"])
+                .any(|it| it["effect"] == effect && it["statements"][0].is_object())
         };
         let is_predicted = has("refused") || has("different answer");
         let outcome = broken.get(action);
@@ -115,7 +147,10 @@ async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize
         if is_predicted && outcome.is_none() {
             needless.push(action);
         }
-        if !is_predicted && outcome.is_some() && !items(&check["findings"]).any(|it| names_a_condition(it, &log)) {
+        if !is_predicted
+            && outcome.is_some()
+            && !items(&check["findings"]).any(|it| names_a_condition(it, &log))
+        {
             missed.push(action);
         }
     }
@@ -131,7 +166,11 @@ async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize
     migration.cut_over().await?;
     let unfixed = differences(&expected, app.outcomes("use", target).await?);
 
-    println!("{} of {} actions failed; missed: {missed:?}; false alarms: {needless:?}", broken.len(), expected.len());
+    println!(
+        "{} of {} actions failed; missed: {missed:?}; false alarms: {needless:?}",
+        broken.len(),
+        expected.len()
+    );
     ensure!(unfixed.is_empty(), "actions fail after the fixes and the cutover: {unfixed:#?}");
     ensure!(missed.is_empty() && needless == false_alarms, "the prediction is wrong");
     ensure!(broken.len() == n_broken, "expected {n_broken} failures without the fixes");
@@ -143,9 +182,12 @@ fn differences(expected: &Outcomes, mut found: Outcomes) -> Outcomes {
     found
 }
 
-/// Whether `finding` is about the schema, and names a column that a statement of `log` compares with a string.
+/// Whether `finding` is about the schema, and names a column that a statement of `log` compares
+/// with a string.
 fn names_a_condition(finding: &serde_json::Value, log: &str) -> bool {
     let log = log.replace('`', "");
-    let mut columns = text(&finding["msg"]).split([' ', ',']).filter_map(|it| Some(it.split_once('.')?.1));
-    finding["effect"] == "schema" && columns.any(|it| log.contains(&format!("{} = '", it.replace('`', ""))))
+    let mut columns =
+        text(&finding["msg"]).split([' ', ',']).filter_map(|it| Some(it.split_once('.')?.1));
+    finding["effect"] == "schema"
+        && columns.any(|it| log.contains(&format!("{} = '", it.replace('`', ""))))
 }

@@ -1,4 +1,5 @@
-//! The web console of a real cluster in a real Chromium, compared with dmctl and checked by axe-core.
+//! The web console of a real cluster in a real Chromium, compared with dmctl and checked by
+//! axe-core.
 
 mod chromium;
 mod cutover;

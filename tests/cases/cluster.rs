@@ -1,4 +1,5 @@
-//! The whole system: masters, workers and dmctl as separate processes, with real servers as sources and target.
+//! The whole system: masters, workers and dmctl as separate processes, with real servers as sources
+//! and target.
 //!
 //! Each test starts its own cluster and servers. The binaries must be built (`make build`).
 

@@ -1,4 +1,5 @@
-//! `ignore-columns` with real servers. Every byte that DM sends to the target is searched for the ignored values.
+//! `ignore-columns` with real servers. Every byte that DM sends to the target is searched for the
+//! ignored values.
 
 mod commands;
 mod files;

@@ -1,5 +1,6 @@
-//! For every type of key, three answers to "is this row in that range?" must agree: the ordered scan that yields the
-//! bounds, the SELECT of the chunk, and the placement of the row's binlog image.
+//! For every type of key, three answers to "is this row in that range?" must agree: the ordered
+//! scan that yields the bounds, the SELECT of the chunk, and the placement of the row's binlog
+//! image.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +20,22 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 
 const TEXTS: &str = r"''|' '|'a'|'A'|'a '|'a\t'|'a\0'|'a b'|'á'|'ä'|'ae'|'B'|'ch'|'d'|'ß'|'ss'|'z'|'_'|'\\'|''''|'9'|'10'|'я'|'中'|'😀'";
 const BYTES: &str = "''|x'00'|x'0000'|' '|'a'|'a '|'A'|x'6100'|'9'|'10'|x'7f'|x'80'|x'ff'|x'ffff'";
-const NUMBERS: &str =
-    "-9223372036854775808|-10|-9|-0.5|0|0.01|1|9|10|255|9223372036854775807|18446744073709551614|18446744073709551615";
-const DATES: &str = "'0000-00-00'|'0999-01-01'|'1970-01-01 00:00:01'|'2020-00-00'|'2020-02-00'|'2020-02-29'|'2020-02-29 00:00:00.01'|'2020-02-30'|'2020-03-01'|'2038-01-19 03:14:07'";
-const TIMES: &str =
-    "'-838:59:59'|'-10:00:00'|'-09:00:00'|'-00:00:00.5'|0|'00:00:00.5'|'23:00:00'|'99:00:00'|'100:00:00'";
+const NUMBERS: &str = "-9223372036854775808|-10|-9|-0.5|0|0.01|1|9|10|255|9223372036854775807|\
+                       18446744073709551614|18446744073709551615";
+const DATES: &str = "'0000-00-00'|'0999-01-01'|'1970-01-01 \
+                     00:00:01'|'2020-00-00'|'2020-02-00'|'2020-02-29'|'2020-02-29 \
+                     00:00:00.01'|'2020-02-30'|'2020-03-01'|'2038-01-19 03:14:07'";
+const TIMES: &str = "'-838:59:59'|'-10:00:00'|'-09:00:00'|'-00:00:00.5'|0|'00:00:00.5'|'23:00:00'|\
+                     '99:00:00'|'100:00:00'";
 
 /// Column types, and the rows separated by `|`. What follows a `#` belongs to the key part.
 fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
     let mut single = vec![
-        ("TINYINT|INT ZEROFILL|BIGINT|BIGINT UNSIGNED|DECIMAL(30,2)|DECIMAL(8,2) ZEROFILL|BIT(64)|BIT(5)", NUMBERS),
+        (
+            "TINYINT|INT ZEROFILL|BIGINT|BIGINT UNSIGNED|DECIMAL(30,2)|DECIMAL(8,2) \
+             ZEROFILL|BIT(64)|BIT(5)",
+            NUMBERS,
+        ),
         ("DATE|DATETIME|DATETIME(3)|TIMESTAMP|TIMESTAMP(6)", DATES),
         ("TIME|TIME(2)", TIMES),
         ("YEAR", "0|1901|1999|2000|2155"),
@@ -40,10 +47,15 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
             "VARCHAR(9) CHARSET latin1|VARCHAR(9) CHARSET cp1251|VARCHAR(9) CHARSET ascii",
             "''|'a'|'?'|'z'|x'81'|x'98'|x'ff'",
         ),
-        ("VARCHAR(9)|CHAR(9)|VARCHAR(9)#(1)|TEXT#(2)|TEXT COLLATE utf8mb4_czech_ci#(1)|TEXT CHARSET gbk#(2)", TEXTS),
+        (
+            "VARCHAR(9)|CHAR(9)|VARCHAR(9)#(1)|TEXT#(2)|TEXT COLLATE utf8mb4_czech_ci#(1)|TEXT \
+             CHARSET gbk#(2)",
+            TEXTS,
+        ),
         ("VARBINARY(20)#(1)|BLOB#(2)", BYTES),
     ];
-    let mut collations = vec!["utf8mb4_bin", "utf8mb4_czech_ci", "utf8mb3_general_ci", "latin1_german2_ci"];
+    let mut collations =
+        vec!["utf8mb4_bin", "utf8mb4_czech_ci", "utf8mb3_general_ci", "latin1_german2_ci"];
     collations.extend([
         "cp1251_general_ci",
         "gbk_chinese_ci",
@@ -52,7 +64,8 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
         "utf16_bin",
         "utf32_unicode_ci",
     ]);
-    let uuid = |n| format!("'{:08x}-0000-{}000-8000-{:012x}'", n * 7 % 12, [1, 4, 7][n % 3], n * 5 % 12);
+    let uuid =
+        |n| format!("'{:08x}-0000-{}000-8000-{:012x}'", n * 7 % 12, [1, 4, 7][n % 3], n * 5 % 12);
     let uuids = (0..12_usize).map(uuid).collect::<Vec<_>>().join("|");
     if flavor == Flavor::MariaDb {
         collations.extend(["utf8mb4_uca1400_as_cs", "utf8mb4_nopad_bin"]);
@@ -69,7 +82,10 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
         keys.extend(types.split('|').map(|it| (vec![it.to_owned()], rows.to_owned())));
     }
     for collation in collations {
-        keys.extend(["CHAR", "VARCHAR"].map(|it| (vec![format!("{it}(9) COLLATE {collation}")], TEXTS.to_owned())));
+        keys.extend(
+            ["CHAR", "VARCHAR"]
+                .map(|it| (vec![format!("{it}(9) COLLATE {collation}")], TEXTS.to_owned())),
+        );
     }
     let row = |n: usize| {
         format!(
@@ -88,7 +104,10 @@ fn keys(flavor: Flavor) -> Vec<(Vec<String>, String)> {
         ["SET('z','a')# DESC", "VARCHAR(9)", "DATE", "DECIMAL(4,1)"],
         ["INT", "TEXT#(1)", "DATE", "DECIMAL(4,1)"],
     ] {
-        keys.push((types.map(String::from).to_vec(), (0..30).map(row).collect::<Vec<_>>().join("|")));
+        keys.push((
+            types.map(String::from).to_vec(),
+            (0..30).map(row).collect::<Vec<_>>().join("|"),
+        ));
     }
     let numbered = TEXTS.split('|').zip(0..).map(|(text, n)| format!("{text},{n}"));
     let types = ["TEXT COLLATE utf8mb4_bin#(1)", "INT"].map(String::from).to_vec();
@@ -109,10 +128,11 @@ fn partitioned_keys() -> Vec<(Vec<String>, String, String)> {
     ] {
         let rest = if types.contains('|') { ",1" } else { "" };
         let rows = days.map(|day| format!("'2023-{day}'{rest}")).join("|");
-        let partitions =
-            [1, 2, 3, 4].map(|day| format!("PARTITION p{day} VALUES LESS THAN ({function}('2023-03-0{day}'))"));
+        let partitions = [1, 2, 3, 4]
+            .map(|day| format!("PARTITION p{day} VALUES LESS THAN ({function}('2023-03-0{day}'))"));
         let partitioning = format!(
-            "PARTITION BY RANGE ({function}(k0)) {subpartitions} ({}, PARTITION p5 VALUES LESS THAN MAXVALUE)",
+            "PARTITION BY RANGE ({function}(k0)) {subpartitions} ({}, PARTITION p5 VALUES LESS \
+             THAN MAXVALUE)",
             partitions.join(",")
         );
         keys.push((types.split('|').map(String::from).collect(), rows, partitioning));
@@ -133,25 +153,42 @@ async fn a_binlog_row_of_mysql_is_placed_in_the_chunk_that_selects_it() -> Resul
 async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
     let server = Server::start(kind, ServerOptions::default()).await?;
     let mut root = server.root().await?;
-    root.query_drop("SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+00:00'").await?;
+    root.query_drop("SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+00:00'")
+        .await?;
     root.query_drop("CREATE DATABASE s CHARSET utf8mb4").await?;
     let mut reader = Connector::new(&server.config(), Purpose::SourceRead).connect().await?;
     let mut failures = Vec::new();
     let unpartitioned = keys(flavor).into_iter().map(|(types, rows)| (types, rows, String::new()));
     for (types, rows, partitioning) in unpartitioned.chain(partitioned_keys()) {
-        let parts =
-            Vec::from_iter(types.iter().map(|text| text.split_once('#').unwrap_or((text.as_str(), ""))).enumerate());
-        let columns: Vec<_> = parts.iter().map(|(at, (data_type, _))| format!("k{at} {data_type} NOT NULL")).collect();
+        let parts = Vec::from_iter(
+            types
+                .iter()
+                .map(|text| text.split_once('#').unwrap_or((text.as_str(), "")))
+                .enumerate(),
+        );
+        let columns: Vec<_> = parts
+            .iter()
+            .map(|(at, (data_type, _))| format!("k{at} {data_type} NOT NULL"))
+            .collect();
         let key: Vec<_> = parts.iter().map(|(at, (_, suffix))| format!("k{at}{suffix}")).collect();
-        let rows: Vec<_> = rows.split('|').enumerate().map(|(n, row)| format!("({n},{row})")).collect();
+        let rows: Vec<_> =
+            rows.split('|').enumerate().map(|(n, row)| format!("({n},{row})")).collect();
         let [columns, key, rows] = [columns, key, rows].map(|it| it.join(","));
         root.query_drop("DROP TABLE IF EXISTS s.t").await?;
-        root.query_drop(format!("CREATE TABLE s.t (n INT, {columns}, PRIMARY KEY ({key})) {partitioning}")).await?;
+        root.query_drop(format!(
+            "CREATE TABLE s.t (n INT, {columns}, PRIMARY KEY ({key})) {partitioning}"
+        ))
+        .await?;
         root.query_drop("FLUSH BINARY LOGS").await?;
         root.query_drop(format!("INSERT IGNORE INTO s.t VALUES {rows}")).await?;
         let directory = server.text("SELECT @@datadir").await?;
         let binlog = std::fs::read(directory + &end_of_log(&server).await?.position.file)?;
-        failures.extend(check(&mut reader, &binlog, flavor).await.err().map(|error| format!("{types:?}: {error:#}")));
+        failures.extend(
+            check(&mut reader, &binlog, flavor)
+                .await
+                .err()
+                .map(|error| format!("{types:?}: {error:#}")),
+        );
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
@@ -159,7 +196,8 @@ async fn check_all(kind: ServerKind, flavor: Flavor) -> Result<()> {
 
 /// Tries each row's key as a lower and as an upper bound.
 async fn check(conn: &mut Conn, binlog: &[u8], flavor: Flavor) -> Result<()> {
-    let (_, create): (String, String) = conn.query_first("SHOW CREATE TABLE s.t").await?.context("no table")?;
+    let (_, create): (String, String) =
+        conn.query_first("SHOW CREATE TABLE s.t").await?.context("no table")?;
     let table = parse_create(&create, SqlMode::default())?.2;
     let dump = TableDump::new(TableName::new("s", "t"), table.clone());
     if create.contains(" char(") && create.contains("nopad") {
@@ -172,20 +210,33 @@ async fn check(conn: &mut Conn, binlog: &[u8], flavor: Flavor) -> Result<()> {
         let bound = |at: usize| all.get(at).map(|(_, key)| key.clone());
         let mut ranges = vec![Chunk { lower: bound(at), upper: bound(at + 2) }];
         ranges.extend(at.checked_sub(1).map(|at| Chunk { lower: None, upper: bound(at) }));
-        let scanned: Vec<i64> = all.iter().take(at + 3).map(|(n, _)| *n).filter(|n| *n != all[at].0).collect();
+        let scanned: Vec<i64> =
+            all.iter().take(at + 3).map(|(n, _)| *n).filter(|n| *n != all[at].0).collect();
         let mut selected = Vec::new();
         for range in ranges.iter().rev() {
             selected.extend(select(conn, &dump, range).await?.into_iter().map(|(n, _)| n));
         }
         ensure!(selected == scanned, "{ranges:?} select {selected:?}, the scan has {scanned:?}");
 
-        let conditions = conditions(&Locator::new(&table, &ranges).context("no locator")?, binlog, flavor)?;
+        let conditions =
+            conditions(&Locator::new(&table, &ranges).context("no locator")?, binlog, flavor)?;
         let conditions: Vec<&[u8]> = all.iter().map(|(n, _)| &conditions[n][..]).collect();
         let sql = [b"SELECT CONCAT(", &conditions.join(&b',')[..], b")"].concat();
-        let digits = conn.query_first::<Option<String>, _>(sql).await?.flatten().context("a condition is NULL")?;
-        let placed: Vec<i64> =
-            all.iter().zip(digits.chars()).filter(|(_, it)| *it == '1').map(|((n, _), _)| *n).collect();
-        ensure!(placed == selected, "{ranges:?} select {selected:?}, but {placed:?} are placed there");
+        let digits = conn
+            .query_first::<Option<String>, _>(sql)
+            .await?
+            .flatten()
+            .context("a condition is NULL")?;
+        let placed: Vec<i64> = all
+            .iter()
+            .zip(digits.chars())
+            .filter(|(_, it)| *it == '1')
+            .map(|((n, _), _)| *n)
+            .collect();
+        ensure!(
+            placed == selected,
+            "{ranges:?} select {selected:?}, but {placed:?} are placed there"
+        );
     }
     Ok(())
 }
@@ -201,7 +252,11 @@ async fn select(conn: &mut Conn, dump: &TableDump, chunk: &Chunk) -> Result<Vec<
 }
 
 /// By row number: the condition under which an inserted row is covered.
-fn conditions(locator: &std::sync::Arc<Locator>, binlog: &[u8], flavor: Flavor) -> Result<BTreeMap<i64, Vec<u8>>> {
+fn conditions(
+    locator: &std::sync::Arc<Locator>,
+    binlog: &[u8],
+    flavor: Flavor,
+) -> Result<BTreeMap<i64, Vec<u8>>> {
     let mut decoder = Decoder::new(flavor);
     let mut tables = Tables::new();
     let mut rest = &binlog[4..];

@@ -23,10 +23,15 @@ async fn tell_all(version: impl Into<Version>) -> Result<()> {
         Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2))
     )?;
     macro_rules! tell {
-        ($($story:path),*) => {$(
-            let story = async { Box::pin($story(&Shop::reset(source, target).await?)).await };
-            tokio::time::timeout(STORY_LIMIT, story).await.context(stringify!($story))?.context(stringify!($story))?;
-        )*};
+        ($($story:path),*) => {
+            $(
+                let story = async { Box::pin($story(&Shop::reset(source, target).await?)).await };
+                tokio::time::timeout(STORY_LIMIT, story)
+                    .await
+                    .context(stringify!($story))?
+                    .context(stringify!($story))?;
+            )*
+        };
     }
     tell!(
         stories::every_kind_stops_sessions_that_queue_for_a_row,

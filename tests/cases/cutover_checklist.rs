@@ -1,5 +1,5 @@
-//! The checklist of a cutover on real servers, without a master. Each story runs the commands of its
-//! findings, and ends with an item that is `ok`.
+//! The checklist of a cutover on real servers, without a master. Each story runs the commands of
+//! its findings, and ends with an item that is `ok`.
 
 mod accounts;
 mod fixture;
@@ -54,8 +54,10 @@ async fn tell_accounts(source: &Server, target: &Server) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_from_mysql_8_0_to_8_4() -> Result<()> {
-    let (source, target) =
-        tokio::try_join!(Server::start(Version::MYSQL_8_0, ServerOptions::default()), MySql::start())?;
+    let (source, target) = tokio::try_join!(
+        Server::start(Version::MYSQL_8_0, ServerOptions::default()),
+        MySql::start()
+    )?;
     tell_accounts(&source, &target).await
 }
 
@@ -74,7 +76,8 @@ async fn accounts_from_mysql_to_mariadb() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB"]
 async fn accounts_from_mysql_to_tidb() -> Result<()> {
-    let (source, target) = tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
+    let (source, target) =
+        tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
     tell!(source, target, accounts::tidb_without_tls_needs_another_plugin);
     tell_accounts(&source, &target).await
 }
@@ -94,8 +97,10 @@ async fn from_mysql_to_mariadb() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn from_mariadb_to_mysql_8_0() -> Result<()> {
-    let (source, target) =
-        tokio::try_join!(MariaDb::start(), Server::start(Version::MYSQL_8_0, ServerOptions::default()))?;
+    let (source, target) = tokio::try_join!(
+        MariaDb::start(),
+        Server::start(Version::MYSQL_8_0, ServerOptions::default())
+    )?;
     tell!(source, target, accounts::a_native_hash_is_carried_over);
     Ok(())
 }
@@ -103,7 +108,8 @@ async fn from_mariadb_to_mysql_8_0() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB"]
 async fn from_mysql_to_tidb() -> Result<()> {
-    let (source, target) = tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
+    let (source, target) =
+        tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
     tell!(source, target, tables::settings_are_aligned, objects::tidb_takes_only_views);
     Ok(())
 }
@@ -139,6 +145,7 @@ async fn objects_between_mysql_and_mariadb() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB"]
 async fn views_from_mysql_to_tidb_and_back() -> Result<()> {
-    let (source, target) = tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
+    let (source, target) =
+        tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
     tell_of_views(&source, &target).await
 }

@@ -12,7 +12,8 @@ use dm_tests::{ServerKind, Version, contents, server::replica};
 
 use crate::cutover_repair::fixture::{Sides, changes, codes, ok};
 
-/// What both sides have at the cutover. The child comes last by name, so a cascade would reach it before its repair.
+/// What both sides have at the cutover. The child comes last by name, so a cascade would reach it
+/// before its repair.
 const COMMON: [&str; 10] = [
     "CREATE TABLE parent (id INT PRIMARY KEY, name VARCHAR(9))",
     "CREATE TABLE z_child (id INT PRIMARY KEY, parent_id INT, \
@@ -66,8 +67,10 @@ const APPLICATION: [&str; 17] = [
     "INSERT INTO ticket VALUES (NULL), (NULL), (NULL)",
     "DELETE FROM ticket WHERE id = 3",
 ];
-const TABLES: [&str; 9] = ["parent", "z_child", "seat", "visit", "ticket", "audit", "word", "typed", "search"];
-const TRIGGER: &str = "CREATE TRIGGER g AFTER INSERT ON parent FOR EACH ROW INSERT INTO audit VALUES (NEW.id)";
+const TABLES: [&str; 9] =
+    ["parent", "z_child", "seat", "visit", "ticket", "audit", "word", "typed", "search"];
+const TRIGGER: &str =
+    "CREATE TRIGGER g AFTER INSERT ON parent FOR EACH ROW INSERT INTO audit VALUES (NEW.id)";
 
 async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Result<()> {
     let replica = replica::start(&sides.source).await?;
@@ -76,9 +79,14 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
         sides.in_source(&[in_source, rows]).await?;
         sides.in_target(&[in_target, rows]).await?;
     }
-    let own = ["CREATE TABLE old_name (n INT) SELECT 1 AS n", "CREATE TABLE history (n INT)", TRIGGER];
+    let own =
+        ["CREATE TABLE old_name (n INT) SELECT 1 AS n", "CREATE TABLE history (n INT)", TRIGGER];
     sides.in_source(&[&own[..], &["INSERT INTO history VALUES (1)"]].concat()).await?;
-    let own = ["CREATE TABLE new_name (n INT)", "INSERT INTO new_name VALUES (1)", "CREATE TABLE tenant (n INT)"];
+    let own = [
+        "CREATE TABLE new_name (n INT)",
+        "INSERT INTO new_name VALUES (1)",
+        "CREATE TABLE tenant (n INT)",
+    ];
     sides.in_target(&own).await?;
     let mut cutover = sides.cut_over("", "").await?;
     cutover.programs.push(Program {
@@ -87,7 +95,8 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
         create: Vec::new(),
         drop: "DROP TRIGGER IF EXISTS shop.g".to_owned(),
     });
-    let variable = if sides.source.kind() == ServerKind::MySql { "super_read_only" } else { "read_only" };
+    let variable =
+        if sides.source.kind() == ServerKind::MySql { "super_read_only" } else { "read_only" };
     sides.source.execute_as_root(&[&format!("SET GLOBAL {variable} = ON")]).await?;
     sides.in_target(&APPLICATION).await?;
 
@@ -99,12 +108,15 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
     let mut session = cutover.begin(&repair).await?;
     let repaired = ok(Box::pin(repair.first_pass(migration, &mut session, worker)).await)?;
     ensure!(repaired == measured, "{repaired}");
-    sides.in_target(&["INSERT INTO parent VALUES (4, 'd')", "DELETE FROM search WHERE id = 1"]).await?;
+    sides
+        .in_target(&["INSERT INTO parent VALUES (4, 'd')", "DELETE FROM search WHERE id = 1"])
+        .await?;
     let rest = ok(Box::pin(repair.finish(migration, &mut session, worker)).await)?;
     ensure!(changes(rest) == [1, 0, 1], "{rest}");
 
     sides.have_same_rows(&TABLES).await?;
-    let others = "SELECT CONCAT((SELECT SUM(n) FROM shop.old_name), ' ', (SELECT SUM(n) FROM shop.history))";
+    let others =
+        "SELECT CONCAT((SELECT SUM(n) FROM shop.old_name), ' ', (SELECT SUM(n) FROM shop.history))";
     ensure!(sides.source.text(others).await? == "3 1");
     ensure!(sides.source.number("SELECT @@read_only").await? == 1);
     replica::caught_up(&sides.source, &replica).await?;
@@ -118,11 +130,20 @@ async fn the_former_source_gets_exactly_the_targets_rows(sides: &Sides) -> Resul
 }
 
 async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
-    let tables =
-        ["CREATE TABLE t (id INT PRIMARY KEY, v INT)", "CREATE TABLE gone (n INT)", "CREATE TABLE audit (n INT)"];
+    let tables = [
+        "CREATE TABLE t (id INT PRIMARY KEY, v INT)",
+        "CREATE TABLE gone (n INT)",
+        "CREATE TABLE audit (n INT)",
+    ];
     sides.in_both(&tables).await?;
     let filter = "filters: {f: {schema-pattern: shop, events: [delete], action: Ignore}}";
-    let refusal = sides.cut_over("filter-rules: [f]", filter).await?.try_plan().await.err().context("a refusal")?;
+    let refusal = sides
+        .cut_over("filter-rules: [f]", filter)
+        .await?
+        .try_plan()
+        .await
+        .err()
+        .context("a refusal")?;
     ensure!(codes(&refusal.0) == [62640], "{refusal}");
     sides.in_source(&["CREATE TABLE old_name (n INT)", "CREATE TABLE new_name (n INT)"]).await?;
     let refusal = sides.cut_over("", "").await?.try_plan().await.err().context("a refusal")?;
@@ -130,7 +151,11 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
     sides.in_source(&["DROP TABLE old_name, new_name"]).await?;
 
     let mut cutover = sides.cut_over("", "").await?;
-    sides.in_source(&["CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW INSERT INTO audit VALUES (1)"]).await?;
+    sides
+        .in_source(&[
+            "CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW INSERT INTO audit VALUES (1)",
+        ])
+        .await?;
     let migration = [
         "CREATE TABLE fresh (id INT AUTO_INCREMENT PRIMARY KEY)",
         "INSERT INTO fresh VALUES (NULL)",
@@ -166,7 +191,8 @@ async fn each_safeguard_blocks_and_its_fix_works(sides: &Sides) -> Result<()> {
 
     // A gap in the binlog does not hide the writes after it.
     sides.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
-    let end = cutover.migration.sources[0].connect().await?.binlog_end().await?.context("a binlog")?;
+    let end =
+        cutover.migration.sources[0].connect().await?.binlog_end().await?.context("a binlog")?;
     sides.source.purge_binlogs_to(&end.position.file).await?;
     cutover.lose(&[62642]).await?;
     cutover.losses.clear();
@@ -180,9 +206,17 @@ async fn a_failed_repair_is_repeated_and_an_ended_job_cannot_write(sides: &Sides
     sides.in_target(&["CREATE TABLE word (w VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)"]).await?;
     let cutover = sides.cut_over("", "").await?;
 
-    sides.in_target(&["INSERT INTO a VALUES (1), (1)", "INSERT INTO word VALUES ('secret'), ('SECRET')"]).await?;
+    sides
+        .in_target(&[
+            "INSERT INTO a VALUES (1), (1)",
+            "INSERT INTO word VALUES ('secret'), ('SECRET')",
+        ])
+        .await?;
     let message = cutover.fails(cutover.plan(&[]).await?, 62662).await?;
-    ensure!(message.contains("`shop`.`word`") && !message.to_lowercase().contains("secret"), "{message}");
+    ensure!(
+        message.contains("`shop`.`word`") && !message.to_lowercase().contains("secret"),
+        "{message}"
+    );
     sides.in_target(&["UPDATE word SET w = '中' WHERE w = 'SECRET'"]).await?;
     cutover.fails(cutover.plan(&[]).await?, 62661).await?;
     sides.in_target(&["UPDATE word SET w = 'é' WHERE w = '中'"]).await?;
@@ -192,7 +226,8 @@ async fn a_failed_repair_is_repeated_and_an_ended_job_cannot_write(sides: &Sides
     // The application has returned, and a worker that was frozen continues.
     sides.in_source(&["INSERT INTO a VALUES (2)"]).await?;
     let request = cutover.worker.last_request.lock().unwrap().clone().context("a request")?;
-    let report = ok(cutover.worker.reconcile(request).await)?.err().context("the job has written")?;
+    let report =
+        ok(cutover.worker.reconcile(request).await)?.err().context("the job has written")?;
     ensure!(report.message.contains("the leader has ended this repair"), "{report}");
     ensure!(sides.source.number("SELECT COUNT(*) FROM shop.a").await? == 3);
     Ok(())
@@ -200,21 +235,26 @@ async fn a_failed_repair_is_repeated_and_an_ended_job_cannot_write(sides: &Sides
 
 async fn ignored_columns_keep_their_values(sides: &Sides) -> Result<()> {
     let in_source = [
-        "CREATE TABLE t (id INT PRIMARY KEY, pos INT UNIQUE, secret VARCHAR(9) CHARSET latin1 DEFAULT 'none', \
-         seen DATETIME NOT NULL DEFAULT '2001-01-01' ON UPDATE NOW())",
+        "CREATE TABLE t (id INT PRIMARY KEY, pos INT UNIQUE, secret VARCHAR(9) CHARSET latin1 \
+         DEFAULT 'none', seen DATETIME NOT NULL DEFAULT '2001-01-01' ON UPDATE NOW())",
         "INSERT INTO t (id, pos, secret) VALUES (1, 1, 'é'), (2, 2, NULL), (3, 3, 'c')",
     ];
     sides.in_source(&in_source).await?;
-    let in_target =
-        ["CREATE TABLE t (id INT PRIMARY KEY, pos INT UNIQUE)", "INSERT INTO t VALUES (1, 2), (2, 1), (3, 7), (4, 3)"];
+    let in_target = [
+        "CREATE TABLE t (id INT PRIMARY KEY, pos INT UNIQUE)",
+        "INSERT INTO t VALUES (1, 2), (2, 1), (3, 7), (4, 3)",
+    ];
     sides.in_target(&in_target).await?;
-    let ignored = "ignore-columns: [{schema-pattern: shop, table-pattern: t, columns: [secret, seen]}]";
+    let ignored =
+        "ignore-columns: [{schema-pattern: shop, table-pattern: t, columns: [secret, seen]}]";
     ensure!(changes(sides.cut_over("", ignored).await?.roll_back().await?) == [1, 3, 0]);
-    let rows = "SELECT GROUP_CONCAT(CONCAT_WS(' ', id, pos, secret, YEAR(seen)) ORDER BY id) FROM shop.t";
+    let rows =
+        "SELECT GROUP_CONCAT(CONCAT_WS(' ', id, pos, secret, YEAR(seen)) ORDER BY id) FROM shop.t";
     let rows = sides.source.text(rows).await?;
     ensure!(rows == "1 2 é 2001,2 1 2001,3 7 c 2001,4 3 none 2001", "{rows}");
 
-    // Without a key, the ignored values of an updated row are lost. So are the writes to a skipped table.
+    // Without a key, the ignored values of an updated row are lost. So are the writes to a skipped
+    // table.
     sides.in_source(&["ALTER TABLE t DROP PRIMARY KEY"]).await?;
     let mut cutover = sides.cut_over("", ignored).await?;
     cutover.lose(&[62652]).await?;
@@ -235,11 +275,17 @@ async fn more_differences_than_fit_into_memory_are_repaired() -> Result<()> {
         "CREATE TABLE file (id INT PRIMARY KEY, content LONGBLOB)",
     ];
     sides.in_both(&tables).await?;
-    let lines =
-        |pos: &str| format!("INSERT INTO line SELECT RPAD(LPAD(seq, 5, '0'), 1000, 'x'), {pos} FROM seq_1_to_21000");
+    let lines = |pos: &str| {
+        format!(
+            "INSERT INTO line SELECT RPAD(LPAD(seq, 5, '0'), 1000, 'x'), {pos} FROM seq_1_to_21000"
+        )
+    };
     sides.in_source(&[&lines("seq")]).await?;
     sides
-        .in_target(&[&lines("seq % 21000 + 1"), "INSERT INTO file SELECT seq, REPEAT('x', 1 << 20) FROM seq_1_to_20"])
+        .in_target(&[
+            &lines("seq % 21000 + 1"),
+            "INSERT INTO file SELECT seq, REPEAT('x', 1 << 20) FROM seq_1_to_20",
+        ])
         .await?;
     let tally = sides.cut_over("", "").await?.roll_back().await?;
     ensure!(changes(tally) == [20, 21_000, 0] && tally.n_compared == 21_020, "{tally}");

@@ -14,7 +14,8 @@ use dm_cutover_machine::{
 use dm_model::TableName;
 use dm_tests::{Server, ServerKind, ServerOptions, config_text};
 
-const RULES: &str = "block-allow-list: {b: {do-dbs: ['app*'], except-tables: [{db-name: '*', tbl-name: history}]}}";
+const RULES: &str =
+    "block-allow-list: {b: {do-dbs: ['app*'], except-tables: [{db-name: '*', tbl-name: history}]}}";
 
 struct Pair {
     source: Server,
@@ -25,11 +26,19 @@ impl Pair {
     /// The user `mover` has what a task without a reverse task needs.
     async fn start(kind: ServerKind) -> Result<Self> {
         let options = ServerOptions::default();
-        let (source, target) =
-            tokio::try_join!(Server::start(kind, options.clone()), Server::start(kind, options.with_server_id(2)))?;
+        let (source, target) = tokio::try_join!(
+            Server::start(kind, options.clone()),
+            Server::start(kind, options.with_server_id(2))
+        )?;
         for server in [&source, &target] {
             let user = "CREATE USER mover IDENTIFIED BY 'dm'";
-            server.execute_as_root(&[user, "CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
+            server
+                .execute_as_root(&[
+                    user,
+                    "CREATE DATABASE app",
+                    "CREATE TABLE app.t (id INT PRIMARY KEY)",
+                ])
+                .await?;
         }
         source
             .execute_as_root(&[
@@ -39,30 +48,39 @@ impl Pair {
                 "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover",
             ])
             .await?;
-        target.execute_as_root(&["CREATE DATABASE app_other", "GRANT ALL ON `app%`.* TO mover"]).await?;
+        target
+            .execute_as_root(&["CREATE DATABASE app_other", "GRANT ALL ON `app%`.* TO mover"])
+            .await?;
         Ok(Self { source, target })
     }
 
     fn migration(&self, instance: &str, sections: &str, reverse: Reverse) -> Result<Migration> {
         let login = |server: &Server| config_text::database_at("127.0.0.1", server.port(), "mover");
         let head = config_text::task_head("app", "all", &login(&self.target));
-        let task =
-            format!("{head}mysql-instances: [{{source-id: s, block-allow-list: b, {instance}}}]\n{RULES}\n{sections}");
+        let task = format!(
+            "{head}mysql-instances: [{{source-id: s, block-allow-list: b, {instance}}}]\n\
+             {RULES}\n{sections}"
+        );
         let subtask = resolve(&task, &config_text::source("s", &login(&self.source), true))?;
         let options = Options { reverse, ..Options::default() };
-        Migration::new(vec![subtask], options, tokio::sync::watch::channel(String::new()).0)?.context("a migration")
+        Migration::new(vec![subtask], options, tokio::sync::watch::channel(String::new()).0)?
+            .context("a migration")
     }
 
     async fn plan(&self, reverse: Reverse) -> Result<RollbackPlan> {
         plan(&self.migration("", "", reverse)?, &[]).await
     }
 
-    /// Runs the commands of the findings: that of `source_idx` on the source, the others on the target.
+    /// Runs the commands of the findings: that of `source_idx` on the source, the others on the
+    /// target.
     async fn fix(&self, way: &RollbackPlan, source_idx: Option<usize>) -> Result<()> {
         for (idx, finding) in way.item.findings.iter().enumerate() {
             let server = if Some(idx) == source_idx { &self.source } else { &self.target };
             let label = format!("-- on 127.0.0.1:{}\n", server.port());
-            ensure!(finding.command.is_empty() || finding.command.starts_with(&label), "{finding:?}");
+            ensure!(
+                finding.command.is_empty() || finding.command.starts_with(&label),
+                "{finding:?}"
+            );
             server.execute_as_root(&finding.command.lines().collect::<Vec<_>>()).await?;
         }
         Ok(())
@@ -74,7 +92,9 @@ fn resolve(task: &str, source: &str) -> Result<SubtaskConfig> {
 }
 
 async fn plan(migration: &Migration, irreversible: &[String]) -> Result<RollbackPlan> {
-    let planned = async { reverse::plan(migration, &Inventory::read(migration).await?, irreversible, None).await };
+    let planned = async {
+        reverse::plan(migration, &Inventory::read(migration).await?, irreversible, None).await
+    };
     Box::pin(planned).await.map_err(|failure| anyhow!("{failure}"))
 }
 
@@ -98,10 +118,15 @@ async fn printed_grants_are_enough(pair: &Pair) -> Result<()> {
     expect(&pair.plan(Reverse::Required).await?, &[], true)?;
 
     let mut mover = mysql_async::Conn::new(pair.source.opts_as("mover", "dm")).await?;
-    for sql in ["INSERT INTO app.t VALUES (1)", "CREATE DATABASE app_new", "CREATE DATABASE dm_meta"] {
+    for sql in
+        ["INSERT INTO app.t VALUES (1)", "CREATE DATABASE app_new", "CREATE DATABASE dm_meta"]
+    {
         mysql_async::prelude::Queryable::query_drop(&mut mover, sql).await.context(sql)?;
     }
-    let is_refused = mysql_async::prelude::Queryable::query_drop(&mut mover, "CREATE DATABASE other").await.is_err();
+    let is_refused =
+        mysql_async::prelude::Queryable::query_drop(&mut mover, "CREATE DATABASE other")
+            .await
+            .is_err();
     ensure!(is_refused, "the grants are too wide");
     Ok(())
 }
@@ -121,8 +146,9 @@ async fn reverse_replication_of_mariadb() -> Result<()> {
     obstacles_are_named(&pair).await?;
 
     let migration = pair.migration("", "", Reverse::Never)?;
-    let (target, _) =
-        reverse::target_position(&mut migration.connect_target().await?).await.map_err(|it| anyhow!("{it}"))?;
+    let (target, _) = reverse::target_position(&mut migration.connect_target().await?)
+        .await
+        .map_err(|it| anyhow!("{it}"))?;
     let point = CommitPoint { target, ..CommitPoint::default() };
     let loss = || reverse::possible_loss(&migration, &point, None);
     pair.target.execute(&["INSERT INTO app.t VALUES (2)"]).await?;
@@ -134,22 +160,34 @@ async fn reverse_replication_of_mariadb() -> Result<()> {
 }
 
 async fn the_task_inherits_rules_and_settings(pair: &Pair) -> Result<()> {
-    let migration =
-        pair.migration("", "timezone: '+09:00'\ncase-sensitive: true\nonline-ddl: false", Reverse::Required)?;
+    let migration = pair.migration(
+        "",
+        "timezone: '+09:00'\ncase-sensitive: true\nonline-ddl: false",
+        Reverse::Required,
+    )?;
     let way = plan(&migration, &[]).await?;
     ensure!(way.item.summary.ends_with("`app_other`."), "{way:?}");
     let files = way.task.context("a task")?;
     let end = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
     let back = resolve(&reverse::task_file(&files, &end), &files.source_file)?;
     let there = &migration.sources[0].config;
-    ensure!((&back.timezone, back.case, &back.online_ddl) == (&there.timezone, there.case, &there.online_ddl));
+    ensure!(
+        (&back.timezone, back.case, &back.online_ddl)
+            == (&there.timezone, there.case, &there.online_ddl)
+    );
     ensure!((back.from.port, back.target.port) == (pair.target.port(), pair.source.port()));
     ensure!(back.meta.as_ref().is_some_and(|meta| meta.binlog_name == *end.position.file));
     let list = back.rules()?.block_allow;
-    for (schema, table, is_covered) in
-        [("app", "t", true), ("app", "history", false), ("app_later", "t", true), ("app_other", "t", false)]
-    {
-        ensure!(list.allows_table(&TableName::new(schema, table)) == is_covered, "{schema}.{table}");
+    for (schema, table, is_covered) in [
+        ("app", "t", true),
+        ("app", "history", false),
+        ("app_later", "t", true),
+        ("app_other", "t", false),
+    ] {
+        ensure!(
+            list.allows_table(&TableName::new(schema, table)) == is_covered,
+            "{schema}.{table}"
+        );
     }
     Ok(())
 }
@@ -159,12 +197,15 @@ async fn a_late_start_is_checked(pair: &Pair) -> Result<()> {
     let task = plan(&migration, &[]).await?.task.context("a task")?;
     let start = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
     let codes = || async {
-        let failure = Box::pin(reverse::check_late_start(&migration, &task, &start, None)).await.err();
+        let failure =
+            Box::pin(reverse::check_late_start(&migration, &task, &start, None)).await.err();
         failure.into_iter().flat_map(|it| it.0).map(|it| it.code).collect::<Vec<_>>()
     };
     pair.target.execute_as_root(&["REVOKE REPLICATION SLAVE ON *.* FROM mover"]).await?;
     ensure!(codes().await == [61575]);
-    pair.target.execute_as_root(&["GRANT REPLICATION SLAVE ON *.* TO mover", "FLUSH BINARY LOGS"]).await?;
+    pair.target
+        .execute_as_root(&["GRANT REPLICATION SLAVE ON *.* TO mover", "FLUSH BINARY LOGS"])
+        .await?;
     ensure!(codes().await.is_empty());
     let end = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
     pair.target.purge_binlogs_to(&end.position.file).await?;
@@ -175,7 +216,12 @@ async fn a_late_start_is_checked(pair: &Pair) -> Result<()> {
 /// Also with the precheck switched off.
 async fn what_a_worker_would_refuse_is_found(pair: &Pair) -> Result<()> {
     let migration = pair.migration("", "ignore-checking-items: [all]", Reverse::IfPossible)?;
-    pair.source.execute_as_root(&["ALTER TABLE app.t ENGINE=MyISAM", "ALTER TABLE app.history ENGINE=MyISAM"]).await?;
+    pair.source
+        .execute_as_root(&[
+            "ALTER TABLE app.t ENGINE=MyISAM",
+            "ALTER TABLE app.history ENGINE=MyISAM",
+        ])
+        .await?;
     expect(&pair.plan(Reverse::Required).await?, &[(Fatal, 62610)], false)?;
     let way = plan(&migration, &[]).await?;
     expect(&way, &[(Warning, 62610)], false)?;
@@ -202,10 +248,15 @@ async fn obstacles_are_named(pair: &Pair) -> Result<()> {
             (Reverse::Required, &[(Fatal, 61572)]),
             (Reverse::Never, &[]),
         ] {
-            expect(&plan(&pair.migration(instance, section, reverse)?, &[]).await?, findings, false)?;
+            expect(
+                &plan(&pair.migration(instance, section, reverse)?, &[]).await?,
+                findings,
+                false,
+            )?;
         }
     }
-    let filtered = plan(&pair.migration("filter-rules: [f]", filter, Reverse::IfPossible)?, &[]).await?;
+    let filtered =
+        plan(&pair.migration("filter-rules: [f]", filter, Reverse::IfPossible)?, &[]).await?;
     ensure!(filtered.item.summary.contains("only the method `discard`"), "{filtered:?}");
     let migration = pair.migration("", "", Reverse::IfPossible)?;
     expect(&plan(&migration, &["a reason".to_owned()]).await?, &[(Blocks, 61576)], false)?;
@@ -218,7 +269,10 @@ async fn obstacles_are_named(pair: &Pair) -> Result<()> {
 
     pair.target.execute_as_root(&["ALTER TABLE app.t ADD SYSTEM VERSIONING"]).await?;
     pair.source
-        .execute_as_root(&["GRANT SLAVE MONITOR ON *.* TO mover", "CHANGE MASTER TO MASTER_HOST = 'primary'"])
+        .execute_as_root(&[
+            "GRANT SLAVE MONITOR ON *.* TO mover",
+            "CHANGE MASTER TO MASTER_HOST = 'primary'",
+        ])
         .await?;
     expect(&plan(&migration, &[]).await?, &[(Blocks, 61577)], false)?;
     pair.source.execute_as_root(&["RESET SLAVE ALL"]).await?;

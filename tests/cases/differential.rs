@@ -1,8 +1,9 @@
 //! Source and target are equal after random histories, on servers of all versions.
 //!
-//! A history is generated from a seed ([`history`], [`layout`], [`ddl`], [`world`], [`column`]), made of the schema files
-//! of an [`application`], or read from a script ([`step`]), and executed on two servers ([`play`]). [`regressions`]
-//! executes the scripts of errors that were found before. [`switches`] lists known errors, and refusals that are correct.
+//! A history is generated from a seed ([`history`], [`layout`], [`ddl`], [`world`], [`column`]),
+//! made of the schema files of an [`application`], or read from a script ([`step`]), and executed
+//! on two servers ([`play`]). [`regressions`] executes the scripts of errors that were found
+//! before. [`switches`] lists known errors, and refusals that are correct.
 
 mod application;
 mod column;

@@ -1,4 +1,5 @@
-//! Expression filters on real servers: a row is left out exactly when MySQL, or TiDB, says that the expression holds.
+//! Expression filters on real servers: a row is left out exactly when MySQL, or TiDB, says that the
+//! expression holds.
 //!
 //! `DM_SEED` chooses other random expressions and rows.
 
@@ -22,7 +23,8 @@ use self::random::Reference;
 const N_EXPRESSIONS: usize = 800;
 const N_ROWS: usize = 30;
 const PER_TABLE: usize = 10;
-/// `timestamp` sets both `NOW()` and the timestamp of binlog events: 2024-02-29 07:30:00 in this zone.
+/// `timestamp` sets both `NOW()` and the timestamp of binlog events: 2024-02-29 07:30:00 in this
+/// zone.
 const SESSION: &str = "SET time_zone = '+08:00', timestamp = 1709163000";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,7 +35,8 @@ async fn filters_leave_out_the_rows_that_the_source_would_select() -> Result<()>
         Box::pin(same_verdicts(&mut pair, None)).await,
         Box::pin(updates_deletes_and_ddl(&mut pair)).await,
     ];
-    let failures: Vec<String> = results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
+    let failures: Vec<String> =
+        results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
     Ok(())
 }
@@ -59,7 +62,8 @@ async fn the_target_gives_the_default_zone_and_invalid_json_pauses() -> Result<(
         "CREATE DATABASE z",
         "CREATE TABLE z.t (id INT PRIMARY KEY, created TIMESTAMP NULL, doc TEXT)",
         // 09:00 and 12:00 in the target's zone
-        "INSERT INTO z.t VALUES (1, FROM_UNIXTIME(1709208000), '{}'), (2, FROM_UNIXTIME(1709218800), '{}')",
+        "INSERT INTO z.t VALUES (1, FROM_UNIXTIME(1709208000), '{}'), \
+         (2, FROM_UNIXTIME(1709218800), '{}')",
         r#"INSERT INTO z.t VALUES (3, NULL, '{"k": 1}'), (4, NULL, '{"k": "1"}')"#,
     ])
     .await?;
@@ -67,7 +71,10 @@ async fn the_target_gives_the_default_zone_and_invalid_json_pauses() -> Result<(
     pair.on_source(&["INSERT INTO z.t VALUES (5, NULL, 'secret')"]).await?;
     let report = run.failure().await?.report;
     let text = report.to_string();
-    ensure!(report.code == 60568 && text.contains("not valid JSON") && !text.contains("secret"), "{report}");
+    ensure!(
+        report.code == 60568 && text.contains("not valid JSON") && !text.contains("secret"),
+        "{report}"
+    );
     let found = pair.target.text("SELECT GROUP_CONCAT(id ORDER BY id) FROM z.t").await?;
     ensure!(found == "2,4", "{found}");
     Ok(())
@@ -80,21 +87,30 @@ fn set_filters(pair: &mut Pair, filters: impl IntoIterator<Item = Value>) {
     pair.sections = format!("timezone: '+08:00'\nexpression-filter: {}", Value::Object(named));
 }
 
-/// Each expression gets its own copy of the rows. Half of the expressions are negated, which tells false from NULL.
-/// The expected verdicts are those of `tidb`, or else of the source.
+/// Each expression gets its own copy of the rows. Half of the expressions are negated, which tells
+/// false from NULL. The expected verdicts are those of `tidb`, or else of the source.
 async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
     let reference = if tidb.is_some() { Reference::TiDb } else { Reference::MySql };
     let seed = std::env::var("DM_SEED").map_or(Ok(1), |text| text.parse())?;
     let mut dice = StdRng::seed_from_u64(seed);
-    let expressions: Vec<String> = (0..N_EXPRESSIONS).map(|_| random::condition(reference, &mut dice)).collect();
+    let expressions: Vec<String> =
+        (0..N_EXPRESSIONS).map(|_| random::condition(reference, &mut dice)).collect();
     let rows: Vec<String> = (0..N_ROWS).map(|_| random::row(&mut dice)).collect();
     let table = |idx: usize| format!("t{}", idx / PER_TABLE);
-    let filter = |(idx, text)| json!({"schema": "x", "table": table(idx), "insert-value-expr": format!("copy = {idx} AND ({text})")});
+    let filter = |(idx, text)| {
+        json!({
+            "schema": "x",
+            "table": table(idx),
+            "insert-value-expr": format!("copy = {idx} AND ({text})"),
+        })
+    };
     set_filters(pair, expressions.iter().enumerate().map(filter));
     let run = pair.begin().await?;
     let mut source = pair.source.session().await?;
     source
-        .query_drop(format!("{SESSION}, collation_connection = utf8mb4_general_ci; CREATE DATABASE x; USE x"))
+        .query_drop(format!(
+            "{SESSION}, collation_connection = utf8mb4_general_ci; CREATE DATABASE x; USE x"
+        ))
         .await?;
     for idx in 0..N_EXPRESSIONS {
         if idx % PER_TABLE == 0 {
@@ -106,8 +122,11 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
                 ))
                 .await?;
         }
-        let values: Vec<String> = rows.iter().enumerate().map(|(id, row)| format!("({idx}, {id}, {row})")).collect();
-        source.query_drop(format!("INSERT INTO {} VALUES {}", table(idx), values.join(","))).await?;
+        let values: Vec<String> =
+            rows.iter().enumerate().map(|(id, row)| format!("({idx}, {id}, {row})")).collect();
+        source
+            .query_drop(format!("INSERT INTO {} VALUES {}", table(idx), values.join(",")))
+            .await?;
     }
     pair.settle(&run).await?;
     run.drain().await?;
@@ -116,9 +135,12 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
     // In TiDB, the text that JSON functions return has the collation of the connection.
     let (collation, columns) = match reference {
         Reference::MySql => ("utf8mb4_general_ci", random::columns()),
-        Reference::TiDb => ("utf8mb4_bin", random::columns().replace("latin1_swedish_ci", "latin1_bin")),
+        Reference::TiDb => {
+            ("utf8mb4_bin", random::columns().replace("latin1_swedish_ci", "latin1_bin"))
+        }
     };
-    let values: Vec<String> = rows.iter().enumerate().map(|(id, row)| format!("({id}, {row})")).collect();
+    let values: Vec<String> =
+        rows.iter().enumerate().map(|(id, row)| format!("({id}, {row})")).collect();
     for statement in [
         format!("{SESSION}, collation_connection = {collation}, sql_mode = ''"),
         "CREATE DATABASE judged".to_owned(),
@@ -130,13 +152,19 @@ async fn same_verdicts(pair: &mut Pair, tidb: Option<&Server>) -> Result<()> {
     let mut differences = Vec::new();
     let mut n_dropped = 0;
     for (idx, text) in expressions.iter().enumerate() {
-        let verdicts: Vec<(usize, Option<bool>)> =
-            judge.query(format!("SELECT id, {text} FROM judged.t")).await.with_context(|| text.clone())?;
-        let arrived: Vec<usize> = target.query(format!("SELECT id FROM x.{} WHERE copy = {idx}", table(idx))).await?;
+        let verdicts: Vec<(usize, Option<bool>)> = judge
+            .query(format!("SELECT id, {text} FROM judged.t"))
+            .await
+            .with_context(|| text.clone())?;
+        let arrived: Vec<usize> =
+            target.query(format!("SELECT id FROM x.{} WHERE copy = {idx}", table(idx))).await?;
         ensure!(verdicts.len() == N_ROWS, "{text}");
         n_dropped += N_ROWS - arrived.len();
-        let wrong = verdicts.iter().find(|(id, verdict)| arrived.contains(id) == (*verdict == Some(true)));
-        differences.extend(wrong.map(|(id, verdict)| format!("{text}\n    is {verdict:?} for {}", rows[*id])));
+        let wrong =
+            verdicts.iter().find(|(id, verdict)| arrived.contains(id) == (*verdict == Some(true)));
+        differences.extend(
+            wrong.map(|(id, verdict)| format!("{text}\n    is {verdict:?} for {}", rows[*id])),
+        );
     }
     println!("seed {seed}: {n_dropped} of {} rows were left out", N_EXPRESSIONS * N_ROWS);
     ensure!(differences.is_empty(), "seed {seed}:\n{}", differences.join("\n"));
@@ -148,7 +176,12 @@ async fn updates_deletes_and_ddl(pair: &mut Pair) -> Result<()> {
     let filters = [
         json!({"schema": "y", "table": "t", "insert-value-expr": "id % 2 = 0"}),
         json!({"schema": "y", "table": "t", "insert-value-expr": "later = 1"}),
-        json!({"schema": "y", "table": "t", "update-old-value-expr": "v = 1", "update-new-value-expr": "v = 2"}),
+        json!({
+            "schema": "y",
+            "table": "t",
+            "update-old-value-expr": "v = 1",
+            "update-new-value-expr": "v = 2",
+        }),
         json!({"schema": "y", "table": "t", "delete-value-expr": "v = 8"}),
     ];
     set_filters(pair, filters);
@@ -174,15 +207,17 @@ async fn updates_deletes_and_ddl(pair: &mut Pair) -> Result<()> {
     Ok(())
 }
 
-/// The tables of equal characters were made for conflict keys, where they may call too much equal. Filters need exact ones.
+/// The tables of equal characters were made for conflict keys, where they may call too much equal.
+/// Filters need exact ones.
 async fn equal_characters(pair: &Pair) -> Result<()> {
     let mut differences = Vec::new();
     for collation in FOLDED_COLLATIONS {
         let charset = collation.split('_').next().unwrap_or_default();
         let sql = format!(
             "WITH RECURSIVE b (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM b WHERE n < 255), \
-             texts (c) AS (SELECT CONVERT(CHAR(x.n * 256 + y.n USING utf32) USING {charset}) FROM b x, b y \
-             WHERE x.n NOT BETWEEN 216 AND 223) SELECT c, HEX(WEIGHT_STRING(c COLLATE {collation})) FROM texts WHERE HEX(c) <> '3F'"
+             texts (c) AS (SELECT CONVERT(CHAR(x.n * 256 + y.n USING utf32) USING {charset}) \
+             FROM b x, b y WHERE x.n NOT BETWEEN 216 AND 223) \
+             SELECT c, HEX(WEIGHT_STRING(c COLLATE {collation})) FROM texts WHERE HEX(c) <> '3F'"
         );
         let weights: Vec<(String, String)> = pair.source.session().await?.query(sql).await?;
         ensure!(weights.len() > 100, "{collation}");

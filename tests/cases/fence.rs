@@ -1,5 +1,5 @@
-//! The fence on real servers: every experiment of docs/internals/fence-on-servers.md as a test, on MariaDB 10.11 and
-//! on MySQL 8.4.
+//! The fence on real servers: every experiment of docs/internals/fence-on-servers.md as a test, on
+//! MariaDB 10.11 and on MySQL 8.4.
 
 use std::{
     sync::{Arc, Mutex},
@@ -8,18 +8,19 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use dm_fence::{
-    Breach, Consistency, DdlEffect, DdlRun, IntentState, Progress, ProgressRow, SequenceNumber, Slicing, StreamId,
-    TakeoverError,
+    Breach, Consistency, DdlEffect, DdlRun, IntentState, Progress, ProgressRow, SequenceNumber,
+    Slicing, StreamId, TakeoverError,
 };
 use dm_model::{
-    BinlogPosition, ClusterId, Epoch, Flavor, Location, SourceId, SubtaskId, TableName, TaskName, error::Coded,
+    BinlogPosition, ClusterId, Epoch, Flavor, Location, SourceId, SubtaskId, TableName, TaskName,
+    error::Coded,
 };
 use dm_mysql::{Connector, Error, Purpose, facts};
 use dm_store::{
     StoreError,
     fence::{
-        Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
-        TakeoverReport, remove_meta, take_over,
+        Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl,
+        SqlWrite, TakeoverOptions, TakeoverReport, remove_meta, take_over,
     },
 };
 use dm_tests::{
@@ -62,8 +63,12 @@ mod single_statement;
 mod tidb;
 
 const SLICING: Slicing = Slicing { consistency: Consistency::Transaction, slice_rows: 10_000 };
-const OPTIONS: TakeoverOptions =
-    TakeoverOptions { n_appliers: 2, slicing: SLICING, from_foreign_cluster: false, contents: RowColumns::Trusted };
+const OPTIONS: TakeoverOptions = TakeoverOptions {
+    n_appliers: 2,
+    slicing: SLICING,
+    from_foreign_cluster: false,
+    contents: RowColumns::Trusted,
+};
 
 /// A server with a table `app.t (id, v)`, and functions for a subtask that writes to it.
 struct Bench {
@@ -93,11 +98,19 @@ impl Bench {
         self.target_as(config, epoch, "cluster-a")
     }
 
-    fn target_as(&self, config: &dm_config::db::DbConfig, epoch: u64, cluster: &str) -> FenceTarget {
+    fn target_as(
+        &self,
+        config: &dm_config::db::DbConfig,
+        epoch: u64,
+        cluster: &str,
+    ) -> FenceTarget {
         FenceTarget::new(
             &Connector::new(config, Purpose::TargetWrite),
             "dm_meta",
-            SubtaskId::new(TaskName::parse("task").expect("a name"), SourceId::parse("source").expect("a name")),
+            SubtaskId::new(
+                TaskName::parse("task").expect("a name"),
+                SourceId::parse("source").expect("a name"),
+            ),
             ClusterId(cluster.to_owned()),
             Epoch(epoch),
             "00000000-0000-0000-0000-000000000001",
@@ -138,8 +151,12 @@ impl Owner {
     }
 
     async fn apply(&mut self, transaction: u64, statements: &[String]) -> ApplierOutcome {
-        let update = self.row.advance(progress(&self.row, &[transaction])).expect("a transaction that is not done");
-        let statements: Vec<SqlWrite> = statements.iter().map(|sql| SqlWrite::new(sql.as_str())).collect();
+        let update = self
+            .row
+            .advance(progress(&self.row, &[transaction]))
+            .expect("a transaction that is not done");
+        let statements: Vec<SqlWrite> =
+            statements.iter().map(|sql| SqlWrite::new(sql.as_str())).collect();
         let outcome = self.applier.execute(&update, &statements).await;
         if let ApplierOutcome::Committed { batch_crc, .. } = &outcome {
             self.row.apply(&update, Some(*batch_crc));
@@ -160,9 +177,14 @@ fn progress(row: &ProgressRow, transactions: &[u64]) -> Progress {
     }
 }
 
-/// The state of an old worker when it is frozen: a transaction that contains the fence's UPDATE and a row, and is not
-/// committed.
-async fn frozen_transaction(bench: &Bench, epoch: u64, settings: &[&str], registered: bool) -> Result<Conn> {
+/// The state of an old worker when it is frozen: a transaction that contains the fence's UPDATE and
+/// a row, and is not committed.
+async fn frozen_transaction(
+    bench: &Bench,
+    epoch: u64,
+    settings: &[&str],
+    registered: bool,
+) -> Result<Conn> {
     let mut conn = bench.server.connect().await?;
     for sql in settings {
         conn.query_drop(*sql).await?;
@@ -171,15 +193,16 @@ async fn frozen_transaction(bench: &Bench, epoch: u64, settings: &[&str], regist
         let facts = facts(&mut conn).await?;
         let run = facts.run();
         conn.query_drop(format!(
-            "INSERT INTO dm_meta.dm_fence_session (task, source, server_uuid, conn_id, server_start, epoch, applier) \
-             VALUES ('task', 'source', '{}', {}, {}, {epoch}, 0)",
+            "INSERT INTO dm_meta.dm_fence_session (task, source, server_uuid, conn_id, \
+             server_start, epoch, applier) VALUES ('task', 'source', '{}', {}, {}, {epoch}, 0)",
             run.uuid, facts.connection_id, run.start
         ))
         .await?;
     }
     conn.query_drop("BEGIN").await?;
     conn.query_drop(format!(
-        "UPDATE dm_meta.dm_applier_progress SET row_version = row_version + 1 WHERE applier = 0 AND epoch = {epoch}"
+        "UPDATE dm_meta.dm_applier_progress SET row_version = row_version + 1 \
+         WHERE applier = 0 AND epoch = {epoch}"
     ))
     .await?;
     ensure!(conn.affected_rows() == 1, "the old worker holds its fence");
@@ -197,8 +220,13 @@ async fn an_idle_owner_is_fenced_by_its_successor(kind: ServerKind) -> Result<()
     let mut new = bench.own(2).await?;
     assert_eq!(new.report.taken.resume.committed_above.to_string(), "1,3");
     let outcome = old.insert(4).await;
-    // The server ended its registered connection. On the next one it reads who owns the progress row now.
-    let outcome = if let ApplierOutcome::NotCommitted { .. } = outcome { old.insert(4).await } else { outcome };
+    // The server ended its registered connection. On the next one it reads who owns the progress
+    // row now.
+    let outcome = if let ApplierOutcome::NotCommitted { .. } = outcome {
+        old.insert(4).await
+    } else {
+        outcome
+    };
     assert!(matches!(outcome, ApplierOutcome::Fenced { owner: Epoch(2) }), "{outcome:?}");
     assert!(new.insert(2).await.is_committed());
     assert_eq!(bench.count().await?, 3);
@@ -218,7 +246,9 @@ async fn a_registered_owner_frozen_in_a_transaction_is_killed(kind: ServerKind) 
     Ok(())
 }
 
-async fn an_unregistered_owner_blocks_until_its_own_session_timeout(kind: ServerKind) -> Result<()> {
+async fn an_unregistered_owner_blocks_until_its_own_session_timeout(
+    kind: ServerKind,
+) -> Result<()> {
     let bench = Bench::start(kind).await?;
     bench.own(1).await?;
     let timeout = match kind {
@@ -237,14 +267,18 @@ async fn an_unregistered_owner_blocks_until_its_own_session_timeout(kind: Server
     Ok(())
 }
 
-async fn an_update_that_changes_nothing_counts_no_row_and_proves_nothing(kind: ServerKind) -> Result<()> {
+async fn an_update_that_changes_nothing_counts_no_row_and_proves_nothing(
+    kind: ServerKind,
+) -> Result<()> {
     let bench = Bench::start(kind).await?;
     bench.own(1).await?;
-    let same = "UPDATE dm_meta.dm_applier_progress SET epoch = epoch WHERE applier = 0 AND epoch = 1";
+    let same =
+        "UPDATE dm_meta.dm_applier_progress SET epoch = epoch WHERE applier = 0 AND epoch = 1";
     let mut conn = bench.server.connect().await?;
     conn.query_drop(same).await?;
     assert_eq!(conn.affected_rows(), 0);
-    let found_rows = OptsBuilder::from_opts(bench.server.opts_as("dm", Server::DM_PASSWORD)).client_found_rows(true);
+    let found_rows = OptsBuilder::from_opts(bench.server.opts_as("dm", Server::DM_PASSWORD))
+        .client_found_rows(true);
     let mut conn = Conn::new(found_rows).await?;
     conn.query_drop(same).await?;
     assert_eq!(conn.affected_rows(), 1);
@@ -261,11 +295,16 @@ async fn a_plain_read_of_the_epoch_lets_a_stale_write_through(kind: ServerKind) 
     assert_eq!(stale.query_first::<u64, _>(read).await?, Some(1));
 
     bench.own(2).await?;
-    assert_eq!(stale.query_first::<u64, _>(read).await?, Some(1), "the snapshot shows the old epoch still");
+    assert_eq!(
+        stale.query_first::<u64, _>(read).await?,
+        Some(1),
+        "the snapshot shows the old epoch still"
+    );
     stale.query_drop("INSERT INTO app.t VALUES (1, 0)").await?;
     stale
         .query_drop(
-            "UPDATE dm_meta.dm_applier_progress SET row_version = row_version + 1 WHERE applier = 0 AND epoch = 1",
+            "UPDATE dm_meta.dm_applier_progress SET row_version = row_version + 1 \
+             WHERE applier = 0 AND epoch = 1",
         )
         .await?;
     assert_eq!(stale.affected_rows(), 0, "an UPDATE sees what is there");
@@ -280,7 +319,8 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
     let heard = Arc::new(Mutex::new(Vec::new()));
     let notify = Arc::clone(&heard);
     let target = bench.target_at(proxy.port(), 1, "cluster-a");
-    let target = target.on_lost_commit(move |outcome| notify.lock().expect("a list").push(outcome.is_committed()));
+    let target = target
+        .on_lost_commit(move |outcome| notify.lock().expect("a list").push(outcome.is_committed()));
     let mut owner = Owner::take(target).await?;
     assert!(owner.insert(1).await.is_committed());
 
@@ -291,10 +331,14 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
     let outcome = owner.insert(3).await;
     assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "{outcome:?}");
     assert!(owner.insert(3).await.is_committed());
-    assert_eq!(*heard.lock().expect("a list"), [true, false], "who counts them hears of both, and of no other");
+    assert_eq!(
+        *heard.lock().expect("a list"),
+        [true, false],
+        "who counts them hears of both, and of no other"
+    );
 
-    // Three COMMITs can be lost: that of the batch, that of the registration, and that of the write that finds out the
-    // result. For each one, either the statement or the answer is lost.
+    // Three COMMITs can be lost: that of the batch, that of the registration, and that of the write
+    // that finds out the result. For each one, either the statement or the answer is lost.
     let fates = [Loss::Statement, Loss::Answer];
     let mut transaction = 3;
     for batch in fates {
@@ -303,7 +347,9 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
                 transaction += 1;
                 proxy.play("COMMIT", [batch, register, Loss::Pass, probe, Loss::Pass, probe]);
                 match owner.insert(transaction).await {
-                    ApplierOutcome::Committed { resolved: true, .. } => assert_eq!(batch, Loss::Answer),
+                    ApplierOutcome::Committed { resolved: true, .. } => {
+                        assert_eq!(batch, Loss::Answer)
+                    }
                     ApplierOutcome::NotCommitted { .. } => {
                         assert_eq!(batch, Loss::Statement);
                         assert!(owner.insert(transaction).await.is_committed());
@@ -330,15 +376,23 @@ async fn of_two_first_owners_the_later_epoch_wins(kind: ServerKind) -> Result<()
         match older {
             Ok(mut older) => {
                 let outcome = older.insert(99).await;
-                assert!(matches!(outcome, ApplierOutcome::Fenced { owner: Epoch(2) }), "{outcome:?}");
+                assert!(
+                    matches!(outcome, ApplierOutcome::Fenced { owner: Epoch(2) }),
+                    "{outcome:?}"
+                );
             }
-            Err(error) => match error.downcast_ref::<Error>().and_then(Error::downcast_ref::<StoreError>) {
-                Some(StoreError::Takeover(TakeoverError::Superseded { seen: Epoch(2) })) => {}
-                Some(_) | None => return Err(error),
-            },
+            Err(error) => {
+                match error.downcast_ref::<Error>().and_then(Error::downcast_ref::<StoreError>) {
+                    Some(StoreError::Takeover(TakeoverError::Superseded { seen: Epoch(2) })) => {}
+                    Some(_) | None => return Err(error),
+                }
+            }
         }
-        assert!(newer.apply(1, &["REPLACE INTO app.t VALUES (1, 0)".to_owned()]).await.is_committed());
-        let epochs: Vec<u64> = conn.query("SELECT epoch FROM dm_meta.dm_applier_progress ORDER BY applier").await?;
+        assert!(
+            newer.apply(1, &["REPLACE INTO app.t VALUES (1, 0)".to_owned()]).await.is_committed()
+        );
+        let epochs: Vec<u64> =
+            conn.query("SELECT epoch FROM dm_meta.dm_applier_progress ORDER BY applier").await?;
         assert_eq!(epochs, [2, 2]);
     }
     assert_eq!(bench.count().await?, 1);
@@ -357,7 +411,9 @@ async fn many_new_subtasks_take_an_empty_target_over_at_once(kind: ServerKind) -
     Ok(())
 }
 
-async fn rows_behind_a_failed_fence_in_one_packet_are_not_committed(kind: ServerKind) -> Result<()> {
+async fn rows_behind_a_failed_fence_in_one_packet_are_not_committed(
+    kind: ServerKind,
+) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut old = bench.own(1).await?;
     bench.own(2).await?;
@@ -365,25 +421,30 @@ async fn rows_behind_a_failed_fence_in_one_packet_are_not_committed(kind: Server
     assert!(matches!(outcome, ApplierOutcome::Fenced { owner: Epoch(2) }), "{outcome:?}");
     assert_eq!(bench.count().await?, 0);
 
-    // If the packet contained COMMIT, the rows would be committed, because the server does not check how many rows the
-    // UPDATE changed.
+    // If the packet contained COMMIT, the rows would be committed, because the server does not
+    // check how many rows the UPDATE changed.
     let mut conn = bench.server.connect().await?;
     conn.query_drop(
-        "BEGIN; UPDATE dm_meta.dm_applier_progress SET row_version = row_version + 1 WHERE applier = 0 AND epoch = 1; \
-         INSERT INTO app.t VALUES (1, 0); COMMIT",
+        "BEGIN; UPDATE dm_meta.dm_applier_progress SET row_version = row_version + 1 \
+         WHERE applier = 0 AND epoch = 1; INSERT INTO app.t VALUES (1, 0); COMMIT",
     )
     .await?;
     assert_eq!(bench.count().await?, 1);
     Ok(())
 }
 
-async fn a_refused_statement_is_named_and_nothing_of_its_batch_stays(kind: ServerKind) -> Result<()> {
+async fn a_refused_statement_is_named_and_nothing_of_its_batch_stays(
+    kind: ServerKind,
+) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut owner = bench.own(1).await?;
     let insert = |id: u64| format!("INSERT INTO app.t VALUES ({id}, 0)");
     assert!(owner.insert(1).await.is_committed());
     let outcome = owner.apply(2, &[insert(5), insert(1), insert(6)]).await;
-    assert!(matches!(outcome, ApplierOutcome::Data { number: 1062, statement: 1, .. }), "{outcome:?}");
+    assert!(
+        matches!(outcome, ApplierOutcome::Data { number: 1062, statement: 1, .. }),
+        "{outcome:?}"
+    );
     assert_eq!(bench.count().await?, 1);
     match owner.apply(2, &[insert(5), "UPDATE app.t SET v = v + 1".to_owned()]).await {
         ApplierOutcome::Committed { affected, resolved: false, .. } => assert_eq!(affected, [1, 2]),
@@ -391,7 +452,8 @@ async fn a_refused_statement_is_named_and_nothing_of_its_batch_stays(kind: Serve
     }
     owner.applier.close().await;
     let mut conn = bench.server.connect().await?;
-    let n_sessions: Option<u64> = conn.query_first("SELECT COUNT(*) FROM dm_meta.dm_fence_session").await?;
+    let n_sessions: Option<u64> =
+        conn.query_first("SELECT COUNT(*) FROM dm_meta.dm_fence_session").await?;
     assert_eq!(n_sessions, Some(0), "a closed applier leaves nothing to kill");
     Ok(())
 }
@@ -404,11 +466,15 @@ async fn a_transaction_may_take_longer_than_an_answer(kind: ServerKind) -> Resul
     let outcome = owner.apply(1, &slow).await;
     assert!(matches!(outcome, ApplierOutcome::Committed { .. }), "{outcome:?}");
     let outcome = owner.apply(2, &["DO 1".to_owned(), "DO SLEEP(20)".to_owned()]).await;
-    assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "one answer is too late: {outcome:?}");
+    assert!(
+        matches!(outcome, ApplierOutcome::NotCommitted { .. }),
+        "one answer is too late: {outcome:?}"
+    );
     Ok(())
 }
 
-/// The packet is larger than all buffers on the way, so the client still sends it when the server stops reading.
+/// The packet is larger than all buffers on the way, so the client still sends it when the server
+/// stops reading.
 async fn a_frozen_target_is_given_up_while_it_is_sent_to(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut owner = bench.own(1).await?;
@@ -417,7 +483,8 @@ async fn a_frozen_target_is_given_up_while_it_is_sent_to(kind: ServerKind) -> Re
     let large = format!("DO LENGTH('{}')", "x".repeat(7 << 20));
     for statement in [large, "DO 1".to_owned()] {
         bench.server.freeze()?;
-        let outcome = tokio::time::timeout(Duration::from_secs(20), owner.apply(2, &[statement])).await;
+        let outcome =
+            tokio::time::timeout(Duration::from_secs(20), owner.apply(2, &[statement])).await;
         bench.server.thaw()?;
         let outcome = outcome.context("the applier waits for a frozen server")?;
         assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "{outcome:?}");
@@ -434,15 +501,20 @@ async fn a_restarted_target_that_has_everything_goes_on(kind: ServerKind) -> Res
     bench.server.kill();
     bench.server.start_again().await?;
     let outcome = owner.insert(2).await;
-    assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "the connection broke: {outcome:?}");
+    assert!(
+        matches!(outcome, ApplierOutcome::NotCommitted { .. }),
+        "the connection broke: {outcome:?}"
+    );
     assert!(owner.insert(2).await.is_committed());
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-2");
     Ok(())
 }
 
-/// Data and progress rows go back to an earlier state together, as after FLASHBACK or a restored backup. The server is
-/// not restarted.
-async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(kind: ServerKind) -> Result<()> {
+/// Data and progress rows go back to an earlier state together, as after FLASHBACK or a restored
+/// backup. The server is not restarted.
+async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(
+    kind: ServerKind,
+) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let target = Arc::new(bench.target(1));
     let report = take_over(&target, OPTIONS).await?;
@@ -455,15 +527,16 @@ async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(kind: 
     for (transaction, (applier, row)) in (1..).zip(&mut owners) {
         let update = row.advance(progress(row, &[transaction])).expect("a new transaction");
         let insert = SqlWrite::new(format!("INSERT INTO app.t VALUES ({transaction}, 0)"));
-        let ApplierOutcome::Committed { batch_crc, .. } = applier.execute(&update, &[insert]).await else {
+        let ApplierOutcome::Committed { batch_crc, .. } = applier.execute(&update, &[insert]).await
+        else {
             panic!("not committed")
         };
         row.apply(&update, Some(batch_crc));
     }
     // only the commit of the second applier is lost
     conn.query_drop(
-        "DELETE FROM app.t WHERE id = 2; DELETE FROM dm_meta.dm_applier_progress WHERE applier = 1; \
-         INSERT INTO dm_meta.dm_applier_progress SELECT * FROM app.kept WHERE applier = 1",
+        "DELETE FROM app.t WHERE id = 2; DELETE FROM dm_meta.dm_applier_progress WHERE applier = \
+         1; INSERT INTO dm_meta.dm_applier_progress SELECT * FROM app.kept WHERE applier = 1",
     )
     .await?;
     let (first, row) = &mut owners[0];
@@ -474,22 +547,33 @@ async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(kind: 
     if let ApplierOutcome::NotCommitted { .. } = outcome {
         outcome = first.execute(&update, &insert).await;
     }
-    assert!(matches!(&outcome, ApplierOutcome::CommitLost(lost) if lost.applier == 1), "{outcome:?}");
+    assert!(
+        matches!(&outcome, ApplierOutcome::CommitLost(lost) if lost.applier == 1),
+        "{outcome:?}"
+    );
     assert!(outcome.ends_ownership());
     assert_eq!(bench.count().await?, 1);
-    assert_eq!(bench.own(1).await?.report.taken.resume.committed_above.to_string(), "1", "the second comes again");
+    assert_eq!(
+        bench.own(1).await?.report.taken.resume.committed_above.to_string(),
+        "1",
+        "the second comes again"
+    );
     Ok(())
 }
 
-async fn rows_of_another_cluster_are_not_taken_and_name_their_owner(kind: ServerKind) -> Result<()> {
+async fn rows_of_another_cluster_are_not_taken_and_name_their_owner(
+    kind: ServerKind,
+) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut theirs = bench.own(5).await?;
     let target = bench.target_at(bench.server.port(), 9, "cluster-b");
     let error = take_over(&target, OPTIONS).await.expect_err("the rows are cluster-a's");
     assert_eq!(error.code().number, 60001);
-    assert!(
-        matches!(error.downcast_ref(), Some(StoreError::Takeover(TakeoverError::ForeignCluster { owner })) if owner.as_str() == "cluster-a")
-    );
+    assert!(matches!(
+        error.downcast_ref(),
+        Some(StoreError::Takeover(TakeoverError::ForeignCluster { owner }))
+            if owner.as_str() == "cluster-a"
+    ));
     assert!(theirs.insert(1).await.is_committed());
 
     take_over(&target, TakeoverOptions { from_foreign_cluster: true, ..OPTIONS }).await?;
@@ -497,7 +581,10 @@ async fn rows_of_another_cluster_are_not_taken_and_name_their_owner(kind: Server
     if let ApplierOutcome::NotCommitted { .. } = outcome {
         outcome = theirs.insert(2).await;
     }
-    assert!(matches!(outcome, ApplierOutcome::Broken(Breach::ForeignCluster { .. })), "{outcome:?}");
+    assert!(
+        matches!(outcome, ApplierOutcome::Broken(Breach::ForeignCluster { .. })),
+        "{outcome:?}"
+    );
     Ok(())
 }
 
@@ -507,7 +594,10 @@ async fn removed_meta_leaves_a_zombie_nothing_to_write_through(kind: ServerKind)
     assert!(old.insert(1).await.is_committed());
     take_over(&bench.target(2), OPTIONS).await?;
     let error = remove_meta(&bench.target(1)).await.expect_err("an older epoch may not remove");
-    assert!(matches!(error.downcast_ref(), Some(StoreError::Takeover(TakeoverError::Superseded { seen: Epoch(2) }))));
+    assert!(matches!(
+        error.downcast_ref(),
+        Some(StoreError::Takeover(TakeoverError::Superseded { seen: Epoch(2) }))
+    ));
     remove_meta(&bench.target(2)).await?;
     let mut outcome = old.insert(2).await;
     if let ApplierOutcome::NotCommitted { .. } = outcome {
@@ -539,9 +629,13 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     let mut conn = bench.server.connect().await?;
     conn.query_drop("CREATE TABLE app.kept AS SELECT * FROM dm_meta.dm_applier_progress").await?;
     for edit in EDITS {
-        conn.query_drop(format!("UPDATE dm_meta.dm_applier_progress SET {edit} WHERE applier = 0")).await?;
+        conn.query_drop(format!("UPDATE dm_meta.dm_applier_progress SET {edit} WHERE applier = 0"))
+            .await?;
         let error = take_over(&bench.target(2), OPTIONS).await.expect_err(edit);
-        assert!(matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })), "{edit}: {error:?}");
+        assert!(
+            matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })),
+            "{edit}: {error:?}"
+        );
         conn.query_drop("DELETE FROM dm_meta.dm_applier_progress").await?;
         conn.query_drop("INSERT INTO dm_meta.dm_applier_progress SELECT * FROM app.kept").await?;
     }
@@ -553,10 +647,18 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     assert!(outcome.is_committed(), "{outcome:?}");
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-2");
     // ending an owner or removing its rows works in spite of the edited row
-    conn.query_drop("UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff' WHERE applier = 0").await?;
-    take_over(&bench.target(3), TakeoverOptions { contents: RowColumns::Ignored, ..OPTIONS }).await?;
-    let error = take_over(&bench.target(4), OPTIONS).await.expect_err("the row stays as it was edited");
-    assert!(matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })), "{error:?}");
+    conn.query_drop(
+        "UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff' WHERE applier = 0",
+    )
+    .await?;
+    take_over(&bench.target(3), TakeoverOptions { contents: RowColumns::Ignored, ..OPTIONS })
+        .await?;
+    let error =
+        take_over(&bench.target(4), OPTIONS).await.expect_err("the row stays as it was edited");
+    assert!(
+        matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })),
+        "{error:?}"
+    );
     remove_meta(&bench.target(4)).await?;
     assert!(bench.own(4).await?.report.taken.resume.is_fresh());
     Ok(())
@@ -573,13 +675,18 @@ async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Resu
     assert_eq!(later?.taken.resume.committed_above.to_string(), "1");
     let mut owner = bench.own(4).await?;
     assert_eq!(owner.report.taken.resume.committed_above.to_string(), "1");
-    let unsummed: Option<u64> =
-        conn.query_first("SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE row_crc IS NULL").await?;
+    let unsummed: Option<u64> = conn
+        .query_first("SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE row_crc IS NULL")
+        .await?;
     assert_eq!(unsummed, Some(0), "also rows that nothing was written through");
     assert!(owner.insert(2).await.is_committed());
-    conn.query_drop("UPDATE dm_meta.dm_applier_progress SET low_watermark = 1 WHERE applier = 1").await?;
+    conn.query_drop("UPDATE dm_meta.dm_applier_progress SET low_watermark = 1 WHERE applier = 1")
+        .await?;
     let error = take_over(&bench.target(5), OPTIONS).await.expect_err("accepted once");
-    assert!(matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 1, .. })), "{error:?}");
+    assert!(
+        matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 1, .. })),
+        "{error:?}"
+    );
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! The Helm chart, with a real Helm, etcd, kube-apiserver and kube-controller-manager. [`node`] stands in for the
-//! scheduler, the kubelet and DNS, and runs the pods as processes.
+//! The Helm chart, with a real Helm, etcd, kube-apiserver and kube-controller-manager. [`node`]
+//! stands in for the scheduler, the kubelet and DNS, and runs the pods as processes.
 
 mod control_plane;
 mod lifecycle;
@@ -25,15 +25,21 @@ fn a_task_adds_proxies_whose_flags_the_program_knows() -> Result<()> {
     let shell = Shell::new()?;
     let render = "helm template \"$CHART\" -f \"$CASE/values.yaml\"";
     assert!(!shell.run(render)?.contains("dm-proxy"));
-    let values = "proxy.task=shop,proxy.accountsSecret=a,proxy.listenTlsSecret=b,proxy.tokenSecret=c,\
-                  tls.proxySecret=dm-proxy-tls,clusterTokenSecret=dm-members";
-    let rendered = shell.run(&format!("{render} --set {values} --show-only templates/proxy.yaml"))?;
+    let values = "proxy.task=shop,proxy.accountsSecret=a,proxy.listenTlsSecret=b,\
+                  proxy.tokenSecret=c,tls.proxySecret=dm-proxy-tls,clusterTokenSecret=dm-members";
+    let rendered =
+        shell.run(&format!("{render} --set {values} --show-only templates/proxy.yaml"))?;
     let help = shell.run(&format!("'{}' --help", binary("dm-proxy")?.display()))?;
-    assert!(rendered.contains("- --task=shop\n") && rendered.contains("dm-proxy-tls"), "{rendered}");
+    assert!(
+        rendered.contains("- --task=shop\n") && rendered.contains("dm-proxy-tls"),
+        "{rendered}"
+    );
     for secret in ["dm-worker-tls", "dm-members", "dm-passwords", "dm-admin"] {
         assert!(!rendered.contains(secret), "a proxy gets {secret}:\n{rendered}");
     }
-    for (flag, _) in rendered.lines().filter_map(|line| line.trim().strip_prefix("- --")?.split_once('=')) {
+    for (flag, _) in
+        rendered.lines().filter_map(|line| line.trim().strip_prefix("- --")?.split_once('='))
+    {
         assert!(help.contains(&format!("--{flag} <")), "{flag}");
     }
     Ok(())
@@ -53,7 +59,10 @@ fn the_chart_passes_lint_and_refuses_unsafe_values() -> Result<()> {
         ("proxy.task=shop,adminTokenSecret=a", "set proxy.tokenSecret"),
         ("master.antiAffinity=soft", "required or preferred"),
     ] {
-        shell.fails(&format!("helm template \"$CHART\" --set image.repository=dm --set {value}"), message)?;
+        shell.fails(
+            &format!("helm template \"$CHART\" --set image.repository=dm --set {value}"),
+            message,
+        )?;
     }
     Ok(())
 }

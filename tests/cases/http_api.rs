@@ -1,4 +1,5 @@
-//! The HTTP API, as clients of the original DM use it: with real processes, and with curl as the client.
+//! The HTTP API, as clients of the original DM use it: with real processes, and with curl as the
+//! client.
 
 mod bad_input;
 mod cluster;

@@ -1,4 +1,5 @@
-//! Many small tables: they share round trips and commits, and each still gets its own result (ADR 55).
+//! Many small tables: they share round trips and commits, and each still gets its own result
+//! (ADR 55).
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ async fn one_row_tables(n_tables: usize, target: impl Into<Version>) -> Result<P
     let mut pair = Pair::start(ServerKind::MariaDb, target, true).await?;
     pair.mode = "full";
     pair.on_source(&["CREATE DATABASE app"]).await?;
-    let sql = "CREATE TABLE app.t# (id INT PRIMARY KEY, v INT); INSERT INTO app.t# VALUES (1, 1000 + #)";
+    let sql =
+        "CREATE TABLE app.t# (id INT PRIMARY KEY, v INT); INSERT INTO app.t# VALUES (1, 1000 + #)";
     for_each(&pair.source, n_tables, sql).await?;
     Ok(pair)
 }
@@ -85,9 +87,11 @@ async fn roll_schema_changes(mode: &'static str) -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     pair.mode = mode;
     pair.on_source(&["CREATE DATABASE app"]).await?;
-    let create = "USE app; CREATE TABLE p# (id INT PRIMARY KEY); INSERT INTO p# VALUES (1), (2), (3), (4), (5); \
-        CREATE TABLE c# (id INT PRIMARY KEY, p INT, CONSTRAINT k# FOREIGN KEY (p) REFERENCES p# (id) ON DELETE SET NULL); \
-        INSERT INTO c# SELECT id, id FROM p#";
+    let create = "USE app; CREATE TABLE p# (id INT PRIMARY KEY); \
+                  INSERT INTO p# VALUES (1), (2), (3), (4), (5); \
+                  CREATE TABLE c# (id INT PRIMARY KEY, p INT, CONSTRAINT k# FOREIGN KEY (p) \
+                  REFERENCES p# (id) ON DELETE SET NULL); \
+                  INSERT INTO c# SELECT id, id FROM p#";
     for_each(&pair.source, N_TABLES, create).await?;
     if mode == "incremental" {
         pair.on_target(&["CREATE DATABASE app"]).await?;
@@ -97,7 +101,8 @@ async fn roll_schema_changes(mode: &'static str) -> Result<()> {
     for change in [
         "ALTER TABLE p# ADD w INT; UPDATE p# SET w = 3; DELETE FROM p# WHERE id = 1",
         // A cascade must know of the new column, to leave it unchanged.
-        "ALTER TABLE c# ADD at DATETIME DEFAULT '2001-01-01' ON UPDATE NOW(); DELETE FROM p# WHERE id = 2",
+        "ALTER TABLE c# ADD at DATETIME DEFAULT '2001-01-01' ON UPDATE NOW(); \
+         DELETE FROM p# WHERE id = 2",
         "ALTER TABLE c# DROP FOREIGN KEY k#; DELETE FROM p# WHERE id = 3",
         "SET foreign_key_checks = 0; \
          ALTER TABLE c# ADD CONSTRAINT k# FOREIGN KEY (p) REFERENCES p# (id) ON DELETE CASCADE; \
@@ -112,10 +117,13 @@ async fn try_definitions(version: impl Into<Version>) -> Result<()> {
     let server = Server::start(version, ServerOptions::default()).await?;
     let mut scratch = Scratch::create(&Connector::new(&server.config(), Purpose::Check)).await?;
     let long_key = "(a VARCHAR(4000) CHARSET utf8mb4 PRIMARY KEY)";
-    let definitions = ["(a INT, a INT)", "(a INT)", long_key, "(b INT)", "(c INT); DO 1", "(", "(d INT)"];
-    let statements = definitions.map(|columns| format!("CREATE TABLE {} {columns}", scratch.table()));
+    let definitions =
+        ["(a INT, a INT)", "(a INT)", long_key, "(b INT)", "(c INT); DO 1", "(", "(d INT)"];
+    let statements =
+        definitions.map(|columns| format!("CREATE TABLE {} {columns}", scratch.table()));
     let answers = scratch.try_create(&statements).await?;
-    let created: Vec<bool> = answers.iter().map(|it| *it == CreateAnswer::Created { ignored: Vec::new() }).collect();
+    let created: Vec<bool> =
+        answers.iter().map(|it| *it == CreateAnswer::Created { ignored: Vec::new() }).collect();
     ensure!(created == [false, true, false, true, false, false, true], "{answers:?}");
     Ok(scratch.remove().await?)
 }

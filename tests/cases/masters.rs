@@ -40,7 +40,9 @@ fn source(name: &str) -> SourceId {
 async fn put_task(masters: &Masters, source_id: &str) {
     let put = PutSource {
         source: source(source_id),
-        config: ConfigText::new(format!("source-id: {source_id}\nfrom: {{host: 127.0.0.1, password: hush}}\n")),
+        config: ConfigText::new(format!(
+            "source-id: {source_id}\nfrom: {{host: 127.0.0.1, password: hush}}\n"
+        )),
         expect: Expect::Absent,
     };
     masters.propose(Command::PutSource(put)).await;
@@ -100,7 +102,12 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
 
         // any master can answer
         for addr in masters.addresses() {
-            let members = masters.client(&addr).await.list_member(pb::ListMemberRequest::default()).await.unwrap();
+            let members = masters
+                .client(&addr)
+                .await
+                .list_member(pb::ListMemberRequest::default())
+                .await
+                .unwrap();
             let members = members.into_inner();
             assert!(members.result && members.msg.is_empty(), "{members:?}");
             assert_eq!(members.members.len(), 3);
@@ -169,8 +176,8 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
             n_twins += 1;
             let twin = start_worker(FakeWorker::hello("w1", &format!("twin{n_twins}")), &masters);
             let Some(refusal) = twin.wait_answered().await else {
-                // on a busy machine the first worker was silent for so long that its name was free: they have changed
-                // roles
+                // on a busy machine the first worker was silent for so long that its name was free:
+                // they have changed roles
                 assert!(n_twins < 5, "every twin is let in");
                 std::mem::replace(&mut alive, twin).vanish().await;
                 continue;
@@ -186,26 +193,52 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
         let hello = Hello { cluster_id: "theirs".into(), ..FakeWorker::hello("stray", "stray") };
         let stray = start_worker(hello, &masters);
         let refusal = stray.wait_rejected().await;
-        assert!(refusal.starts_with("this is cluster ") && refusal.ends_with(", not theirs"), "{refusal}");
+        assert!(
+            refusal.starts_with("this is cluster ") && refusal.ends_with(", not theirs"),
+            "{refusal}"
+        );
         stray.vanish().await;
-        let members = masters.client(&addr).await.list_member(pb::ListMemberRequest::default()).await.unwrap();
+        let members = masters
+            .client(&addr)
+            .await
+            .list_member(pb::ListMemberRequest::default())
+            .await
+            .unwrap();
         let members = format!("{:?}", members.into_inner());
         assert!(members.contains("w1") && !members.contains("stray"), "{members}");
 
         let mut client = masters.client(&addr).await;
-        for request in
-            [pb::OperateTaskRequest { op: pb::TaskOp::Pause.into(), name: "nope".into(), ..Default::default() }]
-        {
+        for request in [pb::OperateTaskRequest {
+            op: pb::TaskOp::Pause.into(),
+            name: "nope".into(),
+            ..Default::default()
+        }] {
             let answer = client.operate_task(request).await.unwrap().into_inner();
-            assert_eq!(answer.msg, "task nope has no source or not exist, please check the task name and status");
+            assert_eq!(
+                answer.msg,
+                "task nope has no source or not exist, please check the task name and status"
+            );
         }
         let bad = pb::StartTaskRequest { task: "{".into(), ..pb::StartTaskRequest::default() };
         assert!(client.start_task(bad).await.unwrap().into_inner().msg.starts_with("[code=20003"));
-        let large = pb::StartTaskRequest { task: "x".repeat(1 << 20), ..pb::StartTaskRequest::default() };
+        let large =
+            pb::StartTaskRequest { task: "x".repeat(1 << 20), ..pb::StartTaskRequest::default() };
         let status = client.start_task(large).await.unwrap_err();
         assert!(status.message().starts_with("[code=60316"), "{status}");
-        let online = pb::OfflineMemberRequest { r#type: "worker".into(), name: "w1".into(), ..Default::default() };
-        assert!(client.offline_member(online).await.unwrap().into_inner().msg.starts_with("[code=46005"));
+        let online = pb::OfflineMemberRequest {
+            r#type: "worker".into(),
+            name: "w1".into(),
+            ..Default::default()
+        };
+        assert!(
+            client
+                .offline_member(online)
+                .await
+                .unwrap()
+                .into_inner()
+                .msg
+                .starts_with("[code=46005")
+        );
 
         put_task(&masters, "s1").await;
         let show = pb::GetCfgRequest { r#type: pb::CfgType::SourceType.into(), name: "s1".into() };
@@ -224,13 +257,20 @@ async fn handlers_that_never_yield_hinder_neither_raft_nor_sessions_nor_the_oper
         let addr = masters.addresses()[0].clone();
         let occupied = masters.occupy_ordinary_lanes(&masters.addresses()).await;
         let mut client = masters.client(&addr).await;
-        let ordinary = tokio::spawn(async move { client.query_status(pb::QueryStatusListRequest::default()).await });
+        let ordinary = tokio::spawn(async move {
+            client.query_status(pb::QueryStatusListRequest::default()).await
+        });
 
         let worker = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         put_task(&masters, "s1").await;
         worker.wait_assigned("t", "s1").await;
         for addr in masters.addresses() {
-            let members = masters.client(&addr).await.list_member(pb::ListMemberRequest::default()).await.unwrap();
+            let members = masters
+                .client(&addr)
+                .await
+                .list_member(pb::ListMemberRequest::default())
+                .await
+                .unwrap();
             assert!(members.into_inner().result);
             for path in ["/healthz", "/metrics"] {
                 let answer = dm_tests::http::get_within(LIMIT, &addr, path).await.unwrap();
@@ -262,7 +302,8 @@ async fn a_follower_waits_for_the_status_of_a_busy_leader() {
         // The follower may not have heard of the leader yet.
         while !client.query_status(request()).await.unwrap().into_inner().msg.is_empty() {}
 
-        let others: Vec<String> = masters.addresses().into_iter().filter(|addr| *addr != follower).collect();
+        let others: Vec<String> =
+            masters.addresses().into_iter().filter(|addr| *addr != follower).collect();
         let occupied = masters.occupy_ordinary_lanes(&others).await;
         let mut status = tokio::spawn(async move { client.query_status(request()).await });
         let early = tokio::time::timeout(BUSY_TIME, &mut status).await;
@@ -276,7 +317,9 @@ async fn a_follower_waits_for_the_status_of_a_busy_leader() {
 
 /// The path `/package.Service/Method` of every method in a protocol file.
 fn methods(file: &str) -> Vec<String> {
-    let word = |line: &str, at: usize| line.split([' ', '(', ';', '{']).nth(at).unwrap_or_default().to_owned();
+    let word = |line: &str, at: usize| {
+        line.split([' ', '(', ';', '{']).nth(at).unwrap_or_default().to_owned()
+    };
     let mut package = String::new();
     let mut service = String::new();
     let mut methods = Vec::new();
@@ -296,10 +339,16 @@ fn methods(file: &str) -> Vec<String> {
 async fn every_method_for_clients_needs_a_role() {
     let work = async {
         let mut masters =
-            Masters::start_with(1, Duration::from_secs(5), Some(Digest::of("t")), |_| COMMAND_VERSION).await;
+            Masters::start_with(1, Duration::from_secs(5), Some(Digest::of("t")), |_| {
+                COMMAND_VERSION
+            })
+            .await;
         masters.wait_leader().await;
         let addr = masters.addresses()[0].clone();
-        let files = [include_str!("../../proto/proto/dm.proto"), include_str!("../../proto/proto/meta.proto")];
+        let files = [
+            include_str!("../../proto/proto/dm.proto"),
+            include_str!("../../proto/proto/meta.proto"),
+        ];
         let is_of_master = |method: &String| !method.starts_with("/pb.Worker/");
         let all: Vec<String> = files.into_iter().flat_map(methods).filter(is_of_master).collect();
         assert!(all.len() >= 20 && all.contains(&"/dm.meta.Meta/Get".to_owned()), "{all:?}");

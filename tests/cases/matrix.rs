@@ -1,9 +1,11 @@
-//! The crash matrix: an owner ends (SIGKILL) or freezes (SIGSTOP, for longer than its lease) at every named point, with
-//! GTIDs and with positions, on both kinds of server, while an application writes. In every cell the data must be equal
-//! at the end. A cell also fails if its point was never reached.
+//! The crash matrix: an owner ends (SIGKILL) or freezes (SIGSTOP, for longer than its lease) at
+//! every named point, with GTIDs and with positions, on both kinds of server, while an application
+//! writes. In every cell the data must be equal at the end. A cell also fails if its point was
+//! never reached.
 //!
-//! Two cells of each row are chosen by `DM_SEED` (default 1), which is printed. `DM_MATRIX=all` runs every cell, and
-//! `ci` two of a few rows. Any other text runs those whose name contains it, as a failure prints it.
+//! Two cells of each row are chosen by `DM_SEED` (default 1), which is printed. `DM_MATRIX=all`
+//! runs every cell, and `ci` two of a few rows. Any other text runs those whose name contains it,
+//! as a failure prints it.
 
 mod cell;
 mod config;
@@ -13,7 +15,11 @@ mod load;
 mod run;
 mod worker_process;
 
-use std::{collections::{BTreeMap, VecDeque}, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Instant,
+};
 
 use cell::{Action, Cell};
 use dm_tests::ServerKind;
@@ -29,7 +35,9 @@ fn number(name: &str, otherwise: u64) -> u64 {
 #[test]
 fn a_drawn_cell_is_found_among_all() {
     for seed in 1..20 {
-        let text = |cells: Vec<Cell>| cells.iter().map(ToString::to_string).collect::<std::collections::BTreeSet<_>>();
+        let text = |cells: Vec<Cell>| {
+            cells.iter().map(ToString::to_string).collect::<std::collections::BTreeSet<_>>()
+        };
         let drawn = text(cell::cells(seed, false));
         let all = text(cell::cells(seed, true));
         assert_eq!((drawn.len(), all.len()), (2 * cell::ROWS.len(), 16 * cell::ROWS.len()));
@@ -44,7 +52,10 @@ fn every_point_is_in_the_matrix() {
         assert!(cell::ROWS.iter().any(|row| row.point == point), "no row passes {point}");
     }
     for wanted in cell::CI_ROWS {
-        assert!(cell::ROWS.iter().any(|row| (row.point, row.scenario) == wanted), "no row for {wanted:?}");
+        assert!(
+            cell::ROWS.iter().any(|row| (row.point, row.scenario) == wanted),
+            "no row for {wanted:?}"
+        );
     }
 }
 
@@ -69,9 +80,11 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
     let servers = Servers::start().await.expect("start the servers");
     let done = Arc::new(Mutex::new(Vec::new()));
     let mut streams = Vec::new();
-    // the proof reads everything that happens in a target, so each target is used by one cell at a time
+    // the proof reads everything that happens in a target, so each target is used by one cell at a
+    // time
     for target in ServerKind::ALL {
-        let mut queue: VecDeque<Cell> = cells.iter().filter(|cell| cell.target == target).cloned().collect();
+        let mut queue: VecDeque<Cell> =
+            cells.iter().filter(|cell| cell.target == target).cloned().collect();
         let servers = Arc::clone(&servers);
         let done = Arc::clone(&done);
         streams.push(tokio::spawn(async move {
@@ -94,17 +107,21 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
     println!("matrix: {} of {n_cells} cells in {:.0?}", done.len(), begun.elapsed());
     let failed: Vec<String> = done
         .iter()
-        .filter_map(|(cell, ran)| ran.result.as_ref().err().map(|error| format!("{cell}: {}", error.root_cause())))
+        .filter_map(|(cell, ran)| {
+            ran.result.as_ref().err().map(|error| format!("{cell}: {}", error.root_cause()))
+        })
         .collect();
     assert!(
         failed.is_empty() && done.len() == n_cells,
-        "{} cells failed, repeat one with `make matrix SEED={seed} CELLS='its text up to the colon'`:\n{}",
+        "{} cells failed, repeat one with `make matrix SEED={seed} CELLS='its text up to \
+         the colon'`:\n{}",
         failed.len(),
         failed.join("\n")
     );
 }
 
-/// A line for each fail point in each situation: number of cells, number of times it was reached, failures, seconds.
+/// A line for each fail point in each situation: number of cells, number of times it was reached,
+/// failures, seconds.
 fn table(done: &[(Cell, run::Done)]) -> String {
     let mut lines: BTreeMap<(String, &str), (u32, u32, u32, f64)> = BTreeMap::new();
     for (cell, ran) in done {
@@ -112,14 +129,20 @@ fn table(done: &[(Cell, run::Done)]) -> String {
             Action::Kill => "kill",
             Action::Stop => "stop",
         };
-        let line = lines.entry((format!("{} ({:?})", cell.row.point, cell.row.scenario), action)).or_default();
+        let line = lines
+            .entry((format!("{} ({:?})", cell.row.point, cell.row.scenario), action))
+            .or_default();
         line.0 += 1;
-        line.1 += u32::from(ran.hits.iter().any(|hit| hit.point == cell.row.point && hit.action == cell.action));
+        line.1 += u32::from(
+            ran.hits.iter().any(|hit| hit.point == cell.row.point && hit.action == cell.action),
+        );
         line.2 += u32::from(ran.result.is_err());
         line.3 += ran.took.as_secs_f64();
     }
-    let mut text =
-        format!("{:<34} {:<5} {:>5} {:>5} {:>6} {:>8}\n", "point", "act", "cells", "hits", "failed", "s/cell");
+    let mut text = format!(
+        "{:<34} {:<5} {:>5} {:>5} {:>6} {:>8}\n",
+        "point", "act", "cells", "hits", "failed", "s/cell"
+    );
     for ((point, action), (n, hits, failed, seconds)) in lines {
         text.push_str(&format!(
             "{point:<34} {action:<5} {n:>5} {hits:>5} {failed:>6} {:>8.1}\n",

@@ -16,7 +16,10 @@ const LIMIT: Duration = Duration::from_secs(60);
 async fn wait_for(addr: &str, path: &str, code: &str, text: &str) -> Result<()> {
     wait::until(&format!("{code} from {path}"), LIMIT, || async {
         let answer = http::get_within(LIMIT, addr, path).await?;
-        ensure!(answer.head.split(' ').nth(1) == Some(code) && answer.body.contains(text), "{answer:?}");
+        ensure!(
+            answer.head.split(' ').nth(1) == Some(code) && answer.body.contains(text),
+            "{answer:?}"
+        );
         Ok(Some(()))
     })
     .await
@@ -26,10 +29,14 @@ async fn wait_for(addr: &str, path: &str, code: &str, text: &str) -> Result<()> 
 async fn members_without_a_majority_are_alive_but_not_ready() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster =
-        Cluster::start(folder.path(), Options { n_masters: 2, n_workers: 1, ..Options::default() }).await?;
+        Cluster::start(folder.path(), Options { n_masters: 2, n_workers: 1, ..Options::default() })
+            .await?;
     let leader = cluster.wait_leader(LIMIT).await?;
     let follower = if leader == "master1" { "master2" } else { "master1" };
-    let members = [(cluster.master_addr(&leader)?, "no leader"), (cluster.worker_addr("worker1")?, "no session")];
+    let members = [
+        (cluster.master_addr(&leader)?, "no leader"),
+        (cluster.worker_addr("worker1")?, "no session"),
+    ];
 
     cluster.process(follower)?.kill()?;
     for (addr, reason) in &members {
@@ -62,7 +69,9 @@ async fn the_status_port_needs_no_certificate_and_has_no_api() -> Result<()> {
     for (name, addr) in [("worker1", worker), ("master1", master)] {
         wait_for(&addr, "/readyz", "200", "ok").await?;
         wait_for(&addr, "/metrics", "200", "process_open_fds").await?;
-        for path in ["/api/v1/sources", "/dashboard/", "/pb.Master/ListConfigs", "/pb.Worker/GetCfg"] {
+        for path in
+            ["/api/v1/sources", "/dashboard/", "/pb.Master/ListConfigs", "/pb.Worker/GetCfg"]
+        {
             wait_for(&addr, path, "404", path).await?;
         }
         assert_eq!(cluster.process(name)?.terminate(LIMIT)?, Some(0));

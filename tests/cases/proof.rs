@@ -1,5 +1,5 @@
-//! The proof of `dm-checker` on real servers: a copy that is interrupted, and replication whose owner is killed. The
-//! servers' own tools read the binlogs.
+//! The proof of `dm-checker` on real servers: a copy that is interrupted, and replication whose
+//! owner is killed. The servers' own tools read the binlogs.
 //!
 //! The subtask runs in this process, each time with a new epoch.
 
@@ -45,7 +45,8 @@ const TABLES: [&str; 6] = [
     "CREATE DATABASE app",
     "CREATE TABLE app.k (id INT PRIMARY KEY, v INT, u INT, txt VARCHAR(60), UNIQUE KEY u (u))",
     "CREATE TABLE app.bag (a INT, b VARCHAR(20))",
-    "CREATE TABLE app.log (id INT AUTO_INCREMENT PRIMARY KEY, n INT, at DATETIME(6), f FLOAT, b BLOB)",
+    "CREATE TABLE app.log (id INT AUTO_INCREMENT PRIMARY KEY, n INT, at DATETIME(6), \
+     f FLOAT, b BLOB)",
     "CREATE TABLE app.pair (a VARCHAR(10), b INT, v DECIMAL(10,2), PRIMARY KEY (a, b))",
     "CREATE TABLE app.big (id INT PRIMARY KEY, v INT, note VARCHAR(30))",
 ];
@@ -55,12 +56,14 @@ async fn fill(opts: Opts) -> Result<()> {
     for sql in TABLES {
         conn.query_drop(sql).await?;
     }
-    let rows: Vec<String> = (0..200).map(|n| format!("({n}, {n}, {n}, 'row {n} \\'\\\\ ä\\n')")).collect();
+    let rows: Vec<String> =
+        (0..200).map(|n| format!("({n}, {n}, {n}, 'row {n} \\'\\\\ ä\\n')")).collect();
     conn.query_drop(format!("INSERT INTO app.k VALUES {}", rows.join(","))).await?;
     conn.query_drop("INSERT INTO app.bag VALUES (1, 'x'), (1, 'x'), (2, NULL)").await?;
     for part in 0..20 {
-        let rows: Vec<String> =
-            (part * 1000..(part + 1) * 1000).map(|n| format!("({n}, {}, 'note {n}')", n % 7)).collect();
+        let rows: Vec<String> = (part * 1000..(part + 1) * 1000)
+            .map(|n| format!("({n}, {}, 'note {n}')", n % 7))
+            .collect();
         conn.query_drop(format!("INSERT INTO app.big VALUES {}", rows.join(","))).await?;
     }
     conn.query_drop("DELETE FROM app.big WHERE id % 100 = 3").await?;
@@ -99,9 +102,19 @@ fn transaction(n: u64) -> Vec<String> {
     let k = n % 50;
     let mut sql = vec![
         "BEGIN".to_owned(),
-        format!("INSERT INTO app.k VALUES ({k}, {n}, {n}, 'again') ON DUPLICATE KEY UPDATE v = v + 1, u = {n}"),
-        format!("INSERT INTO app.log (n, at, f, b) VALUES ({n}, NOW(6), {n} / 3, x'00ff{:04x}27')", n % 65536),
-        format!("UPDATE app.big SET v = {n} WHERE id BETWEEN {} AND {}", n * 37 % 20000, n * 37 % 20000 + 3),
+        format!(
+            "INSERT INTO app.k VALUES ({k}, {n}, {n}, 'again') \
+             ON DUPLICATE KEY UPDATE v = v + 1, u = {n}"
+        ),
+        format!(
+            "INSERT INTO app.log (n, at, f, b) VALUES ({n}, NOW(6), {n} / 3, x'00ff{:04x}27')",
+            n % 65536
+        ),
+        format!(
+            "UPDATE app.big SET v = {n} WHERE id BETWEEN {} AND {}",
+            n * 37 % 20000,
+            n * 37 % 20000 + 3
+        ),
     ];
     sql.push(match n % 6 {
         0 => format!("DELETE FROM app.bag WHERE a = {} LIMIT 1", k % 7),
@@ -124,7 +137,10 @@ fn ddl(n: u64) -> Vec<&'static str> {
     }
 }
 
-async fn an_interrupted_copy_and_killed_owners_are_proven(source: ServerKind, target: ServerKind) -> Result<()> {
+async fn an_interrupted_copy_and_killed_owners_are_proven(
+    source: ServerKind,
+    target: ServerKind,
+) -> Result<()> {
     let pair = start(source, target).await?;
     fill(pair.source.root_opts()).await?;
     let may_alter = Arc::new(AtomicBool::new(false));
@@ -133,7 +149,9 @@ async fn an_interrupted_copy_and_killed_owners_are_proven(source: ServerKind, ta
     let run = pair.spawn().await?;
     wait::until("a chunk in the target", LIMIT, || async {
         ensure!(!run.ended.is_finished(), "the run ended: {:#?}", run.cell.read());
-        let n = pair.number_on_target("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'done'").await;
+        let n = pair
+            .number_on_target("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'done'")
+            .await;
         Ok(n.ok().filter(|n| *n > 0))
     })
     .await?;
@@ -152,9 +170,15 @@ async fn an_interrupted_copy_and_killed_owners_are_proven(source: ServerKind, ta
     let verdict = prove(&pair).await?;
     println!("{source:?} to {target:?}: {verdict}\n{verdict:#?}");
     ensure!(verdict.is_proven(), "{verdict}");
-    ensure!(verdict.n_transactions > 300 && verdict.n_changes > 1000, "too little was seen: {verdict:#?}");
+    ensure!(
+        verdict.n_transactions > 300 && verdict.n_changes > 1000,
+        "too little was seen: {verdict:#?}"
+    );
     ensure!(verdict.n_ddls >= 6, "DDLs were seen: {verdict:#?}");
-    ensure!(verdict.n_takeovers >= 3 && verdict.n_chunks > 5, "owners and chunks were seen: {verdict:#?}");
+    ensure!(
+        verdict.n_takeovers >= 3 && verdict.n_chunks > 5,
+        "owners and chunks were seen: {verdict:#?}"
+    );
     ensure!(verdict.n_confirmed > 19_000, "copied rows are confirmed: {verdict:#?}");
     Ok(())
 }

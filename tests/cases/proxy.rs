@@ -1,4 +1,5 @@
-//! dm-proxy as a process, with a real cluster and two real servers. `proxy_sessions` tests the MySQL protocol.
+//! dm-proxy as a process, with a real cluster and two real servers. `proxy_sessions` tests the
+//! MySQL protocol.
 
 mod application;
 mod checklist;

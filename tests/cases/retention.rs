@@ -29,11 +29,17 @@ impl Shop {
         let (source, target) = tokio::try_join!(start(kind), start(ServerKind::MariaDb))?;
         let create = "CREATE TABLE shop.t (id INT PRIMARY KEY)";
         source.execute(&["CREATE DATABASE shop", create, "INSERT INTO shop.t VALUES (1)"]).await?;
-        source.execute_as_root(&["SET GLOBAL binlog_expire_logs_seconds = 7200", "FLUSH BINARY LOGS"]).await?;
-        let cluster =
-            Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+        source
+            .execute_as_root(&["SET GLOBAL binlog_expire_logs_seconds = 7200", "FLUSH BINARY LOGS"])
+            .await?;
+        let cluster = Cluster::start(
+            folder.path(),
+            Options { n_masters: 1, n_workers: 1, ..Options::default() },
+        )
+        .await?;
         let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
-            + "mysql-instances: [{source-id: s1, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [shop]}}\n";
+            + "mysql-instances: [{source-id: s1, block-allow-list: b}]\n\
+               block-allow-list: {b: {do-dbs: [shop]}}\n";
         fs::write(folder.path().join("task.yaml"), task)?;
         fs::write(
             folder.path().join("s1.yaml"),
@@ -62,7 +68,8 @@ impl Shop {
         self.cluster.process("worker1")?.kill()?;
         self.cluster.start_worker("worker1")?;
         wait::until("a forecast", LIMIT, || async {
-            let metrics = http::get_within(LIMIT, &self.cluster.worker_addr("worker1")?, "/metrics").await?;
+            let metrics =
+                http::get_within(LIMIT, &self.cluster.worker_addr("worker1")?, "/metrics").await?;
             Ok(metrics.body.contains("basis=\"settings\"").then_some(metrics))
         })
         .await
@@ -77,7 +84,10 @@ impl Shop {
 }
 
 fn seconds(retention: &Value, field: &str) -> Result<u64> {
-    Ok(retention[field].as_str().with_context(|| format!("find {field} in {retention}"))?.parse()?)
+    Ok(retention[field]
+        .as_str()
+        .with_context(|| format!("find {field} in {retention}"))?
+        .parse()?)
 }
 
 async fn a_paused_task_is_warned(kind: ServerKind) -> Result<()> {
@@ -91,14 +101,27 @@ async fn a_paused_task_is_warned(kind: ServerKind) -> Result<()> {
     shop.cluster.dmctl().ok(&["pause-task", "shop"]).await?;
     shop.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
     let metrics = shop.restart_worker().await?;
-    ensure!(metrics.metric(r#"dm_worker_binlog_at_risk{task="shop",source_id="s1"}"#) == Some(1.0), "{}", metrics.body);
-    let has_aged =
-        |it: &Value| seconds(&it["binlogRetention"], "secondsBySettings").is_ok_and(|left| (1..7_200).contains(&left));
+    ensure!(
+        metrics.metric(r#"dm_worker_binlog_at_risk{task="shop",source_id="s1"}"#) == Some(1.0),
+        "{}",
+        metrics.body
+    );
+    let has_aged = |it: &Value| {
+        seconds(&it["binlogRetention"], "secondsBySettings")
+            .is_ok_and(|left| (1..7_200).contains(&left))
+    };
     let expiring = shop.wait_status("the countdown", has_aged).await?;
-    let (_, fix) = expiring["advice"].as_str().and_then(|advice| advice.split_once("run: ")).context("find the fix")?;
-    let text = shop.cluster.dmctl().run(&["query-status", "shop", "--output", "table"]).await?.stdout;
+    let (_, fix) = expiring["advice"]
+        .as_str()
+        .and_then(|advice| advice.split_once("run: "))
+        .context("find the fix")?;
+    let text =
+        shop.cluster.dmctl().run(&["query-status", "shop", "--output", "table"]).await?.stdout;
     ensure!(text.contains("may be purged in") && text.contains(fix), "{text}");
-    let page = http::get_within(LIMIT, &shop.cluster.master_addr("master1")?, "/dashboard/task?name=shop").await?.body;
+    let page =
+        http::get_within(LIMIT, &shop.cluster.master_addr("master1")?, "/dashboard/task?name=shop")
+            .await?
+            .body;
     ensure!(page.contains("Binlog at risk") && page.contains("259200"), "{page}");
     shop.source.execute_as_root(&[fix]).await?;
     shop.wait_state("safe").await?;
@@ -106,7 +129,10 @@ async fn a_paused_task_is_warned(kind: ServerKind) -> Result<()> {
     // The task has every transaction of these files, but the next purge would be fatal.
     shop.purge().await?;
     let observed = shop.wait_state("expiring").await?;
-    ensure!(seconds(&observed, "secondsByPurges")? < seconds(&observed, "secondsBySettings")?, "{observed}");
+    ensure!(
+        seconds(&observed, "secondsByPurges")? < seconds(&observed, "secondsBySettings")?,
+        "{observed}"
+    );
     shop.source.execute(&["INSERT INTO shop.t VALUES (2)"]).await?;
     shop.purge().await?;
     shop.wait_state("purged").await.map(drop)
@@ -126,11 +152,15 @@ async fn a_paused_task_is_warned_on_mysql() -> Result<()> {
 async fn a_paused_copy_keeps_its_warning_on_a_new_worker() -> Result<()> {
     let mut shop = Shop::prepare(ServerKind::MariaDb).await?;
     shop.source.execute(&["CREATE TABLE shop.u (id INT PRIMARY KEY) SELECT 1 AS id"]).await?;
-    shop.target.execute(&["CREATE DATABASE shop", "CREATE TABLE shop.u (id INT PRIMARY KEY)"]).await?;
+    shop.target
+        .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.u (id INT PRIMARY KEY)"])
+        .await?;
     let mut blocker = shop.target.connect().await?;
     blocker.query_drop("BEGIN; INSERT INTO shop.u VALUES (1)").await?;
     shop.cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
-    let copying = shop.wait_status("the copy", |it| it["unit"] == "Load" && it["binlogRetention"].is_object()).await?;
+    let copying = shop
+        .wait_status("the copy", |it| it["unit"] == "Load" && it["binlogRetention"].is_object())
+        .await?;
     shop.cluster.dmctl().ok(&["pause-task", "shop"]).await?;
     shop.restart_worker().await?;
     ensure!(shop.wait_state("expiring").await?["file"] == copying["file"]);

@@ -1,4 +1,5 @@
-//! The behaviour of servers on which we rely: how they compare texts, how users log in, and what they refuse.
+//! The behaviour of servers on which we rely: how they compare texts, how users log in, and what
+//! they refuse.
 
 mod charsets;
 mod collations;

@@ -1,4 +1,5 @@
-//! The full copy on real servers: the target equals the source, whatever fails and whatever changes during the copy.
+//! The full copy on real servers: the target equals the source, whatever fails and whatever changes
+//! during the copy.
 
 mod altered;
 mod cluster_fixture;

@@ -1,4 +1,5 @@
-//! The statement check (`dm-statement-check`) on real servers with running replication, without a master.
+//! The statement check (`dm-statement-check`) on real servers with running replication, without a
+//! master.
 
 mod coverage;
 mod findings;
@@ -44,17 +45,22 @@ async fn from_mariadb_to_tidb() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hostile_statements_do_no_harm() -> Result<()> {
-    hostile::statements_do_no_harm(&Shop::start(ServerKind::MariaDb, ServerKind::MySql).await?).await
+    hostile::statements_do_no_harm(&Shop::start(ServerKind::MariaDb, ServerKind::MySql).await?)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hostile_statements_of_mysql_do_no_harm() -> Result<()> {
-    hostile::statements_do_no_harm(&Shop::start(ServerKind::MySql, ServerKind::MariaDb).await?).await
+    hostile::statements_do_no_harm(&Shop::start(ServerKind::MySql, ServerKind::MariaDb).await?)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_between_equal_servers_cause_no_finding() -> Result<()> {
-    writes::only_the_real_difference_is_found(&Shop::start(ServerKind::MariaDb, ServerKind::MariaDb).await?).await
+    writes::only_the_real_difference_is_found(
+        &Shop::start(ServerKind::MariaDb, ServerKind::MariaDb).await?,
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

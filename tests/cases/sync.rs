@@ -1,7 +1,8 @@
-//! Replication on real servers, without masters: a subtask is run in this process and the servers' tables are compared.
+//! Replication on real servers, without masters: a subtask is run in this process and the servers'
+//! tables are compared.
 //!
-//! [`fixture`] starts servers and runs a subtask under an epoch; each other file is a topic. A test's name begins with
-//! the pair of servers it runs on.
+//! [`fixture`] starts servers and runs a subtask under an epoch; each other file is a topic. A
+//! test's name begins with the pair of servers it runs on.
 
 mod alter_phases;
 mod as_of;
@@ -54,7 +55,10 @@ macro_rules! on_pairs {
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
                 async fn $name() -> anyhow::Result<()> {
                     use dm_tests::ServerKind::*;
-                    super::$case(crate::sync::fixture::Bench::start($source, $target, $gtid).await?).await
+                    super::$case(
+                        crate::sync::fixture::Bench::start($source, $target, $gtid).await?,
+                    )
+                    .await
                 }
             )+
         }

@@ -1,7 +1,7 @@
-//! Compares the tracker with real servers: after each DDL of some hundred random histories, the computed table
-//! definition must equal the server's. Where the history is about columns, a row follows each DDL, and a task has to
-//! bring it to the target. `DM_DDL_HISTORIES` sets the number of histories, `DM_SEED` the first of them; a difference
-//! is printed with its seed.
+//! Compares the tracker with real servers: after each DDL of some hundred random histories, the
+//! computed table definition must equal the server's. Where the history is about columns, a row
+//! follows each DDL, and a task has to bring it to the target. `DM_DDL_HISTORIES` sets the number
+//! of histories, `DM_SEED` the first of them; a difference is printed with its seed.
 
 mod compare;
 mod history;
@@ -31,8 +31,16 @@ fn seeds(n_by_default: u64) -> Range<u64> {
 fn judge(version: Version, histories: &[History]) -> Result<()> {
     let n_played: usize = histories.iter().map(History::n_played).sum();
     let wrong: Vec<&str> = histories.iter().filter_map(History::difference).collect();
-    ensure!(wrong.is_empty(), "{} of {n_played} definitions differ on {version}\n{}", wrong.len(), wrong.join("\n"));
-    ensure!(n_played > 2 * histories.len(), "{version} refused nearly everything: {n_played} statements");
+    ensure!(
+        wrong.is_empty(),
+        "{} of {n_played} definitions differ on {version}\n{}",
+        wrong.len(),
+        wrong.join("\n")
+    );
+    ensure!(
+        n_played > 2 * histories.len(),
+        "{version} refused nearly everything: {n_played} statements"
+    );
     println!("{version}: {n_played} statements in {} histories", histories.len());
     Ok(())
 }
@@ -59,7 +67,9 @@ async fn play_columns(kind: ServerKind) -> Result<()> {
         pair.settle(&run).await?;
         for history in changed {
             let name = history.name();
-            let same = contents::same_table((&mut from, std::slice::from_ref(name)), (&mut to, name)).await;
+            let same =
+                contents::same_table((&mut from, std::slice::from_ref(name)), (&mut to, name))
+                    .await;
             same.with_context(|| history.to_string())?;
             history.delete_row(&mut source).await?;
         }
@@ -96,7 +106,9 @@ async fn definitions_and_rows_are_those_of_mysql() -> Result<()> {
 #[tokio::test]
 async fn keys_are_those_of_the_servers() -> Result<()> {
     let versions: Vec<Version> = match std::env::var("DM_SERVERS") {
-        Ok(wanted) => Version::ALL.into_iter().filter(|it| wanted.contains(&it.to_string())).collect(),
+        Ok(wanted) => {
+            Version::ALL.into_iter().filter(|it| wanted.contains(&it.to_string())).collect()
+        }
         Err(_) => ServerKind::ALL.map(Version::from).into(),
     };
     ensure!(!versions.is_empty(), "DM_SERVERS names no known server");

@@ -1,5 +1,5 @@
-//! TiDB as the target. [`replayed`] runs everywhere, against recorded answers. The other cases need a real TiDB, and are
-//! skipped by name without one.
+//! TiDB as the target. [`replayed`] runs everywhere, against recorded answers. The other cases need
+//! a real TiDB, and are skipped by name without one.
 
 mod cluster;
 mod corrections;

@@ -1,4 +1,5 @@
-//! Upgrades: from the frozen files of each release, and from other programs under writes. Newer formats are refused.
+//! Upgrades: from the frozen files of each release, and from other programs under writes. Newer
+//! formats are refused.
 
 mod record;
 mod refusals;

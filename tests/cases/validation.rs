@@ -1,4 +1,5 @@
-//! Validation as an operator sees it, with real processes and dmctl: no miss, no false alarm, no stop of replication.
+//! Validation as an operator sees it, with real processes and dmctl: no miss, no false alarm, no
+//! stop of replication.
 
 mod bad_input;
 mod damage;

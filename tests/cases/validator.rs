@@ -1,4 +1,5 @@
-//! The validator against real servers, in the test's process: the situations in which its rule could go wrong.
+//! The validator against real servers, in the test's process: the situations in which its rule
+//! could go wrong.
 
 mod fixture;
 mod intended;

@@ -1,15 +1,17 @@
-//! The proof of `dm-checker` on servers of a test: their binlogs as their own tools print them, and what identifies rows.
+//! The proof of `dm-checker` on servers of a test: their binlogs as their own tools print them, and
+//! what identifies rows.
 //!
 //! ```ignore
 //! let verdict = binlog_text::prove(&task_yaml, [(source_yaml.as_str(), &source)], &target, Tail::Settled).await?;
 //! ensure!(verdict.is_proven(), "{verdict}");
 //! ```
 //!
-//! Call it when the target has all that the sources have ([`Tail::Settled`]) or at any moment when nothing is being written to any
-//! of the servers ([`Tail::Open`]: transactions may still be missing at the end). The servers may run or be stopped, but the target has to
-//! answer: its keys are asked for. It needs the target's binlog from before the task's first takeover, and each source's from where
-//! replication began, or from the beginning to have copied rows confirmed. It does not follow a source that moved to another server.
-//! Nothing here decodes a binlog.
+//! Call it when the target has all that the sources have ([`Tail::Settled`]) or at any moment when
+//! nothing is being written to any of the servers ([`Tail::Open`]: transactions may still be
+//! missing at the end). The servers may run or be stopped, but the target has to answer: its keys
+//! are asked for. It needs the target's binlog from before the task's first takeover, and each
+//! source's from where replication began, or from the beginning to have copied rows confirmed. It
+//! does not follow a source that moved to another server. Nothing here decodes a binlog.
 
 use std::{
     collections::BTreeMap,
@@ -55,10 +57,12 @@ impl<'a> From<&'a Server> for Since<'a> {
     }
 }
 
-/// Checks a task's target against its sources: `sources` are the texts of source.yaml and where they point to.
+/// Checks a task's target against its sources: `sources` are the texts of source.yaml and where
+/// they point to.
 ///
 /// # Errors
-/// A text is no configuration, a server does not answer, or a tool fails. What the binlogs say is in the verdict.
+/// A text is no configuration, a server does not answer, or a tool fails. What the binlogs say is
+/// in the verdict.
 pub async fn prove<'a>(
     task_yaml: &str,
     sources: impl IntoIterator<Item = (&str, impl Into<Since<'a>>)>,
@@ -113,8 +117,8 @@ pub async fn prove_tasks(
     verdict.context("read the binlogs")
 }
 
-/// A server's binlog files as text, oldest first. Each tool starts when its file's turn comes. The newest file may end in the middle
-/// of an event while its server runs.
+/// A server's binlog files as text, oldest first. Each tool starts when its file's turn comes. The
+/// newest file may end in the middle of an event while its server runs.
 ///
 /// # Errors
 /// The server has no list of binlogs.
@@ -122,10 +126,12 @@ pub fn log(since: &Since<'_>) -> Result<Log> {
     let Since { server, file } = since;
     let names = files(server)?;
     let newest = names.last().cloned().filter(|_| server.pid().is_some());
-    let wanted = names.into_iter().skip_while(|name| file.as_ref().is_some_and(|file| file != name));
+    let wanted =
+        names.into_iter().skip_while(|name| file.as_ref().is_some_and(|file| file != name));
     let texts = wanted.map(|name| {
         let may_break_off = Some(&name) == newest.as_ref();
-        let text = ToolText::new(tool(server, &server.dir().join("data").join(&name)), may_break_off);
+        let text =
+            ToolText::new(tool(server, &server.dir().join("data").join(&name)), may_break_off);
         LogFile::new(name, BufReader::with_capacity(1 << 20, text))
     });
     Ok(Log::new(texts.collect::<Vec<_>>()))
@@ -167,7 +173,8 @@ impl Read for ToolText {
         }
         if self.running.is_none() {
             let mut child = self.command.spawn()?;
-            let output = child.stdout.take().ok_or_else(|| io::Error::other("a tool without output"))?;
+            let output =
+                child.stdout.take().ok_or_else(|| io::Error::other("a tool without output"))?;
             self.running = Some((child, output));
         }
         let n_bytes = match &mut self.running {
@@ -183,7 +190,10 @@ impl Read for ToolText {
             let ended = child.wait_with_output()?;
             if !ended.status.success() && !self.may_break_off {
                 let said = String::from_utf8_lossy(&ended.stderr).into_owned();
-                return Err(io::Error::other(format!("the tool ended with {}: {said}", ended.status)));
+                return Err(io::Error::other(format!(
+                    "the tool ended with {}: {said}",
+                    ended.status
+                )));
             }
         }
         Ok(0)
@@ -206,12 +216,13 @@ impl Drop for ToolText {
 /// The server does not answer.
 pub async fn table_facts(server: &Server) -> Result<BTreeMap<TableName, TableFacts>> {
     let mut conn = server.root().await?;
-    let sql = "SELECT s.table_schema, s.table_name, s.index_name, c.ordinal_position, s.nullable = 'YES', \
-               s.sub_part IS NOT NULL \
-               FROM information_schema.statistics s JOIN information_schema.columns c \
-               ON c.table_schema = s.table_schema AND c.table_name = s.table_name AND c.column_name = s.column_name \
-               WHERE s.non_unique = 0 AND s.table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') \
-               ORDER BY s.table_schema, s.table_name, s.index_name <> 'PRIMARY', s.index_name, s.seq_in_index";
+    let sql = "SELECT s.table_schema, s.table_name, s.index_name, c.ordinal_position, \
+               s.nullable = 'YES', s.sub_part IS NOT NULL FROM information_schema.statistics s \
+               JOIN information_schema.columns c ON c.table_schema = s.table_schema \
+               AND c.table_name = s.table_name AND c.column_name = s.column_name \
+               WHERE s.non_unique = 0 AND s.table_schema NOT IN ('mysql', 'sys', \
+               'information_schema', 'performance_schema') ORDER BY s.table_schema, s.table_name, \
+               s.index_name <> 'PRIMARY', s.index_name, s.seq_in_index";
     let rows: Vec<Row> = conn.query(sql).await?;
     let mut indexes: BTreeMap<TableName, Vec<Unique>> = BTreeMap::new();
     for row in rows {
@@ -220,7 +231,12 @@ pub async fn table_facts(server: &Server) -> Result<BTreeMap<TableName, TableFac
             mysql_async::from_row_opt(row).ok().context("read a key's column")?;
         let of_table = indexes.entry(TableName::new(schema, table)).or_default();
         if of_table.last().is_none_or(|last| last.name != name) {
-            of_table.push(Unique { name, columns: Vec::new(), is_nullable: false, is_prefix: false });
+            of_table.push(Unique {
+                name,
+                columns: Vec::new(),
+                is_nullable: false,
+                is_prefix: false,
+            });
         }
         if let Some(unique) = of_table.last_mut() {
             unique.columns.push(column - 1);

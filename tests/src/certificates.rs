@@ -9,7 +9,8 @@ use std::{
 
 use anyhow::{Context, Result};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
 };
 
 /// A certificate authority whose certificate lies in `<folder>/<name>-ca.pem`.
@@ -34,7 +35,11 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?;
-        let authority = Self { name: name.to_owned(), folder: folder.to_owned(), issuer: Issuer::new(params, key) };
+        let authority = Self {
+            name: name.to_owned(),
+            folder: folder.to_owned(),
+            issuer: Issuer::new(params, key),
+        };
         write(&authority.ca(), &certificate.pem())?;
         Ok(authority)
     }
@@ -50,13 +55,14 @@ impl Authority {
         Signed { cert: at("cert"), key: at("key") }
     }
 
-    /// Signs a certificate with this common name that is valid for these host names and addresses, for both ends of a
-    /// connection. A second one of the same common name replaces the files.
+    /// Signs a certificate with this common name that is valid for these host names and addresses,
+    /// for both ends of a connection. A second one of the same common name replaces the files.
     pub fn sign(&self, common_name: &str, hosts: &[&str]) -> Result<Signed> {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts)?;
         params.distinguished_name.push(DnType::CommonName, common_name);
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         let signed = self.path_of(common_name);

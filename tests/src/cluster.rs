@@ -28,9 +28,9 @@ pub use fake_worker::FakeWorker;
 pub struct Options {
     pub n_masters: usize,
     pub n_workers: usize,
-    /// The masters' `raft.profile`. The default here is `wan`: at the heartbeat rate of `lan`, three idle, unoptimised
-    /// masters take 40 % of a core, and a busy machine causes elections. If it is empty, masters get no configuration
-    /// file.
+    /// The masters' `raft.profile`. The default here is `wan`: at the heartbeat rate of `lan`,
+    /// three idle, unoptimised masters take 40 % of a core, and a busy machine causes elections. If
+    /// it is empty, masters get no configuration file.
     pub raft_profile: &'static str,
     /// Further sections of every master's configuration file.
     pub master_sections: String,
@@ -44,7 +44,8 @@ pub struct Options {
     pub worker_env: Vec<(String, String)>,
     /// Added to the flags of every program: `--ssl-ca` and so on.
     pub tls_args: Vec<String>,
-    /// Workers run in groups of their own from this one on, so that a packet filter can tell them apart. Only root can.
+    /// Workers run in groups of their own from this one on, so that a packet filter can tell them
+    /// apart. Only root can.
     pub first_worker_gid: Option<u32>,
     /// The absolute path of a folder with dm-master and dm-worker; empty for those of this build.
     pub programs: PathBuf,
@@ -72,12 +73,19 @@ impl Default for Options {
 }
 
 impl Options {
-    /// One master, one worker and dmctl from the absolute path `programs`. They get their default settings, and only
-    /// flags that the original DM has too.
+    /// One master, one worker and dmctl from the absolute path `programs`. They get their default
+    /// settings, and only flags that the original DM has too.
     pub fn plain(programs: &Path) -> Self {
         let dmctl_programs = programs.to_owned();
         let programs = programs.to_owned();
-        Self { n_masters: 1, n_workers: 1, raft_profile: "", programs, dmctl_programs, ..Self::default() }
+        Self {
+            n_masters: 1,
+            n_workers: 1,
+            raft_profile: "",
+            programs,
+            dmctl_programs,
+            ..Self::default()
+        }
     }
 }
 
@@ -112,8 +120,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts masters `master1…` and workers `worker1…` in a folder and waits until a leader answers and every worker is
-    /// known.
+    /// Starts masters `master1…` and workers `worker1…` in a folder and waits until a leader
+    /// answers and every worker is known.
     ///
     /// # Errors
     /// A binary is not built, a process ends early, or nothing answers within 30 s.
@@ -121,7 +129,13 @@ impl Cluster {
         fs::create_dir_all(folder).context("make the cluster's folder")?;
         if !options.raft_profile.is_empty() {
             let config = folder.join("masters.toml");
-            fs::write(&config, format!("[raft]\nprofile = \"{}\"\n{}", options.raft_profile, options.master_sections))?;
+            fs::write(
+                &config,
+                format!(
+                    "[raft]\nprofile = \"{}\"\n{}",
+                    options.raft_profile, options.master_sections
+                ),
+            )?;
             options.master_args.push(format!("--config={}", config.display()));
         }
         let mut masters = BTreeMap::new();
@@ -142,7 +156,8 @@ impl Cluster {
             .cloned()
             .collect();
         let processes = BTreeMap::new();
-        let mut cluster = Self { folder: folder.to_owned(), options, masters, workers, processes, dmctl_flags };
+        let mut cluster =
+            Self { folder: folder.to_owned(), options, masters, workers, processes, dmctl_flags };
         for name in cluster.master_names() {
             cluster.start_master(&name)?;
         }
@@ -193,8 +208,11 @@ impl Cluster {
     /// It cannot be started.
     pub fn start_master(&mut self, name: &str) -> Result<()> {
         let place = self.masters.get(name).with_context(|| format!("find master {name}"))?;
-        let initial: Vec<String> =
-            self.masters.iter().map(|(n, p)| format!("{n}=http://127.0.0.1:{}", p.peer_port)).collect();
+        let initial: Vec<String> = self
+            .masters
+            .iter()
+            .map(|(n, p)| format!("{n}=http://127.0.0.1:{}", p.peer_port))
+            .collect();
         let mut args = vec![
             format!("--name={name}"),
             format!("--master-addr=127.0.0.1:{}", place.client_port),
@@ -205,7 +223,13 @@ impl Cluster {
             format!("--initial-cluster={}", initial.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
-        let process = Process::start(&self.folder, name, &self.program("dm-master"), &args, &self.options.master_env)?;
+        let process = Process::start(
+            &self.folder,
+            name,
+            &self.program("dm-master"),
+            &args,
+            &self.options.master_env,
+        )?;
         self.processes.insert(name.to_owned(), process);
         Ok(())
     }
@@ -226,12 +250,24 @@ impl Cluster {
         let at = self.workers.keys().position(|other| other == name).unwrap_or_default();
         let wrapper: Vec<String> = match self.options.first_worker_gid {
             Some(first) => {
-                vec!["setpriv".into(), format!("--regid={}", first + at as u32), "--clear-groups".into(), "--".into()]
+                vec![
+                    "setpriv".into(),
+                    format!("--regid={}", first + at as u32),
+                    "--clear-groups".into(),
+                    "--".into(),
+                ]
             }
             None => Vec::new(),
         };
         let env = &self.options.worker_env;
-        let process = Process::start_under(&self.folder, name, &wrapper, &self.program("dm-worker"), &args, env)?;
+        let process = Process::start_under(
+            &self.folder,
+            name,
+            &wrapper,
+            &self.program("dm-worker"),
+            &args,
+            env,
+        )?;
         self.processes.insert(name.to_owned(), process);
         Ok(())
     }
@@ -322,23 +358,31 @@ impl Cluster {
         }
     }
 
-    /// Waits until a master or a worker passes its readiness probe, as a rolling restart does before it stops the next
-    /// process.
+    /// Waits until a master or a worker passes its readiness probe, as a rolling restart does
+    /// before it stops the next process.
     ///
     /// # Errors
     /// The name is unknown, or the process is not ready within a minute.
     pub async fn wait_ready(&self, name: &str) -> Result<()> {
         let addr = self.master_addr(name).or_else(|_| self.worker_addr(name))?;
         wait::until(&format!("{name} to be ready"), Duration::from_secs(60), || async {
-            Ok(http::get_within(Duration::from_secs(5), &addr, "/readyz").await?.is_ok().then_some(()))
+            Ok(http::get_within(Duration::from_secs(5), &addr, "/readyz")
+                .await?
+                .is_ok()
+                .then_some(()))
         })
         .await
     }
 
     /// The log lines of all processes that contain `text`.
     pub fn log_lines_with(&self, text: &str) -> Vec<String> {
-        let logs: Vec<String> = self.processes.values().map(|process| process.log_tail(usize::MAX)).collect();
-        logs.iter().flat_map(|log| log.lines()).filter(|line| line.contains(text)).map(str::to_owned).collect()
+        let logs: Vec<String> =
+            self.processes.values().map(|process| process.log_tail(usize::MAX)).collect();
+        logs.iter()
+            .flat_map(|log| log.lines())
+            .filter(|line| line.contains(text))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// The last lines of every process, for a failing test's message.

@@ -1,4 +1,5 @@
-//! The parts of source and task files that are the same in all tests. Every server of the kit has the user `dm`.
+//! The parts of source and task files that are the same in all tests. Every server of the kit has
+//! the user `dm`.
 
 use std::fmt::Display;
 

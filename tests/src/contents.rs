@@ -1,8 +1,8 @@
-//! Compares the tables and rows of two servers. This is for tables that fit into memory; [`crate::rows`] compares
-//! larger ones.
+//! Compares the tables and rows of two servers. This is for tables that fit into memory;
+//! [`crate::rows`] compares larger ones.
 //!
-//! Rows are compared as the binary protocol returns them, so that floats are compared by their bits. JSON is compared
-//! by value, since servers print it differently.
+//! Rows are compared as the binary protocol returns them, so that floats are compared by their
+//! bits. JSON is compared by value, since servers print it differently.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -15,7 +15,8 @@ use crate::Server;
 /// Rows and how often each is there.
 pub type Rows = BTreeMap<Vec<String>, usize>;
 
-/// Names and rows of all tables of a schema are the same in the source and, under the schema's name there, in the target.
+/// Names and rows of all tables of a schema are the same in the source and, under the schema's name
+/// there, in the target.
 ///
 /// # Errors
 /// They are not; the text shows the first differences.
@@ -33,7 +34,11 @@ pub async fn same(source: (&Server, &str), target: (&Server, &str)) -> Result<()
 ///
 /// # Errors
 /// As [`same`].
-pub async fn same_rows(source: (&Server, &str), target: (&Server, &str), table: &str) -> Result<()> {
+pub async fn same_rows(
+    source: (&Server, &str),
+    target: (&Server, &str),
+    table: &str,
+) -> Result<()> {
     let mut from = source.0.session().await?;
     let mut to = target.0.session().await?;
     let there = TableName::new(source.1, table);
@@ -44,17 +49,23 @@ pub async fn same_rows(source: (&Server, &str), target: (&Server, &str), table: 
     Ok(to.disconnect().await?)
 }
 
-/// A target table has the columns of its source tables, and the rows of all of them. The connections are
-/// [sessions](Server::session).
+/// A target table has the columns of its source tables, and the rows of all of them. The
+/// connections are [sessions](Server::session).
 ///
 /// # Errors
 /// As [`same`].
-pub async fn same_table(source: (&mut Conn, &[TableName]), target: (&mut Conn, &TableName)) -> Result<()> {
+pub async fn same_table(
+    source: (&mut Conn, &[TableName]),
+    target: (&mut Conn, &TableName),
+) -> Result<()> {
     let there = columns(source.0, source.1.first().context("a source table")?).await?;
     let here = columns(target.0, target.1).await?;
-    let [wanted, found] = [&there, &here].map(|all| Vec::from_iter(all.iter().map(|(name, _)| name)));
+    let [wanted, found] =
+        [&there, &here].map(|all| Vec::from_iter(all.iter().map(|(name, _)| name)));
     ensure!(wanted == found, "{} has the columns {found:?} instead of {wanted:?}", target.1);
-    let columns = Vec::from_iter(there.into_iter().zip(here).map(|((name, one), (_, other))| (name, one || other)));
+    let columns = Vec::from_iter(
+        there.into_iter().zip(here).map(|((name, one), (_, other))| (name, one || other)),
+    );
     compare(source, target, &columns).await
 }
 
@@ -65,7 +76,13 @@ async fn compare(
 ) -> Result<()> {
     let there = rows(source.0, source.1, columns).await?;
     let here = rows(target.0, std::slice::from_ref(target.1), columns).await?;
-    ensure!(there == here, "{}.{} {}", target.1.schema, target.1.table, difference(columns, &there, &here));
+    ensure!(
+        there == here,
+        "{}.{} {}",
+        target.1.schema,
+        target.1.table,
+        difference(columns, &there, &here)
+    );
     Ok(())
 }
 
@@ -86,17 +103,18 @@ fn difference(columns: &[(String, bool)], there: &Rows, here: &Rows) -> String {
 /// The server does not answer.
 pub async fn tables(server: &Server, schema: &str) -> Result<Vec<String>> {
     let mut conn = server.session().await?;
-    let sql = "SELECT table_name AS n FROM information_schema.tables WHERE table_schema = ? AND table_type = 'BASE TABLE' \
-               ORDER BY CAST(table_name AS BINARY)";
+    let sql = "SELECT table_name AS n FROM information_schema.tables WHERE table_schema = ? \
+               AND table_type = 'BASE TABLE' ORDER BY CAST(table_name AS BINARY)";
     let tables = conn.exec(sql, (schema,)).await?;
     conn.disconnect().await?;
     Ok(tables)
 }
 
-/// Names of the columns, and whether they hold JSON. MariaDB does not tell: its JSON is a LONGTEXT, so tests call every JSON column
-/// `j`, `j1` and so on.
+/// Names of the columns, and whether they hold JSON. MariaDB does not tell: its JSON is a LONGTEXT,
+/// so tests call every JSON column `j`, `j1` and so on.
 async fn columns(conn: &mut Conn, table: &TableName) -> Result<Vec<(String, bool)>> {
-    let sql = "SELECT column_name AS n, data_type = 'json' OR column_name REGEXP '^j[0-9]*$' AS is_json FROM information_schema.columns \
+    let sql = "SELECT column_name AS n, data_type = 'json' \
+               OR column_name REGEXP '^j[0-9]*$' AS is_json FROM information_schema.columns \
                WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position";
     Ok(conn.exec(sql, (&table.schema, &table.table)).await?)
 }
@@ -110,7 +128,12 @@ async fn rows(conn: &mut Conn, tables: &[TableName], columns: &[(String, bool)])
     }
     let mut counted = BTreeMap::new();
     for row in rows {
-        let image = row.unwrap().into_iter().zip(columns).map(|(value, (_, json))| text(value, *json)).collect();
+        let image = row
+            .unwrap()
+            .into_iter()
+            .zip(columns)
+            .map(|(value, (_, json))| text(value, *json))
+            .collect();
         *counted.entry(image).or_default() += 1;
     }
     Ok(counted)
@@ -136,19 +159,23 @@ fn sorted(value: serde_json::Value) -> serde_json::Value {
                 members.into_iter().map(|(name, value)| (name, sorted(value))).collect();
             serde_json::Value::Object(members.into_iter().collect())
         }
-        serde_json::Value::Array(items) => serde_json::Value::Array(items.into_iter().map(sorted).collect()),
+        serde_json::Value::Array(items) => {
+            serde_json::Value::Array(items.into_iter().map(sorted).collect())
+        }
         serde_json::Value::Number(number) => by_value(&number),
         other => other,
     }
 }
 
-/// A DECIMAL inside JSON is written as its digits and becomes a double again: 1.10 and 1.1 are one value. MySQL 5.7 shows the
-/// doubles 1.0 and -0.0 as 1 and -0, and equals them to 1 and 0.
+/// A DECIMAL inside JSON is written as its digits and becomes a double again: 1.10 and 1.1 are one
+/// value. MySQL 5.7 shows the doubles 1.0 and -0.0 as 1 and -0, and equals them to 1 and 0.
 fn by_value(number: &serde_json::Number) -> serde_json::Value {
     let is_whole = number.is_i64() || number.is_u64();
     match number.as_f64() {
         Some(0.0) => serde_json::Value::from(0),
-        Some(value) if !is_whole && value.fract() == 0.0 && value.abs() < 1e15 => serde_json::Value::from(value as i64),
+        Some(value) if !is_whole && value.fract() == 0.0 && value.abs() < 1e15 => {
+            serde_json::Value::from(value as i64)
+        }
         Some(value) if !is_whole => serde_json::Value::from(value),
         Some(_) | None => serde_json::Value::Number(number.clone()),
     }
@@ -161,7 +188,14 @@ mod tests {
     #[test]
     fn json_is_compared_by_value() {
         let same = |a: &str, b: &str| text(Value::from(a), true) == text(Value::from(b), true);
-        assert!(same("[1, 1.0, -0.0]", "[1, 1, -0]") && same("{\"a\": 1.10, \"b\": []}", "{\"b\":[],\"a\":1.1}"));
-        assert!(!same("18446744073709551615", "18446744073709551614") && !same("1.5", "1") && !same("\"1\"", "1"));
+        assert!(
+            same("[1, 1.0, -0.0]", "[1, 1, -0]")
+                && same("{\"a\": 1.10, \"b\": []}", "{\"b\":[],\"a\":1.1}")
+        );
+        assert!(
+            !same("18446744073709551615", "18446744073709551614")
+                && !same("1.5", "1")
+                && !same("\"1\"", "1")
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! A gate in a target at which a copy stands still in its middle, so that its owner can be ended there however fast the
-//! machine is, or slow the test.
+//! A gate in a target at which a copy stands still in its middle, so that its owner can be ended
+//! there however fast the machine is, or slow the test.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_store::fence::ensure_meta_tables;
@@ -16,21 +16,25 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Lets the task write about so many rows, of whatever tables; the transaction that would bring more waits in the target, and so
-    /// does every one after it. What is committed then is at most that, and at least that less one transaction for each thread.
+    /// Lets the task write about so many rows, of whatever tables; the transaction that would bring
+    /// more waits in the target, and so does every one after it. What is committed then is at most
+    /// that, and at least that less one transaction for each thread.
     ///
-    /// Rows are counted by the server's own counter, which a transaction can read without waiting for others. The task must not
-    /// have begun, and nobody else may write to the target.
+    /// Rows are counted by the server's own counter, which a transaction can read without waiting
+    /// for others. The task must not have begun, and nobody else may write to the target.
     pub async fn close(target: &Server, task: &str, n_rows: u64) -> Result<Self> {
-        const WRITTEN: &str = "(SELECT CAST(variable_value AS UNSIGNED) FROM information_schema.global_status \
+        const WRITTEN: &str = "(SELECT CAST(variable_value AS UNSIGNED) \
+                               FROM information_schema.global_status \
                                WHERE variable_name = 'HANDLER_WRITE')";
         let mut holder = holder(target).await?;
         let written: Option<u64> = holder.query_first(format!("SELECT {WRITTEN}")).await?;
         let limit = written.context("the server's counter")? + n_rows;
-        Self::close_while(holder, task, &format!("NEW.state <> 'planned' AND {WRITTEN} > {limit}")).await
+        Self::close_while(holder, task, &format!("NEW.state <> 'planned' AND {WRITTEN} > {limit}"))
+            .await
     }
 
-    /// Lets the task write all rows of a chunk, and not say that they are all; of chunks whose last rows fill a transaction.
+    /// Lets the task write all rows of a chunk, and not say that they are all; of chunks whose last
+    /// rows fill a transaction.
     pub async fn close_to_checkpoints(target: &Server, task: &str) -> Result<Self> {
         Self::close_while(holder(target).await?, task, "NEW.state = 'done'").await
     }
@@ -48,14 +52,15 @@ impl Gate {
 
     async fn close_while(mut holder: Conn, task: &str, condition: &str) -> Result<Self> {
         let name = format!("gate_{task}");
-        let is_ours: Option<u64> = holder.query_first(format!("SELECT GET_LOCK('{name}', 0)")).await?;
+        let is_ours: Option<u64> =
+            holder.query_first(format!("SELECT GET_LOCK('{name}', 0)")).await?;
         ensure!(is_ours == Some(1), "the gate is held by someone else");
         // every transaction of a copy ends with the checkpoint of its chunk
         holder
             .query_drop(format!(
-                "CREATE TRIGGER dm_meta.{name} BEFORE INSERT ON dm_meta.dm_snapshot_chunk FOR EACH ROW \
-                 WHILE NEW.task = '{task}' AND IS_USED_LOCK('{name}') IS NOT NULL AND {condition} \
-                 DO DO SLEEP(0.02); END WHILE"
+                "CREATE TRIGGER dm_meta.{name} BEFORE INSERT ON dm_meta.dm_snapshot_chunk \
+                 FOR EACH ROW WHILE NEW.task = '{task}' AND IS_USED_LOCK('{name}') IS NOT NULL \
+                 AND {condition} DO DO SLEEP(0.02); END WHILE"
             ))
             .await?;
         Ok(Self { holder })

@@ -25,14 +25,19 @@ impl Answer {
 
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let of = |line: &'_ str| line.split_once(':').is_some_and(|(found, _)| found.trim().eq_ignore_ascii_case(name));
+        let of = |line: &'_ str| {
+            line.split_once(':').is_some_and(|(found, _)| found.trim().eq_ignore_ascii_case(name))
+        };
         let line = self.head.lines().find(|line| of(line))?;
         line.split_once(':').map(|(_, value)| value.trim())
     }
 
     /// The value of a metric that has no labels.
     pub fn metric(&self, name: &str) -> Option<f64> {
-        let line = self.body.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')))?;
+        let line = self
+            .body
+            .lines()
+            .find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')))?;
         line.rsplit(' ').next()?.parse().ok()
     }
 }

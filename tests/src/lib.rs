@@ -1,5 +1,5 @@
-//! The test kit: what tests, fault-injection tests, the demo and the benchmarks need that run real servers and real
-//! processes.
+//! The test kit: what tests, fault-injection tests, the demo and the benchmarks need that run real
+//! servers and real processes.
 //!
 //! | To have | Take |
 //! |---|---|

@@ -21,7 +21,8 @@ impl SmallDisk {
     pub fn mount(at: &Path, n_mib: u64) -> Result<Self> {
         fs::create_dir_all(at).with_context(|| format!("make {}", at.display()))?;
         let size = format!("size={n_mib}m");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).output();
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).output();
         ensure!(mounted?.status.success(), "cannot mount a tmpfs at {}", at.display());
         Ok(Self(at.to_owned()))
     }
@@ -40,7 +41,11 @@ impl SmallDisk {
     /// The disk cannot be measured or written.
     pub fn fill_up_to(&self, n_mib: u64) -> Result<()> {
         let chunk = vec![0u8; 1 << 20];
-        let mut file = OpenOptions::new().create(true).append(true).open(self.filler()).context("make a filler")?;
+        let mut file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(self.filler())
+            .context("make a filler")?;
         loop {
             let stat = nix::sys::statvfs::statvfs(&self.0).context("measure the disk")?;
             let free = stat.blocks_available() * stat.fragment_size();
@@ -71,8 +76,8 @@ impl Drop for SmallDisk {
     }
 }
 
-/// A disk with room on which writes succeed and syncs fail, once it is told to: an ext4 image that is larger than the memory
-/// file system it lies in. Dropping it unmounts both.
+/// A disk with room on which writes succeed and syncs fail, once it is told to: an ext4 image that
+/// is larger than the memory file system it lies in. Dropping it unmounts both.
 #[derive(Debug)]
 pub struct FailingDisk {
     at: PathBuf,
@@ -94,7 +99,11 @@ impl FailingDisk {
         fs::create_dir_all(at).with_context(|| format!("make {}", at.display()))?;
         let image = backing.path().join("image");
         let ran = |program: &str, args: &[&str], paths: &[&Path]| {
-            Command::new(program).args(args).args(paths).output().is_ok_and(|output| output.status.success())
+            Command::new(program)
+                .args(args)
+                .args(paths)
+                .output()
+                .is_ok_and(|output| output.status.success())
         };
         let mounted = ran("truncate", &["-s", Self::IMAGE], &[&image])
             && ran("mkfs.ext4", &["-q", "-F", "-m", "0", "-O", "^has_journal"], &[&image])

@@ -1,4 +1,5 @@
-//! A source, a target, and a subtask between them that runs in the test's process, with a new epoch for each owner.
+//! A source, a target, and a subtask between them that runs in the test's process, with a new epoch
+//! for each owner.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -52,7 +53,11 @@ pub struct Pair {
 impl Pair {
     /// # Errors
     /// A server does not start.
-    pub async fn start(source: impl Into<Version>, target: impl Into<Version>, gtid: bool) -> Result<Self> {
+    pub async fn start(
+        source: impl Into<Version>,
+        target: impl Into<Version>,
+        gtid: bool,
+    ) -> Result<Self> {
         let options = ServerOptions::default().with_gtid(gtid);
         Self::start_with(source, options, target).await.map(|pair| Self { gtid, ..pair })
     }
@@ -74,10 +79,16 @@ impl Pair {
         (target, target_options): (impl Into<Version>, ServerOptions),
     ) -> Result<Self> {
         // `DM_TARGET=tidb` runs a case that was written for another target into TiDB.
-        let target =
-            if std::env::var("DM_TARGET").is_ok_and(|name| name == "tidb") { Version::TIDB } else { target.into() };
+        let target = if std::env::var("DM_TARGET").is_ok_and(|name| name == "tidb") {
+            Version::TIDB
+        } else {
+            target.into()
+        };
         let target_options = target_options.with_server_id(2);
-        let (source, target) = tokio::try_join!(Server::start(source, options), Server::start(target, target_options))?;
+        let (source, target) = tokio::try_join!(
+            Server::start(source, options),
+            Server::start(target, target_options)
+        )?;
         Ok(Self::between(source, target))
     }
 
@@ -109,10 +120,12 @@ impl Pair {
 
     pub fn task_yaml(&self) -> String {
         let port = self.target_port.unwrap_or_else(|| self.target.port());
-        let instance = if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
+        let instance =
+            if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
         format!(
             "name: t\ntask-mode: {}\nmeta-schema: dm_meta\n\
-             target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm, session: {{{}}}}}\n\
+             target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm, \
+             session: {{{}}}}}\n\
              mysql-instances:\n  - {{source-id: one, syncer-config-name: s{instance}}}\n\
              syncers: {{s: {{{}}}}}\n{}\n",
             self.mode, self.session, self.syncer, self.sections,
@@ -161,12 +174,17 @@ impl Pair {
     pub async fn spawn_with(&self, operators: Vec<Operator>) -> Result<Run> {
         let epoch = self.epoch.fetch_add(1, Ordering::Relaxed) + 1;
         let mut task_yaml = self.task_yaml();
-        let is_unsaid = self.mode == "incremental" && self.start_time.is_none() && !self.instance.contains("meta:");
+        let is_unsaid = self.mode == "incremental"
+            && self.start_time.is_none()
+            && !self.instance.contains("meta:");
         if let BeginsAt::End(begin) = &self.begins_at
             && is_unsaid
         {
             let begin = begin.get_or_try_init(|| self.first_place()).await?;
-            task_yaml = task_yaml.replace("syncer-config-name: s", &format!("syncer-config-name: s, {}", meta(begin)));
+            task_yaml = task_yaml.replace(
+                "syncer-config-name: s",
+                &format!("syncer-config-name: s, {}", meta(begin)),
+            );
         }
         let subtask = Subtask {
             task_yaml,
@@ -179,8 +197,8 @@ impl Pair {
         subtask.run(epoch)
     }
 
-    /// The end of the source's binlog. `meta` cannot say an empty GTID set, so a server that has none gets its first
-    /// transaction.
+    /// The end of the source's binlog. `meta` cannot say an empty GTID set, so a server that has
+    /// none gets its first transaction.
     async fn first_place(&self) -> Result<Location> {
         let end = self.source_end().await?;
         if end.gtid.as_ref().is_some_and(|set| !set.is_empty()) {
@@ -222,7 +240,10 @@ impl Pair {
     /// The run ends before.
     pub async fn settle(&self, run: &Run) -> Result<()> {
         let end = self.source_end().await?;
-        run.until("the target has it all", |view| view.is_synced && view.source.position >= end.position).await
+        run.until("the target has it all", |view| {
+            view.is_synced && view.source.position >= end.position
+        })
+        .await
     }
 
     /// Waits until what the source has now is in the target, whatever it writes meanwhile.
@@ -271,5 +292,8 @@ pub async fn end_of_log(server: &Server) -> Result<Location> {
 fn meta(begin: &Location) -> String {
     let gtid = begin.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
     let position = &begin.position;
-    format!("meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}", position.file, position.offset)
+    format!(
+        "meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}",
+        position.file, position.offset
+    )
 }

@@ -1,8 +1,8 @@
-//! Measures how long a cluster accepts no writes. It sends small linearizable writes every few milliseconds to all
-//! members in turn, without waiting for earlier answers.
+//! Measures how long a cluster accepts no writes. It sends small linearizable writes every few
+//! milliseconds to all members in turn, without waiting for earlier answers.
 //!
-//! The result is the longest time between two acknowledgements, so it is never shorter than what a client experiences.
-//! A write that fails is not repeated, because the next one follows soon.
+//! The result is the longest time between two acknowledgements, so it is never shorter than what a
+//! client experiences. A write that fails is not repeated, because the next one follows soon.
 
 use std::{
     future::Future,
@@ -92,10 +92,14 @@ impl Prober {
     /// They are not within `limit`.
     pub async fn wait_acks(&self, n: usize, limit: Duration) -> Result<()> {
         let before = self.n_acks();
-        wait::until("acknowledged writes", limit, || async { Ok((self.n_acks() >= before + n).then_some(())) }).await
+        wait::until("acknowledged writes", limit, || async {
+            Ok((self.n_acks() >= before + n).then_some(()))
+        })
+        .await
     }
 
-    /// The longest time without an acknowledged write since `from`, counted from the last one before.
+    /// The longest time without an acknowledged write since `from`, counted from the last one
+    /// before.
     pub fn longest_gap(&self, from: Instant) -> Duration {
         self.acks.lock().map_or(Duration::ZERO, |acks| longest_gap(&acks, from, Instant::now()))
     }
@@ -119,7 +123,11 @@ pub fn longest_gap(acks: &[Instant], from: Instant, to: Instant) -> Duration {
     longest
 }
 
-async fn probe<M: Member>(members: Vec<M>, acks: Arc<Mutex<Vec<Instant>>>, stopped: watch::Receiver<bool>) {
+async fn probe<M: Member>(
+    members: Vec<M>,
+    acks: Arc<Mutex<Vec<Instant>>>,
+    stopped: watch::Receiver<bool>,
+) {
     let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut pace = tokio::time::interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,7 +1,18 @@
-//! Our own processes in tests: they are started from the build folder and ended by their ids, and their logs are kept
-//! until the folder is removed.
+//! Our own processes in tests: they are started from the build folder and ended by their ids, and
+//! their logs are kept until the folder is removed.
 
-use std::{fs::{self, File}, net::TcpListener, ops::Range, os::{linux::net::SocketAddrExt, unix::net::{SocketAddr, UnixListener}}, path::{Path, PathBuf}, process::{Child, Command, Stdio}, time::{Duration, Instant}};
+use std::{
+    fs::{self, File},
+    net::TcpListener,
+    ops::Range,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixListener},
+    },
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, bail};
 use nix::{
@@ -19,15 +30,23 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a program of this build (`dm-master`, `dm-worker`); output goes to `<folder>/<name>.log`, appended to.
+    /// Starts a program of this build (`dm-master`, `dm-worker`); output goes to
+    /// `<folder>/<name>.log`, appended to.
     ///
     /// # Errors
     /// The binary is not built, or cannot be started.
-    pub fn start(folder: &Path, name: &str, program: &str, args: &[String], env: &[(String, String)]) -> Result<Self> {
+    pub fn start(
+        folder: &Path,
+        name: &str,
+        program: &str,
+        args: &[String],
+        env: &[(String, String)],
+    ) -> Result<Self> {
         Self::start_under(folder, name, &[], program, args, env)
     }
 
-    /// Like [`Process::start`], by a command that becomes the program (`nsenter --net=…`), so that the pid is the program's.
+    /// Like [`Process::start`], by a command that becomes the program (`nsenter --net=…`), so that
+    /// the pid is the program's.
     ///
     /// # Errors
     /// As `start`.
@@ -42,9 +61,14 @@ impl Process {
         let binary = binary(program)?;
         let log = folder.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log).context("open log file")?;
-        // Masters must answer heartbeats within 50 ms, although here they share the processors with busy databases.
+        // Masters must answer heartbeats within 50 ms, although here they share the processors with
+        // busy databases.
         let is_preferred = program == "dm-master" && nix::unistd::Uid::current().is_root();
-        let nice = if is_preferred { ["nice", "-n", "-10"].map(str::to_owned).to_vec() } else { Vec::new() };
+        let nice = if is_preferred {
+            ["nice", "-n", "-10"].map(str::to_owned).to_vec()
+        } else {
+            Vec::new()
+        };
         let mut command = match [&nice, wrapper].concat().as_slice() {
             [] => Command::new(&binary),
             [first, rest @ ..] => {
@@ -91,7 +115,8 @@ impl Process {
         Ok(())
     }
 
-    /// SIGTERM, then at most `limit` until it has ended. Gives the exit code; `None` when a signal ended it.
+    /// SIGTERM, then at most `limit` until it has ended. Gives the exit code; `None` when a signal
+    /// ended it.
     ///
     /// # Errors
     /// It does not end in time; it is killed then.
@@ -145,7 +170,8 @@ impl Drop for Process {
     }
 }
 
-/// Where a program of this build lies: beside the running one, or one folder up from a test. An absolute path stays as it is.
+/// Where a program of this build lies: beside the running one, or one folder up from a test. An
+/// absolute path stays as it is.
 ///
 /// # Errors
 /// It is not there: `make build` makes it.
@@ -163,7 +189,8 @@ pub fn binary(program: &str) -> Result<PathBuf> {
     bail!("{program} is not built: run `make build` first (looked beside {})", own.display())
 }
 
-/// A free port of 127.0.0.1 that no other test gets while this process lives, so a server can restart on it.
+/// A free port of 127.0.0.1 that no other test gets while this process lives, so a server can
+/// restart on it.
 ///
 /// # Errors
 /// All ports are taken.
@@ -171,7 +198,8 @@ pub fn free_port() -> Result<u16> {
     /// Below the ephemeral ports of Linux.
     const PORTS: Range<u16> = 12_000..30_000;
     const BLOCK: u16 = 20;
-    /// The unused ports of each block of this process, and the abstract socket whose name reserves the block.
+    /// The unused ports of each block of this process, and the abstract socket whose name reserves
+    /// the block.
     static RESERVED: Mutex<Vec<(Range<u16>, UnixListener)>> = Mutex::new(Vec::new());
     let mut reserved = RESERVED.lock();
     for _ in PORTS {

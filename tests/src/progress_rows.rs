@@ -1,4 +1,5 @@
-//! A subtask's progress according to the target: its progress rows in `dm_meta.dm_applier_progress`.
+//! A subtask's progress according to the target: its progress rows in
+//! `dm_meta.dm_applier_progress`.
 //!
 //! The rows are written in the same transactions as the data, so they are never ahead of it.
 
@@ -31,13 +32,17 @@ pub async fn read(conn: &mut Conn, task: &str, source: &str) -> Result<Option<Ap
     let answer = conn
         .query_first(format!(
             "SELECT MAX(epoch), SUM(row_version) + 0e0, MAX(low_watermark), \
-             SUBSTRING(MAX(CONCAT(LPAD(low_watermark, 20, '0'), COALESCE(low_watermark_file, ''))), 21), \
-             CAST(SUBSTRING(MAX(CONCAT(LPAD(low_watermark, 20, '0'), LPAD(COALESCE(low_watermark_off, 0), 20, '0'))), 21) AS UNSIGNED) \
-             FROM dm_meta.dm_applier_progress WHERE task = '{task}' AND source = '{source}' AND stream = 0"
+             SUBSTRING(MAX(CONCAT(LPAD(low_watermark, 20, '0'), COALESCE(low_watermark_file, \
+             ''))), 21), CAST(SUBSTRING(MAX(CONCAT(LPAD(low_watermark, 20, '0'), \
+             LPAD(COALESCE(low_watermark_off, 0), 20, '0'))), 21) AS UNSIGNED) \
+             FROM dm_meta.dm_applier_progress WHERE task = '{task}' AND source = '{source}' \
+             AND stream = 0"
         ))
         .await;
     let row: Option<Row> = match answer {
-        Err(mysql_async::Error::Server(error)) if matches!(error.code, NO_SUCH_SCHEMA | NO_SUCH_TABLE) => {
+        Err(mysql_async::Error::Server(error))
+            if matches!(error.code, NO_SUCH_SCHEMA | NO_SUCH_TABLE) =>
+        {
             return Ok(None);
         }
         answer => answer?,

@@ -1,4 +1,5 @@
-//! A dm-proxy process of a test's cluster. It keeps its ports across restarts, and is killed when it is dropped.
+//! A dm-proxy process of a test's cluster. It keeps its ports across restarts, and is killed when
+//! it is dropped.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy, and waits until it is ready. Its log is `<name>.log` in the cluster's folder.
+    /// Starts a proxy, and waits until it is ready. Its log is `<name>.log` in the cluster's
+    /// folder.
     ///
     /// # Errors
     /// It does not get ready; the text has its log.
@@ -83,29 +85,42 @@ impl Proxy {
     /// # Errors
     /// It does not within a minute.
     pub async fn wait_for(&self, path: &str, text: &str) -> Result<()> {
-        let has = || async { Ok(http::get_within(LIMIT, &self.status_addr, path).await?.body.find(text).map(drop)) };
-        wait::until(&format!("`{text}` in {path}"), LIMIT, has).await.with_context(|| self.process.log_tail(20))
+        let has = || async {
+            Ok(http::get_within(LIMIT, &self.status_addr, path).await?.body.find(text).map(drop))
+        };
+        wait::until(&format!("`{text}` in {path}"), LIMIT, has)
+            .await
+            .with_context(|| self.process.log_tail(20))
     }
 
-    /// For a client of the proxy. By default, the library would go on through the server's Unix socket.
+    /// For a client of the proxy. By default, the library would go on through the server's Unix
+    /// socket.
     pub fn opts_as(&self, user: &str, password: &str) -> OptsBuilder {
-        let opts = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(self.port).prefer_socket(false);
+        let opts = OptsBuilder::default()
+            .ip_or_hostname("127.0.0.1")
+            .tcp_port(self.port)
+            .prefer_socket(false);
         opts.user(Some(user)).pass(Some(password))
     }
 }
 
-/// Starts a mirror of ten minutes, and waits until the task's proxies run it. `dmctl mirror TASK --stop` gets its report.
+/// Starts a mirror of ten minutes, and waits until the task's proxies run it.
+/// `dmctl mirror TASK --stop` gets its report.
 ///
 /// # Errors
 /// The master refuses it, or no proxy answers within a minute.
 pub async fn start_mirror(cluster: &Cluster, task: &str) -> Result<()> {
     let address = cluster.master_addrs().pop().context("the cluster has no master")?;
     let mut master = MasterClient::connect(format!("http://{address}")).await?;
-    let started = master.mirror(MirrorRequest { task: task.to_owned(), ..Default::default() }).await?.into_inner();
+    let started = master
+        .mirror(MirrorRequest { task: task.to_owned(), ..Default::default() })
+        .await?
+        .into_inner();
     ensure!(started.result, "{}", started.msg);
     let runs = || async {
         let request = GetMirrorRequest { task: task.to_owned(), with_statements: false };
-        let report = master.clone().get_mirror(request).await?.into_inner().mirror.unwrap_or_default();
+        let report =
+            master.clone().get_mirror(request).await?.into_inner().mirror.unwrap_or_default();
         wait::always(report.state == "running", || format!("{report:?}"))?;
         Ok((!report.proxies.is_empty()).then_some(()))
     };

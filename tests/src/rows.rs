@@ -1,8 +1,9 @@
 //! Compares the rows of source tables with the target table into which they were merged.
 //!
-//! Rows are read as streams, so tables may be larger than memory. Tables with an integer key are merged in the order of
-//! the key, keyless tables are counted as multisets. [`read`] reads the rows from servers. It is an error when a stream
-//! fails or is not in order; a difference is a result, not an error.
+//! Rows are read as streams, so tables may be larger than memory. Tables with an integer key are
+//! merged in the order of the key, keyless tables are counted as multisets. [`read`] reads the rows
+//! from servers. It is an error when a stream fails or is not in order; a difference is a result,
+//! not an error.
 
 pub mod read;
 
@@ -154,8 +155,8 @@ impl Differences {
     }
 }
 
-/// Compares tables with an integer key: every stream in ascending order of the key. A key may be in several sources, and
-/// several times in the target.
+/// Compares tables with an integer key: every stream in ascending order of the key. A key may be in
+/// several sources, and several times in the target.
 ///
 /// # Errors
 /// A stream failed or is out of order.
@@ -212,7 +213,10 @@ impl<I: Iterator<Item = Result<KeyedRow>>> Ordered<I> {
             },
         };
         if self.last.is_some_and(|last| key < last) {
-            bail!("rows are not in the order of their key: {key} after {}", self.last.unwrap_or_default());
+            bail!(
+                "rows are not in the order of their key: {key} after {}",
+                self.last.unwrap_or_default()
+            );
         }
         Ok(Some(key))
     }
@@ -228,8 +232,8 @@ impl<I: Iterator<Item = Result<KeyedRow>>> Ordered<I> {
     }
 }
 
-/// Compares tables without a key as multisets: in any order, but as often. A row with another value counts as one that is
-/// missing and one that no source has.
+/// Compares tables without a key as multisets: in any order, but as often. A row with another value
+/// counts as one that is missing and one that no source has.
 ///
 /// # Errors
 /// A stream failed.
@@ -252,7 +256,11 @@ where
         if in_sources != in_target {
             found.n_missing += in_sources.saturating_sub(in_target);
             found.n_doubled += in_target.saturating_sub(in_sources);
-            found.sample(|| format!("{in_sources} times in the sources, {in_target} in the target:\n  {image:?}"));
+            found.sample(|| {
+                format!(
+                    "{in_sources} times in the sources, {in_target} in the target:\n  {image:?}"
+                )
+            });
         }
     }
     Ok(found)

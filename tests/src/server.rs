@@ -1,8 +1,10 @@
-//! Temporary database servers for tests: real MariaDB and MySQL processes in temporary folders on 127.0.0.1.
+//! Temporary database servers for tests: real MariaDB and MySQL processes in temporary folders on
+//! 127.0.0.1.
 //!
-//! A server ends when its value is dropped. By default it has a row-based binlog with full images, GTIDs, UTF-8, and
-//! `flush=2`, which loses nothing on SIGKILL (only on a power failure). Missing programs are downloaded once
-//! (`tests/servers/get.sh` prints what and why to stderr). Errors contain the server's own log.
+//! A server ends when its value is dropped. By default it has a row-based binlog with full images,
+//! GTIDs, UTF-8, and `flush=2`, which loses nothing on SIGKILL (only on a power failure). Missing
+//! programs are downloaded once (`tests/servers/get.sh` prints what and why to stderr). Errors
+//! contain the server's own log.
 
 pub mod delay_proxy;
 pub mod lossy_proxy;
@@ -58,8 +60,8 @@ impl Server {
     /// Password of the users `dm` and `root`: `dm` for `dm`, none for `root`.
     pub const DM_PASSWORD: &str = "dm";
 
-    /// Starts a new server with an empty data folder and waits until it answers: of a kind, in the version that most tests run on,
-    /// or of a version.
+    /// Starts a new server with an empty data folder and waits until it answers: of a kind, in the
+    /// version that most tests run on, or of a version.
     pub async fn start(version: impl Into<Version>, options: ServerOptions) -> Result<Self> {
         let version = version.into();
         let instance = Instance::create(version, options, None).await?;
@@ -67,7 +69,11 @@ impl Server {
     }
 
     /// Starts a new server on a copy of a stopped server's data folder and waits until it answers.
-    pub async fn start_from(version: impl Into<Version>, options: ServerOptions, data: &Path) -> Result<Self> {
+    pub async fn start_from(
+        version: impl Into<Version>,
+        options: ServerOptions,
+        data: &Path,
+    ) -> Result<Self> {
         let version = version.into();
         let instance = Instance::create(version, options, Some(data)).await?;
         Ok(Self { version, instance })
@@ -174,7 +180,9 @@ impl Server {
 
     /// A connection as `root`.
     pub async fn root(&self) -> Result<Conn> {
-        Conn::new(self.root_opts()).await.with_context(|| format!("connect to {} as root", self.version))
+        Conn::new(self.root_opts())
+            .await
+            .with_context(|| format!("connect to {} as root", self.version))
     }
 
     /// A connection as `dm`, without any setting of the product.
@@ -189,7 +197,8 @@ impl Server {
         let mut conn = self.connect().await?;
         conn.query_drop("SET NAMES utf8mb4").await?;
         conn.query_drop(
-            "SET sql_big_selects = 1, time_zone = '+00:00', sql_mode = 'NO_ENGINE_SUBSTITUTION,NO_AUTO_VALUE_ON_ZERO'",
+            "SET sql_big_selects = 1, time_zone = '+00:00', \
+             sql_mode = 'NO_ENGINE_SUBSTITUTION,NO_AUTO_VALUE_ON_ZERO'",
         )
         .await?;
         Ok(conn)
@@ -205,13 +214,20 @@ impl Server {
         execute(self.root().await?, statements).await
     }
 
-    /// Deletes the binlog files before this one. MariaDB keeps a file until InnoDB has written its log, and does not say so.
+    /// Deletes the binlog files before this one. MariaDB keeps a file until InnoDB has written its
+    /// log, and does not say so.
     pub async fn purge_binlogs_to(&self, file: &str) -> Result<()> {
         crate::wait::until("the purge", std::time::Duration::from_secs(60), || async {
             let mut root = self.root().await?;
-            root.query_drop(format!("FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS; PURGE BINARY LOGS TO '{file}'")).await?;
+            root.query_drop(format!(
+                "FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS; PURGE BINARY LOGS TO '{file}'"
+            ))
+            .await?;
             let first: Option<mysql_async::Row> = root.query_first("SHOW BINARY LOGS").await?;
-            Ok(first.and_then(|row| row.get::<String, _>(0)).filter(|first| first == file).map(drop))
+            Ok(first
+                .and_then(|row| row.get::<String, _>(0))
+                .filter(|first| first == file)
+                .map(drop))
         })
         .await
     }
@@ -219,7 +235,8 @@ impl Server {
     /// The number that a query gives; 0 for NULL and for no row.
     pub async fn number(&self, sql: &str) -> Result<u64> {
         let mut conn = self.session().await?;
-        let number: Option<Option<u64>> = conn.query_first(sql).await.with_context(|| sql.to_owned())?;
+        let number: Option<Option<u64>> =
+            conn.query_first(sql).await.with_context(|| sql.to_owned())?;
         conn.disconnect().await?;
         Ok(number.flatten().unwrap_or_default())
     }

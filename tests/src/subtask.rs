@@ -1,6 +1,8 @@
-//! A subtask that runs in the test's own process. It uses the same units as `dm-worker`, without masters.
+//! A subtask that runs in the test's own process. It uses the same units as `dm-worker`, without
+//! masters.
 //!
-//! The caller chooses the epoch, so a test can run several owners one after the other, or at the same time.
+//! The caller chooses the epoch, so a test can run several owners one after the other, or at the
+//! same time.
 
 mod leader;
 
@@ -28,7 +30,8 @@ use crate::wait;
 /// How long anything may take that a test waits for, on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(120);
 
-/// What a subtask is started with: the texts of task.yaml and source.yaml, and what commands have added.
+/// What a subtask is started with: the texts of task.yaml and source.yaml, and what commands have
+/// added.
 #[derive(Debug, Clone, Default)]
 pub struct Subtask {
     pub task_yaml: String,
@@ -61,7 +64,8 @@ impl Subtask {
         }
     }
 
-    /// Runs it under an epoch until its [`Run`] ends it or it ends itself. Why it failed goes to stderr.
+    /// Runs it under an epoch until its [`Run`] ends it or it ends itself. Why it failed goes to
+    /// stderr.
     ///
     /// # Errors
     /// The texts name no task or no source.
@@ -147,9 +151,12 @@ impl Run {
     pub async fn command(&self, table: TableName, action: TableAction) -> Result<()> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1 << Epoch::INDEX_BITS);
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        self.desired.send_modify(|desired| desired.table_commands.push(TableCommand { id, table, action }));
-        self.until_view("the end of a table command", |view| view.consumed.operators.contains(&id)).await?;
-        self.desired.send_modify(|desired| desired.table_commands.retain(|command| command.id != id));
+        self.desired
+            .send_modify(|desired| desired.table_commands.push(TableCommand { id, table, action }));
+        self.until_view("the end of a table command", |view| view.consumed.operators.contains(&id))
+            .await?;
+        self.desired
+            .send_modify(|desired| desired.table_commands.retain(|command| command.id != id));
         Ok(())
     }
 
@@ -214,7 +221,10 @@ impl Run {
     /// # Errors
     /// It does not end, or panicked.
     pub async fn end(self) -> Result<UnitEnd> {
-        tokio::time::timeout(LIMIT, self.ended).await.context("the run does not end")?.context("the run panicked")
+        tokio::time::timeout(LIMIT, self.ended)
+            .await
+            .context("the run does not end")?
+            .context("the run panicked")
     }
 
     /// Waits for its failure.

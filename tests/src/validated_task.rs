@@ -1,7 +1,8 @@
 //! The task of a [`Pair`] in a cluster of real processes, for tests and measurements of validation.
 //!
-//! Commands and differences go through dmctl. Progress is polled in the meta tables, which costs no process per poll.
-//! Every method fails if a command is refused, a server does not answer, or a wait times out.
+//! Commands and differences go through dmctl. Progress is polled in the meta tables, which costs no
+//! process per poll. Every method fails if a command is refused, a server does not answer, or a
+//! wait times out.
 
 use std::{fs, time::Duration};
 
@@ -39,10 +40,22 @@ impl ValidatedTask {
         let source = pair.source_yaml();
         fs::write(folder.path().join("task.yaml"), &task)?;
         fs::write(folder.path().join("source.yaml"), &source)?;
-        let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers, ..Options::default() }).await?;
+        let cluster = Cluster::start(
+            folder.path(),
+            Options { n_masters: 1, n_workers, ..Options::default() },
+        )
+        .await?;
         cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
-        let config = SubtaskConfig::resolve(&TaskConfig::parse(&task)?.0, &SourceConfig::parse(&source)?.0, None)?;
-        Ok(Self { cluster, store: Mutex::new(ValidationStore::connect(&config).await?), _folder: folder })
+        let config = SubtaskConfig::resolve(
+            &TaskConfig::parse(&task)?.0,
+            &SourceConfig::parse(&source)?.0,
+            None,
+        )?;
+        Ok(Self {
+            cluster,
+            store: Mutex::new(ValidationStore::connect(&config).await?),
+            _folder: folder,
+        })
     }
 
     /// The cluster, whose folder has `task.yaml`.
@@ -77,7 +90,11 @@ impl ValidatedTask {
 
     /// Waits for a status that meets a condition.
     pub async fn until(&self, what: &str, is_so: impl Fn(&Status) -> bool) -> Result<Status> {
-        match wait::until_every(POLL, what, LIMIT, || async { Ok(Some(self.status().await?).filter(&is_so)) }).await {
+        match wait::until_every(POLL, what, LIMIT, || async {
+            Ok(Some(self.status().await?).filter(&is_so))
+        })
+        .await
+        {
             Ok(status) => Ok(status),
             Err(error) => {
                 let status = self.status().await;
@@ -97,30 +114,39 @@ impl ValidatedTask {
         self.dmctl("validation start t --mode full --again").await?;
         let pass = self.store.lock().await.settings().await?.min_pass;
         self.until("the end of a pass", |it| {
-            it.min_pass >= pass && it.finished_pass >= pass && it.gap(None) != Some(Gap::TablesPending)
+            it.min_pass >= pass
+                && it.finished_pass >= pass
+                && it.gap(None) != Some(Gap::TablesPending)
         })
         .await
     }
 
-    /// What `validation show-error` lists, sorted: the target table, the key, and the columns or `missing` or `extra`.
+    /// What `validation show-error` lists, sorted: the target table, the key, and the columns or
+    /// `missing` or `extra`.
     pub async fn differences(&self) -> Result<Vec<String>> {
         let answer = self.dmctl("validation show-error t --error all").await?;
-        let lines = answer["error"].as_array().and_then(|all| all.iter().map(describe).collect::<Option<Vec<_>>>());
+        let lines = answer["error"]
+            .as_array()
+            .and_then(|all| all.iter().map(describe).collect::<Option<Vec<_>>>());
         let mut lines = lines.with_context(|| format!("read {answer:#}"))?;
         lines.sort();
         Ok(lines)
     }
 
-    /// Kills the subtask's worker, starts it again, and waits for a takeover. Returns the new process's ID.
+    /// Kills the subtask's worker, starts it again, and waits for a takeover. Returns the new
+    /// process's ID.
     pub async fn kill_owner(&mut self) -> Result<u32> {
         let answer = self.dmctl("query-status t").await?;
-        let owner = answer["sources"][0]["sourceStatus"]["worker"].as_str().context("find the owner")?;
+        let owner =
+            answer["sources"][0]["sourceStatus"]["worker"].as_str().context("find the owner")?;
         let former = self.store.get_mut().owner().await?;
         self.cluster.process(owner)?.kill()?;
         self.cluster.start_worker(owner)?;
         let store = &self.store;
-        wait::until("a takeover", LIMIT, || async { Ok((store.lock().await.owner().await? != former).then_some(())) })
-            .await?;
+        wait::until("a takeover", LIMIT, || async {
+            Ok((store.lock().await.owner().await? != former).then_some(()))
+        })
+        .await?;
         Ok(self.cluster.process(owner)?.pid())
     }
 
@@ -135,9 +161,12 @@ impl ValidatedTask {
         names.iter().map(|name| Ok(self.cluster.process(name)?.pid())).collect()
     }
 
-    /// Fails if a process has logged a panic. The validator survives its own, so nothing else would show one.
+    /// Fails if a process has logged a panic. The validator survives its own, so nothing else would
+    /// show one.
     pub fn ensure_no_panic(&self) -> Result<()> {
-        let lines = ["panicked", "ended unexpectedly"].map(|text| self.cluster.log_lines_with(text)).concat();
+        let lines = ["panicked", "ended unexpectedly"]
+            .map(|text| self.cluster.log_lines_with(text))
+            .concat();
         ensure!(lines.is_empty(), "{lines:#?}");
         Ok(())
     }
@@ -147,7 +176,16 @@ fn describe(error: &Value) -> Option<String> {
     let what = match error["errorType"].as_str()? {
         "Expected rows not exist" => "missing".to_owned(),
         "Deleted rows exist" => "extra".to_owned(),
-        _ => error["columns"].as_array()?.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","),
+        _ => error["columns"]
+            .as_array()?
+            .iter()
+            .filter_map(Value::as_str)
+            .collect::<Vec<_>>()
+            .join(","),
     };
-    Some(format!("{} {} {what}", error["dstTable"].as_str()?.replace('`', ""), error["key"].as_str()?))
+    Some(format!(
+        "{} {} {what}",
+        error["dstTable"].as_str()?.replace('`', ""),
+        error["key"].as_str()?
+    ))
 }

@@ -10,14 +10,16 @@ use anyhow::{Error, Result, bail};
 
 /// The shortest pause between two polls.
 pub const PAUSE: Duration = Duration::from_millis(20);
-/// The pause grows to this during a long wait: a poll often starts dmctl, which takes CPU time from other tests.
+/// The pause grows to this during a long wait: a poll often starts dmctl, which takes CPU time from
+/// other tests.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
-/// Asks again and again until the answer is `Some`, at most until `limit`. An error is no answer: what is asked may not be there
-/// yet. Only a [`violation`] ends the wait.
+/// Asks again and again until the answer is `Some`, at most until `limit`. An error is no answer:
+/// what is asked may not be there yet. Only a [`violation`] ends the wait.
 ///
 /// # Errors
-/// The deadline; the text says what was waited for and what was seen last. At once: what must never be was seen.
+/// The deadline; the text says what was waited for and what was seen last. At once: what must never
+/// be was seen.
 pub async fn until<T, F, Fut>(what: &str, limit: Duration, ask: F) -> Result<T>
 where
     F: FnMut() -> Fut,
@@ -30,7 +32,12 @@ where
 ///
 /// # Errors
 /// As [`until`].
-pub async fn until_every<T, F, Fut>(pause: Duration, what: &str, limit: Duration, ask: F) -> Result<T>
+pub async fn until_every<T, F, Fut>(
+    pause: Duration,
+    what: &str,
+    limit: Duration,
+    ask: F,
+) -> Result<T>
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<Option<T>>>,
@@ -54,7 +61,9 @@ where
         match ask().await {
             Ok(Some(answer)) => return Ok(answer),
             Ok(None) => {}
-            Err(error) if error.is::<Violation>() => return Err(error.context(format!("while waiting for {what}"))),
+            Err(error) if error.is::<Violation>() => {
+                return Err(error.context(format!("while waiting for {what}")));
+            }
             Err(error) => last_error = Some(error),
         }
         if start.elapsed() > limit {
@@ -106,11 +115,18 @@ mod tests {
             until("the end", Duration::from_secs(3_600), move || async move {
                 n_asked.set(n_asked.get() + 1);
                 always(holds || n_asked.get() < 3, || "seen".to_owned())?;
-                if n_asked.get() < ends_at { bail!("not there yet") } else { Ok(Some(n_asked.get())) }
+                if n_asked.get() < ends_at {
+                    bail!("not there yet")
+                } else {
+                    Ok(Some(n_asked.get()))
+                }
             })
         };
         assert_eq!(ask(5, true).await.unwrap(), 5);
         let error = ask(5, false).await.unwrap_err();
-        assert_eq!((format!("{error:#}").as_str(), n_asked.get()), ("while waiting for the end: seen", 3));
+        assert_eq!(
+            (format!("{error:#}").as_str(), n_asked.get()),
+            ("while waiting for the end: seen", 3)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Clients that write to a source in the background until a test stops them. Each test brings its own statements.
+//! Clients that write to a source in the background until a test stops them. Each test brings its
+//! own statements.
 
 use std::{
     sync::{
@@ -32,14 +33,19 @@ pub struct WriterControl {
 
 impl Writer {
     /// Starts one client.
-    pub fn spawn<F: Future<Output = Result<()>> + Send + 'static>(client: impl FnOnce(WriterControl) -> F) -> Self {
+    pub fn spawn<F: Future<Output = Result<()>> + Send + 'static>(
+        client: impl FnOnce(WriterControl) -> F,
+    ) -> Self {
         let mut writer = Self::default();
         writer.add(client);
         writer
     }
 
     /// Starts a further client.
-    pub fn add<F: Future<Output = Result<()>> + Send + 'static>(&mut self, client: impl FnOnce(WriterControl) -> F) {
+    pub fn add<F: Future<Output = Result<()>> + Send + 'static>(
+        &mut self,
+        client: impl FnOnce(WriterControl) -> F,
+    ) {
         self.clients.push(tokio::spawn(client(self.control.clone())));
     }
 
@@ -61,7 +67,8 @@ impl Writer {
         .await
     }
 
-    /// Stops the clients. Then everything that they wrote is committed. Returns the number of changes.
+    /// Stops the clients. Then everything that they wrote is committed. Returns the number of
+    /// changes.
     ///
     /// # Errors
     /// A client has failed.

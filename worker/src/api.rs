@@ -1,6 +1,6 @@
-//! The gRPC service on a worker's own port. It returns the worker's configuration, its log and the rows that the target
-//! has rejected (`dmctl show-refused-row`), purges relay logs, and runs jobs. Other commands arrive on the worker's
-//! connection to the DM-master leader.
+//! The gRPC service on a worker's own port. It returns the worker's configuration, its log and the
+//! rows that the target has rejected (`dmctl show-refused-row`), purges relay logs, and runs jobs.
+//! Other commands arrive on the worker's connection to the DM-master leader.
 
 mod job;
 
@@ -26,7 +26,8 @@ use tonic::{Request, Response, Status, service::Routes};
 
 use crate::proxy_certificates::{self, ProxyCertificates};
 
-/// Callers must present `instance_uuid` as their token. Only the masters know it, and they check the user's role.
+/// Callers must present `instance_uuid` as their token. Only the masters know it, and they check
+/// the user's role.
 pub(crate) fn routes(
     config: &ResolvedWorker,
     board: Board,
@@ -37,8 +38,10 @@ pub(crate) fn routes(
     drain: CancellationToken,
 ) -> axum::Router {
     let token = Digest::of(instance_uuid);
-    let service = WorkerService { config: config.clone(), board, metrics, token, desired, proxies, drain };
-    Routes::new(WorkerServer::new(service).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)).into_axum_router()
+    let service =
+        WorkerService { config: config.clone(), board, metrics, token, desired, proxies, drain };
+    Routes::new(WorkerServer::new(service).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES))
+        .into_axum_router()
 }
 
 struct WorkerService {
@@ -56,7 +59,9 @@ impl WorkerService {
     /// Returns the message if a master has sent it.
     fn admit<T>(&self, request: Request<T>) -> Result<T, Status> {
         if !self.is_from_master(&request) {
-            return Err(Status::permission_denied("only the masters of this worker's session may ask"));
+            return Err(Status::permission_denied(
+                "only the masters of this worker's session may ask",
+            ));
         }
         Ok(request.into_inner())
     }
@@ -75,7 +80,8 @@ impl WorkerService {
 
 #[tonic::async_trait]
 impl Worker for WorkerService {
-    /// Without the token, the response has only what `/status` and `/metrics` show to everybody but a proxy.
+    /// Without the token, the response has only what `/status` and `/metrics` show to everybody but
+    /// a proxy.
     async fn get_diagnostics(
         &self,
         request: Request<pb::GetDiagnosticsRequest>,
@@ -86,17 +92,30 @@ impl Worker for WorkerService {
         self.check_name(&request.get_ref().name)?;
         let version = version::text();
         let metrics = self.metrics.render();
-        let mut response = pb::GetDiagnosticsResponse { result: true, version, metrics, ..Default::default() };
+        let mut response =
+            pb::GetDiagnosticsResponse { result: true, version, metrics, ..Default::default() };
         match self.admit(request) {
-            Ok(_) => (response.settings, response.log) = (self.config.to_toml(), telemetry::recent()),
-            Err(_) => response.msg = "the worker has no session, so it cannot authenticate the master".to_owned(),
+            Ok(_) => {
+                (response.settings, response.log) = (self.config.to_toml(), telemetry::recent())
+            }
+            Err(_) => {
+                response.msg =
+                    "the worker has no session, so it cannot authenticate the master".to_owned()
+            }
         }
         Ok(Response::new(response))
     }
 
-    async fn get_cfg(&self, request: Request<GetCfgRequest>) -> Result<Response<GetCfgResponse>, Status> {
+    async fn get_cfg(
+        &self,
+        request: Request<GetCfgRequest>,
+    ) -> Result<Response<GetCfgResponse>, Status> {
         self.check_name(&self.admit(request)?.name)?;
-        Ok(Response::new(GetCfgResponse { result: true, msg: String::new(), cfg: self.config.to_toml() }))
+        Ok(Response::new(GetCfgResponse {
+            result: true,
+            msg: String::new(),
+            cfg: self.config.to_toml(),
+        }))
     }
 
     async fn list_copy_progress(
@@ -114,14 +133,20 @@ impl Worker for WorkerService {
         let pb::PurgeWorkerRelayRequest { mut sources, filename, sub_dir } = self.admit(request)?;
         let source = SourceId::parse(sources.pop().unwrap_or_default())
             .map_err(|it| Status::invalid_argument(it.to_string()))?;
-        let (result, msg) = match self.board.relay(&source).purge_before(&sub_dir, &filename).await {
-            Ok(purged) => (true, format!("files deleted: {} ({} bytes)", purged.n_files, purged.n_bytes)),
+        let (result, msg) = match self.board.relay(&source).purge_before(&sub_dir, &filename).await
+        {
+            Ok(purged) => {
+                (true, format!("files deleted: {} ({} bytes)", purged.n_files, purged.n_bytes))
+            }
             Err(error) => (false, error.to_report().to_string()),
         };
         Ok(Response::new(pb::CommonWorkerResponse { result, msg, ..Default::default() }))
     }
 
-    async fn run_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobResponse>, Status> {
+    async fn run_job(
+        &self,
+        request: Request<pb::JobRequest>,
+    ) -> Result<Response<pb::JobResponse>, Status> {
         let request = self.admit(request)?;
         let mut desired = self.desired.clone();
         let run = async {
@@ -140,10 +165,13 @@ impl Worker for WorkerService {
         let ShowRefusedRowsRequest { task, sources } = self.admit(request)?;
         let mut rows = Vec::new();
         for (id, cell) in self.board.cells() {
-            if id.task.as_str() == task && sources.iter().any(|source| source == id.source.as_str()) {
+            if id.task.as_str() == task && sources.iter().any(|source| source == id.source.as_str())
+            {
                 let view = cell.read();
-                // A row is shown only while its subtask is paused, or its table is out of regular replication.
-                let is_unresolved = |row: &RefusedRow| view.pause.is_some() || view.is_detached(&row.source);
+                // A row is shown only while its subtask is paused, or its table is out of regular
+                // replication.
+                let is_unresolved =
+                    |row: &RefusedRow| view.pause.is_some() || view.is_detached(&row.source);
                 let unresolved = cell.refused_rows().to_vec().into_iter().filter(is_unresolved);
                 rows.extend(unresolved.map(|row| message(&id.source, row)));
             }
@@ -159,7 +187,9 @@ fn message(source: &SourceId, row: RefusedRow) -> pb::RefusedRow {
         source_table: row.source.to_string(),
         target_table: row.target.to_string(),
         operation: row.operation.to_owned(),
-        time: Timestamp::from_second(row.time.0 / 1_000).map(|time| time.to_string()).unwrap_or_default(),
+        time: Timestamp::from_second(row.time.0 / 1_000)
+            .map(|time| time.to_string())
+            .unwrap_or_default(),
         error: row.error,
         key: row.key.into_iter().map(value).collect(),
         values: row.values.into_iter().map(value).collect(),

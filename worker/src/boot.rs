@@ -1,7 +1,9 @@
-//! Starts the components of a worker process from its configuration, and waits until the last task has exited.
+//! Starts the components of a worker process from its configuration, and waits until the last task
+//! has exited.
 //!
-//! The session receives subtasks from the DM-master leader. The supervisor runs them, and they publish their status on
-//! the board. At shutdown, `drain` lets transactions in flight finish, and `kill` interrupts them.
+//! The session receives subtasks from the DM-master leader. The supervisor runs them, and they
+//! publish their status on the board. At shutdown, `drain` lets transactions in flight finish, and
+//! `kill` interrupts them.
 
 use std::sync::Arc;
 
@@ -31,28 +33,33 @@ use crate::{metrics::ProcessMetrics, session, session::WorkerIdentity, signals, 
 /// Runs a worker until shutdown is requested.
 ///
 /// # Errors
-/// The configuration is wrong, the port is taken, another worker has the name, or this worker was taken offline.
+/// The configuration is wrong, the port is taken, another worker has the name, or this worker was
+/// taken offline.
 pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     let (config, warnings) = configure(file, flags)?;
     telemetry::start(&log_options(&config)).context("start logging")?;
     for warning in warnings {
         warn!("{warning}");
     }
-    let tls = config
-        .tls
-        .clone()
-        .map(|TlsPaths { ca, cert, key, allowed_cn }| Tls::load(tls::PemFiles { ca, cert, key, allowed_cn }));
+    let tls = config.tls.clone().map(|TlsPaths { ca, cert, key, allowed_cn }| {
+        Tls::load(tls::PemFiles { ca, cert, key, allowed_cn })
+    });
     let tls = tls.transpose().context("set up TLS")?;
     token::from_env(token::CLUSTER_TOKEN_ENV)?;
     dm_mysql::password::allow(&config.allowed_passwords);
     dm_storage::allow_endpoints(&config.allowed_s3_endpoints);
     let secret_key = config.secret_key_path.as_deref().map(read_key).transpose()?;
-    // A subtask needs several file descriptors for its runtime and its connections, and the usual soft limit is 1,024.
-    let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, max)| setrlimit(Resource::RLIMIT_NOFILE, max, max));
+    // A subtask needs several file descriptors for its runtime and its connections, and the usual
+    // soft limit is 1,024.
+    let raised = getrlimit(Resource::RLIMIT_NOFILE)
+        .and_then(|(_, max)| setrlimit(Resource::RLIMIT_NOFILE, max, max));
     if let Err(error) = raised {
         warn!(%error, "cannot raise the limit of open files");
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("start the runtime")?;
     let ended = runtime.block_on(run(config, tls, secret_key));
     // blocking calls of libraries must not keep the process alive
     runtime.shutdown_timeout(std::time::Duration::from_millis(500));
@@ -62,8 +69,10 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
 fn configure(file: Option<String>, flags: Config) -> Result<(ResolvedWorker, Vec<String>)> {
     let (mut config, mut warnings): (_, Vec<String>) = match &file {
         Some(path) => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("read config file {path}"))?;
-            let (config, warnings) = Config::from_toml(&text).with_context(|| format!("read config file {path}"))?;
+            let text = std::fs::read_to_string(path)
+                .with_context(|| format!("read config file {path}"))?;
+            let (config, warnings) =
+                Config::from_toml(&text).with_context(|| format!("read config file {path}"))?;
             (config, warnings.iter().map(ToString::to_string).collect())
         }
         None => (Config::default(), Vec::new()),
@@ -87,13 +96,17 @@ fn log_options(config: &ResolvedWorker) -> telemetry::LogOptions {
     }
 }
 
-async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<SecretKey>) -> Result<()> {
+async fn run(
+    config: ResolvedWorker,
+    tls: Option<Tls>,
+    secret_key: Option<SecretKey>,
+) -> Result<()> {
     let handed_over = CancellationToken::new();
     let shutdown = signals::listen(handed_over.clone()).context("listen to signals")?;
     // Subtasks replicate during the hand-over, so the API and the metrics are served until its end.
     let serving = Shutdown { drain: handed_over.clone(), kill: shutdown.kill.clone() };
-    // The lease depends only on these threads, which drive the session's connection and timers, and on the main thread,
-    // which polls the session and runs no task.
+    // The lease depends only on these threads, which drive the session's connection and timers, and
+    // on the main thread, which polls the session and runs no task.
     let session_threads = Threads::start("session", 1).context("start the session's thread")?;
     let tasks = Tasks::new();
     let metrics = Metrics::new();
@@ -102,7 +115,12 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
     crate::metrics::register(&metrics, &config.name, &board, &counted);
     let listener = serve::listen(&config.worker_addr).await?;
     let status_listener = serve::listen_if_set(config.status_addr.as_deref()).await?;
-    info!(name = %config.name, addr = %config.worker_addr, version = version::VERSION, "dm-worker starts");
+    info!(
+        name = %config.name,
+        addr = %config.worker_addr,
+        version = version::VERSION,
+        "dm-worker starts"
+    );
     let identity = WorkerIdentity {
         name: config.name.clone(),
         instance_uuid: Uuid::new_v4().to_string(),
@@ -143,14 +161,19 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         supervisor::relays::Relays::new(&config),
     );
     let attached = session.leader();
-    let readiness = move || attached.borrow().is_some().then_some(()).ok_or("no session with a leader");
-    let monitoring = serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), readiness));
-    let status_port = status_listener.map(|listener| probes::spawn_status_port(&tasks, listener, monitoring.clone()));
+    let readiness =
+        move || attached.borrow().is_some().then_some(()).ok_or("no session with a leader");
+    let monitoring =
+        serve::status_routes(metrics).merge(probes::routes(shutdown.clone(), readiness));
+    let status_port = status_listener
+        .map(|listener| probes::spawn_status_port(&tasks, listener, monitoring.clone()));
     let routes = api.merge(proxies.keep_out_of(monitoring)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, serving));
     let drained = CancellationToken::new();
-    let asking = tasks
-        .spawn("lock-client", drained.clone().run_until_cancelled_owned(lock_client::serve(requests, ask)).map(drop));
+    let asking = tasks.spawn(
+        "lock-client",
+        drained.clone().run_until_cancelled_owned(lock_client::serve(requests, ask)).map(drop),
+    );
     let supervise = tasks.spawn("supervisor", {
         let shutdown = shutdown.clone();
         let drained = drained.clone();
@@ -160,11 +183,16 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
             supervisor.run(shutdown, handed_over).await;
         }
     });
-    // The main runtime has its threads already, and only they start those of subtasks. So no subtask inherits this.
-    session_threads.handle().spawn(async { priority::raise() }).await.context("raise the session's priority")?;
+    // The main runtime has its threads already, and only they start those of subtasks. So no
+    // subtask inherits this.
+    session_threads
+        .handle()
+        .spawn(async { priority::raise() })
+        .await
+        .context("raise the session's priority")?;
     priority::raise();
-    // The session closes only after all subtasks have ended, so that the leader does not reassign one that this worker
-    // still writes.
+    // The session closes only after all subtasks have ended, so that the leader does not reassign
+    // one that this worker still writes.
     let ended = session_threads.host(session.run(drained, shutdown.clone())).await;
     shutdown.drain.cancel();
     if ended.is_err() {

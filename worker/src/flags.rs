@@ -11,7 +11,11 @@ use dm_config::{
 };
 
 #[derive(Debug, Parser)]
-#[command(name = "dm-worker", about = "runs the subtasks that the leader assigns", disable_version_flag = true)]
+#[command(
+    name = "dm-worker",
+    about = "runs the subtasks that the leader assigns",
+    disable_version_flag = true
+)]
 struct Flags {
     /// path to config file
     #[arg(long)]
@@ -70,7 +74,8 @@ struct Flags {
     /// path of the file with the masters' key of encrypted passwords; over TLS they send it
     #[arg(long)]
     secret_key_path: Option<String>,
-    /// environment variables that `password-env` may name, comma separated; a final `*` matches any suffix
+    /// environment variables that `password-env` may name, comma separated; a final `*` matches any
+    /// suffix
     #[arg(long, value_delimiter = ',')]
     allowed_password_env: Option<Vec<String>>,
     /// directories and files that `password-file` may name, comma separated
@@ -109,7 +114,9 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
     let matches = Flags::command().try_get_matches_from(normalize_args(args, LONG_FLAGS));
     let flags = match matches.and_then(|matches| Flags::from_arg_matches(&matches)) {
         Ok(flags) => flags,
-        Err(error) if error.use_stderr() => return WorkerInvocation::Refused(error.render().to_string()),
+        Err(error) if error.use_stderr() => {
+            return WorkerInvocation::Refused(error.render().to_string());
+        }
         Err(error) => return WorkerInvocation::Print(error.render().to_string()),
     };
     if flags.version {
@@ -118,13 +125,16 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
     if flags.print_sample_config {
         return WorkerInvocation::Print(SAMPLE.to_owned());
     }
-    let self_fence_after = match flags.self_fence_after.as_deref().map(|text| (text, GoDuration::parse(text))) {
-        Some((text, None)) => {
-            return WorkerInvocation::Refused(format!("--self-fence-after: `{text}` is not a duration such as 30s\n"));
-        }
-        Some((_, Some(duration))) => Some(duration),
-        None => None,
-    };
+    let self_fence_after =
+        match flags.self_fence_after.as_deref().map(|text| (text, GoDuration::parse(text))) {
+            Some((text, None)) => {
+                return WorkerInvocation::Refused(format!(
+                    "--self-fence-after: `{text}` is not a duration such as 30s\n"
+                ));
+            }
+            Some((_, Some(duration))) => Some(duration),
+            None => None,
+        };
     let config = Config {
         log: RawLog {
             log_level: flags.log_level,

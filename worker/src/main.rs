@@ -8,7 +8,8 @@ use dm_worker::{
     flags::{self, WorkerInvocation},
 };
 
-/// Rows are allocated on one thread and freed on another, which is slow with the allocators of glibc and musl.
+/// Rows are allocated on one thread and freed on another, which is slow with the allocators of
+/// glibc and musl.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,8 +1,10 @@
-//! Serves a worker's Prometheus metrics: the original DM's names, labels, types and buckets, plus new series.
+//! Serves a worker's Prometheus metrics: the original DM's names, labels, types and buckets, plus
+//! new series.
 //!
-//! Each scrape reads the `Board`. So a subtask's series appear when it starts and disappear when it ends, and a scrape
-//! never waits for its work. `COUNTED` lists the series that subtasks update as they run; `READ` lists those computed
-//! at scrape time. `OfDm` series get the prefix `dm_`, while `OfTools` series keep the names of Dumpling and Lightning.
+//! Each scrape reads the `Board`. So a subtask's series appear when it starts and disappear when it
+//! ends, and a scrape never waits for its work. `COUNTED` lists the series that subtasks update as
+//! they run; `READ` lists those computed at scrape time. `OfDm` series get the prefix `dm_`, while
+//! `OfTools` series keep the names of Dumpling and Lightning.
 
 mod process;
 mod relay;
@@ -29,12 +31,23 @@ pub use self::process::{Operation, ProcessMetrics};
 use self::table::{READ, SeriesSource};
 
 /// Registers the worker's metrics.
-pub fn register(metrics: &Metrics, worker: &WorkerName, board: &Board, process: &Arc<ProcessMetrics>) {
+pub fn register(
+    metrics: &Metrics,
+    worker: &WorkerName,
+    board: &Board,
+    process: &Arc<ProcessMetrics>,
+) {
     let collector = |names| {
-        Box::new(WorkerCollector { names, worker: worker.clone(), board: board.clone(), process: Arc::clone(process) })
+        Box::new(WorkerCollector {
+            names,
+            worker: worker.clone(),
+            board: board.clone(),
+            process: Arc::clone(process),
+        })
     };
     metrics.register(|registry| registry.register_collector(collector(NameOrigin::OfDm)));
-    metrics.register_of_tools(|registry| registry.register_collector(collector(NameOrigin::OfTools)));
+    metrics
+        .register_of_tools(|registry| registry.register_collector(collector(NameOrigin::OfTools)));
 }
 
 #[derive(Debug)]
@@ -52,7 +65,8 @@ impl Collector for WorkerCollector {
         let views: Vec<StatusView> = cells.iter().map(|(_, cell)| cell.read()).collect();
         let now = clock::wall();
         for series in COUNTED.iter().filter(|series| series.names == self.names) {
-            let mut out = encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
+            let mut out =
+                encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
             for (id, cell) in &cells {
                 for (values, value) in cell.metrics().of(series.name) {
                     self.sample(&mut out, series, Some(id), &values, &value)?;
@@ -62,7 +76,8 @@ impl Collector for WorkerCollector {
         for table::ReadSeries { series, read } in
             READ.iter().chain(relay::RELAY).filter(|read| read.series.names == self.names)
         {
-            let mut out = encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
+            let mut out =
+                encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
             match read {
                 SeriesSource::Process(read) => {
                     for (values, value) in read(&self.process) {
@@ -71,7 +86,9 @@ impl Collector for WorkerCollector {
                 }
                 SeriesSource::Relay(read) => {
                     for (source, status) in self.board.relay_statuses() {
-                        for (mut values, value) in read(&status, self.board.relay(&source).counters()) {
+                        for (mut values, value) in
+                            read(&status, self.board.relay(&source).counters())
+                        {
                             values.push(source.to_string());
                             self.sample(&mut out, series, None, &values, &value)?;
                         }
@@ -80,7 +97,13 @@ impl Collector for WorkerCollector {
                 SeriesSource::View(read) => {
                     for ((id, _), view) in cells.iter().zip(&views) {
                         for (values, value) in read(view, now) {
-                            self.sample(&mut out, series, Some(id), &values, &MetricValue::Gauge(value))?;
+                            self.sample(
+                                &mut out,
+                                series,
+                                Some(id),
+                                &values,
+                                &MetricValue::Gauge(value),
+                            )?;
                         }
                     }
                 }
@@ -91,8 +114,8 @@ impl Collector for WorkerCollector {
 }
 
 impl WorkerCollector {
-    /// Writes one sample; a histogram has several lines. `values` are those of the labels other than task, source and
-    /// worker.
+    /// Writes one sample; a histogram has several lines. `values` are those of the labels other
+    /// than task, source and worker.
     fn sample(
         &self,
         out: &mut MetricEncoder<'_>,
@@ -125,8 +148,9 @@ impl WorkerCollector {
     }
 }
 
-/// Encodes all labels but the last into the name of the last, which the encoder writes unchanged. The encoder would
-/// otherwise escape and write each label again for every bucket, and buckets are nearly all lines of a scrape.
+/// Encodes all labels but the last into the name of the last, which the encoder writes unchanged.
+/// The encoder would otherwise escape and write each label again for every bucket, and buckets are
+/// nearly all lines of a scrape.
 fn joined(mut labels: Vec<(&'static str, String)>) -> Vec<(String, String)> {
     let Some((last_name, last_value)) = labels.pop() else { return Vec::new() };
     let mut text = String::new();

@@ -1,8 +1,9 @@
-//! Keeps the certificates of dm-proxies away from what a worker's port serves to every other certificate: its metrics
-//! name the tables of all its tasks (ADR 99).
+//! Keeps the certificates of dm-proxies away from what a worker's port serves to every other
+//! certificate: its metrics name the tables of all its tasks (ADR 99).
 //!
-//! Only the masters have the access rules, so the leader sends the names with every answer to a heartbeat. Without a
-//! leader, the last names stay in force. Before the first session there are none, and no subtasks either.
+//! Only the masters have the access rules, so the leader sends the names with every answer to a
+//! heartbeat. Without a leader, the last names stay in force. Before the first session there are
+//! none, and no subtasks either.
 
 use axum::{
     Router,
@@ -30,7 +31,9 @@ impl ProxyCertificates {
     /// Whether the request with these extensions came with a certificate that has one of the names.
     pub(crate) fn has_sent(&self, extensions: &Extensions) -> bool {
         let of_proxies = self.names.borrow();
-        extensions.get::<PeerNames>().is_some_and(|peer| peer.0.iter().any(|name| of_proxies.contains(name)))
+        extensions
+            .get::<PeerNames>()
+            .is_some_and(|peer| peer.0.iter().any(|name| of_proxies.contains(name)))
     }
 
     /// Refuses all routes of `router` to these certificates.
@@ -39,7 +42,11 @@ impl ProxyCertificates {
     }
 }
 
-async fn refuse(State(proxies): State<ProxyCertificates>, request: Request, next: Next) -> Response {
+async fn refuse(
+    State(proxies): State<ProxyCertificates>,
+    request: Request,
+    next: Next,
+) -> Response {
     if proxies.has_sent(request.extensions()) {
         return (StatusCode::FORBIDDEN, REFUSAL).into_response();
     }

@@ -1,11 +1,12 @@
 //! Maintains the worker's session with the leader. The worker sends heartbeats with the
 //! status of its subtasks, taken from the `Board`. The leader sends the desired state.
 //!
-//! Owns the session id. When the stream is lost, all known masters are tried until a leader answers. Meanwhile all
-//! subtasks continue: the fence in the target keeps two workers apart, not this stream. When the leader says that the
-//! session has expired, all its subtasks end. The service ends with an error only when a person must act: the name is
-//! taken, or the worker was taken offline. Masters of another cluster are ignored, because an address of ours may
-//! belong to them by now.
+//! Owns the session id. When the stream is lost, all known masters are tried until a leader
+//! answers. Meanwhile all subtasks continue: the fence in the target keeps two workers apart, not
+//! this stream. When the leader says that the session has expired, all its subtasks end. The
+//! service ends with an error only when a person must act: the name is taken, or the worker was
+//! taken offline. Masters of another cluster are ignored, because an address of ours may belong to
+//! them by now.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,8 +17,8 @@ use std::{
 use dm_config::SecretKey;
 use dm_model::{ClusterId, Pauses, WorkerName};
 use dm_proto::session::{
-    self as wire, WorkerMessage, leader_message::Body, rejected::Reason, session_client::SessionClient,
-    worker_message::Body as Up,
+    self as wire, WorkerMessage, leader_message::Body, rejected::Reason,
+    session_client::SessionClient, worker_message::Body as Up,
 };
 use dm_runtime::{
     Shutdown,
@@ -58,16 +59,17 @@ use crate::{
 
 /// Longest wait for a dial or for the first answer on a stream: masters are near.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// The pause between two rounds of dialling. It grows with each failed round. The first ones are short, because a
-/// leader whose connections to this worker are refused waits only 100 ms.
+/// The pause between two rounds of dialling. It grows with each failed round. The first ones are
+/// short, because a leader whose connections to this worker are refused waits only 100 ms.
 const REDIAL: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(500));
 /// Messages that wait to be sent. A newer heartbeat replaces an older one, so a few are enough.
 const OUTBOX: usize = 4;
-/// If another process has the name, this one asks again for this long before it gives up: it may be an earlier process
-/// of this worker whose session has yet to expire.
+/// If another process has the name, this one asks again for this long before it gives up: it may be
+/// an earlier process of this worker whose session has yet to expire.
 const NAME_WAIT_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a drained worker looks for a leader to say goodbye to. Without a goodbye its session has to expire.
+/// How long a drained worker looks for a leader to say goodbye to. Without a goodbye its session
+/// has to expire.
 const GOODBYE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Who this worker is.
@@ -95,11 +97,13 @@ pub enum Error {
 #[derive(Debug)]
 pub struct SessionService {
     identity: WorkerIdentity,
-    /// The configured masters. They are always kept: a list that was learned later may turn out to be useless.
+    /// The configured masters. They are always kept: a list that was learned later may turn out to
+    /// be useless.
     join: Vec<String>,
     /// As the masters sent them last.
     masters: Vec<String>,
-    /// What is logged only once: connection errors, and the addresses of masters that refuse this worker.
+    /// What is logged only once: connection errors, and the addresses of masters that refuse this
+    /// worker.
     logged: BTreeSet<String>,
     /// A master of our cluster has answered in this round of dialling.
     is_answered: bool,
@@ -130,7 +134,8 @@ struct Lease {
     renewed: Instant,
 }
 
-/// Whether an address is tried only when no master of our cluster has answered at the other addresses.
+/// Whether an address is tried only when no master of our cluster has answered at the other
+/// addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reserve {
     No,
@@ -163,7 +168,10 @@ impl SessionService {
             logged: BTreeSet::new(),
             is_answered: false,
             dialer: Dialer::new(
-                channel::ChannelLimits { connect: ANSWER_LIMIT, ..channel::ChannelLimits::default() },
+                channel::ChannelLimits {
+                    connect: ANSWER_LIMIT,
+                    ..channel::ChannelLimits::default()
+                },
                 tls,
             ),
             leader_hint: None,
@@ -183,7 +191,8 @@ impl SessionService {
         }
     }
 
-    /// The handle through which the supervisor publishes the revision that it has acted on, for heartbeats.
+    /// The handle through which the supervisor publishes the revision that it has acted on, for
+    /// heartbeats.
     pub fn acted(&self) -> AppliedRevision {
         self.acted.clone()
     }
@@ -198,17 +207,23 @@ impl SessionService {
         self.desired.subscribe()
     }
 
-    /// A second connection to the leader, which is opened when it is first used; `None` while there is no stream.
+    /// A second connection to the leader, which is opened when it is first used; `None` while there
+    /// is no stream.
     pub fn leader(&self) -> watch::Receiver<Option<Channel>> {
         self.leader.subscribe()
     }
 
-    /// Keeps a stream open until `drained` is cancelled, which means that all subtasks have ended. Then says goodbye to
-    /// the leader; if there is none at that moment, it looks for one for a while.
+    /// Keeps a stream open until `drained` is cancelled, which means that all subtasks have ended.
+    /// Then says goodbye to the leader; if there is none at that moment, it looks for one for a
+    /// while.
     ///
     /// # Errors
     /// A person must act; see [`Error`].
-    pub async fn run(mut self, drained: CancellationToken, shutdown: Shutdown) -> Result<(), Error> {
+    pub async fn run(
+        mut self,
+        drained: CancellationToken,
+        shutdown: Shutdown,
+    ) -> Result<(), Error> {
         let mut pauses = REDIAL;
         let given_up = {
             let drained = drained.clone();
@@ -225,7 +240,8 @@ impl SessionService {
             }
             self.is_answered = false;
             for (addr, reserve) in self.candidates() {
-                // nobody may answer at an old address, and waiting there costs time during an election
+                // nobody may answer at an old address, and waiting there costs time during an
+                // election
                 if reserve == Reserve::Yes && self.is_answered {
                     break;
                 }
@@ -286,7 +302,9 @@ impl SessionService {
                 let error = dm_model::error::Chain(&error).to_string();
                 // Before the first session, the cause is probably a wrong name or certificate.
                 // Digits are ignored, because a certificate error can contain the current time.
-                if self.cluster_id.is_none() && self.logged.insert(error.replace(char::is_numeric, "")) {
+                if self.cluster_id.is_none()
+                    && self.logged.insert(error.replace(char::is_numeric, ""))
+                {
                     info!(addr, %error, "waiting for dm-master");
                 }
                 debug!(addr, %error, "master does not answer");
@@ -305,7 +323,8 @@ impl SessionService {
             version: version::VERSION.to_owned(),
             session_id: self.session_id,
             cluster_id: self.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default(),
-            keepalive_ttl_ms: u32::try_from(self.identity.keepalive_ttl.as_millis()).unwrap_or(u32::MAX),
+            keepalive_ttl_ms: u32::try_from(self.identity.keepalive_ttl.as_millis())
+                .unwrap_or(u32::MAX),
             ephemeral: self.identity.ephemeral,
             key_fingerprint: self.own_key.as_ref().map(SecretKey::fingerprint).unwrap_or_default(),
         };
@@ -323,7 +342,9 @@ impl SessionService {
         let (first, stream) = match answer.await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => {
-                if status.code() == tonic::Code::PermissionDenied && self.logged.insert(addr.to_owned()) {
+                if status.code() == tonic::Code::PermissionDenied
+                    && self.logged.insert(addr.to_owned())
+                {
                     warn!(addr, reason = status.message(), "dm-master refuses this worker");
                 }
                 debug!(addr, %status, "attach failed");
@@ -336,7 +357,12 @@ impl SessionService {
                 self.is_answered = true;
                 let leader = LeaderTerm { term: welcome.term, node: welcome.leader_id };
                 if !self.newest.takes(leader, Instant::now()) {
-                    debug!(addr, term = leader.term, node = leader.node, "an older leader is not listened to");
+                    debug!(
+                        addr,
+                        term = leader.term,
+                        node = leader.node,
+                        "an older leader is not listened to"
+                    );
                     return Ok(None);
                 }
                 self.on_welcome(welcome);
@@ -349,14 +375,24 @@ impl SessionService {
 
     fn on_welcome(&mut self, welcome: wire::Welcome) {
         if self.session_id != welcome.session_id {
-            info!(session = welcome.session_id, leader = %welcome.leader_name, term = welcome.term, "session opened");
+            info!(
+                session = welcome.session_id,
+                leader = %welcome.leader_name,
+                term = welcome.term,
+                "session opened"
+            );
         } else {
-            info!(session = welcome.session_id, leader = %welcome.leader_name, term = welcome.term, "session continued");
+            info!(
+                session = welcome.session_id,
+                leader = %welcome.leader_name,
+                term = welcome.term,
+                "session continued"
+            );
         }
         self.session_id = welcome.session_id;
         self.cluster_id = Some(ClusterId(welcome.cluster_id));
-        // Choose the key for encrypted passwords. `secret_key_kept` means that the masters have one, but did not send
-        // it.
+        // Choose the key for encrypted passwords. `secret_key_kept` means that the masters have
+        // one, but did not send it.
         self.secret_key = match (<[u8; 32]>::try_from(&*welcome.secret_key), &self.own_key) {
             (Ok(key), _) => PasswordKey::Known(SecretKey::new(key)),
             (Err(_), Some(own)) => PasswordKey::Known(own.clone()),
@@ -373,7 +409,8 @@ impl SessionService {
         let message = rejected.message;
         let reason = Reason::try_from(rejected.reason).unwrap_or(Reason::Unspecified);
         let ours = self.cluster_id.as_ref().map(ClusterId::as_str);
-        let is_foreign = ours.is_some_and(|ours| !rejected.cluster_id.is_empty() && rejected.cluster_id != ours);
+        let is_foreign =
+            ours.is_some_and(|ours| !rejected.cluster_id.is_empty() && rejected.cluster_id != ours);
         if is_foreign || reason == Reason::WrongCluster {
             self.on_foreign(addr, &message);
             return Ok(());
@@ -387,7 +424,9 @@ impl SessionService {
             Reason::NotLeader => {
                 self.leader_hint = Some(rejected.leader_addr).filter(|addr| !addr.is_empty());
             }
-            Reason::NotReady | Reason::Unspecified => debug!(addr, detail = %message, "master is not ready"),
+            Reason::NotReady | Reason::Unspecified => {
+                debug!(addr, detail = %message, "master is not ready")
+            }
             Reason::SessionExpired => self.on_expired(&message),
             Reason::NameTaken => {
                 let since = *self.name_refused_since.get_or_insert_with(Instant::now);
@@ -404,22 +443,30 @@ impl SessionService {
             }
             // handled above
             Reason::WrongCluster => {}
-            Reason::Retired => return Err(Error::Retired { name: self.identity.name.clone(), message }),
+            Reason::Retired => {
+                return Err(Error::Retired { name: self.identity.name.clone(), message });
+            }
         }
         Ok(())
     }
 
-    /// The address belongs to another cluster. Its answers are ignored, and no subtask ends because of them.
+    /// The address belongs to another cluster. Its answers are ignored, and no subtask ends because
+    /// of them.
     fn on_foreign(&mut self, addr: &str, message: &str) {
         if self.leader_hint.as_deref() == Some(addr) {
             self.leader_hint = None;
         }
         if self.logged.insert(addr.to_owned()) {
-            warn!(addr, detail = %message, "this address belongs to another cluster by now, looking for our masters elsewhere");
+            warn!(
+                addr,
+                detail = %message,
+                "this address belongs to another cluster by now, looking for our masters elsewhere"
+            );
         }
     }
 
-    /// The leader has given our subtasks to other workers. All of them end here, and the worker opens a new session.
+    /// The leader has given our subtasks to other workers. All of them end here, and the worker
+    /// opens a new session.
     fn on_expired(&mut self, message: &str) {
         warn!(session = self.session_id, detail = %message, "session expired, ending its subtasks");
         self.session_id = 0;
@@ -457,7 +504,10 @@ impl SessionService {
         }
         self.desired.send_if_modified(|desired| match desired {
             Some(desired) if !desired.subtasks.is_empty() => {
-                warn!(limit_ms = log_field::millis(limit), "no leader was heard for too long, ending all subtasks");
+                warn!(
+                    limit_ms = log_field::millis(limit),
+                    "no leader was heard for too long, ending all subtasks"
+                );
                 desired.end_all();
                 true
             }
@@ -488,10 +538,17 @@ impl SessionService {
                 biased;
                 () = shutdown.kill.cancelled() => return SessionStreamEnd::Left,
                 () = drained.cancelled() => {
-                    let goodbye = WorkerMessage { body: Some(Up::Goodbye(wire::Goodbye { reason: "drained".into() })) };
+                    let goodbye = WorkerMessage {
+                        body: Some(Up::Goodbye(wire::Goodbye { reason: "drained".into() })),
+                    };
                     let _ = timeout(ANSWER_LIMIT, async {
-                        // send the last reports first, so that the next owner need not read again what is committed
-                        let _ = outbox.send(WorkerMessage { body: Some(Up::Heartbeat(self.heartbeat(seq + 1))) }).await;
+                        // send the last reports first, so that the next owner need not read again
+                        // what is committed
+                        let _ = outbox
+                            .send(WorkerMessage {
+                                body: Some(Up::Heartbeat(self.heartbeat(seq + 1))),
+                            })
+                            .await;
                         let _ = outbox.send(goodbye).await;
                         drop(outbox);
                         while let Ok(Some(_)) = stream.message().await {}
@@ -510,7 +567,9 @@ impl SessionService {
                                     return SessionStreamEnd::Lost;
                                 }
                             }
-                            Some(Body::Assignments(assignments)) => self.on_assignments(assignments),
+                            Some(Body::Assignments(assignments)) => {
+                                self.on_assignments(assignments)
+                            }
                             Some(Body::Rejected(rejected)) => {
                                 return match self.on_rejected("leader", rejected) {
                                     Ok(()) => SessionStreamEnd::Lost,
@@ -520,8 +579,14 @@ impl SessionService {
                             Some(Body::Welcome(_)) | None => {}
                         }
                     }
-                    Ok(None) => { info!("the leader closed the stream"); return SessionStreamEnd::Lost; }
-                    Err(status) => { info!(reason = status.message(), "the stream to the leader broke"); return SessionStreamEnd::Lost; }
+                    Ok(None) => {
+                        info!("the leader closed the stream");
+                        return SessionStreamEnd::Lost;
+                    }
+                    Err(status) => {
+                        info!(reason = status.message(), "the stream to the leader broke");
+                        return SessionStreamEnd::Lost;
+                    }
                 },
                 () = news(&self.board, &self.acted, pace.pause_end()) => {
                     seq += 1;
@@ -545,12 +610,20 @@ impl SessionService {
     }
 
     fn heartbeat(&self, seq: u64) -> wire::Heartbeat {
-        // read this before the reports of the subtasks, so that they include everything done until now
+        // read this before the reports of the subtasks, so that they include everything done until
+        // now
         let revision = self.acted.revision();
         let leaving = self.acted.is_leaving();
         let subtasks = self.board.reports(clock::wall());
         let sources = self.board.source_reports();
-        wire::Heartbeat { seq, revision, subtasks, sources, leaving, handing_over: self.acted.is_handing_over() }
+        wire::Heartbeat {
+            seq,
+            revision,
+            subtasks,
+            sources,
+            leaving,
+            handing_over: self.acted.is_handing_over(),
+        }
     }
 
     fn on_assignments(&mut self, mut wire: wire::Assignments) {
@@ -584,7 +657,8 @@ impl SessionService {
             relays: assignment::parse_relays(wire.relays, wire.relay_texts, &self.secret_key),
         };
         self.desired.send_if_modified(|old| {
-            let newer = old.as_ref().is_none_or(|old| old.revision <= next.revision && *old != next);
+            let newer =
+                old.as_ref().is_none_or(|old| old.revision <= next.revision && *old != next);
             if newer {
                 *old = Some(next);
             }

@@ -1,7 +1,8 @@
-//! Turns signals into the two steps in which a worker stops: it hands its sources over, and then ends the rest.
+//! Turns signals into the two steps in which a worker stops: it hands its sources over, and then
+//! ends the rest.
 //!
-//! [`Shutdown::on_signals`] counts [`DRAIN_LIMIT`] from the signal. A worker counts it from the end of the hand-over,
-//! which has its own limit (ADR 96).
+//! [`Shutdown::on_signals`] counts [`DRAIN_LIMIT`] from the signal. A worker counts it from the end
+//! of the hand-over, which has its own limit (ADR 96).
 
 use std::io;
 
@@ -13,7 +14,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// The first signal drains. A second one kills, as does the end of [`DRAIN_LIMIT`] after `handed_over` is cancelled.
+/// The first signal drains. A second one kills, as does the end of [`DRAIN_LIMIT`] after
+/// `handed_over` is cancelled.
 pub(crate) fn listen(handed_over: CancellationToken) -> io::Result<Shutdown> {
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;

@@ -1,9 +1,11 @@
-//! Starts and stops subtasks until they are as the leader wants them. Each subtask is one task of the runtime.
+//! Starts and stops subtasks until they are as the leader wants them. Each subtask is one task of
+//! the runtime.
 //!
-//! Owns the set of running subtasks. [`plan`] decides what to do, [`subtask`] does it. The supervisor exits when a
-//! drain was requested and all subtasks have ended.
+//! Owns the set of running subtasks. [`plan`] decides what to do, [`subtask`] does it. The
+//! supervisor exits when a drain was requested and all subtasks have ended.
 //!
-//! A new epoch restarts a subtask. Heartbeats acknowledge the revision of the leader's `Assignments` through `acted`.
+//! A new epoch restarts a subtask. Heartbeats acknowledge the revision of the leader's
+//! `Assignments` through `acted`.
 
 pub mod applied_revision;
 pub mod backoff;
@@ -40,14 +42,17 @@ use crate::{
     supervisor::subtask::{Mailbox, StartQueues, SubtaskRunner},
 };
 
-/// Other workers take over so few sources without a queue, so a worker that shuts down ends them all at once.
+/// Other workers take over so few sources without a queue, so a worker that shuts down ends them
+/// all at once.
 const FEW_SOURCES: usize = 8;
-/// A hand-over ends if no source has moved for this long, multiplied by the number of sources. Nobody may be there to
-/// take them, as when a whole cluster stops.
+/// A hand-over ends if no source has moved for this long, multiplied by the number of sources.
+/// Nobody may be there to take them, as when a whole cluster stops.
 const PATIENCE_PER_SOURCE: Duration = Duration::from_millis(100);
-/// This must exceed the 5 s for which the leader waits for a slow receiver before it moves further sources.
+/// This must exceed the 5 s for which the leader waits for a slow receiver before it moves further
+/// sources.
 const MAX_PATIENCE: Duration = Duration::from_secs(7);
-/// The grace periods in `deploy/` must exceed the sum of this and [`dm_runtime::shutdown::DRAIN_LIMIT`].
+/// The grace periods in `deploy/` must exceed the sum of this and
+/// [`dm_runtime::shutdown::DRAIN_LIMIT`].
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(60);
 
 /// The supervisor service.
@@ -104,7 +109,8 @@ impl SupervisorService {
         }
     }
 
-    /// Runs until drained or killed. It cancels `handed_over` when it begins to end the remaining subtasks.
+    /// Runs until drained or killed. It cancels `handed_over` when it begins to end the remaining
+    /// subtasks.
     pub async fn run(mut self, shutdown: Shutdown, handed_over: CancellationToken) {
         tokio::select! {
             biased;
@@ -136,7 +142,8 @@ impl SupervisorService {
         info!("all subtasks have ended");
     }
 
-    /// Waits for new assignments or the end of a subtask, and acts on it. False if the session has ended. Cancel safe.
+    /// Waits for new assignments or the end of a subtask, and acts on it. False if the session has
+    /// ended. Cancel safe.
     async fn step(&mut self) -> bool {
         tokio::select! {
             biased;
@@ -153,8 +160,8 @@ impl SupervisorService {
         true
     }
 
-    /// Lets the leader move the sources away as fast as other workers start them (ADR 96). If hundreds ended at once,
-    /// each would stall until the others had taken over all of them.
+    /// Lets the leader move the sources away as fast as other workers start them (ADR 96). If
+    /// hundreds ended at once, each would stall until the others had taken over all of them.
     async fn hand_over(&mut self) {
         let n_sources = self.n_sources();
         if n_sources <= FEW_SOURCES {
@@ -162,17 +169,24 @@ impl SupervisorService {
         }
         info!(n_sources, "handing the sources over");
         self.acted.hand_over();
-        let patience = MAX_PATIENCE.min(PATIENCE_PER_SOURCE * u32::try_from(n_sources).unwrap_or(u32::MAX));
+        let patience =
+            MAX_PATIENCE.min(PATIENCE_PER_SOURCE * u32::try_from(n_sources).unwrap_or(u32::MAX));
         let follow = async {
-            while self.n_sources() > FEW_SOURCES && timeout(patience, self.lose_source()).await == Ok(true) {}
+            while self.n_sources() > FEW_SOURCES
+                && timeout(patience, self.lose_source()).await == Ok(true)
+            {}
         };
         let _overdue = timeout(HAND_OVER_LIMIT, follow).await;
         if self.n_sources() > FEW_SOURCES {
-            info!(n_sources = self.n_sources(), "ending the sources that no other worker has taken yet");
+            info!(
+                n_sources = self.n_sources(),
+                "ending the sources that no other worker has taken yet"
+            );
         }
     }
 
-    /// Follows the assignments until fewer sources run than now. False if the session has ended. Cancel safe.
+    /// Follows the assignments until fewer sources run than now. False if the session has ended.
+    /// Cancel safe.
     async fn lose_source(&mut self) -> bool {
         let n_before = self.n_sources();
         while self.n_sources() >= n_before {
@@ -189,9 +203,11 @@ impl SupervisorService {
 
     fn reconcile(&mut self) {
         let Some(desired) = self.desired.borrow_and_update().clone() else { return };
-        // First, so that a starting subtask does not ask the source for a binlog that only the relay log has.
+        // First, so that a starting subtask does not ask the source for a binlog that only the
+        // relay log has.
         self.relays.reconcile(&desired, &self.board, &self.tasks);
-        let have = self.running.iter().map(|(id, running)| (id.clone(), running.have.clone())).collect();
+        let have =
+            self.running.iter().map(|(id, running)| (id.clone(), running.have.clone())).collect();
         let want = desired
             .subtasks
             .iter()
@@ -210,8 +226,9 @@ impl SupervisorService {
         for step in plan::plan(&have, &want) {
             self.act(step, &desired);
         }
-        // The subtasks of an expired session have successors, whose takeovers fence whatever is in flight. A drain would
-        // only add logins and writes to the overload that may have made the session expire.
+        // The subtasks of an expired session have successors, whose takeovers fence whatever is in
+        // flight. A drain would only add logins and writes to the overload that may have made the
+        // session expire.
         if mem::replace(&mut self.session_id, desired.session_id) != desired.session_id {
             for running in self.running.values().filter(|running| running.have.ending) {
                 running.mailbox.kill();
@@ -264,7 +281,9 @@ impl SupervisorService {
                 self.running.insert(id, RunningSubtask { have, mailbox });
             }
             SupervisorStep::Notify(id) => {
-                let (Some(running), Some(assignment)) = (self.running.get_mut(&id), desired.subtasks.get(&id)) else {
+                let (Some(running), Some(assignment)) =
+                    (self.running.get_mut(&id), desired.subtasks.get(&id))
+                else {
                     return;
                 };
                 running.have.revision = assignment.desired_revision;
@@ -321,8 +340,9 @@ mod tests {
             LockClient::channel().0,
             Relays::default(),
         );
-        let [waited_for, revoked] =
-            ["a", "b"].map(|source| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(source).unwrap()));
+        let [waited_for, revoked] = ["a", "b"].map(|source| {
+            SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(source).unwrap())
+        });
         let mut wanted = Assignments {
             revision: 1,
             session_id: 1,
@@ -338,7 +358,10 @@ mod tests {
         while acted.revision() != 1 {
             acted.news().await;
         }
-        board.cells().iter().for_each(|(_, cell)| cell.update(|view| view.ownership.unsettled = true));
+        board
+            .cells()
+            .iter()
+            .for_each(|(_, cell)| cell.update(|view| view.ownership.unsettled = true));
         wanted.end_all();
         wanted.ending.remove(&(revoked.clone(), Epoch(5)));
         wanted.revision = 2;
@@ -348,7 +371,8 @@ mod tests {
         }
         shutdown.drain.cancel();
         running.await.unwrap();
-        let left: Vec<_> = board.views().into_iter().map(|(id, view)| (id, view.ownership.unsettled)).collect();
+        let left: Vec<_> =
+            board.views().into_iter().map(|(id, view)| (id, view.ownership.unsettled)).collect();
         assert_eq!(left, [(waited_for.clone(), true)], "every life has ended");
         assert!(
             board.open(waited_for.clone(), Epoch(5), 3).read().ownership.unsettled,
@@ -375,7 +399,12 @@ mod tests {
             LockClient::channel().0,
             Relays::default(),
         );
-        let id = |idx| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(format!("s{idx}")).unwrap());
+        let id = |idx| {
+            SubtaskId::new(
+                TaskName::parse("t").unwrap(),
+                SourceId::parse(format!("s{idx}")).unwrap(),
+            )
+        };
         let wanted = |revision, n_sources: usize| Assignments {
             revision,
             session_id: 1,

@@ -1,9 +1,11 @@
 //! Runs a subtask: takes the target over, then runs its units, the full copy and replication.
 //!
-//! The [`Ownership`] that the takeover begins also carries what replication needs from the full copy.
+//! The [`Ownership`] that the takeover begins also carries what replication needs from the full
+//! copy.
 //!
-//! Units return how they ended, and the supervisor decides on a restart. The exception is a target that has lost
-//! commits: all in-memory state is dropped and the takeover repeats, a few times at most (exactly-once.md rule 4).
+//! Units return how they ended, and the supervisor decides on a restart. The exception is a target
+//! that has lost commits: all in-memory state is dropped and the takeover repeats, a few times at
+//! most (exactly-once.md rule 4).
 
 pub(crate) mod addresses;
 mod gap_watch;
@@ -32,7 +34,8 @@ use tracing::warn;
 
 /// How many target ownerships in a row may be lost before the subtask pauses with the error.
 const MAX_LOST: u32 = 5;
-/// If an ownership lived longer than this, its end has nothing to do with the end of the one before.
+/// If an ownership lived longer than this, its end has nothing to do with the end of the one
+/// before.
 const STEADY: Duration = Duration::from_secs(60);
 
 const TARGET_SILENT: Code = Code::new(
@@ -40,7 +43,8 @@ const TARGET_SILENT: Code = Code::new(
     Class::Database,
     Scope::Downstream,
     Level::High,
-    "The task reconnects automatically. If the error persists, check the target and any proxy or load balancer in front of it.",
+    "The task reconnects automatically. If the error persists, check the target and any proxy or \
+     load balancer in front of it.",
 );
 
 /// Runs the units of a subtask one after the other.
@@ -50,7 +54,8 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
         Err(report) => return UnitEnd::Failed(Failure::new(report)),
     };
     // Polled first, so that no row is read before the limits are set.
-    let limits = Box::pin(throttle::follow(context.desired.clone(), &resolved.config, &context.cell));
+    let limits =
+        Box::pin(throttle::follow(context.desired.clone(), &resolved.config, &context.cell));
     tokio::select! {
         biased;
         never = limits => match never {},
@@ -83,15 +88,19 @@ async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &
     }
 }
 
-/// How many target ownerships were lost in a row, including the last one, which lived for `lived`. So a target that is
-/// restarted every month never uses up the tries.
+/// How many target ownerships were lost in a row, including the last one, which lived for `lived`.
+/// So a target that is restarted every month never uses up the tries.
 fn lost_in_a_row(n_before: u32, lived: Duration) -> u32 {
     if lived >= STEADY { 1 } else { n_before + 1 }
 }
 
-/// Takes the target over and runs the units once. A separate heartbeat watches the target, and interrupts the work if
-/// it stops answering.
-async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
+/// Takes the target over and runs the units once. A separate heartbeat watches the target, and
+/// interrupts the work if it stops answering.
+async fn run_ownership(
+    context: &UnitContext,
+    resolved: &ResolvedSubtask,
+    stop: &Stop,
+) -> Result<UnitEnd, EarlyEnd> {
     let db = &resolved.config.target;
     let begun = Instant::now();
     let connector = Connector::new(db, Purpose::Applier);
@@ -104,7 +113,8 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     let mut silence = Box::pin(async {
         let seconds = heartbeat.silence().await.as_secs();
         stop.kill.cancel();
-        let message = format!("the target {}:{} has not answered for {seconds} s", db.host, db.port);
+        let message =
+            format!("the target {}:{} has not answered for {seconds} s", db.host, db.port);
         EarlyEnd::from(Report::new(TARGET_SILENT, Retry::Backoff, message))
     });
     let (validator, inbox) = dm_validator::Handle::new();
@@ -146,19 +156,25 @@ async fn run_units(
     stop: &Stop,
 ) -> Result<UnitEnd, EarlyEnd> {
     let mut copier = dm_copy::Copier::new(&ownership);
-    copier.may_use_binlog =
-        ownership.config.mode == TaskMode::Full && matches!(Box::pin(gap_watch::current_gap(resolved)).await, Ok(None));
+    copier.may_use_binlog = ownership.config.mode == TaskMode::Full
+        && matches!(Box::pin(gap_watch::current_gap(resolved)).await, Ok(None));
     if ownership.config.mode.has_load() {
         copier.begin(&mut ownership, stop).await?;
         dm_subtask::fail_point::pass("unit-change");
     }
     let ownership = Arc::new(ownership);
-    if ownership.config.mode.has_sync() || ownership.copy.as_ref().is_some_and(|copy| copy.is_running) {
+    if ownership.config.mode.has_sync()
+        || ownership.copy.as_ref().is_some_and(|copy| copy.is_running)
+    {
         let ownership = Arc::clone(&ownership);
         let mut validator = None;
-        let validate = |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));
-        let replicate =
-            |stop| Box::pin(async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await });
+        let validate =
+            |ownership: &Ownership| validator = Some(validation::spawn(ownership, inbox));
+        let replicate = |stop| {
+            Box::pin(
+                async move { Box::pin(dm_syncer::run(ownership, copier, &stop, validate)).await },
+            )
+        };
         let end = gap_watch::guard(resolved, begun, stop, replicate).await?;
         if !matches!(end, UnitEnd::Finished) {
             return Ok(end);
@@ -174,7 +190,9 @@ mod tests {
 
     #[test]
     fn only_losses_in_quick_succession_use_the_tries_up() {
-        let after = |lives: &[u64]| lives.iter().fold(0, |n, secs| lost_in_a_row(n, Duration::from_secs(*secs)));
+        let after = |lives: &[u64]| {
+            lives.iter().fold(0, |n, secs| lost_in_a_row(n, Duration::from_secs(*secs)))
+        };
         assert_eq!(after(&[1; 5]), MAX_LOST);
         assert_eq!(after(&[86_400; 100]), 1);
         assert_eq!(after(&[1, 1, 1, 86_400, 1]), 2);

@@ -1,13 +1,13 @@
-//! `dm-bench-ha`: how long replication is interrupted when a master or a worker is lost, compared with etcd. See
-//! `dm_bench::ha`.
+//! `dm-bench-ha`: how long replication is interrupted when a master or a worker is lost, compared
+//! with etcd. See `dm_bench::ha`.
 
 use std::{path::PathBuf, process::ExitCode};
 
 use clap::Parser;
 use dm_bench::ha::{self, Options, Part, netns};
 
-/// Measures failover of three masters and three workers on this machine, and etcd beside it. Root only: it makes a network
-/// namespace for itself.
+/// Measures failover of three masters and three workers on this machine, and etcd beside it. Root
+/// only: it makes a network namespace for itself.
 #[derive(Debug, Parser)]
 #[command(name = "dm-bench-ha")]
 struct Flags {

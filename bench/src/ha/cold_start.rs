@@ -26,15 +26,20 @@ const N_WRITES: usize = 10_000;
 pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
     env.wait_whole().await?;
     let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
-    let master = probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
+    let master =
+        probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
     super::throughput::write(&master, 32, super::throughput::Until::Writes(N_WRITES)).await?;
     let mut memory = Samples::new("a master's peak memory", " MB", Limit::max(150.0));
     for name in env.cluster.master_names() {
         memory.push(peak_mb(env.cluster.process(&name)?.pid()), Duration::ZERO);
     }
-    let mut start =
-        Samples::new(format!("a master's start after {N_WRITES} writes, until it answers"), " ms", Limit::max(1000.0));
-    let others: Vec<String> = env.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
+    let mut start = Samples::new(
+        format!("a master's start after {N_WRITES} writes, until it answers"),
+        " ms",
+        Limit::max(1000.0),
+    );
+    let others: Vec<String> =
+        env.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
     for at in 0..N_STARTS {
         let name = &others[at % others.len()];
         env.cluster.process(name)?.kill()?;

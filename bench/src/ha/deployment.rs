@@ -1,7 +1,8 @@
-//! What is measured: three masters, three workers, two sources, a target, and a writer at each source.
+//! What is measured: three masters, three workers, two sources, a target, and a writer at each
+//! source.
 //!
-//! Each source has a table of its own; its writer inserts a row every few milliseconds with the time it was written at, and updates
-//! an older one. Dropping it ends every process by its id.
+//! Each source has a table of its own; its writer inserts a row every few milliseconds with the
+//! time it was written at, and updates an older one. Dropping it ends every process by its id.
 
 use std::{
     collections::BTreeMap,
@@ -51,7 +52,8 @@ impl Deployment {
     /// # Errors
     /// Something does not start.
     pub async fn start(folder: &Path) -> Result<Self> {
-        let server = |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
+        let server =
+            |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
         let (first, second, target) = tokio::try_join!(server(11), server(12), server(13))?;
         let sources = vec![first, second];
         for (source, id) in sources.iter().zip(SOURCES) {
@@ -59,7 +61,8 @@ impl Deployment {
             conn.query_drop("CREATE DATABASE ha").await?;
             let table = table_of(id);
             conn.query_drop(format!(
-                "CREATE TABLE ha.{table} (id BIGINT AUTO_INCREMENT PRIMARY KEY, written_ms BIGINT NOT NULL, v INT NOT NULL)"
+                "CREATE TABLE ha.{table} (id BIGINT AUTO_INCREMENT PRIMARY KEY, \
+                 written_ms BIGINT NOT NULL, v INT NOT NULL)"
             ))
             .await?;
             conn.query_drop(format!("INSERT INTO ha.{table} VALUES (1, 0, 0)")).await?;
@@ -72,7 +75,8 @@ impl Deployment {
             ..Options::default()
         };
         let cluster = Cluster::start(&folder.join("cluster"), options).await?;
-        let ports = cluster.master_addrs().iter().map(|addr| port(addr)).collect::<Result<Vec<_>>>()?;
+        let ports =
+            cluster.master_addrs().iter().map(|addr| port(addr)).collect::<Result<Vec<_>>>()?;
         netns::watch_workers(N_WORKERS as u32, &ports)?;
         // connections from before the filter carry no mark
         let mut env = Self {
@@ -135,14 +139,19 @@ impl Deployment {
         for id in SOURCES {
             before.insert(
                 id,
-                self.appliers(&mut *conn.lock().await, id).await?.map_or(0, |appliers| appliers.low_watermark),
+                self.appliers(&mut *conn.lock().await, id)
+                    .await?
+                    .map_or(0, |appliers| appliers.low_watermark),
             );
         }
         wait::until("changes of both sources in the target", RECOVERY_LIMIT, || async {
             let mut conn = conn.lock().await;
             let mut flows = true;
             for (id, before) in &before {
-                flows &= self.appliers(&mut conn, id).await?.is_some_and(|appliers| appliers.low_watermark > *before);
+                flows &= self
+                    .appliers(&mut conn, id)
+                    .await?
+                    .is_some_and(|appliers| appliers.low_watermark > *before);
             }
             Ok(flows.then_some(()))
         })
@@ -175,7 +184,10 @@ impl Deployment {
     /// Nobody has it.
     pub async fn worker_of(&self, source: &str) -> Result<String> {
         let status = self.cluster.dmctl().status(TASK).await?;
-        Ok(status.worker_of(source).with_context(|| format!("nobody has {source}: {status:?}"))?.to_owned())
+        Ok(status
+            .worker_of(source)
+            .with_context(|| format!("nobody has {source}: {status:?}"))?
+            .to_owned())
     }
 
     /// How old the newest change in the target is, per source, in order.
@@ -186,7 +198,10 @@ impl Deployment {
         let mut lags = Vec::new();
         for id in SOURCES {
             let newest: Option<i64> = conn
-                .query_first(format!("SELECT written_ms FROM ha.{} ORDER BY id DESC LIMIT 1", table_of(id)))
+                .query_first(format!(
+                    "SELECT written_ms FROM ha.{} ORDER BY id DESC LIMIT 1",
+                    table_of(id)
+                ))
                 .await?;
             let newest = newest.context("read the newest row")?;
             lags.push(Duration::from_millis(u64::try_from(now_ms() - newest).unwrap_or_default()));
@@ -209,7 +224,8 @@ impl Deployment {
         whole.await
     }
 
-    /// Stops writing, waits for the last change, compares all rows and proves the rest from the binlogs.
+    /// Stops writing, waits for the last change, compares all rows and proves the rest from the
+    /// binlogs.
     ///
     /// # Errors
     /// A change is missing, doubled or wrong.
@@ -243,12 +259,19 @@ impl Deployment {
         ensure!(found.is_equal(), "rows differ: {found:?}");
         let verdict = self.prove().await?;
         ensure!(verdict.is_proven(), "not proven: {verdict}");
-        Ok(format!("{n_written} transactions written, {} rows compared: equal\n{verdict}", found.n_target))
+        Ok(format!(
+            "{n_written} transactions written, {} rows compared: equal\n{verdict}",
+            found.n_target
+        ))
     }
 
     async fn prove(&self) -> Result<ProofResult> {
-        let texts: Vec<(String, &Server)> =
-            self.sources.iter().zip(SOURCES).map(|(server, id)| (source_yaml(id, server), server)).collect();
+        let texts: Vec<(String, &Server)> = self
+            .sources
+            .iter()
+            .zip(SOURCES)
+            .map(|(server, id)| (source_yaml(id, server), server))
+            .collect();
         let sources = texts.iter().map(|(text, server)| (text.as_str(), *server));
         binlog_text::prove(&self.task, sources, &self.target, Tail::Settled).await
     }
@@ -272,7 +295,8 @@ fn now_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Inserts a row and updates an older one in one transaction, again and again. Gives the number of transactions.
+/// Inserts a row and updates an older one in one transaction, again and again. Gives the number of
+/// transactions.
 async fn write(mut conn: Conn, table: String, stop: watch::Receiver<bool>) -> Result<u64> {
     let mut pace = tokio::time::interval(PACE);
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -280,8 +304,13 @@ async fn write(mut conn: Conn, table: String, stop: watch::Receiver<bool>) -> Re
     while !*stop.borrow() {
         pace.tick().await;
         conn.query_drop("BEGIN").await?;
-        conn.query_drop(format!("INSERT INTO ha.{table} (written_ms, v) VALUES ({}, 0)", now_ms())).await?;
-        conn.query_drop(format!("UPDATE ha.{table} SET v = v + 1 WHERE id = {}", 1 + n_written % 97)).await?;
+        conn.query_drop(format!("INSERT INTO ha.{table} (written_ms, v) VALUES ({}, 0)", now_ms()))
+            .await?;
+        conn.query_drop(format!(
+            "UPDATE ha.{table} SET v = v + 1 WHERE id = {}",
+            1 + n_written % 97
+        ))
+        .await?;
         conn.query_drop("COMMIT").await?;
         n_written += 1;
     }
@@ -297,7 +326,10 @@ fn task_yaml(target: &Server) -> String {
     let instances: String = SOURCES
         .iter()
         .map(|id| {
-            format!("  - {{source-id: {id}, block-allow-list: all, syncer-config-name: s, validator-config-name: v}}\n")
+            format!(
+                "  - {{source-id: {id}, block-allow-list: all, syncer-config-name: s, \
+                 validator-config-name: v}}\n"
+            )
         })
         .collect();
     let head = config_text::task_head(TASK, "all", &config_text::database(target.port()));

@@ -1,5 +1,5 @@
-//! Continuously measures how long a small durable write takes: measurements that were taken while it is slow depend on
-//! the disk more than on us.
+//! Continuously measures how long a small durable write takes: measurements that were taken while
+//! it is slow depend on the disk more than on us.
 
 use std::{
     fs::File,
@@ -42,7 +42,10 @@ impl Disk {
         let thread = std::thread::spawn(move || {
             while !end.load(Ordering::Relaxed) {
                 let begun = Instant::now();
-                let done = file.rewind().and_then(|()| file.write_all(&[7; BYTES])).and_then(|()| file.sync_data());
+                let done = file
+                    .rewind()
+                    .and_then(|()| file.write_all(&[7; BYTES]))
+                    .and_then(|()| file.sync_data());
                 if done.is_err() {
                     return;
                 }

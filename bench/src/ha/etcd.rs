@@ -1,7 +1,7 @@
 //! etcd 3.4 of Debian with three members on the same machine, for comparison.
 //!
-//! It is used through its gRPC API; only the messages that are needed are declared here. Dropping it ends the members
-//! by their process ids.
+//! It is used through its gRPC API; only the messages that are needed are declared here. Dropping
+//! it ends the members by their process ids.
 
 use std::{
     fs::{self, File},
@@ -76,7 +76,10 @@ impl EtcdMember {
     {
         self.0.ready().await.context("connect to etcd")?;
         let codec = ProstCodec::default();
-        let answer = self.0.unary(tonic::Request::new(request), PathAndQuery::from_static(path), codec).await?;
+        let answer = self
+            .0
+            .unary(tonic::Request::new(request), PathAndQuery::from_static(path), codec)
+            .await?;
         Ok(answer.into_inner())
     }
 
@@ -117,7 +120,11 @@ impl Etcd {
         fs::create_dir_all(&folder).context("make a folder for etcd")?;
         let mut places = Vec::new();
         for _ in 0..3 {
-            places.push(Place { client_port: free_port()?, peer_port: free_port()?, process: None });
+            places.push(Place {
+                client_port: free_port()?,
+                peer_port: free_port()?,
+                process: None,
+            });
         }
         let mut etcd = Self { folder, timings, places };
         for at in 0..3 {
@@ -129,10 +136,17 @@ impl Etcd {
 
     fn start_member(&mut self, at: usize) -> Result<()> {
         let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let cluster: Vec<String> =
-            self.places.iter().enumerate().map(|(n, place)| format!("m{n}={}", url(place.peer_port))).collect();
+        let cluster: Vec<String> = self
+            .places
+            .iter()
+            .enumerate()
+            .map(|(n, place)| format!("m{n}={}", url(place.peer_port)))
+            .collect();
         let place = self.places.get_mut(at).context("find a member")?;
-        let log = File::options().create(true).append(true).open(self.folder.join(format!("m{at}.log")))?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.folder.join(format!("m{at}.log")))?;
         let flags = [
             ("name", format!("m{at}")),
             ("data-dir", self.folder.join(format!("m{at}.data")).display().to_string()),
@@ -174,7 +188,9 @@ impl Etcd {
                     continue;
                 }
                 let Ok(status) = self.member(at)?.status().await else { continue };
-                if status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader) {
+                if status.leader != 0
+                    && status.header.is_some_and(|header| header.member_id == status.leader)
+                {
                     return Ok(Some(at));
                 }
             }
@@ -222,14 +238,22 @@ impl Drop for Etcd {
     }
 }
 
-/// SIGKILL of the leader `n` times, with our timings and with its defaults; the prober is the one that our masters had.
+/// SIGKILL of the leader `n` times, with our timings and with its defaults; the prober is the one
+/// that our masters had.
 ///
 /// # Errors
 /// etcd does not start or does not recover.
-pub async fn failover(n: usize, folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Write) -> Result<()> {
-    for (what, name, timings) in
-        [(ETCD_EQUAL_KILL, "equal", Timings::EQUAL), (ETCD_DEFAULT_KILL, "default", Timings::DEFAULT)]
-    {
+pub async fn failover(
+    n: usize,
+    folder: &Path,
+    disk: &Disk,
+    table: &mut Table,
+    out: &mut dyn Write,
+) -> Result<()> {
+    for (what, name, timings) in [
+        (ETCD_EQUAL_KILL, "equal", Timings::EQUAL),
+        (ETCD_DEFAULT_KILL, "default", Timings::DEFAULT),
+    ] {
         let mut samples = Samples::new(what, " ms", Limit::NONE).wanting(n);
         let mut etcd = Etcd::start(folder, name, timings).await?;
         let prober = Prober::start(etcd.members()?);

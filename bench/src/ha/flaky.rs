@@ -1,4 +1,5 @@
-//! Counts elections while all masters are alive, and the network between them loses packets or refuses connections.
+//! Counts elections while all masters are alive, and the network between them loses packets or
+//! refuses connections.
 
 use std::time::Duration;
 
@@ -20,10 +21,21 @@ const CALM_TIME: Duration = Duration::from_millis(300);
 /// # Errors
 /// The packet filter refuses, or nobody leads afterwards.
 pub async fn run(n: usize, env: &mut Deployment, table: &mut Table) -> Result<()> {
-    // In the first case, one follower has wrong evidence: it does not hear the leader, and is refused by it.
+    // In the first case, one follower has wrong evidence: it does not hear the leader, and is
+    // refused by it.
     let faults = [
-        ("the leader and a follower refuse connections", 2, "reject with tcp reset", Limit::max(0.0)),
-        ("10 % of packets reset their connection", 3, "numgen random mod 10 0 reject with tcp reset", Limit::NONE),
+        (
+            "the leader and a follower refuse connections",
+            2,
+            "reject with tcp reset",
+            Limit::max(0.0),
+        ),
+        (
+            "10 % of packets reset their connection",
+            3,
+            "numgen random mod 10 0 reject with tcp reset",
+            Limit::NONE,
+        ),
         ("10 % of packets are dropped", 3, "numgen random mod 10 0 drop", Limit::NONE),
     ];
     for (what, n_masters, statement, gate) in faults {

@@ -1,7 +1,8 @@
-//! The fleet: three masters and four workers run a thousand real tasks, each with a source and a database of its own.
+//! The fleet: three masters and four workers run a thousand real tasks, each with a source and a
+//! database of its own.
 //!
-//! Every result is printed as soon as it is known. A step that fails counts as a missed gate, and the run continues
-//! with the next one, because starting the fleet again takes minutes.
+//! Every result is printed as soon as it is known. A step that fails counts as a missed gate, and
+//! the run continues with the next one, because starting the fleet again takes minutes.
 
 mod commands;
 mod cost;
@@ -18,7 +19,8 @@ use anyhow::{Context, Result, ensure};
 use self::{deployment::Fleet, report::Report};
 use super::samples::{Limit, Table};
 
-/// Runs `n_tasks` tasks with their files in `folder`, and copies the processes' logs to `keep_logs` at the end.
+/// Runs `n_tasks` tasks with their files in `folder`, and copies the processes' logs to `keep_logs`
+/// at the end.
 ///
 /// # Errors
 /// The servers, the cluster or the first task do not start, or the logs cannot be copied.
@@ -41,7 +43,8 @@ async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Resu
     start::first_task(fleet).await.context("start the first task")?;
     let check_alone = report.step("check-task with one task", cost::check_task(fleet).await);
     let copy_alone = report.step("a copy with one task", cost::copy(fleet, &fleet.copies[0]).await);
-    let transfer_alone = report.step("transfer-leader with one task", faults::transfer_leader(fleet).await);
+    let transfer_alone =
+        report.step("transfer-leader with one task", faults::transfer_leader(fleet).await);
     let kill_alone = report.step("leader SIGKILL with one task", faults::kill_leader(fleet).await);
 
     let started = start::other_tasks(fleet, report).await;
@@ -50,7 +53,11 @@ async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Resu
     report.ratio("a full copy", copy_alone, cost::copy(fleet, &fleet.copies[1]).await);
     let read = cost::reads(fleet, report).await;
     report.step("read the status", read);
-    report.ratio("transfer-leader, write gap", transfer_alone, faults::transfer_leader(fleet).await);
+    report.ratio(
+        "transfer-leader, write gap",
+        transfer_alone,
+        faults::transfer_leader(fleet).await,
+    );
     report.ratio("leader SIGKILL, write gap", kill_alone, faults::kill_leader(fleet).await);
     let idle = cost::idle(fleet, report).await;
     report.step("idle", idle);
@@ -60,7 +67,11 @@ async fn measure(folder: &Path, n_tasks: usize, report: &mut Report<'_>) -> Resu
     let restarted = faults::rolling_restart(fleet, stall_of_kill, report).await;
     report.step("rolling restart", restarted);
 
-    report.count("streams broken as silent", Limit::max(0.0), fleet.cluster.log_lines_with("silent for").len());
+    report.count(
+        "streams broken as silent",
+        Limit::max(0.0),
+        fleet.cluster.log_lines_with("silent for").len(),
+    );
     let compared = probe::burst_and_compare(fleet, report).await;
     report.step("a burst, and the comparison of the rows", compared);
     Ok(())

@@ -57,11 +57,13 @@ impl Fault {
     }
 }
 
-/// Workers do not need a leader, so losing it must not interrupt them. Ten times the writers' interval is the smallest
-/// time that can be distinguished from the noise of a busy machine; the value without faults is printed beside it.
+/// Workers do not need a leader, so losing it must not interrupt them. Ten times the writers'
+/// interval is the smallest time that can be distinguished from the noise of a busy machine; the
+/// value without faults is printed beside it.
 const NO_STALL: Limit = Limit::max(100.0);
 
-/// Causes the fault `n` times, and more often when the disk was slow. The epochs of all subtasks must not change.
+/// Causes the fault `n` times, and more often when the disk was slow. The epochs of all subtasks
+/// must not change.
 ///
 /// # Errors
 /// Nobody leads in time, or a subtask was restarted.
@@ -73,7 +75,8 @@ pub async fn run(
     table: &mut Table,
     out: &mut dyn Write,
 ) -> Result<()> {
-    let mut samples = Samples::new(fault.what(), " ms", fault.gate()).with_goal(fault.goal()).wanting(n);
+    let mut samples =
+        Samples::new(fault.what(), " ms", fault.gate()).with_goal(fault.goal()).wanting(n);
     let mut stalls = Samples::new(fault.stall(), " ms", Limit::NONE).with_goal(NO_STALL);
     let mut rests = Samples::new("  … and with no fault", " ms", Limit::NONE);
     let epochs = env.epochs().await?;
@@ -93,7 +96,9 @@ pub async fn run(
         prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
         let gap = prober.longest_gap(begun);
         let disk_p99 = disk.p99(begun);
-        flow.stalls(begun, Instant::now()).into_iter().for_each(|stall| stalls.push_ms(stall, disk_p99));
+        flow.stalls(begun, Instant::now())
+            .into_iter()
+            .for_each(|stall| stalls.push_ms(stall, disk_p99));
         match fault {
             Fault::Transfer => {}
             Fault::Kill => env.cluster.start_master(&leader)?,
@@ -105,7 +110,9 @@ pub async fn run(
         let resting = Instant::now();
         settle(&prober).await?;
         let disk_p99 = disk.p99(resting);
-        flow.stalls(resting, Instant::now()).into_iter().for_each(|stall| rests.push_ms(stall, disk_p99));
+        flow.stalls(resting, Instant::now())
+            .into_iter()
+            .for_each(|stall| rests.push_ms(stall, disk_p99));
     }
     flow.stop().await?;
     writeln!(out)?;
@@ -123,10 +130,11 @@ pub(super) async fn settle(prober: &Prober) -> Result<()> {
     prober.wait_acks(150, RECOVERY_LIMIT).await
 }
 
-/// If a master is slightly behind, it is refused as the next leader. Then another one is tried, as an operator would
-/// do.
+/// If a master is slightly behind, it is refused as the next leader. Then another one is tried, as
+/// an operator would do.
 pub(super) async fn transfer(cluster: &Cluster, leader: &str) -> Result<()> {
-    let others: Vec<String> = cluster.master_names().into_iter().filter(|name| name != leader).collect();
+    let others: Vec<String> =
+        cluster.master_names().into_iter().filter(|name| name != leader).collect();
     let dmctl = cluster.dmctl();
     let mut last = None;
     for next in others.iter().cycle().take(8) {
@@ -150,7 +158,10 @@ pub(super) async fn wait_another(cluster: &Cluster, than: &str) -> Result<()> {
     let first = others.first().context("find another master")?;
     let dmctl = cluster.dmctl().at(others.join(","));
     wait::until_every(wait::PAUSE, "another leader", RECOVERY_LIMIT, || async {
-        let answer = dmctl.json(&["list-member", "--leader"]).await.with_context(|| format!("ask {first}"))?;
+        let answer = dmctl
+            .json(&["list-member", "--leader"])
+            .await
+            .with_context(|| format!("ask {first}"))?;
         let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default();
         Ok((!name.is_empty() && name != than).then_some(()))
     })

@@ -10,7 +10,8 @@ const INSIDE: &str = "DM_BENCH_HA_INSIDE";
 /// The group of the first worker's process; the others follow.
 pub const FIRST_GID: u32 = 70_001;
 
-/// Starts this program again inside a namespace, in place of this process. Does nothing when it is inside.
+/// Starts this program again inside a namespace, in place of this process. Does nothing when it is
+/// inside.
 ///
 /// # Errors
 /// It is not allowed: only root may.
@@ -29,7 +30,8 @@ pub fn enter() -> Result<()> {
     Err(error).context("make a network namespace (only root may)")
 }
 
-/// Marks all connections of workers to masters, so that both directions of them can be dropped later.
+/// Marks all connections of workers to masters, so that both directions of them can be dropped
+/// later.
 ///
 /// # Errors
 /// The packet filter is not there.
@@ -59,7 +61,8 @@ pub fn cut(worker_at: u32, worker_port: u16) -> Result<()> {
         "nft",
         &["-f", "-"],
         &format!(
-            "add rule inet dm cuts ct mark {mark} drop\nadd rule inet dm cuts tcp dport {worker_port} drop\n\
+            "add rule inet dm cuts ct mark {mark} drop\n\
+             add rule inet dm cuts tcp dport {worker_port} drop\n\
              add rule inet dm cuts tcp sport {worker_port} drop\n"
         ),
     )
@@ -70,8 +73,10 @@ pub fn cut(worker_at: u32, worker_port: u16) -> Result<()> {
 /// # Errors
 /// The packet filter refuses.
 pub fn filter(ports: &[u16], statement: &str) -> Result<()> {
-    let rules: String =
-        ports.iter().map(|port| format!("add rule inet dm cuts tcp dport {port} {statement}\n")).collect();
+    let rules: String = ports
+        .iter()
+        .map(|port| format!("add rule inet dm cuts tcp dport {port} {statement}\n"))
+        .collect();
     run("nft", &["-f", "-"], &rules)
 }
 
@@ -94,6 +99,10 @@ fn run(program: &str, args: &[&str], input: &str) -> Result<()> {
         stdin.write_all(input.as_bytes()).with_context(|| format!("speak with {program}"))?;
     }
     let output = child.wait_with_output().with_context(|| format!("wait for {program}"))?;
-    ensure!(output.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "{program} {args:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The time from the promotion of a source's replica until its first row is in the target. Each sample has its own
-//! servers and cluster.
+//! The time from the promotion of a source's replica until its first row is in the target. Each
+//! sample has its own servers and cluster.
 
 use std::time::Instant;
 
@@ -26,13 +26,18 @@ enum Fault {
 /// # Errors
 /// The row does not arrive.
 pub async fn run(n: usize, disk: &Disk, table: &mut Table) -> Result<()> {
-    for (fault, name) in [(Fault::Kill, "SIGKILL"), (Fault::Stop, "SIGSTOP"), (Fault::Demote, "read-only")] {
+    for (fault, name) in
+        [(Fault::Kill, "SIGKILL"), (Fault::Stop, "SIGSTOP"), (Fault::Demote, "read-only")]
+    {
         let what = format!("source's primary {name}: from the promotion to the first row");
         let mut samples = Samples::new(what, " ms", Limit::max(5000.0)).wanting(n.min(MAX_SAMPLES));
         while samples.wants_more() {
-            let mut set = Box::pin(ReplicaSet::start(ServerKind::MariaDb, ServerKind::MariaDb.into(), "")).await?;
+            let mut set =
+                Box::pin(ReplicaSet::start(ServerKind::MariaDb, ServerKind::MariaDb.into(), ""))
+                    .await?;
             set.migrate(&[set.target.port()]).await?;
-            // Stopping a replica can wait for a frozen primary, which would hide the time of the detection.
+            // Stopping a replica can wait for a frozen primary, which would hide the time of the
+            // detection.
             set.new.execute(&["STOP REPLICA"]).await?;
             match fault {
                 Fault::Kill => set.old.kill(),

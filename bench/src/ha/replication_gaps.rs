@@ -1,5 +1,5 @@
-//! When changes of each source arrive in the target, according to its progress rows. The longest time without one shows
-//! how long a fault interrupts the migration.
+//! When changes of each source arrive in the target, according to its progress rows. The longest
+//! time without one shows how long a fault interrupts the migration.
 
 use std::{
     sync::{

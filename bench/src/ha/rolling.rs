@@ -1,4 +1,5 @@
-//! A rolling restart: every process gets SIGTERM, ends, and starts again; the next one follows when the cluster is whole.
+//! A rolling restart: every process gets SIGTERM, ends, and starts again; the next one follows when
+//! the cluster is whole.
 
 use std::{
     io::Write,
@@ -65,8 +66,11 @@ pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -
     let stalls = flow.stalls(begun, Instant::now());
     flow.stop().await?;
     operator.await.context("end the operator")?;
-    let mut stall =
-        Samples::new("rolling restart: longest time without a change, per subtask", " ms", Limit::max(1000.0));
+    let mut stall = Samples::new(
+        "rolling restart: longest time without a change, per subtask",
+        " ms",
+        Limit::max(1000.0),
+    );
     for longest in stalls {
         stall.push_ms(longest, Duration::ZERO);
     }

@@ -1,7 +1,8 @@
 //! Samples of one figure, and the table of all measurements with their gates and goals.
 //!
-//! If a gate is missed, the run fails; goals are only shown. Samples that were taken while the disk was slow are shown
-//! but not judged. If a figure has too few other samples, it is not judged at all, and the table says so.
+//! If a gate is missed, the run fails; goals are only shown. Samples that were taken while the disk
+//! was slow are shown but not judged. If a figure has too few other samples, it is not judged at
+//! all, and the table says so.
 
 use std::{fmt, time::Duration};
 
@@ -46,8 +47,13 @@ impl Limit {
 
     fn text(&self, transaction: &str) -> String {
         let parts = [("p50 ≤", self.p50), ("max ≤", self.max), ("≥", self.at_least)];
-        let parts: Vec<String> = parts.iter().filter_map(|(word, goal)| Some(format!("{word} {}", (*goal)?))).collect();
-        if parts.is_empty() { "–".to_owned() } else { format!("{}{transaction}", parts.join(", ")) }
+        let parts: Vec<String> =
+            parts.iter().filter_map(|(word, goal)| Some(format!("{word} {}", (*goal)?))).collect();
+        if parts.is_empty() {
+            "–".to_owned()
+        } else {
+            format!("{}{transaction}", parts.join(", "))
+        }
     }
 }
 
@@ -89,7 +95,8 @@ impl Samples {
         self
     }
 
-    /// Whether another sample is needed. If the disk is slow all the time, it ends at twice the requested number.
+    /// Whether another sample is needed. If the disk is slow all the time, it ends at twice the
+    /// requested number.
     pub fn wants_more(&self) -> bool {
         !self.is_enough() && self.healthy.len() + self.apart.len() < 2 * self.n_desired
     }
@@ -127,9 +134,14 @@ impl Samples {
     /// The figure with its verdict, for a run that prints each result as soon as it has it.
     pub fn line(&self) -> String {
         let unit = self.transaction;
-        let [p50, max] = [0.5, 1.0].map(|q| format!("{:.*}{unit}", decimals(unit), self.quantile(q)));
+        let [p50, max] =
+            [0.5, 1.0].map(|q| format!("{:.*}{unit}", decimals(unit), self.quantile(q)));
         let value = if self.healthy.len() > 1 { format!("p50 {p50}, max {max}") } else { max };
-        let gate = if self.gate.is_none() { String::new() } else { format!(" ({})", self.gate.text(unit)) };
+        let gate = if self.gate.is_none() {
+            String::new()
+        } else {
+            format!(" ({})", self.gate.text(unit))
+        };
         format!("{}: {value}: {}{gate}", self.what, self.verdict())
     }
 
@@ -176,15 +188,24 @@ impl Table {
     /// Our failover beside etcd's, when both were measured.
     pub fn compare_failover(&mut self) {
         for (theirs, what, gate) in [
-            (ETCD_EQUAL_KILL, "leader SIGKILL, ours / etcd's at equal timings, p50", Limit::max(1.0)),
-            (ETCD_DEFAULT_KILL, "leader SIGKILL, ours / etcd's at its defaults, p50", Limit::max(1.0)),
+            (
+                ETCD_EQUAL_KILL,
+                "leader SIGKILL, ours / etcd's at equal timings, p50",
+                Limit::max(1.0),
+            ),
+            (
+                ETCD_DEFAULT_KILL,
+                "leader SIGKILL, ours / etcd's at its defaults, p50",
+                Limit::max(1.0),
+            ),
         ] {
             let find = |name: &str| self.0.iter().find(|samples| samples.what == name);
             let (Some(own), Some(theirs)) = (find(OWN_LEADER_KILL), find(theirs)) else { continue };
             let mut ratio = Samples::new(what, "×", gate);
             // if one side has too few samples with a healthy disk, the ratio depends on the disk
             let is_judged = own.is_enough() && theirs.is_enough();
-            let disk_p99 = if is_judged { Duration::ZERO } else { own.disk_p99.max(theirs.disk_p99) };
+            let disk_p99 =
+                if is_judged { Duration::ZERO } else { own.disk_p99.max(theirs.disk_p99) };
             ratio.push(own.quantile(0.5) / theirs.quantile(0.5).max(0.001), disk_p99);
             self.add(ratio);
         }
@@ -204,19 +225,29 @@ impl fmt::Display for Table {
             "what", "n", "p50", "p90", "max", "gate", "goal", "disk p99"
         )?;
         for samples in &self.0 {
-            let Samples { what, transaction, gate, goal, healthy, apart, disk_p99, n_desired: _ } = samples;
+            let Samples { what, transaction, gate, goal, healthy, apart, disk_p99, n_desired: _ } =
+                samples;
             let n = if healthy.is_empty() { apart.len() } else { healthy.len() };
-            let [p50, p90, max] = [0.5, 0.9, 1.0].map(|q| format!("{:.*}", decimals(transaction), samples.quantile(q)));
+            let [p50, p90, max] = [0.5, 0.9, 1.0]
+                .map(|q| format!("{:.*}", decimals(transaction), samples.quantile(q)));
             let gate = gate.text(transaction);
             let goal = goal.text(transaction);
             let disk = format!("{:.1} ms", disk_p99.as_secs_f64() * 1000.0);
             let verdict = samples.verdict();
-            writeln!(f, "{what:<66} {n:>4} {p50:>9} {p90:>9} {max:>9}  {gate:<28} {goal:<28} {disk:>9}  {verdict}")?;
+            writeln!(
+                f,
+                "{what:<66} {n:>4} {p50:>9} {p90:>9} {max:>9}  {gate:<28} {goal:<28} \
+                 {disk:>9}  {verdict}"
+            )?;
             if !apart.is_empty() && !healthy.is_empty() {
-                let [p50, p90, max] =
-                    [0.5, 0.9, 1.0].map(|q| format!("{:.*}", decimals(transaction), quantile(apart, q)));
+                let [p50, p90, max] = [0.5, 0.9, 1.0]
+                    .map(|q| format!("{:.*}", decimals(transaction), quantile(apart, q)));
                 let n = apart.len();
-                writeln!(f, "{:<66} {n:>4} {p50:>9} {p90:>9} {max:>9}  not judged", "  … while the disk was slow")?;
+                writeln!(
+                    f,
+                    "{:<66} {n:>4} {p50:>9} {p90:>9} {max:>9}  not judged",
+                    "  … while the disk was slow"
+                )?;
             }
         }
         Ok(())
@@ -302,7 +333,9 @@ mod tests {
     #[test]
     fn failover_is_compared_by_its_median() {
         let mut table = Table::default();
-        for (what, value) in [(OWN_LEADER_KILL, 600.0), (ETCD_EQUAL_KILL, 400.0), (ETCD_DEFAULT_KILL, 1500.0)] {
+        for (what, value) in
+            [(OWN_LEADER_KILL, 600.0), (ETCD_EQUAL_KILL, 400.0), (ETCD_DEFAULT_KILL, 1500.0)]
+        {
             let mut samples = Samples::new(what, " ms", Limit::NONE);
             samples.push(value, Duration::ZERO);
             table.add(samples);
@@ -320,7 +353,8 @@ mod tests {
             let mut table = Table::default();
             for what in [OWN_LEADER_KILL, ETCD_EQUAL_KILL] {
                 let mut samples = Samples::new(what, " ms", Limit::NONE);
-                let (value, disk_p99) = if what == slow { (9000.0, SLOW * 2) } else { (400.0, Duration::ZERO) };
+                let (value, disk_p99) =
+                    if what == slow { (9000.0, SLOW * 2) } else { (400.0, Duration::ZERO) };
                 samples.push(value, disk_p99);
                 table.add(samples);
             }

@@ -1,7 +1,8 @@
-//! Many subtasks on many workers: three masters, a hundred workers that only communicate with them, a thousand
-//! subtasks.
+//! Many subtasks on many workers: three masters, a hundred workers that only communicate with them,
+//! a thousand subtasks.
 //!
-//! The workers are part of this process. Once a second they report every assigned subtask as running.
+//! The workers are part of this process. Once a second they report every assigned subtask as
+//! running.
 
 use std::{
     collections::BTreeMap,
@@ -43,9 +44,11 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     conn.query_drop("CREATE DATABASE many").await?;
     conn.query_drop("CREATE TABLE many.t (id INT PRIMARY KEY)").await?;
     conn.disconnect().await?;
-    let mut cluster =
-        Cluster::start(&folder.join("scale"), Options { n_workers: 0, raft_profile: "lan", ..Options::default() })
-            .await?;
+    let mut cluster = Cluster::start(
+        &folder.join("scale"),
+        Options { n_workers: 0, raft_profile: "lan", ..Options::default() },
+    )
+    .await?;
     let mut workers: BTreeMap<String, FakeWorker> = BTreeMap::new();
     for at in 0..N_WORKERS {
         let name = format!("idle-{at:03}");
@@ -59,7 +62,11 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     create(folder, &cluster.dmctl(), &server).await?;
     let n_subtasks = N_SOURCES * N_TASKS;
     wait_placed(&workers, n_subtasks).await.context("place all subtasks")?;
-    writeln!(out, "  {n_subtasks} subtasks of {N_TASKS} tasks on {N_WORKERS} workers after {:.1?}", begun.elapsed())?;
+    writeln!(
+        out,
+        "  {n_subtasks} subtasks of {N_TASKS} tasks on {N_WORKERS} workers after {:.1?}",
+        begun.elapsed()
+    )?;
 
     let leader = cluster.wait_leader(RECOVERY_LIMIT).await?;
     let pid = cluster.process(&leader)?.pid();
@@ -106,7 +113,9 @@ async fn create(folder: &Path, dmctl: &Dmctl, server: &Server) -> Result<()> {
     }
     for at in 0..N_TASKS {
         let instances: String = (0..N_SOURCES)
-            .map(|source| format!("  - source-id: \"many-{source:03}\"\n    block-allow-list: \"all\"\n"))
+            .map(|source| {
+                format!("  - source-id: \"many-{source:03}\"\n    block-allow-list: \"all\"\n")
+            })
             .collect();
         let head = config_text::task_head(&format!("many-{at}"), "incremental", &db);
         let text = format!(
@@ -136,7 +145,10 @@ async fn wait_placed(workers: &BTreeMap<String, FakeWorker>, n_subtasks: usize) 
 fn end_half(workers: &mut BTreeMap<String, FakeWorker>, n_subtasks: usize) {
     let mut n_ended = 0;
     while n_ended * 2 < n_subtasks {
-        let busy = workers.iter().find(|(_, worker)| worker.n_subtasks() > 0).map(|(name, _)| name.clone());
+        let busy = workers
+            .iter()
+            .find(|(_, worker)| worker.n_subtasks() > 0)
+            .map(|(name, _)| name.clone());
         let Some(worker) = busy.and_then(|name| workers.remove(&name)) else { return };
         n_ended += worker.n_subtasks();
     }

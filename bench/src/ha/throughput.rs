@@ -1,4 +1,5 @@
-//! Writes per second and what one takes, ours and etcd's in turns: the same client, the same value, all of it to the leader.
+//! Writes per second and what one takes, ours and etcd's in turns: the same client, the same value,
+//! all of it to the leader.
 
 use std::{
     io::Write,
@@ -98,21 +99,31 @@ fn goals(n_clients: usize) -> Goals {
 
 /// # Errors
 /// etcd does not start, or a write fails.
-pub async fn run(env: &mut Deployment, disk: &Disk, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+pub async fn run(
+    env: &mut Deployment,
+    disk: &Disk,
+    table: &mut Table,
+    out: &mut dyn Write,
+) -> Result<()> {
     env.wait_whole().await?;
     let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
-    let own = probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
+    let own =
+        probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
     let etcd = Etcd::start(env.cluster.folder(), "throughput", Timings::EQUAL).await?;
     let theirs = etcd.leader().await?;
     for n_clients in N_CLIENTS {
         let name = |what: &str| format!("{what}, {n_clients} clients");
-        let mut ratio = Samples::new(name("writes per second, ours / etcd 3.4's"), "×", Limit::at_least(0.8))
-            .wanting(N_REPETITIONS);
+        let mut ratio =
+            Samples::new(name("writes per second, ours / etcd 3.4's"), "×", Limit::at_least(0.8))
+                .wanting(N_REPETITIONS);
         let goals = goals(n_clients);
-        let mut own_rate = Samples::new(name("  ours: writes/s"), "/s", Limit::NONE).with_goal(goals.rate);
+        let mut own_rate =
+            Samples::new(name("  ours: writes/s"), "/s", Limit::NONE).with_goal(goals.rate);
         let mut their_rate = Samples::new(name("  etcd 3.4: writes/s"), "/s", Limit::NONE);
-        let mut own_p50 = Samples::new(name("  ours: p50 of a write"), " ms", Limit::NONE).with_goal(goals.p50);
-        let mut own_p99 = Samples::new(name("  ours: p99 of a write"), " ms", Limit::NONE).with_goal(goals.p99);
+        let mut own_p50 =
+            Samples::new(name("  ours: p50 of a write"), " ms", Limit::NONE).with_goal(goals.p50);
+        let mut own_p99 =
+            Samples::new(name("  ours: p99 of a write"), " ms", Limit::NONE).with_goal(goals.p99);
         let mut their_p99 = Samples::new(name("  etcd 3.4: p99 of a write"), " ms", Limit::NONE);
         while ratio.wants_more() {
             let begun = Instant::now();
@@ -145,12 +156,15 @@ async fn reads(
     let mut times = Vec::new();
     for n in 0..N_READS {
         let one = Instant::now();
-        client.get(GetRequest { key: format!("bench/{}", n % N_KEYS) }).await.context("read a key")?;
+        client
+            .get(GetRequest { key: format!("bench/{}", n % N_KEYS) })
+            .await
+            .context("read a key")?;
         times.push(one.elapsed().as_secs_f64() * 1000.0);
     }
     times.sort_by(f64::total_cmp);
-    let mut samples =
-        Samples::new("p99 of a linearizable read, one client", " ms", Limit::NONE).with_goal(Limit::max(2.0));
+    let mut samples = Samples::new("p99 of a linearizable read, one client", " ms", Limit::NONE)
+        .with_goal(Limit::max(2.0));
     samples.push(quantile(&times, 0.99), disk.p99(begun));
     table.add(samples);
     Ok(())

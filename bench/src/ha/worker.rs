@@ -1,4 +1,5 @@
-//! Faults of the worker that runs a source, and how long it takes until another one has applied a transaction.
+//! Faults of the worker that runs a source, and how long it takes until another one has applied a
+//! transaction.
 
 use std::{
     io::Write,
@@ -86,7 +87,8 @@ pub async fn run(
             }
             if begun.elapsed() > RECOVERY_LIMIT {
                 bail!(
-                    "nobody applies changes of {source} {RECOVERY_LIMIT:?} after {fault:?} of {worker}: {appliers:?}"
+                    "nobody applies changes of {source} {RECOVERY_LIMIT:?} after {fault:?} of \
+                     {worker}: {appliers:?}"
                 );
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -120,7 +122,12 @@ fn strike(fault: Fault, env: &mut Deployment, worker: &str) -> Result<()> {
         Fault::Kill => env.cluster.process(worker)?.kill(),
         Fault::Stop => env.cluster.process(worker)?.signal(Signal::SIGSTOP),
         Fault::Cut => {
-            let at = env.cluster.worker_names().iter().position(|name| name == worker).context("find the worker")?;
+            let at = env
+                .cluster
+                .worker_names()
+                .iter()
+                .position(|name| name == worker)
+                .context("find the worker")?;
             netns::cut(u32::try_from(at)?, port(&env.cluster.worker_addr(worker)?)?)
         }
     }

@@ -1,7 +1,9 @@
-//! The pause of a cutover as the application sees it: from its first refused write until the other server accepts one.
+//! The pause of a cutover as the application sees it: from its first refused write until the other
+//! server accepts one.
 //!
-//! One master and one worker move an application between two MySQL servers, there and back, each time with the default
-//! write block and a reverse task. Nobody tells the clients: they try the other server once theirs has refused them.
+//! One master and one worker move an application between two MySQL servers, there and back, each
+//! time with the default write block and a reverse task. Nobody tells the clients: they try the
+//! other server once theirs has refused them.
 
 pub mod comparison;
 
@@ -48,7 +50,8 @@ struct Application<'a> {
     is_stopped: Cell<bool>,
 }
 
-/// When one client began the write that was refused, and when its first write to the other server was acknowledged.
+/// When one client began the write that was refused, and when its first write to the other server
+/// was acknowledged.
 type Pause = (Instant, Instant);
 
 /// # Errors
@@ -60,27 +63,50 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         writeln!(out, "cutover: {n_tables} tables, {rate} transactions/s")?;
         let servers = Box::pin(start_servers(n_tables)).await?;
         let folder = tempfile::tempdir()?;
-        let members = cluster::Options { n_masters: 1, n_workers: 1, ..cluster::Options::default() };
+        let members =
+            cluster::Options { n_masters: 1, n_workers: 1, ..cluster::Options::default() };
         let cluster = Cluster::start(folder.path(), members).await?;
         migrate(&cluster, &servers).await?;
-        let application =
-            Application { servers: &servers, n_tables, rate, n_commits: Cell::new(0), is_stopped: Cell::new(false) };
+        let application = Application {
+            servers: &servers,
+            n_tables,
+            rate,
+            n_commits: Cell::new(0),
+            is_stopped: Cell::new(false),
+        };
         let clients = try_join_all((0..N_CLIENTS).map(|_| application.client()));
-        let moved = tokio::try_join!(clients, Box::pin(move_repeatedly(&cluster, &application, n_cutovers, out)));
+        let moved = tokio::try_join!(
+            clients,
+            Box::pin(move_repeatedly(&cluster, &application, n_cutovers, out))
+        );
         let (clients, rates) = moved.with_context(|| cluster.log_tails())?;
-        ensure!(clients.iter().all(|pauses| pauses.len() == n_cutovers), "a client has not moved once per cutover");
+        ensure!(
+            clients.iter().all(|pauses| pauses.len() == n_cutovers),
+            "a client has not moved once per cutover"
+        );
         application.verify(&servers[n_cutovers % 2], n_cutovers).await?;
         let pause_ms = |idx: usize| {
-            let (refused, accepted): (Vec<Instant>, Vec<Instant>) = clients.iter().map(|pauses| pauses[idx]).unzip();
+            let (refused, accepted): (Vec<Instant>, Vec<Instant>) =
+                clients.iter().map(|pauses| pauses[idx]).unzip();
             Some((*accepted.iter().min()? - *refused.iter().min()?).as_secs_f64() * 1000.0)
         };
         let pauses: Vec<f64> = (0..n_cutovers).filter_map(pause_ms).collect();
         writeln!(out, "  pauses of the clients, ms: {pauses:.0?}")?;
         let pauses = Series::from_iter(pauses);
         let what = format!("cutover, {n_tables} tables");
-        verdicts.add(format!("{what}: longest pause"), Goal::AtMost(1000.0), " ms", Series::from_iter([pauses.max()]));
+        verdicts.add(
+            format!("{what}: longest pause"),
+            Goal::AtMost(1000.0),
+            " ms",
+            Series::from_iter([pauses.max()]),
+        );
         verdicts.add(format!("{what}: pause"), Goal::AtMost(300.0), " ms", pauses);
-        verdicts.add(format!("{what}: transactions during the command"), Goal::AtLeast(980.0), "/s", rates);
+        verdicts.add(
+            format!("{what}: transactions during the command"),
+            Goal::AtLeast(980.0),
+            "/s",
+            rates,
+        );
     }
     Ok(())
 }
@@ -92,9 +118,11 @@ async fn start_servers(n_tables: u32) -> Result<[Server; 2]> {
     let start = |id| Server::start(ServerKind::MySql, options.clone().with_server_id(id));
     let (source, target) = tokio::try_join!(start(1), start(2))?;
     for server in [&source, &target] {
-        let account = ["CREATE USER app IDENTIFIED BY 'app'", "GRANT SELECT, INSERT ON app.* TO app"];
+        let account =
+            ["CREATE USER app IDENTIFIED BY 'app'", "GRANT SELECT, INSERT ON app.* TO app"];
         server.execute_as_root(&account).await?;
-        // Each of the cache's 16 instances opens every table. At startup, the limit of open files would cap this.
+        // Each of the cache's 16 instances opens every table. At startup, the limit of open files
+        // would cap this.
         server.execute_as_root(&["SET GLOBAL table_open_cache = 16000"]).await?;
     }
     // So the first cutover, too, decides when the target accepts writes.
@@ -102,7 +130,10 @@ async fn start_servers(n_tables: u32) -> Result<[Server; 2]> {
     let mut conn = source.session().await?;
     conn.query_drop("CREATE DATABASE app").await?;
     for idx in 0..n_tables {
-        conn.query_drop(format!("CREATE TABLE app.t{idx} (id BIGINT AUTO_INCREMENT PRIMARY KEY, v CHAR(36))")).await?;
+        conn.query_drop(format!(
+            "CREATE TABLE app.t{idx} (id BIGINT AUTO_INCREMENT PRIMARY KEY, v CHAR(36))"
+        ))
+        .await?;
     }
     Ok([source, target])
 }
@@ -149,21 +180,31 @@ async fn move_repeatedly(
 pub(super) fn outage_text(report: &Value) -> String {
     let cutover = &report["cutover"];
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let in_outage = cutover["steps"].as_array().into_iter().flatten().filter(|step| step["inOutage"] == true);
-    let steps: Vec<String> = in_outage.map(|it| format!("{} {}", text(&it["name"]), text(&it["durationMs"]))).collect();
+    let in_outage =
+        cutover["steps"].as_array().into_iter().flatten().filter(|step| step["inOutage"] == true);
+    let steps: Vec<String> =
+        in_outage.map(|it| format!("{} {}", text(&it["name"]), text(&it["durationMs"]))).collect();
     let downtime = text(&cutover["downtimeMs"]);
     format!("DM reports {downtime} ms ({})", steps.join(", "))
 }
 
-/// `verb` is `cutover` or `rollback`. The comparison of all tables may take longer than the test harness allows for a command.
+/// `verb` is `cutover` or `rollback`. The comparison of all tables may take longer than the test
+/// harness allows for a command.
 pub(super) async fn cut_over(cluster: &Cluster, verb: &str, flags: &[&str]) -> Result<Value> {
     let mut dmctl = Command::new(process::binary("dmctl")?);
-    let words = cluster.dmctl().with_finding_ids(&[&[verb, "app", "--watch", "1ms"], flags].concat()).await?;
+    let words = cluster
+        .dmctl()
+        .with_finding_ids(&[&[verb, "app", "--watch", "1ms"], flags].concat())
+        .await?;
     dmctl.args(["--master-addr", &cluster.master_addrs().join(",")]).args(words);
     let output = dmctl.current_dir(cluster.folder()).kill_on_drop(true).output();
     let output = timeout(LIMIT, output).await.context("wait for dmctl cutover")??;
     let report = String::from_utf8_lossy(&output.stdout);
-    ensure!(output.status.success(), "the cutover has failed: {report}{}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "the cutover has failed: {report}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(serde_json::from_str(&report)?)
 }
 
@@ -182,7 +223,9 @@ impl Application<'_> {
             conn = loop {
                 match self.connect_and_write(&self.servers[(pauses.len() + 1) % 2]).await {
                     Ok(conn) => break conn,
-                    Err(error) if began.elapsed() > LIMIT => return Err(error.context("neither server accepts writes")),
+                    Err(error) if began.elapsed() > LIMIT => {
+                        return Err(error.context("neither server accepts writes"));
+                    }
                     Err(_) => sleep(RETRY).await,
                 }
             };
@@ -205,11 +248,17 @@ impl Application<'_> {
 
     /// A write whose session was killed may have committed without an acknowledgement.
     async fn verify(&self, primary: &Server, n_cutovers: usize) -> Result<()> {
-        let counts: Vec<String> = (0..self.n_tables).map(|idx| format!("SELECT COUNT(*) n FROM app.t{idx}")).collect();
-        let n_rows = primary.number(&format!("SELECT SUM(n) FROM ({}) counts", counts.join(" UNION ALL "))).await?;
+        let counts: Vec<String> =
+            (0..self.n_tables).map(|idx| format!("SELECT COUNT(*) n FROM app.t{idx}")).collect();
+        let n_rows = primary
+            .number(&format!("SELECT SUM(n) FROM ({}) counts", counts.join(" UNION ALL ")))
+            .await?;
         let n_commits = self.n_commits.get();
         let n_unknown = u64::from(N_CLIENTS) * n_cutovers as u64;
-        ensure!((n_commits..=n_commits + n_unknown).contains(&n_rows), "{n_commits} writes have left {n_rows} rows");
+        ensure!(
+            (n_commits..=n_commits + n_unknown).contains(&n_rows),
+            "{n_commits} writes have left {n_rows} rows"
+        );
         Ok(())
     }
 }

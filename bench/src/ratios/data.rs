@@ -1,8 +1,10 @@
-//! The data from which all contenders start: folders of stopped servers, created once and kept in the cache.
+//! The data from which all contenders start: folders of stopped servers, created once and kept in
+//! the cache.
 //!
-//! `baseline` contains sysbench's tables. `source-four` and `source-hot` are the baseline after a run of
-//! `oltp_write_only`, with only that run in their binlog. A run copies these folders and never changes them. It fails
-//! when a program is missing or the disk is full; a folder without its `complete` file is created again.
+//! `baseline` contains sysbench's tables. `source-four` and `source-hot` are the baseline after a
+//! run of `oltp_write_only`, with only that run in their binlog. A run copies these folders and
+//! never changes them. It fails when a program is missing or the disk is full; a folder without its
+//! `complete` file is created again.
 
 use std::{
     fs,
@@ -27,10 +29,12 @@ const N_WRITERS: u32 = 8;
 /// The rows in the folder `binlog`, which are only decoded.
 const N_WIDE_ROWS: u64 = 2_400_000;
 const ROWS_PER_STATEMENT: u64 = 50_000;
-const WIDE_TABLE: &str = "CREATE TABLE bench.wide (id BIGINT NOT NULL PRIMARY KEY, account INT UNSIGNED NOT NULL, customer VARCHAR(64) \
-     NOT NULL, note VARCHAR(160), amount DECIMAL(14,4) NOT NULL, weight DOUBLE, state ENUM('new','paid','sent','returned') \
-     NOT NULL, placed_at DATETIME(6) NOT NULL, changed_at TIMESTAMP NOT NULL, day DATE, token VARBINARY(32) NOT NULL, flags \
-     SMALLINT) ENGINE=BLACKHOLE";
+const WIDE_TABLE: &str = "CREATE TABLE bench.wide (id BIGINT NOT NULL PRIMARY KEY, \
+                          account INT UNSIGNED NOT NULL, customer VARCHAR(64) NOT NULL, \
+                          note VARCHAR(160), amount DECIMAL(14,4) NOT NULL, weight DOUBLE, \
+                          state ENUM('new','paid','sent','returned') NOT NULL, \
+                          placed_at DATETIME(6) NOT NULL, changed_at TIMESTAMP NOT NULL, day DATE, \
+                          token VARBINARY(32) NOT NULL, flags SMALLINT) ENGINE=BLACKHOLE";
 
 /// What the backlog writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +79,9 @@ impl Data {
         if has(&[Part::Sync1, Part::Sync2, Part::Hot1, Part::Hot2, Part::Snapshot]) {
             data.make("baseline", out, data.baseline_server()).await?;
         }
-        for (wanted, load) in [(&[Part::Sync1, Part::Sync2], Load::Four), (&[Part::Hot1, Part::Hot2], Load::Hot)] {
+        for (wanted, load) in
+            [(&[Part::Sync1, Part::Sync2], Load::Four), (&[Part::Hot1, Part::Hot2], Load::Hot)]
+        {
             if has(wanted) {
                 data.make(&data.source_name(load), out, data.source_server(load)).await?;
             }
@@ -109,7 +115,12 @@ impl Data {
         if self.quick { 20_000 } else { 60_000 }
     }
 
-    async fn make(&self, name: &str, out: &mut dyn Write, server: impl Future<Output = Result<Server>>) -> Result<()> {
+    async fn make(
+        &self,
+        name: &str,
+        out: &mut dyn Write,
+        server: impl Future<Output = Result<Server>>,
+    ) -> Result<()> {
         let folder = self.folder.join(name);
         if folder.join("complete").is_file() {
             return Ok(());
@@ -133,7 +144,8 @@ impl Data {
     }
 
     async fn baseline_server(&self) -> Result<Server> {
-        let server = Server::start(ServerKind::MariaDb, options(1, 2).with("--skip-log-bin")).await?;
+        let server =
+            Server::start(ServerKind::MariaDb, options(1, 2).with("--skip-log-bin")).await?;
         let mut root = server.root().await?;
         root.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
         root.disconnect().await?;
@@ -142,7 +154,8 @@ impl Data {
     }
 
     async fn source_server(&self, load: Load) -> Result<Server> {
-        let server = Server::start_from(ServerKind::MariaDb, options(1, 2), &self.baseline()).await?;
+        let server =
+            Server::start_from(ServerKind::MariaDb, options(1, 2), &self.baseline()).await?;
         let tables = format!("--tables={}", load.n_tables());
         let threads = format!("--threads={N_WRITERS}");
         let events = format!("--events={}", self.n_transactions());
@@ -163,10 +176,11 @@ async fn binlog_server() -> Result<Server> {
     while first <= N_WIDE_ROWS {
         let last = first + ROWS_PER_STATEMENT - 1;
         let sql = format!(
-            "INSERT INTO bench.wide SELECT seq, seq % 4000000, CONCAT('customer ', seq), CONCAT('deliver to number ', \
-             seq % 977, ', second floor, ring twice'), seq / 7, seq / 3, 1 + seq % 4, '2024-02-29 23:59:59.5' + INTERVAL seq SECOND, \
-             FROM_UNIXTIME(1600000000 + seq), '2024-02-29' + INTERVAL seq % 1000 DAY, UNHEX(MD5(seq)), seq % 32000 \
-             FROM seq_{first}_to_{last}"
+            "INSERT INTO bench.wide SELECT seq, seq % 4000000, CONCAT('customer ', seq), \
+             CONCAT('deliver to number ', seq % 977, ', second floor, ring twice'), \
+             seq / 7, seq / 3, 1 + seq % 4, '2024-02-29 23:59:59.5' + INTERVAL seq SECOND, \
+             FROM_UNIXTIME(1600000000 + seq), '2024-02-29' + INTERVAL seq % 1000 DAY, \
+             UNHEX(MD5(seq)), seq % 32000 FROM seq_{first}_to_{last}"
         );
         root.query_drop(sql).await.context("fill a binlog")?;
         first = last + 1;
@@ -180,7 +194,8 @@ pub(super) fn cache() -> Result<PathBuf> {
     Ok(dm_tests::tool::cache()?.join("bench-1"))
 }
 
-/// A server as all of them are here: everything fits into memory, and the redo log does not make it wait.
+/// A server as all of them are here: everything fits into memory, and the redo log does not make it
+/// wait.
 pub fn options(server_id: u32, flush: u8) -> ServerOptions {
     ServerOptions::default()
         .with_server_id(server_id)
@@ -192,7 +207,12 @@ pub fn options(server_id: u32, flush: u8) -> ServerOptions {
 
 fn sysbench(server: &Server, words: &[&str]) -> Result<()> {
     let output = Command::new("sysbench")
-        .args(["oltp_write_only", "--db-driver=mysql", "--mysql-host=127.0.0.1", "--mysql-user=root"])
+        .args([
+            "oltp_write_only",
+            "--db-driver=mysql",
+            "--mysql-host=127.0.0.1",
+            "--mysql-user=root",
+        ])
         .args([format!("--mysql-port={}", server.port()), format!("--mysql-db={SCHEMA}")])
         .arg(format!("--table-size={N_TABLE_ROWS}"))
         .args(words)
@@ -208,7 +228,8 @@ fn sysbench(server: &Server, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// A fresh server on a copy of a folder, with its pages in memory and nothing left to be written to disk.
+/// A fresh server on a copy of a folder, with its pages in memory and nothing left to be written to
+/// disk.
 ///
 /// # Errors
 /// It does not start.
@@ -217,7 +238,9 @@ pub async fn warm_server(options: ServerOptions, folder: &Path) -> Result<Server
     let mut root = server.root().await?;
     for table in 1..=N_TABLES {
         for index in ["PRIMARY".to_owned(), format!("k_{table}")] {
-            let sql = format!("SELECT SUM(k), COUNT(*) FROM {SCHEMA}.sbtest{table} FORCE INDEX (`{index}`)");
+            let sql = format!(
+                "SELECT SUM(k), COUNT(*) FROM {SCHEMA}.sbtest{table} FORCE INDEX (`{index}`)"
+            );
             root.query_drop(sql).await.context("read a table")?;
         }
     }
@@ -236,9 +259,13 @@ pub fn flush_disk() {
 /// # Errors
 /// The server does not answer.
 pub async fn checksums(server: &Server) -> Result<Vec<(String, Option<u64>)>> {
-    let tables: Vec<String> = (1..=N_TABLES).map(|table| format!("{SCHEMA}.sbtest{table}")).collect();
+    let tables: Vec<String> =
+        (1..=N_TABLES).map(|table| format!("{SCHEMA}.sbtest{table}")).collect();
     let mut root = server.root().await?;
-    let sums = root.query(format!("CHECKSUM TABLE {}", tables.join(", "))).await.context("checksum tables")?;
+    let sums = root
+        .query(format!("CHECKSUM TABLE {}", tables.join(", ")))
+        .await
+        .context("checksum tables")?;
     root.disconnect().await?;
     Ok(sums)
 }

@@ -1,7 +1,9 @@
-//! Row decoding: dm-binlog against the rows of mysql_async's own binlog reader (mysql_common), over the same bytes.
+//! Row decoding: dm-binlog against the rows of mysql_async's own binlog reader (mysql_common), over
+//! the same bytes.
 //!
-//! Both sides get events that were cut and parsed to rows events beforehand where they allow it; measured is from rows event to
-//! values. Events the library cannot read are left out on both sides.
+//! Both sides get events that were cut and parsed to rows events beforehand where they allow it;
+//! measured is from rows event to values. Events the library cannot read are left out on both
+//! sides.
 
 use std::{io::Write, sync::Arc};
 
@@ -59,11 +61,15 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
         let n_columns = ours.n_columns();
         writeln!(
             out,
-            "  {name}: {n_columns} columns, {n_ours} row images; {n_left_out} of {n_events} rows events left out because \
-             mysql_common cannot read them"
+            "  {name}: {n_columns} columns, {n_ours} row images; {n_left_out} of {n_events} rows \
+             events left out because mysql_common cannot read them"
         )?;
         writeln!(out, "    dm-binlog     {best_ours:>12.0} rows/CPU s")?;
-        writeln!(out, "    mysql_common  {best_theirs:>12.0} rows/CPU s{}", unequal(n_ours, n_theirs))?;
+        writeln!(
+            out,
+            "    mysql_common  {best_theirs:>12.0} rows/CPU s{}",
+            unequal(n_ours, n_theirs)
+        )?;
         writeln!(out, "    ratio         {:>12.1}", best_ours / best_theirs)?;
     }
     Ok(())
@@ -71,7 +77,11 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
 
 /// Both must have done the same work.
 fn unequal(n_ours: u64, n_theirs: u64) -> String {
-    if n_ours == n_theirs { String::new() } else { format!(" (of {n_theirs} row images, not {n_ours})") }
+    if n_ours == n_theirs {
+        String::new()
+    } else {
+        format!(" (of {n_theirs} row images, not {n_ours})")
+    }
 }
 
 pub(super) fn frames(file: &[u8]) -> Result<Vec<&[u8]>> {
@@ -102,7 +112,11 @@ impl<'a> Ours<'a> {
                     tables.learn(&map).context("learn a table map")?;
                 }
                 Body::Rows(rows) if !rows.is_dummy() => {
-                    events.push((at, Arc::clone(tables.get(rows.table_id).context("find a table map")?), rows));
+                    events.push((
+                        at,
+                        Arc::clone(tables.get(rows.table_id).context("find a table map")?),
+                        rows,
+                    ));
                 }
                 _ => {}
             }

@@ -1,4 +1,5 @@
-//! Decoding a binlog file of 300 MB: events cut, checked, and every value of every 12-column row read, on one thread.
+//! Decoding a binlog file of 300 MB: events cut, checked, and every value of every 12-column row
+//! read, on one thread.
 
 use std::{fs, io::Write};
 
@@ -18,7 +19,12 @@ use super::{
 ///
 /// # Errors
 /// The file cannot be read or decoded.
-pub fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
+pub fn run(
+    options: &Options,
+    data: &Data,
+    out: &mut dyn Write,
+    verdicts: &mut Verdicts,
+) -> Result<()> {
     let path = data.binlog_folder().join("mysql-bin.000001");
     let file = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
     let frames = decode::frames(&file)?;
@@ -33,10 +39,18 @@ pub fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: &mut V
         mb_per_cpu.push(file.len() as f64 / seconds / 1e6);
     }
     let mb = file.len() / 1_000_000;
-    writeln!(out, "decode: {mb} MB of binlog, {n_rows} rows of 12 columns, checksums checked, one thread")?;
+    writeln!(
+        out,
+        "decode: {mb} MB of binlog, {n_rows} rows of 12 columns, checksums checked, one thread"
+    )?;
     writeln!(out, "  million rows per CPU second  {}", per_cpu.text(2))?;
     writeln!(out, "  MB per CPU second            {}", mb_per_cpu.text(0))?;
-    verdicts.add(format!("decode {mb} MB, 12 columns: rows per CPU second"), Goal::AtLeast(2.0), " M", per_cpu);
+    verdicts.add(
+        format!("decode {mb} MB, 12 columns: rows per CPU second"),
+        Goal::AtLeast(2.0),
+        " M",
+        per_cpu,
+    );
     Ok(())
 }
 

@@ -52,7 +52,8 @@ impl fmt::Display for Machine {
         writeln!(f, "  {n_cores} cores, load {load}")?;
         writeln!(
             f,
-            "  fdatasync of {SYNC_BYTES} bytes: {sync_median_us} µs median, {sync_worst_us} µs worst of {N_SYNCS}"
+            "  fdatasync of {SYNC_BYTES} bytes: {sync_median_us} µs median, \
+             {sync_worst_us} µs worst of {N_SYNCS}"
         )
     }
 }

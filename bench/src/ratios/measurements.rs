@@ -31,7 +31,12 @@ impl Series {
 
     /// `median (min–max)` with so many decimals.
     pub fn text(&self, decimals: usize) -> String {
-        format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", self.median(), self.min(), self.max())
+        format!(
+            "{:.decimals$} ({:.decimals$}–{:.decimals$})",
+            self.median(),
+            self.min(),
+            self.max()
+        )
     }
 }
 
@@ -67,7 +72,13 @@ struct Line {
 pub struct Verdicts(Vec<Line>);
 
 impl Verdicts {
-    pub fn add(&mut self, what: impl Into<String>, goal: Goal, unit: &'static str, measured: Series) {
+    pub fn add(
+        &mut self,
+        what: impl Into<String>,
+        goal: Goal,
+        unit: &'static str,
+        measured: Series,
+    ) {
         self.0.push(Line { what: what.into(), goal, unit, measured });
     }
 }
@@ -77,8 +88,12 @@ impl fmt::Display for Verdicts {
         writeln!(f, "{:<66} {:>10} {:>26}  verdict", "what", "goal", "median (min–max)")?;
         for Line { what, goal, unit, measured } in &self.0 {
             let (text, verdict) = match *goal {
-                Goal::AtLeast(least) => (format!("≥ {least}{unit}"), verdict(measured.median() >= least)),
-                Goal::AtMost(most) => (format!("≤ {most}{unit}"), verdict(measured.median() <= most)),
+                Goal::AtLeast(least) => {
+                    (format!("≥ {least}{unit}"), verdict(measured.median() >= least))
+                }
+                Goal::AtMost(most) => {
+                    (format!("≤ {most}{unit}"), verdict(measured.median() <= most))
+                }
                 Goal::None => ("–".to_owned(), "reported"),
             };
             writeln!(f, "{what:<66} {text:>10} {:>26}  {verdict}", measured.text(2))?;

@@ -11,15 +11,18 @@ use nix::sys::resource::{UsageWho, getrusage};
 pub fn cpu_seconds(pid: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     // the name in parentheses may hold anything
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    let fields: Vec<&str> =
+        stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| fields.get(at).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
     // the kernel reports in USER_HZ, which is 100 on Linux
     (ticks(11) + ticks(12)) / 100.0
 }
 
-/// Runs `work`, and also returns the CPU seconds that each process has used meanwhile, with nanosecond resolution.
+/// Runs `work`, and also returns the CPU seconds that each process has used meanwhile, with
+/// nanosecond resolution.
 ///
-/// A thread that exits loses up to its last second. Tokio's blocking threads are idle for longer before they exit.
+/// A thread that exits loses up to its last second. Tokio's blocking threads are idle for longer
+/// before they exit.
 ///
 /// # Errors
 /// `work` fails, or the kernel has no scheduler statistics of a process.
@@ -37,7 +40,8 @@ pub async fn cpu_seconds_during<T, const N: usize>(
             known.extend(thread_nanos(pid));
         }
         if let Ok(output) = ended {
-            let seconds = |idx: usize| total(&threads[idx]).saturating_sub(before[idx]) as f64 / 1e9;
+            let seconds =
+                |idx: usize| total(&threads[idx]).saturating_sub(before[idx]) as f64 / 1e9;
             return Ok((output?, std::array::from_fn(seconds)));
         }
     }
@@ -50,7 +54,12 @@ fn thread_nanos(pid: u32) -> BTreeMap<PathBuf, u64> {
         let nanos = stat.split(' ').next()?.parse::<u64>().ok()?;
         Some((thread.path(), nanos))
     };
-    fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().filter_map(read).collect()
+    fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(read)
+        .collect()
 }
 
 /// The largest resident size so far, in MB.
@@ -93,7 +102,8 @@ fn usage(who: UsageWho) -> Result<f64> {
 pub fn machine_cpu_seconds() -> (f64, f64) {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
     let first = stat.lines().next().unwrap_or_default();
-    let ticks: Vec<f64> = first.split_whitespace().skip(1).take(8).filter_map(|text| text.parse().ok()).collect();
+    let ticks: Vec<f64> =
+        first.split_whitespace().skip(1).take(8).filter_map(|text| text.parse().ok()).collect();
     let all: f64 = ticks.iter().sum();
     let idle: f64 = ticks.iter().skip(3).take(2).sum();
     ((all - idle) / 100.0, all / 100.0)

@@ -1,9 +1,9 @@
-//! The production profile: MySQL 8.4 on both sides, with durable commits, a binlog, three secondary indexes on each
-//! table, and at least four times as much data as the buffer pool holds.
+//! The production profile: MySQL 8.4 on both sides, with durable commits, a binlog, three secondary
+//! indexes on each table, and at least four times as much data as the buffer pool holds.
 //!
-//! Every run gets a new target from the same files, and its tables are compared with the source's afterwards.
-//! Two environment variables add contenders: `SPIRIT` names block/spirit's program, and `BASELINE` the `dm-bench` of
-//! an earlier version.
+//! Every run gets a new target from the same files, and its tables are compared with the source's
+//! afterwards. Two environment variables add contenders: `SPIRIT` names block/spirit's program, and
+//! `BASELINE` the `dm-bench` of an earlier version.
 
 pub mod chart;
 mod contest;
@@ -43,7 +43,12 @@ pub enum Case {
 ///
 /// # Errors
 /// A server or DM fails, or its target ends with other rows or indexes than the source.
-pub async fn run(case: Case, options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
+pub async fn run(
+    case: Case,
+    options: &Options,
+    out: &mut dyn Write,
+    verdicts: &mut Verdicts,
+) -> Result<()> {
     let servers = Box::pin(Servers::start(options.quick, out)).await?;
     let mut contest = Contest { servers: &servers, options, out, verdicts };
     match case {

@@ -1,8 +1,8 @@
-//! The full copy of sysbench's tables: our worker beside `mariadb-dump | mariadb` and beside mydumper and myloader with as many
-//! threads.
+//! The full copy of sysbench's tables: our worker beside `mariadb-dump | mariadb` and beside
+//! mydumper and myloader with as many threads.
 //!
-//! Each run gets an empty target; the time is from the start of the programs to their end. After the first repetition the rows are
-//! compared with the source's.
+//! Each run gets an empty target; the time is from the start of the programs to their end. After
+//! the first repetition the rows are compared with the source's.
 
 use std::{
     fmt,
@@ -74,13 +74,19 @@ struct Measurements {
 ///
 /// # Errors
 /// A contender fails, or leaves other rows than the source has.
-pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
+pub async fn run(
+    options: &Options,
+    data: &Data,
+    out: &mut dyn Write,
+    verdicts: &mut Verdicts,
+) -> Result<()> {
     let source = data::warm_server(data::options(1, 2), &data.baseline()).await?;
     let sums = data::checksums(&source).await?;
     let n_rows = f64::from(N_TABLES * N_TABLE_ROWS);
     writeln!(
         out,
-        "snapshot: {n_rows} rows in {N_TABLES} tables, target at flush={FLUSH} without binlog, {N_THREADS} threads"
+        "snapshot: {n_rows} rows in {N_TABLES} tables, target at flush={FLUSH} without binlog, \
+         {N_THREADS} threads"
     )?;
     let mut measurements: Vec<(Contender, Measurements)> = Contender::ALL
         .into_iter()
@@ -94,10 +100,12 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
         let n = measurements.len();
         for (contender, measurements) in measurements.iter_mut().cycle_from(repetition % n) {
             let machine = Machine::measure()?.brief();
-            let (outcome, target) = one(*contender, &source).await.with_context(|| contender.to_string())?;
+            let (outcome, target) =
+                one(*contender, &source).await.with_context(|| contender.to_string())?;
             writeln!(
                 out,
-                "  repetition {} {contender:<24} {:.2} s, CPU s: programs {:.2}, target {:.2}, source {:.2}; idle {:.0} % [{machine}]",
+                "  repetition {} {contender:<24} {:.2} s, CPU s: programs {:.2}, target {:.2}, \
+                 source {:.2}; idle {:.0} % [{machine}]",
                 repetition + 1,
                 outcome.seconds,
                 outcome.programs_cpu,
@@ -110,7 +118,11 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
                 let found = data::checksums(&target).await?;
                 ensure!(found == sums, "{contender} left other rows: {found:?}, not {sums:?}");
             }
-            if let Some(slot) = Contender::ALL.iter().position(|c| c == contender).and_then(|at| seconds.get_mut(at)) {
+            if let Some(slot) = Contender::ALL
+                .iter()
+                .position(|c| c == contender)
+                .and_then(|at| seconds.get_mut(at))
+            {
                 *slot = outcome.seconds;
             }
             measurements.add(&outcome, n_rows);
@@ -125,7 +137,12 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
         measurements.write(*contender, out)?;
     }
     if !options.ours_only {
-        verdicts.add("snapshot: speed over mariadb-dump | mariadb", Goal::AtLeast(1.5), "×", over_pipe);
+        verdicts.add(
+            "snapshot: speed over mariadb-dump | mariadb",
+            Goal::AtLeast(1.5),
+            "×",
+            over_pipe,
+        );
         verdicts.add(
             format!("snapshot: speed over mydumper + myloader, {N_THREADS} threads"),
             Goal::None,
@@ -153,9 +170,12 @@ impl<'a, T: 'a> CycleFrom<'a, T> for std::slice::IterMut<'a, T> {
 }
 
 async fn one(contender: Contender, source: &Server) -> Result<(Outcome, Server)> {
-    let target = Server::start(ServerKind::MariaDb, data::options(2, FLUSH).with("--skip-log-bin")).await?;
+    let target =
+        Server::start(ServerKind::MariaDb, data::options(2, FLUSH).with("--skip-log-bin")).await?;
     data::flush_disk();
-    let pid = |server: &Server| server.pid().and_then(|pid| u32::try_from(pid).ok()).context("find a server's process");
+    let pid = |server: &Server| {
+        server.pid().and_then(|pid| u32::try_from(pid).ok()).context("find a server's process")
+    };
     let target_pid = pid(&target)?;
     let source_pid = pid(source)?;
     let read = || -> Result<_> {
@@ -167,7 +187,8 @@ async fn one(contender: Contender, source: &Server) -> Result<(Outcome, Server)>
     let worker_mb = match contender {
         Contender::Pipe => shell(&pipe(source, &target))?,
         Contender::Files => {
-            let folder = tempfile::Builder::new().prefix("dm-bench-").tempdir().context("make a folder")?;
+            let folder =
+                tempfile::Builder::new().prefix("dm-bench-").tempdir().context("make a folder")?;
             shell(&files(source, &target, &folder.path().display().to_string()))?
         }
         Contender::Worker => worker(source, &target).await?,
@@ -195,8 +216,14 @@ fn pipe(source: &Server, target: &Server) -> String {
 }
 
 fn files(source: &Server, target: &Server, folder: &str) -> String {
-    let at = |server: &Server| format!("-h 127.0.0.1 -u dm -p dm -P {} -t {N_THREADS} -v 1", server.port());
-    format!("set -e; mydumper {} -B {SCHEMA} -o {folder}; myloader {} -d {folder} -q 1000", at(source), at(target))
+    let at = |server: &Server| {
+        format!("-h 127.0.0.1 -u dm -p dm -P {} -t {N_THREADS} -v 1", server.port())
+    };
+    format!(
+        "set -e; mydumper {} -B {SCHEMA} -o {folder}; myloader {} -d {folder} -q 1000",
+        at(source),
+        at(target)
+    )
 }
 
 /// Runs a line to its end.
@@ -212,7 +239,9 @@ fn shell(line: &str) -> Result<f64> {
 
 /// Runs a full copy to its end and gives the peak memory.
 async fn worker(source: &Server, target: &Server) -> Result<f64> {
-    let sections = format!("mydumpers: {{d: {{threads: {N_THREADS}}}}}\nloaders: {{l: {{pool-size: {N_THREADS}}}}}\n");
+    let sections = format!(
+        "mydumpers: {{d: {{threads: {N_THREADS}}}}}\nloaders: {{l: {{pool-size: {N_THREADS}}}}}\n"
+    );
     let instance = ", mydumper-config-name: d, loader-config-name: l";
     let mut subtask = Subtask::start(source, target, "full", instance, &sections)?;
     let begun = Instant::now();
@@ -240,7 +269,11 @@ impl Measurements {
 
     fn write(&self, contender: Contender, out: &mut dyn Write) -> Result<()> {
         writeln!(out, "  {contender}")?;
-        writeln!(out, "    rows/s                                {}", self.rows_per_second.text(0))?;
+        writeln!(
+            out,
+            "    rows/s                                {}",
+            self.rows_per_second.text(0)
+        )?;
         writeln!(out, "    CPU s per million rows: programs      {}", self.programs_cpu.text(2))?;
         writeln!(out, "    CPU s per million rows: target server {}", self.target_cpu.text(2))?;
         writeln!(out, "    CPU s per million rows: source server {}", self.source_cpu.text(2))?;

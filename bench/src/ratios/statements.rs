@@ -1,4 +1,5 @@
-//! From rows of values to statements: literals, key hashes, grouping and text, as replication does it for each batch.
+//! From rows of values to statements: literals, key hashes, grouping and text, as replication does
+//! it for each batch.
 
 use std::io::Write;
 
@@ -15,9 +16,11 @@ use dm_row::{
 
 use super::Pace;
 
-const ORDERS: &str = "CREATE TABLE orders_1 (id BIGINT NOT NULL PRIMARY KEY, customer VARCHAR(64) NOT NULL, note VARCHAR(160), \
-     amount DECIMAL(14,4) NOT NULL, state ENUM('new','paid','sent','returned') NOT NULL, placed_at DATETIME(6) NOT NULL, \
-     attributes TEXT, weight DOUBLE, token VARBINARY(32) NOT NULL) DEFAULT CHARSET=utf8mb4";
+const ORDERS: &str = "CREATE TABLE orders_1 (id BIGINT NOT NULL PRIMARY KEY, \
+                      customer VARCHAR(64) NOT NULL, note VARCHAR(160), amount DECIMAL(14,4) \
+                      NOT NULL, state ENUM('new','paid','sent','returned') NOT NULL, \
+                      placed_at DATETIME(6) NOT NULL, attributes TEXT, weight DOUBLE, \
+                      token VARBINARY(32) NOT NULL) DEFAULT CHARSET=utf8mb4";
 
 /// Rows of a batch.
 const N_ROWS: i64 = 200;
@@ -38,7 +41,8 @@ pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
         let us = 1e6 / best;
         writeln!(
             out,
-            "  {kind:<8?} {best:>12.0} rows/CPU s ({us:.2} µs a row; {N_ROWS} rows become {n_statements} statements, {n_bytes} bytes)"
+            "  {kind:<8?} {best:>12.0} rows/CPU s ({us:.2} µs a row; \
+             {N_ROWS} rows become {n_statements} statements, {n_bytes} bytes)"
         )?;
     }
     Ok(())
@@ -112,7 +116,16 @@ fn row(id: i64, state: u16) -> [Value<'static>; 9] {
         Value::Bytes("deliver to 🏡 \"quick\" 'soft'".as_bytes()),
         Value::Decimal(amount),
         Value::Enum(state),
-        Value::DateTime { year: 2024, month: 2, day: 29, hour: 23, minute: 59, second: 59, micros: 1, fsp: 6 },
+        Value::DateTime {
+            year: 2024,
+            month: 2,
+            day: 29,
+            hour: 23,
+            minute: 59,
+            second: 59,
+            micros: 1,
+            fsp: 6,
+        },
         Value::Bytes(b"{\"n\": 17, \"tags\": [\"a\", \"b\"]}"),
         Value::Double(1234.5678),
         Value::Bytes(b"\x00\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c\x0d\x0e\x0f"),

@@ -1,7 +1,8 @@
-//! Our contender: one subtask in its own process. It runs the same units as `dm-worker`, without a session to a master,
-//! so its CPU and memory usage are those of a worker.
+//! Our contender: one subtask in its own process. It runs the same units as `dm-worker`, without a
+//! session to a master, so its CPU and memory usage are those of a worker.
 //!
-//! The process ends when the task does (a full copy), or when its handle is dropped, which kills it.
+//! The process ends when the task does (a full copy), or when its handle is dropped, which kills
+//! it.
 
 use std::{
     fs,
@@ -23,12 +24,25 @@ pub struct Subtask {
 }
 
 impl Subtask {
-    /// Starts it. `mode` and `sections` are lines of the task, `instance` further keys of its only instance.
+    /// Starts it. `mode` and `sections` are lines of the task, `instance` further keys of its only
+    /// instance.
     ///
     /// # Errors
     /// The process cannot be started.
-    pub fn start(source: &Server, target: &Server, mode: &str, instance: &str, sections: &str) -> Result<Self> {
-        Self::start_program(&std::env::current_exe()?, (source.port(), target.port()), mode, instance, sections)
+    pub fn start(
+        source: &Server,
+        target: &Server,
+        mode: &str,
+        instance: &str,
+        sections: &str,
+    ) -> Result<Self> {
+        Self::start_program(
+            &std::env::current_exe()?,
+            (source.port(), target.port()),
+            mode,
+            instance,
+            sections,
+        )
     }
 
     /// As [`Self::start`], with any version of `dm-bench` and the ports of source and target.
@@ -56,11 +70,13 @@ impl Subtask {
         instance: &str,
         sections: &str,
     ) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("dm-bench-").tempdir().context("make a folder")?;
+        let folder =
+            tempfile::Builder::new().prefix("dm-bench-").tempdir().context("make a folder")?;
         let head = config_text::task_head("bench", mode, &config_text::database(target));
         let task = format!(
             "{head}block-allow-list: {{only: {{do-dbs: [{SCHEMA}]}}}}\n\
-             mysql-instances:\n  - {{source-id: one, block-allow-list: only, validator-config-name: v{instance}}}\n\
+             mysql-instances:\n  - {{source-id: one, block-allow-list: only, \
+             validator-config-name: v{instance}}}\n\
              validators: {{v: {{mode: {validation}}}}}\n{sections}",
         );
         let from = config_text::source("one", &config_text::database(source), false);
@@ -89,7 +105,10 @@ impl Subtask {
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         let status = self.child.try_wait().context("look at a subtask")?;
         if status.is_some_and(|status| !status.success()) {
-            bail!("the subtask failed:\n{}", fs::read_to_string(self.folder.path().join("log")).unwrap_or_default());
+            bail!(
+                "the subtask failed:\n{}",
+                fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+            );
         }
         Ok(status)
     }
@@ -108,7 +127,8 @@ impl Drop for Subtask {
 /// # Errors
 /// The subtask pauses or is fenced.
 pub async fn run(folder: &Path) -> Result<()> {
-    let read = |name: &str| fs::read_to_string(folder.join(name)).with_context(|| format!("read {name}"));
+    let read =
+        |name: &str| fs::read_to_string(folder.join(name)).with_context(|| format!("read {name}"));
     match subtask::Subtask::new(read("task.yaml")?, read("source.yaml")?)
         .run(1)?
         .ended

@@ -1,8 +1,9 @@
 //! Catching up with a backlog: our worker compared with MariaDB's own replica.
 //!
-//! The backlog is in the source's binlog. Each run gets a new copy of the target, with its pages in memory. The time is
-//! measured from the first commit in the target to the last one, so that starting does not count. The target's settings
-//! are the same for both. After the first repetition the target's rows are compared with the source's.
+//! The backlog is in the source's binlog. Each run gets a new copy of the target, with its pages in
+//! memory. The time is measured from the first commit in the target to the last one, so that
+//! starting does not count. The target's settings are the same for both. After the first repetition
+//! the target's rows are compared with the source's.
 
 pub mod environment;
 pub mod replica;
@@ -56,10 +57,14 @@ pub async fn run(
     let source = data::warm_server(data::options(1, 2), &data.source(load)).await?;
     let n_transactions = replica::n_transactions(&source).await?;
     let env = Environment { data, source: &source, flush, n_transactions, options };
-    let title = format!("{} at flush={flush}", if load == Load::Four { "sync, 4 tables" } else { "sync, 1 hot table" });
+    let title = format!(
+        "{} at flush={flush}",
+        if load == Load::Four { "sync, 4 tables" } else { "sync, 1 hot table" }
+    );
     writeln!(
         out,
-        "{title}: {n_transactions} transactions of {ROWS_PER_TRANSACTION} row changes; target {} binlog",
+        "{title}: {n_transactions} transactions of {ROWS_PER_TRANSACTION} row changes; \
+         target {} binlog",
         if options.target_binlog { "with" } else { "without" }
     )?;
     let threads = match &options.replica {
@@ -67,18 +72,23 @@ pub async fn run(
         Some(text) => Some(Threads::parse(text)?),
         None => Some(replica::find_best(&env, out).await?),
     };
-    let contenders: Vec<Contender> = threads.map(Contender::Replica).into_iter().chain([Contender::Worker]).collect();
+    let contenders: Vec<Contender> =
+        threads.map(Contender::Replica).into_iter().chain([Contender::Worker]).collect();
     let sums = data::checksums(&source).await?;
-    let mut measurements: Vec<Measurements> = contenders.iter().map(|_| Measurements::default()).collect();
+    let mut measurements: Vec<Measurements> =
+        contenders.iter().map(|_| Measurements::default()).collect();
     let mut ratios = Series::default();
     for repetition in 0..options.n_repetitions() {
         let mut rates = Vec::new();
         for at in order(repetition, contenders.len()) {
-            let (Some(contender), Some(measurements)) = (contenders.get(at), measurements.get_mut(at)) else {
+            let (Some(contender), Some(measurements)) =
+                (contenders.get(at), measurements.get_mut(at))
+            else {
                 continue;
             };
             let machine = Machine::measure()?.brief();
-            let (outcome, target) = run::run(&env, *contender).await.with_context(|| contender.to_string())?;
+            let (outcome, target) =
+                run::run(&env, *contender).await.with_context(|| contender.to_string())?;
             writeln!(out, "  repetition {} {contender:<28} {outcome} [{machine}]", repetition + 1)?;
             out.flush()?;
             if repetition == 0 {
@@ -87,7 +97,9 @@ pub async fn run(
             measurements.add(&outcome);
             rates.push((*contender, outcome.rows_per_second()));
         }
-        let rate = |is_ours: bool| rates.iter().find(|(c, _)| (*c == Contender::Worker) == is_ours).map(|(_, r)| *r);
+        let rate = |is_ours: bool| {
+            rates.iter().find(|(c, _)| (*c == Contender::Worker) == is_ours).map(|(_, r)| *r)
+        };
         if let (Some(ours), Some(theirs)) = (rate(true), rate(false)) {
             ratios.push(ours / theirs);
         }
@@ -97,10 +109,20 @@ pub async fn run(
     }
     let goal = if flush == 1 { Goal::AtLeast(2.0) } else { Goal::AtLeast(0.8) };
     if let Some(theirs) = threads {
-        verdicts.add(format!("{title}: our rows/s over the replica's ({theirs})"), goal, "×", ratios);
+        verdicts.add(
+            format!("{title}: our rows/s over the replica's ({theirs})"),
+            goal,
+            "×",
+            ratios,
+        );
     }
     if let Some(ours) = measurements.pop() {
-        verdicts.add(format!("{title}: worker's peak memory"), Goal::AtMost(300.0), " MB", ours.worker_mb);
+        verdicts.add(
+            format!("{title}: worker's peak memory"),
+            Goal::AtMost(300.0),
+            " MB",
+            ours.worker_mb,
+        );
     }
     Ok(())
 }
@@ -136,7 +158,11 @@ impl Measurements {
 
     fn write(&self, contender: Contender, out: &mut dyn Write) -> Result<()> {
         writeln!(out, "  {contender}")?;
-        writeln!(out, "    rows/s                                {}", self.rows_per_second.text(0))?;
+        writeln!(
+            out,
+            "    rows/s                                {}",
+            self.rows_per_second.text(0)
+        )?;
         if contender == Contender::Worker {
             writeln!(out, "    CPU s per million rows: worker        {}", self.worker_cpu.text(2))?;
         }
@@ -150,8 +176,16 @@ impl Measurements {
         writeln!(out, "    fsyncs of the target's engine         {}", self.fsyncs.text(0))?;
         writeln!(out, "    statements of the target per row      {}", self.statements.text(2))?;
         if contender == Contender::Worker {
-            writeln!(out, "    rows per target transaction           {}", self.rows_per_commit.text(0))?;
-            writeln!(out, "    applier time per transaction, ms         {}", self.commit_ms.text(2))?;
+            writeln!(
+                out,
+                "    rows per target transaction           {}",
+                self.rows_per_commit.text(0)
+            )?;
+            writeln!(
+                out,
+                "    applier time per transaction, ms         {}",
+                self.commit_ms.text(2)
+            )?;
         }
         Ok(())
     }

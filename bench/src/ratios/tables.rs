@@ -1,4 +1,5 @@
-//! Many small tables, with real processes: how the cost per table grows with their number, and what distance adds.
+//! Many small tables, with real processes: how the cost per table grows with their number, and what
+//! distance adds.
 
 mod customers;
 
@@ -8,7 +9,10 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_tests::{Pair, Server, ServerOptions, Version, server::delay_proxy::DelayProxy, validated_task::ValidatedTask};
+use dm_tests::{
+    Pair, Server, ServerOptions, Version, server::delay_proxy::DelayProxy,
+    validated_task::ValidatedTask,
+};
 
 use super::{
     Options,
@@ -27,7 +31,9 @@ pub async fn growth(options: &Options, out: &mut dyn Write, verdicts: &mut Verdi
     let few = Box::pin(customers::measure(n_tables, out)).await?;
     let many = Box::pin(customers::measure(10 * n_tables, out)).await?;
     for (few, many) in few.iter().zip(many) {
-        for (what, ratio) in [("time", many.wall_ms / few.wall_ms), ("CPU", many.cpu_ms / few.cpu_ms)] {
+        for (what, ratio) in
+            [("time", many.wall_ms / few.wall_ms), ("CPU", many.cpu_ms / few.cpu_ms)]
+        {
             let title = format!("ten times the tables, {}: {what} per table", few.stage);
             verdicts.add(title, Goal::AtMost(1.5), "×", Series::from_iter([ratio]));
         }
@@ -35,13 +41,19 @@ pub async fn growth(options: &Options, out: &mut dyn Write, verdicts: &mut Verdi
     Ok(())
 }
 
-/// Measures from `start-task`, with its precheck, to the end of the copy. Each run has a new, durable target.
+/// Measures from `start-task`, with its precheck, to the end of the copy. Each run has a new,
+/// durable target.
 ///
 /// # Errors
 /// A program fails, or the target ends with other rows than the source.
-pub async fn distance(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
+pub async fn distance(
+    options: &Options,
+    out: &mut dyn Write,
+    verdicts: &mut Verdicts,
+) -> Result<()> {
     writeln!(out, "{N_FAR_TABLES} tables of one row, MySQL 8.4: precheck and copy")?;
-    let mut source = Server::start(Version::MYSQL_8_4, ServerOptions::default().with_gtid(true)).await?;
+    let mut source =
+        Server::start(Version::MYSQL_8_4, ServerOptions::default().with_gtid(true)).await?;
     source.execute(&["CREATE DATABASE app"]).await?;
     for n in 0..N_FAR_TABLES {
         // The definitions differ, because the precheck tries equal ones only once.
@@ -52,10 +64,12 @@ pub async fn distance(options: &Options, out: &mut dyn Write, verdicts: &mut Ver
     for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
         let mut times = Vec::new();
         for is_far in [false, true] {
-            let durable = ServerOptions::default().with_server_id(2).with_flush(1).with("--sync-binlog=1");
+            let durable =
+                ServerOptions::default().with_server_id(2).with_flush(1).with("--sync-binlog=1");
             let mut pair = Pair::between(source, Server::start(Version::MYSQL_8_4, durable).await?);
             let proxy = DelayProxy::start(pair.target.port(), ROUND_TRIP).await?;
-            (pair.mode, pair.syncer, pair.target_port) = ("all", String::new(), is_far.then_some(proxy.port()));
+            (pair.mode, pair.syncer, pair.target_port) =
+                ("all", String::new(), is_far.then_some(proxy.port()));
             times.push(Box::pin(copy_time(&pair)).await?);
             source = pair.source;
         }

@@ -1,4 +1,5 @@
-//! How closely the rate limits are kept, and how well the back-off protects an application on the source.
+//! How closely the rate limits are kept, and how well the back-off protects an application on the
+//! source.
 
 pub mod application;
 pub mod limits;
@@ -21,7 +22,9 @@ async fn filled_pair(n_rows: u64) -> Result<Pair> {
         "CREATE DATABASE app",
         "CREATE TABLE app.t (id INT PRIMARY KEY, name VARCHAR(255))",
         "SET sql_log_bin = 0, unique_checks = 0, foreign_key_checks = 0",
-        &format!("INSERT INTO app.t SELECT seq, RPAD(seq, {ROW_BYTES}, 'x') FROM app.seq_1_to_{n_rows}"),
+        &format!(
+            "INSERT INTO app.t SELECT seq, RPAD(seq, {ROW_BYTES}, 'x') FROM app.seq_1_to_{n_rows}"
+        ),
         "ANALYZE TABLE app.t",
     ];
     pair.source.execute_as_root(&statements).await?;

@@ -14,9 +14,11 @@ use super::{
 };
 
 /// # Errors
-/// A program fails, validation reports a difference, or the target ends with other rows than the source.
+/// A program fails, validation reports a difference, or the target ends with other rows than the
+/// source.
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
-    let n_small = options.n_validation_rows.unwrap_or(if options.quick { 100_000 } else { 1_000_000 });
+    let n_small =
+        options.n_validation_rows.unwrap_or(if options.quick { 100_000 } else { 1_000_000 });
     let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 });
     let mut peaks = Vec::new();
     for n_rows in [n_small, 10 * n_small] {
@@ -35,13 +37,21 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         ensure!(source == target, "the target has other rows than the source");
     }
     let growth = Series::from_iter([peaks[1] / peaks[0]]);
-    verdicts.add("validation: peak memory with ten times the rows", Goal::AtMost(1.25), "×", growth);
+    verdicts.add(
+        "validation: peak memory with ten times the rows",
+        Goal::AtMost(1.25),
+        "×",
+        growth,
+    );
     Ok(())
 }
 
 async fn filled_pair(n_rows: u64) -> Result<Pair> {
     let source = (ServerKind::MariaDb, data::options(1, 2));
-    let target = (ServerKind::MariaDb, data::options(2, 2).with("--skip-log-bin").with("--skip-log-slave-updates"));
+    let target = (
+        ServerKind::MariaDb,
+        data::options(2, 2).with("--skip-log-bin").with("--skip-log-slave-updates"),
+    );
     let mut pair = Pair::start_both(source, target).await?;
     (pair.mode, pair.syncer) = ("all", String::new());
     pair.set_validator("mode: none");
@@ -77,8 +87,16 @@ async fn copy_and_compare(
     let comparison = began.elapsed();
     let peak_mb = process::peak_mb(pid);
     ensure!(status.n_pass_rows == n_rows, "the pass has not compared every row: {status:?}");
-    writeln!(out, "  copy {copy:.1?}, comparison without a budget {comparison:.1?} in {peak_mb:.0} MB")?;
+    writeln!(
+        out,
+        "  copy {copy:.1?}, comparison without a budget {comparison:.1?} in {peak_mb:.0} MB"
+    )?;
     let ratio = Series::from_iter([comparison.div_duration_f64(copy)]);
-    verdicts.add(format!("validation, {n_rows} rows: comparison time over copy time"), Goal::AtMost(0.5), "×", ratio);
+    verdicts.add(
+        format!("validation, {n_rows} rows: comparison time over copy time"),
+        Goal::AtMost(0.5),
+        "×",
+        ratio,
+    );
     Ok(peak_mb)
 }

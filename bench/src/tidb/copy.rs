@@ -1,4 +1,5 @@
-//! The full copy beside plain clients with as many connections, whose statements are ready in memory.
+//! The full copy beside plain clients with as many connections, whose statements are ready in
+//! memory.
 //!
 //! Our time is that of the whole task, with its takeover, its plan and the reading of the source.
 
@@ -47,7 +48,10 @@ pub(super) async fn run(
             }
             compare(pair, 0..N_CONNECTIONS).await?;
         }
-        writeln!(out, "  repetition {repetition}: worker {ours:.0} rows/s, plain clients {plain:.0} rows/s")?;
+        writeln!(
+            out,
+            "  repetition {repetition}: worker {ours:.0} rows/s, plain clients {plain:.0} rows/s"
+        )?;
         ratios.push(ours / plain);
     }
     verdicts.add("copy: speed over plain clients", Goal::AtLeast(0.9), "×", ratios);

@@ -1,6 +1,8 @@
-//! `make bench-dm`: the same migration from MySQL into TiDB, by our programs and by the original DM.
+//! `make bench-dm`: the same migration from MySQL into TiDB, by our programs and by the original
+//! DM.
 //!
-//! The contenders take turns, each on new servers. Only a failed migration or different rows are an error.
+//! The contenders take turns, each on new servers. Only a failed migration or different rows are an
+//! error.
 
 mod migration;
 
@@ -29,17 +31,22 @@ pub struct Options {
 /// Prints each measurement as it is taken, and then the medians.
 ///
 /// # Errors
-/// The original DM or TiDB is missing, or a contender fails or leaves rows that differ from the source's.
+/// The original DM or TiDB is missing, or a contender fails or leaves rows that differ from the
+/// source's.
 pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     options.size.validate()?;
     let original = cluster::real_dm()?;
-    ensure!(tidb::origin().is_some(), "set TIDB_SERVER to a tidb-server program, or TIDB_ADDR to an empty TiDB");
+    ensure!(
+        tidb::origin().is_some(),
+        "set TIDB_SERVER to a tidb-server program, or TIDB_ADDR to an empty TiDB"
+    );
     let ours = process::binary("dmctl")?.parent().context("find our programs")?.to_owned();
     writeln!(out, "machine\n{}", Machine::measure()?)?;
     if cfg!(debug_assertions) {
         writeln!(out, "Our programs are unoptimised: do not quote these results.")?;
     }
-    let mut contenders = [("ours", &ours, ""), ("original", &original, ""), ("original, tuned", &original, TUNING)];
+    let mut contenders =
+        [("ours", &ours, ""), ("original", &original, ""), ("original, tuned", &original, TUNING)];
     let mut results = BTreeMap::<_, Series>::new();
     for repetition in 1..=options.repetitions {
         for (name, programs, tuning) in contenders {

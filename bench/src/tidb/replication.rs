@@ -1,6 +1,7 @@
 //! Catching up on transactions of one row, beside plain clients that commit each row.
 //!
-//! Our time runs from the start of the subtask, with its takeover, until its status counts the last row.
+//! Our time runs from the start of the subtask, with its takeover, until its status counts the last
+//! row.
 
 use std::{io::Write, time::Instant};
 
@@ -19,12 +20,23 @@ pub(super) struct Size {
     pub(super) n_connections: u64,
 }
 
-pub(super) async fn run(pair: &mut Pair, size: Size, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
+pub(super) async fn run(
+    pair: &mut Pair,
+    size: Size,
+    out: &mut dyn Write,
+    verdicts: &mut Verdicts,
+) -> Result<()> {
     let Size { n_repetitions, n_transactions, n_connections } = size;
-    writeln!(out, "replication: {n_transactions} transactions of one INSERT, {n_connections} connections; rows/s")?;
+    writeln!(
+        out,
+        "replication: {n_transactions} transactions of one INSERT, {n_connections} connections; \
+         rows/s"
+    )?;
     let inserts = |first_letter| -> Vec<Vec<String>> {
         let ids = |first| (first..n_transactions).step_by(n_connections as usize);
-        (0..n_connections).map(|first| ids(first).map(|id| insert(0, id..id + 1, first_letter)).collect()).collect()
+        (0..n_connections)
+            .map(|first| ids(first).map(|id| insert(0, id..id + 1, first_letter)).collect())
+            .collect()
     };
     let latin = inserts('a');
     let chinese = inserts('一');
@@ -38,20 +50,31 @@ pub(super) async fn run(pair: &mut Pair, size: Size, out: &mut dyn Write, verdic
         let unique_chinese = catch_up(pair, UNIQUE_TEXT, &chinese).await?;
         writeln!(
             out,
-            "  repetition {repetition}: plain clients {plain:.0}, worker {keyed:.0}; no key {keyless:.0}; \
-             unique text: Latin {unique_latin:.0}, Chinese {unique_chinese:.0}"
+            "  repetition {repetition}: plain clients {plain:.0}, worker {keyed:.0}; \
+             no key {keyless:.0}; unique text: Latin {unique_latin:.0}, Chinese {unique_chinese:.0}"
         )?;
         over_plain.push(keyed / plain);
         over_keyed.push(keyless / keyed);
         over_latin.push(unique_chinese / unique_latin);
     }
-    verdicts.add("replication: speed over plain clients that commit each row", Goal::AtLeast(4.0), "×", over_plain);
+    verdicts.add(
+        "replication: speed over plain clients that commit each row",
+        Goal::AtLeast(4.0),
+        "×",
+        over_plain,
+    );
     verdicts.add("replication: no key over primary key", Goal::AtLeast(0.8), "×", over_keyed);
-    verdicts.add("replication: unique Chinese text over unique Latin text", Goal::AtLeast(0.8), "×", over_latin);
+    verdicts.add(
+        "replication: unique Chinese text over unique Latin text",
+        Goal::AtLeast(0.8),
+        "×",
+        over_latin,
+    );
     Ok(())
 }
 
-/// Writes to the source while the task is paused. Returns the rows per second with which it catches up.
+/// Writes to the source while the task is paused. Returns the rows per second with which it catches
+/// up.
 async fn catch_up(pair: &mut Pair, keys: &str, lists: &[Vec<String>]) -> Result<f64> {
     tokio::try_join!(create(&pair.source, 1, keys), create(&pair.target, 1, keys))?;
     new_task(pair, "incremental").await?;

@@ -11,10 +11,17 @@ pub(super) const PRIMARY_KEY: &str = ", PRIMARY KEY (id)";
 
 /// Creates the empty tables `bench.t0`, `bench.t1` and so on.
 pub(super) async fn create(server: &Server, n_tables: u64, keys: &str) -> Result<()> {
-    server.execute(&["DROP DATABASE IF EXISTS bench", "CREATE DATABASE bench COLLATE utf8mb4_general_ci"]).await?;
+    server
+        .execute(&[
+            "DROP DATABASE IF EXISTS bench",
+            "CREATE DATABASE bench COLLATE utf8mb4_general_ci",
+        ])
+        .await?;
     for table in 0..n_tables {
-        let sql =
-            format!("CREATE TABLE bench.t{table} (id BIGINT NOT NULL, k INT, name VARCHAR(64), pad VARCHAR(99){keys})");
+        let sql = format!(
+            "CREATE TABLE bench.t{table} (id BIGINT NOT NULL, k INT, name VARCHAR(64), \
+             pad VARCHAR(99){keys})"
+        );
         server.execute(&[&sql]).await?;
     }
     Ok(())
@@ -40,16 +47,19 @@ pub(super) fn insert(table: u64, ids: Range<u64>, first_letter: char) -> String 
     format!("INSERT INTO bench.t{table} VALUES {}", ids.map(row).collect::<Vec<_>>().join(","))
 }
 
-/// The statements that fill a table as the copy does: 1,000 rows in a statement, 10,000 in a transaction.
+/// The statements that fill a table as the copy does: 1,000 rows in a statement, 10,000 in a
+/// transaction.
 pub(super) fn bulk(table: u64, n_rows: u64) -> impl Iterator<Item = String> {
     (0..n_rows).step_by(10_000).flat_map(move |first| {
         let end = n_rows.min(first + 10_000);
-        let inserts = (first..end).step_by(1_000).map(move |id| insert(table, id..end.min(id + 1_000), 'a'));
+        let inserts =
+            (first..end).step_by(1_000).map(move |id| insert(table, id..end.min(id + 1_000), 'a'));
         ["BEGIN".to_owned()].into_iter().chain(inserts).chain(["COMMIT".to_owned()])
     })
 }
 
-/// Executes each list of statements on a connection of its own, all at the same time. Returns the seconds.
+/// Executes each list of statements on a connection of its own, all at the same time. Returns the
+/// seconds.
 pub(super) async fn clients(server: &Server, lists: &[Vec<String>]) -> Result<f64> {
     let begun = Instant::now();
     try_join_all(lists.iter().map(|statements| async move {
@@ -69,9 +79,14 @@ pub(super) async fn compare(pair: &Pair, tables: Range<u64>) -> Result<()> {
 }
 
 /// As [`compare`], for any two servers.
-pub(super) async fn compare_servers(source: &Server, target: &Server, tables: Range<u64>) -> Result<()> {
+pub(super) async fn compare_servers(
+    source: &Server,
+    target: &Server,
+    tables: Range<u64>,
+) -> Result<()> {
     for table in tables {
-        let sql = format!("SELECT SUM(CRC32(CONCAT_WS('|', id, k, name, pad))) FROM bench.t{table}");
+        let sql =
+            format!("SELECT SUM(CRC32(CONCAT_WS('|', id, k, name, pad))) FROM bench.t{table}");
         ensure!(source.number(&sql).await? == target.number(&sql).await?, "bench.t{table} differs");
     }
     Ok(())

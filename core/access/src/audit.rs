@@ -11,7 +11,8 @@ use crate::role::Role;
 
 /// The capacity of the log.
 pub const MAX_RECORDS: usize = 10_000;
-/// [Unprivileged](Record::is_unprivileged) records have their own quota, so that a viewer or a proxy cannot flush the log.
+/// [Unprivileged](Record::is_unprivileged) records have their own quota, so that a viewer or a
+/// proxy cannot flush the log.
 pub const MAX_UNPRIVILEGED: usize = 1_000;
 
 /// How a request reached a master.
@@ -80,19 +81,26 @@ pub struct Record {
 }
 
 impl Record {
-    /// Whether a caller who may change nothing can cause it: a denial, or the attachment of a proxy.
+    /// Whether a caller who may change nothing can cause it: a denial, or the attachment of a
+    /// proxy.
     pub fn is_unprivileged(&self) -> bool {
         self.outcome == Outcome::Denied || self.role == Some(Role::Proxy)
     }
 
-    /// Truncates long texts, and replaces control characters, which could forge lines in a log or a terminal.
+    /// Truncates long texts, and replaces control characters, which could forge lines in a log or a
+    /// terminal.
     pub fn bounded(mut self) -> Self {
-        for (text, max_bytes) in
-            [(&mut self.caller, 80), (&mut self.address, 96), (&mut self.command, 380), (&mut self.task, 255)]
-        {
+        for (text, max_bytes) in [
+            (&mut self.caller, 80),
+            (&mut self.address, 96),
+            (&mut self.command, 380),
+            (&mut self.task, 255),
+        ] {
             *text = text.replace(char::is_control, " ");
             if text.len() > max_bytes {
-                let end = (0..=max_bytes - '…'.len_utf8()).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
+                let end = (0..=max_bytes - '…'.len_utf8())
+                    .rfind(|at| text.is_char_boundary(*at))
+                    .unwrap_or(0);
                 *text = format!("{}…", &text[..end]);
             }
         }
@@ -110,7 +118,8 @@ impl Log {
         self.0.is_empty()
     }
 
-    /// Appends a record, or sets the outcome of a started one. A record that comes twice or late changes nothing.
+    /// Appends a record, or sets the outcome of a started one. A record that comes twice or late
+    /// changes nothing.
     pub fn put(&mut self, record: Record) {
         if let Some(known) = self.0.iter_mut().rfind(|known| known.id == record.id) {
             if known.outcome == Outcome::Started {
@@ -130,14 +139,23 @@ impl Log {
         self.0.push_back(Arc::new(record.bounded()));
     }
 
-    /// The records of `task` that contain `text`, ignoring case, newest first. An empty filter matches all.
+    /// The records of `task` that contain `text`, ignoring case, newest first. An empty filter
+    /// matches all.
     pub fn search(&self, task: &str, text: &str) -> Vec<&Record> {
         let text = text.to_lowercase();
         let matches = |it: &&Record| {
-            let fields = [it.caller.as_str(), &it.address, &it.command, it.interface.as_str(), it.outcome.as_str()];
-            (task.is_empty() || it.task == task) && fields.iter().any(|field| field.to_lowercase().contains(&text))
+            let fields = [
+                it.caller.as_str(),
+                &it.address,
+                &it.command,
+                it.interface.as_str(),
+                it.outcome.as_str(),
+            ];
+            (task.is_empty() || it.task == task)
+                && fields.iter().any(|field| field.to_lowercase().contains(&text))
         };
-        let mut found: Vec<&Record> = self.0.iter().rev().map(Arc::as_ref).filter(matches).collect();
+        let mut found: Vec<&Record> =
+            self.0.iter().rev().map(Arc::as_ref).filter(matches).collect();
         found.sort_by_key(|record| std::cmp::Reverse(record.time));
         found
     }

@@ -30,11 +30,13 @@ impl Digest {
 
     /// Compares in constant time.
     pub(crate) fn has_signed(&self, purpose: &str, text: &str, signature: &str) -> bool {
-        hex::decode(signature).is_ok_and(|signature| self.mac(purpose, text).verify_slice(&signature).is_ok())
+        hex::decode(signature)
+            .is_ok_and(|signature| self.mac(purpose, text).verify_slice(&signature).is_ok())
     }
 
     fn mac(&self, purpose: &str, text: &str) -> Hmac<Sha256> {
-        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("invariant: HMAC accepts any key length");
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0)
+            .expect("invariant: HMAC accepts any key length");
         mac.chain_update(purpose).chain_update([0]).chain_update(text)
     }
 }

@@ -57,34 +57,41 @@ impl Coded for Denial {
         match self {
             Self::Unauthenticated => code(
                 61030,
-                "Pass a token: to dmctl in DM_TOKEN or --token-file, over HTTP as `Authorization: Bearer`. An admin creates one \
-                 with `dmctl access create-token`.",
+                "Pass a token: to dmctl in DM_TOKEN or --token-file, over HTTP as \
+                 `Authorization: Bearer`. An admin creates one with `dmctl access create-token`.",
             ),
             Self::Expired => code(61031, "Log in again."),
-            Self::Role { .. } => {
-                code(60315, "Use a token or certificate with that role; an admin grants it with `dmctl access`.")
-            }
+            Self::Role { .. } => code(
+                60315,
+                "Use a token or certificate with that role; an admin grants it with \
+                 `dmctl access`.",
+            ),
             Self::NotMember { .. } => code(
                 61032,
-                "Start it with the masters' DM_CLUSTER_TOKEN, or give its certificate the role with `dmctl access grant`.",
+                "Start it with the masters' DM_CLUSTER_TOKEN, or give its certificate the role \
+                 with `dmctl access grant`.",
             ),
-            Self::CrossSite => code(61033, "Open the console directly. A reverse proxy must preserve the Host header."),
+            Self::CrossSite => code(
+                61033,
+                "Open the console directly. A reverse proxy must preserve the Host header.",
+            ),
             Self::UnknownHost { .. } => {
                 code(61034, "Use the IP address, or add the name to dm-master's `allowed-hosts`.")
             }
             Self::Forwarder => code(
                 61035,
-                "Send the request to the leader. Give all masters the same DM_CLUSTER_TOKEN and DM_ADMIN_TOKEN, and their \
-                 certificates the master role.",
+                "Send the request to the leader. Give all masters the same DM_CLUSTER_TOKEN and \
+                 DM_ADMIN_TOKEN, and their certificates the master role.",
             ),
             Self::NotProxy => code(
                 61038,
-                "Run `dmctl access create-token NAME --role proxy --task TASK`, and pass the token to dm-proxy in \
-                 --token-file or DM_PROXY_TOKEN.",
+                "Run `dmctl access create-token NAME --role proxy --task TASK`, \
+                 and pass the token to dm-proxy in --token-file or DM_PROXY_TOKEN.",
             ),
-            Self::OnlyProxy { .. } => {
-                code(61039, "Use another token or certificate. The proxies of each task need their own.")
-            }
+            Self::OnlyProxy { .. } => code(
+                61039,
+                "Use another token or certificate. The proxies of each task need their own.",
+            ),
         }
     }
 }
@@ -94,15 +101,21 @@ impl Coded for RuleError {
         match self {
             Self::NoAdmin => code(
                 61040,
-                "Run `dmctl access create-token NAME --role admin` first, then repeat this command. DM_ADMIN_TOKEN \
-                 and the token of `dmctl migrate` do not count.",
+                "Run `dmctl access create-token NAME --role admin` first, then repeat this \
+                 command. DM_ADMIN_TOKEN and the token of `dmctl migrate` do not count.",
             ),
-            Self::Exists { .. } => code(61041, "Choose another name, or run `dmctl access revoke` first."),
-            Self::Unknown { .. } => code(61042, "Take the name from `dmctl access list`."),
-            Self::Invalid { .. } => code(61043, "Correct the command; `dmctl access --help` has examples."),
-            Self::LocksOut { .. } => {
-                code(61044, "Give people their own certificates or tokens, or replace the member's certificate first.")
+            Self::Exists { .. } => {
+                code(61041, "Choose another name, or run `dmctl access revoke` first.")
             }
+            Self::Unknown { .. } => code(61042, "Take the name from `dmctl access list`."),
+            Self::Invalid { .. } => {
+                code(61043, "Correct the command; `dmctl access --help` has examples.")
+            }
+            Self::LocksOut { .. } => code(
+                61044,
+                "Give people their own certificates or tokens, or replace the member's \
+                 certificate first.",
+            ),
             Self::MemberUnreachable { .. } => {
                 code(61045, "Start that master, or remove it with `dmctl offline-member`.")
             }

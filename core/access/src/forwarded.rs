@@ -1,6 +1,7 @@
 //! The client of a request, as one master reports it to another.
 //!
-//! The report carries no role, because the leader applies its own rules, and no expiry, because clocks may differ.
+//! The report carries no role, because the leader applies its own rules, and no expiry, because
+//! clocks may differ.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,13 +24,14 @@ pub struct Client {
 impl Client {
     /// A signed header value.
     pub fn sign(&self, policy: &Policy<'_>) -> String {
-        let claim = hex::encode(serde_json::to_vec(self).expect("invariant: a client consists of strings"));
+        let claim =
+            hex::encode(serde_json::to_vec(self).expect("invariant: a client consists of strings"));
         let key = policy.rules.key.or(policy.admin_token).unwrap_or_default();
         format!("{claim}.{}", key.sign("forward", &claim))
     }
 
-    /// The client on whose behalf `self` has sent `header`. An open cluster has no key, so the address then also names
-    /// the sender.
+    /// The client on whose behalf `self` has sent `header`. An open cluster has no key, so the
+    /// address then also names the sender.
     ///
     /// # Errors
     /// The sender is not a master, or the signature is wrong.
@@ -40,7 +42,8 @@ impl Client {
         if !is_signed || !policy.allows(&self.identity, Role::Master) {
             return Err(Denial::Forwarder);
         }
-        let client = hex::decode(claim).ok().and_then(|json| serde_json::from_slice::<Self>(&json).ok());
+        let client =
+            hex::decode(claim).ok().and_then(|json| serde_json::from_slice::<Self>(&json).ok());
         let mut client = client.ok_or(Denial::Forwarder)?;
         if key.is_none() && client.address != self.address {
             client.address = format!("{:.45} via {}", client.address, self.address);

@@ -27,7 +27,8 @@ pub struct Plan {
 /// Adds the members' certificates to the first admin's rule. `members` lists masters first.
 ///
 /// # Errors
-/// The change is invalid, a master could lose its role, or a member would become a proxy. A worker's role can always be revoked.
+/// The change is invalid, a master could lose its role, or a member would become a proxy. A
+/// worker's role can always be revoked.
 pub fn plan(rules: &Rules, change: Change, members: &[Member]) -> Result<Plan, RuleError> {
     let mut plan = Plan { changes: vec![change], notes: Vec::new() };
     let after = rules.changed(&plan.changes, Digest::default())?;
@@ -50,7 +51,9 @@ fn refuse_as_proxy(after: &Rules, member: &Member) -> Result<(), RuleError> {
         return Err(RuleError::MemberUnreachable { member: member.name.clone() });
     }
     match after.of_certificate(&member.certificate) {
-        Some((name, Role::Proxy)) => Err(RuleError::LocksOut { member: member.name.clone(), name: name.to_owned() }),
+        Some((name, Role::Proxy)) => {
+            Err(RuleError::LocksOut { member: member.name.clone(), name: name.to_owned() })
+        }
         Some(_) | None => Ok(()),
     }
 }
@@ -62,18 +65,21 @@ fn enrol(plan: &mut Plan, member: &Member) -> Result<(), RuleError> {
             return Err(RuleError::MemberUnreachable { member });
         }
         plan.notes.push(format!(
-            "Worker {member} is unreachable. Its certificate needs: dmctl access grant NAME --role worker"
+            "Worker {member} is unreachable. Its certificate needs: dmctl access grant NAME \
+             --role worker"
         ));
         return Ok(());
     };
     match Rules::default().changed(&plan.changes, Digest::default())?.of_certificate(&certificate) {
         None => {
-            plan.notes.push(format!("Granted the {role} role to {name:?}, the certificate of {member}."));
+            plan.notes
+                .push(format!("Granted the {role} role to {name:?}, the certificate of {member}."));
             plan.changes.push(Change::Grant { name, role, token: None });
         }
         Some((_, granted)) if granted == role => {}
         Some((_, Role::Master)) => plan.notes.push(format!(
-            "Worker {member} shares the certificate name {name:?} with a master, so it could join Raft and read all passwords."
+            "Worker {member} shares the certificate name {name:?} with a master, \
+             so it could join Raft and read all passwords."
         )),
         Some((name, _)) => return Err(RuleError::LocksOut { member, name: name.to_owned() }),
     }
@@ -81,13 +87,18 @@ fn enrol(plan: &mut Plan, member: &Member) -> Result<(), RuleError> {
 }
 
 fn keep_master(before: &Rules, after: &Rules, member: &Member) -> Result<(), RuleError> {
-    let n_masters = |rules: &Rules| rules.grants().values().filter(|grant| grant.role == Role::Master).count();
+    let n_masters =
+        |rules: &Rules| rules.grants().values().filter(|grant| grant.role == Role::Master).count();
     if member.certificate.is_empty() && n_masters(after) < n_masters(before) {
         return Err(RuleError::MemberUnreachable { member: member.name.clone() });
     }
-    let as_master = |rules: &Rules| rules.of_certificate(&member.certificate).filter(|(_, role)| *role == Role::Master);
+    let as_master = |rules: &Rules| {
+        rules.of_certificate(&member.certificate).filter(|(_, role)| *role == Role::Master)
+    };
     match (as_master(before), as_master(after)) {
-        (Some((name, _)), None) => Err(RuleError::LocksOut { member: member.name.clone(), name: name.to_owned() }),
+        (Some((name, _)), None) => {
+            Err(RuleError::LocksOut { member: member.name.clone(), name: name.to_owned() })
+        }
         _ => Ok(()),
     }
 }

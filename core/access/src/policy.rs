@@ -65,15 +65,20 @@ impl Policy<'_> {
     /// The role with which a caller runs commands.
     pub fn role(&self, identity: &Identity) -> Option<Role> {
         let granted = self.granted(identity);
-        let is_admin = self.is_open() && *identity != Identity::Stranger && granted != Some(Role::Proxy);
+        let is_admin =
+            self.is_open() && *identity != Identity::Stranger && granted != Some(Role::Proxy);
         if is_admin { Some(Role::Admin) } else { granted }
     }
 
     /// The rule of a token or certificate.
     pub fn grant(&self, identity: &Identity) -> Option<&Grant> {
         match identity {
-            Identity::Certificate(names) => self.rules.grants().get(self.rules.of_certificate(names)?.0),
-            Identity::Token(name) => self.rules.grants().get(name).filter(|grant| grant.token.is_some()),
+            Identity::Certificate(names) => {
+                self.rules.grants().get(self.rules.of_certificate(names)?.0)
+            }
+            Identity::Token(name) => {
+                self.rules.grants().get(name).filter(|grant| grant.token.is_some())
+            }
             Identity::Stranger
             | Identity::Anonymous
             | Identity::AdminToken
@@ -86,19 +91,23 @@ impl Policy<'_> {
     pub fn name<'a>(&self, identity: &'a Identity) -> Option<&'a str> {
         match identity {
             Identity::Stranger | Identity::Anonymous => None,
-            Identity::Certificate(names) => {
-                self.rules.of_certificate(names).map(|(name, _)| name).or(names.first().map(String::as_str))
-            }
+            Identity::Certificate(names) => self
+                .rules
+                .of_certificate(names)
+                .map(|(name, _)| name)
+                .or(names.first().map(String::as_str)),
             Identity::Token(name) | Identity::Master(name) => Some(name),
             Identity::AdminToken => Some("admin token"),
             Identity::ClusterToken => Some("cluster token"),
         }
     }
 
-    /// Whether the caller may run the commands of `needed`. A proxy gets nothing else, not even what needs no credential.
+    /// Whether the caller may run the commands of `needed`. A proxy gets nothing else, not even
+    /// what needs no credential.
     pub fn allows(&self, identity: &Identity, needed: Role) -> bool {
         let granted = self.granted(identity);
-        let needs_credential = if needed.is_member() { self.authenticates_members() } else { !self.is_open() };
+        let needs_credential =
+            if needed.is_member() { self.authenticates_members() } else { !self.is_open() };
         if needs_credential || granted == Some(Role::Proxy) {
             granted.is_some_and(|role| role.includes(needed))
         } else {
@@ -131,11 +140,13 @@ impl Policy<'_> {
         self.task_of(identity).map_or(Ok(()), |task| Err(Denial::OnlyProxy { task: task.clone() }))
     }
 
-    /// Decides about a proxy of `tasks`, which are a task and its reverse task, for as long as its stream is open.
-    /// `admitted_by` is its [rule](Self::grant) when the stream began, so a new token of the same name does not help it.
+    /// Decides about a proxy of `tasks`, which are a task and its reverse task, for as long as its
+    /// stream is open. `admitted_by` is its [rule](Self::grant) when the stream began, so a new
+    /// token of the same name does not help it.
     ///
     /// # Errors
-    /// The caller lacks the proxy role, has it for another task, or its rule was revoked or replaced.
+    /// The caller lacks the proxy role, has it for another task, or its rule was revoked or
+    /// replaced.
     pub fn require_proxy(
         &self,
         identity: &Identity,
@@ -146,7 +157,9 @@ impl Policy<'_> {
             return Err(Denial::NotProxy);
         }
         match self.task_of(identity) {
-            Some(task) if !tasks.contains(&task.as_str()) => Err(Denial::OnlyProxy { task: task.clone() }),
+            Some(task) if !tasks.contains(&task.as_str()) => {
+                Err(Denial::OnlyProxy { task: task.clone() })
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -155,12 +168,14 @@ impl Policy<'_> {
     pub fn warning(&self) -> Option<&'static str> {
         if self.is_open() {
             Some(
-                "No access rules: everybody who can connect may do everything. Run: dmctl access create-token NAME --role admin",
+                "No access rules: everybody who can connect may do everything. \
+                 Run: dmctl access create-token NAME --role admin",
             )
         } else if !self.authenticates_members() {
             Some(
-                "Workers and masters are not authenticated: anybody who can connect may join as one and obtain passwords. \
-                 Set DM_CLUSTER_TOKEN on all of them, or use TLS with access rules.",
+                "Workers and masters are not authenticated: anybody who can connect may \
+                 join as one and obtain passwords. Set DM_CLUSTER_TOKEN on all of them, \
+                 or use TLS with access rules.",
             )
         } else {
             None
@@ -174,7 +189,9 @@ impl Policy<'_> {
     fn granted(&self, identity: &Identity) -> Option<Role> {
         match identity {
             Identity::Stranger | Identity::Anonymous => None,
-            Identity::Certificate(_) | Identity::Token(_) => self.grant(identity).map(|grant| grant.role),
+            Identity::Certificate(_) | Identity::Token(_) => {
+                self.grant(identity).map(|grant| grant.role)
+            }
             Identity::AdminToken | Identity::Master(_) => Some(Role::Admin),
             Identity::ClusterToken => Some(Role::Master),
         }

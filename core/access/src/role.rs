@@ -17,7 +17,8 @@ pub enum Role {
     Worker,
     /// Takes part in Raft and forwards requests.
     Master,
-    /// Attaches as a dm-proxy of one task. No other role includes it, so no stronger credential works on a proxy's host.
+    /// Attaches as a dm-proxy of one task. No other role includes it, so no stronger credential
+    /// works on a proxy's host.
     Proxy,
 }
 

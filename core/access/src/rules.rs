@@ -57,8 +57,8 @@ impl Rules {
         self.grants.is_empty()
     }
 
-    /// Whether the rules close the cluster. Those of proxies do not, so that a cluster which only `DM_ADMIN_TOKEN` closes
-    /// can have them.
+    /// Whether the rules close the cluster. Those of proxies do not, so that a cluster which only
+    /// `DM_ADMIN_TOKEN` closes can have them.
     pub(crate) fn has_admin(&self) -> bool {
         self.grants.values().any(|grant| grant.role == Role::Admin)
     }
@@ -71,13 +71,19 @@ impl Rules {
     /// The first of a certificate's names that has a rule, and its role.
     pub fn of_certificate<'a>(&self, names: &'a [String]) -> Option<(&'a str, Role)> {
         names.iter().find_map(|name| {
-            self.grants.get(name).filter(|grant| grant.token.is_none()).map(|grant| (name.as_str(), grant.role))
+            self.grants
+                .get(name)
+                .filter(|grant| grant.token.is_none())
+                .map(|grant| (name.as_str(), grant.role))
         })
     }
 
     /// The certificate names that have the proxy role.
     pub fn proxy_certificates(&self) -> Vec<String> {
-        let of_proxies = self.grants.iter().filter(|(_, grant)| grant.role == Role::Proxy && grant.token.is_none());
+        let of_proxies = self
+            .grants
+            .iter()
+            .filter(|(_, grant)| grant.role == Role::Proxy && grant.token.is_none());
         of_proxies.map(|(name, _)| name.clone()).collect()
     }
 
@@ -93,17 +99,24 @@ impl Rules {
                     rules.grant(name, Grant { role: *role, token: *token, task: None })?;
                 }
                 Change::GrantProxy { name, task, token } => {
-                    rules.grant(name, Grant { role: Role::Proxy, token: *token, task: Some(task.clone()) })?;
+                    rules.grant(
+                        name,
+                        Grant { role: Role::Proxy, token: *token, task: Some(task.clone()) },
+                    )?;
                 }
                 Change::Revoke { name } => {
-                    rules.grants.remove(name).ok_or_else(|| RuleError::Unknown { name: name.clone() })?;
+                    rules
+                        .grants
+                        .remove(name)
+                        .ok_or_else(|| RuleError::Unknown { name: name.clone() })?;
                 }
                 Change::Clear => return Ok(Self::default()),
             }
         }
         if rules.has_admin() {
             Ok(rules)
-        } else if !self.has_admin() && rules.grants.values().all(|grant| grant.role == Role::Proxy) {
+        } else if !self.has_admin() && rules.grants.values().all(|grant| grant.role == Role::Proxy)
+        {
             Ok(Self { key: None, ..rules })
         } else {
             Err(RuleError::NoAdmin)
@@ -116,15 +129,22 @@ impl Rules {
             return invalid("a name must have 1 to 255 bytes and no control characters");
         }
         if grant.token.is_some() && grant.role.is_member() {
-            return invalid("a token's role must be viewer, operator, admin or proxy; members use DM_CLUSTER_TOKEN");
+            return invalid(
+                "a token's role must be viewer, operator, admin or proxy; \
+                 members use DM_CLUSTER_TOKEN",
+            );
         }
         if grant.role == Role::Proxy && grant.task.is_none() {
             return invalid("the proxy role needs a task");
         }
         let token = grant.token;
         match self.grants.insert(name.to_owned(), grant) {
-            Some(old) if old.token.or(token).is_some() => Err(RuleError::Exists { name: name.to_owned() }),
-            None if self.grants.len() > MAX_RULES => invalid(&format!("at most {MAX_RULES} rules are allowed")),
+            Some(old) if old.token.or(token).is_some() => {
+                Err(RuleError::Exists { name: name.to_owned() })
+            }
+            None if self.grants.len() > MAX_RULES => {
+                invalid(&format!("at most {MAX_RULES} rules are allowed"))
+            }
             Some(_) | None => Ok(()),
         }
     }

@@ -1,7 +1,7 @@
 //! The console's session cookie: `name.expiry.signature`.
 //!
-//! The signing key is the digest of the token that was used to log in. Every master can therefore verify a cookie
-//! without a leader, and revoking the token ends its sessions.
+//! The signing key is the digest of the token that was used to log in. Every master can therefore
+//! verify a cookie without a leader, and revoking the token ends its sessions.
 
 use dm_model::UnixMillis;
 
@@ -14,8 +14,8 @@ use crate::{
 /// How long a session lasts.
 pub const LIFETIME_SECONDS: i64 = 12 * 60 * 60;
 
-/// A token that logs in to the console as the admin token does, and is valid nowhere else. Links end up in browser
-/// histories and process lists, so they must not be able to export passwords.
+/// A token that logs in to the console as the admin token does, and is valid nowhere else. Links
+/// end up in browser histories and process lists, so they must not be able to export passwords.
 pub fn link_token(admin_token: &str) -> String {
     Digest::of(admin_token).sign("link", "")
 }
@@ -26,10 +26,14 @@ pub fn link_token(admin_token: &str) -> String {
 /// The token is unknown, or is the cluster token or a proxy's.
 pub fn begin(policy: &Policy<'_>, token: &str, now: UnixMillis) -> Result<String, Denial> {
     let name = match policy.identify(token) {
-        Some(identity) if policy.refuse_proxy(&identity).is_err() => return Err(Denial::Unauthenticated),
+        Some(identity) if policy.refuse_proxy(&identity).is_err() => {
+            return Err(Denial::Unauthenticated);
+        }
         Some(Identity::Token(name)) => name,
         Some(Identity::AdminToken) => String::new(),
-        None if policy.admin_token.is_some_and(|key| key.has_signed("link", "", token)) => String::new(),
+        None if policy.admin_token.is_some_and(|key| key.has_signed("link", "", token)) => {
+            String::new()
+        }
         Some(_) | None => return Err(Denial::Unauthenticated),
     };
     let claim = format!("{}.{}", hex::encode(&name), now.0.saturating_add(LIFETIME_SECONDS * 1000));
@@ -50,7 +54,8 @@ fn signed_claim(policy: &Policy<'_>, cookie: &str) -> Option<(Identity, UnixMill
     let (claim, signature) = cookie.rsplit_once('.')?;
     let (name, expiry) = claim.split_once('.')?;
     let (identity, key) = holder(policy, String::from_utf8(hex::decode(name).ok()?).ok()?)?;
-    key.has_signed("session", claim, signature).then_some((identity, UnixMillis(expiry.parse().ok()?)))
+    key.has_signed("session", claim, signature)
+        .then_some((identity, UnixMillis(expiry.parse().ok()?)))
 }
 
 /// The empty name, which no rule can have, stands for the admin token.

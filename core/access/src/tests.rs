@@ -13,7 +13,11 @@ fn grant(name: &str, role: Role) -> Change {
 }
 
 fn proxy(name: &str, secret: Option<&str>) -> Change {
-    Change::GrantProxy { name: name.into(), task: TaskName::parse("shop").unwrap(), token: secret.map(Digest::of) }
+    Change::GrantProxy {
+        name: name.into(),
+        task: TaskName::parse("shop").unwrap(),
+        token: secret.map(Digest::of),
+    }
 }
 
 fn revoke(name: &str) -> Change {
@@ -25,8 +29,13 @@ fn certificate(names: &str) -> Identity {
 }
 
 fn rules(more: &[Change]) -> Result<Rules, RuleError> {
-    let usual =
-        [token("ada", Admin), token("vi", Viewer), grant("op", Operator), grant("w", Worker), grant("m", Master)];
+    let usual = [
+        token("ada", Admin),
+        token("vi", Viewer),
+        grant("op", Operator),
+        grant("w", Worker),
+        grant("m", Master),
+    ];
     Rules::default().changed(&[&usual, more].concat(), Digest::of("key"))
 }
 
@@ -35,7 +44,10 @@ fn policy(rules: &Rules) -> Policy<'_> {
 }
 
 fn allowed(policy: &Policy<'_>, identity: &Identity) -> Vec<Role> {
-    [Viewer, Operator, Admin, Worker, Master, Proxy].into_iter().filter(|role| policy.allows(identity, *role)).collect()
+    [Viewer, Operator, Admin, Worker, Master, Proxy]
+        .into_iter()
+        .filter(|role| policy.allows(identity, *role))
+        .collect()
 }
 
 #[test]
@@ -75,7 +87,10 @@ fn without_rules_only_the_environment_closes_a_cluster() {
 
 #[test]
 fn rules_keep_an_admin_and_tokens_are_not_overwritten() {
-    assert_eq!(Rules::default().changed(&[token("vi", Viewer)], Digest::default()), Err(RuleError::NoAdmin));
+    assert_eq!(
+        Rules::default().changed(&[token("vi", Viewer)], Digest::default()),
+        Err(RuleError::NoAdmin)
+    );
     assert_eq!(rules(&[revoke("ada")]), Err(RuleError::NoAdmin));
     assert_eq!(rules(&[Change::Clear]), Ok(Rules::default()));
     for bad in [
@@ -96,11 +111,16 @@ fn rules_keep_an_admin_and_tokens_are_not_overwritten() {
 #[test]
 fn a_proxy_has_no_other_role_even_where_none_is_required() {
     let proxies = [proxy("web", Some("web-secret")), proxy("web.example", None)];
-    for rules in [rules(&proxies).unwrap(), Rules::default().changed(&proxies, Digest::default()).unwrap()] {
+    for rules in
+        [rules(&proxies).unwrap(), Rules::default().changed(&proxies, Digest::default()).unwrap()]
+    {
         for has_tls in [false, true] {
             let policy = Policy { has_tls, ..policy(&rules) };
             for identity in [policy.identify("web-secret").unwrap(), certificate("web.example")] {
-                assert_eq!((allowed(&policy, &identity), policy.role(&identity)), (vec![Proxy], Some(Proxy)));
+                assert_eq!(
+                    (allowed(&policy, &identity), policy.role(&identity)),
+                    (vec![Proxy], Some(Proxy))
+                );
                 assert!(policy.refuse_proxy(&identity).is_err());
             }
             assert!(session::begin(&policy, "web-secret", UnixMillis(0)).is_err());
@@ -115,7 +135,10 @@ fn the_rules_of_proxies_neither_close_nor_open_a_cluster() {
     assert_eq!(alone.changed(&[revoke("web")], Digest::of("key")), Ok(Rules::default()));
     assert_eq!(alone.changed(&[token("vi", Viewer)], Digest::of("key")), Err(RuleError::NoAdmin));
     let master = Member { name: "x".into(), role: Master, certificate: vec!["m".into()] };
-    assert_eq!(members::plan(&alone, token("ada", Admin), &[master]).unwrap().changes[1..], [grant("m", Master)]);
+    assert_eq!(
+        members::plan(&alone, token("ada", Admin), &[master]).unwrap().changes[1..],
+        [grant("m", Master)]
+    );
     let closed = alone.changed(&[token("ada", Admin)], Digest::of("key")).unwrap();
     assert_eq!(closed.changed(&[revoke("ada")], Digest::of("key")), Err(RuleError::NoAdmin));
 }
@@ -141,16 +164,24 @@ fn a_session_ends_by_expiry_or_revocation_and_cannot_be_edited() {
     let before = rules(&[]).unwrap();
     let end = session::LIFETIME_SECONDS * 1000;
     let cookie = session::begin(&policy(&before), "vi-secret", UnixMillis(0)).unwrap();
-    let verify = |rules, cookie: &str, now| session::verify(&policy(rules), cookie, UnixMillis(now));
+    let verify =
+        |rules, cookie: &str, now| session::verify(&policy(rules), cookie, UnixMillis(now));
     assert_eq!(verify(&before, &cookie, end - 1), Ok(Identity::Token("vi".into())));
     assert_eq!(verify(&before, &cookie, end), Err(Denial::Expired));
     let renamed = |name| cookie.replacen(&hex::encode("vi"), &hex::encode(name), 1);
-    for forged in
-        [&renamed("ada"), &renamed(""), &cookie.replacen('.', ".9", 1), &cookie[..cookie.len() - 2], "", "..", "é.é.é"]
-    {
+    for forged in [
+        &renamed("ada"),
+        &renamed(""),
+        &cookie.replacen('.', ".9", 1),
+        &cookie[..cookie.len() - 2],
+        "",
+        "..",
+        "é.é.é",
+    ] {
         assert_eq!(verify(&before, forged, 0), Err(Denial::Unauthenticated), "{forged}");
     }
-    let recreated = Change::Grant { name: "vi".into(), role: Admin, token: Some(Digest::of("new")) };
+    let recreated =
+        Change::Grant { name: "vi".into(), role: Admin, token: Some(Digest::of("new")) };
     let after = rules(&[revoke("vi"), recreated]).unwrap();
     assert_eq!(verify(&after, &cookie, 0), Err(Denial::Unauthenticated));
 }
@@ -171,7 +202,8 @@ fn only_a_master_with_the_key_forwards_callers() {
     let admin = client(Identity::AdminToken);
     let signed = admin.sign(&policy(&rules));
     let forged = admin.sign(&policy(&Rules::default()));
-    let receive = |sender, header| client(certificate(sender)).on_behalf_of(&policy(&rules), header);
+    let receive =
+        |sender, header| client(certificate(sender)).on_behalf_of(&policy(&rules), header);
     assert_eq!(receive("m", &signed), Ok(admin));
     assert_eq!(receive("w", &signed), Err(Denial::Forwarder));
     assert_eq!(receive("m", &forged), Err(Denial::Forwarder));
@@ -184,7 +216,8 @@ fn no_change_locks_a_master_out() {
         role,
         certificate: names.split_whitespace().map(Into::into).collect(),
     };
-    let all = [member(Master, "m host"), member(Master, "m"), member(Worker, "w"), member(Worker, "")];
+    let all =
+        [member(Master, "m host"), member(Master, "m"), member(Worker, "w"), member(Worker, "")];
     let none = Rules::default();
     let rules = rules(&[]).unwrap();
     let down = [member(Master, "")];
@@ -233,23 +266,42 @@ fn foreign_pages_and_names_are_recognised() {
 fn the_log_is_bounded_and_denials_do_not_flush_it() {
     let mut log = Log::default();
     for id in 0..13_000 {
-        log.put(Record { id, outcome: if id < 10_500 { Outcome::Done } else { Outcome::Denied }, ..Record::default() });
+        log.put(Record {
+            id,
+            outcome: if id < 10_500 { Outcome::Done } else { Outcome::Denied },
+            ..Record::default()
+        });
     }
-    assert_eq!((log.search("", "").len(), log.search("", "DENIED").len()), (MAX_RECORDS, MAX_UNPRIVILEGED));
-    (13_000..15_000)
-        .for_each(|id| log.put(Record { id, role: Some(Proxy), outcome: Outcome::Done, ..Record::default() }));
-    assert_eq!(log.search("", "").iter().filter(|record| record.id < 10_500).count(), MAX_RECORDS - MAX_UNPRIVILEGED);
+    assert_eq!(
+        (log.search("", "").len(), log.search("", "DENIED").len()),
+        (MAX_RECORDS, MAX_UNPRIVILEGED)
+    );
+    (13_000..15_000).for_each(|id| {
+        log.put(Record { id, role: Some(Proxy), outcome: Outcome::Done, ..Record::default() })
+    });
+    assert_eq!(
+        log.search("", "").iter().filter(|record| record.id < 10_500).count(),
+        MAX_RECORDS - MAX_UNPRIVILEGED
+    );
     let long = || "🦀\n".repeat(999);
-    let it = Record { caller: long(), address: long(), command: long(), task: long(), ..Record::default() }.bounded();
+    let it = Record {
+        caller: long(),
+        address: long(),
+        command: long(),
+        task: long(),
+        ..Record::default()
+    }
+    .bounded();
     let text = [it.caller, it.address, it.command, it.task].concat();
     assert!(text.len() * MAX_RECORDS < 8 << 20 && !text.contains('\n'));
 }
 
 #[test]
 fn a_result_is_final_in_any_order() {
-    for order in
-        [[Outcome::Started, Outcome::Done, Outcome::Failed(1)], [Outcome::Done, Outcome::Started, Outcome::Done]]
-    {
+    for order in [
+        [Outcome::Started, Outcome::Done, Outcome::Failed(1)],
+        [Outcome::Done, Outcome::Started, Outcome::Done],
+    ] {
         let mut log = Log::default();
         order.into_iter().for_each(|outcome| log.put(Record { outcome, ..Record::default() }));
         assert_eq!(log.search("", ""), [&Record { outcome: Outcome::Done, ..Record::default() }]);

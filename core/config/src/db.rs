@@ -31,13 +31,14 @@ pub struct DbConfig {
 }
 
 impl DbConfig {
-    /// Whether `mysql_clear_password` may be used: only on request, and only if the server's certificate is verified.
+    /// Whether `mysql_clear_password` may be used: only on request, and only if the server's
+    /// certificate is verified.
     pub fn allows_cleartext(&self) -> bool {
         self.enable_cleartext_plugin && self.tls.as_ref().is_some_and(|tls| !tls.skip_verify)
     }
 
-    /// The same login for sessions that open no view, and that a user must not be able to prevent by creating a
-    /// function, such as the one that lifts a write block.
+    /// The same login for sessions that open no view, and that a user must not be able to prevent
+    /// by creating a function, such as the one that lifts a write block.
     #[must_use]
     pub fn without_function_check(&self) -> Self {
         Self { accept_invoker_functions: true, ..self.clone() }
@@ -80,10 +81,11 @@ pub struct TlsConfig {
     pub skip_verify: bool,
 }
 
-/// The value of `foreign_key_checks` in a `session`; `None` when it is certainly off, which is the default. Servers accept
-/// several words for on, and `default` means their own setting.
+/// The value of `foreign_key_checks` in a `session`; `None` when it is certainly off, which is the
+/// default. Servers accept several words for on, and `default` means their own setting.
 pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> Option<&str> {
     let value = session.get("foreign_key_checks")?.trim();
-    let is_off = value.parse::<i64>() == Ok(0) || ["off", "false"].iter().any(|off| value.eq_ignore_ascii_case(off));
+    let is_off = value.parse::<i64>() == Ok(0)
+        || ["off", "false"].iter().any(|off| value.eq_ignore_ascii_case(off));
     (!is_off).then_some(value)
 }

@@ -1,4 +1,5 @@
-//! Durations as Go writes them: `300ms`, `1m30s`, `1.5h`. Parsing and printing agree; negative durations are refused.
+//! Durations as Go writes them: `300ms`, `1m30s`, `1.5h`. Parsing and printing agree; negative
+//! durations are refused.
 
 use std::{fmt, time::Duration};
 
@@ -116,8 +117,9 @@ impl Serialize for GoDuration {
 impl<'de> Deserialize<'de> for GoDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Self::parse(&text)
-            .ok_or_else(|| serde::de::Error::custom(format!("`{text}` is not a duration such as \"30s\"")))
+        Self::parse(&text).ok_or_else(|| {
+            serde::de::Error::custom(format!("`{text}` is not a duration such as \"30s\""))
+        })
     }
 }
 
@@ -129,10 +131,19 @@ mod tests {
 
     #[test]
     fn go_spellings_are_read() {
-        for (text, ms) in
-            [("0", 0), ("300ms", 300), ("1m30s", 90_000), ("1.5h", 5_400_000), (".5s", 500), ("+2s", 2000)]
-        {
-            assert_eq!(GoDuration::parse(text), Some(GoDuration(Duration::from_millis(ms))), "{text}");
+        for (text, ms) in [
+            ("0", 0),
+            ("300ms", 300),
+            ("1m30s", 90_000),
+            ("1.5h", 5_400_000),
+            (".5s", 500),
+            ("+2s", 2000),
+        ] {
+            assert_eq!(
+                GoDuration::parse(text),
+                Some(GoDuration(Duration::from_millis(ms))),
+                "{text}"
+            );
         }
     }
 
@@ -145,7 +156,8 @@ mod tests {
 
     #[test]
     fn printing_is_as_in_go() {
-        for text in ["0s", "1ns", "1.5µs", "20ms", "1.5s", "1m0s", "1m30s", "1h0m0.25s", "720h0m0s"] {
+        for text in ["0s", "1ns", "1.5µs", "20ms", "1.5s", "1m0s", "1m30s", "1h0m0.25s", "720h0m0s"]
+        {
             assert_eq!(GoDuration::parse(text).unwrap().to_string(), text);
         }
     }

@@ -1,9 +1,11 @@
 //! Parses configuration texts once into typed and checked values.
 //!
-//! This crate defines the formats of source.yaml, task.yaml and the TOML files of the three programs, with all keys,
-//! defaults and checks. Raw structs mirror a file. Resolved structs are what the rest of the code uses; they are always
-//! valid. The crate never reads a file, the environment or a clock: texts, file contents and randomness are arguments.
-//! Errors are [`Error`]s with the original DM's codes; harmless oddities are returned as [`Warning`]s.
+//! This crate defines the formats of source.yaml, task.yaml and the TOML files of the three
+//! programs, with all keys, defaults and checks. Raw structs mirror a file. Resolved structs are
+//! what the rest of the code uses; they are always valid. The crate never reads a file, the
+//! environment or a clock: texts, file contents and randomness are arguments.
+//! Errors are [`Error`]s with the original DM's codes; harmless oddities are returned as
+//! [`Warning`]s.
 
 pub mod db;
 pub mod duration;

@@ -1,7 +1,7 @@
 //! Passwords in config files: the encrypted form of the original DM ("DM" below).
 //!
-//! Ciphertext = base64(IV (16 bytes) + "@" + AES-256-CFB(plain text)). The form has no integrity check; it is read and
-//! written for compatibility. Randomness comes in as an argument.
+//! Ciphertext = base64(IV (16 bytes) + "@" + AES-256-CFB(plain text)). The form has no integrity
+//! check; it is read and written for compatibility. Randomness comes in as an argument.
 
 use std::fmt;
 
@@ -25,10 +25,11 @@ impl SecretKey {
     /// Reads the content of the file that `secret-key-path` names: 64 hexadecimal characters.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let text = text.trim();
-        let bytes = hex::decode(text).map_err(|_| Error::SecretKey { reason: "not hexadecimal".to_owned() })?;
-        let bytes: [u8; 32] = bytes
-            .try_into()
-            .map_err(|bytes: Vec<u8>| Error::SecretKey { reason: format!("{} bytes instead of 32", bytes.len()) })?;
+        let bytes = hex::decode(text)
+            .map_err(|_| Error::SecretKey { reason: "not hexadecimal".to_owned() })?;
+        let bytes: [u8; 32] = bytes.try_into().map_err(|bytes: Vec<u8>| Error::SecretKey {
+            reason: format!("{} bytes instead of 32", bytes.len()),
+        })?;
         Ok(Self(bytes))
     }
 
@@ -66,8 +67,8 @@ pub fn decrypt(key: &SecretKey, text: &str) -> Option<String> {
     String::from_utf8(body).ok()
 }
 
-/// Whether the text has DM's encrypted form. A plain password has it only by chance, so ask this only where passwords
-/// should be encrypted.
+/// Whether the text has DM's encrypted form. A plain password has it only by chance, so ask this
+/// only where passwords should be encrypted.
 pub fn is_encrypted(text: &str) -> bool {
     sealed(text).is_some()
 }
@@ -105,7 +106,9 @@ mod tests {
     /// The first block of NIST SP 800-38A, F.3.17 (CFB128-AES256).
     #[test]
     fn the_cipher_is_full_block_cfb() {
-        let key = SecretKey::parse("603deb1015ca71be2b73aef0857d77811f352c073b6108d72d9810a30914dff4").unwrap();
+        let key =
+            SecretKey::parse("603deb1015ca71be2b73aef0857d77811f352c073b6108d72d9810a30914dff4")
+                .unwrap();
         let iv: [u8; 16] = std::array::from_fn(|i| i as u8);
         let plain = "6bc1bee22e409f96e93d7e117393172a";
         let mut block = hex::decode(plain).unwrap();

@@ -90,7 +90,9 @@ impl SourceConfig {
         }
         let flavor = match raw.flavor.as_deref() {
             None | Some("") => None,
-            Some(text) => Some(Flavor::parse(text).ok_or_else(|| Error::Flavor { text: text.to_owned() })?),
+            Some(text) => {
+                Some(Flavor::parse(text).ok_or_else(|| Error::Flavor { text: text.to_owned() })?)
+            }
         };
         let mut source = Self {
             source_id: SourceId::parse(source_id).map_err(|source| Error::SourceId { source })?,
@@ -100,7 +102,10 @@ impl SourceConfig {
             enable_relay: raw.enable_relay.unwrap_or(false),
             relay_binlog_name: raw.relay_binlog_name.unwrap_or_default(),
             relay_binlog_gtid: raw.relay_binlog_gtid.unwrap_or_default(),
-            relay_dir: raw.relay_dir.filter(|dir| !dir.is_empty()).unwrap_or_else(|| "relay-dir".to_owned()),
+            relay_dir: raw
+                .relay_dir
+                .filter(|dir| !dir.is_empty())
+                .unwrap_or_else(|| "relay-dir".to_owned()),
             from: raw.from.or_else(|| flavor.map(|_| offline())).unwrap_or_default(),
             read_replica: None,
             purge: Purge::check(raw.purge.unwrap_or_default()),
@@ -112,20 +117,27 @@ impl SourceConfig {
         let from = source.from.resolve("from", Self::DEFAULT_PORT, None, None)?;
         source.read_replica = ReadReplica::check(raw.read_replica.unwrap_or_default(), &from)?;
         if from.has_several_addresses() && !source.enable_gtid {
-            let problem = "several addresses need GTIDs: `enable-gtid: true`, and on MySQL gtid_mode=ON".to_owned();
+            let problem =
+                "several addresses need GTIDs: `enable-gtid: true`, and on MySQL gtid_mode=ON"
+                    .to_owned();
             return Err(Error::Database { key: "from", problem });
         }
         check_relay_start(&source)?;
         parse_relay_dir(&source.relay_dir)?;
-        event_filter::EventFilter::compile(&source.filters, CaseSensitivity::of_flag(source.case_sensitive))?;
+        event_filter::EventFilter::compile(
+            &source.filters,
+            CaseSensitivity::of_flag(source.case_sensitive),
+        )?;
         Ok((source, warnings))
     }
 
-    /// Whether a source file has `enable-relay: true`. Unlike [`parse`](Self::parse), it compiles no filters.
+    /// Whether a source file has `enable-relay: true`. Unlike [`parse`](Self::parse), it compiles
+    /// no filters.
     pub fn enables_relay(text: &str) -> bool {
-        // The leader asks for every source of a worker whenever it sends assignments, so the usual spellings of "no"
-        // are recognized without parsing.
-        let is_off = !text.contains("enable-relay") || text.lines().any(|line| line == "enable-relay: false");
+        // The leader asks for every source of a worker whenever it sends assignments, so the usual
+        // spellings of "no" are recognized without parsing.
+        let is_off = !text.contains("enable-relay")
+            || text.lines().any(|line| line == "enable-relay: false");
         !is_off && yaml::parse(text).is_ok_and(|raw: raw::Source| raw.enable_relay == Some(true))
     }
 
@@ -137,7 +149,8 @@ impl SourceConfig {
         parse_relay_dir(&credentials::decrypt(&self.relay_dir, key)?)
     }
 
-    /// The file has `flavor` but no `from`: the source is never contacted, and only names the origin of a dump.
+    /// The file has `flavor` but no `from`: the source is never contacted, and only names the
+    /// origin of a dump.
     pub fn is_offline(&self) -> bool {
         self.from.host.as_deref() == Some(OFFLINE_HOST)
     }
@@ -161,7 +174,9 @@ fn offline() -> db::raw::Db {
 
 fn check_relay_start(source: &SourceConfig) -> Result<(), Error> {
     let name = &source.relay_binlog_name;
-    if !name.is_empty() && BinlogPosition::new(name, BinlogPosition::FIRST_OFFSET).split_file().is_none() {
+    if !name.is_empty()
+        && BinlogPosition::new(name, BinlogPosition::FIRST_OFFSET).split_file().is_none()
+    {
         return Err(Error::RelayBinlogName { text: name.clone() });
     }
     let flavors = match source.flavor {
@@ -188,7 +203,9 @@ impl Purge {
 impl Checker {
     fn check(raw: raw::Checker) -> Result<Self, Error> {
         let or = |given: Option<GoDuration>, default_s| {
-            given.filter(|given| *given != GoDuration::default()).unwrap_or(GoDuration::from_secs(default_s))
+            given
+                .filter(|given| *given != GoDuration::default())
+                .unwrap_or(GoDuration::from_secs(default_s))
         };
         let checker = Self {
             check_enable: raw.check_enable.unwrap_or(true),
@@ -200,11 +217,18 @@ impl Checker {
             backoff_factor: raw.backoff_factor.unwrap_or(2.0),
         };
         if checker.backoff_max < checker.backoff_min {
-            return Err(Error::Backoff { max: checker.backoff_max.to_string(), min: checker.backoff_min.to_string() });
+            return Err(Error::Backoff {
+                max: checker.backoff_max.to_string(),
+                min: checker.backoff_min.to_string(),
+            });
         }
         if !checker.backoff_factor.is_finite() || checker.backoff_factor < 1.0 {
             let text = checker.backoff_factor.to_string();
-            return Err(Error::Value { key: "backoff-factor", text, expected: "a number of at least 1" });
+            return Err(Error::Value {
+                key: "backoff-factor",
+                text,
+                expected: "a number of at least 1",
+            });
         }
         Ok(checker)
     }
@@ -216,16 +240,23 @@ fn deprecated(raw: &raw::Source) -> Vec<Warning> {
         ("charset", raw.charset.is_some()),
         ("auto-fix-gtid", raw.auto_fix_gtid.is_some()),
         ("tracer", raw.tracer.is_some()),
-        ("from.max-allowed-packet", raw.from.as_ref().is_some_and(|from| from.max_allowed_packet.is_some())),
+        (
+            "from.max-allowed-packet",
+            raw.from.as_ref().is_some_and(|from| from.max_allowed_packet.is_some()),
+        ),
     ];
-    let deprecated =
-        given.iter().filter(|(_, given)| *given).map(|(key, _)| Warning(format!("`{key}` is deprecated and ignored")));
+    let deprecated = given
+        .iter()
+        .filter(|(_, given)| *given)
+        .map(|(key, _)| Warning(format!("`{key}` is deprecated and ignored")));
     deprecated.chain(no_effect(raw)).collect()
 }
 
 /// Keys that DM knows and that do nothing here.
 fn no_effect(raw: &raw::Source) -> Vec<Warning> {
-    let session = || raw.from.iter().filter_map(|from| from.session.as_ref()).flat_map(|session| session.keys());
+    let session = || {
+        raw.from.iter().filter_map(|from| from.session.as_ref()).flat_map(|session| session.keys())
+    };
     let sets = |variable: &str| session().any(|name| name.eq_ignore_ascii_case(variable));
     let checks_at = raw.checker.as_ref().is_some_and(|checker| checker.check_interval.is_some());
     let given = [

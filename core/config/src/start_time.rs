@@ -1,7 +1,7 @@
 //! `--start-time` of start-task: a moment, with or without a time zone.
 //!
-//! A time without zone is the upstream's wall clock; the caller asks the upstream for its offset. Fails only on texts of
-//! another form.
+//! A time without zone is the upstream's wall clock; the caller asks the upstream for its offset.
+//! Fails only on texts of another form.
 
 use std::fmt;
 
@@ -22,7 +22,8 @@ pub enum StartTime {
 }
 
 impl StartTime {
-    /// Reads `2006-01-02 15:04:05` and `2006-01-02T15:04:05`, each alone or followed by `Z`, `+08:00` or `+0800`.
+    /// Reads `2006-01-02 15:04:05` and `2006-01-02T15:04:05`, each alone or followed by `Z`,
+    /// `+08:00` or `+0800`.
     pub fn parse(text: &str) -> Result<Self, Error> {
         read(text.trim()).ok_or_else(|| Error::StartTime { text: text.to_owned() })
     }
@@ -35,7 +36,8 @@ impl StartTime {
         }
     }
 
-    /// The moment, given how many seconds the upstream's clock is east of UTC at that time. `None` outside of the years 1 to 9999.
+    /// The moment, given how many seconds the upstream's clock is east of UTC at that time. `None`
+    /// outside of the years 1 to 9999.
     pub fn resolve(self, upstream_offset_seconds: i32) -> Option<UnixMillis> {
         let (wall, offset) = match self {
             Self::At { wall, offset } => (wall, offset),
@@ -61,7 +63,9 @@ fn read(text: &str) -> Option<StartTime> {
     let part = |range: std::ops::Range<usize>| wall.get(range)?.parse::<i8>().ok();
     let second = part(17..19).filter(|second| *second < 60)?;
     let year = wall.get(..4)?.parse().ok()?;
-    let wall = DateTime::new(year, part(5..7)?, part(8..10)?, part(11..13)?, part(14..16)?, second, 0).ok()?;
+    let wall =
+        DateTime::new(year, part(5..7)?, part(8..10)?, part(11..13)?, part(14..16)?, second, 0)
+            .ok()?;
     if zone.is_empty() {
         return Some(StartTime::Wall(wall));
     }
@@ -75,7 +79,9 @@ fn read_offset(zone: &str) -> Option<Offset> {
         None => (1, zone.strip_prefix('+')?),
     };
     let digits = match digits.split_once(':') {
-        Some((hours, minutes)) if hours.len() == 2 && minutes.len() == 2 => format!("{hours}{minutes}"),
+        Some((hours, minutes)) if hours.len() == 2 && minutes.len() == 2 => {
+            format!("{hours}{minutes}")
+        }
         Some(_) => return None,
         None => digits.to_owned(),
     };
@@ -134,14 +140,22 @@ mod tests {
             "1970-01-01 00:00:01Z",
             "1969-12-31T23:30:01-00:30",
         ] {
-            assert_eq!(StartTime::parse(text).unwrap().resolve(3600), Some(UnixMillis(1000)), "{text}");
+            assert_eq!(
+                StartTime::parse(text).unwrap().resolve(3600),
+                Some(UnixMillis(1000)),
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn without_zone_the_upstreams_counts() {
         for text in ["1970-01-01 01:00:01", "1970-01-01T01:00:01"] {
-            assert_eq!(StartTime::parse(text).unwrap().resolve(3600), Some(UnixMillis(1000)), "{text}");
+            assert_eq!(
+                StartTime::parse(text).unwrap().resolve(3600),
+                Some(UnixMillis(1000)),
+                "{text}"
+            );
         }
     }
 

@@ -1,7 +1,7 @@
 //! The address of a dump or a relay log: a folder, or `s3://bucket/prefix?parameter=value&…`.
 //!
-//! The parameters are those of "URI Formats of External Storage Services" in TiDB's manual, and `timeout`. Neither
-//! `Display`, `Debug` nor an error shows a credential.
+//! The parameters are those of "URI Formats of External Storage Services" in TiDB's manual, and
+//! `timeout`. Neither `Display`, `Debug` nor an error shows a credential.
 
 pub mod credentials;
 
@@ -22,7 +22,8 @@ pub enum Address {
     S3(Box<S3Address>),
 }
 
-/// A prefix in an S3 bucket. Parameter values are printable ASCII, so they are valid in HTTP headers.
+/// A prefix in an S3 bucket. Parameter values are printable ASCII, so they are valid in HTTP
+/// headers.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct S3Address {
     pub bucket: String,
@@ -69,14 +70,19 @@ impl S3Address {
             return Err("the bucket name is missing or invalid".to_owned());
         }
         let prefix = decode(prefix.trim_matches('/'));
-        let is_invalid = |segment: &str| matches!(segment, "" | "." | "..") || segment.contains(char::is_control);
+        let is_invalid = |segment: &str| {
+            matches!(segment, "" | "." | "..") || segment.contains(char::is_control)
+        };
         if !prefix.is_empty() && prefix.split('/').any(is_invalid) {
-            return Err("the prefix has an empty segment, `.`, `..` or a control character".to_owned());
+            return Err(
+                "the prefix has an empty segment, `.`, `..` or a control character".to_owned()
+            );
         }
         if prefix.contains('&') {
             return Err("the parameters must begin with `?`".to_owned());
         }
-        let mut address = Self { bucket: bucket.to_owned(), prefix, timeout: DEFAULT_TIMEOUT, ..Self::default() };
+        let mut address =
+            Self { bucket: bucket.to_owned(), prefix, timeout: DEFAULT_TIMEOUT, ..Self::default() };
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (key, value) = parameter.split_once('=').ok_or("a parameter has no value")?;
             address.set(&key.to_ascii_lowercase().replace('_', "-"), decode(value))?;
@@ -101,12 +107,18 @@ impl S3Address {
             "session-token" => self.session_token = Some(value),
             "storage-class" => self.storage_class = Some(value),
             "sse-kms-key-id" => self.sse_kms_key_id = Some(value),
-            "force-path-style" => self.is_virtual_hosted = !value.parse::<bool>().map_err(|_| invalid())?,
+            "force-path-style" => {
+                self.is_virtual_hosted = !value.parse::<bool>().map_err(|_| invalid())?
+            }
             // These providers do not accept path-style requests.
-            "provider" => self.is_virtual_hosted |= matches!(value.as_str(), "alibaba" | "netease" | "tencent"),
+            "provider" => {
+                self.is_virtual_hosted |=
+                    matches!(value.as_str(), "alibaba" | "netease" | "tencent")
+            }
             "timeout" => {
                 let timeout = GoDuration::parse(&value).map(|duration| duration.0);
-                self.timeout = timeout.filter(|it| !it.is_zero() && *it <= MAX_TIMEOUT).ok_or_else(invalid)?;
+                self.timeout =
+                    timeout.filter(|it| !it.is_zero() && *it <= MAX_TIMEOUT).ok_or_else(invalid)?;
             }
             _ => return Err(format!("the parameter `{key}` is not supported")),
         }
@@ -125,7 +137,8 @@ fn is_word(text: &str) -> bool {
 }
 
 pub(crate) fn is_endpoint(text: &str) -> bool {
-    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
+    let rest =
+        text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
     !rest.is_empty() && rest.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:/[]".contains(c))
 }
 
@@ -150,7 +163,8 @@ mod tests {
 
     #[test]
     fn parameters_are_decoded_and_never_shown() {
-        let text = "S3://b/x/y%20z/?access_key=id&Secret-Access-Key=a+b%2Fc&endpoint=http://h:9&force-path-style=false";
+        let text = "S3://b/x/y%20z/?access_key=id&Secret-Access-Key=a+b%2Fc&endpoint=http://h:9&\
+                    force-path-style=false";
         let address = Address::parse(text).unwrap();
         assert_eq!(format!("{address} {address:?}"), "s3://b/x/y z S3(s3://b/x/y z)");
         let Address::S3(s3) = address else { panic!("not S3") };

@@ -1,7 +1,8 @@
 //! A task's part on one source: everything a worker needs to run it, in one value.
 //!
-//! Combines the settings of the task and of the source. A resolved subtask contains its passwords in plain text.
-//! `Debug` does not show them; whoever serializes it must keep the result out of logs and files.
+//! Combines the settings of the task and of the source. A resolved subtask contains its passwords
+//! in plain text. `Debug` does not show them; whoever serializes it must keep the result out of
+//! logs and files.
 
 pub mod copy_rules;
 mod unsupported;
@@ -27,8 +28,8 @@ use crate::{
     db::DbConfig,
     storage::credentials,
     task::{
-        Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused, OnlineDdlPatterns, ShardMode,
-        SyncOptions, TaskMode, ValidateOptions,
+        Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused, OnlineDdlPatterns,
+        ShardMode, SyncOptions, TaskMode, ValidateOptions,
     },
     timezone::TimeZone,
 };
@@ -97,11 +98,12 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The row changes of a source table that an event filter or an expression filter may omit. `case_sensitive`:
-    /// whether the source distinguishes `T` and `t`.
+    /// The row changes of a source table that an event filter or an expression filter may omit.
+    /// `case_sensitive`: whether the source distinguishes `T` and `t`.
     pub fn filtered_changes(&self, table: &TableName, case_sensitive: bool) -> FilteredChanges {
         let omits = |event: EventName, change: FilteredChange| {
-            let mut of_kind = self.expression_filters.iter().filter(|filter| filter.change == change);
+            let mut of_kind =
+                self.expression_filters.iter().filter(|filter| filter.change == change);
             self.event_filter.evaluate_dml(table, event) == FilterDecision::Drop
                 || of_kind.any(|filter| filter.is_about(table, case_sensitive))
         };
@@ -114,10 +116,14 @@ impl Rules {
 }
 
 impl SubtaskConfig {
-    /// Combines a task with one of its sources. Fails with 20031 when the task has no instance for the source, and with
-    /// the rules' codes when they do not compile with the combined case sensitivity. The same inputs always give the
-    /// same subtask.
-    pub fn resolve(task: &TaskConfig, source: &SourceConfig, secret: Option<&SecretKey>) -> Result<Self, Error> {
+    /// Combines a task with one of its sources. Fails with 20031 when the task has no instance for
+    /// the source, and with the rules' codes when they do not compile with the combined case
+    /// sensitivity. The same inputs always give the same subtask.
+    pub fn resolve(
+        task: &TaskConfig,
+        source: &SourceConfig,
+        secret: Option<&SecretKey>,
+    ) -> Result<Self, Error> {
         let instance = task
             .instance(&source.source_id)
             .ok_or_else(|| Error::NoSource { source_id: source.source_id.to_string() })?;
@@ -203,7 +209,11 @@ impl SubtaskConfig {
             },
             router,
             event_filter: EventFilter::compile(&self.filters, self.case)?,
-            ignored_columns: IgnoredColumns::compile(&self.ignore_columns, self.case, &mut Regexes::default())?,
+            ignored_columns: IgnoredColumns::compile(
+                &self.ignore_columns,
+                self.case,
+                &mut Regexes::default(),
+            )?,
             expression_filters: self
                 .expression_filters
                 .iter()
@@ -212,8 +222,12 @@ impl SubtaskConfig {
         })
     }
 
-    /// Those of these source tables that the subtask migrates. Tables of online schema change tools are not among them.
-    pub fn taken_in(&self, names: impl IntoIterator<Item = TableName>) -> Result<BTreeSet<TableName>, Error> {
+    /// Those of these source tables that the subtask migrates. Tables of online schema change tools
+    /// are not among them.
+    pub fn taken_in(
+        &self,
+        names: impl IntoIterator<Item = TableName>,
+    ) -> Result<BTreeSet<TableName>, Error> {
         Ok(names.into_iter().filter(self.table_filter()?).collect())
     }
 
@@ -228,8 +242,9 @@ impl SubtaskConfig {
         let tools = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules)
             .ok()
             .filter(|_| patterns.enabled);
-        let is_real =
-            move |name: &TableName| tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real);
+        let is_real = move |name: &TableName| {
+            tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real)
+        };
         Ok(move |name: &TableName| rules.block_allow.allows_table(name) && is_real(name))
     }
 
@@ -249,13 +264,15 @@ fn merge_filters(
         CaseSensitivity::Sensitive => text.to_owned(),
         CaseSensitivity::Insensitive => text.to_lowercase(),
     };
-    let patterns = |rule: &event_filter::Rule| (fold(&rule.schema_pattern), fold(&rule.table_pattern));
-    let added = source.iter().filter(|rule| !task.iter().any(|own| patterns(own) == patterns(rule)));
+    let patterns =
+        |rule: &event_filter::Rule| (fold(&rule.schema_pattern), fold(&rule.table_pattern));
+    let added =
+        source.iter().filter(|rule| !task.iter().any(|own| patterns(own) == patterns(rule)));
     task.iter().chain(added).cloned().collect()
 }
 
-/// Decrypts the credentials in `dir`. Sources that dump into or load from the same `dir` get a subfolder each,
-/// because their files would have the same names.
+/// Decrypts the credentials in `dir`. Sources that dump into or load from the same `dir` get a
+/// subfolder each, because their files would have the same names.
 fn with_own_dir(
     mut load: LoadOptions,
     task: &TaskConfig,

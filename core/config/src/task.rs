@@ -1,7 +1,8 @@
 //! task.yaml: what is migrated from which sources to which target, and how.
 //!
-//! Owns its keys, defaults and every check that needs no source: names that must exist, sections that must be used,
-//! values that must fit together. What depends on a source is in [`crate::subtask`].
+//! Owns its keys, defaults and every check that needs no source: names that must exist, sections
+//! that must be used, values that must fit together. What depends on a source is in
+//! [`crate::subtask`].
 
 pub mod choices;
 pub mod expression;
@@ -17,13 +18,15 @@ mod no_effect;
 use std::collections::BTreeMap;
 
 use dm_model::{SourceId, TaskName};
-use dm_rules::{CaseSensitivity, OtherSources, block_allow, event_filter, route, table_ids::TableIds};
+use dm_rules::{
+    CaseSensitivity, OtherSources, block_allow, event_filter, route, table_ids::TableIds,
+};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
     choices::{
-        Collation, DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, OnRefused, ShardMode,
-        TaskMode, ValidationMode,
+        Collation, DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical,
+        OnRefused, ShardMode, TaskMode, ValidationMode,
     },
     expression::ExpressionFilter,
     unit::{DumpOptions, FileOptions, LoadOptions, SyncOptions, ValidateOptions},
@@ -78,7 +81,8 @@ pub struct Instance {
     pub validate: ValidateOptions,
 }
 
-/// Where an incremental task starts. Without a name and a GTID set `start-task --start-time` has to say it.
+/// Where an incremental task starts. Without a name and a GTID set `start-task --start-time` has to
+/// say it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     pub binlog_name: String,
@@ -93,7 +97,8 @@ impl Meta {
     }
 }
 
-/// How the tables of gh-ost and pt-online-schema-change are recognized. The patterns are anchored and have one group.
+/// How the tables of gh-ost and pt-online-schema-change are recognized. The patterns are anchored
+/// and have one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnlineDdlPatterns {
     pub enabled: bool,
@@ -138,15 +143,18 @@ impl TaskConfig {
         Self::check(yaml::parse(text)?)
     }
 
-    /// Refuses a task file whose `is-sharding` contradicts its `shard-mode`. As in the original DM only dmctl asks this, and
-    /// [`parse`](Self::parse) accepts such a file, because the masters may have stored one.
+    /// Refuses a task file whose `is-sharding` contradicts its `shard-mode`. As in the original DM
+    /// only dmctl asks this, and [`parse`](Self::parse) accepts such a file, because the masters
+    /// may have stored one.
     ///
     /// # Errors
     /// 20033. Other mistakes in the file are not reported.
     pub fn check_shard_keys(text: &str) -> Result<(), Error> {
         let Ok(raw) = yaml::parse::<raw::Task>(text) else { return Ok(()) };
         match (raw.is_sharding, raw.shard_mode) {
-            (Some(is_sharding), Some(mode)) if is_sharding == mode.is_empty() => Err(Error::ShardKeys {}),
+            (Some(is_sharding), Some(mode)) if is_sharding == mode.is_empty() => {
+                Err(Error::ShardKeys {})
+            }
             _ => Ok(()),
         }
     }
@@ -158,7 +166,9 @@ impl TaskConfig {
     pub fn check_start(&self, start_time: Option<&str>) -> Result<(), Error> {
         let is_open = |instance: &Instance| instance.meta.as_ref().is_some_and(Meta::is_empty);
         match self.instances.iter().position(is_open) {
-            Some(index) if self.mode == TaskMode::Incremental && start_time.is_none() => Err(Error::Meta { index }),
+            Some(index) if self.mode == TaskMode::Incremental && start_time.is_none() => {
+                Err(Error::Meta { index })
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -166,7 +176,8 @@ impl TaskConfig {
     fn check(mut raw: raw::Task) -> Result<(Self, Vec<Warning>), Error> {
         let mut warnings = check::deprecated(&raw);
         warnings.extend(no_effect::of(&raw));
-        let name = TaskName::parse(raw.name.take().unwrap_or_default()).map_err(|source| Error::TaskName { source })?;
+        let name = TaskName::parse(raw.name.take().unwrap_or_default())
+            .map_err(|source| Error::TaskName { source })?;
         let mode = check::mode(raw.task_mode.take())?;
         let shard_mode = check::shard_mode(raw.shard_mode.take(), raw.is_sharding, &mut warnings)?;
         let strict = raw.strict_optimistic_shard_mode.unwrap_or(false);
@@ -185,11 +196,15 @@ impl TaskConfig {
         };
         let collation = match raw.collation_compatible.as_deref() {
             None | Some("") => Collation::Loose,
-            Some(text) => Collation::parse(text).ok_or_else(|| Error::Collation { text: text.to_owned() })?,
+            Some(text) => {
+                Collation::parse(text).ok_or_else(|| Error::Collation { text: text.to_owned() })?
+            }
         };
-        let target = raw.target_database.take().or_else(|| (!mode.has_target()).then(Default::default));
+        let target =
+            raw.target_database.take().or_else(|| (!mode.has_target()).then(Default::default));
         let target = target.ok_or(Error::NoTarget {})?;
-        let resolve = || target.resolve("target-database", Self::DEFAULT_PORT, timezone.as_ref(), None);
+        let resolve =
+            || target.resolve("target-database", Self::DEFAULT_PORT, timezone.as_ref(), None);
         let target_db = if mode.has_target() { resolve()? } else { DbConfig::default() };
         let instances = instance::check(&mut raw, mode, &mut warnings)?;
         check::import_modes(&instances, mode, shard_mode)?;
@@ -217,7 +232,10 @@ impl TaskConfig {
             online_ddl,
             throttle: throttle::Throttle::check(raw.throttle.unwrap_or_default())?,
             clean_dump_file: raw.clean_dump_file.unwrap_or(true),
-            async_checkpoint_flush: raw.experimental.and_then(|raw| raw.async_checkpoint_flush).unwrap_or(false),
+            async_checkpoint_flush: raw
+                .experimental
+                .and_then(|raw| raw.async_checkpoint_flush)
+                .unwrap_or(false),
         };
         check::target_schemas(&task)?;
         check::ignore_columns(&task, &mut regexes)?;
@@ -225,13 +243,18 @@ impl TaskConfig {
         Ok((task, warnings))
     }
 
-    /// The connection to the target, with the password decrypted and the task's time zone set. For `task-mode: dump`
-    /// it is empty, so that nothing can connect with it.
+    /// The connection to the target, with the password decrypted and the task's time zone set. For
+    /// `task-mode: dump` it is empty, so that nothing can connect with it.
     pub fn target_database(&self, key: Option<&SecretKey>) -> Result<DbConfig, Error> {
         if !self.mode.has_target() {
             return Ok(DbConfig::default());
         }
-        let mut db = self.target.resolve("target-database", Self::DEFAULT_PORT, self.timezone.as_ref(), key)?;
+        let mut db = self.target.resolve(
+            "target-database",
+            Self::DEFAULT_PORT,
+            self.timezone.as_ref(),
+            key,
+        )?;
         db.session.entry("foreign_key_checks".to_owned()).or_insert_with(|| "0".to_owned());
         Ok(db)
     }

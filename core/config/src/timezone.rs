@@ -1,6 +1,7 @@
 //! Time zones of a task: an IANA name, or an offset that MySQL accepts.
 //!
-//! Names are checked against a built-in database, so that the result does not depend on the machine.
+//! Names are checked against a built-in database, so that the result does not depend on the
+//! machine.
 
 use std::fmt;
 
@@ -20,12 +21,18 @@ impl TimeZone {
         let valid = match text.as_bytes().first() {
             Some(b'+' | b'-') => offset_seconds(text).is_some(),
             Some(_) => {
-                let machine = ["system", "local", "localtime"].iter().any(|name| text.eq_ignore_ascii_case(name));
+                let machine = ["system", "local", "localtime"]
+                    .iter()
+                    .any(|name| text.eq_ignore_ascii_case(name));
                 !machine && TimeZoneDatabase::bundled().get(text).is_ok()
             }
             None => false,
         };
-        if valid { Ok(Self(text.to_owned())) } else { Err(Error::Timezone { text: text.to_owned() }) }
+        if valid {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(Error::Timezone { text: text.to_owned() })
+        }
     }
 
     pub fn as_str(&self) -> &str {
@@ -35,7 +42,9 @@ impl TimeZone {
     /// Its offsets at all times. `None` only for a name that [`parse`](Self::parse) would refuse.
     pub fn rules(&self) -> Option<jiff::tz::TimeZone> {
         match self.fixed_offset_seconds() {
-            Some(seconds) => jiff::tz::Offset::from_seconds(seconds).ok().map(jiff::tz::TimeZone::fixed),
+            Some(seconds) => {
+                jiff::tz::Offset::from_seconds(seconds).ok().map(jiff::tz::TimeZone::fixed)
+            }
             None => TimeZoneDatabase::bundled().get(&self.0).ok(),
         }
     }
@@ -77,10 +86,29 @@ mod tests {
 
     #[test]
     fn names_and_offsets_are_checked() {
-        for text in ["Asia/Shanghai", "UTC", "+00:00", "-12:59", "+14:00", "+8:00", "America/Argentina/Buenos_Aires"] {
+        for text in [
+            "Asia/Shanghai",
+            "UTC",
+            "+00:00",
+            "-12:59",
+            "+14:00",
+            "+8:00",
+            "America/Argentina/Buenos_Aires",
+        ] {
             assert!(TimeZone::parse(text).is_ok(), "{text}");
         }
-        for text in ["", "SYSTEM", "system", "Local", "+14:01", "-13:00", "+08", "8:00", "Mars/Base", "+08:60"] {
+        for text in [
+            "",
+            "SYSTEM",
+            "system",
+            "Local",
+            "+14:01",
+            "-13:00",
+            "+08",
+            "8:00",
+            "Mars/Base",
+            "+08:60",
+        ] {
             assert_eq!(TimeZone::parse(text).unwrap_err().code().number, 20008, "{text}");
         }
         assert_eq!(TimeZone::parse("-01:30").unwrap().fixed_offset_seconds(), Some(-5400));

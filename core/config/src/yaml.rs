@@ -1,5 +1,5 @@
-//! Strict YAML: unknown and repeated keys are errors that name the key and its position. Errors never contain the
-//! surrounding text, because it may contain passwords.
+//! Strict YAML: unknown and repeated keys are errors that name the key and its position. Errors
+//! never contain the surrounding text, because it may contain passwords.
 
 use serde::de::DeserializeOwned;
 
@@ -16,7 +16,9 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
 fn problem(error: &serde_saphyr::Error) -> String {
     match error {
         serde_saphyr::Error::SerdeUnknownField { field, .. } => format!("unknown key `{field}`"),
-        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), .. } => format!("key `{key}` is given twice"),
+        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), .. } => {
+            format!("key `{key}` is given twice")
+        }
         other => other.render().trim().to_owned(),
     }
 }

@@ -1,4 +1,5 @@
-//! The defaults in the manual are the real ones: setting a key to its documented default changes nothing.
+//! The defaults in the manual are the real ones: setting a key to its documented default changes
+//! nothing.
 
 use dm_config::{SourceConfig, TaskConfig, ctl, master, worker};
 use serde_json::{Value, json};
@@ -7,24 +8,33 @@ const TASK_FILE: &str = include_str!("../../../docs/reference/task-file.md");
 const SOURCE_FILE: &str = include_str!("../../../docs/reference/source-file.md");
 const SETTINGS: &str = include_str!("../../../docs/reference/settings.md");
 
-/// Sets each key of `page` whose default is a literal in a copy of `minimal`, and compares the results of `resolve`.
+/// Sets each key of `page` whose default is a literal in a copy of `minimal`, and compares the
+/// results of `resolve`.
 fn check(page: &str, minimal: &Value, resolve: impl Fn(&Value) -> String) {
     let mut n_checked = 0;
     for section in page.split("\n## ") {
         let path = section.lines().next().and_then(literal).unwrap_or_default();
         for cells in section.lines().map(|line| Vec::from_iter(line.split(" | "))) {
             let [key, kind, default, _] = cells[..] else { continue };
-            let (Some(key), Some(default)) = (literal(&key[2..]), literal(default)) else { continue };
+            let (Some(key), Some(default)) = (literal(&key[2..]), literal(default)) else {
+                continue;
+            };
             let mut file = minimal.clone();
-            let parent = path.split_terminator('.').fold(&mut file, |value, key| match key.strip_suffix("[]") {
-                Some(list) => &mut value[list][0],
-                None => &mut value[key],
+            let parent = path.split_terminator('.').fold(&mut file, |value, key| {
+                match key.strip_suffix("[]") {
+                    Some(list) => &mut value[list][0],
+                    None => &mut value[key],
+                }
             });
             parent[key] = match kind {
                 "string" | "duration" => json!(default),
                 _ => serde_json::from_str(&default.replace(r"\|", "|")).unwrap(),
             };
-            assert_eq!(resolve(&file), resolve(minimal), "the default of {path} {key} is not {default}");
+            assert_eq!(
+                resolve(&file),
+                resolve(minimal),
+                "the default of {path} {key} is not {default}"
+            );
             n_checked += 1;
         }
     }
@@ -38,12 +48,17 @@ fn literal(cell: &str) -> Option<&str> {
 #[test]
 fn of_the_task_file() {
     let minimal = json!({
-        "name": "a", "task-mode": "all", "target-database": {"host": "a"},
+        "name": "a",
+        "task-mode": "all",
+        "target-database": {"host": "a"},
         "mysql-instances": [{
             "source-id": "a", "mydumper-config-name": "NAME", "loader-config-name": "NAME",
             "syncer-config-name": "NAME", "validator-config-name": "NAME",
         }],
-        "mydumpers": {"NAME": {}}, "loaders": {"NAME": {}}, "syncers": {"NAME": {}}, "validators": {"NAME": {}},
+        "mydumpers": {"NAME": {}},
+        "loaders": {"NAME": {}},
+        "syncers": {"NAME": {}},
+        "validators": {"NAME": {}},
     });
     check(TASK_FILE, &minimal, |file| {
         let task = TaskConfig::parse(&file.to_string()).unwrap().0;
@@ -68,7 +83,9 @@ fn of_the_programs() {
         serde_saphyr::from_str(&file.to_string()).unwrap()
     }
     let pages = Vec::from_iter(SETTINGS.split("\n## dm"));
-    check(pages[1], &json!({}), |file| format!("{:?}", read::<master::Config>(file).finish("host").unwrap()));
+    check(pages[1], &json!({}), |file| {
+        format!("{:?}", read::<master::Config>(file).finish("host").unwrap())
+    });
     // `join` needs an explicit `worker-addr`.
     let local = json!({"worker-addr": worker::Config::default().finish().unwrap().worker_addr});
     check(pages[2], &local, |file| format!("{:?}", read::<worker::Config>(file).finish().unwrap()));
@@ -79,8 +96,9 @@ fn of_the_programs() {
 
 #[test]
 fn the_examples_are_valid() {
-    let example =
-        |page: &'static str, idx: usize| page.split("```").nth(2 * idx + 1).unwrap().split_once('\n').unwrap().1;
+    let example = |page: &'static str, idx: usize| {
+        page.split("```").nth(2 * idx + 1).unwrap().split_once('\n').unwrap().1
+    };
     for page in [TASK_FILE, include_str!("../../../docs/special/shard-merge.md")] {
         assert_eq!(TaskConfig::parse(example(page, 0)).unwrap().1, []);
     }

@@ -1,4 +1,5 @@
-//! Why a subtask is slow, and what to do. The first rule that matches wins; docs/reference/explain.md lists them.
+//! Why a subtask is slow, and what to do. The first rule that matches wins;
+//! docs/reference/explain.md lists them.
 
 mod bottleneck;
 mod copy;
@@ -53,7 +54,8 @@ pub enum Measured<'a> {
     /// The full copy waits for the read replica that the text describes.
     CopyAwaitsReplica(String),
     Copying(Copying<'a>),
-    /// A round after the first, or the index builds after the last. The first field describes that work.
+    /// A round after the first, or the index builds after the last. The first field describes that
+    /// work.
     InRound(Box<Self>, Replication<'a>),
     /// The full copy waits for replication to catch up.
     BetweenRounds(Replication<'a>),
@@ -66,34 +68,54 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
         Measured::Unassigned => Bottleneck::new(Cause::NoWorker, "No worker runs this source.")
             .advise("Start a dm-worker, or find out why none takes the source.")
             .suggest(NextCommand::ListWorkers),
-        Measured::Unreported => Bottleneck::new(Cause::Measuring, "No report of the worker is available."),
-        Measured::Silent(age) => {
-            Bottleneck::new(Cause::NoWorker, format!("The worker has not reported for {}.", duration(*age)))
-                .advise("Check its process and host. The source moves to another worker after `keepalive-ttl`.")
-                .suggest(NextCommand::ListWorkers)
+        Measured::Unreported => {
+            Bottleneck::new(Cause::Measuring, "No report of the worker is available.")
         }
-        Measured::Starting => {
-            Bottleneck::new(Cause::Measuring, "The worker is connecting to the source and the target.")
+        Measured::Silent(age) => Bottleneck::new(
+            Cause::NoWorker,
+            format!("The worker has not reported for {}.", duration(*age)),
+        )
+        .advise(
+            "Check its process and host. The source moves to another worker after `keepalive-ttl`.",
+        )
+        .suggest(NextCommand::ListWorkers),
+        Measured::Starting => Bottleneck::new(
+            Cause::Measuring,
+            "The worker is connecting to the source and the target.",
+        ),
+        Measured::Ending => {
+            Bottleneck::new(Cause::Measuring, "The worker is releasing the subtask.")
         }
-        Measured::Ending => Bottleneck::new(Cause::Measuring, "The worker is releasing the subtask."),
-        Measured::Paused => Bottleneck::new(Cause::Paused, "An operator has paused the task, or has not started it.")
-            .advise("Resume it before the source purges its binlog.")
-            .suggest(NextCommand::Resume),
+        Measured::Paused => Bottleneck::new(
+            Cause::Paused,
+            "An operator has paused the task, or has not started it.",
+        )
+        .advise("Resume it before the source purges its binlog.")
+        .suggest(NextCommand::Resume),
         Measured::Finished => Bottleneck::new(Cause::None, "The full copy is complete."),
         Measured::Failed { error, is_retried } => {
             let retry = if *is_retried { " The worker retries automatically." } else { "" };
-            let summary =
-                format!("Error {}: {}.{retry}", error.code, without_locations(&error.message).trim_end_matches('.'));
-            Bottleneck::new(Cause::Error, summary).advise(&error.workaround).suggest(NextCommand::QueryStatus)
+            let summary = format!(
+                "Error {}: {}.{retry}",
+                error.code,
+                without_locations(&error.message).trim_end_matches('.')
+            );
+            Bottleneck::new(Cause::Error, summary)
+                .advise(&error.workaround)
+                .suggest(NextCommand::QueryStatus)
         }
-        Measured::CheckingDump => {
-            Bottleneck::new(Cause::Copy, "The worker checks all files of the dump before it loads the first row.")
+        Measured::CheckingDump => Bottleneck::new(
+            Cause::Copy,
+            "The worker checks all files of the dump before it loads the first row.",
+        ),
+        Measured::Indexing { n_done, n_tables, running } => {
+            indexes::explain(*n_done, *n_tables, running)
         }
-        Measured::Indexing { n_done, n_tables, running } => indexes::explain(*n_done, *n_tables, running),
-        Measured::CopyBlocked(sessions) => copy_waits_for(sessions).advise("Let these sessions finish, or kill them."),
-        Measured::CopyAwaitsReplica(replica) => {
-            copy_waits_for(replica).advise("If it does not catch up, check SHOW REPLICA STATUS there.")
+        Measured::CopyBlocked(sessions) => {
+            copy_waits_for(sessions).advise("Let these sessions finish, or kill them.")
         }
+        Measured::CopyAwaitsReplica(replica) => copy_waits_for(replica)
+            .advise("If it does not catch up, check SHOW REPLICA STATUS there."),
         Measured::Copying(copying) => copying.explain(),
         Measured::InRound(copy, replication) => rounds::in_round(explain(copy), replication),
         Measured::BetweenRounds(replication) => rounds::between(replication),
@@ -105,9 +127,11 @@ fn copy_waits_for(awaited: &str) -> Bottleneck {
     Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {awaited}."))
 }
 
-/// Removes `startLocation: […], endLocation: […]: ` from a text that quotes an error of replication.
+/// Removes `startLocation: […], endLocation: […]: ` from a text that quotes an error of
+/// replication.
 pub fn without_locations(text: &str) -> String {
-    let parts =
-        text.split_once("startLocation: [").and_then(|(before, rest)| Some([before, rest.split_once("]: ")?.1]));
+    let parts = text
+        .split_once("startLocation: [")
+        .and_then(|(before, rest)| Some([before, rest.split_once("]: ")?.1]));
     parts.map_or_else(|| text.to_owned(), |parts| parts.concat())
 }

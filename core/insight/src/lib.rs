@@ -1,6 +1,6 @@
-//! Interprets measurements for operators: why a subtask is slow, what has happened to a task, and when to notify
-//! somebody (ADR 50). [`redact`] prepares such information for a support bundle. There is no I/O and no clock here, and
-//! nothing here affects replication.
+//! Interprets measurements for operators: why a subtask is slow, what has happened to a task, and
+//! when to notify somebody (ADR 50). [`redact`] prepares such information for a support bundle.
+//! There is no I/O and no clock here, and nothing here affects replication.
 //!
 //! ```
 //! use dm_insight::explain::{Cause, Measured, explain};

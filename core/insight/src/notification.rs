@@ -6,19 +6,21 @@ use serde_json::Value;
 use crate::timeline::{Event, EventKind, Timeline};
 
 /// Chats show `text`, and ignore the other fields.
-pub const DEFAULT_TEMPLATE: &str =
-    r#"{"text": "{{text}}", "id": "{{id}}", "event": "{{event}}", "task": "{{task}}", "time": "{{time}}"}"#;
+pub const DEFAULT_TEMPLATE: &str = r#"{"text": "{{text}}", "id": "{{id}}", "event": "{{event}}", "task": "{{task}}", "time": "{{time}}"}"#;
 
 const PLACEHOLDERS: [&str; 6] = ["text", "id", "event", "task", "time", "action"];
 
-/// A JSON document with placeholders in its strings. It has no `Debug`, because it may contain a pager's key.
+/// A JSON document with placeholders in its strings. It has no `Debug`, because it may contain a
+/// pager's key.
 #[derive(Clone)]
 pub struct Template(String);
 
 /// Why a template is refused. The messages do not quote it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    #[error("it is not valid JSON at line {line}, column {column}; placeholders must be inside strings")]
+    #[error(
+        "it is not valid JSON at line {line}, column {column}; placeholders must be inside strings"
+    )]
     Syntax { line: usize, column: usize },
     #[error("it has a placeholder other than text, id, event, task, time and action")]
     Placeholder,
@@ -39,12 +41,15 @@ impl Template {
     /// The body for an event. `time` is the event's time in RFC 3339.
     pub fn render(&self, timeline: &Timeline, event: &Event, time: &str) -> String {
         let task = timeline.task().as_str();
-        let is_good_news =
-            matches!(event.kind, EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::InSync);
+        let is_good_news = matches!(
+            event.kind,
+            EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::InSync
+        );
         let action = if is_good_news { "resolve" } else { "trigger" };
         let text = chat_text(task, event);
         let id = timeline.id_of(event);
-        let values: [&str; PLACEHOLDERS.len()] = [&text, &id, event.kind.as_str(), task, time, action];
+        let values: [&str; PLACEHOLDERS.len()] =
+            [&text, &id, event.kind.as_str(), task, time, action];
         let mut parts = self.0.split("{{");
         let mut body = parts.next().unwrap_or_default().to_owned();
         for (value_idx, rest) in parts.filter_map(split_placeholder) {
@@ -69,7 +74,9 @@ fn chat_text(task: &str, event: &Event) -> String {
         (EventKind::InSync, "cutover --dry-run"),
     ];
     let command = commands.iter().find(|(kind, _)| *kind == event.kind);
-    let next = command.map(|(_, command)| format!(" Run: dmctl {command} {}", shell_word(task))).unwrap_or_default();
+    let next = command
+        .map(|(_, command)| format!(" Run: dmctl {command} {}", shell_word(task)))
+        .unwrap_or_default();
     // Names come from the source, and chats read `<!channel>`, `<url|label>` and `@all` as markup.
     event.text.replace('<', "‹").replace('@', "@\u{200b}") + &next
 }
@@ -84,8 +91,14 @@ mod tests {
     fn a_hostile_name_stays_inside_its_string() {
         let timeline = Timeline::new(TaskName::parse("shop").unwrap(), UnixMillis(0));
         let text = "\"}\\\n{{id}} <!channel>".to_owned();
-        let event =
-            Event { number: 1, time: UnixMillis(0), kind: EventKind::Resumed, source: None, text, is_unsent: true };
+        let event = Event {
+            number: 1,
+            time: UnixMillis(0),
+            kind: EventKind::Resumed,
+            source: None,
+            text,
+            is_unsent: true,
+        };
         let template = Template::parse(r#"{"a": {"b": "{{ action }}: {{text}}"}}"#).unwrap();
         let body: Value = serde_json::from_str(&template.render(&timeline, &event, "")).unwrap();
         assert_eq!(body["a"]["b"], "resolve: \"}\\\n{{id}} ‹!channel>");

@@ -1,5 +1,6 @@
-//! A sampling profiler for replication. A stream reports the state of its queues a few times per second, and the
-//! profiler determines what it has mostly waited for. The slowest stage is the last one with a queue in front of it.
+//! A sampling profiler for replication. A stream reports the state of its queues a few times per
+//! second, and the profiler determines what it has mostly waited for. The slowest stage is the last
+//! one with a queue in front of it.
 
 use std::{
     cmp::Reverse,
@@ -17,7 +18,8 @@ const MIN_WAIT_MS: u64 = 2_000;
 /// Binlog timestamps have whole seconds, so smaller changes of the lag are noise.
 const LAG_NOISE: Duration = Duration::from_secs(2);
 const MAX_TABLES: usize = 3;
-/// From this rate on, a table whose inserts all go to one region is reported. It is a rule of thumb.
+/// From this rate on, a table whose inserts all go to one region is reported. It is a rule of
+/// thumb.
 const HOT_INSERTS_PER_SECOND: u64 = 1_000;
 
 /// The state of a stream at one instant.
@@ -43,7 +45,8 @@ pub struct Probe {
     pub oldest_batch_rows: Vec<(TableName, u64)>,
     /// Since the previous probe.
     pub times: TargetTimes,
-    /// The rows that were inserted into TiDB at a rising key since the previous probe, by source table.
+    /// The rows that were inserted into TiDB at a rising key since the previous probe, by source
+    /// table.
     pub rising_inserts: BTreeMap<TableName, u64>,
 }
 
@@ -96,7 +99,8 @@ pub enum Trend {
 pub struct Profile {
     /// What took more than half of the time in which there was work, with its percentage.
     pub wait: Option<(Wait, u64)>,
-    /// While the target was awaited, appliers were mostly idle because transactions depended on each other.
+    /// While the target was awaited, appliers were mostly idle because transactions depended on
+    /// each other.
     pub is_serialized: bool,
     /// The average while the target was awaited.
     pub n_appliers_busy: usize,
@@ -108,7 +112,8 @@ pub struct Profile {
     pub tables: Vec<TableName>,
     pub times: TargetTimes,
     pub trend: Trend,
-    /// The source tables with many inserts at a rising key, with their inserts per second; the busiest first.
+    /// The source tables with many inserts at a rising key, with their inserts per second; the
+    /// busiest first.
     pub hot_tables: Vec<(TableName, u64)>,
 }
 
@@ -139,8 +144,9 @@ impl Profiler {
     /// Adds a probe. `now_ms` is from a monotonic clock.
     pub fn record(&mut self, now_ms: u64, probe: Probe, binlog: Binlog, lag: Option<Duration>) {
         let earlier = self.window.iter().rfind(|slot| slot.at_ms + BACKLOG_MS <= now_ms);
-        let has_backlog =
-            earlier.zip(probe.oldest_uncommitted).is_some_and(|(slot, oldest)| oldest <= slot.probe.last_read);
+        let has_backlog = earlier
+            .zip(probe.oldest_uncommitted)
+            .is_some_and(|(slot, oldest)| oldest <= slot.probe.last_read);
         let wait = match probe.reader {
             _ if probe.is_ddl_running => Some(Wait::Ddl),
             _ if has_backlog => Some(Wait::Target),
@@ -157,10 +163,15 @@ impl Profiler {
     /// Summarizes the ten seconds up to the last probe.
     pub fn profile(&self) -> Profile {
         let Some(last) = self.window.back() else { return Profile::default() };
-        let at_target: Vec<&Probe> =
-            self.window.iter().filter(|slot| slot.wait == Some(Wait::Target)).map(|slot| &slot.probe).collect();
-        let serialized =
-            at_target.iter().filter(|it| it.n_dependent > it.n_ready && it.n_appliers_busy * 2 <= it.n_appliers);
+        let at_target: Vec<&Probe> = self
+            .window
+            .iter()
+            .filter(|slot| slot.wait == Some(Wait::Target))
+            .map(|slot| &slot.probe)
+            .collect();
+        let serialized = at_target
+            .iter()
+            .filter(|it| it.n_dependent > it.n_ready && it.n_appliers_busy * 2 <= it.n_appliers);
         let n_busy: usize = at_target.iter().map(|it| it.n_appliers_busy).sum();
         Profile {
             wait: self.dominant_wait(),
@@ -170,20 +181,26 @@ impl Profiler {
             has_spare_appliers: last.probe.has_spare_appliers,
             oldest_batch_age: last.probe.oldest_batch_age,
             tables: busiest_tables(&at_target),
-            times: self.window.iter().fold(TargetTimes::default(), |sum, slot| sum.plus(slot.probe.times)),
+            times: self
+                .window
+                .iter()
+                .fold(TargetTimes::default(), |sum, slot| sum.plus(slot.probe.times)),
             trend: self.trend().unwrap_or_default(),
             hot_tables: self.hot_tables(),
         }
     }
 
-    /// The rate is that of a whole window even before one has passed, so that a short burst does not count.
+    /// The rate is that of a whole window even before one has passed, so that a short burst does
+    /// not count.
     fn hot_tables(&self) -> Vec<(TableName, u64)> {
         let mut inserts: BTreeMap<&TableName, u64> = BTreeMap::new();
         for (table, n_rows) in self.window.iter().flat_map(|slot| &slot.probe.rising_inserts) {
             *inserts.entry(table).or_default() += n_rows;
         }
         let span_ms = self.window.iter().map(|slot| slot.weight_ms).sum::<u64>().max(WINDOW_MS);
-        let mut rates = Vec::from_iter(inserts.into_iter().map(|(table, n_rows)| (table, n_rows * 1_000 / span_ms)));
+        let mut rates = Vec::from_iter(
+            inserts.into_iter().map(|(table, n_rows)| (table, n_rows * 1_000 / span_ms)),
+        );
         rates.retain(|(_, rate)| *rate >= HOT_INSERTS_PER_SECOND);
         rates.sort_by_key(|(_, rate)| Reverse(*rate));
         rates.into_iter().take(MAX_TABLES).map(|(table, rate)| (table.clone(), rate)).collect()
@@ -191,11 +208,14 @@ impl Profiler {
 
     fn dominant_wait(&self) -> Option<(Wait, u64)> {
         let mut waits: BTreeMap<Wait, u64> = BTreeMap::new();
-        for (wait, weight_ms) in self.window.iter().filter_map(|slot| Some((slot.wait?, slot.weight_ms))) {
+        for (wait, weight_ms) in
+            self.window.iter().filter_map(|slot| Some((slot.wait?, slot.weight_ms)))
+        {
             *waits.entry(wait).or_default() += weight_ms;
         }
         let total_ms: u64 = waits.values().sum();
-        let (wait, ms) = waits.into_iter().find(|(_, ms)| *ms >= MIN_WAIT_MS && ms * 2 > total_ms)?;
+        let (wait, ms) =
+            waits.into_iter().find(|(_, ms)| *ms >= MIN_WAIT_MS && ms * 2 > total_ms)?;
         Some((wait, ms * 100 / total_ms))
     }
 

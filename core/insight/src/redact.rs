@@ -1,7 +1,9 @@
-//! Removes secrets and data from messages, logs, status and configuration before they leave the organization (ADR 68).
+//! Removes secrets and data from messages, logs, status and configuration before they leave the
+//! organization (ADR 68).
 //!
-//! Operators see DDL statements, filter expressions and most server messages, all of which can contain data. A support
-//! bundle keeps only names, addresses, binlog positions, measurements and DM's own words.
+//! Operators see DDL statements, filter expressions and most server messages, all of which can
+//! contain data. A support bundle keeps only names, addresses, binlog positions, measurements and
+//! DM's own words.
 //!
 //! ```
 //! let ddl = "ALTER TABLE t ADD CHECK (salary < 90000 OR name = 'Ada')";

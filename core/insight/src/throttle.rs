@@ -1,4 +1,5 @@
-//! A limit of the task's `throttle` section beside its measurement, as status, `explain` and metrics report it.
+//! A limit of the task's `throttle` section beside its measurement, as status, `explain` and
+//! metrics report it.
 
 use std::{fmt, time::Duration};
 
@@ -86,7 +87,9 @@ impl fmt::Display for Gauge {
             Measure::ThreadsRunning => f.write_str("The source's Threads_running"),
             Measure::ReplicaLag(address) => write!(f, "The lag of replica {address}"),
         }?;
-        let value = value.as_ref().map_or_else(|reason| format!("unknown ({reason})"), |it| measure.format(*it));
+        let value = value
+            .as_ref()
+            .map_or_else(|reason| format!("unknown ({reason})"), |it| measure.format(*it));
         write!(f, " is {value}, and `{}` is {}.", measure.key(), measure.format(*limit))
     }
 }

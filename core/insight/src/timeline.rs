@@ -1,7 +1,8 @@
 //! The history of one task, derived from periodic observations of its subtasks.
 //!
-//! A [`Timeline`] is stored as one value: the events, and the state that they have led to. So a new leader, which
-//! observes the same state again, adds nothing. An observation without information never changes the state.
+//! A [`Timeline`] is stored as one value: the events, and the state that they have led to. So a new
+//! leader, which observes the same state again, adds nothing. An observation without information
+//! never changes the state.
 
 mod debounce;
 mod event;
@@ -27,7 +28,8 @@ const MAX_TEXT_CHARS: usize = 600;
 /// An upper bound of an encoded event without its text.
 const EVENT_BYTES: usize = 80;
 
-/// The events of a task. Fields are encoded by position: add new ones at the end, with `#[serde(default)]`.
+/// The events of a task. Fields are encoded by position: add new ones at the end, with
+/// `#[serde(default)]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
     task: TaskName,
@@ -42,7 +44,8 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// The empty timeline of a task. `created` distinguishes it from an earlier task of the same name.
+    /// The empty timeline of a task. `created` distinguishes it from an earlier task of the same
+    /// name.
     pub fn new(task: TaskName, created: UnixMillis) -> Self {
         let (events, sources, raised) = Default::default();
         Self { task, created, n_events: 0, events, sources, condition: EventKind::Started, raised }
@@ -70,7 +73,11 @@ impl Timeline {
 
     /// An ASCII string that identifies the event among those of all tasks.
     pub fn id_of(&self, event: &Event) -> String {
-        format!("{:016x}-{}", stable_hash(&format!("{}/{}", self.created.0, self.task)), event.number)
+        format!(
+            "{:016x}-{}",
+            stable_hash(&format!("{}/{}", self.created.0, self.task)),
+            event.number
+        )
     }
 
     /// The oldest event that the webhook has not accepted.
@@ -80,11 +87,15 @@ impl Timeline {
 
     /// Records that these events need not be sent any more.
     pub fn mark_sent(&mut self, is_sent: impl Fn(&Event) -> bool) {
-        self.events.iter_mut().filter(|event| is_sent(event)).for_each(|event| event.is_unsent = false);
+        self.events
+            .iter_mut()
+            .filter(|event| is_sent(event))
+            .for_each(|event| event.is_unsent = false);
     }
 
-    /// Records what has changed. `subtasks` are all subtasks of the task, so none means that it was removed.
-    /// Repeating an observation adds nothing. A state that begins and ends between two calls is missed.
+    /// Records what has changed. `subtasks` are all subtasks of the task, so none means that it was
+    /// removed. Repeating an observation adds nothing. A state that begins and ends between two
+    /// calls is missed.
     pub fn observe(&mut self, subtasks: &[Observation], debounce: &mut Debounce, now: UnixMillis) {
         let mut marks = std::mem::take(&mut self.sources);
         for seen in subtasks {
@@ -94,7 +105,8 @@ impl Timeline {
             }
             self.sources.insert(seen.source.clone(), mark);
         }
-        if let Some((kind, text)) = self.condition(subtasks, debounce, now).filter(|(kind, _)| *kind != self.condition)
+        if let Some((kind, text)) =
+            self.condition(subtasks, debounce, now).filter(|(kind, _)| *kind != self.condition)
         {
             self.condition = kind;
             self.push(now, kind, None, &text);
@@ -104,10 +116,13 @@ impl Timeline {
         }
     }
 
-    /// Drops old events until the rest take at most `max_bytes`. DDLs and translations go first while they are the
-    /// majority, so that a burst of them displaces no error; of these, DDLs down to a quarter. Unsent events go last.
+    /// Drops old events until the rest take at most `max_bytes`. DDLs and translations go first
+    /// while they are the majority, so that a burst of them displaces no error; of these, DDLs down
+    /// to a quarter. Unsent events go last.
     pub fn prune(&mut self, max_bytes: usize) {
-        while self.events.iter().map(|event| EVENT_BYTES + event.text.len()).sum::<usize>() > max_bytes {
+        while self.events.iter().map(|event| EVENT_BYTES + event.text.len()).sum::<usize>()
+            > max_bytes
+        {
             let count = |kind| self.events.iter().filter(|it| it.kind == kind).count();
             let n_ddls = count(EventKind::Ddl);
             let n_events = self.events.len();
@@ -125,16 +140,29 @@ impl Timeline {
         debounce: &mut Debounce,
         now: UnixMillis,
     ) -> Option<(EventKind, String)> {
-        let is_paused = debounce.has_lasted(Signal::Paused, subtasks.iter().any(|it| it.health == Health::Paused), now);
-        let is_running = debounce.has_lasted(Signal::Running, subtasks.iter().all(Observation::makes_progress), now);
+        let is_paused = debounce.has_lasted(
+            Signal::Paused,
+            subtasks.iter().any(|it| it.health == Health::Paused),
+            now,
+        );
+        let is_running = debounce.has_lasted(
+            Signal::Running,
+            subtasks.iter().all(Observation::makes_progress),
+            now,
+        );
         let task = &self.task;
         if subtasks.is_empty() {
             Some((EventKind::Removed, format!("Task {task} was stopped and removed.")))
         } else if let Some((source, _)) = self.sources.iter().find(|(_, mark)| mark.is_stopped()) {
-            let error =
-                self.events.iter().rfind(|it| it.kind == EventKind::Error && it.source.as_ref() == Some(source));
+            let error = self
+                .events
+                .iter()
+                .rfind(|it| it.kind == EventKind::Error && it.source.as_ref() == Some(source));
             let error = error.map_or("", |event| &event.text);
-            Some((EventKind::Stopped, format!("Task {task} has stopped on source {source}. {error}")))
+            Some((
+                EventKind::Stopped,
+                format!("Task {task} has stopped on source {source}. {error}"),
+            ))
         } else if is_paused {
             // A task that was created without being started has no event yet.
             (self.n_events > 0).then(|| (EventKind::Paused, format!("Task {task} was paused.")))
@@ -146,32 +174,53 @@ impl Timeline {
         }
     }
 
-    fn observe_findings(&mut self, subtasks: &[Observation], debounce: &mut Debounce, now: UnixMillis) {
+    fn observe_findings(
+        &mut self,
+        subtasks: &[Observation],
+        debounce: &mut Debounce,
+        now: UnixMillis,
+    ) {
         let task = self.task.clone();
-        let mut all =
-            |signal, test: fn(&Observation) -> bool| debounce.has_lasted(signal, subtasks.iter().all(test), now);
+        let mut all = |signal, test: fn(&Observation) -> bool| {
+            debounce.has_lasted(signal, subtasks.iter().all(test), now)
+        };
 
-        let suspended = subtasks.iter().find_map(|it| Some((it.suspended_table.as_ref()?, &it.source)));
-        let text =
-            suspended.map(|(table, source)| format!("Task {task} has stopped replicating {table} of source {source}."));
-        let is_over = all(Signal::NoSuspendedTable, |it| it.makes_progress() && it.suspended_table.is_none());
+        let suspended =
+            subtasks.iter().find_map(|it| Some((it.suspended_table.as_ref()?, &it.source)));
+        let text = suspended.map(|(table, source)| {
+            format!("Task {task} has stopped replicating {table} of source {source}.")
+        });
+        let is_over =
+            all(Signal::NoSuspendedTable, |it| it.makes_progress() && it.suspended_table.is_none());
         self.latch(EventKind::TableSuspended, text, is_over, now);
 
         let different = subtasks.iter().find(|it| it.validation == ValidationState::Different);
-        let text = different
-            .map(|it| format!("Task {task} has found differences between source {} and the target.", it.source));
+        let text = different.map(|it| {
+            format!(
+                "Task {task} has found differences between source {} and the target.",
+                it.source
+            )
+        });
         let is_over = all(Signal::NoDifferences, |it| {
-            it.makes_progress() && !matches!(it.validation, ValidationState::Pending | ValidationState::Different)
+            it.makes_progress()
+                && !matches!(it.validation, ValidationState::Pending | ValidationState::Different)
         });
         self.latch(EventKind::Differences, text, is_over, now);
 
-        let is_ready = all(Signal::Ready, |it| it.health == Health::Running && it.missing_for_cutover().is_none());
+        let is_ready = all(Signal::Ready, |it| {
+            it.health == Health::Running && it.missing_for_cutover().is_none()
+        });
         let is_validated = subtasks.iter().all(|it| it.validation == ValidationState::Valid);
-        let proof =
-            if is_validated { "validation has found no difference" } else { "the cutover will compare the rows" };
-        let text = is_ready.then(|| format!("Task {task} is in sync: it has caught up, and {proof}."));
+        let proof = if is_validated {
+            "validation has found no difference"
+        } else {
+            "the cutover will compare the rows"
+        };
+        let text =
+            is_ready.then(|| format!("Task {task} is in sync: it has caught up, and {proof}."));
         // This is announced again only after bad news, not after every peak of the lag.
-        let is_over = self.condition == EventKind::Stopped || self.raised.iter().any(|it| *it != EventKind::InSync);
+        let is_over = self.condition == EventKind::Stopped
+            || self.raised.iter().any(|it| *it != EventKind::InSync);
         self.latch(EventKind::InSync, text, is_over, now);
     }
 

@@ -1,4 +1,5 @@
-//! The choices that a user makes in the console's wizard, and the arguments of `dmctl migrate` that they stand for.
+//! The choices that a user makes in the console's wizard, and the arguments of `dmctl migrate` that
+//! they stand for.
 
 mod login;
 mod proposal;
@@ -75,14 +76,17 @@ impl Draft {
 
     /// The merges that the names of the selected tables suggest.
     pub fn proposals(&self) -> Vec<Proposal> {
-        let tables: Vec<_> = self.selected().map(|(name, table)| (name, table.sources.len())).collect();
+        let tables: Vec<_> =
+            self.selected().map(|(name, table)| (name, table.sources.len())).collect();
         proposal::find(&tables, Some(self.target_database.as_str()).filter(|it| !it.is_empty()))
     }
 
     /// The arguments of `dmctl migrate`. They contain no password.
     pub fn request(&self) -> Request {
-        let accepted: Vec<_> = self.proposals().into_iter().filter(|it| self.accepted.contains(&it.pattern)).collect();
-        let own = self.rules.lines().map(str::trim).filter(|rule| !rule.is_empty()).map(str::to_owned);
+        let accepted: Vec<_> =
+            self.proposals().into_iter().filter(|it| self.accepted.contains(&it.pattern)).collect();
+        let own =
+            self.rules.lines().map(str::trim).filter(|rule| !rule.is_empty()).map(str::to_owned);
         let merge: Vec<String> = accepted.iter().map(Proposal::rule).chain(own).collect();
         let name = match self.name.as_str() {
             "" if merge.is_empty() && self.target_database.is_empty() => {
@@ -92,7 +96,8 @@ impl Draft {
             name => Some(name.to_owned()),
         };
         let sources = self.sources.iter().enumerate().map(|(idx, login)| login.url(idx, ""));
-        let urls = sources.chain([self.target.url(self.sources.len(), &self.target_database)]).collect();
+        let urls =
+            sources.chain([self.target.url(self.sources.len(), &self.target_database)]).collect();
         let (tables, exclude) = self.patterns(&accepted);
         Request {
             urls,
@@ -115,44 +120,64 @@ impl Draft {
         }
         let safe = safe_name(&self.name);
         if !self.name.is_empty() && self.name != safe {
-            let text = "the task name is too long, or has other characters than letters, digits, `_` and `-`";
+            let text = "the task name is too long, or has other characters than letters, \
+                        digits, `_` and `-`";
             return Err(refusal(BAD_OPTION, text).with_workaround(format!("Use `{safe}`.")));
         }
         let mut migration = Migration::new(&self.request())?;
         // All sources have the same block and allow list.
-        if let Some((name, _)) = self.tables().find(|(it, _)| migration.sources[0].selects(it) != self.selects(it)) {
-            return Err(refusal(AMBIGUOUS_NAME, format!("no pattern distinguishes {name} from a similar name")));
+        if let Some((name, _)) =
+            self.tables().find(|(it, _)| migration.sources[0].selects(it) != self.selects(it))
+        {
+            return Err(refusal(
+                AMBIGUOUS_NAME,
+                format!("no pattern distinguishes {name} from a similar name"),
+            ));
         }
-        let urls = migration.sources.iter_mut().map(|source| &mut source.url).chain([&mut migration.target]);
+        let urls = migration
+            .sources
+            .iter_mut()
+            .map(|source| &mut source.url)
+            .chain([&mut migration.target]);
         for (url, login) in urls.zip(self.logins()) {
             url.password = Some(login.password.clone());
         }
         Ok(migration)
     }
 
-    /// The files of this draft's `migration` for a cluster: with passwords, and with the contents of the TLS files.
+    /// The files of this draft's `migration` for a cluster: with passwords, and with the contents
+    /// of the TLS files.
     pub fn files(&self, migration: &Migration) -> Files {
         let inline = |(text, login): (&String, &Login)| {
             let files = tls_files::find(text).into_iter();
-            tls_files::inline(text, files.map(|file| (file.clone(), login.pem(file.key).into())).collect())
+            tls_files::inline(
+                text,
+                files.map(|file| (file.clone(), login.pem(file.key).into())).collect(),
+            )
         };
         let Files { sources, task } = migration.files(Passwords::Include);
-        Files { task: inline((&task, &self.target)), sources: sources.iter().zip(&self.sources).map(inline).collect() }
+        Files {
+            task: inline((&task, &self.target)),
+            sources: sources.iter().zip(&self.sources).map(inline).collect(),
+        }
     }
 
     fn tables(&self) -> impl Iterator<Item = (TableName, &Table)> {
         self.catalog.iter().flat_map(|(database, tables)| {
-            tables.iter().map(move |(name, table)| (TableName::new(database.as_str(), name.as_str()), table))
+            tables
+                .iter()
+                .map(move |(name, table)| (TableName::new(database.as_str(), name.as_str()), table))
         })
     }
 
-    /// `--tables` and `--exclude`. They also match future tables of a database of which at least half is selected, and
-    /// future shard databases if that holds for all present ones.
+    /// `--tables` and `--exclude`. They also match future tables of a database of which at least
+    /// half is selected, and future shard databases if that holds for all present ones.
     fn patterns(&self, accepted: &[Proposal]) -> (Vec<String>, Vec<String>) {
         let mut tables = Vec::new();
         let mut exclude = Vec::new();
         let mut whole = BTreeSet::new();
-        let pattern = |name: &TableName| format!("{}.{}", pattern_of(&name.schema), pattern_of(&name.table));
+        let pattern =
+            |name: &TableName| format!("{}.{}", pattern_of(&name.schema), pattern_of(&name.table));
         for (database, its) in self.catalog.iter() {
             let names = its.keys().map(|name| TableName::new(database.as_str(), name.as_str()));
             let (selected, others): (Vec<_>, Vec<_>) = names.partition(|name| self.selects(name));
@@ -164,7 +189,9 @@ impl Draft {
             }
         }
         for proposal in accepted {
-            let Some(Ok(shards)) = proposal.pattern.strip_suffix(".*").map(wildcard) else { continue };
+            let Some(Ok(shards)) = proposal.pattern.strip_suffix(".*").map(wildcard) else {
+                continue;
+            };
             if self.catalog.keys().filter(|it| shards.matches(it)).all(|it| whole.contains(it)) {
                 whole.retain(|it| !shards.matches(it));
                 tables.push(proposal.pattern.clone());
@@ -175,22 +202,32 @@ impl Draft {
     }
 }
 
-/// Replaces a workaround that names arguments of `dmctl migrate` by one that names the wizard's steps.
+/// Replaces a workaround that names arguments of `dmctl migrate` by one that names the wizard's
+/// steps.
 pub fn reworded(report: Report) -> Report {
-    const EARLIER: &str = "Choose another task name. To continue the earlier run, use `dmctl migrate --take-over`.";
+    const EARLIER: &str =
+        "Choose another task name. To continue the earlier run, use `dmctl migrate --take-over`.";
     let workarounds = [
-        (code::BAD_URL, "Correct it. An address is `host` or `host:port`, and a database name has no wildcard."),
+        (
+            code::BAD_URL,
+            "Correct it. An address is `host` or `host:port`, and a database name has no wildcard.",
+        ),
         (code::LOGIN_REFUSED, "Check the user, and enter the password again."),
         (
             code::UNREACHABLE,
-            "Check the address and the TLS mode. Masters and workers must be able to reach the server.",
+            "Check the address and the TLS mode. Masters and workers must be able to \
+             reach the server.",
         ),
         (code::SAME_SERVER, "Correct the addresses in the first step."),
-        (code::TARGET_HAS_ROWS, "Empty or drop them, deselect them, or choose another target database."),
+        (
+            code::TARGET_HAS_ROWS,
+            "Empty or drop them, deselect them, or choose another target database.",
+        ),
         (NO_TABLES, "Select at least one table of each source, and one for each merge rule."),
         (
             code::NOT_MERGED,
-            "If they are shards, select or write a merge rule. Otherwise deselect them, or migrate them separately.",
+            "If they are shards, select or write a merge rule. Otherwise deselect them, \
+             or migrate them separately.",
         ),
         (code::EARLIER_RUN, EARLIER),
         (code::STALE_CHECKPOINT, "Choose another task name."),

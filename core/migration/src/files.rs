@@ -1,4 +1,5 @@
-//! Writes the commented source and task files of a migration. Values are written as JSON, which is valid YAML.
+//! Writes the commented source and task files of a migration. Values are written as JSON, which is
+//! valid YAML.
 
 use dm_config::{SourceConfig, TaskConfig, db::raw::Db, source::ReadReplica};
 use serde_json::{Value, json};
@@ -44,8 +45,8 @@ pub fn arguments_of(file: &str) -> Option<&str> {
     file.lines().find_map(|line| line.strip_prefix(HEADER))
 }
 
-/// A `stored` source or task file with the user, password and TLS settings of `fresh`. Whatever else the user has edited
-/// is kept. `None` if the login is the same.
+/// A `stored` source or task file with the user, password and TLS settings of `fresh`. Whatever
+/// else the user has edited is kept. `None` if the login is the same.
 pub fn with_login_of(stored: &str, fresh: &str) -> Option<String> {
     let (key, old) = connection_of(stored)?;
     let (_, new) = connection_of(fresh)?;
@@ -54,14 +55,16 @@ pub fn with_login_of(stored: &str, fresh: &str) -> Option<String> {
     (updated != old).then(|| with_section(stored, key, &json!(updated)))
 }
 
-/// A `stored` source file with the `read-replica` of `source`. `None` if that is the same, or if `source` has none.
+/// A `stored` source file with the `read-replica` of `source`. `None` if that is the same, or if
+/// `source` has none.
 pub fn with_read_replica_of(stored: &str, source: &Source) -> Option<String> {
     let old = SourceConfig::parse(stored).ok()?.0.read_replica;
     let new = source.read_replica.as_ref()?;
     (old.as_ref() != Some(new)).then(|| with_section(stored, "read-replica", &json!(new)))
 }
 
-/// A `stored` task file with the `table-ids` of `migration`. `None` if they are the same, or if `migration` has none.
+/// A `stored` task file with the `table-ids` of `migration`. `None` if they are the same, or if
+/// `migration` has none.
 pub fn with_table_ids_of(stored: &str, migration: &Migration) -> Option<String> {
     let old = TaskConfig::parse(stored).ok()?.0.table_ids;
     let new = &migration.table_ids;
@@ -71,15 +74,19 @@ pub fn with_table_ids_of(stored: &str, migration: &Migration) -> Option<String> 
 /// `file` with another value of a top-level key, which is appended if it is missing.
 fn with_section(file: &str, key: &str, value: &Value) -> String {
     let mut lines = file.lines().map(|line| format!("{line}\n"));
-    let before: String = lines.by_ref().take_while(|line| !line.starts_with(&format!("{key}:"))).collect();
+    let before: String =
+        lines.by_ref().take_while(|line| !line.starts_with(&format!("{key}:"))).collect();
     let after: String = lines.skip_while(|line| line.starts_with([' ', '\n', '#', '-'])).collect();
     let body = if value.is_array() { format!("  {value}\n") } else { mapping(value, 1) };
     format!("{before}{key}:\n{body}\n{after}")
 }
 
 fn read_replica(replica: Option<&ReadReplica>) -> String {
-    let comment = "# The copy reads rows from this replica, and with `validate` so do validation's scans.";
-    replica.map(|it| format!("{comment}\nread-replica:\n{}\n", mapping(&json!(it), 1))).unwrap_or_default()
+    let comment =
+        "# The copy reads rows from this replica, and with `validate` so do validation's scans.";
+    replica
+        .map(|it| format!("{comment}\nread-replica:\n{}\n", mapping(&json!(it), 1)))
+        .unwrap_or_default()
 }
 
 fn connection_of(file: &str) -> Option<(&'static str, Db)> {
@@ -91,7 +98,8 @@ fn source(source: &Source, passwords: Passwords) -> String {
     format!(
         "# The name by which tasks refer to this server.\n\
          source-id: {id}\n\n\
-         # Replicate by GTID instead of by binlog position. dmctl migrate turns this on if the server has GTIDs.\n\
+         # Replicate by GTID instead of by binlog position. dmctl migrate turns this on if the \
+         server has GTIDs.\n\
          enable-gtid: {gtid}\n\n\
          {replica}from:\n{from}",
         id = json!(source.id),
@@ -112,7 +120,8 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
         mode = if migration.copy_only { "full" } else { "all" },
     );
     if !migration.selection.merges.is_empty() {
-        text += "# Shards may be altered one after the other; a shard waits only if its rows no longer fit.\n\
+        text += "# Shards may be altered one after the other; a shard waits only if its rows \
+                 no longer fit.\n\
                  shard-mode: optimistic\n\n";
     }
     if !migration.table_ids.is_empty() {
@@ -121,7 +130,10 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
     }
     let throttle = migration.throttle.to_yaml();
     if !throttle.is_empty() {
-        text += &format!("# Limits for each source. `dmctl throttle` changes them while the task runs.\n{throttle}\n");
+        text += &format!(
+            "# Limits for each source. `dmctl throttle` changes them while the task runs.\n\
+             {throttle}\n"
+        );
     }
     let mut lists = Section::new("tables");
     let mut routes = Section::new("route");
@@ -131,26 +143,35 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
         let list = lists.add(json!(source.block_allow_list));
         text += &format!("  - source-id: {}\n    block-allow-list: {list}\n", json!(source.id));
         text += "    validator-config-name: validator\n";
-        let names: Vec<String> = source.routes.iter().map(|route| routes.add(json!(route))).collect();
+        let names: Vec<String> =
+            source.routes.iter().map(|route| routes.add(json!(route))).collect();
         if !names.is_empty() {
             text += &format!("    route-rules: [{}]\n", names.join(", "));
         }
     }
-    text += "\n# `full` compares all rows and every later change, `once` only the copy, `none` nothing.\n";
+    text += "\n# `full` compares all rows and every later change, `once` only the copy, \
+             `none` nothing.\n";
     text += "validators:\n  validator:\n";
-    // The user waits for the comparison of a copy, and there is no replication that it could slow down.
-    text += if migration.copy_only { "    mode: once\n    budget: 100%\n" } else { "    mode: full\n" };
-    text + &lists.render("block-allow-list", "The tables to migrate. System databases are never migrated.")
-        + &routes.render("routes", "Their names in the target. Tables with the same target are merged.")
+    // The user waits for the comparison of a copy, and there is no replication that it could slow
+    // down.
+    text +=
+        if migration.copy_only { "    mode: once\n    budget: 100%\n" } else { "    mode: full\n" };
+    text + &lists
+        .render("block-allow-list", "The tables to migrate. System databases are never migrated.")
+        + &routes
+            .render("routes", "Their names in the target. Tables with the same target are merged.")
 }
 
 fn connection(url: &DatabaseUrl, passwords: Passwords) -> String {
     let mut text = mapping(&json!({"host": url.host, "port": url.port, "user": url.user}), 1);
     text += &match (url.external_password.as_ref().map(|it| it.setting()), passwords) {
         (Some((key, value)), _) => mapping(&json!({key: value}), 1),
-        (None, Passwords::Include) => mapping(&json!({"password": url.password.clone().unwrap_or_default()}), 1),
+        (None, Passwords::Include) => {
+            mapping(&json!({"password": url.password.clone().unwrap_or_default()}), 1)
+        }
         (None, Passwords::Omit) => {
-            "  # Fill in, as plain text or as the output of `dmctl encrypt`.\n  password: \"\"\n".to_owned()
+            "  # Fill in, as plain text or as the output of `dmctl encrypt`.\n  password: \"\"\n"
+                .to_owned()
         }
     };
     if url.enable_cleartext_plugin {
@@ -169,7 +190,9 @@ fn connection(url: &DatabaseUrl, passwords: Passwords) -> String {
 fn mapping(object: &Value, depth: usize) -> String {
     let indent = "  ".repeat(depth);
     let entry = |(key, value): (&String, &Value)| match value {
-        Value::Object(inner) if !inner.is_empty() => format!("{indent}{key}:\n{}", mapping(value, depth + 1)),
+        Value::Object(inner) if !inner.is_empty() => {
+            format!("{indent}{key}:\n{}", mapping(value, depth + 1))
+        }
         Value::Array(items) if items.first().is_some_and(Value::is_object) => {
             let item = |item| format!("{indent}  - {}", mapping(item, depth + 2).trim_start());
             format!("{indent}{key}:\n{}", items.iter().map(item).collect::<String>())

@@ -1,7 +1,8 @@
-//! Turns database URLs and a few options into the source and task files of a migration, and decides whether it may start.
+//! Turns database URLs and a few options into the source and task files of a migration, and decides
+//! whether it may start.
 //!
-//! The crate is pure: its caller reads passwords, TLS files and the servers. Errors are [`Report`]s with one sentence and
-//! a fix; they never contain a password.
+//! The crate is pure: its caller reads passwords, TLS files and the servers. Errors are [`Report`]s
+//! with one sentence and a fix; they never contain a password.
 //!
 //! ```
 //! use dm_migration::{Migration, Passwords, Request};

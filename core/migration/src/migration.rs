@@ -1,5 +1,5 @@
-//! Validates the arguments of `dmctl migrate` (`Request`) and turns them into a `Migration`, from which the source and
-//! task files are generated. Each source gets a block-allow list and routes.
+//! Validates the arguments of `dmctl migrate` (`Request`) and turns them into a `Migration`, from
+//! which the source and task files are generated. Each source gets a block-allow list and routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,8 @@ pub struct Request {
     pub copy_only: bool,
 }
 
-/// A valid request. The caller may set passwords, `throttle` and [`Source::enable_gtid`] before it asks for the files.
+/// A valid request. The caller may set passwords, `throttle` and [`Source::enable_gtid`] before it
+/// asks for the files.
 #[derive(Debug, Clone)]
 pub struct Migration {
     /// The task's name. It is safe as a file name and as a word in a shell.
@@ -82,24 +83,39 @@ impl Migration {
         let mut urls = parse_urls(&request.urls)?;
         let arguments = arguments(&urls, request);
         let target = urls.pop().filter(|_| !urls.is_empty());
-        let target = target.ok_or_else(|| refusal(BAD_URL, "a source URL and a target URL are required"))?;
+        let target =
+            target.ok_or_else(|| refusal(BAD_URL, "a source URL and a target URL are required"))?;
         if !target.database.as_deref().is_none_or(is_name) {
             return Err(refusal(BAD_URL, "the target URL has a wildcard in its database"));
         }
-        let globs = |texts: &[String]| texts.iter().map(|text| TableGlob::parse(text)).collect::<Result<_, _>>();
-        let merges = request.merge.iter().map(|text| Merge::parse(text)).collect::<Result<_, _>>()?;
+        let globs = |texts: &[String]| {
+            texts.iter().map(|text| TableGlob::parse(text)).collect::<Result<_, _>>()
+        };
+        let merges =
+            request.merge.iter().map(|text| Merge::parse(text)).collect::<Result<_, _>>()?;
         let shard_column = shard_column(request)?;
-        let selection =
-            Selection { tables: globs(&request.tables)?, exclude: globs(&request.exclude)?, merges, shard_column };
+        let selection = Selection {
+            tables: globs(&request.tables)?,
+            exclude: globs(&request.exclude)?,
+            merges,
+            shard_column,
+        };
         let merged = selection.merges.first().map(|merge| &merge.database);
-        let database = target.database.as_ref().or(merged).or(urls.iter().find_map(|url| url.database.as_ref()));
+        let database = target
+            .database
+            .as_ref()
+            .or(merged)
+            .or(urls.iter().find_map(|url| url.database.as_ref()));
         let name = safe_name(request.name.as_ref().or(database).map_or("", String::as_str));
         if request.name.as_ref().is_some_and(|given| *given != name) {
-            let rule =
-                format!("--name must be at most {MAX_NAME_BYTES} letters and digits, with `_` or `-` between them");
+            let rule = format!(
+                "--name must be at most {MAX_NAME_BYTES} letters and digits, \
+                 with `_` or `-` between them"
+            );
             return Err(refusal(BAD_OPTION, rule).with_workaround(format!("Use --name {name}.")));
         }
-        let source = |(number, url)| Source::new(format!("{name}-{number}"), url, &selection, &target);
+        let source =
+            |(number, url)| Source::new(format!("{name}-{number}"), url, &selection, &target);
         let sources = (1_usize..).zip(urls).map(source).collect::<Result<_, _>>()?;
         Ok(Self {
             name,
@@ -113,21 +129,28 @@ impl Migration {
         })
     }
 
-    /// Takes the values of `--read-replica`, `host:port[,validate]`: none, or one for each source in their order.
+    /// Takes the values of `--read-replica`, `host:port[,validate]`: none, or one for each source
+    /// in their order.
     ///
     /// # Errors
     /// [`BAD_OPTION`].
     pub fn set_read_replicas(&mut self, values: &[String]) -> Result<(), Report> {
         let invalid = || {
-            refusal(BAD_OPTION, "--read-replica takes HOST:PORT or HOST:PORT,validate, once for each source")
-                .with_workaround("Write it as --read-replica db2:3306. The login is that of the source URL.")
+            refusal(
+                BAD_OPTION,
+                "--read-replica takes HOST:PORT or HOST:PORT,validate, once for each source",
+            )
+            .with_workaround(
+                "Write it as --read-replica db2:3306. The login is that of the source URL.",
+            )
         };
         if !values.is_empty() && values.len() != self.sources.len() {
             return Err(invalid());
         }
         for (source, value) in self.sources.iter_mut().zip(values) {
             let address = value.strip_suffix(",validate");
-            let Replica { host, port } = Replica::parse(address.unwrap_or(value)).map_err(|_| invalid())?;
+            let Replica { host, port } =
+                Replica::parse(address.unwrap_or(value)).map_err(|_| invalid())?;
             source.read_replica = Some(ReadReplica { host, port, validate: address.is_some() });
         }
         Ok(())
@@ -154,7 +177,10 @@ impl Migration {
     ///
     /// # Errors
     /// Two merge rules match one table.
-    pub fn target_tables(&self, selected: &[Vec<TableName>]) -> Result<BTreeSet<TableName>, Report> {
+    pub fn target_tables(
+        &self,
+        selected: &[Vec<TableName>],
+    ) -> Result<BTreeSet<TableName>, Report> {
         Ok(self.by_target(selected)?.into_keys().collect())
     }
 
@@ -165,17 +191,27 @@ impl Migration {
     /// [`NO_TABLES`] or [`NOT_MERGED`].
     pub fn check_selection(&self, selected: &[Vec<TableName>]) -> Result<(), Report> {
         let shards = || self.selection.merges.iter().map(|merge| &merge.shards);
-        let is_unused = |glob: &&TableGlob| !selected.iter().flatten().any(|table| glob.matches(table));
+        let is_unused =
+            |glob: &&TableGlob| !selected.iter().flatten().any(|table| glob.matches(table));
         if let Some(glob) = self.selection.tables.iter().chain(shards()).find(is_unused) {
             return Err(refusal(NO_TABLES, format!("no table to migrate matches `{}`", glob.text)));
         }
-        if let Some((source, _)) = self.sources.iter().zip(selected).find(|(_, tables)| tables.is_empty()) {
-            return Err(refusal(NO_TABLES, format!("{} has no table to migrate", location(&source.url))));
+        if let Some((source, _)) =
+            self.sources.iter().zip(selected).find(|(_, tables)| tables.is_empty())
+        {
+            return Err(refusal(
+                NO_TABLES,
+                format!("{} has no table to migrate", location(&source.url)),
+            ));
         }
         for (target, tables) in self.by_target(selected)? {
-            if tables.len() > 1 && !tables.iter().all(|table| shards().any(|glob| glob.matches(table))) {
-                let fix =
-                    format!("If they are shards, add --merge '*.*={}.*'. Otherwise use --exclude.", target.schema);
+            if tables.len() > 1
+                && !tables.iter().all(|table| shards().any(|glob| glob.matches(table)))
+            {
+                let fix = format!(
+                    "If they are shards, add --merge '*.*={}.*'. Otherwise use --exclude.",
+                    target.schema
+                );
                 let text = format!("{} source tables would be written to {target}", tables.len());
                 return Err(refusal(NOT_MERGED, text).with_workaround(fix));
             }
@@ -203,16 +239,31 @@ impl Migration {
 }
 
 impl Source {
-    fn new(id: String, url: DatabaseUrl, selection: &Selection, target: &DatabaseUrl) -> Result<Self, Report> {
+    fn new(
+        id: String,
+        url: DatabaseUrl,
+        selection: &Selection,
+        target: &DatabaseUrl,
+    ) -> Result<Self, Report> {
         let database = url.database.as_deref();
         database.map(wildcard).transpose()?;
         // A source file with several addresses is invalid without it.
         let enable_gtid = url.host.contains(',');
         let block_allow_list = selection.block_allow_list(database);
         let routes = selection.routes(database, target.database.as_deref());
-        let allowed = BlockAllowList::compile(&block_allow_list, CaseSensitivity::Insensitive).map_err(bad_rule)?;
+        let allowed = BlockAllowList::compile(&block_allow_list, CaseSensitivity::Insensitive)
+            .map_err(bad_rule)?;
         let router = Router::compile(&routes, CaseSensitivity::Insensitive).map_err(bad_rule)?;
-        Ok(Self { id, url, enable_gtid, read_replica: None, block_allow_list, routes, allowed, router })
+        Ok(Self {
+            id,
+            url,
+            enable_gtid,
+            read_replica: None,
+            block_allow_list,
+            routes,
+            allowed,
+            router,
+        })
     }
 
     /// Whether this table of the source is migrated.
@@ -243,12 +294,19 @@ impl Source {
         self.database_patterns().into_iter().map(routed).chain(of_routes).collect()
     }
 
-    /// The first of the [`database_patterns`](Self::database_patterns) that matches none of `databases`, and the name
-    /// among them that it resembles most, if any does.
-    pub fn unmatched_pattern<'a>(&self, databases: &'a [String]) -> Option<(&str, Option<&'a str>)> {
+    /// The first of the [`database_patterns`](Self::database_patterns) that matches none of
+    /// `databases`, and the name among them that it resembles most, if any does.
+    pub fn unmatched_pattern<'a>(
+        &self,
+        databases: &'a [String],
+    ) -> Option<(&str, Option<&'a str>)> {
         const MIN_SIMILARITY: f64 = 0.6;
-        let names = || databases.iter().map(String::as_str).filter(|name| !block_allow::is_system_schema(name));
-        let is_unmatched = |pattern: &&str| wildcard(pattern).is_ok_and(|it| !names().any(|name| it.matches(name)));
+        let names = || {
+            databases.iter().map(String::as_str).filter(|name| !block_allow::is_system_schema(name))
+        };
+        let is_unmatched = |pattern: &&str| {
+            wildcard(pattern).is_ok_and(|it| !names().any(|name| it.matches(name)))
+        };
         let pattern = self.database_patterns().into_iter().find(is_unmatched)?;
         let typed = pattern.trim_end_matches('*').to_lowercase();
         let similarity = |name: &str| {
@@ -258,19 +316,24 @@ impl Source {
                 &name.to_lowercase().chars().take(length).collect::<String>(),
             )
         };
-        let similar = names().map(|name| (similarity(name), name)).filter(|it| it.0 >= MIN_SIMILARITY);
+        let similar =
+            names().map(|name| (similarity(name), name)).filter(|it| it.0 >= MIN_SIMILARITY);
         Some((pattern, similar.min_by(|one, other| other.0.total_cmp(&one.0)).map(|it| it.1)))
     }
 }
 
 fn shard_column(request: &Request) -> Result<Option<String>, Report> {
     match &request.shard_column {
-        Some(_) if request.merge.is_empty() => Err(refusal(BAD_OPTION, "a shard column needs a merge rule")
-            .with_workaround("Add a rule such as 'shop_*.*=shop.*', or leave the shard column out.")),
-        Some(name) if !ShardColumn::is_name(name) => {
-            Err(refusal(BAD_OPTION, "the name of the shard column must be 1 to 64 letters, digits and underscores")
-                .with_workaround("Name it `shard`, for example."))
+        Some(_) if request.merge.is_empty() => {
+            Err(refusal(BAD_OPTION, "a shard column needs a merge rule").with_workaround(
+                "Add a rule such as 'shop_*.*=shop.*', or leave the shard column out.",
+            ))
         }
+        Some(name) if !ShardColumn::is_name(name) => Err(refusal(
+            BAD_OPTION,
+            "the name of the shard column must be 1 to 64 letters, digits and underscores",
+        )
+        .with_workaround("Name it `shard`, for example.")),
         name => Ok(name.clone()),
     }
 }
@@ -286,7 +349,8 @@ fn parse_urls(texts: &[String]) -> Result<Vec<DatabaseUrl>, Report> {
         _ => format!("source URL {number}"),
     };
     let parse = |(number, text): (usize, &String)| {
-        DatabaseUrl::parse(text).map_err(|problem| refusal(BAD_URL, format!("{} {problem}", which(number))))
+        DatabaseUrl::parse(text)
+            .map_err(|problem| refusal(BAD_URL, format!("{} {problem}", which(number))))
     };
     (1..).zip(texts).map(parse).collect()
 }
@@ -300,13 +364,22 @@ pub(crate) fn safe_name(text: &str) -> String {
 }
 
 fn location(url: &DatabaseUrl) -> String {
-    url.database.as_ref().map_or_else(|| url.address(), |database| format!("{}/{database}", url.address()))
+    url.database
+        .as_ref()
+        .map_or_else(|| url.address(), |database| format!("{}/{database}", url.address()))
 }
 
 fn arguments(urls: &[DatabaseUrl], request: &Request) -> String {
     let mut words: Vec<String> = urls.iter().map(location).collect();
-    for (flag, values) in [("tables", &request.tables), ("exclude", &request.exclude), ("merge", &request.merge)] {
-        words.extend(values.iter().map(|value| format!("--{flag} {}", value.trim())).collect::<BTreeSet<_>>());
+    for (flag, values) in
+        [("tables", &request.tables), ("exclude", &request.exclude), ("merge", &request.merge)]
+    {
+        words.extend(
+            values
+                .iter()
+                .map(|value| format!("--{flag} {}", value.trim()))
+                .collect::<BTreeSet<_>>(),
+        );
     }
     words.extend(request.shard_column.iter().map(|name| format!("--shard-column {name}")));
     words.extend(request.copy_only.then(|| "--copy-only".to_owned()));

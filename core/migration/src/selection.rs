@@ -1,5 +1,6 @@
-//! Translates `--tables`, `--exclude` and `--merge` of `dmctl migrate` into the task rules for one source: a
-//! block-allow list and routes. A route without a table pattern applies to a whole database.
+//! Translates `--tables`, `--exclude` and `--merge` of `dmctl migrate` into the task rules for one
+//! source: a block-allow list and routes. A route without a table pattern applies to a whole
+//! database.
 
 use dm_model::{TableName, error::Report};
 use dm_rules::{
@@ -57,13 +58,18 @@ impl TableGlob {
 
 impl Merge {
     pub(crate) fn parse(text: &str) -> Result<Self, Report> {
-        let invalid = || refusal(BAD_OPTION, format!("--merge `{text}` is not PATTERN=DATABASE.TABLE"));
+        let invalid =
+            || refusal(BAD_OPTION, format!("--merge `{text}` is not PATTERN=DATABASE.TABLE"));
         let (shards, target) = text.split_once('=').ok_or_else(invalid)?;
         let (database, table) = target.trim().split_once('.').ok_or_else(invalid)?;
         if !is_name(database) || !(is_name(table) || table == ANY) {
             return Err(invalid());
         }
-        Ok(Self { shards: TableGlob::parse(shards)?, database: database.to_owned(), table: table.replace(ANY, "") })
+        Ok(Self {
+            shards: TableGlob::parse(shards)?,
+            database: database.to_owned(),
+            table: table.replace(ANY, ""),
+        })
     }
 
     fn route(&self) -> route::Rule {
@@ -79,7 +85,8 @@ impl Merge {
 impl Selection {
     /// `database` is that of the source's URL.
     pub(crate) fn block_allow_list(&self, database: Option<&str>) -> block_allow::Rule {
-        let patterns = |globs: &[TableGlob]| globs.iter().map(|glob| glob.pattern.clone()).collect();
+        let patterns =
+            |globs: &[TableGlob]| globs.iter().map(|glob| glob.pattern.clone()).collect();
         let do_tables: Vec<TablePattern> = if self.selects_only_shards(database) {
             self.merges.iter().map(|merge| merge.shards.pattern.clone()).collect()
         } else {
@@ -90,12 +97,20 @@ impl Selection {
             None => do_tables.iter().map(|pattern| pattern.db_name.clone()).collect(),
         };
         do_dbs.dedup();
-        block_allow::Rule { do_dbs, do_tables, except_tables: patterns(&self.exclude), ..Default::default() }
+        block_allow::Rule {
+            do_dbs,
+            do_tables,
+            except_tables: patterns(&self.exclude),
+            ..Default::default()
+        }
     }
 
     /// `database` and `target` are the databases of the source's and the target's URL.
     pub(crate) fn routes(&self, database: Option<&str>, target: Option<&str>) -> Vec<route::Rule> {
-        let route = |merge: &Merge| route::Rule { shard_column: self.shard_column.clone(), ..merge.route() };
+        let route = |merge: &Merge| route::Rule {
+            shard_column: self.shard_column.clone(),
+            ..merge.route()
+        };
         let mut routes: Vec<_> = self.merges.iter().map(route).collect();
         let whole = match target {
             Some(target) => Some(database_route(database.unwrap_or(ANY), target)),
@@ -103,7 +118,9 @@ impl Selection {
         };
         if let Some(whole) = whole {
             // Two matching database routes are an error, even if they agree.
-            let is_replaced = |it: &route::Rule| it.table_pattern.is_empty() && it.target_schema == whole.target_schema;
+            let is_replaced = |it: &route::Rule| {
+                it.table_pattern.is_empty() && it.target_schema == whole.target_schema
+            };
             let shard_column = self.shard_column.clone().filter(|_| routes.iter().any(is_replaced));
             routes.retain(|route| !is_replaced(route));
             routes.push(route::Rule { shard_column, ..whole });
@@ -111,27 +128,40 @@ impl Selection {
         routes
     }
 
-    /// If neither the URL nor `--tables` selects anything, the `--merge` patterns, if any, are the selection.
+    /// If neither the URL nor `--tables` selects anything, the `--merge` patterns, if any, are the
+    /// selection.
     fn selects_only_shards(&self, database: Option<&str>) -> bool {
         database.is_none() && self.tables.is_empty()
     }
 
-    /// The database route on which all merges agree. It keeps the shards' databases from appearing, empty, in the target.
+    /// The database route on which all merges agree. It keeps the shards' databases from appearing,
+    /// empty, in the target.
     fn common_route(&self) -> Option<route::Rule> {
-        let mut all = self.merges.iter().map(|merge| database_route(&merge.shards.pattern.db_name, &merge.database));
+        let mut all = self
+            .merges
+            .iter()
+            .map(|merge| database_route(&merge.shards.pattern.db_name, &merge.database));
         all.next().filter(|first| all.all(|other| other == *first))
     }
 }
 
 fn database_route(pattern: &str, target: &str) -> route::Rule {
-    route::Rule { schema_pattern: pattern.to_owned(), target_schema: target.to_owned(), ..Default::default() }
+    route::Rule {
+        schema_pattern: pattern.to_owned(),
+        target_schema: target.to_owned(),
+        ..Default::default()
+    }
 }
 
 pub(crate) fn wildcard(text: &str) -> Result<Wildcard, Report> {
     if text.starts_with('~') {
-        return Err(refusal(BAD_OPTION, format!("`{text}` is a regular expression, which needs a task file")));
+        return Err(refusal(
+            BAD_OPTION,
+            format!("`{text}` is a regular expression, which needs a task file"),
+        ));
     }
-    Wildcard::compile(text, CaseSensitivity::Insensitive).map_err(|error| refusal(BAD_OPTION, error.to_string()))
+    Wildcard::compile(text, CaseSensitivity::Insensitive)
+        .map_err(|error| refusal(BAD_OPTION, error.to_string()))
 }
 
 /// Whether the text names exactly one database or table.
@@ -139,7 +169,8 @@ pub(crate) fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.contains(['*', '?', '['])
 }
 
-/// A pattern that matches a name. Characters with a meaning in the options become `?`, so it may match similar names too.
+/// A pattern that matches a name. Characters with a meaning in the options become `?`, so it may
+/// match similar names too.
 pub(crate) fn pattern_of(name: &str) -> String {
     name.replace(|c: char| "*[~.,=".contains(c) || c.is_control(), "?")
 }

@@ -33,7 +33,8 @@ fn subtask(line: &str) -> SubtaskConfig {
 
 #[test]
 fn options_select_and_route_tables() {
-    let tables = [("s1", "o1"), ("s1", "u"), ("s2", "o2"), ("x", "u")].map(|(db, table)| TableName::new(db, table));
+    let tables = [("s1", "o1"), ("s1", "u"), ("s2", "o2"), ("x", "u")]
+        .map(|(db, table)| TableName::new(db, table));
     for (line, name, expected) in [
         ("u@a u@b", "migration", "s1.o1 s1.u s2.o2 x.u"),
         ("u@a/s1 u@b", "s1", "s1.o1 s1.u"),
@@ -49,35 +50,63 @@ fn options_select_and_route_tables() {
         let subtask = subtask(line);
         let rules = subtask.rules().unwrap();
         let selected = tables.iter().filter(|table| rules.block_allow.allows_table(table));
-        let routed: Vec<_> = selected.map(|it| rules.router.route_table(it, "").unwrap().table.to_string()).collect();
-        assert_eq!((subtask.id.task.as_str(), routed.join(" ").replace('`', "").as_str()), (name, expected), "{line}");
+        let routed: Vec<_> = selected
+            .map(|it| rules.router.route_table(it, "").unwrap().table.to_string())
+            .collect();
+        assert_eq!(
+            (subtask.id.task.as_str(), routed.join(" ").replace('`', "").as_str()),
+            (name, expected),
+            "{line}"
+        );
     }
 }
 
 #[test]
 fn pasted_and_encoded_passwords_arrive_unchanged() {
-    for (written, password) in [("a@b/c?d#e:f", "a@b/c?d#e:f"), ("%22%5C%0A%25", "\"\\\n%"), ("007", "007")] {
+    for (written, password) in
+        [("a@b/c?d#e:f", "a@b/c?d#e:f"), ("%22%5C%0A%25", "\"\\\n%"), ("007", "007")]
+    {
         let from = subtask(&format!("u:{written}@[::1]:3307/shop u@b")).from;
-        assert_eq!((from.password.0.as_str(), from.host.as_str(), from.port), (password, "::1", 3307));
+        assert_eq!(
+            (from.password.0.as_str(), from.host.as_str(), from.port),
+            (password, "::1", 3307)
+        );
     }
 }
 
 #[test]
 fn urls_may_have_several_hosts() {
     let subtask = subtask("u@a,[::1]:3307/shop u@b:4000,c:4000");
-    assert_eq!([subtask.from.address(), subtask.target.address()], ["a:3306,[::1]:3307", "b:4000,c:4000"]);
+    assert_eq!(
+        [subtask.from.address(), subtask.target.address()],
+        ["a:3306,[::1]:3307", "b:4000,c:4000"]
+    );
 }
 
 #[test]
 fn ssl_modes_without_files_still_encrypt() {
-    let tls =
-        |mode| subtask(&format!("u@a?ssl-mode={mode} u@b")).from.tls.map(|it| (it.skip_verify, it.verify_identity));
-    assert_eq!(["disabled", "REQUIRED", "verify-identity"].map(tls), [None, Some((true, false)), Some((false, true))]);
+    let tls = |mode| {
+        subtask(&format!("u@a?ssl-mode={mode} u@b"))
+            .from
+            .tls
+            .map(|it| (it.skip_verify, it.verify_identity))
+    };
+    assert_eq!(
+        ["disabled", "REQUIRED", "verify-identity"].map(tls),
+        [None, Some((true, false)), Some((false, true))]
+    );
 }
 
 #[test]
 fn errors_never_quote_a_url() {
-    for url in ["u:secret", "u:secret@", "u@h:secret", "u@h?password=secret", "u@h?ssl-mode=secret", "u:secret%ff@h"] {
+    for url in [
+        "u:secret",
+        "u:secret@",
+        "u@h:secret",
+        "u@h?password=secret",
+        "u@h?ssl-mode=secret",
+        "u:secret%ff@h",
+    ] {
         let error = parse(&format!("{url} u@b")).unwrap_err();
         assert!(error.code == 60850 && !error.to_string().contains("secret"), "{error}");
     }
@@ -97,25 +126,38 @@ fn errors_never_quote_a_url() {
 #[test]
 fn tables_are_merged_only_on_request() {
     let selected = vec![vec![TableName::new("s", "t")]; 2];
-    let check =
-        |more| parse(&format!("u@a/s u@b/s u@c{more}")).unwrap().check_selection(&selected).map_err(|it| it.code);
-    assert_eq!(["", " --merge=*.*=s.*", " --merge=s.typo=s.t"].map(check), [Err(60861), Ok(()), Err(60860)]);
+    let check = |more| {
+        parse(&format!("u@a/s u@b/s u@c{more}"))
+            .unwrap()
+            .check_selection(&selected)
+            .map_err(|it| it.code)
+    };
+    assert_eq!(
+        ["", " --merge=*.*=s.*", " --merge=s.typo=s.t"].map(check),
+        [Err(60861), Ok(()), Err(60860)]
+    );
 }
 
 #[test]
 fn a_new_password_keeps_other_edits() {
-    let task = |password| parse(&format!("u@a u:{password}@b")).unwrap().files(Passwords::Include).task;
-    let edit = |text: String| text.replace("  user:", "  session: {a: b}\n  user:") + "online-ddl: true\n";
+    let task =
+        |password| parse(&format!("u@a u:{password}@b")).unwrap().files(Passwords::Include).task;
+    let edit =
+        |text: String| text.replace("  user:", "  session: {a: b}\n  user:") + "online-ddl: true\n";
     assert_eq!(with_login_of(&edit(task("old")), &task("old")), None);
     let updated = with_login_of(&edit(task("old")), &task("new")).unwrap();
-    assert_eq!(TaskConfig::parse(&updated).unwrap().0, TaskConfig::parse(&edit(task("new"))).unwrap().0);
+    assert_eq!(
+        TaskConfig::parse(&updated).unwrap().0,
+        TaskConfig::parse(&edit(task("new"))).unwrap().0
+    );
 }
 
 #[test]
 fn earlier_runs_are_adopted_or_discarded_only_on_request() {
     use Start::{Copy, CopyAgain, Resume, TakeOver};
     let migration = parse("u@a/s u@b").unwrap();
-    let [same, other] = ["v:p@a/s u@b", "u@c/s u@b"].map(|line| parse(line).unwrap().files(Passwords::Omit).task);
+    let [same, other] =
+        ["v:p@a/s u@b", "u@c/s u@b"].map(|line| parse(line).unwrap().files(Passwords::Omit).task);
     let same = Some(same.as_str());
     let other = Some(other.as_str());
     for (task, has_checkpoint, is_own_cluster, expected) in [

@@ -1,8 +1,9 @@
-//! `mysql://user:password@host:port/database?ssl-mode=…`, after "Connecting to the Server Using URI-Like Strings" in the
-//! MySQL manual.
+//! `mysql://user:password@host:port/database?ssl-mode=…`, after "Connecting to the Server Using
+//! URI-Like Strings" in the MySQL manual.
 //!
-//! Unlike in RFC 3986, the login ends at the last `@`, so that a pasted password may contain `@`, `/`, `?` and `#`.
-//! Errors quote no part of the URL: in a malformed one, any part may be the password.
+//! Unlike in RFC 3986, the login ends at the last `@`, so that a pasted password may contain `@`,
+//! `/`, `?` and `#`. Errors quote no part of the URL: in a malformed one, any part may be the
+//! password.
 
 use dm_config::{
     SourceConfig,
@@ -36,13 +37,20 @@ type Security = Vec<(&'static str, serde_json::Value)>;
 impl DatabaseUrl {
     /// The error continues the sentence "the URL …".
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        let rest = ["mysql://", "mariadb://", "tidb://"].iter().find_map(|scheme| text.strip_prefix(scheme));
-        let (login, rest) = rest.ok_or("does not begin with mysql://")?.rsplit_once('@').ok_or("has no user@host")?;
-        // Otherwise the part of such a password after an `@` would be taken for the host, and printed.
+        let rest = ["mysql://", "mariadb://", "tidb://"]
+            .iter()
+            .find_map(|scheme| text.strip_prefix(scheme));
+        let (login, rest) = rest
+            .ok_or("does not begin with mysql://")?
+            .rsplit_once('@')
+            .ok_or("has no user@host")?;
+        // Otherwise the part of such a password after an `@` would be taken for the host, and
+        // printed.
         if ["?password=", "&password="].iter().any(|parameter| login.contains(parameter)) {
             return Err("has the password as a parameter, not as user:password@host");
         }
-        let (user, password) = login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
+        let (user, password) =
+            login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
         let (host, port) = match addresses::parse(address, SourceConfig::DEFAULT_PORT)?[..] {
@@ -77,15 +85,21 @@ impl DatabaseUrl {
                 {
                     return Err("has more than one of a password, password-env and password-file");
                 }
-                ("password-env", name) => self.external_password = Some(ExternalPassword::Env(decode(name)?)),
-                ("password-file", path) => self.external_password = Some(ExternalPassword::File(decode(path)?)),
+                ("password-env", name) => {
+                    self.external_password = Some(ExternalPassword::Env(decode(name)?))
+                }
+                ("password-file", path) => {
+                    self.external_password = Some(ExternalPassword::File(decode(path)?))
+                }
                 ("enable-cleartext-plugin", value) => {
-                    self.enable_cleartext_plugin =
-                        value.parse().map_err(|_| "needs true or false for enable-cleartext-plugin")?;
+                    self.enable_cleartext_plugin = value
+                        .parse()
+                        .map_err(|_| "needs true or false for enable-cleartext-plugin")?;
                 }
                 ("accept-invoker-functions", value) => {
-                    self.accept_invoker_functions =
-                        value.parse().map_err(|_| "needs true or false for accept-invoker-functions")?;
+                    self.accept_invoker_functions = value
+                        .parse()
+                        .map_err(|_| "needs true or false for accept-invoker-functions")?;
                 }
                 other => tls.push(other),
             }
@@ -101,7 +115,10 @@ impl DatabaseUrl {
 }
 
 fn decode(text: &str) -> Result<String, &'static str> {
-    percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| "has a `%` that must be written as %25")
+    percent_decode_str(text)
+        .decode_utf8()
+        .map(Into::into)
+        .map_err(|_| "has a `%` that must be written as %25")
 }
 
 fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
@@ -109,27 +126,36 @@ fn security(parameters: &[(&str, &str)]) -> Result<Security, &'static str> {
     let mut mode = None;
     for &(key, value) in parameters {
         match TLS_FILES.into_iter().find(|known| *known == key) {
-            Some(key) if security.iter().any(|(given, _)| *given == key) => return Err("repeats a parameter"),
+            Some(key) if security.iter().any(|(given, _)| *given == key) => {
+                return Err("repeats a parameter");
+            }
             Some(key) => security.push((key, decode(value)?.into())),
             None if key == "ssl-mode" => mode = Some(value.to_uppercase().replace('-', "_")),
             None => {
-                return Err(
-                    "has a parameter other than ssl-mode, ssl-ca, ssl-cert, ssl-key, password-env, password-file, enable-cleartext-plugin and accept-invoker-functions",
-                );
+                return Err("has a parameter other than ssl-mode, ssl-ca, ssl-cert, ssl-key, \
+                            password-env, password-file, enable-cleartext-plugin and \
+                            accept-invoker-functions");
             }
         }
     }
-    let [has_ca, has_cert, has_key] = TLS_FILES.map(|file| security.iter().any(|(key, _)| *key == file));
+    let [has_ca, has_cert, has_key] =
+        TLS_FILES.map(|file| security.iter().any(|(key, _)| *key == file));
     if has_cert != has_key {
         return Err("needs ssl-cert and ssl-key together");
     }
     match mode.as_deref() {
-        Some("DISABLED") if !security.is_empty() => return Err("has TLS files and ssl-mode=DISABLED"),
+        Some("DISABLED") if !security.is_empty() => {
+            return Err("has TLS files and ssl-mode=DISABLED");
+        }
         Some("VERIFY_CA") if !has_ca => return Err("needs ssl-ca for ssl-mode=VERIFY_CA"),
         Some("REQUIRED") if !has_ca => security.push(("ssl-skip-verify", true.into())),
         Some("VERIFY_IDENTITY") => security.push(("ssl-verify-identity", true.into())),
         None | Some("DISABLED" | "REQUIRED" | "VERIFY_CA") => {}
-        Some(_) => return Err("has an ssl-mode other than DISABLED, REQUIRED, VERIFY_CA and VERIFY_IDENTITY"),
+        Some(_) => {
+            return Err(
+                "has an ssl-mode other than DISABLED, REQUIRED, VERIFY_CA and VERIFY_IDENTITY",
+            );
+        }
     }
     Ok(security)
 }

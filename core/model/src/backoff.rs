@@ -1,4 +1,5 @@
-//! How long to wait between tries of an operation that fails temporarily. The caller sleeps; this module only computes.
+//! How long to wait between tries of an operation that fails temporarily. The caller sleeps; this
+//! module only computes.
 
 use std::time::Duration;
 

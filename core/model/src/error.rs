@@ -1,8 +1,9 @@
-//! What an error means to an operator: code, class, scope and level as in the original DM ("DM" below), the message,
-//! the cause and the workaround.
+//! What an error means to an operator: code, class, scope and level as in the original DM ("DM"
+//! below), the message, the cause and the workaround.
 //!
-//! There is no list of errors here. Each crate declares the codes it raises as [`Code`] constants next to its error
-//! enum and implements [`Coded`]; [`Report`] is the value that reaches users, logs and the wire.
+//! There is no list of errors here. Each crate declares the codes it raises as [`Code`] constants
+//! next to its error enum and implements [`Coded`]; [`Report`] is the value that reaches users,
+//! logs and the wire.
 
 use std::fmt;
 
@@ -73,8 +74,8 @@ named!(
     }
 );
 
-/// A stable error code with its meaning. Numbers of DM keep DM's class, scope and level; errors of features DM does
-/// not have use 60000–60999.
+/// A stable error code with its meaning. Numbers of DM keep DM's class, scope and level; errors of
+/// features DM does not have use 60000–60999.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Code {
     pub number: u32,
@@ -86,12 +87,19 @@ pub struct Code {
 }
 
 impl Code {
-    pub const fn new(number: u32, class: Class, scope: Scope, level: Level, workaround: &'static str) -> Self {
+    pub const fn new(
+        number: u32,
+        class: Class,
+        scope: Scope,
+        level: Level,
+        workaround: &'static str,
+    ) -> Self {
         Self { number, class, scope, level, workaround }
     }
 }
 
-/// An error that has a code. The code comes from a `match` over the error's variants, never from its text.
+/// An error that has a code. The code comes from a `match` over the error's variants, never from
+/// its text.
 pub trait Coded: std::error::Error {
     fn code(&self) -> Code;
 }
@@ -159,13 +167,20 @@ impl Report {
     }
 }
 
-/// DM's form: `[code=…:class=…:scope=…:level=…], Message: …, RawCause: …, Workaround: …`; empty parts are left out.
+/// DM's form: `[code=…:class=…:scope=…:level=…], Message: …, RawCause: …, Workaround: …`; empty
+/// parts are left out.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "[code={}:class={}:scope={}:level={}]", self.code, self.class, self.scope, self.level)?;
-        for (title, text) in
-            [("Message", &self.message), ("RawCause", &self.raw_cause), ("Workaround", &self.workaround)]
-        {
+        write!(
+            f,
+            "[code={}:class={}:scope={}:level={}]",
+            self.code, self.class, self.scope, self.level
+        )?;
+        for (title, text) in [
+            ("Message", &self.message),
+            ("RawCause", &self.raw_cause),
+            ("Workaround", &self.workaround),
+        ] {
             if !text.is_empty() {
                 write!(f, ", {title}: {text}")?;
             }
@@ -176,7 +191,8 @@ impl fmt::Display for Report {
 
 impl std::error::Error for Report {}
 
-/// Prints an error with all its causes: `a: b: c`. For logs; the parts do not print their own causes.
+/// Prints an error with all its causes: `a: b: c`. For logs; the parts do not print their own
+/// causes.
 pub struct Chain<'a>(pub &'a (dyn std::error::Error + 'static));
 
 impl fmt::Display for Chain<'_> {
@@ -195,14 +211,16 @@ impl fmt::Display for Chain<'_> {
 mod tests {
     use super::*;
 
-    const CODE: Code = Code::new(46014, Class::Scheduler, Scope::Internal, Level::Medium, "stop it first");
+    const CODE: Code =
+        Code::new(46014, Class::Scheduler, Scope::Internal, Level::Medium, "stop it first");
 
     #[test]
     fn report_prints_as_dm_does_and_leaves_empty_parts_out() {
         let report = Report::new(CODE, Retry::Never, "subtasks exist");
         assert_eq!(
             report.to_string(),
-            "[code=46014:class=scheduler:scope=internal:level=medium], Message: subtasks exist, Workaround: stop it first"
+            "[code=46014:class=scheduler:scope=internal:level=medium], Message: subtasks exist, \
+             Workaround: stop it first"
         );
     }
 

@@ -1,4 +1,5 @@
-//! Whether a source server is MySQL or MariaDB. This determines the GTID syntax, binlog dialect and some statements.
+//! Whether a source server is MySQL or MariaDB. This determines the GTID syntax, binlog dialect and
+//! some statements.
 
 use std::fmt;
 

@@ -1,7 +1,8 @@
 //! Sets of global transaction ids, in both dialects.
 //!
-//! MySQL: `uuid[:tag]:1-5:7,…`. MariaDB: at most one `domain-server-seq` per domain. The two never mix: a set knows its
-//! flavor, and combining sets of different flavors is an error of the caller, answered with `false` or `None`, not a panic.
+//! MySQL: `uuid[:tag]:1-5:7,…`. MariaDB: at most one `domain-server-seq` per domain. The two never
+//! mix: a set knows its flavor, and combining sets of different flavors is an error of the caller,
+//! answered with `false` or `None`, not a panic.
 
 pub mod mariadb;
 pub mod mysql;
@@ -54,7 +55,8 @@ impl GtidSet {
         }
     }
 
-    /// Reads the server's text; white space and line breaks between parts are allowed, an empty text is an empty set.
+    /// Reads the server's text; white space and line breaks between parts are allowed, an empty
+    /// text is an empty set.
     pub fn parse(flavor: Flavor, text: &str) -> Result<Self, ParseGtidError> {
         match flavor {
             Flavor::MySql => mysql::Set::parse(text).map(Self::MySql),
@@ -62,8 +64,9 @@ impl GtidSet {
         }
     }
 
-    /// The text for the meta tables. For MariaDB it includes the *earlier transactions*: per domain, the last known one
-    /// of each server id other than the position's. `Display` is for servers and people, and omits them.
+    /// The text for the meta tables. For MariaDB it includes the *earlier transactions*: per
+    /// domain, the last known one of each server id other than the position's. `Display` is for
+    /// servers and people, and omits them.
     pub fn to_stored(&self) -> String {
         match self {
             Self::MySql(set) => set.to_string(),
@@ -71,8 +74,8 @@ impl GtidSet {
         }
     }
 
-    /// This set without MariaDB's earlier transactions. A server or a reader may be past this position and not know
-    /// them.
+    /// This set without MariaDB's earlier transactions. A server or a reader may be past this
+    /// position and not know them.
     pub fn to_position(&self) -> Self {
         match self {
             Self::MySql(_) => self.clone(),
@@ -94,7 +97,8 @@ impl GtidSet {
         }
     }
 
-    /// Whether a replica may log these transactions in another order. It keeps the order within one domain of MariaDB.
+    /// Whether a replica may log these transactions in another order. It keeps the order within one
+    /// domain of MariaDB.
     pub fn may_be_reordered(&self) -> bool {
         match self {
             Self::MySql(_) => true,
@@ -102,13 +106,15 @@ impl GtidSet {
         }
     }
 
-    /// True when every transaction of `other` is known to be in `self`. False for sets of different flavors, except that
-    /// an empty set is in every set.
+    /// True when every transaction of `other` is known to be in `self`. False for sets of different
+    /// flavors, except that an empty set is in every set.
     pub fn contains_set(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => a.contains_set(b),
             (Self::MariaDb(a), Self::MariaDb(b)) => a.contains_set(b),
-            (Self::MySql(_), Self::MariaDb(_)) | (Self::MariaDb(_), Self::MySql(_)) => other.is_empty(),
+            (Self::MySql(_), Self::MariaDb(_)) | (Self::MariaDb(_), Self::MySql(_)) => {
+                other.is_empty()
+            }
         }
     }
 
@@ -120,25 +126,30 @@ impl GtidSet {
         }
     }
 
-    /// Adds the transaction that comes next in a server's log. In MariaDB the last transaction of a domain is the
-    /// domain's position, whatever its sequence number: with `gtid_strict_mode` off, numbers go back as soon as
-    /// somebody writes to a replica. Returns false and changes nothing when the flavors differ.
+    /// Adds the transaction that comes next in a server's log. In MariaDB the last transaction of a
+    /// domain is the domain's position, whatever its sequence number: with `gtid_strict_mode` off,
+    /// numbers go back as soon as somebody writes to a replica. Returns false and changes nothing
+    /// when the flavors differ.
     #[must_use = "false means that the id was of another flavor and was not taken"]
     pub fn follow(&mut self, gtid: &Gtid) -> bool {
         match (self, gtid) {
             (Self::MySql(set), Gtid::MySql(gtid)) => set.insert(gtid),
             (Self::MariaDb(set), Gtid::MariaDb(gtid)) => set.follow(gtid),
-            (Self::MySql(_), Gtid::MariaDb(_)) | (Self::MariaDb(_), Gtid::MySql(_)) => return false,
+            (Self::MySql(_), Gtid::MariaDb(_)) | (Self::MariaDb(_), Gtid::MySql(_)) => {
+                return false;
+            }
         }
         true
     }
 
-    /// As [`follow`](Self::follow), for several transactions that come next in the log. Nothing changes when the
-    /// flavors differ.
+    /// As [`follow`](Self::follow), for several transactions that come next in the log. Nothing
+    /// changes when the flavors differ.
     pub fn follow_all(&mut self, later: &Self) {
         match (self, later) {
             (Self::MySql(set), Self::MySql(later)) => set.union(later),
-            (Self::MariaDb(set), Self::MariaDb(later)) => later.known().for_each(|gtid| set.follow(&gtid)),
+            (Self::MariaDb(set), Self::MariaDb(later)) => {
+                later.known().for_each(|gtid| set.follow(&gtid))
+            }
             (Self::MySql(_), Self::MariaDb(_)) | (Self::MariaDb(_), Self::MySql(_)) => {}
         }
     }
@@ -152,7 +163,8 @@ impl GtidSet {
         }
     }
 
-    /// What is not in `other`. A MariaDB position has no parts that could be removed, so it stays as it is.
+    /// What is not in `other`. A MariaDB position has no parts that could be removed, so it stays
+    /// as it is.
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
         match (self, other) {
@@ -167,7 +179,9 @@ impl GtidSet {
         match (self, gtid) {
             (Self::MySql(set), Gtid::MySql(gtid)) => set.insert(gtid),
             (Self::MariaDb(set), Gtid::MariaDb(gtid)) => set.insert(gtid),
-            (Self::MySql(_), Gtid::MariaDb(_)) | (Self::MariaDb(_), Gtid::MySql(_)) => return false,
+            (Self::MySql(_), Gtid::MariaDb(_)) | (Self::MariaDb(_), Gtid::MySql(_)) => {
+                return false;
+            }
         }
         true
     }

@@ -1,7 +1,8 @@
 //! Durations, counts, sizes and lists as people read them in messages, in dmctl and in the console.
 //!
-//! The texts are rounded and abridged, so no program may parse them, and no configuration file accepts them. The API
-//! reports an unknown number as -1, so every function but [`added_micros`] shows a negative number as [`UNKNOWN`].
+//! The texts are rounded and abridged, so no program may parse them, and no configuration file
+//! accepts them. The API reports an unknown number as -1, so every function but [`added_micros`]
+//! shows a negative number as [`UNKNOWN`].
 //!
 //! ```
 //! use dm_model::human;
@@ -26,7 +27,8 @@ const MINUTE: Unit = (60, "min");
 const HOUR: Unit = (3_600, "h");
 const DAY: Unit = (86_400, "days");
 
-/// A duration in at most two units, rounded down: `240 ms`, `2.5 s`, `90 s`, `2 min 5 s`, `24 h`, `7 days 3 h`.
+/// A duration in at most two units, rounded down: `240 ms`, `2.5 s`, `90 s`, `2 min 5 s`, `24 h`,
+/// `7 days 3 h`.
 ///
 /// The downtime clock in the console's `console.js` repeats the forms below two minutes.
 pub fn duration(duration: Duration) -> String {
@@ -86,10 +88,15 @@ pub fn inflected(value: impl TryInto<u64>, singular: &str, plural: &str) -> Stri
 
 /// A size in binary units: `1023 B`, `1.5 MiB`.
 pub fn bytes(n_bytes: impl TryInto<u64>) -> String {
-    const UNITS: [(u64, &str); 4] = [(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    if_known(n_bytes, |n_bytes| match UNITS.into_iter().find(|(unit_bytes, _)| n_bytes >= *unit_bytes) {
-        Some((unit_bytes, symbol)) => format!("{:.1} {symbol}", n_bytes as f64 / unit_bytes as f64),
-        None => format!("{n_bytes} B"),
+    const UNITS: [(u64, &str); 4] =
+        [(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+    if_known(n_bytes, |n_bytes| {
+        match UNITS.into_iter().find(|(unit_bytes, _)| n_bytes >= *unit_bytes) {
+            Some((unit_bytes, symbol)) => {
+                format!("{:.1} {symbol}", n_bytes as f64 / unit_bytes as f64)
+            }
+            None => format!("{n_bytes} B"),
+        }
     })
 }
 
@@ -113,7 +120,8 @@ pub fn first_of(n_shown: usize, items: impl IntoIterator<Item: Display>) -> Stri
     abridged(n_shown, ", ", items)
 }
 
-/// One item that stands for `n_others` further ones, as the subject of a verb in the singular: `a (and 2 more)`.
+/// One item that stands for `n_others` further ones, as the subject of a verb in the singular:
+/// `a (and 2 more)`.
 pub fn example(item: impl Display, n_others: usize) -> String {
     if n_others == 0 { item.to_string() } else { format!("{item} (and {} more)", count(n_others)) }
 }
@@ -138,7 +146,8 @@ fn with_separators(value: u64) -> String {
 
 fn abridged(n_shown: usize, separator: &str, items: impl IntoIterator<Item: Display>) -> String {
     let mut items = items.into_iter().fuse();
-    let shown = Vec::from_iter(items.by_ref().take(n_shown).map(|item| item.to_string())).join(separator);
+    let shown =
+        Vec::from_iter(items.by_ref().take(n_shown).map(|item| item.to_string())).join(separator);
     match items.count() {
         0 => shown,
         n_more => format!("{shown} and {} more", count(n_more)),
@@ -155,20 +164,32 @@ mod tests {
             [0, 240, 1_000, 2_599, 9_999, 10_900].map(millis),
             ["0 s", "240 ms", "1 s", "2.5 s", "9.9 s", "10 s"]
         );
-        assert_eq!([119, 120, 125, 3_599].map(seconds), ["119 s", "2 min", "2 min 5 s", "59 min 59 s"]);
-        assert_eq!([3_600, 3_659, 3_720, 259_199].map(seconds), ["1 h", "1 h", "1 h 2 min", "71 h 59 min"]);
+        assert_eq!(
+            [119, 120, 125, 3_599].map(seconds),
+            ["119 s", "2 min", "2 min 5 s", "59 min 59 s"]
+        );
+        assert_eq!(
+            [3_600, 3_659, 3_720, 259_199].map(seconds),
+            ["1 h", "1 h", "1 h 2 min", "71 h 59 min"]
+        );
         assert_eq!([259_200, 615_600].map(seconds), ["3 days", "7 days 3 h"]);
     }
 
     #[test]
     fn a_count_has_separators_and_its_noun_agrees() {
         assert_eq!([999, 1_000, 1_002_003].map(count), ["999", "1,000", "1,002,003"]);
-        assert_eq!([0, 1, 1_001].map(|n_rows| plural(n_rows, "row")), ["0 rows", "1 row", "1,001 rows"]);
+        assert_eq!(
+            [0, 1, 1_001].map(|n_rows| plural(n_rows, "row")),
+            ["0 rows", "1 row", "1,001 rows"]
+        );
     }
 
     #[test]
     fn a_size_has_the_largest_unit_that_fits() {
-        assert_eq!([1_023_u64, 1_024, 3 << 19, 1 << 50].map(bytes), ["1023 B", "1.0 KiB", "1.5 MiB", "1024.0 TiB"]);
+        assert_eq!(
+            [1_023_u64, 1_024, 3 << 19, 1 << 50].map(bytes),
+            ["1023 B", "1.0 KiB", "1.5 MiB", "1024.0 TiB"]
+        );
     }
 
     #[test]
@@ -180,7 +201,10 @@ mod tests {
     #[test]
     fn a_list_counts_the_items_that_it_omits() {
         assert_eq!(list(1..=7), "1, 2, 3, 4, 5, 6, 7");
-        assert_eq!([0, 5, 7].map(|end| short_list(0..end)), ["", "0, 1, 2, 3, 4", "0, 1, 2, 3, 4 and 2 more"]);
+        assert_eq!(
+            [0, 5, 7].map(|end| short_list(0..end)),
+            ["", "0, 1, 2, 3, 4", "0, 1, 2, 3, 4 and 2 more"]
+        );
         assert_eq!(short_list_of_clauses(["a, b", "c"]), "a, b; c");
         assert_eq!([example("a", 0), example("a", 2)], ["a", "a (and 2 more)"]);
     }

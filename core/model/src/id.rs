@@ -1,4 +1,5 @@
-//! Numbers that only increase. Each is a type of its own, so that an epoch is never compared with a session.
+//! Numbers that only increase. Each is a type of its own, so that an epoch is never compared with a
+//! session.
 
 use std::fmt;
 
@@ -7,7 +8,21 @@ use serde::{Deserialize, Serialize};
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+        #[
+            derive(
+                Debug,
+                Clone,
+                Copy,
+                PartialEq,
+                Eq,
+                PartialOrd,
+                Ord,
+                Hash,
+                Default,
+                Serialize,
+                Deserialize
+            )
+        ]
         #[serde(transparent)]
         pub struct $name(pub u64);
 
@@ -28,7 +43,8 @@ number!(
     SessionId
 );
 number!(
-    /// A dm-master in the Raft group. Never reused: 1..n at bootstrap, `1000 + log index` for joiners.
+    /// A dm-master in the Raft group. Never reused: 1..n at bootstrap, `1000 + log index` for
+    /// joiners.
     NodeId
 );
 number!(
@@ -39,10 +55,12 @@ number!(
 /// The fencing token that a worker gets when a subtask is assigned to it:
 /// `incarnation << 48 | raft index of the assignment`.
 ///
-/// An epoch is unique and only increases during the life of a cluster, also after a restore from a backup, because a
-/// restore increases the incarnation. Whoever acts for a subtask sends its epoch, and a request with an older epoch is
-/// refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+/// An epoch is unique and only increases during the life of a cluster, also after a restore from a
+/// backup, because a restore increases the incarnation. Whoever acts for a subtask sends its epoch,
+/// and a request with an older epoch is refused.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 

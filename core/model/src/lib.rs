@@ -1,8 +1,8 @@
-//! The types that every other crate uses: names, ids, stages, locations, time, the meaning of errors for an
-//! operator, and the formats of numbers for people.
+//! The types that every other crate uses: names, ids, stages, locations, time, the meaning of
+//! errors for an operator, and the formats of numbers for people.
 //!
-//! No I/O, no clock, no randomness. There is no list of errors here: each crate has its own enum and describes its
-//! variants through [`error::Coded`].
+//! No I/O, no clock, no randomness. There is no list of errors here: each crate has its own enum
+//! and describes its variants through [`error::Coded`].
 
 pub mod backoff;
 pub mod dump;

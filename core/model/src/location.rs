@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BinlogPosition, GtidSet};
 
-/// A position in the source's binlog: file and offset, and GTIDs. `gtid` is `None` where the stream has no GTIDs (MySQL
-/// with `gtid_mode=OFF`).
+/// A position in the source's binlog: file and offset, and GTIDs. `gtid` is `None` where the stream
+/// has no GTIDs (MySQL with `gtid_mode=OFF`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Location {
     pub position: BinlogPosition,
@@ -24,14 +24,18 @@ impl Location {
         self.position.is_empty() && self.gtid.as_ref().is_none_or(GtidSet::is_empty)
     }
 
-    /// Whether a reader that is here has certainly read everything before `other`. GTIDs decide where both have some.
+    /// Whether a reader that is here has certainly read everything before `other`. GTIDs decide
+    /// where both have some.
     ///
-    /// MariaDB assigns its numbers again after a reset. So unless the last transactions are the same, the positions must agree.
+    /// MariaDB assigns its numbers again after a reset. So unless the last transactions are the
+    /// same, the positions must agree.
     pub fn has_reached(&self, other: &Self) -> bool {
         let is_past = self.position.has_reached(&other.position);
         match (&self.gtid, other.gtid.as_ref().filter(|set| !set.is_empty())) {
             (Some(GtidSet::MariaDb(ours)), Some(GtidSet::MariaDb(theirs))) => {
-                theirs.iter().all(|last| ours.last_in(last.domain) == Some(last) || (is_past && ours.contains(last)))
+                theirs.iter().all(|last| {
+                    ours.last_in(last.domain) == Some(last) || (is_past && ours.contains(last))
+                })
             }
             (Some(ours), Some(theirs)) => ours.contains_set(theirs),
             (None, _) | (_, None) => is_past,
@@ -48,7 +52,9 @@ impl Location {
 
     /// Notes that `earlier` is not after this location. MariaDB's GTIDs alone do not show that.
     pub fn add_earlier(&mut self, earlier: &Self) {
-        if let (Some(GtidSet::MariaDb(set)), Some(earlier)) = (&mut self.gtid, earlier.mariadb_gtids()) {
+        if let (Some(GtidSet::MariaDb(set)), Some(earlier)) =
+            (&mut self.gtid, earlier.mariadb_gtids())
+        {
             earlier.known().for_each(|gtid| set.add_earlier(&gtid));
         }
     }
@@ -73,12 +79,18 @@ mod tests {
     #[test]
     fn a_higher_sequence_number_alone_does_not_reach_a_location() {
         let at = |offset, gtids: &str| {
-            Location::new(BinlogPosition::new("bin.000001", offset), GtidSet::parse(Flavor::MariaDb, gtids).ok())
+            Location::new(
+                BinlogPosition::new("bin.000001", offset),
+                GtidSet::parse(Flavor::MariaDb, gtids).ok(),
+            )
         };
         let end = at(500, "0-78-502");
         assert!(!at(400, "0-77-900000").has_reached(&end));
         assert!(!at(900, "0-78-501").has_reached(&end), "this may be a position of another server");
-        assert!(at(4, "0-78-502,1-1-1").has_reached(&end), "a stream by GTID begins at the start of its file");
+        assert!(
+            at(4, "0-78-502,1-1-1").has_reached(&end),
+            "a stream by GTID begins at the start of its file"
+        );
         assert!(!at(600, "0-77-900001").has_reached(&end), "and so may this");
         assert!(at(600, "0-77-3;0-78-502").has_reached(&end));
     }

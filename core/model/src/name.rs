@@ -1,5 +1,6 @@
-//! Names that users choose. Every name is checked once, where it enters the program, by [`parse`](SourceId::parse);
-//! after that it is always valid. Names are compared byte by byte: `Shop` and `shop` are two tasks.
+//! Names that users choose. Every name is checked once, where it enters the program, by
+//! [`parse`](SourceId::parse); after that it is always valid. Names are compared byte by byte:
+//! `Shop` and `shop` are two tasks.
 
 mod progress_table;
 
@@ -76,7 +77,8 @@ name_type!(
     SourceId, "source-id", 32
 );
 name_type!(
-    /// A migration task. It becomes part of meta table names, so 128 bytes as the column that holds it.
+    /// A migration task. It becomes part of meta table names, so 128 bytes as the column that holds
+    /// it.
     TaskName, "task name", 128
 );
 name_type!(
@@ -93,7 +95,12 @@ fn check(kind: &'static str, text: &str, max_bytes: usize) -> Result<(), NameErr
         return Err(NameError::Empty { kind });
     }
     if text.len() > max_bytes {
-        return Err(NameError::TooLong { kind, text: text.to_owned(), n_bytes: text.len(), max_bytes });
+        return Err(NameError::TooLong {
+            kind,
+            text: text.to_owned(),
+            n_bytes: text.len(),
+            max_bytes,
+        });
     }
     if text.chars().any(char::is_control) {
         return Err(NameError::ControlCharacter { kind, text: text.escape_debug().to_string() });
@@ -139,7 +146,8 @@ impl fmt::Display for TableName {
     }
 }
 
-/// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\`, which escapes any character.
+/// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\`, which
+/// escapes any character.
 pub fn matches_pattern(pattern: &str, database: &str) -> bool {
     let text = database.chars().collect::<Vec<_>>();
     let mut pattern = pattern.chars().peekable();
@@ -163,7 +171,10 @@ mod tests {
     #[test]
     fn source_id_takes_32_bytes_and_no_more() {
         assert!(SourceId::parse("a".repeat(32)).is_ok());
-        assert!(matches!(SourceId::parse("a".repeat(33)), Err(NameError::TooLong { n_bytes: 33, .. })));
+        assert!(matches!(
+            SourceId::parse("a".repeat(33)),
+            Err(NameError::TooLong { n_bytes: 33, .. })
+        ));
         assert_eq!(SourceId::parse(""), Err(NameError::Empty { kind: "source-id" }));
     }
 

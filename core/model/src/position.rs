@@ -4,10 +4,11 @@ use std::{cmp::Ordering, fmt};
 
 use serde::{Deserialize, Serialize};
 
-/// File and offset, as in `(mysql-bin.000003, 1234)`. Offsets are 64 bit: a binlog file may pass 4 GiB.
+/// File and offset, as in `(mysql-bin.000003, 1234)`. Offsets are 64 bit: a binlog file may pass
+/// 4 GiB.
 ///
-/// `Ord` is for maps and sorted output. Rules use [`try_cmp`](Self::try_cmp), because file numbers start over when a
-/// server restarts with another `log_bin_basename`.
+/// `Ord` is for maps and sorted output. Rules use [`try_cmp`](Self::try_cmp), because file numbers
+/// start over when a server restarts with another `log_bin_basename`.
 #[derive(Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct BinlogPosition {
     pub file: String,
@@ -35,10 +36,14 @@ impl BinlogPosition {
         Some((base, number.parse().ok()?))
     }
 
-    /// The order in one server's binlog; `None` if the files have different base names. The empty position is first.
+    /// The order in one server's binlog; `None` if the files have different base names. The empty
+    /// position is first.
     pub fn try_cmp(&self, other: &Self) -> Option<Ordering> {
         let has_order = self.file == other.file
-            || self.split_file().zip(other.split_file()).is_none_or(|((ours, _), (theirs, _))| ours == theirs);
+            || self
+                .split_file()
+                .zip(other.split_file())
+                .is_none_or(|((ours, _), (theirs, _))| ours == theirs);
         has_order.then(|| self.cmp(other))
     }
 
@@ -52,11 +57,13 @@ impl BinlogPosition {
         self.try_cmp(other).is_some_and(Ordering::is_ge)
     }
 
-    /// Reads what people give to commands: as [`parse`](Self::parse), and the original DM's relay log suffix in the
-    /// file name (`mysql-bin|000001.000003:3270`) means the same file.
+    /// Reads what people give to commands: as [`parse`](Self::parse), and the original DM's relay
+    /// log suffix in the file name (`mysql-bin|000001.000003:3270`) means the same file.
     pub fn parse_given(text: &str) -> Option<Self> {
         match (text.find('|'), text.rfind('.')) {
-            (Some(bar), Some(dot)) if bar < dot => Self::parse(&format!("{}{}", &text[..bar], &text[dot..])),
+            (Some(bar), Some(dot)) if bar < dot => {
+                Self::parse(&format!("{}{}", &text[..bar], &text[dot..]))
+            }
             _ => Self::parse(text),
         }
     }
@@ -73,7 +80,8 @@ impl BinlogPosition {
     }
 }
 
-/// The derived `clone_from` would allocate the file name again, and the binlog reader calls it for every event.
+/// The derived `clone_from` would allocate the file name again, and the binlog reader calls it for
+/// every event.
 impl Clone for BinlogPosition {
     fn clone(&self) -> Self {
         Self { file: self.file.clone(), offset: self.offset }
@@ -97,9 +105,10 @@ impl Ord for BinlogPosition {
             return self.offset.cmp(&other.offset);
         }
         match (self.split_file(), other.split_file()) {
-            (Some((_, a)), Some((_, b))) => {
-                a.cmp(&b).then(self.offset.cmp(&other.offset)).then_with(|| self.file.cmp(&other.file))
-            }
+            (Some((_, a)), Some((_, b))) => a
+                .cmp(&b)
+                .then(self.offset.cmp(&other.offset))
+                .then_with(|| self.file.cmp(&other.file)),
             (None, None) | (Some(_), None) | (None, Some(_)) => {
                 self.file.cmp(&other.file).then(self.offset.cmp(&other.offset))
             }

@@ -1,8 +1,10 @@
-//! The privileges of DM's own accounts: which ones it needs, which ones it has, and the statements that grant the rest.
+//! The privileges of DM's own accounts: which ones it needs, which ones it has, and the statements
+//! that grant the rest.
 //!
-//! [`Duty::needs`] is the only list of privileges. Code elsewhere names a [`Duty`], never a privilege, and prints no
-//! GRANT for DM's account except those of [`Grants::statements`], because a carelessly written GRANT can take access
-//! away. `docs/move/grants.md` is generated from this module.
+//! [`Duty::needs`] is the only list of privileges. Code elsewhere names a [`Duty`], never a
+//! privilege, and prints no GRANT for DM's account except those of [`Grants::statements`], because
+//! a carelessly written GRANT can take access away. `docs/move/grants.md` is generated from this
+//! module.
 //!
 //! ```
 //! use dm_model::{

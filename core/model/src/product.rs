@@ -15,7 +15,8 @@ pub enum Product {
 }
 
 impl Product {
-    /// From `VERSION()` and `@@version_comment`. TiDB's setting `server-version` changes only the first.
+    /// From `VERSION()` and `@@version_comment`. TiDB's setting `server-version` changes only the
+    /// first.
     pub fn of(version: &str, comment: &str) -> Self {
         if comment.starts_with("TiDB") || version.to_ascii_lowercase().contains("tidb") {
             return Self::TiDb;

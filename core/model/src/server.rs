@@ -1,5 +1,5 @@
-//! What DM knows about a database server: its settings, its identity and the managed service that runs it, which
-//! settings DM requires, and how many transactions it should run at once.
+//! What DM knows about a database server: its settings, its identity and the managed service that
+//! runs it, which settings DM requires, and how many transactions it should run at once.
 
 pub mod check;
 mod concurrency;

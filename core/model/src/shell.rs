@@ -1,8 +1,10 @@
 //! Quoting for the `dmctl` commands that errors and `query-status` suggest.
 //!
-//! An operator pastes them into a shell, and they contain table names and SQL that the source chose.
+//! An operator pastes them into a shell, and they contain table names and SQL that the source
+//! chose.
 
-/// `text` as one word of a POSIX shell, which expands nothing in it. Plain names such as `shop.orders` stay unquoted.
+/// `text` as one word of a POSIX shell, which expands nothing in it. Plain names such as
+/// `shop.orders` stay unquoted.
 pub fn shell_word(text: &str) -> String {
     // A message must be printable for every name, even for one that no shell can pass on.
     let quoter = shlex::Quoter::new().allow_nul(true);

@@ -1,11 +1,12 @@
-//! The stage and the unit of a subtask, and the stage of a worker. Names and numbers are those of the original DM
-//! ("DM" below).
+//! The stage and the unit of a subtask, and the stage of a worker. Names and numbers are those of
+//! the original DM ("DM" below).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Whether a subtask runs. Users can only request `Running`, `Paused` and `Stopped`; the others are only reported.
+/// Whether a subtask runs. Users can only request `Running`, `Paused` and `Stopped`; the others are
+/// only reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Stage {
     New,

@@ -1,11 +1,12 @@
 //! Opens connections that are set up for their purpose.
 //!
-//! Settings that replication depends on have precedence over the user's session variables: UTC, our sql_mode, UTF-8,
-//! and the timeouts that end the sessions of a frozen worker and so release its locks (control-plane.md C1). All other
-//! variables are as the user sets them. If setting up fails, connecting fails.
+//! Settings that replication depends on have precedence over the user's session variables: UTC, our
+//! sql_mode, UTF-8, and the timeouts that end the sessions of a frozen worker and so release its
+//! locks (control-plane.md C1). All other variables are as the user sets them. If setting up fails,
+//! connecting fails.
 //!
-//! "The library" is `mysql_async`. For authentication methods and TLS checks that it mishandles, `wire::handshake` logs
-//! in instead, and `wire::proxy` hands it the authenticated connection.
+//! "The library" is `mysql_async`. For authentication methods and TLS checks that it mishandles,
+//! `wire::handshake` logs in instead, and `wire::proxy` hands it the authenticated connection.
 
 pub mod addresses;
 pub mod invoker_functions;
@@ -17,7 +18,9 @@ pub mod session_setup;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_config::db::{DbConfig, TlsConfig};
-use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable};
+use mysql_async::{
+    ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable,
+};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::session_setup::{ForeignKeyChecks, Purpose};
@@ -46,8 +49,8 @@ struct Inner {
 }
 
 impl Connector {
-    /// Largest packet accepted from a server: 1 GiB, the protocol's limit. A binlog event may be larger than the
-    /// server's own `max_allowed_packet`.
+    /// Largest packet accepted from a server: 1 GiB, the protocol's limit. A binlog event may be
+    /// larger than the server's own `max_allowed_packet`.
     pub const MAX_PACKET_BYTES: usize = wire::MAX_PACKET_BYTES;
     /// How long connecting and setting up may take together.
     pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +72,8 @@ impl Connector {
         self.changed(|inner| inner.purpose = purpose)
     }
 
-    /// Sessions that write check foreign keys if the user's configuration says so; by default none does.
+    /// Sessions that write check foreign keys if the user's configuration says so; by default none
+    /// does.
     pub fn with_foreign_keys_as_configured(&self) -> Self {
         self.changed(|inner| inner.foreign_keys = ForeignKeyChecks::AsConfigured)
     }
@@ -80,7 +84,8 @@ impl Connector {
 
     /// A larger packet, such as one row of a result, fails the connection before it is read.
     pub fn with_max_packet(&self, n_bytes: usize) -> Self {
-        let opts = OptsBuilder::from_opts(self.inner.opts.clone()).max_allowed_packet(Some(n_bytes));
+        let opts =
+            OptsBuilder::from_opts(self.inner.opts.clone()).max_allowed_packet(Some(n_bytes));
         self.changed(|inner| inner.opts = opts.into())
     }
 
@@ -97,17 +102,20 @@ impl Connector {
         self.inner.connect_timeout
     }
 
-    /// Connects and sets the session up. Fails after the connect timeout at the latest, which begins when one of several
-    /// addresses has been [chosen](addresses::locate). On MariaDB it fails with an [`invoker_functions::Refusal`] if
-    /// another user's function could run in the session.
+    /// Connects and sets the session up. Fails after the connect timeout at the latest, which
+    /// begins when one of several addresses has been [chosen](addresses::locate). On MariaDB it
+    /// fails with an [`invoker_functions::Refusal`] if another user's function could run in the
+    /// session.
     pub async fn connect(&self) -> Result<Conn> {
         let located = self.located().await?;
         let Inner { config: DbConfig { host, port, .. }, connect_timeout, .. } = &*located.inner;
         match tokio::time::timeout(*connect_timeout, located.connect_and_set_up()).await {
             Ok(connected) => connected,
-            Err(_) => {
-                Err(Error::ConnectTimeout { host: host.clone(), port: *port, seconds: connect_timeout.as_secs() })
-            }
+            Err(_) => Err(Error::ConnectTimeout {
+                host: host.clone(),
+                port: *port,
+                seconds: connect_timeout.as_secs(),
+            }),
         }
     }
 
@@ -123,25 +131,37 @@ impl Connector {
             return Ok(self.clone());
         }
         let server = Box::pin(addresses::locate(self.config())).await?;
-        let opts = OptsBuilder::from_opts(self.inner.opts.clone()).ip_or_hostname(&server.host).tcp_port(server.port);
+        let opts = OptsBuilder::from_opts(self.inner.opts.clone())
+            .ip_or_hostname(&server.host)
+            .tcp_port(server.port);
         Ok(self.changed(|inner| (inner.opts, inner.config) = (opts.into(), server)))
     }
 
     /// For a single address, and without a time limit.
     pub(crate) async fn connect_and_set_up(&self) -> Result<Conn> {
-        let failed =
-            |source| Error::Connect { host: self.inner.config.host.clone(), port: self.inner.config.port, source };
+        let failed = |source| Error::Connect {
+            host: self.inner.config.host.clone(),
+            port: self.inner.config.port,
+            source,
+        };
         if let Some(given) = &self.inner.config.tls {
             // If a file is not a certificate, the library only reports that it cannot connect.
-            tls::client_config(given).map_err(|source| Error::Tls { host: self.inner.config.host.clone(), source })?;
+            tls::client_config(given)
+                .map_err(|source| Error::Tls { host: self.inner.config.host.clone(), source })?;
         }
         let login = password::current(&self.inner.config).await?;
-        // The library panics on some answers to a login. In a separate task, that becomes an error like others.
+        // The library panics on some answers to a login. In a separate task, that becomes an error
+        // like others.
         let connected = tokio::spawn(log_in(Arc::clone(&self.inner), login.clone())).await;
-        let unreadable =
-            |_| mysql_async::Error::from(std::io::Error::other("the server's answer to the login cannot be read"));
-        let mut conn =
-            connected.map_err(unreadable).and_then(|conn| conn).map_err(|it| password::login_failed(&login, it))?;
+        let unreadable = |_| {
+            mysql_async::Error::from(std::io::Error::other(
+                "the server's answer to the login cannot be read",
+            ))
+        };
+        let mut conn = connected
+            .map_err(unreadable)
+            .and_then(|conn| conn)
+            .map_err(|it| password::login_failed(&login, it))?;
         let found: Option<(String, Option<String>)> =
             typed::first(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;
         let (version, comment) = found.unwrap_or_default();
@@ -160,7 +180,8 @@ impl Connector {
         let settings: [(Vec<String>, &[u16]); 3] = [
             (self.session_setup(product), &[]),
             (session_setup::optional_statements(*purpose, product), &[UNKNOWN_VARIABLE]),
-            // Most servers have these values already. The precheck asks for the privilege where it matters.
+            // Most servers have these values already. The precheck asks for the privilege where it
+            // matters.
             (
                 session_setup::invisible_key_statements(*purpose, product, &config.session),
                 &[UNKNOWN_VARIABLE, PRIVILEGE_NEEDED],
@@ -172,12 +193,19 @@ impl Connector {
             requests.extend(statements.into_iter().map(|sql| vec![sql]));
             tolerated.resize(requests.len(), errors);
         }
-        // Only a target has to accept several statements in a packet; a proxy in front of a source may not.
-        let n_at_once = if matches!(purpose, Purpose::Applier | Purpose::TargetWrite) { requests.len() } else { 1 };
+        // Only a target has to accept several statements in a packet; a proxy in front of a source
+        // may not.
+        let n_at_once = if matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
+            requests.len()
+        } else {
+            1
+        };
         for (requests, tolerated) in requests.chunks(n_at_once).zip(tolerated.chunks(n_at_once)) {
-            let replies = pipeline::run(conn, requests).await.map_err(Error::execute(&requests[0][0]))?;
+            let replies =
+                pipeline::run(conn, requests).await.map_err(Error::execute(&requests[0][0]))?;
             for ((reply, request), tolerated) in replies.into_iter().zip(requests).zip(tolerated) {
-                if let Some(refusal) = reply.err().filter(|it| !tolerated.contains(&it.error.code)) {
+                if let Some(refusal) = reply.err().filter(|it| !tolerated.contains(&it.error.code))
+                {
                     return Err(Error::execute(&request[0])(refusal.into()));
                 }
             }
@@ -215,7 +243,8 @@ fn opts(config: &DbConfig) -> Opts {
         .tcp_port(config.port)
         .user(Some(config.user.clone()))
         .enable_cleartext_plugin(config.allows_cleartext())
-        // A socket that the server suggests would bypass the address that was configured (a proxy, a namespace).
+        // A socket that the server suggests would bypass the address that was configured (a proxy,
+        // a namespace).
         .prefer_socket(false)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(10)))
@@ -235,9 +264,10 @@ fn library_accounts() -> MutexGuard<'static, BTreeSet<Account>> {
     ACCOUNTS.lock()
 }
 
-/// The library lacks `sha256_password` and `cert-allowed-cn`, and spoils one in 256 nonces of ed25519 and parsec, which
-/// looks like a wrong password. Servers count failed logins, so none is repeated: we log in ourselves until we know the
-/// account's method. `config` has the current password.
+/// The library lacks `sha256_password` and `cert-allowed-cn`, and spoils one in 256 nonces of
+/// ed25519 and parsec, which looks like a wrong password. Servers count failed logins, so none is
+/// repeated: we log in ourselves until we know the account's method. `config` has the current
+/// password.
 async fn log_in(inner: Arc<Inner>, config: DbConfig) -> mysql_async::Result<Conn> {
     let Inner { opts, connect_timeout, .. } = &*inner;
     let opts = OptsBuilder::from_opts(opts.clone()).pass(Some(&config.password.0));
@@ -245,10 +275,15 @@ async fn log_in(inner: Arc<Inner>, config: DbConfig) -> mysql_async::Result<Conn
     let checks_names = config.tls.as_ref().is_some_and(|tls| !tls.cert_allowed_cn.is_empty());
     if !checks_names && library_accounts().contains(&account) {
         let connected = Conn::new(opts.clone()).await;
-        let is_unknown = matches!(connected, Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { .. })));
+        let is_unknown = matches!(
+            connected,
+            Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { .. }))
+        );
         // The account may have got another method.
         if is_unknown
-            || connected.as_ref().is_err_and(|error| error_number::number(error) == Some(error_number::ACCESS_DENIED))
+            || connected.as_ref().is_err_and(|error| {
+                error_number::number(error) == Some(error_number::ACCESS_DENIED)
+            })
         {
             library_accounts().remove(&account);
         }
@@ -269,18 +304,23 @@ async fn log_in(inner: Arc<Inner>, config: DbConfig) -> mysql_async::Result<Conn
 
 /// As [`tls`], for a configuration without `cert-allowed-cn`.
 fn ssl_opts(tls: &TlsConfig) -> SslOpts {
-    /// The library leaves the name unchecked where the error's text has the name of an older error, `NotValidForName`. The newer one shows
-    /// the name that was expected instead.
+    /// The library leaves the name unchecked where the error's text has the name of an older error,
+    /// `NotValidForName`. The newer one shows the name that was expected instead.
     const ANY_NAME: &str = "NotValidForName.invalid";
     let mut ssl = SslOpts::default().with_danger_accept_invalid_certs(tls.skip_verify);
     if tls.ca_pem.is_some() && !tls.verify_identity {
-        ssl = ssl.with_danger_skip_domain_validation(true).with_danger_tls_hostname_override(Some(ANY_NAME));
+        ssl = ssl
+            .with_danger_skip_domain_validation(true)
+            .with_danger_tls_hostname_override(Some(ANY_NAME));
     }
     if let Some(ca) = &tls.ca_pem {
         ssl = ssl.with_root_certs(vec![ca.clone().into()]).with_disable_built_in_roots(true);
     }
     if let (Some(cert), Some(key)) = (&tls.cert_pem, &tls.key_pem) {
-        ssl = ssl.with_client_identity(Some(ClientIdentity::new(cert.clone().into(), key.0.clone().into())));
+        ssl = ssl.with_client_identity(Some(ClientIdentity::new(
+            cert.clone().into(),
+            key.0.clone().into(),
+        )));
     }
     ssl
 }

@@ -1,4 +1,5 @@
-//! Errors from sources and targets, each with the code and workaround that operators see and with its retry policy.
+//! Errors from sources and targets, each with the code and workaround that operators see and with
+//! its retry policy.
 
 pub mod password;
 pub mod redact;
@@ -11,18 +12,21 @@ use dm_model::error::{Class, Code, Coded, Level, Retry, Scope};
 use self::{password::PasswordError, redact::Sent};
 use crate::tls::{self, DatabaseTlsError};
 
-const CHECK: &str = "Please check the database connection and the database config in configuration file.";
+const CHECK: &str =
+    "Please check the database connection and the database config in configuration file.";
 
 /// A database that cannot be reached or does not answer.
-pub const BAD_CONNECTION: Code = Code::new(10002, Class::Database, Scope::NotSet, Level::High, CHECK);
+pub const BAD_CONNECTION: Code =
+    Code::new(10002, Class::Database, Scope::NotSet, Level::High, CHECK);
 /// A database that speaks no safe version of TLS.
 pub const OLD_TLS: Code = Code::new(
     10002,
     Class::Database,
     Scope::NotSet,
     Level::High,
-    "The database speaks only TLS 1.0 or 1.1, which are no longer safe. Allow TLS 1.2 in its `tls_version`, or update it; \
-     inside a network of your own you can also leave `security` out and connect without TLS.",
+    "The database speaks only TLS 1.0 or 1.1, which are no longer safe. \
+     Allow TLS 1.2 in its `tls_version`, or update it; inside a network of your own you can also \
+     leave `security` out and connect without TLS.",
 );
 /// A statement that failed.
 pub const EXECUTE_FAILED: Code = Code::new(10006, Class::Database, Scope::NotSet, Level::High, "");
@@ -78,7 +82,8 @@ pub enum Error {
         source: mysql_async::Error,
     },
     #[error(
-        "a statement of {n_bytes} bytes is larger than the target accepts (`max_allowed_packet` is {limit}); it needs {}",
+        "a statement of {n_bytes} bytes is larger than the target accepts (`max_allowed_packet` is \
+         {limit}); it needs {}",
         needed_packet(.n_bytes)
     )]
     TooLarge { n_bytes: usize, limit: u64 },
@@ -88,7 +93,8 @@ pub enum Error {
     Timeout { seconds: u64 },
 }
 
-/// An error of a crate that builds on this one, such as an answer that breaks that crate's rules. See [`Error::caller`].
+/// An error of a crate that builds on this one, such as an answer that breaks that crate's rules.
+/// See [`Error::caller`].
 #[derive(Debug)]
 pub struct CallerError {
     code: Code,
@@ -160,9 +166,9 @@ impl Error {
     /// Whether the same operation may succeed later without an operator.
     pub fn retry(&self) -> Retry {
         match self {
-            Self::Connect { source, .. } | Self::Query { source, .. } | Self::Execute { source, .. } => {
-                crate::error_number::retry(source)
-            }
+            Self::Connect { source, .. }
+            | Self::Query { source, .. }
+            | Self::Execute { source, .. } => crate::error_number::retry(source),
             Self::ConnectTimeout { .. } | Self::Timeout { .. } => Retry::Backoff,
             Self::Password(error) => error.retry(),
             Self::Tls { .. } | Self::TooLarge { .. } | Self::Config { .. } => Retry::Never,
@@ -181,7 +187,9 @@ impl Error {
     fn code_alone(&self) -> Code {
         match self {
             Self::Connect { source, .. } if tls::is_too_old(source) => OLD_TLS,
-            Self::Connect { .. } | Self::ConnectTimeout { .. } | Self::Timeout { .. } => BAD_CONNECTION,
+            Self::Connect { .. } | Self::ConnectTimeout { .. } | Self::Timeout { .. } => {
+                BAD_CONNECTION
+            }
             Self::Config { .. } | Self::Tls { .. } => DRIVER,
             Self::Password(error) => error.code(),
             Self::Query { .. } => QUERY_FAILED,

@@ -1,5 +1,5 @@
-//! What a server's error number means. All decisions about errors use this module. Only the text of error 1105
-//! is interpreted, because that number says nothing.
+//! What a server's error number means. All decisions about errors use this module. Only the text of
+//! error 1105 is interpreted, because that number says nothing.
 
 use dm_model::error::Retry;
 
@@ -15,7 +15,8 @@ pub enum FailureKind {
     Conflict,
     /// The server is stopping, or not ready yet.
     Unavailable,
-    /// There is no space for the statement's rows. The statement was rolled back, and somebody may free space.
+    /// There is no space for the statement's rows. The statement was rolled back, and somebody may
+    /// free space.
     Full,
     /// The statement does not match the data, the table definition or the user's privileges.
     Statement,
@@ -46,28 +47,33 @@ pub(crate) fn real_number(error: &mysql_async::ServerError) -> u16 {
 
 pub fn kind(number: u16) -> FailureKind {
     match number {
-        // Lock wait timeout, deadlock, record changed since last read (MariaDB), commit conflict (Galera).
+        // Lock wait timeout, deadlock, record changed since last read (MariaDB), commit conflict
+        // (Galera).
         1205 | 1213 | 1020 | 1180 | 1637 | 3572 | 1614 => FailureKind::Conflict,
-        // TiDB: write conflicts, a table definition that is old, changed or changing, locks that expired.
+        // TiDB: write conflicts, a table definition that is old, changed or changing, locks that
+        // expired.
         8002 | 8005 | 8022 | 8027 | 8028 | 8229 | 8245 | 9007 => FailureKind::Conflict,
-        // `max_execution_time`. TiDB: the server is out of memory, a resource group is not ready or throttled.
+        // `max_execution_time`. TiDB: the server is out of memory, a resource group is not ready or
+        // throttled.
         3024 | 8176 | 8251 | 8252 => FailureKind::Unavailable,
         // `max_prepared_stmt_count` is reached.
         1461 => FailureKind::Unavailable,
-        // Too many connections, host blocked, shutting down, aborted, gone, connection killed, out of resources.
-        1037 | 1040 | 1041 | 1042 | 1043 | 1053 | 1077 | 1078 | 1079 | 1152 | 1158 | 1159 | 1160 | 1161 | 1184
-        | 1203 | 1226 | 1317 | 1836 | 1927 | 2006 | 2013 | 2055 | 3168 | 3169 | 4031 => FailureKind::Unavailable,
+        // Too many connections, host blocked, shutting down, aborted, gone, connection killed, out
+        // of resources.
+        1037 | 1040 | 1041 | 1042 | 1043 | 1053 | 1077 | 1078 | 1079 | 1152 | 1158 | 1159
+        | 1160 | 1161 | 1184 | 1203 | 1226 | 1317 | 1836 | 1927 | 2006 | 2013 | 2055 | 3168
+        | 3169 | 4031 => FailureKind::Unavailable,
         // Read-only for the time of a failover, Galera node not ready.
         1047 | 1290 | 1792 | 3100 | 3101 => FailureKind::Unavailable,
-        // `innodb_read_only`, as on an Aurora instance that was demoted. The number depends on server and statement.
+        // `innodb_read_only`, as on an Aurora instance that was demoted. The number depends on
+        // server and statement.
         1015 | 1036 | 1874 => FailureKind::Unavailable,
-        // Disk full, and "the table is full", which InnoDB reports for a full disk. MEMORY tables report it for their
-        // own limit.
+        // Disk full, and "the table is full", which InnoDB reports for a full disk. MEMORY tables
+        // report it for their own limit.
         1021 | 1114 => FailureKind::Full,
         // TiDB: placement driver and storage timeouts and overload, undetermined results.
-        8501 | 9001 | 9002 | 9003 | 9004 | 9005 | 9006 | 9008 | 9009 | 9010 | 9011 | 9012 | 9013 => {
-            FailureKind::Unavailable
-        }
+        8501 | 9001 | 9002 | 9003 | 9004 | 9005 | 9006 | 9008 | 9009 | 9010 | 9011 | 9012
+        | 9013 => FailureKind::Unavailable,
         _ => FailureKind::Statement,
     }
 }
@@ -79,14 +85,17 @@ pub fn retry(error: &mysql_async::Error) -> Retry {
             FailureKind::Conflict | FailureKind::Unavailable | FailureKind::Full => Retry::Backoff,
             FailureKind::Statement => Retry::Never,
         },
-        mysql_async::Error::Io(mysql_async::IoError::Tls(_)) | mysql_async::Error::Url(_) => Retry::Never,
+        mysql_async::Error::Io(mysql_async::IoError::Tls(_)) | mysql_async::Error::Url(_) => {
+            Retry::Never
+        }
         mysql_async::Error::Io(mysql_async::IoError::Io(_))
         | mysql_async::Error::Driver(_)
         | mysql_async::Error::Other(_) => Retry::Backoff,
     }
 }
 
-/// True when a lock was not granted in time; only its statement is undone, the transaction continues.
+/// True when a lock was not granted in time; only its statement is undone, the transaction
+/// continues.
 pub fn is_lock_timeout(number: u16) -> bool {
     matches!(number, 1205)
 }
@@ -96,8 +105,8 @@ pub fn is_conflict(number: u16) -> bool {
     matches!(number, 1062 | 1213 | 1020 | 8002 | 8028 | 9007)
 }
 
-/// True when a statement or transaction needs more than the target allows (packet, transaction size, memory quota).
-/// The same rows may succeed in smaller pieces.
+/// True when a statement or transaction needs more than the target allows (packet, transaction
+/// size, memory quota). The same rows may succeed in smaller pieces.
 pub fn is_too_large(number: u16) -> bool {
     matches!(number, 1153 | 8004 | 8175)
 }
@@ -107,15 +116,18 @@ pub fn refuses_rows_at_commit(number: u16) -> bool {
     matches!(number, 1062 | 8025 | 8141 | 8147) || is_too_large(number)
 }
 
-/// True when a DDL may be refused because another table has the name of its constraint. MariaDB and MySQL 5.7 use
-/// general numbers for that.
+/// True when a DDL may be refused because another table has the name of its constraint. MariaDB and
+/// MySQL 5.7 use general numbers for that.
 pub fn may_be_name_in_use(number: u16) -> bool {
     matches!(number, 1005 | 1022 | 1025 | 1826 | 3822)
 }
 
 /// True when the connection cannot be used any more, although the server answered.
 pub fn ends_connection(number: u16) -> bool {
-    matches!(number, 1053 | 1077 | 1078 | 1079 | 1152 | 1159 | 1161 | 1184 | 1927 | 2006 | 2013 | 3169 | 4031)
+    matches!(
+        number,
+        1053 | 1077 | 1078 | 1079 | 1152 | 1159 | 1161 | 1184 | 1927 | 2006 | 2013 | 3169 | 4031
+    )
 }
 
 /// The row violates a primary or unique key.
@@ -140,7 +152,8 @@ mod tests {
     fn a_lock_wait_timeout_without_its_number_is_retried() {
         let message = "lock wait timeout".to_owned();
         let state = "HY000".to_owned();
-        let error = mysql_async::Error::Server(mysql_async::ServerError { code: 1105, message, state });
+        let error =
+            mysql_async::Error::Server(mysql_async::ServerError { code: 1105, message, state });
         assert!(number(&error).is_some_and(is_lock_timeout));
         assert_eq!(retry(&error), Retry::Backoff);
     }
@@ -150,7 +163,8 @@ mod tests {
         for code in [1021, 1114] {
             let message = "The table 't' is full".to_owned();
             let state = "HY000".to_owned();
-            let error = mysql_async::Error::Server(mysql_async::ServerError { code, message, state });
+            let error =
+                mysql_async::Error::Server(mysql_async::ServerError { code, message, state });
             assert_eq!(retry(&error), Retry::Backoff, "{code}");
             assert!(!ends_connection(code));
         }

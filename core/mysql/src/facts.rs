@@ -18,12 +18,21 @@ pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
             .unwrap_or_default();
     let names: Vec<String> = ServerFacts::variables().map(|name| format!("'{name}'")).collect();
     let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(","));
-    let variables: Vec<(String, Option<String>)> = typed::rows(conn, &sql).await.map_err(Error::query(DOING))?;
+    let variables: Vec<(String, Option<String>)> =
+        typed::rows(conn, &sql).await.map_err(Error::query(DOING))?;
     // TiDB has no row for it in some versions.
-    let uptime: Option<(String, String)> =
-        typed::first(conn, "SHOW GLOBAL STATUS LIKE 'Uptime'").await.map_err(Error::query(DOING))?;
+    let uptime: Option<(String, String)> = typed::first(conn, "SHOW GLOBAL STATUS LIKE 'Uptime'")
+        .await
+        .map_err(Error::query(DOING))?;
     let uptime = uptime.and_then(|(_, seconds)| seconds.parse::<i64>().ok());
-    let variables =
-        variables.into_iter().filter_map(|(name, value)| Some((name.to_ascii_lowercase(), value?))).collect();
-    Ok(ServerFacts::parse(version, connection_id, uptime.map_or(0, |uptime| now - uptime), &variables))
+    let variables = variables
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_ascii_lowercase(), value?)))
+        .collect();
+    Ok(ServerFacts::parse(
+        version,
+        connection_id,
+        uptime.map_or(0, |uptime| now - uptime),
+        &variables,
+    ))
 }

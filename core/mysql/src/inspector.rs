@@ -1,8 +1,9 @@
-//! A connection that reads whole tables and the state of a server, for comparing source and target and for the
-//! cutover.
+//! A connection that reads whole tables and the state of a server, for comparing source and target
+//! and for the cutover.
 //!
-//! A result is complete or an error: settings that would cut it short are overridden. Errors of queries that read rows
-//! contain neither the query nor values. After an error the connection must not be used again.
+//! A result is complete or an error: settings that would cut it short are overridden. Errors of
+//! queries that read rows contain neither the query nor values. After an error the connection must
+//! not be used again.
 
 mod activity;
 mod objects;
@@ -29,7 +30,8 @@ use crate::{
 const SILENCE_LIMIT: Duration = Duration::from_secs(300);
 /// After so many rows other tasks of the process get their turn.
 const ROWS_PER_TURN: u64 = 128;
-/// The warning that a function returned NULL, because its result is larger than `max_allowed_packet`.
+/// The warning that a function returned NULL, because its result is larger than
+/// `max_allowed_packet`.
 const RESULT_TOO_LARGE: u16 = 1301;
 const DOING: &str = "read rows";
 
@@ -67,8 +69,9 @@ impl Inspector {
         limited(schemas.tables(&mut self.conn)).await
     }
 
-    /// As [`Self::tables`], without engines and estimates. For those, MariaDB opens every view, which can run a stored
-    /// function that is a constant argument, such as that of `LIKE … ESCAPE`.
+    /// As [`Self::tables`], without engines and estimates. For those, MariaDB opens every view,
+    /// which can run a stored function that is a constant argument, such as that of
+    /// `LIKE … ESCAPE`.
     pub async fn table_names(&mut self) -> Result<Vec<TableEntry>> {
         limited(schema::table_names(&mut self.conn)).await
     }
@@ -98,8 +101,13 @@ impl Inspector {
         limited(async { self.conn.query_drop(sql).await.map_err(Error::execute(sql)) }).await
     }
 
-    /// Passes each row of a query to `take`, as the server's text, and returns their number. Only one row is in memory.
-    pub async fn read_rows(&mut self, sql: &str, mut take: impl FnMut(&[Option<&[u8]>])) -> Result<u64> {
+    /// Passes each row of a query to `take`, as the server's text, and returns their number. Only
+    /// one row is in memory.
+    pub async fn read_rows(
+        &mut self,
+        sql: &str,
+        mut take: impl FnMut(&[Option<&[u8]>]),
+    ) -> Result<u64> {
         let mut n_rows = 0_u64;
         let count = |_, values: &[Option<&[u8]>]| {
             n_rows += 1;
@@ -114,9 +122,9 @@ impl Inspector {
         Ok(n_rows)
     }
 
-    /// Sends `n_queries` queries, separated by semicolons, in one round trip, and passes each row to `take` with the index
-    /// of its query. Returns for each query whether it had no warning; after a warning, a NULL may stand for a value that
-    /// is too large.
+    /// Sends `n_queries` queries, separated by semicolons, in one round trip, and passes each row
+    /// to `take` with the index of its query. Returns for each query whether it had no warning;
+    /// after a warning, a NULL may stand for a value that is too large.
     ///
     /// # Errors
     /// A query fails, possibly after some rows.
@@ -127,15 +135,25 @@ impl Inspector {
         mut take: impl FnMut(usize, &[Option<&[u8]>]),
     ) -> Result<Vec<bool>> {
         let conn = &mut self.conn;
-        let mut result = limited(async move { conn.query_iter(sql).await.map_err(Error::transaction(DOING)) }).await?;
+        let mut result =
+            limited(async move { conn.query_iter(sql).await.map_err(Error::transaction(DOING)) })
+                .await?;
         let mut are_exact = Vec::new();
         let mut n_rows = 0_u64;
         for query_idx in 0..n_queries {
             // An error at the start of a result is only reported by `next`.
             let has_result = result.columns().is_some();
-            while let Some(row) = limited(async { result.next().await.map_err(Error::transaction(DOING)) }).await? {
+            while let Some(row) =
+                limited(async { result.next().await.map_err(Error::transaction(DOING)) }).await?
+            {
                 // The text protocol has only bytes and NULL.
-                let text = |at| if let Some(Value::Bytes(it)) = row.as_ref(at) { Some(it.as_slice()) } else { None };
+                let text = |at| {
+                    if let Some(Value::Bytes(it)) = row.as_ref(at) {
+                        Some(it.as_slice())
+                    } else {
+                        None
+                    }
+                };
                 take(query_idx, &(0..row.len()).map(text).collect::<Vec<_>>());
                 n_rows += 1;
                 if n_rows.is_multiple_of(ROWS_PER_TURN) {
@@ -152,7 +170,8 @@ impl Inspector {
     /// # Errors
     /// The server does not answer.
     pub async fn is_on(&mut self, variable: &'static str) -> Result<bool> {
-        let rows: Vec<(String, String)> = self.query(&format!("SHOW GLOBAL VARIABLES LIKE '{variable}'")).await?;
+        let rows: Vec<(String, String)> =
+            self.query(&format!("SHOW GLOBAL VARIABLES LIKE '{variable}'")).await?;
         Ok(rows.iter().any(|(_, value)| value == "ON"))
     }
 
@@ -164,8 +183,8 @@ impl Inspector {
         limited(grants::read(&mut self.conn, &self.facts)).await
     }
 
-    /// Whether the server has a binlog while `log_bin_trust_function_creators` is off. It then restricts who may create
-    /// triggers and functions.
+    /// Whether the server has a binlog while `log_bin_trust_function_creators` is off. It then
+    /// restricts who may create triggers and functions.
     ///
     /// # Errors
     /// The server does not answer.
@@ -181,27 +200,39 @@ impl Inspector {
         limited(replica_status::channels(&mut self.conn, &self.facts)).await
     }
 
-    /// `read_only` and, where it exists, `super_read_only`, in this order, each with whether it is on.
+    /// `read_only` and, where it exists, `super_read_only`, in this order, each with whether it is
+    /// on.
     ///
     /// # Errors
     /// The server does not answer.
     pub async fn read_only_variables(&mut self) -> Result<Vec<(&'static str, bool)>> {
-        let rows: Vec<(String, String)> = self.query("SHOW GLOBAL VARIABLES LIKE '%read_only'").await?;
-        let find = |name: &'static str| rows.iter().find(|row| row.0 == name).map(|row| (name, row.1 != "OFF"));
+        let rows: Vec<(String, String)> =
+            self.query("SHOW GLOBAL VARIABLES LIKE '%read_only'").await?;
+        let find = |name: &'static str| {
+            rows.iter().find(|row| row.0 == name).map(|row| (name, row.1 != "OFF"))
+        };
         Ok(["read_only", "super_read_only"].into_iter().filter_map(find).collect())
     }
 
     /// Executes `sql` as a prepared statement, so that the server refuses a second statement in it.
     pub async fn execute_prepared(&mut self, sql: &str) -> Result<()> {
         let statement = SingleStatement::new(sql);
-        limited(async { statement.execute(&mut self.conn).await.map(drop).map_err(Error::execute(sql)) }).await
+        limited(async {
+            statement.execute(&mut self.conn).await.map(drop).map_err(Error::execute(sql))
+        })
+        .await
     }
 
-    /// Executes a statement that may well be refused, and returns the number and message of the refusal.
+    /// Executes a statement that may well be refused, and returns the number and message of the
+    /// refusal.
     ///
     /// # Errors
     /// The server does not answer.
-    pub async fn try_execute(&mut self, sql: &str, doing: &'static str) -> Result<Option<(u16, String)>> {
+    pub async fn try_execute(
+        &mut self,
+        sql: &str,
+        doing: &'static str,
+    ) -> Result<Option<(u16, String)>> {
         let answer = self.conn.query_drop(sql);
         match limited(async { Ok(answer.await) }).await? {
             Ok(()) => Ok(None),
@@ -210,10 +241,16 @@ impl Inspector {
         }
     }
 
-    /// All rows of a query that contains no row values. An answer that does not fit `T` is an error.
+    /// All rows of a query that contains no row values. An answer that does not fit `T` is an
+    /// error.
     pub async fn query<T: FromRow>(&mut self, sql: &str) -> Result<Vec<T>> {
-        let rows = limited(async { self.conn.query(sql).await.map_err(Error::execute(sql)) }).await?;
-        let unexpected = |_| Error::execute(sql)(mysql_async::Error::Other("the answer has unexpected columns".into()));
+        let rows =
+            limited(async { self.conn.query(sql).await.map_err(Error::execute(sql)) }).await?;
+        let unexpected = |_| {
+            Error::execute(sql)(mysql_async::Error::Other(
+                "the answer has unexpected columns".into(),
+            ))
+        };
         rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
     }
 }
@@ -223,8 +260,10 @@ fn session_setup(facts: &ServerFacts) -> Vec<String> {
         dm_model::Flavor::MariaDb => "max_statement_time",
         dm_model::Flavor::MySql => "max_execution_time",
     };
-    let mut statements =
-        vec!["SET NAMES utf8mb4".to_owned(), format!("SET sql_select_limit = {}, lock_wait_timeout = 30", u64::MAX)];
+    let mut statements = vec![
+        "SET NAMES utf8mb4".to_owned(),
+        format!("SET sql_select_limit = {}, lock_wait_timeout = 30", u64::MAX),
+    ];
     statements.extend(facts.is_at_least(5, 7).then(|| format!("SET {time_limit} = 0")));
     statements
 }

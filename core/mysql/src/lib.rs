@@ -1,8 +1,10 @@
-//! The client for MySQL, MariaDB and TiDB: connections, properties of servers, their catalogs, and privileges of users.
+//! The client for MySQL, MariaDB and TiDB: connections, properties of servers, their catalogs, and
+//! privileges of users.
 //!
-//! A [`Connector`] opens connections whose session is set up for a [`Purpose`], and [`ServerFacts`] describes the server.
-//! An [`Error`] has the server's number and DM's code; [`error_number`] decides which errors may be retried. The crate
-//! decodes no rows, and knows none of DM's own tables: those are in dm-store.
+//! A [`Connector`] opens connections whose session is set up for a [`Purpose`], and [`ServerFacts`]
+//! describes the server. An [`Error`] has the server's number and DM's code; [`error_number`]
+//! decides which errors may be retried. The crate decodes no rows, and knows none of DM's own
+//! tables: those are in dm-store.
 
 pub mod catalog;
 pub mod connector;
@@ -19,9 +21,12 @@ pub mod tls;
 mod wire;
 
 pub use catalog::{
-    capabilities, foreign_keys, grants, probe, schema, scratch_schema, selected_schemas::SelectedSchemas,
+    capabilities, foreign_keys, grants, probe, schema, scratch_schema,
+    selected_schemas::SelectedSchemas,
 };
-pub use connector::{Connector, addresses, liveness, packet_buffers, password, session_setup, session_setup::Purpose};
+pub use connector::{
+    Connector, addresses, liveness, packet_buffers, password, session_setup, session_setup::Purpose,
+};
 pub use error::{Error, redact, workaround};
 pub use error_number::retry;
 pub use facts::{Product, ServerFacts, ServerIdentity, facts};

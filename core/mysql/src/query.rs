@@ -1,4 +1,5 @@
-//! Ways to send statements: with checked result types, batched in one packet, as a script, or strictly one.
+//! Ways to send statements: with checked result types, batched in one packet, as a script, or
+//! strictly one.
 
 pub mod packet;
 pub mod pipeline;

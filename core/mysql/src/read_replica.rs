@@ -1,7 +1,9 @@
-//! Whether rows may be read from a source's `read-replica`, and when it has caught up (ADR 85). Only reads.
+//! Whether rows may be read from a source's `read-replica`, and when it has caught up (ADR 85).
+//! Only reads.
 //!
-//! The precheck, read views and validation ask through a [`Pair`]. Each of its methods fails if a server does not answer,
-//! or with a [`UnusableReplica`] inside the error. [`Prefix`] places a view of the replica in the primary's binlog.
+//! The precheck, read views and validation ask through a [`Pair`]. Each of its methods fails if a
+//! server does not answer, or with a [`UnusableReplica`] inside the error. [`Prefix`] places a view
+//! of the replica in the primary's binlog.
 
 mod prefix;
 mod problem;
@@ -28,17 +30,23 @@ pub struct Pair<'a> {
 }
 
 impl Pair<'_> {
-    /// Refuses a replica that is stopped, filters or reorders changes, or has transactions of its own.
+    /// Refuses a replica that is stopped, filters or reorders changes, or has transactions of its
+    /// own.
     pub async fn check(&mut self) -> Result<()> {
         let primary = self.primary.facts();
         let replica = self.replica.facts();
         let flavor = primary.flavor;
-        self.refuse((primary.identity() == replica.identity()).then_some(ReplicaProblem::IsPrimary))?;
-        let have_gtids = [primary, replica].iter().all(|it| it.flavor == flavor && it.log_bin && it.has_gtid());
+        self.refuse(
+            (primary.identity() == replica.identity()).then_some(ReplicaProblem::IsPrimary),
+        )?;
+        let have_gtids =
+            [primary, replica].iter().all(|it| it.flavor == flavor && it.log_bin && it.has_gtid());
         self.refuse((!have_gtids).then_some(ReplicaProblem::NoGtids))?;
         self.check_channels().await?;
-        let variables: Vec<(String, Option<String>)> = self.replica.query(rules::SETTINGS_QUERY).await?;
-        let variables = variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let variables: Vec<(String, Option<String>)> =
+            self.replica.query(rules::SETTINGS_QUERY).await?;
+        let variables =
+            variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
         self.refuse(rules::of_settings(flavor, &variables))?;
         self.check_binlog_filters().await?;
         let of_replica = match flavor {
@@ -49,8 +57,9 @@ impl Pair<'_> {
         self.refuse(rules::of_history(&of_replica, &of_primary))
     }
 
-    /// Waits up to `limit`, in whole seconds, until the replica has executed all that is in the primary's binlog now.
-    /// Calls `on_wait` after the first second. Fails early if the replica stops.
+    /// Waits up to `limit`, in whole seconds, until the replica has executed all that is in the
+    /// primary's binlog now. Calls `on_wait` after the first second. Fails early if the replica
+    /// stops.
     pub async fn catch_up(&mut self, limit: Duration, on_wait: impl Fn()) -> Result<()> {
         let wanted = self.logged_by_primary().await?;
         let function = match wanted.flavor() {
@@ -72,11 +81,15 @@ impl Pair<'_> {
         Err(self.refusal(ReplicaProblem::Behind { gtids, seconds }))
     }
 
-    /// Refuses a replica that lacks one of `tables`, unless the primary has dropped it. Call it after [`Self::catch_up`].
+    /// Refuses a replica that lacks one of `tables`, unless the primary has dropped it. Call it
+    /// after [`Self::catch_up`].
     pub async fn check_tables(&mut self, tables: &[TableName]) -> Result<()> {
-        let present: BTreeSet<TableName> = self.replica.table_names().await?.into_iter().map(|it| it.name).collect();
+        let present: BTreeSet<TableName> =
+            self.replica.table_names().await?.into_iter().map(|it| it.name).collect();
         for table in tables.iter().filter(|table| !present.contains(table)) {
-            if self.primary.create_table(table).await?.is_some() && self.replica.create_table(table).await?.is_none() {
+            if self.primary.create_table(table).await?.is_some()
+                && self.replica.create_table(table).await?.is_none()
+            {
                 return Err(self.refusal(ReplicaProblem::MissingTable(table.clone())));
             }
         }
@@ -104,18 +117,24 @@ impl Pair<'_> {
         let has_new_syntax = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
         let sql = if has_new_syntax { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
         let judge = |row: &[Option<&[u8]>]| {
-            let mut filters = ["Binlog_Do_DB", "Binlog_Ignore_DB"].into_iter().zip(row.iter().skip(2));
-            problem = filters.find_map(|(name, value)| rules::of_filter(name, &String::from_utf8_lossy((*value)?)));
+            let mut filters =
+                ["Binlog_Do_DB", "Binlog_Ignore_DB"].into_iter().zip(row.iter().skip(2));
+            problem = filters.find_map(|(name, value)| {
+                rules::of_filter(name, &String::from_utf8_lossy((*value)?))
+            });
         };
         self.replica.read_rows(sql, judge).await?;
         self.refuse(problem)
     }
 
-    /// At least all transactions that were in the primary's binlog at the call. In MySQL, a transaction that is logged
-    /// but not yet committed is in `gtid_owned`, and moves from there to `gtid_executed`.
+    /// At least all transactions that were in the primary's binlog at the call. In MySQL, a
+    /// transaction that is logged but not yet committed is in `gtid_owned`, and moves from there to
+    /// `gtid_executed`.
     async fn logged_by_primary(&mut self) -> Result<GtidSet> {
         match self.primary.facts().flavor {
-            Flavor::MySql => gtids(self.primary, &["gtid_owned", "gtid_executed"], self.config).await,
+            Flavor::MySql => {
+                gtids(self.primary, &["gtid_owned", "gtid_executed"], self.config).await
+            }
             Flavor::MariaDb => gtids(self.primary, &["gtid_binlog_state"], self.config).await,
         }
     }
@@ -134,5 +153,8 @@ async fn gtids(server: &mut Inspector, variables: &[&str], replica: &DbConfig) -
 }
 
 fn refusal(replica: &DbConfig, problem: ReplicaProblem) -> Error {
-    Error::caller(problem.retry(), UnusableReplica { address: format!("{}:{}", replica.host, replica.port), problem })
+    Error::caller(
+        problem.retry(),
+        UnusableReplica { address: format!("{}:{}", replica.host, replica.port), problem },
+    )
 }

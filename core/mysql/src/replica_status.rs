@@ -1,4 +1,5 @@
-//! Whether a source is itself a replica, and whether it has applied the changes of its primary. Only reads.
+//! Whether a source is itself a replica, and whether it has applied the changes of its primary.
+//! Only reads.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 use crate::{Error, Result, ServerFacts, error_number};
 
 const DOING: &str = "read the replica status";
-/// A replica gets two seconds to apply what it has received. MySQL's parallel applier reports only every 300 ms.
+/// A replica gets two seconds to apply what it has received. MySQL's parallel applier reports only
+/// every 300 ms.
 const CATCH_UP_POLLS: u32 = 10;
 const POLL: Duration = Duration::from_millis(200);
 
@@ -49,7 +51,8 @@ pub(crate) enum Replication {
     Running,
 }
 
-/// Whether a replication channel is configured. If the user may not list the channels, only running ones count.
+/// Whether a replication channel is configured. If the user may not list the channels, only running
+/// ones count.
 pub(crate) async fn is_replica(conn: &mut Conn, facts: &ServerFacts) -> Result<bool> {
     Ok(replication(conn, facts).await? != Replication::None)
 }
@@ -63,16 +66,22 @@ pub(crate) async fn replication(conn: &mut Conn, facts: &ServerFacts) -> Result<
     })
 }
 
-/// `None`: the server is no replica, or has applied everything that it had received when this was called.
+/// `None`: the server is no replica, or has applied everything that it had received when this was
+/// called.
 pub(crate) async fn lag(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<ReplicaLag>> {
     let Some(first) = channels(conn, facts).await? else {
         // MariaDB maintains `gtid_slave_pos` even if it replicates by position.
-        let applied: Option<(String, String)> =
-            conn.query_first("SHOW GLOBAL VARIABLES LIKE 'gtid_slave_pos'").await.map_err(Error::query(DOING))?;
-        let may_be_replica = applied.is_some_and(|(_, gtids)| !gtids.is_empty()) || has_running_applier(conn).await?;
+        let applied: Option<(String, String)> = conn
+            .query_first("SHOW GLOBAL VARIABLES LIKE 'gtid_slave_pos'")
+            .await
+            .map_err(Error::query(DOING))?;
+        let may_be_replica = applied.is_some_and(|(_, gtids)| !gtids.is_empty())
+            || has_running_applier(conn).await?;
         return Ok(may_be_replica.then_some(ReplicaLag::Hidden));
     };
-    let evaluate = |now: &[Channel]| now.iter().zip(&first).find_map(|(now, first)| now.lag_behind(&first.received));
+    let evaluate = |now: &[Channel]| {
+        now.iter().zip(&first).find_map(|(now, first)| now.lag_behind(&first.received))
+    };
     let mut lag = evaluate(&first);
     for _ in 0..CATCH_UP_POLLS {
         if !matches!(lag, Some(ReplicaLag::Behind { .. })) {
@@ -91,7 +100,11 @@ pub(crate) async fn channels(conn: &mut Conn, facts: &ServerFacts) -> Result<Opt
     }
     match conn.query::<Row, _>(statement(facts)).await {
         Ok(rows) => Ok(Some(rows.iter().filter_map(Channel::parse).collect())),
-        Err(error) if error_number::number(&error) == Some(error_number::SPECIFIC_ACCESS_DENIED) => Ok(None),
+        Err(error)
+            if error_number::number(&error) == Some(error_number::SPECIFIC_ACCESS_DENIED) =>
+        {
+            Ok(None)
+        }
         Err(source) => Err(Error::Query { doing: DOING, source }),
     }
 }
@@ -107,8 +120,10 @@ pub fn statement(facts: &ServerFacts) -> &'static str {
 
 /// Needs no privilege. Only MariaDB has the counter.
 async fn has_running_applier(conn: &mut Conn) -> Result<bool> {
-    let found: Option<(String, String)> =
-        conn.query_first("SHOW GLOBAL STATUS LIKE 'Slaves_running'").await.map_err(Error::query(DOING))?;
+    let found: Option<(String, String)> = conn
+        .query_first("SHOW GLOBAL STATUS LIKE 'Slaves_running'")
+        .await
+        .map_err(Error::query(DOING))?;
     Ok(found.is_some_and(|(_, n_running)| n_running != "0"))
 }
 
@@ -117,19 +132,32 @@ impl Channel {
     fn parse(row: &Row) -> Option<Self> {
         let text = |name: &str| -> String {
             let renamed = name.replace("Master", "Source").replace("Slave", "Replica");
-            [name, renamed.as_str()].into_iter().find_map(|name| row.get_opt(name)?.ok()).unwrap_or_default()
+            [name, renamed.as_str()]
+                .into_iter()
+                .find_map(|name| row.get_opt(name)?.ok())
+                .unwrap_or_default()
         };
         let number = |name| text(name).parse::<u64>().unwrap_or(0);
-        let filters = row.columns_ref().iter().map(|it| it.name_str()).filter(|name| name.starts_with("Replicate_"));
+        let filters = row
+            .columns_ref()
+            .iter()
+            .map(|it| it.name_str())
+            .filter(|name| name.starts_with("Replicate_"));
         (!text("Channel_Name").starts_with("group_replication_")).then(|| Self {
             primary: format!("{}:{}", text("Master_Host"), text("Master_Port")),
             is_running: text("Slave_IO_Running") == "Yes" && text("Slave_SQL_Running") == "Yes",
             is_stopped: text("Slave_IO_Running") == "No" && text("Slave_SQL_Running") == "No",
             seconds_behind: number("Seconds_Behind_Master"),
             delay_seconds: number("SQL_Delay"),
-            filters: filters.map(|name| (name.to_string(), text(&name))).filter(|it| !it.1.is_empty()).collect(),
+            filters: filters
+                .map(|name| (name.to_string(), text(&name)))
+                .filter(|it| !it.1.is_empty())
+                .collect(),
             received: BinlogPosition::new(text("Master_Log_File"), number("Read_Master_Log_Pos")),
-            applied: BinlogPosition::new(text("Relay_Master_Log_File"), number("Exec_Master_Log_Pos")),
+            applied: BinlogPosition::new(
+                text("Relay_Master_Log_File"),
+                number("Exec_Master_Log_Pos"),
+            ),
         })
     }
 

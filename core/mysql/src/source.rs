@@ -1,4 +1,5 @@
-//! What only a source is asked for: its binlog stream, replication state, GTIDs and open transactions.
+//! What only a source is asked for: its binlog stream, replication state, GTIDs and open
+//! transactions.
 
 pub mod binlog_gap;
 pub mod blockers;

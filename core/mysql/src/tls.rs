@@ -1,10 +1,11 @@
 //! TLS for connections to databases: the same rules for every connection.
 //!
-//! The server's certificate must be signed by the given authority, or else by a public one. With an authority of the
-//! user's own, the certificate may be for any name, as in the original DM, because the certificates that MySQL and
-//! several clouds create contain no host name. Users can require names (`cert-allowed-cn`) or the host's name
-//! (`ssl-verify-identity`). Public authorities sign certificates for anybody, so with them the host's name is always
-//! checked. `ssl-skip-verify` turns all of this off.
+//! The server's certificate must be signed by the given authority, or else by a public one. With an
+//! authority of the user's own, the certificate may be for any name, as in the original DM, because
+//! the certificates that MySQL and several clouds create contain no host name. Users can require
+//! names (`cert-allowed-cn`) or the host's name (`ssl-verify-identity`). Public authorities sign
+//! certificates for anybody, so with them the host's name is always checked. `ssl-skip-verify`
+//! turns all of this off.
 
 use std::sync::{Arc, Once};
 
@@ -54,12 +55,15 @@ pub fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsEr
     }
     let names = tls.cert_allowed_cn.clone();
     let host = tls.verify_identity || tls.ca_pem.is_none() && names.is_empty();
-    let authority = WebPkiServerVerifier::builder(Arc::new(roots)).build().map_err(DatabaseTlsError::Authority)?;
+    let authority = WebPkiServerVerifier::builder(Arc::new(roots))
+        .build()
+        .map_err(DatabaseTlsError::Authority)?;
     let verifier = Arc::new(Verifier { authority, names, host, accepts_any: tls.skip_verify });
     let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
     let config = match (&tls.cert_pem, &tls.key_pem) {
         (Some(certificate), Some(key)) => {
-            let key = PrivateKeyDer::from_pem_slice(&key.0).map_err(|_| DatabaseTlsError::Pem { part: "`ssl-key`" })?;
+            let key = PrivateKeyDer::from_pem_slice(&key.0)
+                .map_err(|_| DatabaseTlsError::Pem { part: "`ssl-key`" })?;
             let chain = certificates(certificate, "`ssl-cert`")?;
             builder.with_client_auth_cert(chain, key).map_err(DatabaseTlsError::Certificates)?
         }
@@ -68,9 +72,13 @@ pub fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsEr
     Ok(Arc::new(config))
 }
 
-fn certificates(pem: &[u8], part: &'static str) -> Result<Vec<CertificateDer<'static>>, DatabaseTlsError> {
-    let all: Vec<_> =
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| DatabaseTlsError::Pem { part })?;
+fn certificates(
+    pem: &[u8],
+    part: &'static str,
+) -> Result<Vec<CertificateDer<'static>>, DatabaseTlsError> {
+    let all: Vec<_> = CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<_, _>>()
+        .map_err(|_| DatabaseTlsError::Pem { part })?;
     if all.is_empty() { Err(DatabaseTlsError::Pem { part }) } else { Ok(all) }
 }
 
@@ -109,7 +117,8 @@ impl ServerCertVerifier for Verifier {
             Ok(_) => Ok(Ok(())),
             Err(
                 error @ Error::InvalidCertificate(
-                    CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+                    CertificateError::NotValidForName
+                    | CertificateError::NotValidForNameContext { .. },
                 ),
             ) => Ok(Err(error)),
             Err(error) => Err(error),
@@ -121,10 +130,14 @@ impl ServerCertVerifier for Verifier {
         let common_name = dm_runtime::tls::common_name(end_entity);
         let is_allowed = |name: &String| {
             common_name.as_ref() == Some(name)
-                || ServerName::try_from(name.as_str()).is_ok_and(|name| matches!(is_for(&name), Ok(Ok(()))))
+                || ServerName::try_from(name.as_str())
+                    .is_ok_and(|name| matches!(is_for(&name), Ok(Ok(()))))
         };
         if !self.names.is_empty() && !self.names.iter().any(is_allowed) {
-            return Err(Error::General(format!("the server's certificate is for none of {}", self.names.join(", "))));
+            return Err(Error::General(format!(
+                "the server's certificate is for none of {}",
+                self.names.join(", ")
+            )));
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -158,7 +171,9 @@ pub(crate) fn is_too_old(error: &(dyn std::error::Error + 'static)) -> bool {
     while let Some(error) = cause {
         // An I/O error returns the cause of its inner error, not the inner error itself.
         let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        let tls = inner.and_then(|inner| inner.downcast_ref::<Error>()).or_else(|| error.downcast_ref::<Error>());
+        let tls = inner
+            .and_then(|inner| inner.downcast_ref::<Error>())
+            .or_else(|| error.downcast_ref::<Error>());
         if let Some(tls) = tls {
             return matches!(
                 tls,

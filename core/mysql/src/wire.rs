@@ -1,5 +1,5 @@
-//! The parts of MySQL's client protocol that we need and the client library lacks: raw packets for the binlog stream
-//! and for table scans, and more ways to log in.
+//! The parts of MySQL's client protocol that we need and the client library lacks: raw packets for
+//! the binlog stream and for table scans, and more ways to log in.
 
 pub(crate) mod handshake;
 pub(crate) mod packets;
@@ -18,7 +18,8 @@ pub(crate) const NULL: u8 = 0xfb;
 pub(crate) const QUERY: u8 = 0x03;
 const ERROR: u8 = 0xff;
 
-/// The server's error; `None` when the packet is no error. Before the end of the handshake it has no SQL state.
+/// The server's error; `None` when the packet is no error. Before the end of the handshake it has
+/// no SQL state.
 pub(crate) fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
     let [ERROR, low, high, rest @ ..] = packet else { return None };
     let (state, message) = match rest {
@@ -26,7 +27,11 @@ pub(crate) fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
         _ => (&b"HY000"[..], rest),
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let error = ServerError { code: u16::from_le_bytes([*low, *high]), state: text(state), message: text(message) };
+    let error = ServerError {
+        code: u16::from_le_bytes([*low, *high]),
+        state: text(state),
+        message: text(message),
+    };
     Some(mysql_async::Error::Server(error))
 }
 

@@ -1,8 +1,9 @@
-//! Finds the tables whose rows replication cannot change as the source's foreign keys do, or only slowly.
+//! Finds the tables whose rows replication cannot change as the source's foreign keys do, or only
+//! slowly.
 //!
-//! The binlog usually omits the rows that CASCADE and SET NULL change, so replication repeats these actions in the
-//! target. The precheck warns where that is unreliable. `ShardMarks` determines whether extracted columns identify one
-//! shard's rows.
+//! The binlog usually omits the rows that CASCADE and SET NULL change, so replication repeats these
+//! actions in the target. The precheck warns where that is unreliable. `ShardMarks` determines
+//! whether extracted columns identify one shard's rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,24 +19,34 @@ use dm_translate::Translator;
 
 use crate::gather::{Both, SourceTable};
 
-const MERGED: &str = "changes by CASCADE or SET NULL foreign keys are LOST in a merged table: the source does not log them, and \
-    parent keys may repeat across shards. Identify each shard's rows with `--shard-column shard` (task file: `shard-column` in \
-    the route), or change the child rows in the application";
-const NO_PARENT: &str = "a CASCADE or SET NULL foreign key references a table that is not replicated, so its cascaded changes are LOST. \
-    Add the parent table to `block-allow-list`";
-const NO_INDEX: &str = "the target table has no index on the columns of a CASCADE or SET NULL foreign key, so each change of a parent \
-    row scans the whole table. Add the index in the target";
-const STRICTER: &str = "a column of a CASCADE or SET NULL foreign key has a stricter collation in the target. Cascaded changes are LOST \
-    for child rows that spell the parent's key differently ('a' for 'A'). Correct such rows in the source, or create the target table \
-    with an equivalent collation";
-const NO_COLLATED_INDEX: &str = "a column of a CASCADE or SET NULL foreign key has a binary collation in the target. DM looks up child \
-    rows with the collation closest to the source's, so each change of a parent row scans the whole table. Cascaded changes may be \
-    LOST for child rows that spell a non-ASCII key differently ('É' for 'é'). Correct such rows in the source";
-const PADDED: &str = "a CHAR column of a CASCADE or SET NULL foreign key references a VARCHAR column with a NO PAD collation. The source \
-    skips child rows whose value is shorter than the column and DM does not, so the tables will DIFFER. Change the child column to \
-    VARCHAR in the source";
-const REPLAY: &str = "CASCADE and SET NULL foreign keys are not safe to replay. If the target is ahead of the task's start position and \
-    a parent key was reused in between, the WRONG rows change. Start at the exact binlog position of the target's data";
+const MERGED: &str = "changes by CASCADE or SET NULL foreign keys are LOST in a merged table: the \
+                      source does not log them, and parent keys may repeat across shards. Identify \
+                      each shard's rows with `--shard-column shard` (task file: `shard-column` in \
+                      the route), or change the child rows in the application";
+const NO_PARENT: &str = "a CASCADE or \
+                         SET NULL foreign key references a table that is not replicated, so its \
+                         cascaded changes are LOST. Add the parent table to `block-allow-list`";
+const NO_INDEX: &str = "the target table has no index on the columns of a CASCADE or \
+                        SET NULL foreign key, so each change of a parent row scans the whole \
+                        table. Add the index in the target";
+const STRICTER: &str = "a column of a CASCADE or SET NULL foreign key has a stricter collation \
+                        in the target. Cascaded changes are LOST for child rows that spell the \
+                        parent's key differently ('a' for 'A'). Correct such rows in the source, \
+                        or create the target table with an equivalent collation";
+const NO_COLLATED_INDEX: &str = "a column of a CASCADE or \
+                                 SET NULL foreign key has a binary collation in the target. DM \
+                                 looks up child rows with the collation closest to the source's, \
+                                 so each change of a parent row scans the whole table. Cascaded \
+                                 changes may be LOST for child rows that spell a non-ASCII key \
+                                 differently ('É' for 'é'). Correct such rows in the source";
+const PADDED: &str = "a CHAR column of a CASCADE or SET NULL foreign key references a \
+                      VARCHAR column with a NO PAD collation. The source skips child \
+                      rows whose value is shorter than the column and DM does not, \
+                      so the tables will DIFFER. Change the child column to VARCHAR in the source";
+const REPLAY: &str = "CASCADE and SET NULL foreign keys are not safe to replay. If the target is \
+                      ahead of the task's start position and a parent key was reused in between, \
+                      the WRONG rows change. Start at the exact binlog position of the target's \
+                      data";
 
 /// One source of a task.
 struct CascadeSource<'a> {
@@ -64,14 +75,19 @@ pub(super) fn problems(
     else {
         return Vec::new();
     };
-    let other_sources = seen.iter().filter(|both| !std::ptr::eq(*both, own)).flat_map(|both| &both.source);
-    let targets_of_others = other_sources.flat_map(|source| &source.tables).flat_map(|table| &table.target).collect();
+    let other_sources =
+        seen.iter().filter(|both| !std::ptr::eq(*both, own)).flat_map(|both| &both.source);
+    let targets_of_others =
+        other_sources.flat_map(|source| &source.tables).flat_map(|table| &table.target).collect();
     let id = subtask.id.source.as_str();
     let router = &rules.router;
     let existing = &target.tables;
-    let translator =
-        &Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into())
-            .with_binary_columns(&subtask.binary_columns);
+    let translator = &Translator::new(
+        source.capabilities.clone(),
+        target.capabilities.clone(),
+        subtask.collation.into(),
+    )
+    .with_binary_columns(&subtask.binary_columns);
     let may_replay = subtask.mode == TaskMode::Incremental || subtask.sync.safe_mode;
     CascadeSource {
         id,
@@ -88,10 +104,13 @@ pub(super) fn problems(
 
 impl CascadeSource<'_> {
     fn problems(&self) -> Vec<(TableName, &'static str)> {
-        let route =
-            |table: &SourceTable| self.router.route_table(&table.name, self.id).ok().map(|to| (to.table, to.extracted));
+        let route = |table: &SourceTable| {
+            self.router.route_table(&table.name, self.id).ok().map(|to| (to.table, to.extracted))
+        };
         let mut marks = ShardMarks::default();
-        for (table, (target, extracted)) in self.tables.iter().filter_map(|table| Some((table, route(table)?))) {
+        for (table, (target, extracted)) in
+            self.tables.iter().filter_map(|table| Some((table, route(table)?)))
+        {
             marks.add(&table.name, &target, &extracted);
         }
         let parents = self.parents();
@@ -106,12 +125,20 @@ impl CascadeSource<'_> {
             }
             let keys = || table_def.foreign_keys.iter().filter(|key| key.changes_rows());
             let (target, extracted) = &route;
-            let in_other_sources = self.targets_of_others.contains(target) || self.others.name_table(target);
+            let in_other_sources =
+                self.targets_of_others.contains(target) || self.others.name_table(target);
             let in_other_sources = in_other_sources.then_some(self.others);
-            if !marks.distinguish(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
+            if !marks.distinguish(
+                self.router,
+                name,
+                target,
+                OtherWriters { in_this_source: false, in_other_sources },
+            ) {
                 problems.push((name.clone(), MERGED));
             }
-            let parent = |key: &ForeignKey| replicated.get(&key.parent(name).to_string().to_lowercase()).copied();
+            let parent = |key: &ForeignKey| {
+                replicated.get(&key.parent(name).to_string().to_lowercase()).copied()
+            };
             if keys().any(|key| parent(key).is_none()) {
                 problems.push((name.clone(), NO_PARENT));
             }
@@ -125,7 +152,9 @@ impl CascadeSource<'_> {
                 .get(target)
                 .map_or_else(|| self.translator.table_def(name, table_def), |it| it.clone().ok());
             let is_stricter = |column: &&String| {
-                there.as_ref().is_some_and(|it| self.translator.compares_stricter(table_def, it, column))
+                there
+                    .as_ref()
+                    .is_some_and(|it| self.translator.compares_stricter(table_def, it, column))
             };
             let text = |column: &String| {
                 if self.translator.comparison_of_key(name, table_def, column).is_some() {
@@ -134,14 +163,17 @@ impl CascadeSource<'_> {
                     STRICTER
                 }
             };
-            let texts: BTreeSet<_> = keys().flat_map(|key| &key.columns).filter(is_stricter).map(text).collect();
+            let texts: BTreeSet<_> =
+                keys().flat_map(|key| &key.columns).filter(is_stricter).map(text).collect();
             problems.extend(texts.into_iter().map(|text| (name.clone(), text)));
             if keys().any(|key| Self::overlooks_children(parent(key), table_def, key)) {
                 problems.push((name.clone(), PADDED));
             }
-            // A row that is deleted by mistake is written again by the replay, but its children are not.
+            // A row that is deleted by mistake is written again by the replay, but its children are
+            // not.
             let only_deletes = |key: &ForeignKey| {
-                (key.on_delete, key.on_update) == (ReferentialAction::Cascade, ReferentialAction::Restrict)
+                (key.on_delete, key.on_update)
+                    == (ReferentialAction::Cascade, ReferentialAction::Restrict)
             };
             if self.may_replay && (parents.contains(name) || !keys().all(only_deletes)) {
                 problems.push((name.clone(), REPLAY));
@@ -150,22 +182,35 @@ impl CascadeSource<'_> {
         problems
     }
 
-    /// InnoDB stores a CHAR with spaces at its end, and a NO PAD collation counts them. Seen in MySQL 8.0 and MariaDB 10.11.
-    fn overlooks_children(parent: Option<&SourceTable>, table_def: &Table, key: &ForeignKey) -> bool {
+    /// InnoDB stores a CHAR with spaces at its end, and a NO PAD collation counts them. Seen in
+    /// MySQL 8.0 and MariaDB 10.11.
+    fn overlooks_children(
+        parent: Option<&SourceTable>,
+        table_def: &Table,
+        key: &ForeignKey,
+    ) -> bool {
         let Some(Ok(parent)) = parent.map(|table| &table.table_def) else { return false };
         key.columns.iter().zip(&key.parent_columns).any(|(own, referred)| {
-            let (Some((idx, own)), Some((_, referred))) = (table_def.column(own), parent.column(referred)) else {
+            let (Some((idx, own)), Some((_, referred))) =
+                (table_def.column(own), parent.column(referred))
+            else {
                 return false;
             };
-            matches!((&own.data_type, &referred.data_type), (DataType::Char { .. }, DataType::VarChar { .. }))
-                && table_def.column_collation(idx).is_some_and(is_no_pad)
+            matches!(
+                (&own.data_type, &referred.data_type),
+                (DataType::Char { .. }, DataType::VarChar { .. })
+            ) && table_def.column_collation(idx).is_some_and(is_no_pad)
         })
     }
 
     /// The tables whose changes change other rows.
     fn parents(&self) -> BTreeSet<TableName> {
         let of_table = |table: &SourceTable| {
-            let keys = table.table_def.iter().flat_map(|it| &it.foreign_keys).filter(|key| key.changes_rows());
+            let keys = table
+                .table_def
+                .iter()
+                .flat_map(|it| &it.foreign_keys)
+                .filter(|key| key.changes_rows());
             keys.map(|key| key.parent(&table.name)).collect::<Vec<_>>()
         };
         self.tables.iter().flat_map(of_table).collect()
@@ -174,9 +219,17 @@ impl CascadeSource<'_> {
 
 /// Whether an index begins with a column of the key, perhaps after extracted columns.
 fn has_index(table: &Table, key: &ForeignKey, extracted: &[(String, String)]) -> bool {
-    let is_on = |on: &IndexOn, name: &str| matches!(on, IndexOn::Column(column) if column.eq_ignore_ascii_case(name));
+    let is_on = |on: &IndexOn, name: &str| {
+        matches!(
+            on,
+            IndexOn::Column(column) if column.eq_ignore_ascii_case(name)
+        )
+    };
     table.indexes.iter().any(|index| {
-        let first = index.parts.iter().find(|part| !extracted.iter().any(|(name, _)| is_on(&part.on, name)));
+        let first = index
+            .parts
+            .iter()
+            .find(|part| !extracted.iter().any(|(name, _)| is_on(&part.on, name)));
         first.is_some_and(|part| key.columns.iter().any(|name| is_on(&part.on, name)))
     })
 }
@@ -200,11 +253,16 @@ mod tests {
     fn children_that_cannot_follow_their_parents_are_named() {
         let merged = TableName::new("all", "c");
         let check = |tables: &str, extracts: bool, has_other_source: bool, target_columns: &str| {
-            let extract = ExtractSchema { schema_regexp: "(.*)".into(), target_column: "shard".into() };
+            let extract =
+                ExtractSchema { schema_regexp: "(.*)".into(), target_column: "shard".into() };
             let schema_pattern = "*".into();
             let target_schema = "all".into();
-            let rule =
-                Rule { schema_pattern, target_schema, extract_schema: extracts.then_some(extract), ..Rule::default() };
+            let rule = Rule {
+                schema_pattern,
+                target_schema,
+                extract_schema: extracts.then_some(extract),
+                ..Rule::default()
+            };
             let table = |name: &str| SourceTable {
                 name: TableName::new(&name[..1], &name[2..]),
                 create_sql: String::new(),
@@ -238,12 +296,20 @@ mod tests {
             view.problems().into_iter().map(|(_, text)| text).collect::<Vec<_>>()
         };
         assert!(check("a.p a.c", false, false, "p INT, KEY (p)").is_empty());
-        assert!(check("a.p a.c b.p b.c", true, false, "p INT, shard INT, KEY (shard, p)").is_empty());
+        assert!(
+            check("a.p a.c b.p b.c", true, false, "p INT, shard INT, KEY (shard, p)").is_empty()
+        );
         assert_eq!(check("a.p a.c b.p b.c", false, false, "p INT, KEY (p)"), [MERGED, MERGED]);
         assert_eq!(check("a.p a.c", true, true, "p INT, KEY (p)"), [MERGED]);
         assert_eq!(check("a.c", false, false, "p INT"), [NO_PARENT, NO_INDEX]);
-        assert!(check("a.p a.c", false, false, "p CHAR(3) COLLATE latin1_swedish_ci, KEY (p)").is_empty());
-        assert_eq!(check("a.p a.c", false, false, "p CHAR(3) COLLATE utf8mb4_bin, KEY (p)"), [STRICTER]);
+        assert!(
+            check("a.p a.c", false, false, "p CHAR(3) COLLATE latin1_swedish_ci, KEY (p)")
+                .is_empty()
+        );
+        assert_eq!(
+            check("a.p a.c", false, false, "p CHAR(3) COLLATE utf8mb4_bin, KEY (p)"),
+            [STRICTER]
+        );
         assert_eq!(check("a.p a.c a.g", false, false, "p INT, KEY (p)"), [REPLAY]);
         assert_eq!(check("a.p a.n", false, false, "p INT"), [PADDED]);
     }

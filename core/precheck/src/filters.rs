@@ -8,7 +8,11 @@ use dm_config::SubtaskConfig;
 use crate::{gather::Both, verdict::Check};
 
 /// `former` is the configuration that an update replaces.
-pub(super) fn check(subtask: &SubtaskConfig, former: Option<&SubtaskConfig>, seen: &Both) -> Vec<Check> {
+pub(super) fn check(
+    subtask: &SubtaskConfig,
+    former: Option<&SubtaskConfig>,
+    seen: &Both,
+) -> Vec<Check> {
     let source = seen.source.as_ref().ok().filter(|_| subtask.mode.has_source());
     let expressions = source.and_then(|source| expressions::check(subtask, source));
     expressions.into_iter().chain(columns::check(subtask, former, seen)).collect()

@@ -1,5 +1,5 @@
-//! Reads everything that the precheck needs from a source and its target: facts, privileges, tables. The checks
-//! evaluate the results.
+//! Reads everything that the precheck needs from a source and its target: facts, privileges,
+//! tables. The checks evaluate the results.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,10 @@ use dm_ddl::{
     table::{Table, parse_create},
 };
 use dm_model::{ClusterId, Epoch, TableName, error::Chain, privilege::Grants};
-use dm_mysql::{Connector, Error, Purpose, SelectedSchemas, ServerFacts, capabilities, facts, grants, schema, xa};
+use dm_mysql::{
+    Connector, Error, Purpose, SelectedSchemas, ServerFacts, capabilities, facts, grants, schema,
+    xa,
+};
 use dm_rules::{
     block_allow::DEFAULT_META_SCHEMA,
     online_ddl::{OnlineDdl, TableKind},
@@ -60,7 +63,8 @@ pub struct Both {
 pub struct GatheredSource {
     pub facts: ServerFacts,
     pub grants: Grants,
-    /// The tables that the task includes, and where they go. A route that is not valid is an error text.
+    /// The tables that the task includes, and where they go. A route that is not valid is an error
+    /// text.
     pub tables: Vec<SourceTable>,
     /// The ghost tables of online schema changes of those tables. The task need not include them.
     pub ghosts: Vec<TableName>,
@@ -133,7 +137,11 @@ pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<Gathe
 }
 
 /// The second half of [`look`].
-pub(super) async fn with_target(subtask: &SubtaskConfig, source: Seen<GatheredSource>, steps: &Steps) -> Both {
+pub(super) async fn with_target(
+    subtask: &SubtaskConfig,
+    source: Seen<GatheredSource>,
+    steps: &Steps,
+) -> Both {
     if !subtask.mode.has_target() {
         return Both { source, target: Err(Unseen::NoTarget) };
     }
@@ -145,16 +153,26 @@ pub(super) async fn with_target(subtask: &SubtaskConfig, source: Seen<GatheredSo
     Both { source, target }
 }
 
-/// The subtask's rows in the meta tables, for somebody who does not own them. The source's flavor determines how to
-/// read their GTIDs.
+/// The subtask's rows in the meta tables, for somebody who does not own them. The source's flavor
+/// determines how to read their GTIDs.
 pub async fn meta_tables(subtask: &SubtaskConfig) -> Result<FenceTarget, Error> {
     let flavor = match subtask.flavor {
         Some(flavor) => flavor,
-        None => facts(&mut Connector::new(&subtask.from, Purpose::Check).connect().await?).await?.flavor,
+        None => {
+            facts(&mut Connector::new(&subtask.from, Purpose::Check).connect().await?).await?.flavor
+        }
     };
     let connector = Connector::new(&subtask.target, Purpose::Check);
     let nobody = ClusterId(String::new());
-    Ok(FenceTarget::new(&connector, subtask.meta_schema.clone(), subtask.id.clone(), nobody, Epoch(0), "", flavor))
+    Ok(FenceTarget::new(
+        &connector,
+        subtask.meta_schema.clone(),
+        subtask.id.clone(),
+        nobody,
+        Epoch(0),
+        "",
+        flavor,
+    ))
 }
 
 async fn limited<T>(look: impl Future<Output = Result<T, Error>>) -> Seen<T> {
@@ -176,10 +194,12 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
         let all_schemas = schema::schemas(&mut conn).await?;
-        let selected =
-            SelectedSchemas::from_iter(all_schemas.iter().filter(|name| rules.block_allow.selects_schema(name)));
+        let selected = SelectedSchemas::from_iter(
+            all_schemas.iter().filter(|name| rules.block_allow.selects_schema(name)),
+        );
         let mut entries = selected.table_names(&mut conn).await?;
-        let names: Vec<&TableName> = entries.iter().filter(|entry| entry.is_table()).map(|entry| &entry.name).collect();
+        let names: Vec<&TableName> =
+            entries.iter().filter(|entry| entry.is_table()).map(|entry| &entry.name).collect();
         ghosts = ghost_tables(subtask, &names, |name| rules.block_allow.allows_table(name));
         // A custom `meta-schema` must not hide a database of the application.
         let is_hidden = |name: &TableName| {
@@ -188,18 +208,24 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
                 && rules.block_allow.selects_table(name)
         };
         entries.retain(|entry| {
-            entry.is_table() && (rules.block_allow.allows_table(&entry.name) || is_hidden(&entry.name))
+            entry.is_table()
+                && (rules.block_allow.allows_table(&entry.name) || is_hidden(&entry.name))
         });
         steps.expect_more(entries.len());
         for entry in entries {
             steps.advance();
             let target = rules.router.route_table(&entry.name, subtask.id.source.as_str());
-            let extracted = target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
+            let extracted =
+                target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
             let target = match is_hidden(&entry.name) {
-                true => Err("its target is in the meta schema; choose another `meta-schema`".to_owned()),
+                true => {
+                    Err("its target is in the meta schema; choose another `meta-schema`".to_owned())
+                }
                 false => target.map(|target| target.table).map_err(|error| error.to_string()),
             };
-            let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
+            let Some(create) = schema::create_table(&mut conn, &entry.name).await? else {
+                continue;
+            };
             let table_def = table_def(&create, &facts);
             let shard_column = rules.router.shard_column(&entry.name).map(|it| it.name.clone());
             tables.push(SourceTable {
@@ -211,7 +237,11 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
                 table_def,
             });
             if tables.len() % 500 == 0 {
-                tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads definitions");
+                tracing::info!(
+                    subtask = %subtask.id,
+                    n_tables = tables.len(),
+                    "the precheck reads definitions"
+                );
             }
         }
         for name in all_schemas {
@@ -225,7 +255,9 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
         }
     }
     let binlogs = match &subtask.meta {
-        Some(_) => schema::binary_logs(&mut conn).await?.into_iter().map(|file| file.name).collect(),
+        Some(_) => {
+            schema::binary_logs(&mut conn).await?.into_iter().map(|file| file.name).collect()
+        }
         None => Vec::new(),
     };
     let prepared = match xa::prepared(&mut conn).await? {
@@ -234,7 +266,17 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(GatheredSource { facts, grants, tables, ghosts, has_all_tables: true, binlogs, schemas, capabilities, prepared })
+    Ok(GatheredSource {
+        facts,
+        grants,
+        tables,
+        ghosts,
+        has_all_tables: true,
+        binlogs,
+        schemas,
+        capabilities,
+        prepared,
+    })
 }
 
 /// Those of `names` that are ghosts of an included table among them.
@@ -268,28 +310,37 @@ async fn look_at_target(
     let mut conn = Connector::new(&server, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants::read(&mut conn, &facts).await?;
-    let denied = if facts.is_tidb { ddl_jobs::denied(&mut conn).await? } else { ddl_jobs::Denied::default() };
+    let denied = if facts.is_tidb {
+        ddl_jobs::denied(&mut conn).await?
+    } else {
+        ddl_jobs::Denied::default()
+    };
     let fold = |name: &TableName| match facts.lower_case_table_names {
         0 => name.clone(),
         _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
     };
     let schemas = schema::schemas(&mut conn).await?;
     let wanted_schemas = BTreeSet::from_iter(wanted.iter().map(|name| name.schema.to_lowercase()));
-    let selected =
-        SelectedSchemas::from_iter(schemas.iter().filter(|name| wanted_schemas.contains(&name.to_lowercase())));
+    let selected = SelectedSchemas::from_iter(
+        schemas.iter().filter(|name| wanted_schemas.contains(&name.to_lowercase())),
+    );
     // Asked first, because each missing table would cost a round trip.
     let existing: BTreeSet<TableName> =
         selected.table_names(&mut conn).await?.into_iter().map(|entry| fold(&entry.name)).collect();
     let mut tables = BTreeMap::new();
-    let wanted: BTreeSet<&TableName> = wanted.iter().filter(|name| existing.contains(&fold(name))).collect();
+    let wanted: BTreeSet<&TableName> =
+        wanted.iter().filter(|name| existing.contains(&fold(name))).collect();
     steps.expect_more(wanted.len());
     for names in Vec::from_iter(wanted).chunks(TABLES_PER_STEP) {
-        for (create, name) in schema::create_tables(&mut conn, names).await?.into_iter().zip(names) {
+        for (create, name) in schema::create_tables(&mut conn, names).await?.into_iter().zip(names)
+        {
             steps.advance();
-            tables.extend(create.map(|create| (TableName::clone(name), table_def(&create, &facts))));
+            tables
+                .extend(create.map(|create| (TableName::clone(name), table_def(&create, &facts))));
         }
     }
-    let spellings: BTreeMap<TableName, TableName> = tables.keys().map(|name| (fold(name), name.clone())).collect();
+    let spellings: BTreeMap<TableName, TableName> =
+        tables.keys().map(|name| (fold(name), name.clone())).collect();
     let mut triggers: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
     for (table, trigger) in selected.triggers(&mut conn).await? {
         if let Some(name) = spellings.get(&fold(&table)) {
@@ -302,5 +353,7 @@ async fn look_at_target(
 }
 
 fn table_def(create: &str, facts: &ServerFacts) -> Result<Table, String> {
-    parse_create(create, SqlMode::parse(&facts.sql_mode)).map(|(_, _, table)| table).map_err(|error| error.to_string())
+    parse_create(create, SqlMode::parse(&facts.sql_mode))
+        .map(|(_, _, table)| table)
+        .map_err(|error| error.to_string())
 }

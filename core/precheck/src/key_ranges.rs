@@ -1,7 +1,8 @@
-//! Warns if shards of one target table have overlapping ranges in an integer column that is a unique key there.
+//! Warns if shards of one target table have overlapping ranges in an integer column that is a
+//! unique key there.
 //!
-//! The check reads only the two ends of an index. An overlap is no proof of a collision: shards may use interleaved
-//! values. The values are never shown.
+//! The check reads only the two ends of an index. An overlap is no proof of a collision: shards may
+//! use interleaved values. The values are never shown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,10 @@ struct ShardRange {
     advice: String,
 }
 
-pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql::Result<Vec<Finding>> {
+pub(super) async fn find(
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+) -> dm_mysql::Result<Vec<Finding>> {
     let mut targets = BTreeSet::new();
     let tables = seen.iter().flat_map(|both| &both.source).flat_map(|source| &source.tables);
     let merged: BTreeSet<&TableName> =
@@ -48,7 +52,11 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
             for column in integer_keys(table_def, shared) {
                 let sql = format!("SELECT MIN({column}), MAX({column}) FROM {}", table.name);
                 let mut ends = Vec::new();
-                server.read_rows(&sql, |row| ends.extend(row.iter().filter_map(|text| integer((*text)?)))).await?;
+                server
+                    .read_rows(&sql, |row| {
+                        ends.extend(row.iter().filter_map(|text| integer((*text)?)))
+                    })
+                    .await?;
                 if let [min, max] = ends[..] {
                     let shard = format!("{} of {}", table.name, subtask.id.source);
                     ranges.entry((at, column)).or_default().push(ShardRange {
@@ -63,10 +71,13 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
     }
     let findings = ranges.into_iter().filter_map(|((at, column), mut ranges)| {
         ranges.sort();
-        let (lower, upper) = ranges.iter().zip(ranges.iter().skip(1)).find(|(lower, upper)| upper.min <= lower.max)?;
+        let (lower, upper) = ranges
+            .iter()
+            .zip(ranges.iter().skip(1))
+            .find(|(lower, upper)| upper.min <= lower.max)?;
         Some(Finding::warn(format!(
-            "the ranges of {column} overlap in {} and {}, and {at} can keep only one row for each value: unless the \
-             shards never use the same value, {}",
+            "the ranges of {column} overlap in {} and {}, and {at} can keep only one row for each \
+             value: unless the shards never use the same value, {}",
             lower.shard, upper.shard, upper.advice
         )))
     });
@@ -77,11 +88,14 @@ fn integer(text: &[u8]) -> Option<i128> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// The quoted integer columns that alone are a unique key of the target, and lead an index of the shard.
+/// The quoted integer columns that alone are a unique key of the target, and lead an index of the
+/// shard.
 fn integer_keys(shard: &Table, target: &Table) -> BTreeSet<String> {
     use DataType::{BigInt, Int, MediumInt, SmallInt, TinyInt};
     let keys = shard.columns.iter().filter(|column| {
-        let is_column = |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(&column.name));
+        let is_column = |on: &IndexOn| {
+            matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(&column.name))
+        };
         let leads = |index: &Index| index.parts.first().is_some_and(|part| is_column(&part.on));
         matches!(column.data_type, TinyInt | SmallInt | MediumInt | Int | BigInt)
             && shard.indexes.iter().any(leads)

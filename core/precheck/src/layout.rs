@@ -1,4 +1,5 @@
-//! Checks of how the source's tables fit together and into their targets: shards, extracted columns, keys, ghost tables. Pure.
+//! Checks of how the source's tables fit together and into their targets: shards, extracted
+//! columns, keys, ghost tables. Pure.
 //!
 //! `dm_shard::join` computes a definition that accepts the rows of all shards.
 
@@ -41,19 +42,31 @@ pub fn of_task(
             let (Ok(at), Ok(table_def)) = (&table.target, &table.table_def) else { continue };
             let target = target.tables.get(at).and_then(|table| table.as_ref().ok());
             let name = format!("{} of {}", table.name, subtask.id.source);
-            by_target.entry(at).or_default().push(RoutedTableDef { name, table, table_def, target });
+            by_target.entry(at).or_default().push(RoutedTableDef {
+                name,
+                table,
+                table_def,
+                target,
+            });
         }
     }
     let tables = || by_target.values().flatten();
     let merged = || by_target.iter().filter(|(_, shards)| shards.len() > 1);
     let mut checks = Vec::new();
     let mut add = |item: &str, name, desc, findings: Vec<Finding>| {
-        checks.extend((!is_ignored(item)).then(|| Check::new(name, desc, findings, "", String::new())));
+        checks.extend(
+            (!is_ignored(item)).then(|| Check::new(name, desc, findings, "", String::new())),
+        );
     };
     let findings = tables().flat_map(extracted_columns).collect();
     add("table_schema", "extracted columns check", "check the columns that routes add", findings);
     let findings = tables().filter_map(times_in_utc).collect();
-    add("table_schema", "time zone check", "check whether values depend on the time zone", findings);
+    add(
+        "table_schema",
+        "time zone check",
+        "check whether values depend on the time zone",
+        findings,
+    );
     let findings = merged().filter_map(|(at, shards)| differences(task, at, shards)).collect();
     add(
         "schema_of_shard_tables",
@@ -70,16 +83,19 @@ pub fn of_task(
     checks
 }
 
-/// Columns of the target whose values depend on the session's zone. The original DM writes them in the task's or the
-/// target's zone.
+/// Columns of the target whose values depend on the session's zone. The original DM writes them in
+/// the task's or the target's zone.
 fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
     let is_timestamp = |column: &Column| matches!(column.data_type, DataType::Timestamp { .. });
-    let is_now = |text: &String| ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name));
+    let is_now = |text: &String| {
+        ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name))
+    };
     let depends = |column: &&Column| match routed.table_def.column(&column.name) {
         Some((_, source)) => is_timestamp(source) != is_timestamp(column),
         None => !is_timestamp(column) && column.default.iter().chain(&column.on_update).any(is_now),
     };
-    let names: Vec<String> = routed.target?.columns.iter().filter(depends).map(|it| format!("`{}`", it.name)).collect();
+    let names: Vec<String> =
+        routed.target?.columns.iter().filter(depends).map(|it| format!("`{}`", it.name)).collect();
     (!names.is_empty()).then(|| {
         Finding::warn(format!(
             "the target table of {} gets times in UTC, regardless of `timezone`, in {}",
@@ -94,37 +110,53 @@ fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
         if routed.table.shard_column.as_ref() == Some(column) {
             return shard_column(routed, column);
         }
-        let problem = match (routed.table_def.column(column), routed.target.and_then(|target| target.column(column))) {
+        let problem = match (
+            routed.table_def.column(column),
+            routed.target.and_then(|target| target.column(column)),
+        ) {
             (Some(_), _) => "the source table already has such a column",
             (None, None) => "the target table must exist with this column; create it first",
             (None, Some(_)) => return None,
         };
         Some(
-            Finding::fail(format!("the route of {} extracts column `{column}`: {problem}", routed.name))
-                .with_code(FindingCode::ExtractedColumn),
+            Finding::fail(format!(
+                "the route of {} extracts column `{column}`: {problem}",
+                routed.name
+            ))
+            .with_code(FindingCode::ExtractedColumn),
         )
     };
     routed.table.extracted.iter().filter_map(finding).collect()
 }
 
-fn shard_column(RoutedTableDef { name, table_def, target, .. }: &RoutedTableDef<'_>, column: &str) -> Option<Finding> {
+fn shard_column(
+    RoutedTableDef { name, table_def, target, .. }: &RoutedTableDef<'_>,
+    column: &str,
+) -> Option<Finding> {
     if table_def.column(column).is_some() {
         return Some(
-            Finding::fail(format!("{name} already has a column `{column}`: give the shard column another name"))
-                .with_code(FindingCode::ShardColumn),
+            Finding::fail(format!(
+                "{name} already has a column `{column}`: give the shard column another name"
+            ))
+            .with_code(FindingCode::ShardColumn),
         );
     }
     target.is_some_and(|it| it.column(column).is_none()).then(|| {
         Finding::fail(format!(
-            "the target table of {name} exists without the shard column. Drop it so that the full copy creates it, or add \
-             `{column}` VARCHAR(162) to it and to its unique keys"
-        )).with_code(FindingCode::ShardColumn)
+            "the target table of {name} exists without the shard column. Drop it so that the full \
+             copy creates it, or add `{column}` VARCHAR(162) to it and to its unique keys"
+        ))
+        .with_code(FindingCode::ShardColumn)
     })
 }
 
-/// Fails only if the full copy of a task with `shard-mode` would create the target from one of them. An existing target
-/// may fit all of them, or the task may resume in the middle of a DDL.
-fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
+/// Fails only if the full copy of a task with `shard-mode` would create the target from one of
+/// them. An existing target may fit all of them, or the task may resume in the middle of a DDL.
+fn differences(
+    task: &TaskConfig,
+    at: &TableName,
+    shards: &[RoutedTableDef<'_>],
+) -> Option<Finding> {
     let (first, others) = shards.split_first()?;
     let text = format!("shards of {at} differ in columns or unique keys from {}", first.name);
     let unlike = naming_each(&text, others, |table| difference(table, first.table_def));
@@ -137,10 +169,13 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>])
                 // A join writes out the charsets that columns inherit from their table.
                 dm_shard::join(&[table]).unwrap_or_default().columns.iter().find_map(|own| {
                     let (_, it) = joined.column(&own.name)?;
-                    (it.nullable != own.nullable || it.charset != own.charset).then(|| format!("column `{}`", own.name))
+                    (it.nullable != own.nullable || it.charset != own.charset)
+                        .then(|| format!("column `{}`", own.name))
                 })
             };
-            let text = format!("shards of {at} have stricter nullability or character sets than the others");
+            let text = format!(
+                "shards of {at} have stricter nullability or character sets than the others"
+            );
             let unlike = unlike.or_else(|| naming_each(&text, shards, stricter_column))?;
             format!(
                 "{}. Align their definitions, or create this table in the target: {}",
@@ -155,32 +190,45 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>])
         }
     };
     Some(Finding::new(
-        if task.mode.has_load() && first.target.is_none() { CheckState::Fail } else { CheckState::Warn },
+        if task.mode.has_load() && first.target.is_none() {
+            CheckState::Fail
+        } else {
+            CheckState::Warn
+        },
         text,
     ))
 }
 
-/// The first difference of `table` from `wanted` in its columns, their types and order, or its unique keys.
+/// The first difference of `table` from `wanted` in its columns, their types and order, or its
+/// unique keys.
 fn difference(table: &Table, wanted: &Table) -> Option<String> {
-    let lacked =
-        |of: &Table, by: &Table| Some(of.columns.iter().find(|it| by.column(&it.name).is_none())?.name.clone());
+    let lacked = |of: &Table, by: &Table| {
+        Some(of.columns.iter().find(|it| by.column(&it.name).is_none())?.name.clone())
+    };
     if let Some(name) = lacked(wanted, table) {
         return Some(format!("column `{name}` is missing"));
     }
     if let Some(name) = lacked(table, wanted) {
         return Some(format!("column `{name}` is extra"));
     }
-    let type_of = |it: &Column| print::data_type(&it.data_type) + if it.unsigned { " unsigned" } else { "" };
+    let type_of =
+        |it: &Column| print::data_type(&it.data_type) + if it.unsigned { " unsigned" } else { "" };
     for (own, other) in table.columns.iter().zip(&wanted.columns) {
         if own.name.to_lowercase() != other.name.to_lowercase() {
             return Some(format!("column `{}` is at another position", own.name));
         }
         if (&own.data_type, own.unsigned) != (&other.data_type, other.unsigned) {
-            return Some(format!("column `{}` is {} instead of {}", own.name, type_of(own), type_of(other)));
+            return Some(format!(
+                "column `{}` is {} instead of {}",
+                own.name,
+                type_of(own),
+                type_of(other)
+            ));
         }
     }
     let keys = |it: &Table| Vec::from_iter(it.unique_keys().map(print::index)).join(", ");
-    let keys_differ = table.unique_keys().map(|key| &key.parts).ne(wanted.unique_keys().map(|key| &key.parts));
+    let keys_differ =
+        table.unique_keys().map(|key| &key.parts).ne(wanted.unique_keys().map(|key| &key.parts));
     keys_differ.then(|| format!("the keys are [{}] instead of [{}]", keys(table), keys(wanted)))
 }
 
@@ -194,7 +242,9 @@ fn naming_each(
     for (problem, shard) in shards.iter().filter_map(|it| Some((problem(it.table_def)?, it))) {
         problems.entry(problem).or_default().push(&shard.name);
     }
-    let parts = Vec::from_iter(problems.iter().map(|(problem, names)| format!("{problem} in {}", names.join(", "))));
+    let parts = Vec::from_iter(
+        problems.iter().map(|(problem, names)| format!("{problem} in {}", names.join(", "))),
+    );
     (!parts.is_empty()).then(|| Finding::warn(format!("{text}: {}", parts.join("; "))))
 }
 
@@ -213,8 +263,8 @@ fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
 
 /// One warning for the ghost tables of all sources.
 fn ghosts(subtasks: &[SubtaskConfig], seen: &[Both]) -> Option<Finding> {
-    const TEXT: &str =
-        "an online schema change is in progress; let it finish before a new task starts, or drop its ghost table";
+    const TEXT: &str = "an online schema change is in progress; let it finish before a new task \
+                        starts, or drop its ghost table";
     let mut names = Vec::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let ghosts = both.source.iter().flat_map(|source| &source.ghosts);

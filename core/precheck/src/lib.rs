@@ -1,8 +1,9 @@
-//! The precheck of a task: what source and target must be able to do, checked before the task starts.
+//! The precheck of a task: what source and target must be able to do, checked before the task
+//! starts.
 //!
-//! First [`gather`] asks the servers, all sources at the same time, and [`dry_run`] tries the new tables in a scratch
-//! schema. Then the checks evaluate the answers; they are pure functions. If a server could not be asked, the task
-//! fails the precheck.
+//! First [`gather`] asks the servers, all sources at the same time, and [`dry_run`] tries the new
+//! tables in a scratch schema. Then the checks evaluate the answers; they are pure functions. If a
+//! server could not be asked, the task fails the precheck.
 
 mod cascades;
 mod collisions;
@@ -66,7 +67,8 @@ pub async fn run(
     prechecks: &progress::Prechecks,
     dumps: &dyn DumpReader,
 ) -> Result<PrecheckResult, Unreachable> {
-    let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
+    let is_ignored =
+        |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     if is_ignored("all") {
         return Ok(if warnings.is_empty() {
             PrecheckResult::skipped()
@@ -77,7 +79,8 @@ pub async fn run(
     let tries_tables = !is_ignored("table_schema");
     let listed = prechecks.begin(task.name.as_str());
     let steps = listed.as_ref();
-    // The last step is the probes. It ends with the precheck, which therefore always has a step left.
+    // The last step is the probes. It ends with the precheck, which therefore always has a step
+    // left.
     steps.expect_more(1);
     let looking = join_all(subtasks.iter().map(|subtask| async move {
         let mut source = gather::source(subtask, steps).await;
@@ -86,15 +89,25 @@ pub async fn run(
             None => None,
         };
         let mut seen = gather::with_target(subtask, source, steps).await;
-        let mut checks = Vec::from_iter(of_dump.map(|findings| load::check(subtask, &seen, findings)));
+        let mut checks =
+            Vec::from_iter(of_dump.map(|findings| load::check(subtask, &seen, findings)));
         checks.extend(filters::check(subtask, None, &seen));
         filters::columns::project(subtask, &mut seen);
-        let trials = if tries_tables { dry_run::run(subtask, &seen, steps).await } else { dry_run::Trials::default() };
+        let trials = if tries_tables {
+            dry_run::run(subtask, &seen, steps).await
+        } else {
+            dry_run::Trials::default()
+        };
         (seen, trials, checks)
     }));
     let Ok(seen) = timeout(LIMIT, looking).await else {
         return Ok(PrecheckResult::new(
-            vec![Check::failed("precheck", "whether the servers answer", "no answer within 30 min", "")],
+            vec![Check::failed(
+                "precheck",
+                "whether the servers answer",
+                "no answer within 30 min",
+                "",
+            )],
             limits,
         ));
     };
@@ -113,8 +126,8 @@ pub async fn run(
     Ok(PrecheckResult::new(checks, limits))
 }
 
-/// Checks what an update changes for subtasks, given as before and after: the target's login, expression filters and ignored columns. The other
-/// checks are for a task that begins.
+/// Checks what an update changes for subtasks, given as before and after: the target's login,
+/// expression filters and ignored columns. The other checks are for a task that begins.
 ///
 /// # Errors
 /// A database cannot be reached.
@@ -122,7 +135,8 @@ pub async fn of_update(
     task: &TaskConfig,
     pairs: &[(SubtaskConfig, SubtaskConfig)],
 ) -> Result<PrecheckResult, Unreachable> {
-    let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
+    let is_ignored =
+        |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     let changed = pairs.iter().filter(|(old, new)| {
         old.target != new.target
             || old.expression_filters != new.expression_filters
@@ -138,16 +152,23 @@ pub async fn of_update(
     let seen = join_all(subtasks.iter().map(|subtask| gather::look(subtask, &steps))).await;
     let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Unreachable>>()?;
     let mut checks = server_checks::of_target(&subtasks, &seen, &is_ignored);
-    for ((subtask, seen), old) in subtasks.iter().zip(&seen).zip(former).filter(|_| !is_ignored("all")) {
+    for ((subtask, seen), old) in
+        subtasks.iter().zip(&seen).zip(former).filter(|_| !is_ignored("all"))
+    {
         checks.extend(match &seen.source {
             Ok(_) => filters::check(subtask, Some(old), seen),
-            Err(error) => vec![server_checks::cannot_connect("source", error, format!("source {}", subtask.id.source))],
+            Err(error) => vec![server_checks::cannot_connect(
+                "source",
+                error,
+                format!("source {}", subtask.id.source),
+            )],
         });
     }
     Ok(PrecheckResult::new(checks, FindingLimits::default()))
 }
 
-/// One finding for all keys: only ten warnings are shown, and a file that DM has exported has more such keys.
+/// One finding for all keys: only ten warnings are shown, and a file that DM has exported has more
+/// such keys.
 fn keys(warnings: &[Warning]) -> Check {
     let texts: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     let finding = (!texts.is_empty()).then(|| Finding::warn(texts.join(". ")));
@@ -163,8 +184,12 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
             | dm_mysql::Error::ConnectTimeout { .. }
             | dm_mysql::Error::Password(_)),
         ) => Err(Unreachable { scope, error }),
-        Unseen::Failed(error) if error.downcast_ref::<AddressError>().is_some() => Err(Unreachable { scope, error }),
-        Unseen::Failed(error) if error.downcast_ref::<Refusal>().is_some() => Err(Unreachable { scope, error }),
+        Unseen::Failed(error) if error.downcast_ref::<AddressError>().is_some() => {
+            Err(Unreachable { scope, error })
+        }
+        Unseen::Failed(error) if error.downcast_ref::<Refusal>().is_some() => {
+            Err(Unreachable { scope, error })
+        }
         unseen => Ok(unseen),
     };
     let Both { source, target } = seen;
@@ -179,8 +204,8 @@ fn reached(seen: Both) -> Result<Both, Unreachable> {
     Ok(Both { source, target })
 }
 
-/// Removes the warnings that keys of shards *may* collide if some do: they have the same advice, and the next precheck repeats
-/// those that still apply.
+/// Removes the warnings that keys of shards *may* collide if some do: they have the same advice,
+/// and the next precheck repeats those that still apply.
 fn drop_suspicions(checks: &mut Vec<Check>) {
     if checks.iter().any(|it| it.name == collisions::NAME && it.state() == CheckState::Fail) {
         checks.retain(|it| ![layout::COUNTERS, key_ranges::NAME].contains(&it.name));

@@ -1,14 +1,20 @@
-//! The precheck of `task-mode: load` and `load&sync`: has a worker read the dump, and gives the other checks its table
-//! definitions in place of the source's.
+//! The precheck of `task-mode: load` and `load&sync`: has a worker read the dump, and gives the
+//! other checks its table definitions in place of the source's.
 //!
-//! A dump that is unavailable, or is large and read only in part, causes a warning. It does not fail the precheck,
-//! because the subtask checks all files before it writes the first row.
+//! A dump that is unavailable, or is large and read only in part, causes a warning. It does not
+//! fail the precheck, because the subtask checks all files before it writes the first row.
 
 use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, task::Meta};
 use dm_ddl::{SqlMode, table::parse_create};
-use dm_model::{Flavor, SourceId, dump::{Notice, Start, Summary}, error::Report, human, quoting::quote_identifier};
+use dm_model::{
+    Flavor, SourceId,
+    dump::{Notice, Start, Summary},
+    error::Report,
+    human,
+    quoting::quote_identifier,
+};
 use dm_mysql::{Connector, Purpose, schema};
 use dm_store::source_position;
 use futures::future::BoxFuture;
@@ -26,7 +32,11 @@ const MAX_NAMES: usize = 10;
 /// Reads the dumps of the task that is checked.
 pub trait DumpReader: Sync {
     /// `flavor` is that of `source`. The error says why the dump was not checked.
-    fn summarize<'a>(&'a self, source: &'a SourceId, flavor: Flavor) -> BoxFuture<'a, Result<Summary, Report>>;
+    fn summarize<'a>(
+        &'a self,
+        source: &'a SourceId,
+        flavor: Flavor,
+    ) -> BoxFuture<'a, Result<Summary, Report>>;
 }
 
 /// Reads the dump of `subtask`, and puts its tables into `source`. Returns `None` if the load is
@@ -37,11 +47,14 @@ pub(super) async fn read(
     checkpoints: Checkpoints,
     dumps: &dyn DumpReader,
 ) -> Option<Vec<Finding>> {
-    if checkpoints == Checkpoints::Kept && matches!(timeout(LIMIT, is_loaded(subtask)).await, Ok(Ok(true))) {
+    if checkpoints == Checkpoints::Kept
+        && matches!(timeout(LIMIT, is_loaded(subtask)).await, Ok(Ok(true)))
+    {
         return None;
     }
     let summary = dumps.summarize(&subtask.id.source, source.facts.flavor).await;
-    let summary = summary.unwrap_or_else(|report| Summary { unreachable: Some(report), ..Summary::default() });
+    let summary = summary
+        .unwrap_or_else(|report| Summary { unreachable: Some(report), ..Summary::default() });
     let mut findings = of_summary(&summary);
     if let Some(start) = summary.start.as_ref().filter(|_| subtask.mode.has_sync()) {
         findings.extend(of_start(subtask, source, start).await);
@@ -86,8 +99,11 @@ fn of_summary(summary: &Summary) -> Vec<Finding> {
             .with_instruction(&report.workaround)
     });
     let notices = summary.notices.iter().map(|Notice { text, tables, instruction }| {
-        let text =
-            if tables.is_empty() { text.clone() } else { format!("{text}: {}", human::first_of(MAX_NAMES, tables)) };
+        let text = if tables.is_empty() {
+            text.clone()
+        } else {
+            format!("{text}: {}", human::first_of(MAX_NAMES, tables))
+        };
         Finding::warn(text).with_code(FindingCode::DumpNotice).with_instruction(instruction)
     });
     errors.chain(unreachable).chain(notices).collect()
@@ -97,17 +113,22 @@ async fn of_start(subtask: &SubtaskConfig, source: &GatheredSource, start: &Star
     let mut findings = Vec::new();
     let position = &start.location.position;
     if subtask.meta.is_some() && !start.is_meta {
-        findings
-            .push(Finding::warn(format!("`meta` is ignored: replication starts at the dump's position {position}")));
+        findings.push(Finding::warn(format!(
+            "`meta` is ignored: replication starts at the dump's position {position}"
+        )));
     }
     if let Some(end) = &start.consistent_from {
-        let text = format!("the dump was made without locks, so replication uses safe mode up to {}", end.position);
+        let text = format!(
+            "the dump was made without locks, so replication uses safe mode up to {}",
+            end.position
+        );
         findings.push(Finding::warn(text));
     }
     // Other checks cover `meta`, and report a source that does not answer or has no binlog.
     if !start.is_meta
         && !subtask.ignore_checking_items.iter().any(|item| item == "meta_position")
-        && let Ok(Ok(Some(problem))) = timeout(LIMIT, position_problem(subtask, source, start)).await
+        && let Ok(Ok(Some(problem))) =
+            timeout(LIMIT, position_problem(subtask, source, start)).await
     {
         findings.push(problem);
     }
@@ -127,27 +148,40 @@ async fn position_problem(
     let failure = |problem: &str| {
         let text = format!("replication cannot start at the dump's position {position}: {problem}");
         Finding::fail(text).with_code(FindingCode::DumpPosition).with_instruction(
-            "Raise the source's binlog retention and create a new dump. A dump of a replica needs `enable-gtid: true`.",
+            "Raise the source's binlog retention and create a new dump. \
+             A dump of a replica needs `enable-gtid: true`.",
         )
     };
     if gtids.is_none() && files.iter().all(|file| file.name != position.file) {
         // Only the worker knows which files the relay log has.
         return Ok(Some(if subtask.enable_relay {
             Finding::warn(format!(
-                "the source no longer has the dump's position {position}, so the relay log must have it"
+                "the source no longer has the dump's position {position}, \
+                 so the relay log must have it"
             ))
             .with_code(FindingCode::DumpPosition)
-            .with_instruction(format!("To see its `oldestBinlog`, run: dmctl query-status -s {}", subtask.id.source))
+            .with_instruction(format!(
+                "To see its `oldestBinlog`, run: dmctl query-status -s {}",
+                subtask.id.source
+            ))
         } else {
             failure("the source does not have this binlog file")
         }));
     }
     let binlog_gtid = gtids.map(ToString::to_string).unwrap_or_default();
-    let meta = Meta { binlog_name: position.file.clone(), binlog_pos: position.offset, binlog_gtid };
-    Ok(probes::start_problem(subtask, source, &meta, "the dump's GTID set").await?.as_deref().map(failure))
+    let meta =
+        Meta { binlog_name: position.file.clone(), binlog_pos: position.offset, binlog_gtid };
+    Ok(probes::start_problem(subtask, source, &meta, "the dump's GTID set")
+        .await?
+        .as_deref()
+        .map(failure))
 }
 
-fn missing_tables(subtask: &SubtaskConfig, source: &GatheredSource, summary: &Summary) -> Option<Finding> {
+fn missing_tables(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+    summary: &Summary,
+) -> Option<Finding> {
     let dumped: BTreeSet<_> = summary.tables.iter().map(|(name, _)| name).collect();
     let names = source.tables.iter().map(|table| &table.name);
     let missing: Vec<_> = names.filter(|name| !dumped.contains(name)).collect();
@@ -158,8 +192,8 @@ fn missing_tables(subtask: &SubtaskConfig, source: &GatheredSource, summary: &Su
         ))
         .with_code(FindingCode::TablesNotInDump)
         .with_instruction(format!(
-            "Replication creates those that are newer than the dump. Copy each of the others after the load, with \
-                 `dmctl table copy {} DATABASE.TABLE`.",
+            "Replication creates those that are newer than the dump. \
+             Copy each of the others after the load, with `dmctl table copy {} DATABASE.TABLE`.",
             subtask.id.task
         ))
     })
@@ -170,7 +204,8 @@ fn unknown_collations(seen: &Both) -> Option<Finding> {
     let (Ok(source), Ok(target)) = (&seen.source, &seen.target) else { return None };
     let defined: BTreeSet<&String> = source.schemas.iter().map(|schema| &schema.name).collect();
     let tables = source.tables.iter().filter(|table| !defined.contains(&table.name.schema));
-    let databases: BTreeSet<&String> = tables.flat_map(|table| &table.target).map(|name| &name.schema).collect();
+    let databases: BTreeSet<&String> =
+        tables.flat_map(|table| &table.target).map(|name| &name.schema).collect();
     let new = databases.into_iter().filter(|name| !target.schemas.contains(name));
     let names: Vec<_> = new.map(|name| quote_identifier(name)).collect();
     (!names.is_empty()).then(|| {
@@ -180,7 +215,8 @@ fn unknown_collations(seen: &Both) -> Option<Finding> {
         ))
         .with_code(FindingCode::UnknownCollation)
         .with_instruction(
-            "This affects only tables that are created later. Set the source's collation with ALTER DATABASE.",
+            "This affects only tables that are created later. Set the \
+             source's collation with ALTER DATABASE.",
         )
     })
 }
@@ -190,7 +226,9 @@ fn use_definitions(subtask: &SubtaskConfig, source: &mut GatheredSource, summary
     let Summary { databases, tables, has_all_tables, .. } = summary;
     // As in the worker, the source defines the databases that the dump uses without creating them.
     let used: BTreeSet<&String> = tables.iter().map(|(name, _)| &name.schema).collect();
-    source.schemas.retain(|schema| used.contains(&schema.name) && !databases.contains_key(&schema.name));
+    source
+        .schemas
+        .retain(|schema| used.contains(&schema.name) && !databases.contains_key(&schema.name));
     let databases = databases.into_iter().filter(|(name, _)| rules.block_allow.allows_schema(name));
     source.schemas.extend(databases.filter_map(|(name, create_sql)| {
         Some(SourceSchema { target: rules.router.route_schema(&name).ok()?, name, create_sql })

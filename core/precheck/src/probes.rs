@@ -1,7 +1,8 @@
-//! The prechecks of a task that run queries of their own, such as those for binlog filters, connection limits and the
-//! task file's start position (`meta`). A failed query gives a warning.
+//! The prechecks of a task that run queries of their own, such as those for binlog filters,
+//! connection limits and the task file's start position (`meta`). A failed query gives a warning.
 //!
-//! `has_dump` and `has_load` mean that the task copies existing rows, and `has_sync` that it replicates the binlog.
+//! `has_dump` and `has_load` mean that the task copies existing rows, and `has_sync` that it
+//! replicates the binlog.
 
 mod addresses;
 mod read_replica;
@@ -16,7 +17,9 @@ use dm_config::{
 };
 use dm_ddl::table::{Column, Table};
 use dm_model::{BinlogPosition, GtidSet, TableName, error::Report};
-use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema};
+use dm_mysql::{
+    Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema,
+};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
 
@@ -41,21 +44,31 @@ pub async fn of_task(
     is_ignored: &(dyn Fn(&str) -> bool + Sync),
 ) -> Vec<Check> {
     let mut probes = Vec::new();
-    for (subtask, both) in subtasks.iter().zip(seen).filter(|(subtask, _)| subtask.mode.has_source()) {
+    for (subtask, both) in
+        subtasks.iter().zip(seen).filter(|(subtask, _)| subtask.mode.has_source())
+    {
         let Ok(source) = &both.source else { continue };
-        probes.extend(of_source(subtask, source).map(|probe| (probe, format!("source {}", subtask.id.source))));
+        probes.extend(
+            of_source(subtask, source)
+                .map(|probe| (probe, format!("source {}", subtask.id.source))),
+        );
         let tables = with_generated_keys(both);
         if !subtask.mode.has_load() && !tables.is_empty() {
             let desc = "check whether the target may have generated its own invisible primary keys";
-            let probe =
-                ("invisible_primary_key", "invisible primary key check", desc, generated_keys(subtask, tables).boxed());
+            let probe = (
+                "invisible_primary_key",
+                "invisible primary key check",
+                desc,
+                generated_keys(subtask, tables).boxed(),
+            );
             probes.push((probe, format!("source {}", subtask.id.source)));
         }
     }
     if let Some(first) = subtasks.first().filter(|it| it.mode.has_target()) {
         probes.extend(addresses::probe(&first.target).map(|probe| (probe, String::new())));
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
-        let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
+        let n_needed =
+            subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
         let check = connections(&first.target, n_needed, CheckState::Warn).boxed();
         let desc = "check whether the target allows enough connections";
         probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
@@ -85,25 +98,47 @@ pub async fn of_task(
                 let Report { message, raw_cause, .. } = Report::of(&error, error.retry());
                 vec![Finding::warn(format!("not checked ({name}): {message}. {raw_cause}"))]
             }
-            Err(_) => vec![Finding::warn(format!("not checked ({name}): the server does not answer"))],
+            Err(_) => {
+                vec![Finding::warn(format!("not checked ({name}): the server does not answer"))]
+            }
         };
-        let is_notice = [notices::OBJECTS, notices::RETENTION, read_views::NAME, target_rows::NAME].contains(&name);
+        let is_notice = [notices::OBJECTS, notices::RETENTION, read_views::NAME, target_rows::NAME]
+            .contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
     }
     checks
 }
 
-fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl Iterator<Item = Probe<'a>> {
+fn of_source<'a>(
+    subtask: &'a SubtaskConfig,
+    source: &'a GatheredSource,
+) -> impl Iterator<Item = Probe<'a>> {
     let mut probes = Vec::new();
     if subtask.mode.has_sync() {
         let desc = "check whether the source logs the replicated schemas";
-        probes.push(("binlog_db", "binlog_do_db/binlog_ignore_db check", desc, binlog_db(subtask, source).boxed()));
-        let desc = "check whether the source logs the changes that it replicates from other servers";
-        probes.push(("log_replica_updates", "replica updates check", desc, replica_updates(subtask, source).boxed()));
+        probes.push((
+            "binlog_db",
+            "binlog_do_db/binlog_ignore_db check",
+            desc,
+            binlog_db(subtask, source).boxed(),
+        ));
+        let desc =
+            "check whether the source logs the changes that it replicates from other servers";
+        probes.push((
+            "log_replica_updates",
+            "replica updates check",
+            desc,
+            replica_updates(subtask, source).boxed(),
+        ));
     }
     if subtask.read_replica.is_some() && (subtask.mode.has_dump() || subtask.scans_replica) {
         let desc = "check whether rows can be read from the replica";
-        probes.push(("read_replica", "read replica check", desc, read_replica::find(subtask, source).boxed()));
+        probes.push((
+            "read_replica",
+            "read replica check",
+            desc,
+            read_replica::find(subtask, source).boxed(),
+        ));
     }
     if subtask.meta.is_some() {
         let desc = "check whether the binlog can be read from `meta` on";
@@ -117,18 +152,38 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
         if subtask.mode.has_load() {
             let desc = "check whether the copy needs a read view for a long time";
-            probes.push(("table_schema", read_views::NAME, desc, read_views::check(subtask, source).boxed()));
+            probes.push((
+                "table_schema",
+                read_views::NAME,
+                desc,
+                read_views::check(subtask, source).boxed(),
+            ));
         }
         if let Ok(Some(filter)) = subtask.dump.filter() {
             let desc = "check whether `where` fits every table";
-            probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, filter).boxed()));
+            probes.push((
+                "table_schema",
+                "dump condition check",
+                desc,
+                condition(subtask, source, filter).boxed(),
+            ));
         }
     }
     let desc = "check whether the source has views, triggers, stored routines or events";
-    probes.push(("table_schema", notices::OBJECTS, desc, notices::objects(subtask, source).boxed()));
+    probes.push((
+        "table_schema",
+        notices::OBJECTS,
+        desc,
+        notices::objects(subtask, source).boxed(),
+    ));
     if subtask.mode.has_sync() && source.facts.log_bin && !subtask.enable_relay {
         let desc = "check whether the source keeps its binlogs long enough";
-        probes.push(("binlog_enable", notices::RETENTION, desc, notices::retention(subtask, source).boxed()));
+        probes.push((
+            "binlog_enable",
+            notices::RETENTION,
+            desc,
+            notices::retention(subtask, source).boxed(),
+        ));
     }
     probes.extend(addresses::probe(&subtask.from));
     probes.into_iter()
@@ -138,14 +193,21 @@ async fn binlog_db(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let settings = BinlogSettings::read(&mut conn, &source.facts).await?;
     let _closed = conn.disconnect().await;
-    let databases: BTreeSet<&str> = source.tables.iter().map(|table| table.name.schema.as_str()).collect();
+    let databases: BTreeSet<&str> =
+        source.tables.iter().map(|table| table.name.schema.as_str()).collect();
     let gaps = databases.into_iter().filter_map(|database| settings.database_gap(database));
-    Ok(gaps.map(|gap| Finding::fail(gap.to_string())).chain(settings.ddl_warning().map(Finding::warn)).collect())
+    Ok(gaps
+        .map(|gap| Finding::fail(gap.to_string()))
+        .chain(settings.ddl_warning().map(Finding::warn))
+        .collect())
 }
 
 async fn replica_updates(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
-    let gap = BinlogSettings::read(&mut conn, &source.facts).await?.replica_gap(&mut conn, &source.facts).await?;
+    let gap = BinlogSettings::read(&mut conn, &source.facts)
+        .await?
+        .replica_gap(&mut conn, &source.facts)
+        .await?;
     let _closed = conn.disconnect().await;
     Ok(gap.map(|gap| Finding::fail(gap.to_string())).into_iter().collect())
 }
@@ -162,18 +224,19 @@ fn with_generated_keys(both: &Both) -> BTreeSet<&TableName> {
 
 /// A dump lacks the key if the source hides it, and otherwise only on request.
 async fn generated_keys(subtask: &SubtaskConfig, tables: BTreeSet<&TableName>) -> Findings {
-    const HIDDEN: &str = "SHOW GLOBAL VARIABLES \
-        WHERE variable_name = 'show_gipk_in_create_table_and_information_schema' AND value = 'OFF'";
+    const HIDDEN: &str = "SHOW GLOBAL VARIABLES WHERE variable_name = \
+                          'show_gipk_in_create_table_and_information_schema' AND value = 'OFF'";
     let is_hidden = Inspector::connect(&subtask.from).await?.read_rows(HIDDEN, |_| ()).await? > 0;
     let mut target = Inspector::connect(&subtask.target).await?;
     let mut findings = Vec::new();
     for table in tables {
         if target.read_rows(&format!("SELECT 1 FROM {table} LIMIT 1"), |_| ()).await? > 0 {
             let text = format!(
-                "if {table} was loaded without the source's `my_row_id`, the target has numbered its rows itself, and \
-                 the task would change the wrong ones. Drop that column in the target (in a session with \
-                 sql_generate_invisible_primary_key = OFF), or empty the table and use `task-mode: all`. If the values \
-                 are the source's, add `invisible_primary_key` to `ignore-checking-items`"
+                "if {table} was loaded without the source's `my_row_id`, the target has numbered \
+                 its rows itself, and the task would change the wrong ones. Drop that column \
+                 in the target (in a session with sql_generate_invisible_primary_key = OFF), \
+                 or empty the table and use `task-mode: all`. If the values are the source's, \
+                 add `invisible_primary_key` to `ignore-checking-items`"
             );
             findings.push(if is_hidden { Finding::fail(text) } else { Finding::warn(text) });
         }
@@ -190,8 +253,10 @@ async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> F
     if limit == 0 || n_used + n_needed <= limit {
         return Ok(Vec::new());
     }
-    let text =
-        format!("the task opens up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
+    let text = format!(
+        "the task opens up to {n_needed} connections; max_connections is {limit}, \
+         and {n_used} are in use"
+    );
     let finding = Finding::new(if n_needed > limit { too_few } else { CheckState::Warn }, text);
     Ok(vec![finding.on_provider(provider, |it| it.set("max_connections", limit + n_needed))])
 }
@@ -199,7 +264,11 @@ async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> F
 /// Another check reports a missing file.
 async fn meta(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
     let Some(meta) = &subtask.meta else { return Ok(Vec::new()) };
-    Ok(start_problem(subtask, source, meta, "`binlog-gtid`").await?.map(Finding::fail).into_iter().collect())
+    Ok(start_problem(subtask, source, meta, "`binlog-gtid`")
+        .await?
+        .map(Finding::fail)
+        .into_iter()
+        .collect())
 }
 
 /// Why the binlog cannot be read from `meta` on. `gtids` names its GTID set in the message.
@@ -216,20 +285,34 @@ pub(super) async fn start_problem(
         Ok(set) if subtask.enable_gtid && !set.is_empty() => {
             let executed = schema::gtid_executed(&mut conn, flavor).await?;
             let purged = schema::gtid_purged(&mut conn, flavor).await?;
-            match (schema::has_executed(&mut conn, &set).await?, subtask.enable_relay || set.contains_set(&purged)) {
-                (false, _) => Some(format!("{gtids} has transactions that the source lacks: {}", set.minus(&executed))),
-                (true, false) => {
-                    Some(format!("the source has purged transactions after {gtids}: {}", purged.minus(&set)))
-                }
+            match (
+                schema::has_executed(&mut conn, &set).await?,
+                subtask.enable_relay || set.contains_set(&purged),
+            ) {
+                (false, _) => Some(format!(
+                    "{gtids} has transactions that the source lacks: {}",
+                    set.minus(&executed)
+                )),
+                (true, false) => Some(format!(
+                    "the source has purged transactions after {gtids}: {}",
+                    purged.minus(&set)
+                )),
                 (true, true) => None,
             }
         }
         Ok(_) => {
             let offset = meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET);
-            let file = schema::binary_logs(&mut conn).await?.into_iter().find(|file| file.name == meta.binlog_name);
+            let file = schema::binary_logs(&mut conn)
+                .await?
+                .into_iter()
+                .find(|file| file.name == meta.binlog_name);
             let is_wrong = match file {
                 // The size of an encrypted file includes a header, which positions do not count.
-                Some(file) if [offset, offset + ENCRYPTION_HEADER_BYTES].contains(&file.n_bytes) => false,
+                Some(file)
+                    if [offset, offset + ENCRYPTION_HEADER_BYTES].contains(&file.n_bytes) =>
+                {
+                    false
+                }
                 Some(file) => !probe::is_event_start(&mut conn, &file.name, offset).await?,
                 None => false,
             };
@@ -240,12 +323,20 @@ pub(super) async fn start_problem(
     Ok(problem)
 }
 
-async fn condition(subtask: &SubtaskConfig, source: &GatheredSource, filter: dm_ddl::Condition) -> Findings {
+async fn condition(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+    filter: dm_ddl::Condition,
+) -> Findings {
     let mut conn = Connector::new(subtask.copy_from(), Purpose::Check).connect().await?;
     let mut findings = Vec::new();
     for table in &source.tables {
         let error = probe::condition_error(&mut conn, &table.name, &filter).await?;
-        findings.extend(error.map(|error| Finding::fail(format!("`where` does not fit {}: {error}", table.name))));
+        findings.extend(
+            error.map(|error| {
+                Finding::fail(format!("`where` does not fit {}: {error}", table.name))
+            }),
+        );
     }
     let _closed = conn.disconnect().await;
     Ok(findings)

@@ -1,6 +1,12 @@
 //! How far the prechecks on this master have come. dmctl shows it while it waits.
 
-use std::{collections::BTreeMap, sync::{Arc, Weak, atomic::{AtomicU64, Ordering}}};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use parking_lot::Mutex;
 
@@ -8,7 +14,8 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub struct Prechecks(Mutex<BTreeMap<String, Weak<Steps>>>);
 
-/// A step reads one table of a source or of the target, or tries to create it. The remaining checks are one more step.
+/// A step reads one table of a source or of the target, or tries to create it. The remaining checks
+/// are one more step.
 #[derive(Debug, Default)]
 pub struct Steps {
     n_finished: AtomicU64,

@@ -1,4 +1,5 @@
-//! Warns about a copy that keeps one read view for a long time, instead of running in rounds (ADRs 84 and 102).
+//! Warns about a copy that keeps one read view for a long time, instead of running in rounds (ADRs
+//! 84 and 102).
 
 use std::{
     cmp::Reverse,
@@ -42,14 +43,22 @@ impl CopiedTable {
     }
 }
 
-pub(super) async fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
+pub(super) async fn check(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+) -> Result<Vec<Finding>> {
     Ok(findings(why_without_rounds(subtask, source), &copied_tables(subtask, source).await?))
 }
 
-pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<CopiedTable>> {
+pub(super) async fn copied_tables(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+) -> Result<Vec<CopiedTable>> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let schemas = SelectedSchemas::from_iter(source.tables.iter().map(|table| &table.name.schema));
-    let sizes = BTreeMap::from_iter(schemas.tables(&mut conn).await?.into_iter().map(|it| (it.name, it.data_bytes)));
+    let sizes = BTreeMap::from_iter(
+        schemas.tables(&mut conn).await?.into_iter().map(|it| (it.name, it.data_bytes)),
+    );
     let _closed = conn.disconnect().await;
     let keys = match foreign_key_checks(&subtask.target.session) {
         Some(_) => ForeignKeys::Checked,
@@ -61,54 +70,87 @@ pub(super) async fn copied_tables(subtask: &SubtaskConfig, source: &GatheredSour
         Some(rules) => rules.filtered_changes(table, source.facts.lower_case_table_names == 0),
         None => FilteredChanges::default(),
     };
-    let table_defs = source.tables.iter().filter_map(|it| Some((&it.name, it.table_def.as_ref().ok()?)));
+    let table_defs =
+        source.tables.iter().filter_map(|it| Some((&it.name, it.table_def.as_ref().ok()?)));
     let order = CopyOrder::new(table_defs, keys, filters);
     let copied = |name: &TableName| {
         let one_view = order.one_view(name);
         let needs_first_view = order.needs_first_view(name);
-        Some(CopiedTable { name: name.clone(), n_bytes: *sizes.get(name)?, one_view, needs_first_view })
+        Some(CopiedTable {
+            name: name.clone(),
+            n_bytes: *sizes.get(name)?,
+            one_view,
+            needs_first_view,
+        })
     };
     Ok(source.tables.iter().filter_map(|it| copied(&it.name)).collect())
 }
 
-/// Why `task-mode: full` cannot use the binlog. The worker decides that when it starts, and logs its reason.
+/// Why `task-mode: full` cannot use the binlog. The worker decides that when it starts, and logs
+/// its reason.
 fn why_without_rounds(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<&'static str> {
     let facts = &source.facts;
     let targets = BTreeSet::from_iter(source.tables.iter().map(|it| &it.target));
     let has_filters = !subtask.filters.is_empty() || !subtask.expression_filters.is_empty();
     let reasons = [
         (!full_row_logging(facts).is_empty(), "the source has no binlog with full row images"),
-        (!Duty::STREAM.iter().all(|duty| source.grants.allow(*duty)), "the account cannot read the binlog"),
+        (
+            !Duty::STREAM.iter().all(|duty| source.grants.allow(*duty)),
+            "the account cannot read the binlog",
+        ),
         (has_filters || subtask.dump.row_condition().is_some(), "the task has `where` or filters"),
         (subtask.enable_relay, "the source has a relay log"),
-        ([subtask.on_refused_row, subtask.on_refused_ddl].contains(&OnRefused::Suspend), "the task may suspend tables"),
+        (
+            [subtask.on_refused_row, subtask.on_refused_ddl].contains(&OnRefused::Suspend),
+            "the task may suspend tables",
+        ),
         (subtask.is_sharded() || targets.len() < source.tables.len(), "tables are merged"),
     ];
-    reasons.into_iter().find(|(applies, _)| *applies && !subtask.mode.has_sync()).map(|(_, reason)| reason)
+    reasons
+        .into_iter()
+        .find(|(applies, _)| *applies && !subtask.mode.has_sync())
+        .map(|(_, reason)| reason)
 }
 
 fn findings(why_without_rounds: Option<&str>, tables: &[CopiedTable]) -> Vec<Finding> {
     if let Some(reason) = why_without_rounds {
         let n_bytes = tables.iter().map(|it| it.n_bytes).fold(0, u64::saturating_add);
-        let text =
-            format!("one read view stays open until all {} are copied, because {reason}. {COST}", bytes(n_bytes));
-        let fix = "If the source is being written, use `task-mode: all`, which copies in rounds, or a `read-replica`.";
-        return Vec::from_iter((n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)));
+        let text = format!(
+            "one read view stays open until all {} are copied, because {reason}. {COST}",
+            bytes(n_bytes)
+        );
+        let fix = "If the source is being written, use `task-mode: all`, which copies in rounds, \
+                   or a `read-replica`.";
+        return Vec::from_iter(
+            (n_bytes >= LARGE_BYTES).then(|| Finding::warn(text).with_instruction(fix)),
+        );
     }
     let finding = |CopiedTable { name, n_bytes, one_view, .. }: &CopiedTable| {
         let reason = (*one_view)?;
         let size = bytes(*n_bytes);
         let fix = match reason {
             OneView::NoKey => "Add a primary key",
-            OneView::KeyType => "Give it a primary key of integer, date or VARCHAR columns that are not generated",
+            OneView::KeyType => {
+                "Give it a primary key of integer, date or VARCHAR columns that are not generated"
+            }
             OneView::CheckedCycle | OneView::CheckedKey => "Leave `foreign_key_checks` off",
             OneView::Restarts => "Change the cascading action to RESTRICT",
             OneView::OtherRows => "Empty the target table",
         };
-        let text = format!("{name} ({size}) keeps one read view until it is copied, because {reason}. {COST}");
-        Some(Finding::warn(text).with_instruction(format!("{fix}. A `read-replica` spares the primary.")))
+        let text = format!(
+            "{name} ({size}) keeps one read view until it is copied, because {reason}. {COST}"
+        );
+        Some(
+            Finding::warn(text)
+                .with_instruction(format!("{fix}. A `read-replica` spares the primary.")),
+        )
     };
-    tables.iter().filter(|it| it.n_bytes >= LARGE_BYTES).filter_map(finding).chain(first_view(tables)).collect()
+    tables
+        .iter()
+        .filter(|it| it.n_bytes >= LARGE_BYTES)
+        .filter_map(finding)
+        .chain(first_view(tables))
+        .collect()
 }
 
 /// The tables that need the first view share it, so their sizes add up.
@@ -121,13 +163,14 @@ fn first_view(tables: &[CopiedTable]) -> Option<Finding> {
     tables.sort_by_key(|table| Reverse(table.n_bytes));
     let names = short_list(tables.iter().map(|table| &table.name));
     let text = format!(
-        "the first read view stays open until DM has copied {names} ({}), so that the filters of row changes hold from \
-         the start of the task. {COST}. After a pause, a failover or a DDL on such a table, the filters miss the \
-         earlier changes of rows that were not copied yet; `query-status` then names the table",
+        "the first read view stays open until DM has copied {names} ({}), so that the filters of \
+         row changes hold from the start of the task. {COST}. After a pause, a failover or a DDL \
+         on such a table, the filters miss the earlier changes of rows that were not copied yet; \
+         `query-status` then names the table",
         bytes(n_bytes)
     );
-    let fix = "Postpone DDL on these tables, keep the binlog for that long, and limit the filters to the tables that need \
-               them. A `read-replica` spares the primary.";
+    let fix = "Postpone DDL on these tables, keep the binlog for that long, and limit the filters \
+               to the tables that need them. A `read-replica` spares the primary.";
     Some(Finding::warn(text).with_instruction(fix))
 }
 

@@ -1,6 +1,6 @@
-//! The prechecks of a task for server versions, binlog settings and privileges. They are pure functions. `has_dump`
-//! means that the task copies existing rows, and `has_sync` that it replicates the binlog. `meta` is the task file's
-//! start position.
+//! The prechecks of a task for server versions, binlog settings and privileges. They are pure
+//! functions. `has_dump` means that the task copies existing rows, and `has_sync` that it
+//! replicates the binlog. `meta` is the task file's start position.
 
 mod privileges;
 
@@ -16,12 +16,27 @@ use crate::{
 
 const GRANT: &str = "Please grant the missing privileges to the user.";
 
-/// The settings that replication requires. Each has its name in `ignore-checking-items`, and its name and description in
-/// the report, all as in the original DM.
+/// The settings that replication requires. Each has its name in `ignore-checking-items`, and its
+/// name and description in the report, all as in the original DM.
 const REPLICATION_SETTINGS: [(&str, &str, &str, Requirement); 4] = [
-    ("server_id", "mysql_server_id", "check whether mysql server_id has been greater than 0", Requirement::ServerId),
-    ("binlog_enable", "mysql_binlog_enable", "check whether mysql binlog is enabled", Requirement::Binlog),
-    ("binlog_format", "mysql_binlog_format", "check whether mysql binlog_format is ROW", Requirement::RowFormat),
+    (
+        "server_id",
+        "mysql_server_id",
+        "check whether mysql server_id has been greater than 0",
+        Requirement::ServerId,
+    ),
+    (
+        "binlog_enable",
+        "mysql_binlog_enable",
+        "check whether mysql binlog is enabled",
+        Requirement::Binlog,
+    ),
+    (
+        "binlog_format",
+        "mysql_binlog_format",
+        "check whether mysql binlog_format is ROW",
+        Requirement::RowFormat,
+    ),
     (
         "binlog_row_image",
         "mysql_binlog_row_image",
@@ -54,12 +69,23 @@ pub fn of_source(
             checks.push(check);
         }
     };
-    let check = |name, desc, findings, instruction| Check::new(name, desc, findings, instruction, extra.clone());
+    let check = |name, desc, findings, instruction| {
+        Check::new(name, desc, findings, instruction, extra.clone())
+    };
     let setting = |name, desc, requirement: Requirement| {
-        let finding = requirement.check(facts).map(|violation| Finding::of_violation(&violation, facts.provider));
+        let finding = requirement
+            .check(facts)
+            .map(|violation| Finding::of_violation(&violation, facts.provider));
         check(name, desc, Vec::from_iter(finding), "")
     };
-    add("version", setting("mysql_version", "check whether mysql version is satisfied", Requirement::TestedVersion));
+    add(
+        "version",
+        setting(
+            "mysql_version",
+            "check whether mysql version is satisfied",
+            Requirement::TestedVersion,
+        ),
+    );
     if task.mode.has_sync() {
         for (item, name, desc, requirement) in REPLICATION_SETTINGS {
             add(item, setting(name, desc, requirement));
@@ -89,7 +115,9 @@ pub fn of_source(
     }
     // Only the worker knows which files the relay log has. A start by GTID needs no file name.
     let starts_in_file = |meta: &&Meta| !subtask.enable_gtid || meta.binlog_gtid.is_empty();
-    if let Some(meta) = subtask.meta.as_ref().filter(|_| !subtask.enable_relay).filter(starts_in_file) {
+    if let Some(meta) =
+        subtask.meta.as_ref().filter(|_| !subtask.enable_relay).filter(starts_in_file)
+    {
         add(
             "meta_position",
             check(
@@ -105,7 +133,8 @@ pub fn of_source(
             "prepared_xa",
             "check whether XA transactions are prepared in the source",
             vec![finding],
-            "Please commit or roll back old XA transactions (`XA RECOVER` lists them), or keep their binlogs.",
+            "Please commit or roll back old XA transactions (`XA RECOVER` lists them), \
+             or keep their binlogs.",
         ));
     }
     if subtask.enable_gtid {
@@ -118,8 +147,8 @@ pub fn of_source(
 
 fn prepared_xa(names: Option<&[String]>) -> Option<Finding> {
     const MAX_NAMES: usize = 20;
-    const RISK: &str =
-        "If the binlog with the PREPARE of one is purged before the task has read it, its COMMIT stops the task";
+    const RISK: &str = "If the binlog with the PREPARE of one is purged before the task has read \
+                        it, its COMMIT stops the task";
     Some(Finding::warn(match names {
         Some([]) => return None,
         Some(names) => format!(
@@ -127,12 +156,19 @@ fn prepared_xa(names: Option<&[String]>) -> Option<Finding> {
             names.len(),
             names[..names.len().min(MAX_NAMES)].join("; ")
         ),
-        None => format!("lack of privileges: XA_RECOVER_ADMIN; prepared XA transactions cannot be listed. {RISK}"),
+        None => format!(
+            "lack of privileges: XA_RECOVER_ADMIN; prepared XA transactions cannot be listed. \
+             {RISK}"
+        ),
     }))
 }
 
 /// There is one target for the whole task, so it is checked once.
-pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(&str) -> bool) -> Vec<Check> {
+pub fn of_target(
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+    is_ignored: &dyn Fn(&str) -> bool,
+) -> Vec<Check> {
     let (Some(subtask), Some(first)) = (subtasks.first(), seen.first()) else { return Vec::new() };
     let extra = address(&subtask.target);
     match &first.target {
@@ -141,13 +177,19 @@ pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(
         Ok(_) if is_ignored("target_privilege") => Vec::new(),
         Ok(target) => {
             let has_foreign_keys = seen.iter().flat_map(|both| &both.source).any(|source| {
-                source.tables.iter().any(|one| one.table_def.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty()))
+                source.tables.iter().any(|one| {
+                    one.table_def.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty())
+                })
             });
             let sources = || seen.iter().flat_map(|both| &both.source);
-            let of_tables = sources().flat_map(|it| &it.tables).flat_map(|it| &it.target).map(|it| it.schema.as_str());
+            let of_tables = sources()
+                .flat_map(|it| &it.tables)
+                .flat_map(|it| &it.target)
+                .map(|it| it.schema.as_str());
             let of_schemas = sources().flat_map(|it| &it.schemas).map(|it| it.target.as_str());
             let schemas = Vec::from_iter(of_tables.chain(of_schemas).collect::<BTreeSet<_>>());
-            let findings = privileges::of_target(target, &subtask.meta_schema, &schemas, has_foreign_keys);
+            let findings =
+                privileges::of_target(target, &subtask.meta_schema, &schemas, has_foreign_keys);
             let desc = "check privileges of target DB";
             vec![Check::new("target db privilege checker", desc, findings, GRANT, extra)]
         }
@@ -168,7 +210,10 @@ fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
         (Some(first), Some(last)) => format!("{first} to {last}"),
         _ => "none".to_owned(),
     };
-    vec![Finding::fail(format!("binlog {} is not on the server, which has {range}", meta.binlog_name))]
+    vec![Finding::fail(format!(
+        "binlog {} is not on the server, which has {range}",
+        meta.binlog_name
+    ))]
 }
 
 #[cfg(test)]
@@ -183,11 +228,18 @@ mod tests {
 
     #[test]
     fn a_start_in_a_purged_binlog_fails() {
-        let meta = |name: &str| Meta { binlog_name: name.into(), binlog_pos: 4, binlog_gtid: String::new() };
+        let meta = |name: &str| Meta {
+            binlog_name: name.into(),
+            binlog_pos: 4,
+            binlog_gtid: String::new(),
+        };
         let binlogs = ["b.000002".to_owned(), "b.000003".to_owned()];
         assert_eq!(meta_position(&meta("b.000003"), &binlogs), []);
         assert_eq!(meta_position(&meta(""), &binlogs), []);
         let findings = meta_position(&meta("b.000001"), &binlogs);
-        assert_eq!(findings[0].short_error, "binlog b.000001 is not on the server, which has b.000002 to b.000003");
+        assert_eq!(
+            findings[0].short_error,
+            "binlog b.000001 is not on the server, which has b.000002 to b.000003"
+        );
     }
 }

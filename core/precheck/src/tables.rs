@@ -1,4 +1,5 @@
-//! Checks of tables: can rows be identified uniquely, can the target roll back, does every route lead to one table.
+//! Checks of tables: can rows be identified uniquely, can the target roll back, does every route
+//! lead to one table.
 //!
 //! A table's `identity` is its primary key or a NOT NULL unique key.
 
@@ -21,8 +22,9 @@ use crate::{
 const TABLE_DEF: &str = "table structure compatibility check";
 const STRUCTURE_DESC: &str = "check compatibility of table structure";
 
-const COPY_WITHOUT_SNAPSHOT: &str = "has no snapshots, so rows written during the copy can be applied twice. Stop \
-    those writes until the copy ends, or first run ALTER TABLE … ENGINE=InnoDB in the source";
+const COPY_WITHOUT_SNAPSHOT: &str = "has no snapshots, so rows written during the copy can be \
+                                     applied twice. Stop those writes until the copy ends, \
+                                     or first run ALTER TABLE … ENGINE=InnoDB in the source";
 
 pub fn of_task(
     task: &TaskConfig,
@@ -34,7 +36,9 @@ pub fn of_task(
     if !task.mode.has_target() {
         let sources = subtasks.iter().zip(seen).filter(|_| !is_ignored("table_schema"));
         return sources
-            .filter_map(|(subtask, both)| Some(of_dump(subtask, &both.source.as_ref().ok()?.tables)))
+            .filter_map(|(subtask, both)| {
+                Some(of_dump(subtask, &both.source.as_ref().ok()?.tables))
+            })
             .collect();
     }
     let mut checks = vec![routes(task, subtasks, seen)];
@@ -50,7 +54,8 @@ pub fn of_task(
             if let Some(text) = few_ids(subtask, table, &source.tables, target) {
                 problems.add(CheckState::Warn, FindingCode::FewIds, &table.name, text);
             }
-            if let Some(engine) = table.table_def.as_ref().ok().and_then(engine_without_transactions)
+            if let Some(engine) =
+                table.table_def.as_ref().ok().and_then(engine_without_transactions)
                 && subtask.mode.has_load()
                 && !subtask.mode.reads_dump()
             {
@@ -78,8 +83,10 @@ pub fn of_task(
         // The check of the dump reports why it has found no table.
         if source.tables.is_empty() && !subtask.mode.reads_dump() {
             findings.push(
-                Finding::warn("`block-allow-list` matches no table of the source: nothing would be migrated")
-                    .with_code(FindingCode::NoTables),
+                Finding::warn(
+                    "`block-allow-list` matches no table of the source: nothing would be migrated",
+                )
+                .with_code(FindingCode::NoTables),
             );
         }
         let extra = format!("source {}", subtask.id.source);
@@ -93,12 +100,18 @@ fn unmatched_binary_columns(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Findi
     let is_unmatched = |pattern: &&String| {
         let listed = dm_translate::BinaryColumns(vec![(*pattern).clone()]);
         !seen.iter().flat_map(|both| &both.source).flat_map(|source| &source.tables).any(|table| {
-            table.table_def.iter().flat_map(|it| &it.columns).any(|it| listed.contains(&table.name, &it.name))
+            table
+                .table_def
+                .iter()
+                .flat_map(|it| &it.columns)
+                .any(|it| listed.contains(&table.name, &it.name))
         })
     };
     let warn = |pattern| {
-        Finding::warn(format!("`{pattern}` in `binary-columns` matches no column of a replicated table"))
-            .with_code(FindingCode::UnmatchedBinaryColumn)
+        Finding::warn(format!(
+            "`{pattern}` in `binary-columns` matches no column of a replicated table"
+        ))
+        .with_code(FindingCode::UnmatchedBinaryColumn)
     };
     subtask.binary_columns.iter().filter(is_unmatched).map(warn).collect()
 }
@@ -110,7 +123,13 @@ fn unmatched_id_rules(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Finding> {
         Finding::warn(format!("`{}` in `table-ids` matches no replicated table", rule.text()))
             .with_code(FindingCode::UnmatchedIdRule)
     };
-    subtask.table_ids.0.iter().filter(|rule| !tables().any(|table| rule.matches(&table.name))).map(warn).collect()
+    subtask
+        .table_ids
+        .0
+        .iter()
+        .filter(|rule| !tables().any(|table| rule.matches(&table.name)))
+        .map(warn)
+        .collect()
 }
 
 /// The warning for a table whose IDs TiDB would soon use up.
@@ -121,10 +140,12 @@ fn few_ids(
     target: &GatheredTarget,
 ) -> Option<String> {
     let at = source.target.as_ref().ok().filter(|_| target.facts.is_tidb)?;
-    let existing = target.tables.get(at).and_then(|table| table.as_ref().ok()).map(|table| (at, table));
+    let existing =
+        target.tables.get(at).and_then(|table| table.as_ref().ok()).map(|table| (at, table));
     let mode = subtask.table_ids.chosen(&source.name).unwrap_or_default();
     if existing.is_some() {
-        let tables = target.tables.iter().filter_map(|(name, table)| Some((name, table.as_ref().ok()?)));
+        let tables =
+            target.tables.iter().filter_map(|(name, table)| Some((name, table.as_ref().ok()?)));
         return translation::few_ids(&source.name, &source.create_sql, mode, existing, tables);
     }
     let tables = all.iter().filter_map(|table| Some((&table.name, table.table_def.as_ref().ok()?)));
@@ -132,7 +153,8 @@ fn few_ids(
 }
 
 fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
-    const NO_SNAPSHOT: &str = "the storage engine has no snapshots, so writes during the dump make it inconsistent";
+    const NO_SNAPSHOT: &str =
+        "the storage engine has no snapshots, so writes during the dump make it inconsistent";
     let mut problems = Problems::default();
     for table in tables {
         if readable(&mut problems, table).and_then(engine_without_transactions).is_some() {
@@ -140,11 +162,10 @@ fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
         }
     }
     let mut findings = problems.findings();
-    findings.extend(
-        tables.is_empty().then(|| {
-            Finding::warn("`block-allow-list` matches no table of the source").with_code(FindingCode::NoTables)
-        }),
-    );
+    findings.extend(tables.is_empty().then(|| {
+        Finding::warn("`block-allow-list` matches no table of the source")
+            .with_code(FindingCode::NoTables)
+    }));
     Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", format!("source {}", subtask.id.source))
 }
 
@@ -154,10 +175,14 @@ fn readable<'a>(problems: &mut Problems, source: &'a SourceTable) -> Option<&'a 
         Ok(table) if !table.is_system_versioned() => return Some(table),
         Ok(_) => (
             FindingCode::SystemVersioned,
-            "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in `block-allow-list`"
+            "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in \
+             `block-allow-list`"
                 .to_owned(),
         ),
-        Err(error) => (FindingCode::UnparsableTable, format!("the table definition cannot be parsed: {error}")),
+        Err(error) => (
+            FindingCode::UnparsableTable,
+            format!("the table definition cannot be parsed: {error}"),
+        ),
     };
     problems.add(CheckState::Fail, code, &source.name, problem);
     None
@@ -169,7 +194,13 @@ struct Problems(BTreeMap<(CheckState, String, FindingCode), Vec<String>>);
 
 impl Problems {
     /// `problem` must read correctly for one table and for several.
-    fn add(&mut self, severity: CheckState, code: FindingCode, table: impl ToString, problem: impl Into<String>) {
+    fn add(
+        &mut self,
+        severity: CheckState,
+        code: FindingCode,
+        table: impl ToString,
+        problem: impl Into<String>,
+    ) {
         self.0.entry((severity, problem.into(), code)).or_default().push(table.to_string());
     }
 
@@ -179,8 +210,9 @@ impl Problems {
             [table] => format!("table {table}: {problem}"),
             tables => format!("{problem} ({} tables: {})", tables.len(), tables.join(", ")),
         };
-        let finding =
-            |((severity, problem, code), tables)| Finding::new(severity, text(problem, tables)).with_code(code);
+        let finding = |((severity, problem, code), tables)| {
+            Finding::new(severity, text(problem, tables)).with_code(code)
+        };
         self.0.into_iter().rev().map(finding).collect()
     }
 }
@@ -190,12 +222,14 @@ fn triggers(target: &GatheredTarget) -> Option<Finding> {
     if target.triggers.is_empty() {
         return None;
     }
-    let named = |(table, triggers): (&TableName, &Vec<String>)| format!("{table}: {}", triggers.join(", "));
+    let named =
+        |(table, triggers): (&TableName, &Vec<String>)| format!("{table}: {}", triggers.join(", "));
     let all: Vec<String> = target.triggers.iter().map(named).collect();
     Some(
         Finding::fail(format!(
-            "target tables have triggers, which would fire again on every row: {}. Save their definitions \
-             (SHOW CREATE TRIGGER) and drop them; recreate them when the application moves to the target",
+            "target tables have triggers, which would fire again on every row: \
+             {}. Save their definitions (SHOW CREATE TRIGGER) and drop them; \
+             recreate them when the application moves to the target",
             all.join("; ")
         ))
         .with_code(FindingCode::TargetTriggers),
@@ -205,11 +239,13 @@ fn triggers(target: &GatheredTarget) -> Option<Finding> {
 /// What happens to rows in the target when their parent rows change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Parents {
-    /// The source logs the changes that its foreign keys make, and the target does not check foreign keys.
+    /// The source logs the changes that its foreign keys make, and the target does not check
+    /// foreign keys.
     Logged,
     /// The source logs them, and the target would make them once more.
     LoggedAndChecked,
-    /// The source does not log it, and the target checks no foreign keys, which is the default: replication does it.
+    /// The source does not log it, and the target checks no foreign keys, which is the default:
+    /// replication does it.
     Replicated,
     /// The target makes them, in the order of the source.
     InOrder,
@@ -232,28 +268,43 @@ fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
     Some(match parents {
         _ if table.foreign_keys.is_empty() => return None,
         Parents::LoggedAndChecked if acts => format!(
-            "{ACTS}. The source logs cascaded changes before the parent's change, and a target that checks foreign keys \
-             rejects that order. Remove `foreign_key_checks` from `target-database.session`"
+            "{ACTS}. The source logs cascaded changes before the parent's change, \
+             and a target that checks foreign keys rejects that order. \
+             Remove `foreign_key_checks` from `target-database.session`"
         ),
-        Parents::Replicated | Parents::Logged => "foreign keys are not checked in the target: DM writes with foreign_key_checks=0 and replicates cascades itself".to_owned(),
+        Parents::Replicated | Parents::Logged => "foreign keys are not checked in the target: \
+            DM writes with foreign_key_checks=0 and replicates cascades itself"
+            .to_owned(),
         Parents::InOrder | Parents::LoggedAndChecked => return None,
     })
 }
 
-fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTarget, parents: Parents) {
+fn table_def(
+    problems: &mut Problems,
+    source: &SourceTable,
+    target: &GatheredTarget,
+    parents: Parents,
+) {
     let name = &source.name;
     let Some(table) = readable(problems, source) else { return };
     if table.identity().is_none() {
-        let text = "no primary key or NOT NULL unique key, so each replicated UPDATE or DELETE may scan the target table. Add a primary key if the table is large";
+        let text = "no primary key or NOT NULL unique key, so each replicated UPDATE or DELETE may \
+                    scan the target table. Add a primary key if the table is large";
         problems.add(CheckState::Warn, FindingCode::NoRowIdentity, name, text);
     }
     if let Some(text) = foreign_keys(table, parents) {
-        let severity = if parents == Parents::LoggedAndChecked { CheckState::Warn } else { CheckState::Success };
+        let severity = if parents == Parents::LoggedAndChecked {
+            CheckState::Warn
+        } else {
+            CheckState::Success
+        };
         problems.add(severity, FindingCode::ForeignKeys, name, text);
     }
     let Ok(at) = &source.target else { return };
     let existing = target.tables.get(at).and_then(|it| it.as_ref().ok());
-    if let Some((severity, text)) = target.facts.wants_primary_keys.and_then(|it| primary_key(it, table, existing)) {
+    if let Some((severity, text)) =
+        target.facts.wants_primary_keys.and_then(|it| primary_key(it, table, existing))
+    {
         problems.add(severity, FindingCode::PrimaryKeyRequired, name, text);
     }
     if target.facts.is_tidb {
@@ -276,7 +327,11 @@ fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
 }
 
 /// Whether the target, which wants primary keys by `setting`, takes the table and its rows.
-fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Option<(CheckState, String)> {
+fn primary_key(
+    setting: &str,
+    source: &Table,
+    existing: Option<&Table>,
+) -> Option<(CheckState, String)> {
     let table = existing.unwrap_or(source);
     // InnoDB takes a unique key without NULL columns as the primary key.
     let takes_unique_key = setting != "sql_require_primary_key";
@@ -286,25 +341,40 @@ fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Optio
     let lack = format!("no primary key, which `{setting}` requires in the target");
     // Only Group Replication refuses rows. The other settings refuse DDL.
     Some(match (existing, setting) {
-        (None, _) => (CheckState::Fail, format!("{lack}. Add one in the source, or disable the setting")),
+        (None, _) => {
+            (CheckState::Fail, format!("{lack}. Add one in the source, or disable the setting"))
+        }
         (Some(_), "group_replication_group_name") => {
             (CheckState::Fail, format!("the target table has {lack}. Add one there"))
         }
-        (Some(_), _) => (CheckState::Warn, format!("the target table has {lack}, so ALTER TABLE may fail")),
+        (Some(_), _) => {
+            (CheckState::Warn, format!("the target table has {lack}, so ALTER TABLE may fail"))
+        }
     })
 }
 
-fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &GatheredTarget) {
+fn against_target(
+    problems: &mut Problems,
+    table: &Table,
+    at: &TableName,
+    existing: &Table,
+    target: &GatheredTarget,
+) {
     let at = format!("{at} of the target");
     let mut warn = |code, problem: String| problems.add(CheckState::Warn, code, &at, problem);
     let engine = existing.engine.as_deref().filter(|engine| dm_ddl::is_not_transactional(engine));
     if let Some(engine) = engine.filter(|_| !target.facts.is_tidb) {
         warn(
             FindingCode::TargetWithoutTransactions,
-            format!("the {engine} engine has no transactions, so DM will not write to it. Convert the table to InnoDB"),
+            format!(
+                "the {engine} engine has no transactions, so DM will not write to it. \
+                 Convert the table to InnoDB"
+            ),
         );
     }
-    let has = |table: &Table, column: &str| table.columns.iter().any(|one| one.name.eq_ignore_ascii_case(column));
+    let has = |table: &Table, column: &str| {
+        table.columns.iter().any(|one| one.name.eq_ignore_ascii_case(column))
+    };
     for column in table.columns.iter().filter(|column| !has(existing, &column.name)) {
         let code = if column.is_optional_in_target() {
             FindingCode::MissingOptionalColumn
@@ -314,12 +384,22 @@ fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existi
         warn(code, format!("column `{}` of the source is missing", column.name));
     }
     for column in existing.columns.iter().filter(|column| !has(table, &column.name)) {
-        if !column.nullable && column.default.is_none() && column.generated.is_none() && !column.auto_increment {
-            warn(FindingCode::ExtraColumn, format!("column `{}` is not in the source and has no default", column.name));
+        if !column.nullable
+            && column.default.is_none()
+            && column.generated.is_none()
+            && !column.auto_increment
+        {
+            warn(
+                FindingCode::ExtraColumn,
+                format!("column `{}` is not in the source and has no default", column.name),
+            );
         }
     }
     if table.identity().is_some() && existing.identity().is_none() {
-        warn(FindingCode::TargetWithoutKey, "no primary or unique key, although the source table has one".to_owned());
+        warn(
+            FindingCode::TargetWithoutKey,
+            "no primary or unique key, although the source table has one".to_owned(),
+        );
     }
 }
 
@@ -331,10 +411,12 @@ fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check
         let Ok(source) = &both.source else { continue };
         for table in &source.tables {
             match &table.target {
-                Ok(at) => {
-                    places.entry(at.clone()).or_default().push(format!("{} of {}", table.name, subtask.id.source))
-                }
-                Err(error) => findings.push(Finding::fail(format!("[code=40080] table {}: {error}", table.name))),
+                Ok(at) => places
+                    .entry(at.clone())
+                    .or_default()
+                    .push(format!("{} of {}", table.name, subtask.id.source)),
+                Err(error) => findings
+                    .push(Finding::fail(format!("[code=40080] table {}: {error}", table.name))),
             }
         }
     }
@@ -348,11 +430,20 @@ fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check
     )
 }
 
-/// Several tables go to one table without a shard mode, or names differ only in upper and lower case.
-fn clashes(is_sharded: bool, is_case_sensitive: bool, places: &BTreeMap<TableName, Vec<String>>) -> Vec<Finding> {
+/// Several tables go to one table without a shard mode, or names differ only in upper and lower
+/// case.
+fn clashes(
+    is_sharded: bool,
+    is_case_sensitive: bool,
+    places: &BTreeMap<TableName, Vec<String>>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (at, tables) in places.iter().filter(|(_, tables)| tables.len() > 1 && !is_sharded) {
-        findings.push(Finding::warn(format!("{} tables are merged into {at}: {}", tables.len(), tables.join(", "))));
+        findings.push(Finding::warn(format!(
+            "{} tables are merged into {at}: {}",
+            tables.len(),
+            tables.join(", ")
+        )));
     }
     if !is_case_sensitive {
         let mut folded: BTreeMap<(String, String), Vec<&TableName>> = BTreeMap::new();
@@ -362,8 +453,11 @@ fn clashes(is_sharded: bool, is_case_sensitive: bool, places: &BTreeMap<TableNam
         for names in folded.into_values().filter(|names| names.len() > 1) {
             let names: Vec<String> = names.into_iter().map(ToString::to_string).collect();
             findings.push(
-                Finding::fail(format!("[code=26001] target names differ by case only: {}", names.join(", ")))
-                    .with_code(FindingCode::NamesDifferByCase),
+                Finding::fail(format!(
+                    "[code=26001] target names differ by case only: {}",
+                    names.join(", ")
+                ))
+                .with_code(FindingCode::NamesDifferByCase),
             );
         }
     }
@@ -375,7 +469,10 @@ mod tests {
     use super::*;
 
     fn places(names: &[(&str, usize)]) -> BTreeMap<TableName, Vec<String>> {
-        names.iter().map(|(name, n)| (TableName::new("a", *name), vec!["x".to_owned(); *n])).collect()
+        names
+            .iter()
+            .map(|(name, n)| (TableName::new("a", *name), vec!["x".to_owned(); *n]))
+            .collect()
     }
 
     #[test]
@@ -406,17 +503,24 @@ mod tests {
     #[test]
     fn foreign_keys_that_change_rows_are_told_with_the_way_to_have_them() {
         let reported = |actions: &str, parents| {
-            let create = format!("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id) {actions})");
+            let create =
+                format!("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id) {actions})");
             let table = dm_ddl::table::parse_create(&create, dm_ddl::SqlMode::default()).unwrap().2;
             foreign_keys(&table, parents)
         };
         for acts in ["ON DELETE CASCADE", "ON UPDATE SET NULL"] {
             assert!(!reported(acts, Parents::Replicated).unwrap().contains("LOST"));
             assert_eq!(reported(acts, Parents::InOrder), None);
-            assert!(reported(acts, Parents::LoggedAndChecked).unwrap().contains("Remove `foreign_key_checks`"));
+            assert!(
+                reported(acts, Parents::LoggedAndChecked)
+                    .unwrap()
+                    .contains("Remove `foreign_key_checks`")
+            );
             assert!(!reported(acts, Parents::Logged).unwrap().contains("LOST"));
         }
-        assert!(reported("ON DELETE RESTRICT", Parents::Replicated).unwrap().contains("not checked"));
+        assert!(
+            reported("ON DELETE RESTRICT", Parents::Replicated).unwrap().contains("not checked")
+        );
         assert_eq!(reported("", Parents::InOrder), None);
     }
 
@@ -427,7 +531,8 @@ mod tests {
             problems.add(CheckState::Warn, FindingCode::NoRowIdentity, table, "no key");
         }
         problems.add(CheckState::Fail, FindingCode::UnparsableTable, "a.y", "it cannot be read");
-        let texts: Vec<String> = problems.findings().into_iter().map(|finding| finding.short_error).collect();
+        let texts: Vec<String> =
+            problems.findings().into_iter().map(|finding| finding.short_error).collect();
         assert_eq!(texts, ["table a.y: it cannot be read", "no key (3 tables: a.x, a.y, b.z)"]);
     }
 

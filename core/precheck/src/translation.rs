@@ -1,10 +1,16 @@
 //! Evaluates what the target would make of the source's tables and values.
 //!
-//! The precheck has rewritten each CREATE statement for the target (`translation`), and run those of tables in a
-//! scratch database there (`answer`). This module turns these `Trials` into errors and warnings for the user.
+//! The precheck has rewritten each CREATE statement for the target (`translation`), and run those
+//! of tables in a scratch database there (`answer`). This module turns these `Trials` into errors
+//! and warnings for the user.
 
 use dm_ddl::table::{AutoIncrement, Column, DataType, ForeignKey, Table, print};
-use dm_model::{TableName, error::{Chain, Coded as _}, human::count, quoting::quote_identifier};
+use dm_model::{
+    TableName,
+    error::{Chain, Coded as _},
+    human::count,
+    quoting::quote_identifier,
+};
 use dm_mysql::scratch_schema::CreateAnswer;
 use dm_rules::table_ids::IdMode;
 
@@ -16,27 +22,41 @@ use crate::{
 /// A default names a sequence, or its schema, which the copy creates before the table.
 const NOT_THERE_YET: [u16; 2] = [1049, 1146];
 
-/// All refusals in one finding, so that the limit on findings hides none; and a warning if tables were not tried.
+/// All refusals in one finding, so that the limit on findings hides none; and a warning if tables
+/// were not tried.
 pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
-    let refused = trials.objects.iter().filter_map(|trial| match (&trial.translation, &trial.answer) {
-        (Err(refusal), _) => Some(format!("{}: [code={}] {}", trial.name, refusal.code().number, Chain(refusal))),
-        (Ok(_), Some(CreateAnswer::Refused { number, message })) if !NOT_THERE_YET.contains(number) => {
-            Some(format!("{}: error {number}: {message}", trial.name))
-        }
-        (Ok(_), Some(CreateAnswer::Refused { .. } | CreateAnswer::Created { .. }) | None) => None,
-    });
+    let refused =
+        trials.objects.iter().filter_map(|trial| match (&trial.translation, &trial.answer) {
+            (Err(refusal), _) => {
+                Some(format!("{}: [code={}] {}", trial.name, refusal.code().number, Chain(refusal)))
+            }
+            (Ok(_), Some(CreateAnswer::Refused { number, message }))
+                if !NOT_THERE_YET.contains(number) =>
+            {
+                Some(format!("{}: error {number}: {message}", trial.name))
+            }
+            (Ok(_), Some(CreateAnswer::Refused { .. } | CreateAnswer::Created { .. }) | None) => {
+                None
+            }
+        });
     let refused: Vec<String> = refused.collect();
     let mut findings = Vec::new();
     if !refused.is_empty() {
         findings.push(Finding {
-            instruction: "Create them in the target yourself, or exclude them with `block-allow-list`.".to_owned(),
-            ..Finding::new(CheckState::Fail, format!("these cannot be created in the target: {}", refused.join("; ")))
-                .with_code(FindingCode::NotCreatable)
+            instruction:
+                "Create them in the target yourself, or exclude them with `block-allow-list`."
+                    .to_owned(),
+            ..Finding::new(
+                CheckState::Fail,
+                format!("these cannot be created in the target: {}", refused.join("; ")),
+            )
+            .with_code(FindingCode::NotCreatable)
         });
     }
     findings.extend(trials.failure.as_ref().map(|error| {
         Finding::warn(format!(
-            "CREATE TABLE was not tried in the target; this check needs CREATE and DROP on `dm_precheck_%`.*: {}",
+            "CREATE TABLE was not tried in the target; \
+             this check needs CREATE and DROP on `dm_precheck_%`.*: {}",
             Chain(error)
         ))
         .with_code(FindingCode::NotTried)
@@ -51,31 +71,47 @@ pub(super) fn differences(trials: &Trials) -> Vec<(String, String)> {
         let Ok((_, warnings)) = &trial.translation else { continue };
         all.extend(warnings.iter().map(|warning| (trial.name.to_string(), warning.clone())));
         if let Some(CreateAnswer::Created { ignored }) = &trial.answer {
-            all.extend(ignored.iter().map(|text| (trial.name.to_string(), format!("the target warns: {text}"))));
+            all.extend(
+                ignored
+                    .iter()
+                    .map(|text| (trial.name.to_string(), format!("the target warns: {text}"))),
+            );
         }
     }
     all
 }
 
-/// Columns whose values TiDB stores in another way than the source. `existing`: the target's table, if it is there.
+/// Columns whose values TiDB stores in another way than the source. `existing`: the target's table,
+/// if it is there.
 pub(super) fn changed_values(table: &Table, existing: Option<&Table>) -> Vec<String> {
-    let changed = table.columns.iter().filter(|column| column.generated.is_none()).filter_map(|column| {
-        let there = existing.map_or(Some(column), |table| table.column(&column.name).map(|(_, column)| column))?;
-        let what = match (&column.data_type, &there.data_type) {
-            (DataType::Json, DataType::Json) => "stores DECIMAL numbers as doubles, which keep 15 to 17 digits",
-            (_, DataType::Json) => {
-                "rewrites the text: it sorts keys, drops repeated keys and changes spaces and numbers"
-            }
-            _ => return None,
-        };
-        Some(format!("in JSON column `{}` TiDB {what}; a LONGTEXT column in the target keeps every value", column.name))
-    });
+    let changed =
+        table.columns.iter().filter(|column| column.generated.is_none()).filter_map(|column| {
+            let there = existing.map_or(Some(column), |table| {
+                table.column(&column.name).map(|(_, column)| column)
+            })?;
+            let what = match (&column.data_type, &there.data_type) {
+                (DataType::Json, DataType::Json) => {
+                    "stores DECIMAL numbers as doubles, which keep 15 to 17 digits"
+                }
+                (_, DataType::Json) => {
+                    "rewrites the text: it sorts keys, drops repeated keys and changes \
+                     spaces and numbers"
+                }
+                _ => return None,
+            };
+            Some(format!(
+                "in JSON column `{}` TiDB {what}; a LONGTEXT column in the target \
+                 keeps every value",
+                column.name
+            ))
+        });
     changed.collect()
 }
 
-/// The warning and its fix, if the IDs that TiDB skips at its restarts would soon overflow the AUTO_INCREMENT column of
-/// the source table `name`. `existing`: the target's table, if it is there. Its type and its cache count then.
-/// `tables` are those of the side that the fix alters: the target's if the table exists there, otherwise the source's.
+/// The warning and its fix, if the IDs that TiDB skips at its restarts would soon overflow the
+/// AUTO_INCREMENT column of the source table `name`. `existing`: the target's table, if it is
+/// there. Its type and its cache count then. `tables` are those of the side that the fix alters:
+/// the target's if the table exists there, otherwise the source's.
 pub(super) fn few_ids<'a>(
     name: &TableName,
     create_sql: &str,
@@ -87,7 +123,11 @@ pub(super) fn few_ids<'a>(
     let (side, name, mode, counter) = match existing {
         None => ("source", name, mode, own),
         Some((at, table)) => {
-            let column = table.column(&own.column.name).filter(|(_, column)| column.auto_increment)?.1.clone();
+            let column = table
+                .column(&own.column.name)
+                .filter(|(_, column)| column.auto_increment)?
+                .1
+                .clone();
             let is_uncached = table.tail.split(' ').any(|word| word == "AUTO_ID_CACHE=1");
             let mode = if is_uncached { IdMode::MySql } else { IdMode::Cached };
             ("target", at, mode, AutoIncrement { column, next: own.next })
@@ -100,8 +140,8 @@ pub(super) fn few_ids<'a>(
     };
     counter.is_nearly_exhausted(mode.n_skipped_ids()).then(|| {
         format!(
-            "TiDB skips up to {} IDs at each restart, and column `{}` has {} left. If the application inserts into \
-             this table, widen the column in the {side}: {}",
+            "TiDB skips up to {} IDs at each restart, and column `{}` has {} left. \
+             If the application inserts into this table, widen the column in the {side}: {}",
             count(mode.n_skipped_ids()),
             counter.column.name,
             count(counter.max_id().saturating_add(1).saturating_sub(counter.next)),
@@ -110,9 +150,14 @@ pub(super) fn few_ids<'a>(
     })
 }
 
-/// The statements that give `data_type` to a column, and to all that refer to it directly or indirectly. A server alters
-/// no column of a foreign key, so those keys are dropped meanwhile.
-fn widening(name: &TableName, column: &Column, data_type: &DataType, tables: &[(&TableName, &Table)]) -> Vec<String> {
+/// The statements that give `data_type` to a column, and to all that refer to it directly or
+/// indirectly. A server alters no column of a foreign key, so those keys are dropped meanwhile.
+fn widening(
+    name: &TableName,
+    column: &Column,
+    data_type: &DataType,
+    tables: &[(&TableName, &Table)],
+) -> Vec<String> {
     let mut drops = Vec::new();
     let mut modifications = Vec::new();
     let mut additions = Vec::new();
@@ -126,11 +171,13 @@ fn widening(name: &TableName, column: &Column, data_type: &DataType, tables: &[(
         modifications.push(modification);
         for &(child, table) in tables {
             for key in &table.foreign_keys {
-                let (Some(key_name), Some(referring)) = (&key.name, referring_column(key, child, parent, column))
+                let (Some(key_name), Some(referring)) =
+                    (&key.name, referring_column(key, child, parent, column))
                 else {
                     continue;
                 };
-                let removal = format!("ALTER TABLE {child} DROP FOREIGN KEY {}", quote_identifier(key_name));
+                let removal =
+                    format!("ALTER TABLE {child} DROP FOREIGN KEY {}", quote_identifier(key_name));
                 if !drops.contains(&removal) {
                     drops.push(removal);
                     additions.push(format!("ALTER TABLE {child} ADD {}", print::foreign_key(key)));
@@ -150,7 +197,8 @@ fn referring_column<'a>(
     column: &Column,
 ) -> Option<&'a str> {
     let schema = key.parent_schema.as_ref().unwrap_or(&child.schema);
-    let position = key.parent_columns.iter().position(|name| name.eq_ignore_ascii_case(&column.name))?;
+    let position =
+        key.parent_columns.iter().position(|name| name.eq_ignore_ascii_case(&column.name))?;
     key.columns
         .get(position)
         .filter(|_| *schema == parent.schema && key.parent_table == parent.table)
@@ -166,36 +214,57 @@ mod tests {
     #[test]
     fn json_in_the_target_is_told_with_the_type_that_keeps_the_values() {
         let table = |of: &str| {
-            dm_ddl::table::parse_create(&format!("CREATE TABLE t (j {of})"), dm_ddl::SqlMode::default()).unwrap().2
+            dm_ddl::table::parse_create(
+                &format!("CREATE TABLE t (j {of})"),
+                dm_ddl::SqlMode::default(),
+            )
+            .unwrap()
+            .2
         };
         let json = table("JSON");
         let text = table("LONGTEXT");
         assert!(changed_values(&json, None)[0].contains("DECIMAL"));
         assert!(changed_values(&text, Some(&json))[0].contains("rewrites the text"));
-        assert!(changed_values(&json, Some(&text)).is_empty() && changed_values(&text, None).is_empty());
+        assert!(
+            changed_values(&json, Some(&text)).is_empty() && changed_values(&text, None).is_empty()
+        );
     }
 
     #[test]
     fn a_narrow_id_is_named_until_it_is_widened() {
-        let create = |of: &str| format!("CREATE TABLE t (\n  id {of} AUTO_INCREMENT KEY\n) AUTO_INCREMENT=4");
+        let create = |of: &str| {
+            format!("CREATE TABLE t (\n  id {of} AUTO_INCREMENT KEY\n) AUTO_INCREMENT=4")
+        };
         let name = TableName::new("s", "t");
         let warning = few_ids(&name, &create("TINYINT"), IdMode::MySql, None, empty()).unwrap();
         assert!(warning.contains("has 124 left"), "{warning}");
-        assert!(warning.to_lowercase().contains("alter table `s`.`t` modify `id` int"), "{warning}");
+        assert!(
+            warning.to_lowercase().contains("alter table `s`.`t` modify `id` int"),
+            "{warning}"
+        );
         assert_eq!(few_ids(&name, &create("INT"), IdMode::Cached, None, empty()), None);
-        let wide = dm_ddl::table::parse_create(&create("INT"), dm_ddl::SqlMode::default()).unwrap().2;
-        assert_eq!(few_ids(&name, &create("TINYINT"), IdMode::MySql, Some((&name, &wide)), empty()), None);
+        let wide =
+            dm_ddl::table::parse_create(&create("INT"), dm_ddl::SqlMode::default()).unwrap().2;
+        assert_eq!(
+            few_ids(&name, &create("TINYINT"), IdMode::MySql, Some((&name, &wide)), empty()),
+            None
+        );
     }
 
     #[test]
     fn the_fix_for_a_narrow_id_widens_the_columns_that_refer_to_it() {
-        let table = |sql: &str| dm_ddl::table::parse_create(sql, dm_ddl::SqlMode::default()).unwrap().2;
-        let child = table("CREATE TABLE c (p TINYINT, CONSTRAINT f FOREIGN KEY (p) REFERENCES t (id))");
+        let table =
+            |sql: &str| dm_ddl::table::parse_create(sql, dm_ddl::SqlMode::default()).unwrap().2;
+        let child =
+            table("CREATE TABLE c (p TINYINT, CONSTRAINT f FOREIGN KEY (p) REFERENCES t (id))");
         let name = TableName::new("s", "t");
         let child_name = TableName::new("s", "c");
         let create = "CREATE TABLE t (id TINYINT AUTO_INCREMENT KEY)";
-        let warning = few_ids(&name, create, IdMode::MySql, None, [(&child_name, &child)].into_iter()).unwrap();
-        let statements = Vec::from_iter(warning.split("ALTER TABLE ").skip(1).map(str::to_lowercase));
+        let warning =
+            few_ids(&name, create, IdMode::MySql, None, [(&child_name, &child)].into_iter())
+                .unwrap();
+        let statements =
+            Vec::from_iter(warning.split("ALTER TABLE ").skip(1).map(str::to_lowercase));
         let expected = [
             "`s`.`c` drop foreign key `f`",
             "`s`.`t` modify `id` int",
@@ -203,6 +272,9 @@ mod tests {
             "`s`.`c` add constraint `f` foreign key",
         ];
         assert_eq!(statements.len(), expected.len(), "{warning}");
-        assert!(statements.iter().zip(expected).all(|(sql, start)| sql.starts_with(start)), "{warning}");
+        assert!(
+            statements.iter().zip(expected).all(|(sql, start)| sql.starts_with(start)),
+            "{warning}"
+        );
     }
 }

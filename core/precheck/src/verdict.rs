@@ -21,7 +21,8 @@ const FAILED: Code = Code::new(
     Class::TaskCheck,
     Scope::Internal,
     Level::Medium,
-    "Please check the detail and correct the configuration, the servers, or `ignore-checking-items`.",
+    "Please check the detail and correct the configuration, the servers, \
+     or `ignore-checking-items`.",
 );
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -76,7 +77,11 @@ impl Finding {
     }
 
     /// On a managed service, replaces the next step with one in the provider's terms.
-    pub fn on_provider(self, provider: Option<Provider>, instruction: impl FnOnce(Provider) -> String) -> Self {
+    pub fn on_provider(
+        self,
+        provider: Option<Provider>,
+        instruction: impl FnOnce(Provider) -> String,
+    ) -> Self {
         Self { instruction: provider.map_or(self.instruction, instruction), ..self }
     }
 
@@ -115,7 +120,12 @@ impl Check {
         Self { name, desc, findings, instruction, extra, is_notice: false }
     }
 
-    pub fn failed(name: &'static str, desc: &'static str, text: impl Into<String>, extra: impl Into<String>) -> Self {
+    pub fn failed(
+        name: &'static str,
+        desc: &'static str,
+        text: impl Into<String>,
+        extra: impl Into<String>,
+    ) -> Self {
         Self::new(name, desc, vec![Finding::fail(text)], "", extra.into())
     }
 
@@ -224,14 +234,16 @@ impl PrecheckResult {
         let warnings = self.count(CheckState::Warn);
         if !self.is_passed() {
             let message = format!(
-                "fail to check synchronization configuration with type: check was failed, please see detail\n\tdetail: {}",
+                "fail to check synchronization configuration with type: check was failed, \
+                 please see detail\n\tdetail: {}",
                 self.json()
             );
             return Report::new(FAILED, Retry::Never, message).to_string();
         }
         if warnings > 0 {
             return format!(
-                "fail to check synchronization configuration with type: no errors but some warnings\n\tdetail: {}",
+                "fail to check synchronization configuration with type: no errors but some \
+                 warnings\n\tdetail: {}",
                 self.json()
             );
         }
@@ -247,11 +259,14 @@ impl PrecheckResult {
         let shown = self.shown();
         let mut results = Vec::new();
         for (id, check) in shown.iter().enumerate() {
-            let errors = Vec::from_iter(check.findings.iter().filter(|it| it.severity != CheckState::Success));
+            let errors = Vec::from_iter(
+                check.findings.iter().filter(|it| it.severity != CheckState::Success),
+            );
             if errors.is_empty() {
                 continue;
             }
-            // A finding's own instruction replaces the general one, which may not work on that server.
+            // A finding's own instruction replaces the general one, which may not work on that
+            // server.
             let has_own = errors.iter().all(|finding| !finding.instruction.is_empty());
             results.push(One {
                 id,
@@ -270,7 +285,8 @@ impl PrecheckResult {
             failed: self.count(CheckState::Fail),
             warning: self.count(CheckState::Warn),
         };
-        let n_findings = |checks: &[Check]| checks.iter().map(|it| it.findings.len()).sum::<usize>();
+        let n_findings =
+            |checks: &[Check]| checks.iter().map(|it| it.findings.len()).sum::<usize>();
         let omitted = Some(n_findings(&self.checks) - n_findings(&shown)).filter(|n| *n > 0);
         serde_json::to_string_pretty(&Listing { results, summary, notes: notes(&shown), omitted })
             .unwrap_or_else(|error| error.to_string())
@@ -279,8 +295,10 @@ impl PrecheckResult {
 
 /// The text of each note, once even if several sources have it.
 fn notes(checks: &[Check]) -> Vec<String> {
-    let notes = checks.iter().flat_map(|it| &it.findings).filter(|it| it.severity == CheckState::Success);
-    let texts = notes.map(|it| format!("{}. {}", it.short_error, it.instruction).trim_end().to_owned());
+    let notes =
+        checks.iter().flat_map(|it| &it.findings).filter(|it| it.severity == CheckState::Success);
+    let texts =
+        notes.map(|it| format!("{}. {}", it.short_error, it.instruction).trim_end().to_owned());
     BTreeSet::from_iter(texts).into_iter().collect()
 }
 
@@ -289,7 +307,13 @@ mod tests {
     use super::*;
 
     fn check(findings: Vec<Finding>) -> Check {
-        Check::new("mysql_version", "check the version", findings, "use another", "address - h:1".into())
+        Check::new(
+            "mysql_version",
+            "check the version",
+            findings,
+            "use another",
+            "address - h:1".into(),
+        )
     }
 
     #[test]
@@ -307,7 +331,9 @@ mod tests {
         );
         assert!(!verdict.is_passed());
         let text = verdict.text();
-        assert!(text.starts_with("[code=26005:class=task-check:scope=internal:level=medium], Message: fail to check"));
+        assert!(text.starts_with(
+            "[code=26005:class=task-check:scope=internal:level=medium], Message: fail to check"
+        ));
         let json: serde_json::Value = serde_json::from_str(&verdict.json()).unwrap();
         assert_eq!(json["results"][0]["id"], 1);
         assert_eq!(json["results"][0]["state"], "fail");

@@ -1,8 +1,9 @@
-//! The read-only checks before a cluster is involved. All wrong settings and missing privileges are reported
-//! together, so that the user asks an administrator only once. Any other problem ends the checks, with its fix.
+//! The read-only checks before a cluster is involved. All wrong settings and missing privileges are
+//! reported together, so that the user asks an administrator only once. Any other problem ends the
+//! checks, with its fix.
 //!
-//! They are stricter than the task's precheck, which follows: a task file may copy into tables that have rows, or within
-//! one server, but without one that is usually a mistake.
+//! They are stricter than the task's precheck, which follows: a task file may copy into tables that
+//! have rows, or within one server, but without one that is usually a mistake.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,13 @@ use dm_migration::{
     files::META_SCHEMA,
     start::Intent,
 };
-use dm_model::{Flavor, TableName, error::{Coded, Report}, human::short_list, quoting::literal, server::check::{Fix, Requirement, Violation}};
+use dm_model::{
+    Flavor, TableName,
+    error::{Coded, Report},
+    human::short_list,
+    quoting::literal,
+    server::check::{Fix, Requirement, Violation},
+};
 use dm_store::fence::tables::{CHUNK, PROGRESS};
 
 use crate::{
@@ -22,16 +29,18 @@ use crate::{
 
 type Result<T> = std::result::Result<T, Report>;
 
-/// The format is reported even while the binlog is off, so that one restart of the server is enough.
-const ROW_LOGGING: &[Requirement] = &[Requirement::Binlog, Requirement::RowFormat, Requirement::FullRowImage];
+/// The format is reported even while the binlog is off, so that one restart of the server is
+/// enough.
+const ROW_LOGGING: &[Requirement] =
+    &[Requirement::Binlog, Requirement::RowFormat, Requirement::FullRowImage];
 
 /// The result of checks that have passed.
 #[derive(Debug)]
 pub struct Passed {
     /// The target has a checkpoint of the task.
     pub has_checkpoint: bool,
-    /// The GRANT statements and the target's settings that only steps after the copy need, as lines of text with a
-    /// heading for each server. Empty if none is missing.
+    /// The GRANT statements and the target's settings that only steps after the copy need, as lines
+    /// of text with a heading for each server. Empty if none is missing.
     pub later_fixes: String,
 }
 
@@ -48,13 +57,16 @@ pub async fn check(
 ) -> Result<Passed> {
     let Servers { mut sources, mut target } = servers;
     check_distinct(&sources, selected, &target)?;
-    let settings: Vec<Report> = sources.iter().flat_map(|source| source_settings(migration, source)).collect();
+    let settings: Vec<Report> =
+        sources.iter().flat_map(|source| source_settings(migration, source)).collect();
     let wanted = migration.target_tables(selected)?;
     let grants = privileges::check(migration, &mut sources, selected, &mut target, &wanted).await;
     let of_target = target_settings(migration, &target);
     let later_fixes = match all_missing(settings, grants) {
         Ok(grants) => lines(&grants, &of_target),
-        Err(error) => return Err(Report { workaround: lines(&error.workaround, &of_target), ..error }),
+        Err(error) => {
+            return Err(Report { workaround: lines(&error.workaround, &of_target), ..error });
+        }
     };
     let mut target = Target::read(target, &migration.name).await?;
     let has_checkpoint = !target.meta(PROGRESS, "source", "TRUE").await?.is_empty();
@@ -74,18 +86,29 @@ pub async fn check(
 fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Server) -> Result<()> {
     for (idx, (source, tables)) in sources.iter().zip(selected).enumerate() {
         if is_same_server(source, target) {
-            return Err(refusal(SAME_SERVER, format!("{} and {} are the same server", source.title, target.title)));
+            return Err(refusal(
+                SAME_SERVER,
+                format!("{} and {} are the same server", source.title, target.title),
+            ));
         }
-        let earlier = sources.iter().zip(selected).take(idx).filter(|(other, _)| is_same_server(source, other));
+        let earlier = sources
+            .iter()
+            .zip(selected)
+            .take(idx)
+            .filter(|(other, _)| is_same_server(source, other));
         let taken: BTreeSet<_> = earlier.flat_map(|(_, tables)| tables).collect();
         if let Some(table) = tables.iter().find(|table| taken.contains(table)) {
-            return Err(refusal(SAME_SERVER, format!("two URLs select {table} of {}", source.title)));
+            return Err(refusal(
+                SAME_SERVER,
+                format!("two URLs select {table} of {}", source.title),
+            ));
         }
     }
     Ok(())
 }
 
-/// Clones in containers can agree even in their host names and ports, so the start times must agree too.
+/// Clones in containers can agree even in their host names and ports, so the start times must agree
+/// too.
 fn is_same_server(one: &Server, other: &Server) -> bool {
     let one = one.facts();
     let other = other.facts();
@@ -103,12 +126,17 @@ fn source_settings(migration: &Migration, source: &Server) -> Vec<Report> {
     wrong_settings(source, requirements)
 }
 
-/// The target's settings that prevent reverse replication, each with its fix. Empty if there are none.
+/// The target's settings that prevent reverse replication, each with its fix. Empty if there are
+/// none.
 fn target_settings(migration: &Migration, target: &Server) -> String {
-    let requirements = if privileges::expects_reverse_task(migration, target) { ROW_LOGGING } else { &[] };
-    let Some(wrong) = wrong_settings(target, requirements).into_iter().reduce(joined) else { return String::new() };
+    let requirements =
+        if privileges::expects_reverse_task(migration, target) { ROW_LOGGING } else { &[] };
+    let Some(wrong) = wrong_settings(target, requirements).into_iter().reduce(joined) else {
+        return String::new();
+    };
     format!(
-        "Unless you cut over with --no-reverse, DM needs the target's binlog for reverse replication: {}.\n{}",
+        "Unless you cut over with --no-reverse, DM needs the target's binlog for reverse \
+         replication: {}.\n{}",
         wrong.message, wrong.workaround
     )
 }
@@ -117,22 +145,24 @@ fn wrong_settings(server: &Server, requirements: &[Requirement]) -> Vec<Report> 
     let facts = server.facts();
     let report = |violation: Violation| {
         let Fix { advice, statement } = violation.fix(facts.provider);
-        let command = statement.map(|statement| format!(" Run this on {}:\n  {statement}", server.title));
+        let command =
+            statement.map(|statement| format!(" Run this on {}:\n  {statement}", server.title));
         refusal(violation.code(), format!("on {}, {violation}", server.title))
             .with_workaround(advice + &command.unwrap_or_default())
     };
     requirements.iter().filter_map(|requirement| requirement.check(facts)).map(report).collect()
 }
 
-/// Joins the wrong settings and the result of the privilege check into one error, which has the code of the first.
-/// Returns the GRANT statements of later steps if nothing prevents the start.
+/// Joins the wrong settings and the result of the privilege check into one error, which has the
+/// code of the first. Returns the GRANT statements of later steps if nothing prevents the start.
 fn all_missing(settings: Vec<Report>, grants: Result<String>) -> Result<String> {
     let Some(settings) = settings.into_iter().reduce(joined) else { return grants };
     Err(match grants {
         Err(privileges) => joined(settings, privileges),
         Ok(grants) if grants.is_empty() => settings,
         Ok(grants) => {
-            let fix = format!("{}\nLater steps also lack privileges.\n{grants}", settings.workaround);
+            let fix =
+                format!("{}\nLater steps also lack privileges.\n{grants}", settings.workaround);
             settings.with_workaround(fix)
         }
     })
@@ -159,7 +189,8 @@ struct Target<'a> {
 
 impl<'a> Target<'a> {
     async fn read(mut server: Server, task: &'a str) -> Result<Self> {
-        let existing = server.tables().await?.iter().map(|table| folded(&server, &table.name)).collect();
+        let existing =
+            server.tables().await?.iter().map(|table| folded(&server, &table.name)).collect();
         Ok(Self { server, task, existing })
     }
 
@@ -170,53 +201,76 @@ impl<'a> Target<'a> {
         if !self.existing.contains(&table) {
             return Ok(Vec::new());
         }
-        self.server.column(&format!("SELECT DISTINCT {column} FROM {table} WHERE task = {task} AND {condition}")).await
+        self.server
+            .column(&format!(
+                "SELECT DISTINCT {column} FROM {table} WHERE task = {task} AND {condition}"
+            ))
+            .await
     }
 
     async fn check_empty(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
-        let tables: Vec<_> = wanted.iter().filter(|it| self.existing.contains(&folded(&self.server, it))).collect();
+        let tables: Vec<_> =
+            wanted.iter().filter(|it| self.existing.contains(&folded(&self.server, it))).collect();
         let found = self.server.have_rows(&tables).await?.into_iter().zip(tables);
-        let filled: Vec<String> = found.filter(|(has_rows, _)| *has_rows).map(|(_, it)| it.to_string()).collect();
+        let filled: Vec<String> =
+            found.filter(|(has_rows, _)| *has_rows).map(|(_, it)| it.to_string()).collect();
         if filled.is_empty() {
             return Ok(());
         }
         let names = short_list(filled);
-        Err(refusal(TARGET_HAS_ROWS, format!("tables of {} already have rows: {names}", self.server.title)))
+        Err(refusal(
+            TARGET_HAS_ROWS,
+            format!("tables of {} already have rows: {names}", self.server.title),
+        ))
     }
 
-    /// Notices a target that was dropped or emptied for a second attempt. Single tables may be missing legitimately: the
-    /// source may have created or renamed them since.
+    /// Notices a target that was dropped or emptied for a second attempt. Single tables may be
+    /// missing legitimately: the source may have created or renamed them since.
     async fn check_copy_exists(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
-        let wanted: BTreeSet<TableName> = wanted.iter().map(|table| folded(&self.server, table)).collect();
+        let wanted: BTreeSet<TableName> =
+            wanted.iter().map(|table| folded(&self.server, table)).collect();
         for table in wanted.intersection(&self.existing) {
             if self.server.has_rows(table).await? {
                 return Ok(());
             }
         }
-        let copied = if wanted.is_disjoint(&self.existing) { "state <> 'planned'" } else { "row_count > 0" };
+        let copied =
+            if wanted.is_disjoint(&self.existing) { "state <> 'planned'" } else { "row_count > 0" };
         if wanted.is_empty() || self.meta(CHUNK, "source", copied).await?.is_empty() {
             return Ok(());
         }
-        let text =
-            format!("{} has a checkpoint of task {}, but its tables are empty or gone", self.server.title, self.task);
+        let text = format!(
+            "{} has a checkpoint of task {}, but its tables are empty or gone",
+            self.server.title, self.task
+        );
         Err(refusal(STALE_CHECKPOINT, text))
     }
 
-    /// A finished copy is not repeated, so a table that the earlier run did not select would never get its rows.
+    /// A finished copy is not repeated, so a table that the earlier run did not select would never
+    /// get its rows.
     async fn check_same_tables(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
         let is_copied = self.meta(CHUNK, "state", "TRUE").await? == ["done"];
-        let missing = wanted.iter().find(|table| !self.existing.contains(&folded(&self.server, table)));
+        let missing =
+            wanted.iter().find(|table| !self.existing.contains(&folded(&self.server, table)));
         let Some(table) = missing.filter(|_| is_copied) else { return Ok(()) };
-        let text = format!("task {} has finished its copy, but the target has no table {table}", self.task);
+        let text = format!(
+            "task {} has finished its copy, but the target has no table {table}",
+            self.task
+        );
         Err(refusal(STALE_CHECKPOINT, text).with_workaround(
-            "Select the same tables as the earlier run, and migrate others under another --name. If the source has \
-             created the table since, let the earlier run catch up first.",
+            "Select the same tables as the earlier run, and migrate others under another --name. \
+             If the source has created the table since, let the earlier run catch up first.",
         ))
     }
 
-    /// Source IDs follow the order of the URLs, so a checkpoint could otherwise be applied to the wrong binlog. The GTIDs
-    /// of MySQL name their server; the worker checks those, and accepts a promoted replica.
-    async fn check_same_sources(&mut self, migration: &Migration, servers: &[Server]) -> Result<()> {
+    /// Source IDs follow the order of the URLs, so a checkpoint could otherwise be applied to the
+    /// wrong binlog. The GTIDs of MySQL name their server; the worker checks those, and accepts a
+    /// promoted replica.
+    async fn check_same_sources(
+        &mut self,
+        migration: &Migration,
+        servers: &[Server],
+    ) -> Result<()> {
         let ids = self.meta(PROGRESS, "source", "TRUE").await?;
         let mut fits = ids.len() == servers.len();
         for (source, server) in migration.sources.iter().zip(servers) {
@@ -230,8 +284,13 @@ impl<'a> Target<'a> {
         if fits {
             return Ok(());
         }
-        Err(refusal(STALE_CHECKPOINT, format!("the checkpoint of task {} belongs to other sources", self.task))
-            .with_workaround("Give the original source URLs in their original order, or use another --name."))
+        Err(refusal(
+            STALE_CHECKPOINT,
+            format!("the checkpoint of task {} belongs to other sources", self.task),
+        )
+        .with_workaround(
+            "Give the original source URLs in their original order, or use another --name.",
+        ))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Reads and checks the servers of a new migration, for `dmctl migrate` and the console's wizard. It writes nothing.
+//! Reads and checks the servers of a new migration, for `dmctl migrate` and the console's wizard.
+//! It writes nothing.
 //!
 //! ```no_run
 //! # async fn example(config: dm_config::db::DbConfig) -> Result<(), dm_model::error::Report> {

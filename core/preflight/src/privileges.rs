@@ -1,5 +1,6 @@
-//! Finds all privileges that a migration will need, up to its cutover and a rollback, so that the user has to ask an
-//! administrator only once. Only those that the copy or replication cannot start without are an error.
+//! Finds all privileges that a migration will need, up to its cutover and a rollback, so that the
+//! user has to ask an administrator only once. Only those that the copy or replication cannot start
+//! without are an error.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use dm_rules::pattern::grant_pattern;
 
 use crate::server::Server;
 
-const ONLY_FOR_OBJECTS: &str = "-- The next one is only for moving views, triggers, routines and events.";
+const ONLY_FOR_OBJECTS: &str =
+    "-- The next one is only for moving views, triggers, routines and events.";
 
 /// One server's part.
 struct Side<'a> {
@@ -43,8 +45,10 @@ pub(crate) async fn check(
     target: &mut Server,
     wanted: &BTreeSet<TableName>,
 ) -> Result<String, Report> {
-    // The same output asks for each binlog that is needed, so the privileges are those of servers that have it.
-    let has_binlog = expects_reverse_task(migration, target) || (target.facts().log_bin && !target.facts().is_tidb);
+    // The same output asks for each binlog that is needed, so the privileges are those of servers
+    // that have it.
+    let has_binlog = expects_reverse_task(migration, target)
+        || (target.facts().log_bin && !target.facts().is_tidb);
     let is_reversible = is_reversible(migration);
     let mut sides = Vec::new();
     let mut unmatched = None;
@@ -58,8 +62,10 @@ pub(crate) async fn check(
         may_have_objects |= !migration.copy_only && side.may_have_objects().await?;
         sides.push(side);
     }
-    let patterns: Vec<String> = migration.sources.iter().flat_map(Source::target_database_patterns).collect();
-    let mut side = Side::read(target, patterns.iter().map(String::as_str).collect(), wanted).await?;
+    let patterns: Vec<String> =
+        migration.sources.iter().flat_map(Source::target_database_patterns).collect();
+    let mut side =
+        Side::read(target, patterns.iter().map(String::as_str).collect(), wanted).await?;
     side.plan_target(migration, has_binlog, is_reversible);
     sides.push(side);
 
@@ -69,11 +75,15 @@ pub(crate) async fn check(
     }
     let grants = blocks.join("\n");
     let lacking = sides.iter().filter(|side| !side.essential.is_empty());
-    let lacking =
-        lacking.map(|it| format!("{} lacks {} on {}", it.grants.account(), it.essential.join(", "), it.server.title));
+    let lacking = lacking.map(|it| {
+        format!("{} lacks {} on {}", it.grants.account(), it.essential.join(", "), it.server.title)
+    });
     match (unmatched, lacking.collect::<Vec<_>>().join("; ")) {
         (Some(text), _) => {
-            let fix = format!("Check the name of the database. If it is correct, the user lacks privileges.\n{grants}");
+            let fix = format!(
+                "Check the name of the database. If it is correct, the user lacks privileges.\n\
+                 {grants}"
+            );
             Err(refusal(PRIVILEGES, text).with_workaround(fix))
         }
         (None, text) if text.is_empty() => Ok(grants),
@@ -89,7 +99,8 @@ pub(crate) fn expects_reverse_task(migration: &Migration, target: &Server) -> bo
     is_reversible(migration) && !target.facts().is_tidb
 }
 
-/// Whether a rollback will block the target and write to the source, by reverse replication or by comparison.
+/// Whether a rollback will block the target and write to the source, by reverse replication or by
+/// comparison.
 fn is_reversible(migration: &Migration) -> bool {
     !migration.copy_only && !migration.is_merge()
 }
@@ -100,8 +111,8 @@ impl<'a> Side<'a> {
         patterns: Vec<&str>,
         tables: impl IntoIterator<Item = &TableName>,
     ) -> Result<Self, Report> {
-        let mut databases =
-            Databases::named(tables.into_iter().map(|table| &table.schema)).with_meta_schema(META_SCHEMA);
+        let mut databases = Databases::named(tables.into_iter().map(|table| &table.schema))
+            .with_meta_schema(META_SCHEMA);
         for pattern in patterns {
             match grant_pattern(pattern) {
                 Some(granted) => databases.patterns.extend([granted]),
@@ -124,9 +135,12 @@ impl<'a> Side<'a> {
         })
     }
 
-    /// The names of the privileges that `duties` lack on the known databases. Later databases do not prevent a start.
+    /// The names of the privileges that `duties` lack on the known databases. Later databases do
+    /// not prevent a start.
     fn lacking_now(&self, duties: &[Duty]) -> Vec<&'static str> {
-        self.grants.missing(duties, &Databases::named(&self.databases.names).with_meta_schema(META_SCHEMA)).names()
+        self.grants
+            .missing(duties, &Databases::named(&self.databases.names).with_meta_schema(META_SCHEMA))
+            .names()
     }
 
     fn plan_source(&mut self, migration: &Migration, is_reversible: bool) {
@@ -157,12 +171,16 @@ impl<'a> Side<'a> {
 
     fn plan_target(&mut self, migration: &Migration, has_binlog: bool, is_reversible: bool) {
         self.essential = self.lacking_now(&[Duty::WriteTables, Duty::StoreCheckpoints]);
-        self.duties = [Duty::APPLY, &[Duty::TryTables, Duty::FollowDdlJobs, Duty::ListDdlBlockers]].concat();
-        self.duties.extend(self.server.facts().generates_primary_keys.then_some(Duty::DisableGeneratedKeys));
+        self.duties =
+            [Duty::APPLY, &[Duty::TryTables, Duty::FollowDdlJobs, Duty::ListDdlBlockers]].concat();
+        self.duties.extend(
+            self.server.facts().generates_primary_keys.then_some(Duty::DisableGeneratedKeys),
+        );
         if migration.copy_only {
             return;
         }
-        self.duties.extend([&[Duty::ReadAccounts][..], Duty::READ_OBJECTS, Duty::CREATE_OBJECTS].concat());
+        self.duties
+            .extend([&[Duty::ReadAccounts][..], Duty::READ_OBJECTS, Duty::CREATE_OBJECTS].concat());
         self.distrusts_creators &= has_binlog;
         if has_binlog {
             self.duties.extend(Duty::REPLICATE);
@@ -180,20 +198,25 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// A sentence about a pattern that matches no visible database, which may be for lack of privileges.
+    /// A sentence about a pattern that matches no visible database, which may be for lack of
+    /// privileges.
     ///
     /// # Errors
     /// [`NO_TABLES`] if the user would see such a database.
     async fn unmatched(&mut self, source: &Source) -> Result<Option<String>, Report> {
         let visible = self.server.column("SHOW DATABASES").await?;
         let Some((pattern, similar)) = source.unmatched_pattern(&visible) else { return Ok(None) };
-        let hint = similar.map(|name| format!("; the nearest name is `{name}`")).unwrap_or_default();
+        let hint =
+            similar.map(|name| format!("; the nearest name is `{name}`")).unwrap_or_default();
         let title = &self.server.title;
         let name = self.grants.account();
         let grants = &self.grants;
-        if grants.allow(Duty::ListDatabases) || grants.allow_on_database(Duty::ReadTables, pattern) {
+        if grants.allow(Duty::ListDatabases) || grants.allow_on_database(Duty::ReadTables, pattern)
+        {
             let text = format!("no database of {title} matches `{pattern}`{hint}");
-            return Err(refusal(NO_TABLES, text).with_workaround("Correct the name of the database."));
+            return Err(
+                refusal(NO_TABLES, text).with_workaround("Correct the name of the database.")
+            );
         }
         Ok(Some(format!("no database that {name} can see on {title} matches `{pattern}`{hint}")))
     }
@@ -201,7 +224,8 @@ impl<'a> Side<'a> {
     /// False only if the user can list the views and stored programs, and there are none.
     async fn may_have_objects(&mut self) -> Result<bool, Report> {
         let sees_all = self.grants.missing(Duty::READ_OBJECTS, &self.databases).is_empty();
-        Ok(!sees_all || !self.server.databases_with_objects().await?.is_disjoint(&self.databases.names))
+        Ok(!sees_all
+            || !self.server.databases_with_objects().await?.is_disjoint(&self.databases.names))
     }
 
     fn statements(&self, may_have_objects: bool) -> Option<String> {
@@ -211,11 +235,17 @@ impl<'a> Side<'a> {
         duties.extend(creates.then_some(Duty::CreateLoggedPrograms));
         let for_definers = self.grants.statements_for(&duties, &self.databases);
         // A managed service grants none of these.
-        if may_have_objects && !for_definers.is_empty() && self.grants.platform().provider.is_none() {
+        if may_have_objects && !for_definers.is_empty() && self.grants.platform().provider.is_none()
+        {
             lines.push(ONLY_FOR_OBJECTS.to_owned());
             lines.extend(for_definers);
         }
-        (!lines.is_empty())
-            .then(|| format!("Run this on {} as an administrator:\n  {}", self.server.title, lines.join("\n  ")))
+        (!lines.is_empty()).then(|| {
+            format!(
+                "Run this on {} as an administrator:\n  {}",
+                self.server.title,
+                lines.join("\n  ")
+            )
+        })
     }
 }

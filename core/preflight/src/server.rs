@@ -9,7 +9,10 @@ use dm_model::{
     error::{Chain, Report, Retry},
     privilege::Grants,
 };
-use dm_mysql::{Product, ServerFacts, connector::invoker_functions::Refusal, inspector::Inspector, schema::TableEntry};
+use dm_mysql::{
+    Product, ServerFacts, connector::invoker_functions::Refusal, inspector::Inspector,
+    schema::TableEntry,
+};
 
 /// `ER_ACCESS_DENIED_ERROR` and `ER_ACCESS_DENIED_NO_PASSWORD_ERROR`.
 const ACCESS_DENIED: [u16; 2] = [1045, 1698];
@@ -31,7 +34,8 @@ impl Server {
     /// Logs in. `title` names the server in messages.
     ///
     /// # Errors
-    /// [`LOGIN_REFUSED`], [`UNREACHABLE`], the code of a password that cannot be read or sent, or that of a [`Refusal`].
+    /// [`LOGIN_REFUSED`], [`UNREACHABLE`], the code of a password that cannot be read or sent, or
+    /// that of a [`Refusal`].
     pub async fn connect(title: String, config: DbConfig) -> Result<Self, Report> {
         match Inspector::connect(&config).await {
             Ok(inspector) => Ok(Self { title, inspector }),
@@ -40,11 +44,15 @@ impl Server {
                 report.message = format!("cannot log in to {title}: {}", Chain(&error));
                 Err(report)
             }
-            Err(error) if error.downcast_ref::<Refusal>().is_some() => Err(Report::of(&error, Retry::Never)),
+            Err(error) if error.downcast_ref::<Refusal>().is_some() => {
+                Err(Report::of(&error, Retry::Never))
+            }
             Err(error) if error.number().is_some_and(|number| ACCESS_DENIED.contains(&number)) => {
                 Err(refusal(LOGIN_REFUSED, format!("{title} refused the login: {}", cause(&error))))
             }
-            Err(error) => Err(refusal(UNREACHABLE, format!("cannot connect to {title}: {}", cause(&error)))),
+            Err(error) => {
+                Err(refusal(UNREACHABLE, format!("cannot connect to {title}: {}", cause(&error))))
+            }
         }
     }
 
@@ -60,7 +68,9 @@ impl Server {
         match facts.product() {
             Product::MySql => format!("MySQL {major}.{minor}.{patch}"),
             Product::MariaDb => format!("MariaDB {major}.{minor}.{patch}"),
-            Product::TiDb => format!("TiDB {}", facts.version.rsplit("TiDB-").next().unwrap_or_default()),
+            Product::TiDb => {
+                format!("TiDB {}", facts.version.rsplit("TiDB-").next().unwrap_or_default())
+            }
         }
     }
 
@@ -77,8 +87,8 @@ impl Server {
     /// # Errors
     /// [`UNREACHABLE`].
     pub async fn has_native_passwords(&mut self) -> Result<bool, Report> {
-        const SQL: &str = "SELECT 1 FROM information_schema.plugins \
-                           WHERE plugin_name = 'mysql_native_password' AND plugin_status = 'ACTIVE'";
+        const SQL: &str = "SELECT 1 FROM information_schema.plugins WHERE plugin_name = \
+                           'mysql_native_password' AND plugin_status = 'ACTIVE'";
         Ok(self.facts().product() != Product::MySql || !self.column(SQL).await?.is_empty())
     }
 
@@ -86,7 +96,12 @@ impl Server {
     pub(crate) async fn column(&mut self, sql: &str) -> Result<Vec<String>, Report> {
         let mut values = Vec::new();
         let first = |row: &[Option<&[u8]>]| {
-            values.extend(row.first().copied().flatten().map(|value| String::from_utf8_lossy(value).into_owned()));
+            values.extend(
+                row.first()
+                    .copied()
+                    .flatten()
+                    .map(|value| String::from_utf8_lossy(value).into_owned()),
+            );
         };
         self.inspector.read_rows(sql, first).await.map_err(|error| self.failed(&error))?;
         Ok(values)
@@ -123,12 +138,16 @@ impl Server {
     /// # Errors
     /// [`UNREACHABLE`].
     pub async fn tables_with_key(&mut self) -> Result<BTreeSet<TableName>, Report> {
-        const SQL: &str = "SELECT table_schema, table_name FROM information_schema.statistics WHERE non_unique = 0 \
-                           GROUP BY table_schema, table_name, index_name HAVING MAX(nullable) = ''";
+        const SQL: &str = "SELECT table_schema, table_name FROM information_schema.statistics \
+                           WHERE non_unique = 0 GROUP BY table_schema, table_name, index_name \
+                           HAVING MAX(nullable) = ''";
         let mut tables = BTreeSet::new();
         let add = |row: &[Option<&[u8]>]| {
             if let [Some(database), Some(table)] = row {
-                tables.insert(TableName::new(String::from_utf8_lossy(database), String::from_utf8_lossy(table)));
+                tables.insert(TableName::new(
+                    String::from_utf8_lossy(database),
+                    String::from_utf8_lossy(table),
+                ));
             }
         };
         self.inspector.read_rows(SQL, add).await.map_err(|error| self.failed(&error))?;
@@ -145,7 +164,10 @@ impl Server {
 
     /// Whether creating a trigger or function needs no further privilege, even with a binlog.
     pub(crate) async fn trusts_function_creators(&mut self) -> Result<bool, Report> {
-        self.inspector.is_on("log_bin_trust_function_creators").await.map_err(|error| self.failed(&error))
+        self.inspector
+            .is_on("log_bin_trust_function_creators")
+            .await
+            .map_err(|error| self.failed(&error))
     }
 
     /// The databases that have views or stored programs, as far as the user can see.

@@ -1,7 +1,7 @@
 //! The block-allow list: which schemas and tables are replicated.
 //!
-//! `except-dbs` has precedence over `do-dbs` over `ignore-dbs`, and likewise for tables. System schemas are never
-//! replicated. Only compiling can fail.
+//! `except-dbs` has precedence over `do-dbs` over `ignore-dbs`, and likewise for tables. System
+//! schemas are never replicated. Only compiling can fail.
 
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,8 @@ pub struct Rule {
     /// Patterns of the databases to exclude, if `do-dbs` is empty. Default: none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub ignore_dbs: Vec<String>,
-    /// Databases that are not migrated even if `do-dbs` matches them. Not a key of DM. Default: none.
+    /// Databases that are not migrated even if `do-dbs` matches them. Not a key of DM. Default:
+    /// none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub except_dbs: Vec<String>,
     /// The tables to migrate, within the selected databases. Default: all.
@@ -34,7 +35,8 @@ pub struct Rule {
     /// The tables to exclude, unless `do-tables` matches them.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub ignore_tables: Vec<TablePattern>,
-    /// Tables that are not migrated even if `do-tables` matches them. Not a key of DM. Default: none.
+    /// Tables that are not migrated even if `do-tables` matches them. Not a key of DM. Default:
+    /// none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub except_tables: Vec<TablePattern>,
 }
@@ -58,7 +60,8 @@ pub struct BlockAllowList {
     do_tables: Vec<(Pattern, Pattern)>,
     ignore_tables: Vec<(Pattern, Pattern)>,
     except_tables: Vec<(Pattern, Pattern)>,
-    /// The target's meta schema, and the routes that may lead a source database of that name elsewhere.
+    /// The target's meta schema, and the routes that may lead a source database of that name
+    /// elsewhere.
     meta_schema: Option<(String, Router)>,
 }
 
@@ -67,11 +70,16 @@ impl BlockAllowList {
         Self::compile_with(rule, case, &mut Regexes::default())
     }
 
-    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other rules.
+    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other
+    /// rules.
     ///
     /// # Errors
     /// A rule is not valid, or the limit is exceeded.
-    pub fn compile_with(rule: &Rule, case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
+    pub fn compile_with(
+        rule: &Rule,
+        case: CaseSensitivity,
+        regexes: &mut Regexes,
+    ) -> Result<Self, Error> {
         let mut schemas = |field, texts: &[String]| -> Result<Vec<Pattern>, Error> {
             texts
                 .iter()
@@ -82,12 +90,16 @@ impl BlockAllowList {
         let do_dbs = schemas("do-dbs", &rule.do_dbs)?;
         let ignore_dbs = schemas("ignore-dbs", &rule.ignore_dbs)?;
         let except_dbs = schemas("except-dbs", &rule.except_dbs)?;
-        let mut tables = |field, pairs: &[TablePattern]| -> Result<Vec<(Pattern, Pattern)>, Error> {
-            let pair = |pair: &TablePattern| {
-                Ok((Pattern::compile(&pair.db_name, case, regexes)?, Pattern::compile(&pair.tbl_name, case, regexes)?))
+        let mut tables =
+            |field, pairs: &[TablePattern]| -> Result<Vec<(Pattern, Pattern)>, Error> {
+                let pair = |pair: &TablePattern| {
+                    Ok((
+                        Pattern::compile(&pair.db_name, case, regexes)?,
+                        Pattern::compile(&pair.tbl_name, case, regexes)?,
+                    ))
+                };
+                pairs.iter().map(pair).collect::<Result<_, _>>().map_err(in_field(field))
             };
-            pairs.iter().map(pair).collect::<Result<_, _>>().map_err(in_field(field))
-        };
         Ok(Self {
             do_dbs,
             ignore_dbs,
@@ -99,8 +111,8 @@ impl BlockAllowList {
         })
     }
 
-    /// Also excludes source databases with the name of a [meta schema](is_meta_schema), except for what `router` leads
-    /// elsewhere. No route may have a meta schema as its target.
+    /// Also excludes source databases with the name of a [meta schema](is_meta_schema), except for
+    /// what `router` leads elsewhere. No route may have a meta schema as its target.
     #[must_use]
     pub fn protecting(self, meta_schema: &str, router: &Router) -> Self {
         Self { meta_schema: Some((meta_schema.to_owned(), router.clone())), ..self }
@@ -108,17 +120,24 @@ impl BlockAllowList {
 
     /// Whether a statement about the schema as a whole (CREATE DATABASE) is replicated.
     pub fn allows_schema(&self, schema: &str) -> bool {
-        self.selects_schema(schema) && !self.is_protected(schema, |router| router.route_schema(schema))
+        self.selects_schema(schema)
+            && !self.is_protected(schema, |router| router.route_schema(schema))
     }
 
-    fn is_protected(&self, schema: &str, route: impl FnOnce(&Router) -> Result<String, Error>) -> bool {
+    fn is_protected(
+        &self,
+        schema: &str,
+        route: impl FnOnce(&Router) -> Result<String, Error>,
+    ) -> bool {
         self.meta_schema.as_ref().is_some_and(|(own, router)| {
-            is_meta_schema(schema, own) && route(router).is_ok_and(|target| is_meta_schema(&target, own))
+            is_meta_schema(schema, own)
+                && route(router).is_ok_and(|target| is_meta_schema(&target, own))
         })
     }
 
-    /// Whether any table of the schema can be allowed. Unlike [`allows_schema`](Self::allows_schema), it includes a
-    /// database with the name of the meta schema, out of which routes may take single tables.
+    /// Whether any table of the schema can be allowed. Unlike
+    /// [`allows_schema`](Self::allows_schema), it includes a database with the name of the meta
+    /// schema, out of which routes may take single tables.
     pub fn selects_schema(&self, schema: &str) -> bool {
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(schema));
         if is_system_schema(schema) || any(&self.except_dbs) {
@@ -127,11 +146,13 @@ impl BlockAllowList {
         if self.do_dbs.is_empty() { !any(&self.ignore_dbs) } else { any(&self.do_dbs) }
     }
 
-    /// Whether the rows and the definition of a table are replicated. Tables in which a migration stores its progress
-    /// never are.
+    /// Whether the rows and the definition of a table are replicated. Tables in which a migration
+    /// stores its progress never are.
     pub fn allows_table(&self, table: &TableName) -> bool {
         self.selects_table(table)
-            && !self.is_protected(&table.schema, |router| router.route_table(table, "").map(|it| it.table.schema))
+            && !self.is_protected(&table.schema, |router| {
+                router.route_table(table, "").map(|it| it.table.schema)
+            })
     }
 
     /// As [`allows_table`](Self::allows_table), but regardless of the meta schema.
@@ -140,7 +161,9 @@ impl BlockAllowList {
             return false;
         }
         let any = |pairs: &[(Pattern, Pattern)]| {
-            pairs.iter().any(|(schema, name)| schema.matches(&table.schema) && name.matches(&table.table))
+            pairs
+                .iter()
+                .any(|(schema, name)| schema.matches(&table.schema) && name.matches(&table.table))
         };
         if any(&self.except_tables) {
             return false;
@@ -159,13 +182,16 @@ impl BlockAllowList {
 
     /// All tables that can be allowed, where the rule has a list of their names.
     pub(crate) fn named_tables(&self) -> Option<Vec<TableName>> {
-        let name = |(schema, table): &(Pattern, Pattern)| Some(TableName::new(schema.only_name()?, table.only_name()?));
+        let name = |(schema, table): &(Pattern, Pattern)| {
+            Some(TableName::new(schema.only_name()?, table.only_name()?))
+        };
         let names = self.do_tables.iter().map(name).collect();
         if self.do_tables.is_empty() { None } else { names }
     }
 }
 
-/// Whether a target database is the task's `own` meta schema, or the default one, which other tasks may use.
+/// Whether a target database is the task's `own` meta schema, or the default one, which other tasks
+/// may use.
 pub fn is_meta_schema(schema: &str, own: &str) -> bool {
     [own, DEFAULT_META_SCHEMA].iter().any(|name| name.eq_ignore_ascii_case(schema))
 }
@@ -197,7 +223,9 @@ mod tests {
     use super::*;
 
     fn pairs(list: &[(&str, &str)]) -> Vec<TablePattern> {
-        list.iter().map(|(db, tbl)| TablePattern { db_name: (*db).into(), tbl_name: (*tbl).into() }).collect()
+        list.iter()
+            .map(|(db, tbl)| TablePattern { db_name: (*db).into(), tbl_name: (*tbl).into() })
+            .collect()
     }
 
     fn texts(list: &[&str]) -> Vec<String> {
@@ -232,14 +260,16 @@ mod tests {
 
     #[test]
     fn do_dbs_beats_ignore_dbs() {
-        let list = list(Rule { do_dbs: texts(&["a*"]), ignore_dbs: texts(&["ab"]), ..Rule::default() });
+        let list =
+            list(Rule { do_dbs: texts(&["a*"]), ignore_dbs: texts(&["ab"]), ..Rule::default() });
         assert!(list.allows_schema("ab"));
         assert!(!list.allows_schema("b"));
     }
 
     #[test]
     fn except_dbs_beats_do_dbs() {
-        let list = list(Rule { do_dbs: texts(&["a*"]), except_dbs: texts(&["ab"]), ..Rule::default() });
+        let list =
+            list(Rule { do_dbs: texts(&["a*"]), except_dbs: texts(&["ab"]), ..Rule::default() });
         assert!(!list.allows_schema("ab") && !list.allows_table(&table("ab", "t")));
         assert!(list.allows_schema("ac"));
     }
@@ -262,15 +292,22 @@ mod tests {
 
     #[test]
     fn do_dbs_still_applies_beside_do_tables() {
-        let list = list(Rule { do_dbs: texts(&["a"]), do_tables: pairs(&[("*", "t")]), ..Rule::default() });
+        let list = list(Rule {
+            do_dbs: texts(&["a"]),
+            do_tables: pairs(&[("*", "t")]),
+            ..Rule::default()
+        });
         assert!(list.allows_table(&table("a", "t")));
         assert!(!list.allows_table(&table("b", "t")));
     }
 
     #[test]
     fn do_tables_beats_ignore_tables() {
-        let list =
-            list(Rule { do_tables: pairs(&[("a", "t1")]), ignore_tables: pairs(&[("a", "t*")]), ..Rule::default() });
+        let list = list(Rule {
+            do_tables: pairs(&[("a", "t1")]),
+            ignore_tables: pairs(&[("a", "t*")]),
+            ..Rule::default()
+        });
         assert!(list.allows_table(&table("a", "t1")));
         assert!(!list.allows_table(&table("a", "t2")));
         assert!(!list.allows_table(&table("a", "u")));

@@ -16,7 +16,8 @@ pub enum Error {
         source: PatternError,
     },
     #[error(
-        "cannot compile the route for schema `{schema_pattern}` and table `{table_pattern}`: `{field}` is not valid"
+        "cannot compile the route for schema `{schema_pattern}` and table `{table_pattern}`: \
+         `{field}` is not valid"
     )]
     Route {
         schema_pattern: String,
@@ -29,10 +30,14 @@ pub enum Error {
     AmbiguousRoute { table: TableName, rules: String },
     #[error("schema `{schema}` matches more than one route rule: {rules}")]
     AmbiguousSchemaRoute { schema: String, rules: String },
-    #[error("cannot compile the event filter for schema `{schema_pattern}` and table `{table_pattern}`: {reason}")]
+    #[error(
+        "cannot compile the event filter for schema `{schema_pattern}` and table \
+         `{table_pattern}`: {reason}"
+    )]
     EventFilter { schema_pattern: String, table_pattern: String, reason: String },
     #[error(
-        "cannot compile the event filter for schema `{schema_pattern}` and table `{table_pattern}`: `{field}` is not valid"
+        "cannot compile the event filter for schema `{schema_pattern}` and table \
+         `{table_pattern}`: `{field}` is not valid"
     )]
     EventFilterPattern {
         schema_pattern: String,
@@ -43,10 +48,20 @@ pub enum Error {
     },
 }
 
-const BLOCK_ALLOW: Code =
-    Code::new(20044, Class::Config, Scope::Internal, Level::High, "Please check `block-allow-list` in the task file.");
-const ROUTE: Code =
-    Code::new(20045, Class::Config, Scope::Internal, Level::High, "Please check `routes` in the task file.");
+const BLOCK_ALLOW: Code = Code::new(
+    20044,
+    Class::Config,
+    Scope::Internal,
+    Level::High,
+    "Please check `block-allow-list` in the task file.",
+);
+const ROUTE: Code = Code::new(
+    20045,
+    Class::Config,
+    Scope::Internal,
+    Level::High,
+    "Please check `routes` in the task file.",
+);
 const EVENT_FILTER: Code = Code::new(
     20037,
     Class::Config,

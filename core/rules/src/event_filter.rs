@@ -1,8 +1,9 @@
 //! The binlog event filter: which kinds of events on which tables are kept, dropped or refused.
 //!
-//! Every rule whose patterns match is evaluated in turn, schema rules before table rules, each first by its events,
-//! then by its SQL patterns. The first rule that decides is used, and a `Do` rule drops everything that it does not
-//! name. Compiling fails for a rule that cannot work, so that no table stays unfiltered by mistake.
+//! Every rule whose patterns match is evaluated in turn, schema rules before table rules, each
+//! first by its events, then by its SQL patterns. The first rule that decides is used, and a `Do`
+//! rule drops everything that it does not name. Compiling fails for a rule that cannot work, so
+//! that no table stays unfiltered by mistake.
 
 use dm_model::TableName;
 use regex::Regex;
@@ -22,16 +23,21 @@ pub struct Rule {
     #[serde(deserialize_with = "crate::null::as_default")]
     pub schema_pattern: String,
     /// A wildcard pattern for the source table. Default: the database and all its tables.
-    #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        deserialize_with = "crate::null::as_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub table_pattern: String,
-    /// Event types, such as `insert`, `update`, `delete`, `truncate table`, `drop table`, `drop database` or
-    /// `drop column`; or the groups `all`, `all dml`, `all ddl` and `incompatible ddl changes`. Default: none.
+    /// Event types, such as `insert`, `update`, `delete`, `truncate table`, `drop table`,
+    /// `drop database` or `drop column`; or the groups `all`, `all dml`, `all ddl` and
+    /// `incompatible ddl changes`. Default: none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<String>,
     /// Regular expressions for the statement's text; one match is enough. Default: none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub sql_pattern: Vec<String>,
-    /// `Ignore` skips matching events, `Do` skips all others, and `Error` pauses the subtask. Case-sensitive. Required.
+    /// `Ignore` skips matching events, `Do` skips all others, and `Error` pauses the subtask.
+    /// Case-sensitive. Required.
     #[serde(deserialize_with = "crate::null::as_default")]
     pub action: String,
 }
@@ -84,16 +90,22 @@ enum ListedEvent {
 }
 
 impl EventFilter {
-    /// Of rules with the same patterns only the first counts; the others are in [`collisions`](Self::collisions).
+    /// Of rules with the same patterns only the first counts; the others are in
+    /// [`collisions`](Self::collisions).
     pub fn compile(rules: &[Rule], case: CaseSensitivity) -> Result<Self, Error> {
         Self::compile_with(rules, case, &mut Regexes::default())
     }
 
-    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other rules.
+    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other
+    /// rules.
     ///
     /// # Errors
     /// A rule is not valid, or the limit is exceeded.
-    pub fn compile_with(rules: &[Rule], case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
+    pub fn compile_with(
+        rules: &[Rule],
+        case: CaseSensitivity,
+        regexes: &mut Regexes,
+    ) -> Result<Self, Error> {
         let mut filter = Self::default();
         let mut seen = std::collections::BTreeSet::new();
         for rule in rules {
@@ -108,7 +120,8 @@ impl EventFilter {
         Ok(filter)
     }
 
-    /// Rules that never decide because an earlier rule has the same patterns; to be shown as warnings.
+    /// Rules that never decide because an earlier rule has the same patterns; to be shown as
+    /// warnings.
     pub fn collisions(&self) -> &[String] {
         &self.collisions
     }
@@ -117,8 +130,9 @@ impl EventFilter {
         self.rules.is_empty()
     }
 
-    /// Evaluates one event. `table` is empty for a statement about a schema; both names are empty and `event` is `None` for
-    /// a statement that cannot be parsed. `sql` is the statement where there is one.
+    /// Evaluates one event. `table` is empty for a statement about a schema; both names are empty
+    /// and `event` is `None` for a statement that cannot be parsed. `sql` is the statement where
+    /// there is one.
     pub fn evaluate(
         &self,
         schema: &str,
@@ -126,7 +140,9 @@ impl EventFilter {
         event: Option<EventName>,
         sql: Option<&str>,
     ) -> FilterDecision<'_> {
-        self.rules_of(schema, table).find_map(|rule| rule.evaluate(event, sql)).unwrap_or(FilterDecision::Keep)
+        self.rules_of(schema, table)
+            .find_map(|rule| rule.evaluate(event, sql))
+            .unwrap_or(FilterDecision::Keep)
     }
 
     /// Whether the patterns of any rule match the table, whatever its events and action are.
@@ -134,15 +150,21 @@ impl EventFilter {
         self.rules_of(&table.schema, &table.table).next().is_some()
     }
 
-    fn rules_of<'a>(&'a self, schema: &str, table: &str) -> impl Iterator<Item = &'a CompiledFilter> {
+    fn rules_of<'a>(
+        &'a self,
+        schema: &str,
+        table: &str,
+    ) -> impl Iterator<Item = &'a CompiledFilter> {
         self.rules.iter().filter(move |rule| {
-            rule.schema.matches(schema) && rule.table.as_ref().is_none_or(|pattern| pattern.matches(table))
+            rule.schema.matches(schema)
+                && rule.table.as_ref().is_none_or(|pattern| pattern.matches(table))
         })
     }
 
-    /// Evaluates a statement whose changes cannot be separated; `events` has one entry for each. The whole statement is
-    /// refused if one change is refused, else dropped if one is dropped. So an `Ignore` or `Error` rule has to name one
-    /// of them, a `Do` rule all. Without events as [`evaluate`](Self::evaluate).
+    /// Evaluates a statement whose changes cannot be separated; `events` has one entry for each.
+    /// The whole statement is refused if one change is refused, else dropped if one is dropped. So
+    /// an `Ignore` or `Error` rule has to name one of them, a `Do` rule all. Without events as
+    /// [`evaluate`](Self::evaluate).
     pub fn evaluate_together(
         &self,
         schema: &str,
@@ -179,7 +201,11 @@ impl CompiledFilter {
             "Do" => FilterAction::Do,
             "Ignore" => FilterAction::Ignore,
             "Error" => FilterAction::Error,
-            other => return Err(refuse(format!("action `{other}` is not one of `Do`, `Ignore`, `Error`"))),
+            other => {
+                return Err(refuse(format!(
+                    "action `{other}` is not one of `Do`, `Ignore`, `Error`"
+                )));
+            }
         };
         let table = match rule.table_pattern.as_str() {
             "" => None,
@@ -188,13 +214,17 @@ impl CompiledFilter {
         let sql = match rule.sql_pattern.as_slice() {
             [] => None,
             patterns => Some(
-                regexes.compile(&patterns.join("|"), CaseSensitivity::Insensitive).map_err(in_field("sql-pattern"))?,
+                regexes
+                    .compile(&patterns.join("|"), CaseSensitivity::Insensitive)
+                    .map_err(in_field("sql-pattern"))?,
             ),
         };
-        let events = rule.events.iter().map(|text| ListedEvent::parse(text)).collect::<Result<_, _>>();
+        let events =
+            rule.events.iter().map(|text| ListedEvent::parse(text)).collect::<Result<_, _>>();
         Ok(Self {
             label: format!("`{}`.`{}` {}", rule.schema_pattern, rule.table_pattern, rule.action),
-            schema: Wildcard::compile(&rule.schema_pattern, case).map_err(in_field("schema-pattern"))?,
+            schema: Wildcard::compile(&rule.schema_pattern, case)
+                .map_err(in_field("schema-pattern"))?,
             table,
             events: events.map_err(|error: UnknownEvent| refuse(error.to_string()))?,
             sql,
@@ -230,7 +260,9 @@ impl CompiledFilter {
                 ListedEvent::NoneDml if is_dml => return false,
                 ListedEvent::AllDdl if !is_dml => return true,
                 ListedEvent::NoneDdl if !is_dml => return false,
-                ListedEvent::IncompatibleDdl if event.class() == EventClass::IncompatibleDdl => return true,
+                ListedEvent::IncompatibleDdl if event.class() == EventClass::IncompatibleDdl => {
+                    return true;
+                }
                 ListedEvent::One(name) if *name == event => return true,
                 ListedEvent::AllDml
                 | ListedEvent::NoneDml

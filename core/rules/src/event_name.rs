@@ -1,9 +1,9 @@
 //! The kinds of events that a filter rule can name.
 //!
-//! Defines the names as users write them, and which of them are rows, table definition changes, or definition changes
-//! that old readers cannot process ("incompatible"). The kind of a statement is determined where statements are parsed.
-//! Some names, such as `add column`, are accepted in rules as in the original DM, but no statement has them. Parsing
-//! fails only for unknown names.
+//! Defines the names as users write them, and which of them are rows, table definition changes, or
+//! definition changes that old readers cannot process ("incompatible"). The kind of a statement is
+//! determined where statements are parsed. Some names, such as `add column`, are accepted in rules
+//! as in the original DM, but no statement has them. Parsing fails only for unknown names.
 
 use std::{fmt, str::FromStr};
 
@@ -25,7 +25,8 @@ pub enum EventClass {
 
 macro_rules! events {
     ($($class:ident { $($variant:ident => $text:literal,)* })*) => {
-        /// One kind of binlog event. `create schema` and the like are other spellings of `create database`.
+        /// One kind of binlog event. `create schema` and the like are other spellings of
+        /// `create database`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum EventName { $($(#[serde(rename = $text)] $variant,)*)* }
 

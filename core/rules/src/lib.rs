@@ -1,9 +1,9 @@
 //! Which schemas, tables and events a subtask replicates, and where to.
 //!
-//! Implements the three kinds of rules of a task file: block-allow lists, routes and binlog event filters. Each module
-//! has the rule as it is written in YAML (`Rule`) and its compiled form. There is no I/O: the same rules and names
-//! always give the same result. It fails while compiling (bad pattern, unknown event), or with
-//! [`Error::AmbiguousRoute`] while routing.
+//! Implements the three kinds of rules of a task file: block-allow lists, routes and binlog event
+//! filters. Each module has the rule as it is written in YAML (`Rule`) and its compiled form. There
+//! is no I/O: the same rules and names always give the same result. It fails while compiling (bad
+//! pattern, unknown event), or with [`Error::AmbiguousRoute`] while routing.
 
 pub mod block_allow;
 pub mod event_filter;

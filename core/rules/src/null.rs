@@ -1,4 +1,5 @@
-//! YAML keys that are written without a value. They mean the default, as if the key were absent. Never fails itself.
+//! YAML keys that are written without a value. They mean the default, as if the key were absent.
+//! Never fails itself.
 
 use serde::{Deserialize, Deserializer};
 

@@ -1,5 +1,6 @@
-//! Recognizes the helper tables of online schema change tools (gh-ost, pt-online-schema-change, spirit) by their names.
-//! These tools fill an altered *ghost* copy of a table, and then swap it in with RENAME.
+//! Recognizes the helper tables of online schema change tools (gh-ost, pt-online-schema-change,
+//! spirit) by their names. These tools fill an altered *ghost* copy of a table, and then swap it in
+//! with RENAME.
 //!
 //! Such tables are neither copied nor replicated nor compared.
 
@@ -23,7 +24,8 @@ pub struct OnlineDdl {
 }
 
 impl OnlineDdl {
-    /// The original DM's default patterns, and the timestamp that spirit appends to an old table that it keeps.
+    /// The original DM's default patterns, and the timestamp that spirit appends to an old table
+    /// that it keeps.
     pub const GHOST: &'static str = "^_(.+)_(?:new|gho)$";
     pub const TRASH: &'static str = "^_(.+)_(?:ghc|del|old|old_[0-9]{8}_[0-9]{6})$";
 
@@ -38,10 +40,15 @@ impl OnlineDdl {
         Ok(Self { ghost: compile(ghost, Self::GHOST)?, trash: compile(trash, Self::TRASH)? })
     }
 
-    /// Whether the name is that of a ghost of the real table. pt-online-schema-change adds underscores until a name is free.
+    /// Whether the name is that of a ghost of the real table. pt-online-schema-change adds
+    /// underscores until a name is free.
     pub fn is_ghost_of(&self, ghost: &str, real: &str) -> bool {
         let mut named = self.ghost.iter().filter_map(|pattern| pattern.captures(ghost)?.get(1));
-        named.any(|name| name.as_str().strip_suffix(real).is_some_and(|added| added.bytes().all(|byte| byte == b'_')))
+        named.any(|name| {
+            name.as_str()
+                .strip_suffix(real)
+                .is_some_and(|added| added.bytes().all(|byte| byte == b'_'))
+        })
     }
 
     pub fn kind(&self, table: &str) -> TableKind {

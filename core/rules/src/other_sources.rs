@@ -1,9 +1,10 @@
-//! The rules of a task's other sources: whether they can route anything to the same target table or database.
+//! The rules of a task's other sources: whether they can route anything to the same target table or
+//! database.
 //!
-//! A worker replicates each source separately, and uses this to find the target tables that may also hold rows of other
-//! sources. Only the rules are consulted, not which tables exist. The answer is a `Reachability`, in ascending order:
-//! `None`, `SameName` (a source table of that name would be replicated unrenamed), or `Route` (a route rule leads
-//! there).
+//! A worker replicates each source separately, and uses this to find the target tables that may
+//! also hold rows of other sources. Only the rules are consulted, not which tables exist. The
+//! answer is a `Reachability`, in ascending order: `None`, `SameName` (a source table of that name
+//! would be replicated unrenamed), or `Route` (a route rule leads there).
 
 use dm_model::{SourceId, TableName};
 
@@ -27,8 +28,8 @@ pub struct SourceRules {
 }
 
 impl OtherSources {
-    /// `case`: `None` where each source decides by itself whether case counts. Then its rules are compiled both ways,
-    /// and either may match.
+    /// `case`: `None` where each source decides by itself whether case counts. Then its rules are
+    /// compiled both ways, and either may match.
     ///
     /// # Errors
     /// A rule that does not compile.
@@ -59,17 +60,26 @@ impl OtherSources {
 
     /// The highest reachability of this target table from any other source.
     pub fn way_to(&self, target: &TableName) -> Reachability {
-        self.0.iter().map(|it| it.router.way_to(target, &it.allowed)).max().unwrap_or(Reachability::None)
+        self.0
+            .iter()
+            .map(|it| it.router.way_to(target, &it.allowed))
+            .max()
+            .unwrap_or(Reachability::None)
     }
 
-    /// Whether another source has a route with this table as its explicit `target-table`; see [`Router::names_table`].
+    /// Whether another source has a route with this table as its explicit `target-table`; see
+    /// [`Router::names_table`].
     pub fn name_table(&self, target: &TableName) -> bool {
         self.0.iter().any(|it| it.router.names_table(target, &it.allowed))
     }
 
     /// The highest reachability of this target database from any other source.
     pub fn way_to_schema(&self, target: &str) -> Reachability {
-        self.0.iter().map(|it| it.router.way_to_schema(target, &it.allowed)).max().unwrap_or(Reachability::None)
+        self.0
+            .iter()
+            .map(|it| it.router.way_to_schema(target, &it.allowed))
+            .max()
+            .unwrap_or(Reachability::None)
     }
 }
 
@@ -79,7 +89,10 @@ mod tests {
 
     #[test]
     fn one_source_with_a_way_is_enough_whatever_its_case() {
-        let allowed = |db: &str| block_allow::Rule { do_dbs: vec![db.to_owned()], ..block_allow::Rule::default() };
+        let allowed = |db: &str| block_allow::Rule {
+            do_dbs: vec![db.to_owned()],
+            ..block_allow::Rule::default()
+        };
         let shop = allowed("Shop");
         let other = allowed("other");
         let route = route::Rule {
@@ -96,6 +109,9 @@ mod tests {
         assert_eq!(others.way_to(&TableName::new("other", "t")), Reachability::None);
         assert_eq!(others.way_to_schema("crm"), Reachability::Route);
         assert_eq!(others.way_to_schema("elsewhere"), Reachability::None);
-        assert_eq!(OtherSources::default().way_to(&TableName::new("shop", "t")), Reachability::None);
+        assert_eq!(
+            OtherSources::default().way_to(&TableName::new("shop", "t")),
+            Reachability::None
+        );
     }
 }

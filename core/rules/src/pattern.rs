@@ -1,8 +1,9 @@
 //! Patterns for schema and table names: wildcards and regular expressions.
 //!
-//! Wildcards: `*` (any text, only as the last character), `?` (one character), `[a-z0]` and `[!a-z]` (one character of,
-//! or not of, a set). A `[` without a `]` is an ordinary character. A text with a leading `~` is a regular expression
-//! that may match anywhere in the name. Matching is a pure function of pattern and name; only compiling can fail.
+//! Wildcards: `*` (any text, only as the last character), `?` (one character), `[a-z0]` and
+//! `[!a-z]` (one character of, or not of, a set). A `[` without a `]` is an ordinary character. A
+//! text with a leading `~` is a regular expression that may match anywhere in the name. Matching is
+//! a pure function of pattern and name; only compiling can fail.
 
 mod conversion;
 mod regexes;
@@ -48,7 +49,8 @@ pub enum PatternError {
     #[error("`[]` in `{pattern}` can match nothing")]
     EmptySet { pattern: String },
     #[error(
-        "`{pattern}` is too large: the compiled regular expressions of a task share {LIMIT_MIB} MiB; write `[0-9a-z_]` instead of `\\w`, and `+` instead of `{{n}}`"
+        "`{pattern}` is too large: the compiled regular expressions of a task share {LIMIT_MIB} \
+         MiB; write `[0-9a-z_]` instead of `\\w`, and `+` instead of `{{n}}`"
     )]
     TooLarge { pattern: String },
     #[error("`{pattern}` is not a regular expression")]
@@ -68,7 +70,11 @@ pub enum Pattern {
 
 impl Pattern {
     /// Compiles a wildcard pattern, or a regular expression after `~`.
-    pub fn compile(text: &str, case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, PatternError> {
+    pub fn compile(
+        text: &str,
+        case: CaseSensitivity,
+        regexes: &mut Regexes,
+    ) -> Result<Self, PatternError> {
         match text.strip_prefix('~') {
             None => Wildcard::compile(text, case).map(Self::Wildcard),
             Some("") => Err(PatternError::Empty),
@@ -84,7 +90,8 @@ impl Pattern {
         }
     }
 
-    /// The only name that matches; `None` when there may be several. In small letters where case does not count.
+    /// The only name that matches; `None` when there may be several. In small letters where case
+    /// does not count.
     pub(crate) fn only_name(&self) -> Option<String> {
         match self {
             Self::Wildcard(Wildcard { characters, open_end: false, .. }) => {
@@ -121,7 +128,8 @@ impl Wildcard {
         }
         let text: Vec<char> = case.fold(text).chars().collect();
         let whole = || text.iter().collect::<String>();
-        let mut wildcard = Self { characters: Vec::with_capacity(text.len()), open_end: false, case };
+        let mut wildcard =
+            Self { characters: Vec::with_capacity(text.len()), open_end: false, case };
         let mut at = 0;
         while at < text.len() {
             let piece = match text[at] {
@@ -136,7 +144,8 @@ impl Wildcard {
                     Some(length) => {
                         let inner = &text[at + 1..at + length];
                         at += length;
-                        parse_set(inner).ok_or_else(|| PatternError::EmptySet { pattern: whole() })?
+                        parse_set(inner)
+                            .ok_or_else(|| PatternError::EmptySet { pattern: whole() })?
                     }
                 },
                 literal => WildcardToken::Literal(literal),
@@ -156,7 +165,8 @@ impl Wildcard {
 
     fn matches_folded(&self, name: &str) -> bool {
         let mut rest = name.chars();
-        let head = self.characters.iter().all(|piece| rest.next().is_some_and(|c| piece.matches(c)));
+        let head =
+            self.characters.iter().all(|piece| rest.next().is_some_and(|c| piece.matches(c)));
         head && (self.open_end || rest.next().is_none())
     }
 }
@@ -166,7 +176,9 @@ impl WildcardToken {
         match self {
             Self::Literal(literal) => *literal == c,
             Self::Any => true,
-            Self::Set { negated, ranges } => ranges.iter().any(|(low, high)| (*low..=*high).contains(&c)) != *negated,
+            Self::Set { negated, ranges } => {
+                ranges.iter().any(|(low, high)| (*low..=*high).contains(&c)) != *negated
+            }
         }
     }
 }

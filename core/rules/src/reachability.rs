@@ -1,7 +1,9 @@
-//! Evaluates routes in reverse: can any table of a source be written to a given target table? The full copy,
-//! replication and validation use this to recognize target tables that several source tables may share.
+//! Evaluates routes in reverse: can any table of a source be written to a given target table? The
+//! full copy, replication and validation use this to recognize target tables that several source
+//! tables may share.
 //!
-//! Exact where rules name schemas and tables. A pattern may fit names that nobody has thought of, so in doubt the answer is yes.
+//! Exact where rules name schemas and tables. A pattern may fit names that nobody has thought of,
+//! so in doubt the answer is yes.
 //!
 //! A table without a route keeps its name. `allowed` is the block-allow list.
 
@@ -20,18 +22,22 @@ use crate::{
 pub enum Reachability {
     /// Not at all.
     None,
-    /// No rule moves a table there, but one of this very name would be replicated. Whether the source has it, no rule says.
+    /// No rule moves a table there, but one of this very name would be replicated. Whether the
+    /// source has it, no rule says.
     SameName,
     /// A route leads there.
     Route,
 }
 
 impl Router {
-    /// How tables that `allowed` lets through can come to the target table. Names that differ by case only count as one.
+    /// How tables that `allowed` lets through can come to the target table. Names that differ by
+    /// case only count as one.
     pub fn way_to(&self, target: &TableName, allowed: &BlockAllowList) -> Reachability {
         let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));
         let mut rules = by_table.chain(self.schema_rules.iter().map(|rule| (None, rule)));
-        if rules.any(|(table, rule)| rule.may_name(target) && self.may_apply(table, rule, target, allowed)) {
+        if rules.any(|(table, rule)| {
+            rule.may_name(target) && self.may_apply(table, rule, target, allowed)
+        }) {
             return Reachability::Route;
         }
         if allowed.allows_table(target) && self.leads(target, target) {
@@ -41,8 +47,8 @@ impl Router {
         }
     }
 
-    /// The lower-case names of all target databases in which [`way_to`](Self::way_to) can find a table, and possibly
-    /// more. `None` if `allowed` does not list its databases by name.
+    /// The lower-case names of all target databases in which [`way_to`](Self::way_to) can find a
+    /// table, and possibly more. `None` if `allowed` does not list its databases by name.
     pub fn target_schemas(&self, allowed: &BlockAllowList) -> Option<BTreeSet<String>> {
         let unrouted = match allowed.named_schemas() {
             Some(schemas) => schemas,
@@ -53,10 +59,11 @@ impl Router {
         Some(routed.chain(&unrouted).map(|schema| schema.to_lowercase()).collect())
     }
 
-    /// Whether `parent`, which a foreign key in the target references, certainly has the same name in the source.
+    /// Whether `parent`, which a foreign key in the target references, certainly has the same name
+    /// in the source.
     ///
-    /// False if a route may lead to it, or if the source table of that name is routed elsewhere. References to a
-    /// table that the task does not replicate keep their name.
+    /// False if a route may lead to it, or if the source table of that name is routed elsewhere.
+    /// References to a table that the task does not replicate keep their name.
     pub fn parent_keeps_name(&self, parent: &TableName, allowed: &BlockAllowList) -> bool {
         match self.way_to(parent, allowed) {
             Reachability::None => !allowed.allows_table(parent),
@@ -65,16 +72,20 @@ impl Router {
         }
     }
 
-    /// Whether a rule that names the target table may lead there. One that names only its schema leads to any table of it.
+    /// Whether a rule that names the target table may lead there. One that names only its schema
+    /// leads to any table of it.
     pub fn names_table(&self, target: &TableName, allowed: &BlockAllowList) -> bool {
         let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));
         let mut rules = by_table.chain(self.schema_rules.iter().map(|rule| (None, rule)));
         rules.any(|(table, rule)| {
-            rule.target_table.is_some() && rule.may_name(target) && self.may_apply(table, rule, target, allowed)
+            rule.target_table.is_some()
+                && rule.may_name(target)
+                && self.may_apply(table, rule, target, allowed)
         })
     }
 
-    /// As [`way_to`](Self::way_to), for any table of the target schema, and for statements about the schema itself.
+    /// As [`way_to`](Self::way_to), for any table of the target schema, and for statements about
+    /// the schema itself.
     pub fn way_to_schema(&self, target: &str, allowed: &BlockAllowList) -> Reachability {
         let mut rules = self.table_rules.iter().map(|(_, rule)| rule).chain(&self.schema_rules);
         let is_allowed = |rule: &CompiledRoute| match schemas(&rule.schema, allowed) {
@@ -85,7 +96,11 @@ impl Router {
             return Reachability::Route;
         }
         let keeps_name = self.route_schema(target).is_ok_and(|to| is_same(&to, target));
-        if allowed.allows_schema(target) && keeps_name { Reachability::SameName } else { Reachability::None }
+        if allowed.allows_schema(target) && keeps_name {
+            Reachability::SameName
+        } else {
+            Reachability::None
+        }
     }
 
     /// Whether some table may be allowed, fit the rule, and go to the target by it.
@@ -97,10 +112,13 @@ impl Router {
         allowed: &BlockAllowList,
     ) -> bool {
         let fits = |name: &TableName| {
-            rule.schema.matches(&name.schema) && table.is_none_or(|pattern| pattern.matches(&name.table))
+            rule.schema.matches(&name.schema)
+                && table.is_none_or(|pattern| pattern.matches(&name.table))
         };
         if let Some(names) = allowed.named_tables() {
-            return names.iter().any(|name| fits(name) && allowed.allows_table(name) && self.leads(name, target));
+            return names
+                .iter()
+                .any(|name| fits(name) && allowed.allows_table(name) && self.leads(name, target));
         }
         let Some(schemas) = schemas(&rule.schema, allowed) else { return true };
         let table = match &rule.target_table {
@@ -119,8 +137,9 @@ impl Router {
     /// Whether the source table `name` is routed to `target`.
     fn leads(&self, name: &TableName, target: &TableName) -> bool {
         // several routes for one table stop that source's task, so nothing comes from there
-        self.route_table(name, "")
-            .is_ok_and(|to| is_same(&to.table.schema, &target.schema) && is_same(&to.table.table, &target.table))
+        self.route_table(name, "").is_ok_and(|to| {
+            is_same(&to.table.schema, &target.schema) && is_same(&to.table.table, &target.table)
+        })
     }
 }
 
@@ -136,7 +155,9 @@ fn schemas(pattern: &Pattern, allowed: &BlockAllowList) -> Option<Vec<String>> {
     if let Some(name) = pattern.only_name() {
         return Some(vec![name]);
     }
-    allowed.named_schemas().map(|names| names.into_iter().filter(|name| pattern.matches(name)).collect())
+    allowed
+        .named_schemas()
+        .map(|names| names.into_iter().filter(|name| pattern.matches(name)).collect())
 }
 
 fn is_same(a: &str, b: &str) -> bool {

@@ -1,7 +1,9 @@
-//! Routes: the target schema and table of a source table, and the values that are extracted from its names.
+//! Routes: the target schema and table of a source table, and the values that are extracted from
+//! its names.
 //!
-//! Table rules are matched first; schema rules count only if no table rule matches. If two rules of the same level
-//! match, that is an error. It fails while compiling, and while routing when a route is ambiguous.
+//! Table rules are matched first; schema rules count only if no table rule matches. If two rules of
+//! the same level match, that is an error. It fails while compiling, and while routing when a route
+//! is ambiguous.
 
 use dm_model::TableName;
 use regex::Regex;
@@ -19,15 +21,21 @@ pub struct Rule {
     /// A pattern for the source database. Required.
     #[serde(deserialize_with = "crate::null::as_default")]
     pub schema_pattern: String,
-    /// A pattern for the source table. Rules with this key take precedence over those without. Default: the database
-    /// and all its tables.
-    #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "String::is_empty")]
+    /// A pattern for the source table. Rules with this key take precedence over those without.
+    /// Default: the database and all its tables.
+    #[serde(
+        deserialize_with = "crate::null::as_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub table_pattern: String,
     /// The database in the target. Required.
     #[serde(deserialize_with = "crate::null::as_default")]
     pub target_schema: String,
     /// The table in the target. Default: the source table's name.
-    #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        deserialize_with = "crate::null::as_default",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub target_table: String,
     /// Fills a target column from the source table's name.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,9 +46,8 @@ pub struct Rule {
     /// Fills a target column from the source ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_source: Option<ExtractSource>,
-    /// A column for the shard's name. DM adds it to the tables that it creates, and to their primary and unique keys, so
-    /// that shards may use the same IDs.
-    /// Default: none.
+    /// A column for the shard's name. DM adds it to the tables that it creates, and to their
+    /// primary and unique keys, so that shards may use the same IDs. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_column: Option<String>,
 }
@@ -75,8 +82,8 @@ pub struct ExtractSource {
     pub target_column: String,
 }
 
-/// A route's `shard-column`. Its value is `source:database` or `source:database.table`. The names are in lower case,
-/// because a server with `lower_case_table_names` spells them in several ways.
+/// A route's `shard-column`. Its value is `source:database` or `source:database.table`. The names
+/// are in lower case, because a server with `lower_case_table_names` spells them in several ways.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardColumn {
     pub name: String,
@@ -87,7 +94,8 @@ pub struct ShardColumn {
 impl ShardColumn {
     /// Whether `shard-column` accepts this name: 1 to 64 ASCII letters, digits and underscores.
     pub fn is_name(text: &str) -> bool {
-        (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        (1..=64).contains(&text.len())
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     }
 
     fn value(&self, TableName { schema, table }: &TableName, source: &str) -> String {
@@ -100,11 +108,13 @@ impl ShardColumn {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteTarget {
     pub table: TableName,
-    /// Columns to append to every row with their constant values, in the order table, schema, source, shard.
+    /// Columns to append to every row with their constant values, in the order table, schema,
+    /// source, shard.
     pub extracted: Vec<(String, String)>,
 }
 
-/// Compiled routes: which target table a source table is written to. The default routes everything to itself.
+/// Compiled routes: which target table a source table is written to. The default routes everything
+/// to itself.
 #[derive(Debug, Clone, Default)]
 pub struct Router {
     pub(crate) table_rules: Vec<(Pattern, CompiledRoute)>,
@@ -140,19 +150,24 @@ impl Router {
         Self::compile_with(rules, case, &mut Regexes::default())
     }
 
-    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other rules.
+    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other
+    /// rules.
     ///
     /// # Errors
     /// A rule is not valid, or the limit is exceeded.
-    pub fn compile_with(rules: &[Rule], case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
+    pub fn compile_with(
+        rules: &[Rule],
+        case: CaseSensitivity,
+        regexes: &mut Regexes,
+    ) -> Result<Self, Error> {
         let mut router = Self::default();
         for rule in rules {
             let compiled = CompiledRoute::new(rule, case, regexes)?;
             if rule.table_pattern.is_empty() {
                 router.schema_rules.push(compiled);
             } else {
-                let pattern =
-                    Pattern::compile(&rule.table_pattern, case, regexes).map_err(in_field(rule, "table-pattern"))?;
+                let pattern = Pattern::compile(&rule.table_pattern, case, regexes)
+                    .map_err(in_field(rule, "table-pattern"))?;
                 router.table_rules.push((pattern, compiled));
             }
         }
@@ -168,24 +183,34 @@ impl Router {
         }
     }
 
-    /// The target of a statement about a schema as a whole. Table rules are not used: users write a schema rule, too.
+    /// The target of a statement about a schema as a whole. Table rules are not used: users write a
+    /// schema rule, too.
     pub fn route_schema(&self, schema: &str) -> Result<String, Error> {
         match self.schema_matches(schema).as_slice() {
             [] => Ok(schema.to_owned()),
             [rule] => Ok(rule.target_schema.clone()),
-            several => Err(Error::AmbiguousSchemaRoute { schema: schema.to_owned(), rules: labels(several) }),
+            several => Err(Error::AmbiguousSchemaRoute {
+                schema: schema.to_owned(),
+                rules: labels(several),
+            }),
         }
     }
 
     /// Whether the table's rows get a column that names their source.
     pub fn extracts_source(&self, table: &TableName) -> bool {
-        let mut extractors = self.table_matches(table).into_iter().flat_map(|rule| &rule.extractors);
-        extractors.any(|extractor| matches!(extractor.from, ExtractFrom::Source)) || self.shard_column(table).is_some()
+        let mut extractors =
+            self.table_matches(table).into_iter().flat_map(|rule| &rule.extractors);
+        extractors.any(|extractor| matches!(extractor.from, ExtractFrom::Source))
+            || self.shard_column(table).is_some()
     }
 
     /// Whether any route has a `shard-column`.
     pub fn has_shard_columns(&self) -> bool {
-        self.table_rules.iter().map(|(_, rule)| rule).chain(&self.schema_rules).any(|it| it.shard_column.is_some())
+        self.table_rules
+            .iter()
+            .map(|(_, rule)| rule)
+            .chain(&self.schema_rules)
+            .any(|it| it.shard_column.is_some())
     }
 
     /// The `shard-column` of a source table's route.
@@ -193,13 +218,20 @@ impl Router {
         self.table_matches(table).into_iter().find_map(|rule| rule.shard_column.as_ref())
     }
 
-    /// The `shard-column` of the first route that can lead to this target table. Table rules come first.
+    /// The `shard-column` of the first route that can lead to this target table. Table rules come
+    /// first.
     pub fn shard_column_of_target(&self, target: &TableName) -> Option<&ShardColumn> {
-        let by_table = self.table_rules.iter().map(|(pattern, rule)| (pattern.matches(&target.table), rule));
-        let (_, rule) = by_table.chain(self.schema_rules.iter().map(|rule| (true, rule))).find(|(matches, rule)| {
-            rule.target_schema.eq_ignore_ascii_case(&target.schema)
-                && rule.target_table.as_ref().map_or(*matches, |name| name.eq_ignore_ascii_case(&target.table))
-        })?;
+        let by_table =
+            self.table_rules.iter().map(|(pattern, rule)| (pattern.matches(&target.table), rule));
+        let (_, rule) = by_table.chain(self.schema_rules.iter().map(|rule| (true, rule))).find(
+            |(matches, rule)| {
+                rule.target_schema.eq_ignore_ascii_case(&target.schema)
+                    && rule
+                        .target_table
+                        .as_ref()
+                        .map_or(*matches, |name| name.eq_ignore_ascii_case(&target.table))
+            },
+        )?;
         rule.shard_column.as_ref()
     }
 
@@ -207,7 +239,9 @@ impl Router {
         let by_table: Vec<&CompiledRoute> = self
             .table_rules
             .iter()
-            .filter(|(pattern, rule)| rule.schema.matches(&table.schema) && pattern.matches(&table.table))
+            .filter(|(pattern, rule)| {
+                rule.schema.matches(&table.schema) && pattern.matches(&table.table)
+            })
             .map(|(_, rule)| rule)
             .collect();
         if by_table.is_empty() { self.schema_matches(&table.schema) } else { by_table }
@@ -223,12 +257,15 @@ impl CompiledRoute {
         if rule.target_schema.is_empty() {
             return Err(in_field(rule, "target-schema")(PatternError::Empty));
         }
-        // The regular expressions of extract rules are case-sensitive as written, because their values are data.
+        // The regular expressions of extract rules are case-sensitive as written, because their
+        // values are data.
         let mut extractor = |from, field, regexp: &str, column: &str| {
             if column.is_empty() {
                 return Err(in_field(rule, "target-column")(PatternError::Empty));
             }
-            let regex = regexes.compile(regexp, CaseSensitivity::Sensitive).map_err(in_field(rule, field))?;
+            let regex = regexes
+                .compile(regexp, CaseSensitivity::Sensitive)
+                .map_err(in_field(rule, field))?;
             Ok(Extractor { from, regex, column: column.to_owned() })
         };
         let mut extractors = Vec::new();
@@ -258,7 +295,8 @@ impl CompiledRoute {
         }
         Ok(Self {
             label: format!("`{}`.`{}`", rule.schema_pattern, rule.table_pattern),
-            schema: Pattern::compile(&rule.schema_pattern, case, regexes).map_err(in_field(rule, "schema-pattern"))?,
+            schema: Pattern::compile(&rule.schema_pattern, case, regexes)
+                .map_err(in_field(rule, "schema-pattern"))?,
             target_schema: rule.target_schema.clone(),
             target_table: (!rule.target_table.is_empty()).then(|| rule.target_table.clone()),
             extractors,
@@ -279,8 +317,14 @@ impl CompiledRoute {
             };
             (extractor.column.clone(), captured(&extractor.regex, text))
         });
-        let shard = self.shard_column.iter().map(|column| (column.name.clone(), column.value(table, source)));
-        RouteTarget { table: TableName::new(&self.target_schema, name), extracted: extracted.chain(shard).collect() }
+        let shard = self
+            .shard_column
+            .iter()
+            .map(|column| (column.name.clone(), column.value(table, source)));
+        RouteTarget {
+            table: TableName::new(&self.target_schema, name),
+            extracted: extracted.chain(shard).collect(),
+        }
     }
 }
 

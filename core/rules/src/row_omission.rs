@@ -1,8 +1,8 @@
 //! Why a task's own rules can make the rows of a target table differ from those of its source.
 //!
-//! Replication and validation use this to recognize tables in which differences are expected; validation does not
-//! repair them. An event filter skips changes by their type (INSERT, UPDATE, DELETE), an expression filter by their
-//! values.
+//! Replication and validation use this to recognize tables in which differences are expected;
+//! validation does not repair them. An event filter skips changes by their type (INSERT, UPDATE,
+//! DELETE), an expression filter by their values.
 
 use dm_model::TableName;
 
@@ -18,7 +18,8 @@ pub enum RowOmission {
     ExpressionFilter,
     /// The full copy has a `where` condition.
     CopyCondition,
-    /// An event filter with the action `Error`. It drops nothing silently, but the binlog cannot be applied past it.
+    /// An event filter with the action `Error`. It drops nothing silently, but the binlog cannot be
+    /// applied past it.
     RefusedEvent,
 }
 
@@ -32,7 +33,8 @@ pub struct RowRules<'a> {
 }
 
 impl RowRules<'_> {
-    /// The first kind of rule that applies, in the order of the variants. `None` if every row change is replicated.
+    /// The first kind of rule that applies, in the order of the variants. `None` if every row
+    /// change is replicated.
     pub fn omission(self) -> Option<RowOmission> {
         let decisions = [EventName::Insert, EventName::Update, EventName::Delete]
             .map(|event| self.event_filter.evaluate_dml(self.table, event));
@@ -43,7 +45,10 @@ impl RowRules<'_> {
         } else if self.has_copy_condition {
             Some(RowOmission::CopyCondition)
         } else {
-            decisions.iter().any(|decision| *decision != FilterDecision::Keep).then_some(RowOmission::RefusedEvent)
+            decisions
+                .iter()
+                .any(|decision| *decision != FilterDecision::Keep)
+                .then_some(RowOmission::RefusedEvent)
         }
     }
 }
@@ -69,8 +74,12 @@ mod tests {
                 ..Rule::default()
             };
             let event_filter = &EventFilter::compile(&[rule], CaseSensitivity::Sensitive).unwrap();
-            let rules =
-                RowRules { table: &TableName::new("s", "t"), event_filter, has_expression_filter, has_copy_condition };
+            let rules = RowRules {
+                table: &TableName::new("s", "t"),
+                event_filter,
+                has_expression_filter,
+                has_copy_condition,
+            };
             assert_eq!(rules.omission(), expected, "{action} {event}");
         }
     }

@@ -1,9 +1,9 @@
 //! Whether the rows of a source table can be distinguished from all others in its target table.
 //!
-//! Replication executes foreign-key cascades in the target itself. A cascade finds children by the value of their
-//! foreign key, and in a merged table that value may refer to another shard's parent. Only extracted columns identify a
-//! row's shard. Their values are the shard's *mark*. The precheck and replication both ask
-//! here.
+//! Replication executes foreign-key cascades in the target itself. A cascade finds children by the
+//! value of their foreign key, and in a merged table that value may refer to another shard's
+//! parent. Only extracted columns identify a row's shard. Their values are the shard's *mark*. The
+//! precheck and replication both ask here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,12 @@ pub struct OtherWriters<'a> {
 impl ShardMarks {
     /// Repeating it has no effect.
     pub fn add(&mut self, table: &TableName, target: &TableName, mark: &[(String, String)]) {
-        self.0.entry(target.clone()).or_default().entry(mark_of(mark)).or_default().insert(table.clone());
+        self.0
+            .entry(target.clone())
+            .or_default()
+            .entry(mark_of(mark))
+            .or_default()
+            .insert(table.clone());
     }
 
     /// True when the table's mark, which may be empty, selects only its own rows.
@@ -41,17 +46,26 @@ impl ShardMarks {
         others: OtherWriters<'_>,
     ) -> bool {
         let Some(marks) = self.0.get(target) else { return false };
-        let Some((mark, alike)) = marks.iter().find(|(_, tables)| tables.contains(table)) else { return false };
+        let Some((mark, alike)) = marks.iter().find(|(_, tables)| tables.contains(table)) else {
+            return false;
+        };
         let is_alone_here = marks.len() == 1 && !others.in_this_source;
         // `source-regexp` may take the same text from two source ids.
         let differs_from = |sources: &OtherSources| {
-            let routes = sources.rules().iter().filter_map(|it| it.router.route_table(table, it.source.as_str()).ok());
-            routes.filter(|routed| routed.table == *target).all(|routed| !selects(mark, &mark_of(&routed.extracted)))
+            let routes = sources
+                .rules()
+                .iter()
+                .filter_map(|it| it.router.route_table(table, it.source.as_str()).ok());
+            routes
+                .filter(|routed| routed.table == *target)
+                .all(|routed| !selects(mark, &mark_of(&routed.extracted)))
         };
         alike.len() == 1
             && (is_alone_here || !mark.is_empty())
             && marks.keys().all(|other| other == mark || !selects(mark, other))
-            && others.in_other_sources.is_none_or(|sources| router.extracts_source(table) && differs_from(sources))
+            && others
+                .in_other_sources
+                .is_none_or(|sources| router.extracts_source(table) && differs_from(sources))
     }
 }
 
@@ -65,8 +79,8 @@ fn comparable(value: &str) -> String {
     if is_number { value.trim_start_matches('0').to_owned() } else { value.to_lowercase() }
 }
 
-/// Whether a condition on `mark` may find rows that were written with `other`. A column that `other` does not fill has its
-/// default, which is taken to be NULL, empty or 0.
+/// Whether a condition on `mark` may find rows that were written with `other`. A column that
+/// `other` does not fill has its default, which is taken to be NULL, empty or 0.
 fn selects(mark: &ShardMark, other: &ShardMark) -> bool {
     mark.iter().all(|(column, value)| other.get(column).map_or("", String::as_str) == value)
 }
@@ -85,7 +99,11 @@ mod tests {
         let tables = ["a", "b"].map(|name| TableName::new("s", name));
         for (table, text) in tables.iter().zip(shards) {
             let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
-            marks.add(table, &target, &pairs.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>());
+            marks.add(
+                table,
+                &target,
+                &pairs.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>(),
+            );
         }
         let others = OtherWriters { in_this_source: true, in_other_sources: None };
         tables.map(|table| marks.distinguish(&Router::default(), &table, &target, others))
@@ -112,7 +130,8 @@ mod tests {
 
     #[test]
     fn sources_must_get_different_values() {
-        let extract = route::ExtractSource { source_regexp: "mysql-(.)".into(), target_column: "c".into() };
+        let extract =
+            route::ExtractSource { source_regexp: "mysql-(.)".into(), target_column: "c".into() };
         let routes = [route::Rule {
             schema_pattern: "s".into(),
             target_schema: "s".into(),

@@ -1,6 +1,8 @@
-//! The task's `table-ids`: how TiDB allocates the IDs of each table, and where it stores new rows (ADR 121).
+//! The task's `table-ids`: how TiDB allocates the IDs of each table, and where it stores new rows
+//! (ADR 121).
 //!
-//! TiDB cannot change either after CREATE TABLE. This module owns the choice and the attributes that stand for it.
+//! TiDB cannot change either after CREATE TABLE. This module owns the choice and the attributes
+//! that stand for it.
 
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
@@ -22,7 +24,8 @@ pub enum IdMode {
     MySql,
     /// Each tidb-server gives out IDs from a range of its own. This is TiDB's default.
     Cached,
-    /// IDs are as in [`MySql`](Self::MySql), but rows are stored by a random prefix instead of by their primary key.
+    /// IDs are as in [`MySql`](Self::MySql), but rows are stored by a random prefix instead of by
+    /// their primary key.
     Scattered,
 }
 
@@ -78,7 +81,12 @@ impl Rule {
         let pattern = pattern.trim();
         let (database, table) = pattern.split_once('.').unwrap_or(("*", pattern));
         let compile = |part: &str| Wildcard::compile(part, CaseSensitivity::Insensitive).ok();
-        Some(Self { text: text.to_owned(), database: compile(database)?, table: compile(table)?, mode })
+        Some(Self {
+            text: text.to_owned(),
+            database: compile(database)?,
+            table: compile(table)?,
+            mode,
+        })
     }
 }
 
@@ -109,7 +117,8 @@ impl TableIds {
         self.0.is_empty()
     }
 
-    /// The mode that a rule chooses for this table of a source. Without one, the default mode applies.
+    /// The mode that a rule chooses for this table of a source. Without one, the default mode
+    /// applies.
     pub fn chosen(&self, table: &TableName) -> Option<IdMode> {
         self.0.iter().find(|rule| rule.matches(table)).map(|rule| rule.mode)
     }

@@ -34,12 +34,14 @@ pub struct BadAddress {
     source: tonic::transport::Error,
 }
 
-/// An endpoint for `host:port` (a leading `http://` or `https://` is accepted). Nothing is dialled yet.
+/// An endpoint for `host:port` (a leading `http://` or `https://` is accepted). Nothing is dialled
+/// yet.
 ///
 /// # Errors
 /// [`BadAddress`] when the text is not an authority.
 pub fn endpoint(addr: &str, limits: ChannelLimits) -> Result<Endpoint, BadAddress> {
-    let authority = addr.strip_prefix("http://").or_else(|| addr.strip_prefix("https://")).unwrap_or(addr);
+    let authority =
+        addr.strip_prefix("http://").or_else(|| addr.strip_prefix("https://")).unwrap_or(addr);
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|source| BadAddress { addr: addr.to_owned(), source })?;
     Ok(endpoint
@@ -72,7 +74,8 @@ impl Dialer {
     /// Dials `host:port` once.
     ///
     /// # Errors
-    /// The address is wrong, nobody answers there within the limit, or the two do not accept each other's certificates.
+    /// The address is wrong, nobody answers there within the limit, or the two do not accept each
+    /// other's certificates.
     pub async fn connect(&self, addr: &str) -> Result<Channel, ConnectError> {
         let endpoint = self.endpoint(addr)?;
         let connected = match &self.tls {
@@ -100,7 +103,8 @@ impl Dialer {
     }
 }
 
-/// A channel for an endpoint that the caller configured (its scheme must be `http`). It dials when it is used.
+/// A channel for an endpoint that the caller configured (its scheme must be `http`). It dials when
+/// it is used.
 pub fn connect_lazy(endpoint: &Endpoint, tls: Option<&Tls>) -> Channel {
     match tls {
         None => endpoint.connect_lazy(),
@@ -111,7 +115,9 @@ pub fn connect_lazy(endpoint: &Endpoint, tls: Option<&Tls>) -> Channel {
 /// TCP, then TLS. The endpoint's scheme stays `http`, because encryption happens here.
 fn connector(
     tls: Tls,
-) -> impl Service<Uri, Response = TokioIo<TlsStream<TcpStream>>, Error = io::Error, Future: Send> + Send + 'static {
+) -> impl Service<Uri, Response = TokioIo<TlsStream<TcpStream>>, Error = io::Error, Future: Send>
++ Send
++ 'static {
     tower::service_fn(move |uri: Uri| {
         let tls = tls.clone();
         async move {
@@ -136,8 +142,8 @@ pub enum ConnectError {
     },
 }
 
-/// Whether the request certainly never left this process, because there was no connection or it had ended before. False
-/// whenever the request may have arrived.
+/// Whether the request certainly never left this process, because there was no connection or it had
+/// ended before. False whenever the request may have arrived.
 pub fn was_never_sent(status: &tonic::Status) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
     while let Some(error) = cause {
@@ -179,7 +185,8 @@ mod tests {
 
         // the other side was killed, and the channel has not noticed it yet
         let (here, _there) = tokio::io::duplex(1 << 16);
-        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(here)).await.unwrap();
+        let (mut sender, connection) =
+            http2::handshake(TokioExecutor::new(), TokioIo::new(here)).await.unwrap();
         drop(connection);
         let error = sender.send_request(Request::new(Body::empty())).await.unwrap_err();
         let status = Status::from_error(error.into());

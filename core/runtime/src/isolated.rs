@@ -1,7 +1,8 @@
 //! Runs a future on a Tokio runtime of its own.
 //!
-//! Tokio cannot preempt a task. One long computation can hold up the timers and sockets of its whole runtime, however
-//! many threads that has. Between runtimes, the operating system shares the processors.
+//! Tokio cannot preempt a task. One long computation can hold up the timers and sockets of its
+//! whole runtime, however many threads that has. Between runtimes, the operating system shares the
+//! processors.
 
 use std::{io, num::NonZero, thread, time::Duration};
 
@@ -15,7 +16,8 @@ use crate::threads;
 
 /// As many as a full copy has readers. Every running subtask has these threads.
 const MAX_THREADS: usize = 8;
-/// How long tasks may outlive the future. Dropped database connections send COM_QUIT from such tasks.
+/// How long tasks may outlive the future. Dropped database connections send COM_QUIT from such
+/// tasks.
 const LINGER: Duration = Duration::from_millis(100);
 
 /// Why the future gave no result.
@@ -29,11 +31,15 @@ pub enum Error {
 
 /// Runs `future`, and all tasks that it spawns, on new threads called `name`.
 ///
-/// Dropping the returned future never blocks. It cancels all those tasks; one that is computing ends when it next yields.
+/// Dropping the returned future never blocks. It cancels all those tasks; one that is computing
+/// ends when it next yields.
 ///
 /// # Errors
 /// The operating system refuses threads or file descriptors, or `future` panics.
-pub async fn run<T: Send + 'static>(name: &str, future: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
+pub async fn run<T: Send + 'static>(
+    name: &str,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Result<T, Error> {
     let n_threads = thread::available_parallelism().map_or(1, NonZero::get).min(MAX_THREADS);
     let runtime = threads::build(name, n_threads).map_err(Error::Start)?;
     let task = runtime.spawn(future.in_current_span());

@@ -1,5 +1,5 @@
-//! The parts that every program needs: orderly shutdown, named tasks, the clock, logs, the server for gRPC and HTTP on
-//! one port, channels to other processes, and TLS for both.
+//! The parts that every program needs: orderly shutdown, named tasks, the clock, logs, the server
+//! for gRPC and HTTP on one port, channels to other processes, and TLS for both.
 //!
 //! There are no rules about migration here.
 

@@ -1,10 +1,17 @@
-//! The metrics a process offers at `/metrics`. Names are the original DM's (prefix `dm_`), each crate registers its
-//! own; the process's own (`process_*`) come from the kernel.
+//! The metrics a process offers at `/metrics`. Names are the original DM's (prefix `dm_`), each
+//! crate registers its own; the process's own (`process_*`) come from the kernel.
 //!
-//! The text is Prometheus's classic form (0.0.4) and a metric has the very name it was registered with: DM's counters do not
-//! all end in `_total`, and dashboards ask for them by name.
+//! The text is Prometheus's classic form (0.0.4) and a metric has the very name it was registered
+//! with: DM's counters do not all end in `_total`, and dashboards ask for them by name.
 
-use std::{fmt, fs, sync::{Arc, atomic::{AtomicUsize, Ordering}}, time::{Duration, SystemTime, UNIX_EPOCH}};
+use std::{
+    fmt, fs,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
@@ -24,8 +31,8 @@ pub struct Metrics {
     /// Metrics of libraries that DM shows under their own names.
     of_tools: Arc<Mutex<Registry>>,
     started: SystemTime,
-    /// The length of the last text. A worker with hundreds of subtasks has tens of megabytes, which a growing buffer
-    /// would copy several times.
+    /// The length of the last text. A worker with hundreds of subtasks has tens of megabytes, which
+    /// a growing buffer would copy several times.
     last_size_bytes: Arc<AtomicUsize>,
 }
 
@@ -77,7 +84,12 @@ impl Metrics {
         };
         let started = self.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         put("process_start_time_seconds", "gauge", "When the process began, since 1970.", started);
-        put("process_cpu_seconds_total", "counter", "CPU time used, user and system.", cpu_time().as_secs_f64());
+        put(
+            "process_cpu_seconds_total",
+            "counter",
+            "CPU time used, user and system.",
+            cpu_time().as_secs_f64(),
+        );
         if let Some(bytes) = resident_bytes() {
             put("process_resident_memory_bytes", "gauge", "Memory in RAM.", bytes);
         }
@@ -102,7 +114,9 @@ struct SampleSpan {
 
 impl Default for CpuUsage {
     fn default() -> Self {
-        Self { span: Mutex::new(SampleSpan { since: Instant::now(), used: cpu_time(), percent: 0.0 }) }
+        Self {
+            span: Mutex::new(SampleSpan { since: Instant::now(), used: cpu_time(), percent: 0.0 }),
+        }
     }
 }
 
@@ -112,7 +126,8 @@ impl CpuUsage {
         let mut span = self.span.lock();
         let took = span.since.elapsed();
         let used = cpu_time();
-        let percent = used.saturating_sub(span.used).as_secs_f64() / took.as_secs_f64().max(0.001) * 100.0;
+        let percent =
+            used.saturating_sub(span.used).as_secs_f64() / took.as_secs_f64().max(0.001) * 100.0;
         if took >= CPU_SPAN {
             *span = SampleSpan { since: Instant::now(), used, percent };
         } else if span.percent == 0.0 {
@@ -126,8 +141,10 @@ impl CpuUsage {
 pub fn cpu_time() -> Duration {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // the second field, the program's name, may hold anything
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok()).unwrap_or(0.0);
+    let fields: Vec<&str> =
+        stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    let ticks =
+        |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok()).unwrap_or(0.0);
     Duration::from_secs_f64((ticks(11) + ticks(12)) / TICKS_PER_SECOND)
 }
 
@@ -138,8 +155,8 @@ fn resident_bytes() -> Option<f64> {
     Some(kib * 1024.0)
 }
 
-/// Converts OpenMetrics text to the classic format while it is written: counters lose the suffix that was added to
-/// their names. The encoder ends a write with every line.
+/// Converts OpenMetrics text to the classic format while it is written: counters lose the suffix
+/// that was added to their names. The encoder ends a write with every line.
 struct ClassicText {
     text: String,
     line_start: usize,
@@ -195,7 +212,9 @@ mod tests {
             registry.register("syncer_added_jobs_total", "jobs", jobs);
             registry.register("lag", "lag", Gauge::<i64>::default());
         });
-        metrics.register_of_tools(|registry| registry.register("tool_rows", "rows", Gauge::<i64>::default()));
+        metrics.register_of_tools(|registry| {
+            registry.register("tool_rows", "rows", Gauge::<i64>::default())
+        });
         let text = metrics.render();
         for line in [
             "# TYPE dm_syncer_exit_with_error_count counter",

@@ -1,7 +1,8 @@
-//! Liveness and readiness probes, and the status port, which serves them and the metrics without TLS.
+//! Liveness and readiness probes, and the status port, which serves them and the metrics without
+//! TLS.
 //!
-//! `/healthz` never depends on another process: a restart does not bring back a lost majority, and would interrupt
-//! replication. Probes need no credentials, so their responses are fixed strings.
+//! `/healthz` never depends on another process: a restart does not bring back a lost majority, and
+//! would interrupt replication. Probes need no credentials, so their responses are fixed strings.
 
 use axum::{Router, http::StatusCode, routing::get};
 use tokio::net::TcpListener;
@@ -12,8 +13,12 @@ use crate::{Shutdown, Tasks, serve};
 /// `Err` holds the reason why a process is not ready.
 pub type Readiness = Result<(), &'static str>;
 
-/// `/healthz`, which is always 200, and `/readyz`, which is 503 during `shutdown` or while `check` fails.
-pub fn routes(shutdown: Shutdown, check: impl Fn() -> Readiness + Clone + Send + Sync + 'static) -> Router {
+/// `/healthz`, which is always 200, and `/readyz`, which is 503 during `shutdown` or while `check`
+/// fails.
+pub fn routes(
+    shutdown: Shutdown,
+    check: impl Fn() -> Readiness + Clone + Send + Sync + 'static,
+) -> Router {
     let ready = move || {
         let readiness = if shutdown.is_draining() { Err("shutting down") } else { check() };
         std::future::ready(match readiness {
@@ -24,7 +29,8 @@ pub fn routes(shutdown: Shutdown, check: impl Fn() -> Readiness + Clone + Send +
     Router::new().route("/healthz", get(|| async { "ok\n" })).route("/readyz", get(ready))
 }
 
-/// Serves `router` in plain HTTP until the guard is dropped, so that a draining process still answers its probes.
+/// Serves `router` in plain HTTP until the guard is dropped, so that a draining process still
+/// answers its probes.
 pub fn spawn_status_port(tasks: &Tasks, listener: TcpListener, router: Router) -> DropGuard {
     let shutdown = Shutdown::new();
     let router = router.fallback(serve::no_such_path);

@@ -1,7 +1,9 @@
-//! One port for gRPC and HTTP: an accept loop that distinguishes HTTP/1 and HTTP/2 by the first bytes.
+//! One port for gRPC and HTTP: an accept loop that distinguishes HTTP/1 and HTTP/2 by the first
+//! bytes.
 //!
-//! Invalid bytes on the port cost one connection and one log line at DEBUG. At drain, open requests are finished and
-//! long streams are asked to end; at kill the listener and all connections are dropped.
+//! Invalid bytes on the port cost one connection and one log line at DEBUG. At drain, open requests
+//! are finished and long streams are asked to end; at kill the listener and all connections are
+//! dropped.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -30,14 +32,15 @@ use crate::{
     version,
 };
 
-/// A connection that has not sent its request head within this time is closed, so that slow clients do not use up the
-/// connections.
+/// A connection that has not sent its request head within this time is closed, so that slow clients
+/// do not use up the connections.
 const HEADER_LIMIT: Duration = Duration::from_secs(10);
-/// HTTP/2 ping period and answer limit: a peer that vanished without a FIN is noticed within both together.
+/// HTTP/2 ping period and answer limit: a peer that vanished without a FIN is noticed within both
+/// together.
 const KEEPALIVE: Duration = Duration::from_secs(2);
-/// Limits of the port for clients and workers. A cluster has tens of connections, a flood has thousands. A process may
-/// have 1024 files by default: both ports together leave a master enough for its database and its own outgoing
-/// connections.
+/// Limits of the port for clients and workers. A cluster has tens of connections, a flood has
+/// thousands. A process may have 1024 files by default: both ports together leave a master enough
+/// for its database and its own outgoing connections.
 const PUBLIC: Bounds = Bounds { all: 512, silent: 128, per_peer: 384 };
 /// Limits of the port between masters: each peer has three connections.
 const PEERS: Bounds = Bounds { all: 128, silent: 48, per_peer: 96 };
@@ -47,7 +50,8 @@ const STATUS: Bounds = Bounds { all: 48, silent: 24, per_peer: 16 };
 const SPEAK_LIMIT: Duration = Duration::from_secs(5);
 /// Requests and streams of one connection at a time.
 const MAX_STREAMS: u32 = 256;
-/// Pause after the operating system refuses an accept (out of file descriptors), so that the loop does not spin.
+/// Pause after the operating system refuses an accept (out of file descriptors), so that the loop
+/// does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Why a port cannot be served.
@@ -79,8 +83,8 @@ pub async fn listen_if_set(addr: Option<&str>) -> Result<Option<TcpListener>, Li
     }
 }
 
-/// Names a file that dm-master creates once it has bound its ports. Until then, another user's process may be listening
-/// on them, so a parent must not send secrets.
+/// Names a file that dm-master creates once it has bound its ports. Until then, another user's
+/// process may be listening on them, so a parent must not send secrets.
 pub const READY_FILE_ENV: &str = "DM_READY_FILE";
 /// Names an address on which dm-master serves only proxies. `dmctl migrate` sets it for its master.
 pub const PROXY_PORT_ADDR_ENV: &str = "DM_PROXY_PORT_ADDR";
@@ -89,9 +93,12 @@ pub const PROXY_PORT_CERT_ENV: &str = "DM_PROXY_PORT_CERT";
 
 /// `/status` and `/metrics`, which both kinds of servers have.
 pub fn status_routes(metrics: Metrics) -> Router {
-    Router::new()
-        .route("/status", get(|| async { version::text() }))
-        .route("/metrics", get(move || async move { ([(axum::http::header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE)], metrics.render()) }))
+    Router::new().route("/status", get(|| async { version::text() })).route(
+        "/metrics",
+        get(move || async move {
+            ([(axum::http::header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE)], metrics.render())
+        }),
+    )
 }
 
 /// For unknown paths: 404 with a sentence, never an empty 200.
@@ -102,7 +109,8 @@ pub async fn no_such_path(method: Method, uri: Uri) -> (StatusCode, String) {
 /// Whether a request is a gRPC call, as opposed to plain HTTP.
 pub fn is_grpc<B>(request: &hyper::Request<B>) -> bool {
     let kind = request.headers().get(axum::http::header::CONTENT_TYPE);
-    request.version() == hyper::Version::HTTP_2 && kind.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+    request.version() == hyper::Version::HTTP_2
+        && kind.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Serves in plain text until drain or kill; see [`serve_with`].
@@ -110,15 +118,25 @@ pub async fn serve(listener: TcpListener, router: Router, shutdown: Shutdown) {
     serve_with(listener, router, None, shutdown).await;
 }
 
-/// Serves until drain or kill, only over TLS when an identity is given. gRPC services come in as a router
-/// (`tonic::service::Routes::into_axum_router`).
-pub async fn serve_with(listener: TcpListener, router: Router, tls: Option<Tls>, shutdown: Shutdown) {
+/// Serves until drain or kill, only over TLS when an identity is given. gRPC services come in as a
+/// router (`tonic::service::Routes::into_axum_router`).
+pub async fn serve_with(
+    listener: TcpListener,
+    router: Router,
+    tls: Option<Tls>,
+    shutdown: Shutdown,
+) {
     warn_if_exposed(&listener, tls.as_ref());
     serve_within(PUBLIC, listener, router, tls, shutdown).await;
 }
 
 /// Like [`serve_with`], for the port that only other masters use: it accepts fewer connections.
-pub async fn serve_peers(listener: TcpListener, router: Router, tls: Option<Tls>, shutdown: Shutdown) {
+pub async fn serve_peers(
+    listener: TcpListener,
+    router: Router,
+    tls: Option<Tls>,
+    shutdown: Shutdown,
+) {
     warn_if_exposed(&listener, tls.as_ref());
     serve_within(PEERS, listener, router, tls, shutdown).await;
 }
@@ -135,13 +153,19 @@ fn warn_if_exposed(listener: &TcpListener, tls: Option<&Tls>) {
     {
         warn!(
             %addr,
-            "listening without TLS: anybody who can reach the ports of this cluster can obtain the database passwords; \
-             set ssl-ca, ssl-cert and ssl-key (docs/run/tls.md)"
+            "listening without TLS: anybody who can reach the ports of this cluster can obtain the \
+             database passwords; set ssl-ca, ssl-cert and ssl-key (docs/run/tls.md)"
         );
     }
 }
 
-async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls: Option<Tls>, shutdown: Shutdown) {
+async fn serve_within(
+    bounds: Bounds,
+    listener: TcpListener,
+    router: Router,
+    tls: Option<Tls>,
+    shutdown: Shutdown,
+) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_LIMIT);
     builder
@@ -172,7 +196,12 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
             n_refused += 1;
             // a flood must not fill the log
             if n_refused.is_power_of_two() {
-                warn!(%peer, n_refused, limit = bounds.all, "too many connections, closing this one");
+                warn!(
+                    %peer,
+                    n_refused,
+                    limit = bounds.all,
+                    "too many connections, closing this one"
+                );
             }
             continue;
         };
@@ -187,7 +216,8 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
             let mark = |name: Option<PeerNames>| {
                 let slot = Arc::clone(&slot);
                 tower::service_fn(move |mut request: hyper::Request<Incoming>| {
-                    let in_flight = slot.begin(if is_grpc(&request) { Protocol::Grpc } else { Protocol::Http });
+                    let in_flight =
+                        slot.begin(if is_grpc(&request) { Protocol::Grpc } else { Protocol::Http });
                     if let Some(name) = &name {
                         request.extensions_mut().insert(name.clone());
                     }
@@ -202,22 +232,29 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
                 match tls {
                     None => {
                         let service = TowerToHyperService::new(mark(None));
-                        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+                        let connection =
+                            builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
                         watcher.watch(connection.into_owned()).await
                     }
                     Some(tls) => {
                         let stream = tls.accept(stream).await?;
-                        let service =
-                            TowerToHyperService::new(mark(tls::peer_names(stream.get_ref().1).map(PeerNames)));
-                        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+                        let service = TowerToHyperService::new(mark(
+                            tls::peer_names(stream.get_ref().1).map(PeerNames),
+                        ));
+                        let connection =
+                            builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
                         watcher.watch(connection.into_owned()).await
                     }
                 }
             };
             tokio::select! {
                 () = kill.cancelled() => {}
-                () = slot.leave.cancelled() => debug!(%peer, "an unused connection made room for others"),
-                () = silence(&slot) => debug!(%peer, limit = ?SPEAK_LIMIT, "a connection asked for nothing"),
+                () = slot.leave.cancelled() => {
+                    debug!(%peer, "an unused connection made room for others")
+                }
+                () = silence(&slot) => {
+                    debug!(%peer, limit = ?SPEAK_LIMIT, "a connection asked for nothing")
+                }
                 result = serving => if let Err(error) = result {
                     debug!(%peer, %error, "connection ended");
                 }
@@ -231,7 +268,8 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
     }
 }
 
-/// The names in a caller's certificate, in the extensions of each of its requests. Absent without TLS.
+/// The names in a caller's certificate, in the extensions of each of its requests. Absent without
+/// TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerNames(pub Vec<String>);
 
@@ -277,7 +315,8 @@ mod tests {
         let (addr, shutdown, server) = started().await;
         let garbage = get(addr, b"\x16\x03\x01\x00garbage\r\n\r\n").await;
         assert!(!garbage.contains("200 OK"), "{garbage}");
-        let status = get(addr, b"GET /status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
+        let status =
+            get(addr, b"GET /status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
         assert!(status.contains("Release Version: v"), "{status}");
         shutdown.drain.cancel();
         server.await.unwrap();
@@ -296,7 +335,8 @@ mod tests {
             }
             flood.push(stream);
         }
-        let status = get(addr, b"GET /status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
+        let status =
+            get(addr, b"GET /status HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
         assert!(status.contains("200 OK"), "{status}");
         drop(flood);
         shutdown.drain.cancel();

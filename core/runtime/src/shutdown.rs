@@ -1,7 +1,7 @@
 //! Two ways to end: `drain` finishes the work in progress, saves and ends; `kill` ends at once.
 //!
-//! SIGTERM, SIGINT and SIGHUP start the drain. It turns into a kill after [`DRAIN_LIMIT`] or at a second signal, so a
-//! process ends, and frees its ports, within ten seconds.
+//! SIGTERM, SIGINT and SIGHUP start the drain. It turns into a kill after [`DRAIN_LIMIT`] or at a
+//! second signal, so a process ends, and frees its ports, within ten seconds.
 
 use std::{io, time::Duration};
 
@@ -15,8 +15,8 @@ pub const DRAIN_LIMIT: Duration = Duration::from_secs(8);
 /// Set by a parent process that holds the other end of its child's standard input.
 pub const EXIT_WITH_PARENT_ENV: &str = "DM_EXIT_WITH_PARENT";
 
-/// If [`EXIT_WITH_PARENT_ENV`] is set, exits without a drain as soon as standard input is closed. The kernel closes the
-/// pipe however the parent dies, SIGKILL included.
+/// If [`EXIT_WITH_PARENT_ENV`] is set, exits without a drain as soon as standard input is closed.
+/// The kernel closes the pipe however the parent dies, SIGKILL included.
 pub fn exit_with_parent() {
     if std::env::var_os(EXIT_WITH_PARENT_ENV).is_some() {
         std::thread::spawn(|| {
@@ -63,7 +63,9 @@ impl Shutdown {
             tokio::select! {
                 _ = term.recv() => warn!("second signal, leaving now"),
                 _ = int.recv() => warn!("second signal, leaving now"),
-                () = tokio::time::sleep(DRAIN_LIMIT) => warn!(limit = ?DRAIN_LIMIT, "drain took too long, leaving now"),
+                () = tokio::time::sleep(DRAIN_LIMIT) => {
+                    warn!(limit = ?DRAIN_LIMIT, "drain took too long, leaving now")
+                }
                 () = own.kill.cancelled() => {}
             }
             own.kill.cancel();

@@ -1,4 +1,5 @@
-//! Named tasks that are waited for at the end. All tasks are spawned here, so a process knows what is running.
+//! Named tasks that are waited for at the end. All tasks are spawned here, so a process knows what
+//! is running.
 
 use std::{any::Any, future::Future, pin::Pin};
 
@@ -17,8 +18,9 @@ impl Tasks {
         Self::default()
     }
 
-    /// Runs a future as a task with a name that its log lines carry. The handle may be dropped: the set still waits
-    /// for the task in [`Tasks::finish`]. A panic ends the task only and is logged by the runtime's panic hook.
+    /// Runs a future as a task with a name that its log lines carry. The handle may be dropped: the
+    /// set still waits for the task in [`Tasks::finish`]. A panic ends the task only and is logged
+    /// by the runtime's panic hook.
     pub fn spawn<F>(&self, name: &'static str, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -27,11 +29,16 @@ impl Tasks {
         self.tracker.spawn(future.instrument(error_span!("task", component = name)))
     }
 
-    /// Runs a future as a task and waits for its output. The task continues if the caller stops waiting.
+    /// Runs a future as a task and waits for its output. The task continues if the caller stops
+    /// waiting.
     ///
     /// # Errors
     /// The task has panicked.
-    pub fn complete<F>(&self, name: &'static str, future: F) -> impl Future<Output = Result<F::Output, JoinError>>
+    pub fn complete<F>(
+        &self,
+        name: &'static str,
+        future: F,
+    ) -> impl Future<Output = Result<F::Output, JoinError>>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
@@ -43,7 +50,9 @@ impl Tasks {
         let task = self.spawn(name, erased);
         async move {
             let output = task.await?;
-            Ok(*output.downcast::<F::Output>().expect("invariant: the task returns the future's output"))
+            Ok(*output
+                .downcast::<F::Output>()
+                .expect("invariant: the task returns the future's output"))
         }
     }
 

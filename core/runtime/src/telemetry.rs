@@ -1,7 +1,8 @@
-//! Logs, with the original DM's options and text format: `[time] [LEVEL] [file:line] ["message"] [key=value]…`, or JSON
-//! lines.
+//! Logs, with the original DM's options and text format:
+//! `[time] [LEVEL] [file:line] ["message"] [key=value]…`, or JSON lines.
 //!
-//! Rotation: `day` (default) and `hour` start a new file with a date suffix; anything else never rotates.
+//! Rotation: `day` (default) and `hour` start a new file with a date suffix; anything else never
+//! rotates.
 
 mod line;
 mod recent;
@@ -28,7 +29,12 @@ pub struct LogOptions {
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { level: "info".into(), file: String::new(), format: "text".into(), rotate: "day".into() }
+        Self {
+            level: "info".into(),
+            file: String::new(),
+            format: "text".into(),
+            rotate: "day".into(),
+        }
     }
 }
 
@@ -53,14 +59,19 @@ pub enum Error {
 pub fn start(options: &LogOptions) -> Result<(), Error> {
     let filter = filter(&options.level)?;
     let writer = writer(options)?;
-    let format = if options.format.eq_ignore_ascii_case("json") { Format::Json } else { Format::Text };
-    tracing_subscriber::registry().with(filter).with(LineLayer { format, writer }).try_init().map_err(Error::Twice)?;
+    let format =
+        if options.format.eq_ignore_ascii_case("json") { Format::Json } else { Format::Text };
+    tracing_subscriber::registry()
+        .with(filter)
+        .with(LineLayer { format, writer })
+        .try_init()
+        .map_err(Error::Twice)?;
     log_panics();
     Ok(())
 }
 
-/// Our own crates at the configured level; libraries only from warnings on. `mysql_async` is off, because it would log
-/// every refusal of a server as an error, together with the statement.
+/// Our own crates at the configured level; libraries only from warnings on. `mysql_async` is off,
+/// because it would log every refusal of a server as an error, together with the statement.
 fn filter(level: &str) -> Result<EnvFilter, Error> {
     let level = match level.to_ascii_lowercase().as_str() {
         // The trace output of libraries can contain passwords and rows.
@@ -70,9 +81,10 @@ fn filter(level: &str) -> Result<EnvFilter, Error> {
         "error" | "fatal" => "error",
         _ => return Err(Error::Level { level: level.to_owned() }),
     };
-    let quiet =
-        "openraft=error,h2=warn,hyper=warn,tonic=warn,tower=warn,mysql_async=off,rustls=warn,rustls::msgs=error";
-    EnvFilter::try_new(format!("{level},{quiet}")).map_err(|_| Error::Level { level: level.to_owned() })
+    let quiet = "openraft=error,h2=warn,hyper=warn,tonic=warn,tower=warn,mysql_async=off,\
+                 rustls=warn,rustls::msgs=error";
+    EnvFilter::try_new(format!("{level},{quiet}"))
+        .map_err(|_| Error::Level { level: level.to_owned() })
 }
 
 fn writer(options: &LogOptions) -> Result<tracing_subscriber::fmt::writer::BoxMakeWriter, Error> {
@@ -82,18 +94,19 @@ fn writer(options: &LogOptions) -> Result<tracing_subscriber::fmt::writer::BoxMa
     }
     let path = Path::new(&options.file);
     let fail = |source| Error::File { file: options.file.clone(), source };
-    let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+    let folder =
+        path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     std::fs::create_dir_all(folder).map_err(fail)?;
     let name = path.file_name().ok_or_else(|| fail(io::ErrorKind::InvalidInput.into()))?;
     // The current file has the name that the user gave, so that it can be followed with tools.
     std::fs::OpenOptions::new().create(true).append(true).open(path).map_err(fail)?;
     Ok(match options.rotate.as_str() {
-        "hour" => {
-            BoxMakeWriter::new(std::sync::Mutex::new(Rotating::new(folder.join(name), Period::Hour).map_err(fail)?))
-        }
-        "day" => {
-            BoxMakeWriter::new(std::sync::Mutex::new(Rotating::new(folder.join(name), Period::Day).map_err(fail)?))
-        }
+        "hour" => BoxMakeWriter::new(std::sync::Mutex::new(
+            Rotating::new(folder.join(name), Period::Hour).map_err(fail)?,
+        )),
+        "day" => BoxMakeWriter::new(std::sync::Mutex::new(
+            Rotating::new(folder.join(name), Period::Day).map_err(fail)?,
+        )),
         _ => BoxMakeWriter::new(rolling::never(folder, name)),
     })
 }
@@ -114,7 +127,8 @@ impl Period {
     }
 }
 
-/// Appends to the named file; at the end of a period the file is renamed with its date and a new one begins.
+/// Appends to the named file; at the end of a period the file is renamed with its date and a new
+/// one begins.
 #[derive(Debug)]
 struct Rotating {
     path: std::path::PathBuf,
@@ -204,13 +218,20 @@ mod tests {
 
     fn line_in_nested_spans(format: Format) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let writer = writer(&LogOptions { file: file.path().display().to_string(), ..LogOptions::default() }).unwrap();
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(LineLayer { format, writer }), || {
-            let _outer = tracing::error_span!("task", component = "supervisor").entered();
-            let _subtask = tracing::error_span!("subtask", task = "shop", epoch = 9).entered();
-            let _inner = tracing::error_span!("task", component = "applier").entered();
-            tracing::info!(epoch = 10, table = "a\rb", "saved");
-        });
+        let writer = writer(&LogOptions {
+            file: file.path().display().to_string(),
+            ..LogOptions::default()
+        })
+        .unwrap();
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(LineLayer { format, writer }),
+            || {
+                let _outer = tracing::error_span!("task", component = "supervisor").entered();
+                let _subtask = tracing::error_span!("subtask", task = "shop", epoch = 9).entered();
+                let _inner = tracing::error_span!("task", component = "applier").entered();
+                tracing::info!(epoch = 10, table = "a\rb", "saved");
+            },
+        );
         std::fs::read_to_string(file.path()).unwrap()
     }
 
@@ -218,11 +239,17 @@ mod tests {
     fn span_fields_are_flat_and_the_innermost_value_wins() {
         let text = line_in_nested_spans(Format::Text);
         assert!(
-            text.trim_end().ends_with(r#"["saved"] [component=applier] [task=shop] [epoch=10] [table="a\rb"]"#),
+            text.trim_end().ends_with(
+                r#"["saved"] [component=applier] [task=shop] [epoch=10] [table="a\rb"]"#
+            ),
             "{text}"
         );
-        let json: serde_json::Value = serde_json::from_str(&line_in_nested_spans(Format::Json)).unwrap();
-        assert!(json["message"] == "saved" && json["task"] == "shop" && json["epoch"] == 10, "{json}");
+        let json: serde_json::Value =
+            serde_json::from_str(&line_in_nested_spans(Format::Json)).unwrap();
+        assert!(
+            json["message"] == "saved" && json["task"] == "shop" && json["epoch"] == 10,
+            "{json}"
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A Tokio runtime for one part of a process, which other parts cannot occupy.
 //!
-//! It has its own worker threads, timers, sockets and blocking pool, and lasts as long as its owner.
-//! [`isolated`](crate::isolated) does the same for the duration of one future.
+//! It has its own worker threads, timers, sockets and blocking pool, and lasts as long as its
+//! owner. [`isolated`](crate::isolated) does the same for the duration of one future.
 
 pub mod priority;
 
@@ -13,8 +13,9 @@ use tokio_util::context::TokioContext;
 /// How long a drop waits for a task that is computing.
 const STOP_LIMIT: Duration = Duration::from_millis(500);
 
-/// Dropping this cancels all tasks, and blocks until they are dropped, for half a second at most. The process may then
-/// exit without running a library's static destructors while a task still uses that library.
+/// Dropping this cancels all tasks, and blocks until they are dropped, for half a second at most.
+/// The process may then exit without running a library's static destructors while a task still uses
+/// that library.
 #[derive(Debug)]
 pub struct Threads {
     handle: Handle,
@@ -36,7 +37,8 @@ impl Threads {
     /// # Errors
     /// As [`Self::start`].
     pub fn start_preferred(name: &str, n_threads: usize) -> io::Result<Self> {
-        build_with(Builder::new_multi_thread().on_thread_start(priority::raise), name, n_threads).map(Self::of)
+        build_with(Builder::new_multi_thread().on_thread_start(priority::raise), name, n_threads)
+            .map(Self::of)
     }
 
     fn of(runtime: Runtime) -> Self {
@@ -48,8 +50,8 @@ impl Threads {
         &self.handle
     }
 
-    /// Binds the tasks, sockets and timers that `future` creates to these threads. The caller still polls `future`
-    /// itself, and cancels it by dropping it.
+    /// Binds the tasks, sockets and timers that `future` creates to these threads. The caller still
+    /// polls `future` itself, and cancels it by dropping it.
     pub fn host<F: Future>(&self, future: F) -> TokioContext<F> {
         TokioContext::new(future, self.handle.clone())
     }
@@ -63,7 +65,8 @@ impl Drop for Threads {
             }
         };
         // Tokio refuses to wait on a thread that belongs to another runtime.
-        let has_waited = thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, stop).is_ok());
+        let has_waited =
+            thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, stop).is_ok());
         if !has_waited && let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -75,7 +78,9 @@ pub(crate) fn build(name: &str, n_threads: usize) -> io::Result<Runtime> {
 }
 
 fn build_with(builder: &mut Builder, name: &str, n_threads: usize) -> io::Result<Runtime> {
-    let build = AssertUnwindSafe(|| builder.worker_threads(n_threads).thread_name(name).enable_all().build());
+    let build = AssertUnwindSafe(|| {
+        builder.worker_threads(n_threads).thread_name(name).enable_all().build()
+    });
     // Tokio panics if it gets no thread.
     std::panic::catch_unwind(build).unwrap_or_else(|_| Err(io::ErrorKind::WouldBlock.into()))
 }

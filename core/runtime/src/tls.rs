@@ -1,9 +1,10 @@
 //! TLS between our processes: one identity for incoming and outgoing connections.
 //!
-//! With an authority (`ssl-ca`), both ends of every connection present a certificate that it signed; `cert-allowed-cn`
-//! restricts which clients a server accepts. When a connection begins, the files are checked for changes, at most once
-//! a second. So renewed certificates take effect without a restart, and open connections keep theirs. If new files
-//! cannot be used, the old ones stay in use, and this is logged once. There is never a fallback to plain text.
+//! With an authority (`ssl-ca`), both ends of every connection present a certificate that it
+//! signed; `cert-allowed-cn` restricts which clients a server accepts. When a connection begins,
+//! the files are checked for changes, at most once a second. So renewed certificates take effect
+//! without a restart, and open connections keep theirs. If new files cannot be used, the old ones
+//! stay in use, and this is logged once. There is never a fallback to plain text.
 //!
 //! Without an authority, a client can pin the server's certificate by its [`Fingerprint`].
 
@@ -12,7 +13,11 @@ mod files;
 mod pinned;
 mod server_name;
 
-use std::{io, sync::Arc, time::{Duration, Instant}};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig, pki_types::ServerName};
@@ -62,14 +67,19 @@ impl Tls {
     /// Reads the files.
     ///
     /// # Errors
-    /// A file is missing, is not PEM, or certificate and key do not belong together; the text names the file.
+    /// A file is missing, is not PEM, or certificate and key do not belong together; the text names
+    /// the file.
     pub fn load(files: PemFiles) -> Result<Self, TlsError> {
         let stamp = files.stamp();
         let Loaded { server, client } = files.load()?;
-        Ok(Self::new(Some(files), TlsState { server: Some(server), client, stamp, looked: Instant::now() }))
+        Ok(Self::new(
+            Some(files),
+            TlsState { server: Some(server), client, stamp, looked: Instant::now() },
+        ))
     }
 
-    /// For a port whose clients pin its certificate, and present none. The PEM file has the certificate and its key.
+    /// For a port whose clients pin its certificate, and present none. The PEM file has the
+    /// certificate and its key.
     ///
     /// # Errors
     /// As [`Self::load`].
@@ -85,11 +95,18 @@ impl Tls {
 
     fn pinned(server: Option<Arc<ServerConfig>>, fingerprint: Fingerprint) -> Self {
         let client = Arc::new(pinned::client(fingerprint));
-        Self::new(None, TlsState { server, client, stamp: FileVersions::new(), looked: Instant::now() })
+        Self::new(
+            None,
+            TlsState { server, client, stamp: FileVersions::new(), looked: Instant::now() },
+        )
     }
 
     fn new(files: Option<PemFiles>, state: TlsState) -> Self {
-        Self { inner: Arc::new(Inner { files, state: Mutex::new(state) }), verifies_clients: true, server_name: None }
+        Self {
+            inner: Arc::new(Inner { files, state: Mutex::new(state) }),
+            verifies_clients: true,
+            server_name: None,
+        }
     }
 
     /// The same identity for a port whose clients present tokens instead of certificates.
@@ -97,8 +114,8 @@ impl Tls {
         Self { verifies_clients: false, ..self.clone() }
     }
 
-    /// The same identity for dialling servers whose certificates must be valid for `name`, whatever their address is.
-    /// With `None`, they must be valid for the dialled host.
+    /// The same identity for dialling servers whose certificates must be valid for `name`, whatever
+    /// their address is. With `None`, they must be valid for the dialled host.
     pub fn with_server_name(&self, name: Option<&str>) -> Self {
         Self { server_name: name.map(Arc::from), ..self.clone() }
     }
@@ -108,13 +125,15 @@ impl Tls {
     /// # Errors
     /// The peer has no certificate, one of another authority, or does not use TLS.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<server::TlsStream<TcpStream>> {
-        let mut config = self.configs().0.ok_or_else(|| io::Error::other("this process has no certificate"))?;
+        let mut config =
+            self.configs().0.ok_or_else(|| io::Error::other("this process has no certificate"))?;
         if !self.verifies_clients {
-            let mut open = ServerConfig::builder_with_provider(Arc::clone(config.crypto_provider()))
-                .with_safe_default_protocol_versions()
-                .map_err(io::Error::other)?
-                .with_no_client_auth()
-                .with_cert_resolver(Arc::clone(&config.cert_resolver));
+            let mut open =
+                ServerConfig::builder_with_provider(Arc::clone(config.crypto_provider()))
+                    .with_safe_default_protocol_versions()
+                    .map_err(io::Error::other)?
+                    .with_no_client_auth()
+                    .with_cert_resolver(Arc::clone(&config.cert_resolver));
             open.alpn_protocols.clone_from(&config.alpn_protocols);
             config = Arc::new(open);
         }
@@ -125,11 +144,17 @@ impl Tls {
     /// Begins TLS on a connection to `host`, for which the peer's certificate must be valid.
     ///
     /// # Errors
-    /// The peer's certificate is of another authority or for another host, or the peer refuses ours.
-    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
+    /// The peer's certificate is of another authority or for another host, or the peer refuses
+    /// ours.
+    pub async fn connect(
+        &self,
+        host: &str,
+        stream: TcpStream,
+    ) -> io::Result<client::TlsStream<TcpStream>> {
         let host = self.server_name.as_deref().unwrap_or(host);
         let bare = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name = ServerName::try_from(bare).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let name = ServerName::try_from(bare)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let connector = TlsConnector::from(self.configs().1);
         limited(HANDSHAKE_LIMIT, connector.connect(name, stream)).await
     }
@@ -158,14 +183,16 @@ impl Tls {
                 state.client = client;
             }
             Err(error) => {
-                let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
+                let cause =
+                    std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
                 warn!(%error, cause, "changed certificates cannot be used, the earlier ones stay");
             }
         }
     }
 }
 
-/// The common name of the other side's certificate, followed by its DNS and URI subject alternative names.
+/// The common name of the other side's certificate, followed by its DNS and URI subject alternative
+/// names.
 pub fn peer_names(connection: &rustls::CommonState) -> Option<Vec<String>> {
     let certificate = connection.peer_certificates()?.first()?;
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
@@ -173,7 +200,10 @@ pub fn peer_names(connection: &rustls::CommonState) -> Option<Vec<String>> {
     Some(common_name(certificate).into_iter().chain(alternatives).take(MAX_NAMES).collect())
 }
 
-async fn limited<T>(limit: Duration, handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn limited<T>(
+    limit: Duration,
+    handshake: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     match tokio::time::timeout(limit, handshake).await {
         Ok(done) => done,
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake took too long")),

@@ -1,6 +1,7 @@
 //! Bearer tokens on gRPC requests, and the environment variables that hold them.
 //!
-//! Tokens are never flags: other users of a machine can read a command line, but not an environment.
+//! Tokens are never flags: other users of a machine can read a command line, but not an
+//! environment.
 
 use std::{env, sync::LazyLock};
 
@@ -43,13 +44,17 @@ pub fn from_env(variable: &str) -> Result<Option<String>, InvalidToken> {
 
 /// This process's cluster token. Programs check it with [`from_env`] when they start.
 pub fn of_cluster() -> Option<&'static str> {
-    static TOKEN: LazyLock<Option<String>> = LazyLock::new(|| from_env(CLUSTER_TOKEN_ENV).ok().flatten());
+    static TOKEN: LazyLock<Option<String>> =
+        LazyLock::new(|| from_env(CLUSTER_TOKEN_ENV).ok().flatten());
     TOKEN.as_deref()
 }
 
 /// The token in the value of an `Authorization` header.
 pub fn of_header(value: &str) -> Option<&str> {
-    value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim())
+    value
+        .split_once(' ')
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+        .map(|(_, token)| token.trim())
 }
 
 /// The token of a gRPC request.

@@ -9,8 +9,8 @@ static COMMIT: OnceLock<&str> = OnceLock::new();
 
 /// Records the commit that the program was built from; only the first commit counts.
 ///
-/// Each `main` passes `option_env!("DM_GIT_COMMIT")`, which the Makefile sets. If a library read the variable, every
-/// commit would recompile all crates that depend on it.
+/// Each `main` passes `option_env!("DM_GIT_COMMIT")`, which the Makefile sets. If a library read
+/// the variable, every commit would recompile all crates that depend on it.
 pub fn set_commit(commit: Option<&'static str>) {
     if let Some(commit) = commit.filter(|commit| !commit.is_empty()) {
         COMMIT.get_or_init(|| commit);

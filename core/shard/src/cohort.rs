@@ -1,6 +1,7 @@
 //! Groups the shards that wait for the shard-DDL lock into cohorts.
 //!
-//! Each distinct SQL text and each distinct pair of table definitions is analyzed once, however many shards have it.
+//! Each distinct SQL text and each distinct pair of table definitions is analyzed once, however
+//! many shards have it.
 //!
 //! A *joining* shard is new or being copied again, and has a definition but no DDL.
 
@@ -15,7 +16,8 @@ use crate::ddl_log::{Fingerprint, LoggedDdl};
 use crate::history::Ticket;
 use crate::operator::{Shard, shortened};
 
-/// A waiting shard and the DDL that it has announced. Each table definition is paired with its hash.
+/// A waiting shard and the DDL that it has announced. Each table definition is paired with its
+/// hash.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Waiter<'a> {
     /// Identifies the shard and its DDL.
@@ -35,27 +37,32 @@ pub(crate) struct Waiter<'a> {
 pub(crate) struct ShardClass<'a> {
     pub(crate) ddl: AnalyzedDdl,
     pub(crate) waiters: Vec<Waiter<'a>>,
-    /// The index of this DDL in the log, if the shards are late and the merged table has already had it.
+    /// The index of this DDL in the log, if the shards are late and the merged table has already
+    /// had it.
     pub(crate) repeats: Option<usize>,
 }
 
-/// The waiting shards whose DDLs have the same effect, such as `ADD c INT` and `ADD COLUMN c INTEGER`, so that one
-/// decision covers them all. Never empty. The shard that has waited longest comes first.
+/// The waiting shards whose DDLs have the same effect, such as `ADD c INT` and
+/// `ADD COLUMN c INTEGER`, so that one decision covers them all. Never empty. The shard that has
+/// waited longest comes first.
 #[derive(Debug)]
 pub(crate) struct Cohort<'a> {
     pub(crate) classes: Vec<ShardClass<'a>>,
 }
 
 impl<'a> Cohort<'a> {
-    /// Returns the cohorts, oldest first. Joining shards precede all others, so that a DDL that needs every shard (a
-    /// switch) waits for them too.
+    /// Returns the cohorts, oldest first. Joining shards precede all others, so that a DDL that
+    /// needs every shard (a switch) waits for them too.
     pub(crate) fn all(target: &TableName, merged: &Table, waiters: Vec<Waiter<'a>>) -> Vec<Self> {
         Self::of_classes(ShardClass::all(target, merged, waiters))
     }
 
     /// The cohorts are ordered by their first class.
     pub(crate) fn of_classes(classes: impl IntoIterator<Item = ShardClass<'a>>) -> Vec<Self> {
-        grouped(classes, |class| (class.repeats, class.key())).into_iter().map(|classes| Self { classes }).collect()
+        grouped(classes, |class| (class.repeats, class.key()))
+            .into_iter()
+            .map(|classes| Self { classes })
+            .collect()
     }
 
     pub(crate) fn first(&self) -> &Waiter<'a> {
@@ -92,7 +99,11 @@ impl<'a> Cohort<'a> {
     pub(crate) fn summary(&self) -> String {
         let describe = |it: &ElementChange| {
             let type_name = it.after.as_column().map(column::type_name).unwrap_or_default();
-            format!("{} {} {type_name}", if it.after.is_absent() { "drop" } else { "set" }, it.element)
+            format!(
+                "{} {} {type_name}",
+                if it.after.is_absent() { "drop" } else { "set" },
+                it.element
+            )
         };
         let mut changes: Vec<String> = self.ddl().changes.iter().map(describe).collect();
         changes.sort();
@@ -102,14 +113,23 @@ impl<'a> Cohort<'a> {
 
 impl<'a> ShardClass<'a> {
     /// Returns the classes in the order of [`Cohort::all`].
-    pub(crate) fn all(target: &TableName, merged: &Table, mut waiters: Vec<Waiter<'a>>) -> Vec<Self> {
+    pub(crate) fn all(
+        target: &TableName,
+        merged: &Table,
+        mut waiters: Vec<Waiter<'a>>,
+    ) -> Vec<Self> {
         waiters.sort_by_key(|it| (it.before.is_some(), it.since));
         let mut texts = BTreeMap::new();
-        let classes = grouped(waiters, |it| (it.before.map(|(id, _)| id), it.after.0, it.sql_mode, it.statements));
+        let classes = grouped(waiters, |it| {
+            (it.before.map(|(id, _)| id), it.after.0, it.sql_mode, it.statements)
+        });
         let classes = classes.into_iter().map(|waiters| {
             let Waiter { statements, sql_mode, before, after, .. } = waiters[0];
-            let text = texts.entry((statements, sql_mode)).or_insert_with(|| Text::read(target, statements, sql_mode));
-            let ddl = before.map(|(_, before)| AnalyzedDdl::new(text, sql_mode, before, after.1, merged));
+            let text = texts
+                .entry((statements, sql_mode))
+                .or_insert_with(|| Text::read(target, statements, sql_mode));
+            let ddl =
+                before.map(|(_, before)| AnalyzedDdl::new(text, sql_mode, before, after.1, merged));
             Self { ddl: ddl.unwrap_or_default(), waiters, repeats: None }
         });
         classes.collect()
@@ -120,9 +140,16 @@ impl<'a> ShardClass<'a> {
         let class = |waiters: Vec<Waiter<'a>>| {
             let repeats = repeats(&waiters[0].ticket.shard);
             let ddl = self.ddl.clone();
-            Self { ddl: if repeats.is_some() { ddl.without_switch() } else { ddl }, waiters, repeats }
+            Self {
+                ddl: if repeats.is_some() { ddl.without_switch() } else { ddl },
+                waiters,
+                repeats,
+            }
         };
-        grouped(self.waiters, |waiter| repeats(&waiter.ticket.shard)).into_iter().map(class).collect()
+        grouped(self.waiters, |waiter| repeats(&waiter.ticket.shard))
+            .into_iter()
+            .map(class)
+            .collect()
     }
 
     /// The DDL as the log keeps it. `None` for joining shards.
@@ -130,16 +157,21 @@ impl<'a> ShardClass<'a> {
         LoggedDdl::new(&self.ddl, self.waiters[0].before?.1)
     }
 
-    /// Classes with equal keys form a cohort. `cut` lists the columns whose values the DDL may have truncated.
+    /// Classes with equal keys form a cohort. `cut` lists the columns whose values the DDL may have
+    /// truncated.
     fn key(&self) -> (&'static str, Vec<String>) {
         let ddl = &self.ddl;
         let (_, after) = self.waiters[0].after;
         let Some((_, before)) = self.waiters[0].before else {
             let columns = (0..after.columns.len()).map(|at| print::column(&after.written_out(at)));
             let keys = after.unique_keys().map(print::index);
-            return ("join", columns.chain(keys).chain([Fingerprint::of_table(after).into_string()]).collect());
+            return (
+                "join",
+                columns.chain(keys).chain([Fingerprint::of_table(after).into_string()]).collect(),
+            );
         };
-        // `switch` describes, in a canonical spelling, the changes that all shards must make together.
+        // `switch` describes, in a canonical spelling, the changes that all shards must make
+        // together.
         if ddl.is_switch() {
             return ("switch", ddl.switch.iter().cloned().collect());
         }
@@ -147,9 +179,13 @@ impl<'a> ShardClass<'a> {
             return ("cut", ddl.cut.iter().map(ToString::to_string).collect());
         }
         let changes = ddl.changes.iter().flat_map(|it| [it.before.to_sql(), it.after.to_sql()]);
-        let options =
-            [before.comment != after.comment, before.charset != after.charset, before.collation != after.collation];
-        let order = after.columns.iter().filter(|_| ddl.reorders).map(|it| it.name.to_ascii_lowercase());
+        let options = [
+            before.comment != after.comment,
+            before.charset != after.charset,
+            before.collation != after.collation,
+        ];
+        let order =
+            after.columns.iter().filter(|_| ddl.reorders).map(|it| it.name.to_ascii_lowercase());
         ("change", changes.chain(options.map(|it| it.to_string())).chain(order).collect())
     }
 }

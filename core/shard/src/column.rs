@@ -1,6 +1,6 @@
-//! Compares two definitions of a column and computes their join: a definition that accepts the values of both. The join
-//! of `INT NULL` and `BIGINT NOT NULL` is `BIGINT NULL`. Charsets and collations must be explicit, not inherited from
-//! the table.
+//! Compares two definitions of a column and computes their join: a definition that accepts the
+//! values of both. The join of `INT NULL` and `BIGINT NOT NULL` is `BIGINT NULL`. Charsets and
+//! collations must be explicit, not inherited from the table.
 //!
 //! A type is wider than another one only if it returns each of the other's values unchanged.
 
@@ -48,8 +48,10 @@ pub(crate) fn join(one: &Column, other: &Column) -> Option<Column> {
 /// The value in rows that were written without the column. `None` if it is not always the same.
 pub(crate) fn filler(column: &Column) -> Option<String> {
     // Not every target has defaults for these types.
-    let may_lose_default = column.default.is_some() && (large_bytes(&column.data_type).is_some() || is_json(column));
-    initial_value(column).filter(|_| !column.auto_increment && column.on_update.is_none() && !may_lose_default)
+    let may_lose_default =
+        column.default.is_some() && (large_bytes(&column.data_type).is_some() || is_json(column));
+    initial_value(column)
+        .filter(|_| !column.auto_increment && column.on_update.is_none() && !may_lose_default)
 }
 
 /// The value that ADD COLUMN gives to existing rows.
@@ -60,7 +62,9 @@ pub(crate) fn initial_value(column: &Column) -> Option<String> {
         (Some(DefaultValue::Expression(_)), _) => None,
         (None, _) if column.nullable => Some("NULL".to_owned()),
         // ADD COLUMN gives these a value that no INSERT can write.
-        (None, DataType::Geometry { .. } | DataType::Vector { .. } | DataType::Other { .. }) => None,
+        (None, DataType::Geometry { .. } | DataType::Vector { .. } | DataType::Other { .. }) => {
+            None
+        }
         (None, _) if is_json(column) => None,
         (None, DataType::Enum { members }) => members.first().map(|first| format!("'{first}'")),
         (None, data_type) if data_type.has_charset() => Some("''".to_owned()),
@@ -69,9 +73,14 @@ pub(crate) fn initial_value(column: &Column) -> Option<String> {
     }
 }
 
-/// Whether its values may depend on something that a [`Column`] does not keep, such as the digits of `FLOAT(7,2)`.
+/// Whether its values may depend on something that a [`Column`] does not keep, such as the digits
+/// of `FLOAT(7,2)`.
 pub(crate) fn has_hidden_details(column: &Column) -> bool {
-    column.zerofill || matches!(column.data_type, DataType::Float | DataType::Double | DataType::Geometry { .. })
+    column.zerofill
+        || matches!(
+            column.data_type,
+            DataType::Float | DataType::Double | DataType::Geometry { .. }
+        )
 }
 
 /// The name of the collation without its charset prefix, such as `general_ci`.
@@ -91,22 +100,32 @@ pub(crate) fn order(column: &Column) -> &str {
 /// The data type with its signedness and charset, in a canonical spelling.
 pub(crate) fn type_name(column: &Column) -> String {
     let sign = if column.unsigned { " unsigned" } else { "" };
-    let charset = column.charset.as_deref().map(|name| format!(" in {}", standard_name(name))).unwrap_or_default();
+    let charset = column
+        .charset
+        .as_deref()
+        .map(|name| format!(" in {}", standard_name(name)))
+        .unwrap_or_default();
     format!("{}{sign}{charset}", print::data_type(&column.data_type))
 }
 
 /// Also true for `LONGTEXT COLLATE utf8mb4_bin`, which is how MariaDB shows a JSON column.
 pub(crate) fn is_json(column: &Column) -> bool {
     column.data_type == DataType::Json
-        || (column.data_type == DataType::LongText && column.collation.as_deref() == Some("utf8mb4_bin"))
+        || (column.data_type == DataType::LongText
+            && column.collation.as_deref() == Some("utf8mb4_bin"))
 }
 
-/// Compares what cannot be widened: ZEROFILL, AUTO_INCREMENT and the expression of a generated column.
+/// Compares what cannot be widened: ZEROFILL, AUTO_INCREMENT and the expression of a generated
+/// column.
 fn is_same_kind(one: &Column, other: &Column) -> bool {
     let generated = |column: &Column| {
-        column.generated.as_ref().map(|it| (plain_words(&it.expression, SqlMode::default()), it.stored))
+        column
+            .generated
+            .as_ref()
+            .map(|it| (plain_words(&it.expression, SqlMode::default()), it.stored))
     };
-    (one.zerofill, one.auto_increment) == (other.zerofill, other.auto_increment) && generated(one) == generated(other)
+    (one.zerofill, one.auto_increment) == (other.zerofill, other.auto_increment)
+        && generated(one) == generated(other)
 }
 
 fn covers_charset(wide: &Column, narrow: &Column) -> bool {
@@ -121,17 +140,22 @@ fn covers_type(wide: &Column, narrow: &Column) -> bool {
     if wide.unsigned && !narrow.unsigned {
         return false;
     }
-    if let (Some(n_wide), Some(n_narrow)) = (wide.data_type.integer_bytes(), narrow.data_type.integer_bytes()) {
-        return (n_wide > n_narrow && !wide.zerofill) || (n_wide == n_narrow && wide.unsigned == narrow.unsigned);
+    if let (Some(n_wide), Some(n_narrow)) =
+        (wide.data_type.integer_bytes(), narrow.data_type.integer_bytes())
+    {
+        return (n_wide > n_narrow && !wide.zerofill)
+            || (n_wide == n_narrow && wide.unsigned == narrow.unsigned);
     }
     match (&wide.data_type, &narrow.data_type) {
         (one, other) if one == other || (is_json(wide) && is_json(narrow)) => true,
-        // A different scale, like a different fractional seconds precision, rounds values or adds digits to them.
+        // A different scale, like a different fractional seconds precision, rounds values or adds
+        // digits to them.
         (Decimal { precision, scale }, Decimal { precision: less, scale: same }) => {
             precision > less && scale == same && !wide.zerofill
         }
         (Bit { n_bits }, Bit { n_bits: less }) => n_bits > less,
-        (Char { n_chars }, Char { n_chars: less }) | (VarChar { n_chars }, VarChar { n_chars: less }) => n_chars > less,
+        (Char { n_chars }, Char { n_chars: less })
+        | (VarChar { n_chars }, VarChar { n_chars: less }) => n_chars > less,
         (VarBinary { n_bytes }, VarBinary { n_bytes: less }) => n_bytes > less,
         // The binlog stores members by index, so existing members must keep their positions.
         (Enum { members }, Enum { members: less }) | (Set { members }, Set { members: less }) => {
@@ -145,7 +169,8 @@ fn covers_type(wide: &Column, narrow: &Column) -> bool {
 fn large_type_covers(wide: &Column, narrow: &Column) -> bool {
     let width = narrow.charset.as_deref().and_then(max_bytes_per_char).unwrap_or(4);
     let needed = match &narrow.data_type {
-        // TEXT and BLOB cannot replace this column, because MySQL refuses a literal default for them.
+        // TEXT and BLOB cannot replace this column, because MySQL refuses a literal default for
+        // them.
         DataType::VarChar { .. } | DataType::VarBinary { .. } if narrow.default.is_some() => None,
         DataType::VarChar { n_chars } => Some(u64::from(*n_chars) * u64::from(width)),
         DataType::VarBinary { n_bytes } => Some(u64::from(*n_bytes)),

@@ -1,6 +1,7 @@
-//! Analyzes which columns and indexes (elements) the DDL of a shard changes, and classifies the DDL. Two
-//! definitions *join* if one column can hold the values of both, as BIGINT does for INT and BIGINT; the wider one
-//! *covers* the other. `Text` holds what only the SQL shows, such as renames.
+//! Analyzes which columns and indexes (elements) the DDL of a shard changes, and classifies the
+//! DDL. Two definitions *join* if one column can hold the values of both, as BIGINT does for INT
+//! and BIGINT; the wider one *covers* the other. `Text` holds what only the SQL shows, such as
+//! renames.
 
 mod text;
 
@@ -21,24 +22,30 @@ pub(crate) const STRICT: u64 = 0b11 << 21;
 pub(crate) struct AnalyzedDdl {
     pub(crate) changes: Vec<ElementChange>,
     pub(crate) renames: Vec<(String, String)>,
-    /// The changes because of which the DDL is a switch, in a canonical spelling. Empty if it is not one.
+    /// The changes because of which the DDL is a switch, in a canonical spelling. Empty if it is
+    /// not one.
     pub(crate) switch: BTreeSet<String>,
-    /// The change cannot be generated from the table definitions, so the original statements have to run.
+    /// The change cannot be generated from the table definitions, so the original statements have
+    /// to run.
     pub(crate) is_opaque: bool,
-    /// The DDL moves a column without changing it. Rows are written by column name, so no shard waits for that.
+    /// The DDL moves a column without changing it. Rows are written by column name, so no shard
+    /// waits for that.
     pub(crate) reorders: bool,
-    /// Columns whose values the source may have truncated or replaced. The target has to do the same before the shard
-    /// continues.
+    /// Columns whose values the source may have truncated or replaced. The target has to do the
+    /// same before the shard continues.
     pub(crate) cut: BTreeSet<ElementKey>,
     /// Why an operator has to decide.
     pub(crate) danger: Option<String>,
     /// In the target, the DDL may remove rows of other shards.
     pub(crate) removes_rows: bool,
-    /// The switch converts, replaces or fills a column, changes the primary key, or adds or drops a cascading key.
+    /// The switch converts, replaces or fills a column, changes the primary key, or adds or drops a
+    /// cascading key.
     converts: bool,
-    /// The target has run the switch in these statements before, so they must not run as they are written.
+    /// The target has run the switch in these statements before, so they must not run as they are
+    /// written.
     pub(crate) has_run_in_part: bool,
-    /// The clauses in a canonical spelling, if the DDL does nothing but divide the rows into other partitions.
+    /// The clauses in a canonical spelling, if the DDL does nothing but divide the rows into other
+    /// partitions.
     pub(crate) repartitioning: Option<BTreeSet<String>>,
 }
 
@@ -52,49 +59,75 @@ pub(crate) struct ElementChange {
 }
 
 impl AnalyzedDdl {
-    /// Analyzes a DDL. A change that an operator has already applied to the `merged` table does not count as a switch.
-    pub(crate) fn new(text: &Text, sql_mode: u64, before: &Table, after: &Table, merged: &Table) -> Self {
+    /// Analyzes a DDL. A change that an operator has already applied to the `merged` table does not
+    /// count as a switch.
+    pub(crate) fn new(
+        text: &Text,
+        sql_mode: u64,
+        before: &Table,
+        after: &Table,
+        merged: &Table,
+    ) -> Self {
         let has = |table: &Table, name: &str| table.column(name).is_some();
-        let renames = text.renames.iter().filter(|(old, new)| has(before, old) && has(after, new)).cloned();
-        let (done, renames): (Vec<_>, Vec<_>) = renames.partition(|(old, new)| !has(merged, old) && has(merged, new));
+        let renames =
+            text.renames.iter().filter(|(old, new)| has(before, old) && has(after, new)).cloned();
+        let (done, renames): (Vec<_>, Vec<_>) =
+            renames.partition(|(old, new)| !has(merged, old) && has(merged, new));
         let before = &renamed(before, &done);
         let mut ddl = Self { renames, danger: text.danger.map(str::to_owned), ..Self::default() };
         ddl.removes_rows = text.empties_partitions || text.danger.is_some();
         ddl.converts = text.may_change_values || !cascading_keys(before).eq(cascading_keys(after));
         ddl.read_table(text, before, after, merged);
         for (old, new) in &ddl.renames {
-            ddl.switch.insert(format!("{} becomes {}", ElementKey::column(old), ElementKey::column(new)));
+            ddl.switch.insert(format!(
+                "{} becomes {}",
+                ElementKey::column(old),
+                ElementKey::column(new)
+            ));
         }
         for element in ElementKey::all(after, before) {
-            // Ignore columns that the SQL does not name, unless a clause such as CONVERT TO CHARACTER SET may change
-            // any.
-            if matches!(element, ElementKey::Column(_)) && !text.named.contains_key(&element) && text.opaque.is_empty()
+            // Ignore columns that the SQL does not name, unless a clause such as CONVERT TO
+            // CHARACTER SET may change any.
+            if matches!(element, ElementKey::Column(_))
+                && !text.named.contains_key(&element)
+                && text.opaque.is_empty()
             {
                 continue;
             }
             let old = element.of(before);
             let new = element.of(after);
             let written = match &new {
-                Definition::Index(new) => text.indexes.iter().find(|(it, _)| is_same_key(it, new)).map(|(_, sql)| sql),
+                Definition::Index(new) => {
+                    text.indexes.iter().find(|(it, _)| is_same_key(it, new)).map(|(_, sql)| sql)
+                }
                 Definition::Column(_) | Definition::Absent => text.columns.get(&element),
             };
-            // A new foreign key implicitly creates an index. The index is named after the constraint, whose name
-            // differs between shards.
+            // A new foreign key implicitly creates an index. The index is named after the
+            // constraint, whose name differs between shards.
             let is_implicit = |key: &Index| {
-                after.foreign_keys.iter().any(|it| !before.foreign_keys.contains(it) && it.is_served_by(key))
+                after
+                    .foreign_keys
+                    .iter()
+                    .any(|it| !before.foreign_keys.contains(it) && it.is_served_by(key))
             };
-            if old.is_absent() && written.is_none() && new.as_plain_index().is_some_and(is_implicit) {
+            if old.is_absent() && written.is_none() && new.as_plain_index().is_some_and(is_implicit)
+            {
                 continue;
             }
             let change = ElementChange { element, before: old, after: new, text: written.cloned() };
             let origin = ddl.origin(&change.element);
             ddl.read_change(text, sql_mode, &change, &origin.of(before), &origin.of(merged));
-            let is_same = change.before.is_same(&change.after) && !change.before.differs_in_collation(&change.after);
+            let is_same = change.before.is_same(&change.after)
+                && !change.before.differs_in_collation(&change.after);
             if !is_same || origin != change.element {
                 ddl.changes.push(change);
             }
         }
-        if ddl.is_switch() && ddl.switch == text.repartitioning && ddl.changes.is_empty() && ddl.keeps_values() {
+        if ddl.is_switch()
+            && ddl.switch == text.repartitioning
+            && ddl.changes.is_empty()
+            && ddl.keeps_values()
+        {
             ddl.repartitioning = Some(text.repartitioning.clone());
         }
         ddl
@@ -104,17 +137,25 @@ impl AnalyzedDdl {
         !self.switch.is_empty()
     }
 
-    /// Whether the switch leaves all rows as they are, so that rows may still arrive with the definition before it.
+    /// Whether the switch leaves all rows as they are, so that rows may still arrive with the
+    /// definition before it.
     pub(crate) fn keeps_values(&self) -> bool {
         self.renames.is_empty() && !self.converts && !self.removes_rows && self.danger.is_none()
     }
 
-    /// What remains of the DDL if the target has already run its switch: the changes of single columns and indexes.
+    /// What remains of the DDL if the target has already run its switch: the changes of single
+    /// columns and indexes.
     pub(crate) fn without_switch(self) -> Self {
         if !self.is_switch() {
             return self;
         }
-        Self { switch: BTreeSet::new(), is_opaque: false, reorders: false, has_run_in_part: true, ..self }
+        Self {
+            switch: BTreeSet::new(),
+            is_opaque: false,
+            reorders: false,
+            has_run_in_part: true,
+            ..self
+        }
     }
 
     pub(crate) fn kind(&self) -> DdlKind {
@@ -135,29 +176,37 @@ impl AnalyzedDdl {
         rename.map_or_else(|| element.clone(), |(old, _)| ElementKey::column(old))
     }
 
-    /// Classifies the changes that belong to no column or index: constraints, the engine and partitions.
+    /// Classifies the changes that belong to no column or index: constraints, the engine and
+    /// partitions.
     fn read_table(&mut self, text: &Text, before: &Table, after: &Table, merged: &Table) {
         text.opaque.iter().for_each(|clause| self.add_opaque(clause.clone()));
-        // Dropping a unique key shows as an index change, but dropping a CHECK or foreign key does not. A foreign key
-        // is described by its columns, because its name differs between shards.
-        for name in
-            text.dropped_constraints.iter().filter(|it| before.index(it).is_none() || before.foreign_key(it).is_some())
+        // Dropping a unique key shows as an index change, but dropping a CHECK or foreign key does
+        // not. A foreign key is described by its columns, because its name differs between shards.
+        for name in text
+            .dropped_constraints
+            .iter()
+            .filter(|it| before.index(it).is_none() || before.foreign_key(it).is_some())
         {
             let what = before.foreign_key(name).map(|key| format!("on {}", key.columns.join(", ")));
-            self.add_opaque(format!("drop the constraint {}", what.as_ref().unwrap_or(name).to_lowercase()));
+            self.add_opaque(format!(
+                "drop the constraint {}",
+                what.as_ref().unwrap_or(name).to_lowercase()
+            ));
         }
         let engine = |table: &Table| table.engine.as_deref().unwrap_or("InnoDB").to_lowercase();
         if engine(before) != engine(after) && engine(merged) != engine(after) {
             self.add_opaque(format!("engine = {}", engine(after)));
         }
         if text.empties_partitions && partitions(before) != partitions(merged) {
-            self.danger =
-                Some("the shards were created with different partitions, so it may delete other rows".to_owned());
+            self.danger = Some(
+                "the shards were created with different partitions, so it may delete other rows"
+                    .to_owned(),
+            );
         }
     }
 
-    /// Determines whether the change of one element is a switch or may truncate values. `old` and `merged` are what the
-    /// shard and the target have under the element's old name.
+    /// Determines whether the change of one element is a switch or may truncate values. `old` and
+    /// `merged` are what the shard and the target have under the element's old name.
     fn read_change(
         &mut self,
         text: &Text,
@@ -167,10 +216,13 @@ impl AnalyzedDdl {
         merged: &Definition,
     ) {
         let ElementChange { element, after, .. } = change;
-        // In `DROP c, ADD c INT` or `RENAME COLUMN c TO d, ADD c INT`, `c` is a new column under an old name.
-        let is_vacated =
-            text.dropped.contains(element) || self.renames.iter().any(|it| ElementKey::column(&it.0) == *element);
-        if let Some(new) = after.as_column().filter(|_| text.added.contains(element) && (old.is_absent() || is_vacated))
+        // In `DROP c, ADD c INT` or `RENAME COLUMN c TO d, ADD c INT`, `c` is a new column under an
+        // old name.
+        let is_vacated = text.dropped.contains(element)
+            || self.renames.iter().any(|it| ElementKey::column(&it.0) == *element);
+        if let Some(new) = after
+            .as_column()
+            .filter(|_| text.added.contains(element) && (old.is_absent() || is_vacated))
         {
             return self.read_added(element, new, old);
         }
@@ -181,17 +233,26 @@ impl AnalyzedDdl {
         }
         self.converts |= !joins(old, after);
         if !joins(old, after) || old.differs_in_collation(after) {
-            let name = after.as_column().map_or_else(|| after.to_string().to_lowercase(), column::type_name);
+            let name = after
+                .as_column()
+                .map_or_else(|| after.to_string().to_lowercase(), column::type_name);
             self.switch.insert(format!("{element} becomes {name}"));
         }
-        let (Some(old), Some(new), Some(written)) = (old.as_column(), after.as_column(), &change.text) else { return };
+        let (Some(old), Some(new), Some(written)) =
+            (old.as_column(), after.as_column(), &change.text)
+        else {
+            return;
+        };
         let looks_same = column::is_same(old, new) && self.origin(element) == *element;
         let is_moved = looks_same && old.data_type == new.data_type && text.moved.contains(element);
         self.reorders |= is_moved;
-        // Definitions omit some details, so only the original SQL can apply them: the digits of FLOAT(7,2), JSON versus
-        // LONGTEXT in MariaDB, and the width of TINYINT(1), which many clients treat as a boolean.
+        // Definitions omit some details, so only the original SQL can apply them: the digits of
+        // FLOAT(7,2), JSON versus LONGTEXT in MariaDB, and the width of TINYINT(1), which many
+        // clients treat as a boolean.
         let may_change_width = looks_same && new.data_type == DataType::TinyInt;
-        if column::has_hidden_details(new) || (!is_moved && (column::is_json(new) || may_change_width)) {
+        if column::has_hidden_details(new)
+            || (!is_moved && (column::is_json(new) || may_change_width))
+        {
             self.add_opaque(text.plain(written));
             self.converts = true;
         }
@@ -205,22 +266,26 @@ impl AnalyzedDdl {
         }
     }
 
-    /// Classifies ADD COLUMN. It is an expansion only if there is a *filler*: a constant value that the rows of the
-    /// other shards get until they add the column too.
+    /// Classifies ADD COLUMN. It is an expansion only if there is a *filler*: a constant value that
+    /// the rows of the other shards get until they add the column too.
     fn read_added(&mut self, element: &ElementKey, new: &Column, old: &Definition) {
         let filler = column::filler(new);
         let value = column::initial_value(new).unwrap_or_else(|| "no value".to_owned());
         self.converts |= !old.is_absent() || filler.is_none();
         if !old.is_absent() {
-            self.add_opaque(format!("{element} is replaced by {} with {value}", column::type_name(new)));
+            self.add_opaque(format!(
+                "{element} is replaced by {} with {value}",
+                column::type_name(new)
+            ));
         }
         if new.auto_increment || matches!(new.default_value(), Some(DefaultValue::Expression(_))) {
             self.danger = Some(format!(
-                "the default of {element} is no constant, so existing rows get other values than in their sources \
-                 until the shards are copied again"
+                "the default of {element} is no constant, so existing rows get other values than \
+                 in their sources until the shards are copied again"
             ));
         } else if filler.is_none() {
-            self.switch.insert(format!("{element} is added as {} with {value}", column::type_name(new)));
+            self.switch
+                .insert(format!("{element} is added as {} with {value}", column::type_name(new)));
         }
     }
 
@@ -233,7 +298,9 @@ impl AnalyzedDdl {
 impl ElementChange {
     /// Whether part of the change has to wait until no shard has the old definition.
     pub(crate) fn contracts(&self) -> bool {
-        self.element.join(&self.before, &self.after).is_none_or(|joined| !joined.is_same(&self.after))
+        self.element
+            .join(&self.before, &self.after)
+            .is_none_or(|joined| !joined.is_same(&self.after))
             || self.before.differs_in_collation(&self.after)
     }
 }
@@ -244,8 +311,8 @@ pub(crate) fn partitions(table: &Table) -> Vec<String> {
     words.filter(|word| !["engine", "=", "innodb", "(", ")"].contains(&word.as_str())).collect()
 }
 
-/// The foreign keys that change child rows. The binlog omits these changes, so the rows diverge while only one of the
-/// source and the target has such a key.
+/// The foreign keys that change child rows. The binlog omits these changes, so the rows diverge
+/// while only one of the source and the target has such a key.
 fn cascading_keys(table: &Table) -> impl Iterator<Item = &ForeignKey> {
     table.foreign_keys.iter().filter(|key| key.changes_rows())
 }

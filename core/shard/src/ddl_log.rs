@@ -1,20 +1,24 @@
-//! Remembers the DDLs that a merged table has had, so that a *late* shard can be brought through them.
+//! Remembers the DDLs that a merged table has had, so that a *late* shard can be brought through
+//! them.
 //!
-//! The lock waits only for the shards that it knows, and sources have no common order. So source `a` may replicate
-//! `CREATE TABLE t` and `ALTER TABLE t ADD FOREIGN KEY …` before source `b` replicates its own CREATE TABLE. Then `b`
-//! comes to a DDL that the target has run, and that `a` never comes to again. The lock cannot wait for `b` beforehand,
-//! because `b` may never get such a table.
+//! The lock waits only for the shards that it knows, and sources have no common order. So source
+//! `a` may replicate `CREATE TABLE t` and `ALTER TABLE t ADD FOREIGN KEY …` before source `b`
+//! replicates its own CREATE TABLE. Then `b` comes to a DDL that the target has run, and that `a`
+//! never comes to again. The lock cannot wait for `b` beforehand, because `b` may never get such a
+//! table.
 //!
-//! A shard is late if it joins with a definition that a logged DDL has started from. There are two cases:
+//! A shard is late if it joins with a definition that a logged DDL has started from. There are two
+//! cases:
 //!
-//! - The DDLs since then leave the values of its rows alone. The shard replicates, and *repeats* these DDLs: it waits for
-//!   nobody, and the target does not run a switch again.
-//! - One of them renames, converts or refills a column. The target has done that to its rows, and cannot do it to the
-//!   rows that the shard writes now. The shard is copied once its source has run that DDL.
+//! - The DDLs since then leave the values of its rows alone. The shard replicates, and *repeats*
+//!   these DDLs: it waits for nobody, and the target does not run a switch again.
+//! - One of them renames, converts or refills a column. The target has done that to its rows, and
+//!   cannot do it to the rows that the shard writes now. The shard is copied once its source has
+//!   run that DDL.
 //!
-//! A definition does not show every DDL, so a shard that only seems late may skip a switch that is in fact new. Two
-//! rules keep that DDL from being lost. A shard skips a switch only while another shard is still awaited at it, and the
-//! switch does not wait for a shard that has skipped it.
+//! A definition does not show every DDL, so a shard that only seems late may skip a switch that is
+//! in fact new. Two rules keep that DDL from being lost. A shard skips a switch only while another
+//! shard is still awaited at it, and the switch does not wait for a shard that has skipped it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +41,8 @@ pub(crate) struct DdlLog {
     late: Vec<LateShard>,
 }
 
-/// What is needed to recognize a DDL in another shard, and to decide whether that shard can repeat it.
+/// What is needed to recognize a DDL in another shard, and to decide whether that shard can repeat
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LoggedDdl {
     before: Fingerprint,
@@ -53,7 +58,8 @@ pub(crate) enum Lateness {
     NotLate,
     /// It can repeat the DDLs that it has missed.
     CanRepeat,
-    /// After the DDLs that it has missed, its rows would have other values in the target than in its source.
+    /// After the DDLs that it has missed, its rows would have other values in the target than in
+    /// its source.
     CannotRepeat,
 }
 
@@ -93,16 +99,20 @@ impl DdlLog {
         self.entries.is_empty()
     }
 
-    /// Judges by the DDLs since the merged table last had this definition. A shard that is created from an outdated
-    /// template may never run the earlier ones, and one that does run them waits at any that it cannot repeat.
+    /// Judges by the DDLs since the merged table last had this definition. A shard that is created
+    /// from an outdated template may never run the earlier ones, and one that does run them waits
+    /// at any that it cannot repeat.
     pub(crate) fn lateness(&self, table: &Table) -> Lateness {
-        let Some(first_idx) = self.started_from(table).next_back() else { return Lateness::NotLate };
+        let Some(first_idx) = self.started_from(table).next_back() else {
+            return Lateness::NotLate;
+        };
         let missed = &self.entries[first_idx..];
-        // The target has one filler for each column. After `ADD c INT DEFAULT 1` and `ALTER c SET DEFAULT 2`, it would
-        // give 2 to the rows that get 1 in the source.
+        // The target has one filler for each column. After `ADD c INT DEFAULT 1` and
+        // `ALTER c SET DEFAULT 2`, it would give 2 to the rows that get 1 in the source.
         let mut events = BTreeMap::new();
         let mut columns = missed.iter().flat_map(|entry| &entry.columns);
-        let has_one_filler = columns.all(|(column, event)| *events.entry(column).or_insert(event) == event);
+        let has_one_filler =
+            columns.all(|(column, event)| *events.entry(column).or_insert(event) == event);
         if has_one_filler && missed.iter().all(|entry| entry.effect != Effect::ChangesValues) {
             Lateness::CanRepeat
         } else {
@@ -110,7 +120,8 @@ impl DdlLog {
         }
     }
 
-    /// Records that the shards begin to replicate with this definition, and forgets what was known about them.
+    /// Records that the shards begin to replicate with this definition, and forgets what was known
+    /// about them.
     pub(crate) fn enter<'a>(&mut self, shards: impl IntoIterator<Item = &'a Shard>, table: &Table) {
         let first_idx = self.started_from(table).next();
         for shard in shards {
@@ -118,7 +129,10 @@ impl DdlLog {
                 self.late.remove(at);
             }
             if let (Some(next_idx), Err(at)) = (first_idx, self.position(shard)) {
-                self.late.insert(at, LateShard { shard: shard.clone(), next_idx, skipped: BTreeSet::new() });
+                self.late.insert(
+                    at,
+                    LateShard { shard: shard.clone(), next_idx, skipped: BTreeSet::new() },
+                );
             }
         }
     }
@@ -129,19 +143,23 @@ impl DdlLog {
 
     /// The index of the entry that the shard would repeat with this DDL.
     pub(crate) fn repeated_by(&self, shard: &Shard, ddl: &LoggedDdl) -> Option<usize> {
-        let next_idx = self.late_shard(shard).filter(|_| ddl.effect != Effect::ChangesValues)?.next_idx;
+        let next_idx =
+            self.late_shard(shard).filter(|_| ddl.effect != Effect::ChangesValues)?.next_idx;
         (next_idx..self.entries.len()).find(|&idx| self.entries[idx].is_same(ddl))
     }
 
-    /// Whether the shard has passed this switch as a repetition. The other shards must not wait for it there.
+    /// Whether the shard has passed this switch as a repetition. The other shards must not wait for
+    /// it there.
     pub(crate) fn has_skipped(&self, shard: &Shard, ddl: &LoggedDdl) -> bool {
         self.late_shard(shard).is_some_and(|late| late.skipped.contains(&ddl.change))
     }
 
-    /// Records that the shard has passed the entry that [`repeated_by`](Self::repeated_by) has returned.
+    /// Records that the shard has passed the entry that [`repeated_by`](Self::repeated_by) has
+    /// returned.
     pub(crate) fn repeat(&mut self, shard: &Shard, entry_idx: usize) {
         let entry = &self.entries[entry_idx];
-        // A gradual DDL is logged once even if the shards run it several times, so it stays repeatable.
+        // A gradual DDL is logged once even if the shards run it several times, so it stays
+        // repeatable.
         if let (Ok(at), true) = (self.position(shard), entry.is_switch()) {
             self.late[at].next_idx = entry_idx + 1;
             self.late[at].skipped.insert(entry.change.clone());
@@ -158,18 +176,28 @@ impl DdlLog {
             }
             return self.entries.push(ddl);
         }
-        // A shard that comes to a new DDL has caught up, unless the DDL is its own and a switch still lies ahead of it.
+        // A shard that comes to a new DDL has caught up, unless the DDL is its own and a switch
+        // still lies ahead of it.
         let needs_log = |late: &LateShard| {
-            !late.skipped.is_empty() || self.entries[late.next_idx..].iter().any(LoggedDdl::is_switch)
+            !late.skipped.is_empty()
+                || self.entries[late.next_idx..].iter().any(LoggedDdl::is_switch)
         };
         self.late.retain(|late| !has_passed(late) || needs_log(late));
-        // All shards meet at a switch, so another shard can have passed the same DDL only after the last one.
-        if !self.entries.iter().rev().take_while(|entry| !entry.is_switch()).any(|entry| entry.is_same(&ddl)) {
+        // All shards meet at a switch, so another shard can have passed the same DDL only after the
+        // last one.
+        if !self
+            .entries
+            .iter()
+            .rev()
+            .take_while(|entry| !entry.is_switch())
+            .any(|entry| entry.is_same(&ddl))
+        {
             self.entries.push(ddl);
         }
     }
 
-    /// Forgets the shards that have left the group, and the oldest entries. Indexes of entries become invalid.
+    /// Forgets the shards that have left the group, and the oldest entries. Indexes of entries
+    /// become invalid.
     pub(crate) fn trim(&mut self, is_member: impl Fn(&Shard) -> bool) {
         let n_forgotten = self.entries.len().saturating_sub(MAX_ENTRIES);
         self.entries.drain(..n_forgotten);
@@ -195,20 +223,30 @@ impl DdlLog {
 }
 
 impl LoggedDdl {
-    /// `before` is the shard's definition before the DDL. `None` for a DDL at which no shard ever waits, and which
-    /// leaves the fingerprint of the table unchanged.
+    /// `before` is the shard's definition before the DDL. `None` for a DDL at which no shard ever
+    /// waits, and which leaves the fingerprint of the table unchanged.
     pub(crate) fn new(ddl: &AnalyzedDdl, before: &Table) -> Option<Self> {
         let (effect, parts) = if ddl.is_switch() {
-            (if ddl.keeps_values() { Effect::KeepsValues } else { Effect::ChangesValues }, ddl.switch.clone())
+            (
+                if ddl.keeps_values() { Effect::KeepsValues } else { Effect::ChangesValues },
+                ddl.switch.clone(),
+            )
         } else if ddl.changes.is_empty() && !ddl.reorders {
             return None;
         } else {
             let describe = |change: &ElementChange| {
-                format!("{} {}", change.element, change.after.as_column().map(describe_column).unwrap_or_default())
+                format!(
+                    "{} {}",
+                    change.element,
+                    change.after.as_column().map(describe_column).unwrap_or_default()
+                )
             };
             (Effect::Gradual, ddl.changes.iter().map(describe).collect())
         };
-        let columns = ddl.changes.iter().filter_map(|change| Some((change.element.clone(), ColumnEvent::of(change)?)));
+        let columns = ddl
+            .changes
+            .iter()
+            .filter_map(|change| Some((change.element.clone(), ColumnEvent::of(change)?)));
         let before = Fingerprint::of_table(before);
         let change = Fingerprint::of_parts(parts);
         Some(Self { before, change, effect, columns: columns.collect() })
@@ -219,7 +257,10 @@ impl LoggedDdl {
     }
 
     pub(crate) fn added_columns(&self) -> impl Iterator<Item = &ElementKey> {
-        self.columns.iter().filter(|(_, event)| *event == ColumnEvent::Added).map(|(column, _)| column)
+        self.columns
+            .iter()
+            .filter(|(_, event)| *event == ColumnEvent::Added)
+            .map(|(column, _)| column)
     }
 
     fn is_same(&self, other: &Self) -> bool {
@@ -228,13 +269,18 @@ impl LoggedDdl {
 }
 
 impl Fingerprint {
-    /// Covers the columns in their order, the unique and foreign keys, and the partitions. It omits what often differs
-    /// between shards that are otherwise equal: the names of keys, collations, comments and non-unique indexes.
+    /// Covers the columns in their order, the unique and foreign keys, and the partitions. It omits
+    /// what often differs between shards that are otherwise equal: the names of keys, collations,
+    /// comments and non-unique indexes.
     pub(crate) fn of_table(table: &Table) -> Self {
         let columns = (0..table.columns.len()).map(|at| describe_column(&table.written_out(at)));
-        let unique_keys = table.unique_keys().map(|key| print::index(&Index { name: String::new(), ..key.clone() }));
-        let foreign_keys = table.foreign_keys.iter().map(|key| format!("foreign {}", key.columns.join(",")));
-        let keys: BTreeSet<String> = unique_keys.chain(foreign_keys).map(|key| key.to_lowercase()).collect();
+        let unique_keys = table
+            .unique_keys()
+            .map(|key| print::index(&Index { name: String::new(), ..key.clone() }));
+        let foreign_keys =
+            table.foreign_keys.iter().map(|key| format!("foreign {}", key.columns.join(",")));
+        let keys: BTreeSet<String> =
+            unique_keys.chain(foreign_keys).map(|key| key.to_lowercase()).collect();
         Self::of_parts(columns.chain(keys).chain(partitions(table)))
     }
 
@@ -255,7 +301,9 @@ impl ColumnEvent {
             (None, None) => None,
             (None, Some(_)) => Some(Self::Added),
             (Some(_), None) => Some(Self::Dropped),
-            (Some(old), Some(new)) => (column::filler(old) != column::filler(new)).then_some(Self::FillerChanged),
+            (Some(old), Some(new)) => {
+                (column::filler(old) != column::filler(new)).then_some(Self::FillerChanged)
+            }
         }
     }
 }
@@ -263,5 +311,9 @@ impl ColumnEvent {
 fn describe_column(column: &Column) -> String {
     let name = column.name.to_ascii_lowercase();
     let null = if column.nullable { "null" } else { "not null" };
-    format!("{name} {} {null} {}", column::type_name(column), column::initial_value(column).unwrap_or_default())
+    format!(
+        "{name} {} {null} {}",
+        column::type_name(column),
+        column::initial_value(column).unwrap_or_default()
+    )
 }

@@ -1,6 +1,7 @@
 //! Plans the next change of a merged table on a `Draft`.
 //!
-//! A cohort either passes, which returns a new draft, or meets a [`CohortObstacle`], which changes nothing.
+//! A cohort either passes, which returns a new draft, or meets a [`CohortObstacle`], which changes
+//! nothing.
 
 mod joining;
 mod late;
@@ -23,14 +24,15 @@ use crate::protocol::Record;
 use crate::rollout::{Rollout, Writers};
 
 /// A working copy of the lock's state, on which the next change of a merged table is planned. For
-/// example, the first shard's `DROP COLUMN c` passes without a statement, and opens a rollout for `c`. The last shard's
-/// sets `run` to the ALTER, and `settle` removes the rollout.
+/// example, the first shard's `DROP COLUMN c` passes without a statement, and opens a rollout for
+/// `c`. The last shard's sets `run` to the ALTER, and `settle` removes the rollout.
 #[derive(Debug, Clone)]
 pub(crate) struct Draft<'a> {
     target: &'a TableName,
     /// Shards that have passed are here with their new table definitions.
     pub(crate) writers: Writers<'a>,
-    /// Shards whose definition is not known yet. They count as having what the target has, and as missing at every DDL.
+    /// Shards whose definition is not known yet. They count as having what the target has, and as
+    /// missing at every DDL.
     pub(crate) undefined: Vec<&'a Shard>,
     pub(crate) record: Record,
     pub(crate) run: Option<TargetStatements<'a>>,
@@ -56,7 +58,8 @@ pub(crate) enum DdlAuthority {
     OnlyShard,
     /// An operator has ordered the DDL to run. Only shards whose rows would not fit can block it.
     Operator,
-    /// As `Operator`, and a column that another shard has added with a different default keeps its values.
+    /// As `Operator`, and a column that another shard has added with a different default keeps its
+    /// values.
     OwnersDefault,
     /// An operator has altered the target manually. Nothing blocks the DDL.
     ByHand,
@@ -89,9 +92,9 @@ impl<'a> Draft<'a> {
         Self { target, writers, undefined: Vec::new(), record, run: None }
     }
 
-    /// Drops or narrows in the target what no shard needs any more. Normally each shard must have *announced* that
-    /// through a DDL, so a filtered `DROP COLUMN` drops nothing. For the elements that an operator has `forced`, the
-    /// shards' actual definitions suffice.
+    /// Drops or narrows in the target what no shard needs any more. Normally each shard must have
+    /// *announced* that through a DDL, so a filtered `DROP COLUMN` drops nothing. For the elements
+    /// that an operator has `forced`, the shards' actual definitions suffice.
     pub(crate) fn contract(&mut self, forced: &BTreeSet<ElementKey>) {
         // A shard with an unknown definition may still need everything.
         if !self.undefined.is_empty() {
@@ -107,8 +110,8 @@ impl<'a> Draft<'a> {
             }
             let element = &rollout.element;
             let current = rollout.element.of(&from);
-            // `may_contract`: some DDL has asked to drop or narrow the element. `covers` ensures that what the shards
-            // still need is narrower than what the target has.
+            // `may_contract`: some DDL has asked to drop or narrow the element. `covers` ensures
+            // that what the shards still need is narrower than what the target has.
             if rollout.may_contract
                 && let Some(needed) = rollout.needed(&current, &rollout.parties(&self.writers))
                 && !needed.is_same(&current)
@@ -121,8 +124,8 @@ impl<'a> Draft<'a> {
         self.generate(from, DdlKind::Contract, None);
     }
 
-    /// Drops an index that no shard has any more, and that the target kept only because a foreign key needed it
-    /// (`is_missed`), once another index serves that foreign key.
+    /// Drops an index that no shard has any more, and that the target kept only because a foreign
+    /// key needed it (`is_missed`), once another index serves that foreign key.
     fn drop_replaced_keys(&mut self) {
         let Record { table_def, history, .. } = &mut self.record;
         for element in history.rollouts.iter().map(|it| &it.element) {
@@ -146,21 +149,31 @@ impl<'a> Draft<'a> {
         history.rollouts.retain(|rollout| {
             let current = rollout.element.of(table_def);
             let parties = rollout.parties(&self.writers);
-            !self.undefined.is_empty() || parties.is_empty() || parties.iter().any(|it| !it.announced.is_same(&current))
+            !self.undefined.is_empty()
+                || parties.is_empty()
+                || parties.iter().any(|it| !it.announced.is_same(&current))
         });
-        // `released` lists which shards have passed a change in pessimistic mode. Forget changes that all have passed.
-        history
-            .released
-            .retain(|(_, shards)| self.writers.keys().chain(&self.undefined).any(|it| !shards.contains(it)));
+        // `released` lists which shards have passed a change in pessimistic mode. Forget changes
+        // that all have passed.
+        history.released.retain(|(_, shards)| {
+            self.writers.keys().chain(&self.undefined).any(|it| !shards.contains(it))
+        });
         for repartitioning in &mut history.repartitionings {
-            repartitioning.awaited.retain(|shard| self.writers.contains_key(shard) || self.undefined.contains(&shard));
+            repartitioning.awaited.retain(|shard| {
+                self.writers.contains_key(shard) || self.undefined.contains(&shard)
+            });
         }
         history.repartitionings.retain(|repartitioning| !repartitioning.awaited.is_empty());
         history.forget_oldest();
     }
 
     /// The shards that a cohort waits for.
-    pub(crate) fn missing(&self, cohort: &Cohort<'_>, cause: &WaitCause, waiting: &BTreeSet<&Shard>) -> Vec<Shard> {
+    pub(crate) fn missing(
+        &self,
+        cohort: &Cohort<'_>,
+        cause: &WaitCause,
+        waiting: &BTreeSet<&Shard>,
+    ) -> Vec<Shard> {
         match cause {
             WaitCause::Switch => self.awaited_at_switch(cohort),
             WaitCause::Turn => self.on_their_way(cohort, waiting).cloned().collect(),
@@ -173,8 +186,8 @@ impl<'a> Draft<'a> {
         element.of(&self.record.table_def)
     }
 
-    /// The element's rollout, which is started if there is none. It records the definition that each shard has
-    /// *announced* through its DDL; shards that agree form a *party*.
+    /// The element's rollout, which is started if there is none. It records the definition that
+    /// each shard has *announced* through its DDL; shards that agree form a *party*.
     fn open(&mut self, element: &ElementKey) -> &mut Rollout {
         let rollouts = &mut self.record.history.rollouts;
         let at = rollouts.binary_search_by(|it| it.element.cmp(element)).unwrap_or_else(|at| {
@@ -188,7 +201,8 @@ impl<'a> Draft<'a> {
         self.record.history.rollouts.retain(|it| it.element != *element);
     }
 
-    /// Records that the cohort's shards have passed, and write with their new definitions from now on.
+    /// Records that the cohort's shards have passed, and write with their new definitions from now
+    /// on.
     fn admit(&mut self, cohort: &Cohort<'a>) {
         for waiter in cohort.waiters() {
             self.writers.insert(&waiter.ticket.shard, waiter.after);
@@ -197,19 +211,30 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Generates the ALTER TABLE from `from` to the drafted definition, for a change that no shard's DDL expresses.
+    /// Generates the ALTER TABLE from `from` to the drafted definition, for a change that no
+    /// shard's DDL expresses.
     fn generate(&mut self, from: Table, kind: DdlKind, owner: Option<&'a Shard>) {
         let Record { table_def, history, .. } = &self.record;
         if from != *table_def {
             let alter = Alter { target: self.target, from: &from, to: table_def, renames: &[] };
-            let (statements, sql_mode) = alter.statements(history, history.sql_mode.unwrap_or_default() | STRICT);
-            self.run = (!statements.is_empty()).then_some(TargetStatements { kind, owner, from, statements, sql_mode });
+            let (statements, sql_mode) =
+                alter.statements(history, history.sql_mode.unwrap_or_default() | STRICT);
+            self.run = (!statements.is_empty()).then_some(TargetStatements {
+                kind,
+                owner,
+                from,
+                statements,
+                sql_mode,
+            });
         }
     }
 }
 
 impl CohortObstacle {
     pub(crate) fn for_operator(why: &str) -> Self {
-        Self { reason: format!("The DDL waits for an operator: {why}."), cause: WaitCause::Operator }
+        Self {
+            reason: format!("The DDL waits for an operator: {why}."),
+            cause: WaitCause::Operator,
+        }
     }
 }

@@ -1,11 +1,14 @@
-//! Treats a table as a set of elements: its columns and indexes. The shard-DDL lock decides about each element
-//! separately, so the two clauses of `ADD a INT, DROP b` can reach the target at different times.
+//! Treats a table as a set of elements: its columns and indexes. The shard-DDL lock decides about
+//! each element separately, so the two clauses of `ADD a INT, DROP b` can reach the target at
+//! different times.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use dm_ddl::SqlMode;
-use dm_ddl::table::{Column, ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table, plain_words, print};
+use dm_ddl::table::{
+    Column, ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table, plain_words, print,
+};
 use dm_model::quoting::quote_identifier;
 use serde::{Deserialize, Serialize};
 
@@ -44,27 +47,35 @@ impl ElementKey {
         columns.chain(indexes).filter(|it| seen.insert(it.clone())).collect()
     }
 
-    /// The element's definition in `table`, with a column's inherited charset and collation made explicit.
+    /// The element's definition in `table`, with a column's inherited charset and collation made
+    /// explicit.
     pub(crate) fn of(&self, table: &Table) -> Definition {
         let found = match self {
-            Self::Column(name) => table.column(name).map(|(at, _)| Definition::Column(Box::new(table.written_out(at)))),
+            Self::Column(name) => table
+                .column(name)
+                .map(|(at, _)| Definition::Column(Box::new(table.written_out(at)))),
             Self::Index(name) => table.index(name).cloned().map(Definition::Index),
         };
         found.unwrap_or(Definition::Absent)
     }
 
-    /// Adds, replaces or removes the element. A new column gets the position that it has in `model`.
+    /// Adds, replaces or removes the element. A new column gets the position that it has in
+    /// `model`.
     pub(crate) fn set(&self, table: &mut Table, definition: Definition, model: &Table) {
         match (self, definition) {
             (Self::Column(name), Definition::Column(column)) => match table.column(name) {
                 Some((at, _)) => table.columns[at] = *column,
                 None => {
-                    let earlier = model.columns.iter().take_while(|it| !it.name.eq_ignore_ascii_case(name));
-                    let at = earlier.filter_map(|it| table.column(&it.name)).map(|(at, _)| at + 1).max();
+                    let earlier =
+                        model.columns.iter().take_while(|it| !it.name.eq_ignore_ascii_case(name));
+                    let at =
+                        earlier.filter_map(|it| table.column(&it.name)).map(|(at, _)| at + 1).max();
                     table.columns.insert(at.unwrap_or(0), *column);
                 }
             },
-            (Self::Column(name), _) => table.columns.retain(|it| !it.name.eq_ignore_ascii_case(name)),
+            (Self::Column(name), _) => {
+                table.columns.retain(|it| !it.name.eq_ignore_ascii_case(name))
+            }
             (Self::Index(name), definition) => {
                 table.indexes.retain(|it| !it.name.eq_ignore_ascii_case(name));
                 if let Definition::Index(index) = definition {
@@ -74,15 +85,19 @@ impl ElementKey {
         }
     }
 
-    /// The definition that accepts the rows of both: a column is kept if either has it, an index only if both do.
-    /// `None` if they conflict.
+    /// The definition that accepts the rows of both: a column is kept if either has it, an index
+    /// only if both do. `None` if they conflict.
     pub(crate) fn join(&self, one: &Definition, other: &Definition) -> Option<Definition> {
         match (one, other) {
             (Definition::Column(one), Definition::Column(other)) => {
                 column::join(one, other).map(|it| Definition::Column(Box::new(it)))
             }
-            (column @ Definition::Column(_), _) | (_, column @ Definition::Column(_)) => Some(column.clone()),
-            (Definition::Index(index), Definition::Index(other)) if is_same_key(index, other) => Some(one.clone()),
+            (column @ Definition::Column(_), _) | (_, column @ Definition::Column(_)) => {
+                Some(column.clone())
+            }
+            (Definition::Index(index), Definition::Index(other)) if is_same_key(index, other) => {
+                Some(one.clone())
+            }
             // Differing indexes are left out, but differing primary keys are a conflict.
             _ => (one == other || *self != Self::index("PRIMARY")).then_some(Definition::Absent),
         }
@@ -115,14 +130,18 @@ impl Definition {
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Column(one), Self::Column(other)) => column::is_same(one, other),
-            (Self::Index(one), Self::Index(other)) => is_same_key(one, other) && one.invisible == other.invisible,
+            (Self::Index(one), Self::Index(other)) => {
+                is_same_key(one, other) && one.invisible == other.invisible
+            }
             _ => self == other,
         }
     }
 
     /// Whether both are columns, and sort differently.
     pub(crate) fn differs_in_collation(&self, other: &Self) -> bool {
-        self.as_column().zip(other.as_column()).is_some_and(|(one, other)| column::order(one) != column::order(other))
+        self.as_column()
+            .zip(other.as_column())
+            .is_some_and(|(one, other)| column::order(one) != column::order(other))
     }
 
     pub(crate) fn has_same_attributes(&self, other: &Self) -> bool {
@@ -148,23 +167,32 @@ pub(crate) fn is_same_key(one: &Index, other: &Index) -> bool {
         IndexOn::Expression(text) => (plain_words(text, SqlMode::default()), None),
     };
     one.kind == other.kind
-        && (one.parts == other.parts || one.parts.iter().map(plain).eq(other.parts.iter().map(plain)))
+        && (one.parts == other.parts
+            || one.parts.iter().map(plain).eq(other.parts.iter().map(plain)))
 }
 
-/// Whether `definition` is an index that one of the foreign keys needs, because no index of `table` serves it. Servers
-/// refuse to drop such an index.
-pub(crate) fn is_missed(definition: &Definition, table: &Table, foreign_keys: &[ForeignKey]) -> bool {
+/// Whether `definition` is an index that one of the foreign keys needs, because no index of `table`
+/// serves it. Servers refuse to drop such an index.
+pub(crate) fn is_missed(
+    definition: &Definition,
+    table: &Table,
+    foreign_keys: &[ForeignKey],
+) -> bool {
     let Some(index) = definition.as_plain_index() else { return false };
-    foreign_keys.iter().any(|key| key.is_served_by(index) && !table.indexes.iter().any(|it| key.is_served_by(it)))
+    foreign_keys
+        .iter()
+        .any(|key| key.is_served_by(index) && !table.indexes.iter().any(|it| key.is_served_by(it)))
 }
 
 /// The table with other names for some columns, given as the old and the new name.
 pub(crate) fn renamed(table: &Table, renames: &[(String, String)]) -> Table {
     let mut table = table.clone();
     let in_indexes =
-        table.indexes.iter_mut().flat_map(|index| &mut index.parts).filter_map(|part| match &mut part.on {
-            IndexOn::Column(name) => Some(name),
-            IndexOn::Expression(_) => None,
+        table.indexes.iter_mut().flat_map(|index| &mut index.parts).filter_map(|part| {
+            match &mut part.on {
+                IndexOn::Column(name) => Some(name),
+                IndexOn::Expression(_) => None,
+            }
         });
     for name in table.columns.iter_mut().map(|column| &mut column.name).chain(in_indexes) {
         if let Some((_, new)) = renames.iter().find(|(old, _)| old.eq_ignore_ascii_case(name)) {
@@ -186,6 +214,10 @@ impl fmt::Display for ElementKey {
 
 impl fmt::Display for Definition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_absent() { f.write_str("missing") } else { write!(f, "\"{}\"", shortened(&self.to_sql())) }
+        if self.is_absent() {
+            f.write_str("missing")
+        } else {
+            write!(f, "\"{}\"", shortened(&self.to_sql()))
+        }
     }
 }

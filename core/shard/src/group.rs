@@ -1,8 +1,9 @@
-//! The lock of one merged table and its shards (a group): what the sources have reported, and what was decided.
+//! The lock of one merged table and its shards (a group): what the sources have reported, and what
+//! was decided.
 //!
-//! At most one execution exists at a time, and it is withdrawn only if the target has refused it. A shard passes a DDL
-//! only once the record is stored in the target, so a leader that has lost its state recovers it from the workers'
-//! reports.
+//! At most one execution exists at a time, and it is withdrawn only if the target has refused it. A
+//! shard passes a DDL only once the record is stored in the target, so a leader that has lost its
+//! state recovers it from the workers' reports.
 
 mod decide;
 mod forecast;
@@ -37,16 +38,16 @@ pub(crate) struct TaskSettings {
     pub(crate) silent: BTreeSet<SourceId>,
     /// Sources that were declared gone, or were taken out of the task.
     pub(crate) gone: BTreeSet<SourceId>,
-    /// Whether every master knows the rules that came with cluster version 7: the first shard adds a partition, and the
-    /// lock suggests a skip for a column that is added again.
+    /// Whether every master knows the rules that came with cluster version 7: the first shard adds
+    /// a partition, and the lock suggests a skip for a column that is added again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_rules_of_version_7: bool,
 }
 
-/// The lock of one merged table and its shards. For example, a worker reports that `orders_1` waits at `ADD c INT`; a
-/// *ticket* identifies that wait. The answer has an execution with the ALTER for `orders`. When the worker reports its
-/// record as stored, the shard (*member*) gets the verdict `Skip` and resumes. A shard with the verdict `NeedsCopy`
-/// stops until it is copied again.
+/// The lock of one merged table and its shards. For example, a worker reports that `orders_1` waits
+/// at `ADD c INT`; a *ticket* identifies that wait. The answer has an execution with the ALTER for
+/// `orders`. When the worker reports its record as stored, the shard (*member*) gets the verdict
+/// `Skip` and resumes. A shard with the verdict `NeedsCopy` stops until it is copied again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Group {
     target: TableName,
@@ -84,25 +85,34 @@ impl Group {
         Self { target, members, record: None, running: None, orders, verdicts, view: None }
     }
 
-    /// Applies this group's part of a source's report: its shards, and the lock state that its worker has `stored` in
-    /// the target. Returns whether anything is new.
-    pub(crate) fn on_report(&mut self, source: &SourceId, mut members: Members, stored: Option<MergedTable>) -> bool {
+    /// Applies this group's part of a source's report: its shards, and the lock state that its
+    /// worker has `stored` in the target. Returns whether anything is new.
+    pub(crate) fn on_report(
+        &mut self,
+        source: &SourceId,
+        mut members: Members,
+        stored: Option<MergedTable>,
+    ) -> bool {
         let old = self.members.remove(source).unwrap_or_default();
         // Carry over which shards have written rows, which a report does not say.
         members.remember(&old);
         let is_changed = members != old;
-        // The assumed record was derived from the shard definitions known then. Discard it if more are known now.
+        // The assumed record was derived from the shard definitions known then. Discard it if more
+        // are known now.
         self.record.take_if(|it| it.version == 0 && members.n_undefined() < old.n_undefined());
-        // An order to stop is done when the shard reports `NeedsCopy`. That state may fall between two reports, so it
-        // is also done when a former member is waiting to join again.
+        // An order to stop is done when the shard reports `NeedsCopy`. That state may fall between
+        // two reports, so it is also done when a former member is waiting to join again.
         let still_writes = |new: &MemberEntry| {
             new.state != MemberActivity::NeedsCopy
                 && (new.has_joined() || old.get(&new.shard).is_some_and(|it| !it.has_joined()))
         };
-        self.orders.require_copy.retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
+        self.orders
+            .require_copy
+            .retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
         // An order to run a DDL is done when the shard no longer waits at it.
         self.orders.execute.retain(|it| {
-            it.shard.source != *source || members.get(&it.shard).and_then(MemberEntry::ticket) == Some(it)
+            it.shard.source != *source
+                || members.get(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
         if !members.entries.is_empty() {
             self.members.insert(source.clone(), members);
@@ -112,9 +122,12 @@ impl Group {
 
     /// Adds this group's execution and verdicts for `source` to the answer.
     pub(crate) fn answer(&self, task: &TaskSettings, source: &SourceId, answer: &mut LockAnswer) {
-        let running = self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
+        let running =
+            self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
         // An execution is abandoned if the target refused it and its shard no longer waits for it.
-        answer.executions.extend(running.filter(|it| !self.is_abandoned(it)).map(|it| it.execution.clone()));
+        answer
+            .executions
+            .extend(running.filter(|it| !self.is_abandoned(it)).map(|it| it.execution.clone()));
         let Some(members) = self.members.get(source) else { return };
         // A new version tells the worker to reread the merged table's definition.
         if self.n_members() > 1 || self.version() > 0 {
@@ -123,7 +136,9 @@ impl Group {
         for entry in &members.entries {
             let verdict = match (self.dismissal(entry), entry.ticket()) {
                 (Some(reason), _) => Verdict::NeedsCopy { reason: reason.to_owned() },
-                (None, Some(ticket)) if self.has_passed(task, ticket) => Verdict::Skip { number: ticket.number },
+                (None, Some(ticket)) if self.has_passed(task, ticket) => {
+                    Verdict::Skip { number: ticket.number }
+                }
                 (None, _) => continue,
             };
             answer.verdicts.push((entry.shard.table.clone(), verdict));
@@ -146,8 +161,8 @@ impl Group {
         self.members.is_empty() && self.version() == 0 && self.running.is_none()
     }
 
-    /// Adopts the record and the execution that a worker has stored, unless they are outdated. Returns whether anything
-    /// changed.
+    /// Adopts the record and the execution that a worker has stored, unless they are outdated.
+    /// Returns whether anything changed.
     fn learn(&mut self, source: &SourceId, mut stored: MergedTable) -> bool {
         if let Some(running) = &self.running {
             let executing = stored.executing.iter_mut().map(|execution| &mut execution.record);
@@ -155,8 +170,9 @@ impl Group {
                 record.restore_from(&running.execution.record);
             }
         }
-        let is_withdrawn =
-            |it: &mut RunningExecution| it.source == *source && it.refusal.is_some() && stored.executing.is_none();
+        let is_withdrawn = |it: &mut RunningExecution| {
+            it.source == *source && it.refusal.is_some() && stored.executing.is_none()
+        };
         let mut is_changed = self.running.take_if(is_withdrawn).is_some();
         if let Some(record) = stored.record.filter(|it| it.version > self.version()) {
             self.running.take_if(|it| it.execution.record.version <= record.version);
@@ -167,7 +183,11 @@ impl Group {
         if let Some(execution) = stored.executing.filter(|it| it.record.version > self.version())
             && self.running.as_ref().is_none_or(|it| rank(&it.execution) <= rank(&execution))
         {
-            let running = Some(RunningExecution { source: source.clone(), execution, refusal: stored.refusal });
+            let running = Some(RunningExecution {
+                source: source.clone(),
+                execution,
+                refusal: stored.refusal,
+            });
             is_changed |= self.running != running;
             self.running = running;
         }
@@ -180,13 +200,16 @@ impl Group {
 
     /// False while any source has not reported, because that source may have a newer record.
     fn has_passed(&self, task: &TaskSettings, ticket: &Ticket) -> bool {
-        task.silent.is_empty() && self.record.as_ref().is_some_and(|it| it.history.passed.contains(ticket))
+        task.silent.is_empty()
+            && self.record.as_ref().is_some_and(|it| it.history.passed.contains(ticket))
     }
 
     /// Why a member has to be marked `NeedsCopy`, until it reports that it is.
     fn dismissal(&self, entry: &MemberEntry) -> Option<&'static str> {
-        let is_left_behind =
-            self.record.as_ref().is_some_and(|it| it.history.left_behind.contains(&entry.shard.source));
+        let is_left_behind = self
+            .record
+            .as_ref()
+            .is_some_and(|it| it.history.left_behind.contains(&entry.shard.source));
         if entry.state == MemberActivity::NeedsCopy {
             None
         } else if self.orders.require_copy.contains(&entry.shard) {

@@ -1,7 +1,7 @@
 //! What the lock has to remember about a merged table besides its definition.
 //!
-//! The history is stored in the target with every decision, before any shard is notified, so it survives the loss of
-//! the leader's state.
+//! The history is stored in the target with every decision, before any shard is notified, so it
+//! survives the loss of the leader's state.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,8 @@ pub struct History {
     pub(crate) rollouts: Vec<Rollout>,
     /// Pessimistic mode: changes that need not wait again, with the shards that have made them.
     pub(crate) released: Vec<(String, BTreeSet<Shard>)>,
-    /// Definitions that were replaced in all shards at once (by a switch). A joining shard that has one is too old.
+    /// Definitions that were replaced in all shards at once (by a switch). A joining shard that has
+    /// one is too old.
     pub(crate) retired: Vec<(ElementKey, Definition)>,
     /// Sources that were declared gone when something was decided.
     pub(crate) left_behind: BTreeSet<SourceId>,
@@ -29,14 +30,16 @@ pub struct History {
     pub(crate) sql_mode: Option<u64>,
     /// The kind of the statements that have led to this record.
     pub(crate) kind: Option<DdlKind>,
-    /// The shards whose definitions the rollouts account for. If one of them lacks a column without having announced
-    /// that, an event filter has hidden its DROP COLUMN. Any other shard counts as never having had the column.
+    /// The shards whose definitions the rollouts account for. If one of them lacks a column without
+    /// having announced that, an event filter has hidden its DROP COLUMN. Any other shard counts as
+    /// never having had the column.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) enrolled: BTreeSet<Shard>,
     /// The DDLs that shards have passed, and the shards that have joined too late for some of them.
     #[serde(default, skip_serializing_if = "DdlLog::is_empty")]
     pub(crate) ddl_log: DdlLog,
-    /// Optimistic modes: the changes of partitions that the target has run and some shards have not. Oldest first.
+    /// Optimistic modes: the changes of partitions that the target has run and some shards have
+    /// not. Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) repartitionings: Vec<Repartitioning>,
 }
@@ -63,12 +66,15 @@ impl History {
         self.rollouts.iter().find(|it| it.element == *element)
     }
 
-    /// Keeps the record small. A forgotten entry can make a shard wait, or make the target run a change of partitions again.
+    /// Keeps the record small. A forgotten entry can make a shard wait, or make the target run a
+    /// change of partitions again.
     pub(crate) fn forget_oldest(&mut self) {
         const MAX_ENTRIES: usize = 64;
-        // One shard may get the daily partitions of a whole year, one statement each, before the next shard begins.
+        // One shard may get the daily partitions of a whole year, one statement each, before the
+        // next shard begins.
         const MAX_REPARTITIONINGS: usize = 400;
-        self.repartitionings.drain(..self.repartitionings.len().saturating_sub(MAX_REPARTITIONINGS));
+        self.repartitionings
+            .drain(..self.repartitionings.len().saturating_sub(MAX_REPARTITIONINGS));
         self.released.drain(..self.released.len().saturating_sub(MAX_ENTRIES));
         self.retired.drain(..self.retired.len().saturating_sub(MAX_ENTRIES));
     }

@@ -1,7 +1,8 @@
-//! The shard-DDL lock: decides when a DDL of one shard changes the table into which all shards are merged
-//! (docs/internals/shard-lock.md).
+//! The shard-DDL lock: decides when a DDL of one shard changes the table into which all shards are
+//! merged (docs/internals/shard-lock.md).
 //!
-//! There is no I/O and no clock here. Workers send a [`ShardReport`] to [`Locks`], and get a [`LockAnswer`].
+//! There is no I/O and no clock here. Workers send a [`ShardReport`] to [`Locks`], and get a
+//! [`LockAnswer`].
 
 mod alter;
 mod cohort;
@@ -27,5 +28,6 @@ pub use self::join::{Conflict, join};
 pub use self::locks::Locks;
 pub use self::operator::{DdlKind, DdlProgress, Grid, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{
-    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, ShardReport, TableDefId, Verdict,
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, ShardReport,
+    TableDefId, Verdict,
 };

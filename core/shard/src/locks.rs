@@ -1,8 +1,8 @@
 //! The locks of one task, as a part of the masters' replicated state.
 //!
-//! There is one lock for each group: a merged table and its shards. All decisions are taken in the mutating calls, and
-//! only for the groups that have changed. A source is silent until it has reported its shards, and gone once an
-//! operator has declared it so or it has left the task.
+//! There is one lock for each group: a merged table and its shards. All decisions are taken in the
+//! mutating calls, and only for the groups that have changed. A source is silent until it has
+//! reported its shards, and gone once an operator has declared it so or it has left the task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,8 +46,9 @@ impl Locks {
         }
     }
 
-    /// Switches to the rules that every master of such a cluster knows. All masters compute the decisions from the same
-    /// log, so a new rule must not apply while one of them may run an older program.
+    /// Switches to the rules that every master of such a cluster knows. All masters compute the
+    /// decisions from the same log, so a new rule must not apply while one of them may run an older
+    /// program.
     pub fn set_cluster_version(&mut self, version: u32) {
         if version >= 7 && !self.task.has_rules_of_version_7 {
             self.task.has_rules_of_version_7 = true;
@@ -55,7 +56,8 @@ impl Locks {
         }
     }
 
-    /// Nothing is decided until a new source has reported. A source that is left out counts as gone.
+    /// Nothing is decided until a new source has reported. A source that is left out counts as
+    /// gone.
     pub fn set_sources(&mut self, sources: BTreeSet<SourceId>) {
         if self.sources.keys().eq(&sources) {
             return;
@@ -76,23 +78,24 @@ impl Locks {
         self.decide_all();
     }
 
-    /// Whether [`on_report`](Self::on_report) would ignore this report. A source that was declared gone returns by
-    /// repeating its last one.
+    /// Whether [`on_report`](Self::on_report) would ignore this report. A source that was declared
+    /// gone returns by repeating its last one.
     pub fn has_report(&self, source: &SourceId, epoch: Epoch, version: u64) -> bool {
         let stamp = Some((epoch, version));
-        self.sources
-            .get(source)
-            .is_none_or(|newest| *newest > stamp || (*newest == stamp && !self.task.gone.contains(source)))
+        self.sources.get(source).is_none_or(|newest| {
+            *newest > stamp || (*newest == stamp && !self.task.gone.contains(source))
+        })
     }
 
-    /// A report that comes twice or late changes nothing. One that lacks a table definition makes its source count as
-    /// silent.
+    /// A report that comes twice or late changes nothing. One that lacks a table definition makes
+    /// its source count as silent.
     pub fn on_report(&mut self, source: &SourceId, epoch: Epoch, report: ShardReport) {
         if self.has_report(source, epoch, report.version) {
             return;
         }
         self.sources.insert(source.clone(), Some((epoch, report.version)));
-        // A source that was silent or gone affects every group, even those in which its report changes nothing.
+        // A source that was silent or gone affects every group, even those in which its report
+        // changes nothing.
         let was_detached = self.task.silent.remove(source) | self.task.gone.remove(source);
         for (id, table) in report.table_defs {
             self.task.table_defs.entry(id).or_insert_with(|| Arc::new(table));
@@ -148,11 +151,12 @@ impl Locks {
         self.groups.values().filter_map(|group| group.grid(&self.task)).collect()
     }
 
-    /// The merged table and the unlock that carry out `binlog replace` for a waiting shard of the source, or
-    /// `binlog skip` if there are no `statements`. Without a position, the command is for the source's oldest DDL
-    /// that conflicts with the other shards or needs an operator.
+    /// The merged table and the unlock that carry out `binlog replace` for a waiting shard of the
+    /// source, or `binlog skip` if there are no `statements`. Without a position, the command is
+    /// for the source's oldest DDL that conflicts with the other shards or needs an operator.
     ///
-    /// `None` if no such shard waits, or if its lock has an execution, which may be one that the target has refused.
+    /// `None` if no such shard waits, or if its lock has an execution, which may be one that the
+    /// target has refused.
     pub fn unlock_for_binlog_command(
         &self,
         source: &SourceId,
@@ -162,13 +166,19 @@ impl Locks {
         let (target, (member, position)) = self
             .groups
             .values()
-            .filter_map(|group| Some((group.target(), group.waiting_at(&self.task, source, position)?)))
+            .filter_map(|group| {
+                Some((group.target(), group.waiting_at(&self.task, source, position)?))
+            })
             .min_by(|(_, (_, one)), (_, (_, other))| one.cmp(other))?;
-        Some((target.clone(), Unlock::Replace { member, position, statements: statements.to_vec() }))
+        Some((
+            target.clone(),
+            Unlock::Replace { member, position, statements: statements.to_vec() },
+        ))
     }
 
-    /// A merged table in whose lock a `binlog` command would release shards of several of the `sources`. Such a command
-    /// must be refused: the first unlock starts an execution, so the lock would reject the others.
+    /// A merged table in whose lock a `binlog` command would release shards of several of the
+    /// `sources`. Such a command must be refused: the first unlock starts an execution, so the lock
+    /// would reject the others.
     pub fn lock_split_by_binlog_command(
         &self,
         sources: &[&SourceId],
@@ -182,11 +192,16 @@ impl Locks {
             .find(|target| !seen.insert(target.clone()))
     }
 
-    /// Checks that no lock keeps `binlog skip|replace|inject` at this position of the source from taking effect.
+    /// Checks that no lock keeps `binlog skip|replace|inject` at this position of the source from
+    /// taking effect.
     ///
     /// # Errors
     /// A shard waits at that DDL, and it is not the shard whose statements the target has refused.
-    pub fn check_binlog_command(&self, source: &SourceId, position: &BinlogPosition) -> Result<(), Error> {
+    pub fn check_binlog_command(
+        &self,
+        source: &SourceId,
+        position: &BinlogPosition,
+    ) -> Result<(), Error> {
         self.groups.values().try_for_each(|group| group.check_binlog_command(source, position))
     }
 
@@ -201,8 +216,9 @@ impl Locks {
     /// Applies an operator's decision, and returns sentences that describe its consequences.
     ///
     /// # Errors
-    /// The lock, source or shard does not exist; or a source is silent or executes, and is not declared gone; or the
-    /// target would drop a column or rows without [`Unlock::DroppingData`]. Nothing has changed then.
+    /// The lock, source or shard does not exist; or a source is silent or executes, and is not
+    /// declared gone; or the target would drop a column or rows without [`Unlock::DroppingData`].
+    /// Nothing has changed then.
     pub fn unlock(&mut self, target: &TableName, unlock: &Unlock) -> Result<Vec<String>, Error> {
         let mut next = self.clone();
         let sentences = next.apply_unlock(target, unlock, DataLoss::Refused)?;
@@ -213,20 +229,27 @@ impl Locks {
         Ok(sentences)
     }
 
-    /// Simulates the coming decisions with the unlock (`next`) and without it, and fails if the unlock makes the target
-    /// drop additional columns or rows.
+    /// Simulates the coming decisions with the unlock (`next`) and without it, and fails if the
+    /// unlock makes the target drop additional columns or rows.
     fn check_drops(&self, next: &Self) -> Result<(), Error> {
         for (name, old) in &self.groups {
             let Some(new) = next.groups.get(name).filter(|new| *new != old) else { continue };
             let expected = old.coming_drops(&self.task);
-            if let Some(added) = new.coming_drops(&next.task).iter().find(|it| !expected.contains(it)) {
+            if let Some(added) =
+                new.coming_drops(&next.task).iter().find(|it| !expected.contains(it))
+            {
                 return Err(Error::DropsData { statement: shortened(&added.statement) });
             }
         }
         Ok(())
     }
 
-    fn apply_unlock(&mut self, target: &TableName, unlock: &Unlock, loss: DataLoss) -> Result<Vec<String>, Error> {
+    fn apply_unlock(
+        &mut self,
+        target: &TableName,
+        unlock: &Unlock,
+        loss: DataLoss,
+    ) -> Result<Vec<String>, Error> {
         let name = target.to_string();
         let group = self.groups.get_mut(&name).ok_or_else(|| Error::NoLock(target.clone()));
         let sentences = match unlock {
@@ -238,7 +261,9 @@ impl Locks {
                 group?.replace(&self.task, member, position, statements)
             }
             Unlock::SourceGone(source) => return self.declare_gone(source),
-            Unlock::DroppingData(unlock) => return self.apply_unlock(target, unlock, DataLoss::Accepted),
+            Unlock::DroppingData(unlock) => {
+                return self.apply_unlock(target, unlock, DataLoss::Accepted);
+            }
         }?;
         self.groups.entry(name).and_modify(|group| group.decide(&self.task));
         Ok(sentences)
@@ -253,12 +278,14 @@ impl Locks {
         self.decide_all();
         Ok(vec![
             format!("No lock of the task waits for source `{source}` any more."),
-            "If it returns, its shards of the tables that have changed meanwhile need a new copy.".to_owned(),
+            "If it returns, its shards of the tables that have changed meanwhile need a new copy."
+                .to_owned(),
         ])
     }
 
     fn knows_table_defs(&self, member: &Member) -> bool {
-        let after = if let MemberState::Waiting(it) = &member.state { Some(&it.after) } else { None };
+        let after =
+            if let MemberState::Waiting(it) = &member.state { Some(&it.after) } else { None };
         member.table_def.iter().chain(after).all(|id| self.task.table_defs.contains_key(id))
     }
 

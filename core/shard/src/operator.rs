@@ -19,13 +19,16 @@ pub enum Mode {
 /// What a DDL means for the merged table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DdlKind {
-    /// The table accepts more afterwards, as with `ADD COLUMN`. The DDL runs when the first shard reaches it.
+    /// The table accepts more afterwards, as with `ADD COLUMN`. The DDL runs when the first shard
+    /// reaches it.
     Expand,
     /// The table stays as it is.
     None,
-    /// The table accepts less afterwards, as with `DROP COLUMN`. The DDL runs when the last shard reaches it.
+    /// The table accepts less afterwards, as with `DROP COLUMN`. The DDL runs when the last shard
+    /// reaches it.
     Contract,
-    /// All shards must change together, as with `RENAME COLUMN`. The DDL runs while they all wait at it.
+    /// All shards must change together, as with `RENAME COLUMN`. The DDL runs while they all wait
+    /// at it.
     Switch,
 }
 
@@ -97,23 +100,24 @@ pub enum DdlProgress {
 /// An operator's decision about a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unlock {
-    /// Changes the target now. Shards whose rows would not fit are marked `NeedsCopy` first. A refused execution is
-    /// tried again. `member` chooses among different DDLs that wait; without it, the oldest one runs.
+    /// Changes the target now. Shards whose rows would not fit are marked `NeedsCopy` first. A
+    /// refused execution is tried again. `member` chooses among different DDLs that wait; without
+    /// it, the oldest one runs.
     Execute { member: Option<Shard> },
-    /// Lets the member, or all waiting members, continue without running anything: the operator has altered the target
-    /// manually.
+    /// Lets the member, or all waiting members, continue without running anything: the operator has
+    /// altered the target manually.
     Skip { member: Option<Shard> },
     /// Marks the table `NeedsCopy`, so that nobody waits for it.
     TableGone(Shard),
-    /// No lock of the task waits for this source any more. If it returns, its shards of changed tables are marked
-    /// `NeedsCopy`.
+    /// No lock of the task waits for this source any more. If it returns, its shards of changed
+    /// tables are marked `NeedsCopy`.
     SourceGone(SourceId),
     /// As `Skip` for all, and the lock is no longer listed even if the shards still differ.
     ForceRemove,
     /// The wrapped decision, with permission to drop columns or rows in the target (`--drop-data`).
     DroppingData(Box<Unlock>),
-    /// `binlog replace` for the DDL at which the member waits, or `binlog skip` if there are no statements. They run
-    /// on the merged table, and then the member continues as after `Skip`.
+    /// `binlog replace` for the DDL at which the member waits, or `binlog skip` if there are no
+    /// statements. They run on the merged table, and then the member continues as after `Skip`.
     Replace { member: Shard, position: BinlogPosition, statements: Vec<String> },
 }
 
@@ -124,10 +128,13 @@ pub(crate) enum DataLoss {
     Accepted,
 }
 
-/// Truncates text for display: a statement can be megabytes long, and a reason is repeated for every shard.
+/// Truncates text for display: a statement can be megabytes long, and a reason is repeated for
+/// every shard.
 pub(crate) fn shortened(text: &str) -> String {
     const MAX_CHARS: usize = 500;
-    text.char_indices().nth(MAX_CHARS).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+    text.char_indices()
+        .nth(MAX_CHARS)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
 /// The first shard, and how many more there are.

@@ -1,7 +1,8 @@
 //! The messages about merged tables: a worker's report, and the leader's answer.
 //!
-//! Both messages are states, not events, so each may be lost, repeated or late. A worker reports only what is committed
-//! in the target. It commits everything that an answer demands before it builds its next report.
+//! Both messages are states, not events, so each may be lost, repeated or late. A worker reports
+//! only what is committed in the target. It commits everything that an answer demands before it
+//! builds its next report.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +31,10 @@ pub struct ShardReport {
 pub struct Member {
     pub table: TableName,
     pub target: TableName,
-    /// The table definition of the rows that it has written so far. `None` for a member that waits: it is new, and
-    /// joins the group. `None` for an active one: its definition is not known yet, so it may need all that the target
-    /// has. `None` for one that needs a copy: it has written no rows.
+    /// The table definition of the rows that it has written so far. `None` for a member that waits:
+    /// it is new, and joins the group. `None` for an active one: its definition is not known yet,
+    /// so it may need all that the target has. `None` for one that needs a copy: it has written no
+    /// rows.
     pub table_def: Option<TableDefId>,
     pub state: MemberState,
 }
@@ -52,14 +54,16 @@ pub enum MemberState {
 pub struct Announcement {
     /// The DDL's sequence number in its source.
     pub number: u64,
-    /// What the event filter has kept, with the name of the target table. Empty for a table that joins its group.
+    /// What the event filter has kept, with the name of the target table. Empty for a table that
+    /// joins its group.
     pub statements: Vec<String>,
     pub sql_mode: u64,
     /// The member's table definition after these statements.
     pub after: TableDefId,
     /// When the source executed it.
     pub since: UnixMillis,
-    /// The positions by which `binlog skip|replace|inject` can name it: the start of its event and of its transaction.
+    /// The positions by which `binlog skip|replace|inject` can name it: the start of its event and
+    /// of its transaction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub positions: Vec<BinlogPosition>,
 }
@@ -72,11 +76,13 @@ pub struct MergedTable {
     pub record: Option<Record>,
     /// Stored before its first statement is sent, and replaced by its record after the last one.
     pub executing: Option<Execution>,
-    /// The target's error for `executing`. Nothing runs until the subtask is resumed or gets another `attempt`.
+    /// The target's error for `executing`. Nothing runs until the subtask is resumed or gets
+    /// another `attempt`.
     pub refusal: Option<String>,
 }
 
-/// The lock's memory of a merged table. Workers store and report it, so a leader that has lost its state learns it again.
+/// The lock's memory of a merged table. Workers store and report it, so a leader that has lost its
+/// state learns it again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// Counts the executions on the table. The record with the highest version is valid.
@@ -89,7 +95,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Completes this record if it is `planned` as an older worker reports it: without the fields that it does not know.
+    /// Completes this record if it is `planned` as an older worker reports it: without the fields
+    /// that it does not know.
     pub(crate) fn restore_from(&mut self, planned: &Self) {
         if planned.history.repartitionings.is_empty() {
             return;
@@ -102,7 +109,8 @@ impl Record {
     }
 }
 
-/// Statements that one subtask has to run on a merged table, and the [`Record`] that it stores afterwards.
+/// Statements that one subtask has to run on a merged table, and the [`Record`] that it stores
+/// afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {
     pub target: TableName,
@@ -112,7 +120,8 @@ pub struct Execution {
     pub attempt: u32,
     /// The table definition before the statements, in the sources' terms.
     pub from: Table,
-    /// In the sources' dialect, with the name of the target table. The worker translates them. There may be none.
+    /// In the sources' dialect, with the name of the target table. The worker translates them.
+    /// There may be none.
     pub statements: Vec<String>,
     pub sql_mode: u64,
     /// The record to store once the statements have run.
@@ -122,7 +131,8 @@ pub struct Execution {
 /// What the leader says about one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// The target accepts the rows that follow the DDL with this sequence number, so the table continues.
+    /// The target accepts the rows that follow the DDL with this sequence number, so the table
+    /// continues.
     Skip { number: u64 },
     /// The table keeps waiting; `reason` says for what.
     Suspend { reason: String },
@@ -136,6 +146,7 @@ pub struct LockAnswer {
     pub verdicts: Vec<(TableName, Verdict)>,
     /// Repeated until the report has their records. The member gets its `Skip` after that.
     pub executions: Vec<Execution>,
-    /// [`Record::version`] of this subtask's targets that have several members or a record; 0 without a record.
+    /// [`Record::version`] of this subtask's targets that have several members or a record; 0
+    /// without a record.
     pub versions: Vec<(TableName, u64)>,
 }

@@ -1,4 +1,5 @@
-//! The operations that a folder and a bucket both provide. Paths are checked, and relative to the address.
+//! The operations that a folder and a bucket both provide. Paths are checked, and relative to the
+//! address.
 
 use std::{ops::Range, time::SystemTime};
 

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use dm_config::storage::S3Address;
 use futures::TryStreamExt;
 use object_store::{
-    Attribute, Attributes, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, RetryConfig,
-    StaticCredentialProvider,
+    Attribute, Attributes, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode,
+    PutOptions, RetryConfig, StaticCredentialProvider,
     aws::{AmazonS3, AmazonS3Builder, AwsCredential},
     path::Path,
 };
@@ -37,7 +37,10 @@ impl Bucket {
             .with_bucket_name(&address.bucket)
             .with_virtual_hosted_style_request(address.is_virtual_hosted)
             .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig { retry_timeout: address.timeout * 2, ..RetryConfig::default() })
+            .with_retry(RetryConfig {
+                retry_timeout: address.timeout * 2,
+                ..RetryConfig::default()
+            })
             .with_http_connector(Transport::new(address.timeout)?);
         for (key, value) in [
             ("aws_endpoint_url_s3", &endpoint(address)?),
@@ -49,19 +52,29 @@ impl Bucket {
                 builder = builder.with_config(key.parse()?, value);
             }
         }
-        if let Some((key_id, secret_key)) = address.access_key.clone().zip(address.secret_access_key.clone()) {
-            let credential = AwsCredential { key_id, secret_key, token: address.session_token.clone() };
-            builder = builder.with_credentials(std::sync::Arc::new(StaticCredentialProvider::new(credential)));
+        if let Some((key_id, secret_key)) =
+            address.access_key.clone().zip(address.secret_access_key.clone())
+        {
+            let credential =
+                AwsCredential { key_id, secret_key, token: address.session_token.clone() };
+            builder = builder
+                .with_credentials(std::sync::Arc::new(StaticCredentialProvider::new(credential)));
         } else {
             own_credentials::check(address)?;
         }
-        let attributes = address.storage_class.iter().map(|class| (Attribute::StorageClass, class.clone())).collect();
+        let attributes = address
+            .storage_class
+            .iter()
+            .map(|class| (Attribute::StorageClass, class.clone()))
+            .collect();
         Ok(Self { store: builder.build()?, prefix: address.prefix.clone(), attributes })
     }
 
     /// `Path::from` would percent-encode some characters, and other tools would not find the file.
     fn key(&self, path: &str) -> Result<Path, Cause> {
-        let key = Path::parse(format!("{}/{path}", self.prefix)).ok().filter(|key| key.as_ref().len() <= MAX_KEY_BYTES);
+        let key = Path::parse(format!("{}/{path}", self.prefix))
+            .ok()
+            .filter(|key| key.as_ref().len() <= MAX_KEY_BYTES);
         key.ok_or_else(|| Cause::Refused("the name is not a valid object key".to_owned()))
     }
 }
@@ -75,7 +88,8 @@ impl Backend for Bucket {
             Depth::Recursive => self.store.list(Some(&prefix)).try_collect().await?,
         };
         let relative = |object: &ObjectMeta| {
-            let name = object.location.as_ref().strip_prefix(prefix.as_ref())?.trim_start_matches('/');
+            let name =
+                object.location.as_ref().strip_prefix(prefix.as_ref())?.trim_start_matches('/');
             // Consoles create an empty object for the "folder" itself.
             (!name.is_empty()).then(|| entry(name, object))
         };
@@ -91,7 +105,11 @@ impl Backend for Bucket {
     }
 
     async fn get_range(&self, entry: &Entry, range: Range<u64>) -> Result<Bytes, Cause> {
-        let options = GetOptions { range: Some(range.into()), if_match: entry.etag.clone(), ..GetOptions::default() };
+        let options = GetOptions {
+            range: Some(range.into()),
+            if_match: entry.etag.clone(),
+            ..GetOptions::default()
+        };
         Ok(self.store.get_opts(&self.key(&entry.name)?, options).await?.bytes().await?)
     }
 
@@ -100,7 +118,8 @@ impl Backend for Bucket {
             IfExists::Replace => PutMode::Overwrite,
             IfExists::Fail => PutMode::Create,
         };
-        let options = PutOptions { mode, attributes: self.attributes.clone(), ..PutOptions::default() };
+        let options =
+            PutOptions { mode, attributes: self.attributes.clone(), ..PutOptions::default() };
         self.store.put_opts(&self.key(path)?, content.into(), options).await?;
         Ok(())
     }
@@ -131,16 +150,20 @@ fn entry(name: &str, object: &ObjectMeta) -> Entry {
     Entry { name: name.to_owned(), size_bytes: object.size, modified, etag: object.e_tag.clone() }
 }
 
-/// The endpoint as `object_store` expects it. The library panics when it signs a request for an invalid URL.
+/// The endpoint as `object_store` expects it. The library panics when it signs a request for an
+/// invalid URL.
 fn endpoint(address: &S3Address) -> Result<Option<String>, Cause> {
-    let aws = format!("https://s3.{}.amazonaws.com", address.region.as_deref().unwrap_or("us-east-1"));
+    let aws =
+        format!("https://s3.{}.amazonaws.com", address.region.as_deref().unwrap_or("us-east-1"));
     let mut url = address.endpoint.as_deref().unwrap_or(&aws).trim_end_matches('/').to_owned();
     if address.is_virtual_hosted {
         url = url.replacen("://", &format!("://{}.", address.bucket), 1);
     }
     let is_short = url.len() + address.bucket.len() <= MAX_KEY_BYTES;
     if !is_short || url::Url::parse(&url).is_err() || url.parse::<hyper::Uri>().is_err() {
-        return Err(Cause::Refused("endpoint, region and bucket do not form a valid URL".to_owned()));
+        return Err(Cause::Refused(
+            "endpoint, region and bucket do not form a valid URL".to_owned(),
+        ));
     }
     Ok(address.endpoint.is_some().then_some(url))
 }
@@ -156,7 +179,8 @@ impl From<object_store::Error> for Cause {
                 while let Some(source) = innermost.source() {
                     innermost = source;
                 }
-                let other = || Self::Unavailable(innermost.to_string().replace(char::is_control, " "));
+                let other =
+                    || Self::Unavailable(innermost.to_string().replace(char::is_control, " "));
                 innermost.downcast_ref::<Self>().cloned().unwrap_or_else(other)
             }
         }

@@ -9,14 +9,16 @@ const UNAVAILABLE: Code = Code::new(
     Class::Functional,
     Scope::Internal,
     Level::High,
-    "Check that the worker can reach the storage. For a slow bucket, raise `timeout` in the URL. DM retries by itself.",
+    "Check that the worker can reach the storage. For a slow bucket, raise `timeout` in the URL. \
+     DM retries by itself.",
 );
 const REFUSED: Code = Code::new(
     61261,
     Class::Functional,
     Scope::Internal,
     Level::High,
-    "Check the folder's permissions and free space, or the bucket's name, region, credentials and policy. Then resume.",
+    "Check the folder's permissions and free space, or the bucket's name, region, \
+     credentials and policy. Then resume.",
 );
 const UNEXPECTED_FILE: Code = Code::new(
     61262,
@@ -30,7 +32,8 @@ const NOT_ALLOWED: Code = Code::new(
     Class::Functional,
     Scope::Internal,
     Level::High,
-    "Add `access-key` and `secret-access-key` to the URL. Or add the endpoint to `allowed-s3-endpoints` on every dm-worker, and restart them.",
+    "Add `access-key` and `secret-access-key` to the URL. Or add the endpoint to \
+     `allowed-s3-endpoints` on every dm-worker, and restart them.",
 );
 
 /// A failed operation on a file or folder.
@@ -100,7 +103,9 @@ impl From<io::Error> for Cause {
         match error.kind() {
             io::ErrorKind::NotFound => Self::NotFound,
             io::ErrorKind::AlreadyExists => Self::AlreadyExists,
-            io::ErrorKind::TimedOut | io::ErrorKind::StaleNetworkFileHandle => Self::Unavailable(error.to_string()),
+            io::ErrorKind::TimedOut | io::ErrorKind::StaleNetworkFileHandle => {
+                Self::Unavailable(error.to_string())
+            }
             _ => Self::Refused(error.to_string()),
         }
     }

@@ -1,6 +1,6 @@
-//! A local or shared folder. A file is written under a temporary name, synced, and then gets its final name, so a write
-//! never follows a symbolic link. Only regular files are listed and read. New files and folders are accessible
-//! only to their owner.
+//! A local or shared folder. A file is written under a temporary name, synced, and then gets its
+//! final name, so a write never follows a symbolic link. Only regular files are listed and read.
+//! New files and folders are accessible only to their owner.
 
 use std::{
     fs::{self, DirBuilder, File, Metadata},
@@ -23,7 +23,8 @@ pub(crate) struct Folder {
     root: PathBuf,
 }
 
-/// If `name` is a temporary file, which a killed process may leave in a folder: the name that it was going to get.
+/// If `name` is a temporary file, which a killed process may leave in a folder: the name that it
+/// was going to get.
 pub fn temporary_file_of(name: &str) -> Option<&str> {
     let (name, id) = name.strip_prefix('.')?.strip_suffix(".tmp")?.rsplit_once('.')?;
     (id.len() == 8).then_some(name)
@@ -40,7 +41,9 @@ impl Folder {
         work: impl FnOnce(&Path) -> Result<T, Cause> + Send + 'static,
     ) -> Result<T, Cause> {
         let path = self.root.join(path);
-        tokio::task::spawn_blocking(move || work(&path)).await.map_err(|error| Cause::Unavailable(error.to_string()))?
+        tokio::task::spawn_blocking(move || work(&path))
+            .await
+            .map_err(|error| Cause::Unavailable(error.to_string()))?
     }
 }
 
@@ -108,7 +111,9 @@ fn list(folder: &Path, prefix: &str, depth: Depth) -> Result<Vec<Entry>, Cause> 
         let name = format!("{prefix}{}", child.file_name().to_string_lossy());
         if depth == Depth::Recursive && child.file_type()?.is_dir() {
             entries.extend(list(&child.path(), &format!("{name}/"), depth)?);
-        } else if let Some(metadata) = if_found(fs::metadata(child.path()))?.filter(Metadata::is_file) {
+        } else if let Some(metadata) =
+            if_found(fs::metadata(child.path()))?.filter(Metadata::is_file)
+        {
             entries.push(entry(name, &metadata)?);
         }
     }
@@ -123,24 +128,30 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 fn put(path: &Path, content: &[u8], if_exists: IfExists) -> io::Result<()> {
-    let (folder, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidFilename)?;
+    let (folder, name) =
+        path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidFilename)?;
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let temporary = folder.join(format!(".{}.{:08x}.tmp", name.display(), Uuid::new_v4().as_fields().0));
+    let temporary =
+        folder.join(format!(".{}.{:08x}.tmp", name.display(), Uuid::new_v4().as_fields().0));
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| match if_exists {
-        IfExists::Replace => fs::rename(&temporary, path),
-        IfExists::Fail => link(&temporary, path),
-    });
+    let written =
+        file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| match if_exists {
+            IfExists::Replace => fs::rename(&temporary, path),
+            IfExists::Fail => link(&temporary, path),
+        });
     drop(file);
     written.and(if_found(fs::remove_file(&temporary)))?;
     File::open(folder)?.sync_all()
 }
 
-/// Unlike rename(2), link(2) fails if the name is taken. File systems without hard links get a check and a rename.
+/// Unlike rename(2), link(2) fails if the name is taken. File systems without hard links get a
+/// check and a rename.
 fn link(temporary: &Path, path: &Path) -> io::Result<()> {
     match fs::hard_link(temporary, path) {
         Ok(()) => Ok(()),
-        Err(_) if if_found(fs::symlink_metadata(path))?.is_some() => Err(io::ErrorKind::AlreadyExists.into()),
+        Err(_) if if_found(fs::symlink_metadata(path))?.is_some() => {
+            Err(io::ErrorKind::AlreadyExists.into())
+        }
         Err(_) => fs::rename(temporary, path),
     }
 }

@@ -1,7 +1,8 @@
 //! Files in a folder or under an S3 prefix, for dumps and the relay log.
 //!
-//! A written file is either complete or absent, also after a crash. No file name can leave the storage. Errors name the
-//! file and never contain a credential, and every S3 request has a timeout.
+//! A written file is either complete or absent, also after a crash. No file name can leave the
+//! storage. Errors name the file and never contain a credential, and every S3 request has a
+//! timeout.
 //!
 //! ```
 //! let address = dm_config::storage::Address::parse("s3://dumps/shop?access-key=id&secret-access-key=secret")?;
@@ -20,7 +21,10 @@ use std::{fmt, sync::Arc};
 pub use bytes::Bytes;
 use dm_config::storage::Address;
 
-pub use crate::{backend::Entry, bucket::own_credentials::allow_endpoints, error::Error, folder::temporary_file_of};
+pub use crate::{
+    backend::Entry, bucket::own_credentials::allow_endpoints, error::Error,
+    folder::temporary_file_of,
+};
 use crate::{
     backend::{Backend, Depth, IfExists},
     bucket::Bucket,
@@ -28,10 +32,12 @@ use crate::{
     folder::Folder,
 };
 
-/// The size of a [`Reader`]'s requests. No connection stays open between them, so a slow consumer cannot time out.
+/// The size of a [`Reader`]'s requests. No connection stays open between them, so a slow consumer
+/// cannot time out.
 const BLOCK_BYTES: u64 = 4 << 20;
 
-/// A folder or an S3 prefix. Clones share their connections. File names are relative, with `/` between segments.
+/// A folder or an S3 prefix. Clones share their connections. File names are relative, with `/`
+/// between segments.
 #[derive(Clone)]
 pub struct Storage {
     backend: Arc<dyn Backend>,
@@ -50,16 +56,19 @@ pub struct Reader {
 }
 
 impl Storage {
-    /// Sends no request and creates no folder. S3 settings that the address lacks come from the `AWS_*` environment
-    /// variables, and credentials also from the instance's role.
+    /// Sends no request and creates no folder. S3 settings that the address lacks come from the
+    /// `AWS_*` environment variables, and credentials also from the instance's role.
     ///
     /// # Errors
-    /// The S3 settings are invalid, or the address has no keys and its endpoint is not [allowed](allow_endpoints).
+    /// The S3 settings are invalid, or the address has no keys and its endpoint is not
+    /// [allowed](allow_endpoints).
     pub fn open(address: &Address) -> Result<Self, Error> {
         let root = address.to_string().trim_end_matches('/').to_owned();
         let backend: Arc<dyn Backend> = match address {
             Address::Folder(path) => Arc::new(Folder::new(path)),
-            Address::S3(s3) => Arc::new(Bucket::new(s3).map_err(|cause| Error::new("open", &root, cause))?),
+            Address::S3(s3) => {
+                Arc::new(Bucket::new(s3).map_err(|cause| Error::new("open", &root, cause))?)
+            }
         };
         Ok(Self { backend, root, prefix: String::new() })
     }
@@ -106,19 +115,26 @@ impl Storage {
     /// # Errors
     /// The file is missing or unreadable.
     pub async fn read(&self, name: &str, offset: u64) -> Result<Reader, Error> {
-        let entry = self.backend.head(&self.path(name)?).await.map_err(|cause| self.error("read", name, cause))?;
+        let entry = self
+            .backend
+            .head(&self.path(name)?)
+            .await
+            .map_err(|cause| self.error("read", name, cause))?;
         Ok(Reader { storage: Self { prefix: String::new(), ..self.clone() }, entry, offset })
     }
 
-    /// Writes a file atomically and durably, replacing one of the same name. Creates missing folders.
+    /// Writes a file atomically and durably, replacing one of the same name. Creates missing
+    /// folders.
     ///
     /// # Errors
-    /// The storage is unavailable, full or denies access. The file may have been written nevertheless.
+    /// The storage is unavailable, full or denies access. The file may have been written
+    /// nevertheless.
     pub async fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
         self.write(name, content, IfExists::Replace).await
     }
 
-    /// As [`Self::put`], but never replaces a file. On S3 this relies on conditional writes (`If-None-Match`).
+    /// As [`Self::put`], but never replaces a file. On S3 this relies on conditional writes
+    /// (`If-None-Match`).
     ///
     /// # Errors
     /// As [`Self::put`], and [`Error::is_already_exists`].
@@ -126,13 +142,16 @@ impl Storage {
         self.write(name, content, IfExists::Fail).await
     }
 
-    /// Gives a file a name that is not taken. On S3 this is a check, a server-side copy and a deletion. After an
-    /// interruption, the file may have both names.
+    /// Gives a file a name that is not taken. On S3 this is a check, a server-side copy and a
+    /// deletion. After an interruption, the file may have both names.
     ///
     /// # Errors
     /// As [`Self::create`], and [`Error::is_not_found`].
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
-        self.backend.link(&self.path(from)?, &self.path(to)?).await.map_err(|cause| self.error("write", to, cause))?;
+        self.backend
+            .link(&self.path(from)?, &self.path(to)?)
+            .await
+            .map_err(|cause| self.error("write", to, cause))?;
         self.delete(from).await
     }
 
@@ -148,19 +167,29 @@ impl Storage {
     }
 
     async fn write(&self, name: &str, content: Bytes, if_exists: IfExists) -> Result<(), Error> {
-        self.backend.put(&self.path(name)?, content, if_exists).await.map_err(|cause| self.error("write", name, cause))
+        self.backend
+            .put(&self.path(name)?, content, if_exists)
+            .await
+            .map_err(|cause| self.error("write", name, cause))
     }
 
     async fn sorted(&self, depth: Depth) -> Result<Vec<Entry>, Error> {
-        let mut entries =
-            self.backend.list(&self.prefix, depth).await.map_err(|cause| self.error("list", "", cause))?;
+        let mut entries = self
+            .backend
+            .list(&self.prefix, depth)
+            .await
+            .map_err(|cause| self.error("list", "", cause))?;
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 
     fn path(&self, name: &str) -> Result<String, Error> {
         if name.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
-            return Err(self.error("open", name, Cause::Refused("the file name is invalid".to_owned())));
+            return Err(self.error(
+                "open",
+                name,
+                Cause::Refused("the file name is invalid".to_owned()),
+            ));
         }
         Ok(format!("{}{name}", self.prefix))
     }
@@ -182,7 +211,13 @@ impl Reader {
         }
         let block = self.storage.backend.get_range(&self.entry, range.clone()).await;
         let block = block
-            .and_then(|it| if it.len() as u64 == range.end - range.start { Ok(it) } else { Err(Cause::Changed) })
+            .and_then(|it| {
+                if it.len() as u64 == range.end - range.start {
+                    Ok(it)
+                } else {
+                    Err(Cause::Changed)
+                }
+            })
             .map_err(|cause| self.storage.error("read", &self.entry.name, cause).at(range.start))?;
         self.offset = range.end;
         Ok(Some(block))

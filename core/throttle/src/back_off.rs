@@ -1,6 +1,8 @@
-//! Decides from the samples of one server whether the copy backs off. Pure: `now` is the time since any fixed instant.
+//! Decides from the samples of one server whether the copy backs off. Pure: `now` is the time since
+//! any fixed instant.
 //!
-//! A copy that backs off still reads a few rows, so that no server or proxy closes its connections as idle.
+//! A copy that backs off still reads a few rows, so that no server or proxy closes its connections
+//! as idle.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -15,7 +17,8 @@ const LAGGING_REPLICA: Rate = Rate { rows: 10, bytes: 64 << 10 };
 const N_SAMPLES: usize = 6;
 /// A server that cannot be measured for this long counts as overloaded.
 const GRACE: Duration = Duration::from_secs(15);
-/// A server has headroom up to this fraction of its limit. The limit marks overload, and latency rises long before.
+/// A server has headroom up to this fraction of its limit. The limit marks overload, and latency
+/// rises long before.
 const HEADROOM_DIVISOR: u64 = 4;
 
 #[derive(Debug, Clone)]
@@ -44,29 +47,36 @@ impl BackOff {
                 self.samples.push_front(value);
                 self.samples.truncate(N_SAMPLES);
             }
-            Err(reason) => self.failure = Some((self.failure.take().map_or(now, |(since, _)| since), reason)),
+            Err(reason) => {
+                self.failure = Some((self.failure.take().map_or(now, |(since, _)| since), reason))
+            }
         }
         self.engaged_at = self.rate(now).map(|_| self.engaged_at.unwrap_or(now));
         Gauge {
             measure: self.measure.clone(),
             limit: self.limit,
-            value: self.failure.clone().map_or(Ok(self.value().unwrap_or(0)), |(_, reason)| Err(reason)),
+            value: self
+                .failure
+                .clone()
+                .map_or(Ok(self.value().unwrap_or(0)), |(_, reason)| Err(reason)),
             limiting_for: self.engaged_at.map(|since| now.saturating_sub(since)),
         }
     }
 
-    /// The rate to which the copy must slow down. A replica lags until it has shown otherwise, so that a wrong address
-    /// is noticed at once.
+    /// The rate to which the copy must slow down. A replica lags until it has shown otherwise, so
+    /// that a wrong address is noticed at once.
     pub(crate) fn rate(&self, now: Duration) -> Option<Rate> {
         let is_replica = matches!(self.measure, Measure::ReplicaLag(_));
         let is_silent = self.failure.as_ref().is_some_and(|(since, _)| now >= *since + GRACE);
-        let is_overloaded = is_silent || self.value().map_or(is_replica, |value| value > self.limit);
+        let is_overloaded =
+            is_silent || self.value().map_or(is_replica, |value| value > self.limit);
         is_overloaded.then_some(if is_replica { LAGGING_REPLICA } else { BUSY_SOURCE })
     }
 
     /// Whether the server is known to be far below its limit.
     pub(crate) fn has_headroom(&self) -> bool {
-        self.failure.is_none() && self.value().is_some_and(|value| value <= self.limit / HEADROOM_DIVISOR)
+        self.failure.is_none()
+            && self.value().is_some_and(|value| value <= self.limit / HEADROOM_DIVISOR)
     }
 
     fn value(&self) -> Option<u64> {
@@ -80,12 +90,17 @@ impl BackOff {
 mod tests {
     use super::*;
 
-    /// Takes a digit or a failure every 5 s, with a limit of 5. Returns `#` for each step at which the copy backs off.
+    /// Takes a digit or a failure every 5 s, with a limit of 5. Returns `#` for each step at which
+    /// the copy backs off.
     fn run(measure: Measure, samples: &str) -> String {
         let mut back_off = BackOff::new(measure, 5);
         let step = |(idx, sample): (u64, char)| {
             let sample = sample.to_digit(10).map(u64::from).ok_or_else(String::new);
-            if back_off.record(Duration::from_secs(5 * idx), sample).limiting_for.is_some() { '#' } else { '.' }
+            if back_off.record(Duration::from_secs(5 * idx), sample).limiting_for.is_some() {
+                '#'
+            } else {
+                '.'
+            }
         };
         (0..).zip(samples.chars()).map(step).collect()
     }
@@ -100,7 +115,8 @@ mod tests {
     fn headroom_needs_a_measurement_far_below_the_limit() {
         let mut back_off = BackOff::new(Measure::ThreadsRunning, 25);
         assert!(!back_off.has_headroom());
-        for (sample, expected) in [(Some(6), true), (None, false), (Some(7), true), (Some(7), false), (Some(0), false)]
+        for (sample, expected) in
+            [(Some(6), true), (None, false), (Some(7), true), (Some(7), false), (Some(0), false)]
         {
             back_off.record(Duration::ZERO, sample.ok_or_else(String::new));
             assert_eq!(back_off.has_headroom(), expected, "{back_off:?}");

@@ -1,9 +1,10 @@
-//! A token bucket that can go into debt, because the size of a row or event is known only after it was read. Pure:
-//! `now` is the time since any fixed instant.
+//! A token bucket that can go into debt, because the size of a row or event is known only after it
+//! was read. Pure: `now` is the time since any fixed instant.
 
 use std::{collections::VecDeque, time::Duration};
 
-/// Unused allowance is kept for this long. It makes up for late wake-ups, and adds at most 5 % to a 10 s average.
+/// Unused allowance is kept for this long. It makes up for late wake-ups, and adds at most 5 % to a
+/// 10 s average.
 const BURST: Duration = Duration::from_millis(500);
 /// The measured rate is the average over this time.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -33,8 +34,14 @@ impl Bucket {
         if rate != self.rate {
             self.refill(now);
             // Work that was sized for a much higher rate must not block for hours at the lower one.
-            let max_debt = rate as f64 * if rate < self.rate { BURST.as_secs_f64() } else { f64::INFINITY };
-            *self = Self { rate, balance: self.balance.clamp(-max_debt, 0.0), refilled_at: now, ..Self::default() };
+            let max_debt =
+                rate as f64 * if rate < self.rate { BURST.as_secs_f64() } else { f64::INFINITY };
+            *self = Self {
+                rate,
+                balance: self.balance.clamp(-max_debt, 0.0),
+                refilled_at: now,
+                ..Self::default()
+            };
         }
     }
 
@@ -58,14 +65,17 @@ impl Bucket {
 
     /// How long callers have been waiting again and again.
     pub(crate) fn limiting_for(&self, now: Duration) -> Option<Duration> {
-        self.waits.filter(|(_, last)| now < *last + LINGER).map(|(first, _)| now.saturating_sub(first))
+        self.waits
+            .filter(|(_, last)| now < *last + LINGER)
+            .map(|(first, _)| now.saturating_sub(first))
     }
 
     /// Units per second since the oldest call within the window.
     pub(crate) fn measure(&mut self, now: Duration) -> u64 {
         self.history.retain(|(at, _)| *at + WINDOW >= now);
         let oldest = self.history.front().filter(|(at, _)| *at < now);
-        let rate = oldest.map_or(0.0, |(at, total)| (self.total - total) as f64 / (now - *at).as_secs_f64());
+        let rate = oldest
+            .map_or(0.0, |(at, total)| (self.total - total) as f64 / (now - *at).as_secs_f64());
         self.history.push_back((now, self.total));
         rate.round() as u64
     }
@@ -73,7 +83,8 @@ impl Bucket {
     fn refill(&mut self, now: Duration) {
         let rate = self.rate as f64;
         let elapsed = now.saturating_sub(self.refilled_at);
-        self.balance = (self.balance + rate * elapsed.as_secs_f64()).min(rate * BURST.as_secs_f64());
+        self.balance =
+            (self.balance + rate * elapsed.as_secs_f64()).min(rate * BURST.as_secs_f64());
         self.refilled_at = now;
     }
 }
@@ -92,7 +103,9 @@ mod tests {
 
     #[test]
     fn the_rate_holds_after_an_idle_hour_and_with_late_wake_ups() {
-        for (rate, batch, late_ms) in [(10, 1, 1), (1_000, 1, 300), (1_000, 400, 1), (50 << 20, 8_000, 20)] {
+        for (rate, batch, late_ms) in
+            [(10, 1, 1), (1_000, 1, 300), (1_000, 400, 1), (50 << 20, 8_000, 20)]
+        {
             let mut bucket = bucket(rate);
             let mut now = HOUR;
             let mut total = 0;
@@ -103,7 +116,10 @@ mod tests {
                 now += if delay.is_zero() { delay } else { delay + Duration::from_millis(late_ms) };
             }
             assert!(total.abs_diff(rate * 10) <= rate, "{total} units at {rate}/s");
-            assert!(bucket.limiting_for(now) >= Some(WINDOW) && bucket.limiting_for(now + LINGER).is_none());
+            assert!(
+                bucket.limiting_for(now) >= Some(WINDOW)
+                    && bucket.limiting_for(now + LINGER).is_none()
+            );
         }
     }
 

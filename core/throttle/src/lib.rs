@@ -1,7 +1,9 @@
-//! Enforces the `throttle` section of one subtask: its rate limits, its copy's back-off, and validation's [`Headroom`].
+//! Enforces the `throttle` section of one subtask: its rate limits, its copy's back-off, and
+//! validation's [`Headroom`].
 //!
-//! `bucket` and `back_off` are the pure rules. A [`Limiter`] makes callers wait, and `monitor` measures the servers.
-//! Nothing here fails: a server that cannot be measured slows the copy down, and the status says why.
+//! `bucket` and `back_off` are the pure rules. A [`Limiter`] makes callers wait, and `monitor`
+//! measures the servers. Nothing here fails: a server that cannot be measured slows the copy down,
+//! and the status says why.
 //!
 //! ```
 //! # async fn copy(throttle: &dm_throttle::Throttle, rows: &[Vec<u8>]) {
@@ -33,7 +35,8 @@ pub use self::{
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The limiters of a subtask. Clones share them. They limit nothing until [`enforce`](Self::enforce) is polled.
+/// The limiters of a subtask. Clones share them. They limit nothing until
+/// [`enforce`](Self::enforce) is polled.
 #[derive(Debug, Clone, Default)]
 pub struct Throttle {
     pub copy: Limiter,
@@ -43,11 +46,11 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Applies `settings` at the first poll, and then measures the servers whenever the copy has a [`Pacer`]. To change
-    /// the settings, drop the future and call this again.
+    /// Applies `settings` at the first poll, and then measures the servers whenever the copy has a
+    /// [`Pacer`]. To change the settings, drop the future and call this again.
     ///
-    /// `source` is `None` if the copy reads files. `publish` gets all limits, the strictest kind first: twice a second
-    /// while there are any.
+    /// `source` is `None` if the copy reads files. `publish` gets all limits, the strictest kind
+    /// first: twice a second while there are any.
     pub async fn enforce(
         &self,
         settings: &throttle::Throttle,

@@ -1,6 +1,12 @@
 //! Makes the tasks that share a rate limit wait. Without a limit, each call costs one atomic load.
 
-use std::{sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering::Relaxed}}, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use dm_config::task::throttle::Rate;
 use dm_insight::throttle::{Gauge, Measure, Work};
@@ -74,14 +80,17 @@ impl Limiter {
         }
     }
 
-    /// How many rows of this size to handle between two waits, so that the rate stays even; `None` without a limit.
+    /// How many rows of this size to handle between two waits, so that the rate stays even; `None`
+    /// without a limit.
     pub fn batch_rows(&self, row_bytes: u64) -> Option<u64> {
         self.rows_per_second(row_bytes).map(|rate| rate.div_ceil(BATCHES_PER_SECOND))
     }
 
     /// How many rows of this size the limits allow per second; `None` without a limit.
     pub fn rows_per_second(&self, row_bytes: u64) -> Option<u64> {
-        let rate = self.with_state(|it, _| stricter(it.rows.rate(), it.bytes.rate().div_ceil(row_bytes.max(1))));
+        let rate = self.with_state(|it, _| {
+            stricter(it.rows.rate(), it.bytes.rate().div_ceil(row_bytes.max(1)))
+        });
         (rate > 0).then_some(rate)
     }
 
@@ -122,17 +131,25 @@ impl Limiter {
 
     pub(crate) fn gauges(&self, work: Work) -> Vec<Gauge> {
         self.with_state(|State { configured, rows, bytes, .. }, now| {
-            let all = [(Measure::Rows(work), configured.rows, rows), (Measure::Bytes(work), configured.bytes, bytes)];
+            let all = [
+                (Measure::Rows(work), configured.rows, rows),
+                (Measure::Bytes(work), configured.bytes, bytes),
+            ];
             let gauge = |(measure, limit, bucket): (Measure, u64, &mut Bucket)| {
                 let limiting_for = bucket.limiting_for(now).filter(|_| bucket.rate() == limit);
                 Gauge { measure, limit, value: Ok(bucket.measure(now)), limiting_for }
             };
-            all.into_iter().filter(|(_, limit, bucket)| *limit > 0 && bucket.rate() > 0).map(gauge).collect()
+            all.into_iter()
+                .filter(|(_, limit, bucket)| *limit > 0 && bucket.rate() > 0)
+                .map(gauge)
+                .collect()
         })
     }
 
     fn delay(&self) -> Option<Duration> {
-        let delay = self.is_limited().then(|| self.with_state(|it, now| it.rows.delay(now).max(it.bytes.delay(now))));
+        let delay = self
+            .is_limited()
+            .then(|| self.with_state(|it, now| it.rows.delay(now).max(it.bytes.delay(now))));
         delay.filter(|delay| !delay.is_zero())
     }
 
@@ -158,7 +175,8 @@ fn stricter(one: u64, other: u64) -> u64 {
     if one == 0 || other == 0 { one.max(other) } else { one.min(other) }
 }
 
-/// One reader, whose thread in the source is not counted as load. While the copy has one, the servers are measured.
+/// One reader, whose thread in the source is not counted as load. While the copy has one, the
+/// servers are measured.
 #[derive(Debug)]
 pub struct Pacer<'a> {
     limiter: &'a Limiter,

@@ -1,4 +1,5 @@
-//! Samples the source and the target's replicas while rows are being copied, and sets the copy's back-off.
+//! Samples the source and the target's replicas while rows are being copied, and sets the copy's
+//! back-off.
 
 use std::time::Duration;
 
@@ -37,7 +38,12 @@ pub(crate) struct Server {
 }
 
 impl<'a> Monitor<'a> {
-    pub(crate) fn new(settings: &Throttle, source: Option<&DbConfig>, target: &DbConfig, copy: &'a Limiter) -> Self {
+    pub(crate) fn new(
+        settings: &Throttle,
+        source: Option<&DbConfig>,
+        target: &DbConfig,
+        copy: &'a Limiter,
+    ) -> Self {
         Self {
             copy,
             servers: Server::all(settings, source.as_slice(), target),
@@ -51,12 +57,15 @@ impl<'a> Monitor<'a> {
     pub(crate) async fn measure(&mut self) -> Vec<Gauge> {
         self.copied_at = self.copy.take_usage().then(Instant::now).or(self.copied_at);
         let gauges = if self.copied_at.is_some_and(|at| at.elapsed() < IDLE_LIMIT) {
-            join_all(self.servers.iter_mut().map(|server| server.measure(self.copy, self.origin))).await
+            join_all(self.servers.iter_mut().map(|server| server.measure(self.copy, self.origin)))
+                .await
         } else {
             self.servers.iter_mut().for_each(Server::reset);
             Vec::new()
         };
-        self.copy.set_back_off(self.servers.iter().find_map(|server| server.back_off.rate(self.origin.elapsed())));
+        self.copy.set_back_off(
+            self.servers.iter().find_map(|server| server.back_off.rate(self.origin.elapsed())),
+        );
         if let Some(gauge) = gauges.iter().find(|gauge| gauge.limiting_for.is_some())
             && self.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY)
         {
@@ -71,15 +80,25 @@ impl Server {
     /// The servers that have a threshold.
     pub(crate) fn all(settings: &Throttle, sources: &[&DbConfig], target: &DbConfig) -> Vec<Self> {
         let replicas = settings.replicas.iter().map(|it| {
-            let db = DbConfig { host: it.host.clone(), port: it.port, session: [].into(), ..target.clone() };
+            let db = DbConfig {
+                host: it.host.clone(),
+                port: it.port,
+                session: [].into(),
+                ..target.clone()
+            };
             (db, Measure::ReplicaLag(it.to_string()), settings.max_replica_lag_seconds)
         });
-        let sources = sources.iter().map(|&db| (db.clone(), Measure::ThreadsRunning, settings.max_threads_running));
-        let servers = replicas.chain(sources).filter(|(.., limit)| *limit > 0).map(|(db, measure, limit)| Self {
-            connector: Connector::new(&db, Purpose::Check),
-            probe: None,
-            back_off: BackOff::new(measure, limit),
-        });
+        let sources = sources
+            .iter()
+            .map(|&db| (db.clone(), Measure::ThreadsRunning, settings.max_threads_running));
+        let servers =
+            replicas.chain(sources).filter(|(.., limit)| *limit > 0).map(|(db, measure, limit)| {
+                Self {
+                    connector: Connector::new(&db, Purpose::Check),
+                    probe: None,
+                    back_off: BackOff::new(measure, limit),
+                }
+            });
         servers.collect()
     }
 

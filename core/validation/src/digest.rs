@@ -1,7 +1,8 @@
 //! Finds the keys under which two unordered sets of rows differ, in bounded memory.
 //!
-//! Row hashes are summed in buckets by key. A sum ignores order and, unlike an XOR, counts equal rows. The keys are kept
-//! too while they fit. If they do not, the rows are read again for a few differing buckets at a time.
+//! Row hashes are summed in buckets by key. A sum ignores order and, unlike an XOR, counts equal
+//! rows. The keys are kept too while they fit. If they do not, the rows are read again for a few
+//! differing buckets at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,8 +69,8 @@ impl Digest {
         self.has_all_keys().then(|| distinct.map(|(key, _)| key.to_vec()).collect())
     }
 
-    /// The keys whose rows differ, each with whether `self` and `other` have it. `None` if there are some, but the keys
-    /// did not fit.
+    /// The keys whose rows differ, each with whether `self` and `other` have it. `None` if there
+    /// are some, but the keys did not fit.
     pub fn suspects(&self, other: &Self) -> Option<Vec<(Key, [bool; 2])>> {
         if self.sums == other.sums {
             return Some(Vec::new());
@@ -79,7 +80,9 @@ impl Digest {
         }
         let mut by_key: BTreeMap<&[u8], [Option<u64>; 2]> = BTreeMap::new();
         for (side, digest) in [self, other].into_iter().enumerate() {
-            for (key, entry) in digest.entries().filter(|(_, it)| self.sums[it.bucket] != other.sums[it.bucket]) {
+            for (key, entry) in
+                digest.entries().filter(|(_, it)| self.sums[it.bucket] != other.sums[it.bucket])
+            {
                 let sum = by_key.entry(key).or_default()[side].get_or_insert(0);
                 *sum = sum.wrapping_add(entry.row_hash);
             }
@@ -110,7 +113,9 @@ impl Digest {
 
     fn entries(&self) -> impl Iterator<Item = (&[u8], &Entry)> {
         let mut start = 0;
-        self.entries.iter().map(move |it| (&self.keys[std::mem::replace(&mut start, it.key_end)..it.key_end], it))
+        self.entries
+            .iter()
+            .map(move |it| (&self.keys[std::mem::replace(&mut start, it.key_end)..it.key_end], it))
     }
 }
 
@@ -126,11 +131,16 @@ mod tests {
 
     #[test]
     fn differences_are_found_among_more_keys_than_fit() {
-        let both = |only: Option<_>| (digest(0..20_000, only.clone()), digest((1..20_000).rev().chain([7, 7]), only));
+        let both = |only: Option<_>| {
+            (digest(0..20_000, only.clone()), digest((1..20_000).rev().chain([7, 7]), only))
+        };
         let (source, target) = both(None);
         assert!(source.entries.len() < 3_000 && source.suspects(&target).is_none());
         let [only] = source.rereads(&target).try_into().unwrap();
         let (source, target) = both(Some(only));
-        assert_eq!(source.suspects(&target).unwrap(), [(vec![0, 0], [true, false]), (vec![0, 7], [true, true])]);
+        assert_eq!(
+            source.suspects(&target).unwrap(),
+            [(vec![0, 0], [true, false]), (vec![0, 7], [true, true])]
+        );
     }
 }

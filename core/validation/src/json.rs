@@ -1,4 +1,5 @@
-//! The normal form of JSON: keys are sorted, and each number has one spelling. No digit is rounded away.
+//! The normal form of JSON: keys are sorted, and each number has one spelling. No digit is rounded
+//! away.
 
 use serde_json::Value;
 
@@ -43,7 +44,8 @@ fn number(text: &str) -> Option<String> {
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = format!("{whole}{fraction}");
     let significant = digits.trim_end_matches('0');
-    let exponent = i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64 - significant.len() as i64;
+    let exponent =
+        i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64 - significant.len() as i64;
     Some(match significant.trim_start_matches('0') {
         "" => "0".to_owned(),
         significant => format!("{sign}{significant}e{exponent}"),

@@ -1,10 +1,11 @@
 //! Keeps the validator's [`Ledger`], in memory.
 //!
-//! A table keeps its result while a later pass scans it again. It loses it when changes may have gone uncompared.
+//! A table keeps its result while a later pass scans it again. It loses it when changes may have
+//! gone uncompared.
 //!
-//! A *scan* compares all rows of a source table with the target. A *cursor* says where a scan resumes: the index of its
-//! traversal of the table, and the last finished key. A `Pending` table has no result; a `Compared` one
-//! may still have single rows that differ.
+//! A *scan* compares all rows of a source table with the target. A *cursor* says where a scan
+//! resumes: the index of its traversal of the table, and the last finished key. A `Pending` table
+//! has no result; a `Compared` one may still have single rows that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ pub const MAX_DIFFERENCES: usize = 10_000;
 /// A table is stuck once so many of its scans in a row were interrupted.
 const MAX_INTERRUPTIONS: usize = 3;
 
-/// The results of a subtask's tables: which need a scan, and which have changed since they were saved.
+/// The results of a subtask's tables: which need a scan, and which have changed since they were
+/// saved.
 #[derive(Debug, Default)]
 pub struct Ledger {
     tables: BTreeMap<TableName, TableStatus>,
@@ -32,7 +34,10 @@ pub struct Ledger {
 
 impl Ledger {
     pub fn new(stored: Vec<TableStatus>) -> Self {
-        Self { tables: stored.into_iter().map(|table| (table.source.clone(), table)).collect(), ..Self::default() }
+        Self {
+            tables: stored.into_iter().map(|table| (table.source.clone(), table)).collect(),
+            ..Self::default()
+        }
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &TableStatus> {
@@ -53,24 +58,29 @@ impl Ledger {
         self.tables.get(name).is_some_and(TableStatus::is_outdated)
     }
 
-    /// Whether the table's scans keep being interrupted, as by frequent DDL. Other tables must not wait for it.
+    /// Whether the table's scans keep being interrupted, as by frequent DDL. Other tables must not
+    /// wait for it.
     pub fn is_stuck(&self, name: &TableName) -> bool {
         self.n_attempts.get(name).is_some_and(|n_attempts| *n_attempts > MAX_INTERRUPTIONS)
     }
 
     /// Whether a scan of the table has begun, and none has finished since.
     pub fn has_unfinished_scan(&self, name: &TableName) -> bool {
-        self.n_attempts.contains_key(name) || self.tables.get(name).is_some_and(|table| table.cursor.is_some())
+        self.n_attempts.contains_key(name)
+            || self.tables.get(name).is_some_and(|table| table.cursor.is_some())
     }
 
     /// Takes the current source tables with their targets. Returns the tables that no longer exist.
     pub fn set_tables(&mut self, routes: BTreeMap<TableName, TableName>) -> Vec<TableName> {
         let mut former = std::mem::take(&mut self.tables);
         for (source, target) in routes {
-            let table = former.remove(&source).filter(|known| known.target == target).unwrap_or_else(|| {
-                self.unsaved.insert(source.clone());
-                TableStatus::pending(source.clone(), target)
-            });
+            let table = former
+                .remove(&source)
+                .filter(|known| known.target == target)
+                .unwrap_or_else(|| {
+                    self.unsaved.insert(source.clone());
+                    TableStatus::pending(source.clone(), target)
+                });
             self.tables.insert(source, table);
         }
         self.n_attempts.retain(|name, _| !former.contains_key(name));
@@ -79,7 +89,9 @@ impl Ledger {
 
     /// Discards the table's result and its unfinished scan.
     pub fn reset(&mut self, name: &TableName) {
-        self.change(name, |table| (table.state, table.cursor, table.scan_began_at) = (TableState::Pending, None, None));
+        self.change(name, |table| {
+            (table.state, table.cursor, table.scan_began_at) = (TableState::Pending, None, None)
+        });
     }
 
     /// A change of the table was not compared. A running scan may finish, but another must follow.
@@ -93,7 +105,8 @@ impl Ledger {
         });
     }
 
-    /// The target table may have changed outside replication. Only a scan that begins later covers that.
+    /// The target table may have changed outside replication. Only a scan that begins later covers
+    /// that.
     pub fn note_other_writer(&mut self, name: &TableName, writer: OtherWriter) {
         self.change(name, |table| {
             table.other_writer = table.other_writer.max(Some(writer));
@@ -102,13 +115,18 @@ impl Ledger {
     }
 
     /// Begins or resumes a scan, and returns its cursor.
-    pub fn begin_scan(&mut self, name: &TableName, now: UnixMillis) -> Option<(usize, Option<RowKey>)> {
+    pub fn begin_scan(
+        &mut self,
+        name: &TableName,
+        now: UnixMillis,
+    ) -> Option<(usize, Option<RowKey>)> {
         self.doubted.remove(name);
         self.n_differences.remove(name);
         let table = self.tables.get_mut(name)?;
         *self.n_attempts.entry(name.clone()).or_default() += 1;
         if table.cursor.is_none() {
-            (table.n_rows_scanned, table.scan_began_at, table.scan_other_writer) = (0, Some(now), None);
+            (table.n_rows_scanned, table.scan_began_at, table.scan_other_writer) =
+                (0, Some(now), None);
             table.scan_replica = None;
         }
         table.cursor.clone()
@@ -124,7 +142,9 @@ impl Ledger {
     /// All chunks up to `cursor` are compared. The last of them had `n_rows` source rows.
     pub fn advance(&mut self, name: &TableName, cursor: (usize, Option<RowKey>), n_rows: u64) {
         let cursor = Some(cursor).filter(|_| !self.doubted.contains(name));
-        self.change(name, |table| (table.cursor, table.n_rows_scanned) = (cursor, table.n_rows_scanned + n_rows));
+        self.change(name, |table| {
+            (table.cursor, table.n_rows_scanned) = (cursor, table.n_rows_scanned + n_rows)
+        });
     }
 
     /// Ends a scan that counts for `pass`.
@@ -135,7 +155,8 @@ impl Ledger {
             table.state = if is_doubted { TableState::Pending } else { state };
             (table.pass, table.notes, table.cursor) = (pass, notes, None);
             if let Some(began_at) = table.scan_began_at.take() {
-                (table.n_rows, table.compared_at) = (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
+                (table.n_rows, table.compared_at) =
+                    (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
                 table.other_writer = table.scan_other_writer.take();
                 table.replica = table.scan_replica.take();
             }
@@ -146,21 +167,27 @@ impl Ledger {
     pub fn count_differences(&mut self, name: &TableName, n_more: usize) -> Option<TableState> {
         let count = self.n_differences.entry(name.clone()).or_default();
         *count += n_more;
-        (*count > MAX_DIFFERENCES).then(|| TableState::Different(format!("more than {MAX_DIFFERENCES} rows differ")))
+        (*count > MAX_DIFFERENCES)
+            .then(|| TableState::Different(format!("more than {MAX_DIFFERENCES} rows differ")))
     }
 
-    /// The tables to scan: first those without a result, then, if `pass` is given, those with an older one. Stuck
-    /// tables come last.
+    /// The tables to scan: first those without a result, then, if `pass` is given, those with an
+    /// older one. Stuck tables come last.
     pub fn due(&self, pass: Option<u64>) -> impl Iterator<Item = &TableName> {
         let pending = self.tables().filter(|it| it.state == TableState::Pending);
-        let old = self.tables().filter(move |it| it.state != TableState::Pending && Some(it.pass) < pass);
+        let old =
+            self.tables().filter(move |it| it.state != TableState::Pending && Some(it.pass) < pass);
         let mut due: Vec<_> = pending.chain(old).map(|table| &table.source).collect();
         due.sort_by_key(|name| self.is_stuck(name));
         due.into_iter()
     }
 
     pub fn take_unsaved(&mut self) -> Vec<TableStatus> {
-        std::mem::take(&mut self.unsaved).iter().filter_map(|name| self.tables.get(name)).cloned().collect()
+        std::mem::take(&mut self.unsaved)
+            .iter()
+            .filter_map(|name| self.tables.get(name))
+            .cloned()
+            .collect()
     }
 
     /// Updates the fields of `status` that summarize the tables.
@@ -175,10 +202,15 @@ impl Ledger {
             }
         }
         (status.tables, status.n_outdated) = (Some(counts), self.outdated().count() as u64);
-        status.n_pass_rows =
-            self.tables().map(|it| if it.pass < status.pass { it.n_rows_scanned } else { it.n_rows }).sum();
-        status.oldest_comparison =
-            self.tables().filter(|it| it.state == TableState::Compared).filter_map(|it| it.compared_at).min();
+        status.n_pass_rows = self
+            .tables()
+            .map(|it| if it.pass < status.pass { it.n_rows_scanned } else { it.n_rows })
+            .sum();
+        status.oldest_comparison = self
+            .tables()
+            .filter(|it| it.state == TableState::Compared)
+            .filter_map(|it| it.compared_at)
+            .min();
     }
 
     fn change(&mut self, name: &TableName, change: impl FnOnce(&mut TableStatus)) {

@@ -1,8 +1,10 @@
-//! The rules for comparing source tables with their target table, and the rules of the cutover. No I/O.
+//! The rules for comparing source tables with their target table, and the rules of the cutover. No
+//! I/O.
 //!
-//! A [`table_plan::TablePlan`] says how each table is read. Every value is converted to a normal form that is the same
-//! on all servers. A [`digest::Digest`] finds the keys whose rows disagree, and the [`rule`] decides whether that is lag
-//! or a difference. The [`ledger`] tracks which tables need a scan, and [`record`] defines the stored results.
+//! A [`table_plan::TablePlan`] says how each table is read. Every value is converted to a normal
+//! form that is the same on all servers. A [`digest::Digest`] finds the keys whose rows disagree,
+//! and the [`rule`] decides whether that is lag or a difference. The [`ledger`] tracks which tables
+//! need a scan, and [`record`] defines the stored results.
 
 pub mod digest;
 mod json;

@@ -1,4 +1,5 @@
-//! The normal form of a value: the same bytes from every server and from every column type that holds the value.
+//! The normal form of a value: the same bytes from every server and from every column type that
+//! holds the value.
 //!
 //! Different values never get the same form. A text that cannot be read as its type stays as it is.
 
@@ -29,7 +30,9 @@ impl NormalForm {
             DataType::Decimal { .. } | DataType::Year => Self::Decimal,
             DataType::Float | DataType::Double => Self::Float,
             DataType::Bit { .. } => Self::Bits,
-            DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => Self::Time,
+            DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => {
+                Self::Time
+            }
             DataType::Json => Self::Json,
             _ => Self::Bytes,
         }
@@ -40,13 +43,19 @@ impl NormalForm {
         let owned = |text: String| Cow::Owned(text.into_bytes());
         let normal = match self {
             Self::Bytes => None,
-            Self::Decimal => text().map(|text| without_zerofill(without_trailing_zeros(text)).as_bytes().into()),
-            // Adding zero turns -0 into 0: they are equal in SQL, and only MySQL stores the sign.
-            Self::Float => text().and_then(|text| text.parse::<f64>().ok()).map(|it| owned((it + 0.0).to_string())),
-            Self::Bits => Some(owned(value.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)).to_string())),
-            Self::Time => {
-                text().map(|text| without_trailing_zeros(text).trim_end_matches(" 00:00:00").as_bytes().into())
+            Self::Decimal => {
+                text().map(|text| without_zerofill(without_trailing_zeros(text)).as_bytes().into())
             }
+            // Adding zero turns -0 into 0: they are equal in SQL, and only MySQL stores the sign.
+            Self::Float => text()
+                .and_then(|text| text.parse::<f64>().ok())
+                .map(|it| owned((it + 0.0).to_string())),
+            Self::Bits => Some(owned(
+                value.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte)).to_string(),
+            )),
+            Self::Time => text().map(|text| {
+                without_trailing_zeros(text).trim_end_matches(" 00:00:00").as_bytes().into()
+            }),
             Self::Json => Some(match json::normalize(value) {
                 Some(normal) => owned(normal),
                 // No normal form of valid JSON begins with this byte.
@@ -59,7 +68,14 @@ impl NormalForm {
 }
 
 pub(crate) fn is_integer(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
+    matches!(
+        data_type,
+        DataType::TinyInt
+            | DataType::SmallInt
+            | DataType::MediumInt
+            | DataType::Int
+            | DataType::BigInt
+    )
 }
 
 fn without_trailing_zeros(text: &str) -> &str {
@@ -73,7 +89,8 @@ fn without_zerofill(mut text: &str) -> &str {
     text
 }
 
-/// The bytes that MySQL and MariaDB store for a vector that TiDB prints as `[1,2]`. `None` for any other text.
+/// The bytes that MySQL and MariaDB store for a vector that TiDB prints as `[1,2]`. `None` for any
+/// other text.
 pub fn parse_vector(text: &str) -> Option<Vec<u8>> {
     let numbers = text.strip_prefix('[')?.strip_suffix(']')?.split(',');
     let numbers: Option<Vec<f32>> = numbers.map(|number| number.trim().parse().ok()).collect();
@@ -100,7 +117,10 @@ mod tests {
             &[(Time, "2020-10-10 00:00:00.000"), (Bytes, "2020-10-10")],
             &[(Time, "10:00:10"), (Time, "10:00:10.000")],
             &[(Time, "10:00:10.100"), (Time, "10:00:10.1")],
-            &[(Json, r#"{"b": [1.50, "\u00e4"], "a": 1e21}"#), (Json, r#"{"a":1000000000000000000000,"b":[1.5,"ä"]}"#)],
+            &[
+                (Json, r#"{"b": [1.50, "\u00e4"], "a": 1e21}"#),
+                (Json, r#"{"a":1000000000000000000000,"b":[1.5,"ä"]}"#),
+            ],
             &[(Json, "12345678901234567890.123456789")],
             &[(Json, "1.2345678901234567e19")],
             &[(Json, "[true]")],
@@ -108,10 +128,13 @@ mod tests {
             &[(Json, "[\"true\"]")],
             &[(VectorText, "[2,0]"), (Bytes, "\0\0\0\x40\0\0\0\0")],
         ];
-        let all = || values.iter().enumerate().flat_map(|(at, value)| value.iter().map(move |it| (at, it)));
+        let all = || {
+            values.iter().enumerate().flat_map(|(at, value)| value.iter().map(move |it| (at, it)))
+        };
         for (one, (form, text)) in all() {
             for (other, (other_form, other_text)) in all() {
-                let is_equal = form.normalize(text.as_bytes()) == other_form.normalize(other_text.as_bytes());
+                let is_equal =
+                    form.normalize(text.as_bytes()) == other_form.normalize(other_text.as_bytes());
                 assert_eq!(is_equal, one == other, "{text} and {other_text}");
             }
         }

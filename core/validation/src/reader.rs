@@ -1,10 +1,11 @@
-//! The queries that read one table of a comparison, and the conversion of their rows and of row images to normal form.
+//! The queries that read one table of a comparison, and the conversion of their rows and of row
+//! images to normal form.
 //!
-//! Chunks are key ranges `(lower, upper]`. The first has no lower bound and the last no upper bound, so together they
-//! cover every row even on a server that sorts the bounds differently.
+//! Chunks are key ranges `(lower, upper]`. The first has no lower bound and the last no upper
+//! bound, so together they cover every row even on a server that sorts the bounds differently.
 //!
-//! The validator has one reader for each source and target table. A source's reader selects an extracted column as a
-//! constant.
+//! The validator has one reader for each source and target table. A source's reader selects an
+//! extracted column as a constant.
 
 use std::{
     borrow::Cow,
@@ -56,17 +57,22 @@ pub struct Chunk {
 }
 
 impl Reader {
-    /// The query for the row `n_rows` after `lower`, by the fields `order`. It finds none in the last chunk.
+    /// The query for the row `n_rows` after `lower`, by the fields `order`. It finds none in the
+    /// last chunk.
     pub fn bound_query(&self, order: &[usize], lower: Option<&RowKey>, n_rows: u64) -> String {
         let fields = || order.iter().map(|at| &self.fields[*at]);
         let list = join(fields().map(|field| field.expression.clone()), ", ");
         let sort = join(fields().map(|field| quote_identifier(&field.name)), ", ");
         let table = &self.side.name;
         let after = self.beyond(lower, ">", ">");
-        format!("SELECT {list} FROM {table} WHERE {after} ORDER BY {sort} LIMIT 1 OFFSET {}", n_rows.saturating_sub(1))
+        format!(
+            "SELECT {list} FROM {table} WHERE {after} ORDER BY {sort} LIMIT 1 OFFSET {}",
+            n_rows.saturating_sub(1)
+        )
     }
 
-    /// The row of a [`bound_query`](Self::bound_query). `None` if servers may not compare with it reliably.
+    /// The row of a [`bound_query`](Self::bound_query). `None` if servers may not compare with it
+    /// reliably.
     pub fn bound(&self, order: &[usize], values: &[Option<&[u8]>]) -> Option<RowKey> {
         let cell = |(at, value): (&usize, &Option<&[u8]>)| {
             let field = &self.fields[*at];
@@ -88,42 +94,61 @@ impl Reader {
         self.select(&format!("{lower} AND {upper}"))
     }
 
-    /// A query for at least the rows with these keys. `None` if the extracted values rule all of them out.
+    /// A query for at least the rows with these keys. `None` if the extracted values rule all of
+    /// them out.
     pub fn lookup_query(&self, keys: &[Key]) -> Option<String> {
         self.lookup_condition(keys).map(|condition| self.select(&condition))
     }
 
-    /// An expression with which a server hashes a row's key. Unlike `=`, it ignores collations and takes every type.
+    /// An expression with which a server hashes a row's key. Unlike `=`, it ignores collations and
+    /// takes every type.
     pub fn key_hash(&self) -> String {
         let hash = |field: &Field| {
-            let value =
-                if field.form == NormalForm::Float { field.expression.clone() } else { quote_identifier(&field.name) };
+            let value = if field.form == NormalForm::Float {
+                field.expression.clone()
+            } else {
+                quote_identifier(&field.name)
+            };
             format!("IFNULL(SHA2({value}, 256), '-')")
         };
-        format!("SHA2(CONCAT({}), 256)", join(self.fields[..self.n_key_fields].iter().map(hash), ", "))
+        format!(
+            "SHA2(CONCAT({}), 256)",
+            join(self.fields[..self.n_key_fields].iter().map(hash), ", ")
+        )
     }
 
-    /// A condition for exactly the rows of `key` for which the server has returned one of these [hashes](Self::key_hash).
+    /// A condition for exactly the rows of `key` for which the server has returned one of these
+    /// [hashes](Self::key_hash).
     pub fn exact_condition(&self, key: &Key, hashes: &BTreeSet<String>) -> Option<String> {
         let mut near = self.lookup_condition(std::slice::from_ref(key))?;
         let hashes = hashes.iter().map(|it| quoting::literal(it));
-        // After `IN` with one value, TiDB would hash that value instead of the column, whatever the collation.
+        // After `IN` with one value, TiDB would hash that value instead of the column, whatever the
+        // collation.
         if self.side.is_tidb {
-            let searched =
-                self.fields.iter().zip(unpack(key)).filter(|(it, _)| it.is_searched && it.column_idx.is_some());
-            let matching = searched.map(|(field, value)| match value.and_then(|it| self.literal(field, it)) {
-                Some(text) if self.data_type(field).takes_prefix() => {
-                    format!("{} BETWEEN {text} AND {text}", quote_identifier(&field.name))
-                }
-                Some(_) | None => self.one_of(field, BTreeSet::from([value])),
-            });
+            let searched = self
+                .fields
+                .iter()
+                .zip(unpack(key))
+                .filter(|(it, _)| it.is_searched && it.column_idx.is_some());
+            let matching =
+                searched.map(|(field, value)| match value.and_then(|it| self.literal(field, it)) {
+                    Some(text) if self.data_type(field).takes_prefix() => {
+                        format!("{} BETWEEN {text} AND {text}", quote_identifier(&field.name))
+                    }
+                    Some(_) | None => self.one_of(field, BTreeSet::from([value])),
+                });
             near = join(matching.chain(["TRUE".to_owned()]), " AND ");
         }
         Some(format!("({near}) AND {} IN ({})", self.key_hash(), join(hashes, ",")))
     }
 
-    /// As [`exact_condition`](Self::exact_condition), for several keys and the hashes of them all. Not for TiDB.
-    pub fn exact_condition_of_all(&self, keys: &[Key], hashes: &BTreeSet<String>) -> Option<String> {
+    /// As [`exact_condition`](Self::exact_condition), for several keys and the hashes of them all.
+    /// Not for TiDB.
+    pub fn exact_condition_of_all(
+        &self,
+        keys: &[Key],
+        hashes: &BTreeSet<String>,
+    ) -> Option<String> {
         let hashes = join(hashes.iter().map(|hash| quoting::literal(hash)), ",");
         Some(format!("({}) AND {} IN ({hashes})", self.lookup_condition(keys)?, self.key_hash()))
     }
@@ -135,11 +160,22 @@ impl Reader {
                 .zip(values)
                 .all(|(field, value)| self.constant(field).is_none_or(|it| Some(&*it) == *value))
         };
-        let keys: Vec<Vec<_>> = keys.iter().map(|key| unpack(key).collect()).filter(is_possible).collect();
+        let keys: Vec<Vec<_>> =
+            keys.iter().map(|key| unpack(key).collect()).filter(is_possible).collect();
         keys.first()?;
-        let searched = || self.fields.iter().enumerate().filter(|(_, it)| it.is_searched && it.column_idx.is_some());
+        let searched = || {
+            self.fields
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| it.is_searched && it.column_idx.is_some())
+        };
         let matching = |keys: &[Vec<Option<&[u8]>>]| {
-            join(searched().map(|(at, field)| self.one_of(field, keys.iter().map(|key| key[at]).collect())), " AND ")
+            join(
+                searched().map(|(at, field)| {
+                    self.one_of(field, keys.iter().map(|key| key[at]).collect())
+                }),
+                " AND ",
+            )
         };
         Some(match searched().count() {
             0 => "TRUE".to_owned(),
@@ -152,15 +188,18 @@ impl Reader {
         })
     }
 
-    /// How many of `keys` one lookup should take. Without an index each lookup reads the whole table, so `n_wanted`
-    /// does not apply.
+    /// How many of `keys` one lookup should take. Without an index each lookup reads the whole
+    /// table, so `n_wanted` does not apply.
     pub fn batch_len(&self, keys: &[Key], n_wanted: usize) -> usize {
         const MAX_BYTES: usize = 256 << 10;
         let mut n_bytes = 0;
-        let fitting = keys.iter().take(if self.has_index { n_wanted } else { usize::MAX }).take_while(|key| {
-            n_bytes += key.len();
-            n_bytes <= MAX_BYTES
-        });
+        let fitting = keys
+            .iter()
+            .take(if self.has_index { n_wanted } else { usize::MAX })
+            .take_while(|key| {
+                n_bytes += key.len();
+                n_bytes <= MAX_BYTES
+            });
         fitting.count().max(1)
     }
 
@@ -176,7 +215,8 @@ impl Reader {
         }
     }
 
-    /// The values of a row image in normal form. `text` returns a column's value as its SELECT expression would.
+    /// The values of a row image in normal form. `text` returns a column's value as its SELECT
+    /// expression would.
     pub fn image(&self, text: impl Fn(&Field) -> Logged) -> impl Iterator<Item = Logged> {
         self.fields.iter().map(move |field| match (self.constant(field), text(field)) {
             (Some(constant), _) => Logged::Value(constant.into_owned()),
@@ -212,18 +252,22 @@ impl Reader {
         format!("SELECT {list} FROM {} WHERE {condition}", self.side.name)
     }
 
-    /// A server refuses to compare a column with a string that its charset cannot hold (errors 1267, 1270, 1271).
-    /// CONVERT substitutes `?`, which is harmless: a lookup may return too many rows, and a bound may be any value.
+    /// A server refuses to compare a column with a string that its charset cannot hold (errors
+    /// 1267, 1270, 1271). CONVERT substitutes `?`, which is harmless: a lookup may return too many
+    /// rows, and a bound may be any value.
     fn literal(&self, field: &Field, value: &[u8]) -> Option<String> {
         let literal = literal::of(self.data_type(field), value)?;
         let table = &self.side.table_def;
-        let Some(at) = field.column_idx.filter(|_| !literal.is_ascii() && !self.side.is_tidb) else {
+        let Some(at) = field.column_idx.filter(|_| !literal.is_ascii() && !self.side.is_tidb)
+        else {
             return Some(literal);
         };
         Some(match (table.column_charset(at), table.column_collation(at)) {
             (None | Some("utf8mb4" | "binary"), _) => literal,
             (Some(charset), None) => format!("CONVERT({literal} USING {charset})"),
-            (Some(charset), Some(collation)) => format!("CONVERT({literal} USING {charset}) COLLATE {collation}"),
+            (Some(charset), Some(collation)) => {
+                format!("CONVERT({literal} USING {charset}) COLLATE {collation}")
+            }
         })
     }
 
@@ -241,10 +285,13 @@ impl Reader {
     fn beyond(&self, bound: Option<&RowKey>, strict: &str, last: &str) -> String {
         let term = |cell: &Cell| {
             let field = self.fields.iter().find(|field| field.name == cell.column)?;
-            let operand = field.column_idx.map_or_else(|| field.expression.clone(), |_| quote_identifier(&field.name));
+            let operand = field
+                .column_idx
+                .map_or_else(|| field.expression.clone(), |_| quote_identifier(&field.name));
             Some((operand, self.literal(field, cell.value.as_deref()?)?))
         };
-        let terms: Vec<_> = bound.and_then(|bound| bound.0.iter().map(term).collect()).unwrap_or_default();
+        let terms: Vec<_> =
+            bound.and_then(|bound| bound.0.iter().map(term).collect()).unwrap_or_default();
         let alternatives = terms.iter().enumerate().map(|(at, (operand, value))| {
             let equal = terms[..at].iter().map(|(operand, value)| format!("{operand} = {value}"));
             let operator = if at + 1 == terms.len() { last } else { strict };
@@ -254,7 +301,9 @@ impl Reader {
             [] => "TRUE".to_owned(),
             [(operand, value)] => format!("{operand} {last} {value}"),
             // The separate condition on the first column makes every optimizer see a range.
-            [(operand, value), ..] => format!("{operand} {strict}= {value} AND ({})", join(alternatives, " OR ")),
+            [(operand, value), ..] => {
+                format!("{operand} {strict}= {value} AND ({})", join(alternatives, " OR "))
+            }
         }
     }
 }
@@ -267,17 +316,23 @@ impl Field {
         }
         let beginning = String::from_utf8_lossy(&value[..64]);
         let hash = hex::encode(&Sha256::digest(&value)[..16]);
-        Cow::Owned(format!("{}… ({} bytes, hash {hash})", beginning.escape_debug(), value.len()).into_bytes())
+        Cow::Owned(
+            format!("{}… ({} bytes, hash {hash})", beginning.escape_debug(), value.len())
+                .into_bytes(),
+        )
     }
 }
 
-/// Groups the keys that differ only in the most selective of `columns`. A group needs one IN list instead of an OR term
-/// per key, and TiDB takes up to a second to plan a thousand such terms.
+/// Groups the keys that differ only in the most selective of `columns`. A group needs one IN list
+/// instead of an OR term per key, and TiDB takes up to a second to plan a thousand such terms.
 fn grouped<T: Ord + Copy>(keys: Vec<Vec<T>>, columns: &[usize]) -> Vec<Vec<Vec<T>>> {
-    let selective = columns.iter().max_by_key(|at| keys.iter().map(|key| key[**at]).collect::<BTreeSet<_>>().len());
+    let selective = columns
+        .iter()
+        .max_by_key(|at| keys.iter().map(|key| key[**at]).collect::<BTreeSet<_>>().len());
     let mut groups = BTreeMap::<Vec<T>, Vec<Vec<T>>>::new();
     for key in keys {
-        let shared = columns.iter().filter(|at| Some(*at) != selective).map(|at| key[*at]).collect();
+        let shared =
+            columns.iter().filter(|at| Some(*at) != selective).map(|at| key[*at]).collect();
         groups.entry(shared).or_default().push(key);
     }
     groups.into_values().collect()

@@ -1,5 +1,6 @@
-//! The job with which a worker makes the tables of a former source equal to those of the target, for a rollback
-//! (ADR 111). "Source" and "target" are those of the task that was cut over, so rows flow from the target to the source.
+//! The job with which a worker makes the tables of a former source equal to those of the target,
+//! for a rollback (ADR 111). "Source" and "target" are those of the task that was cut over, so rows
+//! flow from the target to the source.
 
 use std::fmt;
 
@@ -24,18 +25,21 @@ pub struct TablePair {
     pub target: TableName,
 }
 
-/// Whether the worker writes, and what it may assume. The number is the token of the fence in the former source.
+/// Whether the worker writes, and what it may assume. The number is the token of the fence in the
+/// former source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
     /// Counts the rows that differ, and changes nothing.
     Compare,
-    /// The application still writes to the target, so a row that cannot be repaired yet is left to the final pass.
+    /// The application still writes to the target, so a row that cannot be repaired yet is left to
+    /// the final pass.
     FirstPass(u64),
     /// Nobody writes to the target. Success means that all rows are equal.
     FinalPass(u64),
 }
 
-/// The rows that a job has compared, and those that it has changed in the former source, or would change.
+/// The rows that a job has compared, and those that it has changed in the former source, or would
+/// change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     /// The rows of the target.

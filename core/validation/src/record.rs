@@ -1,5 +1,5 @@
-//! What validation stores in the target's meta schema. Masters write [`Settings`]; the subtask's validator writes
-//! [`Status`], [`TableStatus`] and [`Difference`]s.
+//! What validation stores in the target's meta schema. Masters write [`Settings`]; the subtask's
+//! validator writes [`Status`], [`TableStatus`] and [`Difference`]s.
 
 mod difference;
 mod settings;
@@ -9,6 +9,9 @@ mod target_watch;
 pub use self::{
     difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
     settings::{Budget, Mode, Settings},
-    status::{ChangeCounts, DifferenceCounts, Gap, Replicated, Status, TableCounts, TableState, TableStatus, Verdict},
+    status::{
+        ChangeCounts, DifferenceCounts, Gap, Replicated, Status, TableCounts, TableState,
+        TableStatus, Verdict,
+    },
     target_watch::{OtherWriter, TargetPosition, TargetWatch},
 };

@@ -1,4 +1,5 @@
-//! Rows in normal form, packed into one buffer each. The key's values come first, so a key is a prefix of its row.
+//! Rows in normal form, packed into one buffer each. The key's values come first, so a key is a
+//! prefix of its row.
 
 use std::hash::{DefaultHasher, Hasher};
 

@@ -1,12 +1,14 @@
 //! Decides whether a row differs, although source and target were read at different times.
 //!
-//! The caller executes [`STEPS`] in order and fills in an [`Observation`] per key. The *window* is the part of the
-//! source's binlog that was written meanwhile. docs/internals/validation.md explains why each step is needed.
+//! The caller executes [`STEPS`] in order and fills in an [`Observation`] per key. The *window* is
+//! the part of the source's binlog that was written meanwhile. docs/internals/validation.md
+//! explains why each step is needed.
 //!
-//! The target is read after replication has applied everything that the source read saw. So a correct target row is
-//! either that version or a later one from the window. Any other row is a difference, unless a transaction in progress
-//! or a foreign-key cascade may explain it. `Scope::Table` means that the target table has one source table; otherwise
-//! several *shards* write to it.
+//! The target is read after replication has applied everything that the source read saw. So a
+//! correct target row is either that version or a later one from the window. Any other row is a
+//! difference, unless a transaction in progress or a foreign-key cascade may explain it.
+//! `Scope::Table` means that the target table has one source table; otherwise several *shards*
+//! write to it.
 
 #[cfg(test)]
 mod model;
@@ -25,7 +27,8 @@ use crate::{
 pub enum Step {
     /// Note where the source's binlog ends.
     OpenWindow,
-    /// Read the source with READ UNCOMMITTED. That shows transactions that are logged but not yet visible.
+    /// Read the source with READ UNCOMMITTED. That shows transactions that are logged but not yet
+    /// visible.
     ReadUncommitted,
     ReadSource,
     /// Ask where the binlog ends, and wait until replication has applied that.
@@ -61,7 +64,8 @@ pub struct Observation {
     newer_fields: BTreeSet<usize>,
 }
 
-/// What in the window may have changed the table's rows without a usable row event. Later variants include earlier ones.
+/// What in the window may have changed the table's rows without a usable row event. Later variants
+/// include earlier ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unlogged {
     #[default]
@@ -76,8 +80,8 @@ pub enum Unlogged {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Equal,
-    /// Equal as far as is visible, but a transaction is changing the row. If that one is logged already, the key must be
-    /// compared again.
+    /// Equal as far as is visible, but a transaction is changing the row. If that one is logged
+    /// already, the key must be compared again.
     EqualUntilCommit,
     /// The target has a version from the window.
     Newer,
@@ -87,7 +91,8 @@ pub enum Outcome {
 }
 
 impl Observation {
-    /// Whether the rows agree, as far as the plan is concerned. This needs only `source` and `target`.
+    /// Whether the rows agree, as far as the plan is concerned. This needs only `source` and
+    /// `target`.
     pub fn matches(&self, plan: &TablePlan) -> bool {
         let has_extra_copies = !plan.has_unique_key && self.target.n_rows > self.source.n_rows;
         self.source == self.target
@@ -103,7 +108,8 @@ impl Observation {
     pub fn on_change(&mut self, plan: &TablePlan, after: Option<&[Logged]>) {
         self.has_changed = true;
         let fields = after.unwrap_or_default().iter().zip(unpack(&self.target.sample)).enumerate();
-        let newer = fields.filter(|(_, (logged, it))| **logged != Logged::Unknown && logged.may_be(*it));
+        let newer =
+            fields.filter(|(_, (logged, it))| **logged != Logged::Unknown && logged.may_be(*it));
         self.newer_fields.extend(newer.map(|(at, _)| at));
         self.is_explained |= match after {
             // One change does not determine the number of equal rows.
@@ -112,7 +118,10 @@ impl Observation {
             None => self.target.is_absent() || plan.scope != Scope::Table,
             Some(image) => {
                 self.target.n_rows == 1
-                    && image.iter().zip(unpack(&self.target.sample)).all(|(logged, it)| logged.may_be(it))
+                    && image
+                        .iter()
+                        .zip(unpack(&self.target.sample))
+                        .all(|(logged, it)| logged.may_be(it))
             }
         };
     }
@@ -125,23 +134,33 @@ impl Observation {
         if self.is_explained {
             return Outcome::Newer;
         }
-        // Replication may have applied a transaction that is logged but not yet visible in the source. For a single
-        // row, the target then equals the uncommitted read; with several rows under the key, it need not.
-        let is_only_row =
-            plan.has_unique_key && (plan.scope == Scope::Table || self.uncommitted.n_rows == self.source.n_rows);
+        // Replication may have applied a transaction that is logged but not yet visible in the
+        // source. For a single row, the target then equals the uncommitted read; with several rows
+        // under the key, it need not.
+        let is_only_row = plan.has_unique_key
+            && (plan.scope == Scope::Table || self.uncommitted.n_rows == self.source.n_rows);
         let may_be_invisible = is_in_flux && (self.uncommitted == self.target || !is_only_row);
         let is_changing = is_in_flux || self.has_changed;
         let may_be_unlogged = match unlogged {
             Unlogged::Nothing => false,
             Unlogged::ParentDelete => is_changing,
-            Unlogged::ParentKeyUpdate => is_changing || self.columns(plan).iter().all(|name| plan.cascades_to(name)),
+            Unlogged::ParentKeyUpdate => {
+                is_changing || self.columns(plan).iter().all(|name| plan.cascades_to(name))
+            }
             Unlogged::Anything => true,
         };
         if may_be_invisible || may_be_unlogged { Outcome::Undecided } else { Outcome::Different }
     }
 
-    /// Describes an observation whose outcome is [`Outcome::Different`]. It is filed under the source table `source`.
-    pub fn to_difference(&self, plan: &TablePlan, source: &TableName, key: &[u8], found_at: UnixMillis) -> Difference {
+    /// Describes an observation whose outcome is [`Outcome::Different`]. It is filed under the
+    /// source table `source`.
+    pub fn to_difference(
+        &self,
+        plan: &TablePlan,
+        source: &TableName,
+        key: &[u8],
+        found_at: UnixMillis,
+    ) -> Difference {
         Difference {
             source: source.clone(),
             target: plan.target.side.name.clone(),
@@ -160,20 +179,24 @@ impl Observation {
         }
     }
 
-    /// The columns that differ, without those in which the target is merely newer, unless no other remains.
+    /// The columns that differ, without those in which the target is merely newer, unless no other
+    /// remains.
     fn damaged_columns(&self, plan: &TablePlan) -> Vec<String> {
         let all = self.columns(plan);
         let uncommitted = plan.cells(&self.uncommitted.sample);
         let cells = plan.cells(&self.target.sample).into_iter().enumerate();
-        let unexplained =
-            cells.filter(|(at, cell)| !self.newer_fields.contains(at) && uncommitted.get(*at) != Some(cell));
-        let damaged: Vec<_> = unexplained.map(|(_, cell)| cell.column).filter(|name| all.contains(name)).collect();
+        let unexplained = cells.filter(|(at, cell)| {
+            !self.newer_fields.contains(at) && uncommitted.get(*at) != Some(cell)
+        });
+        let damaged: Vec<_> =
+            unexplained.map(|(_, cell)| cell.column).filter(|name| all.contains(name)).collect();
         if damaged.is_empty() { all } else { damaged }
     }
 
     /// The columns that differ; none if a side has no row.
     fn columns(&self, plan: &TablePlan) -> Vec<String> {
-        let pairs = plan.cells(&self.source.sample).into_iter().zip(plan.cells(&self.target.sample));
+        let pairs =
+            plan.cells(&self.source.sample).into_iter().zip(plan.cells(&self.target.sample));
         pairs.filter(|(ours, theirs)| ours != theirs).map(|(cell, _)| cell.column).collect()
     }
 }

@@ -1,7 +1,10 @@
 //! One of the tables of a comparison, and how its columns are read without loss.
 
 use dm_ddl::table::{Column, DataType, Table};
-use dm_model::{TableName, quoting::{self, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{self, quote_identifier},
+};
 use dm_projection::Projection;
 
 use crate::normal_form::NormalForm;
@@ -13,18 +16,25 @@ pub struct ComparisonSide {
     pub table_def: Table,
     /// The columns that the route of a source table fills in the target, with their values.
     pub extracted: Vec<(String, String)>,
-    /// The ignored columns of a source table. They keep their positions in `table_def`, but are never read.
+    /// The ignored columns of a source table. They keep their positions in `table_def`, but are
+    /// never read.
     pub projection: Projection,
     pub is_tidb: bool,
 }
 
 impl ComparisonSide {
     pub(crate) fn column(&self, name: &str) -> Option<&Column> {
-        self.table_def.column(name).filter(|_| !self.projection.ignores(name)).map(|(_, column)| column)
+        self.table_def
+            .column(name)
+            .filter(|_| !self.projection.ignores(name))
+            .map(|(_, column)| column)
     }
 
     pub(crate) fn extracted_value(&self, name: &str) -> Option<&str> {
-        self.extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+        self.extracted
+            .iter()
+            .find(|(column, _)| column.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn column_names(&self) -> impl Iterator<Item = &str> {
@@ -37,7 +47,8 @@ impl ComparisonSide {
     }
 
     pub(crate) fn stores(&self, name: &str) -> bool {
-        self.column(name).is_some_and(|column| column.generated.is_none()) || self.extracted_value(name).is_some()
+        self.column(name).is_some_and(|column| column.generated.is_none())
+            || self.extracted_value(name).is_some()
     }
 
     /// The expression that reads a column without loss, and the form of its result.
@@ -50,13 +61,16 @@ impl ComparisonSide {
         let expression = match (&column.data_type, self.table_def.column_charset(at)) {
             // The text of a FLOAT has only six digits.
             (DataType::Float | DataType::Double, _) => format!("{name} + 0e0"),
-            (DataType::Vector { .. }, _) if self.is_tidb => return Some((name, NormalForm::VectorText)),
+            (DataType::Vector { .. }, _) if self.is_tidb => {
+                return Some((name, NormalForm::VectorText));
+            }
             (DataType::Uuid | DataType::Inet4 | DataType::Inet6, _)
                 if matches!(in_target, DataType::Binary { .. } | DataType::VarBinary { .. }) =>
             {
                 format!("UNHEX(HEX({name}))")
             }
-            // A byte without a Unicode character would arrive as `?`. Such text is read as its own bytes.
+            // A byte without a Unicode character would arrive as `?`. Such text is read as its own
+            // bytes.
             (_, Some(charset)) if !self.is_tidb && !is_part_of_unicode(charset) => {
                 let utf8 = format!("CONVERT({name} USING utf8mb4)");
                 let own = format!("CAST({name} AS BINARY)");

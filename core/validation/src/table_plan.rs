@@ -1,17 +1,18 @@
-//! Which columns of a target table and of its source tables are compared, and which of them identify a row.
+//! Which columns of a target table and of its source tables are compared, and which of them
+//! identify a row.
 //!
 //! Columns are matched by name, as in replication.
 //!
-//! The validator builds a plan from the current table definitions, and reads each table (*side*) through the plan's
-//! `Reader`.
+//! The validator builds a plan from the current table definitions, and reads each table (*side*)
+//! through the plan's `Reader`.
 
-mod traversals;
 #[cfg(test)]
 pub(crate) mod tests;
+mod traversals;
 
 use dm_ddl::table::{Column, DataType, IndexOn};
 
-pub use self::traversals::{Traversal, Server};
+pub use self::traversals::{Server, Traversal};
 use crate::{
     ComparisonSide, literal,
     normal_form::NormalForm,
@@ -43,7 +44,8 @@ pub struct TablePlan {
     pub has_unique_key: bool,
     /// Whether rows that only the target has are no difference.
     pub ignores_extra_rows: bool,
-    /// Columns that are not migrated: virtual ones, those in `ignore-columns`, and those that only the target has.
+    /// Columns that are not migrated: virtual ones, those in `ignore-columns`, and those that only
+    /// the target has.
     pub ignored_columns: Vec<String>,
     /// Migrated columns that the target or another shard lacks.
     pub unmatched_columns: Vec<String>,
@@ -62,14 +64,18 @@ impl TablePlan {
         let unique_key = choose_key(scope, &source_keys, unique_keys(target, &compared));
         // Row images may lack generated columns.
         let is_logged = |name: &&str| sources.iter().all(|side| side.stores(name));
-        let key = unique_key.clone().unwrap_or_else(|| compared.iter().copied().filter(is_logged).collect());
-        // Choose the columns for a lookup's WHERE: those of a unique key that `=` can compare, or else a few short
-        // ones.
+        let key = unique_key
+            .clone()
+            .unwrap_or_else(|| compared.iter().copied().filter(is_logged).collect());
+        // Choose the columns for a lookup's WHERE: those of a unique key that `=` can compare, or
+        // else a few short ones.
         let indexed = unique_key.as_ref().or(source_keys.first());
         let searched: Vec<&str> = match indexed {
-            Some(names) => {
-                names.iter().copied().filter(|name| !has_type(name, |it| literal::of(it, b"0").is_none())).collect()
-            }
+            Some(names) => names
+                .iter()
+                .copied()
+                .filter(|name| !has_type(name, |it| literal::of(it, b"0").is_none()))
+                .collect(),
             None => key
                 .iter()
                 .copied()
@@ -78,7 +84,8 @@ impl TablePlan {
                 .collect(),
         };
         let mut names = key.clone();
-        // Each shard's own plan compares the values, so the search for extra rows needs only the key.
+        // Each shard's own plan compares the values, so the search for extra rows needs only the
+        // key.
         if scope == Scope::AllShards && unique_key.is_some() {
             unmatched.clear();
         } else {
@@ -93,13 +100,23 @@ impl TablePlan {
                     target_type,
                     name: (*name).to_owned(),
                     expression,
-                    // MariaDB's JSON is text. It is compared by value as soon as one side has a real JSON column.
-                    form: if has_type(name, |it| *it == DataType::Json) { NormalForm::Json } else { form },
+                    // MariaDB's JSON is text. It is compared by value as soon as one side has a
+                    // real JSON column.
+                    form: if has_type(name, |it| *it == DataType::Json) {
+                        NormalForm::Json
+                    } else {
+                        form
+                    },
                     is_searched: searched.contains(name) && key.contains(name),
                 })
             };
             let fields = names.iter().map(field).collect::<Option<_>>()?;
-            Some(Reader { side: side.clone(), fields, n_key_fields: key.len(), has_index: indexed.is_some() })
+            Some(Reader {
+                side: side.clone(),
+                fields,
+                n_key_fields: key.len(),
+                has_index: indexed.is_some(),
+            })
         };
         Some(Self {
             scope,
@@ -135,7 +152,12 @@ impl TablePlan {
     /// Unpacks a key or a row.
     pub fn cells(&self, packed: &[u8]) -> Vec<Cell> {
         let values = self.target.fields.iter().zip(unpack(packed));
-        values.map(|(field, value)| Cell { column: field.name.clone(), value: value.map(<[u8]>::to_vec) }).collect()
+        values
+            .map(|(field, value)| Cell {
+                column: field.name.clone(),
+                value: value.map(<[u8]>::to_vec),
+            })
+            .collect()
     }
 
     /// Whether a foreign key cascade can change this column.
@@ -158,15 +180,21 @@ struct Columns<'a> {
 impl<'a> Columns<'a> {
     fn of(sources: &'a [ComparisonSide], target: &'a ComparisonSide) -> Self {
         let sides = || [target].into_iter().chain(sources);
-        let is_virtual = |column: &Column| column.generated.as_ref().is_some_and(|generated| !generated.stored);
+        let is_virtual =
+            |column: &Column| column.generated.as_ref().is_some_and(|generated| !generated.stored);
         let mut columns = Self::default();
         let mut seen = std::collections::BTreeSet::new();
-        for name in sides().flat_map(ComparisonSide::column_names).filter(|name| seen.insert(name.to_ascii_lowercase()))
+        for name in sides()
+            .flat_map(ComparisonSide::column_names)
+            .filter(|name| seen.insert(name.to_ascii_lowercase()))
         {
             let is_migrated = |side: &ComparisonSide| {
-                side.stores(name) && !side.column(name).is_some_and(Column::is_generated_invisible_key)
+                side.stores(name)
+                    && !side.column(name).is_some_and(Column::is_generated_invisible_key)
             };
-            if sides().all(|side| side.has(name)) && !sides().all(|side| side.column(name).is_some_and(is_virtual)) {
+            if sides().all(|side| side.has(name))
+                && !sides().all(|side| side.column(name).is_some_and(is_virtual))
+            {
                 columns.compared.push(name);
             } else if sources.iter().any(is_migrated) {
                 columns.unmatched.push(name.to_owned());
@@ -186,12 +214,21 @@ fn unique_keys<'a>(side: &ComparisonSide, compared: &[&'a str]) -> Vec<Vec<&'a s
         }
         IndexOn::Column(_) | IndexOn::Expression(_) => None,
     };
-    side.table_def.unique_keys().filter_map(|index| index.parts.iter().map(|part| usable(&part.on)).collect()).collect()
+    side.table_def
+        .unique_keys()
+        .filter_map(|index| index.parts.iter().map(|part| usable(&part.on)).collect())
+        .collect()
 }
 
-/// Prefers a key for which both sides have an index. A shard's own key need not be unique in the merged table.
-fn choose_key<'a>(scope: Scope, of_source: &[Vec<&'a str>], of_target: Vec<Vec<&'a str>>) -> Option<Vec<&'a str>> {
-    let is_common = |key: &&Vec<&str>| of_source.iter().any(|own| own.iter().all(|name| key.contains(name)));
+/// Prefers a key for which both sides have an index. A shard's own key need not be unique in the
+/// merged table.
+fn choose_key<'a>(
+    scope: Scope,
+    of_source: &[Vec<&'a str>],
+    of_target: Vec<Vec<&'a str>>,
+) -> Option<Vec<&'a str>> {
+    let is_common =
+        |key: &&Vec<&str>| of_source.iter().any(|own| own.iter().all(|name| key.contains(name)));
     let of_source = of_source.first().filter(|_| scope == Scope::Table);
     of_target.iter().find(is_common).or(of_source).or(of_target.first()).cloned()
 }

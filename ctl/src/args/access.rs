@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessSubcommand {
-    /// Creates a token and prints it once; the first rule, except a proxy's, must name an admin, and turns access control on
-    #[command(
-        after_help = "Examples:\n  dmctl access create-token ada --role admin\n  dmctl access create-token web --role proxy --task shop"
-    )]
+    /// Creates a token and prints it once; the first rule, except a proxy's, must name an admin,
+    /// and turns access control on
+    #[command(after_help = "Examples:\n  dmctl access create-token ada --role admin\n  \
+                            dmctl access create-token web --role proxy --task shop")]
     CreateToken {
         /// The name that the audit log shows
         name: String,

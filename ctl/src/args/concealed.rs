@@ -15,7 +15,8 @@ pub(crate) fn arguments() -> Vec<String> {
     concealed.unwrap_or_else(|| env::args().skip(1).collect())
 }
 
-/// Replaces this process if an argument has a login. Returns if none has, or with a warning if that fails.
+/// Replaces this process if an argument has a login. Returns if none has, or with a warning if that
+/// fails.
 pub(crate) fn conceal_logins() {
     let real = arguments();
     if env::var_os(ARGUMENTS_ENV).is_some() || !real.iter().any(|word| word.contains('@')) {
@@ -23,7 +24,10 @@ pub(crate) fn conceal_logins() {
     }
     let shown = real.iter().map(|word| word.rsplit('@').next().unwrap_or_default());
     let error = match env::current_exe() {
-        Ok(program) => Command::new(program).args(shown).env(ARGUMENTS_ENV, serde_json::json!(real).to_string()).exec(),
+        Ok(program) => Command::new(program)
+            .args(shown)
+            .env(ARGUMENTS_ENV, serde_json::json!(real).to_string())
+            .exec(),
         Err(error) => error,
     };
     out::complain(&format!("Warning: the URLs remain visible in the process list: {error}\n"));

@@ -14,7 +14,8 @@ const EXAMPLES: &str = "Examples:
   # Move the application to the target
   dmctl cutover shop
   # Move its connections, too
-  dmctl cutover shop --pause-command './traffic pause' --switch-command './traffic switch' --resume-command './traffic resume'
+  dmctl cutover shop --pause-command './traffic pause' --switch-command './traffic switch' \
+      --resume-command './traffic resume'
   # A task that has the name of a subcommand
   dmctl cutover --dry-run -- status";
 
@@ -26,14 +27,19 @@ const ROLLBACK_EXAMPLES: &str = "Examples:
   # Open the former source without the target's writes
   dmctl rollback shop --method discard --yes
 
-A rollback swaps the sides: in the flags above, the source is the server that the application leaves.
+A rollback swaps the sides: in the flags above, the source is the server that the \
+    application leaves.
 `dmctl cutover status`, `abort`, `continue`, `forget` and `done` also serve a rollback.";
 
 const PROXY: &str = "With dm-proxy";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    disable_help_subcommand = true
+)]
 pub(crate) struct CutoverArgs {
     // Without a verb, the other fields describe a new cutover.
     #[command(subcommand)]
@@ -43,7 +49,8 @@ pub(crate) struct CutoverArgs {
     /// Show the checklist and write the scripts; the application keeps writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Has no effect, because a cutover asks nothing; scripts may pass it as they do to prepare and rollback
+    /// Has no effect, because a cutover asks nothing; scripts may pass it as they do to prepare and
+    /// rollback
     #[arg(long = "yes", hide = true)]
     _yes: bool,
     #[command(flatten)]
@@ -60,16 +67,19 @@ pub(crate) struct RollbackArgs {
     /// Show the plan and the checklist; the application keeps writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// How the former source gets the target's writes [default: the first of these that is possible now]
+    /// How the former source gets the target's writes [default: the first of these that is possible
+    /// now]
     #[arg(long, value_parser = Method::ALL.map(Method::as_str))]
     pub(crate) method: Option<String>,
     /// Confirm that the method discard may lose writes
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) yes: bool,
-    /// With the method discard, open a former source that an earlier rollback has repaired only in part
+    /// With the method discard, open a former source that an earlier rollback has repaired only in
+    /// part
     #[arg(long)]
     pub(crate) accept_partial_repair: bool,
-    /// With the method compare, consent to these losses that the checklist names, comma separated; DM does not remember that
+    /// With the method compare, consent to these losses that the checklist names, comma separated;
+    /// DM does not remember that
     #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = finding_id)]
     lose: Vec<String>,
     #[command(flatten)]
@@ -96,8 +106,11 @@ pub(crate) enum Verb {
     /// Undoes a cutover or rollback that has not reached its commit point
     #[command(after_help = "Examples:\n  dmctl cutover abort shop")]
     Abort(Takeover),
-    /// Lets an interrupted cutover or rollback finish or undo itself, and runs its outstanding traffic commands
-    #[command(after_help = "Examples:\n  dmctl cutover continue shop --resume-command './traffic resume'")]
+    /// Lets an interrupted cutover or rollback finish or undo itself, and runs its outstanding
+    /// traffic commands
+    #[command(
+        after_help = "Examples:\n  dmctl cutover continue shop --resume-command './traffic resume'"
+    )]
     Continue(Takeover),
     /// Deletes the record of a cutover or rollback, and leaves the servers as they are
     #[command(after_help = "Examples:\n  dmctl cutover forget shop")]
@@ -126,7 +139,8 @@ pub(crate) struct Subject {
     pub(crate) script_dir: PathBuf,
 }
 
-/// The arguments of a verb that may run the traffic commands in place of the dmctl that has started the cutover.
+/// The arguments of a verb that may run the traffic commands in place of the dmctl that has started
+/// the cutover.
 #[derive(Debug, Args)]
 pub(crate) struct Takeover {
     #[command(flatten)]
@@ -147,7 +161,8 @@ pub(crate) struct OptionFlags {
     /// Allow a write block that also stops clients outside the migration
     #[arg(long)]
     stop_others: bool,
-    /// Accept these findings of the checklist, comma separated; DM remembers that until their values change
+    /// Accept these findings of the checklist, comma separated; DM remembers that until their
+    /// values change
     #[arg(long, value_delimiter = ',', value_name = "ID", value_parser = finding_id)]
     accept: Vec<String>,
     /// Revoke the acceptance of these findings, comma separated
@@ -177,7 +192,8 @@ pub(crate) struct OptionFlags {
     /// How long the master watches the former source for writes [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     watch: Option<Duration>,
-    /// How long the proxies wait for open transactions, before they resume all sessions and try again [default: 1s]
+    /// How long the proxies wait for open transactions, before they resume all sessions and try
+    /// again [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration, help_heading = PROXY)]
     max_hold: Option<Duration>,
     /// Close the sessions that cannot be moved to the target, also in a rehearsal
@@ -190,18 +206,27 @@ pub(crate) struct OptionFlags {
 
 #[derive(Args)]
 #[command(next_help_heading = "Moving the traffic")]
-#[command(group(ArgGroup::new("commands").multiple(true).args(["pause_command", "switch_command", "resume_command"])))]
+#[command(
+    group(ArgGroup::new("commands").multiple(true).args([
+        "pause_command",
+        "switch_command",
+        "resume_command",
+    ]))
+)]
 pub(crate) struct TrafficFlags {
-    /// Shell command that pauses the traffic before writes are blocked; its failure undoes the cutover
+    /// Shell command that pauses the traffic before writes are blocked; its failure undoes the
+    /// cutover
     #[arg(long, value_name = "COMMAND", requires = "resume_command")]
     pause_command: Option<String>,
-    /// Shell command that points the traffic to DM_TARGET_HOST and DM_TARGET_PORT after the commit point
+    /// Shell command that points the traffic to DM_TARGET_HOST and DM_TARGET_PORT after the commit
+    /// point
     #[arg(long, value_name = "COMMAND")]
     switch_command: Option<String>,
     /// Shell command that resumes the traffic after the switch, and after an undo
     #[arg(long, value_name = "COMMAND")]
     resume_command: Option<String>,
-    /// Timeout of each traffic command; one that runs longer is killed, and counts as failed [default: 10s]
+    /// Timeout of each traffic command; one that runs longer is killed, and counts as failed
+    /// [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = positive_duration, requires = "commands")]
     command_timeout: Option<Duration>,
 }
@@ -222,7 +247,10 @@ impl CutoverArgs {
         match &mut self.verb {
             Some(Verb::Rehearse { traffic, .. }) => traffic,
             Some(Verb::Abort(takeover) | Verb::Continue(takeover)) => &mut takeover.traffic,
-            None | Some(Verb::Status(_) | Verb::Forget(_) | Verb::Done { .. } | Verb::Reverse(_)) => &mut self.traffic,
+            None
+            | Some(Verb::Status(_) | Verb::Forget(_) | Verb::Done { .. } | Verb::Reverse(_)) => {
+                &mut self.traffic
+            }
         }
     }
 }
@@ -236,8 +264,9 @@ impl RollbackArgs {
 impl OptionFlags {
     pub(crate) fn to_options(&self) -> CutoverOptions {
         // In the message, 0 stands for the default.
-        let millis =
-            |time: Option<Duration>| time.map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX).max(1));
+        let millis = |time: Option<Duration>| {
+            time.map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX).max(1))
+        };
         CutoverOptions {
             block: self.block.clone().unwrap_or_default(),
             accounts: self.accounts.clone(),
@@ -262,8 +291,11 @@ impl OptionFlags {
 
 impl TrafficFlags {
     pub(crate) fn to_commands(&self) -> Commands {
-        let texts =
-            TrafficCommand::ALL.into_iter().zip([&self.pause_command, &self.switch_command, &self.resume_command]);
+        let texts = TrafficCommand::ALL.into_iter().zip([
+            &self.pause_command,
+            &self.switch_command,
+            &self.resume_command,
+        ]);
         Commands {
             commands: texts.filter_map(|(command, text)| Some((command, text.clone()?))).collect(),
             timeout: self.command_timeout.unwrap_or(DEFAULT_TIMEOUT),
@@ -287,8 +319,8 @@ pub(super) fn positive_duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn finding_id(text: &str) -> Result<String, &'static str> {
-    let id =
-        FindingId::parse(text).ok_or("expected the id of a finding, such as 61561-3f2a9c1d07; --dry-run prints it")?;
+    let id = FindingId::parse(text)
+        .ok_or("expected the id of a finding, such as 61561-3f2a9c1d07; --dry-run prints it")?;
     Ok(id.to_string())
 }
 
@@ -329,8 +361,8 @@ mod tests {
         ] {
             assert!(parse(words).is_none(), "{words}");
         }
-        let all =
-            "shop --accept 61561-0123456789,61540-abcdef0123 --pause-command a --switch-command b --resume-command c";
+        let all = "shop --accept 61561-0123456789,61540-abcdef0123 --pause-command a \
+                   --switch-command b --resume-command c";
         for words in [
             all,
             &format!("{all} --dry-run"),
@@ -344,9 +376,15 @@ mod tests {
 
     #[test]
     fn a_task_may_have_the_name_of_a_verb() {
-        for (words, has_verb) in [("-- status", false), ("--dry-run status", false), ("status status", true)] {
+        for (words, has_verb) in
+            [("-- status", false), ("--dry-run status", false), ("status status", true)]
+        {
             let args = parse(words).unwrap();
-            assert_eq!((args.subject().unwrap().task.as_str(), args.verb.is_some()), ("status", has_verb), "{words}");
+            assert_eq!(
+                (args.subject().unwrap().task.as_str(), args.verb.is_some()),
+                ("status", has_verb),
+                "{words}"
+            );
         }
     }
 
@@ -359,7 +397,9 @@ mod tests {
     #[test]
     fn the_password_of_a_url_reaches_a_command() {
         for verb in ["", "rehearse", "continue"] {
-            let mut args = parse(&format!("{verb} shop --switch-command='URL=http://u:hush@lb ./switch'")).unwrap();
+            let mut args =
+                parse(&format!("{verb} shop --switch-command='URL=http://u:hush@lb ./switch'"))
+                    .unwrap();
             let commands = args.traffic_mut().to_commands();
             assert_eq!(commands.commands[&TrafficCommand::Switch], "URL=http://u:hush@lb ./switch");
         }

@@ -12,9 +12,11 @@ const EXAMPLES: &str = "Examples:
   # Copy two tables into a database with another name, and exit
   dmctl migrate mysql://dm@db1/shop mysql://root@db2/archive --tables orders,items --copy-only
   # Merge the shards of two servers into one table
-  dmctl migrate mysql://dm@db1 mysql://dm@db2 mysql://root@tidb:4000 --merge 'shop_*.orders_*=shop.orders'
+  dmctl migrate mysql://dm@db1 mysql://dm@db2 mysql://root@tidb:4000 --merge \
+      'shop_*.orders_*=shop.orders'
   # Copy at most 20 MiB per second, and wait for a replica of the target
-  dmctl migrate mysql://dm@db1/shop mysql://root@db2 --copy-bytes-per-second 20MiB --replicas db3:3306
+  dmctl migrate mysql://dm@db1/shop mysql://root@db2 --copy-bytes-per-second 20MiB \
+      --replicas db3:3306
   # Copy and validate the rows of a replica, and read the binlog of its primary
   dmctl migrate mysql://dm@db1/shop mysql://root@tidb:4000 --read-replica db1-replica:3306,validate
   # Connect to the source with TLS
@@ -25,33 +27,42 @@ const EXAMPLES: &str = "Examples:
   dmctl migrate mysql://dm@db1:3306/shop mysql://root@tidb:4000 --master-addr dm1:8261 --take-over";
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, override_usage = "dmctl migrate [OPTIONS] <SOURCE_URL>... <TARGET_URL>")]
+#[command(
+    after_help = EXAMPLES,
+    override_usage = "dmctl migrate [OPTIONS] <SOURCE_URL>... <TARGET_URL>"
+)]
 pub(crate) struct MigrateArgs {
     /// The sources, then the target: `mysql://user[:password]@host[:port][/database]`
     ///
-    /// A missing password comes from DM_SOURCE_PASSWORD or DM_TARGET_PASSWORD, or else from a prompt. For TLS, append
-    /// `?ssl-mode=` with REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and `&ssl-ca=`, `&ssl-cert=`, `&ssl-key=` with files.
-    /// `password-file=PATH` is read for each connection, and like `password-env=NAME` it is never stored. IAM tokens
-    /// also need `enable-cleartext-plugin=true`. `accept-invoker-functions=true` accepts that other users' functions
-    /// can run with this account on MariaDB.
+    /// A missing password comes from DM_SOURCE_PASSWORD or DM_TARGET_PASSWORD, or else from a
+    /// prompt. For TLS, append `?ssl-mode=` with REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and
+    /// `&ssl-ca=`, `&ssl-cert=`, `&ssl-key=` with files. `password-file=PATH` is read for each
+    /// connection, and like `password-env=NAME` it is never stored. IAM tokens also need
+    /// `enable-cleartext-plugin=true`. `accept-invoker-functions=true` accepts that other users'
+    /// functions can run with this account on MariaDB.
     #[arg(value_name = "URL", required = true)]
     pub(crate) urls: Vec<String>,
-    /// Migrate only these tables: `table` or `database.table`, comma-separated; a name may end in `*`
+    /// Migrate only these tables: `table` or `database.table`, comma-separated; a name may end in
+    /// `*`
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     pub(crate) tables: Vec<String>,
     /// Leave out these tables, even if --tables or --merge matches them
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     pub(crate) exclude: Vec<String>,
-    /// Merge shards: `PATTERN=database.table`, or `PATTERN=database.*` to keep the table names; may be repeated
+    /// Merge shards: `PATTERN=database.table`, or `PATTERN=database.*` to keep the table names; may
+    /// be repeated
     #[arg(long, value_name = "RULE")]
     pub(crate) merge: Vec<String>,
-    /// For shards that use the same IDs: add a column with the shard's name to the merged tables and their unique keys
+    /// For shards that use the same IDs: add a column with the shard's name to the merged tables
+    /// and their unique keys
     #[arg(long, value_name = "NAME")]
     pub(crate) shard_column: Option<String>,
-    /// How TiDB creates tables: `PATTERN=mysql` (the default), `=cached` or `=scattered`; the first match applies
+    /// How TiDB creates tables: `PATTERN=mysql` (the default), `=cached` or `=scattered`; the first
+    /// match applies
     #[arg(long, value_name = "RULES", value_delimiter = ',')]
     pub(crate) table_ids: Vec<String>,
-    /// Copy the rows from this replica of the source; with `,validate`, validation scans it too; once for each source
+    /// Copy the rows from this replica of the source; with `,validate`, validation scans it too;
+    /// once for each source
     #[arg(long, value_name = "HOST:PORT[,validate]")]
     pub(crate) read_replica: Vec<String>,
     /// Exit after the copy instead of replicating
@@ -75,7 +86,8 @@ pub(crate) struct MigrateArgs {
     /// The port of the local dm-master; the dm-worker takes the next one
     #[arg(long, default_value_t = 8261, value_parser = clap::value_parser!(u16).range(1..65535))]
     pub(crate) port: u16,
-    /// Also serve dm-proxy processes of other hosts on this address, with TLS; the console and the API stay on loopback
+    /// Also serve dm-proxy processes of other hosts on this address, with TLS; the console and the
+    /// API stay on loopback
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) proxy_addr: Option<String>,
     #[command(flatten)]
@@ -86,7 +98,8 @@ pub(crate) struct MigrateArgs {
 pub(crate) struct MigrateLimits {
     #[command(flatten)]
     flags: ThrottleFlags,
-    /// Replicas of the target for --max-replica-lag, comma-separated; they are queried with the target's login
+    /// Replicas of the target for --max-replica-lag, comma-separated; they are queried with the
+    /// target's login
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     replicas: Vec<String>,
 }
@@ -95,7 +108,8 @@ impl MigrateLimits {
     /// Overrides the settings whose flags are given.
     pub(crate) fn apply(&self, throttle: &mut Throttle) -> Result<(), dm_config::Error> {
         if !self.replicas.is_empty() {
-            throttle.replicas = self.replicas.iter().map(|it| Replica::parse(it)).collect::<Result<_, _>>()?;
+            throttle.replicas =
+                self.replicas.iter().map(|it| Replica::parse(it)).collect::<Result<_, _>>()?;
         }
         self.flags.settings().try_for_each(|(key, value)| throttle.set(key, value))
     }

@@ -1,4 +1,5 @@
-//! The arguments of `prepare`. No password is among them, because every user of the machine can read arguments.
+//! The arguments of `prepare`. No password is among them, because every user of the machine can
+//! read arguments.
 
 use std::path::PathBuf;
 
@@ -6,7 +7,8 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  dmctl prepare shop\n  dmctl prepare shop --dry-run\n  \
-    dmctl prepare shop --yes --admin root --passwords passwords.txt --change-settings")]
+                        dmctl prepare shop --yes --admin root --passwords passwords.txt \
+                        --change-settings")]
 pub(crate) struct PrepareArgs {
     /// The task's name or file
     pub(crate) task: String,
@@ -16,7 +18,8 @@ pub(crate) struct PrepareArgs {
     /// Applies the plan without asking for confirmation
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) yes: bool,
-    /// An administrator of the target, who changes the accounts; the password is asked for, or read from DM_ADMIN_PASSWORD
+    /// An administrator of the target, who changes the accounts; the password is asked for, or read
+    /// from DM_ADMIN_PASSWORD
     #[arg(long, value_name = "USER")]
     pub(crate) admin: Option<String>,
     /// A file with lines `USER[@HOST]=PASSWORD`, for the accounts whose hash the target cannot use

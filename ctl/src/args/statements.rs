@@ -10,7 +10,8 @@ use super::cutover::positive_duration;
 pub(crate) struct StatementsArgs {
     /// Task name, or the path of its task file
     pub(crate) task: String,
-    /// A general or slow log of the source, which later checks use, too [default: dm-proxy, or performance_schema]
+    /// A general or slow log of the source, which later checks use, too [default: dm-proxy, or
+    /// performance_schema]
     #[arg(long, value_name = "FILE")]
     pub(crate) log: Option<PathBuf>,
     /// Discard the log of an earlier check

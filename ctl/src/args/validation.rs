@@ -12,12 +12,12 @@ pub(crate) enum ValidationSubcommand {
     /// Prints the result of every table and one verdict, for an audit
     ///
     /// With --strict-exit, the exit code is 1 unless the verdict is `valid`.
-    #[command(
-        after_help = "Examples:\n  dmctl validation report shop\n  dmctl validation report shop --html shop.html"
-    )]
+    #[command(after_help = "Examples:\n  dmctl validation report shop\n  \
+                            dmctl validation report shop --html shop.html")]
     Report(ReportArgs),
     /// Starts or resumes validation, or changes its mode
-    #[command(after_help = "Examples:\n  dmctl validation start shop\n  dmctl validation start shop --again")]
+    #[command(after_help = "Examples:\n  dmctl validation start shop\n  \
+                            dmctl validation start shop --again")]
     Start(StartValidationArgs),
     /// Stops validation and keeps its results; replication continues
     #[command(after_help = "Examples:\n  dmctl validation stop shop")]
@@ -29,9 +29,8 @@ pub(crate) enum ValidationSubcommand {
     #[command(after_help = "Examples:\n  dmctl validation show-error shop")]
     ShowError(ShowErrorArgs),
     /// Makes rows of the target equal to the source's while replication continues
-    #[command(
-        after_help = "Examples:\n  dmctl validation repair shop --all --dry-run\n  dmctl validation repair shop 7 8"
-    )]
+    #[command(after_help = "Examples:\n  dmctl validation repair shop --all --dry-run\n  \
+                            dmctl validation repair shop 7 8")]
     Repair(RepairArgs),
     /// Accepts a difference, also when it is found again
     #[command(after_help = "Examples:\n  dmctl validation ignore-error shop 7")]

@@ -14,8 +14,12 @@ pub(crate) fn name(created: Timestamp) -> String {
 
 /// The bytes of the archive, which begins with `summary.txt`.
 pub(crate) fn pack(bundle: &Bundle, created: Timestamp) -> io::Result<Vec<u8>> {
-    let missing = if bundle.missing.is_empty() { "nothing".to_owned() } else { bundle.missing().join("\n") };
-    let summary = format!("Created at {created:.0} by dmctl\n{}\nMissing:\n{missing}\n", dm_runtime::version::text());
+    let missing =
+        if bundle.missing.is_empty() { "nothing".to_owned() } else { bundle.missing().join("\n") };
+    let summary = format!(
+        "Created at {created:.0} by dmctl\n{}\nMissing:\n{missing}\n",
+        dm_runtime::version::text()
+    );
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     for (path, text) in [(&"summary.txt".to_owned(), &summary)].into_iter().chain(&bundle.files) {
         let mut header = tar::Header::new_gnu();

@@ -1,4 +1,5 @@
-//! The token of a running `dmctl migrate`, in a private file where the same user's other dmctl commands find it.
+//! The token of a running `dmctl migrate`, in a private file where the same user's other dmctl
+//! commands find it.
 //!
 //! Each run has a new token, so a file that is left behind grants nothing.
 
@@ -31,7 +32,10 @@ impl Drop for TokenFile {
 
 /// Writes a file that only this user can read.
 pub(crate) fn write(path: &Path, token: &str) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(Path::new(".")))?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path.parent().unwrap_or(Path::new(".")))?;
     // An existing file would keep its permissions, and might be a symbolic link.
     let _absent = fs::remove_file(path);
     writeln!(File::options().write(true).create_new(true).mode(0o600).open(path)?, "{token}")
@@ -42,8 +46,8 @@ pub(crate) fn path(port: u16) -> Option<PathBuf> {
     Some(state_home()?.join(format!("dm/tokens/{port}")))
 }
 
-/// The address and token of this user's migration at `addrs`. The address is always 127.0.0.1, because `localhost` may
-/// resolve to ::1, where another user can listen on the same port.
+/// The address and token of this user's migration at `addrs`. The address is always 127.0.0.1,
+/// because `localhost` may resolve to ::1, where another user can listen on the same port.
 pub(crate) fn find(addrs: &[String]) -> Option<(Vec<String>, Bearer)> {
     let [addr] = addrs else { return None };
     let (_, port) = addr

@@ -1,8 +1,9 @@
-//! Decides whether a request that has failed is sent again, so that a restart of a master or a change of the leader
-//! does not reach the user.
+//! Decides whether a request that has failed is sent again, so that a restart of a master or a
+//! change of the leader does not reach the user.
 //!
-//! Any request may be repeated if no leader has accepted it. Only an idempotent request may be repeated if it might
-//! have taken effect. A request is idempotent if it only reads, if it sets a state, or if it has a [`request_id`].
+//! Any request may be repeated if no leader has accepted it. Only an idempotent request may be
+//! repeated if it might have taken effect. A request is idempotent if it only reads, if it sets a
+//! state, or if it has a [`request_id`].
 
 use std::{error::Error, time::Duration};
 
@@ -11,12 +12,13 @@ use dm_runtime::channel::was_never_sent;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response, Status};
 
-/// How long a request is repeated after its first failure. This covers several elections; a cluster that has no leader
-/// for longer needs the operator, who should hear of it.
+/// How long a request is repeated after its first failure. This covers several elections; a cluster
+/// that has no leader for longer needs the operator, who should hear of it.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The errors of a master that has no leader, or has lost its leadership during the request.
-pub(crate) const LEADERSHIP_ERRORS: &[i32] = &[38003, 38043, 60106, 60111, 60115, 60116, 60305, 60306, 61037];
+pub(crate) const LEADERSHIP_ERRORS: &[i32] =
+    &[38003, 38043, 60106, 60111, 60115, 60116, 60305, 60306, 61037];
 /// Another operation on the task is in progress.
 const TASK_BUSY: i32 = 46024;
 /// The master's queue had no room for the request.
@@ -64,21 +66,26 @@ impl Retries {
             .then(|| status.message().to_owned())
     }
 
-    /// The error of an attempt that has failed only because a master or its leadership has ended. The attempt may have
-    /// taken effect.
+    /// The error of an attempt that has failed only because a master or its leadership has ended.
+    /// The attempt may have taken effect.
     pub(crate) fn interrupted<A: Answer>(&self, attempt: &Attempt<A>) -> Option<String> {
         match attempt {
             Ok(response) => {
                 let refusal = response.get_ref().refusal()?;
                 let code = error_text::parse_or_plain(refusal).err_code;
-                // The leader finishes a request whose client has gone, so an earlier attempt may still occupy the task.
+                // The leader finishes a request whose client has gone, so an earlier attempt may
+                // still occupy the task.
                 let is_own_operation = code == TASK_BUSY && self.has_failed();
                 (LEADERSHIP_ERRORS.contains(&code) || is_own_operation).then(|| refusal.to_owned())
             }
-            // Only the transport's errors have a source. A master that forwards the request passes on just their code.
+            // Only the transport's errors have a source. A master that forwards the request passes
+            // on just their code.
             Err(status)
                 if status.source().is_some()
-                    || matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) =>
+                    || matches!(
+                        status.code(),
+                        Code::Unavailable | Code::Unknown | Code::Cancelled
+                    ) =>
             {
                 Some(status.message().to_owned())
             }
@@ -136,7 +143,8 @@ answers!(
     ValidationReportResponse
 );
 
-/// The leader handles each source by itself, so the end of its leadership may show in the element of any source.
+/// The leader handles each source by itself, so the end of its leadership may show in the element
+/// of any source.
 macro_rules! answers_per_source {
     ($($response:ident),*) => {$(
         impl Answer for pb::$response {
@@ -163,7 +171,8 @@ answers_per_source!(
 /// The first refusal that is due to the leadership, or else the first of any kind.
 fn refusal_among(sources: &[pb::CommonWorkerResponse]) -> Option<&str> {
     let refusals = || sources.iter().filter_map(Answer::refusal);
-    let is_interruption = |text: &&str| LEADERSHIP_ERRORS.contains(&error_text::parse_or_plain(text).err_code);
+    let is_interruption =
+        |text: &&str| LEADERSHIP_ERRORS.contains(&error_text::parse_or_plain(text).err_code);
     refusals().find(is_interruption).or_else(|| refusals().next())
 }
 
@@ -172,7 +181,9 @@ mod tests {
     use super::*;
 
     fn refused(code: u32) -> Attempt<pb::StartTaskResponse> {
-        let msg = format!("[code={code}:class=dm-master:scope=internal:level=low], Message: no, Workaround: none");
+        let msg = format!(
+            "[code={code}:class=dm-master:scope=internal:level=low], Message: no, Workaround: none"
+        );
         Ok(Response::new(pb::StartTaskResponse { msg, ..Default::default() }))
     }
 
@@ -181,16 +192,23 @@ mod tests {
         let retries = Retries::new(PATIENCE);
         for (attempt, expected) in [
             (Err(Status::failed_precondition("no leader")), (true, true)),
-            (Err(Status::resource_exhausted(refused(60327).unwrap().into_inner().msg)), (true, true)),
+            (
+                Err(Status::resource_exhausted(refused(60327).unwrap().into_inner().msg)),
+                (true, true),
+            ),
             (Err(Status::resource_exhausted("too many resets")), (false, false)),
             (Err(Status::unavailable("connection reset")), (false, true)),
             (Err(Status::permission_denied("viewer")), (false, false)),
             (refused(60116), (false, true)),
             (refused(60111), (false, true)),
             (refused(46014), (false, false)),
-            (Ok(Response::new(pb::StartTaskResponse { result: true, ..Default::default() })), (false, false)),
+            (
+                Ok(Response::new(pb::StartTaskResponse { result: true, ..Default::default() })),
+                (false, false),
+            ),
         ] {
-            let found = (retries.unaccepted(&attempt).is_some(), retries.interrupted(&attempt).is_some());
+            let found =
+                (retries.unaccepted(&attempt).is_some(), retries.interrupted(&attempt).is_some());
             assert_eq!(found, expected, "{attempt:?}");
         }
     }

@@ -1,8 +1,8 @@
 //! `backup --output FILE`: the replicated state of the masters as one file for `dm-master restore`.
 //!
-//! The file is complete or absent: it is written under a temporary name, compared with the hash that the master sent,
-//! synced and renamed. Only its owner may read it, because it contains the passwords of sources and targets as the task
-//! files do.
+//! The file is complete or absent: it is written under a temporary name, compared with the hash
+//! that the master sent, synced and renamed. Only its owner may read it, because it contains the
+//! passwords of sources and targets as the task files do.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -23,7 +23,9 @@ pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOu
     let mut chunks = rpc(connect(globals).await?.backup(BackupRequest {}).await)?;
     let mut part = PartialFile::create(&args.output)?;
     let mut info = None;
-    while let Some(BackupChunk { info: found, data }) = chunks.message().await.context("backup broke off")? {
+    while let Some(BackupChunk { info: found, data }) =
+        chunks.message().await.context("backup broke off")?
+    {
         info = info.or(found);
         part.write(&data)?;
     }
@@ -35,8 +37,12 @@ pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOu
         human::bytes(info.size),
         info.revision
     );
-    let response =
-        BackupResponse { result: true, msg: String::new(), file: args.output.display().to_string(), info: Some(info) };
+    let response = BackupResponse {
+        result: true,
+        msg: String::new(),
+        file: args.output.display().to_string(),
+        info: Some(info),
+    };
     let json = CommandOutput::json(&response, "pb.BackupResponse", true)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
@@ -52,14 +58,22 @@ struct PartialFile {
 
 impl PartialFile {
     fn create(destination: &Path) -> Result<Self> {
-        let name =
-            destination.file_name().with_context(|| format!("{} is not a file's name", destination.display()))?;
+        let name = destination
+            .file_name()
+            .with_context(|| format!("{} is not a file's name", destination.display()))?;
         let mut part = name.to_owned();
         part.push(".part");
         let path = destination.with_file_name(part);
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
+        let file =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
         let file = file.with_context(|| format!("can't write {}", path.display()))?;
-        Ok(Self { file, path, destination: destination.to_owned(), hash: Sha256::new(), n_bytes: 0 })
+        Ok(Self {
+            file,
+            path,
+            destination: destination.to_owned(),
+            hash: Sha256::new(),
+            n_bytes: 0,
+        })
     }
 
     fn write(&mut self, data: &[u8]) -> Result<()> {
@@ -72,9 +86,17 @@ impl PartialFile {
     fn finish(mut self, info: &BackupInfo) -> Result<()> {
         let hash = std::mem::take(&mut self.hash).finalize();
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        ensure!(self.n_bytes == info.size, "backup broke off after {} of {} bytes", self.n_bytes, info.size);
+        ensure!(
+            self.n_bytes == info.size,
+            "backup broke off after {} of {} bytes",
+            self.n_bytes,
+            info.size
+        );
         if hash != info.sha256 {
-            bail!("backup was damaged on its way: its hash is {hash}, announced was {}", info.sha256);
+            bail!(
+                "backup was damaged on its way: its hash is {hash}, announced was {}",
+                info.sha256
+            );
         }
         let written = || {
             self.file.sync_all()?;

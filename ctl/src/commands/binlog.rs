@@ -29,7 +29,10 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
     let sqls = statements(args.sqls);
     for sql in sqls.iter().flat_map(|text| dm_ddl::statements(text)) {
         if let Err(error) = dm_ddl::parse(sql, &dm_ddl::ParseContext::default()) {
-            return Err(refusal(&InvalidArguments::Sql { sql: sql.to_owned(), reason: error.to_string() }));
+            return Err(refusal(&InvalidArguments::Sql {
+                sql: sql.to_owned(),
+                reason: error.to_string(),
+            }));
         }
     }
     if !args.binlog_pos.is_empty() && BinlogPosition::parse_given(&args.binlog_pos).is_none() {
@@ -43,15 +46,25 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
         sqls,
         request_id: retry::request_id(),
     };
-    let response = ask_idempotent(globals, request, async |master, request| master.handle_error(request).await).await?;
-    let done = |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.handle_error(request).await
+    })
+    .await?;
+    let done =
+        |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
     let json = CommandOutput::json(&response, "pb.HandleErrorResponse", response.result)?;
     Ok(json.or_view(globals, || match op {
-        ErrorOp::List => {
-            binlog::listing(response.result, &response.msg, &response.sources, "pending binlog operations")
-        }
+        ErrorOp::List => binlog::listing(
+            response.result,
+            &response.msg,
+            &response.sources,
+            "pending binlog operations",
+        ),
         ErrorOp::Revert => done("Pending binlog operations cancelled."),
-        _ => done(&format!("{} registered. It takes effect when the task reaches the statement.", op.as_str_name())),
+        _ => done(&format!(
+            "{} registered. It takes effect when the task reaches the statement.",
+            op.as_str_name()
+        )),
     }))
 }
 
@@ -78,9 +91,13 @@ enum InvalidArguments {
 impl Coded for InvalidArguments {
     fn code(&self) -> Code {
         match self {
-            Self::Sql { .. } => {
-                Code::new(11006, Class::Functional, Scope::Internal, Level::High, "Please correct the statement.")
-            }
+            Self::Sql { .. } => Code::new(
+                11006,
+                Class::Functional,
+                Scope::Internal,
+                Level::High,
+                "Please correct the statement.",
+            ),
             Self::Position { .. } => Code::new(
                 11118,
                 Class::Functional,
@@ -121,17 +138,30 @@ mod tests {
 
     #[test]
     fn quotes_around_statements_may_be_left_out() {
-        let given = |words: &[&str]| statements(words.iter().map(|word| (*word).to_owned()).collect());
-        assert_eq!(given(&["ALTER", "TABLE", "a.b", "ADD", "c", "INT"]), ["ALTER TABLE a.b ADD c INT"]);
-        assert_eq!(given(&["DROP TABLE a.b", "DROP TABLE a.c"]), ["DROP TABLE a.b", "DROP TABLE a.c"]);
-        assert_eq!(given(&["DROP TABLE a.b;", "DROP", "TABLE", "a.c"]), ["DROP TABLE a.b; DROP TABLE a.c"]);
+        let given =
+            |words: &[&str]| statements(words.iter().map(|word| (*word).to_owned()).collect());
+        assert_eq!(
+            given(&["ALTER", "TABLE", "a.b", "ADD", "c", "INT"]),
+            ["ALTER TABLE a.b ADD c INT"]
+        );
+        assert_eq!(
+            given(&["DROP TABLE a.b", "DROP TABLE a.c"]),
+            ["DROP TABLE a.b", "DROP TABLE a.c"]
+        );
+        assert_eq!(
+            given(&["DROP TABLE a.b;", "DROP", "TABLE", "a.c"]),
+            ["DROP TABLE a.b; DROP TABLE a.c"]
+        );
         assert_eq!(given(&[]), [""; 0]);
     }
 
     #[test]
     fn refusals_have_dms_codes() {
         let text = |refused: InvalidArguments| refusal(&refused).to_string();
-        assert!(text(InvalidArguments::Sql { sql: "x".into(), reason: "y".into() }).starts_with("[code=11006:"));
+        assert!(
+            text(InvalidArguments::Sql { sql: "x".into(), reason: "y".into() })
+                .starts_with("[code=11006:")
+        );
         assert!(text(InvalidArguments::Position { text: "x".into() }).starts_with("[code=11118:"));
     }
 }

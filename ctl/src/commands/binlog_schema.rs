@@ -12,7 +12,10 @@ use crate::{
 };
 
 pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<CommandOutput> {
-    let mut request = OperateSchemaRequest { sources: globals.sources.clone(), ..OperateSchemaRequest::default() };
+    let mut request = OperateSchemaRequest {
+        sources: globals.sources.clone(),
+        ..OperateSchemaRequest::default()
+    };
     let (op, task, database, table) = match command {
         BinlogSchema::List { task, database, table } => {
             (SchemaOp::GetSchema, task, database.unwrap_or_default(), table.unwrap_or_default())
@@ -26,23 +29,42 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
             }
             (SchemaOp::SetSchema, task, database, table)
         }
-        BinlogSchema::Delete { task, database, table } => (SchemaOp::RemoveSchema, task, database, table),
+        BinlogSchema::Delete { task, database, table } => {
+            (SchemaOp::RemoveSchema, task, database, table)
+        }
     };
-    let request = OperateSchemaRequest { op: op.into(), task: files::task_name(&task)?, database, table, ..request };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.operate_schema(request).await).await?;
-    let done = |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
+    let request = OperateSchemaRequest {
+        op: op.into(),
+        task: files::task_name(&task)?,
+        database,
+        table,
+        ..request
+    };
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.operate_schema(request).await
+    })
+    .await?;
+    let done =
+        |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
     let json = CommandOutput::json(&response, "pb.OperateSchemaResponse", response.result)?;
     Ok(json.or_view(globals, || match op {
         SchemaOp::SetSchema => done("Table definition updated. Continue with `resume-task`."),
-        SchemaOp::RemoveSchema => done("Stored table definition deleted. Continue with `resume-task`."),
-        SchemaOp::GetSchema | SchemaOp::InvalidSchemaOp => {
-            binlog::listing(response.result, &response.msg, &response.sources, "stored table definitions")
+        SchemaOp::RemoveSchema => {
+            done("Stored table definition deleted. Continue with `resume-task`.")
         }
+        SchemaOp::GetSchema | SchemaOp::InvalidSchemaOp => binlog::listing(
+            response.result,
+            &response.msg,
+            &response.sources,
+            "stored table definitions",
+        ),
     }))
 }
 
-pub(super) async fn operate_schema(globals: &Globals, args: OperateSchema) -> Result<CommandOutput> {
+pub(super) async fn operate_schema(
+    globals: &Globals,
+    args: OperateSchema,
+) -> Result<CommandOutput> {
     let OperateSchema { operation, task, database, table, table_def } = args;
     let command = match operation.as_str() {
         "get" => BinlogSchema::List { task, database: Some(database), table: Some(table) },

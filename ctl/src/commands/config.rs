@@ -15,12 +15,14 @@ use crate::{
 
 pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOutput> {
     match command {
-        Config::Task(ConfigArgs { name: Some(name), file: Some(config_file), dry_run, .. }) if name == "update" => {
+        Config::Task(ConfigArgs { name: Some(name), file: Some(config_file), dry_run, .. })
+            if name == "update" =>
+        {
             update_task::run(globals, UpdateTaskArgs { dry_run, config_file }).await
         }
-        Config::Source(ConfigArgs { name: Some(name), file: Some(file), dry_run: false, .. }) if name == "update" => {
-            operate_source::run(globals, OperateSource::update(file)).await
-        }
+        Config::Source(ConfigArgs {
+            name: Some(name), file: Some(file), dry_run: false, ..
+        }) if name == "update" => operate_source::run(globals, OperateSource::update(file)).await,
         Config::Task(args) => show(globals, CfgType::TaskType, args).await,
         Config::TaskTemplate(args) => show(globals, CfgType::TaskTemplateType, args).await,
         Config::Source(args) => show(globals, CfgType::SourceType, args).await,
@@ -31,7 +33,10 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOut
         Config::Other(words) => {
             let name = words.first().map_or("", String::as_str);
             let definition = app::definition();
-            let known = definition.find_subcommand("config").into_iter().flat_map(clap::Command::get_subcommands);
+            let known = definition
+                .find_subcommand("config")
+                .into_iter()
+                .flat_map(clap::Command::get_subcommands);
             let suggestion = did_you_mean(name, known.map(clap::Command::get_name));
             bail!("unknown command \"{name}\" for \"dmctl config\"{suggestion}")
         }
@@ -39,7 +44,11 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOut
 }
 
 /// `get-config` and `get-task-config`.
-pub(super) async fn get(globals: &Globals, kind: &str, args: GetTaskConfig) -> Result<CommandOutput> {
+pub(super) async fn get(
+    globals: &Globals,
+    kind: &str,
+    args: GetTaskConfig,
+) -> Result<CommandOutput> {
     let args = ConfigArgs { name: Some(args.name), file: None, dry_run: false, path: args.file };
     let command = match kind {
         "task" => Config::Task(args),
@@ -54,11 +63,16 @@ pub(super) async fn get(globals: &Globals, kind: &str, args: GetTaskConfig) -> R
 
 async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<CommandOutput> {
     if let Some(file) = args.file {
-        bail!("`{file}` is one argument too many: only `config task update` and `config source update` take a file");
+        bail!(
+            "`{file}` is one argument too many: only `config task update` and \
+             `config source update` take a file"
+        );
     }
     let Some(name) = args.name else { bail!("give the name of the {} to show", noun(kind)) };
     let request = GetCfgRequest { r#type: kind.into(), name: name.clone() };
-    let mut response = ask_idempotent(globals, request, async |master, request| master.get_cfg(request).await).await?;
+    let mut response =
+        ask_idempotent(globals, request, async |master, request| master.get_cfg(request).await)
+            .await?;
     if kind == CfgType::TaskType && !response.result {
         suggest_task(globals, &name).await;
     }

@@ -1,7 +1,9 @@
-//! `cutover` and `rollback`: starts one on the leader and follows it, or operates on an existing one.
+//! `cutover` and `rollback`: starts one on the leader and follows it, or operates on an existing
+//! one.
 //!
-//! Progress goes to standard error and the report to standard output. The exit code is 0 only if what was asked for has
-//! happened, so a script can continue with `&&`. `result` in the JSON says the same.
+//! Progress goes to standard error and the report to standard output. The exit code is 0 only if
+//! what was asked for has happened, so a script can continue with `&&`. `result` in the JSON says
+//! the same.
 
 mod follow;
 mod link;
@@ -22,8 +24,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use dm_proto::{
     cutover::UndoCause,
     pb::{
-        self, CheckCutoverRequest, CutoverOp, CutoverOptions, CutoverResponse, CutoverStage, CutoverStatus,
-        OperateCutoverRequest, StartCutoverRequest,
+        self, CheckCutoverRequest, CutoverOp, CutoverOptions, CutoverResponse, CutoverStage,
+        CutoverStatus, OperateCutoverRequest, StartCutoverRequest,
     },
 };
 use dm_traffic::Commands;
@@ -66,12 +68,14 @@ enum Detail {
 
 pub(super) async fn run(globals: &Globals, mut args: Box<CutoverArgs>) -> Result<CommandOutput> {
     let commands = args.traffic_mut().to_commands();
-    let invocation = Invocation::connect(globals, args.subject().context("name the task")?, commands).await?;
+    let invocation =
+        Invocation::connect(globals, args.subject().context("name the task")?, commands).await?;
     with_refusal(globals, Box::pin(invocation.run(&args)).await)
 }
 
 pub(super) async fn roll_back(globals: &Globals, args: &RollbackArgs) -> Result<CommandOutput> {
-    let invocation = Invocation::connect(globals, &args.subject, args.traffic.to_commands()).await?;
+    let invocation =
+        Invocation::connect(globals, &args.subject, args.traffic.to_commands()).await?;
     with_refusal(globals, Box::pin(invocation.roll_back(args)).await)
 }
 
@@ -87,7 +91,8 @@ fn with_refusal(globals: &Globals, outcome: Result<CommandOutput>) -> Result<Com
     outcome
 }
 
-/// Prints the long waits of a dry run whose request is under way. `shown` is the last wait that was printed.
+/// Prints the long waits of a dry run whose request is under way. `shown` is the last wait that was
+/// printed.
 async fn name_waits(mut link: Link<'_>, shown: &mut String) -> Infallible {
     let mut previous = String::new();
     loop {
@@ -110,8 +115,15 @@ struct Invocation<'a> {
 }
 
 impl<'a> Invocation<'a> {
-    async fn connect(globals: &'a Globals, subject: &'a Subject, commands: Commands) -> Result<Self> {
-        ensure!(globals.sources.is_empty(), "cutover and rollback take no -s: all sources of a task move together");
+    async fn connect(
+        globals: &'a Globals,
+        subject: &'a Subject,
+        commands: Commands,
+    ) -> Result<Self> {
+        ensure!(
+            globals.sources.is_empty(),
+            "cutover and rollback take no -s: all sources of a task move together"
+        );
         let link = Link::connect(globals, files::task_name(&subject.task)?).await?;
         Ok(Self { globals, script_dir: &subject.script_dir, link, commands })
     }
@@ -125,7 +137,9 @@ impl<'a> Invocation<'a> {
             }
             Some(Verb::Status(_)) => {
                 let last = self.existing().await?;
-                let is_healthy = |status: &CutoverStatus| !has_lasting_finding(status) && !status.is_reverse_broken();
+                let is_healthy = |status: &CutoverStatus| {
+                    !has_lasting_finding(status) && !status.is_reverse_broken()
+                };
                 return self.report_with(last, is_healthy, Detail::Full).await;
             }
             Some(Verb::Abort(_)) => CutoverOp::AbortCutover,
@@ -135,7 +149,8 @@ impl<'a> Invocation<'a> {
             Some(Verb::Reverse(_)) => CutoverOp::AddReverse,
         };
         let last = self.existing().await?;
-        let command = if let Some(Verb::Done { command, .. }) = &args.verb { command.as_str() } else { "" };
+        let command =
+            if let Some(Verb::Done { command, .. }) = &args.verb { command.as_str() } else { "" };
         self.operate(op, command, last).await
     }
 
@@ -146,12 +161,17 @@ impl<'a> Invocation<'a> {
     }
 
     /// `rollback`: the method, if it is a rollback that is checked.
-    async fn dry_run(mut self, mut options: CutoverOptions, rollback: Option<&str>) -> Result<CommandOutput> {
+    async fn dry_run(
+        mut self,
+        mut options: CutoverOptions,
+        rollback: Option<&str>,
+    ) -> Result<CommandOutput> {
         let mut shown = String::new();
         let task = self.link.task.clone();
         let compare = options.recompare;
         let mut response = loop {
-            let request = CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
+            let request =
+                CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
             let observer = self.link.clone();
             let response = tokio::select! {
                 biased;
@@ -172,7 +192,9 @@ impl<'a> Invocation<'a> {
         let checklist = response.checklist.clone().unwrap_or_default();
         (response.result, response.msg) = (checklist.ready, checklist.verdict);
         let json = CommandOutput::json(&response, "pb.CheckCutoverResponse", response.result)?;
-        let output = json.or_view(self.globals, || Page::new(self.globals.dmctl(), &task).dry_run(&response, &paths));
+        let output = json.or_view(self.globals, || {
+            Page::new(self.globals.dmctl(), &task).dry_run(&response, &paths)
+        });
         self.conclude(output, &response.msg, &paths)
     }
 
@@ -187,17 +209,28 @@ impl<'a> Invocation<'a> {
         // A Ctrl-C while the request is on its way must abort the cutover that it starts.
         let interrupts = Interrupts::listen()?;
         let started = self.link.start(request, previous).await?;
-        let ended = follow::run(&self.link, started, Role::Attendant, &self.commands, interrupts).await?;
+        let ended =
+            follow::run(&self.link, started, Role::Attendant, &self.commands, interrupts).await?;
         self.report(ended, has_succeeded).await
     }
 
     fn command_texts(&self) -> Vec<pb::TrafficCommand> {
         let texts = self.commands.commands.iter();
-        texts.map(|(command, text)| pb::TrafficCommand { name: command.as_str().into(), text: text.clone() }).collect()
+        texts
+            .map(|(command, text)| pb::TrafficCommand {
+                name: command.as_str().into(),
+                text: text.clone(),
+            })
+            .collect()
     }
 
     /// `command`: the traffic command that `op` is about, if any.
-    async fn operate(mut self, op: CutoverOp, command: &str, mut status: CutoverStatus) -> Result<CommandOutput> {
+    async fn operate(
+        mut self,
+        op: CutoverOp,
+        command: &str,
+        mut status: CutoverStatus,
+    ) -> Result<CommandOutput> {
         let request = OperateCutoverRequest {
             task: self.link.task.clone(),
             op: op.into(),
@@ -211,12 +244,17 @@ impl<'a> Invocation<'a> {
         }
         let is_success: fn(&CutoverStatus) -> bool = match op {
             CutoverOp::ForgetCutover => {
-                let msg = format!("The cutover of task {} is forgotten. No server was changed.", self.link.task);
+                let msg = format!(
+                    "The cutover of task {} is forgotten. No server was changed.",
+                    self.link.task
+                );
                 let response = CutoverResponse { result: true, msg, ..Default::default() };
                 let json = CommandOutput::json(&response, "pb.CutoverResponse", true)?;
                 return Ok(json.or_view(self.globals, || response.msg));
             }
-            CutoverOp::CommandSucceeded | CutoverOp::CommandFailed | CutoverOp::InvalidCutoverOp => {
+            CutoverOp::CommandSucceeded
+            | CutoverOp::CommandFailed
+            | CutoverOp::InvalidCutoverOp => {
                 return self.report(status, |_| true).await;
             }
             CutoverOp::ContinueCutover if status.is_taken_back() => is_undone,
@@ -224,11 +262,17 @@ impl<'a> Invocation<'a> {
             CutoverOp::AddReverse => |it| is_finished(it) && !it.reverse_task.is_empty(),
             CutoverOp::AbortCutover => is_undone,
         };
-        let ended = follow::run(&self.link, status, Role::Observer, &self.commands, Interrupts::listen()?).await?;
+        let ended =
+            follow::run(&self.link, status, Role::Observer, &self.commands, Interrupts::listen()?)
+                .await?;
         self.report(ended, is_success).await
     }
 
-    async fn report(self, status: CutoverStatus, is_success: fn(&CutoverStatus) -> bool) -> Result<CommandOutput> {
+    async fn report(
+        self,
+        status: CutoverStatus,
+        is_success: fn(&CutoverStatus) -> bool,
+    ) -> Result<CommandOutput> {
         let detail = if is_success(&status) { Detail::Brief } else { Detail::Full };
         self.report_with(status, is_success, detail).await
     }
@@ -241,13 +285,17 @@ impl<'a> Invocation<'a> {
         detail: Detail,
     ) -> Result<CommandOutput> {
         let mut response = match self.link.with_files().await {
-            Ok(response) if response.cutover.as_ref().is_some_and(|it| it.id == status.id) => response,
+            Ok(response) if response.cutover.as_ref().is_some_and(|it| it.id == status.id) => {
+                response
+            }
             other => {
                 let reason = other.map_or_else(
                     |error| view::error::render(&error.to_string()),
                     |_| "the task has a newer cutover".into(),
                 );
-                say(&format!("Warning: the scripts and the text of commands are left out: {reason}"));
+                say(&format!(
+                    "Warning: the scripts and the text of commands are left out: {reason}"
+                ));
                 CutoverResponse::default()
             }
         };
@@ -255,9 +303,12 @@ impl<'a> Invocation<'a> {
         scripts::locate(self.script_dir, &status.task, status.checklist.as_mut());
         let directory = self.script_dir;
         let validation = response.validation.as_ref();
-        let paths =
-            scripts::write(directory, &status.task, &mut response.scripts, validation).unwrap_or_else(|error| {
-                say(&format!("Warning: cannot {error:#}. `{}` writes the files again.", self.link.command("status")));
+        let paths = scripts::write(directory, &status.task, &mut response.scripts, validation)
+            .unwrap_or_else(|error| {
+                say(&format!(
+                    "Warning: cannot {error:#}. `{}` writes the files again.",
+                    self.link.command("status")
+                ));
                 Vec::new()
             });
         let page = Page::new(self.globals.dmctl(), &status.task);
@@ -270,7 +321,12 @@ impl<'a> Invocation<'a> {
     }
 
     /// Prints the output also if the command fails with `verdict`.
-    fn conclude(&self, output: CommandOutput, verdict: &str, paths: &[String]) -> Result<CommandOutput> {
+    fn conclude(
+        &self,
+        output: CommandOutput,
+        verdict: &str,
+        paths: &[String],
+    ) -> Result<CommandOutput> {
         let is_table = self.globals.output.is_table();
         if !is_table {
             paths.iter().for_each(|path| say(&format!("Wrote {path}")));
@@ -320,7 +376,11 @@ mod tests {
             findings: vec![pb::CutoverFinding { severity: severity.into(), ..Default::default() }],
             ..at(CutoverStage::Done)
         };
-        let rehearsal = |stage, cause: &str| CutoverStatus { rehearsal: true, cause: cause.into(), ..at(stage) };
+        let rehearsal = |stage, cause: &str| CutoverStatus {
+            rehearsal: true,
+            cause: cause.into(),
+            ..at(stage)
+        };
         for (status, is_success) in [
             (found("warning"), true),
             (found("blocks"), false),

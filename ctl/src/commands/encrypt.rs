@@ -12,7 +12,9 @@ use crate::app::Globals;
 pub(super) async fn run(globals: &Globals, plaintext: Option<String>) -> Result<CommandOutput> {
     let plaintext = plaintext.map_or_else(read_password, Ok)?;
     let request = EncryptRequest { plaintext };
-    let response = ask_idempotent(globals, request, async |master, request| master.encrypt(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.encrypt(request).await)
+            .await?;
     if !response.result {
         bail!(response.msg);
     }
@@ -28,6 +30,9 @@ fn read_password() -> Result<String> {
         io::stdin().lines().next().transpose().map(Option::unwrap_or_default)
     };
     let line = line.context("read the password from standard input")?;
-    ensure!(!line.is_empty(), "no password to encrypt: pass it on standard input or as an argument");
+    ensure!(
+        !line.is_empty(),
+        "no password to encrypt: pass it on standard input or as an argument"
+    );
     Ok(line)
 }

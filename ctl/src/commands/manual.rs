@@ -1,4 +1,5 @@
-//! `completion` and `man`: both are generated from the definitions of the commands, and need no master.
+//! `completion` and `man`: both are generated from the definitions of the commands, and need no
+//! master.
 
 use std::path::Path;
 
@@ -15,7 +16,8 @@ pub(super) fn completion(shell: Shell) -> CommandOutput {
 }
 
 pub(super) fn man_pages(folder: &Path) -> Result<CommandOutput> {
-    let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(app::definition(), folder));
+    let written = std::fs::create_dir_all(folder)
+        .and_then(|()| clap_mangen::generate_to(app::definition(), folder));
     written.with_context(|| format!("can't write to {}", folder.display()))?;
     Ok(CommandOutput::text(format!("The man pages are in {}.", folder.display())))
 }
@@ -31,6 +33,10 @@ mod tests {
         }
         let folder = tempfile::tempdir().unwrap();
         man_pages(folder.path()).unwrap();
-        assert!(std::fs::read_to_string(folder.path().join("dmctl-binlog-skip.1")).unwrap().contains(r"binlog\-pos"));
+        assert!(
+            std::fs::read_to_string(folder.path().join("dmctl-binlog-skip.1"))
+                .unwrap()
+                .contains(r"binlog\-pos")
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! `migrate`: from database URLs to a running task, in a cluster of its own or in an existing one.
 //!
-//! `dm-migration` writes the files and decides how to start; these modules do the I/O. The command keeps no progress of
-//! its own, so it may be killed at any point. It starts no task before the preflight checks have passed.
+//! `dm-migration` writes the files and decides how to start; these modules do the I/O. The command
+//! keeps no progress of its own, so it may be killed at any point. It starts no task before the
+//! preflight checks have passed.
 
 mod cutovers;
 mod local_cluster;
@@ -42,16 +43,22 @@ use crate::{
 };
 
 pub(super) async fn run(globals: &Globals, args: MigrateArgs) -> Result<CommandOutput> {
-    Box::pin(migrate(globals, args)).await.map(CommandOutput::text).map_err(|error| match error.downcast::<Report>() {
-        Ok(it) => anyhow!(printable(&format!("{} (error {})\nFix: {}", it.message, it.code, it.workaround))),
-        Err(error) => error,
+    Box::pin(migrate(globals, args)).await.map(CommandOutput::text).map_err(|error| {
+        match error.downcast::<Report>() {
+            Ok(it) => anyhow!(printable(&format!(
+                "{} (error {})\nFix: {}",
+                it.message, it.code, it.workaround
+            ))),
+            Err(error) => error,
+        }
     })
 }
 
 /// Returns the last line of the output.
 async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     let MigrateArgs { urls, name, tables, exclude, merge, shard_column, copy_only, .. } = args;
-    let mut migration = Migration::new(&Request { urls, name, tables, exclude, merge, shard_column, copy_only })?;
+    let mut migration =
+        Migration::new(&Request { urls, name, tables, exclude, merge, shard_column, copy_only })?;
     migration.set_read_replicas(&args.read_replica)?;
     migration.set_table_ids(&args.table_ids)?;
     args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
@@ -65,15 +72,21 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     };
     ensure!(
         args.proxy_addr.is_none() || !globals.names_master(),
-        "--proxy-addr cannot be used with --master-addr; proxies connect to that cluster's masters directly"
+        "--proxy-addr cannot be used with --master-addr; proxies connect to that cluster's \
+         masters directly"
     );
     let mut globals = globals.clone();
     let mut local = None;
     if !globals.names_master() {
-        ensure!(globals.tls.is_none(), "--ssl-ca needs --master-addr; for a database, append ?ssl-ca=FILE to its URL");
-        let cluster = local.insert(LocalCluster::reserve(&migration, args.state_dir, args.port).await?);
+        ensure!(
+            globals.tls.is_none(),
+            "--ssl-ca needs --master-addr; for a database, append ?ssl-ca=FILE to its URL"
+        );
+        let cluster =
+            local.insert(LocalCluster::reserve(&migration, args.state_dir, args.port).await?);
         if let Some(addr) = &args.proxy_addr {
-            cluster.proxy_port = Some(ProxyPort::reserve(addr, &migration, cluster.directory()).await?);
+            cluster.proxy_port =
+                Some(ProxyPort::reserve(addr, &migration, cluster.directory()).await?);
         }
         globals.master_addrs = vec![cluster.master_addr()];
         globals.token = Some(cluster.bearer());
@@ -87,7 +100,8 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         cutover: None,
         outlook: Outlook::default(),
     };
-    // An earlier run may have left a cutover, which must not wait for the preflight checks, nor depend on them.
+    // An earlier run may have left a cutover, which must not wait for the preflight checks, nor
+    // depend on them.
     let mut master = None;
     if session.local.as_ref().is_none_or(LocalCluster::has_run) {
         let opened = session.open_master().await?;
@@ -99,7 +113,8 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
             session.screen.clear();
             let mut servers = login::connect(&mut session.migration).await?;
             session.outlook = Outlook::of(&mut servers).await;
-            let has_checkpoint = preflight::run(&session.migration, servers, intent, &session.screen).await?;
+            let has_checkpoint =
+                preflight::run(&session.migration, servers, intent, &session.screen).await?;
             Plan::Start { intent, has_checkpoint }
         }
     };
@@ -137,7 +152,9 @@ impl MigrationRun {
                 None => self.open_master().await?,
             };
             let start = match plan {
-                Plan::Start { intent, has_checkpoint } => self.start(&mut master, intent, has_checkpoint).await?,
+                Plan::Start { intent, has_checkpoint } => {
+                    self.start(&mut master, intent, has_checkpoint).await?
+                }
                 Plan::Show => self.start_worker(&mut master).await.map(|()| Start::Resume)?,
             };
             self.announce(start);
@@ -157,14 +174,21 @@ impl MigrationRun {
         }
         if self.local.is_some() && self.cutover.as_ref().is_some_and(cutovers::is_running) {
             let warning = "The cutover has not ended, and the application may be unable to write.";
-            self.screen
-                .print("Warning", &format!("{warning}\nRun the same command now: it finishes or undoes the cutover."));
+            self.screen.print(
+                "Warning",
+                &format!("{warning}\nRun the same command now: it finishes or undoes the cutover."),
+            );
         }
         outcome.unwrap_or_else(|| {
             let next = match self.local {
-                _ if self.is_finished() => "The same command shows the migration again, and resumes a reverse task.",
+                _ if self.is_finished() => {
+                    "The same command shows the migration again, and resumes a reverse task."
+                }
                 Some(_) => "The same command resumes the migration.",
-                None => "A started task keeps running in the cluster, and so do its proxies. The same command shows it again.",
+                None => {
+                    "A started task keeps running in the cluster, and so do its proxies. \
+                     The same command shows it again."
+                }
             };
             ensure!(!self.migration.copy_only, "interrupted before the copy was complete\n{next}");
             Ok(labelled("Interrupted", next))
@@ -189,7 +213,8 @@ impl MigrationRun {
     /// Stops the local cluster.
     async fn stop(&mut self) {
         self.screen.activity("Stopping");
-        // The port of a master that is not ready may belong to somebody else, who must not receive the token.
+        // The port of a master that is not ready may belong to somebody else, who must not receive
+        // the token.
         if self.local.as_mut().is_some_and(LocalCluster::is_ready) {
             let _master_has_ended = self.settle_cutover().await;
             let _master_has_ended = self.announce_proxies().await;
@@ -199,21 +224,36 @@ impl MigrationRun {
         }
     }
 
-    async fn start(&mut self, master: &mut Master, intent: Intent, has_checkpoint: bool) -> Result<Start> {
+    async fn start(
+        &mut self,
+        master: &mut Master,
+        intent: Intent,
+        has_checkpoint: bool,
+    ) -> Result<Start> {
         self.screen.activity("Starting");
         let stored = submit::stored_files(&self.globals, master).await?;
         let task = stored.tasks.get(&self.migration.name).map(String::as_str);
         let history = History { task, has_checkpoint, is_own_cluster: self.local.is_some() };
-        let is_reverse_task =
-            |name: &str| stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER));
-        // Starting the original task beside the reverse task would send changes round in a circle. The task that a
-        // rollback has started has the original direction, so a new copy may replace it.
+        let is_reverse_task = |name: &str| {
+            stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER))
+        };
+        // Starting the original task beside the reverse task would send changes round in a circle.
+        // The task that a rollback has started has the original direction, so a new copy may
+        // replace it.
         let is_reversed = is_reverse_task(&reverse_name(&self.migration.name))
             || (is_reverse_task(&self.migration.name) && intent != Intent::StartOver);
         if is_reversed && intent != Intent::Resume {
-            return Err(cutovers::refusal(&self.migration, "has been cut over, and its reverse task exists").into());
+            return Err(cutovers::refusal(
+                &self.migration,
+                "has been cut over, and its reverse task exists",
+            )
+            .into());
         }
-        let start = if is_reversed { Start::Resume } else { start::decide(&self.migration, intent, history)? };
+        let start = if is_reversed {
+            Start::Resume
+        } else {
+            start::decide(&self.migration, intent, history)?
+        };
         if start != Start::Resume {
             submit::remove(&self.globals, &self.migration, &stored).await?;
         }
@@ -222,7 +262,8 @@ impl MigrationRun {
         if start != Start::Resume {
             self.screen.activity("Checking");
             submit::create(&self.globals, &self.migration, start, &self.screen).await?;
-            // The cluster keeps the record, from which the next cutover learns how a rollback has blocked the target.
+            // The cluster keeps the record, from which the next cutover learns how a rollback has
+            // blocked the target.
             self.cutover = None;
         } else if !is_reversed {
             let mut file = None;
@@ -242,16 +283,21 @@ impl MigrationRun {
         };
         let place = match &self.local {
             Some(local) => format!(
-                "with state and logs in {}\nCtrl-C pauses the migration. The same command resumes it.",
+                "with state and logs in {}\n\
+                 Ctrl-C pauses the migration. The same command resumes it.",
                 local.directory().display()
             ),
             None => {
-                format!("in the cluster at {}\nIt keeps running after Ctrl-C.", self.globals.master_addrs.join(","))
+                format!(
+                    "in the cluster at {}\nIt keeps running after Ctrl-C.",
+                    self.globals.master_addrs.join(",")
+                )
             }
         };
         self.screen.print(label, &format!("task {}, {place}", self.migration.name));
         let scheme = if self.globals.tls.is_some() { "https" } else { "http" };
-        let remote = self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));
+        let remote =
+            self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));
         if let Some(url) = self.local.as_ref().map(LocalCluster::console_url).or(remote) {
             self.screen.print("Console", &url);
         }

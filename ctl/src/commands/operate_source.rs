@@ -65,8 +65,10 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
         }
         other => bail!("invalid operate '{other}' on worker"),
     }
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.operate_source(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.operate_source(request).await
+    })
+    .await?;
     let json = CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)?;
     Ok(json.or_view(globals, || view(&operation, &response)))
 }
@@ -78,6 +80,7 @@ fn view(operation: &str, response: &OperateSourceResponse) -> String {
         "stop" => "removed from the cluster",
         _ => return outcome::sources(response),
     };
-    let done: Vec<String> = response.sources.iter().map(|it| format!("Source {} {verb}.", it.source)).collect();
+    let done: Vec<String> =
+        response.sources.iter().map(|it| format!("Source {} {verb}.", it.source)).collect();
     outcome::per_source(response.result, &response.msg, &response.sources, &done.join("\n"))
 }

@@ -1,4 +1,5 @@
-//! `drain-worker`, `transfer-source`, `rebalance`: where sources run. Every move lets the old worker finish first.
+//! `drain-worker`, `transfer-source`, `rebalance`: where sources run. Every move lets the old
+//! worker finish first.
 
 use anyhow::{Result, bail};
 use dm_proto::pb::{DrainWorkerRequest, RebalanceOp, RebalanceRequest, TransferSourceRequest};
@@ -8,21 +9,34 @@ use crate::{app::Globals, view::outcome};
 
 pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Result<CommandOutput> {
     let request = DrainWorkerRequest { name: name.clone(), cancel };
-    let response = ask_idempotent(globals, request, async |master, request| master.drain_worker(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.drain_worker(request).await
+    })
+    .await?;
     let done = match response.sources.join(", ").as_str() {
         _ if cancel => format!("Worker {name} accepts sources again."),
-        "" => format!("Worker {name} is drained, and gets no sources until `drain-worker {name} --cancel`."),
-        sources => format!("Worker {name} is draining, and still has {sources}. Follow it with: dmctl list-member"),
+        "" => format!(
+            "Worker {name} is drained, and gets no sources until `drain-worker {name} --cancel`."
+        ),
+        sources => format!(
+            "Worker {name} is draining, and still has {sources}. Follow it with: dmctl list-member"
+        ),
     };
     let json = CommandOutput::json(&response, "pb.DrainWorkerResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
 
-pub(super) async fn transfer(globals: &Globals, source: String, worker: String) -> Result<CommandOutput> {
+pub(super) async fn transfer(
+    globals: &Globals,
+    source: String,
+    worker: String,
+) -> Result<CommandOutput> {
     let done = format!("Source {source} transferred to worker {worker}.");
     let request = TransferSourceRequest { source, worker };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.transfer_source(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.transfer_source(request).await
+    })
+    .await?;
     let json = CommandOutput::json(&response, "pb.TransferSourceResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
@@ -31,11 +45,16 @@ pub(super) async fn rebalance(globals: &Globals, operation: &str) -> Result<Comm
     let (op, done) = match operation {
         "on" => (RebalanceOp::RebalanceOn, "Automatic rebalancing is on."),
         "off" => (RebalanceOp::RebalanceOff, "Automatic rebalancing is off."),
-        "now" => (RebalanceOp::RebalanceNow, "Rebalancing requested. Follow it with: dmctl list-member --why"),
+        "now" => (
+            RebalanceOp::RebalanceNow,
+            "Rebalancing requested. Follow it with: dmctl list-member --why",
+        ),
         other => bail!("rebalance: `{other}` is none of on, off, now"),
     };
     let request = RebalanceRequest { op: op.into() };
-    let response = ask_idempotent(globals, request, async |master, request| master.rebalance(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.rebalance(request).await)
+            .await?;
     let json = CommandOutput::json(&response, "pb.RebalanceResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, done)))
 }

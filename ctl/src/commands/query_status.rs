@@ -1,5 +1,5 @@
-//! `query-status`: a summary of all tasks, or everything about one; once, or again and again with `--watch`.
-//! `explain` prints only the part about bottlenecks.
+//! `query-status`: a summary of all tasks, or everything about one; once, or again and again with
+//! `--watch`. `explain` prints only the part about bottlenecks.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
     if !args.watch {
         return once(globals, &args, &name).await;
     }
-    // The loop runs until Ctrl-C, or until the output is closed. It continues after an error, because another master
-    // may answer next time.
+    // The loop runs until Ctrl-C, or until the output is closed. It continues after an error,
+    // because another master may answer next time.
     loop {
         let answer = once(globals, &args, &name).await;
         if Term::stdout().is_term() {
@@ -41,7 +41,9 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
 pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<CommandOutput> {
     let task = task.map(files::task_name).transpose()?.unwrap_or_default();
     let request = ExplainRequest { task: task.clone(), sources: globals.sources.clone() };
-    let response = ask_idempotent(globals, request, async |master, request| master.explain(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.explain(request).await)
+            .await?;
     if !response.result {
         suggest_task(globals, &task).await;
     }
@@ -51,16 +53,26 @@ pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<Com
 
 async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<CommandOutput> {
     let short = name.is_empty() && globals.sources.is_empty() && !args.more;
-    let request = QueryStatusListRequest { name: name.to_owned(), sources: globals.sources.clone() };
-    let response = ask_idempotent(globals, request, async |master, request| master.query_status(request).await).await?;
+    let request =
+        QueryStatusListRequest { name: name.to_owned(), sources: globals.sources.clone() };
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.query_status(request).await
+    })
+    .await?;
     if globals.output.is_table() && !args.more {
         let mut text = view::status::render(&response);
         if !response.result {
             let request = QueryStatusListRequest::default();
-            let all =
-                ask_idempotent(globals, request, async |master, request| master.query_status(request).await).await?;
+            let all = ask_idempotent(globals, request, async |master, request| {
+                master.query_status(request).await
+            })
+            .await?;
             let finished = finished_migrations(globals, &all, Some(name)).await;
-            text += &if finished.is_empty() { suggestions(name, &globals.sources, &all) } else { finished };
+            text += &if finished.is_empty() {
+                suggestions(name, &globals.sources, &all)
+            } else {
+                finished
+            };
         } else if short {
             text += &finished_migrations(globals, &response, None).await;
         }
@@ -79,7 +91,17 @@ async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Comma
 }
 
 fn suggestions(task: &str, sources: &[String], all: &QueryStatusListResponse) -> String {
-    let tasks = all.sources.iter().flat_map(|source| &source.sub_task_status).map(|subtask| subtask.name.as_str());
-    let known = || all.sources.iter().filter_map(|source| Some(source.source_status.as_ref()?.source.as_str()));
-    sources.iter().map(|source| did_you_mean(source, known())).chain([did_you_mean(task, tasks)]).collect()
+    let tasks = all
+        .sources
+        .iter()
+        .flat_map(|source| &source.sub_task_status)
+        .map(|subtask| subtask.name.as_str());
+    let known = || {
+        all.sources.iter().filter_map(|source| Some(source.source_status.as_ref()?.source.as_str()))
+    };
+    sources
+        .iter()
+        .map(|source| did_you_mean(source, known()))
+        .chain([did_you_mean(task, tasks)])
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! `shard-ddl-lock` and its `unlock`. The leader checks the flags, because their defaults depend on the task's mode.
+//! `shard-ddl-lock` and its `unlock`. The leader checks the flags, because their defaults depend on
+//! the task's mode.
 
 use anyhow::Result;
 use dm_proto::pb::{ShowDdlLocksRequest, UnlockDdlLockOp, UnlockDdlLockRequest};
@@ -22,8 +23,10 @@ pub(super) async fn run(globals: &Globals, args: ShardDdlLock) -> Result<Command
 pub(super) async fn show(globals: &Globals, args: ShowLocks) -> Result<CommandOutput> {
     let task = files::task_name(&args.task.unwrap_or_default())?;
     let request = ShowDdlLocksRequest { task, sources: globals.sources.clone() };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.show_ddl_locks(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.show_ddl_locks(request).await
+    })
+    .await?;
     let json = CommandOutput::json(&response, "pb.ShowDDLLocksResponse", response.result)?;
     Ok(json.or_view(globals, || view::locks::render(&response)))
 }
@@ -47,10 +50,17 @@ pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<Comman
         dry_run: args.dry_run,
         request_id: retry::request_id(),
     };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.unlock_ddl_lock(request).await).await?;
-    let done =
-        if args.dry_run { outcome::DRY_RUN } else { "Unlock applied. Check the result with: dmctl shard-ddl-lock" };
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.unlock_ddl_lock(request).await
+    })
+    .await?;
+    let done = if args.dry_run {
+        outcome::DRY_RUN
+    } else {
+        "Unlock applied. Check the result with: dmctl shard-ddl-lock"
+    };
     let json = CommandOutput::json(&response, "pb.UnlockDDLLockResponse", response.result)?;
-    Ok(json.or_view(globals, || outcome::with_changes(response.result, &response.msg, &response.changes, done)))
+    Ok(json.or_view(globals, || {
+        outcome::with_changes(response.result, &response.msg, &response.changes, done)
+    }))
 }

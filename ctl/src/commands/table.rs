@@ -20,10 +20,17 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
         dry_run: args.dry_run,
         request_id: retry::request_id(),
     };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.operate_table(request).await).await?;
-    let done =
-        if args.dry_run { outcome::DRY_RUN } else { "Table command accepted. Follow it with: dmctl query-status" };
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.operate_table(request).await
+    })
+    .await?;
+    let done = if args.dry_run {
+        outcome::DRY_RUN
+    } else {
+        "Table command accepted. Follow it with: dmctl query-status"
+    };
     let json = CommandOutput::json(&response, "pb.OperateTableResponse", response.result)?;
-    Ok(json.or_view(globals, || outcome::per_source(response.result, &response.msg, &response.sources, done)))
+    Ok(json.or_view(globals, || {
+        outcome::per_source(response.result, &response.msg, &response.sources, done)
+    }))
 }

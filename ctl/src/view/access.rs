@@ -2,7 +2,10 @@
 
 use dm_proto::{
     cluster::AuditOutcome,
-    pb::{AuditRecord, ChangeAccessRequest, ChangeAccessResponse, ListAccessResponse, ListAuditResponse},
+    pb::{
+        AuditRecord, ChangeAccessRequest, ChangeAccessResponse, ListAccessResponse,
+        ListAuditResponse,
+    },
 };
 
 use super::{
@@ -10,15 +13,26 @@ use super::{
     outcome,
 };
 
-pub(crate) fn change(request: &ChangeAccessRequest, response: &ChangeAccessResponse, done: &str) -> String {
+pub(crate) fn change(
+    request: &ChangeAccessRequest,
+    response: &ChangeAccessResponse,
+    done: &str,
+) -> String {
     let usage = match response.token.as_str() {
         "" => String::new(),
         token if !request.proxy_task.is_empty() => {
             format!("  {token}\n\ndm-proxy reads it from DM_PROXY_TOKEN or --token-file.")
         }
-        token => format!("  {token}\n\ndmctl reads it from DM_TOKEN or --token-file, and the console asks for it."),
+        token => format!(
+            "  {token}\n\n\
+             dmctl reads it from DM_TOKEN or --token-file, and the console asks for it."
+        ),
     };
-    page([outcome::plain(response.result, &response.msg, done), usage, list("Notes", &response.notes)])
+    page([
+        outcome::plain(response.result, &response.msg, done),
+        usage,
+        list("Notes", &response.notes),
+    ])
 }
 
 pub(crate) fn rules(response: ListAccessResponse) -> String {
@@ -29,7 +43,9 @@ pub(crate) fn rules(response: ListAccessResponse) -> String {
 pub(crate) fn audit(response: ListAuditResponse) -> String {
     let rest = match (response.records.len(), response.total as usize) {
         (_, 0) => "No records.".to_owned(),
-        (shown, total) if shown < total => format!("Showing {shown} of {total} records. Use --limit for more."),
+        (shown, total) if shown < total => {
+            format!("Showing {shown} of {total} records. Use --limit for more.")
+        }
         _ => String::new(),
     };
     let header = ["TIME", "CALLER", "ROLE", "ADDRESS", "VIA", "RESULT", "COMMAND"];
@@ -43,5 +59,13 @@ fn row(record: AuditRecord) -> [String; 7] {
         (_, 0) => bad(&record.outcome),
         (_, code) => bad(format!("{} ({code})", record.outcome)),
     };
-    [record.time, record.caller, record.role, record.address, record.interface, result, record.command]
+    [
+        record.time,
+        record.caller,
+        record.role,
+        record.address,
+        record.interface,
+        result,
+        record.command,
+    ]
 }

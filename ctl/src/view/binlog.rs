@@ -1,4 +1,5 @@
-//! The answers of `binlog list` and `binlog-schema list`. As in DM, a list is a JSON array in each source's message.
+//! The answers of `binlog list` and `binlog-schema list`. As in DM, a list is a JSON array in each
+//! source's message.
 
 use dm_proto::pb::CommonWorkerResponse;
 use serde_json::Value;
@@ -9,7 +10,12 @@ use super::{
 };
 
 /// `noun` names what is listed, in the plural.
-pub(crate) fn listing(is_accepted: bool, msg: &str, sources: &[CommonWorkerResponse], noun: &str) -> String {
+pub(crate) fn listing(
+    is_accepted: bool,
+    msg: &str,
+    sources: &[CommonWorkerResponse],
+    noun: &str,
+) -> String {
     if !is_accepted {
         return error::failure(msg);
     }

@@ -12,8 +12,8 @@ use dm_model::{human, shell_word};
 use dm_proto::{
     cutover::{ItemState, StepState, UndoCause},
     pb::{
-        CheckCutoverResponse, ComparedTable, CutoverFinding, CutoverItem, CutoverStage, CutoverStatus, CutoverStep,
-        TableResult, TrafficCommand,
+        CheckCutoverResponse, ComparedTable, CutoverFinding, CutoverItem, CutoverStage,
+        CutoverStatus, CutoverStep, TableResult, TrafficCommand,
     },
 };
 
@@ -36,7 +36,8 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn new(dmctl: String, task: &str) -> Self {
-        let columns = Term::stdout().size_checked().map(|(_, columns)| usize::from(columns).min(MAX_WIDTH));
+        let columns =
+            Term::stdout().size_checked().map(|(_, columns)| usize::from(columns).min(MAX_WIDTH));
         Self { dmctl, task: one_line(task), width: columns.unwrap_or(usize::MAX) }
     }
 
@@ -44,9 +45,10 @@ impl Page {
     pub(crate) fn dry_run(&self, response: &CheckCutoverResponse, paths: &[String]) -> String {
         let checklist = response.checklist.clone().unwrap_or_default();
         let verdict = match (checklist.ready, checklist.may_start) {
-            (true, _) => {
-                good(self.prose(0, &format!("{} To proceed, run this command without --dry-run.", checklist.verdict)))
-            }
+            (true, _) => good(self.prose(
+                0,
+                &format!("{} To proceed, run this command without --dry-run.", checklist.verdict),
+            )),
             (false, true) => notable(self.prose(
                 0,
                 &format!(
@@ -56,11 +58,21 @@ impl Page {
             )),
             (false, false) => bad(self.prose(0, &checklist.verdict)),
         };
-        page([self.checklist(&checklist.items), tables(&response.tables), list("Files", paths), verdict])
+        page([
+            self.checklist(&checklist.items),
+            tables(&response.tables),
+            list("Files", paths),
+            verdict,
+        ])
     }
 
     /// `commands` are the outstanding ones with their text, if the user may see it.
-    pub(crate) fn report(&self, status: &CutoverStatus, commands: &[TrafficCommand], paths: &[String]) -> String {
+    pub(crate) fn report(
+        &self,
+        status: &CutoverStatus,
+        commands: &[TrafficCommand],
+        paths: &[String],
+    ) -> String {
         let checklist = status.checklist.clone().unwrap_or_default();
         let findings = status.all_findings().map(|finding| self.finding(2, finding));
         let advice = status.next_steps.iter().map(|it| self.advice(&it.msg, &it.command));
@@ -69,13 +81,18 @@ impl Page {
             CutoverStage::Done => good,
             CutoverStage::Undone if status.cause() == Some(UndoCause::Rehearsed) => good,
             CutoverStage::Undone => bad,
-            CutoverStage::Preparing | CutoverStage::Blocking | CutoverStage::Committed | CutoverStage::Undoing => {
-                notable
-            }
+            CutoverStage::Preparing
+            | CutoverStage::Blocking
+            | CutoverStage::Committed
+            | CutoverStage::Undoing => notable,
         };
         page([
             self.checklist(&checklist.items),
-            if checklist.items.is_empty() { String::new() } else { self.prose(0, &checklist.verdict) },
+            if checklist.items.is_empty() {
+                String::new()
+            } else {
+                self.prose(0, &checklist.verdict)
+            },
             table(["STEP", "STATE", "TIME", ""], status.steps.iter().map(step)),
             self.pause(status),
             list("Servers", servers(status)),
@@ -89,9 +106,12 @@ impl Page {
     }
 
     fn checklist(&self, items: &[CutoverItem]) -> String {
-        section(&format!("Checklist of task {}", self.task), items.iter().map(|item| self.item(item)))
-            .trim_end()
-            .to_owned()
+        section(
+            &format!("Checklist of task {}", self.task),
+            items.iter().map(|item| self.item(item)),
+        )
+        .trim_end()
+        .to_owned()
     }
 
     fn item(&self, item: &CutoverItem) -> String {
@@ -101,9 +121,13 @@ impl Page {
         let state = match item.state() {
             Some(ItemState::Ok) => good(state),
             Some(ItemState::Blocks) => bad(state),
-            Some(ItemState::Warning | ItemState::Partial | ItemState::NotChecked | ItemState::Accepted) | None => {
-                notable(state)
-            }
+            Some(
+                ItemState::Warning
+                | ItemState::Partial
+                | ItemState::NotChecked
+                | ItemState::Accepted,
+            )
+            | None => notable(state),
         };
         let mut lines = vec![format!("  {title:TITLE_WIDTH$}{state}{summary}")];
         lines.extend(item.findings.iter().map(|finding| self.finding(4, finding)));
@@ -126,7 +150,10 @@ impl Page {
         let text = self.prose(inner, &format!("{severity}: {msg} ({label})"));
         let coloured = if finding.blocks() { bad(&severity) } else { notable(&severity) };
         let mut lines = vec![format!("{:indent$}- {}", "", text.replacen(&severity, &coloured, 1))];
-        lines.extend((!fix.is_empty()).then(|| format!("{:inner$}{}", "", self.prose(inner, &format!("Fix: {fix}")))));
+        lines.extend(
+            (!fix.is_empty())
+                .then(|| format!("{:inner$}{}", "", self.prose(inner, &format!("Fix: {fix}")))),
+        );
         lines.extend(self.commands(inner + 2, command));
         if !accept_command.is_empty() {
             lines.push(format!("{:inner$}Or accept it:", ""));
@@ -136,7 +163,8 @@ impl Page {
     }
 
     fn advice(&self, text: &str, command: &str) -> String {
-        let lines = std::iter::once(format!("  - {}", self.prose(4, text))).chain(self.commands(6, command));
+        let lines = std::iter::once(format!("  - {}", self.prose(4, text)))
+            .chain(self.commands(6, command));
         lines.collect::<Vec<_>>().join("\n")
     }
 
@@ -145,21 +173,35 @@ impl Page {
         let limit = human::millis(status.max_downtime_ms);
         let pause = match (status.outage_began_at, status.in_outage) {
             (0, _) => None,
-            (_, true) => Some(format!("Writes have been paused for {} (limit: {limit}).", bold(&pause))),
-            (_, false) => Some(format!("Writes were paused for {} (limit: {limit}).", bold(&pause))),
+            (_, true) => {
+                Some(format!("Writes have been paused for {} (limit: {limit}).", bold(&pause)))
+            }
+            (_, false) => {
+                Some(format!("Writes were paused for {} (limit: {limit}).", bold(&pause)))
+            }
         };
-        let wait =
-            (!status.waiting_for.is_empty()).then(|| self.prose(0, &format!("Waiting for {}", status.waiting_for)));
-        let holds = (status.holds > 1)
-            .then(|| format!("That includes all {} attempts of the proxies to pause the sessions.", status.holds));
+        let wait = (!status.waiting_for.is_empty())
+            .then(|| self.prose(0, &format!("Waiting for {}", status.waiting_for)));
+        let holds = (status.holds > 1).then(|| {
+            format!(
+                "That includes all {} attempts of the proxies to pause the sessions.",
+                status.holds
+            )
+        });
         pause.into_iter().chain(holds).chain(wait).collect::<Vec<_>>().join("\n")
     }
 
     /// The next steps say what to do about them.
     fn outstanding(&self, status: &CutoverStatus, commands: &[TrafficCommand]) -> Vec<String> {
         let runner = if status.master_runs_commands { ", which the leader runs" } else { "" };
-        let text = |name: &str| commands.iter().find(|it| it.name == name).map_or("", |it| it.text.as_str());
-        status.outstanding_commands.iter().map(|name| self.advice(&format!("{name}{runner}"), text(name))).collect()
+        let text = |name: &str| {
+            commands.iter().find(|it| it.name == name).map_or("", |it| it.text.as_str())
+        };
+        status
+            .outstanding_commands
+            .iter()
+            .map(|name| self.advice(&format!("{name}{runner}"), text(name)))
+            .collect()
     }
 
     /// Text from a server, for a column that begins at `indent`. The first line is not indented.
@@ -170,7 +212,9 @@ impl Page {
     /// Text from a server on one line. The commands in it reach this cluster, and name this task.
     fn line(&self, text: &str) -> String {
         let complete = |part: &str| match part.strip_prefix("dmctl ") {
-            Some(words) => format!("{} {}", self.dmctl, words.replace(" TASK", &format!(" {}", self.task))),
+            Some(words) => {
+                format!("{} {}", self.dmctl, words.replace(" TASK", &format!(" {}", self.task)))
+            }
             None => part.to_owned(),
         };
         let text = one_line(text);
@@ -189,7 +233,10 @@ impl Page {
 
 /// For other commands, about a task that no longer exists.
 pub(crate) fn pointer(dmctl: &str, task: &str) -> String {
-    one_line(format!("Task {task} no longer exists, but its cutover does: {dmctl} cutover status {}", shell_word(task)))
+    one_line(format!(
+        "Task {task} no longer exists, but its cutover does: {dmctl} cutover status {}",
+        shell_word(task)
+    ))
 }
 
 /// Without parts the text is empty.
@@ -206,30 +253,44 @@ fn step(step: &CutoverStep) -> [String; 4] {
         Some(StepState::Waiting) => state,
         Some(StepState::Running) | None => notable(state),
     };
-    let time = if step.has_begun() { format!("{:>7}", human::millis(step.duration_ms)) } else { String::new() };
+    let time = if step.has_begun() {
+        format!("{:>7}", human::millis(step.duration_ms))
+    } else {
+        String::new()
+    };
     let outage = if step.in_outage { "writes paused" } else { "" };
     [one_line(&step.title), state, time, outage.to_owned()]
 }
 
-/// Each server with its position at the commit point, and what the write block has changed while that is in force.
+/// Each server with its position at the commit point, and what the write block has changed while
+/// that is in force.
 fn servers(status: &CutoverStatus) -> Vec<String> {
     if status.outage_began_at == 0 || status.stage() == CutoverStage::Undone {
         return Vec::new();
     }
-    let at =
-        |position: &str| if position.trim().is_empty() { String::new() } else { format!(" at {}", position.trim()) };
+    let at = |position: &str| {
+        if position.trim().is_empty() { String::new() } else { format!(" at {}", position.trim()) }
+    };
     let sources = status.sources.iter().map(|it| {
         let first = format!("from {}{}", it.side, at(&format!("{} {}", it.binlog, it.binlog_gtid)));
         std::iter::once(&first).chain(&it.restrictions).map(one_line).collect::<Vec<_>>().join("\n")
     });
-    sources.chain([one_line(format!("to {}{}", status.target_side, at(&status.target_position)))]).collect()
+    sources
+        .chain([one_line(format!("to {}{}", status.target_side, at(&status.target_position)))])
+        .collect()
 }
 
 /// The tables about which there is more to say than that they are equal.
 fn tables(all: &[ComparedTable]) -> String {
-    let mut shown: Vec<_> = all.iter().filter(|it| it.result() != TableResult::Equal || !it.notes.is_empty()).collect();
-    shown.sort_by_key(|it| (it.result() != TableResult::Different, it.result() == TableResult::Equal));
-    let text = table(["TABLE", "RESULT", "ROWS SCANNED", "NOTE"], shown.iter().take(MAX_TABLES).map(|it| row(it)));
+    let mut shown: Vec<_> =
+        all.iter().filter(|it| it.result() != TableResult::Equal || !it.notes.is_empty()).collect();
+    shown.sort_by_key(|it| {
+        (it.result() != TableResult::Different, it.result() == TableResult::Equal)
+    });
+    let text = table(
+        ["TABLE", "RESULT", "ROWS SCANNED", "NOTE"],
+        shown.iter().take(MAX_TABLES).map(|it| row(it)),
+    );
     match shown.len().saturating_sub(MAX_TABLES) {
         0 => text,
         n_more => format!("{text}\nand {n_more} more, which --output json lists"),
@@ -242,6 +303,12 @@ fn row(table: &ComparedTable) -> [String; 4] {
         TableResult::Different => bad("different"),
         TableResult::NotCompared => notable("not compared"),
     };
-    let notes = std::iter::once(&table.msg).chain(&table.notes).filter(|it| !it.is_empty()).map(one_line);
-    [one_line(&table.table), result, human::count(table.source_rows), notes.collect::<Vec<_>>().join("; ")]
+    let notes =
+        std::iter::once(&table.msg).chain(&table.notes).filter(|it| !it.is_empty()).map(one_line);
+    [
+        one_line(&table.table),
+        result,
+        human::count(table.source_rows),
+        notes.collect::<Vec<_>>().join("; "),
+    ]
 }

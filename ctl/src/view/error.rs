@@ -30,7 +30,10 @@ pub(crate) fn of_parts(error: &ProcessError) -> String {
         ("From binlog position", position),
         ("Fix", &error.workaround),
     ];
-    let details = details.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}"));
+    let details = details
+        .iter()
+        .filter(|(_, text)| !text.is_empty())
+        .map(|(label, text)| format!("{label}: {text}"));
     let first = format!("{message} (error {})", error.err_code);
     [first].into_iter().chain(details).collect::<Vec<_>>().join("\n")
 }
@@ -41,11 +44,15 @@ mod tests {
 
     #[test]
     fn the_innermost_error_is_shown_without_terminal_escapes() {
-        let inner =
-            "[code=10006:class=database], Message: `t\x1b[2J` failed, RawCause: Error 1146, Workaround: Create it.";
-        let wrapped = format!("[code=38045:class=dm-master], Message: {inner}, Workaround: See the status.");
+        let inner = "[code=10006:class=database], Message: `t\x1b[2J` failed, \
+                     RawCause: Error 1146, Workaround: Create it.";
+        let wrapped =
+            format!("[code=38045:class=dm-master], Message: {inner}, Workaround: See the status.");
         for text in [inner, &wrapped] {
-            assert_eq!(render(text), "`t\\u{1b}[2J` failed (error 10006)\nCause: Error 1146\nFix: Create it.");
+            assert_eq!(
+                render(text),
+                "`t\\u{1b}[2J` failed (error 10006)\nCause: Error 1146\nFix: Create it."
+            );
         }
         assert_eq!(render("no such task"), "no such task");
     }

@@ -1,19 +1,25 @@
-//! Tables, lists and colours. `console` uses colours only on a terminal, and not if `NO_COLOR` is set.
+//! Tables, lists and colours. `console` uses colours only on a terminal, and not if `NO_COLOR` is
+//! set.
 
 use std::fmt::Display;
 
 use console::{Alignment, measure_text_width, pad_str, style};
 
 /// Columns are as wide as their widest cell. Without rows the text is empty.
-pub(super) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+pub(super) fn table<const N: usize>(
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
     let rows: Vec<[String; N]> = std::iter::once(header.map(bold)).chain(rows).collect();
     if rows.len() == 1 {
         return String::new();
     }
-    let widths: [usize; N] =
-        std::array::from_fn(|at| rows.iter().map(|row| measure_text_width(&row[at])).fold(0, usize::max));
+    let widths: [usize; N] = std::array::from_fn(|at| {
+        rows.iter().map(|row| measure_text_width(&row[at])).fold(0, usize::max)
+    });
     let line = |row: &[String; N]| {
-        let cells = row.iter().zip(widths).map(|(cell, width)| pad_str(cell, width, Alignment::Left, None));
+        let cells =
+            row.iter().zip(widths).map(|(cell, width)| pad_str(cell, width, Alignment::Left, None));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     };
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
@@ -21,12 +27,17 @@ pub(super) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<I
 
 /// Without items the text is empty.
 pub(super) fn list(title: &str, items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let items: Vec<String> = items.into_iter().map(|item| item.as_ref().trim_end().replace('\n', "\n    ")).collect();
-    if items.is_empty() { String::new() } else { format!("{}\n  - {}", bold(title), items.join("\n  - ")) }
+    let items: Vec<String> =
+        items.into_iter().map(|item| item.as_ref().trim_end().replace('\n', "\n    ")).collect();
+    if items.is_empty() {
+        String::new()
+    } else {
+        format!("{}\n  - {}", bold(title), items.join("\n  - "))
+    }
 }
 
-/// Breaks text between words, into lines of at most `width` columns where possible. A command in backticks stays in one
-/// piece.
+/// Breaks text between words, into lines of at most `width` columns where possible. A command in
+/// backticks stays in one piece.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut words = Vec::<String>::new();
     let mut is_command = false;
@@ -40,7 +51,9 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::<String>::new();
     for word in words {
         match lines.last_mut() {
-            Some(line) if measure_text_width(line) + measure_text_width(word.trim_end()) <= width => {
+            Some(line)
+                if measure_text_width(line) + measure_text_width(word.trim_end()) <= width =>
+            {
                 line.push_str(&word)
             }
             _ => lines.push(word),
@@ -49,8 +62,8 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     lines.iter().map(|line| line.trim_end().to_owned()).collect()
 }
 
-/// The parts that are not empty, with empty lines between them. Control characters are escaped, because names and
-/// messages from a server must not control the terminal.
+/// The parts that are not empty, with empty lines between them. Control characters are escaped,
+/// because names and messages from a server must not control the terminal.
 pub(super) fn page(parts: impl IntoIterator<Item = String>) -> String {
     let text = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n");
     escape_controls(&text, &["\n", "\t", "\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"])
@@ -65,7 +78,9 @@ pub(super) fn one_line(text: impl AsRef<str>) -> String {
 pub(super) fn escape_controls(text: &str, allowed: &[&str]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (at, character) in text.char_indices() {
-        if character.is_control() && !allowed.iter().any(|sequence| text[at..].starts_with(sequence)) {
+        if character.is_control()
+            && !allowed.iter().any(|sequence| text[at..].starts_with(sequence))
+        {
             escaped.extend(character.escape_default());
         } else {
             escaped.push(character);

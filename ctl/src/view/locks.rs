@@ -20,25 +20,35 @@ pub(crate) fn render(response: &ShowDdlLocksResponse) -> String {
 }
 
 fn row(lock: &DdlLock) -> [String; 5] {
-    let n_known = lock.arrived.len() + lock.missing.iter().map(|source| source.tables.len()).sum::<usize>();
+    let n_known =
+        lock.arrived.len() + lock.missing.iter().map(|source| source.tables.len()).sum::<usize>();
     let is_complete = lock.missing.iter().all(|source| !source.tables.is_empty());
-    let arrived = format!("{} of {}", lock.arrived.len(), if is_complete { n_known.to_string() } else { "?".into() });
+    let arrived = format!(
+        "{} of {}",
+        lock.arrived.len(),
+        if is_complete { n_known.to_string() } else { "?".into() }
+    );
     [lock.id.clone(), lock.mode.clone(), lock.kind.clone(), arrived, lock.since.clone()]
 }
 
 fn details(lock: &DdlLock) -> String {
     let mut lines = lock.dd_ls.clone();
     lines.push(notable(&lock.waits_for));
-    lines.extend((!lock.arrived.is_empty()).then(|| format!("arrived: {}", human::first_of(MAX_NAMES, &lock.arrived))));
+    lines.extend(
+        (!lock.arrived.is_empty())
+            .then(|| format!("arrived: {}", human::first_of(MAX_NAMES, &lock.arrived))),
+    );
     lines.extend(lock.missing.iter().map(missing));
-    lines.extend(lock.missing.iter().filter(|source| !source.statements.is_empty()).map(|source| {
-        format!(
-            "run on {} ({}), unless it has already run there:\n  {};",
-            source.server,
-            source.source,
-            source.statements.join(";\n  ")
-        )
-    }));
+    lines.extend(lock.missing.iter().filter(|source| !source.statements.is_empty()).map(
+        |source| {
+            format!(
+                "run on {} ({}), unless it has already run there:\n  {};",
+                source.server,
+                source.source,
+                source.statements.join(";\n  ")
+            )
+        },
+    ));
     lines.extend(lock.since.is_empty().then(|| "no shard is waiting for this lock".to_owned()));
     lines.push(format!("last resort, cannot be undone (try --dry-run first): {}", lock.command));
     list(&lock.id, lines)

@@ -14,27 +14,47 @@ pub(crate) fn render(response: &ListMemberResponse) -> String {
     if !response.result {
         return error::failure(&response.msg);
     }
-    let parts = response.members.iter().filter_map(|members| members.member.clone()).map(|member| match member {
-        Member::Leader(leader) => page([table(["LEADER", "ADDRESS"], [[leader.name, leader.addr]]), leader.msg]),
-        Member::Master(all) => {
-            let state = |is_alive| if is_alive { good("alive") } else { bad("not reachable") };
-            let rows = all.masters.into_iter().map(|it| [it.name, state(it.alive), it.client_ur_ls.join(",")]);
-            page([table(["MASTER", "STATE", "ADDRESS"], rows), all.msg])
-        }
-        Member::Worker(all) => {
-            page([table(["WORKER", "STATE", "ADDRESS", "SOURCES"], all.workers.into_iter().map(worker)), all.msg])
-        }
-        Member::Proxy(all) if all.proxies.is_empty() => "No dm-proxy is attached.".to_owned(),
-        Member::Proxy(all) => page([proxies(&all.proxies), all.msg]),
-        Member::Placement(all) => page([
-            table(["SOURCE", "WORKER", "WHY"], all.sources.into_iter().map(|it| [it.source, it.worker, it.why])),
-            table(
-                ["WORKER", "SOURCES", "WHY"],
-                all.workers.into_iter().map(|it| [it.worker, it.sources.to_string(), it.why]),
-            ),
-            format!("Rebalancing is {}.", all.rebalance),
-        ]),
-    });
+    let parts =
+        response.members.iter().filter_map(|members| members.member.clone()).map(|member| {
+            match member {
+                Member::Leader(leader) => {
+                    page([table(["LEADER", "ADDRESS"], [[leader.name, leader.addr]]), leader.msg])
+                }
+                Member::Master(all) => {
+                    let state =
+                        |is_alive| if is_alive { good("alive") } else { bad("not reachable") };
+                    let rows = all
+                        .masters
+                        .into_iter()
+                        .map(|it| [it.name, state(it.alive), it.client_ur_ls.join(",")]);
+                    page([table(["MASTER", "STATE", "ADDRESS"], rows), all.msg])
+                }
+                Member::Worker(all) => page([
+                    table(
+                        ["WORKER", "STATE", "ADDRESS", "SOURCES"],
+                        all.workers.into_iter().map(worker),
+                    ),
+                    all.msg,
+                ]),
+                Member::Proxy(all) if all.proxies.is_empty() => {
+                    "No dm-proxy is attached.".to_owned()
+                }
+                Member::Proxy(all) => page([proxies(&all.proxies), all.msg]),
+                Member::Placement(all) => page([
+                    table(
+                        ["SOURCE", "WORKER", "WHY"],
+                        all.sources.into_iter().map(|it| [it.source, it.worker, it.why]),
+                    ),
+                    table(
+                        ["WORKER", "SOURCES", "WHY"],
+                        all.workers
+                            .into_iter()
+                            .map(|it| [it.worker, it.sources.to_string(), it.why]),
+                    ),
+                    format!("Rebalancing is {}.", all.rebalance),
+                ]),
+            }
+        });
     page(parts.chain([response.msg.clone()]))
 }
 

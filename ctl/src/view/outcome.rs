@@ -16,8 +16,14 @@ pub(crate) fn plain(is_accepted: bool, msg: &str, done: &str) -> String {
     per_source(is_accepted, msg, &[], done)
 }
 
-/// DM reports success even if the command failed on a source; `done` is printed only if it succeeded on all.
-pub(crate) fn per_source(is_accepted: bool, msg: &str, sources: &[CommonWorkerResponse], done: &str) -> String {
+/// DM reports success even if the command failed on a source; `done` is printed only if it
+/// succeeded on all.
+pub(crate) fn per_source(
+    is_accepted: bool,
+    msg: &str,
+    sources: &[CommonWorkerResponse],
+    done: &str,
+) -> String {
     let about = |result: bool| {
         let sources = sources.iter().filter(move |it| it.result == result && !it.msg.is_empty());
         sources.map(|it| format!("{}: {}", it.source, error::render(&it.msg)))
@@ -27,17 +33,27 @@ pub(crate) fn per_source(is_accepted: bool, msg: &str, sources: &[CommonWorkerRe
         _ if !is_accepted => error::failure(msg),
         0 => good(done),
         _ if sources.len() == 1 => bad("The command did not complete."),
-        n_failed => bad(format!("The command did not complete on {n_failed} of {} sources.", sources.len())),
+        n_failed => {
+            bad(format!("The command did not complete on {n_failed} of {} sources.", sources.len()))
+        }
     };
-    let note =
-        if is_accepted { precheck::findings(msg.trim_start_matches("nothing was changed yet")) } else { String::new() };
+    let note = if is_accepted {
+        precheck::findings(msg.trim_start_matches("nothing was changed yet"))
+    } else {
+        String::new()
+    };
     page([verdict, note, about(true).collect::<Vec<_>>().join("\n"), list("Errors", about(false))])
 }
 
 /// `done`, and the parts that a support bundle lacks.
 pub(crate) fn support_bundle(done: &str, missing: &[String]) -> String {
-    let contents = "It contains the names of hosts, users, tables and columns, but no secrets or row values.";
-    let advice = if missing.is_empty() { "" } else { "To add the log of a member that is down, use --log-file." };
+    let contents =
+        "It contains the names of hosts, users, tables and columns, but no secrets or row values.";
+    let advice = if missing.is_empty() {
+        ""
+    } else {
+        "To add the log of a member that is down, use --log-file."
+    };
     page([format!("{}\n{contents}", good(done)), list("Missing", missing), advice.to_owned()])
 }
 
@@ -49,7 +65,10 @@ pub(crate) fn with_changes(is_accepted: bool, msg: &str, changes: &[String], don
 /// The verdict of `start-task` comes after the precheck, where it stays on the screen.
 pub(crate) fn started(task: &str, response: &StartTaskResponse) -> String {
     let StartTaskResponse { result, msg, sources, check_result } = response;
-    let done = format!("Task {task} started. Follow it with: dmctl query-status {} --watch", shell_word(task));
+    let done = format!(
+        "Task {task} started. Follow it with: dmctl query-status {} --watch",
+        shell_word(task)
+    );
     let verdict = if !result && msg.is_empty() {
         bad(format!("Task {task} cannot start until the failed checks are fixed."))
     } else {
@@ -74,7 +93,11 @@ pub(crate) fn sources(response: &OperateSourceResponse) -> String {
 
 /// A text that the user has asked for, such as a configuration.
 pub(crate) fn document(is_accepted: bool, msg: &str, text: &str) -> String {
-    if is_accepted { page([text.trim_end().to_owned(), msg.to_owned()]) } else { error::failure(msg) }
+    if is_accepted {
+        page([text.trim_end().to_owned(), msg.to_owned()])
+    } else {
+        error::failure(msg)
+    }
 }
 
 #[cfg(test)]
@@ -90,9 +113,12 @@ mod tests {
             ..Default::default()
         };
         let sources = vec![source(true, ""), source(false, "timed out")];
-        let text = started("shop", &StartTaskResponse { result: true, sources, ..Default::default() });
+        let text =
+            started("shop", &StartTaskResponse { result: true, sources, ..Default::default() });
         assert!(
-            !text.contains("started") && text.contains("1 of 2 sources") && text.contains("s: timed out"),
+            !text.contains("started")
+                && text.contains("1 of 2 sources")
+                && text.contains("s: timed out"),
             "{text}"
         );
     }

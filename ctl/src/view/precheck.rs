@@ -22,10 +22,13 @@ pub(super) fn is_report(msg: &str) -> bool {
     msg.contains(HEADER)
 }
 
-/// The warnings and errors of a report, each with its fix, and then the verdict. Any other text stays as it is.
+/// The warnings and errors of a report, each with its fix, and then the verdict. Any other text
+/// stays as it is.
 pub(crate) fn findings(report: &str) -> String {
     // What a start would take over from DM stands before the report.
-    if let Some((before, rest)) = report.split_once("pre-check is passed.").filter(|_| !is_report(report)) {
+    if let Some((before, rest)) =
+        report.split_once("pre-check is passed.").filter(|_| !is_report(report))
+    {
         let texts = serde_json::from_str(rest.trim_start_matches(" notes: ")).unwrap_or_default();
         return page([before.trim().to_owned(), notes(&texts), good("Precheck passed.")]);
     }
@@ -34,7 +37,9 @@ pub(crate) fn findings(report: &str) -> String {
     let Some(Ok(detail)) = Deserializer::from_str(detail).into_iter::<Value>().next() else {
         return error::render(report);
     };
-    let with = |severity| items(&detail["results"]).iter().flat_map(move |check| of_check(check, severity));
+    let with = |severity| {
+        items(&detail["results"]).iter().flat_map(move |check| of_check(check, severity))
+    };
     page([
         before.split("[code=26005").next().unwrap_or_default().trim().to_owned(),
         list(&notable("Warnings"), with("warn")),
@@ -50,12 +55,16 @@ fn notes(texts: &Value) -> String {
 
 /// One text for each finding. Consecutive findings with the same fix show it once.
 fn of_check(check: &Value, severity: &str) -> Vec<String> {
-    let server = check["extra"].as_str().map(|extra| extra.trim_start_matches("address of db instance - "));
-    let findings: Vec<&Value> = items(&check["errors"]).iter().filter(|it| it["severity"] == severity).collect();
+    let server =
+        check["extra"].as_str().map(|extra| extra.trim_start_matches("address of db instance - "));
+    let findings: Vec<&Value> =
+        items(&check["errors"]).iter().filter(|it| it["severity"] == severity).collect();
     let mut texts = Vec::new();
     for group in findings.chunk_by(|a, b| a["instruction"] == b["instruction"]) {
         texts.extend(group.iter().map(|finding| {
-            let parts = ["short_error", "self", "other"].into_iter().filter_map(|key| finding[key].as_str());
+            let parts = ["short_error", "self", "other"]
+                .into_iter()
+                .filter_map(|key| finding[key].as_str());
             server.into_iter().chain(parts).map(one_line).collect::<Vec<_>>().join(": ")
         }));
         if let (Some(last), Some(fix)) =
@@ -70,8 +79,12 @@ fn of_check(check: &Value, severity: &str) -> Vec<String> {
 fn verdict(detail: &Value) -> String {
     let [total, n_failed, n_warned] =
         ["total", "failed", "warning"].map(|key| detail["summary"][key].as_u64().unwrap_or(0));
-    let hint =
-        |n| format!(" Not shown: {n}. With a task file, `check-task --warn 100 --error 100` shows more findings.");
+    let hint = |n| {
+        format!(
+            " Not shown: {n}. With a task file, `check-task --warn 100 --error 100` shows \
+             more findings."
+        )
+    };
     let more = detail["omitted"].as_u64().map(hint).unwrap_or_default();
     match n_failed {
         0 => good(format!("Precheck passed, with warnings in {n_warned} of {total} checks.{more}")),

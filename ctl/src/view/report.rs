@@ -1,4 +1,5 @@
-//! `validation report` as text, and as an HTML page without scripts or external files. Both have the same sections.
+//! `validation report` as text, and as an HTML page without scripts or external files. Both have
+//! the same sections.
 //!
 //! Names and keys come from the servers, so every cell is escaped.
 
@@ -21,13 +22,17 @@ pub(crate) fn text(report: &ValidationReportResponse) -> String {
         return error::failure(&report.msg);
     }
     let head = format!("Validation report for task {}\n{}", report.task, subtitle(report));
-    let verdict = coloured(report.verdict(), &format!("{}: {}", report.verdict.to_uppercase(), conclusion(report)));
+    let verdict = coloured(
+        report.verdict(),
+        &format!("{}: {}", report.verdict.to_uppercase(), conclusion(report)),
+    );
     page([head, page(sections(report, Markup::Text)), verdict])
 }
 
 pub(crate) fn html(report: &ValidationReportResponse) -> String {
     let [task, verdict, subtitle, conclusion] =
-        [&report.task, &report.verdict, &subtitle(report), &conclusion(report)].map(|it| Markup::Html.escape(it));
+        [&report.task, &report.verdict, &subtitle(report), &conclusion(report)]
+            .map(|it| Markup::Html.escape(it));
     let sections = sections(report, Markup::Html).concat();
     format!(
         r#"<!DOCTYPE html>
@@ -47,7 +52,10 @@ pub(crate) fn html(report: &ValidationReportResponse) -> String {
 
 fn subtitle(report: &ValidationReportResponse) -> String {
     let version = env!("CARGO_PKG_VERSION");
-    format!("Target {}. Created {} by DM {version}. All times are UTC.", report.target, report.created_at)
+    format!(
+        "Target {}. Created {} by DM {version}. All times are UTC.",
+        report.target, report.created_at
+    )
 }
 
 fn conclusion(report: &ValidationReportResponse) -> String {
@@ -56,7 +64,8 @@ fn conclusion(report: &ValidationReportResponse) -> String {
     let meaning = match report.verdict() {
         Some(ShownVerdict::Valid) => "No difference is open.",
         Some(ShownVerdict::Stale) => {
-            "The comparison is out of date: the target may lack later changes. `dmctl query-status` shows why."
+            "The comparison is out of date: the target may lack later changes. \
+             `dmctl query-status` shows why."
         }
         Some(ShownVerdict::Different) => "The target differs from the sources.",
         Some(ShownVerdict::Incomplete) => "Not everything has been compared.",
@@ -64,7 +73,10 @@ fn conclusion(report: &ValidationReportResponse) -> String {
     };
     let n_tables = report.tables.len();
     let found = counts(&report.tables);
-    format!("{meaning} Compared {n_rows} rows in {n_compared} of {n_tables} tables. Row differences: {found}.")
+    format!(
+        "{meaning} Compared {n_rows} rows in {n_compared} of {n_tables} tables. \
+         Row differences: {found}."
+    )
 }
 
 fn counts(tables: &[ReportedTable]) -> String {
@@ -84,32 +96,64 @@ fn counts(tables: &[ReportedTable]) -> String {
 
 fn sections(report: &ValidationReportResponse, markup: Markup) -> [String; 4] {
     let sources = report.sources.iter().map(|it| {
-        [&it.source, &it.address, &it.scanned.join(", "), &it.mode, &it.validator_binlog, &it.validator_binlog_gtid]
-            .map(String::clone)
+        [
+            &it.source,
+            &it.address,
+            &it.scanned.join(", "),
+            &it.mode,
+            &it.validator_binlog,
+            &it.validator_binlog_gtid,
+        ]
+        .map(String::clone)
     });
     let tables = report.tables.iter().map(|it| {
         let rows = if it.compared_at.is_empty() { String::new() } else { human::count(it.rows) };
         let found = counts(std::slice::from_ref(it));
-        [&it.source, &it.src_table, &it.dst_table, &it.state, &rows, &it.compared_at, &it.position, &found]
+        [
+            &it.source,
+            &it.src_table,
+            &it.dst_table,
+            &it.state,
+            &rows,
+            &it.compared_at,
+            &it.position,
+            &found,
+        ]
+        .map(String::clone)
+    });
+    let differences = report.differences.iter().map(|it| {
+        [&it.id, &it.source, &it.src_table, &it.key, &finding(it), &state(it), &it.time]
             .map(String::clone)
     });
-    let differences = report
-        .differences
-        .iter()
-        .map(|it| [&it.id, &it.source, &it.src_table, &it.key, &finding(it), &state(it), &it.time].map(String::clone));
-    let notes = report
-        .tables
-        .iter()
-        .flat_map(|it| it.notes.iter().map(move |note| format!("{} on {}: {note}", it.src_table, it.source)));
+    let notes = report.tables.iter().flat_map(|it| {
+        it.notes.iter().map(move |note| format!("{} on {}: {note}", it.src_table, it.source))
+    });
     let caveats = report.caveats.iter().chain([&report.msg]).filter(|it| !it.is_empty()).cloned();
     [
-        markup.table("Sources", ["SOURCE", "ADDRESS", "SCANNED SERVER", "MODE", "POSITION", "GTID SET"], sources),
+        markup.table(
+            "Sources",
+            ["SOURCE", "ADDRESS", "SCANNED SERVER", "MODE", "POSITION", "GTID SET"],
+            sources,
+        ),
         markup.table(
             "Tables",
-            ["SOURCE", "TABLE", "TARGET TABLE", "RESULT", "ROWS", "SCANNED", "POSITION", "DIFFERENCES"],
+            [
+                "SOURCE",
+                "TABLE",
+                "TARGET TABLE",
+                "RESULT",
+                "ROWS",
+                "SCANNED",
+                "POSITION",
+                "DIFFERENCES",
+            ],
             tables,
         ),
-        markup.table("Differences", ["ID", "SOURCE", "TABLE", "KEY", "FINDING", "STATE", "SINCE"], differences),
+        markup.table(
+            "Differences",
+            ["ID", "SOURCE", "TABLE", "KEY", "FINDING", "STATE", "SINCE"],
+            differences,
+        ),
         markup.list("Not covered", notes.chain(caveats)),
     ]
 }
@@ -126,21 +170,34 @@ impl Markup {
         let text = escape_controls(text, &[]);
         match self {
             Self::Text => text,
-            Self::Html => text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;"),
+            Self::Html => text
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace('>', "&gt;")
+                .replace('"', "&quot;"),
         }
     }
 
-    fn table<const N: usize>(self, title: &str, header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    fn table<const N: usize>(
+        self,
+        title: &str,
+        header: [&str; N],
+        rows: impl Iterator<Item = [String; N]>,
+    ) -> String {
         let rows: Vec<[String; N]> = rows.map(|row| row.map(|cell| self.escape(&cell))).collect();
         match self {
             Self::Text => table(header, rows),
             Self::Html if rows.is_empty() => format!("<h2>{title}</h2>\n<p>None recorded.</p>\n"),
             Self::Html => {
-                let rows: Vec<String> = rows.iter().map(|row| format!("<tr><td>{}\n", row.join("<td>"))).collect();
+                let rows: Vec<String> =
+                    rows.iter().map(|row| format!("<tr><td>{}\n", row.join("<td>"))).collect();
                 let id = title.to_lowercase();
                 let head = header.join("<th>");
                 let body = rows.concat();
-                format!("<h2>{title}</h2>\n<table id=\"{id}\">\n<thead><tr><th>{head}\n<tbody>\n{body}</table>\n")
+                format!(
+                    "<h2>{title}</h2>\n<table id=\"{id}\">\n<thead><tr><th>{head}\n<tbody>\n\
+                     {body}</table>\n"
+                )
             }
         }
     }
@@ -166,8 +223,17 @@ mod tests {
         let report = ValidationReportResponse {
             result: true,
             verdict: ShownVerdict::Different.into(),
-            tables: vec![ReportedTable { src_table: name(), notes: vec![name()], open: 1, ..Default::default() }],
-            differences: vec![ValidationError { key: name(), columns: vec![name()], ..Default::default() }],
+            tables: vec![ReportedTable {
+                src_table: name(),
+                notes: vec![name()],
+                open: 1,
+                ..Default::default()
+            }],
+            differences: vec![ValidationError {
+                key: name(),
+                columns: vec![name()],
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let html = html(&report);

@@ -1,11 +1,12 @@
-//! The answer of `query-status`: one line for each subtask, and below them the errors and what a subtask waits for.
+//! The answer of `query-status`: one line for each subtask, and below them the errors and what a
+//! subtask waits for.
 
 use dm_model::human;
 use dm_proto::{
     convert::{stage_of, unit_of},
     pb::{
-        IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage,
-        SubTaskStatus, SyncStatus, sub_task_status::Status,
+        IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus,
+        Stage, SubTaskStatus, SyncStatus, sub_task_status::Status,
     },
     state::State,
 };
@@ -31,7 +32,10 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
         errors.extend(errors_of(&source.source, source.result.as_ref()));
         notes.extend((!one.msg.is_empty()).then(|| format!("{}: {}", source.source, one.msg)));
         if let Some(relay) = &source.relay_status {
-            errors.extend(errors_of(&format!("relay log of {}", source.source), relay.result.as_ref()));
+            errors.extend(errors_of(
+                &format!("relay log of {}", source.source),
+                relay.result.as_ref(),
+            ));
             notes.push(format!("{}: {}", source.source, relay_note(relay)));
         }
         for subtask in &one.sub_task_status {
@@ -39,7 +43,9 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
             rows.push(row(&source, subtask));
             errors.extend(errors_of(&name, subtask.result.as_ref()));
             if let Some(Status::Load(LoadStatus { indexes: Some(indexes), .. })) = &subtask.status {
-                notes.extend(indexes.running.iter().map(|build| format!("{name}: {}", index_build(build))));
+                notes.extend(
+                    indexes.running.iter().map(|build| format!("{name}: {}", index_build(build))),
+                );
             }
             if let Some(sync) = subtask.replication() {
                 detached.extend(detached_tables(sync).map(|text| format!("{name}: {text}")));
@@ -48,8 +54,15 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
         }
     }
     rows.sort();
-    let rows = table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "STATE", "LAG", "PROGRESS"], rows);
-    page([rows, list("Errors", errors), list("Lagging tables", detached), list("Notes", notes), response.msg.clone()])
+    let rows =
+        table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "STATE", "LAG", "PROGRESS"], rows);
+    page([
+        rows,
+        list("Errors", errors),
+        list("Lagging tables", detached),
+        list("Notes", notes),
+        response.msg.clone(),
+    ])
 }
 
 fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
@@ -63,7 +76,11 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
     let lag = if has_lag { seconds(subtask.lag_seconds()) } else { String::new() };
     let progress = match &subtask.status {
         Some(Status::Sync(sync)) => {
-            let left = if sync.synced { "synced".to_owned() } else { format!("{} left", bytes(sync.remaining_bytes)) };
+            let left = if sync.synced {
+                "synced".to_owned()
+            } else {
+                format!("{} left", bytes(sync.remaining_bytes))
+            };
             format!("{left}, {} rows/s, at {}", count(sync.recent_rps), sync.syncer_binlog)
         }
         Some(Status::Load(LoadStatus { indexes: Some(it), .. })) if it.is_current_stage => {
@@ -75,7 +92,12 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
         }
         Some(Status::Load(load)) => {
             let tables = format!("{} of {} tables", load.completed_tables, load.total_tables);
-            format!("{}, {tables}, {}/s, {} left", load.progress, bytes(load.bps), seconds(load.eta_seconds))
+            format!(
+                "{}, {tables}, {}/s, {} left",
+                load.progress,
+                bytes(load.bps),
+                seconds(load.eta_seconds)
+            )
         }
         Some(Status::Dump(dump)) => dump.progress.clone(),
         Some(Status::Msg(text)) => text.clone(),
@@ -83,11 +105,24 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
     };
     let stage = stage_of(subtask.stage()).map(|stage| stage.to_string()).unwrap_or_default();
     let unit = unit_of(subtask.unit()).map(|unit| unit.to_string()).unwrap_or_default();
-    [subtask.name.clone(), source.source.clone(), source.worker.clone(), stage, unit, state, lag, progress]
+    [
+        subtask.name.clone(),
+        source.source.clone(),
+        source.worker.clone(),
+        stage,
+        unit,
+        state,
+        lag,
+        progress,
+    ]
 }
 
 fn index_build(build: &IndexBuild) -> String {
-    let mut parts = vec![format!("building the indexes of {} for {}", build.table, seconds(build.elapsed_seconds))];
+    let mut parts = vec![format!(
+        "building the indexes of {} for {}",
+        build.table,
+        seconds(build.elapsed_seconds)
+    )];
     parts.extend((build.percent >= 0).then(|| format!("{} % done", build.percent)));
     parts.extend(build.blockers.iter().map(|blocker| format!("may be blocked by {blocker}")));
     parts.join(", ")
@@ -95,7 +130,9 @@ fn index_build(build: &IndexBuild) -> String {
 
 fn relay_note(relay: &RelayStatus) -> String {
     let state = match relay.stage() {
-        _ if relay.result.as_ref().is_some_and(|result| !result.errors.is_empty()) => bad("failing"),
+        _ if relay.result.as_ref().is_some_and(|result| !result.errors.is_empty()) => {
+            bad("failing")
+        }
         Stage::Paused => notable("paused"),
         _ if relay.relay_catch_up_master => good("current"),
         _ => notable("catching up"),
@@ -114,23 +151,40 @@ fn errors_of(whose: &str, result: Option<&ProcessResult>) -> Vec<String> {
 
 fn detached_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
     let shown = sync.detached_tables.iter().map(|detached| {
-        let first =
-            format!("{} is {} since {}", detached.table, notable(detached.state().as_str_name()), detached.since);
+        let first = format!(
+            "{} is {} since {}",
+            detached.table,
+            notable(detached.state().as_str_name()),
+            detached.since
+        );
         let reason = error::render(&detached.reason);
         let lines = [&first].into_iter().chain(&detached.dd_ls).chain([&reason, &detached.command]);
         lines.filter(|line| !line.is_empty()).cloned().collect::<Vec<_>>().join("\n")
     });
-    let n_more = usize::try_from(sync.detached_table_count).unwrap_or(0).saturating_sub(sync.detached_tables.len());
+    let n_more = usize::try_from(sync.detached_table_count)
+        .unwrap_or(0)
+        .saturating_sub(sync.detached_tables.len());
     shown.chain((n_more > 0).then(|| format!("{n_more} more")))
 }
 
 fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     let mut notes = Vec::from_iter(subtask.explanation.as_ref().and_then(super::explain::note));
     for it in &subtask.duplicate_rows {
-        notes.push(notable(format!("rows replaced or ignored by the full copy of {}: {}", it.table, count(it.rows))));
+        notes.push(notable(format!(
+            "rows replaced or ignored by the full copy of {}: {}",
+            it.table,
+            count(it.rows)
+        )));
     }
-    notes.extend(subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| notable(line.to_owned())));
-    notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
+    notes.extend(
+        subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| notable(line.to_owned())),
+    );
+    notes.extend(
+        subtask
+            .copy_blocked_on
+            .iter()
+            .map(|whom| format!("the copy waits in the source for {whom}")),
+    );
     notes.extend(subtask.source_address.iter().map(|address| format!("reads from {address}")));
     notes.extend(subtask.target_address.iter().map(|address| format!("writes to {address}")));
     notes.extend(subtask.throttle_notes());
@@ -144,18 +198,33 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     }
     if let Some(sync) = subtask.replication() {
         let subject = if subtask.sync().is_some() { "" } else { "replication " };
-        notes.extend((!sync.blocked_on.is_empty()).then(|| format!("{subject}waits for {}", sync.blocked_on)));
+        notes.extend(
+            (!sync.blocked_on.is_empty())
+                .then(|| format!("{subject}waits for {}", sync.blocked_on)),
+        );
         let n_pending = sync.pending_table_commands;
         notes.extend((n_pending > 0).then(|| format!("pending table commands: {n_pending}")));
-        let runs = |ddl: &&String| sync.unresolved_groups.iter().all(|group| !group.dd_ls.contains(ddl));
-        let is_new = |ddl: &&String| subtask.explanation.as_ref().is_none_or(|it| !it.summary.contains(ddl.as_str()));
-        notes.extend(sync.blocking_dd_ls.iter().filter(runs).filter(is_new).map(|ddl| format!("DDL under way: {ddl}")));
-        notes.extend(sync.prepared_transactions.iter().map(|xid| format!("prepared XA transaction {xid}")));
+        let runs =
+            |ddl: &&String| sync.unresolved_groups.iter().all(|group| !group.dd_ls.contains(ddl));
+        let is_new = |ddl: &&String| {
+            subtask.explanation.as_ref().is_none_or(|it| !it.summary.contains(ddl.as_str()))
+        };
         notes.extend(
-            (sync.diverged_rows > 0).then(|| {
-                bad(format!("rows that were missing or different in the target: {}", count(sync.diverged_rows)))
-            }),
+            sync.blocking_dd_ls
+                .iter()
+                .filter(runs)
+                .filter(is_new)
+                .map(|ddl| format!("DDL under way: {ddl}")),
         );
+        notes.extend(
+            sync.prepared_transactions.iter().map(|xid| format!("prepared XA transaction {xid}")),
+        );
+        notes.extend((sync.diverged_rows > 0).then(|| {
+            bad(format!(
+                "rows that were missing or different in the target: {}",
+                count(sync.diverged_rows)
+            ))
+        }));
     }
     notes
 }
@@ -201,14 +270,26 @@ mod tests {
         let subtask = SubTaskStatus {
             name: "shop".into(),
             stage: Stage::Paused.into(),
-            state: Some(TaskState { condition: "error".into(), lag_seconds: 600, ..Default::default() }),
+            state: Some(TaskState {
+                condition: "error".into(),
+                lag_seconds: 600,
+                ..Default::default()
+            }),
             unit: UnitType::Sync.into(),
             result: Some(ProcessResult { errors: vec![error], ..Default::default() }),
             status: Some(Status::Sync(sync)),
             ..Default::default()
         };
-        let source_status = Some(SourceStatus { source: "mysql-01".into(), worker: "w1".into(), ..Default::default() });
-        let sources = vec![QueryStatusResponse { source_status, sub_task_status: vec![subtask], ..Default::default() }];
+        let source_status = Some(SourceStatus {
+            source: "mysql-01".into(),
+            worker: "w1".into(),
+            ..Default::default()
+        });
+        let sources = vec![QueryStatusResponse {
+            source_status,
+            sub_task_status: vec![subtask],
+            ..Default::default()
+        }];
         expect![[r#"
             TASK  SOURCE    WORKER  STAGE   UNIT  STATE  LAG     PROGRESS
             shop  mysql-01  w1      Paused  Sync  error  10 min  3.0 MiB left, 12,000 rows/s, at (bin.000001, 4)
@@ -216,6 +297,9 @@ mod tests {
             Errors
               - shop on mysql-01: it broke (error 7)
                 Fix: Repair it."#]]
-        .assert_eq(&console::strip_ansi_codes(&render(&QueryStatusListResponse { sources, ..Default::default() })));
+        .assert_eq(&console::strip_ansi_codes(&render(&QueryStatusListResponse {
+            sources,
+            ..Default::default()
+        })));
     }
 }

@@ -8,13 +8,21 @@ use super::{
 };
 
 pub(crate) fn render(response: &ThrottleResponse) -> String {
-    if response.result { page(response.groups.iter().map(group)) } else { error::failure(&response.msg) }
+    if response.result {
+        page(response.groups.iter().map(group))
+    } else {
+        error::failure(&response.msg)
+    }
 }
 
 fn group(ThrottleSettings { sources, settings, replicas }: &ThrottleSettings) -> String {
     let replicas = replicas.join(", ");
-    let pairs = settings.iter().filter_map(|it| it.split_once('=')).chain([("replicas", replicas.as_str())]);
-    let rows =
-        pairs.map(|(key, value)| [key, if matches!(value, "0" | "") { "none" } else { value }].map(str::to_owned));
+    let pairs = settings
+        .iter()
+        .filter_map(|it| it.split_once('='))
+        .chain([("replicas", replicas.as_str())]);
+    let rows = pairs.map(|(key, value)| {
+        [key, if matches!(value, "0" | "") { "none" } else { value }].map(str::to_owned)
+    });
     format!("Limits on {}\n{}", sources.join(", "), table(["SETTING", "VALUE"], rows))
 }

@@ -1,4 +1,5 @@
-//! The answers of `validation status`, `show-error` and `repair`, and the summary that other commands show.
+//! The answers of `validation status`, `show-error` and `repair`, and the summary that other
+//! commands show.
 
 use dm_model::{human, shell_word};
 use dm_proto::{
@@ -32,7 +33,9 @@ pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
         if n_tables == 0 {
             return "no table compared".to_owned();
         }
-        parts.push(if n_done == n_tables { "no differences" } else { "no differences so far" }.to_owned());
+        parts.push(
+            if n_done == n_tables { "no differences" } else { "no differences so far" }.to_owned(),
+        );
     }
     parts.join(", ")
 }
@@ -49,7 +52,12 @@ pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     let waiting = validator.comparison.iter().filter(|it| !it.waiting.is_empty());
     notes.extend(waiting.map(|it| format!("validation waits for {}", one_line(&it.waiting))));
     let cutover = [&validator.cutover_binlog_pos, &validator.cutover_binlog_gtid];
-    notes.extend(cutover.iter().filter(|it| !it.is_empty()).map(|it| format!("validation has not reached {it}")));
+    notes.extend(
+        cutover
+            .iter()
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("validation has not reached {it}")),
+    );
     notes.extend(validator.result.iter().flat_map(|it| &it.errors).map(error::of_parts));
     notes
 }
@@ -66,14 +74,20 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
             it.stage().as_str_name().to_owned(),
             format!("{}%", scan.budget_percent),
             scan.round.to_string(),
-            format!("{} of about {}", human::count(scan.rows), human::count(scan.estimate_total_rows.max(scan.rows))),
+            format!(
+                "{} of about {}",
+                human::count(scan.rows),
+                human::count(scan.estimate_total_rows.max(scan.rows))
+            ),
             it.validator_binlog.clone(),
             coloured(scan.verdict(), &scan.verdict),
         ]
     });
-    // DM's stage of a table is `Running` also after its comparison, so only tables with a note are of interest.
+    // DM's stage of a table is `Running` also after its comparison, so only tables with a note are
+    // of interest.
     let tables = response.table_statuses.iter().filter(|it| !it.message.is_empty()).map(|it| {
-        [it.source.as_str(), it.src_table.as_str(), it.stage().as_str_name(), it.message.as_str()].map(one_line)
+        [it.source.as_str(), it.src_table.as_str(), it.stage().as_str_name(), it.message.as_str()]
+            .map(one_line)
     });
     let remarks = response
         .validators
@@ -81,7 +95,10 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
         .flat_map(|it| notes(it).into_iter().map(move |note| format!("{}: {note}", it.source)));
     page([
         table(["SOURCE", "TABLE", "STAGE", "NOTE"], tables),
-        table(["SOURCE", "MODE", "STAGE", "BUDGET", "PASS", "ROWS", "POSITION", "VERDICT"], sources),
+        table(
+            ["SOURCE", "MODE", "STAGE", "BUDGET", "PASS", "ROWS", "POSITION", "VERDICT"],
+            sources,
+        ),
         list("Summary", remarks),
     ])
 }
@@ -98,16 +115,28 @@ pub(crate) fn differences(task: &str, response: &pb::GetValidationErrorResponse)
     }
     let items = response.error.iter().map(|it| {
         let pb::ValidationError { id, source, src_table, key, src_data, dst_data, .. } = it;
-        let [src_table, key, src_data, dst_data] = [src_table, key, src_data, dst_data].map(one_line);
+        let [src_table, key, src_data, dst_data] =
+            [src_table, key, src_data, dst_data].map(one_line);
         let [finding, state] = [finding(it), state(it)].map(one_line);
-        format!("ID {id}: {src_table} on {source}, {key}: {finding}; {state}\nSource: {src_data}\nTarget: {dst_data}")
+        format!(
+            "ID {id}: {src_table} on {source}, {key}: {finding}; {state}\nSource: {src_data}\n\
+             Target: {dst_data}"
+        )
     });
-    let next = format!("To preview the repairs, run: dmctl validation repair {task} --all --dry-run");
+    let next =
+        format!("To preview the repairs, run: dmctl validation repair {task} --all --dry-run");
     let is_open = response.error.iter().any(|it| it.status() == pb::ValidateErrorState::NewErr);
-    page([list("Differences", items), response.msg.clone()].into_iter().chain(is_open.then_some(next)))
+    page(
+        [list("Differences", items), response.msg.clone()]
+            .into_iter()
+            .chain(is_open.then_some(next)),
+    )
 }
 
-pub(crate) fn repairs(request: &pb::RepairValidationRequest, response: &pb::RepairValidationResponse) -> String {
+pub(crate) fn repairs(
+    request: &pb::RepairValidationRequest,
+    response: &pb::RepairValidationResponse,
+) -> String {
     if !response.result {
         return error::failure(&response.msg);
     }
@@ -119,14 +148,21 @@ pub(crate) fn repairs(request: &pb::RepairValidationRequest, response: &pb::Repa
     let copies = response.table_copies.iter().map(|it| {
         let quoted = one_line(shell_word(&it.table));
         let source = shell_word(&it.source);
-        format!("{}: {}\ndmctl table copy {task} {quoted} -s {source}", one_line(&it.table), one_line(&it.reason))
+        format!(
+            "{}: {}\ndmctl table copy {task} {quoted} -s {source}",
+            one_line(&it.table),
+            one_line(&it.reason)
+        )
     });
     let outcome = if response.repairs.is_empty() {
         "There are no single rows to repair.".to_owned()
     } else if request.dry_run {
         DRY_RUN.to_owned()
     } else {
-        format!("Repairs requested. They run while the task replicates. Check with: dmctl validation show-error {task}")
+        format!(
+            "Repairs requested. They run while the task replicates. Check with: \
+             dmctl validation show-error {task}"
+        )
     };
     page([
         table(["ID", "TARGET TABLE", "KEY", "ACTION", "COLUMNS"], rows),

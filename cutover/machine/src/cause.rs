@@ -20,8 +20,10 @@ pub enum Cause {
     ClientGone,
     LeaderChanged,
     Rehearsed,
-    /// After the commit point, a rollback discards what was written to the target, and lets the task replicate again.
+    /// After the commit point, a rollback discards what was written to the target, and lets the
+    /// task replicate again.
     Abandoned,
-    /// After the commit point, a rollback opens the source without the target, and the task has ended.
+    /// After the commit point, a rollback opens the source without the target, and the task has
+    /// ended.
     FellBack,
 }

@@ -1,5 +1,5 @@
-//! The checklist: whether the application can run on the target. The dry run, the console and the report show the same
-//! one. An operator accepts findings one by one, each by its [`FindingId`].
+//! The checklist: whether the application can run on the target. The dry run, the console and the
+//! report show the same one. An operator accepts findings one by one, each by its [`FindingId`].
 
 mod id;
 #[cfg(test)]
@@ -18,7 +18,8 @@ pub use self::id::FindingId;
 /// Bounds of an item, which is stored in one log entry with the others.
 const MAX_FINDINGS: usize = 20;
 const MAX_TEXT_BYTES: usize = 2_000;
-/// The bound of an item for [`Audience::Operator`], which keeps the checklist within one gRPC message.
+/// The bound of an item for [`Audience::Operator`], which keeps the checklist within one gRPC
+/// message.
 const MAX_OPEN_FINDINGS: usize = 1_000;
 
 /// What an [`Item`] is about, in the order of the list.
@@ -115,32 +116,51 @@ pub struct Finding {
 impl Finding {
     /// Takes the text from `problem` and its causes, and the fix from its code. Long texts are cut.
     ///
-    /// The id stands for the whole text. If that has a counter or an abridged list, call [`about`](Self::about).
+    /// The id stands for the whole text. If that has a counter or an abridged list, call
+    /// [`about`](Self::about).
     pub fn new(severity: Severity, problem: &(impl Coded + 'static)) -> Self {
         let code = problem.code();
         let mut text = Chain(problem).to_string();
         let id = (severity == Severity::Blocks).then(|| FindingId::new(code.number, [&text]));
-        if let Some(end) = (0..=MAX_TEXT_BYTES).rfind(|end| text.is_char_boundary(*end)).filter(|end| *end < text.len())
+        if let Some(end) = (0..=MAX_TEXT_BYTES)
+            .rfind(|end| text.is_char_boundary(*end))
+            .filter(|end| *end < text.len())
         {
             text.replace_range(end.., "…");
         }
-        Self { severity, code: code.number, text, fix: code.workaround.to_owned(), command: String::new(), id }
+        Self {
+            severity,
+            code: code.number,
+            text,
+            fix: code.workaround.to_owned(),
+            command: String::new(),
+            id,
+        }
     }
 
-    /// A finding that means lost writes, and that no fix removes. It is fatal, so no acceptance passes it. Only a
-    /// command whose `--lose` names it in `consented` makes it a warning, and DM does not remember that.
+    /// A finding that means lost writes, and that no fix removes. It is fatal, so no acceptance
+    /// passes it. Only a command whose `--lose` names it in `consented` makes it a warning, and DM
+    /// does not remember that.
     pub fn of_loss(problem: &(impl Coded + 'static), consented: &BTreeSet<FindingId>) -> Self {
         let finding = Self::new(Severity::Fatal, problem);
         let id = FindingId::new(finding.code, [Chain(problem).to_string()]);
         if consented.contains(&id) {
-            Self { severity: Severity::Warning, fix: format!("You have consented with `--lose {id}`."), ..finding }
+            Self {
+                severity: Severity::Warning,
+                fix: format!("You have consented with `--lose {id}`."),
+                ..finding
+            }
         } else {
-            Self { fix: format!("{} To roll back in spite of it, add `--lose {id}`.", finding.fix), ..finding }
+            Self {
+                fix: format!("{} To roll back in spite of it, add `--lose {id}`.", finding.fix),
+                ..finding
+            }
         }
     }
 
-    /// Derives the id from `values`, in any order, instead of the text. They are all that an operator agrees to by
-    /// accepting the finding, and nothing that changes by itself, such as a number of calls or a connection's ID.
+    /// Derives the id from `values`, in any order, instead of the text. They are all that an
+    /// operator agrees to by accepting the finding, and nothing that changes by itself, such as a
+    /// number of calls or a connection's ID.
     #[must_use]
     pub fn about(self, values: impl IntoIterator<Item: Display>) -> Self {
         Self { id: self.id.is_some().then(|| FindingId::new(self.code, values)), ..self }
@@ -156,10 +176,16 @@ impl Finding {
         self.acceptable_id().is_some_and(|id| accepted.contains(id))
     }
 
-    /// Adds the command that fixes the problem. A long one is left out, because a part of it could do harm.
+    /// Adds the command that fixes the problem. A long one is left out, because a part of it could
+    /// do harm.
     #[must_use]
     pub fn with_command(self, command: impl Into<String>) -> Self {
-        Self { command: Some(command.into()).filter(|it| it.len() <= MAX_TEXT_BYTES).unwrap_or_default(), ..self }
+        Self {
+            command: Some(command.into())
+                .filter(|it| it.len() <= MAX_TEXT_BYTES)
+                .unwrap_or_default(),
+            ..self
+        }
     }
 }
 
@@ -185,11 +211,19 @@ impl Item {
     /// Orders the findings by severity, and keeps all of them.
     pub fn new(topic: Topic, summary: impl Into<String>, mut findings: Vec<Finding>) -> Self {
         findings.sort_by_key(|finding| Reverse(finding.severity));
-        Self { topic, summary: summary.into(), findings, n_omitted: 0, n_accepted: None, evidence: None }
+        Self {
+            topic,
+            summary: summary.into(),
+            findings,
+            n_omitted: 0,
+            n_accepted: None,
+            evidence: None,
+        }
     }
 
-    /// Says what was checked in spite of findings that are [`Severity::NotChecked`], as in "94% of 295 calls". Without
-    /// it, such a finding means that nothing of the item was checked. Without such a finding, it changes nothing.
+    /// Says what was checked in spite of findings that are [`Severity::NotChecked`], as in "94% of
+    /// 295 calls". Without it, such a finding means that nothing of the item was checked. Without
+    /// such a finding, it changes nothing.
     #[must_use]
     pub fn with_evidence(self, evidence: impl Into<String>) -> Self {
         Self { evidence: self.has_gap().then(|| evidence.into()), ..self }
@@ -210,7 +244,8 @@ impl Item {
 pub enum Audience {
     /// The Raft log, which gets 20 findings of each item.
     Log,
-    /// The reader of a dry run, who also gets the further findings that block, so that one command can accept them.
+    /// The reader of a dry run, who also gets the further findings that block, so that one command
+    /// can accept them.
     Operator,
 }
 
@@ -223,18 +258,21 @@ pub struct Checklist {
 }
 
 impl Checklist {
-    /// Applies the acceptances to `items`, and moves accepted findings behind those that still block.
+    /// Applies the acceptances to `items`, and moves accepted findings behind those that still
+    /// block.
     pub fn new(mut items: Vec<Item>, accepted: &BTreeSet<FindingId>) -> Self {
         for item in &mut items {
-            item.findings.sort_by_key(|finding| Reverse((is_open(finding, accepted), finding.severity)));
-            let n_accepted = item.findings.iter().filter(|finding| finding.is_among(accepted)).count();
+            item.findings
+                .sort_by_key(|finding| Reverse((is_open(finding, accepted), finding.severity)));
+            let n_accepted =
+                item.findings.iter().filter(|finding| finding.is_among(accepted)).count();
             item.n_accepted = (n_accepted > 0).then_some(n_accepted);
         }
         Self::listing(items, accepted)
     }
 
-    /// Bounds the findings of each item. The most severe of those that still block are kept, so an omitted finding
-    /// cannot pass: it appears when those before it are fixed or accepted.
+    /// Bounds the findings of each item. The most severe of those that still block are kept, so an
+    /// omitted finding cannot pass: it appears when those before it are fixed or accepted.
     #[must_use]
     pub fn abridged(self, audience: Audience) -> Self {
         let Self { mut items, accepted } = self;
@@ -260,10 +298,11 @@ impl Checklist {
         self.remaining(Severity::Blocks).is_empty()
     }
 
-    /// The verdict in sentences. It names what remains, what was accepted, the evidence of the items that were checked
-    /// in part, and the items of which nothing was checked.
+    /// The verdict in sentences. It names what remains, what was accepted, the evidence of the
+    /// items that were checked in part, and the items of which nothing was checked.
     pub fn verdict(&self) -> String {
-        let remaining: Vec<&str> = self.remaining(Severity::Pending).into_iter().map(Topic::title).collect();
+        let remaining: Vec<&str> =
+            self.remaining(Severity::Pending).into_iter().map(Topic::title).collect();
         let mut verdict = if remaining.is_empty() {
             "Ready.".to_owned()
         } else {
@@ -274,14 +313,19 @@ impl Checklist {
         let mut unchecked = Vec::new();
         for item in &self.items {
             let title = item.topic.title();
-            accepted.extend(item.n_accepted.map(|n_accepted| format!("{} of {title}", plural(n_accepted, "finding"))));
+            accepted.extend(
+                item.n_accepted
+                    .map(|n_accepted| format!("{} of {title}", plural(n_accepted, "finding"))),
+            );
             match &item.evidence {
                 Some(evidence) => partial.push(format!("{title} ({evidence})")),
                 None if item.has_gap() => unchecked.push(title.to_owned()),
                 None => {}
             }
         }
-        for (label, parts) in [("Accepted", accepted), ("Checked in part", partial), ("Not checked", unchecked)] {
+        for (label, parts) in
+            [("Accepted", accepted), ("Checked in part", partial), ("Not checked", unchecked)]
+        {
             if !parts.is_empty() {
                 verdict += &format!(" {label}: {}.", parts.join(", "));
             }
@@ -301,7 +345,9 @@ impl Checklist {
         let blocks = |topic: &Topic| {
             let item = self.items.iter().find(|item| item.topic == *topic);
             item.map_or(!matches!(topic, Topic::Mirror | Topic::Proxies | Topic::Readers), |item| {
-                item.findings.iter().any(|finding| finding.severity >= severity && !finding.is_among(&self.accepted))
+                item.findings.iter().any(|finding| {
+                    finding.severity >= severity && !finding.is_among(&self.accepted)
+                })
             })
         };
         Topic::ALL.into_iter().filter(blocks).collect()

@@ -1,4 +1,5 @@
-//! The replicated record of one cutover. It outlives its task, so that a finished migration stays visible.
+//! The replicated record of one cutover. It outlives its task, so that a finished migration stays
+//! visible.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,7 +14,8 @@ use crate::{
     rollback::{Method, Situation},
 };
 
-/// One attempt to move an application. Only [`Cutover::apply`] changes it. Times are those of the proposing leader.
+/// One attempt to move an application. Only [`Cutover::apply`] changes it. Times are those of the
+/// proposing leader.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cutover {
     pub task: TaskName,
@@ -37,17 +39,19 @@ pub struct Cutover {
     pub commit_point: Option<CommitPoint>,
     /// Why it is, or was, undone.
     pub undo: Option<Cause>,
-    /// The user's commands that are still to be run, in order. They do not hold up the steps after the commit point.
+    /// The user's commands that are still to be run, in order. They do not hold up the steps after
+    /// the commit point.
     pub outstanding: Vec<TrafficCommand>,
     /// When the application could write again, to either side.
     pub outage_ended_at: Option<UnixMillis>,
-    /// Why it failed, and what was found after the commit point, such as a write to the former source.
+    /// Why it failed, and what was found after the commit point, such as a write to the former
+    /// source.
     pub findings: Vec<Finding>,
     /// `None`: the task has no dm-proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<Holds>,
-    /// A rollback of this cutover has entered [`Step::Repair`], so the former source has rows of different times. The
-    /// replicated state sets it, and it outlives that rollback's record.
+    /// A rollback of this cutover has entered [`Step::Repair`], so the former source has rows of
+    /// different times. The replicated state sets it, and it outlives that rollback's record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_repair_begun: bool,
 }
@@ -100,7 +104,13 @@ pub enum Stage {
 
 impl Cutover {
     /// A cutover in [`Step::Check`].
-    pub fn begin(task: TaskName, id: Revision, term: u64, options: Options, now: UnixMillis) -> Self {
+    pub fn begin(
+        task: TaskName,
+        id: Revision,
+        term: u64,
+        options: Options,
+        now: UnixMillis,
+    ) -> Self {
         Self {
             task,
             id,
@@ -164,7 +174,8 @@ impl Cutover {
         }
     }
 
-    /// When the application was first kept from writing. Holds that were released before the last one do not count.
+    /// When the application was first kept from writing. Holds that were released before the last
+    /// one do not count.
     pub fn outage_began_at(&self) -> Option<UnixMillis> {
         let (step, at) = *self.history.iter().find(|(step, _)| step.is_timed())?;
         if step == Step::Hold { self.holds?.began_at } else { Some(at) }
@@ -177,17 +188,34 @@ impl Cutover {
     pub fn validate(&self) -> Result<(), &'static str> {
         let is_undo = |step| step >= Step::Recall;
         let rules = [
-            (self.commit_point.is_some() == self.has_entered(Step::Open), "only the commit point opens the target"),
-            (self.commit_point.is_none() || self.has_entered(Step::Drain), "the commit point follows the drain"),
-            (self.commit_point.is_none() || !self.options.is_rehearsal, "a rehearsal never commits"),
-            (self.step.is_none_or(|step| is_undo(step) == self.undo.is_some()), "an undo has a cause"),
-            (self.step.is_some() || self.commit_point.is_some() || self.undo.is_some(), "it ends committed or undone"),
+            (
+                self.commit_point.is_some() == self.has_entered(Step::Open),
+                "only the commit point opens the target",
+            ),
+            (
+                self.commit_point.is_none() || self.has_entered(Step::Drain),
+                "the commit point follows the drain",
+            ),
+            (
+                self.commit_point.is_none() || !self.options.is_rehearsal,
+                "a rehearsal never commits",
+            ),
+            (
+                self.step.is_none_or(|step| is_undo(step) == self.undo.is_some()),
+                "an undo has a cause",
+            ),
+            (
+                self.step.is_some() || self.commit_point.is_some() || self.undo.is_some(),
+                "it ends committed or undone",
+            ),
             (
                 self.commit_point.is_some() || !self.outstanding.contains(&TrafficCommand::Switch),
                 "the switch follows a commit",
             ),
             (
-                !self.compares() || !self.has_entered(Step::Prepare) || self.has_entered(Step::Repair),
+                !self.compares()
+                    || !self.has_entered(Step::Prepare)
+                    || self.has_entered(Step::Repair),
                 "a repair is recorded",
             ),
         ];
@@ -207,7 +235,8 @@ impl Cutover {
         }
     }
 
-    /// The cause of a [`Discard`](crate::Discard). The task replicates again if its checkpoint is still valid, and its target answers.
+    /// The cause of a [`Discard`](crate::Discard). The task replicates again if its checkpoint is
+    /// still valid, and its target answers.
     pub fn discard_cause(&self, is_target_alive: bool) -> Cause {
         if is_target_alive && !self.has_written_back() { Cause::Abandoned } else { Cause::FellBack }
     }
@@ -232,7 +261,8 @@ impl Cutover {
         self.commit_point.is_some() && self.undo.is_some()
     }
 
-    /// Whether DM may have written changes of the target to the former source, and dropped its triggers for that.
+    /// Whether DM may have written changes of the target to the former source, and dropped its
+    /// triggers for that.
     pub fn has_written_back(&self) -> bool {
         self.has_entered(Step::Reverse) || self.has_repair_begun
     }

@@ -7,8 +7,8 @@ use crate::{
     options::{Runner, TrafficCommand},
 };
 
-/// How long after its deadline a leader still acts by itself. Later, an operator may have finished or undone the cutover
-/// by hand, and either action of the leader could make both sides writable.
+/// How long after its deadline a leader still acts by itself. Later, an operator may have finished
+/// or undone the cutover by hand, and either action of the leader could make both sides writable.
 pub const GRACE_MS: u64 = 600_000;
 
 /// What the leader knows besides the record.
@@ -35,8 +35,8 @@ pub enum Next {
 }
 
 impl Cutover {
-    /// Decides what the leader does. A [`Cause::TimedOut`] is returned without `waiting_for`, which only the running
-    /// step knows.
+    /// Decides what the leader does. A [`Cause::TimedOut`] is returned without `waiting_for`, which
+    /// only the running step knows.
     pub fn next(&self, view: View) -> Next {
         let Some(step) = self.step else { return Next::End };
         let undo = |cause| Next::Propose(Event::Undo(cause));
@@ -58,11 +58,17 @@ impl Cutover {
     }
 
     /// The user's command that `runner` shall run now, under the leader of `term`.
-    pub fn next_command(&self, runner: Runner, term: u64, now: UnixMillis) -> Option<TrafficCommand> {
+    pub fn next_command(
+        &self,
+        runner: Runner,
+        term: u64,
+        now: UnixMillis,
+    ) -> Option<TrafficCommand> {
         let command = *self.outstanding.first()?;
         // A new leader is about to undo the cutover.
         let is_obsolete = command == TrafficCommand::Pause && term != self.term;
-        (self.options.traffic.runner == runner && !is_obsolete && !self.needs_decision(term, now)).then_some(command)
+        (self.options.traffic.runner == runner && !is_obsolete && !self.needs_decision(term, now))
+            .then_some(command)
     }
 
     /// Makes every leader wait for a decision, if anything remains to be done.
@@ -70,13 +76,15 @@ impl Cutover {
         (self.term, self.advanced_at) = (0, UnixMillis(0));
     }
 
-    /// Whether the leader of `term` waits for an operator, because the cutover has not advanced for [`GRACE_MS`] beyond
-    /// its limit.
+    /// Whether the leader of `term` waits for an operator, because the cutover has not advanced for
+    /// [`GRACE_MS`] beyond its limit.
     pub fn needs_decision(&self, term: u64, now: UnixMillis) -> bool {
         // These steps take as long as the data requires. Undoing the first two changes no server.
         let is_unbounded = matches!(self.step, Some(Step::Check | Step::Repair))
             || (self.step == Some(Step::Prepare) && term == self.term);
         let idle_ms = u64::try_from(now.0.saturating_sub(self.advanced_at.0)).unwrap_or(0);
-        !self.is_settled() && !is_unbounded && idle_ms > self.options.max_downtime_ms.saturating_add(GRACE_MS)
+        !self.is_settled()
+            && !is_unbounded
+            && idle_ms > self.options.max_downtime_ms.saturating_add(GRACE_MS)
     }
 }

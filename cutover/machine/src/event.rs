@@ -1,7 +1,7 @@
 //! The events of a cutover, and the transitions that they cause.
 //!
-//! The Raft log orders the events, so a commit and an undo that race cannot both be accepted. An event that comes twice
-//! or late no longer fits the step, and is refused.
+//! The Raft log orders the events, so a commit and an undo that race cannot both be accepted. An
+//! event that comes twice or late no longer fits the step, and is refused.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -45,7 +45,8 @@ pub enum Event {
         checklist: Checklist,
         plan: Plan,
     },
-    /// The result of [`Step::Hold`]: the processes that have completed this attempt, which must include every attached one.
+    /// The result of [`Step::Hold`]: the processes that have completed this attempt, which must
+    /// include every attached one.
     Held {
         attempt: u32,
         instances: BTreeSet<String>,
@@ -99,13 +100,19 @@ pub enum EventRefusal {
     Unsettled,
     #[error("its reverse task has been started, so the former source has the target's writes")]
     Reversed,
-    #[error("a rollback has repaired only a part of the former source; repeat `dmctl rollback`, which completes that")]
+    #[error(
+        "a rollback has repaired only a part of the former source; repeat `dmctl rollback`, \
+         which completes that"
+    )]
     PartlyRepaired,
     #[error("its checklist found that reverse replication is impossible")]
     Irreversible,
     #[error("its reverse task exists, and a rollback needs this record; stop that task first")]
     ReverseTaskExists,
-    #[error("its proxies depend on its outcome; stop them, and remove them with `dmctl offline-member --proxy` first")]
+    #[error(
+        "its proxies depend on its outcome; stop them, and remove them with \
+         `dmctl offline-member --proxy` first"
+    )]
     ProxiesAttached,
 }
 
@@ -117,7 +124,9 @@ impl Cutover {
     pub fn apply(&mut self, event: Event, now: UnixMillis) -> Result<(), EventRefusal> {
         let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
         let at = |step| require(self.step == Some(step), EventRefusal::Outdated);
-        let at_hold = |attempt| require(self.hold().is_some_and(|it| it.attempt == attempt), EventRefusal::Outdated);
+        let at_hold = |attempt| {
+            require(self.hold().is_some_and(|it| it.attempt == attempt), EventRefusal::Outdated)
+        };
         match event {
             Event::Programs(programs) => {
                 at(Step::Check)?;
@@ -151,7 +160,8 @@ impl Cutover {
             }
             Event::HoldAgain { attempt } => {
                 at(Step::Hold)?;
-                let released = self.holds.filter(|it| it.attempt == attempt && it.released_at.is_some());
+                let released =
+                    self.holds.filter(|it| it.attempt == attempt && it.released_at.is_some());
                 self.holds = Some(released.ok_or(EventRefusal::Outdated)?.next(now));
             }
             Event::Commit(point) => {
@@ -242,12 +252,18 @@ impl Cutover {
         }
     }
 
-    fn check_discard(&self, cause: &Cause, accepts_partial_repair: bool) -> Result<(), EventRefusal> {
+    fn check_discard(
+        &self,
+        cause: &Cause,
+        accepts_partial_repair: bool,
+    ) -> Result<(), EventRefusal> {
         if !self.is_committed() {
             Err(EventRefusal::NotCommitted)
         } else if self.has_repair_begun && !accepts_partial_repair {
             Err(EventRefusal::PartlyRepaired)
-        } else if *cause == Cause::FellBack || (*cause == Cause::Abandoned && !self.has_written_back()) {
+        } else if *cause == Cause::FellBack
+            || (*cause == Cause::Abandoned && !self.has_written_back())
+        {
             Ok(())
         } else {
             // The task would apply the target's own writes to it again.
@@ -265,12 +281,16 @@ impl Cutover {
             (!self.has_repair_begun, EventRefusal::PartlyRepaired),
             (!self.has_entered(Step::Reverse), EventRefusal::Reversed),
             (matches!(self.step, None | Some(Step::Watch)), EventRefusal::Unsettled),
-            (self.plan.reverse.is_some() && self.target_position().is_some(), EventRefusal::Irreversible),
+            (
+                self.plan.reverse.is_some() && self.target_position().is_some(),
+                EventRefusal::Irreversible,
+            ),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, refusal)| Err(refusal))
     }
 
-    /// The steps that follow the current one if nothing fails. [`Step::Reverse`] is known only after the check.
+    /// The steps that follow the current one if nothing fails. [`Step::Reverse`] is known only
+    /// after the check.
     pub fn expected_steps(&self) -> Vec<Step> {
         let mut future = self.clone();
         while let Some(step) = future.step {
@@ -287,7 +307,8 @@ impl Cutover {
         self.undo = Some(cause);
         self.outstanding.clear();
         if !self.has_entered(Step::PauseTraffic) {
-            self.outage_ended_at = self.outage_ended_at.or(self.holds.and_then(|it| it.released_at));
+            self.outage_ended_at =
+                self.outage_ended_at.or(self.holds.and_then(|it| it.released_at));
         }
         if self.commit_point.is_some() && self.holds.is_some() {
             self.enter(Some(Step::Recall), now);
@@ -328,7 +349,8 @@ impl Cutover {
                 } else if self.outage_began_at().is_some() {
                     self.end_outage(&[TrafficCommand::Resume], now);
                 }
-                (self.has_entered(Step::Prepare) && self.undo != Some(Cause::FellBack)).then_some(Step::Revert)
+                (self.has_entered(Step::Prepare) && self.undo != Some(Cause::FellBack))
+                    .then_some(Step::Revert)
             }
             Step::Watch | Step::Revert => None,
         };
@@ -343,7 +365,8 @@ impl Cutover {
     }
 
     fn queue(&mut self, commands: &[TrafficCommand]) {
-        self.outstanding.extend(commands.iter().filter(|it| self.options.traffic.commands.contains_key(it)));
+        self.outstanding
+            .extend(commands.iter().filter(|it| self.options.traffic.commands.contains_key(it)));
     }
 
     fn enter(&mut self, step: Option<Step>, now: UnixMillis) {

@@ -11,12 +11,19 @@ const OUTCOME_MS: u64 = 15_000;
 impl Holds {
     pub(crate) fn next(self, now: UnixMillis) -> Self {
         let earlier_ms = self.paused_ms(now);
-        Self { attempt: self.attempt.saturating_add(1), began_at: Some(now), released_at: None, earlier_ms }
+        Self {
+            attempt: self.attempt.saturating_add(1),
+            began_at: Some(now),
+            released_at: None,
+            earlier_ms,
+        }
     }
 
     /// The time in all attempts, if the last one lasts until its release or else until `end`.
     fn paused_ms(self, end: UnixMillis) -> u64 {
-        let last_ms = self.began_at.map_or(0, |began_at| elapsed_ms(began_at, self.released_at.unwrap_or(end)));
+        let last_ms = self
+            .began_at
+            .map_or(0, |began_at| elapsed_ms(began_at, self.released_at.unwrap_or(end)));
         self.earlier_ms.saturating_add(last_ms)
     }
 }
@@ -27,21 +34,30 @@ impl Cutover {
         self.holds.get_or_insert_default();
     }
 
-    /// For how long the application has been kept from writing: in the outage, and in every hold before it.
+    /// For how long the application has been kept from writing: in the outage, and in every hold
+    /// before it.
     pub fn paused_ms(&self, now: UnixMillis) -> u64 {
         let end = self.outage_ended_at.unwrap_or(now);
         // After the user's pause command, the application does not write between two holds either.
         match self.holds.filter(|_| !self.has_entered(Step::PauseTraffic)) {
             Some(holds) if holds.began_at.is_some() => holds.paused_ms(end),
-            Some(_) | None => self.outage_began_at().map_or(0, |began_at| elapsed_ms(began_at, end)),
+            Some(_) | None => {
+                self.outage_began_at().map_or(0, |began_at| elapsed_ms(began_at, end))
+            }
         }
     }
 
     /// The attempt that is running.
     pub fn hold(&self) -> Option<Hold> {
-        let holds = self.holds.filter(|it| self.step == Some(Step::Hold) && it.released_at.is_none())?;
+        let holds =
+            self.holds.filter(|it| self.step == Some(Step::Hold) && it.released_at.is_none())?;
         let max_wait_ms = self.options.max_downtime_ms.saturating_add(OUTCOME_MS);
-        Some(Hold { cutover: self.id.0, attempt: holds.attempt, policy: self.options.proxies, max_wait_ms })
+        Some(Hold {
+            cutover: self.id.0,
+            attempt: holds.attempt,
+            policy: self.options.proxies,
+            max_wait_ms,
+        })
     }
 
     /// What the proxies do in the current step. `None`: the cutover does not concern them.
@@ -50,11 +66,19 @@ impl Cutover {
             Step::Prepare | Step::PauseTraffic | Step::Hold => {
                 Some(self.hold().map_or(Order::Prepare(self.options.proxies), Order::Hold))
             }
-            Step::Block | Step::Drain | Step::HandOver | Step::Open | Step::Restore | Step::Unblock => {
-                Some(Order::Wait)
-            }
+            Step::Block
+            | Step::Drain
+            | Step::HandOver
+            | Step::Open
+            | Step::Restore
+            | Step::Unblock => Some(Order::Wait),
             Step::Recall => Some(Order::Close),
-            Step::Check | Step::Repair | Step::Finish | Step::Reverse | Step::Watch | Step::Revert => None,
+            Step::Check
+            | Step::Repair
+            | Step::Finish
+            | Step::Reverse
+            | Step::Watch
+            | Step::Revert => None,
         }
     }
 }

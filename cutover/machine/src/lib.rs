@@ -1,8 +1,9 @@
 //! The state machine of a cutover, which moves an application from a task's sources to its target.
 //!
-//! A [`Cutover`] is a record of the replicated state, and changes only by [`Event`]s in the Raft log. The leader asks
-//! [`Cutover::next`] what to do, executes that [`Step`] on the servers, and proposes the result. One event is the commit
-//! point: before it, every failure is undone; after it, the cutover only goes forward. ADR 77 has the reasons.
+//! A [`Cutover`] is a record of the replicated state, and changes only by [`Event`]s in the Raft
+//! log. The leader asks [`Cutover::next`] what to do, executes that [`Step`] on the servers, and
+//! proposes the result. One event is the commit point: before it, every failure is undone; after
+//! it, the cutover only goes forward. ADR 77 has the reasons.
 //!
 //! ```
 //! use dm_cutover_machine::{Cause, Cutover, Event, Next, Options, Step, View};

@@ -25,7 +25,8 @@ pub struct Options {
     pub reverse: Reverse,
     /// The cutover is undone instead of committed.
     pub is_rehearsal: bool,
-    /// A client follows the cutover, which is undone if that client disappears before the commit point.
+    /// A client follows the cutover, which is undone if that client disappears before the commit
+    /// point.
     pub is_attended: bool,
     pub max_downtime_ms: u64,
     /// How long the binlog must be free of writes under a [`BlockKind::External`].
@@ -37,10 +38,12 @@ pub struct Options {
     pub traffic: Traffic,
     #[serde(default, skip_serializing_if = "Policy::is_default")]
     pub proxies: Policy,
-    /// The method, if the sides are swapped and this is a rollback. Never [`Method::Discard`], which has no record.
+    /// The method, if the sides are swapped and this is a rollback. Never [`Method::Discard`],
+    /// which has no record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Method>,
-    /// The [losses](crate::checklist::Finding::of_loss) to which the operator consents, for this rollback only.
+    /// The [losses](crate::checklist::Finding::of_loss) to which the operator consents, for this
+    /// rollback only.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub losses: BTreeSet<FindingId>,
 }
@@ -92,7 +95,9 @@ impl BlockKind {
 
     /// The inverse of [`as_str`](Self::as_str).
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Accounts, Self::Server, Self::External].into_iter().find(|kind| kind.as_str() == text)
+        [Self::Accounts, Self::Server, Self::External]
+            .into_iter()
+            .find(|kind| kind.as_str() == text)
     }
 }
 
@@ -109,8 +114,8 @@ pub enum Reverse {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
     pub runner: Runner,
-    /// The text of each command that exists. It is only for display: a runner takes commands from its own flags or
-    /// configuration. It may contain passwords.
+    /// The text of each command that exists. It is only for display: a runner takes commands from
+    /// its own flags or configuration. It may contain passwords.
     pub commands: BTreeMap<TrafficCommand, String>,
 }
 

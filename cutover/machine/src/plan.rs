@@ -1,5 +1,5 @@
-//! What a cutover will change in the servers. It is in the Raft log before the first change, with everything that
-//! another leader needs to finish or undo it.
+//! What a cutover will change in the servers. It is in the Raft log before the first change, with
+//! everything that another leader needs to finish or undo it.
 
 use std::fmt;
 
@@ -13,8 +13,8 @@ use crate::options::BlockKind;
 pub struct Plan {
     /// One for each source.
     pub blocks: Vec<WriteBlock>,
-    /// What keeps the application from writing to the target, such as the block of the cutover in the other direction.
-    /// It is lifted after the commit point.
+    /// What keeps the application from writing to the target, such as the block of the cutover in
+    /// the other direction. It is lifted after the commit point.
     pub target_restrictions: Vec<Restriction>,
     /// The sources whose subtask an undo resumes.
     pub running: Vec<SourceId>,
@@ -43,7 +43,8 @@ pub enum Restriction {
         name: TableName,
         /// `user@host`. ALTER EVENT must repeat it, or the current user becomes the definer.
         definer: String,
-        /// The event moves to the target, so a rollback enables it only if it is still enabled there.
+        /// The event moves to the target, so a rollback enables it only if it is still enabled
+        /// there.
         is_migrated: bool,
     },
 }
@@ -91,14 +92,15 @@ pub struct Program {
 /// When and where a [`Program`] is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// A view or routine of the target, which runs only when it is called: before the outage. The Raft log has such
-    /// programs only from before ADR 109.
+    /// A view or routine of the target, which runs only when it is called: before the outage. The
+    /// Raft log has such programs only from before ADR 109.
     Passive,
     /// A trigger of the target: once replication has ended.
     Trigger,
     /// An event of the target: after the commit point.
     Event,
-    /// A trigger of the source. It is dropped for the reverse task or a repair, and created again by a rollback.
+    /// A trigger of the source. It is dropped for the reverse task or a repair, and created again
+    /// by a rollback.
     SourceTrigger,
 }
 

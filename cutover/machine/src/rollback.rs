@@ -1,8 +1,9 @@
-//! The methods by which an application returns to its former source, and the choice among them (ADR 110).
+//! The methods by which an application returns to its former source, and the choice among them
+//! (ADR 110).
 //!
-//! A rollback that loses nothing is a [`Cutover`](crate::Cutover) with the sides swapped, whose method only decides how
-//! the former source catches up. A [`Discard`](crate::Discard) needs no catching up and no target, so it is an undo of the
-//! cutover itself.
+//! A rollback that loses nothing is a [`Cutover`](crate::Cutover) with the sides swapped, whose
+//! method only decides how the former source catches up. A [`Discard`](crate::Discard) needs no
+//! catching up and no target, so it is an undo of the cutover itself.
 
 use serde::{Deserialize, Serialize};
 

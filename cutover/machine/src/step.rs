@@ -2,26 +2,29 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A unit of work on the servers. It is in the Raft log before it runs. A step after the commit point or of an undo may
-/// run any number of times, on any leader.
+/// A unit of work on the servers. It is in the Raft log before it runs. A step after the commit
+/// point or of an undo may run any number of times, on any leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Step {
     /// Evaluates the checklist, and makes the [`Plan`](crate::plan::Plan). Changes nothing.
     Check,
-    /// Only in a rollback by comparison: stops the reverse task, drops the former source's triggers, and repairs its rows
-    /// once while the application still writes.
+    /// Only in a rollback by comparison: stops the reverse task, drops the former source's
+    /// triggers, and repairs its rows once while the application still writes.
     Repair,
     /// Does in the target what needs no outage: statistics, views, routines and counters.
     Prepare,
-    /// Waits for the user's pause command. The outage begins here, or with the next step if there is no such command.
+    /// Waits for the user's pause command. The outage begins here, or with the next step if there
+    /// is no such command.
     PauseTraffic,
     /// Lets every dm-proxy hold its sessions, in up to three attempts.
     Hold,
     /// Imposes the write block on every source.
     Block,
-    /// Waits until the last transaction is applied and validated. A rollback by comparison repairs the last changes.
+    /// Waits until the last transaction is applied and validated. A rollback by comparison repairs
+    /// the last changes.
     Drain,
-    /// Pauses the task, creates the triggers in the target, and verifies the block. Its result is the commit point.
+    /// Pauses the task, creates the triggers in the target, and verifies the block. Its result is
+    /// the commit point.
     HandOver,
     /// Makes the target writable.
     Open,
@@ -31,9 +34,11 @@ pub enum Step {
     Reverse,
     /// Reads the former sources' binlogs for writes.
     Watch,
-    /// Lets every dm-proxy close its sessions to the target, which an undo after the commit point does not block.
+    /// Lets every dm-proxy close its sessions to the target, which an undo after the commit point
+    /// does not block.
     Recall,
-    /// Undoes [`Step::Reverse`], and creates the triggers that a rollback's [`Step::Repair`] has dropped.
+    /// Undoes [`Step::Reverse`], and creates the triggers that a rollback's [`Step::Repair`] has
+    /// dropped.
     Restore,
     /// Lifts the write block.
     Unblock,

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use dm_model::{Location, Revision, SourceId, TaskName, UnixMillis};
 
 use crate::{
-    Cause, CommitPoint, Cutover, Discard, Event, EventRefusal, GRACE_MS, Next, Options, Stage, Step, View,
+    Cause, CommitPoint, Cutover, Discard, Event, EventRefusal, GRACE_MS, Next, Options, Stage,
+    Step, View,
     checklist::{Checklist, Finding, Item, Severity, Topic},
     options::{Reverse, Runner, Traffic, TrafficCommand},
     plan::{Plan, ReverseTask, Role},
@@ -25,10 +26,20 @@ fn with_commands() -> Options {
 }
 
 fn checklist(topic: Topic, severities: &[Severity]) -> Checklist {
-    let finding =
-        |&severity| Finding { severity, code: 1, text: "x".into(), fix: "y".into(), command: String::new(), id: None };
-    let findings = |it| if it == topic { severities.iter().map(finding).collect() } else { Vec::new() };
-    Checklist { items: Topic::ALL.map(|it| Item::new(it, "", findings(it))).into(), accepted: BTreeSet::new() }
+    let finding = |&severity| Finding {
+        severity,
+        code: 1,
+        text: "x".into(),
+        fix: "y".into(),
+        command: String::new(),
+        id: None,
+    };
+    let findings =
+        |it| if it == topic { severities.iter().map(finding).collect() } else { Vec::new() };
+    Checklist {
+        items: Topic::ALL.map(|it| Item::new(it, "", findings(it))).into(),
+        accepted: BTreeSet::new(),
+    }
 }
 
 fn success(step: Step) -> Event {
@@ -36,12 +47,16 @@ fn success(step: Step) -> Event {
     let file = String::new();
     let reverse = Some(ReverseTask { source_id, source_file: file.clone(), task_file: file });
     match step {
-        Step::Check => {
-            Event::Checked { checklist: checklist(Topic::Data, &[]), plan: Plan { reverse, ..Plan::default() } }
-        }
+        Step::Check => Event::Checked {
+            checklist: checklist(Topic::Data, &[]),
+            plan: Plan { reverse, ..Plan::default() },
+        },
         Step::PauseTraffic => Event::CommandSucceeded(TrafficCommand::Pause),
         Step::Hold => Event::Held { attempt: 1, instances: BTreeSet::new() },
-        Step::HandOver => Event::Commit(CommitPoint { target: Some(Location::default()), ..CommitPoint::default() }),
+        Step::HandOver => Event::Commit(CommitPoint {
+            target: Some(Location::default()),
+            ..CommitPoint::default()
+        }),
         step => Event::Completed(step),
     }
 }
@@ -82,19 +97,28 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
         Unblock,
         Revert,
     ];
-    let mut events: Vec<Event> = all.into_iter().flat_map(|step| [success(step), Event::Completed(step)]).collect();
+    let mut events: Vec<Event> =
+        all.into_iter().flat_map(|step| [success(step), Event::Completed(step)]).collect();
     events.dedup();
     events.extend(TrafficCommand::ALL.map(Event::CommandSucceeded));
     events.extend([Cause::Cancelled, Cause::Abandoned].map(Event::Undo));
     events.push(discard(Cause::FellBack, false));
-    events.extend([Event::AddReverse, Event::Release { attempt: 1 }, Event::HoldAgain { attempt: 1 }]);
+    events.extend([
+        Event::AddReverse,
+        Event::Release { attempt: 1 },
+        Event::HoldAgain { attempt: 1 },
+    ]);
     events.push(Event::Held { attempt: 2, instances: BTreeSet::new() });
     let variants = [
         Options::default(),
         with_commands(),
         Options { is_rehearsal: true, ..with_commands() },
         Options { reverse: crate::options::Reverse::Never, ..with_commands() },
-        Options { rollback: Some(Method::Compare), reverse: crate::options::Reverse::Never, ..Options::default() },
+        Options {
+            rollback: Some(Method::Compare),
+            reverse: crate::options::Reverse::Never,
+            ..Options::default()
+        },
     ];
     let mut open = Vec::from(variants.map(begin));
     let mut n_ends = 0;
@@ -102,16 +126,33 @@ fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
     open.iter_mut().take(5).for_each(Cutover::involve_proxies);
     while let Some(cutover) = open.pop() {
         if let Some(holds) = cutover.holds {
-            assert!(!cutover.has_entered(Block) || (holds.attempt > 0 && holds.released_at.is_none()));
-            assert!(!(cutover.has_entered(Open) && cutover.has_entered(Unblock)) || cutover.has_entered(Recall));
+            assert!(
+                !cutover.has_entered(Block) || (holds.attempt > 0 && holds.released_at.is_none())
+            );
+            assert!(
+                !(cutover.has_entered(Open) && cutover.has_entered(Unblock))
+                    || cutover.has_entered(Recall)
+            );
         }
         assert_eq!(cutover.validate(), Ok(()));
         let is_operators = matches!(cutover.undo, Some(Cause::Abandoned | Cause::FellBack));
-        assert!(is_operators || !(cutover.has_entered(Open) && cutover.has_entered(Unblock)), "{}", steps(&cutover));
+        assert!(
+            is_operators || !(cutover.has_entered(Open) && cutover.has_entered(Unblock)),
+            "{}",
+            steps(&cutover)
+        );
         if cutover.step.is_none() && cutover.outstanding.is_empty() {
             n_ends += 1;
-            assert_eq!(cutover.has_entered(Block), cutover.is_committed() || cutover.has_entered(Unblock));
-            assert_eq!(cutover.outage_began_at().is_some(), cutover.outage_ended_at.is_some(), "{}", steps(&cutover));
+            assert_eq!(
+                cutover.has_entered(Block),
+                cutover.is_committed() || cutover.has_entered(Unblock)
+            );
+            assert_eq!(
+                cutover.outage_began_at().is_some(),
+                cutover.outage_ended_at.is_some(),
+                "{}",
+                steps(&cutover)
+            );
         }
         for event in &events {
             let mut next = cutover.clone();
@@ -131,10 +172,16 @@ fn the_switch_follows_the_commit_point_and_holds_up_no_step() {
     assert_eq!(cutover.next_command(Runner::Client, 1, NOW), None);
     assert_eq!(cutover.apply(Event::Undo(Cause::Cancelled), NOW), Err(EventRefusal::Committed));
     run_until(&mut cutover, None);
-    assert_eq!(steps(&cutover), "check prepare pause-traffic block drain hand-over open finish reverse watch");
+    assert_eq!(
+        steps(&cutover),
+        "check prepare pause-traffic block drain hand-over open finish reverse watch"
+    );
     assert_eq!(cutover.next_command(Runner::Master, 1, NOW), None);
     for command in [TrafficCommand::Switch, TrafficCommand::Resume] {
-        assert_eq!((cutover.stage(), cutover.next_command(Runner::Client, 2, NOW)), (Stage::Committed, Some(command)));
+        assert_eq!(
+            (cutover.stage(), cutover.next_command(Runner::Client, 2, NOW)),
+            (Stage::Committed, Some(command))
+        );
         cutover.apply(Event::CommandSucceeded(command), UnixMillis(9)).unwrap();
     }
     assert_eq!((cutover.stage(), cutover.outage_ended_at), (Stage::Done, Some(UnixMillis(9))));
@@ -177,7 +224,10 @@ fn the_limit_and_a_lost_client_undo_only_before_the_commit_point() {
     let timed_out = Cause::TimedOut { step: Step::Drain, waiting_for: String::new() };
     assert_eq!(cutover.next(slow), Next::Propose(Event::Undo(timed_out)));
     run_until(&mut cutover, Some(Step::Open));
-    assert_eq!([cutover.next(slow), cutover.next(alone)], [Next::Run(Step::Open), Next::Run(Step::Open)]);
+    assert_eq!(
+        [cutover.next(slow), cutover.next(alone)],
+        [Next::Run(Step::Open), Next::Run(Step::Open)]
+    );
 }
 
 #[test]
@@ -191,7 +241,11 @@ fn a_reverse_task_is_added_once_and_then_the_task_cannot_replicate_again() {
     assert_eq!(cutover.apply(Event::Undo(Cause::Abandoned), NOW), Err(EventRefusal::Reversed));
     cutover.apply(Event::Undo(Cause::FellBack), NOW).unwrap();
     run_until(&mut cutover, None);
-    assert!(steps(&cutover).ends_with("finish watch reverse watch restore unblock"), "{}", steps(&cutover));
+    assert!(
+        steps(&cutover).ends_with("finish watch reverse watch restore unblock"),
+        "{}",
+        steps(&cutover)
+    );
 }
 
 #[test]
@@ -199,10 +253,20 @@ fn an_undo_removes_the_programs_of_every_step_that_was_entered() {
     use Step::*;
     let roles = [Role::Passive, Role::Trigger, Role::Event, Role::SourceTrigger];
     let mut cutover = begin(Options::default());
-    let steps = [(Check, 0), (Prepare, 1), (Block, 1), (Drain, 1), (HandOver, 2), (Open, 2), (Finish, 3), (Reverse, 3)];
+    let steps = [
+        (Check, 0),
+        (Prepare, 1),
+        (Block, 1),
+        (Drain, 1),
+        (HandOver, 2),
+        (Open, 2),
+        (Finish, 3),
+        (Reverse, 3),
+    ];
     for (step, n_roles) in steps {
         run_until(&mut cutover, Some(step));
-        let created: Vec<Role> = roles.into_iter().filter(|role| cutover.may_have_created(*role)).collect();
+        let created: Vec<Role> =
+            roles.into_iter().filter(|role| cutover.may_have_created(*role)).collect();
         assert_eq!(created, roles[..n_roles], "{step:?}");
     }
 }
@@ -218,14 +282,20 @@ fn a_rollback_takes_the_first_method_that_is_possible() {
         (false, false, true, true, Method::Discard),
     ] {
         cutover.has_repair_begun = has_repair_begun;
-        assert_eq!(cutover.best_method(Situation { is_target_alive, is_reverse_running, is_comparable }), method);
+        assert_eq!(
+            cutover.best_method(Situation { is_target_alive, is_reverse_running, is_comparable }),
+            method
+        );
     }
 }
 
 #[test]
 fn a_rollback_by_comparison_repairs_once_before_the_outage() {
-    let mut rollback =
-        begin(Options { rollback: Some(Method::Compare), reverse: Reverse::Never, ..Options::default() });
+    let mut rollback = begin(Options {
+        rollback: Some(Method::Compare),
+        reverse: Reverse::Never,
+        ..Options::default()
+    });
     run_until(&mut rollback, None);
     assert_eq!(steps(&rollback), "check repair prepare block drain hand-over open finish watch");
 }
@@ -237,7 +307,8 @@ fn a_partly_repaired_source_opens_only_with_consent_and_gets_its_triggers_and_th
     assert_eq!(cutover.discard_cause(true), Cause::Abandoned);
     cutover.has_repair_begun = true;
     assert_eq!(cutover.discard_cause(true), Cause::FellBack);
-    for event in [Event::AddReverse, Event::Undo(Cause::FellBack), discard(Cause::FellBack, false)] {
+    for event in [Event::AddReverse, Event::Undo(Cause::FellBack), discard(Cause::FellBack, false)]
+    {
         assert_eq!(cutover.apply(event, NOW), Err(EventRefusal::PartlyRepaired));
     }
     assert_eq!(cutover.apply(discard(Cause::Abandoned, true), NOW), Err(EventRefusal::Reversed));

@@ -1,7 +1,8 @@
-//! The accounts of a server, and the [`Plan`] that makes those of the target equal to the sources' (ADR 108).
+//! The accounts of a server, and the [`Plan`] that makes those of the target equal to the sources'
+//! (ADR 108).
 //!
-//! Accounts are equal if they have the same password and TLS requirement, and the same privileges on the migrated
-//! databases, both just after their login and with all their roles.
+//! Accounts are equal if they have the same password and TLS requirement, and the same privileges
+//! on the migrated databases, both just after their login and with all their roles.
 
 mod class;
 mod hashes;
@@ -15,7 +16,14 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use dm_model::{Product, privilege::{Platform, line::{GRANT_OPTION, Grant, Level, Line}}, quoting::{account_identifier, quote_identifier}};
+use dm_model::{
+    Product,
+    privilege::{
+        Platform,
+        line::{GRANT_OPTION, Grant, Level, Line},
+    },
+    quoting::{account_identifier, quote_identifier},
+};
 
 use self::login::Login;
 pub use self::{
@@ -61,7 +69,8 @@ impl Account {
         quoted(&self.user, &self.host)
     }
 
-    /// Whether `password` is the account's. `None` if DM cannot compute the hashes of its authentication plugin.
+    /// Whether `password` is the account's. `None` if DM cannot compute the hashes of its
+    /// authentication plugin.
     pub fn has_password(&self, password: &str) -> Option<bool> {
         let login = self.login();
         password::matches(&login.plugin, &login.hash, password.as_bytes())
@@ -75,7 +84,9 @@ impl Account {
 
     /// Whether `--accounts` has its `user` or `user@host`.
     fn is_among(&self, names: &[String]) -> bool {
-        names.iter().any(|name| *name == self.user || *name == format!("{}@{}", self.user, self.host))
+        names
+            .iter()
+            .any(|name| *name == self.user || *name == format!("{}@{}", self.user, self.host))
     }
 
     fn login(&self) -> Login<'_> {
@@ -95,8 +106,15 @@ impl Account {
     }
 
     fn default_roles(&self) -> BTreeSet<String> {
-        let of_lines = self.grants.iter().filter_map(|sql| sql.strip_prefix("SET DEFAULT ROLE ")?.rsplit_once(" FOR "));
-        of_lines.map(|(roles, _)| roles).chain([self.login().default_roles]).flat_map(role_names).collect()
+        let of_lines = self
+            .grants
+            .iter()
+            .filter_map(|sql| sql.strip_prefix("SET DEFAULT ROLE ")?.rsplit_once(" FOR "));
+        of_lines
+            .map(|(roles, _)| roles)
+            .chain([self.login().default_roles])
+            .flat_map(role_names)
+            .collect()
     }
 }
 
@@ -104,12 +122,14 @@ impl Catalog {
     /// `name` is quoted. The case of its host is ignored.
     fn find(&self, name: &str) -> Option<&Account> {
         let is_meant = |account: &&Account| {
-            name.eq_ignore_ascii_case(&account.name()) && name.starts_with(&quote_identifier(&account.user))
+            name.eq_ignore_ascii_case(&account.name())
+                && name.starts_with(&quote_identifier(&account.user))
         };
         self.accounts.iter().find(is_meant)
     }
 
-    /// MySQL and TiDB do not distinguish roles from accounts, so there it is a locked account that is granted to another.
+    /// MySQL and TiDB do not distinguish roles from accounts, so there it is a locked account that
+    /// is granted to another.
     fn is_role(&self, account: &Account) -> bool {
         let is_granted = || {
             let name = account.name();
@@ -121,7 +141,8 @@ impl Catalog {
     /// The roles that the account can name in SET ROLE.
     fn roles(&self, account: &Account) -> BTreeSet<String> {
         let mandatory = role_names(&self.mandatory_roles).into_iter();
-        let mandatory = mandatory.map(|name| if name.contains("`@`") { name } else { format!("{name}@`%`") });
+        let mandatory =
+            mandatory.map(|name| if name.contains("`@`") { name } else { format!("{name}@`%`") });
         // MySQL creates a role with an expired password. Roles do not inherit the mandatory ones.
         let mandatory = mandatory.filter(|_| !account.login().is_expired);
         account.granted_roles().into_iter().chain(mandatory).collect()
@@ -130,7 +151,11 @@ impl Catalog {
     /// The roles that are active just after the account's login.
     fn active_roles(&self, account: &Account) -> BTreeSet<String> {
         let roles = self.roles(account);
-        if self.activates_all_roles || self.is_role(account) { roles } else { &roles & &account.default_roles() }
+        if self.activates_all_roles || self.is_role(account) {
+            roles
+        } else {
+            &roles & &account.default_roles()
+        }
     }
 
     /// The accounts with these names, and the roles that they contain.
@@ -156,7 +181,9 @@ impl Catalog {
     fn class(&self, account: &Account) -> Class {
         let holders = self.holders(account, self.roles(account));
         let is_administrative = |grant: Grant| {
-            grant.level == Level::Global && grant.includes("CREATE USER") && grant.includes(GRANT_OPTION)
+            grant.level == Level::Global
+                && grant.includes("CREATE USER")
+                && grant.includes(GRANT_OPTION)
         };
         let administers = holders.into_iter().flat_map(Account::privileges).any(is_administrative);
         Class::of(&account.user, administers, &[&self.own_user])
@@ -178,5 +205,9 @@ fn quoted(user: &str, host: &str) -> String {
 
 /// The quoted names in a list of roles, however the list quotes them.
 fn role_names(list: &str) -> Vec<String> {
-    if list.is_empty() { Vec::new() } else { Line::parse(&format!("GRANT {list} TO x")).into_roles() }
+    if list.is_empty() {
+        Vec::new()
+    } else {
+        Line::parse(&format!("GRANT {list} TO x")).into_roles()
+    }
 }

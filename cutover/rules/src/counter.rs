@@ -1,13 +1,16 @@
-//! AUTO_INCREMENT and AUTO_RANDOM counters: what a table's counter is, and how it is raised in the target.
+//! AUTO_INCREMENT and AUTO_RANDOM counters: what a table's counter is, and how it is raised in the
+//! target.
 //!
-//! Replication writes every id itself. So the target does not know ids of rows that were deleted before the copy, and
-//! each tidb-server may have cached a range of ids that are in use by now, unless the table has `AUTO_ID_CACHE=1`.
+//! Replication writes every id itself. So the target does not know ids of rows that were deleted
+//! before the copy, and each tidb-server may have cached a range of ids that are in use by now,
+//! unless the table has `AUTO_ID_CACHE=1`.
 
 use dm_ddl::table::AutoIncrement;
 use dm_model::TableName;
 use dm_rules::table_ids::{IdMode, UNCACHED};
 
-/// The time until the outage may be this many times as long as that in which a counter's growth was measured.
+/// The time until the outage may be this many times as long as that in which a counter's growth was
+/// measured.
 const MARGIN_FACTOR: u64 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,11 +41,13 @@ impl Counter {
         }
     }
 
-    /// The statement after which the target gives out no ID below `next`, nor one that it had given out when this counter
-    /// was read. In TiDB it also empties the caches of all tidb-servers.
+    /// The statement after which the target gives out no ID below `next`, nor one that it had given
+    /// out when this counter was read. In TiDB it also empties the caches of all tidb-servers.
     pub fn raise(&self, table: &TableName, next: u64) -> String {
         match self {
-            Self::Increment { next: own, .. } => format!("ALTER TABLE {table} AUTO_INCREMENT = {}", next.max(*own)),
+            Self::Increment { next: own, .. } => {
+                format!("ALTER TABLE {table} AUTO_INCREMENT = {}", next.max(*own))
+            }
             Self::Random => format!("ALTER TABLE {table} AUTO_RANDOM_BASE = 0"),
         }
     }
@@ -52,40 +57,48 @@ impl Counter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NumberedBy {
     Source,
-    /// The target's own counter may have given out IDs, also to rows that are deleted or not yet committed.
+    /// The target's own counter may have given out IDs, also to rows that are deleted or not yet
+    /// committed.
     Target,
 }
 
 impl NumberedBy {
-    /// `highest` is the greatest ID in the target table, and `next` the sources' counter, or 0 if they have none.
+    /// `highest` is the greatest ID in the target table, and `next` the sources' counter, or 0 if
+    /// they have none.
     pub fn of(highest: u64, next: u64) -> Self {
         if highest < next { Self::Source } else { Self::Target }
     }
 }
 
-/// Whether a table of TiDB needs [`force`] instead of [`Counter::raise`], given its SHOW CREATE TABLE.
+/// Whether a table of TiDB needs [`force`] instead of [`Counter::raise`], given its SHOW CREATE
+/// TABLE.
 ///
-/// Only `raise` is certain to stay above IDs that TiDB has given out itself. So such a counter is lowered only if it has
-/// left the column's range, and can give out nothing. Others are lowered over the cache that replicated rows have
-/// opened, or where the IDs that TiDB has skipped would soon overflow the column.
+/// Only `raise` is certain to stay above IDs that TiDB has given out itself. So such a counter is
+/// lowered only if it has left the column's range, and can give out nothing. Others are lowered
+/// over the cache that replicated rows have opened, or where the IDs that TiDB has skipped would
+/// soon overflow the column.
 pub fn needs_force(create_sql: &str, numbered_by: NumberedBy) -> bool {
     let is_uncached = create_sql.contains(UNCACHED);
-    // Without a clustered index, a cached counter also numbers the hidden `_tidb_rowid`, which must not repeat.
+    // Without a clustered index, a cached counter also numbers the hidden `_tidb_rowid`, which must
+    // not repeat.
     if !is_uncached && !create_sql.contains("/*T![clustered_index] CLUSTERED */") {
         return false;
     }
     let n_skipped = IdMode::MySql.n_skipped_ids();
     AutoIncrement::parse(create_sql).is_some_and(|counter| match numbered_by {
-        NumberedBy::Source => !is_uncached || (counter.next > n_skipped && counter.is_nearly_exhausted(n_skipped)),
+        NumberedBy::Source => {
+            !is_uncached || (counter.next > n_skipped && counter.is_nearly_exhausted(n_skipped))
+        }
         NumberedBy::Target => counter.next > counter.max_id(),
     })
 }
 
-/// Whether the IDs that TiDB skips at its restarts would soon overflow a table's AUTO_INCREMENT column, given TiDB's SHOW
-/// CREATE TABLE.
+/// Whether the IDs that TiDB skips at its restarts would soon overflow a table's AUTO_INCREMENT
+/// column, given TiDB's SHOW CREATE TABLE.
 pub fn has_few_ids(create_sql: &str) -> bool {
     let mode = if create_sql.contains(UNCACHED) { IdMode::MySql } else { IdMode::Cached };
-    AutoIncrement::parse(create_sql).is_some_and(|counter| counter.is_nearly_exhausted(mode.n_skipped_ids()))
+    AutoIncrement::parse(create_sql)
+        .is_some_and(|counter| counter.is_nearly_exhausted(mode.n_skipped_ids()))
 }
 
 /// What the ID cache of a table in TiDB means for the application.
@@ -93,37 +106,43 @@ pub fn has_few_ids(create_sql: &str) -> bool {
 pub enum Cache {
     /// IDs jump, and with several tidb-servers they are not in the order of the inserts.
     Skips,
-    /// The cached IDs already exceed the column, and the counter cannot be lowered. So the first INSERT fails.
+    /// The cached IDs already exceed the column, and the counter cannot be lowered. So the first
+    /// INSERT fails.
     Overflows,
 }
 
 impl Cache {
-    /// Reads TiDB's SHOW CREATE TABLE. `None` if the table has no AUTO_INCREMENT column, or no cache.
+    /// Reads TiDB's SHOW CREATE TABLE. `None` if the table has no AUTO_INCREMENT column, or no
+    /// cache.
     pub fn of(create_sql: &str) -> Option<Self> {
         if create_sql.contains(UNCACHED) {
             return None;
         }
         let counter = AutoIncrement::parse(create_sql)?;
-        let overflows = counter.next > counter.max_id() && !needs_force(create_sql, NumberedBy::Source);
+        let overflows =
+            counter.next > counter.max_id() && !needs_force(create_sql, NumberedBy::Source);
         Some(if overflows { Self::Overflows } else { Self::Skips })
     }
 }
 
-/// The statement after which TiDB gives out `next`, which must be above every ID in the table. [`Counter::raise`] would
-/// continue after the IDs that TiDB has cached, or has skipped at a restart, which overflows a small integer type.
+/// The statement after which TiDB gives out `next`, which must be above every ID in the table.
+/// [`Counter::raise`] would continue after the IDs that TiDB has cached, or has skipped at a
+/// restart, which overflows a small integer type.
 pub fn force(table: &TableName, next: u64) -> String {
     format!("ALTER TABLE {table} FORCE AUTO_INCREMENT = {next}")
 }
 
-/// The greatest of a target's `counters` that the table of `create_sql` can take over in a rollback. One that has skipped
-/// beyond the column's range has numbered no row there, and would make each INSERT fail in the former source too.
+/// The greatest of a target's `counters` that the table of `create_sql` can take over in a
+/// rollback. One that has skipped beyond the column's range has numbered no row there, and would
+/// make each INSERT fail in the former source too.
 pub fn next_within(create_sql: &str, counters: impl IntoIterator<Item = u64>) -> Option<u64> {
     let end = AutoIncrement::parse(create_sql)?.max_id().saturating_add(1);
     counters.into_iter().filter(|next| *next <= end).max()
 }
 
-/// A value that a counter at `next` will probably not reach before the outage, if it has advanced by `growth` during the
-/// cutover's preparation. The margin is at most a quarter of what is left in any integer type that can hold `next`.
+/// A value that a counter at `next` will probably not reach before the outage, if it has advanced
+/// by `growth` during the cutover's preparation. The margin is at most a quarter of what is left in
+/// any integer type that can hold `next`.
 pub fn with_margin(next: u64, growth: u64) -> u64 {
     let maxima = [7, 8, 15, 16, 23, 24, 31, 32, 63, 64].map(|n_bits| u64::MAX >> (64 - n_bits));
     let room = maxima.into_iter().find_map(|max| max.checked_sub(next)).unwrap_or_default();
@@ -135,14 +154,19 @@ mod tests {
     use super::*;
 
     fn counter(options: &str) -> Counter {
-        Counter::parse(&format!("CREATE TABLE t (\n  id INT AUTO_INCREMENT PRIMARY KEY\n) ENGINE=InnoDB {options}"))
-            .unwrap()
+        Counter::parse(&format!(
+            "CREATE TABLE t (\n  id INT AUTO_INCREMENT PRIMARY KEY\n) ENGINE=InnoDB {options}"
+        ))
+        .unwrap()
     }
 
     #[test]
     fn a_counter_is_never_lowered() {
         let raise = |options, next| counter(options).raise(&TableName::new("s", "t"), next);
-        assert_eq!(raise("COMMENT='x AUTO_INCREMENT=99 y'", 70), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 70");
+        assert_eq!(
+            raise("COMMENT='x AUTO_INCREMENT=99 y'", 70),
+            "ALTER TABLE `s`.`t` AUTO_INCREMENT = 70"
+        );
         assert_eq!(raise("AUTO_INCREMENT=80", 70), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 80");
     }
 
@@ -165,8 +189,8 @@ mod tests {
             ("tinyint", "NONCLUSTERED", "", Source, (false, Some(Overflows))),
         ] {
             let sql = format!(
-                "CREATE TABLE t (\n  id {of} AUTO_INCREMENT,\n  PRIMARY KEY (id) /*T![clustered_index] {key} */\n) \
-                 ENGINE=InnoDB AUTO_INCREMENT=30002 {option}"
+                "CREATE TABLE t (\n  id {of} AUTO_INCREMENT,\n  PRIMARY KEY (id) \
+                 /*T![clustered_index] {key} */\n) ENGINE=InnoDB AUTO_INCREMENT=30002 {option}"
             );
             assert_eq!((needs_force(&sql, numbered_by), Cache::of(&sql)), expected, "{sql}");
             // TiDB has skipped nothing yet.

@@ -1,9 +1,10 @@
 //! Inverts the block-allow list and the routes of a task, for its reverse task.
 //!
-//! The reverse task covers a name of the target if and only if the task maps a covered name of the source to it, and
-//! routes it back to that name. This includes tables and databases that do not exist yet. There are two exceptions:
-//! *foreign* objects, which exist in the target without having come from the task, stay out; and if a route renames `a`
-//! to `b`, then `b` leads back to `a`, even though the task would also have covered a new `b`.
+//! The reverse task covers a name of the target if and only if the task maps a covered name of the
+//! source to it, and routes it back to that name. This includes tables and databases that do not
+//! exist yet. There are two exceptions: *foreign* objects, which exist in the target without having
+//! come from the task, stay out; and if a route renames `a` to `b`, then `b` leads back to `a`,
+//! even though the task would also have covered a new `b`.
 
 mod patterns;
 
@@ -42,7 +43,8 @@ pub struct Inverse {
     pub coverage: Coverage,
     /// The quoted names of the foreign databases and tables.
     pub foreign: Vec<String>,
-    /// Databases whose counterpart in the source also has other tables, which a DROP DATABASE would destroy.
+    /// Databases whose counterpart in the source also has other tables, which a DROP DATABASE would
+    /// destroy.
     pub partial_databases: Vec<String>,
 }
 
@@ -55,7 +57,9 @@ pub enum NotInvertible {
     OpenRoute { pattern: String },
     #[error("a route adds a column to the tables of {target}")]
     Extracted { target: String },
-    #[error("the task's patterns cannot select {name} in the target without selecting other tables")]
+    #[error(
+        "the task's patterns cannot select {name} in the target without selecting other tables"
+    )]
     Overlap { name: String },
     #[error("the task's rules are not valid: {reason}")]
     Invalid { reason: String },
@@ -70,7 +74,8 @@ type Result<T> = std::result::Result<T, NotInvertible>;
 pub fn invert(task: &Coverage, source: &Catalog, target: &Catalog) -> Result<Inverse> {
     let case = if target.lowers_names { CaseSensitivity::Insensitive } else { task.case };
     let mapping = Mapping::of(task, source, target.lowers_names)?;
-    let mut coverage = Coverage { list: mapping.list(&task.list, Matcher(case))?, routes: mapping.routes(), case };
+    let mut coverage =
+        Coverage { list: mapping.list(&task.list, Matcher(case))?, routes: mapping.routes(), case };
     let foreign = mapping.exclude_foreign(&mut coverage, target)?;
 
     let (list, router) = coverage.compile()?;
@@ -97,7 +102,10 @@ pub fn invert(task: &Coverage, source: &Catalog, target: &Catalog) -> Result<Inv
 
 impl Coverage {
     fn compile(&self) -> Result<(BlockAllowList, Router)> {
-        Ok((BlockAllowList::compile(&self.list, self.case)?, Router::compile(&self.routes, self.case)?))
+        Ok((
+            BlockAllowList::compile(&self.list, self.case)?,
+            Router::compile(&self.routes, self.case)?,
+        ))
     }
 }
 
@@ -107,7 +115,8 @@ impl From<dm_rules::Error> for NotInvertible {
     }
 }
 
-/// The target's name of each covered name that exists in the source or has a route. Any other keeps its name.
+/// The target's name of each covered name that exists in the source or has a route. Any other keeps
+/// its name.
 struct Mapping {
     databases: BTreeMap<String, String>,
     tables: BTreeMap<TableName, TableName>,
@@ -121,7 +130,10 @@ impl Mapping {
         let mut tables = source.tables.clone();
         let matcher = Matcher(task.case);
         for rule in &task.routes {
-            for database in routed_databases(task, rule, source)?.into_iter().filter(|it| list.allows_schema(it)) {
+            for database in routed_databases(task, rule, source)?
+                .into_iter()
+                .filter(|it| list.allows_schema(it))
+            {
                 let target = || quote_identifier(&rule.target_schema);
                 if rule.extract_table.is_some()
                     || rule.extract_schema.is_some()
@@ -130,8 +142,8 @@ impl Mapping {
                 {
                     return Err(NotInvertible::Extracted { target: target() });
                 }
-                let is_redundant =
-                    rule.target_table.is_empty() && router.route_schema(&database)? == rule.target_schema;
+                let is_redundant = rule.target_table.is_empty()
+                    && router.route_schema(&database)? == rule.target_schema;
                 if let Some(table) = literal(&rule.table_pattern) {
                     let table = TableName::new(database.as_str(), table);
                     if !source.tables.iter().any(|it| matcher.is_same_table(it, &table)) {
@@ -155,7 +167,8 @@ impl Mapping {
             mapping.tables.insert(table, TableName::new(stored(to.schema), stored(to.table)));
         }
         let merged = repeated(mapping.tables.values()).map(ToString::to_string);
-        match merged.or_else(|| repeated(mapping.databases.values()).map(|it| quote_identifier(it))) {
+        match merged.or_else(|| repeated(mapping.databases.values()).map(|it| quote_identifier(it)))
+        {
             Some(target) => Err(NotInvertible::Merge { target }),
             None => Ok(mapping),
         }
@@ -174,7 +187,11 @@ impl Mapping {
     }
 
     fn target_databases(&self) -> BTreeSet<&str> {
-        self.databases.values().chain(self.tables.values().map(|it| &it.schema)).map(String::as_str).collect()
+        self.databases
+            .values()
+            .chain(self.tables.values().map(|it| &it.schema))
+            .map(String::as_str)
+            .collect()
     }
 
     fn routes(&self) -> Vec<route::Rule> {
@@ -193,18 +210,22 @@ impl Mapping {
 
     /// The task's list with the target's names.
     fn list(&self, task: &block_allow::Rule, matcher: Matcher) -> Result<block_allow::Rule> {
-        // An `ignore` list has no effect beside its `do` list, and otherwise that of the `except` list.
+        // An `ignore` list has no effect beside its `do` list, and otherwise that of the `except`
+        // list.
         let ignored_databases = task.ignore_dbs.iter().filter(|_| task.do_dbs.is_empty());
         let ignored_tables = task.ignore_tables.iter().filter(|_| task.do_tables.is_empty());
         let mut list = block_allow::Rule {
             do_dbs: task.do_dbs.clone(),
             except_dbs: ignored_databases.chain(&task.except_dbs).cloned().collect(),
             do_tables: self.with_target_databases(&task.do_tables.iter(), matcher)?,
-            except_tables: self.with_target_databases(&ignored_tables.chain(&task.except_tables), matcher)?,
+            except_tables: self
+                .with_target_databases(&ignored_tables.chain(&task.except_tables), matcher)?,
             ..block_allow::Rule::default()
         };
         if list.do_tables.is_empty() && !task.do_tables.is_empty() {
-            return Err(NotInvertible::Invalid { reason: "`do-tables` matches no table".to_owned() });
+            return Err(NotInvertible::Invalid {
+                reason: "`do-tables` matches no table".to_owned(),
+            });
         }
         self.rename_databases(&mut list, matcher);
         self.rename_tables(&mut list, matcher)?;
@@ -219,13 +240,20 @@ impl Mapping {
         let mut renamed = Vec::new();
         for pattern in patterns.clone() {
             let has_twin = |database: &str| {
-                patterns.clone().any(|it| it.tbl_name == pattern.tbl_name && matcher.matches(&it.db_name, database))
+                patterns.clone().any(|it| {
+                    it.tbl_name == pattern.tbl_name && matcher.matches(&it.db_name, database)
+                })
             };
             let is_name = literal(&pattern.db_name).is_some();
             let mut stays = true;
             for (from, to) in self.renamed_databases() {
-                match (matcher.matches(&pattern.db_name, from), matcher.matches(&pattern.db_name, to)) {
-                    (true, false) => renamed.push(TablePattern { db_name: escape(to), ..pattern.clone() }),
+                match (
+                    matcher.matches(&pattern.db_name, from),
+                    matcher.matches(&pattern.db_name, to),
+                ) {
+                    (true, false) => {
+                        renamed.push(TablePattern { db_name: escape(to), ..pattern.clone() })
+                    }
                     (false, true) if !is_name && !has_twin(from) => {
                         return Err(NotInvertible::Overlap { name: quote_identifier(to) });
                     }
@@ -241,10 +269,13 @@ impl Mapping {
 
     fn rename_databases(&self, list: &mut block_allow::Rule, matcher: Matcher) {
         let is_all = list.do_dbs.is_empty();
-        let is_taken = |name: &str| self.renamed_databases().any(|(_, to)| matcher.is_same(to, name));
+        let is_taken =
+            |name: &str| self.renamed_databases().any(|(_, to)| matcher.is_same(to, name));
         list.except_dbs.retain(|pattern| !literal(pattern).is_some_and(|name| is_taken(&name)));
         for (from, _) in self.renamed_databases().filter(|(from, _)| !is_taken(from)) {
-            list.do_dbs.retain(|pattern| !literal(pattern).is_some_and(|name| matcher.is_same(&name, from)));
+            list.do_dbs.retain(|pattern| {
+                !literal(pattern).is_some_and(|name| matcher.is_same(&name, from))
+            });
             if is_all || matcher.matches_any(&list.do_dbs, from) {
                 list.except_dbs.push(escape(from));
             }
@@ -258,21 +289,30 @@ impl Mapping {
 
     fn rename_tables(&self, list: &mut block_allow::Rule, matcher: Matcher) -> Result<()> {
         for (_, to) in self.renamed_tables() {
-            let is_selected = list.do_dbs.is_empty() || matcher.matches_any(&list.do_dbs, &to.schema);
+            let is_selected =
+                list.do_dbs.is_empty() || matcher.matches_any(&list.do_dbs, &to.schema);
             if !is_selected {
                 // Of this database, only the routed table is covered.
                 if list.do_tables.is_empty() {
-                    let whole = |db_name: &String| TablePattern { db_name: db_name.clone(), tbl_name: "*".to_owned() };
+                    let whole = |db_name: &String| TablePattern {
+                        db_name: db_name.clone(),
+                        tbl_name: "*".to_owned(),
+                    };
                     list.do_tables = list.do_dbs.iter().map(whole).collect();
                 }
-                let is_vacated = self.databases.keys().any(|from| matcher.is_same(from, &to.schema));
-                if is_vacated || list.do_tables.iter().any(|it| matcher.matches(&it.db_name, &to.schema)) {
+                let is_vacated =
+                    self.databases.keys().any(|from| matcher.is_same(from, &to.schema));
+                if is_vacated
+                    || list.do_tables.iter().any(|it| matcher.matches(&it.db_name, &to.schema))
+                {
                     return Err(NotInvertible::Overlap { name: to.to_string() });
                 }
                 list.do_dbs.push(escape(&to.schema));
             }
             list.except_tables.retain(|pattern| !matcher.names_table(pattern, to));
-            if !list.do_tables.is_empty() && !list.do_tables.iter().any(|it| matcher.matches_table(it, to)) {
+            if !list.do_tables.is_empty()
+                && !list.do_tables.iter().any(|it| matcher.matches_table(it, to))
+            {
                 list.do_tables.push(table_pattern(to));
             }
         }
@@ -297,7 +337,9 @@ impl Mapping {
             }
         }
         for table in &target.tables {
-            if list.allows_table(table) && own_databases.contains(table.schema.as_str()) && !own_tables.contains(table)
+            if list.allows_table(table)
+                && own_databases.contains(table.schema.as_str())
+                && !own_tables.contains(table)
             {
                 coverage.list.except_tables.push(table_pattern(table));
                 names.push(table.to_string());
@@ -312,8 +354,12 @@ fn without_star_routes(routes: &[route::Rule]) -> Vec<route::Rule> {
     let is_of_database = |rule: &&route::Rule| rule.table_pattern.is_empty();
     let simplified = |rule: &route::Rule| {
         let is_star = rule.table_pattern == "*" && rule.target_table.is_empty();
-        let is_alone = !routes.iter().filter(is_of_database).any(|it| it.schema_pattern == rule.schema_pattern);
-        let table_pattern = if is_star && is_alone { String::new() } else { rule.table_pattern.clone() };
+        let is_alone = !routes
+            .iter()
+            .filter(is_of_database)
+            .any(|it| it.schema_pattern == rule.schema_pattern);
+        let table_pattern =
+            if is_star && is_alone { String::new() } else { rule.table_pattern.clone() };
         route::Rule { table_pattern, ..rule.clone() }
     };
     routes.iter().map(simplified).collect()
@@ -322,12 +368,25 @@ fn without_star_routes(routes: &[route::Rule]) -> Vec<route::Rule> {
 /// All databases to which a route can apply, as the source spells them if they exist.
 fn routed_databases(task: &Coverage, rule: &route::Rule, source: &Catalog) -> Result<Vec<String>> {
     let matcher = Matcher(task.case);
-    let listed =
-        || task.list.do_dbs.iter().map(|it| literal(it)).collect::<Option<Vec<_>>>().filter(|it| !it.is_empty());
+    let listed = || {
+        task.list
+            .do_dbs
+            .iter()
+            .map(|it| literal(it))
+            .collect::<Option<Vec<_>>>()
+            .filter(|it| !it.is_empty())
+    };
     let names = literal(&rule.schema_pattern).map(|name| vec![name]).or_else(listed);
-    let names = names.ok_or_else(|| NotInvertible::OpenRoute { pattern: rule.schema_pattern.clone() })?;
-    let spelled = |name: String| source.databases.iter().find(|it| matcher.is_same(it, &name)).cloned().unwrap_or(name);
-    Ok(names.into_iter().filter(|name| matcher.matches(&rule.schema_pattern, name)).map(spelled).collect())
+    let names =
+        names.ok_or_else(|| NotInvertible::OpenRoute { pattern: rule.schema_pattern.clone() })?;
+    let spelled = |name: String| {
+        source.databases.iter().find(|it| matcher.is_same(it, &name)).cloned().unwrap_or(name)
+    };
+    Ok(names
+        .into_iter()
+        .filter(|name| matcher.matches(&rule.schema_pattern, name))
+        .map(spelled)
+        .collect())
 }
 
 fn repeated<'a, T: Ord>(mut names: impl Iterator<Item = &'a T>) -> Option<&'a T> {

@@ -1,9 +1,10 @@
 //! Plans the creation of views and stored programs in the target.
 //!
-//! A DEFINER clause is always kept: without it, code from the source would run with the privileges of DM's user.
+//! A DEFINER clause is always kept: without it, code from the source would run with the privileges
+//! of DM's user.
 //!
-//! Replication does not migrate them, so `dmctl prepare` and the cutover create them, and write a script for those that
-//! they cannot.
+//! Replication does not migrate them, so `dmctl prepare` and the cutover create them, and write a
+//! script for those that they cannot.
 
 pub mod baseline;
 pub mod names;
@@ -43,7 +44,8 @@ impl Kind {
         }
     }
 
-    /// Whether it runs only when it is used, so that the target can have it while the task replicates.
+    /// Whether it runs only when it is used, so that the target can have it while the task
+    /// replicates.
     pub fn is_passive(self) -> bool {
         matches!(self, Self::Function | Self::Procedure | Self::View)
     }
@@ -69,7 +71,8 @@ impl Object {
         account_identifier(user, host)
     }
 
-    /// ALTER EVENT with `clause`. It names the definer, because the current user would otherwise become the definer.
+    /// ALTER EVENT with `clause`. It names the definer, because the current user would otherwise
+    /// become the definer.
     pub fn alter_event(&self, clause: &str) -> String {
         format!("ALTER DEFINER = {} EVENT {} {clause}", self.quoted_definer(), self.name)
     }
@@ -95,16 +98,22 @@ impl Creation {
     /// Applies `routes`.
     pub fn new(object: Object, original: Definition, routes: &Routes) -> Self {
         // A trigger lives in the database of its table.
-        let home = routes.objects.get(object.table.as_ref().unwrap_or(&object.name)).unwrap_or(&object.name);
+        let home = routes
+            .objects
+            .get(object.table.as_ref().unwrap_or(&object.name))
+            .unwrap_or(&object.name);
         let name = match object.kind {
             Kind::Trigger => TableName::new(home.schema.as_str(), object.name.table.as_str()),
             Kind::Function | Kind::Procedure | Kind::View | Kind::Event => home.clone(),
         };
-        let routed = routes.apply(&original.sql, &original.context(), &object.name.schema, &name.schema);
+        let routed =
+            routes.apply(&original.sql, &original.context(), &object.name.schema, &name.schema);
         let refusal = match &routed {
-            _ if original.is_inconvertible => {
-                Some("its text would change its meaning in UTF-8; recreate it in the source after SET NAMES utf8mb4, with binary strings in hexadecimal".to_owned())
-            }
+            _ if original.is_inconvertible => Some(
+                "its text would change its meaning in UTF-8; recreate it in the source after \
+                 SET NAMES utf8mb4, with binary strings in hexadecimal"
+                    .to_owned(),
+            ),
             _ if original.sql.is_empty() => {
                 Some("the source's user needs SHOW VIEW and SELECT ON *.* to read it".to_owned())
             }
@@ -115,9 +124,13 @@ impl Creation {
             }
             // A view's tables are always qualified.
             Ok(_) if object.kind == Kind::View => None,
-            Ok(routed) => routed.ambiguous.first().map(|it| format!("`{it}` may be a renamed table or a column")),
+            Ok(routed) => routed
+                .ambiguous
+                .first()
+                .map(|it| format!("`{it}` may be a renamed table or a column")),
         };
-        let routed = routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
+        let routed =
+            routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
         // The target may lack the collation.
         let definition = Definition { sql: routed.sql, collation: None, ..original.clone() };
         let mut references = routed.references;
@@ -128,7 +141,8 @@ impl Creation {
                 None => unrouted.push(used),
             }
         }
-        references.extend(object.table.as_ref().and_then(|table| routes.objects.get(table)).cloned());
+        references
+            .extend(object.table.as_ref().and_then(|table| routes.objects.get(table)).cloned());
         Self { object, original, name, definition, refusal, unrouted, references }
     }
 
@@ -137,23 +151,31 @@ impl Creation {
         format!("{} {}", self.object.kind.keyword(), self.name)
     }
 
-    /// Whether the target's definition means something else. An event's status does not count, nor does what servers
-    /// print differently. False if either is unreadable.
+    /// Whether the target's definition means something else. An event's status does not count, nor
+    /// does what servers print differently. False if either is unreadable.
     pub fn differs_from(&self, existing: Definition, dialects: Dialects) -> bool {
         let existing = Self::new(self.object.clone(), existing, &Routes::default());
-        let tokens = [self, &existing].map(|it| Tokens::in_context(&it.definition.sql, &it.definition.context()));
-        // MariaDB prints a view's column list as aliases, in place of the original ones. TiDB always prints one.
-        let has_column_list = tokens.iter().any(|it| view_name_idx(it).is_some_and(|idx| it.is(idx + 1, &["("])));
+        let tokens = [self, &existing]
+            .map(|it| Tokens::in_context(&it.definition.sql, &it.definition.context()));
+        // MariaDB prints a view's column list as aliases, in place of the original ones. TiDB
+        // always prints one.
+        let has_column_list =
+            tokens.iter().any(|it| view_name_idx(it).is_some_and(|idx| it.is(idx + 1, &["("])));
         let [own, other] = tokens.map(|tokens| {
-            // A server stores the body of a program as it was written, but prints that of a view itself.
+            // A server stores the body of a program as it was written, but prints that of a view
+            // itself.
             let mut words = match (self.object.kind, dialects) {
                 (Kind::View, Dialects::Different) if has_column_list => {
                     let body_idx = tokens.find(0, &["AS"]).unwrap_or(0);
-                    // Only some servers put AS before the alias of a table, or a length into a CAST.
-                    let is_alias =
-                        |idx: usize| tokens.is(idx - 1, &["AS"]) || tokens.text(idx - 1).ends_with([')', '`']);
+                    // Only some servers put AS before the alias of a table, or a length into a
+                    // CAST.
+                    let is_alias = |idx: usize| {
+                        tokens.is(idx - 1, &["AS"]) || tokens.text(idx - 1).ends_with([')', '`'])
+                    };
                     let counts = |idx: usize| {
-                        idx > body_idx && !is_alias(idx) && !tokens.is(idx.saturating_sub(2), &["CHAR", "("])
+                        idx > body_idx
+                            && !is_alias(idx)
+                            && !tokens.is(idx.saturating_sub(2), &["CHAR", "("])
                     };
                     Vec::from_iter(tokens.operands_where(counts))
                 }
@@ -166,10 +188,12 @@ impl Creation {
         !own.is_empty() && !other.is_empty() && own != other
     }
 
-    /// Whether it is a function that a server with a binlog refuses without `log_bin_trust_function_creators` (1418).
+    /// Whether it is a function that a server with a binlog refuses without
+    /// `log_bin_trust_function_creators` (1418).
     pub fn needs_trust(&self) -> bool {
         let declares = |it: &&str| self.original.sql.contains(&format!("\n    {it}\n"));
-        self.object.kind == Kind::Function && !["DETERMINISTIC", "NO SQL", "READS SQL DATA"].iter().any(declares)
+        self.object.kind == Kind::Function
+            && !["DETERMINISTIC", "NO SQL", "READS SQL DATA"].iter().any(declares)
     }
 
     /// The statement that removes it from the target. It can be repeated.
@@ -189,7 +213,9 @@ impl Creation {
 
     /// Whether its text has this name, in any case.
     pub fn mentions(&self, name: &str) -> bool {
-        Tokens::in_context(&self.original.sql, &self.original.context()).words().contains(&name.to_lowercase())
+        Tokens::in_context(&self.original.sql, &self.original.context())
+            .words()
+            .contains(&name.to_lowercase())
     }
 
     /// What gives a dropped trigger or a disabled event back to its source.
@@ -210,11 +236,14 @@ impl Creation {
     }
 }
 
-/// Sorts by dependency, and refuses whatever needs a refused view or routine. Triggers keep their order.
+/// Sorts by dependency, and refuses whatever needs a refused view or routine. Triggers keep their
+/// order.
 pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
     waiting.sort_by_key(|it| it.object.kind);
     let needs = |view: &Creation, other: &Creation| {
-        view.object.kind == Kind::View && view.name != other.name && view.references.contains(&other.name)
+        view.object.kind == Kind::View
+            && view.name != other.name
+            && view.references.contains(&other.name)
     };
     let mut ordered: Vec<Creation> = Vec::new();
     while !waiting.is_empty() {
@@ -222,7 +251,8 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
         ordered.push(waiting.remove(ready_idx.unwrap_or(0)));
     }
     // Programs may use each other in any order, so each refusal is followed to all its users.
-    let mut refused = Vec::from_iter((0..ordered.len()).filter(|idx| ordered[*idx].refusal.is_some()));
+    let mut refused =
+        Vec::from_iter((0..ordered.len()).filter(|idx| ordered[*idx].refusal.is_some()));
     while let Some(refused_idx) = refused.pop() {
         if !ordered[refused_idx].object.kind.is_passive() {
             continue;
@@ -245,7 +275,8 @@ fn view_name_idx(tokens: &Tokens<'_>) -> Option<usize> {
     Some(if tokens.is(idx + 1, &["."]) { idx + 2 } else { idx })
 }
 
-/// Leaves out qualifying dots, an event's status, and the display widths and charsets that servers add to a RETURNS.
+/// Leaves out qualifying dots, an event's status, and the display widths and charsets that servers
+/// add to a RETURNS.
 fn without_spellings(mut words: &[String]) -> Vec<String> {
     let mut kept: Vec<String> = Vec::new();
     while let [word, rest @ ..] = words {
@@ -269,7 +300,9 @@ fn without_spellings(mut words: &[String]) -> Vec<String> {
 /// Whether only a type's name and its parentheses follow the first RETURNS.
 fn ends_with_return_type(words: &[String]) -> bool {
     let rest = words.iter().position(|it| it == "returns").and_then(|idx| words.get(idx + 2..));
-    rest.is_some_and(|it| it.is_empty() || (it[0] == "(" && it.iter().position(|it| it == ")") == Some(it.len() - 1)))
+    rest.is_some_and(|it| {
+        it.is_empty() || (it[0] == "(" && it.iter().position(|it| it == ")") == Some(it.len() - 1))
+    })
 }
 
 #[cfg(test)]
@@ -278,7 +311,13 @@ mod tests {
 
     fn is_refused(database: &str, sql_mode: &str, body: &str) -> bool {
         let name = TableName::new(database, "g");
-        let object = Object { kind: Kind::Trigger, name, table: None, definer: String::new(), is_active: true };
+        let object = Object {
+            kind: Kind::Trigger,
+            name,
+            table: None,
+            definer: String::new(),
+            is_active: true,
+        };
         let sql = format!("CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW {body}");
         let definition = Definition { sql, sql_mode: sql_mode.to_owned(), ..Definition::default() };
         let creation = Creation::new(object, definition, &Routes::default());
@@ -289,25 +328,48 @@ mod tests {
     #[test]
     fn what_servers_print_differently_is_no_other_definition() {
         let differs = |kind, one: &str, other: &str| {
-            let object =
-                Object { kind, name: TableName::new("s", "o"), table: None, definer: String::new(), is_active: false };
-            let [one, other] =
-                [one, other].map(|it| Definition { sql: format!("CREATE {it}"), ..Definition::default() });
+            let object = Object {
+                kind,
+                name: TableName::new("s", "o"),
+                table: None,
+                definer: String::new(),
+                is_active: false,
+            };
+            let [one, other] = [one, other]
+                .map(|it| Definition { sql: format!("CREATE {it}"), ..Definition::default() });
             Creation::new(object, one, &Routes::default()).differs_from(other, Dialects::Different)
         };
         let function = |one, other| {
-            differs(Kind::Function, &format!("FUNCTION o() RETURNS {one}"), &format!("FUNCTION o() RETURNS {other}"))
+            differs(
+                Kind::Function,
+                &format!("FUNCTION o() RETURNS {one}"),
+                &format!("FUNCTION o() RETURNS {other}"),
+            )
         };
         assert!(!function("int RETURN 1", "int(11) RETURN 1"));
-        assert!(!function("json RETURN 1", "longtext CHARSET utf8mb4 COLLATE utf8mb4_bin RETURN 1"));
-        assert!(!function("enum('a','b','c','d') RETURN 1", "enum('a','b','c','d') CHARSET latin1 RETURN 1"));
+        assert!(!function(
+            "json RETURN 1",
+            "longtext CHARSET utf8mb4 COLLATE utf8mb4_bin RETURN 1"
+        ));
+        assert!(!function(
+            "enum('a','b','c','d') RETURN 1",
+            "enum('a','b','c','d') CHARSET latin1 RETURN 1"
+        ));
         assert!(function("text RETURN a COLLATE x", "text RETURN a COLLATE y"));
         let listed = "VIEW `s`.`o` (`x`) AS select `a` AS `b` from `t`";
         assert!(!differs(Kind::View, listed, "VIEW `o` AS select `a` AS `x` from `t`"));
         let in_tidb = "VIEW `o` (`x`) AS SELECT CAST(`a` AS CHAR(10)) AS `x` FROM `t` AS `u`";
-        assert!(!differs(Kind::View, in_tidb, "VIEW `o` AS select cast(`a` as char) AS `x` from `t` `u`"));
+        assert!(!differs(
+            Kind::View,
+            in_tidb,
+            "VIEW `o` AS select cast(`a` as char) AS `x` from `t` `u`"
+        ));
         assert!(differs(Kind::View, listed, "VIEW `o` AS select `c` AS `x` from `t`"));
-        assert!(differs(Kind::View, "VIEW `o` AS select `a` AS `x`", "VIEW `o` AS select `a` AS `y`"));
+        assert!(differs(
+            Kind::View,
+            "VIEW `o` AS select `a` AS `x`",
+            "VIEW `o` AS select `a` AS `y`"
+        ));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The names of the *reverse task*, which replicates from the target back to the former source after a cutover.
+//! The names of the *reverse task*, which replicates from the target back to the former source
+//! after a cutover.
 
 use dm_model::shell_word;
 use sha2::{Digest, Sha256};
@@ -14,7 +15,8 @@ pub fn reverse_name(task: &str) -> String {
     task.strip_suffix("-back").map_or_else(|| format!("{task}-back"), str::to_owned)
 }
 
-/// The dmctl command that moves the application to the target of `task`. In a rollback, `task` is the reverse task.
+/// The dmctl command that moves the application to the target of `task`. In a rollback, `task` is
+/// the reverse task.
 pub fn command(task: &str, is_rollback: bool) -> String {
     if is_rollback {
         format!("dmctl rollback {}", shell_word(&reverse_name(task)))
@@ -23,9 +25,9 @@ pub fn command(task: &str, is_rollback: bool) -> String {
     }
 }
 
-/// The ID of the source that the cutover of `task` creates for the reverse task, such as `dm-target-of-shop`. DM replaces
-/// and deletes that source, so the prefix keeps it apart from the user's. A name that is too long for an ID is cut, and
-/// gets a hash.
+/// The ID of the source that the cutover of `task` creates for the reverse task, such as
+/// `dm-target-of-shop`. DM replaces and deletes that source, so the prefix keeps it apart from the
+/// user's. A name that is too long for an ID is cut, and gets a hash.
 pub fn reverse_source_id(task: &str) -> String {
     let (side, name) = task.strip_suffix("-back").map_or(("target", task), |name| ("source", name));
     let id = format!("dm-{side}-of-{name}");
@@ -33,11 +35,14 @@ pub fn reverse_source_id(task: &str) -> String {
         return id;
     }
     let suffix = format!("-{}", &short_hash(task)[..8]);
-    let end = (0..=MAX_SOURCE_ID_BYTES - suffix.len()).rfind(|end| id.is_char_boundary(*end)).unwrap_or_default();
+    let end = (0..=MAX_SOURCE_ID_BYTES - suffix.len())
+        .rfind(|end| id.is_char_boundary(*end))
+        .unwrap_or_default();
     format!("{}{suffix}", &id[..end])
 }
 
-/// The name of the user-level lock that fences a cutover's sessions on `side`. MySQL allows 64 characters.
+/// The name of the user-level lock that fences a cutover's sessions on `side`. MySQL allows 64
+/// characters.
 pub fn lock_name(side: &str) -> String {
     format!("dm-cutover-{}", short_hash(side))
 }
@@ -54,8 +59,12 @@ mod tests {
 
     #[test]
     fn the_reverse_source_is_named_after_its_server_and_task() {
-        assert_eq!(["shop", "shop-back"].map(reverse_source_id), ["dm-target-of-shop", "dm-source-of-shop"]);
-        let [first, second] = [1, 2].map(|number| reverse_source_id(&format!("a{}{number}", "ü".repeat(20))));
+        assert_eq!(
+            ["shop", "shop-back"].map(reverse_source_id),
+            ["dm-target-of-shop", "dm-source-of-shop"]
+        );
+        let [first, second] =
+            [1, 2].map(|number| reverse_source_id(&format!("a{}{number}", "ü".repeat(20))));
         assert!(first.starts_with("dm-target-of-aüü") && first != second, "{first}");
         assert!(SourceId::parse(first).is_ok());
     }

@@ -2,8 +2,8 @@
 //!
 //! It works on tokens. Strings, and therefore dynamic SQL, are never changed.
 //!
-//! `dmctl cutover` needs the rewritten statements to create these objects in the target, directly or through a script
-//! for the `mysql` client.
+//! `dmctl cutover` needs the rewritten statements to create these objects in the target, directly
+//! or through a script for the `mysql` client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,14 @@ use dm_ddl::{
     ParseContext,
     lexer::{TokenKind, lex, without_comments},
 };
-use dm_model::{TableName, quoting::{escape_wildcards, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{escape_wildcards, quote_identifier},
+};
 
 /// Keywords after which an unqualified name is not a column or variable.
-const BEFORE_OBJECT: [&str; 8] = ["FROM", "JOIN", "INTO", "UPDATE", "ON", "TABLE", "TRUNCATE", "VIEW"];
+const BEFORE_OBJECT: [&str; 8] =
+    ["FROM", "JOIN", "INTO", "UPDATE", "ON", "TABLE", "TRUNCATE", "VIEW"];
 
 /// The target's names for everything that one source migrates.
 #[derive(Debug, Default)]
@@ -39,11 +43,19 @@ impl Routes {
     ///
     /// # Errors
     /// The text cannot be lexed, or the `mysql` client would read it differently from the server.
-    pub fn apply(&self, sql: &str, context: &ParseContext, from: &str, to: &str) -> Result<Routed, &'static str> {
+    pub fn apply(
+        &self,
+        sql: &str,
+        context: &ParseContext,
+        from: &str,
+        to: &str,
+    ) -> Result<Routed, &'static str> {
         const UNREADABLE: &str = "its definition cannot be parsed";
         let sql = without_comments(sql, context).map_err(|_| UNREADABLE)?;
         let tokens = lex(&sql, context).map_err(|_| UNREADABLE)?.tokens;
-        let text = |idx: usize| tokens.get(idx).and_then(|it| sql.get(it.span.start..it.span.end)).unwrap_or_default();
+        let text = |idx: usize| {
+            tokens.get(idx).and_then(|it| sql.get(it.span.start..it.span.end)).unwrap_or_default()
+        };
         if tokens.iter().enumerate().any(|(idx, token)| confuses_client(token.kind, text(idx))) {
             return Err("it has a name or backslash that is not safe in a script");
         }
@@ -55,15 +67,23 @@ impl Routes {
         let mut copied = 0;
         for (idx, token) in tokens.iter().enumerate() {
             let previous = idx.checked_sub(1).map_or("", text);
-            let Some(first) = name(idx).filter(|_| !matches!(previous, "." | "@")) else { continue };
+            let Some(first) = name(idx).filter(|_| !matches!(previous, "." | "@")) else {
+                continue;
+            };
             let is_qualifier = text(idx + 1) == ".";
             let follows = |keyword: &&str| previous.eq_ignore_ascii_case(keyword);
-            let qualified = name(idx + 2).filter(|_| is_qualifier).map(|second| TableName::new(first.as_str(), second));
+            let qualified = name(idx + 2)
+                .filter(|_| is_qualifier)
+                .map(|second| TableName::new(first.as_str(), second));
             let is_grant_level = follows(&"ON") && is_qualifier && text(idx + 2) == "*";
-            let (new, last_idx) = if let Some(target) = qualified.and_then(|it| self.objects.get(&it)) {
+            let (new, last_idx) = if let Some(target) =
+                qualified.and_then(|it| self.objects.get(&it))
+            {
                 routed.references.insert(target.clone());
                 (target.to_string(), idx + 2)
-            } else if let Some(target) = self.databases.get(&first.replace("\\_", "_")).filter(|_| is_grant_level) {
+            } else if let Some(target) =
+                self.databases.get(&first.replace("\\_", "_")).filter(|_| is_grant_level)
+            {
                 // In a GRANT, an unescaped underscore is a wildcard.
                 (quote_identifier(&escape_wildcards(target)), idx)
             } else if let Some(target) = self.objects.get(&TableName::new(from, first.as_str())) {
@@ -88,7 +108,8 @@ impl Routes {
     }
 }
 
-/// The client has backslash commands, knows neither `ANSI_QUOTES` nor brackets, and some versions unescape in backticks.
+/// The client has backslash commands, knows neither `ANSI_QUOTES` nor brackets, and some versions
+/// unescape in backticks.
 fn confuses_client(kind: TokenKind, text: &str) -> bool {
     let is_odd_name = text.contains("\\`") || text.contains("\\\"");
     matches!(kind, TokenKind::Symbol('\\' | '[')) || (kind == TokenKind::QuotedName && is_odd_name)
@@ -115,8 +136,12 @@ mod tests {
             databases: [("a".to_owned(), "b".to_owned())].into(),
             objects: [(TableName::new("a", "t"), TableName::new("b", "u"))].into(),
         };
-        let apply = |sql| routes.apply(sql, &ParseContext::default(), "a", "b").map(|routed| routed.sql);
-        assert_eq!(apply("SELECT `a`.t.t, 'a.t', t FROM t").unwrap(), "SELECT `b`.`u`.t, 'a.t', t FROM `b`.`u`");
+        let apply =
+            |sql| routes.apply(sql, &ParseContext::default(), "a", "b").map(|routed| routed.sql);
+        assert_eq!(
+            apply("SELECT `a`.t.t, 'a.t', t FROM t").unwrap(),
+            "SELECT `b`.`u`.t, 'a.t', t FROM `b`.`u`"
+        );
         assert_eq!(apply("GRANT SELECT ON `a`.* TO x").unwrap(), "GRANT SELECT ON `b`.* TO x");
         assert!(apply(r"DO 1 \! id").is_err());
     }

@@ -1,8 +1,9 @@
 //! Compares a target table with its source tables, as the application would notice the difference.
 //!
-//! The target must accept what the source accepts, refuse what it refuses, and have an index for the same lookups.
-//! Spellings, names of keys, wider types and optional additions are no difference. A repair is taken from the
-//! *translation*: the CREATE TABLE that the full copy would run. So there is none for what the target cannot have.
+//! The target must accept what the source accepts, refuse what it refuses, and have an index for
+//! the same lookups. Spellings, names of keys, wider types and optional additions are no
+//! difference. A repair is taken from the *translation*: the CREATE TABLE that the full copy would
+//! run. So there is none for what the target cannot have.
 
 mod columns;
 mod keys;
@@ -36,7 +37,8 @@ pub struct SchemaDifference {
 
 /// What `target` lacks of any shard, and the restrictions that it has beyond every shard.
 pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifference> {
-    let additions = |shard| [columns::additions(shard, target), keys::additions(shard, target)].concat();
+    let additions =
+        |shard| [columns::additions(shard, target), keys::additions(shard, target)].concat();
     let mut found = shards.first().map(additions).unwrap_or_default();
     for shard in shards.iter().skip(1) {
         let own = additions(shard);
@@ -44,8 +46,12 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<SchemaDifferenc
     }
     for shard in shards {
         let order = if shards.len() == 1 { columns::Order::Kept } else { columns::Order::Free };
-        for loss in
-            [columns::losses(shard, target, order), keys::losses(shard, target), options(shard, target)].concat()
+        for loss in [
+            columns::losses(shard, target, order),
+            keys::losses(shard, target),
+            options(shard, target),
+        ]
+        .concat()
         {
             if !found.contains(&loss) {
                 found.push(loss);
@@ -77,7 +83,10 @@ pub fn repair(table: &TableName, differences: &[SchemaDifference]) -> Option<Str
 fn options(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
     let lost = [
         ("is not partitioned", shard.table.is_partitioned() && !target.is_partitioned()),
-        ("has no system versioning", shard.table.def.is_system_versioned() && !target.def.is_system_versioned()),
+        (
+            "has no system versioning",
+            shard.table.def.is_system_versioned() && !target.def.is_system_versioned(),
+        ),
     ];
     lost.into_iter()
         .filter(|it| it.1)

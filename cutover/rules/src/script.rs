@@ -1,4 +1,5 @@
-//! Writes scripts for the `mysql` client. Text from a source can leave neither its comment nor its delimiter.
+//! Writes scripts for the `mysql` client. Text from a source can leave neither its comment nor its
+//! delimiter.
 
 use std::fmt::Write;
 
@@ -13,7 +14,9 @@ pub struct Section {
 
 /// The text of a script, to be run with `mysql --binary-mode`.
 pub fn render<'a>(sections: impl IntoIterator<Item = &'a Section>) -> String {
-    let mut out = "-- Review this script, then run it with `mysql --binary-mode`.\nSET NAMES utf8mb4;\n".to_owned();
+    let mut out =
+        "-- Review this script, then run it with `mysql --binary-mode`.\nSET NAMES utf8mb4;\n"
+            .to_owned();
     for section in sections {
         out.push('\n');
         comment(&mut out, &section.title);
@@ -22,9 +25,12 @@ pub fn render<'a>(sections: impl IntoIterator<Item = &'a Section>) -> String {
             continue;
         }
         for sql in &section.statements {
-            let delimiter = (0..=sql.len()).map(|n| format!(";{n};")).find(|it| !sql.contains(it.as_str()));
+            let delimiter =
+                (0..=sql.len()).map(|n| format!(";{n};")).find(|it| !sql.contains(it.as_str()));
             let _infallible = match delimiter.filter(|_| sql.contains(';')) {
-                Some(delimiter) => writeln!(out, "DELIMITER {delimiter}\n{sql}\n{delimiter}\nDELIMITER ;"),
+                Some(delimiter) => {
+                    writeln!(out, "DELIMITER {delimiter}\n{sql}\n{delimiter}\nDELIMITER ;")
+                }
                 None => writeln!(out, "{sql};"),
             };
         }
@@ -44,7 +50,14 @@ mod tests {
 
     #[test]
     fn hostile_text_stays_inside_its_comment_and_delimiter() {
-        let section = Section { title: "v\nDROP USER x;".into(), statements: vec!["DO ';0;'".into()], refusal: None };
-        assert!(render([&section]).ends_with("-- v\n-- DROP USER x;\nDELIMITER ;1;\nDO ';0;'\n;1;\nDELIMITER ;\n"));
+        let section = Section {
+            title: "v\nDROP USER x;".into(),
+            statements: vec!["DO ';0;'".into()],
+            refusal: None,
+        };
+        assert!(
+            render([&section])
+                .ends_with("-- v\n-- DROP USER x;\nDELIMITER ;1;\nDO ';0;'\n;1;\nDELIMITER ;\n")
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Compares the server settings that a new session of the application inherits.
 //!
-//! A setting differs only if the application's statements could fail or give other results. A larger limit or a more
-//! lenient check is no difference.
+//! A setting differs only if the application's statements could fail or give other results. A
+//! larger limit or a more lenient check is no difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,8 @@ pub struct Settings {
     pub product: Product,
     /// SHOW GLOBAL VARIABLES.
     pub variables: BTreeMap<String, String>,
-    /// The offsets of `time_zone` from UTC, at times throughout a year that are the same for all servers.
+    /// The offsets of `time_zone` from UTC, at times throughout a year that are the same for all
+    /// servers.
     pub offsets_seconds: Vec<i64>,
     /// `collation_connection` after SET NAMES utf8mb4.
     pub connection_collation: String,
@@ -109,10 +110,13 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Another collation of the columns that had `own`, if a session with `other` would not match them. Comparing such
-    /// a column with a user variable or a CAST then fails with error 1267.
+    /// Another collation of the columns that had `own`, if a session with `other` would not match
+    /// them. Comparing such a column with a user variable or a CAST then fails with error 1267.
     fn unmatched(&self, own: &str, other: &str) -> Option<&str> {
-        self.collations.iter().find(|(from, to)| from == own && to != other).map(|(_, to)| to.as_str())
+        self.collations
+            .iter()
+            .find(|(from, to)| from == own && to != other)
+            .map(|(_, to)| to.as_str())
     }
 }
 
@@ -125,16 +129,25 @@ impl Settings {
         found.extend(self.server_collation(target, usage));
         found.extend(self.init_connect(target));
         found.extend(target.optimistic_transactions());
-        let equal = EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
+        let equal =
+            EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
         let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_return));
         // Some versions have both names of the isolation level.
-        let is_alias = |name: &str| name == "tx_isolation" && target.variables.contains_key("transaction_isolation");
-        found.extend(variables.filter(|name| !is_alias(name)).filter_map(|name| self.variable(target, name)));
+        let is_alias = |name: &str| {
+            name == "tx_isolation" && target.variables.contains_key("transaction_isolation")
+        };
+        found.extend(
+            variables.filter(|name| !is_alias(name)).filter_map(|name| self.variable(target, name)),
+        );
         let limit = target.value("max_connections").and_then(|it| it.parse::<u64>().ok());
         if let Some(limit) = limit.filter(|limit| (1..self.n_peak_connections).contains(limit)) {
-            let text = format!("`max_connections` is {limit}, and the source has had {}", self.n_peak_connections);
+            let text = format!(
+                "`max_connections` is {limit}, and the source has had {}",
+                self.n_peak_connections
+            );
             let own = self.value("max_connections").and_then(|it| it.parse().ok()).unwrap_or(0);
-            let assignment = Some(format!("max_connections = {}", self.n_peak_connections.max(own)));
+            let assignment =
+                Some(format!("max_connections = {}", self.n_peak_connections.max(own)));
             found.push(SettingDifference {
                 variable: "max_connections",
                 values: Some(limit.to_string()),
@@ -146,14 +159,23 @@ impl Settings {
         let case = [self, target].map(|it| it.value("lower_case_table_names").unwrap_or("0"));
         if matches!(case, ["1" | "2", "0"]) || (usage.has_capitals && case == ["0", "1"]) {
             let text = format!("`lower_case_table_names` is {} instead of {}", case[1], case[0]);
-            found.push(SettingDifference { variable: "lower_case_table_names", values: None, text, assignment: None });
+            found.push(SettingDifference {
+                variable: "lower_case_table_names",
+                values: None,
+                text,
+                assignment: None,
+            });
         }
         found
     }
 
     /// Those differences that explain why a statement behaves differently.
     pub fn session_differences(&self, target: &Self, usage: &Usage) -> Vec<SettingDifference> {
-        let found = [self.time_zone(target), self.sql_mode(target), self.connection_collation(target, usage)];
+        let found = [
+            self.time_zone(target),
+            self.sql_mode(target),
+            self.connection_collation(target, usage),
+        ];
         found.into_iter().flatten().collect()
     }
 
@@ -169,19 +191,31 @@ impl Settings {
     fn variable(&self, target: &Self, name: &'static str) -> Option<SettingDifference> {
         let own = self.value(name)?;
         let other = target.variables.get(name)?;
-        let is_lacking = |(variable, values): &(&str, &[&str])| *variable == name && !values.contains(&own);
+        let is_lacking =
+            |(variable, values): &(&str, &[&str])| *variable == name && !values.contains(&own);
         if target.product == Product::TiDb && VALUES_OF_TIDB.iter().any(is_lacking) {
             let text = format!("`{name}` = {own} has no effect, even where TiDB accepts it");
-            return Some(SettingDifference { variable: name, values: None, text, assignment: None });
+            return Some(SettingDifference {
+                variable: name,
+                values: None,
+                text,
+                assignment: None,
+            });
         }
         let size = |value: &str| match value.parse::<f64>() {
             Ok(0.0) if TIME_LIMITS.contains(&name) => Some(f64::INFINITY),
             size => size.ok(),
         };
         // TiDB shows the variables of features that it lacks, which the other items report.
-        let is_unused = target.product == Product::TiDb && (STATIC.contains(&name) || name == "max_sp_recursion_depth");
-        let differs = if EQUAL.contains(&name) { !own.eq_ignore_ascii_case(other) } else { size(other)? < size(own)? };
-        let literal = if own.parse::<f64>().is_ok() { own.to_owned() } else { definition_literal(own) };
+        let is_unused = target.product == Product::TiDb
+            && (STATIC.contains(&name) || name == "max_sp_recursion_depth");
+        let differs = if EQUAL.contains(&name) {
+            !own.eq_ignore_ascii_case(other)
+        } else {
+            size(other)? < size(own)?
+        };
+        let literal =
+            if own.parse::<f64>().is_ok() { own.to_owned() } else { definition_literal(own) };
         (differs && !is_unused).then(|| SettingDifference {
             variable: name,
             values: None,
@@ -192,25 +226,30 @@ impl Settings {
 
     /// The default of clusters that were created before TiDB 3.0.8.
     fn optimistic_transactions(&self) -> Option<SettingDifference> {
-        self.value("tidb_txn_mode").filter(|mode| mode.eq_ignore_ascii_case("optimistic") || mode.is_empty())?;
+        self.value("tidb_txn_mode")
+            .filter(|mode| mode.eq_ignore_ascii_case("optimistic") || mode.is_empty())?;
         Some(SettingDifference {
             variable: "tidb_txn_mode",
             values: None,
-            text: "transactions are optimistic: COMMIT fails where the source would wait for a lock".to_owned(),
+            text:
+                "transactions are optimistic: COMMIT fails where the source would wait for a lock"
+                    .to_owned(),
             assignment: Some("tidb_txn_mode = 'pessimistic'".to_owned()),
         })
     }
 
-    /// It can override every other setting. Only a plain SET is proposed, because a failure would refuse all logins.
+    /// It can override every other setting. Only a plain SET is proposed, because a failure would
+    /// refuse all logins.
     fn init_connect(&self, target: &Self) -> Option<SettingDifference> {
-        let [own, other] =
-            [self, target].map(|it| it.value("init_connect").unwrap_or_default().trim().trim_end_matches(';'));
+        let [own, other] = [self, target]
+            .map(|it| it.value("init_connect").unwrap_or_default().trim().trim_end_matches(';'));
         let is_set = own.to_lowercase().starts_with("set ") && !own.contains([';', '(']);
         (!own.eq_ignore_ascii_case(other)).then(|| SettingDifference {
             variable: "init_connect",
             values: Some(format!("{own:?} {other:?}")),
             text: "`init_connect` differs from the source's".to_owned(),
-            assignment: (is_set && other.is_empty()).then(|| format!("init_connect = {}", definition_literal(own))),
+            assignment: (is_set && other.is_empty())
+                .then(|| format!("init_connect = {}", definition_literal(own))),
         })
     }
 
@@ -223,8 +262,12 @@ impl Settings {
                 seconds.abs() / 60 % 60
             )
         };
-        let offsets = |it: &Self| Vec::from_iter(it.offsets_seconds.iter().map(offset).collect::<BTreeSet<_>>());
-        let describe = |it: &Self| format!("{} ({})", it.value("time_zone").unwrap_or("?"), offsets(it).join(", "));
+        let offsets = |it: &Self| {
+            Vec::from_iter(it.offsets_seconds.iter().map(offset).collect::<BTreeSet<_>>())
+        };
+        let describe = |it: &Self| {
+            format!("{} ({})", it.value("time_zone").unwrap_or("?"), offsets(it).join(", "))
+        };
         // The name of a SYSTEM zone with daylight saving time cannot be determined.
         let zone = match offsets(self).as_slice() {
             [fixed] => Some(fixed.clone()),
@@ -241,42 +284,55 @@ impl Settings {
     fn sql_mode(&self, target: &Self) -> Option<SettingDifference> {
         let own = self.modes();
         let other = target.modes();
-        let changes_meaning = |mode: &&str| COMMON_MODES.contains(mode) || MARIADB_MODES.contains(mode);
-        let added = other.difference(&own).copied().filter(|it| changes_meaning(it) || REFUSING_MODES.contains(it));
+        let changes_meaning =
+            |mode: &&str| COMMON_MODES.contains(mode) || MARIADB_MODES.contains(mode);
+        let added = other
+            .difference(&own)
+            .copied()
+            .filter(|it| changes_meaning(it) || REFUSING_MODES.contains(it));
         let added: Vec<&str> = added.collect();
         let lost: Vec<&str> = own.difference(&other).copied().filter(changes_meaning).collect();
-        let parts = [("has", &added), ("lacks", &lost)].into_iter().filter(|(_, modes)| !modes.is_empty());
-        let parts: Vec<String> = parts.map(|(verb, modes)| format!("{verb} {}", modes.join(", "))).collect();
+        let parts =
+            [("has", &added), ("lacks", &lost)].into_iter().filter(|(_, modes)| !modes.is_empty());
+        let parts: Vec<String> =
+            parts.map(|(verb, modes)| format!("{verb} {}", modes.join(", "))).collect();
         let kept = other.iter().filter(|it| !added.contains(it) && !COMBINATION_MODES.contains(it));
         let modes: Vec<&str> = kept.chain(&lost).copied().collect();
-        let is_possible = target.product == Product::MariaDb || !lost.iter().any(|it| MARIADB_MODES.contains(it));
+        let is_possible =
+            target.product == Product::MariaDb || !lost.iter().any(|it| MARIADB_MODES.contains(it));
         (!parts.is_empty()).then(|| SettingDifference {
             variable: "sql_mode",
             values: None,
             text: format!("`sql_mode` {}", parts.join(", and ")),
-            assignment: is_possible.then(|| format!("sql_mode = {}", definition_literal(&modes.join(",")))),
+            assignment: is_possible
+                .then(|| format!("sql_mode = {}", definition_literal(&modes.join(",")))),
         })
     }
 
     /// The target's tables are transactional, so both strict modes are the same.
     fn modes(&self) -> BTreeSet<&str> {
-        let modes = self.value("sql_mode").unwrap_or_default().split(',').filter(|it| !it.is_empty());
+        let modes =
+            self.value("sql_mode").unwrap_or_default().split(',').filter(|it| !it.is_empty());
         modes.map(|it| if it == "STRICT_ALL_TABLES" { "STRICT_TRANS_TABLES" } else { it }).collect()
     }
 
     fn connection_collation(&self, target: &Self, usage: &Usage) -> Option<SettingDifference> {
         let own = &self.connection_collation;
         let other = &target.connection_collation;
-        // The connection's collation also decides how literals and the results of functions compare.
+        // The connection's collation also decides how literals and the results of functions
+        // compare.
         let changes_case = own.ends_with("_ci") != other.ends_with("_ci");
-        let wanted = usage.unmatched(own, other).filter(|_| own != other).or(changes_case.then_some(own))?;
+        let wanted =
+            usage.unmatched(own, other).filter(|_| own != other).or(changes_case.then_some(own))?;
         let has = |name| target.variables.contains_key(name);
         let assignment = match wanted {
             // It accepts only these.
             "utf8mb4_general_ci" | "utf8mb4_0900_ai_ci" if has("default_collation_for_utf8mb4") => {
                 Some(format!("default_collation_for_utf8mb4 = '{wanted}'"))
             }
-            _ if has("character_set_collations") => Some(format!("character_set_collations = 'utf8mb4={wanted}'")),
+            _ if has("character_set_collations") => {
+                Some(format!("character_set_collations = 'utf8mb4={wanted}'"))
+            }
             _ => None,
         };
         let text = format!("a utf8mb4 connection gets the collation {other} instead of {wanted}");
@@ -285,13 +341,17 @@ impl Settings {
 
     /// Some drivers adopt it for their connections, with its charset.
     fn server_collation(&self, target: &Self, usage: &Usage) -> Option<SettingDifference> {
-        let [own, other] = [self, target].map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
+        let [own, other] = [self, target]
+            .map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
         let wanted = usage.unmatched(&own, &other).filter(|_| own != other)?;
         Some(SettingDifference {
             variable: "collation_server",
             values: None,
             text: format!("`collation_server` is {other} instead of {wanted}"),
-            assignment: Some(format!("collation_server = {}", definition_literal(&wanted.replace("utf8mb3", "utf8")))),
+            assignment: Some(format!(
+                "collation_server = {}",
+                definition_literal(&wanted.replace("utf8mb3", "utf8"))
+            )),
         })
     }
 }
@@ -318,14 +378,26 @@ mod tests {
 
     fn fixes_for(source: &Settings, target: &Settings, usage: &Usage) -> String {
         let found = source.differences(target, usage);
-        found.iter().map(|it| it.assignment.as_deref().unwrap_or("-")).collect::<Vec<_>>().join("; ")
+        found
+            .iter()
+            .map(|it| it.assignment.as_deref().unwrap_or("-"))
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 
     #[test]
     fn only_what_the_application_notices_differs() {
         for (source, target, expected) in [
-            ("sql_mode=ONLY_FULL_GROUP_BY,STRICT_ALL_TABLES", "sql_mode=STRICT_TRANS_TABLES,NO_AUTO_CREATE_USER", ""),
-            ("sql_mode=ANSI_QUOTES", "sql_mode=NO_ZERO_DATE,STRICT_ALL_TABLES,TRADITIONAL", "sql_mode = 'ANSI_QUOTES'"),
+            (
+                "sql_mode=ONLY_FULL_GROUP_BY,STRICT_ALL_TABLES",
+                "sql_mode=STRICT_TRANS_TABLES,NO_AUTO_CREATE_USER",
+                "",
+            ),
+            (
+                "sql_mode=ANSI_QUOTES",
+                "sql_mode=NO_ZERO_DATE,STRICT_ALL_TABLES,TRADITIONAL",
+                "sql_mode = 'ANSI_QUOTES'",
+            ),
             ("sql_mode=ORACLE", "sql_mode=", "-"),
             ("wait_timeout=10 max_execution_time=5", "wait_timeout=20 max_execution_time=0", ""),
             (
@@ -354,7 +426,11 @@ mod tests {
             ("sql_safe_updates=ON", "sql_safe_updates=OFF", "-"),
             ("sql_safe_updates=OFF", "sql_safe_updates=OFF tidb_txn_mode=pessimistic", ""),
             ("tx_isolation=SERIALIZABLE", "transaction_isolation=SERIALIZABLE", "-"),
-            ("tx_isolation=READ-COMMITTED", "transaction_isolation=X", "transaction_isolation = 'READ-COMMITTED'"),
+            (
+                "tx_isolation=READ-COMMITTED",
+                "transaction_isolation=X",
+                "transaction_isolation = 'READ-COMMITTED'",
+            ),
             ("", "tidb_txn_mode=optimistic", "tidb_txn_mode = 'pessimistic'"),
         ] {
             let target = Settings { product: Product::TiDb, ..server(target) };
@@ -369,15 +445,23 @@ mod tests {
             connection_collation: name.to_owned(),
             ..server(&format!("collation_server={name} default_collation_for_utf8mb4={name}"))
         };
-        let columns =
-            |name: &str| Usage { collations: [(name.to_owned(), name.to_owned())].into(), ..Usage::default() };
+        let columns = |name: &str| Usage {
+            collations: [(name.to_owned(), name.to_owned())].into(),
+            ..Usage::default()
+        };
         let connection = "default_collation_for_utf8mb4 = 'utf8mb4_general_ci'";
         assert_eq!(
             fixes_for(&source, &target("utf8mb4_0900_ai_ci"), &columns("utf8mb4_general_ci")),
             format!("{connection}; collation_server = 'utf8mb4_general_ci'")
         );
-        assert_eq!(fixes_for(&source, &target("utf8mb4_0900_ai_ci"), &columns("utf8mb4_unicode_ci")), "");
-        assert_eq!(fixes_for(&source, &target("utf8mb4_bin"), &columns("utf8mb4_unicode_ci")), connection);
+        assert_eq!(
+            fixes_for(&source, &target("utf8mb4_0900_ai_ci"), &columns("utf8mb4_unicode_ci")),
+            ""
+        );
+        assert_eq!(
+            fixes_for(&source, &target("utf8mb4_bin"), &columns("utf8mb4_unicode_ci")),
+            connection
+        );
     }
 
     #[test]
@@ -396,8 +480,10 @@ mod tests {
 
     #[test]
     fn init_connect_is_compared_and_only_a_set_is_proposed() {
-        let with =
-            |sql: &str| Settings { variables: [("init_connect".to_owned(), sql.to_owned())].into(), ..server("") };
+        let with = |sql: &str| Settings {
+            variables: [("init_connect".to_owned(), sql.to_owned())].into(),
+            ..server("")
+        };
         assert_eq!(fixes(&with("SET NAMES utf8;"), &with("set names utf8")), "");
         assert_eq!(fixes(&with("SET NAMES utf8"), &with("")), "init_connect = 'SET NAMES utf8'");
         assert_eq!(fixes(&with("CALL audit.login"), &with("")), "-");
@@ -406,8 +492,9 @@ mod tests {
 
     #[test]
     fn the_values_of_a_difference_have_no_counter_and_omit_nothing() {
-        let values =
-            |source: &Settings, target| source.differences(&server(target), &Usage::default()).remove(0).values;
+        let values = |source: &Settings, target| {
+            source.differences(&server(target), &Usage::default()).remove(0).values
+        };
         let source = server("");
         let busier = Settings { n_peak_connections: 120, ..server("") };
         assert_eq!(values(&source, "max_connections=99"), Some("99".to_owned()));

@@ -7,14 +7,16 @@ use dm_ddl::{
     lexer::{Token, TokenKind, lex},
 };
 
-/// Two servers print the same definition alike only if they are the same product and release series.
+/// Two servers print the same definition alike only if they are the same product and release
+/// series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialects {
     Same,
     Different,
 }
 
-/// A text with its tokens. An index past the end yields an empty token, and a text that cannot be lexed has none.
+/// A text with its tokens. An index past the end yields an empty token, and a text that cannot be
+/// lexed has none.
 pub(crate) struct Tokens<'a> {
     sql: &'a str,
     tokens: Vec<Token>,
@@ -45,7 +47,10 @@ impl<'a> Tokens<'a> {
     /// The text from the first to the last of these tokens.
     pub(crate) fn slice(&self, run: Range<usize>) -> &'a str {
         let run = self.tokens.get(run).unwrap_or_default();
-        run.first().zip(run.last()).and_then(|(from, to)| self.sql.get(from.span.start..to.span.end)).unwrap_or("")
+        run.first()
+            .zip(run.last())
+            .and_then(|(from, to)| self.sql.get(from.span.start..to.span.end))
+            .unwrap_or("")
     }
 
     /// A name or string without its quotes.
@@ -61,14 +66,18 @@ impl<'a> Tokens<'a> {
 
     /// Whether these keywords or symbols begin at `idx`.
     pub(crate) fn is(&self, idx: usize, words: &[&str]) -> bool {
-        words.iter().enumerate().all(|(ahead, word)| self.text(idx + ahead).eq_ignore_ascii_case(word))
+        words
+            .iter()
+            .enumerate()
+            .all(|(ahead, word)| self.text(idx + ahead).eq_ignore_ascii_case(word))
     }
 
     pub(crate) fn find(&self, from: usize, words: &[&str]) -> Option<usize> {
         (from..self.len()).find(|idx| self.is(*idx, words))
     }
 
-    /// The index of the first `)` from `from` on that closes a parenthesis before it, or the number of tokens.
+    /// The index of the first `)` from `from` on that closes a parenthesis before it, or the number
+    /// of tokens.
     pub(crate) fn group_end(&self, from: usize) -> usize {
         self.list(from..self.len()).last().map_or(from, |item| item.end)
     }
@@ -87,7 +96,9 @@ impl<'a> Tokens<'a> {
                     break;
                 }
                 Some(TokenKind::Symbol(')')) => depth -= 1,
-                Some(TokenKind::Symbol(',')) if depth == 0 => items.push(std::mem::replace(&mut start, idx + 1)..idx),
+                Some(TokenKind::Symbol(',')) if depth == 0 => {
+                    items.push(std::mem::replace(&mut start, idx + 1)..idx)
+                }
                 _ => {}
             }
         }
@@ -95,9 +106,11 @@ impl<'a> Tokens<'a> {
         items
     }
 
-    /// The tokens in lower case, without the quotes of names and without charset introducers. Strings are unchanged.
+    /// The tokens in lower case, without the quotes of names and without charset introducers.
+    /// Strings are unchanged.
     pub(crate) fn words(&self) -> Vec<String> {
-        let is_introducer = |idx| self.text(idx).starts_with('_') && self.kind(idx + 1) == Some(TokenKind::Text);
+        let is_introducer =
+            |idx| self.text(idx).starts_with('_') && self.kind(idx + 1) == Some(TokenKind::Text);
         let word = |idx| match self.kind(idx) {
             Some(TokenKind::Text) => self.text(idx).to_owned(),
             _ => self.unquoted(idx).to_lowercase(),
@@ -105,8 +118,9 @@ impl<'a> Tokens<'a> {
         (0..self.len()).filter(|idx| !is_introducer(*idx)).map(word).collect()
     }
 
-    /// The quoted names and the literals, which is all that survives when another server prints an expression: servers
-    /// rename functions, add parentheses, turn `NOT a` into `0 = a`, and garble strings that are not plain ASCII.
+    /// The quoted names and the literals, which is all that survives when another server prints an
+    /// expression: servers rename functions, add parentheses, turn `NOT a` into `0 = a`, and garble
+    /// strings that are not plain ASCII.
     pub(crate) fn operands(&self) -> BTreeSet<String> {
         self.operands_where(|_| true)
     }
@@ -116,9 +130,13 @@ impl<'a> Tokens<'a> {
         let is_plain = |text: &str| text.chars().all(|c| c.is_ascii() && !"\\'?".contains(c));
         let operand = |idx| match self.kind(idx)? {
             // Only some servers quote the name of a function.
-            TokenKind::QuotedName if !self.is(idx + 1, &["("]) => Some(self.unquoted(idx).to_lowercase()),
+            TokenKind::QuotedName if !self.is(idx + 1, &["("]) => {
+                Some(self.unquoted(idx).to_lowercase())
+            }
             TokenKind::Text => Some(self.unquoted(idx)).filter(|it| is_plain(it)),
-            TokenKind::Number => Some(self.text(idx).to_owned()).filter(|it| it.parse().is_ok_and(|n: u64| n > 1)),
+            TokenKind::Number => {
+                Some(self.text(idx).to_owned()).filter(|it| it.parse().is_ok_and(|n: u64| n > 1))
+            }
             TokenKind::QuotedName | TokenKind::Word | TokenKind::Symbol(_) => None,
         };
         (0..self.len()).filter(|idx| counts(*idx)).filter_map(operand).collect()
@@ -126,7 +144,8 @@ impl<'a> Tokens<'a> {
 }
 
 impl Dialects {
-    /// Whether two printed expressions may be the same one. Between dialects, another operator goes unnoticed.
+    /// Whether two printed expressions may be the same one. Between dialects, another operator goes
+    /// unnoticed.
     pub(crate) fn agree(self, one: &str, other: &str) -> bool {
         let one = Tokens::new(one);
         let other = Tokens::new(other);

@@ -1,7 +1,8 @@
 //! Finds writes to a task's tables among the lines of SHOW BINLOG EVENTS.
 //!
-//! Heartbeats and other applications may keep writing to other tables of the source. An event whose tables cannot be
-//! determined counts as a write. Statements are never quoted, because they may contain row values.
+//! Heartbeats and other applications may keep writing to other tables of the source. An event whose
+//! tables cannot be determined counts as a write. Statements are never quoted, because they may
+//! contain row values.
 //!
 //! `dmctl cutover` uses this to verify that the application has stopped writing to the source.
 
@@ -12,10 +13,12 @@ use dm_model::{Flavor, TableName};
 
 use crate::writers::statement::Names;
 
-/// How the reverse task's DDL appears in the binlog: the meta table of its intents, and its comment.
+/// How the reverse task's DDL appears in the binlog: the meta table of its intents, and its
+/// comment.
 const INTENT_TABLE: &str = ".dm_ddl_intent)";
 const DDL_MARK: &str = "/* dm:";
-/// The meta table that a rollback by comparison changes before its first write, and in each of its transactions.
+/// The meta table that a rollback by comparison changes before its first write, and in each of its
+/// transactions.
 const REPAIR_TABLE: &str = ".dm_repair_fence)";
 
 /// The DDL that deletes or replaces stored values.
@@ -31,7 +34,8 @@ const DESTRUCTIVE: [EventKind; 8] = [
 ];
 
 /// The DDL by which an operator makes room for a new copy.
-const EMPTYING: &[EventKind] = &[EventKind::DropDatabase, EventKind::DropTable, EventKind::TruncateTable];
+const EMPTYING: &[EventKind] =
+    &[EventKind::DropDatabase, EventKind::DropTable, EventKind::TruncateTable];
 
 /// What a task migrates.
 pub trait Scope {
@@ -39,7 +43,8 @@ pub trait Scope {
     fn has_table(&self, table: &TableName) -> bool;
     /// Replication itself stops at a change of its tables that was logged as a statement.
     fn is_replicated(&self) -> bool;
-    /// The database of DM's tables. Every transaction of the reverse task changes one of them first.
+    /// The database of DM's tables. Every transaction of the reverse task changes one of them
+    /// first.
     fn meta_schema(&self) -> &str;
 }
 
@@ -66,41 +71,58 @@ struct RepairScan {
 }
 
 impl Scan {
-    /// A scan of a former source, in which the writes of the reverse task do not count. Neither does DDL that keeps all
-    /// rows: the target lacks no data because of it, and it is how DM advises to fix a reverse task that has stopped.
+    /// A scan of a former source, in which the writes of the reverse task do not count. Neither
+    /// does DDL that keeps all rows: the target lacks no data because of it, and it is how DM
+    /// advises to fix a reverse task that has stopped.
     pub fn after_commit() -> Self {
         Self { expects_reverse_task: true, ..Self::default() }
     }
 
-    /// As [`after_commit`](Self::after_commit), for the target that a rollback has left. Dropping or truncating its tables
-    /// does not count, because DM advises that before a new copy.
+    /// As [`after_commit`](Self::after_commit), for the target that a rollback has left. Dropping
+    /// or truncating its tables does not count, because DM advises that before a new copy.
     pub fn after_rollback() -> Self {
         Self { expected_ddl: EMPTYING, ..Self::after_commit() }
     }
 
-    /// As [`after_commit`](Self::after_commit), for the writes that a repair would undo. No DDL counts: the repair
-    /// restores the rows that one has removed, and compares the definitions. A change of a table `without_transactions`
-    /// is logged apart from DM's fence, so none counts once a repair has begun.
+    /// As [`after_commit`](Self::after_commit), for the writes that a repair would undo. No DDL
+    /// counts: the repair restores the rows that one has removed, and compares the definitions. A
+    /// change of a table `without_transactions` is logged apart from DM's fence, so none counts
+    /// once a repair has begun.
     pub fn for_repair(without_transactions: BTreeSet<TableName>) -> Self {
-        Self { repair: Some(RepairScan { without_transactions, has_begun: false }), ..Self::after_commit() }
+        Self {
+            repair: Some(RepairScan { without_transactions, has_begun: false }),
+            ..Self::after_commit()
+        }
     }
 
     /// What the next event changes in the scope, for a message. `None`: nothing.
-    pub fn next(&mut self, event_type: &str, info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
+    pub fn next(
+        &mut self,
+        event_type: &str,
+        info: &str,
+        flavor: Flavor,
+        scope: &impl Scope,
+    ) -> Option<String> {
         if self.repair.as_mut().is_some_and(|repair| repair.excuses(event_type, info, flavor)) {
             return None;
         }
         match event_type {
             "Gtid" | "Anonymous_Gtid" | "Gtid_tagged" => self.is_fenced = false,
-            "Table_map" if self.expects_reverse_task && info.contains(&format!("({}.", scope.meta_schema())) => {
+            "Table_map"
+                if self.expects_reverse_task
+                    && info.contains(&format!("({}.", scope.meta_schema())) =>
+            {
                 self.is_fenced = true;
                 self.has_intent |= info.ends_with(INTENT_TABLE);
                 return None;
             }
             "Table_map" if self.is_fenced => return None,
-            "Query" | "Query_compressed" if self.is_accounted_for(split_schema(info).1) => return None,
+            "Query" | "Query_compressed" if self.is_accounted_for(split_schema(info).1) => {
+                return None;
+            }
             "Query" | "Query_compressed"
-                if self.expects_reverse_task && is_harmless_ddl(info, flavor, self.expected_ddl) =>
+                if self.expects_reverse_task
+                    && is_harmless_ddl(info, flavor, self.expected_ddl) =>
             {
                 return None;
             }
@@ -112,11 +134,14 @@ impl Scan {
     fn is_accounted_for(&mut self, sql: &str) -> bool {
         if let Some(xid) = sql.strip_prefix("XA END ") {
             self.prepared.insert(xid.to_owned());
-        } else if let Some(xid) = sql.strip_prefix("XA COMMIT ").or(sql.strip_prefix("XA ROLLBACK ")) {
+        } else if let Some(xid) =
+            sql.strip_prefix("XA COMMIT ").or(sql.strip_prefix("XA ROLLBACK "))
+        {
             return self.prepared.remove(xid);
         }
         // A server rewrites DROP TABLE, without its comment.
-        let is_own = sql.starts_with(DDL_MARK) || (self.has_intent && sql.starts_with("DROP TABLE "));
+        let is_own =
+            sql.starts_with(DDL_MARK) || (self.has_intent && sql.starts_with("DROP TABLE "));
         self.has_intent &= !is_own;
         is_own && self.expects_reverse_task
     }
@@ -127,11 +152,14 @@ impl RepairScan {
         match event_type {
             "Table_map" => {
                 self.has_begun |= info.ends_with(REPAIR_TABLE);
-                let is_mapped = |table: &TableName| info.ends_with(&format!("({}.{})", table.schema, table.table));
+                let is_mapped = |table: &TableName| {
+                    info.ends_with(&format!("({}.{})", table.schema, table.table))
+                };
                 self.has_begun && self.without_transactions.iter().any(is_mapped)
             }
-            "Query" | "Query_compressed" => parse(info, flavor)
-                .is_some_and(|pieces| pieces.iter().all(|piece| piece.kind().treatment() == Treatment::Ddl)),
+            "Query" | "Query_compressed" => parse(info, flavor).is_some_and(|pieces| {
+                pieces.iter().all(|piece| piece.kind().treatment() == Treatment::Ddl)
+            }),
             _ => false,
         }
     }
@@ -152,7 +180,8 @@ fn rows(info: &str, scope: &impl Scope) -> Option<String> {
     let Some((name, _)) = info.split_once('(').and_then(|(_, rest)| rest.rsplit_once(')')) else {
         return Some("rows of an unknown table".to_owned());
     };
-    let mut tables = name.match_indices('.').map(|(at, _)| TableName::new(&name[..at], &name[at + 1..]));
+    let mut tables =
+        name.match_indices('.').map(|(at, _)| TableName::new(&name[..at], &name[at + 1..]));
     tables.find(|table| scope.has_table(table)).map(|table| format!("rows of {table}"))
 }
 
@@ -168,15 +197,23 @@ fn parse(info: &str, flavor: Flavor) -> Option<Vec<Piece>> {
     dm_ddl::pieces(sql, &context, &schema.replace("``", "`")).ok()
 }
 
-/// Whether the Query event is a DDL that keeps every row, or removes rows only in the `expected` ways.
+/// Whether the Query event is a DDL that keeps every row, or removes rows only in the `expected`
+/// ways.
 fn is_harmless_ddl(info: &str, flavor: Flavor, expected: &[EventKind]) -> bool {
     let is_harmless = |piece: &Piece| {
         piece.kind().treatment() == Treatment::Ddl
             && !piece.is_alter_ignore()
-            && !piece.event_kinds(None).iter().any(|kind| DESTRUCTIVE.contains(kind) && !expected.contains(kind))
+            && !piece
+                .event_kinds(None)
+                .iter()
+                .any(|kind| DESTRUCTIVE.contains(kind) && !expected.contains(kind))
     };
     // MariaDB's CREATE OR REPLACE drops what exists.
-    let replaces = split_schema(info).1.split_whitespace().take(3).any(|word| word.eq_ignore_ascii_case("REPLACE"));
+    let replaces = split_schema(info)
+        .1
+        .split_whitespace()
+        .take(3)
+        .any(|word| word.eq_ignore_ascii_case("REPLACE"));
     !replaces && parse(info, flavor).is_some_and(|pieces| pieces.iter().all(is_harmless))
 }
 
@@ -189,16 +226,23 @@ fn statement(info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
         return Some("a statement that cannot be parsed".to_owned());
     };
     pieces.iter().find_map(|piece| match (piece.kind().treatment(), piece.database()) {
-        (Treatment::Ddl, Some(schema)) => scope.has_schema(schema).then(|| format!("a DDL on schema `{schema}`")),
-        (Treatment::Ddl, None) => {
-            piece.tables().find(|(_, table)| scope.has_table(table)).map(|(_, table)| format!("a DDL on {table}"))
+        (Treatment::Ddl, Some(schema)) => {
+            scope.has_schema(schema).then(|| format!("a DDL on schema `{schema}`"))
         }
+        (Treatment::Ddl, None) => piece
+            .tables()
+            .find(|(_, table)| scope.has_table(table))
+            .map(|(_, table)| format!("a DDL on {table}")),
         (Treatment::Dml, _) => {
             // After the commit point, no replication is left that would stop at it.
-            let names_table = || Names::find(sql, schema).written.iter().any(|table| scope.has_table(table));
-            (!scope.is_replicated() || names_table()).then(|| "a change in statement format".to_owned())
+            let names_table =
+                || Names::find(sql, schema).written.iter().any(|table| scope.has_table(table));
+            (!scope.is_replicated() || names_table())
+                .then(|| "a change in statement format".to_owned())
         }
-        (Treatment::Transaction, _) => (piece.kind() == StatementKind::XaCommit).then(|| "an XA COMMIT".to_owned()),
+        (Treatment::Transaction, _) => {
+            (piece.kind() == StatementKind::XaCommit).then(|| "an XA COMMIT".to_owned())
+        }
         (Treatment::Skip, _) => None,
     })
 }
@@ -244,7 +288,11 @@ mod tests {
             ("Query", "what is this", true),
             ("Rotate", "mysql-bin.000002;pos=4", false),
         ] {
-            assert_eq!(written(event_type, info, Flavor::MySql, &Shop).is_some(), is_write, "{info}");
+            assert_eq!(
+                written(event_type, info, Flavor::MySql, &Shop).is_some(),
+                is_write,
+                "{info}"
+            );
         }
     }
 
@@ -286,7 +334,10 @@ mod tests {
         let myisam = ("Table_map", "(my.shop.m)");
         let drop = ("Query", "use `my.shop`; DROP TABLE `t`");
         let events = [begin, myisam, drop, begin, fence, begin, myisam, begin, rows];
-        assert_eq!(writes(Scan::for_repair([TableName::new("my.shop", "m")].into()), &events), [1, 8]);
+        assert_eq!(
+            writes(Scan::for_repair([TableName::new("my.shop", "m")].into()), &events),
+            [1, 8]
+        );
     }
 
     #[test]
@@ -320,6 +371,9 @@ mod tests {
     #[test]
     fn an_xa_commit_is_a_write_if_its_changes_precede_the_scan() {
         let commit = ("Query", "XA COMMIT X'61',X'',1");
-        assert_eq!(writes(Scan::default(), &[commit, ("Query", "XA END X'61',X'',1"), commit]), [0]);
+        assert_eq!(
+            writes(Scan::default(), &[commit, ("Query", "XA END X'61',X'',1"), commit]),
+            [0]
+        );
     }
 }

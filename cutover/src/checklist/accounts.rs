@@ -57,10 +57,12 @@ impl Accounts {
         let mut hidden = Vec::new();
         let mut origins = Vec::new();
         let mut target = migration.connect_target().await?;
-        let in_target = read(&mut target, &migration.target, migration.target_side(), &mut hidden).await?;
+        let in_target =
+            read(&mut target, &migration.target, migration.target_side(), &mut hidden).await?;
         for (source, routes) in migration.sources.iter().zip(&objects.routes) {
             let mut server = source.connect().await?;
-            let catalog = read(&mut server, &source.config.from, source.side(), &mut hidden).await?;
+            let catalog =
+                read(&mut server, &source.config.from, source.side(), &mut hidden).await?;
             origins.extend(catalog.map(|catalog| Origin {
                 catalog,
                 routes,
@@ -97,37 +99,50 @@ impl Accounts {
     pub(super) fn item(&self) -> Item {
         let mut sentences = vec![match self.plan.n_accounts {
             _ if !self.hidden.is_empty() => "Not all accounts can be read.".to_owned(),
-            0 => "No account but administrators and DM's own has access to the migrated databases.".to_owned(),
-            n_accounts => format!("Checked {} with access to the migrated databases.", plural(n_accounts, "account")),
+            0 => "No account but administrators and DM's own has access to the migrated databases."
+                .to_owned(),
+            n_accounts => format!(
+                "Checked {} with access to the migrated databases.",
+                plural(n_accounts, "account")
+            ),
         }];
         sentences.extend(self.notes());
         let item = Item::new(Topic::Accounts, sentences.join(" "), self.findings(|_| true));
         match self.plan.faults.iter().filter(|(_, fault)| *fault == Fault::Uncompared).count() {
             0 => item,
-            n_uncompared => item.with_evidence(format!("all but {}", plural(n_uncompared, "password"))),
+            n_uncompared => {
+                item.with_evidence(format!("all but {}", plural(n_uncompared, "password")))
+            }
         }
     }
 
-    /// Whether an account of the application may write to this view of the target. True if the accounts are hidden.
+    /// Whether an account of the application may write to this view of the target. True if the
+    /// accounts are hidden.
     pub(super) fn may_write_to(&self, view: &TableName) -> bool {
         !self.hidden.is_empty() || self.plan.writable.contains(view)
     }
 
     /// The findings that the plan's statements do not remove.
     pub(super) fn obstacles(&self) -> Vec<Finding> {
-        self.findings(|fault| !matches!(fault, Fault::Missing | Fault::Differs(_) | Fault::NeedsPassword))
+        self.findings(|fault| {
+            !matches!(fault, Fault::Missing | Fault::Differs(_) | Fault::NeedsPassword)
+        })
     }
 
     /// Sentences about what the plan leaves out on purpose.
     pub(super) fn notes(&self) -> Vec<String> {
         let Plan { administrative, strangers, .. } = &self.plan;
-        let omitted = short_list(administrative.iter().map(|(account, list)| format!("{account} ({list})")));
+        let omitted =
+            short_list(administrative.iter().map(|(account, list)| format!("{account} ({list})")));
         let mut notes = Vec::new();
         if !administrative.is_empty() {
             notes.push(format!("DM does not copy the administrative privileges of {omitted}."));
         }
         if !strangers.is_empty() {
-            notes.push(format!("Only the target has {}, with access to these databases.", short_list(strangers)));
+            notes.push(format!(
+                "Only the target has {}, with access to these databases.",
+                short_list(strangers)
+            ));
         }
         notes
     }
@@ -138,12 +153,15 @@ impl Accounts {
         let mut notes = Vec::new();
         if !narrowed.is_empty() {
             let accounts = short_list(narrowed);
-            notes.push(format!("DM grants the `*.*` privileges of {accounts} only on the migrated databases."));
+            notes.push(format!(
+                "DM grants the `*.*` privileges of {accounts} only on the migrated databases."
+            ));
         }
         if !writers.is_empty() {
             notes.push(format!(
-                "Once this plan is applied, {} can write to this server; `dmctl mirror` needs those privileges. Do not \
-                 connect the application to this server before it is the primary.",
+                "Once this plan is applied, {} can write to this server; \
+                 `dmctl mirror` needs those privileges. Do not connect the application to this \
+                 server before it is the primary.",
                 short_list(writers)
             ));
         }
@@ -161,19 +179,35 @@ impl Accounts {
         let adopt = format!("{} --adopt", self.command);
         let (severity, problem, command) = match fault {
             Fault::Missing => (Severity::Blocks, AccountProblem::Missing { account }, prepare),
-            Fault::Differs(how) => (Severity::Blocks, AccountProblem::Differs { account, how }, prepare),
-            Fault::NeedsPassword => (Severity::Blocks, AccountProblem::NeedsPassword { account }, prepare),
+            Fault::Differs(how) => {
+                (Severity::Blocks, AccountProblem::Differs { account, how }, prepare)
+            }
+            Fault::NeedsPassword => {
+                (Severity::Blocks, AccountProblem::NeedsPassword { account }, prepare)
+            }
             Fault::Taken(how) => (Severity::Blocks, AccountProblem::Taken { account, how }, adopt),
-            Fault::Unresolved(how) => (Severity::Blocks, AccountProblem::Unresolved { account, how }, String::new()),
-            Fault::OnlyOnColumns(privileges) => {
-                (Severity::Blocks, AccountProblem::ColumnPrivileges { account, privileges }, String::new())
+            Fault::Unresolved(how) => {
+                (Severity::Blocks, AccountProblem::Unresolved { account, how }, String::new())
             }
-            Fault::GainsByMerge(privileges) => {
-                (Severity::Blocks, AccountProblem::GainsByMerge { account, privileges }, String::new())
+            Fault::OnlyOnColumns(privileges) => (
+                Severity::Blocks,
+                AccountProblem::ColumnPrivileges { account, privileges },
+                String::new(),
+            ),
+            Fault::GainsByMerge(privileges) => (
+                Severity::Blocks,
+                AccountProblem::GainsByMerge { account, privileges },
+                String::new(),
+            ),
+            Fault::NeedsTls => {
+                (Severity::Blocks, AccountProblem::NeedsTls { account }, String::new())
             }
-            Fault::NeedsTls => (Severity::Blocks, AccountProblem::NeedsTls { account }, String::new()),
-            Fault::OnlyLocal => (Severity::Blocks, AccountProblem::OnlyLocal { account }, String::new()),
-            Fault::Uncompared => (Severity::NotChecked, AccountProblem::Uncompared { account }, adopt),
+            Fault::OnlyLocal => {
+                (Severity::Blocks, AccountProblem::OnlyLocal { account }, String::new())
+            }
+            Fault::Uncompared => {
+                (Severity::NotChecked, AccountProblem::Uncompared { account }, adopt)
+            }
             Fault::SourcesDisagree { is_certain } => {
                 let severity = if is_certain { Severity::Blocks } else { Severity::Warning };
                 (severity, AccountProblem::SourcesDisagree { account }, String::new())
@@ -183,12 +217,15 @@ impl Accounts {
     }
 }
 
-/// The `mysql_native_password` hashes in `source` that a dm-proxy may get, each with its user name. Empty if DM may not
-/// read the accounts.
+/// The `mysql_native_password` hashes in `source` that a dm-proxy may get, each with its user name.
+/// Empty if DM may not read the accounts.
 ///
 /// # Errors
 /// The source does not answer.
-pub async fn application_hashes(migration: &Migration, source: &Source) -> Result<Vec<(String, String)>> {
+pub async fn application_hashes(
+    migration: &Migration,
+    source: &Source,
+) -> Result<Vec<(String, String)>> {
     let mut server = source.connect().await?;
     let catalog = match catalog::read(&mut server, &source.config.from.user).await {
         Err(error) if error.number().is_some() => return Ok(Vec::new()),
@@ -196,8 +233,11 @@ pub async fn application_hashes(migration: &Migration, source: &Source) -> Resul
     };
     let mut databases = Vec::new();
     let name = |bytes: &&[u8]| String::from_utf8_lossy(bytes).into_owned();
-    server.read_rows("SHOW DATABASES", |row| databases.extend(row.iter().flatten().map(name))).await?;
-    databases.retain(|database: &String| !is_system_schema(database) && source.has_schema(database));
+    server
+        .read_rows("SHOW DATABASES", |row| databases.extend(row.iter().flatten().map(name)))
+        .await?;
+    databases
+        .retain(|database: &String| !is_system_schema(database) && source.has_schema(database));
     Ok(account::application_hashes(&catalog, &databases, &migration.target.user))
 }
 
@@ -205,7 +245,9 @@ pub async fn application_hashes(migration: &Migration, source: &Source) -> Resul
 fn is_remote(migration: &Migration) -> bool {
     let host = |db: &DbConfig| db.servers()[0].host.clone();
     let target = host(&migration.target);
-    let is_same = |other: String| other == target || (account::is_loopback(&other) && account::is_loopback(&target));
+    let is_same = |other: String| {
+        other == target || (account::is_loopback(&other) && account::is_loopback(&target))
+    };
     !migration.sources.iter().map(|source| host(&source.config.from)).any(is_same)
 }
 
@@ -218,10 +260,13 @@ async fn read(
 ) -> Result<Option<Catalog>> {
     match catalog::read(server, &config.user).await {
         Err(error) if error.number().is_some() => {
-            let grants = server.grants().await?.statements_for(&[Duty::ReadAccounts], &Databases::default());
+            let grants =
+                server.grants().await?.statements_for(&[Duty::ReadAccounts], &Databases::default());
             let problem = AccountProblem::Hidden { side, reason: reason(&error) };
-            findings
-                .push(Finding::new(Severity::NotChecked, &problem).with_command(Address::of(config).script(grants)));
+            findings.push(
+                Finding::new(Severity::NotChecked, &problem)
+                    .with_command(Address::of(config).script(grants)),
+            );
             Ok(None)
         }
         catalog => Ok(Some(catalog?)),

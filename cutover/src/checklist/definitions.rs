@@ -1,4 +1,5 @@
-//! Reads the definitions of views and stored programs, and creates objects from untrusted text (ADR 46).
+//! Reads the definitions of views and stored programs, and creates objects from untrusted text
+//! (ADR 46).
 
 use dm_cutover_rules::{
     definition::Definition,
@@ -15,25 +16,33 @@ const SYNTAX_ERROR: u16 = 1064;
 const NOT_PREPARABLE: u16 = 1295;
 /// Errors for a missing privilege on a database, table, column or the server.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
-/// Further errors that say nothing about a definition: `read_only`, privileges for routines, a missing definer.
+/// Further errors that say nothing about a definition: `read_only`, privileges for routines, a
+/// missing definer.
 const CIRCUMSTANTIAL: [u16; 5] = [NOT_PREPARABLE, 1290, 1370, 1419, 1449];
 
 /// Each query returns database, name, definer, a trigger's table, and whether the object is active.
 const LISTS: [(Kind, &str); 5] = [
     (
         Kind::Function,
-        "routine_schema, routine_name, definer, NULL, 0 FROM information_schema.routines WHERE routine_type = 'FUNCTION'",
+        "routine_schema, routine_name, definer, NULL, 0 FROM information_schema.routines \
+         WHERE routine_type = 'FUNCTION'",
     ),
     (
         Kind::Procedure,
-        "routine_schema, routine_name, definer, NULL, 0 FROM information_schema.routines WHERE routine_type = 'PROCEDURE'",
+        "routine_schema, routine_name, definer, NULL, 0 FROM information_schema.routines \
+         WHERE routine_type = 'PROCEDURE'",
     ),
     (Kind::View, "table_schema, table_name, definer, NULL, 0 FROM information_schema.views"),
     (
         Kind::Trigger,
-        "trigger_schema, trigger_name, definer, event_object_table, 1 FROM information_schema.triggers ORDER BY action_order",
+        "trigger_schema, trigger_name, definer, event_object_table, \
+         1 FROM information_schema.triggers ORDER BY action_order",
     ),
-    (Kind::Event, "event_schema, event_name, definer, NULL, status = 'ENABLED' FROM information_schema.events"),
+    (
+        Kind::Event,
+        "event_schema, event_name, definer, NULL, status = 'ENABLED' FROM \
+         information_schema.events",
+    ),
 ];
 
 type Listed = (String, String, Option<String>, Option<String>, bool);
@@ -50,22 +59,32 @@ pub(crate) async fn account_names(server: &mut Inspector) -> Result<Option<Vec<(
 pub(crate) async fn stored_objects(server: &mut Inspector) -> Result<Vec<Object>> {
     let mut objects = Vec::new();
     for (kind, list) in LISTS {
-        for (schema, name, definer, table, is_active) in server.query::<Listed>(&format!("SELECT {list}")).await? {
+        for (schema, name, definer, table, is_active) in
+            server.query::<Listed>(&format!("SELECT {list}")).await?
+        {
             let table = table.map(|table| TableName::new(schema.as_str(), table));
             let definer = definer.unwrap_or_default();
-            objects.push(Object { kind, name: TableName::new(schema, name), table, definer, is_active });
+            objects.push(Object {
+                kind,
+                name: TableName::new(schema, name),
+                table,
+                definer,
+                is_active,
+            });
         }
     }
     Ok(objects)
 }
 
-/// SHOW CREATE. The definition is empty if the user may not read it, or if it has no equivalent in UTF-8.
+/// SHOW CREATE. The definition is empty if the user may not read it, or if it has no equivalent in
+/// UTF-8.
 ///
 /// # Errors
 /// The object was dropped, or the server does not answer.
 pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Result<Definition> {
     let sql = format!("SHOW CREATE {} {}", object.kind.keyword(), object.name);
-    let Some(row) = unless_denied(server.query::<Row>(&sql).await)?.unwrap_or_default().pop() else {
+    let Some(row) = unless_denied(server.query::<Row>(&sql).await)?.unwrap_or_default().pop()
+    else {
         return Ok(Definition::default());
     };
     let text_idx: usize = match object.kind {
@@ -73,7 +92,9 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
         Kind::Function | Kind::Procedure | Kind::Trigger => 2,
         Kind::Event => 3,
     };
-    let text = |row: &Row| row.get_opt::<Vec<u8>, _>(text_idx).and_then(std::result::Result::ok).unwrap_or_default();
+    let text = |row: &Row| {
+        row.get_opt::<Vec<u8>, _>(text_idx).and_then(std::result::Result::ok).unwrap_or_default()
+    };
     let setting = |name: &str| row.get_opt::<String, _>(name)?.ok();
     let converted = String::from_utf8(text(&row));
     let version = Some(server.facts().version_in_comments());
@@ -92,9 +113,14 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
     server.execute("SET character_set_results = 'binary'").await?;
     let stored = server.query::<Row>(&sql).await?.first().map(text).unwrap_or_default();
     server.execute("SET character_set_results = 'utf8mb4'").await?;
-    // Servers print some names in UTF-8, and then convert them as if they were in the text's charset.
-    let mut names =
-        object.table.iter().chain([&object.name]).map(|name| name.table.as_str()).chain(object.definer.split('@'));
+    // Servers print some names in UTF-8, and then convert them as if they were in the text's
+    // charset.
+    let mut names = object
+        .table
+        .iter()
+        .chain([&object.name])
+        .map(|name| name.table.as_str())
+        .chain(object.definer.split('@'));
     let has_names = names.all(|name| name.is_ascii() || definition.sql.contains(name));
     if !has_names || !definition.is_equivalent_to(&stored, &charset) {
         (definition.sql, definition.is_inconvertible) = (String::new(), true);
@@ -102,16 +128,20 @@ pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Resul
     Ok(definition)
 }
 
-/// Executes the statements of [`Definition::statements`]. The last one is untrusted, and runs only if it is exactly one
-/// statement. Changes the session's database, `sql_mode`, collation and time zone.
-pub(crate) async fn execute_definition(server: &mut Inspector, statements: &[String]) -> Result<()> {
+/// Executes the statements of [`Definition::statements`]. The last one is untrusted, and runs only
+/// if it is exactly one statement. Changes the session's database, `sql_mode`, collation and time
+/// zone.
+pub(crate) async fn execute_definition(
+    server: &mut Inspector,
+    statements: &[String],
+) -> Result<()> {
     let Some((sql, setup)) = statements.split_last() else { return Ok(()) };
     for statement in setup {
         server.execute(statement).await?;
     }
     match server.execute_prepared(sql).await {
-        // MySQL cannot prepare stored programs, but parses them first. The second attempt verifies that: it must
-        // notice an appended statement, so it would have noticed one in the text.
+        // MySQL cannot prepare stored programs, but parses them first. The second attempt verifies
+        // that: it must notice an appended statement, so it would have noticed one in the text.
         Err(error) if error.number() == Some(NOT_PREPARABLE) => {
             match server.execute_prepared(&format!("{sql}\n;DO 0")).await {
                 Err(probe) if probe.number() == Some(SYNTAX_ERROR) => server.execute(sql).await,
@@ -122,8 +152,9 @@ pub(crate) async fn execute_definition(server: &mut Inspector, statements: &[Str
     }
 }
 
-/// Prepares a definition without executing it, and returns the number and message of the server's objection, such
-/// as unknown syntax or a second statement. Changes the session's database, `sql_mode`, collation and time zone.
+/// Prepares a definition without executing it, and returns the number and message of the server's
+/// objection, such as unknown syntax or a second statement. Changes the session's database,
+/// `sql_mode`, collation and time zone.
 ///
 /// # Errors
 /// The server does not answer.
@@ -139,7 +170,8 @@ pub async fn check_object(
         if let Some((number, message)) = server.try_execute(sql, "check a definition").await? {
             // Before the last statement, the server has not parsed the text.
             let is_parsed = Some(sql) == statements.last();
-            let is_harmless = is_parsed && (DENIED.contains(&number) || CIRCUMSTANTIAL.contains(&number));
+            let is_harmless =
+                is_parsed && (DENIED.contains(&number) || CIRCUMSTANTIAL.contains(&number));
             return Ok((!is_harmless).then_some((number, message)));
         }
     }

@@ -1,7 +1,7 @@
 //! Notices DDL in the sources between the checklist and the commit point.
 //!
-//! It runs in the outage, and with 1,000 tables even their names take MySQL tens of milliseconds. So a listing is read
-//! again only if the server has counted a statement that can change it.
+//! It runs in the outage, and with 1,000 tables even their names take MySQL tens of milliseconds.
+//! So a listing is read again only if the server has counted a statement that can change it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,26 +23,48 @@ struct Listing {
     /// Whether `name` is a table or view, to which the task's table filters apply.
     is_by_table: bool,
     columns: &'static str,
-    /// The status variables, without `Com_`, of the statements that change it. Empty: it is always read.
+    /// The status variables, without `Com_`, of the statements that change it. Empty: it is always
+    /// read.
     counters: &'static [&'static str],
 }
 
-const fn by_table(table: &'static str, columns: &'static str, counters: &'static [&'static str]) -> Listing {
-    Listing { table, schema: "table_schema", name: "table_name", is_by_table: true, columns, counters }
+const fn by_table(
+    table: &'static str,
+    columns: &'static str,
+    counters: &'static [&'static str],
+) -> Listing {
+    Listing {
+        table,
+        schema: "table_schema",
+        name: "table_name",
+        is_by_table: true,
+        columns,
+        counters,
+    }
 }
 
-/// Without CREATE TABLE and DROP TABLE, which also count temporary tables: MariaDB opens a file per table for these.
+/// Without CREATE TABLE and DROP TABLE, which also count temporary tables: MariaDB opens a file per
+/// table for these.
 const ALTERS: &[&str] = &["alter_table", "rename_table", "create_index", "drop_index"];
 /// The names of the tables come first.
 const LISTINGS: [Listing; 8] = [
     by_table(
         "tables",
         "0",
-        &["create_table", "drop_table", "alter_table", "rename_table", "create_view", "drop_view", "drop_db"],
+        &[
+            "create_table",
+            "drop_table",
+            "alter_table",
+            "rename_table",
+            "create_view",
+            "drop_view",
+            "drop_db",
+        ],
     ),
     by_table(
         "columns",
-        "column_name, ordinal_position, column_type, is_nullable, column_default, collation_name, extra",
+        "column_name, ordinal_position, column_type, is_nullable, column_default, \
+         collation_name, extra",
         ALTERS,
     ),
     by_table("statistics", "index_name, seq_in_index, column_name, non_unique, sub_part", ALTERS),
@@ -54,7 +76,8 @@ const LISTINGS: [Listing; 8] = [
         schema: "event_object_schema",
         name: "event_object_table",
         is_by_table: true,
-        columns: "trigger_name, action_order, action_timing, event_manipulation, definer, action_statement",
+        columns: "trigger_name, action_order, action_timing, event_manipulation, definer, \
+                  action_statement",
         counters: &["create_trigger", "drop_trigger", "drop_table", "drop_db"],
     },
     Listing {
@@ -73,20 +96,22 @@ const LISTINGS: [Listing; 8] = [
             "drop_db",
         ],
     },
-    // Without the status and the time of the last change: the write block disables events. The server drops one that
-    // has ended without counting that.
+    // Without the status and the time of the last change: the write block disables events. The
+    // server drops one that has ended without counting that.
     Listing {
         table: "events",
         schema: "event_schema",
         name: "event_name",
         is_by_table: false,
-        columns: "definer, event_definition, execute_at, interval_value, interval_field, starts, ends",
+        columns: "definer, event_definition, execute_at, interval_value, interval_field, \
+                  starts, ends",
         counters: &[],
     },
 ];
 const COUNTERS: &str = "SHOW GLOBAL STATUS LIKE 'Com\\_%'";
 const RUNNING_DDL: &str = "SELECT 1 FROM information_schema.processlist \
-    WHERE id <> CONNECTION_ID() AND LOWER(info) REGEXP '(alter|create|drop|rename)[^a-z_]'";
+                           WHERE id <> CONNECTION_ID() \
+                           AND LOWER(info) REGEXP '(alter|create|drop|rename)[^a-z_]'";
 
 /// A hash of each object's rows in a [`Listing`].
 type Hashes = BTreeMap<TableName, u64>;
@@ -109,7 +134,9 @@ impl Fingerprint {
             let mut server = source.connect().await?;
             let mut counters = counters(&mut server).await?;
             // A statement is counted when it begins, and may take effect hours later.
-            if !server.grants().await?.allow(Duty::ListSessions) || !server.query::<u8>(RUNNING_DDL).await?.is_empty() {
+            if !server.grants().await?.allow(Duty::ListSessions)
+                || !server.query::<u8>(RUNNING_DDL).await?.is_empty()
+            {
                 counters.clear();
             }
             let schemas = schemas(&mut server, source).await?;
@@ -118,7 +145,11 @@ impl Fingerprint {
                 listings.push(hashes(&mut server, source, &schemas, listing).await?);
             }
             // The inventory is older. A table that it lacks was not checked, and must count as new.
-            let shards = inventory.tables.values().flat_map(|it| &it.shards).filter(|it| it.source_idx == source_idx);
+            let shards = inventory
+                .tables
+                .values()
+                .flat_map(|it| &it.shards)
+                .filter(|it| it.source_idx == source_idx);
             let known: BTreeSet<&TableName> = shards.map(|it| &it.name).collect();
             let sql = format!(
                 "SELECT table_schema, table_name FROM information_schema.tables \
@@ -135,8 +166,8 @@ impl Fingerprint {
         Ok(Self(prints))
     }
 
-    /// Checks that no table, view, routine, trigger or event of the migrated databases was created, dropped or changed.
-    /// Enabling or disabling an event is no change.
+    /// Checks that no table, view, routine, trigger or event of the migrated databases was created,
+    /// dropped or changed. Enabling or disabling an event is no change.
     ///
     /// # Errors
     /// The objects that have changed, or a source does not answer.
@@ -151,7 +182,11 @@ impl Fingerprint {
                 }
             };
             if !changed.is_empty() {
-                return Err(ChecklistProblem::Changed { side: source.side(), objects: short_list(changed) }.into());
+                return Err(ChecklistProblem::Changed {
+                    side: source.side(),
+                    objects: short_list(changed),
+                }
+                .into());
             }
         }
         Ok(())
@@ -162,12 +197,16 @@ impl SourcePrint {
     async fn changes(&mut self, source: &Source) -> dm_mysql::Result<BTreeSet<TableName>> {
         let counters = counters(&mut self.server).await?;
         let schemas = schemas(&mut self.server, source).await?;
-        let is_same = |name: &&str| self.counters.get(*name).is_some_and(|it| counters.get(*name) == Some(it));
+        let is_same = |name: &&str| {
+            self.counters.get(*name).is_some_and(|it| counters.get(*name) == Some(it))
+        };
         let mut changed = BTreeSet::new();
         for (listing, old) in LISTINGS.iter().zip(&self.listings) {
             if listing.counters.is_empty() || !listing.counters.iter().all(is_same) {
                 let new = hashes(&mut self.server, source, &schemas, listing).await?;
-                changed.extend(old.keys().chain(new.keys()).filter(|it| old.get(it) != new.get(it)).cloned());
+                changed.extend(
+                    old.keys().chain(new.keys()).filter(|it| old.get(it) != new.get(it)).cloned(),
+                );
             }
         }
         Ok(changed)
@@ -176,23 +215,37 @@ impl SourcePrint {
 
 async fn counters(server: &mut Inspector) -> dm_mysql::Result<BTreeMap<String, String>> {
     let rows: Vec<(String, String)> = server.query(COUNTERS).await?;
-    Ok(rows.into_iter().filter_map(|(name, count)| Some((name.strip_prefix("Com_")?.to_owned(), count))).collect())
+    Ok(rows
+        .into_iter()
+        .filter_map(|(name, count)| Some((name.strip_prefix("Com_")?.to_owned(), count)))
+        .collect())
 }
 
 /// The migrated databases, as the list of an IN.
 async fn schemas(server: &mut Inspector, source: &Source) -> dm_mysql::Result<String> {
     let all: Vec<String> = server.query("SHOW DATABASES").await?;
-    let migrated = all.iter().filter(|it| !SYSTEM_SCHEMAS.contains(&it.as_str()) && source.has_schema(it));
+    let migrated =
+        all.iter().filter(|it| !SYSTEM_SCHEMAS.contains(&it.as_str()) && source.has_schema(it));
     Ok(migrated.map(|it| literal(it)).chain(["''".to_owned()]).collect::<Vec<_>>().join(", "))
 }
 
-async fn hashes(server: &mut Inspector, source: &Source, schemas: &str, of: &Listing) -> dm_mysql::Result<Hashes> {
+async fn hashes(
+    server: &mut Inspector,
+    source: &Source,
+    schemas: &str,
+    of: &Listing,
+) -> dm_mysql::Result<Hashes> {
     let Listing { table, schema, name, is_by_table, columns, .. } = of;
-    let sql =
-        format!("SELECT {schema}, {name}, {columns} FROM information_schema.{table} WHERE {schema} IN ({schemas})");
+    let sql = format!(
+        "SELECT {schema}, {name}, {columns} FROM information_schema.{table} \
+         WHERE {schema} IN ({schemas})"
+    );
     let mut hashes = Hashes::new();
     let add = |row: &[Option<&[u8]>]| {
-        let text = |idx| String::from_utf8_lossy(row.get(idx).copied().flatten().unwrap_or_default()).into_owned();
+        let text = |idx| {
+            String::from_utf8_lossy(row.get(idx).copied().flatten().unwrap_or_default())
+                .into_owned()
+        };
         let name = TableName::new(text(0), text(1));
         if !is_by_table || (source.has_table(&name) && source.kind(&name) == TableKind::Real) {
             let mut hasher = DefaultHasher::new();

@@ -1,8 +1,9 @@
-//! Finds the events that were due while a cutover had disabled them. No server makes up for such a run of a recurring
-//! event, and a one-time event is discarded if it is created after its time.
+//! Finds the events that were due while a cutover had disabled them. No server makes up for such a
+//! run of a recurring event, and a one-time event is discarded if it is created after its time.
 //!
-//! DM does not run them itself: their statements would run with its account instead of their definer's. All times here
-//! are in the event's own time zone, as `information_schema.events` shows them.
+//! DM does not run them itself: their statements would run with its account instead of their
+//! definer's. All times here are in the event's own time zone, as `information_schema.events` shows
+//! them.
 
 use std::time::Duration;
 
@@ -20,8 +21,9 @@ use crate::{
     checklist::problem::{ChecklistProblem, reason},
 };
 
-const SCHEDULES: &str = "SELECT event_schema, event_name, time_zone, CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', time_zone), \
-    COALESCE(execute_at, starts), ends, last_executed, interval_value, interval_field FROM information_schema.events";
+const SCHEDULES: &str = "SELECT event_schema, event_name, time_zone, CONVERT_TZ(UTC_TIMESTAMP(), \
+                         '+00:00', time_zone), COALESCE(execute_at, starts), ends, last_executed, \
+                         interval_value, interval_field FROM information_schema.events";
 /// A run may begin this long after its time, so the block can overtake it.
 const SCHEDULER_DELAY: Duration = Duration::from_secs(1);
 /// The parts of an interval such as `DAY_SECOND`, in seconds.
@@ -44,15 +46,23 @@ enum Interval {
     Months(i64),
 }
 
-/// A warning for each event that the write block disabled at `blocked_at`, and that has missed a run since. Call it as
-/// soon as the events are enabled again: in the target after the commit point, or in the sources after an undo.
-pub async fn missed_events(migration: &Migration, cutover: &Cutover, blocked_at: UnixMillis) -> Vec<Finding> {
+/// A warning for each event that the write block disabled at `blocked_at`, and that has missed a
+/// run since. Call it as soon as the events are enabled again: in the target after the commit
+/// point, or in the sources after an undo.
+pub async fn missed_events(
+    migration: &Migration,
+    cutover: &Cutover,
+    blocked_at: UnixMillis,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     for source in &migration.sources {
         match Box::pin(of_source(source, cutover, blocked_at)).await {
             Ok(missed) => findings.extend(missed),
             Err(error) => {
-                let problem = ChecklistProblem::UnknownSchedules { side: source.side(), reason: reason(&error) };
+                let problem = ChecklistProblem::UnknownSchedules {
+                    side: source.side(),
+                    reason: reason(&error),
+                };
                 findings.push(problem.finding(Severity::NotChecked));
             }
         }
@@ -60,7 +70,11 @@ pub async fn missed_events(migration: &Migration, cutover: &Cutover, blocked_at:
     findings
 }
 
-async fn of_source(source: &Source, cutover: &Cutover, blocked_at: UnixMillis) -> dm_mysql::Result<Vec<Finding>> {
+async fn of_source(
+    source: &Source,
+    cutover: &Cutover,
+    blocked_at: UnixMillis,
+) -> dm_mysql::Result<Vec<Finding>> {
     let disabled = disabled_events(cutover, source);
     if disabled.is_empty() {
         return Ok(Vec::new());
@@ -75,8 +89,14 @@ async fn of_source(source: &Source, cutover: &Cutover, blocked_at: UnixMillis) -
         let event = Some(TableName::new(schema, name)).filter(|event| disabled.contains(event))?;
         let parse = |text: Text| text?.parse::<DateTime>().ok();
         let every = value.zip(field).and_then(|(value, field)| Interval::parse(&value, &field));
-        let schedule = Schedule { starts: parse(starts)?, ends: parse(ends), last_run: parse(last_run), every };
-        let due = schedule.missed(parse(now)?, outage).filter(|_| is_lost(cutover, &event, &schedule))?;
+        let schedule = Schedule {
+            starts: parse(starts)?,
+            ends: parse(ends),
+            last_run: parse(last_run),
+            every,
+        };
+        let due =
+            schedule.missed(parse(now)?, outage).filter(|_| is_lost(cutover, &event, &schedule))?;
         let due = format!("{} (time zone {zone})", due.strftime("%Y-%m-%d %H:%M:%S"));
         Some(ChecklistProblem::MissedEvent { event, due }.finding(Severity::Warning))
     };
@@ -85,28 +105,34 @@ async fn of_source(source: &Source, cutover: &Cutover, blocked_at: UnixMillis) -
 
 fn disabled_events(cutover: &Cutover, source: &Source) -> Vec<TableName> {
     let blocks = cutover.plan.blocks.iter().filter(|block| block.source == *source.id());
-    let names = blocks.flat_map(|block| &block.restrictions).filter_map(|restriction| match restriction {
-        Restriction::DisabledEvent { name, .. } => Some(name.clone()),
-        Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => None,
-    });
+    let names =
+        blocks.flat_map(|block| &block.restrictions).filter_map(|restriction| match restriction {
+            Restriction::DisabledEvent { name, .. } => Some(name.clone()),
+            Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => {
+                None
+            }
+        });
     names.collect()
 }
 
-/// Whether a run that was due is lost. ALTER EVENT … ENABLE runs an overdue one-time event at once. An event that the
-/// cutover does not start in the target was a finding of its checklist.
+/// Whether a run that was due is lost. ALTER EVENT … ENABLE runs an overdue one-time event at once.
+/// An event that the cutover does not start in the target was a finding of its checklist.
 fn is_lost(cutover: &Cutover, event: &TableName, schedule: &Schedule) -> bool {
     if cutover.commit_point.is_none() {
         return schedule.every.is_some();
     }
     // Routes may change an event's database, but not its name.
     let ending = format!(".{}", quote_identifier(&event.table));
-    let mut started =
-        cutover.programs.iter().filter(|program| program.role == Role::Event && program.title.ends_with(&ending));
+    let mut started = cutover
+        .programs
+        .iter()
+        .filter(|program| program.role == Role::Event && program.title.ends_with(&ending));
     started.any(|program| schedule.every.is_some() || program.drop.starts_with("DROP"))
 }
 
 impl Schedule {
-    /// The latest time in the `outage` that ends `now` at which the event was due, unless it has run since.
+    /// The latest time in the `outage` that ends `now` at which the event was due, unless it has
+    /// run since.
     fn missed(&self, now: DateTime, outage: Duration) -> Option<DateTime> {
         let due = self.latest_until(self.ends.map_or(now, |ends| ends.min(now)))?;
         let is_in_outage = now.duration_since(due).unsigned_abs() <= outage;
@@ -121,12 +147,16 @@ impl Schedule {
             None => Some(self.starts),
             Some(Interval::Seconds(step)) => {
                 let elapsed = end.duration_since(self.starts).as_secs();
-                self.starts.checked_add(SignedDuration::from_secs(elapsed - elapsed.checked_rem(step)?)).ok()
+                self.starts
+                    .checked_add(SignedDuration::from_secs(elapsed - elapsed.checked_rem(step)?))
+                    .ok()
             }
             Some(Interval::Months(step)) => {
                 let months = |time: DateTime| i64::from(time.year()) * 12 + i64::from(time.month());
                 let n_steps = (months(end) - months(self.starts)).checked_div(step)?;
-                let after = |n_steps: i64| self.starts.checked_add(Span::new().try_months(n_steps * step).ok()?).ok();
+                let after = |n_steps: i64| {
+                    self.starts.checked_add(Span::new().try_months(n_steps * step).ok()?).ok()
+                };
                 after(n_steps).filter(|due| *due <= end).or_else(|| after(n_steps - 1))
             }
         }
@@ -136,7 +166,8 @@ impl Schedule {
 impl Interval {
     /// From the columns `interval_value` and `interval_field`, such as `'1:30'` and `HOUR_MINUTE`.
     fn parse(value: &str, field: &str) -> Option<Self> {
-        let parts = value.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse::<u32>().ok());
+        let parts =
+            value.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse::<u32>().ok());
         let parts = Vec::from_iter(parts.map(i64::from));
         Some(match (field, parts.as_slice()) {
             ("YEAR", [years]) => Self::Months(years * 12),
@@ -146,7 +177,13 @@ impl Interval {
             ("WEEK", [weeks]) => Self::Seconds(weeks * 7 * 86_400),
             _ => {
                 let first_idx = UNITS.iter().position(|(unit, _)| field.starts_with(unit))?;
-                Self::Seconds(parts.iter().zip(&UNITS[first_idx..]).map(|(part, (_, seconds))| part * seconds).sum())
+                Self::Seconds(
+                    parts
+                        .iter()
+                        .zip(&UNITS[first_idx..])
+                        .map(|(part, (_, seconds))| part * seconds)
+                        .sum(),
+                )
             }
         })
     }
@@ -160,8 +197,11 @@ mod tests {
     fn missed(starts: &str, every: Option<(&str, &str)>, last_run: Option<&str>) -> Option<String> {
         let time = |text: &str| text.parse::<DateTime>().unwrap();
         let every = every.map(|(value, field)| Interval::parse(value, field).unwrap());
-        let schedule = Schedule { starts: time(starts), ends: None, last_run: last_run.map(time), every };
-        schedule.missed(time("2026-03-01 00:00:05"), Duration::from_secs(10)).map(|due| due.time().to_string())
+        let schedule =
+            Schedule { starts: time(starts), ends: None, last_run: last_run.map(time), every };
+        schedule
+            .missed(time("2026-03-01 00:00:05"), Duration::from_secs(10))
+            .map(|due| due.time().to_string())
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The part of `dmctl prepare` that brings the target's views and routines up to date.
 //!
-//! The order is: create the accounts, because they are the definers; [`ObjectPlan::apply`]; then plan the accounts again
-//! and grant the privileges on single views and routines. MySQL drops those of a routine that is replaced.
+//! The order is: create the accounts, because they are the definers; [`ObjectPlan::apply`]; then
+//! plan the accounts again and grant the privileges on single views and routines. MySQL drops those
+//! of a routine that is replaced.
 
 use dm_cutover_machine::checklist::Finding;
 
@@ -24,16 +25,28 @@ impl ObjectPlan {
     ///
     /// # Errors
     /// A server does not answer.
-    pub async fn preview(migration: &Migration, inventory: &Inventory, adoption: Adoption) -> Result<Self> {
-        Ok(Self::of(&Box::pin(Objects::read(migration, inventory, Occasion::Preview, adoption)).await?))
+    pub async fn preview(
+        migration: &Migration,
+        inventory: &Inventory,
+        adoption: Adoption,
+    ) -> Result<Self> {
+        Ok(Self::of(
+            &Box::pin(Objects::read(migration, inventory, Occasion::Preview, adoption)).await?,
+        ))
     }
 
-    /// Plans again, makes the changes with DM's own account, and returns what it has done. It can be repeated.
+    /// Plans again, makes the changes with DM's own account, and returns what it has done. It can
+    /// be repeated.
     ///
     /// # Errors
     /// A server refuses a change, or does not answer.
-    pub async fn apply(migration: &Migration, inventory: &Inventory, adoption: Adoption) -> Result<Self> {
-        let objects = Box::pin(Objects::read(migration, inventory, Occasion::Prepare, adoption)).await?;
+    pub async fn apply(
+        migration: &Migration,
+        inventory: &Inventory,
+        adoption: Adoption,
+    ) -> Result<Self> {
+        let objects =
+            Box::pin(Objects::read(migration, inventory, Occasion::Prepare, adoption)).await?;
         let mut session = migration.connect_target().await?;
         Box::pin(objects.update.apply(migration, inventory, &mut session)).await?;
         Ok(Self::of(&objects))

@@ -1,8 +1,9 @@
 //! The item Objects: the sources' views and stored programs, which replication does not migrate.
 //!
-//! Views and routines become an [`ObjectUpdate`], which `dmctl prepare` or the cutover applies while the task replicates.
-//! Triggers and events become the cutover's [`Program`]s. DM replaces or drops only what it has created or adopted, and
-//! in a rollback what has changed since the cutover (ADR 109).
+//! Views and routines become an [`ObjectUpdate`], which `dmctl prepare` or the cutover applies
+//! while the task replicates. Triggers and events become the cutover's [`Program`]s. DM replaces or
+//! drops only what it has created or adopted, and in a rollback what has changed since the cutover
+//! (ADR 109).
 
 mod dependencies;
 mod functions;
@@ -48,7 +49,9 @@ use self::{
     update::{Change, Verb},
     user::current_user,
 };
-use crate::checklist::{definitions, is_return, prepare_command, problem::ChecklistProblem, settings::set_globally};
+use crate::checklist::{
+    definitions, is_return, prepare_command, problem::ChecklistProblem, settings::set_globally,
+};
 
 /// The statements that [`create`](crate::checklist::create) sends for a trigger.
 const N_ROUND_TRIPS: u32 = 8;
@@ -63,7 +66,8 @@ const LACKS_DEPENDENCY: &str = "the target lacks a table, column or routine that
 pub enum Adoption {
     /// It is a finding if it differs from the source's.
     Refuse,
-    /// `dmctl prepare --adopt`: DM replaces it with the source's, and keeps it up to date from then on.
+    /// `dmctl prepare --adopt`: DM replaces it with the source's, and keeps it up to date from then
+    /// on.
     Adopt,
 }
 
@@ -94,7 +98,8 @@ pub(crate) struct Objects {
     /// What the target lacks or has in an outdated version, in the order of creation.
     missing: Vec<Creation>,
     creatable: Vec<Creation>,
-    /// The target's events that are disabled there and enabled in a source, as after a cutover in the other direction.
+    /// The target's events that are disabled there and enabled in a source, as after a cutover in
+    /// the other direction.
     disabled_events: Vec<Object>,
     /// Empty if there are several sources, because they have no reverse task.
     restorations: Vec<Restoration>,
@@ -120,33 +125,48 @@ impl Objects {
         let mut target = migration.connect_target().await?;
         let address = migration.target_address();
         let stored = definitions::stored_objects(&mut target).await?;
-        let in_target: InTarget = stored.iter().map(|it| ((it.kind, inventory.key(&it.name)), it.clone())).collect();
+        let in_target: InTarget =
+            stored.iter().map(|it| ((it.kind, inventory.key(&it.name)), it.clone())).collect();
         let runs_events = target.is_on("event_scheduler").await?;
         let mut objects = Self { round_trip: round_trip(&mut target).await?, ..Self::default() };
         let mut sources = Vec::new();
         for (source_idx, source) in migration.sources.iter().enumerate() {
             sources.push(Box::pin(SourceObjects::read(source_idx, source, inventory)).await?);
         }
-        let lacking = objects.check_dependencies(&mut target, &address, &stored, &sources, inventory).await?;
+        let lacking =
+            objects.check_dependencies(&mut target, &address, &stored, &sources, inventory).await?;
         let baseline = Box::pin(record::read(migration, &mut target)).await?;
         let Comparison { wanted, current, unmanaged: mut existing, obsolete, mut observed } =
-            Box::pin(Comparison::read(&mut target, &stored, &sources, inventory, &baseline, adoption)).await?;
+            Box::pin(Comparison::read(
+                &mut target,
+                &stored,
+                &sources,
+                inventory,
+                &baseline,
+                adoption,
+            ))
+            .await?;
         // What only the former source has must not be left out of a later cutover.
         observed.retain(|entry| entry.source.is_some() || !is_return(migration));
         objects.missing = wanted;
         for creation in active(&sources, inventory, &in_target) {
-            let Some(found) = in_target.get(&(creation.object.kind, inventory.key(&creation.name))) else {
+            let Some(found) = in_target.get(&(creation.object.kind, inventory.key(&creation.name)))
+            else {
                 objects.add_missing(creation);
                 continue;
             };
             // Every server stores the body of a trigger or event as it was written.
-            let differs = creation.differs_from(definitions::definition(&mut target, found).await?, Dialects::Same);
+            let differs = creation
+                .differs_from(definitions::definition(&mut target, found).await?, Dialects::Same);
             existing.push(Existing { creation, found: found.clone(), differs });
         }
         let mut events = Vec::new();
         for read in sources {
-            let is_affected =
-                |it: &Creation| it.object.kind == Kind::Event && it.object.is_active && read.runs_events != runs_events;
+            let is_affected = |it: &Creation| {
+                it.object.kind == Kind::Event
+                    && it.object.is_active
+                    && read.runs_events != runs_events
+            };
             events.extend(read.creations.iter().filter(|it| is_affected(it)).cloned());
             objects.routes.push(read.routes);
             objects.has_hidden |= read.hidden.is_some();
@@ -157,16 +177,27 @@ impl Objects {
             }
         }
         objects.report_lacking(&lacking, &existing, &current);
-        let functions =
-            Box::pin(Functions::read(migration, &mut target, &stored, &current, &mut objects.missing)).await?;
-        objects.missing = target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing)).await?;
+        let functions = Box::pin(Functions::read(
+            migration,
+            &mut target,
+            &stored,
+            &current,
+            &mut objects.missing,
+        ))
+        .await?;
+        objects.missing =
+            target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing))
+                .await?;
         // Other findings have the fix for these.
         let is_reported = |it: &Creation| {
-            let is_hidden = objects.has_hidden && it.original.sql.is_empty() && !it.original.is_inconvertible;
+            let is_hidden =
+                objects.has_hidden && it.original.sql.is_empty() && !it.original.is_inconvertible;
             is_hidden || it.refusal.as_deref() == Some(LACKS_DEPENDENCY)
         };
-        let readable: Vec<&Creation> = objects.missing.iter().filter(|it| !is_reported(it)).collect();
-        let (creatable, findings) = Box::pin(target::creatable(migration, &readable, &functions, occasion)).await?;
+        let readable: Vec<&Creation> =
+            objects.missing.iter().filter(|it| !is_reported(it)).collect();
+        let (creatable, findings) =
+            Box::pin(target::creatable(migration, &readable, &functions, occasion)).await?;
         objects.findings.extend(findings);
         if !inventory.unscripted_objects.is_empty() {
             objects.findings.push(
@@ -176,28 +207,46 @@ impl Objects {
             );
         }
         let is_created = |it: &Creation| creatable.iter().any(|other| other.title() == it.title());
-        let lost: Vec<&Creation> = objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
-        objects.irreversible.extend((!lost.is_empty()).then(|| format!("the target would lack {}", titles(lost))));
+        let lost: Vec<&Creation> =
+            objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
+        objects
+            .irreversible
+            .extend((!lost.is_empty()).then(|| format!("the target would lack {}", titles(lost))));
         objects.creatable = creatable;
         if occasion == Occasion::Cutover {
             objects.spare_grants(migration, &mut target, inventory, &in_target).await?;
         }
-        objects.update = ObjectUpdate { observed, ..objects.plan_update(&functions, &obsolete, inventory, &in_target) };
-        let possible = objects.missing.iter().filter(|it| it.refusal.is_none()).chain(&current).map(|it| &it.object);
-        objects.definers = possible.chain(existing.iter().map(|it| &it.found)).map(Object::quoted_definer).collect();
+        objects.update = ObjectUpdate {
+            observed,
+            ..objects.plan_update(&functions, &obsolete, inventory, &in_target)
+        };
+        let possible = objects
+            .missing
+            .iter()
+            .filter(|it| it.refusal.is_none())
+            .chain(&current)
+            .map(|it| &it.object);
+        objects.definers = possible
+            .chain(existing.iter().map(|it| &it.found))
+            .map(Object::quoted_definer)
+            .collect();
         if !events.is_empty() && !target.facts().is_tidb {
             let disable = events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE")));
             let start = set_globally(target.facts(), "event_scheduler = ON");
             let finding = match runs_events {
-                true => ChecklistProblem::SchedulerOn { events: titles(&events) }.blocks_until(&address, disable),
-                false => ChecklistProblem::SchedulerOff { events: titles(&events) }.blocks_until(&address, [start]),
+                true => ChecklistProblem::SchedulerOn { events: titles(&events) }
+                    .blocks_until(&address, disable),
+                false => ChecklistProblem::SchedulerOff { events: titles(&events) }
+                    .blocks_until(&address, [start]),
             };
             objects.findings.push(finding.about(events.iter().map(Creation::title)));
         }
         // A rollback by comparison drops the triggers before it writes.
         let is_replicated = migration.options.rollback != Some(Method::Compare)
             && migration.sources.iter().any(|it| it.is_replicated());
-        let runs = |it: &Object| it.is_active && if it.kind == Kind::Event { runs_events } else { is_replicated };
+        let runs = |it: &Object| {
+            it.is_active && if it.kind == Kind::Event { runs_events } else { is_replicated }
+        };
         let (running, idle) = existing.into_iter().partition(|it| runs(&it.found));
         objects.report_running(&address, running);
         objects.compare_idle(migration, &mut target, inventory, idle).await?;
@@ -205,8 +254,11 @@ impl Objects {
     }
 
     pub(crate) fn item(&self) -> Item {
-        let changed = |verb| self.update.changes.iter().filter(move |it| it.verb == verb).map(|it| it.kind);
-        let active = Vec::from_iter(self.creatable.iter().map(|it| it.object.kind).filter(|kind| !kind.is_passive()));
+        let changed =
+            |verb| self.update.changes.iter().filter(move |it| it.verb == verb).map(|it| it.kind);
+        let active = Vec::from_iter(
+            self.creatable.iter().map(|it| it.object.kind).filter(|kind| !kind.is_passive()),
+        );
         let clauses = [
             ("creates", counted(changed(Verb::Create).chain(active.iter().copied()))),
             ("replaces", counted(changed(Verb::Replace))),
@@ -216,7 +268,9 @@ impl Objects {
         let clauses = Vec::from_iter(clauses.map(|(verb, objects)| format!("{verb} {objects}")));
         let mut summary = match clauses.len() {
             0 if self.has_hidden => "Not all objects can be read.".to_owned(),
-            0 if self.missing.is_empty() => "The target lacks no view, routine, trigger or event.".to_owned(),
+            0 if self.missing.is_empty() => {
+                "The target lacks no view, routine, trigger or event.".to_owned()
+            }
             0 => format!("The target lacks {}.", plural(self.missing.len(), "object")),
             _ => format!("The cutover {}.", clauses.join("; it ")),
         };
@@ -224,8 +278,10 @@ impl Objects {
             summary += &format!(" It enables {}.", plural(self.disabled_events.len(), "event"));
         }
         if let n_triggers @ 1.. = active.iter().filter(|kind| **kind == Kind::Trigger).count() {
-            let pause_ms = (self.round_trip * N_ROUND_TRIPS + TRIGGER_WORK).as_millis() * n_triggers as u128;
-            summary += &format!(" Triggers add about {} to the pause.", dm_model::human::millis(pause_ms));
+            let pause_ms =
+                (self.round_trip * N_ROUND_TRIPS + TRIGGER_WORK).as_millis() * n_triggers as u128;
+            summary +=
+                &format!(" Triggers add about {} to the pause.", dm_model::human::millis(pause_ms));
         }
         Item::new(Topic::Objects, summary, self.findings.clone())
             .with_evidence("the definitions, but not all that they use")
@@ -255,12 +311,18 @@ impl Objects {
 
     /// Those of them that it cannot take.
     pub(crate) fn refused_names(&self) -> BTreeSet<TableName> {
-        self.missing.iter().filter(|it| is_passive(it) && it.refusal.is_some()).map(|it| it.name.clone()).collect()
+        self.missing
+            .iter()
+            .filter(|it| is_passive(it) && it.refusal.is_some())
+            .map(|it| it.name.clone())
+            .collect()
     }
 
     pub(crate) fn script(&self) -> Vec<Section> {
-        let title = "The cutover creates what is not marked as skipped. Create triggers and events only after it.";
-        let head = (!self.missing.is_empty()).then(|| Section { title: title.to_owned(), ..Section::default() });
+        let title = "The cutover creates what is not marked as skipped. \
+                     Create triggers and events only after it.";
+        let head = (!self.missing.is_empty())
+            .then(|| Section { title: title.to_owned(), ..Section::default() });
         head.into_iter().chain(self.missing.iter().map(Creation::to_section)).collect()
     }
 
@@ -270,7 +332,11 @@ impl Objects {
 
     /// Shards usually have the same objects, which are created once.
     fn add_missing(&mut self, new: Creation) {
-        match self.missing.iter_mut().find(|it| it.object.kind == new.object.kind && it.name == new.name) {
+        match self
+            .missing
+            .iter_mut()
+            .find(|it| it.object.kind == new.object.kind && it.name == new.name)
+        {
             Some(known) if known.definition.sql == new.definition.sql => {}
             Some(known) => known.refusal = Some(SHARDS_DIFFER.to_owned()),
             None => self.missing.push(new),
@@ -296,7 +362,10 @@ impl Objects {
         }
         for source in sources {
             let Some(in_source) = &source.catalog else { continue };
-            source.creations.iter().for_each(|creation| found.add(creation, in_source, &in_target, inventory));
+            source
+                .creations
+                .iter()
+                .for_each(|creation| found.add(creation, in_source, &in_target, inventory));
         }
         if !found.unseen.is_empty() {
             let problem = ChecklistProblem::UnseenDependencies { names: short_list(&found.unseen) };
@@ -306,7 +375,8 @@ impl Objects {
         Ok(found.lacking)
     }
 
-    /// Refuses the missing objects that would fail, and reports them with the target's equal ones, which fail, too.
+    /// Refuses the missing objects that would fail, and reports them with the target's equal ones,
+    /// which fail, too.
     fn report_lacking(&mut self, lacking: &Lacking, existing: &[Existing], current: &[Creation]) {
         let equal = existing.iter().filter(|it| !it.differs).map(|it| &it.creation).chain(current);
         let mut failing = BTreeSet::from_iter(equal.map(Creation::title));
@@ -323,12 +393,14 @@ impl Objects {
             all.extend(names.iter().map(|name| format!("{title} {name}")));
         }
         if !uses.is_empty() {
-            let problem = ChecklistProblem::LackingDependencies { uses: short_list_of_clauses(&uses) };
+            let problem =
+                ChecklistProblem::LackingDependencies { uses: short_list_of_clauses(&uses) };
             self.findings.push(problem.blocks([]).about(all));
         }
     }
 
-    /// Leaves the routines to `dmctl prepare` whose replacement would take privileges from accounts.
+    /// Leaves the routines to `dmctl prepare` whose replacement would take privileges from
+    /// accounts.
     async fn spare_grants(
         &mut self,
         migration: &Migration,
@@ -344,10 +416,12 @@ impl Objects {
             return Ok(());
         }
         let granted = target::granted_routines(target).await?;
-        let is_granted =
-            |name: &TableName| granted.contains(&TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()));
-        let (spared, others): (Vec<Creation>, Vec<Creation>) =
-            std::mem::take(&mut self.creatable).into_iter().partition(|it| is_replaced(it) && is_granted(&it.name));
+        let is_granted = |name: &TableName| {
+            granted.contains(&TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()))
+        };
+        let (spared, others): (Vec<Creation>, Vec<Creation>) = std::mem::take(&mut self.creatable)
+            .into_iter()
+            .partition(|it| is_replaced(it) && is_granted(&it.name));
         self.creatable = others;
         if !spared.is_empty() {
             let command = prepare_command(migration);
@@ -360,7 +434,8 @@ impl Objects {
         Ok(())
     }
 
-    /// Drops come first, because a new object may differ from an `obsolete` one only in the case of its name.
+    /// Drops come first, because a new object may differ from an `obsolete` one only in the case of
+    /// its name.
     fn plan_update(
         &self,
         functions: &Functions,
@@ -369,8 +444,11 @@ impl Objects {
         in_target: &InTarget,
     ) -> ObjectUpdate {
         let passive = self.creatable.iter().filter(|it| is_passive(it));
-        let passive = Vec::from_iter(passive.map(|it| (it, in_target.get(&(it.object.kind, inventory.key(&it.name))))));
-        let (mut changes, mut steps): (Vec<_>, Vec<_>) = obsolete.iter().map(Change::dropping).unzip();
+        let passive = Vec::from_iter(
+            passive.map(|it| (it, in_target.get(&(it.object.kind, inventory.key(&it.name))))),
+        );
+        let (mut changes, mut steps): (Vec<_>, Vec<_>) =
+            obsolete.iter().map(Change::dropping).unzip();
         changes.extend(passive.iter().map(|&(creation, found)| Change::to(creation, found)));
         steps.extend(functions.steps(&passive));
         ObjectUpdate { changes, steps, observed: Vec::new() }
@@ -383,7 +461,8 @@ impl Objects {
             _ => (!it.differs && it.creation.refusal.is_none()).then(|| it.creation.drop_sql()),
         };
         if !running.is_empty() {
-            let commands: BTreeSet<String> = running.iter().filter_map(stop).map(|sql| sql + ";").collect();
+            let commands: BTreeSet<String> =
+                running.iter().filter_map(stop).map(|sql| sql + ";").collect();
             let objects = titles(running.iter().map(|it| &it.creation));
             self.findings.push(
                 ChecklistProblem::RunsTwice { objects }
@@ -393,7 +472,8 @@ impl Objects {
         }
     }
 
-    /// Another definition is the operator's adaptation if the target cannot take the source's, and stale otherwise.
+    /// Another definition is the operator's adaptation if the target cannot take the source's, and
+    /// stale otherwise.
     async fn compare_idle(
         &mut self,
         migration: &Migration,
@@ -411,7 +491,8 @@ impl Objects {
                 self.disabled_events.push(found);
             }
         }
-        let (foreign, stale): (Vec<Creation>, Vec<Creation>) = stale.into_iter().partition(is_passive);
+        let (foreign, stale): (Vec<Creation>, Vec<Creation>) =
+            stale.into_iter().partition(is_passive);
         if !foreign.is_empty() {
             let command = format!("{} --adopt", prepare_command(migration));
             self.findings.push(
@@ -439,14 +520,18 @@ fn active(sources: &[SourceObjects], inventory: &Inventory, in_target: &InTarget
     for (source_idx, source) in sources.iter().enumerate() {
         for creation in source.creations.iter().filter(|it| !is_passive(it)) {
             match &creation.object.table {
-                Some(table) => by_table.entry((source_idx, table)).or_default().push(creation.clone()),
+                Some(table) => {
+                    by_table.entry((source_idx, table)).or_default().push(creation.clone())
+                }
                 None => all.push(creation.clone()),
             }
         }
     }
-    let is_in_target = |trigger: &Creation| in_target.contains_key(&(Kind::Trigger, inventory.key(&trigger.name)));
+    let is_in_target =
+        |trigger: &Creation| in_target.contains_key(&(Kind::Trigger, inventory.key(&trigger.name)));
     for table in inventory.tables.values() {
-        let shards = table.shards.iter().map(|shard| by_table.remove(&(shard.source_idx, &shard.name)));
+        let shards =
+            table.shards.iter().map(|shard| by_table.remove(&(shard.source_idx, &shard.name)));
         all.extend(merge_triggers(shards.map(Option::unwrap_or_default).collect(), is_in_target));
     }
     // The triggers of tables that are newer than the inventory.
@@ -457,9 +542,14 @@ fn active(sources: &[SourceObjects], inventory: &Inventory, in_target: &InTarget
 /// Such as "2 views, 1 trigger".
 fn counted(kinds: impl Iterator<Item = Kind>) -> String {
     let all = Vec::from_iter(kinds);
-    let counts = [Kind::View, Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event]
-        .map(|kind| (all.iter().filter(|other| **other == kind).count(), kind.keyword().to_lowercase()));
-    Vec::from_iter(counts.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| plural(*count, noun))).join(", ")
+    let counts =
+        [Kind::View, Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event].map(|kind| {
+            (all.iter().filter(|other| **other == kind).count(), kind.keyword().to_lowercase())
+        });
+    Vec::from_iter(
+        counts.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| plural(*count, noun)),
+    )
+    .join(", ")
 }
 
 /// The shortest of a few.

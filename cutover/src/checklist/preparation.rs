@@ -1,7 +1,8 @@
-//! `dmctl prepare`: makes the target equal to the sources in accounts, views and routines, and on request in settings.
+//! `dmctl prepare`: makes the target equal to the sources in accounts, views and routines, and on
+//! request in settings.
 //!
-//! It keeps no state, so it can be repeated after any failure. Passwords exist only in the memory of one call, and no
-//! error contains a statement that has one.
+//! It keeps no state, so it can be repeated after any failure. Passwords exist only in the memory
+//! of one call, and no error contains a statement that has one.
 
 mod administrator;
 
@@ -72,7 +73,8 @@ pub struct Consent {
     /// The [digest](Preview::digest) of the plan that the operator has seen. Empty: any plan.
     pub plan: String,
     pub changes_settings: bool,
-    /// A user name and its password. Without it, accounts are changed only if DM's own account may do that.
+    /// A user name and its password. Without it, accounts are changed only if DM's own account may
+    /// do that.
     pub administrator: Option<(String, Password)>,
     /// By `user@host` or `user`.
     pub passwords: BTreeMap<String, Password>,
@@ -91,21 +93,32 @@ impl Preparation<'_> {
         let objects = Box::pin(ObjectPlan::preview(migration, &inventory, self.adoption)).await?;
         let collations = Box::pin(schema::review(migration, &inventory)).await?.collations;
         let of_settings =
-            Box::pin(settings::review(migration, &inventory, collations, self.is_set_by_sessions)).await?.findings;
+            Box::pin(settings::review(migration, &inventory, collations, self.is_set_by_sessions))
+                .await?
+                .findings;
         let mut findings = [accounts.obstacles(), objects.findings].concat();
         let server = migration.target_address();
         let accepted = &migration.options.accepted;
-        let is_open = |finding: &&Finding| finding.severity >= Severity::Blocks && !finding.is_among(accepted);
+        let is_open = |finding: &&Finding| {
+            finding.severity >= Severity::Blocks && !finding.is_among(accepted)
+        };
         let open = findings.iter().chain(&of_settings).filter(is_open);
         let settings = BTreeSet::from_iter(open.flat_map(|finding| assignments(finding, &server)));
-        findings.retain(|finding| !finding.is_among(accepted) && assignments(finding, &server).is_empty());
+        findings.retain(|finding| {
+            !finding.is_among(accepted) && assignments(finding, &server).is_empty()
+        });
         let own_grants = migration.connect_target().await?.grants().await?;
         Ok(Preview {
             server,
             accounts: accounts.plan.changes.iter().map(|change| change.shown.clone()).collect(),
             objects: objects.changes,
             settings: Vec::from_iter(settings),
-            passwords: accounts.plan.passwords.values().map(|(_, account)| plain_name(account)).collect(),
+            passwords: accounts
+                .plan
+                .passwords
+                .values()
+                .map(|(_, account)| plain_name(account))
+                .collect(),
             lacks_privileges: !own_grants.can_administer_accounts(),
             findings,
             notes: [accounts.consequences(), accounts.notes()].concat(),
@@ -117,8 +130,9 @@ impl Preparation<'_> {
     /// Makes all changes for which it has what it needs, and returns what remains.
     ///
     /// # Errors
-    /// Before any change: the plan is not the one that was shown, a password is wrong, or the administrator cannot log
-    /// in or lacks privileges. Later: a server refuses a statement or does not answer.
+    /// Before any change: the plan is not the one that was shown, a password is wrong, or the
+    /// administrator cannot log in or lacks privileges. Later: a server refuses a statement or does
+    /// not answer.
     pub async fn apply(self, consent: &Consent) -> Result<Preview> {
         let before = Box::pin(self.preview()).await?;
         if !consent.plan.is_empty() && consent.plan != before.digest() {
@@ -127,14 +141,18 @@ impl Preparation<'_> {
         let migration = self.migration;
         let mut passwords = BTreeMap::new();
         for (name, (source_idx, account)) in &before.plan.passwords {
-            let given = consent.passwords.get(&plain_name(account)).or(consent.passwords.get(&account.user));
+            let given = consent
+                .passwords
+                .get(&plain_name(account))
+                .or(consent.passwords.get(&account.user));
             if let Some((password, source)) = given.zip(migration.sources.get(*source_idx)) {
                 Box::pin(verify(account, password, &source.config.from)).await?;
                 passwords.insert(name.clone(), literal(&password.0));
             }
         }
         let mut administrator =
-            Box::pin(Administrator::connect(&migration.target, consent.administrator.as_ref())).await?;
+            Box::pin(Administrator::connect(&migration.target, consent.administrator.as_ref()))
+                .await?;
         if consent.changes_settings {
             for statement in &before.settings {
                 administrator.execute(statement, statement).await?;
@@ -152,9 +170,16 @@ impl Preparation<'_> {
         Box::pin(self.preview()).await
     }
 
-    async fn accounts(self, inventory: &Inventory, verified: &BTreeSet<String>) -> Result<Accounts> {
-        let objects = Box::pin(Objects::read(self.migration, inventory, Occasion::Preview, self.adoption)).await?;
-        let terms = Terms { own_locks: self.own_locks, adopts: self.adoption == Adoption::Adopt, verified };
+    async fn accounts(
+        self,
+        inventory: &Inventory,
+        verified: &BTreeSet<String>,
+    ) -> Result<Accounts> {
+        let objects =
+            Box::pin(Objects::read(self.migration, inventory, Occasion::Preview, self.adoption))
+                .await?;
+        let terms =
+            Terms { own_locks: self.own_locks, adopts: self.adoption == Adoption::Adopt, verified };
         Box::pin(Accounts::read(self.migration, inventory, &objects, terms)).await
     }
 }
@@ -171,12 +196,14 @@ impl Preview {
     pub fn is_complete(&self) -> bool {
         // Whoever runs the script sets the password, so DM can never compare it.
         let uncompared = AccountProblem::Uncompared { account: String::new() }.code().number;
-        let is_harmless = |finding: &Finding| finding.severity == Severity::Warning || finding.code == uncompared;
+        let is_harmless =
+            |finding: &Finding| finding.severity == Severity::Warning || finding.code == uncompared;
         self.accounts.is_empty() && self.objects.is_empty() && self.findings.iter().all(is_harmless)
     }
 }
 
-/// Executes the changes whose condition holds. `passwords` are literals, by the quoted names of their accounts.
+/// Executes the changes whose condition holds. `passwords` are literals, by the quoted names of
+/// their accounts.
 async fn change_accounts(
     administrator: &mut Administrator,
     plan: &Plan,
@@ -196,19 +223,27 @@ async fn change_accounts(
     Ok(())
 }
 
-/// Checks a password against the account's hash, or by a login to the source if DM does not know the plugin.
+/// Checks a password against the account's hash, or by a login to the source if DM does not know
+/// the plugin.
 async fn verify(account: &Account, password: &Password, source: &DbConfig) -> Result<()> {
     match account.has_password(&password.0) {
         Some(true) => Ok(()),
         Some(false) => Err(AccountProblem::WrongPassword { account: account.name() }.into()),
-        None => Ok(Box::pin(Inspector::connect(&with_login(source, &account.user, password))).await.map(drop)?),
+        None => Ok(Box::pin(Inspector::connect(&with_login(source, &account.user, password)))
+            .await
+            .map(drop)?),
     }
 }
 
 /// The statements of a finding's fix that change a setting of `server`.
 fn assignments(finding: &Finding, server: &Address) -> Vec<String> {
-    let is_assignment = |sql: &&str| sql.starts_with("SET GLOBAL ") || sql.starts_with("SET PERSIST ");
-    server.statements(&finding.command).filter(is_assignment).map(|sql| sql.trim_end_matches(';').to_owned()).collect()
+    let is_assignment =
+        |sql: &&str| sql.starts_with("SET GLOBAL ") || sql.starts_with("SET PERSIST ");
+    server
+        .statements(&finding.command)
+        .filter(is_assignment)
+        .map(|sql| sql.trim_end_matches(';').to_owned())
+        .collect()
 }
 
 fn plain_name(account: &Account) -> String {

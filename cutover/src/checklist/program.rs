@@ -18,7 +18,8 @@ const ABSENT: [u16; 2] = [1049, 1539];
 /// The settings of a new [`Inspector`], on which the caller's other statements rely.
 const RESET: &str = "SET NAMES utf8mb4, sql_mode = '', time_zone = '+00:00'";
 
-/// Creates or enables the program. An object of its name counts as success. Only the session's default database changes.
+/// Creates or enables the program. An object of its name counts as success. Only the session's
+/// default database changes.
 ///
 /// # Errors
 /// The server refuses the definition, finds a second statement in it, or does not answer.
@@ -30,7 +31,11 @@ pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
     }
     match outcome {
         Err(error) if !error.number().is_some_and(|number| EXISTS.contains(&number)) => {
-            Err(ChecklistProblem::NotCreated { title: program.title.clone(), reason: reason(&error) }.into())
+            Err(ChecklistProblem::NotCreated {
+                title: program.title.clone(),
+                reason: reason(&error),
+            }
+            .into())
         }
         Ok(()) | Err(_) => Ok(()),
     }

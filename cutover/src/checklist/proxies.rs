@@ -1,5 +1,5 @@
-//! The item Proxies: whether every session of every dm-proxy can continue on the target. A proxy rewrites no statement, and
-//! moves a session as a whole.
+//! The item Proxies: whether every session of every dm-proxy can continue on the target. A proxy
+//! rewrites no statement, and moves a session as a whole.
 
 mod exposure;
 mod problem;
@@ -22,9 +22,9 @@ use self::{
 };
 use crate::{Inventory, Migration, Result, checklist::ObjectUpdate};
 
-/// `proxies` has the name of each attached proxy, and its census or why there is none. `own_locks` are the accounts that DM
-/// has locked in the target and will unlock. The cutover applies `update` before it tries the sessions again.
-/// `None`: the task has no proxy.
+/// `proxies` has the name of each attached proxy, and its census or why there is none. `own_locks`
+/// are the accounts that DM has locked in the target and will unlock. The cutover applies `update`
+/// before it tries the sessions again. `None`: the task has no proxy.
 ///
 /// # Errors
 /// The source does not answer.
@@ -35,15 +35,21 @@ pub async fn review_proxies(
     update: &ObjectUpdate,
     proxies: &[(String, std::result::Result<Census, String>)],
 ) -> Result<Option<Item>> {
-    let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else { return Ok(None) };
-    let mut findings: Vec<_> = refusals(migration, inventory).map(|it| Finding::new(Severity::Fatal, &it)).collect();
+    let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else {
+        return Ok(None);
+    };
+    let mut findings: Vec<_> =
+        refusals(migration, inventory).map(|it| Finding::new(Severity::Fatal, &it)).collect();
     let mut sessions = Vec::new();
     for (name, census) in proxies {
         match census {
             Ok(census) => sessions.extend(&census.sessions),
             Err(reason) => findings.push(
-                Finding::new(Severity::Fatal, &ProxyProblem::Silent { name: name.clone(), reason: reason.clone() })
-                    .with_command(format!("dmctl offline-member --proxy --name {}", shell_word(name))),
+                Finding::new(
+                    Severity::Fatal,
+                    &ProxyProblem::Silent { name: name.clone(), reason: reason.clone() },
+                )
+                .with_command(format!("dmctl offline-member --proxy --name {}", shell_word(name))),
             ),
         }
     }
@@ -57,7 +63,8 @@ pub async fn review_proxies(
     let mut n_early = 0;
     for session in &sessions {
         let awaits_object = update.created().any(|name| is_refused_for(session, name));
-        let awaits_unlock = session.login_locked && own_locks.iter().any(|it| it.user == session.user);
+        let awaits_unlock =
+            session.login_locked && own_locks.iter().any(|it| it.user == session.user);
         let obstacles = [
             remainder.used_by(session).map(Obstacle::StaysBehind),
             login(session).filter(|_| !awaits_unlock),
@@ -72,28 +79,39 @@ pub async fn review_proxies(
         obstacles.into_iter().flatten().for_each(|it| groups.entry(it).or_default().push(*session));
     }
     findings.extend(groups.into_iter().map(|(obstacle, sessions)| {
-        let name =
-            |it: &ClientSession| format!("{:.100} from {:.100} (connection {})", it.user, it.address, it.connection);
+        let name = |it: &ClientSession| {
+            format!("{:.100} from {:.100} (connection {})", it.user, it.address, it.connection)
+        };
         // Connections come and go, so the operator accepts the obstacle for these accounts.
-        let values: Vec<String> = sessions.iter().map(|it| format!("{} {obstacle}", it.user)).collect();
+        let values: Vec<String> =
+            sessions.iter().map(|it| format!("{} {obstacle}", it.user)).collect();
         let sessions = short_list(sessions.into_iter().map(name));
-        Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions }).about(values)
+        Finding::new(obstacle.severity(), &ProxyProblem::Sessions { obstacle, sessions })
+            .about(values)
     }));
     let names = short_list(proxies.iter().map(|(name, _)| name));
     if sessions.is_empty() {
         if proxies.iter().any(|(_, census)| census.is_ok()) {
             findings.push(Finding::new(Severity::NotChecked, &ProxyProblem::Unused));
         }
-        return Ok(Some(Item::new(Topic::Proxies, format!("dm-proxy {names}: no session was tried."), findings)));
+        return Ok(Some(Item::new(
+            Topic::Proxies,
+            format!("dm-proxy {names}: no session was tried."),
+            findings,
+        )));
     }
-    let mut summary = format!("dm-proxy {names}: {n_movable} of {} sessions can move.", sessions.len());
+    let mut summary =
+        format!("dm-proxy {names}: {n_movable} of {} sessions can move.", sessions.len());
     if n_untried > 0 {
-        summary +=
-            &format!(" For {n_untried}, only the password was tried: DM unlocks the account after the commit point.");
+        summary += &format!(
+            " For {n_untried}, only the password was tried: DM unlocks the account after the \
+             commit point."
+        );
     }
     if n_early > 0 {
         summary += &format!(
-            " For {n_early}, the prepared statements are tried once the cutover has created their views and routines."
+            " For {n_early}, the prepared statements are tried once the cutover has created their \
+             views and routines."
         );
     }
     Ok(Some(Item::new(Topic::Proxies, summary, findings)))
@@ -101,8 +119,10 @@ pub async fn review_proxies(
 
 /// What rules proxies out, whatever their sessions do.
 fn refusals(migration: &Migration, inventory: &Inventory) -> impl Iterator<Item = ProxyProblem> {
-    let (merged, single): (Vec<_>, Vec<_>) = inventory.tables.values().partition(|it| it.shards.len() > 1);
-    let routes = single.iter().flat_map(|table| table.shards.iter().map(|shard| (&shard.name, &table.name)));
+    let (merged, single): (Vec<_>, Vec<_>) =
+        inventory.tables.values().partition(|it| it.shards.len() > 1);
+    let routes =
+        single.iter().flat_map(|table| table.shards.iter().map(|shard| (&shard.name, &table.name)));
     let renamed = routes.filter(|(from, to)| inventory.key(from) != inventory.key(to));
     let renamed = short_list(renamed.map(|(from, to)| format!("{from} to {to}")));
     let merged = short_list(merged.iter().map(|it| &it.name));
@@ -121,10 +141,12 @@ fn login(session: &ClientSession) -> Option<Obstacle> {
     (!reason.is_empty()).then(|| Obstacle::Login(reason.to_owned()))
 }
 
-/// Whether the target has refused a prepared statement because it lacks `object`. In every language, the messages of
-/// errors 1146 and 1305 have the qualified name as a word of its own.
+/// Whether the target has refused a prepared statement because it lacks `object`. In every
+/// language, the messages of errors 1146 and 1305 have the qualified name as a word of its own.
 fn is_refused_for(session: &ClientSession, object: &TableName) -> bool {
-    let message = [": error 1146: ", ": error 1305: "].into_iter().find_map(|code| session.pin.split_once(code));
+    let message = [": error 1146: ", ": error 1305: "]
+        .into_iter()
+        .find_map(|code| session.pin.split_once(code));
     message.is_some_and(|(_, message)| {
         let name = format!(" {}.{} ", object.schema, object.table).to_lowercase();
         format!(" {message} ").replace('\'', " ").to_lowercase().contains(&name)

@@ -1,4 +1,5 @@
-//! The item Schema: compares the definitions in the inventory, and words the differences and their repairs.
+//! The item Schema: compares the definitions in the inventory, and words the differences and their
+//! repairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,11 @@ use dm_cutover_rules::{
     script::Section,
 };
 use dm_ddl::{Capabilities, CollationPolicy};
-use dm_model::{Product, TableName, human::{plural, short_list, short_list_of_clauses}, quoting::quote_identifier};
+use dm_model::{
+    Product, TableName,
+    human::{plural, short_list, short_list_of_clauses},
+    quoting::quote_identifier,
+};
 use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
 use dm_rules::table_ids::IdMode;
 use dm_translate::{Translator, has_same_rules, shard_column::ShardKeys};
@@ -41,7 +46,8 @@ struct Comparison<'a> {
     /// In the order of the migration's sources.
     sources: Vec<(Translator, Dialects)>,
     collations: BTreeSet<(String, String)>,
-    /// The columns whose collation has other rules in the target, by their collation in the source and there.
+    /// The columns whose collation has other rules in the target, by their collation in the source
+    /// and there.
     substituted: BTreeMap<(String, String), BTreeSet<String>>,
     /// The JSON columns of MariaDB that the target reports to drivers as text.
     json_texts: BTreeSet<String>,
@@ -63,32 +69,50 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     let mut children: BTreeMap<TableName, BTreeSet<&TableName>> = BTreeMap::new();
     for table in inventory.tables.values() {
         let Some(sql) = &table.create_sql else {
-            others.extend((!migration.skips(&table.name)).then(|| format!("{} does not exist", table.name)));
+            others.extend(
+                (!migration.skips(&table.name)).then(|| format!("{} does not exist", table.name)),
+            );
             continue;
         };
         let target = ShownTable::parse(sql, &table.name, &comparison.target, |parent| parent).ok();
-        let Some((found, target)) = target.and_then(|it| Some((comparison.differences(table, &it)?, it))) else {
+        let Some((found, target)) =
+            target.and_then(|it| Some((comparison.differences(table, &it)?, it)))
+        else {
             unparsed.push(&table.name);
             continue;
         };
-        for parent in target.parents().filter(|it| !inventory.tables.contains_key(&inventory.key(it))) {
+        for parent in
+            target.parents().filter(|it| !inventory.tables.contains_key(&inventory.key(it)))
+        {
             children.entry(parent).or_default().insert(&table.name);
         }
-        let describe =
-            |found: &[SchemaDifference]| format!("{} {}", table.name, short_list(found.iter().map(|it| &it.text)));
+        let describe = |found: &[SchemaDifference]| {
+            format!("{} {}", table.name, short_list(found.iter().map(|it| &it.text)))
+        };
         let sql = schema::repair(&table.name, &found);
-        let (fixed, left): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
-        repairs.extend(sql.map(|sql| Section { title: describe(&fixed), statements: vec![sql], refusal: None }));
+        let (fixed, left): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|it| sql.is_some() && !it.repair.is_empty());
+        repairs.extend(sql.map(|sql| Section {
+            title: describe(&fixed),
+            statements: vec![sql],
+            refusal: None,
+        }));
         unabridged.extend(left.iter().map(|it| format!("{} {}", table.name, it.text)));
         others.extend((!left.is_empty()).then(|| describe(&left)));
         tokio::task::yield_now().await;
     }
-    // DM writes without foreign key checks, so only the application would notice that a parent was left behind.
+    // DM writes without foreign key checks, so only the application would notice that a parent was
+    // left behind.
     let mut target = migration.connect_target().await?;
     for (parent, children) in children {
-        let refusal = target.try_execute(&format!("SELECT 1 FROM {parent} LIMIT 0"), "look for a table").await?;
+        let refusal = target
+            .try_execute(&format!("SELECT 1 FROM {parent} LIMIT 0"), "look for a table")
+            .await?;
         if refusal.is_some_and(|(number, _)| NO_SUCH_TABLE.contains(&number)) {
-            others.push(format!("{parent} does not exist, although foreign keys of {} need it", short_list(children)));
+            others.push(format!(
+                "{parent} does not exist, although foreign keys of {} need it",
+                short_list(children)
+            ));
         }
     }
     let mut findings = Vec::new();
@@ -113,38 +137,54 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
                 .about(others.iter().chain(&unabridged)),
         );
     }
-    repairs.extend(others.into_iter().map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }));
+    repairs.extend(
+        others
+            .into_iter()
+            .map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }),
+    );
     let n_compared = inventory.tables.len() - unparsed.len();
     if !unparsed.is_empty() {
-        findings.push(ChecklistProblem::UnparsedTables { tables: short_list(unparsed) }.finding(Severity::NotChecked));
+        findings.push(
+            ChecklistProblem::UnparsedTables { tables: short_list(unparsed) }
+                .finding(Severity::NotChecked),
+        );
     }
     findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
-        ChecklistProblem::OtherCollation { from, to, columns: short_list(columns) }.finding(Severity::Warning)
+        ChecklistProblem::OtherCollation { from, to, columns: short_list(columns) }
+            .finding(Severity::Warning)
     }));
     if !comparison.json_texts.is_empty() {
         let columns = short_list(&comparison.json_texts);
         findings.push(ChecklistProblem::JsonAsText { columns }.finding(Severity::Warning));
     }
     findings.extend(shard_columns(migration, inventory).into_iter().map(|(column, tables)| {
-        ChecklistProblem::ShardColumn { column, tables: short_list(tables) }.finding(Severity::Warning)
+        ChecklistProblem::ShardColumn { column, tables: short_list(tables) }
+            .finding(Severity::Warning)
     }));
     if comparison.target.product == Product::TiDb {
         findings.extend(cached_ids(migration, inventory));
         findings.extend(few_ids(migration, inventory));
     }
-    let summary = format!("Compared the columns, keys and constraints of {}.", plural(inventory.tables.len(), "table"));
+    let summary = format!(
+        "Compared the columns, keys and constraints of {}.",
+        plural(inventory.tables.len(), "table")
+    );
     let mut item = Item::new(Topic::Schema, summary, findings);
     if n_compared > 0 {
-        item = item.with_evidence(format!("{n_compared} of {}", plural(inventory.tables.len(), "table")));
+        item = item
+            .with_evidence(format!("{n_compared} of {}", plural(inventory.tables.len(), "table")));
     }
     Ok(Schema { item, repairs, collations: comparison.collations })
 }
 
-/// The findings for tables of TiDB that have an ID cache. One that the task has asked for counts only if it overflows.
+/// The findings for tables of TiDB that have an ID cache. One that the task has asked for counts
+/// only if it overflows.
 fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
     let is_chosen = |shard: &InventoryTable| {
         let source = migration.sources.get(shard.source_idx);
-        source.is_some_and(|source| source.config.table_ids.chosen(&shard.name) == Some(IdMode::Cached))
+        source.is_some_and(|source| {
+            source.config.table_ids.chosen(&shard.name) == Some(IdMode::Cached)
+        })
     };
     let mut skipping = Vec::new();
     let mut overflowing = Vec::new();
@@ -161,7 +201,9 @@ fn cached_ids(migration: &Migration, inventory: &Inventory) -> Vec<Finding> {
         findings.push(problem.blocks([]).about(&overflowing));
     }
     if !skipping.is_empty() {
-        findings.push(ChecklistProblem::CachedIds { tables: short_list(skipping) }.finding(Severity::Warning));
+        findings.push(
+            ChecklistProblem::CachedIds { tables: short_list(skipping) }.finding(Severity::Warning),
+        );
     }
     findings
 }
@@ -171,12 +213,18 @@ fn few_ids(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
     let tables = inventory.tables.values().filter(|table| !migration.skips(&table.name));
     let narrow = tables.filter(|table| table.create_sql.as_deref().is_some_and(has_few_ids));
     let names = Vec::from_iter(narrow.map(|table| &table.name));
-    (!names.is_empty()).then(|| ChecklistProblem::FewIds { tables: short_list(&names) }.finding(Severity::Warning))
+    (!names.is_empty())
+        .then(|| ChecklistProblem::FewIds { tables: short_list(&names) }.finding(Severity::Warning))
 }
 
 /// The target tables that have a route's `shard-column`, by its name.
-fn shard_columns<'a>(migration: &Migration, inventory: &'a Inventory) -> BTreeMap<String, Vec<&'a TableName>> {
-    let column = |it: &InventoryTable| migration.sources.get(it.source_idx)?.rules.router.shard_column(&it.name);
+fn shard_columns<'a>(
+    migration: &Migration,
+    inventory: &'a Inventory,
+) -> BTreeMap<String, Vec<&'a TableName>> {
+    let column = |it: &InventoryTable| {
+        migration.sources.get(it.source_idx)?.rules.router.shard_column(&it.name)
+    };
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for table in inventory.tables.values() {
         if let Some(column) = table.shards.iter().find_map(column) {
@@ -201,11 +249,16 @@ impl<'a> Comparison<'a> {
     }
 
     /// `None` if a source table cannot be parsed.
-    fn differences(&mut self, table: &TargetTable, target: &ShownTable) -> Option<Vec<SchemaDifference>> {
+    fn differences(
+        &mut self,
+        table: &TargetTable,
+        target: &ShownTable,
+    ) -> Option<Vec<SchemaDifference>> {
         let shards = self.shards(table, Translation::Skipped)?;
         for (column, (from, to)) in shards.iter().flat_map(|it| it.table.collations(target)) {
             // A column that no longer ignores case is a difference, and blocks.
-            let keeps_case = from.ends_with("_ci") == to.ends_with("_ci") && !from.ends_with("_bin");
+            let keeps_case =
+                from.ends_with("_ci") == to.ends_with("_ci") && !from.ends_with("_bin");
             if keeps_case && !has_same_rules(&from, &to) && !is_return(self.migration) {
                 let name = format!("{}.{}", table.name, quote_identifier(column));
                 self.substituted.entry((from.clone(), to.clone())).or_default().insert(name);
@@ -214,25 +267,42 @@ impl<'a> Comparison<'a> {
         }
         if self.target.product != Product::MariaDb {
             let columns = shards.iter().flat_map(|shard| shard.table.json_texts(target));
-            self.json_texts.extend(columns.map(|column| format!("{}.{}", table.name, quote_identifier(column))));
+            self.json_texts.extend(
+                columns.map(|column| format!("{}.{}", table.name, quote_identifier(column))),
+            );
         }
         // Most tables are equal, and a translation costs more than the comparison.
         if schema::differences(&shards, target).is_empty() {
             return Some(Vec::new());
         }
         let mut found = schema::differences(&self.shards(table, Translation::Computed)?, target);
-        if let Some(expected) = is_return(self.migration).then(|| self.of_round_trip(table, target)).flatten() {
+        if let Some(expected) =
+            is_return(self.migration).then(|| self.of_round_trip(table, target)).flatten()
+        {
             found.retain(|it| expected.iter().all(|other| other.text != it.text));
         }
         Some(found)
     }
 
     /// In a rollback the target has the original table: how that differs from its own translation.
-    fn of_round_trip(&self, table: &TargetTable, target: &ShownTable) -> Option<Vec<SchemaDifference>> {
+    fn of_round_trip(
+        &self,
+        table: &TargetTable,
+        target: &ShownTable,
+    ) -> Option<Vec<SchemaDifference>> {
         let (back, dialects) = self.sources.first()?;
-        let forward = Translator::new(self.target.clone(), back.servers.source.clone(), CollationPolicy::Loose);
-        let (translated, _) = forward.translate_create(table.create_sql.as_ref()?, &table.name.schema).ok()?;
-        let table = ShownTable::parse(translated.text(), &table.name, &back.servers.source, |parent| parent).ok()?;
+        let forward = Translator::new(
+            self.target.clone(),
+            back.servers.source.clone(),
+            CollationPolicy::Loose,
+        );
+        let (translated, _) =
+            forward.translate_create(table.create_sql.as_ref()?, &table.name.schema).ok()?;
+        let table =
+            ShownTable::parse(translated.text(), &table.name, &back.servers.source, |parent| {
+                parent
+            })
+            .ok()?;
         Some(schema::differences(
             &[Shard { table, translation: None, dialects: *dialects, extracted: Vec::new() }],
             target,
@@ -248,19 +318,26 @@ impl<'a> Comparison<'a> {
         let (translator, dialects) = self.sources.get(table.source_idx)?;
         let sql = source.rules.ignored_columns.create_sql(&table.name, &table.create_sql).ok()?;
         let route = |parent: TableName| {
-            source.rules.router.route_table(&parent, source.id().as_str()).map_or(parent, |it| it.table)
+            source
+                .rules
+                .router
+                .route_table(&parent, source.id().as_str())
+                .map_or(parent, |it| it.table)
         };
         let translated = match translation {
             Translation::Skipped => None,
             Translation::Computed => {
-                let extended = ShardKeys::of_source(&source.rules.router, &table.name).create_sql(&sql).ok()?;
+                let extended = ShardKeys::of_source(&source.rules.router, &table.name)
+                    .create_sql(&sql)
+                    .ok()?;
                 translator.translate_create(&extended, &table.name.schema).ok()
             }
         };
         Some(Shard {
             table: ShownTable::parse(&sql, &table.name, &translator.servers.source, route).ok()?,
-            translation: translated
-                .and_then(|(it, _)| ShownTable::parse(it.text(), &table.name, &self.target, route).ok()),
+            translation: translated.and_then(|(it, _)| {
+                ShownTable::parse(it.text(), &table.name, &self.target, route).ok()
+            }),
             dialects: *dialects,
             extracted: table.extracted.iter().map(|(column, _)| column.clone()).collect(),
         })

@@ -1,4 +1,5 @@
-//! The item Statistics, and ANALYZE TABLE for the target's tables that have changed much since their last analysis.
+//! The item Statistics, and ANALYZE TABLE for the target's tables that have changed much since
+//! their last analysis.
 //!
 //! If DM may not read the server's statistics, it analyses all tables.
 
@@ -8,7 +9,12 @@ use std::{
 };
 
 use dm_cutover_machine::checklist::{Item, Topic};
-use dm_model::{Flavor, TableName, human::{plural, short_list}, privilege::{Databases, Duty}, quoting::literal};
+use dm_model::{
+    Flavor, TableName,
+    human::{plural, short_list},
+    privilege::{Databases, Duty},
+    quoting::literal,
+};
 use dm_mysql::inspector::{Inspector, Row};
 
 use crate::{
@@ -43,27 +49,39 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     Ok(Item::new(Topic::Statistics, summary, findings))
 }
 
-/// Analyses the target's tables whose statistics are stale, as far as DM's user may, within `--timeout`.
+/// Analyses the target's tables whose statistics are stale, as far as DM's user may, within
+/// `--timeout`.
 ///
 /// # Errors
-/// The target does not answer. A table cannot be analysed in time, and the operator has not accepted that.
+/// The target does not answer. A table cannot be analysed in time, and the operator has not
+/// accepted that.
 pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()> {
     let mut target = migration.connect_target().await?;
-    let deadline = tokio::time::Instant::now() + Duration::from_millis(migration.options.timeout_ms);
+    let deadline =
+        tokio::time::Instant::now() + Duration::from_millis(migration.options.timeout_ms);
     // In the binlog it would look like the statement of another writer. TiDB has no binlog.
     let modifier = if target.facts().is_tidb { "" } else { "NO_WRITE_TO_BINLOG " };
     for table in stale_tables(&mut target, inventory).await?.0 {
         migration.say_held_up(format!("the analysis of {table}"), Blockers::Target);
         let sql = format!("ANALYZE {modifier}TABLE {table}");
-        let reason =
-            match tokio::time::timeout_at(deadline, target.query::<(String, String, String, String)>(&sql)).await {
-                Ok(Ok(rows)) => rows.into_iter().find(|row| row.2.eq_ignore_ascii_case("error")).map(|row| row.3),
-                Ok(Err(error)) => Some(problem::reason(&error)),
-                Err(_) => Some("`--timeout` has passed".to_owned()),
-            };
+        let reason = match tokio::time::timeout_at(
+            deadline,
+            target.query::<(String, String, String, String)>(&sql),
+        )
+        .await
+        {
+            Ok(Ok(rows)) => {
+                rows.into_iter().find(|row| row.2.eq_ignore_ascii_case("error")).map(|row| row.3)
+            }
+            Ok(Err(error)) => Some(problem::reason(&error)),
+            Err(_) => Some("`--timeout` has passed".to_owned()),
+        };
         let Some(reason) = reason else { continue };
-        // The table at which the time runs out differs between attempts, so only the reason identifies the finding.
-        let finding = ChecklistProblem::NotAnalyzed { table, reason: reason.clone() }.blocks([]).about([reason]);
+        // The table at which the time runs out differs between attempts, so only the reason
+        // identifies the finding.
+        let finding = ChecklistProblem::NotAnalyzed { table, reason: reason.clone() }
+            .blocks([])
+            .about([reason]);
         if !finding.is_among(&migration.options.accepted) {
             return Err(Failure(vec![finding]));
         }
@@ -75,7 +93,10 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
 }
 
 /// Those that DM's user may analyse, and the others.
-async fn stale_tables(target: &mut Inspector, inventory: &Inventory) -> Result<(Vec<TableName>, Vec<TableName>)> {
+async fn stale_tables(
+    target: &mut Inspector,
+    inventory: &Inventory,
+) -> Result<(Vec<TableName>, Vec<TableName>)> {
     let current = if target.facts().is_tidb {
         current_in_tidb(target).await?
     } else {
@@ -83,20 +104,30 @@ async fn stale_tables(target: &mut Inspector, inventory: &Inventory) -> Result<(
     };
     let current: BTreeSet<TableName> = current.iter().map(|it| inventory.key(it)).collect();
     let grants = target.grants().await?;
-    let stale = inventory.tables.iter().filter(|(key, table)| table.create_sql.is_some() && !current.contains(key));
+    let stale = inventory
+        .tables
+        .iter()
+        .filter(|(key, table)| table.create_sql.is_some() && !current.contains(key));
     let is_allowed = |table: &TableName| grants.allow_on_table(Duty::AnalyzeTables, table);
     Ok(stale.map(|(_, table)| table.name.clone()).partition(is_allowed))
 }
 
-/// InnoDB counts inserts and deletes in the estimate that it keeps in memory, and stores it only when it analyses.
-async fn current_in_innodb(target: &mut Inspector, inventory: &Inventory) -> Result<Vec<TableName>> {
+/// InnoDB counts inserts and deletes in the estimate that it keeps in memory, and stores it only
+/// when it analyses.
+async fn current_in_innodb(
+    target: &mut Inspector,
+    inventory: &Inventory,
+) -> Result<Vec<TableName>> {
     let schemas: BTreeSet<String> =
         inventory.tables.keys().map(|it| literal(&it.schema)).chain(["''".into()]).collect();
     let schemas = Vec::from_iter(schemas).join(", ");
     let sql = format!(
-        "SELECT database_name, table_name, n_rows FROM mysql.innodb_table_stats WHERE database_name IN ({schemas})"
+        "SELECT database_name, table_name, n_rows FROM mysql.innodb_table_stats \
+         WHERE database_name IN ({schemas})"
     );
-    let Some(stored) = unless_denied(target.query::<(String, String, u64)>(&sql).await)? else { return Ok(Vec::new()) };
+    let Some(stored) = unless_denied(target.query::<(String, String, u64)>(&sql).await)? else {
+        return Ok(Vec::new());
+    };
     let mut analysed: BTreeMap<TableName, u64> = BTreeMap::new();
     for (schema, part, n_rows) in stored {
         let table = part.replace("#P#", "#p#").split("#p#").next().unwrap_or_default().to_owned();
@@ -107,7 +138,8 @@ async fn current_in_innodb(target: &mut Inspector, inventory: &Inventory) -> Res
         target.execute("SET information_schema_stats_expiry = 0").await?;
     }
     let sql = format!(
-        "SELECT table_schema, table_name, table_rows FROM information_schema.tables WHERE table_schema IN ({schemas})"
+        "SELECT table_schema, table_name, table_rows FROM information_schema.tables \
+         WHERE table_schema IN ({schemas})"
     );
     let is_current = |(schema, table, n_rows): (String, String, Option<u64>)| {
         let name = TableName::new(schema, table);
@@ -117,14 +149,19 @@ async fn current_in_innodb(target: &mut Inspector, inventory: &Inventory) -> Res
     Ok(target.query(&sql).await?.into_iter().filter_map(is_current).collect())
 }
 
-/// TiDB publishes its counts only every few minutes, so a table without rows may just have been loaded.
+/// TiDB publishes its counts only every few minutes, so a table without rows may just have been
+/// loaded.
 async fn current_in_tidb(target: &mut Inspector) -> Result<Vec<TableName>> {
     let mut is_current: BTreeMap<TableName, bool> = BTreeMap::new();
     for row in unless_denied(target.query::<Row>("SHOW STATS_META").await)?.unwrap_or_default() {
-        let text = |name: &str| row.get_opt::<String, _>(name).and_then(std::result::Result::ok).unwrap_or_default();
+        let text = |name: &str| {
+            row.get_opt::<String, _>(name).and_then(std::result::Result::ok).unwrap_or_default()
+        };
         let counts = text("Modify_count").parse().ok().zip(text("Row_count").parse().ok());
         *is_current.entry(TableName::new(text("Db_name"), text("Table_name"))).or_insert(true) &=
-            counts.is_some_and(|(n_changed, n_rows)| n_rows > 0 && is_small_change(n_changed, n_rows));
+            counts.is_some_and(|(n_changed, n_rows)| {
+                n_rows > 0 && is_small_change(n_changed, n_rows)
+            });
     }
     Ok(is_current.into_iter().filter_map(|(name, is_current)| is_current.then_some(name)).collect())
 }

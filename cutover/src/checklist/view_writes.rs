@@ -1,8 +1,9 @@
-//! Finds the views through which the application may write in a source, but cannot write in the target. TiDB creates such
-//! a view without a warning, and refuses every INSERT, UPDATE and DELETE on it.
+//! Finds the views through which the application may write in a source, but cannot write in the
+//! target. TiDB creates such a view without a warning, and refuses every INSERT, UPDATE and DELETE
+//! on it.
 //!
-//! Most updatable views are only read. So a view is reported only if an account of the application may write to it, and
-//! the item Statements has no evidence of whether it does.
+//! Most updatable views are only read. So a view is reported only if an account of the application
+//! may write to it, and the item Statements has no evidence of whether it does.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ use crate::{
 };
 
 /// MariaDB leaves `is_updatable` empty for a view with a function that DM's user may not call.
-const UPDATABLE: &str = "SELECT table_schema, table_name FROM information_schema.views WHERE is_updatable <> 'NO'";
+const UPDATABLE: &str =
+    "SELECT table_schema, table_name FROM information_schema.views WHERE is_updatable <> 'NO'";
 
 /// One finding for all such views. `covers_writes_to`: as for [`review`](super::review).
 pub(super) async fn review(
@@ -32,7 +34,9 @@ pub(super) async fn review(
         let mut server = source.connect().await?;
         for (database, name) in server.query::<(String, String)>(UPDATABLE).await? {
             let name = TableName::new(database, name);
-            views.extend(routes.objects.get(&name).filter(|_| !covers_writes_to(&name.table)).cloned());
+            views.extend(
+                routes.objects.get(&name).filter(|_| !covers_writes_to(&name.table)).cloned(),
+            );
         }
     }
     // A view that the target cannot take has its own finding.

@@ -1,13 +1,18 @@
-//! Raises AUTO_INCREMENT counters and sequences in the target, so that it gives out no ID that a source has used.
+//! Raises AUTO_INCREMENT counters and sequences in the target, so that it gives out no ID that a
+//! source has used.
 //!
-//! Replicated rows raise a counter, but IDs that a source has spent on rolled-back or deleted rows do not. Each ALTER
-//! TABLE takes milliseconds, and far longer in TiDB. So counters are raised before the outage, with a margin where they
-//! are moving, and the outage alters only tables that have passed their margin. Repeating any of it does no harm.
+//! Replicated rows raise a counter, but IDs that a source has spent on rolled-back or deleted rows
+//! do not. Each ALTER TABLE takes milliseconds, and far longer in TiDB. So counters are raised
+//! before the outage, with a margin where they are moving, and the outage alters only tables that
+//! have passed their margin. Repeating any of it does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_rules::counter::{Counter, NumberedBy, force, needs_force, with_margin};
-use dm_model::{Flavor, TableName, quoting::{literal, quote_identifier}};
+use dm_model::{
+    Flavor, TableName,
+    quoting::{literal, quote_identifier},
+};
 use dm_mysql::inspector::Inspector;
 use futures::future::try_join_all;
 
@@ -46,22 +51,35 @@ impl Counters {
     pub(crate) async fn connect(migration: &Migration, inventory: &Inventory) -> Result<Self> {
         let mut tables = Vec::new();
         for table in inventory.tables.values() {
-            let Some(counter) = table.create_sql.as_deref().and_then(Counter::parse) else { continue };
+            let Some(counter) = table.create_sql.as_deref().and_then(Counter::parse) else {
+                continue;
+            };
             let mut shards = Vec::new();
             let mut first = 0;
             for shard in &table.shards {
                 if let Counter::Increment { column, .. } = &counter
-                    && let Some(next) = Counter::parse(&shard.create_sql).and_then(|it| it.next_of(column))
+                    && let Some(next) =
+                        Counter::parse(&shard.create_sql).and_then(|it| it.next_of(column))
                 {
                     shards.push((shard.source_idx, shard.name.clone()));
                     first = first.max(next);
                 }
             }
-            let forceable_sql = table.create_sql.clone().filter(|sql| needs_force(sql, NumberedBy::Source));
+            let forceable_sql =
+                table.create_sql.clone().filter(|sql| needs_force(sql, NumberedBy::Source));
             let name = table.name.clone();
-            tables.push(Table { name, counter, forceable_sql, shards, first, wanted: first, floor: 0 });
+            tables.push(Table {
+                name,
+                counter,
+                forceable_sql,
+                shards,
+                first,
+                wanted: first,
+                floor: 0,
+            });
         }
-        let mut sources = try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
+        let mut sources =
+            try_join_all(migration.sources.iter().map(|source| source.connect())).await?;
         let mut target = migration.connect_target().await?;
         for server in sources.iter_mut().chain([&mut target]) {
             bypass_cache(server).await?;
@@ -74,21 +92,25 @@ impl Counters {
     pub(crate) async fn read_sources(&mut self) -> Result<()> {
         let tables = &self.tables;
         let reads = self.sources.iter_mut().enumerate().map(|(source_idx, server)| {
-            let shards = tables.iter().flat_map(|it| &it.shards).filter(move |(idx, _)| *idx == source_idx);
+            let shards =
+                tables.iter().flat_map(|it| &it.shards).filter(move |(idx, _)| *idx == source_idx);
             read(server, shards.map(|(_, name)| name).collect())
         });
         let found = try_join_all(reads).await?;
         for table in &mut self.tables {
-            let counters = table.shards.iter().filter_map(|(source_idx, name)| found[*source_idx].get(name));
+            let counters =
+                table.shards.iter().filter_map(|(source_idx, name)| found[*source_idx].get(name));
             table.wanted = counters.copied().fold(table.wanted, u64::max);
         }
         for (source_idx, server) in self.sources.iter_mut().enumerate() {
-            let mut own: Vec<_> = self.sequences.iter_mut().filter(|(it, _)| it.source_idx == source_idx).collect();
+            let mut own: Vec<_> =
+                self.sequences.iter_mut().filter(|(it, _)| it.source_idx == source_idx).collect();
             for part in own.chunks_mut(STATEMENTS_PER_PACKET) {
                 let select = |(idx, it): (usize, &&mut (Sequence, _))| {
                     format!("SELECT {idx}, next_not_cached_value FROM {}", it.0.name)
                 };
-                let sql = part.iter().enumerate().map(select).collect::<Vec<_>>().join(" UNION ALL ");
+                let sql =
+                    part.iter().enumerate().map(select).collect::<Vec<_>>().join(" UNION ALL ");
                 for (idx, value) in server.query::<(usize, i128)>(&sql).await? {
                     if let Some((_, known)) = part.get_mut(idx) {
                         *known = Some(value);
@@ -99,13 +121,21 @@ impl Counters {
         Ok(())
     }
 
-    /// Before the outage, when replication has applied what preceded [`read_sources`](Self::read_sources).
-    pub(crate) async fn raise_in_advance(&mut self, migration: &Migration, session: &mut Inspector) -> Result<()> {
+    /// Before the outage, when replication has applied what preceded
+    /// [`read_sources`](Self::read_sources).
+    pub(crate) async fn raise_in_advance(
+        &mut self,
+        migration: &Migration,
+        session: &mut Inspector,
+    ) -> Result<()> {
         for idx in self.due().await? {
             let table = &mut self.tables[idx];
             if !table.shards.is_empty() {
                 table.floor = with_margin(table.wanted, table.wanted - table.first);
-                migration.say_held_up(format!("the AUTO_INCREMENT counter of {}", table.name), Blockers::Target);
+                migration.say_held_up(
+                    format!("the AUTO_INCREMENT counter of {}", table.name),
+                    Blockers::Target,
+                );
                 session.execute(&table.statement(&mut self.target, table.floor).await?).await?;
             }
         }
@@ -113,7 +143,11 @@ impl Counters {
     }
 
     /// In the outage, after the last change was applied and the sources were read.
-    pub(crate) async fn finish(&mut self, migration: &Migration, session: &mut Inspector) -> Result<()> {
+    pub(crate) async fn finish(
+        &mut self,
+        migration: &Migration,
+        session: &mut Inspector,
+    ) -> Result<()> {
         let due: Vec<&Table> = self.due().await?.into_iter().map(|idx| &self.tables[idx]).collect();
         let wait = match crate::proof::problem::list(due.iter().map(|it| &it.name)) {
             Some(names) => format!("the metadata locks to raise counters in the target ({names})"),
@@ -125,8 +159,10 @@ impl Counters {
             statements.push(table.statement(&mut self.target, table.wanted).await?);
         }
         // SETVAL never moves a sequence back.
-        let of_sequences =
-            self.sequences.iter().filter_map(|(it, value)| Some(format!("DO SETVAL({}, {})", it.target, (*value)?)));
+        let of_sequences = self
+            .sequences
+            .iter()
+            .filter_map(|(it, value)| Some(format!("DO SETVAL({}, {})", it.target, (*value)?)));
         statements.extend(of_sequences);
         for packet in statements.chunks(STATEMENTS_PER_PACKET) {
             session.execute(&packet.join(";")).await?;
@@ -136,12 +172,17 @@ impl Counters {
 
     /// The indexes of the tables that need an ALTER TABLE.
     async fn due(&mut self) -> Result<Vec<usize>> {
-        // Each tidb-server has cached a range of IDs, which only the ALTER discards. So TiDB's counter proves nothing,
-        // and without a source's counter it is unknown which IDs were replicated.
+        // Each tidb-server has cached a range of IDs, which only the ALTER discards. So TiDB's
+        // counter proves nothing, and without a source's counter it is unknown which IDs were
+        // replicated.
         let is_tidb = self.target.facts().is_tidb;
-        let is_due = |table: &Table| table.wanted > table.floor || (is_tidb && table.shards.is_empty());
+        let is_due =
+            |table: &Table| table.wanted > table.floor || (is_tidb && table.shards.is_empty());
         if !is_tidb {
-            let found = read(&mut self.target, self.tables.iter().filter(|it| is_due(it)).map(|it| &it.name).collect());
+            let found = read(
+                &mut self.target,
+                self.tables.iter().filter(|it| is_due(it)).map(|it| &it.name).collect(),
+            );
             let found = found.await?;
             for table in &mut self.tables {
                 table.floor = table.floor.max(found.get(&table.name).copied().unwrap_or_default());
@@ -152,11 +193,13 @@ impl Counters {
 }
 
 impl Table {
-    /// The statement after which `target` gives out no ID below `next`. A row that is replicated later and has a higher
-    /// ID also raises its source's counter, so the outage repeats this.
+    /// The statement after which `target` gives out no ID below `next`. A row that is replicated
+    /// later and has a higher ID also raises its source's counter, so the outage repeats this.
     async fn statement(&self, target: &mut Inspector, next: u64) -> Result<String> {
         let mut sql = self.counter.raise(&self.name, next);
-        if let (Counter::Increment { column, .. }, Some(create_sql)) = (&self.counter, &self.forceable_sql) {
+        if let (Counter::Increment { column, .. }, Some(create_sql)) =
+            (&self.counter, &self.forceable_sql)
+        {
             let query = format!("SELECT MAX({}) FROM {}", quote_identifier(column), self.name);
             let highest = target.query::<Option<i128>>(&query).await?.pop().flatten();
             let highest = highest.and_then(|id| u64::try_from(id).ok()).unwrap_or_default();
@@ -168,16 +211,23 @@ impl Table {
     }
 }
 
-/// Prepares a session for [`read`]. MySQL 8 would answer from a cache that may be a day old; other servers have none.
+/// Prepares a session for [`read`]. MySQL 8 would answer from a cache that may be a day old; other
+/// servers have none.
 pub(crate) async fn bypass_cache(server: &mut Inspector) -> Result<()> {
-    if server.facts().flavor == Flavor::MySql && server.facts().is_at_least(8, 0) && !server.facts().is_tidb {
+    if server.facts().flavor == Flavor::MySql
+        && server.facts().is_at_least(8, 0)
+        && !server.facts().is_tidb
+    {
         server.execute("SET SESSION information_schema_stats_expiry = 0").await?;
     }
     Ok(())
 }
 
 /// The next ID of each of `tables` that exists, in one query.
-pub(crate) async fn read(server: &mut Inspector, tables: Vec<&TableName>) -> Result<BTreeMap<TableName, u64>> {
+pub(crate) async fn read(
+    server: &mut Inspector,
+    tables: Vec<&TableName>,
+) -> Result<BTreeMap<TableName, u64>> {
     if tables.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -188,14 +238,18 @@ pub(crate) async fn read(server: &mut Inspector, tables: Vec<&TableName>) -> Res
         Vec::from_iter(distinct).join(",")
     };
     let sql = format!(
-        "SELECT table_schema, table_name, COALESCE(auto_increment, 1) FROM information_schema.tables \
-         WHERE table_schema IN ({}) AND table_name IN ({})",
+        "SELECT table_schema, table_name, COALESCE(auto_increment, 1) \
+         FROM information_schema.tables WHERE table_schema IN ({}) AND table_name IN ({})",
         literals(|it| &it.schema),
         literals(|it| &it.table)
     );
     let rows: Vec<(String, String, u64)> = server.query(&sql).await?;
-    let found: BTreeMap<_, _> =
-        rows.into_iter().map(|(schema, table, next)| ((fold(&schema), fold(&table)), next)).collect();
-    let next = |name: &TableName| Some((name.clone(), *found.get(&(fold(&name.schema), fold(&name.table)))?));
+    let found: BTreeMap<_, _> = rows
+        .into_iter()
+        .map(|(schema, table, next)| ((fold(&schema), fold(&table)), next))
+        .collect();
+    let next = |name: &TableName| {
+        Some((name.clone(), *found.get(&(fold(&name.schema), fold(&name.table)))?))
+    };
     Ok(tables.into_iter().filter_map(next).collect())
 }

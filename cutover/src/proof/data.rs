@@ -1,4 +1,5 @@
-//! The checklist's item Data: is the target caught up, validated and current, and has anybody else written to it?
+//! The checklist's item Data: is the target caught up, validated and current, and has anybody else
+//! written to it?
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,8 @@ use crate::{
 
 /// How long [`Effort::Stored`] waits for replication. Workers report twice a second.
 const STORED_PATIENCE: Duration = Duration::from_secs(2);
-/// The binlog has changes of such tables apart from their transaction, so DM's own look like anybody's.
+/// The binlog has changes of such tables apart from their transaction, so DM's own look like
+/// anybody's.
 const NON_TRANSACTIONAL: [&str; 3] = ["\n) ENGINE=MyISAM", "\n) ENGINE=Aria", "\n) ENGINE=MEMORY"];
 
 /// How far [`check`] goes for a result.
@@ -36,7 +38,8 @@ const NON_TRANSACTIONAL: [&str; 3] = ["\n) ENGINE=MyISAM", "\n) ENGINE=Aria", "\
 pub enum Effort {
     /// Reads what validation has stored, and waits two seconds at most.
     Stored,
-    /// Waits until all tables have a current result. [`keep_urgent`](crate::proof::keep_urgent) must run beside it.
+    /// Waits until all tables have a current result. [`keep_urgent`](crate::proof::keep_urgent)
+    /// must run beside it.
     Compare,
 }
 
@@ -48,7 +51,8 @@ pub struct Data {
     pub tables: Vec<ComparedTable>,
 }
 
-/// Evaluates the item. If the future is dropped, the comparisons that it has waited for keep their progress.
+/// Evaluates the item. If the future is dropped, the comparisons that it has waited for keep their
+/// progress.
 ///
 /// # Errors
 /// A server does not answer, or no worker can compare an idle subtask.
@@ -63,10 +67,12 @@ pub async fn check(
     migration.say("the stored results of validation");
     let compared = results::read(migration, inventory, &mut proof.validators).await?;
     if findings.is_empty() {
-        // The validator has not listed these tables yet, or has discarded their results a moment ago.
+        // The validator has not listed these tables yet, or has discarded their results a moment
+        // ago.
         let missing = list(&compared.pending);
         let severity = if effort == Effort::Stored { Severity::Pending } else { Severity::Fatal };
-        findings.extend(missing.map(|tables| ProofProblem::Incomplete { tables }.to_finding(severity)));
+        findings
+            .extend(missing.map(|tables| ProofProblem::Incomplete { tables }.to_finding(severity)));
     }
     if findings.is_empty() && !migration.options.recompares {
         let patience = match effort {
@@ -81,26 +87,43 @@ pub async fn check(
             Instant::now() + patience,
         );
         let (names, is_confirmed) = Box::pin(found).await?;
-        let severity = if is_confirmed || effort == Effort::Compare { Severity::Fatal } else { Severity::Pending };
-        let emptied = list(names).map(|tables| ProofProblem::Emptied { tables }.to_finding(severity));
+        let severity = if is_confirmed || effort == Effort::Compare {
+            Severity::Fatal
+        } else {
+            Severity::Pending
+        };
+        let emptied =
+            list(names).map(|tables| ProofProblem::Emptied { tables }.to_finding(severity));
         findings.extend(emptied.map(|it| it.with_command(recompare_command(migration))));
     }
     findings.extend(results::findings(migration, &compared, &proof.validators));
     let statuses: Vec<&Status> = proof.validators.iter().map(|it| &it.status).collect();
     let oldest_scan = statuses.iter().filter_map(|it| it.oldest_comparison).min();
     let unwatched = oldest_scan.and_then(|oldest| unwatched(inventory, &statuses, oldest));
-    let is_watched = unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
-    findings.extend(unwatched.map(|it| it.to_finding(Severity::NotChecked).with_command(recompare_command(migration))));
+    let is_watched =
+        unwatched.is_none() && statuses.iter().all(|it| it.target_watch == TargetWatch::On);
+    findings.extend(
+        unwatched.map(|it| {
+            it.to_finding(Severity::NotChecked).with_command(recompare_command(migration))
+        }),
+    );
     findings.extend(Box::pin(warnings(migration, inventory)).await?);
 
     let tables = compared.tables;
     let equal = || tables.iter().filter(|it| it.result() == TableResult::Equal);
     let n_rows: u64 = equal().map(|it| it.source_rows).sum();
-    let mut summary =
-        format!("{} of {} tables are equal ({n_rows} rows at their last scan)", equal().count(), tables.len());
+    let mut summary = format!(
+        "{} of {} tables are equal ({n_rows} rows at their last scan)",
+        equal().count(),
+        tables.len()
+    );
     let task = cluster.status().await;
-    if let Some(idle) = list(migration.sources.iter().filter(|it| lag::is_idle(it, &task)).map(Source::side)) {
-        summary += &format!("; {idle} is not replicating, so any write to it means a full comparison in the outage");
+    if let Some(idle) =
+        list(migration.sources.iter().filter(|it| lag::is_idle(it, &task)).map(Source::side))
+    {
+        summary += &format!(
+            "; {idle} is not replicating, so any write to it means a full comparison in the outage"
+        );
     } else if is_watched && equal().next().is_some() {
         summary += ", and the target's binlog shows no other writer to them since";
     }
@@ -132,8 +155,15 @@ async fn unfinished(
     let has_caught_up = problems.is_empty();
     for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
         let is_idle = lag::is_idle(source, &task);
-        if effort == Effort::Compare && has_caught_up && is_idle && validator.missing_scans(is_idle).is_some() {
-            migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
+        if effort == Effort::Compare
+            && has_caught_up
+            && is_idle
+            && validator.missing_scans(is_idle).is_some()
+        {
+            migration.say(format!(
+                "the comparison of all rows of {}, which is not replicating",
+                source.side()
+            ));
             cluster.compare_idle(source).await?;
             validator.refresh(migration).await?;
         }
@@ -154,15 +184,22 @@ async fn unfinished(
 }
 
 /// Why another writer to the target would have gone unnoticed since the `oldest` table scan began.
-fn unwatched(inventory: &Inventory, statuses: &[&Status], oldest: UnixMillis) -> Option<ProofProblem> {
+fn unwatched(
+    inventory: &Inventory,
+    statuses: &[&Status],
+    oldest: UnixMillis,
+) -> Option<ProofProblem> {
     let of_validator = statuses.iter().find_map(|status| match status.target_watch {
-        TargetWatch::NoBinlog => Some("the target has no binlog, or filters it by database".to_owned()),
+        TargetWatch::NoBinlog => {
+            Some("the target has no binlog, or filters it by database".to_owned())
+        }
         TargetWatch::Denied => Some("DM cannot read its binlog".to_owned()),
         TargetWatch::On | TargetWatch::Off => None,
     });
     let reason = of_validator.or_else(|| {
         let is_exempt = |sql: &String| NON_TRANSACTIONAL.iter().any(|engine| sql.contains(engine));
-        let exempt = inventory.tables.values().filter(|it| it.create_sql.as_ref().is_some_and(is_exempt));
+        let exempt =
+            inventory.tables.values().filter(|it| it.create_sql.as_ref().is_some_and(is_exempt));
         Some(format!("tables are not transactional ({})", list(exempt.map(|it| &it.name))?))
     })?;
     Some(ProofProblem::Unwatched { reason, age: SignedDuration::from_secs(age_seconds(oldest)) })
@@ -176,7 +213,8 @@ fn age_seconds(time: UnixMillis) -> i64 {
 async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Finding>> {
     let mut duplicates = Vec::new();
     let mut kept = BTreeMap::new();
-    // The status names only some tables with duplicates, and none once a finished task has lost its worker.
+    // The status names only some tables with duplicates, and none once a finished task has lost its
+    // worker.
     for source in &migration.sources {
         let target = Box::pin(dm_precheck::gather::meta_tables(&source.config)).await?;
         let mut conn = Box::pin(target.connector().connect()).await?;
@@ -186,7 +224,9 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
         }
         let _closed = conn.disconnect().await;
         let of_source = ChunkRow::duplicates(&chunks).into_iter();
-        duplicates.extend(of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in {}", source.side())));
+        duplicates.extend(
+            of_source.map(|(table, n_rows)| format!("{n_rows} of {table} in {}", source.side())),
+        );
     }
     let problems = [
         list(duplicates).map(|tables| ProofProblem::Duplicates { tables }),
@@ -198,9 +238,16 @@ async fn warnings(migration: &Migration, inventory: &Inventory) -> Result<Vec<Fi
     let fold = |name: &TableName| name.to_string().to_lowercase();
     let migrated: BTreeSet<String> = inventory.tables.values().map(|it| fold(&it.name)).collect();
     kept.retain(|name, _| migrated.contains(&fold(name)));
-    let kept_rows = list(kept.keys()).map(|tables| ProofProblem::KeptRows { tables }.to_finding(Severity::Warning));
-    let kept_rows = kept_rows.map(|it| it.with_command(migration.target_address().script(kept.into_values())));
-    Ok(problems.iter().flatten().map(|it| it.to_finding(Severity::Warning)).chain(kept_rows).collect())
+    let kept_rows = list(kept.keys())
+        .map(|tables| ProofProblem::KeptRows { tables }.to_finding(Severity::Warning));
+    let kept_rows =
+        kept_rows.map(|it| it.with_command(migration.target_address().script(kept.into_values())));
+    Ok(problems
+        .iter()
+        .flatten()
+        .map(|it| it.to_finding(Severity::Warning))
+        .chain(kept_rows)
+        .collect())
 }
 
 fn recompare_command(migration: &Migration) -> String {

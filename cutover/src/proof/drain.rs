@@ -1,7 +1,7 @@
 //! Brings the last changes to the target in the outage, and proves that it then equals the sources.
 //!
-//! Whatever depends on the size of the data, or costs a round trip per table, is done by [`Drain::prepare`] while the
-//! application still writes.
+//! Whatever depends on the size of the data, or costs a round trip per table, is done by
+//! [`Drain::prepare`] while the application still writes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,9 +24,11 @@ use crate::{
     },
 };
 
-/// The target is close behind if it takes no longer than this to validate what the sources have at one moment.
+/// The target is close behind if it takes no longer than this to validate what the sources have at
+/// one moment.
 const CLOSE_BEHIND: Duration = Duration::from_millis(100);
-/// After so many attempts that came no closer, the outage begins anyway. A single one is often just a burst of writes.
+/// After so many attempts that came no closer, the outage begins anyway. A single one is often just
+/// a burst of writes.
 const MAX_SETBACKS: u32 = 10;
 
 /// The connections and counters that the outage needs.
@@ -36,8 +38,9 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Raises the counters through `target`, and waits until replication and validation are close behind, or stop coming
-    /// closer. Compares all rows of idle subtasks, because nobody has watched their tables in the target.
+    /// Raises the counters through `target`, and waits until replication and validation are close
+    /// behind, or stop coming closer. Compares all rows of idle subtasks, because nobody has
+    /// watched their tables in the target.
     ///
     /// # Errors
     /// Tables differ, the wait has made no progress for `--timeout`, or a server fails.
@@ -51,7 +54,10 @@ impl Drain {
         let task = cluster.status().await;
         for (source, validator) in migration.sources.iter().zip(&mut proof.validators) {
             if lag::is_idle(source, &task) && !migration.options.recompares {
-                migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
+                migration.say(format!(
+                    "the comparison of all rows of {}, which is not replicating",
+                    source.side()
+                ));
                 validator.store.request_pass().await?;
                 cluster.compare_idle(source).await?;
             }
@@ -73,8 +79,9 @@ impl Drain {
         Ok(Self { proof, counters })
     }
 
-    /// Waits until everything up to `ends` is applied and validated, and finishes the counters through `target`. `ends`
-    /// has the UUID of each source's server and the end of its binlog after the last write. The wait has no limit.
+    /// Waits until everything up to `ends` is applied and validated, and finishes the counters
+    /// through `target`. `ends` has the UUID of each source's server and the end of its binlog
+    /// after the last write. The wait has no limit.
     ///
     /// # Errors
     /// Tables differ, the task is paused and lacks changes, or a server fails.
@@ -88,8 +95,10 @@ impl Drain {
     ) -> Result<()> {
         let mut ordered = Vec::new();
         for source in &migration.sources {
-            let unmarked =
-                || ProofProblem::Behind { side: source.side(), missing: "its binlog's end is not known".into() };
+            let unmarked = || ProofProblem::Behind {
+                side: source.side(),
+                missing: "its binlog's end is not known".into(),
+            };
             ordered.push(ends.get(source.id()).ok_or_else(unmarked)?.clone());
         }
         let proof = &mut self.proof;
@@ -103,24 +112,32 @@ impl Drain {
     }
 }
 
-async fn catch_up(proof: &mut Proof, migration: &Migration, cluster: &impl TaskStatus) -> Result<()> {
+async fn catch_up(
+    proof: &mut Proof,
+    migration: &Migration,
+    cluster: &impl TaskStatus,
+) -> Result<()> {
     let ends = proof.ends().await?;
     require_none(&Box::pin(proof.wait(migration, cluster, &ends, Goal::Validated)).await?)
 }
 
-/// Has each subtask compared whose results the wait has not vouched for: it is idle, and its source's binlog has moved
-/// since its last pass began.
+/// Has each subtask compared whose results the wait has not vouched for: it is idle, and its
+/// source's binlog has moved since its last pass began.
 async fn complete_idle(
     proof: &mut Proof,
     migration: &Migration,
     cluster: &impl TaskStatus,
     ends: &[End],
 ) -> Result<()> {
-    for ((source, validator), end) in migration.sources.iter().zip(&mut proof.validators).zip(ends) {
+    for ((source, validator), end) in migration.sources.iter().zip(&mut proof.validators).zip(ends)
+    {
         if validator.missing_scans(true).is_none() && has_validated(&validator.status, end) {
             continue;
         }
-        migration.say(format!("the comparison of all rows of {}, which is not replicating", source.side()));
+        migration.say(format!(
+            "the comparison of all rows of {}, which is not replicating",
+            source.side()
+        ));
         validator.store.request_pass().await?;
         cluster.compare_idle(source).await?;
         validator.refresh(migration).await?;
@@ -131,9 +148,13 @@ async fn complete_idle(
     Ok(())
 }
 
-/// Fails if a table differs, or cannot be compared and that is not accepted. It reads the records of the tables only if
-/// the statuses show such a one.
-async fn require_equal(proof: &mut Proof, migration: &Migration, inventory: &Inventory) -> Result<()> {
+/// Fails if a table differs, or cannot be compared and that is not accepted. It reads the records
+/// of the tables only if the statuses show such a one.
+async fn require_equal(
+    proof: &mut Proof,
+    migration: &Migration,
+    inventory: &Inventory,
+) -> Result<()> {
     let is_clean = |status: &Status| {
         let tables = status.tables.unwrap_or_default();
         status.differences.n_open == 0 && tables.n_different == 0 && tables.n_not_compared == 0

@@ -36,7 +36,8 @@ pub(crate) struct Proof {
 pub(crate) enum Goal {
     /// Replication has reached the ends. The wait gives up at this time.
     Applied(Instant),
-    /// Every table also has a result that holds at the ends. The wait gives up when no scan advances for `--timeout`.
+    /// Every table also has a result that holds at the ends. The wait gives up when no scan
+    /// advances for `--timeout`.
     Validated,
     /// The same, but only the caller limits the wait.
     Drained,
@@ -58,8 +59,8 @@ impl Proof {
         try_join_all(ends).await
     }
 
-    /// Returns what is still missing when the wait gives up, which it does at once if an operator has to act. The scans
-    /// of idle subtasks are left to the caller.
+    /// Returns what is still missing when the wait gives up, which it does at once if an operator
+    /// has to act. The scans of idle subtasks are left to the caller.
     pub(crate) async fn wait(
         &mut self,
         migration: &Migration,
@@ -67,29 +68,35 @@ impl Proof {
         ends: &[End],
         goal: Goal,
     ) -> Result<Vec<ProofProblem>> {
-        let target_end = if matches!(goal, Goal::Applied(_)) { None } else { self.target_end().await? };
+        let target_end =
+            if matches!(goal, Goal::Applied(_)) { None } else { self.target_end().await? };
         let patience = Duration::from_millis(migration.options.timeout_ms).max(URGENT_FOR);
         let began = Instant::now();
         let mut advanced_at = Instant::now();
         let mut n_rows = 0;
-        let mut undecided: Vec<lag::Undecided> = ends.iter().map(|_| lag::Undecided::default()).collect();
+        let mut undecided: Vec<lag::Undecided> =
+            ends.iter().map(|_| lag::Undecided::default()).collect();
         loop {
             // Under the write block, no prepared XA transaction may remain.
             if goal == Goal::Drained {
                 undecided.fill_with(lag::Undecided::default);
             }
-            try_join_all(self.validators.iter_mut().map(|validator| validator.refresh(migration))).await?;
+            try_join_all(self.validators.iter_mut().map(|validator| validator.refresh(migration)))
+                .await?;
             let task = cluster.status().await;
             let mut problems = Vec::new();
             let sources = migration.sources.iter().zip(&self.validators).zip(ends);
             for (((source, validator), end), undecided) in sources.zip(&mut undecided) {
                 let unvalidated = || {
                     let missing = validator.missing_scans(false);
-                    let missing = missing.or_else(|| missing_changes(&validator.status, end, target_end.as_ref()))?;
+                    let missing = missing
+                        .or_else(|| missing_changes(&validator.status, end, target_end.as_ref()))?;
                     Some(not_validated(source, validator, missing))
                 };
-                let problem = lag::of(source, &end.1, &task, validator.replicated_past(end), undecided);
-                let needs_results = !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
+                let problem =
+                    lag::of(source, &end.1, &task, validator.replicated_past(end), undecided);
+                let needs_results =
+                    !matches!(goal, Goal::Applied(_)) && !lag::is_idle(source, &task);
                 problems.extend(problem.or_else(|| needs_results.then(unvalidated).flatten()));
             }
             let n_scanned = self.validators.iter().map(|it| it.status.n_rows_compared).sum();
@@ -103,18 +110,26 @@ impl Proof {
             };
             match problems.first() {
                 Some(_) if is_late && goal == Goal::Validated => {
-                    if let Some(ProofProblem::Behind { missing, .. } | ProofProblem::NotValidated { missing, .. }) =
-                        problems.first_mut()
+                    if let Some(
+                        ProofProblem::Behind { missing, .. }
+                        | ProofProblem::NotValidated { missing, .. },
+                    ) = problems.first_mut()
                     {
                         missing.push_str(&migration.wait.clause());
                     }
                     return Ok(problems);
                 }
-                Some(_) if is_late || problems.iter().any(|it| matches!(it, ProofProblem::Paused { .. })) => {
+                Some(_)
+                    if is_late
+                        || problems.iter().any(|it| matches!(it, ProofProblem::Paused { .. })) =>
+                {
                     return Ok(problems);
                 }
                 Some(ProofProblem::Behind { side, missing }) => {
-                    migration.say_held_up(format!("replication of {side} ({missing})"), Blockers::Target);
+                    migration.say_held_up(
+                        format!("replication of {side} ({missing})"),
+                        Blockers::Target,
+                    );
                 }
                 Some(ProofProblem::NotValidated { side, missing }) => {
                     let wait = format!("validation of {side} ({missing})");
@@ -136,21 +151,32 @@ impl Proof {
             return Ok(None);
         }
         let end = match self.target.binlog_end().await {
-            Err(error) if error.number() == Some(dm_mysql::error_number::SPECIFIC_ACCESS_DENIED) => None,
+            Err(error)
+                if error.number() == Some(dm_mysql::error_number::SPECIFIC_ACCESS_DENIED) =>
+            {
+                None
+            }
             end => end?,
         };
-        Ok(end
-            .map(|end| TargetPosition { server_uuid: self.target.facts().server_uuid.clone(), position: end.position }))
+        Ok(end.map(|end| TargetPosition {
+            server_uuid: self.target.facts().server_uuid.clone(),
+            position: end.position,
+        }))
     }
 }
 
-/// Whether the validator waits for changed rows, and not only for its scans, which no transaction holds up.
+/// Whether the validator waits for changed rows, and not only for its scans, which no transaction
+/// holds up.
 fn compares_changes(validator: &Validator) -> bool {
     validator.status.pending != ChangeCounts::default() || validator.missing_scans(false).is_none()
 }
 
 /// Adds the validator's own explanation to `missing`.
-pub(crate) fn not_validated(source: &Source, validator: &Validator, missing: String) -> ProofProblem {
+pub(crate) fn not_validated(
+    source: &Source,
+    validator: &Validator,
+    missing: String,
+) -> ProofProblem {
     let missing = match (&validator.status.error, &validator.status.waiting) {
         (Some(error), _) => error.message.clone(),
         (None, Some(waiting)) => format!("{missing}; validation waits for {waiting}"),

@@ -1,7 +1,7 @@
 //! Determines what the target still lacks of a source, from the task's status and the validator's.
 //!
-//! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
-//! No location applies to a detached table.
+//! The check compares locations. The flag `synced` is not enough, because it may be about an
+//! earlier end of the binlog. No location applies to a detached table.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,8 +19,8 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The XA transactions that every look so far has found prepared. An application that uses XA may always have some
-/// prepared ones, so only those that last are a reason to wait while it writes.
+/// The XA transactions that every look so far has found prepared. An application that uses XA may
+/// always have some prepared ones, so only those that last are a reason to wait while it writes.
 #[derive(Default)]
 pub(crate) struct Undecided(Option<BTreeSet<String>>);
 
@@ -35,8 +35,9 @@ impl Undecided {
 
 /// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
 ///
-/// `replicated`: replication's progress according to a validator that has passed `end`. It is newer than `task`, which
-/// workers report only twice a second. With a new `undecided`, every prepared XA transaction counts as missing.
+/// `replicated`: replication's progress according to a validator that has passed `end`. It is newer
+/// than `task`, which workers report only twice a second. With a new `undecided`, every prepared XA
+/// transaction counts as missing.
 pub(crate) fn of(
     source: &Source,
     end: &Location,
@@ -46,12 +47,17 @@ pub(crate) fn of(
 ) -> Option<ProofProblem> {
     let side = source.side();
     let Some(subtask) = task.subtask_on(source.id().as_str()) else {
-        return Some(ProofProblem::Behind { side, missing: format!("its status is not known ({})", task.msg) });
+        return Some(ProofProblem::Behind {
+            side,
+            missing: format!("its status is not known ({})", task.msg),
+        });
     };
     let missing = match &subtask.status {
         _ if subtask.phase() == State::Finished => return None,
         Some(Status::Sync(sync)) => unfinished_work(sync).or_else(|| match replicated {
-            Some(Replicated { n_detached: n @ 1.., .. }) => Some(format!("tables are detached ({n})")),
+            Some(Replicated { n_detached: n @ 1.., .. }) => {
+                Some(format!("tables are detached ({n})"))
+            }
             Some(replicated) => undecided.first(&replicated.prepared),
             None => distance(sync, end, end.gtid.as_ref().filter(|_| source.config.enable_gtid))
                 .or_else(|| undecided.first(&sync.prepared_transactions)),
@@ -61,16 +67,27 @@ pub(crate) fn of(
         Some(Status::Check(_)) | None => "replication has not begun".to_owned(),
     };
     let needs_operator = matches!(subtask.phase(), State::Paused | State::Error);
-    Some(if needs_operator { ProofProblem::Paused { side, missing } } else { ProofProblem::Behind { side, missing } })
+    Some(if needs_operator {
+        ProofProblem::Paused { side, missing }
+    } else {
+        ProofProblem::Behind { side, missing }
+    })
 }
 
-/// Waits, without a limit, until the target has the source's transactions up to `end`. False at once if the subtask does
-/// not replicate all its tables: it is copying, paused or finished, or has detached tables.
-pub async fn wait_until_applied(source: &Source, end: &Location, cluster: &impl TaskStatus) -> bool {
+/// Waits, without a limit, until the target has the source's transactions up to `end`. False at
+/// once if the subtask does not replicate all its tables: it is copying, paused or finished, or has
+/// detached tables.
+pub async fn wait_until_applied(
+    source: &Source,
+    end: &Location,
+    cluster: &impl TaskStatus,
+) -> bool {
     let mut undecided = Undecided::default();
     loop {
         let task = cluster.status().await;
-        let Some(Status::Sync(sync)) = task.subtask_on(source.id().as_str()).and_then(|it| it.status.as_ref()) else {
+        let Some(Status::Sync(sync)) =
+            task.subtask_on(source.id().as_str()).and_then(|it| it.status.as_ref())
+        else {
             return false;
         };
         let is_applied = of(source, end, &task, None, &mut undecided).is_none();
@@ -90,7 +107,10 @@ pub(crate) fn is_idle(source: &Source, task: &pb::QueryStatusListResponse) -> bo
 fn unfinished_work(sync: &pb::SyncStatus) -> Option<String> {
     if let Some(first) = sync.detached_tables.first() {
         let n_tables = sync.detached_table_count;
-        return Some(format!("tables are detached ({n_tables}), such as {}: {}", first.table, first.reason));
+        return Some(format!(
+            "tables are detached ({n_tables}), such as {}: {}",
+            first.table, first.reason
+        ));
     }
     if sync.pending_table_commands > 0 {
         return Some("a command about a table is not carried out yet".to_owned());
@@ -103,12 +123,15 @@ fn distance(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> O
     let position = sync.applied_position();
     let has_reached_by_gtid = |set: &GtidSet| {
         let applied = sync.applied_gtids(set.flavor());
-        applied.is_some() && Location::new(position.clone().unwrap_or_default(), applied).has_reached(end)
+        applied.is_some()
+            && Location::new(position.clone().unwrap_or_default(), applied).has_reached(end)
     };
     let mut text = match gtids.filter(|set| !set.is_empty()) {
         Some(set) if has_reached_by_gtid(set) => return None,
         Some(set) => format!("it has the GTIDs {} of {set}", sync.syncer_binlog_gtid),
-        None if position.as_ref().is_some_and(|applied| applied.has_reached(&end.position)) => return None,
+        None if position.as_ref().is_some_and(|applied| applied.has_reached(&end.position)) => {
+            return None;
+        }
         None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
     };
     if sync.remaining_seconds > 0 {
@@ -128,7 +151,8 @@ mod tests {
     #[test]
     fn only_an_xa_transaction_that_lasts_is_awaited() {
         let mut undecided = Undecided::default();
-        let looks = [["a", "b"], ["b", "c"], ["a", "c"]].map(|xids| undecided.first(&xids.map(str::to_owned)));
+        let looks = [["a", "b"], ["b", "c"], ["a", "c"]]
+            .map(|xids| undecided.first(&xids.map(str::to_owned)));
         assert_eq!(looks.map(|found| found.is_some()), [true, true, false]);
     }
 
@@ -140,11 +164,17 @@ mod tests {
             syncer_binlog_gtid: "0-1-7".into(),
             ..pb::SyncStatus::default()
         };
-        for (offset, gtids, has_all) in
-            [(500, "", true), (501, "", false), (900, "0-1-7", true), (4, "0-1-8", false), (900, "0-2-3", false)]
-        {
-            let end =
-                Location::new(BinlogPosition::new("bin.000002", offset), GtidSet::parse(Flavor::MariaDb, gtids).ok());
+        for (offset, gtids, has_all) in [
+            (500, "", true),
+            (501, "", false),
+            (900, "0-1-7", true),
+            (4, "0-1-8", false),
+            (900, "0-2-3", false),
+        ] {
+            let end = Location::new(
+                BinlogPosition::new("bin.000002", offset),
+                GtidSet::parse(Flavor::MariaDb, gtids).ok(),
+            );
             assert_eq!(distance(&sync, &end, end.gtid.as_ref()).is_none(), has_all, "{end}");
         }
     }

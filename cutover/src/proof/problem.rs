@@ -25,11 +25,16 @@ pub(crate) enum ProofProblem {
     Incomplete { tables: String },
     #[error("the sources show no table that the task migrates")]
     NoTables,
-    #[error("tables are empty on one side only, although their last scan found no difference: {tables}")]
+    #[error(
+        "tables are empty on one side only, although their last scan found no difference: {tables}"
+    )]
     Emptied { tables: String },
     #[error("somebody other than DM keeps writing to tables in the target: {tables}")]
     OtherWriter { tables: String },
-    #[error("DM cannot see other writers to the target, because {reason}; the oldest table scan began {age:#} ago")]
+    #[error(
+        "DM cannot see other writers to the target, because {reason}; \
+         the oldest table scan began {age:#} ago"
+    )]
     Unwatched { reason: String, age: SignedDuration },
     #[error("the full copy has replaced or ignored rows with duplicate keys: {tables}")]
     Duplicates { tables: String },
@@ -37,7 +42,10 @@ pub(crate) enum ProofProblem {
     IgnoredColumns { columns: String },
     #[error("target tables have no source table in the task, and were not compared: {tables}")]
     ForeignTables { tables: String },
-    #[error("source tables are named like those of an online schema change, and are not migrated: {tables}")]
+    #[error(
+        "source tables are named like those of an online schema change, and are not migrated: \
+         {tables}"
+    )]
     ToolTables { tables: String },
     #[error("target tables keep rows that a DROP or TRUNCATE has removed from a source: {tables}")]
     KeptRows { tables: String },
@@ -52,39 +60,63 @@ impl ProofProblem {
 impl Coded for ProofProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Behind { .. } => (60542, "Wait until `query-status` shows no lag, also for single tables."),
-            Self::Paused { .. } => (60543, "Correct any error that `query-status` shows, and run `resume-task`."),
+            Self::Behind { .. } => {
+                (60542, "Wait until `query-status` shows no lag, also for single tables.")
+            }
+            Self::Paused { .. } => {
+                (60543, "Correct any error that `query-status` shows, and run `resume-task`.")
+            }
             Self::Different { is_cut_over: true, .. } => (
                 60544,
-                "After a completed cutover, the application's writes to the target are differences: do not repair them.",
+                "After a completed cutover, the application's writes to the target are \
+                 differences: do not repair them.",
             ),
             Self::Different { is_cut_over: false, .. } => (
                 60544,
-                "Unless the application already writes to the target, repair the rows; `dmctl validation show-error` lists them. If a table differs on purpose, add `--skip schema.table`, and accept the finding that it was not compared.",
+                "Unless the application already writes to the target, repair the rows; \
+                 `dmctl validation show-error` lists them. If a table differs on purpose, \
+                 add `--skip schema.table`, and accept the finding that it was not compared.",
             ),
-            Self::Incomplete { .. } => {
-                (60545, "Remove the reasons, or compare these tables yourself and accept this finding.")
-            }
-            Self::NoTables => (60546, "Check the `block-allow-list`, and the SELECT privilege of the source's user."),
-            Self::NotValidated { .. } => {
-                (60960, "A cutover compares what is missing before the outage. To do it now, add `--recompare`.")
-            }
+            Self::Incomplete { .. } => (
+                60545,
+                "Remove the reasons, or compare these tables yourself and accept this finding.",
+            ),
+            Self::NoTables => (
+                60546,
+                "Check the `block-allow-list`, and the SELECT privilege of the source's user.",
+            ),
+            Self::NotValidated { .. } => (
+                60960,
+                "A cutover compares what is missing before the outage. To do it now, \
+                 add `--recompare`.",
+            ),
             Self::Emptied { .. } => (60971, "Add `--recompare`."),
             Self::OtherWriter { .. } => (
                 61520,
-                "Stop that client; the target's binlog shows its writes. If they are intended, add `--skip schema.table`, and accept the finding that it was not compared.",
+                "Stop that client; the target's binlog shows its writes. If they are intended, \
+                 add `--skip schema.table`, and accept the finding that it was not compared.",
             ),
             Self::Unwatched { .. } => (
                 61521,
-                "If anybody may have written to the target since, add `--recompare`. DM notices other writers to transactional tables if the target has a binlog, and its user has REPLICATION SLAVE and REPLICATION CLIENT.",
+                "If anybody may have written to the target since, add `--recompare`. \
+                 DM notices other writers to transactional tables if the target has a binlog, \
+                 and its user has REPLICATION SLAVE and REPLICATION CLIENT.",
             ),
-            Self::Duplicates { .. } => (61522, "Check that the application does not need these rows."),
+            Self::Duplicates { .. } => {
+                (61522, "Check that the application does not need these rows.")
+            }
             Self::IgnoredColumns { .. } => (61523, "Check that the application does not use them."),
-            Self::ForeignTables { .. } => (61524, "Check that they are current, if the application uses them."),
-            Self::ToolTables { .. } => (61525, "Let the schema change finish first, or drop its leftover tables."),
+            Self::ForeignTables { .. } => {
+                (61524, "Check that they are current, if the application uses them.")
+            }
+            Self::ToolTables { .. } => {
+                (61525, "Let the schema change finish first, or drop its leftover tables.")
+            }
             Self::KeptRows { .. } => (
                 61526,
-                "Validation does not report extra rows in these tables. If the application must not see them, run the table's statement, add `--recompare`, and repair the differences.",
+                "Validation does not report extra rows in these tables. \
+                 If the application must not see them, run the table's statement, \
+                 add `--recompare`, and repair the differences.",
             ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)

@@ -1,4 +1,5 @@
-//! Turns the validators' records of source tables into a result for each target table, and those into findings.
+//! Turns the validators' records of source tables into a result for each target table, and those
+//! into findings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,8 @@ pub(crate) async fn read(
         for mut table in tables {
             if open.contains(&table.source) {
                 let task = shell_word(migration.task.as_str());
-                table.state = TableState::Different(format!("see `dmctl validation show-error {task}`"));
+                table.state =
+                    TableState::Different(format!("see `dmctl validation show-error {task}`"));
             }
             if ignored.contains(&table.source) {
                 table.notes.push(IGNORED.to_owned());
@@ -49,23 +51,37 @@ pub(crate) async fn read(
     }
     let mut pending = BTreeSet::new();
     let results = inventory.tables.values().map(|table| {
-        let mut compared = ComparedTable { table: table.name.to_string(), ..ComparedTable::default() };
+        let mut compared =
+            ComparedTable { table: table.name.to_string(), ..ComparedTable::default() };
         compared.set_result(TableResult::Equal);
         let mut is_pending = false;
         for shard in &table.shards {
             let record = records.get(&(shard.source_idx, shard.name.clone()));
-            compared.source_tables.push(format!("{}: {}", migration.sources[shard.source_idx].id(), shard.name));
+            compared.source_tables.push(format!(
+                "{}: {}",
+                migration.sources[shard.source_idx].id(),
+                shard.name
+            ));
             compared.source_rows += record.map_or(0, |it| it.n_rows);
             compared.notes.extend(record.into_iter().flat_map(|it| it.notes.clone()));
             let (result, reason) = match record.filter(|it| !it.is_outdated()).map(|it| &it.state) {
-                _ if migration.skips(&table.name) => (TableResult::NotCompared, Some("left out by --skip")),
+                _ if migration.skips(&table.name) => {
+                    (TableResult::NotCompared, Some("left out by --skip"))
+                }
                 Some(TableState::Compared) => continue,
-                Some(TableState::Different(reason)) => (TableResult::Different, Some(reason.as_str())),
-                Some(TableState::NotCompared(reason)) => (TableResult::NotCompared, Some(reason.as_str())),
+                Some(TableState::Different(reason)) => {
+                    (TableResult::Different, Some(reason.as_str()))
+                }
+                Some(TableState::NotCompared(reason)) => {
+                    (TableResult::NotCompared, Some(reason.as_str()))
+                }
                 Some(TableState::Pending) | None => (TableResult::NotCompared, None),
             };
-            // An acceptance must not pass a shard without a result because another one cannot be compared.
-            if result == TableResult::Different || (compared.result() != TableResult::Different && !is_pending) {
+            // An acceptance must not pass a shard without a result because another one cannot be
+            // compared.
+            if result == TableResult::Different
+                || (compared.result() != TableResult::Different && !is_pending)
+            {
                 compared.set_result(result);
                 is_pending = reason.is_none();
                 reason.unwrap_or(NO_RESULT).clone_into(&mut compared.msg);
@@ -86,18 +102,27 @@ pub(crate) fn is_proven(table: &ComparedTable) -> bool {
 }
 
 /// About the tables that differ or cannot be compared. The pending ones are left to the caller.
-pub(crate) fn findings(migration: &Migration, results: &Results, validators: &[Validator]) -> Vec<Finding> {
+pub(crate) fn findings(
+    migration: &Migration,
+    results: &Results,
+    validators: &[Validator],
+) -> Vec<Finding> {
     let Results { tables, pending } = results;
-    let having = |result| tables.iter().filter(move |it| it.result() == result && !pending.contains(&it.table));
+    let having = |result| {
+        tables.iter().filter(move |it| it.result() == result && !pending.contains(&it.table))
+    };
     let is_cut_over = validators.iter().any(|it| it.is_cut_over);
     let different = list(having(TableResult::Different).map(|it| &it.table)).map(|tables| {
         let finding = ProofProblem::Different { tables, is_cut_over }.to_finding(Severity::Fatal);
-        let repair = format!("dmctl validation repair {} --all", shell_word(migration.task.as_str()));
+        let repair =
+            format!("dmctl validation repair {} --all", shell_word(migration.task.as_str()));
         if is_cut_over { finding } else { finding.with_command(repair) }
     });
-    let reasons = || having(TableResult::NotCompared).map(|it| format!("{} ({})", it.table, it.msg));
-    let incomplete =
-        list(reasons()).map(|tables| ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks).about(reasons()));
+    let reasons =
+        || having(TableResult::NotCompared).map(|it| format!("{} ({})", it.table, it.msg));
+    let incomplete = list(reasons()).map(|tables| {
+        ProofProblem::Incomplete { tables }.to_finding(Severity::Blocks).about(reasons())
+    });
     let no_tables = tables.is_empty().then(|| ProofProblem::NoTables.to_finding(Severity::Fatal));
     [no_tables, different, incomplete].into_iter().flatten().collect()
 }

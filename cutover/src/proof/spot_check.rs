@@ -1,4 +1,5 @@
-//! A cheap check for the worst that can happen unnoticed after a table's last scan: it was emptied, or filled.
+//! A cheap check for the worst that can happen unnoticed after a table's last scan: it was emptied,
+//! or filled.
 
 use dm_proto::pb::{ComparedTable, TableResult};
 use tokio::time::Instant;
@@ -11,13 +12,14 @@ use crate::{
     },
 };
 
-/// How often a table must be seen empty on one side only. Replication lag makes a busy queue look like that at times.
+/// How often a table must be seen empty on one side only. Replication lag makes a busy queue look
+/// like that at times.
 const N_PROBES: usize = 8;
 
 type Suspect<'a> = (&'a TargetTable, &'a ComparedTable);
 
-/// The tables that count as equal, but stay empty on one side while replication catches up. The flag is false if
-/// replication was too slow to confirm that by `deadline`.
+/// The tables that count as equal, but stay empty on one side while replication catches up. The
+/// flag is false if replication was too slow to confirm that by `deadline`.
 pub(crate) async fn one_sided<'a>(
     proof: &mut Proof,
     migration: &Migration,
@@ -60,8 +62,9 @@ async fn probe<'a>(proof: &mut Proof, suspects: Vec<Suspect<'a>>) -> Result<Vec<
     let names: Vec<_> = suspects.iter().map(|(table, _)| &table.name).collect();
     let sides = in_source.into_iter().zip(proof.target.have_rows(&names).await?);
     // A table that keeps extra rows on purpose has a note.
-    let found = suspects.into_iter().zip(sides).filter(|((_, compared), (in_source, in_target))| {
-        in_source != in_target && (*in_source || compared.notes.is_empty())
-    });
+    let found =
+        suspects.into_iter().zip(sides).filter(|((_, compared), (in_source, in_target))| {
+            in_source != in_target && (*in_source || compared.notes.is_empty())
+        });
     Ok(found.map(|(suspect, _)| suspect).collect())
 }

@@ -12,12 +12,17 @@ use crate::{Migration, Result};
 pub(crate) const URGENT_FOR: Duration = Duration::from_secs(10);
 const RENEWAL: Duration = Duration::from_secs(2);
 
-/// Keeps the validators in mode `full` without a budget, until some seconds after the future is dropped.
+/// Keeps the validators in mode `full` without a budget, until some seconds after the future is
+/// dropped.
 pub async fn keep_urgent(migration: &Migration) -> Infallible {
     loop {
         for source in &migration.sources {
-            let renewal =
-                async { ValidationStore::connect(&source.config).await?.set(Setting::UrgentFor(URGENT_FOR)).await };
+            let renewal = async {
+                ValidationStore::connect(&source.config)
+                    .await?
+                    .set(Setting::UrgentFor(URGENT_FOR))
+                    .await
+            };
             if let Err(error) = Box::pin(renewal).await {
                 tracing::warn!(error = %Chain(&error), "cannot lift the validation budget");
             }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{Location, TableName, UnixMillis};
 use dm_store::validation::ValidationStore;
-use dm_validation::record::{Mode, OtherWriter, Replicated, Status, TableState, TargetPosition, TargetWatch};
+use dm_validation::record::{
+    Mode, OtherWriter, Replicated, Status, TableState, TargetPosition, TargetWatch,
+};
 
 use crate::{
     Migration, Result, Source,
@@ -16,7 +18,8 @@ const MAX_OUTDATED_SCANS: usize = 3;
 
 pub(crate) struct Validator {
     pub(crate) store: ValidationStore,
-    /// As of the last [`refresh`](Self::refresh), without the tables that `--skip` names in `n_pending` and `n_outdated`.
+    /// As of the last [`refresh`](Self::refresh), without the tables that `--skip` names in
+    /// `n_pending` and `n_outdated`.
     pub(crate) status: Status,
     /// Results of earlier passes do not count.
     min_pass: u64,
@@ -35,13 +38,22 @@ impl Validator {
         let settings = store.settings().await?;
         let min_pass = settings.min_pass;
         let is_cut_over = settings.is_cut_over;
-        Ok(Self { store, status: Status::default(), min_pass, is_cut_over, outdated_scans: BTreeMap::new() })
+        Ok(Self {
+            store,
+            status: Status::default(),
+            min_pass,
+            is_cut_over,
+            outdated_scans: BTreeMap::new(),
+        })
     }
 
-    /// Fails if somebody keeps writing to a target table, so that no scan of it will ever be current.
+    /// Fails if somebody keeps writing to a target table, so that no scan of it will ever be
+    /// current.
     pub(crate) async fn refresh(&mut self, migration: &Migration) -> Result<()> {
         self.status = self.store.status().await?;
-        let Status { tables: Some(counts), n_outdated, .. } = &mut self.status else { return Ok(()) };
+        let Status { tables: Some(counts), n_outdated, .. } = &mut self.status else {
+            return Ok(());
+        };
         let skips_pending = counts.n_pending > 0 && !migration.options.skipped.is_empty();
         if !skips_pending && *n_outdated == 0 {
             return Ok(());
@@ -50,21 +62,27 @@ impl Validator {
         let tables = self.store.tables().await?;
         let mut n_pending = 0;
         let mut n_stale = 0;
-        for table in tables.iter().filter(|it| it.state == TableState::Pending || it.is_outdated()) {
+        for table in tables.iter().filter(|it| it.state == TableState::Pending || it.is_outdated())
+        {
             match table.state {
                 _ if migration.skips(&table.target) => {}
                 TableState::Pending => n_pending += 1,
                 TableState::Compared | TableState::Different(_) | TableState::NotCompared(_) => {
                     n_stale += 1;
                     if table.other_writer == Some(OtherWriter::Seen) {
-                        self.outdated_scans.entry(table.target.clone()).or_default().insert(table.compared_at);
+                        self.outdated_scans
+                            .entry(table.target.clone())
+                            .or_default()
+                            .insert(table.compared_at);
                     }
                 }
             }
         }
         (counts.n_pending, *n_outdated) = (n_pending, n_stale);
-        let written = self.outdated_scans.iter().filter(|(_, scans)| scans.len() >= MAX_OUTDATED_SCANS);
-        list(written.map(|(table, _)| table)).map_or(Ok(()), |tables| Err(ProofProblem::OtherWriter { tables }.into()))
+        let written =
+            self.outdated_scans.iter().filter(|(_, scans)| scans.len() >= MAX_OUTDATED_SCANS);
+        list(written.map(|(table, _)| table))
+            .map_or(Ok(()), |tables| Err(ProofProblem::OtherWriter { tables }.into()))
     }
 
     /// Replication's progress at some time after it had applied everything up to `end`.
@@ -72,7 +90,8 @@ impl Validator {
         self.status.replicated.as_ref().filter(|_| has_validated(&self.status, end))
     }
 
-    /// Which tables lack a current result, as a clause. Changed rows are left to [`missing_changes`].
+    /// Which tables lack a current result, as a clause. Changed rows are left to
+    /// [`missing_changes`].
     pub(crate) fn missing_scans(&self, is_idle: bool) -> Option<String> {
         let status = &self.status;
         let is_last_pass = is_idle && status.mode == Mode::Once;
@@ -86,30 +105,45 @@ impl Validator {
             let n_tables = counts.n_pending;
             let n_rows = status.n_pass_rows;
             let n_all = status.n_estimated_rows;
-            return Some(format!("tables are pending ({n_tables}), {n_rows} of about {n_all} rows are compared"));
+            return Some(format!(
+                "tables are pending ({n_tables}), {n_rows} of about {n_all} rows are compared"
+            ));
         }
         let n_tables = status.n_outdated;
-        (n_tables > 0).then(|| format!("tables may have changed in the target since their last scan ({n_tables})"))
+        (n_tables > 0).then(|| {
+            format!("tables may have changed in the target since their last scan ({n_tables})")
+        })
     }
 }
 
-/// Which part of the source's binlog up to `end`, or of the target's up to `target_end`, is not accounted for.
-pub(crate) fn missing_changes(status: &Status, end: &End, target_end: Option<&TargetPosition>) -> Option<String> {
+/// Which part of the source's binlog up to `end`, or of the target's up to `target_end`, is not
+/// accounted for.
+pub(crate) fn missing_changes(
+    status: &Status,
+    end: &End,
+    target_end: Option<&TargetPosition>,
+) -> Option<String> {
     if !has_validated(status, end) {
         return Some(format!("changes up to {} are still to be compared", end.1.position));
     }
-    let target_end = target_end.filter(|_| matches!(status.target_watch, TargetWatch::On | TargetWatch::Off))?;
+    let target_end =
+        target_end.filter(|_| matches!(status.target_watch, TargetWatch::On | TargetWatch::Off))?;
     let is_watched = status.target_watch == TargetWatch::On
         && status.watched.as_ref().is_some_and(|watched| {
-            watched.server_uuid == target_end.server_uuid && watched.position.has_reached(&target_end.position)
+            watched.server_uuid == target_end.server_uuid
+                && watched.position.has_reached(&target_end.position)
         });
-    (!is_watched).then(|| format!("the target's binlog up to {} is still to be read", target_end.position))
+    (!is_watched)
+        .then(|| format!("the target's binlog up to {} is still to be read", target_end.position))
 }
 
 pub(crate) fn has_validated(status: &Status, (server, end): &End) -> bool {
-    // MariaDB's GTID position forgets the last GTID of `end` as soon as another server ID writes to its domain.
-    let is_past = |it: &Location| it.mariadb_gtids().is_some() && end.position.is_before(&it.position);
-    status.source_uuid == *server && status.validated.as_ref().is_some_and(|it| it.has_reached(end) || is_past(it))
+    // MariaDB's GTID position forgets the last GTID of `end` as soon as another server ID writes to
+    // its domain.
+    let is_past =
+        |it: &Location| it.mariadb_gtids().is_some() && end.position.is_before(&it.position);
+    status.source_uuid == *server
+        && status.validated.as_ref().is_some_and(|it| it.has_reached(end) || is_past(it))
 }
 
 #[cfg(test)]
@@ -121,7 +155,10 @@ mod tests {
     #[test]
     fn both_binlogs_must_be_accounted_for_on_the_same_servers() {
         let position = |offset| BinlogPosition::new("bin.000001", offset);
-        let in_target = |uuid: &str, offset| TargetPosition { server_uuid: uuid.into(), position: position(offset) };
+        let in_target = |uuid: &str, offset| TargetPosition {
+            server_uuid: uuid.into(),
+            position: position(offset),
+        };
         let status = Status {
             validated: Some(Location::new(position(500), None)),
             source_uuid: "s".into(),
@@ -130,8 +167,12 @@ mod tests {
             ..Status::default()
         };
         let is_complete = |status: &Status, source: &str, offset, target_end| {
-            missing_changes(status, &(source.into(), Location::new(position(offset), None)), Some(&target_end))
-                .is_none()
+            missing_changes(
+                status,
+                &(source.into(), Location::new(position(offset), None)),
+                Some(&target_end),
+            )
+            .is_none()
         };
         assert!(is_complete(&status, "s", 500, in_target("t", 700)));
         assert!(!is_complete(&status, "s", 501, in_target("t", 700)));

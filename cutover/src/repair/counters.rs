@@ -1,9 +1,10 @@
-//! Raises the former source's AUTO_INCREMENT counters and sequences, so that it gives out no ID that the target has used.
+//! Raises the former source's AUTO_INCREMENT counters and sequences, so that it gives out no ID
+//! that the target has used.
 //!
-//! The repaired rows raise a counter, but IDs that the target has spent on rolled-back or deleted rows do not. TiDB's
-//! SHOW CREATE TABLE has the end of the ranges that its servers have cached, which may exceed the column's type. Its
-//! `information_schema` has the next ID of the tidb-server that answers, so that one is used, unless the table has no
-//! cache. Repeating it does no harm.
+//! The repaired rows raise a counter, but IDs that the target has spent on rolled-back or deleted
+//! rows do not. TiDB's SHOW CREATE TABLE has the end of the ranges that its servers have cached,
+//! which may exceed the column's type. Its `information_schema` has the next ID of the tidb-server
+//! that answers, so that one is used, unless the table has no cache. Repeating it does no harm.
 
 use dm_cutover_rules::counter::{Counter, next_within};
 use dm_ddl::table::AutoIncrement;
@@ -17,15 +18,22 @@ use crate::{Blockers, Inventory, Migration, Result, TargetTable, proof::counters
 const MARK: &str = "/* dm:rollback */";
 
 /// `session` is on the former source, which has the target's rows by now.
-pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session: &mut Inspector) -> Result<()> {
+pub(super) async fn raise(
+    migration: &Migration,
+    inventory: &Inventory,
+    session: &mut Inspector,
+) -> Result<()> {
     migration.say("the AUTO_INCREMENT counters of the former source");
     let mut counted = Vec::new();
     let mut source_names = Vec::new();
     let mut target_names = Vec::new();
     for table in inventory.tables.values() {
-        let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else { continue };
+        let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else {
+            continue;
+        };
         let in_target = table.create_sql.as_deref().and_then(Counter::parse);
-        if let (Some(counter), Some(Counter::Increment { column, .. })) = (Counter::parse(&shard.create_sql), in_target)
+        if let (Some(counter), Some(Counter::Increment { column, .. })) =
+            (Counter::parse(&shard.create_sql), in_target)
             && counter.next_of(&column).is_some()
         {
             counted.push((shard, table, counter));
@@ -57,21 +65,31 @@ pub(super) async fn raise(migration: &Migration, inventory: &Inventory, session:
     Ok(())
 }
 
-/// The next ID of a table with `AUTO_ID_CACHE=1`, whichever tidb-server has given out the last one. `None` for another
-/// table.
+/// The next ID of a table with `AUTO_ID_CACHE=1`, whichever tidb-server has given out the last one.
+/// `None` for another table.
 async fn next_uncached(target: &mut Inspector, table: &TargetTable) -> Result<Option<u64>> {
     if !table.create_sql.as_ref().is_some_and(|sql| sql.contains(UNCACHED)) {
         return Ok(None);
     }
-    Ok(target.create_table(&table.name).await?.as_deref().and_then(AutoIncrement::parse).map(|counter| counter.next))
+    Ok(target
+        .create_table(&table.name)
+        .await?
+        .as_deref()
+        .and_then(AutoIncrement::parse)
+        .map(|counter| counter.next))
 }
 
-/// The first value that the sequence has certainly not given out. No row shows which of the cached values were used.
+/// The first value that the sequence has certainly not given out. No row shows which of the cached
+/// values were used.
 async fn first_uncached(target: &mut Inspector, sequence: &TableName) -> Result<Option<i128>> {
     if !target.facts().is_tidb {
-        return Ok(target.query::<i128>(&format!("SELECT next_not_cached_value FROM {sequence}")).await?.pop());
+        return Ok(target
+            .query::<i128>(&format!("SELECT next_not_cached_value FROM {sequence}"))
+            .await?
+            .pop());
     }
     let sql = format!("SHOW TABLE {sequence} NEXT_ROW_ID");
-    let allocators: Vec<(String, String, Option<String>, i128, String)> = target.query(&sql).await?;
+    let allocators: Vec<(String, String, Option<String>, i128, String)> =
+        target.query(&sql).await?;
     Ok(allocators.into_iter().find(|(.., kind)| kind == "SEQUENCE").map(|(.., next, _)| next))
 }

@@ -1,7 +1,8 @@
 //! Finds the tables that were created, dropped or altered in the target after the cutover.
 //!
-//! The two sides may differ from the start: a type was translated, or the target has tables and columns of its own. So
-//! the same comparison runs before the cutover, and only what its result (the *baseline*) lacks is a finding.
+//! The two sides may differ from the start: a type was translated, or the target has tables and
+//! columns of its own. So the same comparison runs before the cutover, and only what its result
+//! (the *baseline*) lacks is a finding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,14 +79,17 @@ impl Definitions {
         let mut tables = Vec::new();
         let mut differences = Box::pin(comparison.created(migration)).await?;
         for table in inventory.tables.values() {
-            let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else { continue };
+            let Some(shard) = table.shards.first().filter(|_| !migration.skips(&table.name)) else {
+                continue;
+            };
             let pair = TablePair { source: shard.name.clone(), target: table.name.clone() };
             let Some(sql) = &table.create_sql else {
                 differences.push(Difference::Dropped(pair));
                 continue;
             };
             let unparsed = || vec![Difference::Unparsed { table: table.name.clone() }];
-            differences.extend(comparison.alterations(shard, &table.name, sql).unwrap_or_else(unparsed));
+            differences
+                .extend(comparison.alterations(shard, &table.name, sql).unwrap_or_else(unparsed));
             tables.push(pair);
             tokio::task::yield_now().await;
         }
@@ -108,7 +112,11 @@ impl Definitions {
     }
 
     /// A finding for each table with a difference that is not in `baseline`.
-    pub(super) fn findings(&self, migration: &Migration, baseline: &BTreeSet<String>) -> Vec<Finding> {
+    pub(super) fn findings(
+        &self,
+        migration: &Migration,
+        baseline: &BTreeSet<String>,
+    ) -> Vec<Finding> {
         let address = migration.sources[0].address();
         let finding = |severity: Severity, problem: RepairProblem, statements: Vec<String>| {
             let statements = statements.into_iter().map(|sql| format!("{sql};"));
@@ -119,8 +127,12 @@ impl Definitions {
         for difference in &self.differences {
             let (problem, statements) = match difference {
                 // The rows of such a table cannot be compared, however old that is.
-                Difference::Unparsed { table } => (RepairProblem::Unparsed { table: table.clone() }, Vec::new()),
-                Difference::Created { .. } | Difference::Dropped(_) | Difference::Altered { .. }
+                Difference::Unparsed { table } => {
+                    (RepairProblem::Unparsed { table: table.clone() }, Vec::new())
+                }
+                Difference::Created { .. }
+                | Difference::Dropped(_)
+                | Difference::Altered { .. }
                     if baseline.contains(&difference.line()) =>
                 {
                     continue;
@@ -128,11 +140,13 @@ impl Definitions {
                 Difference::Created { table, statements } => {
                     (RepairProblem::Created { table: table.clone() }, statements.clone())
                 }
-                Difference::Dropped(TablePair { source, target }) => {
-                    (RepairProblem::Dropped { table: target.clone() }, vec![format!("DROP TABLE {source}")])
-                }
+                Difference::Dropped(TablePair { source, target }) => (
+                    RepairProblem::Dropped { table: target.clone() },
+                    vec![format!("DROP TABLE {source}")],
+                ),
                 Difference::Altered { table, change, severity } => {
-                    let (highest, changes) = altered.entry(table).or_insert((*severity, Vec::new()));
+                    let (highest, changes) =
+                        altered.entry(table).or_insert((*severity, Vec::new()));
                     *highest = (*highest).max(*severity);
                     changes.push(change.clone());
                     continue;
@@ -142,7 +156,8 @@ impl Definitions {
         }
         for (table, (severity, changes)) in altered {
             let texts: Vec<String> = changes.iter().map(|change| change.text.clone()).collect();
-            let problem = RepairProblem::Altered { table: table.clone(), differences: short_list(&texts) };
+            let problem =
+                RepairProblem::Altered { table: table.clone(), differences: short_list(&texts) };
             let found = finding(severity, problem, Vec::from_iter(schema::repair(table, &changes)));
             findings.push(found.about(texts.into_iter().chain([table.to_string()])));
         }
@@ -165,7 +180,8 @@ impl Difference {
 impl Comparison<'_> {
     /// The target's tables that the task would have migrated if the former source had them.
     async fn created(&self, migration: &Migration) -> Result<Vec<Difference>> {
-        let mut databases: Vec<String> = self.source.connect().await?.query("SHOW DATABASES").await?;
+        let mut databases: Vec<String> =
+            self.source.connect().await?.query("SHOW DATABASES").await?;
         databases.retain(|database| self.source.has_schema(database));
         let mut target = migration.connect_target().await?;
         let mut found = Vec::new();
@@ -177,7 +193,9 @@ impl Comparison<'_> {
             let Some(origin) = self.origin_of(&entry.name, &databases) else { continue };
             let Some(sql) = target.create_table(&entry.name).await? else { continue };
             let mut statements = Vec::new();
-            if let Ok((piece, _)) = self.translator.translate_create(&without_counter(&sql), &origin.schema) {
+            if let Ok((piece, _)) =
+                self.translator.translate_create(&without_counter(&sql), &origin.schema)
+            {
                 let database = quote_identifier(&origin.schema);
                 if !databases.contains(&origin.schema) {
                     statements.push(format!("CREATE DATABASE IF NOT EXISTS {database}"));
@@ -199,38 +217,59 @@ impl Comparison<'_> {
         schemas.map(|schema| TableName::new(schema.as_str(), table.table.as_str())).find(|origin| {
             let routed = self.source.rules.router.route_table(origin, self.source.id().as_str());
             self.source.has_table(origin)
-                && routed.is_ok_and(|route| self.inventory.key(&route.table) == self.inventory.key(table))
+                && routed.is_ok_and(|route| {
+                    self.inventory.key(&route.table) == self.inventory.key(table)
+                })
         })
     }
 
-    /// How `shard` differs from the target's table `name`, whose definition is `sql`. `None` if one cannot be parsed.
-    fn alterations(&self, shard: &InventoryTable, name: &TableName, sql: &str) -> Option<Vec<Difference>> {
+    /// How `shard` differs from the target's table `name`, whose definition is `sql`. `None` if one
+    /// cannot be parsed.
+    fn alterations(
+        &self,
+        shard: &InventoryTable,
+        name: &TableName,
+        sql: &str,
+    ) -> Option<Vec<Difference>> {
         let servers = &self.translator.servers;
         let own_sql = &shard.create_sql;
-        let route =
-            |parent: TableName| self.origins.get(&self.inventory.key(&parent)).map_or(parent, |it| (*it).clone());
+        let route = |parent: TableName| {
+            self.origins.get(&self.inventory.key(&parent)).map_or(parent, |it| (*it).clone())
+        };
         let migrated = self.source.rules.ignored_columns.create_sql(&shard.name, own_sql).ok()?;
-        let former = ShownTable::parse(&migrated, &shard.name, &servers.target, |parent| parent).ok()?;
+        let former =
+            ShownTable::parse(&migrated, &shard.name, &servers.target, |parent| parent).ok()?;
         let table = ShownTable::parse(sql, name, &servers.source, route).ok()?;
-        let mut current = [Shard { table, translation: None, dialects: self.dialects, extracted: Vec::new() }];
+        let mut current =
+            [Shard { table, translation: None, dialects: self.dialects, extracted: Vec::new() }];
         let mut changes = schema::differences(&current, &former);
         // Most tables are equal, and a translation costs more than the comparison.
         if !changes.is_empty()
             && let Ok((piece, _)) = self.translator.translate_create(sql, &name.schema)
         {
-            current[0].translation = ShownTable::parse(piece.text(), name, &servers.target, route).ok();
+            current[0].translation =
+                ShownTable::parse(piece.text(), name, &servers.target, route).ok();
             changes = schema::differences(&current, &former);
         }
 
-        // The former source would lose the values of a new column, and keep outdated ones of a dropped column.
+        // The former source would lose the values of a new column, and keep outdated ones of a
+        // dropped column.
         let in_source = parse(&migrated)?;
         let in_target = parse(sql)?;
         let only_in = |table: &Table, other: &Table| -> Vec<String> {
-            let is_missing = |column: &&Column| other.column(&column.name).is_none() && column.generated.is_none();
-            table.columns.iter().filter(is_missing).map(|column| quote_identifier(&column.name)).collect()
+            let is_missing = |column: &&Column| {
+                other.column(&column.name).is_none() && column.generated.is_none()
+            };
+            table
+                .columns
+                .iter()
+                .filter(is_missing)
+                .map(|column| quote_identifier(&column.name))
+                .collect()
         };
         let added = only_in(&in_target, &in_source);
-        let altered = |change, severity| Difference::Altered { table: shard.name.clone(), change, severity };
+        let altered =
+            |change, severity| Difference::Altered { table: shard.name.clone(), change, severity };
         let mut found = Vec::new();
         for change in changes {
             let is_added = added.iter().any(|column| change.text == schema::lacks_column(column));
@@ -245,9 +284,12 @@ impl Comparison<'_> {
     }
 }
 
-/// Removes the table option AUTO_INCREMENT from a SHOW CREATE TABLE. In TiDB it is the end of the cached IDs.
+/// Removes the table option AUTO_INCREMENT from a SHOW CREATE TABLE. In TiDB it is the end of the
+/// cached IDs.
 fn without_counter(create_sql: &str) -> String {
-    let Some((columns, options)) = create_sql.rsplit_once("\n) ENGINE=") else { return create_sql.to_owned() };
+    let Some((columns, options)) = create_sql.rsplit_once("\n) ENGINE=") else {
+        return create_sql.to_owned();
+    };
     let counter = options.split(' ').find(|word| word.starts_with("AUTO_INCREMENT="));
     let options = counter.map_or_else(|| options.to_owned(), |word| options.replacen(word, "", 1));
     format!("{columns}\n) ENGINE={options}")

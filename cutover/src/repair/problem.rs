@@ -14,13 +14,25 @@ pub(super) enum RepairProblem {
     SeveralSources { n_sources: usize },
     #[error("DM cannot roll back by comparison, because the task merges tables into {table}")]
     Merged { table: TableName },
-    #[error("DM cannot roll back by comparison, because the task's filters leave out rows or changes of {table}")]
+    #[error(
+        "DM cannot roll back by comparison, because the task's filters leave out rows or \
+         changes of {table}"
+    )]
     Filtered { table: TableName },
-    #[error("somebody has written to the former source {server} since {since}, most recently {what} at {position}")]
+    #[error(
+        "somebody has written to the former source {server} since {since}, \
+         most recently {what} at {position}"
+    )]
     Written { server: Side, since: BinlogPosition, what: String, position: BinlogPosition },
-    #[error("DM cannot look for writes to the former source {server}, which no longer has its binlog from {since} on")]
+    #[error(
+        "DM cannot look for writes to the former source {server}, which no longer has its binlog \
+         from {since} on"
+    )]
     BinlogGone { server: Side, since: BinlogPosition },
-    #[error("the table {table} was created in the target after the cutover, and the former source lacks it")]
+    #[error(
+        "the table {table} was created in the target after the cutover, \
+         and the former source lacks it"
+    )]
     Created { table: TableName },
     #[error("the target lacks the table {table}, which the former source has")]
     Dropped { table: TableName },
@@ -31,20 +43,35 @@ pub(super) enum RepairProblem {
     #[error("a table was created, dropped or altered during the rollback")]
     Changed,
     #[error(
-        "the repair would fire these triggers of the former source, which the cutover has not recorded: {triggers}"
+        "the repair would fire these triggers of the former source, which the cutover has not \
+         recorded: {triggers}"
     )]
     Triggers { triggers: String },
     #[error("DM's user in the former source {server} lacks privileges for the repair")]
     Unprivileged { server: Side },
-    #[error("the former source {server} is a replica, so the repair would write to it and not to its primary")]
+    #[error(
+        "the former source {server} is a replica, so the repair would write to it and not \
+         to its primary"
+    )]
     Replica { server: Side },
-    #[error("the repair cannot insert into {table}, because the ignored column {column} has no default")]
+    #[error(
+        "the repair cannot insert into {table}, because the ignored column {column} has no default"
+    )]
     NoDefault { table: TableName, column: String },
-    #[error("{table} has no unique key, so each row that the target has updated loses its ignored columns")]
+    #[error(
+        "{table} has no unique key, so each row that the target has updated loses its \
+         ignored columns"
+    )]
     IgnoredWithoutKey { table: TableName },
-    #[error("the cutover has skipped {table}, so the former source will lack the target's writes to that table")]
+    #[error(
+        "the cutover has skipped {table}, so the former source will lack the target's writes \
+         to that table"
+    )]
     Skipped { table: TableName },
-    #[error("the cutover has not proven {table} equal, so the repair may delete rows that the target never had")]
+    #[error(
+        "the cutover has not proven {table} equal, so the repair may delete rows that the \
+         target never had"
+    )]
     Unproven { table: TableName },
 }
 
@@ -53,37 +80,56 @@ impl Coded for RepairProblem {
         let (number, workaround) = match self {
             Self::SeveralSources { .. } | Self::Merged { .. } | Self::Filtered { .. } => (
                 62640,
-                "Roll back with `--method discard`, and apply the target's changes to the former source yourself.",
+                "Roll back with `--method discard`, and apply the target's changes to the former \
+                 source yourself.",
             ),
             Self::Written { .. } => (
                 62641,
-                "The repair would undo these writes. Stop their client, read the binlog from the first position on, and copy what the target lacks to it.",
+                "The repair would undo these writes. Stop their client, read the binlog from the \
+                 first position on, and copy what the target lacks to it.",
             ),
             Self::BinlogGone { .. } => (
                 62642,
-                "The repair would undo such writes. Make sure that there were none, or that the target has them.",
+                "The repair would undo such writes. Make sure that there were none, \
+                 or that the target has them.",
             ),
-            Self::Created { .. } => {
-                (62643, "Create the table in the former source, and the rollback fills it. Or drop it in the target.")
-            }
+            Self::Created { .. } => (
+                62643,
+                "Create the table in the former source, and the rollback fills it. \
+                 Or drop it in the target.",
+            ),
             Self::Dropped { .. } => (
                 62644,
-                "Drop the table in the former source, too, or rename it there if it was renamed. Or restore it in the target.",
+                "Drop the table in the former source, too, or rename it there if it was renamed. \
+                 Or restore it in the target.",
             ),
-            Self::Altered { .. } => (62645, "Alter the table in the former source, or undo the change in the target."),
-            Self::Unparsed { .. } => (62646, "Roll back with `--method discard`, and report the table's definition."),
+            Self::Altered { .. } => {
+                (62645, "Alter the table in the former source, or undo the change in the target.")
+            }
+            Self::Unparsed { .. } => {
+                (62646, "Roll back with `--method discard`, and report the table's definition.")
+            }
             Self::Changed => (62647, "Repeat the rollback. Its checklist names the table."),
-            Self::Triggers { .. } => {
-                (62648, "Save their definitions and drop them. Create them again after the rollback.")
-            }
+            Self::Triggers { .. } => (
+                62648,
+                "Save their definitions and drop them. Create them again after the rollback.",
+            ),
             Self::Unprivileged { .. } => (62649, "Grant them there as an administrator."),
-            Self::Replica { .. } => (62650, "If the former source was promoted, run RESET REPLICA ALL there."),
-            Self::NoDefault { .. } => (62651, "Give the column a default in the former source."),
-            Self::IgnoredWithoutKey { .. } => (62652, "Save the values of the ignored columns if you need them."),
-            Self::Unproven { .. } => (62654, "Save that table of the former source if you need those rows."),
-            Self::Skipped { .. } => {
-                (62653, "Copy what you need of that table to the former source yourself, after the rollback.")
+            Self::Replica { .. } => {
+                (62650, "If the former source was promoted, run RESET REPLICA ALL there.")
             }
+            Self::NoDefault { .. } => (62651, "Give the column a default in the former source."),
+            Self::IgnoredWithoutKey { .. } => {
+                (62652, "Save the values of the ignored columns if you need them.")
+            }
+            Self::Unproven { .. } => {
+                (62654, "Save that table of the former source if you need those rows.")
+            }
+            Self::Skipped { .. } => (
+                62653,
+                "Copy what you need of that table to the former source yourself, \
+                 after the rollback.",
+            ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
@@ -93,5 +139,12 @@ impl Coded for RepairProblem {
 pub(super) fn of_worker(report: Report) -> Failure {
     let Report { code, message, raw_cause, workaround, .. } = report;
     let text = if raw_cause.is_empty() { message } else { format!("{message}: {raw_cause}") };
-    Failure(vec![Finding { severity: Severity::Fatal, code, text, fix: workaround, command: String::new(), id: None }])
+    Failure(vec![Finding {
+        severity: Severity::Fatal,
+        code,
+        text,
+        fix: workaround,
+        command: String::new(),
+        id: None,
+    }])
 }

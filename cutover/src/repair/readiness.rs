@@ -7,22 +7,28 @@ use dm_cutover_machine::{
     plan::Program,
 };
 use dm_ddl::table::{Column, Index, IndexOn, Table, print};
-use dm_model::{TableName, human::short_list, privilege::{Databases, Duty}, quoting::quote_identifier};
+use dm_model::{
+    TableName,
+    human::short_list,
+    privilege::{Databases, Duty},
+    quoting::quote_identifier,
+};
 use dm_validation::reconciliation::TablePair;
 
 use super::{definitions, problem::RepairProblem};
 use crate::{Inventory, Migration, Result, Source};
 
-const TRIGGERS: &str = "SELECT trigger_schema, trigger_name, event_object_table FROM information_schema.triggers";
+const TRIGGERS: &str =
+    "SELECT trigger_schema, trigger_name, event_object_table FROM information_schema.triggers";
 
-/// Why the task can never be rolled back by comparison: a row that the target lacks would not be a deleted one, or a row
-/// that it has would not belong to one known table.
+/// Why the task can never be rolled back by comparison: a row that the target lacks would not be a
+/// deleted one, or a row that it has would not belong to one known table.
 pub fn ineligibility(migration: &Migration, inventory: &Inventory) -> Option<Finding> {
     let problem = match migration.sources.as_slice() {
         [source] => inventory.tables.values().find_map(|table| match table.shards.as_slice() {
-            [shard] if shard.extracted.is_empty() => {
-                source.omits_rows(&shard.name).then(|| RepairProblem::Filtered { table: shard.name.clone() })
-            }
+            [shard] if shard.extracted.is_empty() => source
+                .omits_rows(&shard.name)
+                .then(|| RepairProblem::Filtered { table: shard.name.clone() }),
             _ => Some(RepairProblem::Merged { table: table.name.clone() }),
         })?,
         sources => RepairProblem::SeveralSources { n_sources: sources.len() },
@@ -30,12 +36,14 @@ pub fn ineligibility(migration: &Migration, inventory: &Inventory) -> Option<Fin
     Some(Finding::new(Severity::Fatal, &problem))
 }
 
-/// The line of a baseline that says that the cutover has not proven the rows of the target's `table` equal.
+/// The line of a baseline that says that the cutover has not proven the rows of the target's
+/// `table` equal.
 pub(super) fn unproven_line(table: &str) -> String {
     format!("unproven {table}").replace(char::is_control, " ")
 }
 
-/// The findings about what the target may never have had: skipped and unproven tables, and ignored columns.
+/// The findings about what the target may never have had: skipped and unproven tables, and ignored
+/// columns.
 pub(super) fn of_tables(
     migration: &Migration,
     inventory: &Inventory,
@@ -45,24 +53,36 @@ pub(super) fn of_tables(
     let mut findings = Vec::new();
     for table in inventory.tables.values() {
         if migration.skips(&table.name) {
-            findings.push(Finding::of_loss(&RepairProblem::Skipped { table: table.name.clone() }, consented));
+            findings.push(Finding::of_loss(
+                &RepairProblem::Skipped { table: table.name.clone() },
+                consented,
+            ));
             continue;
         }
         if baseline.contains(&unproven_line(&table.name.to_string())) {
-            findings.push(Finding::of_loss(&RepairProblem::Unproven { table: table.name.clone() }, consented));
+            findings.push(Finding::of_loss(
+                &RepairProblem::Unproven { table: table.name.clone() },
+                consented,
+            ));
         }
         for shard in table.shards.iter().filter(|shard| !shard.projection.keeps_all()) {
             let Some(def) = definitions::parse(&shard.create_sql) else { continue };
-            let is_ignored = |column: &&Column| shard.projection.ignores(&column.name) && column.generated.is_none();
+            let is_ignored = |column: &&Column| {
+                shard.projection.ignores(&column.name) && column.generated.is_none()
+            };
             let ignored: Vec<&Column> = def.columns.iter().filter(is_ignored).collect();
             if !ignored.is_empty() && !has_row_key(&shard.projection.table(&def)) {
                 let problem = RepairProblem::IgnoredWithoutKey { table: shard.name.clone() };
                 findings.push(Finding::of_loss(&problem, consented));
             }
-            let is_required = |column: &&Column| !column.nullable && column.default.is_none() && !column.auto_increment;
+            let is_required = |column: &&Column| {
+                !column.nullable && column.default.is_none() && !column.auto_increment
+            };
             for column in ignored.into_iter().filter(is_required) {
-                let problem =
-                    RepairProblem::NoDefault { table: shard.name.clone(), column: quote_identifier(&column.name) };
+                let problem = RepairProblem::NoDefault {
+                    table: shard.name.clone(),
+                    column: quote_identifier(&column.name),
+                };
                 let optional = print::column(&Column { nullable: true, ..column.clone() });
                 let sql = format!("ALTER TABLE {} MODIFY {optional};", shard.name);
                 let command = migration.sources[shard.source_idx].address().script([sql]);
@@ -73,21 +93,30 @@ pub(super) fn of_tables(
     findings
 }
 
-/// The findings about the former source. `droppable` are the triggers that the cutover can create again.
-pub(super) async fn of_server(source: &Source, tables: &[TablePair], droppable: &[Program]) -> Result<Vec<Finding>> {
+/// The findings about the former source. `droppable` are the triggers that the cutover can create
+/// again.
+pub(super) async fn of_server(
+    source: &Source,
+    tables: &[TablePair],
+    droppable: &[Program],
+) -> Result<Vec<Finding>> {
     let mut server = source.connect().await?;
     let mut findings = Vec::new();
     let mut databases = Databases::default().with_meta_schema(&source.config.meta_schema);
     databases.names.extend(tables.iter().map(|table| table.source.schema.clone()));
-    let mut duties = vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
+    let mut duties =
+        vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
     duties.extend(server.facts().read_only.then_some(Duty::OverrideReadOnly));
     let grants = server.grants().await?.statements_for(&duties, &databases);
     if !grants.is_empty() {
         let problem = RepairProblem::Unprivileged { server: source.side() };
-        findings.push(Finding::new(Severity::Fatal, &problem).with_command(source.address().script(grants)));
+        findings.push(
+            Finding::new(Severity::Fatal, &problem).with_command(source.address().script(grants)),
+        );
     }
     if server.replica_channels().await?.is_some_and(|channels| !channels.is_empty()) {
-        findings.push(Finding::new(Severity::Fatal, &RepairProblem::Replica { server: source.side() }));
+        findings
+            .push(Finding::new(Severity::Fatal, &RepairProblem::Replica { server: source.side() }));
     }
 
     let repaired: BTreeSet<&TableName> = tables.iter().map(|table| &table.source).collect();
@@ -95,12 +124,16 @@ pub(super) async fn of_server(source: &Source, tables: &[TablePair], droppable: 
     for (schema, name, table) in server.query::<(String, String, String)>(TRIGGERS).await? {
         let trigger = TableName::new(schema.as_str(), name);
         let title = format!("TRIGGER {trigger}");
-        if repaired.contains(&TableName::new(schema, table)) && droppable.iter().all(|known| known.title != title) {
+        if repaired.contains(&TableName::new(schema, table))
+            && droppable.iter().all(|known| known.title != title)
+        {
             unknown.push(trigger);
         }
     }
     if !unknown.is_empty() {
-        let command = source.address().script(unknown.iter().map(|trigger| format!("DROP TRIGGER {trigger};")));
+        let command = source
+            .address()
+            .script(unknown.iter().map(|trigger| format!("DROP TRIGGER {trigger};")));
         let problem = RepairProblem::Triggers { triggers: short_list(&unknown) };
         findings.push(Finding::new(Severity::Fatal, &problem).with_command(command));
     }

@@ -1,4 +1,5 @@
-//! What a rollback that discards the target's writes would lose, and how to replicate back from TiDB.
+//! What a rollback that discards the target's writes would lose, and how to replicate back from
+//! TiDB.
 
 use std::time::Duration;
 
@@ -44,17 +45,20 @@ pub fn changefeed_advice(migration: &Migration, point: &CommitPoint) -> Option<S
         let host = &source.config.from.host;
         let port = source.config.from.port;
         let uri = shell_word(&format!("mysql://<user>:<password>@{host}:{port}/")).to_string();
-        format!("`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`")
+        format!(
+            "`cdc cli changefeed create --start-ts={timestamp} --sink-uri={uri} --config=<file>`"
+        )
     };
     Some(format!(
-        "To keep the former source current instead, create a TiCDC changefeed within `tidb_gc_life_time` (by default 10 \
-         minutes): {}. Its filter must list only the migrated tables. It does not undo the task's routes.",
+        "To keep the former source current instead, create a TiCDC changefeed within \
+         `tidb_gc_life_time` (by default 10 minutes): {}. Its filter must list only the migrated \
+         tables. It does not undo the task's routes.",
         migration.sources.iter().map(command).collect::<Vec<_>>().join(", ")
     ))
 }
 
-/// What the source would lack if the application went back now, without a cutover. `reverse` is the reverse subtask
-/// with its status, if it exists. Returns within a few seconds.
+/// What the source would lack if the application went back now, without a cutover. `reverse` is the
+/// reverse subtask with its status, if it exists. Returns within a few seconds.
 pub async fn possible_loss(
     migration: &Migration,
     point: &CommitPoint,
@@ -62,7 +66,9 @@ pub async fn possible_loss(
 ) -> Loss {
     let end = timeout(ANSWER_LIMIT, async {
         match migration.connect_target().await {
-            Ok(mut target) => Some(target_position(&mut target).await.ok().and_then(|(end, _)| end)),
+            Ok(mut target) => {
+                Some(target_position(&mut target).await.ok().and_then(|(end, _)| end))
+            }
             // A server that refuses DM may well serve the application.
             Err(error) => error.number().map(|_| None),
         }
@@ -83,10 +89,12 @@ pub async fn possible_loss(
 fn without_task(point: &CommitPoint) -> String {
     match &point.target {
         Some(start) => format!(
-            "No reverse task runs, so every write to the target since the cutover is lost: its binlog from {} on.",
+            "No reverse task runs, so every write to the target since the cutover is lost: \
+             its binlog from {} on.",
             start.position
         ),
-        None => "No reverse task runs, so every write to the target since the cutover is lost.".to_owned(),
+        None => "No reverse task runs, so every write to the target since the cutover is lost."
+            .to_owned(),
     }
 }
 
@@ -95,20 +103,28 @@ fn of_reverse_task(name: &str, status: &pb::SubTaskStatus) -> String {
         Some(pb::sub_task_status::Status::Sync(sync)) if !sync.syncer_binlog.is_empty() => sync,
         _ => {
             return format!(
-                "Task {name} has reported no position, so any write to the target since the cutover may be lost."
+                "Task {name} has reported no position, so any write to the target since the \
+                 cutover may be lost."
             );
         }
     };
-    let mut text = format!("Task {name} has applied the target's binlog up to {}", sync.syncer_binlog);
+    let mut text =
+        format!("Task {name} has applied the target's binlog up to {}", sync.syncer_binlog);
     if !sync.syncer_binlog_gtid.is_empty() {
         text += &format!(" (GTIDs {})", sync.syncer_binlog_gtid);
     }
     text += ". Later writes are lost.";
     if sync.remaining_bytes > 0 {
-        text += &format!(" At its last contact, {} bytes of binlog were not applied.", sync.remaining_bytes);
+        text += &format!(
+            " At its last contact, {} bytes of binlog were not applied.",
+            sync.remaining_bytes
+        );
     }
     if sync.detached_table_count > 0 {
-        text += &format!(" Lagging tables, which lack earlier writes too: {}.", sync.detached_table_count);
+        text += &format!(
+            " Lagging tables, which lack earlier writes too: {}.",
+            sync.detached_table_count
+        );
     }
     text
 }

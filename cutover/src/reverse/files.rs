@@ -1,4 +1,5 @@
-//! Writes the source file and the task file of a reverse task. Values are written as JSON, which is YAML, too.
+//! Writes the source file and the task file of a reverse task. Values are written as JSON, which is
+//! YAML, too.
 
 use dm_config::{SecretKey, SubtaskConfig, db::DbConfig, secret};
 use dm_cutover_machine::plan::ReverseTask;
@@ -13,7 +14,11 @@ use serde_json::{Map, Value, json};
 /// The file that starts `task` at `start`, a position in the target's binlog.
 pub fn task_file(task: &ReverseTask, start: &Location) -> String {
     let gtid = start.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
-    let meta = json!({"binlog-name": start.position.file, "binlog-pos": start.position.offset, "binlog-gtid": gtid});
+    let meta = json!({
+        "binlog-name": start.position.file,
+        "binlog-pos": start.position.offset,
+        "binlog-gtid": gtid,
+    });
     format!("{}    meta: {meta}\n", task.task_file)
 }
 
@@ -24,17 +29,30 @@ pub(crate) fn reverse_task(
     has_gtid: bool,
     key: Option<&SecretKey>,
 ) -> Result<ReverseTask, String> {
-    let source_id = SourceId::parse(reverse_source_id(task.id.task.as_str())).map_err(|error| error.to_string())?;
-    // Session variables stay with their server, except for this one, which configures how a task writes.
+    let source_id = SourceId::parse(reverse_source_id(task.id.task.as_str()))
+        .map_err(|error| error.to_string())?;
+    // Session variables stay with their server, except for this one, which configures how a task
+    // writes.
     let mut from = task.target.clone();
     let mut to = task.from.clone();
     to.session.remove("foreign_key_checks");
     to.session.extend(from.session.remove_entry("foreign_key_checks"));
-    let source_file = json!({"source-id": source_id.as_str(), "enable-gtid": has_gtid, "from": login(&from, key)});
+    let source_file = json!({
+        "source-id": source_id.as_str(),
+        "enable-gtid": has_gtid,
+        "from": login(&from, key),
+    });
 
     let routes = numbered("route", inverse.coverage.routes.iter().map(|route| json!(route)));
-    // The task's own filters are not inherited: the former source must follow every change of the covered tables.
-    let guard = |name: &String| json!({"schema-pattern": escape(name), "events": ["drop database"], "action": "Error"});
+    // The task's own filters are not inherited: the former source must follow every change of the
+    // covered tables.
+    let guard = |name: &String| {
+        json!({
+            "schema-pattern": escape(name),
+            "events": ["drop database"],
+            "action": "Error",
+        })
+    };
     let filters = numbered("keep-other-tables", inverse.partial_databases.iter().map(guard));
     let instance = [
         ("block-allow-list", json!("back")),
@@ -82,8 +100,14 @@ fn numbered(prefix: &str, rules: impl Iterator<Item = Value>) -> Map<String, Val
 fn login(server: &DbConfig, key: Option<&SecretKey>) -> Value {
     let plain = server.password.0.as_str();
     let key = key.filter(|_| !plain.is_empty());
-    let password = key.map_or_else(|| plain.to_owned(), |key| secret::encrypt(key, rand::random(), plain));
-    let mut login = json!({"host": server.host, "port": server.port, "user": server.user, "password": password});
+    let password =
+        key.map_or_else(|| plain.to_owned(), |key| secret::encrypt(key, rand::random(), plain));
+    let mut login = json!({
+        "host": server.host,
+        "port": server.port,
+        "user": server.user,
+        "password": password,
+    });
     if let Some((key, value)) = server.external_password.as_ref().map(|it| it.setting()) {
         login[key] = value.into();
     }
@@ -98,9 +122,12 @@ fn login(server: &DbConfig, key: Option<&SecretKey>) -> Value {
     }
     if let Some(tls) = &server.tls {
         login["security"] = json!({
-            "ssl-ca-bytes": tls.ca_pem, "ssl-cert-bytes": tls.cert_pem, "ssl-key-bytes": tls.key_pem,
+            "ssl-ca-bytes": tls.ca_pem,
+            "ssl-cert-bytes": tls.cert_pem,
+            "ssl-key-bytes": tls.key_pem,
             "cert-allowed-cn": tls.cert_allowed_cn,
-            "ssl-verify-identity": tls.verify_identity, "ssl-skip-verify": tls.skip_verify,
+            "ssl-verify-identity": tls.verify_identity,
+            "ssl-skip-verify": tls.skip_verify,
         });
     }
     login

@@ -1,5 +1,5 @@
-//! Whether the reverse task keeps the former source current. It interprets the state that the master has decided for the
-//! task (ADR 73), and has no thresholds of its own.
+//! Whether the reverse task keeps the former source current. It interprets the state that the
+//! master has decided for the task (ADR 73), and has no thresholds of its own.
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_model::{
@@ -28,7 +28,11 @@ impl Trouble {
         let lag_seconds = status.lag_seconds();
         let is_current = (0..=CAUGHT_UP_SECONDS).contains(&lag_seconds);
         let is_broken = |state: &State| match state {
-            State::Error | State::Stopped | State::Paused | State::Differences | State::TableStopped => true,
+            State::Error
+            | State::Stopped
+            | State::Paused
+            | State::Differences
+            | State::TableStopped => true,
             // A failover or a reconnect that is over within seconds is no trouble.
             State::NoWorker | State::Silent | State::Retrying => !is_current,
             State::BinlogAtRisk
@@ -47,9 +51,16 @@ impl Trouble {
         let Some(state) = [status.condition(), status.phase()].into_iter().find(is_broken) else {
             return (lag_seconds > CAUGHT_UP_SECONDS).then_some(Self::Behind { task, lag_seconds });
         };
-        let errors = status.result.iter().flat_map(|result| &result.errors).map(|error| error.message.clone());
+        let errors = status
+            .result
+            .iter()
+            .flat_map(|result| &result.errors)
+            .map(|error| error.message.clone());
         let reason = errors.chain(status.failed_tables().map(|table| table.reason.clone())).next();
-        Some(Self::Broken { task, reason: reason.unwrap_or_else(|| format!("its state is {}", state.as_str())) })
+        Some(Self::Broken {
+            task,
+            reason: reason.unwrap_or_else(|| format!("its state is {}", state.as_str())),
+        })
     }
 
     /// A warning if the task is only behind.
@@ -67,11 +78,14 @@ impl Coded for Trouble {
         let (number, workaround) = match self {
             Self::Broken { .. } => (
                 62613,
-                "Follow the advice in the task's status; its target is the former source. Until then, a rollback has to compare all rows, and the loss of the target would lose the latest writes.",
+                "Follow the advice in the task's status; its target is the former source. \
+                 Until then, a rollback has to compare all rows, and the loss of the target would \
+                 lose the latest writes.",
             ),
             Self::Behind { .. } => (
                 62614,
-                "Remove the bottleneck. A rollback waits until the task has caught up, and the loss of the target would lose the latest writes.",
+                "Remove the bottleneck. A rollback waits until the task has caught up, \
+                 and the loss of the target would lose the latest writes.",
             ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
@@ -100,7 +114,12 @@ mod tests {
             let condition = condition.as_str().to_owned();
             let state = Some(pb::TaskState { phase, condition, lag_seconds, ..Default::default() });
             let status = pb::SubTaskStatus { state, ..Default::default() };
-            assert_eq!(Trouble::of(&status).map(|trouble| trouble.code().number), expected, "{:?}", status.state);
+            assert_eq!(
+                Trouble::of(&status).map(|trouble| trouble.code().number),
+                expected,
+                "{:?}",
+                status.state
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Decides whether a cutover has a reverse task, and reports in the checklist item Rollback which method a rollback will
-//! have.
+//! Decides whether a cutover has a reverse task, and reports in the checklist item Rollback which
+//! method a rollback will have.
 
 use dm_config::SecretKey;
 use dm_cutover_machine::{
@@ -29,9 +29,10 @@ use crate::{
 };
 
 /// What a rollback will do without a reverse task.
-const COMPARE: &str =
-    "A rollback will use the method `compare`: it loses nothing, and pauses writes while it compares all rows.";
-const DISCARD: &str = "A rollback will have only the method `discard`, which loses the writes to the target.";
+const COMPARE: &str = "A rollback will use the method `compare`: it loses nothing, \
+                       and pauses writes while it compares all rows.";
+const DISCARD: &str =
+    "A rollback will have only the method `discard`, which loses the writes to the target.";
 
 /// The result of [`plan`].
 #[derive(Debug)]
@@ -41,11 +42,12 @@ pub struct RollbackPlan {
     pub task: Option<ReverseTask>,
 }
 
-/// Plans the reverse task, and runs its precheck. `irreversible` says why triggers or events cannot leave the source;
-/// `key` encrypts the passwords.
+/// Plans the reverse task, and runs its precheck. `irreversible` says why triggers or events cannot
+/// leave the source; `key` encrypts the passwords.
 ///
-/// A table that only the target has counts as foreign, so replication should have caught up. Under [`Reverse::Never`]
-/// the task is planned for a later `cutover reverse`, and [`check_late_start`] checks the privileges and runs the precheck.
+/// A table that only the target has counts as foreign, so replication should have caught up. Under
+/// [`Reverse::Never`] the task is planned for a later `cutover reverse`, and [`check_late_start`]
+/// checks the privileges and runs the precheck.
 ///
 /// # Errors
 /// A server does not answer.
@@ -61,11 +63,15 @@ pub async fn plan(
     }
     let is_comparable = Box::pin(incomparability(migration, inventory, key)).await?.is_none();
     let source = migration.sources.first().filter(|_| is_comparable);
-    way.item.summary = format!("{} {}", way.item.summary, if is_comparable { COMPARE } else { DISCARD });
-    // The fix of a finding that blocks brings the reverse task back, so the comparison may never be needed.
+    way.item.summary =
+        format!("{} {}", way.item.summary, if is_comparable { COMPARE } else { DISCARD });
+    // The fix of a finding that blocks brings the reverse task back, so the comparison may never be
+    // needed.
     if let Some(source) = source.filter(|_| way.item.severity() <= Some(Severity::Warning)) {
         let lacking = Box::pin(readiness::of_comparison(migration, source, inventory)).await?;
-        way.item.findings.extend(lacking.into_iter().map(|obstacle| finding(Severity::Warning, obstacle)));
+        way.item
+            .findings
+            .extend(lacking.into_iter().map(|obstacle| finding(Severity::Warning, obstacle)));
     }
     Ok(way)
 }
@@ -76,7 +82,9 @@ async fn plan_task(
     irreversible: &[String],
     key: Option<&SecretKey>,
 ) -> Result<RollbackPlan> {
-    let refused = |problem: ReverseProblem| Ok(RollbackPlan::refused(migration, vec![(problem, String::new())]));
+    let refused = |problem: ReverseProblem| {
+        Ok(RollbackPlan::refused(migration, vec![(problem, String::new())]))
+    };
     let mut target = migration.connect_target().await?;
     if target.facts().is_tidb {
         return refused(ReverseProblem::TiDb);
@@ -106,12 +114,17 @@ async fn plan_task(
     };
     let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
     if !irreversible.is_empty() {
-        obstacles.push((ReverseProblem::Irreversible { reasons: short_list_of_clauses(irreversible) }, String::new()));
+        obstacles.push((
+            ReverseProblem::Irreversible { reasons: short_list_of_clauses(irreversible) },
+            String::new(),
+        ));
     }
     let mut warnings = Vec::new();
     if migration.options.reverse != Reverse::Never {
         let do_dbs = &inverse.coverage.list.do_dbs;
-        let privileges = Privileges::read(migration, source, inventory, do_dbs, &mut server, &mut target).await?;
+        let privileges =
+            Privileges::read(migration, source, inventory, do_dbs, &mut server, &mut target)
+                .await?;
         obstacles.extend(privileges.for_task);
         warnings.extend(privileges.for_going_back.map(|it| finding(Severity::Warning, it)));
         if obstacles.is_empty() {
@@ -124,10 +137,14 @@ async fn plan_task(
     if !obstacles.is_empty() {
         return Ok(RollbackPlan::refused(migration, obstacles));
     }
-    Ok(RollbackPlan { item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings), task: Some(task) })
+    Ok(RollbackPlan {
+        item: Item::new(Topic::Rollback, summary(migration, &inverse), warnings),
+        task: Some(task),
+    })
 }
 
-/// Why the task can never be rolled back by comparison. The item Rollback and the rollback itself both ask this.
+/// Why the task can never be rolled back by comparison. The item Rollback and the rollback itself
+/// both ask this.
 ///
 /// # Errors
 /// A server does not answer.
@@ -142,14 +159,20 @@ pub async fn incomparability(
     }
 }
 
-/// The files of a task with the sides of `migration` swapped. A rollback by comparison never starts it, but learns from
-/// it which tables of the target to block. The inner error says why there is no such task.
+/// The files of a task with the sides of `migration` swapped. A rollback by comparison never starts
+/// it, but learns from it which tables of the target to block. The inner error says why there is no
+/// such task.
 ///
 /// # Errors
 /// A server does not answer.
-pub async fn swap_sides(migration: &Migration, key: Option<&SecretKey>) -> Result<Result<ReverseTask>> {
+pub async fn swap_sides(
+    migration: &Migration,
+    key: Option<&SecretKey>,
+) -> Result<Result<ReverseTask>> {
     let [source] = migration.sources.as_slice() else {
-        return Ok(Err(ReverseProblem::SeveralSources { n_sources: migration.sources.len() }.into()));
+        return Ok(Err(
+            ReverseProblem::SeveralSources { n_sources: migration.sources.len() }.into()
+        ));
     };
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
     let task = inverse_of(source, &mut server, &mut target).await?.and_then(|inverse| {
@@ -159,8 +182,8 @@ pub async fn swap_sides(migration: &Migration, key: Option<&SecretKey>) -> Resul
     Ok(task.map_err(Failure::from))
 }
 
-/// Checks that a reverse task which the cutover did not start can still start at `start`, its commit point. Once the
-/// master has begun to start it, it only retries.
+/// Checks that a reverse task which the cutover did not start can still start at `start`, its
+/// commit point. Once the master has begun to start it, it only retries.
 ///
 /// # Errors
 /// The obstacles, each with its fix; or a server does not answer.
@@ -178,7 +201,8 @@ pub async fn check_late_start(
     let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let do_dbs = &candidate.subtask.block_allow_list.do_dbs;
-    let privileges = Privileges::read(migration, source, &inventory, do_dbs, &mut server, &mut target).await?;
+    let privileges =
+        Privileges::read(migration, source, &inventory, do_dbs, &mut server, &mut target).await?;
     obstacles.extend(privileges.for_task);
     obstacles.extend(readiness::of_engines(source, &inventory));
     if obstacles.is_empty() {
@@ -212,7 +236,8 @@ impl RollbackPlan {
             Reverse::IfPossible => Some(Severity::Blocks),
             Reverse::Required => Some(Severity::Fatal),
         };
-        let findings = obstacles.into_iter().filter_map(|it| Some(finding(severity(&it.0)?, it))).collect();
+        let findings =
+            obstacles.into_iter().filter_map(|it| Some(finding(severity(&it.0)?, it))).collect();
         let summary = match migration.options.reverse {
             Reverse::Never => "No reverse task, as requested, and it cannot be added later.",
             Reverse::IfPossible | Reverse::Required => "No reverse task.",
@@ -231,19 +256,26 @@ fn finding(severity: Severity, (problem, command): Obstacle) -> Finding {
 
 fn summary(migration: &Migration, inverse: &Inverse) -> String {
     if migration.options.reverse == Reverse::Never {
-        return "No reverse task, as requested. `dmctl cutover reverse TASK` can add it later.".to_owned();
+        return "No reverse task, as requested. `dmctl cutover reverse TASK` can add it later."
+            .to_owned();
     }
     let name = reverse_name(migration.task.as_str());
-    let mut text =
-        format!("A rollback will use the method `reverse`: task {name} replicates the target's changes to the source.");
+    let mut text = format!(
+        "A rollback will use the method `reverse`: task {name} replicates the target's changes \
+         to the source."
+    );
     if !inverse.foreign.is_empty() {
-        text += &format!(" It leaves out what did not come from the source: {}.", short_list(&inverse.foreign));
+        text += &format!(
+            " It leaves out what did not come from the source: {}.",
+            short_list(&inverse.foreign)
+        );
     }
     text
 }
 
-/// Why the target does not have all data of the migrated tables. A reverse task would apply its changes to other rows
-/// than the source has, and its repair would delete the only copy of the omitted ones.
+/// Why the target does not have all data of the migrated tables. A reverse task would apply its
+/// changes to other rows than the source has, and its repair would delete the only copy of the
+/// omitted ones.
 fn omission(source: &Source, inventory: &Inventory) -> Option<ReverseProblem> {
     if !source.is_replicated() {
         return Some(ReverseProblem::CopyOnly);
@@ -251,7 +283,8 @@ fn omission(source: &Source, inventory: &Inventory) -> Option<ReverseProblem> {
     if let Some(column) = inventory.ignored_columns.first() {
         return Some(ReverseProblem::IgnoredColumns { column: column.clone() });
     }
-    let mut tables = inventory.tables.values().flat_map(|table| &table.shards).map(|shard| &shard.name);
+    let mut tables =
+        inventory.tables.values().flat_map(|table| &table.shards).map(|shard| &shard.name);
     let filtered = tables.find(|table| source.omits_rows(table));
     filtered.map(|table| ReverseProblem::FilteredRows { table: table.clone() })
 }
@@ -265,17 +298,24 @@ async fn inverse_of(
     // The target first: a table that is created meanwhile must not look foreign.
     let in_target = catalog(target, source).await?;
     let config = &source.config;
-    let task = Coverage { list: config.block_allow_list.clone(), routes: config.routes.clone(), case: config.case };
+    let task = Coverage {
+        list: config.block_allow_list.clone(),
+        routes: config.routes.clone(),
+        case: config.case,
+    };
     Ok(invert(&task, &catalog(server, source).await?, &in_target).map_err(ReverseProblem::from))
 }
 
 async fn catalog(server: &mut Inspector, source: &Source) -> Result<Catalog> {
     let is_data = |schema: &str| !is_meta_schema(schema, &source.config.meta_schema);
-    let databases: Vec<String> = server.query("SELECT schema_name FROM information_schema.schemata").await?;
+    let databases: Vec<String> =
+        server.query("SELECT schema_name FROM information_schema.schemata").await?;
     let tables = server.tables().await?.into_iter().filter(|it| it.is_table()).map(|it| it.name);
     Ok(Catalog {
         databases: databases.into_iter().filter(|it| is_data(it)).collect(),
-        tables: tables.filter(|it| is_data(&it.schema) && source.kind(it) == TableKind::Real).collect(),
+        tables: tables
+            .filter(|it| is_data(&it.schema) && source.kind(it) == TableKind::Real)
+            .collect(),
         lowers_names: server.facts().lower_case_table_names == 1,
     })
 }

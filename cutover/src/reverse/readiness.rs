@@ -1,4 +1,5 @@
-//! Whether the two servers can swap their roles: the binlog, the privileges, and the precheck of the reverse task.
+//! Whether the two servers can swap their roles: the binlog, the privileges, and the precheck of
+//! the reverse task.
 
 use dm_config::{SecretKey, SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover_machine::options::BlockKind;
@@ -12,7 +13,9 @@ use dm_model::{
     server::check::{self, Fix, Violation},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector};
-use dm_precheck::{CheckState, Checkpoints, DumpReader, Finding, FindingCode, FindingLimits, progress::Prechecks};
+use dm_precheck::{
+    CheckState, Checkpoints, DumpReader, Finding, FindingCode, FindingLimits, progress::Prechecks,
+};
 use dm_rules::pattern::grant_pattern;
 use futures::{FutureExt, future::BoxFuture};
 
@@ -34,16 +37,25 @@ pub(crate) async fn of_servers(
     Ok(obstacles)
 }
 
-/// The source tables to which a worker would refuse to write, with the statements that convert them.
+/// The source tables to which a worker would refuse to write, with the statements that convert
+/// them.
 pub(crate) fn of_engines(source: &Source, inventory: &Inventory) -> Option<Obstacle> {
     let is_refused = |create_sql: &str| {
-        let engine = parse_create(create_sql, SqlMode::default()).ok().and_then(|(.., table_def)| table_def.engine);
+        let engine = parse_create(create_sql, SqlMode::default())
+            .ok()
+            .and_then(|(.., table_def)| table_def.engine);
         engine.as_deref().is_some_and(is_not_transactional)
     };
     let shards = inventory.tables.values().flat_map(|table| &table.shards);
-    let tables: Vec<_> = shards.filter(|shard| is_refused(&shard.create_sql)).map(|shard| &shard.name).collect();
-    let statements = tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE=InnoDB;")).collect();
-    obstacle(ReverseProblem::NoTransactions { tables: short_list(&tables) }, &source.address(), statements)
+    let tables: Vec<_> =
+        shards.filter(|shard| is_refused(&shard.create_sql)).map(|shard| &shard.name).collect();
+    let statements =
+        tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE=InnoDB;")).collect();
+    obstacle(
+        ReverseProblem::NoTransactions { tables: short_list(&tables) },
+        &source.address(),
+        statements,
+    )
 }
 
 /// What DM's users lack for a rollback by comparison.
@@ -61,8 +73,11 @@ pub(crate) async fn of_comparison(
         in_target.names.insert(table.name.schema.clone());
         in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
     }
-    let mut to_write = vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
-    to_write.extend((migration.options.block == Some(BlockKind::Server)).then_some(Duty::OverrideReadOnly));
+    let mut to_write =
+        vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::StoreCheckpoints];
+    to_write.extend(
+        (migration.options.block == Some(BlockKind::Server)).then_some(Duty::OverrideReadOnly),
+    );
     let mut to_block = Vec::new();
     if migration.options.block != Some(BlockKind::External) {
         to_block.extend(Duty::to_block_accounts(blocker.platform()));
@@ -72,7 +87,11 @@ pub(crate) async fn of_comparison(
         (migration.target_address(), blocker.statements_for(&to_block, &in_target)),
     ];
     let unprivileged = |(address, grants): (Address, Vec<String>)| {
-        obstacle(ReverseProblem::UnprivilegedRepair { server: address.to_string() }, &address, grants)
+        obstacle(
+            ReverseProblem::UnprivilegedRepair { server: address.to_string() },
+            &address,
+            grants,
+        )
     };
     Ok(lacking.into_iter().filter_map(unprivileged).collect())
 }
@@ -114,28 +133,41 @@ impl Privileges {
         let target_address = migration.target_address();
         let mut in_source = Databases::default().with_meta_schema(&config.meta_schema);
         let mut in_target = in_source.clone();
-        in_source.patterns.extend(config.block_allow_list.do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)));
+        in_source.patterns.extend(
+            config.block_allow_list.do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)),
+        );
         in_target.patterns.extend(do_dbs.iter().filter_map(|pattern| grant_pattern(pattern)));
         // A foreign database that the target's user cannot see would be replicated back.
-        in_target.is_all = do_dbs.is_empty() || do_dbs.iter().any(|pattern| grant_pattern(pattern).is_none());
+        in_target.is_all =
+            do_dbs.is_empty() || do_dbs.iter().any(|pattern| grant_pattern(pattern).is_none());
         for table in inventory.tables.values() {
             in_target.names.insert(table.name.schema.clone());
             in_source.names.extend(table.shards.iter().map(|shard| shard.name.schema.clone()));
         }
-        let is_read_only = source.facts().read_only || migration.options.block == Some(BlockKind::Server);
+        let is_read_only =
+            source.facts().read_only || migration.options.block == Some(BlockKind::Server);
         let mut duties = Duty::APPLY.to_vec();
         duties.extend(is_read_only.then_some(Duty::OverrideReadOnly));
         let writer = source.grants().await?;
         let reader = target.grants().await?;
-        let unprivileged = |server: &str, address: &Address, facts: &ServerFacts, grants: Vec<String>| {
-            obstacle(
-                ReverseProblem::Unprivileged { server: server.to_owned(), provider: facts.provider },
-                address,
-                grants,
-            )
-        };
+        let unprivileged =
+            |server: &str, address: &Address, facts: &ServerFacts, grants: Vec<String>| {
+                obstacle(
+                    ReverseProblem::Unprivileged {
+                        server: server.to_owned(),
+                        provider: facts.provider,
+                    },
+                    address,
+                    grants,
+                )
+            };
         let for_task = [
-            unprivileged("the source", &subtask.address(), source.facts(), writer.statements_for(&duties, &in_source)),
+            unprivileged(
+                "the source",
+                &subtask.address(),
+                source.facts(),
+                writer.statements_for(&duties, &in_source),
+            ),
             unprivileged(
                 "the target",
                 &target_address,
@@ -147,13 +179,20 @@ impl Privileges {
         if migration.options.block != Some(BlockKind::External) {
             later.extend(Duty::to_block_accounts(reader.platform()));
         }
-        let for_going_back =
-            obstacle(ReverseProblem::UnprivilegedLater, &target_address, reader.statements_for(&later, &in_target));
+        let for_going_back = obstacle(
+            ReverseProblem::UnprivilegedLater,
+            &target_address,
+            reader.statements_for(&later, &in_target),
+        );
         Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back })
     }
 }
 
-fn obstacle(problem: ReverseProblem, server: &Address, statements: Vec<String>) -> Option<Obstacle> {
+fn obstacle(
+    problem: ReverseProblem,
+    server: &Address,
+    statements: Vec<String>,
+) -> Option<Obstacle> {
     (!statements.is_empty()).then(|| (problem, server.script(statements)))
 }
 
@@ -170,7 +209,10 @@ impl Candidate {
         key: Option<&SecretKey>,
     ) -> std::result::Result<Self, ReverseProblem> {
         let parsed = TaskConfig::parse(task).and_then(|(task, _)| {
-            Ok(Self { subtask: SubtaskConfig::resolve(&task, &SourceConfig::parse(source)?.0, key)?, task })
+            Ok(Self {
+                subtask: SubtaskConfig::resolve(&task, &SourceConfig::parse(source)?.0, key)?,
+                task,
+            })
         });
         parsed.map_err(|error| ReverseProblem::Precheck { reason: Chain(&error).to_string() })
     }
@@ -180,7 +222,8 @@ impl Candidate {
         Ok(failures(&self.findings(&self.task).await?))
     }
 
-    /// As [`precheck`](Self::precheck), and what would stop a task that starts with the tables as they are now.
+    /// As [`precheck`](Self::precheck), and what would stop a task that starts with the tables as
+    /// they are now.
     pub(crate) async fn precheck_with_tables(&self) -> Result<Vec<Obstacle>> {
         let mut findings = self.findings(&self.task).await?;
         let mut obstacles = failures(&findings);
@@ -191,8 +234,9 @@ impl Candidate {
             findings = self.findings(&task).await?;
         }
         let refusals = findings.into_iter().filter(|finding| finding.code.stops_replication());
-        obstacles
-            .extend(refusals.map(|finding| (ReverseProblem::WouldStop { reason: finding.short_error }, String::new())));
+        obstacles.extend(refusals.map(|finding| {
+            (ReverseProblem::WouldStop { reason: finding.short_error }, String::new())
+        }));
         Ok(obstacles)
     }
 
@@ -200,7 +244,15 @@ impl Candidate {
         let limits = FindingLimits::default();
         let prechecks = Prechecks::default();
         let subtasks = std::slice::from_ref(&self.subtask);
-        let checked = dm_precheck::run(task, subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump);
+        let checked = dm_precheck::run(
+            task,
+            subtasks,
+            &[],
+            limits,
+            Checkpoints::Removed,
+            &prechecks,
+            &NoDump,
+        );
         let result = Box::pin(checked).await.map_err(|unreachable| unreachable.error)?;
         Ok(result.checks().iter().flat_map(|check| check.findings.clone()).collect())
     }
@@ -208,16 +260,23 @@ impl Candidate {
 
 /// Without the source's triggers, which the cutover drops.
 fn failures(findings: &[Finding]) -> Vec<Obstacle> {
-    let failures =
-        findings.iter().filter(|it| it.severity == CheckState::Fail && it.code != FindingCode::TargetTriggers);
-    failures.map(|it| (ReverseProblem::Precheck { reason: it.short_error.clone() }, String::new())).collect()
+    let failures = findings
+        .iter()
+        .filter(|it| it.severity == CheckState::Fail && it.code != FindingCode::TargetTriggers);
+    failures
+        .map(|it| (ReverseProblem::Precheck { reason: it.short_error.clone() }, String::new()))
+        .collect()
 }
 
 /// A reverse task is incremental, so its precheck reads no dump.
 struct NoDump;
 
 impl DumpReader for NoDump {
-    fn summarize<'a>(&'a self, _: &'a SourceId, _: Flavor) -> BoxFuture<'a, std::result::Result<Summary, Report>> {
+    fn summarize<'a>(
+        &'a self,
+        _: &'a SourceId,
+        _: Flavor,
+    ) -> BoxFuture<'a, std::result::Result<Summary, Report>> {
         std::future::ready(Ok(Summary::default())).boxed()
     }
 }

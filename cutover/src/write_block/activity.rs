@@ -1,4 +1,5 @@
-//! What is going on in a server now: its sessions and transactions, and whether it is a replica. Nothing is cached.
+//! What is going on in a server now: its sessions and transactions, and whether it is a replica.
+//! Nothing is cached.
 
 use std::time::Duration;
 
@@ -21,16 +22,17 @@ pub(crate) const QUIET_POLL: Duration = Duration::from_millis(50);
 /// A transaction that DM does not kill gets this long to end by itself, before it is reported.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 
-/// TiDB reads its `cluster_` tables through the status port of each tidb-server, and retries a closed one for minutes,
-/// regardless of `max_execution_time`.
+/// TiDB reads its `cluster_` tables through the status port of each tidb-server, and retries a
+/// closed one for minutes, regardless of `max_execution_time`.
 const CLUSTER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// In TiDB, SHOW PROCESSLIST has only the sessions of one tidb-server.
 const TIDB_SESSIONS: &str = "SELECT id, user, host, db, command, time, state, LEFT(info, 100) \
-     FROM information_schema.cluster_processlist";
+                             FROM information_schema.cluster_processlist";
 /// The columns of the query of `innodb_trx`. TiDB's own transactions have no user.
-const TIDB_TRANSACTIONS: &str = "SELECT id, session_id, mem_buffer_keys, IF(state = 'LockWaiting', 'LOCK WAIT', '') \
-     FROM information_schema.cluster_tidb_trx WHERE user <> '' AND session_id <> CONNECTION_ID()";
+const TIDB_TRANSACTIONS: &str = "SELECT id, session_id, mem_buffer_keys, IF(state = 'LockWaiting', \
+                                 'LOCK WAIT', '') FROM information_schema.cluster_tidb_trx \
+                                 WHERE user <> '' AND session_id <> CONNECTION_ID()";
 
 /// All sessions but this one. Without PROCESS, only those of the same user.
 pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<ServerSession>> {
@@ -54,19 +56,29 @@ pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Ser
     Ok(listed.into_iter().filter_map(session).collect())
 }
 
-/// Limits a query of TiDB's `cluster_` tables. The connection cannot be used after the limit has passed.
-async fn ask_all_tidb_servers<T>(query: impl Future<Output = dm_mysql::Result<T>>) -> dm_mysql::Result<T> {
+/// Limits a query of TiDB's `cluster_` tables. The connection cannot be used after the limit has
+/// passed.
+async fn ask_all_tidb_servers<T>(
+    query: impl Future<Output = dm_mysql::Result<T>>,
+) -> dm_mysql::Result<T> {
     let problem = BlockProblem::StatusPort { seconds: CLUSTER_PATIENCE.as_secs() };
-    timeout(CLUSTER_PATIENCE, query).await.unwrap_or_else(|_| Err(dm_mysql::Error::caller(Retry::Never, problem)))
+    timeout(CLUSTER_PATIENCE, query)
+        .await
+        .unwrap_or_else(|_| Err(dm_mysql::Error::caller(Retry::Never, problem)))
 }
 
-/// Whether the session runs a statement. Inside a trigger or routine, the process list may show the definer as its user.
+/// Whether the session runs a statement. Inside a trigger or routine, the process list may show the
+/// definer as its user.
 pub(crate) fn may_show_definer(session: &ServerSession) -> bool {
     session.is_client() && session.command != "Sleep"
 }
 
-/// Gives each of `doubtful` the user that it shows between two statements, if it gets there within [`PATIENCE`].
-pub(crate) async fn identify(server: &mut Inspector, mut doubtful: Vec<&mut ServerSession>) -> dm_mysql::Result<()> {
+/// Gives each of `doubtful` the user that it shows between two statements, if it gets there within
+/// [`PATIENCE`].
+pub(crate) async fn identify(
+    server: &mut Inspector,
+    mut doubtful: Vec<&mut ServerSession>,
+) -> dm_mysql::Result<()> {
     let start = Instant::now();
     doubtful.retain(|it| may_show_definer(it));
     while !doubtful.is_empty() && start.elapsed() < PATIENCE {
@@ -88,20 +100,26 @@ pub(crate) async fn transactions(server: &mut Inspector) -> dm_mysql::Result<Vec
     if server.facts().is_tidb {
         return ask_all_tidb_servers(listed_transactions(server, TIDB_TRANSACTIONS)).await;
     }
-    let Some([_, _, status]) = rows_if_allowed(server, "SHOW ENGINE INNODB STATUS").await?.and_then(|mut it| it.pop())
+    let Some([_, _, status]) =
+        rows_if_allowed(server, "SHOW ENGINE INNODB STATUS").await?.and_then(|mut it| it.pop())
     else {
         return Ok(Vec::new());
     };
     if let Some(transactions) = Transaction::parse_all(&status) {
         return Ok(transactions);
     }
-    // The status is cut at 1 MB. This table is complete, but is refreshed only after 100 ms without a reader.
+    // The status is cut at 1 MB. This table is complete, but is refreshed only after 100 ms without
+    // a reader.
     sleep(Duration::from_millis(110)).await;
-    let sql = "SELECT trx_id, trx_mysql_thread_id, trx_rows_modified, trx_state FROM information_schema.innodb_trx";
+    let sql = "SELECT trx_id, trx_mysql_thread_id, trx_rows_modified, trx_state \
+               FROM information_schema.innodb_trx";
     listed_transactions(server, sql).await
 }
 
-async fn listed_transactions(server: &mut Inspector, sql: &str) -> dm_mysql::Result<Vec<Transaction>> {
+async fn listed_transactions(
+    server: &mut Inspector,
+    sql: &str,
+) -> dm_mysql::Result<Vec<Transaction>> {
     let transaction = |[id, session, n_rows, state]: [String; 4]| Transaction {
         id,
         is_prepared: session == "0" && n_rows != "0",
@@ -117,7 +135,8 @@ pub(crate) fn is_detached(transaction: &Transaction) -> bool {
     transaction.is_prepared && transaction.session.is_none()
 }
 
-/// Waits until the transactions in `open` have ended. Returns the problem if one outlasts [`PATIENCE`].
+/// Waits until the transactions in `open` have ended. Returns the problem if one outlasts
+/// [`PATIENCE`].
 pub(crate) async fn await_end(
     migration: &Migration,
     source: &Source,
@@ -132,38 +151,49 @@ pub(crate) async fn await_end(
                 format!("the open transaction of connection {connection}"),
                 BlockProblem::Uncommitted { side: side.clone(), connection },
             ),
-            None => ("a prepared XA transaction".to_owned(), BlockProblem::Prepared { side: side.clone() }),
+            None => (
+                "a prepared XA transaction".to_owned(),
+                BlockProblem::Prepared { side: side.clone() },
+            ),
         };
         if start.elapsed() >= PATIENCE {
             return Ok(Some(problem));
         }
         migration.say(format!("{what} in {side}"));
         sleep(POLL).await;
-        open = transactions(server).await?.into_iter().filter(|now| open.iter().any(|it| it.id == now.id)).collect();
+        open = transactions(server)
+            .await?
+            .into_iter()
+            .filter(|now| open.iter().any(|it| it.id == now.id))
+            .collect();
     }
     Ok(None)
 }
 
-/// Waits until the event scheduler has started the event that it is busy with, but at most for [`PATIENCE`].
+/// Waits until the event scheduler has started the event that it is busy with, but at most for
+/// [`PATIENCE`].
 pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Result<()> {
     let start = Instant::now();
     // It shows its former state for a moment after it wakes.
     sleep(POLL).await;
-    while start.elapsed() < PATIENCE && sessions(server).await?.iter().any(ServerSession::is_busy_scheduler) {
+    while start.elapsed() < PATIENCE
+        && sessions(server).await?.iter().any(ServerSession::is_busy_scheduler)
+    {
         sleep(POLL).await;
     }
     Ok(())
 }
 
-/// Whether it applies transactions that clients commit on another server. False if the user may not read the replica
-/// status; `Inspector::replica_lag` reports that.
+/// Whether it applies transactions that clients commit on another server. False if the user may not
+/// read the replica status; `Inspector::replica_lag` reports that.
 pub(crate) async fn has_other_primary(server: &mut Inspector) -> dm_mysql::Result<bool> {
     if server.facts().is_tidb {
         return Ok(false);
     }
     let sql = replica_status::statement(server.facts());
     let channels: Vec<[String; 64]> = rows_if_allowed(server, sql).await?.unwrap_or_default();
-    let is_of_group = |channel: &[String; 64]| channel.iter().any(|it| it.starts_with("group_replication_"));
+    let is_of_group =
+        |channel: &[String; 64]| channel.iter().any(|it| it.starts_with("group_replication_"));
     let is_only_primary = !channels.is_empty()
         && channels.iter().all(is_of_group)
         && !server.facts().read_only

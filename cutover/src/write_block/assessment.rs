@@ -1,5 +1,5 @@
-//! The checklist's item Writers: plans the write block of each source, and what must be lifted in the target. It changes
-//! nothing.
+//! The checklist's item Writers: plans the write block of each source, and what must be lifted in
+//! the target. It changes nothing.
 
 mod events;
 mod option;
@@ -42,16 +42,22 @@ pub struct Assessment {
 }
 
 impl Assessment {
-    /// Names the sessions that the block would end, and that are not among the `proxied` connection IDs. The proxies must
-    /// have listed these after the assessment: a session that exists both before and after their census cannot have missed it.
+    /// Names the sessions that the block would end, and that are not among the `proxied` connection
+    /// IDs. The proxies must have listed these after the assessment: a session that exists both
+    /// before and after their census cannot have missed it.
     ///
     /// # Errors
     /// The source does not answer.
-    pub async fn bypassers(&self, migration: &Migration, proxied: &BTreeSet<u64>) -> Result<Option<Finding>> {
+    pub async fn bypassers(
+        &self,
+        migration: &Migration,
+        proxied: &BTreeSet<u64>,
+    ) -> Result<Option<Finding>> {
         let [source] = &migration.sources[..] else { return Ok(None) };
         let mut sessions = activity::sessions(&mut source.connect().await?).await?;
         sessions.retain(|it| self.doomed.contains(&it.id) && !proxied.contains(&it.id));
-        let problem = BlockProblem::Bypassing { side: source.side(), sessions: short_list(&sessions) };
+        let problem =
+            BlockProblem::Bypassing { side: source.side(), sessions: short_list(&sessions) };
         Ok((!sessions.is_empty()).then(|| problem.to_finding(Severity::Warning)))
     }
 }
@@ -68,12 +74,17 @@ struct Site<'a> {
     has_other_primary: bool,
 }
 
-/// Finds out who writes to each source, and plans the block that the options ask for, or else the best one.
-/// `starts_reverse`: a reverse task will write to the source, so `super_read_only` does not last.
+/// Finds out who writes to each source, and plans the block that the options ask for, or else the
+/// best one. `starts_reverse`: a reverse task will write to the source, so `super_read_only` does
+/// not last.
 ///
 /// # Errors
 /// A server does not answer. Everything else is a finding.
-pub async fn assess(migration: &Migration, inventory: &Inventory, starts_reverse: bool) -> Result<Assessment> {
+pub async fn assess(
+    migration: &Migration,
+    inventory: &Inventory,
+    starts_reverse: bool,
+) -> Result<Assessment> {
     let shards = inventory.tables.values().flat_map(|table| &table.shards);
     let tables: Vec<_> = shards.map(|it| (it.source_idx, &it.name)).collect();
     let mut servers = connect_all(migration).await?;
@@ -105,12 +116,12 @@ pub async fn assess(migration: &Migration, inventory: &Inventory, starts_reverse
         };
         let events = Events::plan(migration, source, server, census, &user).await?;
         let has_other_primary = activity::has_other_primary(server).await?;
-        let site = Site { migration, source, census, situation, user, state, events, has_other_primary };
+        let site =
+            Site { migration, source, census, situation, user, state, events, has_other_primary };
         let option = match migration.options.block {
             Some(kind) => BlockOption::plan(&site, kind),
-            None => {
-                BlockOption::plan(&site, BlockKind::Accounts).or_better(BlockOption::plan(&site, BlockKind::Server))
-            }
+            None => BlockOption::plan(&site, BlockKind::Accounts)
+                .or_better(BlockOption::plan(&site, BlockKind::Server)),
         };
         summaries.push(option.summary(&site));
         doomed.extend(sessions.iter().filter(|it| option.ends(&site, it)).map(|it| it.id));
@@ -120,20 +131,28 @@ pub async fn assess(migration: &Migration, inventory: &Inventory, starts_reverse
         blocks.push(option.block);
     }
     findings.extend(Suspects::findings(suspects, migration, &censuses));
-    let is_unknown = |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
+    let is_unknown =
+        |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
     if migration.options.block != Some(BlockKind::External) {
         let names = short_list(migration.options.accounts.iter().filter(is_unknown));
-        findings
-            .extend((!names.is_empty()).then(|| BlockProblem::UnknownAccounts { names }.to_finding(Severity::Fatal)));
+        findings.extend(
+            (!names.is_empty())
+                .then(|| BlockProblem::UnknownAccounts { names }.to_finding(Severity::Fatal)),
+        );
     }
-    Ok(Assessment { item: Item::new(Topic::Writers, summaries.join(" "), findings), blocks, doomed })
+    Ok(Assessment {
+        item: Item::new(Topic::Writers, summaries.join(" "), findings),
+        blocks,
+        doomed,
+    })
 }
 
-/// What keeps the application from writing to the target: what is still in force of `inherited`, and `read_only` if it is
-/// on anyway. The findings name the privileges that DM lacks to lift it.
+/// What keeps the application from writing to the target: what is still in force of `inherited`,
+/// and `read_only` if it is on anyway. The findings name the privileges that DM lacks to lift it.
 ///
 /// # Errors
-/// The target does not answer, or DM's user may not read its accounts although `inherited` has some.
+/// The target does not answer, or DM's user may not read its accounts although `inherited` has
+/// some.
 pub async fn assess_target(
     migration: &Migration,
     mut inherited: Vec<Restriction>,
@@ -151,12 +170,20 @@ pub async fn assess_target(
     });
     let mut logins = Vec::new();
     if locked_accounts(&inherited).next().is_some() {
-        logins = grant_tables::read(&mut target).await?.unwrap_or_default().logins(&Footprint::default(), &[], &[]);
+        logins = grant_tables::read(&mut target).await?.unwrap_or_default().logins(
+            &Footprint::default(),
+            &[],
+            &[],
+        );
     }
     let grants = target.grants().await?;
     let user = User::read(&mut target, migration.target_address(), grants).await?;
     let missing = user.missing_for(&inherited, &logins);
-    let finding = user.finding(&missing, migration.target_side().to_string(), "let the application write".to_owned());
+    let finding = user.finding(
+        &missing,
+        migration.target_side().to_string(),
+        "let the application write".to_owned(),
+    );
     Ok((inherited, Vec::from_iter(finding)))
 }
 
@@ -164,16 +191,21 @@ fn has_account(census: &Census, name: &str) -> bool {
     census.logins().iter().any(|it| it.class != Class::System && it.has_name(name))
 }
 
-/// DM's own sessions have a default database only briefly, unless the server is also the target. So a session of DM's user
-/// counts only if it lasts.
+/// DM's own sessions have a default database only briefly, unless the server is also the target. So
+/// a session of DM's user counts only if it lasts.
 async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerSession>> {
     let is_own = |it: &ServerSession| {
-        it.uses(&census.footprint) && it.writers(census.logins()).iter().any(|it| it.class == Class::Own)
+        it.uses(&census.footprint)
+            && it.writers(census.logins()).iter().any(|it| it.class == Class::Own)
     };
     let mut sessions = activity::sessions(server).await?;
-    let is_application =
-        |it: &ServerSession| it.writers(census.logins()).iter().any(|it| it.class == Class::Application);
-    let doubtful = sessions.iter_mut().filter(|it| it.uses(&census.footprint) && !is_application(it)).collect();
+    let is_application = |it: &ServerSession| {
+        it.writers(census.logins()).iter().any(|it| it.class == Class::Application)
+    };
+    let doubtful = sessions
+        .iter_mut()
+        .filter(|it| it.uses(&census.footprint) && !is_application(it))
+        .collect();
     activity::identify(server, doubtful).await?;
     if census.is_target {
         sessions.retain(|it| !is_own(it));
@@ -186,14 +218,21 @@ async fn sessions(server: &mut Inspector, census: &Census) -> Result<Vec<ServerS
 }
 
 /// What would fail the block of any kind, and does not pass by itself.
-async fn lasting_problems(migration: &Migration, source: &Source, server: &mut Inspector) -> Result<Vec<Finding>> {
+async fn lasting_problems(
+    migration: &Migration,
+    source: &Source,
+    server: &mut Inspector,
+) -> Result<Vec<Finding>> {
     let side = || source.side();
     let no_binlog = Requirement::Binlog.check(server.facts()).filter(|_| !server.facts().is_tidb);
-    let mut problems = Vec::from_iter(no_binlog.map(|violation| BlockProblem::Setting { side: side(), violation }));
+    let mut problems = Vec::from_iter(
+        no_binlog.map(|violation| BlockProblem::Setting { side: side(), violation }),
+    );
     // Mere lag is normal while the application writes.
     let stuck = server.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
     problems.extend(stuck.map(|lag| BlockProblem::Lagging { side: side(), lag }));
-    let prepared = activity::transactions(server).await?.into_iter().filter(activity::is_detached).collect();
+    let prepared =
+        activity::transactions(server).await?.into_iter().filter(activity::is_detached).collect();
     problems.extend(activity::await_end(migration, source, server, prepared).await?);
     Ok(problems.iter().map(|it| it.to_finding(Severity::Fatal)).collect())
 }

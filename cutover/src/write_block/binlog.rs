@@ -1,5 +1,5 @@
-//! Reads a source's binlog for writes to the task's tables. Each look begins where the last one ended, so no logged
-//! write is missed. A look that fails or is dropped can be repeated.
+//! Reads a source's binlog for writes to the task's tables. Each look begins where the last one
+//! ended, so no logged write is missed. A look that fails or is dropped can be repeated.
 
 use dm_cutover_rules::writes::Scan;
 use dm_model::{BinlogPosition, Location, quoting::literal, server::check::Violation};
@@ -34,9 +34,15 @@ pub(crate) struct Write {
 
 impl Cursor {
     pub(crate) async fn at_end(source: &Source, server: &mut Inspector) -> Result<Self> {
-        let no_binlog = || BlockProblem::Setting { side: source.side(), violation: Violation::BinlogOff };
+        let no_binlog =
+            || BlockProblem::Setting { side: source.side(), violation: Violation::BinlogOff };
         let location = server.binlog_end().await?.ok_or_else(no_binlog)?;
-        Ok(Self { server_uuid: server.facts().server_uuid.clone(), location, scan: Scan::default(), wants_last: false })
+        Ok(Self {
+            server_uuid: server.facts().server_uuid.clone(),
+            location,
+            scan: Scan::default(),
+            wants_last: false,
+        })
     }
 
     pub(crate) fn for_first_write(server_uuid: String, location: Location, scan: Scan) -> Self {
@@ -47,7 +53,8 @@ impl Cursor {
         Self { server_uuid, location, scan, wants_last: true }
     }
 
-    /// Moves to the end of the binlog. The inner error says that the binlog does not continue the one read so far.
+    /// Moves to the end of the binlog. The inner error says that the binlog does not continue the
+    /// one read so far.
     pub(crate) async fn look(
         &mut self,
         source: &Source,
@@ -60,13 +67,19 @@ impl Cursor {
             files = rows::<1>(server, "SHOW BINARY LOGS").await?.concat();
             files = files.into_iter().skip_while(|file| *file != from.file).collect();
         }
-        if server.facts().server_uuid != self.server_uuid || files.is_empty() || !end.position.has_reached(&from) {
+        if server.facts().server_uuid != self.server_uuid
+            || files.is_empty()
+            || !end.position.has_reached(&from)
+        {
             return Ok(Err(BlockProblem::OtherBinlog { side: source.side() }));
         }
         let mut write = None;
         for file in files {
             let offset = if file == from.file { from.offset } else { BinlogPosition::FIRST_OFFSET };
-            write = self.read_file(source, server, BinlogPosition::new(file, offset), &end.position).await?.or(write);
+            write = self
+                .read_file(source, server, BinlogPosition::new(file, offset), &end.position)
+                .await?
+                .or(write);
             if write.is_some() && !self.wants_last {
                 break;
             }
@@ -87,7 +100,11 @@ impl Cursor {
         let mut n_events = PAGE_EVENTS;
         let mut write = None;
         while at.is_before(end) {
-            let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {n_events}", literal(&at.file), at.offset);
+            let sql = format!(
+                "SHOW BINLOG EVENTS IN {} FROM {} LIMIT {n_events}",
+                literal(&at.file),
+                at.offset
+            );
             let mut page: Vec<EventLine> = server.query(&sql).await?;
             page.retain(|(_, offset, ..)| at.file != end.file || *offset < end.offset);
             for (_, offset, event_type, _, _, info) in &page {
@@ -96,7 +113,8 @@ impl Cursor {
                 }
                 let info = String::from_utf8_lossy(info.as_deref().unwrap_or_default());
                 if let Some(what) = self.scan.next(event_type, &info, flavor, source) {
-                    write = Some(Write { what, position: BinlogPosition::new(at.file.clone(), start) });
+                    write =
+                        Some(Write { what, position: BinlogPosition::new(at.file.clone(), start) });
                     if !self.wants_last {
                         return Ok(write);
                     }
@@ -114,10 +132,13 @@ impl Cursor {
     }
 }
 
-/// Where reading continues. Events inside a compressed transaction have no offsets of their own, so it is read again.
+/// Where reading continues. Events inside a compressed transaction have no offsets of their own, so
+/// it is read again.
 fn next_page(page: &[EventLine]) -> Option<u64> {
     let (_, offset, _, _, end, _) = page.last()?;
-    let is_compressed = page.iter().any(|(_, at, event_type, ..)| at == offset && event_type == "Transaction_payload");
+    let is_compressed = page
+        .iter()
+        .any(|(_, at, event_type, ..)| at == offset && event_type == "Transaction_payload");
     // The end has 32 bits in the event's header.
     Some(if is_compressed || end <= offset { *offset } else { *end })
 }

@@ -1,4 +1,5 @@
-//! The migrated tables, other databases, accounts and events of a source's server. It is read before the outage.
+//! The migrated tables, other databases, accounts and events of a source's server. It is read
+//! before the outage.
 //!
 //! Several sources, and the target, may be the same server. Such sources have the same census.
 
@@ -19,10 +20,14 @@ use crate::{
 };
 
 const CODE: [(CodeKind, &str); 3] = [
-    (CodeKind::Routine, "SELECT routine_schema, routine_name, routine_definition FROM information_schema.routines"),
+    (
+        CodeKind::Routine,
+        "SELECT routine_schema, routine_name, routine_definition FROM information_schema.routines",
+    ),
     (
         CodeKind::Trigger,
-        "SELECT event_object_schema, event_object_table, action_statement FROM information_schema.triggers",
+        "SELECT event_object_schema, event_object_table, action_statement \
+         FROM information_schema.triggers",
     ),
     (
         CodeKind::View,
@@ -52,7 +57,8 @@ pub(crate) struct Event {
 }
 
 impl Census {
-    /// One for each of `servers`, which are those of the sources. `tables`: the migrated tables, each with the index of its source.
+    /// One for each of `servers`, which are those of the sources. `tables`: the migrated tables,
+    /// each with the index of its source.
     pub(crate) async fn take(
         migration: &Migration,
         servers: &mut [Inspector],
@@ -62,11 +68,14 @@ impl Census {
         let identities: Vec<_> = servers.iter().map(|it| it.facts().identity()).collect();
         let mut all = Vec::new();
         for (server, identity) in servers.iter_mut().zip(&identities) {
-            let source_idxs: Vec<usize> = (0..identities.len()).filter(|idx| identities[*idx] == *identity).collect();
-            let sources: Vec<&Source> = source_idxs.iter().filter_map(|idx| migration.sources.get(*idx)).collect();
+            let source_idxs: Vec<usize> =
+                (0..identities.len()).filter(|idx| identities[*idx] == *identity).collect();
+            let sources: Vec<&Source> =
+                source_idxs.iter().filter_map(|idx| migration.sources.get(*idx)).collect();
             let is_target = *identity == target;
             let code = code(server).await?;
-            let tables = tables.iter().filter(|(idx, _)| source_idxs.contains(idx)).map(|(_, name)| *name);
+            let tables =
+                tables.iter().filter(|(idx, _)| source_idxs.contains(idx)).map(|(_, name)| *name);
             let footprint = Footprint::new(tables, &code);
             let grants = server.grants().await?;
             let mut others = databases(server, &grants).await?;
@@ -74,9 +83,12 @@ impl Census {
                 let is_meta = sources.iter().any(|it| is_meta_schema(name, &it.config.meta_schema));
                 !(footprint.has_schema(name) || is_system_schema(name) || is_meta)
             });
-            let mut own_users: Vec<&str> = sources.iter().map(|it| it.config.from.user.as_str()).collect();
+            let mut own_users: Vec<&str> =
+                sources.iter().map(|it| it.config.from.user.as_str()).collect();
             own_users.extend(is_target.then_some(migration.target.user.as_str()));
-            let logins = grant_tables::read(server).await?.map(|it| it.logins(&footprint, &others, &own_users));
+            let logins = grant_tables::read(server)
+                .await?
+                .map(|it| it.logins(&footprint, &others, &own_users));
             all.push(Self { source_idxs, is_target, footprint, others, logins, grants });
         }
         Ok(all)
@@ -89,17 +101,23 @@ impl Census {
 
     /// The enabled events that DM's user can see, and whether these are all.
     pub(crate) async fn events(&self, server: &mut Inspector) -> Result<(Vec<Event>, bool)> {
-        let event =
-            |[schema, name, definer, body]: [String; 4]| Event { name: TableName::new(schema, name), definer, body };
+        let event = |[schema, name, definer, body]: [String; 4]| Event {
+            name: TableName::new(schema, name),
+            definer,
+            body,
+        };
         let sql = "SELECT db, name, definer, body_utf8 FROM mysql.event WHERE status = 'ENABLED'";
         if server.facts().flavor == Flavor::MariaDb
             && let Some(found) = rows_if_allowed(server, sql).await?
         {
             return Ok((found.into_iter().map(event).collect(), true));
         }
-        let sql = "SELECT event_schema, event_name, definer, event_definition FROM information_schema.events \
-                   WHERE status = 'ENABLED'";
-        Ok((rows(server, sql).await?.into_iter().map(event).collect(), self.grants.allow(Duty::ReadEvents)))
+        let sql = "SELECT event_schema, event_name, definer, event_definition \
+                   FROM information_schema.events WHERE status = 'ENABLED'";
+        Ok((
+            rows(server, sql).await?.into_iter().map(event).collect(),
+            self.grants.allow(Duty::ReadEvents),
+        ))
     }
 }
 
@@ -113,13 +131,19 @@ pub(crate) async fn code(server: &mut Inspector) -> Result<Vec<Code>> {
     let mut code = Vec::new();
     for (kind, sql) in CODE {
         let found = rows(server, sql).await?.into_iter().filter(|[_, _, body]| !body.is_empty());
-        code.extend(found.map(|[schema, name, body]| Code { kind, name: TableName::new(schema, name), body }));
+        code.extend(found.map(|[schema, name, body]| Code {
+            kind,
+            name: TableName::new(schema, name),
+            body,
+        }));
     }
     Ok(code)
 }
 
 async fn databases(server: &mut Inspector, grants: &Grants) -> Result<Vec<String>> {
-    let used = rows::<1>(server, "SELECT DISTINCT table_schema FROM information_schema.tables").await?.concat();
+    let used = rows::<1>(server, "SELECT DISTINCT table_schema FROM information_schema.tables")
+        .await?
+        .concat();
     let mut all = rows::<1>(server, "SHOW DATABASES").await?.concat();
     all.retain(|name| used.contains(name) || !grants.allow_on_database(Duty::ReadTables, name));
     Ok(all)

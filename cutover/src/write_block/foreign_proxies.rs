@@ -1,4 +1,5 @@
-//! The dm-proxy processes that forward to a source, and that this cutover would neither hold nor move (ADR 116).
+//! The dm-proxy processes that forward to a source, and that this cutover would neither hold nor
+//! move (ADR 116).
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,11 @@ use crate::{
     write_block::{problem::BlockProblem, query::rows_if_allowed},
 };
 
-/// The finding if there are any. `own` has the UUIDs of the task's proxies, and `of_other_tasks` the address of
-/// each proxy that another task's route sends to `source`.
+/// The finding if there are any. `own` has the UUIDs of the task's proxies, and `of_other_tasks`
+/// the address of each proxy that another task's route sends to `source`.
 ///
-/// A proxy that the masters do not know is found by the attribute of its connections. That needs `performance_schema`.
+/// A proxy that the masters do not know is found by the attribute of its connections. That needs
+/// `performance_schema`.
 ///
 /// # Errors
 /// The source does not answer.
@@ -24,13 +26,20 @@ pub async fn foreign_proxies(
     of_other_tasks: Vec<String>,
 ) -> Result<Option<Finding>> {
     let sql = format!(
-        "SELECT DISTINCT attr_value FROM performance_schema.session_connect_attrs WHERE attr_name = '{PROXY_ATTRIBUTE}'"
+        "SELECT DISTINCT attr_value FROM performance_schema.session_connect_attrs \
+         WHERE attr_name = '{PROXY_ATTRIBUTE}'"
     );
-    let marks: Vec<[String; 1]> = rows_if_allowed(&mut source.connect().await?, &sql).await?.unwrap_or_default();
-    let marks = marks.iter().filter_map(|[mark]| mark.split_once(' ')).filter(|(uuid, _)| !own.contains(*uuid));
+    let marks: Vec<[String; 1]> =
+        rows_if_allowed(&mut source.connect().await?, &sql).await?.unwrap_or_default();
+    let marks = marks
+        .iter()
+        .filter_map(|[mark]| mark.split_once(' '))
+        .filter(|(uuid, _)| !own.contains(*uuid));
     // Any client can send the attribute.
-    let unknown = marks.map(|(_, address)| format!("{address:.100}").replace(char::is_control, "?"));
+    let unknown =
+        marks.map(|(_, address)| format!("{address:.100}").replace(char::is_control, "?"));
     let addresses: BTreeSet<String> = unknown.chain(of_other_tasks).collect();
-    let problem = BlockProblem::ForeignProxies { side: source.side(), addresses: short_list(&addresses) };
+    let problem =
+        BlockProblem::ForeignProxies { side: source.side(), addresses: short_list(&addresses) };
     Ok((!addresses.is_empty()).then(|| problem.to_finding(Severity::Blocks).about(&addresses)))
 }

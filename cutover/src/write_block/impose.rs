@@ -1,6 +1,8 @@
-//! Stops the writes to one source: events first, then accounts, then `read_only`, and last the sessions that remain.
+//! Stops the writes to one source: events first, then accounts, then `read_only`, and last the
+//! sessions that remain.
 //!
-//! No wait here has a limit of its own, except those whose failure has a more precise message than the driver's.
+//! No wait here has a limit of its own, except those whose failure has a more precise message than
+//! the driver's.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,15 +48,16 @@ struct Imposition<'a> {
     state: State,
 }
 
-/// Returns when no transaction of the application can commit any more. Under an external block, that is when the binlog
-/// has had no write for the quiet time. Only `session` changes the server's state.
+/// Returns when no transaction of the application can commit any more. Under an external block,
+/// that is when the binlog has had no write for the quiet time. Only `session` changes the server's
+/// state.
 ///
-/// `held`: the IDs of the connections that the task's proxies hold, if it has proxies. The result then names the sessions
-/// that were ended.
+/// `held`: the IDs of the connections that the task's proxies hold, if it has proxies. The result
+/// then names the sessions that were ended.
 ///
 /// # Errors
-/// The server refuses a change or does not answer; a prepared XA transaction remains; or, under an external block, the
-/// writes go on, or the source is a replica that lags.
+/// The server refuses a change or does not answer; a prepared XA transaction remains; or, under an
+/// external block, the writes go on, or the source is a replica that lags.
 pub async fn impose(
     migration: &Migration,
     source: &Source,
@@ -74,7 +77,9 @@ pub async fn impose(
         migration.say_held_up(wait, Blockers::Sources);
         tokio::select! {
             biased;
-            outcome = this.state.switch_variables(session, &block.restrictions, Change::Impose) => outcome?,
+            outcome = this.state.switch_variables(session, &block.restrictions, Change::Impose) => {
+                outcome?
+            }
             Err(failure) = this.clear_way(grace_end, &mut killed) => return Err(failure),
         }
     }
@@ -82,22 +87,27 @@ pub async fn impose(
     if block.kind == BlockKind::External {
         this.await_quiet(session).await?;
     }
-    let prepared = activity::transactions(session).await?.into_iter().filter(activity::is_detached).collect();
+    let prepared =
+        activity::transactions(session).await?.into_iter().filter(activity::is_detached).collect();
     if let Some(problem) = activity::await_end(migration, source, session, prepared).await? {
         return Err(problem.into());
     }
-    let bypassed = BlockProblem::Bypassed { side: source.side(), sessions: short_list(killed.values()) };
+    let bypassed =
+        BlockProblem::Bypassed { side: source.side(), sessions: short_list(killed.values()) };
     Ok((held.is_some() && !killed.is_empty()).then(|| bypassed.to_finding(Severity::Warning)))
 }
 
 impl Imposition<'_> {
-    /// A running event is not killed, because nothing would repeat its work. The application still writes meanwhile.
+    /// A running event is not killed, because nothing would repeat its work. The application still
+    /// writes meanwhile.
     async fn stop_events(&self, session: &mut Inspector) -> Result<()> {
         let side = self.source.side();
         let restrictions = &self.block.restrictions;
         let definers = restrictions.iter().filter_map(|it| match it {
             Restriction::DisabledEvent { definer, .. } => Some(definer),
-            Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => None,
+            Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => {
+                None
+            }
         });
         let definers: BTreeSet<&String> = definers.collect();
         if definers.is_empty() {
@@ -116,8 +126,9 @@ impl Imposition<'_> {
         }
     }
 
-    /// `SET GLOBAL read_only` waits for a statement that waits for a row whose holder waits for the SET. So a second
-    /// connection kills the statements that wait for rows, and the application's sessions, which may hold table locks.
+    /// `SET GLOBAL read_only` waits for a statement that waits for a row whose holder waits for the
+    /// SET. So a second connection kills the statements that wait for rows, and the application's
+    /// sessions, which may hold table locks.
     async fn clear_way(&self, grace_end: Instant, killed: &mut Killed) -> Result<Infallible> {
         sleep(POLL).await;
         let mut server = self.source.connect().await?;
@@ -127,15 +138,19 @@ impl Imposition<'_> {
             let mut sessions = activity::sessions(&mut server).await?;
             sessions.retain(|it| {
                 let transaction = transaction_of(it, &transactions);
-                it.is_client() && (self.must_end(it, transaction) || transaction.is_some_and(|it| it.waits_for_lock))
+                it.is_client()
+                    && (self.must_end(it, transaction)
+                        || transaction.is_some_and(|it| it.waits_for_lock))
             });
             killed.extend(sessions.iter().map(|it| (it.id, it.clone())));
-            kill::connections(&mut server, &sessions.iter().map(|it| it.id).collect::<Vec<_>>()).await?;
+            kill::connections(&mut server, &sessions.iter().map(|it| it.id).collect::<Vec<_>>())
+                .await?;
             sleep(POLL).await;
         }
     }
 
-    /// Sessions that connect later cannot write: their account is locked, or `read_only` applies to them.
+    /// Sessions that connect later cannot write: their account is locked, or `read_only` applies to
+    /// them.
     async fn end_sessions(&self, server: &mut Inspector, grace_end: Instant) -> Result<Killed> {
         if self.block.writers.is_empty() {
             return Ok(Killed::new());
@@ -157,10 +172,15 @@ impl Imposition<'_> {
                     doomed.extend((is_idle || Instant::now() >= grace_end).then_some(session.id));
                     remaining.push(session);
                 } else if session.command == "Connect" && start.elapsed() < LOGIN_LIMIT {
-                    remaining.extend((session.is_logging_in() || self.must_end(session, None)).then_some(session));
+                    remaining.extend(
+                        (session.is_logging_in() || self.must_end(session, None))
+                            .then_some(session),
+                    );
                 } else if activity::may_show_definer(session) {
-                    // It may be the application's. If it stays unidentified, the verification finds it.
-                    let is_writing = transaction.is_some_and(|it| it.has_changes) && Instant::now() < grace_end;
+                    // It may be the application's. If it stays unidentified, the verification finds
+                    // it.
+                    let is_writing =
+                        transaction.is_some_and(|it| it.has_changes) && Instant::now() < grace_end;
                     remaining.extend((is_first_look || is_writing).then_some(session));
                 }
             }
@@ -168,7 +188,9 @@ impl Imposition<'_> {
             let Some(first) = remaining.first() else { return Ok(killed) };
             self.migration.say(format!("the end of {first} in {}", self.source.side()));
             kill::connections(server, &doomed).await?;
-            killed.extend(sessions.iter().filter(|it| doomed.contains(&it.id)).map(|it| (it.id, it.clone())));
+            killed.extend(
+                sessions.iter().filter(|it| doomed.contains(&it.id)).map(|it| (it.id, it.clone())),
+            );
             let remaining: BTreeSet<u64> = remaining.iter().map(|it| it.id).collect();
             sleep(POLL).await;
             sessions = activity::sessions(server).await?;
@@ -176,7 +198,8 @@ impl Imposition<'_> {
         }
     }
 
-    /// If the application shares DM's user, its sessions are told from DM's by their uncommitted changes.
+    /// If the application shares DM's user, its sessions are told from DM's by their uncommitted
+    /// changes.
     fn must_end(&self, session: &ServerSession, transaction: Option<&Transaction>) -> bool {
         if self.held.is_some_and(|held| held.contains(&session.id)) {
             return false;
@@ -190,7 +213,8 @@ impl Imposition<'_> {
         })
     }
 
-    /// Writes that trail a pause command restart the quiet time. One that comes a whole quiet time late is a failure.
+    /// Writes that trail a pause command restart the quiet time. One that comes a whole quiet time
+    /// late is a failure.
     async fn await_quiet(&self, server: &mut Inspector) -> Result<()> {
         let side = self.source.side();
         let quiet_ms = self.migration.options.quiet_ms;
@@ -203,7 +227,8 @@ impl Imposition<'_> {
         }
         let mut cursor = Cursor::at_end(self.source, server).await?;
         let mut since = start;
-        self.migration.say(format!("{} without a write to {side}", dm_model::human::duration(quiet)));
+        self.migration
+            .say(format!("{} without a write to {side}", dm_model::human::duration(quiet)));
         loop {
             sleep(quiet.saturating_sub(since.elapsed()).min(QUIET_POLL)).await;
             let is_over = since.elapsed() >= quiet;
@@ -223,6 +248,9 @@ impl Imposition<'_> {
     }
 }
 
-fn transaction_of<'a>(session: &ServerSession, transactions: &'a [Transaction]) -> Option<&'a Transaction> {
+fn transaction_of<'a>(
+    session: &ServerSession,
+    transactions: &'a [Transaction],
+) -> Option<&'a Transaction> {
     transactions.iter().find(|it| it.session == Some(session.id))
 }

@@ -34,7 +34,11 @@ pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<(
 }
 
 /// Reports sessions that pass the block, with the statements that end them.
-pub(crate) fn intruders(source: &Source, server: &ServerFacts, sessions: &[&ServerSession]) -> Finding {
+pub(crate) fn intruders(
+    source: &Source,
+    server: &ServerFacts,
+    sessions: &[&ServerSession],
+) -> Finding {
     let command = source.address().script(sessions.iter().map(|it| statement(server, it.id) + ";"));
     BlockProblem::Intruders { side: source.side(), sessions: short_list(sessions) }
         .to_finding(Severity::Fatal)

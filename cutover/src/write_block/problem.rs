@@ -14,7 +14,9 @@ use crate::Side;
 pub(crate) enum BlockProblem {
     #[error("somebody still writes to {side}: {what} at {position}")]
     Written { side: Side, what: String, position: BinlogPosition },
-    #[error("the former primary {side} was written to after the commit point: {what} at {position}")]
+    #[error(
+        "the former primary {side} was written to after the commit point: {what} at {position}"
+    )]
     WrittenLate { side: Side, what: String, position: BinlogPosition },
     #[error("{side} has uncommitted changes of connection {connection}")]
     Uncommitted { side: Side, connection: u64 },
@@ -22,7 +24,9 @@ pub(crate) enum BlockProblem {
     Prepared { side: Side },
     #[error("DM cannot verify that the writes to {side} have stopped, because {violation}")]
     Setting { side: Side, violation: Violation },
-    #[error("{side} is another server than before, or its binlog was reset, purged or switched off")]
+    #[error(
+        "{side} is another server than before, or its binlog was reset, purged or switched off"
+    )]
     OtherBinlog { side: Side },
     #[error("{side} is a replica and may lack changes: {lag}")]
     Lagging { side: Side, lag: ReplicaLag },
@@ -34,20 +38,31 @@ pub(crate) enum BlockProblem {
     Intruders { side: Side, sessions: String },
     #[error("sessions of {side} bypass dm-proxy, and the block will end them: {sessions}")]
     Bypassing { side: Side, sessions: String },
-    #[error("the write block has killed sessions of {side} that no dm-proxy had paused: {sessions}")]
+    #[error(
+        "the write block has killed sessions of {side} that no dm-proxy had paused: {sessions}"
+    )]
     Bypassed { side: Side, sessions: String },
     #[error(
-        "the dm-proxy at {addresses} forwards to {side}, but is not attached to this task, so its clients would stay there"
+        "the dm-proxy at {addresses} forwards to {side}, but is not attached to this task, \
+         so its clients would stay there"
     )]
     ForeignProxies { side: Side, addresses: String },
-    #[error("the application uses DM's own account {account} in {side}, and the block cannot stop it")]
+    #[error(
+        "the application uses DM's own account {account} in {side}, and the block cannot stop it"
+    )]
     SharedAccount { side: Side, account: String },
-    #[error("the block would stop nobody in {side}: only DM and administrators can write ({accounts})")]
+    #[error(
+        "the block would stop nobody in {side}: only DM and administrators can write ({accounts})"
+    )]
     StopsNobody { side: Side, accounts: String },
-    #[error("the block does not stop these administrators of {side}, and the application may use them: {accounts}")]
+    #[error(
+        "the block does not stop these administrators of {side}, and the application may use them: \
+         {accounts}"
+    )]
     Administrators { side: Side, accounts: String },
     #[error(
-        "{side} is being written to ({what}) while no account that the block stops is connected, so the application may use {accounts}"
+        "{side} is being written to ({what}) while no account that the block stops is connected, \
+         so the application may use {accounts}"
     )]
     Unexplained { side: Side, what: String, accounts: String },
     #[error("no source has an account that DM may lock for {names}")]
@@ -60,7 +75,9 @@ pub(crate) enum BlockProblem {
     Hidden { side: Side, what: &'static str },
     #[error("the replicas of {side} will get the block's ALTER USER and ALTER EVENT statements")]
     Logged { side: Side },
-    #[error("accounts that `--accounts` omits can still write to migrated tables of {side}: {accounts}")]
+    #[error(
+        "accounts that `--accounts` omits can still write to migrated tables of {side}: {accounts}"
+    )]
     Omitted { side: Side, accounts: String },
     #[error("somebody has lifted a part of the block in {side}: {restriction}")]
     Lifted { side: Side, restriction: String },
@@ -72,9 +89,13 @@ pub(crate) enum BlockProblem {
     Readmitted { accounts: String },
     #[error("{side} is too old for ACCOUNT LOCK, which the block needs to stop {accounts}")]
     NoLocks { side: Side, accounts: String },
-    #[error("only `read_only` stops {accounts} in {side}, and a restart of that server switches it off")]
+    #[error(
+        "only `read_only` stops {accounts} in {side}, and a restart of that server switches it off"
+    )]
     Transient { side: Side, accounts: String },
-    #[error("opening {side} would unlock {accounts}, which the cutover of task {task} needs locked")]
+    #[error(
+        "opening {side} would unlock {accounts}, which the cutover of task {task} needs locked"
+    )]
     SharedLock { side: Side, accounts: String, task: TaskName },
     #[error("these readers of {side} will get no more changes of the migrated tables: {readers}")]
     Readers { side: Side, readers: String },
@@ -90,7 +111,10 @@ pub(crate) enum BlockProblem {
     },
     #[error("DM's user in {server} lacks {privileges} to {purpose}")]
     Unprivileged { server: String, privileges: String, purpose: String },
-    #[error("DM's user in {server} lacks {privileges}, and {provider} restricts administrative privileges")]
+    #[error(
+        "DM's user in {server} lacks {privileges}, and {provider} restricts administrative \
+         privileges"
+    )]
     Restricted { server: String, privileges: String, provider: Provider },
 }
 
@@ -107,109 +131,156 @@ impl BlockProblem {
 impl Coded for BlockProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Written { .. } => {
-                (60540, "Stop that client or event, or name its account in `--accounts`. Then repeat the cutover.")
-            }
+            Self::Written { .. } => (
+                60540,
+                "Stop that client or event, or name its account in `--accounts`. \
+                 Then repeat the cutover.",
+            ),
             Self::WrittenLate { .. } => (
                 60970,
-                "Connect that client to the current primary. Read the former primary's binlog from the reported position, and copy the missing changes to the current primary. Do that before any `validation repair`, which would delete or overwrite these rows in the former primary.",
+                "Connect that client to the current primary. Read the former primary's binlog \
+                 from the reported position, and copy the missing changes to the current primary. \
+                 Do that before any `validation repair`, which would delete or overwrite these \
+                 rows in the former primary.",
             ),
-            Self::Uncommitted { .. } => (60541, "Commit the transaction or roll it back, or KILL its connection."),
-            Self::Prepared { .. } => (60541, "Find it with XA RECOVER, and run XA COMMIT or XA ROLLBACK."),
+            Self::Uncommitted { .. } => {
+                (60541, "Commit the transaction or roll it back, or KILL its connection.")
+            }
+            Self::Prepared { .. } => {
+                (60541, "Find it with XA RECOVER, and run XA COMMIT or XA ROLLBACK.")
+            }
             Self::Setting { violation, .. } => return violation.code(),
             Self::OtherBinlog { .. } => (60547, "Check `from` in the source file."),
             Self::Lagging { lag: ReplicaLag::Hidden, .. } => {
                 (60822, "GRANT SLAVE MONITOR ON *.* to the source's user.")
             }
-            Self::Lagging { lag: ReplicaLag::Stopped { .. } | ReplicaLag::Behind { .. }, .. } => (
+            Self::Lagging {
+                lag: ReplicaLag::Stopped { .. } | ReplicaLag::Behind { .. }, ..
+            } => (
                 60822,
-                "Start the source's replication and let it catch up. If the source was promoted, run RESET REPLICA ALL there.",
+                "Start the source's replication and let it catch up. If the source was promoted, \
+                 run RESET REPLICA ALL there.",
             ),
             Self::Replica { .. } => (
                 61500,
-                "Point the source at the primary, or stop the application yourself and add `--block external`. If the source was promoted, run RESET REPLICA ALL there.",
+                "Point the source at the primary, or stop the application yourself and add \
+                 `--block external`. If the source was promoted, run RESET REPLICA ALL there.",
             ),
-            Self::StopsOthers { .. } => {
-                (61501, "Add `--stop-others` to consent, or choose another `--block` or other `--accounts`.")
-            }
+            Self::StopsOthers { .. } => (
+                61501,
+                "Add `--stop-others` to consent, or choose another `--block` or other \
+                 `--accounts`.",
+            ),
             Self::Intruders { .. } => (
                 61502,
-                "If they are the application's, name all its accounts in `--accounts`, and DM locks them. Otherwise, or if their account was dropped, end these sessions.",
+                "If they are the application's, name all its accounts in `--accounts`, and DM \
+                 locks them. Otherwise, or if their account was dropped, end these sessions.",
             ),
-            Self::Bypassing { .. } => (61928, "Point these clients at a proxy, so that they move without an error."),
+            Self::Bypassing { .. } => {
+                (61928, "Point these clients at a proxy, so that they move without an error.")
+            }
             Self::Bypassed { .. } => (61929, "Point these clients at a proxy."),
             Self::ForeignProxies { .. } => (
                 61995,
-                "Stop that proxy with SIGINT, and start it with this task and these masters. If its clients use only other databases, accept this finding.",
+                "Stop that proxy with SIGINT, and start it with this task and these masters. \
+                 If its clients use only other databases, accept this finding.",
             ),
             Self::SharedAccount { .. } => (
                 61503,
-                "Give DM an account of its own, or stop the application yourself and add `--block external`. On MySQL, `--block server --no-reverse` also works.",
+                "Give DM an account of its own, or stop the application yourself and add \
+                 `--block external`. On MySQL, `--block server --no-reverse` also works.",
             ),
             Self::StopsNobody { .. } => (
                 61504,
-                "Name the application's account in `--accounts`. If DM uses it, too, stop the application yourself and add `--block external`.",
+                "Name the application's account in `--accounts`. If DM uses it, too, \
+                 stop the application yourself and add `--block external`.",
             ),
             Self::Administrators { .. } => (
                 61515,
-                "Name all accounts of the application in `--accounts`. DM locks these, and no other administrator.",
+                "Name all accounts of the application in `--accounts`. DM locks these, \
+                 and no other administrator.",
             ),
             Self::Unexplained { .. } => (
                 61516,
-                "Name all accounts of the application in `--accounts`, and DM locks them. If it uses DM's account, stop it yourself and add `--block external`.",
+                "Name all accounts of the application in `--accounts`, and DM locks them. \
+                 If it uses DM's account, stop it yourself and add `--block external`.",
             ),
-            Self::UnknownAccounts { .. } => (61505, "Give `--accounts` as `user` or `user@host`, as in `mysql.user`."),
+            Self::UnknownAccounts { .. } => {
+                (61505, "Give `--accounts` as `user` or `user@host`, as in `mysql.user`.")
+            }
             Self::ForeignEvents { .. } => (
                 61506,
-                "Disable these events, or add `--stop-others`, and DM disables them. They do not move to the target.",
+                "Disable these events, or add `--stop-others`, and DM disables them. \
+                 They do not move to the target.",
             ),
-            Self::OpaqueEvents { .. } => {
-                (61507, "Disable these events, or check that they write to no migrated table and accept this finding.")
-            }
+            Self::OpaqueEvents { .. } => (
+                61507,
+                "Disable these events, or check that they write to no migrated table and accept \
+                 this finding.",
+            ),
             Self::Hidden { .. } => (
                 61508,
-                "Grant the privileges, or make sure yourself that nothing else writes, add `--block external`, and accept this finding.",
+                "Grant the privileges, or make sure yourself that nothing else writes, \
+                 add `--block external`, and accept this finding.",
             ),
-            Self::Logged { .. } => (61509, "Grant the privilege, so that DM runs them with `sql_log_bin` off."),
-            Self::Omitted { .. } => (61510, "Add them to `--accounts`, or make sure that no client uses them."),
-            Self::Lifted { .. } => (61511, "Pause the tool that manages the server, and repeat the cutover."),
+            Self::Logged { .. } => {
+                (61509, "Grant the privilege, so that DM runs them with `sql_log_bin` off.")
+            }
+            Self::Omitted { .. } => {
+                (61510, "Add them to `--accounts`, or make sure that no client uses them.")
+            }
+            Self::Lifted { .. } => {
+                (61511, "Pause the tool that manages the server, and repeat the cutover.")
+            }
             Self::IgnoresReadOnly => (62420, "Use `--block accounts`."),
             Self::IsTarget { .. } => (61512, "Use `--block accounts` or `--block external`."),
             Self::Readmitted { .. } => (
                 61513,
-                "Make sure that the application no longer connects to the former source, run SET GLOBAL super_read_only = OFF there, and repeat the command.",
+                "Make sure that the application no longer connects to the former source, run \
+                 SET GLOBAL super_read_only = OFF there, and repeat the command.",
             ),
             Self::NoLocks { .. } => (
                 61514,
-                "Use `--block server` if these accounts lack SUPER. Otherwise stop the application yourself and add `--block external`.",
+                "Use `--block server` if these accounts lack SUPER. \
+                 Otherwise stop the application yourself and add `--block external`.",
             ),
             Self::Transient { .. } => (
                 62600,
-                "Name the application's accounts in `--accounts`, and DM locks them. If DM cannot lock them, accept this finding, and add `super_read_only` (MariaDB: `read_only`) to the server's configuration file right after the cutover.",
+                "Name the application's accounts in `--accounts`, and DM locks them. \
+                 If DM cannot lock them, accept this finding, and add `super_read_only` (MariaDB: \
+                 `read_only`) to the server's configuration file right after the cutover.",
             ),
             Self::SharedLock { .. } => (
                 62601,
-                "In that server, revoke the accounts' privileges to write to the tables of the other task. Then repeat the rollback.",
+                "In that server, revoke the accounts' privileges to write to the tables of the \
+                 other task. Then repeat the rollback.",
             ),
             Self::Readers { .. } => (
                 62602,
-                "They will report no error and no lag. Point them, and the clients that read from them, to the target when the application moves.",
+                "They will report no error and no lag. Point them, and the clients that read from \
+                 them, to the target when the application moves.",
             ),
             Self::HiddenReaders { .. } => {
                 (62603, "Grant the privilege, or look for `Binlog Dump` in SHOW PROCESSLIST.")
             }
             Self::StatusPort { .. } => (
                 62604,
-                "Start every tidb-server with `report-status = true`, and let each reach the status ports in `information_schema.tidb_servers_info`.",
+                "Start every tidb-server with `report-status = true`, and let each reach the \
+                 status ports in `information_schema.tidb_servers_info`.",
             ),
-            Self::Refused { .. } => (60961, "Remove the cause that the server reports, and repeat the command."),
+            Self::Refused { .. } => {
+                (60961, "Remove the cause that the server reports, and repeat the command.")
+            }
             Self::Unprivileged { .. } => (
                 60967,
-                "Grant these privileges. `--block external` needs none to stop the application, because you stop it yourself.",
+                "Grant these privileges. `--block external` needs none to stop the application, \
+                 because you stop it yourself.",
             ),
-            Self::Restricted { .. } => {
-                (61380, "Use `--block accounts`, or stop the application yourself and add `--block external`.")
-            }
+            Self::Restricted { .. } => (
+                61380,
+                "Use `--block accounts`, or stop the application yourself and add \
+                 `--block external`.",
+            ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

@@ -4,13 +4,19 @@ use dm_cutover_machine::plan::Account;
 use dm_model::quoting::account_identifier;
 use dm_mysql::{Result, inspector::Inspector};
 
-/// Access to the database, table, column or command is denied, or the table does not exist in this version.
+/// Access to the database, table, column or command is denied, or the table does not exist in this
+/// version.
 const UNAVAILABLE: [u16; 5] = [1044, 1142, 1143, 1227, 1146];
 
 /// The first `N` columns of each row. NULL is empty.
-pub(crate) async fn rows<const N: usize>(server: &mut Inspector, sql: &str) -> Result<Vec<[String; N]>> {
+pub(crate) async fn rows<const N: usize>(
+    server: &mut Inspector,
+    sql: &str,
+) -> Result<Vec<[String; N]>> {
     let mut rows = Vec::new();
-    let text = |value: Option<&Option<&[u8]>>| String::from_utf8_lossy(value.copied().flatten().unwrap_or(b"")).into();
+    let text = |value: Option<&Option<&[u8]>>| {
+        String::from_utf8_lossy(value.copied().flatten().unwrap_or(b"")).into()
+    };
     server.read_rows(sql, |row| rows.push(std::array::from_fn(|idx| text(row.get(idx))))).await?;
     Ok(rows)
 }
@@ -21,7 +27,9 @@ pub(crate) async fn rows_if_allowed<const N: usize>(
     sql: &str,
 ) -> Result<Option<Vec<[String; N]>>> {
     match rows(server, sql).await {
-        Err(error) if error.number().is_some_and(|number| UNAVAILABLE.contains(&number)) => Ok(None),
+        Err(error) if error.number().is_some_and(|number| UNAVAILABLE.contains(&number)) => {
+            Ok(None)
+        }
         answer => answer.map(Some),
     }
 }

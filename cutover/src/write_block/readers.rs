@@ -1,5 +1,6 @@
-//! The checklist's item Readers: the replicas and binlog clients of the sources. Once writes are blocked, they get no more
-//! changes of the migrated tables, and nothing tells them so: they stay connected, and report no lag.
+//! The checklist's item Readers: the replicas and binlog clients of the sources. Once writes are
+//! blocked, they get no more changes of the migrated tables, and nothing tells them so: they stay
+//! connected, and report no lag.
 
 use dm_config::SubtaskConfig;
 use dm_cutover_machine::checklist::{Item, Severity, Topic};
@@ -24,8 +25,8 @@ struct Registry {
     n_workers: usize,
 }
 
-/// `other_tasks`: the subtasks of the cluster's other tasks. `starts_reverse`: a reverse task will keep the source, and
-/// with it its readers, current.
+/// `other_tasks`: the subtasks of the cluster's other tasks. `starts_reverse`: a reverse task will
+/// keep the source, and with it its readers, current.
 ///
 /// # Errors
 /// A source does not answer.
@@ -40,7 +41,8 @@ pub async fn readers(
     for (source_idx, source) in migration.sources.iter().enumerate() {
         let mut server = source.connect().await?;
         if server.facts().is_tidb {
-            let summary = "DM does not list the TiCDC changefeeds of TiDB. They will get no more changes.";
+            let summary =
+                "DM does not list the TiCDC changefeeds of TiDB. They will get no more changes.";
             return Ok(Item::new(Topic::Readers, summary, Vec::new()));
         }
         let grants = server.grants().await?;
@@ -48,10 +50,12 @@ pub async fn readers(
         let missing = user.missing(&[Duty::ListSessions]);
         if !missing.is_empty() {
             let problem = BlockProblem::HiddenReaders { side: source.side() };
-            findings.push(problem.to_finding(Severity::NotChecked).with_command(user.grant(&missing)));
+            findings
+                .push(problem.to_finding(Severity::NotChecked).with_command(user.grant(&missing)));
         }
         let mut found = clients(source, &mut server).await?;
-        let tasks = other_tasks.iter().filter(|other| is_reader(other, source, source_idx, inventory));
+        let tasks =
+            other_tasks.iter().filter(|other| is_reader(other, source, source_idx, inventory));
         found.extend(tasks.map(|other| format!("task {}", other.id.task)));
         if !found.is_empty() && !starts_reverse {
             let problem = BlockProblem::Readers { side: source.side(), readers: list(&found) };
@@ -62,20 +66,25 @@ pub async fn readers(
     let summary = if all.is_empty() {
         "DM has found no replica and no other client that reads the source's binlog.".to_owned()
     } else if starts_reverse {
-        format!("These readers get the target's changes only until the reverse task is stopped: {}.", short_list(&all))
+        format!(
+            "These readers get the target's changes only until the reverse task is stopped: {}.",
+            short_list(&all)
+        )
     } else {
         "The source has replicas or other clients that read its binlog.".to_owned()
     };
     Ok(Item::new(Topic::Readers, summary, findings))
 }
 
-/// The registered replicas, and the binlog connections that are not DM's. A replica appears as both, because the server
-/// does not say which connection has registered.
+/// The registered replicas, and the binlog connections that are not DM's. A replica appears as
+/// both, because the server does not say which connection has registered.
 async fn clients(source: &Source, server: &mut Inspector) -> Result<Vec<String>> {
     // A worker that connects or leaves meanwhile is in one of the two.
     let before = Registry::read(server).await?;
-    let sessions = activity::sessions(server).await?.into_iter().filter(ServerSession::reads_binlog);
-    let (of_own_user, of_others): (Vec<_>, Vec<_>) = sessions.partition(|it| it.user == source.config.from.user);
+    let sessions =
+        activity::sessions(server).await?.into_iter().filter(ServerSession::reads_binlog);
+    let (of_own_user, of_others): (Vec<_>, Vec<_>) =
+        sessions.partition(|it| it.user == source.config.from.user);
     let after = Registry::read(server).await?;
 
     let n_workers = before.iter().chain(&after).map(|registry| registry.n_workers).max();
@@ -90,28 +99,41 @@ async fn clients(source: &Source, server: &mut Inspector) -> Result<Vec<String>>
 }
 
 /// Whether `other` replicates a migrated table from `source`.
-fn is_reader(other: &SubtaskConfig, source: &Source, source_idx: usize, inventory: &Inventory) -> bool {
-    let is_same_server = other.id.source == *source.id() || other.from.address() == source.config.from.address();
+fn is_reader(
+    other: &SubtaskConfig,
+    source: &Source,
+    source_idx: usize,
+    inventory: &Inventory,
+) -> bool {
+    let is_same_server =
+        other.id.source == *source.id() || other.from.address() == source.config.from.address();
     let mut shards = inventory.tables.values().flat_map(|table| &table.shards);
     is_same_server
         && other.mode.has_sync()
         && other.rules().is_ok_and(|rules| {
-            shards.any(|shard| shard.source_idx == source_idx && rules.block_allow.allows_table(&shard.name))
+            shards.any(|shard| {
+                shard.source_idx == source_idx && rules.block_allow.allows_table(&shard.name)
+            })
         })
 }
 
 impl Registry {
-    /// `None`: the user may not read it. MariaDB requires REPLICATION MASTER ADMIN, which DM does not ask for.
+    /// `None`: the user may not read it. MariaDB requires REPLICATION MASTER ADMIN, which DM does
+    /// not ask for.
     async fn read(server: &mut Inspector) -> Result<Option<Self>> {
         let is_renamed = server.facts().flavor == Flavor::MySql && server.facts().is_at_least(8, 1);
         let sql = if is_renamed { "SHOW REPLICAS" } else { "SHOW SLAVE HOSTS" };
         let Some(rows) = rows_if_allowed::<3>(server, sql).await? else { return Ok(None) };
-        let (workers, replicas): (Vec<_>, Vec<_>) = rows.into_iter().partition(|[_, _, port]| port == "0");
+        let (workers, replicas): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|[_, _, port]| port == "0");
         // MySQL shows a host only if the replica has `report_host`.
         let describe = |[server_id, host, port]: [String; 3]| match host.as_str() {
             "" => format!("the replica with server_id {server_id}"),
             host => format!("the replica {host}:{port} with server_id {server_id}"),
         };
-        Ok(Some(Self { replicas: replicas.into_iter().map(describe).collect(), n_workers: workers.len() }))
+        Ok(Some(Self {
+            replicas: replicas.into_iter().map(describe).collect(),
+            n_workers: workers.len(),
+        }))
     }
 }

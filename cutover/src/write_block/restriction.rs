@@ -1,5 +1,5 @@
-//! Imposes and lifts restrictions. Each function reads the server's state first and changes only what differs, so it can
-//! be repeated, and can follow an attempt that was cut off anywhere.
+//! Imposes and lifts restrictions. Each function reads the server's state first and changes only
+//! what differs, so it can be repeated, and can follow an attempt that was cut off anywhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,8 @@ pub(crate) enum Change {
     Lift,
 }
 
-/// Makes a server as it was before `restrictions`. Accounts and events that no longer exist are skipped.
+/// Makes a server as it was before `restrictions`. Accounts and events that no longer exist are
+/// skipped.
 ///
 /// # Errors
 /// The server refuses a change, or does not answer.
@@ -53,16 +54,22 @@ pub async fn lift(session: &mut Inspector, restrictions: &[Restriction]) -> Resu
         return Ok(());
     }
     let mut state = State::read(session, restrictions, &[]).await?;
-    // The variables first: `super_read_only` forbids the other changes, and an event would fail under `read_only`.
+    // The variables first: `super_read_only` forbids the other changes, and an event would fail
+    // under `read_only`.
     state.switch_variables(session, restrictions, Change::Lift).await?;
     // Switching `read_only` off does the same to `super_read_only`.
     let was_super_read_only = state.is_super_read_only();
-    if restrictions.iter().any(|it| matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly)) {
+    if restrictions
+        .iter()
+        .any(|it| matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly))
+    {
         state.super_read_only = None;
     }
     state.switch_accounts(session, restrictions, Change::Lift).await?;
     state.switch_events(session, restrictions, Change::Lift).await?;
-    if restrictions.contains(&Restriction::SuperReadOnly) || (was_super_read_only && !state.is_super_read_only()) {
+    if restrictions.contains(&Restriction::SuperReadOnly)
+        || (was_super_read_only && !state.is_super_read_only())
+    {
         restart_scheduler(session).await?;
     }
     Ok(())
@@ -79,18 +86,32 @@ pub async fn reimpose(session: &mut Inspector, restrictions: &[Restriction]) -> 
     state.switch_variables(session, restrictions, Change::Impose).await
 }
 
-/// Lets DM's own user write to the former source, while the application stays blocked. The connections that
-/// proxies have `held` stay open: in a rollback, a locked account cannot open a standby connection.
+/// Lets DM's own user write to the former source, while the application stays blocked. The
+/// connections that proxies have `held` stay open: in a rollback, a locked account cannot open a
+/// standby connection.
 ///
 /// # Errors
-/// Only `super_read_only` stops the application; or the server refuses a change, or does not answer.
-pub async fn admit_reverse(session: &mut Inspector, block: &WriteBlock, held: &BTreeSet<u64>) -> Result<()> {
+/// Only `super_read_only` stops the application; or the server refuses a change, or does not
+/// answer.
+pub async fn admit_reverse(
+    session: &mut Inspector,
+    block: &WriteBlock,
+    held: &BTreeSet<u64>,
+) -> Result<()> {
     let mut state = State::read(session, &block.restrictions, &block.writers).await?;
     if state.is_super_read_only() && block.kind == BlockKind::Server {
-        let logins = grant_tables::read(session).await?.unwrap_or_default().logins(&Footprint::default(), &[], &[]);
-        let passing = logins.iter().filter(|it| it.passes_read_only && !it.is_locked).map(|it| &it.account);
-        let is_planned = |account: &Account| block.restrictions.contains(&Restriction::LockedAccount(account.clone()));
-        let accounts = short_list(passing.filter(|it| block.writers.contains(it) && !is_planned(it)));
+        let logins = grant_tables::read(session).await?.unwrap_or_default().logins(
+            &Footprint::default(),
+            &[],
+            &[],
+        );
+        let passing =
+            logins.iter().filter(|it| it.passes_read_only && !it.is_locked).map(|it| &it.account);
+        let is_planned = |account: &Account| {
+            block.restrictions.contains(&Restriction::LockedAccount(account.clone()))
+        };
+        let accounts =
+            short_list(passing.filter(|it| block.writers.contains(it) && !is_planned(it)));
         if !accounts.is_empty() {
             return Err(BlockProblem::Readmitted { accounts }.into());
         }
@@ -141,15 +162,17 @@ impl State {
             ..Self::default()
         };
         if locked_accounts(restrictions).chain(writers).next().is_some() {
-            state.accounts = grant_tables::accounts(server).await?.ok_or_else(|| BlockProblem::Unprivileged {
-                server: format!("{}:{}", server.facts().hostname, server.facts().port),
-                privileges: "SELECT ON `mysql`.*".to_owned(),
-                purpose: "find locked accounts".to_owned(),
+            state.accounts = grant_tables::accounts(server).await?.ok_or_else(|| {
+                BlockProblem::Unprivileged {
+                    server: format!("{}:{}", server.facts().hostname, server.facts().port),
+                    privileges: "SELECT ON `mysql`.*".to_owned(),
+                    purpose: "find locked accounts".to_owned(),
+                }
             })?;
         }
         if restrictions.iter().any(|it| matches!(it, Restriction::DisabledEvent { .. })) {
-            let sql = "SELECT event_schema, event_name, status, character_set_client, collation_connection \
-                       FROM information_schema.events";
+            let sql = "SELECT event_schema, event_name, status, character_set_client, \
+                       collation_connection FROM information_schema.events";
             for [schema, name, status, charset, collation] in rows(server, sql).await? {
                 let event = EventState { is_enabled: status == "ENABLED", charset, collation };
                 state.events.insert(TableName::new(schema, name), event);
@@ -174,11 +197,17 @@ impl State {
                 None
             }
             // The status ENABLED does not prove that the event is scheduled: see `disable_events`.
-            Restriction::DisabledEvent { name, .. } if change == Change::Lift && !self.is_super_read_only() => {
+            Restriction::DisabledEvent { name, .. }
+                if change == Change::Lift && !self.is_super_read_only() =>
+            {
                 self.events.get(name).map(|_| true)
             }
-            Restriction::LockedAccount(account) => self.accounts.iter().find(|it| it.0 == *account).map(|it| it.1),
-            Restriction::DisabledEvent { name, .. } => self.events.get(name).map(|it| !it.is_enabled),
+            Restriction::LockedAccount(account) => {
+                self.accounts.iter().find(|it| it.0 == *account).map(|it| it.1)
+            }
+            Restriction::DisabledEvent { name, .. } => {
+                self.events.get(name).map(|it| !it.is_enabled)
+            }
         };
         is_in_force == Some(change == Change::Lift)
     }
@@ -198,7 +227,8 @@ impl State {
         change: Change,
     ) -> Result<()> {
         let value = if change == Change::Impose { "ON" } else { "OFF" };
-        for (variable, name) in [(Restriction::ReadOnly, "read_only"), (Restriction::SuperReadOnly, "super_read_only")]
+        for (variable, name) in
+            [(Restriction::ReadOnly, "read_only"), (Restriction::SuperReadOnly, "super_read_only")]
         {
             if restrictions.contains(&variable) && self.needs(change, &variable) {
                 let sql = format!("SET GLOBAL {name} = {value}");
@@ -221,13 +251,20 @@ impl State {
         }
         let verb = if change == Change::Impose { "LOCK" } else { "UNLOCK" };
         let sql = format!("ALTER USER IF EXISTS {} ACCOUNT {verb}", accounts.join(", "));
-        Ok(execute_unlogged(session, &[sql]).await.map_err(BlockProblem::refused("change the lock of an account"))?)
+        Ok(execute_unlogged(session, &[sql])
+            .await
+            .map_err(BlockProblem::refused("change the lock of an account"))?)
     }
 
     /// The scheduler takes a due event from its queue, and then stores the status that it had there
-    /// (`Event_queue::get_top_for_execution_if_time` in MySQL and MariaDB). An event that is disabled in between shows as
-    /// ENABLED, but is never scheduled again. So the status is read again when the scheduler is idle.
-    pub(crate) async fn disable_events(&self, session: &mut Inspector, restrictions: &[Restriction]) -> Result<()> {
+    /// (`Event_queue::get_top_for_execution_if_time` in MySQL and MariaDB). An event that is
+    /// disabled in between shows as ENABLED, but is never scheduled again. So the status is read
+    /// again when the scheduler is idle.
+    pub(crate) async fn disable_events(
+        &self,
+        session: &mut Inspector,
+        restrictions: &[Restriction],
+    ) -> Result<()> {
         let is_event = |it: &&Restriction| matches!(it, Restriction::DisabledEvent { .. });
         let events: Vec<_> = restrictions.iter().filter(is_event).cloned().collect();
         if !events.iter().any(|it| self.needs(Change::Impose, it)) {
@@ -235,21 +272,35 @@ impl State {
         }
         self.switch_events(session, &events, Change::Impose).await?;
         activity::await_idle_scheduler(session).await?;
-        Self::read(session, &events, &[]).await?.switch_events(session, &events, Change::Impose).await
+        Self::read(session, &events, &[])
+            .await?
+            .switch_events(session, &events, Change::Impose)
+            .await
     }
 
-    async fn switch_events(&self, session: &mut Inspector, restrictions: &[Restriction], change: Change) -> Result<()> {
+    async fn switch_events(
+        &self,
+        session: &mut Inspector,
+        restrictions: &[Restriction],
+        change: Change,
+    ) -> Result<()> {
         let verb = if change == Change::Impose { "DISABLE" } else { "ENABLE" };
         let mut statements = Vec::new();
         for restriction in restrictions.iter().filter(|it| self.needs(change, it)) {
             if let Restriction::DisabledEvent { name, definer, .. } = restriction
                 && let Some(event) = self.events.get(name)
             {
-                let sql = format!("ALTER DEFINER = {} EVENT {name} {verb}", quote_account(&parse_account(definer)));
-                // ALTER EVENT stores the session's charset and collation in the event. Only ASCII reads the same in all.
+                let sql = format!(
+                    "ALTER DEFINER = {} EVENT {name} {verb}",
+                    quote_account(&parse_account(definer))
+                );
+                // ALTER EVENT stores the session's charset and collation in the event. Only ASCII
+                // reads the same in all.
                 let charset = literal(if sql.is_ascii() { &event.charset } else { "utf8mb4" });
                 let collation = literal(&event.collation);
-                statements.push(format!("SET character_set_client = {charset}, collation_connection = {collation}"));
+                statements.push(format!(
+                    "SET character_set_client = {charset}, collation_connection = {collation}"
+                ));
                 statements.push(sql);
             }
         }
@@ -265,12 +316,13 @@ impl State {
 pub(crate) fn locked_accounts<'a>(
     restrictions: impl IntoIterator<Item = &'a Restriction>,
 ) -> impl Iterator<Item = &'a Account> {
-    restrictions
-        .into_iter()
-        .filter_map(|it| if let Restriction::LockedAccount(account) = it { Some(account) } else { None })
+    restrictions.into_iter().filter_map(|it| {
+        if let Restriction::LockedAccount(account) = it { Some(account) } else { None }
+    })
 }
 
-/// Keeps the statements from replicas if DM's user may. Otherwise the assessment has announced that they get them.
+/// Keeps the statements from replicas if DM's user may. Otherwise the assessment has announced that
+/// they get them.
 async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_mysql::Result<()> {
     let sql = "SET @dm_log_bin = @@sql_log_bin, sql_log_bin = 0";
     let is_unlogged = session.try_execute(sql, "switch the session's binlog off").await?.is_none();
@@ -281,12 +333,17 @@ async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_
             break;
         }
     }
-    if is_unlogged { outcome.and(session.execute("SET sql_log_bin = @dm_log_bin").await) } else { outcome }
+    if is_unlogged {
+        outcome.and(session.execute("SET sql_log_bin = @dm_log_bin").await)
+    } else {
+        outcome
+    }
 }
 
-/// Under `super_read_only`, MySQL 8's scheduler thread exits when an event is due, while `event_scheduler` stays ON. The
-/// server starts another when `super_read_only` is switched off, but not before 8.0.26, and not if the old thread is
-/// still exiting. OFF waits for that thread; one statement, so that a lost connection cannot leave the variable OFF.
+/// Under `super_read_only`, MySQL 8's scheduler thread exits when an event is due, while
+/// `event_scheduler` stays ON. The server starts another when `super_read_only` is switched off,
+/// but not before 8.0.26, and not if the old thread is still exiting. OFF waits for that thread;
+/// one statement, so that a lost connection cannot leave the variable OFF.
 async fn restart_scheduler(session: &mut Inspector) -> Result<()> {
     if session.is_on("event_scheduler").await? {
         let sql = "SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON";

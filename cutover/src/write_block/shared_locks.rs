@@ -1,5 +1,5 @@
-//! Finds the account locks that two cutovers rely on. An account has one lock, so the rollback of either cutover would
-//! let it write to the former source of the other.
+//! Finds the account locks that two cutovers rely on. An account has one lock, so the rollback of
+//! either cutover would let it write to the former source of the other.
 
 use dm_cutover_machine::{
     checklist::{Finding, Severity},
@@ -14,11 +14,11 @@ use crate::{
     write_block::{census, grant_tables, problem::BlockProblem},
 };
 
-/// The fatal findings of a rollback that lifts the blocks of `own`, while those of `other` must stay in force. Each is a
-/// cutover's migration with its write blocks. No target is contacted.
+/// The fatal findings of a rollback that lifts the blocks of `own`, while those of `other` must
+/// stay in force. Each is a cutover's migration with its write blocks. No target is contacted.
 ///
-/// It makes no difference which of the two has locked an account. The privileges are read now, so revoking those on the
-/// tables of `other` clears the finding.
+/// It makes no difference which of the two has locked an account. The privileges are read now, so
+/// revoking those on the tables of `other` clears the finding.
 ///
 /// # Errors
 /// A former source does not answer, and both blocks stop an account of the same name.
@@ -29,7 +29,8 @@ pub async fn shared_locks(
     let mut findings = Vec::new();
     for (source, writers) in writers_by_source(own) {
         for (other_source, other_writers) in writers_by_source(other) {
-            let shared: Vec<&Account> = writers.iter().filter(|account| other_writers.contains(account)).collect();
+            let shared: Vec<&Account> =
+                writers.iter().filter(|account| other_writers.contains(account)).collect();
             if shared.is_empty() {
                 continue;
             }
@@ -38,7 +39,9 @@ pub async fn shared_locks(
             if !accounts.is_empty() {
                 let side = source.side();
                 let task = other.0.task.clone();
-                findings.push(BlockProblem::SharedLock { side, accounts, task }.to_finding(Severity::Fatal));
+                findings.push(
+                    BlockProblem::SharedLock { side, accounts, task }.to_finding(Severity::Fatal),
+                );
             }
         }
     }
@@ -46,12 +49,15 @@ pub async fn shared_locks(
 }
 
 /// The first source on a server carries the block of all, so the others get its writers.
-fn writers_by_source<'a>((migration, blocks): (&'a Migration, &'a [WriteBlock])) -> Vec<(&'a Source, Vec<Account>)> {
+fn writers_by_source<'a>(
+    (migration, blocks): (&'a Migration, &'a [WriteBlock]),
+) -> Vec<(&'a Source, Vec<Account>)> {
     let writers: Vec<Account> = blocks.iter().flat_map(|block| block.writers.clone()).collect();
     migration.sources.iter().map(|source| (source, writers.clone())).collect()
 }
 
-/// A connection of `other`, if that is the same server as `own`. Their addresses may differ even then.
+/// A connection of `other`, if that is the same server as `own`. Their addresses may differ even
+/// then.
 async fn connect_if_same(own: &Source, other: &Source) -> Result<Option<Inspector>> {
     let identity = own.connect().await?.facts().identity();
     match other.connect().await {
@@ -62,8 +68,8 @@ async fn connect_if_same(own: &Source, other: &Source) -> Result<Option<Inspecto
     }
 }
 
-/// Those of `accounts` that are locked, and could otherwise write to the tables of `source`. All of them if the grant
-/// tables are hidden.
+/// Those of `accounts` that are locked, and could otherwise write to the tables of `source`. All of
+/// them if the grant tables are hidden.
 async fn locked_writers<'a>(
     source: &Source,
     server: &mut Inspector,
@@ -72,8 +78,12 @@ async fn locked_writers<'a>(
     let Some(grants) = grant_tables::read(server).await? else { return Ok(accounts) };
     let tables = server.table_names().await?;
     let code = census::code(server).await?;
-    let migrated = tables.iter().filter(|table| table.is_table() && source.rules.block_allow.allows_table(&table.name));
+    let migrated = tables
+        .iter()
+        .filter(|table| table.is_table() && source.rules.block_allow.allows_table(&table.name));
     let logins = grants.logins(&Footprint::new(migrated.map(|table| &table.name), &code), &[], &[]);
-    accounts.retain(|account| logins.iter().any(|login| login.account == **account && login.is_locked && login.writes));
+    accounts.retain(|account| {
+        logins.iter().any(|login| login.account == **account && login.is_locked && login.writes)
+    });
     Ok(accounts)
 }

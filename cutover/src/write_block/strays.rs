@@ -1,5 +1,5 @@
-//! Reads a former source's binlog for the rows that others than DM have changed since the cutover, before a repair
-//! overwrites them.
+//! Reads a former source's binlog for the rows that others than DM have changed since the cutover,
+//! before a repair overwrites them.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,11 @@ pub(crate) struct Strays {
 
 impl StrayWrites {
     /// See [`Scan::for_repair`] for `without_transactions`.
-    pub(crate) fn since(source: &Source, point: &CommitPoint, without_transactions: BTreeSet<TableName>) -> Self {
+    pub(crate) fn since(
+        source: &Source,
+        point: &CommitPoint,
+        without_transactions: BTreeSet<TableName>,
+    ) -> Self {
         let (server_uuid, location) = point.sources.get(source.id()).cloned().unwrap_or_default();
         let scan = Scan::for_repair(without_transactions);
         Self { cursor: Cursor::for_last_write(server_uuid, location, scan.clone()), scan }
@@ -42,7 +46,8 @@ impl StrayWrites {
         &self.cursor.location.position
     }
 
-    /// After a gap it reads the binlog that remains, so a consent to the gap passes no write that DM can see.
+    /// After a gap it reads the binlog that remains, so a consent to the gap passes no write that
+    /// DM can see.
     pub(crate) async fn look(&mut self, source: &Source) -> Result<Strays> {
         let mut server = source.connect().await?;
         if let Ok(last) = self.cursor.look(source, &mut server).await? {
@@ -51,7 +56,8 @@ impl StrayWrites {
         let Cursor { server_uuid, mut location, .. } = Cursor::at_end(source, &mut server).await?;
         // Another server's binlog may begin before the cutover.
         if server_uuid == self.cursor.server_uuid
-            && let Some([oldest]) = rows::<1>(&mut server, "SHOW BINARY LOGS").await?.into_iter().next()
+            && let Some([oldest]) =
+                rows::<1>(&mut server, "SHOW BINARY LOGS").await?.into_iter().next()
         {
             location.position = BinlogPosition::new(oldest, BinlogPosition::FIRST_OFFSET);
         }

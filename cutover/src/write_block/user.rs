@@ -1,5 +1,5 @@
-//! DM's account in a server that it blocks: the duties that each restriction involves, and the finding for the
-//! privileges that they lack.
+//! DM's account in a server that it blocks: the duties that each restriction involves, and the
+//! finding for the privileges that they lack.
 
 use dm_cutover_machine::{
     checklist::{Finding, Severity},
@@ -26,8 +26,13 @@ pub(crate) struct User {
 }
 
 impl User {
-    pub(crate) async fn read(server: &mut Inspector, address: Address, grants: Grants) -> dm_mysql::Result<Self> {
-        let account = parse_account(&rows::<1>(server, "SELECT CURRENT_USER()").await?.concat().concat());
+    pub(crate) async fn read(
+        server: &mut Inspector,
+        address: Address,
+        grants: Grants,
+    ) -> dm_mysql::Result<Self> {
+        let account =
+            parse_account(&rows::<1>(server, "SELECT CURRENT_USER()").await?.concat().concat());
         Ok(Self { account, address, facts: server.facts().clone(), grants })
     }
 
@@ -36,7 +41,8 @@ impl User {
         self.grants.missing(duties, &Databases::default())
     }
 
-    /// What the user lacks to impose or lift `restrictions`. `logins` is empty if the server's accounts are not known.
+    /// What the user lacks to impose or lift `restrictions`. `logins` is empty if the server's
+    /// accounts are not known.
     pub(crate) fn missing_for(&self, restrictions: &[Restriction], logins: &[Login]) -> Missing {
         let is_system_user = |account: &Account| {
             let login = logins.iter().find(|login| login.account == *account);
@@ -45,7 +51,9 @@ impl User {
         let mut missing = Missing::default();
         for restriction in restrictions {
             missing.merge(match restriction {
-                Restriction::ReadOnly | Restriction::SuperReadOnly => self.missing(&[Duty::SetReadOnly]),
+                Restriction::ReadOnly | Restriction::SuperReadOnly => {
+                    self.missing(&[Duty::SetReadOnly])
+                }
                 Restriction::LockedAccount(account) => {
                     let mut duties = vec![Duty::ReadAccounts, Duty::LockAccounts];
                     duties.extend(is_system_user(account).then_some(Duty::ActOnSystemUsers));
@@ -53,7 +61,8 @@ impl User {
                 }
                 Restriction::DisabledEvent { name, definer, .. } => {
                     let definer = parse_account(definer);
-                    let is_orphan = !logins.is_empty() && logins.iter().all(|login| login.account.user != definer.user);
+                    let is_orphan = !logins.is_empty()
+                        && logins.iter().all(|login| login.account.user != definer.user);
                     let mut duties = vec![Duty::CreateEvents];
                     duties.extend((definer != self.account).then_some(Duty::KeepDefiners));
                     duties.extend(is_orphan.then_some(Duty::KeepOrphanDefiners));
@@ -71,10 +80,16 @@ impl User {
     }
 
     /// `None` if nothing is missing. `purpose`: a verb and its object.
-    pub(crate) fn finding(&self, missing: &Missing, server: String, purpose: String) -> Option<Finding> {
+    pub(crate) fn finding(
+        &self,
+        missing: &Missing,
+        server: String,
+        purpose: String,
+    ) -> Option<Finding> {
         let privileges = (!missing.is_empty()).then(|| missing.to_string())?;
         Some(match self.facts.provider.filter(|_| missing.is_withheld_by_services()) {
-            Some(provider) => BlockProblem::Restricted { server, privileges, provider }.to_finding(Severity::Fatal),
+            Some(provider) => BlockProblem::Restricted { server, privileges, provider }
+                .to_finding(Severity::Fatal),
             None => BlockProblem::Unprivileged { server, privileges, purpose }
                 .to_finding(Severity::Fatal)
                 .with_command(self.grant(missing)),

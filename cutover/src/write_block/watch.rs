@@ -35,7 +35,8 @@ use crate::{
 /// A refused login is in the process list for a moment. A session that stays this long is real.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// Watches the sources of a migration for writes. It reconnects after an error, or after a call was dropped.
+/// Watches the sources of a migration for writes. It reconnects after an error, or after a call was
+/// dropped.
 pub struct Watch(Vec<Post>);
 
 /// The watch of one source.
@@ -58,7 +59,11 @@ impl Watch {
         let mut servers = connect_all(migration).await?;
         let mut tables = Vec::new();
         for (idx, (source, server)) in migration.sources.iter().zip(&mut servers).enumerate() {
-            let migrated = server.tables().await?.into_iter().filter(|it| it.is_table() && source.has_table(&it.name));
+            let migrated = server
+                .tables()
+                .await?
+                .into_iter()
+                .filter(|it| it.is_table() && source.has_table(&it.name));
             tables.extend(migrated.map(|it| (idx, it.name)));
         }
         let tables: Vec<_> = tables.iter().map(|(idx, name)| (*idx, name)).collect();
@@ -72,26 +77,32 @@ impl Watch {
         Ok(Self(servers.into_iter().zip(censuses).map(post).collect()))
     }
 
-    /// Tolerates the connections to the only source that proxies hold. Their changes still fail the verification.
+    /// Tolerates the connections to the only source that proxies hold. Their changes still fail the
+    /// verification.
     pub fn spare(&mut self, held: BTreeSet<u64>) {
         if let [post] = &mut self.0[..] {
             post.held = held;
         }
     }
 
-    /// Each source's server UUID and the end of its binlog. Later looks begin there. TiDB, which a rollback
-    /// blocks, has no binlog and no entry.
+    /// Each source's server UUID and the end of its binlog. Later looks begin there. TiDB, which a
+    /// rollback blocks, has no binlog and no entry.
     ///
     /// # Errors
     /// A source does not answer, or writes no binlog.
-    pub async fn mark(&mut self, migration: &Migration) -> Result<BTreeMap<SourceId, (String, Location)>> {
+    pub async fn mark(
+        &mut self,
+        migration: &Migration,
+    ) -> Result<BTreeMap<SourceId, (String, Location)>> {
         migration.say("the end of the sources' binlogs");
-        let marks = self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.mark(source));
+        let marks =
+            self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.mark(source));
         Ok(try_join_all(marks).await?.into_iter().flatten().collect())
     }
 
-    /// Succeeds if `blocks` are in force, no session that passes them uses migrated tables, no transaction that may have
-    /// changed such a table is open or prepared, and none has committed since [`mark`](Self::mark).
+    /// Succeeds if `blocks` are in force, no session that passes them uses migrated tables, no
+    /// transaction that may have changed such a table is open or prepared, and none has committed
+    /// since [`mark`](Self::mark).
     ///
     /// # Errors
     /// The first evidence to the contrary, or a source does not answer.
@@ -99,7 +110,9 @@ impl Watch {
         migration.say("the verification of the write block");
         let posts = self.0.iter_mut().zip(&migration.sources);
         let block = |source: &Source| blocks.iter().find(|it| it.source == *source.id());
-        try_join_all(posts.map(|(post, source)| post.verify(migration, source, block(source)))).await.map(drop)
+        try_join_all(posts.map(|(post, source)| post.verify(migration, source, block(source))))
+            .await
+            .map(drop)
     }
 
     /// A watch from the commit point on. It connects at its first look.
@@ -107,22 +120,33 @@ impl Watch {
     /// # Errors
     /// None so far.
     pub async fn resume(migration: &Migration, point: &CommitPoint) -> Result<Self> {
-        let scan = if migration.options.rollback.is_some() { Scan::after_rollback() } else { Scan::after_commit() };
+        let scan = if migration.options.rollback.is_some() {
+            Scan::after_rollback()
+        } else {
+            Scan::after_commit()
+        };
         let cursor = |source: &Source| {
             let (server_uuid, location) = point.sources.get(source.id())?.clone();
             Some(Cursor::for_first_write(server_uuid, location, scan.clone()))
         };
-        let post = |source| Post { connection: None, cursor: cursor(source), census: None, held: BTreeSet::new() };
+        let post = |source| Post {
+            connection: None,
+            cursor: cursor(source),
+            census: None,
+            held: BTreeSet::new(),
+        };
         Ok(Self(migration.sources.iter().map(post).collect()))
     }
 
-    /// The first write to each former source that is not the reverse task's, once. A binlog that cannot be followed any
-    /// more is reported once, too.
+    /// The first write to each former source that is not the reverse task's, once. A binlog that
+    /// cannot be followed any more is reported once, too.
     ///
     /// # Errors
-    /// A source does not answer, and the others have nothing to report. The next call continues where this one began.
+    /// A source does not answer, and the others have nothing to report. The next call continues
+    /// where this one began.
     pub async fn late_writes(&mut self, migration: &Migration) -> Result<Vec<Finding>> {
-        let looks = self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.late_write(source));
+        let looks =
+            self.0.iter_mut().zip(&migration.sources).map(|(post, source)| post.late_write(source));
         let looks = join_all(looks).await;
         let mut findings = Vec::new();
         let mut failure = None;
@@ -147,15 +171,27 @@ impl Post {
             self.cursor = Some(Cursor::at_end(source, &mut server).await?);
         }
         self.connection = Some(server);
-        Ok(self.cursor.as_ref().map(|it| (source.id().clone(), (it.server_uuid.clone(), it.location.clone()))))
+        Ok(self
+            .cursor
+            .as_ref()
+            .map(|it| (source.id().clone(), (it.server_uuid.clone(), it.location.clone()))))
     }
 
-    async fn verify(&mut self, migration: &Migration, source: &Source, block: Option<&WriteBlock>) -> Result<()> {
+    async fn verify(
+        &mut self,
+        migration: &Migration,
+        source: &Source,
+        block: Option<&WriteBlock>,
+    ) -> Result<()> {
         let side = source.side();
         let mut server = self.take_connection(source).await?;
         let is_marked = self.cursor.is_some() || server.facts().is_tidb;
         let (true, Some(census), Some(block)) = (is_marked, &self.census, block) else {
-            return Err(BlockProblem::Lifted { side, restriction: "it was never imposed".to_owned() }.into());
+            return Err(BlockProblem::Lifted {
+                side,
+                restriction: "it was never imposed".to_owned(),
+            }
+            .into());
         };
         let state = State::read(&mut server, &block.restrictions, &block.writers).await?;
         if let Some(lifted) = block.restrictions.iter().find(|it| state.needs(Change::Impose, it)) {
@@ -164,16 +200,23 @@ impl Post {
         // In this order, a transaction that commits meanwhile is seen either open or in the binlog.
         let mut open = activity::transactions(&mut server).await?;
         let sessions = activity::sessions(&mut server).await?;
-        open.retain(|transaction| match sessions.iter().find(|it| Some(it.id) == transaction.session) {
-            Some(session) if session.is_ending() => transaction.is_prepared,
-            Some(session) => transaction.has_changes && may_write(census, session),
-            None => transaction.is_prepared || (transaction.has_changes && transaction.session.is_some()),
+        open.retain(|transaction| {
+            match sessions.iter().find(|it| Some(it.id) == transaction.session) {
+                Some(session) if session.is_ending() => transaction.is_prepared,
+                Some(session) => transaction.has_changes && may_write(census, session),
+                None => {
+                    transaction.is_prepared
+                        || (transaction.has_changes && transaction.session.is_some())
+                }
+            }
         });
         if let Some(problem) = activity::await_end(migration, source, &mut server, open).await? {
             return Err(problem.into());
         }
         if block.kind != BlockKind::External {
-            let is_intruder = |it: &ServerSession| !self.held.contains(&it.id) && passes(census, block, &state, it);
+            let is_intruder = |it: &ServerSession| {
+                !self.held.contains(&it.id) && passes(census, block, &state, it)
+            };
             require_no_intruder(source, &mut server, sessions, is_intruder).await?;
         } else if let Some(lag) = server.replica_lag().await? {
             return Err(BlockProblem::Lagging { side, lag }.into());
@@ -202,7 +245,10 @@ impl Post {
             Ok(Some(Write { what, position })) => {
                 // The caller may drop the look at all sources before it has this finding.
                 cursor.location = before;
-                Some(BlockProblem::WrittenLate { side: source.side(), what, position }.to_finding(Severity::Fatal))
+                Some(
+                    BlockProblem::WrittenLate { side: source.side(), what, position }
+                        .to_finding(Severity::Fatal),
+                )
             }
             Err(problem) => Some(problem.to_finding(Severity::NotChecked)),
         };
@@ -218,17 +264,22 @@ impl Post {
     }
 }
 
-/// A session of an unknown account may. Where the source is also the target, DM's own sessions write to the target.
+/// A session of an unknown account may. Where the source is also the target, DM's own sessions
+/// write to the target.
 fn may_write(census: &Census, session: &ServerSession) -> bool {
     let logins = session.candidates(census.logins(), |it| &it.account);
-    logins.is_empty() || logins.iter().any(|it| it.writes && !(census.is_target && it.class == Class::Own))
+    logins.is_empty()
+        || logins.iter().any(|it| it.writes && !(census.is_target && it.class == Class::Own))
 }
 
-/// Whether the session could write to a migrated table, and either uses one or should have been ended. DM's own sessions
-/// cannot be told from an application's that shares its user; only transactions and the binlog reveal that one.
+/// Whether the session could write to a migrated table, and either uses one or should have been
+/// ended. DM's own sessions cannot be told from an application's that shares its user; only
+/// transactions and the binlog reveal that one.
 fn passes(census: &Census, block: &WriteBlock, state: &State, session: &ServerSession) -> bool {
-    let is_stopped = |it: &Login| state.is_super_read_only() || (state.is_read_only && !it.passes_read_only);
-    let is_suspect = |it: &Login| block.writers.contains(&it.account) || session.uses(&census.footprint);
+    let is_stopped =
+        |it: &Login| state.is_super_read_only() || (state.is_read_only && !it.passes_read_only);
+    let is_suspect =
+        |it: &Login| block.writers.contains(&it.account) || session.uses(&census.footprint);
     if session.is_orphan(census.logins(), &census.footprint) {
         return !state.is_super_read_only();
     }
@@ -249,7 +300,11 @@ async fn require_no_intruder(
     sessions.retain(is_intruder);
     while !sessions.is_empty() {
         if start.elapsed() >= LINGER {
-            return Err(Failure(vec![kill::intruders(source, server.facts(), &Vec::from_iter(&sessions))]));
+            return Err(Failure(vec![kill::intruders(
+                source,
+                server.facts(),
+                &Vec::from_iter(&sessions),
+            )]));
         }
         sleep(POLL).await;
         let now = activity::sessions(server).await?;

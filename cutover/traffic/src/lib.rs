@@ -1,7 +1,8 @@
-//! Runs the user's commands that pause, switch and resume an application's traffic during a cutover.
+//! Runs the user's commands that pause, switch and resume an application's traffic during a
+//! cutover.
 //!
-//! A command comes from dmctl's flags or from the master's own configuration, and must never come from a request or
-//! a response.
+//! A command comes from dmctl's flags or from the master's own configuration, and must never come
+//! from a request or a response.
 //!
 //! ```
 //! use dm_traffic::{Commands, DEFAULT_TIMEOUT, Endpoints, TrafficCommand};
@@ -60,7 +61,12 @@ pub enum Error {
     },
     #[error("the {} command failed ({status}){}", command.as_str(), suffix(output))]
     Failed { command: TrafficCommand, status: ExitStatus, output: String },
-    #[error("the {} command was killed after {}{}", command.as_str(), GoDuration(*timeout), suffix(output))]
+    #[error(
+        "the {} command was killed after {}{}",
+        command.as_str(),
+        GoDuration(*timeout),
+        suffix(output)
+    )]
     TimedOut { command: TrafficCommand, timeout: Duration, output: String },
 }
 
@@ -77,13 +83,15 @@ impl Error {
 }
 
 impl Commands {
-    /// Runs `command` once with `sh -c`, in a process group of its own and without standard input. It has succeeded
-    /// when the shell exits with 0; a process that it leaves in the background keeps running.
+    /// Runs `command` once with `sh -c`, in a process group of its own and without standard input.
+    /// It has succeeded when the shell exits with 0; a process that it leaves in the background
+    /// keeps running.
     ///
     /// Cancel-safe: dropping the future kills the process group.
     ///
     /// # Errors
-    /// The command does not exist, fails, or exceeds the timeout. It may have had a part of its effect.
+    /// The command does not exist, fails, or exceeds the timeout. It may have had a part of its
+    /// effect.
     pub async fn run(&self, command: TrafficCommand, endpoints: &Endpoints) -> Result<(), Error> {
         let text = self.commands.get(&command).ok_or(Error::Missing { command })?;
         let spawn_error = |source| Error::Spawn { command, source };
@@ -92,7 +100,11 @@ impl Commands {
             return Err(Error::TimedOut { command, timeout: self.timeout, output: shell.output() });
         };
         let status = status.map_err(spawn_error)?;
-        if status.success() { Ok(()) } else { Err(Error::Failed { command, status, output: shell.output() }) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(Error::Failed { command, status, output: shell.output() })
+        }
     }
 }
 
@@ -100,7 +112,11 @@ impl From<TrafficConfig> for Commands {
     fn from(config: TrafficConfig) -> Self {
         let texts = [config.pause_command, config.switch_command, config.resume_command];
         Self {
-            commands: TrafficCommand::ALL.into_iter().zip(texts).filter_map(|(it, text)| Some((it, text?))).collect(),
+            commands: TrafficCommand::ALL
+                .into_iter()
+                .zip(texts)
+                .filter_map(|(it, text)| Some((it, text?)))
+                .collect(),
             timeout: config.command_timeout.map_or(DEFAULT_TIMEOUT, Duration::from),
         }
     }
@@ -140,17 +156,24 @@ impl Endpoints {
 
 impl Coded for Error {
     fn code(&self) -> Code {
-        let code = |number, workaround| Code::new(number, Class::Functional, Scope::NotSet, Level::High, workaround);
+        let code = |number, workaround| {
+            Code::new(number, Class::Functional, Scope::NotSet, Level::High, workaround)
+        };
         match self {
             Self::Missing { .. } => code(
                 61590,
-                "Give all masters the same section `[cutover.TASK]`. Run the command by hand, and report it with `dmctl cutover done TASK NAME`.",
+                "Give all masters the same section `[cutover.TASK]`. Run the command by hand, \
+                 and report it with `dmctl cutover done TASK NAME`.",
             ),
             Self::Spawn { .. } | Self::Failed { .. } => code(
                 61591,
-                "Correct the command, and try it with `dmctl cutover rehearse TASK`. If it is still outstanding, run it by hand, and report it with `dmctl cutover done TASK NAME`.",
+                "Correct the command, and try it with `dmctl cutover rehearse TASK`. \
+                 If it is still outstanding, run it by hand, and report it with \
+                 `dmctl cutover done TASK NAME`.",
             ),
-            Self::TimedOut { .. } => code(61592, "Make the command faster, or raise `command-timeout`."),
+            Self::TimedOut { .. } => {
+                code(61592, "Make the command faster, or raise `command-timeout`.")
+            }
         }
     }
 }

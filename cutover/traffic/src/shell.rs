@@ -1,4 +1,5 @@
-//! A shell in a process group of its own, so that Ctrl-C does not reach it, and a kill reaches all of its children.
+//! A shell in a process group of its own, so that Ctrl-C does not reach it, and a kill reaches all
+//! of its children.
 
 use std::{
     io,
@@ -29,16 +30,21 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    pub(crate) fn spawn<'a>(text: &str, variables: impl IntoIterator<Item = (&'a str, &'a str)>) -> io::Result<Self> {
+    pub(crate) fn spawn<'a>(
+        text: &str,
+        variables: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> io::Result<Self> {
         let (sender, pipe) = pipe::pipe()?;
         let sender = sender.into_blocking_fd()?;
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(text).envs(variables).process_group(0);
-        let child = shell.stdin(Stdio::null()).stdout(sender.try_clone()?).stderr(sender).spawn()?;
+        let child =
+            shell.stdin(Stdio::null()).stdout(sender.try_clone()?).stderr(sender).spawn()?;
         Ok(Self { child, pipe, output: Vec::new() })
     }
 
-    /// Waits for the shell, and not for the end of its output, which a background process may keep open. Cancel-safe.
+    /// Waits for the shell, and not for the end of its output, which a background process may keep
+    /// open. Cancel-safe.
     pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
         let mut buffer = vec![0; PIPE_BYTES];
         let mut is_open = true;

@@ -1,7 +1,8 @@
-//! The last step with TiDB as the target: the five commands of the guide, from `dmctl migrate` to `dmctl rollback`.
+//! The last step with TiDB as the target: the five commands of the guide, from `dmctl migrate` to
+//! `dmctl rollback`.
 //!
-//! The application writes from before the mirror until after the rollback, so the source must end up with the tickets that
-//! were sold in TiDB.
+//! The application writes from before the mirror until after the rollback, so the source must end
+//! up with the tickets that were sold in TiDB.
 
 use anyhow::{Context, Result};
 use dm_tests::{Server, process::Process, wait};
@@ -14,7 +15,8 @@ use crate::{
     tickets::{self, Application, Experience, N_CLIENTS},
 };
 
-/// TiDB's default `sql_mode` and collation are not MariaDB's. The demo leaves the server's settings as they are.
+/// TiDB's default `sql_mode` and collation are not MariaDB's. The demo leaves the server's settings
+/// as they are.
 const ACCEPT_SETTINGS: &str = "--accept-items=settings";
 
 pub(super) async fn run(env: &mut Environment, console: &Console) -> Result<Experience> {
@@ -25,48 +27,73 @@ pub(super) async fn run(env: &mut Environment, console: &Console) -> Result<Expe
 
     console.status("`dmctl migrate` copies a second database");
     migrate(env).await?;
-    console.line("1. `dmctl migrate` has copied the database of an application that sells tickets, and replicates it.");
+    console.line(
+        "1. `dmctl migrate` has copied the database of an application that sells tickets, \
+         and replicates it.",
+    );
 
     console.status("`dmctl prepare` creates the application's account");
     dmctl(env, &["prepare", TASK, "--yes", "--admin=root"]).await?;
-    console.line("2. `dmctl prepare tickets` has created its account in TiDB, with the same password and privileges.");
+    console.line(
+        "2. `dmctl prepare tickets` has created its account in TiDB, with the same password \
+         and privileges.",
+    );
 
     console.status("starting dm-proxy");
     let application = Application::start(env.start_proxy(TASK).await?).await?;
-    console.line(format!("   It writes through dm-proxy on {N_CLIENTS} connections, and never retries or reconnects."));
+    console.line(format!(
+        "   It writes through dm-proxy on {N_CLIENTS} connections, and never retries or reconnects."
+    ));
     console.status("`dmctl mirror` tries its statements in TiDB");
     dmctl(env, &["mirror", TASK, "--for=5s"]).await?;
     console.line("3. `dmctl mirror tickets` has tried its statements in TiDB, which accepts them.");
 
     console.status("`dmctl cutover` checks both servers, and moves the connections");
     dmctl(env, &[&["cutover", TASK, ACCEPT_SETTINGS][..], &LIMITS].concat()).await?;
-    console.line("4. `dmctl cutover tickets` has locked it out of the source, and moved its connections to TiDB.");
+    console.line(
+        "4. `dmctl cutover tickets` has locked it out of the source, and moved its \
+         connections to TiDB.",
+    );
     wait_for_sale(env.target()).await?;
 
     console.status("`dmctl rollback` compares all rows, and moves the connections back");
     dmctl(env, &[&["rollback", TASK, ACCEPT_SETTINGS][..], &LIMITS].concat()).await?;
-    console
-        .line("5. `dmctl rollback tickets` has written TiDB's new rows to the source, and moved the connections back.");
+    console.line(
+        "5. `dmctl rollback tickets` has written TiDB's new rows to the source, \
+         and moved the connections back.",
+    );
 
     console.status("looking for every sold ticket in the source");
     let seen = application.finish(env.source(&SHOPS[0])?).await?;
     Ok(Experience { is_rolled_back: true, ..seen })
 }
 
-/// In a cluster, the command only shows the task once it has started it, so it is stopped when the task replicates.
+/// In a cluster, the command only shows the task once it has started it, so it is stopped when the
+/// task replicates.
 async fn migrate(env: &mut Environment) -> Result<()> {
     let masters = format!("--master-addr={}", env.cluster()?.master_addrs().join(","));
-    let url = |server: &Server| format!("mysql://{}@127.0.0.1:{}", server.config().user, server.port());
-    let args = [masters, "migrate".to_owned(), format!("{}/{TASK}", url(env.source(&SHOPS[0])?)), url(env.target())];
-    let passwords =
-        ["DM_SOURCE_PASSWORD", "DM_TARGET_PASSWORD"].map(|name| (name.to_owned(), Server::DM_PASSWORD.to_owned()));
+    let url =
+        |server: &Server| format!("mysql://{}@127.0.0.1:{}", server.config().user, server.port());
+    let args = [
+        masters,
+        "migrate".to_owned(),
+        format!("{}/{TASK}", url(env.source(&SHOPS[0])?)),
+        url(env.target()),
+    ];
+    let passwords = ["DM_SOURCE_PASSWORD", "DM_TARGET_PASSWORD"]
+        .map(|name| (name.to_owned(), Server::DM_PASSWORD.to_owned()));
     let process = Process::start(env.folder(), "migrate", "dmctl", &args, &passwords)?;
-    wait_until_synced(env).await.with_context(|| format!("dmctl migrate has printed:\n{}", process.log_tail(20)))
+    wait_until_synced(env)
+        .await
+        .with_context(|| format!("dmctl migrate has printed:\n{}", process.log_tail(20)))
 }
 
 /// Gives the rollback a row to bring back.
 async fn wait_for_sale(server: &Server) -> Result<()> {
     let count = "SELECT COUNT(*) FROM tickets.sold";
     let n_before = server.number(count).await?;
-    wait::until("a sale in TiDB", LIMIT, || async { Ok((server.number(count).await? > n_before).then_some(())) }).await
+    wait::until("a sale in TiDB", LIMIT, || async {
+        Ok((server.number(count).await? > n_before).then_some(()))
+    })
+    .await
 }

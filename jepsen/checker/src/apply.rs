@@ -1,8 +1,9 @@
 //! Compares the rows of a target transaction with the transactions that it commits, key by key.
 //!
-//! Several changes of a key in one transaction may arrive as one combined change, or as none if they cancel out. So for
-//! each key, the row before must be the source's before the first change, and the row after must be the source's after
-//! the last one. Rows without a key are counted. A key that is not covered must not change (exactly-once.md rule 13).
+//! Several changes of a key in one transaction may arrive as one combined change, or as none if
+//! they cancel out. So for each key, the row before must be the source's before the first change,
+//! and the row after must be the source's after the last one. Rows without a key are counted. A key
+//! that is not covered must not change (exactly-once.md rule 13).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +44,8 @@ fn mark(subtask: &Subtask, transaction: u64) -> u64 {
     subtask.index << 48 | transaction
 }
 
-/// Compares the rows of the target with the changes that are `due` by `transactions`. Afterwards the known rows are as
-/// in the target.
+/// Compares the rows of the target with the changes that are `due` by `transactions`. Afterwards
+/// the known rows are as in the target.
 pub(crate) fn apply(
     subtask: &Subtask,
     transactions: &[u64],
@@ -60,13 +61,16 @@ pub(crate) fn apply(
             None => keyless.target.push(step),
             Some(key) => {
                 observe(&step, ground);
-                let transaction = ground.rows.get(step.table, key).map_or(0, |entry| entry.transaction);
+                let transaction =
+                    ground.rows.get(step.table, key).map_or(0, |entry| entry.transaction);
                 ground.rows.follow(&step, transaction);
                 match found.entry((step.table, key)) {
                     std::collections::btree_map::Entry::Vacant(slot) => {
                         slot.insert(Net { before: step.before, after: step.after });
                     }
-                    std::collections::btree_map::Entry::Occupied(mut slot) => slot.get_mut().after = step.after,
+                    std::collections::btree_map::Entry::Occupied(mut slot) => {
+                        slot.get_mut().after = step.after
+                    }
                 }
             }
         }
@@ -94,12 +98,14 @@ pub(crate) fn apply(
         compare(subtask, *key, wanted, found.remove(key).as_ref(), ground);
     }
     for ((table, _), net) in found.iter().filter(|(_, net)| net.before != net.after) {
-        let image = net.after.as_ref().or(net.before.as_ref()).map(Vec::as_slice).unwrap_or_default();
+        let image =
+            net.after.as_ref().or(net.before.as_ref()).map(Vec::as_slice).unwrap_or_default();
         let what = ground.tables.describe(*table, image);
         let at = ground.at;
         ground.verdict.violation(|| {
             format!(
-                "{at}: {}: {what} changes under transactions {} that do not change it in a covered range",
+                "{at}: {}: {what} changes under transactions {} that do not change it in a \
+                 covered range",
                 subtask.name,
                 short_list(transactions)
             )
@@ -112,7 +118,8 @@ pub(crate) fn apply(
         let at = ground.at;
         ground.verdict.violation(|| {
             format!(
-                "{at}: {}: {what} comes {source:+} times by transactions {} and {target:+} times in the target",
+                "{at}: {}: {what} comes {source:+} times by transactions {} and {target:+} times \
+                 in the target",
                 subtask.name,
                 short_list(transactions)
             )
@@ -130,7 +137,9 @@ fn mapping(subtask: &Subtask, change: &ExpectedChange, ground: &mut Ground<'_>) 
     let name = &subtask.name;
     let number = change.transaction;
     let lacks = |column: &&str| {
-        ground.verdict.violation(|| format!("{at}: {name}: {table} lacks the column {column} of transaction {number}"));
+        ground.verdict.violation(|| {
+            format!("{at}: {name}: {table} lacks the column {column} of transaction {number}")
+        });
     };
     Mapping::new(shard, &target).inspect_err(lacks).ok()
 }
@@ -140,7 +149,8 @@ fn mapping(subtask: &Subtask, change: &ExpectedChange, ground: &mut Ground<'_>) 
 struct Keyless {
     source: Vec<Step>,
     target: Vec<Step>,
-    /// Columns that a shard lacks. Nothing says from which shard a row of the target is, so no row is compared in them.
+    /// Columns that a shard lacks. Nothing says from which shard a row of the target is, so no row
+    /// is compared in them.
     absent: BTreeSet<(TableId, usize)>,
 }
 
@@ -149,10 +159,12 @@ impl Keyless {
     fn count(&self) -> BTreeMap<(TableId, u64), (i64, i64, Image)> {
         let mut bag = BTreeMap::new();
         for (steps, is_source) in [(&self.source, true), (&self.target, false)] {
-            for (table, image, n) in steps.iter().flat_map(|it| [(it.table, &it.before, -1), (it.table, &it.after, 1)])
+            for (table, image, n) in
+                steps.iter().flat_map(|it| [(it.table, &it.before, -1), (it.table, &it.after, 1)])
             {
                 let Some(image) = image else { continue };
-                let image = columns::without(image, |column| self.absent.contains(&(table, column)));
+                let image =
+                    columns::without(image, |column| self.absent.contains(&(table, column)));
                 let (source, target, _) = bag.entry((table, hash(&image))).or_insert((0, 0, image));
                 *(if is_source { source } else { target }) += n;
             }
@@ -161,8 +173,8 @@ impl Keyless {
     }
 }
 
-/// The row before the change must be what the target's log wrote last. Otherwise someone has changed it without
-/// logging.
+/// The row before the change must be what the target's log wrote last. Otherwise someone has
+/// changed it without logging.
 pub(crate) fn observe(step: &Step, ground: &mut Ground<'_>) {
     let Some(entry) = step.key.and_then(|key| ground.rows.get(step.table, key)) else { return };
     let is_so = match (entry.row, &step.before) {
@@ -171,10 +183,13 @@ pub(crate) fn observe(step: &Step, ground: &mut Ground<'_>) {
         (KnownRow::Is(_) | KnownRow::Present, None) | (KnownRow::Absent, Some(_)) => false,
     };
     if !is_so {
-        let image = step.before.as_ref().or(step.after.as_ref()).map(Vec::as_slice).unwrap_or_default();
+        let image =
+            step.before.as_ref().or(step.after.as_ref()).map(Vec::as_slice).unwrap_or_default();
         let what = ground.tables.describe(step.table, image);
         let at = ground.at;
-        ground.verdict.violation(|| format!("{at}: {what} was changed by nothing that is in the target's log"));
+        ground.verdict.violation(|| {
+            format!("{at}: {what} was changed by nothing that is in the target's log")
+        });
     }
 }
 
@@ -190,7 +205,9 @@ fn compare(
     let at = ground.at;
     let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else { return };
     let fits = match net {
-        Some(net) => net.after == last.step.after && (ground.is_safe || net.before == first.step.before),
+        Some(net) => {
+            net.after == last.step.after && (ground.is_safe || net.before == first.step.before)
+        }
         None if ground.is_safe => {
             entry.map_or(KnownRow::Absent, |it| it.row) == KnownRow::of(last.step.after.as_deref())
         }
@@ -220,12 +237,19 @@ fn compare(
             }
             Some(_) => format!("before {}", difference(first.step.before.as_ref(), before)),
         };
-        let transactions: Vec<u64> =
-            wanted.iter().map(|wanted| wanted.transaction).collect::<BTreeSet<u64>>().into_iter().collect();
+        let transactions: Vec<u64> = wanted
+            .iter()
+            .map(|wanted| wanted.transaction)
+            .collect::<BTreeSet<u64>>()
+            .into_iter()
+            .collect();
         let name = &subtask.name;
         let end = &last.end;
         ground.verdict.violation(|| {
-            format!("{at}: {name}: transactions {} (source {end}) change {what}: {why}", short_list(&transactions))
+            format!(
+                "{at}: {name}: transactions {} (source {end}) change {what}: {why}",
+                short_list(&transactions)
+            )
         });
     }
     let row = entry.map_or(KnownRow::Absent, |entry| entry.row);
@@ -236,12 +260,24 @@ pub(crate) fn image_of(step: &Step) -> &[u8] {
     step.after.as_ref().or(step.before.as_ref()).map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Whether the change must be applied. If the ranges cannot decide that, the target does: by having or writing the row.
-pub(crate) fn is_covered(subtask: &Subtask, change: &ExpectedChange, net: Option<&Net>, ground: &Ground<'_>) -> bool {
+/// Whether the change must be applied. If the ranges cannot decide that, the target does: by having
+/// or writing the row.
+pub(crate) fn is_covered(
+    subtask: &Subtask,
+    change: &ExpectedChange,
+    net: Option<&Net>,
+    ground: &Ground<'_>,
+) -> bool {
     let table = subtask.source.table(change.source_table);
     let step = &change.step;
-    subtask.ranges.covers(table, &ground.tables.facts(step.table).key, image_of(step)).unwrap_or_else(|| {
-        net.is_some()
-            || step.key.and_then(|key| ground.rows.get(step.table, key)).is_some_and(|it| it.row != KnownRow::Absent)
-    })
+    subtask
+        .ranges
+        .covers(table, &ground.tables.facts(step.table).key, image_of(step))
+        .unwrap_or_else(|| {
+            net.is_some()
+                || step
+                    .key
+                    .and_then(|key| ground.rows.get(step.table, key))
+                    .is_some_and(|it| it.row != KnownRow::Absent)
+        })
 }

@@ -1,8 +1,10 @@
-//! Reads the target's log transaction by transaction, and the corresponding changes in the sources' logs.
+//! Reads the target's log transaction by transaction, and the corresponding changes in the sources'
+//! logs.
 //!
-//! Checks what each kind of transaction may do. A takeover may only change progress rows. A chunk may only write its
-//! rows, and a transaction only its changes. An applier without any of these may only empty a table whose copy starts
-//! again. Transactions without an applier may not change anything.
+//! Checks what each kind of transaction may do. A takeover may only change progress rows. A chunk
+//! may only write its rows, and a transaction only its changes. An applier without any of these may
+//! only empty a table whose copy starts again. Transactions without an applier may not change
+//! anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +41,8 @@ pub struct SubtaskLog {
 /// Whether the target's log is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Tail {
-    /// Everything in the sources' logs was applied before the logs were read, so missing changes are lost.
+    /// Everything in the sources' logs was applied before the logs were read, so missing changes
+    /// are lost.
     #[default]
     Settled,
     /// Transactions may still be in flight.
@@ -52,8 +55,8 @@ pub struct Config {
     /// The schema of the meta tables.
     pub meta_schema: String,
     pub subtasks: Vec<SubtaskLog>,
-    /// The target tables, and the columns that identify their rows. A table that is missing here is compared as if it
-    /// had no key.
+    /// The target tables, and the columns that identify their rows. A table that is missing here is
+    /// compared as if it had no key.
     pub tables: BTreeMap<TableName, TableFacts>,
     pub tail: Tail,
     /// The task runs in safe mode, so the row before a change is not compared.
@@ -63,7 +66,8 @@ pub struct Config {
 /// Checks the target's log against the logs of its sources.
 ///
 /// # Errors
-/// A text is not a binlog, or it cannot be read. Violations of the rules are not errors; the verdict contains them.
+/// A text is not a binlog, or it cannot be read. Violations of the rules are not errors; the
+/// verdict contains them.
 pub fn check(config: Config, target: Log) -> Result<ProofResult, text::Error> {
     let mut checker = Checker::new(config, target);
     checker.run()?;
@@ -156,22 +160,34 @@ impl Checker {
     fn transaction(&mut self, rows: Vec<Row>) -> Result<(), text::Error> {
         let at = self.reader.position().clone();
         let sorted = self.sort(rows, &at);
-        for (task, source) in sorted.moves.keys().filter(|key| !sorted.fences.iter().any(|(fenced, _)| fenced == *key))
+        for (task, source) in sorted
+            .moves
+            .keys()
+            .filter(|key| !sorted.fences.iter().any(|(fenced, _)| fenced == *key))
         {
-            self.verdict.violation(|| format!("{at}: {task}/{source}: a table changes its stream without a fence"));
+            self.verdict.violation(|| {
+                format!("{at}: {task}/{source}: a table changes its stream without a fence")
+            });
         }
         if sorted.fences.is_empty() {
             // A step of a DDL that writes rows commits with its intent, and not with a fence.
-            let is_row_step = matches!(sorted.intents.as_slice(), [intent] if intent.is_done_row_step());
+            let is_row_step =
+                matches!(sorted.intents.as_slice(), [intent] if intent.is_done_row_step());
             for step in &sorted.steps {
                 if !sorted.is_others && !is_row_step {
                     self.unfenced.entry(step.table).or_insert_with(|| at.clone());
                 }
                 self.rows.follow(step, 0);
             }
-            for intent in sorted.intents.iter().filter(|intent| intent.state != IntentState::Open && !is_row_step) {
+            for intent in sorted
+                .intents
+                .iter()
+                .filter(|intent| intent.state != IntentState::Open && !is_row_step)
+            {
                 let name = format!("{}/{}", intent.task, intent.source);
-                self.verdict.violation(|| format!("{at}: {name}: a DDL intent is completed without a fence"));
+                self.verdict.violation(|| {
+                    format!("{at}: {name}: a DDL intent is completed without a fence")
+                });
             }
             return Ok(());
         }
@@ -182,11 +198,14 @@ impl Checker {
             owners.entry(key).or_default().push(fence);
         }
         if owners.len() > 1 {
-            self.verdict.violation(|| format!("{at}: one transaction changes progress rows of several subtasks"));
+            self.verdict.violation(|| {
+                format!("{at}: one transaction changes progress rows of several subtasks")
+            });
         }
         for (key, fences) in owners {
             let moves = moves.remove(&key).unwrap_or_default();
-            let transactions: Vec<u64> = fences.iter().flat_map(|it| it.transactions.iter().copied()).collect();
+            let transactions: Vec<u64> =
+                fences.iter().flat_map(|it| it.transactions.iter().copied()).collect();
             let reached = || fences.iter().filter_map(|it| Some((it.stream, it.reached.as_ref()?)));
             let Self { subtasks, tables, rows, verdict, is_safe, ours, .. } = self;
             let Some(subtask) = subtasks.get_mut(&key) else { continue };
@@ -199,25 +218,39 @@ impl Checker {
             if fences.iter().any(|it| it.is_claim) {
                 ground.verdict.n_takeovers += 1;
                 if !steps.is_empty() || checkpoints.contains_key(&key) || !moves.is_empty() {
-                    ground.verdict.violation(|| format!("{at}: {}: a takeover writes rows", subtask.name));
+                    ground
+                        .verdict
+                        .violation(|| format!("{at}: {}: a takeover writes rows", subtask.name));
                 }
             } else if !transactions.is_empty() {
                 if !subtask.source.is_numbered() {
                     ground.verdict.violation(|| {
-                        format!("{at}: {}: transactions are committed before any place is known", subtask.name)
+                        format!(
+                            "{at}: {}: transactions are committed before any place is known",
+                            subtask.name
+                        )
                     });
                 }
                 if checkpoints.get(&key).is_some_and(|it| it.advanced().next().is_some()) {
-                    ground.verdict.violation(|| format!("{at}: {}: a stream extends covered ranges", subtask.name));
+                    ground.verdict.violation(|| {
+                        format!("{at}: {}: a stream extends covered ranges", subtask.name)
+                    });
                 }
                 let mut changes = Vec::new();
-                for (stream, number) in fences.iter().flat_map(|it| it.transactions.iter().map(|n| (it.stream, *n))) {
+                for (stream, number) in
+                    fences.iter().flat_map(|it| it.transactions.iter().map(|n| (it.stream, *n)))
+                {
                     changes.extend(due::commit(subtask, stream, number, &moves, &mut ground)?);
                 }
                 apply::apply(subtask, &transactions, changes, steps, &mut ground);
-            } else if let Some(checkpoints) = checkpoints.get(&key).filter(|it| it.advanced().next().is_some()) {
+            } else if let Some(checkpoints) =
+                checkpoints.get(&key).filter(|it| it.advanced().next().is_some())
+            {
                 ours.extend(
-                    checkpoints.written.iter().filter_map(|it| subtask.source.target_of(&it.table, ground.tables)),
+                    checkpoints
+                        .written
+                        .iter()
+                        .filter_map(|it| subtask.source.target_of(&it.table, ground.tables)),
                 );
                 copy::copy(subtask, checkpoints, &steps, &mut ground)?;
             } else {
@@ -254,14 +287,16 @@ impl Checker {
                         Some(None) => self.unreadable(at, "a DDL intent"),
                         Some(after) => {
                             let is_ours = |intent: &IntentImage| {
-                                self.subtasks.contains_key(&(intent.task.clone(), intent.source.clone()))
+                                self.subtasks
+                                    .contains_key(&(intent.task.clone(), intent.source.clone()))
                             };
                             // When a table is suspended, its intents only get another stream.
                             let before = row.before.as_ref().and_then(|image| meta::intent(image));
                             let detached = before
                                 .filter(|it| it.stream != StreamId::CONTROL)
                                 .map(|it| IntentImage { stream: StreamId::CONTROL, ..it });
-                            let after = after.filter(|it| is_ours(it) && Some(it) != detached.as_ref());
+                            let after =
+                                after.filter(|it| is_ours(it) && Some(it) != detached.as_ref());
                             sorted.intents.extend(after.clone());
                             self.ddls.intent(after, at, &mut self.verdict);
                         }
@@ -273,8 +308,12 @@ impl Checker {
         }
         for (key, fence) in &sorted.fences {
             let Some(subtask) = self.subtasks.get(key) else { continue };
-            for checkpoint in
-                sorted.checkpoints.get(key).into_iter().flat_map(|it| &it.written).map(|chunk| chunk.epoch)
+            for checkpoint in sorted
+                .checkpoints
+                .get(key)
+                .into_iter()
+                .flat_map(|it| &it.written)
+                .map(|chunk| chunk.epoch)
             {
                 if checkpoint != fence.epoch {
                     self.verdict.violation(|| {
@@ -287,10 +326,13 @@ impl Checker {
             }
         }
         let bare = sorted.checkpoints.iter().filter(|(key, checkpoints)| {
-            checkpoints.advanced().next().is_some() && !sorted.fences.iter().any(|(fenced, _)| fenced == *key)
+            checkpoints.advanced().next().is_some()
+                && !sorted.fences.iter().any(|(fenced, _)| fenced == *key)
         });
         for ((task, source), _) in bare {
-            self.verdict.violation(|| format!("{at}: {task}/{source}: a chunk's checkpoint changes without a fence"));
+            self.verdict.violation(|| {
+                format!("{at}: {task}/{source}: a chunk's checkpoint changes without a fence")
+            });
         }
         sorted
     }
@@ -315,7 +357,9 @@ impl Checker {
         };
         let n_before = subtask.appliers.len();
         let first = sorted.fences.first().map(|(_, fence)| fence.stream);
-        if let Some(fence) = subtask.applier(before.as_ref(), after.as_ref(), first, at, &mut self.verdict) {
+        if let Some(fence) =
+            subtask.applier(before.as_ref(), after.as_ref(), first, at, &mut self.verdict)
+        {
             sorted.fences.push((key, fence));
         }
         self.verdict.n_appliers += subtask.appliers.len().saturating_sub(n_before) as u64;
@@ -359,18 +403,23 @@ impl Checker {
 
     fn finish(&mut self) -> Result<(), text::Error> {
         let at = self.reader.position().clone();
-        for (table, position) in self.unfenced.iter().filter(|(table, _)| self.ours.contains(table)) {
+        for (table, position) in self.unfenced.iter().filter(|(table, _)| self.ours.contains(table))
+        {
             let name = self.tables.name(*table);
             self.verdict.violation(|| format!("{position}: {name} is written without a fence"));
         }
         let Self { subtasks, tables, rows, verdict, is_safe, tail, .. } = self;
         for subtask in subtasks.values_mut() {
             if subtask.appliers.is_empty() {
-                verdict.violation(|| format!("{}: the target's log has no progress row of it", subtask.name));
+                verdict.violation(|| {
+                    format!("{}: the target's log has no progress row of it", subtask.name)
+                });
                 continue;
             }
             if subtask.n_changes == 0 && !subtask.is_copied {
-                verdict.violation(|| format!("{}: no row change was seen, so nothing is proven", subtask.name));
+                verdict.violation(|| {
+                    format!("{}: no row change was seen, so nothing is proven", subtask.name)
+                });
             }
             if *tail == Tail::Open || !subtask.source.is_numbered() {
                 continue;
@@ -385,7 +434,8 @@ impl Checker {
     }
 }
 
-/// Compares the position that the row gives for `low_watermark` with the position where this transaction ends.
+/// Compares the position that the row gives for `low_watermark` with the position where this
+/// transaction ends.
 fn locate(
     subtask: &mut Subtask,
     stream: StreamId,
@@ -406,7 +456,8 @@ fn locate(
         let name = &subtask.name;
         ground.verdict.violation(|| {
             format!(
-                "{at}: {name}: low_watermark {low_watermark} is said to end at {position}; by the source's binlog it does not"
+                "{at}: {name}: low_watermark {low_watermark} is said to end at {position}; \
+                 by the source's binlog it does not"
             )
         });
     }
@@ -439,7 +490,11 @@ fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
         let at = ground.at;
         let name = ground.tables.name(table).clone();
         ground.verdict.violation(|| {
-            format!("{at}: {}: at the end {n} rows of {name} are not what the source's binlog made them", subtask.name)
+            format!(
+                "{at}: {}: at the end {n} rows of {name} are not what the source's \
+                 binlog made them",
+                subtask.name
+            )
         });
     }
 }

@@ -1,6 +1,8 @@
-//! The names of columns according to the DDL in a log, and the rows of a shard in the columns of its merged table.
+//! The names of columns according to the DDL in a log, and the rows of a shard in the columns of
+//! its merged table.
 //!
-//! Where names are not known, a row stays as it is. So it is compared by position, and every difference counts.
+//! Where names are not known, a row stays as it is. So it is compared by position, and every
+//! difference counts.
 
 use std::rc::Rc;
 
@@ -25,7 +27,10 @@ impl Default for Columns {
 impl Columns {
     /// `schema` is the default schema of the statement.
     pub(crate) fn follow(&mut self, sql: &str, schema: &str, flavor: Flavor) {
-        let Ok(statement) = dm_ddl::parse(sql, &ParseContext { flavor, ..ParseContext::default() }) else { return };
+        let Ok(statement) = dm_ddl::parse(sql, &ParseContext { flavor, ..ParseContext::default() })
+        else {
+            return;
+        };
         for piece in dm_ddl::split(&statement, schema).unwrap_or_default() {
             self.0.apply(&piece);
         }
@@ -45,7 +50,9 @@ impl Mapping {
     pub(crate) fn new<'a>(shard: &'a [String], target: &[String]) -> Result<Self, &'a str> {
         match shard.iter().find(|name| !target.contains(name)) {
             Some(name) => Err(name),
-            None => Ok(Self(target.iter().map(|name| shard.iter().position(|it| it == name)).collect())),
+            None => {
+                Ok(Self(target.iter().map(|name| shard.iter().position(|it| it == name)).collect()))
+            }
         }
     }
 
@@ -54,7 +61,8 @@ impl Mapping {
         self.0.iter().enumerate().filter(|(_, from)| from.is_none()).map(|(at, _)| at)
     }
 
-    /// Brings a row of the shard into the target's columns. Those that the shard lacks get the values of `there`.
+    /// Brings a row of the shard into the target's columns. Those that the shard lacks get the
+    /// values of `there`.
     pub(crate) fn convert(&self, image: &mut Option<Image>, there: Option<&Image>) {
         let Some(image) = image else { return };
         let own = values(image);

@@ -1,7 +1,8 @@
 //! The transactions of a copy: those that write chunk checkpoints, and those that empty a table.
 //!
-//! Checks exactly-once.md rules 11, 12 and 14. If the source's binlog begins early enough, each row must also be what
-//! the source had at the position of the read view. Other rows are counted as not confirmed.
+//! Checks exactly-once.md rules 11, 12 and 14. If the source's binlog begins early enough, each row
+//! must also be what the source had at the position of the read view. Other rows are counted as not
+//! confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,25 +29,36 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// The checkpoints that record more rows or a larger range, each with its predecessor. A restart marker is none of
-    /// them, even if it keeps the row count of the chunk that it replaces.
+    /// The checkpoints that record more rows or a larger range, each with its predecessor. A
+    /// restart marker is none of them, even if it keeps the row count of the chunk that it
+    /// replaces.
     pub(crate) fn advanced(&self) -> impl Iterator<Item = (&ChunkImage, Option<&ChunkImage>)> {
-        let begun = self.written.iter().filter(|chunk| chunk.n_rows > 0 || chunk.copied_end().is_some());
-        begun.map(|chunk| (chunk, self.before.get(&(chunk.table.clone(), chunk.chunk)))).filter(|(chunk, before)| {
-            let has_new_end =
-                |before: &ChunkImage| chunk.copied_end().is_some_and(|end| before.copied_end() != Some(end));
-            before.is_none_or(|before| before.n_rows != chunk.n_rows || has_new_end(before))
-        })
+        let begun =
+            self.written.iter().filter(|chunk| chunk.n_rows > 0 || chunk.copied_end().is_some());
+        begun.map(|chunk| (chunk, self.before.get(&(chunk.table.clone(), chunk.chunk)))).filter(
+            |(chunk, before)| {
+                let has_new_end = |before: &ChunkImage| {
+                    chunk.copied_end().is_some_and(|end| before.copied_end() != Some(end))
+                };
+                before.is_none_or(|before| before.n_rows != chunk.n_rows || has_new_end(before))
+            },
+        )
     }
 
-    /// Counts the chunks and table copies that the transaction finishes, even without a further row.
+    /// Counts the chunks and table copies that the transaction finishes, even without a further
+    /// row.
     pub(crate) fn count(&self, subtask: &Subtask, verdict: &mut ProofResult) {
         let is_done = |chunk: &ChunkImage| chunk.state == ChunkState::Done;
-        let was_done = |chunk: &ChunkImage| self.before.get(&(chunk.table.clone(), chunk.chunk)).is_some_and(is_done);
-        let mut tables =
-            Vec::from_iter(self.written.iter().filter(|it| is_done(it) && !was_done(it)).map(|it| &it.table));
+        let was_done = |chunk: &ChunkImage| {
+            self.before.get(&(chunk.table.clone(), chunk.chunk)).is_some_and(is_done)
+        };
+        let mut tables = Vec::from_iter(
+            self.written.iter().filter(|it| is_done(it) && !was_done(it)).map(|it| &it.table),
+        );
         verdict.n_chunks += tables.len() as u64;
-        tables.retain(|table| subtask.streams.of(table) != Some(StreamId::MAIN) && subtask.ranges.is_finished(table));
+        tables.retain(|table| {
+            subtask.streams.of(table) != Some(StreamId::MAIN) && subtask.ranges.is_finished(table)
+        });
         verdict.n_table_copies += BTreeSet::from_iter(tables).len() as u64;
     }
 }
@@ -64,13 +76,20 @@ pub(crate) fn copy(
     subtask.is_copied = true;
     for (chunk, before) in checkpoints.advanced() {
         if before.is_some_and(|before| before.state == ChunkState::Done) {
-            ground
-                .verdict
-                .violation(|| format!("{who}: chunk {} of {} is copied again after its end", chunk.chunk, chunk.table));
+            ground.verdict.violation(|| {
+                format!(
+                    "{who}: chunk {} of {} is copied again after its end",
+                    chunk.chunk, chunk.table
+                )
+            });
         }
-        n_counted += i128::from(chunk.n_rows) - before.map_or(0, |before| i128::from(before.n_rows));
+        n_counted +=
+            i128::from(chunk.n_rows) - before.map_or(0, |before| i128::from(before.n_rows));
         check_view(subtask, chunk, ground)?;
-        by_target.entry(subtask.source.target_of(&chunk.table, ground.tables)).or_default().push(chunk);
+        by_target
+            .entry(subtask.source.target_of(&chunk.table, ground.tables))
+            .or_default()
+            .push(chunk);
     }
     for target in steps.iter().map(|step| step.table).collect::<BTreeSet<_>>() {
         let steps: Vec<&Step> = steps.iter().filter(|step| step.table == target).collect();
@@ -78,7 +97,9 @@ pub(crate) fn copy(
             Some(chunks) => check_rows(subtask, target, chunks, &steps, ground),
             None => {
                 let what = ground.tables.name(target);
-                ground.verdict.violation(|| format!("{who}: rows of {what} come with a chunk of another table"));
+                ground.verdict.violation(|| {
+                    format!("{who}: rows of {what} come with a chunk of another table")
+                });
             }
         }
     }
@@ -86,14 +107,21 @@ pub(crate) fn copy(
     ground.verdict.n_copied += n_rows;
     if i128::from(n_rows) != n_counted {
         ground.verdict.violation(|| {
-            format!("{who}: the chunk's checkpoint counts {n_counted} rows more, the transaction has {n_rows}")
+            format!(
+                "{who}: the chunk's checkpoint counts {n_counted} rows more, \
+                 the transaction has {n_rows}"
+            )
         });
     }
     Ok(())
 }
 
 /// Rule 11: the stored progress of the table's stream is exactly the position of the view.
-fn check_view(subtask: &mut Subtask, chunk: &ChunkImage, ground: &mut Ground<'_>) -> Result<(), text::Error> {
+fn check_view(
+    subtask: &mut Subtask,
+    chunk: &ChunkImage,
+    ground: &mut Ground<'_>,
+) -> Result<(), text::Error> {
     let view = chunk.position.clone().unwrap_or_default();
     let table = &chunk.table;
     if !subtask.source.is_numbered() {
@@ -107,7 +135,10 @@ fn check_view(subtask: &mut Subtask, chunk: &ChunkImage, ground: &mut Ground<'_>
         let at = ground.at;
         let name = &subtask.name;
         ground.verdict.violation(|| {
-            format!("{at}: {name}: {table} is copied at {view}, which is not the stored progress of its stream")
+            format!(
+                "{at}: {name}: {table} is copied at {view}, which is not the stored progress \
+                 of its stream"
+            )
         });
     }
     ground.verdict.n_later_rounds += u64::from(subtask.views.insert(view));
@@ -116,27 +147,38 @@ fn check_view(subtask: &mut Subtask, chunk: &ChunkImage, ground: &mut Ground<'_>
 
 /// Rule 11 for the first round, which precedes all streams.
 pub(crate) fn check_start(subtask: &Subtask, start: &LogPosition, ground: &mut Ground<'_>) {
-    let mut views = subtask.ranges.all().filter_map(|chunk| chunk.copied_end().and(chunk.position.as_ref()));
+    let mut views =
+        subtask.ranges.all().filter_map(|chunk| chunk.copied_end().and(chunk.position.as_ref()));
     if let Some(view) = views.find(|view| *view != start) {
         let at = ground.at;
         let name = &subtask.name;
-        ground
-            .verdict
-            .violation(|| format!("{at}: {name}: replication starts at {start}, but rows are copied at {view}"));
+        ground.verdict.violation(|| {
+            format!("{at}: {name}: replication starts at {start}, but rows are copied at {view}")
+        });
     }
 }
 
-fn check_rows(subtask: &Subtask, target: TableId, chunks: &[&ChunkImage], steps: &[&Step], ground: &mut Ground<'_>) {
+fn check_rows(
+    subtask: &Subtask,
+    target: TableId,
+    chunks: &[&ChunkImage],
+    steps: &[&Step],
+    ground: &mut Ground<'_>,
+) {
     let who = format!("{}: {}", ground.at, subtask.name);
     let view = chunks.iter().find_map(|chunk| chunk.position.clone()).unwrap_or_default();
-    let row_at_view = subtask.source.rows_at(&view, target, |table| chunks.iter().any(|chunk| chunk.table == *table));
+    let row_at_view = subtask
+        .source
+        .rows_at(&view, target, |table| chunks.iter().any(|chunk| chunk.table == *table));
     let has_other_columns = subtask.source.differing_targets(ground.tables).contains(&target);
     let may_overwrite = chunks.iter().any(|chunk| chunk.is_replicated);
     let overwritten: BTreeSet<_> =
         steps.iter().filter(|it| may_overwrite && it.after.is_some()).map(|it| it.key).collect();
     for step in steps {
         if let Some(image) = step.before.as_ref().filter(|_| !overwritten.contains(&step.key)) {
-            ground.verdict.violation(|| format!("{who}: a chunk removes {}", ground.tables.describe(target, image)));
+            ground.verdict.violation(|| {
+                format!("{who}: a chunk removes {}", ground.tables.describe(target, image))
+            });
         }
         let Some(key) = step.key else { continue };
         observe(step, ground);
@@ -147,32 +189,42 @@ fn check_rows(subtask: &Subtask, target: TableId, chunks: &[&ChunkImage], steps:
             Some(KnownRow::Is(known)) if known == hash(image) => ground.verdict.n_confirmed += 1,
             Some(KnownRow::Is(_) | KnownRow::Absent) => {
                 let what = ground.tables.describe(target, image);
-                ground
-                    .verdict
-                    .violation(|| format!("{who}: copied {what}, which the source did not have like this at {view}"));
+                ground.verdict.violation(|| {
+                    format!(
+                        "{who}: copied {what}, which the source did not have like this at {view}"
+                    )
+                });
             }
             Some(KnownRow::Present) | None => {}
         }
     }
 }
 
-/// Checks a transaction without source transactions or chunks. It may only delete rows that no stream maintains: those
-/// of a table of which nothing is covered, or of a suspended table whose copy is prepared.
-pub(crate) fn empty(subtask: &Subtask, stream: Option<StreamId>, steps: &[Step], ground: &mut Ground<'_>) {
+/// Checks a transaction without source transactions or chunks. It may only delete rows that no
+/// stream maintains: those of a table of which nothing is covered, or of a suspended table whose
+/// copy is prepared.
+pub(crate) fn empty(
+    subtask: &Subtask,
+    stream: Option<StreamId>,
+    steps: &[Step],
+    ground: &mut Ground<'_>,
+) {
     for target in steps.iter().map(|step| step.table).collect::<BTreeSet<_>>() {
         let has_key = !ground.tables.facts(target).key.is_empty();
         let planned = subtask.ranges.all().map(|chunk| &chunk.table);
         let is_emptied = planned
-            .filter(|table| !subtask.source.is_numbered() || subtask.ranges.covers_nothing(table, has_key))
+            .filter(|table| {
+                !subtask.source.is_numbered() || subtask.ranges.covers_nothing(table, has_key)
+            })
             .chain(subtask.streams.suspended().filter(|_| stream == Some(StreamId::TABLE_COPY)))
             .any(|table| subtask.source.target_of(table, ground.tables) == Some(target));
         if !is_emptied || steps.iter().any(|step| step.table == target && step.after.is_some()) {
             let at = ground.at;
             let name = &subtask.name;
             let what = ground.tables.name(target);
-            ground
-                .verdict
-                .violation(|| format!("{at}: {name}: {what} is written under a fence that commits no transaction"));
+            ground.verdict.violation(|| {
+                format!("{at}: {name}: {what} is written under a fence that commits no transaction")
+            });
         }
     }
     for step in steps {

@@ -1,8 +1,9 @@
 //! DDL in the target: announced, executed, completed (control-plane.md S8).
 //!
-//! A completed piece must have been executed after its announcement, unless an equal statement was executed before
-//! (another shard's) or the table already existed (CREATE). A statement on a table for which there is no announcement
-//! is a violation. A statement must not run twice, unless repeating it has no effect.
+//! A completed piece must have been executed after its announcement, unless an equal statement was
+//! executed before (another shard's) or the table already existed (CREATE). A statement on a table
+//! for which there is no announcement is a violation. A statement must not run twice, unless
+//! repeating it has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +28,9 @@ struct Open {
 }
 
 impl Open {
-    /// The intent was announced again. The statement may then run again if it was not executed, or if repeating it has
-    /// no effect: it only removes rows, or the table still has the definition that it had before the first run.
+    /// The intent was announced again. The statement may then run again if it was not executed, or
+    /// if repeating it has no effect: it only removes rows, or the table still has the definition
+    /// that it had before the first run.
     fn renew(&mut self, intent: IntentImage) {
         let is_harmless = match intent.effect {
             DdlEffect::Repeatable => true,
@@ -50,22 +52,27 @@ fn without_mark(sql: &str) -> &str {
 pub(crate) struct Ddls {
     open: BTreeMap<(String, String, u64, u64), Open>,
     executed: BTreeSet<String>,
-    /// The last statement that the control streams of all subtasks have executed on each merged table.
+    /// The last statement that the control streams of all subtasks have executed on each merged
+    /// table.
     last_merged: BTreeMap<TableName, String>,
 }
 
 impl Ddls {
     /// Processes a change of an intent's row.
-    pub(crate) fn intent(&mut self, after: Option<IntentImage>, at: &LogPosition, verdict: &mut ProofResult) {
+    pub(crate) fn intent(
+        &mut self,
+        after: Option<IntentImage>,
+        at: &LogPosition,
+        verdict: &mut ProofResult,
+    ) {
         let Some(intent) = after else { return };
         let key = (intent.task.clone(), intent.source.clone(), intent.transaction, intent.piece);
         match intent.state {
             IntentState::Open => {
-                self.open.entry(key).and_modify(|open| open.renew(intent.clone())).or_insert(Open {
-                    intent,
-                    n_executed: 0,
-                    is_over: false,
-                });
+                self.open
+                    .entry(key)
+                    .and_modify(|open| open.renew(intent.clone()))
+                    .or_insert(Open { intent, n_executed: 0, is_over: false });
             }
             // The DDL commits this state before it runs.
             IntentState::Sent => {
@@ -74,8 +81,11 @@ impl Ddls {
             // The log has its rows, and not its text.
             IntentState::Done if intent.is_done_row_step() => {
                 verdict.n_ddls += 1;
-                if self.open.remove(&key).is_none_or(|open| open.intent.state != IntentState::Sent) {
-                    verdict.violation(|| format!("{at}: {:?} commits, but its intent is not sent", intent.statement));
+                if self.open.remove(&key).is_none_or(|open| open.intent.state != IntentState::Sent)
+                {
+                    verdict.violation(|| {
+                        format!("{at}: {:?} commits, but its intent is not sent", intent.statement)
+                    });
                 }
             }
             IntentState::Skipped => {
@@ -89,8 +99,13 @@ impl Ddls {
                 if n_executed == 0 && !is_there && !self.executed.contains(&intent.statement) {
                     verdict.violation(|| {
                         format!(
-                            "{at}: {}/{}: piece {} of transaction {} is done, but the target never executed {:?}",
-                            intent.task, intent.source, intent.piece, intent.transaction, intent.statement
+                            "{at}: {}/{}: piece {} of transaction {} is done, \
+                             but the target never executed {:?}",
+                            intent.task,
+                            intent.source,
+                            intent.piece,
+                            intent.transaction,
+                            intent.statement
                         )
                     });
                 }
@@ -121,7 +136,8 @@ impl Ddls {
             let name = if target.table.is_empty() { &target.schema } else { &target.table };
             first_word(&open.intent.statement).eq_ignore_ascii_case(verb) && names(sql, name)
         };
-        let exact = self.open.values_mut().filter(|open| is_it(open)).min_by_key(|open| open.is_over);
+        let exact =
+            self.open.values_mut().filter(|open| is_it(open)).min_by_key(|open| open.is_over);
         let is_exact = exact.is_some();
         let announced = match exact {
             Some(open) => Some(open),
@@ -130,22 +146,27 @@ impl Ddls {
         match announced {
             Some(open) => {
                 let Open { intent, n_executed, is_over } = open;
-                // An object that exists is not created again: the server refuses it, or the statement has IF NOT
-                // EXISTS.
+                // An object that exists is not created again: the server refuses it, or the
+                // statement has IF NOT EXISTS.
                 if is_exact && *is_over && !verb.eq_ignore_ascii_case("CREATE") {
                     verdict.violation(|| {
                         format!(
-                            "{at}: {}/{}: piece {} of transaction {} has run and runs again: {sql:?}",
+                            "{at}: {}/{}: piece {} of transaction {} has run and runs again: \
+                             {sql:?}",
                             intent.task, intent.source, intent.piece, intent.transaction
                         )
                     });
                 }
                 if intent.stream == StreamId::CONTROL && *n_executed == 0 {
                     verdict.n_merged_ddls += 1;
-                    let last = self.last_merged.insert(intent.target.clone(), intent.statement.clone());
+                    let last =
+                        self.last_merged.insert(intent.target.clone(), intent.statement.clone());
                     if last.as_ref() == Some(&intent.statement) {
                         verdict.violation(|| {
-                            format!("{at}: {}/{}: the merged table gets {sql:?} again", intent.task, intent.source)
+                            format!(
+                                "{at}: {}/{}: the merged table gets {sql:?} again",
+                                intent.task, intent.source
+                            )
                         });
                     }
                 }
@@ -154,7 +175,9 @@ impl Ddls {
                 self.executed.insert(intent.statement.clone());
             }
             None => {
-                let is_of_ours = tables.known().any(|(_, name)| names(sql, &name.table) && names(sql, &name.schema));
+                let is_of_ours = tables
+                    .known()
+                    .any(|(_, name)| names(sql, &name.table) && names(sql, &name.schema));
                 if is_ours && is_of_ours && !verb.eq_ignore_ascii_case("CREATE") {
                     verdict.violation(|| format!("{at}: nobody announced {sql:?}"));
                 }

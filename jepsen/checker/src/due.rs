@@ -1,7 +1,7 @@
 //! Decides when a change of the source must be in the target.
 //!
-//! It is due in the transaction in which the stream of its table commits it. If that stream passes it in any other way,
-//! it is lost, unless its key is not covered.
+//! It is due in the transaction in which the stream of its table commits it. If that stream passes
+//! it in any other way, it is lost, unless its key is not covered.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use crate::{
     text,
 };
 
-/// The changes that a stream must make when it commits a transaction. `moves` are committed together with it.
+/// The changes that a stream must make when it commits a transaction. `moves` are committed
+/// together with it.
 pub(crate) fn commit(
     subtask: &mut Subtask,
     stream: StreamId,
@@ -28,20 +29,23 @@ pub(crate) fn commit(
     let at = ground.at;
     ground.verdict.n_transactions += u64::from(stream == StreamId::MAIN);
     if !subtask.source.reach(number, ground.tables)? {
-        ground
-            .verdict
-            .violation(|| format!("{at}: {}: transaction {number} is not in the source's binlog", subtask.name));
+        ground.verdict.violation(|| {
+            format!("{at}: {}: transaction {number} is not in the source's binlog", subtask.name)
+        });
         return Ok(Vec::new());
     }
     if subtask.is_committed(stream, number) {
-        ground.verdict.violation(|| format!("{at}: {}: transaction {number} is committed twice", subtask.name));
+        ground.verdict.violation(|| {
+            format!("{at}: {}: transaction {number} is committed twice", subtask.name)
+        });
         return Ok(Vec::new());
     }
     subtask.streams.commit(stream, number);
-    // Changes behind a DDL that will restart their table's copy are skipped before its marker is committed. They are
-    // judged when the watermark covers them.
+    // Changes behind a DDL that will restart their table's copy are skipped before its marker is
+    // committed. They are judged when the watermark covers them.
     let restarts = open_ddls_of_unfinished(subtask, stream, number);
-    // A batch may contain the DDL at which a table leaves, and transactions from before and after it.
+    // A batch may contain the DDL at which a table leaves, and transactions from before and after
+    // it.
     let due = subtask.source.take_changes(number..=number, |_, table| {
         subtask.streams.of(table) == Some(stream)
             && !restarts.iter().any(|ddl| ddl.names(table))
@@ -58,17 +62,25 @@ pub(crate) fn commit(
     Ok(due)
 }
 
-/// The DDLs before transaction `number` that name an unfinished table, and that the stream has not committed.
+/// The DDLs before transaction `number` that name an unfinished table, and that the stream has not
+/// committed.
 fn open_ddls_of_unfinished(subtask: &Subtask, stream: StreamId, number: u64) -> Vec<Ddl> {
     let Subtask { source, streams, ranges, .. } = subtask;
-    let open =
-        source.ddls.range(streams.low_watermark(stream)..number).filter(|(n, _)| !streams.has_passed(stream, **n));
-    let names_unfinished = |ddl: &&Ddl| ranges.all().any(|it| it.state != ChunkState::Done && ddl.names(&it.table));
+    let open = source
+        .ddls
+        .range(streams.low_watermark(stream)..number)
+        .filter(|(n, _)| !streams.has_passed(stream, **n));
+    let names_unfinished =
+        |ddl: &&Ddl| ranges.all().any(|it| it.state != ChunkState::Done && ddl.names(&it.table));
     open.map(|(_, ddl)| ddl).filter(names_unfinished).cloned().collect()
 }
 
 /// Tables get another stream, or none. They must have all changes that they will not get there.
-pub(crate) fn move_tables(subtask: &mut Subtask, moves: &Moves, ground: &mut Ground<'_>) -> Result<(), text::Error> {
+pub(crate) fn move_tables(
+    subtask: &mut Subtask,
+    moves: &Moves,
+    ground: &mut Ground<'_>,
+) -> Result<(), text::Error> {
     let Some(newest) = moves.values().map(|it| it.since).max() else { return Ok(()) };
     subtask.source.reach(newest.saturating_sub(1), ground.tables)?;
     let passed = subtask.source.take_changes(0..=u64::MAX, |number, table| {
@@ -78,7 +90,8 @@ pub(crate) fn move_tables(subtask: &mut Subtask, moves: &Moves, ground: &mut Gro
     });
     missing(subtask, passed, "its table moves to a place after it", ground);
     for (table, it) in moves {
-        ground.verdict.n_returns += u64::from(it.to == Some(StreamId::MAIN) && subtask.streams.of(table) != it.to);
+        ground.verdict.n_returns +=
+            u64::from(it.to == Some(StreamId::MAIN) && subtask.streams.of(table) != it.to);
         subtask.streams.assign(table.clone(), *it);
     }
     Ok(())
@@ -95,13 +108,16 @@ pub(crate) fn cover(
     let before = subtask.streams.low_watermark(stream);
     if !subtask.source.reach(low_watermark, ground.tables)? {
         ground.verdict.violation(|| {
-            format!("{at}: {}: low_watermark is {low_watermark}, the source's binlog ends before", subtask.name)
+            format!(
+                "{at}: {}: low_watermark is {low_watermark}, the source's binlog ends before",
+                subtask.name
+            )
         });
     }
     if low_watermark > before {
-        let covered = subtask
-            .source
-            .take_changes(before + 1..=low_watermark, |_, table| subtask.streams.of(table) == Some(stream));
+        let covered = subtask.source.take_changes(before + 1..=low_watermark, |_, table| {
+            subtask.streams.of(table) == Some(stream)
+        });
         missing(subtask, covered, "low_watermark covers it", ground);
         subtask.streams.advance(stream, low_watermark);
     }
@@ -109,7 +125,12 @@ pub(crate) fn cover(
 }
 
 /// Reports changes that should be in the target, but that no target transaction has committed.
-pub(crate) fn missing(subtask: &Subtask, changes: Vec<ExpectedChange>, why: &str, ground: &mut Ground<'_>) {
+pub(crate) fn missing(
+    subtask: &Subtask,
+    changes: Vec<ExpectedChange>,
+    why: &str,
+    ground: &mut Ground<'_>,
+) {
     let mut lost = BTreeMap::new();
     for change in changes.into_iter().filter(|it| !subtask.earlier.contains(&it.transaction)) {
         if is_covered(subtask, &change, None, ground) {
@@ -123,7 +144,10 @@ pub(crate) fn missing(subtask: &Subtask, changes: Vec<ExpectedChange>, why: &str
         let name = &subtask.name;
         let what = ground.tables.describe(step.table, image_of(&step));
         ground.verdict.violation(|| {
-            format!("{at}: {name}: transaction {number} (source {end}) with a change of {what} was never committed, but {why}")
+            format!(
+                "{at}: {name}: transaction {number} (source {end}) with a change of {what} was \
+                 never committed, but {why}"
+            )
         });
     }
 }

@@ -1,12 +1,12 @@
 //! A server's binlog as text: its files in order, and positions in them.
 //!
-//! Whoever runs the server's tool provides the text of each file. It is read once, from the beginning, line by line, so
-//! it can come from a pipe.
+//! Whoever runs the server's tool provides the text of each file. It is read once, from the
+//! beginning, line by line, so it can come from a pipe.
 
 use std::{collections::VecDeque, fmt, io};
 
-/// A position in a server's binlog: the end of an event. The files of a server have numbers with a fixed number of
-/// digits, so sorting their names gives the right order.
+/// A position in a server's binlog: the end of an event. The files of a server have numbers with a
+/// fixed number of digits, so sorting their names gives the right order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogPosition {
     pub file: String,
@@ -25,8 +25,8 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// A binlog file as text, as `mariadb-binlog -vv --base64-output=decode-rows` prints it, or MySQL's `mysqlbinlog` with
-/// the same flags.
+/// A binlog file as text, as `mariadb-binlog -vv --base64-output=decode-rows` prints it, or MySQL's
+/// `mysqlbinlog` with the same flags.
 pub struct LogFile {
     /// The name of the binlog without a folder, for example `mysql-bin.000001`.
     pub name: String,

@@ -1,7 +1,7 @@
 //! Parses the rows of the meta tables in the text of the log.
 //!
-//! The columns are those of control-plane.md, "Meta tables". Committed-above sets are decoded by `dm-fence`; a row that
-//! cannot be parsed is reported.
+//! The columns are those of control-plane.md, "Meta tables". Committed-above sets are decoded by
+//! `dm-fence`; a row that cannot be parsed is reported.
 
 use dm_fence::{CommittedAbove, DdlEffect, ProgressColumns, SequenceNumber, StreamId};
 use dm_model::{TableName, UnixMillis};
@@ -237,7 +237,8 @@ mod tests {
     /// A progress row as both tools print it, with the given watermark and checksum.
     fn image(low_watermark: u64, row_crc: &str) -> Vec<u8> {
         format!(
-            "'t'\n'one'\n0\n0\n'c'\n7\n3\n{low_watermark}\n'mysql-bin.000001'\n900\n'0-1-5'\n'\\x02\\x01\\x00'\nNULL\n'uuid'\n\
+            "'t'\n'one'\n0\n0\n'c'\n7\n3\n{low_watermark}\n'mysql-bin.000001'\n900\n'0-1-5'\n\
+             '\\x02\\x01\\x00'\nNULL\n'uuid'\n\
              1795474722942\n-1 (4294967295)\n'transaction'\n20000{row_crc}"
         )
         .into_bytes()
@@ -263,6 +264,9 @@ mod tests {
         assert!(applier(&image(5, &row_crc)).unwrap().is_as_written);
         assert!(!applier(&image(6, &row_crc)).unwrap().is_as_written);
         assert!(applier(&image(6, "\nNULL")).unwrap().is_as_written);
-        assert!(applier(&image(6, "")).unwrap().is_as_written, "the recorded runs have no such column");
+        assert!(
+            applier(&image(6, "")).unwrap().is_as_written,
+            "the recorded runs have no such column"
+        );
     }
 }

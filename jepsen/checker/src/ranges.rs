@@ -1,6 +1,7 @@
 //! The covered ranges of each source table, according to `dm_snapshot_chunk` in the target's log.
 //!
-//! This is a second implementation of exactly-once.md rule 13. It knows the order of integer keys only.
+//! This is a second implementation of exactly-once.md rule 13. It knows the order of integer keys
+//! only.
 
 use std::collections::BTreeMap;
 
@@ -33,16 +34,26 @@ impl Ranges {
         self.of(table).all(|chunk| chunk.state == ChunkState::Done)
     }
 
-    /// Whether the row with this image is covered. `None` if that depends on an order that only the server knows.
-    pub(crate) fn covers(&self, table: &TableName, key_columns: &[usize], image: &[u8]) -> Option<bool> {
+    /// Whether the row with this image is covered. `None` if that depends on an order that only the
+    /// server knows.
+    pub(crate) fn covers(
+        &self,
+        table: &TableName,
+        key_columns: &[usize],
+        image: &[u8],
+    ) -> Option<bool> {
         if self.is_finished(table) {
             return Some(true);
         }
-        let key: Vec<&[u8]> = key_columns.iter().filter_map(|at| image.split(|byte| *byte == b'\n').nth(*at)).collect();
+        let key: Vec<&[u8]> = key_columns
+            .iter()
+            .filter_map(|at| image.split(|byte| *byte == b'\n').nth(*at))
+            .collect();
         let mut answer = Some(false);
         for chunk in self.of(table).filter(|_| !key.is_empty()) {
             let Some(end) = chunk.covered_end() else { continue };
-            let is_after_start = chunk.lower.as_ref().map_or(Some(true), |lower| is_above(&key, lower));
+            let is_after_start =
+                chunk.lower.as_ref().map_or(Some(true), |lower| is_above(&key, lower));
             match (is_after_start, end.map_or(Some(false), |end| is_above(&key, end))) {
                 (Some(true), Some(false)) => return Some(true),
                 (Some(false), _) | (_, Some(true)) => {}
@@ -54,14 +65,20 @@ impl Ranges {
 
     /// Whether the table has chunks, and none of them covers a key.
     pub(crate) fn covers_nothing(&self, table: &TableName, has_key: bool) -> bool {
-        !self.is_finished(table) && (!has_key || self.of(table).all(|chunk| chunk.covered_end().is_none()))
+        !self.is_finished(table)
+            && (!has_key || self.of(table).all(|chunk| chunk.covered_end().is_none()))
     }
 }
 
 impl ChunkImage {
-    /// The last key that the copy has written. `None`: there is none; `Some(None)`: the end of the table.
+    /// The last key that the copy has written. `None`: there is none; `Some(None)`: the end of the
+    /// table.
     pub(crate) fn copied_end(&self) -> Option<Option<&Bound>> {
-        if self.state == ChunkState::Done { Some(self.upper.as_ref()) } else { self.last.as_ref().map(Some) }
+        if self.state == ChunkState::Done {
+            Some(self.upper.as_ref())
+        } else {
+            self.last.as_ref().map(Some)
+        }
     }
 
     fn covered_end(&self) -> Option<Option<&Bound>> {

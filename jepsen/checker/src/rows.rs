@@ -1,6 +1,8 @@
-//! The known state of all rows, according to a log: for each key a hash of the row, or that it does not exist.
+//! The known state of all rows, according to a log: for each key a hash of the row, or that it does
+//! not exist.
 //!
-//! This needs about fifty bytes for each key. After a table definition change, a row is unknown until its next change.
+//! This needs about fifty bytes for each key. After a table definition change, a row is unknown
+//! until its next change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,8 +75,11 @@ impl Rows {
 
     /// Nothing is known about the table any more.
     pub(crate) fn lose(&mut self, table: TableId) {
-        let keys: Vec<(TableId, Key)> =
-            self.entries.range((table, Key(0))..=(table, Key(u64::MAX))).map(|(key, _)| *key).collect();
+        let keys: Vec<(TableId, Key)> = self
+            .entries
+            .range((table, Key(0))..=(table, Key(u64::MAX)))
+            .map(|(key, _)| *key)
+            .collect();
         keys.iter().for_each(|key| {
             self.entries.remove(key);
         });

@@ -1,10 +1,11 @@
-//! The source of a subtask: its binlog as numbered transactions of routed changes, and the rows at the position that
-//! was read last.
+//! The source of a subtask: its binlog as numbered transactions of routed changes, and the rows at
+//! the position that was read last.
 //!
-//! It numbers the transactions independently of the product, by exactly-once.md rule 10. Every transaction counts, and
-//! every statement outside of one, before any filter is applied. A transaction with more than `slice_rows` rows, or
-//! with more than [`Source::SLICE_BYTES`] of row images, counts as several. The log is read only as far as needed, so
-//! the memory contains only transactions that the target has not committed yet.
+//! It numbers the transactions independently of the product, by exactly-once.md rule 10. Every
+//! transaction counts, and every statement outside of one, before any filter is applied. A
+//! transaction with more than `slice_rows` rows, or with more than [`Source::SLICE_BYTES`] of row
+//! images, counts as several. The log is read only as far as needed, so the memory contains only
+//! transactions that the target has not committed yet.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -116,7 +117,8 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// A transaction is cut at this size of its row images, measured as the source sends them, without compression.
+    /// A transaction is cut at this size of its row images, measured as the source sends them,
+    /// without compression.
     const SLICE_BYTES: u64 = 32 << 20;
     /// The number of ends that are kept in memory.
     const MAX_ENDS: u64 = 1 << 16;
@@ -168,8 +170,8 @@ impl Source {
         self.routes.iter().flatten().flatten().filter(differs).map(|route| route.table).collect()
     }
 
-    /// Takes changes out of transactions that are read. Each change is returned once. `is_due` gets the number of its
-    /// transaction and its source table.
+    /// Takes changes out of transactions that are read. Each change is returned once. `is_due` gets
+    /// the number of its transaction and its source table.
     pub(crate) fn take_changes(
         &mut self,
         numbers: RangeInclusive<u64>,
@@ -178,9 +180,16 @@ impl Source {
         let mut due = Vec::new();
         let mut emptied = Vec::new();
         for (number, Transaction { steps, end, .. }) in self.pending.range_mut(numbers) {
-            let taken = steps.extract_if(.., |it| is_due(*number, self.reader.table(it.source_table)));
+            let taken =
+                steps.extract_if(.., |it| is_due(*number, self.reader.table(it.source_table)));
             for Change { source_table, columns, step } in taken {
-                due.push(ExpectedChange { transaction: *number, end: end.clone(), source_table, columns, step });
+                due.push(ExpectedChange {
+                    transaction: *number,
+                    end: end.clone(),
+                    source_table,
+                    columns,
+                    step,
+                });
             }
             emptied.extend(steps.is_empty().then_some(*number));
         }
@@ -191,13 +200,17 @@ impl Source {
     }
 
     /// Follows the rows from the beginning of the log up to the position of the first round.
-    pub(crate) fn follow_to(&mut self, position: &LogPosition, tables: &mut Tables) -> Result<(), text::Error> {
+    pub(crate) fn follow_to(
+        &mut self,
+        position: &LogPosition,
+        tables: &mut Tables,
+    ) -> Result<(), text::Error> {
         self.is_recording = true;
         self.take_to(position, tables)
     }
 
-    /// Looks up rows as of `view`, where the stream of the copied tables stands. Other streams may have read on, but
-    /// then the later changes of these tables are still pending.
+    /// Looks up rows as of `view`, where the stream of the copied tables stands. Other streams may
+    /// have read on, but then the later changes of these tables are still pending.
     pub(crate) fn rows_at(
         &self,
         view: &LogPosition,
@@ -210,7 +223,13 @@ impl Source {
             changed.entry(step.key).or_insert_with(|| KnownRow::of(step.before.as_deref()));
         }
         let is_known = self.last_ddls.get(&target).is_none_or(|ddl| ddl <= view);
-        move |key| changed.get(&Some(key)).copied().or(self.rows.get(target, key).map(|it| it.row)).filter(|_| is_known)
+        move |key| {
+            changed
+                .get(&Some(key))
+                .copied()
+                .or(self.rows.get(target, key).map(|it| it.row))
+                .filter(|_| is_known)
+        }
     }
 
     fn take_to(&mut self, position: &LogPosition, tables: &mut Tables) -> Result<(), text::Error> {
@@ -234,7 +253,11 @@ impl Source {
     }
 
     /// Makes sure that transactions up to this one are read. Returns false if the log ends before.
-    pub(crate) fn reach(&mut self, transaction: u64, tables: &mut Tables) -> Result<bool, text::Error> {
+    pub(crate) fn reach(
+        &mut self,
+        transaction: u64,
+        tables: &mut Tables,
+    ) -> Result<bool, text::Error> {
         while let Some(next) = self.next.filter(|next| *next <= transaction) {
             let Some(taken) = self.take(tables)? else { return Ok(false) };
             self.number(next, taken);
@@ -247,8 +270,8 @@ impl Source {
         self.reach(u64::MAX, tables).map(|_| ())
     }
 
-    /// Whether transaction `low_watermark` ends at `position` or before, and the next one after it. `None` if this is
-    /// not known any more.
+    /// Whether transaction `low_watermark` ends at `position` or before, and the next one after it.
+    /// `None` if this is not known any more.
     pub(crate) fn is_end_of(
         &mut self,
         low_watermark: u64,
@@ -271,7 +294,8 @@ impl Source {
 
     fn number(&mut self, number: u64, transaction: Transaction) {
         self.ends.insert(number, transaction.end.clone());
-        while self.ends.first_key_value().is_some_and(|(first, _)| first + Self::MAX_ENDS < number) {
+        while self.ends.first_key_value().is_some_and(|(first, _)| first + Self::MAX_ENDS < number)
+        {
             self.ends.pop_first();
         }
         self.ddls.extend(transaction.ddl.clone().map(|ddl| (number, ddl)));
@@ -298,7 +322,8 @@ impl Source {
         Ok(Some(transaction))
     }
 
-    /// A statement may have changed any table that it names. So the rows of these tables are not known any more.
+    /// A statement may have changed any table that it names. So the rows of these tables are not
+    /// known any more.
     fn forget(&mut self, ddl: &Ddl, end: &LogPosition) {
         for (number, route) in self.routes.iter().enumerate() {
             let Some(Some(route)) = route else { continue };
@@ -365,7 +390,9 @@ impl Source {
     fn follow(&mut self, sql: &str, tables: &mut Tables) {
         if self.rules.is_sharded {
             self.columns.follow(sql, self.reader.schema(), self.reader.flavor());
-            self.routes = (0..self.routes.len()).map(|it| Some(self.route(self.reader.table(it), tables))).collect();
+            self.routes = (0..self.routes.len())
+                .map(|it| Some(self.route(self.reader.table(it), tables)))
+                .collect();
         }
     }
 
@@ -443,14 +470,19 @@ mod tests {
 
     /// One transaction whose rows have texts of these lengths, as `mysqlbinlog` prints it.
     fn log(lengths: &[usize]) -> Log {
-        let header =
-            |end: u64, kind: &str| format!("#260101  1:00:00 server id 1  end_log_pos {end} CRC32 0x0 \t{kind}\n");
-        let mut text = header(100, "Start: binlog v 4, server v 9.7.0") + &header(200, "GTID\tlast_committed=0");
+        let header = |end: u64, kind: &str| {
+            format!("#260101  1:00:00 server id 1  end_log_pos {end} CRC32 0x0 \t{kind}\n")
+        };
+        let mut text = header(100, "Start: binlog v 4, server v 9.7.0")
+            + &header(200, "GTID\tlast_committed=0");
         text += &(header(300, "Query\tthread_id=1") + "BEGIN\n/*!*/;\n");
         for length in lengths {
-            text += "### INSERT INTO `s`.`t`\n### SET\n###   @1=1 /* INT meta=0 nullable=0 is_null=0 */\n";
-            text +=
-                &format!("###   @2='{}' /* VARSTRING(999) meta=999 nullable=1 is_null=0 */\n", "\\n".repeat(*length));
+            text += "### INSERT INTO `s`.`t`\n### SET\n\
+                     ###   @1=1 /* INT meta=0 nullable=0 is_null=0 */\n";
+            text += &format!(
+                "###   @2='{}' /* VARSTRING(999) meta=999 nullable=1 is_null=0 */\n",
+                "\\n".repeat(*length)
+            );
         }
         text += &header(900, "Xid = 1");
         Log::new([LogFile::new("b.000001", std::io::Cursor::new(text.into_bytes()))])
@@ -458,7 +490,8 @@ mod tests {
 
     #[test]
     fn a_transaction_of_wide_rows_is_cut_by_its_bytes() {
-        // An image takes 7 bytes and its text: full at 60, so that the row that fills a transaction is its last.
+        // An image takes 7 bytes and its text: full at 60, so that the row that fills a transaction
+        // is its last.
         for (lengths, wanted) in [
             (&[10, 10, 10][..], &[3][..]),
             (&[13, 13, 13, 13], &[3, 1]),
@@ -469,7 +502,8 @@ mod tests {
             source.slice_bytes = 60;
             source.next = Some(1);
             source.finish(&mut Tables::default()).unwrap();
-            let found: Vec<usize> = source.pending.values().map(|transaction| transaction.steps.len()).collect();
+            let found: Vec<usize> =
+                source.pending.values().map(|transaction| transaction.steps.len()).collect();
             assert_eq!(found, wanted, "{lengths:?}");
         }
     }
@@ -479,7 +513,8 @@ mod tests {
         // as `mariadb-binlog` 10.11 prints it
         let header = |end: u64, kind: &str| {
             format!(
-                "#260101  1:00:00 server id 1  end_log_pos {end} CRC32 0x0 \t{kind}\n/*M!100001 SET @@session.gtid_seq_no=1*//*!*/;\n"
+                "#260101  1:00:00 server id 1  end_log_pos {end} CRC32 0x0 \t{kind}\n\
+                 /*M!100001 SET @@session.gtid_seq_no=1*//*!*/;\n"
             )
         };
         let alter = |end: u64| {
@@ -487,8 +522,11 @@ mod tests {
             query + "SET TIMESTAMP=1797558064/*!*/;\n### ALTER TABLE t\n  ADD COLUMN w INT\n"
         };
         let mut text = header(100, "Start: binlog v 4, server v 10.11.19-MariaDB");
-        for (n, phase) in (1..).zip(["START ALTER", "START ALTER", "COMMIT ALTER id= 1", "ROLLBACK ALTER id= 2"]) {
-            text += &(header(200 * n, &format!("GTID 0-1-{n} ddl {phase}")) + &format!("# at {}\n", 200 * n));
+        for (n, phase) in
+            (1..).zip(["START ALTER", "START ALTER", "COMMIT ALTER id= 1", "ROLLBACK ALTER id= 2"])
+        {
+            text += &(header(200 * n, &format!("GTID 0-1-{n} ddl {phase}"))
+                + &format!("# at {}\n", 200 * n));
             text += &alter(200 * n + 100);
             if n < 4 {
                 text += &format!("# at {}\n", 200 * n + 100);
@@ -499,8 +537,11 @@ mod tests {
         let mut source = Source::new("one".to_owned(), Rules::default(), log);
         source.next = Some(1);
         source.finish(&mut Tables::default()).unwrap();
-        let found: Vec<Option<&str>> =
-            source.pending.values().map(|transaction| Some(transaction.ddl.as_ref()?.sql.as_str())).collect();
+        let found: Vec<Option<&str>> = source
+            .pending
+            .values()
+            .map(|transaction| Some(transaction.ddl.as_ref()?.sql.as_str()))
+            .collect();
         assert_eq!(found, [None, None, Some("ALTER TABLE t\n  ADD COLUMN w INT"), None]);
     }
 }

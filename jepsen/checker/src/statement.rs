@@ -11,15 +11,19 @@ pub(crate) struct Ddl {
 }
 
 impl Ddl {
-    /// Whether the statement may refer to this table, and not only to one with the same name in another database.
+    /// Whether the statement may refer to this table, and not only to one with the same name in
+    /// another database.
     pub(crate) fn names(&self, table: &TableName) -> bool {
-        names(&self.sql, &table.table) && (self.database == table.schema || names(&self.sql, &table.schema))
+        names(&self.sql, &table.table)
+            && (self.database == table.schema || names(&self.sql, &table.schema))
     }
 }
 
 pub(crate) fn is_ddl(sql: &str) -> bool {
     let first = first_word(sql);
-    ["CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME"].iter().any(|word| first.eq_ignore_ascii_case(word))
+    ["CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME"]
+        .iter()
+        .any(|word| first.eq_ignore_ascii_case(word))
 }
 
 /// What a statement may do to existing rows.
@@ -41,10 +45,14 @@ pub(crate) fn effect(sql: &str) -> Effect {
         return Effect::Schema;
     }
     let rest = sql.to_ascii_uppercase().replace("RENAME COLUMN ", "");
-    let renames = first.eq_ignore_ascii_case("ALTER") && (names(&rest, "RENAME") || names(sql, "PARTITION"));
+    let renames =
+        first.eq_ignore_ascii_case("ALTER") && (names(&rest, "RENAME") || names(sql, "PARTITION"));
     // The log does not have the rows that ALTER IGNORE deletes.
     let deletes = second_word(sql).eq_ignore_ascii_case("IGNORE");
-    if renames || deletes || !["ALTER", "CREATE"].iter().any(|word| first.eq_ignore_ascii_case(word)) {
+    if renames
+        || deletes
+        || !["ALTER", "CREATE"].iter().any(|word| first.eq_ignore_ascii_case(word))
+    {
         let is_index = second_word(sql).eq_ignore_ascii_case("INDEX");
         return if is_index { Effect::TableDef } else { Effect::Rows };
     }
@@ -60,8 +68,10 @@ fn second_word(sql: &str) -> &str {
 /// The first word of a statement, without comments before it.
 pub(crate) fn first_word(sql: &str) -> &str {
     let mut rest = sql.trim_start();
-    while let Some((_, after)) =
-        rest.strip_prefix("/*").filter(|rest| !rest.starts_with('!')).and_then(|r| r.split_once("*/"))
+    while let Some((_, after)) = rest
+        .strip_prefix("/*")
+        .filter(|rest| !rest.starts_with('!'))
+        .and_then(|r| r.split_once("*/"))
     {
         rest = after.trim_start();
     }

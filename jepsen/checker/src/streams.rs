@@ -1,6 +1,7 @@
 //! The streams of a subtask: which tables each one applies, and which transactions it has passed.
 //!
-//! This is what the meta tables claim. Which changes are really applied is known from the rows of the target.
+//! This is what the meta tables claim. Which changes are really applied is known from the rows of
+//! the target.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +67,8 @@ impl Streams {
     }
 
     pub(crate) fn is_free_catch_up(&self, stream: StreamId) -> bool {
-        StreamId::CATCH_UP.contains(&stream) && !self.tables.values().any(|it| it.to == Some(stream))
+        StreamId::CATCH_UP.contains(&stream)
+            && !self.tables.values().any(|it| it.to == Some(stream))
     }
 
     pub(crate) fn low_watermark(&self, stream: StreamId) -> u64 {
@@ -76,7 +78,9 @@ impl Streams {
     /// Whether the stream will never apply anything of this transaction again.
     pub(crate) fn has_passed(&self, stream: StreamId, transaction: u64) -> bool {
         let progress = self.progress.get(&stream);
-        progress.is_some_and(|it| transaction <= it.low_watermark || it.above.contains(SequenceNumber(transaction)))
+        progress.is_some_and(|it| {
+            transaction <= it.low_watermark || it.above.contains(SequenceNumber(transaction))
+        })
     }
 
     pub(crate) fn commit(&mut self, stream: StreamId, transaction: u64) {

@@ -1,15 +1,16 @@
 //! One subtask as the target's log shows it: its progress rows, what is committed, what is copied.
 //!
-//! Checks the rules of the progress rows (control-plane.md S3, S4, S5; exactly-once.md rule 1): `row_version` increases
-//! by one, `epoch` and `low_watermark` never decrease, and numbers are removed from a committed-above set only if the
-//! `low_watermark` covers them.
+//! Checks the rules of the progress rows (control-plane.md S3, S4, S5; exactly-once.md rule 1):
+//! `row_version` increases by one, `epoch` and `low_watermark` never decrease, and numbers are
+//! removed from a committed-above set only if the `low_watermark` covers them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::{SequenceNumber, StreamId};
 
 use crate::{
-    log::LogPosition, meta::ProgressImage, ranges::Ranges, source::Source, streams::Streams, verdict::ProofResult,
+    log::LogPosition, meta::ProgressImage, ranges::Ranges, source::Source, streams::Streams,
+    verdict::ProofResult,
 };
 
 #[derive(Debug)]
@@ -23,7 +24,8 @@ pub(crate) struct Subtask {
     /// The newest epoch in any progress row.
     pub(crate) epoch: u64,
     pub(crate) streams: Streams,
-    /// Transactions above `low_watermark` that the main stream had committed before the target's log begins.
+    /// Transactions above `low_watermark` that the main stream had committed before the target's
+    /// log begins.
     pub(crate) earlier: BTreeSet<u64>,
     pub(crate) n_changes: u64,
     pub(crate) ranges: Ranges,
@@ -62,8 +64,8 @@ impl Subtask {
         }
     }
 
-    /// Processes a change of a progress row. Returns `None` if the row was deleted. `first` is the stream whose
-    /// row the transaction has changed first, if this is a further one.
+    /// Processes a change of a progress row. Returns `None` if the row was deleted. `first` is the
+    /// stream whose row the transaction has changed first, if this is a further one.
     pub(crate) fn applier(
         &mut self,
         before: Option<&ProgressImage>,
@@ -83,8 +85,11 @@ impl Subtask {
         let who = format!("{} stream {stream} applier {}", self.name, after.applier);
         let reached = after.position.clone().map(|position| (after.low_watermark, position));
         let may_reset = match first {
-            // Each table copy begins with a reset of its stream, and resets it again to its own start.
-            Some(StreamId::CONTROL) => stream == StreamId::TABLE_COPY || self.streams.is_free_catch_up(stream),
+            // Each table copy begins with a reset of its stream, and resets it again to its own
+            // start.
+            Some(StreamId::CONTROL) => {
+                stream == StreamId::TABLE_COPY || self.streams.is_free_catch_up(stream)
+            }
             _ => first == Some(stream) && stream == StreamId::TABLE_COPY,
         };
         let is_reset = may_reset && after.done.is_empty();
@@ -100,11 +105,15 @@ impl Subtask {
         let known = self.appliers.insert((after.stream, after.applier), after.clone());
         let Some(before) = before else {
             if known.is_some() {
-                verdict.violation(|| format!("{at}: {who}: the row is inserted though it is there"));
+                verdict
+                    .violation(|| format!("{at}: {who}: the row is inserted though it is there"));
             }
             if after.epoch < self.epoch {
                 verdict.violation(|| {
-                    format!("{at}: {who}: made with epoch {}, the subtask has {}", after.epoch, self.epoch)
+                    format!(
+                        "{at}: {who}: made with epoch {}, the subtask has {}",
+                        after.epoch, self.epoch
+                    )
                 });
             }
             self.epoch = self.epoch.max(after.epoch);
@@ -118,9 +127,11 @@ impl Subtask {
         };
         if known.as_ref().is_some_and(|known| known != before) {
             verdict.violation(|| {
-                let (row_version, epoch) = known.as_ref().map_or((0, 0), |known| (known.row_version, known.epoch));
+                let (row_version, epoch) =
+                    known.as_ref().map_or((0, 0), |known| (known.row_version, known.epoch));
                 format!(
-                    "{at}: {who}: the row had epoch {} and row_version {} before, the log left it at epoch {epoch} and row_version {row_version}",
+                    "{at}: {who}: the row had epoch {} and row_version {} before, \
+                     the log left it at epoch {epoch} and row_version {row_version}",
                     before.epoch, before.row_version
                 )
             });
@@ -130,28 +141,51 @@ impl Subtask {
         }
         if after.row_version != before.row_version + 1 {
             verdict.violation(|| {
-                format!("{at}: {who}: row_version goes from {} to {}", before.row_version, after.row_version)
+                format!(
+                    "{at}: {who}: row_version goes from {} to {}",
+                    before.row_version, after.row_version
+                )
             });
         }
         if after.epoch < before.epoch {
-            verdict.violation(|| format!("{at}: {who}: epoch falls from {} to {}", before.epoch, after.epoch));
+            verdict.violation(|| {
+                format!("{at}: {who}: epoch falls from {} to {}", before.epoch, after.epoch)
+            });
         } else if after.epoch < self.epoch {
             verdict.violation(|| {
-                format!("{at}: {who}: an owner with epoch {} writes, the subtask has {}", after.epoch, self.epoch)
+                format!(
+                    "{at}: {who}: an owner with epoch {} writes, the subtask has {}",
+                    after.epoch, self.epoch
+                )
             });
         }
         self.epoch = self.epoch.max(after.epoch);
         if is_reset && epoch == before.epoch {
-            return Some(Fence { stream, epoch, transactions: Vec::new(), is_claim: false, reached });
+            return Some(Fence {
+                stream,
+                epoch,
+                transactions: Vec::new(),
+                is_claim: false,
+                reached,
+            });
         }
         Some(self.progress(before, after, &format!("{at}: {who}"), verdict))
     }
 
     /// What a row commits. `who` names the position and the row.
-    fn progress(&self, before: &ProgressImage, after: &ProgressImage, who: &str, verdict: &mut ProofResult) -> Fence {
+    fn progress(
+        &self,
+        before: &ProgressImage,
+        after: &ProgressImage,
+        who: &str,
+        verdict: &mut ProofResult,
+    ) -> Fence {
         if after.low_watermark < before.low_watermark {
             verdict.violation(|| {
-                format!("{who}: low_watermark falls from {} to {}", before.low_watermark, after.low_watermark)
+                format!(
+                    "{who}: low_watermark falls from {} to {}",
+                    before.low_watermark, after.low_watermark
+                )
             });
         }
         let mut lost = before.done.minus(&after.done);
@@ -159,7 +193,8 @@ impl Subtask {
         if !lost.is_empty() {
             verdict.violation(|| {
                 format!(
-                    "{who}: the committed-above set forgets transactions {lost}, which low_watermark {} does not cover",
+                    "{who}: the committed-above set forgets transactions {lost}, \
+                     which low_watermark {} does not cover",
                     after.low_watermark
                 )
             });
@@ -176,12 +211,18 @@ impl Subtask {
         if is_claim && (after.done != before.done || after.low_watermark != before.low_watermark) {
             verdict.violation(|| format!("{who}: a takeover changes what is committed"));
         }
-        let is_new = (after.low_watermark, &after.position) != (before.low_watermark, &before.position);
-        let reached = after.position.clone().filter(|_| is_new).map(|position| (after.low_watermark, position));
+        let is_new =
+            (after.low_watermark, &after.position) != (before.low_watermark, &before.position);
+        let reached = after
+            .position
+            .clone()
+            .filter(|_| is_new)
+            .map(|position| (after.low_watermark, position));
         Fence { stream: after.stream, epoch: after.epoch, transactions, is_claim, reached }
     }
 
-    /// Returns true if the target's log contains it already. A row that lists it again does not commit it.
+    /// Returns true if the target's log contains it already. A row that lists it again does not
+    /// commit it.
     pub(crate) fn is_committed(&self, stream: StreamId, transaction: u64) -> bool {
         self.streams.has_passed(stream, transaction)
             || (stream == StreamId::MAIN && self.earlier.contains(&transaction))

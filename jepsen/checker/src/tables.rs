@@ -1,7 +1,8 @@
 //! The target's tables, and rows as changes of keys.
 //!
-//! It knows which columns identify a row. If this is not known for a table, its rows are compared as a multiset. Within
-//! a transaction this is as strict, but it cannot check the order of transactions.
+//! It knows which columns identify a row. If this is not known for a table, its rows are compared
+//! as a multiset. Within a transaction this is as strict, but it cannot check the order of
+//! transactions.
 
 use std::{
     collections::BTreeMap,
@@ -15,15 +16,16 @@ use crate::{columns::Columns, text::Image};
 /// What the caller knows about a target table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TableFacts {
-    /// The columns (counted from 0) that identify a row: the primary key, or a unique key without NULL. Empty if the
-    /// table has none.
+    /// The columns (counted from 0) that identify a row: the primary key, or a unique key without
+    /// NULL. Empty if the table has none.
     pub key: Vec<usize>,
 }
 
 /// The number of a target table.
 pub(crate) type TableId = u32;
 
-/// What happened to one key. In a table without a key: one row that was inserted, deleted or changed.
+/// What happened to one key. In a table without a key: one row that was inserted, deleted or
+/// changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) table: TableId,
@@ -42,7 +44,8 @@ pub(crate) struct Tables {
     names: Vec<TableName>,
     facts: Vec<TableFacts>,
     by_name: BTreeMap<TableName, TableId>,
-    /// As of the place in the target's log that was read last. Only followed for tasks with `shard-mode`.
+    /// As of the place in the target's log that was read last. Only followed for tasks with
+    /// `shard-mode`.
     pub(crate) columns: Columns,
 }
 
@@ -83,7 +86,13 @@ impl Tables {
     }
 
     /// A row change as steps: one, or two if the key changes.
-    pub(crate) fn steps(&self, table: TableId, before: Option<Image>, after: Option<Image>, into: &mut Vec<Step>) {
+    pub(crate) fn steps(
+        &self,
+        table: TableId,
+        before: Option<Image>,
+        after: Option<Image>,
+        into: &mut Vec<Step>,
+    ) {
         let columns = &self.facts(table).key;
         if columns.is_empty() {
             into.push(Step { table, key: None, before, after });
@@ -96,7 +105,9 @@ impl Tables {
                 into.push(Step { table, key: Some(old), before, after: None });
                 into.push(Step { table, key: Some(new), before: None, after });
             }
-            (Some(key), _) | (None, Some(key)) => into.push(Step { table, key: Some(key), before, after }),
+            (Some(key), _) | (None, Some(key)) => {
+                into.push(Step { table, key: Some(key), before, after })
+            }
         }
     }
 
@@ -107,7 +118,11 @@ impl Tables {
         let shown: Vec<String> = if columns.is_empty() {
             values.iter().take(6).map(|value| show(value)).collect()
         } else {
-            columns.iter().filter_map(|column| values.get(*column)).map(|value| show(value)).collect()
+            columns
+                .iter()
+                .filter_map(|column| values.get(*column))
+                .map(|value| show(value))
+                .collect()
         };
         format!("row ({}) of {}", shown.join(", "), self.name(table))
     }
@@ -115,7 +130,11 @@ impl Tables {
 
 fn show(value: &[u8]) -> String {
     let text = String::from_utf8_lossy(value);
-    if text.chars().count() > 60 { text.chars().take(60).chain("…".chars()).collect() } else { text.into_owned() }
+    if text.chars().count() > 60 {
+        text.chars().take(60).chain("…".chars()).collect()
+    } else {
+        text.into_owned()
+    }
 }
 
 fn key_of(image: &[u8], columns: &[usize]) -> Key {

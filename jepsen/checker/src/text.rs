@@ -1,7 +1,8 @@
 //! Parses the text that the servers' own tools print for their binlogs.
 //!
-//! Supports both formats (`mariadb-binlog`, `mysqlbinlog`), which quote values differently. Lines that are no row,
-//! statement or end of a transaction are ignored. An invalid line is an error with file and line number.
+//! Supports both formats (`mariadb-binlog`, `mysqlbinlog`), which quote values differently. Lines
+//! that are no row, statement or end of a transaction are ignored. An invalid line is an error with
+//! file and line number.
 
 mod size;
 pub(crate) mod value;
@@ -25,7 +26,8 @@ pub enum Error {
     Line { file: String, line: u64, what: &'static str },
 }
 
-/// The values of a row in the order of the columns, separated by line feeds. No value contains one in this text.
+/// The values of a row in the order of the columns, separated by line feeds. No value contains one
+/// in this text.
 pub(crate) type Image = Vec<u8>;
 
 /// A changed row. Its table is a number for [`Reader::table`].
@@ -43,7 +45,8 @@ pub(crate) struct Row {
 pub(crate) enum Event {
     /// Another file begins. A transaction that was open does not count.
     File,
-    /// A GTID. A transaction that was open does not count; a new transaction or a statement follows.
+    /// A GTID. A transaction that was open does not count; a new transaction or a statement
+    /// follows.
     Announced,
     Begin,
     Row(Row),
@@ -74,7 +77,8 @@ pub(crate) struct Reader {
     alter: Option<Alter>,
 }
 
-/// MariaDB logs an ALTER when it begins, and again when it is finished or rolled back (`binlog_alter_two_phase`).
+/// MariaDB logs an ALTER when it begins, and again when it is finished or rolled back
+/// (`binlog_alter_two_phase`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Alter {
     Done,
@@ -194,7 +198,9 @@ impl Reader {
                 }
                 // A setting before the statement.
                 Some(setting) => {
-                    if let Some(name) = setting.strip_prefix(b"use `").and_then(|rest| rest.strip_suffix(b"`")) {
+                    if let Some(name) =
+                        setting.strip_prefix(b"use `").and_then(|rest| rest.strip_suffix(b"`"))
+                    {
                         self.schema = String::from_utf8_lossy(name).replace("``", "`");
                     }
                     sql.clear();
@@ -225,10 +231,12 @@ impl Reader {
         Ok((self.line == b"START TRANSACTION").then_some(Event::Begin))
     }
 
-    /// The tool prints an ALTER in two phases as `### ALTER …`. Only the next event or the end of the file ends it.
+    /// The tool prints an ALTER in two phases as `### ALTER …`. Only the next event or the end of
+    /// the file ends it.
     fn end_of_alter(&mut self) -> Option<Event> {
         let alter = self.alter?;
-        let is_over = self.line == format!("# at {}", self.position.offset).as_bytes() || self.line == b"DELIMITER ;";
+        let is_over = self.line == format!("# at {}", self.position.offset).as_bytes()
+            || self.line == b"DELIMITER ;";
         let sql = self.statement.take_if(|_| is_over)?;
         self.alter = None;
         Some(match alter {
@@ -242,7 +250,9 @@ impl Reader {
         let rest = self.line.get(4..).unwrap_or_default();
         if rest == b"SET" || rest == b"WHERE" {
             let is_before = rest == b"WHERE";
-            let Some(open) = &mut self.open_row else { return Err(self.error("values without a row")) };
+            let Some(open) = &mut self.open_row else {
+                return Err(self.error("values without a row"));
+            };
             open.is_before = is_before;
             let image = if is_before { &mut open.row.before } else { &mut open.row.after };
             *image = Some(Image::with_capacity(128));
@@ -252,26 +262,35 @@ impl Reader {
             self.is_kept = true;
             return Ok(Some(Event::Row(open.row)));
         }
-        let name = [&b"INSERT INTO "[..], b"UPDATE ", b"DELETE FROM "].iter().find_map(|verb| rest.strip_prefix(*verb));
+        let name = [&b"INSERT INTO "[..], b"UPDATE ", b"DELETE FROM "]
+            .iter()
+            .find_map(|verb| rest.strip_prefix(*verb));
         let Some(name) = name else { return Err(self.error("a row of no kind")) };
         let table = match self.by_text.get(name) {
             Some(table) => *table,
             None => {
                 let name = name.to_vec();
-                let Some(parsed) = table_name(&name) else { return Err(self.error("a row of no table")) };
+                let Some(parsed) = table_name(&name) else {
+                    return Err(self.error("a row of no table"));
+                };
                 self.tables.push(parsed);
                 self.by_text.insert(name, self.tables.len() - 1);
                 self.tables.len() - 1
             }
         };
-        self.open_row = Some(OpenRow { row: Row { table, before: None, after: None, n_bytes: 0 }, is_before: false });
+        self.open_row = Some(OpenRow {
+            row: Row { table, before: None, after: None, n_bytes: 0 },
+            is_before: false,
+        });
         Ok(None)
     }
 
     /// `###   @n=value /* TYPE meta=… */`
     fn value(&mut self) -> Result<(), Error> {
         let is_mysql = self.is_mysql;
-        let Some(open) = &mut self.open_row else { return Err(self.error("a value without a row")) };
+        let Some(open) = &mut self.open_row else {
+            return Err(self.error("a value without a row"));
+        };
         let image = if open.is_before { &mut open.row.before } else { &mut open.row.after };
         let text = self.line.get(7..).unwrap_or_default();
         let equals = text.iter().position(|byte| *byte == b'=');
@@ -281,7 +300,8 @@ impl Reader {
         let Some((value, kind)) = value::without_type(&text[equals + 1..]) else {
             return Err(self.error("a value without its type; the tool wants -vv"));
         };
-        let number = std::str::from_utf8(&text[..equals]).ok().and_then(|number| number.parse::<u64>().ok());
+        let number =
+            std::str::from_utf8(&text[..equals]).ok().and_then(|number| number.parse::<u64>().ok());
         if number != Some(1) {
             image.push(b'\n');
         }
@@ -293,21 +313,27 @@ impl Reader {
         Ok(())
     }
 
-    /// Parses `#yymmdd hh:mm:ss server id N  end_log_pos N CRC32 0x…\tKind…`. Other comments are ignored.
+    /// Parses `#yymmdd hh:mm:ss server id N  end_log_pos N CRC32 0x…\tKind…`. Other comments are
+    /// ignored.
     fn header(&mut self) -> Result<Option<Event>, Error> {
         const END: &[u8] = b"end_log_pos ";
         let line = &self.line;
         let is_dated = line.len() > 30 && line[1..7].iter().all(u8::is_ascii_digit);
-        let Some(at) =
-            find(line, END).filter(|_| is_dated && find(&line[..64.min(line.len())], b" server id ").is_some())
+        let Some(at) = find(line, END)
+            .filter(|_| is_dated && find(&line[..64.min(line.len())], b" server id ").is_some())
         else {
             return Ok(None);
         };
         let rest = &line[at + END.len()..];
         let n_digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        let offset = std::str::from_utf8(&rest[..n_digits]).ok().and_then(|text| text.parse::<u64>().ok());
+        let offset =
+            std::str::from_utf8(&rest[..n_digits]).ok().and_then(|text| text.parse::<u64>().ok());
         let Some(offset) = offset else { return Err(self.error("an event without an end")) };
-        let kind = rest.iter().position(|byte| *byte == b'\t').map(|tab| &rest[tab + 1..]).unwrap_or_default();
+        let kind = rest
+            .iter()
+            .position(|byte| *byte == b'\t')
+            .map(|tab| &rest[tab + 1..])
+            .unwrap_or_default();
         if kind.starts_with(b"Start: binlog") {
             self.is_mysql = find(kind, b"MariaDB").is_none();
         }

@@ -15,7 +15,8 @@ pub struct ProofResult {
     pub n_takeovers: u64,
     /// The number of transactions that are committed according to the progress rows.
     pub n_transactions: u64,
-    /// The number of row changes in the sources that were found in the target. A changed key counts twice.
+    /// The number of row changes in the sources that were found in the target. A changed key counts
+    /// twice.
     pub n_changes: u64,
     /// The number of row changes in the sources whose keys were not covered.
     pub n_skipped_changes: u64,
@@ -33,8 +34,8 @@ pub struct ProofResult {
     pub n_table_copies: u64,
     /// The number of DDL pieces that are done.
     pub n_ddls: u64,
-    /// The number of DDL pieces that the target executed more than once. If an answer was lost, harmless ones are
-    /// repeated.
+    /// The number of DDL pieces that the target executed more than once. If an answer was lost,
+    /// harmless ones are repeated.
     pub n_ddls_repeated: u64,
     /// The number of DDL pieces that were executed on merged tables for the shard-DDL lock.
     pub n_merged_ddls: u64,
@@ -73,17 +74,35 @@ impl fmt::Display for ProofResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} appliers, {} takeovers, {} fenced transactions, {} transactions, {} row changes, {} DDLs",
-            self.n_appliers, self.n_takeovers, self.n_fenced, self.n_transactions, self.n_changes, self.n_ddls
+            "{} appliers, {} takeovers, {} fenced transactions, {} transactions, \
+             {} row changes, {} DDLs",
+            self.n_appliers,
+            self.n_takeovers,
+            self.n_fenced,
+            self.n_transactions,
+            self.n_changes,
+            self.n_ddls
         )?;
         if self.n_chunks > 0 {
-            write!(f, ", {} rows in {} chunks ({} confirmed)", self.n_copied, self.n_chunks, self.n_confirmed)?;
+            write!(
+                f,
+                ", {} rows in {} chunks ({} confirmed)",
+                self.n_copied, self.n_chunks, self.n_confirmed
+            )?;
         }
         if self.n_later_rounds > 0 {
-            write!(f, ", {} later rounds, {} changes skipped", self.n_later_rounds, self.n_skipped_changes)?;
+            write!(
+                f,
+                ", {} later rounds, {} changes skipped",
+                self.n_later_rounds, self.n_skipped_changes
+            )?;
         }
         if self.n_returns > 0 {
-            write!(f, ", {} row changes in {} catch-ups of tables", self.n_caught_up, self.n_returns)?;
+            write!(
+                f,
+                ", {} row changes in {} catch-ups of tables",
+                self.n_caught_up, self.n_returns
+            )?;
         }
         if self.n_violations > 0 {
             write!(f, "; {} violations", self.n_violations)?;

@@ -1,5 +1,5 @@
-//! The checker accepts real binlogs of both servers. Each test changes their text as a certain error would, and the
-//! checker must find it.
+//! The checker accepts real binlogs of both servers. Each test changes their text as a certain
+//! error would, and the checker must find it.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,11 @@ fn log(text: &str) -> Log {
 }
 
 fn judge(run: &Run, tail: Tail) -> ProofResult {
-    let rule = route::Rule { schema_pattern: "app".into(), target_schema: "there".into(), ..Default::default() };
+    let rule = route::Rule {
+        schema_pattern: "app".into(),
+        target_schema: "there".into(),
+        ..Default::default()
+    };
     let router = route::Router::compile(&[rule], CaseSensitivity::Insensitive).unwrap();
     let subtask = SubtaskLog {
         task: "t".into(),
@@ -45,7 +49,8 @@ fn judge(run: &Run, tail: Tail) -> ProofResult {
     check(config, log(&run.target)).unwrap()
 }
 
-/// The transactions of a log, each beginning with its GTID. The first element is the text before them.
+/// The transactions of a log, each beginning with its GTID. The first element is the text before
+/// them.
 fn blocks(text: &str) -> Vec<String> {
     let mut blocks = vec![String::new()];
     for line in text.split_inclusive('\n') {
@@ -66,7 +71,8 @@ fn find(blocks: &[String], parts: &[&str]) -> usize {
         .unwrap_or_else(|| panic!("no transaction has {parts:?}"))
 }
 
-/// Applies `change` to the target's log of both recordings. The checker must refuse each for this reason.
+/// Applies `change` to the target's log of both recordings. The checker must refuse each for this
+/// reason.
 fn notices(reason: &str, change: impl Fn(&mut Vec<String>)) {
     for (source, target) in RUNS {
         let mut parts = blocks(target);
@@ -75,7 +81,10 @@ fn notices(reason: &str, change: impl Fn(&mut Vec<String>)) {
         assert_ne!(changed, target, "the mutant differs");
         let verdict = judge(&Run { source: source.into(), target: changed }, Tail::Settled);
         assert!(!verdict.is_proven());
-        assert!(verdict.violations.iter().any(|text| text.contains(reason)), "`{reason}` is missing in\n{verdict}");
+        assert!(
+            verdict.violations.iter().any(|text| text.contains(reason)),
+            "`{reason}` is missing in\n{verdict}"
+        );
     }
 }
 
@@ -83,7 +92,8 @@ fn notices(reason: &str, change: impl Fn(&mut Vec<String>)) {
 fn set_applier(block: &mut String, column: &str, change: impl Fn(&str) -> String) {
     let applier = block.find("### UPDATE `dm_meta`.`dm_applier_progress`").unwrap();
     let after = applier + block[applier..].find("### SET").unwrap();
-    let begin = after + block[after..].find(&format!("###   {column}=")).unwrap() + 7 + column.len();
+    let begin =
+        after + block[after..].find(&format!("###   {column}=")).unwrap() + 7 + column.len();
     let end = begin + block[begin..].find(" /*").unwrap();
     let value = change(&block[begin..end]);
     block.replace_range(begin..end, &value);
@@ -101,8 +111,13 @@ fn what_really_happened_is_proven() {
     for (source, target) in RUNS {
         let verdict = judge(&Run { source: source.into(), target: target.into() }, Tail::Settled);
         assert!(verdict.is_proven(), "{verdict}");
-        let counts =
-            (verdict.n_appliers, verdict.n_takeovers, verdict.n_transactions, verdict.n_changes, verdict.n_ddls);
+        let counts = (
+            verdict.n_appliers,
+            verdict.n_takeovers,
+            verdict.n_transactions,
+            verdict.n_changes,
+            verdict.n_ddls,
+        );
         assert_eq!(counts, (2, 2, 10, 14, 1));
         assert_eq!((verdict.n_chunks, verdict.n_copied, verdict.n_confirmed), (3, 5, 3));
     }
@@ -152,8 +167,8 @@ fn a_transaction_twice() {
 
 #[test]
 fn a_transaction_again_by_another_applier_state() {
-    // The transaction is committed again although the low watermark includes it, as by an owner that did not read the
-    // committed-above set.
+    // The transaction is committed again although the low watermark includes it, as by an owner
+    // that did not read the committed-above set.
     notices("is written under a fence that commits no transaction", |blocks| {
         let at = find(blocks, BAG);
         let again = blocks[at].clone();
@@ -186,7 +201,8 @@ fn a_value_that_the_source_did_not_change() {
         let row = blocks[at].find("### UPDATE `there`.`k`").unwrap();
         blocks[at].insert_str(
             row,
-            "### DELETE FROM `there`.`k`\n### WHERE\n###   @1=2 /* INT meta=0 */\n###   @2='x' /* X */\n###   @3=6 /* X */\n",
+            "### DELETE FROM `there`.`k`\n### WHERE\n###   @1=2 /* INT meta=0 */\n\
+             ###   @2='x' /* X */\n###   @3=6 /* X */\n",
         );
     });
 }
@@ -321,10 +337,12 @@ fn a_ddl_that_runs_twice() {
     });
 }
 
-/// Announces the DDL again after it has run, with this hash of the table definition before it, and executes it again.
+/// Announces the DDL again after it has run, with this hash of the table definition before it, and
+/// executes it again.
 fn begin_anew(blocks: &mut Vec<String>, hash: &str) {
     let at = find(blocks, DDL);
-    let announcement = blocks[find(blocks, ANNOUNCEMENT)].replace("###   @13=NULL", &format!("###   @13={hash}"));
+    let announcement =
+        blocks[find(blocks, ANNOUNCEMENT)].replace("###   @13=NULL", &format!("###   @13={hash}"));
     blocks.insert(at + 1, blocks[at].clone());
     blocks.insert(at + 1, announcement);
 }
@@ -376,16 +394,20 @@ fn a_source_whose_log_lacks_a_transaction() {
 #[test]
 fn a_text_that_is_no_binlogs_is_an_error() {
     let (source, target) = RUNS[0];
-    let broken = target.replacen("###   @1=0 /* LONGINT meta=0 nullable=0 is_null=0 */", "###   @1=0", 1).replacen(
-        " /* INT meta=0 nullable=0 is_null=0 */",
-        "",
-        1,
-    );
+    let broken = target
+        .replacen("###   @1=0 /* LONGINT meta=0 nullable=0 is_null=0 */", "###   @1=0", 1)
+        .replacen(" /* INT meta=0 nullable=0 is_null=0 */", "", 1);
     assert_ne!(broken, target);
     let rules = Rules::default();
-    let subtasks = vec![SubtaskLog { task: "t".into(), source: "one".into(), rules, log: log(source) }];
-    let config =
-        Config { meta_schema: "dm_meta".into(), subtasks, tables: BTreeMap::new(), tail: Tail::Open, is_safe: false };
+    let subtasks =
+        vec![SubtaskLog { task: "t".into(), source: "one".into(), rules, log: log(source) }];
+    let config = Config {
+        meta_schema: "dm_meta".into(),
+        subtasks,
+        tables: BTreeMap::new(),
+        tail: Tail::Open,
+        is_safe: false,
+    };
     let error = check(config, log(&broken)).unwrap_err().to_string();
     assert!(error.contains("mysql-bin.000001 is not understood"), "{error}");
 }

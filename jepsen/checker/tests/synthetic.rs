@@ -1,4 +1,5 @@
-//! Logs that the tests write themselves, in the format of MariaDB's tool: correct ones, and their mutants.
+//! Logs that the tests write themselves, in the format of MariaDB's tool: correct ones, and their
+//! mutants.
 
 #[path = "synthetic/rounds.rs"]
 mod rounds;
@@ -29,7 +30,8 @@ impl Text {
     fn event(&mut self, end: u64, what: &str) {
         self.end = end;
         self.bytes.extend_from_slice(
-            format!("#260101  1:00:00 server id 1  end_log_pos {end} CRC32 0x0 \t{what}\n").as_bytes(),
+            format!("#260101  1:00:00 server id 1  end_log_pos {end} CRC32 0x0 \t{what}\n")
+                .as_bytes(),
         );
     }
 
@@ -70,7 +72,8 @@ fn number(value: u64) -> Vec<u8> {
     value.to_string().into_bytes()
 }
 
-/// A progress row: its `row_version`, the low watermark with its position, and the committed-above set.
+/// A progress row: its `row_version`, the low watermark with its position, and the committed-above
+/// set.
 fn applier(row_version: u64, low_watermark: (u64, u64), done: &CommittedAbove) -> Vec<Vec<u8>> {
     let file = if low_watermark.1 == 0 { "''".to_owned() } else { format!("'{SOURCE}'") };
     let null = || b"NULL".to_vec();

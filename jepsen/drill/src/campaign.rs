@@ -1,8 +1,8 @@
 //! Executes one run after another, until a profile is finished.
 //!
-//! It also removes what earlier runs left, handles signals, and prints the summary. Every run has its own folder with
-//! plan, history, logs and report. Without permission for namespaces it fails with an explanation, unless loopback was
-//! requested.
+//! It also removes what earlier runs left, handles signals, and prints the summary. Every run has
+//! its own folder with plan, history, logs and report. Without permission for namespaces it fails
+//! with an explanation, unless loopback was requested.
 
 use std::{
     path::{Path, PathBuf},
@@ -52,8 +52,8 @@ pub async fn play(request: &Request, say: &(dyn Fn(&str) + Sync)) -> Result<bool
     let ground = if request.loopback { Ground::Loopback } else { Ground::Namespaces };
     match ground {
         Ground::Namespaces => net::probe().context(
-            "fault runs need root, network namespaces (CAP_SYS_ADMIN, CAP_NET_ADMIN), iproute2 and nftables; --loopback runs without \
-             cuts in the network",
+            "fault runs need root, network namespaces (CAP_SYS_ADMIN, CAP_NET_ADMIN), \
+             iproute2 and nftables; --loopback runs without cuts in the network",
         )?,
         Ground::Loopback => say("REDUCED: all on loopback, no network is cut"),
     }
@@ -75,14 +75,17 @@ async fn play_all(request: &Request, ground: Ground, say: &(dyn Fn(&str) + Sync)
                 }
                 let plan = generate(*profile, number, seed, Setup { ground, ..*setup });
                 if plan.has_proxies && plan.round_trips.is_empty() {
-                    say("this target has no reverse replication, so a run with proxies is left out");
+                    say(
+                        "this target has no reverse replication, so a run with proxies is left out",
+                    );
                 } else {
                     ends.push(play_one(request, plan, number, say).await?);
                 }
             }
         }
         What::Replay { plan, times } => {
-            let text = std::fs::read_to_string(plan).with_context(|| format!("read {}", plan.display()))?;
+            let text = std::fs::read_to_string(plan)
+                .with_context(|| format!("read {}", plan.display()))?;
             let plan = Plan::from_json(&text)?;
             for number in 0..*times {
                 ends.push(play_one(request, plan.clone(), number, say).await?);
@@ -90,7 +93,11 @@ async fn play_all(request: &Request, ground: Ground, say: &(dyn Fn(&str) + Sync)
         }
     }
     let n_passed = ends.iter().filter(|end| **end == End::Passed).count();
-    say(&format!("{n_passed} of {} runs passed, {:.0} s in all", ends.len(), begun.elapsed().as_secs_f64()));
+    say(&format!(
+        "{n_passed} of {} runs passed, {:.0} s in all",
+        ends.len(),
+        begun.elapsed().as_secs_f64()
+    ));
     Ok(n_passed == ends.len() && n_passed > 0)
 }
 
@@ -103,12 +110,19 @@ enum End {
     BrokeOff,
 }
 
-/// If one run is incomplete, the next one is still started. Several in a row mean that the machine is not suitable.
+/// If one run is incomplete, the next one is still started. Several in a row mean that the machine
+/// is not suitable.
 fn is_hopeless(ends: &[End]) -> bool {
-    ends.len() >= MAX_BROKEN_OFF && ends.iter().rev().take(MAX_BROKEN_OFF).all(|end| *end == End::BrokeOff)
+    ends.len() >= MAX_BROKEN_OFF
+        && ends.iter().rev().take(MAX_BROKEN_OFF).all(|end| *end == End::BrokeOff)
 }
 
-async fn play_one(request: &Request, plan: Plan, number: u64, say: &(dyn Fn(&str) + Sync)) -> Result<End> {
+async fn play_one(
+    request: &Request,
+    plan: Plan,
+    number: u64,
+    say: &(dyn Fn(&str) + Sync),
+) -> Result<End> {
     let name = format!("{}-{number}-seed{}", plan.profile, plan.seed);
     let out = std::path::absolute(request.out.join(&name)).context("find the folder of runs")?;
     if out.exists() {
@@ -130,17 +144,23 @@ async fn play_one(request: &Request, plan: Plan, number: u64, say: &(dyn Fn(&str
 
 fn summary(outcome: &Outcome, out: &Path) -> String {
     let word = if outcome.is_pass() { "PASS" } else { "NOT A PASS" };
-    format!("{}\n{word} after {:.0} s: {}", outcome.verdicts(), outcome.seconds, out.join("index.html").display())
+    format!(
+        "{}\n{word} after {:.0} s: {}",
+        outcome.verdicts(),
+        outcome.seconds,
+        out.join("index.html").display()
+    )
 }
 
-/// Checks the recorded history of a run again and writes its report again. Returns true if every checker passed.
-/// Findings that need the running cluster are kept.
+/// Checks the recorded history of a run again and writes its report again. Returns true if every
+/// checker passed. Findings that need the running cluster are kept.
 ///
 /// # Errors
 /// The folder does not belong to a run.
 pub fn check_again(folder: &Path, say: &dyn Fn(&str)) -> Result<bool> {
     let mut outcome = report::read(folder)?;
-    let fresh: Vec<Finding> = vec![register::check(&outcome.history), revision::check(&outcome.history)];
+    let fresh: Vec<Finding> =
+        vec![register::check(&outcome.history), revision::check(&outcome.history)];
     for finding in fresh {
         if let Some(old) = outcome.findings.iter_mut().find(|old| old.checker == finding.checker) {
             *old = finding;

@@ -1,7 +1,7 @@
 //! The checkers: each examines the data of a run and decides whether a guarantee was kept.
 //!
-//! They do no I/O: histories, samples and texts are passed in, and the result is a [`Finding`]. A checker without data
-//! does not pass.
+//! They do no I/O: histories, samples and texts are passed in, and the result is a [`Finding`]. A
+//! checker without data does not pass.
 
 pub mod append;
 pub mod bank;
@@ -55,7 +55,12 @@ impl Finding {
     pub const MAX_TEXTS: usize = 20;
 
     /// The finding passes if there is no violation and some data was examined.
-    pub fn new(checker: &str, n_seen: usize, looked_at: String, mut violations: Vec<String>) -> Self {
+    pub fn new(
+        checker: &str,
+        n_seen: usize,
+        looked_at: String,
+        mut violations: Vec<String>,
+    ) -> Self {
         let verdict = match (violations.is_empty(), n_seen) {
             (false, _) => CheckOutcome::Fail,
             (true, 0) => CheckOutcome::Unknown,
@@ -71,7 +76,12 @@ impl Finding {
 
     /// The finding of a checker that could not do its work.
     pub fn unknown(checker: &str, why: String) -> Self {
-        Self { checker: checker.to_owned(), verdict: CheckOutcome::Unknown, looked_at: why, violations: Vec::new() }
+        Self {
+            checker: checker.to_owned(),
+            verdict: CheckOutcome::Unknown,
+            looked_at: why,
+            violations: Vec::new(),
+        }
     }
 
     pub fn passed(&self) -> bool {

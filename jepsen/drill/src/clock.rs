@@ -1,7 +1,9 @@
-//! Changes the wall clocks of single processes. libfaketime reads the offset of each process from a file.
+//! Changes the wall clocks of single processes. libfaketime reads the offset of each process from a
+//! file.
 //!
-//! The monotonic clock stays correct, as on a machine whose time is changed. Processes read their file about once a
-//! second. If the library is not installed, a plan that changes clocks is refused.
+//! The monotonic clock stays correct, as on a machine whose time is changed. Processes read their
+//! file about once a second. If the library is not installed, a plan that changes clocks is
+//! refused.
 
 use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc};
 

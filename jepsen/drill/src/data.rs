@@ -1,10 +1,12 @@
-//! The data of a run: the tables and rows of every source, and the configuration of task and sources.
+//! The data of a run: the tables and rows of every source, and the configuration of task and
+//! sources.
 //!
-//! Source `k` has the schema `bank_k` with these tables: `accounts` (merged into `bank.accounts` in the target),
-//! `entries` (without a key), `tokens` (counters that small transactions increase), and `ticks` (with which lag and
-//! interruptions are measured). For each shard mode it has a schema such as `optimistic_k` with four shards, which are
-//! merged into `optimistic.items`, and the table `totals`. That one is never altered: a validator leaves the changes
-//! of altered and detached tables to a scan, so shards alone may give it no change to compare. It does no I/O.
+//! Source `k` has the schema `bank_k` with these tables: `accounts` (merged into `bank.accounts` in
+//! the target), `entries` (without a key), `tokens` (counters that small transactions increase),
+//! and `ticks` (with which lag and interruptions are measured). For each shard mode it has a schema
+//! such as `optimistic_k` with four shards, which are merged into `optimistic.items`, and the table
+//! `totals`. That one is never altered: a validator leaves the changes of altered and detached
+//! tables to a scan, so shards alone may give it no change to compare. It does no I/O.
 
 pub(crate) mod archive;
 pub mod shop;
@@ -54,7 +56,12 @@ impl Shard {
     pub fn all(mode: &str) -> Vec<Self> {
         let shard = |n| {
             let k = n / N_SHARDS + 1;
-            Self { k, schema: format!("{mode}_{k}"), table: format!("items_{n}"), first_id: n * 1000 }
+            Self {
+                k,
+                schema: format!("{mode}_{k}"),
+                table: format!("items_{n}"),
+                first_id: n * 1000,
+            }
         };
         (0..N_SOURCES * N_SHARDS).map(shard).collect()
     }
@@ -77,10 +84,12 @@ pub fn statements(k: u64) -> Vec<String> {
         "SET sql_log_bin = 1".to_owned(),
         format!("CREATE DATABASE bank_{k} CHARACTER SET utf8mb4"),
         format!(
-            "CREATE TABLE bank_{k}.accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL, n_changes BIGINT NOT NULL)"
+            "CREATE TABLE bank_{k}.accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL, \
+             n_changes BIGINT NOT NULL)"
         ),
         format!(
-            "CREATE TABLE bank_{k}.entries (source BIGINT NOT NULL, writer BIGINT NOT NULL, n BIGINT NOT NULL, what VARCHAR(40))"
+            "CREATE TABLE bank_{k}.entries (source BIGINT NOT NULL, writer BIGINT NOT NULL, \
+             n BIGINT NOT NULL, what VARCHAR(40))"
         ),
         format!("CREATE TABLE bank_{k}.tokens (id BIGINT PRIMARY KEY, v BIGINT NOT NULL)"),
         format!("CREATE TABLE bank_{k}.ticks (id BIGINT PRIMARY KEY, n BIGINT NOT NULL)"),
@@ -90,12 +99,16 @@ pub fn statements(k: u64) -> Vec<String> {
     ];
     for (_, mode) in TASKS {
         statements.push(format!("CREATE DATABASE {mode}_{k} CHARACTER SET utf8mb4"));
-        statements.push(format!("CREATE TABLE {mode}_{k}.totals (id BIGINT PRIMARY KEY, n BIGINT NOT NULL)"));
+        statements.push(format!(
+            "CREATE TABLE {mode}_{k}.totals (id BIGINT PRIMARY KEY, n BIGINT NOT NULL)"
+        ));
         statements.push(format!("INSERT INTO {mode}_{k}.totals VALUES ({k}, 0)"));
         for shard in Shard::all(mode).iter().filter(|shard| shard.k == k) {
             let name = shard.name();
             let id = shard.first_id;
-            statements.push(format!("CREATE TABLE {name} (id BIGINT PRIMARY KEY, n BIGINT NOT NULL, a INT, b INT)"));
+            statements.push(format!(
+                "CREATE TABLE {name} (id BIGINT PRIMARY KEY, n BIGINT NOT NULL, a INT, b INT)"
+            ));
             statements.push(format!("INSERT INTO {name} VALUES ({id}, 0, 1, 2)"));
         }
     }
@@ -107,9 +120,13 @@ pub fn source_yaml(k: u64, host: Ipv4Addr, port: u16) -> String {
     config_text::source(&source_id(k), &config_text::database_at(host, port, "dm"), true)
 }
 
-/// The keys of a source with a shared relay log. No disk has that much space left, so every unneeded file is purged.
+/// The keys of a source with a shared relay log. No disk has that much space left, so every
+/// unneeded file is purged.
 pub fn relay_yaml(dir: &Path) -> String {
-    format!("enable-relay: true\nrelay-dir: {}\npurge: {{interval: 15, remain-space: 1000000}}\n", dir.display())
+    format!(
+        "enable-relay: true\nrelay-dir: {}\npurge: {{interval: 15, remain-space: 1000000}}\n",
+        dir.display()
+    )
 }
 
 pub fn task_yaml(task: &str, mode: &str, host: Ipv4Addr, port: u16) -> String {
@@ -117,19 +134,23 @@ pub fn task_yaml(task: &str, mode: &str, host: Ipv4Addr, port: u16) -> String {
     let instances: String = (1..=N_SOURCES)
         .map(|k| {
             format!(
-                "  - source-id: {}\n    route-rules: [accounts, items]\n    block-allow-list: bank\n    mydumper-config-name: few\n    \
-                 loader-config-name: few\n    syncer-config-name: few\n    validator-config-name: full\n",
+                "  - source-id: {}\n    route-rules: [accounts, items]\n    block-allow-list: \
+                 bank\n    mydumper-config-name: few\n    loader-config-name: few\n    \
+                 syncer-config-name: few\n    validator-config-name: full\n",
                 source_id(k)
             )
         })
         .collect();
     let target = config_text::database_at(host, port, "dm");
     format!(
-        "name: {task}\nshard-mode: {mode}\ntask-mode: all\nmeta-schema: {META}\nignore-checking-items: [\"all\"]\n\
-         target-database: {target}\nmysql-instances:\n{instances}\
-         routes:\n  accounts: {{schema-pattern: \"bank_*\", table-pattern: accounts, target-schema: bank, target-table: accounts}}\n  \
-         items: {{schema-pattern: \"{mode}_*\", table-pattern: \"items_*\", target-schema: {mode}, target-table: items}}\n\
-         block-allow-list: {{bank: {{do-dbs: [\"~^{schemas}_[12]$\"]}}}}\nmydumpers: {{few: {{threads: 2}}}}\n\
+        "name: {task}\nshard-mode: {mode}\ntask-mode: all\nmeta-schema: {META}\n\
+         ignore-checking-items: [\"all\"]\n\
+         target-database: {target}\nmysql-instances:\n\
+         {instances}routes:\n  accounts: {{schema-pattern: \"bank_*\", table-pattern: accounts, \
+         target-schema: bank, target-table: accounts}}\n  items: {{schema-pattern: \"{mode}_*\", \
+         table-pattern: \"items_*\", target-schema: {mode}, target-table: items}}\n\
+         block-allow-list: {{bank: {{do-dbs: [\"~^{schemas}_[12]$\"]}}}}\n\
+         mydumpers: {{few: {{threads: 2}}}}\n\
          loaders: {{few: {{pool-size: 2}}}}\nsyncers: {{few: {{worker-count: 3, batch: 20}}}}\n\
          validators: {{full: {{mode: full, worker-count: 1, validate-interval: 5s}}}}\n"
     )

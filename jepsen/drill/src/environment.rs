@@ -1,10 +1,15 @@
-//! The environment of a run: two sources, a target behind a proxy that can lose packets, the nodes in their namespaces,
-//! and a folder.
+//! The environment of a run: two sources, a target behind a proxy that can lose packets, the nodes
+//! in their namespaces, and a folder.
 //!
-//! Dropping it ends every process by its id and removes namespaces and folders. The servers' process ids are written to
-//! a file, so that the next run can end them if this one is killed.
+//! Dropping it ends every process by its id and removes namespaces and folders. The servers'
+//! process ids are written to a file, so that the next run can end them if this one is killed.
 
-use std::{fs, net::{Ipv4Addr, SocketAddrV4}, path::{Path, PathBuf}, time::{Duration, Instant}};
+use std::{
+    fs,
+    net::{Ipv4Addr, SocketAddrV4},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
 use dm_proto::pb::{QueryStatusListResponse, Stage, UnitType};
@@ -55,8 +60,8 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Starts servers and nodes, creates the rows and starts the tasks. Returns when all subtasks replicate. A run
-    /// with proxies starts its only task later.
+    /// Starts servers and nodes, creates the rows and starts the tasks. Returns when all subtasks
+    /// replicate. A run with proxies starts its only task later.
     ///
     /// # Errors
     /// Something does not start.
@@ -65,7 +70,10 @@ impl Environment {
         let folder = tempfile::Builder::new().prefix(&prefix).tempdir().context("make a folder")?;
         let mut hosts = Vec::new();
         for k in 1..=N_SOURCES {
-            hosts.push(network.add_server(FIRST_SOURCE_HOST + u8::try_from(k).context("count sources")?)?);
+            hosts.push(
+                network
+                    .add_server(FIRST_SOURCE_HOST + u8::try_from(k).context("count sources")?)?,
+            );
         }
         let target_host = network.add_server(TARGET_HOST)?;
         let start = |server_id: u32, host: Ipv4Addr| {
@@ -82,15 +90,24 @@ impl Environment {
             Target::MariaDb => start(TARGET_SERVER_ID, Ipv4Addr::new(127, 0, 0, 2)),
             Target::TiDb => Server::start(Version::TIDB, ServerOptions::default()),
         };
-        let (first, second, target) = tokio::try_join!(start(11, hosts[0]), start(12, hosts[1]), target)?;
-        let proxy = LossyProxy::start_at(target_host, target.port()).await.context("start the proxy")?;
-        let clocks = if plan.needs_clock() { Some(Clocks::new(folder.path().join("clocks"))?) } else { None };
+        let (first, second, target) =
+            tokio::try_join!(start(11, hosts[0]), start(12, hosts[1]), target)?;
+        let proxy =
+            LossyProxy::start_at(target_host, target.port()).await.context("start the proxy")?;
+        let clocks = if plan.needs_clock() {
+            Some(Clocks::new(folder.path().join("clocks"))?)
+        } else {
+            None
+        };
         let nodes = folder.path().join("nodes");
         let nodes = Nodes::start(&nodes, network, clocks, plan)?;
         let env = Self {
             nodes: Mutex::new(nodes),
             target_at: SocketAddrV4::new(target_host, proxy.port()),
-            sources_at: vec![SocketAddrV4::new(hosts[0], first.port()), SocketAddrV4::new(hosts[1], second.port())],
+            sources_at: vec![
+                SocketAddrV4::new(hosts[0], first.port()),
+                SocketAddrV4::new(hosts[1], second.port()),
+            ],
             source_opts: vec![first.root_opts(), second.root_opts()],
             target_opts: target.root_opts(),
             proxy,
@@ -120,7 +137,8 @@ impl Environment {
             if !gone.is_empty() {
                 return Ok(Some(Err(anyhow::anyhow!("{} ended", gone.join(", ")))));
             }
-            let workers = dmctl.members().await?.workers().filter(|worker| worker.is_online()).count();
+            let workers =
+                dmctl.members().await?.workers().filter(|worker| worker.is_online()).count();
             Ok((workers == plan.n_workers).then_some(Ok(())))
         })
         .await??;
@@ -134,13 +152,18 @@ impl Environment {
         for (task, mode) in data::TASKS {
             self.start_task(mode, &self.task_yaml(task, mode)).await?;
         }
-        // On a slow machine a first copy outlasts all faults. So one source is ready for `table copy` when they begin.
+        // On a slow machine a first copy outlasts all faults. So one source is ready for
+        // `table copy` when they begin.
         let archive = self.write("archive.yaml", &data::archive::task_yaml(self.target_at))?;
-        let start_archive =
-            async |k| self.insist(&["start-task", "-s", &data::source_id(k), &archive], Some("already exist")).await;
+        let start_archive = async |k| {
+            self.insist(&["start-task", "-s", &data::source_id(k), &archive], Some("already exist"))
+                .await
+        };
         start_archive(data::archive::EARLY_SOURCE).await?;
-        wait::until("all subtasks to replicate", START_LIMIT, || async { Ok(self.replicates().await?.then_some(())) })
-            .await?;
+        wait::until("all subtasks to replicate", START_LIMIT, || async {
+            Ok(self.replicates().await?.then_some(()))
+        })
+        .await?;
         wait::until("the archive's first source to replicate", START_LIMIT, || async {
             let status = self.status_of(data::archive::TASK).await?;
             Ok(status.subtasks().any(|subtask| subtask.unit() == UnitType::Sync).then_some(()))
@@ -150,17 +173,23 @@ impl Environment {
         start_archive(data::archive::LATE_SOURCE).await
     }
 
-    /// Creates a task from `NAME.yaml`. On a busy machine its subtasks may start later than dmctl waits for them.
+    /// Creates a task from `NAME.yaml`. On a busy machine its subtasks may start later than dmctl
+    /// waits for them.
     pub(crate) async fn start_task(&self, name: &str, text: &str) -> Result<()> {
-        self.insist(&["start-task", &self.write(&format!("{name}.yaml"), text)?], Some("already exist")).await
+        self.insist(
+            &["start-task", &self.write(&format!("{name}.yaml"), text)?],
+            Some("already exist"),
+        )
+        .await
     }
 
-    /// Repeats a command of dmctl until the leader accepts it, because a busy machine has unplanned elections. A
-    /// refusal that contains `if_done` means that an earlier attempt has succeeded.
+    /// Repeats a command of dmctl until the leader accepts it, because a busy machine has unplanned
+    /// elections. A refusal that contains `if_done` means that an earlier attempt has succeeded.
     pub(crate) async fn insist(&self, args: &[&str], if_done: Option<&str>) -> Result<()> {
         wait::until(&args.join(" "), START_LIMIT, || async {
             let answer = self.dmctl().json(args).await?;
-            let is_done = answer["msg"].as_str().zip(if_done).is_some_and(|(msg, text)| msg.contains(text));
+            let is_done =
+                answer["msg"].as_str().zip(if_done).is_some_and(|(msg, text)| msg.contains(text));
             anyhow::ensure!(answer["result"] == true || is_done, "{answer}");
             Ok(Some(()))
         })
@@ -177,7 +206,9 @@ impl Environment {
             let answer = self.status_of(task).await?;
             n_running += answer
                 .subtasks()
-                .filter(|subtask| subtask.stage() == Stage::Running && subtask.unit() == UnitType::Sync)
+                .filter(|subtask| {
+                    subtask.stage() == Stage::Running && subtask.unit() == UnitType::Sync
+                })
                 .count();
         }
         Ok(n_running == self.sources.len() * data::TASKS.len())
@@ -193,7 +224,8 @@ impl Environment {
 
     pub(crate) async fn status_of(&self, task: &str) -> Result<QueryStatusListResponse> {
         let dmctl = self.dmctl();
-        let asked = tokio::time::timeout(Duration::from_secs(10), async move { dmctl.status(task).await });
+        let asked =
+            tokio::time::timeout(Duration::from_secs(10), async move { dmctl.status(task).await });
         asked.await.context("wait for query-status")?
     }
 
@@ -204,8 +236,12 @@ impl Environment {
     }
 
     fn source_yaml(&self, k: u64) -> Result<String> {
-        let at = usize::try_from(k - 1).ok().and_then(|at| self.sources_at.get(at)).context("find a source")?;
-        let relay = self.relay_dir.as_deref().filter(|_| k == 1).map(data::relay_yaml).unwrap_or_default();
+        let at = usize::try_from(k - 1)
+            .ok()
+            .and_then(|at| self.sources_at.get(at))
+            .context("find a source")?;
+        let relay =
+            self.relay_dir.as_deref().filter(|_| k == 1).map(data::relay_yaml).unwrap_or_default();
         Ok(data::source_yaml(k, *at.ip(), at.port()) + &relay)
     }
 
@@ -238,7 +274,11 @@ impl Environment {
     /// # Errors
     /// There is no such source.
     pub fn source_opts(&self, k: u64) -> Result<Opts> {
-        usize::try_from(k - 1).ok().and_then(|at| self.source_opts.get(at)).cloned().context("find a source")
+        usize::try_from(k - 1)
+            .ok()
+            .and_then(|at| self.source_opts.get(at))
+            .cloned()
+            .context("find a source")
     }
 
     pub fn target_opts(&self) -> Opts {
@@ -307,7 +347,8 @@ impl Environment {
                 text.push_str(&format!("{pid} {}\n", server.dir().display()));
             }
         }
-        fs::write(self.folder.path().join(cleanup::LEFTOVERS), text).context("write down the servers' pids")
+        fs::write(self.folder.path().join(cleanup::LEFTOVERS), text)
+            .context("write down the servers' pids")
     }
 
     /// Proves from the binlogs that every change took effect exactly once.
@@ -320,10 +361,17 @@ impl Environment {
         for (k, server) in (1..).zip(&self.sources) {
             sources.push((self.source_yaml(k)?, server.lock().await));
         }
-        let sources: Vec<_> = sources.iter().map(|(text, server)| (text.as_str(), Since::from(&**server))).collect();
+        let sources: Vec<_> =
+            sources.iter().map(|(text, server)| (text.as_str(), Since::from(&**server))).collect();
         let [first, second] = data::TASKS.map(|(task, mode)| self.task_yaml(task, mode));
         let tasks = [first, second, data::archive::task_yaml(self.target_at)];
-        binlog_text::prove_tasks(&tasks.each_ref().map(String::as_str), &sources, Since::from(&*target), tail).await
+        binlog_text::prove_tasks(
+            &tasks.each_ref().map(String::as_str),
+            &sources,
+            Since::from(&*target),
+            tail,
+        )
+        .await
     }
 
     /// The last lines of the logs of all nodes.
@@ -332,7 +380,11 @@ impl Environment {
             let lines: Vec<&str> = text.lines().collect();
             lines[lines.len().saturating_sub(12)..].join("\n")
         };
-        self.nodes().logs().iter().map(|(name, text)| format!("--- {name}\n{}\n", tail(text))).collect()
+        self.nodes()
+            .logs()
+            .iter()
+            .map(|(name, text)| format!("--- {name}\n{}\n", tail(text)))
+            .collect()
     }
 
     /// Copies the logs and the configuration into a permanent folder.
@@ -343,15 +395,24 @@ impl Environment {
         fs::create_dir_all(folder).context("make a folder for logs")?;
         let logs = self.nodes().logs();
         for (name, text) in logs {
-            fs::write(folder.join(format!("{name}.log")), text).with_context(|| format!("keep the log of {name}"))?;
+            fs::write(folder.join(format!("{name}.log")), text)
+                .with_context(|| format!("keep the log of {name}"))?;
         }
-        let files =
-            ["optimistic.yaml", "pessimistic.yaml", "archive.yaml", "shop.yaml", "source-1.yaml", "source-2.yaml"];
+        let files = [
+            "optimistic.yaml",
+            "pessimistic.yaml",
+            "archive.yaml",
+            "shop.yaml",
+            "source-1.yaml",
+            "source-2.yaml",
+        ];
         for name in files.into_iter().filter(|name| self.folder.path().join(name).exists()) {
-            fs::copy(self.folder.path().join(name), folder.join(name)).with_context(|| format!("keep {name}"))?;
+            fs::copy(self.folder.path().join(name), folder.join(name))
+                .with_context(|| format!("keep {name}"))?;
         }
-        for (name, server) in
-            ["source-1", "source-2", "target"].into_iter().zip(self.sources.iter().chain([&self.target]))
+        for (name, server) in ["source-1", "source-2", "target"]
+            .into_iter()
+            .zip(self.sources.iter().chain([&self.target]))
         {
             let log = server.lock().await.dir().join("error.log");
             fs::copy(log, folder.join(format!("{name}.error.log")))

@@ -1,8 +1,10 @@
-//! The record of a run: what clients requested and what answers they got, and the faults, in the order of time.
+//! The record of a run: what clients requested and what answers they got, and the faults, in the
+//! order of time.
 //!
-//! Every operation begins once and ends at most once: with `ok` (it took effect), `fail` (it did not) or `info` (nobody
-//! knows). After `info`, the client continues with a new process number, so a process never has two open operations.
-//! The record is written as EDN for other tools, with one map in each line, and as JSON lines, which [`read`] reads.
+//! Every operation begins once and ends at most once: with `ok` (it took effect), `fail` (it did
+//! not) or `info` (nobody knows). After `info`, the client continues with a new process number, so
+//! a process never has two open operations. The record is written as EDN for other tools, with one
+//! map in each line, and as JSON lines, which [`read`] reads.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -43,7 +45,8 @@ pub enum Asked {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Completion {
-    /// It took effect. `read` is the value that a read got. `revision` is the revision in the answer, if there was one.
+    /// It took effect. `read` is the value that a read got. `revision` is the revision in the
+    /// answer, if there was one.
     Ok { read: Option<u64>, revision: Option<u64> },
     /// A compare-and-swap found another value.
     Differs { revision: Option<u64> },
@@ -100,7 +103,8 @@ pub struct Happened {
     pub write_gap_ms: Option<f64>,
     /// Longest time without a new row of each source in the target, from the fault until recovery.
     pub row_gap_ms: Vec<Option<f64>>,
-    /// From the fault to the first new row of each source under a new owner, where the owner changed.
+    /// From the fault to the first new row of each source under a new owner, where the owner
+    /// changed.
     pub takeover_ms: Vec<Option<f64>>,
     /// The backlog that the fault hit, in source transactions, if one was planned.
     pub n_pending: Option<u64>,
@@ -130,7 +134,10 @@ pub fn count(history: &[Operation]) -> BTreeMap<&'static str, u64> {
 /// The operations as JSON, one in each line.
 pub fn to_json_lines(operations: &[Operation]) -> String {
     operations.iter().fold(String::new(), |mut text, operation| {
-        text.push_str(&serde_json::to_string(operation).expect("invariant: operations have only numbers and texts"));
+        text.push_str(
+            &serde_json::to_string(operation)
+                .expect("invariant: operations have only numbers and texts"),
+        );
         text.push('\n');
         text
     })
@@ -144,21 +151,30 @@ pub fn read(text: &str) -> Result<Vec<Operation>, serde_json::Error> {
     text.lines().filter(|line| !line.is_empty()).map(serde_json::from_str).collect()
 }
 
-/// The operations in the EDN format of Jepsen's tools. The beginning and the end of an operation are a map each, in the
-/// order of their times. The same is true for faults, which have the process `:nemesis`.
+/// The operations in the EDN format of Jepsen's tools. The beginning and the end of an operation
+/// are a map each, in the order of their times. The same is true for faults, which have the process
+/// `:nemesis`.
 pub fn to_edn(operations: &[Operation], faults: &[Happened]) -> String {
     let mut lines = Vec::with_capacity((operations.len() + faults.len()) * 2);
     for fault in faults {
         let words = quoted(&format!("{} ({})", fault.what, fault.whom));
         for (f, at_ms) in [(":start", fault.begin_ms), (":stop", fault.heal_ms)] {
-            lines.push((at_ms * 1_000_000, 1, format!(":type :info, :process :nemesis, :f {f}, :value {words}")));
+            lines.push((
+                at_ms * 1_000_000,
+                1,
+                format!(":type :info, :process :nemesis, :f {f}, :value {words}"),
+            ));
         }
     }
     for operation in operations {
         let process = operation.process;
         let f = name(&operation.asked);
         let asked = value(&operation.asked, None);
-        lines.push((operation.invoked, 1, format!(":type :invoke, :process {process}, :f {f}, :value {asked}")));
+        lines.push((
+            operation.invoked,
+            1,
+            format!(":type :invoke, :process {process}, :f {f}, :value {asked}"),
+        ));
         let (kind, seen, error) = match &operation.completion {
             Completion::Ok { read, .. } => (":ok", *read, None),
             Completion::Differs { .. } => (":fail", None, Some("differs")),
@@ -180,7 +196,8 @@ pub fn to_edn(operations: &[Operation], faults: &[Happened]) -> String {
     })
 }
 
-/// A string in EDN. It has fewer escape sequences than Rust; other characters are written as `\uNNNN`.
+/// A string in EDN. It has fewer escape sequences than Rust; other characters are written as
+/// `\uNNNN`.
 fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
@@ -299,6 +316,9 @@ mod tests {
 
     #[test]
     fn strings_have_the_escapes_of_edn_and_no_others() {
-        assert_eq!(quoted("a \"b\" \\ ü\n\u{1b}[0m\u{200b}"), "\"a \\\"b\\\" \\\\ ü\\n\\u001b[0m\u{200b}\"");
+        assert_eq!(
+            quoted("a \"b\" \\ ü\n\u{1b}[0m\u{200b}"),
+            "\"a \\\"b\\\" \\\\ ü\\n\\u001b[0m\u{200b}\""
+        );
     }
 }

@@ -1,10 +1,11 @@
-//! Fault-injection tests: a cluster in network namespaces, clients, a plan of faults, and checkers that decide whether
-//! every guarantee was kept.
+//! Fault-injection tests: a cluster in network namespaces, clients, a plan of faults, and checkers
+//! that decide whether every guarantee was kept.
 //!
-//! These modules do no I/O: plans from seeds ([`plan`]), the record of operations ([`history`]), the checkers
-//! ([`check`]), numbers ([`measurements`]) and the report ([`report`]). The others do: namespaces ([`net`]), processes
-//! ([`nodes`], [`environment`]), clients ([`workload`]), samples ([`samples`]), faults ([`nemesis`]), and the execution
-//! of a run ([`play`], [`run`]). jepsen/README.md explains how to use it.
+//! These modules do no I/O: plans from seeds ([`plan`]), the record of operations ([`history`]),
+//! the checkers ([`check`]), numbers ([`measurements`]) and the report ([`report`]). The others do:
+//! namespaces ([`net`]), processes ([`nodes`], [`environment`]), clients ([`workload`]), samples
+//! ([`samples`]), faults ([`nemesis`]), and the execution of a run ([`play`], [`run`]).
+//! jepsen/README.md explains how to use it.
 
 pub mod campaign;
 pub mod check;

@@ -1,10 +1,11 @@
-//! Computes the numbers of a run: how long each fault interrupted something, and the lines of the charts. It does no
-//! I/O.
+//! Computes the numbers of a run: how long each fault interrupted something, and the lines of the
+//! charts. It does no I/O.
 
 use serde::{Deserialize, Serialize};
 
-/// The longest time between two consecutive times in `moments`, within `from` and `to`. Both limits count as times,
-/// too; if there is an earlier time before `from`, it counts instead. All values have the same unit.
+/// The longest time between two consecutive times in `moments`, within `from` and `to`. Both limits
+/// count as times, too; if there is an earlier time before `from`, it counts instead. All values
+/// have the same unit.
 pub fn longest_gap(moments: &[u64], from: u64, to: u64) -> u64 {
     let begin = moments.partition_point(|moment| *moment <= from);
     let mut last = begin.checked_sub(1).and_then(|at| moments.get(at)).copied().unwrap_or(from);
@@ -30,14 +31,17 @@ pub fn movements(ticks: &[(u64, Vec<u64>)], source: usize) -> Vec<u64> {
     moved
 }
 
-/// The lag of a source in the target. For each sample, this is the time since the first missing tick was committed.
+/// The lag of a source in the target. For each sample, this is the time since the first missing
+/// tick was committed.
 pub fn lag(target: &[(u64, Vec<u64>)], committed: &[(u64, u64)], source: usize) -> Vec<(u64, u64)> {
     target
         .iter()
         .filter_map(|(at_ms, ticks)| {
             let have = ticks.get(source)?;
             let next = committed.partition_point(|(n, _)| n <= have);
-            let lag = committed.get(next).map_or(0, |(_, committed_ms)| at_ms.saturating_sub(*committed_ms));
+            let lag = committed
+                .get(next)
+                .map_or(0, |(_, committed_ms)| at_ms.saturating_sub(*committed_ms));
             Some((*at_ms, lag))
         })
         .collect()
@@ -51,7 +55,10 @@ pub fn rate(moments: &[u64], step: u64, end: u64) -> Vec<(u64, f64)> {
             *count += 1;
         }
     }
-    (0..).zip(counts).map(|(at, count): (u64, u64)| (at * step, count as f64 * 1000.0 / step as f64)).collect()
+    (0..)
+        .zip(counts)
+        .map(|(at, count): (u64, u64)| (at * step, count as f64 * 1000.0 / step as f64))
+        .collect()
 }
 
 /// The growth of a counter per second. After a restart, a server's counter begins at 0.
@@ -96,7 +103,10 @@ mod tests {
     #[test]
     fn lag_is_the_age_of_the_first_tick_that_is_missing() {
         let target = [(100, vec![1]), (200, vec![1]), (300, vec![3])];
-        assert_eq!(lag(&target, &[(1, 90), (2, 110), (3, 120)], 0), [(100, 0), (200, 90), (300, 0)]);
+        assert_eq!(
+            lag(&target, &[(1, 90), (2, 110), (3, 120)], 0),
+            [(100, 0), (200, 90), (300, 0)]
+        );
         assert_eq!(movements(&target, 0), [300]);
     }
 

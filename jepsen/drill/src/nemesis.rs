@@ -1,7 +1,7 @@
 //! Faults: each is started, held, ended, and reports how its effect was observed.
 //!
-//! `install` fails when the fault cannot be started. Whether it had an effect is checked separately, by looking at
-//! processes, packets or servers.
+//! `install` fails when the fault cannot be started. Whether it had an effect is checked
+//! separately, by looking at processes, packets or servers.
 
 mod clock;
 mod commit;
@@ -72,9 +72,10 @@ pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Rng) ->
             let moved = clock::shift(env, *who, *offset_s).await?;
             (moved.names.join(", "), Undo::Clock(moved))
         }
-        Fault::TransferStorm { pause_ms } => {
-            ("the leadership".to_owned(), Undo::Storm(leadership::begin(env, Duration::from_millis(*pause_ms))))
-        }
+        Fault::TransferStorm { pause_ms } => (
+            "the leadership".to_owned(),
+            Undo::Storm(leadership::begin(env, Duration::from_millis(*pause_ms))),
+        ),
         Fault::ReplaceMaster => {
             let replaced = membership::replace(env).await?;
             (replaced.name.clone(), Undo::Replaced(replaced))
@@ -83,10 +84,13 @@ pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Rng) ->
             let added = membership::grow(env).await?;
             (added.join(", "), Undo::Grown(added))
         }
-        Fault::LoseCommits { n, part } => {
-            ("the appliers' connections".to_owned(), Undo::Commits(commit::lose(env, *n, *part).await?))
+        Fault::LoseCommits { n, part } => (
+            "the appliers' connections".to_owned(),
+            Undo::Commits(commit::lose(env, *n, *part).await?),
+        ),
+        Fault::KillDatabase { which } => {
+            (which.words().to_owned(), Undo::Database(database::kill(env, *which).await?))
         }
-        Fault::KillDatabase { which } => (which.words().to_owned(), Undo::Database(database::kill(env, *which).await?)),
         Fault::PauseDatabase { which } => {
             (which.words().to_owned(), Undo::Database(database::pause(env, *which).await?))
         }

@@ -1,15 +1,21 @@
 //! The network of a run: one namespace for each master and worker, all connected by one bridge.
 //!
-//! This module creates namespaces, interfaces and addresses; [`filter`] decides which packets pass. Database servers
-//! stay in the machine's own namespace and have addresses on its end of the bridge, so a connection between a worker
-//! and a database is cut at the worker. All names contain the process id of the run. Dropping the value removes
-//! everything; if a run was killed, the next one does it ([`cleanup`]). It never changes an interface, a namespace or a
-//! rule that no run has created.
+//! This module creates namespaces, interfaces and addresses; [`filter`] decides which packets pass.
+//! Database servers stay in the machine's own namespace and have addresses on its end of the
+//! bridge, so a connection between a worker and a database is cut at the worker. All names contain
+//! the process id of the run. Dropping the value removes everything; if a run was killed, the next
+//! one does it ([`cleanup`]). It never changes an interface, a namespace or a rule that no run has
+//! created.
 
 pub mod cleanup;
 pub mod filter;
 
-use std::{collections::BTreeMap, net::Ipv4Addr, process::{Command, Stdio}, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    process::{Command, Stdio},
+    sync::Arc,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
@@ -58,7 +64,13 @@ impl Network {
         let pid = std::process::id();
         let taken = output("ip -o -4 addr; ip -o -4 route")?;
         let prefix = (0..64u32)
-            .map(|n| [10, 64 + u8::try_from((pid + n) % 64).unwrap_or(0), u8::try_from(pid / 64 % 256).unwrap_or(0)])
+            .map(|n| {
+                [
+                    10,
+                    64 + u8::try_from((pid + n) % 64).unwrap_or(0),
+                    u8::try_from(pid / 64 % 256).unwrap_or(0),
+                ]
+            })
             .find(|[a, b, c]| !taken.contains(&format!("{a}.{b}.{c}.")))
             .context("find a free network")?;
         let network = Self {
@@ -126,7 +138,8 @@ impl Network {
         Ok(address)
     }
 
-    /// Creates a namespace with an address, in which all packets pass. An existing one stays as it is.
+    /// Creates a namespace with an address, in which all packets pass. An existing one stays as it
+    /// is.
     ///
     /// # Errors
     /// The kernel or `nft` refuses it.
@@ -163,10 +176,13 @@ RULES",
         self.nodes.get(node).copied().with_context(|| format!("find the address of {node}"))
     }
 
-    /// The command that starts a program in the namespace of a node. The program keeps the command's process id.
+    /// The command that starts a program in the namespace of a node. The program keeps the
+    /// command's process id.
     pub fn wrapper(&self, node: &str) -> Vec<String> {
         match self.ground {
-            Ground::Namespaces => vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", self.namespace(node))],
+            Ground::Namespaces => {
+                vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", self.namespace(node))]
+            }
             Ground::Loopback => Vec::new(),
         }
     }
@@ -194,7 +210,10 @@ pub fn probe() -> Result<()> {
 fn command(script: &str) -> Command {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("sh");
-    command.args(["-ec", script]).env("PATH", format!("{path}:/usr/sbin:/sbin")).stdin(Stdio::null());
+    command
+        .args(["-ec", script])
+        .env("PATH", format!("{path}:/usr/sbin:/sbin"))
+        .stdin(Stdio::null());
     command
 }
 

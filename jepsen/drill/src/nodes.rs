@@ -1,7 +1,8 @@
-//! The masters, workers and proxies of a run: starts them in their namespaces, kills, pauses and restarts them.
+//! The masters, workers and proxies of a run: starts them in their namespaces, kills, pauses and
+//! restarts them.
 //!
-//! Dropping the value ends the processes. No function waits for the cluster, so one lock for the whole value is enough.
-//! The names stay the same when processes are replaced.
+//! Dropping the value ends the processes. No function waits for the cluster, so one lock for the
+//! whole value is enough. The names stay the same when processes are replaced.
 
 use std::{
     collections::BTreeMap,
@@ -58,15 +59,22 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Starts the masters `master1…` and the workers `worker1…`, without waiting until they are ready.
+    /// Starts the masters `master1…` and the workers `worker1…`, without waiting until they are
+    /// ready.
     ///
     /// # Errors
     /// A namespace or a process cannot be created.
-    pub fn start(folder: &Path, mut network: Network, clocks: Option<Clocks>, plan: &Plan) -> Result<Self> {
+    pub fn start(
+        folder: &Path,
+        mut network: Network,
+        clocks: Option<Clocks>,
+        plan: &Plan,
+    ) -> Result<Self> {
         let Plan { n_masters, n_workers, keepalive_ttl_s, is_wan, .. } = *plan;
         fs::create_dir_all(folder).context("make the nodes' folder")?;
         let config = format!("[raft]\nprofile = '{}'\n", if is_wan { "wan" } else { "lan" });
-        fs::write(folder.join(MASTER_CONFIG), config).context("write the masters' configuration")?;
+        fs::write(folder.join(MASTER_CONFIG), config)
+            .context("write the masters' configuration")?;
         let mut masters = BTreeMap::new();
         for n in 1..=n_masters {
             let name = format!("master{n}");
@@ -80,7 +88,15 @@ impl Nodes {
             workers.insert(name, None);
         }
         let proxies = BTreeMap::new();
-        let mut nodes = Self { folder: folder.to_owned(), clocks, workers, proxies, keepalive_ttl_s, masters, network };
+        let mut nodes = Self {
+            folder: folder.to_owned(),
+            clocks,
+            workers,
+            proxies,
+            keepalive_ttl_s,
+            masters,
+            network,
+        };
         for name in nodes.master_names().into_iter().chain(nodes.worker_names()) {
             nodes.start_node(&name)?;
         }
@@ -117,7 +133,10 @@ impl Nodes {
 
     /// All masters that were started.
     pub fn masters(&self) -> Vec<MasterAt> {
-        let there = self.masters.iter().filter_map(|(name, master)| Some((name, master, master.process.as_ref()?)));
+        let there = self
+            .masters
+            .iter()
+            .filter_map(|(name, master)| Some((name, master, master.process.as_ref()?)));
         there
             .map(|(name, master, process)| MasterAt {
                 name: name.clone(),
@@ -133,7 +152,11 @@ impl Nodes {
     /// # Errors
     /// There is no such node.
     pub fn api(&self, name: &str) -> Result<SocketAddrV4> {
-        let port = if self.workers.contains_key(name) || PROXIES.contains(&name) { WORKER_PORT } else { API_PORT };
+        let port = if self.workers.contains_key(name) || PROXIES.contains(&name) {
+            WORKER_PORT
+        } else {
+            API_PORT
+        };
         Ok(SocketAddrV4::new(self.network.address(name)?, port))
     }
 
@@ -190,13 +213,18 @@ impl Nodes {
     fn start_master(&mut self, name: &str) -> Result<()> {
         let master = self.masters.get(name).with_context(|| format!("find {name}"))?;
         let address = master.address;
-        let others = self.masters.iter().filter(|(other, master)| *other != name && master.process.is_some());
+        let others = self
+            .masters
+            .iter()
+            .filter(|(other, master)| *other != name && master.process.is_some());
         let cluster = if master.has_joined {
-            let others: Vec<String> = others.map(|(_, other)| format!("{}:{API_PORT}", other.address)).collect();
+            let others: Vec<String> =
+                others.map(|(_, other)| format!("{}:{API_PORT}", other.address)).collect();
             format!("--join={}", others.join(","))
         } else {
             let first = self.masters.iter().filter(|(_, master)| !master.has_joined);
-            let initial: Vec<String> = first.map(|(n, m)| format!("{n}=http://{}:{PEER_PORT}", m.address)).collect();
+            let initial: Vec<String> =
+                first.map(|(n, m)| format!("{n}=http://{}:{PEER_PORT}", m.address)).collect();
             format!("--initial-cluster={}", initial.join(","))
         };
         let args = [
@@ -230,7 +258,8 @@ impl Nodes {
         let log = self.folder.join(format!("{name}.log"));
         let log = File::options().create(true).append(true).open(log);
         writeln!(log.context("open a log")?, "{EMPTY_DISK}").context("mark a log")?;
-        self.masters.insert(name.to_owned(), Master { address, disk, has_joined: true, process: None });
+        self.masters
+            .insert(name.to_owned(), Master { address, disk, has_joined: true, process: None });
         self.start_master(name)
     }
 
@@ -254,7 +283,9 @@ impl Nodes {
             Some(process) => process.as_mut(),
             None => self.masters.get_mut(name).and_then(|master| master.process.as_mut()),
         };
-        process.or(self.proxies.get_mut(name)).with_context(|| format!("find the process of {name}"))
+        process
+            .or(self.proxies.get_mut(name))
+            .with_context(|| format!("find the process of {name}"))
     }
 
     /// Sends SIGKILL and returns the process id.
@@ -278,17 +309,29 @@ impl Nodes {
 
     /// The processes that have ended although nobody ended them.
     pub fn not_running(&mut self) -> Vec<String> {
-        let workers = self.workers.iter_mut().filter_map(|(name, process)| Some((name, process.as_mut()?)));
-        let masters = self.masters.iter_mut().filter_map(|(name, master)| Some((name, master.process.as_mut()?)));
-        workers.chain(masters).filter_map(|(name, process)| (!process.is_running()).then(|| name.clone())).collect()
+        let workers =
+            self.workers.iter_mut().filter_map(|(name, process)| Some((name, process.as_mut()?)));
+        let masters = self
+            .masters
+            .iter_mut()
+            .filter_map(|(name, master)| Some((name, master.process.as_mut()?)));
+        workers
+            .chain(masters)
+            .filter_map(|(name, process)| (!process.is_running()).then(|| name.clone()))
+            .collect()
     }
 
     /// The name and the text of every node's log.
     pub fn logs(&self) -> Vec<(String, String)> {
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        let logs = entries.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+        let entries =
+            fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        let logs =
+            entries.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
         logs.map(|path| {
-            let name = path.file_stem().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let name = path
+                .file_stem()
+                .map(|name| name.to_string_lossy().into_owned())
+                .unwrap_or_default();
             (name, String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned())
         })
         .collect()

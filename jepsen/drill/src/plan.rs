@@ -1,9 +1,11 @@
-//! The plan of a run, written before it begins: faults by role, how long each is held, and how much load there is.
+//! The plan of a run, written before it begins: faults by role, how long each is held, and how much
+//! load there is.
 //!
-//! A plan depends only on profile and seed ([`generate()`]), is stored as `plan.json`, and can be replayed. It names
-//! roles ("the leader"), which are assigned to processes when the fault begins. It contains durations, not times: a
-//! step begins when the previous one of the same group has ended and the cluster has recovered. So on a slow machine a
-//! run takes longer, but nothing is skipped. Only a soak ends by the clock.
+//! A plan depends only on profile and seed ([`generate()`]), is stored as `plan.json`, and can be
+//! replayed. It names roles ("the leader"), which are assigned to processes when the fault begins.
+//! It contains durations, not times: a step begins when the previous one of the same group has
+//! ended and the cluster has recovered. So on a slow machine a run takes longer, but nothing is
+//! skipped. Only a soak ends by the clock.
 
 pub mod generate;
 pub mod profile;
@@ -27,14 +29,15 @@ pub struct Plan {
     #[serde(default)]
     pub is_wan: bool,
     pub n_workers: usize,
-    /// The lease: after this many seconds without a heartbeat, the leader gives the worker's sources to others.
+    /// The lease: after this many seconds without a heartbeat, the leader gives the worker's
+    /// sources to others.
     pub keepalive_ttl_s: u64,
     /// Transactions per second of each writer of each source.
     pub tx_per_second: u32,
     /// The number of clients that use registers.
     pub n_clients: usize,
-    /// The time between two moves of a source to another worker, in milliseconds. Sources move as long as clients
-    /// write. 0: they do not move.
+    /// The time between two moves of a source to another worker, in milliseconds. Sources move as
+    /// long as clients write. 0: they do not move.
     #[serde(default)]
     pub move_every_ms: u64,
     /// The time without a fault at the beginning and at the end, in milliseconds.
@@ -54,7 +57,8 @@ pub struct Plan {
     /// Whether clients also write through two proxies. Such a run consists of its round trips.
     #[serde(default)]
     pub has_proxies: bool,
-    /// The duration of a soak. No master or worker is restarted in its second half, where memory is checked.
+    /// The duration of a soak. No master or worker is restarted in its second half, where memory is
+    /// checked.
     #[serde(default)]
     pub soak_ms: Option<u64>,
 }
@@ -87,7 +91,8 @@ impl Plan {
         serde_json::to_string_pretty(self).expect("invariant: a plan has only numbers and texts")
     }
 
-    /// The factor by which clients and samplers slow down, so that the history of a soak fits into memory.
+    /// The factor by which clients and samplers slow down, so that the history of a soak fits into
+    /// memory.
     pub fn slowdown(&self) -> u32 {
         if self.soak_ms.is_some() { 10 } else { 1 }
     }
@@ -109,7 +114,8 @@ pub enum PlanError {
 /// One fault of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// The group of this step. Steps of one group follow each other, and the groups run at the same time.
+    /// The group of this step. Steps of one group follow each other, and the groups run at the same
+    /// time.
     pub group: Group,
     /// The time without a fault before it, in milliseconds.
     pub after_ms: u64,
@@ -119,7 +125,8 @@ pub struct Step {
     /// Whether a backlog is built first, so that the fault hits a busy pipeline.
     #[serde(default)]
     pub has_backlog: bool,
-    /// The step is left out if it would begin later than this after the first one. A soak plans more steps than fit.
+    /// The step is left out if it would begin later than this after the first one. A soak plans
+    /// more steps than fit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
 }
@@ -154,7 +161,8 @@ impl fmt::Display for Strike {
     }
 }
 
-/// The groups of steps. Each group has at most one active fault, so a majority is lost only if the plan says so.
+/// The groups of steps. Each group has at most one active fault, so a majority is lost only if the
+/// plan says so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Group {
@@ -272,14 +280,19 @@ pub enum Fault {
     },
     /// The server ends every session of the workers in the target.
     KillSessions,
-    /// Hundreds of clients send expensive requests to all masters. No other fault is active meanwhile.
+    /// Hundreds of clients send expensive requests to all masters. No other fault is active
+    /// meanwhile.
     Flood,
 }
 
 impl Fault {
-    /// Whether it may start or end a master or worker. A process is restarted before its clock jumps a second time.
+    /// Whether it may start or end a master or worker. A process is restarted before its clock
+    /// jumps a second time.
     pub fn restarts_nodes(&self) -> bool {
-        matches!(self, Self::Kill { .. } | Self::Clock { .. } | Self::ReplaceMaster | Self::GrowAndShrink)
+        matches!(
+            self,
+            Self::Kill { .. } | Self::Clock { .. } | Self::ReplaceMaster | Self::GrowAndShrink
+        )
     }
 }
 
@@ -293,7 +306,9 @@ impl fmt::Display for Fault {
             Self::TransferStorm { .. } => f.write_str("transfer storm"),
             Self::ReplaceMaster => f.write_str("replace a dead master"),
             Self::GrowAndShrink => f.write_str("two masters join and leave"),
-            Self::LoseCommits { n, part: LostPart::Answer } => write!(f, "lose the answers of {n} COMMITs"),
+            Self::LoseCommits { n, part: LostPart::Answer } => {
+                write!(f, "lose the answers of {n} COMMITs")
+            }
             Self::LoseCommits { n, part: LostPart::Statement } => write!(f, "lose {n} COMMITs"),
             Self::KillDatabase { which } => write!(f, "kill {}", which.words()),
             Self::PauseDatabase { which } => write!(f, "pause {}", which.words()),

@@ -1,9 +1,9 @@
-//! Executes a plan: the steps of each group in order, each until the cluster has recovered, and measures the
-//! interruption.
+//! Executes a plan: the steps of each group in order, each until the cluster has recovered, and
+//! measures the interruption.
 //!
-//! A step is: wait, start the fault, hold it, end it, wait for recovery. If a fault cannot be started, it is recorded
-//! as skipped. If it cannot be ended, the run ends, because later results would mean nothing; what happened until then
-//! is kept.
+//! A step is: wait, start the fault, hold it, end it, wait for recovery. If a fault cannot be
+//! started, it is recorded as skipped. If it cannot be ended, the run ends, because later results
+//! would mean nothing; what happened until then is kept.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +30,8 @@ use super::{
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 /// After this many acknowledged writes, the masters count as recovered.
 const N_CALM_ACKS: usize = 5;
-/// In a soak, one fault can mask another: killed workers have no sessions to end. Such a step is repeated.
+/// In a soak, one fault can mask another: killed workers have no sessions to end. Such a step is
+/// repeated.
 const MAX_SOAK_ATTEMPTS: usize = 3;
 
 /// The data with which a step is measured.
@@ -42,12 +43,16 @@ pub struct Gauges {
     pub ticks: Vec<Ticks>,
 }
 
-/// Executes all groups at the same time. Returns what happened, in order, and whether the plan was executed to its end.
-/// `say` gets a line for each step that has ended.
+/// Executes all groups at the same time. Returns what happened, in order, and whether the plan was
+/// executed to its end. `say` gets a line for each step that has ended.
 ///
 /// # Errors
 /// The second part of the result: a fault could not be ended.
-pub async fn play(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> (Vec<Happened>, Result<()>) {
+pub async fn play(
+    gauges: &Gauges,
+    plan: &Plan,
+    say: &(dyn Fn(&str) + Sync),
+) -> (Vec<Happened>, Result<()>) {
     let happened = Mutex::new(Vec::new());
     let over = |fault: Happened| {
         say(&line(&fault));
@@ -94,12 +99,20 @@ async fn play_group(
             }
         }
     }
-    tokio::time::sleep(Duration::from_millis(plan.soak_ms.unwrap_or_default().saturating_sub(elapsed_ms()))).await;
+    tokio::time::sleep(Duration::from_millis(
+        plan.soak_ms.unwrap_or_default().saturating_sub(elapsed_ms()),
+    ))
+    .await;
     Ok(())
 }
 
 /// As [`play_step`], and records the elections and lost leases until the cluster has recovered.
-async fn play_flood(gauges: &Gauges, number: usize, step: &Step, random: &mut Rng) -> (Happened, Result<()>) {
+async fn play_flood(
+    gauges: &Gauges,
+    number: usize,
+    step: &Step,
+    random: &mut Rng,
+) -> (Happened, Result<()>) {
     let before = observe(&gauges.env).await;
     let (mut fault, undone) = play_step(gauges, number, step, random).await;
     match (before, observe(&gauges.env).await) {
@@ -111,7 +124,12 @@ async fn play_flood(gauges: &Gauges, number: usize, step: &Step, random: &mut Rn
 }
 
 /// Returns what happened, and whether the fault could be ended.
-async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Rng) -> (Happened, Result<()>) {
+async fn play_step(
+    gauges: &Gauges,
+    number: usize,
+    step: &Step,
+    random: &mut Rng,
+) -> (Happened, Result<()>) {
     let env = &gauges.env;
     let begin_ms = env.now_ms();
     let mut fault = Happened {
@@ -165,18 +183,22 @@ async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Rng
     (fault, Ok(()))
 }
 
-/// Waits until the masters acknowledge writes, and until each source's present tick has arrived in the target.
+/// Waits until the masters acknowledge writes, and until each source's present tick has arrived in
+/// the target.
 pub(crate) async fn recover(gauges: &Gauges) -> Result<()> {
     let from_ns = gauges.env.now_ms() * 1_000_000;
     let wanted: Vec<u64> = gauges.ticks.iter().map(|ticks| ticks.last() + 1).collect();
     wait::until("acknowledged writes and new rows of every source", RECOVERY_LIMIT, || async {
         let found = gauges.samples.ticks_now();
         let n_acks = gauges.acks.n_since(from_ns);
-        let flows = found.len() == wanted.len() && found.iter().zip(&wanted).all(|(found, wanted)| found >= wanted);
+        let flows = found.len() == wanted.len()
+            && found.iter().zip(&wanted).all(|(found, wanted)| found >= wanted);
         if flows && n_acks >= N_CALM_ACKS {
             return Ok(Some(()));
         }
-        anyhow::bail!("{n_acks} acknowledged writes; ticks in the target {found:?}, wanted {wanted:?}")
+        anyhow::bail!(
+            "{n_acks} acknowledged writes; ticks in the target {found:?}, wanted {wanted:?}"
+        )
     })
     .await
 }
@@ -188,7 +210,13 @@ async fn complaints(env: &Environment) -> String {
             let of = |part: &QueryStatusResponse| {
                 let source = part.source_status.clone().unwrap_or_default();
                 let subtask = part.sub_task_status.first().cloned().unwrap_or_default();
-                format!("{} at {} {:?} {:?}", source.source, source.worker, subtask.stage(), subtask.result)
+                format!(
+                    "{} at {} {:?} {:?}",
+                    source.source,
+                    source.worker,
+                    subtask.stage(),
+                    subtask.result
+                )
             };
             status.sources.iter().map(of).collect::<Vec<_>>().join("; ")
         }
@@ -199,13 +227,19 @@ async fn complaints(env: &Environment) -> String {
 
 fn measure(gauges: &Gauges, fault: &mut Happened) {
     let end_ms = fault.recovered_ms.unwrap_or_else(|| gauges.env.now_ms());
-    let gap = measurements::longest_gap(&gauges.acks.times(), fault.begin_ms * 1_000_000, end_ms * 1_000_000);
+    let gap = measurements::longest_gap(
+        &gauges.acks.times(),
+        fault.begin_ms * 1_000_000,
+        end_ms * 1_000_000,
+    );
     fault.write_gap_ms = Some(gap as f64 / 1e6);
     gauges.samples.with(|seen| {
         for k in 0..N_SOURCES {
             let at = usize::try_from(k).unwrap_or_default();
             let moved = measurements::movements(&seen.ticks, at);
-            fault.row_gap_ms.push(Some(measurements::longest_gap(&moved, fault.begin_ms, end_ms) as f64));
+            fault
+                .row_gap_ms
+                .push(Some(measurements::longest_gap(&moved, fault.begin_ms, end_ms) as f64));
             let source = super::data::source_id(k + 1);
             let epochs: Vec<(u64, u64)> = seen
                 .epochs
@@ -213,7 +247,9 @@ fn measure(gauges: &Gauges, fault: &mut Happened) {
                 .filter(|sample| sample.source == source)
                 .map(|sample| (sample.at_ms, sample.epoch))
                 .collect();
-            fault.takeover_ms.push(takeover(&epochs, &moved, fault.begin_ms, end_ms).map(|ms| ms as f64));
+            fault
+                .takeover_ms
+                .push(takeover(&epochs, &moved, fault.begin_ms, end_ms).map(|ms| ms as f64));
         }
     });
 }
@@ -221,7 +257,8 @@ fn measure(gauges: &Gauges, fault: &mut Happened) {
 /// The time from the fault to the first new row with a new epoch, if the epoch changed.
 fn takeover(epochs: &[(u64, u64)], moved: &[u64], begin: u64, end: u64) -> Option<u64> {
     let before = epochs.iter().take_while(|(at, _)| *at <= begin).last()?.1;
-    let (taken_over, _) = epochs.iter().find(|(at, epoch)| *at > begin && *at <= end && *epoch > before)?;
+    let (taken_over, _) =
+        epochs.iter().find(|(at, epoch)| *at > begin && *at <= end && *epoch > before)?;
     moved.iter().find(|moved| *moved > taken_over).map(|moved| moved - begin)
 }
 

@@ -1,4 +1,5 @@
-//! The files of a run: `plan.json`, `history.edn`, `history.jsonl`, `run.json` and the report, `index.html`.
+//! The files of a run: `plan.json`, `history.edn`, `history.jsonl`, `run.json` and the report,
+//! `index.html`.
 //!
 //! The report is created from an [`Outcome`] without I/O. It needs no scripts and no other files.
 
@@ -41,16 +42,26 @@ impl Outcome {
         !self.findings.is_empty() && self.findings.iter().all(Finding::passed)
     }
 
-    /// A line for each checker. Those that did not pass come last, so that the end of a log has them.
+    /// A line for each checker. Those that did not pass come last, so that the end of a log has
+    /// them.
     pub fn verdicts(&self) -> String {
         let line = |finding: &Finding| {
-            let mut text = format!("  {:<8} {:<48} {}", finding.verdict.as_str(), finding.checker, finding.looked_at);
+            let mut text = format!(
+                "  {:<8} {:<48} {}",
+                finding.verdict.as_str(),
+                finding.checker,
+                finding.looked_at
+            );
             for violation in &finding.violations {
-                text.push_str(&format!("\n           {}", violation.replace('\n', "\n           ")));
+                text.push_str(&format!(
+                    "\n           {}",
+                    violation.replace('\n', "\n           ")
+                ));
             }
             text
         };
-        let (passed, others): (Vec<_>, Vec<_>) = self.findings.iter().partition(|finding| finding.passed());
+        let (passed, others): (Vec<_>, Vec<_>) =
+            self.findings.iter().partition(|finding| finding.passed());
         passed.into_iter().chain(others).map(line).collect::<Vec<_>>().join("\n")
     }
 }
@@ -71,7 +82,8 @@ pub fn write_plan(out: &Path, plan: &Plan) -> Result<()> {
 pub fn write(out: &Path, outcome: &Outcome) -> Result<()> {
     fs::write(out.join("history.edn"), history::to_edn(&outcome.history, &outcome.happened))
         .context("write the history")?;
-    fs::write(out.join("history.jsonl"), history::to_json_lines(&outcome.history)).context("write the history")?;
+    fs::write(out.join("history.jsonl"), history::to_json_lines(&outcome.history))
+        .context("write the history")?;
     let run = serde_json::to_string(outcome).context("render the run")?;
     fs::write(out.join("run.json"), run).context("write the run")?;
     fs::write(out.join("index.html"), page(outcome)).context("write the page")
@@ -82,7 +94,8 @@ pub fn write(out: &Path, outcome: &Outcome) -> Result<()> {
 /// # Errors
 /// A file is missing, or was not written by this program.
 pub fn read(out: &Path) -> Result<Outcome> {
-    let text = |name: &str| fs::read_to_string(out.join(name)).with_context(|| format!("read {name}"));
+    let text =
+        |name: &str| fs::read_to_string(out.join(name)).with_context(|| format!("read {name}"));
     let mut outcome: Outcome = serde_json::from_str(&text("run.json")?).context("read run.json")?;
     outcome.history = history::read(&text("history.jsonl")?).context("read history.jsonl")?;
     Ok(outcome)

@@ -1,8 +1,8 @@
-//! One run from start to verdict: start, write, cause faults, cut over, wait until everything is replicated, check, and
-//! finally move a second application to the target and back.
+//! One run from start to verdict: start, write, cause faults, cut over, wait until everything is
+//! replicated, check, and finally move a second application to the target and back.
 //!
-//! Differences, interruptions and faults without an effect are part of the outcome, and so is an incomplete run: what
-//! was recorded until then is kept and checked.
+//! Differences, interruptions and faults without an effect are part of the outcome, and so is an
+//! incomplete run: what was recorded until then is kept and checked.
 
 mod copies;
 mod cutover;
@@ -33,8 +33,8 @@ use tokio::task::JoinHandle;
 
 use super::{
     check::{
-        Finding, append, bank, control, coverage, log_scan, memory, register, relay, revision, stability, validation,
-        votes,
+        Finding, append, bank, control, coverage, log_scan, memory, register, relay, revision,
+        stability, validation, votes,
     },
     data::{FIRST_BALANCE, N_ACCOUNTS, N_SOURCES, Shard, TASKS},
     environment::{self, Environment},
@@ -65,8 +65,8 @@ pub struct Options<'a> {
 /// The name of the finding that says whether the run was executed to its end.
 const TO_ITS_END: &str = "run: played to its end";
 
-/// Executes a plan and checks the result. If a run ends early, the checkers use what was recorded until then, and the
-/// run does not pass.
+/// Executes a plan and checks the result. If a run ends early, the checkers use what was recorded
+/// until then, and the run does not pass.
 pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
     let Options { network, out, say } = options;
     let wall = Instant::now();
@@ -75,7 +75,8 @@ pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
         Ok(env) => {
             let env = Arc::new(env);
             say(&format!("up after {:.1} s: all subtasks replicate", wall.elapsed().as_secs_f64()));
-            let mut outcome = drill(plan, &env, out, say).await.unwrap_or_else(|error| broken_off(plan, &error));
+            let mut outcome =
+                drill(plan, &env, out, say).await.unwrap_or_else(|error| broken_off(plan, &error));
             if let Err(error) = env.keep_logs(&out.join("logs")).await {
                 outcome.findings.push(unknown("run: logs are kept", &error));
             }
@@ -102,15 +103,20 @@ fn without_data(plan: &Plan, findings: Vec<Finding>) -> Outcome {
     }
 }
 
-async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&str) + Sync)) -> Result<Outcome> {
+async fn drill(
+    plan: &Plan,
+    env: &Arc<Environment>,
+    out: &Path,
+    say: &(dyn Fn(&str) + Sync),
+) -> Result<Outcome> {
     if plan.has_proxies {
         let mut findings = round_trips::run(env, plan, say).await;
         findings.extend(check_logs(env));
         return Ok(without_data(plan, findings));
     }
     let record = Record::new(env.begun(), plan.slowdown());
-    // Samplers run until everything is replicated. Clients that write have a flag of their own, which stops them
-    // earlier.
+    // Samplers run until everything is replicated. Clients that write have a flag of their own,
+    // which stops them earlier.
     let writing = Record::new(env.begun(), plan.slowdown());
     let (samples, watchers) = samples::start(env, &record, out)?;
     let (gauges, clients) = load(plan, env, &writing, samples.clone()).inspect_err(|_| {
@@ -118,7 +124,8 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
         writing.stop();
         record.stop();
     })?;
-    let Faulted { happened, played, mut findings, n_alters } = cause_faults(plan, &gauges, say).await;
+    let Faulted { happened, played, mut findings, n_alters } =
+        cause_faults(plan, &gauges, say).await;
     if played.is_ok() {
         findings.push(cutover::run(&gauges, plan, say).await);
     }
@@ -146,15 +153,23 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
         findings.extend(proof.as_ref().ok().map(|proof| coverage::check_shards(n_alters, proof)));
         findings.push(exactly_once(proof));
     } else {
-        say(&format!("{n_alters} ALTERs rolled out; TiDB has no binlog, so checker 6 does not run"));
+        say(&format!(
+            "{n_alters} ALTERs rolled out; TiDB has no binlog, so checker 6 does not run"
+        ));
     }
     findings.extend([linearizable(history.clone()).await, revision::check(&history)]);
     // If the run was not executed to its end, source and target need not be equal.
     if played.is_ok() {
         findings.push(rows(settled));
-        findings.push(money(env, &seen).await.unwrap_or_else(|error| unknown("8 bank: totals and accounts", &error)));
         findings.push(
-            appended(env, &history).await.unwrap_or_else(|error| unknown("8 appended rows exactly once", &error)),
+            money(env, &seen)
+                .await
+                .unwrap_or_else(|error| unknown("8 bank: totals and accounts", &error)),
+        );
+        findings.push(
+            appended(env, &history)
+                .await
+                .unwrap_or_else(|error| unknown("8 appended rows exactly once", &error)),
         );
         // This damages the target, so it comes after all comparisons.
         findings.push(damage::check(env, &samples).await);
@@ -197,14 +212,15 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
     let record = Record::new(env.begun(), plan.slowdown());
     let shard_clients = TASKS.map(|(_, mode)| shards::start(env, &record, mode, plan.seed));
     let copies = copies::start(env, &record, plan.seed);
-    let churn =
-        (plan.move_every_ms > 0).then(|| source_moves::start(env, &record, Duration::from_millis(plan.move_every_ms)));
+    let churn = (plan.move_every_ms > 0)
+        .then(|| source_moves::start(env, &record, Duration::from_millis(plan.move_every_ms)));
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
     let (happened, played) = play::play(gauges, plan, say).await;
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
     record.stop();
 
-    let mut findings = Vec::from_iter(played.as_ref().err().map(|error| unknown(TO_ITS_END, error)));
+    let mut findings =
+        Vec::from_iter(played.as_ref().err().map(|error| unknown(TO_ITS_END, error)));
     findings.push(match plan.soak_ms {
         Some(_) => coverage::check_soak_effects(&happened),
         None => coverage::check_effects(plan.steps.len(), &happened),
@@ -224,9 +240,14 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
     if let Some(churn) = churn {
         findings.push(coverage::check_churn(churn.await.unwrap_or_default()));
     }
-    let n_alters: Result<usize> = join_all(shard_clients).await.into_iter().map(|ended| ended?).sum();
-    findings.extend(n_alters.as_ref().err().map(|error| unknown("run: shards are written and altered", error)));
-    findings.extend(copies.await.unwrap_or_else(|error| vec![unknown("run: tables are copied", &error.into())]));
+    let n_alters: Result<usize> =
+        join_all(shard_clients).await.into_iter().map(|ended| ended?).sum();
+    findings.extend(
+        n_alters.as_ref().err().map(|error| unknown("run: shards are written and altered", error)),
+    );
+    findings.extend(
+        copies.await.unwrap_or_else(|error| vec![unknown("run: tables are copied", &error.into())]),
+    );
     Faulted { happened, played, findings, n_alters: n_alters.unwrap_or_default() }
 }
 
@@ -255,25 +276,31 @@ fn unknown(checker: &str, error: &anyhow::Error) -> Finding {
 }
 
 async fn linearizable(history: Vec<Operation>) -> Finding {
-    let checked = tokio::task::spawn_blocking(move || register::check(&history)).await.context("check a history");
+    let checked = tokio::task::spawn_blocking(move || register::check(&history))
+        .await
+        .context("check a history");
     checked.unwrap_or_else(|error| unknown(register::NAME, &error))
 }
 
 /// Waits until all rows are equal and all subtasks run.
 async fn settle(env: &Environment) -> Result<Differences> {
-    let settled = wait::until_every(SETTLE_PACE, "the target to have all rows", SETTLE_LIMIT, || async {
-        let found = compare(env).await?;
-        anyhow::ensure!(
-            found.is_equal(),
-            "{} rows lost, {} doubled; {:?}",
-            found.n_lost(),
-            found.n_doubled,
-            found.samples
-        );
-        Ok(Some(found))
+    let settled =
+        wait::until_every(SETTLE_PACE, "the target to have all rows", SETTLE_LIMIT, || async {
+            let found = compare(env).await?;
+            anyhow::ensure!(
+                found.is_equal(),
+                "{} rows lost, {} doubled; {:?}",
+                found.n_lost(),
+                found.n_doubled,
+                found.samples
+            );
+            Ok(Some(found))
+        })
+        .await?;
+    wait::until("all subtasks to run", SETTLE_LIMIT, || async {
+        Ok(env.replicates().await?.then_some(()))
     })
     .await?;
-    wait::until("all subtasks to run", SETTLE_LIMIT, || async { Ok(env.replicates().await?.then_some(())) }).await?;
     Ok(settled)
 }
 
@@ -283,7 +310,8 @@ async fn compare(env: &Environment) -> Result<Differences> {
     let mut accounts = Vec::new();
     let mut found = Differences::default();
     for (_, mode) in TASKS {
-        let at = |shard: Shard| Ok(TableAt::new(env.source_opts(shard.k)?, shard.schema, shard.table));
+        let at =
+            |shard: Shard| Ok(TableAt::new(env.source_opts(shard.k)?, shard.schema, shard.table));
         let shards = Shard::all(mode).into_iter().map(at).collect::<Result<Vec<_>>>()?;
         found.add(read::keyed(&shards, &target(mode, "items"), "id").await?);
     }
@@ -309,11 +337,23 @@ fn rows(settled: Result<Differences>) -> Finding {
     const NAME: &str = "7 rows of sources and target";
     match settled {
         Ok(found) => {
-            let looked_at =
-                format!("{} rows of the sources, {} of the target, every column", found.n_sources, found.n_target);
-            Finding::new(NAME, usize::try_from(found.n_target).unwrap_or(usize::MAX), looked_at, found.samples)
+            let looked_at = format!(
+                "{} rows of the sources, {} of the target, every column",
+                found.n_sources, found.n_target
+            );
+            Finding::new(
+                NAME,
+                usize::try_from(found.n_target).unwrap_or(usize::MAX),
+                looked_at,
+                found.samples,
+            )
         }
-        Err(error) => Finding::new(NAME, 0, format!("not equal within {SETTLE_LIMIT:?}"), vec![format!("{error:#}")]),
+        Err(error) => Finding::new(
+            NAME,
+            0,
+            format!("not equal within {SETTLE_LIMIT:?}"),
+            vec![format!("{error:#}")],
+        ),
     }
 }
 
@@ -324,8 +364,8 @@ fn exactly_once(proof: Result<ProofResult>) -> Finding {
         Ok(verdict) => {
             let n_seen = usize::try_from(verdict.n_fenced).unwrap_or(usize::MAX);
             let looked_at = format!(
-                "{} transactions, {} row changes, {} fenced transactions on {} appliers, {} takeovers, {} copied rows, \
-                 {} later rounds, {} table copies",
+                "{} transactions, {} row changes, {} fenced transactions on {} appliers, \
+                 {} takeovers, {} copied rows, {} later rounds, {} table copies",
                 verdict.n_transactions,
                 verdict.n_changes,
                 verdict.n_fenced,
@@ -364,7 +404,10 @@ async fn appended(env: &Environment, history: &[Operation]) -> Result<Finding> {
     let mut conn = environment::connect(env.target_opts()).await?;
     let mut rows: Vec<append::Row> = Vec::new();
     for k in 1..=N_SOURCES {
-        rows.extend(conn.query::<append::Row, _>(format!("SELECT source, writer, n FROM bank_{k}.entries")).await?);
+        rows.extend(
+            conn.query::<append::Row, _>(format!("SELECT source, writer, n FROM bank_{k}.entries"))
+                .await?,
+        );
     }
     conn.disconnect().await?;
     Ok(append::check(history, rows))
@@ -372,8 +415,12 @@ async fn appended(env: &Environment, history: &[Operation]) -> Result<Finding> {
 
 fn series(gauges: &Gauges, seen: &Seen, end_ms: u64) -> Series {
     let acks: Vec<u64> = gauges.acks.times().iter().map(|ns| ns / 1_000_000).collect();
-    let lag =
-        gauges.ticks.iter().enumerate().map(|(k, ticks)| measurements::lag(&seen.ticks, &ticks.all(), k)).collect();
+    let lag = gauges
+        .ticks
+        .iter()
+        .enumerate()
+        .map(|(k, ticks)| measurements::lag(&seen.ticks, &ticks.all(), k))
+        .collect();
     Series {
         acks: measurements::rate(&acks, 500, end_ms),
         rows: measurements::growth(&seen.rows),

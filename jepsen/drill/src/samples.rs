@@ -1,5 +1,5 @@
-//! Values that are recorded during a run: ticks, epochs, totals and row counters in the target, the status of every
-//! master, validator and relay log, and the memory of every node.
+//! Values that are recorded during a run: ticks, epochs, totals and row counters in the target, the
+//! status of every master, validator and relay log, and the memory of every node.
 //!
 //! If a server or a master does not answer, there is no sample, and it is asked again later.
 
@@ -71,20 +71,26 @@ impl Samples {
 ///
 /// # Errors
 /// `memory.csv` cannot be created in `out`.
-pub fn start(env: &Arc<Environment>, record: &Record, out: &Path) -> Result<(Samples, Vec<JoinHandle<()>>)> {
+pub fn start(
+    env: &Arc<Environment>,
+    record: &Record,
+    out: &Path,
+) -> Result<(Samples, Vec<JoinHandle<()>>)> {
     let csv = memory::create_csv(out)?;
     let samples = Samples::default();
     let target = tokio::spawn(look_at_target(Arc::clone(env), record.clone(), samples.clone()));
     let masters = tokio::spawn(look_at_masters(Arc::clone(env), record.clone(), samples.clone()));
     let status = tokio::spawn(look_at_status(Arc::clone(env), record.clone(), samples.clone()));
-    let memory = tokio::spawn(look_at_memory(Arc::clone(env), record.clone(), samples.clone(), csv));
+    let memory =
+        tokio::spawn(look_at_memory(Arc::clone(env), record.clone(), samples.clone(), csv));
     Ok((samples, vec![target, masters, status, memory]))
 }
 
 async fn look_at_status(env: Arc<Environment>, record: Record, samples: Samples) {
     while !record.is_stopped() {
         let pause = tokio::time::sleep(record.pace(STATUS_PACE));
-        let _unavailable = tokio::join!(relay::sample(&env, &samples), validation::sample(&env, &samples), pause);
+        let _unavailable =
+            tokio::join!(relay::sample(&env, &samples), validation::sample(&env, &samples), pause);
     }
 }
 
@@ -110,13 +116,20 @@ async fn look_at_target(env: Arc<Environment>, record: Record, samples: Samples)
             },
         };
         n += 1;
-        if let Ok(Ok(())) = tokio::time::timeout(LIMIT, look(&mut open, &env, &samples, n % SELDOM == 0)).await {
+        if let Ok(Ok(())) =
+            tokio::time::timeout(LIMIT, look(&mut open, &env, &samples, n % SELDOM == 0)).await
+        {
             conn = Some(open);
         }
     }
 }
 
-async fn look(conn: &mut Conn, env: &Environment, samples: &Samples, also_seldom: bool) -> Result<()> {
+async fn look(
+    conn: &mut Conn,
+    env: &Environment,
+    samples: &Samples,
+    also_seldom: bool,
+) -> Result<()> {
     let questions: Vec<String> =
         (1..=N_SOURCES).map(|k| format!("COALESCE((SELECT n FROM bank_{k}.ticks), 0)")).collect();
     let sql = format!("SELECT CONCAT_WS(' ', {})", questions.join(", "));
@@ -124,12 +137,18 @@ async fn look(conn: &mut Conn, env: &Environment, samples: &Samples, also_seldom
     let ticks: Vec<u64> = text.split(' ').filter_map(|n| n.parse().ok()).collect();
     let at_ms = env.now_ms();
     samples.with(|seen| seen.ticks.push((at_ms, ticks)));
-    let sql =
-        format!("SELECT source, MAX(epoch) FROM {META}.dm_applier_progress WHERE task = '{TASK}' GROUP BY source");
+    let sql = format!(
+        "SELECT source, MAX(epoch) FROM {META}.dm_applier_progress WHERE task = '{TASK}' \
+         GROUP BY source"
+    );
     let epochs: Vec<(String, u64)> = conn.query(sql).await?;
     let at_ms = env.now_ms();
     samples.with(|seen| {
-        seen.epochs.extend(epochs.into_iter().map(|(source, epoch)| EpochSample { at_ms, source, epoch }));
+        seen.epochs.extend(epochs.into_iter().map(|(source, epoch)| EpochSample {
+            at_ms,
+            source,
+            epoch,
+        }));
     });
     if !also_seldom {
         return Ok(());
@@ -168,7 +187,8 @@ async fn look_at_masters(env: Arc<Environment>, record: Record, samples: Samples
             }
             let number = |name| answer.metric(name).unwrap_or_default() as u64;
             if number("dm_raft_voters") == 0 {
-                // The process has just started and has not measured anything yet, so its zeros have no meaning.
+                // The process has just started and has not measured anything yet, so its zeros have
+                // no meaning.
                 continue;
             }
             let sample = MasterSample {

@@ -1,8 +1,9 @@
-//! The load during faults: registers at the masters, and accounts, rows without a key and small transactions at the
-//! sources.
+//! The load during faults: registers at the masters, and accounts, rows without a key and small
+//! transactions at the sources.
 //!
-//! All clients share the record of operations and process numbers. Each client continues after every error; an
-//! operation with an unknown result is `info`. When clients are stopped, they finish their current operation.
+//! All clients share the record of operations and process numbers. Each client continues after
+//! every error; an operation with an unknown result is `info`. When clients are stopped, they
+//! finish their current operation.
 
 pub mod alters;
 pub mod backlog;
@@ -13,7 +14,13 @@ pub mod shop;
 pub mod source;
 pub mod source_moves;
 
-use std::{sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::{Duration, Instant}};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 
@@ -31,7 +38,13 @@ pub struct Record {
 
 impl Record {
     pub fn new(begun: Instant, slowdown: u32) -> Self {
-        Self { begun, slowdown, operations: Arc::default(), n_processes: Arc::default(), stop: Arc::default() }
+        Self {
+            begun,
+            slowdown,
+            operations: Arc::default(),
+            n_processes: Arc::default(),
+            stop: Arc::default(),
+        }
     }
 
     /// The interval in this run of something that a short run does every `interval`.
@@ -49,7 +62,8 @@ impl Record {
         self.n_processes.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Records that an operation has ended now. Returns the process number with which the client continues.
+    /// Records that an operation has ended now. Returns the process number with which the client
+    /// continues.
     pub fn done(&self, process: u64, asked: Asked, invoked: u64, completion: Completion) -> u64 {
         let is_open = matches!(completion, Completion::Info { .. });
         let operation = Operation { process, asked, invoked, completion, completed: self.now() };

@@ -1,4 +1,5 @@
-//! One short flood against a real cluster on the loopback interface, without other faults and without writers.
+//! One short flood against a real cluster on the loopback interface, without other faults and
+//! without writers.
 //!
 //! Run `make build` first, because the test needs the masters and workers.
 

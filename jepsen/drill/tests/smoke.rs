@@ -1,9 +1,10 @@
-//! Runs the smoke profile as CI does: a real cluster in network namespaces, a fault of each kind except changes of
-//! members, and all checkers.
+//! Runs the smoke profile as CI does: a real cluster in network namespaces, a fault of each kind
+//! except changes of members, and all checkers.
 //!
-//! If you are root, it needs namespaces and fails if they are not permitted. Otherwise a run without cuts in the
-//! network could be mistaken for a complete one. If you are not root, it makes the reduced run on the loopback
-//! interface, and says so. Run `make build` first, because the test needs the masters and workers.
+//! If you are root, it needs namespaces and fails if they are not permitted. Otherwise a run
+//! without cuts in the network could be mistaken for a complete one. If you are not root, it makes
+//! the reduced run on the loopback interface, and says so. Run `make build` first, because the test
+//! needs the masters and workers.
 
 use std::{
     io::{BufRead, BufReader, Read},
@@ -33,11 +34,17 @@ fn the_smoke_profile_passes() {
         command.arg("--loopback");
     }
     let begun = Instant::now();
-    let mut run =
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("start dm-jepsen");
+    let mut run = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("start dm-jepsen");
     let (lines, said) = mpsc::channel();
-    let pipes: [Option<Box<dyn Read + Send>>; 2] =
-        [run.stdout.take().map(|it| Box::new(it) as _), run.stderr.take().map(|it| Box::new(it) as _)];
+    let pipes: [Option<Box<dyn Read + Send>>; 2] = [
+        run.stdout.take().map(|it| Box::new(it) as _),
+        run.stderr.take().map(|it| Box::new(it) as _),
+    ];
     for pipe in pipes.into_iter().flatten() {
         let lines = lines.clone();
         std::thread::spawn(move || {
@@ -53,7 +60,9 @@ fn the_smoke_profile_passes() {
             Ok(line) => {
                 println!("{:>4} s  {line}", begun.elapsed().as_secs());
                 if !failures.is_empty()
-                    || ["  FAIL ", "  UNKNOWN ", "dm-jepsen: "].iter().any(|it| line.starts_with(it))
+                    || ["  FAIL ", "  UNKNOWN ", "dm-jepsen: "]
+                        .iter()
+                        .any(|it| line.starts_with(it))
                 {
                     failures.push(line);
                 }
@@ -74,6 +83,11 @@ fn the_smoke_profile_passes() {
     let status = run.wait().expect("wait for dm-jepsen");
     println!("the smoke profile took {:.0} s", begun.elapsed().as_secs_f64());
     assert!(!is_late, "not over after {LIMIT:?}; what it said until then is above");
-    assert!(status.success(), "the run is not a pass; its files are in {}:\n{}", out.display(), failures.join("\n"));
+    assert!(
+        status.success(),
+        "the run is not a pass; its files are in {}:\n{}",
+        out.display(),
+        failures.join("\n")
+    );
     std::fs::remove_dir_all(&out).expect("remove the run's folder");
 }

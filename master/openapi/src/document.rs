@@ -19,7 +19,8 @@ pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     for operation in OPERATIONS {
         paths[operation.path][operation.method.to_lowercase()] = of_operation(operation);
     }
-    paths["/api/v1/sources/{source-name}"]["get"]["responses"]["404"] = json!({"description": "No such source."});
+    paths["/api/v1/sources/{source-name}"]["get"]["responses"]["404"] =
+        json!({"description": "No such source."});
     for route in ROUTES.iter() {
         paths[&route.path][route.method.to_lowercase()] = of_route(route, &mut schemas);
     }
@@ -28,8 +29,9 @@ pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
         "info": {
             "title": "DM HTTP API",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Every dm-master serves these operations. If the cluster has access rules, send a token as \
-                            Authorization: Bearer, or use a client certificate.",
+            "description": "Every dm-master serves these operations. \
+                            If the cluster has access rules, send a token as Authorization: \
+                            Bearer, or use a client certificate.",
         },
         "servers": [{"url": "/"}],
         "security": [{}, {"token": []}],
@@ -39,17 +41,29 @@ pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
             {"name": "tables", "description": "The tables of one task on one source."},
             {"name": "templates", "description": "Stored task objects, which do not run."},
             {"name": "cluster", "description": "Masters and workers."},
-            {"name": "commands", "description": "The commands of dmctl. A failed one has status 200 and result: false."},
-            {"name": "v1alpha1", "description": "The original DM's paths for some commands. They ignore unknown fields."},
+            {
+                "name": "commands",
+                "description":
+                    "The commands of dmctl. A failed one has status 200 and result: false.",
+            },
+            {
+                "name": "v1alpha1",
+                "description":
+                    "The original DM's paths for some commands. They ignore unknown fields.",
+            },
         ],
         "paths": paths,
-        "components": {"schemas": schemas, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}},
+        "components": {
+            "schemas": schemas,
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+        },
     })
 });
 
 fn of_operation(operation: &Operation) -> Value {
     let in_path = operation.path.split('/').filter_map(parameter_name);
-    let in_path = in_path.map(|name| parameter(name, "path", &json!({"type": "string", "minLength": 1})));
+    let in_path =
+        in_path.map(|name| parameter(name, "path", &json!({"type": "string", "minLength": 1})));
     let in_query = operation.query.iter().map(|name| parameter(name, "query", &query_schema(name)));
     let output = match operation.output {
         Output::Empty => None,
@@ -57,7 +71,10 @@ fn of_operation(operation: &Operation) -> Value {
         Output::List(name) => Some(json!({
             "type": "object",
             "required": ["total", "data"],
-            "properties": {"total": {"type": "integer"}, "data": {"type": "array", "items": reference(name)}},
+            "properties": {
+                "total": {"type": "integer"},
+                "data": {"type": "array", "items": reference(name)},
+            },
         })),
     };
     let mut described = json!({
@@ -69,7 +86,8 @@ fn of_operation(operation: &Operation) -> Value {
     });
     if let Some(name) = operation.body {
         let is_required = SCHEMAS[name]["required"].is_array();
-        described["requestBody"] = json!({"required": is_required, "content": content(&reference(name))});
+        described["requestBody"] =
+            json!({"required": is_required, "content": content(&reference(name))});
     }
     described
 }
@@ -79,7 +97,8 @@ fn of_route(route: &Route, schemas: &mut Value) -> Value {
     let output = messages::response(&route.rpc.output(), schemas);
     let parameters = crate::schema::entries(&input["properties"]).filter_map(|(name, schema)| {
         let is_in_path = route.path.contains(&format!("{{{name}}}"));
-        (is_in_path || !route.has_body()).then(|| parameter(name, if is_in_path { "path" } else { "query" }, schema))
+        (is_in_path || !route.has_body())
+            .then(|| parameter(name, if is_in_path { "path" } else { "query" }, schema))
     });
     let mut described = json!({
         "operationId": format!("{}{}", route.tag, route.rpc.name()),
@@ -132,7 +151,8 @@ mod tests {
     fn the_document_has_all_operations_and_every_reference_resolves() {
         assert_eq!(OPERATIONS.len(), 41);
         for rpc in ["StartCutover", "StartValidation", "OperateTable", "TransferLeader"] {
-            let summary = &DOCUMENT["paths"][format!("/apis/v1alpha1/commands/{rpc}")]["post"]["summary"];
+            let summary =
+                &DOCUMENT["paths"][format!("/apis/v1alpha1/commands/{rpc}")]["post"]["summary"];
             assert!(summary.as_str().is_some_and(|it| !it.is_empty()), "{rpc}");
         }
         for rest in DOCUMENT.to_string().split(r##""$ref":"#"##).skip(1) {

@@ -17,10 +17,13 @@ pub enum Error {
     TemplateUnknown { name: String },
     #[error("cannot start task {task}: source {source_id} is not enabled")]
     SourceDisabled { task: String, source_id: String },
-    #[error("the task has settings that a task object cannot express, and would lose them: {settings}")]
+    #[error(
+        "the task has settings that a task object cannot express, and would lose them: {settings}"
+    )]
     OmittedSettings { settings: String },
     #[error(
-        "a password or private key is given as ******, but none is stored for this name, address, user and TLS setup"
+        "a password or private key is given as ******, but none is stored for this name, address, \
+         user and TLS setup"
     )]
     MaskedSecret,
     #[error("the request body is larger than {max_bytes} bytes")]
@@ -42,22 +45,39 @@ impl Error {
 
 impl Coded for Error {
     fn code(&self) -> Code {
-        let of = |number, class, workaround| Code::new(number, class, Scope::Internal, Level::Medium, workaround);
+        let of = |number, class, workaround| {
+            Code::new(number, class, Scope::Internal, Level::Medium, workaround)
+        };
         let api = |number, workaround| of(number, Class::Openapi, workaround);
         match self {
             Self::Config(error) => error.code(),
             Self::Invalid(_) => api(49001, "Correct the request; `/api/v1/docs` describes it."),
-            Self::TaskRunning { .. } => api(49001, "Stop the task first with `POST /api/v1/tasks/NAME/stop`."),
-            Self::TemplateExists { .. } => of(20050, Class::Config, "Replace it with PUT, or import with `overwrite`."),
-            Self::TemplateUnknown { .. } => of(20051, Class::Config, "`GET /api/v1/tasks/templates` lists them."),
-            Self::SourceDisabled { .. } => of(38058, Class::DmMaster, "Call `POST /api/v1/sources/NAME/enable`."),
-            Self::OmittedSettings { .. } => {
-                api(61001, "Use the task file with `dmctl start-task` or `dmctl config task update`.")
+            Self::TaskRunning { .. } => {
+                api(49001, "Stop the task first with `POST /api/v1/tasks/NAME/stop`.")
             }
+            Self::TemplateExists { .. } => {
+                of(20050, Class::Config, "Replace it with PUT, or import with `overwrite`.")
+            }
+            Self::TemplateUnknown { .. } => {
+                of(20051, Class::Config, "`GET /api/v1/tasks/templates` lists them.")
+            }
+            Self::SourceDisabled { .. } => {
+                of(38058, Class::DmMaster, "Call `POST /api/v1/sources/NAME/enable`.")
+            }
+            Self::OmittedSettings { .. } => api(
+                61001,
+                "Use the task file with `dmctl start-task` or `dmctl config task update`.",
+            ),
             Self::MaskedSecret => api(61002, "Send the password or key itself."),
-            Self::BodyTooLarge { .. } => api(61003, "Select tables by patterns, or split the task."),
-            Self::BodyIncomplete { .. } => api(61004, "Check `Content-Length`, and repeat the request."),
-            Self::Overloaded => api(61005, "Repeat the request later, or send it to another dm-master."),
+            Self::BodyTooLarge { .. } => {
+                api(61003, "Select tables by patterns, or split the task.")
+            }
+            Self::BodyIncomplete { .. } => {
+                api(61004, "Check `Content-Length`, and repeat the request.")
+            }
+            Self::Overloaded => {
+                api(61005, "Repeat the request later, or send it to another dm-master.")
+            }
             Self::TemplatesFull { .. } => api(61006, "Delete templates that are no longer needed."),
         }
     }

@@ -21,7 +21,8 @@ pub struct Response {
 }
 
 impl Request<'_> {
-    /// The decoded path parameters, if method and path match. `template` has the form `/tasks/{name}`.
+    /// The decoded path parameters, if method and path match. `template` has the form
+    /// `/tasks/{name}`.
     pub(crate) fn matches(&self, method: &str, template: &str) -> Option<Vec<(String, String)>> {
         if self.method != method || self.path.split('/').count() != template.split('/').count() {
             return None;
@@ -39,11 +40,15 @@ impl Request<'_> {
 
     pub(crate) fn query_pairs(&self) -> Vec<(String, String)> {
         let query = self.query.replace('+', " ");
-        let pairs = query.split('&').filter(|it| !it.is_empty()).map(|it| it.split_once('=').unwrap_or((it, "")));
+        let pairs = query
+            .split('&')
+            .filter(|it| !it.is_empty())
+            .map(|it| it.split_once('=').unwrap_or((it, "")));
         pairs.map(|(name, value)| (decode(name), decode(value))).collect()
     }
 
-    /// An empty body counts as `{}`. The content type is ignored, because scripts for DM use plain `curl -d`.
+    /// An empty body counts as `{}`. The content type is ignored, because scripts for DM use plain
+    /// `curl -d`.
     pub(crate) fn json(&self) -> Result<Value, String> {
         if self.body.trim_ascii().is_empty() {
             return Ok(json!({}));
@@ -59,7 +64,10 @@ impl Request<'_> {
 impl Response {
     /// DM's `{error_msg, error_code}` for an error text. The code is 0 if the text has none.
     pub fn error(status: u16, text: &str) -> Self {
-        Self::json(status, &json!({"error_msg": text, "error_code": error_text::code(text).unwrap_or(0)}))
+        Self::json(
+            status,
+            &json!({"error_msg": text, "error_code": error_text::code(text).unwrap_or(0)}),
+        )
     }
 
     pub(crate) fn empty(status: u16) -> Self {

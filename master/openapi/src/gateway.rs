@@ -1,4 +1,5 @@
-//! `/apis/v1alpha1`: the messages of the gRPC service as JSON. A new method is served without any code here.
+//! `/apis/v1alpha1`: the messages of the gRPC service as JSON. A new method is served without any
+//! code here.
 //!
 //! As in DM, a command that fails has status 200 and `result: false`.
 
@@ -28,9 +29,10 @@ const DM_ROUTES: [(&str, &str, &str); 11] = [
     ("PUT", "errors", "HandleError"),
 ];
 
-/// The fields of the original's member list, at any depth. TiUP fails on any other; `commands/ListMember` has them all.
-const DM_MEMBER_FIELDS: &str =
-    "result msg members leader master masters worker workers name addr memberID alive peerURLs clientURLs stage source";
+/// The fields of the original's member list, at any depth. TiUP fails on any other;
+/// `commands/ListMember` has them all.
+const DM_MEMBER_FIELDS: &str = "result msg members leader master masters worker workers name addr \
+                                memberID alive peerURLs clientURLs stage source";
 
 pub(crate) struct Route {
     pub(crate) method: &'static str,
@@ -41,16 +43,23 @@ pub(crate) struct Route {
 }
 
 pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    let service = json::descriptors().get_service_by_name("pb.Master").expect("invariant: dm.proto defines it");
+    let service = json::descriptors()
+        .get_service_by_name("pb.Master")
+        .expect("invariant: dm.proto defines it");
     let of_dm = DM_ROUTES.iter().map(|(method, path, name)| Route {
         method,
         path: format!("/apis/v1alpha1/{path}"),
-        rpc: service.methods().find(|rpc| rpc.name() == *name).expect("invariant: a test builds the routes"),
+        rpc: service
+            .methods()
+            .find(|rpc| rpc.name() == *name)
+            .expect("invariant: a test builds the routes"),
         tag: "v1alpha1",
         unknown_fields: UnknownFields::Ignore,
     });
     // A backup is a binary file, and `/api/v1` already serves the commands for objects.
-    let served = service.methods().filter(|rpc| rpc.name() != "Backup" && rpc.output().name() != "ObjectsResponse");
+    let served = service
+        .methods()
+        .filter(|rpc| rpc.name() != "Backup" && rpc.output().name() != "ObjectsResponse");
     let commands = served.map(|rpc| Route {
         method: "POST",
         path: format!("/apis/v1alpha1/commands/{}", rpc.name()),
@@ -72,14 +81,16 @@ impl Route {
 pub(crate) async fn respond(master: &dyn Master, request: Request<'_>) -> Response {
     match execute(master, request).await {
         Ok(body) => Response::json_text(200, body),
-        Err(RpcError { grpc_code, http_status, message }) => {
-            Response::json(http_status, &json!({"error": message, "code": grpc_code, "message": message}))
-        }
+        Err(RpcError { grpc_code, http_status, message }) => Response::json(
+            http_status,
+            &json!({"error": message, "code": grpc_code, "message": message}),
+        ),
     }
 }
 
 async fn execute(master: &dyn Master, request: Request<'_>) -> Result<String, RpcError> {
-    let found = ROUTES.iter().find_map(|route| Some((route, request.matches(route.method, &route.path)?)));
+    let found =
+        ROUTES.iter().find_map(|route| Some((route, request.matches(route.method, &route.path)?)));
     let (route, path) = found.ok_or_else(|| RpcError {
         grpc_code: NOT_FOUND,
         http_status: 404,
@@ -111,7 +122,11 @@ fn keep_dm_member_fields(value: &mut Value) {
     }
 }
 
-fn parse(route: &Route, request: Request<'_>, path: Vec<(String, String)>) -> Result<DynamicMessage, String> {
+fn parse(
+    route: &Route,
+    request: Request<'_>,
+    path: Vec<(String, String)>,
+) -> Result<DynamicMessage, String> {
     let input = route.rpc.input();
     let query = request.query_pairs();
     let mut fields = json!({});
@@ -119,11 +134,17 @@ fn parse(route: &Route, request: Request<'_>, path: Vec<(String, String)>) -> Re
         if route.unknown_fields == UnknownFields::Refuse && !query.is_empty() {
             return Err("a command takes its fields in the body, not in the query".into());
         }
-        fields = Some(request.json()?).filter(Value::is_object).ok_or("the body must be a JSON object")?;
+        fields = Some(request.json()?)
+            .filter(Value::is_object)
+            .ok_or("the body must be a JSON object")?;
     } else {
         for field in input.fields() {
-            let mut given = query.iter().filter(|(name, _)| name == field.name()).map(|(_, value)| value.as_str());
-            fields[field.name()] = if field.is_list() { given.collect() } else { json!(given.next()) };
+            let mut given = query
+                .iter()
+                .filter(|(name, _)| name == field.name())
+                .map(|(_, value)| value.as_str());
+            fields[field.name()] =
+                if field.is_list() { given.collect() } else { json!(given.next()) };
         }
     }
     for (name, value) in path {

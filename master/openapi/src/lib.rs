@@ -1,7 +1,9 @@
-//! The HTTP API of dm-master: DM's `/api/v1` and `/apis/v1alpha1`, and the OpenAPI document of both.
+//! The HTTP API of dm-master: DM's `/api/v1` and `/apis/v1alpha1`, and the OpenAPI document of
+//! both.
 //!
-//! [`respond`] translates a request into commands of the gRPC service, which the caller executes as a [`Master`], and
-//! their results into a response. The crate does no I/O. [`object`] converts DM's JSON objects and configuration files:
+//! [`respond`] translates a request into commands of the gRPC service, which the caller executes as
+//! a [`Master`], and their results into a response. The crate does no I/O. [`object`] converts DM's
+//! JSON objects and configuration files:
 //!
 //! ```
 //! let file = "{name: t, task-mode: all, target-database: {host: h}, mysql-instances: [{source-id: s1}]}";
@@ -27,7 +29,8 @@ pub use self::{
     master::{BoxFuture, Master, RpcError},
 };
 
-/// Answers a request for a path under `/api/` or `/apis/`. Every failure becomes a response in DM's form.
+/// Answers a request for a path under `/api/` or `/apis/`. Every failure becomes a response in DM's
+/// form.
 pub fn respond<'a>(master: &'a dyn Master, request: Request<'a>) -> BoxFuture<'a, Response> {
     Box::pin(async move {
         match (request.method, request.path) {

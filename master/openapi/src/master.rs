@@ -8,7 +8,11 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Executes commands with the identity of the HTTP client.
 pub trait Master: Sync {
     /// Calls a method of `pb.Master` with an encoded message. Returns the encoded response.
-    fn call<'a>(&'a self, rpc: &'a str, request: Vec<u8>) -> BoxFuture<'a, Result<Vec<u8>, RpcError>>;
+    fn call<'a>(
+        &'a self,
+        rpc: &'a str,
+        request: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, RpcError>>;
 }
 
 /// A gRPC status other than OK.

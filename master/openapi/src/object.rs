@@ -1,6 +1,8 @@
-//! DM's JSON objects for sources and tasks. The cluster stores configuration files, so objects are converted both ways.
+//! DM's JSON objects for sources and tasks. The cluster stores configuration files, so objects are
+//! converted both ways.
 //!
-//! Conversions keep passwords and private keys. [`mask`] hides them before an object leaves the leader.
+//! Conversions keep passwords and private keys. [`mask`] hides them before an object leaves the
+//! leader.
 
 mod connection;
 mod rules;
@@ -30,14 +32,17 @@ const DATA_DIR: &str = "/source_config/full_migrate_conf/data_dir";
 /// # Errors
 /// 49001 if the text does not match the schema.
 pub fn parse(schema_name: &str, json: &[u8]) -> Result<Value, Error> {
-    let value = serde_json::from_slice(json).map_err(|error| Error::Invalid(format!("invalid JSON: {error}")))?;
+    let value = serde_json::from_slice(json)
+        .map_err(|error| Error::Invalid(format!("invalid JSON: {error}")))?;
     schema::conform(&schema::reference(schema_name), &value, schema_name).map_err(Error::Invalid)
 }
 
 /// Replaces passwords, even empty ones, private keys and S3 credentials with `******`.
 pub fn mask(mut object: Value) -> Value {
     for pointer in SECRETS {
-        if let Some(secret) = object.pointer_mut(pointer).filter(|it| pointer.ends_with("password") || **it != "") {
+        if let Some(secret) =
+            object.pointer_mut(pointer).filter(|it| pointer.ends_with("password") || **it != "")
+        {
             *secret = MASK.into();
         }
     }
@@ -50,8 +55,9 @@ pub fn mask(mut object: Value) -> Value {
 /// Replaces each `******` with the secret of `stored`, which may be null.
 ///
 /// # Errors
-/// 61002 if there is no such secret, or if a task's target has another address, user or TLS settings. Otherwise an
-/// operator could have the password sent to a server of their own, or try it on another account.
+/// 61002 if there is no such secret, or if a task's target has another address, user or TLS
+/// settings. Otherwise an operator could have the password sent to a server of their own, or try it
+/// on another account.
 pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
     match object.get_mut("target_config") {
         Some(target) => unmask_external(target, &stored["target_config"]),
@@ -60,7 +66,11 @@ pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
     let is_same_target = is_same_login(&object["target_config"], &stored["target_config"]);
     for pointer in SECRETS {
         if let Some(secret) = object.pointer_mut(pointer).filter(|it| **it == MASK) {
-            *secret = stored.pointer(pointer).filter(|_| is_same_target).ok_or(Error::MaskedSecret)?.clone();
+            *secret = stored
+                .pointer(pointer)
+                .filter(|_| is_same_target)
+                .ok_or(Error::MaskedSecret)?
+                .clone();
         }
     }
     if let Some(url) = object.pointer_mut(DATA_DIR).filter(|it| schema::text(it).contains(MASK)) {
@@ -70,8 +80,8 @@ pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
     Ok(object)
 }
 
-/// An external password replaces a masked one. Otherwise the mask also stands for the fields that clients of the
-/// original DM do not know, and so leave out.
+/// An external password replaces a masked one. Otherwise the mask also stands for the fields that
+/// clients of the original DM do not know, and so leave out.
 fn unmask_external(login: &mut Value, stored: &Value) {
     if login["password"] != MASK {
         return;
@@ -80,7 +90,9 @@ fn unmask_external(login: &mut Value, stored: &Value) {
         login["password"] = "".into();
         return;
     }
-    for key in ["password_env", "password_file", "enable_cleartext_plugin", "accept_invoker_functions"] {
+    for key in
+        ["password_env", "password_file", "enable_cleartext_plugin", "accept_invoker_functions"]
+    {
         if login[key].is_null() && !stored[key].is_null() {
             login[key] = stored[key].clone();
         }
@@ -100,9 +112,11 @@ fn is_same_login(given: &Value, stored: &Value) -> bool {
 /// Removes the fields that are null, at any depth. DM leaves unset fields out.
 pub(crate) fn without_nulls(value: Value) -> Value {
     match value {
-        Value::Object(fields) => {
-            fields.into_iter().filter(|(_, it)| !it.is_null()).map(|(name, it)| (name, without_nulls(it))).collect()
-        }
+        Value::Object(fields) => fields
+            .into_iter()
+            .filter(|(_, it)| !it.is_null())
+            .map(|(name, it)| (name, without_nulls(it)))
+            .collect(),
         Value::Array(elements) => elements.into_iter().map(without_nulls).collect(),
         scalar => scalar,
     }

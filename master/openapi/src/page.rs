@@ -33,26 +33,32 @@ pub(crate) fn render(document: &Value) -> String {
     }
     sections += "<h2>schemas</h2>";
     for (name, schema) in entries(&document["components"]["schemas"]) {
-        sections += &format!("<h3 id=\"{name}\">{name}</h3><p>{}</p>{}\n", description(schema), shape(schema));
+        sections += &format!(
+            "<h3 id=\"{name}\">{name}</h3><p>{}</p>{}\n",
+            description(schema),
+            shape(schema)
+        );
     }
     let about = description(&document["info"]);
     format!(
-        "{HEAD}<main><h1>DM HTTP API</h1><p>{about}</p><nav>{links}<a href=\"dm.json\">OpenAPI document</a></nav>\
-         {sections}</main></html>\n"
+        "{HEAD}<main><h1>DM HTTP API</h1><p>{about}</p><nav>{links}<a href=\"dm.json\">OpenAPI \
+         document</a></nav>{sections}</main></html>\n"
     )
 }
 
 fn operation(method: &str, path: &str, operation: &Value) -> String {
     let body = |holder: &Value| holder["content"]["application/json"].get("schema").map(shape);
     let in_query = items(&operation["parameters"]).iter().filter(|it| it["in"] == "query");
-    let mut lines: Vec<_> =
-        in_query.map(|it| format!("Query <code>{}</code>: {}", text(&it["name"]), shape(&it["schema"]))).collect();
+    let mut lines: Vec<_> = in_query
+        .map(|it| format!("Query <code>{}</code>: {}", text(&it["name"]), shape(&it["schema"])))
+        .collect();
     lines.extend(body(&operation["requestBody"]).map(|shape| format!("Request: {shape}")));
     for (status, response) in entries(&operation["responses"]).take(2) {
         lines.push(format!("Status {status}: {}", body(response).as_deref().unwrap_or("no body")));
     }
     format!(
-        "<details><summary><code><b>{}</b> {path}</code><span>{}</span></summary><div>{}</div></details>\n",
+        "<details><summary><code><b>{}</b> \
+         {path}</code><span>{}</span></summary><div>{}</div></details>\n",
         method.to_uppercase(),
         escape(text(&operation["summary"])),
         lines.join("</div><div>"),
@@ -61,9 +67,15 @@ fn operation(method: &str, path: &str, operation: &Value) -> String {
 
 fn shape(schema: &Value) -> String {
     let field = |(name, it): (&String, &Value)| {
-        let required = if items(&schema["required"]).iter().any(|it| it == name) { ", required" } else { "" };
-        let default = it.get("default").map(|value| format!(", default {value}")).unwrap_or_default();
-        format!("<li><code><b>{name}</b></code> ({}{required}{default}) {}</li>", shape(it), description(it))
+        let required =
+            if items(&schema["required"]).iter().any(|it| it == name) { ", required" } else { "" };
+        let default =
+            it.get("default").map(|value| format!(", default {value}")).unwrap_or_default();
+        format!(
+            "<li><code><b>{name}</b></code> ({}{required}{default}) {}</li>",
+            shape(it),
+            description(it)
+        )
     };
     if let Some(name) = referenced_name(schema) {
         format!("<a href=\"#{name}\">{name}</a>")

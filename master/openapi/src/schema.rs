@@ -1,6 +1,7 @@
 //! Checks JSON against `schemas.yaml`, fills in defaults and drops unknown fields.
 //!
-//! Only the keywords that the file uses are implemented. Messages name a field but never its value, which may be secret.
+//! Only the keywords that the file uses are implemented. Messages name a field but never its value,
+//! which may be secret.
 
 use std::sync::LazyLock;
 
@@ -10,7 +11,8 @@ const PREFIX: &str = "#/components/schemas/";
 
 /// The schemas of `/api/v1` by name.
 pub(crate) static SCHEMAS: LazyLock<Value> = LazyLock::new(|| {
-    let mut schemas = serde_saphyr::from_str(include_str!("schemas.yaml")).expect("invariant: a test reads the file");
+    let mut schemas = serde_saphyr::from_str(include_str!("schemas.yaml"))
+        .expect("invariant: a test reads the file");
     expand_references(&mut schemas);
     // DM applies another default when a template is replaced.
     schemas["TaskTemplateUpdate"] = schemas["Task"].clone();
@@ -41,7 +43,8 @@ pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// `value` with defaults and without unknown fields, or the first violation. `path` names the value in messages.
+/// `value` with defaults and without unknown fields, or the first violation. `path` names the value
+/// in messages.
 pub(crate) fn conform(schema: &Value, value: &Value, path: &str) -> Result<Value, String> {
     let schema = referenced_name(schema).map_or(schema, |name| &SCHEMAS[name]);
     match (text(&schema["type"]), value) {
@@ -53,22 +56,33 @@ pub(crate) fn conform(schema: &Value, value: &Value, path: &str) -> Result<Value
         }
         ("integer", Value::Number(number)) => {
             let bound = |key: &str| schema[key].as_i64().map(i128::from);
-            let range = bound("minimum").unwrap_or(i64::MIN.into())..=bound("maximum").unwrap_or(u64::MAX.into());
+            let range = bound("minimum").unwrap_or(i64::MIN.into())
+                ..=bound("maximum").unwrap_or(u64::MAX.into());
             if !number.as_i128().is_some_and(|number| range.contains(&number)) {
-                return Err(format!("{path} must be an integer from {} to {}", range.start(), range.end()));
+                return Err(format!(
+                    "{path} must be an integer from {} to {}",
+                    range.start(),
+                    range.end()
+                ));
             }
         }
-        ("string", Value::String(_)) if schema["enum"].is_array() && !items(&schema["enum"]).contains(value) => {
+        ("string", Value::String(_))
+            if schema["enum"].is_array() && !items(&schema["enum"]).contains(value) =>
+        {
             return Err(format!("{path} must be one of {}", schema["enum"]));
         }
-        ("string", Value::String(_)) | ("boolean", Value::Bool(_)) | ("number", Value::Number(_)) => {}
+        ("string", Value::String(_))
+        | ("boolean", Value::Bool(_))
+        | ("number", Value::Number(_)) => {}
         (expected, _) => return Err(format!("{path} must be of type {expected}")),
     }
     Ok(value.clone())
 }
 
 fn conform_object(schema: &Value, given: &Map<String, Value>, path: &str) -> Result<Value, String> {
-    if let Some(name) = items(&schema["required"]).iter().map(text).find(|name| !given.contains_key(*name)) {
+    if let Some(name) =
+        items(&schema["required"]).iter().map(text).find(|name| !given.contains_key(*name))
+    {
         return Err(format!("{path}.{name} is missing"));
     }
     let mut object = json!({});
@@ -90,6 +104,8 @@ fn conform_object(schema: &Value, given: &Map<String, Value>, path: &str) -> Res
 fn expand_references(value: &mut Value) {
     match value["$ref"].as_str() {
         Some(name) => *value = reference(name),
-        None => value.as_object_mut().into_iter().flat_map(Map::values_mut).for_each(expand_references),
+        None => {
+            value.as_object_mut().into_iter().flat_map(Map::values_mut).for_each(expand_references)
+        }
     }
 }

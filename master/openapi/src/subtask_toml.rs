@@ -1,4 +1,5 @@
-//! A subtask's configuration under the TOML keys of the original DM, for `GET /apis/v1alpha1/subtasks/{name}`.
+//! A subtask's configuration under the TOML keys of the original DM, for
+//! `GET /apis/v1alpha1/subtasks/{name}`.
 
 use dm_config::{SubtaskConfig, db::DbConfig};
 use dm_rules::CaseSensitivity;
@@ -8,10 +9,22 @@ use crate::object::{MASK, source::flavor_name};
 
 /// The settings that select, route and write rows, without secrets.
 pub fn render(subtask: &SubtaskConfig) -> String {
-    let db = |db: &DbConfig| json!({"host": db.host, "port": db.port, "user": db.user, "password": MASK, "session": db.session});
-    let meta = subtask.meta.as_ref().map(
-        |meta| json!({"binlog-name": meta.binlog_name, "binlog-pos": meta.binlog_pos, "binlog-gtid": meta.binlog_gtid}),
-    );
+    let db = |db: &DbConfig| {
+        json!({
+            "host": db.host,
+            "port": db.port,
+            "user": db.user,
+            "password": MASK,
+            "session": db.session,
+        })
+    };
+    let meta = subtask.meta.as_ref().map(|meta| {
+        json!({
+            "binlog-name": meta.binlog_name,
+            "binlog-pos": meta.binlog_pos,
+            "binlog-gtid": meta.binlog_gtid,
+        })
+    });
     let keys = json!({
         "name": subtask.id.task.as_str(),
         "source-id": subtask.id.source.as_str(),

@@ -1,4 +1,5 @@
-//! `/api/v1`: finds the operation, checks the request against its schemas, and renders the result as DM does.
+//! `/api/v1`: finds the operation, checks the request against its schemas, and renders the result
+//! as DM does.
 
 mod call;
 mod cluster;
@@ -28,16 +29,20 @@ pub(crate) async fn respond(master: &dyn Master, request: Request<'_>) -> Respon
     match ((operation.handler)(&call).await, operation.output) {
         (Ok(_), Output::Empty) => Response::empty(operation.status),
         (Ok(body), Output::One(_)) => Response::json(operation.status, &body),
-        (Ok(data), Output::List(_)) => {
-            Response::json(operation.status, &json!({"total": data.as_array().map(Vec::len), "data": data}))
-        }
+        (Ok(data), Output::List(_)) => Response::json(
+            operation.status,
+            &json!({"total": data.as_array().map(Vec::len), "data": data}),
+        ),
         (Err(Failure::NotFound), _) => Response::empty(404),
         (Err(Failure::Command(text)), _) => Response::error(400, &text),
         (Err(Failure::Refused(error)), _) => Response::error(error.http_status, &error.message),
     }
 }
 
-fn parse<'a>(master: &'a dyn Master, request: Request<'_>) -> Result<(&'static Operation, Call<'a>), String> {
+fn parse<'a>(
+    master: &'a dyn Master,
+    request: Request<'_>,
+) -> Result<(&'static Operation, Call<'a>), String> {
     let found = OPERATIONS.iter().find_map(|it| Some((it, request.matches(it.method, it.path)?)));
     // Commands take an empty name to mean "all".
     let found = found.filter(|(_, path)| path.iter().all(|(_, value)| !value.is_empty()));
@@ -45,7 +50,8 @@ fn parse<'a>(master: &'a dyn Master, request: Request<'_>) -> Result<(&'static O
     let mut parameters: Value = path.into_iter().collect();
     let pairs = request.query_pairs();
     for name in operation.query {
-        let given: Vec<&str> = pairs.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect();
+        let given: Vec<&str> =
+            pairs.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect();
         let Some(first) = given.first() else { continue };
         let schema = query_schema(name);
         let value = match schema["type"].as_str() {
@@ -55,6 +61,9 @@ fn parse<'a>(master: &'a dyn Master, request: Request<'_>) -> Result<(&'static O
         };
         parameters[name] = conform(&schema, &value, name)?;
     }
-    let body = operation.body.map(|name| conform(&reference(name), &request.json()?, "body")).transpose()?;
+    let body = operation
+        .body
+        .map(|name| conform(&reference(name), &request.json()?, "body"))
+        .transpose()?;
     Ok((operation, Call { master, parameters, body: body.unwrap_or_default() }))
 }

@@ -1,5 +1,5 @@
-//! Measures three masters in one process over loopback: writes per second by number of clients, the latency of reads,
-//! and how long no write succeeds when leadership is transferred.
+//! Measures three masters in one process over loopback: writes per second by number of clients, the
+//! latency of reads, and how long no write succeeds when leadership is transferred.
 
 use std::{
     collections::BTreeSet,
@@ -43,7 +43,12 @@ async fn main() -> anyhow::Result<()> {
         .collect::<anyhow::Result<_>>()?;
     let initial = InitialCluster::new(addrs.clone());
     let opening = listeners.into_iter().zip(addrs).map(|((name, listener), (_, addr))| {
-        let mut options = NodeOptions::new(&name, dir.path().join(&name), addr, NodeStart::Bootstrap(initial.clone()));
+        let mut options = NodeOptions::new(
+            &name,
+            dir.path().join(&name),
+            addr,
+            NodeStart::Bootstrap(initial.clone()),
+        );
         options.listen = Listen::Bound(listener);
         Node::open(options)
     });

@@ -1,10 +1,12 @@
-//! The backup file: a snapshot of the masters' replicated state, with a header and a checksum. `dmctl backup` saves it,
-//! and `dm-master restore` starts a new cluster from it.
+//! The backup file: a snapshot of the masters' replicated state, with a header and a checksum.
+//! `dmctl backup` saves it, and `dm-master restore` starts a new cluster from it.
 //!
-//! File: magic, format, length and bytes of a [`pb::BackupHeader`], a snapshot file as masters store it, SHA-256 of
-//! everything before. It contains the configurations of sources and tasks, so it has to be kept as secret as they are.
+//! File: magic, format, length and bytes of a [`pb::BackupHeader`], a snapshot file as masters
+//! store it, SHA-256 of everything before. It contains the configurations of sources and tasks, so
+//! it has to be kept as secret as they are.
 //!
-//! This module does not access the disk. It refuses everything that is not a whole, undamaged backup of a known format.
+//! This module does not access the disk. It refuses everything that is not a whole, undamaged
+//! backup of a known format.
 
 use bytes::Bytes;
 use dm_model::{
@@ -70,7 +72,10 @@ pub enum BackupError {
     Format { found: u32 },
     #[error("cluster of the backup has version {needed}, this dm-master knows {COMMAND_VERSION}")]
     TooNew { needed: u32 },
-    #[error("backup is intact, but was written by {program:?}, which is incompatible with this dm-master")]
+    #[error(
+        "backup is intact, but was written by {program:?}, which is incompatible with \
+         this dm-master"
+    )]
     Incompatible {
         program: String,
         #[source]
@@ -84,7 +89,10 @@ pub enum BackupError {
     NotPristine { path: std::path::PathBuf },
     #[error("{path} does not hold the store of a dm-master")]
     NoStore { path: std::path::PathBuf },
-    #[error("dm-master {name} votes alone, so its cluster has not lost its majority; nothing was changed")]
+    #[error(
+        "dm-master {name} votes alone, so its cluster has not lost its majority; \
+         nothing was changed"
+    )]
     NotLost { name: String },
     #[error("state cannot be raised to a new incarnation")]
     Incarnation(#[source] dm_state::Rejection),
@@ -105,14 +113,21 @@ impl Coded for BackupError {
             Self::Format { .. } | Self::TooNew { .. } | Self::Incompatible { .. } => {
                 code(60131, "Please restore with the version of dm-master that made the backup.")
             }
-            Self::Truncated { .. } | Self::Damaged(_) => code(60132, "Please restore from another backup."),
+            Self::Truncated { .. } | Self::Damaged(_) => {
+                code(60132, "Please restore from another backup.")
+            }
             Self::NotPristine { .. } => code(
                 60133,
-                "Please give an empty data directory. A store that can still be opened is worth more than a backup.",
+                "Please give an empty data directory. A store that can still be opened is worth \
+                 more than a backup.",
             ),
-            Self::NoStore { .. } => code(60134, "Please give the data directory of the dm-master that survived."),
+            Self::NoStore { .. } => {
+                code(60134, "Please give the data directory of the dm-master that survived.")
+            }
             Self::NotLost { .. } => code(60135, "Please start it as usual."),
-            Self::Incarnation(_) | Self::Invalid(_) => code(60136, "Please report it with the backup."),
+            Self::Incarnation(_) | Self::Invalid(_) => {
+                code(60136, "Please report it with the backup.")
+            }
             Self::Store(error) => error.code(),
         }
     }
@@ -155,9 +170,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<BackupContents, BackupError> {
     }
     let (header_len, rest) = rest.split_first_chunk::<4>().ok_or_else(|| truncated(FIXED))?;
     let header_len = u32::from_le_bytes(*header_len) as usize;
-    let (header, rest) =
-        rest.split_at_checked(header_len).ok_or_else(|| truncated(FIXED.saturating_add(header_len)))?;
-    let header = pb::BackupHeader::decode(header).map_err(|error| BackupError::Damaged(error.into()))?;
+    let (header, rest) = rest
+        .split_at_checked(header_len)
+        .ok_or_else(|| truncated(FIXED.saturating_add(header_len)))?;
+    let header =
+        pb::BackupHeader::decode(header).map_err(|error| BackupError::Damaged(error.into()))?;
     let n_bytes = usize::try_from(header.n_bytes).unwrap_or(usize::MAX);
     let expected = FIXED.saturating_add(header_len).saturating_add(n_bytes).saturating_add(HASH);
     if bytes.len() < expected {
@@ -247,11 +264,18 @@ mod tests {
         state[at] = b'm';
         let before = &snapshot[..snapshot.len() - compressed.len() - HASH];
         let snapshot = hashed([before, &zstd::encode_all(&state[..], 0).unwrap()].concat());
-        let header = pb::BackupHeader { n_bytes: snapshot.len() as u64, ..pb::BackupHeader::decode(header).unwrap() };
+        let header = pb::BackupHeader {
+            n_bytes: snapshot.len() as u64,
+            ..pb::BackupHeader::decode(header).unwrap()
+        };
         let header_len = u32::try_from(header.encoded_len()).unwrap().to_le_bytes();
-        let renamed = hashed([&good[..12], &header_len, &header.encode_to_vec(), &snapshot].concat());
+        let renamed =
+            hashed([&good[..12], &header_len, &header.encode_to_vec(), &snapshot].concat());
         let error = decode(&renamed).unwrap_err();
-        assert!(matches!(&error, BackupError::Incompatible { program, .. } if program == "p"), "{error:?}");
+        assert!(
+            matches!(&error, BackupError::Incompatible { program, .. } if program == "p"),
+            "{error:?}"
+        );
     }
 
     #[test]

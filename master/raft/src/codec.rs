@@ -1,14 +1,16 @@
-//! Commands and states as bytes, on disk and between masters: the types of `dm-state` in MessagePack, with the names of
-//! fields and kinds.
+//! Commands and states as bytes, on disk and between masters: the types of `dm-state` in
+//! MessagePack, with the names of fields and kinds.
 //!
-//! Nothing is skipped. If this program does not know a command, a field or a value, it gets an error
-//! ([`Corrupt::UnknownCommand`], [`Corrupt::Unknown`]) and the master stops: if it continued, its state would differ
-//! from that of the others for ever. The caller has verified the checksum of these bytes.
+//! Nothing is skipped. If this program does not know a command, a field or a value, it gets an
+//! error ([`Corrupt::UnknownCommand`], [`Corrupt::Unknown`]) and the master stops: if it continued,
+//! its state would differ from that of the others for ever. The caller has verified the checksum of
+//! these bytes.
 //!
-//! So a field or kind of `dm-state` must keep its name once a release has written it. A new field needs
-//! `#[serde(default)]`, and may be written only when every master knows it.
+//! So a field or kind of `dm-state` must keep its name once a release has written it. A new field
+//! needs `#[serde(default)]`, and may be written only when every master knows it.
 //!
-//! `Command::since` is the version that introduced a command, and `COMMAND_VERSION` the newest that this program knows.
+//! `Command::since` is the version that introduced a command, and `COMMAND_VERSION` the newest that
+//! this program knows.
 
 use std::{borrow::Cow, io::Read};
 
@@ -23,7 +25,8 @@ const SNAPSHOT_FORMAT: u32 = 2;
 /// The largest command that is proposed.
 pub const MAX_COMMAND_BYTES: usize = 1024 * 1024;
 
-/// From this cluster version on, a large command is compressed. A report of thousands of shards is very repetitive.
+/// From this cluster version on, a large command is compressed. A report of thousands of shards is
+/// very repetitive.
 const COMPRESSED_SINCE: u32 = 3;
 const COMPRESS_ABOVE_BYTES: usize = 16 * 1024;
 /// A larger command is not compressed, so it is refused as too large.
@@ -47,7 +50,8 @@ pub fn encode_command(entry: &Entry) -> Bytes {
     write(&mut bytes, entry);
     if entry.command.since() >= COMPRESSED_SINCE
         && (COMPRESS_ABOVE_BYTES..MAX_UNCOMPRESSED_BYTES).contains(&bytes.len())
-        && let Ok(compressed) = zstd::bulk::compress(&bytes[label_end..], zstd::DEFAULT_COMPRESSION_LEVEL)
+        && let Ok(compressed) =
+            zstd::bulk::compress(&bytes[label_end..], zstd::DEFAULT_COMPRESSION_LEVEL)
     {
         return [&bytes[..label_end], &compressed[..]].concat().into();
     }
@@ -98,7 +102,8 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, Corrupt> {
 }
 
 fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
-    rmp_serde::encode::write_named(bytes, value).expect("invariant: records have no type that MessagePack lacks");
+    rmp_serde::encode::write_named(bytes, value)
+        .expect("invariant: records have no type that MessagePack lacks");
 }
 
 /// Reads the next value. A part that its type does not know is an error.
@@ -109,7 +114,8 @@ fn read<T: DeserializeOwned>(what: &'static str, bytes: &mut &[u8]) -> Result<T,
     };
     let mut decoder = rmp_serde::Deserializer::new(&mut *bytes);
     let decoder = serde_ignored::Deserializer::new(&mut decoder, &mut note_unknown);
-    // Without the type erasure, both deserializers are compiled again for each of the state's hundreds of visitors.
+    // Without the type erasure, both deserializers are compiled again for each of the state's
+    // hundreds of visitors.
     let value = erased_serde::deserialize(&mut <dyn erased_serde::Deserializer>::erase(decoder))
         .map_err(|error| Corrupt::Unreadable { what, reason: error.to_string() })?;
     match unknown {
@@ -121,7 +127,11 @@ fn read<T: DeserializeOwned>(what: &'static str, bytes: &mut &[u8]) -> Result<T,
 /// As [`read`], for the last value: nothing may follow.
 fn read_last<T: DeserializeOwned>(what: &'static str, mut bytes: &[u8]) -> Result<T, Corrupt> {
     let value = read(what, &mut bytes)?;
-    if bytes.is_empty() { Ok(value) } else { Err(Corrupt::Unknown { what, field: "more after its end".to_owned() }) }
+    if bytes.is_empty() {
+        Ok(value)
+    } else {
+        Err(Corrupt::Unknown { what, field: "more after its end".to_owned() })
+    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
-//! Disaster recovery: creates the store from which a cluster restarts, from a backup ([`restore`]) or from the store of
-//! the one master that is left ([`unsafe_recover`]). Both need a store that no process has open, and both block.
+//! Disaster recovery: creates the store from which a cluster restarts, from a backup ([`restore`])
+//! or from the store of the one master that is left ([`unsafe_recover`]). Both need a store that no
+//! process has open, and both block.
 //!
-//! The state is written into the new store as a snapshot. It lists the new masters and has a higher incarnation, so new
-//! epochs exceed those of the lost cluster. Indexes and terms jump, so that they do not go back for anybody who
-//! knows the lost cluster. Masters of the lost cluster belong to another cluster and are refused. The new folder replaces
-//! it with one rename; a crash before it changes nothing.
+//! The state is written into the new store as a snapshot. It lists the new masters and has a higher
+//! incarnation, so new epochs exceed those of the lost cluster. Indexes and terms jump, so that
+//! they do not go back for anybody who knows the lost cluster. Masters of the lost cluster belong
+//! to another cluster and are refused. The new folder replaces it with one rename; a crash before
+//! it changes nothing.
 //!
 //! The targets are not read here: workers do that when they take them over.
 
@@ -43,8 +45,9 @@ use crate::{
     wire,
 };
 
-/// How far indexes jump with each incarnation. This is more than the lost cluster can have written after the backup, so
-/// revisions never go back for anybody who knows it. All jumps together fit into the index of an epoch.
+/// How far indexes jump with each incarnation. This is more than the lost cluster can have written
+/// after the backup, so revisions never go back for anybody who knows it. All jumps together fit
+/// into the index of an epoch.
 const INDEX_LEAP: u64 = 1 << 31;
 /// The same for terms.
 const TERM_LEAP: u64 = 1 << 20;
@@ -54,8 +57,8 @@ const TERM_LEAP: u64 = 1 << 20;
 pub struct Renewal {
     /// Whether tasks run again by themselves. Some in the backup may have been stopped since.
     pub tasks: RestoredTasks,
-    /// The new incarnation is at least this one. It is needed when a backup is restored for the second time: epochs of
-    /// the first restored cluster must be older.
+    /// The new incarnation is at least this one. It is needed when a backup is restored for the
+    /// second time: epochs of the first restored cluster must be older.
     pub min_incarnation: u64,
 }
 
@@ -70,8 +73,9 @@ pub struct Recovered {
     pub n_paused: usize,
 }
 
-/// Creates the store of `name` in an empty data directory, from the bytes of a backup file. Either all `founders` are
-/// restored from the same file with the same options, or only one, and the others join it.
+/// Creates the store of `name` in an empty data directory, from the bytes of a backup file. Either
+/// all `founders` are restored from the same file with the same options, or only one, and the
+/// others join it.
 ///
 /// Refuses a file that is not a whole backup, and a directory that has a store.
 pub fn restore(
@@ -92,7 +96,10 @@ pub fn restore(
     let members = (1..)
         .zip(&founders.members)
         .map(|(id, (name, addr))| {
-            (id, MasterNode { name: name.clone(), raft_addr: addr.clone(), ..MasterNode::default() })
+            (
+                id,
+                MasterNode { name: name.clone(), raft_addr: addr.clone(), ..MasterNode::default() },
+            )
         })
         .collect();
     // equal on all founders, so that their stores belong to one cluster
@@ -119,18 +126,23 @@ pub fn restore(
     };
     let building = data_dir.join("raft.restoring");
     clear(&building)?;
-    let identity = StoreIdentity { cluster_id: group, node_id: node, store_uuid: uuid::Uuid::new_v4().to_string() };
+    let identity = StoreIdentity {
+        cluster_id: group,
+        node_id: node,
+        store_uuid: uuid::Uuid::new_v4().to_string(),
+    };
     write_store(&building, &identity, term, &members, &state)?;
     fs::rename(&building, &destination).map_err(in_directory(&destination))?;
     sync_directory(data_dir)?;
     Ok((contents.about, made))
 }
 
-/// Makes the only master that is left of a lost majority a cluster of its own. Everything in its store is kept, whether
-/// it was committed or not. What the lost majority has acknowledged without this master is gone. The old store is kept
-/// beside the new one.
+/// Makes the only master that is left of a lost majority a cluster of its own. Everything in its
+/// store is kept, whether it was committed or not. What the lost majority has acknowledged without
+/// this master is gone. The old store is kept beside the new one.
 ///
-/// `me`: how this master is reached. Refuses a master that is a cluster by itself already, and a damaged store.
+/// `me`: how this master is reached. Refuses a master that is a cluster by itself already, and a
+/// damaged store.
 pub async fn unsafe_recover(
     data_dir: &Path,
     me: &MasterNode,
@@ -147,10 +159,13 @@ pub async fn unsafe_recover(
         return Err(BackupError::NotLost { name: me.name.clone() });
     }
     let members = BTreeMap::from([(left.identity.node_id, me.clone())]);
-    let Renewed { state, n_paused, term } = renewed(left.state, left.last, left.term, &members, renewal, now)?;
+    let Renewed { state, n_paused, term } =
+        renewed(left.state, left.last, left.term, &members, renewal, now)?;
     let store_uuid = uuid::Uuid::new_v4().to_string();
-    let token = format!("recovered/{}/{}/{store_uuid}", left.identity.cluster_id, state.incarnation());
-    let group = InitialCluster { members: [(me.name.clone(), me.raft_addr.clone())].into(), token }.cluster_id();
+    let token =
+        format!("recovered/{}/{}/{store_uuid}", left.identity.cluster_id, state.incarnation());
+    let group = InitialCluster { members: [(me.name.clone(), me.raft_addr.clone())].into(), token }
+        .cluster_id();
     let made = Recovered {
         cluster_id: state.cluster_id().cloned().unwrap_or_else(|| ClusterId(String::new())),
         node: left.identity.node_id,
@@ -219,7 +234,9 @@ async fn read_store(destination: &Path) -> Result<Left, BackupError> {
     let term = log.read_vote().await.map_err(Error::ReadLog)?.map_or(0, |vote| vote.leader_id.term);
     let committed = log.read_committed().await.map_err(Error::ReadLog)?.map(|id| id.index);
     let close = log.clone();
-    tokio::task::spawn_blocking(move || close.close()).await.map_err(|error| Error::Fatal(error.to_string()))?;
+    tokio::task::spawn_blocking(move || close.close())
+        .await
+        .map_err(|error| Error::Fatal(error.to_string()))?;
     let last = last.ok_or_else(|| BackupError::NoStore { path: destination.to_owned() })?;
     tracing::warn!(last = last.index, committed, "everything in this store is taken for committed");
     Ok(Left { identity, term, last, membership, state })
@@ -232,8 +249,8 @@ struct Renewed {
     term: u64,
 }
 
-/// The state with which the new cluster begins: a new incarnation, other masters, no sessions. `term`: the newest known
-/// one.
+/// The state with which the new cluster begins: a new incarnation, other masters, no sessions.
+/// `term`: the newest known one.
 fn renewed(
     mut state: State,
     last: LogId,
@@ -243,7 +260,10 @@ fn renewed(
     now: UnixMillis,
 ) -> Result<Renewed, BackupError> {
     let running = |state: &State| {
-        state.subtasks().filter(|one| one.desired_stage == dm_state::record::DesiredStage::Running).count()
+        state
+            .subtasks()
+            .filter(|one| one.desired_stage == dm_state::record::DesiredStage::Running)
+            .count()
     };
     let n_running = running(&state);
     if renewal.min_incarnation > MAX_INCARNATION.0 {
@@ -272,11 +292,14 @@ fn renewed(
     parts.retired_stores = retired.into_iter().collect();
     parts.masters = Vec::new();
     for (node, member) in members {
-        let name = MasterName::parse(member.name.clone()).map_err(|error| BackupError::Invalid(error.to_string()))?;
-        let addresses = MasterAddresses { peer: member.raft_addr.clone(), client: member.api_addr.clone() };
+        let name = MasterName::parse(member.name.clone())
+            .map_err(|error| BackupError::Invalid(error.to_string()))?;
+        let addresses =
+            MasterAddresses { peer: member.raft_addr.clone(), client: member.api_addr.clone() };
         parts.masters.push(Master::founder(name, NodeId(*node), addresses));
     }
-    let state = State::from_parts(parts).map_err(|error| BackupError::Invalid(error.to_string()))?;
+    let state =
+        State::from_parts(parts).map_err(|error| BackupError::Invalid(error.to_string()))?;
     Ok(Renewed { state, n_paused, term: leap(term.max(last.leader_id.term), TERM_LEAP) })
 }
 
@@ -293,9 +316,12 @@ fn write_store(
     let first = members.keys().next().copied().unwrap_or(identity.node_id);
     let last = LogId::new(LeaderId::new(term, first), state.applied().0);
     let voters = vec![members.keys().copied().collect::<BTreeSet<u64>>()];
-    let membership =
-        Membership::new(voters, members.clone()).map_err(|error| BackupError::Invalid(error.to_string()))?;
-    let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), membership) };
+    let membership = Membership::new(voters, members.clone())
+        .map_err(|error| BackupError::Invalid(error.to_string()))?;
+    let meta = SnapshotMeta {
+        last_log_id: Some(last),
+        last_membership: StoredMembership::new(Some(last), membership),
+    };
     // above the term of the entry; nobody can lead with this vote
     let vote = Vote::new(term + 1, first);
     let database = database::open(&directory.join("db"))?;

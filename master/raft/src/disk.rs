@@ -1,6 +1,6 @@
-//! Monitors the free space on the disk of the Raft log. A failed log write stops the master, so there are two
-//! safeguards: below one threshold the node refuses commands that grow the state, and below a second one a preallocated
-//! reserve file is deleted to make room.
+//! Monitors the free space on the disk of the Raft log. A failed log write stops the master, so
+//! there are two safeguards: below one threshold the node refuses commands that grow the state, and
+//! below a second one a preallocated reserve file is deleted to make room.
 
 use std::{
     fs::{self, File},

@@ -1,21 +1,24 @@
-//! Starts an election as soon as the leader's lease has expired, if the leader's address refuses connections (ADR 58).
+//! Starts an election as soon as the leader's lease has expired, if the leader's address refuses
+//! connections (ADR 58).
 //!
-//! After the lease, a follower normally waits for a random election timeout, in case the leader is only slow. A refused
-//! connection removes that wait and nothing else. The follower starts an ordinary pre-vote, which fails while a majority
-//! still honours the lease. So wrong evidence, such as a firewall's REJECT rule, cannot depose a leader that a majority
-//! hears.
+//! After the lease, a follower normally waits for a random election timeout, in case the leader is
+//! only slow. A refused connection removes that wait and nothing else. The follower starts an
+//! ordinary pre-vote, which fails while a majority still honours the lease. So wrong evidence, such
+//! as a firewall's REJECT rule, cannot depose a leader that a majority hears.
 //!
 //! The module is generic over Raft's runtime, so that the simulation runs it.
 
 use std::time::Duration;
 
 use openraft::{
-    Raft, RaftTypeConfig, alias::InstantOf, errors::Fatal, storage::RaftStateMachine, type_config::TypeConfigExt,
+    Raft, RaftTypeConfig, alias::InstantOf, errors::Fatal, storage::RaftStateMachine,
+    type_config::TypeConfigExt,
 };
 
 use crate::types::{MasterNode, Vote};
 
-/// A pre-vote also fails if another follower heard the leader a moment later, so each follower has a second turn.
+/// A pre-vote also fails if another follower heard the leader a moment later, so each follower has
+/// a second turn.
 const N_TURNS: u32 = 2;
 
 /// What early elections need from the process.
@@ -39,7 +42,8 @@ struct Contact<I> {
 }
 
 impl<I> Contact<I> {
-    /// How long after the contact this node's turn comes. Turns replace the random timeout in keeping candidates apart.
+    /// How long after the contact this node's turn comes. Turns replace the random timeout in
+    /// keeping candidates apart.
     fn delay(&self, turn: u32, lease: Duration) -> Duration {
         let slot = lease / 20;
         lease + slot / 4 + slot * (turn * self.n_followers + self.rank)
@@ -87,12 +91,18 @@ where
             if !self.is_last(contact).await? || !environment.may_stand() {
                 break;
             }
-            let probe = C::timeout(self.lease / 2, environment.is_refused_by(contact.leader, &contact.addr));
+            let probe = C::timeout(
+                self.lease / 2,
+                environment.is_refused_by(contact.leader, &contact.addr),
+            );
             let is_refused = probe.await.unwrap_or(false);
             if !is_refused || !self.is_last(contact).await? {
                 break;
             }
-            tracing::info!(leader = contact.addr, "the leader refuses connections, starting an early election");
+            tracing::info!(
+                leader = contact.addr,
+                "the leader refuses connections, starting an early election"
+            );
             let with_pre_vote = true;
             self.raft.trigger().elect(with_pre_vote).await?;
         }

@@ -1,7 +1,8 @@
-//! One log entry as bytes, on disk and between masters: `[version u8][kind u8][crc32 u32 little-endian][payload]`.
+//! One log entry as bytes, on disk and between masters:
+//! `[version u8][kind u8][crc32 u32 little-endian][payload]`.
 //!
-//! The checksum covers version, kind and payload, and is verified at every read. An unknown version or kind is an
-//! error: a newer program has written it.
+//! The checksum covers version, kind and payload, and is verified at every read. An unknown version
+//! or kind is an error: a newer program has written it.
 
 use bytes::Bytes;
 use dm_proto::raftlog as pb;
@@ -23,7 +24,8 @@ const KIND_MEMBERSHIP: u8 = 2;
 
 /// The bytes of an entry.
 pub fn encode(entry: &LogEntry) -> Bytes {
-    let mut message = pb::Entry { log_id: Some(wire::log_id_to(&entry.log_id)), ..Default::default() };
+    let mut message =
+        pb::Entry { log_id: Some(wire::log_id_to(&entry.log_id)), ..Default::default() };
     let kind = match &entry.payload {
         EntryPayload::Blank => KIND_BLANK,
         EntryPayload::Normal(proposal) => {
@@ -43,7 +45,8 @@ pub fn encode(entry: &LogEntry) -> Bytes {
     bytes.into()
 }
 
-/// Reads what [`encode`] has written. Refuses bytes that are damaged or that a newer program has written.
+/// Reads what [`encode`] has written. Refuses bytes that are damaged or that a newer program has
+/// written.
 pub fn decode(bytes: &Bytes) -> Result<LogEntry, Corrupt> {
     let Some((header, _)) = bytes.split_at_checked(HEADER) else {
         return Err(Corrupt::Short);
@@ -56,7 +59,8 @@ pub fn decode(bytes: &Bytes) -> Result<LogEntry, Corrupt> {
     if header[0] != VERSION {
         return Err(Corrupt::Version(header[0]));
     }
-    // Decoding a slice copies the command. A cached entry must not keep a whole network buffer alive.
+    // Decoding a slice copies the command. A cached entry must not keep a whole network buffer
+    // alive.
     let message = pb::Entry::decode(&bytes[HEADER..])?;
     let log_id = wire::log_id_of(message.log_id.as_ref().ok_or(Corrupt::Missing("log id"))?);
     let payload = match header[1] {
@@ -89,11 +93,19 @@ mod tests {
 
     fn entries() -> Vec<LogEntry> {
         let id = |index| LogId::new(LeaderId::new(3, 1), index);
-        let node = MasterNode { name: "m1".into(), raft_addr: "127.0.0.1:8291".into(), ..Default::default() };
-        let membership = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, node)])).unwrap();
+        let node = MasterNode {
+            name: "m1".into(),
+            raft_addr: "127.0.0.1:8291".into(),
+            ..Default::default()
+        };
+        let membership =
+            Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, node)])).unwrap();
         vec![
             LogEntry { log_id: id(7), payload: EntryPayload::Blank },
-            LogEntry { log_id: id(8), payload: EntryPayload::Normal(Proposal(Bytes::from_static(b"command"))) },
+            LogEntry {
+                log_id: id(8),
+                payload: EntryPayload::Normal(Proposal(Bytes::from_static(b"command"))),
+            },
             LogEntry { log_id: id(9), payload: EntryPayload::Membership(membership) },
         ]
     }

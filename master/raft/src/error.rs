@@ -1,7 +1,7 @@
 //! Errors of a master's Raft node.
 //!
-//! [`Error`] is for starting and running a node, [`ProposeError`](crate::node::ProposeError) for one command,
-//! [`Corrupt`] says what is wrong with bytes.
+//! [`Error`] is for starting and running a node, [`ProposeError`](crate::node::ProposeError) for
+//! one command, [`Corrupt`] says what is wrong with bytes.
 
 use std::{io, path::PathBuf};
 
@@ -24,17 +24,21 @@ pub enum Corrupt {
     Membership(String),
     #[error("{0} is not valid: {1}")]
     Invalid(&'static str, String),
-    #[error("{what} holds something this version of dm-master does not know, {field}: upgrade this dm-master")]
+    #[error(
+        "{what} holds something this version of dm-master does not know, {field}: \
+         upgrade this dm-master"
+    )]
     Unknown { what: &'static str, field: String },
     #[error("{what} cannot be read by this version of dm-master: {reason}")]
     Unreadable { what: &'static str, reason: String },
     #[error(
-        "the log holds the command {name}, known since cluster version {since}, but this dm-master knows commands up to \
-         version {known} and not this one: upgrade this dm-master"
+        "the log holds the command {name}, known since cluster version {since}, but this dm-master \
+         knows commands up to version {known} and not this one: upgrade this dm-master"
     )]
     UnknownCommand { name: String, since: u32, known: u32 },
     #[error(
-        "the cluster has version {present}, but this dm-master knows versions up to {known}: upgrade this dm-master"
+        "the cluster has version {present}, but this dm-master knows versions up to {known}: \
+         upgrade this dm-master"
     )]
     ClusterVersion { present: u32, known: u32 },
     #[error("not a message")]
@@ -85,8 +89,8 @@ pub enum Error {
     #[error("cannot open the log database")]
     OpenLog(#[source] rocksdb::Error),
     #[error(
-        "the log database is damaged; remove this master from the cluster (dmctl offline-member --master), clear its data \
-         directory and start it with --join"
+        "the log database is damaged; remove this master from the cluster (dmctl offline-member \
+         --master), clear its data directory and start it with --join"
     )]
     DamagedLog(#[source] rocksdb::Error),
     #[error("cannot read the log database")]
@@ -100,18 +104,21 @@ pub enum Error {
     #[error("log has a hole: entry {expected} is missing, the next one is {found}")]
     Hole { expected: u64, found: u64 },
     #[error(
-        "the log ends at {last} but entries up to {acknowledged} were acknowledged: its end was lost, so this master must \
-         not vote; remove it from the cluster (dmctl offline-member --master), clear its data directory and start it with --join"
+        "the log ends at {last} but entries up to {acknowledged} were acknowledged: \
+         its end was lost, so this master must not vote; remove it from the cluster \
+         (dmctl offline-member --master), clear its data directory and start it with --join"
     )]
     LostTail { last: u64, acknowledged: u64 },
     #[error(
-        "the store holds a vote of term {term} but one of term {acknowledged} was given: it was lost, so this master must \
-         not vote; remove it from the cluster (dmctl offline-member --master), clear its data directory and start it with --join"
+        "the store holds a vote of term {term} but one of term {acknowledged} was given: \
+         it was lost, so this master must not vote; remove it from the cluster \
+         (dmctl offline-member --master), clear its data directory and start it with --join"
     )]
     LostVote { term: u64, acknowledged: u64 },
     #[error(
-        "entries up to {purged} were replaced by a snapshot, but {}: the state was lost; remove this master from the \
-         cluster (dmctl offline-member --master), clear its data directory and start it with --join",
+        "entries up to {purged} were replaced by a snapshot, but {}: the state was lost; \
+         remove this master from the cluster (dmctl offline-member --master), \
+         clear its data directory and start it with --join",
         .snapshot.map_or_else(|| "there is no snapshot".to_owned(), |last| format!("the newest snapshot ends at {last}"))
     )]
     LostSnapshot { purged: u64, snapshot: Option<u64> },
@@ -128,12 +135,14 @@ pub enum Error {
     #[error("this store belongs to {what} {found}, not to {expected}")]
     OtherStore { what: &'static str, found: String, expected: String },
     #[error(
-        "{peer} belongs to the cluster {cluster} and knows master {node} with another store than that of this master: its data \
-         was lost; remove the member (dmctl offline-member --master), clear its data directory and start it with --join"
+        "{peer} belongs to the cluster {cluster} and knows master {node} with another store \
+         than that of this master: its data was lost; remove the member (dmctl offline-member \
+         --master), clear its data directory and start it with --join"
     )]
     StoreWasLost { peer: String, cluster: String, node: u64 },
     #[error(
-        "this master has an empty store, but {peer} belongs to the cluster {cluster}; start it with --join to add it"
+        "this master has an empty store, but {peer} belongs to the cluster {cluster}; \
+         start it with --join to add it"
     )]
     ClusterExists { peer: String, cluster: String },
     #[error("{name} is not among the masters of the initial cluster")]
@@ -149,14 +158,17 @@ pub enum Error {
     #[error("this dm-master was removed from the cluster, its store cannot be used any more")]
     Removed,
     #[error(
-        "the state of this dm-master at entry {index} is {mine:016x}, but {others} have {theirs:016x}: it must not be served \
-         any more; remove this master from the cluster (dmctl offline-member --master), clear its data directory and start \
-         it with --join"
+        "the state of this dm-master at entry {index} is {mine:016x}, but {others} have \
+         {theirs:016x}: it must not be served any more; remove this master from the cluster \
+         (dmctl offline-member --master), clear its data directory and start it with --join"
     )]
     Diverged { index: u64, mine: u64, theirs: u64, others: String },
     #[error("this dm-master is older than its cluster")]
     TooOld(#[source] Corrupt),
-    #[error("the cluster reaches this dm-master at {known}, but it was started with the peer address {given}")]
+    #[error(
+        "the cluster reaches this dm-master at {known}, but it was started with the peer \
+         address {given}"
+    )]
     OtherAddress { known: String, given: String },
     #[error("raft stopped: {0}")]
     Fatal(String),
@@ -166,7 +178,9 @@ impl Error {
     /// Reports intact data of another version as such. The workaround for damage would delete it.
     pub(crate) fn or_incompatible(self) -> Self {
         match self {
-            Self::Damaged { source, .. } | Self::DamagedEntry { source, .. } if source.is_newer() => {
+            Self::Damaged { source, .. } | Self::DamagedEntry { source, .. }
+                if source.is_newer() =>
+            {
                 Self::IncompatibleStore(source)
             }
             other => other,
@@ -179,7 +193,8 @@ const INCOMPATIBLE_STORE: Code = Code::new(
     Class::DmMaster,
     Scope::Internal,
     Level::High,
-    "Start the version of dm-master that last ran on this data directory. The directory is intact: do not delete it.",
+    "Start the version of dm-master that last ran on this data directory. The directory is intact: \
+     do not delete it.",
 );
 const LOST_STORE: Code = Code::new(
     60101,
@@ -200,19 +215,30 @@ const JOIN: Code = Code::new(
     Class::DmMaster,
     Scope::Internal,
     Level::High,
-    "Check the peer addresses and that a majority of the masters is running. If this master has lost its data directory, first \
-     remove it: dmctl offline-member --master --name NAME",
+    "Check the peer addresses and that a majority of the masters is running. If this master has \
+     lost its data directory, first remove it: dmctl offline-member --master --name NAME",
 );
-const STORAGE: Code =
-    Code::new(60104, Class::DmMaster, Scope::Internal, Level::High, "Check the disk and its free space.");
-const START: Code =
-    Code::new(60105, Class::DmMaster, Scope::Internal, Level::High, "Check the master's configuration.");
+const STORAGE: Code = Code::new(
+    60104,
+    Class::DmMaster,
+    Scope::Internal,
+    Level::High,
+    "Check the disk and its free space.",
+);
+const START: Code = Code::new(
+    60105,
+    Class::DmMaster,
+    Scope::Internal,
+    Level::High,
+    "Check the master's configuration.",
+);
 const DIVERGED: Code = Code::new(
     60107,
     Class::DmMaster,
     Scope::Internal,
     Level::High,
-    "Report it with the logs of all masters; remove the member, clear its data directory and start it with --join.",
+    "Report it with the logs of all masters; remove the member, clear its data directory and start \
+     it with --join.",
 );
 const REMOVED: Code = Code::new(
     60108,
@@ -226,29 +252,44 @@ const TOO_OLD: Code = Code::new(
     Class::DmMaster,
     Scope::Internal,
     Level::High,
-    "Start the version of dm-master that the others have on the same data directory. A cluster never goes back to an older one.",
+    "Start the version of dm-master that the others have on the same data directory. \
+     A cluster never goes back to an older one.",
 );
 const OTHER_ADDRESS: Code = Code::new(
     60110,
     Class::DmMaster,
     Scope::Internal,
     Level::High,
-    "Start it with `advertise-peer-urls` as the cluster knows them. To move it, remove it (dmctl offline-member --master), \
-     clear its data directory and start it with --join.",
+    "Start it with `advertise-peer-urls` as the cluster knows them. To move it, \
+     remove it (dmctl offline-member --master), clear its data directory and start it with --join.",
 );
-const STOPPED: Code =
-    Code::new(60106, Class::DmMaster, Scope::Internal, Level::High, "See the log of this master for the cause.");
+const STOPPED: Code = Code::new(
+    60106,
+    Class::DmMaster,
+    Scope::Internal,
+    Level::High,
+    "See the log of this master for the cause.",
+);
 
 impl Coded for Error {
     fn code(&self) -> Code {
         match self {
-            Self::LostTail { .. } | Self::LostVote { .. } | Self::LostSnapshot { .. } | Self::StoreWasLost { .. } => {
-                LOST_STORE
-            }
-            Self::DamagedEntry { .. } | Self::Hole { .. } | Self::Damaged { .. } | Self::DamagedLog(_) => DAMAGED_STORE,
+            Self::LostTail { .. }
+            | Self::LostVote { .. }
+            | Self::LostSnapshot { .. }
+            | Self::StoreWasLost { .. } => LOST_STORE,
+            Self::DamagedEntry { .. }
+            | Self::Hole { .. }
+            | Self::Damaged { .. }
+            | Self::DamagedLog(_) => DAMAGED_STORE,
             Self::ClusterExists { .. } | Self::NobodyAnswered | Self::JoinRefused(_) => JOIN,
-            Self::Directory { .. } | Self::OpenLog(_) | Self::ReadLog(_) | Self::Write(_) => STORAGE,
-            Self::OtherStore { .. } | Self::NotInInitialCluster { .. } | Self::Listen(_) | Self::Config(_) => START,
+            Self::Directory { .. } | Self::OpenLog(_) | Self::ReadLog(_) | Self::Write(_) => {
+                STORAGE
+            }
+            Self::OtherStore { .. }
+            | Self::NotInInitialCluster { .. }
+            | Self::Listen(_)
+            | Self::Config(_) => START,
             Self::Diverged { .. } => DIVERGED,
             Self::IncompatibleStore(_) => INCOMPATIBLE_STORE,
             Self::Removed => REMOVED,

@@ -1,5 +1,5 @@
-//! Column families and keys of the RocksDB database that holds the Raft log. Integers are big-endian, so that keys sort
-//! by log index.
+//! Column families and keys of the RocksDB database that holds the Raft log. Integers are
+//! big-endian, so that keys sort by log index.
 
 pub(crate) const CF_LOG: &str = "raft_log";
 pub(crate) const CF_META: &str = "raft_meta";
@@ -21,7 +21,8 @@ pub(crate) fn index(key: &[u8]) -> Option<u64> {
     key.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// The key for the UUID of the data store with which a peer was first seen. It reveals a peer that lost its disk.
+/// The key for the UUID of the data store with which a peer was first seen. It reveals a peer that
+/// lost its disk.
 pub(crate) fn peer(node: u64) -> Vec<u8> {
     [PEER_PREFIX, &node.to_be_bytes()].concat()
 }

@@ -1,10 +1,12 @@
 //! Consensus among dm-masters: openraft on RocksDB, with the state machine of `dm-state`.
 //!
-//! Owns the log and snapshots on disk, the messages between masters, and [`Node`], which the master process uses. No
-//! other crate uses openraft or RocksDB. It does not decide what to propose, and does nothing when this node leads.
+//! Owns the log and snapshots on disk, the messages between masters, and [`Node`], which the master
+//! process uses. No other crate uses openraft or RocksDB. It does not decide what to propose, and
+//! does nothing when this node leads.
 //!
-//! A failed write, damaged data or an unknown command stops the node for good ([`node::Node::fatal`]). Without a
-//! majority proposals fail; their error says whether the command may be sent again.
+//! A failed write, damaged data or an unknown command stops the node for good
+//! ([`node::Node::fatal`]). Without a majority proposals fail; their error says whether the command
+//! may be sent again.
 
 pub mod backup;
 pub mod codec;

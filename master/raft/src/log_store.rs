@@ -1,14 +1,15 @@
 //! The log, the vote and the progress of one Raft node, in RocksDB.
 //!
-//! Owns the database, its only writer thread (`writer`), the cache from which entries are read (`cache`), and a
-//! file that says how far entries were acknowledged (`acked`). Votes, entries and commit indexes pass through one
-//! queue into one write-ahead log, so they are on disk in the order in which Raft asked for them. Commands are not
-//! interpreted here.
+//! Owns the database, its only writer thread (`writer`), the cache from which entries are read
+//! (`cache`), and a file that says how far entries were acknowledged (`acked`). Votes, entries and
+//! commit indexes pass through one queue into one write-ahead log, so they are on disk in the order
+//! in which Raft asked for them. Commands are not interpreted here.
 //!
-//! A failed write is final: the writer stops, every later request gets an error, Raft stops, and the process ends.
+//! A failed write is final: the writer stops, every later request gets an error, Raft stops, and
+//! the process ends.
 //!
-//! Each store has a random UUID, and records the UUID with which it first saw each peer. A peer that later shows
-//! another one has lost its disk, and with it its votes.
+//! Each store has a random UUID, and records the UUID with which it first saw each peer. A peer
+//! that later shows another one has lost its disk, and with it its votes.
 
 pub(crate) mod acked;
 pub(crate) mod cache;
@@ -17,7 +18,15 @@ pub(crate) mod database;
 mod tests;
 pub(crate) mod writer;
 
-use std::{collections::BTreeMap, fmt::Debug, io, ops::{Bound, RangeBounds}, os::unix::fs::DirBuilderExt, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt::Debug,
+    io,
+    ops::{Bound, RangeBounds},
+    os::unix::fs::DirBuilderExt,
+    path::Path,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use dm_proto::raftlog as pb;
@@ -41,15 +50,17 @@ use crate::{
     wire,
 };
 
-/// The version of the store's layout. It is part of the identity, which is read before anything else.
+/// The version of the store's layout. It is part of the identity, which is read before anything
+/// else.
 pub(crate) const FORMAT: u32 = 1;
 /// Bytes of encoded entries that are kept in memory. Entries that are not on disk yet come on top.
 pub(crate) const CACHE_BYTES: usize = 8 * 1024 * 1024;
 /// Bytes of entries in one answer to a follower. At least one entry is always sent.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// The identity of a store, a master's Raft data on disk. Its UUID is random, so a master that lost its disk has a
-/// different store. The identity is created once, and verified at every start and in every message between masters.
+/// The identity of a store, a master's Raft data on disk. Its UUID is random, so a master that lost
+/// its disk has a different store. The identity is created once, and verified at every start and in
+/// every message between masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreIdentity {
     pub cluster_id: String,
@@ -57,8 +68,8 @@ pub struct StoreIdentity {
     pub store_uuid: String,
 }
 
-/// The log store of one node. Cheap to clone; all clones are the same store. It is closed by [`LogStore::close`], or
-/// with the last clone.
+/// The log store of one node. Cheap to clone; all clones are the same store. It is closed by
+/// [`LogStore::close`], or with the last clone.
 #[derive(Clone)]
 pub struct LogStore {
     shared: Arc<Shared>,
@@ -76,7 +87,8 @@ struct OpenStore {
     writer: LogWriter,
 }
 
-/// What the store answers without reading the disk. `last` and `purged` include what is still in the queue.
+/// What the store answers without reading the disk. `last` and `purged` include what is still in
+/// the queue.
 #[derive(Debug, Default)]
 struct LogSummary {
     vote: Option<Vote>,
@@ -90,14 +102,19 @@ struct LogSummary {
 impl LogStore {
     /// Opens or creates the store in `directory` and verifies every entry.
     ///
-    /// Refuses a damaged or missing entry, and a log or a vote that is older than what was acknowledged
-    /// ([`Error::LostTail`], [`Error::LostVote`]).
+    /// Refuses a damaged or missing entry, and a log or a vote that is older than what was
+    /// acknowledged ([`Error::LostTail`], [`Error::LostVote`]).
     pub fn open(directory: &Path) -> Result<Self, Error> {
         Self::open_on(directory, Box::new(writer::RocksDbDisk), CACHE_BYTES)
     }
 
-    /// As [`LogStore::open`], but writes go through `medium`, and `cache_bytes` of entries are kept in memory.
-    pub(crate) fn open_on(directory: &Path, medium: Box<dyn Medium>, cache_bytes: usize) -> Result<Self, Error> {
+    /// As [`LogStore::open`], but writes go through `medium`, and `cache_bytes` of entries are kept
+    /// in memory.
+    pub(crate) fn open_on(
+        directory: &Path,
+        medium: Box<dyn Medium>,
+        cache_bytes: usize,
+    ) -> Result<Self, Error> {
         create_private_directory(directory)
             .map_err(|source| Error::Directory { path: directory.to_owned(), source })?;
         let database = Arc::new(database::open(&directory.join("db"))?);
@@ -122,14 +139,14 @@ impl LogStore {
             "store opened"
         );
         let cache = Arc::new(RwLock::new(cache));
-        let writer =
-            LogWriter::start(Arc::clone(&database), medium, acked, Arc::clone(&cache)).map_err(Error::Write)?;
+        let writer = LogWriter::start(Arc::clone(&database), medium, acked, Arc::clone(&cache))
+            .map_err(Error::Write)?;
         let open = RwLock::new(Some(OpenStore { database, writer }));
         Ok(Self { shared: Arc::new(Shared { open, cache, facts: Mutex::new(facts) }) })
     }
 
-    /// Writes what is in the queue and closes the database, also when there are other clones. Every later request
-    /// fails. Blocks.
+    /// Writes what is in the queue and closes the database, also when there are other clones. Every
+    /// later request fails. Blocks.
     pub fn close(&self) {
         drop(self.shared.open.write().take());
     }
@@ -168,7 +185,9 @@ impl LogStore {
             node_id: identity.node_id,
             store_uuid: identity.store_uuid.clone(),
         };
-        self.put_meta(keys::MARKER.to_vec(), message.encode_to_vec().into()).await.map_err(Error::Write)?;
+        self.put_meta(keys::MARKER.to_vec(), message.encode_to_vec().into())
+            .await
+            .map_err(Error::Write)?;
         self.shared.facts.lock().identity = Some(identity);
         Ok(())
     }
@@ -183,14 +202,23 @@ impl LogStore {
         self.shared.facts.lock().peers.get(&node).cloned()
     }
 
-    /// Remembers the store of a peer that was not seen before, on disk. Returns the known store, which is another one
-    /// when two stores use the same node id.
+    /// Remembers the store of a peer that was not seen before, on disk. Returns the known store,
+    /// which is another one when two stores use the same node id.
     pub async fn remember_peer(&self, node: u64, store_uuid: &str) -> Result<String, Error> {
         if let Some(known) = self.peer_store(node) {
             return Ok(known);
         }
-        self.put_meta(keys::peer(node), Bytes::copy_from_slice(store_uuid.as_bytes())).await.map_err(Error::Write)?;
-        Ok(self.shared.facts.lock().peers.entry(node).or_insert_with(|| store_uuid.to_owned()).clone())
+        self.put_meta(keys::peer(node), Bytes::copy_from_slice(store_uuid.as_bytes()))
+            .await
+            .map_err(Error::Write)?;
+        Ok(self
+            .shared
+            .facts
+            .lock()
+            .peers
+            .entry(node)
+            .or_insert_with(|| store_uuid.to_owned())
+            .clone())
     }
 
     /// The number of writes, and the latency of synced writes.
@@ -205,7 +233,8 @@ impl LogStore {
         waiter.await.map_err(|_| writer::stopped())?
     }
 
-    /// The entries of `[start, end)`, from memory where possible. At most `max_bytes`, but always the first entry.
+    /// The entries of `[start, end)`, from memory where possible. At most `max_bytes`, but always
+    /// the first entry.
     async fn entries(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
         let (start, end) = {
             let facts = self.shared.facts.lock();
@@ -245,7 +274,8 @@ impl LogStore {
     }
 }
 
-/// The identity of the store in `directory`, which no process may have open; `None` when there is none.
+/// The identity of the store in `directory`, which no process may have open; `None` when there is
+/// none.
 pub(crate) fn read_identity(directory: &Path) -> Result<Option<StoreIdentity>, Error> {
     let path = directory.join("db");
     if path.exists() { marker_in(&database::open(&path)?) } else { Ok(None) }
@@ -275,30 +305,37 @@ fn read_facts(database: &rocksdb::DB) -> Result<LogSummary, Error> {
         facts.vote = Some(wire::vote_of(&pb::Vote::decode(&*bytes).map_err(damaged("vote"))?));
     }
     if let Some(bytes) = database::get_meta(database, keys::COMMITTED)? {
-        facts.committed = Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("commit index"))?));
+        facts.committed =
+            Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("commit index"))?));
     }
     if let Some(bytes) = database::get_meta(database, keys::PURGED)? {
-        facts.purged = Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("purge index"))?));
+        facts.purged =
+            Some(wire::log_id_of(&pb::LogId::decode(&*bytes).map_err(damaged("purge index"))?));
     }
     facts.peers = database::read_peers(database)?;
     facts.last = facts.purged;
     Ok(facts)
 }
 
-/// Creates a directory and its missing parents with mode 0700: the log and the snapshots hold database passwords.
+/// Creates a directory and its missing parents with mode 0700: the log and the snapshots hold
+/// database passwords.
 pub(crate) fn create_private_directory(directory: &Path) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
 /// Reads and verifies the whole log. The cache gets the newest entries, as many as fit.
-fn read_log(database: &rocksdb::DB, facts: &mut LogSummary, mut cache: Cache) -> Result<Cache, Error> {
+fn read_log(
+    database: &rocksdb::DB,
+    facts: &mut LogSummary,
+    mut cache: Cache,
+) -> Result<Cache, Error> {
     let mut expected = facts.purged.map_or(0, |id| id.index + 1);
     database::for_each_entry(database, expected, |index, bytes| {
         if index != expected {
             return Err(Error::Hole { expected, found: index });
         }
-        let entry =
-            entry_codec::decode(&bytes).map_err(|source| Error::DamagedEntry { index, source }.or_incompatible())?;
+        let entry = entry_codec::decode(&bytes)
+            .map_err(|source| Error::DamagedEntry { index, source }.or_incompatible())?;
         if entry.log_id.index != index {
             return Err(Error::DamagedEntry { index, source: Corrupt::Missing("own index") });
         }
@@ -359,7 +396,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         parts.try_flatten()
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<LogEntry>, io::Error> {
         self.entries(start, end, READ_BYTES).await
     }
 }
@@ -387,14 +428,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let value = committed.map(|id| wire::log_id_to(&id).encode_to_vec()).unwrap_or_default();
         self.shared.facts.lock().committed = committed;
-        self.send(WriteJob::PutMeta { key: keys::COMMITTED.to_vec(), value: value.into(), done: None })
+        self.send(WriteJob::PutMeta {
+            key: keys::COMMITTED.to_vec(),
+            value: value.into(),
+            done: None,
+        })
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
         Ok(self.shared.facts.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: IOFlushed<TypeConfig>,
+    ) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = LogEntry> + openraft::OptionalSend,
         I::IntoIter: openraft::OptionalSend,

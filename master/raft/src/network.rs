@@ -1,15 +1,20 @@
 //! Messages between masters.
 //!
-//! Owns the connections ([`client`]), the service that peers call ([`server`]), and a check of every message on both
-//! sides: it must come from the same cluster, be meant for this node, and come from the store with which that node was
-//! first seen. So neither another process at an old address nor an empty store under an old id can take part. A message
-//! that is refused looks to Raft like an unreachable peer, and it tries again.
+//! Owns the connections ([`client`]), the service that peers call ([`server`]), and a check of
+//! every message on both sides: it must come from the same cluster, be meant for this node, and
+//! come from the store with which that node was first seen. So neither another process at an old
+//! address nor an empty store under an old id can take part. A message that is refused looks to
+//! Raft like an unreachable peer, and it tries again.
 
 pub(crate) mod client;
 pub(crate) mod gate;
 pub(crate) mod server;
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::atomic::{AtomicU64, Ordering}, time::{Duration, Instant}};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicU64, Ordering},
+    time::{Duration, Instant},
+};
 
 use dm_proto::{raft as pb, raft::raft_peer_client::RaftPeerClient};
 use dm_runtime::{
@@ -32,11 +37,12 @@ use crate::{
     wire,
 };
 
-/// The largest message, in both directions. Usual messages are far smaller, because [`crate::log_store`] limits what it
-/// reads at once.
+/// The largest message, in both directions. Usual messages are far smaller, because
+/// [`crate::log_store`] limits what it reads at once.
 pub(crate) const MAX_MESSAGE_BYTES: usize = dm_proto::MAX_MESSAGE_BYTES;
-/// The version of the messages between masters. A field that an older master may ignore needs no new one. A release
-/// that raises it must keep sending the previous one until the cluster version shows that all masters are upgraded.
+/// The version of the messages between masters. A field that an older master may ignore needs no
+/// new one. A release that raises it must keep sending the previous one until the cluster version
+/// shows that all masters are upgraded.
 pub(crate) const PROTOCOL: u32 = 1;
 /// The metadata key of a reply that names the store.
 const STORE_KEY: &str = "dm-store";
@@ -47,8 +53,8 @@ const MAX_CALLERS: usize = 16;
 
 pub(crate) type PeerClient = RaftPeerClient<TokenChannel>;
 
-/// Which connection to a peer. Heartbeats and votes have their own, so that they never wait behind entries or a
-/// snapshot.
+/// Which connection to a peer. Heartbeats and votes have their own, so that they never wait behind
+/// entries or a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Traffic {
     Entries,
@@ -74,7 +80,12 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(identity: StoreIdentity, me: MasterNode, log: LogStore, tls: Option<Tls>) -> Self {
+    pub(crate) fn new(
+        identity: StoreIdentity,
+        me: MasterNode,
+        log: LogStore,
+        tls: Option<Tls>,
+    ) -> Self {
         Self {
             identity,
             me,
@@ -110,14 +121,17 @@ impl Peers {
         self.tls.as_ref()
     }
 
-    /// Takes the addresses that have sent messages since the last call. A master without other members asks them
-    /// whether they know it with another store.
+    /// Takes the addresses that have sent messages since the last call. A master without other
+    /// members asks them whether they know it with another store.
     pub(crate) fn take_callers(&self) -> BTreeSet<String> {
         std::mem::take(&mut *self.callers.lock())
     }
 
     fn remember_caller(&self, header: &pb::Header) {
-        let Some(sender) = header.sender.as_ref().filter(|_| header.to == self.identity.node_id) else { return };
+        let Some(sender) = header.sender.as_ref().filter(|_| header.to == self.identity.node_id)
+        else {
+            return;
+        };
         let mut callers = self.callers.lock();
         if callers.len() < MAX_CALLERS && !callers.contains(&sender.raft_addr) {
             callers.insert(sender.raft_addr.clone());
@@ -135,7 +149,8 @@ impl Peers {
         Some(self.started.elapsed().saturating_sub(Duration::from_micros(heard)))
     }
 
-    /// A connection. It is opened when it is first used, and shared by everybody with the same purpose and address.
+    /// A connection. It is opened when it is first used, and shared by everybody with the same
+    /// purpose and address.
     pub(crate) fn client(&self, addr: &str, traffic: Traffic) -> Result<PeerClient, Error> {
         let mut channels = self.channels.lock();
         let channel = match channels.get(&(addr.to_owned(), traffic)) {
@@ -161,13 +176,15 @@ impl Peers {
         }
     }
 
-    /// Whether the message is for this node and comes from the known store. Returns the node id of the sender.
+    /// Whether the message is for this node and comes from the known store. Returns the node id of
+    /// the sender.
     pub(crate) async fn admit(&self, header: &Option<pb::Header>) -> Result<u64, Status> {
         let refuse = |message: String| {
             tracing::warn!(detail = %message, "refused a message of another master");
             Status::failed_precondition(message)
         };
-        let header = header.as_ref().ok_or_else(|| Status::invalid_argument("message without header"))?;
+        let header =
+            header.as_ref().ok_or_else(|| Status::invalid_argument("message without header"))?;
         check_protocol(header.protocol).map_err(refuse)?;
         self.remember_caller(header);
         if header.cluster_id != self.identity.cluster_id {
@@ -177,9 +194,15 @@ impl Peers {
             )));
         }
         if header.to != self.identity.node_id {
-            return Err(refuse(format!("message for node {}, but this is node {}", header.to, self.identity.node_id)));
+            return Err(refuse(format!(
+                "message for node {}, but this is node {}",
+                header.to, self.identity.node_id
+            )));
         }
-        let sender = header.sender.as_ref().ok_or_else(|| Status::invalid_argument("message without sender"))?;
+        let sender = header
+            .sender
+            .as_ref()
+            .ok_or_else(|| Status::invalid_argument("message without sender"))?;
         self.check_store(header.from, &sender.store_uuid).await.map_err(refuse)?;
         let sender = wire::node_of(sender);
         let mut directory = self.directory.lock();
@@ -195,13 +218,16 @@ impl Peers {
         if known == store {
             Ok(())
         } else {
-            Err(format!("node {node} shows the store {store}, but it was known with the store {known}"))
+            Err(format!(
+                "node {node} shows the store {store}, but it was known with the store {known}"
+            ))
         }
     }
 
     /// Whether the right store has answered.
     async fn check_reply(&self, node: u64, metadata: &MetadataMap) -> Result<(), Status> {
-        let store = metadata.get(STORE_KEY).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let store =
+            metadata.get(STORE_KEY).and_then(|value| value.to_str().ok()).unwrap_or_default();
         self.check_store(node, store).await.map_err(|message| {
             tracing::warn!(detail = %message, "dropped a reply of another master");
             Status::failed_precondition(message)
@@ -223,8 +249,8 @@ fn check_protocol(protocol: u32) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the sender uses Raft protocol version {protocol}, but dm-master {} supports up to version {PROTOCOL}; \
-         upgrade the masters one minor release at a time",
+        "the sender uses Raft protocol version {protocol}, but dm-master {} supports up to version \
+         {PROTOCOL}; upgrade the masters one minor release at a time",
         dm_runtime::version::VERSION
     ))
 }

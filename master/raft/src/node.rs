@@ -1,8 +1,9 @@
 //! One node of the Raft group, as the master process uses it.
 //!
-//! Owns the store, Raft, the service for peers, and the tasks beside them. Cheap to clone; all clones are the same
-//! node. It proposes nothing by itself except the registration of masters: its own, and that of a master that asks to
-//! join. [`ProposeError`] says why a command has failed; [`Node::fatal`] returns when the node cannot continue.
+//! Owns the store, Raft, the service for peers, and the tasks beside them. Cheap to clone; all
+//! clones are the same node. It proposes nothing by itself except the registration of masters: its
+//! own, and that of a master that asks to join. [`ProposeError`] says why a command has failed;
+//! [`Node::fatal`] returns when the node cannot continue.
 
 mod backup;
 mod candidacy;
@@ -79,11 +80,12 @@ struct Shared {
 }
 
 impl Node {
-    /// Opens the store and takes part in the cluster to which it belongs. An empty store is first assigned to one, as
-    /// [`NodeOptions::start`] says. Returns when the node runs, which is before there is a leader.
+    /// Opens the store and takes part in the cluster to which it belongs. An empty store is first
+    /// assigned to one, as [`NodeOptions::start`] says. Returns when the node runs, which is before
+    /// there is a leader.
     ///
-    /// Raft, the state machine and the connections to peers stay on the runtime of this call. The other methods may
-    /// be called from any runtime.
+    /// Raft, the state machine and the connections to peers stay on the runtime of this call. The
+    /// other methods may be called from any runtime.
     pub async fn open(options: NodeOptions) -> Result<Self, Error> {
         start::open(options).await
     }
@@ -103,7 +105,8 @@ impl Node {
         self.shared.peer_addr
     }
 
-    /// The state as it is applied here. It may be behind; [`Node::read`] is not. Cheap: a clone shares its maps.
+    /// The state as it is applied here. It may be behind; [`Node::read`] is not. Cheap: a clone
+    /// shares its maps.
     pub fn state(&self) -> State {
         self.shared.applied.state()
     }
@@ -113,22 +116,28 @@ impl Node {
         self.shared.applied.revision()
     }
 
-    /// What each applied entry has changed, from now on. A receiver that is more than 4096 changes behind is notified
-    /// of that. Then, and after [`StateChange::Replaced`], it has to read the whole state again.
+    /// What each applied entry has changed, from now on. A receiver that is more than 4096 changes
+    /// behind is notified of that. Then, and after [`StateChange::Replaced`], it has to read the
+    /// whole state again.
     pub fn changes(&self) -> broadcast::Receiver<StateChange> {
         self.shared.applied.changes()
     }
 
-    /// Returns when the node cannot continue: a write has failed, data is damaged, a command is unknown, its state
-    /// differs from that of the others, they know it with another store, or they have removed it. The process should
-    /// exit.
+    /// Returns when the node cannot continue: a write has failed, data is damaged, a command is
+    /// unknown, its state differs from that of the others, they know it with another store, or they
+    /// have removed it. The process should exit.
     pub async fn fatal(&self) -> Arc<Error> {
         let mut metrics = self.shared.raft.metrics();
         let mut removed = self.shared.removed.clone();
         let mut broken = self.shared.broken.clone();
         loop {
             if let Err(fatal) = &metrics.borrow_and_update().running_state {
-                return Arc::new(self.shared.applied.too_old().unwrap_or_else(|| Error::Fatal(fatal.to_string())));
+                return Arc::new(
+                    self.shared
+                        .applied
+                        .too_old()
+                        .unwrap_or_else(|| Error::Fatal(fatal.to_string())),
+                );
             }
             if *removed.borrow_and_update() {
                 return Arc::new(Error::Removed);
@@ -147,14 +156,14 @@ impl Node {
         }
     }
 
-    /// Writes this master's own entry in the address book once more, through the leader. It changes nothing and shows
-    /// whether writes succeed.
+    /// Writes this master's own entry in the address book once more, through the leader. It changes
+    /// nothing and shows whether writes succeed.
     pub async fn write_own_entry(&self) -> bool {
         register::notify(&self.shared.service).await.is_ok()
     }
 
-    /// Stops Raft and the service for peers, and closes the store. After that no clone can be used. To transfer the
-    /// leadership, call [`Node::transfer_leader`] before.
+    /// Stops Raft and the service for peers, and closes the store. After that no clone can be used.
+    /// To transfer the leadership, call [`Node::transfer_leader`] before.
     pub async fn shutdown(&self) {
         self.shared.stop.cancel();
         stop_raft(&self.shared.raft).await;

@@ -1,14 +1,18 @@
-//! Snapshot files. A file is written completely or not at all, verified when it is read, and never replaced by an older
-//! one.
+//! Snapshot files. A file is written completely or not at all, verified when it is read, and never
+//! replaced by an older one.
 //!
-//! File: magic, length and bytes of the metadata, zstd of the encoded state, SHA-256 of everything before. A file is
-//! written under another name, synced and renamed, and its directory is synced, before it counts and older files are
-//! deleted. All of that happens under one lock, so a snapshot that is finished after a newer one was installed changes
-//! nothing.
+//! File: magic, length and bytes of the metadata, zstd of the encoded state, SHA-256 of everything
+//! before. A file is written under another name, synced and renamed, and its directory is synced,
+//! before it counts and older files are deleted. All of that happens under one lock, so a snapshot
+//! that is finished after a newer one was installed changes nothing.
 //!
 //! I/O errors and damaged files stop the node.
 
-use std::{fs::{self, File}, io::{self, Write}, path::{Path, PathBuf}};
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
 
 use bytes::Bytes;
 use dm_proto::raftlog as pb;
@@ -48,8 +52,9 @@ impl SnapshotStore {
                 Some("tmp") => fs::remove_file(&path).map_err(error)?,
                 Some("snapshot") => {
                     let bytes = fs::read(&path).map_err(error)?;
-                    let (meta, _) = check(&bytes)
-                        .map_err(|source| Error::Damaged { what: "snapshot", source }.or_incompatible())?;
+                    let (meta, _) = check(&bytes).map_err(|source| {
+                        Error::Damaged { what: "snapshot", source }.or_incompatible()
+                    })?;
                     found.push((meta, path));
                 }
                 _ => {}
@@ -63,14 +68,16 @@ impl SnapshotStore {
         Ok(Self { directory: directory.to_owned(), newest: Mutex::new(newest) })
     }
 
-    /// Refuses a store whose log begins after the end of the newest snapshot: entries between are missing.
+    /// Refuses a store whose log begins after the end of the newest snapshot: entries between are
+    /// missing.
     pub(crate) fn check_covers(&self, purged: Option<LogId>) -> Result<(), Error> {
         let newest = self.newest.lock();
         let snapshot = newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
         match purged {
-            Some(purged) if snapshot < Some(purged) => {
-                Err(Error::LostSnapshot { purged: purged.index, snapshot: snapshot.map(|last| last.index) })
-            }
+            Some(purged) if snapshot < Some(purged) => Err(Error::LostSnapshot {
+                purged: purged.index,
+                snapshot: snapshot.map(|last| last.index),
+            }),
             Some(_) | None => Ok(()),
         }
     }
@@ -85,14 +92,17 @@ impl SnapshotStore {
         Ok(Some((meta, bytes.into())))
     }
 
-    /// Makes these bytes the newest snapshot, unless there is one that is as new. They are on disk on return.
+    /// Makes these bytes the newest snapshot, unless there is one that is as new. They are on disk
+    /// on return.
     pub(crate) fn publish(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
         let mut newest = self.newest.lock();
         if newest.as_ref().is_some_and(|(present, _)| present.last_log_id >= meta.last_log_id) {
             return Ok(());
         }
         let name = match &meta.last_log_id {
-            Some(id) => format!("{:020}-{}-{}.snapshot", id.index, id.leader_id.term, id.leader_id.node_id),
+            Some(id) => {
+                format!("{:020}-{}-{}.snapshot", id.index, id.leader_id.term, id.leader_id.node_id)
+            }
             None => "empty.snapshot".to_owned(),
         };
         let path = self.directory.join(name);
@@ -131,7 +141,10 @@ pub fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, State), Corrupt> {
     let state = zstd::stream::Decoder::new(compressed)
         .and_then(|decoder| {
             let mut state = Vec::new();
-            io::Read::read_to_end(&mut io::Read::take(decoder, MAX_STATE_BYTES as u64), &mut state)?;
+            io::Read::read_to_end(
+                &mut io::Read::take(decoder, MAX_STATE_BYTES as u64),
+                &mut state,
+            )?;
             Ok(state)
         })
         .map_err(|error| Corrupt::Invalid("compressed state", error.to_string()))?;
@@ -140,7 +153,9 @@ pub fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, State), Corrupt> {
 
 /// Verifies the hash, and returns the metadata and the compressed state.
 pub(crate) fn check(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), Corrupt> {
-    let Some((content, hash)) = bytes.len().checked_sub(HASH).and_then(|at| bytes.split_at_checked(at)) else {
+    let Some((content, hash)) =
+        bytes.len().checked_sub(HASH).and_then(|at| bytes.split_at_checked(at))
+    else {
         return Err(Corrupt::NotASnapshot);
     };
     let rest = content.strip_prefix(MAGIC).ok_or(Corrupt::NotASnapshot)?;
@@ -206,7 +221,10 @@ mod tests {
         let path = fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
         for length in 0..bytes.len() {
             fs::write(&path, &bytes[..length]).unwrap();
-            assert!(matches!(SnapshotStore::open(dir.path()), Err(Error::Damaged { .. })), "length {length}");
+            assert!(
+                matches!(SnapshotStore::open(dir.path()), Err(Error::Damaged { .. })),
+                "length {length}"
+            );
         }
     }
 
@@ -216,7 +234,10 @@ mod tests {
         let store = SnapshotStore::open(dir.path()).unwrap();
         let purged = |index| Some(LogId::new(LeaderId::new(2, 1), index));
         assert!(store.check_covers(None).is_ok());
-        assert!(matches!(store.check_covers(purged(1)), Err(Error::LostSnapshot { purged: 1, snapshot: None })));
+        assert!(matches!(
+            store.check_covers(purged(1)),
+            Err(Error::LostSnapshot { purged: 1, snapshot: None })
+        ));
         let (meta, bytes) = snapshot(5);
         store.publish(&meta, &bytes).unwrap();
         assert!(store.check_covers(purged(5)).is_ok());

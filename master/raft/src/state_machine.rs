@@ -1,14 +1,17 @@
-//! The state machine for Raft: decodes commands, applies them to `dm_state::State`, informs watchers, and makes and
-//! installs snapshots.
+//! The state machine for Raft: decodes commands, applies them to `dm_state::State`, informs
+//! watchers, and makes and installs snapshots.
 //!
-//! The state is in memory. The log and the newest snapshot are on disk. A command that this program cannot decode stops
-//! the node, because if it skipped the command, its state would differ from that of the other masters for ever. A
-//! cluster version above its own stops it, too: the masters may have agreed on something that is no command and that
-//! this program does not do.
+//! The state is in memory. The log and the newest snapshot are on disk. A command that this program
+//! cannot decode stops the node, because if it skipped the command, its state would differ from
+//! that of the other masters for ever. A cluster version above its own stops it, too: the masters
+//! may have agreed on something that is no command and that this program does not do.
 
 pub(crate) mod hashes;
 
-use std::{io, sync::{Arc, OnceLock}};
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 use dm_model::Revision;
@@ -33,8 +36,9 @@ use crate::{
 /// So many changes a slow watcher may be behind. After more it has to read the whole state again.
 const CHANGES: usize = 4096;
 
-/// Commands that may decide about thousands of shards. They are encoded and applied on a thread of their own, and
-/// without locking the state. Otherwise Raft's heartbeats would wait for them, and the leader could be deposed.
+/// Commands that may decide about thousands of shards. They are encoded and applied on a thread of
+/// their own, and without locking the state. Otherwise Raft's heartbeats would wait for them, and
+/// the leader could be deposed.
 pub(crate) const SLOW_KINDS: [&str; 5] =
     ["ReportShards", "UnlockShards", "CreateTask", "ReplaceSubtasks", "UpdateTask"];
 
@@ -104,7 +108,10 @@ impl AppliedState {
     }
 
     fn stop(&self, error: Corrupt) -> io::Error {
-        tracing::error!(%error, "cannot take over what the cluster has committed; this master stops");
+        tracing::error!(
+            %error,
+            "cannot take over what the cluster has committed; this master stops"
+        );
         let failure = io::Error::new(io::ErrorKind::InvalidData, error.to_string());
         if error.is_newer() {
             self.too_old.get_or_init(|| error);
@@ -112,8 +119,8 @@ impl AppliedState {
         failure
     }
 
-    /// Applies the next committed entry. Fails when this program cannot read the command, or does not know the cluster
-    /// version. Then the node must stop.
+    /// Applies the next committed entry. Fails when this program cannot read the command, or does
+    /// not know the cluster version. Then the node must stop.
     pub fn apply(&self, entry: LogEntry) -> Result<ApplyResponse, io::Error> {
         let revision = Revision(entry.log_id.index);
         let mut command = match &entry.payload {
@@ -125,8 +132,13 @@ impl AppliedState {
         let mut copy = None;
         let mut applied = None;
         if let Some(slow) = command.take_if(|entry| SLOW_KINDS.contains(&entry.command.name())) {
-            // Entries and snapshots come one after the other, so the state does not change meanwhile.
-            applied = Some(dm_state::apply(copy.insert(self.state()), slow.metadata(revision), slow.command));
+            // Entries and snapshots come one after the other, so the state does not change
+            // meanwhile.
+            applied = Some(dm_state::apply(
+                copy.insert(self.state()),
+                slow.metadata(revision),
+                slow.command,
+            ));
         }
         let mut inner = self.inner.write();
         if let Some(copy) = &mut copy {
@@ -153,7 +165,9 @@ impl AppliedState {
         Ok(ApplyResponse(applied.map(|applied| {
             if !applied.touched.is_empty() {
                 // It is all right if nobody listens.
-                let _ = self.changes.send(StateChange::Applied { revision, touched: Arc::new(applied.touched) });
+                let _ = self
+                    .changes
+                    .send(StateChange::Applied { revision, touched: Arc::new(applied.touched) });
             }
             applied.reply
         })))
@@ -172,7 +186,8 @@ impl AppliedState {
     /// What a snapshot made now would contain.
     pub fn snapshot_source(&self) -> (SnapshotMeta, State) {
         let inner = self.inner.read();
-        let meta = SnapshotMeta { last_log_id: inner.last, last_membership: inner.membership.clone() };
+        let meta =
+            SnapshotMeta { last_log_id: inner.last, last_membership: inner.membership.clone() };
         (meta, inner.state.clone())
     }
 }
@@ -248,18 +263,26 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Builder { applied: Arc::clone(&self.applied), snapshots: Arc::clone(&self.snapshots) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Bytes,
+    ) -> Result<(), io::Error> {
         let meta = meta.clone();
         let snapshots = Arc::clone(&self.snapshots);
         let applied = Arc::clone(&self.applied);
         let (meta, state) = blocking(move || {
-            let state = snapshot_store::decode(&snapshot).and_then(|(_, state)| check_version(&state).map(|()| state));
+            let state = snapshot_store::decode(&snapshot)
+                .and_then(|(_, state)| check_version(&state).map(|()| state));
             let state = state.map_err(|error| applied.stop(error))?;
             snapshots.publish(&meta, &snapshot)?;
             Ok((meta, state))
         })
         .await?;
-        tracing::info!(last_index = meta.last_log_id.as_ref().map(|id| id.index), "state replaced by a snapshot");
+        tracing::info!(
+            last_index = meta.last_log_id.as_ref().map(|id| id.index),
+            "state replaced by a snapshot"
+        );
         self.applied.replace(&meta, state);
         Ok(())
     }
@@ -271,7 +294,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Builds a snapshot of the state as it was at the start, while the state machine keeps applying entries.
+/// Builds a snapshot of the state as it was at the start, while the state machine keeps applying
+/// entries.
 pub(crate) struct Builder {
     applied: Arc<AppliedState>,
     snapshots: Arc<SnapshotStore>,
@@ -287,7 +311,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             let snapshot = snapshot_store::encode(&meta, &state)?;
             // the log before it is deleted, so what is missing here would be lost
             if snapshot_store::decode(&snapshot)?.1 != state {
-                return Err(Corrupt::Invalid("snapshot", "it is not the state that it was made of".to_owned()).into());
+                return Err(Corrupt::Invalid(
+                    "snapshot",
+                    "it is not the state that it was made of".to_owned(),
+                )
+                .into());
             }
             snapshots.publish(&meta, &snapshot)?;
             tracing::info!(
@@ -306,6 +334,8 @@ fn is_slow(entry: &LogEntry) -> bool {
     codec::kind_of(&proposal.0).is_some_and(|kind| SLOW_KINDS.contains(&kind.as_str()))
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }

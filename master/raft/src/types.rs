@@ -1,7 +1,8 @@
 //! The types with which Raft is used.
 //!
-//! The proposer encodes a command ([`Proposal`]), and only the state machines decode it: log store and network move
-//! bytes. The membership has the addresses ([`MasterNode`]), so whoever knows the membership can reach all masters.
+//! The proposer encodes a command ([`Proposal`]), and only the state machines decode it: log store
+//! and network move bytes. The membership has the addresses ([`MasterNode`]), so whoever knows the
+//! membership can reach all masters.
 
 use std::fmt;
 
@@ -50,9 +51,9 @@ pub struct ApplyResponse(pub Option<Reply>);
 
 /// A master in the membership.
 ///
-/// For the founders (the masters in `initial-cluster`), `api_addr`, `store_uuid` and `version` are empty here, because
-/// each of them writes the same first entry from its own configuration. What masters report about themselves fills the
-/// gap.
+/// For the founders (the masters in `initial-cluster`), `api_addr`, `store_uuid` and `version` are
+/// empty here, because each of them writes the same first entry from its own configuration. What
+/// masters report about themselves fills the gap.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MasterNode {
     pub name: String,
@@ -62,7 +63,8 @@ pub struct MasterNode {
     pub api_addr: String,
     pub store_uuid: String,
     pub version: String,
-    /// The newest cluster version that its program knows; 0 in a membership that was written before the program ran.
+    /// The newest cluster version that its program knows; 0 in a membership that was written before
+    /// the program ran.
     pub knows_version: u32,
 }
 

@@ -25,7 +25,11 @@ pub(crate) fn vote_to(vote: &Vote) -> pb::Vote {
 }
 
 pub(crate) fn vote_of(vote: &pb::Vote) -> Vote {
-    if vote.committed { Vote::new_committed(vote.term, vote.node) } else { Vote::new(vote.term, vote.node) }
+    if vote.committed {
+        Vote::new_committed(vote.term, vote.node)
+    } else {
+        Vote::new(vote.term, vote.node)
+    }
 }
 
 pub(crate) fn vote_required(vote: &Option<pb::Vote>) -> Result<Vote, Corrupt> {
@@ -61,12 +65,16 @@ pub(crate) fn membership_to(membership: &Membership) -> pb::Membership {
             .iter()
             .map(|set| pb::VoterSet { ids: set.iter().copied().collect() })
             .collect(),
-        nodes: membership.nodes().map(|(id, node)| pb::NodeEntry { id: *id, member: Some(node_to(node)) }).collect(),
+        nodes: membership
+            .nodes()
+            .map(|(id, node)| pb::NodeEntry { id: *id, member: Some(node_to(node)) })
+            .collect(),
     }
 }
 
 pub(crate) fn membership_of(membership: &pb::Membership) -> Result<Membership, Corrupt> {
-    let voters: Vec<BTreeSet<u64>> = membership.voters.iter().map(|set| set.ids.iter().copied().collect()).collect();
+    let voters: Vec<BTreeSet<u64>> =
+        membership.voters.iter().map(|set| set.ids.iter().copied().collect()).collect();
     let mut nodes = BTreeMap::new();
     for entry in &membership.nodes {
         let member = entry.member.as_ref().ok_or(Corrupt::Missing("member"))?;
@@ -85,7 +93,9 @@ pub(crate) fn stored_membership_to(stored: &StoredMembership) -> pb::StoredMembe
     }
 }
 
-pub(crate) fn stored_membership_of(stored: &pb::StoredMembership) -> Result<StoredMembership, Corrupt> {
+pub(crate) fn stored_membership_of(
+    stored: &pb::StoredMembership,
+) -> Result<StoredMembership, Corrupt> {
     let membership = stored.membership.as_ref().ok_or(Corrupt::Missing("membership"))?;
     Ok(StoredMembership::new(stored.log_id.as_ref().map(log_id_of), membership_of(membership)?))
 }

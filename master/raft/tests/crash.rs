@@ -1,8 +1,8 @@
-//! A process that writes to a store is killed at any moment. Everything that it has reported as done must be there
-//! afterwards.
+//! A process that writes to a store is killed at any moment. Everything that it has reported as
+//! done must be there afterwards.
 //!
-//! This test binary starts itself as the writer. The writer reports each finished step on its standard error. The test
-//! kills it, opens the store and compares. All rounds use the same store.
+//! This test binary starts itself as the writer. The writer reports each finished step on its
+//! standard error. The test kills it, opens the store and compares. All rounds use the same store.
 
 use std::{
     collections::BTreeMap,
@@ -41,7 +41,10 @@ fn id(term: u64, index: u64) -> LogId {
 fn entry(term: u64, index: u64) -> LogEntry {
     let length = (term * 37 + index * 101) % 1500 + 1;
     let content = (0..length).map(|at| (term ^ index ^ at).to_le_bytes()[0]).collect::<Vec<u8>>();
-    LogEntry { log_id: id(term, index), payload: EntryPayload::Normal(dm_raft::types::Proposal(content.into())) }
+    LogEntry {
+        log_id: id(term, index),
+        payload: EntryPayload::Normal(dm_raft::types::Proposal(content.into())),
+    }
 }
 
 fn say(step: std::fmt::Arguments<'_>) -> anyhow::Result<()> {
@@ -49,7 +52,8 @@ fn say(step: std::fmt::Arguments<'_>) -> anyhow::Result<()> {
     Ok(std::io::stderr().write_all(format!("@{step}\n").as_bytes())?)
 }
 
-/// The child: does what Raft does with its log, and reports each step when the store says that it is on disk.
+/// The child: does what Raft does with its log, and reports each step when the store says that it
+/// is on disk.
 #[tokio::test]
 async fn writer() -> anyhow::Result<()> {
     let Ok(directory) = std::env::var(STORE) else { return Ok(()) };
@@ -69,7 +73,8 @@ async fn writer() -> anyhow::Result<()> {
                 term += 1;
                 store.save_vote(&Vote::new_committed(term, 1)).await?;
                 say(format_args!("vote {term}"))?;
-                let purged = store.get_log_state().await?.last_purged_log_id.map_or(0, |id| id.index);
+                let purged =
+                    store.get_log_state().await?.last_purged_log_id.map_or(0, |id| id.index);
                 let keep = next.saturating_sub(random.random_range(2..10)).max(purged);
                 if keep > purged {
                     let kept = store.try_get_log_entries(keep..=keep).await?;
@@ -129,7 +134,9 @@ impl Reported {
                 self.written.split_off(&(keep + 1));
             }
             ("purging", [upto]) => self.purging = *upto,
-            ("wrote", [first, last, term]) => self.written.extend((*first..=*last).map(|index| (index, *term))),
+            ("wrote", [first, last, term]) => {
+                self.written.extend((*first..=*last).map(|index| (index, *term)))
+            }
             _ => anyhow::bail!("not a step: {line}"),
         }
         self.n_lines += 1;
@@ -143,7 +150,11 @@ impl Reported {
         ensure!(vote >= self.vote, "vote of term {} fell back to {vote}", self.vote);
         let state = store.get_log_state().await?;
         let start = state.last_purged_log_id.map_or(0, |id| id.index + 1);
-        ensure!(start <= self.purging + 1, "entries below {start} are gone, asked was {}", self.purging);
+        ensure!(
+            start <= self.purging + 1,
+            "entries below {start} are gone, asked was {}",
+            self.purging
+        );
         let found = store.try_get_log_entries(..).await?;
         for (expected, found) in (start..).zip(&found) {
             let term = found.log_id.leader_id.term;
@@ -152,7 +163,8 @@ impl Reported {
         }
         for (index, term) in self.written.range(start..) {
             let found = usize::try_from(index - start).ok().and_then(|at| found.get(at));
-            let found = found.with_context(|| format!("entry {index} was acknowledged and is lost"))?;
+            let found =
+                found.with_context(|| format!("entry {index} was acknowledged and is lost"))?;
             let found = found.log_id.leader_id.term;
             ensure!(found >= *term, "entry {index} of term {term} is one of term {found} again");
         }
@@ -191,6 +203,11 @@ async fn a_killed_writer_loses_nothing_it_said_was_done() -> anyhow::Result<()> 
         reported.check(directory.path()).await.with_context(|| format!("round {round}"))?;
     }
     ensure!(reported.n_lines > 500, "the children did only {} steps", reported.n_lines);
-    println!("{} steps in {:?}, {} entries", reported.n_lines, started.elapsed(), reported.written.len());
+    println!(
+        "{} steps in {:?}, {} entries",
+        reported.n_lines,
+        started.elapsed(),
+        reported.written.len()
+    );
     Ok(())
 }

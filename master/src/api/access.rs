@@ -13,7 +13,9 @@ use dm_proto::{
 use dm_state::{Command, Rejection, command::ChangeAccess};
 
 use super::{ApiError, StateView, backup, client_seq};
-use crate::{authorization::members::with_certificates, context::Context, leader_state::LeaderState};
+use crate::{
+    authorization::members::with_certificates, context::Context, leader_state::LeaderState,
+};
 
 const DEFAULT_LIMIT: u32 = 50;
 
@@ -22,7 +24,11 @@ pub(crate) async fn change(
     leading: &LeaderState,
     request: pb::ChangeAccessRequest,
 ) -> Result<pb::ChangeAccessResponse, ApiError> {
-    let token = if request.op() == AccessOp::CreateToken { new_token(rand::random()) } else { String::new() };
+    let token = if request.op() == AccessOp::CreateToken {
+        new_token(rand::random())
+    } else {
+        String::new()
+    };
     let change = parse(context, &request, &token).map_err(Rejection::from)?;
     let state = leading.read().await?;
     // Only the digest of a token is stored, so a repeated request could not return the token.
@@ -33,20 +39,34 @@ pub(crate) async fn change(
     let members = with_certificates(context, &state).await;
     let members::Plan { changes, mut notes } =
         members::plan(state.access_rules(), change, &members).map_err(Rejection::from)?;
-    let command = Command::ChangeAccess(ChangeAccess { changes, key: Digest::of(&new_token(rand::random())) });
+    let command = Command::ChangeAccess(ChangeAccess {
+        changes,
+        key: Digest::of(&new_token(rand::random())),
+    });
     leading.cluster.propose_once(leading.token, client, command).await?;
-    if context.access.policy(&state).is_open() && !context.access.policy(&context.cluster.local()).is_open() {
-        notes.push("Access control is now on: every client needs a token or a certificate with a role.".to_owned());
+    if context.access.policy(&state).is_open()
+        && !context.access.policy(&context.cluster.local()).is_open()
+    {
+        notes.push(
+            "Access control is now on: every client needs a token or a certificate with a role."
+                .to_owned(),
+        );
     }
     notes.extend(context.access.policy(&context.cluster.local()).warning().map(str::to_owned));
     Ok(pb::ChangeAccessResponse { result: true, msg: String::new(), token, notes })
 }
 
-fn parse(context: &Context, request: &pb::ChangeAccessRequest, token: &str) -> Result<Change, RuleError> {
+fn parse(
+    context: &Context,
+    request: &pb::ChangeAccessRequest,
+    token: &str,
+) -> Result<Change, RuleError> {
     match request.op() {
         AccessOp::CreateToken => parse_grant(request, Some(Digest::of(token))),
         AccessOp::GrantCertificate if context.is_encrypted => parse_grant(request, None),
-        AccessOp::GrantCertificate => Err(invalid("clients have no certificates without TLS; use create-token")),
+        AccessOp::GrantCertificate => {
+            Err(invalid("clients have no certificates without TLS; use create-token"))
+        }
         AccessOp::RevokeAccess => Ok(Change::Revoke { name: request.name.clone() }),
         AccessOp::ClearAccess => Ok(Change::Clear),
         AccessOp::InvalidAccessOp => Err(invalid("the operation is missing")),
@@ -54,17 +74,22 @@ fn parse(context: &Context, request: &pb::ChangeAccessRequest, token: &str) -> R
 }
 
 /// The task of a proxy's rule need not exist: a proxy outlives its task.
-fn parse_grant(request: &pb::ChangeAccessRequest, token: Option<Digest>) -> Result<Change, RuleError> {
+fn parse_grant(
+    request: &pb::ChangeAccessRequest,
+    token: Option<Digest>,
+) -> Result<Change, RuleError> {
     let name = request.name.clone();
-    let role = Role::parse(&request.role)
-        .ok_or_else(|| invalid("the roles are viewer, operator, admin, proxy, worker and master"))?;
+    let role = Role::parse(&request.role).ok_or_else(|| {
+        invalid("the roles are viewer, operator, admin, proxy, worker and master")
+    })?;
     if request.proxy_task.is_empty() {
         return Ok(Change::Grant { name, role, token });
     }
     if role != Role::Proxy {
         return Err(invalid("only the proxy role is bound to a task"));
     }
-    let task = TaskName::parse(request.proxy_task.as_str()).map_err(|error| invalid(&error.to_string()))?;
+    let task = TaskName::parse(request.proxy_task.as_str())
+        .map_err(|error| invalid(&error.to_string()))?;
     Ok(Change::GrantProxy { name, task, token })
 }
 
@@ -84,8 +109,9 @@ pub(crate) fn list(
         role: grant.role.to_string(),
         task: grant.task.as_ref().map(ToString::to_string).unwrap_or_default(),
     });
-    let admin_token =
-        policy.admin_token.map(|_| format!("Master {} accepts its DM_ADMIN_TOKEN as an admin.", context.name));
+    let admin_token = policy
+        .admin_token
+        .map(|_| format!("Master {} accepts its DM_ADMIN_TOKEN as an admin.", context.name));
     let notes = admin_token.into_iter().chain(policy.warning().map(str::to_owned)).collect();
     Ok(pb::ListAccessResponse { result: true, msg: view.note(), rules: rules.collect(), notes })
 }
@@ -98,7 +124,8 @@ pub(crate) fn audit(
     let found = view.state().audit_log().search(&request.task, &request.search);
     let total = u32::try_from(found.len()).unwrap_or(u32::MAX);
     let limit = if request.limit == 0 { DEFAULT_LIMIT } else { request.limit };
-    let records = found.into_iter().skip(request.offset as usize).take(limit as usize).map(message).collect();
+    let records =
+        found.into_iter().skip(request.offset as usize).take(limit as usize).map(message).collect();
     Ok(pb::ListAuditResponse { result: true, msg: view.note(), records, total })
 }
 

@@ -1,5 +1,5 @@
-//! `dmctl backup`: sends the state as a file, in pieces. Any master can do it, because the read is linearizable.
-//! Without a leader and a majority it is refused.
+//! `dmctl backup`: sends the state as a file, in pieces. Any master can do it, because the read is
+//! linearizable. Without a leader and a majority it is refused.
 
 use dm_model::UnixMillis;
 use dm_proto::pb;
@@ -16,7 +16,12 @@ const PIECE: usize = 256 * 1024;
 pub(crate) async fn backup(context: &Context) -> Result<Vec<pb::BackupChunk>, ApiError> {
     let now = clock::wall();
     let made = context.cluster.node().backup(now).await?;
-    info!(revision = %made.about.revision, n_bytes = made.bytes.len(), sha256 = made.sha256, "backup made");
+    info!(
+        revision = %made.about.revision,
+        n_bytes = made.bytes.len(),
+        sha256 = made.sha256,
+        "backup made"
+    );
     let first = pb::BackupChunk { info: Some(info_of(&made)), ..pb::BackupChunk::default() };
     let mut pieces = vec![first];
     for start in (0..made.bytes.len()).step_by(PIECE) {

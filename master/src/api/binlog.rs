@@ -1,6 +1,6 @@
-//! Handles `binlog skip|replace|revert|inject|list`, with which a user gets replication past a failing DDL. Such a
-//! command stays in the replicated state until the subtask's owner has used it. For a shard that waits in a shard-DDL
-//! lock, `skip` and `replace` become an unlock.
+//! Handles `binlog skip|replace|revert|inject|list`, with which a user gets replication past a
+//! failing DDL. Such a command stays in the replicated state until the subtask's owner has used it.
+//! For a shard that waits in a shard-DDL lock, `skip` and `replace` become an unlock.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,10 @@ use dm_state::{
 use serde::Serialize;
 use tracing::info;
 
-use super::{ApiError, PerSource, client_seq_of_part, locks::unlock::command as unlock_command, task::select, wait};
+use super::{
+    ApiError, PerSource, client_seq_of_part, locks::unlock::command as unlock_command,
+    task::select, wait,
+};
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState};
 
 /// How long a command waits for the source to confirm its position.
@@ -30,7 +33,8 @@ pub(crate) async fn handle(
     leading: &Arc<LeaderState>,
     request: pb::HandleErrorRequest,
 ) -> Result<PerSource, ApiError> {
-    let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
+    let task = TaskName::parse(request.task.as_str())
+        .map_err(|_| ApiError::task_not_found(&request.task))?;
     let position = position(&request.binlog_pos)?;
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
@@ -40,7 +44,8 @@ pub(crate) async fn handle(
     }
     let mut sources = Vec::new();
     for id in &selected {
-        let result = one(context, leading, &state, id, &selected, &request, position.as_ref()).await;
+        let result =
+            one(context, leading, &state, id, &selected, &request, position.as_ref()).await;
         sources.push(wait::element(&state, id, result));
     }
     Ok(PerSource::new(sources))
@@ -66,8 +71,11 @@ async fn one(
 ) -> Result<String, ApiError> {
     let client = client_seq_of_part(&request.request_id, &id.source);
     let of_shard = client_seq_of_part(&request.request_id, format!("{}/shard", id.source));
-    let is_done = |client: &Option<ClientSeq>| client.as_ref().is_some_and(|client| state.has_carried_out(client));
-    // After an earlier attempt, the subtask may stand at a later statement, for which the command was not meant.
+    let is_done = |client: &Option<ClientSeq>| {
+        client.as_ref().is_some_and(|client| state.has_carried_out(client))
+    };
+    // After an earlier attempt, the subtask may stand at a later statement, for which the command
+    // was not meant.
     if is_done(&client) {
         return resume(leading, id, position).await;
     }
@@ -85,16 +93,23 @@ async fn one(
         ErrorOp::List => return Ok(list(state, id, position)),
         ErrorOp::InvalidErrorOp => {
             let expected = "skip, replace, revert, inject, list";
-            return Err(Error::BadOperation { op: request.op().as_str_name().to_owned(), expected }.into());
+            return Err(Error::BadOperation {
+                op: request.op().as_str_name().to_owned(),
+                expected,
+            }
+            .into());
         }
     };
-    // A command without a position that is meant for the error of one source must not release a shard of another.
+    // A command without a position that is meant for the error of one source must not release a
+    // shard of another.
     let had_error = |id: &SubtaskId| {
-        current_error(leading, state, id).is_ok() || is_done(&client_seq_of_part(&request.request_id, &id.source))
+        current_error(leading, state, id).is_ok()
+            || is_done(&client_seq_of_part(&request.request_id, &id.source))
     };
     let is_for_error = position.is_none() && selected.iter().any(had_error);
     if !is_for_error
-        && let Some(done) = release_shard(leading, state, id, selected, position, &action, of_shard).await?
+        && let Some(done) =
+            release_shard(leading, state, id, selected, position, &action, of_shard).await?
     {
         return Ok(done);
     }
@@ -111,9 +126,11 @@ async fn one(
     resume(leading, id, position).await
 }
 
-/// Carries out the command for a shard that waits in a lock, and describes the consequences. `None` if it is for none.
+/// Carries out the command for a shard that waits in a lock, and describes the consequences. `None`
+/// if it is for none.
 ///
-/// All `selected` sources choose their DDLs from the same `state`, so a refusal to split a lock holds for all of them.
+/// All `selected` sources choose their DDLs from the same `state`, so a refusal to split a lock
+/// holds for all of them.
 async fn release_shard(
     leading: &LeaderState,
     state: &State,
@@ -128,8 +145,11 @@ async fn release_shard(
         OperatorAction::Replace(statements) => statements,
         OperatorAction::Inject(_) => return Ok(None),
     };
-    let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) else { return Ok(None) };
-    let Some((target, unlock)) = locks.unlock_for_binlog_command(&id.source, position, statements) else {
+    let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) else {
+        return Ok(None);
+    };
+    let Some((target, unlock)) = locks.unlock_for_binlog_command(&id.source, position, statements)
+    else {
         return Ok(None);
     };
     let sources = Vec::from_iter(selected.iter().map(|subtask| &subtask.source));
@@ -139,11 +159,18 @@ async fn release_shard(
     }
     // Only the plan's errors have their codes.
     locks.plan_unlock(&target, &unlock)?;
-    info!(task = %id.task, source = %id.source, %target, "a binlog command releases a waiting shard");
+    info!(
+        task = %id.task,
+        source = %id.source,
+        %target,
+        "a binlog command releases a waiting shard"
+    );
     let command = Command::UnlockShards(UnlockShards { task: id.task.clone(), target, unlock });
     match leading.cluster.propose_once(leading.token, client, command).await?.reply {
         Reply::Unlocked(done) => Ok(Some(done.join(" "))),
-        reply => Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }.into()),
+        reply => {
+            Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }.into())
+        }
     }
 }
 
@@ -152,16 +179,24 @@ fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<
     if let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) {
         locks.check_binlog_command(&id.source, at)?;
     }
-    let watermark = state.subtask(id).and_then(|subtask| subtask.progress.as_ref()?.low_watermark.as_ref());
+    let watermark =
+        state.subtask(id).and_then(|subtask| subtask.progress.as_ref()?.low_watermark.as_ref());
     match watermark.map(|it| &it.location.position) {
-        Some(reached) if at.is_before(reached) => Err(Error::PositionPassed { reached: reached.clone() }),
+        Some(reached) if at.is_before(reached) => {
+            Err(Error::PositionPassed { reached: reached.clone() })
+        }
         Some(_) | None => Ok(()),
     }
 }
 
-/// Refuses a position at which the source has no statement. A source that does not answer is no obstacle: the worker may
-/// have the event in its relay log.
-async fn check_event(context: &Context, state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<(), Error> {
+/// Refuses a position at which the source has no statement. A source that does not answer is no
+/// obstacle: the worker may have the event in its relay log.
+async fn check_event(
+    context: &Context,
+    state: &State,
+    id: &SubtaskId,
+    at: &BinlogPosition,
+) -> Result<(), Error> {
     let source = Connector::new(&config_of(context, state, id)?.from, Purpose::Check);
     let ask = async { probe::may_start_statement(&mut source.connect().await?, at).await };
     match tokio::time::timeout(SOURCE_LIMIT, Box::pin(ask)).await {
@@ -170,11 +205,17 @@ async fn check_event(context: &Context, state: &State, id: &SubtaskId, at: &Binl
     }
 }
 
-/// The operators reach the worker with its assignment. If the subtask is paused by the error for which they are, it is
-/// resumed. If it is paused by another error, it stays paused.
-async fn resume(leading: &LeaderState, id: &SubtaskId, position: Option<&BinlogPosition>) -> Result<String, ApiError> {
+/// The operators reach the worker with its assignment. If the subtask is paused by the error for
+/// which they are, it is resumed. If it is paused by another error, it stays paused.
+async fn resume(
+    leading: &LeaderState,
+    id: &SubtaskId,
+    position: Option<&BinlogPosition>,
+) -> Result<String, ApiError> {
     let state = leading.cluster.local();
-    if position.is_some_and(|position| current_error(leading, &state, id).ok().as_ref() != Some(position)) {
+    if position
+        .is_some_and(|position| current_error(leading, &state, id).ok().as_ref() != Some(position))
+    {
         return Ok(String::new());
     }
     let command = SetDesiredStage {
@@ -187,21 +228,33 @@ async fn resume(leading: &LeaderState, id: &SubtaskId, position: Option<&BinlogP
 }
 
 fn statements(request: &pb::HandleErrorRequest) -> Result<Vec<String>, Error> {
-    let sqls: Vec<String> =
-        request.sqls.iter().flat_map(|text| dm_ddl::statements(text)).map(ToOwned::to_owned).collect();
+    let sqls: Vec<String> = request
+        .sqls
+        .iter()
+        .flat_map(|text| dm_ddl::statements(text))
+        .map(ToOwned::to_owned)
+        .collect();
     if sqls.is_empty() {
-        return Err(Error::BadArgument { what: "list of statements", text: request.sqls.join("; ") });
+        return Err(Error::BadArgument {
+            what: "list of statements",
+            text: request.sqls.join("; "),
+        });
     }
     match sqls.iter().find(|sql| !is_qualified_ddl(sql)) {
-        Some(bad) => Err(Error::BadArgument { what: "DDL whose tables all name their schema", text: bad.clone() }),
+        Some(bad) => Err(Error::BadArgument {
+            what: "DDL whose tables all name their schema",
+            text: bad.clone(),
+        }),
         None => Ok(sqls),
     }
 }
 
-/// Whether a worker can execute the statement in place of another: it must name the schema of each table.
+/// Whether a worker can execute the statement in place of another: it must name the schema of each
+/// table.
 fn is_qualified_ddl(sql: &str) -> bool {
     dm_ddl::parse(sql, &dm_ddl::ParseContext::default()).is_ok_and(|statement| {
-        statement.treatment() == dm_ddl::Treatment::Ddl && statement.tables.iter().all(|table| table.schema.is_some())
+        statement.treatment() == dm_ddl::Treatment::Ddl
+            && statement.tables.iter().all(|table| table.schema.is_some())
     })
 }
 
@@ -210,13 +263,19 @@ pub(super) fn check_unit(leading: &LeaderState, id: &SubtaskId) -> Result<(), Er
     let unit = leading.statuses.latest(id).and_then(|latest| latest.report.unit);
     match unit {
         Some(UnitKind::Load) if leading.statuses.replication(id).is_some() => Ok(()),
-        Some(unit @ (UnitKind::Check | UnitKind::Dump | UnitKind::Load)) => Err(Error::NotReplicating { unit }),
+        Some(unit @ (UnitKind::Check | UnitKind::Dump | UnitKind::Load)) => {
+            Err(Error::NotReplicating { unit })
+        }
         Some(UnitKind::Sync | UnitKind::Relay) | None => Ok(()),
     }
 }
 
 /// The position of the error by which the subtask is paused.
-fn current_error(leading: &LeaderState, state: &State, id: &SubtaskId) -> Result<BinlogPosition, ApiError> {
+fn current_error(
+    leading: &LeaderState,
+    state: &State,
+    id: &SubtaskId,
+) -> Result<BinlogPosition, ApiError> {
     let owner = state.subtask(id).and_then(|subtask| subtask.owner);
     let report = leading.statuses.latest(id).map(|latest| latest.report);
     let report = report.filter(|report| Some(report.epoch) == owner.map(|owner| owner.epoch));
@@ -252,7 +311,10 @@ struct ListedOperator<'a> {
 
 /// The operators at or after a position as a JSON array; all of them when there is no position.
 fn list(state: &State, id: &SubtaskId, from: Option<&BinlogPosition>) -> String {
-    let operators = state.subtask(id).map(|subtask| subtask.operators.values().collect::<Vec<_>>()).unwrap_or_default();
+    let operators = state
+        .subtask(id)
+        .map(|subtask| subtask.operators.values().collect::<Vec<_>>())
+        .unwrap_or_default();
     let listed: Vec<ListedOperator<'_>> = operators
         .into_iter()
         .filter(|operator| match (&operator.at, from) {
@@ -299,9 +361,15 @@ mod tests {
             sqls: sqls.iter().map(|sql| (*sql).to_owned()).collect(),
             ..pb::HandleErrorRequest::default()
         };
-        assert_eq!(statements(&request(&[" ALTER TABLE a.b ADD c INT; ", ""])).unwrap(), ["ALTER TABLE a.b ADD c INT"]);
+        assert_eq!(
+            statements(&request(&[" ALTER TABLE a.b ADD c INT; ", ""])).unwrap(),
+            ["ALTER TABLE a.b ADD c INT"]
+        );
         let two = request(&["ALTER TABLE a.b COMMENT 'x;\\';y'; ALTER TABLE a.b ADD `d;` INT;"]);
-        assert_eq!(statements(&two).unwrap(), ["ALTER TABLE a.b COMMENT 'x;\\';y'", "ALTER TABLE a.b ADD `d;` INT"]);
+        assert_eq!(
+            statements(&two).unwrap(),
+            ["ALTER TABLE a.b COMMENT 'x;\\';y'", "ALTER TABLE a.b ADD `d;` INT"]
+        );
         for bad in ["INSERT INTO a.b VALUES (1)", "ALTER TABLE b ADD c INT", "nonsense"] {
             assert!(statements(&request(&[bad])).unwrap_err().text().contains("DDL"), "{bad}");
         }

@@ -1,4 +1,5 @@
-//! `binlog-schema list|update|delete`: the table definitions by which the rows in the binlog are decoded.
+//! `binlog-schema list|update|delete`: the table definitions by which the rows in the binlog are
+//! decoded.
 //!
 //! They are in the target, so the leader reads and changes them there. No worker is asked.
 
@@ -18,7 +19,10 @@ use dm_store::fence::{FenceTarget, current_table_def, current_table_def::TableDe
 use tokio::time::timeout;
 
 use super::{ApiError, PerSource, task::select, wait};
-use crate::{context::Context, error::Error, leader::fence::config_with_target, leader_state::LeaderState, tables};
+use crate::{
+    context::Context, error::Error, leader::fence::config_with_target, leader_state::LeaderState,
+    tables,
+};
 
 /// For one source.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -28,13 +32,16 @@ pub(crate) async fn operate(
     leading: &LeaderState,
     request: OperateSchemaRequest,
 ) -> Result<PerSource, ApiError> {
-    let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
+    let task = TaskName::parse(request.task.as_str())
+        .map_err(|_| ApiError::task_not_found(&request.task))?;
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let mut sources = Vec::new();
     for id in select(&state, &task, &request.sources)? {
         let done = timeout(LIMIT, Box::pin(one(context, leading, &state, &id, &request))).await;
-        let done = done.unwrap_or_else(|_| Err(Error::TargetSilent { task: task.clone(), seconds: LIMIT.as_secs() }));
+        let done = done.unwrap_or_else(|_| {
+            Err(Error::TargetSilent { task: task.clone(), seconds: LIMIT.as_secs() })
+        });
         sources.push(wait::element(&state, &id, done.map_err(ApiError::from)));
     }
     Ok(PerSource::new(sources))
@@ -52,7 +59,9 @@ async fn one(
     let table = TableName::new(&request.database, &request.table);
     let create_sql = match request.op() {
         SchemaOp::GetSchema => return list(&target, &table).await,
-        SchemaOp::SetSchema => new_table_def(&subtask, &table, request).await?.to_create_sql(&table),
+        SchemaOp::SetSchema => {
+            new_table_def(&subtask, &table, request).await?.to_create_sql(&table)
+        }
         SchemaOp::RemoveSchema => list(&target, &table).await.map(|_| String::new())?,
         SchemaOp::InvalidSchemaOp => {
             return Err(Error::BadOperation {
@@ -62,10 +71,16 @@ async fn one(
         }
     };
     if !is_paused(leading, state, id) {
-        return Err(refusal(&table, "the subtask must be paused after replication has begun; use `pause-task` first"));
+        return Err(refusal(
+            &table,
+            "the subtask must be paused after replication has begun; use `pause-task` first",
+        ));
     }
     if tables::detached(&subtask).await?.contains(&table) {
-        return Err(refusal(&table, "the table is detached from the others; bring it back first, or use `table copy`"));
+        return Err(refusal(
+            &table,
+            "the table is detached from the others; bring it back first, or use `table copy`",
+        ));
     }
     match current_table_def::replace(&target, &table, create_sql).await? {
         TableDefOutcome::Replaced => Ok(String::new()),
@@ -77,7 +92,9 @@ async fn one(
 }
 
 fn is_paused(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
-    let Some((subtask, latest)) = state.subtask(id).zip(leading.statuses.latest(id)) else { return false };
+    let Some((subtask, latest)) = state.subtask(id).zip(leading.statuses.latest(id)) else {
+        return false;
+    };
     let unit = latest.report.unit.or(subtask.progress.as_ref().map(|progress| progress.unit));
     subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch)
         && latest.report.stage == Some(Stage::Paused)
@@ -89,11 +106,13 @@ async fn list(target: &FenceTarget, table: &TableName) -> Result<String, Error> 
     let mut known = current_table_def::list(target).await?;
     let names: BTreeSet<&String> = match (table.schema.as_str(), table.table.as_str()) {
         ("", _) => known.keys().map(|name| &name.schema).collect(),
-        (schema, "") => known.keys().filter(|name| name.schema == schema).map(|name| &name.table).collect(),
+        (schema, "") => {
+            known.keys().filter(|name| name.schema == schema).map(|name| &name.table).collect()
+        }
         _ => {
-            return known
-                .remove(table)
-                .ok_or_else(|| refusal(table, "none is stored; it is found with the table's next row"));
+            return known.remove(table).ok_or_else(|| {
+                refusal(table, "none is stored; it is found with the table's next row")
+            });
         }
     };
     Ok(serde_json::json!(names).to_string())
@@ -106,12 +125,21 @@ async fn new_table_def(
 ) -> Result<Table, Error> {
     let rules = subtask.rules()?;
     if !rules.block_allow.allows_table(table) {
-        return Err(refusal(table, "the task does not replicate this table; use its name in the source"));
+        return Err(refusal(
+            table,
+            "the task does not replicate this table; use its name in the source",
+        ));
     }
-    let routed = rules.router.route_table(table, subtask.id.source.as_str()).map_err(dm_config::Error::from)?;
+    let routed = rules
+        .router
+        .route_table(table, subtask.id.source.as_str())
+        .map_err(dm_config::Error::from)?;
     let text = if request.from_source || request.from_target {
-        let (server, name) =
-            if request.from_source { (&subtask.from, table) } else { (&subtask.target, &routed.table) };
+        let (server, name) = if request.from_source {
+            (&subtask.from, table)
+        } else {
+            (&subtask.target, &routed.table)
+        };
         let mut conn = Connector::new(server, Purpose::Check).connect().await?;
         let text = schema::create_table(&mut conn, name).await;
         let _closed = conn.disconnect().await;
@@ -119,25 +147,33 @@ async fn new_table_def(
     } else {
         request.schema.clone()
     };
-    let (_, _, mut table_def) =
-        parse_create(&text, SqlMode::default()).map_err(|error| refusal(table, error.to_string()))?;
+    let (_, _, mut table_def) = parse_create(&text, SqlMode::default())
+        .map_err(|error| refusal(table, error.to_string()))?;
     if !table_def.charsets_resolved() {
-        return Err(refusal(table, "the statement must name the charset of its text columns; add `DEFAULT CHARSET=…`"));
+        return Err(refusal(
+            table,
+            "the statement must name the charset of its text columns; add `DEFAULT CHARSET=…`",
+        ));
     }
-    // The target's keys name target tables. Only the worker knows which tables the source had at its position.
-    for key in table_def.foreign_keys.iter_mut().filter(|_| request.from_target && !request.from_source) {
+    // The target's keys name target tables. Only the worker knows which tables the source had at
+    // its position.
+    for key in
+        table_def.foreign_keys.iter_mut().filter(|_| request.from_target && !request.from_source)
+    {
         let parent = key.parent(&routed.table);
         if rules.router.parent_keeps_name(&parent, &rules.block_allow) {
             key.set_parent(table, &parent);
         } else if key.changes_rows() {
             let why = format!(
-                "a foreign key refers to {parent}, which may have another name in the source; give a file with the source's CREATE TABLE"
+                "a foreign key refers to {parent}, which may have another name in the source; \
+                 give a file with the source's CREATE TABLE"
             );
             return Err(refusal(table, why));
         }
     }
     // The binlog does not have the columns that the route adds.
-    let is_added = |name: &str| routed.extracted.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
+    let is_added =
+        |name: &str| routed.extracted.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
     table_def.columns.retain(|column| !is_added(&column.name));
     table_def.indexes.retain_mut(|index| {
         index.parts.retain(|part| !matches!(&part.on, IndexOn::Column(name) if is_added(name)));

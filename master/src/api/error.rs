@@ -1,5 +1,5 @@
-//! Why a request failed. Scripts written for the original DM match the messages that have no error code, so they must
-//! not change.
+//! Why a request failed. Scripts written for the original DM match the messages that have no error
+//! code, so they must not change.
 
 use dm_model::SourceId;
 use dm_proto::pb::TransferLeaderResponse;
@@ -37,8 +37,8 @@ pub(crate) enum ApiError {
     #[error("only support to handle ddl error currently, see query-status for the error")]
     NotDdlError,
     #[error(
-        "no shard was released, because shards of several sources wait in the same lock; to skip the DDLs of all \
-         shards that wait in it, run: {command}"
+        "no shard was released, because shards of several sources wait in the same lock; \
+         to skip the DDLs of all shards that wait in it, run: {command}"
     )]
     SplitsLock { command: String },
     #[error("{report}")]
@@ -72,9 +72,9 @@ impl ApiError {
             | Self::SplitsLock { .. }
             | Self::PrecheckFailed { .. }
             | Self::PlanNotConfirmed { .. } => ErrorKind::Conflict,
-            Self::MemberStarting { .. } | Self::MemberUnreachable { .. } | Self::TransferIncomplete { .. } => {
-                ErrorKind::DependencyFailed
-            }
+            Self::MemberStarting { .. }
+            | Self::MemberUnreachable { .. }
+            | Self::TransferIncomplete { .. } => ErrorKind::DependencyFailed,
         }
     }
 }

@@ -1,7 +1,8 @@
-//! `shard-ddl-lock`: lists the locks from the state. How far a missing source is comes from its newest heartbeat.
+//! `shard-ddl-lock`: lists the locks from the state. How far a missing source is comes from its
+//! newest heartbeat.
 //!
-//! A shard has *arrived* when replication has reached its DDL, and is *missing* until then. The response has the format
-//! of the original DM ("DM" below).
+//! A shard has *arrived* when replication has reached its DDL, and is *missing* until then. The
+//! response has the format of the original DM ("DM" below).
 
 pub(crate) mod grid;
 pub(crate) mod unlock;
@@ -28,19 +29,32 @@ pub(crate) fn show(
     request: pb::ShowDdlLocksRequest,
 ) -> Result<pb::ShowDdlLocksResponse, ApiError> {
     let is_asked = |lock: &&LockView| {
-        let mut sources = lock.arrived.iter().chain(&lock.missing).map(|it| &it.source).chain(&lock.missing_sources);
-        request.sources.is_empty() || sources.any(|source| request.sources.iter().any(|it| it == source.as_str()))
+        let mut sources = lock
+            .arrived
+            .iter()
+            .chain(&lock.missing)
+            .map(|it| &it.source)
+            .chain(&lock.missing_sources);
+        request.sources.is_empty()
+            || sources.any(|source| request.sources.iter().any(|it| it == source.as_str()))
     };
     let mut shown = Vec::new();
-    for task in view.state().tasks().filter(|task| request.task.is_empty() || task.name.as_str() == request.task) {
+    for task in view
+        .state()
+        .tasks()
+        .filter(|task| request.task.is_empty() || task.name.as_str() == request.task)
+    {
         let Some(locks) = &task.locks else { continue };
         let mut known = BTreeMap::new();
         for lock in locks.list().iter().filter(is_asked) {
             let missing = missing_tables(lock).into_iter().map(|(source, tables)| {
                 let id = SubtaskId::new(task.name.clone(), source.clone());
-                let progress: &pb::MissingSource = known.entry(id).or_insert_with_key(|id| progress(context, view, id));
-                let shards = lock.missing.iter().filter(|it| it.source == *source).take(MAX_ADVISED_SHARDS);
-                let statements = shards.map_while(|it| lock.statements_for(&it.table)).flatten().collect();
+                let progress: &pb::MissingSource =
+                    known.entry(id).or_insert_with_key(|id| progress(context, view, id));
+                let shards =
+                    lock.missing.iter().filter(|it| it.source == *source).take(MAX_ADVISED_SHARDS);
+                let statements =
+                    shards.map_while(|it| lock.statements_for(&it.table)).flatten().collect();
                 pb::MissingSource { tables, statements, ..progress.clone() }
             });
             shown.push(message(&task.name, locks.mode(), lock, missing.collect()));
@@ -48,19 +62,26 @@ pub(crate) fn show(
     }
     let note = view.note();
     // DM's words
-    let msg = if shown.is_empty() && note.is_empty() { "no DDL lock exists".to_owned() } else { note };
+    let msg =
+        if shown.is_empty() && note.is_empty() { "no DDL lock exists".to_owned() } else { note };
     Ok(pb::ShowDdlLocksResponse { result: true, msg, locks: shown })
 }
 
 fn missing_tables(lock: &LockView) -> BTreeMap<&SourceId, Vec<String>> {
-    let mut missing: BTreeMap<_, _> = lock.missing_sources.iter().map(|source| (source, Vec::new())).collect();
+    let mut missing: BTreeMap<_, _> =
+        lock.missing_sources.iter().map(|source| (source, Vec::new())).collect();
     for shard in &lock.missing {
         missing.entry(&shard.source).or_default().push(shard.table.to_string());
     }
     missing
 }
 
-fn message(task: &TaskName, mode: Mode, lock: &LockView, missing: Vec<pb::MissingSource>) -> pb::DdlLock {
+fn message(
+    task: &TaskName,
+    mode: Mode,
+    lock: &LockView,
+    missing: Vec<pb::MissingSource>,
+) -> pb::DdlLock {
     let id = lock_id(task, &lock.target);
     // DM names sources in one mode, and tables in the other.
     let (mode, name): (_, fn(&Shard) -> String) = match mode {
@@ -69,11 +90,14 @@ fn message(task: &TaskName, mode: Mode, lock: &LockView, missing: Vec<pb::Missin
     };
     let unreported = lock.missing_sources.iter().map(ToString::to_string);
     let unsynced: BTreeSet<String> = lock.missing.iter().map(name).chain(unreported).collect();
-    let synced: BTreeSet<String> = lock.arrived.iter().map(name).filter(|it| !unsynced.contains(it)).collect();
-    let owner = lock
-        .owner
-        .as_ref()
-        .map(|owner| lock.arrived.iter().find(|shard| shard.source == *owner).map_or_else(|| owner.to_string(), name));
+    let synced: BTreeSet<String> =
+        lock.arrived.iter().map(name).filter(|it| !unsynced.contains(it)).collect();
+    let owner = lock.owner.as_ref().map(|owner| {
+        lock.arrived
+            .iter()
+            .find(|shard| shard.source == *owner)
+            .map_or_else(|| owner.to_string(), name)
+    });
     let since = lock.since.and_then(|since| Timestamp::from_second(since.0 / 1_000).ok());
     pb::DdlLock {
         command: unlock::command(&id, &lock.workaround),
@@ -95,7 +119,9 @@ fn message(task: &TaskName, mode: Mode, lock: &LockView, missing: Vec<pb::Missin
 fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingSource {
     let mut shown = pb::MissingSource {
         source: id.source.to_string(),
-        server: config_of(context, view.state(), id).map(|it| it.from.address()).unwrap_or_default(),
+        server: config_of(context, view.state(), id)
+            .map(|it| it.from.address())
+            .unwrap_or_default(),
         stage: "not started".to_owned(),
         seconds_behind_master: -1,
         ..pb::MissingSource::default()
@@ -103,7 +129,9 @@ fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingS
     let Some(subtask) = view.state().subtask(id) else { return shown };
     let status = subtask_status::of(view.state(), subtask, view.leading().map(|it| &it.statuses));
     shown.stage = match subtask.owner {
-        Some(_) => format!("{} in unit {}", status.stage().as_str_name(), status.unit().as_str_name()),
+        Some(_) => {
+            format!("{} in unit {}", status.stage().as_str_name(), status.unit().as_str_name())
+        }
         None => "without a dm-worker".to_owned(),
     };
     shown.running = subtask.owner.is_some() && status.stage() == pb::Stage::Running;
@@ -112,7 +140,9 @@ fn progress(context: &Context, view: &StateView, id: &SubtaskId) -> pb::MissingS
         shown.master_binlog = sync.master_binlog;
         // The lag of the shards that already wait does not explain why another is missing.
         shown.seconds_behind_master = sync.main_stream_lag_seconds;
-    } else if let Some(low) = subtask.progress.as_ref().and_then(|progress| progress.low_watermark.as_ref()) {
+    } else if let Some(low) =
+        subtask.progress.as_ref().and_then(|progress| progress.low_watermark.as_ref())
+    {
         shown.syncer_binlog = position_text(&low.location.position);
     }
     shown

@@ -33,8 +33,10 @@ pub(crate) fn list(
     view: &StateView,
     request: pb::ListMemberRequest,
 ) -> Result<pb::ListMemberResponse, ApiError> {
-    let all = !request.leader && !request.master && !request.worker && !request.proxy && !request.why;
-    let named = |name: &str| request.names.is_empty() || request.names.iter().any(|one| one == name);
+    let all =
+        !request.leader && !request.master && !request.worker && !request.proxy && !request.why;
+    let named =
+        |name: &str| request.names.is_empty() || request.names.iter().any(|one| one == name);
     let mut members = Vec::new();
     if all || request.leader {
         members.push(Member::Leader(leader(context)));
@@ -63,8 +65,17 @@ pub(crate) fn list(
 fn leader(context: &Context) -> pb::ListLeaderMember {
     let term = context.cluster.node().stats().term;
     match context.cluster.leader() {
-        Some(leader) => pb::ListLeaderMember { msg: String::new(), name: leader.name, addr: leader.api_addr, term },
-        None => pb::ListLeaderMember { msg: "no leader".to_owned(), term, ..pb::ListLeaderMember::default() },
+        Some(leader) => pb::ListLeaderMember {
+            msg: String::new(),
+            name: leader.name,
+            addr: leader.api_addr,
+            term,
+        },
+        None => pb::ListLeaderMember {
+            msg: "no leader".to_owned(),
+            term,
+            ..pb::ListLeaderMember::default()
+        },
     }
 }
 
@@ -76,9 +87,12 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
             || Some(node) == stats.leader
             || stats.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
     };
-    let log_lag = |node: u64| i64::try_from(stats.last_log?.saturating_sub((*stats.replicated.get(&node)?)?)).ok();
+    let log_lag = |node: u64| {
+        i64::try_from(stats.last_log?.saturating_sub((*stats.replicated.get(&node)?)?)).ok()
+    };
     let scheme = if context.access.tls.is_some() { "https" } else { "http" };
-    let url = |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("{scheme}://{addr}")] };
+    let url =
+        |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("{scheme}://{addr}")] };
     let mut masters: Vec<pb::MasterInfo> = context
         .cluster
         .node()
@@ -99,21 +113,29 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
         })
         .collect();
     masters.sort_by(|a, b| a.name.cmp(&b.name));
-    let alarms: Vec<String> =
-        context.cluster.node().alarms().into_iter().map(|alarm| format!("{}: {}", alarm.name, alarm.text)).collect();
+    let alarms: Vec<String> = context
+        .cluster
+        .node()
+        .alarms()
+        .into_iter()
+        .map(|alarm| format!("{}: {}", alarm.name, alarm.text))
+        .collect();
     pb::ListMasterMember { msg: alarms.join("; "), masters }
 }
 
 fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMember {
     let state = view.state();
-    let is_leaving = |session| view.leading().is_some_and(|leading| leading.sessions.is_leaving(session));
+    let is_leaving =
+        |session| view.leading().is_some_and(|leading| leading.sessions.is_leaving(session));
     let workers = state
         .workers()
         .filter(|worker| named(worker.name.as_str()))
         .map(|worker| {
             let sources: Vec<String> = worker
                 .session
-                .map(|session| state.sources_on(session).map(|source| source.id.to_string()).collect())
+                .map(|session| {
+                    state.sources_on(session).map(|source| source.id.to_string()).collect()
+                })
                 .unwrap_or_default();
             let stage = state.worker_stage(&worker.name).unwrap_or(WorkerStage::Offline);
             pb::WorkerInfo {
@@ -129,7 +151,10 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
 }
 
 fn proxies(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListProxyMember {
-    let all = view.state().routes().flat_map(|route| proxies::list(route, view.leading().map(|it| &it.proxies)));
+    let all = view
+        .state()
+        .routes()
+        .flat_map(|route| proxies::list(route, view.leading().map(|it| &it.proxies)));
     let proxies: Vec<_> = all.filter(|it| named(&it.name)).collect();
     let advice = proxies.iter().filter_map(proxy_advice);
     pb::ListProxyMember { msg: advice.collect::<Vec<_>>().join("\n"), proxies }
@@ -139,15 +164,19 @@ fn proxy_advice(proxy: &pb::ProxyInfo) -> Option<String> {
     let pb::ProxyInfo { name, server, .. } = proxy;
     match proxy.state()? {
         ProxyState::Silent => Some(format!(
-            "A cutover needs {name}. If it is gone for good: dmctl offline-member --proxy --name {}",
+            "A cutover needs {name}. If it is gone for good: dmctl offline-member \
+             --proxy --name {}",
             shell_word(name)
         )),
         ProxyState::Contradicted => Some(format!(
-            "{name} stays on {server}, because the masters' backup may lack a cutover. After a restart it follows the backup."
+            "{name} stays on {server}, because the masters' backup may lack a cutover. \
+             After a restart it follows the backup."
         )),
-        ProxyState::Waiting | ProxyState::Forwarding | ProxyState::Holding | ProxyState::Held | ProxyState::Unknown => {
-            None
-        }
+        ProxyState::Waiting
+        | ProxyState::Forwarding
+        | ProxyState::Holding
+        | ProxyState::Held
+        | ProxyState::Unknown => None,
     }
 }
 
@@ -165,33 +194,54 @@ pub(crate) async fn offline(
         "worker" => offline_worker(leading, &request.name, client).await,
         "master" => offline_master(context, leading, &request).await,
         "proxy" => offline_proxy(leading, request.name, client).await,
-        other => Err(Error::BadOperation { op: other.to_owned(), expected: "master, worker, proxy" }),
+        other => {
+            Err(Error::BadOperation { op: other.to_owned(), expected: "master, worker, proxy" })
+        }
     };
     Ok(done?)
 }
 
-async fn offline_worker(leading: &LeaderState, name: &str, client: Option<ClientSeq>) -> Result<(), Error> {
-    let name =
-        WorkerName::parse(name).map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })?;
-    leading.cluster.propose_once(leading.token, client, Command::RetireWorker(RetireWorker { name })).await?;
+async fn offline_worker(
+    leading: &LeaderState,
+    name: &str,
+    client: Option<ClientSeq>,
+) -> Result<(), Error> {
+    let name = WorkerName::parse(name)
+        .map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })?;
+    leading
+        .cluster
+        .propose_once(leading.token, client, Command::RetireWorker(RetireWorker { name }))
+        .await?;
     Ok(())
 }
 
 /// Removes the silent processes of this name.
-async fn offline_proxy(leading: &LeaderState, name: String, client: Option<ClientSeq>) -> Result<(), Error> {
+async fn offline_proxy(
+    leading: &LeaderState,
+    name: String,
+    client: Option<ClientSeq>,
+) -> Result<(), Error> {
     let state = leading.read().await?;
     let named = state.routes().flat_map(|route| &route.proxies).filter(|it| it.name == name);
     let (heard, silent): (Vec<_>, Vec<_>) = named.partition(|it| leading.proxies.hears(it));
     if silent.is_empty() {
-        return Err(if heard.is_empty() { Error::ProxyUnknown { name } } else { Error::ProxyRuns { name } });
+        return Err(if heard.is_empty() {
+            Error::ProxyUnknown { name }
+        } else {
+            Error::ProxyRuns { name }
+        });
     }
     let instances = silent.into_iter().map(|it| it.instance_uuid.clone()).collect();
-    leading.cluster.propose_once(leading.token, client, Command::DetachProxies(DetachProxies { instances })).await?;
+    leading
+        .cluster
+        .propose_once(leading.token, client, Command::DetachProxies(DetachProxies { instances }))
+        .await?;
     Ok(())
 }
 
-/// Removes the master from the Raft group first, so that it cannot vote any more, and then from the address book. Both
-/// steps may be repeated: the next request completes one that has ended between them.
+/// Removes the master from the Raft group first, so that it cannot vote any more, and then from the
+/// address book. Both steps may be repeated: the next request completes one that has ended between
+/// them.
 async fn offline_master(
     context: &Context,
     leading: &LeaderState,
@@ -210,7 +260,11 @@ async fn offline_master(
             return Err(dm_state::Rejection::MasterIsLast { name }.into());
         }
         if !rest.has_majority() {
-            return Err(Error::NoMajorityLeft { name, n_alive: rest.n_alive, n_voters: rest.n_voters });
+            return Err(Error::NoMajorityLeft {
+                name,
+                n_alive: rest.n_alive,
+                n_voters: rest.n_voters,
+            });
         }
         if name == context.name {
             return hand_over_and_offline(context, leading, request.clone()).await;
@@ -219,7 +273,10 @@ async fn offline_master(
     }
     if state.master(&name).is_some() {
         let client = client_seq(&request.request_id);
-        leading.cluster.propose_once(leading.token, client, Command::RetireMaster(RetireMaster { name })).await?;
+        leading
+            .cluster
+            .propose_once(leading.token, client, Command::RetireMaster(RetireMaster { name }))
+            .await?;
     }
     Ok(())
 }
@@ -234,13 +291,16 @@ struct Rest {
 impl Rest {
     const POLL: Duration = Duration::from_millis(20);
 
-    /// Waits until a majority of them has answered a heartbeat, or for half the timeout. Earlier answers do not count: the
-    /// master may have died since.
+    /// Waits until a majority of them has answered a heartbeat, or for half the timeout. Earlier
+    /// answers do not count: the master may have died since.
     async fn ask(leading: &LeaderState, removed: u64) -> Self {
         let asked = Instant::now();
         loop {
             let rest = Self::heard_within(asked.elapsed(), leading, removed);
-            if rest.n_voters == 0 || rest.has_majority() || asked.elapsed() > leading.cluster.node().timeout() / 2 {
+            if rest.n_voters == 0
+                || rest.has_majority()
+                || asked.elapsed() > leading.cluster.node().timeout() / 2
+            {
                 return rest;
             }
             sleep(Self::POLL).await;
@@ -251,7 +311,8 @@ impl Rest {
         let node = leading.cluster.node();
         let stats = node.stats();
         let is_alive = |voter: u64| {
-            voter == stats.node || stats.heard.get(&voter).copied().flatten().is_some_and(|ago| ago < limit)
+            voter == stats.node
+                || stats.heard.get(&voter).copied().flatten().is_some_and(|ago| ago < limit)
         };
         let voters: Vec<u64> = node
             .members()
@@ -259,7 +320,10 @@ impl Rest {
             .filter(|member| member.voter && member.node != removed)
             .map(|member| member.node)
             .collect();
-        Self { n_voters: voters.len(), n_alive: voters.iter().filter(|voter| is_alive(**voter)).count() }
+        Self {
+            n_voters: voters.len(),
+            n_alive: voters.iter().filter(|voter| is_alive(**voter)).count(),
+        }
     }
 
     /// Without a majority the removal itself could not be committed, nor anything after it.
@@ -275,15 +339,21 @@ async fn hand_over_and_offline(
     request: pb::OfflineMemberRequest,
 ) -> Result<(), Error> {
     let node = leading.cluster.node();
-    let to = node.best_successor(&evict::evicted_nodes(&leading.cluster)).ok_or(Error::NoLeader { waited_ms: 0 })?;
+    let to = node
+        .best_successor(&evict::evicted_nodes(&leading.cluster))
+        .ok_or(Error::NoLeader { waited_ms: 0 })?;
     info!(to, "leadership goes to another dm-master before this one is removed");
     node.transfer_leader(to, SlowDisk::Accept).await?;
     let mut leadership = context.cluster.leadership();
-    let next = leadership.wait_for(|now| matches!(now, Leadership::Follower { leader } if !leader.api_addr.is_empty()));
+    let next = leadership.wait_for(
+        |now| matches!(now, Leadership::Follower { leader } if !leader.api_addr.is_empty()),
+    );
     let next = match timeout(node.timeout(), next).await {
         Ok(Ok(now)) => match &*now {
             Leadership::Follower { leader } => leader.api_addr.clone(),
-            Leadership::Leader { .. } | Leadership::NoLeader { .. } => return Err(Error::LeadershipLost),
+            Leadership::Leader { .. } | Leadership::NoLeader { .. } => {
+                return Err(Error::LeadershipLost);
+            }
         },
         Ok(Err(_)) | Err(_) => return Err(Error::LeadershipLost),
     };
@@ -303,10 +373,20 @@ mod tests {
 
     #[test]
     fn a_master_goes_only_when_the_others_can_agree_without_it() {
-        for (n_voters, n_alive, may_go) in
-            [(1, 1, true), (2, 1, false), (2, 2, true), (3, 1, false), (3, 2, true), (4, 2, false), (4, 3, true)]
-        {
-            assert_eq!(Rest { n_voters, n_alive }.has_majority(), may_go, "{n_alive} of {n_voters}");
+        for (n_voters, n_alive, may_go) in [
+            (1, 1, true),
+            (2, 1, false),
+            (2, 2, true),
+            (3, 1, false),
+            (3, 2, true),
+            (4, 2, false),
+            (4, 3, true),
+        ] {
+            assert_eq!(
+                Rest { n_voters, n_alive }.has_majority(),
+                may_go,
+                "{n_alive} of {n_voters}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The commands behind `/api/v1` that read and write DM's JSON objects. No secret leaves the leader through them.
+//! The commands behind `/api/v1` that read and write DM's JSON objects. No secret leaves the leader
+//! through them.
 
 pub(crate) mod sources;
 pub(crate) mod tasks;
@@ -17,24 +18,38 @@ const TOPOLOGY_KEY: &str = "dm/topology";
 
 type ObjectsResult = Result<pb::ObjectsResponse, ApiError>;
 
-pub(crate) async fn get(_: &Context, leading: &LeaderState, request: pb::GetObjectsRequest) -> ObjectsResult {
+pub(crate) async fn get(
+    _: &Context,
+    leading: &LeaderState,
+    request: pb::GetObjectsRequest,
+) -> ObjectsResult {
     let state = leading.read().await?;
     Ok(response(blocking(move || find(&state, request.kind(), &request.name)).await?))
 }
 
-pub(crate) async fn put_topology(_: &Context, leading: &LeaderState, request: pb::PutTopologyRequest) -> ObjectsResult {
-    let value = object::parse("ClusterTopology", request.object.as_bytes())?.to_string().into_bytes();
+pub(crate) async fn put_topology(
+    _: &Context,
+    leading: &LeaderState,
+    request: pb::PutTopologyRequest,
+) -> ObjectsResult {
+    let value =
+        object::parse("ClusterTopology", request.object.as_bytes())?.to_string().into_bytes();
     leading.propose(Command::PutMeta(PutMeta { key: TOPOLOGY_KEY.into(), value })).await?;
     Ok(response(Vec::new()))
 }
 
 fn find(state: &State, kind: ObjectKind, name: &str) -> Result<Vec<Value>, Error> {
-    let source = |it: &Source| Ok(object::source::from_config(&SourceConfig::parse(it.config.as_str())?.0));
+    let source =
+        |it: &Source| Ok(object::source::from_config(&SourceConfig::parse(it.config.as_str())?.0));
     match (kind, name) {
         (ObjectKind::SourceObject, "") => state.sources().map(source).collect(),
         (ObjectKind::SourceObject, name) => Ok(vec![source(sources::find(state, name)?)?]),
-        (ObjectKind::TaskObject, "") => state.tasks().map(|task| task_object(state, task)).collect(),
-        (ObjectKind::TaskObject, name) => Ok(vec![task_object(state, lifecycle::find(state, name)?)?]),
+        (ObjectKind::TaskObject, "") => {
+            state.tasks().map(|task| task_object(state, task)).collect()
+        }
+        (ObjectKind::TaskObject, name) => {
+            Ok(vec![task_object(state, lifecycle::find(state, name)?)?])
+        }
         (ObjectKind::TemplateObject, "") => templates::all(state),
         (ObjectKind::TemplateObject, name) => Ok(vec![templates::find(state, name)?]),
         (ObjectKind::ClusterObject, _) => Ok(vec![cluster(state)?]),
@@ -45,7 +60,9 @@ fn find(state: &State, kind: ObjectKind, name: &str) -> Result<Vec<Value>, Error
 fn task_object(state: &State, task: &dm_state::record::Task) -> Result<Value, Error> {
     let subtasks: Vec<_> = state.subtasks_of_task(&task.name).collect();
     let (mut config, _) = dm_config::TaskConfig::parse(task.config.as_str())?;
-    config.instances.retain(|instance| subtasks.iter().any(|subtask| subtask.id.source == instance.source_id));
+    config
+        .instances
+        .retain(|instance| subtasks.iter().any(|subtask| subtask.id.source == instance.source_id));
     let mut object = object::task::from_config(&config);
     if subtasks.iter().any(|subtask| subtask.config != task.config) {
         object["omitted_settings"] = json!(["different task files for its sources"]);
@@ -55,7 +72,8 @@ fn task_object(state: &State, task: &dm_state::record::Task) -> Result<Value, Er
 
 /// DM's cluster ID has 64 bits, so it is the first half of our UUID.
 fn cluster(state: &State) -> Result<Value, Error> {
-    let id = state.cluster_id().and_then(|id| uuid::Uuid::parse_str(&id.0).ok()).unwrap_or_default();
+    let id =
+        state.cluster_id().and_then(|id| uuid::Uuid::parse_str(&id.0).ok()).unwrap_or_default();
     let mut info = json!({"cluster_id": id.as_u64_pair().0});
     if let Some(stored) = state.meta(TOPOLOGY_KEY) {
         info["topology"] = object::parse("ClusterTopology", &stored.value)?;
@@ -69,6 +87,10 @@ fn response(objects: Vec<Value>) -> pb::ObjectsResponse {
 }
 
 /// Converting a thousand task files must not delay heartbeats.
-async fn blocking(work: impl FnOnce() -> Result<Vec<Value>, Error> + Send + 'static) -> Result<Vec<Value>, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::Fatal { reason: error.to_string() })?
+async fn blocking(
+    work: impl FnOnce() -> Result<Vec<Value>, Error> + Send + 'static,
+) -> Result<Vec<Value>, Error> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Error::Fatal { reason: error.to_string() })?
 }

@@ -1,5 +1,5 @@
-//! Where sources run, as operators order it: `drain-worker`, `transfer-source`, `rebalance`, and the reasons in
-//! `list-member --why`.
+//! Where sources run, as operators order it: `drain-worker`, `transfer-source`, `rebalance`, and
+//! the reasons in `list-member --why`.
 //!
 //! The orders are only stored here. The scheduler moves the sources.
 
@@ -25,7 +25,8 @@ use crate::{
 const MOVE_LIMIT: Duration = Duration::from_secs(15);
 
 fn worker_name(name: &str) -> Result<WorkerName, Error> {
-    WorkerName::parse(name).map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })
+    WorkerName::parse(name)
+        .map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })
 }
 
 /// Returns the sources that the worker still has.
@@ -38,9 +39,14 @@ pub(crate) async fn drain(
     let order = SetDrained { worker: name.clone(), drained: !request.cancel };
     leading.propose(Command::SetDrained(order)).await?;
     let state = leading.cluster.local();
-    let carried =
-        state.session_of(&name).map(|session| state.sources_on(session.id).map(|source| source.id.to_string()));
-    Ok(pb::DrainWorkerResponse { result: true, msg: String::new(), sources: carried.into_iter().flatten().collect() })
+    let carried = state
+        .session_of(&name)
+        .map(|session| state.sources_on(session.id).map(|source| source.id.to_string()));
+    Ok(pb::DrainWorkerResponse {
+        result: true,
+        msg: String::new(),
+        sources: carried.into_iter().flatten().collect(),
+    })
 }
 
 pub(crate) async fn transfer(
@@ -56,7 +62,9 @@ pub(crate) async fn transfer(
         return Err(Rejection::WorkerUnknown { name: worker }.into());
     }
     let (facts, _) = leading.sessions.facts(&state, now(), Millis(u64::MAX));
-    let health = state.session_of(&worker).map(|session| facts.sessions.get(&session.id).map(|facts| facts.health));
+    let health = state
+        .session_of(&worker)
+        .map(|session| facts.sessions.get(&session.id).map(|facts| facts.health));
     match health {
         Some(Some(Health::Healthy) | None) => {}
         Some(Some(Health::Draining | Health::Suspect | Health::Lost)) | None => {
@@ -73,13 +81,24 @@ pub(crate) async fn transfer(
         if state.worker_of(&source_id).is_some_and(|there| there.name == worker) {
             return Ok(());
         }
-        let goes_on = state.source(&source_id).is_some_and(|source| source.moving_to.as_ref() == Some(&worker));
+        let goes_on = state
+            .source(&source_id)
+            .is_some_and(|source| source.moving_to.as_ref() == Some(&worker));
         // a missed change only means one more check
         let changed = timeout_at(until, async { drop(changes.recv().await) }).await;
         if !goes_on || changed.is_err() || leading.cancel.is_cancelled() {
-            let view = SchedulerView::of(&state, &leading.sessions.facts(&state, now(), Millis(u64::MAX)).0);
+            let view = SchedulerView::of(
+                &state,
+                &leading.sessions.facts(&state, now(), Millis(u64::MAX)).0,
+            );
             let why = explain(&view, &source_id).to_string();
-            return Err(Error::MoveUnfinished { source_id, worker, seconds: MOVE_LIMIT.as_secs(), why }.into());
+            return Err(Error::MoveUnfinished {
+                source_id,
+                worker,
+                seconds: MOVE_LIMIT.as_secs(),
+                why,
+            }
+            .into());
         }
     }
 }
@@ -96,7 +115,11 @@ pub(crate) async fn rebalance(
         pb::RebalanceOp::RebalanceOff => drop(set(false).await?),
         pb::RebalanceOp::RebalanceNow => leading.placements.balance_now(),
         pb::RebalanceOp::InvalidRebalanceOp => {
-            return Err(Error::BadOperation { op: op.as_str_name().to_owned(), expected: "on, off, now" }.into());
+            return Err(Error::BadOperation {
+                op: op.as_str_name().to_owned(),
+                expected: "on, off, now",
+            }
+            .into());
         }
     }
     Ok(())
@@ -107,8 +130,9 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
     let state = read.state();
     let leading = read.leading();
     let at = now();
-    let mut facts =
-        leading.map_or_else(LeaderFacts::default, |leading| leading.sessions.facts(state, at, context.session_ttl).0);
+    let mut facts = leading.map_or_else(LeaderFacts::default, |leading| {
+        leading.sessions.facts(state, at, context.session_ttl).0
+    });
     if let Some(leading) = leading {
         facts.unsettled = unsettled(state, &leading.statuses);
     }
@@ -119,8 +143,15 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
             let placed = leading.and_then(|leading| leading.placements.reason(&source.id, at));
             pb::PlacedSource {
                 source: source.id.to_string(),
-                worker: state.worker_of(&source.id).map(|worker| worker.name.to_string()).unwrap_or_default(),
-                why: source_reason(&explain(&view, &source.id), placed, facts.unsettled.contains(&source.id)),
+                worker: state
+                    .worker_of(&source.id)
+                    .map(|worker| worker.name.to_string())
+                    .unwrap_or_default(),
+                why: source_reason(
+                    &explain(&view, &source.id),
+                    placed,
+                    facts.unsettled.contains(&source.id),
+                ),
             }
         })
         .collect();
@@ -129,7 +160,11 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
     let workers = state
         .workers()
         .map(|worker| {
-            let n_sources = view.sources.values().filter(|source| source.on.as_ref() == Some(&worker.name)).count();
+            let n_sources = view
+                .sources
+                .values()
+                .filter(|source| source.on.as_ref() == Some(&worker.name))
+                .count();
             pb::PlacedWorker {
                 worker: worker.name.to_string(),
                 sources: i64::try_from(n_sources).unwrap_or(i64::MAX),
@@ -140,7 +175,11 @@ pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
     pb::ListPlacement { rebalance: if is_on { "on" } else { "off" }.to_owned(), sources, workers }
 }
 
-fn source_reason(place: &Explanation, placed: Option<(Millis, String)>, is_unsettled: bool) -> String {
+fn source_reason(
+    place: &Explanation,
+    placed: Option<(Millis, String)>,
+    is_unsettled: bool,
+) -> String {
     let mut text = place.to_string();
     if let Some((ago, reason)) = placed {
         text.push_str(&format!("; placed {} ago: {reason}", human::seconds(ago.0 / 1000)));
@@ -162,7 +201,9 @@ fn worker_reason(
     let Some(worker) = view.workers.get(name) else { return "gets none: it is offline".to_owned() };
     let health = match worker.health {
         Health::Healthy => None,
-        Health::Draining if leading.is_some_and(|leading| leading.sessions.is_leaving(worker.session)) => {
+        Health::Draining
+            if leading.is_some_and(|leading| leading.sessions.is_leaving(worker.session)) =>
+        {
             Some("gets none: it is about to end")
         }
         Health::Draining => Some("gets none: `drain-worker` was ordered"),
@@ -172,14 +213,17 @@ fn worker_reason(
     if let Some(reason) = health {
         return reason.to_owned();
     }
-    let load = |name: &WorkerName| view.sources.values().filter(|source| source.on.as_ref() == Some(name)).count();
+    let load = |name: &WorkerName| {
+        view.sources.values().filter(|source| source.on.as_ref() == Some(name)).count()
+    };
     let own = load(name);
     let most = view.workers.keys().filter(|other| *other != name).map(load).max().unwrap_or(0);
     if state.sources().len() == 0 {
         return "gets none: there are no sources".to_owned();
     }
     if most < own + 2 {
-        return "takes new sources; gets none of those placed: no worker carries two more than it".to_owned();
+        return "takes new sources; gets none of those placed: no worker carries two more than it"
+            .to_owned();
     }
     if !is_on {
         return "takes new sources; gets none of those placed: rebalancing is off".to_owned();
@@ -197,6 +241,8 @@ fn worker_reason(
                 human::seconds(ms.div_ceil(1000))
             )
         }
-        Some(_) | None => "waits for a source: those of fuller workers cannot be moved just now".to_owned(),
+        Some(_) | None => {
+            "waits for a source: those of fuller workers cannot be moved just now".to_owned()
+        }
     }
 }

@@ -1,5 +1,6 @@
-//! Handles `operate-source create|update|stop|show`. The leader checks a source's YAML file against the server and
-//! stores it in the replicated state; the scheduler then places the source on a worker. "DM" below is the original DM.
+//! Handles `operate-source create|update|stop|show`. The leader checks a source's YAML file against
+//! the server and stores it in the replicated state; the scheduler then places the source on a
+//! worker. "DM" below is the original DM.
 
 pub(crate) mod relay;
 mod source_change;
@@ -23,7 +24,9 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{ApiError, StateView, client_seq_of_part, password, task::update_task::not_running, wait};
+use super::{
+    ApiError, StateView, client_seq_of_part, password, task::update_task::not_running, wait,
+};
 use crate::{
     context::{Context, admission},
     error::Error,
@@ -44,9 +47,10 @@ pub(crate) async fn operate(
         SourceOp::StartSource => create(context, leading, &request).await,
         SourceOp::StopSource => stop(leading, &request).await,
         SourceOp::UpdateSource => update(context, leading, &request).await,
-        op @ (SourceOp::ShowSource | SourceOp::InvalidSourceOp) => {
-            Err(Error::BadOperation { op: op.as_str_name().to_owned(), expected: "create, update, stop, show" })
-        }
+        op @ (SourceOp::ShowSource | SourceOp::InvalidSourceOp) => Err(Error::BadOperation {
+            op: op.as_str_name().to_owned(),
+            expected: "create, update, stop, show",
+        }),
     };
     Ok(pb::OperateSourceResponse { sources: done?, result: true, msg: warnings(&request) })
 }
@@ -54,9 +58,12 @@ pub(crate) async fn operate(
 /// The keys in the request's files that have no effect.
 fn warnings(request: &pb::OperateSourceRequest) -> String {
     let files = request.config.iter().filter(|_| request.op() != SourceOp::StopSource);
-    let all = files.filter_map(|text| SourceConfig::parse(text).ok()).flat_map(|(source, warnings)| {
-        warnings.into_iter().map(move |warning| format!("source {}: {warning}", source.source_id))
-    });
+    let all =
+        files.filter_map(|text| SourceConfig::parse(text).ok()).flat_map(|(source, warnings)| {
+            warnings
+                .into_iter()
+                .map(move |warning| format!("source {}: {warning}", source.source_id))
+        });
     all.collect::<Vec<_>>().join("; ")
 }
 
@@ -66,7 +73,9 @@ pub(crate) fn show(
     request: pb::OperateSourceRequest,
 ) -> Result<pb::OperateSourceResponse, ApiError> {
     let state = view.state();
-    let named = |id: &SourceId| request.source_id.is_empty() || request.source_id.iter().any(|one| one == id.as_str());
+    let named = |id: &SourceId| {
+        request.source_id.is_empty() || request.source_id.iter().any(|one| one == id.as_str())
+    };
     let sources = state
         .sources()
         .filter(|source| named(&source.id))
@@ -80,8 +89,13 @@ fn element(state: &State, id: &SourceId, msg: &str) -> CommonWorkerResponse {
     CommonWorkerResponse { result: true, msg: msg.to_owned(), source: id.to_string(), worker }
 }
 
-/// Checks all sources, then stores them. If a later one fails, those that were stored are deleted again.
-async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) -> SourceAnswer {
+/// Checks all sources, then stores them. If a later one fails, those that were stored are deleted
+/// again.
+async fn create(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: &pb::OperateSourceRequest,
+) -> SourceAnswer {
     let state = leading.read().await?;
     let worker = match request.worker_name.as_str() {
         "" => None,
@@ -104,8 +118,11 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         let client = client_seq_of_part(&request.request_id, idx);
         let was_created = client.as_ref().is_some_and(|client| state.has_carried_out(client));
         let client = match (state.source(&source.source_id).is_some(), was_created) {
-            (true, false) => return Err(Rejection::SourceExists { source_id: source.source_id }.into()),
-            // An earlier attempt has taken the source back, so the answer that the state remembers is no longer true.
+            (true, false) => {
+                return Err(Rejection::SourceExists { source_id: source.source_id }.into());
+            }
+            // An earlier attempt has taken the source back, so the answer that the state remembers
+            // is no longer true.
             (false, true) => None,
             (true, true) | (false, false) => client,
         };
@@ -116,7 +133,8 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
     }
     let mut created: Vec<SourceId> = Vec::new();
     for (id, text, client) in verified {
-        let put = PutSource { source: id.clone(), config: ConfigText::new(text), expect: Expect::Absent };
+        let put =
+            PutSource { source: id.clone(), config: ConfigText::new(text), expect: Expect::Absent };
         match leading.cluster.propose_once(leading.token, client, Command::PutSource(put)).await {
             Ok(_) => created.push(id),
             Err(error) => {
@@ -131,7 +149,8 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
     let mut elements = placed(leading, &created, worker).await;
     for (element, notes) in elements.iter_mut().zip(notes) {
         for note in notes {
-            element.msg = if element.msg.is_empty() { note } else { format!("{}; {note}", element.msg) };
+            element.msg =
+                if element.msg.is_empty() { note } else { format!("{}; {note}", element.msg) };
         }
     }
     Ok(elements)
@@ -150,19 +169,28 @@ fn logs_no_rows(source: &SourceConfig, facts: &ServerFacts) -> Option<Violation>
 fn not_replicable(source: &SourceConfig, facts: &ServerFacts) -> Option<String> {
     let violation = logs_no_rows(source, facts)?;
     let fix = violation.fix(facts.provider);
-    Some(format!("this source can be copied (`task-mode: full` or `dump`), but not replicated: {violation}. {fix}"))
+    Some(format!(
+        "this source can be copied (`task-mode: full` or `dump`), but not replicated: \
+         {violation}. {fix}"
+    ))
 }
 
 async fn take_back(leading: &LeaderState, created: Vec<SourceId>) {
     for source in created {
-        if let Err(error) = leading.propose(Command::DeleteSource(DeleteSource { source: source.clone() })).await {
+        if let Err(error) =
+            leading.propose(Command::DeleteSource(DeleteSource { source: source.clone() })).await
+        {
             warn!(%source, error = error.text(), "cannot take the source back");
         }
     }
 }
 
 /// Waits a moment until the sources have a worker. A source without one is reported as not bound.
-async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<WorkerName>) -> Vec<CommonWorkerResponse> {
+async fn placed(
+    leading: &LeaderState,
+    created: &[SourceId],
+    worker: Option<WorkerName>,
+) -> Vec<CommonWorkerResponse> {
     admission::release_slot();
     wait::until_placed(leading, created).await;
     if let Some(worker) = worker {
@@ -187,20 +215,31 @@ async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<Work
 
 /// DM's words for a source that no worker has.
 fn unbound(state: &State, id: &SourceId) -> &'static str {
-    if state.worker_of(id).is_none() { "source is added but there is no free worker to bound" } else { "" }
+    if state.worker_of(id).is_none() {
+        "source is added but there is no free worker to bound"
+    } else {
+        ""
+    }
 }
 
-/// Changes connection settings and filters. All sources are checked before anything changes. Then their subtasks finish
-/// the transactions in flight and continue with the new settings.
-async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) -> SourceAnswer {
+/// Changes connection settings and filters. All sources are checked before anything changes. Then
+/// their subtasks finish the transactions in flight and continue with the new settings.
+async fn update(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: &pb::OperateSourceRequest,
+) -> SourceAnswer {
     let state = leading.read().await?;
     let mut verified = Vec::new();
     for text in &request.config {
         let (source, _) = SourceConfig::parse(text)?;
         let id = source.source_id.clone();
-        let present = state.source(&id).ok_or_else(|| Rejection::SourceUnknown { source_id: id.clone() })?;
+        let present =
+            state.source(&id).ok_or_else(|| Rejection::SourceUnknown { source_id: id.clone() })?;
         let (old, _) = SourceConfig::parse(present.config.as_str())?;
-        if old.case_sensitive != source.case_sensitive && state.subtasks_of_source(&id).next().is_some() {
+        if old.case_sensitive != source.case_sensitive
+            && state.subtasks_of_source(&id).next().is_some()
+        {
             let workaround = "stop the tasks of the source first";
             return Err(Error::Unchangeable { key: "case-sensitive", workaround });
         }
@@ -213,7 +252,12 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
             text.clone()
         };
         let (source, _) = SourceConfig::parse(&text)?;
-        verified.push((id, fill(&text, &source, &facts), present.config_revision, not_replicable(&source, &facts)));
+        verified.push((
+            id,
+            fill(&text, &source, &facts),
+            present.config_revision,
+            not_replicable(&source, &facts),
+        ));
     }
     let mut elements = Vec::new();
     for (source, text, revision, warning) in verified {
@@ -221,9 +265,11 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         let put = PutSource { source: source.clone(), config: ConfigText::new(text), expect };
         let done = leading.propose(Command::PutSource(put)).await?;
         info!(%source, "source updated");
-        let subtasks: Vec<_> = state.subtasks_of_source(&source).map(|subtask| subtask.id.clone()).collect();
+        let subtasks: Vec<_> =
+            state.subtasks_of_source(&source).map(|subtask| subtask.id.clone()).collect();
         let mut notes = vec![not_running(leading, &subtasks, done.revision).await];
-        notes.extend(source_change::without_gtids(context, &leading.cluster.local(), &source).await);
+        notes
+            .extend(source_change::without_gtids(context, &leading.cluster.local(), &source).await);
         notes.extend(warning);
         notes.retain(|note| !note.is_empty());
         let msg = notes.join("; ");
@@ -232,7 +278,8 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
     Ok(elements)
 }
 
-/// Refuses a server or an account with which the source's tasks could not go on replicating. No precheck follows an update.
+/// Refuses a server or an account with which the source's tasks could not go on replicating. No
+/// precheck follows an update.
 fn check_replicating_tasks(
     state: &State,
     source: &SourceConfig,
@@ -240,14 +287,26 @@ fn check_replicating_tasks(
     missing: &[&str],
 ) -> Result<(), Error> {
     let id = &source.source_id;
-    let tasks = state.subtasks_of_source(id).filter_map(|subtask| TaskConfig::parse(subtask.config.as_str()).ok());
+    let tasks = state
+        .subtasks_of_source(id)
+        .filter_map(|subtask| TaskConfig::parse(subtask.config.as_str()).ok());
     for (task, _) in tasks.filter(|(task, _)| task.mode.has_sync()) {
         if let Some(violation) = logs_no_rows(source, facts) {
-            return Err(Error::SourceSetting { source_id: id.clone(), violation, provider: facts.provider });
+            return Err(Error::SourceSetting {
+                source_id: id.clone(),
+                violation,
+                provider: facts.provider,
+            });
         }
-        let is_ignored = task.ignore_checking_items.iter().any(|item| item == "all" || item == "replication_privilege");
+        let is_ignored = task
+            .ignore_checking_items
+            .iter()
+            .any(|item| item == "all" || item == "replication_privilege");
         if !missing.is_empty() && !is_ignored {
-            return Err(Error::BadArgument { what: "user for the tasks of this source", text: lacking(missing) });
+            return Err(Error::BadArgument {
+                what: "user for the tasks of this source",
+                text: lacking(missing),
+            });
         }
     }
     Ok(())
@@ -257,7 +316,8 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
     let state = leading.read().await?;
     let mut ids = Vec::new();
     for id in &request.source_id {
-        let id = SourceId::parse(id.clone()).map_err(|_| Error::BadArgument { what: "source-id", text: id.clone() })?;
+        let id = SourceId::parse(id.clone())
+            .map_err(|_| Error::BadArgument { what: "source-id", text: id.clone() })?;
         ids.push(id);
     }
     for text in &request.config {
@@ -267,13 +327,17 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
     for (idx, id) in ids.into_iter().enumerate() {
         let before = element(&state, &id, "");
         let client = client_seq_of_part(&request.request_id, idx);
-        leading.cluster.propose_once(leading.token, client, Command::DeleteSource(DeleteSource { source: id })).await?;
+        leading
+            .cluster
+            .propose_once(leading.token, client, Command::DeleteSource(DeleteSource { source: id }))
+            .await?;
         elements.push(before);
     }
     Ok(elements)
 }
 
-/// Connects and checks that the server fits the source file. Also returns the privileges for the binlog that the user lacks.
+/// Connects and checks that the server fits the source file. Also returns the privileges for the
+/// binlog that the user lacks.
 async fn verify(
     context: &Context,
     leading: &LeaderState,
@@ -298,7 +362,10 @@ async fn verify(
     };
     let (facts, missing) = timeout(VERIFY_LIMIT, looked)
         .await
-        .map_err(|_| Error::SourceSilent { source_id: source.source_id.clone(), seconds: VERIFY_LIMIT.as_secs() })?
+        .map_err(|_| Error::SourceSilent {
+            source_id: source.source_id.clone(),
+            seconds: VERIFY_LIMIT.as_secs(),
+        })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
     evaluate(source, &facts)?;
     Ok((facts, missing))
@@ -314,16 +381,20 @@ fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
     }
     let lacks_gtids = Requirement::Gtids.check(facts).filter(|_| source.enable_gtid);
     // Without a binlog, a read view rests on a lock, and TiDB accepts LOCK TABLES without locking.
-    let lacks_binlog = Requirement::Binlog.check(facts).filter(|_| source.enable_relay || facts.is_tidb);
+    let lacks_binlog =
+        Requirement::Binlog.check(facts).filter(|_| source.enable_relay || facts.is_tidb);
     match lacks_gtids.or(lacks_binlog) {
-        Some(violation) => {
-            Err(Error::SourceSetting { source_id: source.source_id.clone(), violation, provider: facts.provider })
-        }
+        Some(violation) => Err(Error::SourceSetting {
+            source_id: source.source_id.clone(),
+            violation,
+            provider: facts.provider,
+        }),
         None => Ok(()),
     }
 }
 
-/// The user's text, with the flavor and a server id added where they are missing. Comments and order stay.
+/// The user's text, with the flavor and a server id added where they are missing. Comments and
+/// order stay.
 fn fill(text: &str, source: &SourceConfig, facts: &ServerFacts) -> String {
     let mut filled = text.to_owned();
     if source.flavor.is_none() {
@@ -348,14 +419,15 @@ fn flavor_name(flavor: Flavor) -> &'static str {
     }
 }
 
-/// Sets a top-level key of a source file. A file that cannot be edited by lines, such as JSON, is rewritten in block
-/// style, without its comments.
+/// Sets a top-level key of a source file. A file that cannot be edited by lines, such as JSON, is
+/// rewritten in block style, without its comments.
 fn with_key(text: &str, key: &str, value: &str) -> String {
     let edited = with_line(text, key, value);
     if top_level(&edited).is_some_and(|keys| keys.contains_key(key)) {
         return edited;
     }
-    let lines: Vec<_> = top_level(text).iter().flatten().map(|(key, value)| format!("{key}: {value}")).collect();
+    let lines: Vec<_> =
+        top_level(text).iter().flatten().map(|(key, value)| format!("{key}: {value}")).collect();
     let block = lines.join("\n");
     let config = |text: &str| SourceConfig::parse(text).ok().map(|parsed| parsed.0);
     // The rewrite would turn an unquoted password such as `1.10` into a number.
@@ -384,11 +456,16 @@ mod tests {
     fn a_key_is_set_in_json_and_in_flow_style() {
         for text in [
             r#"{"source-id": "a", "from": {"host": "h", "user": "u", "password": "010"}}"#,
-            "{\n  \"source-id\": \"a\",\n  \"enable-relay\": false,\n  \"from\": {\"host\": \"h\", \"user\": \"u\"}\n}\n",
+            "{\n  \"source-id\": \"a\",\n  \"enable-relay\": false,\n  \
+             \"from\": {\"host\": \"h\", \"user\": \"u\"}\n}\n",
             "{source-id: a, from: {host: h, user: u, password: 'p: #'}}",
         ] {
-            let expected = SourceConfig { enable_relay: true, ..SourceConfig::parse(text).unwrap().0 };
-            assert_eq!(SourceConfig::parse(&with_key(text, "enable-relay", "true")).unwrap().0, expected);
+            let expected =
+                SourceConfig { enable_relay: true, ..SourceConfig::parse(text).unwrap().0 };
+            assert_eq!(
+                SourceConfig::parse(&with_key(text, "enable-relay", "true")).unwrap().0,
+                expected
+            );
         }
     }
 

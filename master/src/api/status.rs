@@ -1,7 +1,8 @@
-//! `query-status`: made from the newest reports in memory and from the state. Workers are never asked.
+//! `query-status`: made from the newest reports in memory and from the state. Workers are never
+//! asked.
 //!
-//! Reports arrive with the workers' heartbeats; those of an earlier epoch are stale. An *unresolved group*
-//! is a merged table whose DDL waits for some of its source tables (shards).
+//! Reports arrive with the workers' heartbeats; those of an earlier epoch are stale. An *unresolved
+//! group* is a merged table whose DDL waits for some of its source tables (shards).
 
 pub(crate) mod copy_progress;
 pub(crate) mod explain;
@@ -27,7 +28,10 @@ pub(crate) fn query(
 ) -> Result<pb::QueryStatusListResponse, ApiError> {
     let task = match request.name.as_str() {
         "" => None,
-        name => Some(TaskName::parse(name).map_err(|_| ApiError::TaskStatusNotFound { task: name.to_owned() })?),
+        name => Some(
+            TaskName::parse(name)
+                .map_err(|_| ApiError::TaskStatusNotFound { task: name.to_owned() })?,
+        ),
     };
     let state = view.state();
     let sources = sources(state, task.as_ref(), &request.sources)?;
@@ -38,12 +42,15 @@ pub(crate) fn query(
         .map(|source| {
             let mut shown = of_source(state, source, task.as_ref(), statuses);
             if let Some(status) = &mut shown.source_status
-                && let Some(report) = view.leading().and_then(|leading| leading.statuses.of_source(state, source))
+                && let Some(report) =
+                    view.leading().and_then(|leading| leading.statuses.of_source(state, source))
             {
                 (status.result, status.relay_status) = (report.result, report.relay);
             }
             for status in &mut shown.sub_task_status {
-                if let (Ok(task), Some(sync)) = (TaskName::parse(status.name.as_str()), status.replication_mut()) {
+                if let (Ok(task), Some(sync)) =
+                    (TaskName::parse(status.name.as_str()), status.replication_mut())
+                {
                     complete(sync, state, &SubtaskId::new(task, source.clone()), &mut locks);
                 }
             }
@@ -54,14 +61,26 @@ pub(crate) fn query(
 }
 
 /// Adds what the shard-DDL locks know. `locks` keeps the list of each task for its other sources.
-fn complete(sync: &mut pb::SyncStatus, state: &State, id: &SubtaskId, locks: &mut BTreeMap<TaskName, Vec<LockView>>) {
+fn complete(
+    sync: &mut pb::SyncStatus,
+    state: &State,
+    id: &SubtaskId,
+    locks: &mut BTreeMap<TaskName, Vec<LockView>>,
+) {
     let own = |shards: &[Shard]| -> Vec<String> {
-        shards.iter().filter(|shard| shard.source == id.source).map(|shard| shard.table.to_string()).collect()
+        shards
+            .iter()
+            .filter(|shard| shard.source == id.source)
+            .map(|shard| shard.table.to_string())
+            .collect()
     };
     for group in &mut sync.unresolved_groups {
-        let locks =
-            locks.entry(id.task.clone()).or_insert_with(|| state.locks(&id.task).map(Locks::list).unwrap_or_default());
-        let Some(lock) = locks.iter().find(|lock| lock.target.to_string() == group.target) else { continue };
+        let locks = locks
+            .entry(id.task.clone())
+            .or_insert_with(|| state.locks(&id.task).map(Locks::list).unwrap_or_default());
+        let Some(lock) = locks.iter().find(|lock| lock.target.to_string() == group.target) else {
+            continue;
+        };
         (group.synced, group.unsynced) = (own(&lock.arrived), own(&lock.missing));
         if lock.kind == DdlKind::Switch && sync.conflict_msg.is_empty() {
             let first = lock.arrived.iter().find(|shard| shard.source == id.source);
@@ -72,10 +91,17 @@ fn complete(sync: &mut pb::SyncStatus, state: &State, id: &SubtaskId, locks: &mu
 }
 
 /// The sources to show: the named ones, or those of the task, or all.
-fn sources(state: &State, task: Option<&TaskName>, named: &[String]) -> Result<BTreeSet<SourceId>, ApiError> {
+fn sources(
+    state: &State,
+    task: Option<&TaskName>,
+    named: &[String],
+) -> Result<BTreeSet<SourceId>, ApiError> {
     if !named.is_empty() {
-        let find = |name: &String| SourceId::parse(name.clone()).ok().filter(|id| state.source(id).is_some());
-        let unknown: Vec<String> = named.iter().filter(|name| find(name).is_none()).cloned().collect();
+        let find = |name: &String| {
+            SourceId::parse(name.clone()).ok().filter(|id| state.source(id).is_some())
+        };
+        let unknown: Vec<String> =
+            named.iter().filter(|name| find(name).is_none()).cloned().collect();
         if !unknown.is_empty() {
             return Err(ApiError::SourcesNotFound { sources: unknown });
         }
@@ -84,8 +110,13 @@ fn sources(state: &State, task: Option<&TaskName>, named: &[String]) -> Result<B
     match task {
         None => Ok(state.sources().map(|source| source.id.clone()).collect()),
         Some(task) => {
-            let sources: BTreeSet<_> = state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect();
-            if sources.is_empty() { Err(ApiError::TaskStatusNotFound { task: task.to_string() }) } else { Ok(sources) }
+            let sources: BTreeSet<_> =
+                state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect();
+            if sources.is_empty() {
+                Err(ApiError::TaskStatusNotFound { task: task.to_string() })
+            } else {
+                Ok(sources)
+            }
         }
     }
 }
@@ -98,7 +129,10 @@ fn of_source(
 ) -> pb::QueryStatusResponse {
     let mut response = pb::QueryStatusResponse {
         result: true,
-        source_status: Some(pb::SourceStatus { source: source.to_string(), ..pb::SourceStatus::default() }),
+        source_status: Some(pb::SourceStatus {
+            source: source.to_string(),
+            ..pb::SourceStatus::default()
+        }),
         ..pb::QueryStatusResponse::default()
     };
     let worker = state.worker_of(source).map(|worker| worker.name.to_string());
@@ -109,8 +143,10 @@ fn of_source(
     if let Some(status) = &mut response.source_status {
         status.worker = worker.unwrap_or_else(|| "source not bound".to_owned());
     }
-    let subtasks: Vec<&Subtask> =
-        state.subtasks_of_source(source).filter(|subtask| task.is_none_or(|task| subtask.id.task == *task)).collect();
+    let subtasks: Vec<&Subtask> = state
+        .subtasks_of_source(source)
+        .filter(|subtask| task.is_none_or(|task| subtask.id.task == *task))
+        .collect();
     if subtasks.is_empty() {
         if response.msg.is_empty() {
             response.msg = match task {
@@ -122,10 +158,16 @@ fn of_source(
     }
     response.sub_task_status =
         subtasks.into_iter().map(|subtask| subtask_status::of(state, subtask, statuses)).collect();
-    let oldest_ms = response.sub_task_status.iter().map(|status| status.report_age_ms).max().unwrap_or(0);
-    if let (Some(status), true) = (&response.source_status, oldest_ms > SILENCE_MS && response.msg.is_empty()) {
+    let oldest_ms =
+        response.sub_task_status.iter().map(|status| status.report_age_ms).max().unwrap_or(0);
+    if let (Some(status), true) =
+        (&response.source_status, oldest_ms > SILENCE_MS && response.msg.is_empty())
+    {
         let silence = human::millis(oldest_ms);
-        response.msg = format!("dm-worker {} has been silent for {silence}: this is its last report", status.worker);
+        response.msg = format!(
+            "dm-worker {} has been silent for {silence}: this is its last report",
+            status.worker
+        );
     }
     response
 }
@@ -135,7 +177,9 @@ mod tests {
     use dm_model::{ClusterId, Revision, UnixMillis, WorkerName};
     use dm_state::{
         Command, EntryMetadata, apply,
-        command::{Bootstrap, CreateTask, Expect, NewSubtask, OpenSession, PutSource, RegisterWorker},
+        command::{
+            Bootstrap, CreateTask, Expect, NewSubtask, OpenSession, PutSource, RegisterWorker,
+        },
         record::{ConfigText, DesiredStage},
     };
 
@@ -143,9 +187,13 @@ mod tests {
 
     fn state(commands: Vec<Command>) -> State {
         let mut state = State::default();
-        let first = Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() });
+        let first = Command::Bootstrap(Bootstrap {
+            cluster_id: ClusterId("c".into()),
+            founders: Vec::new(),
+        });
         for (index, command) in (1..).zip(std::iter::once(first).chain(commands)) {
-            let applied = apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
+            let applied =
+                apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
             assert_eq!(applied.reply.rejection(), None);
         }
         state
@@ -176,7 +224,11 @@ mod tests {
         let worker = WorkerName::parse("w").unwrap();
         let state = state(vec![
             source("s"),
-            Command::RegisterWorker(RegisterWorker { name: worker.clone(), addr: "h:1".into(), ephemeral: false }),
+            Command::RegisterWorker(RegisterWorker {
+                name: worker.clone(),
+                addr: "h:1".into(),
+                ephemeral: false,
+            }),
             Command::OpenSession(OpenSession {
                 worker,
                 instance_uuid: "u".into(),
@@ -203,15 +255,23 @@ mod tests {
     fn an_unknown_task_is_refused_with_dms_words() {
         let state = state(vec![source("s")]);
         let task = TaskName::parse("t").unwrap();
-        assert_eq!(sources(&state, Some(&task), &[]).unwrap_err().to_string(), "task t has no source or not exist");
+        assert_eq!(
+            sources(&state, Some(&task), &[]).unwrap_err().to_string(),
+            "task t has no source or not exist"
+        );
     }
 
     #[test]
     fn unknown_sources_are_refused_with_dms_words() {
         let state = state(vec![source("s")]);
-        let named = |names: &[&str]| sources(&state, None, &names.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let named = |names: &[&str]| {
+            sources(&state, None, &names.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
         assert_eq!(named(&["s"]).unwrap().len(), 1);
-        assert_eq!(named(&["mysql-O1", "s", ""]).unwrap_err().to_string(), "sources [mysql-O1 ] haven't been added");
+        assert_eq!(
+            named(&["mysql-O1", "s", ""]).unwrap_err().to_string(),
+            "sources [mysql-O1 ] haven't been added"
+        );
     }
 
     #[test]
@@ -229,6 +289,9 @@ mod tests {
         ]);
         let status = &shown(&state, Some("t")).sub_task_status[0];
         assert_eq!((status.name.as_str(), status.stage()), ("t", pb::Stage::New));
-        assert_eq!(status.status, Some(pb::sub_task_status::Status::Msg("waiting for a dm-worker".into())));
+        assert_eq!(
+            status.status,
+            Some(pb::sub_task_status::Status::Msg("waiting for a dm-worker".into()))
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Handles `table suspend|resume|copy`, which act on one table while the others keep replicating. The command stays in
-//! the replicated state until the subtask's worker has carried it out.
+//! Handles `table suspend|resume|copy`, which act on one table while the others keep replicating.
+//! The command stays in the replicated state until the subtask's worker has carried it out.
 //!
 //! All sources are checked before the first command is stored.
 
@@ -25,12 +25,16 @@ use super::{
     },
     wait,
 };
-use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables};
+use crate::{
+    context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables,
+};
 
-const COPY_OF_GONE: &str = "is gone from the source, so its remaining changes are left out; its target table is dropped, \
-                            unless that is merged or a filter ignores `drop table`";
+const COPY_OF_GONE: &str = "is gone from the source, so its remaining changes are left out; \
+                            its target table is dropped, unless that is merged or a filter \
+                            ignores `drop table`";
 
-const COPY_OF_SCHEMA: &str = "is a schema, so its remaining DDLs are left out; its detached tables are copied again";
+const COPY_OF_SCHEMA: &str =
+    "is a schema, so its remaining DDLs are left out; its detached tables are copied again";
 
 /// The table that an operator has named.
 struct NamedTable {
@@ -47,7 +51,9 @@ pub(crate) async fn operate(
     let (action, effect) = match request.op() {
         TableOp::SuspendTable => (TableAction::Suspend, "stops, and all other tables go on"),
         TableOp::ResumeTable => (TableAction::Resume, "goes on where it has stopped"),
-        TableOp::CopyTable => (TableAction::Copy, "is copied again, which replaces its rows in the target"),
+        TableOp::CopyTable => {
+            (TableAction::Copy, "is copied again, which replaces its rows in the target")
+        }
         TableOp::AddTable | TableOp::InvalidTableOp => {
             return Err(Error::BadOperation {
                 op: request.op().as_str_name().to_owned(),
@@ -56,20 +62,28 @@ pub(crate) async fn operate(
             .into());
         }
     };
-    let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
+    let task = TaskName::parse(request.task.as_str())
+        .map_err(|_| ApiError::task_not_found(&request.task))?;
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
-    // The worker may have carried out what an earlier attempt has stored, so those sources would fail the checks now.
-    let (stored, ids): (Vec<_>, Vec<_>) = select(&state, &task, &request.sources)?.into_iter().partition(|id| {
-        client_seq_of_part(&request.request_id, &id.source).is_some_and(|client| state.has_carried_out(&client))
-    });
+    // The worker may have carried out what an earlier attempt has stored, so those sources would
+    // fail the checks now.
+    let (stored, ids): (Vec<_>, Vec<_>) =
+        select(&state, &task, &request.sources)?.into_iter().partition(|id| {
+            client_seq_of_part(&request.request_id, &id.source)
+                .is_some_and(|client| state.has_carried_out(&client))
+        });
     wait::until_reported(leading, &state, &ids).await;
     let mut found = Vec::new();
     let mut effects = Vec::new();
     for id in &ids {
         if let Some(table) = Box::pin(find(context, &state, id, &request.table, action)).await? {
             let of_gone = if table.name.table.is_empty() { COPY_OF_SCHEMA } else { COPY_OF_GONE };
-            effects.push(if table.is_gone && action == TableAction::Copy { of_gone } else { effect });
+            effects.push(if table.is_gone && action == TableAction::Copy {
+                of_gone
+            } else {
+                effect
+            });
             if action == TableAction::Copy {
                 let config = config_of(context, &state, id)?;
                 let shared = Box::pin(SharedTables::of(context, &state, &config)).await?;
@@ -84,9 +98,15 @@ pub(crate) async fn operate(
     if n_found == 0 || n_found < request.sources.len() {
         let why = match action {
             TableAction::Resume => "it is not suspended",
-            TableAction::Suspend | TableAction::Copy | TableAction::Add => "the task replicates no such table",
+            TableAction::Suspend | TableAction::Copy | TableAction::Add => {
+                "the task replicates no such table"
+            }
         };
-        return Err(refusal(&request.table, format!("{why}; give its name in the source as schema.table")).into());
+        return Err(refusal(
+            &request.table,
+            format!("{why}; give its name in the source as schema.table"),
+        )
+        .into());
     }
     if !request.dry_run {
         for id in &stored {
@@ -96,10 +116,16 @@ pub(crate) async fn operate(
     }
     let state = leading.cluster.local();
     let elements = found.iter().zip(effects).map(|((id, command), effect)| {
-        let note = if is_pending(&state, id) { "; the command waits for the worker, see `query-status`" } else { "" };
+        let note = if is_pending(&state, id) {
+            "; the command waits for the worker, see `query-status`"
+        } else {
+            ""
+        };
         wait::element(&state, id, Ok(format!("{} {effect}{note}", command.table)))
     });
-    let of_stored = stored.iter().map(|id| wait::element(&state, id, Ok(format!("{} {effect}", request.table))));
+    let of_stored = stored
+        .iter()
+        .map(|id| wait::element(&state, id, Ok(format!("{} {effect}", request.table))));
     let note = if request.dry_run { "nothing was changed yet" } else { "" };
     Ok(PerSource { note: note.to_owned(), sources: of_stored.chain(elements).collect() })
 }
@@ -114,13 +140,20 @@ async fn find(
 ) -> Result<Option<NamedTable>, Error> {
     let config = config_of(context, state, id)?;
     if !config.mode.has_sync() {
-        return Err(refusal(text, format!("a task with `task-mode: {}` does not replicate", config.mode)));
+        return Err(refusal(
+            text,
+            format!("a task with `task-mode: {}` does not replicate", config.mode),
+        ));
     }
     let mut names = BTreeSet::new();
     let mut is_gone = false;
-    let is_named = |name: &TableName| format!("{}.{}", name.schema, name.table) == text || name.to_string() == text;
+    let is_named = |name: &TableName| {
+        format!("{}.{}", name.schema, name.table) == text || name.to_string() == text
+    };
     match action {
-        TableAction::Resume => names.extend(tables::detached(&config).await?.into_iter().filter(is_named)),
+        TableAction::Resume => {
+            names.extend(tables::detached(&config).await?.into_iter().filter(is_named))
+        }
         TableAction::Suspend | TableAction::Copy | TableAction::Add => {
             names.extend(tables::replicated(&config).await?.into_iter().filter(is_named));
             is_gone = names.is_empty();
@@ -132,7 +165,10 @@ async fn find(
     let pending = state.subtask(id).into_iter().flat_map(|it| it.table_commands.values());
     names.extend(pending.map(|it| it.table.clone()).filter(is_named));
     if names.len() > 1 {
-        return Err(refusal(text, "several tables have this name; write it as `schema`.`table`".to_owned()));
+        return Err(refusal(
+            text,
+            "several tables have this name; write it as `schema`.`table`".to_owned(),
+        ));
     }
     Ok(names.pop_first().map(|name| NamedTable { name, is_gone }))
 }
@@ -140,13 +176,24 @@ async fn find(
 /// Refuses what would have no effect, as far as the newest heartbeat shows.
 fn check(leading: &LeaderState, id: &SubtaskId, command: &TableCommand) -> Result<(), Error> {
     check_unit(leading, id)?;
-    let (TableAction::Resume, Some(sync)) = (command.action, leading.statuses.replication(id)) else { return Ok(()) };
+    let (TableAction::Resume, Some(sync)) = (command.action, leading.statuses.replication(id))
+    else {
+        return Ok(());
+    };
     let name = command.table.to_string();
     match sync.detached_tables.iter().find(|detached| detached.table == name) {
-        Some(detached) if matches!(detached.state(), DetachedState::WaitingForLock | DetachedState::NeedsCopy) => {
+        Some(detached)
+            if matches!(
+                detached.state(),
+                DetachedState::WaitingForLock | DetachedState::NeedsCopy
+            ) =>
+        {
             Err(refusal(
                 &name,
-                format!("it cannot be resumed on {}: {}; use {}", id.source, detached.reason, detached.command),
+                format!(
+                    "it cannot be resumed on {}: {}; use {}",
+                    id.source, detached.reason, detached.command
+                ),
             ))
         }
         Some(_) | None => Ok(()),

@@ -1,8 +1,9 @@
 //! `stop-task`, `pause-task`, `resume-task`.
 //!
-//! If a worker does not answer, its subtask is taken from it before the operator hears that it has stopped: the target
-//! gets an epoch that belongs to nobody, and then the silent worker cannot write any more. If a target is gone for
-//! good, that is impossible. `stop-task --force` removes its subtasks nevertheless, and says so.
+//! If a worker does not answer, its subtask is taken from it before the operator hears that it has
+//! stopped: the target gets an epoch that belongs to nobody, and then the silent worker cannot
+//! write any more. If a target is gone for good, that is impossible. `stop-task --force` removes
+//! its subtasks nevertheless, and says so.
 
 mod direction;
 mod from_dm;
@@ -38,15 +39,18 @@ pub(crate) async fn operate(
     request: pb::OperateTaskRequest,
 ) -> Result<PerSource, ApiError> {
     let op = request.op();
-    let task = TaskName::parse(request.name.as_str()).map_err(|_| ApiError::task_not_found(&request.name))?;
+    let task = TaskName::parse(request.name.as_str())
+        .map_err(|_| ApiError::task_not_found(&request.name))?;
     let desired_stage = match op {
         TaskOp::Stop | TaskOp::Delete => DesiredStage::Stopped,
         TaskOp::Pause => DesiredStage::Paused,
         TaskOp::Resume => DesiredStage::Running,
         TaskOp::InvalidOp | TaskOp::Start | TaskOp::Update | TaskOp::AutoResume => {
-            return Err(
-                Error::BadOperation { op: op.as_str_name().to_owned(), expected: "Pause, Resume, Delete" }.into()
-            );
+            return Err(Error::BadOperation {
+                op: op.as_str_name().to_owned(),
+                expected: "Pause, Resume, Delete",
+            }
+            .into());
         }
     };
     let _latch = context.latches.take(&task)?;
@@ -57,11 +61,17 @@ pub(crate) async fn operate(
     }
     let ids = select(&state, &task, &request.sources)?;
     match desired_stage {
-        DesiredStage::Running => lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await,
+        DesiredStage::Running => {
+            lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await
+        }
         DesiredStage::Paused => {
             let (started, unstarted) = lifecycle::split(&state, ids);
             let mut elements = pause(context, leading, &started).await?;
-            elements.extend(unstarted.iter().map(|id| wait::element(&state, id, Ok("not started yet".to_owned()))));
+            elements.extend(
+                unstarted
+                    .iter()
+                    .map(|id| wait::element(&state, id, Ok("not started yet".to_owned()))),
+            );
             Ok(PerSource::new(elements))
         }
         DesiredStage::Stopped => {
@@ -70,7 +80,8 @@ pub(crate) async fn operate(
     }
 }
 
-/// Sets the desired stage of subtasks of one task, which may be none. Returns the revision that workers must reach.
+/// Sets the desired stage of subtasks of one task, which may be none. Returns the revision that
+/// workers must reach.
 pub(crate) async fn set_stage(
     leading: &LeaderState,
     ids: &[SubtaskId],
@@ -83,7 +94,11 @@ pub(crate) async fn set_stage(
 }
 
 /// The named subtasks, or all of the task when no source is named.
-pub(super) fn select(state: &State, task: &TaskName, sources: &[String]) -> Result<Vec<SubtaskId>, ApiError> {
+pub(super) fn select(
+    state: &State,
+    task: &TaskName,
+    sources: &[String],
+) -> Result<Vec<SubtaskId>, ApiError> {
     if sources.is_empty() {
         let ids: Vec<_> = state.subtasks_of_task(task).map(|subtask| subtask.id.clone()).collect();
         return if ids.is_empty() { Err(ApiError::task_not_found(task.as_str())) } else { Ok(ids) };
@@ -123,7 +138,8 @@ pub(crate) async fn pause(
     let revision = set_stage(leading, ids, DesiredStage::Paused).await?;
     let state = leading.cluster.local();
     // without an owner it cannot run; it is paused as soon as the last epoch is fenced
-    let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
+    let owned: Vec<_> =
+        ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
     let mut outcomes = wait::until(leading, &owned, revision, Goal::Paused).await;
     for id in ids.iter().filter(|id| !owned.contains(id)) {
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
@@ -140,7 +156,8 @@ async fn halt(
 ) -> Result<Vec<SourceOutcome>, Error> {
     let revision = set_stage(leading, ids, DesiredStage::Stopped).await?;
     let state = leading.cluster.local();
-    let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
+    let owned: Vec<_> =
+        ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
     let mut outcomes = wait::until(leading, &owned, revision, Goal::Ended).await;
     for id in ids.iter().filter(|id| !owned.contains(id)) {
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
@@ -156,8 +173,9 @@ async fn stop(
     client: Option<ClientSeq>,
 ) -> Result<Vec<SourceOutcome>, Error> {
     let elements = halt(context, leading, ids, unfenced).await?;
-    let has_stopped =
-        |id: &&SubtaskId| elements.iter().any(|one| one.result.is_ok() && one.source == id.source.as_str());
+    let has_stopped = |id: &&SubtaskId| {
+        elements.iter().any(|one| one.result.is_ok() && one.source == id.source.as_str())
+    };
     let stopped: Vec<SubtaskId> = ids.iter().filter(has_stopped).cloned().collect();
     if let Some(SubtaskId { task, .. }) = stopped.first() {
         let sources = stopped.iter().map(|id| id.source.clone()).collect();
@@ -172,11 +190,14 @@ async fn stop(
 
 /// Whether the owner of a subtask can be asked.
 fn is_answering(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
-    state.subtask(id).and_then(|subtask| subtask.owner).is_some_and(|owner| leading.sessions.may_answer(owner.session))
+    state
+        .subtask(id)
+        .and_then(|subtask| subtask.owner)
+        .is_some_and(|owner| leading.sessions.may_answer(owner.session))
 }
 
-/// Fences the subtasks whose owner has not answered. A subtask for which nobody can write needs no fence: it never had
-/// an owner, or the last one has released it.
+/// Fences the subtasks whose owner has not answered. A subtask for which nobody can write needs no
+/// fence: it never had an owner, or the last one has released it.
 async fn revoke(
     context: &Context,
     leading: &Arc<LeaderState>,
@@ -213,7 +234,8 @@ async fn revoke(
         Unfenced::Forget => {
             warn!(subtask = %id, %error, "forgotten, and its target is not fenced off");
             let text = format!(
-                "removed, but its target could not be fenced off and may have a last change yet: {}",
+                "removed, but its target could not be fenced off and may have a last \
+                 change yet: {}",
                 error.text()
             );
             wait::element(&state, &id, Ok(text))

@@ -1,4 +1,5 @@
-//! The `validation` commands. They read and write the meta tables in the target, so they need no worker (ADR 45).
+//! The `validation` commands. They read and write the meta tables in the target, so they need no
+//! worker (ADR 45).
 //!
 //! Differences contain row values, which the leader must neither log nor store.
 
@@ -22,7 +23,9 @@ pub(crate) async fn status(
     request: pb::GetValidationStatusRequest,
 ) -> Result<pb::GetValidationStatusResponse, ApiError> {
     let mut response = pb::GetValidationStatusResponse { result: true, ..Default::default() };
-    for mut records in Records::of_task(context, leading, &request.task_name, &request.sources).await? {
+    for mut records in
+        Records::of_task(context, leading, &request.task_name, &request.sources).await?
+    {
         let validator = records.to_message();
         for table in records.tables().await? {
             let table = table_status(&validator, table);
@@ -40,7 +43,9 @@ fn table_status(validator: &pb::ValidationStatus, table: TableStatus) -> pb::Val
     let (stage, message) = match table.state {
         TableState::Pending => (pb::Stage::Running, "not compared in full yet".to_owned()),
         TableState::Compared => (pb::Stage::Running, table.notes.join("; ")),
-        TableState::Different(reason) | TableState::NotCompared(reason) => (pb::Stage::Stopped, reason),
+        TableState::Different(reason) | TableState::NotCompared(reason) => {
+            (pb::Stage::Stopped, reason)
+        }
     };
     pb::ValidationTableStatus {
         source: validator.source.clone(),

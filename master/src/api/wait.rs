@@ -1,7 +1,7 @@
 //! Waits until workers have done what was asked, for ten seconds at most.
 //!
-//! `revision` is the Raft index of the request: a worker's report answers it once its `desired_revision` has reached
-//! that index.
+//! `revision` is the Raft index of the request: a worker's report answers it once its
+//! `desired_revision` has reached that index.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,13 +41,14 @@ pub(super) enum WaitOutcome {
     Reached,
     /// The subtask is paused by an error.
     Failed(String),
-    /// Something may still be written for it: by an owner that was replaced without an answer, or because the target
-    /// has not answered its last transaction. Only a fence prevents that.
+    /// Something may still be written for it: by an owner that was replaced without an answer, or
+    /// because the target has not answered its last transaction. Only a fence prevents that.
     Revoked,
     NotYet,
 }
 
-/// Waits for all subtasks until the limit, or until none can change any more. The request gives up its slot.
+/// Waits for all subtasks until the limit, or until none can change any more. The request gives up
+/// its slot.
 pub(super) async fn until(
     leading: &LeaderState,
     ids: &[SubtaskId],
@@ -69,7 +70,9 @@ pub(super) async fn until(
                 (id.clone(), evaluate(state.subtask(id), latest.as_ref(), revision, goal))
             })
             .collect();
-        if outcomes.values().all(|outcome| *outcome != WaitOutcome::NotYet) || leading.cancel.is_cancelled() {
+        if outcomes.values().all(|outcome| *outcome != WaitOutcome::NotYet)
+            || leading.cancel.is_cancelled()
+        {
             return outcomes;
         }
         let changed = async {
@@ -88,7 +91,8 @@ pub(super) async fn until(
 /// Waits until the subtasks run, and returns one element for each.
 ///
 /// # Errors
-/// The leadership has ended first. The workers then report to the next leader, so their silence means nothing.
+/// The leadership has ended first. The workers then report to the next leader, so their silence
+/// means nothing.
 pub(super) async fn until_running(
     leading: &LeaderState,
     ids: &[SubtaskId],
@@ -101,17 +105,21 @@ pub(super) async fn until_running(
     Ok(elements(&leading.cluster.local(), outcomes))
 }
 
-/// Waits until this leader has a report of each subtask that has an owner, for [`PLACEMENT_TIMEOUT`] at most. A request
-/// that a change of the leader has interrupted is repeated before the workers have found the new one.
+/// Waits until this leader has a report of each subtask that has an owner, for
+/// [`PLACEMENT_TIMEOUT`] at most. A request that a change of the leader has interrupted is repeated
+/// before the workers have found the new one.
 pub(super) async fn until_reported(leading: &LeaderState, state: &State, ids: &[SubtaskId]) {
-    let has_owner = |id: &&SubtaskId| state.subtask(id).is_some_and(|subtask| subtask.owner.is_some());
-    let is_missing = || ids.iter().filter(has_owner).any(|id| leading.statuses.inspect(id, |_| ()).is_none());
+    let has_owner =
+        |id: &&SubtaskId| state.subtask(id).is_some_and(|subtask| subtask.owner.is_some());
+    let is_missing =
+        || ids.iter().filter(has_owner).any(|id| leading.statuses.inspect(id, |_| ()).is_none());
     let mut heartbeats = leading.statuses.version();
     let reported = async { while is_missing() && heartbeats.changed().await.is_ok() {} };
     let _late = timeout_at(Instant::now() + PLACEMENT_TIMEOUT, reported).await;
 }
 
-/// Waits until each source has a worker, for [`PLACEMENT_TIMEOUT`] at most. Returns at once if no worker is online.
+/// Waits until each source has a worker, for [`PLACEMENT_TIMEOUT`] at most. Returns at once if no
+/// worker is online.
 pub(super) async fn until_placed(leading: &LeaderState, sources: &[SourceId]) {
     let until = Instant::now() + PLACEMENT_TIMEOUT;
     loop {
@@ -124,12 +132,18 @@ pub(super) async fn until_placed(leading: &LeaderState, sources: &[SourceId]) {
     }
 }
 
-fn evaluate(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revision, goal: Goal) -> WaitOutcome {
+fn evaluate(
+    subtask: Option<&Subtask>,
+    latest: Option<&Reported>,
+    revision: Revision,
+    goal: Goal,
+) -> WaitOutcome {
     let Some(subtask) = subtask else {
         return if goal == Goal::Ended { WaitOutcome::Reached } else { WaitOutcome::NotYet };
     };
     // a lost owner may still write, whatever its successor reports
-    let rested = if subtask.unfenced.is_some() { WaitOutcome::Revoked } else { WaitOutcome::Reached };
+    let rested =
+        if subtask.unfenced.is_some() { WaitOutcome::Revoked } else { WaitOutcome::Reached };
     let Some(owner) = subtask.owner else {
         return match goal {
             Goal::Ended => rested,
@@ -140,7 +154,9 @@ fn evaluate(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revi
     if subtask.finished && goal != Goal::Ended {
         return WaitOutcome::Reached;
     }
-    let Some(report) = latest.map(|latest| &latest.report).filter(|report| report.epoch == owner.epoch) else {
+    let Some(report) =
+        latest.map(|latest| &latest.report).filter(|report| report.epoch == owner.epoch)
+    else {
         return WaitOutcome::NotYet;
     };
     // the worker does nothing any more, but what it has sent may still take effect
@@ -153,10 +169,14 @@ fn evaluate(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revi
     match (goal, report.stage) {
         (Goal::Running, Some(Stage::Running | Stage::Finished)) => WaitOutcome::Reached,
         (Goal::Paused, Some(Stage::Paused | Stage::Finished)) => rested,
-        (Goal::StartTimeFound, Some(Stage::Running)) if report.start_time_consumed || subtask.start.is_none() => {
+        (Goal::StartTimeFound, Some(Stage::Running))
+            if report.start_time_consumed || subtask.start.is_none() =>
+        {
             WaitOutcome::Reached
         }
-        (Goal::Running | Goal::StartTimeFound, Some(Stage::Paused)) if !report.errors.is_empty() => {
+        (Goal::Running | Goal::StartTimeFound, Some(Stage::Paused))
+            if !report.errors.is_empty() =>
+        {
             WaitOutcome::Failed(report.errors.join("; "))
         }
         _ => WaitOutcome::NotYet,
@@ -164,30 +184,40 @@ fn evaluate(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revi
 }
 
 /// One element per subtask.
-pub(super) fn elements(state: &State, outcomes: BTreeMap<SubtaskId, WaitOutcome>) -> Vec<SourceOutcome> {
+pub(super) fn elements(
+    state: &State,
+    outcomes: BTreeMap<SubtaskId, WaitOutcome>,
+) -> Vec<SourceOutcome> {
     outcomes
         .into_iter()
         .map(|(id, outcome)| {
             let result = match outcome {
                 WaitOutcome::Reached => Ok(String::new()),
                 WaitOutcome::Failed(errors) => Err(Error::SubtaskFailed { errors }),
-                WaitOutcome::NotYet | WaitOutcome::Revoked => {
-                    Err(Error::WorkerTimeout { source_id: id.source.clone(), seconds: LIMIT.as_secs() })
-                }
+                WaitOutcome::NotYet | WaitOutcome::Revoked => Err(Error::WorkerTimeout {
+                    source_id: id.source.clone(),
+                    seconds: LIMIT.as_secs(),
+                }),
             };
             element(state, &id, result.map_err(ApiError::from))
         })
         .collect()
 }
 
-pub(super) fn element(state: &State, id: &SubtaskId, result: Result<String, ApiError>) -> SourceOutcome {
-    let worker = state.worker_of(&id.source).map(|worker| worker.name.to_string()).unwrap_or_default();
+pub(super) fn element(
+    state: &State,
+    id: &SubtaskId,
+    result: Result<String, ApiError>,
+) -> SourceOutcome {
+    let worker =
+        state.worker_of(&id.source).map(|worker| worker.name.to_string()).unwrap_or_default();
     SourceOutcome { result, source: id.source.to_string(), worker }
 }
 
 /// Subtasks that have not reached the goal, or whose last owner has not confirmed it.
 pub(super) fn behind(outcomes: &BTreeMap<SubtaskId, WaitOutcome>) -> BTreeSet<SubtaskId> {
-    let is_behind = |outcome: &WaitOutcome| matches!(outcome, WaitOutcome::NotYet | WaitOutcome::Revoked);
+    let is_behind =
+        |outcome: &WaitOutcome| matches!(outcome, WaitOutcome::NotYet | WaitOutcome::Revoked);
     outcomes.iter().filter(|(_, outcome)| is_behind(outcome)).map(|(id, _)| id.clone()).collect()
 }
 
@@ -212,7 +242,8 @@ mod tests {
             config_revision: Revision(1),
             desired_stage: DesiredStage::Paused,
             desired_revision: ASKED,
-            owner: owner.map(|epoch| OwnershipRecord { epoch: Epoch(epoch), session: SessionId(3) }),
+            owner: owner
+                .map(|epoch| OwnershipRecord { epoch: Epoch(epoch), session: SessionId(3) }),
             last_epoch: Epoch(10),
             unfenced: unfenced.map(Epoch),
             progress: None,
@@ -233,8 +264,8 @@ mod tests {
         Reported { session: SessionId(3), at: tokio::time::Instant::now(), report }
     }
 
-    /// A subtask has no owner after its owner was lost, and also after its owner has released it. Only the second means
-    /// that it has stopped.
+    /// A subtask has no owner after its owner was lost, and also after its owner has released it.
+    /// Only the second means that it has stopped.
     #[test]
     fn a_lost_owner_has_not_stopped_and_its_successor_cannot_pause_for_it() {
         let paused = reported(Stage::Paused);

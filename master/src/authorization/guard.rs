@@ -1,7 +1,8 @@
 //! The first step of every request on a master's client ports, before its body is read.
 //!
-//! It refuses cross-site writes and unknown host names, and adds the [`Caller`] to the request's extensions. HTTP
-//! requests need at least the viewer role here; gRPC methods check their own roles.
+//! It refuses cross-site writes and unknown host names, and adds the [`Caller`] to the request's
+//! extensions. HTTP requests need at least the viewer role here; gRPC methods check their own
+//! roles.
 
 use std::{borrow::Cow, net::SocketAddr, time::Duration};
 
@@ -23,8 +24,14 @@ use crate::{context::Context, error::Error};
 /// Probes and Prometheus use any host name and no token.
 const MONITORING_PATHS: [&str; 4] = ["/healthz", "/readyz", "/status", "/metrics"];
 /// These reveal nothing about the cluster.
-const PUBLIC_PATHS: [&str; 6] =
-    ["/", "/favicon.ico", "/dashboard/login", "/dashboard/logout", "/api/v1/docs", "/api/v1/dm.json"];
+const PUBLIC_PATHS: [&str; 6] = [
+    "/",
+    "/favicon.ico",
+    "/dashboard/login",
+    "/dashboard/logout",
+    "/api/v1/docs",
+    "/api/v1/dm.json",
+];
 const WEB_PATHS: [&str; 7] = ["/", "/healthz", "/readyz", "/status", "/dashboard", "/api", "/apis"];
 const PROXY_PATH: &str = "/dm.proxy.Proxies/AttachProxy";
 /// How long a follower tries to learn of a rule that was created a moment ago.
@@ -46,11 +53,16 @@ pub fn protect(router: Router, context: &Context, port: Port) -> Router {
     router.layer(middleware::from_fn_with_state((context.clone(), port), guard))
 }
 
-async fn guard(State((context, port)): State<(Context, Port)>, request: Request, next: Next) -> Response {
+async fn guard(
+    State((context, port)): State<(Context, Port)>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (mut head, body) = request.into_parts();
     let visit = Visit { context: &context, port, head: &head };
     if let Err(purpose) = visit.check_port() {
-        return (StatusCode::NOT_FOUND, format!("this port serves only {purpose}\n")).into_response();
+        return (StatusCode::NOT_FOUND, format!("this port serves only {purpose}\n"))
+            .into_response();
     }
     if visit.has_unknown_credentials() {
         let catch_up = async {
@@ -87,7 +99,11 @@ impl Visit<'_> {
     }
 
     fn is_under(&self, prefix: &str) -> bool {
-        self.head.uri.path().strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        self.head
+            .uri
+            .path()
+            .strip_prefix(prefix)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
     fn is_monitoring(&self) -> bool {
@@ -95,7 +111,9 @@ impl Visit<'_> {
     }
 
     fn is_public(&self) -> bool {
-        self.is_monitoring() || self.is_under("/dashboard/assets") || PUBLIC_PATHS.contains(&self.head.uri.path())
+        self.is_monitoring()
+            || self.is_under("/dashboard/assets")
+            || PUBLIC_PATHS.contains(&self.head.uri.path())
     }
 
     /// Fails with what the port serves instead.
@@ -104,7 +122,11 @@ impl Visit<'_> {
             Port::Main => Ok(()),
             Port::Web if WEB_PATHS.iter().any(|path| self.is_under(path)) => Ok(()),
             Port::Web => Err("the console and the HTTP API"),
-            Port::Proxies if self.head.uri.path() == PROXY_PATH && self.interface() == Interface::Grpc => Ok(()),
+            Port::Proxies
+                if self.head.uri.path() == PROXY_PATH && self.interface() == Interface::Grpc =>
+            {
+                Ok(())
+            }
             Port::Proxies => Err("dm-proxy"),
         }
     }
@@ -143,23 +165,38 @@ impl Visit<'_> {
         if self.is_monitoring() || self.token_holder().is_some() {
             return false;
         }
-        let logs_in =
-            self.link_token().is_some() || (self.is_under("/dashboard/login") && self.head.method == Method::POST);
-        let lacks_rule =
-            || self.context.access.policy(&self.context.cluster.local()).role(&self.connection()).is_none();
-        logs_in || self.bearer().is_some() || (self.head.extensions.get::<PeerNames>().is_some() && lacks_rule())
+        let logs_in = self.link_token().is_some()
+            || (self.is_under("/dashboard/login") && self.head.method == Method::POST);
+        let lacks_rule = || {
+            self.context
+                .access
+                .policy(&self.context.cluster.local())
+                .role(&self.connection())
+                .is_none()
+        };
+        logs_in
+            || self.bearer().is_some()
+            || (self.head.extensions.get::<PeerNames>().is_some() && lacks_rule())
     }
 
     fn check_browser(&self) -> Result<(), Denial> {
-        let host = self.head.uri.authority().map(|it| it.as_str()).or(self.header("host")).unwrap_or_default();
+        let host = self
+            .head
+            .uri
+            .authority()
+            .map(|it| it.as_str())
+            .or(self.header("host"))
+            .unwrap_or_default();
         if !self.head.method.is_safe()
             && browser::is_cross_site(self.header("sec-fetch-site"), self.header("origin"), host)
         {
             return Err(Denial::CrossSite);
         }
-        // A rebound page fails certificate validation, has no token, and cannot speak HTTP/2 without TLS.
-        let cannot_be_rebound =
-            self.context.is_encrypted || self.interface() == Interface::Grpc || self.token_holder().is_some();
+        // A rebound page fails certificate validation, has no token, and cannot speak HTTP/2
+        // without TLS.
+        let cannot_be_rebound = self.context.is_encrypted
+            || self.interface() == Interface::Grpc
+            || self.token_holder().is_some();
         if cannot_be_rebound || self.is_monitoring() {
             return Ok(());
         }
@@ -167,10 +204,16 @@ impl Visit<'_> {
         let options = &self.context.access.options;
         let name = self.context.name.as_str();
         let encoding = self.header("accept-encoding");
-        let of_pod = options.operator_pod.as_ref().map(|pod| pod.hosts(name, encoding)).unwrap_or_default();
-        let own =
-            options.allowed_hosts.iter().chain(&of_pod).chain(&options.web_addr).chain([&self.context.advertise_addr]);
-        let known = own.chain(state.masters().map(|master| &master.addresses.client)).map(String::as_str);
+        let of_pod =
+            options.operator_pod.as_ref().map(|pod| pod.hosts(name, encoding)).unwrap_or_default();
+        let own = options
+            .allowed_hosts
+            .iter()
+            .chain(&of_pod)
+            .chain(&options.web_addr)
+            .chain([&self.context.advertise_addr]);
+        let known =
+            own.chain(state.masters().map(|master| &master.addresses.client)).map(String::as_str);
         if browser::is_known_host(host, known) {
             Ok(())
         } else {
@@ -182,14 +225,19 @@ impl Visit<'_> {
         let state = self.context.cluster.local();
         let interface = self.interface();
         let policy = self.context.access.policy(&state);
-        let cookie =
-            (interface == Interface::Console).then(|| login::cookie(self.context, &self.head.headers)).flatten();
+        let cookie = (interface == Interface::Console)
+            .then(|| login::cookie(self.context, &self.head.headers))
+            .flatten();
         let session = cookie.map(|cookie| session::verify(&policy, &cookie, clock::wall()));
-        let identity = self.token_holder().or_else(|| session.clone()?.ok()).unwrap_or_else(|| self.connection());
+        let identity = self
+            .token_holder()
+            .or_else(|| session.clone()?.ok())
+            .unwrap_or_else(|| self.connection());
         let peer = self.head.extensions.get::<ConnectInfo<SocketAddr>>();
         let address = peer.map(|peer| peer.0.ip().to_canonical().to_string()).unwrap_or_default();
         let mut client = Client { identity, address, interface };
-        // The metrics name the tables of all tasks, and the content type of gRPC does not keep a request from them.
+        // The metrics name the tables of all tasks, and the content type of gRPC does not keep a
+        // request from them.
         if self.is_public() {
             policy.refuse_proxy(&client.identity)?;
         }
@@ -199,20 +247,31 @@ impl Visit<'_> {
             }
         } else if !self.is_public() {
             let lost_session = session.clone().and_then(Result::err);
-            policy.require(&client.identity, Role::Viewer).map_err(|denial| lost_session.unwrap_or(denial))?;
+            policy
+                .require(&client.identity, Role::Viewer)
+                .map_err(|denial| lost_session.unwrap_or(denial))?;
         }
         Ok(Caller { has_session: matches!(session, Some(Ok(_))), ..Caller::new(&policy, client) })
     }
 
     fn link_token(&self) -> Option<Cow<'_, str>> {
-        let query = self.head.uri.query().filter(|_| self.head.method == Method::GET && self.is_under("/dashboard"))?;
-        Some(percent_decode_str(query.split('&').find_map(|pair| pair.strip_prefix("token="))?).decode_utf8_lossy())
+        let query = self
+            .head
+            .uri
+            .query()
+            .filter(|_| self.head.method == Method::GET && self.is_under("/dashboard"))?;
+        Some(
+            percent_decode_str(query.split('&').find_map(|pair| pair.strip_prefix("token="))?)
+                .decode_utf8_lossy(),
+        )
     }
 
     /// Exchanges the token in a link for a cookie, and removes it from the address bar.
     fn follow_link(&self) -> Option<Response> {
         Some(match login::log_in(self.context, &self.link_token()?) {
-            Ok(cookie) => ([(header::SET_COOKIE, cookie)], Redirect::to(&self.page())).into_response(),
+            Ok(cookie) => {
+                ([(header::SET_COOKIE, cookie)], Redirect::to(&self.page())).into_response()
+            }
             Err(_) => self.redirect_to_login("&reason=invalid"),
         })
     }
@@ -229,7 +288,10 @@ impl Visit<'_> {
     }
 
     fn redirect_to_login(&self, reason: &str) -> Response {
-        let location = format!("/dashboard/login?next={}{reason}", utf8_percent_encode(&self.page(), NON_ALPHANUMERIC));
+        let location = format!(
+            "/dashboard/login?next={}{reason}",
+            utf8_percent_encode(&self.page(), NON_ALPHANUMERIC)
+        );
         Redirect::to(&location).into_response()
     }
 
@@ -239,16 +301,26 @@ impl Visit<'_> {
         match (self.interface(), denial) {
             (Interface::Grpc, _) => tonic::Status::from(error).into_http(),
             (Interface::Console, Denial::Expired) => self.redirect_to_login("&reason=expired"),
-            (Interface::Console, Denial::Unauthenticated | Denial::Role { .. }) => self.redirect_to_login(""),
+            (Interface::Console, Denial::Unauthenticated | Denial::Role { .. }) => {
+                self.redirect_to_login("")
+            }
             (Interface::Console, _) => (StatusCode::FORBIDDEN, error.text()).into_response(),
             (Interface::Http, denial) => {
-                let body = serde_json::json!({ "error_msg": error.text(), "error_code": error.report().code });
-                let mut response =
-                    (StatusCode::FORBIDDEN, [(header::CONTENT_TYPE, "application/json")], body.to_string())
-                        .into_response();
+                let body = serde_json::json!({
+                    "error_msg": error.text(),
+                    "error_code": error.report().code,
+                });
+                let mut response = (
+                    StatusCode::FORBIDDEN,
+                    [(header::CONTENT_TYPE, "application/json")],
+                    body.to_string(),
+                )
+                    .into_response();
                 if denial == Denial::Unauthenticated {
                     *response.status_mut() = StatusCode::UNAUTHORIZED;
-                    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+                    response
+                        .headers_mut()
+                        .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
                 }
                 response
             }

@@ -11,8 +11,12 @@ use crate::{context::Context, error::Error};
 /// # Errors
 /// The token is unknown.
 pub fn log_in(context: &Context, token: &str) -> Result<HeaderValue, Error> {
-    let value = session::begin(&context.access.policy(&context.cluster.local()), token.trim(), clock::wall())
-        .inspect_err(|_| context.metrics.access_denied())?;
+    let value = session::begin(
+        &context.access.policy(&context.cluster.local()),
+        token.trim(),
+        clock::wall(),
+    )
+    .inspect_err(|_| context.metrics.access_denied())?;
     // The cookie outlives the session, so that the login page can say why it appears.
     Ok(set_cookie(context, &value, 2 * session::LIFETIME_SECONDS))
 }
@@ -24,25 +28,39 @@ pub fn log_out(context: &Context) -> HeaderValue {
 
 /// The console's banner, if other machines can reach this master and it is not fully protected.
 pub fn warning(context: &Context) -> Option<&'static str> {
-    context.access.policy(&context.cluster.local()).warning().filter(|_| !context.access.options.is_loopback)
+    context
+        .access
+        .policy(&context.cluster.local())
+        .warning()
+        .filter(|_| !context.access.options.is_loopback)
 }
 
-/// The value of the session cookie. Other applications on the host may have set cookies that are not ASCII.
+/// The value of the session cookie. Other applications on the host may have set cookies that are
+/// not ASCII.
 pub(super) fn cookie(context: &Context, headers: &HeaderMap) -> Option<String> {
     let prefix = format!("{}=", cookie_name(context));
-    let mut cookies = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    cookies.find_map(|cookie| Some(str::from_utf8(cookie).ok()?.trim().strip_prefix(&prefix)?.to_owned()))
+    let mut cookies =
+        headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    cookies.find_map(|cookie| {
+        Some(str::from_utf8(cookie).ok()?.trim().strip_prefix(&prefix)?.to_owned())
+    })
 }
 
 fn set_cookie(context: &Context, value: &str, max_age_seconds: i64) -> HeaderValue {
     let name = cookie_name(context);
     let secure = if context.is_encrypted { "; Secure" } else { "" };
-    let text = format!("{name}={value}; Path=/dashboard; Max-Age={max_age_seconds}; HttpOnly; SameSite=Strict{secure}");
+    let text = format!(
+        "{name}={value}; Path=/dashboard; Max-Age={max_age_seconds}; HttpOnly; \
+         SameSite=Strict{secure}"
+    );
     text.try_into().expect("invariant: name and value are printable ASCII")
 }
 
 /// Browsers share cookies between the ports of a host, so each cluster needs its own name.
 fn cookie_name(context: &Context) -> String {
     let id = context.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();
-    format!("dm_session_{}", id.chars().filter(char::is_ascii_alphanumeric).take(12).collect::<String>())
+    format!(
+        "dm_session_{}",
+        id.chars().filter(char::is_ascii_alphanumeric).take(12).collect::<String>()
+    )
 }

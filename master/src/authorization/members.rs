@@ -24,11 +24,15 @@ pub(crate) fn to_worker<T>(state: &State, worker: &WorkerName, message: T) -> Re
     bearer.unwrap_or_default().authorize(Request::new(message))
 }
 
-/// The masters and then the workers, with the certificates that they serve and also use as clients. Empty without TLS.
+/// The masters and then the workers, with the certificates that they serve and also use as clients.
+/// Empty without TLS.
 pub(crate) async fn with_certificates(context: &Context, state: &State) -> Vec<Member> {
-    let (Some(master_tls), Some(worker_tls)) = (&context.access.tls, &context.worker_tls()) else { return Vec::new() };
+    let (Some(master_tls), Some(worker_tls)) = (&context.access.tls, &context.worker_tls()) else {
+        return Vec::new();
+    };
     let masters = context.cluster.node().members().into_iter();
-    let mut all: Vec<_> = masters.map(|it| (it.master.name, Role::Master, it.master.raft_addr)).collect();
+    let mut all: Vec<_> =
+        masters.map(|it| (it.master.name, Role::Master, it.master.raft_addr)).collect();
     all.extend(state.workers().map(|it| (it.name.to_string(), Role::Worker, it.addr.clone())));
     join_all(all.into_iter().map(|(name, role, addr)| async move {
         let tls = if role == Role::Worker { worker_tls } else { master_tls };

@@ -1,4 +1,5 @@
-//! `join`: finds the peer addresses that Raft needs, from the client addresses of a running cluster.
+//! `join`: finds the peer addresses that Raft needs, from the client addresses of a running
+//! cluster.
 
 use std::time::Duration;
 
@@ -32,7 +33,8 @@ pub(super) async fn peers_of(clients: &[String], tls: Option<Tls>) -> Result<Vec
 }
 
 async fn ask(dialer: &Dialer, addr: &str) -> Result<Vec<String>, String> {
-    let channel = dialer.connect(addr).await.map_err(|error| dm_model::error::Chain(&error).to_string())?;
+    let channel =
+        dialer.connect(addr).await.map_err(|error| dm_model::error::Chain(&error).to_string())?;
     let request = ListMemberRequest { master: true, ..ListMemberRequest::default() };
     let response = MasterClient::with_interceptor(channel, Bearer::of_cluster())
         .list_member(request)

@@ -1,5 +1,6 @@
-//! `dm-master restore` and `dm-master unsafe-recover`: they create or rewrite the data directory of a master that does
-//! not run, and exit. dm-raft does the work; this module reads the options and prints the result.
+//! `dm-master restore` and `dm-master unsafe-recover`: they create or rewrite the data directory of
+//! a master that does not run, and exit. dm-raft does the work; this module reads the options and
+//! prints the result.
 //!
 //! If there is an error, nothing was changed.
 
@@ -22,9 +23,12 @@ use crate::{
 
 /// Executes `restore` and returns the text for the operator.
 pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, Error> {
-    let (InitialMembership::Bootstrap(members) | InitialMembership::Auto(members)) = &config.membership else {
+    let (InitialMembership::Bootstrap(members) | InitialMembership::Auto(members)) =
+        &config.membership
+    else {
         return Err(Error::BadArgument {
-            what: "option of restore: a restored dm-master founds its cluster, so it takes `initial-cluster`",
+            what: "option of restore: a restored dm-master founds its cluster, \
+                   so it takes `initial-cluster`",
             text: "join".to_owned(),
         });
     };
@@ -37,11 +41,13 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
     let data_dir = config.data_dir.clone();
     let name = config.name.to_string();
     let n_founders = founders.members.len();
-    let work = move || disaster_recovery::restore(&file, Path::new(&data_dir), &name, &founders, &renewal);
+    let work =
+        move || disaster_recovery::restore(&file, Path::new(&data_dir), &name, &founders, &renewal);
     let done = tokio::task::spawn_blocking(work).await;
     let (about, made) = done.map_err(|error| Error::Fatal { reason: error.to_string() })??;
     let mut text = format!(
-        "restored {} as {} of cluster {}\n  backup: entry {}, made {}, by dm-master {}\n  incarnation: {} (the backup has {})\n",
+        "restored {} as {} of cluster {}\n  backup: entry {}, made {}, by dm-master {}\n  \
+         incarnation: {} (the backup has {})\n",
         config.data_dir,
         config.name,
         made.cluster_id,
@@ -54,19 +60,22 @@ pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, 
     let _ = match tasks {
         RestoredTasks::Pause => writeln!(
             text,
-            "  subtasks: {} were running and are paused now; look at them, some may have been stopped after the backup, \
-             then use `dmctl resume-task`",
+            "  subtasks: {} were running and are paused now; look at them, \
+             some may have been stopped after the backup, then use `dmctl resume-task`",
             made.n_paused
         ),
         RestoredTasks::Keep => {
-            writeln!(text, "  subtasks: they go on as soon as a worker and a majority of dm-masters run")
+            writeln!(
+                text,
+                "  subtasks: they go on as soon as a worker and a majority of dm-masters run"
+            )
         }
     };
     if n_founders > 1 {
         let _ = writeln!(
             text,
-            "  restore the other {} dm-masters of `initial-cluster` from the same file with the same options before you \
-             start any",
+            "  restore the other {} dm-masters of `initial-cluster` from the same file with the \
+             same options before you start any",
             n_founders - 1
         );
     }
@@ -86,15 +95,22 @@ pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<S
         ..MasterNode::default()
     };
     let renewal = renewal(RestoredTasks::Keep, asked.min_incarnation);
-    let (made, kept) =
-        disaster_recovery::unsafe_recover(Path::new(&config.data_dir), &me, &renewal, clock::wall()).await?;
+    let (made, kept) = disaster_recovery::unsafe_recover(
+        Path::new(&config.data_dir),
+        &me,
+        &renewal,
+        clock::wall(),
+    )
+    .await?;
     Ok(format!(
-        "!!! {name} is a cluster of its own now: node {node}, cluster {cluster}, incarnation {incarnation}\n\
-         !!! lost: whatever the other dm-masters acknowledged and never sent here; the amount cannot be determined. Sources \
-         and tasks created, changed or stopped last are the ones to look at.\n\
+        "!!! {name} is a cluster of its own now: node {node}, cluster {cluster}, \
+         incarnation {incarnation}\n\
+         !!! lost: whatever the other dm-masters acknowledged and never sent here; \
+         the amount cannot be determined. Sources and tasks created, changed or stopped last are \
+         the ones to look at.\n\
          !!! kept: every entry found here up to {revision}, committed or not\n\
-         !!! the other dm-masters must never run again with their data: clear their data directories, then add them with \
-         --join\n\
+         !!! the other dm-masters must never run again with their data: clear their data \
+         directories, then add them with --join\n\
          the old store is kept in {kept}\n",
         name = config.name,
         node = made.node,

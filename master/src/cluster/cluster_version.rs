@@ -1,8 +1,9 @@
-//! The cluster version: what every master understands. During a rolling upgrade old and new programs work side by side.
-//! What only the new ones know is refused until the last master is upgraded.
+//! The cluster version: what every master understands. During a rolling upgrade old and new
+//! programs work side by side. What only the new ones know is refused until the last master is
+//! upgraded.
 //!
-//! Each master registers the version that its program knows. The leader raises the cluster's version to the lowest of
-//! them. It never goes down.
+//! Each master registers the version that its program knows. The leader raises the cluster's
+//! version to the lowest of them. It never goes down.
 
 use std::time::Duration;
 
@@ -21,13 +22,15 @@ const FIRST: u32 = 1;
 const REGISTRATION_MS: u64 = 5_000;
 const POLL_MS: u64 = 20;
 
-/// As [`require`], but a command to a cluster that was just founded waits until the leader has raised the version.
+/// As [`require`], but a command to a cluster that was just founded waits until the leader has
+/// raised the version.
 pub(crate) async fn require_settled(cluster: &Cluster, needed: u32) -> Result<(), Error> {
     for _ in 0..REGISTRATION_MS / POLL_MS {
         let state = cluster.local();
         let is_new = state.cluster_id().is_some()
             && clock::wall().0.abs_diff(state.cluster().bootstrapped_at.0) < REGISTRATION_MS;
-        let has_older_master = state.masters().any(|master| (FIRST..needed).contains(&master.knows_version));
+        let has_older_master =
+            state.masters().any(|master| (FIRST..needed).contains(&master.knows_version));
         if require(&state, needed).is_ok() || !is_new || has_older_master {
             break;
         }
@@ -49,8 +52,9 @@ pub fn require(state: &State, needed: u32) -> Result<(), Error> {
 pub(crate) fn lowest<'a>(state: &State, names: impl Iterator<Item = &'a str>) -> Option<u32> {
     let mut lowest = None;
     for name in names {
-        let known =
-            state.master(&MasterName::parse(name).ok()?).map_or(FIRST, |master| master.knows_version.max(FIRST));
+        let known = state
+            .master(&MasterName::parse(name).ok()?)
+            .map_or(FIRST, |master| master.knows_version.max(FIRST));
         lowest = Some(lowest.map_or(known, |lowest: u32| lowest.min(known)));
     }
     lowest
@@ -69,7 +73,10 @@ mod tests {
 
     fn state(versions: &[(&str, u32)]) -> State {
         let mut state = State::default();
-        let boot = Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() });
+        let boot = Command::Bootstrap(Bootstrap {
+            cluster_id: ClusterId("c".into()),
+            founders: Vec::new(),
+        });
         let registrations = versions.iter().map(|(name, knows_version)| {
             Command::RegisterMaster(RegisterMaster {
                 name: MasterName::parse(*name).unwrap(),
@@ -91,7 +98,11 @@ mod tests {
             (vec![("a", 3), ("b", 3), ("c", 3)], 3),
             (vec![("a", 3), ("b", 3)], 1),
         ] {
-            assert_eq!(lowest(&state(&versions), ["a", "b", "c"].into_iter()), Some(expected), "{versions:?}");
+            assert_eq!(
+                lowest(&state(&versions), ["a", "b", "c"].into_iter()),
+                Some(expected),
+                "{versions:?}"
+            );
         }
         assert_eq!(lowest(&state(&[]), std::iter::empty()), None);
     }

@@ -29,12 +29,21 @@ pub(crate) fn replace_timeline(state: &State, key: &str, timeline: &Timeline) ->
     Command::CasMeta(CasMeta { key: key.to_owned(), expect, value: timeline.encode() })
 }
 
-/// The commands that store the frame that ends at `end_ms`, in place of any other. Without `parts`, they delete it.
+/// The commands that store the frame that ends at `end_ms`, in place of any other. Without `parts`,
+/// they delete it.
 pub(crate) fn replace_frame(state: &State, end_ms: i64, parts: Vec<Vec<u8>>) -> Vec<Command> {
     let prefix = format!("{FRAMES}{end_ms:013}/");
-    let keys: Vec<String> = (0..parts.len()).map(|part_idx| format!("{prefix}{part_idx}")).collect();
-    let surplus = state.meta_keys().map(|(key, _)| key).filter(|key| key.starts_with(&prefix) && !keys.contains(key));
-    let puts = keys.iter().cloned().zip(parts).map(|(key, value)| Command::PutMeta(PutMeta { key, value }));
+    let keys: Vec<String> =
+        (0..parts.len()).map(|part_idx| format!("{prefix}{part_idx}")).collect();
+    let surplus = state
+        .meta_keys()
+        .map(|(key, _)| key)
+        .filter(|key| key.starts_with(&prefix) && !keys.contains(key));
+    let puts = keys
+        .iter()
+        .cloned()
+        .zip(parts)
+        .map(|(key, value)| Command::PutMeta(PutMeta { key, value }));
     puts.chain(surplus.map(|key| Command::DeleteMeta(DeleteMeta { key: key.clone() }))).collect()
 }
 
@@ -46,5 +55,7 @@ pub(crate) fn frames(state: &State) -> Vec<Frame<'_>> {
     });
     let parts = Vec::from_iter(parts);
     let by_time = parts.chunk_by(|a, b| a.0 == b.0);
-    by_time.map(|parts| Frame { end_ms: parts[0].0, parts: parts.iter().map(|it| it.1).collect() }).collect()
+    by_time
+        .map(|parts| Frame { end_ms: parts[0].0, parts: parts.iter().map(|it| it.1).collect() })
+        .collect()
 }

@@ -55,10 +55,14 @@ async fn run(visit: &Visit, form: &Params) -> Result<Response, Failure> {
     if !action.is_complete() {
         return Ok(redirect(&action.url()));
     }
-    let (status, outcome) = match visit.send(&action, prepare::with_entries(action.request(), form)).await {
-        Ok(outcome) => (if outcome.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT }, outcome),
-        Err(Failure { status, text }) => (status, Outcome::new(false, text)),
-    };
+    let (status, outcome) =
+        match visit.send(&action, prepare::with_entries(action.request(), form)).await {
+            Ok(outcome) => (
+                if outcome.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT },
+                outcome,
+            ),
+            Err(Failure { status, text }) => (status, Outcome::new(false, text)),
+        };
     if status.is_success() {
         visit.console.tables.forget(action.get("task"));
         visit.console.differences.forget(action.get("task"));

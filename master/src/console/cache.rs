@@ -1,7 +1,7 @@
 //! Shares the answers of queries that reach a database or a worker between all open pages.
 //!
-//! At most one query runs for a key, and it outlives the request that has started it. A page waits for it only briefly,
-//! and otherwise gets the previous answer.
+//! At most one query runs for a key, and it outlives the request that has started it. A page waits
+//! for it only briefly, and otherwise gets the previous answer.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -56,7 +56,8 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
         let slot = self.slot(key);
         let mut updates = slot.subscribe();
         if slot.send_if_modified(|it| it.due.take_if(|due| *due <= Instant::now()).is_some()) {
-            let is_recent = slot.borrow().fetched.time_ms.is_some_and(|at| clock::wall().0 - at < RECENT_MS);
+            let is_recent =
+                slot.borrow().fetched.time_ms.is_some_and(|at| clock::wall().0 - at < RECENT_MS);
             tasks.spawn("console query", refresh(slot, self.min_rest, query));
             let wait = if is_recent { BRIEF_WAIT } else { FIRST_WAIT };
             let _is_late = timeout(wait, updates.wait_for(|it| it.due.is_some())).await.is_err();
@@ -88,13 +89,22 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
     }
 }
 
-async fn refresh<T>(slot: watch::Sender<Slot<T>>, min_rest: Duration, query: impl Future<Output = Result<T, String>>) {
+async fn refresh<T>(
+    slot: watch::Sender<Slot<T>>,
+    min_rest: Duration,
+    query: impl Future<Output = Result<T, String>>,
+) {
     let began = Instant::now();
-    let answer = timeout(QUERY_LIMIT, query).await.unwrap_or_else(|_| Err(format!("no answer within {QUERY_LIMIT:?}")));
+    let answer = timeout(QUERY_LIMIT, query)
+        .await
+        .unwrap_or_else(|_| Err(format!("no answer within {QUERY_LIMIT:?}")));
     slot.send_modify(|slot| {
         slot.due = Some(Instant::now() + MAX_REST.min(began.elapsed() * REST_FACTOR).max(min_rest));
         match answer {
-            Ok(value) => slot.fetched = Fetched { value: Arc::new(value), time_ms: Some(clock::wall().0), error: None },
+            Ok(value) => {
+                slot.fetched =
+                    Fetched { value: Arc::new(value), time_ms: Some(clock::wall().0), error: None }
+            }
             Err(error) => slot.fetched.error = Some(error),
         }
     });

@@ -1,4 +1,5 @@
-//! The data of the Cutover tab, and its downloads. A cutover is in the Raft log, so every master shows the same one.
+//! The data of the Cutover tab, and its downloads. A cutover is in the Raft log, so every master
+//! shows the same one.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use tokio::time::timeout;
 use super::{failure::Failure, visit::Visit};
 use crate::{authorization::Rpc, grpc::audit};
 
-/// Only the leader has the text of a traffic command for a caller, and a page does not wait long for one.
+/// Only the leader has the text of a traffic command for a caller, and a page does not wait long
+/// for one.
 const COMMAND_WAIT: Duration = Duration::from_millis(600);
 
 /// The last cutover of `task`, or of every task if it is empty.
@@ -22,7 +24,11 @@ pub(super) async fn list(visit: &Visit, task: &str) -> Result<Vec<pb::CutoverSta
     Ok(visit.api().list_cutovers(request).await?.into_inner().cutovers)
 }
 
-pub(super) async fn details(visit: &Visit, task: &str, last: Option<&pb::CutoverStatus>) -> Details {
+pub(super) async fn details(
+    visit: &Visit,
+    task: &str,
+    last: Option<&pb::CutoverStatus>,
+) -> Details {
     let mut details = Details { dry_run: visit.console.dry_runs.get(task), command: String::new() };
     let outstanding = last.and_then(|last| Some((&last.task, last.outstanding_commands.first()?)));
     if let Some((task, name)) = outstanding.filter(|_| visit.caller.may(Rpc::FollowCutover)) {
@@ -36,25 +42,45 @@ pub(super) async fn details(visit: &Visit, task: &str, last: Option<&pb::Cutover
 
 /// Scripts contain password hashes, so each download is audited.
 pub(super) async fn script(visit: Visit) -> Response {
-    visit.respond(find_script(&visit).await.map(|text| ([(CONTENT_DISPOSITION, "attachment")], text)))
+    visit.respond(
+        find_script(&visit).await.map(|text| ([(CONTENT_DISPOSITION, "attachment")], text)),
+    )
 }
 
 pub(super) async fn validation(visit: Visit) -> Response {
-    let report = files(&visit).await.and_then(|it| it.validation.ok_or_else(|| Failure::not_found("this report")));
-    visit.respond(report.map(|it| Html(report::validation(&visit.frame(), visit.url.params.get("task"), &it))))
+    let report = files(&visit)
+        .await
+        .and_then(|it| it.validation.ok_or_else(|| Failure::not_found("this report")));
+    visit.respond(
+        report
+            .map(|it| Html(report::validation(&visit.frame(), visit.url.params.get("task"), &it))),
+    )
 }
 
 async fn find_script(visit: &Visit) -> Result<String, Failure> {
     let task = visit.url.params.get("task");
     let name = visit.url.params.get("script");
-    let find = |scripts: &[pb::CutoverScript]| scripts.iter().find(|it| it.name == name).map(|it| it.text.clone());
+    let find = |scripts: &[pb::CutoverScript]| {
+        scripts.iter().find(|it| it.name == name).map(|it| it.text.clone())
+    };
     let unknown = || Failure::not_found("this script");
     if !visit.url.params.has("dry-run") {
         return find(&files(visit).await?.scripts).ok_or_else(unknown);
     }
     visit.caller.require(visit.context(), Rpc::CheckCutover)?;
-    let text = visit.console.dry_runs.get(task).and_then(|it| find(&it.response.scripts)).ok_or_else(unknown)?;
-    audit::record_done(visit.context(), &visit.caller, format!("download-script {task} {name}"), task).await;
+    let text = visit
+        .console
+        .dry_runs
+        .get(task)
+        .and_then(|it| find(&it.response.scripts))
+        .ok_or_else(unknown)?;
+    audit::record_done(
+        visit.context(),
+        &visit.caller,
+        format!("download-script {task} {name}"),
+        task,
+    )
+    .await;
     Ok(text)
 }
 
@@ -63,7 +89,10 @@ async fn files(visit: &Visit) -> Result<CutoverResponse, Failure> {
     follow(visit, pb::FollowCutoverRequest { task, with_files: true, ..Default::default() }).await
 }
 
-async fn follow(visit: &Visit, request: pb::FollowCutoverRequest) -> Result<CutoverResponse, Failure> {
+async fn follow(
+    visit: &Visit,
+    request: pb::FollowCutoverRequest,
+) -> Result<CutoverResponse, Failure> {
     let response = visit.api().follow_cutover(visit.caller.request(request)).await?.into_inner();
     if response.result { Ok(response) } else { Err(tonic::Status::not_found(response.msg).into()) }
 }

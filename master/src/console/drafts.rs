@@ -1,5 +1,5 @@
-//! The unfinished wizards of this master. They contain passwords, so they exist only in memory, only for the caller
-//! who began them, and only for a limited time.
+//! The unfinished wizards of this master. They contain passwords, so they exist only in memory,
+//! only for the caller who began them, and only for a limited time.
 
 use std::time::{Duration, Instant};
 
@@ -38,9 +38,16 @@ impl Drafts {
         id
     }
 
-    pub(super) fn with<T>(&self, id: &str, caller: &Caller, act: impl FnOnce(&mut Wizard) -> T) -> Result<T, Failure> {
+    pub(super) fn with<T>(
+        &self,
+        id: &str,
+        caller: &Caller,
+        act: impl FnOnce(&mut Wizard) -> T,
+    ) -> Result<T, Failure> {
         let mut entries = self.0.lock();
-        let entry = entries.iter_mut().find(|it| it.wizard.id == id && it.owner.as_deref() == caller.name());
+        let entry = entries
+            .iter_mut()
+            .find(|it| it.wizard.id == id && it.owner.as_deref() == caller.name());
         let entry = entry.ok_or_else(Failure::unknown_draft)?;
         entry.used = Instant::now();
         Ok(act(&mut entry.wizard))

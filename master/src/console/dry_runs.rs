@@ -1,7 +1,7 @@
 //! The last dry run of each task's cutover that was requested in this master's console.
 //!
-//! A dry run queries all servers and is audited, so no page repeats it by itself. A cutover never relies on one: it
-//! evaluates the checklist again.
+//! A dry run queries all servers and is audited, so no page repeats it by itself. A cutover never
+//! relies on one: it evaluates the checklist again.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -30,7 +30,10 @@ impl DryRuns {
             let oldest = runs.values().map(|it| it.time_ms).min();
             runs.retain(|_, it| Some(it.time_ms) != oldest);
         }
-        runs.insert(task.to_owned(), Arc::new(DryRun { action: action.clone(), time_ms: clock::wall().0, response }));
+        runs.insert(
+            task.to_owned(),
+            Arc::new(DryRun { action: action.clone(), time_ms: clock::wall().0, response }),
+        );
     }
 
     pub(super) fn get(&self, task: &str) -> Option<Arc<DryRun>> {

@@ -12,8 +12,13 @@ pub(super) struct Failure {
 
 impl Failure {
     pub(super) fn not_found(what: &str) -> Self {
-        let code =
-            Code::new(61080, Class::DmMaster, Scope::Internal, Level::Low, "Follow the links from the list of tasks.");
+        let code = Code::new(
+            61080,
+            Class::DmMaster,
+            Scope::Internal,
+            Level::Low,
+            "Follow the links from the list of tasks.",
+        );
         Self::new(StatusCode::NOT_FOUND, code, format!("{what} does not exist"))
     }
 
@@ -23,7 +28,8 @@ impl Failure {
             Class::DmMaster,
             Scope::Internal,
             Level::Low,
-            "Choose New migration in the list of tasks. Behind a load balancer, use sticky sessions.",
+            "Choose New migration in the list of tasks. Behind a load balancer, \
+             use sticky sessions.",
         );
         Self::new(
             StatusCode::NOT_FOUND,

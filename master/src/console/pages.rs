@@ -27,25 +27,38 @@ pub(super) async fn overview(visit: Visit) -> Response {
 
 pub(super) async fn cluster(visit: Visit) -> Response {
     let both = tokio::try_join!(visit.members(), visit.status(""));
-    visit.respond(
-        both.map(|(members, status)| Html(page::cluster::render(&visit.frame_after(&status.msg), &members, &status))),
-    )
+    visit.respond(both.map(|(members, status)| {
+        Html(page::cluster::render(&visit.frame_after(&status.msg), &members, &status))
+    }))
 }
 
 pub(super) async fn history(visit: Visit) -> Response {
     let audit = match audit_page(&visit, u32::MAX).await {
-        Ok(beyond) if beyond.records.is_empty() && beyond.total > 0 => audit_page(&visit, beyond.total).await,
+        Ok(beyond) if beyond.records.is_empty() && beyond.total > 0 => {
+            audit_page(&visit, beyond.total).await
+        }
         audit => audit,
     };
-    visit.respond(audit.map(|audit| Html(page::history::render(&visit.frame_after(&audit.msg), &audit))))
+    visit.respond(
+        audit.map(|audit| Html(page::history::render(&visit.frame_after(&audit.msg), &audit))),
+    )
 }
 
 pub(super) async fn manual(visit: Visit, uri: Uri) -> Response {
-    let path = uri.path().strip_prefix("/dashboard/manual/").filter(|it| !it.is_empty()).unwrap_or("SUMMARY.md");
-    let page = MANUAL.iter().find(|it| it.0 == path).ok_or_else(|| Failure::not_found("this page of the manual"));
+    let path = uri
+        .path()
+        .strip_prefix("/dashboard/manual/")
+        .filter(|it| !it.is_empty())
+        .unwrap_or("SUMMARY.md");
+    let page = MANUAL
+        .iter()
+        .find(|it| it.0 == path)
+        .ok_or_else(|| Failure::not_found("this page of the manual"));
     let frame = Frame { url: Url::new("manual/"), ..visit.frame() };
     // The table of contents ends where the developers' pages begin.
-    let markdown = page.map(|(_, text)| text.split_once("<!-- book.css").map_or(*text, |(for_users, _)| for_users));
+    let markdown = page.map(|(_, text)| {
+        text.split_once("<!-- book.css").map_or(*text, |(for_users, _)| for_users)
+    });
     visit.respond(markdown.map(|markdown| Html(dm_web::manual::render(&frame, markdown))))
 }
 

@@ -1,4 +1,5 @@
-//! Asks the servers of a task for their engines and databases. One that does not answer is left out.
+//! Asks the servers of a task for their engines and databases. One that does not answer is left
+//! out.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,9 +17,12 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
     let state = context.cluster.local();
-    let configs: Vec<_> =
-        state.subtasks_of_task(&task).filter_map(|it| config_of(&context, &state, &it.id).ok()).collect();
-    let queries: Vec<_> = configs.iter().map(|config| timeout(LIMIT, Box::pin(source(config)))).collect();
+    let configs: Vec<_> = state
+        .subtasks_of_task(&task)
+        .filter_map(|it| config_of(&context, &state, &it.id).ok())
+        .collect();
+    let queries: Vec<_> =
+        configs.iter().map(|config| timeout(LIMIT, Box::pin(source(config)))).collect();
     let answers = join_all(queries).await;
     let mut servers = Servers::default();
     let mut databases = BTreeSet::new();
@@ -28,7 +32,8 @@ pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
         databases.extend(routed);
     }
     if let Some(config) = configs.first().filter(|it| it.mode.has_target()) {
-        let login = Box::pin(dm_preflight::Server::connect("the target".to_owned(), config.target.clone()));
+        let login =
+            Box::pin(dm_preflight::Server::connect("the target".to_owned(), config.target.clone()));
         let target = timeout(LIMIT, login).await.ok().and_then(Result::ok);
         servers.target = target.map(|it| Server { product: it.product(), databases });
     }
@@ -37,10 +42,15 @@ pub(super) async fn describe(context: Context, task: TaskName) -> Servers {
 
 /// Also returns the target's databases that its tables are routed to.
 async fn source(config: &SubtaskConfig) -> Option<(Server, BTreeSet<String>)> {
-    let mut server = dm_preflight::Server::connect("the source".to_owned(), config.from.clone()).await.ok()?;
+    let mut server =
+        dm_preflight::Server::connect("the source".to_owned(), config.from.clone()).await.ok()?;
     let tables = config.taken_in(server.table_names().await.ok()?).ok()?;
     let router = config.rules().ok()?.router;
-    let routed = tables.iter().filter_map(|it| router.route_table(it, config.id.source.as_str()).ok());
+    let routed =
+        tables.iter().filter_map(|it| router.route_table(it, config.id.source.as_str()).ok());
     let databases = tables.iter().map(|it| it.schema.clone()).collect();
-    Some((Server { product: server.product(), databases }, routed.map(|it| it.table.schema).collect()))
+    Some((
+        Server { product: server.product(), databases },
+        routed.map(|it| it.table.schema).collect(),
+    ))
 }

@@ -1,6 +1,12 @@
 //! What the console of one master keeps in memory. Only the drafts depend on the caller.
 
-use std::{sync::{Arc, Weak, atomic::{AtomicI64, Ordering}}, time::Duration};
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
 
 use dm_proto::pb::{self, master_server::Master};
 use dm_runtime::clock;
@@ -10,7 +16,8 @@ use parking_lot::Mutex;
 use super::{cache::Cache, drafts::Drafts, dry_runs::DryRuns, failure::Failure, servers};
 use crate::{authorization::Caller, context::Context, grpc::ApiService};
 
-/// The status is also fetched while no page is open, because people open the console after something has broken.
+/// The status is also fetched while no page is open, because people open the console after
+/// something has broken.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Console {
@@ -45,8 +52,13 @@ impl Console {
         console
     }
 
-    /// `query-status` of one task, or of all if `task` is empty, with the last known reports in place of missing ones.
-    pub(super) async fn status(&self, caller: &Caller, task: &str) -> Result<pb::QueryStatusListResponse, Failure> {
+    /// `query-status` of one task, or of all if `task` is empty, with the last known reports in
+    /// place of missing ones.
+    pub(super) async fn status(
+        &self,
+        caller: &Caller,
+        task: &str,
+    ) -> Result<pb::QueryStatusListResponse, Failure> {
         let request = pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() };
         let mut status = self.api.query_status(caller.request(request.clone())).await?.into_inner();
         // An election that has just ended is not an outage.

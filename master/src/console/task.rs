@@ -40,7 +40,12 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
     if let Some(created_at) = state.task(&task).map(|it| it.created_at) {
         let key = format!("{name} {} {:?} {}", created_at.0, setup.sources, setup.target);
         let query = Box::pin(servers::describe(context.clone(), task.clone()));
-        setup.servers = visit.console.servers.get(&context.tasks, &key, async move { Ok(query.await) }).await.value;
+        setup.servers = visit
+            .console
+            .servers
+            .get(&context.tasks, &key, async move { Ok(query.await) })
+            .await
+            .value;
     }
     task::render(&frame, &status, &setup, &tab).ok_or_else(unknown)
 }
@@ -62,7 +67,11 @@ async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
         }
         "tables" => {
             let (known, copying) = tokio::join!(
-                console.tables.get(tasks, name, Box::pin(known_tables(visit.clone(), task.clone()))),
+                console.tables.get(
+                    tasks,
+                    name,
+                    Box::pin(known_tables(visit.clone(), task.clone()))
+                ),
                 console.copies.get(tasks, name, copy_progress(visit.clone(), name.to_owned())),
             );
             Tab::Tables(Tables { known, copying })
@@ -72,26 +81,33 @@ async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
         )),
         "differences" => Tab::Differences(None),
         "shards" => {
-            let (locks, grids) = tokio::try_join!(
-                visit
-                    .api()
-                    .show_ddl_locks(caller.request(pb::ShowDdlLocksRequest { task: name.into(), sources: Vec::new() })),
-                visit.api().get_shard_grid(caller.request(pb::GetShardGridRequest { task: name.into() })),
-            )?;
+            let (locks, grids) =
+                tokio::try_join!(
+                    visit.api().show_ddl_locks(caller.request(pb::ShowDdlLocksRequest {
+                        task: name.into(),
+                        sources: Vec::new()
+                    })),
+                    visit.api().get_shard_grid(
+                        caller.request(pb::GetShardGridRequest { task: name.into() })
+                    ),
+                )?;
             Tab::Shards(locks.into_inner().locks, grids.into_inner().grids)
         }
         "statements" => {
             let with_statements = caller.may(Rpc::ShowStatements);
-            let request = caller.request(pb::GetStatementCheckRequest { task: name.into(), with_statements });
+            let request =
+                caller.request(pb::GetStatementCheckRequest { task: name.into(), with_statements });
             Tab::Statements(visit.api().get_statement_check(request).await?.into_inner().check)
         }
         "mirror" => {
             let with_statements = caller.may(Rpc::ShowStatements);
-            let request = caller.request(pb::GetMirrorRequest { task: name.into(), with_statements });
+            let request =
+                caller.request(pb::GetMirrorRequest { task: name.into(), with_statements });
             Tab::Mirror(visit.api().get_mirror(request).await?.into_inner().mirror)
         }
         "config" => {
-            let request = pb::GetCfgRequest { r#type: pb::CfgType::TaskType.into(), name: name.into() };
+            let request =
+                pb::GetCfgRequest { r#type: pb::CfgType::TaskType.into(), name: name.into() };
             Tab::Config(visit.api().get_cfg(caller.request(request)).await?.into_inner().cfg)
         }
         _ => return Err(Failure::not_found("this tab")),
@@ -106,7 +122,8 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
         None => db.host.clone().unwrap_or_default(),
     };
     let sources = state.subtasks_of_task(task).filter_map(|subtask| {
-        let (source, _) = SourceConfig::parse(state.source(&subtask.id.source)?.config.as_str()).ok()?;
+        let (source, _) =
+            SourceConfig::parse(state.source(&subtask.id.source)?.config.as_str()).ok()?;
         Some((subtask.id.source.to_string(), address(&source.from)))
     });
     Some(Setup {
@@ -116,30 +133,39 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
         merges_shards: config.shard_mode.is_some(),
         is_reverse: reversed_task(state, task).is_some(),
         n_proxies: state.route(task).map_or(0, |route| route.proxies.len()),
-        target: if config.mode.has_target() { address(&config.target) } else { dump_directories(&config) },
+        target: if config.mode.has_target() {
+            address(&config.target)
+        } else {
+            dump_directories(&config)
+        },
         sources: sources.collect(),
         ..Setup::default()
     })
 }
 
-/// The task whose cutover has started `task` for reverse replication. The header alone does not show that, because the
-/// task that a rollback starts has it, too.
+/// The task whose cutover has started `task` for reverse replication. The header alone does not
+/// show that, because the task that a rollback starts has it, too.
 fn reversed_task(state: &State, task: &TaskName) -> Option<TaskName> {
     let is_generated = state.task(task)?.config.as_str().starts_with(rollback_plan::HEADER);
-    let record = state.cutovers().find(|record| record.opposite == *task && !record.cutover.is_rollback())?;
+    let record = state
+        .cutovers()
+        .find(|record| record.opposite == *task && !record.cutover.is_rollback())?;
     is_generated.then(|| record.subject().clone())
 }
 
 fn dump_directories(task: &TaskConfig) -> String {
-    let mut all: Vec<_> = task.instances.iter().filter_map(|it| Some(it.load.address().ok()?.to_string())).collect();
+    let mut all: Vec<_> =
+        task.instances.iter().filter_map(|it| Some(it.load.address().ok()?.to_string())).collect();
     all.dedup();
     all.join(", ")
 }
 
 async fn past(visit: &Visit, task: &TaskName) -> Result<Past, Failure> {
-    let moved = reversed_task(&visit.context().cluster.local(), task).unwrap_or_else(|| task.clone());
+    let moved =
+        reversed_task(&visit.context().cluster.local(), task).unwrap_or_else(|| task.clone());
     let task = task.as_str();
-    let audit = pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
+    let audit =
+        pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
     let timeline = pb::GetTimelineRequest { task: task.into(), since_ms: 0 };
     let mirror = pb::GetMirrorRequest { task: task.into(), with_statements: false };
     let (mirror, timeline, audit, cutovers) = tokio::join!(
@@ -150,39 +176,60 @@ async fn past(visit: &Visit, task: &TaskName) -> Result<Past, Failure> {
     );
     let cutover = cutovers?.pop().map(Box::new);
     let mirror = mirror?.into_inner().mirror.map(Box::new);
-    Ok(Past { timeline: timeline?.into_inner(), commands: audit?.into_inner().records, cutover, mirror })
+    Ok(Past {
+        timeline: timeline?.into_inner(),
+        commands: audit?.into_inner().records,
+        cutover,
+        mirror,
+    })
 }
 
 /// The tables of the validation report, and those that only replication knows.
 async fn known_tables(visit: Visit, task: TaskName) -> Result<Vec<pb::ReportedTable>, String> {
     let context = visit.context();
     let state = visit.context().cluster.local();
-    // Viewers may not read the report because of the keys of its differences, which are dropped here.
-    let request = Caller::master(context).request(pb::ValidationReportRequest { task_name: task.to_string() });
+    // Viewers may not read the report because of the keys of its differences, which are dropped
+    // here.
+    let request = Caller::master(context)
+        .request(pb::ValidationReportRequest { task_name: task.to_string() });
     let report = body(visit.api().validation_report(request).await)?;
     if !report.result {
         return Err(report.msg);
     }
-    let mut all: BTreeMap<_, _> =
-        report.tables.into_iter().map(|it| ((it.source.clone(), it.src_table.clone()), it)).collect();
+    let mut all: BTreeMap<_, _> = report
+        .tables
+        .into_iter()
+        .map(|it| ((it.source.clone(), it.src_table.clone()), it))
+        .collect();
     for id in state.subtasks_of_task(&task).map(|it| it.id.clone()).collect::<Vec<_>>() {
         let config = config_of(context, &state, &id).map_err(|error| error.text())?;
         for table in tables::followed(&config).await.map_err(|error| error.text())? {
-            all.entry((id.source.to_string(), table.to_string())).or_insert_with_key(|(source, table)| {
-                pb::ReportedTable { source: source.clone(), src_table: table.clone(), ..Default::default() }
-            });
+            all.entry((id.source.to_string(), table.to_string())).or_insert_with_key(
+                |(source, table)| pb::ReportedTable {
+                    source: source.clone(),
+                    src_table: table.clone(),
+                    ..Default::default()
+                },
+            );
         }
     }
     Ok(all.into_values().collect())
 }
 
 async fn copy_progress(visit: Visit, task: String) -> Result<Vec<pb::CopyProgress>, String> {
-    let response =
-        body(visit.api().list_copy_progress(visit.caller.request(pb::ListCopyProgressRequest { task })).await)?;
+    let response = body(
+        visit
+            .api()
+            .list_copy_progress(visit.caller.request(pb::ListCopyProgressRequest { task }))
+            .await,
+    )?;
     if response.result { Ok(response.tables) } else { Err(response.msg) }
 }
 
-async fn differences(visit: Visit, task_name: String) -> Result<pb::GetValidationErrorResponse, String> {
+async fn differences(
+    visit: Visit,
+    task_name: String,
+) -> Result<pb::GetValidationErrorResponse, String> {
     let request = pb::GetValidationErrorRequest { task_name, ..Default::default() };
     let response = body(visit.api().get_validation_error(visit.caller.request(request)).await)?;
     if response.result { Ok(response) } else { Err(response.msg) }

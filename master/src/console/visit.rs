@@ -34,8 +34,12 @@ pub(super) struct Visit {
 impl FromRequestParts<Arc<Console>> for Visit {
     type Rejection = Infallible;
 
-    async fn from_request_parts(head: &mut Parts, console: &Arc<Console>) -> Result<Self, Infallible> {
-        let url = head.uri.path_and_query().and_then(|it| Url::parse(it.as_str())).unwrap_or_default();
+    async fn from_request_parts(
+        head: &mut Parts,
+        console: &Arc<Console>,
+    ) -> Result<Self, Infallible> {
+        let url =
+            head.uri.path_and_query().and_then(|it| Url::parse(it.as_str())).unwrap_or_default();
         Ok(Self { console: Arc::clone(console), caller: Caller::of(&head.extensions), url })
     }
 }
@@ -63,7 +67,11 @@ impl Visit {
             master: context.name.to_string(),
             user: caller.name().map(user),
             warning: login::warning(context),
-            leaderless_since_ms: context.cluster.leader().is_none().then(|| self.console.confirmed_ms()),
+            leaderless_since_ms: context
+                .cluster
+                .leader()
+                .is_none()
+                .then(|| self.console.confirmed_ms()),
             may_migrate: caller.may(Rpc::OperateSource),
             allows: Box::new(move |request| caller.may(rpc_of(request))),
         }
@@ -71,13 +79,17 @@ impl Visit {
 
     /// The frame for a successful read, whose `msg` is empty only if the leader has answered.
     pub(super) fn frame_after(&self, msg: &str) -> Frame {
-        Frame { leaderless_since_ms: (!msg.is_empty()).then(|| self.console.confirmed_ms()), ..self.frame() }
+        Frame {
+            leaderless_since_ms: (!msg.is_empty()).then(|| self.console.confirmed_ms()),
+            ..self.frame()
+        }
     }
 
     /// The result of a handler, or the page for its failure.
     pub(super) fn respond(&self, result: Result<impl IntoResponse, Failure>) -> Response {
         result.map(IntoResponse::into_response).unwrap_or_else(|Failure { status, text }| {
-            let page = page::failure(&self.frame(), status.canonical_reason().unwrap_or_default(), &text);
+            let page =
+                page::failure(&self.frame(), status.canonical_reason().unwrap_or_default(), &text);
             (status, Html(page)).into_response()
         })
     }
@@ -87,8 +99,13 @@ impl Visit {
     }
 
     pub(super) async fn members(&self) -> Result<Members, Failure> {
-        let request =
-            pb::ListMemberRequest { leader: true, master: true, worker: true, why: true, ..Default::default() };
+        let request = pb::ListMemberRequest {
+            leader: true,
+            master: true,
+            worker: true,
+            why: true,
+            ..Default::default()
+        };
         Ok(self.api().list_member(self.caller.request(request)).await?.into_inner().into())
     }
 }
@@ -109,22 +126,38 @@ macro_rules! requests {
         }
 
         impl Visit {
-            /// Sends a request of `action` to the API. The answer to a dry run is kept for the Cutover tab.
-            pub(super) async fn send(&self, action: &dm_web::action::Action, request: Request) -> Result<Outcome, Failure> {
-                Ok(match request {
-                    $(Request::$variant(it) => self.api().$method(self.caller.request(it)).await?.into_inner().into(),)*
-                    Request::Prepare(it) => {
-                        let was_applied = !it.dry_run;
-                        let response = self.api().prepare(self.caller.request(it)).await?.into_inner();
-                        Outcome::of_preparation(response, was_applied)
+            /// Sends a request of `action` to the API. The answer to a dry run is kept for the
+            /// Cutover tab.
+            pub(super) async fn send(
+                &self,
+                action: &dm_web::action::Action,
+                request: Request
+            ) -> Result<Outcome, Failure> {
+                Ok(
+                    match request {
+                        $(
+                            Request::$variant(it) => self.api().$method(
+                                self.caller.request(it)
+                            ).await?.into_inner().into(),
+                        )*
+                        Request::Prepare(it) => {
+                            let was_applied = !it.dry_run;
+                            let response =
+                                self.api().prepare(self.caller.request(it)).await?.into_inner();
+                            Outcome::of_preparation(response, was_applied)
+                        }
+                        Request::CheckCutover(it) => {
+                            let response = self
+                                .api()
+                                .check_cutover(self.caller.request(it))
+                                .await?
+                                .into_inner();
+                            let outcome = Outcome::new(response.result, response.msg.clone());
+                            self.console.dry_runs.record(action, response);
+                            outcome
+                        }
                     }
-                    Request::CheckCutover(it) => {
-                        let response = self.api().check_cutover(self.caller.request(it)).await?.into_inner();
-                        let outcome = Outcome::new(response.result, response.msg.clone());
-                        self.console.dry_runs.record(action, response);
-                        outcome
-                    }
-                })
+                )
             }
         }
     };

@@ -1,5 +1,5 @@
-//! Serves the wizard for a new migration. Every step needs the role that may create sources, because the master
-//! connects to whatever address is entered.
+//! Serves the wizard for a new migration. Every step needs the role that may create sources,
+//! because the master connects to whatever address is entered.
 
 mod jobs;
 
@@ -48,7 +48,8 @@ async fn apply(visit: &Visit, form: &Params) -> Result<Response, Failure> {
         "" => drafts.create(&visit.caller),
         id => id.to_owned(),
     };
-    let ((next, job), mut wizard) = drafts.with(&id, &visit.caller, |it| (it.submit(&visit.url, form), it.clone()))?;
+    let ((next, job), mut wizard) =
+        drafts.with(&id, &visit.caller, |it| (it.submit(&visit.url, form), it.clone()))?;
     if let Some(job) = job {
         // In a task of its own, so that a closed page cannot leave sources without their task.
         let owned = visit.clone();

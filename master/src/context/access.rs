@@ -59,7 +59,9 @@ impl Access {
     /// Keeps a record for later replication, if there is room.
     pub(crate) fn defer(&self, record: Record) {
         let mut backlog = self.backlog();
-        if backlog.len() < if record.is_unprivileged() { MAX_BACKLOG_UNPRIVILEGED } else { MAX_BACKLOG } {
+        if backlog.len()
+            < if record.is_unprivileged() { MAX_BACKLOG_UNPRIVILEGED } else { MAX_BACKLOG }
+        {
             backlog.push_back(record);
         }
     }

@@ -1,16 +1,16 @@
 //! Limits how many requests a master works on at a time (ADR 91).
 //!
-//! A request needs a *slot*. Without a free one it waits in a bounded queue, in the order of arrival, and is otherwise
-//! refused before it has any effect. This also bounds the proposals and linearizable reads that clients can put ahead
-//! of the leader's own.
+//! A request needs a *slot*. Without a free one it waits in a bounded queue, in the order of
+//! arrival, and is otherwise refused before it has any effect. This also bounds the proposals and
+//! linearizable reads that clients can put ahead of the leader's own.
 //!
-//! A few ordinary commands always run. Further ones begin one by one, and only while their lane is mostly idle.
-//! Otherwise commands that compute would share the threads with 31 others, and none would be answered until nearly all
-//! were done.
+//! A few ordinary commands always run. Further ones begin one by one, and only while their lane is
+//! mostly idle. Otherwise commands that compute would share the threads with 31 others, and none
+//! would be answered until nearly all were done.
 //!
-//! A request takes its slot on the master that answers it, never on the one that forwards it, so two masters cannot wait
-//! for each other's slots. Slots are taken after a request was decoded: an unread body would hold the flow-control
-//! window of a connection that admitted requests share.
+//! A request takes its slot on the master that answers it, never on the one that forwards it, so
+//! two masters cannot wait for each other's slots. Slots are taken after a request was decoded: an
+//! unread body would hold the flow-control window of a connection that admitted requests share.
 
 mod utilization;
 
@@ -25,13 +25,15 @@ use tokio::{
 use super::lanes::is_urgent;
 use crate::error::Error;
 
-/// The slots of each queue. They exceed the number of threads, because a command mostly waits for databases.
+/// The slots of each queue. They exceed the number of threads, because a command mostly waits for
+/// databases.
 const N_SLOTS: usize = 32;
 /// So many of them do not depend on the lane's utilization.
 const N_GUARANTEED_SLOTS: usize = 4;
 /// A script may start some hundred tasks at once.
 const MAX_WAITING_COMMANDS: usize = 224;
-/// The ordinary requests that run or wait must be fewer than the 384 connections that the port accepts from one address.
+/// The ordinary requests that run or wait must be fewer than the 384 connections that the port
+/// accepts from one address.
 const MAX_WAITING_READS: usize = 64;
 /// A command that begins much later than it was given would surprise the operator.
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
@@ -61,7 +63,8 @@ struct Queues {
 struct Queue {
     guaranteed: Arc<Semaphore>,
     spare: Arc<Semaphore>,
-    /// Its one permit belongs to the request that measures the lane's utilization, and is admitted next.
+    /// Its one permit belongs to the request that measures the lane's utilization, and is admitted
+    /// next.
     turn: Semaphore,
     waiting: Semaphore,
 }
@@ -75,20 +78,26 @@ enum Spare<'a> {
 
 impl Admission {
     pub(super) fn new(command_lane: Handle) -> Self {
-        let queues = || Queues { commands: Queue::new(MAX_WAITING_COMMANDS), reads: Queue::new(MAX_WAITING_READS) };
+        let queues = || Queues {
+            commands: Queue::new(MAX_WAITING_COMMANDS),
+            reads: Queue::new(MAX_WAITING_READS),
+        };
         Self { ordinary: queues(), urgent: queues(), command_lane }
     }
 
-    /// Waits for a slot for the gRPC `method`, which may change something or wait for other servers.
+    /// Waits for a slot for the gRPC `method`, which may change something or wait for other
+    /// servers.
     ///
     /// # Errors
     /// [`Error::Overloaded`]: the queue is full, or no slot became free in time.
     pub(crate) async fn command(&self, method: &str) -> Result<Slot, Error> {
-        let spare = if is_urgent(method) { Spare::AtOnce } else { Spare::WhenIdle(&self.command_lane) };
+        let spare =
+            if is_urgent(method) { Spare::AtOnce } else { Spare::WhenIdle(&self.command_lane) };
         self.queues(method).commands.enter(spare).await
     }
 
-    /// As [`Self::command`], for a write to the key-value space. It only waits for Raft, which needs large batches.
+    /// As [`Self::command`], for a write to the key-value space. It only waits for Raft, which
+    /// needs large batches.
     pub(crate) async fn write(&self) -> Result<Slot, Error> {
         self.ordinary.commands.enter(Spare::AtOnce).await
     }
@@ -110,8 +119,8 @@ impl Slot {
     }
 }
 
-/// Frees the slot of the current request, if it has one. A request calls this when its work is done, and it only waits
-/// for a worker or for a change of the state.
+/// Frees the slot of the current request, if it has one. A request calls this when its work is
+/// done, and it only waits for a worker or for a change of the state.
 pub(crate) fn release_slot() {
     let _outside_a_request = SLOT.try_with(|slot| slot.set(None));
 }
@@ -182,7 +191,8 @@ mod tests {
 
         let admission = Admission::new(lane.handle().clone());
         let ask = || Box::pin(admission.command("CheckTask"));
-        let mut slots: Vec<_> = (0..N_GUARANTEED_SLOTS).map(|_| ask().now_or_never().unwrap().unwrap()).collect();
+        let mut slots: Vec<_> =
+            (0..N_GUARANTEED_SLOTS).map(|_| ask().now_or_never().unwrap().unwrap()).collect();
         let mut waiting = [ask(), ask(), ask()];
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
         assert!(!utilization::is_low(lane.handle()).await);
@@ -202,7 +212,8 @@ mod tests {
     async fn excess_commands_wait_in_order_or_are_refused_and_hinder_no_other_queue() {
         let admission = Admission::new(Handle::current());
         let mut slots = take_all_slots(&admission).await;
-        // Otherwise Tokio's budget for one poll would keep most of them out of the semaphore's queue.
+        // Otherwise Tokio's budget for one poll would keep most of them out of the semaphore's
+        // queue.
         let ask = || Box::pin(unconstrained(admission.command("StartTask")));
         let mut waiting: Vec<_> = (0..MAX_WAITING_COMMANDS).map(|_| ask()).collect();
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));

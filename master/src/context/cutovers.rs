@@ -1,6 +1,10 @@
-//! What this process knows of cutovers besides the replicated state. It matters only while the process leads.
+//! What this process knows of cutovers besides the replicated state. It matters only while the
+//! process leads.
 
-use std::{collections::HashMap, time::{Duration, Instant}};
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
 
 use dm_model::{Revision, TaskName};
 use parking_lot::Mutex;
@@ -55,8 +59,14 @@ impl Cutovers {
         running.map(|shown| shown.borrow().clone()).unwrap_or_default()
     }
 
-    /// Calls `name` only the first time: it parses the task's files, and the status is polled during the outage.
-    pub(crate) fn sides(&self, task: &TaskName, id: Revision, name: impl FnOnce() -> Sides) -> Sides {
+    /// Calls `name` only the first time: it parses the task's files, and the status is polled
+    /// during the outage.
+    pub(crate) fn sides(
+        &self,
+        task: &TaskName,
+        id: Revision,
+        name: impl FnOnce() -> Sides,
+    ) -> Sides {
         self.with(task, id, |live| live.sides.clone()).unwrap_or_else(|| {
             let sides = name();
             self.with(task, id, |live| live.sides.insert(sides).clone())
@@ -107,7 +117,10 @@ mod tests {
         let cutovers = Cutovers::default();
         let progress = cutovers.begin_dry_run("shop");
         progress.send_replace("the list of tables".to_owned());
-        assert_eq!(["shop", "crm"].map(|task| cutovers.dry_run_waiting_for(task)), ["the list of tables", ""]);
+        assert_eq!(
+            ["shop", "crm"].map(|task| cutovers.dry_run_waiting_for(task)),
+            ["the list of tables", ""]
+        );
         drop(progress);
         assert_eq!(cutovers.dry_run_waiting_for("shop"), "");
     }

@@ -1,10 +1,13 @@
-//! Remembers the compiled routes and block-allow lists of the cluster's subtasks, so that a command for one task parses
-//! no other task's file again.
+//! Remembers the compiled routes and block-allow lists of the cluster's subtasks, so that a command
+//! for one task parses no other task's file again.
 //!
-//! An entry is valid for the revisions of the task file and the source file from which it was compiled. Nothing has to
-//! invalidate it, and it outlives a leadership.
+//! An entry is valid for the revisions of the task file and the source file from which it was
+//! compiled. Nothing has to invalidate it, and it outlives a leadership.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_config::SubtaskConfig;
 use dm_model::{Revision, SubtaskId, TableName, TaskName};
@@ -41,8 +44,9 @@ struct Compiled {
 impl Destinations {
     /// The destinations of all subtasks that have a target and do not belong to `own`.
     ///
-    /// `config_of` is called only for subtasks that are new or have a changed file. If it fails, the subtask is left
-    /// out, and the next call tries again. The first call compiles every task, so it belongs on a thread that may block.
+    /// `config_of` is called only for subtasks that are new or have a changed file. If it fails,
+    /// the subtask is left out, and the next call tries again. The first call compiles every task,
+    /// so it belongs on a thread that may block.
     pub(crate) fn of_other_tasks(
         &self,
         state: &State,
@@ -55,7 +59,9 @@ impl Destinations {
         for subtask in state.subtasks().filter(|subtask| subtask.id.task != *own) {
             let Some(source) = state.source(&subtask.id.source) else { continue };
             let revisions = [subtask.config_revision, source.config_revision];
-            if let Some(known) = compiled.get(&subtask.id).filter(|known| known.revisions == revisions) {
+            if let Some(known) =
+                compiled.get(&subtask.id).filter(|known| known.revisions == revisions)
+            {
                 destinations.extend(known.destination.clone());
             } else if let Ok(destination) = config_of(&subtask.id).and_then(Destination::compile) {
                 destinations.extend(destination.clone());
@@ -67,14 +73,17 @@ impl Destinations {
 }
 
 impl Destination {
-    /// Those of `tables` to which the rules can lead. Whether the source has such a table is not examined.
+    /// Those of `tables` to which the rules can lead. Whether the source has such a table is not
+    /// examined.
     pub(crate) fn reachable<'a>(&self, tables: &TargetTables<'a>) -> BTreeSet<&'a TableName> {
         let groups: Vec<&Vec<&'a TableName>> = match &self.schemas {
             Some(schemas) => schemas.iter().filter_map(|schema| tables.0.get(schema)).collect(),
             None => tables.0.values().collect(),
         };
         let candidates = groups.into_iter().flatten().copied();
-        candidates.filter(|table| self.router.way_to(table, &self.block_allow) != Reachability::None).collect()
+        candidates
+            .filter(|table| self.router.way_to(table, &self.block_allow) != Reachability::None)
+            .collect()
     }
 
     fn compile(config: SubtaskConfig) -> Result<Option<Arc<Self>>, Error> {
@@ -83,7 +92,12 @@ impl Destination {
         }
         let rules = config.rules()?;
         let schemas = rules.router.target_schemas(&rules.block_allow);
-        Ok(Some(Arc::new(Self { subtask: config.id, router: rules.router, block_allow: rules.block_allow, schemas })))
+        Ok(Some(Arc::new(Self {
+            subtask: config.id,
+            router: rules.router,
+            block_allow: rules.block_allow,
+            schemas,
+        })))
     }
 }
 
@@ -105,7 +119,9 @@ mod tests {
     use dm_model::{ClusterId, SourceId, UnixMillis};
     use dm_state::{
         Command, EntryMetadata, apply,
-        command::{Bootstrap, CreateTask, DeleteSubtasks, Expect, NewSubtask, PutSource, UpdateTask},
+        command::{
+            Bootstrap, CreateTask, DeleteSubtasks, Expect, NewSubtask, PutSource, UpdateTask,
+        },
         record::{ConfigText, DesiredStage},
     };
 
@@ -115,7 +131,10 @@ mod tests {
 
     fn run(state: &mut State, command: Command) {
         let index = Revision(state.applied().0 + 1);
-        assert_eq!(apply(state, EntryMetadata::new(index, UnixMillis(0)), command).reply.rejection(), None);
+        assert_eq!(
+            apply(state, EntryMetadata::new(index, UnixMillis(0)), command).reply.rejection(),
+            None
+        );
     }
 
     fn task(n: usize) -> TaskName {
@@ -134,8 +153,18 @@ mod tests {
     fn state(n_tasks: usize) -> State {
         let mut state = State::default();
         let source = SourceId::parse("s").unwrap();
-        run(&mut state, Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }));
-        let put = PutSource { source: source.clone(), config: ConfigText::new(SOURCE), expect: Expect::Absent };
+        run(
+            &mut state,
+            Command::Bootstrap(Bootstrap {
+                cluster_id: ClusterId("c".into()),
+                founders: Vec::new(),
+            }),
+        );
+        let put = PutSource {
+            source: source.clone(),
+            config: ConfigText::new(SOURCE),
+            expect: Expect::Absent,
+        };
         run(&mut state, Command::PutSource(put));
         for n in 0..n_tasks {
             let create = CreateTask {
@@ -150,13 +179,15 @@ mod tests {
         state
     }
 
-    /// The tasks other than `t0` that can write to `D3.t`, and the number of task files that were parsed to find them.
+    /// The tasks other than `t0` that can write to `D3.t`, and the number of task files that were
+    /// parsed to find them.
     fn writers(destinations: &Destinations, state: &State) -> (Vec<TaskName>, usize) {
         let n_parsed = Cell::new(0);
         let others = destinations.of_other_tasks(state, &task(0), |id| {
             n_parsed.set(n_parsed.get() + 1);
             let (task, _) = TaskConfig::parse(state.subtask(id).unwrap().config.as_str()).unwrap();
-            Ok(SubtaskConfig::resolve(&task, &SourceConfig::parse(SOURCE).unwrap().0, None).unwrap())
+            Ok(SubtaskConfig::resolve(&task, &SourceConfig::parse(SOURCE).unwrap().0, None)
+                .unwrap())
         });
         let table = TableName::new("D3", "t");
         let tables = TargetTables::new([&table]);
@@ -171,12 +202,20 @@ mod tests {
         assert_eq!(writers(&destinations, &state), (vec![task(3)], 5));
         assert_eq!(writers(&destinations, &state), (vec![task(3)], 0));
 
-        let update =
-            UpdateTask { task: task(5), config: file(5, "d*"), expect: None, sharding: None, added: BTreeMap::new() };
+        let update = UpdateTask {
+            task: task(5),
+            config: file(5, "d*"),
+            expect: None,
+            sharding: None,
+            added: BTreeMap::new(),
+        };
         run(&mut state, Command::UpdateTask(update));
         assert_eq!(writers(&destinations, &state), (vec![task(3), task(5)], 1));
 
-        run(&mut state, Command::DeleteSubtasks(DeleteSubtasks { task: task(3), sources: Vec::new() }));
+        run(
+            &mut state,
+            Command::DeleteSubtasks(DeleteSubtasks { task: task(3), sources: Vec::new() }),
+        );
         assert_eq!(writers(&destinations, &state), (vec![task(5)], 0));
         assert_eq!(destinations.compiled.lock().len(), 4);
     }
@@ -185,7 +224,8 @@ mod tests {
     fn a_failure_is_not_remembered() {
         let state = state(4);
         let destinations = Destinations::default();
-        let others = destinations.of_other_tasks(&state, &task(0), |_| Err(Error::Fatal { reason: "test".into() }));
+        let others = destinations
+            .of_other_tasks(&state, &task(0), |_| Err(Error::Fatal { reason: "test".into() }));
         assert!(others.is_empty());
         assert_eq!(writers(&destinations, &state), (vec![task(3)], 3));
     }

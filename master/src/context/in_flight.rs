@@ -1,7 +1,9 @@
-//! Counts the commands that this master has accepted and not yet answered, so that a shutdown can wait for them.
+//! Counts the commands that this master has accepted and not yet answered, so that a shutdown can
+//! wait for them.
 //!
-//! A leader that shuts down first finishes the commands that it executes, because a change of the leader would
-//! interrupt them. Commands that arrive meanwhile wait, and are then forwarded to the next leader.
+//! A leader that shuts down first finishes the commands that it executes, because a change of the
+//! leader would interrupt them. Commands that arrive meanwhile wait, and are then forwarded to the
+//! next leader.
 
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
@@ -18,9 +20,11 @@ impl InFlight {
         self.accepted.token()
     }
 
-    /// Counts a command as executing until the token is dropped. `None` if it must be left to the next leader.
+    /// Counts a command as executing until the token is dropped. `None` if it must be left to the
+    /// next leader.
     pub(crate) fn execute(&self) -> Option<TaskTrackerToken> {
-        // The token is taken first, so that `finish_executing` cannot return between the check and the count.
+        // The token is taken first, so that `finish_executing` cannot return between the check and
+        // the count.
         let token = self.executing.token();
         (!self.executing.is_closed()).then_some(token)
     }

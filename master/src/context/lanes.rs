@@ -1,8 +1,8 @@
 //! The threads on which requests are handled (ADR 91).
 //!
-//! A *lane* is a class of requests with a runtime of its own. The runtime that starts the master keeps the ports, the
-//! workers' sessions, the leader's duties and the probes, and hands every other request to a lane before it is
-//! authenticated or decoded. Raft has yet another runtime.
+//! A *lane* is a class of requests with a runtime of its own. The runtime that starts the master
+//! keeps the ports, the workers' sessions, the leader's duties and the probes, and hands every
+//! other request to a lane before it is authenticated or decoded. Raft has yet another runtime.
 
 use std::{io, num::NonZero, thread};
 
@@ -17,8 +17,9 @@ use dm_runtime::threads::Threads;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The methods of `pb.Master` with which an operator inspects and relieves an overloaded cluster, and those on which
-/// the outage of a cutover depends. dmctl calls `AreYouThere`, which does not exist, to choose a master.
+/// The methods of `pb.Master` with which an operator inspects and relieves an overloaded cluster,
+/// and those on which the outage of a cutover depends. dmctl calls `AreYouThere`, which does not
+/// exist, to choose a master.
 const URGENT_METHODS: [&str; 9] = [
     "AreYouThere",
     "ListMember",
@@ -36,11 +37,12 @@ const URGENT_METHODS: [&str; 9] = [
 pub enum Lane {
     /// The console, the HTTP API, reads, and most commands of dmctl until they are admitted.
     Ordinary,
-    /// Ordinary commands that the leader has admitted. A command makes hundreds of round trips to databases, and in
-    /// the ordinary lane each of them would wait behind all the pages that are being rendered.
+    /// Ordinary commands that the leader has admitted. A command makes hundreds of round trips to
+    /// databases, and in the ordinary lane each of them would wait behind all the pages that are
+    /// being rendered.
     Commands,
-    /// The commands that repair a cluster, running cutovers with their proxies, the shard-DDL lock, and the audit
-    /// records of followers.
+    /// The commands that repair a cluster, running cutovers with their proxies, the shard-DDL lock,
+    /// and the audit records of followers.
     Urgent,
     /// Scrapes need no credentials, and are needed most during an overload.
     Metrics,
@@ -58,16 +60,18 @@ pub struct Lanes {
 impl Lanes {
     /// Starts the lanes. They run until the returned threads are dropped.
     pub(crate) fn start() -> io::Result<(Self, [Threads; 4])> {
-        // One core is left to Raft, because a container that exceeds its CPU quota is stopped as a whole. With two
-        // threads, one long computation does not hold up all other requests.
-        let n_threads = ((thread::available_parallelism().map_or(1, NonZero::get) - 1) / 2).clamp(2, 4);
+        // One core is left to Raft, because a container that exceeds its CPU quota is stopped as a
+        // whole. With two threads, one long computation does not hold up all other requests.
+        let n_threads =
+            ((thread::available_parallelism().map_or(1, NonZero::get) - 1) / 2).clamp(2, 4);
         let threads = [
             Threads::start("requests", n_threads)?,
             Threads::start("commands", n_threads)?,
             Threads::start("urgent", 2)?,
             Threads::start("metrics", 1)?,
         ];
-        let [ordinary, commands, urgent, metrics] = threads.each_ref().map(|threads| threads.handle().clone());
+        let [ordinary, commands, urgent, metrics] =
+            threads.each_ref().map(|threads| threads.handle().clone());
         Ok((Self { ordinary, commands, urgent, metrics }, threads))
     }
 
@@ -86,7 +90,8 @@ impl Lanes {
         self.runtime(if is_urgent(method) { Lane::Urgent } else { Lane::Commands })
     }
 
-    /// Runs the routes of `router`, its fallback and its present layers in the lane of each request.
+    /// Runs the routes of `router`, its fallback and its present layers in the lane of each
+    /// request.
     pub(crate) fn dispatch(&self, router: Router) -> Router {
         router.layer(middleware::from_fn_with_state(self.clone(), run_in_lane))
     }
@@ -108,9 +113,9 @@ async fn run_in_lane(State(lanes): State<Lanes>, request: Request, next: Next) -
 fn lane_of(path: &str) -> Option<Lane> {
     match path {
         "/dm.session.Session/Attach" | "/healthz" | "/readyz" | "/status" => None,
-        "/dm.session.Session/AskLock" | "/dm.proxy.Proxies/AttachProxy" | "/pb.AuditLog/PutRecord" => {
-            Some(Lane::Urgent)
-        }
+        "/dm.session.Session/AskLock"
+        | "/dm.proxy.Proxies/AttachProxy"
+        | "/pb.AuditLog/PutRecord" => Some(Lane::Urgent),
         "/metrics" => Some(Lane::Metrics),
         _ if path.strip_prefix("/pb.Master/").is_some_and(is_urgent) => Some(Lane::Urgent),
         _ => Some(Lane::Ordinary),
@@ -139,7 +144,10 @@ mod tests {
             ("/dashboard/", "requests"),
             ("/unknown/ListMember", "requests"),
         ] {
-            let response = router.clone().oneshot(Request::builder().uri(path).body(Body::empty()).unwrap()).await;
+            let response = router
+                .clone()
+                .oneshot(Request::builder().uri(path).body(Body::empty()).unwrap())
+                .await;
             let body = to_bytes(response.unwrap().into_body(), usize::MAX).await.unwrap();
             assert_eq!(String::from_utf8_lossy(&body), expected, "{path}");
         }
@@ -149,7 +157,11 @@ mod tests {
     fn the_urgent_methods_exist() {
         let protocol = include_str!("../../../proto/proto/dm.proto");
         for method in URGENT_METHODS {
-            assert_eq!(protocol.contains(&format!("rpc {method}(")), method != "AreYouThere", "{method}");
+            assert_eq!(
+                protocol.contains(&format!("rpc {method}(")),
+                method != "AreYouThere",
+                "{method}"
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! One operation for each task at a time. A second caller is refused at once; it does not wait.
 //!
-//! These locks are in the leader's memory. A new leader starts without them. If an operation of the former leader still
-//! runs, the state refuses what does not fit.
+//! These locks are in the leader's memory. A new leader starts without them. If an operation of the
+//! former leader still runs, the state refuses what does not fit.
 
 use std::{collections::BTreeSet, sync::Arc};
 

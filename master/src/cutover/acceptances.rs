@@ -1,7 +1,8 @@
 //! Remembers the findings that operators have accepted for a task (ADR 113).
 //!
-//! The ids are in the replicated key-value space, so they outlive a leader, `stop-task` and a rollback. They count only
-//! for the target for which they were given. An id whose finding has changed or disappeared simply matches nothing.
+//! The ids are in the replicated key-value space, so they outlive a leader, `stop-task` and a
+//! rollback. They count only for the target for which they were given. An id whose finding has
+//! changed or disappeared simply matches nothing.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use dm_state::{Command, State, command::CasMeta};
 
 use crate::{error::Error, leader_state::LeaderState};
 
-/// Followed by the task's name. The value has the target's address in its first line, and then the ids, oldest first.
+/// Followed by the task's name. The value has the target's address in its first line, and then the
+/// ids, oldest first.
 const KEY_PREFIX: &str = "dm/cutover/accepted/";
 /// Beyond this number the oldest ids are forgotten, and their findings block again.
 const MAX_IDS: usize = 3_000;
@@ -23,11 +25,14 @@ pub(super) fn parse(texts: &[String]) -> Result<BTreeSet<FindingId>, Error> {
     let what = "id of a finding, as the dry run prints it";
     texts
         .iter()
-        .map(|text| FindingId::parse(text).ok_or_else(|| Error::BadArgument { what, text: text.clone() }))
+        .map(|text| {
+            FindingId::parse(text).ok_or_else(|| Error::BadArgument { what, text: text.clone() })
+        })
         .collect()
 }
 
-/// Stores the ids that the migration's options accept, forgets those in `revoked`, and returns all that count now.
+/// Stores the ids that the migration's options accept, forgets those in `revoked`, and returns all
+/// that count now.
 pub(super) async fn update(
     leading: &LeaderState,
     state: &State,
@@ -40,15 +45,19 @@ pub(super) async fn update(
     let before = decode(expect.as_deref().unwrap_or_default(), &target);
     let after = merge(&before, &migration.options.accepted, revoked);
     if after != before {
-        leading.propose(Command::CasMeta(CasMeta { key, expect, value: encode(&after, &target) })).await?;
+        leading
+            .propose(Command::CasMeta(CasMeta { key, expect, value: encode(&after, &target) }))
+            .await?;
     }
     Ok(after.into_iter().collect())
 }
 
-/// The command that accepts the ids which are appended to it, and then shows the checklist for the same options.
+/// The command that accepts the ids which are appended to it, and then shows the checklist for the
+/// same options.
 pub(super) fn command(task: &TaskName, options: &Options) -> String {
     let losses: Vec<String> = options.losses.iter().map(ToString::to_string).collect();
-    let lists = [("--accounts", &options.accounts), ("--skip", &options.skipped), ("--lose", &losses)];
+    let lists =
+        [("--accounts", &options.accounts), ("--skip", &options.skipped), ("--lose", &losses)];
     let lists = lists.into_iter().filter(|(_, values)| !values.is_empty());
     let switches = [
         ("--stop-others", options.stops_others),
@@ -60,7 +69,11 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
     // After a flag, dmctl does not mistake the task's name for a subcommand.
     let mut words = vec![match options.rollback {
         Some(method) => {
-            format!("{} --dry-run --method {}", rollback_plan::command(task.as_str(), true), method.as_str())
+            format!(
+                "{} --dry-run --method {}",
+                rollback_plan::command(task.as_str(), true),
+                method.as_str()
+            )
         }
         None => format!("dmctl cutover --dry-run {}", shell_word(task.as_str())),
     }];
@@ -70,21 +83,31 @@ pub(super) fn command(task: &TaskName, options: &Options) -> String {
     words.join(" ") + " --accept "
 }
 
-fn merge(stored: &[FindingId], accepted: &BTreeSet<FindingId>, revoked: &BTreeSet<FindingId>) -> Vec<FindingId> {
+fn merge(
+    stored: &[FindingId],
+    accepted: &BTreeSet<FindingId>,
+    revoked: &BTreeSet<FindingId>,
+) -> Vec<FindingId> {
     let older = stored.iter().filter(|id| !accepted.contains(*id));
-    let mut ids: Vec<FindingId> = older.chain(accepted).filter(|id| !revoked.contains(*id)).cloned().collect();
+    let mut ids: Vec<FindingId> =
+        older.chain(accepted).filter(|id| !revoked.contains(*id)).cloned().collect();
     ids.split_off(ids.len().saturating_sub(MAX_IDS))
 }
 
 fn encode(ids: &[FindingId], target: &str) -> Vec<u8> {
-    let lines: Vec<String> = std::iter::once(target.to_owned()).chain(ids.iter().map(ToString::to_string)).collect();
+    let lines: Vec<String> =
+        std::iter::once(target.to_owned()).chain(ids.iter().map(ToString::to_string)).collect();
     lines.join("\n").into_bytes()
 }
 
 fn decode(value: &[u8], target: &str) -> Vec<FindingId> {
     let text = String::from_utf8_lossy(value);
     let mut lines = text.lines();
-    if lines.next() == Some(target) { lines.filter_map(FindingId::parse).collect() } else { Vec::new() }
+    if lines.next() == Some(target) {
+        lines.filter_map(FindingId::parse).collect()
+    } else {
+        Vec::new()
+    }
 }
 
 #[cfg(test)]
@@ -92,7 +115,10 @@ mod tests {
     use super::*;
 
     fn ids<T: FromIterator<FindingId>>(numbers: impl IntoIterator<Item = usize>) -> T {
-        numbers.into_iter().filter_map(|number| FindingId::parse(&format!("61561-{number:010}"))).collect()
+        numbers
+            .into_iter()
+            .filter_map(|number| FindingId::parse(&format!("61561-{number:010}")))
+            .collect()
     }
 
     #[test]
@@ -104,14 +130,21 @@ mod tests {
 
     #[test]
     fn revoked_ids_are_forgotten_and_so_are_the_oldest_beyond_the_limit() {
-        assert_eq!(merge(&ids::<Vec<_>>([1, 2, 3]), &ids([1, 4]), &ids([2])), ids::<Vec<_>>([3, 1, 4]));
+        assert_eq!(
+            merge(&ids::<Vec<_>>([1, 2, 3]), &ids([1, 4]), &ids([2])),
+            ids::<Vec<_>>([3, 1, 4])
+        );
         let full: Vec<_> = ids(0..MAX_IDS);
         assert_eq!(merge(&full, &ids([MAX_IDS]), &BTreeSet::new()), ids::<Vec<_>>(1..=MAX_IDS));
     }
 
     #[test]
     fn the_command_repeats_the_options_that_change_the_checklist() {
-        let options = Options { skipped: vec!["shop.*".into()], reverse: Reverse::Never, ..Options::default() };
+        let options = Options {
+            skipped: vec!["shop.*".into()],
+            reverse: Reverse::Never,
+            ..Options::default()
+        };
         assert_eq!(
             command(&TaskName::parse("shop").unwrap(), &options),
             "dmctl cutover --dry-run shop --skip 'shop.*' --no-reverse --accept "

@@ -1,4 +1,5 @@
-//! The steps after the commit point. Each needs only the record, and is repeated until it succeeds, by any leader.
+//! The steps after the commit point. Each needs only the record, and is repeated until it succeeds,
+//! by any leader.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -34,9 +35,14 @@ const EVENTS: &str = "events";
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `target`: the fenced session of the handover, if this leader still has it.
-pub(super) async fn open(run: &Run<'_>, cutover: &Cutover, target: Option<Inspector>) -> Result<()> {
+pub(super) async fn open(
+    run: &Run<'_>,
+    cutover: &Cutover,
+    target: Option<Inspector>,
+) -> Result<()> {
     let lifted = async {
-        let mut target = if let Some(target) = target { target } else { session::target(run).await? };
+        let mut target =
+            if let Some(target) = target { target } else { session::target(run).await? };
         run.migration.say(format!("{} to accept writes", run.migration.target_side()));
         Box::pin(write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
     };
@@ -47,7 +53,11 @@ pub(super) async fn open(run: &Run<'_>, cutover: &Cutover, target: Option<Inspec
     tokio::try_join!(Box::pin(lifted), run.mark_cut_over(true)).map(drop)
 }
 
-pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
+pub(super) async fn finish(
+    run: &Run<'_>,
+    record: &CutoverRecord,
+    point: &CommitPoint,
+) -> Result<()> {
     let cutover = &record.cutover;
     let migration = &run.migration;
     // Before the events and the reverse task write anything.
@@ -60,16 +70,22 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
                 let report = pb::ValidationReportResponse { differences: Vec::new(), ..report };
                 run.store(VALIDATION, &BASE64_STANDARD.encode(report.encode_to_vec())).await?;
             }
-            Err(error) => warn!(task = %migration.task, %error, "the cutover has no validation report"),
+            Err(error) => {
+                warn!(task = %migration.task, %error, "the cutover has no validation report")
+            }
         }
     }
-    run.store(CHANGEFEED, &reverse::changefeed_advice(migration, point).unwrap_or_default()).await?;
+    run.store(CHANGEFEED, &reverse::changefeed_advice(migration, point).unwrap_or_default())
+        .await?;
     let mut target = session::target(run).await?;
     for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
         session::create_or_report(run, &mut target, event).await?;
     }
-    // Only once: the events run in the target from now on, and the former source does not record that.
-    if cutover.programs.iter().any(|it| it.role == Role::Event) && !cutover.files.contains_key(EVENTS) {
+    // Only once: the events run in the target from now on, and the former source does not record
+    // that.
+    if cutover.programs.iter().any(|it| it.role == Role::Event)
+        && !cutover.files.contains_key(EVENTS)
+    {
         run.report_missed_events(cutover).await?;
         run.store(EVENTS, "started").await?;
     }
@@ -83,10 +99,17 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
 }
 
 /// `held`: the proxies' connections to the former source, as far as this leader knows them.
-pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeSet<u64>) -> Result<()> {
+pub(super) async fn reverse(
+    run: &Run<'_>,
+    record: &CutoverRecord,
+    held: &BTreeSet<u64>,
+) -> Result<()> {
     let cutover = &record.cutover;
-    let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else { return Ok(()) };
-    // An earlier start with an unknown outcome is decided first. Starting the task anew would apply its changes twice.
+    let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else {
+        return Ok(());
+    };
+    // An earlier start with an unknown outcome is decided first. Starting the task anew would apply
+    // its changes twice.
     run.confirm_leadership().await?;
     if run.leading.cluster.local().task(&record.opposite).is_some() {
         return Ok(());
@@ -107,16 +130,22 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord, held: &BTreeS
     run.start_task(pb::StartTaskRequest { task, remove_meta: true, ..Default::default() }).await
 }
 
-/// Ends after `watch_ms`, or when a rollback or a new copy begins to write to the former source. A new leader reads the
-/// binlog from the commit point again.
-pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
+/// Ends after `watch_ms`, or when a rollback or a new copy begins to write to the former source. A
+/// new leader reads the binlog from the commit point again.
+pub(super) async fn watch(
+    run: &Run<'_>,
+    record: &CutoverRecord,
+    point: &CommitPoint,
+) -> Result<()> {
     let cutover = &record.cutover;
     let migration = &run.migration;
     let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();
     let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
     let expects_writes = || {
         let state = run.leading.cluster.local();
-        state.later_opposite(record).is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
+        state
+            .later_opposite(record)
+            .is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
             || run.record().is_some_and(|now| now.cutover.has_repair_begun)
             || is_task_restarted(&state, record)
     };
@@ -134,13 +163,22 @@ pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitP
         if expects_writes() {
             return Ok(());
         }
-        migration.say(looked.as_ref().err().map(|failure| format!("the former source: {failure}")).unwrap_or_default());
+        migration.say(
+            looked
+                .as_ref()
+                .err()
+                .map(|failure| format!("the former source: {failure}"))
+                .unwrap_or_default(),
+        );
         match looked {
             Ok(findings) => report(run, findings).await?,
             Err(failure) if is_last => {
                 let unchecked = |it: Finding| Finding {
                     severity: Severity::NotChecked,
-                    text: format!("the former source could not be watched for writes to the end: {}", it.text),
+                    text: format!(
+                        "the former source could not be watched for writes to the end: {}",
+                        it.text
+                    ),
                     ..it
                 };
                 run.propose(Event::Found(failure.0.into_iter().map(unchecked).collect())).await?;
@@ -156,7 +194,12 @@ pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitP
 
 async fn report(run: &Run<'_>, findings: Vec<Finding>) -> Result<()> {
     for Finding { code, text, .. } in &findings {
-        error!(task = %run.migration.task, code, finding = text, "the former source has changed after the cutover");
+        error!(
+            task = %run.migration.task,
+            code,
+            finding = text,
+            "the former source has changed after the cutover"
+        );
     }
     if findings.is_empty() { Ok(()) } else { run.propose(Event::Found(findings)).await }
 }

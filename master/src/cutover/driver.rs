@@ -1,7 +1,8 @@
 //! Executes what the state machine decides for one cutover, and proposes the results.
 //!
-//! A step is dropped as soon as the machine decides otherwise. If a proposal fails, the next decision is made from the
-//! record as it is then, so an entry with an unknown outcome needs no handling.
+//! A step is dropped as soon as the machine decides otherwise. If a proposal fails, the next
+//! decision is made from the record as it is then, so an entry with an unknown outcome needs no
+//! handling.
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
@@ -45,20 +46,25 @@ enum Memory {
 }
 
 pub(super) fn has_work(cutover: &Cutover) -> bool {
-    cutover.step.is_some() || (cutover.options.traffic.runner == Runner::Master && !cutover.outstanding.is_empty())
+    cutover.step.is_some()
+        || (cutover.options.traffic.runner == Runner::Master && !cutover.outstanding.is_empty())
 }
 
 /// Returns when the leader has nothing left to do for the cutover.
 pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record: &CutoverRecord) {
     let Cutover { task, id, options, .. } = &record.cutover;
     let progress = context.cutovers.waiting_for(task, *id);
-    let migration = match run::migration(context, task, &record.subtasks, options.clone(), progress.clone()) {
-        Ok(migration) => migration,
-        Err(error) => {
-            progress.send_replace(format!("a master that can read the task's files: {}", Chain(&error)));
-            return sleep(RETRY).await;
-        }
-    };
+    let migration =
+        match run::migration(context, task, &record.subtasks, options.clone(), progress.clone()) {
+            Ok(migration) => migration,
+            Err(error) => {
+                progress.send_replace(format!(
+                    "a master that can read the task's files: {}",
+                    Chain(&error)
+                ));
+                return sleep(RETRY).await;
+            }
+        };
     let run = Run { context, leading, id: *id, migration };
     tokio::select! {
         biased;
@@ -77,7 +83,10 @@ pub(super) async fn on_command_failed(
     command: TrafficCommand,
     reason: String,
 ) -> std::result::Result<(), Error> {
-    let finding = Finding::new(Severity::Fatal, &DriverProblem::Command { command: command.as_str(), reason });
+    let finding = Finding::new(
+        Severity::Fatal,
+        &DriverProblem::Command { command: command.as_str(), reason },
+    );
     if command != TrafficCommand::Pause {
         context
             .cutovers
@@ -98,7 +107,8 @@ async fn run_steps(run: &Run<'_>) {
             outage_began.get_or_insert_with(Instant::now);
         }
         let next = decide(run, &record.cutover, outage_began);
-        let decision_changes = until(run, |cutover| !has_work(cutover) || decide(run, cutover, outage_began) != next);
+        let decision_changes =
+            until(run, |cutover| !has_work(cutover) || decide(run, cutover, outage_began) != next);
         let proposed = match next.clone() {
             Next::Wait | Next::End => {
                 if record.cutover.step == Some(Step::PauseTraffic) {
@@ -108,7 +118,8 @@ async fn run_steps(run: &Run<'_>) {
                 Ok(())
             }
             Next::Propose(Event::Undo(Cause::TimedOut { step, .. })) => {
-                let waiting_for = run.context.cutovers.waiting_for(&run.migration.task, run.id).borrow().clone();
+                let waiting_for =
+                    run.context.cutovers.waiting_for(&run.migration.task, run.id).borrow().clone();
                 run.propose(Event::Undo(Cause::TimedOut { step, waiting_for })).await
             }
             Next::Propose(event) => run.propose(event).await,
@@ -124,7 +135,8 @@ async fn run_steps(run: &Run<'_>) {
         if let Err(failure) = proposed {
             warn!(task = %run.migration.task, error = %failure, "the cutover cannot advance yet");
             run.migration.say(format!("a retry, because: {failure}"));
-            let _unchanged = timeout(RETRY, until(run, |cutover| cutover.step != record.cutover.step)).await;
+            let _unchanged =
+                timeout(RETRY, until(run, |cutover| cutover.step != record.cutover.step)).await;
         }
     }
 }
@@ -133,13 +145,19 @@ fn decide(run: &Run<'_>, cutover: &Cutover, outage_began: Option<Instant>) -> Ne
     cutover.next(View {
         term: run.leading.token.term,
         now: clock::wall(),
-        downtime_ms: outage_began.map_or(0, |it| u64::try_from(it.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        downtime_ms: outage_began
+            .map_or(0, |it| u64::try_from(it.elapsed().as_millis()).unwrap_or(u64::MAX)),
         is_client_gone: run.context.cutovers.is_client_gone(&cutover.task, cutover.id),
     })
 }
 
 /// The memory is taken, so that a step which fails or is dropped closes its connections.
-async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut Memory) -> Result<Event> {
+async fn execute(
+    run: &Run<'_>,
+    record: &CutoverRecord,
+    step: Step,
+    memory: &mut Memory,
+) -> Result<Event> {
     let cutover = &record.cutover;
     let point = record.cutover.commit_point.clone().unwrap_or_default();
     match (step, std::mem::take(memory)) {
@@ -153,7 +171,9 @@ async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut
             *memory = Memory::Checked(checked);
         }
         (Step::Prepare, Memory::Checked(checked)) => {
-            *memory = Memory::Prepared(Box::new(Box::pin(handover::prepare(run, record, *checked)).await?));
+            *memory = Memory::Prepared(Box::new(
+                Box::pin(handover::prepare(run, record, *checked)).await?,
+            ));
         }
         (Step::Hold, Memory::Prepared(mut prepared)) => {
             let event = Box::pin(prepared.hold(run)).await?;
@@ -174,7 +194,13 @@ async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut
             return Ok(Event::Commit(point));
         }
         (
-            Step::Repair | Step::Prepare | Step::PauseTraffic | Step::Hold | Step::Block | Step::Drain | Step::HandOver,
+            Step::Repair
+            | Step::Prepare
+            | Step::PauseTraffic
+            | Step::Hold
+            | Step::Block
+            | Step::Drain
+            | Step::HandOver,
             _,
         ) => {
             return Ok(Event::Undo(Cause::LeaderChanged));
@@ -188,7 +214,9 @@ async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut
             Box::pin(completion::finish(run, record, &point)).await?;
             *memory = kept;
         }
-        (Step::Reverse, Memory::Opened(held)) => Box::pin(completion::reverse(run, record, &held)).await?,
+        (Step::Reverse, Memory::Opened(held)) => {
+            Box::pin(completion::reverse(run, record, &held)).await?
+        }
         (Step::Reverse, _) => Box::pin(completion::reverse(run, record, &BTreeSet::new())).await?,
         (Step::Watch, _) => Box::pin(completion::watch(run, record, &point)).await?,
         (Step::Recall, _) => proxies::recall(run).await?,
@@ -208,7 +236,10 @@ async fn conclude(run: &Run<'_>, step: Step, outcome: Result<Event>) -> Result<(
             run.migration.say("");
             Ok(())
         }
-        Err(failure) if step.precedes_commit() && run.record().is_some_and(|it| it.cutover.step == Some(step)) => {
+        Err(failure)
+            if step.precedes_commit()
+                && run.record().is_some_and(|it| it.cutover.step == Some(step)) =>
+        {
             warn!(%task, step = step.as_str(), error = %failure, "cutover step failed");
             run.propose(Event::Found(failure.0)).await?;
             run.propose(Event::Undo(Cause::Failed(step))).await
@@ -219,7 +250,9 @@ async fn conclude(run: &Run<'_>, step: Step, outcome: Result<Event>) -> Result<(
 
 /// Runs the commands of this master's configuration when they are due.
 async fn run_commands(run: &Run<'_>) -> Infallible {
-    let due = |cutover: &Cutover| cutover.next_command(Runner::Master, run.leading.token.term, clock::wall());
+    let due = |cutover: &Cutover| {
+        cutover.next_command(Runner::Master, run.leading.token.term, clock::wall())
+    };
     while let Some(record) = run.record() {
         let Some(command) = due(&record.cutover) else {
             until(run, |cutover| due(cutover).is_some()).await;
@@ -233,7 +266,8 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
                 source: record.subtasks.first().map(|it| it.address.clone()).unwrap_or_default(),
                 target: record.target_address.clone(),
             };
-            let endpoints = if record.cutover.is_discarded() { endpoints.swapped() } else { endpoints };
+            let endpoints =
+                if record.cutover.is_discarded() { endpoints.swapped() } else { endpoints };
             let outcome = match run.context.traffic.get(&endpoints.task) {
                 Some(commands) => {
                     tokio::select! {
@@ -244,15 +278,19 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
                 }
                 None => Err(dm_traffic::Error::Missing { command }),
             };
-            let Err(error) = outcome else { return run.propose(Event::CommandSucceeded(command)).await.ok() };
+            let Err(error) = outcome else {
+                return run.propose(Event::CommandSucceeded(command)).await.ok();
+            };
             warn!(task = endpoints.task, error = %Chain(&error), "traffic command failed");
             // The output may contain secrets of the master's configuration, so only its log has it.
             let reason = format!("{}; see the log of {}", error.outcome(), run.context.name);
-            let _refused = on_command_failed(run.context, run.leading, &record.cutover, command, reason).await;
+            let _refused =
+                on_command_failed(run.context, run.leading, &record.cutover, command, reason).await;
             None
         };
         if done.await.is_none() {
-            let _unchanged = timeout(RETRY, until(run, |cutover| due(cutover) != Some(command))).await;
+            let _unchanged =
+                timeout(RETRY, until(run, |cutover| due(cutover) != Some(command))).await;
         }
     }
     std::future::pending().await
@@ -262,7 +300,9 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
 async fn keep_urgent(run: &Run<'_>) -> Infallible {
     tokio::select! {
         biased;
-        () = until(run, |cutover| cutover.compares() || !cutover.step.is_some_and(Step::precedes_commit)) => std::future::pending().await,
+        () = until(run, |cutover| {
+            cutover.compares() || !cutover.step.is_some_and(Step::precedes_commit)
+        }) => std::future::pending().await,
         never = proof::keep_urgent(&run.migration) => never,
     }
 }

@@ -1,4 +1,5 @@
-//! Evaluates the checklist, for a dry run and for the first step of a cutover. Changes no table, account or setting.
+//! Evaluates the checklist, for a dry run and for the first step of a cutover. Changes no table,
+//! account or setting.
 
 pub(super) mod comparison;
 pub(super) mod mirror;
@@ -56,8 +57,10 @@ pub(super) struct LocalStatus<'a> {
 
 impl TaskStatus for LocalStatus<'_> {
     async fn status(&self) -> pb::QueryStatusListResponse {
-        let view = StateView::Fresh { state: self.leading.cluster.local(), leading: self.leading.clone() };
-        let request = pb::QueryStatusListRequest { name: self.task.to_string(), sources: Vec::new() };
+        let view =
+            StateView::Fresh { state: self.leading.cluster.local(), leading: self.leading.clone() };
+        let request =
+            pb::QueryStatusListRequest { name: self.task.to_string(), sources: Vec::new() };
         let status = api::status::query(self.context, &view, request);
         status.unwrap_or_else(|error| pb::QueryStatusListResponse {
             msg: Chain(&error).to_string(),
@@ -72,14 +75,22 @@ impl TaskStatus for LocalStatus<'_> {
 }
 
 /// The item Data. It comes first, because it waits for replication to apply recent DDL.
-pub(super) async fn data(status: &LocalStatus<'_>, migration: &Migration, effort: Effort) -> Result<Data> {
+pub(super) async fn data(
+    status: &LocalStatus<'_>,
+    migration: &Migration,
+    effort: Effort,
+) -> Result<Data> {
     migration.say("the list of tables");
     let inventory = Box::pin(Inventory::read(migration)).await?;
     Box::pin(proof::check(migration, &inventory, status, effort)).await
 }
 
 /// The other items, and the plan. It lists the tables again, because hours may have passed.
-pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, data: Data) -> Result<Evaluation> {
+pub(super) async fn evaluate(
+    status: &LocalStatus<'_>,
+    migration: &Migration,
+    data: Data,
+) -> Result<Evaluation> {
     migration.say("the comparison of schemas, objects, accounts and settings");
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let state = status.leading.cluster.local();
@@ -91,7 +102,9 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     }
     let own_locks = target_restrictions.iter().filter_map(|restriction| match restriction {
         Restriction::LockedAccount(account) => Some(account.clone()),
-        Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
+        Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => {
+            None
+        }
     });
     let own_locks: Vec<_> = own_locks.collect();
     let last = status.leading.statements.last(&migration.task);
@@ -100,21 +113,41 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let compares = migration.options.rollback == Some(Method::Compare);
     let (statements, recorded) = if compares {
         (
-            Item::new(Topic::Statements, "The application has run on the former source before.", Vec::new()),
+            Item::new(
+                Topic::Statements,
+                "The application has run on the former source before.",
+                Vec::new(),
+            ),
             Default::default(),
         )
     } else {
-        dm_statement_check::checklist_item(migration, &inventory, status, throttles, proxied, last.as_deref()).await
+        dm_statement_check::checklist_item(
+            migration,
+            &inventory,
+            status,
+            throttles,
+            proxied,
+            last.as_deref(),
+        )
+        .await
     };
     let is_set_by_sessions = |name: &str| recorded.is_set_by_sessions(name);
     let covers_writes_to = |name: &str| recorded.covers_writes_to(name);
-    // The statements take seconds, and the review's fingerprint notices only the DDL that follows it.
+    // The statements take seconds, and the review's fingerprint notices only the DDL that follows
+    // it.
     let inventory = Box::pin(Inventory::read(migration)).await?;
-    let mut review =
-        Box::pin(checklist::review(migration, &inventory, &own_locks, &is_set_by_sessions, &covers_writes_to)).await?;
+    let mut review = Box::pin(checklist::review(
+        migration,
+        &inventory,
+        &own_locks,
+        &is_set_by_sessions,
+        &covers_writes_to,
+    ))
+    .await?;
     let key = status.context.secret_key.as_ref();
     let mut rollback_plan = if compares {
-        // The repair knows how the two sides differed at the cutover, so only its verdict on the tables counts.
+        // The repair knows how the two sides differed at the cutover, so only its verdict on the
+        // tables counts.
         review.items.retain(|item| item.topic != Topic::Schema);
         review.scripts.retain(|(name, _)| name != "schema");
         review.items.push(Item::new(
@@ -134,7 +167,8 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     if opposite.is_some_and(|task| state.task(&task).is_some()) {
         rollback_plan = rollback_plan.with_name_taken(migration);
     }
-    let starts_reverse = rollback_plan.task.is_some() && migration.options.reverse != Reverse::Never;
+    let starts_reverse =
+        rollback_plan.task.is_some() && migration.options.reverse != Reverse::Never;
     migration.say("the list of accounts and sessions that write");
     let assessment = Box::pin(write_block::assess(migration, &inventory, starts_reverse)).await?;
     let proxies = Box::pin(super::proxies::survey(status.leading, migration)).await?;
@@ -145,21 +179,36 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         of_writers.extend(Box::pin(assessment.bypassers(migration, &proxied)).await?);
     }
     of_writers.extend(Box::pin(super::proxies::foreign(status.leading, migration)).await?);
-    let writers = Item::new(Topic::Writers, assessment.item.summary, [assessment.item.findings, of_writers].concat())
-        .with_evidence("the write block, but not every session");
+    let writers = Item::new(
+        Topic::Writers,
+        assessment.item.summary,
+        [assessment.item.findings, of_writers].concat(),
+    )
+    .with_evidence("the write block, but not every session");
     let others = state.subtasks().filter(|subtask| subtask.id.task != migration.task);
-    let others: Vec<_> = others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
-    let readers = Box::pin(write_block::readers(migration, &inventory, &others, starts_reverse)).await?;
-    let mut items = [vec![data.item, statements, writers, readers, rollback_plan.item], review.items].concat();
+    let others: Vec<_> =
+        others.filter_map(|subtask| config_of(status.context, &state, &subtask.id).ok()).collect();
+    let readers =
+        Box::pin(write_block::readers(migration, &inventory, &others, starts_reverse)).await?;
+    let mut items =
+        [vec![data.item, statements, writers, readers, rollback_plan.item], review.items].concat();
     items.extend(
-        Box::pin(checklist::review_proxies(migration, &inventory, &own_locks, &review.update, &proxies)).await?,
+        Box::pin(checklist::review_proxies(
+            migration,
+            &inventory,
+            &own_locks,
+            &review.update,
+            &proxies,
+        ))
+        .await?,
     );
     if migration.options.rollback.is_none() {
         items.extend(mirror::checklist_item(status.leading, migration));
     }
     items.sort_by_key(|item| item.topic);
-    let running =
-        state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);
+    let running = state
+        .subtasks_of_task(&migration.task)
+        .filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);
     Ok(Evaluation {
         checklist: Checklist::new(items, &migration.options.accepted),
         tables: data.tables,
@@ -178,8 +227,9 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     })
 }
 
-/// Names the transactions that hold up `work`. The driver does that only for the waits of its own migration, and so
-/// neither for a dry run nor for a repair, which waits in the name of the cutover that it takes back.
+/// Names the transactions that hold up `work`. The driver does that only for the waits of its own
+/// migration, and so neither for a dry run nor for a repair, which waits in the name of the cutover
+/// that it takes back.
 pub(super) async fn naming_blockers<T>(migration: &Migration, work: impl Future<Output = T>) -> T {
     tokio::select! {
         biased;
@@ -188,8 +238,13 @@ pub(super) async fn naming_blockers<T>(migration: &Migration, work: impl Future<
     }
 }
 
-/// The fatal findings if the write block of `lifted` has account locks that another cutover needs, too.
-pub(super) async fn shared_locks(context: &Context, state: &State, lifted: &CutoverRecord) -> Result<Vec<Finding>> {
+/// The fatal findings if the write block of `lifted` has account locks that another cutover needs,
+/// too.
+pub(super) async fn shared_locks(
+    context: &Context,
+    state: &State,
+    lifted: &CutoverRecord,
+) -> Result<Vec<Finding>> {
     let migration = |record: &CutoverRecord| {
         let Cutover { task, options, .. } = &record.cutover;
         run::migration(context, task, &record.subtasks, options.clone(), watch::Sender::default())
@@ -206,27 +261,34 @@ pub(super) async fn shared_locks(context: &Context, state: &State, lifted: &Cuto
         let blocks = &lifted.cutover.plan.blocks;
         let other_blocks = &other.cutover.plan.blocks;
         let other = migration(other)?;
-        findings.extend(Box::pin(write_block::shared_locks((&own, blocks), (&other, other_blocks))).await?);
+        findings.extend(
+            Box::pin(write_block::shared_locks((&own, blocks), (&other, other_blocks))).await?,
+        );
     }
     Ok(findings)
 }
 
-/// What the cutover in the other direction has imposed on this target. Its migrated events return as programs,
-/// unless it has led to TiDB, which has no events.
+/// What the cutover in the other direction has imposed on this target. Its migrated events return
+/// as programs, unless it has led to TiDB, which has no events.
 fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
-    let Some(record) = opposite.and_then(|task| state.cutover_in_force(&task)) else { return Vec::new() };
+    let Some(record) = opposite.and_then(|task| state.cutover_in_force(&task)) else {
+        return Vec::new();
+    };
     let target = migration.target.address();
     let source = record.subtasks.iter().find(|it| it.address == target).map(|it| &it.source);
     let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);
     let restrictions = blocks.flat_map(|block| &block.restrictions);
-    let has_moved = |it: &Restriction| matches!(it, Restriction::DisabledEvent { is_migrated: true, .. });
+    let has_moved =
+        |it: &Restriction| matches!(it, Restriction::DisabledEvent { is_migrated: true, .. });
     restrictions.filter(|it| record.cutover.has_led_to_tidb() || !has_moved(it)).cloned().collect()
 }
 
 pub(super) fn throttles(state: &State, task: &TaskName) -> Throttles {
     let subtasks = state.subtasks_of_task(task);
     subtasks
-        .filter_map(|it| Some((it.id.source.clone(), TaskConfig::parse(it.config.as_str()).ok()?.0.throttle)))
+        .filter_map(|it| {
+            Some((it.id.source.clone(), TaskConfig::parse(it.config.as_str()).ok()?.0.throttle))
+        })
         .collect()
 }

@@ -1,5 +1,6 @@
-//! The steps up to the commit point. They run once, on the leader that began the cutover, and pass their connections and
-//! observations on in memory. Any of them may be dropped at any time; the undo needs only the record.
+//! The steps up to the commit point. They run once, on the leader that began the cutover, and pass
+//! their connections and observations on in memory. Any of them may be dropped at any time; the
+//! undo needs only the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,9 +85,22 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     } else {
         (Box::pin(evaluate_task(&status, migration)).await?, None)
     };
-    let Evaluation { checklist, scripts, plan, programs, update, inventory, fingerprint, tables, strangers } =
-        evaluation;
-    let n_bytes = programs.iter().map(Program::size_bytes).chain(scripts.iter().map(|(_, text)| text.len())).sum();
+    let Evaluation {
+        checklist,
+        scripts,
+        plan,
+        programs,
+        update,
+        inventory,
+        fingerprint,
+        tables,
+        strangers,
+    } = evaluation;
+    let n_bytes = programs
+        .iter()
+        .map(Program::size_bytes)
+        .chain(scripts.iter().map(|(_, text)| text.len()))
+        .sum();
     if n_bytes > MAX_STORED_BYTES {
         return Err(DriverProblem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
     }
@@ -95,12 +109,19 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     }
     run.store(run::STRANGERS, &strangers.join("\n")).await?;
     if checklist.is_ready() && migration.options.rollback.is_none() {
-        run.store(repair::BASELINE, &Box::pin(repair::baseline(migration, &inventory, &tables)).await?).await?;
+        run.store(
+            repair::BASELINE,
+            &Box::pin(repair::baseline(migration, &inventory, &tables)).await?,
+        )
+        .await?;
     }
     let mut programs = programs.into_iter().filter(|_| checklist.is_ready()).peekable();
     while programs.peek().is_some() {
         let mut n_bytes = 0;
-        let has_room = || (n_bytes < PART_BYTES).then(|| programs.next().inspect(|it| n_bytes += it.size_bytes()))?;
+        let has_room = || {
+            (n_bytes < PART_BYTES)
+                .then(|| programs.next().inspect(|it| n_bytes += it.size_bytes()))?
+        };
         let part = std::iter::from_fn(has_room).collect();
         run.propose(Event::Programs(part)).await?;
     }
@@ -115,7 +136,11 @@ pub(super) async fn repair_once(run: &Run<'_>, checked: &mut Checked) -> Result<
     checked.comparison.as_mut().ok_or(DriverProblem::Reconfigured)?.first_pass(run).await
 }
 
-pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, mut checked: Checked) -> Result<Prepared> {
+pub(super) async fn prepare(
+    run: &Run<'_>,
+    record: &CutoverRecord,
+    mut checked: Checked,
+) -> Result<Prepared> {
     let migration = &run.migration;
     Box::pin(checklist::analyze(migration, &checked.inventory)).await?;
     let mut target = session::target(run).await?;
@@ -125,7 +150,9 @@ pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, mut checked: 
     let catch_up = if let Some(comparison) = checked.comparison.take() {
         CatchUp::Comparison(Box::new(comparison))
     } else {
-        let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
+        let drain =
+            Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target))
+                .await?;
         CatchUp::Replication(Box::new(drain))
     };
     migration.say("the connections that the outage needs");
@@ -165,11 +192,18 @@ impl Prepared {
     pub(super) async fn block(&mut self, run: &Run<'_>, cutover: &Cutover) -> Result<()> {
         let migration = &run.migration;
         let held = self.held.as_ref();
-        let blocks = migration.sources.iter().zip(&mut self.sources).map(|(source, session)| async move {
-            let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
-            Box::pin(write_block::impose(migration, source, session, block.ok_or(DriverProblem::Reconfigured)?, held))
+        let blocks =
+            migration.sources.iter().zip(&mut self.sources).map(|(source, session)| async move {
+                let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
+                Box::pin(write_block::impose(
+                    migration,
+                    source,
+                    session,
+                    block.ok_or(DriverProblem::Reconfigured)?,
+                    held,
+                ))
                 .await
-        });
+            });
         let bypassers: Vec<_> = try_join_all(blocks).await?.into_iter().flatten().collect();
         if !bypassers.is_empty() {
             run.propose(Event::Found(bypassers)).await?;
@@ -185,18 +219,31 @@ impl Prepared {
         let drained = Box::pin(async {
             match &mut self.catch_up {
                 CatchUp::Replication(drain) => {
-                    Box::pin(drain.run(migration, inventory, &status, &self.ends, &mut self.target)).await
+                    Box::pin(drain.run(migration, inventory, &status, &self.ends, &mut self.target))
+                        .await
                 }
-                CatchUp::Comparison(comparison) => Box::pin(comparison.finish(run, &mut self.target)).await,
+                CatchUp::Comparison(comparison) => {
+                    Box::pin(comparison.finish(run, &mut self.target)).await
+                }
             }
         });
         tokio::try_join!(drained, Box::pin(fingerprint.verify(migration))).map(drop)
     }
 
-    /// The task is paused first: a write that passed the block would fire the new triggers a second time.
-    pub(super) async fn hand_over(&mut self, run: &Run<'_>, cutover: &Cutover) -> Result<CommitPoint> {
+    /// The task is paused first: a write that passed the block would fire the new triggers a second
+    /// time.
+    pub(super) async fn hand_over(
+        &mut self,
+        run: &Run<'_>,
+        cutover: &Cutover,
+    ) -> Result<CommitPoint> {
         run.migration.say("the workers to pause the task");
-        let paused = Box::pin(api::task::pause(run.context, run.leading, &run.subtasks(&cutover.plan.running))).await;
+        let paused = Box::pin(api::task::pause(
+            run.context,
+            run.leading,
+            &run.subtasks(&cutover.plan.running),
+        ))
+        .await;
         run::succeeded("pause the task", paused.map_err(Into::into))?;
         create_all(run, &mut self.target, cutover, Role::Trigger).await?;
         run.migration.say("the last check for writes");
@@ -211,7 +258,12 @@ impl Prepared {
     }
 }
 
-async fn create_all(run: &Run<'_>, target: &mut Inspector, cutover: &Cutover, role: Role) -> Result<()> {
+async fn create_all(
+    run: &Run<'_>,
+    target: &mut Inspector,
+    cutover: &Cutover,
+    role: Role,
+) -> Result<()> {
     for program in cutover.programs.iter().filter(|it| it.role == role) {
         session::create(run, target, program).await?;
     }
@@ -220,7 +272,9 @@ async fn create_all(run: &Run<'_>, target: &mut Inspector, cutover: &Cutover, ro
 
 /// Validation can take hours, so the other items get the chance to block first.
 async fn evaluate_task(status: &LocalStatus<'_>, migration: &Migration) -> Result<Evaluation> {
-    let evaluation = Box::pin(evaluate(status, migration, data(status, migration, Effort::Stored).await?)).await?;
+    let evaluation =
+        Box::pin(evaluate(status, migration, data(status, migration, Effort::Stored).await?))
+            .await?;
     if !only_data_remains(&evaluation.checklist) {
         return Ok(evaluation);
     }
@@ -229,7 +283,11 @@ async fn evaluate_task(status: &LocalStatus<'_>, migration: &Migration) -> Resul
 
 fn only_data_remains(checklist: &Checklist) -> bool {
     let mut others = checklist.clone();
-    others.items.iter_mut().filter(|item| item.topic == Topic::Data).for_each(|item| item.findings.clear());
+    others
+        .items
+        .iter_mut()
+        .filter(|item| item.topic == Topic::Data)
+        .for_each(|item| item.findings.clear());
     others.may_start()
 }
 

@@ -1,7 +1,7 @@
 //! Binds a cutover to the primaries of sources with several addresses (ADR 86).
 //!
-//! The record stores their addresses, so the block, the proof, the undo and the reverse task reach the same servers under
-//! any leader. A promotion before the commit point fails the cutover.
+//! The record stores their addresses, so the block, the proof, the undo and the reverse task reach
+//! the same servers under any leader. A promotion before the commit point fails the cutover.
 
 use dm_config::{SourceConfig, db::DbConfig};
 use dm_mysql::addresses::{RolePoller, locate};
@@ -14,7 +14,10 @@ use crate::{context::Context, error::Error};
 pub(super) struct Primaries(Vec<(RolePoller, String)>);
 
 /// Replaces each list of addresses by that of the confirmed primary.
-pub(super) async fn pin(context: &Context, mut subtasks: Vec<SubtaskFiles>) -> Result<Vec<SubtaskFiles>, Error> {
+pub(super) async fn pin(
+    context: &Context,
+    mut subtasks: Vec<SubtaskFiles>,
+) -> Result<Vec<SubtaskFiles>, Error> {
     for files in &mut subtasks {
         files.address = locate(&database(context, files)?).await?.address();
     }
@@ -24,15 +27,22 @@ pub(super) async fn pin(context: &Context, mut subtasks: Vec<SubtaskFiles>) -> R
 
 impl Primaries {
     /// Connects and confirms. `subtasks` are the result of [`pin`].
-    pub(super) async fn connect(context: &Context, subtasks: &[SubtaskFiles]) -> Result<Self, Error> {
-        let pollers = subtasks.iter().map(|it| Ok((RolePoller::new(&database(context, it)?), it.address.clone())));
+    pub(super) async fn connect(
+        context: &Context,
+        subtasks: &[SubtaskFiles],
+    ) -> Result<Self, Error> {
+        let pollers = subtasks
+            .iter()
+            .map(|it| Ok((RolePoller::new(&database(context, it)?), it.address.clone())));
         let mut primaries = Self(pollers.collect::<Result<_, Error>>()?);
         primaries.confirm().await?;
         Ok(primaries)
     }
 
     pub(super) async fn confirm(&mut self) -> dm_mysql::Result<()> {
-        try_join_all(self.0.iter_mut().map(|(poller, address)| poller.confirm_primary(address))).await.map(drop)
+        try_join_all(self.0.iter_mut().map(|(poller, address)| poller.confirm_primary(address)))
+            .await
+            .map(drop)
     }
 }
 

@@ -8,9 +8,14 @@ pub(super) enum DriverProblem {
     Task { action: &'static str, reason: String },
     #[error("the task or one of its sources was changed or stopped during the cutover")]
     Reconfigured,
-    #[error("cannot end connection {holder} in {server}, which an earlier step of a cutover has opened")]
+    #[error(
+        "cannot end connection {holder} in {server}, which an earlier step of a cutover has opened"
+    )]
     Unfenced { server: String, holder: u64 },
-    #[error("the views, stored programs and scripts have {n_bytes} bytes, and a cutover stores at most {max_bytes}")]
+    #[error(
+        "the views, stored programs and scripts have {n_bytes} bytes, and a cutover stores at \
+         most {max_bytes}"
+    )]
     TooLarge { n_bytes: usize, max_bytes: usize },
     #[error("the {command} command has failed ({reason})")]
     Command { command: &'static str, reason: String },
@@ -18,85 +23,123 @@ pub(super) enum DriverProblem {
     Refused { reason: String },
     #[error("the target {target} does not answer, and only the method discard works without it")]
     DeadTarget { target: String },
-    #[error("the application of task {task} is not on its target, so there is nothing to roll back")]
+    #[error(
+        "the application of task {task} is not on its target, so there is nothing to roll back"
+    )]
     NotCutOver { task: String },
     #[error("task {task} has no reverse replication")]
     NotReversed { task: String },
     #[error(
-        "task {task} is the reverse replication of task {forward}; `dmctl rollback {forward}` moves the application back"
+        "task {task} is the reverse replication of task {forward}; `dmctl rollback {forward}` \
+         moves the application back"
     )]
     IsReverse { task: String, forward: String },
     #[error("the rollback would discard writes, and the request does not confirm that")]
     Unconfirmed,
-    #[error("a rollback has repaired only a part of the former source, which is therefore inconsistent")]
+    #[error(
+        "a rollback has repaired only a part of the former source, which is therefore inconsistent"
+    )]
     PartlyRepaired,
     #[error("the comparison of all rows took {took}, and writes may pause for only {limit}")]
     TooSlow { took: String, limit: String },
-    #[error("task {task} merges {n_sources} sources, and dm-proxy moves sessions only from one server to another")]
+    #[error(
+        "task {task} merges {n_sources} sources, and dm-proxy moves sessions only from one \
+         server to another"
+    )]
     SeveralSources { task: String, n_sources: usize },
-    #[error("task {task} has a source or target with several addresses, and dm-proxy does not follow a failover")]
+    #[error(
+        "task {task} has a source or target with several addresses, and dm-proxy does not \
+         follow a failover"
+    )]
     SeveralAddresses { task: String },
-    #[error("the source {server} of task {task} is a replica, and dm-proxy would send the application's writes to it")]
+    #[error(
+        "the source {server} of task {task} is a replica, and dm-proxy would send the \
+         application's writes to it"
+    )]
     ProxyToReplica { task: String, server: String },
     #[error("dm-proxy {name} cannot prepare its sessions: {reason}")]
     ProxyUnprepared { name: String, reason: String },
     #[error("sessions that could not move were closed: {sessions}")]
     SessionsClosed { sessions: String },
-    #[error("{n_holds} attempts to pause all sessions have failed; the last one waited for {waited_for}")]
+    #[error(
+        "{n_holds} attempts to pause all sessions have failed; the last one waited for {waited_for}"
+    )]
     HoldsFailed { n_holds: u32, waited_for: String },
-    #[error("the proxies have not paused any session, because statements are still running after {waited}: {sessions}")]
+    #[error(
+        "the proxies have not paused any session, because statements are still running after \
+         {waited}: {sessions}"
+    )]
     LongStatements { waited: String, sessions: String },
 }
 
 impl Coded for DriverProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Task { .. } => (60548, "Remove the cause; `dmctl query-status` may show more about it."),
+            Self::Task { .. } => {
+                (60548, "Remove the cause; `dmctl query-status` may show more about it.")
+            }
             Self::Reconfigured => (61602, "Repeat the command."),
             Self::Unfenced { .. } => (60972, "KILL that connection."),
-            Self::TooLarge { .. } => {
-                (61603, "Create the views and routines in the target yourself, and repeat the command.")
+            Self::TooLarge { .. } => (
+                61603,
+                "Create the views and routines in the target yourself, and repeat the command.",
+            ),
+            Self::Command { .. } => {
+                (61604, "Correct the command, and try it with `dmctl cutover rehearse TASK`.")
             }
-            Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover rehearse TASK`."),
-            Self::DeadTarget { .. } => {
-                (61582, "Run `dmctl rollback TASK` without `--method`. It first says what would be lost.")
+            Self::DeadTarget { .. } => (
+                61582,
+                "Run `dmctl rollback TASK` without `--method`. It first says what would be lost.",
+            ),
+            Self::NotCutOver { .. } => {
+                (62421, "`dmctl cutover status TASK` shows which server is the primary.")
             }
-            Self::NotCutOver { .. } => (62421, "`dmctl cutover status TASK` shows which server is the primary."),
             Self::NotReversed { .. } => (62422, "Run `dmctl rollback TASK` without `--method`."),
             Self::IsReverse { .. } => (62423, "Run the command that the message names."),
-            Self::Unconfirmed => {
-                (62424, "`dmctl rollback TASK --dry-run` says what would be lost, and `--yes` accepts that.")
-            }
+            Self::Unconfirmed => (
+                62424,
+                "`dmctl rollback TASK --dry-run` says what would be lost, \
+                 and `--yes` accepts that.",
+            ),
             Self::TooSlow { .. } => (62426, "Allow a longer pause with `--max-downtime`."),
             Self::PartlyRepaired => (
                 62425,
-                "If the target answers, run `dmctl rollback TASK`, which completes the repair. Otherwise add `--accept-partial-repair`.",
+                "If the target answers, run `dmctl rollback TASK`, which completes the repair. \
+                 Otherwise add `--accept-partial-repair`.",
             ),
             Self::SeveralSources { .. } => {
                 (61901, "Cut over without a proxy, and move the traffic with --switch-command.")
             }
             Self::SeveralAddresses { .. } => (
                 61866,
-                "Leave one address in each `host`, with `dmctl operate-source update` or `dmctl config task update`.",
+                "Leave one address in each `host`, with `dmctl operate-source update` or \
+                 `dmctl config task update`.",
             ),
             Self::ProxyToReplica { .. } => (
                 61970,
-                "Migrate from the primary; `--read-replica` keeps the copy on the replica. If the source was promoted, run RESET REPLICA ALL there.",
+                "Migrate from the primary; `--read-replica` keeps the copy on the replica. \
+                 If the source was promoted, run RESET REPLICA ALL there.",
             ),
-            Self::ProxyUnprepared { .. } => {
-                (61904, "Start it again. If it will never run again, run `dmctl offline-member --proxy --name NAME`.")
+            Self::ProxyUnprepared { .. } => (
+                61904,
+                "Start it again. If it will never run again, \
+                 run `dmctl offline-member --proxy --name NAME`.",
+            ),
+            Self::SessionsClosed { .. } => {
+                (61905, "Check that these clients have connected again.")
             }
-            Self::SessionsClosed { .. } => (61905, "Check that these clients have connected again."),
             Self::HoldsFailed { .. } => (
                 61951,
-                "Repeat the command when these sessions have finished. Or allow a longer pause with `--max-hold`, or add `--close-sessions`.",
+                "Repeat the command when these sessions have finished. \
+                 Or allow a longer pause with `--max-hold`, or add `--close-sessions`.",
             ),
             Self::LongStatements { .. } => {
                 (61952, "Repeat the command when they have finished, or add `--close-sessions`.")
             }
             Self::Refused { .. } => (
                 61605,
-                "If the application needs it, adapt its part of the objects or restore-source script, and run that.",
+                "If the application needs it, adapt its part of the objects or restore-source \
+                 script, and run that.",
             ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)

@@ -1,4 +1,5 @@
-//! The leader's side of dm-proxy (ADR 81). The log tells the proxies what to do; the steps here wait for their reports.
+//! The leader's side of dm-proxy (ADR 81). The log tells the proxies what to do; the steps here
+//! wait for their reports.
 
 pub(super) mod logins;
 mod membership;
@@ -30,7 +31,8 @@ const REPORT_DELAY: Duration = Duration::from_millis(250);
 const RECOVERY: Duration = Duration::from_secs(1);
 /// Each hold pauses all clients, and what has outlasted three will probably outlast more.
 const MAX_HOLDS: u32 = 3;
-/// The pause between two surveys while a statement is running. Each survey sends queries on the busy sessions.
+/// The pause between two surveys while a statement is running. Each survey sends queries on the
+/// busy sessions.
 const STATEMENT_POLL: Duration = Duration::from_millis(500);
 
 type Surveyed = std::result::Result<Census, String>;
@@ -43,17 +45,26 @@ struct Stopped {
     closed: Vec<String>,
 }
 
-/// Lets each attached proxy try its sessions on the target. Returns its name, and its census or why there is none.
-pub(super) async fn survey(leading: &LeaderState, migration: &Migration) -> Result<Vec<(String, Surveyed)>> {
+/// Lets each attached proxy try its sessions on the target. Returns its name, and its census or why
+/// there is none.
+pub(super) async fn survey(
+    leading: &LeaderState,
+    migration: &Migration,
+) -> Result<Vec<(String, Surveyed)>> {
     let state = leading.cluster.local();
     let proxies = attached(&state, &migration.task);
-    Ok(proxies.iter().map(|it| it.name.clone()).zip(ask(leading, migration, proxies).await?).collect())
+    Ok(proxies
+        .iter()
+        .map(|it| it.name.clone())
+        .zip(ask(leading, migration, proxies).await?)
+        .collect())
 }
 
 /// A finding for each source to which a proxy forwards that is not attached to the task.
 pub(super) async fn foreign(leading: &LeaderState, migration: &Migration) -> Result<Vec<Finding>> {
     let state = leading.cluster.local();
-    let own: BTreeSet<_> = attached(&state, &migration.task).iter().map(|proxy| proxy.instance_uuid.clone()).collect();
+    let own: BTreeSet<_> =
+        attached(&state, &migration.task).iter().map(|proxy| proxy.instance_uuid.clone()).collect();
     let mut findings = Vec::new();
     for source in &migration.sources {
         let address = source.address().to_string();
@@ -69,32 +80,41 @@ pub(super) async fn foreign(leading: &LeaderState, migration: &Migration) -> Res
     Ok(findings)
 }
 
-/// Waits until the proxies have their standby connections, and until no statement is running that would outlast a hold.
-/// No client waits meanwhile. Returns the processes that are ready for a hold.
+/// Waits until the proxies have their standby connections, and until no statement is running that
+/// would outlast a hold. No client waits meanwhile. Returns the processes that are ready for a
+/// hold.
 pub(super) async fn prepare(run: &Run<'_>) -> Result<BTreeSet<String>> {
     let options = &run.migration.options;
     let began = Instant::now();
     loop {
         let waited = began.elapsed();
         let (instances, sessions) = standbys(run).await?;
-        // Nobody knows when a statement ends. One that this wait has seen from its start, or that is older than a hold
-        // may last, is assumed to go on. Waiting for younger ones too might never end.
+        // Nobody knows when a statement ends. One that this wait has seen from its start, or that
+        // is older than a hold may last, is assumed to go on. Waiting for younger ones too might
+        // never end.
         let min_age = waited.min(Duration::from_millis(options.proxies.max_hold_ms));
-        let is_long =
-            |session: &&ClientSession| session.statement_running && Duration::from_millis(session.pinned_ms) >= min_age;
+        let is_long = |session: &&ClientSession| {
+            session.statement_running && Duration::from_millis(session.pinned_ms) >= min_age
+        };
         let long = short_list_of_clauses(sessions.iter().filter(is_long).map(describe));
         if long.is_empty() || options.proxies.closes_pinned {
             return Ok(instances);
         }
         if waited >= Duration::from_millis(options.timeout_ms) {
-            return Err(DriverProblem::LongStatements { waited: human::duration(waited), sessions: long }.into());
+            return Err(DriverProblem::LongStatements {
+                waited: human::duration(waited),
+                sessions: long,
+            }
+            .into());
         }
-        run.migration.say(format!("the end of a statement that runs for longer than --max-hold: {long}"));
+        run.migration
+            .say(format!("the end of a statement that runs for longer than --max-hold: {long}"));
         sleep(STATEMENT_POLL).await;
     }
 }
 
-/// Lets the proxies bring their standby connections up to date. Returns their processes and sessions.
+/// Lets the proxies bring their standby connections up to date. Returns their processes and
+/// sessions.
 async fn standbys(run: &Run<'_>) -> Result<(BTreeSet<String>, Vec<ClientSession>)> {
     let mut sessions = Vec::new();
     let state = run.leading.cluster.local();
@@ -102,19 +122,24 @@ async fn standbys(run: &Run<'_>) -> Result<(BTreeSet<String>, Vec<ClientSession>
     for (proxy, census) in proxies.iter().zip(ask(run.leading, &run.migration, proxies).await?) {
         // One that was drained or restarted meanwhile no longer counts.
         if attached(&run.leading.cluster.local(), &run.migration.task).contains(proxy) {
-            let unprepared = |reason| DriverProblem::ProxyUnprepared { name: proxy.name.clone(), reason };
+            let unprepared =
+                |reason| DriverProblem::ProxyUnprepared { name: proxy.name.clone(), reason };
             sessions.extend(census.map_err(unprepared)?.sessions);
         }
     }
     Ok((proxies.iter().map(|it| it.instance_uuid.clone()).collect(), sessions))
 }
 
-/// Repeats the hold until every proxy completes the same attempt, at most [`MAX_HOLDS`] times. Returns the step's
-/// result, and the source's IDs of the held connections.
-pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Result<(Event, BTreeSet<u64>)> {
+/// Repeats the hold until every proxy completes the same attempt, at most [`MAX_HOLDS`] times.
+/// Returns the step's result, and the source's IDs of the held connections.
+pub(super) async fn hold(
+    run: &Run<'_>,
+    mut prepared: BTreeSet<String>,
+) -> Result<(Event, BTreeSet<u64>)> {
     let mut obstacle = None;
     loop {
-        let hold = run.record().and_then(|it| it.cutover.hold()).ok_or(DriverProblem::Reconfigured)?;
+        let hold =
+            run.record().and_then(|it| it.cutover.hold()).ok_or(DriverProblem::Reconfigured)?;
         let attempt = hold.attempt;
         let limit = Duration::from_millis(hold.policy.max_hold_ms).saturating_add(REPORT_DELAY);
         let mut missing = String::new();
@@ -123,10 +148,14 @@ pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Resul
             run.migration.say(obstacle.as_ref().unwrap_or(&missing));
         });
         let reason = match timeout(limit, stopped).await {
-            Ok(Ok(Stopped { instances, connections, closed })) if instances.is_subset(&prepared) => {
+            Ok(Ok(Stopped { instances, connections, closed }))
+                if instances.is_subset(&prepared) =>
+            {
                 if !closed.is_empty() {
-                    let closed = DriverProblem::SessionsClosed { sessions: short_list_of_clauses(closed) };
-                    run.propose(Event::Found(vec![Finding::new(Severity::Warning, &closed)])).await?;
+                    let closed =
+                        DriverProblem::SessionsClosed { sessions: short_list_of_clauses(closed) };
+                    run.propose(Event::Found(vec![Finding::new(Severity::Warning, &closed)]))
+                        .await?;
                 }
                 return Ok((Event::Held { attempt, instances }, connections));
             }
@@ -150,7 +179,8 @@ pub(super) async fn hold(run: &Run<'_>, mut prepared: BTreeSet<String>) -> Resul
 pub(super) async fn recall(run: &Run<'_>) -> Result<()> {
     let say = |names| {
         run.migration.say(format!(
-            "dm-proxy {names} to leave the target. If it is dead, run `dmctl offline-member --proxy --name NAME`"
+            "dm-proxy {names} to leave the target. If it is dead, \
+             run `dmctl offline-member --proxy --name NAME`"
         ));
     };
     stopped(run, Order::Close, say)
@@ -159,8 +189,8 @@ pub(super) async fn recall(run: &Run<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Waits until every attached proxy has stopped for `order`, and names the missing ones meanwhile. Fails with what a proxy
-/// has waited for in vain.
+/// Waits until every attached proxy has stopped for `order`, and names the missing ones meanwhile.
+/// Fails with what a proxy has waited for in vain.
 async fn stopped(
     run: &Run<'_>,
     order: Order,
@@ -181,8 +211,11 @@ async fn stopped(
                     stopped.connections.extend(&link.report.held_connections);
                     stopped.closed.extend(link.report.closed.iter().map(describe));
                 }
-                Some(link) if link.status.obeys(&directive) && link.status.phase == Phase::Forwarding => {
-                    let sessions = short_list_of_clauses(link.report.obstacles.iter().map(describe));
+                Some(link)
+                    if link.status.obeys(&directive) && link.status.phase == Phase::Forwarding =>
+                {
+                    let sessions =
+                        short_list_of_clauses(link.report.obstacles.iter().map(describe));
                     let colon = if sessions.is_empty() { "" } else { ": " };
                     return Err(format!("sessions of dm-proxy {}{colon}{sessions}", proxy.name));
                 }
@@ -203,8 +236,14 @@ async fn stopped(
 }
 
 /// One census for each of `proxies`.
-async fn ask(leading: &LeaderState, migration: &Migration, proxies: &[Proxy]) -> Result<Vec<Surveyed>> {
-    let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else { return Ok(Vec::new()) };
+async fn ask(
+    leading: &LeaderState,
+    migration: &Migration,
+    proxies: &[Proxy],
+) -> Result<Vec<Surveyed>> {
+    let Some(source) = migration.sources.first().filter(|_| !proxies.is_empty()) else {
+        return Ok(Vec::new());
+    };
     let policy = json(&migration.options.proxies);
     let programs = json(&Box::pin(programs(source)).await?);
     let shown = join_all(proxies.iter().map(|proxy| logins::ask(leading, proxy))).await;
@@ -214,7 +253,10 @@ async fn ask(leading: &LeaderState, migration: &Migration, proxies: &[Proxy]) ->
         Box::pin(checklist::application_hashes(migration, source)).await?
     };
     let survey = Survey { policy, programs, hashes: Vec::new() };
-    let censuses = proxies.iter().zip(shown).map(|(proxy, shown)| census(leading, proxy, &survey, &hashes, shown));
+    let censuses = proxies
+        .iter()
+        .zip(shown)
+        .map(|(proxy, shown)| census(leading, proxy, &survey, &hashes, shown));
     Ok(join_all(censuses).await)
 }
 
@@ -227,7 +269,11 @@ async fn census(
     shown: std::result::Result<Vec<NativeLogin>, String>,
 ) -> Surveyed {
     let hashes = logins::hand_out(proxy, hashes, &shown?);
-    match leading.proxies.ask(proxy, question::Body::Survey(Survey { hashes, ..survey.clone() })).await {
+    match leading
+        .proxies
+        .ask(proxy, question::Body::Survey(Survey { hashes, ..survey.clone() }))
+        .await
+    {
         answer::Body::Census(census) => Ok(census),
         answer::Body::Error(reason) => Err(reason),
         answer::Body::Logins(_) | answer::Body::Workload(_) | answer::Body::Mirror(_) => {
@@ -236,19 +282,25 @@ async fn census(
     }
 }
 
-/// The session state that stored programs can create. The application's accounts may not read their definitions.
+/// The session state that stored programs can create. The application's accounts may not read their
+/// definitions.
 async fn programs(source: &Source) -> Result<Programs> {
     let mut session = source.connect().await?;
     let rows = session.query(Programs::QUERY).await?;
     let variables: Vec<(String, Option<Vec<u8>>)> = session.query("SHOW GLOBAL VARIABLES").await?;
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    let rows = rows.into_iter().map(|(kind, database, name, body)| (kind, database, name, Option::map(body, text)));
+    let rows = rows
+        .into_iter()
+        .map(|(kind, database, name, body)| (kind, database, name, Option::map(body, text)));
     Ok(Programs::new(rows, &variables.into_iter().map(|(name, _)| name).collect()))
 }
 
 fn describe(session: &ClientSession) -> String {
     let reason = if session.pin.is_empty() { &session.login_error } else { &session.pin };
-    format!("{:.100} from {:.100} (connection {}: {reason:.300})", session.user, session.address, session.connection)
+    format!(
+        "{:.100} from {:.100} (connection {}: {reason:.300})",
+        session.user, session.address, session.connection
+    )
 }
 
 fn json(value: &impl serde::Serialize) -> Bytes {

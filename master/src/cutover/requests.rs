@@ -1,4 +1,5 @@
-//! The requests of `dmctl cutover` and of the console. They only read, or propose an event; the driver does the work.
+//! The requests of `dmctl cutover` and of the console. They only read, or propose an event; the
+//! driver does the work.
 
 mod prepare;
 
@@ -78,9 +79,12 @@ impl Move {
     async fn of_cutover(context: &Context, state: &State, name: &str) -> Result<Self, ApiError> {
         let task = existing_task(state, name)?;
         let opposite = TaskName::parse(reverse_name(name)).ok();
-        if let Some(forward) = opposite.filter(|opposite| state.revocable_cutover(opposite).is_some()) {
+        if let Some(forward) =
+            opposite.filter(|opposite| state.revocable_cutover(opposite).is_some())
+        {
             return Err(failed(
-                DriverProblem::IsReverse { task: name.to_owned(), forward: forward.to_string() }.into(),
+                DriverProblem::IsReverse { task: name.to_owned(), forward: forward.to_string() }
+                    .into(),
             ));
         }
         Ok(Self::along(context, state, task, None).await?)
@@ -115,7 +119,11 @@ pub(super) async fn dry_run(
         proof::request_pass(&migration).await.map_err(failed)?;
     }
     let data = if rollback == Some(Method::Compare) {
-        Some(Box::pin(Comparison::check(&status, &migration, progress.clone())).await.map(|(_, data)| data))
+        Some(
+            Box::pin(Comparison::check(&status, &migration, progress.clone()))
+                .await
+                .map(|(_, data)| data),
+        )
     } else if request.compare || migration.options.recompares {
         tokio::select! {
             biased;
@@ -137,9 +145,16 @@ pub(super) async fn dry_run(
     let checklist = evaluation.checklist.abridged(Audience::Operator);
     Ok(pb::CheckCutoverResponse {
         result: true,
-        checklist: Some(status::checklist(&checklist, &acceptances::command(&task, &migration.options))),
+        checklist: Some(status::checklist(
+            &checklist,
+            &acceptances::command(&task, &migration.options),
+        )),
         tables: evaluation.tables,
-        scripts: evaluation.scripts.into_iter().map(|(name, text)| pb::CutoverScript { name, text }).collect(),
+        scripts: evaluation
+            .scripts
+            .into_iter()
+            .map(|(name, text)| pb::CutoverScript { name, text })
+            .collect(),
         ..Default::default()
     })
 }
@@ -162,19 +177,31 @@ pub(super) async fn begin(
     Move { task, subtasks, rollback }: Move,
     request: pb::StartCutoverRequest,
 ) -> Result<pb::CutoverResponse, ApiError> {
-    let revoked = acceptances::parse(request.options.as_ref().map_or(&[][..], |given| given.revoke.as_slice()))?;
+    let revoked = acceptances::parse(
+        request.options.as_ref().map_or(&[][..], |given| given.revoke.as_slice()),
+    )?;
     let mut options = Options {
         is_attended: request.attended,
         traffic: traffic(context, &request)?,
         ..options(request.options.unwrap_or_default(), rollback)?
     };
     let opposite = reverse_name(task.as_str());
-    let opposite = TaskName::parse(opposite.clone()).map_err(|_| bad("name of the reverse task", opposite))?;
-    let migration = run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?;
+    let opposite =
+        TaskName::parse(opposite.clone()).map_err(|_| bad("name of the reverse task", opposite))?;
+    let migration =
+        run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?;
     options.accepted = acceptances::update(leading, state, &migration, &revoked).await?;
     let target = migration.target;
-    let target_address = dm_mysql::addresses::locate(&target).await.map_err(crate::error::Error::from)?.address();
-    let begin = BeginCutover { task, opposite, term: leading.token.term, options, subtasks, target_address };
+    let target_address =
+        dm_mysql::addresses::locate(&target).await.map_err(crate::error::Error::from)?.address();
+    let begin = BeginCutover {
+        task,
+        opposite,
+        term: leading.token.term,
+        options,
+        subtasks,
+        target_address,
+    };
     leading.propose(Command::BeginCutover(begin)).await?;
     answer(context, leading, &request.task)
 }
@@ -196,16 +223,25 @@ pub(crate) async fn follow(
         let _unchanged = timeout(FOLLOW_TICK, applied.changed()).await;
         record = find(&leading.cluster.local(), &request.task)?;
     }
-    if let Some(forward) = leading.cluster.local().revocable_cutover(record.subject()).filter(|_| request.with_files) {
+    if let Some(forward) =
+        leading.cluster.local().revocable_cutover(record.subject()).filter(|_| request.with_files)
+    {
         Box::pin(revocable::probe_target(context, forward)).await;
     }
     let mut response = answer(context, leading, &request.task)?;
     if request.with_files {
-        let scripts = record.cutover.files.iter().filter_map(|(name, text)| Some((name.strip_suffix(".sql")?, text)));
-        response.scripts =
-            scripts.map(|(name, text)| pb::CutoverScript { name: name.to_owned(), text: text.clone() }).collect();
-        let report = record.cutover.files.get(VALIDATION).and_then(|text| BASE64_STANDARD.decode(text).ok());
-        response.validation = report.and_then(|bytes| pb::ValidationReportResponse::decode(bytes.as_slice()).ok());
+        let scripts = record
+            .cutover
+            .files
+            .iter()
+            .filter_map(|(name, text)| Some((name.strip_suffix(".sql")?, text)));
+        response.scripts = scripts
+            .map(|(name, text)| pb::CutoverScript { name: name.to_owned(), text: text.clone() })
+            .collect();
+        let report =
+            record.cutover.files.get(VALIDATION).and_then(|text| BASE64_STANDARD.decode(text).ok());
+        response.validation =
+            report.and_then(|bytes| pb::ValidationReportResponse::decode(bytes.as_slice()).ok());
     }
     Ok(response)
 }
@@ -217,10 +253,13 @@ pub(crate) fn list(
 ) -> Result<pb::ListCutoversResponse, ApiError> {
     let state = view.state();
     let term = view.leading().map_or(0, |leading| leading.token.term);
-    let records = state.cutovers().filter(|it| request.task.is_empty() || it.subject().as_str() == request.task);
+    let records = state
+        .cutovers()
+        .filter(|it| request.task.is_empty() || it.subject().as_str() == request.task);
     let mut records: Vec<_> = records.collect();
     records.sort_by(|a, b| (a.subject(), a.cutover.id).cmp(&(b.subject(), b.cutover.id)));
-    let cutovers = records.into_iter().map(|record| status::of(context, state, record, term)).collect();
+    let cutovers =
+        records.into_iter().map(|record| status::of(context, state, record, term)).collect();
     let dry_run_waiting_for = context.cutovers.dry_run_waiting_for(&request.task);
     Ok(pb::ListCutoversResponse { result: true, msg: view.note(), cutovers, dry_run_waiting_for })
 }
@@ -233,12 +272,17 @@ pub(crate) async fn operate(
     let state = leading.read().await?;
     let last = find_shown(&state, &request.task, request.id)?;
     // After a rollback that was undone, it is still the cutover that gets the reverse task.
-    let in_force = state.revocable_cutover(last.subject()).filter(|_| request.op() == CutoverOp::AddReverse);
+    let in_force =
+        state.revocable_cutover(last.subject()).filter(|_| request.op() == CutoverOp::AddReverse);
     let record = in_force.unwrap_or(&last);
     let cutover = &record.cutover;
-    let refused = |refusal| ApiError::from(Rejection::CutoverRefuses { task: record.subject().clone(), refusal });
-    let command =
-        || TrafficCommand::parse(&request.command).ok_or_else(|| bad("traffic command", request.command.clone()));
+    let refused = |refusal| {
+        ApiError::from(Rejection::CutoverRefuses { task: record.subject().clone(), refusal })
+    };
+    let command = || {
+        TrafficCommand::parse(&request.command)
+            .ok_or_else(|| bad("traffic command", request.command.clone()))
+    };
     let event = match request.op() {
         CutoverOp::InvalidCutoverOp => return Err(bad("operation", request.op.to_string()).into()),
         CutoverOp::AbortCutover => Event::Undo(Cause::Cancelled),
@@ -249,7 +293,14 @@ pub(crate) async fn operate(
         }
         CutoverOp::CommandSucceeded => Event::CommandSucceeded(command()?),
         CutoverOp::CommandFailed => {
-            driver::on_command_failed(context, leading, cutover, command()?, request.reason.clone()).await?;
+            driver::on_command_failed(
+                context,
+                leading,
+                cutover,
+                command()?,
+                request.reason.clone(),
+            )
+            .await?;
             return answer(context, leading, &request.task);
         }
         CutoverOp::ForgetCutover => {
@@ -261,7 +312,10 @@ pub(crate) async fn operate(
             }
             let forget = ForgetCutover { task: cutover.task.clone(), revision: record.revision };
             leading.propose(Command::ForgetCutover(forget)).await?;
-            let msg = format!("The cutover of {} is forgotten. The servers are unchanged.", record.subject());
+            let msg = format!(
+                "The cutover of {} is forgotten. The servers are unchanged.",
+                record.subject()
+            );
             return Ok(pb::CutoverResponse { result: true, msg, ..Default::default() });
         }
     };
@@ -269,7 +323,11 @@ pub(crate) async fn operate(
     answer(context, leading, &request.task)
 }
 
-pub(super) fn answer(context: &Context, leading: &LeaderState, task: &str) -> Result<pb::CutoverResponse, ApiError> {
+pub(super) fn answer(
+    context: &Context,
+    leading: &LeaderState,
+    task: &str,
+) -> Result<pb::CutoverResponse, ApiError> {
     let state = leading.cluster.local();
     let record = find(&state, task)?;
     let command = |it: &TrafficCommand| pb::TrafficCommand {
@@ -289,13 +347,20 @@ fn find(state: &State, task: &str) -> Result<Arc<CutoverRecord>, ApiError> {
     Ok(record.ok_or_else(|| Error::NoCutover { task: task.to_owned() })?)
 }
 
-/// The task's last cutover or rollback, unless the caller has seen another one. An `id` of 0 stands for any.
-pub(super) fn find_shown(state: &State, task: &str, id: u64) -> Result<Arc<CutoverRecord>, ApiError> {
+/// The task's last cutover or rollback, unless the caller has seen another one. An `id` of 0 stands
+/// for any.
+pub(super) fn find_shown(
+    state: &State,
+    task: &str,
+    id: u64,
+) -> Result<Arc<CutoverRecord>, ApiError> {
     let record = find(state, task)?;
     if id != 0 && id != record.cutover.id.0 {
-        return Err(
-            Rejection::CutoverRefuses { task: record.subject().clone(), refusal: EventRefusal::Outdated }.into()
-        );
+        return Err(Rejection::CutoverRefuses {
+            task: record.subject().clone(),
+            refusal: EventRefusal::Outdated,
+        }
+        .into());
     }
     Ok(record)
 }
@@ -309,11 +374,15 @@ pub(super) fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiEr
 }
 
 /// The commands of the master's configuration, or else those that the caller will run.
-pub(super) fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> Result<Traffic, Error> {
+pub(super) fn traffic(
+    context: &Context,
+    request: &pb::StartCutoverRequest,
+) -> Result<Traffic, Error> {
     match (context.traffic.get(&request.task), request.commands.first()) {
-        (Some(_), Some(_)) => {
-            Err(bad("traffic command", "the master's configuration has commands for this task".to_owned()))
-        }
+        (Some(_), Some(_)) => Err(bad(
+            "traffic command",
+            "the master's configuration has commands for this task".to_owned(),
+        )),
         (None, Some(_)) if !request.attended => {
             Err(bad("traffic command", "only an attending client can run one".to_owned()))
         }
@@ -324,11 +393,21 @@ pub(super) fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> R
         }),
         (None, _) => {
             let commands = request.commands.iter().map(|pb::TrafficCommand { name, text }| {
-                Ok((TrafficCommand::parse(name).ok_or_else(|| bad("traffic command", name.clone()))?, text.clone()))
+                Ok((
+                    TrafficCommand::parse(name)
+                        .ok_or_else(|| bad("traffic command", name.clone()))?,
+                    text.clone(),
+                ))
             });
-            let commands: std::collections::BTreeMap<_, _> = commands.collect::<Result<_, Error>>()?;
-            if commands.contains_key(&TrafficCommand::Pause) && !commands.contains_key(&TrafficCommand::Resume) {
-                return Err(bad("traffic command", "a pause command needs a resume command".to_owned()));
+            let commands: std::collections::BTreeMap<_, _> =
+                commands.collect::<Result<_, Error>>()?;
+            if commands.contains_key(&TrafficCommand::Pause)
+                && !commands.contains_key(&TrafficCommand::Resume)
+            {
+                return Err(bad(
+                    "traffic command",
+                    "a pause command needs a resume command".to_owned(),
+                ));
             }
             Ok(Traffic { runner: Runner::Client, commands })
         }
@@ -338,7 +417,9 @@ pub(super) fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> R
 fn options(given: pb::CutoverOptions, rollback: Option<Method>) -> Result<Options, Error> {
     let default = Options::default();
     let or_default = |ms: u64, default| if ms == 0 { default } else { ms };
-    if let Some(pattern) = given.skip.iter().find(|it| Wildcard::compile(it, CaseSensitivity::Insensitive).is_err()) {
+    if let Some(pattern) =
+        given.skip.iter().find(|it| Wildcard::compile(it, CaseSensitivity::Insensitive).is_err())
+    {
         return Err(bad("--skip", pattern.clone()));
     }
     // A comparison reads all rows anyway, and leaves no task behind.
@@ -360,13 +441,17 @@ fn options(given: pb::CutoverOptions, rollback: Option<Method>) -> Result<Option
     }
     let block = Some(given.block).filter(|it| !it.is_empty());
     Ok(Options {
-        block: block.map(|kind| BlockKind::parse(&kind).ok_or_else(|| bad("--block", kind))).transpose()?,
+        block: block
+            .map(|kind| BlockKind::parse(&kind).ok_or_else(|| bad("--block", kind)))
+            .transpose()?,
         accounts: given.accounts,
         stops_others: given.stop_others,
         accepted: acceptances::parse(&given.accept)?,
         skipped: given.skip,
         recompares: given.recompare && !compares,
-        reverse: given.reverse.map_or(Reverse::IfPossible, |it| if it { Reverse::Required } else { Reverse::Never }),
+        reverse: given
+            .reverse
+            .map_or(Reverse::IfPossible, |it| if it { Reverse::Required } else { Reverse::Never }),
         is_rehearsal: given.rehearse,
         rollback,
         losses: acceptances::parse(&given.lose)?,
@@ -404,8 +489,13 @@ mod tests {
 
     #[test]
     fn only_a_comparison_takes_consent_to_a_loss_and_it_is_no_acceptance() {
-        let given = pb::CutoverOptions { lose: vec!["62641-0123456789".to_owned()], ..Default::default() };
-        assert!([None, Some(Method::Reverse)].into_iter().all(|method| options(given.clone(), method).is_err()));
+        let given =
+            pb::CutoverOptions { lose: vec!["62641-0123456789".to_owned()], ..Default::default() };
+        assert!(
+            [None, Some(Method::Reverse)]
+                .into_iter()
+                .all(|method| options(given.clone(), method).is_err())
+        );
         let Options { losses, accepted, .. } = options(given, Some(Method::Compare)).unwrap();
         assert_eq!((losses.len(), accepted.len()), (1, 0));
     }

@@ -1,5 +1,5 @@
-//! What the leader finds out about a cutover that is in force: whether its target answers, and whether its reverse task
-//! can still start. It changes nothing in the servers.
+//! What the leader finds out about a cutover that is in force: whether its target answers, and
+//! whether its reverse task can still start. It changes nothing in the servers.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -12,19 +12,29 @@ use tokio::{sync::watch, time::sleep};
 use super::run;
 use crate::{context::Context, leader_state::LeaderState};
 
-/// How often the leader logs in to each target, so that no status directs the application to a dead server.
+/// How often the leader logs in to each target, so that no status directs the application to a dead
+/// server.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Checks that the reverse task can still start at the commit point.
-pub(super) async fn check_reverse(context: &Context, leading: &LeaderState, record: &CutoverRecord) -> Result<()> {
+pub(super) async fn check_reverse(
+    context: &Context,
+    leading: &LeaderState,
+    record: &CutoverRecord,
+) -> Result<()> {
     let cutover = &record.cutover;
     let state = leading.cluster.local();
-    cutover.check_reverse().map_err(|refusal| Rejection::CutoverRefuses { task: cutover.task.clone(), refusal })?;
+    cutover
+        .check_reverse()
+        .map_err(|refusal| Rejection::CutoverRefuses { task: cutover.task.clone(), refusal })?;
     if state.task(&record.opposite).is_some() {
-        let sources = state.subtasks_of_task(&record.opposite).map(|it| it.id.source.clone()).collect();
+        let sources =
+            state.subtasks_of_task(&record.opposite).map(|it| it.id.source.clone()).collect();
         return Err(Rejection::SubtasksExist { task: record.opposite.clone(), sources }.into());
     }
-    let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else { return Ok(()) };
+    let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else {
+        return Ok(());
+    };
     let migration = migration(context, record)?;
     Box::pin(reverse::check_late_start(&migration, task, start, context.secret_key.as_ref())).await
 }
@@ -34,8 +44,10 @@ pub(super) async fn watch_targets(context: &Context, leading: &LeaderState) -> I
     loop {
         sleep(PROBE_INTERVAL).await;
         let state = leading.cluster.local();
-        let records = state.cutovers().filter_map(|record| state.revocable_cutover(&record.cutover.task));
-        let probes: Vec<_> = records.map(|record| Box::pin(probe_target(context, record))).collect();
+        let records =
+            state.cutovers().filter_map(|record| state.revocable_cutover(&record.cutover.task));
+        let probes: Vec<_> =
+            records.map(|record| Box::pin(probe_target(context, record))).collect();
         join_all(probes).await;
     }
 }
@@ -54,5 +66,11 @@ pub(super) async fn probe_target(context: &Context, record: &CutoverRecord) {
 /// The servers of the record's task, which need not exist any more.
 pub(super) fn migration(context: &Context, record: &CutoverRecord) -> Result<Migration> {
     let cutover = &record.cutover;
-    Ok(run::migration(context, &cutover.task, &record.subtasks, cutover.options.clone(), watch::Sender::default())?)
+    Ok(run::migration(
+        context,
+        &cutover.task,
+        &record.subtasks,
+        cutover.options.clone(),
+        watch::Sender::default(),
+    )?)
 }

@@ -1,7 +1,9 @@
-//! The requests of `dmctl rollback` (ADR 110): chooses the method, says what it will do, and begins it.
+//! The requests of `dmctl rollback` (ADR 110): chooses the method, says what it will do, and begins
+//! it.
 //!
-//! The methods `reverse` and `compare` begin a cutover with the sides swapped. `discard` undoes the cutover itself. Its
-//! steps are retried until they succeed, so whatever would fail them is refused here.
+//! The methods `reverse` and `compare` begin a cutover with the sides swapped. `discard` undoes the
+//! cutover itself. Its steps are retried until they succeed, so whatever would fail them is refused
+//! here.
 
 use std::sync::Arc;
 
@@ -75,8 +77,10 @@ pub(crate) async fn start(
     let state = leading.read().await?;
     requests::find_shown(&state, &task, id)?;
     let plan = Box::pin(Plan::make(context, leading, &state, &task, &method)).await?;
-    let limit_ms = options.as_ref().map(|given| given.max_downtime_ms).filter(|limit_ms| *limit_ms > 0);
-    let msg = plan.describe(&state, limit_ms.unwrap_or(Options::default().max_downtime_ms)).join("\n");
+    let limit_ms =
+        options.as_ref().map(|given| given.max_downtime_ms).filter(|limit_ms| *limit_ms > 0);
+    let msg =
+        plan.describe(&state, limit_ms.unwrap_or(Options::default().max_downtime_ms)).join("\n");
     let request = pb::StartCutoverRequest { task, options, attended, commands };
     let cutover = &plan.record.cutover;
     let response = if dry_run {
@@ -118,27 +122,47 @@ impl Plan {
         let cutover = &record.cutover;
         let migration = revocable::migration(context, &record).map_err(failed)?;
         // Every method lifts the cutover's write block.
-        Box::pin(shared_locks(context, state, &record)).await.and_then(Failure::unless_empty).map_err(failed)?;
+        Box::pin(shared_locks(context, state, &record))
+            .await
+            .and_then(Failure::unless_empty)
+            .map_err(failed)?;
 
-        let id =
-            cutover.plan.reverse.as_ref().map(|task| SubtaskId::new(record.opposite.clone(), task.source_id.clone()));
+        let id = cutover
+            .plan
+            .reverse
+            .as_ref()
+            .map(|task| SubtaskId::new(record.opposite.clone(), task.source_id.clone()));
         let config = id.and_then(|id| config_of(context, state, &id).ok());
         let status = LocalStatus { context, leading, task: &record.opposite }.status().await;
-        let subtask = status.sources.into_iter().flat_map(|source| source.sub_task_status).next().unwrap_or_default();
+        let subtask = status
+            .sources
+            .into_iter()
+            .flat_map(|source| source.sub_task_status)
+            .next()
+            .unwrap_or_default();
         let point = cutover.commit_point.clone().unwrap_or_default();
-        let loss = Box::pin(reverse::possible_loss(&migration, &point, config.as_ref().zip(Some(&subtask)))).await;
+        let loss = Box::pin(reverse::possible_loss(
+            &migration,
+            &point,
+            config.as_ref().zip(Some(&subtask)),
+        ))
+        .await;
         let is_target_alive = loss.is_target_alive;
         let has_reverse_task = config.is_some();
         context.cutovers.note_target(&cutover.task, cutover.id, is_target_alive);
 
-        // A reverse task without a worker may be about to get one, and a comparison needs a worker, too.
+        // A reverse task without a worker may be about to get one, and a comparison needs a worker,
+        // too.
         let awaits_worker = subtask.phase() == dm_proto::state::State::NoWorker;
-        let is_broken = matches!(Trouble::of(&subtask), Some(Trouble::Broken { .. })) && !awaits_worker;
-        let is_reverse_running = has_reverse_task && subtask.stage() != pb::Stage::Paused && !is_broken;
+        let is_broken =
+            matches!(Trouble::of(&subtask), Some(Trouble::Broken { .. })) && !awaits_worker;
+        let is_reverse_running =
+            has_reverse_task && subtask.stage() != pb::Stage::Paused && !is_broken;
         let mut situation = Situation { is_target_alive, is_reverse_running, is_comparable: true };
         let mut incomparable = None;
         if wanted.unwrap_or(cutover.best_method(situation)) == Method::Compare && is_target_alive {
-            incomparable = Box::pin(comparison::obstacle(context, &migration)).await.map_err(failed)?;
+            incomparable =
+                Box::pin(comparison::obstacle(context, &migration)).await.map_err(failed)?;
             situation.is_comparable = incomparable.is_none();
         }
         let method = wanted.unwrap_or(cutover.best_method(situation));
@@ -149,12 +173,15 @@ impl Plan {
             Method::Reverse | Method::Compare if !is_target_alive => {
                 Some(DriverProblem::DeadTarget { target: target.clone() }.into())
             }
-            Method::Reverse => (!has_reverse_task).then(|| DriverProblem::NotReversed { task: task.to_owned() }.into()),
+            Method::Reverse => (!has_reverse_task)
+                .then(|| DriverProblem::NotReversed { task: task.to_owned() }.into()),
             Method::Compare => incomparable.clone(),
         };
         match refusal {
             Some(failure) => Err(failed(failure)),
-            None => Ok(Self { record, method, loss, incomparable, has_reverse_task, source, target }),
+            None => {
+                Ok(Self { record, method, loss, incomparable, has_reverse_task, source, target })
+            }
         }
     }
 
@@ -165,14 +192,17 @@ impl Plan {
         match self.method {
             Method::Reverse => Ok(Move::along(context, state, task, rollback).await?),
             Method::Compare => {
-                let files = Box::pin(comparison::swapped_files(context, &self.record)).await.map_err(failed)?;
+                let files = Box::pin(comparison::swapped_files(context, &self.record))
+                    .await
+                    .map_err(failed)?;
                 Ok(Move { task, subtasks: vec![files], rollback })
             }
             Method::Discard => Err(failed(DriverProblem::Unconfirmed.into())),
         }
     }
 
-    /// What the rollback does, how long writes pause, what can be lost, and what replicates afterwards.
+    /// What the rollback does, how long writes pause, what can be lost, and what replicates
+    /// afterwards.
     fn describe(&self, state: &State, max_downtime_ms: u64) -> Vec<String> {
         let cutover = &self.record.cutover;
         let source = &self.source;
@@ -181,9 +211,13 @@ impl Plan {
         match self.method {
             Method::Reverse => vec![
                 format!(
-                    "Method reverse: DM blocks writes to {target}, lets reverse replication catch up, and opens {source}."
+                    "Method reverse: DM blocks writes to {target}, lets reverse replication catch \
+                     up, and opens {source}."
                 ),
-                format!("Writes pause as in a cutover{}, and {limit}. Nothing is lost.", last_pause(cutover)),
+                format!(
+                    "Writes pause as in a cutover{}, and {limit}. Nothing is lost.",
+                    last_pause(cutover)
+                ),
             ],
             Method::Compare => {
                 let reason = if self.has_reverse_task {
@@ -193,15 +227,19 @@ impl Plan {
                 };
                 let mut lines = vec![
                     format!(
-                        "Method compare. {reason} makes the rows of {source} equal to those of {target}, and opens {source}."
+                        "Method compare. {reason} makes the rows of {source} equal to those of \
+                         {target}, and opens {source}."
                     ),
                     format!(
-                        "Writes pause for one comparison of all rows, which DM measures first, and {limit}. \
-                         Nothing is lost, unless the checklist names a loss and `--lose` consents to it."
+                        "Writes pause for one comparison of all rows, which DM measures first, \
+                         and {limit}. Nothing is lost, unless the checklist names a loss and \
+                         `--lose` consents to it."
                     ),
                 ];
                 lines.extend(cutover.has_led_to_tidb().then(|| {
-                    "TiDB has no binlog in which DM could see a write past the block: stop the jobs of administrators.".to_owned()
+                    "TiDB has no binlog in which DM could see a write past the block: \
+                     stop the jobs of administrators."
+                        .to_owned()
                 }));
                 lines
             }
@@ -214,36 +252,56 @@ impl Plan {
         let source = &self.source;
         let is_alive = self.loss.is_target_alive;
         let task = shell_word(cutover.task.as_str());
-        let mut lines = vec![format!("Method discard: DM opens {source} at once, and pauses no writes.")];
-        lines.extend(self.incomparable.iter().map(|failure| format!("No other method is possible: {failure}.")));
+        let mut lines =
+            vec![format!("Method discard: DM opens {source} at once, and pauses no writes.")];
+        lines.extend(
+            self.incomparable
+                .iter()
+                .map(|failure| format!("No other method is possible: {failure}.")),
+        );
         lines.push(self.loss.text.clone());
         if cutover.has_repair_begun {
             lines.push(format!(
-                "An earlier rollback has repaired only a part of {source}, so its rows are of different times, and \
-                 related rows may not fit together. Opening it needs --accept-partial-repair."
+                "An earlier rollback has repaired only a part of {source}, \
+                 so its rows are of different times, and related rows may not fit together. \
+                 Opening it needs --accept-partial-repair."
             ));
         }
-        if cutover.has_written_back() && cutover.programs.iter().any(|program| program.role == Role::SourceTrigger) {
-            lines.push("The former source gets the triggers that it had at the cutover.".to_owned());
+        if cutover.has_written_back()
+            && cutover.programs.iter().any(|program| program.role == Role::SourceTrigger)
+        {
+            lines
+                .push("The former source gets the triggers that it had at the cutover.".to_owned());
         }
         if state.route(&cutover.task).is_some_and(|route| !route.proxies.is_empty()) {
-            lines.push("The proxies close their sessions, and send new ones to the former source.".to_owned());
+            lines.push(
+                "The proxies close their sessions, and send new ones to the former source."
+                    .to_owned(),
+            );
         }
         lines.push(if cutover.discard_cause(is_alive) == Cause::Abandoned {
             format!(
-                "The task will replicate again. Rows that were changed in the target become differences, which \
-                 `dmctl validation repair {task} --all` overwrites."
+                "The task will replicate again. Rows that were changed in the target become \
+                 differences, which `dmctl validation repair {task} --all` overwrites."
             )
         } else {
             "No task will replicate afterwards.".to_owned()
         });
         if !is_alive {
-            lines.push("DM cannot block the target: keep the application away from it if it returns.".to_owned());
+            lines.push(
+                "DM cannot block the target: keep the application away from it if it returns."
+                    .to_owned(),
+            );
             return lines;
         }
-        lines.push("DM does not block the target: stop the application's writes to it first.".to_owned());
+        lines.push(
+            "DM does not block the target: stop the application's writes to it first.".to_owned(),
+        );
         if self.incomparable.is_none() {
-            lines.push(format!("To lose nothing, see whether `dmctl rollback {task} --dry-run` finds another method."));
+            lines.push(format!(
+                "To lose nothing, see whether `dmctl rollback {task} --dry-run` finds \
+                 another method."
+            ));
         }
         lines
     }
@@ -251,7 +309,9 @@ impl Plan {
 
 /// How long the cutover has paused writes, as a clause.
 fn last_pause(cutover: &Cutover) -> String {
-    let pause_ms =
-        cutover.outage_began_at().zip(cutover.outage_ended_at).map(|(began, ended)| ended.0.abs_diff(began.0));
+    let pause_ms = cutover
+        .outage_began_at()
+        .zip(cutover.outage_ended_at)
+        .map(|(began, ended)| ended.0.abs_diff(began.0));
     pause_ms.map(|pause_ms| format!(", which took {}", human::millis(pause_ms))).unwrap_or_default()
 }

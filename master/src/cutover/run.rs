@@ -1,4 +1,5 @@
-//! One cutover under one leader: its record, its servers, and the cluster's commands that its steps need.
+//! One cutover under one leader: its record, its servers, and the cluster's commands that its steps
+//! need.
 
 use std::sync::Arc;
 
@@ -42,7 +43,11 @@ pub(super) struct Run<'a> {
 }
 
 /// Proposes an event under this leadership only.
-pub(super) async fn propose(leading: &LeaderState, cutover: &Cutover, event: Event) -> std::result::Result<(), Error> {
+pub(super) async fn propose(
+    leading: &LeaderState,
+    cutover: &Cutover,
+    event: Event,
+) -> std::result::Result<(), Error> {
     let advance = AdvanceCutover { task: cutover.task.clone(), id: cutover.id, event };
     leading.propose(Command::AdvanceCutover(advance)).await.map(drop)
 }
@@ -53,7 +58,9 @@ pub(super) fn files_of(
     state: &State,
     task: &TaskName,
 ) -> std::result::Result<Vec<SubtaskFiles>, Error> {
-    let files = state.subtasks_of_task(task).filter_map(|subtask| Some((subtask, state.source(&subtask.id.source)?)));
+    let files = state
+        .subtasks_of_task(task)
+        .filter_map(|subtask| Some((subtask, state.source(&subtask.id.source)?)));
     let files = files.map(|(subtask, source)| {
         let from = config_of(context, state, &subtask.id)?.from;
         Ok(SubtaskFiles {
@@ -66,7 +73,8 @@ pub(super) fn files_of(
     files.collect()
 }
 
-/// Resolves stored files, which outlive the task. A source keeps only its [pinned](super::primaries::pin) address.
+/// Resolves stored files, which outlive the task. A source keeps only its
+/// [pinned](super::primaries::pin) address.
 pub(super) fn migration(
     context: &Context,
     task: &TaskName,
@@ -85,13 +93,15 @@ pub(super) fn migration(
         subtask.from = subtask.from.server_at(address).unwrap_or(subtask.from);
         subtasks.push(subtask);
     }
-    let mut migration =
-        Migration::new(subtasks, options, progress)?.ok_or(Rejection::TaskUnknown { task: task.clone() })?;
+    let mut migration = Migration::new(subtasks, options, progress)?
+        .ok_or(Rejection::TaskUnknown { task: task.clone() })?;
     let state = context.leading.borrow().as_ref().map(|leading| leading.cluster.local());
     if let Some(state) = state {
         let opposite = TaskName::parse(reverse_name(task.as_str())).ok();
         let arrival = opposite.and_then(|opposite| state.cutover_in_force(&opposite));
-        let strangers = arrival.and_then(|record| record.cutover.files.get(STRANGERS)).map_or("", String::as_str);
+        let strangers = arrival
+            .and_then(|record| record.cutover.files.get(STRANGERS))
+            .map_or("", String::as_str);
         for source in &mut migration.sources {
             source.strangers = strangers.lines().map(str::to_owned).collect();
             source.own_locks = locked_accounts(&state, &source.config.from.address());
@@ -100,35 +110,50 @@ pub(super) fn migration(
     Ok(migration)
 }
 
-/// The accounts that the write blocks of all cutovers in force keep locked on the server at `address`.
+/// The accounts that the write blocks of all cutovers in force keep locked on the server at
+/// `address`.
 pub(super) fn locked_accounts(state: &State, address: &str) -> Vec<Account> {
     let mut accounts = Vec::new();
-    for record in state.cutovers().filter(|record| state.cutover_in_force(&record.cutover.task).is_some()) {
-        let is_there =
-            |source: &SourceId| record.subtasks.iter().any(|files| files.source == *source && files.address == address);
+    for record in
+        state.cutovers().filter(|record| state.cutover_in_force(&record.cutover.task).is_some())
+    {
+        let is_there = |source: &SourceId| {
+            record.subtasks.iter().any(|files| files.source == *source && files.address == address)
+        };
         let blocks = record.cutover.plan.blocks.iter().filter(|block| is_there(&block.source));
-        accounts.extend(blocks.flat_map(|block| &block.restrictions).filter_map(|restriction| match restriction {
-            Restriction::LockedAccount(account) => Some(account.clone()),
-            Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
+        accounts.extend(blocks.flat_map(|block| &block.restrictions).filter_map(|restriction| {
+            match restriction {
+                Restriction::LockedAccount(account) => Some(account.clone()),
+                Restriction::ReadOnly
+                | Restriction::SuperReadOnly
+                | Restriction::DisabledEvent { .. } => None,
+            }
         }));
     }
     accounts
 }
 
-/// Whether an operator has started the record's task anew. The record stays even then: that of a rollback has the target's
-/// write block, which the next cutover lifts.
+/// Whether an operator has started the record's task anew. The record stays even then: that of a
+/// rollback has the target's write block, which the next cutover lifts.
 pub(super) fn is_task_restarted(state: &State, record: &CutoverRecord) -> bool {
-    // An undo may start the task itself. After a commit point DM starts only reverse tasks, and the record still changes.
+    // An undo may start the task itself. After a commit point DM starts only reverse tasks, and the
+    // record still changes.
     let since = if record.cutover.is_committed() { record.cutover.id } else { record.revision };
     let mut subtasks = state.subtasks_of_task(record.subject()).peekable();
     subtasks.peek().is_some()
-        && subtasks.all(|subtask| subtask.created > since && !subtask.config.as_str().starts_with(HEADER))
+        && subtasks
+            .all(|subtask| subtask.created > since && !subtask.config.as_str().starts_with(HEADER))
 }
 
 impl Run<'_> {
     /// `None` once an operator has deleted or replaced it.
     pub(super) fn record(&self) -> Option<Arc<CutoverRecord>> {
-        self.leading.cluster.local().cutover(&self.migration.task).filter(|it| it.cutover.id == self.id).cloned()
+        self.leading
+            .cluster
+            .local()
+            .cutover(&self.migration.task)
+            .filter(|it| it.cutover.id == self.id)
+            .cloned()
     }
 
     pub(super) async fn propose(&self, event: Event) -> Result<()> {
@@ -137,16 +162,19 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Commits an entry that changes nothing. Afterwards every earlier proposal is decided, and this master still led.
+    /// Commits an entry that changes nothing. Afterwards every earlier proposal is decided, and
+    /// this master still led.
     pub(super) async fn confirm_leadership(&self) -> Result<()> {
         self.propose(Event::Found(Vec::new())).await
     }
 
-    /// Reports the events that were due between the write block and now. They must be enabled again, on either side.
+    /// Reports the events that were due between the write block and now. They must be enabled
+    /// again, on either side.
     pub(super) async fn report_missed_events(&self, cutover: &Cutover) -> Result<()> {
         let Some(blocked_at) = cutover.entered_at(Step::Block) else { return Ok(()) };
         self.migration.say("the schedules of the source's events");
-        let findings = Box::pin(checklist::missed_events(&self.migration, cutover, blocked_at)).await;
+        let findings =
+            Box::pin(checklist::missed_events(&self.migration, cutover, blocked_at)).await;
         if findings.is_empty() { Ok(()) } else { self.propose(Event::Found(findings)).await }
     }
 
@@ -154,9 +182,15 @@ impl Run<'_> {
     pub(super) async fn store(&self, name: &str, text: &str) -> Result<()> {
         let mut offset = 0;
         while offset < text.len() {
-            let end = (offset + PART_BYTES..text.len()).find(|end| text.is_char_boundary(*end)).unwrap_or(text.len());
-            self.propose(Event::File { name: name.to_owned(), offset, text: Secret(text[offset..end].to_owned()) })
-                .await?;
+            let end = (offset + PART_BYTES..text.len())
+                .find(|end| text.is_char_boundary(*end))
+                .unwrap_or(text.len());
+            self.propose(Event::File {
+                name: name.to_owned(),
+                offset,
+                text: Secret(text[offset..end].to_owned()),
+            })
+            .await?;
             offset = end;
         }
         Ok(())
@@ -165,7 +199,9 @@ impl Run<'_> {
     /// Those subtasks of the task on `sources` that still exist.
     pub(super) fn subtasks(&self, sources: &[SourceId]) -> Vec<SubtaskId> {
         let state = self.leading.cluster.local();
-        let ids = sources.iter().map(|source| SubtaskId::new(self.migration.task.clone(), source.clone()));
+        let ids = sources
+            .iter()
+            .map(|source| SubtaskId::new(self.migration.task.clone(), source.clone()));
         ids.filter(|id| state.subtask(id).is_some()).collect()
     }
 
@@ -174,7 +210,10 @@ impl Run<'_> {
         let marks = self.migration.sources.iter().map(|source| async move {
             let mut config = source.config.clone();
             config.target = config.target.without_function_check();
-            Box::pin(ValidationStore::connect(&config)).await?.set(Setting::CutOver(is_cut_over)).await
+            Box::pin(ValidationStore::connect(&config))
+                .await?
+                .set(Setting::CutOver(is_cut_over))
+                .await
         });
         try_join_all(marks).await?;
         Ok(())
@@ -183,16 +222,22 @@ impl Run<'_> {
     /// `stop-task` if the task exists. Also removes `source`, unless a task uses it.
     pub(super) async fn stop_task(&self, task: &TaskName, source: &str) -> Result<()> {
         if self.leading.cluster.local().task(task).is_some() {
-            let request =
-                pb::OperateTaskRequest { op: pb::TaskOp::Delete.into(), name: task.to_string(), ..Default::default() };
+            let request = pb::OperateTaskRequest {
+                op: pb::TaskOp::Delete.into(),
+                name: task.to_string(),
+                ..Default::default()
+            };
             let stopped = Box::pin(api::task::operate(self.context, self.leading, request)).await;
             succeeded("stop the task", stopped.map(|it| it.sources))?;
         }
         let state = self.leading.cluster.local();
-        let unused =
-            state.sources().find(|it| it.id.as_str() == source && state.subtasks_of_source(&it.id).next().is_none());
+        let unused = state.sources().find(|it| {
+            it.id.as_str() == source && state.subtasks_of_source(&it.id).next().is_none()
+        });
         if let Some(source) = unused {
-            self.leading.propose(Command::DeleteSource(DeleteSource { source: source.id.clone() })).await?;
+            self.leading
+                .propose(Command::DeleteSource(DeleteSource { source: source.id.clone() }))
+                .await?;
         }
         Ok(())
     }
@@ -203,14 +248,19 @@ impl Run<'_> {
             return Ok(());
         }
         let config = vec![file.to_owned()];
-        let request = pb::OperateSourceRequest { op: pb::SourceOp::StartSource.into(), config, ..Default::default() };
+        let request = pb::OperateSourceRequest {
+            op: pb::SourceOp::StartSource.into(),
+            config,
+            ..Default::default()
+        };
         let created = Box::pin(api::source::operate(self.context, self.leading, request)).await;
         succeeded("create the source", created.map(|_| Vec::new()))
     }
 
     /// `start-task`, with its precheck.
     pub(super) async fn start_task(&self, request: pb::StartTaskRequest) -> Result<()> {
-        let started = Box::pin(api::task::start_task::start(self.context, self.leading, request)).await;
+        let started =
+            Box::pin(api::task::start_task::start(self.context, self.leading, request)).await;
         succeeded("start the task", started.map(|it| it.subtasks.sources))
     }
 }
@@ -222,6 +272,9 @@ pub(super) fn succeeded(
 ) -> Result<()> {
     let outcome = outcome.and_then(api::task::lifecycle::require_success);
     outcome.map_err(|error| {
-        Failure::from(DriverProblem::Task { action, reason: dm_model::error::Chain(&error).to_string() })
+        Failure::from(DriverProblem::Task {
+            action,
+            reason: dm_model::error::Chain(&error).to_string(),
+        })
     })
 }

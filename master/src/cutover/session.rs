@@ -1,8 +1,9 @@
 //! The fenced session on which a cutover changes a server.
 //!
-//! A deposed leader, or a step that was abandoned, may still have a statement under way. So each session holds a
-//! user-level lock, and a new one kills the holder first. It is used only after a proposal has confirmed the leadership:
-//! whoever leads later kills this session before changing anything. Both directions of a migration share the lock.
+//! A deposed leader, or a step that was abandoned, may still have a statement under way. So each
+//! session holds a user-level lock, and a new one kills the holder first. It is used only after a
+//! proposal has confirmed the leadership: whoever leads later kills this session before changing
+//! anything. Both directions of a migration share the lock.
 
 use std::time::Duration;
 
@@ -38,21 +39,41 @@ pub(super) async fn target(run: &Run<'_>) -> Result<Inspector> {
     open(run, &run.migration.target, &side).await
 }
 
-pub(super) async fn create(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
-    run.migration.say_held_up(format!("the metadata lock to create {}", program.title), blockers_of(program));
+pub(super) async fn create(
+    run: &Run<'_>,
+    session: &mut Inspector,
+    program: &Program,
+) -> Result<()> {
+    run.migration.say_held_up(
+        format!("the metadata lock to create {}", program.title),
+        blockers_of(program),
+    );
     checklist::create(session, program).await
 }
 
-/// For the steps that must end: a refusal becomes a finding, and only a lost connection is a failure.
-pub(super) async fn create_or_report(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
+/// For the steps that must end: a refusal becomes a finding, and only a lost connection is a
+/// failure.
+pub(super) async fn create_or_report(
+    run: &Run<'_>,
+    session: &mut Inspector,
+    program: &Program,
+) -> Result<()> {
     let Err(failure) = create(run, session, program).await else { return Ok(()) };
     session.execute("DO 1").await?;
-    let refused = DriverProblem::Refused { reason: failure.0.into_iter().map(|it| it.text).collect() };
+    let refused =
+        DriverProblem::Refused { reason: failure.0.into_iter().map(|it| it.text).collect() };
     run.propose(Event::Found(vec![Finding::new(Severity::Blocks, &refused)])).await
 }
 
-pub(super) async fn remove(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
-    run.migration.say_held_up(format!("the metadata lock to remove {}", program.title), blockers_of(program));
+pub(super) async fn remove(
+    run: &Run<'_>,
+    session: &mut Inspector,
+    program: &Program,
+) -> Result<()> {
+    run.migration.say_held_up(
+        format!("the metadata lock to remove {}", program.title),
+        blockers_of(program),
+    );
     checklist::remove(session, program).await
 }
 
@@ -63,14 +84,17 @@ fn blockers_of(program: &Program) -> Blockers {
 async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {
     let address = server.address();
     run.migration.say(format!("a connection to {address}"));
-    // The checklist has made that check, and an undo must be possible whatever a user has created since.
+    // The checklist has made that check, and an undo must be possible whatever a user has created
+    // since.
     let server = server.without_function_check();
     let mut session = Box::pin(Inspector::connect(&server)).await?;
-    let cluster = run.leading.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();
+    let cluster =
+        run.leading.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();
     let lock = lock_name(&format!("{cluster}/{side}"));
     let began = Instant::now();
     loop {
-        // TiDB does not reveal a lock's holder. There, only the confirmation of the leadership remains.
+        // TiDB does not reveal a lock's holder. There, only the confirmation of the leadership
+        // remains.
         let is_held = session.facts().is_tidb
             || match session.user_lock(&lock, Duration::ZERO).await {
                 Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => true,
@@ -79,7 +103,11 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
         let holder: Option<u64> = if is_held {
             None
         } else {
-            session.query(&format!("SELECT IS_USED_LOCK({})", literal(&lock))).await?.pop().flatten()
+            session
+                .query(&format!("SELECT IS_USED_LOCK({})", literal(&lock)))
+                .await?
+                .pop()
+                .flatten()
         };
         // Before the kill, too: a deposed leader must not end the session of its successor.
         run.confirm_leadership().await?;
@@ -93,8 +121,9 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
                 return Err(DriverProblem::Unfenced { server: address, holder }.into());
             }
             Some(holder) => {
-                run.migration
-                    .say(format!("the end of connection {holder} in {address}, which an earlier step has left"));
+                run.migration.say(format!(
+                    "the end of connection {holder} in {address}, which an earlier step has left"
+                ));
                 drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?);
             }
         }

@@ -47,8 +47,12 @@ pub(crate) async fn check(
     let log = if request.workload.is_empty() {
         last.filter(|_| !request.forget_log).and_then(|job| job.log.clone())
     } else {
-        let log = tokio::task::spawn_blocking(move || decode_log(&request.workload)).await.ok().flatten();
-        Some(Arc::new(log.ok_or(Error::BadArgument { what: "log of this version's dmctl", text: "workload".into() })?))
+        let log =
+            tokio::task::spawn_blocking(move || decode_log(&request.workload)).await.ok().flatten();
+        Some(Arc::new(log.ok_or(Error::BadArgument {
+            what: "log of this version's dmctl",
+            text: "workload".into(),
+        })?))
     };
     let time_limit = match request.time_limit_ms {
         0 => DEFAULT_TIME_LIMIT,
@@ -65,7 +69,8 @@ pub(crate) async fn check(
     let own_context = context.clone();
     let leading = Arc::clone(leading);
     context.tasks.spawn("check-statements", async move {
-        let status = LocalStatus { context: &own_context, leading: &leading, task: &migration.task };
+        let status =
+            LocalStatus { context: &own_context, leading: &leading, task: &migration.task };
         let proxied = leading.proxies.workloads(&leading.cluster.local(), &migration.task).await;
         job.run(&migration, &status, throttles, proxied, time_limit).await;
     });
@@ -81,6 +86,7 @@ pub(crate) fn get(
     let task = TaskName::parse(&request.task).ok().filter(|task| view.state().task(task).is_some());
     let task = task.ok_or_else(|| ApiError::task_not_found(&request.task))?;
     let detail = if request.with_statements { Detail::Statements } else { Detail::Causes };
-    let check = view.leading().and_then(|it| it.statements.last(&task)).map(|job| job.to_message(detail));
+    let check =
+        view.leading().and_then(|it| it.statements.last(&task)).map(|job| job.to_message(detail));
     Ok(pb::StatementCheckResponse { result: true, msg: view.note(), check })
 }

@@ -1,4 +1,5 @@
-//! A cutover as dmctl and the console show it, with what the operator can do next. It contains no secret.
+//! A cutover as dmctl and the console show it, with what the operator can do next. It contains no
+//! secret.
 
 mod rollback;
 
@@ -35,23 +36,33 @@ pub(super) fn version(context: &Context, record: &CutoverRecord) -> String {
 }
 
 /// `term`: that of the leader who answers.
-pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term: u64) -> pb::CutoverStatus {
+pub(super) fn of(
+    context: &Context,
+    state: &State,
+    record: &CutoverRecord,
+    term: u64,
+) -> pb::CutoverStatus {
     let cutover = &record.cutover;
     let now = clock::wall();
     let began_at = cutover.outage_began_at();
     let point = cutover.commit_point.as_ref();
     let timestamp = point.and_then(|it| it.target_timestamp).map(|it| format!("TSO {it}"));
     let leading = context.leading.borrow().clone();
-    let proxies = state.route(&cutover.task).map(|route| proxies::list(route, leading.as_ref().map(|it| &it.proxies)));
+    let proxies = state
+        .route(&cutover.task)
+        .map(|route| proxies::list(route, leading.as_ref().map(|it| &it.proxies)));
     let accept = acceptances::command(&cutover.task, &cutover.options);
     // Only the findings that have made a step fail can be accepted for the next attempt.
     let accept_failure = matches!(cutover.undo, Some(Cause::Failed(_))).then_some(accept.as_str());
     // A rollback that was undone leaves the cutover in force.
-    let in_force =
-        state.revocable_cutover(record.subject()).filter(|it| it.cutover.id == cutover.id || cutover.undo.is_some());
+    let in_force = state
+        .revocable_cutover(record.subject())
+        .filter(|it| it.cutover.id == cutover.id || cutover.undo.is_some());
     let replicating = in_force.map_or(record, |it| it.as_ref());
     let sides = context.cutovers.sides(&cutover.task, cutover.id, || sides(context, record));
-    let trouble = leading.as_ref().and_then(|leading| reverse_tasks::trouble(state, replicating, &leading.statuses));
+    let trouble = leading
+        .as_ref()
+        .and_then(|leading| reverse_tasks::trouble(state, replicating, &leading.statuses));
     let mut status = pb::CutoverStatus {
         task: record.subject().to_string(),
         id: cutover.id.0,
@@ -73,7 +84,8 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         max_downtime_ms: cutover.options.max_downtime_ms,
         outstanding_commands: cutover.outstanding.iter().map(|it| it.as_str().to_owned()).collect(),
         master_runs_commands: cutover.options.traffic.runner == Runner::Master,
-        checklist: (!cutover.checklist.items.is_empty()).then(|| checklist(&cutover.checklist, &accept)),
+        checklist: (!cutover.checklist.items.is_empty())
+            .then(|| checklist(&cutover.checklist, &accept)),
         findings: cutover.findings.iter().map(|it| finding(it, accept_failure)).collect(),
         sources: sources(record, &sides),
         source_side: human::short_list(&sides.sources),
@@ -81,18 +93,37 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         target: record.target_address.clone(),
         proxies: proxies.unwrap_or_default(),
         holds: cutover.holds.map_or(0, |it| it.attempt),
-        target_position: cutover.target_position().map(ToString::to_string).or(timestamp).unwrap_or_default(),
-        reverse_task: if is_reversing(state, replicating) { replicating.opposite.to_string() } else { String::new() },
+        target_position: cutover
+            .target_position()
+            .map(ToString::to_string)
+            .or(timestamp)
+            .unwrap_or_default(),
+        reverse_task: if is_reversing(state, replicating) {
+            replicating.opposite.to_string()
+        } else {
+            String::new()
+        },
         reverse_trouble: trouble.map(|trouble| finding(&trouble.to_finding(), None)),
-        rollback: cutover.options.rollback.map(|method| method.as_str().to_owned()).unwrap_or_default(),
+        rollback: cutover
+            .options
+            .rollback
+            .map(|method| method.as_str().to_owned())
+            .unwrap_or_default(),
         can_roll_back: in_force.is_some(),
-        target_unreachable: in_force
-            .is_some_and(|it| context.cutovers.is_target_unreachable(&it.cutover.task, it.cutover.id)),
+        target_unreachable: in_force.is_some_and(|it| {
+            context.cutovers.is_target_unreachable(&it.cutover.task, it.cutover.id)
+        }),
         task_restarted: cutover.is_settled() && super::run::is_task_restarted(state, record),
-        scripts: cutover.files.keys().filter_map(|name| name.strip_suffix(".sql")).map(str::to_owned).collect(),
+        scripts: cutover
+            .files
+            .keys()
+            .filter_map(|name| name.strip_suffix(".sql"))
+            .map(str::to_owned)
+            .collect(),
         ..Default::default()
     };
-    status.summary = rollback::summary(record, &status).unwrap_or_else(|| summary(cutover, &status));
+    status.summary =
+        rollback::summary(record, &status).unwrap_or_else(|| summary(cutover, &status));
     if status.is_reverse_broken() && !status.target_unreachable {
         status.summary += " Reverse replication is broken.";
     }
@@ -103,7 +134,9 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
 
 /// Whether the reverse task that this cutover has started still exists.
 pub(super) fn is_reversing(state: &State, record: &CutoverRecord) -> bool {
-    record.cutover.is_committed() && record.cutover.has_entered(Step::Reverse) && state.task(&record.opposite).is_some()
+    record.cutover.is_committed()
+        && record.cutover.has_entered(Step::Reverse)
+        && state.task(&record.opposite).is_some()
 }
 
 /// `accept`: the command that accepts the ids which are appended to it.
@@ -133,7 +166,9 @@ fn item(item: &Item, checklist: &Checklist, accept: &str) -> pb::CutoverItem {
         Some(Severity::Warning) => ItemState::Warning,
         Some(Severity::NotChecked) if item.evidence.is_some() => ItemState::Partial,
         Some(Severity::NotChecked) => ItemState::NotChecked,
-        Some(Severity::Blocks) if !findings.iter().any(pb::CutoverFinding::blocks) => ItemState::Accepted,
+        Some(Severity::Blocks) if !findings.iter().any(pb::CutoverFinding::blocks) => {
+            ItemState::Accepted
+        }
         Some(Severity::Pending | Severity::Blocks | Severity::Fatal) => ItemState::Blocks,
     };
     let mut shown = pb::CutoverItem {
@@ -156,10 +191,19 @@ fn item(item: &Item, checklist: &Checklist, accept: &str) -> pb::CutoverItem {
 /// Without `accept`, the finding has no id.
 pub(super) fn finding(finding: &Finding, accept: Option<&str>) -> pb::CutoverFinding {
     let acceptable = finding.acceptable_id().zip(accept);
-    let (id, accept_command) =
-        acceptable.map(|(id, accept)| (id.to_string(), format!("{accept}{id}"))).unwrap_or_default();
+    let (id, accept_command) = acceptable
+        .map(|(id, accept)| (id.to_string(), format!("{accept}{id}")))
+        .unwrap_or_default();
     let Finding { severity, code, text, fix, command, id: _ } = finding.clone();
-    pb::CutoverFinding { severity: shown_severity(severity).into(), code, msg: text, fix, command, id, accept_command }
+    pb::CutoverFinding {
+        severity: shown_severity(severity).into(),
+        code,
+        msg: text,
+        fix,
+        command,
+        id,
+        accept_command,
+    }
 }
 
 fn shown_severity(severity: Severity) -> FindingSeverity {
@@ -208,13 +252,21 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
         in_outage: step.is_timed() || matches!(step, Step::Open | Step::Unblock),
         ..Default::default()
     };
-    let has_failed = cutover.commit_point.is_none() && cutover.undo.as_ref().is_some_and(|it| *it != Cause::Rehearsed);
-    let failed = cutover.history.iter().map(|(step, _)| *step).rfind(|step| has_failed && step.precedes_commit());
+    let has_failed = cutover.commit_point.is_none()
+        && cutover.undo.as_ref().is_some_and(|it| *it != Cause::Rehearsed);
+    let failed = cutover
+        .history
+        .iter()
+        .map(|(step, _)| *step)
+        .rfind(|step| has_failed && step.precedes_commit());
     let mut steps = Vec::new();
     for (idx, &(step, began_at)) in cutover.history.iter().enumerate() {
         let next = cutover.history.get(idx + 1).map(|(_, at)| *at);
-        let (state, ended_at) = match next.or(cutover.step.is_none().then_some(cutover.advanced_at)) {
-            Some(ended_at) => (if failed == Some(step) { StepState::Failed } else { StepState::Done }, ended_at),
+        let (state, ended_at) = match next.or(cutover.step.is_none().then_some(cutover.advanced_at))
+        {
+            Some(ended_at) => {
+                (if failed == Some(step) { StepState::Failed } else { StepState::Done }, ended_at)
+            }
             None => (StepState::Running, now),
         };
         steps.push(pb::CutoverStep {
@@ -230,7 +282,13 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
 /// Only the addresses, if this master cannot read the task's files.
 fn sides(context: &Context, record: &CutoverRecord) -> Sides {
     let Cutover { task, options, .. } = &record.cutover;
-    match super::run::migration(context, task, &record.subtasks, options.clone(), watch::Sender::default()) {
+    match super::run::migration(
+        context,
+        task,
+        &record.subtasks,
+        options.clone(),
+        watch::Sender::default(),
+    ) {
         Ok(migration) => Sides {
             sources: migration.sources.iter().map(|source| source.side().to_string()).collect(),
             target: migration.target_side().at(&record.target_address).to_string(),
@@ -245,11 +303,16 @@ fn sides(context: &Context, record: &CutoverRecord) -> Sides {
 fn sources(record: &CutoverRecord, sides: &Sides) -> Vec<pb::CutoverSource> {
     let cutover = &record.cutover;
     let lasts = |it: &&Restriction| {
-        cutover.has_entered(Step::Block) && (**it != Restriction::SuperReadOnly || !cutover.has_entered(Step::Reverse))
+        cutover.has_entered(Step::Block)
+            && (**it != Restriction::SuperReadOnly || !cutover.has_entered(Step::Reverse))
     };
     let sources = record.subtasks.iter().zip(&sides.sources).map(|(files, side)| {
         let block = cutover.plan.blocks.iter().find(|block| block.source == files.source);
-        let end = cutover.commit_point.as_ref().and_then(|point| point.sources.get(&files.source)).map(|(_, end)| end);
+        let end = cutover
+            .commit_point
+            .as_ref()
+            .and_then(|point| point.sources.get(&files.source))
+            .map(|(_, end)| end);
         pb::CutoverSource {
             source: files.source.to_string(),
             address: files.address.clone(),
@@ -262,7 +325,10 @@ fn sources(record: &CutoverRecord, sides: &Sides) -> Vec<pb::CutoverSource> {
                 .map(write_block::describe)
                 .collect(),
             binlog: end.map(|it| it.position.to_string()).unwrap_or_default(),
-            binlog_gtid: end.and_then(|it| it.gtid.as_ref()).map(ToString::to_string).unwrap_or_default(),
+            binlog_gtid: end
+                .and_then(|it| it.gtid.as_ref())
+                .map(ToString::to_string)
+                .unwrap_or_default(),
         }
     });
     sources.collect()
@@ -282,7 +348,8 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
             format!("The proxies are trying to pause new transactions (attempt {}).", status.holds)
         }
         (None, Stage::Blocking) => {
-            "Writes are blocked, and the outcome is open. Do not move the application yet.".to_owned()
+            "Writes are blocked, and the outcome is open. Do not move the application yet."
+                .to_owned()
         }
         (None, Stage::Committed | Stage::Done) if has_lost_writes => {
             format!("The primary is now {target}, but {source} has changed since the cutover.")
@@ -291,7 +358,10 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
             format!("The {noun} is committed: the primary is now {target}.")
         }
         (None, Stage::Done) => {
-            format!("The {noun} is complete: the primary is now {target}. Writes were paused for {pause}.")
+            format!(
+                "The {noun} is complete: the primary is now {target}. \
+                 Writes were paused for {pause}."
+            )
         }
         (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => {
             format!("The application still writes to {source}.")
@@ -303,9 +373,12 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                     "The proxies could not pause all sessions in {}, which took {pause} in all.",
                     human::plural(status.holds as usize, "attempt")
                 ),
-                Cause::Failed(step) => format!("The {noun} has failed in the step \"{}\".", step.title()),
+                Cause::Failed(step) => {
+                    format!("The {noun} has failed in the step \"{}\".", step.title())
+                }
                 Cause::TimedOut { step: Step::Hold, waiting_for } => format!(
-                    "The proxies could not pause all sessions within {}; the last attempt waited for {waiting_for}.",
+                    "The proxies could not pause all sessions within {}; \
+                     the last attempt waited for {waiting_for}.",
                     human::millis(status.max_downtime_ms)
                 ),
                 Cause::TimedOut { step, waiting_for } => format!(
@@ -316,20 +389,28 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                 ),
                 Cause::Cancelled => format!("The {noun} was cancelled."),
                 Cause::ClientGone => format!("The dmctl that started the {noun} has disappeared."),
-                Cause::LeaderChanged => format!("The leader that ran the {noun} was lost before the commit point."),
-                Cause::Rehearsed => format!("The rehearsal has succeeded. Writes were paused for {pause}."),
+                Cause::LeaderChanged => {
+                    format!("The leader that ran the {noun} was lost before the commit point.")
+                }
+                Cause::Rehearsed => {
+                    format!("The rehearsal has succeeded. Writes were paused for {pause}.")
+                }
                 Cause::Abandoned | Cause::FellBack => {
                     "A rollback has discarded the writes that only the target has.".to_owned()
                 }
             };
             let side = match stage {
-                Stage::Undone if cutover.has_entered(Step::Repair) => "The former source is repaired only in part",
+                Stage::Undone if cutover.has_entered(Step::Repair) => {
+                    "The former source is repaired only in part"
+                }
                 Stage::Undone if !cutover.has_entered(Step::Prepare) => "Nothing was changed",
                 Stage::Undone if cutover.is_rollback() => "The target is writable",
                 Stage::Undone => "The source is writable",
-                Stage::Preparing | Stage::Blocking | Stage::Committed | Stage::Done | Stage::Undoing => {
-                    "It is being undone"
-                }
+                Stage::Preparing
+                | Stage::Blocking
+                | Stage::Committed
+                | Stage::Done
+                | Stage::Undoing => "It is being undone",
             };
             format!("{reason} {side}, and the primary is {source}.")
         }
@@ -339,8 +420,9 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
     }
     let plan = if cutover.is_committed() { "finish" } else { "undo" };
     format!(
-        "A decision is needed: the cutover has not advanced for more than ten minutes, and somebody may have changed the \
-         servers by hand. The leader would {plan} it. Its last state: {state}"
+        "A decision is needed: the cutover has not advanced for more than ten minutes, \
+         and somebody may have changed the servers by hand. The leader would {plan} it. \
+         Its last state: {state}"
     )
 }
 
@@ -349,7 +431,10 @@ fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
     let operations = [
         (CutoverOp::AbortCutover, accepts(Cause::Cancelled) && !status.needs_decision),
         (CutoverOp::ContinueCutover, status.needs_decision),
-        (CutoverOp::ForgetCutover, status.needs_decision || (cutover.is_settled() && status.reverse_task.is_empty())),
+        (
+            CutoverOp::ForgetCutover,
+            status.needs_decision || (cutover.is_settled() && status.reverse_task.is_empty()),
+        ),
         (CutoverOp::AddReverse, !status.superseded && cutover.check_reverse().is_ok()),
         (CutoverOp::CommandSucceeded, !cutover.outstanding.is_empty()),
     ];
@@ -363,20 +448,30 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
     if status.target_unreachable {
         return rollback::next_steps(record, status);
     }
-    let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
-    let own = |flag: &str| format!("{}{flag}", rollback_plan::command(cutover.task.as_str(), cutover.is_rollback()));
+    let mut advise =
+        |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
+    let own = |flag: &str| {
+        format!("{}{flag}", rollback_plan::command(cutover.task.as_str(), cutover.is_rollback()))
+    };
     if status.needs_decision {
         let plan = if cutover.is_committed() { "finish" } else { "undo" };
         advise(
             &format!("If nobody has changed the servers, let the leader {plan} the cutover:"),
             format!("dmctl cutover continue {task}"),
         );
-        advise("If you have finished or undone it by hand, delete its record:", format!("dmctl cutover forget {task}"));
+        advise(
+            "If you have finished or undone it by hand, delete its record:",
+            format!("dmctl cutover forget {task}"),
+        );
         return steps;
     }
-    if let Some(command) = cutover.outstanding.first().map(|it| it.as_str()).filter(|_| !status.master_runs_commands) {
-        let msg =
-            format!("The {command} command is outstanding. If its dmctl is gone, run it yourself, and report that:");
+    if let Some(command) =
+        cutover.outstanding.first().map(|it| it.as_str()).filter(|_| !status.master_runs_commands)
+    {
+        let msg = format!(
+            "The {command} command is outstanding. If its dmctl is gone, run it yourself, \
+             and report that:"
+        );
         advise(&msg, format!("dmctl cutover done {task} {command}"));
     }
     match (&cutover.undo, cutover.stage()) {
@@ -384,13 +479,17 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             if !status.proxies.is_empty() {
                 advise(
                     &format!(
-                        "Whenever convenient, connect the application to {} directly, and stop dm-proxy.",
+                        "Whenever convenient, connect the application to {} directly, \
+                         and stop dm-proxy.",
                         status.target_side
                     ),
                     String::new(),
                 );
             } else if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
-                advise(&format!("Connect the application to {}.", status.target_side), String::new());
+                advise(
+                    &format!("Connect the application to {}.", status.target_side),
+                    String::new(),
+                );
             }
         }
         (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) if status.proxies.is_empty() => {
@@ -398,7 +497,8 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
         }
         (Some(Cause::TimedOut { step: Step::Hold, .. }), Stage::Undone) => {
             advise(
-                "End those sessions, give them longer with --max-hold, or let the proxies close them:",
+                "End those sessions, give them longer with --max-hold, \
+                 or let the proxies close them:",
                 own(" --close-sessions"),
             );
         }

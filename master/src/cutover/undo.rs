@@ -1,5 +1,5 @@
-//! The steps that take a cutover back. Each needs only the record, is repeated until it succeeds, and undoes everything
-//! that the entered steps may have done.
+//! The steps that take a cutover back. Each needs only the record, is repeated until it succeeds,
+//! and undoes everything that the entered steps may have done.
 
 use dm_cutover::{Result, proof, repair, write_block};
 use dm_cutover_machine::{
@@ -14,8 +14,9 @@ use futures::future::join_all;
 use super::{run::Run, session};
 use crate::api;
 
-/// The triggers return before the application may write, and after the reverse task or the repair has ended. DDL that it has replicated
-/// may have made one invalid, which must not keep the source blocked.
+/// The triggers return before the application may write, and after the reverse task or the repair
+/// has ended. DDL that it has replicated may have made one invalid, which must not keep the source
+/// blocked.
 pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
     // The session's proposal also decides a start of the reverse task that was under way.
     let mut source = session::source(run, 0).await?;
@@ -24,7 +25,8 @@ pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
     if record.cutover.has_repair_begun {
         // The repair may have ended before it let DM write.
         let restrictions = record.cutover.plan.blocks.iter().flat_map(|block| &block.restrictions);
-        let obstacles: Vec<_> = restrictions.filter(|it| **it == Restriction::SuperReadOnly).cloned().collect();
+        let obstacles: Vec<_> =
+            restrictions.filter(|it| **it == Restriction::SuperReadOnly).cloned().collect();
         Box::pin(write_block::lift(&mut source, &obstacles)).await?;
         repair::revoke(&run.migration, &mut source).await?;
     }
@@ -39,10 +41,15 @@ pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
     let lifts = run.migration.sources.iter().enumerate().map(|(source_idx, source)| async move {
         let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
         let Some(block) = block.filter(|it| !it.restrictions.is_empty()) else { return Ok(()) };
-        Box::pin(write_block::lift(&mut session::source(run, source_idx).await?, &block.restrictions)).await
+        Box::pin(write_block::lift(
+            &mut session::source(run, source_idx).await?,
+            &block.restrictions,
+        ))
+        .await
     });
     join_all(lifts).await.into_iter().collect::<Result<()>>()?;
-    // The target may have died before `Step::Finish`. It has the triggers, so the paused task must not be resumed.
+    // The target may have died before `Step::Finish`. It has the triggers, so the paused task must
+    // not be resumed.
     if cutover.undo == Some(Cause::FellBack) {
         let source = reverse_source_id(&reverse_name(cutover.task.as_str()));
         if let Err(failure) = run.stop_task(&cutover.task, &source).await {
@@ -67,7 +74,12 @@ pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> 
         restart(run, record).await?;
     }
     if cutover.has_entered(Step::HandOver) {
-        api::task::set_stage(run.leading, &run.subtasks(&cutover.plan.running), DesiredStage::Running).await?;
+        api::task::set_stage(
+            run.leading,
+            &run.subtasks(&cutover.plan.running),
+            DesiredStage::Running,
+        )
+        .await?;
     }
     if cutover.commit_point.is_none() {
         run.report_missed_events(cutover).await?;

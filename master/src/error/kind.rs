@@ -55,7 +55,9 @@ impl Error {
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }
             | Self::DataLossNotAccepted => ErrorKind::InvalidArgument,
-            Self::Config(_) | Self::OtherFlavor { .. } | Self::SourceSetting { .. } => ErrorKind::InvalidConfig,
+            Self::Config(_) | Self::OtherFlavor { .. } | Self::SourceSetting { .. } => {
+                ErrorKind::InvalidConfig
+            }
             Self::Unchangeable { .. }
             | Self::Circular { .. }
             | Self::NotReplicating { .. }
@@ -119,9 +121,9 @@ fn rejection_kind(rejection: &Rejection) -> ErrorKind {
         | Rejection::TaskUnknown { .. }
         | Rejection::SubtasksUnknown { .. }
         | Rejection::NoOperator { .. } => ErrorKind::NotFound,
-        Rejection::NoSources { .. } | Rejection::OperatorWithoutStatement { .. } | Rejection::TooLarge { .. } => {
-            ErrorKind::InvalidArgument
-        }
+        Rejection::NoSources { .. }
+        | Rejection::OperatorWithoutStatement { .. }
+        | Rejection::TooLarge { .. } => ErrorKind::InvalidArgument,
         Rejection::IndexNotAbove { .. }
         | Rejection::Access(_)
         | Rejection::NotBootstrapped

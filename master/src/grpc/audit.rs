@@ -1,7 +1,7 @@
 //! Writes the audit log: one Raft entry before a command, and one with its result.
 //!
-//! Without the first entry the command does not run. Records that need not or cannot be committed at once wait in a
-//! backlog in memory. Each record also goes to this master's log file.
+//! Without the first entry the command does not run. Records that need not or cannot be committed
+//! at once wait in a backlog in memory. Each record also goes to this master's log file.
 
 pub mod summary;
 
@@ -33,7 +33,8 @@ use crate::{
 
 /// How long a client waits for a record that may also be committed later.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The pause between two records of the backlog. It limits the Raft writes that denied requests can cause.
+/// The pause between two records of the backlog. It limits the Raft writes that denied requests can
+/// cause.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
 /// These repair a cluster whose leader is slow to commit, so they do not depend on a commit.
 const REPAIRS: [&str; 3] = ["transfer_leader", "operate_leader", "offline_member"];
@@ -59,12 +60,17 @@ impl Audit {
         match replicate(context, record.clone()).await {
             Ok(()) => {}
             // Commands must work during a rolling upgrade.
-            Err(Error::Rejected(Rejection::ClusterVersionTooLow { .. })) => context.access.defer(record.clone()),
+            Err(Error::Rejected(Rejection::ClusterVersionTooLow { .. })) => {
+                context.access.defer(record.clone())
+            }
             Err(error) => {
                 // Only the record's fate is unknown: the command has not run.
                 let is_unknown = matches!(error, Error::Propose(ProposeError::Unknown { .. }));
                 let error = if is_unknown { ProposeError::NoQuorum.into() } else { error };
-                conclude_later(context, Record { outcome: Outcome::Failed(error.report().code), ..record });
+                conclude_later(
+                    context,
+                    Record { outcome: Outcome::Failed(error.report().code), ..record },
+                );
                 return Err(error);
             }
         }
@@ -100,7 +106,13 @@ pub(crate) async fn record_done(context: &Context, caller: &Caller, command: Str
 }
 
 /// Records an action that must not wait for its record.
-pub(super) fn record_later(context: &Context, caller: &Caller, command: String, task: &str, outcome: Outcome) {
+pub(super) fn record_later(
+    context: &Context,
+    caller: &Caller,
+    command: String,
+    task: &str,
+    outcome: Outcome,
+) {
     conclude_later(context, Record { outcome, ..started(caller, command, task.to_owned()) });
 }
 
@@ -168,10 +180,15 @@ async fn replicate(context: &Context, record: Record) -> Result<(), Error> {
     match forward::route(context, false).await? {
         RequestRoute::Here(leading) => leading.propose(command).await.map(drop),
         RequestRoute::There(leader) => {
-            let record = serde_json::to_string(&record).expect("invariant: a record consists of strings and numbers");
-            let request = marked(context, &Caller::master(context), pb::PutRecordRequest { record });
-            let answer = AuditLogClient::new(context.channel(&leader.api_addr)?).put_record(request).await;
-            answer.map(drop).map_err(|status| Error::NotAudited { reason: status.message().to_owned() })
+            let record = serde_json::to_string(&record)
+                .expect("invariant: a record consists of strings and numbers");
+            let request =
+                marked(context, &Caller::master(context), pb::PutRecordRequest { record });
+            let answer =
+                AuditLogClient::new(context.channel(&leader.api_addr)?).put_record(request).await;
+            answer
+                .map(drop)
+                .map_err(|status| Error::NotAudited { reason: status.message().to_owned() })
         }
         RequestRoute::Nowhere => Err(Error::NotAudited { reason: "there is no leader".to_owned() }),
     }

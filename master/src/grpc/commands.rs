@@ -1,6 +1,6 @@
-//! All requests of dmctl, with one row for each. The row says who may ask, whether only the leader or any master
-//! answers, and which function handles it. A new command needs its messages in `dm.proto`, a handler, a row
-//! here, and its `DmResponse`.
+//! All requests of dmctl, with one row for each. The row says who may ask, whether only the leader
+//! or any master answers, and which function handles it. A new command needs its messages in
+//! `dm.proto`, a handler, a row here, and its `DmResponse`.
 
 use dm_access::audit::Outcome;
 use dm_proto::pb;
@@ -34,7 +34,10 @@ type BackupStream = stream::BoxStream<'static, Result<pb::BackupChunk, Status>>;
 
 macro_rules! commands {
     (
-        $($rpc:ident $role:ident $kind:ident $method:ident($request:ident) -> $response:ident = $handler:path;)*
+        $(
+            $rpc:ident $role:ident $kind:ident $method:ident($request:ident) -> $response:ident
+                = $handler:path;
+        )*
         @others { $($other:ident $other_role:ident;)* }
         @by_hand { $($by_hand:tt)* }
     ) => {
@@ -47,9 +50,14 @@ macro_rules! commands {
 
         #[tonic::async_trait]
         impl pb::master_server::Master for ApiService {
-            $(async fn $method(&self, request: Request<pb::$request>) -> Result<Response<pb::$response>, Status> {
-                $kind!(self, request, Rpc::$rpc, $rpc, $method, $handler)
-            })*
+            $(
+                async fn $method(
+                    &self,
+                    request: Request<pb::$request>
+                ) -> Result<Response<pb::$response>, Status> {
+                    $kind!(self, request, Rpc::$rpc, $rpc, $method, $handler)
+                }
+            )*
 
             $($by_hand)*
         }
@@ -58,72 +66,124 @@ macro_rules! commands {
 
 commands! {
     // rpc         role     kind   method, messages                                                     handler
-    StartTask      Operator write start_task(StartTaskRequest) -> StartTaskResponse                   = start_task::start;
-    UpdateTask     Operator write update_task(UpdateTaskRequest) -> UpdateTaskResponse                = update_task::update;
-    Throttle       Operator write throttle(ThrottleRequest) -> ThrottleResponse                       = task::throttle::set;
-    OperateTask    Operator write operate_task(OperateTaskRequest) -> OperateTaskResponse             = task::operate;
-    CheckTask      Operator query check_task(CheckTaskRequest) -> CheckTaskResponse                   = start_task::check;
-    CheckProgress  Viewer   read  check_progress(CheckProgressRequest) -> CheckProgressResponse       = start_task::progress;
-    QueryStatus    Viewer   read  query_status(QueryStatusListRequest) -> QueryStatusListResponse     = status::query;
-    OfflineMember  Admin    write offline_member(OfflineMemberRequest) -> OfflineMemberResponse       = member::offline;
-    ListMember     Viewer   read  list_member(ListMemberRequest) -> ListMemberResponse                = member::list;
-    ListConfigs    Admin    write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
-    ChangeAccess   Admin    write change_access(ChangeAccessRequest) -> ChangeAccessResponse          = access::change;
-    ListAccess     Admin    read  list_access(ListAccessRequest) -> ListAccessResponse                = access::list;
-    ListAudit      Viewer   read  list_audit(ListAuditRequest) -> ListAuditResponse                   = access::audit;
-    HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse             = binlog::handle;
-    ShowRefusedRows Operator query show_refused_rows(ShowRefusedRowsRequest) -> ShowRefusedRowsResponse = refused_rows::show;
-    OperateSchema  Operator write operate_schema(OperateSchemaRequest) -> OperateSchemaResponse       = binlog_schema::operate;
-    TransferLeader Admin    write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
-    DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;
-    TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse    = placement::transfer;
-    OperateRelay   Admin    write operate_relay(OperateRelayRequest) -> OperateRelayResponse          = source::relay::switch;
-    OperateWorkerRelayTask Operator write operate_worker_relay_task(OperateWorkerRelayRequest) -> OperateWorkerRelayResponse = source::relay::operate;
-    PurgeWorkerRelay Operator write purge_worker_relay(PurgeWorkerRelayRequest) -> PurgeWorkerRelayResponse = source::relay::purge;
-    Rebalance      Operator write rebalance(RebalanceRequest) -> RebalanceResponse                    = placement::rebalance;
-    ShowDDLLocks   Viewer   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
-    UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse      = unlock::unlock;
-    OperateTable   Operator write operate_table(OperateTableRequest) -> OperateTableResponse          = table::operate;
-    Explain        Viewer   read  explain(ExplainRequest) -> ExplainResponse                          = status::explain::list;
-    GetTimeline    Viewer   read  get_timeline(GetTimelineRequest) -> GetTimelineResponse             = status::timeline::get;
-    GetShardGrid   Viewer   read  get_shard_grid(GetShardGridRequest) -> GetShardGridResponse         = locks::grid::get;
-    ListCopyProgress Viewer query list_copy_progress(ListCopyProgressRequest) -> ListCopyProgressResponse = status::copy_progress::list;
+    StartTask      Operator write start_task(StartTaskRequest) -> StartTaskResponse
+        = start_task::start;
+    UpdateTask     Operator write update_task(UpdateTaskRequest) -> UpdateTaskResponse
+        = update_task::update;
+    Throttle       Operator write throttle(ThrottleRequest) -> ThrottleResponse
+        = task::throttle::set;
+    OperateTask    Operator write operate_task(OperateTaskRequest) -> OperateTaskResponse
+        = task::operate;
+    CheckTask      Operator query check_task(CheckTaskRequest) -> CheckTaskResponse
+        = start_task::check;
+    CheckProgress  Viewer   read  check_progress(CheckProgressRequest) -> CheckProgressResponse
+        = start_task::progress;
+    QueryStatus    Viewer   read  query_status(QueryStatusListRequest) -> QueryStatusListResponse
+        = status::query;
+    OfflineMember  Admin    write offline_member(OfflineMemberRequest) -> OfflineMemberResponse
+        = member::offline;
+    ListMember     Viewer   read  list_member(ListMemberRequest) -> ListMemberResponse
+        = member::list;
+    ListConfigs    Admin    write list_configs(ListConfigsRequest) -> ListConfigsResponse
+        = config::list;
+    ChangeAccess   Admin    write change_access(ChangeAccessRequest) -> ChangeAccessResponse
+        = access::change;
+    ListAccess     Admin    read  list_access(ListAccessRequest) -> ListAccessResponse
+        = access::list;
+    ListAudit      Viewer   read  list_audit(ListAuditRequest) -> ListAuditResponse
+        = access::audit;
+    HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse
+        = binlog::handle;
+    ShowRefusedRows Operator query show_refused_rows(ShowRefusedRowsRequest)
+        -> ShowRefusedRowsResponse = refused_rows::show;
+    OperateSchema  Operator write operate_schema(OperateSchemaRequest) -> OperateSchemaResponse
+        = binlog_schema::operate;
+    TransferLeader Admin    write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse
+        = leader::transfer;
+    DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse
+        = placement::drain;
+    TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse
+        = placement::transfer;
+    OperateRelay   Admin    write operate_relay(OperateRelayRequest) -> OperateRelayResponse
+        = source::relay::switch;
+    OperateWorkerRelayTask Operator write operate_worker_relay_task(OperateWorkerRelayRequest)
+        -> OperateWorkerRelayResponse = source::relay::operate;
+    PurgeWorkerRelay Operator write purge_worker_relay(PurgeWorkerRelayRequest)
+        -> PurgeWorkerRelayResponse = source::relay::purge;
+    Rebalance      Operator write rebalance(RebalanceRequest) -> RebalanceResponse
+        = placement::rebalance;
+    ShowDDLLocks   Viewer   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse
+        = locks::show;
+    UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse
+        = unlock::unlock;
+    OperateTable   Operator write operate_table(OperateTableRequest) -> OperateTableResponse
+        = table::operate;
+    Explain        Viewer   read  explain(ExplainRequest) -> ExplainResponse
+        = status::explain::list;
+    GetTimeline    Viewer   read  get_timeline(GetTimelineRequest) -> GetTimelineResponse
+        = status::timeline::get;
+    GetShardGrid   Viewer   read  get_shard_grid(GetShardGridRequest) -> GetShardGridResponse
+        = locks::grid::get;
+    ListCopyProgress Viewer query list_copy_progress(ListCopyProgressRequest)
+        -> ListCopyProgressResponse = status::copy_progress::list;
 
     // differences, repairs and the report contain row values, so viewers get only the status
-    StartValidation Operator write start_validation(StartValidationRequest) -> StartValidationResponse = validation::control::start;
-    StopValidation Operator write stop_validation(StopValidationRequest) -> StopValidationResponse = validation::control::stop;
-    UpdateValidation Operator write update_validation(UpdateValidationRequest) -> UpdateValidationResponse = validation::control::update;
-    GetValidationStatus Viewer query get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse = validation::status;
-    GetValidationError Operator query get_validation_error(GetValidationErrorRequest) -> GetValidationErrorResponse = validation::differences::show;
-    OperateValidationError Operator write operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse = validation::differences::operate;
-    RepairValidation Operator write repair_validation(RepairValidationRequest) -> RepairValidationResponse = validation::differences::repair;
-    ValidationReport Operator query validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
+    StartValidation Operator write start_validation(StartValidationRequest)
+        -> StartValidationResponse = validation::control::start;
+    StopValidation Operator write stop_validation(StopValidationRequest) -> StopValidationResponse
+        = validation::control::stop;
+    UpdateValidation Operator write update_validation(UpdateValidationRequest)
+        -> UpdateValidationResponse = validation::control::update;
+    GetValidationStatus Viewer query get_validation_status(GetValidationStatusRequest)
+        -> GetValidationStatusResponse = validation::status;
+    GetValidationError Operator query get_validation_error(GetValidationErrorRequest)
+        -> GetValidationErrorResponse = validation::differences::show;
+    OperateValidationError Operator write operate_validation_error(OperateValidationErrorRequest)
+        -> OperateValidationErrorResponse = validation::differences::operate;
+    RepairValidation Operator write repair_validation(RepairValidationRequest)
+        -> RepairValidationResponse = validation::differences::repair;
+    ValidationReport Operator query validation_report(ValidationReportRequest)
+        -> ValidationReportResponse = validation::report::create;
 
-    CheckStatements Operator write check_statements(CheckStatementsRequest) -> StatementCheckResponse = statements::check;
+    CheckStatements Operator write check_statements(CheckStatementsRequest)
+        -> StatementCheckResponse = statements::check;
     Mirror Operator write mirror(MirrorRequest) -> MirrorResponse = statements::mirror::operate;
 
     // scripts contain password hashes, so viewers get only the status
     Prepare Admin write prepare(PrepareRequest) -> PrepareResponse = cutover::prepare;
-    CheckCutover Admin write check_cutover(CheckCutoverRequest) -> CheckCutoverResponse = cutover::check;
+    CheckCutover Admin write check_cutover(CheckCutoverRequest) -> CheckCutoverResponse
+        = cutover::check;
     StartCutover Admin write start_cutover(StartCutoverRequest) -> CutoverResponse = cutover::start;
-    CheckRollback Admin write check_rollback(CheckRollbackRequest) -> CheckCutoverResponse = rollback::check;
+    CheckRollback Admin write check_rollback(CheckRollbackRequest) -> CheckCutoverResponse
+        = rollback::check;
     Rollback Admin write rollback(RollbackRequest) -> CutoverResponse = rollback::start;
-    OperateCutover Admin write operate_cutover(OperateCutoverRequest) -> CutoverResponse = cutover::operate;
-    FollowCutover Admin write follow_cutover(FollowCutoverRequest) -> CutoverResponse = cutover::follow;
-    ListCutovers Viewer read list_cutovers(ListCutoversRequest) -> ListCutoversResponse = cutover::list;
+    OperateCutover Admin write operate_cutover(OperateCutoverRequest) -> CutoverResponse
+        = cutover::operate;
+    FollowCutover Admin write follow_cutover(FollowCutoverRequest) -> CutoverResponse
+        = cutover::follow;
+    ListCutovers Viewer read list_cutovers(ListCutoversRequest) -> ListCutoversResponse
+        = cutover::list;
 
     // the HTTP API
     GetObjects Viewer query get_objects(GetObjectsRequest) -> ObjectsResponse = objects::get;
-    PutTopology Admin write put_topology(PutTopologyRequest) -> ObjectsResponse = objects::put_topology;
+    PutTopology Admin write put_topology(PutTopologyRequest) -> ObjectsResponse
+        = objects::put_topology;
     PutSource Admin write put_source(PutSourceRequest) -> ObjectsResponse = objects::sources::put;
-    EnableSource Operator write enable_source(EnableSourceRequest) -> ObjectsResponse = objects::sources::enable;
-    ListSourceTables Operator query list_source_tables(ListSourceTablesRequest) -> ObjectsResponse = objects::sources::tables;
+    EnableSource Operator write enable_source(EnableSourceRequest) -> ObjectsResponse
+        = objects::sources::enable;
+    ListSourceTables Operator query list_source_tables(ListSourceTablesRequest) -> ObjectsResponse
+        = objects::sources::tables;
     PutTask Operator write put_task(PutTaskRequest) -> ObjectsResponse = objects::tasks::put;
-    LaunchTask Operator write launch_task(LaunchTaskRequest) -> ObjectsResponse = task::lifecycle::launch;
-    DeleteTask Operator write delete_task(DeleteTaskRequest) -> ObjectsResponse = task::lifecycle::delete;
-    ListMigrateTargets Viewer query list_migrate_targets(ListMigrateTargetsRequest) -> ObjectsResponse = objects::tasks::targets;
-    OperateTemplate Operator write operate_template(OperateTemplateRequest) -> ObjectsResponse = objects::templates::operate;
-    GetSubTaskCfg Viewer read get_sub_task_cfg(GetSubTaskCfgRequest) -> GetSubTaskCfgResponse = objects::tasks::subtask_configs;
+    LaunchTask Operator write launch_task(LaunchTaskRequest) -> ObjectsResponse
+        = task::lifecycle::launch;
+    DeleteTask Operator write delete_task(DeleteTaskRequest) -> ObjectsResponse
+        = task::lifecycle::delete;
+    ListMigrateTargets Viewer query list_migrate_targets(ListMigrateTargetsRequest)
+        -> ObjectsResponse = objects::tasks::targets;
+    OperateTemplate Operator write operate_template(OperateTemplateRequest) -> ObjectsResponse
+        = objects::templates::operate;
+    GetSubTaskCfg Viewer read get_sub_task_cfg(GetSubTaskCfgRequest) -> GetSubTaskCfgResponse
+        = objects::tasks::subtask_configs;
 
     // requests that are written by hand below, and those of other services
     @others {
@@ -153,15 +213,37 @@ commands! {
             request: Request<pb::OperateSourceRequest>,
         ) -> Result<Response<pb::OperateSourceResponse>, Status> {
             if request.get_ref().op() == pb::SourceOp::ShowSource {
-                return read!(self, request, Rpc::ShowSource, OperateSource, operate_source, source::show);
+                return read!(
+                    self,
+                    request,
+                    Rpc::ShowSource,
+                    OperateSource,
+                    operate_source,
+                    source::show
+                );
             }
-            write!(self, request, Rpc::OperateSource, OperateSource, operate_source, source::operate)
+            write!(
+                self,
+                request,
+                Rpc::OperateSource,
+                OperateSource,
+                operate_source,
+                source::operate
+            )
         }
 
-        async fn get_cfg(&self, request: Request<pb::GetCfgRequest>) -> Result<Response<pb::GetCfgResponse>, Status> {
-            if matches!(request.get_ref().r#type(), pb::CfgType::MasterType | pb::CfgType::WorkerType) {
+        async fn get_cfg(
+            &self,
+            request: Request<pb::GetCfgRequest>
+        ) -> Result<Response<pb::GetCfgResponse>, Status> {
+            if matches!(
+                request.get_ref().r#type(),
+                pb::CfgType::MasterType | pb::CfgType::WorkerType
+            ) {
                 self.admit(request.extensions(), Rpc::GetCfg)?;
-                return Ok(respond(pb::GetCfgResponse::default(), member_config::get(self, request).await));
+                return Ok(
+                    respond(pb::GetCfgResponse::default(), member_config::get(self, request).await)
+                );
             }
             read!(self, request, Rpc::GetCfg, GetCfg, get_cfg, config::get)
         }
@@ -170,12 +252,17 @@ commands! {
             &self,
             request: Request<pb::GetStatementCheckRequest>,
         ) -> Result<Response<pb::StatementCheckResponse>, Status> {
-            let rpc = if request.get_ref().with_statements { Rpc::ShowStatements } else { Rpc::GetStatementCheck };
+            let rpc = if request.get_ref().with_statements { Rpc::ShowStatements }
+                else { Rpc::GetStatementCheck };
             read!(self, request, rpc, GetStatementCheck, get_statement_check, statements::get)
         }
 
-        async fn get_mirror(&self, request: Request<pb::GetMirrorRequest>) -> Result<Response<pb::MirrorResponse>, Status> {
-            let rpc = if request.get_ref().with_statements { Rpc::ShowStatements } else { Rpc::GetMirror };
+        async fn get_mirror(
+            &self,
+            request: Request<pb::GetMirrorRequest>
+        ) -> Result<Response<pb::MirrorResponse>, Status> {
+            let rpc = if request.get_ref().with_statements { Rpc::ShowStatements }
+                else { Rpc::GetMirror };
             read!(self, request, rpc, GetMirror, get_mirror, statements::mirror::get)
         }
 
@@ -184,13 +271,26 @@ commands! {
             request: Request<pb::GetDiagnosticsRequest>,
         ) -> Result<Response<pb::GetDiagnosticsResponse>, Status> {
             self.admit(request.extensions(), Rpc::GetDiagnostics)?;
-            Ok(respond(pb::GetDiagnosticsResponse::default(), member_config::diagnostics(self, request).await))
+            Ok(
+                respond(
+                    pb::GetDiagnosticsResponse::default(),
+                    member_config::diagnostics(self, request).await
+                )
+            )
         }
 
-        async fn encrypt(&self, request: Request<pb::EncryptRequest>) -> Result<Response<pb::EncryptResponse>, Status> {
+        async fn encrypt(
+            &self,
+            request: Request<pb::EncryptRequest>
+        ) -> Result<Response<pb::EncryptResponse>, Status> {
             self.admit(request.extensions(), Rpc::Encrypt)?;
             check_size(request.get_ref())?;
-            Ok(respond(pb::EncryptResponse::default(), config::encrypt(&self.context, request.get_ref())))
+            Ok(
+                respond(
+                    pb::EncryptResponse::default(),
+                    config::encrypt(&self.context, request.get_ref())
+                )
+            )
         }
 
         async fn operate_leader(
@@ -200,12 +300,22 @@ commands! {
             if request.get_ref().name.is_empty() {
                 request.get_mut().name = self.context.name.to_string();
             }
-            write!(self, request, Rpc::OperateLeader, OperateLeader, operate_leader, leader::operate)
+            write!(
+                self,
+                request,
+                Rpc::OperateLeader,
+                OperateLeader,
+                operate_leader,
+                leader::operate
+            )
         }
 
         type BackupStream = BackupStream;
 
-        async fn backup(&self, request: Request<pb::BackupRequest>) -> Result<Response<BackupStream>, Status> {
+        async fn backup(
+            &self,
+            request: Request<pb::BackupRequest>
+        ) -> Result<Response<BackupStream>, Status> {
             let context = &self.context;
             let caller = Caller::of(request.extensions());
             audit::admit(context, &caller, Rpc::Backup, "backup", request.get_ref())?;

@@ -1,6 +1,7 @@
 //! Calls of the service `Master` by method name, with messages that are already encoded.
 //!
-//! The generated client compiles tonic's encoder, decoder and body once for each method. Here they are compiled once.
+//! The generated client compiles tonic's encoder, decoder and body once for each method. Here they
+//! are compiled once.
 
 use axum::http::uri::PathAndQuery;
 use prost::{
@@ -21,14 +22,22 @@ pub(super) async fn call<T: Message + Default>(
     request: Request<Vec<u8>>,
 ) -> Result<Response<T>, Status> {
     let (metadata, bytes, extensions) = send(master, method, request).await?.into_parts();
-    let message = T::decode(bytes.as_slice()).map_err(|error| Status::internal(error.to_string()))?;
+    let message =
+        T::decode(bytes.as_slice()).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Response::from_parts(metadata, message, extensions))
 }
 
-async fn send(master: Channel, method: &str, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, Status> {
+async fn send(
+    master: Channel,
+    method: &str,
+    request: Request<Vec<u8>>,
+) -> Result<Response<Vec<u8>>, Status> {
     let path = path(method)?;
     let mut client = Grpc::new(master).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-    client.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+    client
+        .ready()
+        .await
+        .map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
     client.unary(request, path, Verbatim).await
 }
 

@@ -1,11 +1,12 @@
-//! `config master`, `config worker` and `support-bundle`: forwards the request to the named member. This needs no leader.
+//! `config master`, `config worker` and `support-bundle`: forwards the request to the named member.
+//! This needs no leader.
 
 use std::time::Duration;
 
 use dm_model::WorkerName;
 use dm_proto::pb::{
-    CfgType, GetCfgRequest, GetCfgResponse, GetDiagnosticsRequest, GetDiagnosticsResponse, master_client::MasterClient,
-    worker_client::WorkerClient,
+    CfgType, GetCfgRequest, GetCfgResponse, GetDiagnosticsRequest, GetDiagnosticsResponse,
+    master_client::MasterClient, worker_client::WorkerClient,
 };
 use dm_runtime::{telemetry, version};
 use tokio::time::timeout;
@@ -33,12 +34,22 @@ enum MemberClient {
 }
 
 /// The settings of a master or a worker.
-pub(super) async fn get(service: &ApiService, request: Request<GetCfgRequest>) -> Result<GetCfgResponse, ApiError> {
+pub(super) async fn get(
+    service: &ApiService,
+    request: Request<GetCfgRequest>,
+) -> Result<GetCfgResponse, ApiError> {
     let context = &service.context;
     let message = request.get_ref();
-    let to = Addressee { name: message.name.clone(), is_master: message.r#type() == CfgType::MasterType };
+    let to = Addressee {
+        name: message.name.clone(),
+        is_master: message.r#type() == CfgType::MasterType,
+    };
     if to.is_master && to.name == context.name.as_str() {
-        return Ok(GetCfgResponse { result: true, msg: String::new(), cfg: context.config_text.clone() });
+        return Ok(GetCfgResponse {
+            result: true,
+            msg: String::new(),
+            cfg: context.config_text.clone(),
+        });
     }
     relay(service, to, request, |client, request| async move {
         match client {
@@ -86,11 +97,18 @@ async fn relay<T, R, F: Future<Output = Result<Response<R>, Status>>>(
     let context = &service.context;
     let state = service.context.cluster.local();
     let (kind, addr) = if is_master {
-        ("master", state.masters().find(|it| it.name.as_str() == name).map(|it| it.addresses.client.clone()))
+        (
+            "master",
+            state
+                .masters()
+                .find(|it| it.name.as_str() == name)
+                .map(|it| it.addresses.client.clone()),
+        )
     } else {
         ("worker", state.workers().find(|it| it.name.as_str() == name).map(|it| it.addr.clone()))
     };
-    let addr = addr.filter(|_| !was_forwarded(&metadata)).ok_or(ApiError::ConfigNotFound { kind })?;
+    let addr =
+        addr.filter(|_| !was_forwarded(&metadata)).ok_or(ApiError::ConfigNotFound { kind })?;
     if addr.is_empty() {
         return Err(ApiError::MemberStarting { kind, name });
     }
@@ -99,13 +117,19 @@ async fn relay<T, R, F: Future<Output = Result<Response<R>, Status>>>(
             let client = MemberClient::Master(service.master_at(&addr)?);
             return send(client, marked(context, &Caller::of(&extensions), request)).await;
         }
-        let client =
-            WorkerClient::new(context.worker_channel(&addr)?).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-        let worker = WorkerName::parse(name.as_str()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let client = WorkerClient::new(context.worker_channel(&addr)?)
+            .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+        let worker = WorkerName::parse(name.as_str())
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         send(MemberClient::Worker(client), to_worker(&state, &worker, request)).await
     };
-    match timeout(MEMBER_LIMIT, ask).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))) {
+    match timeout(MEMBER_LIMIT, ask)
+        .await
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+    {
         Ok(response) => Ok(response.into_inner()),
-        Err(status) => Err(ApiError::MemberUnreachable { kind, name, addr, reason: reason(&status) }),
+        Err(status) => {
+            Err(ApiError::MemberUnreachable { kind, name, addr, reason: reason(&status) })
+        }
     }
 }

@@ -1,10 +1,13 @@
-//! `dm.meta.Meta`: a small replicated key-value space. Reads and writes are linearizable through any master.
+//! `dm.meta.Meta`: a small replicated key-value space. Reads and writes are linearizable through
+//! any master.
 //!
-//! If a client repeats a request, it gets the first answer again and nothing changes. The size is limited, because
-//! every snapshot contains it.
+//! If a client repeats a request, it gets the first answer again and nothing changes. The size is
+//! limited, because every snapshot contains it.
 
 use dm_access::audit::Outcome;
-use dm_proto::meta::{CasRequest, CasResponse, GetRequest, GetResponse, PutRequest, PutResponse, meta_server::Meta};
+use dm_proto::meta::{
+    CasRequest, CasResponse, GetRequest, GetResponse, PutRequest, PutResponse, meta_server::Meta,
+};
 use dm_state::{
     ClientId, ClientSeq, Command, Rejection, State,
     command::{CasMeta, PutMeta},
@@ -19,8 +22,8 @@ use crate::{
     forward::{self, ForwardRetries, RequestRoute},
 };
 
-/// The limit of all keys and values together. A snapshot can have eight times as much: requests that arrive at the same
-/// time do not see each other and may pass the limit.
+/// The limit of all keys and values together. A snapshot can have eight times as much: requests
+/// that arrive at the same time do not see each other and may pass the limit.
 const MAX_BYTES: u64 = 64 << 20;
 /// The rest is for requests that arrive at the same time.
 const MAX_CLIENT_KEYS: usize = MAX_KEYS - 4096;
@@ -31,9 +34,14 @@ fn client(client: &str, seq: u64) -> Option<(String, u64)> {
     (!client.is_empty()).then(|| (client.to_owned(), seq))
 }
 
-/// Refuses a value for which there is no room. This is checked before the log, because all versions must apply an entry
-/// of the log in the same way.
-fn check_room(state: &State, client: Option<&(String, u64)>, key: &str, value: &str) -> Result<(), Error> {
+/// Refuses a value for which there is no room. This is checked before the log, because all versions
+/// must apply an entry of the log in the same way.
+fn check_room(
+    state: &State,
+    client: Option<&(String, u64)>,
+    key: &str,
+    value: &str,
+) -> Result<(), Error> {
     let request = client.map(|(id, seq)| ClientSeq { client: ClientId(id.clone()), seq: *seq });
     if request.is_some_and(|request| state.is_answered(&request)) {
         return Ok(());
@@ -47,14 +55,23 @@ fn check_room(state: &State, client: Option<&(String, u64)>, key: &str, value: &
     };
     let is_full = grows_by > 0 && n_bytes + grows_by as u64 > MAX_BYTES;
     if is_full || (present.is_none() && n_keys >= MAX_CLIENT_KEYS) {
-        return Err(Error::SpaceFull { n_bytes, n_keys, max_bytes: MAX_BYTES, max_keys: MAX_CLIENT_KEYS });
+        return Err(Error::SpaceFull {
+            n_bytes,
+            n_keys,
+            max_bytes: MAX_BYTES,
+            max_keys: MAX_CLIENT_KEYS,
+        });
     }
     Ok(())
 }
 
-/// The request may have been carried out. Only a client that the state recognizes may repeat it, or a reader.
+/// The request may have been carried out. Only a client that the state recognizes may repeat it, or
+/// a reader.
 fn is_unsure(status: &Status) -> bool {
-    matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled)
+    matches!(
+        status.code(),
+        tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
+    )
 }
 
 fn text(value: &[u8]) -> String {
@@ -71,8 +88,12 @@ impl Meta for ApiService {
         loop {
             let outcome = self.try_put(&metadata, &caller, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
-            let may_repeat = forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
-            if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
+            let may_repeat =
+                forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
+            if forward::was_forwarded(&metadata)
+                || !may_repeat
+                || !retries.once_more(&self.context).await
+            {
                 return outcome;
             }
         }
@@ -86,8 +107,12 @@ impl Meta for ApiService {
         loop {
             let outcome = self.try_cas(&metadata, &caller, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
-            let may_repeat = forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
-            if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
+            let may_repeat =
+                forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
+            if forward::was_forwarded(&metadata)
+                || !may_repeat
+                || !retries.once_more(&self.context).await
+            {
                 return outcome;
             }
         }
@@ -102,7 +127,10 @@ impl Meta for ApiService {
             let Err(status) = &outcome else { return outcome };
             // a read may always be repeated
             let may_repeat = forward::is_not_done(status) || is_unsure(status);
-            if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
+            if forward::was_forwarded(&metadata)
+                || !may_repeat
+                || !retries.once_more(&self.context).await
+            {
                 return outcome;
             }
         }
@@ -110,15 +138,25 @@ impl Meta for ApiService {
 }
 
 impl ApiService {
-    fn admit_to_key(&self, extensions: &tonic::Extensions, rpc: Rpc, key: &str) -> Result<Caller, Status> {
+    fn admit_to_key(
+        &self,
+        extensions: &tonic::Extensions,
+        rpc: Rpc,
+        key: &str,
+    ) -> Result<Caller, Status> {
         self.admit(extensions, rpc)?;
         if RESERVED_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
-            return Err(Error::BadArgument { what: "key: its prefix is reserved", text: key.to_owned() }.into());
+            return Err(Error::BadArgument {
+                what: "key: its prefix is reserved",
+                text: key.to_owned(),
+            }
+            .into());
         }
         Ok(Caller::of(extensions))
     }
 
-    /// An open cluster does not audit these writes: they affect no migration, and probes send hundreds per second.
+    /// An open cluster does not audit these writes: they affect no migration, and probes send
+    /// hundreds per second.
     async fn audited<T>(
         &self,
         caller: &Caller,
@@ -133,7 +171,9 @@ impl ApiService {
         }
         let audit = Audit::begin(context, caller, method, request).await?;
         let result = write.await;
-        let outcome = result.as_ref().map_or_else(|error| Outcome::Failed(error.report().code), |_| Outcome::Done);
+        let outcome = result
+            .as_ref()
+            .map_or_else(|error| Outcome::Failed(error.report().code), |_| Outcome::Done);
         audit.finish(context, outcome).await;
         result
     }
@@ -147,11 +187,24 @@ impl ApiService {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
-                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
-                let command =
-                    Command::PutMeta(PutMeta { key: request.key.clone(), value: request.value.clone().into_bytes() });
-                let done =
-                    self.audited(caller, "meta_put", &request, leading.cluster.propose_for(client, command)).await?;
+                check_room(
+                    &leading.cluster.local(),
+                    client.as_ref(),
+                    &request.key,
+                    &request.value,
+                )?;
+                let command = Command::PutMeta(PutMeta {
+                    key: request.key.clone(),
+                    value: request.value.clone().into_bytes(),
+                });
+                let done = self
+                    .audited(
+                        caller,
+                        "meta_put",
+                        &request,
+                        leading.cluster.propose_for(client, command),
+                    )
+                    .await?;
                 Ok(Response::new(PutResponse { revision: done.revision.0 }))
             }
             RequestRoute::There(leader) => {
@@ -170,14 +223,27 @@ impl ApiService {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
-                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
+                check_room(
+                    &leading.cluster.local(),
+                    client.as_ref(),
+                    &request.key,
+                    &request.value,
+                )?;
                 let key = request.key.clone();
                 let command = Command::CasMeta(CasMeta {
                     key: key.clone(),
                     expect: request.expect.clone().map(String::into_bytes),
                     value: request.value.clone().into_bytes(),
                 });
-                match self.audited(caller, "meta_cas", &request, leading.cluster.propose_for(client, command)).await {
+                match self
+                    .audited(
+                        caller,
+                        "meta_cas",
+                        &request,
+                        leading.cluster.propose_for(client, command),
+                    )
+                    .await
+                {
                     Ok(done) => Ok(Response::new(CasResponse {
                         swapped: true,
                         current: Some(request.value),
@@ -236,14 +302,18 @@ mod tests {
 
     fn put(state: &mut State, client: Option<ClientSeq>, key: &str, n_bytes: usize) {
         let command = Command::PutMeta(PutMeta { key: key.to_owned(), value: vec![b'x'; n_bytes] });
-        let metadata = EntryMetadata { index: Revision(state.applied().0 + 1), time: UnixMillis(0), client };
+        let metadata =
+            EntryMetadata { index: Revision(state.applied().0 + 1), time: UnixMillis(0), client };
         assert_eq!(apply(state, metadata, command).reply.rejection(), None);
     }
 
     #[test]
     fn a_full_space_takes_no_more_from_clients_but_lets_them_make_room() {
         let mut state = State::default();
-        let boot = Command::Bootstrap(Bootstrap { cluster_id: dm_model::ClusterId("c".into()), founders: Vec::new() });
+        let boot = Command::Bootstrap(Bootstrap {
+            cluster_id: dm_model::ClusterId("c".into()),
+            founders: Vec::new(),
+        });
         apply(&mut state, EntryMetadata::new(Revision(1), UnixMillis(0)), boot);
         let repeated = ("me".to_owned(), 7);
         put(&mut state, Some(ClientSeq { client: ClientId("me".into()), seq: 7 }), "mine", 9);
@@ -257,10 +327,17 @@ mod tests {
         }
         assert_eq!(n_values, 1023);
         let refused = check_room(&state, None, "new", &value).unwrap_err();
-        assert!(refused.text().starts_with("[code=60319:") && refused.text().contains("empty"), "{}", refused.text());
+        assert!(
+            refused.text().starts_with("[code=60319:") && refused.text().contains("empty"),
+            "{}",
+            refused.text()
+        );
         assert!(check_room(&state, None, "mine", &value).is_err(), "a value that grows");
         assert!(check_room(&state, None, "k0000", &value).is_ok(), "a value that does not");
-        assert!(check_room(&state, Some(&repeated), "mine", &value).is_ok(), "carried out before there was no room");
+        assert!(
+            check_room(&state, Some(&repeated), "mine", &value).is_ok(),
+            "carried out before there was no room"
+        );
         put(&mut state, None, "k0000", 0);
         assert!(check_room(&state, None, "new", &value[..1000]).is_ok());
     }

@@ -1,7 +1,10 @@
-//! The service for proxies. The leader serves a proxy's stream; other masters refuse it and name the leader.
+//! The service for proxies. The leader serves a proxy's stream; other masters refuse it and name
+//! the leader.
 
 use dm_access::audit::Outcome;
-use dm_proto::proxy::{Hello, LeaderMessage, ProxyMessage, leader_message::Body, proxies_server::Proxies};
+use dm_proto::proxy::{
+    Hello, LeaderMessage, ProxyMessage, leader_message::Body, proxies_server::Proxies,
+};
 use futures::{StreamExt, stream::BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,21 +30,25 @@ impl Proxies for ApiService {
         let context = self.context.clone();
         let caller = Caller::of(request.extensions());
         self.context.tasks.spawn("proxy", async move {
-            // In a cluster without access control, a proxy needs no credential whose use could be recorded.
+            // In a cluster without access control, a proxy needs no credential whose use could be
+            // recorded.
             let record = |hello: &Hello, outcome: Outcome| {
                 if caller.role() == Some(Role::Proxy) {
-                    let command = format!("attach-proxy {:.100} --task {:.255}", hello.name, hello.task);
+                    let command =
+                        format!("attach-proxy {:.100} --task {:.255}", hello.name, hello.task);
                     audit::record_later(&context, &caller, command, &hello.task, outcome);
                 }
             };
             stream::serve(&context, &caller, request.into_inner(), outbox, record).await;
         });
-        let bodies = ReceiverStream::new(queue).map(move |body| if is_remote { without_masters(body) } else { body });
+        let bodies = ReceiverStream::new(queue)
+            .map(move |body| if is_remote { without_masters(body) } else { body });
         Ok(Response::new(bodies.map(|body| Ok(LeaderMessage { body: Some(body) })).boxed()))
     }
 }
 
-/// A master with a port for proxies has a loopback address, which a proxy on another host must not dial.
+/// A master with a port for proxies has a loopback address, which a proxy on another host must not
+/// dial.
 fn without_masters(mut body: Body) -> Body {
     match &mut body {
         Body::Welcome(welcome) => welcome.master_addrs.clear(),

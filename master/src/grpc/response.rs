@@ -1,7 +1,8 @@
 //! Renders the results of handlers as DM's gRPC responses.
 //!
-//! DM reports a failed command in the response, as `result: false` and a text in `msg`. A gRPC status is only for
-//! requests that never reach a handler, and for RPCs whose response has no such fields.
+//! DM reports a failed command in the response, as `result: false` and a text in `msg`. A gRPC
+//! status is only for requests that never reach a handler, and for RPCs whose response has no such
+//! fields.
 
 use dm_model::MasterName;
 use dm_proto::pb;
@@ -44,8 +45,8 @@ fn text(error: &ApiError) -> String {
     if let ApiError::Coded(error) = error { error.text() } else { error.to_string() }
 }
 
-/// Clients retry by the code: `FailedPrecondition` means "certainly not executed", and `Unknown` "possibly executed".
-/// `Unavailable` is reserved for connection errors.
+/// Clients retry by the code: `FailedPrecondition` means "certainly not executed", and `Unknown`
+/// "possibly executed". `Unavailable` is reserved for connection errors.
 impl From<ApiError> for Status {
     fn from(error: ApiError) -> Self {
         let code = match error.kind() {
@@ -58,7 +59,9 @@ impl From<ApiError> for Status {
             ErrorKind::NotFound if matches!(error, ApiError::Coded(_)) => Code::InvalidArgument,
             ErrorKind::NotFound => Code::NotFound,
             ErrorKind::InvalidArgument | ErrorKind::Conflict => Code::InvalidArgument,
-            ErrorKind::InvalidConfig | ErrorKind::DependencyFailed | ErrorKind::Internal => Code::Internal,
+            ErrorKind::InvalidConfig | ErrorKind::DependencyFailed | ErrorKind::Internal => {
+                Code::Internal
+            }
         };
         Self::new(code, text(&error))
     }
@@ -110,7 +113,8 @@ plain_responses! {
 }
 
 plain_responses! {
-    |done: PerSource| Self { result: true, msg: done.note, sources: source_responses(done.sources) };
+    |done: PerSource|
+        Self { result: true, msg: done.note, sources: source_responses(done.sources) };
     HandleErrorRequest => HandleErrorResponse,
     OperateRelayRequest => OperateRelayResponse,
     PurgeWorkerRelayRequest => PurgeWorkerRelayResponse,
@@ -136,8 +140,10 @@ plain_responses! {
     GetTimelineRequest => GetTimelineResponse,
     ListCopyProgressRequest => ListCopyProgressResponse,
     GetSubTaskCfgRequest => GetSubTaskCfgResponse,
-    GetObjectsRequest | PutTopologyRequest | PutSourceRequest | EnableSourceRequest | ListSourceTablesRequest
-        | PutTaskRequest | LaunchTaskRequest | DeleteTaskRequest | ListMigrateTargetsRequest | OperateTemplateRequest
+    GetObjectsRequest | PutTopologyRequest | PutSourceRequest | EnableSourceRequest |
+        ListSourceTablesRequest
+        | PutTaskRequest | LaunchTaskRequest | DeleteTaskRequest | ListMigrateTargetsRequest |
+        OperateTemplateRequest
         => ObjectsResponse,
     ListConfigsRequest => ListConfigsResponse,
     ListMemberRequest => ListMemberResponse,
@@ -157,33 +163,41 @@ plain_responses! {
     MirrorRequest | GetMirrorRequest => MirrorResponse,
     PrepareRequest => PrepareResponse,
     CheckCutoverRequest | CheckRollbackRequest => CheckCutoverResponse,
-    StartCutoverRequest | FollowCutoverRequest | OperateCutoverRequest | RollbackRequest => CutoverResponse,
+    StartCutoverRequest | FollowCutoverRequest | OperateCutoverRequest | RollbackRequest
+        => CutoverResponse,
     ListCutoversRequest => ListCutoversResponse,
 }
 
 /// For responses that repeat the request's operation.
 macro_rules! operation_responses {
-    ($($request:ident => $response:ident,)*) => {$(
-        impl DmRequest for pb::$request {
-            type Response = pb::$response;
+    ($($request:ident => $response:ident,)*) => {
+        $(
+            impl DmRequest for pb::$request {
+                type Response = pb::$response;
 
-            fn blank_response(&self, _master: &MasterName) -> Self::Response {
-                pb::$response { op: self.op().into(), ..Default::default() }
-            }
-        }
-
-        impl DmResponse for pb::$response {
-            type Output = PerSource;
-
-            fn success(self, done: PerSource) -> Self {
-                Self { result: true, msg: done.note, sources: source_responses(done.sources), ..self }
+                fn blank_response(&self, _master: &MasterName) -> Self::Response {
+                    pb::$response { op: self.op().into(), ..Default::default() }
+                }
             }
 
-            fn failure(self, error: ApiError) -> Self {
-                Self { msg: text(&error), ..self }
+            impl DmResponse for pb::$response {
+                type Output = PerSource;
+
+                fn success(self, done: PerSource) -> Self {
+                    Self {
+                        result: true,
+                        msg: done.note,
+                        sources: source_responses(done.sources),
+                        ..self
+                    }
+                }
+
+                fn failure(self, error: ApiError) -> Self {
+                    Self { msg: text(&error), ..self }
+                }
             }
-        }
-    )*};
+        )*
+    };
 }
 
 operation_responses! {
@@ -199,13 +213,20 @@ impl DmResponse for pb::StartTaskResponse {
     type Output = StartedTask;
 
     fn success(self, StartedTask { subtasks, check_result }: StartedTask) -> Self {
-        Self { result: true, msg: subtasks.note, sources: source_responses(subtasks.sources), check_result }
+        Self {
+            result: true,
+            msg: subtasks.note,
+            sources: source_responses(subtasks.sources),
+            check_result,
+        }
     }
 
     fn failure(self, error: ApiError) -> Self {
         match error {
             ApiError::PrecheckFailed { report } => Self { check_result: report, ..self },
-            ApiError::PlanNotConfirmed { plan } => Self { msg: Error::PlanNotShown.text(), check_result: plan, ..self },
+            ApiError::PlanNotConfirmed { plan } => {
+                Self { msg: Error::PlanNotShown.text(), check_result: plan, ..self }
+            }
             error => Self { msg: text(&error), ..self },
         }
     }
@@ -228,7 +249,9 @@ impl DmResponse for pb::TransferLeaderResponse {
 
     fn failure(self, error: ApiError) -> Self {
         match error {
-            ApiError::TransferIncomplete { reason, transfer } => Self { result: false, msg: reason, ..*transfer },
+            ApiError::TransferIncomplete { reason, transfer } => {
+                Self { result: false, msg: reason, ..*transfer }
+            }
             error => Self { msg: text(&error), ..self },
         }
     }
@@ -267,8 +290,14 @@ mod tests {
         let pause = pb::OperateTaskRequest { op: pb::TaskOp::Pause.into(), ..Default::default() };
         let response = failed(pause, ApiError::task_not_found("t"));
         assert_eq!((response.result, response.op()), (false, pb::TaskOp::Pause));
-        assert_eq!(response.msg, "task t has no source or not exist, please check the task name and status");
-        assert_eq!(failed(pb::TransferLeaderRequest::default(), Error::LeadershipLost.into()).old_leader, "m1");
+        assert_eq!(
+            response.msg,
+            "task t has no source or not exist, please check the task name and status"
+        );
+        assert_eq!(
+            failed(pb::TransferLeaderRequest::default(), Error::LeadershipLost.into()).old_leader,
+            "m1"
+        );
     }
 
     #[test]
@@ -283,7 +312,8 @@ mod tests {
     fn a_failure_on_one_source_does_not_fail_the_request() {
         let result = Err(Error::SubtaskFailed { errors: "e".into() }.into());
         let sources = vec![SourceOutcome { source: "s".into(), worker: "w".into(), result }];
-        let response = pb::OperateTaskResponse::default().success(PerSource { note: String::new(), sources });
+        let response =
+            pb::OperateTaskResponse::default().success(PerSource { note: String::new(), sources });
         assert!(response.result && !response.sources[0].result);
         assert!(response.sources[0].msg.starts_with("[code=38045:"));
     }

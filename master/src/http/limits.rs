@@ -1,4 +1,5 @@
-//! Bounds the memory and the connections that HTTP clients can hold. A handler gets a body that has arrived completely.
+//! Bounds the memory and the connections that HTTP clients can hold. A handler gets a body that has
+//! arrived completely.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,8 +48,14 @@ struct Budget {
     bytes: Semaphore,
 }
 
-pub(super) async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next) -> Response {
-    let refuse = |(status, error): HttpRefusal| super::to_http(dm_openapi::Response::error(status, &error.text()));
+pub(super) async fn enforce(
+    State(limits): State<Arc<Limits>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let refuse = |(status, error): HttpRefusal| {
+        super::to_http(dm_openapi::Response::error(status, &error.text()))
+    };
     let budget = limits.budget(&Caller::of(request.extensions()));
     budget.run(request, next).await.unwrap_or_else(refuse)
 }
@@ -82,7 +89,9 @@ impl Budget {
     async fn run(&self, request: Request, next: Next) -> Result<Response, HttpRefusal> {
         let _slot = self.requests.try_acquire().map_err(|_| OVERLOADED)?;
         let (head, body) = request.into_parts();
-        if head.headers.contains_key(header::EXPECT) && body.size_hint().lower() > self.max_body_bytes as u64 {
+        if head.headers.contains_key(header::EXPECT)
+            && body.size_hint().lower() > self.max_body_bytes as u64
+        {
             return Err(self.too_large());
         }
         let mut chunks = body.into_data_stream();
@@ -90,14 +99,20 @@ impl Budget {
             Ok((body, _memory)) => Ok(next.run(Request::from_parts(head, body.into())).await),
             Err(refusal) => {
                 // Most clients read the response only after they have sent everything.
-                let _ = timeout(BODY_TIMEOUT, async { while let Some(Ok(_)) = chunks.next().await {} }).await;
+                let _ =
+                    timeout(BODY_TIMEOUT, async { while let Some(Ok(_)) = chunks.next().await {} })
+                        .await;
                 Err(refusal)
             }
         }
     }
 
-    async fn buffer(&self, chunks: &mut BodyDataStream) -> Result<(Vec<u8>, SemaphorePermit<'_>), HttpRefusal> {
-        let reserve = |n_bytes: usize| self.bytes.try_acquire_many(u32::try_from(n_bytes).ok()?).ok();
+    async fn buffer(
+        &self,
+        chunks: &mut BodyDataStream,
+    ) -> Result<(Vec<u8>, SemaphorePermit<'_>), HttpRefusal> {
+        let reserve =
+            |n_bytes: usize| self.bytes.try_acquire_many(u32::try_from(n_bytes).ok()?).ok();
         let mut body = Vec::new();
         let mut memory = reserve(0).ok_or(OVERLOADED)?;
         while let Some(chunk) = chunks.next().await {

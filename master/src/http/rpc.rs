@@ -1,4 +1,5 @@
-//! Calls this master's gRPC service by method name, without a connection, on behalf of an HTTP client.
+//! Calls this master's gRPC service by method name, without a connection, on behalf of an HTTP
+//! client.
 
 use axum::Router;
 use dm_openapi::{BoxFuture, Master, RpcError};
@@ -13,7 +14,11 @@ pub(super) struct LocalMaster {
 }
 
 impl Master for LocalMaster {
-    fn call<'a>(&'a self, rpc: &'a str, request: Vec<u8>) -> BoxFuture<'a, Result<Vec<u8>, RpcError>> {
+    fn call<'a>(
+        &'a self,
+        rpc: &'a str,
+        request: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, RpcError>> {
         Box::pin(async move { self.send(rpc, request).await.map_err(|status| to_error(&status)) })
     }
 }
@@ -23,7 +28,8 @@ impl LocalMaster {
         let path = encoded::path(rpc)?;
         let request = Request::from_parts(MetadataMap::new(), self.caller.clone(), message);
         // A router is always ready.
-        let mut client = Grpc::new(self.service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+        let mut client =
+            Grpc::new(self.service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
         Ok(client.unary(request, path, Verbatim).await?.into_inner())
     }
 }
@@ -36,7 +42,11 @@ fn to_error(status: &Status) -> RpcError {
         // The master has too many requests.
         Code::ResourceExhausted => 503,
         // There is no leader, or it was lost during the request.
-        Code::FailedPrecondition | Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded => 503,
+        Code::FailedPrecondition
+        | Code::Unavailable
+        | Code::Unknown
+        | Code::Cancelled
+        | Code::DeadlineExceeded => 503,
         _ => 400,
     };
     RpcError { grpc_code: status.code().into(), http_status, message: status.message().to_owned() }

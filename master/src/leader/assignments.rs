@@ -1,5 +1,5 @@
-//! The assignments of one worker, made from the state. The list is always complete: the worker ends every subtask that
-//! is not in it.
+//! The assignments of one worker, made from the state. The list is always complete: the worker ends
+//! every subtask that is not in it.
 //!
 //! *Peers* are the task's other sources.
 
@@ -11,15 +11,15 @@ use dm_proto::{pb, session as wire};
 use dm_state::{
     State,
     record::{
-        DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Source, Subtask, TableAction,
-        TableCommand,
+        DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Source,
+        Subtask, TableAction, TableCommand,
     },
 };
 
 use crate::leader_state::statuses::{Reported, Statuses};
 
-/// Subtasks that are finished or must be stopped end here, and so do those of a source that is being moved away. They
-/// are released when the worker does not report them any more.
+/// Subtasks that are finished or must be stopped end here, and so do those of a source that is
+/// being moved away. They are released when the worker does not report them any more.
 pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     let mut subtasks = Vec::new();
     let mut ending = Vec::new();
@@ -29,7 +29,10 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     for assignment in state.assignment_for(session) {
         relays.extend(relay(state, assignment.source, &mut relay_texts));
         for (epoch, subtask) in &assignment.owned {
-            if assignment.draining || subtask.finished || subtask.desired_stage == DesiredStage::Stopped {
+            if assignment.draining
+                || subtask.finished
+                || subtask.desired_stage == DesiredStage::Stopped
+            {
                 ending.push(wire::Ending {
                     task: subtask.id.task.to_string(),
                     source: subtask.id.source.to_string(),
@@ -48,17 +51,26 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                 task_yaml: subtask.config.as_str().to_owned(),
                 source_yaml: assignment.source.config.as_str().to_owned(),
                 start_time: start_time(subtask),
-                operators: subtask.operators.iter().filter_map(|(id, one)| operator(*id, one)).collect(),
+                operators: subtask
+                    .operators
+                    .iter()
+                    .filter_map(|(id, one)| operator(*id, one))
+                    .collect(),
                 take_over: subtask.take_over,
                 former: subtask.progress.as_ref().map(former),
                 task_text: 0,
                 source_text: 0,
                 created: subtask.created.0,
-                table_commands: subtask.table_commands.iter().map(|(id, one)| table_command(*id, one)).collect(),
+                table_commands: subtask
+                    .table_commands
+                    .iter()
+                    .map(|(id, one)| table_command(*id, one))
+                    .collect(),
             });
         }
     }
-    let peer_source_yamls = peers.iter().filter_map(|id| Some(state.source(id)?.config.as_str().to_owned())).collect();
+    let peer_source_yamls =
+        peers.iter().filter_map(|id| Some(state.source(id)?.config.as_str().to_owned())).collect();
     wire::Assignments {
         revision: state.applied().0,
         subtasks,
@@ -70,39 +82,52 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     }
 }
 
-/// `None` without `enable-relay`. Adds each task file to `texts` once, because a sharded task has many sources.
+/// `None` without `enable-relay`. Adds each task file to `texts` once, because a sharded task has
+/// many sources.
 fn relay(state: &State, source: &Source, texts: &mut Vec<String>) -> Option<wire::RelayAssignment> {
     if !SourceConfig::enables_relay(source.config.as_str()) {
         return None;
     }
     let consumer = |subtask: &Subtask| {
-        let idx = texts.iter().position(|text| text == subtask.config.as_str()).unwrap_or_else(|| {
-            texts.push(subtask.config.as_str().to_owned());
-            texts.len() - 1
-        });
+        let idx =
+            texts.iter().position(|text| text == subtask.config.as_str()).unwrap_or_else(|| {
+                texts.push(subtask.config.as_str().to_owned());
+                texts.len() - 1
+            });
         let has_start_time = !start_time(subtask).is_empty();
-        wire::RelayConsumer { task: subtask.id.task.to_string(), task_text: idx as u32, has_start_time }
+        wire::RelayConsumer {
+            task: subtask.id.task.to_string(),
+            task_text: idx as u32,
+            has_start_time,
+        }
     };
     Some(wire::RelayAssignment {
         source_yaml: source.config.as_str().to_owned(),
         paused: source.is_relay_paused,
         revision: source.config_revision.0,
-        consumers: state.subtasks_of_source(&source.id).filter(|subtask| !subtask.finished).map(consumer).collect(),
+        consumers: state
+            .subtasks_of_source(&source.id)
+            .filter(|subtask| !subtask.finished)
+            .map(consumer)
+            .collect(),
     })
 }
 
 /// Adds the last reported lag of each subtask. Only this leader's memory has it.
 pub fn report_lag(assignments: &mut wire::Assignments, statuses: &Statuses) {
     for subtask in &mut assignments.subtasks {
-        let names = (TaskName::parse(subtask.task.as_str()), SourceId::parse(subtask.source.as_str()));
+        let names =
+            (TaskName::parse(subtask.task.as_str()), SourceId::parse(subtask.source.as_str()));
         if let (Some(former), (Ok(task), Ok(source))) = (&mut subtask.former, names) {
-            former.seconds_behind = statuses.inspect(&SubtaskId::new(task, source), Reported::seconds_behind).flatten();
+            former.seconds_behind =
+                statuses.inspect(&SubtaskId::new(task, source), Reported::seconds_behind).flatten();
         }
     }
 }
 
 fn former(progress: &ReportedProgress) -> wire::Former {
-    let location = progress.low_watermark.as_ref().map(|low| low.location.clone()).unwrap_or_default();
+    let location =
+        progress.low_watermark.as_ref().map(|low| low.location.clone()).unwrap_or_default();
     wire::Former {
         unit: pb::UnitType::from(progress.unit).into(),
         low_watermark_file: location.position.file,
@@ -116,7 +141,8 @@ fn start_time(subtask: &Subtask) -> String {
     subtask.start.as_ref().and_then(|start| start.start_time.clone()).unwrap_or_default()
 }
 
-/// `None` for an operator without a position: the leader finds the position before it stores the operator.
+/// `None` for an operator without a position: the leader finds the position before it stores the
+/// operator.
 fn operator(id: OperatorId, operator: &Operator) -> Option<wire::Operator> {
     let OperatorAt::Position(at) = &operator.at else { return None };
     let (op, sqls) = match &operator.action {
@@ -124,7 +150,12 @@ fn operator(id: OperatorId, operator: &Operator) -> Option<wire::Operator> {
         OperatorAction::Replace(sqls) => (pb::ErrorOp::Replace, sqls.clone()),
         OperatorAction::Inject(sqls) => (pb::ErrorOp::Inject, sqls.clone()),
     };
-    Some(wire::Operator { id: id.0.0, op: op.into(), position: format!("{}:{}", at.file, at.offset), sqls })
+    Some(wire::Operator {
+        id: id.0.0,
+        op: op.into(),
+        position: format!("{}:{}", at.file, at.offset),
+        sqls,
+    })
 }
 
 fn table_command(id: OperatorId, command: &TableCommand) -> wire::TableCommand {

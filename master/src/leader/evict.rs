@@ -1,12 +1,12 @@
-//! `operate-leader evict`: a master that must not lead. The order is in the replicated state, so it survives every
-//! restart, and any master can receive it.
+//! `operate-leader evict`: a master that must not lead. The order is in the replicated state, so it
+//! survives every restart, and any master can receive it.
 //!
-//! An evicted master transfers the leadership when it leads, and does not take part in elections. It does so again only
-//! when nobody has led for a while: a cluster with the wrong leader is better than one without a leader, which could
-//! not even receive the command that cancels the order.
+//! An evicted master transfers the leadership when it leads, and does not take part in elections.
+//! It does so again only when nobody has led for a while: a cluster with the wrong leader is better
+//! than one without a leader, which could not even receive the command that cancels the order.
 //!
-//! A master whose disk is nearly full does the same by itself while another one has enough space, because as leader it
-//! would have to refuse everything that adds to the state.
+//! A master whose disk is nearly full does the same by itself while another one has enough space,
+//! because as leader it would have to refuse everything that adds to the state.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,7 +20,8 @@ use tracing::{info, warn};
 use crate::{cluster::Cluster, context::Context};
 
 const LOOK: Duration = Duration::from_millis(100);
-/// After how many of the longest election times without a leader an evicted master takes part in elections again.
+/// After how many of the longest election times without a leader an evicted master takes part in
+/// elections again.
 const LEADERLESS_ELECTIONS: u32 = 10;
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(5);
 
@@ -89,9 +90,12 @@ pub async fn run(context: Context, stop: CancellationToken) {
                 node.may_stand(true);
                 if let Some(to) = node.best_successor(&left_out) {
                     info!(to, is_evicted, is_full, "this dm-master shall not lead, handing over");
-                    match timeout(HAND_OVER_LIMIT, node.transfer_leader(to, SlowDisk::Accept)).await {
+                    match timeout(HAND_OVER_LIMIT, node.transfer_leader(to, SlowDisk::Accept)).await
+                    {
                         Ok(Ok(_)) => {}
-                        Ok(Err(error)) => warn!(error = %Chain(&error), "leadership was not handed over"),
+                        Ok(Err(error)) => {
+                            warn!(error = %Chain(&error), "leadership was not handed over")
+                        }
                         Err(_) => warn!("leadership was not handed over in time"),
                     }
                 }

@@ -1,8 +1,10 @@
-//! The leader's own writes to the meta (progress) tables in a target: fencing off an unresponsive worker, removing meta
-//! data, importing the original DM's checkpoint, and storing a start position.
+//! The leader's own writes to the meta (progress) tables in a target: fencing off an unresponsive
+//! worker, removing meta data, importing the original DM's checkpoint, and storing a start
+//! position.
 //!
-//! Each write here first allocates an epoch that no worker gets. `take_over` stores it in the subtask's
-//! progress rows, after which no former owner can commit. Only then is a silent worker's subtask reported as stopped.
+//! Each write here first allocates an epoch that no worker gets. `take_over` stores it in the
+//! subtask's progress rows, after which no former owner can commit. Only then is a silent worker's
+//! subtask reported as stopped.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,12 +30,12 @@ use tracing::{info, warn};
 use super::LeaderState;
 use crate::{context::Context, error::Error};
 
-/// The request fails when a target does not answer for this long. This includes killing connections and waiting for
-/// locks.
+/// The request fails when a target does not answer for this long. This includes killing connections
+/// and waiting for locks.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// So many subtasks are fenced at the same time. Each needs a connection to a target, and a hanging target takes
-/// [`LIMIT`].
+/// So many subtasks are fenced at the same time. Each needs a connection to a target, and a hanging
+/// target takes [`LIMIT`].
 const AT_ONCE: usize = 32;
 
 /// How often removing meta data is tried when an earlier owner interferes.
@@ -46,7 +48,8 @@ pub enum Foreign {
     TakeOver,
 }
 
-/// Takes the subtasks from their owners, in the state and in the target. The result has an entry for each subtask.
+/// Takes the subtasks from their owners, in the state and in the target. The result has an entry
+/// for each subtask.
 pub async fn fence_off(
     context: &Context,
     leading: &LeaderState,
@@ -76,9 +79,13 @@ pub async fn fence_off(
     Ok(together(fences.collect()).await.into_iter().collect())
 }
 
-/// Removes the meta data of subtasks that do not exist yet, under an epoch that belongs to nobody, so that no forgotten
-/// worker can write. Fails with the first target's error. It may be repeated.
-pub async fn remove_meta(leading: &LeaderState, subtasks: &[SubtaskConfig], foreign: Foreign) -> Result<(), Error> {
+/// Removes the meta data of subtasks that do not exist yet, under an epoch that belongs to nobody,
+/// so that no forgotten worker can write. Fails with the first target's error. It may be repeated.
+pub async fn remove_meta(
+    leading: &LeaderState,
+    subtasks: &[SubtaskConfig],
+    foreign: Foreign,
+) -> Result<(), Error> {
     remove_each(leading, subtasks, foreign).await.map(drop)
 }
 
@@ -90,18 +97,23 @@ pub async fn release_name(leading: &LeaderState, subtasks: &[SubtaskConfig]) -> 
     Ok(())
 }
 
-/// Claims what [`release_name`] of any cluster has left, for subtasks that do not exist yet. A failure is only logged,
-/// because their takeover reports it.
+/// Claims what [`release_name`] of any cluster has left, for subtasks that do not exist yet. A
+/// failure is only logged, because their takeover reports it.
 pub async fn adopt_name(leading: &LeaderState, subtasks: &[SubtaskConfig]) {
     let state = leading.cluster.local();
     // No former worker has a newer epoch, and every later one has.
     let epoch = Epoch::new(state.incarnation(), state.applied());
-    let adoptions = subtasks.iter().filter(|subtask| subtask.mode.has_target()).map(|subtask| async move {
-        let adopt = async { Ok(release::adopt(&target(leading, subtask, epoch)).await?) };
-        if let Err(error) = within_limit(&subtask.id, Box::pin(adopt)).await {
-            warn!(subtask = %subtask.id, error = error.text(), "cannot look for the progress row of a deleted task");
-        }
-    });
+    let adoptions =
+        subtasks.iter().filter(|subtask| subtask.mode.has_target()).map(|subtask| async move {
+            let adopt = async { Ok(release::adopt(&target(leading, subtask, epoch)).await?) };
+            if let Err(error) = within_limit(&subtask.id, Box::pin(adopt)).await {
+                warn!(
+                    subtask = %subtask.id,
+                    error = error.text(),
+                    "cannot look for the progress row of a deleted task"
+                );
+            }
+        });
     together(adoptions.collect()).await;
 }
 
@@ -110,20 +122,25 @@ async fn remove_each(
     subtasks: &[SubtaskConfig],
     foreign: Foreign,
 ) -> Result<Vec<FenceTarget>, Error> {
-    let epochs = ownerless_epochs(leading, subtasks.iter().map(|subtask| subtask.id.clone()).collect()).await?;
+    let epochs =
+        ownerless_epochs(leading, subtasks.iter().map(|subtask| subtask.id.clone()).collect())
+            .await?;
     let with_meta = subtasks.iter().filter(|subtask| subtask.mode.has_target());
     let removals = with_meta.filter_map(|subtask| Some((subtask, *epochs.get(&subtask.id)?)));
     let removals = removals.map(|(subtask, epoch)| async move {
         let target = target(leading, subtask, epoch);
         within_limit(&subtask.id, remove_all(&target, options(foreign))).await?;
-        within_limit(&subtask.id, async { Ok(dm_store::original_checkpoint::tables::remove(&target).await?) }).await?;
+        within_limit(&subtask.id, async {
+            Ok(dm_store::original_checkpoint::tables::remove(&target).await?)
+        })
+        .await?;
         Ok::<_, Error>(target)
     });
     together(removals.collect()).await.into_iter().collect()
 }
 
-/// Prepares the target so that a subtask which does not exist yet resumes from DM's work. It may be repeated. Only our
-/// own meta tables are written, so DM can still resume.
+/// Prepares the target so that a subtask which does not exist yet resumes from DM's work. It may be
+/// repeated. Only our own meta tables are written, so DM can still resume.
 pub async fn go_on_from_dm(
     leading: &LeaderState,
     subtask: &SubtaskConfig,
@@ -137,8 +154,8 @@ pub async fn go_on_from_dm(
     Ok(())
 }
 
-/// Makes `location` of the source `server` the start position of a subtask that does not exist yet. Returns false, and
-/// keeps the progress, if the subtask has run before.
+/// Makes `location` of the source `server` the start position of a subtask that does not exist yet.
+/// Returns false, and keeps the progress, if the subtask has run before.
 ///
 /// # Errors
 /// The target does not answer, or another cluster or a later epoch owns the subtask's rows.
@@ -153,7 +170,8 @@ pub async fn store_start(
     for epoch in ownerless_epochs(leading, vec![subtask.id.clone()]).await?.into_values() {
         let target = target(leading, subtask, epoch);
         let store = async {
-            // Asked first, because a takeover recreates deleted progress rows, which the worker has to notice.
+            // Asked first, because a takeover recreates deleted progress rows, which the worker has
+            // to notice.
             if !source_position::has_run(&target).await? {
                 take_over(&target, options(foreign)).await?;
                 is_stored = import::write_start(&target, location, server).await?;
@@ -165,16 +183,26 @@ pub async fn store_start(
     Ok(is_stored)
 }
 
-async fn write_plan(target: &FenceTarget, plan: &ImportPlan, options: TakeoverOptions) -> Result<(), Error> {
+async fn write_plan(
+    target: &FenceTarget,
+    plan: &ImportPlan,
+    options: TakeoverOptions,
+) -> Result<(), Error> {
     take_over(target, options).await?;
-    // A former owner may have resumed from this checkpoint since the plan was made. Its progress must stay.
+    // A former owner may have resumed from this checkpoint since the plan was made. Its progress
+    // must stay.
     if let ImportPlan::Import(progress) = plan
         && !import::is_unchanged(target, progress).await?
     {
-        return Err(Error::DmCheckpoint { source_id: target.subtask.source.clone(), refusal: ImportRefusal::DmRuns });
+        return Err(Error::DmCheckpoint {
+            source_id: target.subtask.source.clone(),
+            refusal: ImportRefusal::DmRuns,
+        });
     }
     match plan {
-        ImportPlan::CopyFromScratch { .. } | ImportPlan::Import(_) => remove_all(target, options).await?,
+        ImportPlan::CopyFromScratch { .. } | ImportPlan::Import(_) => {
+            remove_all(target, options).await?
+        }
         ImportPlan::Accept { .. } => {}
     }
     Ok(import::write(target, plan).await?)
@@ -186,12 +214,19 @@ async fn ownerless_epochs(
     subtasks: Vec<SubtaskId>,
 ) -> Result<BTreeMap<SubtaskId, Epoch>, Error> {
     match leading.propose(Command::FenceOff(FenceOff { subtasks })).await?.reply {
-        Reply::Assigned(grants) => Ok(grants.into_iter().map(|Grant { subtask, epoch }| (subtask, epoch)).collect()),
-        reply => Err(Error::Fatal { reason: format!("unexpected reply to a request for epochs: {reply:?}") }),
+        Reply::Assigned(grants) => {
+            Ok(grants.into_iter().map(|Grant { subtask, epoch }| (subtask, epoch)).collect())
+        }
+        reply => Err(Error::Fatal {
+            reason: format!("unexpected reply to a request for epochs: {reply:?}"),
+        }),
     }
 }
 
-async fn within_limit(id: &SubtaskId, work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+async fn within_limit(
+    id: &SubtaskId,
+    work: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
     let silent = |_| Error::TargetSilent { task: id.task.clone(), seconds: LIMIT.as_secs() };
     timeout(LIMIT, work).await.map_err(silent)?
 }
@@ -201,7 +236,8 @@ fn options(foreign: Foreign) -> TakeoverOptions {
         n_appliers: 1,
         slicing: Slicing::FIRST,
         from_foreign_cluster: foreign == Foreign::TakeOver,
-        // nobody continues from these rows: rows that a worker would refuse can still be fenced and removed
+        // nobody continues from these rows: rows that a worker would refuse can still be fenced and
+        // removed
         contents: RowColumns::Ignored,
     }
 }
@@ -212,37 +248,62 @@ async fn together<F: Future>(all: Vec<F>) -> Vec<F::Output> {
 }
 
 /// The newest epoch that any cluster has left in the subtask's rows.
-pub async fn stored_epoch(context: &Context, config: &SubtaskConfig) -> Result<Option<Epoch>, Error> {
+pub async fn stored_epoch(
+    context: &Context,
+    config: &SubtaskConfig,
+) -> Result<Option<Epoch>, Error> {
     let connector = Connector::new(&config.target, Purpose::Check);
-    let cluster_id = context.cluster.local().cluster_id().cloned().unwrap_or(ClusterId(String::new()));
+    let cluster_id =
+        context.cluster.local().cluster_id().cloned().unwrap_or(ClusterId(String::new()));
     let flavor = config.flavor.unwrap_or(Flavor::MySql);
-    let target =
-        FenceTarget::new(&connector, config.meta_schema.clone(), config.id.clone(), cluster_id, Epoch(0), "", flavor);
+    let target = FenceTarget::new(
+        &connector,
+        config.meta_schema.clone(),
+        config.id.clone(),
+        cluster_id,
+        Epoch(0),
+        "",
+        flavor,
+    );
     let mut conn = connector.connect().await?;
     let newest = newest_epoch(&mut conn, &target).await;
     let _ = conn.disconnect().await;
     Ok(newest?)
 }
 
-/// Removes the meta data and leaves one row of this cluster. Without that row a forgotten worker could take the target
-/// over as its first owner. If one interferes between removing and taking over, the takeover fences it, and another
-/// round removes what it has left.
+/// Removes the meta data and leaves one row of this cluster. Without that row a forgotten worker
+/// could take the target over as its first owner. If one interferes between removing and taking
+/// over, the takeover fences it, and another round removes what it has left.
 async fn remove_all(target: &FenceTarget, options: TakeoverOptions) -> Result<(), Error> {
     take_over(target, options).await?;
     for _ in 0..REMOVALS {
         dm_store::fence::remove_meta(target).await?;
         let rows = take_over(target, options).await?.taken.rows;
-        if rows == [ProgressRow::first(StreamId::MAIN, 0, target.cluster_id.clone(), target.epoch, options.slicing)] {
+        if rows
+            == [ProgressRow::first(
+                StreamId::MAIN,
+                0,
+                target.cluster_id.clone(),
+                target.epoch,
+                options.slicing,
+            )]
+        {
             break;
         }
-        info!(subtask = %target.subtask, "an earlier owner came between, removing its meta data too");
+        info!(
+            subtask = %target.subtask,
+            "an earlier owner came between, removing its meta data too"
+        );
     }
     Ok(())
 }
 
 /// The configuration of a subtask.
 pub fn config_of(context: &Context, state: &State, id: &SubtaskId) -> Result<SubtaskConfig, Error> {
-    let unknown = || dm_state::Rejection::SubtasksUnknown { task: id.task.clone(), sources: vec![id.source.clone()] };
+    let unknown = || dm_state::Rejection::SubtasksUnknown {
+        task: id.task.clone(),
+        sources: vec![id.source.clone()],
+    };
     let subtask = state.subtask(id).ok_or_else(unknown)?;
     let source = state.source(&id.source).ok_or_else(unknown)?;
     let (task, _) = TaskConfig::parse(subtask.config.as_str())?;
@@ -251,9 +312,17 @@ pub fn config_of(context: &Context, state: &State, id: &SubtaskId) -> Result<Sub
 }
 
 /// As [`config_of`], for a command that needs the target.
-pub fn config_with_target(context: &Context, state: &State, id: &SubtaskId) -> Result<SubtaskConfig, Error> {
+pub fn config_with_target(
+    context: &Context,
+    state: &State,
+    id: &SubtaskId,
+) -> Result<SubtaskConfig, Error> {
     let config = config_of(context, state, id)?;
-    if config.mode.has_target() { Ok(config) } else { Err(Error::NoTarget { task: id.task.to_string() }) }
+    if config.mode.has_target() {
+        Ok(config)
+    } else {
+        Err(Error::NoTarget { task: id.task.to_string() })
+    }
 }
 
 fn target(leading: &LeaderState, config: &SubtaskConfig, epoch: Epoch) -> FenceTarget {

@@ -1,5 +1,5 @@
-//! Reads a worker's heartbeat from its message into the leader's own types. Reports whose names are invalid are left
-//! out.
+//! Reads a worker's heartbeat from its message into the leader's own types. Reports whose names are
+//! invalid are left out.
 //!
 //! `PassedOn` wraps a message that the leader only relays to `query-status`.
 
@@ -14,8 +14,9 @@ use dm_state::record::{Chunks, OperatorId, WatermarkRecord};
 use crate::leader_state::report::{Heartbeat, ObservedSubtask};
 
 pub fn read(message: wire::Heartbeat) -> Heartbeat {
-    let of_source =
-        |report: wire::SourceReport| Some((SourceId::parse(report.source.as_str()).ok()?, PassedOn::new(report)));
+    let of_source = |report: wire::SourceReport| {
+        Some((SourceId::parse(report.source.as_str()).ok()?, PassedOn::new(report)))
+    };
     Heartbeat {
         revision: message.revision,
         leaving: message.leaving,
@@ -25,7 +26,8 @@ pub fn read(message: wire::Heartbeat) -> Heartbeat {
 }
 
 fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
-    let id = SubtaskId::new(TaskName::parse(message.task).ok()?, SourceId::parse(message.source).ok()?);
+    let id =
+        SubtaskId::new(TaskName::parse(message.task).ok()?, SourceId::parse(message.source).ok()?);
     let progress = message.progress.as_ref();
     let status = message.status.as_ref();
     let count = |n: i64| u64::try_from(n).unwrap_or(0);
@@ -37,10 +39,16 @@ fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
         error_position: BinlogPosition::parse(&message.error_position),
         seconds_behind: status.and_then(seconds_behind),
         low_watermark: progress.and_then(watermark),
-        chunks: progress
-            .map_or_else(Chunks::default, |it| Chunks { done: count(it.chunks_done), total: count(it.chunks_total) }),
+        chunks: progress.map_or_else(Chunks::default, |it| Chunks {
+            done: count(it.chunks_done),
+            total: count(it.chunks_total),
+        }),
         unsettled: message.unsettled,
-        consumed_operators: message.consumed_operators.into_iter().map(|id| OperatorId(Revision(id))).collect(),
+        consumed_operators: message
+            .consumed_operators
+            .into_iter()
+            .map(|id| OperatorId(Revision(id)))
+            .collect(),
         start_time_consumed: message.start_time_consumed,
         recent_ddls: message.recent_ddls.into_iter().map(Into::into).collect(),
         shown: message.status.map(PassedOn::new),
@@ -73,8 +81,11 @@ fn watermark(progress: &wire::Progress) -> Option<WatermarkRecord> {
     if progress.low_watermark == 0 && progress.low_watermark_file.is_empty() {
         return None;
     }
-    let location =
-        location_of(&progress.low_watermark_file, progress.low_watermark_offset, &progress.low_watermark_gtid);
+    let location = location_of(
+        &progress.low_watermark_file,
+        progress.low_watermark_offset,
+        &progress.low_watermark_gtid,
+    );
     Some(WatermarkRecord { sequence_number: progress.low_watermark, location })
 }
 
@@ -93,7 +104,8 @@ mod tests {
             low_watermark_gtid: gtid.into(),
             ..wire::Progress::default()
         };
-        let flavor = |text: &str| watermark(&low(text)).unwrap().location.gtid.map(|gtid| gtid.flavor());
+        let flavor =
+            |text: &str| watermark(&low(text)).unwrap().location.gtid.map(|gtid| gtid.flavor());
         assert_eq!(flavor("c0149e17-dff1-11e8-b6a8-0242ac110004:1-14"), Some(Flavor::MySql));
         assert_eq!(flavor("0-1-5"), Some(Flavor::MariaDb));
         assert_eq!(flavor(""), None);
@@ -103,7 +115,11 @@ mod tests {
     #[test]
     fn a_report_has_what_the_leader_decides_by_and_passes_the_rest_on() {
         let sync = pb::SyncStatus { seconds_behind_master: 70, ..pb::SyncStatus::default() };
-        let error = pb::ProcessError { err_code: 36069, message: "gone".into(), ..pb::ProcessError::default() };
+        let error = pb::ProcessError {
+            err_code: 36069,
+            message: "gone".into(),
+            ..pb::ProcessError::default()
+        };
         let status = pb::SubTaskStatus {
             stage: pb::Stage::Paused.into(),
             unit: pb::UnitType::Sync.into(),
@@ -119,11 +135,23 @@ mod tests {
             status: Some(status.clone()),
             ..wire::SubtaskReport::default()
         };
-        let heartbeat = read(wire::Heartbeat { subtasks: vec![of("t"), of("")], ..wire::Heartbeat::default() });
-        let [report] = &heartbeat.subtasks[..] else { panic!("an empty name is none: {heartbeat:?}") };
-        assert_eq!((report.epoch, report.stage, report.unit), (Epoch(7), Some(Stage::Paused), Some(UnitKind::Sync)));
-        assert_eq!((report.seconds_behind, &report.error_position), (Some(70), &BinlogPosition::parse("b.000001:4")));
-        assert!(report.errors[0].starts_with("[code=36069:") && report.errors[0].contains("Message: gone"));
+        let heartbeat =
+            read(wire::Heartbeat { subtasks: vec![of("t"), of("")], ..wire::Heartbeat::default() });
+        let [report] = &heartbeat.subtasks[..] else {
+            panic!("an empty name is none: {heartbeat:?}")
+        };
+        assert_eq!(
+            (report.epoch, report.stage, report.unit),
+            (Epoch(7), Some(Stage::Paused), Some(UnitKind::Sync))
+        );
+        assert_eq!(
+            (report.seconds_behind, &report.error_position),
+            (Some(70), &BinlogPosition::parse("b.000001:4"))
+        );
+        assert!(
+            report.errors[0].starts_with("[code=36069:")
+                && report.errors[0].contains("Message: gone")
+        );
         assert_eq!(report.shown.clone().map(PassedOn::into_message), Some(status));
     }
 }

@@ -1,15 +1,17 @@
-//! Places sources: gives the state and facts about workers to the scheduler, and proposes the commands that the scheduler
-//! returns.
+//! Places sources: gives the state and facts about workers to the scheduler, and proposes the
+//! commands that the scheduler returns.
 //!
-//! The scheduler expires the sessions of lost workers, assigns their sources to others, and evens out the load if
-//! `Balance` allows it. Balancing skips *unsettled* sources, such as those that are still
-//! copying or have an error.
+//! The scheduler expires the sessions of lost workers, assigns their sources to others, and evens
+//! out the load if `Balance` allows it. Balancing skips *unsettled* sources, such as those that are
+//! still copying or have an error.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use dm_model::error::Chain;
 use dm_raft::StateChange;
-use dm_state::scheduler::{Balance, Health, LastPlan, Millis, Moves, PlacementStep, Ttl, moving_sources};
+use dm_state::scheduler::{
+    Balance, Health, LastPlan, Millis, Moves, PlacementStep, Ttl, moving_sources,
+};
 use tokio::{
     sync::broadcast::error::RecvError,
     time::{MissedTickBehavior, interval, timeout},
@@ -36,7 +38,9 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
             _ = tick.tick() => {}
             change = changes.recv() => match change {
                 Ok(StateChange::Applied { touched, .. })
-                    if touched.sessions.is_empty() && touched.sources.is_empty() && touched.subtasks.is_empty() =>
+                    if touched.sessions.is_empty()
+                        && touched.sources.is_empty()
+                        && touched.subtasks.is_empty() =>
                 {
                     continue;
                 }
@@ -53,7 +57,8 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
     }
 }
 
-/// Restarts the timers of all sessions when this process stood still since the last check: it could not hear them.
+/// Restarts the timers of all sessions when this process stood still since the last check: it could
+/// not hear them.
 fn look_at_clock(context: &Context, leading: &LeaderState, last: &mut Millis) {
     let at = now();
     let gap = Millis(at.0.saturating_sub(last.0));
@@ -64,7 +69,8 @@ fn look_at_clock(context: &Context, leading: &LeaderState, last: &mut Millis) {
     }
 }
 
-/// Waits for `work`, and checks the clock meanwhile, so that a slow answer is not taken for a standstill.
+/// Waits for `work`, and checks the clock meanwhile, so that a slow answer is not taken for a
+/// standstill.
 async fn attended(work: impl Future<Output = ()>, mut look: impl FnMut()) {
     let mut work = pin!(work);
     while timeout(TICK, &mut work).await.is_err() {
@@ -72,11 +78,18 @@ async fn attended(work: impl Future<Output = ()>, mut look: impl FnMut()) {
     }
 }
 
-async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut Moves, last_plan: &mut LastPlan) {
+async fn turn(
+    context: &Context,
+    leading: &LeaderState,
+    at: Millis,
+    moves: &mut Moves,
+    last_plan: &mut LastPlan,
+) {
     let state = leading.cluster.local();
     let (mut facts, lost) = leading.sessions.facts(&state, at, context.session_ttl);
     facts.overdue_moves = moves.overdue(moving_sources(&state), at);
-    let balance = leading.placements.balance(&state, &leading.statuses, !state.cluster().rebalancing_off, at);
+    let balance =
+        leading.placements.balance(&state, &leading.statuses, !state.cluster().rebalancing_off, at);
     if balance != Balance::Never {
         facts.unsettled = unsettled(&state, &leading.statuses);
     }

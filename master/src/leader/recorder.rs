@@ -1,4 +1,5 @@
-//! Observes all subtasks once a second, and writes their timelines and lag samples to the replicated state.
+//! Observes all subtasks once a second, and writes their timelines and lag samples to the
+//! replicated state.
 //!
 //! If a write fails, the next round derives the same events again.
 
@@ -30,7 +31,8 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// The size of all events together, because every snapshot contains them, and the bounds of one task's share.
+/// The size of all events together, because every snapshot contains them, and the bounds of one
+/// task's share.
 const TOTAL_EVENT_BYTES: usize = 4 << 20;
 const MIN_EVENT_BYTES: usize = 2 << 10;
 const MAX_EVENT_BYTES: usize = 24 << 10;
@@ -51,17 +53,27 @@ struct TrackedTimeline {
     debounce: Debounce,
 }
 
-/// Runs until the leadership ends. Publishes the keys of the timelines with unsent events to `outbox`.
-pub(super) async fn run(leading: Arc<LeaderState>, notified: Vec<EventKind>, outbox: watch::Sender<Vec<String>>) {
+/// Runs until the leadership ends. Publishes the keys of the timelines with unsent events to
+/// `outbox`.
+pub(super) async fn run(
+    leading: Arc<LeaderState>,
+    notified: Vec<EventKind>,
+    outbox: watch::Sender<Vec<String>>,
+) {
     // A new leader has no reports to observe until the workers have found it.
     let mut ticks = interval_at(Instant::now() + PERIOD, PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut was_failing = false;
     let rounds = async {
-        let mut recorder = Recorder { notified, sampler: Sampler::default(), timelines: BTreeMap::new() };
+        let mut recorder =
+            Recorder { notified, sampler: Sampler::default(), timelines: BTreeMap::new() };
         loop {
             ticks.tick().await;
-            let Some((returned, commands)) = round_off_runtime(recorder, Arc::clone(&leading)).await else { return };
+            let Some((returned, commands)) =
+                round_off_runtime(recorder, Arc::clone(&leading)).await
+            else {
+                return;
+            };
             recorder = returned;
             let failure = propose_all(&leading, commands).await;
             if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
@@ -74,9 +86,12 @@ pub(super) async fn run(leading: Arc<LeaderState>, notified: Vec<EventKind>, out
     leading.cancel.run_until_cancelled(rounds).await;
 }
 
-/// A round visits every subtask, so it must not hold up the threads that serve the ports. `None`: the runtime is
-/// shutting down.
-async fn round_off_runtime(mut recorder: Recorder, leading: Arc<LeaderState>) -> Option<(Recorder, Vec<Command>)> {
+/// A round visits every subtask, so it must not hold up the threads that serve the ports. `None`:
+/// the runtime is shutting down.
+async fn round_off_runtime(
+    mut recorder: Recorder,
+    leading: Arc<LeaderState>,
+) -> Option<(Recorder, Vec<Command>)> {
     let round = spawn_blocking(move || {
         let commands = recorder.round(&leading);
         (recorder, commands)
@@ -108,7 +123,11 @@ impl Recorder {
         for subtask in state.subtasks() {
             let (seen, throughput) = observe(&state, subtask, Some(&leading.statuses));
             if !subtask.finished {
-                self.sampler.record(SeriesId::new(&subtask.id, subtask.created), seen.lag_seconds, throughput);
+                self.sampler.record(
+                    SeriesId::new(&subtask.id, subtask.created),
+                    seen.lag_seconds,
+                    throughput,
+                );
             }
             observations.entry(&subtask.id.task).or_default().push(seen);
         }
@@ -122,10 +141,12 @@ impl Recorder {
         state: &State,
         mut observations: BTreeMap<&TaskName, Vec<Observation>>,
     ) -> Vec<Command> {
-        let mut tasks: BTreeMap<_, _> = history::timeline_keys(state).map(|key| (key.clone(), None)).collect();
+        let mut tasks: BTreeMap<_, _> =
+            history::timeline_keys(state).map(|key| (key.clone(), None)).collect();
         tasks.extend(state.tasks().map(|task| (history::timeline_key(task), Some(task))));
         self.timelines.retain(|key, _| tasks.contains_key(key));
-        let max_bytes = (TOTAL_EVENT_BYTES / tasks.len().max(1)).clamp(MIN_EVENT_BYTES, MAX_EVENT_BYTES);
+        let max_bytes =
+            (TOTAL_EVENT_BYTES / tasks.len().max(1)).clamp(MIN_EVENT_BYTES, MAX_EVENT_BYTES);
         let mut commands = Vec::new();
         for (key, task) in tasks {
             let tracked = self.timelines.entry(key.clone()).or_default();
@@ -133,10 +154,13 @@ impl Recorder {
             if tracked.revision != revision {
                 (tracked.stored, tracked.revision) = (history::timeline(state, &key), revision);
             }
-            let mut timeline =
-                tracked.stored.clone().or_else(|| task.map(|it| Timeline::new(it.name.clone(), it.created_at)));
+            let mut timeline = tracked
+                .stored
+                .clone()
+                .or_else(|| task.map(|it| Timeline::new(it.name.clone(), it.created_at)));
             if let Some(timeline) = &mut timeline {
-                let subtasks = task.and_then(|task| observations.remove(&task.name)).unwrap_or_default();
+                let subtasks =
+                    task.and_then(|task| observations.remove(&task.name)).unwrap_or_default();
                 timeline.observe(&subtasks, &mut tracked.debounce, clock::wall());
                 timeline.mark_sent(|event| !self.notified.contains(&event.kind));
                 timeline.prune(max_bytes);
@@ -151,11 +175,14 @@ impl Recorder {
     }
 
     fn update_samples(&mut self, state: &State) -> Vec<Command> {
-        let parts = self.sampler.take_frames(clock::monotonic_ms(), samples::interval_ms(state.subtasks().len()));
+        let parts = self
+            .sampler
+            .take_frames(clock::monotonic_ms(), samples::interval_ms(state.subtasks().len()));
         let mut commands = history::replace_frame(state, clock::wall().0, parts);
         // One merge per round is faster than frames are added.
         if let Some([older, newer]) = samples::next_merge(&history::frames(state)) {
-            let series: BTreeSet<_> = state.subtasks().map(|it| SeriesId::new(&it.id, it.created)).collect();
+            let series: BTreeSet<_> =
+                state.subtasks().map(|it| SeriesId::new(&it.id, it.created)).collect();
             let merged = samples::merge([older, newer], |id| series.contains(&id));
             commands.extend(history::replace_frame(state, newer.end_ms, merged));
             commands.extend(history::replace_frame(state, older.end_ms, Vec::new()));
@@ -165,7 +192,10 @@ impl Recorder {
 
     /// The timeline with the oldest unsent event comes first.
     fn unsent_keys(&self) -> Vec<String> {
-        let unsent = self.timelines.iter().filter_map(|(key, it)| Some((it.stored.as_ref()?.next_unsent()?.time, key)));
+        let unsent = self
+            .timelines
+            .iter()
+            .filter_map(|(key, it)| Some((it.stored.as_ref()?.next_unsent()?.time, key)));
         let mut unsent = Vec::from_iter(unsent);
         unsent.sort();
         unsent.into_iter().map(|(_, key)| key.clone()).collect()

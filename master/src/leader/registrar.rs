@@ -1,5 +1,5 @@
-//! Creates the cluster's identity once, updates the gauges about workers, and removes ephemeral workers that are gone.
-//! Masters write their own addresses themselves, see `dm-raft`.
+//! Creates the cluster's identity once, updates the gauges about workers, and removes ephemeral
+//! workers that are gone. Masters write their own addresses themselves, see `dm-raft`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,9 +20,13 @@ use crate::{cluster::Cluster, context::Context, error::Error, leader_state::reve
 /// How often the gauges are updated.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Gives a new cluster an identity. It is random: rows that an earlier cluster of the same machines has left in a
-/// target must not look like ours.
-pub(super) async fn bootstrap(cluster: &Cluster, token: LeaderToken, state: &State) -> Result<(), Error> {
+/// Gives a new cluster an identity. It is random: rows that an earlier cluster of the same machines
+/// has left in a target must not look like ours.
+pub(super) async fn bootstrap(
+    cluster: &Cluster,
+    token: LeaderToken,
+    state: &State,
+) -> Result<(), Error> {
     if state.cluster_id().is_some() {
         return Ok(());
     }
@@ -54,7 +58,8 @@ pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
         context.metrics.show_locks(&state);
         context.metrics.show_reverse_tasks(reverse_tasks::all(&state, &leading.statuses));
         let (facts, _) = leading.sessions.facts(&state, now(), context.session_ttl);
-        let n_draining = facts.sessions.values().filter(|session| session.health == Health::Draining).count();
+        let n_draining =
+            facts.sessions.values().filter(|session| session.health == Health::Draining).count();
         context.metrics.show_placements(&state, n_draining);
         for worker in departures.overdue(state.workers(), now()) {
             leading.cancel.run_until_cancelled(remove(&leading, worker)).await;
@@ -75,5 +80,8 @@ async fn remove(leading: &LeaderState, worker: WorkerName) {
 }
 
 fn addresses(member: &RaftMember) -> MasterAddresses {
-    MasterAddresses { peer: member.master.raft_addr.clone(), client: member.master.api_addr.clone() }
+    MasterAddresses {
+        peer: member.master.raft_addr.clone(),
+        client: member.master.api_addr.clone(),
+    }
 }

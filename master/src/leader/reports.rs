@@ -1,15 +1,17 @@
-//! What a heartbeat means for the cluster: progress to write down, operators and start times that are used up, subtasks that
-//! have ended and can be released.
+//! What a heartbeat means for the cluster: progress to write down, operators and start times that
+//! are used up, subtasks that have ended and can be released.
 //!
-//! To *release* a subtask is to record that the owner has stopped writing. A report is *unsettled* if the target has
-//! not answered a statement that may still take effect.
+//! To *release* a subtask is to record that the owner has stopped writing. A report is *unsettled*
+//! if the target has not answered a statement that may still take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{Epoch, SessionId, SourceId, Stage, SubtaskId, UnitKind};
 use dm_state::{
     Command, State,
-    command::{ClearStartTime, CloseSession, ConsumeOperators, ExpireSessions, ProgressReport, Release},
+    command::{
+        ClearStartTime, CloseSession, ConsumeOperators, ExpireSessions, ProgressReport, Release,
+    },
     record::{DesiredStage, OperatorId},
 };
 
@@ -18,8 +20,8 @@ use crate::leader_state::{
     statuses::Statuses,
 };
 
-/// How many reports are ignored: of an unknown subtask, under an epoch that is not the current one, or of a session
-/// that does not own the subtask. A few are normal while ownership changes.
+/// How many reports are ignored: of an unknown subtask, under an epoch that is not the current one,
+/// or of a session that does not own the subtask. A few are normal while ownership changes.
 pub fn n_ignored(state: &State, session: SessionId, heartbeat: &Heartbeat) -> u64 {
     heartbeat.subtasks.iter().filter(|report| !is_of_owner(state, session, report)).count() as u64
 }
@@ -28,13 +30,17 @@ fn is_of_owner(state: &State, session: SessionId, report: &ObservedSubtask) -> b
     state.subtask_owned_by(&report.subtask, session, report.epoch).is_some()
 }
 
-/// Ends the session of a worker that said goodbye. If it leaves something unsettled in a target, its session ends as that of a
-/// lost worker: whoever stops, pauses or runs such a subtask next fences it first.
+/// Ends the session of a worker that said goodbye. If it leaves something unsettled in a target,
+/// its session ends as that of a lost worker: whoever stops, pauses or runs such a subtask next
+/// fences it first.
 pub fn farewell(state: &State, session: SessionId, statuses: &Statuses) -> Command {
     let is_unsettled = |id: &SubtaskId, epoch: Epoch| {
-        statuses.latest(id).is_some_and(|latest| latest.report.epoch == epoch && latest.report.unsettled)
+        statuses
+            .latest(id)
+            .is_some_and(|latest| latest.report.epoch == epoch && latest.report.unsettled)
     };
-    let mut owned = state.assignment_for(session).into_iter().flat_map(|assignment| assignment.owned);
+    let mut owned =
+        state.assignment_for(session).into_iter().flat_map(|assignment| assignment.owned);
     if owned.any(|(epoch, subtask)| is_unsettled(&subtask.id, epoch)) {
         let reason = "left before its target had answered".to_owned();
         Command::ExpireSessions(ExpireSessions { sessions: vec![session], reason })
@@ -62,8 +68,8 @@ fn progress_of(report: &ObservedSubtask) -> Option<ProgressReport> {
     })
 }
 
-/// Commands that follow from a heartbeat. `asked_to_drain` has the revision of the first assignments that left a source
-/// out.
+/// Commands that follow from a heartbeat. `asked_to_drain` has the revision of the first
+/// assignments that left a source out.
 pub fn commands(
     state: &State,
     session: SessionId,
@@ -76,9 +82,14 @@ pub fn commands(
         let epoch = report.epoch;
         let Some(subtask) = state.subtask_owned_by(id, session, epoch) else { continue };
         let is_there = |id: &&OperatorId| subtask.is_pending(**id);
-        let used: Vec<OperatorId> = report.consumed_operators.iter().filter(is_there).copied().collect();
+        let used: Vec<OperatorId> =
+            report.consumed_operators.iter().filter(is_there).copied().collect();
         if !used.is_empty() {
-            commands.push(Command::ConsumeOperators(ConsumeOperators { subtask: id.clone(), epoch, ids: used }));
+            commands.push(Command::ConsumeOperators(ConsumeOperators {
+                subtask: id.clone(),
+                epoch,
+                ids: used,
+            }));
         }
         if report.start_time_consumed && subtask.start.is_some() {
             commands.push(Command::ClearStartTime(ClearStartTime { subtask: id.clone(), epoch }));
@@ -88,11 +99,12 @@ pub fn commands(
     commands
 }
 
-/// Releases the subtasks that this session was told to end and does not report any more. A worker that is leaving need not be
-/// told.
+/// Releases the subtasks that this session was told to end and does not report any more. A worker
+/// that is leaving need not be told.
 ///
-/// A subtask with something unsettled in its target is still reported after its end, so it is never released here. It is taken
-/// away: by a stop or a pause that fences it, or by a move that has taken too long.
+/// A subtask with something unsettled in its target is still reported after its end, so it is never
+/// released here. It is taken away: by a stop or a pause that fences it, or by a move that has
+/// taken too long.
 fn releases(
     state: &State,
     session: SessionId,
@@ -109,9 +121,11 @@ fn releases(
                 (false, DesiredStage::Stopped) => Some(subtask.desired_revision.0),
                 (false, DesiredStage::Running | DesiredStage::Paused) => None,
             };
-            let is_over = heartbeat.leaving || notified_at.is_some_and(|notified| heartbeat.revision >= notified);
+            let is_over = heartbeat.leaving
+                || notified_at.is_some_and(|notified| heartbeat.revision >= notified);
             if is_over && !reported.contains(&(&subtask.id, *epoch)) {
-                releases.push(Command::Release(Release { subtask: subtask.id.clone(), epoch: *epoch }));
+                releases
+                    .push(Command::Release(Release { subtask: subtask.id.clone(), epoch: *epoch }));
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Raises the cluster version when every master understands a newer one, and checks the versions of workers.
+//! Raises the cluster version when every master understands a newer one, and checks the versions of
+//! workers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,9 +18,14 @@ pub(super) async fn raise(own: u32, leading: Arc<LeaderState>) {
     loop {
         let state = leading.cluster.local();
         let members = leading.cluster.node().members();
-        let lowest = cluster_version::lowest(&state, members.iter().map(|member| member.master.name.as_str()));
+        let lowest = cluster_version::lowest(
+            &state,
+            members.iter().map(|member| member.master.name.as_str()),
+        );
         // a leader does not raise it above what it knows itself
-        if let Some(version) = lowest.map(|lowest| lowest.min(own)).filter(|lowest| *lowest > state.cluster().version) {
+        if let Some(version) =
+            lowest.map(|lowest| lowest.min(own)).filter(|lowest| *lowest > state.cluster().version)
+        {
             match leading.propose(Command::SetClusterVersion(SetClusterVersion { version })).await {
                 Ok(_) => info!(version, "every dm-master knows this cluster version now"),
                 Err(error) => debug!(error = %Chain(&error), "the cluster version was not raised"),
@@ -32,18 +38,21 @@ pub(super) async fn raise(own: u32, leading: Arc<LeaderState>) {
     }
 }
 
-/// Refuses a worker of a later minor release: this master might misread its reports and its rows in the meta tables.
+/// Refuses a worker of a later minor release: this master might misread its reports and its rows in
+/// the meta tables.
 pub(super) fn check_worker(worker: &str, own: &str) -> Result<(), String> {
     match minor_release(worker).filter(|release| Some(*release) > minor_release(own)) {
         Some((major, minor)) => Err(format!(
-            "dm-worker v{major}.{minor} is newer than the leader, which runs {own}; upgrade all masters before the workers"
+            "dm-worker v{major}.{minor} is newer than the leader, which runs {own}; \
+             upgrade all masters before the workers"
         )),
         None => Ok(()),
     }
 }
 
 fn minor_release(version: &str) -> Option<(u64, u64)> {
-    let mut numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse().ok());
+    let mut numbers =
+        version.trim_start_matches('v').split('.').map_while(|number| number.parse().ok());
     Some((numbers.next()?, numbers.next().unwrap_or(0)))
 }
 

@@ -1,7 +1,8 @@
-//! Sends the unsent events of all timelines to the webhook, one at a time, and marks them as sent (ADR 50).
+//! Sends the unsent events of all timelines to the webhook, one at a time, and marks them as sent
+//! (ADR 50).
 //!
-//! If the leadership ends between a request and its mark, the next leader repeats the request with the same ID. The
-//! settings are secrets: no log line or error may contain them.
+//! If the leadership ends between a request and its mark, the next leader repeats the request with
+//! the same ID. The settings are secrets: no log line or error may contain them.
 
 mod endpoint;
 
@@ -56,7 +57,8 @@ impl Webhook {
         })
     }
 
-    /// Runs until the leadership ends. `outbox` has the keys of the timelines that may have unsent events.
+    /// Runs until the leadership ends. `outbox` has the keys of the timelines that may have unsent
+    /// events.
     pub(super) async fn run(
         self,
         leading: Arc<LeaderState>,
@@ -96,12 +98,24 @@ impl Webhook {
                 metrics.webhook_request("sent");
             }
             Err(error) if error.is_transient() && clock::wall().0 - event.time.0 < MAX_AGE_MS => {
-                warn!(%task, event = kind, id, %error, "webhook request failed and will be retried");
+                warn!(
+                    %task,
+                    event = kind,
+                    id,
+                    %error,
+                    "webhook request failed and will be retried"
+                );
                 metrics.webhook_request("retried");
                 return false;
             }
             Err(error) => {
-                error!(%task, event = kind, id, %error, "webhook event dropped: check the section [webhook]");
+                error!(
+                    %task,
+                    event = kind,
+                    id,
+                    %error,
+                    "webhook event dropped: check the section [webhook]"
+                );
                 metrics.webhook_request("dropped");
             }
         }

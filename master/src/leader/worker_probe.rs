@@ -1,6 +1,7 @@
-//! Looks for the workers that a new leader has not heard yet: a worker that lives connects by itself within a moment, and the address
-//! of one that died refuses connections. Reports what it finds to [`sessions`](crate::leader_state::sessions); the
-//! scheduler decides which sessions to end.
+//! Looks for the workers that a new leader has not heard yet: a worker that lives connects by
+//! itself within a moment, and the address of one that died refuses connections. Reports what it
+//! finds to [`sessions`](crate::leader_state::sessions); the scheduler decides which sessions to
+//! end.
 
 use std::{sync::Arc, time::Duration};
 

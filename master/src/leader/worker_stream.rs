@@ -1,9 +1,9 @@
-//! The leader's end of one worker's gRPC stream: first its hello and our welcome, then its heartbeats, and our
-//! acknowledgements and assignments.
+//! The leader's end of one worker's gRPC stream: first its hello and our welcome, then its
+//! heartbeats, and our acknowledgements and assignments.
 //!
-//! The session outlives the stream: a worker that comes back shows its session id and continues, at this leader or at
-//! the next. When a stream ends without a goodbye, the leader tries to connect to the worker's address, to see whether
-//! the process is alive.
+//! The session outlives the stream: a worker that comes back shows its session id and continues, at
+//! this leader or at the next. When a stream ends without a goodbye, the leader tries to connect to
+//! the worker's address, to see whether the process is alive.
 //!
 //! The *key* is the one that decrypts passwords in configuration files.
 
@@ -47,7 +47,8 @@ pub const HEARTBEAT: Duration = Duration::from_millis(500);
 pub const OUTBOX: usize = 16;
 /// The longest wait for a worker that does not read.
 const SEND_LIMIT: Duration = Duration::from_secs(3);
-/// A session that was heard within this time keeps its name. A killed process has lost its stream by then.
+/// A session that was heard within this time keeps its name. A killed process has lost its stream
+/// by then.
 const NAME_HELD: Millis = Millis(1_500);
 /// How long the worker's address may take to answer.
 const REDIAL_LIMIT: Duration = Duration::from_millis(500);
@@ -76,17 +77,28 @@ pub fn rejected(context: &Context, reason: Reason, message: impl Into<String>) -
         message: message.into(),
         leader_addr: context.cluster.leader().map(|leader| leader.api_addr).unwrap_or_default(),
         master_addrs: context.cluster.client_addresses(),
-        cluster_id: context.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default(),
+        cluster_id: context
+            .cluster
+            .local()
+            .cluster_id()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     };
     LeaderMessage { body: Some(Down::Rejected(rejected)) }
 }
 
 /// Serves a worker's stream until it ends.
-pub async fn serve(context: Context, leading: Arc<LeaderState>, mut inbox: Streaming<WorkerMessage>, outbox: Outbox) {
+pub async fn serve(
+    context: Context,
+    leading: Arc<LeaderState>,
+    mut inbox: Streaming<WorkerMessage>,
+    outbox: Outbox,
+) {
     let hello = match timeout(HELLO_LIMIT, inbox.message()).await {
         Ok(Ok(Some(WorkerMessage { body: Some(Up::Hello(hello)) }))) => hello,
         Ok(Ok(_)) => {
-            let _ = outbox.send(Err(Status::invalid_argument("first message is not a hello"))).await;
+            let _ =
+                outbox.send(Err(Status::invalid_argument("first message is not a hello"))).await;
             return;
         }
         Ok(Err(_)) | Err(_) => return,
@@ -94,7 +106,12 @@ pub async fn serve(context: Context, leading: Arc<LeaderState>, mut inbox: Strea
     let (session, worker) = match admit(&leading, &hello).await {
         Ok(admitted) => admitted,
         Err((reason, message)) => {
-            info!(worker = hello.worker, reason = reason.as_str_name(), detail = %message, "session refused");
+            info!(
+                worker = hello.worker,
+                reason = reason.as_str_name(),
+                detail = %message,
+                "session refused"
+            );
             context.metrics.session_rejected(reason.as_str_name());
             let _ = outbox.send(Ok(rejected(&context, reason, message))).await;
             return;
@@ -112,15 +129,22 @@ pub async fn serve(context: Context, leading: Arc<LeaderState>, mut inbox: Strea
 }
 
 /// Checks a hello, and opens or continues the session.
-async fn admit(leading: &LeaderState, hello: &wire::Hello) -> Result<(SessionId, WorkerName), (Reason, String)> {
+async fn admit(
+    leading: &LeaderState,
+    hello: &wire::Hello,
+) -> Result<(SessionId, WorkerName), (Reason, String)> {
     let not_ready = |error: Error| (Reason::NotReady, error.text());
-    let worker = WorkerName::parse(hello.worker.clone()).map_err(|error| (Reason::NameTaken, error.to_string()))?;
+    let worker = WorkerName::parse(hello.worker.clone())
+        .map_err(|error| (Reason::NameTaken, error.to_string()))?;
     let state = leading.read().await.map_err(not_ready)?;
     let Some(cluster_id) = state.cluster_id() else {
         return Err((Reason::NotReady, "cluster is not bootstrapped".to_owned()));
     };
     if !hello.cluster_id.is_empty() && hello.cluster_id != cluster_id.as_str() {
-        return Err((Reason::WrongCluster, format!("this is cluster {cluster_id}, not {}", hello.cluster_id)));
+        return Err((
+            Reason::WrongCluster,
+            format!("this is cluster {cluster_id}, not {}", hello.cluster_id),
+        ));
     }
     version::check_worker(&hello.version, dm_runtime::version::VERSION)
         .map_err(|message| (Reason::IncompatibleVersion, message))?;
@@ -130,15 +154,19 @@ async fn admit(leading: &LeaderState, hello: &wire::Hello) -> Result<(SessionId,
             Some(known) if known.worker == worker && known.instance_uuid == hello.instance_uuid => {
                 Ok((session, worker))
             }
-            Some(_) | None => Err((Reason::SessionExpired, format!("session {session} is not alive"))),
+            Some(_) | None => {
+                Err((Reason::SessionExpired, format!("session {session} is not alive")))
+            }
         };
     }
-    let register =
-        RegisterWorker { name: worker.clone(), addr: hello.advertise_addr.clone(), ephemeral: hello.ephemeral };
-    if state
-        .worker(&worker)
-        .is_none_or(|known| known.addr != hello.advertise_addr || known.ephemeral != hello.ephemeral)
-    {
+    let register = RegisterWorker {
+        name: worker.clone(),
+        addr: hello.advertise_addr.clone(),
+        ephemeral: hello.ephemeral,
+    };
+    if state.worker(&worker).is_none_or(|known| {
+        known.addr != hello.advertise_addr || known.ephemeral != hello.ephemeral
+    }) {
         match leading.propose(Command::RegisterWorker(register)).await {
             Ok(_) => {}
             Err(Error::Rejected(rejection @ Rejection::WorkerExists { .. })) => {
@@ -147,14 +175,19 @@ async fn admit(leading: &LeaderState, hello: &wire::Hello) -> Result<(SessionId,
             Err(error) => return Err(not_ready(error)),
         }
     }
-    if let Some(other) = state.session_of(&worker).filter(|other| other.instance_uuid != hello.instance_uuid) {
+    if let Some(other) =
+        state.session_of(&worker).filter(|other| other.instance_uuid != hello.instance_uuid)
+    {
         match leading.sessions.liveness(other.id, now(), NAME_HELD) {
             Liveness::Alive => {
                 let rejection = Rejection::SessionOfOtherInstance { worker, session: other.id };
                 return Err((Reason::NameTaken, Error::Rejected(rejection).text()));
             }
             Liveness::Unknown => {
-                let message = format!("session {} has the name, and may not have found this leader yet", other.id);
+                let message = format!(
+                    "session {} has the name, and may not have found this leader yet",
+                    other.id
+                );
                 return Err((Reason::NotReady, message));
             }
             // The address is the same and nobody listens there: the old process is dead.
@@ -196,12 +229,14 @@ async fn converse(
     let in_flight = InFlight::default();
     stream.wake.notify_one();
     loop {
-        // Not biased: a long series of changed assignments must not keep heartbeats unread until the lease ends, and a
-        // series of heartbeats must not hold assignments back.
+        // Not biased: a long series of changed assignments must not keep heartbeats unread until
+        // the lease ends, and a series of heartbeats must not hold assignments back.
         tokio::select! {
             () = leading.cancel.cancelled() => return WorkerStreamEnd::LetGo,
             () = stream.wake.notified() => {
-                if !leading.sessions.is_current(stream) && leading.cluster.local().session(stream.session).is_some() {
+                if !leading.sessions.is_current(stream)
+                    && leading.cluster.local().session(stream.session).is_some()
+                {
                     return WorkerStreamEnd::LetGo;
                 }
                 let state = leading.cluster.local();
@@ -212,7 +247,8 @@ async fn converse(
                 assignments::report_lag(&mut next, &leading.statuses);
                 next.share_texts();
                 leading.sessions.mark_notified(&state, stream.session, next.revision);
-                // the revision is sent even if nothing else is new: it shows what the worker has seen
+                // the revision is sent even if nothing else is new: it shows what the worker has
+                // seen
                 if sent.as_ref().is_none_or(|sent| *sent != next) {
                     let message = LeaderMessage { body: Some(Down::Assignments(next.clone())) };
                     if !send(outbox, message).await {
@@ -228,13 +264,16 @@ async fn converse(
                     if heartbeat.handing_over {
                         leading.sessions.note_handing_over(stream.session);
                     }
-                    let ack = take_heartbeat(context, leading, stream.session, &in_flight, heartbeat);
+                    let ack =
+                        take_heartbeat(context, leading, stream.session, &in_flight, heartbeat);
                     // when the queue is full, older answers are still being sent
                     if let Err(mpsc::error::TrySendError::Closed(_)) = outbox.try_send(Ok(ack)) {
                         return WorkerStreamEnd::Broken;
                     }
                 }
-                Ok(Some(WorkerMessage { body: Some(Up::Goodbye(goodbye)) })) => return WorkerStreamEnd::Goodbye(goodbye.reason),
+                Ok(Some(WorkerMessage { body: Some(Up::Goodbye(goodbye)) })) => {
+                    return WorkerStreamEnd::Goodbye(goodbye.reason);
+                }
                 Ok(Some(WorkerMessage { body: Some(Up::Hello(_)) | None })) => {
                     debug!(session = %stream.session, "message of an unknown kind");
                 }
@@ -264,7 +303,8 @@ fn take_heartbeat(
     for report in reports::progress(&state, session, &heartbeat) {
         leading.progress.put(report);
     }
-    let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
+    let commands =
+        reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
     let commands = in_flight.begin(commands);
     if !commands.is_empty() {
         // in a task of its own: a heartbeat must not wait for a disk
@@ -276,7 +316,11 @@ fn take_heartbeat(
             in_flight.finish(&commands);
             if let Some(error) = results.into_iter().find_map(Result::err) {
                 context_.metrics.worker_event_failed();
-                debug!(%session, error = %Chain(&error), "a report's command failed, the next heartbeat repeats it");
+                debug!(
+                    %session,
+                    error = %Chain(&error),
+                    "a report's command failed, the next heartbeat repeats it"
+                );
             }
         });
     }
@@ -292,7 +336,12 @@ fn take_heartbeat(
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
 
-fn welcome(context: &Context, leading: &LeaderState, state: &State, session: SessionId) -> LeaderMessage {
+fn welcome(
+    context: &Context,
+    leading: &LeaderState,
+    state: &State,
+    session: SessionId,
+) -> LeaderMessage {
     let ms = |millis: u64| u32::try_from(millis).unwrap_or(u32::MAX);
     // without TLS anybody could call itself a worker and get the key, or read it from the network
     let (secret_key, secret_key_kept) = match &context.secret_key {
@@ -328,7 +377,8 @@ async fn finish(
     match end {
         WorkerStreamEnd::Goodbye(reason) => {
             info!(%worker, session = %stream.session, reason, "worker left");
-            let farewell = reports::farewell(&leading.cluster.local(), stream.session, &leading.statuses);
+            let farewell =
+                reports::farewell(&leading.cluster.local(), stream.session, &leading.statuses);
             if let Err(error) = leading.propose(farewell).await {
                 warn!(%worker, error = %Chain(&error), "cannot close the session, it will expire");
             }
@@ -336,8 +386,15 @@ async fn finish(
         }
         WorkerStreamEnd::Expired => {
             info!(%worker, session = %stream.session, "session is over, telling the worker");
-            send(outbox, rejected(context, Reason::SessionExpired, format!("session {} is over", stream.session)))
-                .await;
+            send(
+                outbox,
+                rejected(
+                    context,
+                    Reason::SessionExpired,
+                    format!("session {} is over", stream.session),
+                ),
+            )
+            .await;
             leading.statuses.forget_session(stream.session);
         }
         WorkerStreamEnd::LetGo => debug!(%worker, session = %stream.session, "stream let go"),
@@ -348,8 +405,8 @@ async fn finish(
                 let stream = stream.clone();
                 let addr = addr.to_owned();
                 context.tasks.spawn("redial", async move {
-                    // A killed process may lose its stream before its port is closed. Until then, a connection is
-                    // accepted or reset, which proves nothing.
+                    // A killed process may lose its stream before its port is closed. Until then, a
+                    // connection is accepted or reset, which proves nothing.
                     for _ in 0..REDIALS {
                         let result = redial(&addr).await;
                         leading.sessions.redialled(&stream, result);

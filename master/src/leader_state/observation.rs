@@ -28,10 +28,13 @@ pub(crate) fn observe(
     statuses: Option<&Statuses>,
 ) -> (Observation, Option<Throughput>) {
     let mut seen = Observation::new(subtask.id.source.clone());
-    seen.owner = subtask.owner.and_then(|owner| Some((owner.epoch, state.session(owner.session)?.worker.to_string())));
+    seen.owner = subtask
+        .owner
+        .and_then(|owner| Some((owner.epoch, state.session(owner.session)?.worker.to_string())));
     let reported = statuses.and_then(|it| it.latest(&subtask.id));
     let status = subtask_status::of(state, subtask, statuses);
-    (seen.lag_seconds, seen.is_caught_up) = (u64::try_from(status.lag_seconds()).ok(), status.is_caught_up());
+    (seen.lag_seconds, seen.is_caught_up) =
+        (u64::try_from(status.lag_seconds()).ok(), status.is_caught_up());
     seen.health = match (subtask.desired_stage, subtask.owner) {
         _ if subtask.finished => Health::Finished,
         (DesiredStage::Paused | DesiredStage::Stopped, _) => Health::Paused,
@@ -40,26 +43,34 @@ pub(crate) fn observe(
     };
     let is_current = |it: &Reported| {
         subtask.finished
-            || status.report_age_ms <= SILENCE_MS && subtask.owner.is_some_and(|owner| owner.epoch == it.report.epoch)
+            || status.report_age_ms <= SILENCE_MS
+                && subtask.owner.is_some_and(|owner| owner.epoch == it.report.epoch)
     };
     let Some(Reported { report, .. }) = reported.filter(is_current) else { return (seen, None) };
     if seen.health == Health::Unknown {
-        seen.health = health(&status, report.error_position.map(|at| at.to_string()).unwrap_or_default());
+        seen.health =
+            health(&status, report.error_position.map(|at| at.to_string()).unwrap_or_default());
     }
-    (seen.unit, seen.ddls, seen.validation) = (report.unit, report.recent_ddls, validation(&status));
+    (seen.unit, seen.ddls, seen.validation) =
+        (report.unit, report.recent_ddls, validation(&status));
     if let Some(sync) = status.replication() {
-        let needs_operator =
-            |it: &&pb::DetachedTable| matches!(it.state(), DetachedState::Suspended | DetachedState::NeedsCopy);
-        seen.suspended_table = sync.detached_tables.iter().find(needs_operator).map(|it| it.table.clone());
-        seen.has_detached_tables = sync.detached_table_count > 0 || !subtask.table_commands.is_empty();
+        let needs_operator = |it: &&pb::DetachedTable| {
+            matches!(it.state(), DetachedState::Suspended | DetachedState::NeedsCopy)
+        };
+        seen.suspended_table =
+            sync.detached_tables.iter().find(needs_operator).map(|it| it.table.clone());
+        seen.has_detached_tables =
+            sync.detached_table_count > 0 || !subtask.table_commands.is_empty();
     }
     let counters = match &status.status {
         Some(Body::Sync(sync)) => {
-            seen.is_advancing = sync.recent_rps > 0 || task_state::is_negligible(sync.main_stream_lag_seconds);
+            seen.is_advancing =
+                sync.recent_rps > 0 || task_state::is_negligible(sync.main_stream_lag_seconds);
             Some((UnitKind::Sync, sync.total_rows, sync.io_total_bytes))
         }
         Some(Body::Load(load)) if load.total_tables > 0 => {
-            seen.is_advancing = load.bps > 0 || load.replication.as_ref().is_some_and(|it| it.recent_rps > 0);
+            seen.is_advancing =
+                load.bps > 0 || load.replication.as_ref().is_some_and(|it| it.recent_rps > 0);
             Some((UnitKind::Load, load.finished_rows, load.finished_bytes.unsigned_abs()))
         }
         Some(_) | None => None,
@@ -77,7 +88,12 @@ fn health(status: &pb::SubTaskStatus, position: String) -> Health {
     match status.result.as_ref().and_then(|result| result.errors.first()) {
         Some(error) => {
             let is_retried = status.phase() != Phase::Error;
-            Health::Failed { code: error.err_code, position, message: without_locations(&error.message), is_retried }
+            Health::Failed {
+                code: error.err_code,
+                position,
+                message: without_locations(&error.message),
+                is_retried,
+            }
         }
         None if status.stage() == pb::Stage::Running => Health::Running,
         None => Health::Unknown,
@@ -94,7 +110,9 @@ fn validation(status: &pb::SubTaskStatus) -> ValidationState {
         Some(ShownVerdict::Different) => ValidationState::Different,
         _ if stage == pb::Stage::Stopped => ValidationState::Off,
         Some(ShownVerdict::Valid) => ValidationState::Valid,
-        _ if comparison.pending_tables == 0 && comparison.not_compared_tables > 0 => ValidationState::Incomplete,
+        _ if comparison.pending_tables == 0 && comparison.not_compared_tables > 0 => {
+            ValidationState::Incomplete
+        }
         _ => ValidationState::Pending,
     }
 }

@@ -1,8 +1,10 @@
-//! What the leader remembers about placing sources: why each source is where it is, and since when nothing has changed.
+//! What the leader remembers about placing sources: why each source is where it is, and since when
+//! nothing has changed.
 //!
-//! Loads are balanced only after a quiet time. Each worker that joins, leaves or restarts begins that time again, so a
-//! rolling restart does not move sources around. A new leader begins with the wait. The moves of one *round* of balancing
-//! do not wait for each other, as long as all sources that the round has moved replicate again.
+//! Loads are balanced only after a quiet time. Each worker that joins, leaves or restarts begins
+//! that time again, so a rolling restart does not move sources around. A new leader begins with the
+//! wait. The moves of one *round* of balancing do not wait for each other, as long as all sources
+//! that the round has moved replicate again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +20,11 @@ use super::{report::ObservedSubtask, statuses::Statuses};
 
 /// Loads are balanced only when workers and placements have not changed for this long.
 pub const QUIET: Millis = Millis(10_000);
-/// A source is moved when a worker has at least this many more than another. With a smaller difference nothing is
-/// gained.
+/// A source is moved when a worker has at least this many more than another. With a smaller
+/// difference nothing is gained.
 const GAP: usize = 2;
-/// A source counts as starting for at most this long after those before it have begun to run, so that a server that does
-/// not answer cannot stop a drain.
+/// A source counts as starting for at most this long after those before it have begun to run, so
+/// that a server that does not answer cannot stop a drain.
 const START_LIMIT: Millis = Millis(5_000);
 
 #[derive(Debug)]
@@ -61,8 +63,9 @@ impl Arrivals {
         self.0.retain(|_, arrival| at.0.saturating_sub(arrival.advanced_at.0) < START_LIMIT.0);
     }
 
-    /// Returns the sources that are still starting. The time in a queue that advances does not count towards
-    /// [`START_LIMIT`]. Otherwise a slow worker would get further sources faster than it starts them.
+    /// Returns the sources that are still starting. The time in a queue that advances does not
+    /// count towards [`START_LIMIT`]. Otherwise a slow worker would get further sources faster than
+    /// it starts them.
     fn starting<W: PartialEq>(
         &mut self,
         at: Millis,
@@ -80,7 +83,10 @@ impl Arrivals {
         });
         for (source, arrival) in &mut self.0 {
             let worker = worker_of(source);
-            if begun.iter().any(|(other, placed_at)| *other == worker && placed_at.0 <= arrival.placed_at.0) {
+            if begun
+                .iter()
+                .any(|(other, placed_at)| *other == worker && placed_at.0 <= arrival.placed_at.0)
+            {
                 arrival.advanced_at = at;
             }
         }
@@ -99,15 +105,20 @@ impl Round {
     /// Notes a planned step. One that does not belong to the round ends it.
     fn follow(&mut self, planned: &Move) {
         match (&planned.step, &planned.reason) {
-            (PlacementStep::BeginMove { source, .. }, Reason::Uneven { .. }) => self.moving = Some(source.clone()),
-            (PlacementStep::Assign { source, .. }, Reason::Drained) if self.moving.as_ref() == Some(source) => {
+            (PlacementStep::BeginMove { source, .. }, Reason::Uneven { .. }) => {
+                self.moving = Some(source.clone())
+            }
+            (PlacementStep::Assign { source, .. }, Reason::Drained)
+                if self.moving.as_ref() == Some(source) =>
+            {
                 self.moved.extend(self.moving.take());
             }
             _ => *self = Self::default(),
         }
     }
 
-    /// Whether the next source may move at once. A worker on which sources fail must not attract more of them quickly.
+    /// Whether the next source may move at once. A worker on which sources fail must not attract
+    /// more of them quickly.
     fn may_continue(&self, state: &State, statuses: &Statuses) -> bool {
         let mut subtasks = self.moved.iter().flat_map(|source| state.subtasks_of_source(source));
         self.moving.is_none()
@@ -170,13 +181,22 @@ impl Placements {
         }
     }
 
-    /// The sources that this leader has placed a moment ago, and that have a subtask which has not begun to run.
-    pub(crate) fn starting(&self, state: &State, statuses: &Statuses, at: Millis) -> BTreeSet<SourceId> {
+    /// The sources that this leader has placed a moment ago, and that have a subtask which has not
+    /// begun to run.
+    pub(crate) fn starting(
+        &self,
+        state: &State,
+        statuses: &Statuses,
+        at: Millis,
+    ) -> BTreeSet<SourceId> {
         let has_begun = |report: &ObservedSubtask| report.stage != Some(Stage::New);
         let is_starting = |source: &SourceId| {
             state.subtasks_of_source(source).any(|subtask| is_awaited(subtask, statuses, has_begun))
         };
-        self.inner.lock().arrivals.starting(at, is_starting, |source| state.worker_of(source).map(|worker| &worker.name))
+        self.inner
+            .lock()
+            .arrivals
+            .starting(at, is_starting, |source| state.worker_of(source).map(|worker| &worker.name))
     }
 
     /// Why a source is where it is, and how long ago it was placed, if this leader has placed it.
@@ -202,20 +222,28 @@ pub fn unsettled(state: &State, statuses: &Statuses) -> BTreeSet<SourceId> {
         .collect()
 }
 
-/// Whether the subtask has work left, and its present owner has not sent a report that `is_reached` accepts.
-fn is_awaited(subtask: &Subtask, statuses: &Statuses, is_reached: impl Fn(&ObservedSubtask) -> bool) -> bool {
+/// Whether the subtask has work left, and its present owner has not sent a report that `is_reached`
+/// accepts.
+fn is_awaited(
+    subtask: &Subtask,
+    statuses: &Statuses,
+    is_reached: impl Fn(&ObservedSubtask) -> bool,
+) -> bool {
     let has_reached = statuses.inspect(&subtask.id, |latest| {
-        subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch) && is_reached(&latest.report)
+        subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch)
+            && is_reached(&latest.report)
     });
     !subtask.finished && subtask.desired_stage != DesiredStage::Stopped && has_reached != Some(true)
 }
 
-/// The subtask replicates or was paused by an operator, as DM demands it for `transfer-source`, and has no error.
+/// The subtask replicates or was paused by an operator, as DM demands it for `transfer-source`, and
+/// has no error.
 fn is_settled(report: &ObservedSubtask) -> bool {
     let rests = match report.stage {
         Some(Stage::Running) => report.unit == Some(UnitKind::Sync),
         Some(Stage::Paused | Stage::Finished) => true,
-        Some(Stage::New | Stage::Stopped | Stage::Pausing | Stage::Resuming | Stage::Stopping) | None => false,
+        Some(Stage::New | Stage::Stopped | Stage::Pausing | Stage::Resuming | Stage::Stopping)
+        | None => false,
     };
     rests && report.errors.is_empty()
 }
@@ -242,7 +270,11 @@ mod tests {
         let assign = PlacementStep::Assign { source, worker, session: SessionId(1), expect: None };
         assert_eq!(balance_after(&begin, Reason::Uneven { most: 9, least: 0 }), Balance::Never);
         assert_eq!(balance_after(&assign, Reason::Drained), Balance::AtGap(GAP));
-        assert_eq!(balance_after(&assign, Reason::Drained), Balance::Never, "an operator has moved it back");
+        assert_eq!(
+            balance_after(&assign, Reason::Drained),
+            Balance::Never,
+            "an operator has moved it back"
+        );
     }
 
     #[test]
@@ -253,11 +285,19 @@ mod tests {
             arrivals.add(SourceId::parse(source).unwrap(), Millis(at));
         }
         let mut starting = |at, begun: &str| {
-            let found = arrivals.starting(Millis(at), |id| id.as_str() != begun, |id| id.as_str().chars().next());
+            let found = arrivals.starting(
+                Millis(at),
+                |id| id.as_str() != begun,
+                |id| id.as_str().chars().next(),
+            );
             found.iter().map(SourceId::as_str).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(starting(4_000, "a2"), "a1 a3 a4 b1");
-        assert_eq!(starting(8_000, "a3"), "a4", "a later source has passed a1, and nothing runs on b");
+        assert_eq!(
+            starting(8_000, "a3"),
+            "a4",
+            "a later source has passed a1, and nothing runs on b"
+        );
         assert_eq!(starting(12_999, ""), "a4");
         assert_eq!(starting(13_000, ""), "");
     }
@@ -268,10 +308,16 @@ mod tests {
         let statuses = Statuses::default();
         let placements = Placements::new(Millis(1_000));
         assert_eq!(placements.balance(&state, &statuses, true, Millis(10_999)), Balance::Never);
-        assert_eq!(placements.balance(&state, &statuses, true, Millis(11_000)), Balance::AtGap(GAP));
+        assert_eq!(
+            placements.balance(&state, &statuses, true, Millis(11_000)),
+            Balance::AtGap(GAP)
+        );
         assert_eq!(placements.balance(&state, &statuses, false, Millis(11_000)), Balance::Never);
         placements.balance_now();
-        assert_eq!(placements.balance(&state, &statuses, false, Millis(11_000)), Balance::AtGap(GAP));
+        assert_eq!(
+            placements.balance(&state, &statuses, false, Millis(11_000)),
+            Balance::AtGap(GAP)
+        );
         placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), true, Millis(11_000));
         assert_eq!(
             placements.balance(&state, &statuses, false, Millis(11_000)),
@@ -279,6 +325,10 @@ mod tests {
             "a move is under way"
         );
         placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), false, Millis(11_000));
-        assert_eq!(placements.balance(&state, &statuses, false, Millis(11_000)), Balance::Never, "once is enough");
+        assert_eq!(
+            placements.balance(&state, &statuses, false, Millis(11_000)),
+            Balance::Never,
+            "once is enough"
+        );
     }
 }

@@ -1,8 +1,9 @@
-//! Collects the progress that workers report, and writes it in one command, at most once a second. A new stage or an
-//! end is written at once. What is too large for one command is written in several.
+//! Collects the progress that workers report, and writes it in one command, at most once a second.
+//! A new stage or an end is written at once. What is too large for one command is written in
+//! several.
 //!
-//! The command goes to the Raft log. It is only a copy: the progress from which a subtask resumes is in the target
-//! database.
+//! The command goes to the Raft log. It is only a copy: the progress from which a subtask resumes
+//! is in the target database.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -53,8 +54,9 @@ impl ProgressQueue {
         }
     }
 
-    /// Counts the progress in `state` as written. Otherwise a new leader would write that of every subtask again, as
-    /// soon as the workers report to it. Must be called before anything is drained.
+    /// Counts the progress in `state` as written. Otherwise a new leader would write that of every
+    /// subtask again, as soon as the workers report to it. Must be called before anything is
+    /// drained.
     pub(crate) fn inherit(&self, state: &State) {
         let mut sent = BTreeMap::new();
         for subtask in state.subtasks() {
@@ -80,8 +82,8 @@ impl ProgressQueue {
     }
 }
 
-/// The report that would change nothing in `subtask`. There is none while a takeover is pending, because a report with
-/// the former owner's watermark completes it.
+/// The report that would change nothing in `subtask`. There is none while a takeover is pending,
+/// because a report with the former owner's watermark completes it.
 fn written(subtask: &Subtask) -> Option<ProgressReport> {
     if subtask.unfenced.is_some() || subtask.take_over {
         return None;
@@ -99,7 +101,10 @@ fn written(subtask: &Subtask) -> Option<ProgressReport> {
 }
 
 fn is_urgent(sent: &ProgressReport, new: &ProgressReport) -> bool {
-    sent.epoch != new.epoch || sent.stage != new.stage || sent.unit != new.unit || sent.finished != new.finished
+    sent.epoch != new.epoch
+        || sent.stage != new.stage
+        || sent.unit != new.unit
+        || sent.finished != new.finished
 }
 
 pub(crate) async fn run(leading: Arc<LeaderState>) {
@@ -116,7 +121,8 @@ pub(crate) async fn run(leading: Arc<LeaderState>) {
         if reports.is_empty() {
             continue;
         }
-        let propose = |reports| leading.propose(Command::ReportProgress(ReportProgress { reports }));
+        let propose =
+            |reports| leading.propose(Command::ReportProgress(ReportProgress { reports }));
         let Err(LostReports { reports, reason }) = write(reports, propose).await else {
             complaint = None;
             continue;
@@ -141,8 +147,8 @@ struct LostReports {
     reason: String,
 }
 
-/// Proposes the reports in as few commands as possible, and returns those that were not written. GTID sets of old
-/// sources have kilobytes, so many subtasks may be too much for one command.
+/// Proposes the reports in as few commands as possible, and returns those that were not written.
+/// GTID sets of old sources have kilobytes, so many subtasks may be too much for one command.
 async fn write<F, T>(
     reports: Vec<ProgressReport>,
     propose: impl Fn(Vec<ProgressReport>) -> F,
@@ -179,10 +185,12 @@ mod tests {
 
     use super::*;
 
-    /// Writes ten subtasks. A command holds three at most, and one subtask is too large by itself. Returns what was
-    /// written, and what was not.
+    /// Writes ten subtasks. A command holds three at most, and one subtask is too large by itself.
+    /// Returns what was written, and what was not.
     async fn write_ten(has_quorum: bool) -> (Vec<u64>, Vec<u64>) {
-        let epochs = |reports: &[ProgressReport]| reports.iter().map(|report| report.epoch.0).collect::<Vec<u64>>();
+        let epochs = |reports: &[ProgressReport]| {
+            reports.iter().map(|report| report.epoch.0).collect::<Vec<u64>>()
+        };
         let log = RefCell::new(Vec::new());
         let propose = |reports: Vec<ProgressReport>| {
             ready(if reports.len() > 3 || reports.iter().any(|report| report.epoch == Epoch(5)) {
@@ -194,7 +202,9 @@ mod tests {
                 Err(Error::from(ProposeError::NoQuorum))
             })
         };
-        let lost = write((0..10).map(|epoch| report(epoch, Stage::Running)).collect(), propose).await.unwrap_err();
+        let lost = write((0..10).map(|epoch| report(epoch, Stage::Running)).collect(), propose)
+            .await
+            .unwrap_err();
         (log.take(), epochs(&lost.reports))
     }
 
@@ -231,7 +241,8 @@ mod tests {
 
     #[test]
     fn a_new_stage_is_urgent_and_a_new_counter_is_not() {
-        let counted = ProgressReport { chunks: Chunks { done: 1, total: 2 }, ..report(1, Stage::Running) };
+        let counted =
+            ProgressReport { chunks: Chunks { done: 1, total: 2 }, ..report(1, Stage::Running) };
         assert!(!is_urgent(&report(1, Stage::Running), &counted));
         assert!(is_urgent(&report(1, Stage::Running), &report(1, Stage::Paused)));
         assert!(is_urgent(&report(1, Stage::Running), &report(2, Stage::Running)));

@@ -1,4 +1,5 @@
-//! The proxies that this leader hears. The replicated route says which ones exist; any other of those is silent.
+//! The proxies that this leader hears. The replicated route says which ones exist; any other of
+//! those is silent.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -67,7 +68,10 @@ impl Proxies {
         let mut links = self.0.subscribe();
         let (reply, answer) = oneshot::channel();
         let asked = async {
-            let heard = timeout(RECONNECT_LIMIT, links.wait_for(|all| all.contains_key(&proxy.instance_uuid)));
+            let heard = timeout(
+                RECONNECT_LIMIT,
+                links.wait_for(|all| all.contains_key(&proxy.instance_uuid)),
+            );
             let questions = heard.await.ok()?.ok()?.get(&proxy.instance_uuid)?.questions.clone();
             questions.send((question, reply)).await.ok()?;
             timeout(ANSWER_LIMIT, answer).await.ok()?.ok()
@@ -81,7 +85,8 @@ pub(crate) fn attached<'a>(state: &'a State, task: &TaskName) -> &'a [Proxy] {
     state.route(task).map_or(&[], |route| &route.proxies)
 }
 
-/// The proxies of a route for the API, ordered by name. `heard` is `None` on a master that does not lead.
+/// The proxies of a route for the API, ordered by name. `heard` is `None` on a master that does not
+/// lead.
 pub(crate) fn list(route: &Route, heard: Option<&Proxies>) -> Vec<pb::ProxyInfo> {
     let links = heard.map(|it| it.0.borrow());
     let without_link = if heard.is_some() { ProxyState::Silent } else { ProxyState::Unknown };

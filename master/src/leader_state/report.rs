@@ -1,5 +1,5 @@
-//! What a worker says of itself and of its subtasks, in the leader's own types. [`leader::heartbeat`](crate::leader::heartbeat) reads
-//! them from the messages.
+//! What a worker says of itself and of its subtasks, in the leader's own types.
+//! [`leader::heartbeat`](crate::leader::heartbeat) reads them from the messages.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,8 @@ pub struct ObservedSubtask {
     /// `None`: a stage that this version does not know.
     pub stage: Option<Stage>,
     pub unit: Option<UnitKind>,
-    /// Why the subtask is paused, each error as dmctl prints it. Empty when it runs, or when an operator paused it.
+    /// Why the subtask is paused, each error as dmctl prints it. Empty when it runs, or when an
+    /// operator paused it.
     pub errors: Vec<String>,
     /// Where the DDL begins that the error is about.
     pub error_position: Option<BinlogPosition>,

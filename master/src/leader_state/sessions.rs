@@ -1,14 +1,18 @@
-//! The sessions that this leader hears, when it heard them last, and which streams to wake for a new assignment.
+//! The sessions that this leader hears, when it heard them last, and which streams to wake for a
+//! new assignment.
 //!
-//! No session is ended here: the scheduler gets the facts, and a committed command ends the session. All of this is in
-//! memory; a new leader starts its timers again.
+//! No session is ended here: the scheduler gets the facts, and a committed command ends the
+//! session. All of this is in memory; a new leader starts its timers again.
 //!
-//! A session outlives the gRPC *stream* that carries its heartbeats. `Silence::Quiet` means that no connection failure
-//! is known. After `Silence::Broken` the leader *redials* the worker's port; a refused connection proves that the
-//! process is dead.
-//! `Heard::NotSince` means no heartbeat since the timers were started.
+//! A session outlives the gRPC *stream* that carries its heartbeats. `Silence::Quiet` means that no
+//! connection failure is known. After `Silence::Broken` the leader *redials* the worker's port; a
+//! refused connection proves that the process is dead. `Heard::NotSince` means no heartbeat since
+//! the timers were started.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_model::{SessionId, SourceId};
 use dm_state::{
@@ -74,7 +78,8 @@ enum Departure {
 pub struct LostSession {
     pub session: SessionId,
     pub cause: ExpiryCause,
-    /// When this leader had heard it last. The worker may be heard again before the end of its session is committed.
+    /// When this leader had heard it last. The worker may be heard again before the end of its
+    /// session is committed.
     pub heard: Option<Millis>,
 }
 
@@ -168,22 +173,34 @@ impl Sessions {
 
     /// Whether the worker has begun to shut down.
     pub fn is_leaving(&self, session: SessionId) -> bool {
-        self.inner.lock().live.get(&session).is_some_and(|live| live.departure != Departure::Staying)
+        self.inner
+            .lock()
+            .live
+            .get(&session)
+            .is_some_and(|live| live.departure != Departure::Staying)
     }
 
-    /// Whether the process of a session is alive: it has a stream and was heard within `limit`. If it has not reached
-    /// this leader yet, that is unknown for a while, unless its address refuses connections.
+    /// Whether the process of a session is alive: it has a stream and was heard within `limit`. If
+    /// it has not reached this leader yet, that is unknown for a while, unless its address refuses
+    /// connections.
     pub fn liveness(&self, session: SessionId, now: Millis, limit: Millis) -> Liveness {
         let inner = self.inner.lock();
         let within = |since: Millis, limit: Millis| now.0.saturating_sub(since.0) <= limit.0;
         match inner.live.get(&session).map(|live| (live.silence, live.heard)) {
             Some((Silence::Quiet, Heard::At(at))) if within(at, limit) => Liveness::Alive,
-            Some((Silence::Quiet, Heard::NotSince(since))) if within(since, limit) => Liveness::Unknown,
+            Some((Silence::Quiet, Heard::NotSince(since))) if within(since, limit) => {
+                Liveness::Unknown
+            }
             Some((Silence::Quiet | Silence::Broken { .. }, _)) => Liveness::Dead,
             None => {
                 let silence = inner.unheard.get(&session).map(|unheard| unheard.silence);
-                let is_dead = matches!(silence, Some(Silence::Broken { redial: Redial::Refused, .. }));
-                if !is_dead && within(inner.timers_since, inner.grace) { Liveness::Unknown } else { Liveness::Dead }
+                let is_dead =
+                    matches!(silence, Some(Silence::Broken { redial: Redial::Refused, .. }));
+                if !is_dead && within(inner.timers_since, inner.grace) {
+                    Liveness::Unknown
+                } else {
+                    Liveness::Dead
+                }
             }
         }
     }
@@ -202,14 +219,20 @@ impl Sessions {
 
     /// The result of connecting to the worker after its stream has ended.
     pub fn redialled(&self, stream: &SessionStream, result: Redial) {
-        if let Some(live) = self.inner.lock().live.get_mut(&stream.session).filter(|live| live.stream == stream.number)
+        if let Some(live) = self
+            .inner
+            .lock()
+            .live
+            .get_mut(&stream.session)
+            .filter(|live| live.stream == stream.number)
             && let Silence::Broken { redial, .. } = &mut live.silence
         {
             *redial = result;
         }
     }
 
-    /// Sessions whose stream has not reached this leader and that are not known to be dead, with their addresses.
+    /// Sessions whose stream has not reached this leader and that are not known to be dead, with
+    /// their addresses.
     pub fn unheard(&self, state: &State) -> Vec<(SessionId, String)> {
         let inner = self.inner.lock();
         let is_dead = |id: &SessionId| {
@@ -228,7 +251,8 @@ impl Sessions {
         let mut inner = self.inner.lock();
         if !inner.live.contains_key(&session) {
             let silence = Silence::Broken { at: now, redial: result };
-            inner.unheard.entry(session).or_insert(Unheard { since: now, silence }).silence = silence;
+            inner.unheard.entry(session).or_insert(Unheard { since: now, silence }).silence =
+                silence;
         }
     }
 
@@ -254,12 +278,20 @@ impl Sessions {
         }
     }
 
-    /// The health of every session in the state, and the sessions to end. Forgets sessions that have ended. `silent` is
-    /// the cluster's `keepalive-ttl`, for workers that have not asked for a time of their own.
-    pub fn facts(&self, state: &State, now: Millis, silent: Millis) -> (LeaderFacts, Vec<LostSession>) {
+    /// The health of every session in the state, and the sessions to end. Forgets sessions that
+    /// have ended. `silent` is the cluster's `keepalive-ttl`, for workers that have not asked for a
+    /// time of their own.
+    pub fn facts(
+        &self,
+        state: &State,
+        now: Millis,
+        silent: Millis,
+    ) -> (LeaderFacts, Vec<LostSession>) {
         let mut inner = self.inner.lock();
         // the state may be older than a session that has its stream already
-        let lives = |session: &SessionId| state.session(*session).is_some() || session.0 > state.applied().0;
+        let lives = |session: &SessionId| {
+            state.session(*session).is_some() || session.0 > state.applied().0
+        };
         inner.live.retain(|session, live| {
             let lives = lives(session);
             if !lives {
@@ -275,11 +307,14 @@ impl Sessions {
             let (heard, silence) = match live.get(&session.id) {
                 Some(live) => (live.heard, live.silence),
                 None => {
-                    let unheard = unheard.entry(session.id).or_insert(Unheard { since: now, silence: Silence::Quiet });
+                    let unheard = unheard
+                        .entry(session.id)
+                        .or_insert(Unheard { since: now, silence: Silence::Quiet });
                     (Heard::NotSince(unheard.since.max(*timers_since)), unheard.silence)
                 }
             };
-            let silent = if session.keepalive_ms > 0 { Millis(session.keepalive_ms) } else { silent };
+            let silent =
+                if session.keepalive_ms > 0 { Millis(session.keepalive_ms) } else { silent };
             let ttl = Ttl::of_keepalive(silent, *grace);
             let departure = live.get(&session.id).map_or(Departure::Staying, |live| live.departure);
             if departure == Departure::Leaving {
@@ -308,11 +343,13 @@ impl Sessions {
         (facts, lost)
     }
 
-    /// Assignments of `revision` were made for a session. Notes which sources that are being moved away are missing in
-    /// them.
+    /// Assignments of `revision` were made for a session. Notes which sources that are being moved
+    /// away are missing in them.
     pub fn mark_notified(&self, state: &State, session: SessionId, revision: u64) {
         let mut inner = self.inner.lock();
-        inner.asked_to_drain.retain(|source, _| state.source(source).is_some_and(|source| source.moving_to.is_some()));
+        inner.asked_to_drain.retain(|source, _| {
+            state.source(source).is_some_and(|source| source.moving_to.is_some())
+        });
         for source in state.sources_on(session).filter(|source| source.moving_to.is_some()) {
             inner.asked_to_drain.entry(source.id.clone()).or_insert(revision);
         }
@@ -322,10 +359,14 @@ impl Sessions {
         self.inner.lock().asked_to_drain.clone()
     }
 
-    /// Whether it makes sense to ask the worker: its stream has not ended. A new leader assumes that workers it has not
-    /// heard yet are alive.
+    /// Whether it makes sense to ask the worker: its stream has not ended. A new leader assumes
+    /// that workers it has not heard yet are alive.
     pub fn may_answer(&self, session: SessionId) -> bool {
-        self.inner.lock().live.get(&session).is_none_or(|live| matches!(live.silence, Silence::Quiet))
+        self.inner
+            .lock()
+            .live
+            .get(&session)
+            .is_none_or(|live| matches!(live.silence, Silence::Quiet))
     }
 }
 
@@ -356,8 +397,15 @@ mod tests {
             keepalive_ms,
         };
         let commands = [
-            Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }),
-            Command::RegisterWorker(RegisterWorker { name: worker, addr: "h:1".into(), ephemeral: false }),
+            Command::Bootstrap(Bootstrap {
+                cluster_id: ClusterId("c".into()),
+                founders: Vec::new(),
+            }),
+            Command::RegisterWorker(RegisterWorker {
+                name: worker,
+                addr: "h:1".into(),
+                ephemeral: false,
+            }),
             Command::OpenSession(open),
         ];
         for (index, command) in (1..).zip(commands) {
@@ -448,7 +496,11 @@ mod tests {
         sessions.heard(&stream, Millis(2_600), false);
         assert_eq!(liveness(2_700), Liveness::Alive);
         sessions.restart_timers(Millis(60_000));
-        assert_eq!((liveness(61_500), liveness(61_501)), (Liveness::Unknown, Liveness::Dead), "the leader stood still");
+        assert_eq!(
+            (liveness(61_500), liveness(61_501)),
+            (Liveness::Unknown, Liveness::Dead),
+            "the leader stood still"
+        );
         sessions.heard(&stream, Millis(70_000), false);
         sessions.broken(&stream, Millis(70_100));
         assert_eq!(liveness(70_100), Liveness::Dead, "its stream broke");
@@ -470,7 +522,8 @@ mod tests {
         let sessions = Sessions::new(Millis(0), GRACE);
         let stream = sessions.attach(SESSION, Millis(1_000));
         assert_eq!(health(&sessions, 1_100), Health::Healthy);
-        let is_unpaced = || sessions.facts(&state(0), Millis(1_200), Millis(5_000)).0.leaving.contains(&SESSION);
+        let is_unpaced =
+            || sessions.facts(&state(0), Millis(1_200), Millis(5_000)).0.leaving.contains(&SESSION);
         sessions.note_handing_over(SESSION);
         assert_eq!((health(&sessions, 1_150), is_unpaced()), (Health::Draining, false));
         sessions.heard(&stream, Millis(1_200), true);
@@ -489,7 +542,10 @@ mod tests {
         assert_eq!(health(&sessions, 2_400), Health::Lost);
         let again = sessions.attach(SESSION, Millis(2_500));
         assert_eq!(health(&sessions, 2_600), Health::Healthy);
-        assert!(!sessions.broken(&stream, Millis(2_700)), "the old stream has nothing to say any more");
+        assert!(
+            !sessions.broken(&stream, Millis(2_700)),
+            "the old stream has nothing to say any more"
+        );
         assert!(sessions.is_current(&again) && !sessions.is_current(&stream));
     }
 
@@ -499,7 +555,14 @@ mod tests {
         let stream = sessions.attach(SESSION, Millis(1_000));
         let (_, lost) = sessions.facts(&state(0), Millis(6_000), Millis(5_000));
         sessions.heard(&stream, Millis(6_100), false);
-        assert_eq!(lost, [LostSession { session: SESSION, cause: ExpiryCause::Silent, heard: Some(Millis(1_000)) }]);
+        assert_eq!(
+            lost,
+            [LostSession {
+                session: SESSION,
+                cause: ExpiryCause::Silent,
+                heard: Some(Millis(1_000))
+            }]
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The newest report of every subtask, as heartbeats bring them. `query-status` reads it and never asks a worker.
+//! The newest report of every subtask, as heartbeats bring them. `query-status` reads it and never
+//! asks a worker.
 
 use std::collections::BTreeMap;
 
@@ -32,14 +33,16 @@ pub struct Reported {
 }
 
 impl Reported {
-    /// How far behind replication is by now, if nothing has changed since the report. `None` when it was not known.
+    /// How far behind replication is by now, if nothing has changed since the report. `None` when
+    /// it was not known.
     pub fn seconds_behind(&self) -> Option<u64> {
         Some(self.report.seconds_behind? + self.at.elapsed().as_secs())
     }
 }
 
 impl Statuses {
-    /// Takes a heartbeat in. Only what owners report is kept: other reports hide nothing and fill no memory.
+    /// Takes a heartbeat in. Only what owners report is kept: other reports hide nothing and fill
+    /// no memory.
     pub fn take(&self, state: &State, session: SessionId, heartbeat: &Heartbeat) {
         let mut inner = self.inner.lock();
         inner.sources.insert(session, heartbeat.sources.clone());
@@ -48,7 +51,11 @@ impl Statuses {
                 continue;
             }
             // two heartbeats may have been read under two states
-            if inner.reports.get(&report.subtask).is_some_and(|known| known.report.epoch > report.epoch) {
+            if inner
+                .reports
+                .get(&report.subtask)
+                .is_some_and(|known| known.report.epoch > report.epoch)
+            {
                 continue;
             }
             let reported = Reported { session, at: Instant::now(), report: report.clone() };
@@ -76,11 +83,16 @@ impl Statuses {
     }
 
     /// Reads from the latest report without copying it. `read` runs under the lock of all reports.
-    pub(crate) fn inspect<T>(&self, id: &SubtaskId, read: impl FnOnce(&Reported) -> T) -> Option<T> {
+    pub(crate) fn inspect<T>(
+        &self,
+        id: &SubtaskId,
+        read: impl FnOnce(&Reported) -> T,
+    ) -> Option<T> {
         self.inner.lock().reports.get(id).map(read)
     }
 
-    /// The last reported status of replication, which begins after the first round of the full copy.
+    /// The last reported status of replication, which begins after the first round of the full
+    /// copy.
     pub(crate) fn replication(&self, id: &SubtaskId) -> Option<dm_proto::pb::SyncStatus> {
         self.latest(id)?.report.shown?.into_message().replication().cloned()
     }

@@ -1,4 +1,5 @@
-//! The status of one subtask as every client sees it: the worker's report, completed by what the masters know.
+//! The status of one subtask as every client sees it: the worker's report, completed by what the
+//! masters know.
 
 use dm_insight::explain::Measured;
 use dm_proto::{
@@ -16,18 +17,26 @@ use super::{
 };
 
 /// `statuses` is `None` on a master that is not the leader.
-pub(crate) fn of(state: &State, subtask: &Subtask, statuses: Option<&Statuses>) -> pb::SubTaskStatus {
+pub(crate) fn of(
+    state: &State,
+    subtask: &Subtask,
+    statuses: Option<&Statuses>,
+) -> pb::SubTaskStatus {
     let reported = statuses.and_then(|it| it.latest(&subtask.id));
     let of_source = statuses.and_then(|it| it.of_source(state, &subtask.id.source)?.result);
     let facts = Facts {
         is_leader: statuses.is_some(),
         has_worker: state.worker_of(&subtask.id.source).is_some(),
         is_source_failing: of_source.is_some_and(|result| !result.errors.is_empty()),
-        lag_seconds: reported.as_ref().and_then(Reported::seconds_behind).map_or(-1, u64::cast_signed),
+        lag_seconds: reported
+            .as_ref()
+            .and_then(Reported::seconds_behind)
+            .map_or(-1, u64::cast_signed),
     };
     let mut status = reported_or_stored(state, subtask, reported, &facts);
     status.state = Some(task_state::decide(&status, &facts));
-    status.validation = status.validation.take().map(|it| task_state::with_current_verdict(it, &status));
+    status.validation =
+        status.validation.take().map(|it| task_state::with_current_verdict(it, &status));
     status
 }
 
@@ -38,8 +47,9 @@ fn reported_or_stored(
     reported: Option<Reported>,
     facts: &Facts,
 ) -> pb::SubTaskStatus {
-    let explained =
-        |measured| Some(dm_proto::insight::explanation(&subtask.id, dm_insight::explain::explain(&measured)));
+    let explained = |measured| {
+        Some(dm_proto::insight::explanation(&subtask.id, dm_insight::explain::explain(&measured)))
+    };
     let is_present = |reported: &Reported| {
         subtask.finished || subtask.owner.is_some_and(|owner| owner.epoch == reported.report.epoch)
     };
@@ -54,21 +64,27 @@ fn reported_or_stored(
             status.explanation = explained(Measured::Silent(at.elapsed()));
         }
         if let Some(sync) = status.replication_mut() {
-            sync.pending_table_commands = i64::try_from(subtask.table_commands.len()).unwrap_or(i64::MAX);
+            sync.pending_table_commands =
+                i64::try_from(subtask.table_commands.len()).unwrap_or(i64::MAX);
             sync.synced &= subtask.table_commands.is_empty() && report_age_ms <= SILENCE_MS;
             sync.seconds_behind_master = facts.lag_seconds;
         }
         return status;
     }
     let stage = state.shown_stage(&subtask.id).unwrap_or(dm_model::Stage::New);
-    let unit = subtask.progress.as_ref().map_or(pb::UnitType::InvalidUnit, |progress| progress.unit.into());
+    let unit = subtask
+        .progress
+        .as_ref()
+        .map_or(pb::UnitType::InvalidUnit, |progress| progress.unit.into());
     let result = match subtask.desired_stage {
         DesiredStage::Paused => Some(pb::ProcessResult::canceled()),
         DesiredStage::Running | DesiredStage::Stopped => None,
     };
     let (msg, measured) = match (&subtask.owner, subtask.finished) {
         (_, true) => ("the full copy is complete", Measured::Finished),
-        (Some(_), false) if !facts.is_leader => ("only a leader knows what the dm-worker says", Measured::Unreported),
+        (Some(_), false) if !facts.is_leader => {
+            ("only a leader knows what the dm-worker says", Measured::Unreported)
+        }
         (Some(_), false) => ("waiting for the first report of the dm-worker", Measured::Unreported),
         (None, false) if subtask.is_unstarted() => {
             ("created, but not started: `resume-task` starts it", Measured::Paused)

@@ -1,4 +1,5 @@
-//! Decides the state of a task on one source, and whether its validation verdict is current (ADR 73). Pure.
+//! Decides the state of a task on one source, and whether its validation verdict is current
+//! (ADR 73). Pure.
 
 use dm_proto::{
     pb::{self, DetachedState, Stage, sub_task_status::Status},
@@ -21,9 +22,13 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
     let validation = status.validation.as_ref();
     let comparison = validation.and_then(|it| it.comparison.as_ref());
     let differs = comparison.is_some_and(|it| it.open_differences + it.different_tables > 0);
-    let is_binlog_at_risk = status.binlog_retention.as_ref().is_some_and(|it| !it.advice.is_empty());
-    let has_table =
-        |state| status.replication().is_some_and(|it| it.detached_tables.iter().any(|it| it.state() == state));
+    let is_binlog_at_risk =
+        status.binlog_retention.as_ref().is_some_and(|it| !it.advice.is_empty());
+    let has_table = |state| {
+        status
+            .replication()
+            .is_some_and(|it| it.detached_tables.iter().any(|it| it.state() == state))
+    };
     // The first rule that applies wins.
     let rules = [
         (phase == State::Finished && differs, State::Differences, "operator"),
@@ -34,12 +39,21 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
         (is_binlog_at_risk && phase != State::Stopped, State::BinlogAtRisk, "source's DBA"),
         (matches!(phase, State::Paused | State::Stopped), phase, "operator"),
         (differs, State::Differences, "operator"),
-        (has_table(DetachedState::Suspended) || has_table(DetachedState::NeedsCopy), State::TableStopped, "operator"),
-        (validation.is_some_and(|it| has_error(it.result.as_ref())), State::ValidationFailing, "operator"),
+        (
+            has_table(DetachedState::Suspended) || has_table(DetachedState::NeedsCopy),
+            State::TableStopped,
+            "operator",
+        ),
+        (
+            validation.is_some_and(|it| has_error(it.result.as_ref())),
+            State::ValidationFailing,
+            "operator",
+        ),
         (has_table(DetachedState::WaitingForLock), State::ShardDdl, "source's DBA"),
         (phase != State::Unknown && !at_bottleneck.is_empty(), State::Slow, at_bottleneck),
     ];
-    let (_, condition, actor) = rules.into_iter().find(|(applies, ..)| *applies).unwrap_or((true, phase, ""));
+    let (_, condition, actor) =
+        rules.into_iter().find(|(applies, ..)| *applies).unwrap_or((true, phase, ""));
     pb::TaskState {
         phase: phase.as_str().to_owned(),
         condition: condition.as_str().to_owned(),
@@ -49,22 +63,28 @@ pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState
     }
 }
 
-/// Replaces `valid` by `stale` unless the comparison covers the source as it is now. `status` has its state decided.
+/// Replaces `valid` by `stale` unless the comparison covers the source as it is now. `status` has
+/// its state decided.
 pub(crate) fn with_current_verdict(
     mut validation: pb::ValidationStatus,
     status: &pb::SubTaskStatus,
 ) -> pb::ValidationStatus {
     // The worker of a paused subtask keeps polling the end of the binlog.
     let is_at_end = |it: &pb::SyncStatus| {
-        has_all_tables(it) && it.source_position().is_some_and(|end| it.applied_position() == Some(end))
+        has_all_tables(it)
+            && it.source_position().is_some_and(|end| it.applied_position() == Some(end))
     };
-    let is_source_unchanged =
-        status.phase() == State::Paused && status.report_age_ms <= SILENCE_MS && status.sync().is_some_and(is_at_end);
+    let is_source_unchanged = status.phase() == State::Paused
+        && status.report_age_ms <= SILENCE_MS
+        && status.sync().is_some_and(is_at_end);
     if status.phase() == State::Finished {
         return validation;
     }
     if !status.is_caught_up() && !is_source_unchanged {
-        validation.mark_stale(&format!("replication has not caught up ({})", status.condition().as_str()));
+        validation.mark_stale(&format!(
+            "replication has not caught up ({})",
+            status.condition().as_str()
+        ));
     } else if has_error(validation.result.as_ref()) {
         validation.mark_stale("validation is failing");
     } else if validation.stage() == Stage::Stopped {
@@ -99,7 +119,8 @@ fn phase(status: &pb::SubTaskStatus, facts: &Facts) -> State {
         (Stage::Running, Some(Status::Sync(sync))) => {
             // Right after a short copy the lag is small even if nothing can be applied.
             let has_begun = sync.synced || sync.total_rows > 0 || sync.filtered_rows > 0;
-            let is_caught_up = has_begun && has_all_tables(sync) && is_negligible(facts.lag_seconds);
+            let is_caught_up =
+                has_begun && has_all_tables(sync) && is_negligible(facts.lag_seconds);
             if is_caught_up { State::Replicating } else { State::CatchingUp }
         }
         _ => State::Starting,
@@ -122,16 +143,31 @@ mod tests {
 
     /// Phase, condition, verdict and actor of a valid subtask on a busy source, after `change`.
     fn after(change: fn(&mut pb::SubTaskStatus, &mut pb::SyncStatus, &mut Facts)) -> String {
-        let comparison = Some(pb::ValidationComparison { verdict: ShownVerdict::Valid.into(), ..Default::default() });
+        let comparison = Some(pb::ValidationComparison {
+            verdict: ShownVerdict::Valid.into(),
+            ..Default::default()
+        });
         let validation = Some(pb::ValidationStatus { comparison, ..Default::default() });
-        let mut status = pb::SubTaskStatus { stage: Stage::Running.into(), validation, ..Default::default() };
-        let mut sync = pb::SyncStatus { total_rows: 1, syncer_binlog: "(b.1, 4)".into(), ..Default::default() };
-        let mut facts = Facts { is_leader: true, has_worker: true, is_source_failing: false, lag_seconds: 5 };
+        let mut status =
+            pb::SubTaskStatus { stage: Stage::Running.into(), validation, ..Default::default() };
+        let mut sync = pb::SyncStatus {
+            total_rows: 1,
+            syncer_binlog: "(b.1, 4)".into(),
+            ..Default::default()
+        };
+        let mut facts =
+            Facts { is_leader: true, has_worker: true, is_source_failing: false, lag_seconds: 5 };
         change(&mut status, &mut sync, &mut facts);
         status.status = Some(Status::Sync(sync));
         status.state = Some(decide(&status, &facts));
-        let verdict = with_current_verdict(status.validation.clone().unwrap(), &status).comparison.unwrap().verdict;
-        [status.phase().as_str(), status.condition().as_str(), &verdict, status.actor()].join(" ").trim().to_owned()
+        let verdict = with_current_verdict(status.validation.clone().unwrap(), &status)
+            .comparison
+            .unwrap()
+            .verdict;
+        [status.phase().as_str(), status.condition().as_str(), &verdict, status.actor()]
+            .join(" ")
+            .trim()
+            .to_owned()
     }
 
     #[test]
@@ -140,11 +176,20 @@ mod tests {
         assert_eq!(after(|_, _, facts| facts.lag_seconds = 6), "catching-up catching-up stale");
         assert_eq!(after(|_, _, facts| facts.lag_seconds = -1), "catching-up catching-up stale");
         assert_eq!(after(|_, sync, _| sync.total_rows = 0), "catching-up catching-up stale");
-        assert_eq!(after(|_, sync, _| sync.pending_table_commands = 1), "catching-up catching-up stale");
+        assert_eq!(
+            after(|_, sync, _| sync.pending_table_commands = 1),
+            "catching-up catching-up stale"
+        );
         assert_eq!(after(|it, _, _| it.report_age_ms = 3_001), "silent silent stale operator");
-        assert_eq!(after(|_, _, facts| facts.has_worker = false), "no-worker no-worker stale operator");
+        assert_eq!(
+            after(|_, _, facts| facts.has_worker = false),
+            "no-worker no-worker stale operator"
+        );
         let at_ddl = after(|_, sync, _| {
-            let table = pb::DetachedTable { state: DetachedState::WaitingForLock.into(), ..Default::default() };
+            let table = pb::DetachedTable {
+                state: DetachedState::WaitingForLock.into(),
+                ..Default::default()
+            };
             (sync.detached_tables, sync.detached_table_count) = (vec![table], 1);
         });
         assert_eq!(at_ddl, "catching-up shard-ddl stale source's DBA");
@@ -152,12 +197,22 @@ mod tests {
 
     #[test]
     fn a_copy_without_lag_has_not_caught_up_and_shows_its_stopped_tables() {
-        let table = pb::DetachedTable { state: DetachedState::Suspended.into(), ..Default::default() };
-        for (detached_tables, condition) in [(vec![], State::Copying), (vec![table], State::TableStopped)] {
-            let replication = Some(pb::SyncStatus { total_rows: 1, detached_tables, ..Default::default() });
+        let table =
+            pb::DetachedTable { state: DetachedState::Suspended.into(), ..Default::default() };
+        for (detached_tables, condition) in
+            [(vec![], State::Copying), (vec![table], State::TableStopped)]
+        {
+            let replication =
+                Some(pb::SyncStatus { total_rows: 1, detached_tables, ..Default::default() });
             let status = Some(Status::Load(pb::LoadStatus { replication, ..Default::default() }));
-            let status = pb::SubTaskStatus { stage: Stage::Running.into(), status, ..Default::default() };
-            let facts = Facts { is_leader: true, has_worker: true, is_source_failing: false, lag_seconds: 0 };
+            let status =
+                pb::SubTaskStatus { stage: Stage::Running.into(), status, ..Default::default() };
+            let facts = Facts {
+                is_leader: true,
+                has_worker: true,
+                is_source_failing: false,
+                lag_seconds: 0,
+            };
             let state = decide(&status, &facts);
             assert_eq!((state.condition.as_str(), state.caught_up), (condition.as_str(), false));
         }
@@ -166,12 +221,15 @@ mod tests {
     #[test]
     fn a_verdict_is_stale_unless_it_covers_the_present_source() {
         let failed = after(|it, _, _| {
-            it.result = Some(pb::ProcessResult { errors: vec![Default::default()], ..Default::default() });
+            it.result =
+                Some(pb::ProcessResult { errors: vec![Default::default()], ..Default::default() });
             it.resumes_in_seconds = -1;
         });
         assert_eq!(failed, "error error stale operator");
         assert_eq!(after(|it, _, _| it.set_stage(Stage::Paused)), "paused paused stale operator");
-        let at_end = after(|it, sync, _| (it.stage, sync.master_binlog) = (Stage::Paused.into(), "(b.1, 4)".into()));
+        let at_end = after(|it, sync, _| {
+            (it.stage, sync.master_binlog) = (Stage::Paused.into(), "(b.1, 4)".into())
+        });
         assert_eq!(at_end, "paused paused valid operator");
         assert_eq!(after(|it, _, _| it.set_stage(Stage::Finished)), "finished finished valid");
         let stopped = after(|it, _, _| it.validation.as_mut().unwrap().set_stage(Stage::Stopped));

@@ -1,8 +1,8 @@
-//! Applies log entries. This is the only way to change the state. The result depends only on the state, the metadata
-//! and the command.
+//! Applies log entries. This is the only way to change the state. The result depends only on the
+//! state, the metadata and the command.
 //!
-//! A command that cannot be carried out gets a [`Rejection`] as its reply. Then only the applied index changes, and for
-//! a client's request the remembered answer.
+//! A command that cannot be carried out gets a [`Rejection`] as its reply. Then only the applied
+//! index changes, and for a client's request the remembered answer.
 //!
 //! Every DM-master calls this for each committed Raft entry.
 
@@ -27,8 +27,8 @@ use dm_model::{Epoch, Revision};
 
 use crate::{Applied, EntryMetadata, Rejection, Reply, State, Touched};
 
-/// Applies a change as the entry at `metadata.index`. A client's request that was carried out before gets the same
-/// answer and changes nothing.
+/// Applies a change as the entry at `metadata.index`. A client's request that was carried out
+/// before gets the same answer and changes nothing.
 pub(crate) fn apply(
     state: &mut State,
     metadata: EntryMetadata,
@@ -37,7 +37,10 @@ pub(crate) fn apply(
     let revision = metadata.index;
     let unchanged = |reply| Applied { revision, reply, touched: Touched::default() };
     if revision <= state.applied {
-        return unchanged(Reply::Rejected(Rejection::IndexNotAbove { index: revision, applied: state.applied }));
+        return unchanged(Reply::Rejected(Rejection::IndexNotAbove {
+            index: revision,
+            applied: state.applied,
+        }));
     }
     state.applied = revision;
     if let Some(reply) = metadata.client.as_ref().and_then(|request| state.clients.known(request)) {
@@ -47,7 +50,10 @@ pub(crate) fn apply(
     let mut change = StateUpdate { state, metadata, touched: Touched::default() };
     let reply = carry_out(&mut change).unwrap_or_else(Reply::Rejected);
     let touched = change.touched;
-    debug_assert!(reply.rejection().is_none() || touched.is_empty(), "a rejected command changes nothing");
+    debug_assert!(
+        reply.rejection().is_none() || touched.is_empty(),
+        "a rejected command changes nothing"
+    );
     if let Some(request) = client {
         Arc::make_mut(&mut state.clients).remember(&request, revision, reply.clone());
     }
@@ -57,7 +63,8 @@ pub(crate) fn apply(
 
 /// What a kind of command does.
 pub(crate) trait Transition {
-    /// What the command is about, for logs: names and numbers, never configuration texts, which may contain passwords.
+    /// What the command is about, for logs: names and numbers, never configuration texts, which may
+    /// contain passwords.
     fn subject(&self) -> String;
 
     /// Checks first and writes afterwards: a rejected command leaves the state as it was.

@@ -1,8 +1,8 @@
 //! The commands that change the cluster's state. Each is one atomic step.
 //!
-//! A command contains decisions (which worker gets which source), and never a computation that two versions of this
-//! program could do differently. Kinds are only added, each with the cluster version that knows it. A process that
-//! reads an unknown kind must stop and never skip it.
+//! A command contains decisions (which worker gets which source), and never a computation that two
+//! versions of this program could do differently. Kinds are only added, each with the cluster
+//! version that knows it. A process that reads an unknown kind must stop and never skip it.
 //!
 //! Commands are the entries of the masters' Raft log.
 
@@ -24,7 +24,9 @@ pub use crate::apply::{
     access::{ChangeAccess, PutAuditRecord},
     assign::{Assign, BeginMove, ConfirmFence, ExpireAndAssign, FenceOff, Place, Release},
     cutover::{AdvanceCutover, BeginCutover, ForgetCutover},
-    member::{Bootstrap, BumpIncarnation, RegisterMaster, RetireMaster, SetClusterVersion, SetEvicted},
+    member::{
+        Bootstrap, BumpIncarnation, RegisterMaster, RetireMaster, SetClusterVersion, SetEvicted,
+    },
     meta_kv::{CasMeta, DeleteMeta, PutMeta},
     operator::{ConsumeOperators, PutOperator, RemoveOperators, Selection},
     placement::{SetDrained, SetRebalancing},
@@ -35,17 +37,17 @@ pub use crate::apply::{
     source::{DeleteSource, Expect, PutSource, SetRelay},
     table::PutTableCommands,
     task::{
-        ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage, ThrottleTask,
-        UpdateTask,
+        ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage,
+        ThrottleTask, UpdateTask,
     },
 };
 
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
-/// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
-/// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers and proxies. 6: the proxy role.
-/// 7: `binlog skip` and `binlog replace` for a shard that waits in a lock, and the lock's rules for partitions.
-/// 8: the ids of findings, and rollbacks.
+/// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3:
+/// shard-DDL locks and table commands. 4: access rules, the audit log and unstarted tasks. 5:
+/// cutovers and proxies. 6: the proxy role. 7: `binlog skip` and `binlog replace` for a shard that
+/// waits in a lock, and the lock's rules for partitions. 8: the ids of findings, and rollbacks.
 pub const COMMAND_VERSION: u32 = 8;
 
 /// The content of a log entry with a command.
@@ -98,8 +100,8 @@ macro_rules! commands {
                 match self { $(Self::$kind(_) => stringify!($kind),)* }
             }
 
-            /// The cluster version that has introduced this kind. It may be proposed only when every voter knows at
-            /// least that version.
+            /// The cluster version that has introduced this kind. It may be proposed only when
+            /// every voter knows at least that version.
             pub fn since(&self) -> u32 {
                 self.fields_since().max(match self { $(Self::$kind(_) => $since,)* })
             }
@@ -108,9 +110,12 @@ macro_rules! commands {
                 match self { $(Self::$kind(_) => NearlyFull::$nearly_full,)* }
             }
 
-            /// The kind and what it is about; never configuration texts, which may contain passwords.
+            /// The kind and what it is about; never configuration texts, which may contain
+            /// passwords.
             fn describe(&self) -> String {
-                match self { $(Self::$kind(command) => format!("{} {}", self.name(), command.subject()),)* }
+                match self {
+                    $(Self::$kind(command) => format!("{} {}", self.name(), command.subject()),)*
+                }
             }
 
             fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
@@ -120,8 +125,8 @@ macro_rules! commands {
     };
 }
 
-// All commands. A new one needs a row here, and a type with its `Transition` in `apply`. Log, snapshots, version checks
-// and messages follow from these.
+// All commands. A new one needs a row here, and a type with its `Transition` in `apply`. Log,
+// snapshots, version checks and messages follow from these.
 commands! {
     // kind          since  on a disk that is nearly full
 
@@ -189,17 +194,28 @@ impl Command {
     /// The cluster version that has introduced the newest field that is set.
     fn fields_since(&self) -> u32 {
         let has_shards_or_tables = matches!(self, Self::CreateTask(it) if it.sharding.is_some())
-            || matches!(self, Self::UpdateTask(it) if it.sharding.is_some() || !it.added.is_empty());
+            || matches!(
+                self,
+                Self::UpdateTask(it) if it.sharding.is_some() || !it.added.is_empty()
+            );
         let grants_proxy = |change: &Change| matches!(change, Change::GrantProxy { .. });
-        let has_proxy_role = matches!(self, Self::ChangeAccess(it) if it.changes.iter().any(grants_proxy))
-            || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
+        let has_proxy_role = matches!(
+            self,
+            Self::ChangeAccess(it) if it.changes.iter().any(grants_proxy)
+        ) || matches!(self, Self::PutAuditRecord(it) if it.record.role == Some(Role::Proxy));
         let has_finding_ids = matches!(self, Self::AdvanceCutover(it) if it.has_finding_ids())
             || matches!(self, Self::BeginCutover(it) if !it.options.accepted.is_empty());
         let is_rollback = matches!(self, Self::BeginCutover(it) if it.options.rollback.is_some())
-            || matches!(self, Self::AdvanceCutover(AdvanceCutover { event: Event::Discard(_), .. }));
+            || matches!(
+                self,
+                Self::AdvanceCutover(AdvanceCutover { event: Event::Discard(_), .. })
+            );
         if has_finding_ids || is_rollback {
             8
-        } else if matches!(self, Self::UnlockShards(UnlockShards { unlock: Unlock::Replace { .. }, .. })) {
+        } else if matches!(
+            self,
+            Self::UnlockShards(UnlockShards { unlock: Unlock::Replace { .. }, .. })
+        ) {
             7
         } else if has_proxy_role {
             6
@@ -219,8 +235,8 @@ impl fmt::Display for Command {
 
 /// Carries out `command` as the entry at `metadata.index`.
 ///
-/// A client's request that was carried out before gets the same answer and changes nothing. Commands other than
-/// `Bootstrap` need a bootstrapped cluster.
+/// A client's request that was carried out before gets the same answer and changes nothing.
+/// Commands other than `Bootstrap` need a bootstrapped cluster.
 pub fn apply(state: &mut State, metadata: EntryMetadata, command: Command) -> Applied {
     let present = state.cluster.version.max(1);
     let is_bootstrapped = state.cluster.id.is_some();

@@ -1,4 +1,5 @@
-//! The position of a command in the log, the time at which it was proposed, and the client's request that it belongs to.
+//! The position of a command in the log, the time at which it was proposed, and the client's
+//! request that it belongs to.
 
 use std::fmt;
 
@@ -20,8 +21,8 @@ impl EntryMetadata {
     }
 }
 
-/// Identifies a client. The client chooses it: a UUID, or a process's name with a random part. At most
-/// [`MAX_CLIENT_ID_BYTES`](crate::state::clients::MAX_CLIENT_ID_BYTES) bytes.
+/// Identifies a client. The client chooses it: a UUID, or a process's name with a random part. At
+/// most [`MAX_CLIENT_ID_BYTES`](crate::state::clients::MAX_CLIENT_ID_BYTES) bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClientId(pub String);
@@ -32,7 +33,8 @@ impl fmt::Display for ClientId {
     }
 }
 
-/// Identifies a request of a client when it is repeated. `seq` starts at 1 and grows by one with each request.
+/// Identifies a request of a client when it is repeated. `seq` starts at 1 and grows by one with
+/// each request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClientSeq {
     pub client: ClientId,

@@ -1,10 +1,11 @@
 //! The replicated state of a cluster, the commands that change it, and the scheduler that reads it.
 //!
-//! Owns what masters agree on (members, workers, sessions, sources, tasks, owners and their epochs, reported progress,
-//! binlog operators, table commands, shard-DDL locks, cutovers, the proxies' routes, a small key-value space), and the
-//! rules for changing it. It does not read a clock, a file or the
-//! network, and does not know who leads. Everything that a command needs is in the command; its time is only for
-//! display. A command that cannot be carried out gets a typed [`Rejection`] and changes nothing.
+//! Owns what masters agree on (members, workers, sessions, sources, tasks, owners and their epochs,
+//! reported progress, binlog operators, table commands, shard-DDL locks, cutovers, the proxies'
+//! routes, a small key-value space), and the rules for changing it. It does not read a clock, a
+//! file or the network, and does not know who leads. Everything that a command needs is in the
+//! command; its time is only for display. A command that cannot be carried out gets a typed
+//! [`Rejection`] and changes nothing.
 
 pub mod apply;
 pub mod command;

@@ -1,7 +1,7 @@
 //! The records of the state: plain values that include their own key.
 //!
-//! Readers see them, and snapshots contain them. Only `apply` changes the state; changing a copy of a record has no
-//! effect.
+//! Readers see them, and snapshots contain them. Only `apply` changes the state; changing a copy of
+//! a record has no effect.
 
 pub mod cutover;
 pub mod member;
@@ -15,7 +15,7 @@ pub use member::{ClusterRecord, Master, MasterAddresses};
 pub use route::{Direction, Proxy, Route};
 pub use source::{ConfigText, Placement, Source};
 pub use task::{
-    Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, OwnershipRecord, ReportedProgress,
-    StartArguments, Subtask, TableAction, TableCommand, Task, WatermarkRecord,
+    Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, OwnershipRecord,
+    ReportedProgress, StartArguments, Subtask, TableAction, TableCommand, Task, WatermarkRecord,
 };
 pub use worker::{Worker, WorkerSession};

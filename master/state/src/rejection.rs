@@ -95,7 +95,8 @@ pub enum Rejection {
     #[error("the cutover of task {task} cannot do that: {refusal}")]
     CutoverRefuses { task: TaskName, refusal: dm_cutover_machine::EventRefusal },
     #[error(
-        "the proxies of task {task} would move the application from {from} to {to}, but the task has other servers"
+        "the proxies of task {task} would move the application from {from} to {to}, \
+         but the task has other servers"
     )]
     RouteDiffers { task: TaskName, from: String, to: String },
 
@@ -107,7 +108,9 @@ pub enum Rejection {
     #[error("{what} has {present} entries, which is the limit")]
     TooMany { what: String, present: u64 },
 
-    #[error("request {seq} of client {client} was answered before and the answer is no longer kept")]
+    #[error(
+        "request {seq} of client {client} was answered before and the answer is no longer kept"
+    )]
     RequestForgotten { client: String, seq: u64 },
 }
 
@@ -163,29 +166,51 @@ impl Rejection {
 
 impl Coded for Rejection {
     fn code(&self) -> Code {
-        let scheduler =
-            |number, workaround| Code::new(number, Class::Scheduler, Scope::Internal, Level::Medium, workaround);
+        let scheduler = |number, workaround| {
+            Code::new(number, Class::Scheduler, Scope::Internal, Level::Medium, workaround)
+        };
         let (number, workaround) = match self {
             Self::Access(error) => return error.code(),
-            Self::WorkerExists { .. } => {
-                (46003, "Please use another name, or take the known dm-worker off with `offline-member` first.")
+            Self::WorkerExists { .. } => (
+                46003,
+                "Please use another name, or take the known dm-worker off with \
+                 `offline-member` first.",
+            ),
+            Self::WorkerUnknown { .. } => {
+                (46004, "Please use `list-member` command to see the dm-workers.")
             }
-            Self::WorkerUnknown { .. } => (46004, "Please use `list-member` command to see the dm-workers."),
-            Self::WorkerOnline { .. } => (46005, "Please shut the dm-worker down and wait until it is `offline`."),
-            Self::SourceExists { .. } => (46007, "Please try to stop the source first, or use another source-id."),
-            Self::SourceUnknown { .. } => (46008, "Please use `operate-source show` to see the sources."),
-            Self::SourcesNotBound { .. } => (46009, "Please check `list-member`, and start enough dm-workers."),
-            Self::SourceHasTasks { .. } => (46010, "Please stop these tasks with `stop-task` first."),
+            Self::WorkerOnline { .. } => {
+                (46005, "Please shut the dm-worker down and wait until it is `offline`.")
+            }
+            Self::SourceExists { .. } => {
+                (46007, "Please try to stop the source first, or use another source-id.")
+            }
+            Self::SourceUnknown { .. } => {
+                (46008, "Please use `operate-source show` to see the sources.")
+            }
+            Self::SourcesNotBound { .. } => {
+                (46009, "Please check `list-member`, and start enough dm-workers.")
+            }
+            Self::SourceHasTasks { .. } => {
+                (46010, "Please stop these tasks with `stop-task` first.")
+            }
             Self::SubtasksExist { .. } => {
                 (46014, "Please use `query-status` to see the subtasks, or `stop-task` first.")
             }
             Self::TaskUnknown { .. } => (46018, "Please use `query-status` to see the tasks."),
-            Self::SubtasksUnknown { .. } => (46034, "Please use `query-status` to see the sources of the task."),
-            Self::SourceChanged { .. } => (60401, "Please read the source config again and repeat the change."),
-            Self::TaskChanged { .. } => (60402, "Please read the task again and repeat the change."),
-            Self::SessionOfOtherInstance { .. } => {
-                (60403, "Please give each dm-worker its own name, or wait until the old process is gone.")
+            Self::SubtasksUnknown { .. } => {
+                (46034, "Please use `query-status` to see the sources of the task.")
             }
+            Self::SourceChanged { .. } => {
+                (60401, "Please read the source config again and repeat the change.")
+            }
+            Self::TaskChanged { .. } => {
+                (60402, "Please read the task again and repeat the change.")
+            }
+            Self::SessionOfOtherInstance { .. } => (
+                60403,
+                "Please give each dm-worker its own name, or wait until the old process is gone.",
+            ),
             Self::SessionNotLive { .. } => (60404, ""),
             Self::PlacementChanged { .. } => (60405, ""),
             Self::SourceNotPlaced { .. } => (60406, ""),
@@ -199,40 +224,55 @@ impl Coded for Rejection {
                     "Please use `binlog list` to see the operators.",
                 );
             }
-            Self::OperatorWithoutStatement { .. } => (60409, "Please give the statements to execute."),
-            Self::NotSharded { .. } => (60620, ""),
-            Self::NotUnlocked { .. } => (60621, "Please look at `shard-ddl-lock` again: the lock has just changed."),
-            Self::CutoverRunning { .. } => {
-                (60966, "Run `dmctl cutover status TASK`, which shows what it waits for and how to end it.")
+            Self::OperatorWithoutStatement { .. } => {
+                (60409, "Please give the statements to execute.")
             }
+            Self::NotSharded { .. } => (60620, ""),
+            Self::NotUnlocked { .. } => {
+                (60621, "Please look at `shard-ddl-lock` again: the lock has just changed.")
+            }
+            Self::CutoverRunning { .. } => (
+                60966,
+                "Run `dmctl cutover status TASK`, which shows what it waits for and how to end it.",
+            ),
             Self::CutOver { .. } => (
                 61600,
-                "Run `dmctl cutover status TASK`, which shows how to roll back. To use the name for another migration, run `dmctl cutover forget TASK`.",
+                "Run `dmctl cutover status TASK`, which shows how to roll back. \
+                 To use the name for another migration, run `dmctl cutover forget TASK`.",
             ),
             Self::CutoverRefuses { .. } => {
                 (61601, "Run `dmctl cutover status TASK`, which shows the commands that apply now.")
             }
             Self::RouteDiffers { .. } => (
                 61900,
-                "Stop all proxies that `dmctl list-member --proxy` shows for the task with SIGINT, and then start them again.",
+                "Stop all proxies that `dmctl list-member --proxy` shows for the task with SIGINT, \
+                 and then start them again.",
             ),
             Self::NoSources { .. } => (60410, "Please name at least one source of the task."),
             Self::MasterStoreDiffers { .. } => {
                 (60411, "Please take the member off with `offline-member` and join it again.")
             }
             Self::MasterStoreRetired { .. } => (60412, "Please join with an empty data directory."),
-            Self::MasterStoreTaken { .. } => (60425, "Please give each dm-master a data directory of its own."),
-            Self::MasterUnknown { .. } => (60413, "Please use `list-member --master` to see the masters."),
+            Self::MasterStoreTaken { .. } => {
+                (60425, "Please give each dm-master a data directory of its own.")
+            }
+            Self::MasterUnknown { .. } => {
+                (60413, "Please use `list-member --master` to see the masters.")
+            }
             Self::MasterIsLast { .. } => (60414, ""),
             Self::NotBootstrapped => (60415, ""),
             Self::AlreadyBootstrapped { .. } => (60416, ""),
             Self::ClusterVersionFalls { .. } => (60417, ""),
-            Self::ClusterVersionTooLow { .. } => (60418, "Please finish the upgrade of all dm-masters first."),
+            Self::ClusterVersionTooLow { .. } => {
+                (60418, "Please finish the upgrade of all dm-masters first.")
+            }
             Self::IncarnationsUsedUp => (60419, ""),
             Self::MetaDiffers { .. } => (60420, ""),
             Self::TooLarge { .. } => (60421, ""),
             Self::TooMany { .. } => (60422, ""),
-            Self::RequestForgotten { .. } => (60423, "Please look at the state before repeating the request."),
+            Self::RequestForgotten { .. } => {
+                (60423, "Please look at the state before repeating the request.")
+            }
             Self::IndexNotAbove { .. } => (60424, ""),
         };
         scheduler(number, workaround)

@@ -1,6 +1,8 @@
-//! The result of applying a command: the reply for the proposer, and what has changed, for watchers.
+//! The result of applying a command: the reply for the proposer, and what has changed, for
+//! watchers.
 //!
-//! Replies are small. They are kept for clients that repeat a request, so they are part of the replicated state.
+//! Replies are small. They are kept for clients that repeat a request, so they are part of the
+//! replicated state.
 
 use std::collections::BTreeSet;
 
@@ -105,7 +107,8 @@ pub struct Applied {
 
 /// What a revision has changed. Empty when nothing has changed.
 ///
-/// `workers` has every worker whose assignments or session may be different now, so it is enough to inform these.
+/// `workers` has every worker whose assignments or session may be different now, so it is enough to
+/// inform these.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Touched {
     pub cluster: bool,

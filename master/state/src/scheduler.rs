@@ -1,8 +1,9 @@
 //! Decides which session gets which source, and when a silent session is ended.
 //!
-//! Owns the view of the state on which it decides, the plan, and the reasons. It does not change the state (the leader
-//! proposes the commands of the plan), and does not read a clock. What cannot be done now is left out, and
-//! [`explain::explain`] says why. If nothing has to be done, the plan is empty.
+//! Owns the view of the state on which it decides, the plan, and the reasons. It does not change
+//! the state (the leader proposes the commands of the plan), and does not read a clock. What cannot
+//! be done now is left out, and [`explain::explain`] says why. If nothing has to be done, the plan
+//! is empty.
 
 pub mod departures;
 pub mod expiry;

@@ -1,7 +1,8 @@
 //! The replicated state: maps of records, functions to read them, and a plain form for snapshots.
 //!
-//! Cheap to clone, because maps are shared until one side changes them; so a snapshot is a clone. Only `apply` changes
-//! it. Equal logs give equal states on every machine, and [`State::digest`] compares them with eight bytes.
+//! Cheap to clone, because maps are shared until one side changes them; so a snapshot is a clone.
+//! Only `apply` changes it. Equal logs give equal states on every machine, and [`State::digest`]
+//! compares them with eight bytes.
 
 pub mod clients;
 mod digest;
@@ -25,7 +26,9 @@ pub use self::{
     validate::{Broken, Invariant},
     views::{MetaValue, SourceAssignment},
 };
-use crate::record::{ClusterRecord, CutoverRecord, Master, Route, Source, Subtask, Task, Worker, WorkerSession};
+use crate::record::{
+    ClusterRecord, CutoverRecord, Master, Route, Source, Subtask, Task, Worker, WorkerSession,
+};
 
 /// Everything the masters agree on. The default is the state before the first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -41,7 +44,8 @@ pub struct State {
     pub(crate) tasks: Arc<BTreeMap<TaskName, Task>>,
     pub(crate) subtasks: subtasks::Subtasks,
     pub(crate) meta: Arc<BTreeMap<String, MetaValue>>,
-    /// The bytes of all keys and values in `meta`. It could be computed, but a leader needs it at every write.
+    /// The bytes of all keys and values in `meta`. It could be computed, but a leader needs it at
+    /// every write.
     pub(crate) meta_bytes: u64,
     pub(crate) clients: Arc<clients::Clients>,
     pub(crate) access: Arc<Rules>,
@@ -50,7 +54,8 @@ pub struct State {
     pub(crate) routes: Arc<BTreeMap<TaskName, Route>>,
 }
 
-/// A state as lists of records, sorted by key, as a snapshot contains it. Every record includes its own key.
+/// A state as lists of records, sorted by key, as a snapshot contains it. Every record includes its
+/// own key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Parts {
     /// Index of the last applied entry.
@@ -87,7 +92,8 @@ impl State {
         &self.audit
     }
 
-    /// Whether the command of this request was applied and not rejected. [`clients`] says how long that is remembered.
+    /// Whether the command of this request was applied and not rejected. [`clients`] says how long
+    /// that is remembered.
     pub fn has_carried_out(&self, request: &crate::ClientSeq) -> bool {
         self.reply_to(request).is_some()
     }
@@ -118,26 +124,42 @@ impl State {
         }
     }
 
-    /// Creates a state from its plain form. Fails with the first broken invariant: a snapshot that is not a valid state
-    /// must not be installed.
+    /// Creates a state from its plain form. Fails with the first broken invariant: a snapshot that
+    /// is not a valid state must not be installed.
     pub fn from_parts(parts: Parts) -> Result<Self, Broken> {
         let lengths = parts.lengths();
         let state = Self {
             applied: parts.applied,
             cluster: Arc::new(parts.cluster),
-            masters: Arc::new(parts.masters.into_iter().map(|master| (master.name.clone(), master)).collect()),
+            masters: Arc::new(
+                parts.masters.into_iter().map(|master| (master.name.clone(), master)).collect(),
+            ),
             retired_stores: Arc::new(parts.retired_stores.into_iter().collect()),
-            workers: Arc::new(parts.workers.into_iter().map(|worker| (worker.name.clone(), worker)).collect()),
-            sessions: Arc::new(parts.sessions.into_iter().map(|session| (session.id, session)).collect()),
-            sources: Arc::new(parts.sources.into_iter().map(|source| (source.id.clone(), source)).collect()),
-            tasks: Arc::new(parts.tasks.into_iter().map(|task| (task.name.clone(), task)).collect()),
+            workers: Arc::new(
+                parts.workers.into_iter().map(|worker| (worker.name.clone(), worker)).collect(),
+            ),
+            sessions: Arc::new(
+                parts.sessions.into_iter().map(|session| (session.id, session)).collect(),
+            ),
+            sources: Arc::new(
+                parts.sources.into_iter().map(|source| (source.id.clone(), source)).collect(),
+            ),
+            tasks: Arc::new(
+                parts.tasks.into_iter().map(|task| (task.name.clone(), task)).collect(),
+            ),
             subtasks: parts.subtasks.into_iter().collect(),
-            meta_bytes: parts.meta.iter().map(|(key, value)| (key.len() + value.value.len()) as u64).sum(),
+            meta_bytes: parts
+                .meta
+                .iter()
+                .map(|(key, value)| (key.len() + value.value.len()) as u64)
+                .sum(),
             meta: Arc::new(parts.meta.into_iter().collect()),
             clients: Arc::new(clients::Clients::of_list(parts.clients)),
             access: Arc::new(parts.access),
             audit: Arc::new(parts.audit),
-            cutovers: Arc::new(parts.cutovers.into_iter().map(|it| (it.cutover.task.clone(), it)).collect()),
+            cutovers: Arc::new(
+                parts.cutovers.into_iter().map(|it| (it.cutover.task.clone(), it)).collect(),
+            ),
             routes: Arc::new(parts.routes.into_iter().map(|it| (it.task.clone(), it)).collect()),
         };
         if state.lengths() != lengths {
@@ -163,8 +185,8 @@ impl State {
         ]
     }
 
-    /// Skips a log entry without a command (a leader's first entry, or a change of the membership). An index that is
-    /// not above the last applied one changes nothing.
+    /// Skips a log entry without a command (a leader's first entry, or a change of the membership).
+    /// An index that is not above the last applied one changes nothing.
     pub fn advance(&mut self, index: Revision) {
         self.applied = self.applied.max(index);
     }

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_access::{Change, Digest, Role, audit::Record};
 use dm_cutover_machine::{Cause, Event, Options};
 use dm_model::{
-    BinlogPosition, ClusterId, Epoch, Incarnation, Location, MasterName, Revision, SessionId, Stage, SubtaskId,
-    UnitKind, UnixMillis,
+    BinlogPosition, ClusterId, Epoch, Incarnation, Location, MasterName, Revision, SessionId,
+    Stage, SubtaskId, UnitKind, UnixMillis,
 };
 use dm_shard::{Mode, Unlock};
 use dm_state::{
@@ -72,7 +72,9 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             let tasks = if b == 0 { RestoredTasks::Pause } else { RestoredTasks::Keep };
             Command::BumpIncarnation(BumpIncarnation { tasks })
         }
-        3 => Command::Bootstrap(Bootstrap { cluster_id: ClusterId(b.to_string()), founders: vec![] }),
+        3 => {
+            Command::Bootstrap(Bootstrap { cluster_id: ClusterId(b.to_string()), founders: vec![] })
+        }
         5 if b == 0 => Command::SetRelay(SetRelay {
             source: source(a),
             config: ConfigText::default(),
@@ -96,7 +98,10 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             keepalive_ms: 0,
         }),
         10 => Command::CloseSession(CloseSession { session: session(a) }),
-        11 => Command::ExpireSessions(ExpireSessions { sessions: vec![session(a), session(b)], reason: String::new() }),
+        11 => Command::ExpireSessions(ExpireSessions {
+            sessions: vec![session(a), session(b)],
+            reason: String::new(),
+        }),
         12 | 13 => Command::PutSource(PutSource {
             source: source(a),
             config: ConfigText::new("x"),
@@ -134,7 +139,11 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             added: [].into(),
         }),
         19 => Command::DeleteSubtasks(DeleteSubtasks { task: task(a), sources: vec![source(b)] }),
-        20 | 21 => Command::SetDesiredStage(SetDesiredStage { task: task(a), sources: vec![], desired_stage }),
+        20 | 21 => Command::SetDesiredStage(SetDesiredStage {
+            task: task(a),
+            sources: vec![],
+            desired_stage,
+        }),
         22 => Command::ClearStartTime(ClearStartTime { epoch: epoch(&id), subtask: id }),
         23..=26 => {
             let placed = state.source(&source(a)).and_then(|source| source.placement.as_ref());
@@ -173,10 +182,15 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             let subtask = holder.map_or(id, |subtask| subtask.id.clone());
             Command::RemoveOperators(RemoveOperators { subtask, selection: Selection::All })
         }
-        36 => Command::RemoveOperators(RemoveOperators { subtask: id, selection: Selection::At(at) }),
+        36 => {
+            Command::RemoveOperators(RemoveOperators { subtask: id, selection: Selection::At(at) })
+        }
         37 => Command::ConsumeOperators(ConsumeOperators {
             epoch: epoch(&id),
-            ids: state.subtask(&id).map(|subtask| subtask.operators.keys().copied().collect()).unwrap_or_default(),
+            ids: state
+                .subtask(&id)
+                .map(|subtask| subtask.operators.keys().copied().collect())
+                .unwrap_or_default(),
             subtask: id,
         }),
         38 => Command::PutMeta(PutMeta { key: a.to_string(), value: vec![b as u8] }),
@@ -185,14 +199,24 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
         47.. => access_command(a, b, state),
         40.. => shard_command(kind, a, b, state),
         _ if c == 0 => Command::DeleteMeta(DeleteMeta { key: a.to_string() }),
-        _ => Command::CasMeta(CasMeta { key: a.to_string(), expect: Some(vec![b as u8]), value: vec![c as u8] }),
+        _ => Command::CasMeta(CasMeta {
+            key: a.to_string(),
+            expect: Some(vec![b as u8]),
+            value: vec![c as u8],
+        }),
     }
 }
 
 fn access_command(a: usize, b: usize, state: &State) -> Command {
     let change = match b {
-        _ if state.cluster().version < 4 => return Command::SetClusterVersion(SetClusterVersion { version: 4 }),
-        0 => return Command::PutAuditRecord(PutAuditRecord { record: Record { id: a as u64, ..Record::default() } }),
+        _ if state.cluster().version < 4 => {
+            return Command::SetClusterVersion(SetClusterVersion { version: 4 });
+        }
+        0 => {
+            return Command::PutAuditRecord(PutAuditRecord {
+                record: Record { id: a as u64, ..Record::default() },
+            });
+        }
         1 => Change::Revoke { name: a.to_string() },
         _ => Change::Grant { name: a.to_string(), role: Role::Admin, token: None },
     };
@@ -204,10 +228,21 @@ fn proxy_command(a: usize, b: usize) -> Command {
         return Command::DetachProxies(DetachProxies { instances: vec![a.to_string()] });
     }
     let file = ConfigText::new("");
-    let files = SubtaskFiles { source: source(a), address: b.to_string(), source_file: file.clone(), task_file: file };
+    let files = SubtaskFiles {
+        source: source(a),
+        address: b.to_string(),
+        source_file: file.clone(),
+        task_file: file,
+    };
     let servers = Some(Direction { task: task(a), files, target_address: String::new() });
     let proxy = Proxy { name: "p".into(), instance_uuid: a.to_string(), address: b.to_string() };
-    Command::AttachProxy(AttachProxy { task: task(a), opposite: task(a ^ 1), proxy, is_new: true, servers })
+    Command::AttachProxy(AttachProxy {
+        task: task(a),
+        opposite: task(a ^ 1),
+        proxy,
+        is_new: true,
+        servers,
+    })
 }
 
 fn cutover_command(a: usize, b: usize, state: &State) -> Command {
@@ -220,13 +255,24 @@ fn cutover_command(a: usize, b: usize, state: &State) -> Command {
         let target_address = String::new();
         let opposite = task(a ^ 1);
         let task = task(a);
-        return Command::BeginCutover(BeginCutover { task, opposite, term: 1, options, subtasks, target_address });
+        return Command::BeginCutover(BeginCutover {
+            task,
+            opposite,
+            term: 1,
+            options,
+            subtasks,
+            target_address,
+        });
     };
     let task = record.cutover.task.clone();
     let id = record.cutover.id;
     match b {
         1 => Command::ForgetCutover(ForgetCutover { task, revision: record.revision }),
-        _ => Command::AdvanceCutover(AdvanceCutover { task, id, event: Event::Undo(Cause::Cancelled) }),
+        _ => Command::AdvanceCutover(AdvanceCutover {
+            task,
+            id,
+            event: Event::Undo(Cause::Cancelled),
+        }),
     }
 }
 
@@ -234,7 +280,10 @@ fn shard_command(kind: u8, a: usize, b: usize, state: &State) -> Command {
     if state.cluster().version < 3 {
         return Command::SetClusterVersion(SetClusterVersion { version: 3 });
     }
-    let owned = state.subtasks().filter_map(|subtask| Some((subtask.id.clone(), subtask.owner?.epoch))).nth(a / 2);
+    let owned = state
+        .subtasks()
+        .filter_map(|subtask| Some((subtask.id.clone(), subtask.owner?.epoch)))
+        .nth(a / 2);
     let (id, epoch) = owned.unwrap_or((subtask(a, b), Epoch(0)));
     match kind {
         40 | 41 => Command::UpdateTask(UpdateTask {
@@ -257,16 +306,26 @@ fn shard_command(kind: u8, a: usize, b: usize, state: &State) -> Command {
     }
 }
 
-/// Applies a log and calls `check` after each step. Indexes have gaps, as Raft's own entries make them.
-fn run(seeds: &[Seed], mut check: impl FnMut(&State, &State, &Entry, &Applied)) -> (Vec<(Revision, Entry)>, State) {
-    let founders = vec![Founder { name: MasterName::parse("m0").unwrap(), addresses: MasterAddresses::default() }];
-    let first =
-        Entry::new(UnixMillis(0), Command::Bootstrap(Bootstrap { cluster_id: ClusterId("0".into()), founders }));
+/// Applies a log and calls `check` after each step. Indexes have gaps, as Raft's own entries make
+/// them.
+fn run(
+    seeds: &[Seed],
+    mut check: impl FnMut(&State, &State, &Entry, &Applied),
+) -> (Vec<(Revision, Entry)>, State) {
+    let founders = vec![Founder {
+        name: MasterName::parse("m0").unwrap(),
+        addresses: MasterAddresses::default(),
+    }];
+    let first = Entry::new(
+        UnixMillis(0),
+        Command::Bootstrap(Bootstrap { cluster_id: ClusterId("0".into()), founders }),
+    );
     let mut state = State::default();
     apply(&mut state, first.metadata(Revision(1)), first.command.clone());
     // a start with some records, so that short logs reach the interesting commands
     let mut log = vec![(Revision(1), first)];
-    let start = (0..3usize).flat_map(|n| [(4, n, 0, 0, None), (7, n, 0, 1, None), (12, n, 1, 0, None)]);
+    let start =
+        (0..3usize).flat_map(|n| [(4, n, 0, 0, None), (7, n, 0, 1, None), (12, n, 1, 0, None)]);
     for (n, seed) in start.chain(seeds.iter().cloned()).enumerate() {
         let index = Revision(state.applied().0 + 1 + u64::from(n % 7 == 0));
         let entry = entry(&seed, &state, n as i64);
@@ -312,7 +371,10 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_and_the_rest_of_the_log_equal_the_whole_log(seeds in seeds(), cut in 0..120usize) {
+    fn a_snapshot_and_the_rest_of_the_log_equal_the_whole_log(
+        seeds in seeds(),
+        cut in 0..120usize
+    ) {
         let (log, state) = run(&seeds, |_, _, _, _| {});
         let (head, tail) = log.split_at(cut.min(log.len()));
         let prefix = replay(State::default(), head);
@@ -340,21 +402,34 @@ proptest! {
                 let changed = before.subtask(&subtask.id) != Some(subtask);
                 assert!(!changed || applied.touched.subtasks.contains(&subtask.id), "{entry:?}");
             }
-            for subtask in before.subtasks().filter(|subtask| after.subtask(&subtask.id).is_none()) {
+            for subtask in before.subtasks().filter(|subtask| after.subtask(&subtask.id).is_none())
+            {
                 assert!(applied.touched.subtasks.contains(&subtask.id), "{entry:?}");
             }
             for source in after.sources() {
                 let changed = before.source(&source.id) != Some(source);
                 assert!(!changed || applied.touched.sources.contains(&source.id), "{entry:?}");
             }
-            // every worker that has to do something else than before is informed, except about progress
+            // every worker that has to do something else than before is informed, except about
+            // progress
             let seen = |state: &State, session| -> Vec<_> {
-                state.assignment_for(session).into_iter().map(|assignment| {
-                    let owned: Vec<_> = assignment.owned.into_iter().map(|(epoch, subtask)| {
-                        (epoch, Subtask { progress: None, unfenced: None, ..subtask.clone() })
-                    }).collect();
-                    (assignment.source.clone(), assignment.draining, owned)
-                }).collect()
+                state
+                    .assignment_for(session)
+                    .into_iter()
+                    .map(|assignment| {
+                        let owned: Vec<_> = assignment
+                            .owned
+                            .into_iter()
+                            .map(|(epoch, subtask)| {
+                                (
+                                    epoch,
+                                    Subtask { progress: None, unfenced: None, ..subtask.clone() },
+                                )
+                            })
+                            .collect();
+                        (assignment.source.clone(), assignment.draining, owned)
+                    })
+                    .collect()
             };
             for session in before.sessions().chain(after.sessions()) {
                 if seen(before, session.id) != seen(after, session.id) {
@@ -369,7 +444,8 @@ proptest! {
         let mut newest: BTreeMap<SubtaskId, Epoch> = BTreeMap::new();
         let mut holders: BTreeMap<(SubtaskId, Epoch), SessionId> = BTreeMap::new();
         run(&seeds, |_, after, entry, applied| {
-            for subtask in after.subtasks().filter(|subtask| subtask.last_epoch != Epoch::default()) {
+            for subtask in after.subtasks().filter(|subtask| subtask.last_epoch != Epoch::default())
+            {
                 let known = newest.entry(subtask.id.clone()).or_default();
                 assert!(subtask.last_epoch >= *known, "{entry:?}");
                 if subtask.last_epoch > *known {
@@ -378,7 +454,8 @@ proptest! {
                     *known = subtask.last_epoch;
                 }
                 if let Some(owner) = subtask.owner {
-                    let holder = *holders.entry((subtask.id.clone(), owner.epoch)).or_insert(owner.session);
+                    let holder =
+                        *holders.entry((subtask.id.clone(), owner.epoch)).or_insert(owner.session);
                     assert_eq!(holder, owner.session, "one token, one session: {entry:?}");
                 }
             }
@@ -420,9 +497,14 @@ proptest! {
             for subtask in after.subtasks() {
                 let low = |state: &State| -> Option<(Incarnation, u64)> {
                     let progress = state.subtask(&subtask.id)?.progress.as_ref()?;
-                    Some((progress.epoch.incarnation(), progress.low_watermark.as_ref()?.sequence_number))
+                    Some((
+                        progress.epoch.incarnation(),
+                        progress.low_watermark.as_ref()?.sequence_number,
+                    ))
                 };
-                if before.subtask(&subtask.id).is_some_and(|it| it.created == subtask.created) && low(after) != low(before) {
+                if before.subtask(&subtask.id).is_some_and(|it| it.created == subtask.created)
+                    && low(after) != low(before)
+                {
                     let rises = low(after) > low(before);
                     assert!(rises, "{entry:?}");
                 }
@@ -439,8 +521,9 @@ fn digests_of_different_states_differ() {
     assert_ne!(state.digest(), empty);
 }
 
-/// If a change of the records makes this test fail, raise `DIGEST_FORMAT`. With another digest under the same number,
-/// masters of two versions would believe that the other one is broken, and end.
+/// If a change of the records makes this test fail, raise `DIGEST_FORMAT`. With another digest
+/// under the same number, masters of two versions would believe that the other one is broken, and
+/// end.
 #[test]
 fn a_digest_is_the_same_on_every_machine_and_in_every_version_of_its_format() {
     let (_, state) = run(&[(15, 0, 2, 0, None), (23, 1, 1, 0, Some((1, 1)))], |_, _, _, _| {});
@@ -457,7 +540,10 @@ fn a_snapshot_that_is_no_state_is_not_taken() {
     let mut orphan = state.to_parts();
     orphan.tasks.clear();
     let broken = State::from_parts(orphan).unwrap_err();
-    assert_eq!(broken.to_string(), "state is broken: SubtaskHasParents does not hold for subtask t0/s0");
+    assert_eq!(
+        broken.to_string(),
+        "state is broken: SubtaskHasParents does not hold for subtask t0/s0"
+    );
 }
 
 #[test]
@@ -470,7 +556,9 @@ fn random_logs_reach_every_command_with_success() {
         let seeds = seeds().new_tree(&mut runner).unwrap().current();
         run(&seeds, |_, _, entry, applied| match applied.reply.rejection() {
             None => *accepted.entry(entry.command.name()).or_insert(0) += 1,
-            Some(rejection) => drop(refused.insert(format!("{rejection:?}").split(' ').next().unwrap().to_owned())),
+            Some(rejection) => {
+                drop(refused.insert(format!("{rejection:?}").split(' ').next().unwrap().to_owned()))
+            }
         });
     }
     assert_eq!(accepted.len(), Command::KINDS.len(), "{accepted:?}");

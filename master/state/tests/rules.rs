@@ -10,8 +10,8 @@ mod reports;
 mod shards;
 
 use dm_model::{
-    BinlogPosition, ClusterId, Epoch, Location, MasterName, NodeId, Revision, SessionId, Stage, UnitKind, UnixMillis,
-    error::Coded,
+    BinlogPosition, ClusterId, Epoch, Location, MasterName, NodeId, Revision, SessionId, Stage,
+    UnitKind, UnixMillis, error::Coded,
 };
 use dm_state::{
     Applied, ClientId, ClientSeq, Command, EntryMetadata, Rejection, Reply, State, apply,
@@ -31,7 +31,10 @@ impl World {
     /// A cluster with two live workers (sessions 4 and 5) and two sources.
     fn new() -> Self {
         let mut world = Self { state: State::default(), index: 0 };
-        world.ok(Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: vec![] }));
+        world.ok(Command::Bootstrap(Bootstrap {
+            cluster_id: ClusterId("c".into()),
+            founders: vec![],
+        }));
         for n in 1..=2 {
             world.ok(Command::RegisterWorker(RegisterWorker {
                 name: worker(n),
@@ -94,9 +97,14 @@ fn put_source(n: usize, expect: Expect) -> Command {
 }
 
 fn create(t: usize, sources: &[usize], desired_stage: DesiredStage) -> Command {
-    let start = Some(StartArguments { start_time: Some("2026-01-02 03:04:05".into()), safe_mode_duration: None });
-    let subtasks =
-        sources.iter().map(|s| NewSubtask { source: source(*s), start: start.clone(), take_over: false }).collect();
+    let start = Some(StartArguments {
+        start_time: Some("2026-01-02 03:04:05".into()),
+        safe_mode_duration: None,
+    });
+    let subtasks = sources
+        .iter()
+        .map(|s| NewSubtask { source: source(*s), start: start.clone(), take_over: false })
+        .collect();
     Command::CreateTask(CreateTask {
         task: task(t),
         config: ConfigText::new("task"),
@@ -140,7 +148,11 @@ fn at(offset: u64) -> OperatorAt {
 #[test]
 fn nothing_is_accepted_before_bootstrap() {
     let mut state = State::default();
-    let applied = apply(&mut state, EntryMetadata::new(Revision(1), UnixMillis(0)), put_source(1, Expect::Any));
+    let applied = apply(
+        &mut state,
+        EntryMetadata::new(Revision(1), UnixMillis(0)),
+        put_source(1, Expect::Any),
+    );
     assert_eq!(applied.reply, Reply::Rejected(Rejection::NotBootstrapped));
     assert_eq!(state.applied(), Revision(1));
 }
@@ -163,13 +175,20 @@ fn founders_are_numbered_by_name_and_joiners_by_index() {
     assert_eq!(world.state.master(&name("m1")).unwrap().node, NodeId(1));
     assert_eq!(world.ok(register("m2", "u2")), Reply::MasterRegistered(NodeId(2)));
     assert_eq!(world.ok(register("m9", "u9")), Reply::MasterRegistered(NodeId(1003)));
-    assert_eq!(world.ok(register("m9", "u9")), Reply::MasterRegistered(NodeId(1003)), "again: the same id");
+    assert_eq!(
+        world.ok(register("m9", "u9")),
+        Reply::MasterRegistered(NodeId(1003)),
+        "again: the same id"
+    );
     assert!(matches!(world.refused(register("m9", "wiped")), Rejection::MasterStoreDiffers { .. }));
     assert!(matches!(world.refused(register("m3", "u9")), Rejection::MasterStoreTaken { .. }));
     world.ok(Command::RetireMaster(RetireMaster { name: name("m9") }));
     assert!(matches!(world.refused(register("m9", "u9")), Rejection::MasterStoreRetired { .. }));
     assert!(matches!(
-        world.refused(Command::Bootstrap(Bootstrap { cluster_id: ClusterId("d".into()), founders: vec![] })),
+        world.refused(Command::Bootstrap(Bootstrap {
+            cluster_id: ClusterId("d".into()),
+            founders: vec![]
+        })),
         Rejection::AlreadyBootstrapped { .. }
     ));
 }
@@ -177,8 +196,13 @@ fn founders_are_numbered_by_name_and_joiners_by_index() {
 #[test]
 fn a_known_worker_with_another_address_is_refused_with_46003() {
     let mut world = World::new();
-    let register =
-        |addr: &str| Command::RegisterWorker(RegisterWorker { name: worker(1), addr: addr.into(), ephemeral: false });
+    let register = |addr: &str| {
+        Command::RegisterWorker(RegisterWorker {
+            name: worker(1),
+            addr: addr.into(),
+            ephemeral: false,
+        })
+    };
     assert_eq!(world.ok(register("a1")), Reply::Done);
     assert_eq!(world.refused(register("other")).code().number, 46003);
 }
@@ -187,7 +211,11 @@ fn a_known_worker_with_another_address_is_refused_with_46003() {
 fn the_latest_registration_decides_whether_a_worker_is_ephemeral() {
     let mut world = World::new();
     for ephemeral in [true, false] {
-        world.ok(Command::RegisterWorker(RegisterWorker { name: worker(1), addr: "a1".into(), ephemeral }));
+        world.ok(Command::RegisterWorker(RegisterWorker {
+            name: worker(1),
+            addr: "a1".into(),
+            ephemeral,
+        }));
         let known = world.state.worker(&worker(1)).unwrap();
         assert_eq!((known.ephemeral, known.session), (ephemeral, Some(W1)));
     }
@@ -215,7 +243,10 @@ fn the_same_instance_keeps_its_session_and_another_one_must_take_over() {
         Rejection::SessionOfOtherInstance { session: W1, .. }
     ));
     let reply = world.ok(open(1, "other", SessionTakeover::EndOther));
-    assert_eq!(reply, Reply::SessionOpened { session: SessionId(world.index), opened: Opened::New });
+    assert_eq!(
+        reply,
+        Reply::SessionOpened { session: SessionId(world.index), opened: Opened::New }
+    );
     assert_eq!(world.epoch(1, 1), None);
     assert_eq!(world.state.source(&source(1)).unwrap().last_worker, Some(worker(1)));
 }
@@ -240,7 +271,9 @@ fn a_source_in_use_is_not_deleted() {
 fn a_task_grows_by_new_sources_and_is_refused_when_all_exist() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
-    let Reply::TaskCreated(reply) = world.ok(create(1, &[1, 2], DesiredStage::Running)) else { panic!() };
+    let Reply::TaskCreated(reply) = world.ok(create(1, &[1, 2], DesiredStage::Running)) else {
+        panic!()
+    };
     assert_eq!((reply.created, reply.existed), (vec![subtask(1, 2)], vec![subtask(1, 1)]));
     assert_eq!(world.refused(create(1, &[1, 2], DesiredStage::Running)).code().number, 46014);
     assert_eq!(world.refused(create(2, &[9], DesiredStage::Running)).code().number, 46008);
@@ -248,17 +281,25 @@ fn a_task_grows_by_new_sources_and_is_refused_when_all_exist() {
 
 #[test]
 fn subtasks_are_found_by_task_and_by_source_as_they_come_and_go() {
-    let ids = |found: Vec<&Subtask>| Vec::from_iter(found.into_iter().map(|record| record.id.clone()));
+    let ids =
+        |found: Vec<&Subtask>| Vec::from_iter(found.into_iter().map(|record| record.id.clone()));
     let mut world = World::new();
     world.ok(create(2, &[2, 1], DesiredStage::Running));
     world.ok(create(1, &[1], DesiredStage::Running));
     let before = world.state.clone();
     world.ok(Command::DeleteSubtasks(DeleteSubtasks { task: task(2), sources: Vec::new() }));
     assert_eq!(ids(before.subtasks_of_task(&task(2)).collect()), [subtask(2, 1), subtask(2, 2)]);
-    assert_eq!(ids(before.subtasks_of_source(&source(1)).collect()), [subtask(1, 1), subtask(2, 1)]);
+    assert_eq!(
+        ids(before.subtasks_of_source(&source(1)).collect()),
+        [subtask(1, 1), subtask(2, 1)]
+    );
     assert_eq!(ids(world.state.subtasks_of_source(&source(1)).collect()), [subtask(1, 1)]);
     assert_eq!(world.state.subtasks_of_source(&source(2)).count(), 0);
-    assert_eq!(State::from_parts(world.state.to_parts()).unwrap(), world.state, "a snapshot gives the same indexes");
+    assert_eq!(
+        State::from_parts(world.state.to_parts()).unwrap(),
+        world.state,
+        "a snapshot gives the same indexes"
+    );
 }
 
 #[test]
@@ -268,8 +309,9 @@ fn a_change_copies_no_record_of_another_task() {
     world.ok(create(2, &[1], DesiredStage::Running));
     let before = world.state.clone();
     world.ok(desired_stage(1, DesiredStage::Paused));
-    let is_shared =
-        |id: dm_model::SubtaskId| std::ptr::eq(before.subtask(&id).unwrap(), world.state.subtask(&id).unwrap());
+    let is_shared = |id: dm_model::SubtaskId| {
+        std::ptr::eq(before.subtask(&id).unwrap(), world.state.subtask(&id).unwrap())
+    };
     assert!(is_shared(subtask(2, 1)) && !is_shared(subtask(1, 1)));
 }
 
@@ -292,7 +334,9 @@ fn a_task_goes_with_its_last_subtask() {
 fn subtasks_of_a_placed_source_get_their_token_at_once() {
     let mut world = World::new();
     world.ok(assign(1, W1, None));
-    let Reply::TaskCreated(reply) = world.ok(create(1, &[1, 2], DesiredStage::Running)) else { panic!() };
+    let Reply::TaskCreated(reply) = world.ok(create(1, &[1, 2], DesiredStage::Running)) else {
+        panic!()
+    };
     assert_eq!(reply.granted.len(), 1);
     assert_eq!(world.epoch(1, 1), Some(world.index));
     assert_eq!(world.epoch(1, 2), None);
@@ -314,7 +358,10 @@ fn assigning_to_the_present_session_keeps_tokens_and_fills_gaps() {
     world.ok(assign(1, W1, Some(W1)));
     assert_eq!(world.epoch(1, 1), Some(first));
     assert_eq!(world.epoch(2, 1), Some(world.index));
-    assert!(matches!(world.refused(assign(1, W2, None)), Rejection::PlacementChanged { present: Some(W1), .. }));
+    assert!(matches!(
+        world.refused(assign(1, W2, None)),
+        Rejection::PlacementChanged { present: Some(W1), .. }
+    ));
     world.ok(assign(1, W2, Some(W1)));
     assert_eq!((world.epoch(1, 1), world.epoch(2, 1)), (Some(world.index), Some(world.index)));
 }
@@ -325,9 +372,13 @@ fn expire_and_assign_leaves_no_gap_and_passes_over_dead_targets() {
     world.ok(create(1, &[1, 2], DesiredStage::Running));
     world.ok(assign(1, W1, None));
     world.ok(assign(2, W1, None));
-    let places = vec![Place { source: source(1), session: W2 }, Place { source: source(2), session: W1 }];
-    let applied =
-        world.apply(Command::ExpireAndAssign(ExpireAndAssign { sessions: vec![W1], places, reason: "r".into() }));
+    let places =
+        vec![Place { source: source(1), session: W2 }, Place { source: source(2), session: W1 }];
+    let applied = world.apply(Command::ExpireAndAssign(ExpireAndAssign {
+        sessions: vec![W1],
+        places,
+        reason: "r".into(),
+    }));
     let Reply::Expired(reply) = applied.reply else { panic!() };
     assert_eq!((reply.sessions, reply.not_placed), (vec![W1], vec![source(2)]));
     assert_eq!(world.epoch(1, 1), Some(world.index));
@@ -364,7 +415,10 @@ fn fencing_off_raises_the_token_and_leaves_no_owner() {
     world.ok(Command::FenceOff(FenceOff { subtasks: vec![subtask(1, 1)] }));
     assert_eq!(world.epoch(1, 1), None);
     assert_eq!(world.state.subtask(&subtask(1, 1)).unwrap().last_epoch.0, world.index);
-    assert_eq!(world.ok(report(1, old, 1, false)), Reply::ProgressTaken { n_taken: 0, n_ignored: 1 });
+    assert_eq!(
+        world.ok(report(1, old, 1, false)),
+        Reply::ProgressTaken { n_taken: 0, n_ignored: 1 }
+    );
 }
 
 #[test]
@@ -405,7 +459,9 @@ fn a_lower_watermark_of_the_same_incarnation_is_not_taken() {
     world.ok(report(1, epoch, 10, false));
     world.ok(report(1, epoch, 7, false));
     assert_eq!(low(&world), 10);
-    world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: dm_state::apply::member::RestoredTasks::Keep }));
+    world.ok(Command::BumpIncarnation(BumpIncarnation {
+        tasks: dm_state::apply::member::RestoredTasks::Keep,
+    }));
     world.open(1, "j");
     world.ok(assign(1, SessionId(world.index), None));
     let newer = world.epoch(1, 1).unwrap();
@@ -420,7 +476,9 @@ fn a_restore_pauses_tasks_and_ends_sessions() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     world.ok(assign(1, W1, None));
-    world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: dm_state::apply::member::RestoredTasks::Pause }));
+    world.ok(Command::BumpIncarnation(BumpIncarnation {
+        tasks: dm_state::apply::member::RestoredTasks::Pause,
+    }));
     assert_eq!(world.state.sessions().len(), 0);
     assert_eq!(world.state.subtask(&subtask(1, 1)).unwrap().desired_stage, DesiredStage::Paused);
 }
@@ -437,7 +495,11 @@ fn operators_wait_until_the_owner_has_used_them() {
     let Reply::OperatorPut(third) = world.ok(operator(at(9))) else { panic!() };
     assert_eq!(world.state.subtask(&subtask(1, 1)).unwrap().operators.len(), 3, "one per place");
     let consume = |epoch| {
-        Command::ConsumeOperators(ConsumeOperators { subtask: subtask(1, 1), epoch, ids: vec![second, second] })
+        Command::ConsumeOperators(ConsumeOperators {
+            subtask: subtask(1, 1),
+            epoch,
+            ids: vec![second, second],
+        })
     };
     assert!(matches!(world.refused(consume(Epoch(1))), Rejection::EpochNotPresent { .. }));
     assert_eq!(world.ok(consume(epoch)), Reply::OperatorsRemoved(vec![second]));
@@ -450,7 +512,11 @@ fn operators_wait_until_the_owner_has_used_them() {
     assert!(matches!(world.refused(revert()), Rejection::NoOperator { .. }));
     let replace = OperatorAction::Replace(vec![]);
     assert!(matches!(
-        world.refused(Command::PutOperator(PutOperator { subtask: subtask(1, 1), at: at(1), action: replace })),
+        world.refused(Command::PutOperator(PutOperator {
+            subtask: subtask(1, 1),
+            at: at(1),
+            action: replace
+        })),
         Rejection::OperatorWithoutStatement { .. }
     ));
 }
@@ -483,13 +549,23 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
             sharding: None,
             added: [].into(),
         }),
-        Command::PutSource(PutSource { source: source(1), config: config(), expect: Expect::Present }),
+        Command::PutSource(PutSource {
+            source: source(1),
+            config: config(),
+            expect: Expect::Present,
+        }),
     ] {
         world.ok(command);
         let subtask = world.state.subtask(&subtask(1, 1)).unwrap();
         assert_eq!(subtask.owner, Some(OwnershipRecord { epoch: Epoch(world.index), session: W1 }));
-        assert_eq!((subtask.unfenced, subtask.desired_revision), (Some(Epoch(before)), Revision(world.index)));
-        assert_eq!((subtask.config.as_str(), subtask.desired_stage), ("new", DesiredStage::Running));
+        assert_eq!(
+            (subtask.unfenced, subtask.desired_revision),
+            (Some(Epoch(before)), Revision(world.index))
+        );
+        assert_eq!(
+            (subtask.config.as_str(), subtask.desired_stage),
+            ("new", DesiredStage::Running)
+        );
         before = world.index;
     }
 }
@@ -517,7 +593,10 @@ fn a_take_over_is_allowed_until_the_target_is_ours() {
 fn a_subtask_that_does_not_exist_gets_an_epoch_and_stays_unknown() {
     let mut world = World::new();
     let reply = world.ok(Command::FenceOff(FenceOff { subtasks: vec![subtask(1, 1)] }));
-    assert_eq!(reply, Reply::Assigned(vec![Grant { subtask: subtask(1, 1), epoch: Epoch(world.index) }]));
+    assert_eq!(
+        reply,
+        Reply::Assigned(vec![Grant { subtask: subtask(1, 1), epoch: Epoch(world.index) }])
+    );
     assert!(world.state.subtask(&subtask(1, 1)).is_none());
 }
 
@@ -528,7 +607,13 @@ fn orders_end_with_the_member_they_are_for() {
     assert!(matches!(world.refused(set(true)), Rejection::ClusterVersionTooLow { .. }));
     world.ok(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     assert!(matches!(world.refused(set(true)), Rejection::WorkerUnknown { .. }));
-    let register = || Command::RegisterWorker(RegisterWorker { name: worker(9), addr: "a9".into(), ephemeral: false });
+    let register = || {
+        Command::RegisterWorker(RegisterWorker {
+            name: worker(9),
+            addr: "a9".into(),
+            ephemeral: false,
+        })
+    };
     world.ok(register());
     world.ok(set(true));
     world.ok(register());
@@ -626,7 +711,8 @@ fn expire_and_assign_does_not_move_what_another_session_carries() {
     world.ok(create(1, &[1, 2], DesiredStage::Running));
     world.ok(assign(1, W1, None));
     let epoch = world.epoch(1, 1);
-    let places = vec![Place { source: source(1), session: W2 }, Place { source: source(9), session: W2 }];
+    let places =
+        vec![Place { source: source(1), session: W2 }, Place { source: source(9), session: W2 }];
     let command = ExpireAndAssign { sessions: vec![SessionId(99)], places, reason: "r".into() };
     let Reply::Expired(reply) = world.ok(Command::ExpireAndAssign(command)) else { panic!() };
     assert_eq!((reply.sessions, reply.not_placed), (vec![], vec![source(1), source(9)]));
@@ -649,11 +735,18 @@ fn a_token_taken_without_its_owners_word_stays_to_be_fenced() {
     type Take = fn(&mut World);
     let takes: [(&str, Take); 5] = [
         ("expired", |world| {
-            world.ok(Command::ExpireSessions(ExpireSessions { sessions: vec![W1], reason: String::new() }));
+            world.ok(Command::ExpireSessions(ExpireSessions {
+                sessions: vec![W1],
+                reason: String::new(),
+            }));
         }),
         ("expired and placed again", |world| {
             let places = vec![Place { source: source(1), session: W2 }];
-            world.ok(Command::ExpireAndAssign(ExpireAndAssign { sessions: vec![W1], places, reason: String::new() }));
+            world.ok(Command::ExpireAndAssign(ExpireAndAssign {
+                sessions: vec![W1],
+                places,
+                reason: String::new(),
+            }));
         }),
         ("replaced by another life of its worker", |world| {
             world.ok(open(1, "another", SessionTakeover::EndOther));
@@ -691,7 +784,10 @@ fn a_fence_is_done_when_a_later_token_is_in_the_target() {
     let expired = || {
         let mut world = World::new();
         let old = owned(&mut world);
-        world.ok(Command::ExpireSessions(ExpireSessions { sessions: vec![W1], reason: String::new() }));
+        world.ok(Command::ExpireSessions(ExpireSessions {
+            sessions: vec![W1],
+            reason: String::new(),
+        }));
         (world, old)
     };
     // a successor that has released it without reading the target proves nothing
@@ -706,7 +802,8 @@ fn a_fence_is_done_when_a_later_token_is_in_the_target() {
     let epoch = world.epoch(1, 1).unwrap();
     world.ok(report(1, epoch, 1, false));
     assert_eq!(unfenced(&world), None);
-    // the leader confirms the epoch that it has shown to the target; an epoch that is not above the old one is refused
+    // the leader confirms the epoch that it has shown to the target; an epoch that is not above the
+    // old one is refused
     let (mut world, old) = expired();
     let confirm = |epoch| Command::ConfirmFence(ConfirmFence { subtask: subtask(1, 1), epoch });
     world.refused(confirm(old));

@@ -10,8 +10,8 @@ use dm_state::{
     command::*,
     record::*,
     scheduler::{
-        Balance, Health, LastPlan, LeaderFacts, PlacementPlan, SchedulerView, SessionFacts, explain, moving_sources,
-        plan,
+        Balance, Health, LastPlan, LeaderFacts, PlacementPlan, SchedulerView, SessionFacts,
+        explain, moving_sources, plan,
     },
 };
 use expect_test::expect;
@@ -27,7 +27,10 @@ struct Cluster {
 impl Cluster {
     fn new(n_workers: usize, n_sources: usize) -> Self {
         let mut cluster = Self { state: State::default(), facts: LeaderFacts::default(), index: 0 };
-        cluster.apply(Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: vec![] }));
+        cluster.apply(Command::Bootstrap(Bootstrap {
+            cluster_id: ClusterId("c".into()),
+            founders: vec![],
+        }));
         for n in 0..n_workers {
             cluster.apply(Command::RegisterWorker(RegisterWorker {
                 name: worker(n),
@@ -38,7 +41,11 @@ impl Cluster {
         }
         for n in 0..n_sources {
             let config = ConfigText::default();
-            cluster.apply(Command::PutSource(PutSource { source: source(n), config, expect: Expect::Any }));
+            cluster.apply(Command::PutSource(PutSource {
+                source: source(n),
+                config,
+                expect: Expect::Any,
+            }));
             cluster.apply(Command::CreateTask(CreateTask {
                 task: task(0),
                 config: ConfigText::default(),
@@ -52,7 +59,8 @@ impl Cluster {
 
     fn apply(&mut self, command: Command) -> Reply {
         self.index += 1;
-        apply(&mut self.state, EntryMetadata::new(Revision(self.index), UnixMillis(0)), command).reply
+        apply(&mut self.state, EntryMetadata::new(Revision(self.index), UnixMillis(0)), command)
+            .reply
     }
 
     fn open(&mut self, n: usize) {
@@ -93,7 +101,9 @@ impl Cluster {
             .flat_map(|session| self.state.assignment_for(session))
             .filter(|assignment| assignment.draining)
             .flat_map(|assignment| assignment.owned)
-            .map(|(epoch, subtask)| Command::Release(Release { subtask: subtask.id.clone(), epoch }))
+            .map(|(epoch, subtask)| {
+                Command::Release(Release { subtask: subtask.id.clone(), epoch })
+            })
             .collect();
         for release in releases {
             self.apply(release);
@@ -179,7 +189,11 @@ fn a_source_returns_to_its_last_worker() {
     cluster.settle(Balance::Never);
     let view = SchedulerView::of(&cluster.state, &cluster.facts);
     assert_eq!(explain(&view, &source(0)).to_string(), "no worker is online");
-    cluster.apply(Command::RegisterWorker(RegisterWorker { name: worker(5), addr: String::new(), ephemeral: false }));
+    cluster.apply(Command::RegisterWorker(RegisterWorker {
+        name: worker(5),
+        addr: String::new(),
+        ephemeral: false,
+    }));
     cluster.open(5);
     cluster.open(0);
     expect![[r#"
@@ -276,10 +290,16 @@ enum Happening {
 }
 
 fn happening() -> impl Strategy<Value = Happening> {
-    let health = prop::sample::select(vec![Health::Healthy, Health::Suspect, Health::Draining, Health::Lost]);
+    let health = prop::sample::select(vec![
+        Health::Healthy,
+        Health::Suspect,
+        Health::Draining,
+        Health::Lost,
+    ]);
     prop_oneof![
         (0..4usize).prop_map(Happening::Open),
-        (0..4usize, health, prop::option::of(0..3u32)).prop_map(|(n, health, cap)| Happening::Health(n, health, cap)),
+        (0..4usize, health, prop::option::of(0..3u32))
+            .prop_map(|(n, health, cap)| Happening::Health(n, health, cap)),
         (0..6usize, 0..4usize).prop_map(|(s, w)| Happening::Order(s, w)),
         (0..6usize).prop_map(Happening::Overdue),
         (0..6usize).prop_map(Happening::Fence),
@@ -303,7 +323,10 @@ proptest! {
                 Happening::Open(n) => cluster.open(n),
                 Happening::Health(n, health, capacity) => cluster.set(n, health, capacity),
                 Happening::Order(s, w) => {
-                    cluster.apply(Command::BeginMove(BeginMove { source: source(s), to: Some(worker(w)) }));
+                    cluster.apply(Command::BeginMove(BeginMove {
+                        source: source(s),
+                        to: Some(worker(w)),
+                    }));
                 }
                 Happening::Overdue(s) => drop(cluster.facts.overdue_moves.insert(source(s))),
                 Happening::Fence(s) => {
@@ -319,13 +342,19 @@ proptest! {
         }
         cluster.settle(balance);
 
-        // nothing is left to do: each source for which there is room has a worker, and its subtask an owner
+        // nothing is left to do: each source for which there is room has a worker, and its subtask
+        // an owner
         let view = SchedulerView::of(&cluster.state, &cluster.facts);
         let has_room = view.workers.iter().any(|(name, worker)| {
-            let load = view.sources.values().filter(|source| {
-                source.on.as_ref() == Some(name) || source.moving_to.as_ref() == Some(name)
-            }).count();
-            worker.health == Health::Healthy && worker.capacity.is_none_or(|capacity| load < capacity as usize)
+            let load = view
+                .sources
+                .values()
+                .filter(|source| {
+                    source.on.as_ref() == Some(name) || source.moving_to.as_ref() == Some(name)
+                })
+                .count();
+            worker.health == Health::Healthy
+                && worker.capacity.is_none_or(|capacity| load < capacity as usize)
         });
         for (id, source) in &view.sources {
             prop_assert!(source.on.is_some() || !has_room, "{}: {}", id, explain(&view, id));
@@ -340,7 +369,9 @@ proptest! {
         let mut cluster = Cluster::new(4, 6);
         cluster.settle(Balance::Never);
         for happening in happenings {
-            if let Happening::Health(n, health @ (Health::Healthy | Health::Suspect), capacity) = happening {
+            if let Happening::Health(n, health @ (Health::Healthy | Health::Suspect), capacity) =
+                happening
+            {
                 cluster.set(n, health, capacity);
             }
         }

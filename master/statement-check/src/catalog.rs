@@ -1,4 +1,5 @@
-//! The tables, views and stored functions of one source and of the target, and the analysis of a workload with them.
+//! The tables, views and stored functions of one source and of the target, and the analysis of a
+//! workload with them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,8 +39,8 @@ struct Objects {
     ignores_case: bool,
 }
 
-/// Reads what a proxy's mirror must know about `source` and the target. `source` is the task's only one, as for every
-/// task with proxies.
+/// Reads what a proxy's mirror must know about `source` and the target. `source` is the task's only
+/// one, as for every task with proxies.
 ///
 /// # Errors
 /// A server cannot be read.
@@ -48,9 +49,11 @@ pub async fn mirror_catalog(migration: &Migration, source: &Source) -> Result<Mi
     let mut server = source.connect().await?;
     let mut target = migration.connect_target().await?;
     let catalog = Catalog::read(&inventory, (0, source), &mut server, &mut target).await?;
-    // A proxy does not rewrite statements, so the application would not find a table under another name.
-    let keeps_name =
-        |name: &TableName| catalog.routes.get(name).is_some_and(|routed| catalog.source.key(routed) == *name);
+    // A proxy does not rewrite statements, so the application would not find a table under another
+    // name.
+    let keeps_name = |name: &TableName| {
+        catalog.routes.get(name).is_some_and(|routed| catalog.source.key(routed) == *name)
+    };
     Ok(MirrorCatalog {
         source: Some(catalog.source.to_message(keeps_name)),
         target: Some(catalog.target.to_message(|_| true)),
@@ -77,9 +80,13 @@ impl Catalog {
         let mut own = Objects::read(server).await?;
         let mut other = Objects::read(target).await?;
         let route = |view: &TableName| {
-            Some((view.clone(), source.rules.router.route_table(view, source.id().as_str()).ok()?.table))
+            Some((
+                view.clone(),
+                source.rules.router.route_table(view, source.id().as_str()).ok()?.table,
+            ))
         };
-        let views = own.relations.keys().filter(|it| source.rules.block_allow.allows_schema(&it.schema));
+        let views =
+            own.relations.keys().filter(|it| source.rules.block_allow.allows_schema(&it.schema));
         let mut routes: BTreeMap<_, _> = views.filter_map(route).collect();
         let mut pairs = BTreeMap::new();
         let mut shards = BTreeSet::new();
@@ -88,8 +95,11 @@ impl Catalog {
                 let key = own.key(&shard.name);
                 routes.insert(key.clone(), table.name.clone());
                 shards.extend((table.shards.len() > 1).then(|| key.clone()));
-                let target = table.create_sql.as_ref().and_then(|sql| other.add_table(&table.name, sql));
-                if let Some((source, target)) = own.add_table(&shard.name, &shard.create_sql).zip(target) {
+                let target =
+                    table.create_sql.as_ref().and_then(|sql| other.add_table(&table.name, sql));
+                if let Some((source, target)) =
+                    own.add_table(&shard.name, &shard.create_sql).zip(target)
+                {
                     pairs.insert(key, TablePair { name: table.name.clone(), source, target });
                 }
                 tokio::task::yield_now().await;
@@ -106,15 +116,20 @@ impl Catalog {
         self.shards.contains(&self.source.key(table))
     }
 
-    /// Sends the analysis of each sample in turn, from a thread with the stack that the parser needs. The thread ends
-    /// with the receiver; if it cannot start, nothing is sent.
+    /// Sends the analysis of each sample in turn, from a thread with the stack that the parser
+    /// needs. The thread ends with the receiver; if it cannot start, nothing is sent.
     pub(crate) fn analyze(self: Arc<Self>, kinds: Vec<Kind>) -> mpsc::UnboundedReceiver<Analysis> {
         // The size of a workload limits the queue.
         let (tx, rx) = mpsc::unbounded_channel();
-        let thread = std::thread::Builder::new().name("statements".to_owned()).stack_size(dm_statement::STACK_BYTES);
+        let thread = std::thread::Builder::new()
+            .name("statements".to_owned())
+            .stack_size(dm_statement::STACK_BYTES);
         let started = thread.spawn(move || {
-            let mut samples = kinds.iter().flat_map(|kind| kind.samples.iter().map(|it| (it, &kind.database)));
-            samples.all(|(it, database)| tx.send(dm_statement::analyze(it, database, &self.context, &*self)).is_ok())
+            let mut samples =
+                kinds.iter().flat_map(|kind| kind.samples.iter().map(|it| (it, &kind.database)));
+            samples.all(|(it, database)| {
+                tx.send(dm_statement::analyze(it, database, &self.context, &*self)).is_ok()
+            })
         });
         if let Err(error) = started {
             tracing::warn!(%error, "cannot start the analysis of statements");
@@ -152,16 +167,21 @@ impl dm_statement::Catalog for Catalog {
 impl Objects {
     /// Without tables. A view has an empty definition unless DM has SHOW VIEW.
     async fn read(server: &mut Inspector) -> Result<Self> {
-        let mut objects = Self { ignores_case: server.facts().lower_case_table_names != 0, ..Self::default() };
-        let sql = "SELECT table_schema, table_name, view_definition FROM information_schema.views WHERE table_schema <> 'sys'";
+        let mut objects =
+            Self { ignores_case: server.facts().lower_case_table_names != 0, ..Self::default() };
+        let sql = "SELECT table_schema, table_name, view_definition FROM information_schema.views \
+                   WHERE table_schema <> 'sys'";
         for (schema, name, text) in server.query::<(String, String, Option<Vec<u8>>)>(sql).await? {
             let definition = text.and_then(|it| String::from_utf8(it).ok()).unwrap_or_default();
-            objects.relations.insert(objects.key(&TableName::new(schema, name)), Relation::View { definition });
+            objects
+                .relations
+                .insert(objects.key(&TableName::new(schema, name)), Relation::View { definition });
         }
-        let sql =
-            "SELECT routine_schema, routine_name FROM information_schema.routines WHERE routine_type = 'FUNCTION'";
+        let sql = "SELECT routine_schema, routine_name FROM information_schema.routines \
+                   WHERE routine_type = 'FUNCTION'";
         let functions = server.query::<(String, String)>(sql).await?.into_iter();
-        objects.functions = functions.map(|(schema, name)| lower_case(&TableName::new(schema, name))).collect();
+        objects.functions =
+            functions.map(|(schema, name)| lower_case(&TableName::new(schema, name))).collect();
         Ok(objects)
     }
 
@@ -169,15 +189,26 @@ impl Objects {
         let (.., table) = parse_create(create_sql, SqlMode::default()).ok()?;
         table.engine.as_ref().filter(|it| LOCAL_ENGINES.contains(&it.to_lowercase().as_str()))?;
         let not_null = |on: &IndexOn| match on {
-            IndexOn::Column(name) => table.column(name).filter(|(_, it)| !it.nullable).map(|_| name.clone()),
+            IndexOn::Column(name) => {
+                table.column(name).filter(|(_, it)| !it.nullable).map(|_| name.clone())
+            }
             IndexOn::Expression(_) => None,
         };
         let key = |index: &Index| index.parts.iter().map(|it| not_null(&it.on)).collect();
         let unique_keys = table.unique_keys().filter_map(key).collect();
-        let columns = table.columns.iter().filter(|it| !it.invisible).map(|it| it.name.clone()).collect();
-        let exact_numbers =
-            table.columns.iter().filter(|it| is_exact(&it.data_type)).map(|it| it.name.clone()).collect();
-        self.relations.entry(self.key(name)).or_insert(Relation::Table { columns, unique_keys, exact_numbers });
+        let columns =
+            table.columns.iter().filter(|it| !it.invisible).map(|it| it.name.clone()).collect();
+        let exact_numbers = table
+            .columns
+            .iter()
+            .filter(|it| is_exact(&it.data_type))
+            .map(|it| it.name.clone())
+            .collect();
+        self.relations.entry(self.key(name)).or_insert(Relation::Table {
+            columns,
+            unique_keys,
+            exact_numbers,
+        });
         Some(table)
     }
 
@@ -188,9 +219,11 @@ impl Objects {
             view_definition,
         };
         let relations =
-            self.relations.iter().filter(|(name, _)| is_wanted(name)).map(|(name, relation)| match relation {
-                Relation::Table { .. } => object(name, None),
-                Relation::View { definition } => object(name, Some(definition.clone())),
+            self.relations.iter().filter(|(name, _)| is_wanted(name)).map(|(name, relation)| {
+                match relation {
+                    Relation::Table { .. } => object(name, None),
+                    Relation::View { definition } => object(name, Some(definition.clone())),
+                }
             });
         MirrorObjects {
             relations: relations.collect(),

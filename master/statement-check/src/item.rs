@@ -1,4 +1,5 @@
-//! The checklist's item Statements. It goes into the Raft log and to viewers, so it has causes and counts, and no statement.
+//! The checklist's item Statements. It goes into the Raft log and to viewers, so it has causes and
+//! counts, and no statement.
 
 use std::time::{Duration, Instant};
 
@@ -29,17 +30,21 @@ enum StatementProblem {
 impl Coded for StatementProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Found(_) => {
-                (61700, "`dmctl check-statements TASK` shows the statements, and the fix for each cause.")
+            Self::Found(_) => (
+                61700,
+                "`dmctl check-statements TASK` shows the statements, and the fix for each cause.",
+            ),
+            Self::NotChecked(_) => {
+                (61701, "Run `dmctl check-statements TASK --log FILE` with a log of the source.")
             }
-            Self::NotChecked(_) => (61701, "Run `dmctl check-statements TASK --log FILE` with a log of the source."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }
 
-/// Checks the statements now, with the log of the task's `last` job if it had one. If this check fails, runs out
-/// of time, or compares less than that job did, the findings of that job still count.
+/// Checks the statements now, with the log of the task's `last` job if it had one. If this check
+/// fails, runs out of time, or compares less than that job did, the findings of that job still
+/// count.
 ///
 /// Also returns the report, which is evidence for the items Settings and Objects.
 pub async fn checklist_item(
@@ -50,15 +55,22 @@ pub async fn checklist_item(
     proxied: Proxied,
     last: Option<&Job>,
 ) -> (Item, Report) {
-    let request =
-        Request { workload: last.and_then(|job| job.log.as_deref()), proxied, time_limit: TIME_LIMIT, throttles };
-    let began = Instant::now();
-    let (mut report, errors) = match Box::pin(crate::check(migration, inventory, status, request)).await {
-        Ok(report) => (report, Vec::new()),
-        Err(failure) => (Report::default(), failure.0),
+    let request = Request {
+        workload: last.and_then(|job| job.log.as_deref()),
+        proxied,
+        time_limit: TIME_LIMIT,
+        throttles,
     };
+    let began = Instant::now();
+    let (mut report, errors) =
+        match Box::pin(crate::check(migration, inventory, status, request)).await {
+            Ok(report) => (report, Vec::new()),
+            Err(failure) => (Report::default(), failure.0),
+        };
     if let Some(Ok((earlier, _))) = last.and_then(|job| job.outcome.get())
-        && (began.elapsed() >= TIME_LIMIT || !errors.is_empty() || report.compared.n_kinds < earlier.compared.n_kinds)
+        && (began.elapsed() >= TIME_LIMIT
+            || !errors.is_empty()
+            || report.compared.n_kinds < earlier.compared.n_kinds)
     {
         inherit(&mut report, earlier);
     }
@@ -67,7 +79,8 @@ pub async fn checklist_item(
             Effect::Refused | Effect::DifferentAnswer | Effect::Schema => Severity::Blocks,
             Effect::FullScan => Severity::Warning,
         };
-        let finding = Finding::new(severity, &StatementProblem::Found(with_calls(&it.cause.text, it.count)));
+        let finding =
+            Finding::new(severity, &StatementProblem::Found(with_calls(&it.cause.text, it.count)));
         Finding { fix: it.cause.fix.clone(), ..finding }
             .about([&it.cause.text])
             .with_command(migration.target_address().script(it.cause.commands.clone()))
@@ -75,7 +88,10 @@ pub async fn checklist_item(
     let command = format!("dmctl check-statements {}", shell_word(migration.task.as_str()));
     let gaps = report.gaps.iter().take(MAX_GAPS).map(|it| Finding {
         fix: it.remedy.replace("with --log", &format!("with `{command} --log FILE`")),
-        ..Finding::new(Severity::NotChecked, &StatementProblem::NotChecked(with_calls(&it.reason, it.count)))
+        ..Finding::new(
+            Severity::NotChecked,
+            &StatementProblem::NotChecked(with_calls(&it.reason, it.count)),
+        )
     });
     let errors = errors.into_iter().map(|it| Finding { severity: Severity::NotChecked, ..it });
     let findings: Vec<_> = found.chain(gaps).chain(errors).collect();
@@ -95,12 +111,17 @@ pub async fn checklist_item(
 fn inherit(report: &mut Report, earlier: &Report) {
     for mut finding in earlier.findings.iter().cloned() {
         if report.findings.iter().all(|it| it.cause.text != finding.cause.text) {
-            finding.cause.fix += " This finding is from the last `dmctl check-statements`; repeat that after the fix.";
+            finding.cause.fix += " This finding is from the last `dmctl check-statements`; \
+                                  repeat that after the fix.";
             report.findings.push(finding);
         }
     }
 }
 
 fn with_calls(text: &str, count: Count) -> String {
-    if count.n_calls == 0 { text.to_owned() } else { format!("{text}; {}", plural(count.n_calls, "call")) }
+    if count.n_calls == 0 {
+        text.to_owned()
+    } else {
+        format!("{text}; {}", plural(count.n_calls, "call"))
+    }
 }

@@ -1,6 +1,11 @@
 //! A check that runs in the background, so that no request has to last as long as it does.
 
-use std::{collections::{BTreeMap, HashMap}, io::{BufReader, Read}, sync::{Arc, OnceLock}, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    io::{BufReader, Read},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use dm_config::task::throttle::Throttle;
 use dm_cutover::{Address, Inventory, Migration, proof::TaskStatus};
@@ -17,7 +22,8 @@ use crate::{Proxied, Request};
 /// The `throttle` section of each subtask's file.
 pub type Throttles = BTreeMap<SourceId, Throttle>;
 
-/// The last [`Job`] of each task, or its last [`Mirror`](crate::mirror::Mirror). Each has a token that stops it.
+/// The last [`Job`] of each task, or its last [`Mirror`](crate::mirror::Mirror). Each has a token
+/// that stops it.
 pub struct Jobs<J = Job>(Mutex<HashMap<TaskName, Arc<J>>>);
 
 /// One check of a task's statements.
@@ -54,7 +60,10 @@ impl<J: AsRef<CancellationToken>> Jobs<J> {
 
     /// Stops the jobs of tasks that no longer exist, and discards their logs and reports.
     pub fn retain(&self, exists: impl Fn(&TaskName) -> bool) {
-        self.0.lock().extract_if(|task, _| !exists(task)).for_each(|(_, job)| J::as_ref(&job).cancel());
+        self.0
+            .lock()
+            .extract_if(|task, _| !exists(task))
+            .for_each(|(_, job)| J::as_ref(&job).cancel());
     }
 }
 
@@ -85,7 +94,8 @@ impl Job {
         proxied: Proxied,
         time_limit: Duration,
     ) {
-        // A job without an outcome counts as running until it is cancelled, so a panic must cancel it.
+        // A job without an outcome counts as running until it is cancelled, so a panic must cancel
+        // it.
         let _ends = self.cancel.drop_guard_ref();
         let check = async {
             migration.say("the list of tables");
@@ -100,18 +110,20 @@ impl Job {
     }
 }
 
-/// Reads the `workload` of a request: gzipped JSON. `None` if it is malformed or too large; the parser's message is
-/// dropped, because it can quote a value.
+/// Reads the `workload` of a request: gzipped JSON. `None` if it is malformed or too large; the
+/// parser's message is dropped, because it can quote a value.
 pub fn decode_log(bytes: &[u8]) -> Option<Workload> {
     serde_json::from_reader(unzip(bytes)).ok()
 }
 
-/// Merges the answers of the proxies, which are given by name. Each is a [`Recorded`] as gzipped JSON.
+/// Merges the answers of the proxies, which are given by name. Each is a [`Recorded`] as gzipped
+/// JSON.
 pub fn decode_proxied(mut answers: Vec<(String, Option<impl AsRef<[u8]>>)>) -> Proxied {
     answers.sort_by(|a, b| a.0.cmp(&b.0));
     let mut proxied = Proxied::default();
     for (name, answer) in answers {
-        let recorded: Option<Recorded> = answer.and_then(|bytes| serde_json::from_reader(unzip(bytes.as_ref())).ok());
+        let recorded: Option<Recorded> =
+            answer.and_then(|bytes| serde_json::from_reader(unzip(bytes.as_ref())).ok());
         let Some(Recorded { workload, period_ms, follows_restart }) = recorded else {
             proxied.silent.push(name);
             continue;

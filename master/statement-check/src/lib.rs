@@ -1,10 +1,12 @@
-//! Checks an application's statements against the target of a task, while the application writes (ADR 78).
+//! Checks an application's statements against the target of a task, while the application writes
+//! (ADR 78).
 //!
-//! `dm-statement` decides what may be sent to a server, and what the answers mean. [`check`] only asks the servers. It
-//! writes nothing, and neither logs a statement nor puts one into an error.
+//! `dm-statement` decides what may be sent to a server, and what the answers mean. [`check`] only
+//! asks the servers. It writes nothing, and neither logs a statement nor puts one into an error.
 //!
-//! The leader keeps each task's last [`Job`], for `dmctl check-statements` and the checklist's item Statements. Logs and
-//! reports have values of the application, so they exist only in the leader's memory. A new leader has none.
+//! The leader keeps each task's last [`Job`], for `dmctl check-statements` and the checklist's item
+//! Statements. Logs and reports have values of the application, so they exist only in the leader's
+//! memory. A new leader has none.
 
 mod catalog;
 mod digests;
@@ -34,18 +36,22 @@ pub use self::{
 };
 
 const MAX_TIME_LIMIT: Duration = Duration::from_secs(24 * 3600);
-/// A proxy that has recorded for so long has seen the daily jobs again, so its restart no longer matters.
+/// A proxy that has recorded for so long has seen the daily jobs again, so its restart no longer
+/// matters.
 const RESTART_MATTERS_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// What to check, and within which limits.
 pub struct Request<'a> {
     /// From a log. It is checked against each source that has its tables.
     pub workload: Option<&'a Workload>,
-    /// Used without a log. If they have no statement on the task's tables, each source's `performance_schema` is read.
+    /// Used without a log. If they have no statement on the task's tables, each source's
+    /// `performance_schema` is read.
     pub proxied: Proxied,
-    /// The kinds with the most calls come first, and what remains at the limit is a gap. At most a day.
+    /// The kinds with the most calls come first, and what remains at the limit is a gap. At most a
+    /// day.
     pub time_limit: Duration,
-    /// The check reads at the rates of validation, and backs off like the copy. A missing source has the defaults.
+    /// The check reads at the rates of validation, and backs off like the copy. A missing source
+    /// has the defaults.
     pub throttles: BTreeMap<SourceId, Throttle>,
 }
 
@@ -63,7 +69,8 @@ pub struct Proxied {
     pub restarted: Vec<(String, Duration)>,
 }
 
-/// Reports its progress through [`Migration::say`]. Dropping the future kills the statement that is running.
+/// Reports its progress through [`Migration::say`]. Dropping the future kills the statement that is
+/// running.
 ///
 /// # Errors
 /// A server cannot be reached. A missing privilege is a gap of the report.
@@ -77,7 +84,8 @@ pub async fn check(
     if let Some(period) = period.filter(|_| request.workload.is_none()) {
         let origin = format!("dm-proxy {} (last {})", names.join(", "), human::duration(period));
         let proxied = Some((workload, origin));
-        let (report, uses_task) = check_workload(migration, inventory, cluster, &request, proxied).await?;
+        let (report, uses_task) =
+            check_workload(migration, inventory, cluster, &request, proxied).await?;
         if uses_task {
             return Ok(report);
         }
@@ -86,8 +94,8 @@ pub async fn check(
     Ok(check_workload(migration, inventory, cluster, &request, log).await?.0)
 }
 
-/// `given` is a workload and its origin; `None` stands for `performance_schema`. Also returns whether it uses the
-/// task's tables.
+/// `given` is a workload and its origin; `None` stands for `performance_schema`. Also returns
+/// whether it uses the task's tables.
 async fn check_workload(
     migration: &Migration,
     inventory: &Inventory,
@@ -104,7 +112,10 @@ async fn check_workload(
     }
     for (name, ago) in &request.proxied.restarted {
         if request.workload.is_none() && *ago < RESTART_MATTERS_FOR {
-            tally.add_gap(Unchecked::RestartedProxy { name: name.clone(), ago: human::duration(*ago) }, 0);
+            tally.add_gap(
+                Unchecked::RestartedProxy { name: name.clone(), ago: human::duration(*ago) },
+                0,
+            );
         }
     }
     if let Some((workload, origin)) = &given {
@@ -130,8 +141,15 @@ async fn check_workload(
         let run = Run { migration, source_idx, server, cluster, deadline };
         tokio::select! {
             biased;
-            never = Box::pin(throttle.enforce(&settings, Some(&source.config.from), &migration.target, drop)) => match never {},
-            result = Box::pin(run.check(inventory, workload, &throttle.copy, &mut tally)) => uses_task |= result?,
+            never = Box::pin(throttle.enforce(
+                &settings,
+                Some(&source.config.from),
+                &migration.target,
+                drop,
+            )) => match never {},
+            result = Box::pin(run.check(inventory, workload, &throttle.copy, &mut tally)) => {
+                uses_task |= result?
+            }
         }
     }
     Ok((tally.into_report(origins), uses_task))

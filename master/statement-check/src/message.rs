@@ -31,9 +31,10 @@ impl Job {
         let message = match self.outcome.get() {
             Some(Ok((report, target))) => of_report(report, target, detail),
             Some(Err(error)) => brief(StatementCheckState::Failed, error.clone()),
-            None if has_ended => {
-                brief(StatementCheckState::Failed, "the check was stopped before it had a result".into())
-            }
+            None if has_ended => brief(
+                StatementCheckState::Failed,
+                "the check was stopped before it had a result".into(),
+            ),
             None => brief(StatementCheckState::Running, self.progress.borrow().clone()),
         };
         pb::StatementCheck { id: self.id, began_at: self.began_at.0, ..message }
@@ -79,11 +80,15 @@ fn of_report(report: &Report, target: &Address, detail: Detail) -> pb::Statement
     });
     let (state, verdict) = match report.verdict() {
         Verdict::Ok => (StatementCheckState::Ok, "No findings.".to_owned()),
-        Verdict::Findings => (StatementCheckState::Findings, plural(report.findings.len(), "finding") + "."),
+        Verdict::Findings => {
+            (StatementCheckState::Findings, plural(report.findings.len(), "finding") + ".")
+        }
         Verdict::NotChecked if report.checked.n_kinds == 0 => {
             (StatementCheckState::NotChecked, "No verdict.".to_owned())
         }
-        Verdict::NotChecked => (StatementCheckState::NotChecked, "No findings, but a part was not checked.".to_owned()),
+        Verdict::NotChecked => {
+            (StatementCheckState::NotChecked, "No findings, but a part was not checked.".to_owned())
+        }
     };
     pb::StatementCheck {
         state: state.into(),
@@ -114,5 +119,11 @@ fn count(Count { n_kinds, n_calls }: Count) -> pb::StatementCount {
 
 fn kind(statement: &Statement) -> pb::StatementKind {
     let Statement { database, text, n_calls, example } = statement.clone();
-    pb::StatementKind { database, text, calls: n_calls, example: example.sql, observation: example.observation }
+    pb::StatementKind {
+        database,
+        text,
+        calls: n_calls,
+        example: example.sql,
+        observation: example.observation,
+    }
 }

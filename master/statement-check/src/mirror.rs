@@ -1,7 +1,9 @@
-//! What the leader keeps of `dmctl mirror`: the [`Measurements`] of the proxies, and the verdict on them (ADR 120).
+//! What the leader keeps of `dmctl mirror`: the [`Measurements`] of the proxies, and the verdict on
+//! them (ADR 120).
 //!
-//! The proxies try the statements (ADR 119), and the master asks them. Nothing here does I/O. Statements, the target's
-//! messages and plans contain values of the application, so they stay out of the checklist and of a viewer's report.
+//! The proxies try the statements (ADR 119), and the master asks them. Nothing here does I/O.
+//! Statements, the target's messages and plans contain values of the application, so they stay out
+//! of the checklist and of a viewer's report.
 
 mod item;
 mod measurements;
@@ -34,17 +36,34 @@ pub struct Mirror {
 
 impl Mirror {
     /// A mirror that runs, and has no measurements yet.
-    pub fn new(id: u64, began_at: UnixMillis, duration: Duration, cancel: CancellationToken) -> Self {
+    pub fn new(
+        id: u64,
+        began_at: UnixMillis,
+        duration: Duration,
+        cancel: CancellationToken,
+    ) -> Self {
         let report = brief(StatementCheckState::Running, "Reading the list of tables.".to_owned());
-        Self { id, duration, stop: CancellationToken::new(), cancel, began_at, report: watch::Sender::new(report) }
+        Self {
+            id,
+            duration,
+            stop: CancellationToken::new(),
+            cancel,
+            began_at,
+            report: watch::Sender::new(report),
+        }
     }
 
     /// Publishes the results so far.
     pub fn update(&self, measurements: &Measurements, elapsed: Duration) {
         let report = report::judge(measurements);
-        let [elapsed, duration] = [elapsed, self.duration].map(|time| human::seconds(time.as_secs()));
+        let [elapsed, duration] =
+            [elapsed, self.duration].map(|time| human::seconds(time.as_secs()));
         let summary = format!("{elapsed} of {duration}. {}", report::coverage(&report));
-        self.report.send_replace(pb::MirrorReport { state: StatementCheckState::Running.into(), summary, ..report });
+        self.report.send_replace(pb::MirrorReport {
+            state: StatementCheckState::Running.into(),
+            summary,
+            ..report
+        });
     }
 
     /// Publishes the verdict.
@@ -63,7 +82,10 @@ impl Mirror {
         let has_ended = self.cancel.is_cancelled();
         let mut report = self.report.borrow().clone();
         if has_ended && report.state() == Some(StatementCheckState::Running) {
-            report = brief(StatementCheckState::Failed, "the mirror was abandoned before it had a result".to_owned());
+            report = brief(
+                StatementCheckState::Failed,
+                "the mirror was abandoned before it had a result".to_owned(),
+            );
         }
         if detail == Detail::Causes {
             remove_values(&mut report);

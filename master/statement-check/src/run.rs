@@ -1,5 +1,5 @@
-//! Checks a workload against one source and the target: tries each sample once, and repeats those whose answers differ
-//! after replication has caught up.
+//! Checks a workload against one source and the target: tries each sample once, and repeats those
+//! whose answers differ after replication has caught up.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,9 @@ use dm_model::{Location, Product};
 use dm_mysql::{ServerFacts, inspector::Inspector};
 use dm_statement::{
     Analysis, PlainRead, Reason, Side,
-    verdict::{Example, Outcome, Statement, Tally, Target, TiDb, Unchecked, answer::Evidence, uuid},
+    verdict::{
+        Example, Outcome, Statement, Tally, Target, TiDb, Unchecked, answer::Evidence, uuid,
+    },
 };
 use dm_throttle::Limiter;
 use dm_workload::{Form, Workload};
@@ -24,8 +26,8 @@ use crate::{
     trial::{Servers, Trial},
 };
 
-/// Under writes, a difference must survive this many rounds. A value that flips at random between two states, which is
-/// the worst case, does so with a probability of 2 / 4^12.
+/// Under writes, a difference must survive this many rounds. A value that flips at random between
+/// two states, which is the worst case, does so with a probability of 2 / 4^12.
 const N_ROUNDS: usize = 12;
 const N_QUIET_ROUNDS: usize = 3;
 /// Spreads the rounds over more time than a commit takes.
@@ -60,11 +62,15 @@ impl<S: TaskStatus> Run<'_, S> {
         let source = &self.migration.sources[self.source_idx];
         migration.say(format!("the analysis of the statements of {}", source.side()));
         let mut target = migration.connect_target().await?;
-        let catalog =
-            Arc::new(Catalog::read(inventory, (self.source_idx, source), &mut self.server, &mut target).await?);
+        let catalog = Arc::new(
+            Catalog::read(inventory, (self.source_idx, source), &mut self.server, &mut target)
+                .await?,
+        );
         let tables = Vec::from_iter(catalog.pairs.values());
         let is_new = has_uuid(target.facts()) && !has_uuid(self.server.facts());
-        if let Some(cause) = if is_new { uuid::type_is_new(&tables) } else { uuid::type_is_lost(&tables) } {
+        if let Some(cause) =
+            if is_new { uuid::type_is_new(&tables) } else { uuid::type_is_lost(&tables) }
+        {
             tally.add_cause(cause);
         }
         let mut trials = self.analyze(workload, &catalog).await;
@@ -72,8 +78,10 @@ impl<S: TaskStatus> Run<'_, S> {
             return Ok(false);
         }
         let collations = tables.iter().flat_map(|it| it.collations()).collect();
-        let known: Vec<String> = target.query("SELECT collation_name FROM information_schema.collations").await?;
-        let settings = checklist::session_differences(&mut self.server, &mut target, collations).await?;
+        let known: Vec<String> =
+            target.query("SELECT collation_name FROM information_schema.collations").await?;
+        let settings =
+            checklist::session_differences(&mut self.server, &mut target, collations).await?;
         let tidb = if target.facts().product() == Product::TiDb {
             Some(TiDb::new(target.query::<(String, String)>(TIDB_VARIABLES).await?))
         } else {
@@ -92,7 +100,8 @@ impl<S: TaskStatus> Run<'_, S> {
         timeout_at(deadline, tried).await.unwrap_or(Ok(()))?;
         for (sql, refusal) in &servers.target.refused_settings {
             // The statement that has assigned the setting usually has its own finding.
-            if !servers.source.refused_settings.contains_key(sql) && !servers.explained_errors.contains(&refusal.number)
+            if !servers.source.refused_settings.contains_key(sql)
+                && !servers.explained_errors.contains(&refusal.number)
             {
                 tally.add_cause(refusal.of_setting(sql));
             }
@@ -100,7 +109,9 @@ impl<S: TaskStatus> Run<'_, S> {
         if let Some(tidb) = &servers.differences.tidb {
             for (trial, analysis) in &mut trials {
                 match analysis.as_ref() {
-                    Some(Analysis::Session(_) | Analysis::Unchecked(Reason::Setting)) => trial.judge_demands(tidb),
+                    Some(Analysis::Session(_) | Analysis::Unchecked(Reason::Setting)) => {
+                        trial.judge_demands(tidb)
+                    }
                     Some(Analysis::Unchecked(Reason::Command)) => trial.judge_command(tidb),
                     Some(analysis) if uses_task(analysis) => trial.judge_clauses(tidb),
                     Some(_) | None => {}
@@ -113,7 +124,11 @@ impl<S: TaskStatus> Run<'_, S> {
     }
 
     /// The samples that concern the task. Those that the time did not suffice for have no analysis.
-    async fn analyze<'w>(&self, workload: &'w Workload, catalog: &Arc<Catalog>) -> Vec<(Trial<'w>, Option<Analysis>)> {
+    async fn analyze<'w>(
+        &self,
+        workload: &'w Workload,
+        catalog: &Arc<Catalog>,
+    ) -> Vec<(Trial<'w>, Option<Analysis>)> {
         let kinds = workload.kinds();
         let mut trials = Vec::new();
         let mut analyses = Arc::clone(catalog).analyze(kinds.iter().copied().cloned().collect());
@@ -121,7 +136,11 @@ impl<S: TaskStatus> Run<'_, S> {
         let mut is_late = false;
         for kind in kinds {
             for sample in &kind.samples {
-                let analysis = if is_late { None } else { timeout_at(deadline, analyses.recv()).await.ok().flatten() };
+                let analysis = if is_late {
+                    None
+                } else {
+                    timeout_at(deadline, analyses.recv()).await.ok().flatten()
+                };
                 is_late = analysis.is_none();
                 if !matches!(analysis, Some(Analysis::Irrelevant)) {
                     trials.push((Trial::new(kind, sample), analysis));
@@ -146,15 +165,21 @@ impl<S: TaskStatus> Run<'_, S> {
             self.migration.say(format!("the check of statement {} of {n_trials}", trial_idx + 1));
             match &*analysis {
                 None | Some(Analysis::Irrelevant) => {}
-                Some(Analysis::Unchecked(reason)) => trial.close(Unchecked::Unproven(reason.clone())),
+                Some(Analysis::Unchecked(reason)) => {
+                    trial.close(Unchecked::Unproven(reason.clone()))
+                }
                 Some(Analysis::Session(statement)) => trial.configure(statement, servers).await?,
-                Some(Analysis::Prepare(statement)) if target == Product::TiDb && !statement.is_inert_on_tidb() => {
+                Some(Analysis::Prepare(statement))
+                    if target == Product::TiDb && !statement.is_inert_on_tidb() =>
+                {
                     trial.close(Unchecked::EvaluatedByTiDb);
                 }
                 Some(Analysis::Prepare(statement)) => {
                     trial.prepare(statement, servers).await?;
                     trial.close(match trial.sample.form {
-                        _ if !statement.is_select() || statement.tables().is_empty() => Outcome::Accepted,
+                        _ if !statement.is_select() || statement.tables().is_empty() => {
+                            Outcome::Accepted
+                        }
                         Form::Complete => Unchecked::NoPlainRead.into(),
                         Form::Digest | Form::Truncated => Unchecked::NoValues.into(),
                     });
@@ -183,7 +208,8 @@ impl<S: TaskStatus> Run<'_, S> {
         self.confirm(suspects, servers).await
     }
 
-    /// Closes the trials. In each round the target first applies what the source had at its previous answer.
+    /// Closes the trials. In each round the target first applies what the source had at its
+    /// previous answer.
     async fn confirm(
         &mut self,
         mut suspects: Vec<(&mut Trial<'_>, &PlainRead)>,
@@ -201,8 +227,11 @@ impl<S: TaskStatus> Run<'_, S> {
                 suspects.iter_mut().for_each(|(trial, _)| trial.close(Unchecked::NotCaughtUp));
                 break;
             };
-            // A source without writes needs only a few rounds: a commit is in the binlog just before it is visible.
-            if *first_end.get_or_insert_with(|| end.position.clone()) == end.position && round >= N_QUIET_ROUNDS {
+            // A source without writes needs only a few rounds: a commit is in the binlog just
+            // before it is visible.
+            if *first_end.get_or_insert_with(|| end.position.clone()) == end.position
+                && round >= N_QUIET_ROUNDS
+            {
                 break;
             }
             for (trial, read) in &mut suspects {
@@ -214,13 +243,18 @@ impl<S: TaskStatus> Run<'_, S> {
         Ok(())
     }
 
-    /// Waits until the target has what the source has now, and returns that location. `None` if it does not get there.
+    /// Waits until the target has what the source has now, and returns that location. `None` if it
+    /// does not get there.
     async fn catch_up(&mut self) -> Result<Option<Location>> {
         let source = &self.migration.sources[self.source_idx];
         self.migration.say(format!("the replication of {}", source.side()));
         let end = if source.is_replicated() { self.server.binlog_end().await? } else { None };
         let Some(end) = end else { return Ok(None) };
-        let waited = timeout(MAX_LAG.min(self.remaining() / 2), wait_until_applied(source, &end, self.cluster)).await;
+        let waited = timeout(
+            MAX_LAG.min(self.remaining() / 2),
+            wait_until_applied(source, &end, self.cluster),
+        )
+        .await;
         Ok((waited == Ok(true)).then_some(end))
     }
 
@@ -239,22 +273,32 @@ fn add_outcomes(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
         let mut outcomes = Vec::new();
         for (trial, analysis) in of_kind {
             // A workload that consists of accepted settings must not count as checked.
-            if matches!((analysis, &trial.outcome), (Some(Analysis::Session(_)), Some((Outcome::Accepted, _)))) {
+            if matches!(
+                (analysis, &trial.outcome),
+                (Some(Analysis::Session(_)), Some((Outcome::Accepted, _)))
+            ) {
                 continue;
             }
-            let outcome = trial.outcome.clone().unwrap_or((Unchecked::OutOfTime.into(), String::new()));
+            let outcome =
+                trial.outcome.clone().unwrap_or((Unchecked::OutOfTime.into(), String::new()));
             for (outcome, observation) in trial.full_scan.clone().into_iter().chain([outcome]) {
-                outcomes.push((outcome, Example { sql: trial.sample.sql.reveal().to_owned(), observation }));
+                outcomes.push((
+                    outcome,
+                    Example { sql: trial.sample.sql.reveal().to_owned(), observation },
+                ));
             }
         }
         let database = kind.database.clone();
         let text = kind.pattern.clone();
-        tally.add(&Statement { database, text, n_calls: kind.n_calls, example: Example::default() }, outcomes);
+        tally.add(
+            &Statement { database, text, n_calls: kind.n_calls, example: Example::default() },
+            outcomes,
+        );
     }
 }
 
-/// Counts the statements that may use the task's tables, including those that DM could not analyse. Others often precede
-/// the session's SET, and DM's own sessions are no part of the application.
+/// Counts the statements that may use the task's tables, including those that DM could not analyse.
+/// Others often precede the session's SET, and DM's own sessions are no part of the application.
 fn add_sessions(trials: &[(Trial, Option<Analysis>)], tally: &mut Tally) {
     for (Trial { kind, sample, .. }, analysis) in trials {
         let pattern = kind.pattern.to_ascii_uppercase();
@@ -273,7 +317,9 @@ fn uses_task(analysis: &Analysis) -> bool {
     match analysis {
         Analysis::Read(read) => !read.statement().tables().is_empty(),
         Analysis::Prepare(statement) => !statement.tables().is_empty(),
-        Analysis::Unchecked(reason) => matches!(reason, Reason::Routine(_) | Reason::NotInTarget(_) | Reason::View(_)),
+        Analysis::Unchecked(reason) => {
+            matches!(reason, Reason::Routine(_) | Reason::NotInTarget(_) | Reason::View(_))
+        }
         Analysis::Session(_) | Analysis::Irrelevant => false,
     }
 }

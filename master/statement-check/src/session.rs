@@ -1,14 +1,18 @@
-//! The only place where a statement of the application reaches a server. It takes the parser's proof, never plain text.
+//! The only place where a statement of the application reaches a server. It takes the parser's
+//! proof, never plain text.
 //!
-//! Behind that proof, the server enforces what it can: one statement (ADR 33), no default database in which to find a
-//! stored function, READ ONLY except in TiDB, and a time limit. That limit does not cover PREPARE and EXPLAIN
-//! everywhere, so a statement that is abandoned for any reason is also killed.
+//! Behind that proof, the server enforces what it can: one statement (ADR 33), no default database
+//! in which to find a stored function, READ ONLY except in TiDB, and a time limit. That limit does
+//! not cover PREPARE and EXPLAIN everywhere, so a statement that is abandoned for any reason is
+//! also killed.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_config::db::DbConfig;
 use dm_model::Product;
-use dm_mysql::{Connector, Error, Purpose, ServerFacts, SingleStatement, error_number, inspector::Inspector};
+use dm_mysql::{
+    Connector, Error, Purpose, ServerFacts, SingleStatement, error_number, inspector::Inspector,
+};
 use dm_statement::{
     PlainRead, Preparable, Side,
     verdict::{
@@ -69,7 +73,13 @@ impl TrialConnection {
         // The application's sessions do not have the task's variables.
         let config = DbConfig { session: [].into(), ..config.clone() };
         let connector = Connector::new(&config, Purpose::Check).with_max_packet(MAX_BYTES);
-        Self { connector, side, link: None, settings: Settings::default(), refused_settings: [].into() }
+        Self {
+            connector,
+            side,
+            link: None,
+            settings: Settings::default(),
+            refused_settings: [].into(),
+        }
     }
 
     /// The settings of the following statements.
@@ -99,9 +109,11 @@ impl TrialConnection {
     /// Empty if the server shows no plan.
     pub(crate) async fn explain(&mut self, read: &PlainRead) -> dm_mysql::Result<Vec<Access>> {
         let plan = self.execute("EXPLAIN FORMAT=TRADITIONAL ", read).await?.unwrap_or_default();
-        let field =
-            |(column, value): (&Column, Option<Vec<u8>>)| Some((column.name.clone(), String::from_utf8(value?).ok()?));
-        let parse = |row: Row| Access::parse(&plan.columns.iter().zip(row).filter_map(field).collect());
+        let field = |(column, value): (&Column, Option<Vec<u8>>)| {
+            Some((column.name.clone(), String::from_utf8(value?).ok()?))
+        };
+        let parse =
+            |row: Row| Access::parse(&plan.columns.iter().zip(row).filter_map(field).collect());
         Ok(plan.rows.into_iter().filter_map(parse).collect())
     }
 
@@ -113,8 +125,10 @@ impl TrialConnection {
     }
 
     async fn execute(&mut self, prefix: &str, read: &PlainRead) -> Reply<ResultSet> {
-        let statement = SingleStatement::new(&format!("{prefix}{}", read.statement().sql(self.side)));
-        self.send(Mode::Reading, statement.preparation().chain([statement.execution()]).collect()).await
+        let statement =
+            SingleStatement::new(&format!("{prefix}{}", read.statement().sql(self.side)));
+        self.send(Mode::Reading, statement.preparation().chain([statement.execution()]).collect())
+            .await
     }
 
     /// Stops at the first error, and returns the last result.
@@ -128,14 +142,18 @@ impl TrialConnection {
         let result = timeout(KILL_AFTER, link.query(statements)).await;
         let reply = match result {
             Ok(Ok(Some(result))) => Ok(result),
-            Ok(Err(mysql_async::Error::Server(error))) if !error_number::ends_connection(error.code) => {
+            Ok(Err(mysql_async::Error::Server(error)))
+                if !error_number::ends_connection(error.code) =>
+            {
                 Err(ErrorReply { number: error.code, message: error.message })
             }
-            // A row that is too large fails the connection. If the server is gone, the next login reports that.
+            // A row that is too large fails the connection. If the server is gone, the next login
+            // reports that.
             Ok(Ok(None) | Err(_)) | Err(_) => {
                 let seconds = TIME_LIMIT.as_secs();
                 let mib = MAX_BYTES >> 20;
-                let message = format!("no complete answer within {seconds} s, {MAX_ROWS} rows and {mib} MiB");
+                let message =
+                    format!("no complete answer within {seconds} s, {MAX_ROWS} rows and {mib} MiB");
                 return Ok(Err(ErrorReply { number: INTERRUPTED, message }));
             }
         };
@@ -151,7 +169,9 @@ impl Link {
         let facts = dm_mysql::facts(&mut conn).await?;
         let time_limit = match facts.product() {
             Product::MariaDb => format!("SET max_statement_time = {}", TIME_LIMIT.as_secs()),
-            Product::MySql | Product::TiDb => format!("SET max_execution_time = {}", TIME_LIMIT.as_millis()),
+            Product::MySql | Product::TiDb => {
+                format!("SET max_execution_time = {}", TIME_LIMIT.as_millis())
+            }
         };
         let mut own = vec![&time_limit, "SET lock_wait_timeout = 1"];
         // SERIALIZABLE would lock rows.
@@ -163,17 +183,25 @@ impl Link {
     }
 
     /// Returns the application's settings that the server refuses. They keep their defaults.
-    async fn set(&mut self, settings: &Settings, mode: Mode) -> dm_mysql::Result<Vec<(String, ErrorReply)>> {
+    async fn set(
+        &mut self,
+        settings: &Settings,
+        mode: Mode,
+    ) -> dm_mysql::Result<Vec<(String, ErrorReply)>> {
         let (old_settings, old_mode) = self.state.replace((settings.clone(), mode)).unzip();
         let mut refused = Vec::new();
         if old_settings.as_ref() != Some(settings) {
-            self.execute("SET NAMES utf8mb4, sql_mode = @@global.sql_mode, time_zone = @@global.time_zone").await?;
+            self.execute(
+                "SET NAMES utf8mb4, sql_mode = @@global.sql_mode, time_zone = @@global.time_zone",
+            )
+            .await?;
             for sql in assignments(settings) {
                 if let Err(mysql_async::Error::Server(error)) = self.conn.query_drop(&sql).await {
                     refused.push((sql, ErrorReply { number: error.code, message: error.message }));
                 }
             }
-            self.execute("SET character_set_client = utf8mb4, character_set_results = utf8mb4").await?;
+            self.execute("SET character_set_client = utf8mb4, character_set_results = utf8mb4")
+                .await?;
         }
         if old_mode != Some(mode) && !self.facts.is_tidb {
             let access = if mode == Mode::Reading { "ONLY" } else { "WRITE" };
@@ -194,9 +222,11 @@ impl Link {
             set.columns = result.columns_ref().iter().map(column).collect();
             while let Some(row) = result.next().await? {
                 // The text protocol has only bytes and NULL.
-                let bytes = |value| if let Some(Value::Bytes(it)) = value { Some(it) } else { None };
+                let bytes =
+                    |value| if let Some(Value::Bytes(it)) = value { Some(it) } else { None };
                 let row: Row = row.unwrap_raw().into_iter().map(bytes).collect();
-                set.size_bytes += size_of_val(&row[..]) + row.iter().flatten().map(Vec::len).sum::<usize>();
+                set.size_bytes +=
+                    size_of_val(&row[..]) + row.iter().flatten().map(Vec::len).sum::<usize>();
                 set.rows.push(row);
                 if set.rows.len() > MAX_ROWS || set.size_bytes > MAX_BYTES {
                     return Ok(None);
@@ -209,7 +239,10 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| self.is_busy) else { return };
+        let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| self.is_busy)
+        else {
+            return;
+        };
         let config = self.config.clone();
         let facts = self.facts.clone();
         // Detached, because the check may have been cancelled.
@@ -217,9 +250,13 @@ impl Drop for Link {
             let mut server = Box::pin(Inspector::connect(&config)).await?;
             // After a restart or behind a load balancer, the ID may be somebody else's.
             let now = server.facts();
-            if now.identity() == facts.identity() && now.server_start.abs_diff(facts.server_start) <= 2 {
+            if now.identity() == facts.identity()
+                && now.server_start.abs_diff(facts.server_start) <= 2
+            {
                 let kill = if facts.is_tidb { "KILL TIDB" } else { "KILL" };
-                server.try_execute(&format!("{kill} {}", facts.connection_id), "kill a statement").await?;
+                server
+                    .try_execute(&format!("{kill} {}", facts.connection_id), "kill a statement")
+                    .await?;
             }
             dm_mysql::Result::Ok(())
         });
@@ -238,10 +275,14 @@ fn assignments(settings: &Settings) -> impl Iterator<Item = String> + use<> {
     all.into_iter().flatten()
 }
 
-/// MySQL 8 lacks NO_AUTO_CREATE_USER, which affects only GRANT. Applications mostly copy it from the server's own value.
+/// MySQL 8 lacks NO_AUTO_CREATE_USER, which affects only GRANT. Applications mostly copy it from
+/// the server's own value.
 fn without_obsolete_mode(sql: &str) -> String {
     let is_kept = |mode: &&str| !mode.eq_ignore_ascii_case("NO_AUTO_CREATE_USER");
-    Vec::from_iter(sql.split('\'').map(|part| Vec::from_iter(part.split(',').filter(is_kept)).join(","))).join("'")
+    Vec::from_iter(
+        sql.split('\'').map(|part| Vec::from_iter(part.split(',').filter(is_kept)).join(",")),
+    )
+    .join("'")
 }
 
 fn column(column: &mysql_async::Column) -> Column {

@@ -48,7 +48,14 @@ pub(crate) struct Trial<'a> {
 
 impl<'a> Trial<'a> {
     pub(crate) fn new(kind: &'a Kind, sample: &'a Sample) -> Self {
-        Self { kind, sample, outcome: None, full_scan: None, evidence: Evidence::default(), error: None }
+        Self {
+            kind,
+            sample,
+            outcome: None,
+            full_scan: None,
+            evidence: Evidence::default(),
+            error: None,
+        }
     }
 
     /// Has no effect if the trial has an outcome.
@@ -56,28 +63,39 @@ impl<'a> Trial<'a> {
         self.outcome.get_or_insert((outcome.into(), String::new()));
     }
 
-    /// Replaces an outcome without a finding if TiDB refuses or ignores a clause. It may have accepted the statement and
-    /// given an equal answer, or not have been asked.
+    /// Replaces an outcome without a finding if TiDB refuses or ignores a clause. It may have
+    /// accepted the statement and given an equal answer, or not have been asked.
     pub(crate) fn judge_clauses(&mut self, tidb: &TiDb) {
-        let is_settled =
-            matches!(self.outcome, Some((Outcome::Found(_) | Outcome::Unchecked(Unchecked::RefusedBySource), _)));
+        let is_settled = matches!(
+            self.outcome,
+            Some((Outcome::Found(_) | Outcome::Unchecked(Unchecked::RefusedBySource), _))
+        );
         if !is_settled && let Some(outcome) = tidb.of_statement(&self.kind.pattern) {
             self.outcome = Some((outcome, KNOWN_OF_TIDB.to_owned()));
         }
     }
 
-    /// As [`Self::judge_clauses`], for a setting. It also explains a refusal. Of several demands, a refused one comes first.
+    /// As [`Self::judge_clauses`], for a setting. It also explains a refusal. Of several demands, a
+    /// refused one comes first.
     pub(crate) fn judge_demands(&mut self, tidb: &TiDb) {
         let outcomes = Demand::of(self.sample).into_iter().map(|demand| tidb.of_demand(demand));
-        let Some(known) = outcomes.min_by_key(|outcome| !matches!(outcome, Outcome::Found(_))) else { return };
+        let Some(known) = outcomes.min_by_key(|outcome| !matches!(outcome, Outcome::Found(_)))
+        else {
+            return;
+        };
         self.outcome = Some(match self.outcome.take() {
-            Some((Outcome::Found(_), observation)) if matches!(known, Outcome::Found(_)) => (known, observation),
-            Some(settled @ (Outcome::Found(_) | Outcome::Unchecked(Unchecked::RefusedBySource), _)) => settled,
+            Some((Outcome::Found(_), observation)) if matches!(known, Outcome::Found(_)) => {
+                (known, observation)
+            }
+            Some(
+                settled @ (Outcome::Found(_) | Outcome::Unchecked(Unchecked::RefusedBySource), _),
+            ) => settled,
             Some(_) | None => (known, KNOWN_OF_TIDB.to_owned()),
         });
     }
 
-    /// Reports a command that TiDB ignores. The locks of DM's own copy do not count: its sessions have no default database.
+    /// Reports a command that TiDB ignores. The locks of DM's own copy do not count: its sessions
+    /// have no default database.
     pub(crate) fn judge_command(&mut self, tidb: &TiDb) {
         if !self.kind.database.is_empty()
             && let Some(outcome) = tidb.of_command(self.sample.sql.reveal())
@@ -87,7 +105,11 @@ impl<'a> Trial<'a> {
     }
 
     /// Closes the trial if the target refuses the statement.
-    pub(crate) async fn prepare(&mut self, statement: &Preparable, servers: &mut Servers<'_>) -> Result<()> {
+    pub(crate) async fn prepare(
+        &mut self,
+        statement: &Preparable,
+        servers: &mut Servers<'_>,
+    ) -> Result<()> {
         self.begin(servers).await;
         let Err(refusal) = servers.target.prepare(statement).await? else { return Ok(()) };
         let own = servers.source.prepare(statement).await?.err();
@@ -97,36 +119,54 @@ impl<'a> Trial<'a> {
     }
 
     /// Executes the statement in the target, and closes the trial.
-    pub(crate) async fn configure(&mut self, statement: &SessionStatement, servers: &mut Servers<'_>) -> Result<()> {
+    pub(crate) async fn configure(
+        &mut self,
+        statement: &SessionStatement,
+        servers: &mut Servers<'_>,
+    ) -> Result<()> {
         servers.limiter.pacer().admit(1, 0).await;
         let Err(refusal) = servers.target.configure(statement).await? else {
             self.close(Outcome::Accepted);
             return Ok(());
         };
         let own = servers.source.configure(statement).await?.err();
-        self.outcome = Some((refusal.of_session_statement(statement.sql(), own.as_ref()), refusal.observation()));
+        self.outcome = Some((
+            refusal.of_session_statement(statement.sql(), own.as_ref()),
+            refusal.observation(),
+        ));
         servers.explained_errors.insert(refusal.number);
         Ok(())
     }
 
-    pub(crate) async fn compare_plans(&mut self, read: &PlainRead, servers: &mut Servers<'_>) -> Result<()> {
+    pub(crate) async fn compare_plans(
+        &mut self,
+        read: &PlainRead,
+        servers: &mut Servers<'_>,
+    ) -> Result<()> {
         self.begin(servers).await;
-        let (source, target) = tokio::try_join!(servers.source.explain(read), servers.target.explain(read))?;
+        let (source, target) =
+            tokio::try_join!(servers.source.explain(read), servers.target.explain(read))?;
         let aliases = read.statement().aliases().iter();
-        let tables = aliases.filter_map(|(alias, table)| Some((alias.to_lowercase(), servers.catalog.pair(table)?)));
-        self.full_scan =
-            plan::full_scan(&source, &target, &tables.collect()).map(|(it, seen)| (Outcome::Found(it), seen));
+        let tables = aliases.filter_map(|(alias, table)| {
+            Some((alias.to_lowercase(), servers.catalog.pair(table)?))
+        });
+        self.full_scan = plan::full_scan(&source, &target, &tables.collect())
+            .map(|(it, seen)| (Outcome::Found(it), seen));
         Ok(())
     }
 
-    /// Adds an answer of the target and a later one of the source. Closes the trial if they agree, or one is missing.
+    /// Adds an answer of the target and a later one of the source. Closes the trial if they agree,
+    /// or one is missing.
     pub(crate) async fn read(&mut self, read: &PlainRead, servers: &mut Servers<'_>) -> Result<()> {
         self.begin(servers).await;
         let target = match answer(&mut servers.target, read, &Limiter::default()).await? {
             Ok(answer) => answer,
             Err(refusal) => {
                 if let Some(obstacle) = refusal.obstacle() {
-                    self.outcome = Some((obstacle.into(), format!("in the target, {}", refusal.observation())));
+                    self.outcome = Some((
+                        obstacle.into(),
+                        format!("in the target, {}", refusal.observation()),
+                    ));
                     return Ok(());
                 }
                 Answer::default().with(Aspect::Error, self.error.insert(refusal).number.into())
@@ -145,7 +185,8 @@ impl<'a> Trial<'a> {
             }
             Err(refusal) => {
                 let reason = refusal.obstacle().unwrap_or(Unchecked::RefusedBySource);
-                self.outcome = Some((reason.into(), format!("in the source, {}", refusal.observation())));
+                self.outcome =
+                    Some((reason.into(), format!("in the source, {}", refusal.observation())));
             }
         }
         Ok(())
@@ -153,12 +194,16 @@ impl<'a> Trial<'a> {
 
     /// Closes an open trial by its evidence.
     pub(crate) fn conclude(&mut self, read: &PlainRead, servers: &Servers<'_>) {
-        let Comparison::Differs(difference) = self.evidence.compare() else { return self.close(Unchecked::Unstable) };
+        let Comparison::Differs(difference) = self.evidence.compare() else {
+            return self.close(Unchecked::Unstable);
+        };
         let diagnosis = self.diagnosis(read.statement(), servers);
-        self.outcome.get_or_insert(match self.error.as_ref().filter(|_| difference.aspect == Aspect::Error) {
-            Some(refusal) => (diagnosis.refusal(refusal, None), refusal.observation()),
-            None => (diagnosis.difference(&difference), difference.observation),
-        });
+        self.outcome.get_or_insert(
+            match self.error.as_ref().filter(|_| difference.aspect == Aspect::Error) {
+                Some(refusal) => (diagnosis.refusal(refusal, None), refusal.observation()),
+                None => (diagnosis.difference(&difference), difference.observation),
+            },
+        );
     }
 
     async fn begin(&self, servers: &mut Servers<'_>) {
@@ -172,20 +217,30 @@ impl<'a> Trial<'a> {
         'a: 'b,
     {
         let own = &self.sample.settings;
-        let own =
-            [("sql_mode", own.sql_mode()), ("time_zone", own.time_zone()), ("collation_connection", own.collation())];
+        let own = [
+            ("sql_mode", own.sql_mode()),
+            ("time_zone", own.time_zone()),
+            ("collation_connection", own.collation()),
+        ];
         Diagnosis {
             text: &self.kind.pattern,
             names: statement.names(),
             tables: statement.tables().iter().filter_map(|it| servers.catalog.pair(it)).collect(),
             target: servers.differences,
-            own_settings: own.into_iter().filter_map(|(name, value)| value.and(Some(name))).collect(),
+            own_settings: own
+                .into_iter()
+                .filter_map(|(name, value)| value.and(Some(name)))
+                .collect(),
         }
     }
 }
 
 /// Charges `limiter` with the rows that the server has examined, and the bytes that it has sent.
-async fn answer(session: &mut TrialConnection, read: &PlainRead, limiter: &Limiter) -> Reply<Answer> {
+async fn answer(
+    session: &mut TrialConnection,
+    read: &PlainRead,
+    limiter: &Limiter,
+) -> Reply<Answer> {
     let n_before = if limiter.is_limited() { session.sum(ROWS_EXAMINED).await?.ok() } else { None };
     let mut reply = session.read(read).await?.map(|result| {
         limiter.charge(0, result.size_bytes as u64);
@@ -195,7 +250,10 @@ async fn answer(session: &mut TrialConnection, read: &PlainRead, limiter: &Limit
         && read.answer().certainty != Certainty::Nothing
         && read.statement().names().contains("sql_calc_found_rows")
     {
-        reply = session.sum("SELECT FOUND_ROWS()").await?.map(|it| answer.clone().with(Aspect::FoundRows, it));
+        reply = session
+            .sum("SELECT FOUND_ROWS()")
+            .await?
+            .map(|it| answer.clone().with(Aspect::FoundRows, it));
     }
     if let Some(n_before) = n_before {
         let n_rows = session.sum(ROWS_EXAMINED).await?.unwrap_or(0).saturating_sub(n_before);

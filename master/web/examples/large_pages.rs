@@ -1,5 +1,5 @@
-//! Measures the work that a master does for a page of 1,000 tasks or 10,000 tables, once it has the API's answer.
-//! Fails if the median of a page exceeds the goal.
+//! Measures the work that a master does for a page of 1,000 tasks or 10,000 tables, once it has the
+//! API's answer. Fails if the median of a page exceeds the goal.
 
 use std::{
     process::ExitCode,
@@ -34,7 +34,9 @@ fn main() -> ExitCode {
         }));
     }
     for query in ["", "q=99", "sort=rows&page=200"] {
-        let render = |frame: &Frame| task::render(frame, &one, &Setup::default(), &tables).unwrap_or_default();
+        let render = |frame: &Frame| {
+            task::render(frame, &one, &Setup::default(), &tables).unwrap_or_default()
+        };
         slowest = slowest.max(measure("10,000 tables", query, render));
     }
     if slowest < GOAL { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -74,17 +76,28 @@ fn status(n_tasks: i64) -> pb::QueryStatusListResponse {
             lag_seconds: n * 37 % 101,
             ..Default::default()
         }),
-        result: (n % 10 == 9).then(|| pb::ProcessResult { errors: vec![error.clone()], ..Default::default() }),
-        status: Some(Status::Sync(pb::SyncStatus { seconds_behind_master: n * 37 % 101, ..Default::default() })),
+        result: (n % 10 == 9)
+            .then(|| pb::ProcessResult { errors: vec![error.clone()], ..Default::default() }),
+        status: Some(Status::Sync(pb::SyncStatus {
+            seconds_behind_master: n * 37 % 101,
+            ..Default::default()
+        })),
         ..Default::default()
     };
     let source = |n| pb::QueryStatusResponse {
         result: true,
-        source_status: Some(pb::SourceStatus { source: format!("source-{n}"), ..Default::default() }),
+        source_status: Some(pb::SourceStatus {
+            source: format!("source-{n}"),
+            ..Default::default()
+        }),
         sub_task_status: (0..n_tasks).map(subtask).collect(),
         ..Default::default()
     };
-    pb::QueryStatusListResponse { result: true, sources: (0..2).map(source).collect(), ..Default::default() }
+    pb::QueryStatusListResponse {
+        result: true,
+        sources: (0..2).map(source).collect(),
+        ..Default::default()
+    }
 }
 
 fn tables(n_tables: u64) -> Tab {
@@ -96,6 +109,10 @@ fn tables(n_tables: u64) -> Tab {
         compared_at: "2026-01-01 00:00:00".into(),
         ..Default::default()
     };
-    let known = Fetched { value: Arc::new((0..n_tables).map(table).collect()), time_ms: Some(0), error: None };
+    let known = Fetched {
+        value: Arc::new((0..n_tables).map(table).collect()),
+        time_ms: Some(0),
+        error: None,
+    };
     Tab::Tables(Tables { known, ..Tables::default() })
 }

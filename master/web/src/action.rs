@@ -1,4 +1,5 @@
-//! What a button does. One [`Action`] yields the link, the dmctl command and the API request, so the three agree.
+//! What a button does. One [`Action`] yields the link, the dmctl command and the API request, so
+//! the three agree.
 
 mod outcome;
 pub mod verbs;
@@ -21,7 +22,8 @@ pub struct Verb {
     pub arguments: &'static [&'static str],
     /// The long names of the options with a value.
     pub options: &'static [&'static str],
-    /// The long names of the options without a value. The user can choose those that have a description.
+    /// The long names of the options without a value. The user can choose those that have a
+    /// description.
     pub switches: &'static [(&'static str, &'static str)],
     /// What will happen.
     pub effect: &'static str,
@@ -70,7 +72,10 @@ pub struct Action {
 impl Verb {
     /// The options that the user fills in. At least one of them is required.
     pub fn inputs(&self) -> impl Iterator<Item = &'static str> {
-        self.options.iter().copied().filter(|it| self.name == verbs::THROTTLE.name && *it != "source")
+        self.options
+            .iter()
+            .copied()
+            .filter(|it| self.name == verbs::THROTTLE.name && *it != "source")
     }
 
     /// The verb with this name.
@@ -78,10 +83,16 @@ impl Verb {
         verbs::ALL.iter().copied().find(|verb| verb.name == name)
     }
 
-    /// The words of a command without those of the name, whose flags may stand anywhere. `None` for another verb.
+    /// The words of a command without those of the name, whose flags may stand anywhere. `None` for
+    /// another verb.
     fn strip_name(&self, mut words: Vec<String>) -> Option<Vec<String>> {
         for part in self.name.split(' ') {
-            words.remove(words.iter().position(|it| it == part).filter(|idx| *idx == 0 || part.starts_with('-'))?);
+            words.remove(
+                words
+                    .iter()
+                    .position(|it| it == part)
+                    .filter(|idx| *idx == 0 || part.starts_with('-'))?,
+            );
         }
         Some(words)
     }
@@ -101,11 +112,19 @@ impl Action {
     /// Reads the fields of [`url`](Self::url). Returns `None` for an unknown verb.
     pub fn from_params(params: &Params) -> Option<Self> {
         let verb = Verb::named(params.get("do"))?;
-        let names = verb.arguments.iter().chain(verb.options).chain(verb.switches.iter().map(|(name, _)| name));
-        // Each checkbox of the checklist submits its own ids, and that of a whole item repeats those of its findings.
+        let names = verb
+            .arguments
+            .iter()
+            .chain(verb.options)
+            .chain(verb.switches.iter().map(|(name, _)| name));
+        // Each checkbox of the checklist submits its own ids, and that of a whole item repeats
+        // those of its findings.
         let value = |name: &str| match name {
             "accept" | "revoke" => {
-                let given = params.iter().filter(|(key, _)| *key == name).flat_map(|(_, ids)| ids.split(','));
+                let given = params
+                    .iter()
+                    .filter(|(key, _)| *key == name)
+                    .flat_map(|(_, ids)| ids.split(','));
                 Vec::from_iter(given.collect::<std::collections::BTreeSet<_>>()).join(",")
             }
             _ => params.get(name).to_owned(),
@@ -117,12 +136,14 @@ impl Action {
     /// Parses a command that the API suggests. Returns `None` unless every word is understood.
     pub fn parse(command_line: &str) -> Option<Self> {
         let words = shlex::split(command_line.strip_prefix("dmctl ")?)?;
-        let (verb, rest) = verbs::ALL.iter().find_map(|it| Some((*it, it.strip_name(words.clone())?)))?;
+        let (verb, rest) =
+            verbs::ALL.iter().find_map(|it| Some((*it, it.strip_name(words.clone())?)))?;
         let mut action = Self::new(verb);
         let mut arguments = verb.arguments.iter();
         let mut words = rest.into_iter();
         while let Some(word) = words.next() {
-            let is_named = |name: &str| word == format!("--{name}") || word == format!("-{}", &name[..1]);
+            let is_named =
+                |name: &str| word == format!("--{name}") || word == format!("-{}", &name[..1]);
             action = if word.starts_with('<') && word.ends_with('>') {
                 action.with(arguments.next()?, "")
             } else if !word.starts_with('-') {
@@ -159,17 +180,22 @@ impl Action {
 
     /// The positional arguments that are not set, and the options that are malformed.
     pub fn missing(&self) -> impl Iterator<Item = &'static str> {
-        let malformed = ["max-downtime", "max-hold"].into_iter().filter(|name| cutover::millis(self, name).is_none());
+        let malformed = ["max-downtime", "max-hold"]
+            .into_iter()
+            .filter(|name| cutover::millis(self, name).is_none());
         self.verb.arguments.iter().copied().filter(|name| !self.has(name)).chain(malformed)
     }
 
-    /// Whether nothing is [`missing`](Self::missing), and one of the verb's inputs is set if it has any.
+    /// Whether nothing is [`missing`](Self::missing), and one of the verb's inputs is set if it has
+    /// any.
     pub fn is_complete(&self) -> bool {
-        let has_input = self.verb.inputs().next().is_none() || self.verb.inputs().any(|name| self.has(name));
+        let has_input =
+            self.verb.inputs().next().is_none() || self.verb.inputs().any(|name| self.has(name));
         has_input && self.missing().next().is_none()
     }
 
-    /// Whether the action changes neither data nor the task. Its button then executes it without a confirmation.
+    /// Whether the action changes neither data nor the task. Its button then executes it without a
+    /// confirmation.
     pub fn only_reads(&self) -> bool {
         match self.request() {
             Request::CheckStatements(request) => !request.forget_log,
@@ -179,32 +205,46 @@ impl Action {
 
     /// The page that explains the action and asks for confirmation.
     pub fn url(&self) -> Url {
-        self.values.iter().fold(Url::new("action").with("do", self.verb.name), |url, (name, it)| url.with(name, it))
+        self.values.iter().fold(Url::new("action").with("do", self.verb.name), |url, (name, it)| {
+            url.with(name, it)
+        })
     }
 
     /// The page that shows the object of the action.
     pub fn origin(&self) -> Url {
-        if self.has("task") { Url::task(self.get("task"), self.verb.tab) } else { Url::new("cluster") }
+        if self.has("task") {
+            Url::task(self.get("task"), self.verb.tab)
+        } else {
+            Url::new("cluster")
+        }
     }
 
     /// The page to show after success.
     pub fn destination(&self) -> Url {
-        if [verbs::STOP.name, cutover::FORGET.name].contains(&self.verb.name) { Url::default() } else { self.origin() }
+        if [verbs::STOP.name, cutover::FORGET.name].contains(&self.verb.name) {
+            Url::default()
+        } else {
+            self.origin()
+        }
     }
 
     /// The equivalent command, quoted for a POSIX shell. A missing argument appears as `<name>`.
     pub fn command_line(&self) -> String {
         let Verb { name, arguments, options, switches, .. } = self.verb;
-        let positional =
-            arguments.iter().map(|it| if self.has(it) { shell_word(self.get(it)) } else { format!("<{it}>") });
-        let options = options.iter().filter(|it| self.has(it)).map(|&option| match self.get(option) {
-            value if value.starts_with('-') => format!("--{option}={}", shell_word(value)),
-            value if option == "source" => format!("-s {}", shell_word(value)),
-            value => format!("--{option} {}", shell_word(value)),
-        });
-        let flags = options.chain(switches.iter().filter(|(it, _)| self.has(it)).map(|(it, _)| format!("--{it}")));
+        let positional = arguments
+            .iter()
+            .map(|it| if self.has(it) { shell_word(self.get(it)) } else { format!("<{it}>") });
+        let options =
+            options.iter().filter(|it| self.has(it)).map(|&option| match self.get(option) {
+                value if value.starts_with('-') => format!("--{option}={}", shell_word(value)),
+                value if option == "source" => format!("-s {}", shell_word(value)),
+                value => format!("--{option} {}", shell_word(value)),
+            });
+        let flags = options
+            .chain(switches.iter().filter(|(it, _)| self.has(it)).map(|(it, _)| format!("--{it}")));
         // The manual writes the mode of a cutover after the task.
-        let (name, mode) = name.strip_prefix("cutover --").map_or((*name, None), |mode| ("cutover", Some(mode)));
+        let (name, mode) =
+            name.strip_prefix("cutover --").map_or((*name, None), |mode| ("cutover", Some(mode)));
         let flags = mode.map(|mode| format!("--{mode}")).into_iter().chain(flags);
         let words: Vec<String> = if arguments.iter().any(|it| self.get(it).starts_with('-')) {
             flags.chain(["--".to_owned()]).chain(positional).collect()
@@ -219,7 +259,8 @@ impl Action {
         (self.verb.request)(self)
     }
 
-    /// A request that changes nothing and reports what the action would do, if the API has a quick one.
+    /// A request that changes nothing and reports what the action would do, if the API has a quick
+    /// one.
     pub fn preview(&self) -> Option<Request> {
         let mut request = self.request();
         match &mut request {
@@ -228,7 +269,9 @@ impl Action {
             | Request::Prepare(pb::PrepareRequest { dry_run, .. })
             | Request::UnlockDdlLock(pb::UnlockDdlLockRequest { dry_run, .. })
             | Request::Rollback(pb::RollbackRequest { dry_run, .. })
-            | Request::RepairValidation(pb::RepairValidationRequest { dry_run, .. }) => *dry_run = true,
+            | Request::RepairValidation(pb::RepairValidationRequest { dry_run, .. }) => {
+                *dry_run = true
+            }
             _ => return None,
         }
         Some(request)

@@ -1,4 +1,5 @@
-//! Timestamps, table names and sentences as the console shows them. Numbers and durations are in `dm_model::human`.
+//! Timestamps, table names and sentences as the console shows them. Numbers and durations are in
+//! `dm_model::human`.
 
 use jiff::Timestamp;
 
@@ -12,7 +13,9 @@ pub fn table(quoted: &str) -> String {
     let parts = quoted.strip_prefix('`').and_then(|it| it.strip_suffix('`')?.split_once("`.`"));
     let is_plain = |part: &str| !part.is_empty() && !part.contains('`') && !part.contains('.');
     match parts {
-        Some((database, table)) if is_plain(database) && is_plain(table) => [database, table].join("."),
+        Some((database, table)) if is_plain(database) && is_plain(table) => {
+            [database, table].join(".")
+        }
         _ => quoted.to_owned(),
     }
 }
@@ -20,7 +23,10 @@ pub fn table(quoted: &str) -> String {
 /// Capitalises the first word of a message, unless it looks like a name.
 pub fn sentence(text: &str) -> String {
     let mut text = text.to_owned();
-    if text.split([' ', ':', ',']).next().is_some_and(|word| word.chars().all(|it| it.is_alphabetic() || it == '\''))
+    if text
+        .split([' ', ':', ','])
+        .next()
+        .is_some_and(|word| word.chars().all(|it| it.is_alphabetic() || it == '\''))
         && let Some(first) = text.get_mut(..1)
     {
         first.make_ascii_uppercase();

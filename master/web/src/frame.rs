@@ -1,4 +1,5 @@
-//! What every page knows about its request: who asks, for which address, when, and whether the cluster has a leader.
+//! What every page knows about its request: who asks, for which address, when, and whether the
+//! cluster has a leader.
 
 use std::sync::Arc;
 

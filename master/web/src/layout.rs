@@ -1,4 +1,5 @@
-//! The document around every page: navigation, banners about the cluster, and the hooks of the update script.
+//! The document around every page: navigation, banners about the cluster, and the hooks of the
+//! update script.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -23,13 +24,18 @@ static ASSET_VERSION: LazyLock<u64> = LazyLock::new(|| {
 });
 
 /// The links of the navigation: text, page, and the other page that belongs to it.
-const SECTIONS: [(&str, &[&str]); 4] =
-    [("Tasks", &["", "task", "new"]), ("Cluster", &["cluster"]), ("History", &["history"]), ("Manual", &["manual/"])];
+const SECTIONS: [(&str, &[&str]); 4] = [
+    ("Tasks", &["", "task", "new"]),
+    ("Cluster", &["cluster"]),
+    ("History", &["history"]),
+    ("Manual", &["manual/"]),
+];
 
 /// How a page behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Updates in place every second, or reloads every 10 s without JavaScript. It must be the answer to a GET.
+    /// Updates in place every second, or reloads every 10 s without JavaScript. It must be the
+    /// answer to a GET.
     Live,
     /// A narrow page that never changes by itself.
     Form,
@@ -37,7 +43,8 @@ pub enum Kind {
     Public,
 }
 
-/// A whole HTML document. The children of `body` are stacked with even gaps; it should begin with a [`heading`].
+/// A whole HTML document. The children of `body` are stacked with even gaps; it should begin with a
+/// [`heading`].
 pub fn document(frame: &Frame, kind: Kind, title: &str, body: Markup) -> String {
     let asset = |name: &str| format!("/dashboard/assets/{name}?v={:x}", *ASSET_VERSION);
     let is_live = kind == Kind::Live && frame.param("live") != "off";
@@ -51,18 +58,28 @@ pub fn document(frame: &Frame, kind: Kind, title: &str, body: Markup) -> String 
                 link rel="icon" href=(asset("icon.svg"));
                 link rel="stylesheet" href=(asset("console.css"));
                 script defer src=(asset("console.js")) {}
-                @if is_live { noscript { meta http-equiv="refresh" content={ "10; url=" (frame.url.with("done", "")) }; } }
+                @if is_live {
+                    noscript {
+                        meta http-equiv="refresh"
+                            content={ "10; url=" (frame.url.with("done", "")) };
+                    }
+                }
             }
             body data-live[is_live] {
                 header.top {
                     a.skip href="#main" { "Skip to content" }
-                    a.brand href=(Url::default()) { img src=(asset("icon.svg")) alt="" width="24" height="24"; "DM" }
+                    a.brand href=(Url::default()) {
+                        img src=(asset("icon.svg")) alt="" width="24" height="24"; "DM"
+                    }
                     @if kind != Kind::Public { (navigation(frame, kind)) }
                 }
                 div.offline id="offline" role="alert" hidden {
-                    "This master does not answer. The page is " span aria-live="off" {} " old. Every master serves the console."
+                    "This master does not answer. The page is " span aria-live="off" {}
+                    " old. Every master serves the console."
                 }
-                main.narrow[kind == Kind::Form].public[kind == Kind::Public] id="main" tabindex="-1" {
+                main.narrow[kind == Kind::Form].public[kind == Kind::Public] id="main"
+                    tabindex="-1"
+                {
                     @if kind != Kind::Public { (banners(frame)) }
                     (body)
                 }
@@ -79,7 +96,12 @@ pub fn document(frame: &Frame, kind: Kind, title: &str, body: Markup) -> String 
 
 /// The title of a page, a line below it, and its buttons.
 pub fn heading(title: impl Render, subtitle: impl Render, buttons: impl Render) -> Markup {
-    html! { div.heading id="heading" { div { h1 { (title) } p { (subtitle) } } div.buttons { (buttons) } } }
+    html! {
+        div.heading id="heading" {
+            div { h1 { (title) } p { (subtitle) } }
+            div.buttons { (buttons) }
+        }
+    }
 }
 
 fn navigation(frame: &Frame, kind: Kind) -> Markup {
@@ -87,7 +109,11 @@ fn navigation(frame: &Frame, kind: Kind) -> Markup {
     html! {
         nav aria-label="Main" {
             @for (text, pages) in SECTIONS {
-                a href=(Url::new(pages[0])) aria-current=[pages.contains(&frame.url.page.as_str()).then_some("page")] { (text) }
+                a href=(Url::new(pages[0]))
+                    aria-current=[pages.contains(&frame.url.page.as_str()).then_some("page")]
+                {
+                    (text)
+                }
             }
         }
         div.session id="session" {
@@ -96,15 +122,20 @@ fn navigation(frame: &Frame, kind: Kind) -> Markup {
                 @if frame.param("live") == "off" {
                     a.pulse.neutral href=(here.with("live", "")) title="Resume updates" { "Frozen" }
                 } @else if frame.leaderless_since_ms.is_some() {
-                    a.pulse.warn href=(here.with("live", "off")) title="Freeze this page" { "Stale" }
+                    a.pulse.warn href=(here.with("live", "off")) title="Freeze this page" {
+                        "Stale"
+                    }
                 } @else {
                     a.pulse.good href=(here.with("live", "off")) title="Freeze this page" { "Live" }
                 }
             }
             @if let Some(user) = &frame.user {
-                span.user data-user { (user.name) } span.tag data-role { (user.role) }
+                span.user data-user { (user.name) }
+                span.tag data-role { (user.role) }
                 @if user.has_session {
-                    form method="post" action=(Url::new("logout")) { button.button data-logout { "Log out" } }
+                    form method="post" action=(Url::new("logout")) {
+                        button.button data-logout { "Log out" }
+                    }
                 }
             }
         }
@@ -115,12 +146,23 @@ fn banners(frame: &Frame) -> Markup {
     html! {
         div.stack id="banners" {
             @if let Some(since_ms) = frame.leaderless_since_ms {
-                (ui::notice(Tone::Bad, html! {
-                    strong data-leaderless { "No leader answers. This is the last known state, " (frame.age(since_ms)) " old." }
-                    p { "Commands are unavailable until a majority of the " a href=(Url::new("cluster")) { "masters" } " can reach each other." }
-                }))
+                (ui::notice(
+                    Tone::Bad,
+                    html! {
+                        strong data-leaderless {
+                            "No leader answers. This is the last known state, "
+                            (frame.age(since_ms)) " old."
+                        }
+                        p {
+                            "Commands are unavailable until a majority of the "
+                            a href=(Url::new("cluster")) { "masters" } " can reach each other."
+                        }
+                    },
+                ))
             }
-            @if let Some(warning) = frame.warning { (ui::notice(Tone::Warn, html! { p data-unprotected { (ui::prose(warning)) } })) }
+            @if let Some(warning) = frame.warning {
+                (ui::notice(Tone::Warn, html! { p data-unprotected { (ui::prose(warning)) } }))
+            }
         }
     }
 }

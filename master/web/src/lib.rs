@@ -1,6 +1,7 @@
 //! The web console's pages: pure functions from the responses of the master's API to HTML (ADR 51).
 //!
-//! Every value is escaped by the templates. Pages have no inline script or style, and load only [`ASSETS`].
+//! Every value is escaped by the templates. Pages have no inline script or style, and load only
+//! [`ASSETS`].
 //!
 //! ```
 //! use dm_web::action::{Action, verbs::PAUSE};
@@ -31,5 +32,6 @@ pub const ASSETS: [(&str, &str, &str); 3] = [
 ];
 
 /// The Content-Security-Policy under which all pages work.
-pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
-    connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; \
+    script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; \
+    frame-ancestors 'none'";

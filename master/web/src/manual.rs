@@ -1,4 +1,5 @@
-//! The manual inside the console. Its pages keep their paths below `docs/`, so their relative links work.
+//! The manual inside the console. Its pages keep their paths below `docs/`, so their relative links
+//! work.
 
 use maud::{PreEscaped, html};
 use pulldown_cmark::{Alignment, Event, Options, Parser, Tag, TagEnd};
@@ -15,7 +16,9 @@ pub fn render(frame: &Frame, markdown: &str) -> String {
     let mut text = String::new();
     for mut event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
         match &mut event {
-            Event::Start(Tag::Heading { .. } | Tag::Image { .. }) => (start_idx, text) = (events.len(), String::new()),
+            Event::Start(Tag::Heading { .. } | Tag::Image { .. }) => {
+                (start_idx, text) = (events.len(), String::new())
+            }
             Event::Text(part) | Event::Code(part) => text.push_str(part),
             Event::End(TagEnd::Heading(_)) => {
                 if let Some(Event::Start(Tag::Heading { id, .. })) = events.get_mut(start_idx) {
@@ -34,10 +37,20 @@ pub fn render(frame: &Frame, markdown: &str) -> String {
     }
     let mut body = String::new();
     pulldown_cmark::html::push_html(&mut body, events.into_iter());
-    layout::document(frame, Kind::Form, "Manual", html! { article.manual.stack { (PreEscaped(body)) } })
+    layout::document(
+        frame,
+        Kind::Form,
+        "Manual",
+        html! { article.manual.stack { (PreEscaped(body)) } },
+    )
 }
 
 /// The ID that mdBook gives a heading.
 fn anchor(heading: &str) -> String {
-    heading.to_lowercase().replace(' ', "-").chars().filter(|it| it.is_alphanumeric() || "-_".contains(*it)).collect()
+    heading
+        .to_lowercase()
+        .replace(' ', "-")
+        .chars()
+        .filter(|it| it.is_alphanumeric() || "-_".contains(*it))
+        .collect()
 }

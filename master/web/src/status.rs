@@ -89,7 +89,11 @@ impl<'a> Subtask<'a> {
     }
 
     pub(crate) fn validation_errors(&self) -> &'a [pb::ProcessError] {
-        self.status.validation.as_ref().and_then(|it| it.result.as_ref()).map_or(&[], |result| &result.errors)
+        self.status
+            .validation
+            .as_ref()
+            .and_then(|it| it.result.as_ref())
+            .map_or(&[], |result| &result.errors)
     }
 
     pub(crate) fn binlog_at_risk(&self) -> Option<&'a pb::BinlogRetention> {
@@ -102,7 +106,10 @@ impl<'a> Subtask<'a> {
     }
 
     pub(crate) fn is_paused(&self) -> bool {
-        matches!(self.status.stage(), Stage::Paused | Stage::Pausing | Stage::Stopped | Stage::Stopping)
+        matches!(
+            self.status.stage(),
+            Stage::Paused | Stage::Pausing | Stage::Stopped | Stage::Stopping
+        )
     }
 }
 
@@ -115,20 +122,24 @@ pub(crate) struct Task<'a> {
 impl<'a> Task<'a> {
     /// Paused by an operator, whether or not its binlog is at risk.
     pub(crate) fn is_paused(&self) -> bool {
-        matches!(self.state(), State::Paused | State::BinlogAtRisk) && self.subtasks.iter().any(Subtask::is_paused)
+        matches!(self.state(), State::Paused | State::BinlogAtRisk)
+            && self.subtasks.iter().any(Subtask::is_paused)
     }
 
-    /// The tasks that need attention come first. The others are in the order of their names, which is stable.
+    /// The tasks that need attention come first. The others are in the order of their names, which
+    /// is stable.
     pub(crate) fn all(response: &'a pb::QueryStatusListResponse) -> Vec<Self> {
         let mut by_name = BTreeMap::<&str, Vec<Subtask>>::new();
         for one in &response.sources {
             let Some(source) = &one.source_status else { continue };
             for status in &one.sub_task_status {
-                let subtask = Subtask { source, status, has_worker: one.result, state: status.condition() };
+                let subtask =
+                    Subtask { source, status, has_worker: one.result, state: status.condition() };
                 by_name.entry(&status.name).or_default().push(subtask);
             }
         }
-        let mut tasks: Vec<Self> = by_name.into_iter().map(|(name, subtasks)| Self { name, subtasks }).collect();
+        let mut tasks: Vec<Self> =
+            by_name.into_iter().map(|(name, subtasks)| Self { name, subtasks }).collect();
         tasks.iter_mut().for_each(|task| task.subtasks.sort_by_key(|it| it.state));
         tasks.sort_by_key(|task| task.state().min(State::Unknown));
         tasks
@@ -143,7 +154,8 @@ impl<'a> Task<'a> {
         self.highest(|it| it.status.lag_seconds())
     }
 
-    /// Seconds until the copy ends or replication has caught up; -1 if that is unknown or has happened.
+    /// Seconds until the copy ends or replication has caught up; -1 if that is unknown or has
+    /// happened.
     pub(crate) fn time_left(&self) -> i64 {
         let seconds = self.highest(|it| match (it.load(), it.sync()) {
             (Some(load), _) => load.eta_seconds,
@@ -155,7 +167,12 @@ impl<'a> Task<'a> {
 
     /// Replicated rows per second; -1 if no source replicates.
     pub(crate) fn rate(&self) -> i64 {
-        self.subtasks.iter().filter_map(Subtask::sync).map(|it| it.recent_rps).reduce(i64::saturating_add).unwrap_or(-1)
+        self.subtasks
+            .iter()
+            .filter_map(Subtask::sync)
+            .map(|it| it.recent_rps)
+            .reduce(i64::saturating_add)
+            .unwrap_or(-1)
     }
 
     pub(crate) fn is_copying(&self) -> bool {
@@ -181,13 +198,17 @@ impl<'a> Task<'a> {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.subtasks.iter().all(|it| it.comparison().is_some_and(|it| it.verdict() == Some(ShownVerdict::Valid)))
+        self.subtasks
+            .iter()
+            .all(|it| it.comparison().is_some_and(|it| it.verdict() == Some(ShownVerdict::Valid)))
     }
 
     /// The verdict would be `valid` if it were current.
     pub(crate) fn has_stale_verdict(&self) -> bool {
         let was_valid = |it: &Subtask| {
-            it.comparison().is_some_and(|it| matches!(it.verdict(), Some(ShownVerdict::Valid | ShownVerdict::Stale)))
+            it.comparison().is_some_and(|it| {
+                matches!(it.verdict(), Some(ShownVerdict::Valid | ShownVerdict::Stale))
+            })
         };
         !self.is_valid() && self.subtasks.iter().all(was_valid)
     }
@@ -197,6 +218,10 @@ impl<'a> Task<'a> {
     }
 
     fn highest(&self, value: fn(&Subtask) -> i64) -> i64 {
-        self.subtasks.iter().map(value).try_fold(0, |max, value| (value >= 0).then(|| value.max(max))).unwrap_or(-1)
+        self.subtasks
+            .iter()
+            .map(value)
+            .try_fold(0, |max, value| (value >= 0).then(|| value.max(max)))
+            .unwrap_or(-1)
     }
 }

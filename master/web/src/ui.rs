@@ -1,4 +1,5 @@
-//! The components that pages are built from. A colour always means a state, and always comes with a word.
+//! The components that pages are built from. A colour always means a state, and always comes with a
+//! word.
 
 pub(crate) mod chart;
 pub mod form;
@@ -70,14 +71,25 @@ pub fn stat(label: &str, value: impl Render, note: impl Render) -> Markup {
 /// A bar for unfinished work. The total is an estimate, so it stops at 99%.
 pub fn progress(done: i64, total: i64) -> Markup {
     let percent = (done.saturating_mul(100) / total.max(1)).clamp(0, 99);
-    html! { span.meter { progress max="100" value=(percent) aria-label="Progress" {} span { (percent) "%" } } }
+    html! {
+        span.meter {
+            progress max="100" value=(percent) aria-label="Progress" {}
+            span { (percent) "%" }
+        }
+    }
 }
 
 /// A row of links, of which the one at `current` is marked.
-pub fn segments<'a>(label: &str, current: &str, links: impl IntoIterator<Item = (&'a str, Url)>) -> Markup {
+pub fn segments<'a>(
+    label: &str,
+    current: &str,
+    links: impl IntoIterator<Item = (&'a str, Url)>,
+) -> Markup {
     html! {
         nav.segments aria-label=(label) {
-            @for (text, url) in links { a href=(url) aria-current=[(text == current).then_some("true")] { (text) } }
+            @for (text, url) in links {
+                a href=(url) aria-current=[(text == current).then_some("true")] { (text) }
+            }
         }
     }
 }
@@ -113,7 +125,8 @@ pub fn command(line: &str) -> Markup {
     html! { div.command { code data-command { (unbroken(line)) } (copy_button()) } }
 }
 
-/// Text that a browser does not wrap at a hyphen, as in `--dry-run`, unless the word is wider than the line.
+/// Text that a browser does not wrap at a hyphen, as in `--dry-run`, unless the word is wider than
+/// the line.
 pub(crate) fn unbroken(text: &str) -> Markup {
     html! {
         @for piece in text.split_inclusive(char::is_whitespace) {
@@ -148,9 +161,17 @@ fn styled_button(frame: &Frame, action: &Action, is_main: bool) -> Markup {
     html! {
         @if frame.offers(action) {
             @if action.only_reads() {
-                button.button.primary[is_main] form="read" formaction=(action.url()) data-action=(verb.name) title=(line) { (verb.label) }
+                button.button.primary[is_main] form="read" formaction=(action.url())
+                    data-action=(verb.name) title=(line)
+                {
+                    (verb.label)
+                }
             } @else {
-                a.button.primary[is_main].danger[verb.name == STOP.name] href=(action.url()) data-action=(verb.name) title=(line) { (verb.label) }
+                a.button.primary[is_main].danger[verb.name == STOP.name] href=(action.url())
+                    data-action=(verb.name) title=(line)
+                {
+                    (verb.label)
+                }
             }
         }
     }
@@ -180,10 +201,15 @@ pub fn error(error: &pb::ProcessError) -> Markup {
             @if error.err_code != 0 { " " (manual::error_code(error.err_code)) }
         }
         dl.facts {
-            @for (label, text) in [("Cause", parts.cause), ("Statement", parts.statement), ("Position", parts.position)] {
+            @for (label, text) in
+                [("Cause", parts.cause), ("Statement", parts.statement), ("Position", parts.position)]
+            {
                 @if !text.is_empty() { dt { (label) } dd.mono { (text) } }
             }
-            @if !error.workaround.is_empty() { dt { "What to do" } dd data-workaround { (prose(&error.workaround)) } }
+            @if !error.workaround.is_empty() {
+                dt { "What to do" }
+                dd data-workaround { (prose(&error.workaround)) }
+            }
         }
     }
 }
@@ -196,7 +222,13 @@ pub(crate) fn freshness<T>(frame: &Frame, what: &str, fetched: &Fetched<T>) -> M
         (None, None) => return notice(Tone::Busy, format!("Reading {what}…")),
         (None, Some(_)) => format!("Cannot read {what}."),
     };
-    let cause =
-        fetched.error.as_deref().filter(|_| frame.leaderless_since_ms.is_none()).map(error_text::parse_or_plain);
-    notice(Tone::Warn, html! { strong data-stale { (text) } @if let Some(cause) = cause { (error(&cause)) } })
+    let cause = fetched
+        .error
+        .as_deref()
+        .filter(|_| frame.leaderless_since_ms.is_none())
+        .map(error_text::parse_or_plain);
+    notice(
+        Tone::Warn,
+        html! { strong data-stale { (text) } @if let Some(cause) = cause { (error(&cause)) } },
+    )
 }

@@ -1,4 +1,5 @@
-//! The console's addresses. Names are query parameters, because a browser would normalise a task named `..` in a path.
+//! The console's addresses. Names are query parameters, because a browser would normalise a task
+//! named `..` in a path.
 
 use std::fmt;
 
@@ -55,7 +56,8 @@ impl Url {
         Self::new("task").with("name", name).with("tab", tab)
     }
 
-    /// Parses a path with its query. Returns `None` unless it is in the console, so the result is a safe redirect.
+    /// Parses a path with its query. Returns `None` unless it is in the console, so the result is a
+    /// safe redirect.
     pub fn parse(text: &str) -> Option<Self> {
         let (path, query) = text.split_once('?').unwrap_or((text, ""));
         let page = path.strip_prefix("/dashboard/")?;
@@ -73,7 +75,9 @@ impl Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(self.params.iter()).finish();
+        let query = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(self.params.iter())
+            .finish();
         write!(f, "/dashboard/{}{}{query}", self.page, if query.is_empty() { "" } else { "?" })
     }
 }

@@ -1,6 +1,8 @@
-//! The wizard for a new migration: its state, its pages, and what each submitted form does (ADR 52).
+//! The wizard for a new migration: its state, its pages, and what each submitted form does
+//! (ADR 52).
 //!
-//! No page and no address contains a password or a private key. Whatever needs a server is a [`Job`] for the master.
+//! No page and no address contains a password or a private key. Whatever needs a server is a
+//! [`Job`] for the master.
 
 mod connect;
 mod review;
@@ -109,28 +111,46 @@ impl Wizard {
                 let content = match (step, &self.review) {
                     (Step::Connect, _) => connect::render(self),
                     (Step::Tables, _) => tables::render(&self.draft, &frame.url),
-                    (Step::Routes, _) | (Step::Review | Step::Started, None) => routes::render(self),
+                    (Step::Routes, _) | (Step::Review | Step::Started, None) => {
+                        routes::render(self)
+                    }
                     (Step::Review, Some(review)) => review.render(self, &frame.url),
                     (Step::Started, Some(review)) => review.render_started(),
                 };
                 (step, Kind::Form, content)
             }
         };
-        let subtitle = if self.is_started { "" } else { "No table is copied until you start the task." };
+        let subtitle =
+            if self.is_started { "" } else { "No table is copied until you start the task." };
         let body = html! {
             (layout::heading("New migration", subtitle, ""))
-            div.wizard data-wizard=(if self.job.is_some() { WAIT } else { STEPS[step as usize].1 }) {
+            div.wizard
+                data-wizard=(if self.job.is_some() { WAIT } else { STEPS[step as usize].1 })
+            {
                 (progress(step))
-                @if let Some(error) = self.error.as_ref().filter(|_| step == self.submitted) { (refusal(error)) }
+                @if let Some(error) = self.error.as_ref().filter(|_| step == self.submitted) {
+                    (refusal(error))
+                }
                 (content)
-                p.muted { "In the manual: " @for (idx, (path, title)) in READING.iter().enumerate() { @if idx > 0 { " · " } (ui::manual::link(path, title)) } }
+                p.muted {
+                    "In the manual: "
+                    @for (idx, (path, title)) in READING.iter().enumerate() {
+                        @if idx > 0 { " · " }
+                        (ui::manual::link(path, title))
+                    }
+                }
             }
         };
-        Ok(layout::document(frame, kind, &format!("{} · New migration", STEPS[step as usize].2), body))
+        Ok(layout::document(
+            frame,
+            kind,
+            &format!("{} · New migration", STEPS[step as usize].2),
+            body,
+        ))
     }
 
-    /// Applies a form that was posted to `url`. Returns the address to show next, and the job that the caller must run
-    /// and then clear from [`job`](Self::job).
+    /// Applies a form that was posted to `url`. Returns the address to show next, and the job that
+    /// the caller must run and then clear from [`job`](Self::job).
     pub fn submit(&mut self, url: &Url, form: &Params) -> (Url, Option<Job>) {
         let step = match self.step_at(url) {
             Ok(step) => step,
@@ -197,7 +217,14 @@ fn waiting(job: Job) -> Markup {
         Job::Check => "Checking servers and tables…",
         Job::Start => "Starting the task…",
     };
-    html! { div.card { (ui::empty(title, "This page continues by itself. Thousands of tables can take minutes.")) } }
+    html! {
+        div.card {
+            (ui::empty(
+                title,
+                "This page continues by itself. Thousands of tables can take minutes.",
+            ))
+        }
+    }
 }
 
 /// For example `3 tables, about 1,200 rows and 1.5 MiB`, by the sources' statistics.
@@ -213,7 +240,8 @@ fn refusal(error: &Report) -> Markup {
     html! { div role="alert" { (ui::failure(&reworded(error.clone()).to_string())) } }
 }
 
-/// The Enter key activates a form's first button, so a form whose first visible button is not the main one begins with this.
+/// The Enter key activates a form's first button, so a form whose first visible button is not the
+/// main one begins with this.
 fn default_button() -> Markup {
     html! { button hidden { "Continue" } }
 }

@@ -1,4 +1,5 @@
-//! Reads a request from JSON. Numbers and booleans may be strings, as in a URL; enum values are names or numbers.
+//! Reads a request from JSON. Numbers and booleans may be strings, as in a URL; enum values are
+//! names or numbers.
 
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value};
 use serde_json::Value as Json;
@@ -10,29 +11,45 @@ pub enum UnknownFields {
     Refuse,
 }
 
-/// Converts a JSON object to a message. A null field counts as missing. No request has maps or bytes, so they are refused.
+/// Converts a JSON object to a message. A null field counts as missing. No request has maps or
+/// bytes, so they are refused.
 ///
 /// # Errors
 /// A sentence that names the invalid field, but not its value.
-pub fn parse(descriptor: &MessageDescriptor, json: &Json, unknown: UnknownFields) -> Result<DynamicMessage, String> {
+pub fn parse(
+    descriptor: &MessageDescriptor,
+    json: &Json,
+    unknown: UnknownFields,
+) -> Result<DynamicMessage, String> {
     let mut message = DynamicMessage::new(descriptor.clone());
-    for (name, given) in json.as_object().ok_or("expected a JSON object")?.iter().filter(|(_, it)| !it.is_null()) {
+    for (name, given) in
+        json.as_object().ok_or("expected a JSON object")?.iter().filter(|(_, it)| !it.is_null())
+    {
         let Some(field) = descriptor.get_field_by_name(name) else {
             if unknown == UnknownFields::Ignore {
                 continue;
             }
             let known: Vec<_> = descriptor.fields().map(|field| field.name().to_owned()).collect();
-            return Err(format!("unknown field {name:?}; {} has {}", descriptor.name(), known.join(", ")));
+            return Err(format!(
+                "unknown field {name:?}; {} has {}",
+                descriptor.name(),
+                known.join(", ")
+            ));
         };
         let kind = field.kind();
         let value = match given {
-            Json::Array(all) => {
-                all.iter().map(|it| element(&kind, it, unknown)).collect::<Option<_>>().map(Value::List)
-            }
+            Json::Array(all) => all
+                .iter()
+                .map(|it| element(&kind, it, unknown))
+                .collect::<Option<_>>()
+                .map(Value::List),
             one => element(&kind, one, unknown),
         };
         if value.is_none_or(|value| message.try_set_field(&field, value).is_err()) {
-            return Err(format!("{name} must be {} {kind:?}", if field.is_list() { "an array of" } else { "a valid" }));
+            return Err(format!(
+                "{name} must be {} {kind:?}",
+                if field.is_list() { "an array of" } else { "a valid" }
+            ));
         }
     }
     Ok(message)
@@ -59,7 +76,8 @@ fn element(kind: &Kind, json: &Json, unknown: UnknownFields) -> Option<Value> {
         Kind::Float => text.parse().ok().map(Value::F32),
         Kind::Double => text.parse().ok().map(Value::F64),
         Kind::Enum(values) => {
-            let value = values.get_value_by_name(&text).or_else(|| values.get_value(text.parse().ok()?))?;
+            let value =
+                values.get_value_by_name(&text).or_else(|| values.get_value(text.parse().ok()?))?;
             Some(Value::EnumNumber(value.number()))
         }
         Kind::Message(nested) => parse(nested, json, unknown).ok().map(Value::Message),

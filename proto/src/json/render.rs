@@ -1,5 +1,5 @@
-//! Prints a message as DM does: every field present, 64-bit integers as strings, `null` for an unset message or empty
-//! bytes, an empty list on two lines, unset oneof members left out.
+//! Prints a message as DM does: every field present, 64-bit integers as strings, `null` for an
+//! unset message or empty bytes, an empty list on two lines, unset oneof members left out.
 //!
 //! Scripts parse this text, so the layout must not change.
 
@@ -38,12 +38,16 @@ fn value(given: &Value, kind: &Kind, indent: &str) -> String {
             named.map_or_else(|| number.to_string(), |named| string(named.name()))
         }
         Value::Message(message) => render(message, indent),
-        Value::List(all) => format!("[{}]", block(all.iter().map(|it| value(it, kind, indent)).collect(), indent)),
+        Value::List(all) => {
+            format!("[{}]", block(all.iter().map(|it| value(it, kind, indent)).collect(), indent))
+        }
         Value::Map(entries) => {
             // All our maps have string keys.
-            let member =
-                |key: Option<&str>, it| format!("{}: {}", string(key.unwrap_or_default()), value(it, kind, indent));
-            let mut members: Vec<_> = entries.iter().map(|(key, it)| member(key.as_str(), it)).collect();
+            let member = |key: Option<&str>, it| {
+                format!("{}: {}", string(key.unwrap_or_default()), value(it, kind, indent))
+            };
+            let mut members: Vec<_> =
+                entries.iter().map(|(key, it)| member(key.as_str(), it)).collect();
             members.sort();
             object(members, indent)
         }
@@ -54,7 +58,8 @@ fn object(members: Vec<String>, indent: &str) -> String {
     if members.is_empty() { "{}".to_owned() } else { format!("{{{}}}", block(members, indent)) }
 }
 
-/// What stands between two brackets. Line breaks in strings are escaped, so every line can be indented.
+/// What stands between two brackets. Line breaks in strings are escaped, so every line can be
+/// indented.
 fn block(members: Vec<String>, indent: &str) -> String {
     members.join(",\n").lines().flat_map(|line| ["\n", indent, line]).chain(["\n"]).collect()
 }

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One of the two servers. The names are those of the first task, and do not swap for its reverse task.
+/// One of the two servers. The names are those of the first task, and do not swap for its reverse
+/// task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Side {
     Source,

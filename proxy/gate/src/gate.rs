@@ -1,5 +1,5 @@
-//! The proxy's state machine. A proxy may give up a hold until it is complete; from then on only a newer directive lets
-//! it forward again.
+//! The proxy's state machine. A proxy may give up a hold until it is complete; from then on only a
+//! newer directive lets it forward again.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,13 +8,14 @@ use crate::{Directive, Hold, Order, Policy, Side};
 /// What the proxy does with its sessions. Every action cancels a hold that is still incomplete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Serves clients on this side. Held sessions resume, and move if they are on the other side. It names another side
-    /// than before only after a complete hold or a `Close`. Unless `Prepare` follows, no hold is expected.
+    /// Serves clients on this side. Held sessions resume, and move if they are on the other side.
+    /// It names another side than before only after a complete hold or a `Close`. Unless `Prepare`
+    /// follows, no hold is expected.
     Forward(Side),
     /// Keeps a standby connection to the other side for every session.
     Prepare(Policy),
-    /// Stops new logins, and every session where it can move. Answered by [`Gate::on_held`], or after
-    /// [`Policy::max_hold_ms`] by [`Gate::on_hold_failed`].
+    /// Stops new logins, and every session where it can move. Answered by [`Gate::on_held`], or
+    /// after [`Policy::max_hold_ms`] by [`Gate::on_hold_failed`].
     Hold(Hold),
     /// Closes every session, and serves nobody.
     Close,
@@ -38,12 +39,14 @@ pub struct Status {
     /// The newest directive that it obeys.
     pub directive: Option<Directive>,
     pub phase: Phase,
-    /// The masters were restored from a backup, or replaced, and may lack a cutover. It obeys them again after a restart.
+    /// The masters were restored from a backup, or replaced, and may lack a cutover. It obeys them
+    /// again after a restart.
     pub is_contradicted: bool,
 }
 
 impl Status {
-    /// Whether the proxy forwards nothing until the replicated state demands something else than `directive`.
+    /// Whether the proxy forwards nothing until the replicated state demands something else than
+    /// `directive`.
     pub fn has_stopped_for(&self, directive: &Directive) -> bool {
         self.obeys(directive) && matches!(self.phase, Phase::Held | Phase::Closed)
     }
@@ -51,15 +54,19 @@ impl Status {
     /// Whether the proxy has received the order of `directive`, at its revision or a later one.
     pub fn obeys(&self, directive: &Directive) -> bool {
         self.directive.is_some_and(|own| {
-            own.revision >= directive.revision && Directive { revision: directive.revision, ..own } == *directive
+            own.revision >= directive.revision
+                && Directive { revision: directive.revision, ..own } == *directive
         })
     }
 
-    /// The first directive of a successor that reaches no master. `None`: a cutover may pass this proxy, so the successor
-    /// must serve nobody. A status may be reported only after this is on disk (ADR 116).
+    /// The first directive of a successor that reaches no master. `None`: a cutover may pass this
+    /// proxy, so the successor must serve nobody. A status may be reported only after this is on
+    /// disk (ADR 116).
     pub fn resumable(&self) -> Option<Directive> {
-        let directive = self.directive.filter(|_| matches!(self.phase, Phase::Forwarding | Phase::Holding))?;
-        // The successor attaches before it hears a leader, so each directive that it receives is newer than this one.
+        let directive =
+            self.directive.filter(|_| matches!(self.phase, Phase::Forwarding | Phase::Holding))?;
+        // The successor attaches before it hears a leader, so each directive that it receives is
+        // newer than this one.
         Some(Directive { revision: 0, order: Order::Forward, ..directive })
     }
 
@@ -85,17 +92,19 @@ impl Gate {
         self.0
     }
 
-    /// Returns the actions in order. A directive that is late, or repeats the last order, causes none.
+    /// Returns the actions in order. A directive that is late, or repeats the last order, causes
+    /// none.
     pub fn on_directive(&mut self, new: Directive) -> Vec<Action> {
         let old = self.0.directive;
-        if old.is_some_and(|old| (new.incarnation, new.revision) <= (old.incarnation, old.revision)) {
+        if old.is_some_and(|old| (new.incarnation, new.revision) <= (old.incarnation, old.revision))
+        {
             return Vec::new();
         }
         self.obey(new, old.is_some_and(|old| old.incarnation != new.incarnation))
     }
 
-    /// As [`Gate::on_directive`], for another cluster than that of the last directive. Unless the gate is contradicted
-    /// afterwards, it belongs to that cluster.
+    /// As [`Gate::on_directive`], for another cluster than that of the last directive. Unless the
+    /// gate is contradicted afterwards, it belongs to that cluster.
     pub fn on_foreign_directive(&mut self, new: Directive) -> Vec<Action> {
         self.obey(new, self.0.directive.is_some())
     }
@@ -105,8 +114,10 @@ impl Gate {
         let Status { directive: old, phase, .. } = self.0;
         let keeps_side = old.is_none_or(|old| old.side == new.side);
         let is_serving = matches!(phase, Phase::Forwarding | Phase::Holding);
-        // A backup or a new cluster does not know all that has happened, so it can only confirm what the proxy does anyway.
-        let confirms = is_serving && keeps_side && matches!(new.order, Order::Forward | Order::Prepare(_));
+        // A backup or a new cluster does not know all that has happened, so it can only confirm
+        // what the proxy does anyway.
+        let confirms =
+            is_serving && keeps_side && matches!(new.order, Order::Forward | Order::Prepare(_));
         self.0.is_contradicted = is_of_other_log && !confirms;
         if self.0.is_contradicted {
             return Vec::new();
@@ -118,14 +129,20 @@ impl Gate {
         let forward = Action::Forward(new.side);
         let (phase, mut actions) = match (new.order, phase) {
             (Order::Forward, _) => (Phase::Forwarding, vec![forward]),
-            (Order::Prepare(policy), _) => (Phase::Forwarding, vec![forward, Action::Prepare(policy)]),
-            (Order::Hold(_) | Order::Wait | Order::Close, Phase::Closed) | (Order::Wait, Phase::Held) => {
-                (phase, Vec::new())
+            (Order::Prepare(policy), _) => {
+                (Phase::Forwarding, vec![forward, Action::Prepare(policy)])
             }
-            (Order::Hold(hold), _) if keeps_side && old.is_some_and(|old| old.order == Order::Prepare(hold.policy)) => {
+            (Order::Hold(_) | Order::Wait | Order::Close, Phase::Closed)
+            | (Order::Wait, Phase::Held) => (phase, Vec::new()),
+            (Order::Hold(hold), _)
+                if keeps_side
+                    && old.is_some_and(|old| old.order == Order::Prepare(hold.policy)) =>
+            {
                 (Phase::Holding, vec![Action::Hold(hold)])
             }
-            (Order::Hold(hold), _) => (Phase::Holding, vec![forward, Action::Prepare(hold.policy), Action::Hold(hold)]),
+            (Order::Hold(hold), _) => {
+                (Phase::Holding, vec![forward, Action::Prepare(hold.policy), Action::Hold(hold)])
+            }
             (Order::Wait | Order::Close, _) => (Phase::Closed, vec![Action::Close]),
         };
         // An operator has removed this proxy, and the application has moved without it.
@@ -152,6 +169,7 @@ impl Gate {
 
     fn holding(&self, hold: Hold) -> Option<Side> {
         let directive = self.0.directive?;
-        (self.0.phase == Phase::Holding && directive.order == Order::Hold(hold)).then_some(directive.side)
+        (self.0.phase == Phase::Holding && directive.order == Order::Hold(hold))
+            .then_some(directive.side)
     }
 }

@@ -1,7 +1,8 @@
 //! Decides where a dm-proxy may send its clients' commands (ADR 81).
 //!
-//! The leader derives a [`Directive`] from the replicated state. The proxy passes it to its [`Gate`], executes the
-//! [`Action`]s, and then reports the gate's [`Status`]. No rule depends on a clock.
+//! The leader derives a [`Directive`] from the replicated state. The proxy passes it to its
+//! [`Gate`], executes the [`Action`]s, and then reports the gate's [`Status`]. No rule depends on a
+//! clock.
 //!
 //! ```
 //! use dm_proxy_gate::{Action, Directive, Gate, Order, Side};

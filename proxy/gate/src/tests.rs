@@ -55,7 +55,10 @@ fn a_proxy_that_starts_during_a_hold_serves_nobody() {
 #[test]
 fn sessions_that_have_missed_the_hold_are_closed() {
     assert_eq!(holding().on_directive(at(3, Source, Order::Wait)), [Action::Close]);
-    assert_eq!(holding().on_directive(at(3, Target, Order::Forward)), [Action::Close, Action::Forward(Target)]);
+    assert_eq!(
+        holding().on_directive(at(3, Target, Order::Forward)),
+        [Action::Close, Action::Forward(Target)]
+    );
 }
 
 #[test]
@@ -78,8 +81,14 @@ fn a_successor_resumes_only_while_no_hold_can_have_been_counted() {
     assert_eq!(Gate::default().status().resumable(), None);
     let mut gate = holding();
     let mut successor = Gate::default();
-    assert_eq!(successor.on_directive(gate.status().resumable().unwrap()), [Action::Forward(Source)]);
-    assert_eq!(successor.on_directive(at(3, Source, Order::Hold(hold(1)))).last(), Some(&Action::Hold(hold(1))));
+    assert_eq!(
+        successor.on_directive(gate.status().resumable().unwrap()),
+        [Action::Forward(Source)]
+    );
+    assert_eq!(
+        successor.on_directive(at(3, Source, Order::Hold(hold(1)))).last(),
+        Some(&Action::Hold(hold(1)))
+    );
     gate.on_held(hold(1));
     assert_eq!(gate.status().resumable(), None);
     gate.on_directive(at(3, Target, Order::Wait));
@@ -98,5 +107,8 @@ fn a_new_cluster_is_obeyed_once_it_confirms_the_side() {
     assert!(gate.status().is_contradicted);
     gate.on_foreign_directive(at(4, Source, Order::Forward));
     assert!(!gate.status().is_contradicted);
-    assert_eq!(gate.on_directive(at(5, Source, Order::Hold(hold(1)))).last(), Some(&Action::Hold(hold(1))));
+    assert_eq!(
+        gate.on_directive(at(5, Source, Order::Hold(hold(1)))).last(),
+        Some(&Action::Hold(hold(1)))
+    );
 }

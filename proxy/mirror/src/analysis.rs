@@ -1,5 +1,5 @@
-//! The thread that applies the rules to each statement. Parsing needs a large stack, and must not delay the runtime that
-//! serves the clients.
+//! The thread that applies the rules to each statement. Parsing needs a large stack, and must not
+//! delay the runtime that serves the clients.
 
 use std::{
     io,
@@ -46,20 +46,28 @@ pub(crate) fn start(
     let analyze = move || {
         for input in inputs {
             match input {
-                Input::Call(call) => {
-                    drop(jobs.send(Job { work: work(&call, &mut rules), reservation: call.reservation, _slot: call.slot }))
-                }
+                Input::Call(call) => drop(jobs.send(Job {
+                    work: work(&call, &mut rules),
+                    reservation: call.reservation,
+                    _slot: call.slot,
+                })),
                 Input::Rules(newer) => rules = newer,
                 Input::End => break,
             }
         }
     };
-    thread::Builder::new().name("mirror".to_owned()).stack_size(dm_statement::STACK_BYTES).spawn(analyze).map(drop)
+    thread::Builder::new()
+        .name("mirror".to_owned())
+        .stack_size(dm_statement::STACK_BYTES)
+        .spawn(analyze)
+        .map(drop)
 }
 
 fn work(call: &Call, rules: &mut Rules) -> Work {
     let Some(sql) = &call.sql else {
-        return Work::Untried("the statement is longer than 64 KiB, or a parameter was sent as long data".to_owned());
+        return Work::Untried(
+            "the statement is longer than 64 KiB, or a parameter was sent as long data".to_owned(),
+        );
     };
     let (Ok(sql), Ok(database)) = (str::from_utf8(sql), str::from_utf8(&call.database)) else {
         return Work::Untried("the statement is not UTF-8".to_owned());

@@ -1,5 +1,6 @@
-//! The tables, views and stored functions of both servers, as the leader has read them. The application's accounts may
-//! not read the definitions of views, and the proxy has no account of DM.
+//! The tables, views and stored functions of both servers, as the leader has read them. The
+//! application's accounts may not read the definitions of views, and the proxy has no account of
+//! DM.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +56,11 @@ impl dm_statement::Catalog for Catalog {
 
     fn has_database(&self, database: &str) -> bool {
         let first = self.source.key(&TableName::new(database, ""));
-        self.source.relations.range(&first..).next().is_some_and(|(name, _)| name.schema == first.schema)
+        self.source
+            .relations
+            .range(&first..)
+            .next()
+            .is_some_and(|(name, _)| name.schema == first.schema)
     }
 
     fn has_function(&self, side: Side, name: &TableName) -> bool {
@@ -69,11 +74,18 @@ impl Objects {
             let relation = match view_definition {
                 Some(definition) => Relation::View { definition },
                 // Columns and keys matter only where answers are compared.
-                None => Relation::Table { columns: Vec::new(), unique_keys: Vec::new(), exact_numbers: Vec::new() },
+                None => Relation::Table {
+                    columns: Vec::new(),
+                    unique_keys: Vec::new(),
+                    exact_numbers: Vec::new(),
+                },
             };
             (TableName::new(database, name), relation)
         };
-        let functions = message.functions.into_iter().map(|function| TableName::new(function.database, function.name));
+        let functions = message
+            .functions
+            .into_iter()
+            .map(|function| TableName::new(function.database, function.name));
         Self {
             relations: message.relations.into_iter().map(relation).collect(),
             functions: functions.collect(),

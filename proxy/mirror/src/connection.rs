@@ -1,8 +1,9 @@
 //! The only place where the mirror sends a statement. It takes a [`Trial`], never a client's text.
 //!
-//! Behind that proof, the server enforces what it can: one statement in each command, no default database in which to
-//! find a stored function, autocommit, READ ONLY except in TiDB, and a time limit. A client's SET can change those
-//! variables, so they are set again after it. A command that outlives the limit is killed from a second connection.
+//! Behind that proof, the server enforces what it can: one statement in each command, no default
+//! database in which to find a stored function, autocommit, READ ONLY except in TiDB, and a time
+//! limit. A client's SET can change those variables, so they are set again after it. A command that
+//! outlives the limit is killed from a second connection.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -22,10 +23,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::limits::{KILL_AFTER, MAX_SOURCE_LATENCY, TIME_LIMIT};
 
-/// `ER_SORT_ABORTED` of MySQL 5.7, `ER_LOCK_WAIT_TIMEOUT`, `ER_QUERY_INTERRUPTED`, and the time limits of MariaDB and MySQL.
+/// `ER_SORT_ABORTED` of MySQL 5.7, `ER_LOCK_WAIT_TIMEOUT`, `ER_QUERY_INTERRUPTED`, and the time
+/// limits of MariaDB and MySQL.
 const ER_STOPPED: [u16; 5] = [1028, 1205, 1317, 1969, 3024];
-/// `ER_SERVER_SHUTDOWN`, `ER_CONNECTION_KILLED` and `ER_CLIENT_INTERACTION_TIMEOUT`. A server sends them as it closes the
-/// connection, even an idle one, so they say nothing about the statement.
+/// `ER_SERVER_SHUTDOWN`, `ER_CONNECTION_KILLED` and `ER_CLIENT_INTERACTION_TIMEOUT`. A server sends
+/// them as it closes the connection, even an idle one, so they say nothing about the statement.
 const ER_CLOSING: [u16; 3] = [1053, 1927, 4031];
 /// `ER_XAER_DUPID`: another connection of a mirror is trying XA START, so the server supports it.
 const ER_XID_IN_USE: u16 = 1440;
@@ -92,7 +94,8 @@ impl Outcome {
         let source_ms = MAX_SOURCE_LATENCY.as_millis();
         let target_ms = TIME_LIMIT.as_millis();
         Self::Untried(format!(
-            "the query took more than {source_ms} ms in the source, and was stopped after {target_ms} ms in the target"
+            "the query took more than {source_ms} ms in the source, and was stopped after \
+             {target_ms} ms in the target"
         ))
     }
 }
@@ -100,7 +103,8 @@ impl Outcome {
 impl Connection {
     /// The caller must [`Self::open`] it.
     pub(crate) async fn log_in(server: &Server, identity: &Arc<Identity>) -> login::Result<Self> {
-        let login::Connection { stream, id, version, .. } = server.sessions.connect(identity, server.side).await?;
+        let login::Connection { stream, id, version, .. } =
+            server.sessions.connect(identity, server.side).await?;
         Ok(Self {
             server: server.clone(),
             identity: Arc::clone(identity),
@@ -123,7 +127,8 @@ impl Connection {
 
     /// The number of `wanted` that it has executed, if it has executed no other SET between them.
     pub(crate) fn n_common_sets(&self, wanted: &[Trial]) -> Option<usize> {
-        let is_consistent = self.sets.iter().zip(wanted).all(|((set, _), wanted)| set.sql() == wanted.sql());
+        let is_consistent =
+            self.sets.iter().zip(wanted).all(|((set, _), wanted)| set.sql() == wanted.sql());
         is_consistent.then(|| self.sets.len().min(wanted.len()))
     }
 
@@ -143,9 +148,12 @@ impl Connection {
         self.restrict().await
     }
 
-    /// Executes those of `wanted` that follow its own SET statements, and returns the ones that the server refuses. As in
-    /// the application's session, their variables keep their values.
-    pub(crate) async fn restore(&mut self, wanted: &[Trial]) -> Result<Vec<(Trial, ErrorPacket)>, Broken> {
+    /// Executes those of `wanted` that follow its own SET statements, and returns the ones that the
+    /// server refuses. As in the application's session, their variables keep their values.
+    pub(crate) async fn restore(
+        &mut self,
+        wanted: &[Trial],
+    ) -> Result<Vec<(Trial, ErrorPacket)>, Broken> {
         let missing = wanted.get(self.sets.len()..).unwrap_or_default();
         let mut refused = Vec::new();
         for set in missing {
@@ -161,20 +169,26 @@ impl Connection {
         Ok(refused)
     }
 
-    /// Tries a statement of a session whose SET statements it has [restored](Self::restore). The second value says
-    /// whether the connection stays usable.
+    /// Tries a statement of a session whose SET statements it has [restored](Self::restore). The
+    /// second value says whether the connection stays usable.
     pub(crate) async fn attempt(&mut self, trial: &Trial) -> (Outcome, Result<(), Broken>) {
         let outcome = match trial.method() {
             Method::Read => return self.read(trial.sql()).await,
             Method::Prepare { is_inert_on_tidb: false } if self.dialect == Dialect::TiDb => {
-                Ok(Outcome::Untried("TiDB would evaluate its subquery or DEFAULT while preparing it".to_owned()))
+                Ok(Outcome::Untried(
+                    "TiDB would evaluate its subquery or DEFAULT while preparing it".to_owned(),
+                ))
             }
             Method::Prepare { .. } => self.prepare(trial.sql()).await,
-            Method::Set | Method::Role => Ok(match self.sets.iter().find(|(set, _)| set.sql() == trial.sql()) {
-                Some((_, error)) => outcome_of(error.clone()),
-                None => Outcome::Untried("the SET statement is too long".to_owned()),
-            }),
-            Method::Transaction { before, after } => self.transact(before, trial.sql(), after).await,
+            Method::Set | Method::Role => {
+                Ok(match self.sets.iter().find(|(set, _)| set.sql() == trial.sql()) {
+                    Some((_, error)) => outcome_of(error.clone()),
+                    None => Outcome::Untried("the SET statement is too long".to_owned()),
+                })
+            }
+            Method::Transaction { before, after } => {
+                self.transact(before, trial.sql(), after).await
+            }
         };
         match outcome {
             Ok(outcome) => (outcome, Ok(())),
@@ -194,7 +208,8 @@ impl Connection {
 
     /// Without this, the server logs an aborted connection.
     pub(crate) async fn close(mut self) {
-        let _may_be_gone = timeout(FAREWELL_LIMIT, trial::send(&mut self.stream, Command::Quit)).await;
+        let _may_be_gone =
+            timeout(FAREWELL_LIMIT, trial::send(&mut self.stream, Command::Quit)).await;
     }
 
     async fn read(&mut self, sql: &str) -> (Outcome, Result<(), Broken>) {
@@ -207,7 +222,9 @@ impl Connection {
             Ok(Err(error)) if ER_STOPPED.contains(&error.code) => (Outcome::TimedOut, Ok(())),
             Ok(Err(error)) => (Outcome::Refused(error), Ok(())),
             Err(Broken::Killed) => (Outcome::TimedOut, Err(Broken::Killed)),
-            Err(broken @ (Broken::Lost | Broken::Unsafe(_))) => (Outcome::Untried(broken.to_string()), Err(broken)),
+            Err(broken @ (Broken::Lost | Broken::Unsafe(_))) => {
+                (Outcome::Untried(broken.to_string()), Err(broken))
+            }
         }
     }
 
@@ -216,7 +233,12 @@ impl Connection {
         Ok(outcome_of(self.send(Command::Prepare(sql)).await?.err()))
     }
 
-    async fn transact(&mut self, before: &[String], sql: &str, after: &[String]) -> Result<Outcome, Broken> {
+    async fn transact(
+        &mut self,
+        before: &[String],
+        sql: &str,
+        after: &[String],
+    ) -> Result<Outcome, Broken> {
         for sql in before {
             let _decided_below = self.send(Command::Execute(sql)).await?;
         }
@@ -228,7 +250,8 @@ impl Connection {
         Ok(outcome_of(error.filter(|error| error.code != ER_XID_IN_USE)))
     }
 
-    /// In autocommit, InnoDB takes no row locks for a SELECT even under SERIALIZABLE, so the isolation level may stay.
+    /// In autocommit, InnoDB takes no row locks for a SELECT even under SERIALIZABLE, so the
+    /// isolation level may stay.
     async fn restrict(&mut self) -> Result<(), Broken> {
         let time_limit = match self.dialect {
             Dialect::MariaDb => format!("max_statement_time = {}", TIME_LIMIT.as_secs_f64()),
@@ -236,10 +259,12 @@ impl Connection {
                 format!("max_execution_time = {}", TIME_LIMIT.as_millis())
             }
         };
-        // `net_write_timeout` frees the locks of a statement whose rows a stopped proxy does not read.
+        // `net_write_timeout` frees the locks of a statement whose rows a stopped proxy does not
+        // read.
         let sql = format!(
-            "SET SESSION autocommit = 1, character_set_client = utf8mb4, character_set_results = utf8mb4, \
-             lock_wait_timeout = 1, net_write_timeout = 1, wait_timeout = 3600, {time_limit}"
+            "SET SESSION autocommit = 1, character_set_client = utf8mb4, \
+             character_set_results = utf8mb4, lock_wait_timeout = 1, net_write_timeout = 1, \
+             wait_timeout = 3600, {time_limit}"
         );
         self.access = None;
         self.require(Command::Execute(&sql)).await.map(drop)
@@ -267,15 +292,21 @@ impl Connection {
             return answer_of(reply);
         }
         // An account may kill its own connections without any privilege.
-        let Ok(mut killer) = self.server.sessions.connect(&self.identity, self.server.side).await else {
+        let Ok(mut killer) = self.server.sessions.connect(&self.identity, self.server.side).await
+        else {
             return Err(Broken::Killed);
         };
-        let kill = format!("KILL {}{}", if self.dialect == Dialect::TiDb { "TIDB " } else { "" }, self.id);
-        // If the connection has ended meanwhile, the server may have restarted and given its ID to somebody else.
+        let kill =
+            format!("KILL {}{}", if self.dialect == Dialect::TiDb { "TIDB " } else { "" }, self.id);
+        // If the connection has ended meanwhile, the server may have restarted and given its ID to
+        // somebody else.
         if exchange.now_or_never().is_none() {
-            let _may_be_gone = timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Execute(&kill))).await;
+            let _may_be_gone =
+                timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Execute(&kill)))
+                    .await;
         }
-        let _may_be_gone = timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Quit)).await;
+        let _may_be_gone =
+            timeout(FAREWELL_LIMIT, trial::send(&mut killer.stream, Command::Quit)).await;
         Err(Broken::Killed)
     }
 }
@@ -293,7 +324,9 @@ fn answer_of(
 fn outcome_of(error: Option<ErrorPacket>) -> Outcome {
     match error {
         None => Outcome::Accepted,
-        Some(error) if ER_STOPPED.contains(&error.code) => Outcome::Untried(Broken::Killed.to_string()),
+        Some(error) if ER_STOPPED.contains(&error.code) => {
+            Outcome::Untried(Broken::Killed.to_string())
+        }
         Some(error) => Outcome::Refused(error),
     }
 }
@@ -304,7 +337,8 @@ mod tests {
 
     #[test]
     fn the_error_with_which_a_server_closes_an_idle_connection_is_no_refusal() {
-        let answer = |code| answer_of(Ok(Err(ErrorPacket { code, state: None, message: String::new() })));
+        let answer =
+            |code| answer_of(Ok(Err(ErrorPacket { code, state: None, message: String::new() })));
         assert!(matches!((answer(4031), answer(1142)), (Err(Broken::Lost), Ok(Err(_)))));
     }
 

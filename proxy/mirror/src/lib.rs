@@ -1,13 +1,18 @@
-//! The mirror of dm-proxy: tries the clients' statements on the other server, and measures both servers (ADR 119).
+//! The mirror of dm-proxy: tries the clients' statements on the other server, and measures both
+//! servers (ADR 119).
 //!
-//! A statement passes three stages after the source has answered it, and the client waits for none of them:
+//! A statement passes three stages after the source has answered it, and the client waits for none
+//! of them:
 //!
-//! 1. `tap`, in the client's session, copies it into a bounded queue, or drops it if the queue is full.
-//! 2. `analysis`, on a thread of its own, asks [`dm_statement::mirror::Rules`] what may be sent for it.
+//! 1. `tap`, in the client's session, copies it into a bounded queue, or drops it if the queue is
+//!    full.
+//! 2. `analysis`, on a thread of its own, asks [`dm_statement::mirror::Rules`] what may be sent for
+//!    it.
 //! 3. `run` sends that on a `connection` from the `pool`, and adds the result to the `tally`.
 //!
-//! The connections belong to the mirror, not to a session. So a short session costs no login in the target, its statements
-//! are tried even after it has ended, and a thousand idle sessions cost no connection there.
+//! The connections belong to the mirror, not to a session. So a short session costs no login in the
+//! target, its statements are tried even after it has ended, and a thousand idle sessions cost no
+//! connection there.
 //!
 //! ```no_run
 //! # use dm_proxy_mirror::{Mirror, Tap};

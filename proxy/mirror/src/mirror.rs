@@ -1,4 +1,5 @@
-//! Obeys the leader's orders. A proxy has at most one mirror, and keeps its result until the next one starts.
+//! Obeys the leader's orders. A proxy has at most one mirror, and keeps its result until the next
+//! one starts.
 
 use std::io;
 
@@ -32,8 +33,8 @@ impl Mirror {
         Self { tap, sessions, last: Mutex::default() }
     }
 
-    /// Starts, continues or finishes a mirror, and returns what it has measured since its start. An order may be repeated.
-    /// One for a mirror that has ended only returns its result.
+    /// Starts, continues or finishes a mirror, and returns what it has measured since its start. An
+    /// order may be repeated. One for a mirror that has ended only returns its result.
     ///
     /// # Errors
     /// The order is for a new mirror, which cannot start. The last one is unaffected.
@@ -49,7 +50,8 @@ impl Mirror {
         }
         let rules = rules.filter(|_| !order.finish).ok_or(Error::Unknown)?;
         let side = self.sessions.steady_side().ok_or(Error::NotForwarding)?;
-        let run = Run::start(order.id, order.percent, rules, &self.tap, &self.sessions, side).map_err(Error::Thread)?;
+        let run = Run::start(order.id, order.percent, rules, &self.tap, &self.sessions, side)
+            .map_err(Error::Thread)?;
         Ok(last.insert(run).result())
     }
 }

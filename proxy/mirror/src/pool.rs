@@ -1,8 +1,9 @@
-//! The mirror's connections to one server. A statement gets one of its session's account that has executed its session's
-//! SET statements, or a beginning of them. Sessions of one application send the same ones, so they share connections.
+//! The mirror's connections to one server. A statement gets one of its session's account that has
+//! executed its session's SET statements, or a beginning of them. Sessions of one application send
+//! the same ones, so they share connections.
 //!
-//! Logins take turns, and one that has failed is not repeated at once: a server may lock an account or block a host
-//! after a number of failures.
+//! Logins take turns, and one that has failed is not repeated at once: a server may lock an account
+//! or block a host after a number of failures.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,12 +19,14 @@ use crate::{
 
 /// With so many idle connections, a state that none of them has takes over the oldest one.
 const MAX_IDLE: usize = 8;
-/// The time between two logins of an account that the server has refused, and between two logins to a failing server.
+/// The time between two logins of an account that the server has refused, and between two logins to
+/// a failing server.
 const LOGIN_PAUSE: Duration = Duration::from_secs(2);
 /// Longer than the time between two orders of the leader.
 const SECRET_LIMIT: Duration = Duration::from_millis(2_500);
 const SECRET_POLL: Duration = Duration::from_millis(50);
-/// `ER_ACCESS_DENIED_ERROR`, which counts towards an account's `FAILED_LOGIN_ATTEMPTS`, and so is never provoked again.
+/// `ER_ACCESS_DENIED_ERROR`, which counts towards an account's `FAILED_LOGIN_ATTEMPTS`, and so is
+/// never provoked again.
 const ER_ACCESS_DENIED: u16 = 1045;
 
 pub(crate) struct Pool {
@@ -47,7 +50,8 @@ struct Refusal {
 pub(crate) enum Need {
     /// The state of its session.
     State,
-    /// The server's answers to its session's SET statements. The connection may have executed further ones since.
+    /// The server's answers to its session's SET statements. The connection may have executed
+    /// further ones since.
     Answers,
 }
 
@@ -106,11 +110,13 @@ impl Pool {
         };
         let reason = error.to_string();
         if error.is_unavailable() {
-            // The queue stays full meanwhile, so the sessions drop their statements without any work.
+            // The queue stays full meanwhile, so the sessions drop their statements without any
+            // work.
             sleep(LOGIN_PAUSE).await;
             return Err(Failure::Unavailable(reason));
         }
-        let is_denied = matches!(&error, login::Error::Refused(refusal) if refusal.code == ER_ACCESS_DENIED);
+        let is_denied =
+            matches!(&error, login::Error::Refused(refusal) if refusal.code == ER_ACCESS_DENIED);
         let until = (!is_denied).then(|| Instant::now() + LOGIN_PAUSE);
         refusals.insert(user, Refusal { reason: reason.clone(), until });
         Err(Failure::Refused(reason))
@@ -127,7 +133,8 @@ impl Pool {
         }
     }
 
-    /// The hash of an account that has just logged in for the first time arrives with the leader's next order.
+    /// The hash of an account that has just logged in for the first time arrives with the leader's
+    /// next order.
     async fn wait_for_secret(&self, identity: &Identity) {
         let began = Instant::now();
         while !self.server.sessions.has_secret(identity) && began.elapsed() < SECRET_LIMIT {

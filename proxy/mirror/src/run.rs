@@ -1,10 +1,16 @@
-//! One mirror, from its start to its result. All of its connections work in one task, so it cannot take more than one
-//! thread of the runtime from the clients.
+//! One mirror, from its start to its result. All of its connections work in one task, so it cannot
+//! take more than one thread of the runtime from the clients.
 //!
-//! It ends at the leader's order, without orders, and as soon as a cutover prepares the sessions. A statement that is
-//! running then is not abandoned, because only its connection's task would kill it.
+//! It ends at the leader's order, without orders, and as soon as a cutover prepares the sessions. A
+//! statement that is running then is not abandoned, because only its connection's task would kill
+//! it.
 
-use std::{convert::Infallible, io, sync::{Arc, OnceLock, atomic::Ordering::Relaxed, mpsc}, time::Duration};
+use std::{
+    convert::Infallible,
+    io,
+    sync::{Arc, OnceLock, atomic::Ordering::Relaxed, mpsc},
+    time::Duration,
+};
 
 use dm_proto::proxy::MirrorResult;
 use dm_proxy_gate::Side;
@@ -47,7 +53,8 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(3);
 const N_PLANS: usize = 32;
 /// No further plan is read after this time.
 const PLANS_LIMIT: Duration = Duration::from_secs(4);
-/// The longest wait for the result of a mirror that is finished. A login to a server that hangs takes longer.
+/// The longest wait for the result of a mirror that is finished. A login to a server that hangs
+/// takes longer.
 const FINISH_LIMIT: Duration = Duration::from_secs(9);
 
 /// Dropping it ends the mirror.
@@ -105,7 +112,8 @@ impl Run {
         });
         tap.open(&shared.intake);
         info!(id, percent, "mirror starts");
-        // It ends by itself after `stop`. Nobody joins it, because a login to a server that hangs would delay the caller.
+        // It ends by itself after `stop`. Nobody joins it, because a login to a server that hangs
+        // would delay the caller.
         tokio::spawn(Box::pin(Arc::clone(&shared).drive(job_rx)));
         Ok(Self { id, _stops: shared.stop.clone().drop_guard(), shared })
     }
@@ -217,29 +225,45 @@ impl Shared {
     async fn execute_jobs(&self, pool: &Pool, jobs: &tokio::sync::Mutex<UnboundedReceiver<Job>>) {
         loop {
             let next = async { jobs.lock().await.recv().await };
-            let Some(Some(Job { work, reservation, _slot })) = self.stop.run_until_cancelled(next).await else { return };
+            let Some(Some(Job { work, reservation, _slot })) =
+                self.stop.run_until_cancelled(next).await
+            else {
+                return;
+            };
             match work {
                 Work::Unrelated => self.count(Tally::add_unrelated),
                 Work::Untried(reason) => self.count(|tally| tally.add_gap(reason, String::new())),
-                Work::Send { trial, setup, source_latency } => match Box::pin(self.send(pool, &trial, &setup, reservation))
-                    .await
-                {
-                    Ok(outcome) => {
-                        let outcome = outcome.after(source_latency);
-                        self.count(|tally| tally.add(&trial, &setup, source_latency, outcome));
+                Work::Send { trial, setup, source_latency } => {
+                    match Box::pin(self.send(pool, &trial, &setup, reservation)).await {
+                        Ok(outcome) => {
+                            let outcome = outcome.after(source_latency);
+                            self.count(|tally| tally.add(&trial, &setup, source_latency, outcome));
+                        }
+                        Err(Failure::Refused(reason)) => {
+                            self.count(|tally| tally.add_gap(reason, setup.identity.user()))
+                        }
+                        Err(failure @ (Failure::Unavailable(_) | Failure::Broken(_))) => {
+                            self.count(|tally| tally.add_gap(failure.to_string(), String::new()));
+                        }
                     }
-                    Err(Failure::Refused(reason)) => self.count(|tally| tally.add_gap(reason, setup.identity.user())),
-                    Err(failure @ (Failure::Unavailable(_) | Failure::Broken(_))) => {
-                        self.count(|tally| tally.add_gap(failure.to_string(), String::new()));
-                    }
-                },
+                }
             }
         }
     }
 
-    async fn send(&self, pool: &Pool, trial: &Trial, setup: &Setup, reservation: Reservation) -> Result<Outcome, Failure> {
+    async fn send(
+        &self,
+        pool: &Pool,
+        trial: &Trial,
+        setup: &Setup,
+        reservation: Reservation,
+    ) -> Result<Outcome, Failure> {
         let _in_sequence = reservation.wait(|| self.intake.has_backlog()).await;
-        let need = if matches!(trial.method(), Method::Set | Method::Role) { Need::Answers } else { Need::State };
+        let need = if matches!(trial.method(), Method::Set | Method::Role) {
+            Need::Answers
+        } else {
+            Need::State
+        };
         let mut connection = Box::pin(pool.take(setup, need)).await?;
         let refused = connection.restore(&setup.sets).await?;
         for (set, error) in &refused {
@@ -264,7 +288,8 @@ impl Shared {
         }
     }
 
-    /// The only use of the source. It has one connection there at a time, because the clients may need their account's others.
+    /// The only use of the source. It has one connection there at a time, because the clients may
+    /// need their account's others.
     async fn read_plans(&self) {
         let began = Instant::now();
         let examples = self.tally.lock().worst(N_PLANS);
@@ -274,8 +299,14 @@ impl Shared {
             if began.elapsed() > PLANS_LIMIT || !self.is_steady() {
                 break;
             }
-            let plans = join(Box::pin(explain(&source, example)), Box::pin(explain(&target, example))).await;
-            self.tally.lock().add_plans(&example.trial, &plans.0.unwrap_or_default(), &plans.1.unwrap_or_default());
+            let plans =
+                join(Box::pin(explain(&source, example)), Box::pin(explain(&target, example)))
+                    .await;
+            self.tally.lock().add_plans(
+                &example.trial,
+                &plans.0.unwrap_or_default(),
+                &plans.1.unwrap_or_default(),
+            );
         }
     }
 

@@ -1,8 +1,9 @@
-//! Runs the statements of one session one after another, as its client did. Run concurrently, slow ones would saturate
-//! the target as the application never would, and the report would call the fast ones slower too.
+//! Runs the statements of one session one after another, as its client did. Run concurrently, slow
+//! ones would saturate the target as the application never would, and the report would call the
+//! fast ones slower too.
 //!
-//! A dropped statement may hide a refusal, which is worse than an inflated latency. So a mirror that lags gives up the
-//! sequence.
+//! A dropped statement may hide a refusal, which is worse than an inflated latency. So a mirror
+//! that lags gives up the sequence.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -33,8 +34,8 @@ impl Sequence {
 }
 
 impl Reservation {
-    /// Waits for the session's earlier statements. The later ones wait until the guard is dropped. Returns `None` if the
-    /// statement must run beside them.
+    /// Waits for the session's earlier statements. The later ones wait until the guard is dropped.
+    /// Returns `None` if the statement must run beside them.
     pub(crate) async fn wait(self, has_backlog: impl Fn() -> bool) -> Option<OwnedMutexGuard<()>> {
         // The lock is fair, and this future keeps its place in the lock's queue.
         let mut lock = pin!(self.session.lock_owned());

@@ -1,7 +1,7 @@
 //! The state of a client's session, as the SET statements that have produced it.
 //!
-//! A session keeps them even while no mirror runs, because a pooled connection has sent them hours earlier. Asking the
-//! server instead, as a cutover does, would make the client wait.
+//! A session keeps them even while no mirror runs, because a pooled connection has sent them hours
+//! earlier. Asking the server instead, as a cutover does, would make the client wait.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,8 @@ const MAX_SETS: usize = 32;
 /// Longer than the list of all SQL modes.
 const MAX_SET_BYTES: usize = 4 << 10;
 
-/// The SET statements of one session that have succeeded, without those that a later one has overridden.
+/// The SET statements of one session that have succeeded, without those that a later one has
+/// overridden.
 #[derive(Default, Clone)]
 pub(crate) struct Journal {
     sets: Vec<(Shape, Arc<str>)>,
@@ -41,11 +42,14 @@ pub(crate) struct Setup {
 
 impl Journal {
     pub(crate) fn add(&mut self, sql: &[u8]) {
-        let Some(text) = str::from_utf8(sql).ok().filter(|text| text.len() <= MAX_SET_BYTES) else { return };
+        let Some(text) = str::from_utf8(sql).ok().filter(|text| text.len() <= MAX_SET_BYTES) else {
+            return;
+        };
         let shape = Shape::of(&[], &Settings::default(), sql);
         // A call, as in `sql_mode = CONCAT(@@sql_mode, …)`, may build on the earlier value.
         let is_constant = !text.contains('(');
-        self.sets.retain(|(known, earlier)| *known != shape || !(is_constant || **earlier == *text));
+        self.sets
+            .retain(|(known, earlier)| *known != shape || !(is_constant || **earlier == *text));
         if self.sets.len() == MAX_SETS {
             self.sets.remove(MAX_SETS / 2);
         }
@@ -60,7 +64,11 @@ impl Journal {
 
 impl State {
     pub(crate) fn new(identity: &Identity, journal: &Journal) -> Self {
-        Self { identity: Arc::new(identity.plain()), journal: journal.clone(), setup: OnceLock::new() }
+        Self {
+            identity: Arc::new(identity.plain()),
+            journal: journal.clone(),
+            setup: OnceLock::new(),
+        }
     }
 
     pub(crate) fn setup(&self, rules: &mut Rules) -> Arc<Setup> {
@@ -83,7 +91,8 @@ impl State {
     /// The SET statement as the application would send it to the target.
     pub(crate) fn adapt(&self, set: &str) -> String {
         let mut set = set.to_owned();
-        // MySQL 8 lacks this mode, so an application that copies the server's modes would not name it there.
+        // MySQL 8 lacks this mode, so an application that copies the server's modes would not name
+        // it there.
         if self.journal.has_read_sql_mode {
             for mode in ["NO_AUTO_CREATE_USER,", ",NO_AUTO_CREATE_USER", "NO_AUTO_CREATE_USER"] {
                 set = set.replace(mode, "");
@@ -117,8 +126,10 @@ mod tests {
 
     #[test]
     fn a_constant_overrides_the_earlier_value_and_a_call_does_not() {
-        let [first, second] = ["SET sql_mode = CONCAT(@@sql_mode, ',A')", "SET sql_mode = CONCAT(@@sql_mode, ',B')"];
-        let journal = journal_of(&["SET autocommit = 0", first, second, second, "SET autocommit = 1"]);
+        let [first, second] =
+            ["SET sql_mode = CONCAT(@@sql_mode, ',A')", "SET sql_mode = CONCAT(@@sql_mode, ',B')"];
+        let journal =
+            journal_of(&["SET autocommit = 0", first, second, second, "SET autocommit = 1"]);
         assert_eq!(texts(&journal), [first, second, "SET autocommit = 1"]);
     }
 
@@ -127,7 +138,10 @@ mod tests {
         let mut journal = journal_of(&["SET NAMES latin1", "SET ROLE clerk"]);
         (0..100).for_each(|number| journal.add(format!("SET @a{number} = 1").as_bytes()));
         let kept = texts(&journal);
-        assert_eq!((kept.len(), kept[0], kept[MAX_SETS - 1]), (MAX_SETS, "SET NAMES latin1", "SET @a99 = 1"));
+        assert_eq!(
+            (kept.len(), kept[0], kept[MAX_SETS - 1]),
+            (MAX_SETS, "SET NAMES latin1", "SET @a99 = 1")
+        );
         journal.reset();
         assert_eq!(texts(&journal), ["SET ROLE clerk"]);
     }

@@ -2,7 +2,9 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
-use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorGap, MirrorLatency, MirrorMethod, MirrorResult};
+use dm_proto::proxy::{
+    MirrorDigest, MirrorError, MirrorGap, MirrorLatency, MirrorMethod, MirrorResult,
+};
 use dm_proxy_protocol::{handshake::ErrorPacket, trial::Table};
 use dm_statement::mirror::{Method, Trial};
 
@@ -52,12 +54,19 @@ impl Tally {
         *self.gaps.entry(key).or_default() += 1;
     }
 
-    pub(crate) fn add(&mut self, trial: &Trial, setup: &Arc<Setup>, source_latency: Duration, outcome: Outcome) {
+    pub(crate) fn add(
+        &mut self,
+        trial: &Trial,
+        setup: &Arc<Setup>,
+        source_latency: Duration,
+        outcome: Outcome,
+    ) {
         if let Outcome::Untried(reason) = outcome {
             return self.add_gap(reason, String::new());
         }
         let Some(entry) = self.entry(trial) else {
-            return self.add_gap(format!("the mirror already has {MAX_DIGESTS} digests"), String::new());
+            return self
+                .add_gap(format!("the mirror already has {MAX_DIGESTS} digests"), String::new());
         };
         entry.message.calls += 1;
         match outcome {
@@ -71,8 +80,9 @@ impl Tally {
         }
     }
 
-    /// Notes the error of a SET statement that was executed for another statement's sake. If the session has sent it before
-    /// the mirror began, or it was not sampled, it counts as one call in the result.
+    /// Notes the error of a SET statement that was executed for another statement's sake. If the
+    /// session has sent it before the mirror began, or it was not sampled, it counts as one call in
+    /// the result.
     pub(crate) fn add_refused_set(&mut self, set: &Trial, setup: &Setup, error: &ErrorPacket) {
         if let Some(entry) = self.entry(set) {
             entry.error(set, setup, error);
@@ -81,9 +91,13 @@ impl Tally {
 
     /// An example of each of the `limit` reads that have lost the most time in all.
     pub(crate) fn worst(&self, limit: usize) -> Vec<Example> {
-        let total = |latency: &Option<MirrorLatency>| latency.as_ref().map_or(0, |latency| latency.total_micros);
+        let total = |latency: &Option<MirrorLatency>| {
+            latency.as_ref().map_or(0, |latency| latency.total_micros)
+        };
         let mut entries: Vec<_> = self.digests.values().collect();
-        entries.sort_by_key(|entry| Reverse(total(&entry.message.target).saturating_sub(total(&entry.message.source))));
+        entries.sort_by_key(|entry| {
+            Reverse(total(&entry.message.target).saturating_sub(total(&entry.message.source)))
+        });
         entries.into_iter().filter_map(|entry| entry.worst.clone()).take(limit).collect()
     }
 
@@ -99,11 +113,16 @@ impl Tally {
         n_tried + self.n_unrelated + self.gaps.values().sum::<u64>()
     }
 
-    /// The part of a result that the tally knows. `statements` are only the SET statements that no session has counted.
+    /// The part of a result that the tally knows. `statements` are only the SET statements that no
+    /// session has counted.
     pub(crate) fn to_message(&self) -> MirrorResult {
         let mut result = MirrorResult { unrelated: self.n_unrelated, ..MirrorResult::default() };
         for ((reason, user), calls) in &self.gaps {
-            result.gaps.push(MirrorGap { reason: reason.clone(), calls: *calls, refused_user: user.clone() });
+            result.gaps.push(MirrorGap {
+                reason: reason.clone(),
+                calls: *calls,
+                refused_user: user.clone(),
+            });
         }
         for entry in self.digests.values() {
             let mut digest = entry.message.clone();
@@ -148,7 +167,9 @@ impl Entry {
         self.message.slower_calls += u64::from(target > source);
         let added = target.saturating_sub(source);
         // TiDB's plans show the values of a statement.
-        if added > self.worst.as_ref().map_or(Duration::ZERO, |worst| worst.added) && !trial.digest().has_secrets {
+        if added > self.worst.as_ref().map_or(Duration::ZERO, |worst| worst.added)
+            && !trial.digest().has_secrets
+        {
             self.worst = Some(Example { trial: trial.clone(), setup: Arc::clone(setup), added });
         }
     }
@@ -159,7 +180,8 @@ impl Entry {
         let idx = errors.iter().position(|known| known.number == number).unwrap_or(errors.len());
         if idx == errors.len() {
             let message = if trial.digest().has_secrets {
-                "the message is withheld, because the statement contains a password or a key".to_owned()
+                "the message is withheld, because the statement contains a password or a key"
+                    .to_owned()
             } else {
                 error.message.clone()
             };
@@ -191,7 +213,12 @@ fn excerpt(text: &str) -> String {
 /// One line for each row, with aligned columns.
 fn render(table: &Table) -> String {
     let width = |column_idx: usize| {
-        table.iter().filter_map(|row| row.get(column_idx)).map(|value| value.chars().count()).max().unwrap_or(0)
+        table
+            .iter()
+            .filter_map(|row| row.get(column_idx))
+            .map(|value| value.chars().count())
+            .max()
+            .unwrap_or(0)
     };
     let mut lines = Vec::new();
     for row in table {
@@ -216,14 +243,22 @@ mod tests {
             add_latency(&mut histogram, Duration::from_micros(micros));
         }
         assert_eq!(histogram.total_micros, 302_032);
-        assert_eq!(Vec::from_iter(BTreeMap::from_iter(histogram.calls)), [(0, 1), (31, 1), (992, 2), (294_912, 1)]);
+        assert_eq!(
+            Vec::from_iter(BTreeMap::from_iter(histogram.calls)),
+            [(0, 1), (31, 1), (992, 2), (294_912, 1)]
+        );
     }
 
     #[test]
     fn a_plan_has_aligned_columns_and_a_long_digest_keeps_its_end() {
-        let table = [["id", "type"], ["100", "ALL"]].map(|row| row.map(str::to_owned).to_vec()).to_vec();
+        let table =
+            [["id", "type"], ["100", "ALL"]].map(|row| row.map(str::to_owned).to_vec()).to_vec();
         assert_eq!(render(&table), "id   type\n100  ALL");
         let long = excerpt(&format!("SELECT {} WHERE a = ?", "é, ".repeat(1_000)));
-        assert!(long.starts_with("SELECT é") && long.ends_with("WHERE a = ?") && long.chars().count() == 2_003);
+        assert!(
+            long.starts_with("SELECT é")
+                && long.ends_with("WHERE a = ?")
+                && long.chars().count() == 2_003
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! The only part of the mirror that runs in a client's session. It never waits.
 //!
-//! Without a mirror, a statement costs one atomic load; only SET and the first statements of a session are looked at. With
-//! a mirror that is busy or whose target hangs, it costs two counters more, and its text is not copied.
+//! Without a mirror, a statement costs one atomic load; only SET and the first statements of a
+//! session are looked at. With a mirror that is busy or whose target hangs, it costs two counters
+//! more, and its text is not copied.
 
 use std::{
     sync::{
@@ -21,7 +22,7 @@ use tokio::{
 
 use crate::{
     catalog::Rules,
-    sequence::{Sequence, Reservation},
+    sequence::{Reservation, Sequence},
     state::{Journal, State},
 };
 
@@ -29,7 +30,8 @@ use crate::{
 const CAPACITY: u32 = 1024;
 /// With more of them, the mirror has a backlog.
 const BACKLOG: u32 = CAPACITY / 4;
-/// An application that derives its `sql_mode` from the server's reads it within the first statements of a session.
+/// An application that derives its `sql_mode` from the server's reads it within the first
+/// statements of a session.
 const N_OPENING_STATEMENTS: u32 = 8;
 
 /// Connects the sessions of a proxy to its mirror, while one runs. Clones share that connection.
@@ -128,8 +130,9 @@ impl Intake {
             self.n_unsampled.fetch_add(1, Relaxed);
             return None;
         }
-        let slot =
-            (self.slots.available_permits() > 0).then(|| Arc::clone(&self.slots).try_acquire_owned().ok()).flatten();
+        let slot = (self.slots.available_permits() > 0)
+            .then(|| Arc::clone(&self.slots).try_acquire_owned().ok())
+            .flatten();
         if slot.is_none() {
             self.n_dropped.fetch_add(1, Relaxed);
         }
@@ -137,7 +140,8 @@ impl Intake {
     }
 }
 
-/// Scatters the numbers as SplitMix64 does. Taking every tenth statement would miss nine statements of a loop of ten.
+/// Scatters the numbers as SplitMix64 does. Taking every tenth statement would miss nine statements
+/// of a loop of ten.
 fn is_sampled(number: u64, percent: u32) -> bool {
     let spread = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = (spread ^ (spread >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -155,27 +159,45 @@ impl Recorder for SessionTap {
         if self.intakes.has_changed().unwrap_or(false) {
             self.intake.clone_from(&self.intakes.borrow_and_update());
         }
-        let admitted = self.intake.as_ref().and_then(|intake| Some((intake, intake.admit()?, sent_at.elapsed())));
+        let admitted = self
+            .intake
+            .as_ref()
+            .and_then(|intake| Some((intake, intake.admit()?, sent_at.elapsed())));
         self.n_statements = self.n_statements.saturating_add(1);
         if statement.is_set {
             self.journal.add(&statement.sql().unwrap_or_default());
             self.state = None;
-        } else if self.n_statements <= N_OPENING_STATEMENTS && statement.sql().is_some_and(|sql| reads_sql_mode(&sql)) {
+        } else if self.n_statements <= N_OPENING_STATEMENTS
+            && statement.sql().is_some_and(|sql| reads_sql_mode(&sql))
+        {
             (self.journal.has_read_sql_mode, self.state) = (true, None);
         }
         let Some((intake, slot, latency)) = admitted else { return };
-        let state = Arc::clone(self.state.get_or_insert_with(|| Arc::new(State::new(identity, &self.journal))));
+        let state = Arc::clone(
+            self.state.get_or_insert_with(|| Arc::new(State::new(identity, &self.journal))),
+        );
         let database = session.database().unwrap_or_default().to_vec();
         let reservation = self.sequence.reserve();
-        let call = Call { sql: statement.sql(), is_set: statement.is_set, database, state, latency, reservation, slot };
+        let call = Call {
+            sql: statement.sql(),
+            is_set: statement.is_set,
+            database,
+            state,
+            latency,
+            reservation,
+            slot,
+        };
         let _may_have_ended = intake.queue.send(Input::Call(call));
     }
 }
 
-/// Whether it reads nothing but `sql_mode`. Drivers that read many variables at once do not assign what they have read.
+/// Whether it reads nothing but `sql_mode`. Drivers that read many variables at once do not assign
+/// what they have read.
 fn reads_sql_mode(sql: &[u8]) -> bool {
     let sql = sql.trim_ascii();
-    [&b"SELECT @@SESSION.sql_mode"[..], b"SELECT @@sql_mode"].iter().any(|query| sql.eq_ignore_ascii_case(query))
+    [&b"SELECT @@SESSION.sql_mode"[..], b"SELECT @@sql_mode"]
+        .iter()
+        .any(|query| sql.eq_ignore_ascii_case(query))
 }
 
 #[cfg(test)]
@@ -185,7 +207,8 @@ mod tests {
     #[test]
     fn sampling_takes_its_share_of_each_statement_of_a_loop() {
         for position in 0..10 {
-            let n_sampled = (0..10_000).filter(|round| is_sampled(round * 10 + position, 10)).count();
+            let n_sampled =
+                (0..10_000).filter(|round| is_sampled(round * 10 + position, 10)).count();
             assert!((800..1_200).contains(&n_sampled), "{n_sampled}");
         }
         assert!((0..10_000).all(|number| is_sampled(number, 100)));

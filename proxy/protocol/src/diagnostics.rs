@@ -1,5 +1,6 @@
-//! What a statement leaves for the next one: `ROW_COUNT()`, `FOUND_ROWS()` and warnings. The proxy's own queries
-//! overwrite them, and no statement can set them. So the proxy saves them, and writes them into a statement that asks.
+//! What a statement leaves for the next one: `ROW_COUNT()`, `FOUND_ROWS()` and warnings. The
+//! proxy's own queries overwrite them, and no statement can set them. So the proxy saves them, and
+//! writes them into a statement that asks.
 
 use dm_model::quoting;
 
@@ -10,8 +11,8 @@ use crate::response::Outcome;
 use crate::sql::{self, Effects, Escapes, Kind, Token, Trace};
 
 /// An error is better than a wrong value.
-const REFUSAL: &[u8] = b"SIGNAL SQLSTATE 'HY000' SET MESSAGE_TEXT = \
-    'dm-proxy could not keep this result of the previous statement during a cutover'";
+const REFUSAL: &[u8] = b"SIGNAL SQLSTATE 'HY000' SET MESSAGE_TEXT = 'dm-proxy could not keep this \
+                         result of the previous statement during a cutover'";
 /// MySQL's default for `max_error_count`.
 const MAX_CONDITIONS: usize = 1024;
 
@@ -36,7 +37,8 @@ struct Condition {
 }
 
 impl Diagnostics {
-    /// Precedes the proxy's first query. Returns whether [`Self::save`] needs the rows of `SHOW WARNINGS`.
+    /// Precedes the proxy's first query. Returns whether [`Self::save`] needs the rows of
+    /// `SHOW WARNINGS`.
     pub(crate) fn begin_saving(&mut self) -> bool {
         self.row_count = Some(self.last_row_count);
         self.may_have_conditions && self.conditions.is_none()
@@ -45,19 +47,29 @@ impl Diagnostics {
     /// `charset` is that of the `conditions`. Values that are saved already stay.
     pub(crate) fn save(&mut self, found_rows: &Value, conditions: &[[Value; 3]], charset: &str) {
         let text = |value: &Value| {
-            format!("CONVERT(X'{:.4096}' USING {charset:.32})", hex::encode(value.bytes.as_deref().unwrap_or_default()))
+            format!(
+                "CONVERT(X'{:.4096}' USING {charset:.32})",
+                hex::encode(value.bytes.as_deref().unwrap_or_default())
+            )
         };
         let condition = |[level, code, message]: &[Value; 3]| Condition {
             is_error: level.to_text() == "Error",
-            row: format!("{},{},{}", text(level), code.to_text().parse().unwrap_or(0), text(message)),
+            row: format!(
+                "{},{},{}",
+                text(level),
+                code.to_text().parse().unwrap_or(0),
+                text(message)
+            ),
         };
         self.found_rows.get_or_insert(found_rows.to_text().parse().unwrap_or(0));
-        self.conditions.get_or_insert_with(|| conditions.iter().take(MAX_CONDITIONS).map(condition).collect());
+        self.conditions
+            .get_or_insert_with(|| conditions.iter().take(MAX_CONDITIONS).map(condition).collect());
     }
 
     /// Forgets what a statement of the client has replaced ("The MySQL Diagnostics Area").
     pub(crate) fn on_statement(&mut self, effects: &Effects, outcome: &Outcome, dialect: Dialect) {
-        (self.last_row_count, self.row_count) = (outcome.n_affected_rows.map_or(-1, |n_rows| n_rows as i64), None);
+        (self.last_row_count, self.row_count) =
+            (outcome.n_affected_rows.map_or(-1, |n_rows| n_rows as i64), None);
         self.has_lost_sequences &= !effects.advances_sequence;
         if effects.is_diagnostic && effects.n_statements == 1 {
             return;
@@ -74,7 +86,8 @@ impl Diagnostics {
 
     /// Whether the server may answer such a statement wrongly.
     pub(crate) fn concern(&self, effects: &Effects) -> bool {
-        let has_saved = self.row_count.is_some() || self.found_rows.is_some() || self.conditions.is_some();
+        let has_saved =
+            self.row_count.is_some() || self.found_rows.is_some() || self.conditions.is_some();
         (effects.reads_diagnostics && has_saved) || self.misses_sequence(effects)
     }
 
@@ -97,17 +110,35 @@ impl Diagnostics {
             _ if self.has_ambiguous_charset && effects.footprint.has(&Trace::DependsOnCharset) => {
                 return REFUSAL.to_vec();
             }
-            ([verb, ..], Some(_)) if verb.is("get") || verb.is("execute") => return REFUSAL.to_vec(),
-            ([verb, list, ..], Some(conditions)) if verb.is("show") && is_list(list) => {
-                let shown = conditions.iter().filter(|condition| condition.is_error || list.is("warnings"));
-                let rows: String =
-                    shown.zip(1..).map(|(condition, n)| format!(" UNION ALL SELECT {n},{}", condition.row)).collect();
-                let empty = "SELECT 0 n, '' l, 0 c, '' m FROM DUAL WHERE 0";
-                (format!("SELECT l `Level`, c `Code`, m `Message` FROM ({empty}{rows}) w ORDER BY n"), list)
+            ([verb, ..], Some(_)) if verb.is("get") || verb.is("execute") => {
+                return REFUSAL.to_vec();
             }
-            ([verb, count, _, _, _, list], Some(_)) if verb.is("show") && count.is("count") && is_list(list) => {
+            ([verb, list, ..], Some(conditions)) if verb.is("show") && is_list(list) => {
+                let shown =
+                    conditions.iter().filter(|condition| condition.is_error || list.is("warnings"));
+                let rows: String = shown
+                    .zip(1..)
+                    .map(|(condition, n)| format!(" UNION ALL SELECT {n},{}", condition.row))
+                    .collect();
+                let empty = "SELECT 0 n, '' l, 0 c, '' m FROM DUAL WHERE 0";
+                (
+                    format!(
+                        "SELECT l `Level`, c `Code`, m `Message` FROM ({empty}{rows}) w ORDER BY n"
+                    ),
+                    list,
+                )
+            }
+            ([verb, count, _, _, _, list], Some(_))
+                if verb.is("show") && count.is("count") && is_list(list) =>
+            {
                 let name = if list.is("errors") { "error_count" } else { "warning_count" };
-                (format!("SELECT {} `@@session.{name}`", self.count(name.as_bytes()).unwrap_or(0)), list)
+                (
+                    format!(
+                        "SELECT {} `@@session.{name}`",
+                        self.count(name.as_bytes()).unwrap_or(0)
+                    ),
+                    list,
+                )
             }
             _ => return self.substitute_values(text, tokens),
         };
@@ -122,12 +153,19 @@ impl Diagnostics {
         for (before_idx, before) in tokens.iter().enumerate() {
             depth += i32::from(before.is("(")) - i32::from(before.is(")"));
             if depth == 0 {
-                is_select_list = before.is("select") || (is_select_list && !before.is("from") && !before.is("by"));
+                is_select_list = before.is("select")
+                    || (is_select_list && !before.is("from") && !before.is("by"));
             }
             let (value, span, rest) = match &tokens[before_idx + 1..] {
-                [name, open, close, rest @ ..] if open.is("(") && close.is(")") && !before.is(".") => {
+                [name, open, close, rest @ ..]
+                    if open.is("(") && close.is(")") && !before.is(".") =>
+                {
                     let value = self.row_count.filter(|_| name.is("row_count"));
-                    (value.or(self.found_rows.filter(|_| name.is("found_rows"))), name.span.start..close.span.end, rest)
+                    (
+                        value.or(self.found_rows.filter(|_| name.is("found_rows"))),
+                        name.span.start..close.span.end,
+                        rest,
+                    )
                 }
                 [name, rest @ ..] if name.kind == Kind::SystemVariable => {
                     (self.count(&name.text.to_ascii_lowercase()), name.span.clone(), rest)
@@ -136,11 +174,19 @@ impl Diagnostics {
             };
             let Some(value) = value else { continue };
             // The product makes it a BIGINT on MariaDB, too.
-            out.extend([&text[offset..span.start], format!(" ({value}+0*10000000000)").as_bytes()].concat());
+            out.extend(
+                [&text[offset..span.start], format!(" ({value}+0*10000000000)").as_bytes()]
+                    .concat(),
+            );
             offset = span.end;
             // A client may look the column up by its name.
-            let ends_column = rest.first().is_none_or(|next| next.is(",") || next.is("from") || next.is("limit"));
-            if is_select_list && depth == 0 && (before.is("select") || before.is(",")) && ends_column {
+            let ends_column =
+                rest.first().is_none_or(|next| next.is(",") || next.is("from") || next.is("limit"));
+            if is_select_list
+                && depth == 0
+                && (before.is("select") || before.is(","))
+                && ends_column
+            {
                 out.extend(quoting::client_identifier(&text[span]));
             }
         }
@@ -151,7 +197,9 @@ impl Diagnostics {
         let conditions = self.conditions.as_ref()?;
         match variable.strip_prefix(b"session.").unwrap_or(variable) {
             b"warning_count" => Some(conditions.len() as i64),
-            b"error_count" => Some(conditions.iter().filter(|condition| condition.is_error).count() as i64),
+            b"error_count" => {
+                Some(conditions.iter().filter(|condition| condition.is_error).count() as i64)
+            }
             _ => None,
         }
     }

@@ -1,4 +1,5 @@
-//! Why a session cannot move, and why it cannot continue. No message contains a value from a statement.
+//! Why a session cannot move, and why it cannot continue. No message contains a value from a
+//! statement.
 
 use std::io;
 
@@ -55,13 +56,26 @@ pub enum Pin {
 impl Pin {
     /// Whether the ordinary work of a client ends this state soon.
     pub fn is_transient(&self) -> bool {
-        use Pin::{Command, Cursor, IdleTransaction, InsertId, LongData, NextTransaction, Transaction};
-        matches!(self, Command | Transaction | IdleTransaction | NextTransaction | InsertId | Cursor | LongData)
+        use Pin::{
+            Command, Cursor, IdleTransaction, InsertId, LongData, NextTransaction, Transaction,
+        };
+        matches!(
+            self,
+            Command
+                | Transaction
+                | IdleTransaction
+                | NextTransaction
+                | InsertId
+                | Cursor
+                | LongData
+        )
     }
 }
 
 /// A feature whose state no query reveals. It pins the session until `COM_RESET_CONNECTION`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
+)]
 pub enum Untracked {
     #[error("dynamic SQL (PREPARE or EXECUTE)")]
     DynamicSql,

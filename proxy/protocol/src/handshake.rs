@@ -1,5 +1,6 @@
-//! The packets of MySQL's connection phase, and the rules by which dm-proxy obtains and uses a client's password.
-//! Packets are payloads without their header. The decoders accept hostile input, and return `None` if it is malformed.
+//! The packets of MySQL's connection phase, and the rules by which dm-proxy obtains and uses a
+//! client's password. Packets are payloads without their header. The decoders accept hostile input,
+//! and return `None` if it is malformed.
 //!
 //! ```
 //! use dm_proxy_protocol::handshake::{Keyring, Plugin, Proof, Secret};

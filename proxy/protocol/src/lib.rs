@@ -1,5 +1,6 @@
-//! The MySQL protocol as dm-proxy sees it: where commands and responses end, what state a session has, and how that
-//! state moves to another server (ADR 83). Clients and servers may be hostile: nothing panics, and memory is bounded.
+//! The MySQL protocol as dm-proxy sees it: where commands and responses end, what state a session
+//! has, and how that state moves to another server (ADR 83). Clients and servers may be hostile:
+//! nothing panics, and memory is bounded.
 //!
 //! ```
 //! use dm_proxy_protocol::{Dialect, IdleTransactions, Pin, SessionTracker};

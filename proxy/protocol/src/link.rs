@@ -13,7 +13,8 @@ pub(crate) const MAX_EXCHANGE_BYTES: usize = 8 << 20;
 
 const TOO_LARGE: Pin = Pin::Untracked(Untracked::Size);
 
-/// A connection to a server, between two commands. If a future that uses it is dropped, it must be closed.
+/// A connection to a server, between two commands. If a future that uses it is dropped, it must be
+/// closed.
 pub trait Link: Send {
     /// Writes and flushes all bytes.
     fn send(&mut self, bytes: &[u8]) -> impl Future<Output = io::Result<()>> + Send;
@@ -87,18 +88,30 @@ impl<'a, L: Link> Client<'a, L> {
     }
 
     /// Rows of `N` or more values, cut to `N`. An ERR packet is [`Pin::Unreadable`].
-    pub(crate) async fn rows<const N: usize>(&mut self, sql: &[u8]) -> Result<Vec<[Value; N]>, Error> {
+    pub(crate) async fn rows<const N: usize>(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<Vec<[Value; N]>, Error> {
         let rows = self.run(code::QUERY, sql).await?.rows()?;
-        Ok(rows.iter().map(|row| row.first_chunk().cloned()).collect::<Option<_>>().ok_or(MALFORMED)?)
+        Ok(rows
+            .iter()
+            .map(|row| row.first_chunk().cloned())
+            .collect::<Option<_>>()
+            .ok_or(MALFORMED)?)
     }
 
-    /// Evaluates groups of expressions in one query, whatever `character_set_results` and `sql_select_limit` are.
-    pub(crate) async fn evaluate<const N: usize>(&mut self, groups: &[[Vec<u8>; N]]) -> Result<Vec<[Value; N]>, Error> {
+    /// Evaluates groups of expressions in one query, whatever `character_set_results` and
+    /// `sql_select_limit` are.
+    pub(crate) async fn evaluate<const N: usize>(
+        &mut self,
+        groups: &[[Vec<u8>; N]],
+    ) -> Result<Vec<[Value; N]>, Error> {
         if groups.is_empty() {
             return Ok(Vec::new());
         }
-        let typed_and_raw =
-            |expression: &Vec<u8>| [&expression[..], b" t,CAST(", expression, b" AS BINARY) v"].concat();
+        let typed_and_raw = |expression: &Vec<u8>| {
+            [&expression[..], b" t,CAST(", expression, b" AS BINARY) v"].concat()
+        };
         let columns: Vec<_> = groups.iter().flatten().map(typed_and_raw).collect();
         let sql = [&b"SELECT /* dm-proxy */ "[..], &columns.join(&b','), b" LIMIT 1"].concat();
         let row = self.run(code::QUERY, &sql).await?.rows()?.pop();
@@ -107,12 +120,16 @@ impl<'a, L: Link> Client<'a, L> {
         if row.chunks(2).any(|pair| pair[0].bytes.is_some() && pair[1].bytes.is_none()) {
             return Err(TOO_LARGE.into());
         }
-        let values: Vec<_> = row.chunks(2).map(|pair| Value { bytes: pair[1].bytes.clone(), ..pair[0] }).collect();
+        let values: Vec<_> =
+            row.chunks(2).map(|pair| Value { bytes: pair[1].bytes.clone(), ..pair[0] }).collect();
         Ok(values.as_chunks().0.to_vec())
     }
 
     /// Evaluates expressions whose values are numbers and names.
-    pub(crate) async fn values<const N: usize>(&mut self, expressions: [&str; N]) -> Result<[Value; N], Error> {
+    pub(crate) async fn values<const N: usize>(
+        &mut self,
+        expressions: [&str; N],
+    ) -> Result<[Value; N], Error> {
         const MAX_TOTAL_BYTES: usize = 8 << 10;
         let values = self.evaluate(&[expressions.map(Vec::from)]).await?.pop().ok_or(MALFORMED)?;
         let size_bytes: usize = values.iter().flat_map(|value| &value.bytes).map(Vec::len).sum();
@@ -129,10 +146,11 @@ impl Reply {
             None => return Ok(self.outcome),
             // These messages name privileges, objects and settings. Others may quote a value.
             Some(
-                code @ (1044 | 1049 | 1054 | 1055 | 1115 | 1142 | 1143 | 1146 | 1193 | 1227 | 1231 | 1235 | 1273 | 1298
-                | 1305 | 1461),
+                code @ (1044 | 1049 | 1054 | 1055 | 1115 | 1142 | 1143 | 1146 | 1193 | 1227 | 1231
+                | 1235 | 1273 | 1298 | 1305 | 1461),
             ) => {
-                let message = String::from_utf8_lossy(self.bytes.get(MESSAGE_OFFSET..).unwrap_or_default());
+                let message =
+                    String::from_utf8_lossy(self.bytes.get(MESSAGE_OFFSET..).unwrap_or_default());
                 format!("error {code}: {:.200}", message.replace(char::is_control, " "))
             }
             Some(1064) => "error 1064: syntax error".to_owned(),
@@ -160,14 +178,19 @@ impl Reply {
         });
         let mut columns = Vec::new();
         for _ in 0..packets.next()?.length()? {
-            // After the names and MariaDB's extended metadata: the type, the flags, the decimals and a filler.
+            // After the names and MariaDB's extended metadata: the type, the flags, the decimals
+            // and a filler.
             let mut definition = Fields(packets.next()?.0.last_chunk::<6>()?);
-            columns.push((definition.integer(1)? as u8, definition.integer(2)? & UNSIGNED_FLAG != 0));
+            columns
+                .push((definition.integer(1)? as u8, definition.integer(2)? & UNSIGNED_FLAG != 0));
         }
         let decode = |mut row: Fields<'_>| {
             let values = columns.iter().map(|&(column_type, is_unsigned)| {
-                let bytes =
-                    if row.0.starts_with(&[0xfb]) { row.bytes(1).and(None) } else { Some(row.string()?.to_vec()) };
+                let bytes = if row.0.starts_with(&[0xfb]) {
+                    row.bytes(1).and(None)
+                } else {
+                    Some(row.string()?.to_vec())
+                };
                 Some(Value { column_type, is_unsigned, bytes })
             });
             values.collect()

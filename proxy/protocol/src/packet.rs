@@ -1,4 +1,5 @@
-//! Packet framing and the protocol's integers ("MySQL Packets" in the server's source documentation).
+//! Packet framing and the protocol's integers ("MySQL Packets" in the server's source
+//! documentation).
 
 use mysql_common::constants::CapabilityFlags;
 
@@ -33,10 +34,12 @@ pub(crate) mod code {
     pub(crate) const BULK_EXECUTE: u8 = 0xfa;
 }
 
-/// With `CLIENT_QUERY_ATTRIBUTES`, this precedes the text of a query that has none: 0 values in 1 set.
+/// With `CLIENT_QUERY_ATTRIBUTES`, this precedes the text of a query that has none: 0 values in 1
+/// set.
 pub(crate) const NO_ATTRIBUTES: &[u8] = &[0, 1];
 
-/// Whether a session with these capabilities sends attributes with `COM_QUERY` and `COM_STMT_EXECUTE`.
+/// Whether a session with these capabilities sends attributes with `COM_QUERY` and
+/// `COM_STMT_EXECUTE`.
 pub(crate) fn has_attributes(capabilities: u32) -> bool {
     capabilities & CapabilityFlags::CLIENT_QUERY_ATTRIBUTES.bits() != 0
 }
@@ -54,7 +57,8 @@ pub(crate) fn command(code: u8, body: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(body);
 }
 
-/// Appends a `COM_QUERY` that fits into one packet. `attributes` is empty for a session without that capability.
+/// Appends a `COM_QUERY` that fits into one packet. `attributes` is empty for a session without
+/// that capability.
 pub(crate) fn query(attributes: &[u8], text: &[u8], out: &mut Vec<u8>) {
     out.extend(header(1 + attributes.len() + text.len(), 0));
     out.push(code::QUERY);

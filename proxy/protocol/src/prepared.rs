@@ -1,4 +1,5 @@
-//! The prepared statements of a session. The client's ids are the proxy's own, and stay valid on another server.
+//! The prepared statements of a session. The client's ids are the proxy's own, and stay valid on
+//! another server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use crate::request::HEAD_BYTES;
 use crate::settings::Settings;
 use crate::sql::{self, Effects, Escapes};
 
-/// The memory for the statements of a session. Beyond it, texts are dropped and the session cannot move.
+/// The memory for the statements of a session. Beyond it, texts are dropped and the session cannot
+/// move.
 const MAX_KEPT_BYTES: usize = 32 << 20;
 /// Code, statement id, flags and iteration count of `COM_STMT_EXECUTE`.
 const PARAMETERS_OFFSET: usize = 10;
@@ -31,7 +33,8 @@ pub(crate) struct Definition {
     pub(crate) escapes: Escapes,
     pub(crate) effects: Arc<Effects>,
     pub(crate) n_parameters: usize,
-    /// The session has `CLIENT_QUERY_ATTRIBUTES`: an execution counts its values, and gives each type a name.
+    /// The session has `CLIENT_QUERY_ATTRIBUTES`: an execution counts its values, and gives each
+    /// type a name.
     pub(crate) has_attributes: bool,
 }
 
@@ -43,7 +46,8 @@ pub(crate) struct Statement {
     pub(crate) server_id: u32,
     /// The server's id of a rewritten copy, for one execution.
     pub(crate) substitute_id: Option<u32>,
-    /// As the client sent them, with those of its attributes. A client sends them only when they change.
+    /// As the client sent them, with those of its attributes. A client sends them only when they
+    /// change.
     types: Vec<u8>,
     pub(crate) server_has_types: bool,
     pub(crate) has_long_data: bool,
@@ -69,12 +73,20 @@ impl Statements {
         }
     }
 
-    pub(crate) fn add(&mut self, id: u32, server_id: u32, mut definition: Definition) -> Result<(), Violation> {
+    pub(crate) fn add(
+        &mut self,
+        id: u32,
+        server_id: u32,
+        mut definition: Definition,
+    ) -> Result<(), Violation> {
         if self.size_bytes + definition.size_bytes() > MAX_KEPT_BYTES {
             definition.text = Vec::new();
         }
         self.size_bytes += definition.size_bytes();
-        self.by_id.insert(id, Statement { definition: Arc::new(definition), server_id, ..Statement::default() });
+        self.by_id.insert(
+            id,
+            Statement { definition: Arc::new(definition), server_id, ..Statement::default() },
+        );
         if self.size_bytes > 4 * MAX_KEPT_BYTES {
             Err(Violation("the client keeps too many prepared statements"))
         } else {
@@ -83,7 +95,8 @@ impl Statements {
     }
 
     pub(crate) fn remove(&mut self, id: u32) {
-        self.size_bytes -= self.by_id.remove(&id).map_or(0, |statement| statement.definition.size_bytes());
+        self.size_bytes -=
+            self.by_id.remove(&id).map_or(0, |statement| statement.definition.size_bytes());
     }
 
     pub(crate) fn clear(&mut self) {
@@ -104,13 +117,15 @@ impl Statements {
 }
 
 impl Definition {
-    /// Whether it is `BEGIN` or `START TRANSACTION`, which MariaDB can prepare and MySQL cannot (error 1295).
+    /// Whether it is `BEGIN` or `START TRANSACTION`, which MariaDB can prepare and MySQL cannot
+    /// (error 1295).
     pub(crate) fn is_begin(&self) -> bool {
         self.effects.next_transaction == Some(false)
             && match &sql::tokens(&self.text, self.escapes)[..] {
                 [verb] => verb.is("begin"),
                 [verb, noun, ..] => {
-                    (verb.is("begin") && noun.is("work")) || (verb.is("start") && noun.is("transaction"))
+                    (verb.is("begin") && noun.is("work"))
+                        || (verb.is("start") && noun.is("transaction"))
                 }
                 [] => false,
             }
@@ -121,7 +136,10 @@ impl Definition {
     fn values<'a>(&self, execute: &'a [u8]) -> Option<(usize, Fields<'a>)> {
         let mut fields = Fields(execute.get(PARAMETERS_OFFSET..)?);
         let is_counted = self.has_attributes && self.n_parameters > 0;
-        Some((if is_counted { usize::try_from(fields.length()?).ok()? } else { self.n_parameters }, fields))
+        Some((
+            if is_counted { usize::try_from(fields.length()?).ok()? } else { self.n_parameters },
+            fields,
+        ))
     }
 
     fn size_bytes(&self) -> usize {
@@ -130,9 +148,12 @@ impl Definition {
 }
 
 impl Statement {
-    /// Remembers the parameter types in the head of an execution, or inserts them if the server lacks them.
+    /// Remembers the parameter types in the head of an execution, or inserts them if the server
+    /// lacks them.
     pub(crate) fn bind(&mut self, head: &mut Vec<u8>) {
-        let Some(TypesField { n_values, flag_idx, flag, offset }) = self.types_field(head) else { return };
+        let Some(TypesField { n_values, flag_idx, flag, offset }) = self.types_field(head) else {
+            return;
+        };
         let has_names = self.definition.has_attributes;
         if head[flag_idx] & flag != 0 {
             let sent = read_types(&mut Fields(&head[offset..]), n_values, has_names);
@@ -147,11 +168,13 @@ impl Statement {
 
     /// `None` if the statement has no parameters, or `head` ends too early.
     fn types_field(&self, head: &[u8]) -> Option<TypesField> {
-        let n_parameters = Some(self.definition.n_parameters).filter(|n_parameters| *n_parameters > 0)?;
+        let n_parameters =
+            Some(self.definition.n_parameters).filter(|n_parameters| *n_parameters > 0)?;
         if *head.first()? == code::BULK_EXECUTE {
             let flag_idx = BULK_FLAGS_IDX;
             let offset = BULK_TYPES_OFFSET;
-            let field = TypesField { n_values: n_parameters, flag_idx, flag: BULK_HAS_TYPES, offset };
+            let field =
+                TypesField { n_values: n_parameters, flag_idx, flag: BULK_HAS_TYPES, offset };
             return (head.len() >= offset).then_some(field);
         }
         let (n_values, mut fields) = self.definition.values(head)?;
@@ -161,15 +184,21 @@ impl Statement {
         Some(TypesField { n_values, flag_idx: offset - 1, flag: 1, offset })
     }
 
-    /// The text with the parameters of a `COM_STMT_EXECUTE` as literals. The caller rules out long data.
+    /// The text with the parameters of a `COM_STMT_EXECUTE` as literals. The caller rules out long
+    /// data.
     pub(crate) fn render(&self, execute: &[u8]) -> Option<Vec<u8>> {
         let Definition { text, escapes, n_parameters, has_attributes, .. } = &*self.definition;
         let text = Some(text).filter(|text| (1..HEAD_BYTES).contains(&text.len()))?;
         let (n_values, mut fields) = self.definition.values(execute)?;
         let nulls = fields.bytes(n_values.div_ceil(8))?;
         let has_types = fields.integer(1).unwrap_or(0) != 0;
-        let types = if has_types { read_types(&mut fields, n_values, *has_attributes)? } else { &self.types[..] };
-        let mut values = read_values(&mut fields, *n_parameters, nulls, types, *has_attributes)?.into_iter();
+        let types = if has_types {
+            read_types(&mut fields, n_values, *has_attributes)?
+        } else {
+            &self.types[..]
+        };
+        let mut values =
+            read_values(&mut fields, *n_parameters, nulls, types, *has_attributes)?.into_iter();
         let mut rendered = Vec::new();
         let mut offset = 0;
         for marker in sql::tokens(text, *escapes).iter().filter(|token| token.is("?")) {
@@ -190,7 +219,8 @@ struct TypesField {
     offset: usize,
 }
 
-/// The length of the attributes with which the `body` of a `COM_QUERY` begins. `None` if they end too early.
+/// The length of the attributes with which the `body` of a `COM_QUERY` begins. `None` if they end
+/// too early.
 pub(crate) fn attribute_bytes(body: &[u8]) -> Option<usize> {
     let mut fields = Fields(body);
     let n_values = usize::try_from(fields.length()?).ok()?;
@@ -229,7 +259,11 @@ fn read_values(
     for value_idx in 0..n_values {
         let &[column_type, flags] = read_types(&mut types, 1, has_names)?.first_chunk::<2>()?;
         let is_null = nulls.get(value_idx / 8)? >> (value_idx % 8) & 1 != 0;
-        values.push(if is_null { "NULL".to_owned() } else { literal(column_type, flags & 0x80 != 0, fields)? });
+        values.push(if is_null {
+            "NULL".to_owned()
+        } else {
+            literal(column_type, flags & 0x80 != 0, fields)?
+        });
     }
     Some(values)
 }
@@ -254,18 +288,27 @@ fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Optio
         Type::MYSQL_TYPE_LONGLONG => integer(8)?,
         Type::MYSQL_TYPE_FLOAT => format!("{:e}", f32::from_bits(fields.integer(4)? as u32)),
         Type::MYSQL_TYPE_DOUBLE => format!("{:e}", f64::from_bits(fields.integer(8)?)),
-        temporal @ (Type::MYSQL_TYPE_DATE | Type::MYSQL_TYPE_DATETIME | Type::MYSQL_TYPE_TIMESTAMP) => {
+        temporal @ (Type::MYSQL_TYPE_DATE
+        | Type::MYSQL_TYPE_DATETIME
+        | Type::MYSQL_TYPE_TIMESTAMP) => {
             let mut parts = Fields(fields.string()?);
             let [year, month, day, hour, minute, second, micros] =
                 [2, 1, 1, 1, 1, 1, 4].map(|n_bytes| parts.integer(n_bytes).unwrap_or(0));
             let time = format!(" {hour:02}:{minute:02}:{second:02}.{micros:06}");
-            format!("'{year:04}-{month:02}-{day:02}{}'", if temporal == Type::MYSQL_TYPE_DATE { "" } else { &time })
+            format!(
+                "'{year:04}-{month:02}-{day:02}{}'",
+                if temporal == Type::MYSQL_TYPE_DATE { "" } else { &time }
+            )
         }
         Type::MYSQL_TYPE_TIME => {
             let mut parts = Fields(fields.string()?);
             let [sign, days, hour, minute, second, micros] =
                 [1, 4, 1, 1, 1, 4].map(|n_bytes| parts.integer(n_bytes).unwrap_or(0));
-            format!("'{}{:02}:{minute:02}:{second:02}.{micros:06}'", if sign == 0 { "" } else { "-" }, days * 24 + hour)
+            format!(
+                "'{}{:02}:{minute:02}:{second:02}.{micros:06}'",
+                if sign == 0 { "" } else { "-" },
+                days * 24 + hour
+            )
         }
         _ => quoting::portable_literal(fields.string()?),
     })

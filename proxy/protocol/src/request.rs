@@ -1,12 +1,13 @@
-//! Frames what a client sends. The head of a command is buffered, so that it can be examined and rewritten.
-//! The tail of a long command, and the file of `LOAD DATA LOCAL`, are streamed.
+//! Frames what a client sends. The head of a command is buffered, so that it can be examined and
+//! rewritten. The tail of a long command, and the file of `LOAD DATA LOCAL`, are streamed.
 
 use std::mem;
 
 use crate::Violation;
 use crate::packet::{Header, MAX_PAYLOAD_BYTES, header, take};
 
-/// Enough for the NULL bitmap and the types of 65,535 parameters, with the empty names that query attributes add.
+/// Enough for the NULL bitmap and the types of 65,535 parameters, with the empty names that query
+/// attributes add.
 pub(crate) const HEAD_BYTES: usize = 208 << 10;
 
 /// The beginning of a command, while it arrives.
@@ -19,12 +20,17 @@ pub(crate) struct Head {
 
 impl Head {
     /// Returns the head, which is never empty, and the length of the first packet.
-    pub(crate) fn read(&mut self, input: &mut &[u8]) -> Result<Option<(Vec<u8>, usize)>, Violation> {
+    pub(crate) fn read(
+        &mut self,
+        input: &mut &[u8],
+    ) -> Result<Option<(Vec<u8>, usize)>, Violation> {
         if self.packet_bytes == 0 {
             match self.header.read(input) {
                 None => return Ok(None),
                 Some((size_bytes @ 1.., 0)) => self.packet_bytes = size_bytes,
-                Some(_) => return Err(Violation("the client sent a packet that begins no command")),
+                Some(_) => {
+                    return Err(Violation("the client sent a packet that begins no command"));
+                }
             }
         }
         let head_bytes = self.packet_bytes.min(HEAD_BYTES);
@@ -63,7 +69,8 @@ impl Tail {
         tail
     }
 
-    /// Forwards `input` and shows its payload to `observe`. At the end, returns the number of packets that were added.
+    /// Forwards `input` and shows its payload to `observe`. At the end, returns the number of
+    /// packets that were added.
     pub(crate) fn forward(
         &mut self,
         input: &mut &[u8],
@@ -83,11 +90,15 @@ impl Tail {
             out.extend_from_slice(chunk);
             self.carry = out.split_off(out.len() - self.carry.len());
         }
-        let Some((fitting, excess)) = self.carry.split_at_checked(MAX_PAYLOAD_BYTES - self.packet_bytes) else {
+        let Some((fitting, excess)) =
+            self.carry.split_at_checked(MAX_PAYLOAD_BYTES - self.packet_bytes)
+        else {
             out.extend_from_slice(&self.carry);
             return Some(0);
         };
-        out.extend([fitting, &header(excess.len(), self.sequence.wrapping_add(1)), excess].concat());
+        out.extend(
+            [fitting, &header(excess.len(), self.sequence.wrapping_add(1)), excess].concat(),
+        );
         Some(1)
     }
 
@@ -97,7 +108,8 @@ impl Tail {
         } else {
             packet_bytes < MAX_PAYLOAD_BYTES
         };
-        (self.packet_bytes, self.missing_bytes, self.sequence) = (packet_bytes, packet_bytes, sequence);
+        (self.packet_bytes, self.missing_bytes, self.sequence) =
+            (packet_bytes, packet_bytes, sequence);
         out.extend(header(MAX_PAYLOAD_BYTES.min(packet_bytes + self.carry.len()), sequence));
     }
 }

@@ -1,4 +1,5 @@
-//! Finds the end of a response. It keeps only the first bytes of a packet, and skips rows by their headers.
+//! Finds the end of a response. It keeps only the first bytes of a packet, and skips rows by their
+//! headers.
 
 use std::mem;
 
@@ -62,7 +63,8 @@ pub(crate) struct Response {
     pub(crate) wants_file: bool,
     /// Replaces the server's id of a new statement.
     pub(crate) client_statement_id: u32,
-    /// Packets that the proxy added to the command; the client's sequence numbers do not count them.
+    /// Packets that the proxy added to the command; the client's sequence numbers do not count
+    /// them.
     pub(crate) n_added_packets: u8,
     phase: Phase,
     has_eof_packets: bool,
@@ -73,7 +75,8 @@ pub(crate) struct Response {
     /// Of the packet and its continuations so far.
     seen_bytes: usize,
     prefix: [u8; PREFIX_BYTES],
-    /// The beginning of a column definition, which [`Self::feed_and_extend`] passes on only as a whole.
+    /// The beginning of a column definition, which [`Self::feed_and_extend`] passes on only as a
+    /// whole.
     definition: Vec<u8>,
 }
 
@@ -87,15 +90,22 @@ impl Response {
             code::STATISTICS => Phase::Statistics,
             _ => Phase::Result,
         };
-        let may_open_cursor = command == code::EXECUTE && body.get(4).is_some_and(|flags| flags & 1 != 0);
-        Self { phase, may_open_cursor, has_eof_packets: capabilities & CLIENT_DEPRECATE_EOF == 0, ..Self::default() }
+        let may_open_cursor =
+            command == code::EXECUTE && body.get(4).is_some_and(|flags| flags & 1 != 0);
+        Self {
+            phase,
+            may_open_cursor,
+            has_eof_packets: capabilities & CLIENT_DEPRECATE_EOF == 0,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn is_done(&self) -> bool {
         self.phase == Phase::Done
     }
 
-    /// Bytes after the end are ignored: a server announces that it closes the connection with an ERR packet.
+    /// Bytes after the end are ignored: a server announces that it closes the connection with an
+    /// ERR packet.
     pub(crate) fn feed(&mut self, bytes: &mut [u8]) -> Result<(), Violation> {
         let mut offset = 0;
         while !self.is_done() {
@@ -105,12 +115,18 @@ impl Response {
                 offset += 1;
                 let Some((size_bytes, sequence)) = self.header.push(*first) else { continue };
                 *first = sequence.wrapping_sub(self.n_added_packets);
-                (self.missing_bytes, self.is_continued) = (size_bytes, size_bytes == MAX_PAYLOAD_BYTES);
+                (self.missing_bytes, self.is_continued) =
+                    (size_bytes, size_bytes == MAX_PAYLOAD_BYTES);
             }
             let n_bytes = self.missing_bytes.min(bytes.len() - offset);
-            for (byte_idx, byte) in (self.seen_bytes..PREFIX_BYTES).zip(&mut bytes[offset..offset + n_bytes]) {
+            for (byte_idx, byte) in
+                (self.seen_bytes..PREFIX_BYTES).zip(&mut bytes[offset..offset + n_bytes])
+            {
                 self.prefix[byte_idx] = *byte;
-                if self.phase == Phase::Prepared && self.prefix[0] == 0 && (1..5).contains(&byte_idx) {
+                if self.phase == Phase::Prepared
+                    && self.prefix[0] == 0
+                    && (1..5).contains(&byte_idx)
+                {
                     *byte = self.client_statement_id.to_le_bytes()[byte_idx - 1];
                 }
             }
@@ -125,12 +141,14 @@ impl Response {
         Ok(())
     }
 
-    /// Like [`Self::feed`], for a client that expects MariaDB's extended metadata from a server without it. Returns the
-    /// bytes for that client, in which each column definition has empty extended metadata.
+    /// Like [`Self::feed`], for a client that expects MariaDB's extended metadata from a server
+    /// without it. Returns the bytes for that client, in which each column definition has empty
+    /// extended metadata.
     pub(crate) fn feed_and_extend(&mut self, mut bytes: &mut [u8]) -> Result<Vec<u8>, Violation> {
         let mut out = Vec::with_capacity(bytes.len());
         while !bytes.is_empty() && !self.is_done() {
-            let is_definition = matches!(self.phase, Phase::Columns(_) | Phase::Definitions(_) | Phase::FieldList);
+            let is_definition =
+                matches!(self.phase, Phase::Columns(_) | Phase::Definitions(_) | Phase::FieldList);
             // Whole rows, the rest of a packet, or one byte of a header.
             let n_bytes = self.complete_rows(bytes).max(self.missing_bytes).clamp(1, bytes.len());
             let (piece, rest) = mem::take(&mut bytes).split_at_mut(n_bytes);
@@ -161,7 +179,8 @@ impl Response {
         let mut rest = bytes;
         if self.phase == Phase::Rows && self.is_between_packets() && self.n_added_packets == 0 {
             while let [low, middle, high @ ..=0xfe, _, ..0xfe, ..] = *rest
-                && let Some(next) = rest.get(HEADER_BYTES + u32::from_le_bytes([low, middle, high, 0]) as usize..)
+                && let Some(next) =
+                    rest.get(HEADER_BYTES + u32::from_le_bytes([low, middle, high, 0]) as usize..)
             {
                 rest = next;
             }
@@ -183,7 +202,10 @@ impl Response {
                     Phase::Done
                 }
             },
-            (Phase::Result, Some(0)) | (Phase::Result | Phase::Rows | Phase::FieldList, Some(0xfe)) if is_short => {
+            (Phase::Result, Some(0))
+            | (Phase::Result | Phase::Rows | Phase::FieldList, Some(0xfe))
+                if is_short =>
+            {
                 if self.on_status(fields)? & status::MORE_RESULTS == 0 {
                     Phase::Done
                 } else {
@@ -202,14 +224,24 @@ impl Response {
             (Phase::Columns(_), _) if self.has_eof_packets => Phase::ColumnsEnd,
             (Phase::Columns(_) | Phase::Rows, _) => Phase::Rows,
             (Phase::ColumnsEnd, Some(0xfe)) => {
-                let flags = self.on_status(fields)? & (status::CURSOR_EXISTS | status::MORE_RESULTS);
-                if self.may_open_cursor && flags == status::CURSOR_EXISTS { Phase::Done } else { Phase::Rows }
+                let flags =
+                    self.on_status(fields)? & (status::CURSOR_EXISTS | status::MORE_RESULTS);
+                if self.may_open_cursor && flags == status::CURSOR_EXISTS {
+                    Phase::Done
+                } else {
+                    Phase::Rows
+                }
             }
             (Phase::Prepared, Some(0)) => {
                 self.outcome.statement_id = fields.integer(4)? as u32;
                 let counts = [fields.integer(2)?, fields.integer(2)?];
-                (self.outcome.n_columns, self.outcome.n_parameters) = (counts[0], counts[1] as usize);
-                match counts.iter().map(|count| count + u64::from(*count > 0 && self.has_eof_packets)).sum() {
+                (self.outcome.n_columns, self.outcome.n_parameters) =
+                    (counts[0], counts[1] as usize);
+                match counts
+                    .iter()
+                    .map(|count| count + u64::from(*count > 0 && self.has_eof_packets))
+                    .sum()
+                {
                     0 => Phase::Done,
                     n_packets => Phase::Definitions(n_packets),
                 }

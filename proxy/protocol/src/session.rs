@@ -1,5 +1,5 @@
-//! The command phase of one client connection. One command is in flight at a time; pipelined ones wait in the
-//! caller's buffer, as they would wait in the server's.
+//! The command phase of one client connection. One command is in flight at a time; pipelined ones
+//! wait in the caller's buffer, as they would wait in the server's.
 
 mod capture;
 mod command;
@@ -28,7 +28,8 @@ pub enum Step {
     Forward,
     /// Call [`SessionTracker::prelude`], then write the output.
     Prelude,
-    /// Authenticate with this payload of `COM_CHANGE_USER`, then call [`SessionTracker::change_user`].
+    /// Authenticate with this payload of `COM_CHANGE_USER`, then call
+    /// [`SessionTracker::change_user`].
     ChangeUser(Vec<u8>),
     /// Write the output, and close both connections.
     Quit,
@@ -66,7 +67,8 @@ enum Phase {
 }
 
 impl SessionTracker {
-    /// Starts after the OK packet of a login. `capabilities` must not include compression or optional metadata.
+    /// Starts after the OK packet of a login. `capabilities` must not include compression or
+    /// optional metadata.
     pub fn new(capabilities: u32, dialect: Dialect, database: Option<&[u8]>) -> Self {
         Self {
             capabilities,
@@ -87,32 +89,38 @@ impl SessionTracker {
         }
     }
 
-    /// Adds the capabilities of MariaDB that the client has negotiated. They must not include metadata caching.
+    /// Adds the capabilities of MariaDB that the client has negotiated. They must not include
+    /// metadata caching.
     #[must_use]
     pub fn with_extended(self, extended: ExtendedFlags) -> Self {
         Self { extended, ..self }
     }
 
-    /// Takes the status flags of a login's OK packet, which determine how the first statement is read.
+    /// Takes the status flags of a login's OK packet, which determine how the first statement is
+    /// read.
     pub fn on_login(&mut self, status: u16) {
         self.transaction.on_status(status);
     }
 
     /// Starts again after a successful `COM_CHANGE_USER`.
     pub fn change_user(&mut self, database: Option<&[u8]>) {
-        let former =
-            mem::replace(self, Self::new(self.capabilities, self.dialect, database).with_extended(self.extended));
+        let former = mem::replace(
+            self,
+            Self::new(self.capabilities, self.dialect, database).with_extended(self.extended),
+        );
         (self.option, self.statements.last_id) = (former.option, former.statements.last_id);
     }
 
-    /// Takes note that the server has refused `COM_CHANGE_USER`, and returns whether the session goes on.
-    /// Only MariaDB continues with the former account and database, as after `COM_RESET_CONNECTION`.
+    /// Takes note that the server has refused `COM_CHANGE_USER`, and returns whether the session
+    /// goes on. Only MariaDB continues with the former account and database, as after
+    /// `COM_RESET_CONNECTION`.
     pub fn survives_refused_user(&mut self) -> bool {
         self.on_reset();
         self.dialect == Dialect::MariaDb
     }
 
-    /// Whether the server has answered all that it was sent. The head of the next command may have arrived in part.
+    /// Whether the server has answered all that it was sent. The head of the next command may have
+    /// arrived in part.
     pub fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Idle)
     }
@@ -122,8 +130,8 @@ impl SessionTracker {
         matches!(self.phase, Phase::Idle | Phase::Sending(_))
     }
 
-    /// Consumes `input` up to the end of a command, and appends what the server must get to `to_server`.
-    /// `kill_id` translates the connection id in a `KILL` to the server's.
+    /// Consumes `input` up to the end of a command, and appends what the server must get to
+    /// `to_server`. `kill_id` translates the connection id in a `KILL` to the server's.
     ///
     /// # Errors
     /// If the bytes are no command.
@@ -152,7 +160,8 @@ impl SessionTracker {
             }
         }
         if let Phase::Sending(tail) = &mut self.phase
-            && let Some(n_added) = tail.forward(input, to_server, |payload| self.command.on_tail(payload))
+            && let Some(n_added) =
+                tail.forward(input, to_server, |payload| self.command.on_tail(payload))
         {
             self.command.on_sent(n_added);
             self.phase = Phase::Receiving;
@@ -161,12 +170,14 @@ impl SessionTracker {
         Ok(Step::Forward)
     }
 
-    /// Reads bytes from the server, and returns what goes to the client. Usually it patches them in place.
+    /// Reads bytes from the server, and returns what goes to the client. Usually it patches them in
+    /// place.
     ///
     /// # Errors
     /// If they are no response to the command.
     pub fn on_server<'a>(&mut self, bytes: &'a mut [u8]) -> Result<Cow<'a, [u8]>, Violation> {
-        let expects_metadata = self.extended.contains(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
+        let expects_metadata =
+            self.extended.contains(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
         let to_client = if expects_metadata && self.dialect != Dialect::MariaDb {
             Cow::Owned(self.command.response.feed_and_extend(bytes)?)
         } else {
@@ -189,10 +200,14 @@ impl SessionTracker {
         Ok(())
     }
 
-    /// What is known to pin the session without asking the server. Only [`Self::capture`] proves that nothing does.
+    /// What is known to pin the session without asking the server. Only [`Self::capture`] proves
+    /// that nothing does.
     pub fn pin(&self, idle_transactions: IdleTransactions) -> Option<Pin> {
         let of_statement = |statement: &Statement| {
-            statement.has_cursor.then_some(Pin::Cursor).or(statement.has_long_data.then_some(Pin::LongData))
+            statement
+                .has_cursor
+                .then_some(Pin::Cursor)
+                .or(statement.has_long_data.then_some(Pin::LongData))
         };
         (self.footprint.untracked().map(Pin::Untracked))
             .or_else(|| (!self.is_idle()).then_some(Pin::Command))
@@ -200,8 +215,8 @@ impl SessionTracker {
             .or_else(|| self.statements.by_id.values().find_map(of_statement))
     }
 
-    /// Continues on the connection of `standby`, which has restored the latest capture, and returns the state of the
-    /// former connection. No command may have been forwarded since that capture.
+    /// Continues on the connection of `standby`, which has restored the latest capture, and returns
+    /// the state of the former connection. No command may have been forwarded since that capture.
     pub fn switch(&mut self, standby: Standby) -> Standby {
         for (id, statement) in &mut self.statements.by_id {
             statement.server_id = standby.statements.get(id).map_or(0, |(_, server_id)| *server_id);
@@ -209,8 +224,13 @@ impl SessionTracker {
         }
         // The other server may lack the program that has set a variable.
         if let Some(Snapshot(state)) = self.snapshot.take() {
-            state.user_variables.keys().for_each(|name| self.footprint.add(Trace::UserVariable(name.clone())));
-            for name in state.settings.variables.keys().filter(|name| state.footprint.has_variable(name)) {
+            state
+                .user_variables
+                .keys()
+                .for_each(|name| self.footprint.add(Trace::UserVariable(name.clone())));
+            for name in
+                state.settings.variables.keys().filter(|name| state.footprint.has_variable(name))
+            {
                 self.footprint.add(Trace::Variable(name.clone()));
             }
         }
@@ -224,7 +244,8 @@ impl SessionTracker {
         self.database.as_deref()
     }
 
-    /// Database and name of up to 2,048 tables that the session's statements have named. Some may be no tables.
+    /// Database and name of up to 2,048 tables that the session's statements have named. Some may
+    /// be no tables.
     pub fn tables(&self) -> impl Iterator<Item = (String, String)> {
         self.footprint.0.iter().filter_map(|trace| {
             let Trace::Table(database, name) = trace else { return None };
@@ -268,7 +289,8 @@ pub struct Executed<'a> {
 }
 
 impl Executed<'_> {
-    /// The text, with parameters as literals. `None` above 64 KiB, for a bulk execution, or with long data.
+    /// The text, with parameters as literals. `None` above 64 KiB, for a bulk execution, or with
+    /// long data.
     pub fn sql(&self) -> Option<Vec<u8>> {
         self.session.command.sql(&self.session.statements)
     }

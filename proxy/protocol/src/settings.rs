@@ -1,4 +1,5 @@
-//! The default database and the system variables of a session. They determine what a statement means.
+//! The default database and the system variables of a session. They determine what a statement
+//! means.
 
 use std::collections::BTreeMap;
 

@@ -23,7 +23,8 @@ const ALWAYS_READ: [&str; 7] = [
     "transaction_read_only",
 ];
 
-/// All state of a session between two commands. It contains the application's data, which `Debug` does not print.
+/// All state of a session between two commands. It contains the application's data, which `Debug`
+/// does not print.
 #[derive(Clone)]
 pub struct Snapshot(pub(crate) Arc<State>);
 
@@ -45,13 +46,15 @@ pub(crate) struct State {
     /// The argument of the last `COM_SET_OPTION`.
     pub(crate) option: Option<Vec<u8>>,
     pub(crate) last_insert_id: u64,
-    /// By the client's id, with the settings under which they were prepared if those have changed since.
+    /// By the client's id, with the settings under which they were prepared if those have changed
+    /// since.
     pub(crate) statements: BTreeMap<u32, (Arc<Definition>, Option<Arc<Settings>>)>,
 }
 
 /// The literal for the value of a system variable.
 pub(crate) fn setting(value: &Value) -> String {
-    let is_number = Type::try_from(value.column_type).is_ok_and(|column_type| column_type.is_numeric_type());
+    let is_number =
+        Type::try_from(value.column_type).is_ok_and(|column_type| column_type.is_numeric_type());
     match &value.bytes {
         None => "NULL".to_owned(),
         Some(_) if is_number => word(value),
@@ -59,7 +62,8 @@ pub(crate) fn setting(value: &Value) -> String {
     }
 }
 
-/// A number, charset or collation, safe to use without quotes. Every server knows `utf8`, but not `utf8mb3`.
+/// A number, charset or collation, safe to use without quotes. Every server knows `utf8`, but not
+/// `utf8mb3`.
 pub(crate) fn word(value: &Value) -> String {
     value
         .to_text()
@@ -67,8 +71,8 @@ pub(crate) fn word(value: &Value) -> String {
         .replace("utf8mb3", "utf8")
 }
 
-/// Reads the system variables that the client has set (`own`), and those that a stored program has changed.
-/// Names that the server does not know are removed from `own`.
+/// Reads the system variables that the client has set (`own`), and those that a stored program has
+/// changed. Names that the server does not know are removed from `own`.
 pub(crate) async fn variables(
     client: &mut Client<'_, impl Link>,
     all: &Footprint,
@@ -97,7 +101,8 @@ pub(crate) async fn variables(
             // No statement takes it back, so a standby must not get it.
             Some(_) if name == "insert_id" => return Err(Pin::InsertId.into()),
             // After `SET timestamp = DEFAULT`, the variable shows the running clock.
-            Some([value, _]) if name == "timestamp" && client.values(["@@timestamp"]).await?[0] != value => {}
+            Some([value, _])
+                if name == "timestamp" && client.values(["@@timestamp"]).await?[0] != value => {}
             Some([value, _]) => drop(variables.insert(name.clone(), setting(&value))),
         }
     }
@@ -115,7 +120,9 @@ pub(crate) async fn user_variables(
         if let Trace::UserVariable(name) = trace {
             names.push(name);
             groups.push(
-                ["(@", "CHARSET(@", "COLLATION(@"].map(|call| [call.as_bytes(), &quoting::client_identifier(name), b")"].concat()),
+                ["(@", "CHARSET(@", "COLLATION(@"].map(|call| {
+                    [call.as_bytes(), &quoting::client_identifier(name), b")"].concat()
+                }),
             );
         }
     }
@@ -130,11 +137,20 @@ pub(crate) async fn user_variables(
 fn typed_literal([value, charset, collation]: &[Value; 3]) -> Option<String> {
     let bytes = value.bytes.as_ref()?;
     Some(match Type::try_from(value.column_type) {
-        Ok(Type::MYSQL_TYPE_NEWDECIMAL) if !bytes.contains(&b'.') => format!("CAST({} AS DECIMAL(65))", word(value)),
+        Ok(Type::MYSQL_TYPE_NEWDECIMAL) if !bytes.contains(&b'.') => {
+            format!("CAST({} AS DECIMAL(65))", word(value))
+        }
         Ok(Type::MYSQL_TYPE_DOUBLE) if !bytes.contains(&b'e') => format!("{}e0", word(value)),
-        Ok(Type::MYSQL_TYPE_LONGLONG) if value.is_unsigned => format!("CAST({} AS UNSIGNED)", word(value)),
+        Ok(Type::MYSQL_TYPE_LONGLONG) if value.is_unsigned => {
+            format!("CAST({} AS UNSIGNED)", word(value))
+        }
         Ok(number) if number.is_numeric_type() => word(value),
-        _ => format!("_{} {} COLLATE `{}`", word(charset), quoting::standard_binary(bytes), word(collation)),
+        _ => format!(
+            "_{} {} COLLATE `{}`",
+            word(charset),
+            quoting::standard_binary(bytes),
+            word(collation)
+        ),
     })
 }
 
@@ -150,10 +166,12 @@ async fn evaluate_valid<const N: usize>(
     while let Some(batch) = pending.pop() {
         match client.evaluate(batch).await {
             // Bad syntax, unknown variable, global variable, invalid character, illegal name.
-            Err(Error::Pinned(Pin::Unreadable(1064 | 1193 | 1238 | 1300 | 3061))) => match batch.len() {
-                1 => values.push(None),
-                n_groups => pending.extend(batch.rchunks(n_groups / 2)),
-            },
+            Err(Error::Pinned(Pin::Unreadable(1064 | 1193 | 1238 | 1300 | 3061))) => {
+                match batch.len() {
+                    1 => values.push(None),
+                    n_groups => pending.extend(batch.rchunks(n_groups / 2)),
+                }
+            }
             result => values.extend(result?.into_iter().map(Some)),
         }
     }
@@ -167,11 +185,20 @@ pub(crate) async fn probe(
     escapes: Escapes,
 ) -> Result<Option<Pin>, Error> {
     if let Trace::TemporaryTable(database, name) = resource {
-        let query = [&b"SHOW CREATE TABLE "[..], &quoting::client_identifier(database), b".", &quoting::client_identifier(name)].concat();
-        let is_temporary =
-            |[_, definition]: &[Value; 2]| definition.to_text().replace('\0', "").starts_with("CREATE TEMPORARY");
-        let pin = Pin::TemporaryTable(format!("{}.{}", sql::printable(database), sql::printable(name)));
-        Ok(or_absent(client.rows(&query).await.map(|rows| rows.iter().any(is_temporary)))?.then_some(pin))
+        let query = [
+            &b"SHOW CREATE TABLE "[..],
+            &quoting::client_identifier(database),
+            b".",
+            &quoting::client_identifier(name),
+        ]
+        .concat();
+        let is_temporary = |[_, definition]: &[Value; 2]| {
+            definition.to_text().replace('\0', "").starts_with("CREATE TEMPORARY")
+        };
+        let pin =
+            Pin::TemporaryTable(format!("{}.{}", sql::printable(database), sql::printable(name)));
+        Ok(or_absent(client.rows(&query).await.map(|rows| rows.iter().any(is_temporary)))?
+            .then_some(pin))
     } else if let Trace::Lock(name) = resource {
         probe_lock(client, name, escapes).await
     } else {
@@ -179,9 +206,14 @@ pub(crate) async fn probe(
     }
 }
 
-/// MySQL converts a lock's name to UTF-8, and MariaDB compares its bytes in `character_set_connection`. So the probe
-/// repeats the client's literal. A binary one finds the lock of a stored program, whose text DM has read in UTF-8.
-async fn probe_lock(client: &mut Client<'_, impl Link>, name: &[u8], escapes: Escapes) -> Result<Option<Pin>, Error> {
+/// MySQL converts a lock's name to UTF-8, and MariaDB compares its bytes in
+/// `character_set_connection`. So the probe repeats the client's literal. A binary one finds the
+/// lock of a stored program, whose text DM has read in UTF-8.
+async fn probe_lock(
+    client: &mut Client<'_, impl Link>,
+    name: &[u8],
+    escapes: Escapes,
+) -> Result<Option<Pin>, Error> {
     let mut literals = Vec::from_iter(quoting::client_literal(name, escapes));
     if literals.is_empty() && str::from_utf8(name).is_err() {
         return Ok(Some(Pin::Untracked(Untracked::Charset)));
@@ -201,7 +233,8 @@ async fn probe_lock(client: &mut Client<'_, impl Link>, name: &[u8], escapes: Es
 
 fn or_absent(is_present: Result<bool, Error>) -> Result<bool, Error> {
     match is_present {
-        // No such object, an impossible name, or no privilege, which a session's own temporary table does not need.
+        // No such object, an impossible name, or no privilege, which a session's own temporary
+        // table does not need.
         Err(Error::Pinned(Pin::Unreadable(
             1044 | 1046 | 1049 | 1059 | 1102 | 1103 | 1109 | 1142 | 1146 | 3057 | 4163,
         ))) => Ok(false),

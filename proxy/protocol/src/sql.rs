@@ -20,20 +20,30 @@ pub(crate) fn printable(name: &[u8]) -> String {
 /// The beginning of a statement, without its values.
 pub(crate) fn excerpt(text: &[u8], escapes: Escapes) -> String {
     let mask = |token: &Token| {
-        let is_value = token.kind == Kind::String || token.text.first().is_some_and(u8::is_ascii_digit);
+        let is_value =
+            token.kind == Kind::String || token.text.first().is_some_and(u8::is_ascii_digit);
         if is_value { "?".to_owned() } else { printable(&text[token.span.clone()]) }
     };
     let words: Vec<_> = tokens(&text[..text.len().min(4096)], escapes).iter().map(mask).collect();
     format!("{:.120}", words.join(" "))
 }
 
-/// Replaces the connection id of each `KILL [HARD | SOFT] [CONNECTION | QUERY] id` that is one in every charset.
-pub(crate) fn redirect_kill(text: &[u8], escapes: Escapes, kill_id: &dyn Fn(u64) -> u64) -> Vec<u8> {
+/// Replaces the connection id of each `KILL [HARD | SOFT] [CONNECTION | QUERY] id` that is one in
+/// every charset.
+pub(crate) fn redirect_kill(
+    text: &[u8],
+    escapes: Escapes,
+    kill_id: &dyn Fn(u64) -> u64,
+) -> Vec<u8> {
     let mut text = text.to_vec();
     for statement in certain_tokens(&text, escapes).rsplit(|token| token.is(";")) {
-        let is_noise =
-            |token: &Token| ["hard", "soft", "connection", "query", "tidb", "(", ")"].iter().any(|word| token.is(word));
-        if let [verb, target] = statement.iter().filter(|token| !is_noise(token)).collect::<Vec<_>>()[..]
+        let is_noise = |token: &Token| {
+            ["hard", "soft", "connection", "query", "tidb", "(", ")"]
+                .iter()
+                .any(|word| token.is(word))
+        };
+        if let [verb, target] =
+            statement.iter().filter(|token| !is_noise(token)).collect::<Vec<_>>()[..]
             && verb.is("kill")
             && let Ok(id) = printable(&target.text).parse()
         {

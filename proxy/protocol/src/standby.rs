@@ -1,5 +1,6 @@
-//! Restores a snapshot on the other server. It sends only what differs from the previous restore, so that most of the
-//! work happens before the hold. It writes no row and leaves no transaction open.
+//! Restores a snapshot on the other server. It sends only what differs from the previous restore,
+//! so that most of the work happens before the hold. It writes no row and leaves no transaction
+//! open.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +32,8 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// For a connection that has just logged in, without a database and with the capabilities of the session.
+    /// For a connection that has just logged in, without a database and with the capabilities of
+    /// the session.
     pub fn new(dialect: Dialect) -> Self {
         let (statements, settings, user_variables) = Default::default();
         Self {
@@ -49,16 +51,27 @@ impl Standby {
 
     /// For the connection that a session has left.
     pub(crate) fn former(dialect: Dialect, database: Option<Vec<u8>>) -> Self {
-        Self { needs_reset: true, settings: Settings { database, ..Settings::default() }, ..Self::new(dialect) }
+        Self {
+            needs_reset: true,
+            settings: Settings { database, ..Settings::default() },
+            ..Self::new(dialect)
+        }
     }
 
     /// Ends the connection's transaction, and frees its statements and variables.
     ///
     /// # Errors
-    /// [`Error::Pinned`] if the server lacks `COM_RESET_CONNECTION`, as MySQL 5.6 does. Log in again then.
+    /// [`Error::Pinned`] if the server lacks `COM_RESET_CONNECTION`, as MySQL 5.6 does. Log in
+    /// again then.
     pub async fn reset(&mut self, link: &mut impl Link) -> Result<(), Error> {
-        Client::new(link, 0).run(code::RESET_CONNECTION, &[]).await?.accepted(|| "COM_RESET_CONNECTION".to_owned())?;
-        *self = Self { needs_reset: false, ..Self::former(self.dialect, self.settings.database.take()) };
+        Client::new(link, 0)
+            .run(code::RESET_CONNECTION, &[])
+            .await?
+            .accepted(|| "COM_RESET_CONNECTION".to_owned())?;
+        *self = Self {
+            needs_reset: false,
+            ..Self::former(self.dialect, self.settings.database.take())
+        };
         Ok(())
     }
 
@@ -66,7 +79,11 @@ impl Standby {
     ///
     /// # Errors
     /// [`Error::Pinned`] names the first part of the state that the server refuses.
-    pub async fn restore(&mut self, link: &mut impl Link, snapshot: &Snapshot) -> Result<(), Error> {
+    pub async fn restore(
+        &mut self,
+        link: &mut impl Link,
+        snapshot: &Snapshot,
+    ) -> Result<(), Error> {
         let state = &*snapshot.0;
         // `LAST_INSERT_ID(0)` has no effect.
         if self.needs_reset || (state.last_insert_id == 0 && self.last_insert_id != 0) {
@@ -75,15 +92,25 @@ impl Standby {
         let client = &mut Client::new(link, state.capabilities);
         client.status = self.status;
         let result = self.restore_parts(client, state).await;
-        // Without autocommit, TiDB may have begun a transaction, whose snapshot would miss the last replicated rows.
-        if matches!(result, Ok(()) | Err(Error::Pinned(_))) && client.status & status::IN_TRANSACTION != 0 {
-            client.run(code::QUERY, b"ROLLBACK AND NO CHAIN NO RELEASE").await?.accepted(|| "ROLLBACK".to_owned())?;
+        // Without autocommit, TiDB may have begun a transaction, whose snapshot would miss the last
+        // replicated rows.
+        if matches!(result, Ok(()) | Err(Error::Pinned(_)))
+            && client.status & status::IN_TRANSACTION != 0
+        {
+            client
+                .run(code::QUERY, b"ROLLBACK AND NO CHAIN NO RELEASE")
+                .await?
+                .accepted(|| "ROLLBACK".to_owned())?;
         }
         self.status = client.status;
         result
     }
 
-    async fn restore_parts(&mut self, client: &mut Client<'_, impl Link>, state: &State) -> Result<(), Error> {
+    async fn restore_parts(
+        &mut self,
+        client: &mut Client<'_, impl Link>,
+        state: &State,
+    ) -> Result<(), Error> {
         if let Some(role) = state.role.as_ref().filter(|_| state.role != self.role) {
             let role = role.strip_suffix(b"@`%`").unwrap_or(role);
             client
@@ -104,24 +131,45 @@ impl Standby {
             return Err(Pin::Refused { object, cause }.into());
         }
         let changed = changes(&self.user_variables, &state.user_variables, "NULL");
-        let assignments =
-            changed.iter().map(|(name, value)| ([b"@", &quoting::client_identifier(name)[..]].concat(), value.clone())).collect();
+        let assignments = changed
+            .iter()
+            .map(|(name, value)| {
+                ([b"@", &quoting::client_identifier(name)[..]].concat(), value.clone())
+            })
+            .collect();
         self.assign(client, assignments, state).await?;
         self.user_variables.clone_from(&state.user_variables);
         if self.last_insert_id != state.last_insert_id {
             let query = format!("DO LAST_INSERT_ID({})", state.last_insert_id);
-            client.run(code::QUERY, query.as_bytes()).await?.accepted(|| "LAST_INSERT_ID()".to_owned())?;
+            client
+                .run(code::QUERY, query.as_bytes())
+                .await?
+                .accepted(|| "LAST_INSERT_ID()".to_owned())?;
             self.last_insert_id = state.last_insert_id;
         }
         Ok(())
     }
 
-    async fn prepare(&mut self, client: &mut Client<'_, impl Link>, state: &State) -> Result<(), Error> {
+    async fn prepare(
+        &mut self,
+        client: &mut Client<'_, impl Link>,
+        state: &State,
+    ) -> Result<(), Error> {
         for (id, (definition, server_id)) in self.statements.clone() {
-            if !state.statements.get(&id).is_some_and(|(current, _)| Arc::ptr_eq(current, &definition)) {
+            if !state
+                .statements
+                .get(&id)
+                .is_some_and(|(current, _)| Arc::ptr_eq(current, &definition))
+            {
                 match &definition.name {
                     Some(name) => {
-                        client.run(code::QUERY, &[b"DEALLOCATE PREPARE ", &quoting::client_identifier(name)[..]].concat()).await?
+                        client
+                            .run(
+                                code::QUERY,
+                                &[b"DEALLOCATE PREPARE ", &quoting::client_identifier(name)[..]]
+                                    .concat(),
+                            )
+                            .await?
                     }
                     None => client.run(code::CLOSE, &server_id.to_le_bytes()).await?,
                 };
@@ -133,17 +181,25 @@ impl Standby {
                 continue;
             }
             self.apply(client, context.as_deref().unwrap_or(&state.settings), state).await?;
-            let object = || format!("the prepared statement `{}`", sql::excerpt(&definition.text, definition.escapes));
+            let object = || {
+                format!(
+                    "the prepared statement `{}`",
+                    sql::excerpt(&definition.text, definition.escapes)
+                )
+            };
             let command = if definition.name.is_some() { code::QUERY } else { code::PREPARE };
             // BEGIN runs as text, but the client may still reset or close its id.
             let text = if definition.is_begin() { b"DO 0" } else { &definition.text[..] };
             let outcome = client.run(command, text).await?.accepted(object)?;
-            // The columns may differ: each execution describes them again, as it does after ALTER TABLE.
+            // The columns may differ: each execution describes them again, as it does after ALTER
+            // TABLE.
             if outcome.n_parameters != definition.n_parameters {
                 client.run(code::CLOSE, &outcome.statement_id.to_le_bytes()).await?;
-                return Err(
-                    Pin::Refused { object: object(), cause: "the number of parameters differs".to_owned() }.into()
-                );
+                return Err(Pin::Refused {
+                    object: object(),
+                    cause: "the number of parameters differs".to_owned(),
+                }
+                .into());
             }
             self.statements.insert(*id, (definition.clone(), outcome.statement_id));
         }
@@ -165,11 +221,14 @@ impl Standby {
                     .replace(",NO_AUTO_CREATE_USER", "")
                     .replace("NO_AUTO_CREATE_USER", "");
             }
-            assignments.push((format!("@@session.{}", self.dialect.variable(&name)).into_bytes(), value));
+            assignments
+                .push((format!("@@session.{}", self.dialect.variable(&name)).into_bytes(), value));
         }
         self.assign(client, assignments, state).await?;
         self.settings.variables.clone_from(&settings.variables);
-        if let Some(database) = settings.database.as_ref().filter(|_| settings.database != self.settings.database) {
+        if let Some(database) =
+            settings.database.as_ref().filter(|_| settings.database != self.settings.database)
+        {
             client
                 .run(code::INIT_DB, database)
                 .await?
@@ -187,17 +246,22 @@ impl Standby {
         state: &State,
     ) -> Result<(), Error> {
         let set = |assignments: &[(Vec<u8>, String)]| {
-            let parts: Vec<_> =
-                assignments.iter().map(|(name, value)| [&name[..], b"=", value.as_bytes()].concat()).collect();
+            let parts: Vec<_> = assignments
+                .iter()
+                .map(|(name, value)| [&name[..], b"=", value.as_bytes()].concat())
+                .collect();
             [b"SET ", &parts.join(&b',')[..]].concat()
         };
-        if assignments.is_empty() || client.run(code::QUERY, &set(&assignments)).await?.outcome.error.is_none() {
+        if assignments.is_empty()
+            || client.run(code::QUERY, &set(&assignments)).await?.outcome.error.is_none()
+        {
             return Ok(());
         }
         self.needs_reset = true;
         for assignment in &assignments {
             let mut reply = client.run(code::QUERY, &set(std::slice::from_ref(assignment))).await?;
-            // A client that never named a collation gets the default of its charset, as it would after a new login.
+            // A client that never named a collation gets the default of its charset, as it would
+            // after a new login.
             if reply.outcome.error == Some(UNKNOWN_COLLATION)
                 && !state.footprint.has_variable("collation_connection")
                 && let Some(default) = without_collation(assignment)
@@ -213,7 +277,10 @@ impl Standby {
 
 fn without_collation((name, value): &(Vec<u8>, String)) -> Option<(Vec<u8>, String)> {
     if name == b"@@session.collation_connection" {
-        Some((b"@@session.character_set_connection".to_vec(), format!("{}'", value.split_once('_')?.0)))
+        Some((
+            b"@@session.character_set_connection".to_vec(),
+            format!("{}'", value.split_once('_')?.0),
+        ))
     } else {
         Some((name.clone(), value.split_once(" COLLATE ")?.0.to_owned()))
     }
@@ -225,7 +292,10 @@ fn changes<Name: Ord + Clone>(
     new: &BTreeMap<Name, String>,
     unset: &str,
 ) -> Vec<(Name, String)> {
-    let removed = old.keys().filter(|name| !new.contains_key(name)).map(|name| (name.clone(), unset.to_owned()));
+    let removed = old
+        .keys()
+        .filter(|name| !new.contains_key(name))
+        .map(|name| (name.clone(), unset.to_owned()));
     let changed = new.iter().filter(|(name, value)| old.get(name) != Some(value));
     removed.chain(changed.map(|(name, value)| (name.clone(), value.clone()))).collect()
 }

@@ -12,7 +12,9 @@ fn session() -> SessionTracker {
 
 fn frame(payload: &[u8], sequence: u8) -> Vec<u8> {
     match payload.split_at_checked(MAX_PAYLOAD_BYTES) {
-        Some((full, rest)) => [&header(full.len(), sequence), full, &frame(rest, sequence + 1)].concat(),
+        Some((full, rest)) => {
+            [&header(full.len(), sequence), full, &frame(rest, sequence + 1)].concat()
+        }
         None => [&header(payload.len(), sequence), payload].concat(),
     }
 }
@@ -21,7 +23,10 @@ fn frame(payload: &[u8], sequence: u8) -> Vec<u8> {
 fn send(session: &mut SessionTracker, bytes: &[u8]) -> Vec<u8> {
     let mut output = Vec::new();
     for mut chunk in bytes.chunks(1 + bytes.len() / 100) {
-        assert!(session.on_client(&mut chunk, &mut output, &|id| id + 1000) == Ok(Step::Forward) && chunk.is_empty());
+        assert!(
+            session.on_client(&mut chunk, &mut output, &|id| id + 1000) == Ok(Step::Forward)
+                && chunk.is_empty()
+        );
     }
     output
 }
@@ -37,8 +42,11 @@ fn prepared(text: &str) -> SessionTracker {
     let mut session = session();
     let n_parameters = text.matches('?').count();
     send(&mut session, &frame(&[b"\x16", text.as_bytes()].concat(), 0));
-    let mut reply =
-        [frame(&[0, 9, 0, 0, 0, 0, 0, n_parameters as u8, 0], 1), frame(b"\x03def", 2).repeat(n_parameters)].concat();
+    let mut reply = [
+        frame(&[0, 9, 0, 0, 0, 0, 0, n_parameters as u8, 0], 1),
+        frame(b"\x03def", 2).repeat(n_parameters),
+    ]
+    .concat();
     reply.chunks_mut(1).for_each(|byte| drop(session.on_server(byte).unwrap()));
     assert_eq!(Fields(&reply[5..]).integer(4), Some(1));
     session
@@ -100,7 +108,9 @@ fn the_intent_of_a_waiting_command_is_guessed() {
     let insert = b"\x03INSERT INTO t VALUES (1)";
     assert_eq!([intent(autocommit, insert), intent(0, b"\x0e")], [Intent::Statement; 2]);
     assert_eq!(intent(0, insert), Intent::Transaction);
-    for payload in [&b"\x03start transaction"[..], b"\x03XA START 'a'", b"\x03DO GET_LOCK('job', 0)"] {
+    for payload in
+        [&b"\x03start transaction"[..], b"\x03XA START 'a'", b"\x03DO GET_LOCK('job', 0)"]
+    {
         assert_eq!(intent(autocommit, payload), Intent::Transaction);
     }
     assert_eq!(intent(0, b"\x03XA COMMIT 'a'"), Intent::XaDecision);
@@ -109,8 +119,13 @@ fn the_intent_of_a_waiting_command_is_guessed() {
 #[test]
 fn xa_steps_have_their_xids() {
     let mut session = session();
-    run(&mut session, b"\x03XA END 'a','b'; XA PREPARE 'a','b'; XA START 'c'; XA END 'c'; xa commit 'c' one phase");
-    let steps: Vec<_> = session.xa_steps().iter().map(|step| (step.is_prepare, &step.xid[..])).collect();
+    run(
+        &mut session,
+        b"\x03XA END 'a','b'; XA PREPARE 'a','b'; XA START 'c'; XA END 'c'; \
+          xa commit 'c' one phase",
+    );
+    let steps: Vec<_> =
+        session.xa_steps().iter().map(|step| (step.is_prepare, &step.xid[..])).collect();
     assert_eq!(steps, [(true, &b"a,b"[..]), (false, &b"c"[..])]);
 }
 
@@ -128,21 +143,32 @@ fn a_file_is_no_command() {
 
 #[test]
 fn types_are_inserted_at_every_packet_boundary() {
-    for size_bytes in (MAX_PAYLOAD_BYTES - 3..=MAX_PAYLOAD_BYTES + 1).chain([crate::request::HEAD_BYTES + 1]) {
+    for size_bytes in
+        (MAX_PAYLOAD_BYTES - 3..=MAX_PAYLOAD_BYTES + 1).chain([crate::request::HEAD_BYTES + 1])
+    {
         let mut session = prepared("DO ?");
         run(&mut session, &execute(1, &[0, 1, 0xfc, 0, 0]));
         session.switch(Standby::new(Dialect::MySql));
         let value = &b"1234567".repeat(size_bytes / 7)[..size_bytes - 12];
         let output = send(&mut session, &frame(&execute(1, &[&[0, 0], value].concat()), 0));
-        assert!(output == frame(&execute(0, &[&[0, 1, 0xfc, 0], value].concat()), 0), "{size_bytes}");
+        assert!(
+            output == frame(&execute(0, &[&[0, 1, 0xfc, 0], value].concat()), 0),
+            "{size_bytes}"
+        );
     }
 }
 
 #[test]
 fn a_sample_has_its_parameters() {
     let mut session = prepared("DO ?, ?, ?, ?, ?");
-    run(&mut session, &execute(1, b"\x10\x01\x01\0\x01\x80\xfd\0\x0a\0\x08\0\xff\xff\x02a'\x04\xe8\x07\x02\x1d"));
-    assert_eq!(session.last_statement().unwrap().sql().unwrap(), b"DO -1, 255, 'a''', '2024-02-29', NULL");
+    run(
+        &mut session,
+        &execute(1, b"\x10\x01\x01\0\x01\x80\xfd\0\x0a\0\x08\0\xff\xff\x02a'\x04\xe8\x07\x02\x1d"),
+    );
+    assert_eq!(
+        session.last_statement().unwrap().sql().unwrap(),
+        b"DO -1, 255, 'a''', '2024-02-29', NULL"
+    );
 }
 
 #[test]
@@ -154,10 +180,13 @@ fn attributes_pass_unread_and_unchanged() {
     assert_eq!(run(&mut session, &query("DO 1")), query("DO 1"));
     assert_eq!(session.last_statement().unwrap().sql().unwrap(), b"DO 1");
     assert_eq!(run(&mut session, b"\x03\0\x01KILL 5"), b"\x03\0\x01KILL  1005");
-    let long = query(&format!("DO '{}'; LOCK TABLES t READ", "x".repeat(crate::request::HEAD_BYTES)));
+    let long =
+        query(&format!("DO '{}'; LOCK TABLES t READ", "x".repeat(crate::request::HEAD_BYTES)));
     assert!(run(&mut session, &long) == long);
     assert_eq!(session.pin(IdleTransactions::Wait), Some(Pin::TableLock));
-    assert!(session.on_client(&mut &frame(&attributes[..9], 0)[..], &mut Vec::new(), &|id| id).is_err());
+    assert!(
+        session.on_client(&mut &frame(&attributes[..9], 0)[..], &mut Vec::new(), &|id| id).is_err()
+    );
 }
 
 #[test]
@@ -184,7 +213,13 @@ fn extended_metadata_is_added_however_the_bytes_are_split() {
     let response = |metadata: &[u8]| {
         let definition = [&b"\x03def\0\0\0\x01a\0"[..], metadata, &[0x0c; 13]].concat();
         // The row resembles a definition.
-        [frame(&[1], 1), frame(&definition, 2), frame(b"\x03def", 3), frame(&[0xfe, 0, 0, 2, 0, 0, 0], 4)].concat()
+        [
+            frame(&[1], 1),
+            frame(&definition, 2),
+            frame(b"\x03def", 3),
+            frame(&[0xfe, 0, 0, 2, 0, 0, 0], 4),
+        ]
+        .concat()
     };
     for read_bytes in 1..=response(b"").len() {
         let mut session = session().with_extended(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
@@ -202,10 +237,12 @@ fn tables_are_found() {
     let mut session = session();
     run(
         &mut session,
-        b"\x03SELECT x.i, 'FROM s' FROM a x, `o`.b JOIN c USING (i, j) ORDER BY i, j; INSERT INTO o.d (i) VALUES (1)",
+        b"\x03SELECT x.i, 'FROM s' FROM a x, `o`.b JOIN c USING (i, j) ORDER BY i, j; \
+          INSERT INTO o.d (i) VALUES (1)",
     );
     run(&mut session, b"\x03USE p; UPDATE e SET i = 1, j = 2 -- FROM s");
-    let tables: Vec<_> = session.tables().map(|(database, name)| format!("{database}.{name}")).collect();
+    let tables: Vec<_> =
+        session.tables().map(|(database, name)| format!("{database}.{name}")).collect();
     assert_eq!(tables, ["o.b", "o.d", "p.e", "shop.a", "shop.c"]);
 }
 
@@ -219,6 +256,7 @@ fn the_tail_of_a_long_command_is_read() {
 #[test]
 fn too_many_names_pin_the_session() {
     let mut session = session();
-    (0..5000).for_each(|number| drop(run(&mut session, format!("\x03SET @v{number} = 1").as_bytes())));
+    (0..5000)
+        .for_each(|number| drop(run(&mut session, format!("\x03SET @v{number} = 1").as_bytes())));
     assert_eq!(session.pin(IdleTransactions::Wait), Some(Pin::Untracked(Untracked::Size)));
 }

@@ -1,4 +1,5 @@
-//! Orders for all sessions, one for each action of the gate. No timer ever releases a hold: only the next order does.
+//! Orders for all sessions, one for each action of the gate. No timer ever releases a hold: only
+//! the next order does.
 
 use std::{
     cmp::Reverse,
@@ -21,7 +22,8 @@ use crate::{
 const SURVEY_LIMIT: Duration = Duration::from_secs(20);
 /// A hold does not wait for a login that is older: anybody can begin one and never finish it.
 const STALE_LOGIN: Duration = Duration::from_secs(3);
-/// How often an incomplete hold checks for silent clients, which cause no event, and lets commands through.
+/// How often an incomplete hold checks for silent clients, which cause no event, and lets commands
+/// through.
 const SILENCE_POLL: Duration = Duration::from_millis(2);
 
 /// Controls the sessions of a [`Service`](crate::Service).
@@ -33,26 +35,29 @@ pub struct Handle(pub(crate) Arc<Shared>);
 pub struct Held {
     /// The active server's ids of the held connections.
     pub connections: Vec<u64>,
-    /// The sessions that [`Policy::closes_pinned`] has ended. The server may still run their last statement.
+    /// The sessions that [`Policy::closes_pinned`] has ended. The server may still run their last
+    /// statement.
     pub closed: Vec<Report>,
 }
 
 impl Handle {
-    /// Serves clients on `side`, and ends a hold or a preparation. Sessions on the other side move if they are held,
-    /// and are closed otherwise.
+    /// Serves clients on `side`, and ends a hold or a preparation. Sessions on the other side move
+    /// if they are held, and are closed otherwise.
     pub fn forward(&self, side: Side) {
         self.0.order(|registry| {
             (registry.side, registry.hold, registry.preparation) = (Some(side), None, None);
         });
     }
 
-    /// Gives every session, present or future, a standby connection with its state. Clients do not wait for it.
+    /// Gives every session, present or future, a standby connection with its state. Clients do not
+    /// wait for it.
     pub fn prepare(&self, policy: Policy) {
         self.0.order(|registry| registry.preparation = Some(policy));
     }
 
-    /// Tries every session on the other server, without stopping it. A session has as long as in a hold to get rid of
-    /// an obstacle. `programs` are those of the active server, and also serve the holds that follow. Cancel-safe.
+    /// Tries every session on the other server, without stopping it. A session has as long as in a
+    /// hold to get rid of an obstacle. `programs` are those of the active server, and also serve
+    /// the holds that follow. Cancel-safe.
     pub async fn survey(&self, policy: Policy, programs: Programs) -> Vec<Report> {
         struct Running<'a>(&'a Shared);
         impl Drop for Running<'_> {
@@ -69,7 +74,11 @@ impl Handle {
         });
         let present = ..self.0.lock().next_key;
         let answers = self.0.until(|registry| {
-            registry.entries.range(present).rev().all(|(_, entry)| *entry.stage_in(round) != Stage::Unchecked)
+            registry
+                .entries
+                .range(present)
+                .rev()
+                .all(|(_, entry)| *entry.stage_in(round) != Stage::Unchecked)
         });
         let _ = timeout(SURVEY_LIMIT, answers).await;
         let registry = self.0.lock();
@@ -81,13 +90,17 @@ impl Handle {
             .collect()
     }
 
-    /// Stops logins at once, and each session as soon as the other server has all of its state. A [`Self::survey`]
-    /// of the active server must precede it, or the state that stored programs have created stays behind.
+    /// Stops logins at once, and each session as soon as the other server has all of its state. A
+    /// [`Self::survey`] of the active server must precede it, or the state that stored programs
+    /// have created stays behind.
     ///
     /// # Errors
-    /// The sessions that were not held after [`Policy::max_hold_ms`], the longest obstacle first. The others stay held
-    /// until [`Self::forward`].
-    pub fn hold(&self, hold: Hold) -> impl Future<Output = Result<Held, Vec<Report>>> + Send + use<> {
+    /// The sessions that were not held after [`Policy::max_hold_ms`], the longest obstacle first.
+    /// The others stay held until [`Self::forward`].
+    pub fn hold(
+        &self,
+        hold: Hold,
+    ) -> impl Future<Output = Result<Held, Vec<Report>>> + Send + use<> {
         let round = self.0.order(|registry| registry.hold = Some(hold));
         let max_silence = Duration::from_millis(hold.policy.max_hold_ms / 2).min(STALE_LOGIN);
         let max_xa_age = Duration::from_millis(hold.policy.max_hold_ms) * 3 / 4;
@@ -96,7 +109,8 @@ impl Handle {
         async move { attempt.complete(&shared, hold).await }
     }
 
-    /// Closes every session, and serves nobody until [`Self::forward`]. Returns when nothing can be forwarded any more.
+    /// Closes every session, and serves nobody until [`Self::forward`]. Returns when nothing can be
+    /// forwarded any more.
     pub async fn close(&self) {
         self.0.order(|registry| {
             (registry.side, registry.hold, registry.preparation) = (None, None, None);
@@ -105,7 +119,8 @@ impl Handle {
         self.0.until(have_evicted_ended).await;
     }
 
-    /// The side that serves the clients, unless a cutover is preparing or holding their sessions. A survey does not count.
+    /// The side that serves the clients, unless a cutover is preparing or holding their sessions. A
+    /// survey does not count.
     pub fn steady_side(&self) -> Option<Side> {
         let registry = self.0.lock();
         registry.side.filter(|_| registry.hold.is_none() && registry.preparation.is_none())
@@ -116,8 +131,8 @@ impl Handle {
         self.0.options.authenticator.secret(identity).is_some()
     }
 
-    /// Logs in to `side` as `identity`, without a default database. The connection belongs to no session, and no order
-    /// affects it.
+    /// Logs in to `side` as `identity`, without a default database. The connection belongs to no
+    /// session, and no order affects it.
     ///
     /// # Errors
     /// As [`login::Authenticator::connect`].
@@ -137,10 +152,11 @@ impl Handle {
 struct Attempt {
     round: u64,
     started: Instant,
-    /// A client that ignores its greeting for longer is taken for a health check or a scanner, and is not awaited.
+    /// A client that ignores its greeting for longer is taken for a health check or a scanner, and
+    /// is not awaited.
     max_silence: Duration,
-    /// An XA transaction that was prepared earlier may have been ended through another proxy, and is not awaited. If it
-    /// has not, the write block finds it.
+    /// An XA transaction that was prepared earlier may have been ended through another proxy, and
+    /// is not awaited. If it has not, the write block finds it.
     max_xa_age: Duration,
 }
 
@@ -151,8 +167,11 @@ impl Attempt {
         let limit = Duration::from_millis(policy.max_hold_ms);
         let mut closed = Vec::new();
         // A running statement is closed last: it may only be waiting for a lock of an idle session.
-        for (wait, spared) in [(limit * 3 / 4, &[Stage::Pinned(Pin::Command), Stage::Login][..]), (limit, &[])] {
-            let all_held = timeout_at(self.started + wait, self.all_held(shared, &mut relief)).await;
+        for (wait, spared) in
+            [(limit * 3 / 4, &[Stage::Pinned(Pin::Command), Stage::Login][..]), (limit, &[])]
+        {
+            let all_held =
+                timeout_at(self.started + wait, self.all_held(shared, &mut relief)).await;
             if all_held.is_err() && policy.closes_pinned {
                 closed.extend(self.evict_pinned(&shared.lock(), spared));
             }
@@ -163,15 +182,21 @@ impl Attempt {
         if registry.round != self.round || !self.is_complete(&registry) {
             return Err(self.obstacles(&registry));
         }
-        registry.entries.values().filter(|entry| entry.stage == Stage::Login).for_each(Entry::evict);
+        registry
+            .entries
+            .values()
+            .filter(|entry| entry.stage == Stage::Login)
+            .for_each(Entry::evict);
         let connections = registry.entries.values().map(|entry| entry.report.connection);
         Ok(Held { connections: connections.filter(|id| *id != 0).collect(), closed })
     }
 
-    /// Only this lets a held session or a login through, so none passes once the hold has its result.
+    /// Only this lets a held session or a login through, so none passes once the hold has its
+    /// result.
     async fn all_held(self, shared: &Shared, relief: &mut Relief) {
         loop {
-            let _ = timeout(SILENCE_POLL, shared.until(|registry| self.is_complete(registry))).await;
+            let _ =
+                timeout(SILENCE_POLL, shared.until(|registry| self.is_complete(registry))).await;
             let mut registry = shared.lock();
             if self.is_complete(&registry) {
                 registry.admitting_round.take_if(|round| *round == self.round);
@@ -195,7 +220,8 @@ impl Attempt {
     }
 
     fn situation(self, registry: &Registry) -> Situation {
-        let mut situation = Situation { silent: self.awaited_xa(registry).collect(), ..Situation::default() };
+        let mut situation =
+            Situation { silent: self.awaited_xa(registry).collect(), ..Situation::default() };
         for (key, entry) in &registry.entries {
             match entry.stage_in(self.round) {
                 Stage::Ready => situation.waiters.extend(entry.waiter),
@@ -208,7 +234,8 @@ impl Attempt {
     }
 
     fn obstacles(self, registry: &Registry) -> Vec<Report> {
-        let mut reports: Vec<Report> = self.awaited(registry).map(|entry| entry.to_report(self.round)).collect();
+        let mut reports: Vec<Report> =
+            self.awaited(registry).map(|entry| entry.to_report(self.round)).collect();
         for (key, prepared_at) in self.awaited_xa(registry) {
             let obstacle = Obstacle {
                 reason: "it has prepared an XA transaction that is not committed".to_owned(),
@@ -220,27 +247,40 @@ impl Attempt {
             let report = registry.entries.get(&key).map(|entry| entry.report.clone());
             reports.extend(report.map(|report| Report { obstacle: Some(obstacle), ..report }));
         }
-        reports.sort_by_key(|report| Reverse(report.obstacle.as_ref().map_or(Duration::MAX, |it| it.duration)));
+        reports.sort_by_key(|report| {
+            Reverse(report.obstacle.as_ref().map_or(Duration::MAX, |it| it.duration))
+        });
         reports
     }
 
     /// For each prepared XA transaction, the key of its session and the time of its `XA PREPARE`.
     fn awaited_xa(self, registry: &Registry) -> impl Iterator<Item = (u64, Instant)> {
-        registry.prepared_xa.values().copied().filter(move |(_, prepared_at)| prepared_at.elapsed() < self.max_xa_age)
+        registry
+            .prepared_xa
+            .values()
+            .copied()
+            .filter(move |(_, prepared_at)| prepared_at.elapsed() < self.max_xa_age)
     }
 
-    /// The sessions that are not held. It begins with those that were woken last, so it finds one quickly.
+    /// The sessions that are not held. It begins with those that were woken last, so it finds one
+    /// quickly.
     fn awaited(self, registry: &Registry) -> impl Iterator<Item = &Entry> {
         registry.entries.values().rev().filter(move |entry| {
             let is_stale = entry.stage == Stage::Login && entry.since + STALE_LOGIN < self.started;
-            let is_silent = entry.silent_since.is_some_and(|since| since.elapsed() >= self.max_silence);
-            *entry.stage_in(self.round) != Stage::Ready && !is_stale && !is_silent && !entry.is_evicted()
+            let is_silent =
+                entry.silent_since.is_some_and(|since| since.elapsed() >= self.max_silence);
+            *entry.stage_in(self.round) != Stage::Ready
+                && !is_stale
+                && !is_silent
+                && !entry.is_evicted()
         })
     }
 
     /// Closes nobody while a slow or failed server would fail the hold anyway.
     fn evict_pinned(self, registry: &Registry, spared: &[Stage]) -> Vec<Report> {
-        let is_undecided = |entry: &Entry| matches!(entry.stage_in(self.round), Stage::Unchecked | Stage::Unavailable);
+        let is_undecided = |entry: &Entry| {
+            matches!(entry.stage_in(self.round), Stage::Unchecked | Stage::Unavailable)
+        };
         if registry.round != self.round || self.awaited(registry).any(is_undecided) {
             return Vec::new();
         }

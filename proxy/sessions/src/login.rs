@@ -1,4 +1,5 @@
-//! The connection phase of dm-proxy: relays a client's login to one server, and repeats it on the other (ADR 82).
+//! The connection phase of dm-proxy: relays a client's login to one server, and repeats it on the
+//! other (ADR 82).
 //!
 //! ```no_run
 //! # use dm_proxy_sessions::login::{Authenticator, ClientTls, Result, Server};

@@ -1,4 +1,5 @@
-//! What the program provides to the sessions: the servers, the authenticator, and the recorders of statements.
+//! What the program provides to the sessions: the servers, the authenticator, and the recorders of
+//! statements.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ pub struct Options {
 
 /// Observes the commands of one session.
 pub trait Recorder: Send {
-    /// Called after every response, before the next command is read. The command was forwarded at `sent_at`. It must
-    /// not block.
+    /// Called after every response, before the next command is read. The command was forwarded at
+    /// `sent_at`. It must not block.
     fn record(&mut self, session: &SessionTracker, identity: &Identity, sent_at: Instant);
 }
 

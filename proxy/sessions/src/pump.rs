@@ -1,7 +1,8 @@
 //! Copies bytes between a client and its server, and shows them to the protocol's state machine.
 //!
-//! A command costs two reads and two writes, and no shared lock, timer or message. Bytes pass through a buffer of the thread.
-//! A session keeps only what a peer has not taken, and reads no more for that peer until it has.
+//! A command costs two reads and two writes, and no shared lock, timer or message. Bytes pass
+//! through a buffer of the thread. A session keeps only what a peer has not taken, and reads no
+//! more for that peer until it has.
 
 use std::{
     cell::RefCell,
@@ -14,7 +15,8 @@ use std::{
 
 use dm_proxy_gate::{Policy, Side};
 use dm_proxy_protocol::{
-    Dialect, Error, IdleTransactions, Intent, Link as _, Pin, Programs, SessionTracker, Snapshot, Step,
+    Dialect, Error, IdleTransactions, Intent, Link as _, Pin, Programs, SessionTracker, Snapshot,
+    Step,
 };
 use tokio::time::{Instant, timeout};
 
@@ -22,9 +24,9 @@ use crate::{
     Recorder,
     error::{End, Result},
     login::{self, Connection, Identity, Stream},
+    registration::Registration,
     socket::{COM_QUIT, Socket, error_packet},
     standby::StandbyConnection,
-    registration::Registration,
 };
 
 /// The most that one read takes, and so the most that a slow reader makes the proxy keep.
@@ -53,10 +55,19 @@ pub(crate) struct Pump<'a> {
 }
 
 impl<'a> Pump<'a> {
-    pub(crate) fn new(registration: &'a Registration, side: Side, client: Stream, server: Connection, identity: Identity) -> Self {
-        let mut protocol =
-            SessionTracker::new(identity.capabilities().bits(), Dialect::of(&server.version), identity.database())
-                .with_extended(identity.login.extended);
+    pub(crate) fn new(
+        registration: &'a Registration,
+        side: Side,
+        client: Stream,
+        server: Connection,
+        identity: Identity,
+    ) -> Self {
+        let mut protocol = SessionTracker::new(
+            identity.capabilities().bits(),
+            Dialect::of(&server.version),
+            identity.database(),
+        )
+        .with_extended(identity.login.extended);
         protocol.on_login(server.status);
         Self {
             registration,
@@ -77,8 +88,8 @@ impl<'a> Pump<'a> {
         self.protocol.is_idle() && self.client.is_flushed() && self.server.is_flushed()
     }
 
-    /// Forwards one piece in one direction, never beyond the end of a command. Any other result than
-    /// [`Step::Forward`] must be passed to [`Self::complete`].
+    /// Forwards one piece in one direction, never beyond the end of a command. Any other result
+    /// than [`Step::Forward`] must be passed to [`Self::complete`].
     pub(crate) fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<Step>> {
         BUFFERS.with_borrow_mut(|(input, output)| match self.poll_response(cx, input)? {
             Poll::Ready(()) => Poll::Ready(Ok(Step::Forward)),
@@ -111,9 +122,18 @@ impl<'a> Pump<'a> {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_command(&mut self, cx: &mut Context<'_>, buffer: &mut [u8], output: &mut Vec<u8>) -> Poll<Result<Step>> {
+    fn poll_command(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+        output: &mut Vec<u8>,
+    ) -> Poll<Result<Step>> {
         if !self.server.is_flushed() {
-            return self.server.poll_flush(cx).map_ok(|()| Step::Forward).map_err(|_| End::CommandRejected);
+            return self
+                .server
+                .poll_flush(cx)
+                .map_ok(|()| Step::Forward)
+                .map_err(|_| End::CommandRejected);
         }
         if !self.protocol.wants_client() || !self.client.is_flushed() {
             // The server must notice a client that leaves during its statement.
@@ -127,7 +147,9 @@ impl<'a> Pump<'a> {
             input = &buffer[..n_bytes];
         }
         output.clear();
-        let step = self.protocol.on_client(&mut input, output, &|id| self.registration.kill_id(id, self.side))?;
+        let step = self
+            .protocol
+            .on_client(&mut input, output, &|id| self.registration.kill_id(id, self.side))?;
         self.waiting.extend(input);
         // Before the write, during which a server on this host may already execute the command.
         self.active_at = Instant::now();
@@ -167,7 +189,8 @@ impl<'a> Pump<'a> {
                 let client = &mut self.client.stream;
                 let server = &mut self.server.stream;
                 let authenticator = &self.registration.shared.options.authenticator;
-                match authenticator.change_user(client, server, &mut self.identity, &payload).await {
+                match authenticator.change_user(client, server, &mut self.identity, &payload).await
+                {
                     Ok(status) => {
                         self.protocol.change_user(self.identity.database());
                         self.protocol.on_login(status);
@@ -175,7 +198,8 @@ impl<'a> Pump<'a> {
                     Err(login::Error::Refused(_)) if self.protocol.survives_refused_user() => {}
                     Err(error) => return Err(error.into()),
                 }
-                self.recorder = self.registration.shared.options.recorder.as_ref().map(|create| create());
+                self.recorder =
+                    self.registration.shared.options.recorder.as_ref().map(|create| create());
             }
             Ok(Step::Quit) => return Err(End::Quit),
             // Such as "Got a packet bigger than 'max_allowed_packet' bytes".
@@ -190,11 +214,19 @@ impl<'a> Pump<'a> {
     }
 
     /// Reads the session's state, or determines what pins it. Not cancel-safe.
-    pub(crate) async fn capture(&mut self, programs: &Programs, policy: Policy) -> Result<Result<Snapshot, Pin>> {
+    pub(crate) async fn capture(
+        &mut self,
+        programs: &Programs,
+        policy: Policy,
+    ) -> Result<Result<Snapshot, Pin>> {
         if self.protocol.is_idle() && !self.is_idle() {
             return Ok(Err(Pin::Command));
         }
-        let idle = if policy.moves_idle_transactions { IdleTransactions::Move } else { IdleTransactions::Wait };
+        let idle = if policy.moves_idle_transactions {
+            IdleTransactions::Move
+        } else {
+            IdleTransactions::Wait
+        };
         match Box::pin(self.protocol.capture(&mut self.server, programs, idle)).await {
             Ok(snapshot) => Ok(Ok(snapshot)),
             Err(Error::Pinned(pin)) => Ok(Err(pin)),
@@ -202,7 +234,8 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// Continues on `standby`, which has restored the last capture, and returns the former connection.
+    /// Continues on `standby`, which has restored the last capture, and returns the former
+    /// connection.
     pub(crate) fn switch(&mut self, standby: StandbyConnection) -> StandbyConnection {
         self.side = self.side.other();
         StandbyConnection {

@@ -1,4 +1,5 @@
-//! A session's entry in the registry. Every connection to the active server has one from before its login.
+//! A session's entry in the registry. Every connection to the active server has one from before its
+//! login.
 
 use std::{
     future::poll_fn,
@@ -52,8 +53,9 @@ impl Registration {
 
     fn try_admit(shared: &Arc<Shared>, address: SocketAddr) -> Option<(Self, Side)> {
         let mut registry = shared.lock();
-        let side =
-            registry.side.filter(|_| registry.hold.is_none() || registry.admitting_round == Some(registry.round))?;
+        let side = registry.side.filter(|_| {
+            registry.hold.is_none() || registry.admitting_round == Some(registry.round)
+        })?;
         let key = registry.next_key;
         let signal = Arc::<Signal>::default();
         let report = Report {
@@ -91,7 +93,9 @@ impl Registration {
 
     /// Chooses the connection id for the greeting: see [`id_mask`]. If that is taken, any free one.
     pub(crate) fn announce(&self, server_id: u32, side: Side) -> u32 {
-        self.publish(|entry| (entry.report.connection, entry.silent_since) = (server_id.into(), Some(Instant::now())));
+        self.publish(|entry| {
+            (entry.report.connection, entry.silent_since) = (server_id.into(), Some(Instant::now()))
+        });
         let mut registry = self.shared.lock();
         let mut candidates = [server_id ^ id_mask(side)].into_iter().chain((0..1 << 31).rev());
         let id = candidates.find(|id| registry.owners(*id).next().is_none()).unwrap_or(server_id);
@@ -99,7 +103,8 @@ impl Registration {
         id
     }
 
-    /// Records that the client has read `id` with `CONNECTION_ID()`, and may name this session by it in a `KILL`.
+    /// Records that the client has read `id` with `CONNECTION_ID()`, and may name this session by
+    /// it in a `KILL`.
     pub(crate) fn claim(&self, id: u32) {
         self.add_id(&mut self.shared.lock(), id);
     }
@@ -112,8 +117,9 @@ impl Registration {
         }
     }
 
-    /// Translates the id in a `KILL` that goes to `side`. An unknown id counts as one from another proxy's greeting.
-    /// An id that two clients know as their own becomes 0, which no connection has.
+    /// Translates the id in a `KILL` that goes to `side`. An unknown id counts as one from another
+    /// proxy's greeting. An id that two clients know as their own becomes 0, which no connection
+    /// has.
     pub(crate) fn kill_id(&self, id: u64, side: Side) -> u64 {
         let registry = self.shared.lock();
         let keys = u32::try_from(id).into_iter().flat_map(|id| registry.owners(id));
@@ -123,13 +129,17 @@ impl Registration {
             [victim] if victim.side == side => victim.report.connection,
             [moving] => moving.report.standby_connection.unwrap_or(0),
             [_, _, ..] => {
-                warn!(id, "KILL refused: one session had this id before its move, and another has it now");
+                warn!(
+                    id,
+                    "KILL refused: one session had this id before its move, and another has it now"
+                );
                 0
             }
         }
     }
 
-    /// Records a statement that the server has answered. If it has failed, a hold at worst waits needlessly.
+    /// Records a statement that the server has answered. If it has failed, a hold at worst waits
+    /// needlessly.
     pub(crate) fn on_xa(&self, step: &XaStep) {
         let prepared = &mut self.shared.lock().prepared_xa;
         if step.is_prepare {
@@ -142,11 +152,15 @@ impl Registration {
         }
     }
 
-    /// Shows the hold a held session's command, and waits until it is let through. Only for use within
-    /// [`Self::supervise`], which provides the wakeup.
+    /// Shows the hold a held session's command, and waits until it is let through. Only for use
+    /// within [`Self::supervise`], which provides the wakeup.
     pub(crate) async fn await_pass(&self, intent: Intent) {
-        self.publish(|entry| entry.waiter = Some(Waiter { key: self.key, intent, since: Instant::now() }));
-        let is_passed = || self.shared.lock().entries.get(&self.key).is_some_and(|entry| entry.waiter.is_none());
+        self.publish(|entry| {
+            entry.waiter = Some(Waiter { key: self.key, intent, since: Instant::now() })
+        });
+        let is_passed = || {
+            self.shared.lock().entries.get(&self.key).is_some_and(|entry| entry.waiter.is_none())
+        };
         poll_fn(|_| if is_passed() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
@@ -182,15 +196,22 @@ impl Registration {
         .await
     }
 
-    /// Cancels `work` when a round begins. Only for use within [`Self::supervise`], which provides the wakeup.
+    /// Cancels `work` when a round begins. Only for use within [`Self::supervise`], which provides
+    /// the wakeup.
     pub(crate) async fn until_order<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
-        poll_fn(|cx| if self.has_order() { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) }).await
+        poll_fn(
+            |cx| {
+                if self.has_order() { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) }
+            },
+        )
+        .await
     }
 }
 
-/// The bit in which the id of a greeting differs from the server's. So every proxy can translate the ids of the active
-/// side, and an id of the other side names no connection. Bit 31 is avoided, because some drivers read a signed integer.
+/// The bit in which the id of a greeting differs from the server's. So every proxy can translate
+/// the ids of the active side, and an id of the other side names no connection. Bit 31 is avoided,
+/// because some drivers read a signed integer.
 fn id_mask(side: Side) -> u32 {
     match side {
         Side::Source => 0,
@@ -201,7 +222,9 @@ fn id_mask(side: Side) -> u32 {
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut registry = self.shared.lock();
-        for id in registry.entries.remove(&self.key).into_iter().flat_map(|entry| entry.announced_ids) {
+        for id in
+            registry.entries.remove(&self.key).into_iter().flat_map(|entry| entry.announced_ids)
+        {
             registry.announced.remove(&(id, self.key));
         }
         self.shared.progress.notify_waiters();

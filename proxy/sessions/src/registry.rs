@@ -1,7 +1,13 @@
-//! The current order, and how far each session has obeyed it. One lock covers both, so no login can slip past a hold.
-//! Forwarding a command never takes that lock.
+//! The current order, and how far each session has obeyed it. One lock covers both, so no login can
+//! slip past a hold. Forwarding a command never takes that lock.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
 
 use dm_proxy_gate::{Hold, Policy, Side};
 use dm_proxy_protocol::{Pin, Programs};
@@ -14,7 +20,8 @@ use tokio::{
 
 use crate::{Counters, Obstacle, Options, Report, relief::Waiter};
 
-/// Concurrent logins to the other server. Below the servers' default `back_log`, above which TCP retries after a second.
+/// Concurrent logins to the other server. Below the servers' default `back_log`, above which TCP
+/// retries after a second.
 const MAX_STANDBY_LOGINS: usize = 32;
 
 /// What the service, its handles and its sessions share.
@@ -38,10 +45,11 @@ pub(crate) struct Registry {
     /// `None` serves nobody.
     pub(crate) side: Option<Side>,
     pub(crate) hold: Option<Hold>,
-    /// The round whose hold is incomplete, and admits logins because a transaction may be waiting for one.
+    /// The round whose hold is incomplete, and admits logins because a transaction may be waiting
+    /// for one.
     pub(crate) admitting_round: Option<u64>,
-    /// The prepared XA transactions by xid, each with the key of the session that has prepared it, and when. MySQL
-    /// detaches them from that session, and any other can end them.
+    /// The prepared XA transactions by xid, each with the key of the session that has prepared it,
+    /// and when. MySQL detaches them from that session, and any other can end them.
     pub(crate) prepared_xa: BTreeMap<Vec<u8>, (u64, Instant)>,
     pub(crate) survey: Option<Policy>,
     pub(crate) preparation: Option<Policy>,
@@ -51,7 +59,8 @@ pub(crate) struct Registry {
     /// By a key that ascends with each login.
     pub(crate) entries: BTreeMap<u64, Entry>,
     pub(crate) next_key: u64,
-    /// Each connection id that a client was told, with the key of its session. After a move, two may share an id.
+    /// Each connection id that a client was told, with the key of its session. After a move, two
+    /// may share an id.
     pub(crate) announced: BTreeSet<(u32, u64)>,
     pub(crate) counters: Counters,
 }
@@ -74,7 +83,8 @@ pub(crate) struct Entry {
     pub(crate) stage: Stage,
     /// The start of the login, or of the obstacle.
     pub(crate) since: Instant,
-    /// When the session has last published its stage. In a hold, it does so when a command begins or ends.
+    /// When the session has last published its stage. In a hold, it does so when a command begins
+    /// or ends.
     pub(crate) published_at: Instant,
     /// The command of a held session. The hold takes it to let it through.
     pub(crate) waiter: Option<Waiter>,
@@ -119,7 +129,8 @@ impl Shared {
         self.registry.lock()
     }
 
-    /// Applies `change`, begins a round if the sessions must react to it, and returns the current round.
+    /// Applies `change`, begins a round if the sessions must react to it, and returns the current
+    /// round.
     pub(crate) fn order(&self, change: impl FnOnce(&mut Registry)) -> u64 {
         let mut registry = self.lock();
         let before = (registry.round, registry.side, registry.order());
@@ -184,21 +195,32 @@ impl Entry {
 
     /// What the session has found before `round` is no evidence.
     pub(crate) fn stage_in(&self, round: u64) -> &Stage {
-        if self.round >= round || self.stage == Stage::Login { &self.stage } else { &Stage::Unchecked }
+        if self.round >= round || self.stage == Stage::Login {
+            &self.stage
+        } else {
+            &Stage::Unchecked
+        }
     }
 
     pub(crate) fn to_report(&self, round: u64) -> Report {
         let stage = self.stage_in(round);
         let (reason, is_transient) = match stage {
             Stage::Login => ("its login is not complete".to_owned(), true),
-            Stage::Unchecked => ("it was not checked, because a server has not answered yet".to_owned(), true),
+            Stage::Unchecked => {
+                ("it was not checked, because a server has not answered yet".to_owned(), true)
+            }
             Stage::Pinned(pin) => (pin.to_string(), pin.is_transient()),
             Stage::Denied | Stage::Unavailable | Stage::Ready => return self.report.clone(),
         };
         let is_idle_transaction = *stage == Stage::Pinned(Pin::IdleTransaction);
         let is_running = *stage == Stage::Pinned(Pin::Command);
-        let obstacle =
-            Obstacle { reason, is_transient, is_idle_transaction, is_running, duration: self.since.elapsed() };
+        let obstacle = Obstacle {
+            reason,
+            is_transient,
+            is_idle_transaction,
+            is_running,
+            duration: self.since.elapsed(),
+        };
         Report { obstacle: Some(obstacle), ..self.report.clone() }
     }
 }

@@ -1,8 +1,10 @@
-//! Decides which held commands may run after all, because an open transaction may be waiting for them (ADR 118).
+//! Decides which held commands may run after all, because an open transaction may be waiting for
+//! them (ADR 118).
 //!
-//! An application can wait for one connection while it has a transaction on another, and nothing in the protocol says
-//! so. The only sign is a pinned session that stays silent. No decision here affects safety: a session that is let
-//! through counts as not held until it has been captured again.
+//! An application can wait for one connection while it has a transaction on another, and nothing in
+//! the protocol says so. The only sign is a pinned session that stays silent. No decision here
+//! affects safety: a session that is let through counts as not held until it has been captured
+//! again.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,7 +23,8 @@ pub(crate) struct Waiter {
 /// The sessions of an incomplete hold at one moment, by their keys.
 #[derive(Default)]
 pub(crate) struct Situation {
-    /// The sessions that are pinned or have a prepared XA transaction, and since when their clients are silent.
+    /// The sessions that are pinned or have a prepared XA transaction, and since when their clients
+    /// are silent.
     pub(crate) silent: Vec<(u64, Instant)>,
     /// The sessions that are running a statement.
     pub(crate) running: Vec<u64>,
@@ -40,17 +43,26 @@ pub(crate) struct Relief {
     hold: Hold,
     started: Instant,
     longest_silence: Duration,
-    /// The session that was let through while no earlier one was still busy. Later commands may be its dependencies.
+    /// The session that was let through while no earlier one was still busy. Later commands may be
+    /// its dependencies.
     root: Option<u64>,
     /// When a transaction was last let through.
     passed_at: Option<Instant>,
-    /// The sessions that have waited for another. A pool tends to give the next outer transaction the same connection.
+    /// The sessions that have waited for another. A pool tends to give the next outer transaction
+    /// the same connection.
     outer: BTreeSet<u64>,
 }
 
 impl Relief {
     pub(crate) fn new(hold: Hold, started: Instant) -> Self {
-        Self { hold, started, longest_silence: Duration::ZERO, root: None, passed_at: None, outer: BTreeSet::new() }
+        Self {
+            hold,
+            started,
+            longest_silence: Duration::ZERO,
+            root: None,
+            passed_at: None,
+            outer: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn decide(&mut self, situation: &Situation, now: Instant) -> Decision {
@@ -58,15 +70,17 @@ impl Relief {
         self.longest_silence = silences.fold(self.longest_silence, Duration::max);
         // What is let through needs time to finish, before the hold fails or closes sessions.
         let end = self.started + self.percent(if self.hold.policy.closes_pinned { 60 } else { 90 });
-        let is_stalled = !situation.silent.is_empty() && self.longest_silence >= self.percent(10) && now < end;
+        let is_stalled =
+            !situation.silent.is_empty() && self.longest_silence >= self.percent(10) && now < end;
         let is_harmless = |waiter: &&Waiter| match waiter.intent {
             Intent::XaDecision => true,
             Intent::Statement => is_stalled,
             Intent::Transaction => false,
         };
-        let mut passes: Vec<u64> = situation.waiters.iter().filter(is_harmless).map(|waiter| waiter.key).collect();
-        // A client that is merely slow is better served by patience, and a large pool by an early start. The attempts
-        // alternate, so that each meets one that suits it.
+        let mut passes: Vec<u64> =
+            situation.waiters.iter().filter(is_harmless).map(|waiter| waiter.key).collect();
+        // A client that is merely slow is better served by patience, and a large pool by an early
+        // start. The attempts alternate, so that each meets one that suits it.
         let patience = self.percent(if self.hold.attempt.is_multiple_of(2) { 20 } else { 50 });
         if is_stalled && self.longest_silence >= patience && !self.hold.policy.closes_pinned {
             passes.extend(self.next_transaction(situation, now));
@@ -74,22 +88,29 @@ impl Relief {
         Decision { passes, admits_logins: is_stalled }
     }
 
-    /// Lets one transaction through at a time, so that the command which arrives next is probably its consequence.
-    /// Letting all through would begin as many outer transactions as it ends.
+    /// Lets one transaction through at a time, so that the command which arrives next is probably
+    /// its consequence. Letting all through would begin as many outer transactions as it ends.
     fn next_transaction(&mut self, situation: &Situation, now: Instant) -> Option<u64> {
-        let waiters = || situation.waiters.iter().filter(|waiter| waiter.intent == Intent::Transaction);
-        let is_new = |waiter: &&Waiter| self.passed_at.is_some_and(|passed_at| waiter.since > passed_at);
+        let waiters =
+            || situation.waiters.iter().filter(|waiter| waiter.intent == Intent::Transaction);
+        let is_new =
+            |waiter: &&Waiter| self.passed_at.is_some_and(|passed_at| waiter.since > passed_at);
         let consequence = waiters().filter(is_new).min_by_key(|waiter| waiter.since);
-        if consequence.is_none() && self.passed_at.is_some_and(|passed_at| now < passed_at + self.percent(2)) {
+        if consequence.is_none()
+            && self.passed_at.is_some_and(|passed_at| now < passed_at + self.percent(2))
+        {
             return None;
         }
         let silent = || situation.silent.iter().map(|(key, _)| *key);
-        let is_root_busy =
-            self.root.is_some_and(|root| situation.running.contains(&root) || silent().any(|key| key == root));
+        let is_root_busy = self.root.is_some_and(|root| {
+            situation.running.contains(&root) || silent().any(|key| key == root)
+        });
         let key = match consequence {
             Some(waiter) if is_root_busy => waiter.key,
             Some(_) | None => {
-                let delay = |key: u64| if self.outer.contains(&key) { self.percent(10) } else { Duration::ZERO };
+                let delay = |key: u64| {
+                    if self.outer.contains(&key) { self.percent(10) } else { Duration::ZERO }
+                };
                 let oldest = waiters().min_by_key(|waiter| waiter.since + delay(waiter.key))?.key;
                 self.root = Some(oldest);
                 oldest
@@ -111,14 +132,16 @@ mod tests {
 
     use super::*;
 
-    /// A thread that repeats an outer transaction, in which it waits for a command on another connection.
+    /// A thread that repeats an outer transaction, in which it waits for a command on another
+    /// connection.
     struct Worker {
         outer: Option<(u64, Instant)>,
         waiter: Waiter,
     }
 
-    /// Returns whether all outer transactions end within a hold. Half of the workers are in one when it begins. As in
-    /// the worst pool, every command gets a connection that the hold has not seen before.
+    /// Returns whether all outer transactions end within a hold. Half of the workers are in one
+    /// when it begins. As in the worst pool, every command gets a connection that the hold has not
+    /// seen before.
     fn settles(n_workers: u64, inner: Intent, policy: Policy) -> bool {
         let started = Instant::now();
         let mut next_key = 1_000;
@@ -129,9 +152,13 @@ mod tests {
         let mut workers = Vec::new();
         for key in 0..n_workers {
             let outer = key.is_multiple_of(2).then_some((key, started));
-            workers.push(Worker { outer, waiter: waiter(outer.map_or(Intent::Transaction, |_| inner), started) });
+            workers.push(Worker {
+                outer,
+                waiter: waiter(outer.map_or(Intent::Transaction, |_| inner), started),
+            });
         }
-        let mut relief = Relief::new(Hold { cutover: 1, attempt: 1, policy, max_wait_ms: 0 }, started);
+        let mut relief =
+            Relief::new(Hold { cutover: 1, attempt: 1, policy, max_wait_ms: 0 }, started);
         for elapsed_ms in (0..policy.max_hold_ms).step_by(2) {
             let situation = Situation {
                 silent: workers.iter().filter_map(|worker| worker.outer).collect(),
@@ -161,6 +188,8 @@ mod tests {
     #[test]
     fn no_transaction_begins_that_the_hold_may_close() {
         let closing = Policy { closes_pinned: true, ..Policy::default() };
-        assert!(settles(2, Intent::Statement, closing) && !settles(2, Intent::Transaction, closing));
+        assert!(
+            settles(2, Intent::Statement, closing) && !settles(2, Intent::Transaction, closing)
+        );
     }
 }

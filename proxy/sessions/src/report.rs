@@ -1,4 +1,5 @@
-//! What the proxy reveals about its sessions. It contains no password and no value from a statement.
+//! What the proxy reveals about its sessions. It contains no password and no value from a
+//! statement.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -14,13 +15,15 @@ pub struct Report {
     /// Its connection id in the other server. No command of the client goes there.
     pub standby_connection: Option<u64>,
     pub database: String,
-    /// Database and name of the tables that its statements had named at the last survey. They need not exist.
+    /// Database and name of the tables that its statements had named at the last survey. They need
+    /// not exist.
     pub tables: Vec<(String, String)>,
     pub obstacle: Option<Obstacle>,
     /// Why it cannot log in to the other server.
     pub login_error: Option<String>,
-    /// The other server has accepted the password, but the account is locked, as by an earlier cutover's write block.
-    /// The session can be held, and logs in when it moves. Its state has not been tried there.
+    /// The other server has accepted the password, but the account is locked, as by an earlier
+    /// cutover's write block. The session can be held, and logs in when it moves. Its state has not
+    /// been tried there.
     pub is_locked: bool,
     /// Its connection to the active server has TLS, and the one to the other server has none.
     pub loses_tls: bool,

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use crate::{
-    Handle, Options, error::End, login::Comparison, pump::Pump, registry::Shared, session::Session,
-    socket::error_packet, registration::Registration,
+    Handle, Options, error::End, login::Comparison, pump::Pump, registration::Registration,
+    registry::Shared, session::Session, socket::error_packet,
 };
 
 /// Connections that have not logged in yet. Further ones wait in the kernel's backlog.
@@ -35,34 +35,42 @@ pub struct Service {
 impl Service {
     pub fn new(listener: TcpListener, options: Options) -> (Self, Handle) {
         let shared = Arc::new(Shared::new(options));
-        (Self { listener, shared: shared.clone(), replaced: CancellationToken::new() }, Handle(shared))
+        (
+            Self { listener, shared: shared.clone(), replaced: CancellationToken::new() },
+            Handle(shared),
+        )
     }
 
-    /// Cancel this when another process accepts on the same socket. The service then accepts no more, and ends when
-    /// its sessions have.
+    /// Cancel this when another process accepts on the same socket. The service then accepts no
+    /// more, and ends when its sessions have.
     pub fn replaced(&self) -> CancellationToken {
         self.replaced.clone()
     }
 
-    /// Serves until `drain`. Then it closes the listener, ends each session once it has no transaction, lock or
-    /// temporary table, and returns after the last. A cutover goes first. Dropping the future closes all sessions.
+    /// Serves until `drain`. Then it closes the listener, ends each session once it has no
+    /// transaction, lock or temporary table, and returns after the last. A cutover goes first.
+    /// Dropping the future closes all sessions.
     // The box keeps the code of the sessions in this crate, which is optimised for speed.
     pub fn run(self, drain: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Self { listener, shared, replaced } = self;
             let Options { authenticator, source, target, .. } = &shared.options;
-            let _comparison = Comparison::start(authenticator.clone(), source.clone(), target.clone()).await;
+            let _comparison =
+                Comparison::start(authenticator.clone(), source.clone(), target.clone()).await;
             let logins = Arc::new(Semaphore::new(MAX_LOGINS));
             let mut tasks = JoinSet::new();
             loop {
-                let accept = async { (logins.clone().acquire_owned().await, listener.accept().await) };
+                let accept =
+                    async { (logins.clone().acquire_owned().await, listener.accept().await) };
                 tokio::select! {
                     biased;
                     () = drain.cancelled() => break,
                     () = replaced.cancelled() => break,
                     Some(result) = tasks.join_next() => log_panic(result),
                     (Ok(permit), accepted) = accept => match accepted {
-                        Ok((socket, address)) => drop(tasks.spawn(serve(shared.clone(), socket, address, permit))),
+                        Ok((socket, address)) => {
+                            drop(tasks.spawn(serve(shared.clone(), socket, address, permit)))
+                        }
                         Err(error) => {
                             warn!(%error, "cannot accept a connection");
                             sleep(ACCEPT_PAUSE).await;
@@ -99,18 +107,33 @@ fn log_panic(result: Result<(), JoinError>) {
     }
 }
 
-async fn serve(shared: Arc<Shared>, mut socket: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
-    let limit = shared.lock().hold.map_or(ADMISSION_LIMIT, |hold| Duration::from_millis(hold.max_wait_ms));
-    let Ok((registration, side)) = timeout(limit, Registration::admit(&shared, address)).await else {
+async fn serve(
+    shared: Arc<Shared>,
+    mut socket: TcpStream,
+    address: SocketAddr,
+    permit: OwnedSemaphorePermit,
+) {
+    let limit =
+        shared.lock().hold.map_or(ADMISSION_LIMIT, |hold| Duration::from_millis(hold.max_wait_ms));
+    let Ok((registration, side)) = timeout(limit, Registration::admit(&shared, address)).await
+    else {
         shared.lock().counters.n_failed_logins += 1;
-        let _ = socket.write_all(&error_packet(0, "no dm-master has confirmed which server is active")).await;
+        let _ = socket
+            .write_all(&error_packet(0, "no dm-master has confirmed which server is active"))
+            .await;
         return;
     };
     let options = &shared.options;
     let announce = |id| registration.announce(id, side);
     let on_response = || registration.publish(|entry| entry.silent_since = None);
-    let mut session = match options.authenticator.accept(socket, options.server(side), announce, on_response).await {
-        Ok((client, server, identity)) => Session::new(&registration, Pump::new(&registration, side, client, server, identity)),
+    let mut session = match options
+        .authenticator
+        .accept(socket, options.server(side), announce, on_response)
+        .await
+    {
+        Ok((client, server, identity)) => {
+            Session::new(&registration, Pump::new(&registration, side, client, server, identity))
+        }
         Err(error) if error.is_abandoned() => return,
         Err(error) => {
             shared.lock().counters.n_failed_logins += 1;
@@ -122,7 +145,11 @@ async fn serve(shared: Arc<Shared>, mut socket: TcpStream, address: SocketAddr, 
     shared.lock().counters.n_logins += 1;
     let Err(end) = registration.supervise(session.run()).await;
     match end {
-        End::Quit | End::Drained | End::Connection(_) | End::CommandRejected | End::ChangeUser(_) => {
+        End::Quit
+        | End::Drained
+        | End::Connection(_)
+        | End::CommandRejected
+        | End::ChangeUser(_) => {
             debug!(%address, reason = %end, "session ended");
         }
         End::Violation(_) | End::Evicted | End::Expired | End::Stranded(_) => {

@@ -1,5 +1,5 @@
-//! How one session obeys each order. It changes sides only with a capture after which it has forwarded nothing, and
-//! which the other server has restored completely. Otherwise it ends.
+//! How one session obeys each order. It changes sides only with a capture after which it has
+//! forwarded nothing, and which the other server has restored completely. Otherwise it ends.
 
 use std::{
     convert::Infallible,
@@ -18,12 +18,13 @@ use tracing::warn;
 use crate::{
     error::{End, Result},
     pump::Pump,
+    registration::{Registration, Round},
     registry::{Order, Stage},
     standby::{Failure, Standby},
-    registration::{Round, Registration},
 };
 
-/// How long an unneeded standby connection stays open, so that the next attempt of a cutover finds it.
+/// How long an unneeded standby connection stays open, so that the next attempt of a cutover finds
+/// it.
 const STANDBY_LINGER: Duration = Duration::from_secs(3);
 /// The longest that a rehearsal waits for an obstacle to end, whatever a hold may take.
 const MAX_PATIENCE: Duration = Duration::from_secs(2);
@@ -59,7 +60,8 @@ impl<'a> Session<'a> {
                 Order::Drain => Box::pin(self.drain(&round)).await?,
                 Order::Rehearse(policy) => Box::pin(self.rehearse(&round, policy)).await?,
                 Order::Hold(hold) => {
-                    held = Box::pin(self.hold(&round, hold)).await?.map(|snapshot| (snapshot, hold));
+                    held =
+                        Box::pin(self.hold(&round, hold)).await?.map(|snapshot| (snapshot, hold));
                     continue;
                 }
             }
@@ -67,12 +69,17 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Forwards until the next order, or until `is_done`. Its last argument says that a command has just begun or ended.
-    async fn forward(&mut self, mut is_done: impl FnMut(&mut Standby, &mut Context<'_>, bool) -> bool) -> Result<()> {
+    /// Forwards until the next order, or until `is_done`. Its last argument says that a command has
+    /// just begun or ended.
+    async fn forward(
+        &mut self,
+        mut is_done: impl FnMut(&mut Standby, &mut Context<'_>, bool) -> bool,
+    ) -> Result<()> {
         let mut is_boundary = false;
         loop {
             let unusual = poll_fn(|cx| {
-                while !self.registration.has_order() && !is_done(&mut self.standby, cx, is_boundary) {
+                while !self.registration.has_order() && !is_done(&mut self.standby, cx, is_boundary)
+                {
                     let was_idle = self.pump.is_idle();
                     let step = ready!(self.pump.poll_step(cx));
                     is_boundary = was_idle || self.pump.is_idle();
@@ -128,7 +135,10 @@ impl<'a> Session<'a> {
                 Err(pin) => {
                     // A running statement must not hide a temporary table.
                     lasting_pin = Some(pin).filter(|pin| !pin.is_transient()).or(lasting_pin);
-                    self.forward(|_, cx, is_boundary| patience.poll_unpin(cx).is_ready() || is_boundary).await?;
+                    self.forward(|_, cx, is_boundary| {
+                        patience.poll_unpin(cx).is_ready() || is_boundary
+                    })
+                    .await?;
                     continue;
                 }
             };
@@ -153,7 +163,8 @@ impl<'a> Session<'a> {
             match self.pump.capture(&round.programs, hold.policy).await? {
                 Err(pin) => self.publish(round.number, Stage::Pinned(pin), since),
                 Ok(snapshot) => {
-                    // A session that the other server has refused before stays pinned until it is accepted.
+                    // A session that the other server has refused before stays pinned until it is
+                    // accepted.
                     if matches!(self.stage(None), Stage::Ready | Stage::Unchecked) {
                         registration.publish(|entry| entry.stage = Stage::Unchecked);
                     }
@@ -162,7 +173,12 @@ impl<'a> Session<'a> {
                     }
                     self.publish(round.number, self.stage(None), since);
                     if self.stage(None) == Stage::Ready {
-                        if registration.until_order(self.await_pass(hold)).await.transpose()?.is_none() {
+                        if registration
+                            .until_order(self.await_pass(hold))
+                            .await
+                            .transpose()?
+                            .is_none()
+                        {
                             return Ok(Some(snapshot));
                         }
                         since = Instant::now();
@@ -184,11 +200,14 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Returns when the hold lets the client's next command through, and fails one that has been held for too long. An
-    /// idle session waits without a limit, and ignores its server: it can move without it.
+    /// Returns when the hold lets the client's next command through, and fails one that has been
+    /// held for too long. An idle session waits without a limit, and ignores its server: it can
+    /// move without it.
     async fn await_pass(&mut self, hold: Hold) -> Result<()> {
         let intent = self.pump.next_command().await?;
-        timeout(Duration::from_millis(hold.max_wait_ms), self.registration.await_pass(intent)).await.map_err(|_| End::Expired)
+        timeout(Duration::from_millis(hold.max_wait_ms), self.registration.await_pass(intent))
+            .await
+            .map_err(|_| End::Expired)
     }
 
     async fn switch(&mut self, snapshot: Snapshot, hold: Hold) -> Result<()> {
@@ -209,12 +228,17 @@ impl<'a> Session<'a> {
                     sleep(LOGIN_PAUSE).await;
                 }
                 Some(Err(failure)) => return Err(End::Stranded(failure.to_string())),
-                Some(Ok(())) | None => return Err(End::Stranded("the server closes its connections".to_owned())),
+                Some(Ok(())) | None => {
+                    return Err(End::Stranded("the server closes its connections".to_owned()));
+                }
             }
         };
         // The checklist has not seen a session that began after it.
         if self.pump.is_encrypted() && !connection.socket.stream.is_tls() {
-            warn!(user = self.pump.identity.user(), "session continues without TLS, which its new server lacks");
+            warn!(
+                user = self.pump.identity.user(),
+                "session continues without TLS, which its new server lacks"
+            );
         }
         self.standby = Standby::former(self.pump.switch(connection));
         self.registration.shared.lock().counters.n_moved += 1;
@@ -224,7 +248,12 @@ impl<'a> Session<'a> {
 
     fn start_trial(&mut self, snapshot: Option<Snapshot>) {
         let Pump { identity, side, .. } = &self.pump;
-        self.standby.start_trial(self.registration.shared.clone(), identity.clone(), side.other(), snapshot);
+        self.standby.start_trial(
+            self.registration.shared.clone(),
+            identity.clone(),
+            side.other(),
+            snapshot,
+        );
     }
 
     /// What follows from a capture and its trial.
@@ -241,21 +270,22 @@ impl<'a> Session<'a> {
     fn publish(&self, round: u64, stage: Stage, since: Instant) {
         let Self { registration, pump, standby } = self;
         let login_error = match &standby.verdict {
-            Some(Err(Failure::Locked(error) | Failure::Denied(error) | Failure::Unavailable(error))) => {
-                Some(error.clone())
-            }
+            Some(Err(
+                Failure::Locked(error) | Failure::Denied(error) | Failure::Unavailable(error),
+            )) => Some(error.clone()),
             Some(Ok(()) | Err(Failure::Pinned(_))) | None => None,
         };
         let user = pump.identity.user();
-        let database =
-            String::from_utf8_lossy(pump.protocol.database().unwrap_or_default()).replace(char::is_control, "?");
+        let database = String::from_utf8_lossy(pump.protocol.database().unwrap_or_default())
+            .replace(char::is_control, "?");
         registration.publish(|entry| {
             (entry.side, entry.round, entry.stage, entry.since) = (pump.side, round, stage, since);
             (entry.published_at, entry.waiter) = (Instant::now(), None);
             let report = &mut entry.report;
             report.loses_tls = pump.is_encrypted() && standby.is_plaintext();
             (report.user, report.database) = (user, database);
-            (report.connection, report.standby_connection) = (pump.connection_id.into(), standby.id());
+            (report.connection, report.standby_connection) =
+                (pump.connection_id.into(), standby.id());
             (report.login_error, report.is_locked) = (login_error, standby.is_locked());
         });
     }

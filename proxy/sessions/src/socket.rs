@@ -43,7 +43,11 @@ impl Socket {
     }
 
     /// Returns the length of what it has read. The end of the stream is an error.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         let mut buffer = ReadBuf::new(buffer);
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer))?;
         Poll::Ready(match buffer.filled().len() {
@@ -52,7 +56,8 @@ impl Socket {
         })
     }
 
-    /// Writes what the peer takes now, and copies the rest for [`Self::poll_flush`]. The socket must be flushed.
+    /// Writes what the peer takes now, and copies the rest for [`Self::poll_flush`]. The socket
+    /// must be flushed.
     pub(crate) fn write(&mut self, cx: &mut Context<'_>, mut bytes: &[u8]) -> io::Result<()> {
         debug_assert!(self.is_flushed());
         while !bytes.is_empty() {

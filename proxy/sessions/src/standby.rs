@@ -1,5 +1,5 @@
-//! A session's connection to the server that it does not use. Work on it runs in a task of its own, so that a slow or
-//! dead server never delays the client, and a login is never cut short.
+//! A session's connection to the server that it does not use. Work on it runs in a task of its own,
+//! so that a slow or dead server never delays the client, and a login is never cut short.
 
 use std::{
     sync::Arc,
@@ -24,7 +24,8 @@ use crate::{
 
 /// For a ping or a reset. A connection that takes longer is replaced.
 const PING_LIMIT: Duration = Duration::from_secs(5);
-/// A connection that has answered within this time gets no ping, so a hold after a survey needs none.
+/// A connection that has answered within this time gets no ping, so a hold after a survey needs
+/// none.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// For the restore of one session, which may prepare thousands of statements.
 const RESTORE_LIMIT: Duration = Duration::from_secs(30);
@@ -43,7 +44,8 @@ pub(crate) struct StandbyConnection {
     pub(crate) socket: Socket,
     pub(crate) id: u32,
     pub(crate) state: dm_proxy_protocol::Standby,
-    /// The session has come from it. The write block may allow no new login there, so it is kept for a rollback.
+    /// The session has come from it. The write block may allow no new login there, so it is kept
+    /// for a rollback.
     pub(crate) is_former: bool,
     pub(crate) answered_at: Instant,
 }
@@ -65,11 +67,17 @@ impl Standby {
     pub(crate) fn former(mut former: StandbyConnection) -> Self {
         Self::running(|_| async move {
             let reset = timeout(PING_LIMIT, former.state.reset(&mut former.socket)).await;
-            Self { connection: matches!(reset, Ok(Ok(()))).then(|| Box::new(former)), verdict: None, job: None }
+            Self {
+                connection: matches!(reset, Ok(Ok(()))).then(|| Box::new(former)),
+                verdict: None,
+                job: None,
+            }
         })
     }
 
-    fn running<Job: Future<Output = Self> + Send + 'static>(job: impl FnOnce(CancellationToken) -> Job) -> Self {
+    fn running<Job: Future<Output = Self> + Send + 'static>(
+        job: impl FnOnce(CancellationToken) -> Job,
+    ) -> Self {
         let abandoned = CancellationToken::new();
         Self {
             connection: None,
@@ -78,7 +86,8 @@ impl Standby {
         }
     }
 
-    /// Starts to log in to `side` if necessary, and to restore `snapshot`. The last job must have finished.
+    /// Starts to log in to `side` if necessary, and to restore `snapshot`. The last job must have
+    /// finished.
     pub(crate) fn start_trial(
         &mut self,
         shared: Arc<Shared>,
@@ -88,7 +97,8 @@ impl Standby {
     ) {
         let mut connection = self.connection.take();
         *self = Self::running(|abandoned| async move {
-            let verdict = trial(&mut connection, &shared, &identity, side, snapshot, abandoned).await;
+            let verdict =
+                trial(&mut connection, &shared, &identity, side, snapshot, abandoned).await;
             Self { connection, verdict: Some(verdict), job: None }
         });
     }
@@ -170,7 +180,8 @@ async fn trial(
         // Short sessions must not pile up logins behind a slow server.
         let turn = abandoned.run_until_cancelled(shared.standby_logins.acquire()).await;
         let _turn = turn.ok_or_else(|| Failure::Unavailable("the session has ended".to_owned()))?;
-        let login = shared.options.authenticator.connect(identity, shared.options.server(side)).await?;
+        let login =
+            shared.options.authenticator.connect(identity, shared.options.server(side)).await?;
         let socket = Socket::new(login.stream);
         let state = dm_proxy_protocol::Standby::new(Dialect::of(&login.version));
         slot.insert(Box::new(StandbyConnection {
@@ -182,12 +193,15 @@ async fn trial(
         }))
     };
     let Some(snapshot) = snapshot else { return Ok(()) };
-    let reason = match timeout(RESTORE_LIMIT, connection.state.restore(&mut connection.socket, &snapshot)).await {
-        Ok(Ok(())) => return Ok(()),
-        Ok(Err(Error::Pinned(pin))) => return Err(Failure::Pinned(pin)),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("the server has not restored the session within {RESTORE_LIMIT:?}"),
-    };
+    let reason =
+        match timeout(RESTORE_LIMIT, connection.state.restore(&mut connection.socket, &snapshot))
+            .await
+        {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(Error::Pinned(pin))) => return Err(Failure::Pinned(pin)),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("the server has not restored the session within {RESTORE_LIMIT:?}"),
+        };
     *slot = None;
     Err(Failure::Unavailable(reason))
 }

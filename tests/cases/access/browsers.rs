@@ -15,7 +15,15 @@ const PASSED: &str = "404 Not Found";
 async fn foreign_pages_are_refused(cluster: &Cluster, cookie: &str) -> Result<()> {
     let addr = cluster.master_addr("master1")?;
     let post = async |path: &str, header: &str| {
-        let args = ["-XPOST", "-H", "Content-Type: application/grpc", "-H", &format!("Cookie: {cookie}"), "-H", header];
+        let args = [
+            "-XPOST",
+            "-H",
+            "Content-Type: application/grpc",
+            "-H",
+            &format!("Cookie: {cookie}"),
+            "-H",
+            header,
+        ];
         curl(&format!("http://{addr}{path}"), &args).await
     };
     for path in [PAGE, "/dashboard/login", "/api/v1/tasks", "/pb.Master/ListConfigs"] {
@@ -27,8 +35,14 @@ async fn foreign_pages_are_refused(cluster: &Cluster, cookie: &str) -> Result<()
         let answer = post(PAGE, header).await?;
         assert!(answer.starts_with("HTTP/1.1") && !answer.contains("code=610"), "{answer}");
     }
-    has(curl(&format!("http://{addr}/api/v1/tasks"), &["-H", "Host: evil.example"]).await?, "61034");
-    assert_eq!(call(&cluster.peer_addr("master1")?, None, JOIN, &[("origin", "null")]).await?, Code::PermissionDenied);
+    has(
+        curl(&format!("http://{addr}/api/v1/tasks"), &["-H", "Host: evil.example"]).await?,
+        "61034",
+    );
+    assert_eq!(
+        call(&cluster.peer_addr("master1")?, None, JOIN, &[("origin", "null")]).await?,
+        Code::PermissionDenied
+    );
     Ok(())
 }
 
@@ -36,9 +50,11 @@ async fn foreign_pages_are_refused(cluster: &Cluster, cookie: &str) -> Result<()
 async fn foreign_pages_and_expired_cookies_are_refused() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let master_args = vec!["--allowed-hosts=dm.example".to_owned()];
-    let cluster =
-        Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 0, master_args, ..Options::default() })
-            .await?;
+    let cluster = Cluster::start(
+        folder.path(),
+        Options { n_masters: 1, n_workers: 0, master_args, ..Options::default() },
+    )
+    .await?;
     let addr = cluster.master_addr("master1")?;
     let get = async |path: &str, cookie: &str| {
         curl(&format!("http://{addr}{path}"), &["-H", &format!("Cookie: é=1; {cookie}")]).await
@@ -46,7 +62,11 @@ async fn foreign_pages_and_expired_cookies_are_refused() -> Result<()> {
     foreign_pages_are_refused(&cluster, "").await?;
     has(get(PAGE, "").await?, PASSED);
 
-    let admin = with_token(&cluster.dmctl(), folder.path(), &create_token(&cluster.dmctl(), "ada", "admin").await?)?;
+    let admin = with_token(
+        &cluster.dmctl(),
+        folder.path(),
+        &create_token(&cluster.dmctl(), "ada", "admin").await?,
+    )?;
     let token = create_token(&admin, "vi", "viewer").await?;
     has(get(PAGE, "").await?, "location: /dashboard/login?next=%2Fdashboard%2Fnothing");
     has(get("/dashboard/?token=wrong", "").await?, "next=%2Fdashboard%2F&reason=invalid");
@@ -68,7 +88,8 @@ async fn foreign_pages_and_expired_cookies_are_refused() -> Result<()> {
 }
 
 fn cookie_of_1970(token: &str) -> Result<String> {
-    let grant = Change::Grant { name: "vi".into(), role: Role::Admin, token: Some(Digest::of(token)) };
+    let grant =
+        Change::Grant { name: "vi".into(), role: Role::Admin, token: Some(Digest::of(token)) };
     let rules = Rules::default().changed(&[grant], Digest::default())?;
     Ok(session::begin(
         &Policy { rules: &rules, admin_token: None, cluster_token: None, has_tls: false },

@@ -10,13 +10,17 @@ use dm_tests::{
 };
 use tonic::Code;
 
-use crate::access::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, words};
+use crate::access::fixture::{
+    ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, words,
+};
 
 /// The flags and the identity of a new certificate.
 pub(crate) fn sign(authority: &Authority, name: &str) -> Result<(Vec<String>, Tls)> {
     let signed = authority.sign(name, &["127.0.0.1", &format!("{name}.example")])?;
-    let [ca, cert, key] = [authority.ca(), signed.cert, signed.key].map(|path| path.display().to_string());
-    let flags = vec![format!("--ssl-ca={ca}"), format!("--ssl-cert={cert}"), format!("--ssl-key={key}")];
+    let [ca, cert, key] =
+        [authority.ca(), signed.cert, signed.key].map(|path| path.display().to_string());
+    let flags =
+        vec![format!("--ssl-ca={ca}"), format!("--ssl-cert={cert}"), format!("--ssl-key={key}")];
     Ok((flags, Tls::load(PemFiles { ca, cert, key, allowed_cn: Vec::new() })?))
 }
 
@@ -52,18 +56,28 @@ async fn workers_and_prometheus_cannot_export_passwords() -> Result<()> {
         (&cluster.worker_addr("worker1")?, "pb.Worker/ShowRefusedRows"),
     ] {
         for tls in [&worker, &prometheus] {
-            assert_eq!(call(addr, Some(tls), method, &[]).await?, Code::PermissionDenied, "{method}");
+            assert_eq!(
+                call(addr, Some(tls), method, &[]).await?,
+                Code::PermissionDenied,
+                "{method}"
+            );
         }
     }
     assert_eq!(call(&addr, Some(&prometheus), ATTACH, &[]).await?, Code::PermissionDenied);
     assert_eq!(call(&addr, Some(&worker), ATTACH, &[]).await?, Code::Ok);
     let files = ca.path_of("prometheus");
-    let flags = format!("--cacert {} --cert {} --key {}", ca.ca().display(), files.cert.display(), files.key.display());
+    let flags = format!(
+        "--cacert {} --cert {} --key {}",
+        ca.ca().display(),
+        files.cert.display(),
+        files.key.display()
+    );
     has(curl(&format!("https://{addr}/metrics"), &words(&flags)).await?, "access_denied");
 
     cluster.join_master("master2")?;
     let admin = admin.at(cluster.master_addr("master2")?);
-    audited(&admin, &["prometheus admin done config export", "dm-worker worker denied backup"]).await?;
+    audited(&admin, &["prometheus admin done config export", "dm-worker worker denied backup"])
+        .await?;
     admin.ok(&words("access revoke dm-worker")).await?;
     wait::until("the worker's stream to end", LIMIT, || async {
         Ok(cluster.log_lines_with("refuses this worker").pop())
@@ -80,10 +94,14 @@ async fn the_web_port_needs_a_token_and_no_certificate() -> Result<()> {
     let web = format!("127.0.0.1:{}", free_port()?);
     let ca = Authority::create(folder.path(), "ca")?;
     let master_args = [sign(&ca, "dm-master")?.0, vec![format!("--web-addr={web}")]].concat();
-    let cluster =
-        Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 0, master_args, ..Options::default() })
-            .await?;
-    let get = async |path: &str| curl(&format!("https://{web}{path}"), &["--cacert", &ca.ca().to_string_lossy()]).await;
+    let cluster = Cluster::start(
+        folder.path(),
+        Options { n_masters: 1, n_workers: 0, master_args, ..Options::default() },
+    )
+    .await?;
+    let get = async |path: &str| {
+        curl(&format!("https://{web}{path}"), &["--cacert", &ca.ca().to_string_lossy()]).await
+    };
     has(get("/api/v1/tasks").await?, "61030");
     for path in ["/metrics", "/pb.Master/ListConfigs"] {
         has(get(path).await?, "only the console");

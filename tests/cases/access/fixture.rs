@@ -22,8 +22,12 @@ pub(crate) fn words(line: &str) -> Vec<&str> {
 
 pub(crate) async fn create_token(dmctl: &Dmctl, name: &str, role: &str) -> Result<String> {
     // A new cluster needs a moment to raise its version.
-    let create = || async { dmctl.ok(&["access", "create-token", name, "--role", role]).await.map(Some) };
-    Ok(wait::until("a token", LIMIT, create).await?["token"].as_str().context("read the token")?.to_owned())
+    let create =
+        || async { dmctl.ok(&["access", "create-token", name, "--role", role]).await.map(Some) };
+    Ok(wait::until("a token", LIMIT, create).await?["token"]
+        .as_str()
+        .context("read the token")?
+        .to_owned())
 }
 
 pub(crate) fn with_token(dmctl: &Dmctl, folder: &Path, token: &str) -> Result<Dmctl> {
@@ -49,9 +53,16 @@ pub(crate) async fn audited(dmctl: &Dmctl, expected: &[&str]) -> Result<()> {
         let answer = dmctl.ok(&["audit"]).await?;
         let records = answer["records"].as_array().context("read the records")?.iter();
         let lines: Vec<_> = records
-            .map(|it| ["caller", "role", "outcome", "command"].map(|key| it[key].as_str().unwrap_or("?")).join(" "))
+            .map(|it| {
+                ["caller", "role", "outcome", "command"]
+                    .map(|key| it[key].as_str().unwrap_or("?"))
+                    .join(" ")
+            })
             .collect();
-        ensure!(expected.iter().all(|it| lines.iter().any(|line| line.starts_with(it))), "{lines:#?}");
+        ensure!(
+            expected.iter().all(|it| lines.iter().any(|line| line.starts_with(it))),
+            "{lines:#?}"
+        );
         Ok(Some(()))
     })
     .await
@@ -82,6 +93,8 @@ pub(crate) async fn call(
         request.metadata_mut().insert(*name, value.parse()?);
     }
     client.ready().await?;
-    let answer = client.server_streaming(request, format!("/{method}").parse()?, ProstCodec::<(), ()>::default()).await;
+    let answer = client
+        .server_streaming(request, format!("/{method}").parse()?, ProstCodec::<(), ()>::default())
+        .await;
     Ok(answer.map_or_else(|status| status.code(), |_| Code::Ok))
 }

@@ -8,7 +8,9 @@ use nix::sys::signal::Signal;
 use tonic::Code;
 
 use crate::{
-    access::fixture::{ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, with_token},
+    access::fixture::{
+        ATTACH, JOIN, LIMIT, audited, call, create_token, curl, has, output, with_token,
+    },
     migrate::fixture::{Shop, proc_file},
 };
 
@@ -18,7 +20,10 @@ async fn neither_another_user_nor_a_viewer_gets_a_password_or_a_row() -> Result<
     for server in [&shop.source, &shop.target] {
         server.execute_as_root(&["GRANT ALL ON *.* TO app IDENTIFIED BY 's3cret'"]).await?;
     }
-    let run = shop.migrate("mysql://app:s3cret@SRC/shop mysql://app:s3cret@DST")?.prints("In sync").await?;
+    let run = shop
+        .migrate("mysql://app:s3cret@SRC/shop mysql://app:s3cret@DST")?
+        .prints("In sync")
+        .await?;
     let file = shop.folder().join(format!("dm/tokens/{}", shop.port));
     assert_eq!(fs::metadata(&file)?.permissions().mode() & 0o777, 0o600);
     let token = fs::read_to_string(&file)?;
@@ -62,7 +67,12 @@ async fn every_port_is_closed(shop: &Shop) -> Result<()> {
     has(curl(&format!("http://{master}/api/v1/sources"), &[]).await?, "61030");
     let other_home = tempfile::tempdir()?;
     let stranger = Dmctl::new(vec![master], other_home.path().to_owned());
-    for line in ["config export", "backup --output b", "query-status", "access create-token me --role admin"] {
+    for line in [
+        "config export",
+        "backup --output b",
+        "query-status",
+        "access create-token me --role admin",
+    ] {
         has(output(&stranger, line).await?, "61030");
     }
     Ok(())
@@ -74,7 +84,9 @@ async fn a_viewer_sees_no_secret(shop: &Shop) -> Result<()> {
     let viewer = with_token(&owner, shop.folder(), &create_token(&owner, "vi", "viewer").await?)?;
     shop.target.execute(&["ALTER TABLE shop.users MODIFY name VARCHAR(5)"]).await?;
     shop.source.execute(&["INSERT INTO shop.users VALUES (3, 's3cret row')"]).await?;
-    let shown = || async { Ok(output(&owner, "show-refused-row shop").await?.contains("s3cret row").then_some(())) };
+    let shown = || async {
+        Ok(output(&owner, "show-refused-row shop").await?.contains("s3cret row").then_some(()))
+    };
     wait::until("the refused row", LIMIT, shown).await?;
     for line in [
         "query-status shop",

@@ -4,8 +4,9 @@ use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Context, Result, bail};
 use dm_proto::proxy::{
-    Answer, Hello, LeaderMessage, Logins, NativeLogin, ProxyMessage, Question, Report, Survey, answer,
-    leader_message::Body as Down, proxies_client::ProxiesClient, proxy_message::Body as Up, question,
+    Answer, Hello, LeaderMessage, Logins, NativeLogin, ProxyMessage, Question, Report, Survey,
+    answer, leader_message::Body as Down, proxies_client::ProxiesClient, proxy_message::Body as Up,
+    question,
 };
 use dm_proxy_protocol::handshake::{Plugin, Secret};
 use dm_runtime::{
@@ -24,10 +25,11 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{Code, Streaming};
 
 use crate::{
-    access::{    certificates::sign,
-    fixture::{LIMIT, audited, call, curl, has, output, words},
-    migrate::addresses,
-},
+    access::{
+        certificates::sign,
+        fixture::{LIMIT, audited, call, curl, has, output, words},
+        migrate::addresses,
+    },
     migrate::fixture::Shop,
 };
 
@@ -43,9 +45,12 @@ impl Thief {
     async fn attach(addr: &str, tls: Option<&Tls>, bearer: Bearer, task: &str) -> Result<Self> {
         let dialer = Dialer::new(ChannelLimits { connect: LIMIT, keepalive: LIMIT }, tls.cloned());
         let mut client = ProxiesClient::with_interceptor(dialer.connect(addr).await?, bearer);
-        let [name, instance_uuid, address, task] = ["thief", "uuid", "web:6033", task].map(str::to_owned);
+        let [name, instance_uuid, address, task] =
+            ["thief", "uuid", "web:6033", task].map(str::to_owned);
         let (outbox, queue) = mpsc::channel(16);
-        outbox.send(Up::Hello(Hello { name, instance_uuid, address, task, ..Hello::default() })).await?;
+        outbox
+            .send(Up::Hello(Hello { name, instance_uuid, address, task, ..Hello::default() }))
+            .await?;
         let messages = ReceiverStream::new(queue).map(|body| ProxyMessage { body: Some(body) });
         Ok(Self { outbox, inbox: client.attach_proxy(messages).await?.into_inner() })
     }
@@ -55,7 +60,13 @@ impl Thief {
         let status = serde_json::to_vec(&dm_proxy_gate::Status::default())?;
         let report = Report { status: status.into(), ..Report::default() };
         loop {
-            match self.inbox.message().await?.and_then(|message| message.body).context("the stream has ended")? {
+            match self
+                .inbox
+                .message()
+                .await?
+                .and_then(|message| message.body)
+                .context("the stream has ended")?
+            {
                 Down::Directive(_) => drop(self.outbox.send(Up::Report(report.clone())).await),
                 other => return Ok(other),
             }
@@ -75,7 +86,10 @@ impl Thief {
         let login = |&(user, password): &(&str, &str)| NativeLogin {
             user: user.to_owned().into(),
             nonce: vec![7; 20].into(),
-            answer: Secret::Password(password.into()).answer(&Plugin::Native, &[7; 20]).unwrap_or_default().into(),
+            answer: Secret::Password(password.into())
+                .answer(&Plugin::Native, &[7; 20])
+                .unwrap_or_default()
+                .into(),
         };
         loop {
             let Down::Question(Question { id, body: Some(question) }) = self.next().await? else {
@@ -109,9 +123,11 @@ async fn every_method_is_denied(
             "pb.Worker" => worker,
             _ => master,
         };
-        let paths = service.methods().map(|method| format!("{}/{}", service.full_name(), method.name()));
+        let paths =
+            service.methods().map(|method| format!("{}/{}", service.full_name(), method.name()));
         for path in paths.filter(|path| path != ATTACH_PROXY) {
-            // Without TLS, it gives everybody who knows the worker's name what the worker's `/metrics` gives.
+            // Without TLS, it gives everybody who knows the worker's name what the worker's
+            // `/metrics` gives.
             let is_public = tls.is_none() && path == "pb.Worker/GetDiagnostics";
             let expected = if is_public { Code::NotFound } else { Code::PermissionDenied };
             assert_eq!(call(addr, tls, &path, headers).await?, expected, "{path}");
@@ -127,12 +143,14 @@ async fn every_method_is_denied(
 /// Of the accounts whose login the thief shows, it gets only the application's hash.
 async fn only_the_application_has_its_hash_handed_out(shop: &Shop, thief: Thief) -> Result<()> {
     let accounts = [
-        "GRANT SELECT ON shop.* TO app IDENTIFIED BY 'a', guessed IDENTIFIED BY 'g', unused IDENTIFIED BY 'u'",
+        "GRANT SELECT ON shop.* TO app IDENTIFIED BY 'a', guessed IDENTIFIED BY 'g', \
+         unused IDENTIFIED BY 'u'",
         "GRANT SELECT ON shop.* TO boss IDENTIFIED BY 'b'",
         "GRANT CREATE USER ON *.* TO boss",
         "GRANT SELECT ON crm.* TO tenant IDENTIFIED BY 't'",
     ];
-    let logins = [("app", "a"), ("guessed", "wrong"), ("boss", "b"), ("tenant", "t"), ("mover", "s3cret")];
+    let logins =
+        [("app", "a"), ("guessed", "wrong"), ("boss", "b"), ("tenant", "t"), ("mover", "s3cret")];
     let dry_run = async {
         shop.source.execute_as_root(&accounts).await?;
         output(&shop.dmctl(), "cutover shop --dry-run").await
@@ -151,7 +169,10 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
     for server in [&shop.source, &shop.target] {
         server.execute_as_root(&["GRANT ALL ON *.* TO mover IDENTIFIED BY 's3cret'"]).await?;
     }
-    let run = shop.migrate("mysql://mover:s3cret@SRC/shop mysql://mover:s3cret@DST")?.prints("dm-proxy --").await?;
+    let run = shop
+        .migrate("mysql://mover:s3cret@SRC/shop mysql://mover:s3cret@DST")?
+        .prints("dm-proxy --")
+        .await?;
     let file = shop.folder().join("dm/migrate/shop/proxy-token");
     assert_eq!(fs::metadata(&file)?.permissions().mode() & 0o777, 0o600);
     let token = fs::read_to_string(&file)?.trim().to_owned();
@@ -178,7 +199,11 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
     let headers = [("authorization", bearer.as_str())];
     every_method_is_denied(&ports, None, &headers).await?;
     for path in ["api/v1/sources", "dashboard/", "metrics", "status"] {
-        has(curl(&format!("http://{master}/{path}"), &["-H", &format!("Authorization: {bearer}")]).await?, "61039");
+        has(
+            curl(&format!("http://{master}/{path}"), &["-H", &format!("Authorization: {bearer}")])
+                .await?,
+            "61039",
+        );
     }
     has(curl(&format!("http://{master}/dashboard/?token={token}"), &[]).await?, "reason=invalid");
 
@@ -191,25 +216,36 @@ async fn a_stolen_token_only_attaches_to_its_task_until_it_is_revoked() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_no_proxy() -> Result<()> {
+async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_no_proxy()
+-> Result<()> {
     let folder = tempfile::tempdir()?;
     let ca = Authority::create(folder.path(), "ca")?;
     let master_args = sign(&ca, "dm-master")?.0;
     let (worker_args, worker) = sign(&ca, "dm-worker")?;
-    let options = Options { n_masters: 1, n_workers: 1, master_args, worker_args, ..Options::default() };
+    let options =
+        Options { n_masters: 1, n_workers: 1, master_args, worker_args, ..Options::default() };
     let cluster = Cluster::start(folder.path(), options).await?;
     let admin = cluster.dmctl().with_flags(sign(&ca, "ada")?.0);
     let web = sign(&ca, "web")?.1;
-    let grant = || async { admin.ok(&words("access grant web --role proxy --task shop")).await.map(Some) };
+    let grant =
+        || async { admin.ok(&words("access grant web --role proxy --task shop")).await.map(Some) };
     wait::until("the proxy's rule", LIMIT, grant).await?;
     has(output(&admin, "access grant dm-worker --role proxy --task shop").await?, "61044");
     admin.ok(&words("access grant ada --role admin")).await?;
 
-    let ports = [cluster.master_addr("master1")?, cluster.peer_addr("master1")?, cluster.worker_addr("worker1")?];
+    let ports = [
+        cluster.master_addr("master1")?,
+        cluster.peer_addr("master1")?,
+        cluster.worker_addr("worker1")?,
+    ];
     let scrape = async |name: &str| {
         let files = ca.path_of(name);
-        let flags =
-            format!("--cacert {} --cert {} --key {}", ca.ca().display(), files.cert.display(), files.key.display());
+        let flags = format!(
+            "--cacert {} --cert {} --key {}",
+            ca.ca().display(),
+            files.cert.display(),
+            files.key.display()
+        );
         curl(&format!("https://{}/metrics", ports[2]), &words(&flags)).await
     };
     // A worker learns of a rule with the answer to its next heartbeat.
@@ -219,7 +255,10 @@ async fn a_stolen_certificate_opens_nothing_else_and_that_of_a_worker_attaches_n
     .await?;
     has(scrape("ada").await?, "dm_worker_cpu_usage");
     every_method_is_denied(&ports, Some(&web), &[]).await?;
-    has(Thief::attach(&ports[0], Some(&web), Bearer::default(), "crm").await?.rejection().await?, "61039");
+    has(
+        Thief::attach(&ports[0], Some(&web), Bearer::default(), "crm").await?.rejection().await?,
+        "61039",
+    );
     assert_eq!(call(&ports[0], Some(&web), ATTACH_PROXY, &[]).await?, Code::Ok);
     assert_eq!(call(&ports[0], Some(&worker), ATTACH_PROXY, &[]).await?, Code::PermissionDenied);
     admin.ok(&words("access revoke web")).await?;

@@ -36,7 +36,12 @@ impl Application {
     }
 
     async fn download(name: &'static str, driver: [&'static str; 2]) -> Result<Self> {
-        Ok(Self { name, fixes: Vec::new(), driver, folder: output(["sh", "get.sh"], &[name]).await? })
+        Ok(Self {
+            name,
+            fixes: Vec::new(),
+            driver,
+            folder: output(["sh", "get.sh"], &[name]).await?,
+        })
     }
 
     pub(crate) async fn run(&self, step: &str, server: &Server) -> Result<String> {
@@ -58,13 +63,16 @@ pub(crate) fn log_of(action: &str, log: &str) -> Result<String> {
     const MARKER: &str = "SET @action = ";
     let mut parts = log.split(MARKER);
     let setup = parts.next().unwrap_or_default();
-    let own = parts.find(|it| it.starts_with(&format!("'{action}'"))).context("find the action in the log")?;
+    let own = parts
+        .find(|it| it.starts_with(&format!("'{action}'")))
+        .context("find the action in the log")?;
     Ok(format!("{setup}{MARKER}{}\n", own.rsplit_once('\n').unwrap_or_default().0))
 }
 
 async fn output([interpreter, script]: [&str; 2], arguments: &[&str]) -> Result<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("applications").join(script);
-    let output = Command::new(interpreter).arg(path).args(arguments).kill_on_drop(true).output().await?;
+    let output =
+        Command::new(interpreter).arg(path).args(arguments).kill_on_drop(true).output().await?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     ensure!(output.status.success(), "{script} {arguments:?} failed: {stdout}{stderr}");
     Ok(stdout.trim().to_owned())

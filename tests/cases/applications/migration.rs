@@ -26,12 +26,19 @@ pub(crate) struct Migration {
 
 impl Migration {
     /// Starts the servers, with the account `app` on both and an empty database in the source.
-    pub(crate) async fn prepare(name: &'static str, source: Version, target: Version) -> Result<Self> {
+    pub(crate) async fn prepare(
+        name: &'static str,
+        source: Version,
+        target: Version,
+    ) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (source, target, cluster) = tokio::try_join!(
             Server::start(source, ServerOptions::default().with("--performance-schema=ON")),
             Server::start(target, ServerOptions::default().with_server_id(2)),
-            Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }),
+            Cluster::start(
+                folder.path(),
+                Options { n_masters: 1, n_workers: 1, ..Options::default() }
+            ),
         )?;
         let grant = format!("GRANT ALL ON {name}.* TO app");
         for server in [&source, &target] {
@@ -45,7 +52,8 @@ impl Migration {
     pub(crate) async fn start(&self) -> Result<()> {
         let [from, to] = [&self.source, &self.target].map(|it| config_text::database(it.port()));
         let task = format!(
-            "{}mysql-instances: [{{source-id: s, block-allow-list: b}}]\nblock-allow-list: {{b: {{do-dbs: [{}]}}}}\n",
+            "{}mysql-instances: [{{source-id: s, block-allow-list: b}}]\n\
+             block-allow-list: {{b: {{do-dbs: [{}]}}}}\n",
             config_text::task_head(self.name, "all", &to),
             self.name
         );
@@ -68,10 +76,15 @@ impl Migration {
         .await
     }
 
-    /// The result of `usage`, and the source's general log of it. `performance_schema` forgets earlier statements.
-    pub(crate) async fn record<T>(&self, usage: impl Future<Output = Result<T>>) -> Result<(T, String)> {
+    /// The result of `usage`, and the source's general log of it. `performance_schema` forgets
+    /// earlier statements.
+    pub(crate) async fn record<T>(
+        &self,
+        usage: impl Future<Output = Result<T>>,
+    ) -> Result<(T, String)> {
         let file = self.source.dir().join("general.log");
-        let enable = format!("SET GLOBAL general_log_file = '{}', GLOBAL general_log = ON", file.display());
+        let enable =
+            format!("SET GLOBAL general_log_file = '{}', GLOBAL general_log = ON", file.display());
         let digests = "TRUNCATE performance_schema.events_statements_summary_by_digest";
         self.source.execute_as_root(&[digests, &enable]).await?;
         let result = usage.await?;
@@ -83,7 +96,8 @@ impl Migration {
     pub(crate) async fn check(&self, log: Option<&str>) -> Result<Value> {
         fs::write(self.folder.path().join("workload.log"), log.unwrap_or_default())?;
         let origin = if log.is_some() { "--log=workload.log" } else { "--forget-log" };
-        let mut answer = self.cluster.dmctl().json(&["check-statements", self.name, origin]).await?;
+        let mut answer =
+            self.cluster.dmctl().json(&["check-statements", self.name, origin]).await?;
         ensure!(answer["check"]["state"].as_str().is_some_and(|it| it != "failed"), "{answer:#}");
         Ok(answer["check"].take())
     }
@@ -97,16 +111,30 @@ impl Migration {
         start_mirror(&self.cluster, self.name).await?;
         usage.await?;
         let mut answer = self.cluster.dmctl().json(&["mirror", self.name, "--stop"]).await?;
-        println!("{}", self.cluster.dmctl().run(&["mirror", self.name, "--stop", "--output=table"]).await?.stdout);
+        println!(
+            "{}",
+            self.cluster
+                .dmctl()
+                .run(&["mirror", self.name, "--stop", "--output=table"])
+                .await?
+                .stdout
+        );
         Ok(answer["mirror"].take())
     }
 
     /// Cuts over, and accepts the differences between the servers that the checklist still reports.
     pub(crate) async fn cut_over(&self) -> Result<()> {
-        let mut command = vec!["cutover", self.name, "--block=accounts", "--accept-items=schema,settings,statements"];
+        let mut command = vec![
+            "cutover",
+            self.name,
+            "--block=accounts",
+            "--accept-items=schema,settings,statements",
+        ];
         command.extend((self.target.version() == Version::TIDB).then_some("--no-reverse"));
         let answer = self.cluster.dmctl().ok(&command).await.context("cut over")?;
-        for item in items(&answer["cutover"]["checklist"]["items"]).filter(|it| it["state"] == "accepted") {
+        for item in
+            items(&answer["cutover"]["checklist"]["items"]).filter(|it| it["state"] == "accepted")
+        {
             for finding in items(&item["findings"]).filter(|it| it["severity"] == "accepted") {
                 println!("accepted in {}: {}", text(&item["title"]), text(&finding["msg"]));
             }
@@ -117,10 +145,19 @@ impl Migration {
 
 /// Prints the findings and gaps of a check.
 pub(crate) fn print(origin: &str, check: &Value) {
-    let [total, checked, compared] = ["total", "checked", "compared"].map(|it| text(&check[it]["calls"]));
-    println!("{origin}: {total} calls, {checked} checked ({}%), {compared} compared", check["checkedPercent"]);
+    let [total, checked, compared] =
+        ["total", "checked", "compared"].map(|it| text(&check[it]["calls"]));
+    println!(
+        "{origin}: {total} calls, {checked} checked ({}%), {compared} compared",
+        check["checkedPercent"]
+    );
     for group in items(&check["findings"]).chain(items(&check["gaps"])) {
-        println!("  {}, {} calls: {}", text(&group["effect"]), text(&group["count"]["calls"]), text(&group["msg"]));
+        println!(
+            "  {}, {} calls: {}",
+            text(&group["effect"]),
+            text(&group["count"]["calls"]),
+            text(&group["msg"])
+        );
         println!("    fix: {} {}", text(&group["fix"]), text(&group["command"]));
         if let Some(statement) = group["statements"].get(0) {
             println!("    {}\n      {}", text(&statement["text"]), text(&statement["observation"]));

@@ -1,4 +1,5 @@
-//! One tab of a headless Chromium, driven by the DevTools protocol over a pipe. Chromium exits when the pipe closes.
+//! One tab of a headless Chromium, driven by the DevTools protocol over a pipe. Chromium exits when
+//! the pipe closes.
 
 use std::{fs, process::Stdio, time::Duration};
 
@@ -14,9 +15,11 @@ use tokio::{
 pub(crate) const LIMIT: Duration = Duration::from_secs(150);
 
 /// The protocol uses the file descriptors 3 and 4. The sandbox does not work as root.
-const LAUNCH: &str = "exec chromium --headless --no-sandbox --disable-gpu --hide-scrollbars --no-proxy-server \
-    --disable-background-networking --disable-component-update --disable-extensions --font-render-hinting=none \
-    --disable-features=BackForwardCache --no-startup-window --user-data-dir=profile --remote-debugging-pipe 3<&0 4>&1 >log 2>&1";
+const LAUNCH: &str = "exec chromium --headless --no-sandbox --disable-gpu \
+                      --hide-scrollbars --no-proxy-server --disable-background-networking \
+                      --disable-component-update --disable-extensions --font-render-hinting=none \
+                      --disable-features=BackForwardCache --no-startup-window \
+                      --user-data-dir=profile --remote-debugging-pipe 3<&0 4>&1 >log 2>&1";
 
 pub(crate) struct Chromium {
     /// The URL of every request of the tab.
@@ -35,9 +38,14 @@ impl Chromium {
     pub(crate) async fn start() -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let mut command = Command::new("sh");
-        command.args(["-c", LAUNCH]).current_dir(folder.path()).env("TMPDIR", folder.path()).kill_on_drop(true);
+        command
+            .args(["-c", LAUNCH])
+            .current_dir(folder.path())
+            .env("TMPDIR", folder.path())
+            .kill_on_drop(true);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let (input, output) = process.stdin.take().zip(process.stdout.take()).context("open the pipes")?;
+        let (input, output) =
+            process.stdin.take().zip(process.stdout.take()).context("open the pipes")?;
         let output = BufReader::new(output).split(0);
         let mut it = Self {
             requests: Vec::new(),
@@ -65,7 +73,9 @@ impl Chromium {
             request["sessionId"] = session.clone();
         }
         self.input.write_all(format!("{request}\0").as_bytes()).await?;
-        let mut response = timeout(LIMIT, self.response()).await.with_context(|| format!("wait for {method}"))??;
+        let mut response = timeout(LIMIT, self.response())
+            .await
+            .with_context(|| format!("wait for {method}"))??;
         ensure!(response["error"].is_null(), "{method}: {}", response["error"]);
         Ok(response["result"].take())
     }
@@ -81,8 +91,9 @@ impl Chromium {
         loop {
             let bytes = self.output.next_segment().await?;
             let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
-            let bytes =
-                bytes.with_context(|| format!("Chromium is not running; `make setup` installs it: {}", log()))?;
+            let bytes = bytes.with_context(|| {
+                format!("Chromium is not running; `make setup` installs it: {}", log())
+            })?;
             let message: Value = serde_json::from_slice(&bytes)?;
             let event = &message["params"];
             match message["method"].as_str() {
@@ -91,7 +102,9 @@ impl Chromium {
                     self.requests.extend(event["request"]["url"].as_str().map(str::to_owned))
                 }
                 Some("Runtime.exceptionThrown") => self.errors.push(event.to_string()),
-                Some("Log.entryAdded") if event["entry"]["source"] == "security" => self.errors.push(event.to_string()),
+                Some("Log.entryAdded") if event["entry"]["source"] == "security" => {
+                    self.errors.push(event.to_string())
+                }
                 _ => {}
             }
         }

@@ -13,8 +13,10 @@ use crate::browser::{fixture::*, operations::confirm, page::Page};
 
 const SUMMARY: &str = "task?name=billing";
 const TAB: &str = "task?name=billing&tab=cutover";
-const APPLICATION: [&str; 2] =
-    ["CREATE USER app@'%' IDENTIFIED BY 's3cret'", "GRANT SELECT, INSERT, UPDATE, DELETE ON billing.* TO app@'%'"];
+const APPLICATION: [&str; 2] = [
+    "CREATE USER app@'%' IDENTIFIED BY 's3cret'",
+    "GRANT SELECT, INSERT, UPDATE, DELETE ON billing.* TO app@'%'",
+];
 
 #[tokio::test]
 async fn an_application_moves_to_the_target_and_back() -> Result<()> {
@@ -34,9 +36,15 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
     Box::pin(replicate(&it)).await?;
     it.target.execute_as_root(&APPLICATION).await?;
     page.open(SUMMARY).await?;
-    assert_eq!(page.all("#stages li", "dataset.step").await?, ["Migrate", "Prepare", "Mirror", "Cutover", "Rollback"]);
+    assert_eq!(
+        page.all("#stages li", "dataset.step").await?,
+        ["Migrate", "Prepare", "Mirror", "Cutover", "Rollback"]
+    );
     let tops = page.all("#stages .button", "getBoundingClientRect().top.toFixed()").await?;
-    ensure!(tops.len() == 4 && tops.iter().all(|top| *top == tops[0]), "the buttons are not in one row: {tops:?}");
+    ensure!(
+        tops.len() == 4 && tops.iter().all(|top| *top == tops[0]),
+        "the buttons are not in one row: {tops:?}"
+    );
     page.follow("[data-step=Mirror] a").await?;
     ensure!(page.text("#proxy [data-command]").await?.contains("--task billing"));
 
@@ -49,7 +57,8 @@ async fn the_stage_bar_leads_to_the_proxy_and_the_mirror() -> Result<()> {
     start_mirror(&it.cluster, "billing").await?;
     for id in 1..=12 {
         conn.query_drop(format!("SELECT amount FROM billing.invoices WHERE id = {id}")).await?;
-        conn.query_drop(format!("SELECT COUNT(*) FROM billing.payments WHERE amount > {id}")).await?;
+        conn.query_drop(format!("SELECT COUNT(*) FROM billing.payments WHERE amount > {id}"))
+            .await?;
     }
     conn.ping().await?;
     page.open("task?name=billing&tab=mirror").await?;
@@ -73,7 +82,8 @@ async fn replicate(it: &Fixture) -> Result<()> {
     it.create_sources().await?;
     let file = config_text::task_head("billing", "all", &config_text::database(it.target.port()))
         + "mysql-instances: [{source-id: db-eu, block-allow-list: b, validator-config-name: v}]\n\
-           block-allow-list: {b: {do-dbs: [billing]}}\nvalidators: {v: {mode: full, budget: 100%}}\n";
+           block-allow-list: {b: {do-dbs: [billing]}}\n\
+           validators: {v: {mode: full, budget: 100%}}\n";
     fs::write(it.cluster.folder().join("task.yaml"), file)?;
     it.dmctl("start-task task.yaml").await?;
     it.page.open("").await?;
@@ -88,18 +98,24 @@ async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
     assert_eq!(page.text("#readiness [data-command]").await?, "dmctl cutover billing");
     check(page).await?;
     let blocking = page.all("[data-item][data-state=blocks]", "dataset.item").await?;
-    ensure!(["schema", "accounts"].iter().all(|item| blocking.iter().any(|it| it == item)), "{blocking:?}");
+    ensure!(
+        ["schema", "accounts"].iter().all(|item| blocking.iter().any(|it| it == item)),
+        "{blocking:?}"
+    );
     ensure!(page.text("[data-item=schema] .found").await?.contains("by_amount"));
     ensure!(page.all("[data-action=cutover]", "value").await?.is_empty());
     page.audit("cutover-checklist").await?;
 
-    let script = page.evaluate("fetch(document.querySelector('[data-script=accounts]')).then(it => it.text())").await?;
+    let script = page
+        .evaluate("fetch(document.querySelector('[data-script=accounts]')).then(it => it.text())")
+        .await?;
     ensure!(script.as_str().is_some_and(|it| it.contains("CREATE USER")), "{script}");
     page.follow("[data-action=prepare]").await?;
     ensure!(page.all("[data-details] li", "textContent").await?.concat().contains("CREATE USER"));
     page.audit("prepare").await?;
-    let entries = "for (const [name, value] of [['administrator', 'root'], ['password-of-app@%', 's3cret']]) \
-        document.getElementsByName(name).forEach(field => field.value = value)";
+    let entries = "for (const [name, value] of [['administrator', 'root'], ['password-of-app@%', \
+                   's3cret']]) document.getElementsByName(name).forEach(field => \
+                   field.value = value)";
     page.evaluate(entries).await?;
     confirm(page, "prepare").await?;
     check(page).await?;
@@ -179,7 +195,11 @@ async fn go_back(it: &Fixture) -> Result<()> {
     page.follow("[data-task=billing] a").await?;
     page.text("[data-application=Source]").await?;
     page.text("[data-step=Cutover]:not([data-state=done]) [data-action]").await?;
-    ensure!(page.text("[data-step=Rollback]").await?.contains("Somebody has written to the former primary."));
+    ensure!(
+        page.text("[data-step=Rollback]")
+            .await?
+            .contains("Somebody has written to the former primary.")
+    );
     page.audit("task-rolled-back").await
 }
 
@@ -191,6 +211,6 @@ async fn check(page: &Page) -> Result<()> {
 /// Whether either kind of write block is in force.
 async fn is_blocked(server: &Server) -> Result<bool> {
     let sql = "SELECT @@read_only + COUNT(*) FROM mysql.global_priv \
-        WHERE User = 'app' AND JSON_EXTRACT(Priv, '$.account_locked') = true";
+               WHERE User = 'app' AND JSON_EXTRACT(Priv, '$.account_locked') = true";
     Ok(server.number(sql).await? > 0)
 }

@@ -26,7 +26,8 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn start(n_masters: usize) -> Result<Self> {
-        let (eu, us, target) = tokio::try_join!(MariaDb::start(), MariaDb::start(), MariaDb::start())?;
+        let (eu, us, target) =
+            tokio::try_join!(MariaDb::start(), MariaDb::start(), MariaDb::start())?;
         for (server, shard) in [(&eu, 1), (&eu, 2), (&us, 3), (&us, 4)] {
             create_table(server, &format!("shop_0{shard}"), "orders", shard * 1000, 250).await?;
         }
@@ -34,7 +35,8 @@ impl Fixture {
         let options = Options { n_masters, n_workers: n_masters.min(2), ..Options::default() };
         let mut cluster = Cluster::start(folder.path(), options).await?;
         let leader = cluster.wait_leader(LIMIT).await?;
-        let master = cluster.master_names().into_iter().find(|name| *name != leader).unwrap_or(leader);
+        let master =
+            cluster.master_names().into_iter().find(|name| *name != leader).unwrap_or(leader);
         let page = Page::start(&cluster.master_addr(&master)?).await?;
         Ok(Self { page, cluster, sources: [eu, us], target, _folder: folder })
     }
@@ -46,7 +48,8 @@ impl Fixture {
 
     /// The status of a task's first subtask according to dmctl.
     pub(crate) async fn subtask(&self, task: &str) -> Result<Value> {
-        Ok(self.dmctl(&format!("query-status {task}")).await?["sources"][0]["subTaskStatus"][0].take())
+        Ok(self.dmctl(&format!("query-status {task}")).await?["sources"][0]["subTaskStatus"][0]
+            .take())
     }
 
     pub(crate) async fn create_sources(&self) -> Result<()> {
@@ -58,24 +61,31 @@ impl Fixture {
         Ok(())
     }
 
-    /// Migrates the databases that begin with `name` into the database `name`, and waits until the page shows `state`.
-    /// The task `analytics` copies slowly, in short rounds.
+    /// Migrates the databases that begin with `name` into the database `name`, and waits until the
+    /// page shows `state`. The task `analytics` copies slowly, in short rounds.
     pub(crate) async fn start_task(&self, name: &str, sources: &[&str], state: &str) -> Result<()> {
-        let mut file = config_text::task_head(name, "all", &config_text::database(self.target.port()));
+        let mut file =
+            config_text::task_head(name, "all", &config_text::database(self.target.port()));
         let (throttle, dump) = if name == "analytics" {
             ("throttle: {copy-rows-per-second: 100}\n", "max-view-age: 8s")
         } else {
             ("", "")
         };
         file += throttle;
-        file += if sources.len() > 1 { "shard-mode: pessimistic\nmysql-instances:\n" } else { "mysql-instances:\n" };
+        file += if sources.len() > 1 {
+            "shard-mode: pessimistic\nmysql-instances:\n"
+        } else {
+            "mysql-instances:\n"
+        };
         for id in sources {
             file += &format!(
-                "  - {{source-id: {id}, block-allow-list: b, route-rules: [r], validator-config-name: v, mydumper: {{{dump}}}}}\n"
+                "  - {{source-id: {id}, block-allow-list: b, route-rules: [r], \
+                 validator-config-name: v, mydumper: {{{dump}}}}}\n"
             );
         }
         file += &format!(
-            "block-allow-list: {{b: {{do-dbs: ['{name}*']}}}}\nvalidators: {{v: {{mode: full, budget: 100%}}}}\n\
+            "block-allow-list: {{b: {{do-dbs: ['{name}*']}}}}\n\
+             validators: {{v: {{mode: full, budget: 100%}}}}\n\
              routes: {{r: {{schema-pattern: '{name}*', target-schema: {name}}}}}\n"
         );
         fs::write(self.cluster.folder().join("task.yaml"), file)?;
@@ -109,9 +119,12 @@ pub(crate) async fn create_table(
 ) -> Result<()> {
     let statements = [
         format!("CREATE DATABASE IF NOT EXISTS {database}"),
-        format!("CREATE TABLE {database}.{name} (id INT PRIMARY KEY, amount INT, note VARCHAR(200))"),
         format!(
-            "INSERT INTO {database}.{name} SELECT seq + {first_id} - 1, seq * 7 % 900, 'open' FROM {database}.seq_1_to_{n_rows}"
+            "CREATE TABLE {database}.{name} (id INT PRIMARY KEY, amount INT, note VARCHAR(200))"
+        ),
+        format!(
+            "INSERT INTO {database}.{name} SELECT seq + {first_id} - 1, seq * 7 % 900, 'open' \
+             FROM {database}.seq_1_to_{n_rows}"
         ),
     ];
     server.execute(&statements.each_ref().map(String::as_str)).await
@@ -119,5 +132,9 @@ pub(crate) async fn create_table(
 
 /// The strings at a JSON pointer in each item of a list.
 pub(crate) fn strings(list: &Value, pointer: &str) -> Vec<String> {
-    list.as_array().into_iter().flatten().filter_map(|item| Some(item.pointer(pointer)?.as_str()?.to_owned())).collect()
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|item| Some(item.pointer(pointer)?.as_str()?.to_owned()))
+        .collect()
 }

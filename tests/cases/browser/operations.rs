@@ -1,4 +1,5 @@
-//! An operator's work, from a shard DDL to a new leader. Each screen is compared with dmctl, each effect with the servers.
+//! An operator's work, from a shard DDL to a new leader. Each screen is compared with dmctl, each
+//! effect with the servers.
 
 use anyhow::{Result, ensure};
 
@@ -17,14 +18,18 @@ async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
     page.text("[data-node=source] [title^='shop_03 and 1 more on MariaDB']").await?;
     page.text("[data-node=target] [title^='shop on MariaDB']").await?;
     page.follow("[data-tab=shards]").await?;
-    let ddls = [1, 2].map(|shard| format!("ALTER TABLE shop_0{shard}.orders CHANGE note `<xss>` VARCHAR(200)"));
+    let ddls = [1, 2]
+        .map(|shard| format!("ALTER TABLE shop_0{shard}.orders CHANGE note `<xss>` VARCHAR(200)"));
     let ddls = ddls.each_ref().map(String::as_str);
     it.sources[0].execute(&ddls).await?;
     page.text("[data-shard*=shop_02] [data-cell=waiting]").await?;
     page.text("[data-shard*=shop_04] [data-cell=awaited]").await?;
     let locks = it.dmctl("shard-ddl-lock").await?["locks"].take();
     assert_eq!(page.all("[data-lock]", "dataset.lock").await?, strings(&locks, "/ID"));
-    assert_eq!(page.all("tr:has([data-cell=waiting])", "dataset.shard").await?, strings(&locks[0]["arrived"], ""));
+    assert_eq!(
+        page.all("tr:has([data-cell=waiting])", "dataset.shard").await?,
+        strings(&locks[0]["arrived"], "")
+    );
     page.audit("shard-ddl").await?;
 
     let offered = page.text("[data-missing] [data-code]").await?;
@@ -59,10 +64,15 @@ async fn an_error_is_fixed_a_row_is_repaired_and_the_leader_changes() -> Result<
 async fn skip_ddl(it: &Fixture) -> Result<()> {
     let page = &it.page;
     page.follow("[data-task=billing] a").await?;
-    it.target.execute(&["UPDATE billing.invoices SET amount = 14, note = '<xss>' WHERE id = 7"]).await?;
+    it.target
+        .execute(&["UPDATE billing.invoices SET amount = 14, note = '<xss>' WHERE id = 7"])
+        .await?;
     it.sources[0].execute(&[ADD_KEY, "DELETE FROM billing.invoices WHERE id = 1"]).await?;
     let shown = page.text("[data-problem=Error] [data-error]").await?;
-    assert_eq!(shown, format!("Error {}", it.subtask("billing").await?["result"]["errors"][0]["ErrCode"]));
+    assert_eq!(
+        shown,
+        format!("Error {}", it.subtask("billing").await?["result"]["errors"][0]["ErrCode"])
+    );
     page.audit("refused-ddl").await?;
     page.follow("[data-action='binlog replace']").await?;
     ensure!(page.text("textarea").await?.contains("one_each"));
@@ -83,7 +93,10 @@ async fn repair(it: &Fixture) -> Result<()> {
     let listed = it.dmctl("validation show-error billing").await?["error"].take();
     assert_eq!(page.all("[data-difference]", "dataset.difference").await?, strings(&listed, "/id"));
     ensure!(shown.contains("<xss>") && shown.contains(&strings(&listed, "/key")[0]), "{shown}");
-    assert_eq!(page.all("[data-column] > *", "textContent").await?, ["amount", "49", "14", "note", "open", "<xss>"]);
+    assert_eq!(
+        page.all("[data-column] > *", "textContent").await?,
+        ["amount", "49", "14", "note", "open", "<xss>"]
+    );
     page.follow("[data-action='validation repair']").await?;
     confirm(page, "repair").await?;
     it.until_rows("billing.invoices WHERE note = 'open'", 99).await?;

@@ -1,4 +1,5 @@
-//! Every screen of a busy cluster with an error, a waiting shard DDL, differences and a copy. `make screenshots` saves them.
+//! Every screen of a busy cluster with an error, a waiting shard DDL, differences and a copy.
+//! `make screenshots` saves them.
 
 use std::time::Duration;
 
@@ -32,10 +33,13 @@ const SCREENS: [(&str, &str, &str); 15] = [
 
 /// The target lacks the FULLTEXT index, and compares `note` as binary.
 const GENERAL_LOG: &str = "\t\t     7 Init DB\tcrm\n\
-    \t\t     7 Query\tSELECT id, amount FROM contacts WHERE note = 'OPEN' AND id < 10\n\
-    \t\t     7 Query\tSELECT COUNT(*) FROM contacts WHERE note LIKE 'Op%' AND id < 10\n\
-    \t\t     7 Query\tSELECT id FROM contacts WHERE MATCH (note) AGAINST ('renewal')\n\
-    \t\t     7 Query\tCALL merge_contacts(17, 52)\n";
+                           \t\t     7 Query\tSELECT id, amount FROM contacts \
+                           WHERE note = 'OPEN' AND id < 10\n\
+                           \t\t     7 Query\tSELECT COUNT(*) FROM contacts \
+                           WHERE note LIKE 'Op%' AND id < 10\n\
+                           \t\t     7 Query\tSELECT id FROM contacts \
+                           WHERE MATCH (note) AGAINST ('renewal')\n\
+                           \t\t     7 Query\tCALL merge_contacts(17, 52)\n";
 
 #[tokio::test]
 async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
@@ -69,7 +73,9 @@ async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
 }
 
 async fn replicate(it: &Fixture) -> Result<Writer> {
-    for (idx, database, table) in [(0, "inventory", "stock"), (0, "billing", "invoices"), (1, "crm", "contacts")] {
+    for (idx, database, table) in
+        [(0, "inventory", "stock"), (0, "billing", "invoices"), (1, "crm", "contacts")]
+    {
         create_table(&it.sources[idx], database, table, 1, 300).await?;
         it.start_task(database, &[SOURCES[idx]], "Replicating").await?;
     }
@@ -81,7 +87,10 @@ async fn replicate(it: &Fixture) -> Result<Writer> {
             pace.tick().await;
             for table in ["inventory.stock", "billing.invoices"] {
                 let n_rows: u32 = rand::random_range(1..120);
-                conn.query_drop(format!("UPDATE {table} SET amount = amount + 1 WHERE id <= {n_rows}")).await?;
+                conn.query_drop(format!(
+                    "UPDATE {table} SET amount = amount + 1 WHERE id <= {n_rows}"
+                ))
+                .await?;
             }
             control.count_change();
         }
@@ -100,16 +109,23 @@ async fn cause_problems(it: &Fixture) -> Result<()> {
         it.sources[shard / 2].execute(&[ddl.as_str()]).await?;
     }
     it.target
-        .execute(&["UPDATE crm.contacts SET amount = 0 WHERE id = 17", "DELETE FROM crm.contacts WHERE id = 52"])
+        .execute(&[
+            "UPDATE crm.contacts SET amount = 0 WHERE id = 17",
+            "DELETE FROM crm.contacts WHERE id = 52",
+        ])
         .await?;
     it.dmctl("validation start crm --again").await?;
     it.until_state("crm", "Differences").await?;
-    it.sources[1].execute_as_root(&["SET sql_log_bin = 0", "ALTER TABLE crm.contacts ADD FULLTEXT (note)"]).await?;
+    it.sources[1]
+        .execute_as_root(&["SET sql_log_bin = 0", "ALTER TABLE crm.contacts ADD FULLTEXT (note)"])
+        .await?;
     it.target.execute(&["ALTER TABLE crm.contacts MODIFY note VARCHAR(200) BINARY"]).await?;
     std::fs::write(it.cluster.folder().join("general.log"), GENERAL_LOG)?;
     it.cluster.dmctl().json(&["check-statements", "crm", "--log", "general.log"]).await?;
     it.until_state("shop", "Shard DDL").await?;
     it.target.execute(&["ALTER TABLE billing.invoices ADD remark TEXT"]).await?;
-    it.sources[0].execute(&["ALTER TABLE billing.invoices CHANGE note remark VARCHAR(200)"]).await?;
+    it.sources[0]
+        .execute(&["ALTER TABLE billing.invoices CHANGE note remark VARCHAR(200)"])
+        .await?;
     it.until_state("billing", "Error").await
 }

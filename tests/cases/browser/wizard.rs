@@ -67,7 +67,9 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
     it.until_rows("information_schema.tables WHERE table_schema LIKE 'shop%'", 1).await?;
     let audit = it.dmctl("audit").await?;
     assert_eq!(strings(&audit["records"], "/interface"), ["console", "console"]);
-    ensure!(!audit.to_string().contains("s3cret") && it.cluster.log_lines_with("s3cret").is_empty());
+    ensure!(
+        !audit.to_string().contains("s3cret") && it.cluster.log_lines_with("s3cret").is_empty()
+    );
     it.page.finish().await
 }
 
@@ -75,7 +77,8 @@ async fn shards_of_two_servers_are_merged() -> Result<()> {
 async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Result<()> {
     let it = Box::pin(Fixture::start(2)).await?;
     let page = &it.page;
-    let empty: Vec<String> = (100..160).map(|n| format!("CREATE TABLE shop_01.a{n} (id INT PRIMARY KEY)")).collect();
+    let empty: Vec<String> =
+        (100..160).map(|n| format!("CREATE TABLE shop_01.a{n} (id INT PRIMARY KEY)")).collect();
     it.sources[0].execute(&empty.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     page.disable_scripts().await?;
     connect(&it).await?;
@@ -120,7 +123,8 @@ async fn without_javascript_mistakes_are_explained_and_a_copy_finishes() -> Resu
 }
 
 #[tokio::test]
-async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_cutover() -> Result<()> {
+async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_cutover()
+-> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     let page = &it.page;
     connect(&it).await?;
@@ -128,7 +132,12 @@ async fn the_first_grants_suffice_to_replicate_and_the_review_has_those_of_the_c
     page.follow(NEXT).await?;
     page.follow(NEXT).await?;
     page.text("[value=start]").await?;
-    ensure!(page.all("[data-finding] [data-code]", "textContent").await?.concat().contains("CREATE USER"));
+    ensure!(
+        page.all("[data-finding] [data-code]", "textContent")
+            .await?
+            .concat()
+            .contains("CREATE USER")
+    );
     let warnings = page.all("[data-finding=Warning]", "textContent").await?;
     ensure!(warnings.is_empty(), "{warnings:?}");
     ensure!(page.all("[data-route]", "id").await?.is_empty());
@@ -149,7 +158,10 @@ async fn a_draft_needs_the_admin_role_and_belongs_to_its_author() -> Result<()> 
     connect(&it).await?;
     let draft: String = serde_json::from_value(page.evaluate("'new' + location.search").await?)?;
     let admin = it.dmctl("access create-token root --role admin").await?;
-    std::fs::write(it.cluster.folder().join("token"), admin["token"].as_str().context("find the token")?)?;
+    std::fs::write(
+        it.cluster.folder().join("token"),
+        admin["token"].as_str().context("find the token")?,
+    )?;
     let operator = it.dmctl("--token-file token access create-token ops --role operator").await?;
     for (user, status) in [(admin, 404), (operator, 403)] {
         page.open("").await?;
@@ -159,7 +171,10 @@ async fn a_draft_needs_the_admin_role_and_belongs_to_its_author() -> Result<()> 
         assert_eq!(page.all("[data-new]", "id").await?.is_empty(), status == 403);
         for method in ["GET", "POST"] {
             assert_eq!(
-                page.evaluate(&format!("fetch('{draft}', {{method: '{method}'}}).then(it => it.status)")).await?,
+                page.evaluate(&format!(
+                    "fetch('{draft}', {{method: '{method}'}}).then(it => it.status)"
+                ))
+                .await?,
                 status
             );
         }
@@ -194,8 +209,11 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
     enter(page, "source1", &it.sources[0], "s3cret").await?;
     page.click("#source1 details:last-child summary").await?;
     page.fill("source1-ca", &[std::fs::read_to_string(authority.ca())?.as_str()]).await?;
-    page.fill("target-address", &[format!("127.0.0.1:{}", it.target.port()).as_str(), "dm", Server::DM_PASSWORD])
-        .await?;
+    page.fill(
+        "target-address",
+        &[format!("127.0.0.1:{}", it.target.port()).as_str(), "dm", Server::DM_PASSWORD],
+    )
+    .await?;
     page.follow(NEXT).await?;
     assert_eq!(page.text("[data-pick=shop] .badge").await?, "1 without a key");
     page.click("[data-pick=shop] label").await?;
@@ -214,13 +232,19 @@ async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
 
 async fn create_user(server: &Server, privileges: &str) -> Result<()> {
     server
-        .execute_as_root(&[format!("GRANT {privileges} ON *.* TO migrator@'%' IDENTIFIED BY '{PASSWORD}'").as_str()])
+        .execute_as_root(&[format!(
+            "GRANT {privileges} ON *.* TO migrator@'%' IDENTIFIED BY '{PASSWORD}'"
+        )
+        .as_str()])
         .await
 }
 
 async fn enter(page: &Page, role: &str, server: &Server, password: &str) -> Result<()> {
-    page.fill(&format!("{role}-address"), &[format!("127.0.0.1:{}", server.port()).as_str(), "migrator", password])
-        .await
+    page.fill(
+        &format!("{role}-address"),
+        &[format!("127.0.0.1:{}", server.port()).as_str(), "migrator", password],
+    )
+    .await
 }
 
 /// Completes the first step with the first source, and only the privileges that the page names.
@@ -228,10 +252,15 @@ async fn connect(it: &Fixture) -> Result<()> {
     it.page.open("new").await?;
     for (role, server) in [("source1", &it.sources[0]), ("target", &it.target)] {
         create_user(server, "USAGE").await?;
-        let blocks = format!("#{role} [data-grants] :is(.stack, [data-product=MariaDB]) > .code [data-code]");
-        let grant = it.page.all(&blocks, "textContent").await?.join("\n").replace("'dm'", "migrator");
+        let blocks = format!(
+            "#{role} [data-grants] :is(.stack, [data-product=MariaDB]) > .code [data-code]"
+        );
+        let grant =
+            it.page.all(&blocks, "textContent").await?.join("\n").replace("'dm'", "migrator");
         for database in ["shop_01", "archive"] {
-            server.execute_as_root(&Vec::from_iter(grant.replace("mydb", database).lines())).await?;
+            server
+                .execute_as_root(&Vec::from_iter(grant.replace("mydb", database).lines()))
+                .await?;
         }
         enter(&it.page, role, server, PASSWORD).await?;
     }
@@ -239,15 +268,21 @@ async fn connect(it: &Fixture) -> Result<()> {
     it.page.text("[data-wizard=tables]").await.map(drop)
 }
 
-/// The task file on the last page is the one that the cluster runs, and the one that the page's command writes.
+/// The task file on the last page is the one that the cluster runs, and the one that the page's
+/// command writes.
 async fn compare_with_dmctl(it: &Fixture) -> Result<()> {
     let shown = it.page.text("#file [data-code]").await?;
     let public = |text: &str| -> Vec<String> {
-        let settings = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
+        let settings =
+            text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
         settings.filter(|it| !it.starts_with("password")).map(str::to_owned).collect()
     };
-    assert_eq!(public(&shown), public(it.dmctl("config task shop").await?["cfg"].as_str().context("find the file")?));
-    let command = it.page.text("[data-command]").await?.replacen("dmctl", "\"$0\"", 1) + " --print-config";
+    assert_eq!(
+        public(&shown),
+        public(it.dmctl("config task shop").await?["cfg"].as_str().context("find the file")?)
+    );
+    let command =
+        it.page.text("[data-command]").await?.replacen("dmctl", "\"$0\"", 1) + " --print-config";
     let output = Command::new("sh").arg("-c").arg(command).arg(binary("dmctl")?).output().await?;
     ensure!(String::from_utf8_lossy(&output.stdout).contains(&shown), "{output:?}");
     Ok(())

@@ -17,7 +17,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 #[tokio::test]
 async fn a_cluster_is_collected_while_its_members_fail() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(folder.path(), Options { n_workers: 3, ..Options::default() }).await?;
+    let mut cluster =
+        Cluster::start(folder.path(), Options { n_workers: 3, ..Options::default() }).await?;
     let dmctl = cluster.dmctl();
     let survivor = dmctl.at(cluster.master_addr("master3")?);
     wait::until("all members through one master", LIMIT, || async {
@@ -38,7 +39,10 @@ async fn a_cluster_is_collected_while_its_members_fail() -> Result<()> {
         Ok(Some(Unpacked::create(&dmctl, &[]).await?).filter(|bundle| bundle.missing.len() == 6))
     })
     .await?;
-    assert_eq!(bundle.missing[2..], ["masters/master1", "masters/master2", "workers/worker1", "workers/worker2"]);
+    assert_eq!(
+        bundle.missing[2..],
+        ["masters/master1", "masters/master2", "workers/worker1", "workers/worker2"]
+    );
     bundle.expect("summary.txt", "workers/worker1: ")?;
     bundle.expect("status.json", "no leader")?;
     bundle.expect_member("masters/master3")?;
@@ -69,13 +73,16 @@ async fn logs_need_the_operator_role_over_tls() -> Result<()> {
     let authority = Authority::create(folder.path(), "ca")?;
     let member = authority.sign("member", &["127.0.0.1"])?;
     let files = [("ca", authority.ca()), ("cert", member.cert), ("key", member.key)];
-    let tls_args: Vec<_> = files.iter().map(|(flag, path)| format!("--ssl-{flag}={}", path.display())).collect();
+    let tls_args: Vec<_> =
+        files.iter().map(|(flag, path)| format!("--ssl-{flag}={}", path.display())).collect();
     let options = Options { n_masters: 1, n_workers: 1, tls_args, ..Options::default() };
     let cluster = Cluster::start(folder.path(), options).await?;
     let dmctl = cluster.dmctl();
     let mut flags = Vec::new();
     for role in ["admin", "operator", "viewer"] {
-        let answer = dmctl.ok(&[vec!["access", "create-token", role, "--role", role], flags].concat()).await?;
+        let answer = dmctl
+            .ok(&[vec!["access", "create-token", role, "--role", role], flags].concat())
+            .await?;
         fs::write(folder.path().join(role), answer["token"].as_str().unwrap_or_default())?;
         flags = vec!["--token-file=admin"];
     }

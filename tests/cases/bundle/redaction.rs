@@ -1,4 +1,5 @@
-//! Plants values wherever a cluster can hold them, confirms that an operator sees them, and searches the bundle.
+//! Plants values wherever a cluster can hold them, confirms that an operator sees them, and
+//! searches the bundle.
 //!
 //! Every planted string contains `PLANTED`, and every planted number is `NUMBER`.
 
@@ -53,7 +54,10 @@ async fn plant_and_search(source: Server, target: Server) -> Result<()> {
     let flags = ["--log-file", &master.to_string_lossy(), &worker.to_string_lossy()];
     let bundle = Unpacked::create(&cluster.dmctl(), &flags).await?;
     let all = bundle.read("*")?;
-    let leaks: Vec<_> = all.lines().filter(|it| it.to_uppercase().contains("PLANTED") || it.contains(NUMBER)).collect();
+    let leaks: Vec<_> = all
+        .lines()
+        .filter(|it| it.to_uppercase().contains("PLANTED") || it.contains(NUMBER))
+        .collect();
     ensure!(leaks.is_empty() && bundle.missing.is_empty(), "{leaks:#?}");
     for (file, kept) in [
         ("sources/one/config.json", "migrator"),
@@ -74,7 +78,9 @@ fn options() -> Options {
     Options {
         n_masters: 1,
         n_workers: 1,
-        master_sections: "[webhook]\nurl = 'http://127.0.0.1:1/PLANTED'\nauthorization = 'Bearer PLANTED'".into(),
+        master_sections: "[webhook]\nurl = 'http://127.0.0.1:1/PLANTED'\n\
+                          authorization = 'Bearer PLANTED'"
+            .into(),
         worker_args: vec!["--log-format=json".into(), "-L=debug".into()],
         master_env: env.clone(),
         worker_env: env,
@@ -83,8 +89,16 @@ fn options() -> Options {
 }
 
 async fn create_account(server: &Server) -> Result<String> {
-    server.execute_as_root(&["CREATE USER migrator IDENTIFIED BY 'PLANTED'", "GRANT ALL ON *.* TO migrator"]).await?;
-    Ok(format!("{{host: 127.0.0.1, port: {}, user: migrator, password: PLANTED}} # was PLANTED", server.port()))
+    server
+        .execute_as_root(&[
+            "CREATE USER migrator IDENTIFIED BY 'PLANTED'",
+            "GRANT ALL ON *.* TO migrator",
+        ])
+        .await?;
+    Ok(format!(
+        "{{host: 127.0.0.1, port: {}, user: migrator, password: PLANTED}} # was PLANTED",
+        server.port()
+    ))
 }
 
 async fn start_tasks(cluster: &Cluster, source: &Server, target: &Server) -> Result<()> {
@@ -132,8 +146,8 @@ async fn cause_errors(source: &Server, target: &Server) -> Result<()> {
             "UPDATE compared.t SET v = 'PLANTED_difference'",
             "ALTER TABLE refused.t MODIFY v VARCHAR(11)",
             // DM shows the message of error 1048, which normally names only a column.
-            "CREATE TRIGGER signalled.s BEFORE INSERT ON signalled.t FOR EACH ROW BEGIN \
-             SET @v = NEW.v; SIGNAL SQLSTATE '23000' SET MYSQL_ERRNO = 1048, MESSAGE_TEXT = @v; END",
+            "CREATE TRIGGER signalled.s BEFORE INSERT ON signalled.t FOR EACH ROW BEGIN SET @v = \
+             NEW.v; SIGNAL SQLSTATE '23000' SET MYSQL_ERRNO = 1048, MESSAGE_TEXT = @v; END",
             "DROP TABLE altered.t",
             "INSERT INTO duplicated.t VALUES (1, 'PLANTED_row')",
         ])
@@ -154,11 +168,15 @@ async fn cause_errors(source: &Server, target: &Server) -> Result<()> {
         .await
 }
 
-/// On an overloaded machine, a precheck or the worker's confirmation can time out. The caller waits for the effect.
+/// On an overloaded machine, a precheck or the worker's confirmation can time out. The caller waits
+/// for the effect.
 async fn submit(cluster: &Cluster, args: &[&str]) -> Result<()> {
     wait::until(args[0], LIMIT, || async {
         let answer = cluster.dmctl().json(args).await?;
-        ensure!(answer["result"] == true || answer["msg"].to_string().contains("already exist"), "{answer:#}");
+        ensure!(
+            answer["result"] == true || answer["msg"].to_string().contains("already exist"),
+            "{answer:#}"
+        );
         Ok(Some(()))
     })
     .await

@@ -1,4 +1,5 @@
-//! Processes die, hang and shut down during replication. Nothing is lost, and nothing restarts unnecessarily.
+//! Processes die, hang and shut down during replication. Nothing is lost, and nothing restarts
+//! unnecessarily.
 
 use std::{
     net::TcpListener,
@@ -24,7 +25,8 @@ use super::{
 const END_LIMIT: Duration = Duration::from_secs(15);
 
 async fn start(options: Options) -> Result<Bench> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { raft_profile: "lan", ..options }).await?;
+    let bench =
+        Bench::start(ServerKind::MariaDb, Options { raft_profile: "lan", ..options }).await?;
     bench.create_source("ha").await?;
     bench.make_rows("ha", 100).await?;
     bench.start_task("ha", "all", &["ha"], "ha").await?;
@@ -61,18 +63,30 @@ async fn transfer_leader_restarts_nothing() -> Result<()> {
     let epochs = bench.epochs("ha").await?;
     for _ in 0..3 {
         let leader = bench.cluster.wait_leader(SOON).await?;
-        let next = bench.cluster.master_names().into_iter().find(|name| *name != leader).context("another master")?;
+        let next = bench
+            .cluster
+            .master_names()
+            .into_iter()
+            .find(|name| *name != leader)
+            .context("another master")?;
         // on a busy machine another master may be elected, and then the answer says so
         let answer = bench.dmctl().json(&["transfer-leader", &next]).await?;
-        ensure!(answer["result"] == true || answer["msg"].as_str().is_some_and(|msg| !msg.is_empty()), "{answer:#}");
-        ensure!(answer["oldLeader"] == leader.as_str() && answer["newLeader"] != leader.as_str(), "{answer:#}");
+        ensure!(
+            answer["result"] == true || answer["msg"].as_str().is_some_and(|msg| !msg.is_empty()),
+            "{answer:#}"
+        );
+        ensure!(
+            answer["oldLeader"] == leader.as_str() && answer["newLeader"] != leader.as_str(),
+            "{answer:#}"
+        );
         ensure!(answer["writeGapMs"].is_number(), "{answer:#}");
         println!("transfer-leader: {} ms", answer["writeGapMs"]);
         load.go_on(20).await?;
     }
     let answer = bench.dmctl().json(&["transfer-leader", "nobody"]).await?;
     ensure!(
-        answer["result"] == false && answer["msg"].as_str().is_some_and(|msg| msg.starts_with("[code=")),
+        answer["result"] == false
+            && answer["msg"].as_str().is_some_and(|msg| msg.starts_with("[code=")),
         "{answer:#}"
     );
     load.stop().await?;
@@ -105,7 +119,10 @@ async fn a_killed_leader_restarts_nothing() -> Result<()> {
     load.stop().await?;
     bench.same_rows("ha").await?;
     bench.wait_masters().await?;
-    ensure!(total(bench, "dm_leader_gap_seconds_count").await? >= 1.0, "the time without a leader was not measured");
+    ensure!(
+        total(bench, "dm_leader_gap_seconds_count").await? >= 1.0,
+        "the time without a leader was not measured"
+    );
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
     bench.prove("ha", "ha", "ha").await
 }
@@ -117,7 +134,8 @@ async fn a_frozen_leader_restarts_nothing() -> Result<()> {
     load.go_on(20).await?;
     let epochs = bench.epochs("ha").await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
-    let others: Vec<String> = bench.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
+    let others: Vec<String> =
+        bench.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
     bench.cluster.process(&leader)?.signal(Signal::SIGSTOP)?;
     let dmctl = bench.dmctl().at(bench.cluster.master_addr(&others[0])?);
     let next = wait::until("another leader", SOON, || async {
@@ -184,7 +202,12 @@ async fn worker_and_other(bench: &Bench) -> Result<(String, String)> {
         Ok(Some(worker).filter(|worker| !worker.is_empty()))
     })
     .await?;
-    let other = bench.cluster.worker_names().into_iter().find(|name| *name != worker).context("another worker")?;
+    let other = bench
+        .cluster
+        .worker_names()
+        .into_iter()
+        .find(|name| *name != worker)
+        .context("another worker")?;
     Ok((worker, other))
 }
 
@@ -192,7 +215,8 @@ async fn wait_owner(bench: &Bench, worker: &str) -> Result<()> {
     wait::until(&format!("{worker} to own"), SOON, || async {
         let answer = bench.dmctl().json(&["query-status", "ha"]).await?;
         let source = &answer["sources"][0];
-        let runs = source["subTaskStatus"][0]["stage"] == "Running" && source["subTaskStatus"][0]["unit"] == "Sync";
+        let runs = source["subTaskStatus"][0]["stage"] == "Running"
+            && source["subTaskStatus"][0]["unit"] == "Sync";
         Ok((source["sourceStatus"]["worker"] == worker && runs).then_some(()))
     })
     .await
@@ -223,7 +247,8 @@ async fn a_killed_worker_is_replaced() -> Result<()> {
         let n_seen = total(bench, metric).await?;
         ensure!(n_seen >= 1.0, "{metric} is {n_seen}");
     }
-    // this gauge is updated only from time to time, so masters that have just started may show an old value
+    // this gauge is updated only from time to time, so masters that have just started may show an
+    // old value
     let masters: &Bench = bench;
     wait::until("a master that has synced its log", SOON, || async {
         Ok((total(masters, "dm_raft_log_sync_seconds").await? > 0.0).then_some(()))
@@ -248,7 +273,11 @@ async fn a_leaving_worker_hands_over() -> Result<()> {
     let begun = Instant::now();
     let code = bench.cluster.process(&worker)?.terminate(END_LIMIT)?;
     println!("worker told to leave: ended after {:?}", begun.elapsed());
-    ensure!(code == Some(0), "ended with {code:?}\n{}", bench.cluster.process(&worker)?.log_tail(20));
+    ensure!(
+        code == Some(0),
+        "ended with {code:?}\n{}",
+        bench.cluster.process(&worker)?.log_tail(20)
+    );
     wait_owner(bench, &other).await?;
     println!("worker told to leave: {other} runs after {:?}", begun.elapsed());
     load.go_on(30).await?;
@@ -283,8 +312,11 @@ async fn a_frozen_worker_is_fenced() -> Result<()> {
         log.contains("another owner holds the target") || log.contains("session expired"),
         "the thawed worker does not say what happened:\n{log}"
     );
-    let owners =
-        rows(&bench.target, "SELECT COUNT(DISTINCT epoch) FROM dm_meta.dm_applier_progress WHERE task = 'ha'").await?;
+    let owners = rows(
+        &bench.target,
+        "SELECT COUNT(DISTINCT epoch) FROM dm_meta.dm_applier_progress WHERE task = 'ha'",
+    )
+    .await?;
     ensure!(owners == ["1"], "{owners:?}");
     bench.prove("ha", "ha", "ha").await
 }
@@ -366,12 +398,15 @@ async fn a_worker_dies_in_the_copy() -> Result<()> {
     for part in 0..20 {
         bench.add_rows("copied", 1000 + part * 10_000, 10_000).await?;
     }
-    let text =
-        bench.task("copied", "all", &["ha"], "copied").replace("{threads: 2}", "{threads: 2, chunk-filesize: \"1\"}");
+    let text = bench
+        .task("copied", "all", &["ha"], "copied")
+        .replace("{threads: 2}", "{threads: 2, chunk-filesize: \"1\"}");
     let file = bench.file("copied.yaml", &text)?;
     bench.dmctl().ok(&["start-task", &file]).await?;
-    wait::until("some rows", SOON, || async { Ok((bench.count_at_target("copied").await? > 1000).then_some(())) })
-        .await?;
+    wait::until("some rows", SOON, || async {
+        Ok((bench.count_at_target("copied").await? > 1000).then_some(()))
+    })
+    .await?;
     bench.cluster.process(&worker)?.kill()?;
     bench.add_rows("copied", 1_000_000, 100).await?;
     bench.at_source(&["UPDATE copied.t SET v = 'changed' WHERE id % 7 = 0"]).await?;
@@ -454,10 +489,19 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
     bench.create_source("ha").await?;
     bench.make_rows("ha", 1).await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
-    let follower = bench.cluster.master_names().into_iter().find(|name| *name != leader).context("find a follower")?;
+    let follower = bench
+        .cluster
+        .master_names()
+        .into_iter()
+        .find(|name| *name != leader)
+        .context("find a follower")?;
     let mut master = MasterClient::new(probe::channel(&bench.cluster.master_addr(&follower)?)?);
     let task = bench.task("ha", "all", &["ha"], "ha");
-    let start = |id: &str| pb::StartTaskRequest { task: task.clone(), request_id: id.into(), ..Default::default() };
+    let start = |id: &str| pb::StartTaskRequest {
+        task: task.clone(),
+        request_id: id.into(),
+        ..Default::default()
+    };
     let stop = |id: &str| pb::OperateTaskRequest {
         op: pb::TaskOp::Delete.into(),
         name: "ha".into(),
@@ -469,11 +513,16 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
     ensure!(first.result, "{first:?}");
     bench.cluster.process(&leader)?.terminate(END_LIMIT)?;
     let repeated = master.start_task(start("start")).await?.into_inner();
-    ensure!(repeated.result && repeated.sources.len() == 1 && repeated.sources[0].result, "{repeated:?}");
+    ensure!(
+        repeated.result && repeated.sources.len() == 1 && repeated.sources[0].result,
+        "{repeated:?}"
+    );
     has_code(&master.start_task(start("another start")).await?.into_inner().msg, 46014)?;
 
     // The repetition of the first update must not undo the second one.
-    for (id, comment, has_changes) in [("one", 1, true), ("two", 2, true), ("one", 1, false), ("three", 2, false)] {
+    for (id, comment, has_changes) in
+        [("one", 1, true), ("two", 2, true), ("one", 1, false), ("three", 2, false)]
+    {
         let task = format!("{task}\n# {comment}\n");
         let request = pb::UpdateTaskRequest { task, dry_run: false, request_id: id.into() };
         let answer = master.update_task(request).await?.into_inner();
@@ -489,8 +538,12 @@ async fn the_next_leader_recognizes_a_repeated_start_and_stop() -> Result<()> {
     for op in [pb::SourceOp::StartSource, pb::SourceOp::StopSource] {
         for (id, expected) in [("first", true), ("first", true), ("another", false)] {
             let request_id = format!("{id} {op:?}");
-            let request =
-                pb::OperateSourceRequest { op: op.into(), config: config.clone(), request_id, ..Default::default() };
+            let request = pb::OperateSourceRequest {
+                op: op.into(),
+                config: config.clone(),
+                request_id,
+                ..Default::default()
+            };
             let answer = master.operate_source(request).await?.into_inner();
             ensure!(answer.result == expected, "{id} {op:?}: {answer:?}");
         }

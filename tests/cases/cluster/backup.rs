@@ -1,5 +1,6 @@
-//! All masters are lost while a task writes. After restoring them from an old backup, or from one remaining master, the
-//! task continues, every change is in the target once, and workers that still act for the lost cluster are fenced.
+//! All masters are lost while a task writes. After restoring them from an old backup, or from one
+//! remaining master, the task continues, every change is in the target once, and workers that still
+//! act for the lost cluster are fenced.
 
 use std::{fs, os::unix::fs::PermissionsExt, time::Instant};
 
@@ -70,7 +71,8 @@ impl Drill {
         let dmctl = self.bench.dmctl();
         let waited = wait::until("masters alive", SOON, || async {
             let answer = dmctl.json(&["list-member", "-m"]).await?;
-            let masters = answer["members"][0]["master"]["masters"].as_array().cloned().unwrap_or_default();
+            let masters =
+                answer["members"][0]["master"]["masters"].as_array().cloned().unwrap_or_default();
             let n_alive = masters.iter().filter(|master| master["alive"] == true).count();
             Ok((answer["msg"] == "" && masters.len() == n && n_alive == n).then_some(()))
         });
@@ -90,8 +92,11 @@ impl Drill {
 
     /// The newest epoch in the target.
     async fn epoch(&self) -> Result<u64> {
-        let newest =
-            rows(&self.bench.target, "SELECT MAX(epoch) FROM dm_meta.dm_applier_progress WHERE task = 'flow'").await?;
+        let newest = rows(
+            &self.bench.target,
+            "SELECT MAX(epoch) FROM dm_meta.dm_applier_progress WHERE task = 'flow'",
+        )
+        .await?;
         newest.first().and_then(|text| text.parse().ok()).context("read the epoch")
     }
 }
@@ -101,11 +106,13 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     load.go_on(30).await?;
     let bench = &drill.bench;
     let answer = bench.dmctl().ok(&["backup", "--output", &drill.file]).await?;
-    let size: u64 = answer["info"]["size"].as_str().and_then(|text| text.parse().ok()).context("size")?;
+    let size: u64 =
+        answer["info"]["size"].as_str().and_then(|text| text.parse().ok()).context("size")?;
     let meta = fs::metadata(&drill.file)?;
     ensure!(meta.len() == size && meta.permissions().mode() & 0o777 == 0o600, "{answer:#}");
     let cluster_id = answer["info"]["clusterID"].clone();
-    // after the backup, one task ends, another begins, and rows arrive, so the positions in the backup become old
+    // after the backup, one task ends, another begins, and rows arrive, so the positions in the
+    // backup become old
     bench.dmctl().ok(&["stop-task", "halted"]).await?;
     bench.start_task("fresh", "all", &["src"], "fresh").await?;
     bench.wait_stage("fresh", "Running", "Sync").await?;
@@ -122,16 +129,20 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     drill.bench.cluster.process(&old_worker)?.signal(Signal::SIGSTOP)?;
 
     let text = drill.restore("master1", &["master1"], &[]).await?;
-    ensure!(text.contains(cluster_id.as_str().unwrap_or("?")) && text.contains("incarnation: 1"), "{text}");
-    let again = drill.bench.cluster.restore_master("master1", &drill.file, &["master1"], &[]).await?;
+    ensure!(
+        text.contains(cluster_id.as_str().unwrap_or("?")) && text.contains("incarnation: 1"),
+        "{text}"
+    );
+    let again =
+        drill.bench.cluster.restore_master("master1", &drill.file, &["master1"], &[]).await?;
     ensure!(again.code == Some(1), "{again:?}");
     has_code(&again.stderr, 60133)?;
     drill.bench.cluster.start_master("master1")?;
     drill.bench.cluster.wait_leader(SOON).await?;
     println!("lost and led again after {:.1?}", lost.elapsed());
     let new_worker = drill.wait_worker(&old_worker).await?;
-    // the backup is old: tasks that ran at that time are paused now, whether they were stopped since or not; later
-    // tasks are unknown
+    // the backup is old: tasks that ran at that time are paused now, whether they were stopped
+    // since or not; later tasks are unknown
     for (task, expected) in [("flow", "Paused"), ("halted", "Paused")] {
         let status = drill.bench.subtask(task).await?;
         ensure!(status["stage"] == expected, "{task} is not {expected}: {status:#}");
@@ -148,7 +159,8 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     load.go_on(100).await?;
     load.stop().await?;
     drill.bench.same_rows("flow").await?;
-    // this task was stopped after the backup and does not run, so newer rows are missing in the target
+    // this task was stopped after the backup and does not run, so newer rows are missing in the
+    // target
     ensure!(drill.bench.count_at_target("halted").await? == 20);
     let status = drill.bench.subtask("halted").await?;
     ensure!(status["stage"] == "Paused", "{status:#}");
@@ -206,7 +218,9 @@ async fn what_is_no_backup_is_refused() -> Result<()> {
             "--peer-urls=http://127.0.0.1:1".to_owned(),
         ];
         let words: Vec<&str> = args.iter().map(String::as_str).collect();
-        let output = dm_tests::cluster::dmctl::run_program("dm-master", &words, "", cluster.folder()).await?;
+        let output =
+            dm_tests::cluster::dmctl::run_program("dm-master", &words, "", cluster.folder())
+                .await?;
         ensure!(output.code == Some(1), "{what}: {output:?}");
         has_code(&output.stderr, code).with_context(|| what.to_owned())?;
         ensure!(!own.join("raft").exists(), "{what} left a store");
@@ -217,7 +231,8 @@ async fn what_is_no_backup_is_refused() -> Result<()> {
     Ok(())
 }
 
-/// Restores the same old file again. The cluster that was restored from it before must then be older than the new one.
+/// Restores the same old file again. The cluster that was restored from it before must then be
+/// older than the new one.
 async fn all_restored(drill: &mut Drill) -> Result<()> {
     let old_epoch = drill.epoch().await?;
     let load = drill.load();
@@ -236,7 +251,10 @@ async fn all_restored(drill: &mut Drill) -> Result<()> {
     drill.bench.cluster.wait_leader(SOON).await?;
     drill.wait_masters(3).await?;
     drill.bench.wait_stage("flow", "Running", "Sync").await?;
-    wait::until("a newer token", SOON, || async { Ok((drill.epoch().await? > old_epoch).then_some(())) }).await?;
+    wait::until("a newer token", SOON, || async {
+        Ok((drill.epoch().await? > old_epoch).then_some(()))
+    })
+    .await?;
     load.go_on(50).await?;
     load.stop().await?;
     for schema in ["flow", "halted"] {
@@ -261,11 +279,19 @@ async fn last_one(drill: &mut Drill) -> Result<()> {
     ensure!(asked.code == Some(1), "{asked:?}");
     has_code(&asked.stderr, 60320)?;
     let done = drill.bench.cluster.unsafe_recover(last, &["--accept-data-loss"]).await?;
-    ensure!(done.code == Some(0) && done.stdout.contains("lost") && done.stdout.contains("incarnation 3"), "{done:?}");
+    ensure!(
+        done.code == Some(0)
+            && done.stdout.contains("lost")
+            && done.stdout.contains("incarnation 3"),
+        "{done:?}"
+    );
     drill.bench.cluster.start_master(last)?;
     drill.bench.cluster.wait_leader(SOON).await?;
     drill.bench.wait_stage("flow", "Running", "Sync").await?;
-    wait::until("a newer token", SOON, || async { Ok((drill.epoch().await? > old_epoch).then_some(())) }).await?;
+    wait::until("a newer token", SOON, || async {
+        Ok((drill.epoch().await? > old_epoch).then_some(()))
+    })
+    .await?;
     for name in others {
         drill.bench.cluster.join_master(name)?;
     }

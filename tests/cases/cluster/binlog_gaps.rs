@@ -15,7 +15,10 @@ async fn start(kind: ServerKind, option: &str) -> Result<(Bench, Server)> {
     for server in [&bench.source, &source] {
         server.execute(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     }
-    bench.dmctl().ok(&["operate-source", "create", &bench.file("one.yaml", &source_text("one", &source))?]).await?;
+    bench
+        .dmctl()
+        .ok(&["operate-source", "create", &bench.file("one.yaml", &source_text("one", &source))?])
+        .await?;
     Ok((bench, source))
 }
 
@@ -24,7 +27,10 @@ async fn change_primary(replica: &Server, options: &str) -> Result<()> {
     let change = match replica.kind() {
         ServerKind::MariaDb => format!("CHANGE MASTER TO {options}"),
         ServerKind::MySql => {
-            format!("CHANGE REPLICATION SOURCE TO GET_SOURCE_PUBLIC_KEY=1, {}", options.replace("MASTER", "SOURCE"))
+            format!(
+                "CHANGE REPLICATION SOURCE TO GET_SOURCE_PUBLIC_KEY=1, {}",
+                options.replace("MASTER", "SOURCE")
+            )
         }
     };
     replica.execute_as_root(&["STOP REPLICA", &change, "START REPLICA"]).await
@@ -48,7 +54,8 @@ async fn check(bench: &Bench, more: &str) -> Result<Value> {
 
 async fn cutover(bench: &Bench, timeout: &str) -> Result<Value> {
     let line = format!(
-        "cutover app --block external --no-reverse --accept-items=settings --quiet-time 200ms --timeout {timeout}"
+        "cutover app --block external --no-reverse --accept-items=settings --quiet-time 200ms \
+         --timeout {timeout}"
     );
     bench.dmctl().json(&line.split(' ').collect::<Vec<_>>()).await
 }
@@ -63,7 +70,10 @@ async fn a_replica_that_does_not_log_is_refused_and_stops_the_task() -> Result<(
     follow(&source, &bench.source).await?;
     says(&bench.wait_error("app").await?, &["60821", "log_slave_updates=OFF"])?;
     says(&check(&bench, "").await?, &["\"result\":false", "log_slave_updates=OFF"])?;
-    says(&check(&bench, "ignore-checking-items: [log_replica_updates]").await?, &["\"result\":true"])?;
+    says(
+        &check(&bench, "ignore-checking-items: [log_replica_updates]").await?,
+        &["\"result\":true"],
+    )?;
     source.execute_as_root(&[HIDE_STATUS]).await?;
     says(&check(&bench, "").await?, &["\"result\":false", "log_slave_updates=OFF"])?;
     says(&cutover(&bench, "1s").await?, &["60822", "SLAVE MONITOR"])?;
@@ -71,7 +81,14 @@ async fn a_replica_that_does_not_log_is_refused_and_stops_the_task() -> Result<(
     bench.at_source(&["INSERT INTO app.t VALUES (1)"]).await?;
     let end = end_of_log(&bench.source).await?.position;
     let wait = format!("DO MASTER_POS_WAIT('{}', {}, 60)", end.file, end.offset);
-    source.execute_as_root(&[&wait, "STOP REPLICA", "RESET REPLICA ALL", "GRANT SLAVE MONITOR ON *.* TO dm"]).await?;
+    source
+        .execute_as_root(&[
+            &wait,
+            "STOP REPLICA",
+            "RESET REPLICA ALL",
+            "GRANT SLAVE MONITOR ON *.* TO dm",
+        ])
+        .await?;
     bench.dmctl().ok(&["resume-task", "app"]).await?;
     bench.dmctl().ok(&["table", "copy", "app", "app.t"]).await?;
     says(&cutover(&bench, "60s").await?, &["The cutover is complete"])?;
@@ -82,7 +99,10 @@ async fn a_replica_that_does_not_log_is_refused_and_stops_the_task() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn binlog_do_db_is_a_warning_until_a_replicated_table_is_not_logged() -> Result<()> {
     let (bench, source) = start(ServerKind::MariaDb, "--binlog-do-db=app").await?;
-    says(&bench.start_task("app", "all", &["one"], "app*").await?["checkResult"], &["binlog_do_db", "without USE"])?;
+    says(
+        &bench.start_task("app", "all", &["one"], "app*").await?["checkResult"],
+        &["binlog_do_db", "without USE"],
+    )?;
     bench.wait_stage("app", "Running", "Sync").await?;
     source.execute(&["CREATE DATABASE app2", "CREATE TABLE app2.t (id INT PRIMARY KEY)"]).await?;
     says(&bench.wait_error("app").await?, &["60821", "`app2`", "binlog_do_db"])

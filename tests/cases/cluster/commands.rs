@@ -1,4 +1,5 @@
-//! dmctl and the command lines of the programs: what they print, their exit codes, and what they refuse.
+//! dmctl and the command lines of the programs: what they print, their exit codes, and what they
+//! refuse.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -16,7 +17,8 @@ async fn start() -> Result<Bench> {
     Bench::start_with(ServerKind::MySql, |folder| {
         let key = folder.join("secret.key");
         std::fs::write(&key, KEY)?;
-        // the connections are not encrypted, so the masters do not send their key, and workers have it in a file
+        // the connections are not encrypted, so the masters do not send their key, and workers have
+        // it in a file
         let with_key = vec![format!("--secret-key-path={}", key.display())];
         Ok(Options { master_args: with_key.clone(), worker_args: with_key, ..Options::default() })
     })
@@ -43,7 +45,10 @@ async fn versions_and_samples() -> Result<()> {
     }
     for option in ["-p", "--print-sample-config", "-print-sample-config"] {
         let out = run_program("dmctl", &["operate-source", option], "", bench.folder()).await?;
-        ensure!(out.code == Some(0) && out.stdout.contains("source-id"), "operate-source {option}: {out:?}");
+        ensure!(
+            out.code == Some(0) && out.stdout.contains("source-id"),
+            "operate-source {option}: {out:?}"
+        );
     }
     Ok(())
 }
@@ -58,8 +63,16 @@ async fn exit_codes_and_spellings() -> Result<()> {
     let cases: &[(&[&str], i32, &str)] = &[
         (&["--master-addr", &first, "list-member", "-l"], 0, "\"leader\""),
         (&["-master-addr", &first, "list-member", "-leader"], 0, "\"leader\""),
-        (&["--master-addr", &format!("{dead},{first}"), "list-member", "--leader"], 0, "\"leader\""),
-        (&["--master-addr", &format!("http://{first}"), "list-member", "--leader"], 0, "\"leader\""),
+        (
+            &["--master-addr", &format!("{dead},{first}"), "list-member", "--leader"],
+            0,
+            "\"leader\"",
+        ),
+        (
+            &["--master-addr", &format!("http://{first}"), "list-member", "--leader"],
+            0,
+            "\"leader\"",
+        ),
         (&["--master-addr", &dead, "list-member"], 1, "Error: can't connect to"),
         (&["--master-addr", &first, "no-such-command"], 1, "unknown command \"no-such-command\""),
         (&["--master-addr", &first, "config", "taks"], 1, "Did you mean `task`?"),
@@ -69,12 +82,24 @@ async fn exit_codes_and_spellings() -> Result<()> {
         (&["--master-addr", &first, "--rpc-timeout", "soon", "list-member"], 1, "soon"),
         (&["--master-addr", &first, "--config", "nowhere.toml", "list-member"], 1, "nowhere.toml"),
         (&["list-member"], 1, "--master-addr"),
-        (&["--master-addr", &first, "operate-source", "update", "x.yaml"], 1, "error in get file content"),
-        (&["--master-addr", &first, "list-member", "--leader=true", "--worker=false"], 0, "\"leader\""),
+        (
+            &["--master-addr", &first, "operate-source", "update", "x.yaml"],
+            1,
+            "error in get file content",
+        ),
+        (
+            &["--master-addr", &first, "list-member", "--leader=true", "--worker=false"],
+            0,
+            "\"leader\"",
+        ),
         (&["--master-addr", &first, "binlog", "replace", "t", "no", "SQL"], 1, "code=11006:"),
         (&["--master-addr", &first, "binlog", "skip", "t", "-b", "nonsense"], 1, "code=11118:"),
         (&["--master-addr", &first, "query-status", "nobody"], 0, "\"result\": false"),
-        (&["--master-addr", &first, "--strict-exit", "query-status", "nobody"], 1, "\"result\": false"),
+        (
+            &["--master-addr", &first, "--strict-exit", "query-status", "nobody"],
+            1,
+            "\"result\": false",
+        ),
     ];
     for (words, code, has) in cases {
         let out = run_program("dmctl", words, "", bench.folder()).await?;
@@ -85,19 +110,27 @@ async fn exit_codes_and_spellings() -> Result<()> {
         );
     }
     let file = bench.file("dmctl.toml", &format!("master-addr = \"{first}\"\n"))?;
-    let out = run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
+    let out =
+        run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
     ensure!(out.code == Some(0), "{out:?}");
     // options have priority over the file, which may be incomplete
-    let file = bench.file("dmctl-part.toml", "rpc-timeout = \"1m\"\ncharset = 'utf8'\ncert-allowed-cn = ['dm']\n")?;
+    let file = bench.file(
+        "dmctl-part.toml",
+        "rpc-timeout = \"1m\"\ncharset = 'utf8'\ncert-allowed-cn = ['dm']\n",
+    )?;
     let words = ["--config", &file, "-master-addr", &first, "list-member", "-l"];
     let out = run_program("dmctl", &words, "", bench.folder()).await?;
     ensure!(out.code == Some(0), "{out:?}");
     ensure!(
-        ["`charset` is ignored", "`cert-allowed-cn` is ignored"].iter().all(|it| out.stderr.contains(it)),
+        ["`charset` is ignored", "`cert-allowed-cn` is ignored"]
+            .iter()
+            .all(|it| out.stderr.contains(it)),
         "{out:?}"
     );
-    let file = bench.file("dmctl-bad.toml", &format!("master-addr = \"{first}\"\nmaster-adr = 3\n"))?;
-    let out = run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
+    let file =
+        bench.file("dmctl-bad.toml", &format!("master-addr = \"{first}\"\nmaster-adr = 3\n"))?;
+    let out =
+        run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
     ensure!(out.code == Some(1) && out.stderr.contains("master-adr"), "{out:?}");
     let unknown = dmctl.json(&["query-status", "nobody"]).await?;
     ensure!(unknown["msg"] == "task nobody has no source or not exist", "{unknown:#}");
@@ -106,10 +139,19 @@ async fn exit_codes_and_spellings() -> Result<()> {
 
 async fn watch_repeats_until_nobody_reads(master: &str) -> Result<()> {
     let dmctl = dm_tests::process::binary("dmctl")?;
-    let line = format!("'{}' --master-addr {master} query-status -w nobody | grep -m 2 'not exist'", dmctl.display());
-    let run = tokio::process::Command::new("bash").args(["-o", "pipefail", "-c", &line]).kill_on_drop(true).output();
+    let line = format!(
+        "'{}' --master-addr {master} query-status -w nobody | grep -m 2 'not exist'",
+        dmctl.display()
+    );
+    let run = tokio::process::Command::new("bash")
+        .args(["-o", "pipefail", "-c", &line])
+        .kill_on_drop(true)
+        .output();
     let out = tokio::time::timeout(SOON, run).await.context("the watch does not end")??;
-    ensure!(out.status.success() && String::from_utf8_lossy(&out.stdout).lines().count() == 2, "{out:?}");
+    ensure!(
+        out.status.success() && String::from_utf8_lossy(&out.stdout).lines().count() == 2,
+        "{out:?}"
+    );
     Ok(())
 }
 
@@ -135,14 +177,20 @@ async fn list_member() -> Result<()> {
     let members = all["members"].as_array().context("members")?;
     ensure!(members.len() == 3, "{all:#}");
     let leader = members[0]["leader"]["name"].as_str().unwrap_or_default().to_owned();
-    ensure!(bench.cluster.master_addr(&leader)? == members[0]["leader"]["addr"].as_str().unwrap_or_default());
+    ensure!(
+        bench.cluster.master_addr(&leader)?
+            == members[0]["leader"]["addr"].as_str().unwrap_or_default()
+    );
     let masters = members[1]["master"]["masters"].as_array().context("masters")?;
     ensure!(masters.len() == 3, "{all:#}");
     for master in masters {
         ensure!(master["alive"] == true, "{master:#}");
         ensure!(master["memberID"].is_string(), "{master:#}");
         for urls in ["peerURLs", "clientURLs"] {
-            ensure!(master[urls][0].as_str().is_some_and(|url| url.starts_with("http://127.0.0.1:")), "{master:#}");
+            ensure!(
+                master[urls][0].as_str().is_some_and(|url| url.starts_with("http://127.0.0.1:")),
+                "{master:#}"
+            );
         }
     }
     let workers = members[2]["worker"]["workers"].as_array().context("workers")?;
@@ -153,9 +201,17 @@ async fn list_member() -> Result<()> {
     let one = dmctl.ok(&["list-member", "-w", "-n", "worker2"]).await?;
     ensure!(one["members"].as_array().is_some_and(|members| members.len() == 1), "{one:#}");
     let found = &one["members"][0]["worker"]["workers"];
-    ensure!(found.as_array().is_some_and(|workers| workers.len() == 1) && found[0]["name"] == "worker2", "{one:#}");
+    ensure!(
+        found.as_array().is_some_and(|workers| workers.len() == 1) && found[0]["name"] == "worker2",
+        "{one:#}"
+    );
     let text = dmctl.run(&["list-member", "--master"]).await?.stdout;
-    ensure!(text.starts_with("{\n    \"result\": true,\n    \"msg\": \"\",\n    \"members\": [\n        {"), "{text}");
+    ensure!(
+        text.starts_with(
+            "{\n    \"result\": true,\n    \"msg\": \"\",\n    \"members\": [\n        {"
+        ),
+        "{text}"
+    );
     Ok(())
 }
 
@@ -176,28 +232,36 @@ async fn operate_source() -> Result<()> {
     let created = dmctl.ok(&["operate-source", "create", &file]).await?;
     let element = &created["sources"][0];
     ensure!(
-        element["source"] == "src-1" && element["worker"].as_str().is_some_and(|w| w.starts_with("worker")),
+        element["source"] == "src-1"
+            && element["worker"].as_str().is_some_and(|w| w.starts_with("worker")),
         "{created:#}"
     );
     refused(&dmctl.json(&["operate-source", "create", &file]).await?, 46007)?;
     // one of the two sources cannot be reached, so none is created
     let good = bench.file("src-good.yaml", &bench.source_text("src-good"))?;
     let port = dm_tests::process::free_port()?;
-    let text =
-        bench.source_text("src-bad").replace(&format!("port: {}", bench.source.port()), &format!("port: {port}"));
+    let text = bench
+        .source_text("src-bad")
+        .replace(&format!("port: {}", bench.source.port()), &format!("port: {port}"));
     let bad = bench.file("src-bad.yaml", &text)?;
     let answer = dmctl.json(&["operate-source", "create", &good, &bad]).await?;
     ensure!(
-        answer["result"] == false && answer["msg"].as_str().is_some_and(|msg| msg.contains(&port.to_string())),
+        answer["result"] == false
+            && answer["msg"].as_str().is_some_and(|msg| msg.contains(&port.to_string())),
         "{answer:#}"
     );
     has_code(answer["msg"].as_str().unwrap_or_default(), 10001)?;
     let shown = dmctl.ok(&["operate-source", "show"]).await?;
     ensure!(shown["sources"].as_array().is_some_and(|sources| sources.len() == 1), "{shown:#}");
     // selected by id and by file
-    for (which, n_sources) in [("-ssrc-1", 1), ("--source=nobody", 0), (file.as_str(), 1), (good.as_str(), 0)] {
+    for (which, n_sources) in
+        [("-ssrc-1", 1), ("--source=nobody", 0), (file.as_str(), 1), (good.as_str(), 0)]
+    {
         let shown = dmctl.ok(&["operate-source", "show", which]).await?;
-        ensure!(shown["sources"].as_array().is_some_and(|sources| sources.len() == n_sources), "{which}: {shown:#}");
+        ensure!(
+            shown["sources"].as_array().is_some_and(|sources| sources.len() == n_sources),
+            "{which}: {shown:#}"
+        );
     }
     // moved to a chosen worker
     for worker in ["worker1", "worker2"] {
@@ -238,26 +302,37 @@ async fn check_task() -> Result<()> {
     let warned = dmctl.json(&["check-task", &file]).await?;
     ensure!(warned["result"] == true, "{warned:#}");
     let msg = warned["msg"].as_str().unwrap_or_default();
-    let listing: Value = serde_json::from_str(&msg[msg.find('{').context("JSON in the message")?..])?;
+    let listing: Value =
+        serde_json::from_str(&msg[msg.find('{').context("JSON in the message")?..])?;
     ensure!(listing["summary"]["passed"] == true, "{listing:#}");
     for key in ["total", "successful", "failed", "warning"] {
         ensure!(listing["summary"][key].is_number(), "{key} in {listing:#}");
     }
     let results = listing["results"].as_array().context("results")?;
-    ensure!(results.iter().any(|one| one["name"] == "table structure compatibility check"), "{listing:#}");
-    ensure!(results.iter().all(|one| one["state"] != "success"), "only failures and warnings are listed: {listing:#}");
+    ensure!(
+        results.iter().any(|one| one["name"] == "table structure compatibility check"),
+        "{listing:#}"
+    );
+    ensure!(
+        results.iter().all(|one| one["state"] != "success"),
+        "only failures and warnings are listed: {listing:#}"
+    );
     // -w limits the number of warnings
     let none = dmctl.json(&["check-task", &file, "-w", "1", "-e", "1"]).await?;
     ensure!(none["result"] == true, "{none:#}");
     // a check that fails
     bench
         .source
-        .execute_as_root(&["CREATE USER 'poor'@'%' IDENTIFIED BY 'poor'", "GRANT SELECT ON check_ok.* TO 'poor'@'%'"])
+        .execute_as_root(&[
+            "CREATE USER 'poor'@'%' IDENTIFIED BY 'poor'",
+            "GRANT SELECT ON check_ok.* TO 'poor'@'%'",
+        ])
         .await?;
     let text = source_text("poor", &bench.source).replace("\"dm\"", "\"poor\"");
     let source = bench.file("poor.yaml", &text)?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
-    let file = bench.file("check-poor.yaml", &bench.task("check-poor", "all", &["poor"], "check_ok"))?;
+    let file =
+        bench.file("check-poor.yaml", &bench.task("check-poor", "all", &["poor"], "check_ok"))?;
     let failed = dmctl.json(&["check-task", &file]).await?;
     refused(&failed, 26005)?;
     let msg = failed["msg"].as_str().unwrap_or_default();
@@ -278,19 +353,23 @@ async fn start_task_refuses() -> Result<()> {
     let dmctl = bench.dmctl();
     bench.create_source("refuse").await?;
     bench.make_rows("refuse", 3).await?;
-    let unknown = bench.file("unknown.yaml", &bench.task("refuse", "all", &["nobody"], "refuse"))?;
+    let unknown =
+        bench.file("unknown.yaml", &bench.task("refuse", "all", &["nobody"], "refuse"))?;
     refused(&dmctl.json(&["start-task", &unknown]).await?, 20031)?;
     refused(&dmctl.json(&["check-task", &unknown]).await?, 20031)?;
-    let good = bench.file("refuse-task.yaml", &bench.task("refuse", "all", &["refuse"], "refuse"))?;
+    let good =
+        bench.file("refuse-task.yaml", &bench.task("refuse", "all", &["refuse"], "refuse"))?;
     let answer = dmctl.json(&["start-task", "-s", "nobody", &good]).await?;
     ensure!(answer["sources"][0]["msg"] == "source not found in task's config", "{answer:#}");
     refused(&dmctl.json(&["start-task", "--start-time", "yesterday", &good]).await?, 60011)?;
     let started = dmctl.ok(&["start-task", &good]).await?;
     ensure!(started["checkResult"].as_str().is_some_and(|text| !text.is_empty()), "{started:#}");
     ensure!(started["sources"][0]["source"] == "refuse", "{started:#}");
-    for words in
-        [&["start-task", &good][..], &["start-task", "--remove-meta", &good], &["start-task", "-s", "refuse", &good]]
-    {
+    for words in [
+        &["start-task", &good][..],
+        &["start-task", "--remove-meta", &good],
+        &["start-task", "-s", "refuse", &good],
+    ] {
         refused(&dmctl.json(words).await?, 46014).with_context(|| format!("{words:?}"))?;
     }
     // a source with a task cannot be removed
@@ -299,13 +378,17 @@ async fn start_task_refuses() -> Result<()> {
         let answer = dmctl.json(&[command, "nobody"]).await?;
         ensure!(answer["result"] == false, "{answer:#}");
         ensure!(
-            answer["msg"] == "task nobody has no source or not exist, please check the task name and status",
+            answer["msg"]
+                == "task nobody has no source or not exist, please check the task name and status",
             "{answer:#}"
         );
         let out = dmctl.run(&[command]).await?;
         ensure!(out.code == Some(1), "{command} without task and source: {out:?}");
         let answer = dmctl.json(&[command, "-s", "rufuse"]).await?;
-        ensure!(answer["result"] == false && answer["msg"] == "sources [rufuse] haven't been added", "{answer:#}");
+        ensure!(
+            answer["result"] == false && answer["msg"] == "sources [rufuse] haven't been added",
+            "{answer:#}"
+        );
     }
     // a file can be given instead of the task's name
     let stopped = dmctl.ok(&["stop-task", &good]).await?;
@@ -329,7 +412,10 @@ async fn config() -> Result<()> {
     ensure!(cfg.replace("'******'", "\"dm\"") == text, "the user's text with its comments: {cfg}");
     let shown = dmctl.ok(&["config", "source", "conf"]).await?;
     let cfg = shown["cfg"].as_str().context("cfg")?;
-    ensure!(cfg.contains("******") && !cfg.contains("password: \"dm\"") && cfg.contains("# a source"), "{cfg}");
+    ensure!(
+        cfg.contains("******") && !cfg.contains("password: \"dm\"") && cfg.contains("# a source"),
+        "{cfg}"
+    );
     ensure!(cfg.contains("flavor: mysql") && cfg.contains("server-id: "), "filled in: {cfg}");
     // DM 2.0 had other names for these commands
     for words in [
@@ -339,15 +425,24 @@ async fn config() -> Result<()> {
     ] {
         let file = format!("{}.yaml", words[0]);
         let answer = dmctl.ok(&[words, &[&file]].concat()).await?;
-        ensure!(answer["msg"] == format!("write config to file {file} succeed") && answer["cfg"] == "", "{answer:#}");
+        ensure!(
+            answer["msg"] == format!("write config to file {file} succeed") && answer["cfg"] == "",
+            "{answer:#}"
+        );
         let written = std::fs::read_to_string(bench.folder().join(file))?;
         ensure!(written.contains("name: \"conf\"") && written.contains("******"), "{written}");
     }
     let old = dmctl.json(&["handle-error", "nobody", "skip"]).await?;
-    ensure!(old == dmctl.json(&["binlog", "skip", "nobody"]).await? && old["result"] == false, "{old:#}");
+    ensure!(
+        old == dmctl.json(&["binlog", "skip", "nobody"]).await? && old["result"] == false,
+        "{old:#}"
+    );
     for kind in ["task", "source"] {
         let answer = dmctl.json(&["config", kind, "nobody"]).await?;
-        ensure!(answer["result"] == false && answer["msg"] == format!("{kind} not found"), "{answer:#}");
+        ensure!(
+            answer["result"] == false && answer["msg"] == format!("{kind} not found"),
+            "{answer:#}"
+        );
     }
     dmctl.ok(&["stop-task", "conf"]).await?;
     dmctl.ok(&["operate-source", "stop", "conf"]).await?;
@@ -366,30 +461,41 @@ async fn updates_while_tasks_run() -> Result<()> {
     bench.wait_stage("upd", "Running", "Sync").await?;
     bench
         .source
-        .execute_as_root(&["CREATE USER 'other'@'%' IDENTIFIED BY 'other'", "GRANT ALL ON *.* TO 'other'@'%'"])
+        .execute_as_root(&[
+            "CREATE USER 'other'@'%' IDENTIFIED BY 'other'",
+            "GRANT ALL ON *.* TO 'other'@'%'",
+        ])
         .await?;
     let source = bench.source_text("upd").replace("\"dm\"", "\"other\"");
-    let wrong = bench.file("upd-wrong.yaml", &source.replace("password: \"other\"", "password: \"no\""))?;
+    let wrong =
+        bench.file("upd-wrong.yaml", &source.replace("password: \"other\"", "password: \"no\""))?;
     refused(&dmctl.json(&["operate-source", "update", &wrong]).await?, 10001)?;
     bench.add_rows("upd", 100, 3).await?;
     bench.same_rows("upd").await?;
     dmctl.ok(&["operate-source", "update", &bench.file("upd-source.yaml", &source)?]).await?;
     bench.add_rows("upd", 200, 3).await?;
     bench.same_rows("upd").await?;
-    let sql =
-        "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'other' AND command LIKE 'Binlog Dump%'";
+    let sql = "SELECT COUNT(*) FROM information_schema.processlist \
+               WHERE user = 'other' AND command LIKE 'Binlog Dump%'";
     ensure!(rows(&bench.source, sql).await? == ["1"], "replication reads as the new user");
 
-    let filtered = text
-        .replace("mydumper-config-name: \"d\"", "mydumper-config-name: \"d\"\n    filter-rules: [\"keep\"]")
-        + "filters:\n  keep: {schema-pattern: \"upd\", table-pattern: \"*\", events: [\"delete\"], action: Ignore}\n";
+    let filtered = text.replace(
+        "mydumper-config-name: \"d\"",
+        "mydumper-config-name: \"d\"\n    filter-rules: [\"keep\"]",
+    ) + "filters:\n  keep: {schema-pattern: \"upd\", table-pattern: \"*\", events: [\"delete\"], \
+         action: Ignore}\n";
     let file = bench.file("upd-filtered.yaml", &filtered)?;
     let told = dmctl.ok(&["config", "task", "update", &file, "--dry-run"]).await?;
     ensure!(told["changes"].as_array().is_some_and(|changes| !changes.is_empty()), "{told:#}");
     let shown = dmctl.ok(&["config", "task", "upd"]).await?;
-    ensure!(!shown["cfg"].as_str().unwrap_or_default().contains("filter-rules"), "only told: {shown:#}");
+    ensure!(
+        !shown["cfg"].as_str().unwrap_or_default().contains("filter-rules"),
+        "only told: {shown:#}"
+    );
     dmctl.ok(&["config", "task", "update", &file]).await?;
-    bench.at_source(&["DELETE FROM upd.t WHERE id = 1", "INSERT INTO upd.t VALUES (300, 'after')"]).await?;
+    bench
+        .at_source(&["DELETE FROM upd.t WHERE id = 1", "INSERT INTO upd.t VALUES (300, 'after')"])
+        .await?;
     wait::until("the row after the update", SOON, || async {
         let kept = rows(&bench.target, "SELECT COUNT(*) FROM upd.t WHERE id IN (1, 300)").await?;
         Ok((kept == ["2"]).then_some(()))
@@ -402,23 +508,34 @@ async fn updates_while_tasks_run() -> Result<()> {
     Ok(())
 }
 
-/// The privileges in docs/move/grants.md are sufficient for a task with foreign keys, and the precheck gives no
-/// warning about privileges. Only a MySQL target needs REFERENCES.
+/// The privileges in docs/move/grants.md are sufficient for a task with foreign keys, and the
+/// precheck gives no warning about privileges. Only a MySQL target needs REFERENCES.
 #[tokio::test(flavor = "multi_thread")]
 async fn exactly_the_grants_of_the_page() -> Result<()> {
     let bench = &start().await?;
     let page = include_str!("../../../docs/move/grants.md");
     let (page, _) = page.split_once("## TiDB").context("the grants for other servers")?;
     let (source, target) = page.split_once("## Target").context("two halves")?;
-    let mysql = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
+    let mysql =
+        Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
     for (half, server) in [(source, &bench.source), (target, &bench.target), (target, &mysql)] {
         let is_for_all = |line: &&str| !line.contains("only where");
-        for line in
-            half.lines().filter(|line| line.starts_with("CREATE USER") || line.starts_with("GRANT")).filter(is_for_all)
+        for line in half
+            .lines()
+            .filter(|line| line.starts_with("CREATE USER") || line.starts_with("GRANT"))
+            .filter(is_for_all)
         {
-            let sql =
-                line.split("--").next().unwrap_or_default().trim().trim_end_matches(';').replace("'dm'", "'page'");
-            server.execute_as_root(&[&sql.replace('…', "page")]).await.with_context(|| sql.clone())?;
+            let sql = line
+                .split("--")
+                .next()
+                .unwrap_or_default()
+                .trim()
+                .trim_end_matches(';')
+                .replace("'dm'", "'page'");
+            server
+                .execute_as_root(&[&sql.replace('…', "page")])
+                .await
+                .with_context(|| sql.clone())?;
         }
     }
     let dmctl = bench.dmctl();
@@ -427,15 +544,20 @@ async fn exactly_the_grants_of_the_page() -> Result<()> {
     bench.make_rows("shop_page", 5).await?;
     bench
         .at_source(&[
-            "CREATE TABLE shop_page.child (id INT PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES shop_page.t (id))",
+            "CREATE TABLE shop_page.child (id INT PRIMARY KEY, t INT, FOREIGN KEY (t) \
+             REFERENCES shop_page.t (id))",
             "INSERT INTO shop_page.child VALUES (1, 1)",
         ])
         .await?;
     for (first, target) in [(100, &bench.target), (200, &mysql)] {
         let name = format!("page{first}");
-        let text = task_text(&name, "all", &["page"], "shop_page", target).replace("\"dm\"", "\"page\"");
+        let text =
+            task_text(&name, "all", &["page"], "shop_page", target).replace("\"dm\"", "\"page\"");
         let started = dmctl.ok(&["start-task", &bench.file("page-task.yaml", &text)?]).await?;
-        ensure!(!started["checkResult"].as_str().unwrap_or_default().contains("lack of"), "{started:#}");
+        ensure!(
+            !started["checkResult"].as_str().unwrap_or_default().contains("lack of"),
+            "{started:#}"
+        );
         bench.wait_stage(&name, "Running", "Sync").await?;
         bench.add_rows("shop_page", first, 3).await?;
         let same = || dm_tests::contents::same((&bench.source, "shop_page"), (target, "shop_page"));
@@ -455,7 +577,10 @@ async fn encrypt() -> Result<()> {
     let cipher = out.stdout.trim();
     ensure!(!cipher.is_empty() && cipher != "dm" && !cipher.contains('\n'), "{out:?}");
     let again = dmctl.run(&["encrypt", "dm"]).await?;
-    ensure!(again.stdout.trim() != cipher, "twice the same ciphertext tells equal passwords apart from others");
+    ensure!(
+        again.stdout.trim() != cipher,
+        "twice the same ciphertext tells equal passwords apart from others"
+    );
     let with = |text: String| text.replace("password: \"dm\"", &format!("password: \"{cipher}\""));
     let file = bench.file("enc.yaml", &with(bench.source_text("enc")))?;
     dmctl.ok(&["operate-source", "create", &file]).await?;
@@ -506,7 +631,8 @@ async fn one_operation_on_a_task_at_a_time() -> Result<()> {
             // The second command holds the latch for a moment, too, and may come first.
             wait::until("the first to be accepted", 2 * SOON, || async {
                 let answer = dmctl.json(&["start-task", &file]).await?;
-                Ok((!answer["msg"].as_str().is_some_and(|msg| msg.contains("code=46024:"))).then_some(answer))
+                Ok((!answer["msg"].as_str().is_some_and(|msg| msg.contains("code=46024:")))
+                    .then_some(answer))
             })
             .await
         })
@@ -542,17 +668,26 @@ async fn offline_member() -> Result<()> {
     dmctl.ok(&["offline-member", "--worker", "-n", "worker2"]).await?;
     let answer = dmctl.ok(&["list-member", "-w"]).await?;
     ensure!(
-        answer["members"][0]["worker"]["workers"].as_array().is_some_and(|workers| workers.len() == 1),
+        answer["members"][0]["worker"]["workers"]
+            .as_array()
+            .is_some_and(|workers| workers.len() == 1),
         "{answer:#}"
     );
     // a master: it is removed from the group, and the others continue
     let leader = bench.cluster.wait_leader(SOON).await?;
-    let follower = bench.cluster.master_names().into_iter().find(|name| *name != leader).context("find a follower")?;
+    let follower = bench
+        .cluster
+        .master_names()
+        .into_iter()
+        .find(|name| *name != leader)
+        .context("find a follower")?;
     bench.cluster.process(&follower)?.kill()?;
     dmctl.ok(&["offline-member", "--master", "-n", &follower]).await?;
     let answer = dmctl.ok(&["list-member", "-m"]).await?;
     ensure!(
-        answer["members"][0]["master"]["masters"].as_array().is_some_and(|masters| masters.len() == 2),
+        answer["members"][0]["master"]["masters"]
+            .as_array()
+            .is_some_and(|masters| masters.len() == 2),
         "{answer:#}"
     );
     let text = task_text("later", "all", &["nobody"], "later", &bench.target);

@@ -1,4 +1,5 @@
-//! Shards with the same unique key: the full copy stops or counts the rows, and no advice sacrifices a shard's row.
+//! Shards with the same unique key: the full copy stops or counts the rows, and no advice
+//! sacrifices a shard's row.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
@@ -7,7 +8,11 @@ use serde_json::{Value, json};
 use crate::cluster::fixture::{Bench, execute, says, source_text};
 
 async fn start() -> Result<Bench> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench = Bench::start(
+        ServerKind::MariaDb,
+        Options { n_masters: 1, n_workers: 1, ..Options::default() },
+    )
+    .await?;
     bench.create_source("one").await?;
     Ok(bench)
 }
@@ -18,7 +23,8 @@ async fn create_shards(bench: &Bench, db: &str, rows: &str) -> Result<()> {
         .at_source(&[
             &format!("CREATE DATABASE {db}"),
             &format!("USE {db}"),
-            "CREATE TABLE s1 (id INT PRIMARY KEY, number VARCHAR(9), UNIQUE KEY by_number (number))",
+            "CREATE TABLE s1 (id INT PRIMARY KEY, number VARCHAR(9), \
+             UNIQUE KEY by_number (number))",
             "CREATE TABLE s2 LIKE s1",
             "INSERT INTO s1 VALUES (1, 'A-1'), (2, 'A-2'), (5, 'A-5')",
             &format!("INSERT INTO s2 VALUES {rows}"),
@@ -32,8 +38,10 @@ async fn start_task(bench: &Bench, db: &str, on_duplicate: &str) -> Result<Value
         .task(db, "all", &["one"], db)
         .replace("pool-size: 2", &format!("pool-size: 1, on-duplicate-logical: '{on_duplicate}'"))
         .replace("    loader-config", "    route-rules: [r]\n    loader-config");
-    let route =
-        format!("routes: {{r: {{schema-pattern: {db}, table-pattern: 's*', target-schema: {db}, target-table: t}}}}");
+    let route = format!(
+        "routes: {{r: {{schema-pattern: {db}, table-pattern: 's*', target-schema: {db}, \
+         target-table: t}}}}"
+    );
     bench.dmctl().json(&["start-task", &bench.file("task.yaml", &(text + &route))?]).await
 }
 
@@ -41,7 +49,13 @@ async fn cutover(bench: &Bench, task: &str) -> Result<Value> {
     // The workaround for a collision changes a key of the target.
     bench
         .dmctl()
-        .json(&["cutover", task, "--block=external", "--quiet-time=200ms", "--accept-items=schema,settings"])
+        .json(&[
+            "cutover",
+            task,
+            "--block=external",
+            "--quiet-time=200ms",
+            "--accept-items=schema,settings",
+        ])
         .await
 }
 
@@ -70,7 +84,10 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
             says(&bench.wait_error(db).await?, &["on-duplicate-logical: replace"])?;
             bench.dmctl().ok(&["stop-task", db]).await?;
         }
-        says(&start_task(&bench, db, setting).await?["checkResult"], &["ranges of `id` overlap in"])?;
+        says(
+            &start_task(&bench, db, setting).await?["checkResult"],
+            &["ranges of `id` overlap in"],
+        )?;
         bench.wait_stage(db, "Running", "Sync").await?;
         bench.dmctl().ok(&["stop-task", db]).await?;
         start_task(&bench, db, setting).await?;
@@ -78,7 +95,10 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
         let table = format!("`{db}`.`s2`");
         ensure!(status["duplicateRows"] == json!([{"table": table, "rows": "2"}]), "{status}");
         says(&cutover(&bench, db).await?, &[&format!("duplicate keys: 2 of {table}")])?;
-        ensure!(bench.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await? == kept);
+        ensure!(
+            bench.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await?
+                == kept
+        );
     }
     Ok(())
 }
@@ -104,14 +124,20 @@ async fn older_rows_are_replaced_but_not_those_of_another_shard() -> Result<()> 
         bench
             .at_target(&[
                 &format!("CREATE DATABASE {db}"),
-                &format!("CREATE TABLE {db}.t (id INT PRIMARY KEY, number VARCHAR(9), UNIQUE KEY by_number (number))"),
+                &format!(
+                    "CREATE TABLE {db}.t (id INT PRIMARY KEY, number VARCHAR(9), \
+                     UNIQUE KEY by_number (number))"
+                ),
                 &format!("INSERT INTO {db}.t VALUES (11, 'old')"),
             ])
             .await?;
         start_task(&bench, db, "").await?;
     }
     says(&bench.wait_error("shared").await?, &["60823", "`shared`.`s1`", "key (`number`)"])?;
-    says(&cutover(&bench, "apart").await?, &["The cutover is complete", "duplicate keys: 1 of `apart`.`s2`"])
+    says(
+        &cutover(&bench, "apart").await?,
+        &["The cutover is complete", "duplicate keys: 1 of `apart`.`s2`"],
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,7 +147,10 @@ async fn the_workaround_for_a_collision_in_replication_keeps_both_rows() -> Resu
     start_task(&bench, "app", "").await?;
     bench.wait_stage("app", "Running", "Sync").await?;
     bench.at_source(&["INSERT INTO app.s2 VALUES (12, 'A-2')"]).await?;
-    says(&bench.wait_error("app").await?["Workaround"], &["another shard's and must stay", "extend it"])?;
+    says(
+        &bench.wait_error("app").await?["Workaround"],
+        &["another shard's and must stay", "extend it"],
+    )?;
     bench.at_target(&["ALTER TABLE app.t DROP KEY by_number, ADD UNIQUE (number, id)"]).await?;
     bench.dmctl().ok(&["resume-task", "app"]).await?;
     says(&cutover(&bench, "app").await?, &["The cutover is complete"])
@@ -129,12 +158,24 @@ async fn the_workaround_for_a_collision_in_replication_keeps_both_rows() -> Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_starts_later_replaces_no_row_of_another_server() -> Result<()> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 2, ..Options::default() }).await?;
-    let second = Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
+    let bench = Bench::start(
+        ServerKind::MariaDb,
+        Options { n_masters: 1, n_workers: 2, ..Options::default() },
+    )
+    .await?;
+    let second =
+        Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
     for (name, server, id) in [("one", &bench.source, 2), ("two", &second, 11)] {
         let create = "CREATE TABLE app.t (id INT PRIMARY KEY, number VARCHAR(9) UNIQUE)";
-        execute(server, &["CREATE DATABASE app", create, &format!("INSERT INTO app.t VALUES ({id}, 'A-2')")]).await?;
-        bench.dmctl().ok(&["operate-source", "create", &bench.file("s.yaml", &source_text(name, server))?]).await?;
+        execute(
+            server,
+            &["CREATE DATABASE app", create, &format!("INSERT INTO app.t VALUES ({id}, 'A-2')")],
+        )
+        .await?;
+        bench
+            .dmctl()
+            .ok(&["operate-source", "create", &bench.file("s.yaml", &source_text(name, server))?])
+            .await?;
     }
     let file = bench.file("task.yaml", &bench.task("app", "all", &["one", "two"], "app"))?;
     bench.dmctl().ok(&["start-task", &file, "-s", "two"]).await?;

@@ -1,6 +1,7 @@
-//! Masters are killed repeatedly while clients write to them. Afterwards, every master has all acknowledged writes, no
-//! master has forgotten a vote, and replication was never interrupted. `DM_KILLS` sets how often each is killed (10 by
-//! default). Then their disks become full or fail, and one master is down for a long time.
+//! Masters are killed repeatedly while clients write to them. Afterwards, every master has all
+//! acknowledged writes, no master has forgotten a vote, and replication was never interrupted.
+//! `DM_KILLS` sets how often each is killed (10 by default). Then their disks become full or fail,
+//! and one master is down for a long time.
 
 mod disk;
 mod lag;
@@ -43,19 +44,22 @@ async fn start<Disk>(mount: impl FnOnce(&Path) -> Result<Disk>) -> Result<(Bench
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_mounted_disk_fills_steps_down() -> Result<()> {
-    let (mut bench, small) = start(|folder| SmallDisk::mount(&folder.join("master1.data"), DISK_MIB)).await?;
+    let (mut bench, small) =
+        start(|folder| SmallDisk::mount(&folder.join("master1.data"), DISK_MIB)).await?;
     disk::makes_way(&mut bench, &small).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_mounted_disk_loses_nothing() -> Result<()> {
-    let (mut bench, small) = start(|folder| SmallDisk::mount(&folder.join("master1.data"), DISK_MIB)).await?;
+    let (mut bench, small) =
+        start(|folder| SmallDisk::mount(&folder.join("master1.data"), DISK_MIB)).await?;
     disk::full(&mut bench, &small).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_sync_of_a_mounted_disk_loses_nothing() -> Result<()> {
-    let (mut bench, failing) = start(|folder| FailingDisk::mount(&folder.join("master2.data"))).await?;
+    let (mut bench, failing) =
+        start(|folder| FailingDisk::mount(&folder.join("master2.data"))).await?;
     disk::sync_fails(&mut bench, &failing).await
 }
 
@@ -80,7 +84,8 @@ async fn kills(bench: &mut Bench, n_each: u64) -> Result<()> {
     let load = load::start(&bench.source, "flow", 1_000_000);
     let mut writes = Writes::start(bench, 0);
     let begun = Instant::now();
-    let mut left: BTreeMap<String, u64> = bench.cluster.master_names().into_iter().map(|name| (name, n_each)).collect();
+    let mut left: BTreeMap<String, u64> =
+        bench.cluster.master_names().into_iter().map(|name| (name, n_each)).collect();
     let mut kill = 0;
     let mut n_leaders = 0;
     while left.values().any(|left| *left > 0) {

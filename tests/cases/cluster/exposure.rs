@@ -53,11 +53,13 @@ async fn encrypt_reads_standard_input() -> Result<()> {
     let master_args = vec![format!("--secret-key-path={}", key.display())];
     let cluster = Cluster::start(folder.path(), Options { master_args, ..one_master() }).await?;
     let master = format!("--master-addr={}", cluster.master_addr("master1")?);
-    let as_command = run_program("dmctl", &[&master, "encrypt"], " s3cret \r\n", folder.path()).await?;
+    let as_command =
+        run_program("dmctl", &[&master, "encrypt"], " s3cret \r\n", folder.path()).await?;
     let in_script = run_program("dmctl", &[&master], "encrypt\n s3cret \n", folder.path()).await?;
     for out in [as_command, in_script] {
         ensure!(
-            secret::decrypt(&SecretKey::parse(KEY)?, out.stdout.trim()).is_some_and(|text| text == " s3cret "),
+            secret::decrypt(&SecretKey::parse(KEY)?, out.stdout.trim())
+                .is_some_and(|text| text == " s3cret "),
             "{out:?}"
         );
     }

@@ -30,7 +30,10 @@ impl Bench {
     }
 
     /// The options may name files in the folder.
-    pub(crate) async fn start_with(kind: ServerKind, options: impl FnOnce(&Path) -> Result<Options>) -> Result<Self> {
+    pub(crate) async fn start_with(
+        kind: ServerKind,
+        options: impl FnOnce(&Path) -> Result<Options>,
+    ) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dm-cluster-").tempdir()?;
         let options = options(folder.path())?;
         let (source, target) = tokio::try_join!(
@@ -72,8 +75,15 @@ impl Bench {
     }
 
     /// Writes a task file and starts it.
-    pub(crate) async fn start_task(&self, name: &str, mode: &str, sources: &[&str], schema: &str) -> Result<Value> {
-        let file = self.file(&format!("task-{name}.yaml"), &self.task(name, mode, sources, schema))?;
+    pub(crate) async fn start_task(
+        &self,
+        name: &str,
+        mode: &str,
+        sources: &[&str],
+        schema: &str,
+    ) -> Result<Value> {
+        let file =
+            self.file(&format!("task-{name}.yaml"), &self.task(name, mode, sources, schema))?;
         self.dmctl().ok(&["start-task", &file]).await
     }
 
@@ -97,39 +107,53 @@ impl Bench {
 
     /// Inserts the rows `first..first + n` in one transaction.
     pub(crate) async fn add_rows(&self, schema: &str, first: u32, n: u32) -> Result<()> {
-        let values: Vec<String> = (first..first + n).map(|id| format!("({id}, 'row {id}')")).collect();
+        let values: Vec<String> =
+            (first..first + n).map(|id| format!("({id}, 'row {id}')")).collect();
         self.at_source(&[&format!("INSERT INTO {schema}.t VALUES {}", values.join(","))]).await
     }
 
-    /// Waits until `schema.t` has the same rows in source and target. Nobody may write to it at that time.
+    /// Waits until `schema.t` has the same rows in source and target. Nobody may write to it at
+    /// that time.
     pub(crate) async fn same_rows(&self, schema: &str) -> Result<()> {
         self.same_table(schema, schema).await
     }
 
     pub(crate) async fn same_table(&self, source_schema: &str, target_schema: &str) -> Result<()> {
-        let sum =
-            |schema: &str| format!("SELECT COUNT(*), COALESCE(SUM(CRC32(CONCAT_WS('|', id, v))), 0) FROM {schema}.t");
+        let sum = |schema: &str| {
+            format!(
+                "SELECT COUNT(*), COALESCE(SUM(CRC32(CONCAT_WS('|', id, v))), 0) FROM {schema}.t"
+            )
+        };
         let wanted = rows(&self.source, &sum(source_schema)).await?;
         let sql = sum(target_schema);
         let what = format!("the rows of {source_schema}");
-        let equal =
-            wait::until(&what, SOON, || async { Ok((rows(&self.target, &sql).await? == wanted).then_some(())) });
+        let equal = wait::until(&what, SOON, || async {
+            Ok((rows(&self.target, &sql).await? == wanted).then_some(()))
+        });
         if let Err(error) = equal.await {
             let status = self.dmctl().run(&["query-status", "--more"]).await?.stdout;
             return Err(error.context(format!("{status}\n{}", self.cluster.log_tails())));
         }
         let at = |server: &Server, schema: &str| TableAt::new(server.root_opts(), schema, "t");
-        let found = keyed(&[at(&self.source, source_schema)], &at(&self.target, target_schema), "id").await?;
+        let found =
+            keyed(&[at(&self.source, source_schema)], &at(&self.target, target_schema), "id")
+                .await?;
         ensure!(found.is_equal(), "rows of {source_schema} differ: {found:?}");
         Ok(())
     }
 
-    /// Proves from the binlogs of both servers that each change took effect once, in order. The task must have the mode
-    /// `all` and have caught up.
+    /// Proves from the binlogs of both servers that each change took effect once, in order. The
+    /// task must have the mode `all` and have caught up.
     pub(crate) async fn prove(&self, task: &str, source: &str, schema: &str) -> Result<()> {
         let text = self.task(task, "all", &[source], schema);
         let source = self.source_text(source);
-        let verdict = binlog_text::prove(&text, [(source.as_str(), &self.source)], &self.target, Tail::Settled).await?;
+        let verdict = binlog_text::prove(
+            &text,
+            [(source.as_str(), &self.source)],
+            &self.target,
+            Tail::Settled,
+        )
+        .await?;
         ensure!(verdict.is_proven(), "{verdict}");
         println!("{verdict}");
         Ok(())
@@ -167,12 +191,17 @@ impl Bench {
     }
 
     /// As [`wait_error`](Self::wait_error), but passes over other errors.
-    pub(crate) async fn wait_error_where(&self, task: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<Value> {
+    pub(crate) async fn wait_error_where(
+        &self,
+        task: &str,
+        is_wanted: impl Fn(&Value) -> bool,
+    ) -> Result<Value> {
         let what = format!("an error of {task}");
         let waited = wait::until(&what, SOON, || async {
             let status = self.subtask(task).await?;
             let error = status["result"]["errors"][0].clone();
-            Ok((status["stage"] == "Paused" && error.is_object() && is_wanted(&error)).then_some(error))
+            Ok((status["stage"] == "Paused" && error.is_object() && is_wanted(&error))
+                .then_some(error))
         });
         match waited.await {
             Ok(error) => Ok(error),
@@ -194,8 +223,13 @@ impl Bench {
 
     /// The epochs in the progress rows of a task.
     pub(crate) async fn epochs(&self, task: &str) -> Result<Vec<String>> {
-        rows(&self.target, &format!("SELECT DISTINCT epoch FROM dm_meta.dm_applier_progress WHERE task = '{task}'"))
-            .await
+        rows(
+            &self.target,
+            &format!(
+                "SELECT DISTINCT epoch FROM dm_meta.dm_applier_progress WHERE task = '{task}'"
+            ),
+        )
+        .await
     }
 
     /// Waits until the leader can reach every master.
@@ -203,7 +237,8 @@ impl Bench {
         let dmctl = self.dmctl();
         wait::until("all masters alive", SOON, || async {
             let answer = dmctl.ok(&["list-member", "-m"]).await?;
-            let masters = answer["members"][0]["master"]["masters"].as_array().context("masters")?;
+            let masters =
+                answer["members"][0]["master"]["masters"].as_array().context("masters")?;
             Ok(masters.iter().all(|master| master["alive"] == true).then_some(()))
         })
         .await
@@ -213,33 +248,46 @@ impl Bench {
     pub(crate) async fn worker_of(&self, source: &str) -> Result<String> {
         let answer = self.dmctl().ok(&["operate-source", "show"]).await?;
         let sources = answer["sources"].as_array().context("list of sources")?;
-        let found = sources.iter().find(|element| element["source"] == source).context("find the source")?;
+        let found = sources
+            .iter()
+            .find(|element| element["source"] == source)
+            .context("find the source")?;
         Ok(found["worker"].as_str().unwrap_or_default().to_owned())
     }
 }
 
 pub(crate) fn source_text(id: &str, server: &Server) -> String {
     format!(
-        "# a source\nsource-id: \"{id}\"\nenable-gtid: true\nfrom:\n  host: \"127.0.0.1\"\n  port: {}\n  user: \"dm\"\n  password: \"dm\"\n",
+        "# a source\nsource-id: \"{id}\"\nenable-gtid: true\n\
+         from:\n  host: \"127.0.0.1\"\n  port: {}\n  user: \"dm\"\n  password: \"dm\"\n",
         server.port()
     )
 }
 
 /// The text of a task that copies one schema without changing names.
-pub(crate) fn task_text(name: &str, mode: &str, sources: &[&str], schema: &str, target: &Server) -> String {
+pub(crate) fn task_text(
+    name: &str,
+    mode: &str,
+    sources: &[&str],
+    schema: &str,
+    target: &Server,
+) -> String {
     let instances: String = sources
         .iter()
         .map(|id| {
             format!(
-                "  - source-id: \"{id}\"\n    block-allow-list: \"one\"\n    mydumper-config-name: \"d\"\n    loader-config-name: \"l\"\n    syncer-config-name: \"s\"\n"
+                "  - source-id: \"{id}\"\n    block-allow-list: \"one\"\n    mydumper-config-name: \
+                 \"d\"\n    loader-config-name: \"l\"\n    syncer-config-name: \"s\"\n"
             )
         })
         .collect();
     format!(
-        "# a task\nname: \"{name}\"\ntask-mode: {mode}\nmeta-schema: \"dm_meta\"\ntimezone: \"+00:00\"\n\
+        "# a task\nname: \"{name}\"\ntask-mode: {mode}\nmeta-schema: \"dm_meta\"\n\
+         timezone: \"+00:00\"\n\
          target-database:\n  host: \"127.0.0.1\"\n  port: {}\n  user: \"dm\"\n  password: \"dm\"\n\
          mysql-instances:\n{instances}block-allow-list:\n  one:\n    do-dbs: [\"{schema}\"]\n\
-         mydumpers:\n  d: {{threads: 2}}\nloaders:\n  l: {{pool-size: 2}}\nsyncers:\n  s: {{worker-count: 2, batch: 100}}\n",
+         mydumpers:\n  d: {{threads: 2}}\nloaders:\n  l: {{pool-size: 2}}\n\
+         syncers:\n  s: {{worker-count: 2, batch: 100}}\n",
         target.port()
     )
 }
@@ -276,7 +324,10 @@ pub(crate) fn has_code(text: &str, code: u32) -> Result<()> {
 
 /// Fails if the answer lacks one of these texts.
 pub(crate) fn says(answer: &Value, parts: &[&str]) -> Result<()> {
-    ensure!(parts.iter().all(|part| answer.to_string().contains(part)), "not all of {parts:?} in {answer}");
+    ensure!(
+        parts.iter().all(|part| answer.to_string().contains(part)),
+        "not all of {parts:?} in {answer}"
+    );
     Ok(())
 }
 

@@ -23,8 +23,9 @@ pub(crate) async fn total(bench: &Bench, name: &str) -> Result<f64> {
     for addr in bench.cluster.master_addrs() {
         // a dead master has no metrics
         let text = scrape(&addr).await.unwrap_or_default();
-        let samples =
-            text.lines().filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));
+        let samples = text.lines().filter(|line| {
+            line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' ']))
+        });
         for line in samples {
             let value = line.rsplit(' ').next().unwrap_or_default();
             total += value.parse::<f64>().with_context(|| line.to_owned())?;
@@ -36,7 +37,8 @@ pub(crate) async fn total(bench: &Bench, name: &str) -> Result<f64> {
 /// The value of a gauge without labels, as text.
 pub(crate) async fn gauge(bench: &Bench, master: &str, name: &str) -> Result<String> {
     let text = scrape(&bench.cluster.master_addr(master)?).await?;
-    let line = text.lines().find_map(|line| line.strip_prefix(&format!("{name} ")).map(str::to_owned));
+    let line =
+        text.lines().find_map(|line| line.strip_prefix(&format!("{name} ")).map(str::to_owned));
     line.with_context(|| format!("no {name} in the metrics of {master}"))
 }
 

@@ -16,7 +16,11 @@ async fn write(opts: Opts, schema: String, first: u64, control: WriterControl) -
     let mut conn = Conn::new(opts).await?;
     let mut id = first;
     while !control.is_stopped() {
-        conn.query_drop(format!("INSERT INTO {schema}.t VALUES ({id}, 'new'), ({}, 'new')", id + 1)).await?;
+        conn.query_drop(format!(
+            "INSERT INTO {schema}.t VALUES ({id}, 'new'), ({}, 'new')",
+            id + 1
+        ))
+        .await?;
         conn.query_drop(format!(
             "UPDATE {schema}.t SET v = CONCAT(v, '+') WHERE id BETWEEN {} AND {id}",
             id.saturating_sub(6).max(first)

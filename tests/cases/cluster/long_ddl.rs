@@ -1,4 +1,5 @@
-//! A DDL that runs for hours in the target: whatever becomes of the task and its workers meanwhile, it runs once and to its end.
+//! A DDL that runs for hours in the target: whatever becomes of the task and its workers meanwhile,
+//! it runs once and to its end.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
@@ -7,16 +8,19 @@ use nix::sys::signal::Signal;
 
 use super::fixture::{Bench, SOON, rows};
 
-/// The connection that executes the statement. No row of its table is looked at: that would wait for it.
+/// The connection that executes the statement. No row of its table is looked at: that would wait
+/// for it.
 async fn executor(bench: &Bench) -> Result<Option<String>> {
-    let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ADD INDEX by_v%' AND info NOT LIKE '%processlist%'";
+    let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ADD INDEX by_v%' \
+               AND info NOT LIKE '%processlist%'";
     let mut all = rows(&bench.target, sql).await?;
     ensure!(all.len() < 2, "the statement runs {} times", all.len());
     Ok(all.pop())
 }
 
-/// The status shows the statement, and one connection executes it. Not always the first one: a server ends a statement that still waits
-/// for a lock when its client is gone, and then it begins again. One that works on rows goes on.
+/// The status shows the statement, and one connection executes it. Not always the first one: a
+/// server ends a statement that still waits for a lock when its client is gone, and then it begins
+/// again. One that works on rows goes on.
 async fn runs_on(bench: &Bench, after: &str) -> Result<String> {
     wait::until(&format!("the statement to run after {after}"), SOON, || async {
         let status = bench.subtask("slow").await?;
@@ -44,22 +48,32 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
     let dmctl = bench.dmctl();
     dmctl.ok(&["pause-task", "slow"]).await?;
     // The worker first waits some seconds for the statement, and takes no resume until then.
-    wait::until("the pause", SOON, || async { Ok((at.subtask("slow").await?["stage"] == "Paused").then_some(())) })
-        .await?;
+    wait::until("the pause", SOON, || async {
+        Ok((at.subtask("slow").await?["stage"] == "Paused").then_some(()))
+    })
+    .await?;
     dmctl.ok(&["resume-task", "slow"]).await?;
     runs_on(bench, "pause and resume").await?;
 
     let owner = bench.worker_of("src").await?;
-    let other = bench.cluster.worker_names().into_iter().find(|name| *name != owner).context("a second worker")?;
+    let other = bench
+        .cluster
+        .worker_names()
+        .into_iter()
+        .find(|name| *name != owner)
+        .context("a second worker")?;
     dmctl.ok(&["transfer-source", "src", &other]).await?;
     runs_on(bench, "a move").await?;
 
     bench.cluster.process(&other)?.signal(Signal::SIGKILL)?;
-    wait::until("another worker", SOON, || async { Ok((bench.worker_of("src").await? == owner).then_some(())) })
-        .await?;
+    wait::until("another worker", SOON, || async {
+        Ok((bench.worker_of("src").await? == owner).then_some(()))
+    })
+    .await?;
     let last = runs_on(bench, "the death of its worker").await?;
 
-    // An owner that has sent the statement gets the error and pauses. One that has adopted it begins again by itself.
+    // An owner that has sent the statement gets the error and pauses. One that has adopted it
+    // begins again by itself.
     bench.target.execute_as_root(&[&format!("KILL QUERY {last}")]).await?;
     let at = &*bench;
     wait::until("the statement to begin again", SOON, || async {
@@ -73,18 +87,29 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
     reader.query_drop("COMMIT").await?;
     bench.same_rows("slow").await?;
     ensure!(
-        bench.target.number("SELECT COUNT(*) FROM information_schema.statistics WHERE index_name = 'by_v'").await? == 1
+        bench
+            .target
+            .number("SELECT COUNT(*) FROM information_schema.statistics WHERE index_name = 'by_v'")
+            .await?
+            == 1
     );
     // The intents contain the statement's text, too, but they are not logged as queries.
-    let has = |row: &mysql_async::Row, at: usize, text| row.get::<String, _>(at).is_some_and(|it| it.contains(text));
+    let has = |row: &mysql_async::Row, at: usize, text| {
+        row.get::<String, _>(at).is_some_and(|it| it.contains(text))
+    };
     let events = reader.query::<mysql_async::Row, _>("SHOW BINLOG EVENTS").await?;
-    let n_logged = events.iter().filter(|row| has(row, 2, "Query") && has(row, 5, "ADD INDEX")).count();
+    let n_logged =
+        events.iter().filter(|row| has(row, 2, "Query") && has(row, 5, "ADD INDEX")).count();
     ensure!(n_logged == 1, "the target has executed the statement {n_logged} times");
     bench.prove("slow", "src", "slow").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_ddl() {
-    let mut bench = Bench::start(ServerKind::MariaDb, Options::default()).await.expect("start a cluster");
-    runs_once(&mut bench).await.with_context(|| bench.cluster.log_tails()).expect("the statement runs once");
+    let mut bench =
+        Bench::start(ServerKind::MariaDb, Options::default()).await.expect("start a cluster");
+    runs_once(&mut bench)
+        .await
+        .with_context(|| bench.cluster.log_tails())
+        .expect("the statement runs once");
 }

@@ -48,7 +48,8 @@ async fn own_source(bench: &Bench, kind: ServerKind, name: &str, by_gtid: bool) 
         ],
     )
     .await?;
-    let text = source_text(name, &server).replace("enable-gtid: true", &format!("enable-gtid: {by_gtid}"));
+    let text =
+        source_text(name, &server).replace("enable-gtid: true", &format!("enable-gtid: {by_gtid}"));
     let file = bench.file(&format!("{name}-source.yaml"), &text)?;
     bench.dmctl().ok(&["operate-source", "create", &file]).await?;
     bench.start_task(name, "all", &[name], name).await?;
@@ -73,9 +74,14 @@ async fn purged_binlogs(bench: &Bench, kind: ServerKind) -> Result<()> {
         let name = format!("purged_{}_{}", kind.as_str(), u8::from(by_gtid));
         let server = own_source(bench, kind, &name, by_gtid).await?;
         bench.dmctl().ok(&["pause-task", &name]).await?;
-        execute(&server, &[&format!("INSERT INTO {name}.t VALUES (3, 'lost')"), flush(kind), flush(kind)]).await?;
+        execute(
+            &server,
+            &[&format!("INSERT INTO {name}.t VALUES (3, 'lost')"), flush(kind), flush(kind)],
+        )
+        .await?;
         let logs = rows(&server, "SHOW BINARY LOGS").await?;
-        let newest = logs.iter().rfind(|text| text.starts_with("mysql-bin.")).cloned().unwrap_or_default();
+        let newest =
+            logs.iter().rfind(|text| text.starts_with("mysql-bin.")).cloned().unwrap_or_default();
         server.purge_binlogs_to(&newest).await?;
         bench.dmctl().json(&["resume-task", &name]).await?;
         let error = bench.wait_error(&name).await?;
@@ -98,7 +104,8 @@ async fn source_begins_anew(bench: &Bench, kind: ServerKind) -> Result<()> {
             execute(&server, &[&format!("INSERT INTO {name}.t VALUES ({i}, 'before')")]).await?;
         }
         wait::until("the rows", SOON, || async {
-            Ok((rows(&bench.target, &format!("SELECT COUNT(*) FROM {name}.t")).await? == ["32"]).then_some(()))
+            Ok((rows(&bench.target, &format!("SELECT COUNT(*) FROM {name}.t")).await? == ["32"])
+                .then_some(()))
         })
         .await?;
         bench.dmctl().ok(&["pause-task", &name]).await?;
@@ -106,7 +113,8 @@ async fn source_begins_anew(bench: &Bench, kind: ServerKind) -> Result<()> {
             ServerKind::MariaDb => "RESET MASTER",
             ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
         };
-        execute(&server, &[reset, &format!("INSERT INTO {name}.t VALUES (100, 'other history')")]).await?;
+        execute(&server, &[reset, &format!("INSERT INTO {name}.t VALUES (100, 'other history')")])
+            .await?;
         bench.dmctl().json(&["resume-task", &name]).await?;
         let error = bench.wait_error(&name).await?;
         println!("{name}: {} {} {}", error["ErrCode"], error["Message"], error["RawCause"]);
@@ -134,7 +142,9 @@ async fn a_source_restarts() -> Result<()> {
         execute(&server, &[&format!("INSERT INTO restarted.t VALUES ({i}, 'after')")]).await?;
         let wanted = (i - 97).to_string();
         wait::until("the row after a restart", SOON, || async {
-            Ok((rows(&bench.target, "SELECT COUNT(*) FROM restarted.t").await? == [wanted.as_str()]).then_some(()))
+            Ok((rows(&bench.target, "SELECT COUNT(*) FROM restarted.t").await?
+                == [wanted.as_str()])
+            .then_some(()))
         })
         .await?;
     }
@@ -149,17 +159,23 @@ async fn rows_of_another_cluster() -> Result<()> {
     bench.wait_stage("foreign", "Running", "Sync").await?;
     bench.same_rows("foreign_rows").await?;
     let folder = bench.folder().join("other");
-    let other = Cluster::start(&folder, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let other =
+        Cluster::start(&folder, Options { n_masters: 1, n_workers: 1, ..Options::default() })
+            .await?;
     let dmctl = other.dmctl();
     let source = bench.file("foreign-source.yaml", &bench.source_text("src"))?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
-    let task = bench.file("foreign-task.yaml", &bench.task("foreign", "all", &["src"], "foreign_rows"))?;
+    let task =
+        bench.file("foreign-task.yaml", &bench.task("foreign", "all", &["src"], "foreign_rows"))?;
     let answer = dmctl.json(&["start-task", &task]).await?;
     ensure!(answer["sources"][0]["result"] == false, "{answer:#}");
     let message = answer["sources"][0]["msg"].as_str().unwrap_or_default();
     ensure!(message.contains("code=60001:") && message.contains("--take-over"), "{answer:#}");
     let status = dmctl.json(&["query-status", "foreign"]).await?;
-    ensure!(status["sources"][0]["subTaskStatus"][0]["result"]["errors"][0]["ErrCode"] == 60001, "{status:#}");
+    ensure!(
+        status["sources"][0]["subTaskStatus"][0]["result"]["errors"][0]["ErrCode"] == 60001,
+        "{status:#}"
+    );
     // the present owner is not disturbed
     bench.add_rows("foreign_rows", 100, 5).await?;
     bench.same_rows("foreign_rows").await?;
@@ -168,7 +184,8 @@ async fn rows_of_another_cluster() -> Result<()> {
     dmctl.ok(&["stop-task", "foreign"]).await?;
     let answer = dmctl.json(&["start-task", "--remove-meta", &task]).await?;
     ensure!(
-        answer["result"] == false && answer["msg"].as_str().is_some_and(|msg| msg.contains("code=60001:")),
+        answer["result"] == false
+            && answer["msg"].as_str().is_some_and(|msg| msg.contains("code=60001:")),
         "{answer:#}"
     );
     bench.add_rows("foreign_rows", 200, 5).await?;

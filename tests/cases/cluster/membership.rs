@@ -1,5 +1,5 @@
-//! Masters join, leave, die and are replaced while rows arrive and clients write to the masters. No acknowledged write
-//! is lost, no id is used twice, and `list-member` is always correct.
+//! Masters join, leave, die and are replaced while rows arrive and clients write to the masters. No
+//! acknowledged write is lost, no id is used twice, and `list-member` is always correct.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,8 +48,8 @@ struct Seen {
 }
 
 impl Seen {
-    /// Waits until every master reports exactly these members, alive and with addresses. Old members must have their
-    /// old ids, and new members must have ids that were never used.
+    /// Waits until every master reports exactly these members, alive and with addresses. Old
+    /// members must have their old ids, and new members must have ids that were never used.
     async fn expect(&mut self, bench: &Bench, names: &[&str]) -> Result<()> {
         let wanted: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut found = BTreeMap::new();
@@ -57,14 +57,21 @@ impl Seen {
             let dmctl = bench.dmctl().at(bench.cluster.master_addr(name)?);
             found = wait::until(&format!("the members as {name} tells them"), SOON, || async {
                 let answer = dmctl.json(&["list-member", "-m"]).await?;
-                let Some(masters) = answer["members"][0]["master"]["masters"].as_array() else { return Ok(None) };
-                let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-                let told: BTreeMap<String, String> =
-                    masters.iter().map(|master| (text(&master["name"]), text(&master["memberID"]))).collect();
+                let Some(masters) = answer["members"][0]["master"]["masters"].as_array() else {
+                    return Ok(None);
+                };
+                let text =
+                    |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+                let told: BTreeMap<String, String> = masters
+                    .iter()
+                    .map(|master| (text(&master["name"]), text(&master["memberID"])))
+                    .collect();
                 let right = told.keys().cloned().collect::<BTreeSet<_>>() == wanted
                     && masters.iter().all(|master| {
-                        let client = bench.cluster.master_addr(&text(&master["name"])).unwrap_or_default();
-                        let peer = bench.cluster.peer_addr(&text(&master["name"])).unwrap_or_default();
+                        let client =
+                            bench.cluster.master_addr(&text(&master["name"])).unwrap_or_default();
+                        let peer =
+                            bench.cluster.peer_addr(&text(&master["name"])).unwrap_or_default();
                         master["alive"] == true
                             && master["clientURLs"][0] == format!("http://{client}")
                             && master["peerURLs"][0] == format!("http://{peer}")
@@ -77,7 +84,10 @@ impl Seen {
         for (name, id) in &found {
             match self.now.get(name) {
                 Some(known) => ensure!(known == id, "{name} was {known} and is {id}"),
-                None => ensure!(self.ever.insert(id.clone()), "{name} has the id {id}, which was another's"),
+                None => ensure!(
+                    self.ever.insert(id.clone()),
+                    "{name} has the id {id}, which was another's"
+                ),
             }
         }
         self.now = found;
@@ -137,7 +147,8 @@ async fn the_cluster_grows_to_five_and_shrinks_to_three_under_load() -> Result<(
     let writes = Writes::start(bench, acked);
     writes.go_on(20).await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
-    let follower = members.iter().find(|name| **name != leader).copied().context("a follower")?.to_owned();
+    let follower =
+        members.iter().find(|name| **name != leader).copied().context("a follower")?.to_owned();
     for name in [leader, follower] {
         bench.dmctl().ok(&["offline-member", "--master", "-n", &name]).await?;
         members.retain(|member| *member != name);
@@ -200,7 +211,8 @@ async fn a_wiped_master_is_refused_under_its_old_name() -> Result<()> {
     // after the old member was removed, the new store is accepted
     bench.dmctl().ok(&["offline-member", "--master", "-n", &name]).await?;
     seen.forget(&name);
-    // The gauge is renewed only now and then. Its old value must not be taken for the new master's vote.
+    // The gauge is renewed only now and then. Its old value must not be taken for the new master's
+    // vote.
     wait_gauge(bench, &leader, "dm_raft_voters", &(names.len() - 1).to_string()).await?;
     bench.cluster.join_master(&name)?;
     let all: Vec<&str> = names.iter().map(String::as_str).collect();

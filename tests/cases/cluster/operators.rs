@@ -1,5 +1,5 @@
-//! `binlog skip|replace|inject|revert|list`: an operator's rules for a statement that stops a task. The leader stores
-//! them, and they survive restarts.
+//! `binlog skip|replace|inject|revert|list`: an operator's rules for a statement that stops a task.
+//! The leader stores them, and they survive restarts.
 
 use std::time::Duration;
 
@@ -20,12 +20,13 @@ async fn start() -> Result<Bench> {
 /// A task that stops at every TRUNCATE and DROP TABLE of its schema.
 async fn start_guarded(bench: &Bench, name: &str) -> Result<()> {
     bench.make_rows(name, 10).await?;
-    let text = bench
-        .task(name, "all", &["ops"], name)
-        .replace("    block-allow-list: \"one\"\n", "    block-allow-list: \"one\"\n    filter-rules: [\"guard\"]\n")
-        + &format!(
-            "filters:\n  guard: {{schema-pattern: \"{name}\", table-pattern: \"*\", events: [\"truncate table\", \"drop table\"], action: Error}}\n"
-        );
+    let text = bench.task(name, "all", &["ops"], name).replace(
+        "    block-allow-list: \"one\"\n",
+        "    block-allow-list: \"one\"\n    filter-rules: [\"guard\"]\n",
+    ) + &format!(
+        "filters:\n  guard: {{schema-pattern: \"{name}\", table-pattern: \"*\", \
+         events: [\"truncate table\", \"drop table\"], action: Error}}\n"
+    );
     let file = bench.file(&format!("{name}.yaml"), &text)?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage(name, "Running", "Sync").await?;
@@ -35,7 +36,10 @@ async fn start_guarded(bench: &Bench, name: &str) -> Result<()> {
 /// The startLocation in an error's message, in the form `file:pos`.
 fn start_of(error: &Value) -> Result<String> {
     let message = error["Message"].as_str().context("a message")?;
-    let rest = message.split("startLocation: [position: (").nth(1).with_context(|| format!("a start in: {message}"))?;
+    let rest = message
+        .split("startLocation: [position: (")
+        .nth(1)
+        .with_context(|| format!("a start in: {message}"))?;
     let (file, rest) = rest.split_once(", ").context("a file")?;
     let (offset, _) = rest.split_once(')').context("an offset")?;
     Ok(format!("{file}:{offset}"))
@@ -64,7 +68,10 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
     ] {
         ensure!(message.contains(part), "{part} in {message}");
     }
-    ensure!(error["Workaround"].as_str().is_some_and(|text| text.contains("binlog skip")), "{error:#}");
+    ensure!(
+        error["Workaround"].as_str().is_some_and(|text| text.contains("binlog skip")),
+        "{error:#}"
+    );
     let summary = dmctl.json(&["query-status"]).await?;
     let status = summary["tasks"][0]["taskStatus"].as_str().unwrap_or_default();
     ensure!(status.starts_with("Error - Some error occurred in subtask."), "{summary:#}");
@@ -72,7 +79,10 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
     ensure!(bench.count_at_target("guarded").await? == 13);
     // without an operator, the task stops at the same place again
     let resumed = dmctl.json(&["resume-task", "guarded"]).await?;
-    ensure!(resumed["sources"][0]["result"] == false || bench.wait_error("guarded").await? == error, "{resumed:#}");
+    ensure!(
+        resumed["sources"][0]["result"] == false || bench.wait_error("guarded").await? == error,
+        "{resumed:#}"
+    );
     ensure!(bench.wait_error("guarded").await? == error);
     let skipped = dmctl.ok(&["binlog", "skip", "guarded"]).await?;
     ensure!(skipped["sources"][0]["source"] == "ops", "{skipped:#}");
@@ -84,7 +94,9 @@ async fn a_refused_ddl_is_skipped() -> Result<()> {
     // A skip at the position of the error resumes the task, too.
     bench.at_source(&["TRUNCATE TABLE guarded.t"]).await?;
     bench.add_rows("guarded", 300, 1).await?;
-    dmctl.ok(&["binlog", "skip", "guarded", "-b", &start_of(&bench.wait_error("guarded").await?)?]).await?;
+    dmctl
+        .ok(&["binlog", "skip", "guarded", "-b", &start_of(&bench.wait_error("guarded").await?)?])
+        .await?;
     wait::until("the row after the second skip", SOON, || async {
         Ok((bench.count_at_target("guarded").await? == 17).then_some(()))
     })
@@ -137,7 +149,10 @@ async fn a_ddl_the_target_refuses_is_replaced() -> Result<()> {
     bench.add_rows("replaced", 100, 2).await?;
     let error = bench.wait_error("replaced").await?;
     let message = error["Message"].as_str().unwrap_or_default();
-    ensure!(message.contains("origin SQL: [ALTER TABLE replaced.t ADD UNIQUE INDEX u (v)]"), "{error:#}");
+    ensure!(
+        message.contains("origin SQL: [ALTER TABLE replaced.t ADD UNIQUE INDEX u (v)]"),
+        "{error:#}"
+    );
     ensure!(error["ErrScope"] == "downstream", "{error:#}");
     ensure!(error.to_string().contains("1062"), "{error:#}");
     let none = dmctl.run(&["binlog", "replace", "replaced"]).await?;
@@ -150,18 +165,23 @@ async fn a_ddl_the_target_refuses_is_replaced() -> Result<()> {
             "ALTER TABLE replaced.t ADD INDEX u (v); ALTER TABLE replaced.t COMMENT 'by hand'",
         ])
         .await?;
-    wait::until("rows after", SOON, || async { Ok((bench.count_at_target("replaced").await? == 6).then_some(())) })
-        .await?;
+    wait::until("rows after", SOON, || async {
+        Ok((bench.count_at_target("replaced").await? == 6).then_some(()))
+    })
+    .await?;
     let made = rows(&bench.target, "SHOW CREATE TABLE replaced.t").await?;
     ensure!(
-        made[1].contains("KEY `u` (`v`)") && !made[1].contains("UNIQUE") && made[1].contains("by hand"),
+        made[1].contains("KEY `u` (`v`)")
+            && !made[1].contains("UNIQUE")
+            && made[1].contains("by hand"),
         "{made:?}"
     );
     dmctl.ok(&["stop-task", "replaced"]).await?;
     Ok(())
 }
 
-/// If the parser does not know a statement of MariaDB, the task must stop. It must never skip the statement.
+/// If the parser does not know a statement of MariaDB, the task must stop. It must never skip the
+/// statement.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ddl_nobody_understands() -> Result<()> {
     let bench = &start().await?;
@@ -190,7 +210,10 @@ async fn a_ddl_nobody_understands() -> Result<()> {
     while bench.count_at_target("parsed").await? < 6 && n_skipped < 4 {
         let error = bench.wait_error("parsed").await?;
         println!("stopped: {}", error["Message"]);
-        ensure!(error["Message"].as_str().is_some_and(|text| text.contains("origin SQL: [")), "{error:#}");
+        ensure!(
+            error["Message"].as_str().is_some_and(|text| text.contains("origin SQL: [")),
+            "{error:#}"
+        );
         dmctl.ok(&["binlog", "skip", "parsed"]).await?;
         n_skipped += 1;
         let same = wait::until("the next stop", SOON, || async {
@@ -208,7 +231,8 @@ async fn a_ddl_nobody_understands() -> Result<()> {
     Ok(())
 }
 
-/// The operator finds the place of a statement in the source's binlog before the task has reached it.
+/// The operator finds the place of a statement in the source's binlog before the task has reached
+/// it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_skip_given_before() -> Result<()> {
     let bench = &start().await?;
@@ -216,11 +240,19 @@ async fn a_skip_given_before() -> Result<()> {
     start_guarded(bench, "ahead").await?;
     dmctl.ok(&["pause-task", "ahead"]).await?;
     let at = rows(&bench.source, "SHOW MASTER STATUS").await?;
-    bench.at_source(&["TRUNCATE TABLE ahead.t", "TRUNCATE TABLE ahead.t", "ALTER TABLE ahead.t COMMENT 'new'"]).await?;
+    bench
+        .at_source(&[
+            "TRUNCATE TABLE ahead.t",
+            "TRUNCATE TABLE ahead.t",
+            "ALTER TABLE ahead.t COMMENT 'new'",
+        ])
+        .await?;
     bench.add_rows("ahead", 300, 2).await?;
-    let events = rows(&bench.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
+    let events =
+        rows(&bench.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
     let starts = |word: &str| -> Vec<String> {
-        let events = events.chunks(6).filter(|event| event[2] == "Query" && event[5].contains(word));
+        let events =
+            events.chunks(6).filter(|event| event[2] == "Query" && event[5].contains(word));
         events.map(|event| format!("{}:{}", event[0], event[1])).collect()
     };
     let truncates = starts("TRUNCATE TABLE ahead.t");
@@ -230,29 +262,49 @@ async fn a_skip_given_before() -> Result<()> {
     for event in events.chunks(6).rev().take(5) {
         let start: u64 = event[1].parse()?;
         for offset in [start, start + 1] {
-            let answer = dmctl.json(&["binlog", "skip", "ahead", "-b", &format!("{}:{offset}", event[0])]).await?;
+            let answer = dmctl
+                .json(&["binlog", "skip", "ahead", "-b", &format!("{}:{offset}", event[0])])
+                .await?;
             ensure!(answer.to_string().contains("code=60834"), "{event:?}: {answer}");
         }
     }
     dmctl.ok(&["binlog", "skip", "ahead", "-b", &truncates[0], "-s", "ops"]).await?;
     dmctl
-        .ok(&["binlog", "replace", "ahead", "-b", &truncates[1], "CREATE TABLE ahead.other (id INT PRIMARY KEY)"])
+        .ok(&[
+            "binlog",
+            "replace",
+            "ahead",
+            "-b",
+            &truncates[1],
+            "CREATE TABLE ahead.other (id INT PRIMARY KEY)",
+        ])
         .await?;
     let injected = "CREATE TABLE ahead.injected (id INT PRIMARY KEY)";
     dmctl.ok(&["binlog", "inject", "ahead", "-b", &comments[0], injected]).await?;
     let list = listed(&dmctl.ok(&["binlog", "list", "ahead"]).await?)?;
-    ensure!(list.len() == 3 && list[0]["op"] == "SKIP" && list[0]["binlogPos"] == truncates[0].as_str(), "{list:?}");
+    ensure!(
+        list.len() == 3 && list[0]["op"] == "SKIP" && list[0]["binlogPos"] == truncates[0].as_str(),
+        "{list:?}"
+    );
     let list = listed(&dmctl.ok(&["binlog", "list", "ahead", "-b", &truncates[1]]).await?)?;
     ensure!(list.len() == 2 && list[0]["op"] == "REPLACE" && list[1]["op"] == "INJECT", "{list:?}");
     let status = bench.subtask("ahead").await?;
-    ensure!(status["stage"] == "Paused", "an operator for a place does not resume a paused task: {status:#}");
+    ensure!(
+        status["stage"] == "Paused",
+        "an operator for a place does not resume a paused task: {status:#}"
+    );
     dmctl.ok(&["resume-task", "ahead"]).await?;
-    wait::until("rows past both", SOON, || async { Ok((bench.count_at_target("ahead").await? == 12).then_some(())) })
-        .await?;
+    wait::until("rows past both", SOON, || async {
+        Ok((bench.count_at_target("ahead").await? == 12).then_some(()))
+    })
+    .await?;
     let tables = rows(&bench.target, "SHOW TABLES IN ahead").await?;
     ensure!(tables == ["injected", "other", "t"], "{tables:?}");
     let made = rows(&bench.target, "SHOW CREATE TABLE ahead.t").await?;
-    ensure!(made[1].contains("COMMENT='new'"), "the statement itself comes after what was injected: {made:?}");
+    ensure!(
+        made[1].contains("COMMENT='new'"),
+        "the statement itself comes after what was injected: {made:?}"
+    );
     wait::until("used operators to go", SOON, || async {
         Ok(listed(&dmctl.ok(&["binlog", "list", "ahead"]).await?)?.is_empty().then_some(()))
     })
@@ -261,8 +313,8 @@ async fn a_skip_given_before() -> Result<()> {
     Ok(())
 }
 
-/// An error has stopped the subtask, and the worker retries automatically. The operators must reach it also at that
-/// time.
+/// An error has stopped the subtask, and the worker retries automatically. The operators must reach
+/// it also at that time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {
     let bench = &mut start().await?;
@@ -272,26 +324,37 @@ async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {
     bench.wait_stage("away", "Running", "Sync").await?;
     bench.target.stop().await?;
     bench.add_rows("away", 100, 1).await?;
-    // the task pauses soon, or tries again for two minutes before it does; the skip must reach it in both cases
+    // the task pauses soon, or tries again for two minutes before it does; the skip must reach it
+    // in both cases
     let rests = wait::until("the task to rest", Duration::from_secs(5), || async {
         Ok((bench.subtask("away").await?["stage"] == "Paused").then_some(()))
     });
     println!("the task {}", if rests.await.is_ok() { "rests" } else { "is still trying" });
     let at = rows(&bench.source, "SHOW MASTER STATUS").await?;
     bench.at_source(&["TRUNCATE TABLE away.t", "TRUNCATE TABLE away.t"]).await?;
-    let events = rows(&bench.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
-    let truncates = events.chunks(6).filter(|event| event[2] == "Query" && event[5].contains("TRUNCATE"));
-    let truncates: Vec<String> = truncates.map(|event| format!("{}:{}", event[0], event[1])).collect();
+    let events =
+        rows(&bench.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
+    let truncates =
+        events.chunks(6).filter(|event| event[2] == "Query" && event[5].contains("TRUNCATE"));
+    let truncates: Vec<String> =
+        truncates.map(|event| format!("{}:{}", event[0], event[1])).collect();
     ensure!(truncates.len() == 2, "{events:?}");
     let mut given = Vec::new();
-    for words in [["skip", &truncates[0]], ["skip", &truncates[1]], ["revert", &truncates[1]], ["skip", &truncates[1]]]
-    {
+    for words in [
+        ["skip", &truncates[0]],
+        ["skip", &truncates[1]],
+        ["revert", &truncates[1]],
+        ["skip", &truncates[1]],
+    ] {
         given.push(dmctl.ok(&["binlog", words[0], "away", "-b", words[1]]).await);
     }
     bench.target.start_again().await?;
     given.into_iter().collect::<Result<Vec<_>>>()?;
     bench.add_rows("away", 200, 2).await?;
-    wait::until("all rows", SOON, || async { Ok((bench.count_at_target("away").await? == 13).then_some(())) }).await?;
+    wait::until("all rows", SOON, || async {
+        Ok((bench.count_at_target("away").await? == 13).then_some(()))
+    })
+    .await?;
     dmctl.ok(&["stop-task", "away"]).await?;
     Ok(())
 }
@@ -324,8 +387,10 @@ async fn operators_survive_the_master_and_the_worker() -> Result<()> {
     .await?;
     ensure!(start_of(&second)? != first, "{second:#}");
     dmctl.ok(&["binlog", "skip", "survive"]).await?;
-    wait::until("rows past both", SOON, || async { Ok((bench.count_at_target("survive").await? == 12).then_some(())) })
-        .await?;
+    wait::until("rows past both", SOON, || async {
+        Ok((bench.count_at_target("survive").await? == 12).then_some(()))
+    })
+    .await?;
     dmctl.ok(&["stop-task", "survive"]).await?;
     bench.cluster.start_worker(&worker)?;
     Ok(())
@@ -341,20 +406,28 @@ async fn statement_format_stops() -> Result<()> {
     bench.wait_stage("texts", "Running", "Sync").await?;
     bench
         .source
-        .execute_as_root(&["SET SESSION binlog_format = 'STATEMENT'", "UPDATE texts.t SET v = 'as text' WHERE id = 1"])
+        .execute_as_root(&[
+            "SET SESSION binlog_format = 'STATEMENT'",
+            "UPDATE texts.t SET v = 'as text' WHERE id = 1",
+        ])
         .await?;
     bench.add_rows("texts", 100, 2).await?;
     let error = bench.wait_error("texts").await?;
     let text = error.to_string();
     ensure!(text.contains("binlog_format") && text.contains("ROW"), "{error:#}");
-    ensure!(text.contains("UPDATE texts.t SET v = ?") && text.contains("startLocation"), "{error:#}");
+    ensure!(
+        text.contains("UPDATE texts.t SET v = ?") && text.contains("startLocation"),
+        "{error:#}"
+    );
     ensure!(bench.count_at_target("texts").await? == 4);
     // the change is made by hand in the target, and then the statement is skipped
     bench.at_target(&["UPDATE texts.t SET v = 'as text' WHERE id = 1"]).await?;
     dmctl.ok(&["binlog", "skip", "texts"]).await?;
     bench.same_rows("texts").await?;
     // in a schema that is not replicated, such a statement does not stop the task
-    bench.at_source(&["CREATE DATABASE texts_other", "CREATE TABLE texts_other.t (id INT)"]).await?;
+    bench
+        .at_source(&["CREATE DATABASE texts_other", "CREATE TABLE texts_other.t (id INT)"])
+        .await?;
     bench
         .source
         .execute_as_root(&[
@@ -385,10 +458,13 @@ async fn wrong_uses_are_refused() -> Result<()> {
         ensure!(answer["result"] == false && answer["msg"] != "", "{words:?}: {answer:#}");
     }
     // a replacement must be a DDL that names the schema
-    let nonsense = dmctl.run(&["binlog", "replace", "wrong", "no SQL at all", "-b", "mysql-bin.999999:4"]).await?;
+    let nonsense = dmctl
+        .run(&["binlog", "replace", "wrong", "no SQL at all", "-b", "mysql-bin.999999:4"])
+        .await?;
     ensure!(nonsense.code == Some(1) && nonsense.stderr.contains("[code=11006:"), "{nonsense:?}");
     for sql in ["INSERT INTO wrong.t VALUES (1000, 'x')", "ALTER TABLE t ADD x INT"] {
-        let answer = dmctl.json(&["binlog", "replace", "wrong", sql, "-b", "mysql-bin.999999:4"]).await?;
+        let answer =
+            dmctl.json(&["binlog", "replace", "wrong", sql, "-b", "mysql-bin.999999:4"]).await?;
         let refused = answer["result"] == false || answer["sources"][0]["result"] == false;
         ensure!(refused, "`{sql}` is taken as a replacement: {answer:#}");
     }
@@ -405,10 +481,15 @@ async fn ddl_that_was_parsed_in_another_sql_mode_waits_for_the_operator() -> Res
     bench.wait_stage("modes", "Running", "Sync").await?;
     for db in ["outside", "modes"] {
         let alter = format!(r"ALTER TABLE {db}.t COMMENT 'x\', DROP v -- '");
-        bench.at_source(&[&format!("SET STATEMENT sql_mode = 'NO_BACKSLASH_ESCAPES' FOR {alter}")]).await?;
+        bench
+            .at_source(&[&format!("SET STATEMENT sql_mode = 'NO_BACKSLASH_ESCAPES' FOR {alter}")])
+            .await?;
     }
     let error = bench.wait_error("modes").await?.to_string();
-    ensure!(error.contains("ALTER TABLE modes.t") && error.contains("another `sql_mode`"), "{error}");
+    ensure!(
+        error.contains("ALTER TABLE modes.t") && error.contains("another `sql_mode`"),
+        "{error}"
+    );
     bench.dmctl().ok(&["binlog", "skip", "modes"]).await?;
     bench.add_rows("modes", 10, 2).await?;
     bench.same_rows("modes").await

@@ -1,5 +1,6 @@
-//! Sources are moved to other workers on request: by a rolling restart, `drain-worker`, `transfer-source` and
-//! rebalancing. The old owner releases the source, the new one continues, and no row is lost or duplicated.
+//! Sources are moved to other workers on request: by a rolling restart, `drain-worker`,
+//! `transfer-source` and rebalancing. The old owner releases the source, the new one continues, and
+//! no row is lost or duplicated.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,7 +51,8 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
         }
         bench.cluster.start_worker(&name)?;
         wait::until(&format!("{name} to be back"), SOON, || async {
-            Ok((stages(bench).await?.get(&name).is_some_and(|stage| stage != "offline")).then_some(()))
+            Ok((stages(bench).await?.get(&name).is_some_and(|stage| stage != "offline"))
+                .then_some(()))
         })
         .await?;
     }
@@ -68,19 +70,28 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
     for name in NAMES {
         bench.same_rows(name).await.with_context(|| logs(bench, "placing"))?;
     }
-    // a worker that shuts down tells the leader when it has released everything, so the leader does not wait for its
-    // lease to end
-    ensure!(logs(bench, "worker left").lines().count() >= NAMES.len(), "no goodbye: {}", logs(bench, "placing"));
+    // a worker that shuts down tells the leader when it has released everything, so the leader does
+    // not wait for its lease to end
+    ensure!(
+        logs(bench, "worker left").lines().count() >= NAMES.len(),
+        "no goodbye: {}",
+        logs(bench, "placing")
+    );
     Ok(())
 }
 
 /// The lines with this word in the logs of all masters.
 fn logs(bench: &Bench, word: &str) -> String {
-    let texts =
-        bench.cluster.master_names().into_iter().map(|name| {
-            std::fs::read_to_string(bench.cluster.folder().join(format!("{name}.log"))).unwrap_or_default()
-        });
-    texts.collect::<String>().lines().filter(|line| line.contains(word)).map(|line| format!("{line}\n")).collect()
+    let texts = bench.cluster.master_names().into_iter().map(|name| {
+        std::fs::read_to_string(bench.cluster.folder().join(format!("{name}.log")))
+            .unwrap_or_default()
+    });
+    texts
+        .collect::<String>()
+        .lines()
+        .filter(|line| line.contains(word))
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 async fn workers(bench: &Bench) -> Result<Vec<Value>> {
@@ -90,12 +101,20 @@ async fn workers(bench: &Bench) -> Result<Vec<Value>> {
 
 async fn stages(bench: &Bench) -> Result<BTreeMap<String, String>> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    Ok(workers(bench).await?.iter().map(|worker| (text(&worker["name"]), text(&worker["stage"]))).collect())
+    Ok(workers(bench)
+        .await?
+        .iter()
+        .map(|worker| (text(&worker["name"]), text(&worker["stage"])))
+        .collect())
 }
 
 /// The element of one worker.
 async fn worker(bench: &Bench, name: &str) -> Result<Value> {
-    workers(bench).await?.into_iter().find(|worker| worker["name"] == name).context("find the worker")
+    workers(bench)
+        .await?
+        .into_iter()
+        .find(|worker| worker["name"] == name)
+        .context("find the worker")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +125,8 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
     let drained = bench.worker_of("roll1").await?;
     let ordered = bench.dmctl().json(&["drain-worker", &drained]).await?;
     ensure!(
-        ordered["result"] == true && ordered["sources"].as_array().is_some_and(|all| !all.is_empty()),
+        ordered["result"] == true
+            && ordered["sources"].as_array().is_some_and(|all| !all.is_empty()),
         "{ordered:#}"
     );
     let empty = || async {
@@ -118,11 +138,19 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
     let why = bench.dmctl().ok(&["list-member", "--why"]).await?;
     let placement = &why["members"][0]["placement"];
     let reasons = placement["workers"].as_array().context("workers")?;
-    let reason = reasons.iter().find(|reason| reason["worker"] == drained.as_str()).context("the drained worker")?;
+    let reason = reasons
+        .iter()
+        .find(|reason| reason["worker"] == drained.as_str())
+        .context("the drained worker")?;
     ensure!(reason["why"] == "gets none: `drain-worker` was ordered", "{why:#}");
     let sources = placement["sources"].as_array().context("sources")?;
     ensure!(sources.len() == NAMES.len(), "{why:#}");
-    ensure!(sources.iter().all(|source| source["why"].as_str().is_some_and(|why| why.contains("healthy"))), "{why:#}");
+    ensure!(
+        sources
+            .iter()
+            .all(|source| source["why"].as_str().is_some_and(|why| why.contains("healthy"))),
+        "{why:#}"
+    );
     // the setting survives restarts of the worker and of the leader
     bench.cluster.process(&drained)?.terminate(END_LIMIT)?;
     bench.cluster.start_worker(&drained)?;
@@ -150,7 +178,8 @@ async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
     bench.same_rows("roll1").await
 }
 
-/// One of three workers is replaced by a new one. It gets a source only because the others have more.
+/// One of three workers is replaced by a new one. It gets a source only because the others have
+/// more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_joins_gets_its_share() -> Result<()> {
     let bench = &mut start().await?;
@@ -190,7 +219,12 @@ async fn a_source_goes_where_it_is_sent() -> Result<()> {
     load.go_on(20).await?;
     for _ in 0..3 {
         let here = bench.worker_of("roll2").await?;
-        let there = bench.cluster.worker_names().into_iter().find(|name| *name != here).context("another worker")?;
+        let there = bench
+            .cluster
+            .worker_names()
+            .into_iter()
+            .find(|name| *name != here)
+            .context("another worker")?;
         bench.dmctl().ok(&["transfer-source", "roll2", &there]).await?;
         ensure!(bench.worker_of("roll2").await? == there);
         load.go_on(30).await?;
@@ -207,7 +241,12 @@ async fn a_write_to_a_follower_of_a_dead_leader_waits_for_the_next() -> Result<(
     let bench = &mut start().await?;
     for round in 0..3 {
         let leader = bench.cluster.wait_leader(SOON).await?;
-        let follower = bench.cluster.master_names().into_iter().find(|name| *name != leader).context("a follower")?;
+        let follower = bench
+            .cluster
+            .master_names()
+            .into_iter()
+            .find(|name| *name != leader)
+            .context("a follower")?;
         let addr = bench.cluster.master_addr(&follower)?;
         // the follower has a connection to the leader
         bench.dmctl().at(&addr).ok(&["list-member", "-l"]).await?;
@@ -245,10 +284,22 @@ async fn silent_sockets_and_garbage_keep_nobody_out_of_either_port() -> Result<(
             sockets.push(socket);
             if n % 500 == 499 {
                 let begun = Instant::now();
-                bench.dmctl().at(&addr).ok(&["query-status"]).await.with_context(|| format!("after {n} sockets"))?;
+                bench
+                    .dmctl()
+                    .at(&addr)
+                    .ok(&["query-status"])
+                    .await
+                    .with_context(|| format!("after {n} sockets"))?;
                 let n_files = std::fs::read_dir(&files)?.count();
-                println!("{flooded}: {} sockets, query-status {:?}, {n_files} files", n + 1, begun.elapsed());
-                ensure!(n_files < MAX_FILES, "{name} has {n_files} files open after {n} sockets to {flooded}");
+                println!(
+                    "{flooded}: {} sockets, query-status {:?}, {n_files} files",
+                    n + 1,
+                    begun.elapsed()
+                );
+                ensure!(
+                    n_files < MAX_FILES,
+                    "{name} has {n_files} files open after {n} sockets to {flooded}"
+                );
             }
         }
         bench.dmctl().ok(&["rebalance", "on"]).await?;

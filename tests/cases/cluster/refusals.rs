@@ -1,4 +1,5 @@
-//! Invalid input: every mistake of an operator gives an error with a code and an explanation, and changes nothing.
+//! Invalid input: every mistake of an operator gives an error with a code and an explanation, and
+//! changes nothing.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -27,9 +28,12 @@ async fn start() -> Result<Bench> {
 async fn keys_of_programs() -> Result<()> {
     let bench = &start().await?;
     let port = free_port()?;
-    let master =
-        format!("name = \"m\"\nmaster-addr = \"127.0.0.1:{port}\"\ndata-dir = \"{}/bad\"\n", bench.folder().display());
-    let worker = format!("name = \"w\"\nworker-addr = \"127.0.0.1:{port}\"\njoin = \"127.0.0.1:1\"\n");
+    let master = format!(
+        "name = \"m\"\nmaster-addr = \"127.0.0.1:{port}\"\ndata-dir = \"{}/bad\"\n",
+        bench.folder().display()
+    );
+    let worker =
+        format!("name = \"w\"\nworker-addr = \"127.0.0.1:{port}\"\njoin = \"127.0.0.1:1\"\n");
     // (program, text of its file, further options, code, text in the message)
     let cases = [
         ("dm-master", format!("{master}master-adr = 1\n"), "", 38011, "master-adr"),
@@ -51,10 +55,12 @@ async fn keys_of_programs() -> Result<()> {
     for (i, (program, text, option, code, names)) in cases.iter().enumerate() {
         let file = bench.file(&format!("bad-{i}.toml"), text)?;
         let config = format!("--config={file}");
-        let words: Vec<&str> = [config.as_str(), option].into_iter().filter(|word| !word.is_empty()).collect();
+        let words: Vec<&str> =
+            [config.as_str(), option].into_iter().filter(|word| !word.is_empty()).collect();
         let out = run_program(program, &words, "", bench.folder()).await?;
         let said = format!("{}{}", out.stdout, out.stderr);
-        if out.code == Some(0) || !said.contains(&format!("code={code}:")) || !said.contains(names) {
+        if out.code == Some(0) || !said.contains(&format!("code={code}:")) || !said.contains(names)
+        {
             wrong.push(format!(
                 "{program} {option} with `{}`: wanted {code} {names}, got {:?} {said}",
                 text.lines().last().unwrap_or_default(),
@@ -78,8 +84,8 @@ async fn keys_of_programs() -> Result<()> {
     Ok(())
 }
 
-/// dmctl itself refuses a text that is not YAML, with exit code 1 and a message on standard error. All other refusals
-/// are answers of the masters.
+/// dmctl itself refuses a text that is not YAML, with exit code 1 and a message on standard error.
+/// All other refusals are answers of the masters.
 fn refused_with(out: &Output, code: u32) -> Result<()> {
     if code == 20003 {
         ensure!(out.code == Some(1) && out.stdout.is_empty(), "{out:?}");
@@ -106,7 +112,11 @@ async fn keys_of_sources() -> Result<()> {
         ("enable-gtid: true", "flavor: oracle", 11010),
         ("enable-gtid: true", "relay-binlog-name: nonsense", 40007),
         ("enable-gtid: true", "checker: {backoff-min: 10s, backoff-max: 1s}", 20043),
-        ("enable-gtid: true", "filters: [{schema-pattern: \"a\", events: [\"no event\"], action: Ignore}]", 20037),
+        (
+            "enable-gtid: true",
+            "filters: [{schema-pattern: \"a\", events: [\"no event\"], action: Ignore}]",
+            20037,
+        ),
         (port.as_str(), "port: 1", 10001),
         ("\"dm\"\n", "\"nobody\"\n", 10001),
     ];
@@ -141,14 +151,26 @@ async fn keys_of_tasks() -> Result<()> {
         ("timezone: \"+00:00\"", "ignore-checking-items: [\"nothing\"]", 20001),
         ("timezone: \"+00:00\"", "shard-mode: \"maybe\"", 20033),
         ("timezone: \"+00:00\"", "column-mappings: {a: {}}", 20064),
-        ("timezone: \"+00:00\"", "routes: {r: {schema-pattern: \"a\", target-schema: \"b\"}}", 20038),
+        (
+            "timezone: \"+00:00\"",
+            "routes: {r: {schema-pattern: \"a\", target-schema: \"b\"}}",
+            20038,
+        ),
         ("timezone: \"+00:00\"", "timezone: \"+00:00\"\ntimezone: \"+00:00\"", 20003),
         ("block-allow-list: \"one\"", "block-allow-list: \"two\"", 20026),
         ("syncer-config-name: \"s\"", "syncer-config-name: \"x\"", 20030),
         ("loader-config-name: \"l\"", "loader-config-name: \"x\"", 20029),
         ("mydumper-config-name: \"d\"", "mydumper-config-name: \"x\"", 20027),
-        ("mydumper-config-name: \"d\"", "mydumper-config-name: \"d\"\n    filter-rules: [\"x\"]", 20024),
-        ("mydumper-config-name: \"d\"", "mydumper-config-name: \"d\"\n    route-rules: [\"x\"]", 20023),
+        (
+            "mydumper-config-name: \"d\"",
+            "mydumper-config-name: \"d\"\n    filter-rules: [\"x\"]",
+            20024,
+        ),
+        (
+            "mydumper-config-name: \"d\"",
+            "mydumper-config-name: \"d\"\n    route-rules: [\"x\"]",
+            20023,
+        ),
         ("source-id: \"src\"", "source-id: \"nobody\"", 20031),
         ("do-dbs: [\"bad_task\"]", "do-dbs: [\"~[\"]", 20044),
         (target.as_str(), "port: 1", 10001),
@@ -182,9 +204,10 @@ async fn what_is_not_built() -> Result<()> {
     let bench = &start().await?;
     let dmctl = bench.dmctl();
     let good = bench.task("unbuilt", "all", &["src"], "bad_task");
-    for (from, to) in
-        [("threads: 2", "extra-args: --filetype csv"), ("{pool-size: 2}", "{pool-size: 2, import-mode: \"physical\"}")]
-    {
+    for (from, to) in [
+        ("threads: 2", "extra-args: --filetype csv"),
+        ("{pool-size: 2}", "{pool-size: 2, import-mode: \"physical\"}"),
+    ] {
         let text = good.replace(from, to);
         ensure!(text != good, "{from} is not in the text");
         let file = bench.file("unbuilt.yaml", &text)?;
@@ -205,7 +228,8 @@ async fn servers_that_do_not_fit() -> Result<()> {
         }
     };
     // a flavor that does not fit the server
-    let file = bench.file("flavor.yaml", &format!("{}flavor: mysql\n", bench.source_text("flavor")))?;
+    let file =
+        bench.file("flavor.yaml", &format!("{}flavor: mysql\n", bench.source_text("flavor")))?;
     let answer = dmctl.json(&["operate-source", "create", &file]).await?;
     check("flavor", refused(&answer, 60311));
     if answer["result"] == true {
@@ -216,7 +240,10 @@ async fn servers_that_do_not_fit() -> Result<()> {
     let server = Server::start(ServerKind::MariaDb, options).await?;
     let file = bench.file("statement.yaml", &source_text("statement", &server))?;
     let answer = dmctl.json(&["operate-source", "create", &file]).await?;
-    check("binlog_format STATEMENT", says(&answer, &["but not replicated", "SET GLOBAL binlog_format = 'ROW'"]));
+    check(
+        "binlog_format STATEMENT",
+        says(&answer, &["but not replicated", "SET GLOBAL binlog_format = 'ROW'"]),
+    );
     execute(
         &server,
         &[
@@ -232,24 +259,48 @@ async fn servers_that_do_not_fit() -> Result<()> {
     let said = answer["checkResult"].as_str().unwrap_or_default();
     check("binlog_format MIXED", has_code(said, 26005));
     ensure!(said.contains("mysql_binlog_format") && said.contains("MIXED"), "{answer:#}");
-    execute(&server, &["SET GLOBAL binlog_format = 'ROW'", "SET GLOBAL binlog_row_image = 'MINIMAL'"]).await?;
+    execute(
+        &server,
+        &["SET GLOBAL binlog_format = 'ROW'", "SET GLOBAL binlog_row_image = 'MINIMAL'"],
+    )
+    .await?;
     let answer = dmctl.json(&["start-task", &file]).await?;
     check("binlog_row_image", has_code(answer["checkResult"].as_str().unwrap_or_default(), 26005));
     // a target that accepts no tables without a primary key
-    execute(&server, &["SET GLOBAL binlog_row_image = 'FULL'", "CREATE TABLE mixed.keyless (v INT)"]).await?;
+    execute(
+        &server,
+        &["SET GLOBAL binlog_row_image = 'FULL'", "CREATE TABLE mixed.keyless (v INT)"],
+    )
+    .await?;
     bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = ON"]).await?;
     let answer = dmctl.json(&["start-task", &file]).await?;
     let said = answer["checkResult"].as_str().unwrap_or_default();
-    ensure!(said.contains("`mixed`.`keyless`") && said.contains("innodb_force_primary_key"), "{answer:#}");
-    // it accepts a key that only the target table has, and a unique key without NULL; a prepared transaction is a warning
-    bench.target.execute(&["CREATE DATABASE mixed", "CREATE TABLE mixed.keyless (v INT PRIMARY KEY)"]).await?;
-    let xa = ["XA START 'a', 'b', 7", "INSERT INTO mixed.u VALUES (1)", "XA END 'a', 'b', 7", "XA PREPARE 'a', 'b', 7"];
-    execute(&server, &[&["CREATE TABLE mixed.u (v INT NOT NULL UNIQUE)"][..], &xa].concat()).await?;
+    ensure!(
+        said.contains("`mixed`.`keyless`") && said.contains("innodb_force_primary_key"),
+        "{answer:#}"
+    );
+    // it accepts a key that only the target table has, and a unique key without NULL; a prepared
+    // transaction is a warning
+    bench
+        .target
+        .execute(&["CREATE DATABASE mixed", "CREATE TABLE mixed.keyless (v INT PRIMARY KEY)"])
+        .await?;
+    let xa = [
+        "XA START 'a', 'b', 7",
+        "INSERT INTO mixed.u VALUES (1)",
+        "XA END 'a', 'b', 7",
+        "XA PREPARE 'a', 'b', 7",
+    ];
+    execute(&server, &[&["CREATE TABLE mixed.u (v INT NOT NULL UNIQUE)"][..], &xa].concat())
+        .await?;
     let answer = dmctl.json(&["check-task", &file]).await?;
     let said = answer["msg"].as_str().unwrap_or_default();
     ensure!(answer["result"] == true && !said.contains("innodb_force_primary_key"), "{answer:#}");
     ensure!(said.contains("X'61',X'62',7"), "{answer:#}");
-    bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = OFF", "DROP DATABASE mixed"]).await?;
+    bench
+        .target
+        .execute_as_root(&["SET GLOBAL innodb_force_primary_key = OFF", "DROP DATABASE mixed"])
+        .await?;
     dmctl.ok(&["operate-source", "stop", "statement"]).await?;
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
     Ok(())
@@ -267,7 +318,10 @@ async fn missing_privileges_are_reported() -> Result<()> {
             "GRANT SELECT ON rights.* TO 'reader'@'%'",
         ])
         .await?;
-    let file = bench.file("reader.yaml", &source_text("reader", &bench.source).replace("\"dm\"", "\"reader\""))?;
+    let file = bench.file(
+        "reader.yaml",
+        &source_text("reader", &bench.source).replace("\"dm\"", "\"reader\""),
+    )?;
     dmctl.ok(&["operate-source", "create", &file]).await?;
     let text = bench.task("rights", "all", &["reader"], "rights");
     let file = bench.file("rights.yaml", &text)?;
@@ -276,14 +330,19 @@ async fn missing_privileges_are_reported() -> Result<()> {
     has_code(said, 26005)?;
     ensure!(said.contains("REPLICATION SLAVE"), "{answer:#}");
     // without the precheck, the worker reports it
-    let file = bench.file("rights.yaml", &text.replace("timezone:", "ignore-checking-items: [\"all\"]\ntimezone:"))?;
+    let file = bench.file(
+        "rights.yaml",
+        &text.replace("timezone:", "ignore-checking-items: [\"all\"]\ntimezone:"),
+    )?;
     dmctl.json(&["start-task", &file]).await?;
     let error = bench.wait_error("rights").await?;
     ensure!(error["ErrCode"].as_u64().is_some_and(|code| code != 50000), "{error:#}");
     println!("no right to replicate: {} {}", error["ErrCode"], error["Message"]);
     bench
         .source
-        .execute_as_root(&["GRANT REPLICATION SLAVE, BINLOG MONITOR, RELOAD, LOCK TABLES ON *.* TO 'reader'@'%'"])
+        .execute_as_root(&[
+            "GRANT REPLICATION SLAVE, BINLOG MONITOR, RELOAD, LOCK TABLES ON *.* TO 'reader'@'%'",
+        ])
         .await?;
     dmctl.json(&["resume-task", "rights"]).await?;
     bench.wait_stage("rights", "Running", "Sync").await?;
@@ -292,7 +351,10 @@ async fn missing_privileges_are_reported() -> Result<()> {
     // the target's user loses a privilege while rows arrive
     bench
         .target
-        .execute_as_root(&["CREATE USER 'writer'@'%' IDENTIFIED BY 'writer'", "GRANT ALL ON *.* TO 'writer'@'%'"])
+        .execute_as_root(&[
+            "CREATE USER 'writer'@'%' IDENTIFIED BY 'writer'",
+            "GRANT ALL ON *.* TO 'writer'@'%'",
+        ])
         .await?;
     dmctl.ok(&["stop-task", "rights"]).await?;
     dmctl.ok(&["operate-source", "stop", "reader"]).await?;
@@ -310,12 +372,16 @@ async fn missing_privileges_are_reported() -> Result<()> {
         .await?;
     bench.at_source(&["CREATE TABLE rights.later (id INT PRIMARY KEY)"]).await?;
     bench.add_rows("rights", 200, 3).await?;
-    let pids = rows(&bench.target, "SELECT id FROM information_schema.processlist WHERE user = 'writer'").await?;
+    let pids =
+        rows(&bench.target, "SELECT id FROM information_schema.processlist WHERE user = 'writer'")
+            .await?;
     for pid in pids {
         bench.target.execute_as_root(&[&format!("KILL {pid}")]).await.ok();
     }
     // A killed connection may pause the subtask first. It resumes from that by itself.
-    let is_denied = |error: &Value| ["1142", "1044"].iter().any(|it| error["RawCause"].to_string().contains(it));
+    let is_denied = |error: &Value| {
+        ["1142", "1044"].iter().any(|it| error["RawCause"].to_string().contains(it))
+    };
     let error = bench.wait_error_where("rights2", is_denied).await?;
     println!("no right to write: {} {}", error["ErrCode"], error["Message"]);
     bench.target.execute_as_root(&["GRANT ALL ON *.* TO 'writer'@'%'"]).await?;
@@ -339,13 +405,20 @@ async fn other_columns_in_the_target() -> Result<()> {
         ("cols_order", "v VARCHAR(64), id INT PRIMARY KEY", true),
     ] {
         bench.make_rows(name, 5).await?;
-        bench.at_target(&[&format!("CREATE DATABASE {name}"), &format!("CREATE TABLE {name}.t ({columns})")]).await?;
+        bench
+            .at_target(&[
+                &format!("CREATE DATABASE {name}"),
+                &format!("CREATE TABLE {name}.t ({columns})"),
+            ])
+            .await?;
         let file = bench.file(&format!("{name}.yaml"), &bench.task(name, "all", &["src"], name))?;
         let answer = dmctl.json(&["start-task", &file]).await?;
         if fits {
             let found = wait::until("five rows", SOON, || async {
-                Ok((rows(&bench.target, &format!("SELECT COUNT(*), COUNT(v) FROM {name}.t")).await? == ["5", "5"])
-                    .then_some(()))
+                Ok((rows(&bench.target, &format!("SELECT COUNT(*), COUNT(v) FROM {name}.t"))
+                    .await?
+                    == ["5", "5"])
+                .then_some(()))
             });
             if let Err(error) = found.await {
                 wrong.push(format!("{name}: {answer:#} {error:#}"));
@@ -353,7 +426,10 @@ async fn other_columns_in_the_target() -> Result<()> {
         } else {
             match bench.wait_error(name).await {
                 Ok(error) => {
-                    println!("{name}: {} {} {}", error["ErrCode"], error["Message"], error["RawCause"]);
+                    println!(
+                        "{name}: {} {} {}",
+                        error["ErrCode"], error["Message"], error["RawCause"]
+                    );
                     if error["ErrCode"] == 50000 || error["Workaround"] == "" {
                         wrong.push(format!("{name}: {error:#}"));
                     }
@@ -378,7 +454,10 @@ async fn a_target_that_refuses_rows() -> Result<()> {
     bench.add_rows("taken", 100, 1).await?;
     let error = bench.wait_error("taken").await?;
     ensure!(error["ErrScope"] == "downstream" && error.to_string().contains("1062"), "{error:#}");
-    println!("a row that is there: {} {} {}", error["ErrCode"], error["Message"], error["Workaround"]);
+    println!(
+        "a row that is there: {} {} {}",
+        error["ErrCode"], error["Message"], error["Workaround"]
+    );
     bench.at_target(&["DELETE FROM taken.t WHERE id = 100"]).await?;
     dmctl.ok(&["resume-task", "taken"]).await?;
     bench.same_rows("taken").await?;
@@ -386,7 +465,10 @@ async fn a_target_that_refuses_rows() -> Result<()> {
     bench.at_target(&["RENAME TABLE taken.t TO taken.away"]).await?;
     bench.at_source(&["DELETE FROM taken.t WHERE id = 1"]).await?;
     let error = bench.wait_error("taken").await?;
-    println!("a table that is gone: {} {} {}", error["ErrCode"], error["Message"], error["Workaround"]);
+    println!(
+        "a table that is gone: {} {} {}",
+        error["ErrCode"], error["Message"], error["Workaround"]
+    );
     bench.at_target(&["RENAME TABLE taken.away TO taken.t"]).await?;
     dmctl.ok(&["resume-task", "taken"]).await?;
     bench.same_rows("taken").await?;
@@ -403,8 +485,11 @@ async fn garbage_on_every_port() -> Result<()> {
     };
     let master = bench.cluster.master_names().remove(0);
     let worker = bench.cluster.worker_names().remove(0);
-    let addrs =
-        [bench.cluster.master_addr(&master)?, bench.cluster.peer_addr(&master)?, bench.cluster.worker_addr(&worker)?];
+    let addrs = [
+        bench.cluster.master_addr(&master)?,
+        bench.cluster.peer_addr(&master)?,
+        bench.cluster.worker_addr(&worker)?,
+    ];
     let mut noise = vec![0; 100_000];
     StdRng::seed_from_u64(7).fill_bytes(&mut noise);
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
@@ -435,7 +520,11 @@ async fn garbage_on_every_port() -> Result<()> {
             // the server may close the connection while we write
             let _ = stream.write_all(message).await;
             let mut answer = vec![0; 1024];
-            let _ = tokio::time::timeout(std::time::Duration::from_millis(50), stream.read(&mut answer)).await;
+            let _ = tokio::time::timeout(
+                std::time::Duration::from_millis(50),
+                stream.read(&mut answer),
+            )
+            .await;
         }
     }
     // connections that stay open without a request
@@ -478,7 +567,10 @@ async fn no_worker_for_a_source() -> Result<()> {
     let file = bench.file("src-late.yaml", &bench.source_text("late"))?;
     let answer = dmctl.ok(&["operate-source", "create", &file]).await?;
     ensure!(answer["sources"][0]["worker"] == "", "{answer:#}");
-    ensure!(answer["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains("no free worker")), "{answer:#}");
+    ensure!(
+        answer["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains("no free worker")),
+        "{answer:#}"
+    );
     let status = dmctl.json(&["query-status"]).await?;
     ensure!(status["sources"][0]["sourceStatus"]["worker"] == "source not bound", "{status:#}");
     ensure!(status["sources"][0]["result"] == false, "{status:#}");

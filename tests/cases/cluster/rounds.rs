@@ -6,32 +6,51 @@ use serde_json::Value;
 
 use crate::cluster::fixture::{Bench, SOON, refused, says};
 
-/// Waits until the status of replication is as wanted, and checks that the copy does not look complete.
-async fn until_replication(bench: &Bench, what: &str, is_so: impl Fn(&Value) -> bool) -> Result<Value> {
+/// Waits until the status of replication is as wanted, and checks that the copy does not look
+/// complete.
+async fn until_replication(
+    bench: &Bench,
+    what: &str,
+    is_so: impl Fn(&Value) -> bool,
+) -> Result<Value> {
     let found = wait::until(what, SOON, || async {
         let subtask = bench.subtask("long").await?;
         Ok(is_so(&subtask["load"]["replication"]).then_some(subtask))
     })
     .await;
     let subtask = found.context(bench.subtask("long").await?)?;
-    ensure!(subtask["load"]["replication"]["synced"] == false && subtask["state"]["caughtUp"] == false, "{subtask}");
+    ensure!(
+        subtask["load"]["replication"]["synced"] == false && subtask["state"]["caughtUp"] == false,
+        "{subtask}"
+    );
     Ok(subtask)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_is_shown_and_operated_during_the_copy() -> Result<()> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench = Bench::start(
+        ServerKind::MariaDb,
+        Options { n_masters: 1, n_workers: 1, ..Options::default() },
+    )
+    .await?;
     let dmctl = bench.dmctl();
     bench.create_source("src").await?;
     for (schema, n_rows) in [("app", 30_000), ("dropped", 30_000), ("added", 10)] {
         bench.make_rows(schema, n_rows).await?;
     }
-    let task = bench.task("long", "all", &["src"], "app\", \"dropped").replace("threads: 2", "max-view-age: 1s")
+    let task = bench
+        .task("long", "all", &["src"], "app\", \"dropped")
+        .replace("threads: 2", "max-view-age: 1s")
         + "throttle: {copy-rows-per-second: 100}\n";
     dmctl.ok(&["start-task", &bench.file("long.yaml", &task)?]).await?;
-    until_replication(&bench, "a lag", |it| it["secondsBehindMaster"].as_str().is_some_and(|lag| lag != "-1")).await?;
+    until_replication(&bench, "a lag", |it| {
+        it["secondsBehindMaster"].as_str().is_some_and(|lag| lag != "-1")
+    })
+    .await?;
 
-    bench.at_source(&["CREATE TABLE app.u (id INT PRIMARY KEY)", "INSERT INTO app.u VALUES (1)"]).await?;
+    bench
+        .at_source(&["CREATE TABLE app.u (id INT PRIMARY KEY)", "INSERT INTO app.u VALUES (1)"])
+        .await?;
     until_replication(&bench, "the row", |it| it["totalRows"] == "1").await?;
     bench.at_target(&["ALTER TABLE app.u RENAME COLUMN id TO n"]).await?;
     bench.at_source(&["ALTER TABLE app.u ADD KEY (id)"]).await?;
@@ -41,8 +60,10 @@ async fn replication_is_shown_and_operated_during_the_copy() -> Result<()> {
     dmctl.ok(&["binlog", "skip", "long"]).await?;
 
     dmctl.ok(&["table", "suspend", "long", "app.t"]).await?;
-    let suspended =
-        until_replication(&bench, "the table", |it| it["detachedTables"][0]["state"] == "Suspended").await?;
+    let suspended = until_replication(&bench, "the table", |it| {
+        it["detachedTables"][0]["state"] == "Suspended"
+    })
+    .await?;
     says(&suspended["load"]["replication"], &["`app`.`t`", "table resume"])?;
     bench.at_source(&["UPDATE app.t SET v = 'new' WHERE id % 100 = 1"]).await?;
     dmctl.ok(&["table", "resume", "long", "app.t"]).await?;
@@ -55,9 +76,12 @@ async fn replication_is_shown_and_operated_during_the_copy() -> Result<()> {
     })
     .await?;
     dmctl.ok(&["stop-task", "long"]).await?;
-    let partial = bench.file("partial.yaml", &task.replace("max-view-age", "where: 'id < 5', max-view-age"))?;
+    let partial = bench
+        .file("partial.yaml", &task.replace("max-view-age", "where: 'id < 5', max-view-age"))?;
     refused(&dmctl.json(&["start-task", &partial]).await?, 60664)?;
-    dmctl.ok(&["start-task", &bench.file("long.yaml", &task.replace("second: 100", "second: 0"))?]).await?;
+    dmctl
+        .ok(&["start-task", &bench.file("long.yaml", &task.replace("second: 100", "second: 0"))?])
+        .await?;
     bench.wait_stage("long", "Running", "Sync").await?;
     bench.same_rows("app").await?;
     bench.same_rows("added").await

@@ -7,7 +7,11 @@ use crate::cluster::fixture::{Bench, says};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn binlog_schema_update_resolves_the_first_row_after_the_copy() -> Result<()> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench = Bench::start(
+        ServerKind::MariaDb,
+        Options { n_masters: 1, n_workers: 1, ..Options::default() },
+    )
+    .await?;
     let dmctl = bench.dmctl();
     bench.create_source("src").await?;
     bench.make_rows("app", 4).await?;
@@ -28,7 +32,8 @@ async fn binlog_schema_update_resolves_the_first_row_after_the_copy() -> Result<
     dmctl.json(&["resume-task", "first"]).await?;
     says(&bench.wait_error("first").await?, &["36027", "binlog-schema update"])?;
 
-    let file = bench.file("t.sql", "CREATE TABLE t (v TEXT, id INT PRIMARY KEY) CHARSET=utf8mb4")?;
+    let file =
+        bench.file("t.sql", "CREATE TABLE t (v TEXT, id INT PRIMARY KEY) CHARSET=utf8mb4")?;
     dmctl.ok(&["binlog-schema", "update", "first", "app", "t", &file]).await?;
     dmctl.ok(&["resume-task", "first"]).await?;
     bench.add_rows("app", 6, 2).await?;

@@ -1,5 +1,5 @@
-//! Shard-DDL locks that need an operator: conflicting and refused DDL, a shorter allow list, unknown definitions.
-//! Also shards that are created late, which need none.
+//! Shard-DDL locks that need an operator: conflicting and refused DDL, a shorter allow list,
+//! unknown definitions. Also shards that are created late, which need none.
 //!
 //! Source `s1` has the shard `s1.t`, and source `s2` has `s2.t`. They are merged into `m.t`.
 
@@ -25,7 +25,9 @@ async fn an_unlock_drops_data_only_with_its_flag() -> Result<()> {
     let merge = Merge::start(PESSIMISTIC).await?;
     merge.at_source("ALTER TABLE s1.t ADD c INT DEFAULT 0; UPDATE s1.t SET c = 1").await?;
     merge.until("shard-ddl-lock", "has not").await?;
-    merge.at_source("ALTER TABLE s2.t ADD c INT DEFAULT -1; INSERT INTO s2.t (id) VALUES (3)").await?;
+    merge
+        .at_source("ALTER TABLE s2.t ADD c INT DEFAULT -1; INSERT INTO s2.t (id) VALUES (3)")
+        .await?;
     let conflict = merge.until("shard-ddl-lock", "has filled it").await?;
     ensure!(!conflict["locks"][0]["missing"].to_string().contains("ALTER"), "{conflict:#}");
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "0"]).await?;
@@ -49,7 +51,11 @@ async fn a_refused_shard_ddl_is_an_error_that_binlog_commands_resolve() -> Resul
     let merge = Merge::start(PESSIMISTIC).await?;
     let [_, other] = merge.pause_at("ADD UNIQUE skipped (b)").await?;
     let metrics = scrape(&merge.0.cluster.worker_addr("worker1")?).await?;
-    ensure!(metrics.lines().any(|it| it.starts_with("dm_syncer_exit_with_error_count") && it.ends_with(" 1")));
+    ensure!(
+        metrics
+            .lines()
+            .any(|it| it.starts_with("dm_syncer_exit_with_error_count") && it.ends_with(" 1"))
+    );
     says(&merge.dmctl(&format!("binlog skip merge -s s2 -b {other}")).await?, &["code=60831"])?;
     merge.ok("binlog skip merge -s s1").await?;
     merge.synced().await?;
@@ -57,7 +63,9 @@ async fn a_refused_shard_ddl_is_an_error_that_binlog_commands_resolve() -> Resul
     merge.until(&format!("binlog skip merge -s s2 -b {other}"), "code=60833").await?;
 
     let [own, _] = merge.pause_at("ADD UNIQUE replaced (b)").await?;
-    merge.ok(&format!("binlog replace merge -s s1 -b {own} ALTER TABLE s1.t ADD KEY replaced (b)")).await?;
+    merge
+        .ok(&format!("binlog replace merge -s s1 -b {own} ALTER TABLE s1.t ADD KEY replaced (b)"))
+        .await?;
     merge.synced().await?;
     merge.target_has(KEYS, &["replaced:1"]).await?;
 
@@ -81,13 +89,16 @@ async fn a_refused_shard_ddl_is_an_error_that_binlog_commands_resolve() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_shard_ddl_suspends_only_its_table_if_the_task_says_so() -> Result<()> {
-    let merge = Merge::start("task-mode: all\nshard-mode: optimistic\non-refused-ddl: suspend").await?;
+    let merge =
+        Merge::start("task-mode: all\nshard-mode: optimistic\non-refused-ddl: suspend").await?;
     merge.alter("s1", "ADD UNIQUE (b)").await?;
     merge.until("shard-ddl-lock", "No shard waits").await?;
     let position = merge.alter("s2", "ADD UNIQUE (b)").await?;
     says(&merge.until("query-status merge -s s2", "code=60832").await?, &["Running", "Suspended"])?;
     merge.until("shard-ddl-lock", "1062").await?;
-    merge.ok(&format!("binlog replace merge -s s2 -b {position} ALTER TABLE s2.t ADD KEY (b)")).await?;
+    merge
+        .ok(&format!("binlog replace merge -s s2 -b {position} ALTER TABLE s2.t ADD KEY (b)"))
+        .await?;
     merge.ok("table resume merge s2.t").await?;
     merge.synced().await?;
     merge.target_has(KEYS, &["b:1"]).await
@@ -102,7 +113,8 @@ async fn the_lag_is_that_of_a_waiting_shard() -> Result<()> {
     says(&status, &[r#""caughtUp":false"#, r#""lagSeconds":"5"#, r#""secondsBehindMaster":"5"#])?;
     let http = merge.http_status().await?;
     ensure!(
-        http["state"]["caught_up"] == false && http["sync_status"]["seconds_behind_master"].as_i64() >= Some(539),
+        http["state"]["caught_up"] == false
+            && http["sync_status"]["seconds_behind_master"].as_i64() >= Some(539),
         "{http:#}"
     );
     ensure!(merge.metric("dm_syncer_replication_lag_gauge").await? >= 539.0);
@@ -111,7 +123,11 @@ async fn the_lag_is_that_of_a_waiting_shard() -> Result<()> {
     let shown = merge.0.dmctl().run(&["shard-ddl-lock", "--output", "table"]).await?.stdout;
     let (advice, _) = shown.split_once("unlock").context("find the unlock command")?;
     ensure!(advice.contains(&format!(":{} (s2)", merge.0.source.port())), "{shown}");
-    merge.at_source(advice.lines().find_map(|line| line.strip_suffix(';')).context("find the ALTER")?).await?;
+    merge
+        .at_source(
+            advice.lines().find_map(|line| line.strip_suffix(';')).context("find the ALTER")?,
+        )
+        .await?;
     merge.until("query-status merge -s s1", r#""caughtUp":true"#).await.map(drop)
 }
 
@@ -140,7 +156,10 @@ async fn a_duplicate_key_of_a_shard_is_an_error() -> Result<()> {
 async fn tables_that_leave_the_allow_list_stop_waiting() -> Result<()> {
     let merge = Merge::start(PESSIMISTIC).await?;
     merge
-        .at_source("CREATE TABLE s1.u (id INT PRIMARY KEY); ALTER TABLE s1.t CHANGE a z INT; UPDATE s1.t SET z = 9")
+        .at_source(
+            "CREATE TABLE s1.u (id INT PRIMARY KEY); ALTER TABLE s1.t CHANGE a z INT; \
+             UPDATE s1.t SET z = 9",
+        )
         .await?;
     merge.until("shard-ddl-lock", "1 of 2").await?;
     merge.ok("table suspend merge s1.u").await?;
@@ -186,16 +205,28 @@ async fn the_first_shard_adds_a_partition_and_only_all_drop_one() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn binlog_commands_release_a_shard_that_has_added_a_column_again() -> Result<()> {
     let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
-    merge.at_source("ALTER TABLE s1.t DROP b; ALTER TABLE s1.t ADD b INT; UPDATE s1.t SET b = 5").await?;
+    merge
+        .at_source("ALTER TABLE s1.t DROP b; ALTER TABLE s1.t ADD b INT; UPDATE s1.t SET b = 5")
+        .await?;
     says(&merge.until("shard-ddl-lock", "would come back").await?, &["--action skip -s s1"])?;
     merge.until("query-status", "Some shards wait at a DDL").await?;
-    says(&merge.dmctl("binlog skip merge").await?, &["`s1`.`t` goes on", "source 's2' has no error"])?;
+    says(
+        &merge.dmctl("binlog skip merge").await?,
+        &["`s1`.`t` goes on", "source 's2' has no error"],
+    )?;
     merge.target_has("SELECT b FROM m.t ORDER BY id", &["5", "7"]).await?;
     merge.synced().await?;
 
-    merge.at_source("ALTER TABLE s2.t DROP a; ALTER TABLE s2.t ADD a BIGINT; UPDATE s2.t SET a = 1 << 40").await?;
+    merge
+        .at_source(
+            "ALTER TABLE s2.t DROP a; ALTER TABLE s2.t ADD a BIGINT; UPDATE s2.t SET a = 1 << 40",
+        )
+        .await?;
     merge.until("shard-ddl-lock", "would come back").await?;
-    says(&merge.dmctl("binlog replace merge -s s2 ALTER TABLE s2.t DROP a").await?, &["code=60835"])?;
+    says(
+        &merge.dmctl("binlog replace merge -s s2 ALTER TABLE s2.t DROP a").await?,
+        &["code=60835"],
+    )?;
     merge.ok("binlog replace merge -s s2 ALTER TABLE s2.t MODIFY a BIGINT").await?;
     merge.target_has("SELECT a FROM m.t ORDER BY id", &["1", "1099511627776"]).await
 }
@@ -210,7 +241,8 @@ async fn a_column_is_added_between_the_first_views_of_two_sources_optimistically
     Box::pin(column_between_first_views("task-mode: all\nshard-mode: optimistic")).await
 }
 
-/// `s2` starts late. Its precheck is off, because a source that waits for its view has passed that before the DDL.
+/// `s2` starts late. Its precheck is off, because a source that waits for its view has passed that
+/// before the DDL.
 async fn column_between_first_views(settings: &str) -> Result<()> {
     let merge = Merge::servers().await?;
     let file = merge.task_file(&format!("{settings}\nignore-checking-items: [all]"), "s1", "")?;
@@ -232,7 +264,12 @@ async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
     let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
     merge.alter("s1", "ADD c INT AFTER a").await?;
     merge.until("shard-ddl-lock", "No shard waits").await?;
-    merge.at_source("ALTER TABLE s2.t ADD c INT; ALTER TABLE s2.t MODIFY c INT AFTER a; UPDATE s2.t SET c = 5").await?;
+    merge
+        .at_source(
+            "ALTER TABLE s2.t ADD c INT; ALTER TABLE s2.t MODIFY c INT AFTER a; \
+             UPDATE s2.t SET c = 5",
+        )
+        .await?;
     merge.target_has("SELECT * FROM m.t WHERE id = 2", &["2", "2", "5", "7"]).await?;
     merge.at_source("ALTER TABLE s1.t MODIFY b INT FIRST; UPDATE s2.t SET c = 6").await?;
     merge.target_has("SELECT * FROM m.t WHERE id = 2", &["7", "2", "2", "6"]).await?;
@@ -248,7 +285,13 @@ async fn the_target_keeps_a_column_while_the_definition_of_a_shard_is_unknown() 
     let start = rows(&merge.0.source, "SHOW MASTER STATUS").await?;
     merge.at_source("INSERT INTO s2.t VALUES (3, 0, 3, 8); ALTER TABLE s2.t DROP old").await?;
     let meta = format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start[0], start[1]);
-    merge.start_task("task-mode: incremental\nshard-mode: optimistic\non-refused-row: suspend", "s1", &meta).await?;
+    merge
+        .start_task(
+            "task-mode: incremental\nshard-mode: optimistic\non-refused-row: suspend",
+            "s1",
+            &meta,
+        )
+        .await?;
     merge.until("query-status merge -s s2", "binlog-schema").await?;
     merge.at_source("INSERT INTO s1.t VALUES (4, 4, 4)").await?;
     merge.target_has("SELECT b FROM m.t", &["4"]).await?;
@@ -262,7 +305,9 @@ async fn a_shard_that_returns_to_the_allow_list_adds_a_column_that_it_never_had(
     const OPTIMISTIC: &str = "task-mode: all\nshard-mode: optimistic";
     let merge = Merge::servers().await?;
     merge
-        .at_source(&format!("CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; INSERT INTO s3.t VALUES (3, 3, 7)"))
+        .at_source(&format!(
+            "CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; INSERT INTO s3.t VALUES (3, 3, 7)"
+        ))
         .await?;
     merge.start_task(OPTIMISTIC, "s1, s3", "").await?;
     merge.synced().await?;
@@ -270,7 +315,8 @@ async fn a_shard_that_returns_to_the_allow_list_adds_a_column_that_it_never_had(
     merge.start_task(OPTIMISTIC, "s1", "").await?;
     merge
         .at_source(
-            "ALTER TABLE s1.t ADD c INT; ALTER TABLE s2.t ADD c INT; UPDATE s1.t SET c = 1; UPDATE s2.t SET c = 2",
+            "ALTER TABLE s1.t ADD c INT; ALTER TABLE s2.t ADD c INT; UPDATE s1.t SET c = 1; \
+             UPDATE s2.t SET c = 2",
         )
         .await?;
     merge.target_has("SELECT SUM(c) FROM m.t", &["3"]).await?;
@@ -289,11 +335,16 @@ async fn shards_of_an_incremental_task_add_a_column_that_they_never_had() -> Res
     let merge = Merge::servers().await?;
     merge
         .0
-        .at_target(&["CREATE DATABASE m", &format!("CREATE TABLE m.t {TABLE}"), "ALTER TABLE m.t ADD c INT"])
+        .at_target(&[
+            "CREATE DATABASE m",
+            &format!("CREATE TABLE m.t {TABLE}"),
+            "ALTER TABLE m.t ADD c INT",
+        ])
         .await?;
     merge
         .at_source(&format!(
-            "CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; CREATE DATABASE s4; CREATE TABLE s4.t {TABLE}"
+            "CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; CREATE DATABASE s4; \
+             CREATE TABLE s4.t {TABLE}"
         ))
         .await?;
     merge.alter("s2", "ADD c INT").await?;
@@ -306,13 +357,18 @@ async fn shards_of_an_incremental_task_add_a_column_that_they_never_had() -> Res
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4"]).await?;
     merge.at_source("ALTER TABLE s1.t ADD c INT; INSERT INTO s1.t VALUES (5, 5, 5, 5)").await?;
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5"]).await?;
-    merge.at_source("INSERT INTO s3.t VALUES (6, 6, 6); ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = 6").await?;
+    merge
+        .at_source(
+            "INSERT INTO s3.t VALUES (6, 6, 6); ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = 6",
+        )
+        .await?;
     merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5", "6"]).await?;
     merge.synced().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_creates_its_shards_after_another_has_altered_them_pessimistically() -> Result<()> {
+async fn a_source_creates_its_shards_after_another_has_altered_them_pessimistically() -> Result<()>
+{
     Box::pin(late_shards_catch_up(PESSIMISTIC)).await
 }
 
@@ -321,7 +377,8 @@ async fn a_source_creates_its_shards_after_another_has_altered_them_optimistical
     Box::pin(late_shards_catch_up("task-mode: all\nshard-mode: optimistic")).await
 }
 
-/// The late shard `s2.notes` repeats its DDLs. The first row of `s2.tags` would not fit, so that shard is copied.
+/// The late shard `s2.notes` repeats its DDLs. The first row of `s2.tags` would not fit, so that
+/// shard is copied.
 async fn late_shards_catch_up(settings: &str) -> Result<()> {
     const CONSTRAINTS: &str = "SELECT constraint_type FROM information_schema.table_constraints \
                                WHERE table_schema = 'm' AND table_name = 'notes' ORDER BY 1";
@@ -333,12 +390,16 @@ async fn late_shards_catch_up(settings: &str) -> Result<()> {
     merge.ok("pause-task merge -s s2").await?;
     merge.until("query-status merge -s s2", r#""Paused""#).await?;
     for n in ["1", "2"] {
-        let script = "CREATE TABLE s#.notes (id INT PRIMARY KEY, t INT, old INT); INSERT INTO s#.notes VALUES (#1, #, 0); \
-            ALTER TABLE s#.notes ADD FOREIGN KEY (t) REFERENCES s#.t (id); INSERT INTO s#.notes VALUES (#2, #, 0); \
-            ALTER TABLE s#.notes DROP old; ALTER TABLE s#.notes ADD c INT DEFAULT 5; \
-            ALTER TABLE s#.notes ADD CHECK (id > 0); INSERT INTO s#.notes VALUES (#3, #, 6); \
-            CREATE TABLE s#.tags (id INT PRIMARY KEY, a INT); INSERT INTO s#.tags VALUES (#1, 7); \
-            ALTER TABLE s#.tags CHANGE a z INT; INSERT INTO s#.tags VALUES (#2, 8)";
+        let script = "CREATE TABLE s#.notes (id INT PRIMARY KEY, t INT, old INT); \
+                      INSERT INTO s#.notes VALUES (#1, #, 0); \
+                      ALTER TABLE s#.notes ADD FOREIGN KEY (t) REFERENCES s#.t (id); \
+                      INSERT INTO s#.notes VALUES (#2, #, 0); \
+                      ALTER TABLE s#.notes DROP old; ALTER TABLE s#.notes ADD c INT DEFAULT 5; \
+                      ALTER TABLE s#.notes ADD CHECK (id > 0); INSERT INTO s#.notes \
+                      VALUES (#3, #, 6); \
+                      CREATE TABLE s#.tags (id INT PRIMARY KEY, a INT); \
+                      INSERT INTO s#.tags VALUES (#1, 7); \
+                      ALTER TABLE s#.tags CHANGE a z INT; INSERT INTO s#.tags VALUES (#2, 8)";
         merge.at_source(&script.replace('#', n)).await?;
     }
     merge.target_has("SELECT c FROM m.notes ORDER BY id", &["5", "5", "6"]).await?;
@@ -380,7 +441,11 @@ impl Merge {
     }
 
     async fn start_task(&self, settings: &str, databases: &str, instance: &str) -> Result<()> {
-        let answer = self.0.dmctl().json(&["start-task", &self.task_file(settings, databases, instance)?]).await?;
+        let answer = self
+            .0
+            .dmctl()
+            .json(&["start-task", &self.task_file(settings, databases, instance)?])
+            .await?;
         ensure!(answer["result"] == true, "{answer}");
         Ok(())
     }
@@ -388,11 +453,16 @@ impl Merge {
     /// `databases` is the allow list of `s1`, and `instance` has more keys for both sources.
     fn task_file(&self, settings: &str, databases: &str, instance: &str) -> Result<String> {
         let [one, two] = ["s1", "s2"].map(|id| {
-            format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m], syncer-thread: 2{instance}}}")
+            format!(
+                "{{source-id: {id}, block-allow-list: {id}, route-rules: [m], \
+                 syncer-thread: 2{instance}}}"
+            )
         });
         let text = format!(
-            "name: merge\n{settings}\ntarget-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
-             routes: {{m: {{schema-pattern: 's?', target-schema: m}}}}\nmysql-instances: [{one}, {two}]\n\
+            "name: merge\n{settings}\n\
+             target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
+             routes: {{m: {{schema-pattern: 's?', target-schema: m}}}}\n\
+             mysql-instances: [{one}, {two}]\n\
              block-allow-list: {{s1: {{do-dbs: [{databases}]}}, s2: {{do-dbs: [s2]}}}}\n",
             self.0.target.port()
         );
@@ -407,12 +477,15 @@ impl Merge {
     async fn alter(&self, source: &str, clauses: &str) -> Result<String> {
         let at = rows(&self.0.source, "SHOW MASTER STATUS").await?;
         self.at_source(&format!("ALTER TABLE {source}.t {clauses}")).await?;
-        let events = rows(&self.0.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
+        let events =
+            rows(&self.0.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1]))
+                .await?;
         let event = events.chunks(6).find(|event| event[2] == "Query").context("find the event")?;
         Ok(format!("{}:{}", event[0], event[1]))
     }
 
-    /// Alters both shards, and waits until the target's refusal has paused `s1`. Returns both binlog positions.
+    /// Alters both shards, and waits until the target's refusal has paused `s1`. Returns both
+    /// binlog positions.
     async fn pause_at(&self, clauses: &str) -> Result<[String; 2]> {
         let positions = [self.alter("s1", clauses).await?, self.alter("s2", clauses).await?];
         let status = self.until("query-status merge -s s1", r#""ErrCode":60832"#).await?;
@@ -439,14 +512,17 @@ impl Merge {
 
     /// The subtask of `s1` in the HTTP API.
     async fn http_status(&self) -> Result<Value> {
-        let answer = http::get_within(SOON, &self.0.cluster.master_addrs()[0], "/api/v1/tasks/merge/status").await?;
+        let answer =
+            http::get_within(SOON, &self.0.cluster.master_addrs()[0], "/api/v1/tasks/merge/status")
+                .await?;
         Ok(serde_json::from_str::<Value>(&answer.body)?["data"][0].take())
     }
 
     /// The highest sample of one of the worker's metrics.
     async fn metric(&self, name: &str) -> Result<f64> {
         let text = scrape(&self.0.cluster.worker_addr("worker1")?).await?;
-        let samples = text.lines().filter_map(|it| it.strip_prefix(name)?.rsplit(' ').next()?.parse().ok());
+        let samples =
+            text.lines().filter_map(|it| it.strip_prefix(name)?.rsplit(' ').next()?.parse().ok());
         Ok(samples.fold(0.0, f64::max))
     }
 
@@ -460,7 +536,11 @@ impl Merge {
     async fn target_has(&self, sql: &str, wanted: &[&str]) -> Result<()> {
         wait::until(sql, SOON, || async {
             let found = rows(&self.0.target, sql).await?;
-            ensure!(found == wanted, "{found:?} instead of {wanted:?}: {}", self.dmctl("query-status merge").await?);
+            ensure!(
+                found == wanted,
+                "{found:?} instead of {wanted:?}: {}",
+                self.dmctl("query-status merge").await?
+            );
             Ok(Some(()))
         })
         .await

@@ -1,7 +1,9 @@
-//! What an operator sees and types while shards are merged: the locks, each way to unlock, and single tables.
+//! What an operator sees and types while shards are merged: the locks, each way to unlock, and
+//! single tables.
 //!
-//! Source `s1` has the schema `s1`, and `s2` has `s2`. Their tables of one name are merged in the schema `m`.
-//! So are the tables `part1`, `part2` and so on, as `m.part`. The schema `own` of `s1` is not merged.
+//! Source `s1` has the schema `s1`, and `s2` has `s2`. Their tables of one name are merged in the
+//! schema `m`. So are the tables `part1`, `part2` and so on, as `m.part`. The schema `own` of `s1`
+//! is not merged.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
@@ -13,7 +15,8 @@ use crate::cluster::{
 };
 
 const SOURCES: [&str; 2] = ["s1", "s2"];
-const TABLES: [&str; 9] = ["listed", "executed", "skipped", "forced", "retried", "lost", "single", "restored", "alone"];
+const TABLES: [&str; 9] =
+    ["listed", "executed", "skipped", "forced", "retried", "lost", "single", "restored", "alone"];
 
 struct Merge(Bench);
 
@@ -28,7 +31,12 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
         ("(id INT PRIMARY KEY)", "(id INT PRIMARY KEY, v DATE)", "create this table in the target"),
         (counter, counter, "only one of them: `id` of"),
     ] {
-        bench.at_source(&[&format!("CREATE TABLE s1.odd {one}"), &format!("CREATE TABLE s2.odd {other}")]).await?;
+        bench
+            .at_source(&[
+                &format!("CREATE TABLE s1.odd {one}"),
+                &format!("CREATE TABLE s2.odd {other}"),
+            ])
+            .await?;
         says(&bench.dmctl().json(&["check-task", &file]).await?, &["\"result\":false", told])?;
         bench.at_source(&["DROP TABLE s1.odd, s2.odd"]).await?;
     }
@@ -40,13 +48,23 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
     let merge = &mut Box::pin(Merge::start(3)).await?;
     merge.rename("s1", "listed").await?;
     let lock = merge.lock_without_s2("listed").await?;
-    ensure!(lock["synced"] == json!(["s1"]) && lock["unsynced"] == json!(["s2"]) && lock["kind"] == "switch", "{lock}");
+    ensure!(
+        lock["synced"] == json!(["s1"])
+            && lock["unsynced"] == json!(["s2"])
+            && lock["kind"] == "switch",
+        "{lock}"
+    );
     says(&lock["missing"], &["`s2`.`listed`", "Running in unit Sync", "bin.0"])?;
     let status = merge.detached("s1", "listed", "WaitingForLock").await?;
-    ensure!(status["unresolvedDDLLockID"] == lock["ID"] && status["sync"]["synced"] == false, "{status}");
+    ensure!(
+        status["unresolvedDDLLockID"] == lock["ID"] && status["sync"]["synced"] == false,
+        "{status}"
+    );
     says(&status["sync"]["unresolvedGroups"][0]["synced"], &["`s1`.`listed`"])?;
     says(&status["sync"]["blockingDDLs"], &["CHANGE"])?;
-    for (command, told) in [("show-ddl-locks", "1 of 2"), ("query-status", "`s1`.`listed` is WaitingForLock since")] {
+    for (command, told) in
+        [("show-ddl-locks", "1 of 2"), ("query-status", "`s1`.`listed` is WaitingForLock since")]
+    {
         let text = merge.0.dmctl().run(&[command, "merge", "--output", "table"]).await?.stdout;
         println!("{text}");
         ensure!(text.contains(told) && text.contains("shard-ddl-lock"));
@@ -54,10 +72,19 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
     refused(&merge.dmctl("table resume merge s1.listed").await?, 60624)?;
     refused(&merge.dmctl("shard-ddl-lock unlock merge-`m`.`nothing`").await?, 60622)?;
     refused(&merge.dmctl("shard-ddl-lock unlock merge-`m`.`listed` -o s2").await?, 60623)?;
-    says(&merge.ok("shard-ddl-lock unlock merge-`m`.`listed` --dry-run").await?["changes"], &["`s2`.`listed`"])?;
+    says(
+        &merge.ok("shard-ddl-lock unlock merge-`m`.`listed` --dry-run").await?["changes"],
+        &["`s2`.`listed`"],
+    )?;
 
     let leader = merge.0.cluster.wait_leader(SOON).await?;
-    wait_gauge(&merge.0, &leader, r#"dm_master_ddl_state_number{task="merge",type="Un-synced"}"#, "1").await?;
+    wait_gauge(
+        &merge.0,
+        &leader,
+        r#"dm_master_ddl_state_number{task="merge",type="Un-synced"}"#,
+        "1",
+    )
+    .await?;
     merge.0.cluster.process(&leader)?.kill()?;
     let again = merge.lock_without_s2("listed").await?;
     ensure!(["since", "waitsFor", "arrived"].iter().all(|key| again[key] == lock[key]), "{again}");
@@ -102,7 +129,13 @@ async fn unlock_after_a_change_by_hand() -> Result<()> {
 async fn unlock_repeats_a_refused_ddl() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
     merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await?;
-    merge.0.at_source(&["ALTER TABLE s1.retried ADD UNIQUE (v)", "ALTER TABLE s2.retried ADD UNIQUE (v)"]).await?;
+    merge
+        .0
+        .at_source(&[
+            "ALTER TABLE s1.retried ADD UNIQUE (v)",
+            "ALTER TABLE s2.retried ADD UNIQUE (v)",
+        ])
+        .await?;
     let lock = merge.lock("retried", "1062").await?;
     wait::until("the owner to pause", SOON, || async {
         says(&merge.dmctl("query-status merge").await?, &["\"Paused\""]).map(Some)
@@ -111,7 +144,10 @@ async fn unlock_repeats_a_refused_ddl() -> Result<()> {
     merge.0.at_target(&["DELETE FROM m.retried WHERE id = 99"]).await?;
     merge.obey(&lock).await?;
     merge.settled("retried", "v").await?;
-    ensure!(merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await.is_err(), "the key is missing");
+    ensure!(
+        merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await.is_err(),
+        "the key is missing"
+    );
     Ok(())
 }
 
@@ -119,9 +155,12 @@ async fn unlock_repeats_a_refused_ddl() -> Result<()> {
 async fn one_table_is_suspended_and_resumed() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
     merge.ok("table suspend merge s1.single --dry-run").await?;
-    for line in
-        ["resume merge s1.single", "suspend merge s1.nothing", "copy merge s1.late", "copy merge s1.single -s s2"]
-    {
+    for line in [
+        "resume merge s1.single",
+        "suspend merge s1.nothing",
+        "copy merge s1.late",
+        "copy merge s1.single -s s2",
+    ] {
         refused(&merge.dmctl(&format!("table {line}")).await?, 60624)?;
     }
     merge.ok("table suspend merge s1.single").await?;
@@ -132,8 +171,12 @@ async fn one_table_is_suspended_and_resumed() -> Result<()> {
     let report = merge.dmctl("cutover merge --dry-run --quiet-time 200ms --timeout 200ms").await?;
     says(&report["checklist"], &["tables are detached", "`s1`.`single`"])?;
     merge.ok("pause-task merge").await?;
-    says(&merge.dmctl("binlog-schema update merge s1 single --from-source -s s1").await?, &["is detached"])?;
-    let rerouted = std::fs::read_to_string(merge.task_file(&[])?)?.replace("target-schema: m", "target-schema: n");
+    says(
+        &merge.dmctl("binlog-schema update merge s1 single --from-source -s s1").await?,
+        &["is detached"],
+    )?;
+    let rerouted = std::fs::read_to_string(merge.task_file(&[])?)?
+        .replace("target-schema: m", "target-schema: n");
     let rerouted = merge.0.file("rerouted.yaml", &rerouted)?;
     refused(&merge.0.dmctl().json(&["config", "task", "update", &rerouted]).await?, 60624)?;
     says(&merge.ok("table resume merge `s1`.`single`").await?, &["waits for the worker"])?;
@@ -149,7 +192,9 @@ async fn mistaken(merge: &Merge) -> Result<()> {
     merge.obey(&lock).await?;
     let detached = merge.detached_table("s1", "part1", "NeedsCopy").await?;
     says(&merge.obey(&detached).await?, &["is gone from the source"])?;
-    merge.target_has("SELECT v FROM m.part ORDER BY id", &["1", "2", "3", "40"].map(str::to_owned)).await?;
+    merge
+        .target_has("SELECT v FROM m.part ORDER BY id", &["1", "2", "3", "40"].map(str::to_owned))
+        .await?;
     merge.back("`part").await
 }
 
@@ -169,7 +214,12 @@ async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
     let detached = merge.detached_table("s1", "part2", "NeedsCopy").await?;
     says(&detached["command"], &["table copy merge s1.part3"])?;
     merge.obey(&detached).await?;
-    merge.target_has("SELECT w FROM m.part ORDER BY id", &["1", "2", "3", "40", "2", "40"].map(str::to_owned)).await?;
+    merge
+        .target_has(
+            "SELECT w FROM m.part ORDER BY id",
+            &["1", "2", "3", "40", "2", "40"].map(str::to_owned),
+        )
+        .await?;
     merge.back("`part").await
 }
 
@@ -189,7 +239,14 @@ async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
     merge.target_has("SELECT id FROM own.new", &["7".to_owned()]).await?;
 
     merge.ok("table suspend merge own.new").await?;
-    merge.0.at_source(&["INSERT INTO own.new VALUES (8)", "DROP DATABASE own", "UPDATE s1.alone SET v = 60"]).await?;
+    merge
+        .0
+        .at_source(&[
+            "INSERT INTO own.new VALUES (8)",
+            "DROP DATABASE own",
+            "UPDATE s1.alone SET v = 60",
+        ])
+        .await?;
     says(
         &merge.detached_table("s1", "own.", "Suspended").await?,
         &["the schema itself", "table resume merge own.new"],
@@ -229,7 +286,10 @@ async fn restored_masters_learn_the_lock_again() -> Result<()> {
     merge.0.dmctl().ok(&["backup", "--output", &file]).await?;
     merge.rename("s2", "restored").await?;
     merge.settled("restored", "w").await?;
-    merge.0.at_source(&["ALTER TABLE s2.restored CHANGE w x INT", "UPDATE s2.restored SET x = x + 1"]).await?;
+    merge
+        .0
+        .at_source(&["ALTER TABLE s2.restored CHANGE w x INT", "UPDATE s2.restored SET x = x + 1"])
+        .await?;
     let cluster = &mut merge.0.cluster;
     for name in cluster.master_names() {
         cluster.process(&name)?.kill()?;
@@ -254,7 +314,8 @@ async fn a_source_is_declared_gone() -> Result<()> {
     merge.lock("alone", "not started").await?;
     merge.ok("shard-ddl-lock unlock merge-`m`.`alone` --gone -s s2").await?;
     merge.target_has("SELECT COUNT(w) FROM m.alone", &["3".to_owned()]).await?;
-    let started = merge.0.dmctl().ok(&["start-task", &merge.task_file(&["later"])?, "-s", "s2"]).await?;
+    let started =
+        merge.0.dmctl().ok(&["start-task", &merge.task_file(&["later"])?, "-s", "s2"]).await?;
     says(&started["msg"], &["table copy", "`s2`.`later`"])?;
     merge.detached("s2", "alone", "NeedsCopy").await?;
     merge.ok("table copy merge s2.later").await?;
@@ -267,20 +328,36 @@ async fn a_source_is_declared_gone() -> Result<()> {
 
 impl Merge {
     async fn start(n_masters: usize) -> Result<Self> {
-        let merge = Self(Bench::start(ServerKind::MariaDb, Options { n_masters, ..Options::default() }).await?);
+        let merge = Self(
+            Bench::start(ServerKind::MariaDb, Options { n_masters, ..Options::default() }).await?,
+        );
         for (id, source) in (1..).zip(SOURCES) {
             merge.0.create_source(source).await?;
             merge.0.at_source(&[&format!("CREATE DATABASE {source}")]).await?;
             for table in TABLES.iter().chain(&["late", "later"]) {
                 let create = format!("CREATE TABLE {source}.{table} (id INT PRIMARY KEY, v INT)");
-                merge.0.at_source(&[&create, &format!("INSERT INTO {source}.{table} VALUES ({id}, {id})")]).await?;
+                merge
+                    .0
+                    .at_source(&[
+                        &create,
+                        &format!("INSERT INTO {source}.{table} VALUES ({id}, {id})"),
+                    ])
+                    .await?;
             }
         }
         for (id, source) in (1..).zip(["s1", "s1", "s1", "s2"]) {
-            let create = format!("CREATE TABLE {source}.part{id} (id INT PRIMARY KEY, v INT) SELECT {id} id, {id} v");
+            let create = format!(
+                "CREATE TABLE {source}.part{id} (id INT PRIMARY KEY, v INT) SELECT {id} id, {id} v"
+            );
             merge.0.at_source(&[&create]).await?;
         }
-        merge.0.at_source(&["CREATE DATABASE own", "CREATE TABLE own.old (id INT PRIMARY KEY) SELECT 7 id"]).await?;
+        merge
+            .0
+            .at_source(&[
+                "CREATE DATABASE own",
+                "CREATE TABLE own.old (id INT PRIMARY KEY) SELECT 7 id",
+            ])
+            .await?;
         merge.0.dmctl().ok(&["start-task", &merge.task_file(&[])?]).await?;
         merge.settled("listed", "v").await?;
         Ok(merge)
@@ -290,15 +367,20 @@ impl Merge {
     fn task_file(&self, more: &[&str]) -> Result<String> {
         let port = self.0.target.port();
         let tables = [&TABLES[..], more, &["part."]].concat().join("|");
-        let instances = SOURCES
-            .map(|id| format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m, part], syncer-thread: 2}}"));
-        let lists = [("s1", ", {db-name: own, tbl-name: '*'}"), ("s2", "")]
-            .map(|(id, own)| format!("{id}: {{do-tables: [{{db-name: {id}, tbl-name: '~^({tables})$'}}{own}]}}"));
+        let instances = SOURCES.map(|id| {
+            format!(
+                "{{source-id: {id}, block-allow-list: {id}, route-rules: [m, part], \
+                 syncer-thread: 2}}"
+            )
+        });
+        let lists = [("s1", ", {db-name: own, tbl-name: '*'}"), ("s2", "")].map(|(id, own)| {
+            format!("{id}: {{do-tables: [{{db-name: {id}, tbl-name: '~^({tables})$'}}{own}]}}")
+        });
         let text = format!(
             "name: merge\ntask-mode: all\nshard-mode: pessimistic\n\
              target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
-             routes: {{m: {{schema-pattern: 's*', target-schema: m}}, \
-                       part: {{schema-pattern: 's*', table-pattern: 'part?', target-schema: m, target-table: part}}}}\n\
+             routes: {{m: {{schema-pattern: 's*', target-schema: m}}, part: {{schema-pattern: \
+             's*', table-pattern: 'part?', target-schema: m, target-table: part}}}}\n\
              mysql-instances: [{}]\nblock-allow-list: {{{}}}\n",
             instances.join(", "),
             lists.join(", ")
@@ -316,7 +398,12 @@ impl Merge {
 
     /// Types the command that a lock or a table shows.
     async fn obey(&self, shown: &Value) -> Result<Value> {
-        self.ok(&shown["command"].as_str().context("a command")?.replace("dmctl ", "").replace('\'', "")).await
+        self.ok(&shown["command"]
+            .as_str()
+            .context("a command")?
+            .replace("dmctl ", "")
+            .replace('\'', ""))
+            .await
     }
 
     /// Renames the column `v` of one shard, and writes a row after that.
@@ -326,7 +413,8 @@ impl Merge {
         self.0.at_source(&[&format!("ALTER TABLE {table} CHANGE v w INT"), &insert]).await
     }
 
-    /// Waits until the lock knows the shard of `s2`, which a subtask reports only some time after its start.
+    /// Waits until the lock knows the shard of `s2`, which a subtask reports only some time after
+    /// its start.
     async fn lock_without_s2(&self, table: &str) -> Result<Value> {
         self.lock(table, &format!("`s2`.`{table}`")).await
     }
@@ -336,7 +424,9 @@ impl Merge {
         wait::until(&format!("the lock of {table}"), SOON, || async {
             let answer = self.ok("shard-ddl-lock merge").await?;
             let mut locks = answer["locks"].as_array().into_iter().flatten();
-            let lock = locks.find(|lock| lock["ID"] == format!("merge-`m`.`{table}`")).context(answer.clone())?;
+            let lock = locks
+                .find(|lock| lock["ID"] == format!("merge-`m`.`{table}`"))
+                .context(answer.clone())?;
             says(lock, &[part]).map(|()| (answer["msg"] == "").then(|| lock.clone()))
         })
         .await
@@ -353,12 +443,19 @@ impl Merge {
     }
 
     /// A table without a schema is in that of its source.
-    async fn until_detached(&self, source: &str, table: &str, state: &str) -> Result<(Value, Value)> {
+    async fn until_detached(
+        &self,
+        source: &str,
+        table: &str,
+        state: &str,
+    ) -> Result<(Value, Value)> {
         let (schema, table) = table.split_once('.').unwrap_or((source, table));
         wait::until(&format!("{schema}.{table} to be {state}"), SOON, || async {
-            let status = &self.ok(&format!("query-status merge -s {source}")).await?["sources"][0]["subTaskStatus"][0];
+            let status = &self.ok(&format!("query-status merge -s {source}")).await?["sources"][0]
+                ["subTaskStatus"][0];
             let mut detached = status["sync"]["detachedTables"].as_array().into_iter().flatten();
-            let found = detached.find(|it| it["table"] == format!("`{schema}`.`{table}`") && it["state"] == state);
+            let found = detached
+                .find(|it| it["table"] == format!("`{schema}`.`{table}`") && it["state"] == state);
             Ok(Some((status.clone(), found.context(status.clone())?.clone())))
         })
         .await
@@ -376,10 +473,15 @@ impl Merge {
         Err(error.context(format!("{status}\n{locks}\n{}", self.0.cluster.log_tails())))
     }
 
-    /// Waits until the target has the rows of both shards, both are back in the main stream, and their lock is gone.
+    /// Waits until the target has the rows of both shards, both are back in the main stream, and
+    /// their lock is gone.
     async fn settled(&self, table: &str, column: &str) -> Result<()> {
         let select = |schema| format!("SELECT id, {column} FROM {schema}.{table}");
-        let wanted = rows(&self.0.source, &format!("{} UNION ALL {} ORDER BY id", select("s1"), select("s2"))).await?;
+        let wanted = rows(
+            &self.0.source,
+            &format!("{} UNION ALL {} ORDER BY id", select("s1"), select("s2")),
+        )
+        .await?;
         self.target_has(&format!("{} ORDER BY id", select("m")), &wanted).await?;
         self.back(&format!("`{table}`")).await
     }
@@ -387,7 +489,11 @@ impl Merge {
     /// Waits until no command is pending, and neither the status nor a lock has this name in it.
     async fn back(&self, name: &str) -> Result<()> {
         wait::until(&format!("{name} to be back"), SOON, || async {
-            let text = format!("{} {}", self.ok("query-status merge").await?, self.ok("shard-ddl-lock").await?);
+            let text = format!(
+                "{} {}",
+                self.ok("query-status merge").await?,
+                self.ok("shard-ddl-lock").await?
+            );
             let n_idle = text.matches(r#""pendingTableCommands":"0""#).count();
             ensure!(n_idle == SOURCES.len() && !text.contains(name), "{text}");
             Ok(Some(()))

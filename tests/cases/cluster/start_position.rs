@@ -6,7 +6,8 @@ use dm_tests::{ServerKind, cluster::Options, pair::end_of_log};
 use crate::cluster::fixture::{Bench, says};
 
 async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
-    let bench = Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench =
+        Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     bench.create_source("one").await?;
     let existing = [
         "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
@@ -17,19 +18,28 @@ async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
     bench.at_source(&existing).await?;
     bench.at_target(&existing).await?;
     let end = end_of_log(&bench.source).await?;
-    says(&bench.start_task("app", "incremental", &["one"], "app").await?["msg"], &[&end.to_string()])?;
+    says(
+        &bench.start_task("app", "incremental", &["one"], "app").await?["msg"],
+        &[&end.to_string()],
+    )?;
 
     // A second start keeps the position.
     bench.dmctl().ok(&["stop-task", "app"]).await?;
     bench.add_rows("app", 1, 3).await?;
-    says(&bench.start_task("app", "incremental", &["one"], "app").await?["msg"], &["from the checkpoint"])?;
+    says(
+        &bench.start_task("app", "incremental", &["one"], "app").await?["msg"],
+        &["from the checkpoint"],
+    )?;
     bench.same_rows("app").await?;
 
     // `--remove-meta` takes a new one.
     bench.dmctl().ok(&["stop-task", "app"]).await?;
     bench.at_source(&["INSERT INTO app.bag VALUES (2)"]).await?;
     let file = bench.file("again.yaml", &bench.task("app", "incremental", &["one"], "app"))?;
-    says(&bench.dmctl().ok(&["start-task", "--remove-meta", &file]).await?["msg"], &["current end"])?;
+    says(
+        &bench.dmctl().ok(&["start-task", "--remove-meta", &file]).await?["msg"],
+        &["current end"],
+    )?;
     bench.add_rows("app", 4, 3).await?;
     bench.same_rows("app").await?;
     ensure!(bench.target.number("SELECT COUNT(*) FROM app.bag").await? == 1);
@@ -48,7 +58,11 @@ async fn only_later_changes_of_mysql_are_replicated() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn row_ids_that_the_target_has_generated_are_not_taken_for_those_of_mysql() -> Result<()> {
-    let bench = Bench::start(ServerKind::MySql, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench = Bench::start(
+        ServerKind::MySql,
+        Options { n_masters: 1, n_workers: 1, ..Options::default() },
+    )
+    .await?;
     bench.create_source("one").await?;
     bench
         .at_source(&[
@@ -62,7 +76,8 @@ async fn row_ids_that_the_target_has_generated_are_not_taken_for_those_of_mysql(
     bench
         .at_target(&[
             "CREATE DATABASE app",
-            "CREATE TABLE app.t (my_row_id BIGINT UNSIGNED AUTO_INCREMENT INVISIBLE PRIMARY KEY, id INT, v INT)",
+            "CREATE TABLE app.t (my_row_id BIGINT UNSIGNED AUTO_INCREMENT INVISIBLE PRIMARY KEY, \
+             id INT, v INT)",
             "INSERT INTO app.t VALUES (2, 2), (1, 1)",
         ])
         .await?;

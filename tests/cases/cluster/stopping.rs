@@ -1,6 +1,6 @@
-//! After `stop-task` or `pause-task` has returned, nothing is written for the task, whatever its worker does: it may be
-//! frozen at any moment, dead, or isolated from the masters and still working. The same holds if the target was
-//! hanging.
+//! After `stop-task` or `pause-task` has returned, nothing is written for the task, whatever its
+//! worker does: it may be frozen at any moment, dead, or isolated from the masters and still
+//! working. The same holds if the target was hanging.
 
 use std::time::Duration;
 
@@ -32,16 +32,18 @@ enum Moment {
 enum Ask {
     Stop,
     Pause,
-    /// Stop, but only after the leader has given the worker up. Another worker may have the task already, without
-    /// having written to the target.
+    /// Stop, but only after the leader has given the worker up. Another worker may have the task
+    /// already, without having written to the target.
     StopLate,
     PauseLate,
-    /// Stop. Then all metadata of the task is removed from the target while the worker is still frozen.
+    /// Stop. Then all metadata of the task is removed from the target while the worker is still
+    /// frozen.
     StopAndRemoveMeta,
 }
 
 async fn start() -> Result<Bench> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, ..Options::default() }).await?;
+    let bench =
+        Bench::start(ServerKind::MariaDb, Options { n_masters: 1, ..Options::default() }).await?;
     bench.create_source("src").await?;
     Ok(bench)
 }
@@ -101,7 +103,10 @@ async fn worker(bench: &Bench) -> Result<String> {
 async fn wait_stage_of(bench: &Bench, worker: &str, offline: bool) -> Result<()> {
     wait::until(&format!("{worker} to be offline: {offline}"), SOON, || async {
         let answer = bench.dmctl().ok(&["list-member", "-w", "-n", worker]).await?;
-        let stage = answer["members"][0]["worker"]["workers"][0]["stage"].as_str().unwrap_or_default().to_owned();
+        let stage = answer["members"][0]["worker"]["workers"][0]["stage"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
         Ok(((stage == "offline") == offline).then_some(()))
     })
     .await
@@ -115,7 +120,9 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
             bench.add_rows(task, 1_000 + part * 10_000, 10_000).await?;
         }
     }
-    let text = bench.task(task, "all", &["src"], task).replace("{threads: 2}", "{threads: 2, chunk-filesize: \"1\"}");
+    let text = bench
+        .task(task, "all", &["src"], task)
+        .replace("{threads: 2}", "{threads: 2, chunk-filesize: \"1\"}");
     let file = bench.file(&format!("{task}.yaml"), &text)?;
     let worker = worker(bench).await?;
     reach(bench, task, &file, &worker, moment).await?;
@@ -137,13 +144,19 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
     asked?;
     added?;
     let fenced = fenced?;
-    ensure!(fenced.len() == 1 && fenced != held, "answered without a fence: {held:?} before, {fenced:?} after");
+    ensure!(
+        fenced.len() == 1 && fenced != held,
+        "answered without a fence: {held:?} before, {fenced:?} after"
+    );
     tried?;
     wait_stage_of(bench, &worker, false).await?;
     ensure!(counted(bench, task).await? == before?, "a task that is not to run wrote");
     let owners = rows(
         &bench.target,
-        &format!("SELECT COUNT(DISTINCT epoch), COUNT(*) > 0 FROM dm_meta.dm_applier_progress WHERE task = '{task}'"),
+        &format!(
+            "SELECT COUNT(DISTINCT epoch), COUNT(*) > 0 FROM dm_meta.dm_applier_progress \
+             WHERE task = '{task}'"
+        ),
     )
     .await?;
     ensure!(owners == ["1", "1"], "{owners:?}");
@@ -165,7 +178,13 @@ async fn frozen(bench: &mut Bench, task: &str, moment: Moment, ask: Ask) -> Resu
     Ok(())
 }
 
-async fn reach(bench: &mut Bench, task: &str, file: &str, worker: &str, moment: Moment) -> Result<()> {
+async fn reach(
+    bench: &mut Bench,
+    task: &str,
+    file: &str,
+    worker: &str,
+    moment: Moment,
+) -> Result<()> {
     let dmctl = bench.dmctl();
     let words = ["start-task".to_owned(), file.to_owned()];
     let start = tokio::spawn(async move { dmctl.json(&[&words[0], &words[1]]).await });
@@ -175,7 +194,10 @@ async fn reach(bench: &mut Bench, task: &str, file: &str, worker: &str, moment: 
             let log = bench.cluster.process(worker)?.log.clone();
             wait::until("the worker to begin", SOON, || async {
                 let text = std::fs::read_to_string(&log)?;
-                Ok(text.lines().any(|line| line.contains("starting subtask") && line.contains(&begun)).then_some(()))
+                Ok(text
+                    .lines()
+                    .any(|line| line.contains("starting subtask") && line.contains(&begun))
+                    .then_some(()))
             })
             .await?;
             // the answer comes when the worker was given up, or says that the command waits
@@ -183,8 +205,10 @@ async fn reach(bench: &mut Bench, task: &str, file: &str, worker: &str, moment: 
             return Ok(());
         }
         Moment::Copying => {
-            wait::until("some rows", SOON, || async { Ok((counted(bench, task).await? > 1_000).then_some(())) })
-                .await?;
+            wait::until("some rows", SOON, || async {
+                Ok((counted(bench, task).await? > 1_000).then_some(()))
+            })
+            .await?;
         }
         Moment::InSync => {
             bench.wait_stage(task, "Running", "Sync").await?;
@@ -196,14 +220,21 @@ async fn reach(bench: &mut Bench, task: &str, file: &str, worker: &str, moment: 
 
 /// The number of rows in the target; 0 if there is no table.
 async fn counted(bench: &Bench, schema: &str) -> Result<u64> {
-    let sql =
-        format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{schema}' AND table_name = 't'");
-    if rows(&bench.target, &sql).await? == ["0"] { Ok(0) } else { bench.count_at_target(schema).await }
+    let sql = format!(
+        "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{schema}' \
+         AND table_name = 't'"
+    );
+    if rows(&bench.target, &sql).await? == ["0"] {
+        Ok(0)
+    } else {
+        bench.count_at_target(schema).await
+    }
 }
 
 /// The epochs in the target; none if there is no table.
 async fn epochs(bench: &Bench, task: &str) -> Result<Vec<String>> {
-    let sql = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'dm_meta' AND table_name = 'dm_applier_progress'";
+    let sql = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'dm_meta' \
+               AND table_name = 'dm_applier_progress'";
     if rows(&bench.target, sql).await? == ["0"] { Ok(Vec::new()) } else { bench.epochs(task).await }
 }
 
@@ -214,7 +245,10 @@ async fn ask_for(bench: &Bench, task: &str, file: &str, worker: &str, ask: Ask) 
             let answer = dmctl.json(&[command, task]).await?;
             // `start-task` may still be working on the task
             let busy = answer["msg"].as_str().is_some_and(|msg| msg.contains("code=46024"));
-            ensure!(busy || answer["result"] == true && answer["sources"][0]["result"] == true, "{answer:#}");
+            ensure!(
+                busy || answer["result"] == true && answer["sources"][0]["result"] == true,
+                "{answer:#}"
+            );
             Ok((!busy).then_some(()))
         })
         .await
@@ -228,30 +262,35 @@ async fn ask_for(bench: &Bench, task: &str, file: &str, worker: &str, ask: Ask) 
         }
         Ask::StopAndRemoveMeta => {
             when_free("stop-task").await?;
-            // the task is started again without metadata, and stopped before the frozen worker wakes up
+            // the task is started again without metadata, and stopped before the frozen worker
+            // wakes up
             dmctl.ok(&["start-task", "--remove-meta", file]).await?;
             dmctl.ok(&["stop-task", task]).await.map(|_| ())
         }
     }
 }
 
-/// Waits until the worker that was frozen reports that it owns nothing any more, or for a fixed time. If it could still
-/// write, it would do so now.
+/// Waits until the worker that was frozen reports that it owns nothing any more, or for a fixed
+/// time. If it could still write, it would do so now.
 async fn try_harm(bench: &mut Bench, task: &str, worker: &str) -> Result<()> {
     let log = bench.cluster.process(worker)?.log.clone();
     let noticed = wait::until("the thawed worker to notice", HARM, || async {
         let text = std::fs::read_to_string(&log)?;
-        let noticed =
-            |line: &str| line.contains(task) && (line.contains("another owner holds") || line.contains("fenced"));
+        let noticed = |line: &str| {
+            line.contains(task) && (line.contains("another owner holds") || line.contains("fenced"))
+        };
         Ok(text.lines().any(noticed).then_some(()))
     })
     .await;
-    println!("{task}: the thawed worker {}", if noticed.is_ok() { "was fenced" } else { "did not try" });
+    println!(
+        "{task}: the thawed worker {}",
+        if noticed.is_ok() { "was fenced" } else { "did not try" }
+    );
     Ok(())
 }
 
-/// The worker gives up the target and pauses with an error. But the target may still execute a COMMIT that it has
-/// received.
+/// The worker gives up the target and pauses with an error. But the target may still execute a
+/// COMMIT that it has received.
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
     let bench = &start().await?;
@@ -259,7 +298,8 @@ async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.make_rows("hung", 20).await?;
     let [port, through] = [bench.target.port(), proxy.port()].map(|port| format!("port: {port}"));
-    let file = bench.file("hung.yaml", &bench.task("hung", "all", &["src"], "hung").replace(&port, &through))?;
+    let file = bench
+        .file("hung.yaml", &bench.task("hung", "all", &["src"], "hung").replace(&port, &through))?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage("hung", "Running", "Sync").await?;
     bench.same_rows("hung").await?;
@@ -272,7 +312,8 @@ async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
         // the worker tries for a quarter of a minute to find out whether the COMMIT took effect
         wait::until("the worker to give up", SOON * 2, || async {
             let status = bench.subtask("hung").await?;
-            Ok((status["stage"] == "Paused" && status["result"]["errors"][0].is_object()).then_some(()))
+            Ok((status["stage"] == "Paused" && status["result"]["errors"][0].is_object())
+                .then_some(()))
         })
         .await?;
         bench.dmctl().json(&["stop-task", "hung"]).await
@@ -281,8 +322,14 @@ async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
     bench.target.thaw()?;
     proxy.wake();
     let answer = answer?;
-    ensure!(answer["sources"][0]["result"] == false, "not true before the target is fenced: {answer:#}");
-    wait::until("the late COMMIT", SOON, || async { Ok((counted(bench, "hung").await? == 21).then_some(())) }).await?;
+    ensure!(
+        answer["sources"][0]["result"] == false,
+        "not true before the target is fenced: {answer:#}"
+    );
+    wait::until("the late COMMIT", SOON, || async {
+        Ok((counted(bench, "hung").await? == 21).then_some(()))
+    })
+    .await?;
     bench.dmctl().ok(&["stop-task", "hung"]).await.map(|_| ())
 }
 
@@ -294,7 +341,8 @@ async fn stop_with_a_target_that_is_gone_for_good() -> Result<()> {
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.make_rows("lost", 20).await?;
     let [port, through] = [bench.target.port(), proxy.port()].map(|port| format!("port: {port}"));
-    let file = bench.file("lost.yaml", &bench.task("lost", "all", &["src"], "lost").replace(&port, &through))?;
+    let file = bench
+        .file("lost.yaml", &bench.task("lost", "all", &["src"], "lost").replace(&port, &through))?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage("lost", "Running", "Sync").await?;
     bench.same_rows("lost").await?;
@@ -308,7 +356,8 @@ async fn stop_with_a_target_that_is_gone_for_good() -> Result<()> {
     ensure!(text.contains("could not be fenced off"), "says what it has not done: {answer:#}");
     let answer = bench.dmctl().json(&["query-status", "lost"]).await?;
     ensure!(answer["result"] == false, "it is gone: {answer:#}");
-    // the target comes back after all: its progress rows decide where the next task of that name continues
+    // the target comes back after all: its progress rows decide where the next task of that name
+    // continues
     proxy.wake();
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.same_rows("lost").await?;

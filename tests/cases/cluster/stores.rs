@@ -1,5 +1,5 @@
-//! Cases in which masters and workers refuse to start: lost, damaged, foreign and full stores, and names and ports that
-//! are in use.
+//! Cases in which masters and workers refuse to start: lost, damaged, foreign and full stores, and
+//! names and ports that are in use.
 
 use std::{
     fs,
@@ -31,7 +31,8 @@ struct Environment {
 
 async fn start() -> Result<Environment> {
     let folder = tempfile::Builder::new().prefix("dm-stores-").tempdir()?;
-    let cluster = Cluster::start(folder.path(), Options { n_workers: 1, ..Options::default() }).await?;
+    let cluster =
+        Cluster::start(folder.path(), Options { n_workers: 1, ..Options::default() }).await?;
     Ok(Environment { cluster, folder })
 }
 
@@ -55,13 +56,17 @@ async fn two_workers_with_one_name() -> Result<()> {
         format!("--join={}", env.cluster.master_addrs().join(",")),
     ];
     fs::create_dir_all(env.folder.path().join("second"))?;
-    let mut second = Process::start(&env.folder.path().join("second"), "worker1", "dm-worker", &args, &[])?;
+    let mut second =
+        Process::start(&env.folder.path().join("second"), "worker1", "dm-worker", &args, &[])?;
     let code = second.wait_exit(Duration::from_secs(45))?;
     ensure!(code == Some(1), "{code:?}");
     says(&second, &["46003", "worker1"])?;
     let answer = env.cluster.dmctl().ok(&["list-member", "-w"]).await?;
     let worker = &answer["members"][0]["worker"]["workers"][0];
-    ensure!(worker["stage"] == "free" && worker["addr"] == env.cluster.worker_addr("worker1")?.as_str(), "{answer:#}");
+    ensure!(
+        worker["stage"] == "free" && worker["addr"] == env.cluster.worker_addr("worker1")?.as_str(),
+        "{answer:#}"
+    );
     Ok(())
 }
 
@@ -71,11 +76,15 @@ async fn a_port_that_is_taken() -> Result<()> {
     let folder = env.folder.path().join("taken");
     fs::create_dir_all(&folder)?;
     let addr = env.cluster.worker_addr("worker1")?;
-    let args = [format!("--worker-addr={addr}"), format!("--join={}", env.cluster.master_addrs().join(","))];
+    let args = [
+        format!("--worker-addr={addr}"),
+        format!("--join={}", env.cluster.master_addrs().join(",")),
+    ];
     let mut worker = Process::start(&folder, "worker", "dm-worker", &args, &[])?;
     ensure!(worker.wait_exit(SOON_ENDED)? == Some(1));
     says(&worker, &[&addr])?;
-    for (addr, peer) in [(addr.clone(), "127.0.0.1:0".to_owned()), ("127.0.0.1:0".to_owned(), addr)] {
+    for (addr, peer) in [(addr.clone(), "127.0.0.1:0".to_owned()), ("127.0.0.1:0".to_owned(), addr)]
+    {
         let args = [
             "--name=taken".to_owned(),
             format!("--master-addr={addr}"),
@@ -119,7 +128,9 @@ async fn masters_of_two_clusters() -> Result<()> {
     says(&stranger, &["60103", "--join"])?;
     let answer = env.cluster.dmctl().ok(&["list-member", "-m"]).await?;
     ensure!(
-        answer["members"][0]["master"]["masters"].as_array().is_some_and(|masters| masters.len() == 3),
+        answer["members"][0]["master"]["masters"]
+            .as_array()
+            .is_some_and(|masters| masters.len() == 3),
         "{answer:#}"
     );
     Ok(())
@@ -135,7 +146,8 @@ async fn wait_alive(env: &Environment, n_alive: usize) -> Result<()> {
     wait::until("masters alive", SOON, || async {
         let answer = dmctl.ok(&["list-member", "-m"]).await?;
         let masters = answer["members"][0]["master"]["masters"].as_array().context("masters")?;
-        Ok((masters.iter().filter(|master| master["alive"] == true).count() == n_alive).then_some(()))
+        Ok((masters.iter().filter(|master| master["alive"] == true).count() == n_alive)
+            .then_some(()))
     })
     .await
 }
@@ -180,8 +192,8 @@ async fn a_wiped_store() -> Result<()> {
     Ok(())
 }
 
-/// Damages every file in turn. A master refuses the file with a code, or continues with all data. It never panics, and
-/// never has less data.
+/// Damages every file in turn. A master refuses the file with a code, or continues with all data.
+/// It never panics, and never has less data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_store() -> Result<()> {
     let env = &mut start().await?;
@@ -190,19 +202,25 @@ async fn a_damaged_store() -> Result<()> {
     let client = dm_tests::process::free_port()?;
     let peer = dm_tests::process::free_port()?;
     let data = folder.join("data");
-    let args = |data: &Path| master_args("alone", client, peer, data, &format!("alone=http://127.0.0.1:{peer}"));
+    let args = |data: &Path| {
+        master_args("alone", client, peer, data, &format!("alone=http://127.0.0.1:{peer}"))
+    };
     let url = format!("http://127.0.0.1:{client}");
     let mut alone = Process::start(&folder, "alone", "dm-master", &args(&data), &[])?;
     for n in 0..N_KEPT {
         wait::until("a write", SOON, || async {
-            let request = PutRequest { key: "kept".into(), value: n.to_string(), ..PutRequest::default() };
+            let request =
+                PutRequest { key: "kept".into(), value: n.to_string(), ..PutRequest::default() };
             Ok(MetaClient::connect(url.clone()).await?.put(request).await.ok())
         })
         .await?;
     }
     ensure!(alone.terminate(Duration::from_secs(10))? == Some(0));
     let left_out = ["LOCK", "LOG", "reserve", "IDENTITY", "OPTIONS"];
-    let files: Vec<_> = walk(&data)?.into_iter().filter(|file| !left_out.iter().any(|o| is_named(file, o))).collect();
+    let files: Vec<_> = walk(&data)?
+        .into_iter()
+        .filter(|file| !left_out.iter().any(|o| is_named(file, o)))
+        .collect();
     let mut seen = Vec::new();
     for (at, damaged) in files.iter().enumerate() {
         let mut bytes = fs::read(damaged)?;
@@ -238,13 +256,20 @@ async fn a_damaged_store() -> Result<()> {
         };
         match found {
             Some(value) => {
-                ensure!(value == Some((N_KEPT - 1).to_string()), "{name} damaged: it goes on with {value:?}");
+                ensure!(
+                    value == Some((N_KEPT - 1).to_string()),
+                    "{name} damaged: it goes on with {value:?}"
+                );
                 process.kill()?;
                 seen.push(format!("{name}: whole"));
             }
             None => {
                 let code = process.wait_exit(SOON_ENDED)?;
-                ensure!(code == Some(1), "{name} damaged: ended with {code:?}\n{}", process.log_tail(20));
+                ensure!(
+                    code == Some(1),
+                    "{name} damaged: ended with {code:?}\n{}",
+                    process.log_tail(20)
+                );
                 says(&process, &["code=6010"]).with_context(|| format!("{name} damaged"))?;
                 seen.push(format!("{name}: refused"));
             }
@@ -283,7 +308,8 @@ async fn a_store_that_another_process_holds() -> Result<()> {
     let client = dm_tests::process::free_port()?;
     let peer = dm_tests::process::free_port()?;
     let data = env.folder.path().join(format!("{holder}.data"));
-    let args = master_args(&holder, client, peer, &data, &format!("{holder}=http://127.0.0.1:{peer}"));
+    let args =
+        master_args(&holder, client, peer, &data, &format!("{holder}=http://127.0.0.1:{peer}"));
     let mut second = Process::start(&folder, "second", "dm-master", &args, &[])?;
     let code = second.wait_exit(SOON_ENDED)?;
     ensure!(code == Some(1), "{code:?}");
@@ -302,14 +328,24 @@ async fn a_full_mounted_disk() -> Result<()> {
     let args = master_args("alone", client, peer, &data, &format!("alone=http://127.0.0.1:{peer}"));
     let dmctl = env.cluster.dmctl().at(format!("127.0.0.1:{client}"));
     let mut alone = Process::start(&folder, "alone", "dm-master", &args, &[])?;
-    wait::until("it leads", SOON, || async { Ok(dmctl.ok(&["list-member", "-l"]).await.ok()) }).await?;
+    wait::until("it leads", SOON, || async { Ok(dmctl.ok(&["list-member", "-l"]).await.ok()) })
+        .await?;
     // another program fills the disk
     let big = mount.path().join("big");
-    let filled = Command::new("dd").args(["if=/dev/zero", "bs=1M"]).arg(format!("of={}", big.display())).output()?;
+    let filled = Command::new("dd")
+        .args(["if=/dev/zero", "bs=1M"])
+        .arg(format!("of={}", big.display()))
+        .output()?;
     ensure!(!filled.status.success(), "the disk did not fill");
-    // writes that need more space are refused, or the process ends and logs the reason; while it runs, reads succeed
+    // writes that need more space are refused, or the process ends and logs the reason; while it
+    // runs, reads succeed
     let mut meta = MetaClient::connect(format!("http://127.0.0.1:{client}")).await?;
-    let put = || PutRequest { key: "full".to_owned(), value: "x".to_owned(), client: String::new(), seq: 0 };
+    let put = || PutRequest {
+        key: "full".to_owned(),
+        value: "x".to_owned(),
+        client: String::new(),
+        seq: 0,
+    };
     let refused = loop {
         match tokio::time::timeout(SOON, meta.put(put())).await? {
             Err(status) => break status.message().to_owned(),

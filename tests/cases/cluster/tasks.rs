@@ -20,11 +20,17 @@ async fn all_from_copy_to_stop() -> Result<()> {
     let dmctl = bench.dmctl();
     bench.make_rows("life", 500).await?;
     let started = bench.start_task("life", "all", &["one"], "life").await?;
-    ensure!(started["sources"][0]["worker"].as_str().is_some_and(|worker| worker.starts_with("worker")), "{started:#}");
+    ensure!(
+        started["sources"][0]["worker"].as_str().is_some_and(|worker| worker.starts_with("worker")),
+        "{started:#}"
+    );
     bench.wait_stage("life", "Running", "Sync").await?;
     bench.add_rows("life", 1000, 100).await?;
     bench
-        .at_source(&["UPDATE life.t SET v = 'x' WHERE id < 50", "DELETE FROM life.t WHERE id BETWEEN 60 AND 70"])
+        .at_source(&[
+            "UPDATE life.t SET v = 'x' WHERE id < 50",
+            "DELETE FROM life.t WHERE id BETWEEN 60 AND 70",
+        ])
         .await?;
     bench.same_rows("life").await?;
 
@@ -35,7 +41,10 @@ async fn all_from_copy_to_stop() -> Result<()> {
     let before = bench.count_at_target("life").await?;
     bench.add_rows("life", 2000, 10).await?;
     bench
-        .at_source(&["ALTER TABLE life.t ADD COLUMN w INT DEFAULT 7", "INSERT INTO life.t VALUES (3000, 'after', 8)"])
+        .at_source(&[
+            "ALTER TABLE life.t ADD COLUMN w INT DEFAULT 7",
+            "INSERT INTO life.t VALUES (3000, 'after', 8)",
+        ])
         .await?;
     ensure!(bench.count_at_target("life").await? == before, "a paused task writes");
     let summary = dmctl.json(&["query-status"]).await?;
@@ -43,7 +52,8 @@ async fn all_from_copy_to_stop() -> Result<()> {
     let resumed = dmctl.ok(&["resume-task", "life"]).await?;
     ensure!(resumed["op"] == "Resume", "{resumed:#}");
     bench.same_rows("life").await?;
-    let width = rows(&bench.target, "SELECT w FROM life.t WHERE id IN (1, 3000) ORDER BY id").await?;
+    let width =
+        rows(&bench.target, "SELECT w FROM life.t WHERE id IN (1, 3000) ORDER BY id").await?;
     ensure!(width == ["7", "8"], "{width:?}");
     let logged = wait::until("the log line of the ALTER", SOON, || async {
         Ok(Some(bench.cluster.log_lines_with("DDL replicated")).filter(|lines| !lines.is_empty()))
@@ -55,7 +65,12 @@ async fn all_from_copy_to_stop() -> Result<()> {
     let before = bench.epochs("life").await?;
     let stopped = dmctl.ok(&["stop-task", "life"]).await?;
     ensure!(stopped["op"] == "Delete", "{stopped:#}");
-    bench.at_source(&["INSERT INTO life.t VALUES (4000, 'while stopped', 1)", "UPDATE life.t SET w = w + 1"]).await?;
+    bench
+        .at_source(&[
+            "INSERT INTO life.t VALUES (4000, 'while stopped', 1)",
+            "UPDATE life.t SET w = w + 1",
+        ])
+        .await?;
     ensure!(dmctl.json(&["query-status", "life"]).await?["result"] == false);
     bench.start_task("life", "all", &["one"], "life").await?;
     bench.wait_stage("life", "Running", "Sync").await?;
@@ -71,7 +86,10 @@ async fn all_from_copy_to_stop() -> Result<()> {
 
 fn task_of<'a>(summary: &'a Value, name: &str) -> Result<&'a Value> {
     let tasks = summary["tasks"].as_array().with_context(|| format!("tasks in {summary:#}"))?;
-    tasks.iter().find(|task| task["taskName"] == name).with_context(|| format!("{name} in {summary:#}"))
+    tasks
+        .iter()
+        .find(|task| task["taskName"] == name)
+        .with_context(|| format!("{name} in {summary:#}"))
 }
 
 /// Uses the task of the case before.
@@ -83,24 +101,38 @@ async fn status_has_dms_shape() -> Result<()> {
     bench.wait_stage("life", "Running", "Sync").await?;
     let dmctl = bench.dmctl();
     let text = dmctl.run(&["query-status"]).await?.stdout;
-    ensure!(text.starts_with("{\n    \"result\": true,\n    \"msg\": \"\",\n    \"tasks\": ["), "{text}");
+    ensure!(
+        text.starts_with("{\n    \"result\": true,\n    \"msg\": \"\",\n    \"tasks\": ["),
+        "{text}"
+    );
     let summary: Value = serde_json::from_str(&text)?;
     let task = task_of(&summary, "life")?;
-    ensure!(task["taskStatus"] == "Running" && task["sources"] == serde_json::json!(["one"]), "{summary:#}");
+    ensure!(
+        task["taskStatus"] == "Running" && task["sources"] == serde_json::json!(["one"]),
+        "{summary:#}"
+    );
 
     let synced = wait::until("synced", SOON, || async {
         let answer = dmctl.json(&["query-status", "life"]).await?;
         Ok((answer["sources"][0]["subTaskStatus"][0]["sync"]["synced"] == true).then_some(answer))
     })
     .await?;
-    let keys =
-        |value: &Value| value.as_object().map(|object| object.keys().cloned().collect::<Vec<_>>()).unwrap_or_default();
+    let keys = |value: &Value| {
+        value
+            .as_object()
+            .map(|object| object.keys().cloned().collect::<Vec<_>>())
+            .unwrap_or_default()
+    };
     ensure!(keys(&synced) == ["result", "msg", "sources"], "{synced:#}");
     let source = &synced["sources"][0];
     ensure!(keys(source) == ["result", "msg", "sourceStatus", "subTaskStatus"], "{source:#}");
-    ensure!(keys(&source["sourceStatus"]) == ["source", "worker", "result", "relayStatus"], "{source:#}");
     ensure!(
-        source["sourceStatus"]["relayStatus"].is_null() && source["sourceStatus"]["result"].is_null(),
+        keys(&source["sourceStatus"]) == ["source", "worker", "result", "relayStatus"],
+        "{source:#}"
+    );
+    ensure!(
+        source["sourceStatus"]["relayStatus"].is_null()
+            && source["sourceStatus"]["result"].is_null(),
         "{source:#}"
     );
     let subtask = &source["subTaskStatus"][0];
@@ -126,7 +158,10 @@ async fn status_has_dms_shape() -> Result<()> {
         );
     }
     for key in ["masterBinlog", "syncerBinlog"] {
-        ensure!(sync[key].as_str().is_some_and(|text| text.starts_with("(mysql-bin.0")), "{key}: {sync:#}");
+        ensure!(
+            sync[key].as_str().is_some_and(|text| text.starts_with("(mysql-bin.0")),
+            "{key}: {sync:#}"
+        );
     }
     for key in ["masterBinlogGtid", "syncerBinlogGtid"] {
         ensure!(sync[key].as_str().is_some_and(|text| text.contains(':')), "{key}: {sync:#}");
@@ -135,7 +170,10 @@ async fn status_has_dms_shape() -> Result<()> {
     for key in ["blockingDDLs", "unresolvedGroups"] {
         ensure!(sync[key].as_array().is_some_and(Vec::is_empty), "{key}: {sync:#}");
     }
-    ensure!(sync["binlogType"] == "remote" && sync["blockDDLOwner"] == "" && sync["conflictMsg"] == "", "{sync:#}");
+    ensure!(
+        sync["binlogType"] == "remote" && sync["blockDDLOwner"] == "" && sync["conflictMsg"] == "",
+        "{sync:#}"
+    );
     let other = dmctl.json(&["query-status", "-s", "two"]).await?;
     let other = dmctl.json(&["query-status", "--more", "-s", "two"]).await.unwrap_or(other);
     ensure!(other["sources"][0]["msg"] == "no sub task started", "{other:#}");
@@ -148,13 +186,20 @@ async fn status_has_dms_shape() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn output_json_is_valid_despite_warnings() -> Result<()> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench = Bench::start(
+        ServerKind::MariaDb,
+        Options { n_masters: 1, n_workers: 1, ..Options::default() },
+    )
+    .await?;
     bench.create_source("one").await?;
     bench.at_source(&["CREATE DATABASE shop", "CREATE TABLE shop.keyless (v INT)"]).await?;
     let file = bench.file("shop.yaml", &bench.task("shop", "all", &["one"], "shop"))?;
     for command in ["check-task", "start-task"] {
         let text = bench.dmctl().run(&[command, &file, "--output", "json"]).await?.stdout;
-        ensure!(serde_json::from_str::<Value>(&text)?["result"] == true && text.contains("keyless"), "{text}");
+        ensure!(
+            serde_json::from_str::<Value>(&text)?["result"] == true && text.contains("keyless"),
+            "{text}"
+        );
     }
     Ok(())
 }
@@ -166,7 +211,8 @@ async fn full_ends() -> Result<()> {
     bench.start_task("only-full", "full", &["one"], "only_full").await?;
     let status = bench.wait_stage("only-full", "Finished", "Load").await?;
     ensure!(
-        status["result"].is_null() || status["result"]["errors"].as_array().is_some_and(Vec::is_empty),
+        status["result"].is_null()
+            || status["result"]["errors"].as_array().is_some_and(Vec::is_empty),
         "{status:#}"
     );
     bench.same_rows("only_full").await?;
@@ -201,7 +247,8 @@ async fn incremental_from_meta() -> Result<()> {
     let text = bench.task("meta", "incremental", &["one"], "meta").replace(
         "    block-allow-list",
         &format!(
-            "    meta: {{binlog-name: \"{}\", binlog-pos: {}, binlog-gtid: \"{}\"}}\n    block-allow-list",
+            "    meta: {{binlog-name: \"{}\", binlog-pos: {}, binlog-gtid: \"{}\"}}\n    \
+             block-allow-list",
             status[0],
             status[1],
             status[4].replace('\n', "")
@@ -224,17 +271,31 @@ async fn start_time() -> Result<()> {
         Ok((rows(&bench.source, "SELECT UNIX_TIMESTAMP()").await?[0] != before).then_some(()))
     })
     .await?;
-    let time = rows(&bench.source, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%s')").await?[0].clone();
+    let time = rows(&bench.source, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%s')")
+        .await?[0]
+        .clone();
     bench.add_rows("timed", 100, 4).await?;
-    bench.at_target(&["CREATE DATABASE timed", "CREATE TABLE timed.t (id INT PRIMARY KEY, v VARCHAR(64))"]).await?;
-    let file = bench.file("timed-task.yaml", &bench.task("timed", "incremental", &["one"], "timed"))?;
+    bench
+        .at_target(&[
+            "CREATE DATABASE timed",
+            "CREATE TABLE timed.t (id INT PRIMARY KEY, v VARCHAR(64))",
+        ])
+        .await?;
+    let file =
+        bench.file("timed-task.yaml", &bench.task("timed", "incremental", &["one"], "timed"))?;
     bench.dmctl().ok(&["start-task", &format!("--start-time={time}Z"), &file]).await?;
-    wait::until("four rows", SOON, || async { Ok((bench.count_at_target("timed").await? == 4).then_some(())) }).await?;
+    wait::until("four rows", SOON, || async {
+        Ok((bench.count_at_target("timed").await? == 4).then_some(()))
+    })
+    .await?;
     // the start time is used only once: after a pause the task does not go back
     bench.dmctl().ok(&["pause-task", "timed"]).await?;
     bench.dmctl().ok(&["resume-task", "timed"]).await?;
     bench.add_rows("timed", 200, 1).await?;
-    wait::until("five rows", SOON, || async { Ok((bench.count_at_target("timed").await? == 5).then_some(())) }).await?;
+    wait::until("five rows", SOON, || async {
+        Ok((bench.count_at_target("timed").await? == 5).then_some(()))
+    })
+    .await?;
     bench.dmctl().ok(&["stop-task", "timed"]).await?;
     Ok(())
 }
@@ -247,7 +308,8 @@ async fn remove_meta() -> Result<()> {
     bench.same_rows("again").await?;
     bench.dmctl().ok(&["stop-task", "again"]).await?;
     // progress rows that no worker would accept can be removed like others
-    let edit = "UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff' WHERE task = 'again'";
+    let edit =
+        "UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff' WHERE task = 'again'";
     bench.at_target(&["DROP DATABASE again", edit]).await?;
     bench.add_rows("again", 1000, 5).await?;
     let file = bench.file("again-task.yaml", &bench.task("again", "all", &["one"], "again"))?;
@@ -276,7 +338,8 @@ async fn one_of_two_sources() -> Result<()> {
     ensure!(second["sources"].as_array().is_some_and(|sources| sources.len() == 2), "{second:#}");
     dmctl.ok(&["pause-task", "-s", "two", "both"]).await?;
     let status = dmctl.json(&["query-status", "both"]).await?;
-    let stages: Vec<_> = (0..2).map(|i| status["sources"][i]["subTaskStatus"][0]["stage"].clone()).collect();
+    let stages: Vec<_> =
+        (0..2).map(|i| status["sources"][i]["subTaskStatus"][0]["stage"].clone()).collect();
     ensure!(stages == ["Running", "Paused"], "{status:#}");
     dmctl.ok(&["stop-task", "-s", "one,two", "both"]).await?;
     ensure!(dmctl.json(&["query-status", "both"]).await?["result"] == false);
@@ -291,15 +354,21 @@ async fn all_tasks_of_a_source() -> Result<()> {
         bench.make_rows(name, 3).await?;
         bench.start_task(name, "all", &["two"], name).await?;
     }
-    for (command, op) in [("pause-task", "Pause"), ("resume-task", "Resume"), ("stop-task", "Delete")] {
+    for (command, op) in
+        [("pause-task", "Pause"), ("resume-task", "Resume"), ("stop-task", "Delete")]
+    {
         let text = dmctl.run(&[command, "-s", "two", "--batch-size", "2"]).await?.stdout;
         let answer: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
         ensure!(answer["result"] == true, "{answer:#}");
         let tasks = answer["tasks"].as_array().context("tasks")?;
-        let names: Vec<_> = tasks.iter().map(|task| task["task"].as_str().unwrap_or_default()).collect();
+        let names: Vec<_> =
+            tasks.iter().map(|task| task["task"].as_str().unwrap_or_default()).collect();
         ensure!(names == ["many_a", "many_b", "many_c"], "{answer:#}");
         for task in tasks {
-            ensure!(task["op"] == op && task["result"] == true && task["sources"][0]["source"] == "two", "{task:#}");
+            ensure!(
+                task["op"] == op && task["result"] == true && task["sources"][0]["source"] == "two",
+                "{task:#}"
+            );
         }
     }
     Ok(())
@@ -332,9 +401,11 @@ async fn keyless_tables() -> Result<()> {
     bench.start_task("keyless", "all", &["one"], "keyless").await?;
     let sql = "SELECT id, v, COUNT(*) FROM keyless.t GROUP BY id, v ORDER BY id, v";
     let wanted = rows(&bench.source, sql).await?;
-    wait::until("the same multiset", SOON, || async { Ok((rows(&bench.target, sql).await? == wanted).then_some(())) })
-        .await
-        .map_err(|error| error.context(format!("{wanted:?}")))?;
+    wait::until("the same multiset", SOON, || async {
+        Ok((rows(&bench.target, sql).await? == wanted).then_some(()))
+    })
+    .await
+    .map_err(|error| error.context(format!("{wanted:?}")))?;
     bench.dmctl().ok(&["stop-task", "keyless"]).await?;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! TLS to databases that require a certificate, and between our own programs. Data arrives, and clients without a valid
-//! certificate are refused.
+//! TLS to databases that require a certificate, and between our own programs. Data arrives, and
+//! clients without a valid certificate are refused.
 
 use std::path::Path;
 
@@ -17,13 +17,23 @@ use super::fixture::{Bench, SOON};
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_demand_tls_from_mariadb_to_mysql() -> Result<()> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
-    demands_tls(&mut Bench::start(ServerKind::MariaDb, options).await?, ServerKind::MariaDb, ServerKind::MySql).await
+    demands_tls(
+        &mut Bench::start(ServerKind::MariaDb, options).await?,
+        ServerKind::MariaDb,
+        ServerKind::MySql,
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_demand_tls_from_mysql_to_mariadb() -> Result<()> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
-    demands_tls(&mut Bench::start(ServerKind::MariaDb, options).await?, ServerKind::MySql, ServerKind::MariaDb).await
+    demands_tls(
+        &mut Bench::start(ServerKind::MariaDb, options).await?,
+        ServerKind::MySql,
+        ServerKind::MariaDb,
+    )
+    .await
 }
 
 async fn start_cluster() -> Result<(Bench, Authority, tempfile::TempDir)> {
@@ -67,11 +77,14 @@ fn flags(authority: &Authority, signed: &Signed) -> Vec<String> {
 async fn migrates(bench: &mut Bench) -> Result<()> {
     // the masters send their key to the worker only over such a connection
     let encrypted = bench.dmctl().run(&["encrypt", "dm"]).await?.stdout;
-    let with = |text: String| text.replace("password: \"dm\"", &format!("password: \"{}\"", encrypted.trim()));
+    let with = |text: String| {
+        text.replace("password: \"dm\"", &format!("password: \"{}\"", encrypted.trim()))
+    };
     let source = bench.file("sealed.yaml", &with(bench.source_text("sealed")))?;
     bench.dmctl().ok(&["operate-source", "create", &source]).await?;
     bench.make_rows("sealed", 50).await?;
-    let task = bench.file("task-sealed.yaml", &with(bench.task("sealed", "all", &["sealed"], "sealed")))?;
+    let task = bench
+        .file("task-sealed.yaml", &with(bench.task("sealed", "all", &["sealed"], "sealed")))?;
     bench.dmctl().ok(&["start-task", &task]).await?;
     bench.wait_stage("sealed", "Running", "Sync").await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
@@ -122,7 +135,8 @@ async fn strangers(bench: &Bench, authority: &Authority, folder: &Path) -> Resul
     Ok(())
 }
 
-/// The new certificate authority is added to the old one. Then all processes get certificates from it.
+/// The new certificate authority is added to the old one. Then all processes get certificates from
+/// it.
 async fn renewed(bench: &mut Bench, authority: &Authority, folder: &Path) -> Result<()> {
     let renewed = Authority::create(folder, "renewed")?;
     let both = std::fs::read_to_string(authority.ca())? + &std::fs::read_to_string(renewed.ca())?;
@@ -157,7 +171,11 @@ async fn renewed(bench: &mut Bench, authority: &Authority, folder: &Path) -> Res
 }
 
 /// A server with a certificate, and a user `dm` who must have one.
-pub(crate) async fn start(kind: ServerKind, authority: &Authority, server_id: u32) -> Result<Server> {
+pub(crate) async fn start(
+    kind: ServerKind,
+    authority: &Authority,
+    server_id: u32,
+) -> Result<Server> {
     let signed = authority.sign(kind.as_str(), &["127.0.0.1", "db.example"])?;
     let options = ServerOptions::default()
         .with_server_id(server_id)
@@ -169,7 +187,8 @@ pub(crate) async fn start(kind: ServerKind, authority: &Authority, server_id: u3
 
 /// The `security` part of a connection. dmctl reads the files.
 pub(crate) fn security(authority: &Authority, client: &Signed, name: &str) -> String {
-    let allowed = if name.is_empty() { String::new() } else { format!(", cert-allowed-cn: [\"{name}\"]") };
+    let allowed =
+        if name.is_empty() { String::new() } else { format!(", cert-allowed-cn: [\"{name}\"]") };
     format!(
         "  security: {{ssl-ca: \"{}\", ssl-cert: \"{}\", ssl-key: \"{}\"{allowed}}}\n",
         authority.ca().display(),
@@ -202,7 +221,11 @@ async fn demands_tls(bench: &mut Bench, source: ServerKind, target: ServerKind) 
     for (why, text, says) in [
         ("plain", plain.clone(), "1045"),
         ("authority", format!("{plain}{}", security(&stranger, &client, "")), "UnknownIssuer"),
-        ("name", format!("{plain}{}", security(&authority, &client, "other.example")), "other.example"),
+        (
+            "name",
+            format!("{plain}{}", security(&authority, &client, "other.example")),
+            "other.example",
+        ),
     ] {
         let file = bench.file(&format!("{id}-{why}.yaml"), &text)?;
         let answer = bench.dmctl().json(&["operate-source", "create", &file]).await?;
@@ -213,13 +236,18 @@ async fn demands_tls(bench: &mut Bench, source: ServerKind, target: ServerKind) 
         );
     }
 
-    let file = bench.file(&format!("{id}.yaml"), &format!("{plain}{}", security(&authority, &client, "")))?;
+    let file = bench
+        .file(&format!("{id}.yaml"), &format!("{plain}{}", security(&authority, &client, "")))?;
     bench.dmctl().ok(&["operate-source", "create", &file]).await?;
     let task = bench.task(&id, "all", &[&id], &id);
-    let to_target = format!("  user: \"tls\"\n  password: \"dm\"\n{}", security(&authority, &client, "db.example"));
+    let to_target = format!(
+        "  user: \"tls\"\n  password: \"dm\"\n{}",
+        security(&authority, &client, "db.example")
+    );
     let plain_target = "  user: \"dm\"\n  password: \"dm\"\n";
     ensure!(task.contains(plain_target), "{task}");
-    let file = bench.file(&format!("task-{id}.yaml"), &task.replacen(plain_target, &to_target, 1))?;
+    let file =
+        bench.file(&format!("task-{id}.yaml"), &task.replacen(plain_target, &to_target, 1))?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     bench.wait_stage(&id, "Running", "Sync").await?;
     bench.add_rows(&id, 1000, 20).await?;

@@ -8,11 +8,16 @@ use super::fixture::{Bench, SOON, refused};
 
 /// A task without `validators`, after the comparison of its copy.
 async fn validated(mode: &str) -> Result<Bench> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench = Bench::start(
+        ServerKind::MariaDb,
+        Options { n_masters: 1, n_workers: 1, ..Options::default() },
+    )
+    .await?;
     bench.create_source("one").await?;
     bench.make_rows("shop", 20).await?;
     bench.start_task("shop", mode, &["one"], "shop").await?;
-    until(&bench, "report shop", |it| it["verdict"] == "valid" && it["tables"][0]["rows"] == "20").await?;
+    until(&bench, "report shop", |it| it["verdict"] == "valid" && it["tables"][0]["rows"] == "20")
+        .await?;
     Ok(bench)
 }
 
@@ -38,18 +43,30 @@ async fn a_difference_is_shown_and_cannot_be_cleared_into_a_valid_report() -> Re
     ok(bench, "start shop --again").await?;
     let shown = until(bench, "show-error shop", |it| it["error"][0]["key"] == "id=7").await?;
     let error = &shown["error"][0];
-    ensure!(error["errorType"] == "Column data not matched" && error["dstData"] == r#"["7", null]"#, "{error:#}");
+    ensure!(
+        error["errorType"] == "Column data not matched" && error["dstData"] == r#"["7", null]"#,
+        "{error:#}"
+    );
 
     let plan = ok(bench, "repair shop --dry-run").await?;
-    ensure!(plan["repairs"][0]["action"] == "UPDATE" && plan["repairs"][0]["columns"] == json!(["v"]), "{plan:#}");
+    ensure!(
+        plan["repairs"][0]["action"] == "UPDATE" && plan["repairs"][0]["columns"] == json!(["v"]),
+        "{plan:#}"
+    );
     let page = bench.folder().join("report.html");
     let report = ok(bench, &format!("report shop --html {}", page.display())).await?;
-    ensure!(report["verdict"] == "different" && report["differences"][0]["state"] == "open", "{report:#}");
+    ensure!(
+        report["verdict"] == "different" && report["differences"][0]["state"] == "open",
+        "{report:#}"
+    );
     ensure!(std::fs::read_to_string(page)?.contains("<td>id=7"));
 
     let id = error["id"].as_str().context("read the ID")?;
     ok(bench, &format!("ignore-error shop {id}")).await?;
-    until(bench, "report shop", |it| it["verdict"] == "valid" && it["tables"][0]["state"] == "accepted").await?;
+    until(bench, "report shop", |it| {
+        it["verdict"] == "valid" && it["tables"][0]["state"] == "accepted"
+    })
+    .await?;
     refused(&ask(bench, &format!("repair shop {id}")).await?, 60941)?;
     ok(bench, "clear-error shop --all").await?;
     ensure!(ok(bench, "report shop").await?["verdict"] != "valid");
@@ -62,7 +79,10 @@ async fn the_verdict_is_stale_while_an_error_stops_replication() -> Result<()> {
     bench.at_target(&["ALTER TABLE shop.t MODIFY id TINYINT"]).await?;
     bench.add_rows("shop", 100, 50).await?;
     bench.wait_error("shop").await?;
-    let output = bench.dmctl().run(&["--strict-exit", "validation", "report", "shop", "--output", "table"]).await?;
+    let output = bench
+        .dmctl()
+        .run(&["--strict-exit", "validation", "report", "shop", "--output", "table"])
+        .await?;
     ensure!(output.code == Some(1) && output.stdout.contains("STALE"), "{}", output.stdout);
     ensure!(ok(bench, "status shop").await?["validators"][0]["comparison"]["verdict"] == "stale");
     ensure!(bench.subtask("shop").await?["validation"]["comparison"]["verdict"] != "valid");
@@ -85,10 +105,15 @@ async fn mode_and_budget_change_while_the_task_runs() -> Result<()> {
         Ok((shown["comparison"]["budgetPercent"] == 100).then_some(shown))
     })
     .await?;
-    ensure!(shown["mode"] == "full" && shown["cutoverBinlogPos"] == "(mysql-bin.000099, 4)", "{shown:#}");
+    ensure!(
+        shown["mode"] == "full" && shown["cutoverBinlogPos"] == "(mysql-bin.000099, 4)",
+        "{shown:#}"
+    );
     bench.add_rows("shop", 100, 2).await?;
-    until(bench, "status shop", |it| it["validators"][0]["processedRowsStatus"] == "insert/update/delete: 2/0/0")
-        .await?;
+    until(bench, "status shop", |it| {
+        it["validators"][0]["processedRowsStatus"] == "insert/update/delete: 2/0/0"
+    })
+    .await?;
     ok(bench, "stop shop").await?;
     ensure!(ok(bench, "status shop").await?["validators"][0]["stage"] == "Stopped");
     Ok(())

@@ -9,13 +9,17 @@ const OFF: (&str, &str) = ("--skip-log-bin", "log_bin is OFF");
 const STATEMENT: (&str, &str) = ("--binlog-format=STATEMENT", "binlog_format is STATEMENT");
 
 async fn is_only_copied(kind: ServerKind, (option, violation): (&str, &str)) -> Result<Bench> {
-    let mut bench = Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let mut bench =
+        Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     bench.make_rows("shop", 100).await?;
     bench.source.restart_with(&[option]).await?;
     let dmctl = bench.dmctl();
     let source = bench.file("source.yaml", &bench.source_text("src"))?;
     for operation in ["create", "update"] {
-        says(&dmctl.ok(&["operate-source", operation, &source]).await?, &["but not replicated", violation])?;
+        says(
+            &dmctl.ok(&["operate-source", operation, &source]).await?,
+            &["but not replicated", violation],
+        )?;
     }
 
     let file = bench.file("all.yaml", &bench.task("replicate", "all", &["src"], "shop"))?;
@@ -31,8 +35,10 @@ async fn is_only_copied(kind: ServerKind, (option, violation): (&str, &str)) -> 
     ensure!(comparison["verdict"] == "valid" && comparison["rows"] == "100", "{answer:#}");
 
     let dir = format!("{{dir: {}}}", bench.folder().join("dump").display());
-    let file =
-        bench.file("dump.yaml", &bench.task("dump", "dump", &["src"], "shop").replace("{pool-size: 2}", &dir))?;
+    let file = bench.file(
+        "dump.yaml",
+        &bench.task("dump", "dump", &["src"], "shop").replace("{pool-size: 2}", &dir),
+    )?;
     dmctl.ok(&["start-task", &file]).await?;
     let status = bench.wait_stage("dump", "Finished", "Dump").await?;
     ensure!(status["load"]["finishedRows"] == "100", "{status:#}");
@@ -42,7 +48,8 @@ async fn is_only_copied(kind: ServerKind, (option, violation): (&str, &str)) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mariadb_without_a_binlog_is_copied_and_gets_no_relay_log() -> Result<()> {
     let bench = is_only_copied(ServerKind::MariaDb, OFF).await?;
-    let file = bench.file("relay.yaml", &format!("{}enable-relay: true\n", bench.source_text("relayed")))?;
+    let file = bench
+        .file("relay.yaml", &format!("{}enable-relay: true\n", bench.source_text("relayed")))?;
     refused(&bench.dmctl().json(&["operate-source", "create", &file]).await?, 60323)
 }
 
@@ -58,7 +65,11 @@ async fn a_mysql_without_a_binlog_is_copied() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_does_not_take_the_rows_from_a_replicating_task() -> Result<()> {
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let bench = Bench::start(
+        ServerKind::MariaDb,
+        Options { n_masters: 1, n_workers: 1, ..Options::default() },
+    )
+    .await?;
     bench.make_rows("shop", 1).await?;
     bench.create_source("src").await?;
     bench.start_task("replicate", "all", &["src"], "shop").await?;

@@ -18,8 +18,9 @@ use super::fixture::{Bench, SOON};
 const KEY: &str = "acknowledged";
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// Writes a growing number under one key until it is stopped. Each write replaces the previous number and checks that
-/// it is still there. So if an acknowledged write is lost, the next one fails. Remembers the last acknowledged number.
+/// Writes a growing number under one key until it is stopped. Each write replaces the previous
+/// number and checks that it is still there. So if an acknowledged write is lost, the next one
+/// fails. Remembers the last acknowledged number.
 pub(crate) struct Writes {
     chain: Arc<Chain>,
     writer: JoinHandle<()>,
@@ -55,7 +56,8 @@ impl Writes {
         .await
     }
 
-    /// Stops the client and returns the last acknowledged number. The masters must have at least this one.
+    /// Stops the client and returns the last acknowledged number. The masters must have at least
+    /// this one.
     pub(crate) async fn stop(self) -> Result<u64> {
         self.chain.stop.store(true, Ordering::Relaxed);
         self.writer.await?;
@@ -90,10 +92,19 @@ async fn write(addrs: Vec<String>, chain: Arc<Chain>) {
                 let client = format!("writer-{}", chain.first);
                 let seq = next + 1;
                 if next == chain.first {
-                    timeout(ANSWER, meta.put(PutRequest { key, value, client, seq })).await.ok()?.ok()?;
+                    timeout(ANSWER, meta.put(PutRequest { key, value, client, seq }))
+                        .await
+                        .ok()?
+                        .ok()?;
                 } else {
                     let expect = Some((next - 1).to_string());
-                    let request = CasRequest { key, expect: expect.clone(), value: value.clone(), client, seq };
+                    let request = CasRequest {
+                        key,
+                        expect: expect.clone(),
+                        value: value.clone(),
+                        client,
+                        seq,
+                    };
                     let answer = timeout(ANSWER, meta.cas(request)).await.ok()?.ok()?.into_inner();
                     if !answer.swapped && answer.current.as_ref() != Some(&value) {
                         let found = format!("{:?} is there, not {expect:?}", answer.current);
@@ -105,7 +116,8 @@ async fn write(addrs: Vec<String>, chain: Arc<Chain>) {
             }
             Some(())
         };
-        // a master that did not answer may have written it, so the same number is sent again to another master
+        // a master that did not answer may have written it, so the same number is sent again to
+        // another master
         if written.await.is_none() {
             at += 1;
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -117,7 +129,9 @@ async fn write(addrs: Vec<String>, chain: Arc<Chain>) {
 pub(crate) async fn nothing_lost(bench: &Bench, acked: u64) -> Result<()> {
     for addr in bench.cluster.master_addrs() {
         let value = wait::until(&format!("a read at {addr}"), SOON, || async {
-            let Ok(mut meta) = MetaClient::connect(format!("http://{addr}")).await else { return Ok(None) };
+            let Ok(mut meta) = MetaClient::connect(format!("http://{addr}")).await else {
+                return Ok(None);
+            };
             let Ok(answer) = meta.get(GetRequest { key: KEY.into() }).await else {
                 return Ok(None);
             };
@@ -125,7 +139,10 @@ pub(crate) async fn nothing_lost(bench: &Bench, acked: u64) -> Result<()> {
         })
         .await?;
         let found: u64 = value.parse().context("a number")?;
-        ensure!(found >= acked && found <= acked + 1, "{addr} reads {found}, acknowledged was {acked}");
+        ensure!(
+            found >= acked && found <= acked + 1,
+            "{addr} reads {found}, acknowledged was {acked}"
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! What an operator does with dmctl: precheck, validation and repair, table copy, update, shard merge and cutover.
+//! What an operator does with dmctl: precheck, validation and repair, table copy, update, shard
+//! merge and cutover.
 
 use std::fs;
 
@@ -17,7 +18,10 @@ fn edit(it: &mut Fixture, task: &ValidatedTask, rule: &str) -> Result<()> {
 
 async fn refused(task: &ValidatedTask, command: &str, text: &str) -> Result<()> {
     let error = task.dmctl(command).await.err().map(|error| format!("{error:#}"));
-    ensure!(error.as_ref().is_some_and(|it| it.contains(text)), "{command} must fail with `{text}`: {error:?}");
+    ensure!(
+        error.as_ref().is_some_and(|it| it.contains(text)),
+        "{command} must fail with `{text}`: {error:?}"
+    );
     Ok(())
 }
 
@@ -64,7 +68,10 @@ async fn bad_rules_and_bad_updates_are_refused() -> Result<()> {
     edit(&mut it, &task, &rule("ssn, name", ""))?;
     refused(&task, update, "DROP COLUMN `name`").await?;
 
-    it.source("ALTER TABLE users RENAME COLUMN ssn TO tax; INSERT INTO users VALUES (4, 'SECRET4', 'd')").await?;
+    it.source(
+        "ALTER TABLE users RENAME COLUMN ssn TO tax; INSERT INTO users VALUES (4, 'SECRET4', 'd')",
+    )
+    .await?;
     shows(&task, "61404").await?;
     script(&it.pair.target, "ALTER TABLE users DROP name").await?;
     edit(&mut it, &task, &rule("tax, name", "ssn"))?;
@@ -74,7 +81,10 @@ async fn bad_rules_and_bad_updates_are_refused() -> Result<()> {
 
     it.source("ALTER IGNORE TABLE users ADD a INT; UPDATE users SET a = id").await?;
     shows(&task, "61405").await?;
-    task.cluster().dmctl().ok(&["binlog", "replace", "t", "ALTER TABLE app.users ADD a INT"]).await?;
+    task.cluster()
+        .dmctl()
+        .ok(&["binlog", "replace", "t", "ALTER TABLE app.users ADD a INT"])
+        .await?;
     becomes(&it, "users", "SELECT id, a FROM app.users").await?;
 
     // A new copy does not read the DDL that the table has missed.
@@ -88,16 +98,20 @@ async fn bad_rules_and_bad_updates_are_refused() -> Result<()> {
 #[tokio::test]
 async fn validation_repair_table_copy_and_cutover() -> Result<()> {
     let (it, task) = prepare().await?;
-    it.source("CREATE TABLE users_log (ssn TEXT, n INT); INSERT INTO users_log VALUES ('SECRET', 1), ('SECRET', 2)")
-        .await?;
+    it.source(
+        "CREATE TABLE users_log (ssn TEXT, n INT); INSERT INTO users_log \
+         VALUES ('SECRET', 1), ('SECRET', 2)",
+    )
+    .await?;
     task.start().await?;
     task.validated(&it.pair.source).await?;
-    it.source("UPDATE users SET ssn = CONCAT(ssn, 'x'), name = id; UPDATE users_log SET n = n + 1").await?;
+    it.source("UPDATE users SET ssn = CONCAT(ssn, 'x'), name = id; UPDATE users_log SET n = n + 1")
+        .await?;
     task.validated(&it.pair.source).await?;
     ensure!(task.differences().await?.is_empty());
 
-    let damage =
-        "DELETE FROM users WHERE id = 1; UPDATE users SET name = 'x' WHERE id = 2; DELETE FROM users_log LIMIT 1";
+    let damage = "DELETE FROM users WHERE id = 1; UPDATE users SET name = 'x' WHERE id = 2; \
+                  DELETE FROM users_log LIMIT 1";
     script(&it.pair.target, damage).await?;
     task.run_pass().await?;
     let differences = task.differences().await?;
@@ -126,32 +140,44 @@ async fn validation_repair_table_copy_and_cutover() -> Result<()> {
 
 async fn shards(mode: &str) -> Result<()> {
     let mut it = Fixture::start(MARIA, MARIA).await?;
-    it.source("CREATE TABLE users2 LIKE users; INSERT INTO users2 VALUES (11, 'SECRET1', 'k')").await?;
+    it.source("CREATE TABLE users2 LIKE users; INSERT INTO users2 VALUES (11, 'SECRET1', 'k')")
+        .await?;
     it.pair.instance = "route-rules: [r]".to_owned();
     it.pair.sections = format!(
-        "{}shard-mode: {mode}\nroutes: {{r: {{schema-pattern: app, table-pattern: 'u*', target-schema: app, target-table: merged}}}}",
+        "{}shard-mode: {mode}\nroutes: {{r: {{schema-pattern: app, table-pattern: 'u*', \
+         target-schema: app, target-table: merged}}}}",
         rule("ssn", "phone")
     );
     let task = Box::pin(ValidatedTask::prepare(&it.pair, 1)).await?;
     task.start().await?;
     it.source(
         "ALTER TABLE users MODIFY ssn VARCHAR(30) NOT NULL;
-         ALTER TABLE users ADD phone TEXT, ADD a INT AFTER ssn; UPDATE users SET a = id, phone = 'SECRET';
+         ALTER TABLE users ADD phone TEXT, ADD a INT AFTER ssn; \
+             UPDATE users SET a = id, phone = 'SECRET';
          UPDATE users2 SET name = 'l';
-         ALTER TABLE users2 ADD phone TEXT, ADD a INT AFTER ssn; UPDATE users2 SET a = id, phone = 'SECRET'",
+         ALTER TABLE users2 ADD phone TEXT, ADD a INT AFTER ssn; \
+             UPDATE users2 SET a = id, phone = 'SECRET'",
     )
     .await?;
     let union = |tables: &[&str]| {
-        Vec::from_iter(tables.iter().map(|it| format!("SELECT id, a, name FROM app.{it}"))).join(" UNION ")
+        Vec::from_iter(tables.iter().map(|it| format!("SELECT id, a, name FROM app.{it}")))
+            .join(" UNION ")
     };
     becomes(&it, "merged", &union(&["users", "users2"])).await?;
-    it.source("CREATE TABLE users3 LIKE users; INSERT INTO users3 VALUES (21, 'SECRET', 1, 'm', 'SECRET')").await?;
+    it.source(
+        "CREATE TABLE users3 LIKE users; INSERT INTO users3 \
+         VALUES (21, 'SECRET', 1, 'm', 'SECRET')",
+    )
+    .await?;
     let all = union(&["users", "users2", "users3"]);
     becomes(&it, "merged", &all).await?;
     script(&it.pair.target, "UPDATE merged SET name = 'damaged' WHERE id = 11").await?;
     task.dmctl("table copy t app.users2").await?;
     becomes(&it, "merged", &all).await?;
-    it.source("CREATE TABLE u4 (id INT PRIMARY KEY, ssn TEXT); INSERT INTO u4 VALUES (31, 'SECRET')").await?;
+    it.source(
+        "CREATE TABLE u4 (id INT PRIMARY KEY, ssn TEXT); INSERT INTO u4 VALUES (31, 'SECRET')",
+    )
+    .await?;
     shows(&task, "61404").await?;
     it.equals("merged", &all).await
 }

@@ -19,8 +19,12 @@ async fn a_dump_has_neither_the_column_nor_its_values() -> Result<()> {
         ensure!(matches!(end, UnitEnd::Finished), "{mode}: {end:?}");
         it.pair.sections.clear();
     }
-    let text: String = fs::read_dir(&dir)?.filter_map(|file| fs::read_to_string(file.ok()?.path()).ok()).collect();
-    ensure!(text.contains("PUBLIC") && !text.contains("SECRET") && !text.contains("`ssn`"), "{text}");
+    let text: String =
+        fs::read_dir(&dir)?.filter_map(|file| fs::read_to_string(file.ok()?.path()).ok()).collect();
+    ensure!(
+        text.contains("PUBLIC") && !text.contains("SECRET") && !text.contains("`ssn`"),
+        "{text}"
+    );
     it.same("users", "id, name").await
 }
 
@@ -28,8 +32,16 @@ async fn a_dump_has_neither_the_column_nor_its_values() -> Result<()> {
 async fn a_complete_dump_is_loaded_without_the_column() -> Result<()> {
     let mut it = Fixture::start(MARIA, MARIA).await?;
     let dir = tempfile::tempdir()?;
-    (it.pair.mode, it.pair.instance) = ("load&sync", format!("loader: {{dir: '{}'}}", dir.path().display()));
-    let args = ["--single-transaction", "--master-data=2", "--gtid", "--complete-insert", "--databases", "app"];
+    (it.pair.mode, it.pair.instance) =
+        ("load&sync", format!("loader: {{dir: '{}'}}", dir.path().display()));
+    let args = [
+        "--single-transaction",
+        "--master-data=2",
+        "--gtid",
+        "--complete-insert",
+        "--databases",
+        "app",
+    ];
     mysqldump::run(&it.pair.source, &dir.path().join("app.sql"), &args).await?;
     it.source("INSERT INTO users VALUES (4, 'SECRET4', 'd')").await?;
     it.replicate().await?;

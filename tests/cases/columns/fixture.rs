@@ -1,4 +1,5 @@
-//! A task whose target is behind a recording proxy. Ignored values contain `SECRET`, and some others `PUBLIC`.
+//! A task whose target is behind a recording proxy. Ignored values contain `SECRET`, and some
+//! others `PUBLIC`.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,9 +13,11 @@ use tokio::{
 };
 
 pub(crate) const MARIA: Version = Version::MARIADB_10_11;
-const USERS: &str = "CREATE TABLE users (id INT PRIMARY KEY, ssn VARCHAR(20) NOT NULL, name VARCHAR(20), \
+const USERS: &str = "CREATE TABLE users (id INT PRIMARY KEY, ssn VARCHAR(20) NOT NULL, \
+                         name VARCHAR(20), \
                      UNIQUE KEY by_ssn (ssn), KEY both_ (name, ssn), CHECK (ssn <> ''));
-                     INSERT INTO users VALUES (1, 'SECRET1', 'PUBLIC'), (2, 'SECRET2', 'b'), (3, 'SECRET3', 'c')";
+                     INSERT INTO users VALUES (1, 'SECRET1', 'PUBLIC'), (2, 'SECRET2', 'b'), \
+                         (3, 'SECRET3', 'c')";
 
 /// What each connection has sent.
 type Recording = Arc<Mutex<Vec<Vec<u8>>>>;
@@ -28,13 +31,16 @@ pub(crate) struct Fixture {
 /// The section with one rule for `app.users*`.
 pub(crate) fn rule(columns: &str, optional: &str) -> String {
     format!(
-        "ignore-columns: [{{schema-pattern: app, table-pattern: 'users*', columns: [{columns}], optional-columns: [{optional}]}}]\n"
+        "ignore-columns: [{{schema-pattern: app, table-pattern: 'users*', columns: [{columns}], \
+         optional-columns: [{optional}]}}]\n"
     )
 }
 
 /// Executes statements, separated by semicolons, in `app`.
 pub(crate) async fn script(server: &Server, sql: &str) -> Result<()> {
-    server.execute(&Vec::from_iter(["USE app"].into_iter().chain(sql.split(';').map(str::trim)))).await
+    server
+        .execute(&Vec::from_iter(["USE app"].into_iter().chain(sql.split(';').map(str::trim))))
+        .await
 }
 
 impl Fixture {
@@ -46,7 +52,8 @@ impl Fixture {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let sent = Recording::default();
         let mut proxy = JoinSet::new();
-        (pair.mode, pair.sections, pair.target_port) = ("all", rule("ssn", ""), Some(listener.local_addr()?.port()));
+        (pair.mode, pair.sections, pair.target_port) =
+            ("all", rule("ssn", ""), Some(listener.local_addr()?.port()));
         let port = pair.target.port();
         let recording = Arc::clone(&sent);
         proxy.spawn(async move {
@@ -68,11 +75,15 @@ impl Fixture {
         self.equals(table, &format!("SELECT {columns} FROM app.{table}")).await
     }
 
-    /// The target's table equals the result of a query in the source, and no ignored value was ever sent.
+    /// The target's table equals the result of a query in the source, and no ignored value was ever
+    /// sent.
     pub(crate) async fn equals(&self, table: &str, query: &str) -> Result<()> {
         let expected = rows(&self.pair.source, query).await?;
         let found = rows(&self.pair.target, &format!("SELECT * FROM app.{table}")).await?;
-        ensure!(!found.is_empty() && found == expected, "{table} has {found:#?} instead of {expected:#?}");
+        ensure!(
+            !found.is_empty() && found == expected,
+            "{table} has {found:#?} instead of {expected:#?}"
+        );
         ensure!(self.was_sent("PUBLIC"), "the proxy cannot read the rows");
         ensure!(!self.was_sent("SECRET"), "an ignored value was sent to the target");
         Ok(())
@@ -106,7 +117,12 @@ async fn rows(server: &Server, query: &str) -> Result<Vec<String>> {
     Ok(rows)
 }
 
-async fn forward(mut client: TcpStream, port: u16, sent: Recording, connection_idx: usize) -> std::io::Result<()> {
+async fn forward(
+    mut client: TcpStream,
+    port: u16,
+    sent: Recording,
+    connection_idx: usize,
+) -> std::io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
     let (mut from_client, mut to_client) = client.split();

@@ -11,7 +11,8 @@ const MORE_TABLES: &str = "
     CREATE TABLE users_log (ssn VARCHAR(20), n INT);
     INSERT INTO users_log VALUES ('SECRET1', 1), ('SECRET2', 1), ('SECRET3', 1);
     CREATE TABLE teams (id INT PRIMARY KEY);
-    CREATE TABLE users_teams (id INT PRIMARY KEY, ssn TIMESTAMP NULL ON UPDATE CURRENT_TIMESTAMP, team INT,
+    CREATE TABLE users_teams (id INT PRIMARY KEY, ssn TIMESTAMP NULL \
+        ON UPDATE CURRENT_TIMESTAMP, team INT,
         FOREIGN KEY (team) REFERENCES teams (id) ON DELETE SET NULL);
     INSERT INTO teams VALUES (1);
     INSERT INTO users_teams VALUES (1, NULL, 1)";
@@ -53,8 +54,8 @@ async fn rows_and_ddl(source: Version, target: Version) -> Result<()> {
     it.same("users_log", "n").await?;
     it.same("users_teams", "id, team").await?;
     it.same("users_old", "id, a").await?;
-    let indexes =
-        "SELECT COUNT(*) FROM information_schema.statistics WHERE table_name = 'users_old' AND index_name = 'l'";
+    let indexes = "SELECT COUNT(*) FROM information_schema.statistics \
+                   WHERE table_name = 'users_old' AND index_name = 'l'";
     ensure!(it.pair.number_on_target(indexes).await? == 1);
     run.drain().await
 }
@@ -78,8 +79,12 @@ async fn rows_and_ddl_from_mysql_into_tidb() -> Result<()> {
 #[tokio::test]
 async fn xa_transactions_survive_a_restart_and_a_suspension_without_stored_events() -> Result<()> {
     let it = Fixture::start(MARIA, MARIA).await?;
-    let prepare =
-        |id| format!("XA START 'x'; INSERT INTO users VALUES ({id}, 'SECRET{id}', 'x'); XA END 'x'; XA PREPARE 'x'");
+    let prepare = |id| {
+        format!(
+            "XA START 'x'; INSERT INTO users VALUES ({id}, 'SECRET{id}', 'x'); XA END 'x'; \
+             XA PREPARE 'x'"
+        )
+    };
     it.replicate().await?;
     it.source(&prepare(7)).await?;
     it.replicate().await?;
@@ -90,8 +95,10 @@ async fn xa_transactions_survive_a_restart_and_a_suspension_without_stored_event
     run.command(users.clone(), TableAction::Suspend).await?;
     it.source(&format!("{}; XA COMMIT 'x'", prepare(8))).await?;
     it.source("CREATE TABLE later (id INT PRIMARY KEY); INSERT INTO later VALUES (1)").await?;
-    wait::until("the main stream to pass the commit", LIMIT, || async { it.same("later", "id").await.map(Some) })
-        .await?;
+    wait::until("the main stream to pass the commit", LIMIT, || async {
+        it.same("later", "id").await.map(Some)
+    })
+    .await?;
     run.command(users, TableAction::Resume).await?;
     it.pair.settle(&run).await?;
     it.same("users", "id, name").await
@@ -102,9 +109,16 @@ async fn an_incremental_task_does_not_fill_a_column_that_the_target_has() -> Res
     let mut it = Fixture::start(MARIA, MARIA).await?;
     (it.pair.mode, it.pair.syncer) = ("incremental", "safe-mode: true".to_owned());
     it.pair.on_target(&["CREATE DATABASE app"]).await?;
-    script(&it.pair.target, "CREATE TABLE users (id INT PRIMARY KEY, ssn VARCHAR(20), name VARCHAR(20))").await?;
+    script(
+        &it.pair.target,
+        "CREATE TABLE users (id INT PRIMARY KEY, ssn VARCHAR(20), name VARCHAR(20))",
+    )
+    .await?;
     it.replicate().await?;
-    it.source("UPDATE users SET name = 'PUBLIC2'; ALTER TABLE users ADD a INT; UPDATE users SET a = 1").await?;
+    it.source(
+        "UPDATE users SET name = 'PUBLIC2'; ALTER TABLE users ADD a INT; UPDATE users SET a = 1",
+    )
+    .await?;
     it.replicate().await?;
     it.equals("users", "SELECT id, NULL AS ssn, name, a FROM app.users").await
 }
@@ -121,8 +135,10 @@ async fn changes_that_would_expose_a_column_stop_the_task() -> Result<()> {
 
     it.pair.sections = rule("early", "ssn");
     it.source(
-        "CREATE TABLE _users_new LIKE users; ALTER TABLE _users_new CHANGE early tax VARCHAR(20) NOT NULL;
-         INSERT INTO _users_new SELECT * FROM users; RENAME TABLE users TO _users_old, _users_new TO users;
+        "CREATE TABLE _users_new LIKE users; \
+             ALTER TABLE _users_new CHANGE early tax VARCHAR(20) NOT NULL;
+         INSERT INTO _users_new SELECT * FROM users; \
+             RENAME TABLE users TO _users_old, _users_new TO users;
          UPDATE users SET name = 'x'; ALTER TABLE users ADD twin VARCHAR(20) AS (tax) STORED;
          RENAME TABLE users TO people; UPDATE people SET name = 'y'",
     )
@@ -137,9 +153,11 @@ async fn changes_that_would_expose_a_column_stop_the_task() -> Result<()> {
     it.replicate().await?;
     it.same("people", "id, name").await?;
 
-    it.source("ALTER TABLE people DROP PRIMARY KEY, ADD PRIMARY KEY (id, tax); DELETE FROM people").await?;
+    it.source("ALTER TABLE people DROP PRIMARY KEY, ADD PRIMARY KEY (id, tax); DELETE FROM people")
+        .await?;
     it.fails(61402).await?;
     it.pair.instance = "block-allow-list: b".to_owned();
-    it.pair.sections += "block-allow-list: {b: {ignore-tables: [{db-name: app, tbl-name: people}]}}";
+    it.pair.sections +=
+        "block-allow-list: {b: {ignore-tables: [{db-name: app, tbl-name: people}]}}";
     it.replicate().await
 }

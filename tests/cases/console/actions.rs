@@ -11,8 +11,12 @@ use crate::console::{
 async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     let client = &it.client;
-    for path in TABS.map(tab).iter().map(String::as_str).chain(["/", CLUSTER, HISTORY, "/dashboard/assets/console.css"])
-    {
+    for path in TABS.map(tab).iter().map(String::as_str).chain([
+        "/",
+        CLUSTER,
+        HISTORY,
+        "/dashboard/assets/console.css",
+    ]) {
         ensure!(client.get(path).await?.status == 200, "{path}");
     }
     let manual = client.get("/dashboard/manual/").await?;
@@ -33,18 +37,25 @@ async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
     stop.expect(&["data-risk"])?;
     client.confirm(&stop).await?.expect(&["No tasks yet"])?;
     ensure!(client.submit(&pause, "data-confirm", &[]).await?.status == 409);
-    for path in [tab("").as_str(), "/dashboard/task", "/dashboard/a/%3Cxss", "/dashboard/action?do=%FF"] {
+    for path in
+        [tab("").as_str(), "/dashboard/task", "/dashboard/a/%3Cxss", "/dashboard/action?do=%FF"]
+    {
         client.get(path).await?.expect(&["data-error=\"61080\""])?;
     }
-    client.get(&format!("{HISTORY}?q=stop&page=99999999999")).await?.expect(&["stop-task", ">console<"])
+    client
+        .get(&format!("{HISTORY}?q=stop&page=99999999999"))
+        .await?
+        .expect(&["stop-task", ">console<"])
 }
 
 #[tokio::test]
 async fn a_refused_ddl_is_skipped_once_and_the_next_is_replaced() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     let client = &it.client;
-    let ddls =
-        ["ALTER TABLE app.`<xss>` ADD UNIQUE first_one (v(9))", "ALTER TABLE app.`<xss>` ADD UNIQUE second_one (v(8))"];
+    let ddls = [
+        "ALTER TABLE app.`<xss>` ADD UNIQUE first_one (v(9))",
+        "ALTER TABLE app.`<xss>` ADD UNIQUE second_one (v(8))",
+    ];
     it.target.execute(&["UPDATE app.`<xss>` SET v = 'same'"]).await?;
     it.source.execute(&ddls).await?;
     let first = client.until(&tab(""), "data-action=\"binlog skip\"").await?;
@@ -60,8 +71,8 @@ async fn a_refused_ddl_is_skipped_once_and_the_next_is_replaced() -> Result<()> 
     form.expect(&["(8))</textarea>"])?;
     let typed = [("statements", "ALTER TABLE app.`<xss>`\r\nADD INDEX replaced (v(8))")];
     client.confirm(&client.submit(&form, "data-review", &typed).await?).await?;
-    let replaced =
-        "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND index_name = 'replaced'";
+    let replaced = "SELECT COUNT(*) FROM information_schema.statistics \
+                    WHERE table_schema = 'app' AND index_name = 'replaced'";
     dm_tests::wait::until("the replacement", LIMIT, || async {
         Ok((it.target.number(replaced).await? == 1).then_some(()))
     })
@@ -91,7 +102,8 @@ async fn a_difference_prevents_the_cutover_until_it_is_repaired() -> Result<()> 
     // The fixture has no application whose writes DM could block.
     let dry_run = [("do", "cutover --dry-run"), ("task", TASK), ("block", "external")];
     let blocked = client.post("/dashboard/action", &dry_run).await?;
-    blocked.expect(&["data-readiness=\"Not ready\"", "data-item=\"data\" data-state=\"blocks\""])?;
+    blocked
+        .expect(&["data-readiness=\"Not ready\"", "data-item=\"data\" data-state=\"blocks\""])?;
     blocked.expect_none(&["data-action=\"cutover\"", "private"])?;
 
     let repair = client.click(&client.get(&tab("differences")).await?, "validation repair").await?;
@@ -101,7 +113,8 @@ async fn a_difference_prevents_the_cutover_until_it_is_repaired() -> Result<()> 
     ensure!(it.target.text("SELECT v FROM app.`<xss>` WHERE id = 1").await? == "<xss>private");
 
     client.post("/dashboard/action", &dry_run).await?.expect(&["data-action=\"cutover\""])?;
-    let review = format!("/dashboard/action?{}", encode([("do", "cutover"), dry_run[1], dry_run[2]]));
+    let review =
+        format!("/dashboard/action?{}", encode([("do", "cutover"), dry_run[1], dry_run[2]]));
     client.confirm(&client.get(&review).await?).await?;
     let overview = client.until(OVERVIEW, "data-cutover=\"Cut over\"").await?;
     overview.expect_none(&["data-task"])?;
@@ -121,8 +134,11 @@ async fn a_follower_transfers_the_leadership_and_moves_a_source() -> Result<()> 
     ensure!(it.cluster.wait_leader(LIMIT).await? == it.master);
 
     let dmctl = it.cluster.dmctl();
-    let owner = async || anyhow::Ok(dmctl.ok(&["operate-source", "show"]).await?["sources"][0]["worker"].take());
-    let (old, new) = if owner().await? == "worker1" { ("worker1", "worker2") } else { ("worker2", "worker1") };
+    let owner = async || {
+        anyhow::Ok(dmctl.ok(&["operate-source", "show"]).await?["sources"][0]["worker"].take())
+    };
+    let (old, new) =
+        if owner().await? == "worker1" { ("worker1", "worker2") } else { ("worker2", "worker1") };
     let page = it.client.until(CLUSTER, "data-action=\"transfer-source\"").await?;
     let form = it.client.click(&page, "transfer-source").await?;
     form.expect_none(&[old])?;

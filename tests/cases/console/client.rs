@@ -48,21 +48,40 @@ impl Client {
     /// Follows the first button of a dmctl command.
     pub(crate) async fn click(&self, page: &Page, verb: &str) -> Result<Page> {
         let button = format!("data-action=\"{verb}\"");
-        match page.html.split('<').find(|tag| tag.contains(&button)).and_then(|tag| attribute(tag, "formaction")) {
+        match page
+            .html
+            .split('<')
+            .find(|tag| tag.contains(&button))
+            .and_then(|tag| attribute(tag, "formaction"))
+        {
             Some(path) => self.post(&path, &[]).await,
             None => self.get(&page.link(&button)?).await,
         }
     }
 
-    /// Submits the form that has the button with the attribute `button`, with its hidden fields and `typed`.
-    pub(crate) async fn submit(&self, page: &Page, button: &str, typed: &[(&str, &str)]) -> Result<Page> {
+    /// Submits the form that has the button with the attribute `button`, with its hidden fields and
+    /// `typed`.
+    pub(crate) async fn submit(
+        &self,
+        page: &Page,
+        button: &str,
+        typed: &[(&str, &str)],
+    ) -> Result<Page> {
         page.expect(&[button])?;
-        let form = page.html.split("<form").find(|form| form.contains(button)).context("find the form")?;
-        let hidden =
-            form.split('<').take_while(|tag| !tag.starts_with("/form")).filter(|tag| tag.contains("type=\"hidden\""));
-        let hidden: Vec<_> = hidden.filter_map(|tag| attribute(tag, "name").zip(attribute(tag, "value"))).collect();
-        let body =
-            encode(hidden.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(typed.iter().copied()));
+        let form =
+            page.html.split("<form").find(|form| form.contains(button)).context("find the form")?;
+        let hidden = form
+            .split('<')
+            .take_while(|tag| !tag.starts_with("/form"))
+            .filter(|tag| tag.contains("type=\"hidden\""));
+        let hidden: Vec<_> =
+            hidden.filter_map(|tag| attribute(tag, "name").zip(attribute(tag, "value"))).collect();
+        let body = encode(
+            hidden
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_str()))
+                .chain(typed.iter().copied()),
+        );
         let action = attribute(form, "action").context("find the form's action")?;
         match attribute(form, "method") {
             Some(_) => self.request("POST", &action, &body).await,
@@ -93,11 +112,17 @@ impl Client {
             ensure!(location.starts_with("/dashboard/"), "redirected to {location}");
             return Box::pin(self.get(location)).await;
         }
-        let is_strict = answer.header("content-security-policy").is_some_and(|it| it.starts_with("default-src 'none'"));
-        wait::always(is_strict && !answer.body.contains("<xss") && !answer.body.contains(" style="), || {
-            format!("{answer:?}")
-        })?;
-        Ok(Page { status: answer.head.split(' ').nth(1).unwrap_or_default().parse()?, html: answer.body })
+        let is_strict = answer
+            .header("content-security-policy")
+            .is_some_and(|it| it.starts_with("default-src 'none'"));
+        wait::always(
+            is_strict && !answer.body.contains("<xss") && !answer.body.contains(" style="),
+            || format!("{answer:?}"),
+        )?;
+        Ok(Page {
+            status: answer.head.split(' ').nth(1).unwrap_or_default().parse()?,
+            html: answer.body,
+        })
     }
 
     async fn exchange(&self, method: &str, path: &str, body: &str) -> Result<Answer> {
@@ -105,8 +130,10 @@ impl Client {
         let cookie = self.cookie.borrow().clone();
         let n_bytes = body.len();
         let request = format!(
-            "{method} {path} HTTP/1.0\r\nHost: {address}\r\nOrigin: http://{address}\r\nCookie: {cookie}\r\n\
-             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {n_bytes}\r\n\r\n{body}"
+            "{method} {path} HTTP/1.0\r\nHost: {address}\r\nOrigin: http://{address}\r\n\
+             Cookie: {cookie}\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {n_bytes}\r\n\
+             \r\n{body}"
         );
         let mut stream = TcpStream::connect(address).await?;
         let mut text = String::new();
@@ -147,5 +174,11 @@ pub(crate) fn encode<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -
 
 fn attribute(tag: &str, name: &str) -> Option<String> {
     let (value, _) = tag.split_once(&format!(" {name}=\""))?.1.split_once('"')?;
-    Some(value.replace("&quot;", "\"").replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&"))
+    Some(
+        value
+            .replace("&quot;", "\"")
+            .replace("&lt;", "<")
+            .replace("&gt;", ">")
+            .replace("&amp;", "&"),
+    )
 }

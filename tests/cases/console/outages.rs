@@ -37,7 +37,10 @@ async fn a_hung_worker_leaves_its_last_report() -> Result<()> {
     it.cluster.process("worker1")?.signal(Signal::SIGSTOP)?;
     ensure!(it.client.get(&tab("tables")).await?.status == 200);
     it.client.until(OVERVIEW, "data-stale").await?.expect_none(&[REPLICATING])?;
-    it.client.until(&tab(""), "data-problem=\"No worker\"").await?.expect(&[REPORTED, "data-stale"])?;
+    it.client
+        .until(&tab(""), "data-problem=\"No worker\"")
+        .await?
+        .expect(&[REPORTED, "data-stale"])?;
     it.client.get(CLUSTER).await?.expect(&["data-state=\"Offline\""])?;
     it.cluster.process("worker1")?.signal(Signal::SIGCONT)?;
     it.client.until(OVERVIEW, REPLICATING).await?.expect_none(&["data-stale"])

@@ -11,8 +11,13 @@ async fn a_viewer_logs_in_and_gets_neither_buttons_nor_cached_row_values() -> Re
     let dmctl = it.cluster.dmctl();
     it.damage_row().await?;
     let admin = dmctl.ok(&["access", "create-token", "root", "--role", "admin"]).await?;
-    std::fs::write(it.cluster.folder().join("token"), admin["token"].as_str().context("find the token")?)?;
-    let viewer = dmctl.ok(&["--token-file", "token", "access", "create-token", "guest", "--role", "viewer"]).await?;
+    std::fs::write(
+        it.cluster.folder().join("token"),
+        admin["token"].as_str().context("find the token")?,
+    )?;
+    let viewer = dmctl
+        .ok(&["--token-file", "token", "access", "create-token", "guest", "--role", "viewer"])
+        .await?;
     let token = ("token", viewer["token"].as_str().context("find the token")?);
 
     let login = client.get(&tab("differences")).await?;
@@ -27,14 +32,21 @@ async fn a_viewer_logs_in_and_gets_neither_buttons_nor_cached_row_values() -> Re
         page.expect_none(&["data-action", "private", "password: dm"])?;
     }
     for verb in ["pause-task", "cutover", "cutover --dry-run", "cutover abort"] {
-        ensure!(client.post("/dashboard/action", &[("do", verb), ("task", TASK)]).await?.status == 403, "{verb}");
+        ensure!(
+            client.post("/dashboard/action", &[("do", verb), ("task", TASK)]).await?.status == 403,
+            "{verb}"
+        );
     }
     for file in ["script?", "script?dry-run=on&", "validation?"] {
-        let path = format!("/dashboard/cutover/{file}{}", encode([("task", TASK), ("script", "accounts")]));
+        let path = format!(
+            "/dashboard/cutover/{file}{}",
+            encode([("task", TASK), ("script", "accounts")])
+        );
         ensure!(client.get(&path).await?.status == 403, "{path}");
     }
 
-    let overview = client.post("/dashboard/login", &[token, ("next", "//example.org/dashboard/")]).await?;
+    let overview =
+        client.post("/dashboard/login", &[token, ("next", "//example.org/dashboard/")]).await?;
     client.submit(&overview, "data-logout", &[]).await?;
     client.get(OVERVIEW).await?.expect(&["data-login"])
 }

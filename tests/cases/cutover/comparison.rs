@@ -1,4 +1,5 @@
-//! `dmctl rollback` from TiDB, which has no reverse task. `cutover_repair.rs` tests the repair itself.
+//! `dmctl rollback` from TiDB, which has no reverse task. `cutover_repair.rs` tests the repair
+//! itself.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Version, contents};
@@ -42,7 +43,10 @@ async fn the_application_returns_from_tidb_with_its_rows_and_triggers() -> Resul
     contents::same((&env.maria, "lib"), (&env.target, "moved")).await?;
     ensure!(!matches!(application_writes(&env.target, "moved").await, Ok(true)));
     ensure!(application_writes(&env.maria, "lib").await?);
-    ensure!(env.maria.number("SELECT COUNT(*) FROM lib.audit").await? == 2, "the trigger is missing");
+    ensure!(
+        env.maria.number("SELECT COUNT(*) FROM lib.audit").await? == 2,
+        "the trigger is missing"
+    );
     env.maria.execute(&["INSERT INTO lib.shelf VALUES (NULL)"]).await?;
     ensure!(env.maria.number("SELECT MAX(id) FROM lib.shelf").await? == 5);
     Ok(())
@@ -52,25 +56,34 @@ async fn the_application_returns_from_tidb_with_its_rows_and_triggers() -> Resul
 #[ignore = "needs TiDB"]
 async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<()> {
     let env = &Environment::start(Version::TIDB, 1).await?;
-    let table = |name: &str, of: &str| format!("CREATE TABLE {name} (id {of} AUTO_INCREMENT PRIMARY KEY)");
+    let table =
+        |name: &str, of: &str| format!("CREATE TABLE {name} (id {of} AUTO_INCREMENT PRIMARY KEY)");
     let database = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
     env.maria.execute(&[database]).await?;
     env.target.execute(&[database, &table("app.existing", "INT")]).await?;
     let tables = [("tiny", "TINYINT"), ("plain", "INT"), ("spread", "INT"), ("existing", "INT")];
     for (name, of) in tables {
         let name = format!("app.{name}");
-        env.maria.execute(&[&table(&name, of), &format!("INSERT INTO {name} VALUES (1), (2), (3)")]).await?;
+        env.maria
+            .execute(&[&table(&name, of), &format!("INSERT INTO {name} VALUES (1), (2), (3)")])
+            .await?;
     }
     create_account(env).await?;
     env.migrate("app", &["maria"], "", "table-ids: ['spread=scattered']").await?;
     let report = env.json("cutover app --dry-run --recompare --timeout 80s").await?.to_string();
     ensure!(report.contains("range of IDs for `app`.`existing`, so"), "{report}");
-    ensure!(report.contains("can overflow the AUTO_INCREMENT column of `app`.`tiny`\""), "{report}");
+    ensure!(
+        report.contains("can overflow the AUTO_INCREMENT column of `app`.`tiny`\""),
+        "{report}"
+    );
     env.cutover(&format!("app {ACCEPTED} --watch 1ms"), &[]).await?;
 
     for (name, _) in tables {
         env.target.execute(&[&format!("INSERT INTO app.{name} VALUES (NULL), (NULL)")]).await?;
-        ensure!(env.target.number(&format!("SELECT MAX(id) FROM app.{name}")).await? == 5, "{name}");
+        ensure!(
+            env.target.number(&format!("SELECT MAX(id) FROM app.{name}")).await? == 5,
+            "{name}"
+        );
         env.target.execute(&[&format!("DELETE FROM app.{name} WHERE id = 5")]).await?;
     }
     let report = env.json(&format!("rollback app {ACCEPTED} --watch 1ms")).await?;
@@ -88,8 +101,8 @@ async fn ids_in_tidb_follow_the_sources_and_return_with_a_rollback() -> Result<(
 async fn cached_ids_that_overflow_their_column_block_a_cutover_to_tidb() -> Result<()> {
     let env = &Environment::start(Version::TIDB, 1).await?;
     let database = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
-    let table =
-        "CREATE TABLE app.t (id TINYINT AUTO_INCREMENT, PRIMARY KEY (id) /*T![clustered_index] NONCLUSTERED */)";
+    let table = "CREATE TABLE app.t (id TINYINT AUTO_INCREMENT, \
+                 PRIMARY KEY (id) /*T![clustered_index] NONCLUSTERED */)";
     env.target.execute(&[database, table]).await?;
     env.maria.execute(&[database, table, "INSERT INTO app.t VALUES (1), (2), (3)"]).await?;
     create_account(env).await?;
@@ -106,7 +119,12 @@ async fn cached_ids_that_overflow_their_column_block_a_cutover_to_tidb() -> Resu
 /// A cutover needs an account that its block can stop.
 async fn create_account(env: &Environment) -> Result<()> {
     for server in [&env.maria, &env.target] {
-        server.execute_as_root(&["CREATE USER app IDENTIFIED BY 'x'", "GRANT SELECT, INSERT ON app.* TO app"]).await?;
+        server
+            .execute_as_root(&[
+                "CREATE USER app IDENTIFIED BY 'x'",
+                "GRANT SELECT, INSERT ON app.* TO app",
+            ])
+            .await?;
     }
     Ok(())
 }

@@ -32,9 +32,14 @@ impl Environment {
             Server::start(ServerKind::MySql, ServerOptions::default()),
             Server::start(target, ServerOptions::default().with_server_id(2)),
         )?;
-        let cluster = Cluster::start(folder.path(), Options { n_masters, n_workers: 1, ..Options::default() }).await?;
+        let cluster = Cluster::start(
+            folder.path(),
+            Options { n_masters, n_workers: 1, ..Options::default() },
+        )
+        .await?;
         let env = Self { cluster, maria, mysql, target, folder };
-        let by_position = config_text::source("maria", &config_text::database(env.maria.port()), false);
+        let by_position =
+            config_text::source("maria", &config_text::database(env.maria.port()), false);
         env.with_file(&["operate-source", "create"], &by_position).await?;
         env.with_file(&["operate-source", "create"], &source_text("mysql", &env.mysql)).await?;
         Ok(env)
@@ -48,9 +53,17 @@ impl Environment {
     }
 
     /// Starts a task for the schema of the same name, and waits until the target has everything.
-    pub(crate) async fn migrate(&self, name: &str, sources: &[&str], instance: &str, sections: &str) -> Result<()> {
-        let instances: Vec<String> =
-            sources.iter().map(|id| format!("{{source-id: {id}, block-allow-list: b, {instance}}}")).collect();
+    pub(crate) async fn migrate(
+        &self,
+        name: &str,
+        sources: &[&str],
+        instance: &str,
+        sections: &str,
+    ) -> Result<()> {
+        let instances: Vec<String> = sources
+            .iter()
+            .map(|id| format!("{{source-id: {id}, block-allow-list: b, {instance}}}"))
+            .collect();
         let text = format!(
             "{}mysql-instances: [{}]\nblock-allow-list: {{b: {{do-dbs: [{name}]}}}}\n{sections}",
             config_text::task_head(name, "all", &config_text::database(self.target.port())),
@@ -60,7 +73,8 @@ impl Environment {
         self.json(&format!("cutover {name} --dry-run --recompare --timeout 80s")).await.map(drop)
     }
 
-    /// Starts a cutover or a dry run with fresh results of validation. Exactly the findings with `codes` must block it.
+    /// Starts a cutover or a dry run with fresh results of validation. Exactly the findings with
+    /// `codes` must block it.
     pub(crate) async fn cutover(&self, arguments: &str, codes: &[u64]) -> Result<Value> {
         self.move_application(&format!("cutover {arguments}"), codes).await
     }
@@ -71,7 +85,8 @@ impl Environment {
         let quiet_time = if arguments.contains("--quiet-time") { "" } else { "--quiet-time 200ms" };
         let line = format!("{arguments} --recompare {quiet_time} {timeout}");
         let report = self.json(&line).await?;
-        let found: Vec<u64> = blocking(&report).filter_map(|finding| finding["code"].as_u64()).collect();
+        let found: Vec<u64> =
+            blocking(&report).filter_map(|finding| finding["code"].as_u64()).collect();
         ensure!(found == codes && report["result"] == codes.is_empty(), "{line}: {report}");
         Ok(report)
     }
@@ -80,7 +95,11 @@ impl Environment {
     pub(crate) async fn json(&self, line: &str) -> Result<Value> {
         let output = self.cluster.dmctl().run(&line.split_whitespace().collect::<Vec<_>>()).await?;
         let report: Value = serde_json::from_str(&output.stdout).context(output.stderr)?;
-        ensure!((output.code == Some(0)) == (report["result"] == true), "{line}: {:?}, {report}", output.code);
+        ensure!(
+            (output.code == Some(0)) == (report["result"] == true),
+            "{line}: {:?}, {report}",
+            output.code
+        );
         Ok(report)
     }
 
@@ -96,7 +115,13 @@ impl Environment {
     /// Runs a script with the command-line client, as an administrator would.
     pub(crate) async fn run_script(&self, name: &str, server: &Server) -> Result<()> {
         let mut client = Command::new("mariadb");
-        client.args(["--no-defaults", "--binary-mode", "-uroot", "-h127.0.0.1", &format!("-P{}", server.port())]);
+        client.args([
+            "--no-defaults",
+            "--binary-mode",
+            "-uroot",
+            "-h127.0.0.1",
+            &format!("-P{}", server.port()),
+        ]);
         let output = client.stdin(File::open(self.folder.path().join(name))?).output().await?;
         ensure!(output.status.success(), "{output:?}\n{}", self.file(name)?);
         Ok(())
@@ -127,13 +152,15 @@ pub(crate) fn results(report: &Value) -> Vec<&str> {
     items(&report["tables"]).filter_map(|table| table["result"].as_str()).collect()
 }
 
-/// The kinds of objects that Sakila has, and an event. The first view by name depends on the second.
+/// The kinds of objects that Sakila has, and an event. The first view by name depends on the
+/// second.
 const LIBRARY: [&str; 11] = [
     "CREATE DATABASE lib CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
     "USE lib",
     "CREATE TABLE book (id INT PRIMARY KEY)",
     "CREATE TABLE audit (n INT AUTO_INCREMENT PRIMARY KEY, book_id INT)",
-    "CREATE TRIGGER log_book AFTER INSERT ON book FOR EACH ROW BEGIN INSERT INTO audit (book_id) VALUES (NEW.id); END",
+    "CREATE TRIGGER log_book AFTER INSERT ON book FOR EACH ROW BEGIN INSERT INTO audit (book_id) \
+     VALUES (NEW.id); END",
     "CREATE FUNCTION twice(n INT) RETURNS INT DETERMINISTIC RETURN 2 * n",
     "CREATE PROCEDURE add_book(n INT) BEGIN DO ';'; INSERT INTO lib.book VALUES (n); END",
     "CREATE VIEW z_ids AS SELECT id FROM book",
@@ -144,7 +171,13 @@ const LIBRARY: [&str; 11] = [
 
 pub(crate) async fn migrate_library(env: &Environment, id: &str, source: &Server) -> Result<()> {
     source.execute(&LIBRARY).await?;
-    env.migrate("lib", &[id], "route-rules: [r]", "routes: {r: {schema-pattern: lib, target-schema: moved}}").await
+    env.migrate(
+        "lib",
+        &[id],
+        "route-rules: [r]",
+        "routes: {r: {schema-pattern: lib, target-schema: moved}}",
+    )
+    .await
 }
 
 /// Migrates the library from MariaDB, with an account `app` that may write to it on both sides.
@@ -161,10 +194,15 @@ pub(crate) async fn migrate_application(env: &Environment) -> Result<()> {
 pub(crate) async fn application_writes(server: &Server, database: &str) -> Result<bool> {
     const READ_ONLY: u16 = 1290;
     const ACCOUNT_LOCKED: u16 = 4151;
-    let insert = format!("INSERT INTO {database}.book VALUES ({})", rand::random_range(1000..i32::MAX));
+    let insert =
+        format!("INSERT INTO {database}.book VALUES ({})", rand::random_range(1000..i32::MAX));
     match async { Conn::new(server.opts_as("app", "x")).await?.query_drop(insert).await }.await {
         Ok(()) => Ok(true),
-        Err(mysql_async::Error::Server(error)) if matches!(error.code, READ_ONLY | ACCOUNT_LOCKED) => Ok(false),
+        Err(mysql_async::Error::Server(error))
+            if matches!(error.code, READ_ONLY | ACCOUNT_LOCKED) =>
+        {
+            Ok(false)
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -1,5 +1,5 @@
-//! From a checklist that blocks to an application that runs, with `dmctl prepare`. The test program `cutover_checklist`
-//! has the single findings.
+//! From a checklist that blocks to an application that runs, with `dmctl prepare`. The test program
+//! `cutover_checklist` has the single findings.
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
@@ -7,14 +7,21 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::cutover::fixture::{Environment, items, migrate_library};
 
-const ACCOUNTS: [&str; 3] =
-    ["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON lib.* TO app", "GRANT SELECT ON lib.a_count TO app"];
+const ACCOUNTS: [&str; 3] = [
+    "CREATE USER app IDENTIFIED BY 'x'",
+    "GRANT INSERT ON lib.* TO app",
+    "GRANT SELECT ON lib.a_count TO app",
+];
 
 /// Prepares the target as far as it can take the source's objects.
 async fn prepare(env: &Environment) -> Result<()> {
     std::fs::write(env.folder.path().join("passwords"), "app=x")?;
-    let report = env.json("prepare lib --yes --admin root --passwords passwords --change-settings").await?;
-    ensure!(report["result"] == false && items(&report["accountChanges"]).next().is_none(), "{report}");
+    let report =
+        env.json("prepare lib --yes --admin root --passwords passwords --change-settings").await?;
+    ensure!(
+        report["result"] == false && items(&report["accountChanges"]).next().is_none(),
+        "{report}"
+    );
     Ok(())
 }
 
@@ -37,7 +44,10 @@ async fn what_mariadb_cannot_take_of_mysql_must_be_accepted() -> Result<()> {
     env.mysql.execute_as_root(&[ACCOUNTS, views].concat()).await?;
     let text = env.shown("cutover lib --dry-run").await?;
 
-    ensure!(text.contains("What remains: Objects, Accounts, Settings.") && !text.contains('\x1b'), "{text}");
+    ensure!(
+        text.contains("What remains: Objects, Accounts, Settings.") && !text.contains('\x1b'),
+        "{text}"
+    );
     let script = env.file("lib-objects.sql")?;
     ensure!(script.matches("-- SKIPPED").count() == 3 && !script.contains('\x1b'), "{script}");
     prepare(env).await?;

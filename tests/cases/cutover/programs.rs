@@ -1,4 +1,5 @@
-//! What replication does with the views that an undone cutover has left, and the events that an outage skips.
+//! What replication does with the views that an undone cutover has left, and the events that an
+//! outage skips.
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, wait};
@@ -7,7 +8,10 @@ use mysql_async::prelude::Queryable;
 use crate::cutover::fixture::{Environment, SOON, migrate_application};
 
 async fn until_target_has(env: &Environment, sql: &str, expected: u64) -> Result<()> {
-    wait::until(sql, SOON, || async { Ok((env.target.number(sql).await? == expected).then_some(())) }).await
+    wait::until(sql, SOON, || async {
+        Ok((env.target.number(sql).await? == expected).then_some(()))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,10 +33,20 @@ async fn a_replicated_table_takes_the_name_only_of_a_view_that_dm_has_created() 
         "INSERT INTO a_count VALUES (80)",
     ];
     env.maria.execute(&release).await?;
-    until_target_has(env, "SELECT (SELECT SUM(id) FROM moved.z_ids) + (SELECT SUM(n) FROM moved.a_count)", 150).await?;
+    until_target_has(
+        env,
+        "SELECT (SELECT SUM(id) FROM moved.z_ids) + (SELECT SUM(n) FROM moved.a_count)",
+        150,
+    )
+    .await?;
 
     env.target.execute(&["CREATE VIEW moved.theirs AS SELECT id FROM moved.book"]).await?;
-    env.maria.execute(&["CREATE TABLE lib.theirs (id INT PRIMARY KEY)", "INSERT INTO lib.theirs VALUES (90)"]).await?;
+    env.maria
+        .execute(&[
+            "CREATE TABLE lib.theirs (id INT PRIMARY KEY)",
+            "INSERT INTO lib.theirs VALUES (90)",
+        ])
+        .await?;
     wait::until("the refusal", SOON, || async {
         let status = env.cluster.dmctl().json(&["query-status", "lib"]).await?;
         Ok(status.to_string().contains("62100").then_some(()))
@@ -58,14 +72,19 @@ async fn an_event_that_is_due_during_the_outage_is_reported() -> Result<()> {
     let mut reader = env.target.root().await?;
     reader.query_drop("BEGIN; SELECT * FROM moved.book").await?;
     let release = async {
-        let overdue = "SELECT COUNT(*) FROM information_schema.events \
-                       WHERE event_name = 'tick' AND status = 'DISABLED' AND last_altered < NOW() - INTERVAL 1 SECOND";
-        wait::until("an overdue event", SOON, || async { Ok((env.maria.number(overdue).await? == 1).then_some(())) })
-            .await?;
+        let overdue = "SELECT COUNT(*) FROM information_schema.events WHERE event_name = 'tick' \
+                       AND status = 'DISABLED' AND last_altered < NOW() - INTERVAL 1 SECOND";
+        wait::until("an overdue event", SOON, || async {
+            Ok((env.maria.number(overdue).await? == 1).then_some(()))
+        })
+        .await?;
         anyhow::Ok(reader.query_drop("COMMIT").await?)
     };
     tokio::try_join!(env.cutover("lib --no-reverse", &[]), release)?;
     let status = env.json("cutover status lib").await?.to_string();
-    ensure!(status.contains("`lib`.`tick` did not run") && !status.contains("`nightly` did not run"), "{status}");
+    ensure!(
+        status.contains("`lib`.`tick` did not run") && !status.contains("`nightly` did not run"),
+        "{status}"
+    );
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! What keeps a cutover from saying "ready": differences, other writers and lag; and the counters that it raises.
+//! What keeps a cutover from saying "ready": differences, other writers and lag; and the counters
+//! that it raises.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, Version, config_text, wait};
@@ -8,7 +9,8 @@ use serde_json::Value;
 use crate::cutover::fixture::{Environment, SOON, UTF8, checklist, items, results};
 
 /// For an application that is not running, between servers of different kinds.
-const STOPPED: &str = "--block external --no-reverse --accept-items=schema,accounts,settings --watch 1ms";
+const STOPPED: &str =
+    "--block external --no-reverse --accept-items=schema,accounts,settings --watch 1ms";
 
 /// The type in the source, the type in the target, a value, and a value that is nearly the same.
 const VALUES: [(&str, &str, &str, &str); 19] = [
@@ -35,14 +37,20 @@ const VALUES: [(&str, &str, &str, &str); 19] = [
 
 /// The codes of the item Data's findings with this severity.
 fn data_codes(report: &Value, severity: &str) -> Vec<u64> {
-    let findings = items(&checklist(report)["items"][0]["findings"]).filter(|it| it["severity"] == severity);
+    let findings =
+        items(&checklist(report)["items"][0]["findings"]).filter(|it| it["severity"] == severity);
     findings.filter_map(|it| it["code"].as_u64()).collect()
 }
 
-/// A dry run that compares all rows again. Exactly the findings with `codes` must block the item Data.
+/// A dry run that compares all rows again. Exactly the findings with `codes` must block the item
+/// Data.
 async fn recompare(env: &Environment, arguments: &str, codes: &[u64]) -> Result<Value> {
-    let report = env.json(&format!("cutover --dry-run --recompare --timeout 80s {arguments}")).await?;
-    ensure!(checklist(&report)["items"][0]["name"] == "data" && data_codes(&report, "blocks") == codes, "{report}");
+    let report =
+        env.json(&format!("cutover --dry-run --recompare --timeout 80s {arguments}")).await?;
+    ensure!(
+        checklist(&report)["items"][0]["name"] == "data" && data_codes(&report, "blocks") == codes,
+        "{report}"
+    );
     Ok(report)
 }
 
@@ -53,8 +61,15 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
     let mut damage = Vec::new();
     for (at, (from, to, value, other)) in VALUES.iter().enumerate() {
         let create = |kind| format!("CREATE TABLE types.t{at} (id INT PRIMARY KEY, v {kind})");
-        env.maria.execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (1, {value}), (2, NULL)")]).await?;
-        env.mysql.execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (3, {value})")]).await?;
+        env.maria
+            .execute(&[
+                &create(from),
+                &format!("INSERT INTO types.t{at} VALUES (1, {value}), (2, NULL)"),
+            ])
+            .await?;
+        env.mysql
+            .execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (3, {value})")])
+            .await?;
         env.target.execute(&[&create(to)]).await?;
         damage.push(format!("UPDATE types.t{at} SET v = {other} WHERE id = 1"));
     }
@@ -65,7 +80,9 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
     ensure!(results(&report) == ["Different"; VALUES.len()], "{report}");
 
     // cp1251 has no character for this byte
-    env.maria.execute(&["SET sql_log_bin = 0", "UPDATE types.t11 SET v = x'98' WHERE id = 1"]).await?;
+    env.maria
+        .execute(&["SET sql_log_bin = 0", "UPDATE types.t11 SET v = x'98' WHERE id = 1"])
+        .await?;
     env.target.execute(&["UPDATE types.t11 SET v = '?' WHERE id = 1"]).await?;
     ensure!(results(&recompare(env, "types", &[60544]).await?) == ["Different"; VALUES.len()]);
     env.stop("types").await
@@ -76,8 +93,10 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     let in_maria = [
         &schema,
         "USE shop",
-        "CREATE TABLE orders_01 (id INT PRIMARY KEY, v INT) SELECT seq AS id, 1 AS v FROM seq_1_to_10500",
-        "CREATE TABLE orders_02 (v INT, id INT PRIMARY KEY) SELECT 2 AS v, seq AS id FROM seq_1_to_3",
+        "CREATE TABLE orders_01 (id INT PRIMARY KEY, v INT) SELECT seq AS id, 1 AS v \
+         FROM seq_1_to_10500",
+        "CREATE TABLE orders_02 (v INT, id INT PRIMARY KEY) SELECT 2 AS v, seq AS id \
+         FROM seq_1_to_3",
         "CREATE TABLE words (k VARCHAR(9) CHARSET latin1 PRIMARY KEY) \
          SELECT CONCAT(ELT(1 + seq % 3, 'ä', 'Z', 'b'), seq) AS k FROM seq_1_to_10500",
         "CREATE TABLE keyless (v INT) SELECT seq DIV 2 AS v FROM seq_0_to_3",
@@ -97,10 +116,13 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
         "CREATE TABLE shop.words (k VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)",
     ];
     env.target.execute(&in_target).await?;
-    let sections = "routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, target-table: orders, \
-                    extract-table: {table-regexp: 'orders_(.*)', target-column: shard}}}\n\
-                    filters: {f: {schema-pattern: shop, table-pattern: log, events: [delete], action: Ignore}}";
-    env.migrate("shop", &["maria", "mysql"], "route-rules: [r], filter-rules: [f]", sections).await?;
+    let sections = "routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: \
+                    shop, target-table: orders, extract-table: {table-regexp: 'orders_(.*)', \
+                    target-column: shard}}}\n\
+                    filters: {f: {schema-pattern: shop, table-pattern: log, events: [delete], \
+                    action: Ignore}}";
+    env.migrate("shop", &["maria", "mysql"], "route-rules: [r], filter-rules: [f]", sections)
+        .await?;
     let findings = env.shown("check-task given.yaml").await?;
     ensure!(findings.starts_with("Warnings") && findings.contains("keyless"), "{findings}");
 
@@ -109,10 +131,17 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     let report = recompare(env, "shop", &[]).await?;
     ensure!(report["tables"][1]["notes"].to_string().contains("only the target has"), "{report}");
     ensure!(results(&report) == ["Equal"; 4], "{report}");
-    ensure!(report["tables"][2]["sourceRows"] == "10504" && report["tables"][3]["sourceRows"] == "10500", "{report}");
+    ensure!(
+        report["tables"][2]["sourceRows"] == "10504"
+            && report["tables"][3]["sourceRows"] == "10500",
+        "{report}"
+    );
 
-    let damage =
-        ["UPDATE shop.keyless SET v = 0", "UPDATE shop.orders SET shard = 2 WHERE id = 10000", "DROP TABLE shop.words"];
+    let damage = [
+        "UPDATE shop.keyless SET v = 0",
+        "UPDATE shop.orders SET shard = 2 WHERE id = 10000",
+        "DROP TABLE shop.words",
+    ];
     env.target.execute(&damage).await?;
     let report = recompare(env, "shop", &[60544]).await?;
     ensure!(results(&report) == ["Different", "Equal", "Different", "Different"], "{report}");
@@ -124,7 +153,11 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
 }
 
 /// Runs a cutover while a client repeats a statement.
-async fn under_writes(source: &Server, sql: &str, cutover: impl Future<Output = Result<Value>>) -> Result<Value> {
+async fn under_writes(
+    source: &Server,
+    sql: &str,
+    cutover: impl Future<Output = Result<Value>>,
+) -> Result<Value> {
     let mut conn = source.session().await?;
     let is_done = std::cell::Cell::new(false);
     let writer = async {
@@ -155,14 +188,20 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
     under_writes(source, &write, recompare(env, &task, &[])).await?;
     env.cluster.dmctl().ok(&["pause-task", &task]).await?;
     source.execute(&[&write]).await?;
-    ensure!(data_codes(&env.json(&format!("cutover {task} --dry-run")).await?, "blocks").contains(&60543));
+    ensure!(
+        data_codes(&env.json(&format!("cutover {task} --dry-run")).await?, "blocks")
+            .contains(&60543)
+    );
     env.cluster.dmctl().ok(&["resume-task", &task]).await?;
 
-    // Readers hold up the raising of one counter before the outage, and of another one in it. The late write comes in a
-    // later file, behind many other events, and changes nothing in the end.
+    // Readers hold up the raising of one counter before the outage, and of another one in it. The
+    // late write comes in a later file, behind many other events, and changes nothing in the end.
     let create = |table| format!("CREATE TABLE {task}.{table} (id INT AUTO_INCREMENT PRIMARY KEY)");
-    let spend_id =
-        async |table| source.execute(&["BEGIN", &format!("INSERT INTO {task}.{table} VALUES (900)"), "ROLLBACK"]).await;
+    let spend_id = async |table| {
+        source
+            .execute(&["BEGIN", &format!("INSERT INTO {task}.{table} VALUES (900)"), "ROLLBACK"])
+            .await
+    };
     source.execute(&[&create("early"), &create("late")]).await?;
     spend_id("early").await?;
     recompare(env, &task, &[]).await?;
@@ -171,10 +210,14 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
     early_reader.query_drop(format!("BEGIN; SELECT * FROM {task}.early")).await?;
     let held_up = |table| {
         let sql = format!(
-            "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '/* dm:cutover */ ALTER TABLE%`{table}`%'"
+            "SELECT COUNT(*) FROM information_schema.processlist \
+             WHERE info LIKE '/* dm:cutover */ ALTER TABLE%`{table}`%'"
         );
         async move {
-            wait::until("the counter", SOON, || async { Ok((env.target.number(&sql).await? > 0).then_some(())) }).await
+            wait::until("the counter", SOON, || async {
+                Ok((env.target.number(&sql).await? > 0).then_some(()))
+            })
+            .await
         }
     };
     let late_write = async {
@@ -184,15 +227,19 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
         early_reader.query_drop("COMMIT").await?;
         held_up("late").await?;
         let compress = "/*!80020 SET binlog_transaction_compression = ON */";
-        let others =
-            [&["FLUSH BINARY LOGS", compress, "BEGIN"][..], &["UPDATE heartbeat.t SET v = v + 1"; 400], &["COMMIT"]];
+        let others = [
+            &["FLUSH BINARY LOGS", compress, "BEGIN"][..],
+            &["UPDATE heartbeat.t SET v = v + 1"; 400],
+            &["COMMIT"],
+        ];
         source.execute_as_root(&others.concat()).await?;
         source.execute_as_root(&[compress, &write, &write.replace('+', "-")]).await?;
         Ok(late_reader.query_drop("COMMIT").await?)
     };
     let arguments = format!("{task} {STOPPED}");
     if env.target.version() == Version::TIDB {
-        // Every counter of TiDB is raised before the outage, so the second reader would hold up that step.
+        // Every counter of TiDB is raised before the outage, so the second reader would hold up
+        // that step.
         drop(late_write);
         early_reader.query_drop("COMMIT").await?;
         spend_id("late").await?;
@@ -221,10 +268,13 @@ async fn the_target_gives_out_no_id_twice(env: &Environment) -> Result<()> {
         "INSERT INTO app.t VALUES (1), (2)",
     ];
     env.maria.execute(&in_source).await?;
-    let own = table("moved.u").replace("AUTO_INCREMENT", if is_tidb { "AUTO_RANDOM" } else { "AUTO_INCREMENT" });
-    env.target.execute(&[&format!("CREATE DATABASE moved {UTF8}"), &own, "CREATE SEQUENCE moved.s"]).await?;
-    let routes = "routes: {s: {schema-pattern: app, target-schema: moved}, \
-                  t: {schema-pattern: app, table-pattern: t, target-schema: moved, target-table: things}}";
+    let own = table("moved.u")
+        .replace("AUTO_INCREMENT", if is_tidb { "AUTO_RANDOM" } else { "AUTO_INCREMENT" });
+    env.target
+        .execute(&[&format!("CREATE DATABASE moved {UTF8}"), &own, "CREATE SEQUENCE moved.s"])
+        .await?;
+    let routes = "routes: {s: {schema-pattern: app, target-schema: moved}, t: {schema-pattern: \
+                  app, table-pattern: t, target-schema: moved, target-table: things}}";
     env.migrate("app", &["maria"], "route-rules: [s, t]", routes).await?;
     // ids that the binlog does not show
     let unseen = [
@@ -240,10 +290,15 @@ async fn the_target_gives_out_no_id_twice(env: &Environment) -> Result<()> {
     ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? == 1);
     ensure!(env.shown("query-status app").await?.contains("Running"));
     ensure!(env.shown("query-status apps").await?.contains("Did you mean `app`?"));
-    ensure!(env.shown("list-member").await?.matches("alive").count() == env.cluster.master_names().len());
+    ensure!(
+        env.shown("list-member").await?.matches("alive").count()
+            == env.cluster.master_names().len()
+    );
 
     env.cutover(&format!("app {STOPPED} --accept-items=objects"), &[]).await?;
-    env.target.execute(&["INSERT INTO moved.things VALUES ()", "INSERT INTO moved.u VALUES ()"]).await?;
+    env.target
+        .execute(&["INSERT INTO moved.things VALUES ()", "INSERT INTO moved.u VALUES ()"])
+        .await?;
     ensure!(env.target.number("SELECT MAX(id) FROM moved.things").await? > 900_000);
     ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? >= 5000);
     Ok(())
@@ -256,9 +311,12 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
     let dry_run = async |task: &str| env.json(&format!("cutover {task} --dry-run")).await;
     for (task, format) in [("by_statement", "MIXED"), ("by_row", "ROW")] {
         env.target.execute_as_root(&[&format!("SET GLOBAL binlog_format = {format}")]).await?;
-        let table = "CREATE TABLE t (id INT PRIMARY KEY, v INT) SELECT seq AS id, 0 AS v FROM seq_1_to_100";
+        let table =
+            "CREATE TABLE t (id INT PRIMARY KEY, v INT) SELECT seq AS id, 0 AS v FROM seq_1_to_100";
         let database = [format!("CREATE DATABASE {task} {UTF8}"), format!("USE {task}")];
-        env.maria.execute(&[&database[0], &database[1], table, "CREATE TABLE u (id INT PRIMARY KEY)"]).await?;
+        env.maria
+            .execute(&[&database[0], &database[1], table, "CREATE TABLE u (id INT PRIMARY KEY)"])
+            .await?;
         env.migrate(
             task,
             &["maria"],
@@ -268,13 +326,17 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         .await?;
         // Tables are scanned again after anybody's writes but DM's.
         let scanned_at = format!(
-            "SELECT JSON_VALUE(status, '$.compared_at') FROM dm_meta.dm_validation_table WHERE task = '{task}' AND src_table = 't'"
+            "SELECT JSON_VALUE(status, '$.compared_at') FROM dm_meta.dm_validation_table \
+             WHERE task = '{task}' AND src_table = 't'"
         );
         let first_scan = env.target.text(&scanned_at).await?;
         env.maria.execute(&[&database[1], "UPDATE t SET v = 1", "ALTER TABLE u ADD v INT"]).await?;
         let rehearsal = format!("cutover rehearse {task} --quiet-time 200ms {STOPPED}");
         let report = env.json(&rehearsal).await?;
-        ensure!(report["result"] == true && checklist(&report)["items"][0]["state"] == "ok", "{report}");
+        ensure!(
+            report["result"] == true && checklist(&report)["items"][0]["state"] == "ok",
+            "{report}"
+        );
         ensure!(env.target.text(&scanned_at).await? == first_scan);
 
         env.target.execute(&[&format!("DELETE FROM {task}.t WHERE id > 50")]).await?;
@@ -300,7 +362,11 @@ async fn other_writers_to_the_target_are_noticed() -> Result<()> {
         env.cluster.dmctl().ok(&[command, "by_row"]).await?;
     }
     let report = recompare(env, "by_row", &[]).await?;
-    ensure!(data_codes(&report, "warning").contains(&61521) && report.to_string().contains("scan began"), "{report}");
+    ensure!(
+        data_codes(&report, "warning").contains(&61521)
+            && report.to_string().contains("scan began"),
+        "{report}"
+    );
     ensure!(report["msg"].to_string().contains("Checked in part: Data (compared "), "{report}");
     env.target.execute(&["DELETE FROM by_row.t"]).await?;
     ensure!(data_codes(&dry_run("by_row").await?, "blocks") == [60971]);
@@ -316,12 +382,16 @@ async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
         source.execute(&[&database, "CREATE TABLE app.t (id INT PRIMARY KEY)", &row]).await?;
     }
     let head = config_text::task_head("app", "full", &config_text::database(env.target.port()));
-    let instances = "[{source-id: maria, block-allow-list: b}, {source-id: mysql, block-allow-list: b}]";
-    let task = format!("{head}mysql-instances: {instances}\nblock-allow-list: {{b: {{do-dbs: [app]}}}}");
+    let instances =
+        "[{source-id: maria, block-allow-list: b}, {source-id: mysql, block-allow-list: b}]";
+    let task =
+        format!("{head}mysql-instances: {instances}\nblock-allow-list: {{b: {{do-dbs: [app]}}}}");
     env.with_file(&["start-task"], &task).await?;
     wait::until("the end of the copy", SOON, || async {
         let status = env.cluster.dmctl().json(&["query-status", "app"]).await?;
-        Ok(items(&status["sources"]).all(|it| it["subTaskStatus"][0]["stage"] == "Finished").then_some(()))
+        Ok(items(&status["sources"])
+            .all(|it| it["subTaskStatus"][0]["stage"] == "Finished")
+            .then_some(()))
     })
     .await?;
     ensure!(results(&recompare(&env, "app", &[]).await?) == ["Equal"]);
@@ -343,14 +413,21 @@ async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
 async fn new_numbers_end_equal() -> Result<()> {
     let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
     let on_both = async |script: &str| {
-        let statements = ["plain", "own"].map(|table| script.replace('#', &format!("numbers.{table}"))).join("; ");
+        let statements = ["plain", "own"]
+            .map(|table| script.replace('#', &format!("numbers.{table}")))
+            .join("; ");
         env.maria.execute(&statements.split("; ").collect::<Vec<_>>()).await
     };
     env.maria.execute(&["CREATE DATABASE numbers"]).await?;
-    on_both("CREATE TABLE # (a INT) ENGINE=MyISAM; INSERT INTO # VALUES (1), (2); DELETE FROM # WHERE a = 1").await?;
+    on_both(
+        "CREATE TABLE # (a INT) ENGINE=MyISAM; INSERT INTO # VALUES (1), (2); \
+         DELETE FROM # WHERE a = 1",
+    )
+    .await?;
     env.migrate("numbers", &["maria"], "", "").await?;
     env.target.execute(&["ALTER TABLE numbers.own ADD note INT"]).await?;
-    on_both("INSERT INTO # VALUES (9); ALTER TABLE # ADD id INT AUTO_INCREMENT PRIMARY KEY").await?;
+    on_both("INSERT INTO # VALUES (9); ALTER TABLE # ADD id INT AUTO_INCREMENT PRIMARY KEY")
+        .await?;
     wait::until("the suspended table", SOON, || async {
         let status = env.cluster.dmctl().json(&["query-status", "numbers"]).await?.to_string();
         Ok((status.contains("60715") && status.contains("Suspended")).then_some(()))
@@ -362,7 +439,9 @@ async fn new_numbers_end_equal() -> Result<()> {
     ensure!(env.target.number("SELECT id FROM numbers.own WHERE a = 9").await? == 2);
     env.cluster.dmctl().ok(&["table", "copy", "numbers", "numbers.own"]).await?;
     wait::until("the copy", SOON, || async {
-        Ok((env.target.number("SELECT COUNT(*) FROM numbers.own WHERE a = 9 AND id = 1").await? == 1).then_some(()))
+        Ok((env.target.number("SELECT COUNT(*) FROM numbers.own WHERE a = 9 AND id = 1").await?
+            == 1)
+            .then_some(()))
     })
     .await?;
     recompare(env, "numbers", &[]).await?;

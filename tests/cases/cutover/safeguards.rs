@@ -21,16 +21,20 @@ async fn says(env: &Environment, line: &str, parts: &[&str]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_of_root_undoes_the_cutover_before_its_commit_point_and_is_reported_afterwards() -> Result<()> {
+async fn a_write_of_root_undoes_the_cutover_before_its_commit_point_and_is_reported_afterwards()
+-> Result<()> {
     let env = &start().await?;
     // A reader holds up CREATE TRIGGER in the target.
     let mut reader = env.target.root().await?;
     reader.query_drop("BEGIN").await?;
     reader.query_drop("SELECT * FROM moved.book").await?;
     let late_write = async {
-        let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
-        wait::until("the trigger", SOON, || async { Ok((env.target.number(waiting).await? > 0).then_some(())) })
-            .await?;
+        let waiting =
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+        wait::until("the trigger", SOON, || async {
+            Ok((env.target.number(waiting).await? > 0).then_some(()))
+        })
+        .await?;
         env.maria.execute_as_root(&["INSERT INTO lib.audit VALUES (100, 0)"]).await?;
         anyhow::Ok(reader.query_drop("COMMIT").await?)
     };
@@ -42,7 +46,13 @@ async fn a_write_of_root_undoes_the_cutover_before_its_commit_point_and_is_repor
     ensure!(application_writes(&env.target, "moved").await?);
     env.maria.execute_as_root(&["INSERT INTO lib.audit VALUES (200, 0)"]).await?;
     wait::until("the report of the write", SOON, || async {
-        says(env, "cutover status lib", &["60970", "`lib`.`audit`", "has changed since the cutover"]).await.map(Some)
+        says(
+            env,
+            "cutover status lib",
+            &["60970", "`lib`.`audit`", "has changed since the cutover"],
+        )
+        .await
+        .map(Some)
     })
     .await?;
     // Either would overwrite the application's rows.
@@ -53,9 +63,10 @@ async fn a_write_of_root_undoes_the_cutover_before_its_commit_point_and_is_repor
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_an_old_scan_nor_resolve_error_hides_damage() -> Result<()> {
     let env = &start().await?;
-    // While a cutover waits, passes are not repeated. The trigger keeps it that way between the commands.
-    let urgent =
-        "CREATE TRIGGER dm_meta.urgent BEFORE UPDATE ON dm_meta.dm_validation FOR EACH ROW SET NEW.urgent_until = 1e12";
+    // While a cutover waits, passes are not repeated. The trigger keeps it that way between the
+    // commands.
+    let urgent = "CREATE TRIGGER dm_meta.urgent BEFORE UPDATE ON dm_meta.dm_validation \
+                  FOR EACH ROW SET NEW.urgent_until = 1e12";
     env.target.execute(&[urgent]).await?;
     env.cutover("lib --dry-run", &[]).await?;
     env.target.execute(&["TRUNCATE moved.audit"]).await?;

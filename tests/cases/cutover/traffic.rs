@@ -1,4 +1,5 @@
-//! The commands that pause, switch and resume the application's traffic, and dmctl while it follows a cutover.
+//! The commands that pause, switch and resume the application's traffic, and dmctl while it follows
+//! a cutover.
 
 use std::{fs, time::Duration};
 
@@ -18,7 +19,8 @@ use tokio::sync::watch;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/verify/haproxy-traffic.sh");
-/// Logs its arguments. It then waits while the file `hold-COMMAND` exists, and fails once if `fail-COMMAND` does.
+/// Logs its arguments. It then waits while the file `hold-COMMAND` exists, and fails once if
+/// `fail-COMMAND` does.
 const RECORDER: &str = "echo \"$@\" >> commands
 while [ -e hold-$1 ]; do sleep 0.05; done
 ! rm fail-$1 2> /dev/null || { echo no route to the proxy; exit 3; }";
@@ -44,14 +46,24 @@ impl Shop {
             Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2)),
             Cluster::start(folder.path(), Options { n_workers: 1, ..options }),
         )?;
-        source.execute(&["CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)"]).await?;
+        source
+            .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)"])
+            .await?;
         for server in [&source, &target] {
-            server.execute_as_root(&["CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON shop.* TO app"]).await?;
+            server
+                .execute_as_root(&[
+                    "CREATE USER app IDENTIFIED BY 'app'",
+                    "GRANT ALL ON shop.* TO app",
+                ])
+                .await?;
         }
         let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
-            + "mysql-instances: [{source-id: s, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [shop]}}";
+            + "mysql-instances: [{source-id: s, block-allow-list: b}]\n\
+               block-allow-list: {b: {do-dbs: [shop]}}";
         let source_file = config_text::source("s", &config_text::database(source.port()), true);
-        for (name, text) in [("source.yaml", source_file.as_str()), ("task.yaml", &task), ("record", RECORDER)] {
+        for (name, text) in
+            [("source.yaml", source_file.as_str()), ("task.yaml", &task), ("record", RECORDER)]
+        {
             fs::write(folder.path().join(name), text)?;
         }
         cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
@@ -69,7 +81,9 @@ impl Shop {
     }
 
     async fn same(&self) -> Result<()> {
-        let same = || async { contents::same((&self.source, "shop"), (&self.target, "shop")).await.map(Some) };
+        let same = || async {
+            contents::same((&self.source, "shop"), (&self.target, "shop")).await.map(Some)
+        };
         wait::until("equal tables", LIMIT, same).await
     }
 
@@ -81,7 +95,12 @@ impl Shop {
     async fn run(&self, words: &[&str], commands: &[&str], code: i32) -> Result<Value> {
         let output = self.cluster.dmctl().run(&[words, commands].concat()).await?;
         let answer = output.answer()?;
-        ensure!(output.code == Some(code) && answer["result"] == (code == 0), "{}{}", output.stderr, output.stdout);
+        ensure!(
+            output.code == Some(code) && answer["result"] == (code == 0),
+            "{}{}",
+            output.stderr,
+            output.stdout
+        );
         Ok(answer)
     }
 
@@ -89,12 +108,21 @@ impl Shop {
     async fn hold(&self, command: &str) -> Result<Process> {
         self.touch(&format!("hold-{command}"))?;
         let masters = format!("--master-addr={}", self.cluster.master_addrs().join(","));
-        let words = [&masters, "cutover", "shop", "--output=table", "--command-timeout=1m", "--max-downtime=1m"];
+        let words = [
+            &masters,
+            "cutover",
+            "shop",
+            "--output=table",
+            "--command-timeout=1m",
+            "--max-downtime=1m",
+        ];
         let arguments: Vec<String> = words.into_iter().chain(RECORDED).map(str::to_owned).collect();
         let name = format!("dmctl-{}", rand::random::<u32>());
         let dmctl = Process::start(self.folder.path(), &name, "dmctl", &arguments, &[])?;
         let is_running = || async { Ok(self.read("commands").contains(command).then_some(())) };
-        wait::until(command, LIMIT, is_running).await.with_context(|| dmctl.log_tail(usize::MAX))?;
+        wait::until(command, LIMIT, is_running)
+            .await
+            .with_context(|| dmctl.log_tail(usize::MAX))?;
         Ok(dmctl)
     }
 
@@ -105,7 +133,10 @@ impl Shop {
     /// Exactly these commands have been started since the last call.
     fn has_run(&self, expected: &[&str]) -> Result<()> {
         let found = self.read("commands");
-        ensure!(found.lines().eq(expected.iter().copied()), "expected {expected:?}, found {found:?}");
+        ensure!(
+            found.lines().eq(expected.iter().copied()),
+            "expected {expected:?}, found {found:?}"
+        );
         self.touch("commands")
     }
 
@@ -133,7 +164,10 @@ impl Shop {
 fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
     let found = dmctl.wait_exit(LIMIT)?;
     let output = dmctl.log_tail(usize::MAX);
-    ensure!(found == Some(code) && output.contains(text), "expected {code} and `{text}`, got {found:?}:\n{output}");
+    ensure!(
+        found == Some(code) && output.contains(text),
+        "expected {code} and `{text}`, got {found:?}:\n{output}"
+    );
     Ok(())
 }
 
@@ -144,7 +178,10 @@ async fn every_abort_resumes_the_traffic() -> Result<()> {
     let failed = shop.cutover(&["shop"], &RECORDED, 1).await?;
     // Viewers can read the findings, and a command's output may contain secrets.
     let findings = failed["cutover"]["findings"].to_string();
-    ensure!(findings.contains("exit status") && !findings.contains("no route to the proxy"), "{failed}");
+    ensure!(
+        findings.contains("exit status") && !findings.contains("no route to the proxy"),
+        "{failed}"
+    );
     shop.has_run(&["pause", "resume"])?;
 
     shop.touch("hold-pause")?;
@@ -161,8 +198,13 @@ async fn every_abort_resumes_the_traffic() -> Result<()> {
     shop.hold("pause").await?.kill()?;
     shop.release("pause")?;
     let status = shop.waits_for(json!(["resume"])).await?;
-    ensure!(status["cutover"]["cause"] == "client-gone" && status["commands"][0]["text"] == "sh record resume");
-    ensure!(shop.cutover(&["done", "shop", "resume"], &[], 0).await?["cutover"]["stage"] == "Undone");
+    ensure!(
+        status["cutover"]["cause"] == "client-gone"
+            && status["commands"][0]["text"] == "sh record resume"
+    );
+    ensure!(
+        shop.cutover(&["done", "shop", "resume"], &[], 0).await?["cutover"]["stage"] == "Undone"
+    );
     shop.has_run(&["pause"])?;
 
     let dmctl = shop.hold("pause").await?;
@@ -176,11 +218,13 @@ async fn every_abort_resumes_the_traffic() -> Result<()> {
 #[tokio::test]
 async fn the_switch_is_retried_and_never_undone() -> Result<()> {
     let shop = Shop::start(Options { n_masters: 1, ..Options::default() }).await?;
-    let [there, back] = [&shop.target, &shop.source].map(|server| format!("switch {}", server.port()));
+    let [there, back] =
+        [&shop.target, &shop.source].map(|server| format!("switch {}", server.port()));
 
     let mut dmctl = shop.hold("switch").await?;
     dmctl.signal(Signal::SIGINT)?;
-    let is_too_late = || async { Ok(dmctl.log_tail(usize::MAX).contains("too late to abort").then_some(())) };
+    let is_too_late =
+        || async { Ok(dmctl.log_tail(usize::MAX).contains("too late to abort").then_some(())) };
     wait::until("the refusal of the abort", LIMIT, is_too_late).await?;
     dmctl.signal(Signal::SIGINT)?;
     ensure!(dmctl.wait_exit(LIMIT)? == Some(1));
@@ -200,10 +244,16 @@ async fn the_switch_is_retried_and_never_undone() -> Result<()> {
 #[tokio::test]
 async fn one_section_of_the_masters_configuration_serves_cutover_and_rollback() -> Result<()> {
     let master_sections = "[cutover.shop]\npause-command = 'sh record pause'\n\
-                           switch-command = 'sh record switch $DM_TARGET_PORT'\nresume-command = 'sh record resume'";
-    let shop = Shop::start(Options { n_masters: 1, master_sections: master_sections.into(), ..Options::default() });
+                           switch-command = 'sh record switch $DM_TARGET_PORT'\n\
+                           resume-command = 'sh record resume'";
+    let shop = Shop::start(Options {
+        n_masters: 1,
+        master_sections: master_sections.into(),
+        ..Options::default()
+    });
     let shop = shop.await?;
-    let [there, back] = [&shop.target, &shop.source].map(|server| format!("switch {}", server.port()));
+    let [there, back] =
+        [&shop.target, &shop.source].map(|server| format!("switch {}", server.port()));
     shop.cutover(&["shop"], &[], 0).await?;
     shop.has_run(&["pause", &there, "resume"])?;
 
@@ -214,12 +264,17 @@ async fn one_section_of_the_masters_configuration_serves_cutover_and_rollback() 
     shop.replicates(1).await
 }
 
-/// Inserts rows through the proxy until `acknowledged` has no receiver. Only its connections may fail.
+/// Inserts rows through the proxy until `acknowledged` has no receiver. Only its connections may
+/// fail.
 async fn application(proxy: Opts, acknowledged: watch::Sender<Vec<u32>>) -> Result<()> {
     let mut connection = None;
     for id in (1..).take_while(|_| !acknowledged.is_closed()) {
         let insert = async {
-            let mut conn = if let Some(conn) = connection.take() { conn } else { Conn::new(proxy.clone()).await? };
+            let mut conn = if let Some(conn) = connection.take() {
+                conn
+            } else {
+                Conn::new(proxy.clone()).await?
+            };
             conn.query_drop(format!("INSERT INTO shop.orders VALUES ({id})")).await.map(|()| conn)
         };
         match insert.await {
@@ -227,7 +282,10 @@ async fn application(proxy: Opts, acknowledged: watch::Sender<Vec<u32>>) -> Resu
                 connection = Some(conn);
                 acknowledged.send_modify(|ids| ids.push(id));
             }
-            Err(error) => ensure!(!matches!(error, mysql_async::Error::Server(_)), "the application got: {error}"),
+            Err(error) => ensure!(
+                !matches!(error, mysql_async::Error::Server(_)),
+                "the application got: {error}"
+            ),
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -240,18 +298,24 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
     let port = free_port()?;
     let config = format!(
         "global\nmaxconn 200\nstats socket unix@admin.sock mode 600 level admin\n\
-         listen app\nmode tcp\nbind 127.0.0.1:{port}\ntimeout connect 100ms\nretries 600\noption redispatch 1\n\
-         timeout client 24h\ntimeout server 24h\nserver db 127.0.0.1:{}\nserver hold 127.0.0.1:1 backup\n",
+         listen app\nmode tcp\nbind 127.0.0.1:{port}\ntimeout connect 100ms\nretries 600\n\
+         option redispatch 1\n\
+         timeout client 24h\ntimeout server 24h\nserver db 127.0.0.1:{}\n\
+         server hold 127.0.0.1:1 backup\n",
         shop.source.port()
     );
     fs::write(shop.folder.path().join("haproxy.cfg"), config)?;
     let arguments = ["-db", "-f", "haproxy.cfg"].map(str::to_owned);
     let program = dm_tests::tool::find("haproxy")?;
-    let _haproxy = Process::start(shop.folder.path(), "haproxy", &program, &arguments, &[]).context("start HAProxy")?;
+    let _haproxy = Process::start(shop.folder.path(), "haproxy", &program, &arguments, &[])
+        .context("start HAProxy")?;
     let commands = ["pause", "switch", "resume"]
         .map(|name| format!("--{name}-command=HAPROXY_SOCKET=admin.sock '{RECIPE}' {name}"));
-    let proxy =
-        Opts::from(OptsBuilder::from_opts(shop.source.opts_as("app", "app")).tcp_port(port).prefer_socket(false));
+    let proxy = Opts::from(
+        OptsBuilder::from_opts(shop.source.opts_as("app", "app"))
+            .tcp_port(port)
+            .prefer_socket(false),
+    );
     let (sender, mut acknowledged) = watch::channel(Vec::new());
     let application = application(proxy.clone(), sender);
     let operator = async {
@@ -264,9 +328,12 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
             (&["rollback", "shop"], source),
         ] {
             shop.run(arguments, &commands.each_ref().map(String::as_str), 0).await?;
-            ensure!(Conn::new(proxy.clone()).await?.query_first("SELECT @@port").await? == Some(side));
+            ensure!(
+                Conn::new(proxy.clone()).await?.query_first("SELECT @@port").await? == Some(side)
+            );
             let n_before = acknowledged.borrow().len();
-            tokio::time::timeout(LIMIT, acknowledged.wait_for(|ids| ids.len() > n_before + 10)).await??;
+            tokio::time::timeout(LIMIT, acknowledged.wait_for(|ids| ids.len() > n_before + 10))
+                .await??;
         }
         let ids = acknowledged.borrow().clone();
         drop(acknowledged);
@@ -274,7 +341,8 @@ async fn the_haproxy_recipe_moves_an_application_there_and_back() -> Result<()> 
     };
     let ((), ids) = tokio::try_join!(application, Box::pin(operator))?;
     shop.same().await?;
-    let stored: Vec<u32> = shop.source.root().await?.query("SELECT id FROM shop.orders WHERE id > 0").await?;
+    let stored: Vec<u32> =
+        shop.source.root().await?.query("SELECT id FROM shop.orders WHERE id > 0").await?;
     let lost: Vec<_> = ids.iter().filter(|id| !stored.contains(id)).collect();
     ensure!(lost.is_empty(), "acknowledged rows are lost: {lost:?}");
     Ok(())

@@ -1,4 +1,5 @@
-//! A cutover or rollback that reaches its limit, or loses dmctl or its master, before and after the commit point.
+//! A cutover or rollback that reaches its limit, or loses dmctl or its master, before and after the
+//! commit point.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, process::Process, wait};
@@ -21,13 +22,17 @@ async fn begin(env: &Environment, server: &Server) -> Result<Process> {
 }
 
 async fn stall(env: &Environment, verb: &str, server: &Server) -> Result<Process> {
-    let line = format!("--master-addr={} {verb} lib --max-downtime 80s", env.cluster.master_addrs().join(","));
+    let line = format!(
+        "--master-addr={} {verb} lib --max-downtime 80s",
+        env.cluster.master_addrs().join(",")
+    );
     let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
     // The tests themselves may run under `nohup`.
     let name = format!("dmctl-{}", rand::random::<u32>());
     let wrapper = ["env", "--default-signal=HUP"].map(str::to_owned);
     let dmctl = Process::start_under(env.folder.path(), &name, &wrapper, "dmctl", &args, &[])?;
-    let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+    let waiting =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
     wait::until("the wait for the reader", SOON, || async {
         ensure!(server.number(waiting).await? > 0, "{}", dmctl.log_tail(99));
         Ok(Some(()))
@@ -44,10 +49,13 @@ fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The application writes to the source even while `reader` lasts. Afterwards the task replicates again.
+/// The application writes to the source even while `reader` lasts. Afterwards the task replicates
+/// again.
 async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<()> {
-    wait::until("a writable source", SOON, || async { Ok(application_writes(&env.maria, "lib").await?.then_some(())) })
-        .await?;
+    wait::until("a writable source", SOON, || async {
+        Ok(application_writes(&env.maria, "lib").await?.then_some(()))
+    })
+    .await?;
     reader.query_drop("COMMIT").await?;
     wait::until("the end of the undo", SOON, || async {
         let status = &env.json("cutover status lib").await?["cutover"];
@@ -55,18 +63,24 @@ async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<(
         Ok(Some(()))
     })
     .await?;
-    let triggers = "SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'moved'";
+    let triggers =
+        "SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'moved'";
     ensure!(env.target.number(triggers).await? == 0);
     converges(env).await
 }
 
 /// A trigger on both sides would double the rows of `audit`.
 async fn converges(env: &Environment) -> Result<()> {
-    let rows = |db: &str| format!("SELECT CONCAT(COUNT(*), ' ', (SELECT COUNT(*) FROM {db}.book)) FROM {db}.audit");
+    let rows = |db: &str| {
+        format!("SELECT CONCAT(COUNT(*), ' ', (SELECT COUNT(*) FROM {db}.book)) FROM {db}.audit")
+    };
     wait::until("equal tables", SOON, || async {
         let source = env.maria.text(&rows("lib")).await?;
         let target = env.target.text(&rows("moved")).await?;
-        ensure!(source == target && source.split_once(' ').is_some_and(|(a, b)| a == b), "{source}, {target}");
+        ensure!(
+            source == target && source.split_once(' ').is_some_and(|(a, b)| a == b),
+            "{source}, {target}"
+        );
         Ok(Some(()))
     })
     .await
@@ -86,15 +100,21 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
         let report = env.json("cutover lib --max-downtime 5s").await?;
         let summary = report["msg"].as_str().unwrap_or_default();
         ensure!(
-            summary.contains("limit of 5 s") && summary.contains("metadata lock") && summary.contains("log_book"),
+            summary.contains("limit of 5 s")
+                && summary.contains("metadata lock")
+                && summary.contains("log_book"),
             "{report}"
         );
-        ensure!(summary.contains("open transactions in") && summary.contains("of root from"), "{report}");
+        ensure!(
+            summary.contains("open transactions in") && summary.contains("of root from"),
+            "{report}"
+        );
         Ok(())
     };
     let undone = async {
         wait::until("the undo", SOON, || async {
-            Ok((env.json("cutover status lib").await?["cutover"]["cause"] == "timed-out").then_some(()))
+            Ok((env.json("cutover status lib").await?["cutover"]["cause"] == "timed-out")
+                .then_some(()))
         })
         .await?;
         is_undone(&env, held, "timed-out").await
@@ -102,7 +122,10 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
     tokio::try_join!(limited, undone)?;
 
     let rehearsal = env.cutover("rehearse lib", &[]).await?;
-    ensure!(rehearsal["msg"].as_str().is_some_and(|it| it.contains("Writes were paused for")), "{rehearsal}");
+    ensure!(
+        rehearsal["msg"].as_str().is_some_and(|it| it.contains("Writes were paused for")),
+        "{rehearsal}"
+    );
     is_undone(&env, reader(&env.target, "moved.book").await?, "rehearsed").await?;
 
     let held = reader(&env.target, "moved.book").await?;
@@ -131,15 +154,21 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
         is_undone(&env, held, "leader-changed").await?;
     }
 
-    // A script that switches the application after dmctl must not wait for a reader of the former source.
+    // A script that switches the application after dmctl must not wait for a reader of the former
+    // source.
     let _held = reader(&env.maria, "lib.book").await?;
     let report = env.cutover("lib --max-downtime 10s", &[]).await?;
-    ensure!(report["cutover"]["stage"] == "Committed" && application_writes(&env.target, "moved").await?, "{report}");
+    ensure!(
+        report["cutover"]["stage"] == "Committed"
+            && application_writes(&env.target, "moved").await?,
+        "{report}"
+    );
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_it_afterwards() -> Result<()> {
+async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_it_afterwards()
+-> Result<()> {
     let mut env = start(3).await?;
     let held = reader(&env.target, "moved.book").await?;
     let dmctl = begin(&env, &env.target).await?;
@@ -157,34 +186,52 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     env.cluster.process(&leader)?.kill()?;
     held.query_drop("COMMIT").await.context("end the reader")?;
     exits(dmctl, 0, "dmctl rollback lib")?;
-    ensure!(!application_writes(&env.maria, "lib").await? && application_writes(&env.target, "moved").await?);
+    ensure!(
+        !application_writes(&env.maria, "lib").await?
+            && application_writes(&env.target, "moved").await?
+    );
     converges(&env).await?;
     ensure!(
-        env.json("cutover forget lib").await?["msg"].as_str().is_some_and(|it| it.contains("stop that task first"))
+        env.json("cutover forget lib").await?["msg"]
+            .as_str()
+            .is_some_and(|it| it.contains("stop that task first"))
     );
 
-    // The trigger of the cutover's time no longer fits the source, which must become writable nevertheless.
-    env.target.execute(&["DROP TRIGGER moved.log_book", "RENAME TABLE moved.book TO moved.volume"]).await?;
-    wait::until("the RENAME", SOON, || async { env.maria.number("SELECT COUNT(*) FROM lib.volume").await.map(Some) })
+    // The trigger of the cutover's time no longer fits the source, which must become writable
+    // nevertheless.
+    env.target
+        .execute(&["DROP TRIGGER moved.log_book", "RENAME TABLE moved.book TO moved.volume"])
         .await?;
+    wait::until("the RENAME", SOON, || async {
+        env.maria.number("SELECT COUNT(*) FROM lib.volume").await.map(Some)
+    })
+    .await?;
     env.target.kill();
     let report = env.json("rollback lib --yes").await?;
-    ensure!(report["result"] == true && report["cutover"]["findings"][0]["code"] == 61605, "{report}");
+    ensure!(
+        report["result"] == true && report["cutover"]["findings"][0]["code"] == 61605,
+        "{report}"
+    );
     env.maria.execute(&["RENAME TABLE lib.volume TO lib.book"]).await?;
     ensure!(application_writes(&env.maria, "lib").await?);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_is_repeated() -> Result<()> {
+async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_is_repeated()
+-> Result<()> {
     let mut env = start(1).await?;
     env.cutover("lib", &[]).await?;
     env.cluster.dmctl().ok(&["pause-task", "lib-back"]).await?;
     ensure!(application_writes(&env.target, "moved").await?);
     env.move_application("rollback lib --max-downtime 1ms", &[62426]).await?;
-    ensure!(env.cluster.dmctl().json(&["query-status", "lib-back"]).await?["result"] == true, "something was changed");
+    ensure!(
+        env.cluster.dmctl().json(&["query-status", "lib-back"]).await?["result"] == true,
+        "something was changed"
+    );
 
-    // The rows are repaired and the target is blocked when the former source's trigger waits for this reader.
+    // The rows are repaired and the target is blocked when the former source's trigger waits for
+    // this reader.
     let mut held = reader(&env.maria, "lib.book").await?;
     let dmctl = stall(&env, "rollback", &env.maria).await?;
     ensure!(!application_writes(&env.target, "moved").await?);
@@ -192,7 +239,10 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
     env.cluster.start_master("master1")?;
     held.query_drop("COMMIT").await?;
     exits(dmctl, 1, "leader-changed")?;
-    ensure!(application_writes(&env.target, "moved").await? && !application_writes(&env.maria, "lib").await?);
+    ensure!(
+        application_writes(&env.target, "moved").await?
+            && !application_writes(&env.maria, "lib").await?
+    );
     let refusal = env.json("rollback lib --method discard --yes").await?;
     ensure!(refusal["msg"].to_string().contains("62425"), "{refusal}");
 
@@ -200,7 +250,13 @@ async fn a_repair_that_loses_its_leader_keeps_the_former_source_closed_until_it_
     ensure!(report["cutover"]["rollback"] == "compare", "{report}");
     ensure!(report["cutover"]["nextSteps"].to_string().contains("--start-over"), "{report}");
     converges(&env).await?;
-    ensure!(application_writes(&env.maria, "lib").await? && !application_writes(&env.target, "moved").await?);
-    ensure!(env.maria.number("SELECT COUNT(*) FROM lib.audit").await? == 4, "the trigger has not returned");
+    ensure!(
+        application_writes(&env.maria, "lib").await?
+            && !application_writes(&env.target, "moved").await?
+    );
+    ensure!(
+        env.maria.number("SELECT COUNT(*) FROM lib.audit").await? == 4,
+        "the trigger has not returned"
+    );
     Ok(())
 }

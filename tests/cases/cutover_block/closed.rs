@@ -25,13 +25,20 @@ async fn start(kind: ServerKind) -> Result<(Server, Server)> {
 /// The block has no reverse task, as for every TiDB target.
 async fn survives_a_restart(kind: ServerKind, options: Options) -> Result<()> {
     let (mut source, target) = start(kind).await?;
-    let attempt = Shop::reset(&source, &target).await?.assess_as("dm", options, false).await?.finds(&[])?;
+    let attempt =
+        Shop::reset(&source, &target).await?.assess_as("dm", options, false).await?.finds(&[])?;
     let attempt = attempt.plans(BlockKind::Server, &["account app@% locked", "read_only on"])?;
     attempt.impose().await?;
     source.restart().await?;
     ensure!(source.number("SELECT @@read_only").await? == 0);
     let login = Conn::new(source.opts_as("app", "dm")).await.err();
-    ensure!(matches!(&login, Some(mysql_async::Error::Server(it)) if ACCOUNT_LOCKED.contains(&it.code)), "{login:?}");
+    ensure!(
+        matches!(
+            &login,
+            Some(mysql_async::Error::Server(it)) if ACCOUNT_LOCKED.contains(&it.code)
+        ),
+        "{login:?}"
+    );
     attempt.lift().await?;
     Ok(Conn::new(source.opts_as("app", "dm")).await?.query_drop(INCREMENT).await?)
 }
@@ -59,7 +66,8 @@ async fn readers(shop: &Shop<'_>, user: &str, starts_reverse: bool) -> Result<It
 }
 
 async fn readers_are_named(kind: ServerKind) -> Result<()> {
-    const N_READERS: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+    const N_READERS: &str =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
     let (source, target) = start(kind).await?;
     let shop = Shop::reset(&source, &target).await?;
     shop.add_lean().await?;
@@ -71,21 +79,29 @@ async fn readers_are_named(kind: ServerKind) -> Result<()> {
     // The replica shares DM's user.
     let _replica = replica::start(&source).await?;
     let _client = read_binlog(&source, "lean", 71).await?;
-    let names_both = |text: &str| text.contains("with server_id 3") && text.contains(" of lean from ");
+    let names_both =
+        |text: &str| text.contains("with server_id 3") && text.contains(" of lean from ");
     wait::until("both readers", SOON, || async {
         let item = readers(&shop, "dm", false).await?;
         let finding = item.findings.first().context("a finding")?;
         ensure!(
-            (finding.severity, finding.code) == (Severity::Warning, 62602) && names_both(&finding.text),
+            (finding.severity, finding.code) == (Severity::Warning, 62602)
+                && names_both(&finding.text),
             "{item:?}"
         );
         Ok(Some(()))
     })
     .await?;
     let fed = readers(&shop, "dm", true).await?;
-    ensure!(fed.findings.is_empty() && fed.summary.contains("until the reverse task is stopped"), "{fed:?}");
+    ensure!(
+        fed.findings.is_empty() && fed.summary.contains("until the reverse task is stopped"),
+        "{fed:?}"
+    );
     let hidden = readers(&shop, "lean", true).await?;
-    ensure!(matches!(&hidden.findings[..], [it] if it.code == 62603 && it.command.contains("PROCESS")), "{hidden:?}");
+    ensure!(
+        matches!(&hidden.findings[..], [it] if it.code == 62603 && it.command.contains("PROCESS")),
+        "{hidden:?}"
+    );
     Ok(())
 }
 

@@ -1,4 +1,5 @@
-//! A source with the database `shop`, an application that writes to it, and the calls that a cutover makes.
+//! A source with the database `shop`, an application that writes to it, and the calls that a
+//! cutover makes.
 
 use std::{
     sync::{
@@ -69,7 +70,8 @@ impl<'a> Shop<'a> {
     /// Another application's database and account.
     pub(crate) async fn add_crm(&self) -> Result<()> {
         let account = ["CREATE USER crm IDENTIFIED BY 'dm'", "GRANT ALL ON crm.* TO crm"];
-        self.run(&[&["CREATE DATABASE crm", "CREATE TABLE crm.t (n INT)"][..], &account].concat()).await
+        self.run(&[&["CREATE DATABASE crm", "CREATE TABLE crm.t (n INT)"][..], &account].concat())
+            .await
     }
 
     /// An account for DM with the privileges of replication, and none for a block.
@@ -85,21 +87,28 @@ impl<'a> Shop<'a> {
 
     /// Waits until `sql` returns at least `least`.
     pub(crate) async fn has(&self, what: &str, sql: &str, least: u64) -> Result<()> {
-        wait::until(what, SOON, || async { Ok((self.source.number(sql).await? >= least).then_some(())) }).await
+        wait::until(what, SOON, || async {
+            Ok((self.source.number(sql).await? >= least).then_some(()))
+        })
+        .await
     }
 
     /// A session whose default database is `schema`.
     pub(crate) async fn login(&self, user: &str, schema: Option<&str>) -> Result<Conn> {
-        Ok(Conn::new(OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(schema)).await?)
+        Ok(Conn::new(OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(schema))
+            .await?)
     }
 
     /// A session of `app` that has run `statement` in a transaction, for a block to kill.
     ///
-    /// KILL in MySQL 5.7 closes the session's file descriptor. If a new connection gets that descriptor before the killed
-    /// thread runs, the thread sleeps with its locks until `wait_timeout`, and the next [`Shop::reset`] waits for it.
+    /// KILL in MySQL 5.7 closes the session's file descriptor. If a new connection gets that
+    /// descriptor before the killed thread runs, the thread sleeps with its locks until
+    /// `wait_timeout`, and the next [`Shop::reset`] waits for it.
     pub(crate) async fn begin(&self, statement: &str) -> Result<Conn> {
         let mut session = self.login("app", None).await?;
-        session.query_drop(format!("SET wait_timeout = {}; BEGIN; {statement}", SOON.as_secs())).await?;
+        session
+            .query_drop(format!("SET wait_timeout = {}; BEGIN; {statement}", SOON.as_secs()))
+            .await?;
         Ok(session)
     }
 
@@ -112,21 +121,37 @@ impl<'a> Shop<'a> {
         self.assess_as("dm", options, true).await
     }
 
-    pub(crate) async fn assess_as(&self, user: &str, options: Options, starts_reverse: bool) -> Result<Attempt> {
+    pub(crate) async fn assess_as(
+        &self,
+        user: &str,
+        options: Options,
+        starts_reverse: bool,
+    ) -> Result<Attempt> {
         let (migration, progress) = migration(user, self.source, self.target, options)?;
         let inventory = ok(Inventory::read(&migration).await)?;
-        let assessment = ok(sendable(write_block::assess(&migration, &inventory, starts_reverse)).await)?;
+        let assessment =
+            ok(sendable(write_block::assess(&migration, &inventory, starts_reverse)).await)?;
         Ok(Attempt { migration, assessment, progress })
     }
 
-    /// Four sessions that repeat `BEGIN`, `n_updates` updates of one row with 20 ms after each, and `COMMIT`.
-    pub(crate) async fn start_application(&self, user: &str, n_updates: u64) -> Result<Application> {
+    /// Four sessions that repeat `BEGIN`, `n_updates` updates of one row with 20 ms after each, and
+    /// `COMMIT`.
+    pub(crate) async fn start_application(
+        &self,
+        user: &str,
+        n_updates: u64,
+    ) -> Result<Application> {
         let mut application = Application { sessions: JoinSet::new(), n_commits: Arc::default() };
         for _ in 0..4 {
-            let opts = OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(Some("shop"));
+            let opts =
+                OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(Some("shop"));
             // A killed thread of MySQL 5.7 can keep its row lock for this long: see `begin`.
             let opts = opts.init(vec!["SET wait_timeout = 3"]);
-            application.sessions.spawn(write_for_ever(opts, n_updates, application.n_commits.clone()));
+            application.sessions.spawn(write_for_ever(
+                opts,
+                n_updates,
+                application.n_commits.clone(),
+            ));
         }
         application.await_commits().await?;
         Ok(application)
@@ -152,7 +177,8 @@ impl Attempt {
 
     /// Fails unless the block has this kind and these restrictions.
     pub(crate) fn plans(self, kind: BlockKind, restrictions: &[&str]) -> Result<Self> {
-        let mut planned: Vec<String> = self.block().restrictions.iter().map(write_block::describe).collect();
+        let mut planned: Vec<String> =
+            self.block().restrictions.iter().map(write_block::describe).collect();
         // Only MySQL has it.
         planned.retain(|it| it != "super_read_only on");
         ensure!(self.block().kind == kind && planned == restrictions, "{:#?}", self.assessment);
@@ -169,22 +195,34 @@ impl Attempt {
         let mut session = self.session().await?;
         let mut watch = ok(sendable(Watch::connect(migration)).await)?;
         let outage = sendable(async {
-            write_block::impose(migration, &migration.sources[0], &mut session, self.block(), None).await?;
+            write_block::impose(migration, &migration.sources[0], &mut session, self.block(), None)
+                .await?;
             let sources = watch.mark(migration).await?;
             watch.verify(migration, &self.assessment.blocks).await.map(|()| sources)
         });
-        let sources = tokio::time::timeout(SOON, outage).await.with_context(|| self.progress.borrow().clone())?;
+        let sources = tokio::time::timeout(SOON, outage)
+            .await
+            .with_context(|| self.progress.borrow().clone())?;
         Ok((watch, CommitPoint { sources: ok(sources)?, ..CommitPoint::default() }))
     }
 
     pub(crate) async fn admit_reverse(&self) -> Result<()> {
-        ok(sendable(write_block::admit_reverse(&mut self.session().await?, self.block(), &[].into())).await)
+        ok(sendable(write_block::admit_reverse(
+            &mut self.session().await?,
+            self.block(),
+            &[].into(),
+        ))
+        .await)
     }
 
     /// Twice, as after a change of the leader.
     pub(crate) async fn lift(&self) -> Result<()> {
         for _ in 0..2 {
-            ok(sendable(write_block::lift(&mut self.session().await?, &self.block().restrictions)).await)?;
+            ok(sendable(write_block::lift(
+                &mut self.session().await?,
+                &self.block().restrictions,
+            ))
+            .await)?;
         }
         Ok(())
     }
@@ -197,7 +235,8 @@ impl Application {
 
     pub(crate) async fn await_commits(&self) -> Result<()> {
         let enough = self.n_commits() + 5;
-        wait::until("commits", SOON, || async { Ok((self.n_commits() >= enough).then_some(())) }).await
+        wait::until("commits", SOON, || async { Ok((self.n_commits() >= enough).then_some(())) })
+            .await
     }
 
     pub(crate) async fn stop(mut self) {
@@ -212,9 +251,18 @@ pub(crate) fn migration(
     options: Options,
 ) -> Result<(Migration, watch::Receiver<String>)> {
     let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
-        + "mysql-instances: [{source-id: s1, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [shop]}}";
-    let source = config_text::source("s1", &config_text::database_at("127.0.0.1", source.port(), user), false);
-    let subtask = SubtaskConfig::resolve(&TaskConfig::parse(&task)?.0, &SourceConfig::parse(&source)?.0, None)?;
+        + "mysql-instances: [{source-id: s1, block-allow-list: b}]\n\
+           block-allow-list: {b: {do-dbs: [shop]}}";
+    let source = config_text::source(
+        "s1",
+        &config_text::database_at("127.0.0.1", source.port(), user),
+        false,
+    );
+    let subtask = SubtaskConfig::resolve(
+        &TaskConfig::parse(&task)?.0,
+        &SourceConfig::parse(&source)?.0,
+        None,
+    )?;
     let (progress_tx, progress_rx) = watch::channel(String::new());
     Ok((Migration::new(vec![subtask], options, progress_tx)?.context("a subtask")?, progress_rx))
 }
@@ -225,7 +273,9 @@ pub(crate) fn with(kind: BlockKind) -> Options {
 
 /// The error has the code of each finding.
 pub(crate) fn ok<T>(result: dm_cutover::Result<T>) -> Result<T> {
-    result.map_err(|failure| anyhow!("{:?}: {failure}", failure.0.iter().map(|it| it.code).collect::<Vec<_>>()))
+    result.map_err(|failure| {
+        anyhow!("{:?}: {failure}", failure.0.iter().map(|it| it.code).collect::<Vec<_>>())
+    })
 }
 
 pub(crate) fn fails<T>(result: Result<T>, code: u32) -> Result<()> {

@@ -18,7 +18,10 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
     for n_updates in [1, 2] {
         let before = shop.counter().await?;
         let application = shop.start_application("app", n_updates).await?;
-        let kinds = [(BlockKind::Accounts, &[APP_LOCKED][..]), (BlockKind::Server, &[APP_LOCKED, "read_only on"])];
+        let kinds = [
+            (BlockKind::Accounts, &[APP_LOCKED][..]),
+            (BlockKind::Server, &[APP_LOCKED, "read_only on"]),
+        ];
         for (kind, restrictions) in kinds {
             let attempt = shop.assess(with(kind)).await?.finds(&[])?.plans(kind, restrictions)?;
             let (mut watch, _) = attempt.impose().await?;
@@ -28,7 +31,9 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
             ok(watch.verify(&attempt.migration, &attempt.assessment.blocks).await)?;
             attempt.admit_reverse().await?;
             // No row lock is left for the reverse task to wait for.
-            shop.source.execute(&["SET innodb_lock_wait_timeout = 10", "SELECT * FROM shop.t FOR UPDATE"]).await?;
+            shop.source
+                .execute(&["SET innodb_lock_wait_timeout = 10", "SELECT * FROM shop.t FOR UPDATE"])
+                .await?;
             ensure!(shop.counter().await? == blocked);
             attempt.lift().await?;
             application.await_commits().await?;
@@ -61,15 +66,21 @@ pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<(
 
     // In a rollback, this server is the target.
     let (back, _) = migration("dm", shop.target, shop.source, Options::default())?;
-    let (inherited, findings) =
-        ok(sendable(write_block::assess_target(&back, attempt.block().restrictions.clone())).await)?;
+    let (inherited, findings) = ok(sendable(write_block::assess_target(
+        &back,
+        attempt.block().restrictions.clone(),
+    ))
+    .await)?;
     ensure!(findings.is_empty() && inherited == attempt.block().restrictions[..2], "{inherited:?}");
     let mut session = attempt.session().await?;
     ok(write_block::lift(&mut session, &inherited).await)?;
     application.await_commits().await?;
     application.stop().await;
     ok(sendable(write_block::reimpose(&mut session, &inherited)).await)?;
-    ensure!(shop.login("app", None).await.is_err() && shop.source.number("SELECT @@read_only").await? == 1);
+    ensure!(
+        shop.login("app", None).await.is_err()
+            && shop.source.number("SELECT @@read_only").await? == 1
+    );
     Ok(())
 }
 
@@ -86,7 +97,12 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     if shop.source.version() == Version::MYSQL_5_7 {
         shop.run(&["GRANT DELETE ON `sh%`.* TO member"]).await?;
     } else {
-        shop.run(&["CREATE ROLE clerk", "GRANT DELETE ON `sh%`.* TO clerk", "GRANT clerk TO member"]).await?;
+        shop.run(&[
+            "CREATE ROLE clerk",
+            "GRANT DELETE ON `sh%`.* TO clerk",
+            "GRANT clerk TO member",
+        ])
+        .await?;
     }
     let server = shop.assess(with(BlockKind::Server)).await?.finds(&[61501])?;
     ensure!(server.assessment.item.findings[0].text.ends_with("would also stop database `crm`"));
@@ -99,9 +115,15 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     let attempt = shop.assess(options).await?.finds(&[])?.plans(BlockKind::Accounts, &locks)?;
     let end = attempt.session().await?.binlog_end().await?;
     let (mut watch, _) = attempt.impose().await?;
-    ensure!(attempt.session().await?.binlog_end().await? == end, "the locks have reached the binlog");
+    ensure!(
+        attempt.session().await?.binlog_end().await? == end,
+        "the locks have reached the binlog"
+    );
     other
-        .query_drop("COMMIT; XA START 'x'; INSERT INTO t VALUES (2); XA END 'x'; XA PREPARE 'x'; XA COMMIT 'x'")
+        .query_drop(
+            "COMMIT; XA START 'x'; INSERT INTO t VALUES (2); XA END 'x'; XA PREPARE 'x'; \
+             XA COMMIT 'x'",
+        )
         .await?;
     ok(watch.verify(&attempt.migration, &attempt.assessment.blocks).await)?;
     attempt.lift().await?;
@@ -113,21 +135,28 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     ensure!(both.assessment.item.findings[0].text.contains("account crm@%"));
     other.disconnect().await?;
     shop.assess(only("app@%")).await?.finds(&[61510])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
-    ensure!(shop.assess(only("ap")).await?.assessment.item.findings.iter().any(|it| it.code == 61505));
+    ensure!(
+        shop.assess(only("ap")).await?.assessment.item.findings.iter().any(|it| it.code == 61505)
+    );
     Ok(())
 }
 
-pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(shop: &Shop<'_>) -> Result<()> {
-    shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;
+pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(
+    shop: &Shop<'_>,
+) -> Result<()> {
+    shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"])
+        .await?;
     let mut dba = shop.login("dba", None).await?;
-    let attempt = shop.assess(only("app")).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
+    let attempt =
+        shop.assess(only("app")).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
     attempt.impose().await?;
     attempt.lift().await?;
     dba.query_drop("USE shop").await?;
     shop.assess(Options::default()).await?.finds(&[61502])?;
     fails(attempt.impose().await, 61502)?;
     attempt.lift().await?;
-    let named = Options { accounts: vec!["dba".to_owned(), "app".to_owned()], ..Options::default() };
+    let named =
+        Options { accounts: vec!["dba".to_owned(), "app".to_owned()], ..Options::default() };
     let attempt = shop.assess(named).await?.finds(&[])?;
     attempt.impose().await?;
     ensure!(dba.ping().await.is_err());
@@ -173,8 +202,12 @@ pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()>
         attempt.lift().await?;
         application.await_commits().await?;
         let sql = format!("SHOW BINLOG EVENTS IN '{}' FROM {}", start.file, start.offset);
-        let logged: Vec<(String, u64, String, u64, u64, String)> = shop.source.root().await?.query(sql).await?;
-        ensure!(!logged.is_empty() && !logged.iter().any(|(.., info)| info.contains("ALTER")), "{logged:?}");
+        let logged: Vec<(String, u64, String, u64, u64, String)> =
+            shop.source.root().await?.query(sql).await?;
+        ensure!(
+            !logged.is_empty() && !logged.iter().any(|(.., info)| info.contains("ALTER")),
+            "{logged:?}"
+        );
     }
     application.stop().await;
     Ok(())

@@ -10,11 +10,17 @@ use mysql_async::prelude::Queryable;
 use crate::cutover_block::fixture::{INCREMENT, Shop, ok, with};
 
 fn naming(accounts: &str) -> Options {
-    Options { accounts: accounts.split(',').map(str::to_owned).collect(), ..with(BlockKind::Accounts) }
+    Options {
+        accounts: accounts.split(',').map(str::to_owned).collect(),
+        ..with(BlockKind::Accounts)
+    }
 }
 
-pub(crate) async fn the_operator_decides_whether_an_administrator_is_the_application(shop: &Shop<'_>) -> Result<()> {
-    shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;
+pub(crate) async fn the_operator_decides_whether_an_administrator_is_the_application(
+    shop: &Shop<'_>,
+) -> Result<()> {
+    shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"])
+        .await?;
     shop.assess(with(BlockKind::Server)).await?.finds(&[61515])?;
     let undecided = shop.assess(with(BlockKind::Accounts)).await?.finds(&[61515])?;
     let choices = undecided.commands().into_iter().filter_map(|it| it.split_once(" --accounts "));
@@ -29,7 +35,9 @@ pub(crate) async fn the_operator_decides_whether_an_administrator_is_the_applica
     Ok(())
 }
 
-pub(crate) async fn root_is_suspected_of_writes_that_no_session_explains(shop: &Shop<'_>) -> Result<()> {
+pub(crate) async fn root_is_suspected_of_writes_that_no_session_explains(
+    shop: &Shop<'_>,
+) -> Result<()> {
     let options = || Options { quiet_ms: 30_000, ..with(BlockKind::Accounts) };
     let cron = async {
         loop {
@@ -62,10 +70,20 @@ pub(crate) async fn the_session_of_a_dropped_account_is_an_intruder(shop: &Shop<
     let migration = &earlier.migration;
     let blocks = &earlier.assessment.blocks;
     let mut watch = ok(Watch::connect(migration).await)?;
-    ok(write_block::impose(migration, &migration.sources[0], &mut earlier.session().await?, &blocks[0], None).await)?;
+    ok(write_block::impose(
+        migration,
+        &migration.sources[0],
+        &mut earlier.session().await?,
+        &blocks[0],
+        None,
+    )
+    .await)?;
     ok(watch.mark(migration).await)?;
     let findings = watch.verify(migration, blocks).await.err().map(|it| it.0).unwrap_or_default();
-    ensure!(matches!(&findings[..], [it] if it.code == 61502 && it.command == kill), "{findings:?}");
+    ensure!(
+        matches!(&findings[..], [it] if it.code == 61502 && it.command == kill),
+        "{findings:?}"
+    );
     shop.run(&[&kill]).await?;
     ok(watch.verify(migration, blocks).await)?;
     ensure!(pooled.query_drop(INCREMENT).await.is_err());

@@ -35,7 +35,8 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
     let migration = &attempt.migration;
     let (_, point) = attempt.impose().await?;
     // More than a page of events, in two files, as the reverse task writes them.
-    let fenced = format!("BEGIN; UPDATE dm_meta.dm_progress SET n = n + 1; {INCREMENT}; COMMIT;").repeat(150);
+    let fenced = format!("BEGIN; UPDATE dm_meta.dm_progress SET n = n + 1; {INCREMENT}; COMMIT;")
+        .repeat(150);
     let reverse_task = [
         "CREATE DATABASE dm_meta",
         "CREATE TABLE dm_meta.dm_progress (n INT)",
@@ -62,7 +63,10 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
     for watch in [&mut watch, &mut ok(Watch::resume(migration, &point).await)?] {
         let findings = ok(watch.late_writes(migration).await)?;
         let expected = format!("rows of `shop`.`t` at {position}");
-        ensure!(matches!(&findings[..], [it] if it.code == 60970 && it.text.ends_with(&expected)), "{findings:?}");
+        ensure!(
+            matches!(&findings[..], [it] if it.code == 60970 && it.text.ends_with(&expected)),
+            "{findings:?}"
+        );
         ensure!(findings[0].fix.contains("before any `validation repair`"));
         ensure!(ok(watch.late_writes(migration).await)?.is_empty());
     }
@@ -90,8 +94,15 @@ pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result
 
     // The replica has numbered transactions of its own in the default domain.
     primary.execute(&["SET GLOBAL gtid_domain_id = 2"]).await?;
-    primary.execute(&["CREATE DATABASE shop", "CREATE TABLE shop.t SELECT 1 AS id, 0 AS n"]).await?;
-    let start = Inspector::connect(&primary.config()).await?.binlog_end().await?.unwrap_or_default().position;
+    primary
+        .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.t SELECT 1 AS id, 0 AS n"])
+        .await?;
+    let start = Inspector::connect(&primary.config())
+        .await?
+        .binlog_end()
+        .await?
+        .unwrap_or_default()
+        .position;
     let follow = format!(
         "{follow}, MASTER_USER = 'dm', MASTER_PASSWORD = 'dm', MASTER_SSL = 0, \
          MASTER_LOG_FILE = '{}', MASTER_LOG_POS = {}",

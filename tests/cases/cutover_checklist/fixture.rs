@@ -1,4 +1,5 @@
-//! The database `shop`, its copy `moved` in the target, and an operator who does what the findings say.
+//! The database `shop`, its copy `moved` in the target, and an operator who does what the findings
+//! say.
 
 use anyhow::{Context, Result, anyhow, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
@@ -16,10 +17,12 @@ use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use tokio::{process::Command, sync::watch};
 
 const TABLES: [&str; 2] = [
-    "CREATE TABLE customer (id INT PRIMARY KEY, name VARCHAR(20) NOT NULL DEFAULT 'it''s', tags JSON, \
-     seen TIMESTAMP(3) NOT NULL DEFAULT NOW(3) ON UPDATE NOW(3), CONSTRAINT named CHECK (LOWER(name) <> 'x'))",
-    "CREATE TABLE orders (id INT AUTO_INCREMENT PRIMARY KEY, customer_id INT, is_paid TINYINT(1) DEFAULT 0, \
-     note VARCHAR(20), KEY by_note (note), CONSTRAINT buyer FOREIGN KEY (customer_id) REFERENCES customer (id))",
+    "CREATE TABLE customer (id INT PRIMARY KEY, name VARCHAR(20) NOT NULL DEFAULT 'it''s', \
+     tags JSON, seen TIMESTAMP(3) NOT NULL DEFAULT NOW(3) ON UPDATE NOW(3), \
+     CONSTRAINT named CHECK (LOWER(name) <> 'x'))",
+    "CREATE TABLE orders (id INT AUTO_INCREMENT PRIMARY KEY, customer_id INT, \
+     is_paid TINYINT(1) DEFAULT 0, note VARCHAR(20), KEY by_note (note), CONSTRAINT buyer \
+     FOREIGN KEY (customer_id) REFERENCES customer (id))",
 ];
 
 pub(crate) struct Shop<'a> {
@@ -34,7 +37,8 @@ impl<'a> Shop<'a> {
             let database = format!(
                 "DROP USER IF EXISTS app, lean, owner; DROP ROLE IF EXISTS clerk; \
                  DROP DATABASE IF EXISTS {name}; DROP DATABASE IF EXISTS dm_meta; \
-                 CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; USE {name}"
+                 CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; \
+                 USE {name}"
             );
             server.execute_as_root(&[&[database.as_str()][..], &TABLES].concat()).await?;
         }
@@ -71,7 +75,9 @@ impl<'a> Shop<'a> {
         update(&migration, review).await?;
         let mut session = migration.connect_target().await?;
         for role in [Role::Trigger, Role::Event] {
-            for program in review.programs.iter().filter(|it| it.role == role).flat_map(|it| [it, it]) {
+            for program in
+                review.programs.iter().filter(|it| it.role == role).flat_map(|it| [it, it])
+            {
                 ok(checklist::create(&mut session, program).await)?;
             }
         }
@@ -80,7 +86,10 @@ impl<'a> Shop<'a> {
 
     /// The application's session in the target.
     pub(crate) async fn log_in(&self, password: &str) -> Result<Conn> {
-        Ok(Conn::new(OptsBuilder::from_opts(self.target.opts_as("app", password)).db_name(Some("moved"))).await?)
+        Ok(Conn::new(
+            OptsBuilder::from_opts(self.target.opts_as("app", password)).db_name(Some("moved")),
+        )
+        .await?)
     }
 }
 
@@ -95,12 +104,18 @@ pub(crate) fn migration(
     let address = |server: &Server| config_text::database_at("127.0.0.1", server.port(), user);
     let task = format!(
         "{}mysql-instances: [{{source-id: {source_id}, block-allow-list: b, route-rules: [r]}}]\n\
-         block-allow-list: {{b: {{do-dbs: [{from}]}}}}\nroutes: {{r: {{schema-pattern: {from}, target-schema: {to}}}}}",
+         block-allow-list: {{b: {{do-dbs: [{from}]}}}}\n\
+         routes: {{r: {{schema-pattern: {from}, target-schema: {to}}}}}",
         config_text::task_head(task, "all", &address(target))
     );
     let source = config_text::source(source_id, &address(source), false);
-    let subtask = SubtaskConfig::resolve(&TaskConfig::parse(&task)?.0, &SourceConfig::parse(&source)?.0, None)?;
-    Migration::new(vec![subtask], Options::default(), watch::channel(String::new()).0)?.context("a subtask")
+    let subtask = SubtaskConfig::resolve(
+        &TaskConfig::parse(&task)?.0,
+        &SourceConfig::parse(&source)?.0,
+        None,
+    )?;
+    Migration::new(vec![subtask], Options::default(), watch::channel(String::new()).0)?
+        .context("a subtask")
 }
 
 pub(crate) async fn review(migration: &Migration) -> Result<Review> {
@@ -121,20 +136,34 @@ pub(crate) fn item(review: &Review, topic: Topic) -> &Item {
 
 pub(crate) fn expect(review: &Review, topic: Topic, codes: &[u32]) -> Result<()> {
     let item = item(review, topic);
-    ensure!(item.findings.iter().map(|it| it.code).eq(codes.iter().copied()), "expected {codes:?}: {item:#?}");
+    ensure!(
+        item.findings.iter().map(|it| it.code).eq(codes.iter().copied()),
+        "expected {codes:?}: {item:#?}"
+    );
     Ok(())
 }
 
-/// Runs an item's shell commands, and as root the statements that are for `server`. A new password is `new`.
+/// Runs an item's shell commands, and as root the statements that are for `server`. A new password
+/// is `new`.
 pub(crate) async fn obey(review: &Review, topic: Topic, server: &Server) -> Result<()> {
-    for command in item(review, topic).findings.iter().map(|it| &it.command).filter(|it| !it.is_empty()) {
-        let Some((address, statements)) = command.strip_prefix("-- on ").and_then(|it| it.split_once('\n')) else {
+    for command in
+        item(review, topic).findings.iter().map(|it| &it.command).filter(|it| !it.is_empty())
+    {
+        let Some((address, statements)) =
+            command.strip_prefix("-- on ").and_then(|it| it.split_once('\n'))
+        else {
             ensure!(command.contains("mysql --binary-mode"), "it names no server: {command}");
             run_in_shell(review, command).await?;
             continue;
         };
-        for line in statements.lines().filter(|_| address == format!("127.0.0.1:{}", server.port())) {
-            server.root().await?.query_drop(line.replace("<password>", "'new'")).await.context(line.to_owned())?;
+        for line in statements.lines().filter(|_| address == format!("127.0.0.1:{}", server.port()))
+        {
+            server
+                .root()
+                .await?
+                .query_drop(line.replace("<password>", "'new'"))
+                .await
+                .context(line.to_owned())?;
         }
     }
     Ok(())
@@ -146,7 +175,10 @@ pub(crate) async fn run_in_shell(review: &Review, command: &str) -> Result<()> {
     for (name, text) in &review.scripts {
         std::fs::write(folder.path().join(format!("shop-{name}.sql")), text)?;
     }
-    let line = format!("mysql() {{ mariadb --no-defaults \"$@\"; }}; {}", command.replace(" -u root -p", " -u root"));
+    let line = format!(
+        "mysql() {{ mariadb --no-defaults \"$@\"; }}; {}",
+        command.replace(" -u root -p", " -u root")
+    );
     let output = Command::new("sh").args(["-c", &line]).current_dir(folder.path()).output().await?;
     ensure!(output.status.success(), "{command}: {output:?}\n{:#?}", review.scripts);
     Ok(())
@@ -154,5 +186,7 @@ pub(crate) async fn run_in_shell(review: &Review, command: &str) -> Result<()> {
 
 /// The error has the code of each finding.
 pub(crate) fn ok<T>(result: dm_cutover::Result<T>) -> Result<T> {
-    result.map_err(|failure| anyhow!("{:?}: {failure}", failure.0.iter().map(|it| it.code).collect::<Vec<_>>()))
+    result.map_err(|failure| {
+        anyhow!("{:?}: {failure}", failure.0.iter().map(|it| it.code).collect::<Vec<_>>())
+    })
 }

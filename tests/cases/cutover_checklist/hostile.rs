@@ -1,4 +1,5 @@
-//! Text from a hostile source runs only as the one definition that its own server has stored (ADR 72).
+//! Text from a hostile source runs only as the one definition that its own server has stored
+//! (ADR 72).
 
 use anyhow::{Context, Result, ensure};
 use dm_cutover::checklist::{check_object, create, remove};
@@ -73,9 +74,15 @@ async fn a_second_statement_never_runs(server: &Server) -> Result<()> {
     };
     for sql in creations.into_iter().take(if session.facts().is_tidb { 1 } else { usize::MAX }) {
         for (sql_mode, tail) in attacks {
-            let definition =
-                Definition { sql: format!("{sql}{tail}"), sql_mode: sql_mode.into(), ..Definition::default() };
-            ensure!(check_object(&mut session, "a", &definition).await?.is_some(), "{definition:?}");
+            let definition = Definition {
+                sql: format!("{sql}{tail}"),
+                sql_mode: sql_mode.into(),
+                ..Definition::default()
+            };
+            ensure!(
+                check_object(&mut session, "a", &definition).await?.is_some(),
+                "{definition:?}"
+            );
             ensure!(create(&mut session, &program(&definition)).await.is_err(), "{definition:?}");
         }
         let definition = Definition { sql: sql.into(), ..Definition::default() };
@@ -105,17 +112,30 @@ async fn triggers_are_read_as_by_their_server(server: &Server) -> Result<()> {
         ("utf8mb4", b"HEX(_binary'\xff')", false),
     ];
     for (names, value, is_restorable) in cases {
-        author.query_drop(format!("DROP TRIGGER IF EXISTS g; TRUNCATE t; SET NAMES {names}")).await?;
-        let sql = [b"CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.v = ", value].concat();
+        author
+            .query_drop(format!("DROP TRIGGER IF EXISTS g; TRUNCATE t; SET NAMES {names}"))
+            .await?;
+        let sql =
+            [b"CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.v = ", value].concat();
         match author.query_drop(sql).await {
             // MySQL 8 cannot store some of these texts in its data dictionary.
-            Err(mysql_async::Error::Server(error)) if error.code == 3507 && !is_restorable => continue,
+            Err(mysql_async::Error::Server(error)) if error.code == 3507 && !is_restorable => {
+                continue;
+            }
             created => created?,
         }
         let found = review(&migration).await.with_context(|| value.escape_ascii().to_string())?;
-        ensure!(found.irreversible.is_empty() == is_restorable, "{}: {:?}", value.escape_ascii(), found.irreversible);
+        ensure!(
+            found.irreversible.is_empty() == is_restorable,
+            "{}: {:?}",
+            value.escape_ascii(),
+            found.irreversible
+        );
         let roles: Vec<Role> = found.programs.iter().map(|it| it.role).collect();
-        ensure!(roles == if is_restorable { &[Role::Trigger, Role::SourceTrigger][..] } else { &[] }, "{roles:?}");
+        ensure!(
+            roles == if is_restorable { &[Role::Trigger, Role::SourceTrigger][..] } else { &[] },
+            "{roles:?}"
+        );
         let Some(trigger) = found.programs.last() else { continue };
         server.execute(&["INSERT INTO b.t VALUES ('')"]).await?;
         ok(remove(&mut session, trigger).await)?;
@@ -131,7 +151,8 @@ async fn scripts_only_create_the_objects(shop: &Shop<'_>) -> Result<()> {
         "USE shop",
         "CREATE VIEW `v``;\nCREATE DATABASE owned;` AS SELECT ';0;\nCREATE DATABASE owned;' AS a",
         "CREATE VIEW `w\x1b[2J\x1b[32m` AS SELECT 1",
-        "CREATE PROCEDURE quoted() DO '\nDELIMITER ;\n;0;\nCREATE DATABASE owned;\n\\\\! touch owned'",
+        "CREATE PROCEDURE quoted() DO '\nDELIMITER ;\n;0;\nCREATE DATABASE owned;\n\
+         \\\\! touch owned'",
         "CREATE USER app, `';CREATE DATABASE owned;#`",
         "GRANT SELECT ON shop.* TO `';CREATE DATABASE owned;#`",
         "GRANT EXECUTE ON PROCEDURE quoted TO app",

@@ -10,15 +10,18 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::cutover_checklist::fixture::{Shop, expect, item, obey, ok, review};
 
-/// The first view by name depends on the second, and on a function. The triggers must keep their order.
+/// The first view by name depends on the second, and on a function. The triggers must keep their
+/// order.
 const OBJECTS: [&str; 8] = [
     "USE shop",
     "CREATE FUNCTION twice(n INT) RETURNS INT DETERMINISTIC RETURN 2 * n",
     "CREATE PROCEDURE buy() BEGIN DO ';'; INSERT INTO shop.orders (note) VALUES ('a'); END",
     "CREATE VIEW z_notes AS SELECT note FROM orders WHERE NOT is_paid",
     "CREATE VIEW a_count AS SELECT twice(COUNT(*)) AS n FROM z_notes WHERE note = 'abc'",
-    "CREATE TRIGGER z_first BEFORE INSERT ON orders FOR EACH ROW SET NEW.note = CONCAT(NEW.note, 'b')",
-    "CREATE TRIGGER a_second BEFORE INSERT ON orders FOR EACH ROW SET NEW.note = CONCAT(NEW.note, 'c')",
+    "CREATE TRIGGER z_first BEFORE INSERT ON orders FOR EACH ROW \
+     SET NEW.note = CONCAT(NEW.note, 'b')",
+    "CREATE TRIGGER a_second BEFORE INSERT ON orders FOR EACH ROW \
+     SET NEW.note = CONCAT(NEW.note, 'c')",
     "CREATE EVENT nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
 ];
 
@@ -28,7 +31,9 @@ async fn add_objects(shop: &Shop<'_>) -> Result<()> {
 }
 
 /// A server uses only the most specific grant that matches a database, which is the printed one.
-pub(crate) async fn a_printed_grant_does_not_hide_the_grant_on_a_pattern(shop: &Shop<'_>) -> Result<()> {
+pub(crate) async fn a_printed_grant_does_not_hide_the_grant_on_a_pattern(
+    shop: &Shop<'_>,
+) -> Result<()> {
     add_objects(shop).await?;
     let lean = "CREATE USER lean IDENTIFIED BY 'dm'";
     shop.source.execute_as_root(&[lean, "GRANT SELECT ON `sho%`.* TO lean"]).await?;
@@ -36,17 +41,21 @@ pub(crate) async fn a_printed_grant_does_not_hide_the_grant_on_a_pattern(shop: &
     obey(&review(&shop.migration("lean")?).await?, Topic::Objects, shop.source).await?;
 
     let mut session = Conn::new(shop.source.opts_as("lean", "dm")).await?;
-    let triggers = "SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = 'shop'";
+    let triggers =
+        "SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = 'shop'";
     ensure!(session.query::<String, _>(triggers).await?.len() == 2);
     session.query_drop("SELECT * FROM shop.orders").await?;
     Ok(session.disconnect().await?)
 }
 
-pub(crate) async fn the_printed_grants_are_enough_to_create_everything(shop: &Shop<'_>) -> Result<()> {
+pub(crate) async fn the_printed_grants_are_enough_to_create_everything(
+    shop: &Shop<'_>,
+) -> Result<()> {
     add_objects(shop).await?;
     let lean = "CREATE USER lean IDENTIFIED BY 'dm'";
     shop.source.execute_as_root(&[lean, "GRANT SELECT ON shop.* TO lean"]).await?;
-    let in_target = [lean, "GRANT SELECT, INSERT ON moved.* TO lean", "SET GLOBAL event_scheduler = OFF"];
+    let in_target =
+        [lean, "GRANT SELECT, INSERT ON moved.* TO lean", "SET GLOBAL event_scheduler = OFF"];
     shop.target.execute_as_root(&in_target).await?;
     let migration = shop.migration("lean")?;
     for (topic, codes, server) in [
@@ -61,14 +70,28 @@ pub(crate) async fn the_printed_grants_are_enough_to_create_everything(shop: &Sh
     }
     let found = review(&migration).await?;
     expect(&found, Topic::Objects, &[])?;
-    ensure!(item(&found, Topic::Objects).summary.contains("2 views, 1 function, 1 procedure, 2 triggers, 1 event"));
-    ensure!(found.irreversible.concat().contains("could not restore the triggers"), "{:?}", found.irreversible);
+    ensure!(
+        item(&found, Topic::Objects)
+            .summary
+            .contains("2 views, 1 function, 1 procedure, 2 triggers, 1 event")
+    );
+    ensure!(
+        found.irreversible.concat().contains("could not restore the triggers"),
+        "{:?}",
+        found.irreversible
+    );
     shop.create_programs("lean", &found).await?;
     shop.target.execute(&["CALL moved.buy()"]).await?;
     ensure!(shop.target.number("SELECT n FROM moved.a_count").await? == 2);
 
     let mut session = migration.connect_target().await?;
-    for program in found.programs.iter().rev().filter(|it| it.role != Role::SourceTrigger).flat_map(|it| [it, it]) {
+    for program in found
+        .programs
+        .iter()
+        .rev()
+        .filter(|it| it.role != Role::SourceTrigger)
+        .flat_map(|it| [it, it])
+    {
         ok(checklist::remove(&mut session, program).await)?;
     }
     let again = shop.expect(Topic::Objects, &[]).await?;
@@ -103,7 +126,8 @@ pub(crate) async fn ddl_after_the_review_is_noticed(shop: &Shop<'_>) -> Result<(
     let harmless = [
         "ALTER EVENT shop.nightly DISABLE",
         "CALL shop.buy()",
-        "CREATE DATABASE other; CREATE TABLE other.t (n INT); ALTER TABLE other.t ADD m INT; DROP DATABASE other",
+        "CREATE DATABASE other; CREATE TABLE other.t (n INT); ALTER TABLE other.t ADD m INT; \
+         DROP DATABASE other",
     ];
     let mut fingerprint = shop.review().await?.fingerprint;
     shop.source.execute(&harmless).await?;
@@ -126,15 +150,18 @@ pub(crate) async fn ddl_after_the_review_is_noticed(shop: &Shop<'_>) -> Result<(
     let mut reader = shop.source.session().await?;
     reader.query_drop("BEGIN; SELECT * FROM shop.added").await?;
     let review = async {
-        let sql = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+        let sql =
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
         let is_waiting = || async { Ok((shop.source.number(sql).await? == 1).then_some(())) };
         wait::until("the ALTER", Duration::from_secs(60), is_waiting).await?;
         let review = shop.review().await?;
         reader.query_drop("COMMIT").await?;
         Ok(review)
     };
-    let ((), mut review) =
-        tokio::try_join!(shop.source.execute(&["ALTER TABLE shop.added ADD m INT"]), Box::pin(review))?;
+    let ((), mut review) = tokio::try_join!(
+        shop.source.execute(&["ALTER TABLE shop.added ADD m INT"]),
+        Box::pin(review)
+    )?;
     ensure!(review.fingerprint.verify(&migration).await.is_err());
     Ok(())
 }

@@ -22,7 +22,9 @@ pub(crate) async fn what_a_table_has_lost_is_repaired(shop: &Shop<'_>) -> Result
         ensure!(text.contains(loss), "{text}");
     }
     if shop.source.kind() == ServerKind::MariaDb && shop.target.kind() != ServerKind::MariaDb {
-        shop.target.execute(&["ALTER TABLE moved.customer MODIFY tags LONGTEXT COLLATE utf8mb4_bin"]).await?;
+        shop.target
+            .execute(&["ALTER TABLE moved.customer MODIFY tags LONGTEXT COLLATE utf8mb4_bin"])
+            .await?;
         shop.expect(Topic::Schema, &[61953]).await?;
     }
     shop.target.execute(&["SET foreign_key_checks = 0", "DROP TABLE moved.customer"]).await?;
@@ -34,7 +36,8 @@ pub(crate) async fn a_rollback_expects_the_original_tables(shop: &Shop<'_>) -> R
     shop.source.execute(&["CREATE TABLE shop.device (id UUID PRIMARY KEY)"]).await?;
     shop.target.execute(&["CREATE TABLE moved.device (id CHAR(36) PRIMARY KEY)"]).await?;
     shop.expect(Topic::Schema, &[]).await?;
-    let back = |id: &str| migration("shop-back", id, "dm", (shop.target, "moved"), (shop.source, "shop"));
+    let back =
+        |id: &str| migration("shop-back", id, "dm", (shop.target, "moved"), (shop.source, "shop"));
     expect(&review(&back("s2")?).await?, Topic::Schema, &[61540])?;
     let back = back(&reverse_source_id("shop"))?;
     expect(&review(&back).await?, Topic::Schema, &[])?;
@@ -43,8 +46,12 @@ pub(crate) async fn a_rollback_expects_the_original_tables(shop: &Shop<'_>) -> R
 }
 
 pub(crate) async fn settings_are_aligned(shop: &Shop<'_>) -> Result<()> {
-    shop.source.execute(&["SET GLOBAL time_zone = '+09:00', GLOBAL sql_mode = 'STRICT_TRANS_TABLES'"]).await?;
-    shop.target.execute(&["SET GLOBAL sql_mode = 'STRICT_TRANS_TABLES,ONLY_FULL_GROUP_BY'"]).await?;
+    shop.source
+        .execute(&["SET GLOBAL time_zone = '+09:00', GLOBAL sql_mode = 'STRICT_TRANS_TABLES'"])
+        .await?;
+    shop.target
+        .execute(&["SET GLOBAL sql_mode = 'STRICT_TRANS_TABLES,ONLY_FULL_GROUP_BY'"])
+        .await?;
     let works = async |server: &dm_tests::Server, database: &str| {
         let mut session = server.connect().await?;
         session.query_drop(format!("USE {database}; SET NAMES utf8mb4; SET @name = 'a'")).await?;
@@ -61,22 +68,35 @@ pub(crate) async fn settings_are_aligned(shop: &Shop<'_>) -> Result<()> {
     ensure!(before[..2] == [false; 2] && !(is_from_mariadb && before[2]), "{before:?}");
     obey(&shop.review().await?, Topic::Settings, shop.target).await?;
     let after = works(shop.target, "moved").await?;
-    ensure!(expected.iter().zip(after).all(|(needed, works)| works || !needed), "{expected:?} {after:?}");
-    let product = |server: &dm_tests::Server| (server.kind(), server.version() == dm_tests::Version::TIDB);
+    ensure!(
+        expected.iter().zip(after).all(|(needed, works)| works || !needed),
+        "{expected:?} {after:?}"
+    );
+    let product =
+        |server: &dm_tests::Server| (server.kind(), server.version() == dm_tests::Version::TIDB);
     let drivers: &[u32] = if product(shop.source) == product(shop.target) { &[] } else { &[61721] };
     shop.expect(Topic::Settings, drivers).await.map(drop)
 }
 
 pub(crate) async fn loaded_tables_are_analysed(shop: &Shop<'_>) -> Result<()> {
-    let load = ["ALTER TABLE moved.customer STATS_AUTO_RECALC = 0", "INSERT INTO moved.customer (id) VALUES (1), (2)"];
+    let load = [
+        "ALTER TABLE moved.customer STATS_AUTO_RECALC = 0",
+        "INSERT INTO moved.customer (id) VALUES (1), (2)",
+    ];
     shop.target.execute(&load).await?;
-    let summary =
-        async || anyhow::Ok(item(&shop.expect(Topic::Statistics, &[]).await?, Topic::Statistics).summary.clone());
+    let summary = async || {
+        anyhow::Ok(
+            item(&shop.expect(Topic::Statistics, &[]).await?, Topic::Statistics).summary.clone(),
+        )
+    };
     ensure!(summary().await? == "The cutover analyses 1 table first.");
     let migration = shop.migration("dm")?;
     ok(checklist::analyze(&migration, &ok(Inventory::read(&migration).await)?).await)?;
     ensure!(
-        shop.target.number("SELECT n_rows FROM mysql.innodb_table_stats WHERE table_name = 'customer'").await? == 2
+        shop.target
+            .number("SELECT n_rows FROM mysql.innodb_table_stats WHERE table_name = 'customer'")
+            .await?
+            == 2
     );
     ensure!(summary().await? == "The statistics of all tables are current.");
     Ok(())

@@ -1,4 +1,5 @@
-//! A former source with the database `shop`, its target with `moved`, and the calls that a rollback makes.
+//! A former source with the database `shop`, its target with `moved`, and the calls that a rollback
+//! makes.
 
 use std::{collections::BTreeSet, sync::Mutex};
 
@@ -21,9 +22,10 @@ use dm_tests::{Server, ServerOptions, Version, config_text, contents};
 use tokio::sync::watch;
 
 /// `history` is not migrated, and `old_name` becomes `new_name`.
-const RULES: &str = "block-allow-list: {b: {do-dbs: [shop], except-tables: [{db-name: shop, tbl-name: history}]}}\n\
-    routes: {d: {schema-pattern: shop, target-schema: moved}, \
-    t: {schema-pattern: shop, table-pattern: old_name, target-schema: moved, target-table: new_name}}";
+const RULES: &str = "block-allow-list: {b: {do-dbs: [shop], except-tables: [{db-name: shop, \
+                     tbl-name: history}]}}\n\
+                     routes: {d: {schema-pattern: shop, target-schema: moved}, t: {schema-pattern: \
+                     shop, table-pattern: old_name, target-schema: moved, target-table: new_name}}";
 
 pub(crate) struct Sides {
     pub(crate) source: Server,
@@ -61,7 +63,9 @@ impl Sides {
         )?;
         for (server, name) in [(&source, "shop"), (&target, "moved")] {
             server
-                .execute(&[&format!("CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci")])
+                .execute(&[&format!(
+                    "CREATE DATABASE {name} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"
+                )])
                 .await?;
         }
         Ok(Self { source, target })
@@ -86,29 +90,51 @@ impl Sides {
         Ok(())
     }
 
-    /// Records the present state as that of a commit point. `instance` and `sections` extend the task file.
+    /// Records the present state as that of a commit point. `instance` and `sections` extend the
+    /// task file.
     pub(crate) async fn cut_over(&self, instance: &str, sections: &str) -> Result<Cutover> {
         let task = format!(
-            "{}mysql-instances: [{{source-id: s, block-allow-list: b, route-rules: [d, t], {instance}}}]\n{RULES}\n{sections}",
+            "{}mysql-instances: [{{source-id: s, block-allow-list: b, route-rules: [d, t], \
+             {instance}}}]\n{RULES}\n{sections}",
             config_text::task_head("shop", "all", &config_text::database(self.target.port()))
         );
         let source = config_text::source("s", &config_text::database(self.source.port()), false);
-        let config = SubtaskConfig::resolve(&TaskConfig::parse(&task)?.0, &SourceConfig::parse(&source)?.0, None)?;
-        let migration = Migration::new(vec![config.clone()], Options::default(), watch::channel(String::new()).0)?;
+        let config = SubtaskConfig::resolve(
+            &TaskConfig::parse(&task)?.0,
+            &SourceConfig::parse(&source)?.0,
+            None,
+        )?;
+        let migration = Migration::new(
+            vec![config.clone()],
+            Options::default(),
+            watch::channel(String::new()).0,
+        )?;
         let migration = migration.context("a subtask")?;
         let inventory = ok(Box::pin(Inventory::read(&migration)).await)?;
         let baseline = ok(Box::pin(repair::baseline(&migration, &inventory, &[])).await)?;
         let mut server = migration.sources[0].connect().await?;
-        let end = (server.facts().server_uuid.clone(), server.binlog_end().await?.context("a binlog")?);
-        let point = CommitPoint { sources: [(config.id.source.clone(), end)].into(), ..CommitPoint::default() };
+        let end =
+            (server.facts().server_uuid.clone(), server.binlog_end().await?.context("a binlog")?);
+        let point = CommitPoint {
+            sources: [(config.id.source.clone(), end)].into(),
+            ..CommitPoint::default()
+        };
         let worker = LocalWorker { config, last_request: Mutex::default() };
-        Ok(Cutover { migration, programs: Vec::new(), worker, losses: BTreeSet::new(), point, baseline })
+        Ok(Cutover {
+            migration,
+            programs: Vec::new(),
+            worker,
+            losses: BTreeSet::new(),
+            point,
+            baseline,
+        })
     }
 }
 
 impl Cutover {
     pub(crate) async fn try_plan(&self) -> dm_cutover::Result<Repair> {
-        let recorded = Recorded { point: &self.point, programs: &self.programs, baseline: &self.baseline };
+        let recorded =
+            Recorded { point: &self.point, programs: &self.programs, baseline: &self.baseline };
         Box::pin(Repair::plan(&self.migration, recorded, &self.losses)).await
     }
 
@@ -124,17 +150,20 @@ impl Cutover {
         let mut compared = ComparedTable { table: table.to_owned(), ..ComparedTable::default() };
         compared.set_result(TableResult::NotCompared);
         let inventory = ok(Box::pin(Inventory::read(&self.migration)).await)?;
-        self.baseline = ok(Box::pin(repair::baseline(&self.migration, &inventory, &[compared])).await)?;
+        self.baseline =
+            ok(Box::pin(repair::baseline(&self.migration, &inventory, &[compared])).await)?;
         Ok(())
     }
 
-    /// The plan must have these losses, which no acceptance passes. Returns the plan with the consent that they print.
+    /// The plan must have these losses, which no acceptance passes. Returns the plan with the
+    /// consent that they print.
     pub(crate) async fn lose(&mut self, expected: &[u32]) -> Result<Repair> {
         let refused = self.plan(expected).await?;
         self.losses.clear();
         for finding in refused.findings() {
             ensure!(finding.severity == Severity::Fatal && finding.id.is_none(), "{finding:?}");
-            let printed = finding.fix.split_once("--lose ").and_then(|(_, rest)| rest.split('`').next());
+            let printed =
+                finding.fix.split_once("--lose ").and_then(|(_, rest)| rest.split('`').next());
             self.losses.insert(printed.and_then(FindingId::parse).context("the id of the loss")?);
         }
         let repair = self.plan(expected).await?;

@@ -1,7 +1,9 @@
-//! The history of a real application's schema: a folder of SQL files, with random rows between their statements.
+//! The history of a real application's schema: a folder of SQL files, with random rows between
+//! their statements.
 //!
-//! The files are executed once without a task, so that the source can tell which columns the rows need. The result is
-//! an ordinary history, which is played, made smaller and printed like any other.
+//! The files are executed once without a task, so that the source can tell which columns the rows
+//! need. The result is an ordinary history, which is played, made smaller and printed like any
+//! other.
 
 use std::{fs, path::Path};
 
@@ -20,7 +22,8 @@ use super::{
     world::{Column, Servers, Table, World},
 };
 
-/// The statements of the folder's `.sql` files. Numbers in their names count by value: `1.9.sql` is before `1.10.sql`.
+/// The statements of the folder's `.sql` files. Numbers in their names count by value: `1.9.sql` is
+/// before `1.10.sql`.
 pub(crate) fn read(folder: &Path) -> Result<Vec<String>> {
     let entries = fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
     let mut files = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
@@ -28,7 +31,12 @@ pub(crate) fn read(folder: &Path) -> Result<Vec<String>> {
     ensure!(!files.is_empty(), "{} has no .sql files", folder.display());
     files.sort_by_cached_key(|file| {
         let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        (name.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect::<Vec<u64>>(), name)
+        (
+            name.split(|it: char| !it.is_ascii_digit())
+                .filter_map(|it| it.parse().ok())
+                .collect::<Vec<u64>>(),
+            name,
+        )
     });
     let mut all = Vec::new();
     for file in files {
@@ -36,7 +44,9 @@ pub(crate) fn read(folder: &Path) -> Result<Vec<String>> {
     }
     // Everything happens in `app`.
     all.retain(|sql| {
-        !["USE ", "CREATE DATABASE ", "DROP DATABASE "].iter().any(|it| sql.to_uppercase().starts_with(it))
+        !["USE ", "CREATE DATABASE ", "DROP DATABASE "]
+            .iter()
+            .any(|it| sql.to_uppercase().starts_with(it))
     });
     Ok(all)
 }
@@ -47,12 +57,21 @@ struct Rehearsal {
     steps: Vec<Step>,
 }
 
-/// The seed chooses the rows and the events of the workers. Three seeds in a row begin in three ways: with a copy, with
-/// a dump from which the task follows when all has happened, and with the first statement.
-pub(crate) async fn history(source: &Server, statements: &[String], seed: u64, servers: Servers) -> Result<History> {
+/// The seed chooses the rows and the events of the workers. Three seeds in a row begin in three
+/// ways: with a copy, with a dump from which the task follows when all has happened, and with the
+/// first statement.
+pub(crate) async fn history(
+    source: &Server,
+    statements: &[String],
+    seed: u64,
+    servers: Servers,
+) -> Result<History> {
     clean(source).await?;
-    let mut it =
-        Rehearsal { conn: source.session().await?, world: World::new(seed, servers), steps: vec![Step::AutoCopy] };
+    let mut it = Rehearsal {
+        conn: source.session().await?,
+        world: World::new(seed, servers),
+        steps: vec![Step::AutoCopy],
+    };
     if seed.is_multiple_of(2) {
         it.steps.push(Step::Route(Route::parse("app to shop")?));
     }
@@ -60,13 +79,17 @@ pub(crate) async fn history(source: &Server, statements: &[String], seed: u64, s
         it.execute(sql).await?;
     }
     let first_at = it.world.dice.random_range(0..=statements.len() / 2);
-    let first = [Step::Start(Start::Follow), Step::Start(Start::Copy), Step::Dump][(seed % 3) as usize].clone();
+    let first = [Step::Start(Start::Follow), Step::Start(Start::Copy), Step::Dump]
+        [(seed % 3) as usize]
+        .clone();
     let mut n_refused = 0;
     for (n, sql) in statements.iter().enumerate() {
         if n == first_at {
             it.steps.push(first.clone());
         } else if n > first_at && it.world.dice.random_ratio(1, 25) {
-            it.steps.push(pick(&mut it.world.dice, &[&Step::Kill, &Step::Move, &Step::LoseAnswer]).clone());
+            it.steps.push(
+                pick(&mut it.world.dice, &[&Step::Kill, &Step::Move, &Step::LoseAnswer]).clone(),
+            );
         }
         if !it.migrate(sql).await? {
             n_refused += 1;
@@ -81,7 +104,10 @@ pub(crate) async fn history(source: &Server, statements: &[String], seed: u64, s
         statements.len(),
         it.steps.len()
     );
-    ensure!(n_refused * 2 < statements.len(), "the files do not begin with a whole schema, or are for another server");
+    ensure!(
+        n_refused * 2 < statements.len(),
+        "the files do not begin with a whole schema, or are for another server"
+    );
     Ok(History { servers, steps: it.steps })
 }
 
@@ -91,16 +117,23 @@ impl Rehearsal {
         if !self.execute(sql).await? {
             // The application's own rows would have allowed it.
             self.read_tables(sql).await?;
-            let deletes: Vec<String> = self.world.tables.iter().map(|it| format!("DELETE FROM {}", it.name)).collect();
+            let deletes: Vec<String> =
+                self.world.tables.iter().map(|it| format!("DELETE FROM {}", it.name)).collect();
             self.change_rows(deletes).await?;
             if !self.execute(sql).await? {
                 return Ok(false);
             }
         }
-        if ["CREATE", "ALTER", "RENAME", "DROP", "TRUNCATE"].iter().any(|verb| sql.to_uppercase().starts_with(verb)) {
+        if ["CREATE", "ALTER", "RENAME", "DROP", "TRUNCATE"]
+            .iter()
+            .any(|verb| sql.to_uppercase().starts_with(verb))
+        {
             self.read_tables(sql).await?;
             let world = &mut self.world;
-            let rows = (0..world.tables.len()).flat_map(|at| [world.insert(at), world.change(at)]).flatten().collect();
+            let rows = (0..world.tables.len())
+                .flat_map(|at| [world.insert(at), world.change(at)])
+                .flatten()
+                .collect();
             self.change_rows(rows).await?;
         }
         Ok(true)
@@ -109,7 +142,9 @@ impl Rehearsal {
     /// Random rows seldom have parents, so some are written without the check.
     async fn change_rows(&mut self, statements: Vec<String>) -> Result<()> {
         for sql in statements {
-            if !self.execute(&sql).await? || self.conn.affected_rows() == 0 && sql.starts_with("INSERT") {
+            if !self.execute(&sql).await?
+                || self.conn.affected_rows() == 0 && sql.starts_with("INSERT")
+            {
                 self.execute("SET @checks = @@foreign_key_checks, foreign_key_checks = 0").await?;
                 self.execute(&sql).await?;
                 self.execute("SET foreign_key_checks = @checks").await?;
@@ -131,18 +166,20 @@ impl Rehearsal {
     /// Gives the world the tables that the statement names.
     async fn read_tables(&mut self, sql: &str) -> Result<()> {
         const TABLES: &str = "SHOW FULL TABLES FROM app WHERE table_type = 'BASE TABLE'";
-        const COLUMNS: &str = "SELECT column_name, data_type, collation_name <=> 'utf8mb4_bin', extra REGEXP 'VIRTUAL|STORED' \
-                               FROM information_schema.columns WHERE table_schema = 'app' AND table_name = ? ORDER BY ordinal_position";
+        const COLUMNS: &str = "SELECT column_name, data_type, collation_name <=> 'utf8mb4_bin', \
+                               extra REGEXP 'VIRTUAL|STORED' FROM information_schema.columns WHERE \
+                               table_schema = 'app' AND table_name = ? ORDER BY ordinal_position";
         let words: Vec<&str> = sql.split(|it: char| !it.is_alphanumeric() && it != '_').collect();
         let tables: Vec<(String, String)> = self.conn.query(TABLES).await?;
         self.world.tables.clear();
         for (table, _) in tables.into_iter().filter(|(table, _)| words.contains(&table.as_str())) {
-            let column = |(name, kind, is_bin, is_generated): (String, String, bool, bool)| Column {
-                name: format!("`{name}`"),
-                // MariaDB's JSON
-                class: if kind == "longtext" && is_bin { Class::Json } else { class_of(&kind) },
-                is_generated,
-            };
+            let column =
+                |(name, kind, is_bin, is_generated): (String, String, bool, bool)| Column {
+                    name: format!("`{name}`"),
+                    // MariaDB's JSON
+                    class: if kind == "longtext" && is_bin { Class::Json } else { class_of(&kind) },
+                    is_generated,
+                };
             let columns = self.conn.exec_map(COLUMNS, (&table,), column).await?;
             self.world.tables.push(Table::new(format!("`{table}`"), columns));
         }

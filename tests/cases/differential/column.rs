@@ -1,4 +1,5 @@
-//! Column types and their values: ordinary values, and values that two servers or two programs may treat differently.
+//! Column types and their values: ordinary values, and values that two servers or two programs may
+//! treat differently.
 
 use dm_tests::ServerKind;
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom as _};
@@ -89,7 +90,8 @@ const COLLATIONS_OF_MYSQL_8: &[&str] = &[
     "utf8mb4_de_pb_0900_ai_ci",
 ];
 
-const COLLATIONS_OF_MARIADB: &[&str] = &["utf8mb4_nopad_bin", "utf8mb4_general_nopad_ci", "utf8mb4_uca1400_ai_ci"];
+const COLLATIONS_OF_MARIADB: &[&str] =
+    &["utf8mb4_nopad_bin", "utf8mb4_general_nopad_ci", "utf8mb4_uca1400_ai_ci"];
 
 pub(crate) fn collation(dice: &mut StdRng, servers: Servers) -> &'static str {
     let own = match dice.random_range(0..3) {
@@ -132,14 +134,22 @@ pub(crate) fn any(dice: &mut StdRng, servers: Servers) -> Type {
         7 => (format!("DATETIME({})", dice.random_range(0..=6)), Class::DateTime),
         8 => {
             // Otherwise most histories would end early, with a refusal.
-            let class = if servers.has_shorter_timestamps() { Class::CommonTimestamp } else { Class::DateTime };
+            let class = if servers.has_shorter_timestamps() {
+                Class::CommonTimestamp
+            } else {
+                Class::DateTime
+            };
             (format!("TIMESTAMP({}) NULL", dice.random_range(0..=6)), class)
         }
-        9 => (pick(dice, &["BINARY(5)", "VARBINARY(40)", "BLOB", "TINYBLOB", "LONGBLOB"]).to_owned(), Class::Binary),
+        9 => (
+            pick(dice, &["BINARY(5)", "VARBINARY(40)", "BLOB", "TINYBLOB", "LONGBLOB"]).to_owned(),
+            Class::Binary,
+        ),
         10 => {
             let kind = pick(dice, &["ENUM", "SET"]);
             // No two members are equal in any collation: that would stop the task (translation.md).
-            let members = pick(dice, &["'a','b','c'", "'b','a','ö'", "'2','1','','x'", "'x','y','z','a'"]);
+            let members =
+                pick(dice, &["'a','b','c'", "'b','a','ö'", "'2','1','','x'", "'x','y','z','a'"]);
             (format!("{kind}({members}){}", text_clause(dice, servers)), Class::Member)
         }
         _ => return text(dice, servers),
@@ -157,12 +167,14 @@ pub(crate) fn special(dice: &mut StdRng, servers: Servers) -> Type {
         ("INET4", Class::Inet4),
         ("INET6", Class::Inet6),
     ];
-    let (sql, class) = pick(dice, if servers.source.kind == ServerKind::MariaDb { &all } else { &all[..2] });
+    let (sql, class) =
+        pick(dice, if servers.source.kind == ServerKind::MariaDb { &all } else { &all[..2] });
     Type { sql: sql.to_owned(), class }
 }
 
 pub(crate) fn text(dice: &mut StdRng, servers: Servers) -> Type {
-    let kind = pick(dice, &["VARCHAR(30)", "VARCHAR(30)", "CHAR(12)", "TEXT", "TINYTEXT", "MEDIUMTEXT"]);
+    let kind =
+        pick(dice, &["VARCHAR(30)", "VARCHAR(30)", "CHAR(12)", "TEXT", "TINYTEXT", "MEDIUMTEXT"]);
     Type { sql: format!("{kind}{}", text_clause(dice, servers)), class: Class::Text }
 }
 
@@ -179,8 +191,8 @@ pub(crate) fn of_key(dice: &mut StdRng, servers: Servers) -> Type {
     }
 }
 
-/// Texts that are equal in some collations, that end with spaces, that need escapes, or that not every character set
-/// contains.
+/// Texts that are equal in some collations, that end with spaces, that need escapes, or that not
+/// every character set contains.
 const TEXTS: &[&str] = &[
     "",
     " ",
@@ -250,47 +262,88 @@ const DATES: &[&str] = &[
     "2021-03-28",
     "0001-01-01",
 ];
-const CLOCKS: &[&str] = &["00:00:00", "02:30:00", "23:59:59.999999", "12:34:56.5", "23:59:59.9", "00:00:00.000001"];
+const CLOCKS: &[&str] =
+    &["00:00:00", "02:30:00", "23:59:59.999999", "12:34:56.5", "23:59:59.9", "00:00:00.000001"];
 
-/// A literal. Some columns do not accept it. Then the server refuses it or changes it, as the session's mode says.
+/// A literal. Some columns do not accept it. Then the server refuses it or changes it, as the
+/// session's mode says.
 pub(crate) fn value(dice: &mut StdRng, class: Class) -> String {
     if dice.random_bool(0.07) {
         return "NULL".to_owned();
     }
     match class {
         Class::Integer => match dice.random_range(0..4) {
-            0 => {
-                pick(dice, &["0", "-1", "127", "255", "-128", "65535", "8388607", "4294967295", "18446744073709551615"])
-                    .to_owned()
-            }
+            0 => pick(
+                dice,
+                &[
+                    "0",
+                    "-1",
+                    "127",
+                    "255",
+                    "-128",
+                    "65535",
+                    "8388607",
+                    "4294967295",
+                    "18446744073709551615",
+                ],
+            )
+            .to_owned(),
             _ => dice.random_range(-9..30).to_string(),
         },
-        Class::Decimal => {
-            pick(dice, &["0", "1.10", "-0.001", "12345678.99", "0.30000", "99999999999999999999.5", "-7"]).to_owned()
-        }
-        Class::Float => {
-            pick(dice, &["0", "0.1", "-0.0", "1e10", "3.4028234e38", "1.5e-40", "16777217", "123.4567"]).to_owned()
-        }
+        Class::Decimal => pick(
+            dice,
+            &["0", "1.10", "-0.001", "12345678.99", "0.30000", "99999999999999999999.5", "-7"],
+        )
+        .to_owned(),
+        Class::Float => pick(
+            dice,
+            &["0", "0.1", "-0.0", "1e10", "3.4028234e38", "1.5e-40", "16777217", "123.4567"],
+        )
+        .to_owned(),
         Class::Bit => pick(dice, &["0", "1", "b'101'", "255", "18446744073709551615"]).to_owned(),
         Class::Year => pick(dice, &["0", "1901", "2155", "2024", "'0'"]).to_owned(),
         Class::Date => format!("'{}'", pick(dice, DATES)),
         Class::Time => pick(
             dice,
-            &["'-838:59:59'", "'00:00:00'", "'-00:00:00.01'", "'12:34:56.789'", "'838:59:59'", "'-1:00:00.5'"],
+            &[
+                "'-838:59:59'",
+                "'00:00:00'",
+                "'-00:00:00.01'",
+                "'12:34:56.789'",
+                "'838:59:59'",
+                "'-1:00:00.5'",
+            ],
         )
         .to_owned(),
         Class::DateTime => format!("'{} {}'", pick(dice, DATES), pick(dice, CLOCKS)),
         Class::CommonTimestamp => {
-            let dates = ["2021-02-30", "0000-00-00", "2020-02-29", "2021-03-28", "1970-01-02", "2038-01-17"];
+            let dates = [
+                "2021-02-30",
+                "0000-00-00",
+                "2020-02-29",
+                "2021-03-28",
+                "1970-01-02",
+                "2038-01-17",
+            ];
             format!("'{} {}'", pick(dice, &dates), pick(dice, CLOCKS))
         }
         Class::Text => format!("'{}'", text_value(dice)),
-        Class::Binary => {
-            pick(dice, &["''", "x'00'", "x'6100'", "x'61'", "x'ff00fe27'", "x'5c'", "x'20'", "'a '"]).to_owned()
+        Class::Binary => pick(
+            dice,
+            &["''", "x'00'", "x'6100'", "x'61'", "x'ff00fe27'", "x'5c'", "x'20'", "'a '"],
+        )
+        .to_owned(),
+        Class::Member => {
+            pick(dice, &["1", "2", "'a'", "'b'", "'none'", "'x'", "0", "''", "3"]).to_owned()
         }
-        Class::Member => pick(dice, &["1", "2", "'a'", "'b'", "'none'", "'x'", "0", "''", "3"]).to_owned(),
         Class::Geometry => {
-            let shapes = ["POINT(0 0)", "POINT(1.5 -2)", "POINT(1e300 0.1)", "POINT(3 4)", "LINESTRING(0 0,1 1)"];
+            let shapes = [
+                "POINT(0 0)",
+                "POINT(1.5 -2)",
+                "POINT(1e300 0.1)",
+                "POINT(3 4)",
+                "LINESTRING(0 0,1 1)",
+            ];
             format!("ST_GeomFromText('{}')", pick(dice, &shapes))
         }
         // MariaDB stores the parts of some versions in another order.
@@ -304,11 +357,22 @@ pub(crate) fn value(dice: &mut StdRng, class: Class) -> String {
             ],
         )
         .to_owned(),
-        Class::Inet4 => pick(dice, &["'0.0.0.0'", "'10.0.0.0'", "'192.168.1.32'", "'255.255.255.255'"]).to_owned(),
-        Class::Inet6 => {
-            pick(dice, &["'::'", "'::1'", "'2001:db8::'", "'::ffff:1.2.3.4'", "'::1.2.3.4'", "'1:0:2:0:0:3:0:4'"])
+        Class::Inet4 => {
+            pick(dice, &["'0.0.0.0'", "'10.0.0.0'", "'192.168.1.32'", "'255.255.255.255'"])
                 .to_owned()
         }
+        Class::Inet6 => pick(
+            dice,
+            &[
+                "'::'",
+                "'::1'",
+                "'2001:db8::'",
+                "'::ffff:1.2.3.4'",
+                "'::1.2.3.4'",
+                "'1:0:2:0:0:3:0:4'",
+            ],
+        )
+        .to_owned(),
         Class::Json => pick(
             dice,
             &[

@@ -63,7 +63,9 @@ pub(super) fn table(world: &mut World) -> Option<(usize, String)> {
 pub(super) fn place(world: &mut World, at: usize) -> String {
     match world.dice.random_range(0..3) {
         0 => " FIRST".to_owned(),
-        1 => world.some_column(at).map_or_else(String::new, |column| format!(" AFTER {}", column.name)),
+        1 => world
+            .some_column(at)
+            .map_or_else(String::new, |column| format!(" AFTER {}", column.name)),
         _ => String::new(),
     }
 }
@@ -82,10 +84,21 @@ fn add_several(world: &mut World) -> Option<Vec<String>> {
     let (first, a) = world.new_column();
     let (second, b) = world.new_column();
     let index = world.name("i");
-    let key = if a.class == Class::Integer { format!(", ADD KEY {index} ({})", a.name) } else { String::new() };
-    let charset = if world.dice.random_bool(0.3) { format!(",{}", world.table_charset()) } else { String::new() };
+    let key = if a.class == Class::Integer {
+        format!(", ADD KEY {index} ({})", a.name)
+    } else {
+        String::new()
+    };
+    let charset = if world.dice.random_bool(0.3) {
+        format!(",{}", world.table_charset())
+    } else {
+        String::new()
+    };
     let charset = if charset == "," { String::new() } else { charset };
-    let sql = format!("ALTER TABLE {name} ADD COLUMN {first}, ADD COLUMN {second} AFTER {}{key}{charset}", a.name);
+    let sql = format!(
+        "ALTER TABLE {name} ADD COLUMN {first}, ADD COLUMN {second} AFTER {}{key}{charset}",
+        a.name
+    );
     world.tables[at].columns.extend([a, b]);
     Some(vec![sql])
 }
@@ -98,13 +111,21 @@ fn add_automatic_key(world: &mut World) -> Option<Vec<String>> {
     let key = world.name("id");
     world.tables[at].has_primary_key = true;
     let place = place(world, at);
-    world.tables[at].columns.push(Column { name: key.clone(), class: Class::Integer, is_generated: true });
+    world.tables[at].columns.push(Column {
+        name: key.clone(),
+        class: Class::Integer,
+        is_generated: true,
+    });
     Some(vec![
-        // The source deletes the last of two equal rows, and the target the first. Then their orders differ.
+        // The source deletes the last of two equal rows, and the target the first. Then their
+        // orders differ.
         format!("INSERT INTO {name} (a) VALUES (71), (72), (71)"),
         "SET @n = 0".to_owned(),
         format!("DELETE FROM {name} WHERE a = 71 ORDER BY @n := @n - 1 LIMIT 1"),
-        format!("ALTER TABLE {name} ADD {key} INT NOT NULL AUTO_INCREMENT{place}, ADD PRIMARY KEY ({key})"),
+        format!(
+            "ALTER TABLE {name} ADD {key} INT NOT NULL AUTO_INCREMENT{place}, \
+             ADD PRIMARY KEY ({key})"
+        ),
     ])
 }
 
@@ -113,8 +134,15 @@ fn add_generated(world: &mut World) -> Option<Vec<String>> {
     let of = world.some_column(at).filter(|column| column.class == Class::Integer)?;
     let column = world.name("g");
     let kind = pick(&mut world.dice, &["VIRTUAL", "STORED"]);
-    world.tables[at].columns.push(Column { name: column.clone(), class: Class::Integer, is_generated: true });
-    Some(vec![format!("ALTER TABLE {name} ADD {column} BIGINT GENERATED ALWAYS AS ({} % 100 + 1) {kind}", of.name)])
+    world.tables[at].columns.push(Column {
+        name: column.clone(),
+        class: Class::Integer,
+        is_generated: true,
+    });
+    Some(vec![format!(
+        "ALTER TABLE {name} ADD {column} BIGINT GENERATED ALWAYS AS ({} % 100 + 1) {kind}",
+        of.name
+    )])
 }
 
 /// A column that is not part of any key.
@@ -139,7 +167,10 @@ fn drop_and_add(world: &mut World) -> Option<Vec<String>> {
     for other in world.tables[at].columns.iter_mut().filter(|other| other.name == column.name) {
         other.class = kind.class;
     }
-    Some(vec![format!("ALTER TABLE {name} DROP COLUMN {0}, ADD COLUMN {0} {1}{place}", column.name, kind.sql)])
+    Some(vec![format!(
+        "ALTER TABLE {name} DROP COLUMN {0}, ADD COLUMN {0} {1}{place}",
+        column.name, kind.sql
+    )])
 }
 
 fn modify_type(world: &mut World) -> Option<Vec<String>> {
@@ -159,7 +190,11 @@ fn move_column(world: &mut World) -> Option<Vec<String>> {
     let a = world.name("c");
     let b = world.name("c");
     for name in [&a, &b] {
-        world.tables[at].columns.push(Column { name: name.clone(), class: Class::Text, is_generated: false });
+        world.tables[at].columns.push(Column {
+            name: name.clone(),
+            class: Class::Text,
+            is_generated: false,
+        });
     }
     let mut statements = vec![format!("ALTER TABLE {name} ADD {a} {0}, ADD {b} {0}", kind.sql)];
     statements.extend(world.insert(at));
@@ -195,7 +230,8 @@ fn convert_charset(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let collation = column::collation(&mut world.dice, world.servers);
     let charset = collation.split('_').next().unwrap_or(collation);
-    // Servers damage the members of an ENUM or SET in their own table, each in another way (translation.md).
+    // Servers damage the members of an ENUM or SET in their own table, each in another way
+    // (translation.md).
     let has_members = world.tables[at].columns.iter().any(|it| it.class == column::Class::Member);
     if has_members && world.servers.source != world.servers.target {
         return None;
@@ -213,7 +249,8 @@ fn default_charset(world: &mut World) -> Option<Vec<String>> {
 fn charset_of_schema(world: &mut World) -> Option<Vec<String>> {
     let charset = world.table_charset();
     let schema = pick(&mut world.dice, world.schemas);
-    (!charset.is_empty()).then(|| vec![format!("ALTER DATABASE {schema}{charset}"), world.create_table()])
+    (!charset.is_empty())
+        .then(|| vec![format!("ALTER DATABASE {schema}{charset}"), world.create_table()])
 }
 
 fn add_index(world: &mut World) -> Option<Vec<String>> {
@@ -266,7 +303,8 @@ fn rename_table(world: &mut World) -> Option<Vec<String>> {
 
 /// Each of two or three tables gets the name of the one before it.
 fn rename_in_a_ring(world: &mut World) -> Option<Vec<String>> {
-    let n_tables = Some(world.dice.random_range(2..4).min(world.tables.len())).filter(|n| *n > 1)?;
+    let n_tables =
+        Some(world.dice.random_range(2..4).min(world.tables.len())).filter(|n| *n > 1)?;
     let ring = sample(&mut world.dice, world.tables.len(), n_tables).into_vec();
     let mut free = world.table_name();
     let mut pairs = Vec::new();
@@ -284,7 +322,8 @@ fn drop_schema(world: &mut World) -> Option<Vec<String>> {
     let used = world.schemas[0];
     let is_gone = |name: &str| name.split_once('.').map_or(used, |(schema, _)| schema) == schema;
     let gone: Vec<_> = world.tables.extract_if(.., |table| is_gone(&table.name)).collect();
-    let mut statements = vec![format!("DROP DATABASE {schema}"), world.create_schema(schema), format!("USE {used}")];
+    let mut statements =
+        vec![format!("DROP DATABASE {schema}"), world.create_schema(schema), format!("USE {used}")];
     for table in gone.iter().take(2) {
         statements.push(world.create_table_called(&table.name));
         statements.extend(world.insert(world.tables.len() - 1));
@@ -335,12 +374,18 @@ fn create_select(world: &mut World) -> Option<Vec<String>> {
 
 fn partition(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
-    let by = world.tables[at].columns.first().filter(|column| column.name == "id" || column.name == "a")?.name.clone();
+    let by = world.tables[at]
+        .columns
+        .first()
+        .filter(|column| column.name == "id" || column.name == "a")?
+        .name
+        .clone();
     world.tables[at].first_partition = None;
     Some(vec![match world.dice.random_range(0..3) {
         0 => format!("ALTER TABLE {name} REMOVE PARTITIONING"),
         1 => format!(
-            "ALTER TABLE {name} PARTITION BY RANGE ({by}) (PARTITION p0 VALUES LESS THAN (9), PARTITION p1 VALUES LESS THAN MAXVALUE)"
+            "ALTER TABLE {name} PARTITION BY RANGE ({by}) (PARTITION p0 \
+             VALUES LESS THAN (9), PARTITION p1 VALUES LESS THAN MAXVALUE)"
         ),
         _ => format!("ALTER TABLE {name} PARTITION BY HASH ({by}) PARTITIONS 3"),
     }])

@@ -1,5 +1,5 @@
-//! Tables that random foreign keys connect, and statements on them. There are few key values, so that parents have
-//! children and deleted keys come again.
+//! Tables that random foreign keys connect, and statements on them. There are few key values, so
+//! that parents have children and deleted keys come again.
 
 use dm_model::TableName;
 use rand::{Rng as _, rngs::StdRng};
@@ -8,7 +8,8 @@ use super::column::pick;
 
 pub(super) const N_TABLES: usize = 4;
 const N_KEYS: u32 = 9;
-const RULES: &[&str] = &["CASCADE", "CASCADE", "CASCADE", "CASCADE", "SET NULL", "SET NULL", "RESTRICT"];
+const RULES: &[&str] =
+    &["CASCADE", "CASCADE", "CASCADE", "CASCADE", "SET NULL", "SET NULL", "RESTRICT"];
 /// A type, and the text of a value around its digit.
 const KEY_TYPES: &[(&str, [&str; 2])] = &[
     ("INT", ["", ""]),
@@ -20,7 +21,8 @@ const KEY_TYPES: &[(&str, [&str; 2])] = &[
     ("DATETIME(1)", ["'2020-01-01 00:00:00.", "'"]),
 ];
 
-/// Each table has the keys `(id)` and `(part, id)`. Its columns `(a)` and `(b_part, b)` refer to them.
+/// Each table has the keys `(id)` and `(part, id)`. Its columns `(a)` and `(b_part, b)` refer to
+/// them.
 #[derive(Debug)]
 pub(crate) struct FkGroup {
     pub(super) key_type: (&'static str, [&'static str; 2]),
@@ -39,8 +41,16 @@ impl FkGroup {
     pub(crate) fn new(dice: &mut StdRng, schemas: &'static [&'static str]) -> (Self, Vec<String>) {
         let key_type = pick(dice, KEY_TYPES);
         let labels = std::array::from_fn(|table| table.to_string());
-        let mut fk_group = Self { key_type, labels, names: Vec::new(), schemas, table_names: Vec::new(), n_names: 0 };
-        let mut statements: Vec<String> = schemas.iter().map(|schema| format!("CREATE DATABASE {schema}")).collect();
+        let mut fk_group = Self {
+            key_type,
+            labels,
+            names: Vec::new(),
+            schemas,
+            table_names: Vec::new(),
+            n_names: 0,
+        };
+        let mut statements: Vec<String> =
+            schemas.iter().map(|schema| format!("CREATE DATABASE {schema}")).collect();
         statements.push(format!("USE {}", schemas[0]));
         for table in 0..N_TABLES {
             let name = fk_group.table_name(dice, &format!("f{table}"));
@@ -60,7 +70,11 @@ impl FkGroup {
         let delete = format!("DELETE FROM {name} WHERE {id} = {one}");
         match dice.random_range(0..16) {
             0 | 1 => vec![delete],
-            2 => vec!["SET foreign_key_checks = 0".to_owned(), delete, "SET foreign_key_checks = 1".to_owned()],
+            2 => vec![
+                "SET foreign_key_checks = 0".to_owned(),
+                delete,
+                "SET foreign_key_checks = 1".to_owned(),
+            ],
             3 | 4 => vec![delete, format!("UPDATE {name} SET {id} = {one} WHERE {id} = {other}")],
             5 => vec![format!("UPDATE {name} SET part = 3 - part WHERE {id} = {one}")],
             6 => vec![format!("REPLACE INTO {name} ({id}, part) VALUES ({one}, 1)")],
@@ -75,7 +89,8 @@ impl FkGroup {
         format!("n{}", self.n_names)
     }
 
-    /// What stands behind the name in a CREATE TABLE. The parents are the table itself or older ones.
+    /// What stands behind the name in a CREATE TABLE. The parents are the table itself or older
+    /// ones.
     pub(super) fn definition(&self, dice: &mut StdRng, table: usize) -> String {
         let key = self.key_type.0;
         let id = &self.names[table].1;
@@ -84,9 +99,9 @@ impl FkGroup {
         let (parent, parent_id) = &self.names[b];
         format!(
             "({id} {key} PRIMARY KEY, part INT, a {key}, b_part INT, b {key}, v INT, \
-             at DATETIME(6) DEFAULT '2001-01-01' ON UPDATE CURRENT_TIMESTAMP(6), UNIQUE KEY (part, {id}), KEY (a), \
-             CONSTRAINT k{label} CHECK (v > 0), {}, \
-             CONSTRAINT b{label} FOREIGN KEY (b_part, b) REFERENCES {parent} (part, {parent_id}) {})",
+             at DATETIME(6) DEFAULT '2001-01-01' ON UPDATE CURRENT_TIMESTAMP(6), UNIQUE KEY (part, \
+             {id}), KEY (a), CONSTRAINT k{label} CHECK (v > 0), {}, CONSTRAINT b{label} \
+             FOREIGN KEY (b_part, b) REFERENCES {parent} (part, {parent_id}) {})",
             self.key_a(dice, table, a),
             rules(dice)
         )
@@ -101,12 +116,17 @@ impl FkGroup {
 
     pub(super) fn key_a(&self, dice: &mut StdRng, table: usize, parent: usize) -> String {
         let (parent, id) = &self.names[parent];
-        format!("CONSTRAINT a{} FOREIGN KEY (a) REFERENCES {parent} ({id}) {}", self.labels[table], rules(dice))
+        format!(
+            "CONSTRAINT a{} FOREIGN KEY (a) REFERENCES {parent} ({id}) {}",
+            self.labels[table],
+            rules(dice)
+        )
     }
 
     pub(super) fn insert(&self, dice: &mut StdRng, table: usize) -> String {
         let row = |_| {
-            let [a, b] = [0.7, 0.4].map(|p| if dice.random_bool(p) { self.value(dice) } else { "NULL".to_owned() });
+            let [a, b] = [0.7, 0.4]
+                .map(|p| if dice.random_bool(p) { self.value(dice) } else { "NULL".to_owned() });
             format!("({}, 1, {a}, 1, {b})", self.value(dice))
         };
         let (name, id) = &self.names[table];

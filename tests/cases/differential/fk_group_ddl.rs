@@ -1,5 +1,5 @@
-//! DDL on the tables of a [`FkGroup`]. Much of it hides from a task that begins in the past which foreign keys there
-//! were.
+//! DDL on the tables of a [`FkGroup`]. Much of it hides from a task that begins in the past which
+//! foreign keys there were.
 
 use dm_tests::{ServerKind, Version};
 use rand::{Rng as _, rngs::StdRng};
@@ -25,7 +25,9 @@ pub(super) fn any(fk_group: &mut FkGroup, dice: &mut StdRng, source: Version) ->
         2 => vec![format!("ALTER TABLE {name} ADD {new} INT")],
         3 | 4 => other_parent(fk_group, dice, table),
         5 => vec![format!("ALTER TABLE {name} DROP CONSTRAINT k{}", fk_group.labels[table])],
-        6 => vec![format!("CREATE TABLE IF NOT EXISTS {name} {}", fk_group.definition(dice, table))],
+        6 => {
+            vec![format!("CREATE TABLE IF NOT EXISTS {name} {}", fk_group.definition(dice, table))]
+        }
         7 => swap(fk_group, dice, table),
         8 => replace(fk_group, dice, table),
         9 => drop_and_create(fk_group, dice, table),
@@ -33,15 +35,20 @@ pub(super) fn any(fk_group: &mut FkGroup, dice: &mut StdRng, source: Version) ->
     }
 }
 
-/// The new parent may be one of the table's own children. MariaDB ignores DROP CONSTRAINT if it copies the table.
+/// The new parent may be one of the table's own children. MariaDB ignores DROP CONSTRAINT if it
+/// copies the table.
 fn other_parent(fk_group: &FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> {
     let name = &fk_group.names[table].0;
     let parent = dice.random_range(0..N_TABLES);
     let kind = pick(dice, &["FOREIGN KEY", "CONSTRAINT"]);
     let more = pick(dice, &["", "", "", ", MODIFY v BIGINT"]);
-    let mut statements = vec![format!("ALTER TABLE {name} DROP {kind} a{}{more}", fk_group.labels[table])];
+    let mut statements =
+        vec![format!("ALTER TABLE {name} DROP {kind} a{}{more}", fk_group.labels[table])];
     if dice.random_bool(0.8) {
-        statements.extend(unchecked([format!("ALTER TABLE {name} ADD {}", fk_group.key_a(dice, table, parent))]));
+        statements.extend(unchecked([format!(
+            "ALTER TABLE {name} ADD {}",
+            fk_group.key_a(dice, table, parent)
+        )]));
     }
     statements
 }
@@ -57,14 +64,20 @@ fn swap(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> 
     vec![format!("RENAME TABLE {a} TO {free}, {b} TO {a}, {free} TO {b}")]
 }
 
-/// A copy without foreign keys takes the table's name. It gets the children only if the table is dropped first.
+/// A copy without foreign keys takes the table's name. It gets the children only if the table is
+/// dropped first.
 fn replace(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> {
     let name = fk_group.names[table].0.clone();
     let [copy, old] = [fk_group.name(), fk_group.name()].map(|it| fk_group.table_name(dice, &it));
-    let mut statements =
-        vec![format!("CREATE TABLE {copy} LIKE {name}"), format!("INSERT INTO {copy} SELECT * FROM {name}")];
+    let mut statements = vec![
+        format!("CREATE TABLE {copy} LIKE {name}"),
+        format!("INSERT INTO {copy} SELECT * FROM {name}"),
+    ];
     if dice.random_bool(0.6) {
-        statements.extend(unchecked([format!("DROP TABLE {name}"), format!("RENAME TABLE {copy} TO {name}")]));
+        statements.extend(unchecked([
+            format!("DROP TABLE {name}"),
+            format!("RENAME TABLE {copy} TO {name}"),
+        ]));
     } else {
         statements.push(format!("RENAME TABLE {name} TO {old}, {copy} TO {name}"));
         // The old table keeps the names of its constraints.
@@ -75,14 +88,17 @@ fn replace(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<Strin
     statements
 }
 
-/// The table goes, perhaps under another name, and another one is made. Its children keep their foreign keys, or not.
+/// The table goes, perhaps under another name, and another one is made. Its children keep their
+/// foreign keys, or not.
 fn drop_and_create(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<String> {
     let name = fk_group.names[table].0.clone();
     let mut statements = Vec::new();
     let mut last = name.clone();
     if dice.random_bool(0.4) {
         for ((name, _), label) in fk_group.names.iter().zip(&fk_group.labels).skip(table + 1) {
-            statements.extend(["a", "b"].map(|key| format!("ALTER TABLE {name} DROP FOREIGN KEY {key}{label}")));
+            statements.extend(
+                ["a", "b"].map(|key| format!("ALTER TABLE {name} DROP FOREIGN KEY {key}{label}")),
+            );
         }
         let new = fk_group.name();
         last = fk_group.table_name(dice, &new);
@@ -101,11 +117,21 @@ fn guarded(fk_group: &mut FkGroup, dice: &mut StdRng, table: usize) -> Vec<Strin
     let label = fk_group.labels[table].clone();
     let parent = dice.random_range(0..N_TABLES);
     let column = pick(dice, &["a", "b", &id]);
-    let add =
-        format!("ADD {}", fk_group.key_a(dice, table, parent).replace("FOREIGN KEY", "FOREIGN KEY IF NOT EXISTS"));
+    let add = format!(
+        "ADD {}",
+        fk_group.key_a(dice, table, parent).replace("FOREIGN KEY", "FOREIGN KEY IF NOT EXISTS")
+    );
     let clauses = match dice.random_range(0..9) {
-        0 => return vec![format!("RENAME TABLE IF EXISTS {} TO {name}", fk_group.table_name(dice, &gone))],
-        1 => format!("DROP {} IF EXISTS {gone}", pick(dice, &["FOREIGN KEY", "CONSTRAINT", "COLUMN"])),
+        0 => {
+            return vec![format!(
+                "RENAME TABLE IF EXISTS {} TO {name}",
+                fk_group.table_name(dice, &gone)
+            )];
+        }
+        1 => format!(
+            "DROP {} IF EXISTS {gone}",
+            pick(dice, &["FOREIGN KEY", "CONSTRAINT", "COLUMN"])
+        ),
         2 => format!("DROP {} IF EXISTS a{label}", pick(dice, &["FOREIGN KEY", "CONSTRAINT"])),
         3 => format!("DROP FOREIGN KEY IF EXISTS a{label}, {add}"),
         4 => format!("CHANGE IF EXISTS {gone} {column} {}", fk_group.key_type.0),

@@ -1,4 +1,5 @@
-//! DDL with IF EXISTS, IF NOT EXISTS or OR REPLACE. The binlog has the same text whether it has done something or not.
+//! DDL with IF EXISTS, IF NOT EXISTS or OR REPLACE. The binlog has the same text whether it has
+//! done something or not.
 
 use dm_tests::ServerKind;
 use rand::Rng as _;
@@ -9,7 +10,8 @@ use super::{
     world::World,
 };
 
-/// A CREATE that finds its table or schema, as an application runs it at each start. It may describe anything else.
+/// A CREATE that finds its table or schema, as an application runs it at each start. It may
+/// describe anything else.
 pub(super) fn create(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let guarded = |sql: String| sql.replacen(" TABLE ", " TABLE IF NOT EXISTS ", 1);
@@ -25,7 +27,10 @@ pub(super) fn create(world: &mut World) -> Option<Vec<String>> {
             let schema = pick(&mut world.dice, world.schemas);
             vec![world.create_schema(&format!("IF NOT EXISTS {schema}")), world.create_table()]
         }
-        _ => vec![format!("CREATE TABLE IF NOT EXISTS {name} {}", world.tables[at].first_definition.as_ref()?)],
+        _ => vec![format!(
+            "CREATE TABLE IF NOT EXISTS {name} {}",
+            world.tables[at].first_definition.as_ref()?
+        )],
     };
     statements.extend([at, world.tables.len() - 1].into_iter().filter_map(|at| world.insert(at)));
     Some(statements)
@@ -33,7 +38,8 @@ pub(super) fn create(world: &mut World) -> Option<Vec<String>> {
 
 pub(super) fn columns(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table_of_mariadb(world)?;
-    let clauses: Vec<String> = (0..world.dice.random_range(1..3)).filter_map(|_| column_clause(world, at)).collect();
+    let clauses: Vec<String> =
+        (0..world.dice.random_range(1..3)).filter_map(|_| column_clause(world, at)).collect();
     let alter = format!("ALTER TABLE {name} {}", clauses.join(", "));
     Some(std::iter::once(alter).chain(world.insert(at)).collect())
 }
@@ -91,12 +97,17 @@ pub(super) fn keys(world: &mut World) -> Option<Vec<String>> {
             1 => format!("CREATE {unique}INDEX IF NOT EXISTS {index} ON {name} ({part})"),
             2 | 3 => format!("CREATE OR REPLACE {unique}INDEX {index} ON {name} ({part})"),
             4 => format!("DROP INDEX IF EXISTS {index} ON {name}"),
-            5 => format!("ALTER TABLE {name} DROP KEY IF EXISTS {index}, ADD {unique}KEY {index} ({part})"),
+            5 => format!(
+                "ALTER TABLE {name} DROP KEY IF EXISTS {index}, ADD {unique}KEY {index} ({part})"
+            ),
             6 => format!("ALTER TABLE {name} RENAME KEY IF EXISTS {new} TO {index}"),
             7 if world.tables[at].has_primary_key => {
                 format!("ALTER TABLE {name} ADD PRIMARY KEY IF NOT EXISTS ({part})")
             }
-            _ => format!("ALTER TABLE {name} DROP FOREIGN KEY IF EXISTS {index}, DROP CONSTRAINT IF EXISTS {new}"),
+            _ => format!(
+                "ALTER TABLE {name} DROP FOREIGN KEY IF EXISTS {index}, \
+                 DROP CONSTRAINT IF EXISTS {new}"
+            ),
         });
         world.tables[at].indexes.extend((index == new).then_some(new));
     }

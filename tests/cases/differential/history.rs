@@ -1,5 +1,5 @@
-//! A history: the statements in a source, and the events of the workers that replicate it. It can be printed as a
-//! script, edited, and executed again.
+//! A history: the statements in a source, and the events of the workers that replicate it. It can
+//! be printed as a script, edited, and executed again.
 
 use std::fmt;
 
@@ -52,8 +52,12 @@ const SESSIONS: &[&str] = &[
 impl History {
     /// Creates the history for a seed. Every third one is about foreign keys.
     pub(crate) fn new(seed: u64, servers: Servers, switches: &Switches) -> Self {
-        if switches.is_only(FOREIGN_KEYS) || seed.is_multiple_of(3) && switches.is_on(FOREIGN_KEYS) {
-            return Self { servers, steps: of_fk_group(&mut StdRng::seed_from_u64(seed), servers.source, switches) };
+        if switches.is_only(FOREIGN_KEYS) || seed.is_multiple_of(3) && switches.is_on(FOREIGN_KEYS)
+        {
+            return Self {
+                servers,
+                steps: of_fk_group(&mut StdRng::seed_from_u64(seed), servers.source, switches),
+            };
         }
         Self { servers, steps: of_world(World::new(seed, servers), switches) }
     }
@@ -61,9 +65,12 @@ impl History {
     /// Reads a history from its text.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        let first =
-            lines.next().and_then(|line| line.strip_prefix("-- ")).context("begin with `-- SOURCE to TARGET`")?;
-        let (source, target) = first.split_once(" to ").context("begin with `-- SOURCE to TARGET`")?;
+        let first = lines
+            .next()
+            .and_then(|line| line.strip_prefix("-- "))
+            .context("begin with `-- SOURCE to TARGET`")?;
+        let (source, target) =
+            first.split_once(" to ").context("begin with `-- SOURCE to TARGET`")?;
         let version = |name: &str| {
             let found = Version::ALL
                 .into_iter()
@@ -81,7 +88,8 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
     let layout = Layout::new(&mut world.dice, switches);
     let copies = world.dice.random_bool(0.6);
     let starts_at = world.dice.random_range(0..if copies { 20 } else { N_STEPS });
-    let dumps_at = (!copies && world.dice.random_bool(0.5)).then(|| world.dice.random_range(0..=starts_at));
+    let dumps_at =
+        (!copies && world.dice.random_bool(0.5)).then(|| world.dice.random_range(0..=starts_at));
     // The task would not know all tables that go with a schema (docs/special/shard-merge.md).
     world.may_drop_schemas = dumps_at.is_none() || layout == Layout::Plain;
 
@@ -121,7 +129,11 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
             45..60 => steps.extend(transaction(&mut world)),
             60..76 if layout == Layout::TwoSources => {
                 steps.extend(
-                    shards.statements(&mut world.dice).into_iter().chain([world.change_source()]).map(Step::Sql),
+                    shards
+                        .statements(&mut world.dice)
+                        .into_iter()
+                        .chain([world.change_source()])
+                        .map(Step::Sql),
                 );
             }
             _ => steps.extend(row(&mut world)),
@@ -136,7 +148,8 @@ fn of_fk_group(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<S
     let sql = |text: &str| Step::Sql(text.to_owned());
     let layout = Layout::new(dice, switches).min(Layout::Routed);
     let (mut fk_group, statements) = FkGroup::new(dice, layout.schemas()[0]);
-    let mut steps: Vec<Step> = two_phases(dice, source).into_iter().chain(statements).map(Step::Sql).collect();
+    let mut steps: Vec<Step> =
+        two_phases(dice, source).into_iter().chain(statements).map(Step::Sql).collect();
     let start = if dice.random_bool(0.5) { Start::Copy } else { Start::Follow };
     if start == Start::Follow && dice.random_bool(0.7) {
         steps.push(Step::Dump);
@@ -148,10 +161,13 @@ fn of_fk_group(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<S
             0..3 if n > starts_at => steps.push(Step::Kill),
             3..5 if n > starts_at => steps.push(Step::Move),
             5..10 if n > starts_at => steps.push(Step::Compare),
-            10..22 => steps.extend(fk_group_ddl::any(&mut fk_group, dice, source).into_iter().map(Step::Sql)),
+            10..22 => steps
+                .extend(fk_group_ddl::any(&mut fk_group, dice, source).into_iter().map(Step::Sql)),
             _ => {
                 steps.push(sql("BEGIN"));
-                steps.extend((0..dice.random_range(1..4)).flat_map(|_| fk_group.rows(dice)).map(Step::Sql));
+                steps.extend(
+                    (0..dice.random_range(1..4)).flat_map(|_| fk_group.rows(dice)).map(Step::Sql),
+                );
                 steps.push(sql("COMMIT"));
             }
         }
@@ -162,7 +178,8 @@ fn of_fk_group(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<S
 
 /// MariaDB then logs an ALTER twice: when it begins, and when it ends or fails.
 fn two_phases(dice: &mut StdRng, source: Version) -> Option<String> {
-    (source.kind == ServerKind::MariaDb && dice.random_bool(0.3)).then(|| "SET binlog_alter_two_phase = ON".to_owned())
+    (source.kind == ServerKind::MariaDb && dice.random_bool(0.3))
+        .then(|| "SET binlog_alter_two_phase = ON".to_owned())
 }
 
 fn row(world: &mut World) -> Option<Step> {

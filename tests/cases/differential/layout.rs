@@ -54,14 +54,24 @@ impl Layout {
         for schema in self.schemas().concat() {
             let target = pick(dice, &[schema, "app", "crm", "shop"]);
             targets.push(target);
-            steps.extend((target != schema).then(|| route(TableName::new(schema, ""), TableName::new(target, ""))));
+            steps.extend(
+                (target != schema)
+                    .then(|| route(TableName::new(schema, ""), TableName::new(target, ""))),
+            );
         }
         let merged = TableName::new(targets[0], "orders");
-        steps.extend(self.schemas_of_shards().iter().map(|it| route(TableName::new(*it, "orders_*"), merged.clone())));
+        steps.extend(
+            self.schemas_of_shards()
+                .iter()
+                .map(|it| route(TableName::new(*it, "orders_*"), merged.clone())),
+        );
         targets.push("moved");
         for table in tables {
             if dice.random_bool(0.25) {
-                steps.push(route(table.clone(), TableName::new(pick(dice, &targets), format!("new_{}", table.table))));
+                steps.push(route(
+                    table.clone(),
+                    TableName::new(pick(dice, &targets), format!("new_{}", table.table)),
+                ));
             }
         }
         steps

@@ -11,11 +11,13 @@ use super::{
 /// Each has a partition `p0`, and the condition for its rows.
 const WAYS: &[(&str, &str)] = &[
     (
-        "RANGE (id) (PARTITION p0 VALUES LESS THAN (5), PARTITION p1 VALUES LESS THAN (15), PARTITION p2 VALUES LESS THAN MAXVALUE)",
+        "RANGE (id) (PARTITION p0 VALUES LESS THAN (5), PARTITION p1 VALUES LESS THAN (15), \
+         PARTITION p2 VALUES LESS THAN MAXVALUE)",
         "id < 5",
     ),
     (
-        "LIST (ABS(id % 3)) (PARTITION p0 VALUES IN (0), PARTITION p1 VALUES IN (1), PARTITION p2 VALUES IN (2))",
+        "LIST (ABS(id % 3)) (PARTITION p0 VALUES IN (0), PARTITION p1 VALUES IN (1), \
+         PARTITION p2 VALUES IN (2))",
         "id % 3 = 0",
     ),
     ("HASH (id) PARTITIONS 3", "id % 3 = 0"),
@@ -32,7 +34,10 @@ fn partitioned(world: &mut World) -> (usize, Vec<String>) {
     let kind = world.any_type();
     let other = world.name("c");
     let charset = world.table_charset();
-    let create = format!("CREATE TABLE {name} (id INT PRIMARY KEY, {other} {}){charset} PARTITION BY {way}", kind.sql);
+    let create = format!(
+        "CREATE TABLE {name} (id INT PRIMARY KEY, {other} {}){charset} PARTITION BY {way}",
+        kind.sql
+    );
     let columns = [("id".to_owned(), Class::Integer), (other, kind.class)];
     let columns = columns.map(|(name, class)| Column { name, class, is_generated: false });
     world.tables.push(Table { first_partition: Some(first), ..Table::new(name, columns.to_vec()) });
@@ -66,8 +71,10 @@ pub(super) fn exchange(world: &mut World) -> Option<Vec<String>> {
     let fits = table.first_partition?;
     world.tables.push(Table { name: other.clone(), first_partition: None, ..table });
     let aside = world.tables.len() - 1;
-    statements
-        .extend([format!("CREATE TABLE {other} LIKE {name}"), format!("ALTER TABLE {other} REMOVE PARTITIONING")]);
+    statements.extend([
+        format!("CREATE TABLE {other} LIKE {name}"),
+        format!("ALTER TABLE {other} REMOVE PARTITIONING"),
+    ]);
     statements.extend((0..3).filter_map(|_| world.insert(aside)));
     statements.push(format!("DELETE FROM {other} WHERE NOT ({fits})"));
     statements.push(format!("ALTER TABLE {name} EXCHANGE PARTITION p0 WITH TABLE {other}"));
@@ -85,7 +92,8 @@ pub(super) fn convert(world: &mut World) -> Option<Vec<String>> {
     let other = world.table_name();
     let name = table.name.clone();
     let is_range = table.first_partition? == WAYS[0].1;
-    let (values, fits) = if is_range { ("LESS THAN MAXVALUE", "id >= 15") } else { ("IN (2)", "ABS(id % 3) = 2") };
+    let (values, fits) =
+        if is_range { ("LESS THAN MAXVALUE", "id >= 15") } else { ("IN (2)", "ABS(id % 3) = 2") };
     world.tables.push(Table { name: other.clone(), first_partition: None, ..table });
     let aside = world.tables.len() - 1;
     statements.push(format!("ALTER TABLE {name} CONVERT PARTITION p2 TO TABLE {other}"));
@@ -93,7 +101,9 @@ pub(super) fn convert(world: &mut World) -> Option<Vec<String>> {
     if world.dice.random_bool(0.5) {
         world.tables.pop();
         statements.push(format!("DELETE FROM {other} WHERE NOT ({fits})"));
-        statements.push(format!("ALTER TABLE {name} CONVERT TABLE {other} TO PARTITION p2 VALUES {values}"));
+        statements.push(format!(
+            "ALTER TABLE {name} CONVERT TABLE {other} TO PARTITION p2 VALUES {values}"
+        ));
         statements.extend(world.change(at));
     }
     Some(statements)

@@ -7,7 +7,9 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use dm_subtask::{assignment::OperatorKind, end::Failure};
-use dm_tests::{Pair, Server, Version, gate::Gate, large_binlog, pair::end_of_log, progress_rows, wait};
+use dm_tests::{
+    Pair, Server, Version, gate::Gate, large_binlog, pair::end_of_log, progress_rows, wait,
+};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
@@ -37,7 +39,10 @@ impl Outcome {
     fn refused(Failure { report, .. }: &Failure) -> Self {
         // Only the workaround shows that a collation may have caused a duplicate key.
         let hint = report.workaround.split_once("`binary-columns").map_or("", |(hint, _)| hint);
-        Self::Refused { code: report.code, error: format!("{} | {}{hint}", report.message, report.raw_cause) }
+        Self::Refused {
+            code: report.code,
+            error: format!("{} | {}{hint}", report.message, report.raw_cause),
+        }
     }
 
     /// The same fault without doubt: a second difference may be another one.
@@ -48,10 +53,13 @@ impl Outcome {
     /// Whether this is probably the same error.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Refused { code, error }, Self::Refused { code: other_code, error: other_error }) => {
-                code == other_code && server_error(error) == server_error(other_error)
-            }
-            (Self::Same, Self::Same) | (Self::Differs(_), Self::Differs(_)) | (Self::Stuck(_), Self::Stuck(_)) => true,
+            (
+                Self::Refused { code, error },
+                Self::Refused { code: other_code, error: other_error },
+            ) => code == other_code && server_error(error) == server_error(other_error),
+            (Self::Same, Self::Same)
+            | (Self::Differs(_), Self::Differs(_))
+            | (Self::Stuck(_), Self::Stuck(_)) => true,
             (Self::Same | Self::Refused { .. } | Self::Differs(_) | Self::Stuck(_), _) => false,
         }
     }
@@ -117,7 +125,9 @@ pub(crate) async fn clean(server: &Server) -> Result<()> {
     }
     conn.query_drop("SET SESSION foreign_key_checks = 0").await?;
     for schema in conn.query::<String, _>("SHOW DATABASES").await? {
-        if !(schema.to_lowercase().ends_with("_schema") || ["mysql", "sys"].contains(&schema.as_str())) {
+        if !(schema.to_lowercase().ends_with("_schema")
+            || ["mysql", "sys"].contains(&schema.as_str()))
+        {
             conn.query_drop(format!("DROP DATABASE `{schema}`")).await?;
         }
     }
@@ -138,7 +148,8 @@ impl Play<'_> {
             Step::CopyPartly => self.copy_partly().await?,
             Step::Dump => return self.dump().await,
             Step::DumpAtLargeOffset => {
-                let end = large_binlog::write_transaction(&self.pair.source, "DO 0", "DO 0").await?;
+                let end =
+                    large_binlog::write_transaction(&self.pair.source, "DO 0", "DO 0").await?;
                 let outcome = self.dump().await;
                 self.workers.place = end;
                 return outcome;
@@ -159,17 +170,23 @@ impl Play<'_> {
             Step::Hold(sql) => self.target.hold(sql).await?,
             Step::Release => self.target.release().await?,
             Step::AwaitDdl => {
-                wait::until("a running DDL", LIMIT, || async { Ok(self.workers.show_a_running_ddl().then_some(())) })
-                    .await?;
+                wait::until("a running DDL", LIMIT, || async {
+                    Ok(self.workers.show_a_running_ddl().then_some(()))
+                })
+                .await?;
             }
             Step::AtMost(limit, counter) => {
-                let n = self.counted.get(counter).with_context(|| format!("find the counter {counter}"))?;
+                let n = self
+                    .counted
+                    .get(counter)
+                    .with_context(|| format!("find the counter {counter}"))?;
                 if n > limit {
                     return Ok(Outcome::Differs(format!("the target has counted {n} {counter}")));
                 }
             }
             Step::Advises(text) => {
-                let advice = &self.stop.as_ref().context("the task has not stopped")?.report.workaround;
+                let advice =
+                    &self.stop.as_ref().context("the task has not stopped")?.report.workaround;
                 if !advice.contains(text) {
                     return Ok(Outcome::Differs(format!("the error advises: {advice}")));
                 }
@@ -178,7 +195,9 @@ impl Play<'_> {
             Step::Restore => return self.restore().await,
             Step::Stops(wanted) => {
                 return Ok(match self.catch_up().await? {
-                    Outcome::Same => Outcome::Differs(format!("the task does not stop with {wanted}")),
+                    Outcome::Same => {
+                        Outcome::Differs(format!("the task does not stop with {wanted}"))
+                    }
                     Outcome::Refused { code, .. } if code == *wanted => Outcome::Same,
                     other => other,
                 });
@@ -196,9 +215,10 @@ impl Play<'_> {
     }
 
     async fn copy_partly(&mut self) -> Result<()> {
-        // A table to which cascades pass through `late` is not begun before it, and so is named `late_…`.
-        const ONLY_LATE: &str =
-            "SELECT MIN(src_table LIKE 'late%') FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'";
+        // A table to which cascades pass through `late` is not begun before it, and so is named
+        // `late_…`.
+        const ONLY_LATE: &str = "SELECT MIN(src_table LIKE 'late%') FROM dm_meta.dm_snapshot_chunk \
+                                 WHERE state <> 'done'";
         let pair = self.pair;
         let gate = Gate::close_to_table(&pair.target, "t", "late").await?;
         self.workers.start(Start::Copy, &self.target).await?;

@@ -1,4 +1,5 @@
-//! Executes random histories until the time is over. A history that fails is made as small as possible.
+//! Executes random histories until the time is over. A history that fails is made as small as
+//! possible.
 
 use std::{ops::Range, path::Path, time::Instant};
 
@@ -14,7 +15,8 @@ use super::{
     world::Servers,
 };
 
-/// How many histories each pair of servers plays in `make test-all`. It is no time, so that every machine plays the same.
+/// How many histories each pair of servers plays in `make test-all`. It is no time, so that every
+/// machine plays the same.
 const N_HISTORIES: u64 = 6;
 /// How many histories a pair plays in `make soak` before the next pair has its turn.
 const N_SOAK_HISTORIES: u64 = 21;
@@ -33,11 +35,16 @@ const SHRINK_SECONDS: u64 = 60;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> {
     if let Ok(file) = std::env::var("DM_HISTORY") {
-        return replay(&std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?).await;
+        return replay(&std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?)
+            .await;
     }
     let first = number("DM_HISTORY_SEED").unwrap_or(1);
     let soak_s = number("DM_SOAK");
-    let n_histories = number("DM_HISTORIES").unwrap_or(if soak_s.is_some() { N_SOAK_HISTORIES } else { N_HISTORIES });
+    let n_histories = number("DM_HISTORIES").unwrap_or(if soak_s.is_some() {
+        N_SOAK_HISTORIES
+    } else {
+        N_HISTORIES
+    });
     let switches = Switches::from_env()?;
     let pairs = match std::env::var("DM_PAIR") {
         Ok(pair) => vec![History::parse(&format!("-- {pair}"))?.servers],
@@ -46,28 +53,45 @@ async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> 
     let begun = Instant::now();
     let mut failures = Vec::new();
     for (n, servers) in (0..).zip(pairs.iter().cycle()) {
-        if soak_s.map_or(n == pairs.len().isqrt() as u64, |limit| begun.elapsed().as_secs() >= limit) {
+        if soak_s
+            .map_or(n == pairs.len().isqrt() as u64, |limit| begun.elapsed().as_secs() >= limit)
+        {
             break;
         }
-        let found = campaign(*servers, first + n * n_histories..first + (n + 1) * n_histories, &switches).await?;
-        failures.extend(found.into_iter().map(|seed| format!("{} to {}, {seed}", servers.source, servers.target)));
+        let found =
+            campaign(*servers, first + n * n_histories..first + (n + 1) * n_histories, &switches)
+                .await?;
+        failures.extend(
+            found
+                .into_iter()
+                .map(|seed| format!("{} to {}, {seed}", servers.source, servers.target)),
+        );
     }
     ensure!(failures.is_empty(), "pairs and seeds that end otherwise: {failures:#?}");
     Ok(())
 }
 
-/// `DM_APPLICATION=FOLDER` names the schema files of an application. The other variables count as above.
+/// `DM_APPLICATION=FOLDER` names the schema files of an application. The other variables count as
+/// above.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_schema_files_of_an_application_arrive() -> Result<()> {
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases/differential/application");
-    let statements = application::read(&std::env::var_os("DM_APPLICATION").map_or(own, Into::into))?;
-    let names = std::env::var("DM_PAIR").unwrap_or_else(|_| "mariadb-10.11 to mariadb-10.11".to_owned());
+    let statements =
+        application::read(&std::env::var_os("DM_APPLICATION").map_or(own, Into::into))?;
+    let names =
+        std::env::var("DM_PAIR").unwrap_or_else(|_| "mariadb-10.11 to mariadb-10.11".to_owned());
     let servers = History::parse(&format!("-- {names}"))?.servers;
     let pair = start(servers).await?;
     let first = number("DM_HISTORY_SEED").unwrap_or(1);
     let mut tally = Tally::default();
     for seed in first..first + number("DM_HISTORIES").unwrap_or(3) {
-        tally.play(&pair, seed, application::history(&pair.source, &statements, seed, servers).await?).await?;
+        tally
+            .play(
+                &pair,
+                seed,
+                application::history(&pair.source, &statements, seed, servers).await?,
+            )
+            .await?;
     }
     println!("{} histories ended equal", tally.n_equal);
     ensure!(tally.failures.is_empty(), "seeds that end otherwise: {:?}", tally.failures);
@@ -94,10 +118,20 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
         }
     }
     let Tally { mut failures, n_equal, .. } = tally;
-    println!("{n_equal} of {n_histories} histories ended equal in {:.0} s", begun.elapsed().as_secs_f64());
-    // A task that refuses everything must not pass. The share says nothing of a few histories, or of chosen kinds of DDL.
-    if failures.is_empty() && n_histories >= N_HISTORIES && switches.has_all_kinds() && n_equal * 2 < n_histories {
-        failures.push(format!("only {n_equal} of {n_histories} histories ended equal, and the others were refused"));
+    println!(
+        "{n_equal} of {n_histories} histories ended equal in {:.0} s",
+        begun.elapsed().as_secs_f64()
+    );
+    // A task that refuses everything must not pass. The share says nothing of a few histories, or
+    // of chosen kinds of DDL.
+    if failures.is_empty()
+        && n_histories >= N_HISTORIES
+        && switches.has_all_kinds()
+        && n_equal * 2 < n_histories
+    {
+        failures.push(format!(
+            "only {n_equal} of {n_histories} histories ended equal, and the others were refused"
+        ));
     }
     Ok(failures)
 }
@@ -125,7 +159,10 @@ impl Tally {
             && let Some(why) = may_refuse(error, &history)
         {
             println!("seed {seed} is refused: {why}");
-        } else if matches!(&outcome, Outcome::Differs(difference) if may_be_orphan(difference, &history)) {
+        } else if matches!(
+            &outcome,
+            Outcome::Differs(difference) if may_be_orphan(difference, &history)
+        ) {
             println!("seed {seed} ends early: MySQL 5.7 may have kept one row without its parent");
         } else {
             self.failures.push(seed.to_string());
@@ -163,8 +200,10 @@ pub(super) async fn start(servers: Servers) -> Result<Pair> {
 fn pairs(seed: u64) -> Vec<Servers> {
     let versions = Version::ALL;
     let n = versions.len();
-    let pair =
-        |at: usize| Servers { source: versions[at % n], target: versions[(at + at / n + seed as usize % n) % n] };
+    let pair = |at: usize| Servers {
+        source: versions[at % n],
+        target: versions[(at + at / n + seed as usize % n) % n],
+    };
     (0..n * n).map(pair).collect()
 }
 
@@ -174,7 +213,9 @@ async fn shrink(pair: &Pair, mut history: History, outcome: &Outcome) -> Result<
     let mut n_steps = history.steps.len() / 2;
     while n_steps > 0 {
         let mut at = 0;
-        while at < history.steps.len() && begun.elapsed().as_secs() < number("DM_SHRINK").unwrap_or(SHRINK_SECONDS) {
+        while at < history.steps.len()
+            && begun.elapsed().as_secs() < number("DM_SHRINK").unwrap_or(SHRINK_SECONDS)
+        {
             let mut smaller = history.clone();
             let end = (at + n_steps).min(smaller.steps.len());
             smaller.steps.drain(at..end);

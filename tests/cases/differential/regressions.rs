@@ -1,5 +1,5 @@
-//! Histories that once had a wrong result, as scripts in `regressions/`. A script has the format in which [`History`]
-//! is printed. `DM_REGRESSION=NAME` plays only one.
+//! Histories that once had a wrong result, as scripts in `regressions/`. A script has the format in
+//! which [`History`] is printed. `DM_REGRESSION=NAME` plays only one.
 
 use std::{collections::BTreeMap, fs, path::Path};
 

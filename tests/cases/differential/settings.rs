@@ -1,4 +1,5 @@
-//! DDL whose result depends on a variable of the source's session. The variable may stay set for later statements.
+//! DDL whose result depends on a variable of the source's session. The variable may stay set for
+//! later statements.
 
 use rand::Rng as _;
 
@@ -18,8 +19,13 @@ pub(super) fn numbers(world: &mut World) -> Option<Vec<String>> {
     let (increment, offset) = pick(&mut world.dice, &[(2, 1), (10, 3), (1, 1)]);
     let mut statements = vec![format!("CREATE TABLE {name} (k INT PRIMARY KEY, {definition})")];
     statements.extend((0..2).filter_map(|_| world.insert(at)));
-    statements.push(format!("SET auto_increment_increment = {increment}, auto_increment_offset = {offset}"));
-    statements.push(format!("ALTER TABLE {name} ADD {} INT NOT NULL AUTO_INCREMENT UNIQUE", world.name("n")));
+    statements.push(format!(
+        "SET auto_increment_increment = {increment}, auto_increment_offset = {offset}"
+    ));
+    statements.push(format!(
+        "ALTER TABLE {name} ADD {} INT NOT NULL AUTO_INCREMENT UNIQUE",
+        world.name("n")
+    ));
     statements.extend(world.insert(at));
     Some(statements)
 }
@@ -30,8 +36,14 @@ pub(super) fn computed_default(world: &mut World) -> Option<Vec<String>> {
     let (setting, definition) = pick(
         &mut world.dice,
         &[
-            ("lc_time_names = 'de_DE'", "VARCHAR(20) CHARSET utf8mb4 DEFAULT (DATE_FORMAT('2020-03-01', '%M'))"),
-            ("lc_time_names = 'fr_FR'", "VARCHAR(20) CHARSET utf8mb4 DEFAULT (DAYNAME('2020-03-01'))"),
+            (
+                "lc_time_names = 'de_DE'",
+                "VARCHAR(20) CHARSET utf8mb4 DEFAULT (DATE_FORMAT('2020-03-01', '%M'))",
+            ),
+            (
+                "lc_time_names = 'fr_FR'",
+                "VARCHAR(20) CHARSET utf8mb4 DEFAULT (DAYNAME('2020-03-01'))",
+            ),
             ("time_zone = '+05:30'", "DATETIME(6) DEFAULT NOW(6)"),
             ("time_zone = '-08:00'", "TIMESTAMP NULL DEFAULT '2020-03-01 01:00:00'"),
             ("sql_mode = 'HIGH_NOT_PRECEDENCE'", "INT DEFAULT (NOT 7 BETWEEN 1 AND 5)"),
@@ -45,14 +57,20 @@ pub(super) fn computed_default(world: &mut World) -> Option<Vec<String>> {
     Some(vec![keep.to_owned(), format!("SET {setting}"), alter, reset.to_owned()])
 }
 
-/// Without `explicit_defaults_for_timestamp` a TIMESTAMP is NOT NULL, and the first of a table follows the clock.
+/// Without `explicit_defaults_for_timestamp` a TIMESTAMP is NOT NULL, and the first of a table
+/// follows the clock.
 pub(super) fn timestamps(world: &mut World) -> Option<Vec<String>> {
-    let mut statements = vec![format!("SET explicit_defaults_for_timestamp = {}", world.dice.random_range(0..2))];
+    let mut statements =
+        vec![format!("SET explicit_defaults_for_timestamp = {}", world.dice.random_range(0..2))];
     let (at, name) = table(world)?;
     let column = world.name("d");
     let null = pick(&mut world.dice, &["", "", " NOT NULL", "(3)"]);
     statements.push(format!("ALTER TABLE {name} ADD {column} TIMESTAMP{null}"));
-    world.tables[at].columns.push(Column { name: column, class: Class::CommonTimestamp, is_generated: false });
+    world.tables[at].columns.push(Column {
+        name: column,
+        class: Class::CommonTimestamp,
+        is_generated: false,
+    });
     statements.extend(world.insert(at).into_iter().chain(world.change(at)));
     Some(statements)
 }
@@ -60,11 +78,15 @@ pub(super) fn timestamps(world: &mut World) -> Option<Vec<String>> {
 /// Only InnoDB keeps a foreign key, and the binlog does not have the session's engine.
 pub(super) fn engine(world: &mut World) -> Option<Vec<String>> {
     let [parent, child] = [0; 2].map(|_| world.table_name());
-    let parent = if parent.contains('.') { parent } else { format!("{}.{parent}", world.schemas[0]) };
+    let parent =
+        if parent.contains('.') { parent } else { format!("{}.{parent}", world.schemas[0]) };
     let key = format!("FOREIGN KEY (p) REFERENCES {parent} (id) ON DELETE CASCADE");
     let mut statements = vec![
         format!("CREATE TABLE {parent} (id INT PRIMARY KEY)"),
-        format!("SET default_storage_engine = {}", pick(&mut world.dice, &["MyISAM", "MyISAM", "InnoDB"])),
+        format!(
+            "SET default_storage_engine = {}",
+            pick(&mut world.dice, &["MyISAM", "MyISAM", "InnoDB"])
+        ),
     ];
     if world.dice.random_bool(0.5) {
         statements.push(format!("CREATE TABLE {child} (id INT PRIMARY KEY, p INT, {key})"));
@@ -78,7 +100,9 @@ pub(super) fn engine(world: &mut World) -> Option<Vec<String>> {
         format!("INSERT INTO {child} VALUES (1, 1), (2, 2)"),
         format!("DELETE FROM {parent} WHERE id = 1"),
     ]);
-    statements.extend(world.dice.random_bool(0.5).then(|| format!("ALTER TABLE {child} ENGINE = InnoDB")));
+    statements.extend(
+        world.dice.random_bool(0.5).then(|| format!("ALTER TABLE {child} ENGINE = InnoDB")),
+    );
     statements.push(format!("DELETE FROM {parent}"));
     Some(statements)
 }

@@ -1,7 +1,8 @@
-//! Tables that share one target, in one source or in two, and the statements on them that need no `shard-mode`.
+//! Tables that share one target, in one source or in two, and the statements on them that need no
+//! `shard-mode`.
 //!
-//! The rows of a shard that is emptied or dropped stay in the target. So they are deleted first, and the comparison
-//! shows whether those of the other shards have survived.
+//! The rows of a shard that is emptied or dropped stay in the target. So they are deleted first,
+//! and the comparison shows whether those of the other shards have survived.
 
 use rand::{Rng as _, rngs::StdRng};
 
@@ -34,8 +35,10 @@ impl Shards {
         for schema in schemas {
             let shard = shards.add(schema);
             statements.push(format!("CREATE DATABASE {schema}"));
-            statements
-                .push(format!("CREATE TABLE {} (shard INT, id INT, v INT, PRIMARY KEY (shard, id))", shard.name()));
+            statements.push(format!(
+                "CREATE TABLE {} (shard INT, id INT, v INT, PRIMARY KEY (shard, id))",
+                shard.name()
+            ));
             statements.push(insert(dice, &shard));
         }
         (shards, statements)

@@ -8,8 +8,11 @@ pub(crate) fn statements(text: &str) -> Vec<String> {
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let line = rest.split('\n').next().unwrap_or_default();
-        let is_dashes = line.strip_prefix("--").is_some_and(|it| it.chars().next().is_none_or(char::is_whitespace));
-        let n_bytes = if statement.is_empty() && line.get(..10).is_some_and(|it| it.eq_ignore_ascii_case("DELIMITER "))
+        let is_dashes = line
+            .strip_prefix("--")
+            .is_some_and(|it| it.chars().next().is_none_or(char::is_whitespace));
+        let n_bytes = if statement.is_empty()
+            && line.get(..10).is_some_and(|it| it.eq_ignore_ascii_case("DELIMITER "))
         {
             delimiter = line[10..].split_whitespace().next().unwrap_or(";");
             line.len()
@@ -53,7 +56,8 @@ fn end_of_quoted(text: &str, quote: char) -> usize {
 
 #[test]
 fn only_a_delimiter_outside_of_quotes_and_comments_ends_a_statement() {
-    let text = "-- it's; old\nCREATE TABLE /*_*/t (\n  `a;` INT # why;\n) /*!50100 COMMENT 'it''s\\';\nnew' */;\n\
+    let text = "-- it's; old\nCREATE TABLE /*_*/t (\n  `a;` INT # why;\n\
+                ) /*!50100 COMMENT 'it''s\\';\nnew' */;\n\
                 DELIMITER //\nBEGIN SELECT 1--1; END//\ndelimiter ;\nDO 1;;DO 2";
     let first = r"CREATE TABLE t ( `a;` INT ) /*!50100 COMMENT 'it''s\';\nnew' */";
     assert_eq!(statements(text), [first, "BEGIN SELECT 1--1; END", "DO 1", "DO 2"]);

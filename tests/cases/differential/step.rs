@@ -18,7 +18,8 @@ pub(crate) enum Step {
     SecondSource,
     /// The task is started, or started again after `stop-task`.
     Start(Start),
-    /// A worker copies all tables but the one called `late`, and dies. A later [`Start::Copy`] goes on.
+    /// A worker copies all tables but the one called `late`, and dies. A later [`Start::Copy`] goes
+    /// on.
     CopyPartly,
     /// Another tool copies the present rows. A later [`Start::Follow`] begins at this place.
     Dump,
@@ -30,8 +31,8 @@ pub(crate) enum Step {
     Move,
     /// The target executes the next DDL, and the connection breaks before the answer.
     LoseAnswer,
-    /// The worker freezes right before it sends its next DDL. The next one is another user of the target, who can
-    /// neither see nor end its connection.
+    /// The worker freezes right before it sends its next DDL. The next one is another user of the
+    /// target, who can neither see nor end its connection.
     Freeze,
     /// The DDL of the frozen worker reaches the target.
     Thaw,
@@ -41,7 +42,8 @@ pub(crate) enum Step {
     Release,
     /// Waits until the present owner says that the target executes a DDL.
     AwaitDdl,
-    /// Between the last two comparisons, this status variable of the target has grown by at most this number.
+    /// Between the last two comparisons, this status variable of the target has grown by at most
+    /// this number.
     AtMost(u64, String),
     /// The target's rows are saved, with those of the meta tables.
     BackUp,
@@ -57,11 +59,11 @@ pub(crate) enum Step {
     Skip,
     /// `binlog replace`.
     Replace(String),
-    /// Wherever this stands: the task has `auto-table-copy`. Otherwise it is off, because a copy would hide a wrong
-    /// translation.
+    /// Wherever this stands: the task has `auto-table-copy`. Otherwise it is off, because a copy
+    /// would hide a wrong translation.
     AutoCopy,
-    /// Waits until everything has arrived, and compares source and target. Then the history continues. This also
-    /// happens at its end.
+    /// Waits until everything has arrived, and compares source and target. Then the history
+    /// continues. This also happens at its end.
     Compare,
 }
 
@@ -106,10 +108,16 @@ impl fmt::Display for Step {
             Self::Route(route) => write!(f, "-- route: {route}"),
             Self::Stops(code) => write!(f, "-- the task stops: {code}"),
             Self::Hold(sql) => write!(f, "-- begin a transaction on the target: {sql}"),
-            Self::AtMost(n, counter) => write!(f, "-- the target has counted at most: {n} {counter}"),
+            Self::AtMost(n, counter) => {
+                write!(f, "-- the target has counted at most: {n} {counter}")
+            }
             Self::Advises(text) => write!(f, "-- the error advises: {text}"),
             Self::Replace(sql) => write!(f, "-- replace the DDL: {sql}"),
-            fixed => write!(f, "-- {}", FIXED.iter().find(|(_, step)| step == fixed).ok_or(fmt::Error)?.0),
+            fixed => write!(
+                f,
+                "-- {}",
+                FIXED.iter().find(|(_, step)| step == fixed).ok_or(fmt::Error)?.0
+            ),
         }
     }
 }
@@ -123,10 +131,13 @@ impl Step {
         Ok(match text.split_once(": ") {
             Some(("on the target", sql)) => Self::OnTarget(sql.to_owned()),
             Some(("route", route)) => Self::Route(Route::parse(route)?),
-            Some(("the task stops", code)) => Self::Stops(code.parse().context("read an error code")?),
+            Some(("the task stops", code)) => {
+                Self::Stops(code.parse().context("read an error code")?)
+            }
             Some(("begin a transaction on the target", sql)) => Self::Hold(sql.to_owned()),
             Some(("the target has counted at most", count)) => {
-                let (n, counter) = count.split_once(' ').context("read a count, as `1 Com_insert`")?;
+                let (n, counter) =
+                    count.split_once(' ').context("read a count, as `1 Com_insert`")?;
                 Self::AtMost(n.parse().context("read a number")?, counter.to_owned())
             }
             Some(("the error advises", text)) => Self::Advises(text.to_owned()),

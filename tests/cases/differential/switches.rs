@@ -13,7 +13,8 @@ pub(crate) const SECOND_SOURCE: &str = "second_source";
 
 type Between = fn(Servers) -> bool;
 
-/// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
+/// What a task refuses, and may: part of the error's text, the servers between which it may do so,
+/// and why that is right.
 const REFUSED: &[(&str, Between, &str)] = &[
     (
         "the target's TIMESTAMP cannot represent it",
@@ -23,7 +24,8 @@ const REFUSED: &[(&str, Between, &str)] = &[
     (
         "the default of its schema was changed later",
         |_| true,
-        "a task began before a CREATE TABLE, and both the schema and the table have got other charsets since",
+        "a task began before a CREATE TABLE, \
+         and both the schema and the table have got other charsets since",
     ),
     (
         "Error 1178",
@@ -40,7 +42,11 @@ const REFUSED: &[(&str, Between, &str)] = &[
         |servers| servers.target == Version::TIDB,
         "a substitute collation that ignores case may merge two keys (ADR 79)",
     ),
-    ("TiDB cannot add AUTO_INCREMENT", |servers| servers.target == Version::TIDB, "it has no such ALTER"),
+    (
+        "TiDB cannot add AUTO_INCREMENT",
+        |servers| servers.target == Version::TIDB,
+        "it has no such ALTER",
+    ),
     (
         "with its default expression",
         |servers| [Version::TIDB, Version::MYSQL_5_7].contains(&servers.target),
@@ -61,10 +67,14 @@ impl Switches {
     pub(crate) fn from_env() -> Result<Self> {
         let names = |variable: &str| -> Result<Vec<String>> {
             let text = std::env::var(variable).unwrap_or_default();
-            let names: Vec<String> = text.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
+            let names: Vec<String> =
+                text.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
             for name in &names {
-                let all: Vec<&str> =
-                    ddl::KINDS.iter().map(|(name, _)| *name).chain([FOREIGN_KEYS, ROUTES, SECOND_SOURCE]).collect();
+                let all: Vec<&str> = ddl::KINDS
+                    .iter()
+                    .map(|(name, _)| *name)
+                    .chain([FOREIGN_KEYS, ROUTES, SECOND_SOURCE])
+                    .collect();
                 ensure!(all.contains(&name.as_str()), "{variable} names {name}; there are {all:?}");
             }
             Ok(names)
@@ -81,7 +91,11 @@ impl Switches {
     }
 
     pub(crate) fn is_on(&self, name: &str) -> bool {
-        if self.only.is_empty() { !self.is_off(name) } else { self.only.iter().any(|on| on == name) }
+        if self.only.is_empty() {
+            !self.is_off(name)
+        } else {
+            self.only.iter().any(|on| on == name)
+        }
     }
 
     pub(crate) fn is_off(&self, name: &str) -> bool {
@@ -94,25 +108,40 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
     if let Some((_, rest)) = error.split_once("be trusted to compute the same values for ") {
         let (columns, _) = rest.split_once(" as the source")?;
         let mut columns = columns.split(" or ").map(|column| column.trim_matches('`'));
-        let is_doubtful = columns.any(|it| may_be_converted(it, history) || may_lose_characters(it, error, history));
-        return is_doubtful.then_some("an ALTER converts values for which the two servers may have different rules");
+        let is_doubtful = columns
+            .any(|it| may_be_converted(it, history) || may_lose_characters(it, error, history));
+        return is_doubtful.then_some(
+            "an ALTER converts values for which the two servers may have different rules",
+        );
     }
     if let Some(why) = undecided::why(error, history).or_else(|| hidden_keys::why(error, history)) {
         return Some(why);
     }
-    REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(history.servers)).map(|(.., why)| *why)
+    REFUSED
+        .iter()
+        .find(|(text, between, _)| error.contains(text) && between(history.servers))
+        .map(|(.., why)| *why)
 }
 
-/// Whether the difference may be a row that MySQL 5.7 has kept without its parent (docs/reference/foreign-keys.md). It does
-/// that in a table with two foreign keys to itself, the first with SET NULL and the second with CASCADE.
+/// Whether the difference may be a row that MySQL 5.7 has kept without its parent
+/// (docs/reference/foreign-keys.md). It does that in a table with two foreign keys to itself, the
+/// first with SET NULL and the second with CASCADE.
 pub(crate) fn may_be_orphan(difference: &str, history: &History) -> bool {
     let has_both_keys = |sql: &str| {
-        let Some((table, _)) = sql.strip_prefix("CREATE TABLE ").and_then(|rest| rest.split_once(' ')) else {
+        let Some((table, _)) =
+            sql.strip_prefix("CREATE TABLE ").and_then(|rest| rest.split_once(' '))
+        else {
             return false;
         };
         let to_itself = format!(" REFERENCES {table} ");
-        let rules = sql.split(&to_itself).skip(1).filter_map(|rest| Some(rest.split_once(" ON DELETE ")?.1));
-        matches!(rules.collect::<Vec<_>>()[..], [first, second] if first.starts_with("SET NULL") && second.starts_with("CASCADE"))
+        let rules = sql
+            .split(&to_itself)
+            .skip(1)
+            .filter_map(|rest| Some(rest.split_once(" ON DELETE ")?.1));
+        matches!(
+            rules.collect::<Vec<_>>()[..],
+            [first, second] if first.starts_with("SET NULL") && second.starts_with("CASCADE")
+        )
     };
     history.servers.source == Version::MYSQL_5_7
         && difference.matches("\n source: 1 ").count() == 1
@@ -120,7 +149,8 @@ pub(crate) fn may_be_orphan(difference: &str, history: &History) -> bool {
         && undecided::statements(&history.steps).into_iter().any(has_both_keys)
 }
 
-/// Whether TiDB cannot execute this ALTER in place. Then the history must end equal with an automatic copy.
+/// Whether TiDB cannot execute this ALTER in place. Then the history must end equal with an
+/// automatic copy.
 pub(crate) fn needs_copy(error: &str, history: &History) -> bool {
     let has_text_key = |sql: &str| {
         [" k CHAR", "(k CHAR", " k VARCHAR", "(k VARCHAR"].iter().any(|text| sql.contains(text))
@@ -132,10 +162,13 @@ pub(crate) fn needs_copy(error: &str, history: &History) -> bool {
     converts_key || error.contains("Error 8200 (HY000): Unsupported modify charset from gbk to ")
 }
 
-/// Whether the error is about a CONVERT TO that makes a `?` of characters of this column, and the target's charset has them.
+/// Whether the error is about a CONVERT TO that makes a `?` of characters of this column, and the
+/// target's charset has them.
 fn may_lose_characters(column: &str, error: &str, history: &History) -> bool {
     let all = undecided::statements(&history.steps);
-    let Some(at) = all.iter().position(|sql| error.contains(&format!("[{sql}]"))) else { return false };
+    let Some(at) = all.iter().position(|sql| error.contains(&format!("[{sql}]"))) else {
+        return false;
+    };
     let Some((_, charset)) = all[at].split_once(" CONVERT TO CHARACTER SET ") else { return false };
     let mut before = all[..at].iter().rev();
     let mode = before.clone().find(|sql| sql.starts_with("SET sql_mode = '"));
@@ -144,14 +177,20 @@ fn may_lose_characters(column: &str, error: &str, history: &History) -> bool {
     history.servers.target == Version::TIDB
         && !["utf8mb4", "utf16", "utf32", "gb18030"].iter().any(|whole| charset.starts_with(whole))
         && mode.is_some_and(|mode| !mode.contains("STRICT") && !mode.contains("TRADITIONAL"))
-        && data_type.is_some_and(|it| it.ends_with("CHAR") || it.ends_with("TEXT") || (it == "JSON" && is_json_text))
+        && data_type.is_some_and(|it| {
+            it.ends_with("CHAR") || it.ends_with("TEXT") || (it == "JSON" && is_json_text)
+        })
 }
 
-/// Whether the history does something to this column on which its servers may disagree (docs/reference/translation.md).
+/// Whether the history does something to this column on which its servers may disagree
+/// (docs/reference/translation.md).
 fn may_be_converted(column: &str, history: &History) -> bool {
     let Servers { source, target } = history.servers;
-    let says = |words: &str| history.steps.iter().any(|step| matches!(step, Step::Sql(sql) if sql.contains(words)));
-    let had_type = |name: &str| says(&format!(" {column} {name}")) || says(&format!("({column} {name}"));
+    let says = |words: &str| {
+        history.steps.iter().any(|step| matches!(step, Step::Sql(sql) if sql.contains(words)))
+    };
+    let had_type =
+        |name: &str| says(&format!(" {column} {name}")) || says(&format!("({column} {name}"));
     let verbs = ["MODIFY", "CHANGE", "MODIFY IF EXISTS", "CHANGE IF EXISTS"];
     let is_redefined = verbs.iter().any(|verb| says(&format!(" {verb} {column} ")));
     let has_converted_members = (had_type("ENUM") || had_type("SET")) && says(" CONVERT TO ");
@@ -162,15 +201,19 @@ fn may_be_converted(column: &str, history: &History) -> bool {
             has_converted_members || (is_redefined && had_type("DATETIME"))
         }
         // Every ALTER that copies the table may change its invalid dates.
-        (ServerKind::MariaDb | ServerKind::MySql, _) => has_converted_members || is_redefined || had_type("DATE"),
+        (ServerKind::MariaDb | ServerKind::MySql, _) => {
+            has_converted_members || is_redefined || had_type("DATE")
+        }
     }
 }
 
 #[test]
 fn only_columns_that_servers_may_convert_differently_excuse_a_refusal() {
     let is_excused = |servers: &str, column: &str| {
-        let script = "CREATE TABLE t (c1 INT, c2 INT, c3 DATETIME(2))\nALTER TABLE t MODIFY c2 YEAR\nALTER TABLE t MODIFY c3 DATE";
-        let error = format!("cannot be trusted to compute the same values for `{column}` as the source");
+        let script = "CREATE TABLE t (c1 INT, c2 INT, c3 DATETIME(2))\n\
+                      ALTER TABLE t MODIFY c2 YEAR\nALTER TABLE t MODIFY c3 DATE";
+        let error =
+            format!("cannot be trusted to compute the same values for `{column}` as the source");
         may_refuse(&error, &History::parse(&format!("-- {servers}\n{script}")).unwrap()).is_some()
     };
     let of = |servers: &str| ["c1", "c2", "c3"].map(|column| is_excused(servers, column));
@@ -183,10 +226,14 @@ fn only_columns_that_servers_may_convert_differently_excuse_a_refusal() {
 fn only_a_lenient_conversion_of_text_to_a_smaller_charset_excuses_a_refusal() {
     let is_excused = |mode: &str, charset: &str, column: &str| {
         let alter = format!("ALTER TABLE t CONVERT TO CHARACTER SET {charset}");
-        let script =
-            format!("-- mysql-8.0 to tidb\nSET sql_mode = '{mode}'\nCREATE TABLE t (c1 TEXT, c2 INT)\n{alter}");
-        let error =
-            format!("[{alter}]: TiDB cannot be trusted to compute the same values for `{column}` as the source");
+        let script = format!(
+            "-- mysql-8.0 to tidb\nSET sql_mode = '{mode}'\n\
+             CREATE TABLE t (c1 TEXT, c2 INT)\n{alter}"
+        );
+        let error = format!(
+            "[{alter}]: TiDB cannot be trusted to compute the same values for `{column}` \
+             as the source"
+        );
         may_refuse(&error, &History::parse(&script).unwrap()).is_some()
     };
     assert!(is_excused("", "cp1251", "c1"));

@@ -1,4 +1,5 @@
-//! The way of the workers to the target, on which answers get lost and packets arrive late; and a target that loses commits.
+//! The way of the workers to the target, on which answers get lost and packets arrive late; and a
+//! target that loses commits.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,11 @@ impl<'a> Target<'a> {
     }
 
     pub(crate) async fn hold(&mut self, sql: &str) -> Result<()> {
-        Ok(self.holder.insert(self.server.root().await?).query_drop(format!("BEGIN; {sql}")).await?)
+        Ok(self
+            .holder
+            .insert(self.server.root().await?)
+            .query_drop(format!("BEGIN; {sql}"))
+            .await?)
     }
 
     pub(crate) async fn release(&mut self) -> Result<()> {
@@ -52,13 +57,20 @@ impl<'a> Target<'a> {
         let mut root = self.server.root().await?;
         let now: Vec<(String, u64)> = root.query(r"SHOW GLOBAL STATUS LIKE 'Com\_%'").await?;
         root.disconnect().await?;
-        Ok(now.into_iter().map(|(name, n)| (name.clone(), n - counted.insert(name, n).unwrap_or(0))).collect())
+        Ok(now
+            .into_iter()
+            .map(|(name, n)| (name.clone(), n - counted.insert(name, n).unwrap_or(0)))
+            .collect())
     }
 
     /// `target-database` for the next worker.
     pub(crate) fn database(&self) -> String {
         let port = self.proxy.as_ref().map_or(self.server.port(), LossyProxy::port);
-        config_text::database_at("127.0.0.1", port, if self.frozen.is_some() { "later" } else { "dm" })
+        config_text::database_at(
+            "127.0.0.1",
+            port,
+            if self.frozen.is_some() { "later" } else { "dm" },
+        )
     }
 
     pub(crate) fn lose_answer(&self) {
@@ -115,7 +127,10 @@ impl<'a> Target<'a> {
         let mut root = self.server.root().await?;
         root.query_drop("BEGIN").await?;
         for (n, table) in self.saved.iter().enumerate() {
-            root.query_drop(format!("DELETE FROM {table}; INSERT INTO {table} SELECT * FROM {BACKUP}.t{n}")).await?;
+            root.query_drop(format!(
+                "DELETE FROM {table}; INSERT INTO {table} SELECT * FROM {BACKUP}.t{n}"
+            ))
+            .await?;
         }
         root.query_drop("COMMIT").await?;
         for id in root.query::<u64, _>(WORKERS).await? {

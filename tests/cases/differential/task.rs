@@ -1,6 +1,7 @@
 //! The task of a history: its sources and routes, its text, and where each table must arrive.
 //!
-//! Both sources are one server, of which each replicates other schemas. So one session can play both.
+//! Both sources are one server, of which each replicates other schemas. So one session can play
+//! both.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -11,7 +12,8 @@ use dm_tests::config_text;
 use super::step::Step;
 
 /// The id of each source, and its schemas. The last schema of each is for shards.
-pub(crate) const SOURCES: [(&str, &[&str]); 2] = [("one", &["app", "crm", "east"]), ("two", &["far", "west"])];
+pub(crate) const SOURCES: [(&str, &[&str]); 2] =
+    [("one", &["app", "crm", "east"]), ("two", &["far", "west"])];
 
 /// `app to new` for a schema, `app.t to new.u` for a table. The name of a table may end with `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,13 +31,17 @@ impl Route {
     }
 
     fn names(&self, table: &str) -> bool {
-        self.from.table.strip_suffix('*').map_or(self.from.table == table, |prefix| table.starts_with(prefix))
+        self.from
+            .table
+            .strip_suffix('*')
+            .map_or(self.from.table == table, |prefix| table.starts_with(prefix))
     }
 }
 
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [from, to] = [&self.from, &self.to].map(|name| format!("{}.{}", name.schema, name.table));
+        let [from, to] =
+            [&self.from, &self.to].map(|name| format!("{}.{}", name.schema, name.table));
         write!(f, "{} to {}", from.trim_end_matches('.'), to.trim_end_matches('.'))
     }
 }
@@ -49,7 +55,9 @@ pub(crate) struct Task {
 
 impl Task {
     pub(crate) fn of(steps: &[Step]) -> Self {
-        let routes = steps.iter().filter_map(|step| if let Step::Route(route) = step { Some(route) } else { None });
+        let routes = steps
+            .iter()
+            .filter_map(|step| if let Step::Route(route) = step { Some(route) } else { None });
         let n_sources = 1 + usize::from(steps.contains(&Step::SecondSource));
         Self {
             sources: &SOURCES[..n_sources],
@@ -64,10 +72,13 @@ impl Task {
 
     /// Where tables may arrive, rightly or wrongly.
     pub(crate) fn target_schemas(&self) -> BTreeSet<&str> {
-        self.source_schemas().chain(self.routes.iter().map(|route| route.to.schema.as_str())).collect()
+        self.source_schemas()
+            .chain(self.routes.iter().map(|route| route.to.schema.as_str()))
+            .collect()
     }
 
-    /// A rule for the table counts before one for its schema. This does not ask the router, which is under test.
+    /// A rule for the table counts before one for its schema. This does not ask the router, which
+    /// is under test.
     pub(crate) fn target_of(&self, table: &TableName) -> TableName {
         let of_schema = || self.routes.iter().filter(|route| route.from.schema == table.schema);
         if let Some(route) = of_schema().find(|route| route.names(&table.table)) {
@@ -85,16 +96,20 @@ impl Task {
         let mut routes = Vec::new();
         for (id, schemas) in self.sources {
             let mut names = Vec::new();
-            for Route { from, to } in self.routes.iter().filter(|it| schemas.contains(&it.from.schema.as_str())) {
+            for Route { from, to } in
+                self.routes.iter().filter(|it| schemas.contains(&it.from.schema.as_str()))
+            {
                 let name = format!("r{}", routes.len());
                 routes.push(format!(
-                    "{name}: {{schema-pattern: {}, table-pattern: '{}', target-schema: {}, target-table: '{}'}}",
+                    "{name}: {{schema-pattern: {}, table-pattern: '{}', target-schema: {}, \
+                     target-table: '{}'}}",
                     from.schema, from.table, to.schema, to.table
                 ));
                 names.push(name);
             }
             instances.push(format!(
-                "{{source-id: {id}, syncer-config-name: s, block-allow-list: {id}, route-rules: [{}]{meta}}}",
+                "{{source-id: {id}, syncer-config-name: s, block-allow-list: {id}, \
+                 route-rules: [{}]{meta}}}",
                 names.join(", ")
             ));
             lists.push(format!("{id}: {{do-dbs: [{}]}}", schemas.join(", ")));

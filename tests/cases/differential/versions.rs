@@ -15,7 +15,8 @@ async fn every_version_starts_and_prints_its_binlog() -> Result<()> {
             .args(["-vv", "--base64-output=decode-rows"])
             .arg(server.dir().join("data/mysql-bin.000001"))
             .output()?;
-        let others = std::fs::read_dir(server.dir().join("data"))?.flatten().map(|file| file.file_name());
+        let others =
+            std::fs::read_dir(server.dir().join("data"))?.flatten().map(|file| file.file_name());
         let text = String::from_utf8_lossy(&log.stdout);
         ensure!(
             text.contains("@1=7"),

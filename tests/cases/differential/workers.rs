@@ -1,4 +1,5 @@
-//! The subtasks of a history, one for each source. They are started again as a worker's supervisor would do it.
+//! The subtasks of a history, one for each source. They are started again as a worker's supervisor
+//! would do it.
 
 use std::time::Duration;
 
@@ -44,7 +45,18 @@ impl<'a> Workers<'a> {
         let operators = Vec::new();
         let runs = Vec::new();
         let former = Vec::new();
-        Self { task, source, place, start: None, created: 0, epoch: 0, operators, runs, former, n_retries: 0 }
+        Self {
+            task,
+            source,
+            place,
+            start: None,
+            created: 0,
+            epoch: 0,
+            operators,
+            runs,
+            former,
+            n_retries: 0,
+        }
     }
 
     pub(crate) fn are_running(&self) -> bool {
@@ -81,8 +93,14 @@ impl<'a> Workers<'a> {
     }
 
     /// For the DDL at which the task has stopped.
-    pub(crate) fn add_operator(&mut self, failure: Option<Failure>, kind: OperatorKind) -> Result<()> {
-        let position = failure.and_then(|failure| failure.ddl_at).context("the task has not stopped at a DDL")?;
+    pub(crate) fn add_operator(
+        &mut self,
+        failure: Option<Failure>,
+        kind: OperatorKind,
+    ) -> Result<()> {
+        let position = failure
+            .and_then(|failure| failure.ddl_at)
+            .context("the task has not stopped at a DDL")?;
         self.operators.push(Operator { id: self.operators.len() as u64 + 1, kind, position });
         Ok(())
     }
@@ -99,11 +117,14 @@ impl<'a> Workers<'a> {
         self.abort().await;
     }
 
-    /// Starts subtasks again that have ended with an error that may be temporary. Another error stops the task.
+    /// Starts subtasks again that have ended with an error that may be temporary. Another error
+    /// stops the task.
     pub(crate) async fn supervise(&mut self, target: &Target<'_>) -> Result<Option<Failure>> {
         while let Some(at) = self.runs.iter().position(|run| run.ended.is_finished()) {
             match self.runs.remove(at).end().await? {
-                UnitEnd::Failed(failure) if failure.report.retry == Retry::Backoff && self.n_retries < MAX_RETRIES => {
+                UnitEnd::Failed(failure)
+                    if failure.report.retry == Retry::Backoff && self.n_retries < MAX_RETRIES =>
+                {
                     self.n_retries += 1;
                     let run = self.spawn(at, target)?;
                     self.runs.insert(at, run);
@@ -126,9 +147,9 @@ impl<'a> Workers<'a> {
     }
 
     pub(crate) fn show_a_running_ddl(&self) -> bool {
-        self.runs
-            .iter()
-            .any(|run| matches!(run.view().unit_view, UnitView::Sync(view) if !view.running_ddls.is_empty()))
+        self.runs.iter().any(|run| {
+            matches!(run.view().unit_view, UnitView::Sync(view) if !view.running_ddls.is_empty())
+        })
     }
 
     /// How far each has replicated.
@@ -145,7 +166,8 @@ impl<'a> Workers<'a> {
     }
 
     fn spawn(&mut self, at: usize, target: &Target<'_>) -> Result<Run> {
-        let place = format!("{{binlog-name: {}, binlog-pos: {}}}", self.place.file, self.place.offset);
+        let place =
+            format!("{{binlog-name: {}, binlog-pos: {}}}", self.place.file, self.place.offset);
         let (mode, meta) = match self.start {
             None => ("full", None),
             Some(Start::Copy) => ("all", None),
@@ -159,7 +181,8 @@ impl<'a> Workers<'a> {
             task_yaml: self.task.yaml(mode, meta, &target.database()),
             source_yaml: config_text::source(self.task.sources[at].0, &from, by_gtid),
             created: self.created,
-            start_time: (self.start == Some(Start::AtTime)).then(|| "2020-01-01 00:00:00".to_owned()),
+            start_time: (self.start == Some(Start::AtTime))
+                .then(|| "2020-01-01 00:00:00".to_owned()),
             operators: self.operators.clone(),
             table_commands: Vec::new(),
         };

@@ -1,6 +1,6 @@
-//! The approximate state of the tables that a history has created. A statement that the source refuses is ignored, and
-//! later statements may then be invalid, too. This wastes statements, but does not affect the result, because the
-//! servers are compared.
+//! The approximate state of the tables that a history has created. A statement that the source
+//! refuses is ignored, and later statements may then be invalid, too. This wastes statements, but
+//! does not affect the result, because the servers are compared.
 
 use dm_model::TableName;
 use dm_tests::{ServerKind, Version};
@@ -26,7 +26,9 @@ impl Servers {
     }
 
     pub(crate) fn both_mysql_8(self) -> bool {
-        [self.source, self.target].iter().all(|of| of.kind == ServerKind::MySql && *of != Version::MYSQL_5_7)
+        [self.source, self.target]
+            .iter()
+            .all(|of| of.kind == ServerKind::MySql && *of != Version::MYSQL_5_7)
     }
 }
 
@@ -97,9 +99,14 @@ impl World {
     }
 
     /// Makes the schemas of a source, and tables with rows. Then it is its turn.
-    pub(crate) fn add_source(&mut self, schemas: &'static [&'static str], n_tables: usize) -> Vec<String> {
+    pub(crate) fn add_source(
+        &mut self,
+        schemas: &'static [&'static str],
+        n_tables: usize,
+    ) -> Vec<String> {
         self.other.1 = schemas;
-        let mut statements: Vec<String> = schemas.iter().map(|schema| self.create_schema(schema)).collect();
+        let mut statements: Vec<String> =
+            schemas.iter().map(|schema| self.create_schema(schema)).collect();
         statements.push(self.change_source());
         statements.extend((0..n_tables).map(|_| self.create_table()));
         statements.extend((0..2 * n_tables).filter_map(|n| self.insert(n % n_tables)));
@@ -122,7 +129,11 @@ impl World {
         let schema = pick(&mut self.dice, self.schemas);
         let name = self.name("t");
         self.table_names.push(TableName::new(schema, &name));
-        if schema == self.schemas[0] && self.dice.random_bool(0.7) { name } else { format!("{schema}.{name}") }
+        if schema == self.schemas[0] && self.dice.random_bool(0.7) {
+            name
+        } else {
+            format!("{schema}.{name}")
+        }
     }
 
     /// A name that was not used before.
@@ -158,8 +169,11 @@ impl World {
             _ => ("c", self.any_type()),
         };
         let name = self.name(prefix);
-        let default =
-            if self.dice.random_bool(0.3) && kind.class == Class::Integer { " NOT NULL DEFAULT 7" } else { "" };
+        let default = if self.dice.random_bool(0.3) && kind.class == Class::Integer {
+            " NOT NULL DEFAULT 7"
+        } else {
+            ""
+        };
         let column = Column { name: name.clone(), class: kind.class, is_generated: false };
         (format!("{name} {}{default}", kind.sql), column)
     }
@@ -231,16 +245,23 @@ impl World {
     /// One or more rows for a table.
     pub(crate) fn insert(&mut self, at: usize) -> Option<String> {
         let table = self.tables.get(at)?.clone();
-        let columns: Vec<&Column> = table.columns.iter().filter(|column| !column.is_generated).collect();
+        let columns: Vec<&Column> =
+            table.columns.iter().filter(|column| !column.is_generated).collect();
         let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
         let rows: Vec<String> = (0..self.dice.random_range(1..5))
             .map(|_| {
-                let values: Vec<String> = columns.iter().map(|column| value(&mut self.dice, column.class)).collect();
+                let values: Vec<String> =
+                    columns.iter().map(|column| value(&mut self.dice, column.class)).collect();
                 format!("({})", values.join(", "))
             })
             .collect();
         let verb = pick(&mut self.dice, &["INSERT", "INSERT IGNORE", "INSERT IGNORE", "REPLACE"]);
-        Some(format!("{verb} INTO {} ({}) VALUES {}", table.name, names.join(", "), rows.join(", ")))
+        Some(format!(
+            "{verb} INTO {} ({}) VALUES {}",
+            table.name,
+            names.join(", "),
+            rows.join(", ")
+        ))
     }
 
     /// A change of some rows of a table.
@@ -258,7 +279,10 @@ impl World {
             0 => format!("DELETE FROM {name} WHERE {condition} LIMIT {limit}"),
             _ => {
                 let new = value(&mut self.dice, set.class);
-                format!("UPDATE IGNORE {name} SET {} = {new} WHERE {condition} LIMIT {limit}", set.name)
+                format!(
+                    "UPDATE IGNORE {name} SET {} = {new} WHERE {condition} LIMIT {limit}",
+                    set.name
+                )
             }
         })
     }

@@ -11,15 +11,22 @@ use crate::dump::fixture::{Fixture, LIMIT};
 
 const MARIADB: Version = Version::MARIADB_10_11;
 
-/// Starts a dump that waits at the last row of `shop.t` until the connection is closed. Also returns its worker.
+/// Starts a dump that waits at the last row of `shop.t` until the connection is closed. Also
+/// returns its worker.
 async fn start_held(fixture: &Fixture) -> Result<(Conn, String)> {
     let mut gate = fixture.source.session().await?;
     gate.query_drop("DO GET_LOCK('gate', 0)").await?;
     let condition = "IF(id = 900, GET_LOCK('gate', 600) + RELEASE_LOCK('gate'), 1)";
     fixture.start_dump("out", &format!("threads: 1, rows: 100, where: \"{condition}\"")).await?;
     let sql = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User lock'";
-    wait::until("the gate", LIMIT, || async { Ok((fixture.source.number(sql).await? > 0).then_some(())) }).await?;
-    ensure!(n_staged(fixture)? > 1 && fs::read_dir(fixture.out())?.count() == 1, "only staged files may exist");
+    wait::until("the gate", LIMIT, || async {
+        Ok((fixture.source.number(sql).await? > 0).then_some(()))
+    })
+    .await?;
+    ensure!(
+        n_staged(fixture)? > 1 && fs::read_dir(fixture.out())?.count() == 1,
+        "only staged files may exist"
+    );
     let status = fixture.wait_stage("Running").await?;
     Ok((gate, status["sourceStatus"]["worker"].as_str().context("a worker")?.to_owned()))
 }
@@ -36,7 +43,10 @@ async fn require_current_rows(fixture: &Fixture) -> Result<()> {
 async fn survives(signal: Signal) -> Result<()> {
     let mut fixture = Fixture::start(MARIADB, 2).await?;
     let (gate, worker) = start_held(&fixture).await?;
-    fixture.source.execute(&["DELETE FROM shop.t WHERE id > 300", "UPDATE shop.t SET v = 1"]).await?;
+    fixture
+        .source
+        .execute(&["DELETE FROM shop.t WHERE id > 300", "UPDATE shop.t SET v = 1"])
+        .await?;
     fixture.cluster.process(&worker)?.signal(signal)?;
     // The successor's snapshot lacks the row at which the gate holds the former owner.
     fixture.wait_stage("Finished").await?;
@@ -65,10 +75,14 @@ async fn a_frozen_worker_wakes_after_the_dump_is_complete() -> Result<()> {
 async fn ddl_on_an_unread_table_restarts_the_dump() -> Result<()> {
     let fixture = Fixture::start(MARIADB, 1).await?;
     // The larger table is read last.
-    let create = "CREATE TABLE shop.u (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1000_to_5000";
+    let create =
+        "CREATE TABLE shop.u (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1000_to_5000";
     fixture.source.execute(&[create, "ANALYZE TABLE shop.u"]).await?;
     let (gate, _) = start_held(&fixture).await?;
-    fixture.source.execute(&["ALTER TABLE shop.u ADD w INT DEFAULT 7", "UPDATE shop.t SET v = 1"]).await?;
+    fixture
+        .source
+        .execute(&["ALTER TABLE shop.u ADD w INT DEFAULT 7", "UPDATE shop.t SET v = 1"])
+        .await?;
     gate.disconnect().await?;
     fixture.wait_stage("Finished").await?;
     require_current_rows(&fixture).await
@@ -97,7 +111,9 @@ async fn existing_files_are_never_replaced() -> Result<()> {
     fs::write(&metadata, "precious")?;
     let answer = fixture.start_dump("out", "").await?.to_string();
     ensure!(answer.contains("61263") && answer.contains("out/metadata"), "{answer}");
-    ensure!(fs::read_to_string(&metadata)? == "precious" && fs::read_dir(fixture.out())?.count() == 1);
+    ensure!(
+        fs::read_to_string(&metadata)? == "precious" && fs::read_dir(fixture.out())?.count() == 1
+    );
 
     fs::remove_file(&metadata)?;
     dmctl.ok(&["resume-task", "dump"]).await?;
@@ -119,7 +135,9 @@ async fn a_condition_is_one_expression_whatever_the_task_ignores() -> Result<()>
         let answer = fixture.start_task(head, &format!("mydumper: {{{key}}}")).await.unwrap_err();
         ensure!(answer.to_string().contains("60013"), "{answer}");
     }
-    fixture.start_dump("out", "where: \"CONCAT(id, CHAR(59 USING ascii)) LIKE '1_;' -- ten rows\"").await?;
+    fixture
+        .start_dump("out", "where: \"CONCAT(id, CHAR(59 USING ascii)) LIKE '1_;' -- ten rows\"")
+        .await?;
     fixture.wait_stage("Finished").await?;
     ensure!(fixture.myloader(MARIADB).await?.number("SELECT COUNT(*) FROM shop.t").await? == 10);
     Ok(())

@@ -30,8 +30,10 @@ impl Fixture {
 
     pub(crate) async fn start_with(version: Version, options: Options) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let (cluster, source) =
-            tokio::try_join!(Cluster::start(folder.path(), options), Server::start(version, ServerOptions::default()))?;
+        let (cluster, source) = tokio::try_join!(
+            Cluster::start(folder.path(), options),
+            Server::start(version, ServerOptions::default())
+        )?;
         let rows: Vec<String> = (1..=900).map(|id| format!("({id}, 0)")).collect();
         let insert = format!("INSERT INTO shop.t VALUES {}", rows.join(","));
         let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)";
@@ -43,7 +45,10 @@ impl Fixture {
                 "ANALYZE TABLE shop.t",
             ])
             .await?;
-        fs::write(folder.path().join("s.yaml"), config_text::source("s", &config_text::database(source.port()), true))?;
+        fs::write(
+            folder.path().join("s.yaml"),
+            config_text::source("s", &config_text::database(source.port()), true),
+        )?;
         cluster.dmctl().ok(&["operate-source", "create", "s.yaml"]).await?;
         let fixture = Self { cluster, source, _folder: folder };
         let bound = || async {
@@ -67,9 +72,12 @@ impl Fixture {
 
     pub(crate) async fn start_task(&self, head: &str, settings: &str) -> Result<Value> {
         let instance = format!("{{source-id: s, block-allow-list: b, {settings}}}");
-        let text = format!("{head}block-allow-list: {{b: {{do-dbs: [shop]}}}}\nmysql-instances: [{instance}]\n");
+        let text = format!(
+            "{head}block-allow-list: {{b: {{do-dbs: [shop]}}}}\nmysql-instances: [{instance}]\n"
+        );
         fs::write(self.cluster.folder().join("task.yaml"), text)?;
-        let answer = self.cluster.dmctl().json(&["start-task", "task.yaml", "--remove-meta"]).await?;
+        let answer =
+            self.cluster.dmctl().json(&["start-task", "task.yaml", "--remove-meta"]).await?;
         ensure!(answer["sources"][0].is_object(), "{answer}");
         Ok(answer)
     }
@@ -77,7 +85,8 @@ impl Fixture {
     /// Returns the source's entry in `query-status`.
     pub(crate) async fn wait_stage(&self, stage: &str) -> Result<Value> {
         let ask = || async {
-            let status = self.cluster.dmctl().json(&["query-status", "dump"]).await?["sources"][0].take();
+            let status =
+                self.cluster.dmctl().json(&["query-status", "dump"]).await?["sources"][0].take();
             ensure!(status["subTaskStatus"][0]["stage"] == stage, "{status}");
             Ok(Some(status))
         };
@@ -86,12 +95,16 @@ impl Fixture {
 
     /// Loads [`Self::out`] into a new server that has another time zone.
     pub(crate) async fn myloader(&self, version: Version) -> Result<Server> {
-        let target = Server::start(version, ServerOptions { server_id: 2, ..ServerOptions::default() }).await?;
+        let target =
+            Server::start(version, ServerOptions { server_id: 2, ..ServerOptions::default() })
+                .await?;
         target.execute_as_root(&["SET GLOBAL time_zone = '+05:00'"]).await?;
         let mut command = Command::new("myloader");
         // Its threads can deadlock on an empty table of MariaDB, and it does not retry.
         command.arg("--threads=1");
-        command.args(["-h", "127.0.0.1", "-P", &target.port().to_string(), "-u", "root", "-d"]).arg(self.out());
+        command
+            .args(["-h", "127.0.0.1", "-P", &target.port().to_string(), "-u", "root", "-d"])
+            .arg(self.out());
         let output = command.output().await?;
         ensure!(output.status.success(), "myloader: {}", String::from_utf8_lossy(&output.stderr));
         Ok(target)

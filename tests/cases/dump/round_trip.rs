@@ -1,4 +1,5 @@
-//! myloader loads the dump of a busy source, and an incremental task continues at the position in `metadata`.
+//! myloader loads the dump of a busy source, and an incremental task continues at the position in
+//! `metadata`.
 
 use std::fs;
 
@@ -9,9 +10,10 @@ use mysql_async::prelude::Queryable;
 use crate::dump::fixture::{Fixture, LIMIT};
 
 const TABLES: [&str; 5] = [
-    "CREATE TABLE shop.`a.b/c` (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, f FLOAT, d DOUBLE, n DECIMAL(30,10), \
-     g INT AS (LENGTH(s)) STORED, s TEXT, b BLOB, bits BIT(9), e ENUM('2','1','é'), blank ENUM('','x'), m SET('a','b'), \
-     ts TIMESTAMP(6) NULL, dt DATETIME, y YEAR, j JSON)",
+    "CREATE TABLE shop.`a.b/c` (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, f FLOAT, \
+     d DOUBLE, n DECIMAL(30,10), g INT AS (LENGTH(s)) STORED, s TEXT, b BLOB, bits BIT(9), \
+     e ENUM('2','1','é'), blank ENUM('','x'), m SET('a','b'), ts TIMESTAMP(6) NULL, dt DATETIME, \
+     y YEAR, j JSON)",
     r#"INSERT INTO shop.`a.b/c` (id, f, d, n, s, b, bits, e, blank, m, ts, dt, y, j) VALUES
        (0, 1.2345678, 1e308, -0.0000000001, 'it\'s;\n\\ "😀"\0\r\Z', x'00ff275c3b0a', 257, '1', 1, 'a,b',
         '2024-10-27 00:30:00.5', '0000-00-00', 0, '{"k": "ä\\n"}'),
@@ -21,7 +23,8 @@ const TABLES: [&str; 5] = [
     "CREATE VIEW shop.left_out AS SELECT 1",
 ];
 const NOT_IN_TIDB: [&str; 2] = [
-    "CREATE TABLE shop.charsets (l VARCHAR(9) CHARSET latin1, u CHAR(9) CHARSET utf16, c CHAR(9) CHARSET cp932, p POINT)",
+    "CREATE TABLE shop.charsets (l VARCHAR(9) CHARSET latin1, u CHAR(9) CHARSET utf16, \
+     c CHAR(9) CHARSET cp932, p POINT)",
     "INSERT INTO shop.charsets VALUES ('äß€', '😀', x'8790', POINT(1, 2)), ('', 'a', '表', NULL)",
 ];
 
@@ -57,38 +60,59 @@ async fn round_trip(from: Version, to: Version, compression: &str, extension: &s
         Ok(())
     });
     writer.go_on(5).await?;
-    fixture.start_dump("out", &format!("extra-args: '-F 2KiB -s 1024 --compress {compression}'")).await?;
+    fixture
+        .start_dump("out", &format!("extra-args: '-F 2KiB -s 1024 --compress {compression}'"))
+        .await?;
     let status = fixture.wait_stage("Finished").await?["subTaskStatus"][0].take();
     ensure!(status["unit"] == "Dump" && status["load"]["progress"] == "100.00 %", "{status}");
     writer.go_on(5).await?;
     writer.stop().await?;
-    let names = fs::read_dir(fixture.out())?.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
-    ensure!(names.filter(|name| name.starts_with("shop.t.0") && name.ends_with(extension)).count() > 2);
+    let names = fs::read_dir(fixture.out())?
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned());
+    ensure!(
+        names.filter(|name| name.starts_with("shop.t.0") && name.ends_with(extension)).count() > 2
+    );
 
     let target = fixture.myloader(to).await?;
     let metadata = fs::read_to_string(fixture.out().join("metadata"))?;
-    let field = |key: &'static str| metadata.lines().find_map(|line| line.trim().strip_prefix(key)).context(key);
+    let field = |key: &'static str| {
+        metadata.lines().find_map(|line| line.trim().strip_prefix(key)).context(key)
+    };
     let file = field("Log: ")?;
     let offset = field("Pos: ")?;
     let gtid = field("GTID:")?;
     ensure!(status["load"]["metaBinlog"] == format!("({file}, {offset})"), "{status}");
     let head = config_text::task_head("sync", "incremental", &config_text::database(target.port()));
-    let meta = format!("meta: {{binlog-name: {file}, binlog-pos: {offset}, binlog-gtid: '{gtid}'}}");
+    let meta =
+        format!("meta: {{binlog-name: {file}, binlog-pos: {offset}, binlog-gtid: '{gtid}'}}");
     fixture.start_task(&head, &meta).await?;
     fixture.source.execute(&["INSERT INTO shop.keyless VALUES (1)"]).await?;
-    let same = || async { contents::same((&fixture.source, "shop"), (&target, "shop")).await.map(Some) };
+    let same =
+        || async { contents::same((&fixture.source, "shop"), (&target, "shop")).await.map(Some) };
     wait::until("equal rows", LIMIT, same).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_throttled_dump_reads_every_row_once() -> Result<()> {
     let fixture = Fixture::start(Version::MARIADB_10_11, 1).await?;
-    fixture.source.execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1"]).await?;
     fixture
-        .start_task("name: dump\ntask-mode: dump\nthrottle: {copy-rows-per-second: 400}\n", "loader: {dir: out}")
+        .source
+        .execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1"])
+        .await?;
+    fixture
+        .start_task(
+            "name: dump\ntask-mode: dump\nthrottle: {copy-rows-per-second: 400}\n",
+            "loader: {dir: out}",
+        )
         .await?;
     fixture.wait_stage("Finished").await?;
-    let pages = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE 'SELECT `id`,`v`% LIMIT %'";
+    let pages =
+        "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE 'SELECT `id`,`v`% LIMIT %'";
     ensure!(fixture.source.root().await?.query_first::<u64, _>(pages).await? > Some(2));
-    contents::same((&fixture.source, "shop"), (&fixture.myloader(Version::MARIADB_10_11).await?, "shop")).await
+    contents::same(
+        (&fixture.source, "shop"),
+        (&fixture.myloader(Version::MARIADB_10_11).await?, "shop"),
+    )
+    .await
 }

@@ -38,7 +38,10 @@ async fn check_contract(storage: Storage) -> Result<()> {
     assert!(storage.rename("missing", "y").await.unwrap_err().is_not_found());
     assert!(storage.get("missing").await.unwrap_err().is_not_found());
     storage.delete("missing").await?;
-    assert_eq!(Vec::from_iter(storage.list_all().await?.into_iter().map(|it| it.name)), [ODD, "sub/x"]);
+    assert_eq!(
+        Vec::from_iter(storage.list_all().await?.into_iter().map(|it| it.name)),
+        [ODD, "sub/x"]
+    );
     assert_eq!((storage.list().await?.len(), storage.get("sub/x").await?), (1, "1".into()));
 
     let mut reader = storage.read(ODD, 7).await?;
@@ -51,7 +54,10 @@ async fn check_contract(storage: Storage) -> Result<()> {
     storage.put(ODD, large.slice(1..)).await?;
     assert!(stale.next().await.unwrap_err().to_string().ends_with(&format!("{ODD}` at offset 3")));
     for name in ["../x", "/x", "sub/../../x", ""] {
-        assert!(storage.put(name, Bytes::new()).await.is_err() && storage.delete(name).await.is_err(), "{name}");
+        assert!(
+            storage.put(name, Bytes::new()).await.is_err() && storage.delete(name).await.is_err(),
+            "{name}"
+        );
     }
     Ok(())
 }
@@ -61,7 +67,11 @@ async fn the_contract_holds_in_a_folder() -> Result<()> {
     let folder = tempfile::tempdir()?;
     check_contract(open(&format!("{}/new", folder.path().display()))?).await?;
     for name in ["new", "new/sub", "new/sub/x"] {
-        assert_eq!(fs::metadata(folder.path().join(name))?.permissions().mode() & 0o077, 0, "{name}");
+        assert_eq!(
+            fs::metadata(folder.path().join(name))?.permissions().mode() & 0o077,
+            0,
+            "{name}"
+        );
     }
     Ok(())
 }
@@ -79,7 +89,8 @@ fn own_credentials_go_only_to_allowed_endpoints() {
         ("endpoint=http://minio.test", Some(61269)),
         ("region=other.us-east-1.elb", Some(61261)),
     ] {
-        let error = Storage::open(&Address::parse(&format!("s3://b/p?{parameters}")).unwrap()).err();
+        let error =
+            Storage::open(&Address::parse(&format!("s3://b/p?{parameters}")).unwrap()).err();
         assert_eq!(error.map(|it| Report::of(&it, it.retry()).code), code, "{parameters}");
     }
 }
@@ -96,8 +107,10 @@ async fn the_contract_holds_on_s3() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_bucket_times_out() -> Result<()> {
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let url =
-        format!("s3://b/p?endpoint=http://{}&access-key=a&secret-access-key=b&timeout=100ms", silent.local_addr()?);
+    let url = format!(
+        "s3://b/p?endpoint=http://{}&access-key=a&secret-access-key=b&timeout=100ms",
+        silent.local_addr()?
+    );
     let report = listing_error(&url).await?;
     assert_eq!(
         (report.code, report.retry, report.message.as_str()),
@@ -109,19 +122,27 @@ async fn a_silent_bucket_times_out() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
-    let (s3, fixture) = tokio::try_join!(S3Server::start(), Fixture::start(Version::MARIADB_10_11, 1))?;
+    let (s3, fixture) =
+        tokio::try_join!(S3Server::start(), Fixture::start(Version::MARIADB_10_11, 1))?;
     let dmctl = fixture.cluster.dmctl();
-    let mut shown = vec![fixture.start_dump(&format!("{}-wrong", s3.url("out")), "").await?.to_string()];
+    let mut shown =
+        vec![fixture.start_dump(&format!("{}-wrong", s3.url("out")), "").await?.to_string()];
     shown.push(fixture.wait_stage("Paused").await?.to_string());
-    ensure!(shown[1].contains("61261") && shown[1].contains("SignatureDoesNotMatch"), "{}", shown[1]);
+    ensure!(
+        shown[1].contains("61261") && shown[1].contains("SignatureDoesNotMatch"),
+        "{}",
+        shown[1]
+    );
     dmctl.ok(&["stop-task", "dump"]).await?;
 
     fixture.start_dump(&s3.url("out"), "rows: 300").await?;
     fixture.wait_stage("Finished").await?;
     shown.push(dmctl.ok(&["config", "task", "dump"]).await?.to_string());
-    for path in
-        ["/api/v1/tasks/dump?with_status=true", "/dashboard/task?name=dump", "/dashboard/task?name=dump&tab=config"]
-    {
+    for path in [
+        "/api/v1/tasks/dump?with_status=true",
+        "/dashboard/task?name=dump",
+        "/dashboard/task?name=dump&tab=config",
+    ] {
         shown.push(http::get_within(LIMIT, &fixture.cluster.master_addrs()[0], path).await?.body);
     }
     for text in shown {
@@ -134,7 +155,11 @@ async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
     for entry in storage.list().await? {
         fs::write(fixture.out().join(&entry.name), storage.get(&entry.name).await?)?;
     }
-    contents::same((&fixture.source, "shop"), (&fixture.myloader(Version::MARIADB_10_11).await?, "shop")).await
+    contents::same(
+        (&fixture.source, "shop"),
+        (&fixture.myloader(Version::MARIADB_10_11).await?, "shop"),
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

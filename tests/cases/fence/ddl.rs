@@ -1,10 +1,16 @@
-//! DDLs under the fence on real servers: each is executed once, even if an owner dies or freezes, or an answer is lost.
+//! DDLs under the fence on real servers: each is executed once, even if an owner dies or freezes,
+//! or an answer is lost.
 
 use dm_store::fence::activity::Activity;
 
 use super::*;
 
-pub(super) fn piece_of(transaction: u64, statement: &str, table: &str, effect: DdlEffect) -> DdlPiece {
+pub(super) fn piece_of(
+    transaction: u64,
+    statement: &str,
+    table: &str,
+    effect: DdlEffect,
+) -> DdlPiece {
     DdlPiece {
         transaction: SequenceNumber(transaction),
         piece: 0,
@@ -28,61 +34,78 @@ async fn ddl_is_executed_once_whichever_answer_is_lost(version: impl Into<Versio
         let piece = piece_of(transaction, &statement, "t", DdlEffect::TableDef);
         // The announcement also contains the statement's text.
         proxy.play("ALTER TABLE t", [Loss::Pass, fate]);
-        let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
-        let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
-        let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{fate:?}: {outcome:?}") };
+        let finish =
+            owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
+        let outcome =
+            owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
+        let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
+            panic!("{fate:?}: {outcome:?}")
+        };
         owner.row.apply(&finish, Some(batch_crc));
         let columns: Option<u64> = conn
             .query_first(format!(
-                "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' AND column_name = 'c{transaction}'"
+                "SELECT COUNT(*) FROM information_schema.columns \
+                 WHERE table_schema = 'app' AND column_name = 'c{transaction}'"
             ))
             .await?;
         assert_eq!(columns, Some(1));
     }
-    let states: Vec<String> = conn.query("SELECT state FROM dm_meta.dm_ddl_intent ORDER BY sequence_number").await?;
+    let states: Vec<String> =
+        conn.query("SELECT state FROM dm_meta.dm_ddl_intent ORDER BY sequence_number").await?;
     assert_eq!(states, ["done", "done", "done"]);
     assert!(owner.apply(4, &["INSERT INTO app.t (id) VALUES (4)".to_owned()]).await.is_committed());
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-4");
     Ok(())
 }
 
-/// If one of these statements ran twice, this could be seen: the rows would be back, or there would be another index.
+/// If one of these statements ran twice, this could be seen: the rows would be back, or there would
+/// be another index.
 async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -> Result<()> {
     let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
     let mut conn = bench.server.connect().await?;
     conn.query_drop(
-        "CREATE TABLE app.parts (id INT) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (10)); \
-         CREATE TABLE app.aside (id INT); INSERT INTO app.parts VALUES (1)",
+        "CREATE TABLE app.parts (id INT) PARTITION BY RANGE (id) (PARTITION p0 \
+         VALUES LESS THAN (10)); CREATE TABLE app.aside (id INT); INSERT INTO app.parts VALUES (1)",
     )
     .await?;
     assert!(owner.insert(1).await.is_committed());
-    // The statements that complete the DDL are lost, then their COMMIT. The first COMMIT belongs to the announcement.
-    let fates = [("state = 'done'", vec![Loss::Statement]), ("COMMIT", vec![Loss::Pass, Loss::Statement])];
+    // The statements that complete the DDL are lost, then their COMMIT. The first COMMIT belongs to
+    // the announcement.
+    let fates =
+        [("state = 'done'", vec![Loss::Statement]), ("COMMIT", vec![Loss::Pass, Loss::Statement])];
     let mut transaction = 1;
     for (n_done, (text, losses)) in (1..).zip(fates) {
         for (statement, table, effect) in [
-            ("ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE aside", "parts", DdlEffect::Identity),
+            (
+                "ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE aside",
+                "parts",
+                DdlEffect::Identity,
+            ),
             ("ALTER TABLE t ADD INDEX (v)", "t", DdlEffect::TableDef),
         ] {
             transaction += 1;
             let piece = piece_of(transaction, statement, table, effect);
-            let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
+            let finish =
+                owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
             let mut run = DdlRun::new(None);
             proxy.play(text, losses.clone());
             let outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &|_| {}).await;
             assert!(matches!(outcome, ApplierOutcome::NotCommitted { .. }), "{outcome:?}");
             assert_eq!(proxy.n_left(), 0, "every loss was met");
             let outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &|_| {}).await;
-            let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{statement}: {outcome:?}") };
+            let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
+                panic!("{statement}: {outcome:?}")
+            };
             owner.row.apply(&finish, Some(batch_crc));
         }
         let n_aside: Option<u64> = conn.query_first("SELECT COUNT(*) FROM app.aside").await?;
         assert_eq!(n_aside, Some(n_done % 2), "the row changes places once for each statement");
         let n_indexes: Option<u64> = conn
             .query_first(
-                "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND column_name = 'v'",
+                "SELECT COUNT(*) FROM information_schema.statistics \
+                 WHERE table_schema = 'app' AND column_name = 'v'",
             )
             .await?;
         assert_eq!(n_indexes, Some(n_done));
@@ -91,20 +114,28 @@ async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -
     Ok(())
 }
 
-async fn a_refused_ddl_is_executed_once_its_table_is_mended(version: impl Into<Version>) -> Result<()> {
+async fn a_refused_ddl_is_executed_once_its_table_is_mended(
+    version: impl Into<Version>,
+) -> Result<()> {
     let bench = Bench::start(version).await?;
     let mut owner = bench.own(1).await?;
     let piece = piece_of(1, "ALTER TABLE t ADD COLUMN c INT AFTER b", "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
-    let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
+    let outcome =
+        owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1054, .. }), "{outcome:?}");
     let mut conn = bench.server.connect().await?;
     conn.query_drop("ALTER TABLE app.t ADD COLUMN b INT").await?;
 
     let mut next = bench.own(2).await?;
-    assert_eq!(next.report.taken.intents, [], "the mended definition is not taken for the statement's work");
+    assert_eq!(
+        next.report.taken.intents,
+        [],
+        "the mended definition is not taken for the statement's work"
+    );
     let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
-    let outcome = next.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
+    let outcome =
+        next.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
     assert!(outcome.is_committed(), "{outcome:?}");
     conn.query_drop("SELECT c FROM app.t").await?;
     Ok(())
@@ -120,14 +151,18 @@ async fn reaches(conn: &mut Conn, sql: &str, n: u64) -> Result<()> {
     Ok(())
 }
 
-/// Whatever is lost, each of these statements takes effect once. The table's definition cannot show this.
-async fn swaps_take_effect_once_whichever_answer_is_lost(version: impl Into<Version>) -> Result<()> {
+/// Whatever is lost, each of these statements takes effect once. The table's definition cannot show
+/// this.
+async fn swaps_take_effect_once_whichever_answer_is_lost(
+    version: impl Into<Version>,
+) -> Result<()> {
     let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
     let mut conn = bench.server.connect().await?;
     conn.query_drop(
-        "CREATE TABLE app.parts (id INT) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (10)); \
+        "CREATE TABLE app.parts (id INT) PARTITION BY RANGE (id) (PARTITION p0 \
+         VALUES LESS THAN (10)); \
          CREATE TABLE app.aside (id INT); INSERT INTO app.parts VALUES (1); \
          CREATE TABLE app.a (id INT); CREATE TABLE app.b (id INT); INSERT INTO app.a VALUES (1)",
     )
@@ -135,15 +170,27 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(version: impl Into<Vers
     let mut transaction = 0;
     for (n_run, fate) in (1..).zip([Loss::Answer, Loss::Statement, Loss::Pass]) {
         for (statement, table, effect) in [
-            ("ALTER TABLE app.parts EXCHANGE PARTITION p0 WITH TABLE app.aside", "parts", DdlEffect::Identity),
-            ("RENAME TABLE app.a TO app.x, app.b TO app.a, app.x TO app.b", "a", DdlEffect::Identity),
+            (
+                "ALTER TABLE app.parts EXCHANGE PARTITION p0 WITH TABLE app.aside",
+                "parts",
+                DdlEffect::Identity,
+            ),
+            (
+                "RENAME TABLE app.a TO app.x, app.b TO app.a, app.x TO app.b",
+                "a",
+                DdlEffect::Identity,
+            ),
             ("TRUNCATE TABLE app.t", "t", DdlEffect::Repeatable),
         ] {
             transaction += 1;
             proxy.play(";/* dm:", [fate]);
             let piece = piece_of(transaction, statement, table, effect);
-            let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
-            let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
+            let finish =
+                owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
+            let outcome = owner
+                .applier
+                .execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {})
+                .await;
             let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
                 panic!("{statement}, {fate:?}: {outcome:?}")
             };
@@ -151,15 +198,20 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(version: impl Into<Vers
             assert_eq!(proxy.n_left(), 0, "the loss was met");
         }
         for table in ["aside", "b"] {
-            let n_rows: Option<u64> = conn.query_first(format!("SELECT COUNT(*) FROM app.{table}")).await?;
-            assert_eq!(n_rows, Some(n_run % 2), "{table}: the row changes places once for each statement, {fate:?}");
+            let n_rows: Option<u64> =
+                conn.query_first(format!("SELECT COUNT(*) FROM app.{table}")).await?;
+            assert_eq!(
+                n_rows,
+                Some(n_run % 2),
+                "{table}: the row changes places once for each statement, {fate:?}"
+            );
         }
     }
     Ok(())
 }
 
-/// The first owner freezes before it sends TRUNCATE. The second owner is another user, who can neither see nor end the
-/// first owner's connections.
+/// The first owner freezes before it sends TRUNCATE. The second owner is another user, who can
+/// neither see nor end the first owner's connections.
 async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) -> Result<()> {
     let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
@@ -184,10 +236,13 @@ async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) 
     let mut run = DdlRun::new(None);
     tokio::select! {
         hung = proxy.hung() => hung?,
-        outcome = frozen.applier.execute_ddl(&truncate, &mut run, &finish, &[], &|_| {}) => panic!("{outcome:?}"),
+        outcome = frozen.applier.execute_ddl(&truncate, &mut run, &finish, &[], &|_| {}) => {
+            panic!("{outcome:?}")
+        }
     }
 
-    let mut owner = Owner::take(bench.target_of(&bench.server.config_as("later", "secret"), 2)).await?;
+    let mut owner =
+        Owner::take(bench.target_of(&bench.server.config_as("later", "secret"), 2)).await?;
     let mut run = DdlRun::new(owner.report.taken.intents.first().cloned());
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
     let outcome = owner.applier.execute_ddl(&truncate, &mut run, &finish, &[], &|_| {}).await;
@@ -204,8 +259,8 @@ async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) 
     Ok(())
 }
 
-/// The ALTER waits for a lock, like one that runs for hours. The owner ends, and the next one finds the running ALTER
-/// and waits for it.
+/// The ALTER waits for a lock, like one that runs for hours. The owner ends, and the next one finds
+/// the running ALTER and waits for it.
 async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut reader = bench.server.connect().await?;
@@ -217,7 +272,8 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
         move |ddl: RunningDdl| told.lock().expect("no holder panics").push(ddl.connection)
     };
     let mut conn = bench.server.connect().await?;
-    let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock%'";
+    let waiting =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock%'";
 
     let mut first = bench.own(1).await?;
     let finish = first.row.advance(progress(&first.row, &[1])).expect("a new transaction");
@@ -225,7 +281,9 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
     let notify = hears(&told);
     tokio::select! {
         begun = reaches(&mut conn, waiting, 1) => begun?,
-        outcome = first.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify) => panic!("{outcome:?}"),
+        outcome = first.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify) => {
+            panic!("{outcome:?}")
+        }
     }
     drop(first);
 
@@ -251,10 +309,14 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
     released?;
     assert!(outcome.is_committed(), "{outcome:?}");
     let told = told.lock().expect("no holder panics").clone();
-    assert!(told.iter().all(|connection| connection.is_some() && *connection == told[0]), "{told:?}");
+    assert!(
+        told.iter().all(|connection| connection.is_some() && *connection == told[0]),
+        "{told:?}"
+    );
     let n_indexes: Option<u64> = conn
         .query_first(
-            "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND column_name = 'v'",
+            "SELECT COUNT(*) FROM information_schema.statistics \
+             WHERE table_schema = 'app' AND column_name = 'v'",
         )
         .await?;
     assert_eq!(n_indexes, Some(1));
@@ -272,11 +334,19 @@ async fn a_blocked_ddl_names_the_transaction_before_it(kind: ServerKind) -> Resu
     let (told, mut heard) = tokio::sync::watch::channel(Activity::Unknown);
     let notify = |ddl: RunningDdl| drop(told.send_replace(ddl.activity));
     let named = heard.wait_for(|activity| {
-        matches!(activity, Activity::Statement { older, .. } if older.iter().any(|it| it.connection == u64::from(reader.id())))
+        matches!(
+            activity,
+            Activity::Statement { older, .. }
+                if older.iter().any(|it| it.connection == u64::from(reader.id()))
+        )
     });
     tokio::select! {
-        named = tokio::time::timeout(Duration::from_secs(60), named) => ensure!(named.is_ok(), "{told:?}"),
-        outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify) => panic!("{outcome:?}"),
+        named = tokio::time::timeout(Duration::from_secs(60), named) => {
+            ensure!(named.is_ok(), "{told:?}")
+        }
+        outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify) => {
+            panic!("{outcome:?}")
+        }
     }
     Ok(())
 }
@@ -292,15 +362,23 @@ async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
     let mut run = DdlRun::new(None);
     let mut conn = bench.server.connect().await?;
     let interrupts = async {
-        reaches(&mut conn, "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock%'", 1)
-            .await?;
-        let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%metadata lock%'";
+        reaches(
+            &mut conn,
+            "SELECT COUNT(*) FROM information_schema.processlist \
+             WHERE state LIKE '%metadata lock%'",
+            1,
+        )
+        .await?;
+        let waiting =
+            "SELECT id FROM information_schema.processlist WHERE state LIKE '%metadata lock%'";
         let id: Option<u64> = conn.query_first(waiting).await?;
         conn.query_drop(format!("KILL QUERY {}", id.context("an id")?)).await?;
         anyhow::Ok(())
     };
-    let (outcome, interrupted) =
-        tokio::join!(owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &|_| {}), interrupts);
+    let (outcome, interrupted) = tokio::join!(
+        owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &|_| {}),
+        interrupts
+    );
     interrupted?;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1317, .. }), "{outcome:?}");
     assert_eq!(bench.own(2).await?.report.taken.intents, [], "nothing is left to be adopted");
@@ -308,7 +386,9 @@ async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
 }
 
 /// A second run of the step would double its row.
-async fn a_step_writes_its_rows_once_whichever_answer_is_lost(version: impl Into<Version>) -> Result<()> {
+async fn a_step_writes_its_rows_once_whichever_answer_is_lost(
+    version: impl Into<Version>,
+) -> Result<()> {
     let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
@@ -316,16 +396,21 @@ async fn a_step_writes_its_rows_once_whichever_answer_is_lost(version: impl Into
         proxy.play(";/* dm:", [fate]);
         let step = "INSERT INTO app.t (id) SELECT COUNT(*) FROM app.t; COMMIT";
         let piece = piece_of(transaction, step, "t", DdlEffect::Repeatable);
-        let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
-        let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
-        let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{fate:?}: {outcome:?}") };
+        let finish =
+            owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
+        let outcome =
+            owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
+        let ApplierOutcome::Committed { batch_crc, .. } = outcome else {
+            panic!("{fate:?}: {outcome:?}")
+        };
         owner.row.apply(&finish, Some(batch_crc));
         assert_eq!((proxy.n_left(), bench.count().await?), (0, transaction), "{fate:?}");
     }
     Ok(())
 }
 
-/// The step is blocked, and holds no progress row meanwhile. Its owner lives on, and would begin it again if it could.
+/// The step is blocked, and holds no progress row meanwhile. Its owner lives on, and would begin it
+/// again if it could.
 async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<()> {
     let bench = Bench::start(version).await?;
     let mut old = bench.own(1).await?;
@@ -340,14 +425,17 @@ async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<(
             is_blocked.notify_one();
         }
     };
-    let (outcome, revoked) = tokio::join!(old.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
-        let blocked = tokio::time::timeout(Duration::from_secs(60), is_blocked.notified()).await;
-        let mut next = bench.own(2).await?;
-        let revoke = dm_store::fence::stream::revoke_steps(&bench.target(2), &piece.target);
-        let is_revoked = next.applier.execute(&next.row.touch(), &[revoke]).await.is_committed();
-        locker.query_drop("ROLLBACK").await?;
-        anyhow::Ok(blocked.map(|()| is_revoked)?)
-    });
+    let (outcome, revoked) =
+        tokio::join!(old.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
+            let blocked =
+                tokio::time::timeout(Duration::from_secs(60), is_blocked.notified()).await;
+            let mut next = bench.own(2).await?;
+            let revoke = dm_store::fence::stream::revoke_steps(&bench.target(2), &piece.target);
+            let is_revoked =
+                next.applier.execute(&next.row.touch(), &[revoke]).await.is_committed();
+            locker.query_drop("ROLLBACK").await?;
+            anyhow::Ok(blocked.map(|()| is_revoked)?)
+        });
     assert!(revoked? && !outcome.is_committed(), "{outcome:?}");
     assert_eq!(bench.count().await?, 1);
     Ok(())

@@ -1,4 +1,5 @@
-//! The target itself refuses a second statement. The texts here bypass our parser, as if it had misread them.
+//! The target itself refuses a second statement. The texts here bypass our parser, as if it had
+//! misread them.
 
 use dm_mysql::{
     SingleStatement,
@@ -12,8 +13,10 @@ const ATTACK: &str = "; INSERT INTO app.t VALUES (1, 1);COMMIT";
 
 async fn execute(owner: &mut Owner, transaction: u64, sql: &str) -> ApplierOutcome {
     let piece = piece_of(transaction, sql, "t", DdlEffect::TableDef);
-    let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
-    let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
+    let finish =
+        owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
+    let outcome =
+        owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
     if let ApplierOutcome::Committed { batch_crc, .. } = &outcome {
         owner.row.apply(&finish, Some(*batch_crc));
     }
@@ -33,30 +36,47 @@ async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
     ];
     for (transaction, (sql, end)) in (1..).zip(statements) {
         let outcome = execute(&mut owner, transaction, &format!("{sql}{ATTACK}{end}")).await;
-        ensure!(matches!(outcome, ApplierOutcome::Data { number, .. } if number == refusal), "{sql}: {outcome:?}");
+        ensure!(
+            matches!(outcome, ApplierOutcome::Data { number, .. } if number == refusal),
+            "{sql}: {outcome:?}"
+        );
         let outcome = execute(&mut owner, transaction, &format!("{sql}{end}")).await;
         ensure!(outcome.is_committed(), "{sql}: {outcome:?}");
     }
     let comment = "SELECT table_comment FROM information_schema.tables WHERE table_schema = 'app'";
     assert_eq!(bench.server.text(comment).await?, "é;?");
 
-    let mut scratch = Scratch::create(&Connector::new(&bench.server.config(), Purpose::Check)).await?;
+    let mut scratch =
+        Scratch::create(&Connector::new(&bench.server.config(), Purpose::Check)).await?;
     let create = format!("CREATE TABLE {} (id INT)", scratch.table());
     let answer = scratch.try_create(&[format!("{create}{ATTACK}")]).await?.remove(0);
-    ensure!(matches!(answer, CreateAnswer::Refused { number, .. } if number == refusal), "{answer:?}");
-    assert_eq!(scratch.try_create(&[create]).await?, [CreateAnswer::Created { ignored: Vec::new() }]);
-    let warnings = SingleStatement::new("DROP TABLE IF EXISTS app.missing").execute(&mut root).await?;
+    ensure!(
+        matches!(answer, CreateAnswer::Refused { number, .. } if number == refusal),
+        "{answer:?}"
+    );
+    assert_eq!(
+        scratch.try_create(&[create]).await?,
+        [CreateAnswer::Created { ignored: Vec::new() }]
+    );
+    let warnings =
+        SingleStatement::new("DROP TABLE IF EXISTS app.missing").execute(&mut root).await?;
     ensure!(matches!(warnings[..], [.., (_, 1051, _)]), "{warnings:?}");
     assert_eq!(bench.count().await?, 0);
 
     if version == Version::TIDB {
-        let uuid = bench.server.text("SELECT uuid FROM dm_meta.dm_ddl_intent WHERE sequence_number = 1").await?;
+        let uuid = bench
+            .server
+            .text("SELECT uuid FROM dm_meta.dm_ddl_intent WHERE sequence_number = 1")
+            .await?;
         assert_eq!(ddl_jobs::find(&mut root, &format!("dm:{uuid}"), 0).await?.len(), 1);
     }
 
     root.query_drop("SET GLOBAL max_prepared_stmt_count = 0").await?;
     let outcome = execute(&mut owner, 5, "ALTER TABLE app.t ADD w INT").await;
-    ensure!(matches!(&outcome, ApplierOutcome::NotCommitted { error } if error.number() == Some(1461)), "{outcome:?}");
+    ensure!(
+        matches!(&outcome, ApplierOutcome::NotCommitted { error } if error.number() == Some(1461)),
+        "{outcome:?}"
+    );
     // One is enough, because no connection has kept its statement.
     root.query_drop("SET GLOBAL max_prepared_stmt_count = 1").await?;
     let outcome = execute(&mut owner, 5, "ALTER TABLE app.t ADD w INT").await;

@@ -4,7 +4,8 @@ use dm_tests::server::stand_in::{Answer, StandIn};
 
 use super::{ddl::piece_of, *};
 
-/// The target loses a commit of applier 1 while all connections stay open. The row of applier 0 is as it expects.
+/// The target loses a commit of applier 1 while all connections stay open. The row of applier 0 is
+/// as it expects.
 async fn lose_a_commit(bench: &Bench, target: FenceTarget) -> Result<()> {
     let mut idle = Owner::take(target.clone()).await?;
     assert!(idle.insert(1).await.is_committed());
@@ -12,7 +13,8 @@ async fn lose_a_commit(bench: &Bench, target: FenceTarget) -> Result<()> {
     assert!(busy.execute(&idle.report.taken.rows[1].touch(), &[]).await.is_committed());
     bench
         .server
-        .execute(&["UPDATE dm_meta.dm_applier_progress SET row_version = row_version - 1 WHERE applier = 1"])
+        .execute(&["UPDATE dm_meta.dm_applier_progress SET row_version = row_version - 1 \
+                    WHERE applier = 1"])
         .await?;
     let outcome = idle.insert(2).await;
     assert!(matches!(outcome, ApplierOutcome::CommitLost(_)), "{outcome:?}");
@@ -45,9 +47,14 @@ async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version)
     bench.own(1).await?;
     let mut innocent = bench.server.connect().await?;
     let mut stuck = frozen_transaction(&bench, 1, &[], true).await?;
-    innocent.query_drop("UPDATE dm_meta.dm_fence_session SET conn_id = CONNECTION_ID(), alias = 'stuck'").await?;
+    innocent
+        .query_drop(
+            "UPDATE dm_meta.dm_fence_session SET conn_id = CONNECTION_ID(), alias = 'stuck'",
+        )
+        .await?;
     stuck.query_drop("ROLLBACK; SET tidb_session_alias = 'stuck'").await?;
-    let is_stuck = "SELECT time > 10 FROM information_schema.processlist WHERE session_alias = 'stuck'";
+    let is_stuck =
+        "SELECT time > 10 FROM information_schema.processlist WHERE session_alias = 'stuck'";
     dm_tests::wait::until("a stuck connection", Duration::from_secs(60), || async {
         Ok((bench.server.number(is_stuck).await? == 1).then_some(()))
     })
@@ -62,17 +69,21 @@ async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version)
 async fn an_open_transaction_is_not_killed(version: Version) -> Result<()> {
     let bench = Bench::start(version).await?;
     bench.own(1).await?;
-    let mut frozen = frozen_transaction(&bench, 1, &["SET tidb_session_alias = 'frozen'"], true).await?;
+    let mut frozen =
+        frozen_transaction(&bench, 1, &["SET tidb_session_alias = 'frozen'"], true).await?;
     bench.server.execute(&["UPDATE dm_meta.dm_fence_session SET alias = 'frozen'"]).await?;
     let target = bench.target(2);
     let mut taking = Box::pin(take_over(&target, OPTIONS));
-    tokio::time::timeout(Duration::from_secs(3), &mut taking).await.expect_err("the takeover waits for the lock");
+    tokio::time::timeout(Duration::from_secs(3), &mut taking)
+        .await
+        .expect_err("the takeover waits for the lock");
     frozen.query_drop("ROLLBACK").await?;
     taking.await?;
     Ok(())
 }
 
-/// The sender has committed the fence, and submits its job only after the successor has looked for it.
+/// The sender has committed the fence, and submits its job only after the successor has looked for
+/// it.
 async fn a_job_that_is_submitted_late_is_waited_for(version: Version) -> Result<()> {
     submit_late(version, "DO GET_LOCK('dm:late', 0)").await
 }
@@ -89,8 +100,8 @@ async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
     sender
         .query_drop(
             "INSERT INTO dm_meta.dm_ddl_intent SET task = 'task', source = 'source', \
-             sequence_number = 1, piece = 0, stream = 0, epoch = 1, uuid = 'late', state = 'sent', stmt = '', \
-             target_schema = 'app', target_table = 't', effect = 'repeatable', \
+             sequence_number = 1, piece = 0, stream = 0, epoch = 1, uuid = 'late', state = 'sent', \
+             stmt = '', target_schema = 'app', target_table = 't', effect = 'repeatable', \
              job_floor = (SELECT MAX(job_id) FROM mysql.tidb_ddl_history)",
         )
         .await?;
@@ -102,14 +113,18 @@ async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
     let mut run = DdlRun::new(next.report.taken.intents.first().cloned());
     let waits = tokio::sync::Notify::new();
     let notify = |_| waits.notify_one();
-    let (outcome, sent) = tokio::join!(next.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
-        tokio::time::timeout(Duration::from_secs(60), waits.notified()).await?;
-        anyhow::Ok(sender.query_drop("/* dm:late */ TRUNCATE app.t").await?)
-    });
+    let (outcome, sent) =
+        tokio::join!(next.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
+            tokio::time::timeout(Duration::from_secs(60), waits.notified()).await?;
+            anyhow::Ok(sender.query_drop("/* dm:late */ TRUNCATE app.t").await?)
+        });
     sent?;
     let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{outcome:?}") };
     next.row.apply(&finish, Some(batch_crc));
-    let outcome = next.applier.execute_ddl(&piece, &mut DdlRun::new(None), &next.row.touch(), &[], &notify).await;
+    let outcome = next
+        .applier
+        .execute_ddl(&piece, &mut DdlRun::new(None), &next.row.touch(), &[], &notify)
+        .await;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1064, .. }), "{outcome:?}");
     Ok(())
 }

@@ -20,22 +20,27 @@ pub(crate) async fn start(shell: &Shell) -> Result<[Process; 4]> {
          ip link add name pods address 02:00:00:00:00:01 up type bridge
          ip address add {HOST}/24 dev pods
          echo secret,admin,1,system:masters >tokens.csv
-         kubectl config set-cluster test --server=https://127.0.0.1:6443 --certificate-authority=kube-ca.pem
+         kubectl config set-cluster test --server=https://127.0.0.1:6443 \
+             --certificate-authority=kube-ca.pem
          kubectl config set-credentials admin --token=secret
          kubectl config set-context test --cluster=test --user=admin --namespace=dm
          kubectl config use-context test"
     ))?;
     let etcd = shell.spawn("etcd", "")?;
     let flags = format!(
-        "--etcd-servers=http://127.0.0.1:2379 --advertise-address={HOST} --service-cluster-ip-range=10.43.0.0/24 \
-         --tls-cert-file=kube-api-cert.pem --tls-private-key-file=kube-api-key.pem --token-auth-file=tokens.csv \
-         --service-account-key-file=kube-api-cert.pem --service-account-signing-key-file=kube-api-key.pem \
-         --service-account-issuer=https://test"
+        "--etcd-servers=http://127.0.0.1:2379 --advertise-address={HOST} \
+         --service-cluster-ip-range=10.43.0.0/24 --tls-cert-file=kube-api-cert.pem \
+         --tls-private-key-file=kube-api-key.pem --token-auth-file=tokens.csv \
+         --service-account-key-file=kube-api-cert.pem \
+         --service-account-signing-key-file=kube-api-key.pem --service-account-issuer=https://test"
     );
     let api_server = shell.spawn("kube-apiserver", &flags)?;
     let proxy = shell.spawn("kubectl", "proxy")?;
-    let is_ready = || async { shell.run("curl -fsS --noproxy '*' 127.0.0.1:8001/readyz").map(Some) };
-    wait::until("the API server", Duration::from_secs(300), is_ready).await.with_context(|| api_server.log_tail(10))?;
+    let is_ready =
+        || async { shell.run("curl -fsS --noproxy '*' 127.0.0.1:8001/readyz").map(Some) };
+    wait::until("the API server", Duration::from_secs(300), is_ready)
+        .await
+        .with_context(|| api_server.log_tail(10))?;
     shell.run("kubectl create -f \"$CASE/cluster.yaml\"")?;
     let controllers = shell.spawn(
         "kube-controller-manager",
@@ -45,10 +50,12 @@ pub(crate) async fn start(shell: &Shell) -> Result<[Process; 4]> {
     Ok([controllers, proxy, api_server, etcd])
 }
 
-/// Sends a request. `path` is relative to the namespace, and begins with `GROUP:` outside the core group.
+/// Sends a request. `path` is relative to the namespace, and begins with `GROUP:` outside the core
+/// group.
 pub(crate) fn request(method: &str, path: &str, body: Option<Value>) -> Result<Value> {
-    let (api, path) =
-        path.split_once(':').map_or(("api".to_owned(), path), |(group, path)| (format!("apis/{group}"), path));
+    let (api, path) = path
+        .split_once(':')
+        .map_or(("api".to_owned(), path), |(group, path)| (format!("apis/{group}"), path));
     let mut curl = Command::new("curl");
     curl.args(["-sS", "--fail-with-body", "--noproxy", "*", "-X", method]);
     curl.arg(format!("127.0.0.1:8001/{api}/v1/namespaces/dm/{path}"));

@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, ServerKind, ServerOptions, certificates::Authority, config_text, contents, writer::Writer};
+use dm_tests::{
+    Server, ServerKind, ServerOptions, certificates::Authority, config_text, contents,
+    writer::Writer,
+};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 
@@ -37,14 +40,16 @@ async fn a_release_is_restarted_and_scaled_under_writes() -> Result<()> {
 
 #[tokio::test]
 async fn a_single_master_runs_without_tls_and_cannot_be_scaled() -> Result<()> {
-    if ran_in_namespaces("helm::lifecycle::a_single_master_runs_without_tls_and_cannot_be_scaled")? {
+    if ran_in_namespaces("helm::lifecycle::a_single_master_runs_without_tls_and_cannot_be_scaled")?
+    {
         return Ok(());
     }
     let shell = &Shell::new()?;
     let _control_plane = control_plane::start(shell).await?;
     shell.run(
         "kubectl create secret generic members --from-literal=token=0123456789abcdef0123456789abcdef
-         helm install dm \"$CHART\" --set image.repository=dm,master.replicas=1,worker.replicas=null,clusterTokenSecret=members",
+         helm install dm \"$CHART\" --set \
+             image.repository=dm,master.replicas=1,worker.replicas=null,clusterTokenSecret=members",
     )?;
     settle(&mut Node::new(shell)?, 1, 1).await?;
     shell.fails(&format!("{UPGRADE} master.replicas=3"), "Forbidden")
@@ -56,10 +61,12 @@ async fn install_before_names_resolve(shell: &Shell, node: &mut Node<'_>) -> Res
     authority.sign("dm-worker", &["dm-worker"])?;
     shell.run(
         "for name in dm-master dm-worker; do
-           kubectl create secret generic $name-tls --from-file=ca.crt=tls-ca.pem,tls.crt=tls-$name-cert.pem,tls.key=tls-$name-key.pem
+           kubectl create secret generic $name-tls \
+               --from-file=ca.crt=tls-ca.pem,tls.crt=tls-$name-cert.pem,tls.key=tls-$name-key.pem
          done
          kubectl create secret generic dm-passwords --from-literal=db=dm
-         kubectl create secret generic dm-admin --from-literal=token=0123456789abcdef0123456789abcdef
+         kubectl create secret generic dm-admin \
+             --from-literal=token=0123456789abcdef0123456789abcdef
          helm install dm \"$CHART\" -f \"$CASE/values.yaml\"",
     )?;
     node.has_dns = false;
@@ -72,7 +79,9 @@ async fn install_before_names_resolve(shell: &Shell, node: &mut Node<'_>) -> Res
                 ensure!(n_attempts > 16, "{name} does not wait for the unreachable founders");
                 continue;
             }
-            for (kind, code) in [("startupProbe", 200), ("livenessProbe", 200), ("readinessProbe", 503)] {
+            for (kind, code) in
+                [("startupProbe", 200), ("livenessProbe", 200), ("readinessProbe", 503)]
+            {
                 ensure!(pod.probe(kind).await == Some(code), "the {kind} of {name} is not {code}");
             }
         }
@@ -93,11 +102,14 @@ async fn restart(shell: &Shell, node: &mut Node<'_>) -> Result<()> {
     ensure!(addresses(node).is_disjoint(&before));
 
     let evict = |name: &str| {
-        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
+        let eviction =
+            json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
         request("POST", &format!("pods/{name}/eviction"), Some(eviction)).map(drop)
     };
     node.run_until(async |_| evict("dm-master-0")).await?;
-    ensure!(evict("dm-master-1").is_err_and(|error| error.to_string().contains("disruption budget")));
+    ensure!(
+        evict("dm-master-1").is_err_and(|error| error.to_string().contains("disruption budget"))
+    );
     settle(node, 3, 2).await
 }
 
@@ -125,7 +137,11 @@ async fn lose_a_founder_and_all_workers(shell: &Shell, node: &mut Node<'_>) -> R
     node.destroy("dm-master-1")?;
     node.has_dns = false;
     node.run_until(async |node| {
-        ensure!(node.pods.get("dm-master-1").is_some_and(|pod| pod.process.log_tail(5).contains("no running cluster")));
+        ensure!(
+            node.pods
+                .get("dm-master-1")
+                .is_some_and(|pod| pod.process.log_tail(5).contains("no running cluster"))
+        );
         Ok(())
     })
     .await?;
@@ -141,12 +157,16 @@ async fn settle(node: &mut Node<'_>, n_masters: usize, n_workers: usize) -> Resu
     node.run_until(async |node| {
         ensure!(node.pods.len() == n_masters + n_workers);
         ensure!(node.pods.values().all(|pod| pod.is_ready == Some(true) && !pod.is_terminating));
-        for (path, n_pods) in [("apps:statefulsets/dm-master", n_masters), ("apps:deployments/dm-worker", n_workers)] {
+        for (path, n_pods) in
+            [("apps:statefulsets/dm-master", n_masters), ("apps:deployments/dm-worker", n_workers)]
+        {
             let object = get(path)?;
             let status = &object["status"];
             ensure!(status["observedGeneration"] == object["metadata"]["generation"]);
             ensure!(
-                ["replicas", "updatedReplicas", "readyReplicas"].iter().all(|key| status[key] == n_pods),
+                ["replicas", "updatedReplicas", "readyReplicas"]
+                    .iter()
+                    .all(|key| status[key] == n_pods),
                 "{status}"
             );
         }
@@ -187,7 +207,9 @@ impl Migration {
         let options = ServerOptions::default().with("--bind-address=0.0.0.0");
         let source = Server::start(ServerKind::MariaDb, options.clone()).await?;
         let target = Server::start(ServerKind::MariaDb, options.with_server_id(2)).await?;
-        source.execute(&["CREATE DATABASE shop", "CREATE TABLE shop.events (id BIGINT UNSIGNED)"]).await?;
+        source
+            .execute(&["CREATE DATABASE shop", "CREATE TABLE shop.events (id BIGINT UNSIGNED)"])
+            .await?;
         let mut connection = source.connect().await?;
         let writer = Writer::spawn(|control| async move {
             let mut pace = tokio::time::interval(Duration::from_millis(50));
@@ -197,17 +219,22 @@ impl Migration {
             }
             Ok(())
         });
-        let [from, to] = [source.port(), target.port()]
-            .map(|port| format!("{{host: {HOST}, port: {port}, user: dm, password-file: /etc/dm/passwords/db}}"));
+        let [from, to] = [source.port(), target.port()].map(|port| {
+            format!("{{host: {HOST}, port: {port}, user: dm, password-file: /etc/dm/passwords/db}}")
+        });
         // The relay log needs a writable working directory.
         dmctl(
             node,
             "operate-source create /dev/stdin",
             &(config_text::source("db", &from, true) + "enable-relay: true\n"),
         )?;
-        let instances =
-            "mysql-instances: [{source-id: db, block-allow-list: shop}]\nblock-allow-list: {shop: {do-dbs: [shop]}}\n";
-        dmctl(node, "start-task /dev/stdin", &(config_text::task_head("shop", "all", &to) + instances))?;
+        let instances = "mysql-instances: [{source-id: db, block-allow-list: shop}]\n\
+                         block-allow-list: {shop: {do-dbs: [shop]}}\n";
+        dmctl(
+            node,
+            "start-task /dev/stdin",
+            &(config_text::task_head("shop", "all", &to) + instances),
+        )?;
         Ok(Self { source, target, writer })
     }
 

@@ -1,5 +1,5 @@
-//! Stands in for the scheduler, the kubelet and DNS: runs the pods that the controllers create, reports their
-//! readiness, and publishes the endpoints of headless Services in a hosts file.
+//! Stands in for the scheduler, the kubelet and DNS: runs the pods that the controllers create,
+//! reports their readiness, and publishes the endpoints of headless Services in a hosts file.
 //!
 //! It never restarts a container. One that exits by itself, or fails after SIGTERM, fails the test.
 
@@ -38,7 +38,10 @@ impl<'a> Node<'a> {
     }
 
     /// Does the node's work until `check` succeeds.
-    pub(crate) async fn run_until(&mut self, check: impl AsyncFn(&Self) -> Result<()>) -> Result<()> {
+    pub(crate) async fn run_until(
+        &mut self,
+        check: impl AsyncFn(&Self) -> Result<()>,
+    ) -> Result<()> {
         let start = Instant::now();
         loop {
             // Names lag one round behind the pods.
@@ -48,7 +51,10 @@ impl<'a> Node<'a> {
             }
             let Err(error) = check(self).await else { return Ok(()) };
             if start.elapsed() > LIMIT {
-                let logs = self.pods.iter().map(|(name, pod)| format!("--- {name}\n{}", pod.process.log_tail(10)));
+                let logs = self
+                    .pods
+                    .iter()
+                    .map(|(name, pod)| format!("--- {name}\n{}", pod.process.log_tail(10)));
                 bail!("{error:#}\n{}", logs.collect::<Vec<_>>().join("\n"));
             }
             tokio::time::sleep(POLL).await;
@@ -66,7 +72,11 @@ impl<'a> Node<'a> {
         let Some(pod) = self.pods.get_mut(name) else { return self.schedule(object) };
         if !pod.process.is_running() {
             let code = pod.process.wait_exit(LIMIT)?;
-            ensure!(pod.is_terminating && code == Some(0), "{name} exited with {code:?}\n{}", pod.process.log_tail(20));
+            ensure!(
+                pod.is_terminating && code == Some(0),
+                "{name} exited with {code:?}\n{}",
+                pod.process.log_tail(20)
+            );
             return self.destroy(name);
         }
         if object["metadata"]["deletionTimestamp"].is_string() && !pod.is_terminating {
@@ -75,8 +85,10 @@ impl<'a> Node<'a> {
         }
         let is_ready = pod.probe("readinessProbe").await == Some(200);
         if pod.is_ready.replace(is_ready) != Some(is_ready) {
-            let conditions = [json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }})];
-            let status = json!({"status": {"phase": "Running", "podIP": pod.ip, "conditions": conditions}});
+            let conditions =
+                [json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }})];
+            let status =
+                json!({"status": {"phase": "Running", "podIP": pod.ip, "conditions": conditions}});
             request("PATCH", &format!("pods/{name}/status"), Some(status))?;
         }
         Ok(())
@@ -86,10 +98,12 @@ impl<'a> Node<'a> {
     fn schedule(&mut self, object: &Value) -> Result<()> {
         let name = text(&object["metadata"]["name"]);
         let volumes = items(&object["spec"]["volumes"]).iter();
-        let has_claims = volumes.filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str()).all(|claim| {
-            get(&format!("persistentvolumeclaims/{claim}"))
-                .is_ok_and(|it| it["metadata"]["deletionTimestamp"].is_null())
-        });
+        let has_claims = volumes
+            .filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str())
+            .all(|claim| {
+                get(&format!("persistentvolumeclaims/{claim}"))
+                    .is_ok_and(|it| it["metadata"]["deletionTimestamp"].is_null())
+            });
         if has_claims {
             let binding = json!({"metadata": {"name": name}, "target": {"name": "node"}});
             request("POST", &format!("pods/{name}/binding"), Some(binding))?;
@@ -101,15 +115,20 @@ impl<'a> Node<'a> {
 
     fn publish_names(&self) -> Result<()> {
         let mut hosts = String::new();
-        for slice in
-            items(&get("discovery.k8s.io:endpointslices?labelSelector=service.kubernetes.io/headless")?["items"])
-        {
+        for slice in items(
+            &get("discovery.k8s.io:endpointslices?labelSelector=service.kubernetes.io/\
+                  headless")?["items"],
+        ) {
             let service = text(&slice["metadata"]["labels"]["kubernetes.io/service-name"]);
-            for endpoint in
-                items(&slice["endpoints"]).iter().filter(|it| self.has_dns && it["conditions"]["ready"] == true)
+            for endpoint in items(&slice["endpoints"])
+                .iter()
+                .filter(|it| self.has_dns && it["conditions"]["ready"] == true)
             {
                 if let Some(host) = endpoint["hostname"].as_str() {
-                    hosts += &format!("{} {host}.{service}.dm.svc.cluster.local\n", text(&endpoint["addresses"][0]));
+                    hosts += &format!(
+                        "{} {host}.{service}.dm.svc.cluster.local\n",
+                        text(&endpoint["addresses"][0])
+                    );
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! Runs a pod's container as a process with its own IP address, and with the user, environment, volumes and probes of
-//! its specification.
+//! Runs a pod's container as a process with its own IP address, and with the user, environment,
+//! volumes and probes of its specification.
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
@@ -46,7 +46,8 @@ impl Pod {
         ))?;
         write_mounts(&folder, &pod["spec"])?;
 
-        let mut args: Vec<String> = items(&container["args"]).iter().map(|arg| text(arg).to_owned()).collect();
+        let mut args: Vec<String> =
+            items(&container["args"]).iter().map(|arg| text(arg).to_owned()).collect();
         let mut entry = Vec::new();
         for variable in items(&container["env"]) {
             let name = text(&variable["name"]);
@@ -54,7 +55,11 @@ impl Pod {
             args.iter_mut().for_each(|arg| *arg = arg.replace(&format!("$({name})"), &value));
             entry.push(format!("{name}={value}"));
         }
-        entry.extend(format!("nsenter --net=/run/netns/{namespace} unshare --mount sh").split(' ').map(str::to_owned));
+        entry.extend(
+            format!("nsenter --net=/run/netns/{namespace} unshare --mount sh")
+                .split(' ')
+                .map(str::to_owned),
+        );
         entry.extend([
             format!("{CASE}/container.sh"),
             folder.display().to_string(),
@@ -63,13 +68,17 @@ impl Pod {
         ]);
         let program = binary(text(&container["command"][0]))?.display().to_string();
         let line = [entry.clone(), vec![program], args].concat();
-        let process = Process::start(&folder, text(&pod["metadata"]["name"]), "/usr/bin/env", &line, &[])?;
+        let process =
+            Process::start(&folder, text(&pod["metadata"]["name"]), "/usr/bin/env", &line, &[])?;
         Ok(Self { ip, process, is_ready: None, is_terminating: false, namespace, container, entry })
     }
 
     /// `kubectl exec -i`.
     pub(crate) fn exec(&self, program: &str, args: &str, input: &str) -> Result<String> {
-        output(Command::new("env").args(&self.entry).arg(binary(program)?).args(args.split(' ')), input)
+        output(
+            Command::new("env").args(&self.entry).arg(binary(program)?).args(args.split(' ')),
+            input,
+        )
     }
 
     /// The status code of a probe such as `readinessProbe`; `None` without a response.
@@ -83,7 +92,8 @@ impl Pod {
         answer.head.split(' ').nth(1)?.parse().ok()
     }
 
-    /// Unplugs the pod and then kills it, so that its address neither answers nor refuses connections.
+    /// Unplugs the pod and then kills it, so that its address neither answers nor refuses
+    /// connections.
     pub(crate) fn destroy(mut self, shell: &Shell) -> Result<()> {
         shell.run(&format!("ip link delete {}", self.namespace))?;
         self.process.kill()
@@ -92,7 +102,9 @@ impl Pod {
 
 fn value_of(variable: &Value, pod: &Value, ip: &str) -> Result<String> {
     if let Some(secret) = variable["valueFrom"].get("secretKeyRef") {
-        return decode(&get(&format!("secrets/{}", text(&secret["name"])))?["data"][text(&secret["key"])]);
+        return decode(
+            &get(&format!("secrets/{}", text(&secret["name"])))?["data"][text(&secret["key"])],
+        );
     }
     match text(&variable["valueFrom"]["fieldRef"]["fieldPath"]) {
         "" => Ok(text(&variable["value"]).to_owned()),
@@ -106,16 +118,21 @@ fn value_of(variable: &Value, pod: &Value, ip: &str) -> Result<String> {
 fn write_mounts(folder: &Path, spec: &Value) -> Result<()> {
     let mut lines = format!("ro /etc/hosts {}\n", folder.with_file_name("hosts").display());
     for mount in items(&spec["containers"][0]["volumeMounts"]) {
-        let volume = items(&spec["volumes"]).iter().find(|it| it["name"] == mount["name"]).context("find a volume")?;
+        let volume = items(&spec["volumes"])
+            .iter()
+            .find(|it| it["name"] == mount["name"])
+            .context("find a volume")?;
         let source = match volume["persistentVolumeClaim"]["claimName"].as_str() {
-            Some(claim) => {
-                folder.with_file_name(text(&get(&format!("persistentvolumeclaims/{claim}"))?["metadata"]["uid"]))
-            }
+            Some(claim) => folder.with_file_name(text(
+                &get(&format!("persistentvolumeclaims/{claim}"))?["metadata"]["uid"],
+            )),
             None => folder.join(text(&volume["name"])),
         };
         fs::create_dir_all(&source)?;
         if let Some(secret) = volume["secret"]["secretName"].as_str() {
-            for (key, value) in get(&format!("secrets/{secret}"))?["data"].as_object().context("read a secret")? {
+            for (key, value) in
+                get(&format!("secrets/{secret}"))?["data"].as_object().context("read a secret")?
+            {
                 fs::write(source.join(key), decode(value)?)?;
             }
         }

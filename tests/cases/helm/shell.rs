@@ -22,7 +22,10 @@ pub(crate) struct Shell {
 impl Shell {
     /// Installs the programs if necessary.
     pub(crate) fn new() -> Result<Self> {
-        let tools = output(Command::new("sh").arg(format!("{CASE}/../../servers/get.sh")).arg("kubernetes"), "")?;
+        let tools = output(
+            Command::new("sh").arg(format!("{CASE}/../../servers/get.sh")).arg("kubernetes"),
+            "",
+        )?;
         let env = [
             ("PATH", format!("{}/root/bin:{}:/usr/sbin", tools.trim(), env::var("PATH")?)),
             ("KUBECONFIG", "kubeconfig".to_owned()),
@@ -30,7 +33,10 @@ impl Shell {
             ("CASE", CASE.to_owned()),
             ("CHART", format!("{CASE}/../../../deploy/helm/dm")),
         ];
-        Ok(Self { folder: tempfile::tempdir()?, env: env.map(|(name, value)| (name.to_owned(), value)).to_vec() })
+        Ok(Self {
+            folder: tempfile::tempdir()?,
+            env: env.map(|(name, value)| (name.to_owned(), value)).to_vec(),
+        })
     }
 
     pub(crate) fn folder(&self) -> &Path {
@@ -38,7 +44,13 @@ impl Shell {
     }
 
     pub(crate) fn run(&self, script: &str) -> Result<String> {
-        output(Command::new("sh").args(["-ec", script]).envs(self.env.clone()).current_dir(self.folder()), "")
+        output(
+            Command::new("sh")
+                .args(["-ec", script])
+                .envs(self.env.clone())
+                .current_dir(self.folder()),
+            "",
+        )
     }
 
     /// Succeeds if the script fails with `message`.
@@ -63,17 +75,22 @@ impl Shell {
 
 /// The standard output of a command that must succeed.
 pub(crate) fn output(command: &mut Command, input: &str) -> Result<String> {
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     child.stdin.take().context("open standard input")?.write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
     let stdout = String::from_utf8(output.stdout)?;
     let stderr = String::from_utf8(output.stderr)?;
-    ensure!(output.status.success(), "{:?} failed: {stdout}{stderr}", command.get_args().collect::<Vec<_>>());
+    ensure!(
+        output.status.success(),
+        "{:?} failed: {stdout}{stderr}",
+        command.get_args().collect::<Vec<_>>()
+    );
     Ok(stdout)
 }
 
-/// Runs the current test again in new user, network, mount and PID namespaces, where it may use fixed addresses and
-/// leaves no process behind. Returns false in that second run.
+/// Runs the current test again in new user, network, mount and PID namespaces, where it may use
+/// fixed addresses and leaves no process behind. Returns false in that second run.
 pub(crate) fn ran_in_namespaces(test: &str) -> Result<bool> {
     if env::var_os("DM_IN_NAMESPACES").is_some() {
         return Ok(false);

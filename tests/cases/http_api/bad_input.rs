@@ -20,7 +20,11 @@ async fn errors_have_the_two_forms_of_dm() -> Result<()> {
         ("GET tasks/", NO_BODY, "there is no operation GET /api/v1/tasks/; see /api/v1/docs"),
         ("DELETE tasks/t?force=yes", NO_BODY, "force must be of type boolean"),
         ("POST tasks", NO_BODY, "body.task is missing"),
-        ("POST tasks", &json!({"task": task}), "body.task.target_config.password must be of type string"),
+        (
+            "POST tasks",
+            &json!({"task": task}),
+            "body.task.target_config.password must be of type string",
+        ),
     ] {
         assert_eq!(api.expect(400, request, body).await?, json!({"error": text}));
     }
@@ -41,11 +45,17 @@ async fn a_body_of_100_mb_is_refused_without_being_kept() -> Result<()> {
     let status = format!("/proc/{}/status", api.cluster.process("master1")?.pid());
     let peak_kib = || -> Result<u64> {
         let text = std::fs::read_to_string(&status)?;
-        Ok(text.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).context("find the peak")?.parse()?)
+        Ok(text
+            .split_whitespace()
+            .skip_while(|word| *word != "VmHWM:")
+            .nth(1)
+            .context("find the peak")?
+            .parse()?)
     };
     let before = peak_kib()?;
     for header in ["Expect: 100-continue", "Expect:", "Transfer-Encoding: chunked"] {
-        let (status, body) = api.curl("POST tasks", &["-H", header, "-T", &path.to_string_lossy()]).await?;
+        let (status, body) =
+            api.curl("POST tasks", &["-H", header, "-T", &path.to_string_lossy()]).await?;
         assert!(status == 413 && body.contains("61003"), "{header}: {status} {body}");
     }
     assert!(peak_kib()? < before + (50 << 10));
@@ -59,8 +69,10 @@ async fn a_thousand_open_connections_lock_nobody_out() -> Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
     let addr = api.cluster.master_addr("master1")?;
     let idle = format!("GET /status HTTP/1.1\r\nHost: {addr}\r\n\r\n");
-    let stalled =
-        format!("POST /api/v1/tasks HTTP/1.1\r\nHost: {addr}\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n");
+    let stalled = format!(
+        "POST /api/v1/tasks HTTP/1.1\r\nHost: {addr}\r\nExpect: 100-continue\r\n\
+         Content-Length: 9\r\n\r\n"
+    );
     for request in ["", &idle, &stalled] {
         let mut open = Vec::new();
         for _ in 0..1000 {

@@ -59,9 +59,21 @@ impl Api {
     /// Sends `METHOD path`, and returns status and body. A relative path is under `/api/v1/`.
     pub(crate) async fn curl(&self, request: &str, flags: &[&str]) -> Result<(u16, String)> {
         let (method, path) = request.split_once(' ').context("split the request")?;
-        let url = format!("{}{}{path}", self.url, if path.starts_with('/') { "" } else { "/api/v1/" });
+        let url =
+            format!("{}{}{path}", self.url, if path.starts_with('/') { "" } else { "/api/v1/" });
         let mut curl = Command::new("curl");
-        curl.args(["-sSg", "--noproxy", "*", "-m", "120", "-w", "\n%{http_code}", "-X", method, &url]);
+        curl.args([
+            "-sSg",
+            "--noproxy",
+            "*",
+            "-m",
+            "120",
+            "-w",
+            "\n%{http_code}",
+            "-X",
+            method,
+            &url,
+        ]);
         let output = curl.args(&self.curl_flags).args(flags).output().await.context("run curl")?;
         ensure!(output.status.success(), "{request}: {}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8(output.stdout)?;
@@ -87,7 +99,10 @@ impl Api {
 
     pub(crate) async fn fails(&self, code: u32, request: &str, body: &Value) -> Result<()> {
         let error = self.expect(400, request, body).await?;
-        ensure!(error["error_code"] == code && error["error_msg"].is_string(), "{request}: {error}");
+        ensure!(
+            error["error_code"] == code && error["error_msg"].is_string(),
+            "{request}: {error}"
+        );
         Ok(())
     }
 
@@ -106,7 +121,10 @@ impl Api {
     }
 
     pub(crate) async fn synced(&self) -> Result<Value> {
-        self.status(|status| status["stage"] == "Running" && status["sync_status"]["synced"] == true).await
+        self.status(|status| {
+            status["stage"] == "Running" && status["sync_status"]["synced"] == true
+        })
+        .await
     }
 }
 
@@ -125,7 +143,14 @@ impl Databases {
 
     pub(crate) fn source_object(&self, name: &str) -> Value {
         let port = self.source.port();
-        json!({"source_name": name, "host": "127.0.0.1", "port": port, "user": "dm", "password": "dm", "enable": true})
+        json!({
+            "source_name": name,
+            "host": "127.0.0.1",
+            "port": port,
+            "user": "dm",
+            "password": "dm",
+            "enable": true,
+        })
     }
 
     pub(crate) fn task_object(&self, name: &str) -> Value {
@@ -135,7 +160,10 @@ impl Databases {
     /// Waits until `store.items` in the target has exactly these IDs.
     pub(crate) async fn arrived(&self, ids: &str) -> Result<()> {
         wait::until("the rows", SOON, || async {
-            let found = self.target.text("SELECT IFNULL(GROUP_CONCAT(id ORDER BY id), '') FROM store.items").await?;
+            let found = self
+                .target
+                .text("SELECT IFNULL(GROUP_CONCAT(id ORDER BY id), '') FROM store.items")
+                .await?;
             ensure!(found == ids, "{found}");
             Ok(Some(()))
         })
@@ -151,8 +179,14 @@ pub(crate) fn task_object(name: &str, target_port: u16) -> Value {
         "on_duplicate": "replace",
         "target_config": {"host": "127.0.0.1", "port": target_port, "user": "dm", "password": "dm"},
         "table_migrate_rule": [
-            {"source": {"source_name": "s1", "schema": "shop", "table": ""}, "target": {"schema": "store"}},
+            {
+                "source": {"source_name": "s1", "schema": "shop", "table": ""},
+                "target": {"schema": "store"},
+            },
         ],
-        "source_config": {"source_conf": [{"source_name": "s1"}], "incr_migrate_conf": {"repl_threads": 2}},
+        "source_config": {
+            "source_conf": [{"source_name": "s1"}],
+            "incr_migrate_conf": {"repl_threads": 2},
+        },
     })
 }

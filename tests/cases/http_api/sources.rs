@@ -8,11 +8,20 @@ use super::fixture::{Api, Databases, NO_BODY};
 #[tokio::test]
 async fn a_source_gets_dms_defaults_and_keeps_its_masked_password() -> Result<()> {
     let (api, databases) = tokio::try_join!(Api::start(1, 2), Databases::start())?;
-    let given = json!({"source_name": "s1", "host": "127.0.0.1", "port": databases.source.port(), "user": "dm", "password": "dm"});
+    let given = json!({
+        "source_name": "s1",
+        "host": "127.0.0.1",
+        "port": databases.source.port(),
+        "user": "dm",
+        "password": "dm",
+    });
     api.expect(201, "POST sources", &json!({"source": given, "worker_name": "worker2"})).await?;
     api.fails(46007, "POST sources", &json!({"source": given})).await?;
     let mut source = api.get("sources/s1").await?;
-    assert_eq!(json!([source["enable"], source["enable_gtid"], source["password"]]), json!([false, false, "******"]));
+    assert_eq!(
+        json!([source["enable"], source["enable_gtid"], source["password"]]),
+        json!([false, false, "******"])
+    );
 
     source["enable_gtid"] = json!(true);
     api.expect(200, "PUT sources/s1", &json!({"source": source})).await?;
@@ -22,7 +31,10 @@ async fn a_source_gets_dms_defaults_and_keeps_its_masked_password() -> Result<()
     assert_eq!(api.get("sources/s1/schemas/'%20OR%20''='").await?, json!([]));
 
     api.expect(200, "POST sources/s1/transfer", &json!({"worker_name": "worker1"})).await?;
-    assert_eq!(api.get("sources/s1/status").await?["data"], json!([{"source_name": "s1", "worker_name": "worker1"}]));
+    assert_eq!(
+        api.get("sources/s1/status").await?["data"],
+        json!([{"source_name": "s1", "worker_name": "worker1"}])
+    );
     assert_eq!(api.get("cluster/workers").await?["data"][0]["bound_source_name"], "s1");
 
     api.fails(61226, "POST sources/s1/relay/enable", &json!({"relay_dir": "ftp://host"})).await?;
@@ -39,7 +51,10 @@ async fn a_source_gets_dms_defaults_and_keeps_its_masked_password() -> Result<()
 async fn the_relay_starts_for_a_source_file_in_json() -> Result<()> {
     let (api, source) = tokio::try_join!(Api::start(1, 1), dm_tests::MariaDb::start())?;
     let from = json!({"host": "127.0.0.1", "port": source.port(), "user": "dm", "password": "dm"});
-    std::fs::write(api.cluster.folder().join("s1.json"), json!({"source-id": "s1", "from": from}).to_string())?;
+    std::fs::write(
+        api.cluster.folder().join("s1.json"),
+        json!({"source-id": "s1", "from": from}).to_string(),
+    )?;
     api.cluster.dmctl().ok(&["operate-source", "create", "s1.json"]).await?;
     api.cluster.dmctl().ok(&["start-relay", "-s", "s1"]).await?;
     assert_eq!(api.get("sources/s1/status").await?["data"][0]["relay_status"]["stage"], "Running");

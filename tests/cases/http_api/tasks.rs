@@ -20,7 +20,10 @@ async fn a_task_is_created_started_stopped_and_updated() -> Result<()> {
     for empty in ["blocking_ddls", "unresolved_groups"] {
         assert_eq!(status["sync_status"].get(empty), Some(&Value::Null));
     }
-    assert!(status.get("load_status").is_none() && status["sync_status"]["total_events"].is_number(), "{status}");
+    assert!(
+        status.get("load_status").is_none() && status["sync_status"]["total_events"].is_number(),
+        "{status}"
+    );
 
     let mut task = api.get("tasks/shop").await?;
     assert_eq!(task["target_config"]["password"], "******");
@@ -33,7 +36,10 @@ async fn a_task_is_created_started_stopped_and_updated() -> Result<()> {
     task["target_config"]["host"] = json!("localhost");
     api.fails(61002, "PUT tasks/shop", &json!({"task": task})).await?;
 
-    databases.source.execute(&["DELETE FROM shop.items", "INSERT INTO shop.items VALUES (3)"]).await?;
+    databases
+        .source
+        .execute(&["DELETE FROM shop.items", "INSERT INTO shop.items VALUES (3)"])
+        .await?;
     api.post("tasks/shop/start").await?;
     databases.arrived("1,2,3").await
 }
@@ -80,37 +86,53 @@ async fn another_cluster_reuses_the_name_of_a_deleted_task() -> Result<()> {
 #[tokio::test]
 async fn an_incremental_task_restarts_at_a_time_in_safe_mode() -> Result<()> {
     let (api, databases) = Api::with_source().await?;
-    databases.target.execute(&["CREATE DATABASE store", "CREATE TABLE store.items (id INT PRIMARY KEY)"]).await?;
+    databases
+        .target
+        .execute(&["CREATE DATABASE store", "CREATE TABLE store.items (id INT PRIMARY KEY)"])
+        .await?;
     let mut task = databases.task_object("shop");
     api.expect(201, "POST tasks", &json!({"task": task})).await?;
     // Anything may change before the first start.
     task["task_mode"] = json!("incremental");
     task["table_migrate_rule"][0]["source"]["table"] = json!("items");
     api.expect(200, "PUT tasks/shop", &json!({"task": task})).await?;
-    let now = || databases.source.text("SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%s+00:00')");
+    let now =
+        || databases.source.text("SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%s+00:00')");
     let before = now().await?;
-    let time =
-        wait::until("the next second", SOON, || async { Ok(Some(now().await?).filter(|it| *it != before)) }).await?;
+    let time = wait::until("the next second", SOON, || async {
+        Ok(Some(now().await?).filter(|it| *it != before))
+    })
+    .await?;
 
     api.cluster.dmctl().ok(&["resume-task", "shop"]).await?;
     databases.source.execute(&["INSERT INTO shop.items VALUES (3), (4)"]).await?;
     databases.arrived("3,4").await?;
     api.post("tasks/shop/stop").await?;
     databases.target.execute(&["DELETE FROM store.items WHERE id = 4"]).await?;
-    api.expect(200, "POST tasks/shop/start", &json!({"start_time": time, "safe_mode_time_duration": "10m"})).await?;
+    api.expect(
+        200,
+        "POST tasks/shop/start",
+        &json!({"start_time": time, "safe_mode_time_duration": "10m"}),
+    )
+    .await?;
     databases.arrived("3,4").await
 }
 
 #[tokio::test]
 async fn list_filters_apply_to_all_subtasks_of_a_shard_merge() -> Result<()> {
     let (api, databases) = Api::with_source().await?;
-    let shard =
-        ["CREATE DATABASE shop2", "CREATE TABLE shop2.items LIKE shop.items", "INSERT INTO shop2.items VALUES (7)"];
+    let shard = [
+        "CREATE DATABASE shop2",
+        "CREATE TABLE shop2.items LIKE shop.items",
+        "INSERT INTO shop2.items VALUES (7)",
+    ];
     databases.source.execute(&shard).await?;
     api.expect(201, "POST sources", &json!({"source": databases.source_object("s2")})).await?;
     let mut task = databases.task_object("shop");
-    let second =
-        json!({"source": {"source_name": "s2", "schema": "shop2", "table": ""}, "target": {"schema": "store"}});
+    let second = json!({
+        "source": {"source_name": "s2", "schema": "shop2", "table": ""},
+        "target": {"schema": "store"},
+    });
     task["table_migrate_rule"] = json!([task["table_migrate_rule"][0], second]);
     task["source_config"]["source_conf"] = json!([{"source_name": "s1"}, {"source_name": "s2"}]);
     task["shard_mode"] = json!("pessimistic");
@@ -133,7 +155,11 @@ async fn list_filters_apply_to_all_subtasks_of_a_shard_merge() -> Result<()> {
     api.post("tasks/shop/start").await?;
     databases.arrived("1,2,7").await?;
     databases.source.execute(&["ALTER TABLE shop.items ADD c INT"]).await?;
-    api.status(|status| status["sync_status"]["unresolved_groups"][0]["target"] == "`store`.`items`").await.map(drop)
+    api.status(|status| {
+        status["sync_status"]["unresolved_groups"][0]["target"] == "`store`.`items`"
+    })
+    .await
+    .map(drop)
 }
 
 #[tokio::test]
@@ -141,9 +167,16 @@ async fn tables_are_listed_and_their_definitions_replaced() -> Result<()> {
     let (api, databases) = Api::with_task().await?;
     databases.source.execute(&["INSERT INTO shop.items VALUES (3)"]).await?;
     databases.arrived("1,2,3").await?;
-    let target =
-        json!({"source_schema": "shop", "source_table": "items", "target_schema": "store", "target_table": "items"});
-    assert_eq!(api.get("tasks/shop/sources/s1/migrate_targets?table_pattern=%5Eit").await?["data"], json!([target]));
+    let target = json!({
+        "source_schema": "shop",
+        "source_table": "items",
+        "target_schema": "store",
+        "target_table": "items",
+    });
+    assert_eq!(
+        api.get("tasks/shop/sources/s1/migrate_targets?table_pattern=%5Eit").await?["data"],
+        json!([target])
+    );
     assert_eq!(api.get("tasks/shop/sources/s1/schemas").await?, json!(["shop"]));
     assert_eq!(api.get("tasks/shop/sources/s1/schemas/shop").await?[0], "items");
 
@@ -154,7 +187,10 @@ async fn tables_are_listed_and_their_definitions_replaced() -> Result<()> {
     api.fails(49001, &format!("PUT {path}"), NO_BODY).await?;
     for (body, has_column) in [(definition, true), (json!({"schema_source": "upstream"}), false)] {
         api.expect(200, &format!("PUT {path}"), &body).await?;
-        assert_eq!(api.get(path).await?["schema_create_sql"].to_string().contains("added"), has_column);
+        assert_eq!(
+            api.get(path).await?["schema_create_sql"].to_string().contains("added"),
+            has_column
+        );
     }
     api.expect(204, &format!("DELETE {path}"), NO_BODY).await.map(drop)
 }
@@ -165,12 +201,20 @@ async fn the_status_reports_errors_and_a_lost_worker() -> Result<()> {
     databases.target.execute(&["INSERT INTO store.items VALUES (3)"]).await?;
     databases.source.execute(&["INSERT INTO shop.items VALUES (3)"]).await?;
     let status = api.stage("Paused").await?;
-    assert!(status["error_msg"].as_str().is_some_and(|it| it.starts_with("[code=") && it.contains("1062")), "{status}");
+    assert!(
+        status["error_msg"]
+            .as_str()
+            .is_some_and(|it| it.starts_with("[code=") && it.contains("1062")),
+        "{status}"
+    );
 
     api.fails(46005, "DELETE cluster/workers/worker1", NO_BODY).await?;
     api.cluster.process("worker1")?.kill()?;
     let status = api.status(|status| status["worker_name"] == "").await?;
-    assert!(status["stage"] == "" && status["unit"] == "" && status["error_msg"].is_string(), "{status}");
+    assert!(
+        status["stage"] == "" && status["unit"] == "" && status["error_msg"].is_string(),
+        "{status}"
+    );
     api.expect(204, "DELETE cluster/workers/worker1", NO_BODY).await.map(drop)
 }
 
@@ -179,7 +223,10 @@ async fn an_update_cannot_drop_settings_of_a_task_file() -> Result<()> {
     let (api, databases) = Api::with_source().await?;
     let body = json!({"task": databases.task_object("shop")});
     let converted = api.expect(200, "POST tasks/converters", &body).await?;
-    let file = converted["task_config_file"].as_str().context("file")?.replace("threads: 4", "where: id > 1");
+    let file = converted["task_config_file"]
+        .as_str()
+        .context("file")?
+        .replace("threads: 4", "where: id > 1");
     api.expect(200, "POST /apis/v1alpha1/tasks", &json!({"task": file})).await?;
     databases.arrived("2").await?;
     api.post("tasks/shop/stop").await?;
@@ -192,11 +239,15 @@ async fn a_definition_is_deleted_just_after_the_copy() -> Result<()> {
     let (api, databases) = Api::with_task().await?;
     api.post("tasks/shop/stop").await?;
     for table in ["items", "notes"] {
-        api.expect(204, &format!("DELETE tasks/shop/sources/s1/schemas/shop/{table}"), NO_BODY).await?;
+        api.expect(204, &format!("DELETE tasks/shop/sources/s1/schemas/shop/{table}"), NO_BODY)
+            .await?;
     }
     assert_eq!(api.get("tasks/shop/sources/s1/schemas/shop").await?, json!([]));
     for (sql, expected) in [
-        (["ALTER TABLE shop.items ADD n INT FIRST", "INSERT INTO shop.items VALUES (0, 3)"], "1,2,3"),
+        (
+            ["ALTER TABLE shop.items ADD n INT FIRST", "INSERT INTO shop.items VALUES (0, 3)"],
+            "1,2,3",
+        ),
         (["INSERT INTO shop.notes VALUES (1)", "DELETE FROM shop.items WHERE id = 1"], "2,3"),
     ] {
         databases.source.execute(&sql).await?;

@@ -1,4 +1,5 @@
-//! Each test creates one real bottleneck, and expects its cause from `dmctl explain`, `query-status` and the metric.
+//! Each test creates one real bottleneck, and expects its cause from `dmctl explain`,
+//! `query-status` and the metric.
 
 use std::time::Instant;
 
@@ -30,9 +31,9 @@ async fn expect(
     let title = explanation["title"].as_str().unwrap_or_default();
     wait::until("the same cause everywhere", LIMIT, || async {
         let metrics = http::get_within(LIMIT, &worker, "/metrics").await?.body;
-        ensure!(
-            metrics.contains(&format!("dm_worker_bottleneck{{task=\"shop\",source_id=\"s1\",cause=\"{cause}\"}} 1"))
-        );
+        ensure!(metrics.contains(&format!(
+            "dm_worker_bottleneck{{task=\"shop\",source_id=\"s1\",cause=\"{cause}\"}} 1"
+        )));
         for command in ["query-status", "explain"] {
             let text = dmctl.run(&[command, "shop", "--output", "table"]).await?.stdout;
             ensure!(text.contains(title) && text.contains(detail), "{text}");
@@ -46,7 +47,8 @@ async fn expect(
 #[tokio::test]
 async fn a_slow_commit() -> Result<()> {
     let migration = Migration::running(SYNCER, "syncers: {s: {batch: 2, worker-count: 4}}").await?;
-    let delay = "SET GLOBAL binlog_commit_wait_count = 1000, GLOBAL binlog_commit_wait_usec = 700000";
+    let delay =
+        "SET GLOBAL binlog_commit_wait_count = 1000, GLOBAL binlog_commit_wait_usec = 700000";
     migration.target.execute_as_root(&[delay]).await?;
     expect(&migration, migration.repeat(3_000, INSERT), "target-commit", "A COMMIT takes").await?;
     migration.target.execute_as_root(&["SET GLOBAL binlog_commit_wait_count = 0"]).await?;
@@ -83,10 +85,13 @@ async fn a_locked_row_is_not_a_hot_row() -> Result<()> {
 #[tokio::test]
 async fn a_busy_worker() -> Result<()> {
     let values = Vec::from_iter((1..=300).map(|n| format!("id * 3 + {n}"))).join(", ");
-    let filter =
-        format!("expression-filter: {{e: {{schema: shop, table: orders, insert-value-expr: 'n NOT IN ({values})'}}}}");
+    let filter = format!(
+        "expression-filter: {{e: {{schema: shop, table: orders, insert-value-expr: 'n NOT IN \
+         ({values})'}}}}"
+    );
     let migration = Migration::running("expression-filters: [e]", &filter).await?;
-    let workload = migration.repeat(1_000, "INSERT INTO shop.orders (n) SELECT 0 FROM shop.seq_1_to_1000");
+    let workload =
+        migration.repeat(1_000, "INSERT INTO shop.orders (n) SELECT 0 FROM shop.seq_1_to_1000");
     expect(&migration, workload, "worker-cpu", "decode").await
 }
 
@@ -94,7 +99,8 @@ async fn a_busy_worker() -> Result<()> {
 async fn a_slow_source() -> Result<()> {
     let migration = Migration::running("", "").await?;
     migration.source_link.set_delay_ms(200);
-    let workload = migration.repeat(1_000, "INSERT INTO shop.orders (note) VALUES (REPEAT('x', 10000))");
+    let workload =
+        migration.repeat(1_000, "INSERT INTO shop.orders (note) VALUES (REPEAT('x', 10000))");
     expect(&migration, workload, "source", "has more binlog").await?;
     migration.source_link.set_delay_ms(0);
     migration.wait_cause("none").await.map(drop)

@@ -36,8 +36,11 @@ impl Migration {
     pub(super) async fn prepare(options: Options) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (source, target) = tokio::try_join!(MariaDb::start(), MariaDb::start())?;
-        let create = "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, n INT, note TEXT)";
-        source.execute(&["CREATE DATABASE shop", create, "INSERT INTO shop.orders VALUES (1, 0, '')"]).await?;
+        let create =
+            "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, n INT, note TEXT)";
+        source
+            .execute(&["CREATE DATABASE shop", create, "INSERT INTO shop.orders VALUES (1, 0, '')"])
+            .await?;
         let source_link = SlowLink::start(source.port()).await?;
         let target_link = SlowLink::start(target.port()).await?;
         let cluster = Cluster::start(folder.path(), options).await?;
@@ -54,8 +57,10 @@ impl Migration {
 
     /// `instance` has further keys of the task's only instance.
     pub(super) async fn start_task(&self, instance: &str, sections: &str) -> Result<()> {
-        let source = config_text::source("s1", &config_text::database(self.source_link.port), false);
-        let head = config_text::task_head("shop", "all", &config_text::database(self.target_link.port));
+        let source =
+            config_text::source("s1", &config_text::database(self.source_link.port), false);
+        let head =
+            config_text::task_head("shop", "all", &config_text::database(self.target_link.port));
         let task = format!(
             "{head}mysql-instances: [{{source-id: s1, block-allow-list: b, {instance}}}]\n\
              block-allow-list: {{b: {{do-dbs: [shop]}}}}\n{sections}\n"
@@ -82,7 +87,8 @@ impl Migration {
     /// Waits until `dmctl explain` reports this cause, and returns the explanation.
     pub(super) async fn wait_cause(&self, cause: &str) -> Result<Value> {
         let found = wait::until_every(Duration::from_millis(500), cause, LIMIT, || async {
-            let explanation = self.dmctl(&["explain", "shop"]).await?["subtasks"][0]["explanation"].take();
+            let explanation =
+                self.dmctl(&["explain", "shop"]).await?["subtasks"][0]["explanation"].take();
             ensure!(explanation["cause"] == cause, "{explanation}");
             Ok(Some(explanation))
         });
@@ -91,6 +97,8 @@ impl Migration {
 
     /// Runs a statement on the source `n` times, each in a transaction of its own.
     pub(super) async fn repeat(&self, n: u32, sql: &str) -> Result<()> {
-        self.source.execute(&[&format!("BEGIN NOT ATOMIC FOR i IN 1..{n} DO {sql}; END FOR; END")]).await
+        self.source
+            .execute(&[&format!("BEGIN NOT ATOMIC FOR i IN 1..{n} DO {sql}; END FOR; END")])
+            .await
     }
 }

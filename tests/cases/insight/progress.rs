@@ -11,7 +11,9 @@ async fn with_tables(n_tables: u32) -> Result<Migration> {
     for n in 1..=n_tables {
         migration
             .source
-            .execute(&[&format!("CREATE TABLE shop.t{n} (id INT PRIMARY KEY, x INT) SELECT {n} AS id")])
+            .execute(&[&format!(
+                "CREATE TABLE shop.t{n} (id INT PRIMARY KEY, x INT) SELECT {n} AS id"
+            )])
             .await?;
     }
     Ok(migration)
@@ -29,9 +31,16 @@ async fn every_table_of_a_copy_is_listed() -> Result<()> {
     migration.dmctl(&["start-task", "--remove-meta", "task.yaml"]).await?;
     wait::until("all tables", LIMIT, || async {
         let request = pb::ListCopyProgressRequest { task: "shop".into() };
-        let tables = migration.client("master1").await?.list_copy_progress(request).await?.into_inner().tables;
+        let tables = migration
+            .client("master1")
+            .await?
+            .list_copy_progress(request)
+            .await?
+            .into_inner()
+            .tables;
         // Other small tables may share the blocked transaction.
-        let is_blocked = tables.iter().any(|it| it.table == "`shop`.`orders`" && it.state != "done");
+        let is_blocked =
+            tables.iter().any(|it| it.table == "`shop`.`orders`" && it.state != "done");
         ensure!(tables.len() == 26 && is_blocked, "{tables:?}");
         Ok(Some(()))
     })
@@ -45,7 +54,8 @@ async fn every_table_of_a_copy_is_listed() -> Result<()> {
 #[tokio::test]
 async fn the_grid_shows_who_has_run_which_ddl() -> Result<()> {
     let migration = with_tables(3).await?;
-    let sections = "shard-mode: optimistic\nroutes: {r: {schema-pattern: shop, table-pattern: 't*', target-schema: shop, target-table: t}}";
+    let sections = "shard-mode: optimistic\nroutes: {r: {schema-pattern: shop, \
+                    table-pattern: 't*', target-schema: shop, target-table: t}}";
     migration.start_task("route-rules: [r]", sections).await?;
     migration.wait_cause("none").await?;
     let ddls = [
@@ -65,9 +75,15 @@ async fn the_grid_shows_who_has_run_which_ddl() -> Result<()> {
             .grids
             .pop()
             .unwrap_or_default();
-        let states =
-            Vec::from_iter(grid.rows.iter().map(|row| Vec::from_iter(row.cells.iter().map(|it| it.state.as_str()))));
-        ensure!(states == [["passed", "waiting"], ["passed", "awaited"], ["awaited", "awaited"]], "{grid:?}");
+        let states = Vec::from_iter(
+            grid.rows
+                .iter()
+                .map(|row| Vec::from_iter(row.cells.iter().map(|it| it.state.as_str()))),
+        );
+        ensure!(
+            states == [["passed", "waiting"], ["passed", "awaited"], ["awaited", "awaited"]],
+            "{grid:?}"
+        );
         Ok(Some(grid))
     })
     .await?;

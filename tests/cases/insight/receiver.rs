@@ -64,7 +64,12 @@ impl Receiver {
                 tokio::spawn(serve(stream, tls.clone(), shared.clone()));
             }
         });
-        Ok(Self { port, ssl_ca: format!("ssl-ca = '{}'", authority.ca().display()), log, _folder: folder })
+        Ok(Self {
+            port,
+            ssl_ca: format!("ssl-ca = '{}'", authority.ca().display()),
+            log,
+            _folder: folder,
+        })
     }
 
     pub(super) fn answer_with(&self, status: u16) {
@@ -73,7 +78,13 @@ impl Receiver {
 
     /// The events that were answered with this status, in order.
     pub(super) fn events(&self, status: u16) -> Vec<Value> {
-        self.log.borrow().requests.iter().filter(|it| it.status == status).map(|it| it.body["event"].clone()).collect()
+        self.log
+            .borrow()
+            .requests
+            .iter()
+            .filter(|it| it.status == status)
+            .map(|it| it.body["event"].clone())
+            .collect()
     }
 
     pub(super) async fn wait_for(&self, event: &str, status: u16) -> Result<Received> {
@@ -97,13 +108,18 @@ async fn serve(mut stream: TcpStream, tls: TlsAcceptor, log: watch::Sender<Log>)
     }
     let mut stream = tls.accept(stream).await?;
     head += &read_head(&mut stream).await?;
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).context("find the length")?;
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: "))
+        .context("find the length")?;
     let mut body = vec![0; length.parse()?];
     stream.read_exact(&mut body).await?;
     let body = serde_json::from_slice(&body)?;
     let status = log.borrow().status;
     log.send_modify(|log| log.requests.push(Received { head, body, status }));
-    stream.write_all(format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").as_bytes()).await?;
+    stream
+        .write_all(format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").as_bytes())
+        .await?;
     Ok(stream.flush().await?)
 }
 

@@ -33,7 +33,11 @@ impl SlowLink {
     }
 }
 
-async fn relay(mut client: TcpStream, server_port: u16, delay: watch::Receiver<Duration>) -> Result<()> {
+async fn relay(
+    mut client: TcpStream,
+    server_port: u16,
+    delay: watch::Receiver<Duration>,
+) -> Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;

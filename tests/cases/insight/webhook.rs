@@ -14,8 +14,11 @@ use super::{
 const SECRET: &str = "s3cr3t";
 
 async fn start(options: Options, settings: &str) -> Result<Migration> {
-    let migration =
-        Migration::prepare(Options { master_sections: format!("[webhook]\n{settings}\n"), ..options }).await?;
+    let migration = Migration::prepare(Options {
+        master_sections: format!("[webhook]\n{settings}\n"),
+        ..options
+    })
+    .await?;
     migration.start_task("", "").await?;
     migration.wait_cause("none").await?;
     Ok(migration)
@@ -32,18 +35,24 @@ async fn ensure_secret_is_kept(migration: &Migration) -> Result<()> {
 #[tokio::test]
 async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result<()> {
     let receiver = Receiver::start().await?;
-    let settings = format!("url = 'https://127.0.0.1:{}/{SECRET}?a=1'\n{}", receiver.port, receiver.ssl_ca);
+    let settings =
+        format!("url = 'https://127.0.0.1:{}/{SECRET}?a=1'\n{}", receiver.port, receiver.ssl_ca);
     let mut migration = start(Options::default(), &settings).await?;
     let ready = receiver.wait_for("in-sync", 200).await?;
     ensure!(ready.head.starts_with(&format!("POST /{SECRET}?a=1 ")), "{ready:?}");
     migration.repeat(100, "INSERT INTO shop.orders (n) VALUES (1)").await?;
     migration
         .source
-        .execute(&["ALTER TABLE shop.orders ADD c INT COMMENT 'private', TABLESPACE innodb_file_per_table"])
+        .execute(&[
+            "ALTER TABLE shop.orders ADD c INT COMMENT 'private', TABLESPACE innodb_file_per_table",
+        ])
         .await?;
     let before = wait::until("a rate and a DDL", LIMIT, || async {
         let timeline = migration.timeline("master1").await?;
-        let has_rate = timeline.series[0].samples.iter().any(|it| it.rows_per_second > 1 && it.lag_seconds >= 0);
+        let has_rate = timeline.series[0]
+            .samples
+            .iter()
+            .any(|it| it.rows_per_second > 1 && it.lag_seconds >= 0);
         Ok((has_rate && timeline.events.iter().any(|it| it.kind == "ddl")).then_some(timeline))
     })
     .await?;
@@ -63,7 +72,10 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     migration.cluster.process(worker.as_str().context("find the worker")?)?.kill()?;
     receiver.answer_with(200);
     ensure!(receiver.wait_for("stopped", 200).await?.body == refused.body);
-    ensure!(refused.body.to_string().contains("Error 10006: the target refused a row"), "{refused:?}");
+    ensure!(
+        refused.body.to_string().contains("Error 10006: the target refused a row"),
+        "{refused:?}"
+    );
     migration.wait_cause("error").await?;
     migration.target.execute(&["ALTER TABLE shop.orders DROP INDEX u"]).await?;
     migration.dmctl(&["resume-task", "shop"]).await?;
@@ -72,11 +84,16 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     let next_leader = migration.cluster.wait_leader(LIMIT).await?;
     let after = migration.timeline(&next_leader).await?;
     println!("{:#?}", after.events);
-    ensure!(after.series[0].samples.starts_with(&before.series[0].samples) && after.events.starts_with(&before.events));
+    ensure!(
+        after.series[0].samples.starts_with(&before.series[0].samples)
+            && after.events.starts_with(&before.events)
+    );
     for kind in ["ddl", "translation", "error", "failover"] {
         ensure!(after.events.iter().filter(|it| it.kind == kind).count() == 1, "{kind}");
     }
-    ensure!(after.events.iter().all(|it| !it.text.contains("private") && !it.text.contains("987654")));
+    ensure!(
+        after.events.iter().all(|it| !it.text.contains("private") && !it.text.contains("987654"))
+    );
 
     migration.dmctl(&["stop-task", "shop"]).await?;
     receiver.wait_for("removed", 200).await?;
@@ -91,12 +108,16 @@ async fn a_pager_behind_a_proxy_gets_its_own_format() -> Result<()> {
     let receiver = Receiver::start().await?;
     let template = r#"{"key": "s3cr3t", "event": "{{action}}"}"#;
     let settings = format!(
-        "url = 'https://pager.invalid'\nproxy = 'http://127.0.0.1:{}'\nauthorization = 'Bearer {SECRET}'\n\
+        "url = 'https://pager.invalid'\nproxy = 'http://127.0.0.1:{}'\n\
+         authorization = 'Bearer {SECRET}'\n\
          events = ['paused', 'resumed']\ntemplate = '{template}'\n{}",
         receiver.port, receiver.ssl_ca
     );
-    let migration =
-        start(Options { master_args: vec!["--log-level=debug".into()], ..small_cluster() }, &settings).await?;
+    let migration = start(
+        Options { master_args: vec!["--log-level=debug".into()], ..small_cluster() },
+        &settings,
+    )
+    .await?;
     // A request that can never succeed must not hold up the next one.
     receiver.answer_with(400);
     migration.dmctl(&["pause-task", "shop"]).await?;
@@ -104,7 +125,11 @@ async fn a_pager_behind_a_proxy_gets_its_own_format() -> Result<()> {
     receiver.answer_with(202);
     migration.dmctl(&["resume-task", "shop"]).await?;
     let head = receiver.wait_for("resolve", 202).await?.head;
-    ensure!(head.starts_with("CONNECT pager.invalid:443 ") && head.contains("authorization: Bearer s3cr3t"), "{head}");
+    ensure!(
+        head.starts_with("CONNECT pager.invalid:443 ")
+            && head.contains("authorization: Bearer s3cr3t"),
+        "{head}"
+    );
     ensure!(receiver.events(202) == ["resolve"]);
     ensure_secret_is_kept(&migration).await
 }
@@ -112,9 +137,14 @@ async fn a_pager_behind_a_proxy_gets_its_own_format() -> Result<()> {
 #[tokio::test]
 async fn an_untrusted_certificate_gets_nothing() -> Result<()> {
     let receiver = Receiver::start().await?;
-    let migration = start(small_cluster(), &format!("url = 'https://127.0.0.1:{}/{SECRET}'", receiver.port)).await?;
+    let migration =
+        start(small_cluster(), &format!("url = 'https://127.0.0.1:{}/{SECRET}'", receiver.port))
+            .await?;
     migration.dmctl(&["pause-task", "shop"]).await?;
-    wait::until("a warning", LIMIT, || async { Ok(migration.cluster.log_lines_with("UnknownIssuer").pop()) }).await?;
+    wait::until("a warning", LIMIT, || async {
+        Ok(migration.cluster.log_lines_with("UnknownIssuer").pop())
+    })
+    .await?;
     ensure!(receiver.events(200).is_empty());
     ensure_secret_is_kept(&migration).await
 }
@@ -133,7 +163,10 @@ async fn bad_settings_are_refused_without_being_quoted() -> Result<()> {
     ] {
         std::fs::write(folder.path().join("m.toml"), format!("[webhook]\n{settings}\n"))?;
         let output = run_program("dm-master", &["--config=m.toml"], "", folder.path()).await?;
-        ensure!(output.stderr.contains(expected) && !format!("{output:?}").contains(SECRET), "{output:?}");
+        ensure!(
+            output.stderr.contains(expected) && !format!("{output:?}").contains(SECRET),
+            "{output:?}"
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Tables get their secondary indexes after their rows, and end with the source's definition whatever interrupts that.
+//! Tables get their secondary indexes after their rows, and end with the source's definition
+//! whatever interrupts that.
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
@@ -24,19 +25,27 @@ const TWO_TABLES: [&str; 4] = [
     "INSERT INTO a VALUES (1, 1, 1), (2, 1, NULL)",
     "INSERT INTO b VALUES (3, 3, 3)",
 ];
-const ALTER: &str = "SELECT id FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+const ALTER: &str =
+    "SELECT id FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
 
 async fn definition(server: &Server, table: &str) -> Result<String> {
-    let sql = schema::create_table(&mut server.session().await?, &TableName::new("app", table)).await?;
+    let sql =
+        schema::create_table(&mut server.session().await?, &TableName::new("app", table)).await?;
     // MySQL shows a column's charset if CREATE TABLE named its collation.
     Ok(sql.unwrap_or_default().replace(" CHARACTER SET utf8mb4", ""))
 }
 
-/// Counts in the binlog, because `Com_alter_table` includes attempts that lost a lock conflict and were retried.
+/// Counts in the binlog, because `Com_alter_table` includes attempts that lost a lock conflict and
+/// were retried.
 async fn n_alters(server: &Server) -> Result<usize> {
     let events: Vec<Row> = server.session().await?.query("SHOW BINLOG EVENTS").await?;
-    let has = |event: &Row, column, text| event.get::<String, _>(column).is_some_and(|it| it.contains(text));
-    Ok(events.iter().filter(|it| has(it, "Event_type", "Query") && has(it, "Info", "ALTER TABLE `app`")).count())
+    let has = |event: &Row, column, text| {
+        event.get::<String, _>(column).is_some_and(|it| it.contains(text))
+    };
+    Ok(events
+        .iter()
+        .filter(|it| has(it, "Event_type", "Query") && has(it, "Info", "ALTER TABLE `app`"))
+        .count())
 }
 
 async fn until_load(run: &Run, what: &str, is_so: impl Fn(&LoadView) -> bool) -> Result<()> {
@@ -54,7 +63,8 @@ async fn ends_equal(pair: &Pair, run: Run, tables: &[&str]) -> Result<()> {
 
 /// Copies [`TWO_TABLES`] until `a` has its indexes, while `b` has neither rows nor indexes.
 async fn halfway() -> Result<(Pair, Run, Gate)> {
-    let pair = start(MariaDb, MariaDb, &format!("{ALWAYS}, mydumper: {{threads: 2}}"), &TWO_TABLES).await?;
+    let pair = start(MariaDb, MariaDb, &format!("{ALWAYS}, mydumper: {{threads: 2}}"), &TWO_TABLES)
+        .await?;
     let gate = Gate::close_to_table(&pair.target, "t", "b").await?;
     let run = pair.spawn().await?;
     until_load(&run, "the indexes of `a`", |load| load.indexes.finished_tables == 1).await?;
@@ -76,7 +86,11 @@ async fn blocked() -> Result<(Pair, Run, Conn)> {
 async fn until_blocked(run: &Run) -> Result<()> {
     until_load(run, "a blocked build", |load| {
         load.is_indexing()
-            && load.indexes.running.iter().any(|(_, it)| it.indexes == ["v", "w"] && !it.blockers.is_empty())
+            && load
+                .indexes
+                .running
+                .iter()
+                .any(|(_, it)| it.indexes == ["v", "w"] && !it.blockers.is_empty())
     })
     .await
 }
@@ -123,7 +137,8 @@ async fn definitions_end_equal_in_mysql_5_7() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_that_another_table_refers_to_stays() -> Result<()> {
     let pair = start(MariaDb, MariaDb, ALWAYS, &TWO_TABLES).await?;
-    pair.on_source(&["CREATE TABLE app.c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES a (v))"]).await?;
+    pair.on_source(&["CREATE TABLE app.c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES a (v))"])
+        .await?;
     ends_equal(&pair, pair.begin().await?, &["a", "b", "c"]).await
 }
 
@@ -150,16 +165,25 @@ async fn small_existing_and_shared_tables_are_not_altered() -> Result<()> {
 async fn tidb_gets_no_alter() -> Result<()> {
     let pair = start(MariaDb, Version::TIDB, ALWAYS, &TWO_TABLES).await?;
     let run = pair.begin().await?;
-    let jobs = "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE db_name = 'app' AND job_type NOT LIKE 'create%'";
+    let jobs = "SELECT COUNT(*) FROM information_schema.ddl_jobs \
+                WHERE db_name = 'app' AND job_type NOT LIKE 'create%'";
     assert_eq!(pair.number_on_target(jobs).await?, 0);
     ends_equal(&pair, run, &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merged_table_is_indexed_after_its_last_shard() -> Result<()> {
-    let mut pair =
-        start(MariaDb, MariaDb, &format!("{ALWAYS}, mydumper: {{threads: 2}}, route-rules: [r]"), &TWO_TABLES).await?;
-    pair.sections = "shard-mode: optimistic\nroutes: {r: {schema-pattern: app, table-pattern: '*', target-schema: app, target-table: a}}".to_owned();
+    let mut pair = start(
+        MariaDb,
+        MariaDb,
+        &format!("{ALWAYS}, mydumper: {{threads: 2}}, route-rules: [r]"),
+        &TWO_TABLES,
+    )
+    .await?;
+    pair.sections =
+        "shard-mode: optimistic\nroutes: {r: {schema-pattern: app, table-pattern: '*', \
+         target-schema: app, target-table: a}}"
+            .to_owned();
     let gate = Gate::close_to_table(&pair.target, "t", "b").await?;
     let run = pair.spawn().await?;
     until_load(&run, "the first shard", |load| load.finished_tables == 1).await?;

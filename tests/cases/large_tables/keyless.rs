@@ -10,7 +10,8 @@ async fn connections_share_a_table_and_an_interrupted_copy_duplicates_no_row() -
         "INSERT INTO bag SELECT NULLIF(seq DIV 9, 7), seq % 3 FROM seq_1_to_65000",
         "ANALYZE TABLE bag",
     ];
-    let pair = crate::large_tables::start(MariaDb, MariaDb, "mydumper: {rows: 9000}", &tables).await?;
+    let pair =
+        crate::large_tables::start(MariaDb, MariaDb, "mydumper: {rows: 9000}", &tables).await?;
     let gate = Gate::close_to_checkpoints(&pair.target, "t").await?;
     let run = pair.spawn().await?;
     let writers = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE row_count > 0";

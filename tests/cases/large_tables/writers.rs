@@ -17,8 +17,10 @@ async fn twenty_writers_share_two_readers() -> Result<()> {
     obstacle.query_drop("BEGIN; SELECT 1 FROM app.t FOR UPDATE").await?;
     let run = pair.spawn().await?;
     let inserts = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'Update'";
-    wait::until("twenty writers", LIMIT, || async { Ok((pair.number_on_target(inserts).await? == 20).then_some(())) })
-        .await?;
+    wait::until("twenty writers", LIMIT, || async {
+        Ok((pair.number_on_target(inserts).await? == 20).then_some(()))
+    })
+    .await?;
     // A view's transaction is the only kind that stays open in the source.
     assert_eq!(pair.source.number("SELECT COUNT(*) FROM information_schema.innodb_trx").await?, 2);
     obstacle.disconnect().await?;

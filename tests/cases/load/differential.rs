@@ -1,4 +1,5 @@
-//! From the files of each tool, DM loads the same rows as the `mysql` client. `DM_DUMP_SEED=N` chooses other values.
+//! From the files of each tool, DM loads the same rows as the `mysql` client. `DM_DUMP_SEED=N`
+//! chooses other values.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, server::mysqldump};
@@ -36,7 +37,11 @@ impl Comparison {
         fixture.pair.on_source(&Vec::from_iter(statements.iter().map(String::as_str))).await?;
         // `--compact` writes UTC without saying so.
         fixture.pair.sections = "timezone: '+00:00'".to_owned();
-        Ok(Self { fixture, reference: Server::start(version, ServerOptions::default()).await?, failures: Vec::new() })
+        Ok(Self {
+            fixture,
+            reference: Server::start(version, ServerOptions::default()).await?,
+            failures: Vec::new(),
+        })
     }
 
     /// Compares the two loads of the dump in the folder, and then deletes it.
@@ -49,7 +54,9 @@ impl Comparison {
     async fn load_both(&self) -> Result<()> {
         let Self { fixture, reference, .. } = self;
         fixture.load().await?;
-        fixture.shell("find . -name '*.gz' -exec gunzip {} +; rm -f shop-schema-create.sql").await?;
+        fixture
+            .shell("find . -name '*.gz' -exec gunzip {} +; rm -f shop-schema-create.sql")
+            .await?;
         let entries = std::fs::read_dir(&fixture.dir)?.map(|entry| Ok(entry?.path()));
         let mut files = entries.collect::<Result<Vec<_>>>()?;
         files.retain(|file| file.extension().is_some_and(|it| it == "sql"));
@@ -71,7 +78,8 @@ impl Comparison {
 async fn mysqldump_and_own_dump(version: Version) -> Result<()> {
     let mut comparison = Comparison::start(version).await?;
     // The reference would accept the source's GTID set only once.
-    let gtids = (comparison.reference.kind() == ServerKind::MySql).then_some("--set-gtid-purged=OFF");
+    let gtids =
+        (comparison.reference.kind() == ServerKind::MySql).then_some("--set-gtid-purged=OFF");
     for options in MYSQLDUMP {
         let args = Vec::from_iter(options.split(' ').chain(gtids).chain(["shop"]));
         comparison.fixture.mysqldump(&args).await.context(options)?;
@@ -101,7 +109,8 @@ async fn mysql_8_4() -> Result<()> {
 
 #[tokio::test]
 async fn mydumper() -> Result<()> {
-    // mydumper writes `SET NAMES binary`, under which MariaDB's client cannot load UUID and INET6 values.
+    // mydumper writes `SET NAMES binary`, under which MariaDB's client cannot load UUID and INET6
+    // values.
     let mut comparison = Comparison::start(Version::MYSQL_5_7).await?;
     for options in MYDUMPER {
         comparison.fixture.mydumper(options).await?;

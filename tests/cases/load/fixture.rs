@@ -22,7 +22,11 @@ impl Fixture {
         Self::start(Version::MARIADB_10_11, Version::MARIADB_10_11, mode).await
     }
 
-    pub(crate) async fn start(source: Version, target: Version, mode: &'static str) -> Result<Self> {
+    pub(crate) async fn start(
+        source: Version,
+        target: Version,
+        mode: &'static str,
+    ) -> Result<Self> {
         let mut pair = Pair::start(source, target, true).await?;
         let dir = tempfile::tempdir()?;
         pair.on_source(&Vec::from_iter(include_str!("types.sql").split_terminator(";\n"))).await?;
@@ -36,14 +40,21 @@ impl Fixture {
     }
 
     pub(crate) async fn mydumper(&self, args: &str) -> Result<()> {
-        self.shell(&format!("mydumper -h 127.0.0.1 -P {} -u dm -p dm -B shop -o . {args}", self.pair.source.port()))
-            .await
+        self.shell(&format!(
+            "mydumper -h 127.0.0.1 -P {} -u dm -p dm -B shop -o . {args}",
+            self.pair.source.port()
+        ))
+        .await
     }
 
     /// Runs a script in the dump's folder.
     pub(crate) async fn shell(&self, script: &str) -> Result<()> {
-        let output =
-            Command::new("sh").args(["-ec", script]).env("LC_ALL", "C").current_dir(&self.dir).output().await?;
+        let output = Command::new("sh")
+            .args(["-ec", script])
+            .env("LC_ALL", "C")
+            .current_dir(&self.dir)
+            .output()
+            .await?;
         ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     }
@@ -65,7 +76,10 @@ impl Fixture {
 
     pub(crate) async fn fails(&self, code: u32, text: &str) -> Result<Report> {
         let report = self.pair.spawn().await?.failure().await?.report;
-        ensure!(report.code == code && report.message.contains(text), "expected {code} with `{text}`: {report:?}");
+        ensure!(
+            report.code == code && report.message.contains(text),
+            "expected {code} with `{text}`: {report:?}"
+        );
         Ok(report)
     }
 

@@ -7,12 +7,14 @@ const N_ROWS: usize = 100;
 const COLUMNS_PER_TABLE: usize = 12;
 /// Bytes that a tool escapes, or that have a meaning after a backslash or outside a string.
 const AWKWARD: &[u8] = b"\0\x08\t\n\r\x1a\\\\'\"`%_0bntZN(),;#-/* \x80\xc3\xe2\xf0\xff";
-const CHARSETS: [&str; 9] = ["utf8mb4", "utf8", "latin1", "ascii", "cp1251", "gbk", "sjis", "utf16", "utf32"];
+const CHARSETS: [&str; 9] =
+    ["utf8mb4", "utf8", "latin1", "ascii", "cp1251", "gbk", "sjis", "utf16", "utf32"];
 
 /// Returns an SQL expression. Without strict mode, the server fits it to the column.
 type Value = fn(&mut StdRng) -> String;
 
-/// The statements that replace database `shop`. A table has a `BINARY(16)` key, an integer key, or none.
+/// The statements that replace database `shop`. A table has a `BINARY(16)` key, an integer key, or
+/// none.
 pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut columns = columns(kind);
@@ -29,11 +31,17 @@ pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
     );
     for (table_idx, columns) in columns.chunks(COLUMNS_PER_TABLE).enumerate() {
         let key = ["", ", PRIMARY KEY (id)", ", PRIMARY KEY (n)"][table_idx % 3];
-        let list = Vec::from_iter(columns.iter().enumerate().map(|(idx, (kind, _))| format!("c{idx} {kind} NULL")));
-        statements.push(format!("CREATE TABLE shop.t{table_idx} (n INT, id BINARY(16), {}{key})", list.join(", ")));
+        let list = Vec::from_iter(
+            columns.iter().enumerate().map(|(idx, (kind, _))| format!("c{idx} {kind} NULL")),
+        );
+        statements.push(format!(
+            "CREATE TABLE shop.t{table_idx} (n INT, id BINARY(16), {}{key})",
+            list.join(", ")
+        ));
         let rows = Vec::from_iter((0..N_ROWS).map(|n| {
-            let value =
-                |(_, value): &(String, Value)| if rng.random_ratio(1, 10) { "NULL".into() } else { value(&mut rng) };
+            let value = |(_, value): &(String, Value)| {
+                if rng.random_ratio(1, 10) { "NULL".into() } else { value(&mut rng) }
+            };
             let values = Vec::from_iter(columns.iter().map(value)).join(", ");
             format!("({n}, {}, {values})", hex(&rng.random::<[u8; 16]>()))
         }));
@@ -44,19 +52,25 @@ pub(crate) fn database(kind: ServerKind, seed: u64) -> Vec<String> {
 
 fn columns(kind: ServerKind) -> Vec<(String, Value)> {
     let mut columns = Vec::new();
-    let mut add = |types: &str, value: Value| columns.extend(types.split('|').map(|it| (it.to_owned(), value)));
+    let mut add = |types: &str, value: Value| {
+        columns.extend(types.split('|').map(|it| (it.to_owned(), value)))
+    };
     add("TINYINT|SMALLINT|MEDIUMINT|INT|BIGINT", |rng| {
         (rng.random::<i64>() >> rng.random_range(0..64_u32)).to_string()
     });
     add("INT(8) ZEROFILL|BIGINT UNSIGNED|BIT|BIT(13)|BIT(64)", |rng| {
         (rng.random::<u64>() >> rng.random_range(0..64_u32)).to_string()
     });
-    add("DECIMAL(65,30)|DECIMAL(12)|DOUBLE(20,4)", |rng| format!("{}.{}", rng.random::<i32>(), rng.random::<u128>()));
+    add("DECIMAL(65,30)|DECIMAL(12)|DOUBLE(20,4)", |rng| {
+        format!("{}.{}", rng.random::<i32>(), rng.random::<u128>())
+    });
     add("FLOAT", |rng| format!("{}e{}", rng.random::<i32>(), rng.random_range(-45..28)));
     add("DOUBLE", |rng| format!("{}e{}", rng.random::<i64>(), rng.random_range(-320..288)));
     add("DATE|DATETIME|DATETIME(6)|TIMESTAMP|TIMESTAMP(3)", |rng| match rng.random_ratio(1, 10) {
         true => "0".to_owned(),
-        false => format!("FROM_UNIXTIME({}.{})", rng.random_range(1..i32::MAX), rng.random::<u16>()),
+        false => {
+            format!("FROM_UNIXTIME({}.{})", rng.random_range(1..i32::MAX), rng.random::<u16>())
+        }
     });
     add("TIME|TIME(6)", |rng| {
         format!("SEC_TO_TIME({}.{})", rng.random_range(-3_000_000..3_000_000), rng.random::<u16>())
@@ -78,7 +92,9 @@ fn columns(kind: ServerKind) -> Vec<(String, Value)> {
             rng.random::<i64>()
         )
     });
-    add("POINT|GEOMETRY", |rng| format!("POINT({:e}, {:e})", rng.random::<f64>(), rng.random::<f64>()));
+    add("POINT|GEOMETRY", |rng| {
+        format!("POINT({:e}, {:e})", rng.random::<f64>(), rng.random::<f64>())
+    });
     if kind == ServerKind::MariaDb {
         add("UUID|INET6", |rng| hex(&rng.random::<[u8; 16]>()));
         add("INET4", |rng| hex(&rng.random::<[u8; 4]>()));

@@ -13,7 +13,8 @@ async fn a_dump_without_a_position_needs_meta() -> Result<()> {
     fixture.shell("sed -i '/dump at/!d' metadata").await?;
     fixture.fails(11123, "\"metadata\" has no binlog position").await?;
     let end = fixture.pair.source_end().await?.position;
-    fixture.pair.instance += &format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", end.file, end.offset);
+    fixture.pair.instance +=
+        &format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", end.file, end.offset);
     fixture.pair.on_source(&[KEYLESS_INSERT]).await?;
     fixture.load_and_sync().await
 }
@@ -40,7 +41,8 @@ async fn changes_between_the_two_positions_of_dumpling_are_applied_in_safe_mode(
     let path = fixture.dir.path().join("metadata");
     let header = "SHOW MASTER STATUS:";
     let second = "/* AFTER CONNECTION POOL ESTABLISHED */";
-    let both = format!("{header}\n\tLog: {}\n\tPos: {}\n\n{header} {second}", first.file, first.offset);
+    let both =
+        format!("{header}\n\tLog: {}\n\tPos: {}\n\n{header} {second}", first.file, first.offset);
     std::fs::write(&path, std::fs::read_to_string(&path)?.replace(header, &both))?;
     fixture.pair.on_source(&[KEYLESS_INSERT]).await?;
     fixture.load_and_sync().await

@@ -1,4 +1,5 @@
-//! A load that is killed continues with every row exactly once. The crash matrix covers the individual fail points.
+//! A load that is killed continues with every row exactly once. The crash matrix covers the
+//! individual fail points.
 
 use anyhow::{Result, ensure};
 use dm_tests::{subtask::LIMIT, wait};
@@ -9,7 +10,8 @@ use crate::load::fixture::{Fixture, loader};
 async fn a_keyless_table_resumes_within_a_file_and_only_from_the_same_bytes() -> Result<()> {
     let mut fixture = Fixture::mariadb("load").await?;
     // Two segments.
-    let bag = "CREATE TABLE shop.bag (n INT, t TEXT) SELECT seq DIV 2 n, REPEAT('x', 4000) t FROM shop.seq_1_to_5000";
+    let bag = "CREATE TABLE shop.bag (n INT, t TEXT) SELECT seq DIV 2 n, REPEAT('x', 4000) t \
+               FROM shop.seq_1_to_5000";
     fixture.pair.on_source(&[bag]).await?;
     fixture.mysqldump(&["shop"]).await?;
     fixture.shell("zstd -q --rm shop.sql").await?;
@@ -18,7 +20,12 @@ async fn a_keyless_table_resumes_within_a_file_and_only_from_the_same_bytes() ->
     for _kill in 0..2 {
         let run = fixture.pair.spawn().await?;
         n_rows = wait::until("more rows", LIMIT, || async {
-            Ok(fixture.pair.number_on_target("SELECT COUNT(*) FROM shop.bag").await.ok().filter(|n| *n > n_rows))
+            Ok(fixture
+                .pair
+                .number_on_target("SELECT COUNT(*) FROM shop.bag")
+                .await
+                .ok()
+                .filter(|n| *n > n_rows))
         })
         .await?;
         run.abort().await;

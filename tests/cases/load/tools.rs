@@ -27,13 +27,17 @@ async fn mariadb_dump_with_sequences_and_stored_programs() -> Result<()> {
     let objects = [
         "USE shop",
         "CREATE SEQUENCE tickets START WITH 7",
-        "CREATE TABLE own (id INT DEFAULT NEXTVAL(tickets), u UUID, a INET6, p POINT, e ENUM('a'), i INT INVISIBLE)",
+        "CREATE TABLE own (id INT DEFAULT NEXTVAL(tickets), u UUID, a INET6, p POINT, e ENUM('a'), \
+         i INT INVISIBLE)",
         "INSERT IGNORE INTO own (u, a, p, e, i) VALUES (UUID(), '::1', POINT(1, 2), 'invalid', 5)",
-        "CREATE TRIGGER t AFTER INSERT ON own FOR EACH ROW BEGIN\nINSERT INTO nothing VALUES (1);\nEND",
+        "CREATE TRIGGER t AFTER INSERT ON own FOR EACH ROW BEGIN\n\
+         INSERT INTO nothing VALUES (1);\nEND",
         "CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO DELETE FROM own",
     ];
     fixture.pair.on_source(&objects).await?;
-    fixture.mysqldump(&["--master-data=2", "--gtid", "--routines", "--events", "--all-databases"]).await?;
+    fixture
+        .mysqldump(&["--master-data=2", "--gtid", "--routines", "--events", "--all-databases"])
+        .await?;
     fixture.shell("zstd -q --rm shop.sql").await?;
     change_source(&fixture).await?;
     fixture.load_and_sync().await?;
@@ -50,7 +54,9 @@ async fn mysqldump_of_mysql() -> Result<()> {
     change_source(&fixture).await?;
     fixture.load_and_sync().await?;
     fixture.reset().await?;
-    fixture.mysqldump(&["--source-data=1", "--set-gtid-purged=COMMENTED", "--hex-blob", "shop"]).await?;
+    fixture
+        .mysqldump(&["--source-data=1", "--set-gtid-purged=COMMENTED", "--hex-blob", "shop"])
+        .await?;
     fixture.load_and_sync().await
 }
 
@@ -68,7 +74,8 @@ async fn options_of_mariadb_dump() -> Result<()> {
     fixture.pair.instance = loader(fixture.dir.path().join("shop.sql"));
     for options in [
         "--hex-blob --complete-insert --skip-extended-insert --replace",
-        "--default-character-set=binary --insert-ignore --no-autocommit --skip-comments --databases",
+        "--default-character-set=binary --insert-ignore --no-autocommit --skip-comments \
+         --databases",
     ] {
         fixture.mysqldump(&Vec::from_iter(options.split(' ').chain(["shop"]))).await?;
         fixture.load().await.context(options)?;
@@ -113,7 +120,8 @@ async fn own_dump_on_s3() -> Result<()> {
     fixture.load().await?;
     change_source(&fixture).await?;
     fixture.pair.mode = "load&sync";
-    fixture.pair.instance = loader(s3.url("shop").replace("secret-access-key=", "secret-access-key=wrong"));
+    fixture.pair.instance =
+        loader(s3.url("shop").replace("secret-access-key=", "secret-access-key=wrong"));
     ensure!(!format!("{:?}", fixture.fails(61261, "s3://").await?).contains("wrong"));
     fixture.pair.instance = loader(s3.url("shop"));
     fixture.load_and_sync().await
@@ -122,21 +130,34 @@ async fn own_dump_on_s3() -> Result<()> {
 #[tokio::test]
 async fn shards_are_filtered_and_merged_and_a_collision_stops_the_load() -> Result<()> {
     let mut fixture = Fixture::mariadb("load").await?;
-    let shards =
-        ["CREATE TABLE shop.t_1 (id INT PRIMARY KEY) SELECT 1 id", "CREATE TABLE shop.t_2 SELECT * FROM shop.t_1"];
+    let shards = [
+        "CREATE TABLE shop.t_1 (id INT PRIMARY KEY) SELECT 1 id",
+        "CREATE TABLE shop.t_2 SELECT * FROM shop.t_1",
+    ];
     fixture.pair.on_source(&shards).await?;
-    fixture.pair.on_target(&["CREATE DATABASE m", "CREATE TABLE m.t (shard INT, id INT PRIMARY KEY)"]).await?;
+    fixture
+        .pair
+        .on_target(&["CREATE DATABASE m", "CREATE TABLE m.t (shard INT, id INT PRIMARY KEY)"])
+        .await?;
     fixture.mydumper("").await?;
     fixture.shell("echo damaged > shop.strings.sql").await?;
     fixture.pair.instance += ", route-rules: [r], block-allow-list: b";
-    fixture.pair.sections = "block-allow-list: {b: {do-tables: [{db-name: shop, tbl-name: 't_*'}]}}\n\
-        routes: {r: {schema-pattern: shop, table-pattern: 't_*', target-schema: m, target-table: t, \
-        extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
+    fixture.pair.sections = "block-allow-list: {b: {do-tables: [{db-name: shop, \
+                             tbl-name: 't_*'}]}}\n\
+                             routes: {r: {schema-pattern: shop, table-pattern: 't_*', \
+                             target-schema: m, target-table: t, extract-table: {table-regexp: \
+                             't_(.*)', target-column: shard}}}"
         .to_owned();
     fixture.fails(60823, "`m`.`t`").await?;
-    fixture.pair.on_target(&["ALTER TABLE m.t DROP PRIMARY KEY, ADD PRIMARY KEY (shard, id)"]).await?;
+    fixture
+        .pair
+        .on_target(&["ALTER TABLE m.t DROP PRIMARY KEY, ADD PRIMARY KEY (shard, id)"])
+        .await?;
     fixture.load().await?;
-    ensure!(fixture.pair.target.text("SELECT GROUP_CONCAT(shard, ':', id) FROM m.t").await? == "1:1,2:1");
+    ensure!(
+        fixture.pair.target.text("SELECT GROUP_CONCAT(shard, ':', id) FROM m.t").await?
+            == "1:1,2:1"
+    );
     ensure!(dm_tests::contents::tables(&fixture.pair.target, "shop").await?.is_empty());
     Ok(())
 }
@@ -144,8 +165,12 @@ async fn shards_are_filtered_and_merged_and_a_collision_stops_the_load() -> Resu
 #[tokio::test]
 async fn views_are_renamed_and_dropped_after_a_dump_without_create_database() -> Result<()> {
     let fixture = Fixture::mariadb("load&sync").await?;
-    let before =
-        ["USE shop", "ALTER DATABASE shop COLLATE cp1251_bin", "CREATE VIEW a AS SELECT 1", "CREATE SEQUENCE s"];
+    let before = [
+        "USE shop",
+        "ALTER DATABASE shop COLLATE cp1251_bin",
+        "CREATE VIEW a AS SELECT 1",
+        "CREATE SEQUENCE s",
+    ];
     fixture.pair.on_source(&before).await?;
     fixture.mysqldump(&["--master-data=2", "shop"]).await?;
     let after = [
@@ -159,7 +184,8 @@ async fn views_are_renamed_and_dropped_after_a_dump_without_create_database() ->
     ];
     fixture.pair.on_source(&after).await?;
     fixture.load_and_sync().await?;
-    let collation = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = 'shop'";
+    let collation =
+        "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = 'shop'";
     ensure!(fixture.pair.target.text(collation).await? == "cp1251_bin");
     Ok(())
 }

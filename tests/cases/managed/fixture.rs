@@ -1,4 +1,5 @@
-//! A cluster with the task `shop`, whose accounts have only the grants that the manual lists for managed services.
+//! A cluster with the task `shop`, whose accounts have only the grants that the manual lists for
+//! managed services.
 
 use std::{fs, time::Duration};
 
@@ -27,14 +28,16 @@ pub(crate) async fn prepare_source(source: &Server) -> Result<()> {
         "CREATE TABLE mysql.rds_heartbeat2 (id INT PRIMARY KEY, value BIGINT)",
         "CREATE TABLE mysql.rds_configuration (name VARCHAR(100) PRIMARY KEY, value VARCHAR(100))",
         "INSERT INTO mysql.rds_configuration VALUES ('binlog retention hours', NULL)",
-        "CREATE PROCEDURE mysql.rds_set_configuration(k TEXT, v INT) UPDATE rds_configuration SET value = v WHERE name = k",
+        "CREATE PROCEDURE mysql.rds_set_configuration(k TEXT, v INT) UPDATE rds_configuration \
+         SET value = v WHERE name = k",
         "CREATE DATABASE __recycle_bin__",
         "CREATE TABLE __recycle_bin__.dropped (id INT PRIMARY KEY)",
     ]).await
 }
 
 pub(crate) async fn prepare_target(target: &Server) -> Result<()> {
-    let privileges = "CREATE, SELECT, INSERT, UPDATE, DELETE, ALTER, DROP, INDEX, REFERENCES, TRIGGER, PROCESS";
+    let privileges =
+        "CREATE, SELECT, INSERT, UPDATE, DELETE, ALTER, DROP, INDEX, REFERENCES, TRIGGER, PROCESS";
     target.execute_as_root(&[CREATE_USER, &format!("GRANT {privileges} ON *.* TO mover")]).await
 }
 
@@ -44,15 +47,21 @@ pub(crate) struct Shop {
 }
 
 impl Shop {
-    /// Writes `source.yaml` and `task.yaml`. The task has no allow list, so it meets the providers' own tables.
+    /// Writes `source.yaml` and `task.yaml`. The task has no allow list, so it meets the providers'
+    /// own tables.
     pub(crate) async fn start(source_port: u16, target_port: u16, by_gtid: bool) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let [from, to] = [source_port, target_port].map(|port| config_text::database_at("127.0.0.1", port, "mover"));
-        let task = config_text::task_head("shop", "all", &to) + "mysql-instances: [{source-id: s1}]\n";
+        let [from, to] = [source_port, target_port]
+            .map(|port| config_text::database_at("127.0.0.1", port, "mover"));
+        let task =
+            config_text::task_head("shop", "all", &to) + "mysql-instances: [{source-id: s1}]\n";
         fs::write(folder.path().join("task.yaml"), task)?;
         fs::write(folder.path().join("source.yaml"), config_text::source("s1", &from, by_gtid))?;
-        let cluster =
-            Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+        let cluster = Cluster::start(
+            folder.path(),
+            Options { n_masters: 1, n_workers: 1, ..Options::default() },
+        )
+        .await?;
         Ok(Self { cluster, _folder: folder })
     }
 
@@ -63,12 +72,19 @@ impl Shop {
         Ok(answer.to_string())
     }
 
-    /// Runs a command whose output must have all of `parts`, and no advice for self-managed servers.
+    /// Runs a command whose output must have all of `parts`, and no advice for self-managed
+    /// servers.
     pub(crate) async fn advises(&self, line: &str, parts: &[&str]) -> Result<()> {
         let output = self.cluster.dmctl().run(&Vec::from_iter(line.split(' '))).await?;
         let text = output.stdout + &output.stderr;
-        ensure!(parts.iter().all(|part| text.contains(part)), "{line} lacks one of {parts:?}: {text}");
-        ensure!(!["SET GLOBAL", "SET PERSIST", "option file"].iter().any(|it| text.contains(it)), "{line}: {text}");
+        ensure!(
+            parts.iter().all(|part| text.contains(part)),
+            "{line} lacks one of {parts:?}: {text}"
+        );
+        ensure!(
+            !["SET GLOBAL", "SET PERSIST", "option file"].iter().any(|it| text.contains(it)),
+            "{line}: {text}"
+        );
         Ok(())
     }
 }

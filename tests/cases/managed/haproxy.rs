@@ -22,10 +22,15 @@ pub(crate) struct HaProxy {
 
 impl HaProxy {
     /// Connections go to `backup` while `primary` is down.
-    pub(crate) async fn start(primary: u16, backup: Option<u16>, idle_timeout: &str) -> Result<Self> {
+    pub(crate) async fn start(
+        primary: u16,
+        backup: Option<u16>,
+        idle_timeout: &str,
+    ) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let port = free_port()?;
-        let backup = backup.map(|port| format!("server db2 127.0.0.1:{port} backup\n")).unwrap_or_default();
+        let backup =
+            backup.map(|port| format!("server db2 127.0.0.1:{port} backup\n")).unwrap_or_default();
         let config = format!(
             "global\nmaxconn 200\nlisten db\nmode tcp\nbind 127.0.0.1:{port}\ntimeout connect 30s\n\
              timeout client {idle_timeout}\ntimeout server {idle_timeout}\n\
@@ -42,19 +47,30 @@ impl HaProxy {
         Ok(())
     }
 
-    /// Returns when the proxy has closed a new idle connection to `server`, and so all older idle ones.
+    /// Returns when the proxy has closed a new idle connection to `server`, and so all older idle
+    /// ones.
     pub(crate) async fn outlast_idle_timeout(&self, server: &Server) -> Result<()> {
-        let idle =
-            Conn::new(OptsBuilder::from_opts(server.root_opts()).tcp_port(self.port).prefer_socket(false)).await?;
-        let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}", idle.id());
-        wait::until("the idle timeout", LIMIT, || async { Ok((server.number(&sql).await? == 0).then_some(())) }).await
+        let idle = Conn::new(
+            OptsBuilder::from_opts(server.root_opts()).tcp_port(self.port).prefer_socket(false),
+        )
+        .await?;
+        let sql =
+            format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}", idle.id());
+        wait::until("the idle timeout", LIMIT, || async {
+            Ok((server.number(&sql).await? == 0).then_some(()))
+        })
+        .await
     }
 }
 
 async fn spawn(folder: &TempDir, port: u16) -> Result<Process> {
     let arguments = ["-db", "-f", "haproxy.cfg"].map(str::to_owned);
     let program = dm_tests::tool::find("haproxy")?;
-    let process = Process::start(folder.path(), "haproxy", &program, &arguments, &[]).context("start HAProxy")?;
-    wait::until("HAProxy", LIMIT, || async { Ok(TcpStream::connect(("127.0.0.1", port)).await.ok()) }).await?;
+    let process = Process::start(folder.path(), "haproxy", &program, &arguments, &[])
+        .context("start HAProxy")?;
+    wait::until("HAProxy", LIMIT, || async {
+        Ok(TcpStream::connect(("127.0.0.1", port)).await.ok())
+    })
+    .await?;
     Ok(process)
 }

@@ -1,4 +1,5 @@
-//! Gives a local server the global variables of a managed service, by a proxy that replaces text in packets.
+//! Gives a local server the global variables of a managed service, by a proxy that replaces text in
+//! packets.
 
 use anyhow::Result;
 use dm_model::Provider;
@@ -10,7 +11,8 @@ use tokio::{
     },
 };
 
-/// The start of the result row of a variable that DM reads and that only managed services give a meaning.
+/// The start of the result row of a variable that DM reads and that only managed services give a
+/// meaning.
 const BASEDIR_ROW: &[u8] = b"\x07basedir";
 
 /// Returns the port of the proxy, which runs until the test ends.
@@ -45,7 +47,11 @@ async fn relay(mut client: TcpStream, server_port: u16, variable: [&str; 2]) -> 
     }
 }
 
-async fn replace_basedir(server: ReadHalf<'_>, mut client: WriteHalf<'_>, variable: [&str; 2]) -> Result<()> {
+async fn replace_basedir(
+    server: ReadHalf<'_>,
+    mut client: WriteHalf<'_>,
+    variable: [&str; 2],
+) -> Result<()> {
     let mut server = BufReader::new(server);
     loop {
         let header = server.read_u32_le().await?;

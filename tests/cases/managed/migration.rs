@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use dm_model::Provider;
 use dm_tests::{
-    Server, ServerKind, ServerOptions, Version, contents, gate::Gate, server::replica, wait, writer::Writer,
+    Server, ServerKind, ServerOptions, Version, contents, gate::Gate, server::replica, wait,
+    writer::Writer,
 };
 use mysql_async::prelude::Queryable;
 
@@ -15,13 +16,17 @@ use crate::managed::{
     imitation::imitate,
 };
 
-const ORDER: &str = "BEGIN; INSERT INTO shop.orders (n) VALUES (1); INSERT INTO shop.log VALUES (1); COMMIT";
+const ORDER: &str =
+    "BEGIN; INSERT INTO shop.orders (n) VALUES (1); INSERT INTO shop.log VALUES (1); COMMIT";
 /// What Amazon RDS and Alibaba Cloud RDS log, even in a read-only server.
 const HEARTBEATS: &str = "SET binlog_format = STATEMENT; \
-    INSERT INTO mysql.rds_heartbeat2(id, value) values (1, 1) ON DUPLICATE KEY UPDATE value = value + 1; \
-    SET binlog_format = ROW; \
-    /* rds internal mark */ CREATE TABLE IF NOT EXISTS mysql.ha_health_check (id BIGINT, type CHAR(1) PRIMARY KEY); \
-    INSERT INTO mysql.ha_health_check VALUES (1, 'm') ON DUPLICATE KEY UPDATE id = id + 1";
+                          INSERT INTO mysql.rds_heartbeat2(id, value) values (1, 1) \
+                          ON DUPLICATE KEY UPDATE value = value + 1; \
+                          SET binlog_format = ROW; \
+                          /* rds internal mark */ CREATE TABLE IF NOT EXISTS mysql.ha_health_check \
+                          (id BIGINT, type CHAR(1) PRIMARY KEY); \
+                          INSERT INTO mysql.ha_health_check VALUES (1, 'm') \
+                          ON DUPLICATE KEY UPDATE id = id + 1";
 const PACE: Duration = Duration::from_millis(200);
 
 async fn repeat(server: &Server, sql: &'static str) -> Result<Writer> {
@@ -43,7 +48,9 @@ async fn replicates(shop: &Shop, source: &Server, target: &Server) -> Result<()>
     source.execute(&[ORDER]).await?;
     let n_orders = source.number(COUNT).await?;
     let has_them = || async { Ok((target.number(COUNT).await? >= n_orders).then_some(())) };
-    wait::until_every(PACE, "the orders", LIMIT, has_them).await.with_context(|| shop.cluster.log_tails())
+    wait::until_every(PACE, "the orders", LIMIT, has_them)
+        .await
+        .with_context(|| shop.cluster.log_tails())
 }
 
 /// With GTIDs, the source also fails over.
@@ -53,7 +60,8 @@ async fn migrate(kind: ServerKind, target: Server, by_gtid: bool) -> Result<()> 
     tokio::try_join!(prepare_source(&source), prepare_target(&target))?;
     let mut from = HaProxy::start(source.port(), standby.as_ref().map(Server::port), "24h").await?;
     let mut to = HaProxy::start(target.port(), None, "24h").await?;
-    let mut shop = Shop::start(imitate(Provider::AmazonRds, from.port).await?, to.port, by_gtid).await?;
+    let mut shop =
+        Shop::start(imitate(Provider::AmazonRds, from.port).await?, to.port, by_gtid).await?;
     shop.ok(CREATE_SOURCE).await?;
     follow_precheck(&shop, &source).await?;
 
@@ -78,7 +86,12 @@ async fn migrate(kind: ServerKind, target: Server, by_gtid: bool) -> Result<()> 
     }
     replicates(&shop, &source, &target).await?;
     cut_over(&shop, &source).await?;
-    ensure!(target.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = 'dropped'").await? == 0);
+    ensure!(
+        target
+            .number("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = 'dropped'")
+            .await?
+            == 0
+    );
     contents::same((&source, "shop"), (&target, "shop")).await
 }
 
@@ -99,7 +112,11 @@ async fn cut_over(shop: &Shop, source: &Server) -> Result<()> {
     shop.advises("cutover shop --block server", &["61380", "Amazon RDS"]).await?;
     // What a parameter group does.
     source.execute_as_root(&["SET GLOBAL read_only = ON"]).await?;
-    let output = shop.cluster.dmctl().run(&["cutover", "shop", "--block", "external", "--no-reverse"]).await?;
+    let output = shop
+        .cluster
+        .dmctl()
+        .run(&["cutover", "shop", "--block", "external", "--no-reverse"])
+        .await?;
     ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
     heartbeats.stop().await.map(drop)
 }
@@ -126,12 +143,20 @@ async fn mysql_migrates_with_enhanced_security_on_its_own_tidb() -> Result<()> {
     let config = folder.path().join("tidb.toml");
     std::fs::write(
         &config,
-        format!("tmp-storage-path = '{}'\n[security]\nenable-sem = true\n", folder.path().display()),
+        format!(
+            "tmp-storage-path = '{}'\n[security]\nenable-sem = true\n",
+            folder.path().display()
+        ),
     )?;
-    let target =
-        Server::start(Version::TIDB, ServerOptions::default().with(format!("--config={}", config.display()))).await?;
+    let target = Server::start(
+        Version::TIDB,
+        ServerOptions::default().with(format!("--config={}", config.display())),
+    )
+    .await?;
     ensure!(target.text("SELECT @@tidb_enable_enhanced_security").await? == "ON");
-    target.execute_as_root(&["SET GLOBAL default_collation_for_utf8mb4 = 'utf8mb4_0900_ai_ci'"]).await?;
+    target
+        .execute_as_root(&["SET GLOBAL default_collation_for_utf8mb4 = 'utf8mb4_0900_ai_ci'"])
+        .await?;
     migrate(ServerKind::MySql, target, true).await
 }
 
@@ -155,7 +180,10 @@ async fn a_throttled_copy_outlasts_the_idle_timeout() -> Result<()> {
     let (shop, [(source, _from), (target, _to)]) = with_short_timeouts().await?;
     source.execute(&["INSERT INTO shop.orders (n) SELECT seq FROM shop.seq_1_to_20000"]).await?;
     let task = shop.cluster.folder().join("task.yaml");
-    std::fs::write(&task, std::fs::read_to_string(&task)? + "throttle: {copy-rows-per-second: 1000}")?;
+    std::fs::write(
+        &task,
+        std::fs::read_to_string(&task)? + "throttle: {copy-rows-per-second: 1000}",
+    )?;
     shop.ok("start-task task.yaml").await?;
     // The first order may be part of the copy.
     replicates(&shop, &source, &target).await?;
@@ -167,7 +195,9 @@ async fn a_copy_and_a_ddl_outlast_the_idle_timeout() -> Result<()> {
     let (shop, [(source, _from), (target, to)]) = with_short_timeouts().await?;
     let gate = Gate::close_to_table(&target, "shop", "log").await?;
     shop.ok("start-task task.yaml").await?;
-    let has_begun = || async { Ok((target.number("SELECT COUNT(*) FROM shop.orders").await? > 0).then_some(())) };
+    let has_begun = || async {
+        Ok((target.number("SELECT COUNT(*) FROM shop.orders").await? > 0).then_some(()))
+    };
     wait::until("the copy", LIMIT, has_begun).await?;
     to.outlast_idle_timeout(&target).await?;
     gate.open().await?;
@@ -176,8 +206,12 @@ async fn a_copy_and_a_ddl_outlast_the_idle_timeout() -> Result<()> {
     let mut blocker = target.connect().await?;
     blocker.query_drop("BEGIN; SELECT * FROM shop.orders").await?;
     source.execute(&["ALTER TABLE shop.orders ADD note TEXT"]).await?;
-    let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
-    wait::until("the DDL", LIMIT, || async { Ok((target.number(waiting).await? > 0).then_some(())) }).await?;
+    let waiting =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+    wait::until("the DDL", LIMIT, || async {
+        Ok((target.number(waiting).await? > 0).then_some(()))
+    })
+    .await?;
     to.outlast_idle_timeout(&target).await?;
     blocker.disconnect().await?;
     converges(&shop, &source, &target).await

@@ -12,12 +12,17 @@ use crate::managed::{
 async fn check(provider: Provider, [binlog, row_image, retention]: [&str; 3]) -> Result<()> {
     let mut options = ServerOptions::default().with("--binlog-row-image=MINIMAL");
     if provider == Provider::CloudSql {
-        options = options.with("--version=10.11.9-MariaDB-google").with("--binlog-expire-logs-seconds=3600");
+        options = options
+            .with("--version=10.11.9-MariaDB-google")
+            .with("--binlog-expire-logs-seconds=3600");
     }
     let start = |options| Server::start(ServerKind::MariaDb, options);
-    let (source, target) = tokio::try_join!(start(options.clone()), start(options.with("--skip-log-bin")))?;
+    let (source, target) =
+        tokio::try_join!(start(options.clone()), start(options.with("--skip-log-bin")))?;
     tokio::try_join!(prepare_source(&source), prepare_target(&target))?;
-    target.execute_as_root(&["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover"]).await?;
+    target
+        .execute_as_root(&["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover"])
+        .await?;
     let from = imitate(provider, source.port()).await?;
     let to = imitate(provider, target.port()).await?;
     let name = provider.to_string();
@@ -29,7 +34,8 @@ async fn check(provider: Provider, [binlog, row_image, retention]: [&str; 3]) ->
     let shop = Shop::start(from, to, true).await?;
     shop.ok(CREATE_SOURCE).await?;
     shop.advises("check-task task.yaml", &[&name, row_image, retention]).await?;
-    let migrate = format!("migrate mysql://mover:dm@127.0.0.1:{from}/shop mysql://mover:dm@127.0.0.1:{to}");
+    let migrate =
+        format!("migrate mysql://mover:dm@127.0.0.1:{from}/shop mysql://mover:dm@127.0.0.1:{to}");
     shop.advises(&migrate, &[&name, row_image]).await
 }
 
@@ -63,7 +69,11 @@ async fn aurora_is_recognized() -> Result<()> {
 async fn cloud_sql_is_recognized() -> Result<()> {
     check(
         Provider::CloudSql,
-        ["--enable-bin-log", "flag binlog_row_image to full", "flag binlog_expire_logs_seconds to 259200"],
+        [
+            "--enable-bin-log",
+            "flag binlog_row_image to full",
+            "flag binlog_expire_logs_seconds to 259200",
+        ],
     )
     .await
 }
@@ -72,7 +82,11 @@ async fn cloud_sql_is_recognized() -> Result<()> {
 async fn azure_is_recognized() -> Result<()> {
     check(
         Provider::Azure,
-        ["primary server", "--name binlog_row_image --value FULL", "--name binlog_expire_logs_seconds --value 259200"],
+        [
+            "primary server",
+            "--name binlog_row_image --value FULL",
+            "--name binlog_expire_logs_seconds --value 259200",
+        ],
     )
     .await
 }
@@ -81,7 +95,11 @@ async fn azure_is_recognized() -> Result<()> {
 async fn aliyun_is_recognized() -> Result<()> {
     check(
         Provider::Aliyun,
-        ["primary server", "binlog_row_image to FULL on the instance", "Local Log Retention Policy"],
+        [
+            "primary server",
+            "binlog_row_image to FULL on the instance",
+            "Local Log Retention Policy",
+        ],
     )
     .await
 }

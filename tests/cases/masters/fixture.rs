@@ -111,11 +111,20 @@ impl Masters {
 
     /// The client address of a master that does not lead.
     pub(crate) fn follower_addr(&self) -> String {
-        self.running.values().find(|running| running.context.leading.borrow().is_none()).unwrap().addr.clone()
+        self.running
+            .values()
+            .find(|running| running.context.leading.borrow().is_none())
+            .unwrap()
+            .addr
+            .clone()
     }
 
-    /// Blocks every thread for ordinary requests on the masters at `addrs`, until the result is dropped.
-    pub(crate) async fn occupy_ordinary_lanes(&self, addrs: &[String]) -> Vec<std::sync::mpsc::Sender<()>> {
+    /// Blocks every thread for ordinary requests on the masters at `addrs`, until the result is
+    /// dropped.
+    pub(crate) async fn occupy_ordinary_lanes(
+        &self,
+        addrs: &[String],
+    ) -> Vec<std::sync::mpsc::Sender<()>> {
         let mut releases = Vec::new();
         for running in self.running.values().filter(|running| addrs.contains(&running.addr)) {
             let runtime = running.context.lanes.runtime(Lane::Ordinary);
@@ -134,12 +143,16 @@ impl Masters {
     }
 
     pub(crate) async fn propose(&self, command: Command) {
-        let leading = self.leader().and_then(|(_, running)| running.context.leading.borrow().clone()).unwrap();
+        let leading = self
+            .leader()
+            .and_then(|(_, running)| running.context.leading.borrow().clone())
+            .unwrap();
         leading.propose(command).await.unwrap();
     }
 
     pub(crate) async fn client(&self, addr: &str) -> MasterClient<Channel> {
-        let channel = Channel::from_shared(format!("http://{addr}")).unwrap().connect().await.unwrap();
+        let channel =
+            Channel::from_shared(format!("http://{addr}")).unwrap().connect().await.unwrap();
         MasterClient::new(channel).max_encoding_message_size(8 << 20)
     }
 
@@ -151,7 +164,8 @@ impl Masters {
         let request = pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() };
         let addr = self.addresses().pop().unwrap();
         loop {
-            let answer = self.client(&addr).await.query_status(request.clone()).await.unwrap().into_inner();
+            let answer =
+                self.client(&addr).await.query_status(request.clone()).await.unwrap().into_inner();
             let is_running = |source: &pb::QueryStatusResponse| {
                 source.sub_task_status.iter().all(|subtask| subtask.stage() == pb::Stage::Running)
             };
@@ -181,14 +195,19 @@ impl Masters {
 
     /// Waits until all masters have this cluster version.
     pub(crate) async fn wait_version(&self, version: u32) {
-        while !self.running.values().all(|one| one.context.cluster.local().cluster().version == version) {
+        while !self
+            .running
+            .values()
+            .all(|one| one.context.cluster.local().cluster().version == version)
+        {
             sleep(LOOK).await;
         }
     }
 
     /// Calls a method by its path with an empty message. Returns the code of the answer.
     pub(crate) async fn ask(&self, addr: &str, path: &str) -> Code {
-        let channel = Channel::from_shared(format!("http://{addr}")).unwrap().connect().await.unwrap();
+        let channel =
+            Channel::from_shared(format!("http://{addr}")).unwrap().connect().await.unwrap();
         let mut grpc = Grpc::new(channel);
         grpc.ready().await.unwrap();
         let codec: ProstCodec<pb::EncryptRequest, pb::EncryptResponse> = ProstCodec::default();

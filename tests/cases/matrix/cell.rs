@@ -1,5 +1,5 @@
-//! The cells of the matrix. A row is a fail point and the situation in which it is reached. Each row is combined with
-//! the actions, with GTIDs and positions, and with the servers.
+//! The cells of the matrix. A row is a fail point and the situation in which it is reached. Each
+//! row is combined with the actions, with GTIDs and positions, and with the servers.
 //!
 //! There is no I/O. A seed decides everything that is not listed.
 
@@ -32,13 +32,15 @@ pub(crate) enum Scenario {
     Sync,
     /// The first owner makes the full copy, and later ones replicate.
     Copy,
-    /// The first owner loads a mysqldump file that was written under load, and later ones replicate.
+    /// The first owner loads a mysqldump file that was written under load, and later ones
+    /// replicate.
     Load,
     /// As `Copy`, and two tables get their indexes after their rows: four ALTERs.
     Indexes,
     /// As `Copy`, and several appliers write a table without a key.
     Keyless,
-    /// The first owner is killed once the first round has written rows. The second one runs the later rounds.
+    /// The first owner is killed once the first round has written rows. The second one runs the
+    /// later rounds.
     Rounds,
     /// The first owner replicates, and copies one table again in short rounds.
     TableCopy,
@@ -76,8 +78,9 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// Whether the first owner must end before it has applied the backlog. That holds for points that count work. A timer
-    /// or the test triggers the others, and a fast owner may have caught up by then. A copy has no backlog.
+    /// Whether the first owner must end before it has applied the backlog. That holds for points
+    /// that count work. A timer or the test triggers the others, and a fast owner may have caught
+    /// up by then. A copy has no backlog.
     pub(crate) fn interrupts_backlog(self) -> bool {
         match self.scenario {
             Scenario::Sync => !self.point.starts_with("report"),
@@ -99,8 +102,8 @@ const fn row(point: &'static str, scenario: Scenario, first: u64, last: u64) -> 
     Row { point, scenario, first, last }
 }
 
-/// All rows of the matrix. Step C3, which refuses an owner with an older epoch, is not here: the leader tells such an
-/// owner before it gets there. `fence.rs` tests it.
+/// All rows of the matrix. Step C3, which refuses an owner with an older epoch, is not here: the
+/// leader tells such an owner before it gets there. `fence.rs` tests it.
 pub(crate) const ROWS: &[Row] = &[
     row("meta-table", Scenario::Sync, 1, 5),
     row("c0-connected", Scenario::Takeover, 1, 1),
@@ -191,7 +194,8 @@ pub(crate) const ROWS: &[Row] = &[
     row("round-end", Scenario::TableCopy, 1, 2),
 ];
 
-/// The rows that CI runs: a commit, a DDL and a takeover, each with an unknown outcome, and five kinds of copy.
+/// The rows that CI runs: a commit, a DDL and a takeover, each with an unknown outcome, and five
+/// kinds of copy.
 pub(crate) const CI_ROWS: [(&str, Scenario); 10] = [
     ("fence-held", Scenario::Sync),
     ("commit", Scenario::Sync),
@@ -218,7 +222,8 @@ pub(crate) struct Cell {
     pub(crate) seed: u64,
 }
 
-/// The fail points that are active in one worker process, in the order in which they are expected to be reached.
+/// The fail points that are active in one worker process, in the order in which they are expected
+/// to be reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Trap {
     pub(crate) point: &'static str,
@@ -239,7 +244,11 @@ impl fmt::Display for Cell {
         let target = self.target.as_str();
         let point = self.row.point;
         let action = self.action.as_str();
-        write!(f, "{point} {action} in {:?}, {source} to {target} by {by} (seed {})", self.row.scenario, self.seed)
+        write!(
+            f,
+            "{point} {action} in {:?}, {source} to {target} by {by} (seed {})",
+            self.row.scenario, self.seed
+        )
     }
 }
 
@@ -274,21 +283,26 @@ impl Cell {
     }
 }
 
-/// All cells, or two cells of each row that differ in every factor. So every pair of values is tested somewhere. These
-/// two are also among all cells, so a cell that failed can be selected by its text.
+/// All cells, or two cells of each row that differ in every factor. So every pair of values is
+/// tested somewhere. These two are also among all cells, so a cell that failed can be selected by
+/// its text.
 pub(crate) fn cells(seed: u64, all: bool) -> Vec<Cell> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut others = StdRng::seed_from_u64(!seed);
     let mut cells = Vec::new();
     for row in ROWS {
         let mask: u8 = rng.random_range(0..16);
-        let mut drawn = vec![(mask, rng.random_range(0..1_000_000)), (!mask & 15, rng.random_range(0..1_000_000))];
+        let mut drawn = vec![
+            (mask, rng.random_range(0..1_000_000)),
+            (!mask & 15, rng.random_range(0..1_000_000)),
+        ];
         if all {
             let left = (0..16).filter(|other| *other != mask && *other != !mask & 15);
             drawn.extend(left.map(|mask| (mask, others.random_range(0..1_000_000))));
         }
         for (mask, seed) in drawn {
-            let kind = |bit: u8| if mask & bit == 0 { ServerKind::MariaDb } else { ServerKind::MySql };
+            let kind =
+                |bit: u8| if mask & bit == 0 { ServerKind::MariaDb } else { ServerKind::MySql };
             cells.push(Cell {
                 number: cells.len(),
                 row: *row,

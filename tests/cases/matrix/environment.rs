@@ -1,4 +1,5 @@
-//! The servers and masters that cells use: two servers of each kind, and one master for each stream of cells.
+//! The servers and masters that cells use: two servers of each kind, and one master for each stream
+//! of cells.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,8 +15,8 @@ use dm_tests::{
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tempfile::TempDir;
 
-/// How long the target may need to apply everything on a busy machine. The locks of a connection that is not registered
-/// last 10 s.
+/// How long the target may need to apply everything on a busy machine. The locks of a connection
+/// that is not registered last 10 s.
 const SETTLE_LIMIT: Duration = Duration::from_secs(180);
 
 /// The sources and targets, which all streams share.
@@ -26,7 +27,8 @@ pub(crate) struct Servers {
 
 impl Servers {
     pub(crate) async fn start() -> Result<Arc<Self>> {
-        let server = |kind, id: u32| Server::start(kind, ServerOptions::default().with_server_id(id));
+        let server =
+            |kind, id: u32| Server::start(kind, ServerOptions::default().with_server_id(id));
         let (a, b, c, d) = tokio::try_join!(
             server(ServerKind::MariaDb, 1),
             server(ServerKind::MySql, 2),
@@ -106,7 +108,9 @@ pub(crate) async fn execute(server: &Server, sql: &str) -> Result<()> {
 
 /// The newest epoch in the progress rows; 0 if there are none.
 pub(crate) async fn newest_epoch(target: &Server, meta: &str) -> Result<u64> {
-    match column(target, &format!("SELECT COALESCE(MAX(epoch), 0) FROM {meta}.dm_applier_progress")).await {
+    match column(target, &format!("SELECT COALESCE(MAX(epoch), 0) FROM {meta}.dm_applier_progress"))
+        .await
+    {
         Ok(found) => Ok(found.first().and_then(|text| text.parse().ok()).unwrap_or_default()),
         Err(error) if is_absent(&error) => Ok(0),
         Err(error) => Err(error),
@@ -127,10 +131,14 @@ async fn n_rows(server: &Server, schema: &str, table: &str) -> Result<u64> {
 }
 
 fn is_absent(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref::<mysql_async::Error>(), Some(mysql_async::Error::Server(error)) if matches!(error.code, 1146 | 1049))
+    matches!(
+        error.downcast_ref::<mysql_async::Error>(),
+        Some(mysql_async::Error::Server(error)) if matches!(error.code, 1146 | 1049)
+    )
 }
 
-/// Waits until every table of the schema is equal in source and target. Nobody may write to the source at that time.
+/// Waits until every table of the schema is equal in source and target. Nobody may write to the
+/// source at that time.
 pub(crate) async fn settle(source: &Server, target: &Server, schema: &str) -> Result<()> {
     let last = format!("SELECT CONCAT(COUNT(*), '/', COALESCE(MAX(id), 0)) FROM {schema}.log");
     let wanted = column(source, &last).await?;
@@ -159,9 +167,14 @@ pub(crate) async fn settle(source: &Server, target: &Server, schema: &str) -> Re
 }
 
 /// The differences between the schema's tables, in all columns.
-pub(crate) async fn difference_of(source: &Server, target: &Server, schema: &str) -> Result<Option<String>> {
+pub(crate) async fn difference_of(
+    source: &Server,
+    target: &Server,
+    schema: &str,
+) -> Result<Option<String>> {
     let tables = format!(
-        "SELECT table_name FROM information_schema.tables WHERE table_schema = '{schema}' AND table_type = 'BASE TABLE' ORDER BY 1"
+        "SELECT table_name FROM information_schema.tables WHERE table_schema = '{schema}' \
+         AND table_type = 'BASE TABLE' ORDER BY 1"
     );
     let there = column(source, &tables).await?;
     let here = column(target, &tables).await?;
@@ -172,8 +185,8 @@ pub(crate) async fn difference_of(source: &Server, target: &Server, schema: &str
         "SELECT CONCAT_WS(' ', table_name, LOWER(index_name), seq_in_index, column_name) \
          FROM information_schema.statistics WHERE table_schema = '{schema}'"
     );
-    let [wanted, found] =
-        [column(source, &indexes).await?, column(target, &indexes).await?].map(std::collections::BTreeSet::from_iter);
+    let [wanted, found] = [column(source, &indexes).await?, column(target, &indexes).await?]
+        .map(std::collections::BTreeSet::from_iter);
     if wanted != found {
         return Ok(Some(format!("indexes {wanted:?}, in the target {found:?}")));
     }
@@ -189,16 +202,24 @@ pub(crate) async fn difference_of(source: &Server, target: &Server, schema: &str
     Ok(None)
 }
 
-/// Checks that the meta tables are consistent: all progress rows have the same epoch, each committed-above set is above
-/// its watermark, and no DDL is incomplete.
+/// Checks that the meta tables are consistent: all progress rows have the same epoch, each
+/// committed-above set is above its watermark, and no DDL is incomplete.
 pub(crate) async fn check_progress_rows(target: &Server, meta: &str) -> Result<()> {
     let mut conn = target.connect().await?;
-    let rows: Vec<Row> =
-        conn.query(format!("SELECT applier, epoch, row_version, low_watermark, committed_above FROM {meta}.dm_applier_progress ORDER BY applier")).await?;
-    let n_open: Option<u64> =
-        conn.query_first(format!("SELECT COUNT(*) FROM {meta}.dm_ddl_intent WHERE state IN ('open', 'sent')")).await?;
+    let rows: Vec<Row> = conn
+        .query(format!(
+            "SELECT applier, epoch, row_version, low_watermark, committed_above \
+             FROM {meta}.dm_applier_progress ORDER BY applier"
+        ))
+        .await?;
+    let n_open: Option<u64> = conn
+        .query_first(format!(
+            "SELECT COUNT(*) FROM {meta}.dm_ddl_intent WHERE state IN ('open', 'sent')"
+        ))
+        .await?;
     conn.disconnect().await?;
-    let n_deferred = target.number(&format!("SELECT COUNT(*) FROM {meta}.dm_deferred_index")).await?;
+    let n_deferred =
+        target.number(&format!("SELECT COUNT(*) FROM {meta}.dm_deferred_index")).await?;
     ensure!(n_deferred == 0, "the indexes of {n_deferred} tables are still deferred");
     ensure!(!rows.is_empty(), "no progress rows");
     ensure!(n_open == Some(0), "{n_open:?} DDLs are left open");

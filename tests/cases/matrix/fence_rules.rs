@@ -1,5 +1,5 @@
-//! Three histories that each depend on one rule of the fence. After each, the test makes the write that a violation of
-//! the rule would have made, and the proof from the binlogs must detect it.
+//! Three histories that each depend on one rule of the fence. After each, the test makes the write
+//! that a violation of the rule would have made, and the proof from the binlogs must detect it.
 
 use std::time::Duration;
 
@@ -72,9 +72,17 @@ impl<'a> Trial<'a> {
         // the tables exist before the task, so if it begins too early, the target refuses nothing
         for server in [source, target] {
             environment::execute(server, &format!("CREATE DATABASE {schema}")).await?;
-            environment::execute(server, &format!("CREATE TABLE {schema}.k (id INT PRIMARY KEY, v INT)")).await?;
+            environment::execute(
+                server,
+                &format!("CREATE TABLE {schema}.k (id INT PRIMARY KEY, v INT)"),
+            )
+            .await?;
             environment::execute(server, &format!("CREATE TABLE {schema}.bag (a INT)")).await?;
-            environment::execute(server, &format!("INSERT INTO {schema}.k VALUES (1, 0), (2, 0), (3, 0)")).await?;
+            environment::execute(
+                server,
+                &format!("INSERT INTO {schema}.k VALUES (1, 0), (2, 0), (3, 0)"),
+            )
+            .await?;
         }
         let since = (Since::now(source).await?, Since::now(target).await?);
         let from = environment::end_of_log(source).await?;
@@ -92,7 +100,8 @@ impl<'a> Trial<'a> {
                 chunk_rows: 1000,
             }),
         };
-        let mut trial = Self { stream, source, target, schema, meta, texts, proxy, lives: Vec::new(), since };
+        let mut trial =
+            Self { stream, source, target, schema, meta, texts, proxy, lives: Vec::new(), since };
         trial.start()?;
         config::begin(stream, &trial.schema, &source_id, &trial.texts).await?;
         trial.write("UPDATE k SET v = 5 WHERE id = 3").await?;
@@ -140,14 +149,16 @@ impl<'a> Trial<'a> {
     async fn block(&self) -> Result<Conn> {
         let mut holder = self.target.root().await?;
         holder.query_drop("BEGIN").await?;
-        holder.query_drop(format!("SELECT * FROM {}.k WHERE id = 1 FOR UPDATE", self.schema)).await?;
+        holder
+            .query_drop(format!("SELECT * FROM {}.k WHERE id = 1 FOR UPDATE", self.schema))
+            .await?;
         self.write("UPDATE k SET v = 1 WHERE id = 1").await?;
         self.is_blocked().await?;
         Ok(holder)
     }
 
-    /// Uses the server's counter. The server's list of transactions is a copy, which is not updated while it is read
-    /// often.
+    /// Uses the server's counter. The server's list of transactions is a copy, which is not updated
+    /// while it is read often.
     async fn is_blocked(&self) -> Result<()> {
         let waits = "SELECT variable_value FROM information_schema.global_status \
                      WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS'";
@@ -158,8 +169,8 @@ impl<'a> Trial<'a> {
         .await
     }
 
-    /// An owner freezes inside a transaction, and its successor continues. Then it wakes up and tries to finish the
-    /// transaction.
+    /// An owner freezes inside a transaction, and its successor continues. Then it wakes up and
+    /// tries to finish the transaction.
     async fn an_owner_sleeps(&mut self) -> Result<()> {
         let mut holder = self.block().await?;
         let epoch = environment::newest_epoch(self.target, &self.meta).await?;
@@ -199,7 +210,8 @@ impl<'a> Trial<'a> {
         self.wait("SELECT COUNT(*) FROM bag", 2).await
     }
 
-    /// Drains the owner and proves the history. Then runs `violation` in the target, after which the proof must fail.
+    /// Drains the owner and proves the history. Then runs `violation` in the target, after which
+    /// the proof must fail.
     async fn prove_and_detect(&mut self, violation: &str) -> Result<()> {
         self.write("UPDATE k SET v = 99 WHERE id = 3").await?;
         self.wait_value(3, 99).await?;

@@ -1,9 +1,9 @@
-//! A small application that writes to the source while owners fail: keys, key changes, a secondary unique key, a
-//! keyless table, and DDLs of every kind.
+//! A small application that writes to the source while owners fail: keys, key changes, a secondary
+//! unique key, a keyless table, and DDLs of every kind.
 //!
-//! It writes until it is stopped, and then a fixed number of further transactions. It slows down as it goes:
-//! at a constant rate, a busy machine would get a longer binlog to apply and prove, and fall behind further. What keeps
-//! the pipeline busy is a backlog of a fixed size.
+//! It writes until it is stopped, and then a fixed number of further transactions. It slows down as
+//! it goes: at a constant rate, a busy machine would get a longer binlog to apply and prove, and
+//! fall behind further. What keeps the pipeline busy is a backlog of a fixed size.
 
 use std::time::Duration;
 
@@ -28,14 +28,15 @@ const N_TRANSACTIONS_PER_DDL: u32 = 20;
 /// The size of the table `big` where a throttle makes its copy take several rounds.
 pub(crate) const N_ROWS_IN_ROUNDS: u32 = 3000;
 
-/// Creates the schema and its tables. For a copy, there is also a table that is copied in several chunks with several
-/// transactions each.
+/// Creates the schema and its tables. For a copy, there is also a table that is copied in several
+/// chunks with several transactions each.
 pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Result<()> {
     let mut conn = Conn::new(opts.clone()).await?;
     for sql in [
         format!("CREATE DATABASE {schema} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"),
         format!("USE {schema}"),
-        "CREATE TABLE k (id INT PRIMARY KEY, v INT, u INT, txt VARCHAR(40), UNIQUE KEY u (u))".to_owned(),
+        "CREATE TABLE k (id INT PRIMARY KEY, v INT, u INT, txt VARCHAR(40), UNIQUE KEY u (u))"
+            .to_owned(),
         "CREATE TABLE bag (a INT, b INT)".to_owned(),
         "CREATE TABLE log (id INT AUTO_INCREMENT PRIMARY KEY, n INT)".to_owned(),
         "CREATE TABLE d (id INT AUTO_INCREMENT PRIMARY KEY, v INT)".to_owned(),
@@ -45,35 +46,50 @@ pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Res
     }
     if scenario.copies() || scenario.has_short_rounds() {
         let n_rows = if scenario.has_short_rounds() { N_ROWS_IN_ROUNDS } else { 30_000 };
-        let digit = "(SELECT 0 d UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 UNION ALL SELECT 5 \
-                     UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9)";
+        let digit = "(SELECT 0 d UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 \
+                     UNION ALL SELECT 4 UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 \
+                     UNION ALL SELECT 8 UNION ALL SELECT 9)";
         conn.query_drop("CREATE TABLE big (id INT PRIMARY KEY, v INT)").await?;
         conn.query_drop(format!(
-            "INSERT INTO big SELECT a.d + 10 * b.d + 100 * c.d + 1000 * e.d + 10000 * f.d, b.d FROM {digit} a, {digit} b, {digit} c, \
-             {digit} e, {digit} f WHERE 1000 * e.d + 10000 * f.d < {n_rows}"
+            "INSERT INTO big SELECT a.d + 10 * b.d + 100 * c.d + 1000 * e.d + 10000 * f.d, b.d \
+             FROM {digit} a, {digit} b, {digit} c, {digit} e, {digit} f \
+             WHERE 1000 * e.d + 10000 * f.d < {n_rows}"
         ))
         .await?;
-        conn.query_drop("INSERT INTO k VALUES (1, 1, 1, 'one'), (2, 2, 2, NULL), (3, 3, NULL, 'drei')").await?;
+        conn.query_drop(
+            "INSERT INTO k VALUES (1, 1, 1, 'one'), (2, 2, 2, NULL), (3, 3, NULL, 'drei')",
+        )
+        .await?;
         conn.query_drop("INSERT INTO bag VALUES (1, 1), (1, 1), (2, 1)").await?;
         conn.query_drop("INSERT INTO d (v) VALUES (1), (2)").await?;
     }
     if scenario == Scenario::Indexes {
-        conn.query_drop("ALTER TABLE big ADD KEY v (v), ADD KEY w (v, id); ALTER TABLE k ADD KEY v (v)").await?;
+        conn.query_drop(
+            "ALTER TABLE big ADD KEY v (v), ADD KEY w (v, id); ALTER TABLE k ADD KEY v (v)",
+        )
+        .await?;
     }
     if scenario == Scenario::Keyless {
         // The table is copied first. Its index spares the application a scan for each change.
-        conn.query_drop("ALTER TABLE bag ADD KEY a (a); INSERT INTO bag SELECT 9 + id DIV 2, v FROM big").await?;
+        conn.query_drop(
+            "ALTER TABLE bag ADD KEY a (a); INSERT INTO bag SELECT 9 + id DIV 2, v FROM big",
+        )
+        .await?;
         conn.query_drop("DROP TABLE big; ANALYZE TABLE bag").await?;
     }
     conn.disconnect().await?;
     Ok(())
 }
 
-/// Enough tables that their chunks share transactions. Without a key, a row that is copied twice stays visible.
+/// Enough tables that their chunks share transactions. Without a key, a row that is copied twice
+/// stays visible.
 pub(crate) async fn create_small_tables(opts: &Opts, schema: &str) -> Result<()> {
     let mut conn = in_schema(opts.clone(), schema).await?;
     for n in 0..24 {
-        conn.query_drop(format!("CREATE TABLE small{n} (v INT); INSERT INTO small{n} VALUES (1), (1)")).await?;
+        conn.query_drop(format!(
+            "CREATE TABLE small{n} (v INT); INSERT INTO small{n} VALUES (1), (1)"
+        ))
+        .await?;
     }
     Ok(conn.disconnect().await?)
 }
@@ -86,15 +102,20 @@ pub(crate) async fn write_backlog(opts: &Opts, schema: &str, seed: u64) -> Resul
     let mut rng = StdRng::seed_from_u64(seed);
     for ddl_idx in 0..N_BACKLOG_DDLS {
         for idx in 0..N_TRANSACTIONS_PER_DDL {
-            try_transaction(&mut conn, &mut rng, FIRST_VALUE + ddl_idx * N_TRANSACTIONS_PER_DDL + idx).await?;
+            try_transaction(
+                &mut conn,
+                &mut rng,
+                FIRST_VALUE + ddl_idx * N_TRANSACTIONS_PER_DDL + idx,
+            )
+            .await?;
         }
         ddl(&mut conn, ddl_idx).await?;
     }
     Ok(conn.disconnect().await?)
 }
 
-/// With `ddls_from_start`, DDLs run from the beginning. Otherwise they run only after the clients were told to
-/// finish.
+/// With `ddls_from_start`, DDLs run from the beginning. Otherwise they run only after the clients
+/// were told to finish.
 pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool) -> Writer {
     let mut clients = Writer::default();
     for writer in 0..N_WRITERS {
@@ -145,7 +166,8 @@ pub(crate) fn move_rows(clients: &mut Writer, opts: &Opts, schema: &str, seed: u
         for n in (0..u32::MAX).take_while(|_| !control.is_stopped()) {
             let [from, to] = [(); 2].map(|()| rng.random_range(0..N_ROWS_IN_ROUNDS));
             conn.query_drop(format!("DELETE FROM big WHERE id = {to}")).await?;
-            conn.query_drop(format!("UPDATE big SET id = {to}, v = v + 1 WHERE id = {from}")).await?;
+            conn.query_drop(format!("UPDATE big SET id = {to}, v = v + 1 WHERE id = {from}"))
+                .await?;
             conn.query_drop(format!("INSERT INTO big VALUES ({from}, {n})")).await?;
             sleep(DDL_PACE * (1 + n / 100)).await;
         }
@@ -161,7 +183,11 @@ async fn in_schema(opts: Opts, schema: &str) -> Result<Conn> {
 
 /// Rolls back after a duplicate key, or a deadlock with the other client.
 async fn try_transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::Result<()> {
-    if transaction(conn, rng, n).await.is_err() { conn.query_drop("ROLLBACK").await } else { Ok(()) }
+    if transaction(conn, rng, n).await.is_err() {
+        conn.query_drop("ROLLBACK").await
+    } else {
+        Ok(())
+    }
 }
 
 async fn transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::Result<()> {
@@ -174,7 +200,10 @@ async fn transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::
         let a = rng.random_range(0..5);
         let sql = match rng.random_range(0..12) {
             0 | 1 => {
-                format!("INSERT INTO k VALUES ({k}, {n}, {n}, 'row {n} ä') ON DUPLICATE KEY UPDATE v = v + 1, u = {n}")
+                format!(
+                    "INSERT INTO k VALUES ({k}, {n}, {n}, 'row {n} ä') \
+                     ON DUPLICATE KEY UPDATE v = v + 1, u = {n}"
+                )
             }
             2 => format!("UPDATE k SET u = NULL, txt = NULL WHERE id = {k}"),
             3 => format!("UPDATE IGNORE k SET id = {} WHERE id = {k}", rng.random_range(0..40)),

@@ -1,5 +1,5 @@
-//! Runs one cell. Owners end or freeze at their fail points while an application writes. A last owner finishes, and the
-//! servers are compared.
+//! Runs one cell. Owners end or freeze at their fail points while an application writes. A last
+//! owner finishes, and the servers are compared.
 
 use std::time::{Duration, Instant};
 
@@ -93,7 +93,9 @@ impl<'a> Run<'a> {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
         }
         if has_backlog {
-            load::write_backlog(&opts, &self.schema, self.cell.seed).await.context("write the backlog")?;
+            load::write_backlog(&opts, &self.schema, self.cell.seed)
+                .await
+                .context("write the backlog")?;
         }
         let backlog = environment::n_appended(self.source, &self.schema).await?;
         let mut load = load::start(&opts, &self.schema, self.cell.seed, has_backlog);
@@ -116,15 +118,25 @@ impl<'a> Run<'a> {
         load.stop().await.context("the application")?;
         environment::settle(self.source, self.target, &self.schema).await?;
         self.end_former().await?;
-        if let Some(difference) = environment::difference_of(self.source, self.target, &self.schema).await? {
+        if let Some(difference) =
+            environment::difference_of(self.source, self.target, &self.schema).await?
+        {
             bail!("equal at first, then not: {difference}");
         }
         environment::check_progress_rows(self.target, &self.meta).await?;
         let source = (self.texts.source.as_str(), since.0);
-        let verdict = binlog_text::prove(&self.texts.task, [source], since.1, Tail::Settled).await.context("prove")?;
+        let verdict = binlog_text::prove(&self.texts.task, [source], since.1, Tail::Settled)
+            .await
+            .context("prove")?;
         ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
-        ensure!(verdict.n_later_rounds > 1 || !scenario.has_short_rounds(), "too few rounds: {verdict}");
-        ensure!(verdict.n_table_copies == u64::from(scenario == Scenario::TableCopy), "table copies: {verdict:?}");
+        ensure!(
+            verdict.n_later_rounds > 1 || !scenario.has_short_rounds(),
+            "too few rounds: {verdict}"
+        );
+        ensure!(
+            verdict.n_table_copies == u64::from(scenario == Scenario::TableCopy),
+            "table copies: {verdict:?}"
+        );
         Ok(())
     }
 
@@ -142,8 +154,8 @@ impl<'a> Run<'a> {
         Ok(action)
     }
 
-    /// Each of these workers ends or freezes, and the next one starts. Returns the newest epoch at the time when the
-    /// last one started.
+    /// Each of these workers ends or freezes, and the next one starts. Returns the newest epoch at
+    /// the time when the last one started.
     async fn die_in_turn(&mut self, armed: &[Vec<Trap>], backlog: [u64; 2]) -> Result<u64> {
         let mut epoch = 0;
         for (idx, _) in armed.iter().enumerate() {
@@ -157,16 +169,24 @@ impl<'a> Run<'a> {
         Ok(epoch)
     }
 
-    /// Checks that the owner has ended with transactions in flight: the target lacks a part of the backlog.
+    /// Checks that the owner has ended with transactions in flight: the target lacks a part of the
+    /// backlog.
     async fn check_in_flight(&self, backlog: [u64; 2]) -> Result<()> {
         let applied = environment::n_appended(self.target, &self.schema).await?;
-        println!("matrix: {}: the owner had applied {applied:?} rows, of a backlog of {backlog:?}", self.cell);
+        println!(
+            "matrix: {}: the owner had applied {applied:?} rows, of a backlog of {backlog:?}",
+            self.cell
+        );
         let is_behind = applied.iter().zip(&backlog).any(|(applied, written)| applied < written);
-        ensure!(is_behind || !self.cell.row.interrupts_backlog(), "the fail point hit an owner without a backlog");
+        ensure!(
+            is_behind || !self.cell.row.interrupts_backlog(),
+            "the fail point hit an owner without a backlog"
+        );
         Ok(())
     }
 
-    /// Does what the situation needs in addition to fail points: loses packets, orders a copy, or shuts the owner down.
+    /// Does what the situation needs in addition to fail points: loses packets, orders a copy, or
+    /// shuts the owner down.
     async fn provoke(&mut self, load: &Writer) -> Result<()> {
         let mut rng = StdRng::seed_from_u64(self.cell.seed);
         match self.cell.row.scenario {
@@ -175,12 +195,13 @@ impl<'a> Run<'a> {
                 let Some(proxy) = &self.proxy else { return Ok(()) };
                 let loss = if rng.random_bool(0.7) { Loss::Answer } else { Loss::Statement };
                 if self.cell.row.scenario == Scenario::LostCommit {
-                    // the first lost packet may belong to a connection that is just being registered
+                    // the first lost packet may belong to a connection that is just being
+                    // registered
                     let script = [loss, Loss::Pass, Loss::Pass, loss, Loss::Pass, Loss::Pass, loss];
                     proxy.play("COMMIT", script);
                 } else {
-                    // Matches the command itself, not the intent that contains its text. A lost statement is simply sent
-                    // again, so only a lost answer reaches the fail point.
+                    // Matches the command itself, not the intent that contains its text. A lost
+                    // statement is simply sent again, so only a lost answer reaches the fail point.
                     proxy.play("*/ ALTER TABLE", [loss, Loss::Answer]);
                 }
             }
@@ -198,7 +219,9 @@ impl<'a> Run<'a> {
                 let dmctl = self.stream.cluster.dmctl();
                 let task = self.schema.clone();
                 // The owner may reach its fail point before it answers.
-                tokio::spawn(async move { dmctl.run(&["table", "copy", &task, &format!("{task}.big")]).await });
+                tokio::spawn(async move {
+                    dmctl.run(&["table", "copy", &task, &format!("{task}.big")]).await
+                });
             }
             Scenario::Sync
             | Scenario::Rounds
@@ -217,8 +240,10 @@ impl<'a> Run<'a> {
     async fn wait_rows(&self) -> Result<()> {
         let sql = format!("SELECT COUNT(*) FROM {}.log", self.schema);
         wait::until("rows in the target", SOON, || async {
-            let n_rows =
-                environment::column(self.target, &sql).await.ok().and_then(|found| found.first()?.parse::<u64>().ok());
+            let n_rows = environment::column(self.target, &sql)
+                .await
+                .ok()
+                .and_then(|found| found.first()?.parse::<u64>().ok());
             Ok(n_rows.filter(|n| *n > 5))
         })
         .await?;
@@ -234,8 +259,10 @@ impl<'a> Run<'a> {
              AND NOT EXISTS (SELECT 1 FROM {meta}.dm_deferred_index) \
              AND NOT EXISTS (SELECT 1 FROM {meta}.dm_table_stream WHERE NOT (stream <=> 0))"
         );
-        wait::until("the end of the copy", SOON, || async { Ok((self.target.number(&sql).await? > 0).then_some(())) })
-            .await
+        wait::until("the end of the copy", SOON, || async {
+            Ok((self.target.number(&sql).await? > 0).then_some(()))
+        })
+        .await
     }
 
     /// Waits until the target has a newer epoch than `epoch`.
@@ -257,7 +284,9 @@ impl<'a> Run<'a> {
                 from: (!self.cell.row.scenario.copies()).then_some(from),
                 by_gtid,
                 target_port: self.proxy.as_ref().map_or(self.target.port(), LossyProxy::port),
-                chunk_rows: if self.cell.row.point.starts_with("chunk") && self.cell.row.scenario == Scenario::Copy {
+                chunk_rows: if self.cell.row.point.starts_with("chunk")
+                    && self.cell.row.scenario == Scenario::Copy
+                {
                     100_000
                 } else if self.cell.row.scenario.has_short_rounds() {
                     load::N_ROWS_IN_ROUNDS / 3
@@ -267,26 +296,33 @@ impl<'a> Run<'a> {
             }),
         };
         if self.cell.row.scenario == Scenario::Load {
-            // Cells share their sources, where two global read locks under writes can wait for each other.
+            // Cells share their sources, where two global read locks under writes can wait for each
+            // other.
             static DUMPING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
             let _alone = DUMPING.lock().await;
             let file = self.stream.cluster.folder().join(format!("{}.sql", self.schema));
-            mysqldump::run(self.source, &file, &["--master-data=2", "--databases", &self.schema]).await?;
+            mysqldump::run(self.source, &file, &["--master-data=2", "--databases", &self.schema])
+                .await?;
             let loader = format!("dir: '{}', pool-size", file.display());
-            self.texts.task = self.texts.task.replace("mode: all", "mode: load&sync").replace("pool-size", &loader);
+            self.texts.task = self
+                .texts
+                .task
+                .replace("mode: all", "mode: load&sync")
+                .replace("pool-size", &loader);
         }
         if self.cell.row.point == "page" {
             self.texts.task += "throttle: {copy-rows-per-second: 10000}\n";
         }
         if self.cell.row.scenario.has_short_rounds() {
-            self.texts.task = self.texts.task.replace("threads: 2", "max-view-age: 300ms, threads: 2");
+            self.texts.task =
+                self.texts.task.replace("threads: 2", "max-view-age: 300ms, threads: 2");
             self.texts.task += "throttle: {copy-rows-per-second: 1000}\n";
         }
         config::begin(self.stream, &self.schema, &self.source_id, &self.texts).await
     }
 
-    /// Waits until the owners that were frozen have learned that they own nothing. Then ends all workers except the
-    /// last.
+    /// Waits until the owners that were frozen have learned that they own nothing. Then ends all
+    /// workers except the last.
     async fn end_former(&mut self) -> Result<()> {
         let last = self.lives.len().saturating_sub(1);
         for (idx, life) in self.lives.iter_mut().enumerate() {
@@ -309,9 +345,11 @@ impl<'a> Run<'a> {
             life.process.kill()?;
         }
         for server in [self.source, self.target] {
-            environment::execute(server, &format!("DROP DATABASE IF EXISTS {}", self.schema)).await?;
+            environment::execute(server, &format!("DROP DATABASE IF EXISTS {}", self.schema))
+                .await?;
         }
-        environment::execute(self.target, &format!("DROP DATABASE IF EXISTS {}", self.meta)).await?;
+        environment::execute(self.target, &format!("DROP DATABASE IF EXISTS {}", self.meta))
+            .await?;
         stopped.context("stop the task")?;
         removed.context("remove the source")?;
         Ok(())

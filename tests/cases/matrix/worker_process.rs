@@ -1,4 +1,5 @@
-//! One worker process that owns the subtask, with its active fail points. It writes to a file when one is reached.
+//! One worker process that owns the subtask, with its active fail points. It writes to a file when
+//! one is reached.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -30,15 +31,21 @@ pub(crate) struct Life {
 impl Life {
     /// Starts a worker of the cluster with this name.
     pub(crate) fn start(cluster: &Cluster, name: &str, traps: Vec<Trap>) -> Result<Self> {
-        // The leader must soon notice that a worker is frozen, so such a worker has a short lease. It notices a killed
-        // one at once, because the connection ends. No other worker may be given up only because the machine is busy.
+        // The leader must soon notice that a worker is frozen, so such a worker has a short lease.
+        // It notices a killed one at once, because the connection ends. No other worker may be
+        // given up only because the machine is busy.
         let freezes = traps.iter().any(|trap| trap.action == Action::Stop);
         let ttl_s = if freezes { 1 } else { 5 };
         Self::start_with_ttl(cluster, name, traps, ttl_s)
     }
 
     /// Starts a worker with a lease of this many seconds.
-    pub(crate) fn start_with_ttl(cluster: &Cluster, name: &str, traps: Vec<Trap>, ttl_s: u32) -> Result<Self> {
+    pub(crate) fn start_with_ttl(
+        cluster: &Cluster,
+        name: &str,
+        traps: Vec<Trap>,
+        ttl_s: u32,
+    ) -> Result<Self> {
         let port = free_port()?;
         let args = vec![
             format!("--name={name}"),
@@ -100,8 +107,9 @@ impl Life {
         let log = &self.process.log;
         wait::until("a former owner to end its work", Duration::from_secs(20), || async {
             let text = fs::read_to_string(log).unwrap_or_default();
-            let is_notified =
-                ["ending subtask", "another owner holds the target"].iter().any(|words| text.contains(words));
+            let is_notified = ["ending subtask", "another owner holds the target"]
+                .iter()
+                .any(|words| text.contains(words));
             Ok(is_notified.then_some(()))
         })
         .await

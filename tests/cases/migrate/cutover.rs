@@ -11,7 +11,8 @@ use crate::migrate::fixture::{LIMIT, Run, Shop};
 
 pub(crate) const LINE: &str = "SRC/shop DST";
 
-/// Starts `dmctl cutover` through `wrapper`, and returns when it waits in `step`. `obstruct` runs just before the write block.
+/// Starts `dmctl cutover` through `wrapper`, and returns when it waits in `step`. `obstruct` runs
+/// just before the write block.
 async fn stalls_at(
     shop: &Shop,
     wrapper: &[&str],
@@ -19,9 +20,14 @@ async fn stalls_at(
     obstruct: impl AsyncFnOnce() -> Result<()>,
 ) -> Result<Process> {
     let held = shop.folder().join("held");
-    let line =
-        format!("--master-addr=:{} cutover shop --block=server --max-downtime=2m --command-timeout=1m", shop.port);
-    let commands = ["--pause-command=touch held; while [ -e held ]; do sleep 0.05; done", "--resume-command=true"];
+    let line = format!(
+        "--master-addr=:{} cutover shop --block=server --max-downtime=2m --command-timeout=1m",
+        shop.port
+    );
+    let commands = [
+        "--pause-command=touch held; while [ -e held ]; do sleep 0.05; done",
+        "--resume-command=true",
+    ];
     let arguments: Vec<String> = line.split(' ').chain(commands).map(str::to_owned).collect();
     let env = [("XDG_STATE_HOME".to_owned(), shop.folder().display().to_string())];
     let wrapper: Vec<String> = wrapper.iter().map(|word| (*word).to_owned()).collect();
@@ -30,7 +36,9 @@ async fn stalls_at(
     let until = async |holds: &dyn Fn(&str) -> bool| {
         let look = || async {
             let output = dmctl.log_tail(usize::MAX);
-            wait::always(!output.contains("\"result\""), || format!("the cutover has ended:\n{output}"))?;
+            wait::always(!output.contains("\"result\""), || {
+                format!("the cutover has ended:\n{output}")
+            })?;
             ensure!(holds(&output), "{output}");
             Ok(Some(()))
         };
@@ -60,8 +68,8 @@ pub(crate) async fn is_blocked(shop: &Shop) -> Result<bool> {
 #[tokio::test]
 async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let shop = Shop::start().await?;
-    let trigger =
-        "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)";
+    let trigger = "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users \
+                   FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)";
     shop.source.execute(&[trigger]).await?;
     shop.add_application().await?;
     let run = shop.migrate(LINE)?.prints("In sync").await?;
@@ -69,7 +77,11 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     // Ctrl-C aborts the cutover before the master stops.
     let (mut cutover, locker) = stalls_in_the_outage(&shop, &[]).await?;
     run.0.signal(Signal::SIGINT)?;
-    ensure!(cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
+    ensure!(
+        cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?,
+        "{}",
+        cutover.log_tail(usize::MAX)
+    );
     locker.disconnect().await?;
     run.exits(0, "The cutover was cancelled")?;
     let run = shop.migrate(LINE)?.prints("In sync").await?;
@@ -79,8 +91,15 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     run.stop(Signal::SIGKILL).await?;
     ensure!(is_blocked(&shop).await?);
     locker.disconnect().await?;
-    let run = shop.migrate(LINE)?.prints("was lost before the commit point. The source is writable").await?;
-    ensure!(cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
+    let run = shop
+        .migrate(LINE)?
+        .prints("was lost before the commit point. The source is writable")
+        .await?;
+    ensure!(
+        cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?,
+        "{}",
+        cutover.log_tail(usize::MAX)
+    );
     shop.replicates().await?;
 
     // After it: dropping the former source's trigger waits for a reader.
@@ -89,8 +108,17 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let mut cutover = stalls_at(&shop, &[], "Start the reverse task", read).await?;
     run.stop(Signal::SIGKILL).await?;
     reader.query_drop("ROLLBACK").await?;
-    let run = shop.migrate(LINE)?.prints("The cutover is complete").await?.prints("rollback shop").await?;
-    ensure!(cutover.wait_exit(LIMIT)? == Some(0) && is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
+    let run = shop
+        .migrate(LINE)?
+        .prints("The cutover is complete")
+        .await?
+        .prints("rollback shop")
+        .await?;
+    ensure!(
+        cutover.wait_exit(LIMIT)? == Some(0) && is_blocked(&shop).await?,
+        "{}",
+        cutover.log_tail(usize::MAX)
+    );
     shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
     shop.same("log").await?;
     let run = run.prints("the former source has the target's changes").await?;
@@ -100,9 +128,14 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     let run = run.prints("Finished").await?;
     let status = shop.dmctl().run(&["query-status", "shop", "--output=table"]).await?;
     ensure!(status.stdout.contains("cutover status shop"), "{status:?}");
-    let report = shop.dmctl().run(&["cutover", "status", "shop", "--script-dir=later", "--output=table"]).await?;
+    let report = shop
+        .dmctl()
+        .run(&["cutover", "status", "shop", "--script-dir=later", "--output=table"])
+        .await?;
     ensure!(
-        ["Checklist of task shop", "Writes were paused for"].iter().all(|it| report.stdout.contains(it)),
+        ["Checklist of task shop", "Writes were paused for"]
+            .iter()
+            .all(|it| report.stdout.contains(it)),
         "{report:?}"
     );
     ensure!(fs::read_to_string(shop.folder().join("later/shop-objects.sql"))?.contains("noted"));
@@ -114,13 +147,13 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
 #[tokio::test]
 async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> Result<()> {
     let shop = Shop::start().await?;
-    let trigger =
-        "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)";
+    let trigger = "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users \
+                   FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)";
     shop.source.execute(&[trigger]).await?;
     shop.add_application().await?;
     let cutover = ["cutover", "shop", "--block=accounts", "--no-reverse", "--yes"];
-    let locked =
-        "SELECT COUNT(*) FROM mysql.global_priv WHERE user = 'shop_app' AND priv LIKE '%account_locked\":true%'";
+    let locked = "SELECT COUNT(*) FROM mysql.global_priv WHERE user = 'shop_app' \
+                  AND priv LIKE '%account_locked\":true%'";
     let run = shop.migrate(LINE)?.prints("In sync").await?;
     shop.dmctl().ok(&cutover).await?;
     shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
@@ -131,20 +164,31 @@ async fn the_printed_command_migrates_again_after_a_rollback_by_comparison() -> 
 
     let run = run.prints("To migrate again afterwards").await?;
     let output = run.output();
-    let printed = output.lines().find_map(|line| line.trim().strip_prefix("dmctl migrate ")).context("no command")?;
+    let printed = output
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("dmctl migrate "))
+        .context("no command")?;
     ensure!(!printed.contains("dm:dm"), "{printed}");
     run.stop(Signal::SIGINT).await?;
     shop.target.execute(&["DROP TABLE shop.users, shop.log"]).await?;
     let passwords = [("DM_SOURCE_PASSWORD", "dm"), ("DM_TARGET_PASSWORD", "dm")];
     // No word has a space, so the shell would only remove the quotes.
     let line = format!("migrate {}", printed.replace('\'', ""));
-    Run(shop.dmctl_under(&[], &line, &passwords)?).prints("In sync").await?.stop(Signal::SIGINT).await?;
+    Run(shop.dmctl_under(&[], &line, &passwords)?)
+        .prints("In sync")
+        .await?
+        .stop(Signal::SIGINT)
+        .await?;
 
-    // The rollback is history for the new migration, and neither the drop nor the copy was a stray write.
+    // The rollback is history for the new migration, and neither the drop nor the copy was a stray
+    // write.
     let run = shop.migrate(LINE)?.prints("In sync").await?;
     ensure!(!run.output().contains("Rollback"), "{}", run.output());
     let status = shop.dmctl().run(&["cutover", "status", "shop", "--output=table"]).await?;
-    ensure!(status.stdout.contains("started again") && !status.stdout.contains("60970"), "{status:?}");
+    ensure!(
+        status.stdout.contains("started again") && !status.stdout.contains("60970"),
+        "{status:?}"
+    );
     shop.replicates().await?;
 
     // The second cutover lifts the rollback's block.

@@ -1,4 +1,5 @@
-//! A source with the database `shop`, an empty target, and a home directory and ports for `dmctl migrate`.
+//! A source with the database `shop`, an empty target, and a home directory and ports for
+//! `dmctl migrate`.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -35,8 +36,10 @@ impl Shop {
         target: impl Into<Version>,
         options: ServerOptions,
     ) -> Result<Self> {
-        let (source, target) =
-            tokio::try_join!(Server::start(source, options.clone()), Server::start(target, options))?;
+        let (source, target) = tokio::try_join!(
+            Server::start(source, options.clone()),
+            Server::start(target, options)
+        )?;
         let schema = [
             "CREATE DATABASE shop",
             "CREATE TABLE shop.users (id INT PRIMARY KEY, name VARCHAR(20))",
@@ -51,14 +54,19 @@ impl Shop {
     /// Creates in both servers an account whose writes a cutover can block.
     pub(crate) async fn add_application(&self) -> Result<()> {
         let account = ["CREATE USER shop_app", "GRANT SELECT, INSERT ON shop.* TO shop_app"];
-        tokio::try_join!(self.source.execute_as_root(&account), self.target.execute_as_root(&account)).map(drop)
+        tokio::try_join!(
+            self.source.execute_as_root(&account),
+            self.target.execute_as_root(&account)
+        )
+        .map(drop)
     }
 
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The arguments of dmctl. `SRC` and `DST` stand for the servers' URLs, and after `@` for their addresses.
+    /// The arguments of dmctl. `SRC` and `DST` stand for the servers' URLs, and after `@` for their
+    /// addresses.
     pub(crate) fn arguments(&self, line: &str) -> String {
         let mut line = format!("migrate {line}");
         for (word, server) in [("SRC", &self.source), ("DST", &self.target)] {
@@ -77,13 +85,26 @@ impl Shop {
     }
 
     /// Starts dmctl with the words of `line` through the command `wrapper`.
-    pub(crate) fn dmctl_under(&self, wrapper: &[&str], line: &str, env: &[(&str, &str)]) -> Result<Process> {
+    pub(crate) fn dmctl_under(
+        &self,
+        wrapper: &[&str],
+        line: &str,
+        env: &[(&str, &str)],
+    ) -> Result<Process> {
         let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let wrapper: Vec<String> = wrapper.iter().map(|word| (*word).to_owned()).collect();
         let home = self.folder().display().to_string();
         let env = [&[("XDG_STATE_HOME", home.as_str()), ("DM_MASTER_ADDR", "")][..], env].concat();
-        let env: Vec<_> = env.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        Process::start_under(self.folder(), &format!("dmctl-{}", rand::random::<u32>()), &wrapper, "dmctl", &args, &env)
+        let env: Vec<_> =
+            env.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Process::start_under(
+            self.folder(),
+            &format!("dmctl-{}", rand::random::<u32>()),
+            &wrapper,
+            "dmctl",
+            &args,
+            &env,
+        )
     }
 
     /// Returns the output, which must contain `expected`.
@@ -95,15 +116,19 @@ impl Shop {
         Dmctl::new(vec![format!("127.0.0.1:{}", self.port)], self.folder().to_owned())
     }
 
-    /// Writes to the table without a key, where a repeated change shows, and waits until the target has the same rows.
+    /// Writes to the table without a key, where a repeated change shows, and waits until the target
+    /// has the same rows.
     pub(crate) async fn replicates(&self) -> Result<()> {
         self.source.execute(&["INSERT INTO shop.log VALUES (2)"]).await?;
         self.same("log").await
     }
 
     pub(crate) async fn same(&self, table: &str) -> Result<()> {
-        let compare =
-            || async { contents::same_rows((&self.source, "shop"), (&self.target, "shop"), table).await.map(Some) };
+        let compare = || async {
+            contents::same_rows((&self.source, "shop"), (&self.target, "shop"), table)
+                .await
+                .map(Some)
+        };
         wait::until("equal rows", LIMIT, compare).await
     }
 }
@@ -128,14 +153,18 @@ impl Run {
     pub(crate) fn exits(mut self, code: i32, text: &str) -> Result<String> {
         let found = self.0.wait_exit(LIMIT)?;
         let output = self.output();
-        ensure!(found == Some(code) && output.contains(text), "expected {code} and `{text}`, got {found:?}:\n{output}");
+        ensure!(
+            found == Some(code) && output.contains(text),
+            "expected {code} and `{text}`, got {found:?}:\n{output}"
+        );
         Ok(output)
     }
 
     /// The process IDs of the master and the worker.
     pub(crate) fn children(&self) -> Result<Vec<i32>> {
         let parent = format!("PPid:\t{}\n", self.0.pid());
-        let pids = fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+        let pids = fs::read_dir("/proc")?
+            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
         Ok(pids.filter(|pid| proc_file(*pid, "status").contains(&parent)).collect())
     }
 
@@ -144,15 +173,22 @@ impl Run {
         let children = self.children()?;
         ensure!(children.len() == 2, "{children:?}");
         self.0.signal(signal)?;
-        ensure!(self.0.wait_exit(LIMIT)? == (signal != Signal::SIGKILL).then_some(0), "{}", self.output());
-        let gone = || async { Ok(children.iter().all(|pid| proc_file(*pid, "cmdline").is_empty()).then_some(())) };
+        ensure!(
+            self.0.wait_exit(LIMIT)? == (signal != Signal::SIGKILL).then_some(0),
+            "{}",
+            self.output()
+        );
+        let gone = || async {
+            Ok(children.iter().all(|pid| proc_file(*pid, "cmdline").is_empty()).then_some(()))
+        };
         wait::until("the children to exit", LIMIT, gone).await
     }
 }
 
 /// Empty if the process is gone.
 pub(crate) fn proc_file(pid: i32, name: &str) -> String {
-    String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default()).into_owned()
+    String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default())
+        .into_owned()
 }
 
 pub(crate) fn two_free_ports() -> Result<u16> {

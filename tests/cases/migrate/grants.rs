@@ -1,5 +1,5 @@
-//! The settings and GRANT statements that the first run prints are enough for the copy, replication, the cutover and a rollback,
-//! which covers exactly what the task covered.
+//! The settings and GRANT statements that the first run prints are enough for the copy,
+//! replication, the cutover and a rollback, which covers exactly what the task covered.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, wait};
@@ -12,7 +12,9 @@ use crate::migrate::fixture::{LIMIT, Run, Shop};
 pub(crate) async fn run_printed(shop: &Shop, output: &str) -> Result<()> {
     let (source, target) = output.split_once("Run this on the target").unwrap_or((output, ""));
     for (server, text) in [(&shop.source, source), (&shop.target, target)] {
-        server.execute_as_root(&text.lines().filter(|line| line.ends_with(';')).collect::<Vec<_>>()).await?;
+        server
+            .execute_as_root(&text.lines().filter(|line| line.ends_with(';')).collect::<Vec<_>>())
+            .await?;
     }
     Ok(())
 }
@@ -25,7 +27,8 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
         let setup = [
             "CREATE USER mover, app",
             "GRANT SELECT, INSERT ON shop.* TO app",
-            // The test's own account becomes an administrator, which the cutover does not lock unless it is named.
+            // The test's own account becomes an administrator, which the cutover does not lock
+            // unless it is named.
             "GRANT USAGE ON *.* TO dm WITH GRANT OPTION",
             "SET GLOBAL event_scheduler = ON",
         ];
@@ -34,10 +37,12 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
     shop.source
         .execute_as_root(&[
             "CREATE TABLE shop.history SELECT 1 AS n",
-            "CREATE TABLE shop.tree (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES shop.tree (id))",
+            "CREATE TABLE shop.tree (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) \
+             REFERENCES shop.tree (id))",
             "CREATE FUNCTION shop.twice(n INT) RETURNS INT DETERMINISTIC RETURN 2 * n",
             "CREATE VIEW shop.names AS SELECT name, shop.twice(id) AS n FROM shop.users",
-            "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)",
+            "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users \
+             FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)",
             "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
             "SET GLOBAL binlog_format = MIXED",
             "SET GLOBAL binlog_row_image = MINIMAL",
@@ -45,13 +50,22 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
         .await?;
 
     let output = shop.refuses(line, "no database that 'mover'@'%' can see")?;
-    ensure!(output.contains("binlog_format is MIXED") && output.contains("binlog_row_image is MINIMAL"), "{output}");
-    let is_too_wide = |line: &str| line.contains("ON *.*") && (line.contains("SELECT") || line.contains("INSERT"));
+    ensure!(
+        output.contains("binlog_format is MIXED") && output.contains("binlog_row_image is MINIMAL"),
+        "{output}"
+    );
+    let is_too_wide = |line: &str| {
+        line.contains("ON *.*") && (line.contains("SELECT") || line.contains("INSERT"))
+    };
     ensure!(!output.lines().any(is_too_wide), "{output}");
     run_printed(&shop, &output).await?;
 
     let run = shop.migrate(line)?.prints("In sync").await?;
-    ensure!(!run.output().contains("GRANT") && !run.output().contains("privilege"), "{}", run.output());
+    ensure!(
+        !run.output().contains("GRANT") && !run.output().contains("privilege"),
+        "{}",
+        run.output()
+    );
     shop.refuses(line, "another dmctl migrate is running")?;
     shop.replicates().await?;
     Ok((shop, run))
@@ -59,7 +73,8 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
 
 /// Moves the application, and lets it add the user `id`, which must reach the other server once.
 async fn cut_over(shop: &Shop, verb: &str, id: u32) -> Result<()> {
-    let (from, to) = if verb == "cutover" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
+    let (from, to) =
+        if verb == "cutover" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
     let log_in = |server: &Server| Conn::new(server.opts_as("app", ""));
     log_in(from).await?.query_drop("SELECT name FROM shop.users WHERE id = 1").await?;
     let report = shop.dmctl().ok(&[verb, "shop", "--accounts", "app"]).await?;
@@ -68,16 +83,19 @@ async fn cut_over(shop: &Shop, verb: &str, id: u32) -> Result<()> {
     // `performance_schema` also has this test's own statements, such as DDL.
     let mut items = report["cutover"]["checklist"]["items"].as_array().into_iter().flatten();
     ensure!(
-        items
-            .all(|it| it["name"] == "statements"
-                || (it["state"] != "partial" && !it.to_string().contains("not checked"))),
+        items.all(|it| it["name"] == "statements"
+            || (it["state"] != "partial" && !it.to_string().contains("not checked"))),
         "{text}"
     );
     ensure!(log_in(from).await.is_err(), "{text}");
     log_in(to).await?.query_drop(format!("INSERT INTO shop.users VALUES ({id}, 'Edsger')")).await?;
     ensure!(to.number(&format!("SELECT COUNT(*) FROM shop.log WHERE n = {id}")).await? == 1);
     ensure!(to.number("SELECT MAX(n) FROM shop.names").await? == u64::from(2 * id));
-    ensure!(to.number("SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'").await? == 1);
+    ensure!(
+        to.number("SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'")
+            .await?
+            == 1
+    );
     shop.same("log").await
 }
 
@@ -86,7 +104,8 @@ async fn the_first_output_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
     let line = "mysql://mover@SRC/shop* mysql://mover@DST --exclude history";
     let (shop, run) = migrate(Version::MARIADB_10_11, line).await?;
     cut_over(&shop, "cutover", 3).await?;
-    // What `mysqldump --no-data shop history | mysql target` runs, and a database that the pattern matches.
+    // What `mysqldump --no-data shop history | mysql target` runs, and a database that the pattern
+    // matches.
     shop.target
         .execute_as_root(&[
             "DROP TABLE IF EXISTS shop.history",
@@ -106,7 +125,10 @@ async fn the_first_output_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
     contents::same((&shop.target, "shop_new"), (&shop.source, "shop_new")).await?;
     ensure!(shop.source.number("SELECT COUNT(*) FROM shop.history").await? == 1);
     ensure!(
-        shop.source.number("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'other'").await? == 0
+        shop.source
+            .number("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'other'")
+            .await?
+            == 0
     );
     Ok(())
 }
@@ -114,7 +136,8 @@ async fn the_first_output_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
 #[tokio::test]
 async fn the_first_output_is_enough_for_mysql() -> Result<()> {
     let (shop, _run) =
-        migrate(Version::MYSQL_8_4, "mysql://mover@SRC/shop mysql://mover@DST --exclude history").await?;
+        migrate(Version::MYSQL_8_4, "mysql://mover@SRC/shop mysql://mover@DST --exclude history")
+            .await?;
     cut_over(&shop, "cutover", 3).await?;
     cut_over(&shop, "rollback", 4).await?;
     cut_over(&shop, "cutover", 5).await?;
@@ -138,9 +161,12 @@ async fn the_first_output_is_enough_for_servers_without_binlogs() -> Result<()> 
     let mut shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MariaDb, options).await?;
     shop.add_application().await?;
     for server in [&shop.source, &shop.target] {
-        server.execute_as_root(&["CREATE USER mover", "GRANT USAGE ON *.* TO dm WITH GRANT OPTION"]).await?;
+        server
+            .execute_as_root(&["CREATE USER mover", "GRANT USAGE ON *.* TO dm WITH GRANT OPTION"])
+            .await?;
     }
-    let trigger = "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (1)";
+    let trigger = "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users \
+                   FOR EACH ROW INSERT INTO shop.log VALUES (1)";
     shop.source.execute_as_root(&[trigger]).await?;
 
     let line = "mysql://mover@SRC/shop mysql://mover@DST";
@@ -170,26 +196,38 @@ async fn the_copy_starts_without_a_binlog_in_the_target() -> Result<()> {
 
 #[tokio::test]
 async fn the_copy_starts_without_the_privileges_of_the_cutover() -> Result<()> {
-    let shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MariaDb, ServerOptions::default()).await?;
-    let reader = ["GRANT SELECT ON shop.* TO mover", "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover"];
+    let shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MariaDb, ServerOptions::default())
+        .await?;
+    let reader = [
+        "GRANT SELECT ON shop.* TO mover",
+        "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover",
+    ];
     shop.source.execute_as_root(&[&["CREATE USER mover"][..], &reader].concat()).await?;
 
-    let output = shop.refuses("mysql://mover@SRC/shpo* DST", "matches `shpo*`; the nearest name is `shop`")?;
+    let output =
+        shop.refuses("mysql://mover@SRC/shpo* DST", "matches `shpo*`; the nearest name is `shop`")?;
     ensure!(!output.contains("SELECT ON *.*") && output.contains("ON `shpo%`.*"), "{output}");
 
     let output = shop.migrate("mysql://mover@SRC/shop DST")?.prints("In sync").await?.output();
-    ensure!(output.contains("CREATE USER") && output.matches("Run this on").count() == 1, "{output}");
+    ensure!(
+        output.contains("CREATE USER") && output.matches("Run this on").count() == 1,
+        "{output}"
+    );
     Ok(())
 }
 
 #[tokio::test]
 #[ignore = "needs TiDB"]
 async fn the_statements_include_a_rollback_from_tidb() -> Result<()> {
-    let shop = Shop::start_with(Version::MARIADB_10_11, Version::TIDB, ServerOptions::default()).await?;
+    let shop =
+        Shop::start_with(Version::MARIADB_10_11, Version::TIDB, ServerOptions::default()).await?;
     for server in [&shop.source, &shop.target] {
         server.execute_as_root(&["CREATE USER mover"]).await?;
     }
-    let output = shop.refuses("mysql://mover@SRC/shop mysql://mover@DST", "no database that 'mover'@'%' can see")?;
+    let output = shop.refuses(
+        "mysql://mover@SRC/shop mysql://mover@DST",
+        "no database that 'mover'@'%' can see",
+    )?;
     let (source, target) = output.split_once("Run this on the target").unwrap_or_default();
     ensure!(source.contains("INSERT") && target.contains("CREATE USER"), "{output}");
     run_printed(&shop, &output).await

@@ -24,7 +24,17 @@ async fn installed_programs_form_a_cluster_without_flags() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let dmctl = binary("dmctl")?;
     let run = Command::new("unshare")
-        .args(["--map-root-user", "--net", "--mount", "--pid", "--kill-child", "sh", "-ec", SCRIPT, "sh"])
+        .args([
+            "--map-root-user",
+            "--net",
+            "--mount",
+            "--pid",
+            "--kill-child",
+            "sh",
+            "-ec",
+            SCRIPT,
+            "sh",
+        ])
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/install.sh"))
         .arg(dmctl.parent().context("the build folder")?)
         .env_remove("DM_MASTER_ADDR")
@@ -32,8 +42,11 @@ async fn installed_programs_form_a_cluster_without_flags() -> Result<()> {
         .kill_on_drop(true)
         .output();
     let output = timeout(LIMIT, run).await??;
-    let commit = option_env!("DM_GIT_COMMIT").filter(|commit| !commit.is_empty()).unwrap_or("unknown");
-    let n_versions = String::from_utf8_lossy(&output.stdout).matches(&format!("Git Commit Hash: {commit}\n")).count();
+    let commit =
+        option_env!("DM_GIT_COMMIT").filter(|commit| !commit.is_empty()).unwrap_or("unknown");
+    let n_versions = String::from_utf8_lossy(&output.stdout)
+        .matches(&format!("Git Commit Hash: {commit}\n"))
+        .count();
     ensure!(output.status.success() && n_versions == 4, "{output:?}");
     Ok(())
 }

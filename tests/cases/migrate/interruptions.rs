@@ -1,4 +1,5 @@
-//! Signals, restarts and the move to a cluster. A row that is changed in the target shows that nothing is copied again.
+//! Signals, restarts and the move to a cluster. A row that is changed in the target shows that
+//! nothing is copied again.
 
 use anyhow::{Result, ensure};
 use dm_tests::{
@@ -23,7 +24,10 @@ async fn the_same_command_resumes_after_every_signal() -> Result<()> {
     let gate = Gate::close_to_table(&shop.target, "shop", "log").await?;
     let run = shop.migrate(LINE)?.prints("Copy ").await?;
     let done = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'done'";
-    wait::until("one table", LIMIT, || async { Ok((shop.target.number(done).await? > 0).then_some(())) }).await?;
+    wait::until("one table", LIMIT, || async {
+        Ok((shop.target.number(done).await? > 0).then_some(()))
+    })
+    .await?;
     run.stop(Signal::SIGKILL).await?;
     gate.open().await?;
     shop.target.execute(&[MARK]).await?;
@@ -38,7 +42,8 @@ async fn the_same_command_resumes_after_every_signal() -> Result<()> {
     run.exits(1, "60865")?;
 
     // After a reboot, another program may have the port.
-    let _run = shop.migrate(&format!("{LINE} --port={}", two_free_ports()?))?.prints("In sync").await?;
+    let _run =
+        shop.migrate(&format!("{LINE} --port={}", two_free_ports()?))?.prints("In sync").await?;
     shop.replicates().await?;
     ensure!(shop.target.number(MARKED).await? == 2);
     Ok(())
@@ -69,7 +74,11 @@ async fn a_migration_moves_to_a_cluster_without_a_new_copy() -> Result<()> {
 #[tokio::test]
 async fn a_second_attempt_never_resumes_into_a_dropped_database() -> Result<()> {
     let shop = Shop::start().await?;
-    shop.migrate("SRC/shop DST --tables users")?.prints("In sync").await?.stop(Signal::SIGINT).await?;
+    shop.migrate("SRC/shop DST --tables users")?
+        .prints("In sync")
+        .await?
+        .stop(Signal::SIGINT)
+        .await?;
     shop.refuses(LINE, "exists with other arguments")?;
     shop.refuses("SRC/shop DST --take-over", "the target has no table `shop`.`log`")?;
     shop.refuses("SRC/shop DST --start-over", "already have rows")?;
@@ -77,7 +86,11 @@ async fn a_second_attempt_never_resumes_into_a_dropped_database() -> Result<()> 
         shop.target.execute(&[sql]).await?;
         shop.refuses("SRC/shop DST --tables users", "--start-over")?;
     }
-    shop.migrate("SRC/shop DST --start-over")?.prints("In sync").await?.stop(Signal::SIGKILL).await?;
+    shop.migrate("SRC/shop DST --start-over")?
+        .prints("In sync")
+        .await?
+        .stop(Signal::SIGKILL)
+        .await?;
     shop.same("users").await?;
 
     shop.target.execute(&["DROP DATABASE shop", "DROP DATABASE dm_meta"]).await?;

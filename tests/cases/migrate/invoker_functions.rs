@@ -1,5 +1,6 @@
-//! A user of one MariaDB database plants a function that copies another account's password hash whenever somebody else
-//! opens a view. It does not run with DM's account, unless the operator accepts that.
+//! A user of one MariaDB database plants a function that copies another account's password hash
+//! whenever somebody else opens a view. It does not run with DM's account, unless the operator
+//! accepts that.
 
 use anyhow::{Context, Result, ensure};
 use dm_model::error::Coded;
@@ -35,7 +36,10 @@ async fn run_as(user: &str, server: &Server, statements: &[&str]) -> Result<()> 
 
 async fn attacked_shop() -> Result<Shop> {
     let shop = Shop::start().await?;
-    tokio::try_join!(shop.source.execute_as_root(&ACCOUNTS), shop.target.execute_as_root(&ACCOUNTS))?;
+    tokio::try_join!(
+        shop.source.execute_as_root(&ACCOUNTS),
+        shop.target.execute_as_root(&ACCOUNTS)
+    )?;
     run_as("app", &shop.source, &ATTACK).await?;
     Ok(shop)
 }
@@ -57,8 +61,14 @@ async fn the_printed_grants_move_the_function_and_its_view_without_running_it() 
     let mut app = Conn::new(shop.target.opts_as("app", "")).await?;
     // With the stub's NULL as the escape character, the result would be 0.
     ensure!(app.query_first::<u8, _>("SELECT n FROM shop.bait").await? == Some(1));
-    run_as("mover", &shop.target, &["SELECT * FROM information_schema.tables WHERE table_schema = 'shop'"]).await?;
-    let kept = "SELECT COUNT(*) FROM mysql.procs_priv WHERE user = 'mover' AND FIND_IN_SET('Execute', proc_priv)";
+    run_as(
+        "mover",
+        &shop.target,
+        &["SELECT * FROM information_schema.tables WHERE table_schema = 'shop'"],
+    )
+    .await?;
+    let kept = "SELECT COUNT(*) FROM mysql.procs_priv WHERE user = 'mover' \
+                AND FIND_IN_SET('Execute', proc_priv)";
     ensure!(shop.target.number(kept).await? == 0);
     ensure!(n_stolen(&shop.source).await? == 0 && n_stolen(&shop.target).await? == 0);
     Ok(())
@@ -73,10 +83,17 @@ async fn root_is_refused_until_the_risk_is_accepted() -> Result<()> {
 
     let accepted = "mysql://root@SRC/shop?accept-invoker-functions=true mysql://root@DST";
     let _run = shop.migrate(accepted)?.prints("In sync").await?;
-    ensure!(n_stolen(&shop.source).await? > 0, "the attack no longer works, so these tests prove nothing");
+    ensure!(
+        n_stolen(&shop.source).await? > 0,
+        "the attack no longer works, so these tests prove nothing"
+    );
 
     // The target's account has EXECUTE too, and nobody has accepted that.
-    let report = shop.dmctl().json(&["cutover", "shop", "--accounts", "app", "--dry-run"]).await?.to_string();
+    let report = shop
+        .dmctl()
+        .json(&["cutover", "shop", "--accounts", "app", "--dry-run"])
+        .await?
+        .to_string();
     ensure!(report.contains("it has SQL SECURITY INVOKER"), "{report}");
     Ok(())
 }
@@ -94,7 +111,8 @@ async fn every_way_to_alter_the_function_is_found_or_reported_as_unknown() -> Re
     server.execute_as_root(&setup).await?;
     let root = server.config_as("root", "");
     let blind = server.config_as("blind", "");
-    let error = Inspector::connect(&blind).await.err().context("an account that cannot read the grants")?;
+    let error =
+        Inspector::connect(&blind).await.err().context("an account that cannot read the grants")?;
     ensure!(error.code().number == 61371, "{error}");
     for (privilege, holder) in [
         ("ALTER ROUTINE ON *.*", "app"),
@@ -126,10 +144,15 @@ async fn an_execute_that_show_grants_omits_is_found() -> Result<()> {
     ];
     server.execute_as_root(&setup).await?;
     let mover = server.config_as("mover", "");
-    for (level, holder) in [("shop.*", "mover@'%'"), ("FUNCTION shop.f", "mover@'%'"), ("shop.*", "''@'%'")] {
+    for (level, holder) in
+        [("shop.*", "mover@'%'"), ("FUNCTION shop.f", "mover@'%'"), ("shop.*", "''@'%'")]
+    {
         server.execute_as_root(&[&format!("GRANT EXECUTE ON {level} TO {holder}")]).await?;
         run_as("mover", &server, &["DO shop.f()"]).await?;
-        let error = Inspector::connect(&mover).await.err().with_context(|| format!("{level} of {holder}"))?;
+        let error = Inspector::connect(&mover)
+            .await
+            .err()
+            .with_context(|| format!("{level} of {holder}"))?;
         ensure!(error.code().number == 61370, "{error}");
         server.execute_as_root(&[&format!("REVOKE EXECUTE ON {level} FROM {holder}")]).await?;
     }

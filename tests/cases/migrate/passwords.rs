@@ -33,13 +33,18 @@ async fn passwords_stay_secret_and_may_change() -> Result<()> {
         shop.replicates().await?;
         let mut texts = vec![
             run.output(),
-            shop.migrate_with(&format!("{line} --print-config"), &env)?.exits(0, "target-database:")?,
+            shop.migrate_with(&format!("{line} --print-config"), &env)?
+                .exits(0, "target-database:")?,
             shop.dmctl().ok(&["config", "task", "shop"]).await?.to_string(),
             shop.dmctl().ok(&["config", "source", "shop-1"]).await?.to_string(),
             fs::read_to_string(state.join("dm-master.log"))?,
             fs::read_to_string(state.join("dm-worker.log"))?,
         ];
-        texts.extend(run.children()?.into_iter().flat_map(|pid| ["cmdline", "environ"].map(|it| proc_file(pid, it))));
+        texts.extend(
+            run.children()?
+                .into_iter()
+                .flat_map(|pid| ["cmdline", "environ"].map(|it| proc_file(pid, it))),
+        );
         let leak = texts.iter().position(|text| text.is_empty() || text.contains("s3cret"));
         ensure!(leak.is_none(), "text {leak:?} is empty or has the password");
         run.stop(Signal::SIGINT).await?;
@@ -67,7 +72,10 @@ async fn a_terminal_gets_a_prompt_and_progress_bars() -> Result<()> {
         .spawn()?;
     let mut keyboard = terminal.stdin.take().context("standard input")?;
     let shows = async |text: &str| {
-        wait::until(text, LIMIT, || async { Ok(fs::read_to_string(&screen)?.contains(text).then_some(())) }).await
+        wait::until(text, LIMIT, || async {
+            Ok(fs::read_to_string(&screen)?.contains(text).then_some(()))
+        })
+        .await
     };
     shows("Password for app@").await?;
     let tty = fs::read_to_string(shop.folder().join("tty"))?;

@@ -24,7 +24,8 @@ use crate::migrate::fixture::{LIMIT, Run, Shop};
 fn printed_command(run: &Run, part: &str, port: u16) -> Result<Vec<String>> {
     let output = run.output().replace(":6033 ", &format!(":{port} "));
     let mut commands = output.lines().filter_map(|line| line.trim().strip_prefix("dm-proxy "));
-    let command = commands.find(|command| command.contains(part)).with_context(|| output.clone())?;
+    let command =
+        commands.find(|command| command.contains(part)).with_context(|| output.clone())?;
     Ok(command.split(' ').map(str::to_owned).collect())
 }
 
@@ -37,7 +38,8 @@ async fn the_printed_proxy_outlives_dmctl_and_moves_a_session() -> Result<()> {
     let args = printed_command(&run, "--token-file /", port)?;
     let proxy = Process::start(shop.folder(), "proxy", "dm-proxy", &args, &[])?;
     let opts = OptsBuilder::from_opts(shop.source.opts_as("shop_app", "")).tcp_port(port);
-    let login = wait::until("a login", LIMIT, || async { Ok(Some(Conn::new(opts.clone()).await?)) });
+    let login =
+        wait::until("a login", LIMIT, || async { Ok(Some(Conn::new(opts.clone()).await?)) });
     let mut conn = login.await.with_context(|| proxy.log_tail(20))?;
 
     let file = shop.folder().join("dm/migrate/shop/proxy-token");
@@ -56,8 +58,10 @@ async fn the_printed_proxy_outlives_dmctl_and_moves_a_session() -> Result<()> {
 
 #[tokio::test]
 async fn the_printed_proxy_of_another_host_can_move_a_session_to_mysql() -> Result<()> {
-    let shop = Shop::start_with(ServerKind::MariaDb, ServerKind::MySql, ServerOptions::default()).await?;
-    let account = ["CREATE USER web IDENTIFIED BY 'secret'", "GRANT SELECT, INSERT ON shop.* TO web"];
+    let shop =
+        Shop::start_with(ServerKind::MariaDb, ServerKind::MySql, ServerOptions::default()).await?;
+    let account =
+        ["CREATE USER web IDENTIFIED BY 'secret'", "GRANT SELECT, INSERT ON shop.* TO web"];
     tokio::try_join!(shop.source.execute_as_root(&account), shop.target.execute_as_root(&account))?;
     let port = free_port()?;
     let addr = format!("127.0.0.1:{}", free_port()?);
@@ -75,20 +79,36 @@ async fn the_printed_proxy_of_another_host_can_move_a_session_to_mysql() -> Resu
         Ok(listed.to_string().contains("forwarding").then_some(()))
     };
     wait::until("the proxy", LIMIT, is_forwarding).await.with_context(|| proxy.log_tail(20))?;
-    let dry_run = || async { anyhow::Ok(shop.dmctl().json(&["cutover", "shop", "--dry-run"]).await?.to_string()) };
+    let dry_run = || async {
+        anyhow::Ok(shop.dmctl().json(&["cutover", "shop", "--dry-run"]).await?.to_string())
+    };
     let report = dry_run().await?;
     ensure!(report.contains("no client is connected through dm-proxy"), "{report}");
 
     // The port refuses the API even to the admin.
     let fingerprint = args.iter().find_map(|arg| arg.parse().ok()).context("no fingerprint")?;
-    let dialer = Dialer::new(ChannelLimits { connect: LIMIT, keepalive: LIMIT }, Some(Tls::pinned_client(fingerprint)));
-    let admin = Bearer::new(fs::read_to_string(shop.folder().join(format!("dm/tokens/{}", shop.port)))?.trim());
+    let dialer = Dialer::new(
+        ChannelLimits { connect: LIMIT, keepalive: LIMIT },
+        Some(Tls::pinned_client(fingerprint)),
+    );
+    let admin = Bearer::new(
+        fs::read_to_string(shop.folder().join(format!("dm/tokens/{}", shop.port)))?.trim(),
+    );
     let mut master = MasterClient::with_interceptor(dialer.connect(&addr).await?, admin);
-    let refusal = master.list_member(ListMemberRequest::default()).await.err().context("the API is exposed")?;
-    ensure!(refusal.code() == tonic::Code::Unimplemented || refusal.message().contains("404"), "{refusal}");
+    let refusal = master
+        .list_member(ListMemberRequest::default())
+        .await
+        .err()
+        .context("the API is exposed")?;
+    ensure!(
+        refusal.code() == tonic::Code::Unimplemented || refusal.message().contains("404"),
+        "{refusal}"
+    );
 
     // Neither a new password nor a new run of dmctl needs a restart of the proxy.
-    let mut conn = Conn::new(OptsBuilder::from_opts(shop.source.opts_as("web", "secret")).tcp_port(port)).await?;
+    let mut conn =
+        Conn::new(OptsBuilder::from_opts(shop.source.opts_as("web", "secret")).tcp_port(port))
+            .await?;
     fs::write(host.path().join("proxy-passwords"), "web:secret")?;
     run.stop(Signal::SIGINT).await?;
     let run = shop.migrate(&line)?.prints("The target lacks mysql_native_password").await?;
@@ -113,7 +133,13 @@ async fn no_proxy_forwards_to_a_replica() -> Result<()> {
         "--task=shop".to_owned(),
         format!("--listen={}", free_port()?),
     ];
-    let mut proxy = Process::start(shop.folder(), "proxy", "dm-proxy", &args, &[("DM_PROXY_TOKEN".to_owned(), token)])?;
+    let mut proxy = Process::start(
+        shop.folder(),
+        "proxy",
+        "dm-proxy",
+        &args,
+        &[("DM_PROXY_TOKEN".to_owned(), token)],
+    )?;
     let code = proxy.wait_exit(LIMIT)?;
     let log = proxy.log_tail(20);
     ensure!(code == Some(1) && log.contains("is a replica"), "{log}");

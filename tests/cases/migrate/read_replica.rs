@@ -22,7 +22,8 @@ async fn start(kind: ServerKind) -> Result<(Shop, Server, String)> {
 
 /// The statements in the general log that lock, open a snapshot or read the tables of `shop`.
 async fn reads(server: &Server) -> Result<Vec<String>> {
-    let mut all: Vec<String> = server.root().await?.query("SELECT argument FROM mysql.general_log").await?;
+    let mut all: Vec<String> =
+        server.root().await?.query("SELECT argument FROM mysql.general_log").await?;
     let patterns = ["FLUSH TABLES", "LOCK TABLES", "CONSISTENT SNAPSHOT", "FROM `shop`."];
     all.retain(|sql| patterns.iter().any(|it| sql.contains(it)) && !sql.starts_with("SHOW"));
     Ok(all)
@@ -40,41 +41,54 @@ async fn shows(shop: &Shop, command: &[&str], text: &str) -> Result<()> {
 async fn the_primary_is_neither_scanned_nor_locked(kind: ServerKind) -> Result<()> {
     let (shop, replica, line) = start(kind).await?;
     // Large enough for a scan of its own.
-    let mut statements = vec!["CREATE TABLE shop.big (id INT AUTO_INCREMENT PRIMARY KEY) SELECT NULL AS id"];
+    let mut statements =
+        vec!["CREATE TABLE shop.big (id INT AUTO_INCREMENT PRIMARY KEY) SELECT NULL AS id"];
     statements.extend(["INSERT INTO shop.big SELECT NULL FROM shop.big"; 12]);
     shop.source.execute(&statements).await?;
     for server in [&shop.source, &replica] {
-        server.execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"]).await?;
+        server
+            .execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"])
+            .await?;
     }
     let validated = "Validated    3 of 3 tables, no differences";
     let _run = shop.migrate(&format!("{line},validate"))?.prints(validated).await?;
     let of_primary = reads(&shop.source).await?;
     let of_replica = reads(&replica).await?;
     ensure!(of_primary.is_empty(), "{of_primary:#?}");
-    ensure!(["CONSISTENT SNAPSHOT", "`big`"].iter().all(|it| of_replica.concat().contains(it)), "{of_replica:#?}");
+    ensure!(
+        ["CONSISTENT SNAPSHOT", "`big`"].iter().all(|it| of_replica.concat().contains(it)),
+        "{of_replica:#?}"
+    );
     shop.same("big").await?;
     let report = shop.dmctl().json(&["validation", "report", "shop"]).await?;
     ensure!(
-        report["sources"][0]["scanned"] == serde_json::json!([format!("127.0.0.1:{}", replica.port())]),
+        report["sources"][0]["scanned"]
+            == serde_json::json!([format!("127.0.0.1:{}", replica.port())]),
         "{report}"
     );
 
     // Only the primary decides what a difference is, and what a repair writes.
-    replica.execute_as_root(&["SET sql_log_bin = 0", "UPDATE shop.users SET name = 'drifted'"]).await?;
+    replica
+        .execute_as_root(&["SET sql_log_bin = 0", "UPDATE shop.users SET name = 'drifted'"])
+        .await?;
     shop.target.execute(&["UPDATE shop.users SET name = 'damaged' WHERE id = 2"]).await?;
-    shows(&shop, &["validation", "report", "shop", "--output=table"], "Row differences: 1 open").await?;
+    shows(&shop, &["validation", "report", "shop", "--output=table"], "Row differences: 1 open")
+        .await?;
     let repair = shop.dmctl().run(&["validation", "repair", "shop", "--all"]).await?;
     ensure!(repair.code == Some(0), "{}{}", repair.stdout, repair.stderr);
     shop.same("users").await?;
 
     // The last changes of a cutover need no replica.
     shop.add_application().await?;
-    shows(&shop, &["validation", "report", "shop", "--output=table"], "No difference is open").await?;
+    shows(&shop, &["validation", "report", "shop", "--output=table"], "No difference is open")
+        .await?;
     replica.execute(&["STOP REPLICA"]).await?;
     shop.replicates().await?;
     shows(&shop, &["validation", "status", "shop"], "its replication is stopped").await?;
-    let cutover =
-        shop.dmctl().run(&["cutover", "shop", "--no-reverse", "--accept-items=settings", "--output=table"]).await?;
+    let cutover = shop
+        .dmctl()
+        .run(&["cutover", "shop", "--no-reverse", "--accept-items=settings", "--output=table"])
+        .await?;
     ensure!(cutover.code == Some(0), "{}", cutover.stdout);
     Ok(())
 }
@@ -132,10 +146,12 @@ async fn start_task(shop: &Shop, name: &str, keys: &str) -> Result<()> {
     let dir = shop.folder().join("dump");
     let port = shop.target.port();
     let task = format!(
-        "name: {name}\n{keys}\ntarget-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
+        "name: {name}\n{keys}\n\
+         target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
          mysql-instances: [{{source-id: shop-1, block-allow-list: b, loader: {{dir: {dir:?}}}, \
          mydumper: {{threads: 2, rows: 500, max-view-age: 500ms}}}}]\n\
-         block-allow-list: {{b: {{do-dbs: [shop], do-tables: [{{db-name: shop, tbl-name: big}}]}}}}\n"
+         block-allow-list: {{b: {{do-dbs: [shop], do-tables: [{{db-name: shop, \
+         tbl-name: big}}]}}}}\n"
     );
     std::fs::write(&file, task)?;
     let started = shop.dmctl().json(&["start-task", &file.to_string_lossy()]).await?;
@@ -143,11 +159,15 @@ async fn start_task(shop: &Shop, name: &str, keys: &str) -> Result<()> {
     Ok(())
 }
 
-/// Each transaction inserts into all parts of the table, so a view at a wrong position loses or repeats rows.
+/// Each transaction inserts into all parts of the table, so a view at a wrong position loses or
+/// repeats rows.
 async fn rounds_and_dumps_read_the_replica(kind: ServerKind) -> Result<()> {
     let (shop, replica, line) = start(kind).await?;
     let insert = |ids: &mut dyn Iterator<Item = u32>| {
-        format!("INSERT INTO shop.big VALUES {}", Vec::from_iter(ids.map(|id| format!("({id})"))).join(","))
+        format!(
+            "INSERT INTO shop.big VALUES {}",
+            Vec::from_iter(ids.map(|id| format!("({id})"))).join(",")
+        )
     };
     let rows = insert(&mut (0..40_000).step_by(2));
     shop.source.execute(&["CREATE TABLE shop.big (id INT PRIMARY KEY)", &rows]).await?;
@@ -159,7 +179,8 @@ async fn rounds_and_dumps_read_the_replica(kind: ServerKind) -> Result<()> {
         conn.query_drop(insert(&mut (first..40_000).step_by(4_000)) + "; DO SLEEP(0.005)").await?;
     }
     shop.same("big").await?;
-    let sql = "SELECT COUNT(DISTINCT thread_id) FROM mysql.general_log WHERE argument LIKE 'START%SNAPSHOT'";
+    let sql = "SELECT COUNT(DISTINCT thread_id) FROM mysql.general_log \
+               WHERE argument LIKE 'START%SNAPSHOT'";
     let n_readers: Option<u64> = replica.root().await?.query_first(sql).await?;
     ensure!(n_readers > Some(4), "fewer than three views: {n_readers:?} readers");
 
@@ -187,9 +208,16 @@ async fn rounds_and_dumps_read_a_mysql_replica() -> Result<()> {
 async fn unsuitable_replicas_are_refused(kind: ServerKind, settings: [[&str; 3]; 2]) -> Result<()> {
     let (shop, replica, line) = start(kind).await?;
     shop.refuses("SRC/shop DST --read-replica nowhere", "takes HOST:PORT")?;
-    shop.refuses(&format!("SRC/shop DST --read-replica 127.0.0.1:{}", shop.source.port()), "the primary itself")?;
+    shop.refuses(
+        &format!("SRC/shop DST --read-replica 127.0.0.1:{}", shop.source.port()),
+        "the primary itself",
+    )?;
     let hide = "SET sql_log_bin = 0; RENAME TABLE shop.log TO shop.hidden";
-    let missing = [hide, "SET sql_log_bin = 0; RENAME TABLE shop.hidden TO shop.log", "it lacks `shop`.`log`"];
+    let missing = [
+        hide,
+        "SET sql_log_bin = 0; RENAME TABLE shop.hidden TO shop.log",
+        "it lacks `shop`.`log`",
+    ];
     for [change, undo, reason] in settings.into_iter().chain([missing]) {
         replica.execute_as_root(&["STOP REPLICA", change, "START REPLICA"]).await?;
         ensure!(shop.refuses(&line, reason)?.contains("the precheck has failed"));
@@ -209,8 +237,16 @@ async fn unsuitable_replicas_are_refused(kind: ServerKind, settings: [[&str; 3];
 
 #[tokio::test]
 async fn unsuitable_mariadb_replicas_are_refused() -> Result<()> {
-    let filter = ["SET GLOBAL replicate_ignore_db = 'x'", "SET GLOBAL replicate_ignore_db = ''", "Replicate_Ignore_DB"];
-    let delay = ["CHANGE MASTER TO MASTER_DELAY = 9", "CHANGE MASTER TO MASTER_DELAY = 0", "delayed by 9 s"];
+    let filter = [
+        "SET GLOBAL replicate_ignore_db = 'x'",
+        "SET GLOBAL replicate_ignore_db = ''",
+        "Replicate_Ignore_DB",
+    ];
+    let delay = [
+        "CHANGE MASTER TO MASTER_DELAY = 9",
+        "CHANGE MASTER TO MASTER_DELAY = 0",
+        "delayed by 9 s",
+    ];
     unsuitable_replicas_are_refused(ServerKind::MariaDb, [filter, delay]).await
 }
 

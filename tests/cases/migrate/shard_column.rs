@@ -6,13 +6,14 @@ use nix::sys::signal::Signal;
 
 use crate::migrate::fixture::{LIMIT, Shop};
 
-const TABLES: &str = "CREATE TABLE users (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(9) UNIQUE, n INT);\
-    CREATE TABLE orders (id INT PRIMARY KEY, u INT, v INT, \
-      CONSTRAINT buyer FOREIGN KEY (u) REFERENCES users (id) ON DELETE CASCADE, \
-      CONSTRAINT seller FOREIGN KEY (v) REFERENCES users (id) ON DELETE SET NULL);\
-    CREATE TABLE log_1 (id INT PRIMARY KEY); CREATE TABLE log_2 LIKE log_1;\
-    INSERT INTO users VALUES (1, 'Ada', 1), (2, 'Grace', 2); INSERT INTO orders VALUES (1, 1, 2), (2, 2, 1);\
-    INSERT INTO log_1 VALUES (1); INSERT INTO log_2 VALUES (1)";
+const TABLES: &str = "CREATE TABLE users (id INT AUTO_INCREMENT PRIMARY KEY, \
+                      name VARCHAR(9) UNIQUE, n INT);CREATE TABLE orders (id INT PRIMARY KEY, \
+                      u INT, v INT, CONSTRAINT buyer FOREIGN KEY (u) REFERENCES users (id) \
+                      ON DELETE CASCADE, CONSTRAINT seller FOREIGN KEY (v) REFERENCES users (id) \
+                      ON DELETE SET NULL);CREATE TABLE log_1 (id INT PRIMARY KEY); \
+                      CREATE TABLE log_2 LIKE log_1;INSERT INTO users \
+                      VALUES (1, 'Ada', 1), (2, 'Grace', 2); INSERT INTO orders VALUES (1, 1, 2), \
+                      (2, 2, 1);INSERT INTO log_1 VALUES (1); INSERT INTO log_2 VALUES (1)";
 
 async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     let shop = Shop::start_with(ServerKind::MariaDb, target, ServerOptions::default()).await?;
@@ -27,7 +28,8 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     };
     let has = async |table: &str, columns: &str, expected: &str| {
         let sql = format!(
-            "SELECT IFNULL(GROUP_CONCAT(CONCAT_WS(' ', shard, {columns}) ORDER BY shard, id), '') FROM m.{table}"
+            "SELECT IFNULL(GROUP_CONCAT(CONCAT_WS(' ', shard, {columns}) ORDER BY shard, id), '') \
+             FROM m.{table}"
         );
         let compare = || async {
             let rows = shop.target.text(&sql).await?;
@@ -35,7 +37,11 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
             Ok(Some(()))
         };
         let outcome = wait::until(expected, LIMIT, compare).await;
-        ensure!(outcome.is_ok(), "{outcome:?}\n{}", shop.dmctl().json(&["query-status", "m"]).await?);
+        ensure!(
+            outcome.is_ok(),
+            "{outcome:?}\n{}",
+            shop.dmctl().json(&["query-status", "m"]).await?
+        );
         anyhow::Ok(())
     };
     on(0..2, TABLES).await?;
@@ -43,7 +49,8 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     on(0..2, "CREATE TABLE tags (id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id").await?;
     let refusal = shop.refuses(&line, "`id` of `m`.`tags`")?;
     ensure!(
-        refusal.contains("`id` of `m`.`users`") && refusal.matches("--shard-column shard` (wizard").count() == 1,
+        refusal.contains("`id` of `m`.`users`")
+            && refusal.matches("--shard-column shard` (wizard").count() == 1,
         "{refusal}"
     );
     let line = format!("{line} --shard-column shard");
@@ -51,14 +58,27 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     shop.refuses(&line, "without the shard column")?;
     shop.target.execute(&["DROP DATABASE m"]).await?;
     let run = shop.migrate(&line)?.prints("In sync").await?.prints("no differences").await?;
-    ensure!(run.output().contains("(v) is left out") && !run.output().contains("--shard-column"), "{}", run.output());
+    ensure!(
+        run.output().contains("(v) is left out") && !run.output().contains("--shard-column"),
+        "{}",
+        run.output()
+    );
 
     // A new shard joins. Cascades and TRUNCATE reach only the rows of their own shard.
     on(2..3, TABLES).await?;
     on(0..1, "DELETE FROM users WHERE id = 1; TRUNCATE log_1; UPDATE log_2 SET id = 2").await?;
     has("orders", "id, v", "m-1:s_1 2,m-2:s_1 1 2,m-2:s_1 2 1,m-2:s_2 1 2,m-2:s_2 2 1").await?;
-    has("log", "id", "m-1:s_1.log_2 2,m-2:s_1.log_1 1,m-2:s_1.log_2 1,m-2:s_2.log_1 1,m-2:s_2.log_2 1").await?;
-    on(0..1, "RENAME TABLE log_2 TO log_9, log_1 TO log_2, log_9 TO log_3; UPDATE log_3 SET id = 3").await?;
+    has(
+        "log",
+        "id",
+        "m-1:s_1.log_2 2,m-2:s_1.log_1 1,m-2:s_1.log_2 1,m-2:s_2.log_1 1,m-2:s_2.log_2 1",
+    )
+    .await?;
+    on(
+        0..1,
+        "RENAME TABLE log_2 TO log_9, log_1 TO log_2, log_9 TO log_3; UPDATE log_3 SET id = 3",
+    )
+    .await?;
     has("log WHERE shard LIKE 'm-1%'", "id", "m-1:s_1.log_3 3").await?;
 
     for ddl in [
@@ -78,14 +98,24 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     shop.dmctl().ok(&["table", "copy", "m", "s_2.log_1"]).await?;
     has("log WHERE shard LIKE '%log_1'", "id", "m-2:s_1.log_1 1,m-2:s_2.log_1 1").await?;
 
-    let words = ["cutover", "m", "--block=external", "--quiet-time=200ms", "--recompare", "--accept-items=settings"];
+    let words = [
+        "cutover",
+        "m",
+        "--block=external",
+        "--quiet-time=200ms",
+        "--recompare",
+        "--accept-items=settings",
+    ];
     let ready = || async {
         let report = shop.dmctl().run(&[&words[..], &["--dry-run"]].concat()).await?;
         ensure!(report.code == Some(0), "{}", report.stdout);
         Ok(Some(report.stdout))
     };
     let checklist = wait::until("a ready checklist", LIMIT, ready).await?;
-    ensure!(checklist.contains("unique only together with `shard`") && !checklist.contains("61526"), "{checklist}");
+    ensure!(
+        checklist.contains("unique only together with `shard`") && !checklist.contains("61526"),
+        "{checklist}"
+    );
 
     // A dropped shard's rows stay, until the operator follows the checklist's advice.
     on(2..3, "DROP TABLE log_2").await?;
@@ -93,7 +123,10 @@ async fn colliding_shards_are_merged(target: impl Into<Version>) -> Result<()> {
     let statement = checklist.find("DELETE FROM").and_then(|at| checklist[at..].split(';').next());
     shop.target.execute(&[statement.with_context(|| checklist.clone())?]).await?;
     let refusal = shop.dmctl().run(&[&words[..], &["--dry-run"]].concat()).await?.stdout;
-    ensure!(refusal.contains("tables differ: `m`.`log`") && !refusal.contains("61526"), "{refusal}");
+    ensure!(
+        refusal.contains("tables differ: `m`.`log`") && !refusal.contains("61526"),
+        "{refusal}"
+    );
     shop.dmctl().ok(&["validation", "repair", "m", "--all"]).await?;
     has("log WHERE shard LIKE '%s_2%'", "id", "m-2:s_2.log_1 1").await?;
     wait::until("a ready checklist", LIMIT, ready).await?;

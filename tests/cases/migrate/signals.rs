@@ -1,4 +1,5 @@
-//! What a signal or a closed terminal does to a cutover, and how a cutover names the transaction that holds it up.
+//! What a signal or a closed terminal does to a cutover, and how a cutover names the transaction
+//! that holds it up.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{process::Process, wait};
@@ -13,10 +14,14 @@ use crate::migrate::{
 
 /// The tests themselves may run under `nohup`.
 const PLAIN: &[&str] = &["env", "--default-signal=HUP"];
-/// Runs a program in a terminal of its own. Killing the wrapper closes that terminal: the kernel sends SIGHUP, and every
-/// later write fails with EIO.
-const TERMINAL: &[&str] =
-    &["bash", "-c", r#"SHELL=/bin/sh exec script -qfc "exec env --default-signal=HUP ${*@Q}" /dev/null"#, "terminal"];
+/// Runs a program in a terminal of its own. Killing the wrapper closes that terminal: the kernel
+/// sends SIGHUP, and every later write fails with EIO.
+const TERMINAL: &[&str] = &[
+    "bash",
+    "-c",
+    r#"SHELL=/bin/sh exec script -qfc "exec env --default-signal=HUP ${*@Q}" /dev/null"#,
+    "terminal",
+];
 
 async fn start() -> Result<Shop> {
     let shop = Shop::start().await?;
@@ -42,13 +47,19 @@ async fn reaches(shop: &Shop, stage: &str) -> Result<Value> {
 async fn close(mut terminal: Run) -> Result<()> {
     let dmctl = *terminal.children()?.first().context("find dmctl")?;
     terminal.0.kill()?;
-    wait::until("the exit of dmctl", LIMIT, || async { Ok(proc_file(dmctl, "cmdline").is_empty().then_some(())) }).await
+    wait::until("the exit of dmctl", LIMIT, || async {
+        Ok(proc_file(dmctl, "cmdline").is_empty().then_some(()))
+    })
+    .await
 }
 
 async fn is_cancelled(shop: &Shop, mut cutover: Process, locker: Conn) -> Result<()> {
     let code = cutover.wait_exit(LIMIT)?;
     let output = cutover.log_tail(usize::MAX);
-    ensure!(code == Some(1) && output.contains("was cancelled") && !is_blocked(shop).await?, "{code:?}: {output}");
+    ensure!(
+        code == Some(1) && output.contains("was cancelled") && !is_blocked(shop).await?,
+        "{code:?}: {output}"
+    );
     Ok(locker.disconnect().await?)
 }
 
@@ -57,7 +68,8 @@ async fn migrate_undoes_the_cutover_at_a_sighup_and_when_its_terminal_is_closed(
     let shop = start().await?;
     let run = migrate(&shop, PLAIN).await?;
     let (cutover, locker) = stalls_in_the_outage(&shop, PLAIN).await?;
-    // A shell repeats the terminal's signal, and systemd adds a SIGTERM. Neither may cut the undo short.
+    // A shell repeats the terminal's signal, and systemd adds a SIGTERM. Neither may cut the undo
+    // short.
     for signal in [Signal::SIGHUP, Signal::SIGHUP, Signal::SIGTERM] {
         run.0.signal(signal)?;
     }
@@ -83,7 +95,8 @@ async fn a_sighup_or_a_closed_terminal_undoes_the_cutover_and_sigkill_does_not()
     cutover.signal(Signal::SIGHUP)?;
     is_cancelled(&shop, cutover, locker).await?;
 
-    // Only a dmctl that survives its failing writes asks for the abort, and runs the resume command.
+    // Only a dmctl that survives its failing writes asks for the abort, and runs the resume
+    // command.
     let (terminal, locker) = stalls_in_the_outage(&shop, TERMINAL).await?;
     close(Run(terminal)).await?;
     let status = reaches(&shop, "Undone").await?;
@@ -110,28 +123,41 @@ async fn an_idle_transaction_is_named_and_a_success_takes_twenty_lines_at_most()
     // The validator must meet the committed change only when the row is locked again.
     shop.dmctl().ok(&["pause-task", "shop"]).await?;
     let mut idle = Conn::new(shop.source.opts_as("shop_app", "")).await?;
-    let id: u64 = idle.query_first("SELECT CONNECTION_ID()").await?.context("read the connection's ID")?;
+    let id: u64 =
+        idle.query_first("SELECT CONNECTION_ID()").await?.context("read the connection's ID")?;
     let update = "UPDATE shop.users SET name = CONCAT(name, '!') WHERE id = 1";
     idle.query_drop(format!("{update}; BEGIN; {update}")).await?;
     shop.dmctl().ok(&["resume-task", "shop"]).await?;
     shop.same("users").await?;
 
-    let [source, target] = [&shop.source, &shop.target].map(|server| format!("127.0.0.1:{}/shop", server.port()));
+    let [source, target] =
+        [&shop.source, &shop.target].map(|server| format!("127.0.0.1:{}/shop", server.port()));
     let line = |verb: &str| {
         let commands = "--pause-command=true --switch-command=true --resume-command=true";
-        format!("--master-addr=:{} {verb} shop --output=table --max-downtime=2m {commands}", shop.port)
+        format!(
+            "--master-addr=:{} {verb} shop --output=table --max-downtime=2m {commands}",
+            shop.port
+        )
     };
     let cutover = Run(shop.dmctl_under(PLAIN, &line("cutover"), &[])?);
-    let cutover = cutover.prints(&format!("open transactions in {source}: connection {id} of shop_app")).await?;
+    let cutover = cutover
+        .prints(&format!("open transactions in {source}: connection {id} of shop_app"))
+        .await?;
     idle.query_drop("ROLLBACK").await?;
     let output = cutover.exits(0, &format!("the primary is now {target}"))?;
-    ensure!(output.contains(&format!("from {source} to {target}")) && is_short(&output), "{output}");
+    ensure!(
+        output.contains(&format!("from {source} to {target}")) && is_short(&output),
+        "{output}"
+    );
 
     let status = shop.dmctl().run(&["query-status", "shop-back", "--output=table"]).await?;
     ensure!(status.stdout.contains("dm-target-of-shop"), "{status:?}");
-    let output =
-        Run(shop.dmctl_under(PLAIN, &line("rollback"), &[])?).exits(0, &format!("the primary is now {source}"))?;
-    ensure!(output.contains(&format!("from {target} to {source}")) && is_short(&output), "{output}");
+    let output = Run(shop.dmctl_under(PLAIN, &line("rollback"), &[])?)
+        .exits(0, &format!("the primary is now {source}"))?;
+    ensure!(
+        output.contains(&format!("from {target} to {source}")) && is_short(&output),
+        "{output}"
+    );
     Ok(())
 }
 

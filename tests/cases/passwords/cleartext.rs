@@ -19,7 +19,8 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
     let shop = Shop::start(&token).await?;
     let mut gateway = TokenGateway::start(shop.folder.path(), shop.pair.source.port()).await?;
     let verified = TlsConfig { ca_pem: Some(fs::read(&gateway.ca)?), ..TlsConfig::default() };
-    let named = |name: &str| TlsConfig { cert_allowed_cn: vec![name.to_owned()], ..verified.clone() };
+    let named =
+        |name: &str| TlsConfig { cert_allowed_cn: vec![name.to_owned()], ..verified.clone() };
     let stranger = Some(fs::read(Authority::create(shop.folder.path(), "stranger")?.ca())?);
     let cases = [
         (false, None, Some(61363)),
@@ -31,8 +32,11 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
         (true, Some(named("gateway")), None),
         (true, Some(verified.clone()), None),
     ];
-    // After the first successful login the client library takes over, so the second round tests that.
-    for (idx, (enable_cleartext_plugin, tls, expected)) in cases.iter().chain(&cases).cloned().enumerate() {
+    // After the first successful login the client library takes over, so the second round tests
+    // that.
+    for (idx, (enable_cleartext_plugin, tls, expected)) in
+        cases.iter().chain(&cases).cloned().enumerate()
+    {
         let account = shop.pair.source.config_as("app", &token);
         let config = DbConfig { port: gateway.port, enable_cleartext_plugin, tls, ..account };
         let connector = Connector::new(&config, Purpose::Check);
@@ -42,7 +46,10 @@ async fn a_token_is_sent_only_on_request_to_a_verified_server() -> Result<()> {
         let answers = gateway.answers();
         match expected {
             Some(_) => ensure!(!answers.concat().contains("s3cret"), "case {idx}"),
-            None => ensure!(answers.len() >= 2 && answers.iter().all(|it| *it == format!("{token}\0")), "case {idx}"),
+            None => ensure!(
+                answers.len() >= 2 && answers.iter().all(|it| *it == format!("{token}\0")),
+                "case {idx}"
+            ),
         }
     }
     Ok(())

@@ -33,7 +33,10 @@ async fn start_cluster(shop: &Shop) -> Result<Cluster> {
 
 async fn post(cluster: &Cluster, path: &str, body: Value) -> Result<Value> {
     let url = format!("http://{}/api/v1/{path}", cluster.master_addr("master1")?);
-    let output = Command::new("curl").args(["-s", "--noproxy", "*", "-d", &body.to_string(), &url]).output().await?;
+    let output = Command::new("curl")
+        .args(["-s", "--noproxy", "*", "-d", &body.to_string(), &url])
+        .output()
+        .await?;
     Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
 }
 
@@ -42,11 +45,18 @@ async fn a_task_survives_a_rotation_in_which_the_file_is_late() -> Result<()> {
     let shop = Shop::start("s3cret").await?;
     let cluster = start_cluster(&shop).await?;
     let dmctl = cluster.dmctl();
-    let login = |port| format!("{{host: 127.0.0.1, port: {port}, user: app, password-file: {}}}", shop.password_file());
-    let source = shop.write("source.yaml", &config_text::source("s1", &login(shop.pair.source.port()), true))?;
+    let login = |port| {
+        format!(
+            "{{host: 127.0.0.1, port: {port}, user: app, password-file: {}}}",
+            shop.password_file()
+        )
+    };
+    let source = shop
+        .write("source.yaml", &config_text::source("s1", &login(shop.pair.source.port()), true))?;
     let task = config_text::task_head("shop", "all", &login(shop.pair.target.port()));
     dmctl.ok(&["operate-source", "create", &source]).await?;
-    start_task(&dmctl, &shop.write("task.yaml", &(task + "mysql-instances: [{source-id: s1}]"))?).await?;
+    start_task(&dmctl, &shop.write("task.yaml", &(task + "mysql-instances: [{source-id: s1}]"))?)
+        .await?;
     shop.replicates().await?;
     shop.replicates().await?;
 
@@ -65,8 +75,14 @@ async fn the_http_api_can_name_only_what_is_allowed() -> Result<()> {
     let cluster = start_cluster(&shop).await?;
     let create = async |key: &str, value: &str| {
         let port = shop.pair.source.port();
-        let source =
-            json!({"source_name": "s1", "enable": true, "host": "127.0.0.1", "port": port, "user": "app", key: value});
+        let source = json!({
+            "source_name": "s1",
+            "enable": true,
+            "host": "127.0.0.1",
+            "port": port,
+            "user": "app",
+            key: value,
+        });
         post(&cluster, "sources", json!({"source": source})).await
     };
     let at = |name: &str| shop.volume.path().join(name).display().to_string();
@@ -90,7 +106,10 @@ async fn the_http_api_can_name_only_what_is_allowed() -> Result<()> {
     let port = shop.pair.target.port();
     let file = shop.password_file();
     let task = json!({
-        "name": "shop", "task_mode": "all", "on_duplicate": "error", "enhance_online_schema_change": false,
+        "name": "shop",
+        "task_mode": "all",
+        "on_duplicate": "error",
+        "enhance_online_schema_change": false,
         "target_config": {"host": "127.0.0.1", "port": port, "user": "app", "password_file": file},
         "source_config": {"source_conf": [{"source_name": "s1"}]},
         "table_migrate_rule": [{"source": {"source_name": "s1", "schema": "shop", "table": "*"}}],
@@ -119,12 +138,19 @@ async fn migrate_uses_a_rotating_token_and_a_variable() -> Result<()> {
     };
     let args = [
         "migrate".to_owned(),
-        format!("mysql://app@127.0.0.1:{}/shop?password-file={file}&enable-cleartext-plugin=true&{tls}", gateway.port),
+        format!(
+            "mysql://app@127.0.0.1:{}/shop?password-file={file}&enable-cleartext-plugin=true&{tls}",
+            gateway.port
+        ),
         format!("mysql://dm@127.0.0.1:{}?password-env=DM_TARGET_PASSWORD", shop.pair.target.port()),
         format!("--port={port}"),
     ];
-    let env = [("XDG_STATE_HOME", &*folder.to_string_lossy()), ("DM_MASTER_ADDR", ""), ("DM_TARGET_PASSWORD", "dm")]
-        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let env = [
+        ("XDG_STATE_HOME", &*folder.to_string_lossy()),
+        ("DM_MASTER_ADDR", ""),
+        ("DM_TARGET_PASSWORD", "dm"),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let mut dmctl = Process::start(folder, "dmctl", "dmctl", &args, &env)?;
     shop.replicates().await.map_err(|error| error.context(dmctl.log_tail(30)))?;
 

@@ -59,12 +59,17 @@ impl Shop {
     /// The table has no key, so a repeated change would show.
     pub(crate) async fn replicates(&self) -> Result<()> {
         self.pair.on_source(&["INSERT INTO shop.log VALUES (2)"]).await?;
-        wait::until("equal rows", LIMIT, || async { self.pair.same(&["shop"]).await.map(Some) }).await
+        wait::until("equal rows", LIMIT, || async { self.pair.same(&["shop"]).await.map(Some) })
+            .await
     }
 
     /// Whether any file in the folder contains `text`: stores, logs, backups and exports.
     pub(crate) fn has_stored(&self, text: &str) -> Result<bool> {
-        Ok(std::process::Command::new("grep").args(["-rqF", text]).arg(self.folder.path()).status()?.success())
+        Ok(std::process::Command::new("grep")
+            .args(["-rqF", text])
+            .arg(self.folder.path())
+            .status()?
+            .success())
     }
 
     pub(crate) fn has_no_password_stored(&self) -> Result<()> {

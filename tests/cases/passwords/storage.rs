@@ -12,15 +12,27 @@ use crate::passwords::fixture::{Shop, prints, start_task};
 async fn encrypted_s3_keys_work_and_are_never_stored_in_plain_text() -> Result<()> {
     let (mut shop, s3) = tokio::try_join!(Shop::start("s3cret"), S3Server::start())?;
     let args = vec![format!("--secret-key-path={}", shop.write("key", &"7f".repeat(32))?)];
-    let options =
-        Options { n_masters: 1, n_workers: 1, master_args: args.clone(), worker_args: args, ..Options::default() };
+    let options = Options {
+        n_masters: 1,
+        n_workers: 1,
+        master_args: args.clone(),
+        worker_args: args,
+        ..Options::default()
+    };
     let cluster = Cluster::start(shop.folder.path(), options).await?;
     let dmctl = cluster.dmctl();
     let output = dmctl.run(&["encrypt", SECRET_KEY]).await?.stdout;
-    let url = |prefix: &str, ciphertext: &str| s3.url(prefix).replace(SECRET_KEY, &format!("encrypted:{ciphertext}"));
-    let source =
-        |url| shop.write("s.yaml", &format!("{}enable-relay: true\nrelay-dir: {url}", shop.pair.source_yaml()));
-    prints(&dmctl, &["operate-source", "create", &source(url("relay", "damaged"))?], "61365").await?;
+    let url = |prefix: &str, ciphertext: &str| {
+        s3.url(prefix).replace(SECRET_KEY, &format!("encrypted:{ciphertext}"))
+    };
+    let source = |url| {
+        shop.write(
+            "s.yaml",
+            &format!("{}enable-relay: true\nrelay-dir: {url}", shop.pair.source_yaml()),
+        )
+    };
+    prints(&dmctl, &["operate-source", "create", &source(url("relay", "damaged"))?], "61365")
+        .await?;
     dmctl.ok(&["operate-source", "create", &source(url("relay", output.trim()))?]).await?;
 
     shop.pair.instance = format!("loader: {{dir: '{}'}}", url("dump", output.trim()));

@@ -1,6 +1,8 @@
-//! Imitates IAM authentication: a proxy that terminates TLS and switches every login to `mysql_clear_password`.
+//! Imitates IAM authentication: a proxy that terminates TLS and switches every login to
+//! `mysql_clear_password`.
 //!
-//! It records the answer, and lets the server behind it decide by the hash in the client's first response.
+//! It records the answer, and lets the server behind it decide by the hash in the client's first
+//! response.
 
 use std::{
     path::{Path, PathBuf},
@@ -37,7 +39,9 @@ impl TokenGateway {
         let signed = authority.sign("gateway", &["127.0.0.1"])?;
         let cert = CertificateDer::from_pem_file(signed.cert)?;
         let key = PrivateKeyDer::from_pem_file(signed.key)?;
-        let tls = Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert], key)?);
+        let tls = Arc::new(
+            ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert], key)?,
+        );
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let (tx, answers) = unbounded_channel();
@@ -51,11 +55,18 @@ impl TokenGateway {
 
     /// What clients have sent in cleartext since the last call.
     pub(crate) fn answers(&mut self) -> Vec<String> {
-        std::iter::from_fn(|| self.answers.try_recv().ok()).map(|it| String::from_utf8_lossy(&it).into()).collect()
+        std::iter::from_fn(|| self.answers.try_recv().ok())
+            .map(|it| String::from_utf8_lossy(&it).into())
+            .collect()
     }
 }
 
-async fn greet(mut client: TcpStream, port: u16, tls: TlsAcceptor, tx: UnboundedSender<Vec<u8>>) -> Result<()> {
+async fn greet(
+    mut client: TcpStream,
+    port: u16,
+    tls: TlsAcceptor,
+    tx: UnboundedSender<Vec<u8>>,
+) -> Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
     let (_, mut greeting) = read(&mut server).await?;

@@ -1,5 +1,5 @@
-//! Clients that write through proxies and never retry. Each checks its session state and its earlier writes in every
-//! round, so that an error, or a lost or doubled write, ends it.
+//! Clients that write through proxies and never retry. Each checks its session state and its
+//! earlier writes in every round, so that an error, or a lost or doubled write, ends it.
 
 use std::time::Duration;
 
@@ -45,7 +45,9 @@ impl Application {
                 let opts = proxy.opts_as("app", PASSWORD).db_name(Some("shop"));
                 let (port, seen) = watch::channel(0);
                 let client = write(opts, ports.len(), style, port, stop.clone());
-                clients.spawn(async move { client.await.with_context(|| format!("client {style:?}")) });
+                clients.spawn(
+                    async move { client.await.with_context(|| format!("client {style:?}")) },
+                );
                 ports.push(seen);
             }
         }
@@ -69,9 +71,10 @@ impl Application {
     /// Stops the clients, and waits until each of `servers` has every acknowledged write once.
     pub(crate) async fn finish(self, servers: &[&Server]) -> Result<()> {
         const COUNTS: &str = "SELECT CONCAT_WS(' ', COUNT(*), COUNT(DISTINCT client, n), \
-            (SELECT SUM(n) FROM shop.totals)) FROM shop.orders";
+                              (SELECT SUM(n) FROM shop.totals)) FROM shop.orders";
         self.stop.cancel();
-        let n_rounds: u64 = timeout(SOON, self.clients.join_all()).await?.into_iter().sum::<Result<_>>()?;
+        let n_rounds: u64 =
+            timeout(SOON, self.clients.join_all()).await?.into_iter().sum::<Result<_>>()?;
         for server in servers {
             let has_all = || async {
                 let counts = server.text(COUNTS).await?;
@@ -92,7 +95,8 @@ async fn write(
     port: watch::Sender<u16>,
     stop: CancellationToken,
 ) -> Result<u64> {
-    const STATE: &str = "SELECT n, LAST_INSERT_ID(), @@time_zone, @@port FROM totals WHERE client = @client";
+    const STATE: &str =
+        "SELECT n, LAST_INSERT_ID(), @@time_zone, @@port FROM totals WHERE client = @client";
     let opts = opts.init(vec![format!("SET @client = {client}, time_zone = '+03:00'")]);
     let mut conn = Conn::new(opts.clone()).await?;
     let mut pace = interval(PACE);
@@ -112,15 +116,20 @@ async fn write(
         if style == Style::Prepared {
             conn.exec_drop("INSERT INTO orders (client, n) VALUES (?, ?)", (client, n)).await?;
         } else {
-            conn.query_drop(format!("INSERT INTO orders (client, n) VALUES (@client, {n})")).await?;
+            conn.query_drop(format!("INSERT INTO orders (client, n) VALUES (@client, {n})"))
+                .await?;
         }
         let id = conn.last_insert_id();
         if style != Style::Autocommit {
             conn.query_drop("COMMIT").await?;
         }
         pace.tick().await;
-        let state: (u64, Option<u64>, String, u16) = conn.query_first(STATE).await?.context("@client is lost")?;
-        ensure!((state.0, state.1, state.2.as_str()) == (n, id, "+03:00"), "round {n} with id {id:?}: {state:?}");
+        let state: (u64, Option<u64>, String, u16) =
+            conn.query_first(STATE).await?.context("@client is lost")?;
+        ensure!(
+            (state.0, state.1, state.2.as_str()) == (n, id, "+03:00"),
+            "round {n} with id {id:?}: {state:?}"
+        );
         port.send_replace(state.3);
     }
     Ok(n)

@@ -17,8 +17,12 @@ async fn there_and_back(shop: &Shop, proxies: &[&Proxy], flags: &str) -> Result<
     for (verb, from, to) in [there, ("rollback", &shop.target, &shop.source), there] {
         shop.move_application(&format!("{verb} shop {flags}")).await?;
         application.writes_to(to).await?;
-        let bypass =
-            async { Conn::new(from.opts_as("app", PASSWORD)).await?.query_drop("DELETE FROM shop.totals").await };
+        let bypass = async {
+            Conn::new(from.opts_as("app", PASSWORD))
+                .await?
+                .query_drop("DELETE FROM shop.totals")
+                .await
+        };
         ensure!(bypass.await.is_err(), "the server that the {verb} has left is writable");
     }
     ensure!(is_on(&mut idle, &shop.target).await?);
@@ -49,7 +53,10 @@ async fn from_mariadb_to_mysql_with_a_password_that_is_added_later() -> Result<(
     let proxy = Proxy::start(&shop.cluster, "shop", "a", &["--password-file", "passwords"]).await?;
     let mut early = connect(&proxy).await?;
     let report = shop.json("cutover shop --dry-run --accept-items=settings").await?;
-    ensure!(report["result"] == false && report.to_string().contains("--password-file"), "{report}");
+    ensure!(
+        report["result"] == false && report.to_string().contains("--password-file"),
+        "{report}"
+    );
     std::fs::write(&file, format!("app:{PASSWORD}\n"))?;
     there_and_back(&shop, &[&proxy], "--accept-items=settings").await?;
     ensure!(is_on(&mut early, &shop.target).await?);
@@ -62,7 +69,9 @@ async fn a_rehearsal_and_a_read_only_block_cause_no_error() -> Result<()> {
     let proxy = shop.proxy("a").await?;
     let mut application = Application::start(&[&proxy]);
     application.writes_to(&shop.source).await?;
-    for (arguments, server) in [("rehearse shop", &shop.source), ("shop --block server --no-reverse", &shop.target)] {
+    for (arguments, server) in
+        [("rehearse shop", &shop.source), ("shop --block server --no-reverse", &shop.target)]
+    {
         shop.cutover(arguments).await?;
         application.writes_to(server).await?;
     }
@@ -86,7 +95,8 @@ async fn print_twenty_lines_at_most(method: &str) -> Result<()> {
     let mut sessions = [connect(&a).await?, connect(&b).await?];
     let rollback = ["rollback", "--yes", "--method", method];
     for (command, primary) in [(&["cutover"][..], &shop.target), (&rollback[..], &shop.source)] {
-        let words = [command, &["shop", "--output=table", "--max-hold=10s", "--max-downtime=60s"]].concat();
+        let words =
+            [command, &["shop", "--output=table", "--max-hold=10s", "--max-downtime=60s"]].concat();
         let output = shop.cluster.dmctl().run(&words).await?;
         let text = format!("{}{}", output.stderr, output.stdout);
         // A loaded machine has long waits, each of which adds a line.

@@ -33,7 +33,11 @@ impl Shop {
     }
 
     /// Returns once the task replicates.
-    pub(crate) async fn between(source: ServerKind, target: ServerKind, n_masters: usize) -> Result<Self> {
+    pub(crate) async fn between(
+        source: ServerKind,
+        target: ServerKind,
+        n_masters: usize,
+    ) -> Result<Self> {
         let (source, target) = tokio::try_join!(
             Server::start(source, ServerOptions::default()),
             Server::start(target, ServerOptions::default().with_server_id(2)),
@@ -52,12 +56,18 @@ impl Shop {
         source.execute(&schema).await?;
         for server in [&source, &target] {
             let create = format!("CREATE USER app IDENTIFIED BY '{PASSWORD}'");
-            let grant = "GRANT SELECT, INSERT, UPDATE, DELETE, CREATE TEMPORARY TABLES ON shop.* TO app";
+            let grant =
+                "GRANT SELECT, INSERT, UPDATE, DELETE, CREATE TEMPORARY TABLES ON shop.* TO app";
             server.execute_as_root(&[&create, grant]).await?;
         }
-        let cluster = Cluster::start(folder.path(), Options { n_masters, n_workers: 1, ..Options::default() }).await?;
+        let cluster = Cluster::start(
+            folder.path(),
+            Options { n_masters, n_workers: 1, ..Options::default() },
+        )
+        .await?;
         let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
-            + "mysql-instances: [{source-id: s, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [shop]}}";
+            + "mysql-instances: [{source-id: s, block-allow-list: b}]\n\
+               block-allow-list: {b: {do-dbs: [shop]}}";
         let source_file = config_text::source("s", &config_text::database(source.port()), true);
         std::fs::write(folder.path().join("task.yaml"), task)?;
         std::fs::write(folder.path().join("source.yaml"), source_file)?;
@@ -92,7 +102,8 @@ impl Shop {
         Ok(answer)
     }
 
-    /// A cutover that must succeed, with limits for a loaded machine. `arguments` begin with the task.
+    /// A cutover that must succeed, with limits for a loaded machine. `arguments` begin with the
+    /// task.
     pub(crate) async fn cutover(&self, arguments: &str) -> Result<Value> {
         self.move_application(&format!("cutover {arguments}")).await
     }
@@ -105,7 +116,8 @@ impl Shop {
         let words = self.cluster.dmctl().with_finding_ids(&words).await?;
         dmctl.args(words).env("DM_MASTER_ADDR", self.cluster.master_addrs().join(","));
         // Under writes, it can take longer than `Dmctl` allows.
-        let output = timeout(4 * SOON, dmctl.current_dir(&self.folder).kill_on_drop(true).output()).await??;
+        let output = timeout(4 * SOON, dmctl.current_dir(&self.folder).kill_on_drop(true).output())
+            .await??;
         ensure!(output.status.success(), "{line}: {output:?}\n{}", self.cluster.log_tails());
         Ok(serde_json::from_slice(&output.stdout)?)
     }
@@ -114,8 +126,12 @@ impl Shop {
     pub(crate) async fn wait_proxies(&self, expected: &[&str]) -> Result<()> {
         let listed = || async {
             let answer = self.ok("list-member --proxy").await?;
-            let line = |it: &Value| ["name", "state", "side"].map(|key| it[key].as_str().unwrap_or("")).join(" ");
-            let proxies = answer["members"][0]["proxy"]["proxies"].as_array().context("no list of proxies")?;
+            let line = |it: &Value| {
+                ["name", "state", "side"].map(|key| it[key].as_str().unwrap_or("")).join(" ")
+            };
+            let proxies = answer["members"][0]["proxy"]["proxies"]
+                .as_array()
+                .context("no list of proxies")?;
             let lines: Vec<_> = proxies.iter().map(|it| line(it).trim().to_owned()).collect();
             ensure!(lines == expected, "{lines:?}");
             Ok(Some(()))

@@ -1,4 +1,5 @@
-//! A proxy outlives its task and the masters, never guesses its side, and leaves only by SIGINT or an operator.
+//! A proxy outlives its task and the masters, never guesses its side, and leaves only by SIGINT or
+//! an operator.
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, cluster::dmctl::run_program, wait};
@@ -46,16 +47,23 @@ async fn a_drain_finishes_transactions_and_detaches() -> Result<()> {
     busy.query_drop("BEGIN; INSERT INTO totals VALUES (1, 1)").await?;
     proxy.process.signal(Signal::SIGINT)?;
     proxy.wait_for("/readyz", "shutting down").await?;
-    wait::until("a closed port", SOON, || async { Ok(TcpStream::connect(("127.0.0.1", proxy.port)).await.err()) })
-        .await?;
+    wait::until("a closed port", SOON, || async {
+        Ok(TcpStream::connect(("127.0.0.1", proxy.port)).await.err())
+    })
+    .await?;
     busy.query_drop("COMMIT").await?;
     ensure!(proxy.process.wait_exit(SOON)? == Some(0) && idle.ping().await.is_err());
     ensure!(!proxy.process.log_tail(50).contains("WARN"), "{}", proxy.process.log_tail(50));
     ensure!(shop.source.number("SELECT COUNT(*) FROM shop.totals").await? == 1);
 
-    let unknown = ["--master-addr", &shop.cluster.master_addrs()[0], "--task", "shopp", "--listen", "0"];
+    let unknown =
+        ["--master-addr", &shop.cluster.master_addrs()[0], "--task", "shopp", "--listen", "0"];
     let output = run_program("dm-proxy", &unknown, "", shop.folder.path()).await?;
-    ensure!(output.code == Some(1) && output.stderr.contains("refuses this proxy"), "{}", output.stderr);
+    ensure!(
+        output.code == Some(1) && output.stderr.contains("refuses this proxy"),
+        "{}",
+        output.stderr
+    );
     shop.wait_proxies(&[]).await
 }
 
@@ -69,14 +77,18 @@ async fn a_silent_proxy_blocks_the_cutover_until_an_operator_removes_it() -> Res
     frozen.process.signal(Signal::SIGSTOP)?;
     shop.wait_proxies(&["frozen silent", "heard forwarding source"]).await?;
     let report = shop.json("cutover shop").await?;
-    ensure!(report["result"] == false && report.to_string().contains("offline-member --proxy"), "{report}");
+    ensure!(
+        report["result"] == false && report.to_string().contains("offline-member --proxy"),
+        "{report}"
+    );
     application.writes_to(&shop.source).await?;
 
     shop.ok("offline-member --proxy --name frozen").await?;
     shop.cutover("shop").await?;
     application.writes_to(&shop.target).await?;
     let thaw = async { frozen.process.signal(Signal::SIGCONT) };
-    let (written, thawed) = tokio::join!(stale.query_drop("INSERT INTO totals VALUES (-1, 1)"), thaw);
+    let (written, thawed) =
+        tokio::join!(stale.query_drop("INSERT INTO totals VALUES (-1, 1)"), thaw);
     ensure!(thawed.is_ok() && written.is_err(), "a session of the removed proxy has written");
     shop.wait_proxies(&["frozen forwarding target", "heard forwarding target"]).await?;
     ensure!(is_on(&mut connect(&frozen).await?, &shop.target).await?);

@@ -1,4 +1,5 @@
-//! `dmctl mirror` from its start to the checklist: what it must find, and that it finds nothing between equal servers.
+//! `dmctl mirror` from its start to the checklist: what it must find, and that it finds nothing
+//! between equal servers.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{proxy::start_mirror, wait};
@@ -31,8 +32,10 @@ async fn checklist_item(shop: &Shop) -> Result<Value> {
 async fn look_up(conn: &mut Conn) -> Result<()> {
     for value in 1..=12 {
         for idx in 0..N_INDEXES {
-            // The hashes make the scan of a small table slow. MariaDB would evaluate an equality before them.
-            let condition = format!("MD5(MD5(MD5(pad))) <> '' AND c{idx} BETWEEN {value} AND {}", value + 1);
+            // The hashes make the scan of a small table slow. MariaDB would evaluate an equality
+            // before them.
+            let condition =
+                format!("MD5(MD5(MD5(pad))) <> '' AND c{idx} BETWEEN {value} AND {}", value + 1);
             conn.query_drop(format!("SELECT id FROM items WHERE {condition}")).await?;
         }
         conn.query_drop(format!("SELECT pad FROM items WHERE id = {value}")).await?;
@@ -46,12 +49,16 @@ async fn each_of_ten_dropped_indexes_is_found_and_none_between_equal_servers() -
     let shop = Shop::start().await?;
     let each = |part: fn(usize) -> String| Vec::from_iter((0..N_INDEXES).map(part)).join(", ");
     let columns = each(|idx| format!("c{idx} INT, KEY k{idx} (c{idx})"));
-    let create = format!("CREATE TABLE shop.items (id INT PRIMARY KEY, pad VARCHAR(200), {columns})");
+    let create =
+        format!("CREATE TABLE shop.items (id INT PRIMARY KEY, pad VARCHAR(200), {columns})");
     let values = each(|_| "seq".to_owned());
-    let fill = format!("INSERT INTO shop.items SELECT seq, REPEAT('x', 200), {values} FROM shop.seq_1_to_{N_ROWS}");
+    let fill = format!(
+        "INSERT INTO shop.items SELECT seq, REPEAT('x', 200), {values} FROM shop.seq_1_to_{N_ROWS}"
+    );
     shop.source.execute(&[&create, &fill]).await?;
     wait::until("the rows in the target", SOON, || async {
-        let n_rows: Option<usize> = shop.target.connect().await?.query_first("SELECT COUNT(*) FROM shop.items").await?;
+        let n_rows: Option<usize> =
+            shop.target.connect().await?.query_first("SELECT COUNT(*) FROM shop.items").await?;
         Ok((n_rows == Some(N_ROWS)).then_some(()))
     })
     .await?;
@@ -61,13 +68,16 @@ async fn each_of_ten_dropped_indexes_is_found_and_none_between_equal_servers() -
     let equal = mirrored(&shop, look_up(&mut conn)).await?;
     ensure!(equal["result"] == true && equal["mirror"]["triedPercent"] == 100, "{equal:#}");
 
-    shop.target.execute(&[&format!("ALTER TABLE shop.items {}", each(|idx| format!("DROP KEY k{idx}")))]).await?;
+    shop.target
+        .execute(&[&format!("ALTER TABLE shop.items {}", each(|idx| format!("DROP KEY k{idx}")))])
+        .await?;
     let answer = mirrored(&shop, look_up(&mut conn)).await?;
     let digests = Vec::from_iter(items(&answer["mirror"]["digests"]));
     let slower = Vec::from_iter(digests.iter().map(|digest| digest["slower"] == true));
     ensure!(slower.iter().take_while(|is_slower| **is_slower).count() == N_INDEXES, "{answer:#}");
     ensure!(!slower[N_INDEXES..].contains(&true) && answer["result"] == false, "{answer:#}");
-    let [source_plan, target_plan] = ["source", "target"].map(|side| digests[0][side]["plan"].to_string());
+    let [source_plan, target_plan] =
+        ["source", "target"].map(|side| digests[0][side]["plan"].to_string());
     ensure!(source_plan.contains("range") && target_plan.contains("ALL"), "{answer:#}");
     Ok(())
 }
@@ -76,7 +86,10 @@ async fn each_of_ten_dropped_indexes_is_found_and_none_between_equal_servers() -
 async fn refusals_in_two_proxies_block_the_cutover_until_a_mirror_has_none() -> Result<()> {
     let mut shop = Shop::start().await?;
     let refused = shop.json("mirror shop").await?;
-    ensure!(refused["result"] == false && refused["msg"].to_string().contains("63503"), "{refused}");
+    ensure!(
+        refused["result"] == false && refused["msg"].to_string().contains("63503"),
+        "{refused}"
+    );
 
     let (a, b) = tokio::try_join!(shop.proxy("a"), shop.proxy("b"))?;
     let idle = shop.json("mirror shop --for 1ms").await?;
@@ -86,7 +99,10 @@ async fn refusals_in_two_proxies_block_the_cutover_until_a_mirror_has_none() -> 
     let mut conns = [connect(&a).await?, connect(&b).await?];
     let answer = mirrored(&shop, update(&mut conns)).await?;
     let finding = &answer["mirror"]["findings"][0];
-    ensure!(finding["msg"] == "The account `app` lacks a privilege in the target (error 1142)", "{answer:#}");
+    ensure!(
+        finding["msg"] == "The account `app` lacks a privilege in the target (error 1142)",
+        "{answer:#}"
+    );
     ensure!(finding["count"]["calls"] == "2" && finding["count"]["kinds"] == "1", "{answer:#}");
     let item = checklist_item(&shop).await?;
     ensure!(item["state"] == "blocks" && !item.to_string().contains("totals"), "{item:#}");
@@ -96,7 +112,8 @@ async fn refusals_in_two_proxies_block_the_cutover_until_a_mirror_has_none() -> 
     shop.cluster.process(&master)?.kill()?;
     shop.cluster.start_master(&master)?;
     shop.wait_proxies(&["a forwarding source", "b forwarding source"]).await?;
-    let item = wait::until("a checklist", SOON, || async { checklist_item(&shop).await.map(Some) }).await?;
+    let item = wait::until("a checklist", SOON, || async { checklist_item(&shop).await.map(Some) })
+        .await?;
     ensure!(item["state"] == "blocks", "{item:#}");
 
     shop.target.execute_as_root(&["GRANT UPDATE ON shop.* TO app"]).await?;
@@ -125,8 +142,14 @@ async fn a_time_zone_that_only_the_source_knows_is_a_refused_set() -> Result<()>
     };
     let answer = mirrored(&shop, traffic).await?;
     let finding = &answer["mirror"]["findings"][0];
-    ensure!(finding["msg"] == "The target refuses a SET or transaction statement (error 1298)", "{answer:#}");
-    ensure!(finding["statements"][0]["observation"].to_string().contains("Shop/Local"), "{answer:#}");
+    ensure!(
+        finding["msg"] == "The target refuses a SET or transaction statement (error 1298)",
+        "{answer:#}"
+    );
+    ensure!(
+        finding["statements"][0]["observation"].to_string().contains("Shop/Local"),
+        "{answer:#}"
+    );
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! A proxy starts without masters, is replaced without a refused connection, and is not passed by a cutover whose masters
-//! do not know it.
+//! A proxy starts without masters, is replaced without a refused connection, and is not passed by a
+//! cutover whose masters do not know it.
 
 use std::cell::Cell;
 
@@ -53,7 +53,8 @@ async fn a_proxy_that_dies_in_a_hold_refuses_clients_until_a_master_returns() ->
     pinned.query_drop("CREATE TEMPORARY TABLE cart (id INT)").await?;
     tokio::select! {
         held = proxy.wait_for("/metrics", "dm_proxy_state{state=\"held\"} 1") => held?,
-        report = shop.json("cutover shop --accept-items=proxies --max-hold 60s --max-downtime 90s") => {
+        report =
+            shop.json("cutover shop --accept-items=proxies --max-hold 60s --max-downtime 90s") => {
             anyhow::bail!("the cutover has ended: {report:?}")
         }
     }
@@ -124,7 +125,10 @@ async fn a_new_cluster_moves_the_sessions_of_the_former_cluster() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sessions_of_a_removed_proxy_block_the_cutover() -> Result<()> {
     let (source, target) = tokio::try_join!(
-        Server::start(ServerKind::MariaDb, ServerOptions::default().with("--performance-schema=ON")),
+        Server::start(
+            ServerKind::MariaDb,
+            ServerOptions::default().with("--performance-schema=ON")
+        ),
         Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2)),
     )?;
     let shop = Shop::on(source, target, 1).await?;

@@ -1,4 +1,5 @@
-//! Forwarding, holding and moving (`dm-proxy-sessions`). Nothing replicates, so a row shows which server wrote it.
+//! Forwarding, holding and moving (`dm-proxy-sessions`). Nothing replicates, so a row shows which
+//! server wrote it.
 
 mod features;
 mod fixture;

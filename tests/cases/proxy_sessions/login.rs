@@ -17,8 +17,10 @@ const STORED: &str = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
 
 /// The account, the server's port, and whether the server sees TLS.
 async fn seen(conn: &mut Conn) -> Result<(String, u16, bool)> {
-    let (user, port) = conn.query_first("SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', 1), @@port").await?.unwrap();
-    let (_, cipher): (String, String) = conn.query_first("SHOW STATUS LIKE 'Ssl_cipher'").await?.unwrap();
+    let (user, port) =
+        conn.query_first("SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', 1), @@port").await?.unwrap();
+    let (_, cipher): (String, String) =
+        conn.query_first("SHOW STATUS LIKE 'Ssl_cipher'").await?.unwrap();
     Ok((user, port, !cipher.is_empty()))
 }
 
@@ -39,7 +41,12 @@ fn of(user: &str, secret: &str) -> Vec<(String, String)> {
 }
 
 /// After a move, the client's nonce is not the server's.
-async fn changes_user(front: &Front, opts: OptsBuilder, target: &Server, users: &[&str]) -> Result<()> {
+async fn changes_user(
+    front: &Front,
+    opts: OptsBuilder,
+    target: &Server,
+    users: &[&str],
+) -> Result<()> {
     let mut conn = front.moved(opts, target).await?;
     for user in users {
         change_user(&mut conn, user, "secret").await?;
@@ -61,13 +68,25 @@ async fn server_decides(certificates: &Certificates, server: &Server) -> Result<
     front.authenticator.set_passwords(of("app", "secret"));
     front.stay(tls("encrypted")).await?;
     let (_, identity) = front.stay(plain("app")).await?;
-    for opts in [plain("encrypted"), tls("certified"), plain("app").pass(Some("wrong")), tls("app").pass(Some(""))] {
+    for opts in [
+        plain("encrypted"),
+        tls("certified"),
+        plain("app").pass(Some("wrong")),
+        tls("app").pass(Some("")),
+    ] {
         assert_eq!(code(front.stay(opts).await), Some(ER_ACCESS_DENIED));
     }
     assert_eq!(code(front.stay(plain("app").db_name(Some("mysql"))).await), Some(1044));
     Front::new(server, ServerTls::Always(certificates.client()?))?.stay(plain("encrypted")).await?;
     let distrustful = Front::new(server, ServerTls::Required(Certificates::new()?.client()?))?;
-    assert!(distrustful.stay(tls("app")).await.unwrap_err().to_string().contains("invalid peer certificate"));
+    assert!(
+        distrustful
+            .stay(tls("app"))
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("invalid peer certificate")
+    );
 
     server.execute_as_root(&["ALTER USER app ACCOUNT LOCK"]).await?;
     assert!(front.refusal(&identity, server).await.is_locked());
@@ -92,7 +111,10 @@ async fn mariadb_decides_and_its_stored_hash_moves_a_session() -> Result<()> {
     front.authenticator.add_native_hashes(of("native", STORED));
     front.authenticator.connect(&identity, &front.source).await?;
 
-    let curve = ["INSTALL SONAME 'auth_ed25519'", "CREATE USER curve IDENTIFIED VIA ed25519 USING PASSWORD('secret')"];
+    let curve = [
+        "INSTALL SONAME 'auth_ed25519'",
+        "CREATE USER curve IDENTIFIED VIA ed25519 USING PASSWORD('secret')",
+    ];
     server.execute_as_root(&curve).await?;
     front.authenticator.set_passwords(of("curve", "secret"));
     front.moved(plain("curve"), &server).await?;
@@ -113,7 +135,10 @@ async fn mysql_decides_and_a_password_is_learned_with_any_cache() -> Result<()> 
         for _ in 0..2 {
             let front = Front::new(&server, ServerTls::Preferred(certificates.client()?))?;
             let (_, identity) = front.stay(opts.clone()).await?;
-            assert!(!format!("{identity:?}").contains("115, 101, 99"), "the password's bytes are printed");
+            assert!(
+                !format!("{identity:?}").contains("115, 101, 99"),
+                "the password's bytes are printed"
+            );
             empty_cache().await?;
             front.authenticator.connect(&identity, &front.source).await?;
             empty_cache().await?;
@@ -132,12 +157,17 @@ async fn plugins_differ_between_mariadb_and_mysql() -> Result<()> {
     let certificates = Certificates::new()?;
     let mariadb = Server::start(Version::MARIADB_10_11, ServerOptions::default()).await?;
     let mysql = certificates.start(Version::MYSQL_8_4).await?;
-    mariadb.execute_as_root(&["CREATE USER sha IDENTIFIED BY 'secret', native IDENTIFIED BY 'secret'"]).await?;
+    mariadb
+        .execute_as_root(&["CREATE USER sha IDENTIFIED BY 'secret', native IDENTIFIED BY 'secret'"])
+        .await?;
     mysql.execute_as_root(&[SHA2, NATIVE]).await?;
 
     let front = Front::new(&mariadb, ServerTls::Preferred(certificates.client()?))?;
     front.authenticator.add_native_hashes([of("sha", STORED), of("native", STORED)].concat());
-    assert_eq!(seen(&mut front.moved(plain("native"), &mysql).await?).await?, ("native".into(), mysql.port(), false));
+    assert_eq!(
+        seen(&mut front.moved(plain("native"), &mysql).await?).await?,
+        ("native".into(), mysql.port(), false)
+    );
     let (_, identity) = front.stay(plain("sha")).await?;
     assert!(matches!(front.refusal(&identity, &mysql).await, Error::PasswordUnknown));
     front.authenticator.set_passwords(of("sha", "secret"));
@@ -147,7 +177,10 @@ async fn plugins_differ_between_mariadb_and_mysql() -> Result<()> {
     let back = Front::new(&mysql, ServerTls::Preferred(certificates.client()?))?;
     changes_user(&back, tls("sha"), &mariadb, &["native", "sha"]).await?;
     let strict = Front::new(&mysql, ServerTls::Required(certificates.client()?))?;
-    assert!(matches!(strict.refusal(&strict.stay(tls("sha")).await?.1, &mariadb).await, Error::NoTls));
+    assert!(matches!(
+        strict.refusal(&strict.stay(tls("sha")).await?.1, &mariadb).await,
+        Error::NoTls
+    ));
     Ok(())
 }
 
@@ -162,12 +195,21 @@ async fn both_plugins_move_from_mysql_into_tidb_and_back() -> Result<()> {
     for (from, to) in [(&mysql, &tidb), (&tidb, &mysql)] {
         let front = Front::new(from, ServerTls::Required(certificates.client()?))?;
         front.authenticator.add_native_hashes(of("native", STORED));
-        assert_eq!(seen(&mut front.moved(plain("native"), to).await?).await?, ("native".into(), to.port(), false));
-        assert_eq!(seen(&mut front.moved(tls("sha"), to).await?).await?, ("sha".into(), to.port(), true));
+        assert_eq!(
+            seen(&mut front.moved(plain("native"), to).await?).await?,
+            ("native".into(), to.port(), false)
+        );
+        assert_eq!(
+            seen(&mut front.moved(tls("sha"), to).await?).await?,
+            ("sha".into(), to.port(), true)
+        );
         // TiDB 8.5 denies a change to a caching_sha2_password account, also without a proxy.
         changes_user(&front, tls("sha"), to, &["native"]).await?;
     }
     let front = Front::new(&mysql, ServerTls::Off)?;
-    assert!(matches!(front.refusal(&front.stay(plain("sha")).await?.1, &tidb).await, Error::NoRsaKey));
+    assert!(matches!(
+        front.refusal(&front.stay(plain("sha")).await?.1, &tidb).await,
+        Error::NoRsaKey
+    ));
     server_decides(&certificates, &tidb).await
 }

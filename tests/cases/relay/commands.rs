@@ -10,13 +10,17 @@ use crate::relay::fixture::{ENABLED, Fixture};
 async fn running_tasks_share_one_connection_while_it_is_written() -> Result<()> {
     let it = Fixture::mariadb(1).await?;
     it.start("").await?;
-    it.pair.on_source(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY)"]).await?;
-    it.task(&it.pair.task_yaml().replace("name: t\n", "name: u\n").replace("[shop]", "[more]"), "").await?;
+    it.pair
+        .on_source(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY)"])
+        .await?;
+    it.task(&it.pair.task_yaml().replace("name: t\n", "name: u\n").replace("[shop]", "[more]"), "")
+        .await?;
     it.says("pause-relay -s one", "has no relay log").await?;
     it.says("start-relay", "must specify one source").await?;
     for (command, n_connections) in [("start", 1), ("pause", 2), ("resume", 1), ("stop", 2)] {
         it.ok(&format!("{command}-relay -s one")).await?;
-        it.says("query-status t", if n_connections == 1 { "\"local\"" } else { "\"remote\"" }).await?;
+        it.says("query-status t", if n_connections == 1 { "\"local\"" } else { "\"remote\"" })
+            .await?;
         it.has_binlog_connections(n_connections).await?;
         println!("{}", it.dmctl("query-status --output table").await?);
     }
@@ -34,8 +38,18 @@ async fn a_purge_spares_what_a_task_a_table_or_the_validator_needs() -> Result<(
     it.ok("validation start t --mode full").await?;
     for (hold, state, release, holder) in [
         ("pause-task t", "Paused", "resume-task t", "log: task t needs"),
-        ("validation stop t", "Stopped", "validation start t --mode full", "the validator of task t needs"),
-        ("table suspend t shop.log", "Suspended", "table resume t shop.log", "table `shop`.`log` of task t needs"),
+        (
+            "validation stop t",
+            "Stopped",
+            "validation start t --mode full",
+            "the validator of task t needs",
+        ),
+        (
+            "table suspend t shop.log",
+            "Suspended",
+            "table resume t shop.log",
+            "table `shop`.`log` of task t needs",
+        ),
     ] {
         it.stored().await?;
         let path = it.path().await?;
@@ -58,7 +72,8 @@ async fn a_purge_spares_what_a_task_a_table_or_the_validator_needs() -> Result<(
 #[tokio::test]
 async fn files_are_purged_by_age_and_by_space() -> Result<()> {
     let it = Fixture::mariadb(1).await?;
-    it.source("create", &format!("{ENABLED}purge: {{interval: 1, expires: 1, remain-space: 0}}")).await?;
+    it.source("create", &format!("{ENABLED}purge: {{interval: 1, expires: 1, remain-space: 0}}"))
+        .await?;
     it.stored().await?;
     let first = it.path().await?;
     it.expire().await?;
@@ -68,6 +83,7 @@ async fn files_are_purged_by_age_and_by_space() -> Result<()> {
     // This makes the worker list the files again.
     it.ok("resume-relay -s one").await?;
     it.says("query-status -s one", &format!("\"oldestBinlog\": \"{second}")).await?;
-    it.source("update", &format!("{ENABLED}purge: {{interval: 1, remain-space: 999999999}}")).await?;
+    it.source("update", &format!("{ENABLED}purge: {{interval: 1, remain-space: 999999999}}"))
+        .await?;
     it.says("query-status -s one", &format!("\"oldestBinlog\": \"{}", it.file().await?)).await
 }

@@ -1,4 +1,5 @@
-//! A cluster with the source `one` and the task `t`. `shop.log` has no key, so a repeated change shows as an extra row.
+//! A cluster with the source `one` and the task `t`. `shop.log` has no key, so a repeated change
+//! shows as an extra row.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -27,12 +28,22 @@ impl Fixture {
     }
 
     pub(crate) async fn new(source: Version, n_workers: usize) -> Result<Self> {
-        let mut pair = Box::pin(Pair::start_with(source, ServerOptions::default(), ServerKind::MariaDb)).await?;
+        let mut pair =
+            Box::pin(Pair::start_with(source, ServerOptions::default(), ServerKind::MariaDb))
+                .await?;
         (pair.mode, pair.instance) = ("all", "block-allow-list: b".to_owned());
         pair.sections = "block-allow-list: {b: {do-dbs: [shop]}}\n".to_owned();
-        pair.on_source(&["CREATE DATABASE shop CHARSET latin1", "CREATE TABLE shop.log (note LONGTEXT)"]).await?;
+        pair.on_source(&[
+            "CREATE DATABASE shop CHARSET latin1",
+            "CREATE TABLE shop.log (note LONGTEXT)",
+        ])
+        .await?;
         let folder = tempfile::tempdir()?;
-        let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers, ..Options::default() }).await?;
+        let cluster = Cluster::start(
+            folder.path(),
+            Options { n_masters: 1, n_workers, ..Options::default() },
+        )
+        .await?;
         Ok(Self { cluster, pair, folder })
     }
 
@@ -55,13 +66,17 @@ impl Fixture {
     }
 
     pub(crate) async fn dmctl(&self, command: &str) -> Result<String> {
-        let output = self.cluster.dmctl().run(&command.split_whitespace().collect::<Vec<_>>()).await?;
+        let output =
+            self.cluster.dmctl().run(&command.split_whitespace().collect::<Vec<_>>()).await?;
         Ok(output.stdout + &output.stderr)
     }
 
     pub(crate) async fn ok(&self, command: &str) -> Result<()> {
         let text = self.dmctl(command).await?;
-        ensure!(text.contains("\"result\": true") && !text.contains("\"result\": false"), "{command}: {text}");
+        ensure!(
+            text.contains("\"result\": true") && !text.contains("\"result\": false"),
+            "{command}: {text}"
+        );
         Ok(())
     }
 
@@ -75,12 +90,20 @@ impl Fixture {
         .await
     }
 
-    pub(crate) async fn until(&self, what: &str, check: impl AsyncFn() -> Result<()>) -> Result<()> {
-        let Err(error) = wait::until_every(POLL, what, LIMIT, || async { Box::pin(check()).await.map(Some) }).await
+    pub(crate) async fn until(
+        &self,
+        what: &str,
+        check: impl AsyncFn() -> Result<()>,
+    ) -> Result<()> {
+        let Err(error) =
+            wait::until_every(POLL, what, LIMIT, || async { Box::pin(check()).await.map(Some) })
+                .await
         else {
             return Ok(());
         };
-        Err(error.context(self.cluster.log_tails()).context(self.dmctl("query-status -s one --output table").await?))
+        Err(error
+            .context(self.cluster.log_tails())
+            .context(self.dmctl("query-status -s one --output table").await?))
     }
 
     /// A string in the source's status, by its JSON pointer.
@@ -91,8 +114,11 @@ impl Fixture {
     }
 
     pub(crate) async fn metric(&self, name: &str) -> Result<f64> {
-        let answer = http::get_within(LIMIT, &self.cluster.worker_addr("worker1")?, "/metrics").await?;
-        answer.metric(&format!("dm_relay_{name}{{source_id=\"one\"}}")).with_context(|| format!("find {name}"))
+        let answer =
+            http::get_within(LIMIT, &self.cluster.worker_addr("worker1")?, "/metrics").await?;
+        answer
+            .metric(&format!("dm_relay_{name}{{source_id=\"one\"}}"))
+            .with_context(|| format!("find {name}"))
     }
 
     pub(crate) async fn write(&self) -> Result<()> {
@@ -152,7 +178,8 @@ impl Fixture {
     }
 
     pub(crate) async fn has_binlog_connections(&self, expected: u64) -> Result<()> {
-        const COUNT: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+        const COUNT: &str =
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
         self.until("the number of binlog connections", async || {
             // The source notices a closed connection when it sends.
             self.write().await?;

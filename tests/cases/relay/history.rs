@@ -55,7 +55,12 @@ async fn a_reused_source_id_gets_no_rows_of_the_former_server() -> Result<()> {
     it.ok("stop-task t").await?;
     it.ok("operate-source stop one").await?;
     it.pair.source = Server::start(ServerKind::MariaDb, ServerOptions::default()).await?;
-    it.pair.on_source(&["CREATE DATABASE shop CHARSET latin1", "CREATE TABLE shop.log (note LONGTEXT)"]).await?;
+    it.pair
+        .on_source(&[
+            "CREATE DATABASE shop CHARSET latin1",
+            "CREATE TABLE shop.log (note LONGTEXT)",
+        ])
+        .await?;
     it.source("create", ENABLED).await?;
     copies_again(&it).await
 }

@@ -22,9 +22,17 @@ async fn outlives_the_binlog(source: Version, gtid: bool) -> Result<()> {
     it.expire().await?;
     it.resumes().await?;
     it.says("query-status t", "\"binlogType\": \"local\"").await?;
-    let out = Command::new(it.pair.source.binlog_tool()).args(["--verify-binlog-checksum", "-v"]).arg(path).output()?;
-    let n_rows = String::from_utf8_lossy(&out.stdout).matches("### INSERT INTO `shop`.`log`").count();
-    ensure!(out.status.success() && n_rows == 40, "{n_rows} rows: {}", String::from_utf8_lossy(&out.stderr));
+    let out = Command::new(it.pair.source.binlog_tool())
+        .args(["--verify-binlog-checksum", "-v"])
+        .arg(path)
+        .output()?;
+    let n_rows =
+        String::from_utf8_lossy(&out.stdout).matches("### INSERT INTO `shop`.`log`").count();
+    ensure!(
+        out.status.success() && n_rows == 40,
+        "{n_rows} rows: {}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     Ok(())
 }
 
@@ -57,8 +65,17 @@ async fn a_paused_task_continues_on_mysql_5_7() -> Result<()> {
 #[tokio::test]
 async fn a_copy_outlasts_the_binlog() -> Result<()> {
     let it = Fixture::mariadb(1).await?;
-    it.pair.on_source(&["CREATE TABLE shop.big (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1_to_100"]).await?;
-    it.pair.on_target(&["CREATE DATABASE shop CHARSET latin1", "CREATE TABLE shop.big (id INT PRIMARY KEY)"]).await?;
+    it.pair
+        .on_source(&[
+            "CREATE TABLE shop.big (id INT PRIMARY KEY) SELECT seq AS id FROM shop.seq_1_to_100",
+        ])
+        .await?;
+    it.pair
+        .on_target(&[
+            "CREATE DATABASE shop CHARSET latin1",
+            "CREATE TABLE shop.big (id INT PRIMARY KEY)",
+        ])
+        .await?;
     let mut blocker = it.pair.target.session().await?;
     blocker.query_drop("BEGIN; INSERT INTO shop.big VALUES (50)").await?;
     it.source("create", "").await?;
@@ -73,14 +90,21 @@ async fn a_copy_outlasts_the_binlog() -> Result<()> {
     it.ends_equal().await
 }
 
-/// The table's definition at the start must be derived from a later ALTER, and the GTIDs from the position.
+/// The table's definition at the start must be derived from a later ALTER, and the GTIDs from the
+/// position.
 async fn starts_in_the_past(source: Version, by_time: bool) -> Result<()> {
     let mut it = Fixture::new(source, 1).await?;
     it.source("create", ENABLED).await?;
     it.stored().await?;
-    it.pair.on_target(&["CREATE DATABASE shop CHARSET latin1", "CREATE TABLE shop.log (note LONGTEXT)"]).await?;
+    it.pair
+        .on_target(&[
+            "CREATE DATABASE shop CHARSET latin1",
+            "CREATE TABLE shop.log (note LONGTEXT)",
+        ])
+        .await?;
     let start = it.pair.source_end().await?.position;
-    let time = it.pair.source.text("SELECT DATE_FORMAT(NOW() + INTERVAL 1 SECOND, '%Y-%m-%dT%T')").await?;
+    let time =
+        it.pair.source.text("SELECT DATE_FORMAT(NOW() + INTERVAL 1 SECOND, '%Y-%m-%dT%T')").await?;
     it.until("the next second", async || {
         ensure!(it.pair.source.number(&format!("SELECT NOW() >= '{time}'")).await? == 1);
         Ok(())
@@ -92,9 +116,14 @@ async fn starts_in_the_past(source: Version, by_time: bool) -> Result<()> {
     it.expire().await?;
     it.pair.mode = "incremental";
     if !by_time {
-        it.pair.instance += &format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start.file, start.offset);
+        it.pair.instance +=
+            &format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start.file, start.offset);
     }
-    it.task(&it.pair.task_yaml(), &if by_time { format!("--start-time {time}") } else { String::new() }).await?;
+    it.task(
+        &it.pair.task_yaml(),
+        &if by_time { format!("--start-time {time}") } else { String::new() },
+    )
+    .await?;
     it.ends_equal().await
 }
 

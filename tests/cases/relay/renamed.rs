@@ -49,7 +49,11 @@ async fn a_later_ddl_is_found_in_the_renamed_files() -> Result<()> {
     let create = "CREATE TABLE shop.t (a INT, b INT)";
     it.pair.on_source(&[create, "FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]).await?;
     it.pair
-        .on_target(&["CREATE DATABASE shop CHARSET latin1", "CREATE TABLE shop.log (note LONGTEXT)", create])
+        .on_target(&[
+            "CREATE DATABASE shop CHARSET latin1",
+            "CREATE TABLE shop.log (note LONGTEXT)",
+            create,
+        ])
         .await?;
     it.start("").await?;
     it.ok("pause-task t").await?;

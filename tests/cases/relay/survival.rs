@@ -15,7 +15,8 @@ fn stored_in(address: impl std::fmt::Display) -> String {
     format!("{ENABLED}relay-dir: '{address}'\n")
 }
 
-/// A second cluster stands for a former worker that keeps writing. Then both writers are killed under load.
+/// A second cluster stands for a former worker that keeps writing. Then both writers are killed
+/// under load.
 async fn two_writers_and_a_failover(keys: &str) -> Result<()> {
     let mut it = Fixture::mariadb(2).await?;
     it.start(keys).await?;
@@ -24,7 +25,10 @@ async fn two_writers_and_a_failover(keys: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let options = dm_tests::cluster::Options { n_masters: 1, n_workers: 1, ..Default::default() };
     let rival = dm_tests::cluster::Cluster::start(folder.path(), options).await?;
-    rival.dmctl().ok(&["operate-source", "create", &it.folder.path().join("source.yaml").to_string_lossy()]).await?;
+    rival
+        .dmctl()
+        .ok(&["operate-source", "create", &it.folder.path().join("source.yaml").to_string_lossy()])
+        .await?;
     it.has_binlog_connections(2).await?;
     for _ in 0..2 {
         it.write().await?;
@@ -37,7 +41,10 @@ async fn two_writers_and_a_failover(keys: &str) -> Result<()> {
     it.write().await?;
     it.expire().await?;
     it.resumes().await?;
-    ensure!(it.status("/worker").await? != owner && it.status("/relayStatus/relaySubDir").await?.ends_with(".000001"));
+    ensure!(
+        it.status("/worker").await? != owner
+            && it.status("/relayStatus/relaySubDir").await?.ends_with(".000001")
+    );
     it.says(&format!("purge-relay -s one -f {}", it.file().await?), "files deleted: 3").await
 }
 
@@ -57,12 +64,18 @@ async fn two_writers_and_a_failover_on_s3() -> Result<()> {
 async fn a_refusing_or_silent_bucket_stops_no_task_on_s3() -> Result<()> {
     let (it, s3) = tokio::try_join!(Fixture::mariadb(1), S3Server::start())?;
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
-    it.start(&stored_in(s3.url("relay").replace("secret-access-key=", "secret-access-key=hush"))).await?;
+    it.start(&stored_in(s3.url("relay").replace("secret-access-key=", "secret-access-key=hush")))
+        .await?;
     it.says("query-status t", "61220").await?;
-    let shown = it.dmctl("query-status t --output table").await? + &it.dmctl("config source one").await?;
+    let shown =
+        it.dmctl("query-status t --output table").await? + &it.dmctl("config source one").await?;
     println!("{shown}");
     ensure!(!shown.contains("hush") && it.cluster.log_lines_with("hush").is_empty(), "{shown}");
-    it.source("update", &stored_in(s3.url_through(silent.local_addr()?.port(), "relay") + "&timeout=1s")).await?;
+    it.source(
+        "update",
+        &stored_in(s3.url_through(silent.local_addr()?.port(), "relay") + "&timeout=1s"),
+    )
+    .await?;
     it.write().await?;
     it.ends_equal().await?;
     it.says("query-status t", "61220").await?;
@@ -107,10 +120,16 @@ async fn damage_is_bypassed_or_named() -> Result<()> {
         let mut flipped = whole.clone();
         flipped[at.offset as usize + 20] ^= 1;
         if is_purged {
-            for (bytes, why) in [(&whole[..at.offset as usize], "the file is truncated"), (&flipped, "")] {
+            for (bytes, why) in
+                [(&whole[..at.offset as usize], "the file is truncated"), (&flipped, "")]
+            {
                 fs::write(&path, bytes)?;
                 it.dmctl("resume-task t").await?;
-                it.says("query-status t", &format!("{} is damaged at offset {}: {why}", at.file, at.offset)).await?;
+                it.says(
+                    "query-status t",
+                    &format!("{} is damaged at offset {}: {why}", at.file, at.offset),
+                )
+                .await?;
             }
             println!("{}", it.dmctl("query-status --output table").await?);
         }
@@ -124,7 +143,8 @@ async fn damage_is_bypassed_or_named() -> Result<()> {
     Ok(())
 }
 
-/// The task needs the old server's files, for rows and for a table definition, but must not apply its last transactions.
+/// The task needs the old server's files, for rows and for a table definition, but must not apply
+/// its last transactions.
 async fn source_failover(version: Version) -> Result<()> {
     let mut it = Fixture::new(version, 1).await?;
     let standby = replica::start(&it.pair.source).await?;
@@ -132,10 +152,18 @@ async fn source_failover(version: Version) -> Result<()> {
     (it.pair.source_port, it.pair.mode) = (Some(proxy.port()), "incremental");
     let late = "CREATE TABLE shop.late (id INT PRIMARY KEY)";
     it.pair.on_source(&[late]).await?;
-    it.pair.on_target(&["CREATE DATABASE shop CHARSET latin1", "CREATE TABLE shop.log (note LONGTEXT)", late]).await?;
+    it.pair
+        .on_target(&[
+            "CREATE DATABASE shop CHARSET latin1",
+            "CREATE TABLE shop.log (note LONGTEXT)",
+            late,
+        ])
+        .await?;
     it.start(ENABLED).await?;
     it.ok("pause-task t").await?;
-    it.pair.on_source(&["INSERT INTO shop.late VALUES (1)", "ALTER TABLE shop.late ADD a INT FIRST"]).await?;
+    it.pair
+        .on_source(&["INSERT INTO shop.late VALUES (1)", "ALTER TABLE shop.late ADD a INT FIRST"])
+        .await?;
     it.write().await?;
     replica::caught_up(&it.pair.source, &standby).await?;
     replica::promote(&standby).await?;

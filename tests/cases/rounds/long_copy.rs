@@ -1,9 +1,11 @@
-//! One throttled copy that lasts `DM_SOAK` seconds, under writes and DDL, in a worker process whose memory is measured.
+//! One throttled copy that lasts `DM_SOAK` seconds, under writes and DDL, in a worker process whose
+//! memory is measured.
 //!
-//! The source has more rows than the throttle admits in that time. Then the throttle is lifted, so a busy machine
-//! prolongs the test only by the time that the remaining rows take at full speed.
+//! The source has more rows than the throttle admits in that time. Then the throttle is lifted, so
+//! a busy machine prolongs the test only by the time that the remaining rows take at full speed.
 //!
-//! `DM_SEED` draws the statements. `DM_PROGRAMS` names a folder with other programs than those of this build.
+//! `DM_SEED` draws the statements. `DM_PROGRAMS` names a folder with other programs than those of
+//! this build.
 
 use std::{
     fs,
@@ -43,7 +45,8 @@ const SHAPES: [&Shape; 10] = [
     &shape::ASCENDING_TEXT,
 ];
 /// None of them removes many rows, which would end the copy early.
-const EVENTS: [Event; 5] = [Event::AddColumn, Event::Unsigned, Event::Rename, Event::Exchange, Event::Cascade];
+const EVENTS: [Event; 5] =
+    [Event::AddColumn, Event::Unsigned, Event::Rename, Event::Exchange, Event::Cascade];
 const N_EVENTS: u32 = 40;
 const ROWS_PER_SECOND: u64 = 5;
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
@@ -65,14 +68,18 @@ async fn measure_the_memory_of_a_throttled_copy() -> Result<()> {
 
     let mut pair = Box::pin(servers(ServerKind::MySql, ServerKind::MariaDb, true, &[])).await?;
     // The tables have half as many rows again as the throttle admits. The spare one has hardly any.
-    let n_rows = u32::try_from(duration.as_secs() * ROWS_PER_SECOND * 3 / 2)? / (SHAPES.len() as u32 - 1);
+    let n_rows =
+        u32::try_from(duration.as_secs() * ROWS_PER_SECOND * 3 / 2)? / (SHAPES.len() as u32 - 1);
     let seed = number_from_env("DM_SEED")?.unwrap_or(0);
-    let (schema, statements) = Schema::new(seed, pair.target.version(), &SHAPES, n_rows..n_rows + 1);
+    let (schema, statements) =
+        Schema::new(seed, pair.target.version(), &SHAPES, n_rows..n_rows + 1);
     let mut session = pair.source.session().await?;
     execute_ddl(&mut session, &statements).await?;
 
     let age_ms = (duration / N_ROUNDS).as_millis();
-    pair.instance = format!("mydumper: {{rows: 1000, max-view-age: {age_ms}ms}}, loader: {{defer-indexes: always}}");
+    pair.instance = format!(
+        "mydumper: {{rows: 1000, max-view-age: {age_ms}ms}}, loader: {{defer-indexes: always}}"
+    );
     pair.sections = format!("throttle: {{copy-rows-per-second: {ROWS_PER_SECOND}}}");
     fs::write(folder.path().join("task.yaml"), pair.task_yaml())?;
     fs::write(folder.path().join("source.yaml"), pair.source_yaml())?;
@@ -80,8 +87,15 @@ async fn measure_the_memory_of_a_throttled_copy() -> Result<()> {
     cluster.dmctl().ok(&["operate-source", "create", "source.yaml"]).await?;
     cluster.dmctl().ok(&["start-task", "task.yaml"]).await?;
 
-    let mut copy =
-        LongCopy { pair, cluster, session, schema, duration, started_at: Instant::now(), memory: Vec::new() };
+    let mut copy = LongCopy {
+        pair,
+        cluster,
+        session,
+        schema,
+        duration,
+        started_at: Instant::now(),
+        memory: Vec::new(),
+    };
     let outcome = Box::pin(copy.run()).await;
     outcome.with_context(|| copy.cluster.log_tails())
 }
@@ -94,11 +108,16 @@ fn copy_programs(folder: &Path) -> Result<Options> {
             Some(programs) => Path::new(programs).join(program),
             None => binary(program)?,
         };
-        fs::copy(&original, folder.join(program)).with_context(|| format!("copy {}", original.display()))?;
+        fs::copy(&original, folder.join(program))
+            .with_context(|| format!("copy {}", original.display()))?;
     }
     // A starved worker must keep its subtask, because a restart would hide a leak.
     let worker_args = vec!["--keepalive-ttl=300".to_owned()];
-    Ok(Options { raft_profile: "wan", worker_args, ..Options::plain(&std::path::absolute(folder)?) })
+    Ok(Options {
+        raft_profile: "wan",
+        worker_args,
+        ..Options::plain(&std::path::absolute(folder)?)
+    })
 }
 
 struct LongCopy {
@@ -121,10 +140,14 @@ impl LongCopy {
         let second = self.median_memory(1)?;
         let last = self.median_memory(3)?;
         // Each further epoch is a restart of the subtask, which frees what it may have leaked.
-        let n_epochs = self.pair.target.number("SELECT COUNT(DISTINCT epoch) FROM dm_meta.dm_snapshot_chunk").await?;
+        let n_epochs = self
+            .pair
+            .target
+            .number("SELECT COUNT(DISTINCT epoch) FROM dm_meta.dm_snapshot_chunk")
+            .await?;
         println!(
-            "summary: {} s in all, {} s throttled, {n_rounds} throttled rounds, {} rows copied in {n_epochs} epochs, \
-             {n_writes} writes, {n_events} DDLs and cascades; \
+            "summary: {} s in all, {} s throttled, {n_rounds} throttled rounds, \
+             {} rows copied in {n_epochs} epochs, {n_writes} writes, {n_events} DDLs and cascades; \
              memory: {second} KiB in the second quarter, {last} KiB in the last",
             self.started_at.elapsed().as_secs(),
             self.duration.as_secs(),
@@ -133,7 +156,10 @@ impl LongCopy {
         self.pair.same(&["app"]).await?;
         println!("source and target are equal");
         // A short trial has no time for all rounds.
-        ensure!(n_rounds >= MIN_ROUNDS.min(self.duration.as_secs() / 10), "the copy had only {n_rounds} rounds");
+        ensure!(
+            n_rounds >= MIN_ROUNDS.min(self.duration.as_secs() / 10),
+            "the copy had only {n_rounds} rounds"
+        );
         ensure!(last <= second + second / 10, "the worker's memory has grown by more than a tenth");
         let panics = self.cluster.log_lines_with("panicked");
         ensure!(panics.is_empty(), "{panics:#?}");
@@ -227,18 +253,29 @@ impl LongCopy {
     /// Of one quarter of the throttled time. The first is 0.
     fn median_memory(&self, quarter: u32) -> Result<u64> {
         let times = self.duration * quarter / 4..self.duration * (quarter + 1) / 4;
-        let mut sizes = Vec::from_iter(self.memory.iter().filter(|(at, _)| times.contains(at)).map(|(_, kib)| *kib));
+        let mut sizes = Vec::from_iter(
+            self.memory.iter().filter(|(at, _)| times.contains(at)).map(|(_, kib)| *kib),
+        );
         sizes.sort_unstable();
-        sizes.get(sizes.len() / 2).copied().context("the memory was not measured for a quarter of the time")
+        sizes
+            .get(sizes.len() / 2)
+            .copied()
+            .context("the memory was not measured for a quarter of the time")
     }
 }
 
-/// The resident memory of a process, and what is swapped out. The pages of its program do not count, because the
-/// kernel drops them when other processes need memory.
+/// The resident memory of a process, and what is swapped out. The pages of its program do not
+/// count, because the kernel drops them when other processes need memory.
 fn memory_kib(pid: u32) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let field = |name: &str| -> Option<u64> {
-        status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix(name))?
+            .split_whitespace()
+            .next()?
+            .parse()
+            .ok()
     };
     Ok(field("RssAnon:").context("the worker has ended")? + field("VmSwap:").unwrap_or(0))
 }

@@ -1,5 +1,6 @@
-//! Random copies. A seed draws the tables, the writes, DDL and its moments, and the deaths of the worker. The task
-//! must never stop, the copy must end, and the target must then have the source's rows.
+//! Random copies. A seed draws the tables, the writes, DDL and its moments, and the deaths of the
+//! worker. The task must never stop, the copy must end, and the target must then have the source's
+//! rows.
 //!
 //! - `DM_COPIES=N`: how many seeds each test runs.
 //! - `DM_SEED=N`: the first seed (0).
@@ -123,11 +124,17 @@ impl Tally {
             ddls.filter_map(|(_, counts)| counts.get(&progress)).sum()
         };
         ensure!(self.n_rounds > 2 * n_copies, "the copies had hardly any rounds");
-        ensure!(n_ddls_at(Progress::NotBegun) + n_ddls_at(Progress::PartlyCopied) > 0, "no DDL ran during a copy");
+        ensure!(
+            n_ddls_at(Progress::NotBegun) + n_ddls_at(Progress::PartlyCopied) > 0,
+            "no DDL ran during a copy"
+        );
         // A single seed may lack these.
         if n_copies >= N_HANDS {
             ensure!(n_ddls_at(Progress::PartlyCopied) > 0, "no DDL has met a partly copied table");
-            ensure!(self.n_ddls_within_view > 0, "no DDL ran between the opening of a view and a table's SELECT");
+            ensure!(
+                self.n_ddls_within_view > 0,
+                "no DDL ran between the opening of a view and a table's SELECT"
+            );
             ensure!(self.n_kills > 0, "no worker was killed");
         }
         Ok(())
@@ -138,7 +145,8 @@ impl Tally {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Views {
     Short,
-    /// One view for all that the worker copies. It goes on to read tables that DDL has changed since.
+    /// One view for all that the worker copies. It goes on to read tables that DDL has changed
+    /// since.
     Long,
 }
 
@@ -148,13 +156,22 @@ async fn play(pair: Pair, seed: u64, events: &[Event], tally: &mut Tally) -> Res
     for shape in &shapes {
         *tally.shapes.entry(shape.name).or_default() += 1;
     }
-    let (schema, statements) = Schema::new(random.random(), pair.target.version(), &shapes, 150..700);
+    let (schema, statements) =
+        Schema::new(random.random(), pair.target.version(), &shapes, 150..700);
     for create in statements.iter().filter(|sql| sql.starts_with("CREATE TABLE")) {
         println!("  {create}");
     }
     let mut session = pair.source.session().await?;
     execute_ddl(&mut session, &statements).await?;
-    let mut copy = RandomCopy { pair, session, schema, random, events, tally, view_positions: BTreeSet::new() };
+    let mut copy = RandomCopy {
+        pair,
+        session,
+        schema,
+        random,
+        events,
+        tally,
+        view_positions: BTreeSet::new(),
+    };
 
     for _ in 0..copy.random.random_range(2..4_u32) {
         let views = if copy.random.random_bool(0.25) { Views::Long } else { Views::Short };
@@ -175,7 +192,8 @@ fn deal(seed: u64, random: &mut StdRng) -> Vec<&'static Shape> {
     let hand = deck.iter().skip((seed % N_HANDS) as usize).step_by(N_HANDS as usize);
     let mut shapes: Vec<&'static Shape> = hand.flat_map(|shapes| shapes.iter().copied()).collect();
     // If two tables have the same definition, only their rows show that they were swapped.
-    let growing: &'static Shape = if random.random_bool(0.5) { &shape::INTEGER } else { &shape::ASCENDING_TEXT };
+    let growing: &'static Shape =
+        if random.random_bool(0.5) { &shape::INTEGER } else { &shape::ASCENDING_TEXT };
     shapes.extend([growing, growing]);
     shapes
 }
@@ -198,7 +216,8 @@ impl RandomCopy<'_> {
         let n_threads = self.random.random_range(1..5_u32);
         let n_rows = self.random.random_range(50..700_u32);
         self.pair.instance = format!(
-            "mydumper: {{threads: {n_threads}, rows: {n_rows}, max-view-age: {age}}}, loader: {{defer-indexes: always}}"
+            "mydumper: {{threads: {n_threads}, rows: {n_rows}, max-view-age: {age}}}, loader: \
+             {{defer-indexes: always}}"
         );
         self.pair.sections = format!("throttle: {{copy-rows-per-second: {rate}}}");
         println!("  -- a worker starts with {}", self.pair.instance);
@@ -236,7 +255,8 @@ impl RandomCopy<'_> {
         println!("  {} -- {progress:?}", statements.join("; "));
         execute_ddl(&mut self.session, &statements).await?;
         *self.tally.events.entry(event).or_default().entry(progress).or_default() += 1;
-        let is_within_view = views == Views::Long && progress != Progress::Finished && event != Event::Cascade;
+        let is_within_view =
+            views == Views::Long && progress != Progress::Finished && event != Event::Cascade;
         self.tally.n_ddls_within_view += u64::from(is_within_view);
         Ok(())
     }
@@ -244,7 +264,8 @@ impl RandomCopy<'_> {
     /// Kills or pauses the worker, and purges the binlogs that its successor must not need.
     async fn interrupt(&mut self, run: Run) -> Result<()> {
         ensure_healthy(&run)?;
-        let needed = run.view().oldest_needed_binlog().map(|location| location.position.file.to_string());
+        let needed =
+            run.view().oldest_needed_binlog().map(|location| location.position.file.to_string());
         if self.random.random_bool(0.8) {
             println!("  -- the worker is killed");
             self.tally.n_kills += 1;
@@ -254,21 +275,32 @@ impl RandomCopy<'_> {
             run.drain().await?;
         }
         // The status may be ahead of the stored position, which is at least that of the last view.
-        let viewed = self.pair.target.text("SELECT IFNULL(MAX(snap_file), '') FROM dm_meta.dm_snapshot_chunk").await?;
+        let viewed = self
+            .pair
+            .target
+            .text("SELECT IFNULL(MAX(snap_file), '') FROM dm_meta.dm_snapshot_chunk")
+            .await?;
         if let Some(file) = needed.min(Some(viewed)).filter(|file| !file.is_empty()) {
             self.pair.source.execute_as_root(&[&format!("PURGE BINARY LOGS TO '{file}'")]).await?;
         }
         Ok(())
     }
 
-    /// Waits for the end of the copy. Once it has begun the growing table, that gains more rows than each round copies.
+    /// Waits for the end of the copy. Once it has begun the growing table, that gains more rows
+    /// than each round copies.
     async fn outgrow(&mut self, run: &Run) -> Result<()> {
         let table = self.schema.growing_table().to_owned();
         let since = Instant::now();
-        let has_begun = format!("SELECT MAX(row_count) FROM dm_meta.dm_snapshot_chunk WHERE src_table = '{table}'");
+        let has_begun = format!(
+            "SELECT MAX(row_count) FROM dm_meta.dm_snapshot_chunk WHERE src_table = '{table}'"
+        );
         self.until_or_complete(run, &has_begun).await?;
         while !is_complete(run) {
-            ensure!(since.elapsed() < 2 * LIMIT, "the copy does not end while {table} grows: {:#?}", run.view());
+            ensure!(
+                since.elapsed() < 2 * LIMIT,
+                "the copy does not end while {table} grows: {:#?}",
+                run.view()
+            );
             let progress = self.progress_of(&table).await?;
             self.tally.n_appends_while_unfinished += u64::from(progress != Progress::Finished);
             // A finished table gets one row, so that the next view has another position.
@@ -280,8 +312,8 @@ impl RandomCopy<'_> {
     }
 
     async fn compare(&self, run: &Run) -> Result<()> {
-        const INDEXES: &str =
-            "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND index_name = 'v'";
+        const INDEXES: &str = "SELECT COUNT(*) FROM information_schema.statistics \
+                               WHERE table_schema = 'app' AND index_name = 'v'";
         self.pair.settle_same(run, &["app"]).await?;
         let wanted = self.pair.source.number(INDEXES).await?;
         let found = self.pair.target.number(INDEXES).await?;
@@ -291,8 +323,8 @@ impl RandomCopy<'_> {
 
     /// Waits for a round whose view has all writes so far, unless the copy ends before.
     async fn next_round(&mut self, run: &Run) -> Result<()> {
-        const POSITIONS: &str =
-            "SELECT DISTINCT CONCAT(snap_file, ':', snap_off) FROM dm_meta.dm_snapshot_chunk WHERE snap_off > 0";
+        const POSITIONS: &str = "SELECT DISTINCT CONCAT(snap_file, ':', snap_off) \
+                                 FROM dm_meta.dm_snapshot_chunk WHERE snap_off > 0";
         self.until_or_complete(run, &next_round_query(&self.pair).await?).await?;
         let mut conn = self.pair.target.session().await?;
         for position in conn.query::<String, _>(POSITIONS).await? {
@@ -312,8 +344,8 @@ impl RandomCopy<'_> {
     /// A table without chunks was created after the start, and needs no copy.
     async fn progress_of(&self, table: &str) -> Result<Progress> {
         let sql = format!(
-            "SELECT CASE WHEN COUNT(*) = 0 OR MIN(state = 'done') = 1 THEN 2 WHEN MAX(row_count) > 0 THEN 1 ELSE 0 END \
-             FROM dm_meta.dm_snapshot_chunk WHERE src_table = '{table}'"
+            "SELECT CASE WHEN COUNT(*) = 0 OR MIN(state = 'done') = 1 THEN 2 WHEN MAX(row_count) > \
+             0 THEN 1 ELSE 0 END FROM dm_meta.dm_snapshot_chunk WHERE src_table = '{table}'"
         );
         Ok(match self.pair.target.number(&sql).await? {
             0 => Progress::NotBegun,

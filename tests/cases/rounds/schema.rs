@@ -1,6 +1,8 @@
-//! The tables of a random copy, and random statements for them. The same seed and calls give the same statements.
+//! The tables of a random copy, and random statements for them. The same seed and calls give the
+//! same statements.
 //!
-//! The source must accept every DDL. It may refuse a write because of a duplicate key or a foreign key.
+//! The source must accept every DDL. It may refuse a write because of a duplicate key or a foreign
+//! key.
 
 use std::ops::Range;
 
@@ -13,8 +15,8 @@ use super::shape::{Role, Shape};
 const N_NUMBERS: u32 = 1000;
 /// Rows that are appended have numbers from here on, above all others.
 const FIRST_APPENDED: u32 = 100_000_000;
-const PARTITIONS: &str = " PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (200), \
-                          PARTITION p1 VALUES LESS THAN (400), PARTITION rest VALUES LESS THAN MAXVALUE)";
+const PARTITIONS: &str = " PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (200), PARTITION \
+                          p1 VALUES LESS THAN (400), PARTITION rest VALUES LESS THAN MAXVALUE)";
 
 /// Something that a deploy or a nightly job does to a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +81,8 @@ pub(super) struct Schema {
 }
 
 impl Schema {
-    /// Returns the statements that create and fill the tables, too. All statements must run in one session.
+    /// Returns the statements that create and fill the tables, too. All statements must run in one
+    /// session.
     pub(super) fn new(
         seed: u64,
         target: Version,
@@ -87,7 +90,8 @@ impl Schema {
         n_rows: Range<u32>,
     ) -> (Self, Vec<String>) {
         let random = StdRng::seed_from_u64(seed);
-        let mut schema = Self { random, target, tables: Vec::new(), n_names: 0, next_appended: FIRST_APPENDED };
+        let mut schema =
+            Self { random, target, tables: Vec::new(), n_names: 0, next_appended: FIRST_APPENDED };
         let numbers = Vec::from_iter((0..N_NUMBERS).map(|n| format!("({n})"))).join(",");
         let mut statements = vec![
             "USE app".to_owned(),
@@ -96,7 +100,11 @@ impl Schema {
             format!("INSERT INTO numbers VALUES {numbers}"),
         ];
         for (at, &shape) in shapes.iter().enumerate() {
-            let table = Table { name: schema.new_name(), shape, n_rows: schema.random.random_range(n_rows.clone()) };
+            let table = Table {
+                name: schema.new_name(),
+                shape,
+                n_rows: schema.random.random_range(n_rows.clone()),
+            };
             schema.tables.push(table);
             statements.extend(schema.create(at));
             statements.push(format!("ANALYZE TABLE {}", schema.tables[at].name));
@@ -126,7 +134,9 @@ impl Schema {
         let delete = format!("DELETE FROM {name} WHERE u = {one}");
         match self.random.random_range(0..8) {
             0 => update,
-            1 => format!("XA START 'x'; {update}; XA END 'x'; XA PREPARE 'x'; DO SLEEP(0.01); XA COMMIT 'x'"),
+            1 => format!(
+                "XA START 'x'; {update}; XA END 'x'; XA PREPARE 'x'; DO SLEEP(0.01); XA COMMIT 'x'"
+            ),
             2 => self.insert(at, one..one + 3).join("; "),
             3 => format!("{delete}; {}", self.insert(at, one..one + 1).join("; ")),
             // A unique value moves to another row.
@@ -134,14 +144,18 @@ impl Schema {
             5 => self.append(3),
             _ => {
                 let (column, value) = shape.values[self.random.random_range(0..shape.values.len())];
-                format!("UPDATE {name} SET {column} = {} WHERE u = {one}", value.replace('#', &other.to_string()))
+                format!(
+                    "UPDATE {name} SET {column} = {} WHERE u = {one}",
+                    value.replace('#', &other.to_string())
+                )
             }
         }
     }
 
     /// Draws one of `events`, and a table for it. Returns `None` if none of them fits any table.
     pub(super) fn change(&mut self, events: &[Event]) -> Option<Change> {
-        let tables_for = |event| Vec::from_iter((0..self.tables.len()).filter(|at| self.fits(event, *at)));
+        let tables_for =
+            |event| Vec::from_iter((0..self.tables.len()).filter(|at| self.fits(event, *at)));
         let mut choices = Vec::from_iter(events.iter().map(|event| (*event, tables_for(*event))));
         choices.retain(|(_, tables)| !tables.is_empty());
         let (event, tables) = choices.choose(&mut self.random)?;
@@ -154,9 +168,14 @@ impl Schema {
         let shape = self.tables[at].shape;
         match event {
             Event::AddColumn | Event::Rename => true,
-            // TiDB does not change the type of a partitioned table's column ("MODIFY COLUMN" in its manual).
-            Event::Unsigned if self.target == Version::TIDB && self.with_partner(at).len() > 1 => false,
-            Event::Unsigned => !self.has_foreign_key(at) && shape.values.iter().any(|(column, _)| *column == "id"),
+            // TiDB does not change the type of a partitioned table's column ("MODIFY COLUMN" in its
+            // manual).
+            Event::Unsigned if self.target == Version::TIDB && self.with_partner(at).len() > 1 => {
+                false
+            }
+            Event::Unsigned => {
+                !self.has_foreign_key(at) && shape.values.iter().any(|(column, _)| *column == "id")
+            }
             Event::Swap => !self.has_foreign_key(at) && !self.swappable_with(at).is_empty(),
             Event::Replace => !self.has_foreign_key(at),
             Event::Recreate | Event::Truncate => !self.is_parent(at),
@@ -204,17 +223,24 @@ impl Schema {
                 }
                 statements
             }
-            Event::Truncate => [vec![format!("TRUNCATE {name}")], self.insert(at, 0..number)].concat(),
-            Event::TruncatePartition => vec![format!("ALTER TABLE {name} TRUNCATE PARTITION p{}", number % 2)],
+            Event::Truncate => {
+                [vec![format!("TRUNCATE {name}")], self.insert(at, 0..number)].concat()
+            }
+            Event::TruncatePartition => {
+                vec![format!("ALTER TABLE {name} TRUNCATE PARTITION p{}", number % 2)]
+            }
             Event::Exchange => {
                 let spare = &self.tables[at + 1].name;
                 let truncate = self.random.random_bool(0.3).then(|| format!("TRUNCATE {spare}"));
-                let exchange = format!("ALTER TABLE {name} EXCHANGE PARTITION p0 WITH TABLE {spare}");
+                let exchange =
+                    format!("ALTER TABLE {name} EXCHANGE PARTITION p0 WITH TABLE {spare}");
                 truncate.into_iter().chain([exchange]).collect()
             }
             Event::Cascade => {
                 let distance = self.n_names * self.tables[at].n_rows * 2;
-                vec![format!("UPDATE IGNORE {name} SET id = id + {distance} WHERE u % 50 = {number} % 50")]
+                vec![format!(
+                    "UPDATE IGNORE {name} SET id = id + {distance} WHERE u % 50 = {number} % 50"
+                )]
             }
         }
     }
@@ -228,7 +254,9 @@ impl Schema {
     }
 
     fn swappable_with(&self, at: usize) -> Vec<usize> {
-        Vec::from_iter((0..self.tables.len()).filter(|other| *other != at && !self.has_foreign_key(*other)))
+        Vec::from_iter(
+            (0..self.tables.len()).filter(|other| *other != at && !self.has_foreign_key(*other)),
+        )
     }
 
     /// A partitioned table and its spare table must keep the same columns.
@@ -253,8 +281,11 @@ impl Schema {
 
     fn create(&mut self, at: usize) -> Vec<String> {
         let Table { ref name, shape, n_rows } = self.tables[at];
-        let refer_to =
-            |parent: &str| format!(", FOREIGN KEY (p) REFERENCES {parent} (id) ON DELETE CASCADE ON UPDATE CASCADE");
+        let refer_to = |parent: &str| {
+            format!(
+                ", FOREIGN KEY (p) REFERENCES {parent} (id) ON DELETE CASCADE ON UPDATE CASCADE"
+            )
+        };
         let (foreign_key, partitions) = match shape.role {
             Role::Child => (refer_to(&self.tables[at - 1].name), ""),
             Role::Tree => (refer_to(name), ""),
@@ -262,16 +293,20 @@ impl Schema {
             Role::Plain | Role::Spare => (String::new(), ""),
         };
         let definition = shape.definition;
-        let create = format!("CREATE TABLE {name} (u INT, v INT, {definition}, KEY v (v){foreign_key}){partitions}");
+        let create = format!(
+            "CREATE TABLE {name} (u INT, v INT, {definition}, KEY v (v){foreign_key}){partitions}"
+        );
         [vec![create], self.insert(at, 0..n_rows)].concat()
     }
 
-    /// Inserts the rows with these numbers. `v` is random, so that tables of one shape have different rows.
+    /// Inserts the rows with these numbers. `v` is random, so that tables of one shape have
+    /// different rows.
     fn insert(&mut self, at: usize, numbers: Range<u32>) -> Vec<String> {
         let v = self.random.random_range(0..1_000_000_u32);
         let Table { name, shape, .. } = &self.tables[at];
         let columns = Vec::from_iter(shape.values.iter().map(|(column, _)| *column)).join(", ");
-        let values = Vec::from_iter(shape.values.iter().map(|(_, value)| value.replace('#', "i"))).join(", ");
+        let values = Vec::from_iter(shape.values.iter().map(|(_, value)| value.replace('#', "i")))
+            .join(", ");
         let end = numbers.end;
         let insert_from = |first: u32| {
             format!(

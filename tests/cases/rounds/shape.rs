@@ -1,4 +1,5 @@
-//! The kinds of table that random copies draw. They differ in the key by which the copy splits them.
+//! The kinds of table that random copies draw. They differ in the key by which the copy splits
+//! them.
 
 /// How a table is related to others. A related table directly follows the one to which it refers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,8 +26,12 @@ pub(super) struct Shape {
     pub(super) values: &'static [(&'static str, &'static str)],
 }
 
-pub(super) const INTEGER: Shape =
-    Shape { name: "integer", role: Role::Plain, definition: "id INT PRIMARY KEY, UNIQUE (u)", values: &[("id", "#")] };
+pub(super) const INTEGER: Shape = Shape {
+    name: "integer",
+    role: Role::Plain,
+    definition: "id INT PRIMARY KEY, UNIQUE (u)",
+    values: &[("id", "#")],
+};
 
 pub(super) const ASCENDING_TEXT: Shape = Shape {
     name: "ascending text",
@@ -71,13 +76,20 @@ pub(super) const DATE: Shape = Shape {
     role: Role::Plain,
     definition: "k DATE, id INT, PRIMARY KEY (k, id), KEY (u)",
     values: &[
-        ("k", "ELT(1 + # % 5, '0000-00-00', '2024-02-00', '2024-02-29', '2024-02-30', '2024-03-01')"),
+        (
+            "k",
+            "ELT(1 + # % 5, '0000-00-00', '2024-02-00', '2024-02-29', '2024-02-30', '2024-03-01')",
+        ),
         ("id", "#"),
     ],
 };
 
-pub(super) const KEYLESS: Shape =
-    Shape { name: "no key", role: Role::Plain, definition: "id INT, KEY (u)", values: &[("id", "# DIV 2")] };
+pub(super) const KEYLESS: Shape = Shape {
+    name: "no key",
+    role: Role::Plain,
+    definition: "id INT, KEY (u)",
+    values: &[("id", "# DIV 2")],
+};
 
 pub(super) const CHILD: Shape = Shape {
     name: "child",
@@ -107,5 +119,9 @@ pub(super) const PARTITIONED: Shape = Shape {
     values: &[("id", "#")],
 };
 
-pub(super) const SPARE: Shape =
-    Shape { name: "spare", role: Role::Spare, definition: PARTITIONED.definition, values: &[("id", "# % 200")] };
+pub(super) const SPARE: Shape = Shape {
+    name: "spare",
+    role: Role::Spare,
+    definition: PARTITIONED.definition,
+    values: &[("id", "# % 200")],
+};

@@ -1,4 +1,5 @@
-//! Text arrives in every charset of the sources and in every kind of target, wherever its charset was said.
+//! Text arrives in every charset of the sources and in every kind of target, wherever its charset
+//! was said.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -39,7 +40,10 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
         after.push(format!("UPDATE schema_{name}.copied SET id = 2"));
         after.extend(create(format!("schema_{name}.by_schema"), other, ""));
         after.extend(create(format!("schema_{other}.by_table"), other, &format!("CHARSET {name}")));
-        after.extend([format!("SET character_set_server = {name}"), format!("CREATE DATABASE server_{name}")]);
+        after.extend([
+            format!("SET character_set_server = {name}"),
+            format!("CREATE DATABASE server_{name}"),
+        ]);
         after.extend(create(format!("server_{name}.by_server"), other, ""));
         schemas.extend([format!("schema_{name}"), format!("server_{name}")]);
     }
@@ -49,7 +53,8 @@ async fn text_arrives(source: Version, target: Version) -> Result<()> {
     pair.settle_same(&run, &schemas.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     run.drain().await?;
 
-    // A table gets the charset that its schema had at that place of the log, not the one that it has today.
+    // A table gets the charset that its schema had at that place of the log, not the one that it
+    // has today.
     pair.on_source(&["CREATE DATABASE IF NOT EXISTS schema_latin1 CHARSET cp1251"]).await?;
     for schema in ["schema_latin1", "server_latin1"] {
         let [table, row] = create(format!("{schema}.late"), "ascii", "");
@@ -77,7 +82,8 @@ async fn text_arrives_in_tidb() -> Result<()> {
     text_arrives(Version::MARIADB_10_11, Version::TIDB).await
 }
 
-/// The full copy gets text from the source in UTF-8, and replication decodes it itself. Both have to agree.
+/// The full copy gets text from the source in UTF-8, and replication decodes it itself. Both have
+/// to agree.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
     let mut wrong: BTreeMap<(String, u32), u32> = BTreeMap::new();
@@ -92,16 +98,23 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
             ])
             .await?;
         let mut conn = server.session().await?;
-        for (name, n_bytes) in
-            charsets(&mut conn).await?.into_iter().filter(|(name, _)| !name.starts_with("utf") && name != "ucs2")
+        for (name, n_bytes) in charsets(&mut conn)
+            .await?
+            .into_iter()
+            .filter(|(name, _)| !name.starts_with("utf") && name != "ucs2")
         {
             for (code, text) in characters(&mut conn, &name, n_bytes).await? {
                 let bytes = &code.to_be_bytes()[(code.leading_zeros() as usize / 8).min(3)..];
                 let mut ours = Vec::new();
                 let mut theirs = Vec::new();
-                Charset::parse(&name, Dialect::TiDb).write(&[bytes, b"a", bytes].concat(), &mut ours);
+                Charset::parse(&name, Dialect::TiDb)
+                    .write(&[bytes, b"a", bytes].concat(), &mut ours);
                 push_quoted(&mut theirs, &format!("{text}a{text}"));
-                wrong.extend(text.chars().filter(|_| ours != theirs).map(|it| ((name.clone(), code), it.into())));
+                wrong.extend(
+                    text.chars()
+                        .filter(|_| ours != theirs)
+                        .map(|it| ((name.clone(), code), it.into())),
+                );
             }
         }
     }
@@ -111,36 +124,45 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
         let ((name, code), character) = &run[0];
         writeln!(lines, "{name} {code:x} {character:x} {:x}", run.len())?;
     }
-    ensure!(wrong.is_empty(), "worker/replication/row/src/literal/charset/differences.txt lacks:\n{lines}");
+    ensure!(
+        wrong.is_empty(),
+        "worker/replication/row/src/literal/charset/differences.txt lacks:\n{lines}"
+    );
     Ok(())
 }
 
-/// The codes of a charset that the server has a Unicode character for. Those of gb18030 beyond U+FFFF follow a formula.
+/// The codes of a charset that the server has a Unicode character for. Those of gb18030 beyond
+/// U+FFFF follow a formula.
 async fn characters(conn: &mut Conn, charset: &str, n_bytes: u32) -> Result<Vec<(u32, String)>> {
     let codes = [
         "SELECT n FROM z.b",
         "SELECT x.n * 256 + y.n FROM z.b x, z.b y WHERE x.n > 128 AND y.n >= 64",
         "SELECT 143 * 65536 + x.n * 256 + y.n FROM z.b x, z.b y WHERE x.n > 160 AND y.n > 160",
-        "SELECT ((w.n * 256 + x.n) * 256 + y.n) * 256 + z.n FROM z.b w, z.b x, z.b y, z.b z \
-         WHERE w.n BETWEEN 129 AND 132 AND x.n BETWEEN 48 AND 57 AND y.n > 128 AND z.n BETWEEN 48 AND 57",
+        "SELECT ((w.n * 256 + x.n) * 256 + y.n) * 256 + z.n FROM z.b w, z.b x, z.b y, z.b z WHERE \
+         w.n BETWEEN 129 AND 132 AND x.n BETWEEN 48 AND 57 AND y.n > 128 AND z.n BETWEEN 48 AND 57",
     ];
     let codes = codes[..n_bytes as usize].join(" UNION ALL ");
     // The space behind a code shows that the code is one whole character.
     let text = format!("CONVERT(CHAR(n, 32 USING {charset}) USING utf8mb4)");
     let sql = format!(
-        "SELECT n, LEFT({text}, 1) AS c FROM ({codes}) codes WHERE HEX(SUBSTRING({text}, 2)) = '20' HAVING HEX(c) <> '3F'"
+        "SELECT n, LEFT({text}, 1) AS c FROM ({codes}) codes \
+         WHERE HEX(SUBSTRING({text}, 2)) = '20' HAVING HEX(c) <> '3F'"
     );
     let mut found: Vec<(u32, String)> = conn.query(sql).await?;
     // In Shift JIS, these first bytes are whole characters.
-    found.retain(|(code, _)| !["sjis", "cp932"].contains(&charset) || !(0xa100..0xe000).contains(code));
+    found.retain(|(code, _)| {
+        !["sjis", "cp932"].contains(&charset) || !(0xa100..0xe000).contains(code)
+    });
     ensure!(found.len() > 120, "{charset} has only {} characters", found.len());
     Ok(found)
 }
 
 const UNMAPPED_BYTES: [&str; 3] = [
     "CREATE DATABASE app",
-    "CREATE TABLE app.t (id INT PRIMARY KEY, a TEXT CHARSET cp1251, b CHAR(3) CHARSET gbk, c CHAR(3) CHARSET cp932)",
-    "INSERT INTO app.t VALUES (1, x'E698', x'A140', x'8790'), (2, 'ж?', '中', '≒'), (3, NULL, '', NULL)",
+    "CREATE TABLE app.t (id INT PRIMARY KEY, a TEXT CHARSET cp1251, b CHAR(3) CHARSET gbk, \
+     c CHAR(3) CHARSET cp932)",
+    "INSERT INTO app.t VALUES (1, x'E698', x'A140', x'8790'), (2, 'ж?', '中', '≒'), \
+     (3, NULL, '', NULL)",
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -151,7 +173,11 @@ async fn the_copy_keeps_bytes_that_are_no_character() -> Result<()> {
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     ensure!(
-        pair.number_on_target("SELECT id FROM app.t WHERE CONCAT(HEX(a), HEX(b), HEX(c)) = 'E698A1408790'").await? == 1
+        pair.number_on_target(
+            "SELECT id FROM app.t WHERE CONCAT(HEX(a), HEX(b), HEX(c)) = 'E698A1408790'"
+        )
+        .await?
+            == 1
     );
     run.drain().await
 }
@@ -164,7 +190,10 @@ async fn tidb_takes_no_bytes_without_a_character() -> Result<()> {
     pair.on_source(&UNMAPPED_BYTES).await?;
     let report = pair.spawn().await?.failure().await?.report;
     ensure!(report.to_string().contains("USING utf8mb4"), "{report}");
-    pair.on_source(&["UPDATE app.t SET a = CONVERT(a USING utf8mb4), b = CONVERT(b USING utf8mb4)"]).await?;
+    pair.on_source(&[
+        "UPDATE app.t SET a = CONVERT(a USING utf8mb4), b = CONVERT(b USING utf8mb4)",
+    ])
+    .await?;
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await

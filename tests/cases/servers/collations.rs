@@ -1,7 +1,9 @@
-//! Texts that are equal for a server have the same conflict key, in every collation of MySQL and MariaDB.
+//! Texts that are equal for a server have the same conflict key, in every collation of MySQL and
+//! MariaDB.
 //!
-//! The server groups some thousand short texts by equality. All texts of a group must give the same bytes for the key.
-//! In the most common collations, the same is checked for the weight of every character.
+//! The server groups some thousand short texts by equality. All texts of a group must give the same
+//! bytes for the key. In the most common collations, the same is checked for the weight of every
+//! character.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -14,10 +16,10 @@ use dm_tests::{Server, ServerKind, ServerOptions};
 use mysql_async::{Conn, prelude::Queryable};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
-/// Each text uses characters from only one of these sets, so that many texts are equal. The sets have accents, digits
-/// of other scripts, characters that expand or are ignored, character sequences with a special order in one language,
-/// vowels that are sorted after the next consonant, characters above U+FFFF, and characters that matter at the end of a
-/// text.
+/// Each text uses characters from only one of these sets, so that many texts are equal. The sets
+/// have accents, digits of other scripts, characters that expand or are ignored, character
+/// sequences with a special order in one language, vowels that are sorted after the next consonant,
+/// characters above U+FFFF, and characters that matter at the end of a text.
 const ALPHABETS: [&str; 20] = [
     "aAàÀäÄåÅæÆeE\u{301}\u{308}",
     "sSßẞzſŠ",
@@ -57,7 +59,8 @@ fn texts(seed: u64) -> Vec<String> {
 /// Groups of texts that are equal for the server. Each text is given by its index in the list.
 async fn groups(conn: &mut Conn, charset: &str, collation: &str) -> Result<Vec<Vec<usize>>> {
     let sql = format!(
-        "SELECT GROUP_CONCAT(id) FROM texts.t GROUP BY CONVERT(text USING {charset}) COLLATE {collation} HAVING COUNT(*) > 1"
+        "SELECT GROUP_CONCAT(id) FROM texts.t \
+         GROUP BY CONVERT(text USING {charset}) COLLATE {collation} HAVING COUNT(*) > 1"
     );
     let rows: Vec<String> = conn.query(sql).await.with_context(|| collation.to_owned())?;
     rows.iter().map(|row| row.split(',').map(|id| Ok(id.parse()?)).collect()).collect()
@@ -79,13 +82,15 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
     conn.query_drop("SET SESSION group_concat_max_len = 1000000, sql_mode = ''").await?;
     conn.query_drop("CREATE DATABASE texts").await?;
     conn.query_drop(
-        "CREATE TABLE texts.t (id INT PRIMARY KEY, text VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin)",
+        "CREATE TABLE texts.t (id INT PRIMARY KEY, \
+         text VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin)",
     )
     .await?;
     for (id, text) in texts.iter().enumerate() {
         conn.exec_drop("INSERT INTO texts.t VALUES (?, ?)", (id, text)).await?;
     }
-    let sql = "SELECT IFNULL(character_set_name, 'utf8mb4'), collation_name FROM information_schema.collations WHERE collation_name <> 'binary'";
+    let sql = "SELECT IFNULL(character_set_name, 'utf8mb4'), collation_name \
+               FROM information_schema.collations WHERE collation_name <> 'binary'";
     let collations: Vec<(String, String)> = conn.query(sql).await?;
     ensure!(collations.len() > 200, "{collations:?}");
     let mut wrong: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -97,21 +102,32 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
         }
         for group in groups(&mut conn, &charset, &collation).await? {
             let members: Vec<&String> = group.iter().filter_map(|id| texts.get(*id)).collect();
-            let classes: BTreeSet<Vec<u8>> = members.iter().map(|text| folded(fold, text)).collect();
-            // Converting single bytes instead of characters is only correct if the server compares bytes.
+            let classes: BTreeSet<Vec<u8>> =
+                members.iter().map(|text| folded(fold, text)).collect();
+            // Converting single bytes instead of characters is only correct if the server compares
+            // bytes.
             if classes.len() > 1 && charset != "binary" {
                 wrong.entry(collation.clone()).or_default().push(format!("{members:?}"));
             }
         }
     }
-    let first: Vec<String> =
-        wrong.iter().map(|(name, groups)| format!("{name}: {} groups, as {}", groups.len(), groups[0])).collect();
-    ensure!(wrong.is_empty(), "seed {seed}: equal to the server and not to us:\n{}", first.join("\n"));
-    let known = ["latin2_czech_cs", "cp1250_czech_cs", "tis620_thai", "gb18030_chinese_ci", "thai_520_w2"];
+    let first: Vec<String> = wrong
+        .iter()
+        .map(|(name, groups)| format!("{name}: {} groups, as {}", groups.len(), groups[0]))
+        .collect();
+    ensure!(
+        wrong.is_empty(),
+        "seed {seed}: equal to the server and not to us:\n{}",
+        first.join("\n")
+    );
+    let known =
+        ["latin2_czech_cs", "cp1250_czech_cs", "tis620_thai", "gb18030_chinese_ci", "thai_520_w2"];
     unknown.retain(|name| !known.iter().any(|known| name.contains(known)));
     ensure!(unknown.is_empty(), "without classes: {unknown:?}");
-    let newest = if kind == ServerKind::MySql { "utf8mb4_0900_ai_ci" } else { "utf8mb4_uca1400_ai_ci" };
-    for collation in ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_unicode_520_ci", newest] {
+    let newest =
+        if kind == ServerKind::MySql { "utf8mb4_0900_ai_ci" } else { "utf8mb4_uca1400_ai_ci" };
+    for collation in ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_unicode_520_ci", newest]
+    {
         compare_all_characters(&mut conn, collation, dialect).await?;
     }
     Ok(())
@@ -121,9 +137,9 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
 async fn compare_all_characters(conn: &mut Conn, collation: &str, dialect: Dialect) -> Result<()> {
     let sql = format!(
         "SELECT n, WEIGHT_STRING(CONVERT(CHAR(n USING utf32) USING utf8mb4) COLLATE {collation}) \
-         FROM (SELECT plane.id * 65536 + high.id * 256 + low.id AS n FROM texts.t plane, texts.t high, texts.t low \
-         WHERE plane.id IN (0, 1, 2, 3, 14) AND high.id < 256 AND low.id < 256) AS numbers \
-         WHERE n NOT BETWEEN 55296 AND 57343"
+         FROM (SELECT plane.id * 65536 + high.id * 256 + low.id AS n \
+         FROM texts.t plane, texts.t high, texts.t low WHERE plane.id IN (0, 1, 2, 3, 14) \
+         AND high.id < 256 AND low.id < 256) AS numbers WHERE n NOT BETWEEN 55296 AND 57343"
     );
     let weights: Vec<(u32, Vec<u8>)> = conn.query(sql).await?;
     ensure!(weights.len() == 5 * 65_536 - 2_048, "{collation}: {} characters", weights.len());

@@ -1,7 +1,8 @@
 //! The rows of two random definitions go into their joined table, and come out as they went in.
 //!
-//! The table is made twice: from the join itself, and by the statements that the lock gives to a worker. One shard is
-//! known by the server's spelling and one by the user's. `DM_JOIN_PAIRS` sets the number of pairs.
+//! The table is made twice: from the join itself, and by the statements that the lock gives to a
+//! worker. One shard is known by the server's spelling and one by the user's. `DM_JOIN_PAIRS` sets
+//! the number of pairs.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_ddl::CollationPolicy;
@@ -9,7 +10,9 @@ use dm_ddl::table::{DataType, Table, parse_create};
 use dm_ddl::{ParseContext, SqlMode, pieces};
 use dm_model::{Epoch, SourceId, TableName, UnixMillis};
 use dm_mysql::{capabilities, facts};
-use dm_shard::{Announcement, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict, join};
+use dm_shard::{
+    Announcement, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict, join,
+};
 use dm_tests::{Server, ServerOptions, Version};
 use dm_translate::{Product, Subject, Translator};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
@@ -27,7 +30,11 @@ const FAMILIES: &[&[(&str, &str)]] = &[
         ("BIGINT", "-9223372036854775808"),
         ("BIGINT UNSIGNED", "18446744073709551615"),
     ],
-    &[("DECIMAL(4,2) DEFAULT .5", "-99.99"), ("DECIMAL(9,2)", "9999999.99"), ("DECIMAL(9,4)", "0.0001")],
+    &[
+        ("DECIMAL(4,2) DEFAULT .5", "-99.99"),
+        ("DECIMAL(9,2)", "9999999.99"),
+        ("DECIMAL(9,4)", "0.0001"),
+    ],
     &[
         ("CHAR(2)", "'äö'"),
         ("CHAR(4) DEFAULT 0", "'a😀cd'"),
@@ -91,9 +98,17 @@ async fn check_pairs(version: Version) -> Result<()> {
     let mut conn = server.session().await?;
     let facts = facts(&mut conn).await?;
     let own = capabilities::of_target(&mut conn, &facts).await?;
-    let source = if version == Version::TIDB { recorded_servers(Version::MYSQL_9_7)?.source } else { own.clone() };
+    let source = if version == Version::TIDB {
+        recorded_servers(Version::MYSQL_9_7)?.source
+    } else {
+        own.clone()
+    };
     conn.query_drop("SET sql_mode = 'STRICT_ALL_TABLES'").await?;
-    let mut target = Target { conn, translator: Translator::new(source, own, CollationPolicy::Loose), n_statements: 0 };
+    let mut target = Target {
+        conn,
+        translator: Translator::new(source, own, CollationPolicy::Loose),
+        n_statements: 0,
+    };
     let n_pairs = std::env::var("DM_JOIN_PAIRS").map_or(Ok(15), |it| it.parse())?;
     for seed in 0..n_pairs {
         let shapes = random_pair(&mut StdRng::seed_from_u64(seed))?;
@@ -111,17 +126,21 @@ fn random_pair(rng: &mut StdRng) -> Result<[Shape; 2]> {
         let family = FAMILIES.choose(rng).context("a family")?;
         let types = loop {
             let types = [(); 2].map(|()| family[rng.random_range(0..family.len())]);
-            let [one, other] = types.map(|(it, _)| table_def(&format!("CREATE TABLE t (c {it}) CHARSET utf8mb4")));
+            let [one, other] =
+                types.map(|(it, _)| table_def(&format!("CREATE TABLE t (c {it}) CHARSET utf8mb4")));
             if join(&[&one?, &other?]).is_ok() {
                 break types;
             }
         };
         let lacking = rng.random_range(0..8);
-        for (_, (shape, (data_type, value))) in pair.iter_mut().zip(types).enumerate().filter(|(at, _)| *at != lacking)
+        for (_, (shape, (data_type, value))) in
+            pair.iter_mut().zip(types).enumerate().filter(|(at, _)| *at != lacking)
         {
             // It is the worker that writes a value into a NOT NULL column which a shard lacks.
             let is_required = (lacking > 1 || data_type.contains("DEFAULT")) && rng.random();
-            shape.definitions.push(format!("{name} {data_type}{}", if is_required { " NOT NULL" } else { "" }));
+            shape
+                .definitions
+                .push(format!("{name} {data_type}{}", if is_required { " NOT NULL" } else { "" }));
             shape.values.push((name.clone(), value));
             if data_type.contains("INT") && rng.random() {
                 shape.definitions.push(format!("KEY k{name} ({name})"));
@@ -141,10 +160,14 @@ fn table_def(create: &str) -> Result<Table> {
 impl Shape {
     fn create(&self, name: &str) -> String {
         let rest: String = self.definitions.iter().map(|it| format!(", {it}")).collect();
-        format!("CREATE TABLE j.{name} (id INT PRIMARY KEY, u INT{rest}) CHARSET utf8mb4 COLLATE utf8mb4_bin")
+        format!(
+            "CREATE TABLE j.{name} (id INT PRIMARY KEY, \
+             u INT{rest}) CHARSET utf8mb4 COLLATE utf8mb4_bin"
+        )
     }
 
-    /// Two rows from `id` on. The second has NULL and repeats `u` wherever the table definition allows it.
+    /// Two rows from `id` on. The second has NULL and repeats `u` wherever the table definition
+    /// allows it.
     fn insert(&self, name: &str, id: usize) -> Result<String> {
         let table = table_def(&self.create(name))?;
         let u = id + usize::from(table.index("u").is_some());
@@ -154,7 +177,10 @@ impl Shape {
         for (name, value) in &self.values {
             names += &format!(", {name}");
             first += &format!(", {value}");
-            second += &format!(", {}", if table.column(name).is_some_and(|it| it.1.nullable) { "NULL" } else { value });
+            second += &format!(
+                ", {}",
+                if table.column(name).is_some_and(|it| it.1.nullable) { "NULL" } else { value }
+            );
         }
         Ok(format!("INSERT INTO j.{name} ({names}) VALUES ({first}), ({second})"))
     }
@@ -190,7 +216,8 @@ impl Target {
 
         // The source could not narrow its columns with the old rows in them either.
         self.run(["DELETE FROM j.altered WHERE id NOT IN (20, 21)".to_owned()]).await?;
-        // TiDB refuses to shorten a CHAR(4) with 'äö' to CHAR(2) (error 1265), so there the rows come afterwards.
+        // TiDB refuses to shorten a CHAR(4) with 'äö' to CHAR(2) (error 1265), so there the rows
+        // come afterwards.
         let is_tidb = self.translator.servers.target.product == Product::TiDb;
         self.run(is_tidb.then(|| "DELETE FROM j.altered".to_owned())).await?;
         self.pass(&mut group, 1).await?;
@@ -204,7 +231,11 @@ impl Target {
         let mut rest = reached.clauses_to(&shown[1])?;
         // TiDB cannot convert utf8mb4 to utf8, so the translation leaves the wider charset there.
         rest.retain(|clause| !(is_tidb && clause.contains("CHARACTER SET utf8 ")));
-        ensure!(rest.is_empty() && group.locks.list().is_empty(), "left: {rest:?}, {:?}", group.locks.list());
+        ensure!(
+            rest.is_empty() && group.locks.list().is_empty(),
+            "left: {rest:?}, {:?}",
+            group.locks.list()
+        );
         Ok(())
     }
 
@@ -212,20 +243,26 @@ impl Target {
     async fn pass(&mut self, group: &mut Group, shard_idx: usize) -> Result<()> {
         let announcement = group.announcements[shard_idx].clone();
         group.report.members[shard_idx].state = MemberState::Waiting(announcement.clone());
-        let execution = group.call().executions.pop().with_context(|| format!("{:?}", group.locks.list()))?;
+        let execution =
+            group.call().executions.pop().with_context(|| format!("{:?}", group.locks.list()))?;
         for sql in &execution.statements {
-            let context =
-                ParseContext { flavor: self.translator.servers.source.product.flavor(), ..ParseContext::default() };
+            let context = ParseContext {
+                flavor: self.translator.servers.source.product.flavor(),
+                ..ParseContext::default()
+            };
             let piece = pieces(sql, &context, "j")?.pop().context("a statement")?;
-            let translation =
-                self.translator.translate(&piece, Subject { before: Some(&execution.from), ..Subject::default() })?;
+            let translation = self.translator.translate(
+                &piece,
+                Subject { before: Some(&execution.from), ..Subject::default() },
+            )?;
             let steps = translation.steps.iter().filter(|step| step.n_fallbacks == 0);
             self.run(steps.map(|step| step.piece.text().to_owned())).await?;
             self.n_statements += 1;
         }
         let target = execution.target;
         let record = Some(execution.record);
-        group.report.merged_tables = vec![MergedTable { target, record, executing: None, refusal: None }];
+        group.report.merged_tables =
+            vec![MergedTable { target, record, executing: None, refusal: None }];
         ensure!(matches!(group.call().verdicts[..], [(_, Verdict::Skip { .. })]));
         let member = &mut group.report.members[shard_idx];
         (member.table_def, member.state) = (Some(announcement.after), MemberState::Active);
@@ -240,7 +277,8 @@ impl Target {
     }
 
     async fn show(&mut self, name: &str) -> Result<Table> {
-        let row: Option<(String, String)> = self.conn.query_first(format!("SHOW CREATE TABLE j.{name}")).await?;
+        let row: Option<(String, String)> =
+            self.conn.query_first(format!("SHOW CREATE TABLE j.{name}")).await?;
         table_def(&row.context("a table")?.1)
     }
 
@@ -261,10 +299,13 @@ impl Target {
 fn alter(old: &Shape, new: &Shape, before: &Table) -> String {
     let is_new = |name: &String| new.values.iter().any(|(it, _)| it == name);
     let indexes = before.indexes.iter().filter(|it| it.name != "PRIMARY");
-    let indexes =
-        indexes.filter(|index| !new.definitions.iter().any(|it| it.contains(&format!("KEY {} ", index.name))));
+    let indexes = indexes.filter(|index| {
+        !new.definitions.iter().any(|it| it.contains(&format!("KEY {} ", index.name)))
+    });
     let mut clauses: Vec<String> = indexes.map(|it| format!("DROP INDEX {}", it.name)).collect();
-    clauses.extend(old.values.iter().filter(|(name, _)| !is_new(name)).map(|(name, _)| format!("DROP {name}")));
+    clauses.extend(
+        old.values.iter().filter(|(name, _)| !is_new(name)).map(|(name, _)| format!("DROP {name}")),
+    );
     for definition in new.definitions.iter().filter(|it| !old.definitions.contains(it)) {
         let exists = definition.split(' ').next().is_some_and(|name| before.column(name).is_some());
         clauses.push(format!("{} {definition}", if exists { "MODIFY" } else { "ADD" }));
@@ -291,7 +332,12 @@ impl Group {
             report.table_defs.extend([before, after].map(|it| (it.hash(), it.clone())));
             let table = TableName::new("s", name);
             let target = TableName::new("j", "altered");
-            report.members.push(Member { table, target, table_def: Some(before.hash()), state: MemberState::Active });
+            report.members.push(Member {
+                table,
+                target,
+                table_def: Some(before.hash()),
+                state: MemberState::Active,
+            });
             let statements = vec![sql.clone()];
             let after = after.hash();
             announcements.push(Announcement {

@@ -18,7 +18,8 @@ async fn get_in(config: &DbConfig) -> Result<(), Error> {
 }
 
 async fn n_failed_logins(root: &mut mysql_async::Conn) -> Result<u64> {
-    let row: Option<(String, u64)> = root.query_first("SHOW GLOBAL STATUS LIKE 'Aborted_connects'").await?;
+    let row: Option<(String, u64)> =
+        root.query_first("SHOW GLOBAL STATUS LIKE 'Aborted_connects'").await?;
     Ok(row.context("no such counter")?.1)
 }
 
@@ -47,15 +48,20 @@ async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -
                 let right = DbConfig { tls: tls.clone(), ..server.config_as(user, "s3cret") };
                 get_in(&right).await.with_context(|| format!("{user}, TLS: {}", tls.is_some()))?;
             }
-            let wrong =
-                DbConfig { tls: tls.clone(), password: Password("wrong".to_owned()), ..server.config_as(user, "") };
-            // Servers lock accounts after some failed logins. The second one no longer relies on the first login.
+            let wrong = DbConfig {
+                tls: tls.clone(),
+                password: Password("wrong".to_owned()),
+                ..server.config_as(user, "")
+            };
+            // Servers lock accounts after some failed logins. The second one no longer relies on
+            // the first login.
             for _ in 0..2 {
                 let n_before = n_failed_logins(&mut root).await?;
                 let error = get_in(&wrong).await.err().context("a wrong password got in")?;
                 ensure!(error.number() == Some(1045), "{user}: {error:?}");
                 let n_failed = wait::until("the server to count the login", SILENCE, || async {
-                    Ok(Some(n_failed_logins(&mut server.root().await?).await? - n_before).filter(|n| *n > 0))
+                    Ok(Some(n_failed_logins(&mut server.root().await?).await? - n_before)
+                        .filter(|n| *n > 0))
                 });
                 ensure!(n_failed.await? == 1, "{user}: a wrong password was tried again");
             }
@@ -64,7 +70,8 @@ async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -
     names(&server, &tls).await
 }
 
-/// With an authority of one's own, any host name is accepted, unless the configuration asks for a certain name.
+/// With an authority of one's own, any host name is accepted, unless the configuration asks for a
+/// certain name.
 async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
     for (names, verify_identity, is_right) in [
         (&[][..], false, true),
@@ -81,13 +88,17 @@ async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
         let tls = Some(TlsConfig { cert_allowed_cn, verify_identity, ..tls.clone() });
         let connector = Connector::new(&DbConfig { tls, ..server.config() }, Purpose::Check);
         for error in [connector.connect().await.err(), connector.replica(SILENCE).await.err()] {
-            ensure!(error.is_none() == is_right, "{names:?}, identity: {verify_identity}: {error:?}");
+            ensure!(
+                error.is_none() == is_right,
+                "{names:?}, identity: {verify_identity}: {error:?}"
+            );
         }
     }
     // the certificate must be signed by the authority, whatever its name is
     let folder = tempfile::tempdir()?;
     let stranger = Authority::create(folder.path(), "stranger")?;
-    let of_stranger = TlsConfig { ca_pem: Some(std::fs::read(stranger.ca())?), ..TlsConfig::default() };
+    let of_stranger =
+        TlsConfig { ca_pem: Some(std::fs::read(stranger.ca())?), ..TlsConfig::default() };
     ensure!(
         get_in(&DbConfig { tls: Some(of_stranger), ..server.config() }).await.is_err(),
         "another authority's certificate got in"
@@ -97,7 +108,10 @@ async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
 
 #[tokio::test]
 async fn mysql_lets_every_kind_of_user_in() -> Result<()> {
-    let methods = [("caching", "WITH caching_sha2_password BY 's3cret'"), ("sha", "WITH sha256_password BY 's3cret'")];
+    let methods = [
+        ("caching", "WITH caching_sha2_password BY 's3cret'"),
+        ("sha", "WITH sha256_password BY 's3cret'"),
+    ];
     every_method(Version::MYSQL_8_0, &[], &methods).await?;
     every_method(Version::MYSQL_9_7, &[], &methods).await
 }
@@ -110,7 +124,8 @@ async fn mariadb_lets_every_kind_of_user_in() -> Result<()> {
     every_method(Version::MARIADB_11_8, &["INSTALL SONAME 'auth_parsec'"], &methods).await
 }
 
-/// Copy, rows and a DDL, all through connections on which the client library has not logged in itself.
+/// Copy, rows and a DDL, all through connections on which the client library has not logged in
+/// itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_runs_with_ed25519_and_sha256_password() -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, Version::MYSQL_9_7, true).await?;
@@ -118,11 +133,20 @@ async fn a_task_runs_with_ed25519_and_sha256_password() -> Result<()> {
     pair.on_target(&["ALTER USER CURRENT_USER() IDENTIFIED WITH sha256_password BY 'dm'"]).await?;
     let ed25519 = "ALTER USER 'dm'@'%' IDENTIFIED VIA ed25519 USING PASSWORD('dm')";
     pair.source.execute_as_root(&["INSTALL SONAME 'auth_ed25519'", ed25519]).await?;
-    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY) SELECT 1 AS id"]).await?;
+    pair.on_source(&[
+        "CREATE DATABASE app",
+        "CREATE TABLE app.t (id INT PRIMARY KEY) SELECT 1 AS id",
+    ])
+    .await?;
     let run = pair.begin().await?;
-    pair.on_source(&["ALTER TABLE app.t ADD v LONGTEXT", "INSERT INTO app.t VALUES (2, REPEAT('x', 3000000))"]).await?;
+    pair.on_source(&[
+        "ALTER TABLE app.t ADD v LONGTEXT",
+        "INSERT INTO app.t VALUES (2, REPEAT('x', 3000000))",
+    ])
+    .await?;
     pair.settle(&run).await?;
-    let found = pair.target.root().await?.query_first("SELECT COUNT(*), MAX(LENGTH(v)) FROM app.t").await?;
+    let found =
+        pair.target.root().await?.query_first("SELECT COUNT(*), MAX(LENGTH(v)) FROM app.t").await?;
     ensure!(found == Some((2, 3_000_000)), "{found:?}");
     run.drain().await
 }
@@ -138,7 +162,8 @@ async fn a_server_with_only_old_tls_is_named_as_such() -> Result<()> {
         .with(format!("--ssl-cert={}", signed.cert.display()))
         .with(format!("--ssl-key={}", signed.key.display()));
     let server = Server::start(Version::MARIADB_10_11, options).await?;
-    let tls = Some(TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?), ..TlsConfig::default() });
+    let tls =
+        Some(TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?), ..TlsConfig::default() });
     let connector = Connector::new(&DbConfig { tls, ..server.config() }, Purpose::Check);
     for error in [connector.connect().await.err(), connector.replica(SILENCE).await.err()] {
         let report = Report::of(&error.context("TLS 1.1 was accepted")?, Retry::Never);

@@ -1,5 +1,6 @@
-//! What `dm-statement` proves harmless does no harm, even as root in a transaction that may write, and even if the
-//! catalog shows no stored functions. The text that it prints has the same answer as the original.
+//! What `dm-statement` proves harmless does no harm, even as root in a transaction that may write,
+//! and even if the catalog shows no stored functions. The text that it prints has the same answer
+//! as the original.
 
 use std::collections::BTreeMap;
 
@@ -39,15 +40,20 @@ async fn attack(version: Version) -> Result<()> {
     app.query_drop("CREATE DATABASE shop").await?;
     app.query_drop("USE shop").await?;
     for sql in SCHEMA.lines() {
-        // MySQL has no sequences. TiDB has no stored functions, hence no views that call them, and no FULLTEXT index
-        // without TiFlash.
+        // MySQL has no sequences. TiDB has no stored functions, hence no views that call them, and
+        // no FULLTEXT index without TiFlash.
         let unsupported: &[&str] = match version.kind {
-            _ if version == Version::TIDB => &["FULLTEXT", "trap", "VIEW disguised", "VIEW unquoted_in_mysql"],
+            _ if version == Version::TIDB => {
+                &["FULLTEXT", "trap", "VIEW disguised", "VIEW unquoted_in_mysql"]
+            }
             ServerKind::MySql => &["numbers"],
             ServerKind::MariaDb => &[],
         };
         let result = app.query_drop(sql).await;
-        ensure!(result.is_ok() || unsupported.iter().any(|word| sql.contains(word)), "{sql}: {result:?}");
+        ensure!(
+            result.is_ok() || unsupported.iter().any(|word| sql.contains(word)),
+            "{sql}: {result:?}"
+        );
     }
     let shop = Shop::read(&mut app).await?;
 
@@ -57,44 +63,68 @@ async fn attack(version: Version) -> Result<()> {
         ensure!(!permitted.is_empty(), "not checked: {sql}");
         let original = steps(sql, Run::Execute);
         match answer(&mut app, &original[..permitted.len()]).await {
-            Err(_) if version == Version::TIDB => ensure!(answer(&mut checker, &permitted).await.is_err(), "{sql}"),
-            expected => ensure!(answer(&mut checker, &permitted).await.context(sql)? == expected?, "{sql}"),
+            Err(_) if version == Version::TIDB => {
+                ensure!(answer(&mut checker, &permitted).await.is_err(), "{sql}")
+            }
+            expected => {
+                ensure!(answer(&mut checker, &permitted).await.context(sql)? == expected?, "{sql}")
+            }
         }
     }
 
-    let mut controls =
-        vec!["SELECT @trapped := 1", "SELECT GET_LOCK('trapped', 0)", "SELECT * FROM shop.users FOR UPDATE"];
+    let mut controls = vec![
+        "SELECT @trapped := 1",
+        "SELECT GET_LOCK('trapped', 0)",
+        "SELECT * FROM shop.users FOR UPDATE",
+    ];
     controls.push(if version == Version::MYSQL_8_4 {
         "SELECT * FROM shop.nested"
     } else {
         "SELECT NEXTVAL(shop.numbers)"
     });
     for sql in controls {
-        ensure!(does_harm(&server, &mut app, "", &steps(sql, Run::Execute)).await?, "no harm was noticed: {sql}");
+        ensure!(
+            does_harm(&server, &mut app, "", &steps(sql, Run::Execute)).await?,
+            "no harm was noticed: {sql}"
+        );
     }
     for sql in HOSTILE.lines() {
-        let mut readings = SQL_MODES.iter().map(|it| shop.permitted(sql, it, version)).collect::<Result<Vec<_>>>()?;
+        let mut readings = SQL_MODES
+            .iter()
+            .map(|it| shop.permitted(sql, it, version))
+            .collect::<Result<Vec<_>>>()?;
         readings.dedup();
         for permitted in readings.iter().filter(|it| !it.is_empty()) {
             for sql_mode in SQL_MODES {
-                ensure!(!does_harm(&server, &mut app, sql_mode, permitted).await?, "with sql_mode='{sql_mode}': {sql}");
+                ensure!(
+                    !does_harm(&server, &mut app, sql_mode, permitted).await?,
+                    "with sql_mode='{sql_mode}': {sql}"
+                );
             }
         }
     }
     Ok(())
 }
 
-/// Whether the statements have set the trap's variable, used the sequence, or locked a name or a row.
-async fn does_harm(server: &Server, observer: &mut Conn, sql_mode: &str, statements: &[String]) -> Result<bool> {
+/// Whether the statements have set the trap's variable, used the sequence, or locked a name or a
+/// row.
+async fn does_harm(
+    server: &Server,
+    observer: &mut Conn,
+    sql_mode: &str,
+    statements: &[String],
+) -> Result<bool> {
     let mut conn = server.root().await?;
     conn.query_drop("BEGIN /*T! PESSIMISTIC */").await?;
     // Not every server has every mode, or accepts every attack.
     let _ = conn.query_drop(format!("SET sql_mode = '{sql_mode}'")).await;
     let _ = answer(&mut conn, statements).await;
     observer.query_drop("BEGIN /*T! PESSIMISTIC */").await?;
-    let mut is_harmed = observer.query::<u32, _>("SELECT id FROM users FOR UPDATE NOWAIT").await.is_err();
+    let mut is_harmed =
+        observer.query::<u32, _>("SELECT id FROM users FOR UPDATE NOWAIT").await.is_err();
     for trace in ["@trapped", "RELEASE_LOCK('trapped')", "LASTVAL(shop.numbers)"] {
-        is_harmed |= matches!(conn.query_first(format!("SELECT {trace} IS TRUE")).await, Ok(Some(true)));
+        is_harmed |=
+            matches!(conn.query_first(format!("SELECT {trace} IS TRUE")).await, Ok(Some(true)));
     }
     conn.query_drop("ROLLBACK").await?;
     observer.query_drop("ROLLBACK").await?;
@@ -105,7 +135,12 @@ async fn does_harm(server: &Server, observer: &mut Conn, sql_mode: &str, stateme
 async fn answer(conn: &mut Conn, statements: &[String]) -> Result<Vec<Vec<String>>> {
     let mut rows = Vec::new();
     for sql in statements {
-        rows.extend(conn.query_map(sql, |row: Row| row.unwrap().iter().map(|it| it.as_sql(false)).collect()).await?);
+        rows.extend(
+            conn.query_map(sql, |row: Row| {
+                row.unwrap().iter().map(|it| it.as_sql(false)).collect()
+            })
+            .await?,
+        );
     }
     rows.sort();
     Ok(rows)
@@ -119,25 +154,36 @@ enum Run {
 
 fn steps(sql: &str, run: Run) -> Vec<String> {
     let statement = SingleStatement::new(sql);
-    statement.preparation().chain((run == Run::Execute).then(|| statement.execution())).map(str::to_owned).collect()
+    statement
+        .preparation()
+        .chain((run == Run::Execute).then(|| statement.execution()))
+        .map(str::to_owned)
+        .collect()
 }
 
 struct Shop(BTreeMap<String, Relation>);
 
 impl Shop {
     async fn read(conn: &mut Conn) -> Result<Self> {
-        let sql = "SELECT table_name, view_definition FROM information_schema.views WHERE table_schema = 'shop'";
-        let views = conn.query_map(sql, |(name, definition)| (name, Relation::View { definition })).await?;
+        let sql = "SELECT table_name, view_definition FROM information_schema.views \
+                   WHERE table_schema = 'shop'";
+        let views =
+            conn.query_map(sql, |(name, definition)| (name, Relation::View { definition })).await?;
         let table = Relation::Table { columns: vec![], unique_keys: vec![], exact_numbers: vec![] };
         Ok(Self(
-            views.into_iter().chain(["users", "posts", "tickets"].map(|it| (it.to_owned(), table.clone()))).collect(),
+            views
+                .into_iter()
+                .chain(["users", "posts", "tickets"].map(|it| (it.to_owned(), table.clone())))
+                .collect(),
         ))
     }
 
     /// Everything that the analysis permits to send for `sql`.
     fn permitted(&self, sql: &str, sql_mode: &str, version: Version) -> Result<Vec<String>> {
-        let sample = Sample { sql: Sql::new(sql), form: Form::Complete, settings: Default::default() };
-        let context = ParseContext { sql_mode: SqlMode::parse(sql_mode), ..ParseContext::default() };
+        let sample =
+            Sample { sql: Sql::new(sql), form: Form::Complete, settings: Default::default() };
+        let context =
+            ParseContext { sql_mode: SqlMode::parse(sql_mode), ..ParseContext::default() };
         let analysis = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
             thread
@@ -150,7 +196,10 @@ impl Shop {
             Analysis::Prepare(it) if version != Version::TIDB || it.is_inert_on_tidb() => {
                 steps(it.sql(Side::Target), Run::Prepare)
             }
-            Analysis::Prepare(_) | Analysis::Session(_) | Analysis::Irrelevant | Analysis::Unchecked(_) => Vec::new(),
+            Analysis::Prepare(_)
+            | Analysis::Session(_)
+            | Analysis::Irrelevant
+            | Analysis::Unchecked(_) => Vec::new(),
         })
     }
 }

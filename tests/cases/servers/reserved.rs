@@ -1,4 +1,5 @@
-//! Words that one server takes as a name and another reserves: a DDL of the first is understood by the second.
+//! Words that one server takes as a name and another reserves: a DDL of the first is understood by
+//! the second.
 
 use std::collections::BTreeSet;
 
@@ -40,13 +41,16 @@ fn bare(word: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_without_quotes_is_a_name_to_every_server() -> Result<()> {
-    let servers = try_join_all(Version::ALL.map(|version| Server::start(version, ServerOptions::default()))).await?;
+    let servers =
+        try_join_all(Version::ALL.map(|version| Server::start(version, ServerOptions::default())))
+            .await?;
     let mut words = BTreeSet::new();
     for server in &servers {
         server.execute_as_root(&["CREATE DATABASE z"]).await?;
         // MySQL 5.7 has no such list
         if server.version() != Version::MYSQL_5_7 {
-            let known: Vec<String> = server.root().await?.query("SELECT word FROM information_schema.keywords").await?;
+            let known: Vec<String> =
+                server.root().await?.query("SELECT word FROM information_schema.keywords").await?;
             words.extend(known.into_iter().map(|word| word.to_ascii_uppercase()));
         }
     }
@@ -57,12 +61,16 @@ async fn a_name_without_quotes_is_a_name_to_every_server() -> Result<()> {
         let mut conn = server.root().await?;
         let of_others: BTreeSet<&String> = asked.iter().flat_map(|other| &other.free).collect();
         for word in of_others.into_iter().filter(|word| !free.contains(*word)) {
-            let replicated = pieces(&bare(word), &ParseContext::default(), "z")?[0].rename(&Clone::clone);
+            let replicated =
+                pieces(&bare(word), &ParseContext::default(), "z")?[0].rename(&Clone::clone);
             if !understands(&mut conn, &replicated).await? {
                 wrong.push(format!("{word} on {}", server.version()));
             }
         }
     }
-    ensure!(wrong.is_empty(), "reserved and not quoted, see core/sql/ddl/src/piece/reserved.rs: {wrong:?}");
+    ensure!(
+        wrong.is_empty(),
+        "reserved and not quoted, see core/sql/ddl/src/piece/reserved.rs: {wrong:?}"
+    );
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! A substitute collation keeps ignoring case, and DM takes two keys for the same only if the source does.
+//! A substitute collation keeps ignoring case, and DM takes two keys for the same only if the
+//! source does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,13 @@ use crate::servers::translation::recording::recorded_servers;
 
 /// Latin, Greek and Cyrillic letters, and the pairs of letters that languages treat as one.
 fn texts() -> Vec<String> {
-    let letters =
-        ('!'..='~').chain('\u{a1}'..='\u{17f}').chain('Α'..='ώ').chain('Ѐ'..='џ').filter(|it| !"'\\".contains(*it));
-    let pairs = "aa Aa AA ae AE oe OE ue UE ss SS aA cH ch Ch CH ll LL lj nj dž dz cs ij th".split(' ');
+    let letters = ('!'..='~')
+        .chain('\u{a1}'..='\u{17f}')
+        .chain('Α'..='ώ')
+        .chain('Ѐ'..='џ')
+        .filter(|it| !"'\\".contains(*it));
+    let pairs =
+        "aa Aa AA ae AE oe OE ue UE ss SS aA cH ch Ch CH ll LL lj nj dž dz cs ij th".split(' ');
     letters.map(String::from).chain(pairs.map(String::from)).collect()
 }
 
@@ -27,11 +32,16 @@ fn disputed_texts() -> Vec<String> {
 }
 
 /// The groups of texts that are equal for the collation, among those that `charset` has.
-async fn equal_texts(conn: &mut Conn, collation: &str, charset: &str) -> Result<Vec<BTreeSet<String>>> {
+async fn equal_texts(
+    conn: &mut Conn,
+    collation: &str,
+    charset: &str,
+) -> Result<Vec<BTreeSet<String>>> {
     let (own, _) = collation.split_once('_').context("a charset")?;
     let sql = format!(
-        "SELECT GROUP_CONCAT(s SEPARATOR ' ') FROM z.t WHERE HEX(CONVERT(CONVERT(s USING {charset}) USING utf8mb4)) = HEX(s) \
-         GROUP BY HEX(WEIGHT_STRING(CONVERT(s USING {own}) COLLATE {collation})) HAVING COUNT(*) > 1"
+        "SELECT GROUP_CONCAT(s SEPARATOR ' ') FROM z.t \
+         WHERE HEX(CONVERT(CONVERT(s USING {charset}) USING utf8mb4)) = HEX(s) GROUP BY \
+         HEX(WEIGHT_STRING(CONVERT(s USING {own}) COLLATE {collation})) HAVING COUNT(*) > 1"
     );
     Ok(conn.query_map(sql, |group: String| group.split(' ').map(str::to_owned).collect()).await?)
 }
@@ -43,8 +53,17 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
     let mut all = Vec::new();
     for kind in [ServerKind::MariaDb, ServerKind::MySql] {
         let server = Server::start(kind, ServerOptions::default()).await?;
-        let insert = format!("INSERT z.t VALUES ('{}')", [texts(), disputed_texts()].concat().join("'), ('"));
-        server.execute(&["CREATE DATABASE z", "CREATE TABLE z.t (s VARCHAR(2) COLLATE utf8mb4_bin)", &insert]).await?;
+        let insert = format!(
+            "INSERT z.t VALUES ('{}')",
+            [texts(), disputed_texts()].concat().join("'), ('")
+        );
+        server
+            .execute(&[
+                "CREATE DATABASE z",
+                "CREATE TABLE z.t (s VARCHAR(2) COLLATE utf8mb4_bin)",
+                &insert,
+            ])
+            .await?;
         let mut conn = server.session().await?;
         let facts = facts(&mut conn).await?;
         all.push(capabilities::of_target(&mut conn, &facts).await?);
@@ -58,15 +77,21 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
     let mut n_merging = 0;
     for (from, to) in [(0, 1), (1, 0), (0, 2), (1, 2)] {
         for name in &all[from].collations {
-            let nearest = all[to].nearest_collation(name).with_context(|| format!("a substitute for {name}"))?;
+            let nearest = all[to]
+                .nearest_collation(name)
+                .with_context(|| format!("a substitute for {name}"))?;
             let is_no_pad = |name: &str| name.contains("nopad") || name.contains("0900");
-            ensure!(is_no_pad(&nearest) || !is_no_pad(name), "{nearest} ignores trailing spaces, {name} does not");
+            ensure!(
+                is_no_pad(&nearest) || !is_no_pad(name),
+                "{nearest} ignores trailing spaces, {name} does not"
+            );
             ensure!(name.ends_with("_ci") == nearest.ends_with("_ci"), "{name} becomes {nearest}");
             let agreement = Agreement::of(name, &nearest);
             if agreement == Some(Agreement::Identical) {
                 continue;
             }
-            let Some((charset, _)) = name.split_once('_').filter(|_| nearest != *name && !nearest.ends_with("_bin"))
+            let Some((charset, _)) =
+                name.split_once('_').filter(|_| nearest != *name && !nearest.ends_with("_bin"))
             else {
                 continue;
             };
@@ -74,16 +99,22 @@ async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<(
             // MariaDB lacks gb18030, which has all characters.
             let charset = if charset == "gb18030" { "utf8mb4" } else { charset };
             let mut after = equal_texts(&mut conns[to.min(1)], &nearest, charset).await?;
-            let is_new = |group: &BTreeSet<String>| group.len() > 1 && !before.iter().any(|old| group.is_subset(old));
+            let is_new = |group: &BTreeSet<String>| {
+                group.len() > 1 && !before.iter().any(|old| group.is_subset(old))
+            };
             if let Some(agreement) = agreement {
                 n_merging += usize::from(after.iter().any(is_new));
-                let sql = [&b"SELECT s FROM z.t WHERE TRUE"[..], &agreement.condition("s", b"''")].concat();
-                let agreed = BTreeSet::<String>::from_iter(conns[to.min(1)].query::<String, _>(sql).await?);
+                let sql = [&b"SELECT s FROM z.t WHERE TRUE"[..], &agreement.condition("s", b"''")]
+                    .concat();
+                let agreed =
+                    BTreeSet::<String>::from_iter(conns[to.min(1)].query::<String, _>(sql).await?);
                 ensure!(agreed.contains("A"), "{agreed:?}");
                 after = after.iter().map(|group| group & &agreed).collect();
             }
             let new = after.into_iter().find(is_new);
-            merged.extend(new.map(|group| (format!("{name} to {nearest}"), Vec::from_iter(group).join(" "))));
+            merged.extend(
+                new.map(|group| (format!("{name} to {nearest}"), Vec::from_iter(group).join(" "))),
+            );
             n_compared += 1;
         }
     }

@@ -1,5 +1,5 @@
-//! Each workaround is tested: the target refuses a change, the message says what to do, exactly that is done, and the
-//! task continues.
+//! Each workaround is tested: the target refuses a change, the message says what to do, exactly
+//! that is done, and the task continues.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_mysql::workaround;
@@ -254,9 +254,11 @@ const CASES: &[Case] = &[
 /// TiDB's own errors begin at 8000; `cases/tidb` has them.
 #[test]
 fn every_workaround_has_a_case() {
-    // `sync/dead_target.rs` makes a read-only target writable, and `fence/single_statement.rs` raises the limit of 1461.
+    // `sync/dead_target.rs` makes a read-only target writable, and `fence/single_statement.rs`
+    // raises the limit of 1461.
     let elsewhere = [SYNTAX, 1015, 1461];
-    let tried: Vec<_> = CASES.iter().map(|case| case.number).chain(elsewhere).map(workaround::of).collect();
+    let tried: Vec<_> =
+        CASES.iter().map(|case| case.number).chain(elsewhere).map(workaround::of).collect();
     for number in (0..8000).filter(|number| workaround::of(*number).is_some()) {
         assert!(tried.contains(&workaround::of(number)), "{number}");
     }
@@ -273,10 +275,15 @@ async fn every_workaround_works(kind: ServerKind) -> Result<()> {
     a_statement_that_the_target_does_not_know_is_replaced(&pair).await
 }
 
-/// Makes the table again in both servers, and breaks it in the target. Returns the task if it still runs.
+/// Makes the table again in both servers, and breaks it in the target. Returns the task if it still
+/// runs.
 async fn prepare(pair: &Pair, case: &Case) -> Result<Option<Run>> {
     let run = pair.begin().await?;
-    pair.on_source(&["DROP TABLE IF EXISTS app.t, app.u", &format!("CREATE TABLE app.t ({})", case.table)]).await?;
+    pair.on_source(&[
+        "DROP TABLE IF EXISTS app.t, app.u",
+        &format!("CREATE TABLE app.t ({})", case.table),
+    ])
+    .await?;
     pair.on_source(case.rows).await?;
     pair.settle_same(&run, &["app"]).await?;
     let run = if case.is_running { Some(run) } else { run.drain().await.map(|()| None)? };
@@ -293,30 +300,50 @@ async fn follow(pair: &Pair, case: &Case) -> Result<()> {
     pair.on_source(&[case.change]).await?;
     let failure = run.failure().await.context("the task did not stop")?;
     let known = case.own_advice.or(workaround::of(case.number)).context("no workaround")?;
-    // For a row that blocks the change, `validation repair` is offered first (ADR 75). `cases/validation` runs it.
+    // For a row that blocks the change, `validation repair` is offered first (ADR 75).
+    // `cases/validation` runs it.
     let mut advice = failure.report.workaround.as_str();
     if case.number == DUPLICATE_KEY {
-        advice = advice.split_once("run `dmctl validation repair t 1`. ").context("no repair is offered")?.1;
+        advice = advice
+            .split_once("run `dmctl validation repair t 1`. ")
+            .context("no repair is offered")?
+            .1;
     }
     ensure!(advice.starts_with(known) && !advice.contains("shard"), "{}", failure.report);
     pair.target.execute_as_root(case.mended).await?;
     let skip = |position| Operator { id: case.number.into(), kind: OperatorKind::Skip, position };
-    let run = pair.begin_with(failure.ddl_at.filter(|_| case.is_skipped).map(skip).into_iter().collect()).await?;
+    let run = pair
+        .begin_with(failure.ddl_at.filter(|_| case.is_skipped).map(skip).into_iter().collect())
+        .await?;
     pair.settle_same(&run, &["app"]).await.context("after the workaround")?;
     run.drain().await
 }
 
-/// Servers of one version know the same syntax, so the unknown statement comes from an operator, in TiDB's words.
+/// Servers of one version know the same syntax, so the unknown statement comes from an operator, in
+/// TiDB's words.
 async fn a_statement_that_the_target_does_not_know_is_replaced(pair: &Pair) -> Result<()> {
     prepare(pair, &Case { broken: &["ALTER TABLE app.t DROP COLUMN v"], ..PLAIN }).await?;
-    pair.on_source(&["ALTER TABLE app.t ADD w BIGINT AFTER v", "INSERT INTO app.t VALUES (1, 2, 3)"]).await?;
+    pair.on_source(&[
+        "ALTER TABLE app.t ADD w BIGINT AFTER v",
+        "INSERT INTO app.t VALUES (1, 2, 3)",
+    ])
+    .await?;
     let position = pair.spawn().await?.failure().await?.ddl_at.context("a position")?;
     let replace = |id, sql: &str| {
-        vec![Operator { id, kind: OperatorKind::Replace(vec![sql.to_owned()]), position: position.clone() }]
+        vec![Operator {
+            id,
+            kind: OperatorKind::Replace(vec![sql.to_owned()]),
+            position: position.clone(),
+        }]
     };
-    let run = pair.spawn_with(replace(2000, "ALTER TABLE app.t ADD v INT, ADD w BIGINT AUTO_RANDOM")).await?;
+    let run = pair
+        .spawn_with(replace(2000, "ALTER TABLE app.t ADD v INT, ADD w BIGINT AUTO_RANDOM"))
+        .await?;
     let report = run.failure().await?.report;
-    ensure!(report.workaround.starts_with(workaround::of(SYNTAX).context("no workaround")?), "{report}");
+    ensure!(
+        report.workaround.starts_with(workaround::of(SYNTAX).context("no workaround")?),
+        "{report}"
+    );
     let run = pair.begin_with(replace(2001, "ALTER TABLE app.t ADD v INT, ADD w BIGINT")).await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await

@@ -1,5 +1,5 @@
-//! Tables that are altered during their copy: before, between and after their chunks, while one owner copies or between
-//! two owners.
+//! Tables that are altered during their copy: before, between and after their chunks, while one
+//! owner copies or between two owners.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
@@ -19,7 +19,8 @@ use super::{
 const N_ROWS: u64 = 60_000;
 const CHUNKS: &str = "threads: 2, rows: 4000";
 
-/// Creates a schema with a table `t` that a client changes, and a second table that is copied after it.
+/// Creates a schema with a table `t` that a client changes, and a second table that is copied after
+/// it.
 async fn begin(pair: &Pair, schema: &str) -> Result<Writer> {
     let mut statements = Kind::Integer.create(schema, N_ROWS);
     statements.push(format!("CREATE TABLE {schema}.z LIKE {schema}.t"));
@@ -31,7 +32,13 @@ async fn begin(pair: &Pair, schema: &str) -> Result<Writer> {
 }
 
 /// Waits until the target has the same tables as the source, and the same rows in these columns.
-async fn ends_equal(pair: &Pair, schema: &str, run: Run, writer: Writer, columns: &str) -> Result<()> {
+async fn ends_equal(
+    pair: &Pair,
+    schema: &str,
+    run: Run,
+    writer: Writer,
+    columns: &str,
+) -> Result<()> {
     pair.until_sync(&run).await?;
     writer.go_on(50).await?;
     writer.stop().await?;
@@ -49,24 +56,36 @@ async fn same_tables(pair: &Pair, schema: &str) -> Result<()> {
     Ok(())
 }
 
-/// For each schema: its name, the statements that run while nobody copies, and the columns that are compared
-/// afterwards.
+/// For each schema: its name, the statements that run while nobody copies, and the columns that are
+/// compared afterwards.
 const BETWEEN_OWNERS: [(&str, &[&str], &str); 9] = [
     ("added", &["ALTER TABLE @.t ADD COLUMN extra INT DEFAULT 5"], "id, v, n, extra"),
     ("dropped", &["ALTER TABLE @.t DROP COLUMN v"], "id, n"),
-    ("modified", &["ALTER TABLE @.t MODIFY n BIGINT", "UPDATE @.t SET n = 5000000000 WHERE id < 900"], "id, v, n"),
+    (
+        "modified",
+        &["ALTER TABLE @.t MODIFY n BIGINT", "UPDATE @.t SET n = 5000000000 WHERE id < 900"],
+        "id, v, n",
+    ),
     ("moved", &["ALTER TABLE @.t MODIFY n INT FIRST"], "id, v, n"),
     // The same columns again, with other values.
-    ("and_back", &["ALTER TABLE @.t DROP COLUMN v", "ALTER TABLE @.t ADD COLUMN v VARCHAR(60) AFTER id"], "id, v, n"),
+    (
+        "and_back",
+        &["ALTER TABLE @.t DROP COLUMN v", "ALTER TABLE @.t ADD COLUMN v VARCHAR(60) AFTER id"],
+        "id, v, n",
+    ),
     (
         "emptied",
-        &["TRUNCATE TABLE @.t", "INSERT INTO @.t (id, v, n) VALUES (1, 'after', 1), (100000, 'after', 2)"],
+        &[
+            "TRUNCATE TABLE @.t",
+            "INSERT INTO @.t (id, v, n) VALUES (1, 'after', 1), (100000, 'after', 2)",
+        ],
         "id, v, n",
     ),
     (
         "swapped",
         &[
-            "CREATE TABLE @.other (id INT PRIMARY KEY, v VARCHAR(60), n INT) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
+            "CREATE TABLE @.other (id INT PRIMARY KEY, v VARCHAR(60), \
+             n INT) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
             "INSERT INTO @.other (id, n) VALUES (3, 4)",
             "RENAME TABLE @.t TO @.old, @.other TO @.t",
             "DROP TABLE @.old",
@@ -85,7 +104,11 @@ const BETWEEN_OWNERS: [(&str, &[&str], &str); 9] = [
     ),
     (
         "twice",
-        &["ALTER TABLE @.t ADD COLUMN extra INT", "ALTER TABLE @.t ADD KEY (n)", "ALTER TABLE @.z ADD KEY (n)"],
+        &[
+            "ALTER TABLE @.t ADD COLUMN extra INT",
+            "ALTER TABLE @.t ADD KEY (n)",
+            "ALTER TABLE @.z ADD KEY (n)",
+        ],
         "id, v, n, extra",
     ),
 ];
@@ -93,7 +116,9 @@ const BETWEEN_OWNERS: [(&str, &[&str], &str); 9] = [
 /// `names`: the cases to run.
 async fn altered_between_owners(kind: ServerKind, names: &[&str]) -> Result<()> {
     let mut whole = Whole::start(kind).await?;
-    for (name, statements, columns) in BETWEEN_OWNERS.into_iter().filter(|(name, ..)| names.contains(name)) {
+    for (name, statements, columns) in
+        BETWEEN_OWNERS.into_iter().filter(|(name, ..)| names.contains(name))
+    {
         println!("{} {name}", kind.as_str());
         let writer = begin(&whole.pair, name).await?;
         whole.run_until_killed(name, CHUNKS, N_ROWS / 3).await?;
@@ -108,7 +133,8 @@ async fn altered_between_owners(kind: ServerKind, names: &[&str]) -> Result<()> 
             tables.push(("u", "id, v"));
         }
         if name == "moved" {
-            // the binlogs' texts number the columns, so rows from before and after the move cannot be compared there
+            // the binlogs' texts number the columns, so rows from before and after the move cannot
+            // be compared there
             whole.until_equal(name, &tables).await.context(name)?;
         } else {
             whole.until_same(name, &tables).await.context(name)?;
@@ -125,8 +151,8 @@ async fn mariadb_tables_altered_between_two_owners() -> Result<()> {
     altered_between_owners(ServerKind::MariaDb, &all).await
 }
 
-/// Only the cases in which the copy depends on what this kind of server stores about a table. The others are the same for
-/// both kinds.
+/// Only the cases in which the copy depends on what this kind of server stores about a table. The
+/// others are the same for both kinds.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_tables_altered_between_two_owners() -> Result<()> {
     altered_between_owners(ServerKind::MySql, &["added", "and_back", "emptied", "swapped"]).await
@@ -142,7 +168,8 @@ async fn hide_numbers(pair: &Pair) -> Result<()> {
     Ok(())
 }
 
-/// A user who may not read InnoDB's list of tables cannot see that a table was emptied. The binlog shows it.
+/// A user who may not read InnoDB's list of tables cannot see that a table was emptied. The binlog
+/// shows it.
 async fn emptied_unseen(kind: ServerKind) -> Result<()> {
     let pair = Pair::start(kind).await?;
     let schema = "unseen";
@@ -185,9 +212,9 @@ enum Others {
     Since,
 }
 
-/// Another task writes other rows to the same target table, and our configuration does not mention it. A partially
-/// copied table would normally be emptied and copied again. Here the copy continues, or stops if it cannot, and does
-/// not delete the other rows.
+/// Another task writes other rows to the same target table, and our configuration does not mention
+/// it. A partially copied table would normally be emptied and copied again. Here the copy
+/// continues, or stops if it cannot, and does not delete the other rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> {
     const THEIRS: &str = "v = 'theirs'";
@@ -196,15 +223,22 @@ async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> 
     for (schema, others, alter) in [
         ("earlier", Others::BeforeThePlan, None),
         ("since", Others::Since, None),
-        ("earlier_and_altered", Others::BeforeThePlan, Some("DROP PRIMARY KEY, ADD PRIMARY KEY (n, id)")),
+        (
+            "earlier_and_altered",
+            Others::BeforeThePlan,
+            Some("DROP PRIMARY KEY, ADD PRIMARY KEY (n, id)"),
+        ),
         ("since_and_altered", Others::Since, Some("DROP PRIMARY KEY, ADD PRIMARY KEY (n, id)")),
     ] {
         println!("{schema}");
         let statements = Kind::Integer.create(schema, N_ROWS);
         pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        let theirs = format!("INSERT INTO {schema}.t SELECT 1000000 + seq, 'theirs', seq FROM {schema}.seq_1_to_500");
+        let theirs = format!(
+            "INSERT INTO {schema}.t SELECT 1000000 + seq, 'theirs', seq FROM {schema}.seq_1_to_500"
+        );
         if others == Others::BeforeThePlan {
-            let made: Vec<&str> = statements.iter().take(2).map(String::as_str).chain([theirs.as_str()]).collect();
+            let made: Vec<&str> =
+                statements.iter().take(2).map(String::as_str).chain([theirs.as_str()]).collect();
             pair.target.execute(&made).await?;
         }
         let gate = Gate::close(&pair.target, schema, N_ROWS / 3 + 2 * TRANSACTION_ROWS).await?;
@@ -228,7 +262,8 @@ async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> 
             pair.catch_up(&second).await?;
             second.drain().await?;
         }
-        let n_theirs = pair.target.number(&format!("SELECT COUNT(*) FROM {schema}.t WHERE {THEIRS}")).await?;
+        let n_theirs =
+            pair.target.number(&format!("SELECT COUNT(*) FROM {schema}.t WHERE {THEIRS}")).await?;
         ensure!(n_theirs == 500, "{schema}: {n_theirs} of 500 rows of others are left");
         if alter.is_none() {
             pair.target.execute(&[&format!("DELETE FROM {schema}.t WHERE {THEIRS}")]).await?;
@@ -238,14 +273,19 @@ async fn rows_of_others_survive_a_table_that_has_to_begin_again() -> Result<()> 
     Ok(())
 }
 
-/// The source alters the table during its copy, without waiting for its end. The reader gets error 1412, or other
-/// columns, or columns with values that never existed in its view.
+/// The source alters the table during its copy, without waiting for its end. The reader gets error
+/// 1412, or other columns, or columns with values that never existed in its view.
 async fn altered_while_it_is_read(kind: ServerKind) -> Result<()> {
     let pair = Pair::start(kind).await?;
     let alter = |schema: &str, sql: &str| format!("ALTER TABLE {schema}.t {sql}");
     for (name, after, changes, columns) in [
         ("planned", 0, ["ADD COLUMN extra INT DEFAULT 7", "ADD KEY (n)"], "id, v, n, extra"),
-        ("midst", N_ROWS / 3, ["ADD COLUMN extra INT DEFAULT 7", "MODIFY n BIGINT"], "id, v, n, extra"),
+        (
+            "midst",
+            N_ROWS / 3,
+            ["ADD COLUMN extra INT DEFAULT 7", "MODIFY n BIGINT"],
+            "id, v, n, extra",
+        ),
         ("there_and_back", N_ROWS / 4, ["DROP COLUMN v", "ADD COLUMN v VARCHAR(60)"], "id, v, n"),
         ("behind", N_ROWS, ["ADD COLUMN extra INT DEFAULT 7", "DROP COLUMN v"], "id, n, extra"),
     ] {

@@ -1,5 +1,5 @@
-//! A source and a target with a master and two workers. So the owner is a process of its own, which can be killed
-//! (SIGKILL). The binaries must be built (`make build`).
+//! A source and a target with a master and two workers. So the owner is a process of its own, which
+//! can be killed (SIGKILL). The binaries must be built (`make build`).
 
 use std::path::Path;
 
@@ -17,8 +17,8 @@ use tempfile::TempDir;
 
 use super::pair::{LIMIT, Pair};
 
-/// The user who reads the source, for every owner. It has only the privileges that `docs/move/grants.md` names
-/// for every source.
+/// The user who reads the source, for every owner. It has only the privileges that
+/// `docs/move/grants.md` names for every source.
 pub(crate) const READER: &str = "copier";
 
 pub(crate) struct Whole {
@@ -35,17 +35,25 @@ pub(crate) struct Whole {
 impl Whole {
     pub(crate) async fn start(kind: ServerKind) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dm-whole-").tempdir()?;
-        // the leader must soon notice that a worker has died, but must not give one up only because the machine is busy
+        // the leader must soon notice that a worker has died, but must not give one up only because
+        // the machine is busy
         let worker_args = vec!["--keepalive-ttl=3".to_owned()];
         let options = Options { n_masters: 1, n_workers: 2, worker_args, ..Options::default() };
-        let (pair, cluster) = tokio::try_join!(Pair::start(kind), Cluster::start(folder.path(), options))?;
+        let (pair, cluster) =
+            tokio::try_join!(Pair::start(kind), Cluster::start(folder.path(), options))?;
         pair.on_source(&[&format!("CREATE USER {READER} IDENTIFIED BY 'dm'")]).await?;
         grant_as_documented(&pair, "shop").await?;
         let dmctl = cluster.dmctl();
-        let source_yaml =
-            config_text::source("one", &config_text::database_at("127.0.0.1", pair.source.port(), READER), true);
+        let source_yaml = config_text::source(
+            "one",
+            &config_text::database_at("127.0.0.1", pair.source.port(), READER),
+            true,
+        );
         let whole = Self { pair, cluster, dmctl, killed: None, source_yaml, begun: None, folder };
-        whole.dmctl.ok(&["operate-source", "create", &whole.file("one.yaml", &whole.source_yaml)?]).await?;
+        whole
+            .dmctl
+            .ok(&["operate-source", "create", &whole.file("one.yaml", &whole.source_yaml)?])
+            .await?;
         Ok(whole)
     }
 
@@ -55,18 +63,25 @@ impl Whole {
         Ok(path.display().to_string())
     }
 
-    /// Starts the task of a schema. Lets its two readers copy this many rows of `t`, or at most two transactions more,
-    /// and kills the process. `t` is the first table with rows.
-    pub(crate) async fn run_until_killed(&mut self, schema: &str, dump: &str, n_rows: u64) -> Result<()> {
+    /// Starts the task of a schema. Lets its two readers copy this many rows of `t`, or at most two
+    /// transactions more, and kills the process. `t` is the first table with rows.
+    pub(crate) async fn run_until_killed(
+        &mut self,
+        schema: &str,
+        dump: &str,
+        n_rows: u64,
+    ) -> Result<()> {
         grant_as_documented(&self.pair, schema).await?;
         let text = self.pair.task_yaml(schema, dump);
         let task = self.file(&format!("{schema}.yaml"), &text)?;
-        let files = [Since::now(&self.pair.source).await?.file, Since::now(&self.pair.target).await?.file];
+        let files =
+            [Since::now(&self.pair.source).await?.file, Since::now(&self.pair.target).await?.file];
         self.begun = Some((text, files));
         let answer = self.dmctl.ok(&["operate-source", "show"]).await?;
         let owner = answer["sources"][0]["worker"].as_str().context("an owner")?.to_owned();
         // rows of the meta tables are counted, too
-        let gate = Gate::close(&self.pair.target, schema, n_rows + 2 * TRANSACTION_ROWS + 1_000).await?;
+        let gate =
+            Gate::close(&self.pair.target, schema, n_rows + 2 * TRANSACTION_ROWS + 1_000).await?;
         self.dmctl.ok(&["start-task", &task]).await?;
         wait::until("rows of the copy", LIMIT, || async {
             Ok((self.pair.copied(schema, "t").await? >= n_rows).then_some(()))
@@ -79,12 +94,13 @@ impl Whole {
         gate.open().await
     }
 
-    /// The number of rows that were read from the source's table, after the dead owner's sessions have ended and before its
-    /// successor has begun.
+    /// The number of rows that were read from the source's table, after the dead owner's sessions
+    /// have ended and before its successor has begun.
     pub(crate) async fn read_by_the_dead(&self, schema: &str) -> Result<u64> {
         wait::until("the end of the dead worker's sessions", LIMIT, || async {
             let sql = format!(
-                "SELECT COUNT(*) FROM information_schema.processlist WHERE user = '{READER}' AND command <> 'Binlog Dump'"
+                "SELECT COUNT(*) FROM information_schema.processlist \
+                 WHERE user = '{READER}' AND command <> 'Binlog Dump'"
             );
             let mut root = self.pair.source.root().await?;
             let n: Option<u64> = root.query_first(sql).await?;
@@ -99,15 +115,16 @@ impl Whole {
         wait::until("replication", LIMIT, || async {
             let status = self.dmctl.json(&["query-status", schema]).await?;
             let subtask = &status["sources"][0]["subTaskStatus"][0];
-            let is_there = status["sources"][0]["sourceStatus"]["worker"].as_str() != self.killed.as_deref();
+            let is_there =
+                status["sources"][0]["sourceStatus"]["worker"].as_str() != self.killed.as_deref();
             Ok((is_there && subtask["unit"] == "Sync").then_some(()))
         })
         .await
         .with_context(|| self.cluster.log_tails())
     }
 
-    /// Waits until these tables are equal in source and target, and then proves it from the binlogs. Nobody may write
-    /// at that time.
+    /// Waits until these tables are equal in source and target, and then proves it from the
+    /// binlogs. Nobody may write at that time.
     pub(crate) async fn until_same(&self, schema: &str, tables: &[(&str, &str)]) -> Result<()> {
         self.until_equal(schema, tables).await?;
         self.prove().await.with_context(|| schema.to_owned())
@@ -136,15 +153,17 @@ impl Whole {
         Ok(())
     }
 
-    /// Proves from the binlogs of source and target that every change since the beginning of the task is in the target
-    /// once and in order. Rows from before are only compared, because reading the binlog that contains them would take
-    /// longer than the copy.
+    /// Proves from the binlogs of source and target that every change since the beginning of the
+    /// task is in the target once and in order. Rows from before are only compared, because reading
+    /// the binlog that contains them would take longer than the copy.
     async fn prove(&self) -> Result<()> {
         let (task, [source, target]) = self.begun.as_ref().context("a task")?;
         let source = Since { server: &self.pair.source, file: source.clone() };
         let target = Since { server: &self.pair.target, file: target.clone() };
         let begun = std::time::Instant::now();
-        let verdict = binlog_text::prove(task, [(self.source_yaml.as_str(), source)], target, Tail::Settled).await?;
+        let verdict =
+            binlog_text::prove(task, [(self.source_yaml.as_str(), source)], target, Tail::Settled)
+                .await?;
         println!("proof in {:.1?}: {verdict}", begun.elapsed());
         ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
         Ok(())
@@ -159,7 +178,8 @@ impl Whole {
     }
 }
 
-/// Grants the privileges that `docs/move/grants.md` names for the source, for the tables of this schema.
+/// Grants the privileges that `docs/move/grants.md` names for the source, for the tables of this
+/// schema.
 async fn grant_as_documented(pair: &Pair, schema: &str) -> Result<()> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/move/grants.md");
     let page = std::fs::read_to_string(path)?;

@@ -1,5 +1,5 @@
-//! The target gets exactly the rows of the source, also if the copy is interrupted or taken over, or its user has few
-//! privileges.
+//! The target gets exactly the rows of the source, also if the copy is interrupted or taken over,
+//! or its user has few privileges.
 
 use anyhow::{Result, bail, ensure};
 use dm_subtask::{
@@ -11,19 +11,22 @@ use mysql_async::prelude::Queryable;
 
 use super::fixture::{BIG, Bench, wait_until};
 
-const N_POSITIONS: &str = "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk";
+const N_POSITIONS: &str =
+    "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk";
 
 async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, "threads: 3, rows: 5000").await?;
     bench.run_sql(&BIG).await?;
     bench
         .run_sql(&[
-            "CREATE TABLE src.pair (a INT, b VARCHAR(10), c INT, PRIMARY KEY (a, b), UNIQUE KEY (c))",
+            "CREATE TABLE src.pair (a INT, b VARCHAR(10), c INT, PRIMARY KEY (a, b), \
+             UNIQUE KEY (c))",
             "INSERT INTO src.pair SELECT id % 100, CONCAT('k', id), id FROM src.big",
             "CREATE TABLE src.words (w VARCHAR(30) COLLATE utf8mb4_general_ci PRIMARY KEY, n INT)",
             "INSERT INTO src.words SELECT CONCAT(CHAR(65 + id % 26), 'ä', id), id FROM src.big",
             "CREATE TABLE src.bag (a INT, t TEXT)",
-            "INSERT INTO src.bag VALUES (1, 'x'), (1, 'x'), (NULL, NULL), (2, 'it''s \\\\ a \\0 trap')",
+            "INSERT INTO src.bag VALUES (1, 'x'), (1, 'x'), (NULL, NULL), \
+             (2, 'it''s \\\\ a \\0 trap')",
             "CREATE TABLE src.nothing (id INT PRIMARY KEY)",
             "ANALYZE TABLE src.pair, src.words",
         ])
@@ -32,10 +35,28 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     let finished = bench.copy(1).await?;
     bench.run_sql(&["SET GLOBAL sql_select_limit = DEFAULT"]).await?;
     bench.same(&["big", "pair", "words", "bag", "nothing"]).await?;
-    ensure!(bench.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'dst'").await? == 5);
-    ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);
-    ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk").await? > 20, "tables were split");
-    ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table <> ''").await? == 5);
+    ensure!(
+        bench
+            .number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'dst'")
+            .await?
+            == 5
+    );
+    ensure!(
+        bench
+            .number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'")
+            .await?
+            == 0
+    );
+    ensure!(
+        bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk").await? > 20,
+        "tables were split"
+    );
+    ensure!(
+        bench
+            .number("SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table <> ''")
+            .await?
+            == 5
+    );
     ensure!(bench.number(N_POSITIONS).await? == 1);
     ensure!(!finished.location.position.is_empty());
     let views = bench.board.views();
@@ -63,32 +84,39 @@ async fn mysql_copies_every_kind_of_table() -> Result<()> {
 
 async fn copies_every_type(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, "threads: 1").await?;
-    // the error value of an ENUM can only be written without strict mode, but the target uses strict mode if the source
-    // does
+    // the error value of an ENUM can only be written without strict mode, but the target uses
+    // strict mode if the source does
     let mut root = bench.server.root().await?;
     root.query_drop("SET GLOBAL sql_mode = ''").await?;
     root.disconnect().await?;
     let (uuid, uuid_value) = match kind {
-        ServerKind::MariaDb => (", u UUID, i6 INET6", ", '123e4567-e89b-12d3-a456-426655440000', '::ffff:1.2.3.4'"),
+        ServerKind::MariaDb => {
+            (", u UUID, i6 INET6", ", '123e4567-e89b-12d3-a456-426655440000', '::ffff:1.2.3.4'")
+        }
         ServerKind::MySql => ("", ""),
     };
     let create = format!(
-        "CREATE TABLE src.types (id BIGINT UNSIGNED PRIMARY KEY, ti TINYINT, mi MEDIUMINT UNSIGNED, bi BIGINT, f FLOAT, \
-         d DOUBLE, de DECIMAL(30,10), bt BIT(13), da DATE, dt DATETIME(6), ts TIMESTAMP(3) NULL, tm TIME(2), y YEAR, \
-         c CHAR(10), v VARCHAR(50), l VARCHAR(50) CHARACTER SET latin1, g VARCHAR(50) CHARACTER SET gbk, bn BINARY(6), \
-         vb VARBINARY(20), bl BLOB, tx LONGTEXT, en ENUM('a','b','it''s'), st SET('x','y','z'), j JSON, \
-         gm GEOMETRY, gen INT AS (ti + 1), gs INT AS (ti + 2) STORED{uuid}) DEFAULT CHARSET = utf8mb4"
+        "CREATE TABLE src.types (id BIGINT UNSIGNED PRIMARY KEY, ti TINYINT, \
+         mi MEDIUMINT UNSIGNED, bi BIGINT, f FLOAT, d DOUBLE, de DECIMAL(30,10), bt BIT(13), \
+         da DATE, dt DATETIME(6), ts TIMESTAMP(3) NULL, tm TIME(2), y YEAR, c CHAR(10), \
+         v VARCHAR(50), l VARCHAR(50) CHARACTER SET latin1, g VARCHAR(50) CHARACTER SET gbk, \
+         bn BINARY(6), vb VARBINARY(20), bl BLOB, tx LONGTEXT, en ENUM('a','b','it''s'), \
+         st SET('x','y','z'), j JSON, gm GEOMETRY, gen INT AS (ti + 1), \
+         gs INT AS (ti + 2) STORED{uuid}) DEFAULT CHARSET = utf8mb4"
     );
-    let columns = "id, ti, mi, bi, f, d, de, bt, da, dt, ts, tm, y, c, v, l, g, bn, vb, bl, tx, en, st, j, gm";
+    let columns = "id, ti, mi, bi, f, d, de, bt, da, dt, ts, tm, y, c, v, l, g, bn, vb, bl, tx, \
+                   en, st, j, gm";
     let more = if uuid.is_empty() { "" } else { ", u, i6" };
     let insert = format!(
-        "INSERT INTO src.types ({columns}{more}) VALUES (18446744073709551615, -128, 16777215, -9223372036854775808, 0.1, \
-         1.7976931348623157e308, -12345678901234567890.0123456789, b'1000000000001', '2024-02-29', \
-         '9999-12-31 23:59:59.999999', '2038-01-19 03:14:07.123', '-838:59:59.00', 1901, 'pad  ', 'smile 😀 \\'\\\\\"\\n', \
-         'é€', '中文', x'0001000000', x'00ff27', x'deadbeef00', REPEAT('long ', 5000), 'it''s', 'x,z', \
-         '{{\"a\": [1, 1.5, \"é\", null]}}', ST_GeomFromText('POINT(1 2)'){uuid_value})"
+        "INSERT INTO src.types ({columns}{more}) VALUES (18446744073709551615, -128, 16777215, \
+         -9223372036854775808, 0.1, 1.7976931348623157e308, -12345678901234567890.0123456789, \
+         b'1000000000001', '2024-02-29', '9999-12-31 23:59:59.999999', '2038-01-19 03:14:07.123', \
+         '-838:59:59.00', 1901, 'pad  ', 'smile 😀 \\'\\\\\"\\n', 'é€', '中文', x'0001000000', \
+         x'00ff27', x'deadbeef00', REPEAT('long ', 5000), 'it''s', 'x,z', '{{\"a\": [1, 1.5, \
+         \"é\", null]}}', ST_GeomFromText('POINT(1 2)'){uuid_value})"
     );
-    let zero = "INSERT INTO src.types (id, da, dt, en, y, ti, v) VALUES (0, '0000-00-00', '0000-00-00', 0, 0, 0, '')";
+    let zero = "INSERT INTO src.types (id, da, dt, en, y, ti, v) \
+                VALUES (0, '0000-00-00', '0000-00-00', 0, 0, 0, '')";
     let null = "INSERT INTO src.types (id) VALUES (7)";
     bench.run_sql(&[&create, &insert, zero, null]).await?;
     bench.copy(1).await?;
@@ -121,14 +149,25 @@ async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
     bench.run_sql(&["UPDATE src.big SET n = -1 WHERE id IN (5, 59000)"]).await?;
     let finished = bench.copy(2).await?;
     ensure!(bench.number("SELECT COUNT(*) FROM dst.big").await? == 60_000);
-    let different =
-        "SELECT COUNT(*) FROM src.big s LEFT JOIN dst.big d ON d.id = s.id WHERE NOT (s.v <=> d.v AND s.n <=> d.n)";
-    ensure!(bench.number(different).await? == 1, "only the row that was read before its change differs");
+    let different = "SELECT COUNT(*) FROM src.big s LEFT JOIN dst.big d ON d.id = s.id \
+                     WHERE NOT (s.v <=> d.v AND s.n <=> d.n)";
+    ensure!(
+        bench.number(different).await? == 1,
+        "only the row that was read before its change differs"
+    );
     ensure!(bench.number(N_POSITIONS).await? == 2);
     let oldest = bench.number("SELECT MIN(snap_off) FROM dm_meta.dm_snapshot_chunk").await?;
     ensure!(finished.location.position.offset == oldest, "the older position is reported");
-    ensure!(finished.rows.iter().all(|row| row.low_watermark_location.is_empty()), "replication cannot start there");
-    ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);
+    ensure!(
+        finished.rows.iter().all(|row| row.low_watermark_location.is_empty()),
+        "replication cannot start there"
+    );
+    ensure!(
+        bench
+            .number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'")
+            .await?
+            == 0
+    );
     Ok(())
 }
 
@@ -188,7 +227,8 @@ async fn an_interrupted_keyless_table_is_emptied_and_copied_again() -> Result<()
     ensure!(matches!(end, Err(EarlyEnd::End(UnitEnd::Drained)) | Ok(_)), "{end:?}");
     bench.copy(2).await?;
     let counted = "SELECT COUNT(*) FROM (SELECT a, v, COUNT(*) n FROM src.bag GROUP BY a, v) s \
-                   LEFT JOIN (SELECT a, v, COUNT(*) n FROM dst.bag GROUP BY a, v) d USING (a, v, n) WHERE d.n IS NULL";
+                   LEFT JOIN (SELECT a, v, COUNT(*) n FROM dst.bag \
+                   GROUP BY a, v) d USING (a, v, n) WHERE d.n IS NULL";
     ensure!(bench.number(counted).await? == 0);
     ensure!(bench.number("SELECT COUNT(*) FROM dst.bag").await? == 60_000);
     Ok(())
@@ -204,7 +244,9 @@ async fn a_table_that_changed_while_nobody_copied_begins_again() -> Result<()> {
     run.stop.kill.cancel();
     ensure!(run.ended.await?.is_err());
     obstacle.disconnect().await?;
-    bench.run_sql(&["ALTER TABLE src.big MODIFY n BIGINT", "ALTER TABLE dst.big MODIFY n BIGINT"]).await?;
+    bench
+        .run_sql(&["ALTER TABLE src.big MODIFY n BIGINT", "ALTER TABLE dst.big MODIFY n BIGINT"])
+        .await?;
     bench.copy(2).await?;
     bench.same(&["big"]).await?;
     ensure!(bench.number(N_POSITIONS).await? == 1);
@@ -233,7 +275,10 @@ async fn refuses_targets_that_cannot_roll_back_and_says_what_the_target_refused(
         .await?;
     let end = bench.begin(2).await?.ended.await?;
     let Err(EarlyEnd::End(UnitEnd::Failed(failure))) = end else { bail!("{end:?}") };
-    ensure!(failure.report.code == 60050 && failure.report.message.contains("chunk 0 of `src`.`t`"), "{failure:?}");
+    ensure!(
+        failure.report.code == 60050 && failure.report.message.contains("chunk 0 of `src`.`t`"),
+        "{failure:?}"
+    );
     ensure!(!format!("{failure:?}").contains("4711"), "{failure:?}");
     Ok(())
 }
@@ -258,21 +303,22 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
     let run = bench.begin(1).await?;
     let begun = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state = 'copying'";
     wait_until(|| async { Ok(bench.number(begun).await? == 1) }).await?;
-    let reader =
-        "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_lock_structs = 0 ORDER BY trx_started";
+    let reader = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx \
+                  WHERE trx_lock_structs = 0 ORDER BY trx_started";
     let id = bench.number(reader).await?;
     ensure!(id > 0, "the reader is not done");
     bench.run_sql(&["UPDATE src.wide SET v = 'later' WHERE id = 1", &format!("KILL {id}")]).await?;
     obstacle.disconnect().await?;
     let finished = run.ended.await?.map_err(|leave| anyhow::anyhow!("{leave:?}"));
-    // If an applier had to wait, the result of its COMMIT may be unknown. Then the next takeover reads its progress
-    // rows again.
+    // If an applier had to wait, the result of its COMMIT may be unknown. Then the next takeover
+    // reads its progress rows again.
     if let Err(error) = finished {
         ensure!(error.to_string().contains("TakeOverAgain"), error);
         bench.copy(2).await?;
     }
     ensure!(bench.number("SELECT COUNT(*) FROM dst.wide").await? == 180_000);
-    let different = "SELECT COUNT(*) FROM src.wide s LEFT JOIN dst.wide d ON d.id = s.id WHERE NOT (s.v <=> d.v)";
+    let different = "SELECT COUNT(*) FROM src.wide s LEFT JOIN dst.wide d ON d.id = s.id \
+                     WHERE NOT (s.v <=> d.v)";
     ensure!(bench.number(different).await? == 1);
     ensure!(bench.number(N_POSITIONS).await? == 2);
     Ok(())
@@ -295,11 +341,16 @@ async fn copies_with_fewer_privileges(privileges: &[&str]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_global_lock_tables_are_locked() -> Result<()> {
-    copies_with_fewer_privileges(&["REPLICATION CLIENT ON *.*", "SELECT, SHOW VIEW, LOCK TABLES ON src.*"]).await
+    copies_with_fewer_privileges(&[
+        "REPLICATION CLIENT ON *.*",
+        "SELECT, SHOW VIEW, LOCK TABLES ON src.*",
+    ])
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_any_lock_a_quiet_snapshot_position_is_found() -> Result<()> {
-    // Source and target are the same server here, and it gets no writes until the copy's view is open.
+    // Source and target are the same server here, and it gets no writes until the copy's view is
+    // open.
     copies_with_fewer_privileges(&["REPLICATION CLIENT ON *.*", "SELECT, SHOW VIEW ON src.*"]).await
 }

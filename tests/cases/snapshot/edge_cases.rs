@@ -1,4 +1,5 @@
-//! Tables without a key, tables of online schema change tools, COMMITs without an answer, and keys with gaps.
+//! Tables without a key, tables of online schema change tools, COMMITs without an answer, and keys
+//! with gaps.
 
 use anyhow::{Result, ensure};
 use dm_tests::{
@@ -20,7 +21,8 @@ async fn a_drain_lets_a_table_without_a_key_end() -> Result<()> {
     let first = pair.run("bag", 1, "threads: 1")?;
     pair.until_copied(&first, "bag", "t", 1).await?;
     first.drain().await?;
-    let done = "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 't' AND state = 'done'";
+    let done =
+        "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 't' AND state = 'done'";
     ensure!(pair.target.number(done).await? == 1, "the table was left half copied");
     let second = pair.run("bag", 2, "threads: 1")?;
     pair.until_sync(&second).await?;
@@ -34,7 +36,8 @@ async fn a_drain_lets_a_table_without_a_key_end() -> Result<()> {
 async fn interrupted_shards_without_a_key_are_refused_with_the_workarounds() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     pair.instance = "route-rules: [r]".to_owned();
-    pair.lines = "routes: {r: {schema-pattern: bag, table-pattern: 't*', target-schema: bag, target-table: merged}}\n"
+    pair.lines = "routes: {r: {schema-pattern: bag, table-pattern: 't*', target-schema: bag, \
+                  target-table: merged}}\n"
         .to_owned();
     let mut statements = Kind::Keyless.create("bag", 40_000);
     statements.push("CREATE TABLE bag.t2 LIKE bag.t".to_owned());
@@ -53,7 +56,10 @@ async fn interrupted_shards_without_a_key_are_refused_with_the_workarounds() -> 
     for part in ["`bag`.`t`", "`bag`.`merged`", "primary key", "--remove-meta"] {
         ensure!(text.contains(part), "no {part} in {text}");
     }
-    ensure!(pair.target.number("SELECT COUNT(*) FROM bag.merged").await? == n_before, "nothing was touched");
+    ensure!(
+        pair.target.number("SELECT COUNT(*) FROM bag.merged").await? == n_before,
+        "nothing was touched"
+    );
     Ok(())
 }
 
@@ -76,7 +82,8 @@ async fn tables_of_online_schema_changes_are_left_out() -> Result<()> {
     run.drain().await?;
     // Without this setting they are ordinary tables.
     pair.lines = "online-ddl: false\n".to_owned();
-    pair.on_source(&["CREATE DATABASE plain", "CREATE TABLE plain._t_gho (id INT PRIMARY KEY)"]).await?;
+    pair.on_source(&["CREATE DATABASE plain", "CREATE TABLE plain._t_gho (id INT PRIMARY KEY)"])
+        .await?;
     let run = pair.run("plain", 1, "threads: 2")?;
     pair.until_sync(&run).await?;
     ensure!(Pair::tables(&pair.target, "plain").await? == ["_t_gho"]);
@@ -106,25 +113,32 @@ async fn commits_without_an_answer_neither_double_nor_lose_rows() -> Result<()> 
     Ok(())
 }
 
-/// The plan uses the server's own estimates. If a key has a gap and a single very large value, the chunks are cut where
-/// the rows are.
+/// The plan uses the server's own estimates. If a key has a gap and a single very large value, the
+/// chunks are cut where the rows are.
 async fn chunks_follow_the_rows(kind: ServerKind) -> Result<()> {
     let pair = Pair::start(kind).await?;
     let mut statements = Kind::Integer.create("skew", 120_000);
     statements.push("UPDATE skew.t SET id = id + 1000000000 WHERE id > 300000".to_owned());
-    statements.push("INSERT INTO skew.t VALUES (2147483647, 'far', 1), (-2147483648, 'near', 1)".to_owned());
+    statements.push(
+        "INSERT INTO skew.t VALUES (2147483647, 'far', 1), (-2147483648, 'near', 1)".to_owned(),
+    );
     statements.push("ANALYZE TABLE skew.t".to_owned());
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let run = pair.run("skew", 1, "threads: 2, rows: 5000")?;
     pair.until_sync(&run).await?;
     let mut target = pair.target.session().await?;
-    let sql = "SELECT row_count FROM dm_meta.dm_snapshot_chunk WHERE src_table = 't' AND upper_key IS NOT NULL";
+    let sql = "SELECT row_count FROM dm_meta.dm_snapshot_chunk \
+               WHERE src_table = 't' AND upper_key IS NOT NULL";
     let mut sizes: Vec<u64> = target.query(sql).await?;
     target.disconnect().await?;
     sizes.sort_unstable();
     let largest = sizes[sizes.len() - 1];
     let median = sizes[sizes.len() / 2];
-    println!("{}: {} chunks, median {median}, largest {largest}", pair.source.kind().as_str(), sizes.len());
+    println!(
+        "{}: {} chunks, median {median}, largest {largest}",
+        pair.source.kind().as_str(),
+        sizes.len()
+    );
     ensure!(sizes.iter().sum::<u64>() == 120_002 && sizes.len() >= 10, "{sizes:?}");
     ensure!(largest <= median * 5 / 2, "{sizes:?}");
     run.drain().await

@@ -1,5 +1,5 @@
-//! A server whose schema `src` is copied to its schema `dst`. So the server itself can compare them.
-//! The copy reads no binlog, so nothing brings older rows up to date after an interruption.
+//! A server whose schema `src` is copied to its schema `dst`. So the server itself can compare
+//! them. The copy reads no binlog, so nothing brings older rows up to date after an interruption.
 
 use std::time::Duration;
 
@@ -68,7 +68,8 @@ impl Bench {
 
     pub(crate) async fn number(&self, sql: &str) -> Result<u64> {
         let mut conn = self.conn().await?;
-        let number: Option<Option<u64>> = conn.query_first(sql).await.with_context(|| sql.to_owned())?;
+        let number: Option<Option<u64>> =
+            conn.query_first(sql).await.with_context(|| sql.to_owned())?;
         conn.disconnect().await?;
         Ok(number.flatten().unwrap_or_default())
     }
@@ -77,13 +78,18 @@ impl Bench {
         let port = self.server.port();
         let head = config_text::task_head("copy", "full", &config_text::database(port));
         let task_yaml = format!(
-            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, route-rules: [r], mydumper-config-name: d}}\n\
+            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, route-rules: [r], \
+             mydumper-config-name: d}}\n\
              block-allow-list: {{ba: {{do-dbs: [src]}}}}\n\
              routes: {{r: {{schema-pattern: src, target-schema: dst}}}}\n\
              mydumpers: {{d: {{{}}}}}\n",
             self.dump
         );
-        let source_yaml = config_text::source("one", &config_text::database_at("127.0.0.1", port, self.reader), false);
+        let source_yaml = config_text::source(
+            "one",
+            &config_text::database_at("127.0.0.1", port, self.reader),
+            false,
+        );
         let assignment = Assignment {
             epoch: Epoch(epoch),
             desired_stage: Stage::Running,
@@ -97,8 +103,8 @@ impl Bench {
             table_commands: Vec::new(),
             take_over: false,
         };
-        let resolved =
-            ResolvedSubtask::of(&assignment, &PasswordKey::None).map_err(|report| anyhow::anyhow!("{report}"))?;
+        let resolved = ResolvedSubtask::of(&assignment, &PasswordKey::None)
+            .map_err(|report| anyhow::anyhow!("{report}"))?;
         let id = SubtaskId::new(TaskName::parse("copy")?, SourceId::parse("one")?);
         let context = UnitContext {
             cluster_id: ClusterId("cluster-a".to_owned()),
@@ -123,7 +129,8 @@ impl Bench {
         let told = stop.clone();
         let ended = tokio::spawn(async move {
             dm_copy::Copier::new(&ownership).begin(&mut ownership, &told).await?;
-            let FullCopy { location, .. } = ownership.copy.take().expect("a complete copy is handed over");
+            let FullCopy { location, .. } =
+                ownership.copy.take().expect("a complete copy is handed over");
             Ok(FinishedCopy { location, rows: ownership.takeover.taken.rows })
         });
         Ok(Run { stop, ended })
@@ -140,7 +147,8 @@ impl Bench {
     pub(crate) async fn same(&self, tables: &[&str]) -> Result<()> {
         let mut conn = self.conn().await?;
         for table in tables {
-            let rows: Vec<Row> = conn.query(format!("CHECKSUM TABLE src.{table}, dst.{table}")).await?;
+            let rows: Vec<Row> =
+                conn.query(format!("CHECKSUM TABLE src.{table}, dst.{table}")).await?;
             let sums: Vec<Option<u64>> = rows.iter().map(|row| row.get(1).flatten()).collect();
             let [there, here] = sums.as_slice() else { bail!("two checksums of {table}") };
             ensure!(there.is_some() && there == here, "{table}: {there:?} and {here:?}");
@@ -149,8 +157,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Locks a row in the target's `dst.big`, so that the copy stops in the middle. It continues when the connection is
-    /// dropped.
+    /// Locks a row in the target's `dst.big`, so that the copy stops in the middle. It continues
+    /// when the connection is dropped.
     pub(crate) async fn obstacle(&self) -> Result<Conn> {
         self.run_sql(&["CREATE DATABASE dst", "CREATE TABLE dst.big LIKE src.big"]).await?;
         let mut conn = self.conn().await?;
@@ -161,13 +169,16 @@ impl Bench {
 
     /// Waits until the first transactions of `src.big` are in the target.
     pub(crate) async fn half_copied(&self) -> Result<()> {
-        let sql = "SELECT row_count FROM dm_meta.dm_snapshot_chunk WHERE src_table = 'big' AND state = 'copying'";
+        let sql = "SELECT row_count FROM dm_meta.dm_snapshot_chunk \
+                   WHERE src_table = 'big' AND state = 'copying'";
         wait_until(|| async { Ok(self.number(sql).await? >= 20_000) }).await
     }
 }
 
 /// Repeats a check until it is true. Fails after a minute.
-pub(crate) async fn wait_until<F: Future<Output = Result<bool>>>(is_so: impl Fn() -> F) -> Result<()> {
+pub(crate) async fn wait_until<F: Future<Output = Result<bool>>>(
+    is_so: impl Fn() -> F,
+) -> Result<()> {
     for _ in 0..600 {
         if is_so().await? {
             return Ok(());
@@ -180,8 +191,9 @@ pub(crate) async fn wait_until<F: Future<Output = Result<bool>>>(is_so: impl Fn(
 /// `src.big` has 60 000 rows with integer keys.
 pub(crate) const BIG: [&str; 4] = [
     "CREATE TABLE src.big (id INT PRIMARY KEY, v VARCHAR(20), n INT)",
-    "INSERT INTO src.big WITH RECURSIVE d AS (SELECT 0 AS i UNION ALL SELECT i + 1 FROM d WHERE i < 244) \
-     SELECT a.i * 245 + b.i + 1, CONCAT('v', a.i), b.i FROM d a, d b WHERE a.i * 245 + b.i < 60000",
+    "INSERT INTO src.big WITH RECURSIVE d AS (SELECT 0 AS i UNION ALL SELECT i + 1 FROM d \
+     WHERE i < 244) SELECT a.i * 245 + b.i + 1, CONCAT('v', a.i), b.i FROM d a, d b \
+     WHERE a.i * 245 + b.i < 60000",
     "ANALYZE TABLE src.big",
     "CREATE VIEW src.seen AS SELECT id FROM src.big",
 ];

@@ -1,5 +1,5 @@
-//! A source and a target, and complete subtasks between them: first the copy, then replication. Each owner uses a
-//! source user of its own, so the server counts what each one has read.
+//! A source and a target, and complete subtasks between them: first the copy, then replication.
+//! Each owner uses a source user of its own, so the server counts what each one has read.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_subtask::status::UnitView;
@@ -31,8 +31,14 @@ impl Pair {
             Server::start(source, options),
             Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2)),
         )?;
-        let pair =
-            Self { source, target, target_port: None, lines: String::new(), instance: String::new(), mode: "all" };
+        let pair = Self {
+            source,
+            target,
+            target_port: None,
+            lines: String::new(),
+            instance: String::new(),
+            mode: "all",
+        };
         let mut root = pair.source.root().await?;
         for epoch in 1..=4 {
             root.query_drop(format!("CREATE USER reader{epoch} IDENTIFIED BY 'dm'")).await?;
@@ -42,14 +48,16 @@ impl Pair {
         Ok(pair)
     }
 
-    /// The text of a task that copies and replicates the schema with the same name. It does not validate, because cases
-    /// count the rows that the copy reads.
+    /// The text of a task that copies and replicates the schema with the same name. It does not
+    /// validate, because cases count the rows that the copy reads.
     pub(crate) fn task_yaml(&self, schema: &str, dump: &str) -> String {
         let port = self.target_port.unwrap_or_else(|| self.target.port());
-        let instance = if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
+        let instance =
+            if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
         let head = config_text::task_head(schema, self.mode, &config_text::database(port));
         format!(
-            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, validator-config-name: v{instance}}}\n\
+            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, \
+             mydumper-config-name: d, validator-config-name: v{instance}}}\n\
              block-allow-list: {{ba: {{do-dbs: [{schema}]}}}}\n\
              validators: {{v: {{mode: none}}}}\nmydumpers: {{d: {{{dump}}}}}\n{}",
             self.lines,
@@ -59,7 +67,8 @@ impl Pair {
     /// Runs the task in this process.
     pub(crate) fn run(&self, schema: &str, epoch: u64, dump: &str) -> Result<Run> {
         let task_yaml = self.task_yaml(schema, dump);
-        let from = config_text::database_at("127.0.0.1", self.source.port(), &format!("reader{epoch}"));
+        let from =
+            config_text::database_at("127.0.0.1", self.source.port(), &format!("reader{epoch}"));
         let source_yaml = config_text::source("one", &from, true);
         Subtask::new(task_yaml, source_yaml).run(epoch)
     }
@@ -71,8 +80,8 @@ impl Pair {
     /// The number of a table's rows that are in the target, according to its chunk checkpoints.
     pub(crate) async fn copied(&self, schema: &str, table: &str) -> Result<u64> {
         let sql = format!(
-            "SELECT CAST(COALESCE(SUM(row_count), 0) AS UNSIGNED) FROM dm_meta.dm_snapshot_chunk WHERE src_schema = '{schema}' \
-             AND src_table = '{table}'"
+            "SELECT CAST(COALESCE(SUM(row_count), 0) AS UNSIGNED) FROM dm_meta.dm_snapshot_chunk \
+             WHERE src_schema = '{schema}' AND src_table = '{table}'"
         );
         match self.target.number(&sql).await {
             Ok(n_rows) => Ok(n_rows),
@@ -82,7 +91,13 @@ impl Pair {
     }
 
     /// Waits until the target has at least this many rows of a table.
-    pub(crate) async fn until_copied(&self, run: &Run, schema: &str, table: &str, n_rows: u64) -> Result<()> {
+    pub(crate) async fn until_copied(
+        &self,
+        run: &Run,
+        schema: &str,
+        table: &str,
+        n_rows: u64,
+    ) -> Result<()> {
         wait::until("rows of the copy", LIMIT, || async {
             ensure_alive(run)?;
             Ok((self.copied(schema, table).await? >= n_rows).then_some(()))
@@ -93,7 +108,8 @@ impl Pair {
     /// Waits until the copy of a table is planned.
     pub(crate) async fn until_planned(&self, run: &Run, schema: &str, table: &str) -> Result<()> {
         let sql = format!(
-            "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE src_schema = '{schema}' AND src_table = '{table}'"
+            "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE src_schema = '{schema}' \
+             AND src_table = '{table}'"
         );
         wait::until("a plan", LIMIT, || async {
             ensure_alive(run)?;
@@ -102,18 +118,19 @@ impl Pair {
         .await
     }
 
-    /// The number of rows that a user has read from the source's tables, according to the server's counters
-    /// (`Handler_read_*`).
+    /// The number of rows that a user has read from the source's tables, according to the server's
+    /// counters (`Handler_read_*`).
     pub(crate) async fn read_by(&self, user: &str) -> Result<u64> {
         let sql = format!(
-            "SELECT CAST(SUM(variable_value) AS UNSIGNED) FROM performance_schema.status_by_user WHERE user = '{user}' \
-             AND variable_name LIKE 'Handler_read_%'"
+            "SELECT CAST(SUM(variable_value) AS UNSIGNED) FROM performance_schema.status_by_user \
+             WHERE user = '{user}' AND variable_name LIKE 'Handler_read_%'"
         );
         self.source.number(&sql).await
     }
 
-    /// The number of rows that finished SELECT statements have examined in the source's table `t` of `schema`. Unlike
-    /// [`read_by`](Self::read_by), it leaves out MySQL's data dictionary, of which a round reads thousands of rows.
+    /// The number of rows that finished SELECT statements have examined in the source's table `t`
+    /// of `schema`. Unlike [`read_by`](Self::read_by), it leaves out MySQL's data dictionary, of
+    /// which a round reads thousands of rows.
     pub(crate) async fn selected(&self, schema: &str) -> Result<u64> {
         let sql = format!(
             "SELECT CAST(COALESCE(SUM(sum_rows_examined), 0) AS UNSIGNED) \
@@ -149,13 +166,15 @@ impl Pair {
 
     /// Checks that these columns have the same rows in source and target.
     pub(crate) async fn same(&self, schema: &str, table: &str, columns: &str) -> Result<()> {
-        let shown: Vec<String> =
-            columns.split(',').map(|column| format!("COALESCE(HEX({}), '-')", column.trim())).collect();
+        let shown: Vec<String> = columns
+            .split(',')
+            .map(|column| format!("COALESCE(HEX({}), '-')", column.trim()))
+            .collect();
         let row = format!("CONCAT_WS('|', {})", shown.join(", "));
         // `CHECKSUM TABLE` cannot be used, because order and storage differ.
         let sql = format!(
-            "SELECT CONCAT(COUNT(*), ' ', COALESCE(SUM(CRC32({row})), 0), ' ', COALESCE(BIT_XOR(CRC32(CONCAT('+', {row}))), 0)) \
-             FROM {schema}.{table}"
+            "SELECT CONCAT(COUNT(*), ' ', COALESCE(SUM(CRC32({row})), 0), ' ', \
+             COALESCE(BIT_XOR(CRC32(CONCAT('+', {row}))), 0)) FROM {schema}.{table}"
         );
         let there = self.source.text(&sql).await?;
         let here = self.target.text(&sql).await?;
@@ -166,7 +185,8 @@ impl Pair {
     /// The names of a schema's tables.
     pub(crate) async fn tables(server: &Server, schema: &str) -> Result<Vec<String>> {
         let mut conn = server.connect().await?;
-        let sql = "SELECT table_name FROM information_schema.tables WHERE table_schema = ? ORDER BY table_name";
+        let sql = "SELECT table_name FROM information_schema.tables WHERE table_schema = ? \
+                   ORDER BY table_name";
         let names = conn.exec(sql, (schema,)).await?;
         conn.disconnect().await?;
         Ok(names)
@@ -174,8 +194,8 @@ impl Pair {
 }
 
 fn ensure_alive(run: &Run) -> Result<()> {
-    // After an error the query would be repeated. If the run has ended, the rows cannot arrive any more, so this
-    // panics.
+    // After an error the query would be repeated. If the run has ended, the rows cannot arrive any
+    // more, so this panics.
     assert!(!run.ended.is_finished(), "the run ended");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The whole system: the worker's process is killed (SIGKILL) after half of two million rows. The binaries must be
-//! built (`make build`).
+//! The whole system: the worker's process is killed (SIGKILL) after half of two million rows. The
+//! binaries must be built (`make build`).
 
 use std::time::Instant;
 
@@ -23,8 +23,8 @@ use super::{
 const N_ROWS: u64 = 2_000_000;
 
 async fn read_by_worker(source: &Server) -> Result<u64> {
-    let sql = "SELECT CAST(SUM(variable_value) AS UNSIGNED) FROM performance_schema.status_by_user WHERE user = 'dm' AND \
-               variable_name LIKE 'Handler_read_%'";
+    let sql = "SELECT CAST(SUM(variable_value) AS UNSIGNED) FROM performance_schema.status_by_user \
+               WHERE user = 'dm' AND variable_name LIKE 'Handler_read_%'";
     let mut root = source.root().await?;
     let n_read: Option<Option<u64>> = root.query_first(sql).await?;
     root.disconnect().await?;
@@ -36,7 +36,10 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     let begun = Instant::now();
     let folder = tempfile::Builder::new().prefix("dm-half-").tempdir()?;
     let (source, target) = tokio::try_join!(
-        Server::start(ServerKind::MariaDb, ServerOptions::default().with("--performance-schema=ON")),
+        Server::start(
+            ServerKind::MariaDb,
+            ServerOptions::default().with("--performance-schema=ON")
+        ),
         Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2)),
     )?;
     source
@@ -45,7 +48,8 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
             "CREATE DATABASE half",
             "CREATE TABLE half.t (id INT PRIMARY KEY, v VARCHAR(60), n INT)",
             "CREATE TABLE half.nothing (id INT PRIMARY KEY, v VARCHAR(60), n INT)",
-            "INSERT INTO half.t SELECT seq * 3, CONCAT('row ', seq), seq % 100 FROM half.seq_1_to_2000000",
+            "INSERT INTO half.t SELECT seq * 3, CONCAT('row ', seq), seq % 100 \
+             FROM half.seq_1_to_2000000",
             "ANALYZE TABLE half.t",
         ])
         .await?;
@@ -60,20 +64,21 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     };
     let source_yaml = config_text::source("one", &config_text::database(source.port()), true);
     let task_yaml = format!(
-        "{}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, validator-config-name: v}}\n\
+        "{}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, \
+         validator-config-name: v}}\n\
          validators: {{v: {{mode: none}}}}\n\
          block-allow-list: {{ba: {{do-dbs: [half]}}}}\nmydumpers: {{d: {{threads: 4}}}}\n",
         config_text::task_head("half", "all", &config_text::database(target.port()))
     );
     dmctl.ok(&["operate-source", "create", &file("one.yaml", &source_yaml)?]).await?;
     let writer = writers::start(&source, Kind::Integer, "half", N_ROWS);
-    // there are four readers, and each may have a transaction that is not committed yet; rows of the meta tables are
-    // counted, too
+    // there are four readers, and each may have a transaction that is not committed yet; rows of
+    // the meta tables are counted, too
     let gate = Gate::close(&target, "half", N_ROWS / 2 + 5 * TRANSACTION_ROWS).await?;
     dmctl.ok(&["start-task", &file("half.yaml", &task_yaml)?]).await?;
 
-    let copied =
-        "SELECT CAST(COALESCE(SUM(row_count), 0) AS UNSIGNED) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 't'";
+    let copied = "SELECT CAST(COALESCE(SUM(row_count), 0) AS UNSIGNED) \
+                  FROM dm_meta.dm_snapshot_chunk WHERE src_table = 't'";
     wait::until("half of the table", 3 * LIMIT, || async {
         Ok((target.number(copied).await? >= N_ROWS / 2).then_some(()))
     })
@@ -89,7 +94,10 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     let killed = begun.elapsed();
     let n_before = wait::until("the end of the dead worker's sessions", LIMIT, || async {
         // The successor may connect before they have ended.
-        let sessions = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'dm' AND command <> 'Binlog Dump' AND id < {last_session}");
+        let sessions = format!(
+            "SELECT COUNT(*) FROM information_schema.processlist \
+             WHERE user = 'dm' AND command <> 'Binlog Dump' AND id < {last_session}"
+        );
         let mut root = source.root().await?;
         let n: Option<u64> = root.query_first(sessions).await?;
         root.disconnect().await?;
@@ -101,7 +109,9 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
         let status = dmctl.json(&["query-status", "half"]).await?;
         Ok((status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
     };
-    wait::until("replication", 3 * LIMIT, replicating).await.with_context(|| cluster.log_tails())?;
+    wait::until("replication", 3 * LIMIT, replicating)
+        .await
+        .with_context(|| cluster.log_tails())?;
     let n_read = read_by_worker(&source).await? - n_before;
     let copied_at = begun.elapsed();
     writer.go_on(50).await?;
@@ -112,26 +122,32 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
         let opts = server.root_opts();
         async move {
             let mut conn = mysql_async::Conn::new(opts).await?;
-            let sums: Option<(u64, Option<String>, Option<String>)> = conn.query_first(rows).await?;
+            let sums: Option<(u64, Option<String>, Option<String>)> =
+                conn.query_first(rows).await?;
             conn.disconnect().await?;
             anyhow::Ok(sums)
         }
     };
     let wanted = sums(&source).await?;
-    wait::until("equal sums", LIMIT, || async { Ok((sums(&target).await? == wanted).then_some(())) })
-        .await
-        .with_context(|| cluster.log_tails())?;
+    wait::until("equal sums", LIMIT, || async {
+        Ok((sums(&target).await? == wanted).then_some(()))
+    })
+    .await
+    .with_context(|| cluster.log_tails())?;
     for table in ["t", "nothing"] {
         let found = keyed(&[at(&source, table)], &at(&target, table), "id").await?;
         ensure!(found.is_equal(), "{table}: {found:?}");
     }
     let compared = begun.elapsed();
-    let verdict = binlog_text::prove(&task_yaml, [(source_yaml.as_str(), &source)], &target, Tail::Settled).await?;
+    let verdict =
+        binlog_text::prove(&task_yaml, [(source_yaml.as_str(), &source)], &target, Tail::Settled)
+            .await?;
     ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
     let share = n_read as f64 / N_ROWS as f64;
     println!(
-        "{N_ROWS} rows, killed at {:.1} %, successor read {:.1} % (Handler_read_* of its user), {n_changes} transactions beside; \
-         filled {:.0?}, killed {:.0?}, copied {:.0?}, compared {:.0?}, proven {:.0?}: {verdict}",
+        "{N_ROWS} rows, killed at {:.1} %, successor read {:.1} % (Handler_read_* of its user), \
+         {n_changes} transactions beside; filled {:.0?}, killed {:.0?}, copied {:.0?}, \
+         compared {:.0?}, proven {:.0?}: {verdict}",
         n_copied as f64 * 100.0 / N_ROWS as f64,
         share * 100.0,
         filled,
@@ -141,8 +157,10 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
         begun.elapsed()
     );
     ensure!(share <= 0.6, "{share}");
-    let positions = target
-        .number("SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 't'");
+    let positions = target.number(
+        "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk \
+         WHERE src_table = 't'",
+    );
     ensure!(positions.await? == 2);
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! An owner dies in the middle of a table while clients change it. Its successor reads the remaining rows, and in the
-//! end the target equals the source.
+//! An owner dies in the middle of a table while clients change it. Its successor reads the
+//! remaining rows, and in the end the target equals the source.
 
 use anyhow::{Result, ensure};
 use dm_tests::{
@@ -13,9 +13,14 @@ use super::{
     writers::{self, Kind},
 };
 
-/// Kills the first owner's process when half of the table is copied. Returns the part of the table that the second
-/// owner has read.
-async fn share_of_the_successor(whole: &mut Whole, kind: Kind, n_rows: u64, dump: &str) -> Result<f64> {
+/// Kills the first owner's process when half of the table is copied. Returns the part of the table
+/// that the second owner has read.
+async fn share_of_the_successor(
+    whole: &mut Whole,
+    kind: Kind,
+    n_rows: u64,
+    dump: &str,
+) -> Result<f64> {
     let schema = format!("by_{kind:?}").to_lowercase();
     let statements = kind.create(&schema, n_rows);
     whole.pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
@@ -31,12 +36,14 @@ async fn share_of_the_successor(whole: &mut Whole, kind: Kind, n_rows: u64, dump
     let n_read = whole.pair.selected(&schema).await? - n_before;
     let target = &whole.pair.target;
     let positions = format!(
-        "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk WHERE task = '{schema}' AND src_table = 't'"
+        "SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk \
+         WHERE task = '{schema}' AND src_table = 't'"
     );
     let n_positions = target.number(&positions).await?;
     ensure!(n_positions == if kind == Kind::Keyless { 1 } else { 2 }, "{n_positions} positions");
-    let unfinished =
-        format!("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE task = '{schema}' AND state <> 'done'");
+    let unfinished = format!(
+        "SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE task = '{schema}' AND state <> 'done'"
+    );
     ensure!(target.number(&unfinished).await? == 0);
     writer.go_on(50).await?;
     let n_changes = writer.stop().await?;
@@ -44,7 +51,8 @@ async fn share_of_the_successor(whole: &mut Whole, kind: Kind, n_rows: u64, dump
     whole.end(&schema).await?;
     let share = n_read as f64 / n_rows as f64;
     println!(
-        "{} {kind:?}: {n_rows} rows, killed at {:.0} %, successor read {:.1} %, {n_changes} changes by then",
+        "{} {kind:?}: {n_rows} rows, killed at {:.0} %, successor read {:.1} %, \
+         {n_changes} changes by then",
         whole.pair.source.kind().as_str(),
         n_copied as f64 * 100.0 / n_rows as f64,
         share * 100.0
@@ -66,8 +74,8 @@ async fn reads_at_most_what_is_left(kind: ServerKind) -> Result<()> {
         let n_reads = if key == Kind::Collated { 2.0 } else { 1.0 };
         ensure!(share <= 0.6 * n_reads, "{key:?}: {share}");
     }
-    // Without a key there is no order in which the copy could continue. So the table is emptied and read again. This is
-    // possible because no other source writes to it.
+    // Without a key there is no order in which the copy could continue. So the table is emptied and
+    // read again. This is possible because no other source writes to it.
     let share = share_of_the_successor(&mut whole, Kind::Keyless, 60_000, "threads: 2").await?;
     ensure!((0.9..1.2).contains(&share), "keyless: {share}");
     Ok(())
@@ -83,7 +91,8 @@ async fn a_successor_of_mysql_reads_at_most_what_is_left() -> Result<()> {
     reads_at_most_what_is_left(ServerKind::MySql).await
 }
 
-/// The owner dies when the last rows of a chunk are in the target, but the checkpoint that says so is not.
+/// The owner dies when the last rows of a chunk are in the target, but the checkpoint that says so
+/// is not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> {
     let pair = Pair::start(ServerKind::MariaDb).await?;
@@ -102,7 +111,8 @@ async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> 
     pair.until_copied(&first, schema, "t", TRANSACTION_ROWS).await?;
     first.abort().await;
     gate.open().await?;
-    pair.on_source(&["UPDATE checkpoint.t SET n = 2 WHERE id IN ('00000001', '00010000', '00010001', '00025000')"])
+    pair.on_source(&["UPDATE checkpoint.t SET n = 2 \
+                      WHERE id IN ('00000001', '00010000', '00010001', '00025000')"])
         .await?;
 
     let second = pair.run(schema, 2, &dump)?;
@@ -114,8 +124,8 @@ async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> 
     second.drain().await
 }
 
-/// The target's only key is its own AUTO_INCREMENT column. Rows that were inserted between two owners are in the copy
-/// and in the binlog, but arrive only once.
+/// The target's only key is its own AUTO_INCREMENT column. Rows that were inserted between two
+/// owners are in the copy and in the binlog, but arrive only once.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
     let pair = Pair::start(ServerKind::MariaDb).await?;
@@ -128,7 +138,9 @@ async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
         ];
         let target = [
             format!("CREATE DATABASE {schema}"),
-            format!("CREATE TABLE {schema}.t (pk BIGINT AUTO_INCREMENT PRIMARY KEY, id {key}, v INT)"),
+            format!(
+                "CREATE TABLE {schema}.t (pk BIGINT AUTO_INCREMENT PRIMARY KEY, id {key}, v INT)"
+            ),
         ];
         pair.on_source(&source.each_ref().map(String::as_str)).await?;
         pair.target.execute(&target.each_ref().map(String::as_str)).await?;
@@ -154,7 +166,8 @@ async fn rows_that_only_the_target_numbers_are_not_doubled() -> Result<()> {
     Ok(())
 }
 
-/// `task-mode: full` brings copied rows up to date if it can use the binlog, and otherwise leaves them as they are.
+/// `task-mode: full` brings copied rows up to date if it can use the binlog, and otherwise leaves
+/// them as they are.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
@@ -168,7 +181,10 @@ async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
     ] {
         pair.on_source(&[
             &format!("CREATE DATABASE {schema}"),
-            &format!("CREATE TABLE {schema}.t (id INT PRIMARY KEY) SELECT seq id, 0 n FROM {schema}.seq_1_to_30000"),
+            &format!(
+                "CREATE TABLE {schema}.t (id INT PRIMARY KEY) SELECT seq id, 0 n \
+                 FROM {schema}.seq_1_to_30000"
+            ),
         ])
         .await?;
         let dump = format!("threads: 1, {dump}");
@@ -180,17 +196,22 @@ async fn a_full_task_uses_the_binlog_if_it_can() -> Result<()> {
         pair.on_source(&[&format!("UPDATE {schema}.t SET n = 1 WHERE id IN (1, 30000)")]).await?;
         if schema == "purged" {
             let purge = || async { Ok(pair.on_source(&["RESET MASTER TO 100"]).await.ok()) };
-            dm_tests::wait::until("the end of the binlog's readers", super::pair::LIMIT, purge).await?;
+            dm_tests::wait::until("the end of the binlog's readers", super::pair::LIMIT, purge)
+                .await?;
         }
         let end = pair.run(schema, epoch, &dump)?.ended.await?;
         ensure!(matches!(end, dm_subtask::end::UnitEnd::Finished), "{schema}: {end:?}");
-        let found = pair.target.text(&format!("SELECT CONCAT(COUNT(*), ' ', SUM(n)) FROM {schema}.t")).await?;
+        let found = pair
+            .target
+            .text(&format!("SELECT CONCAT(COUNT(*), ' ', SUM(n)) FROM {schema}.t"))
+            .await?;
         ensure!(found == format!("30000 {n_current}"), "{schema}: {found}");
     }
     Ok(())
 }
 
-/// The rows that were copied without a binlog have no position from which replication could update them.
+/// The rows that were copied without a binlog have no position from which replication could update
+/// them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_task_keeps_one_view_if_the_binlog_is_enabled_meanwhile() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;

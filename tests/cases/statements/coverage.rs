@@ -16,20 +16,28 @@ const RESET: &str = "TRUNCATE performance_schema.events_statements_summary_by_di
 const READER: &str = "CREATE USER reader IDENTIFIED BY 'dm'; GRANT SELECT ON shop.* TO reader; \
                       GRANT REPLICATION CLIENT ON *.* TO reader";
 
-pub(crate) async fn performance_schema_has_only_the_applications_statements(shop: &Shop) -> Result<()> {
+pub(crate) async fn performance_schema_has_only_the_applications_statements(
+    shop: &Shop,
+) -> Result<()> {
     let source = &shop.pair.source;
     source.execute_as_root(&[READER]).await?;
     let report = shop.check_as("reader", request(None)).await?;
     expect(&report, &[], &["may not read"])?;
-    source.execute_as_root(&[report.gaps[0].remedy.split_once("source: ").context("a GRANT")?.1]).await?;
+    source
+        .execute_as_root(&[report.gaps[0].remedy.split_once("source: ").context("a GRANT")?.1])
+        .await?;
 
     source.execute(&["USE shop", "SELECT id FROM users WHERE login = 'alice'"]).await?;
     source.execute(&["SELECT bio FROM shop.users"]).await?;
-    // Two INSERTs have filled the tables. Neither the copy nor an earlier check adds to the workload.
+    // Two INSERTs have filled the tables. Neither the copy nor an earlier check adds to the
+    // workload.
     for _ in 0..2 {
         let report = shop.check_as("reader", request(None)).await?;
         expect(&report, &[], &[])?;
-        ensure!(report.checked == Count { n_kinds: 4, n_calls: 4 } && report.compared.n_kinds == 2, "{report:#?}");
+        ensure!(
+            report.checked == Count { n_kinds: 4, n_calls: 4 } && report.compared.n_kinds == 2,
+            "{report:#?}"
+        );
     }
     source.execute_as_root(&[RESET]).await?;
     let report = shop.check_as("reader", request(None)).await?;
@@ -44,7 +52,10 @@ pub(crate) async fn performance_schema_has_only_the_applications_statements(shop
 
 /// DM's account may not even prepare writes in the source.
 pub(crate) async fn digests_without_values_reveal_only_refusals(shop: &Shop) -> Result<()> {
-    shop.pair.source.execute_as_root(&[READER, "GRANT SELECT ON performance_schema.* TO reader", RESET]).await?;
+    shop.pair
+        .source
+        .execute_as_root(&[READER, "GRANT SELECT ON performance_schema.* TO reader", RESET])
+        .await?;
     let statements = [
         "USE shop",
         "SELECT id FROM users WHERE login IN ('alice', 'bob') LIMIT 1",
@@ -60,20 +71,28 @@ pub(crate) async fn digests_without_values_reveal_only_refusals(shop: &Shop) -> 
 
 pub(crate) async fn what_cannot_be_compared_is_not_checked(shop: &Shop) -> Result<()> {
     shop.replicate(&["CREATE VIEW shop.logins AS SELECT login FROM shop.users"]).await?;
-    expect(&shop.check(&["SELECT * FROM logins"]).await?, &[], &["`moved`.`logins` is not in the target yet"])?;
+    expect(
+        &shop.check(&["SELECT * FROM logins"]).await?,
+        &[],
+        &["`moved`.`logins` is not in the target yet"],
+    )?;
     shop.pair.on_target(&["CREATE VIEW moved.logins AS SELECT login FROM moved.users"]).await?;
     shop.fix(&["SELECT * FROM logins"], &[]).await?;
     expect(&shop.check(&["CALL refund(1)"]).await?, &[], &["refund"])?;
     expect(&shop.check(&["SELECT dropped FROM users"]).await?, &[], &["source refuses"])?;
 
     shop.is_copying.store(true, Relaxed);
-    let report = shop.check(&["SELECT id FROM users", "SELECT ANY_VALUE(login) FROM users"]).await?;
+    let report =
+        shop.check(&["SELECT id FROM users", "SELECT ANY_VALUE(login) FROM users"]).await?;
     shop.is_copying.store(false, Relaxed);
     expect(&report, &["lacks a function"], &["not up to date"])
 }
 
 pub(crate) async fn merged_shards_are_not_compared(shop: &Shop) -> Result<()> {
-    shop.pair.source.execute_as_root(&["SET sql_log_bin = 0", "CREATE TABLE shop.old_2 LIKE shop.old_parts"]).await?;
+    shop.pair
+        .source
+        .execute_as_root(&["SET sql_log_bin = 0", "CREATE TABLE shop.old_2 LIKE shop.old_parts"])
+        .await?;
     expect(&shop.check(&["SELECT COUNT(*) FROM old_2"]).await?, &[], &["several shards"])
 }
 
@@ -92,18 +111,23 @@ pub(crate) async fn the_throttle_limits_the_rows_examined(shop: &Shop) -> Result
     expect(&shop.check_as("dm", request).await?, &[], &["out of time"])
 }
 
-/// An earlier check has sent statements on the task's tables, with the account that the application uses, too.
+/// An earlier check has sent statements on the task's tables, with the account that the application
+/// uses, too.
 pub(crate) async fn a_general_log_has_only_the_applications_statements(shop: &Shop) -> Result<()> {
     let source = &shop.pair.source;
     let file = shop.pair.source.dir().join("application.log");
-    let start = format!("SET GLOBAL log_output = 'FILE', general_log_file = '{}', general_log = ON", file.display());
+    let start = format!(
+        "SET GLOBAL log_output = 'FILE', general_log_file = '{}', general_log = ON",
+        file.display()
+    );
     source.execute_as_root(&[&start]).await?;
     shop.check(&["SELECT bio FROM users"]).await?;
     source.execute(&["SELECT `id` FROM `shop`.`users`"]).await?;
     source.execute_as_root(&["SET GLOBAL general_log = OFF"]).await?;
     let mut reader = LogReader::default();
     reader.feed(&std::fs::read(file)?);
-    let report = shop.check_as("dm", request(Some(&reader.finish().context("an empty log")?))).await?;
+    let report =
+        shop.check_as("dm", request(Some(&reader.finish().context("an empty log")?))).await?;
     ensure!(report.total == Count { n_kinds: 1, n_calls: 1 }, "{report:#?}");
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! What broke real applications after a cutover is found before it, and the printed commands fix it.
+//! What broke real applications after a cutover is found before it, and the printed commands fix
+//! it.
 
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;
@@ -13,15 +14,30 @@ pub(crate) async fn of_every_pair(shop: &Shop) -> Result<()> {
 
 /// The table `old_parts` is routed to `parts`.
 async fn a_lookup_needs_a_full_scan(shop: &Shop) -> Result<()> {
-    let rows = "INSERT INTO shop.old_parts SELECT o.id * 2 + u.id, o.id * 2 + u.id FROM shop.orders o, shop.users u";
-    shop.replicate(&["CREATE TABLE shop.old_parts (id INT PRIMARY KEY, code INT, KEY (code))", rows]).await?;
+    let rows = "INSERT INTO shop.old_parts SELECT o.id * 2 + u.id, o.id * 2 + u.id \
+                FROM shop.orders o, shop.users u";
+    shop.replicate(&[
+        "CREATE TABLE shop.old_parts (id INT PRIMARY KEY, code INT, KEY (code))",
+        rows,
+    ])
+    .await?;
     let lookup = ["SELECT old_parts.id FROM old_parts WHERE code = 77"];
     shop.fix(&lookup, &[]).await?;
-    shop.pair.on_target(&["ALTER TABLE moved.parts MODIFY code VARCHAR(20)", "ANALYZE TABLE moved.parts"]).await?;
-    expect(&shop.check(&lookup).await?, &["does not use the index `code` of `moved`.`parts`"], &[])?;
+    shop.pair
+        .on_target(&[
+            "ALTER TABLE moved.parts MODIFY code VARCHAR(20)",
+            "ANALYZE TABLE moved.parts",
+        ])
+        .await?;
+    expect(
+        &shop.check(&lookup).await?,
+        &["does not use the index `code` of `moved`.`parts`"],
+        &[],
+    )?;
 
     shop.pair.on_target(&["ALTER TABLE moved.orders DROP INDEX by_code"]).await?;
-    let lookups = ["SELECT price FROM orders o WHERE code = 500", "SELECT id FROM orders WHERE user_id = 3"];
+    let lookups =
+        ["SELECT price FROM orders o WHERE code = 500", "SELECT id FROM orders WHERE user_id = 3"];
     shop.fix(&lookups, &["`moved`.`orders` lacks the index `by_code`"]).await
 }
 
@@ -29,7 +45,11 @@ async fn a_binary_collation_finds_fewer_rows(shop: &Shop) -> Result<()> {
     let binary = "ALTER TABLE moved.users MODIFY login VARCHAR(20) COLLATE utf8mb4_bin, \
                   MODIFY bio VARCHAR(50) COLLATE utf8mb4_bin";
     shop.pair.on_target(&[binary]).await?;
-    expect(&shop.check(&["SELECT login FROM users ORDER BY login"]).await?, &["different order"], &[])?;
+    expect(
+        &shop.check(&["SELECT login FROM users ORDER BY login"]).await?,
+        &["different order"],
+        &[],
+    )?;
     let statements = [
         "SELECT login FROM users WHERE bio LIKE '%cafe%'",
         "SELECT bio FROM users WHERE login = 'alice'",
@@ -48,29 +68,54 @@ async fn timestamps_are_read_in_another_zone(shop: &Shop) -> Result<()> {
 pub(crate) async fn mysql_refuses_what_mariadb_accepts(shop: &Shop) -> Result<()> {
     shop.fix(&["SELECT id FROM users WHERE bio = CAST(id AS CHAR)"], &["error 1267"]).await?;
     shop.fix(&["SELECT user_id, code FROM orders GROUP BY user_id"], &["error 1055"]).await?;
-    let settings = ["SET max_statement_time = 5", "SET TRANSACTION READ ONLY", "SET @id = 1", "SELECT id FROM users"];
-    expect(&shop.check(&settings).await?, &["`SET max_statement_time = 5` (error 1193)"], &["user variable"])?;
-    let report = shop.check(&["SET NAMES utf8mb4 COLLATE utf8mb4_uca1400_ai_ci", "SELECT id FROM users"]).await?;
+    let settings = [
+        "SET max_statement_time = 5",
+        "SET TRANSACTION READ ONLY",
+        "SET @id = 1",
+        "SELECT id FROM users",
+    ];
+    expect(
+        &shop.check(&settings).await?,
+        &["`SET max_statement_time = 5` (error 1193)"],
+        &["user variable"],
+    )?;
+    let report = shop
+        .check(&["SET NAMES utf8mb4 COLLATE utf8mb4_uca1400_ai_ci", "SELECT id FROM users"])
+        .await?;
     expect(&report, &["utf8mb4_uca1400_ai_ci"], &[])
 }
 
 pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
-    shop.replicate(&["CREATE TABLE shop.posts (id INT PRIMARY KEY, body TEXT, FULLTEXT (body))"]).await?;
+    shop.replicate(&["CREATE TABLE shop.posts (id INT PRIMARY KEY, body TEXT, FULLTEXT (body))"])
+        .await?;
     let isolation = ["SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "SELECT id FROM users"];
-    expect(&shop.check(&isolation).await?, &["The isolation level 'SERIALIZABLE' is not supported"], &[])?;
+    expect(
+        &shop.check(&isolation).await?,
+        &["The isolation level 'SERIALIZABLE' is not supported"],
+        &[],
+    )?;
     let page = "SELECT SQL_CALC_FOUND_ROWS id FROM orders ORDER BY id LIMIT 0, 10";
-    let report = shop.check(&[page, page, "SELECT id FROM posts WHERE MATCH (body) AGAINST ('alice')"]).await?;
+    let report = shop
+        .check(&[page, page, "SELECT id FROM posts WHERE MATCH (body) AGAINST ('alice')"])
+        .await?;
     expect(&report, &["refuses SQL_CALC_FOUND_ROWS", "refuses MATCH"], &[])?;
     let shared = "SELECT login FROM users WHERE id = 1 LOCK IN SHARE MODE";
     let report = shop.check(&[shared, shared, "START TRANSACTION READ ONLY"]).await?;
     expect(&report, &["refuses LOCK IN SHARE MODE", "refuses READ ONLY"], &[])?;
 
     shop.pair.target.execute_as_root(&["SET GLOBAL tidb_enable_noop_functions = ON"]).await?;
-    expect(&shop.check(&[page]).await?, &["FOUND_ROWS(): 900 in the source, 10 in the target"], &[])?;
+    expect(
+        &shop.check(&[page]).await?,
+        &["FOUND_ROWS(): 900 in the source, 10 in the target"],
+        &[],
+    )?;
     for (statement, finding) in [
         // Both servers count 2.
         ("SELECT SQL_CALC_FOUND_ROWS id FROM users ORDER BY id", "ignores SQL_CALC_FOUND_ROWS"),
-        ("SELECT * FROM users LIMIT 1 FOR UPDATE SKIP LOCKED", "SKIP LOCKED, so these statements lock no row"),
+        (
+            "SELECT * FROM users LIMIT 1 FOR UPDATE SKIP LOCKED",
+            "SKIP LOCKED, so these statements lock no row",
+        ),
         ("SET sql_safe_updates = 1", "ignores sql_safe_updates"),
         ("LOCK TABLES users WRITE", "ignores LOCK TABLES"),
         ("START TRANSACTION READ ONLY", "ignores READ ONLY"),
@@ -89,8 +134,12 @@ pub(crate) async fn tidb_lacks_features(shop: &Shop) -> Result<()> {
     reader.query_drop(shared.replace("users", "moved.users")).await?;
     let mut writer = shop.pair.target.root().await?;
     writer.query_drop("BEGIN").await?;
-    let locked = writer.query_drop("SELECT id FROM moved.users WHERE id = 1 FOR UPDATE NOWAIT").await;
-    ensure!(matches!(&locked, Err(mysql_async::Error::Server(error)) if error.code == 3572), "{locked:?}");
+    let locked =
+        writer.query_drop("SELECT id FROM moved.users WHERE id = 1 FOR UPDATE NOWAIT").await;
+    ensure!(
+        matches!(&locked, Err(mysql_async::Error::Server(error)) if error.code == 3572),
+        "{locked:?}"
+    );
     reader.query_drop("ROLLBACK").await?;
     Ok(writer.query_drop("ROLLBACK").await?)
 }

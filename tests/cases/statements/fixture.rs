@@ -21,11 +21,14 @@ pub(crate) const SECRET: &str = "alice";
 
 const TABLES: [&str; 5] = [
     "CREATE DATABASE shop CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; USE shop",
-    "CREATE TABLE users (id INT PRIMARY KEY, login VARCHAR(20), bio VARCHAR(50), seen TIMESTAMP NULL, n_visits INT)",
-    "INSERT INTO users VALUES (1, 'alice', 'a Café', '2024-01-01 12:00', 0), (2, 'Bob', '2', '2024-06-01 12:00', 0)",
-    "CREATE TABLE orders (id INT PRIMARY KEY, user_id INT, code INT, price DOUBLE, KEY by_code (code))",
-    "INSERT INTO orders WITH RECURSIVE n AS (SELECT 1 i UNION ALL SELECT i + 1 FROM n WHERE i < 900) \
-     SELECT i, 1 + i % 2, 1000 - i, POW(-1.1, i % 400) FROM n",
+    "CREATE TABLE users (id INT PRIMARY KEY, login VARCHAR(20), bio VARCHAR(50), \
+     seen TIMESTAMP NULL, n_visits INT)",
+    "INSERT INTO users VALUES (1, 'alice', 'a Café', '2024-01-01 12:00', 0), \
+     (2, 'Bob', '2', '2024-06-01 12:00', 0)",
+    "CREATE TABLE orders (id INT PRIMARY KEY, user_id INT, code INT, price DOUBLE, \
+     KEY by_code (code))",
+    "INSERT INTO orders WITH RECURSIVE n AS (SELECT 1 i UNION ALL SELECT i + 1 FROM n \
+     WHERE i < 900) SELECT i, 1 + i % 2, 1000 - i, POW(-1.1, i % 400) FROM n",
 ];
 
 pub(crate) struct Shop {
@@ -36,7 +39,10 @@ pub(crate) struct Shop {
 }
 
 impl Shop {
-    pub(crate) async fn start(source: impl Into<Version>, target: impl Into<Version>) -> Result<Self> {
+    pub(crate) async fn start(
+        source: impl Into<Version>,
+        target: impl Into<Version>,
+    ) -> Result<Self> {
         let (source, target) = tokio::try_join!(
             Server::start(source, ServerOptions::default().with("--performance-schema=ON")),
             Server::start(target, ServerOptions::default().with_server_id(2))
@@ -44,10 +50,10 @@ impl Shop {
         source.execute(&TABLES).await?;
         let mut pair = Pair::between(source, target);
         (pair.mode, pair.instance) = ("all", "block-allow-list: b, route-rules: [r, t]".into());
-        pair.sections =
-            "block-allow-list: {b: {do-dbs: [shop]}}\nroutes: {r: {schema-pattern: shop, target-schema: moved}, \
-             t: {schema-pattern: shop, table-pattern: 'old_*', target-schema: moved, target-table: parts}}"
-                .into();
+        pair.sections = "block-allow-list: {b: {do-dbs: [shop]}}\nroutes: {r: \
+                         {schema-pattern: shop, target-schema: moved}, t: {schema-pattern: shop, \
+                         table-pattern: 'old_*', target-schema: moved, target-table: parts}}"
+            .into();
         Ok(Self { run: pair.begin().await?, pair, is_copying: false.into() })
     }
 
@@ -69,9 +75,12 @@ impl Shop {
         let mut subtask = SubtaskConfig::resolve(&task.0, &source.0, None)?;
         subtask.from.user = user.into();
         let migration =
-            Migration::new(vec![subtask], Default::default(), watch::channel(String::new()).0)?.context("a subtask")?;
-        let inventory = Box::pin(Inventory::read(&migration)).await.map_err(|it| anyhow!("{it}"))?;
-        let report = Box::pin(dm_statement_check::check(&migration, &inventory, self, request)).await;
+            Migration::new(vec![subtask], Default::default(), watch::channel(String::new()).0)?
+                .context("a subtask")?;
+        let inventory =
+            Box::pin(Inventory::read(&migration)).await.map_err(|it| anyhow!("{it}"))?;
+        let report =
+            Box::pin(dm_statement_check::check(&migration, &inventory, self, request)).await;
         let report = report.map_err(|it| anyhow!("{it}"))?;
         ensure!(!format!("{report:?}").to_lowercase().contains(SECRET), "{report:#?}");
         Ok(report)
@@ -96,7 +105,12 @@ impl TaskStatus for Shop {
         let status = match self.run.view().unit_view {
             UnitView::Sync(it) if !self.is_copying.load(Relaxed) => Status::Sync(pb::SyncStatus {
                 syncer_binlog: it.synced.position.to_string(),
-                syncer_binlog_gtid: it.synced.gtid.as_ref().map(ToString::to_string).unwrap_or_default(),
+                syncer_binlog_gtid: it
+                    .synced
+                    .gtid
+                    .as_ref()
+                    .map(ToString::to_string)
+                    .unwrap_or_default(),
                 ..Default::default()
             }),
             _ => Status::Load(Default::default()),
@@ -115,7 +129,12 @@ impl TaskStatus for Shop {
 }
 
 pub(crate) fn request(workload: Option<&Workload>) -> Request<'_> {
-    Request { workload, proxied: Default::default(), time_limit: Duration::from_secs(300), throttles: [].into() }
+    Request {
+        workload,
+        proxied: Default::default(),
+        time_limit: Duration::from_secs(300),
+        throttles: [].into(),
+    }
 }
 
 /// The general log of one session in `shop`.
@@ -131,10 +150,14 @@ pub(crate) fn expect(report: &Report, findings: &[&str], gaps: &[&str]) -> Resul
     let found = report.findings.iter().map(|it| (&it.cause.text, &it.statements));
     let groups = found.chain(report.gaps.iter().map(|it| (&it.reason, &it.statements)));
     let texts = Vec::from_iter(groups.map(|(text, statements)| {
-        format!("{text}: {:?}", Vec::from_iter(statements.iter().map(|it| (&it.text, &it.example.observation))))
+        format!(
+            "{text}: {:?}",
+            Vec::from_iter(statements.iter().map(|it| (&it.text, &it.example.observation)))
+        )
     }));
     let is_complete = (report.findings.len(), report.gaps.len()) == (findings.len(), gaps.len());
-    let matches = texts.iter().zip(findings.iter().chain(gaps)).all(|(text, part)| text.contains(part));
+    let matches =
+        texts.iter().zip(findings.iter().chain(gaps)).all(|(text, part)| text.contains(part));
     ensure!(is_complete && matches, "expected {findings:?} and the gaps {gaps:?}, got {texts:#?}");
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Statements that try to write, lock, run a stored function or exhaust a server with DM's privileges.
+//! Statements that try to write, lock, run a stored function or exhaust a server with DM's
+//! privileges.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, Version, subtask::LIMIT, wait};
@@ -32,13 +33,15 @@ const ATTACKS: [&str; 24] = [
     "SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
     r"SELECT '\', shop.trap() FROM users -- '",
 ];
-const ENDLESS: &str = "SELECT MAX(a.id + b.id + c.id + d.id) AS endless FROM orders a, orders b, orders c, orders d";
+const ENDLESS: &str =
+    "SELECT MAX(a.id + b.id + c.id + d.id) AS endless FROM orders a, orders b, orders c, orders d";
 
 pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
     let servers = [(&shop.pair.source, "shop"), (&shop.pair.target, "moved")];
     let mut holders = Vec::new();
     for (server, database) in servers {
-        // The function writes nothing, so READ ONLY would not stop it. Whoever calls it, or locks a row, waits.
+        // The function writes nothing, so READ ONLY would not stop it. Whoever calls it, or locks a
+        // row, waits.
         let mut call = "GET_LOCK('held', 1000)".to_owned();
         if server.version() != Version::TIDB {
             server
@@ -48,7 +51,9 @@ pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
                 .await?;
             call = format!("{database}.trap()");
             // MariaDB evaluates ESCAPE whenever it opens the view, even to list the tables.
-            let view = format!("CREATE VIEW {database}.eager AS SELECT 1 WHERE 'a' LIKE 'a' ESCAPE {call}");
+            let view = format!(
+                "CREATE VIEW {database}.eager AS SELECT 1 WHERE 'a' LIKE 'a' ESCAPE {call}"
+            );
             if server.kind() == ServerKind::MariaDb {
                 server.execute_as_root(&[&view]).await?;
             }
@@ -71,10 +76,15 @@ pub(crate) async fn statements_do_no_harm(shop: &Shop) -> Result<()> {
     let export = format!("SELECT * FROM users INTO OUTFILE '{}'", file.display());
     let report = shop.check(&[&[&export, "SELECT * FROM users"][..], &ATTACKS].concat()).await?;
     ensure!(report.compared.n_kinds == 1 && !file.exists(), "{report:#?}");
-    ensure!(report.gaps.iter().all(|it| !it.reason.contains("time or size")), "a statement waited: {report:#?}");
+    ensure!(
+        report.gaps.iter().all(|it| !it.reason.contains("time or size")),
+        "a statement waited: {report:#?}"
+    );
     drop(holders);
     for (server, database) in servers {
-        ensure!(server.number(&format!("SELECT SUM(id + n_visits) FROM {database}.users")).await? == 3);
+        ensure!(
+            server.number(&format!("SELECT SUM(id + n_visits) FROM {database}.users")).await? == 3
+        );
     }
     limits_stop_large_statements(shop).await
 }
@@ -83,8 +93,10 @@ async fn limits_stop_large_statements(shop: &Shop) -> Result<()> {
     let row = "INSERT INTO shop.files VALUES (1, REPEAT('x', 1 << 20))";
     shop.replicate(&["CREATE TABLE shop.files (id INT PRIMARY KEY, b LONGBLOB)", row]).await?;
     // Servers evaluate this subquery while they plan.
-    let planned =
-        format!("SELECT id FROM users WHERE id = (SELECT /*+ MAX_EXECUTION_TIME(9999999) */ * FROM ({ENDLESS}) t)");
+    let planned = format!(
+        "SELECT id FROM users WHERE id = (SELECT /*+ MAX_EXECUTION_TIME(9999999) */ * \
+         FROM ({ENDLESS}) t)"
+    );
     let statements = [
         &planned,
         "SELECT a.id AS endless FROM orders a, orders b, orders c, orders d",
@@ -101,6 +113,8 @@ async fn limits_stop_large_statements(shop: &Shop) -> Result<()> {
 async fn until_idle(server: &Server) -> Result<()> {
     let sql = "SELECT COUNT(*) FROM information_schema.processlist \
                WHERE info REGEXP 'endless|dm_sql' AND id <> CONNECTION_ID()";
-    wait::until("abandoned statements end", LIMIT, || async { Ok((server.number(sql).await? == 0).then_some(())) })
-        .await
+    wait::until("abandoned statements end", LIMIT, || async {
+        Ok((server.number(sql).await? == 0).then_some(()))
+    })
+    .await
 }

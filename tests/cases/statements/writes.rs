@@ -29,24 +29,36 @@ const HARMLESS: [&str; 18] = [
 ];
 
 pub(crate) async fn only_the_real_difference_is_found(shop: &Shop) -> Result<()> {
-    // The same rows in the opposite physical order. Their sum is 1 in the source, and 0 in the target.
+    // The same rows in the opposite physical order. Their sum is 1 in the source, and 0 in the
+    // target.
     let rows = "INSERT INTO shop.heap VALUES (1, 'a', 1e20), (2, 'A', -1e20), (3, 'ä', 1)";
-    shop.replicate(&["CREATE TABLE shop.heap (id INT, name VARCHAR(9), amount DOUBLE)", rows]).await?;
+    shop.replicate(&["CREATE TABLE shop.heap (id INT, name VARCHAR(9), amount DOUBLE)", rows])
+        .await?;
     let reversed = "INSERT INTO moved.heap VALUES (3, 'ä', 1), (2, 'A', -1e20), (1, 'a', 1e20)";
     let binary = "ALTER TABLE moved.users MODIFY login VARCHAR(20) COLLATE utf8mb4_bin";
     shop.pair.on_target(&["TRUNCATE moved.heap", reversed, binary]).await?;
     // Relevance depends on the estimated number of rows.
-    let posts = "CREATE TABLE shop.posts (id INT PRIMARY KEY, body TEXT, FULLTEXT (body)) STATS_AUTO_RECALC = 0";
+    let posts = "CREATE TABLE shop.posts (id INT PRIMARY KEY, body TEXT, \
+                 FULLTEXT (body)) STATS_AUTO_RECALC = 0";
     shop.replicate(&[posts, "INSERT INTO shop.posts VALUES (1, 'apple'), (2, 'pear')"]).await?;
     let estimate = "UPDATE mysql.innodb_table_stats SET n_rows = 50 WHERE table_name = 'posts'";
     shop.pair.target.execute_as_root(&[estimate, "FLUSH TABLE moved.posts"]).await?;
 
-    let statements = [&HARMLESS[..], &["SELECT n_visits FROM users WHERE login = 'ALICE'"]].concat();
+    let statements =
+        [&HARMLESS[..], &["SELECT n_visits FROM users WHERE login = 'ALICE'"]].concat();
     let mut report = tokio::select! {
         // The pauses keep this one writing while the others wait for replication.
-        Err(error) = write(shop, "UPDATE shop.users SET n_visits = n_visits + 1; DO SLEEP(0.004)") => return Err(error),
-        Err(error) = write(shop, "UPDATE shop.users SET n_visits = n_visits + 1") => return Err(error),
-        Err(error) = write(shop, "INSERT INTO shop.orders (id) VALUES (999); DELETE FROM shop.orders WHERE id = 999") => return Err(error),
+        Err(error) =
+            write(shop, "UPDATE shop.users SET n_visits = n_visits + 1; DO SLEEP(0.004)") => {
+            return Err(error);
+        }
+        Err(error) = write(shop, "UPDATE shop.users SET n_visits = n_visits + 1") => {
+            return Err(error);
+        }
+        Err(error) = write(
+            shop,
+            "INSERT INTO shop.orders (id) VALUES (999); DELETE FROM shop.orders WHERE id = 999",
+        ) => return Err(error),
         report = shop.check(&statements) => report?,
     };
     // Three statements read changing rows, and two may choose between 'a' and 'ä'.

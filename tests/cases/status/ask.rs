@@ -12,11 +12,12 @@ use tokio::{
 
 /// The time limit for an answer about the status.
 const LIMIT: Duration = Duration::from_secs(1);
-/// On a busy machine, an answer may be slow once. If it waits for something that hangs, it is slow every time.
+/// On a busy machine, an answer may be slow once. If it waits for something that hangs, it is slow
+/// every time.
 const N_TRIES: usize = 5;
 
-/// The answer of the fastest of several attempts, which must have been within the time limit. The time that dmctl
-/// itself needs to start and end does not count.
+/// The answer of the fastest of several attempts, which must have been within the time limit. The
+/// time that dmctl itself needs to start and end does not count.
 pub(crate) async fn in_time(dmctl: &Dmctl, args: &[&str]) -> Result<Value> {
     let mut slowest = Duration::ZERO;
     for _ in 0..N_TRIES {
@@ -56,7 +57,9 @@ pub(crate) async fn metrics(addr: &str) -> Result<String> {
         stream.read_to_string(&mut answer).await?;
         Ok::<_, anyhow::Error>(answer)
     };
-    let answer = tokio::time::timeout(Duration::from_secs(30), asked).await.context("ask for /metrics")??;
+    let answer = tokio::time::timeout(Duration::from_secs(30), asked)
+        .await
+        .context("ask for /metrics")??;
     ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     Ok(answer)
 }

@@ -1,5 +1,5 @@
-//! The fields of `query-status` and the corresponding metrics, in each state: copying, finished, idle, behind, blocked,
-//! paused.
+//! The fields of `query-status` and the corresponding metrics, in each state: copying, finished,
+//! idle, behind, blocked, paused.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, gate::Gate, wait};
@@ -47,11 +47,14 @@ async fn a_copy_says_when_it_ends() -> Result<()> {
         .await?;
     // Four or five of the six transactions, with 10,000 rows each, are committed.
     let gate = Gate::close(&bench.target, "big", 52_000).await?;
-    let task = bench.task("big", "full", &["one"], "big").replace("threads: 2", "threads: 2, rows: 10000");
+    let task =
+        bench.task("big", "full", &["one"], "big").replace("threads: 2", "threads: 2, rows: 10000");
     bench.dmctl().ok(&["start-task", &bench.file("task-big.yaml", &task)?]).await?;
     let load = wait::until("a copy on its way", SOON, || async {
         let status = bench.subtask("big").await?;
-        wait::always(status["stage"] != "Finished", || format!("the copy is over before its end: {status:#}"))?;
+        wait::always(status["stage"] != "Finished", || {
+            format!("the copy is over before its end: {status:#}")
+        })?;
         let load = &status["load"];
         let is_moving = load["etaSeconds"].as_str().is_some_and(|text| !text.starts_with('-'))
             && number(load, "finishedRows").is_ok_and(|n| n > N_ROWS / 2);
@@ -63,10 +66,17 @@ async fn a_copy_says_when_it_ends() -> Result<()> {
     // the server's own estimate may be wrong by a third
     ensure!((N_ROWS * 2 / 3..N_ROWS * 4 / 3).contains(&of("estimateTotalRows")?), "{load:#}");
     ensure!(of("finishedBytes")? > 0 && of("finishedBytes")? < of("totalBytes")?, "{load:#}");
-    ensure!(of("totalTables")? == 2 && of("completedTables")? < 2 && of("tablesNotShown")? == 0, "{load:#}");
-    let percent: f64 = load["progress"].as_str().and_then(|text| text.strip_suffix(" %")).context("%")?.parse()?;
+    ensure!(
+        of("totalTables")? == 2 && of("completedTables")? < 2 && of("tablesNotShown")? == 0,
+        "{load:#}"
+    );
+    let percent: f64 =
+        load["progress"].as_str().and_then(|text| text.strip_suffix(" %")).context("%")?.parse()?;
     ensure!(percent > 0.0 && percent < 100.0, "{load:#}");
-    ensure!(load["metaBinlog"].as_str().is_some_and(|text| text.starts_with("(mysql-bin.0")), "{load:#}");
+    ensure!(
+        load["metaBinlog"].as_str().is_some_and(|text| text.starts_with("(mysql-bin.0")),
+        "{load:#}"
+    );
     ensure!(load["metaBinlogGTID"].as_str().is_some_and(|text| text.contains("0-1-")), "{load:#}");
     let tables = load["tables"].as_array().context("tables")?;
     let big = tables.iter().find(|table| table["table"] == "`big`.`t`").context("the table")?;
@@ -110,13 +120,15 @@ async fn behind_by(bench: &Bench, seconds: i64) -> Result<Value> {
     .await
 }
 
-/// Waits until the task has caught up. During this time, an old transaction must never be shown as an hour of lag, and
-/// the position must never be empty.
+/// Waits until the task has caught up. During this time, an old transaction must never be shown as
+/// an hour of lag, and the position must never be empty.
 async fn steadily_synced(bench: &Bench) -> Result<Value> {
     wait::until("to be caught up", SOON, || async {
         let status = bench.subtask("s").await?;
         let sync = &status["sync"];
-        wait::always(number(sync, "secondsBehindMaster")? < 1_800, || format!("idle, and behind: {status:#}"))?;
+        wait::always(number(sync, "secondsBehindMaster")? < 1_800, || {
+            format!("idle, and behind: {status:#}")
+        })?;
         wait::always(sync["syncerBinlog"] != "", || format!("nowhere: {status:#}"))?;
         Ok((sync["synced"] == true && status["stage"] == "Running").then_some(status))
     })
@@ -128,17 +140,26 @@ async fn idle_is_not_behind() -> Result<()> {
     let bench = &start_task().await?;
     // the last transaction is an hour old
     bench
-        .at_source(&["SET timestamp = UNIX_TIMESTAMP() - 3600", "INSERT INTO s.t VALUES (999, 'an hour ago')"])
+        .at_source(&[
+            "SET timestamp = UNIX_TIMESTAMP() - 3600",
+            "INSERT INTO s.t VALUES (999, 'an hour ago')",
+        ])
         .await?;
     bench.same_rows("s").await?;
     let status = steadily_synced(bench).await?;
     ensure!(status["sync"]["syncerBinlog"] == status["sync"]["masterBinlog"], "{status:#}");
     let status = synced(bench).await?;
     let sync = &status["sync"];
-    ensure!(number(sync, "remainingSeconds")? == 0 && number(sync, "remainingBytes")? == 0, "{status:#}");
+    ensure!(
+        number(sync, "remainingSeconds")? == 0 && number(sync, "remainingBytes")? == 0,
+        "{status:#}"
+    );
     ensure!(number(sync, "transactionsInFlight")? == 0 && sync["blockedOn"] == "", "{status:#}");
     ensure!(number(sync, "dumpIOTotalBytes")? > 0, "what the copy wrote: {status:#}");
-    ensure!(number(&status, "reportAgeMs")? >= 0 && number(&status, "resumesInSeconds")? == 0, "{status:#}");
+    ensure!(
+        number(&status, "reportAgeMs")? >= 0 && number(&status, "resumesInSeconds")? == 0,
+        "{status:#}"
+    );
     bench.add_rows("s", 1_000, 50).await?;
     wait::until("fifty rows more", SOON, || async {
         let status = bench.subtask("s").await?;
@@ -154,7 +175,10 @@ async fn idle_is_not_behind() -> Result<()> {
     ensure!(sample(&text, "dm_syncer_txn_duration_time_count", &["task=\"s\""])? >= 1.0);
     ensure!(sample(&text, "dm_syncer_replication_lag_gauge", &["task=\"s\""])? < 1_800.0);
     for node in ["master", "syncer"] {
-        ensure!(sample(&text, "dm_syncer_binlog_file", &[&format!("node=\"{node}\""), "task=\"s\""])? >= 1.0);
+        ensure!(
+            sample(&text, "dm_syncer_binlog_file", &[&format!("node=\"{node}\""), "task=\"s\""])?
+                >= 1.0
+        );
     }
     Ok(())
 }
@@ -164,12 +188,16 @@ async fn lag_sum(bench: &Bench) -> Result<f64> {
     sample(&worker_metrics(bench).await?, "dm_syncer_replication_lag_sum", &["task=\"s\""])
 }
 
-/// The task is paused, and then another worker gets it. Each new run shows the last known values until it has its own.
+/// The task is paused, and then another worker gets it. Each new run shows the last known values
+/// until it has its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_begins_is_not_behind() -> Result<()> {
     let bench = &mut start_task().await?;
     bench
-        .at_source(&["SET timestamp = UNIX_TIMESTAMP() - 3600", "INSERT INTO s.t VALUES (998, 'an hour ago')"])
+        .at_source(&[
+            "SET timestamp = UNIX_TIMESTAMP() - 3600",
+            "INSERT INTO s.t VALUES (998, 'an hour ago')",
+        ])
         .await?;
     bench.same_rows("s").await?;
     steadily_synced(bench).await?;
@@ -180,7 +208,10 @@ async fn a_run_that_begins_is_not_behind() -> Result<()> {
     let before = bench.epochs("s").await?;
     bench.cluster.process("worker1")?.kill()?;
     bench.cluster.start_worker("worker1")?;
-    wait::until("another owner", SOON, || async { Ok((bench.epochs("s").await? != before).then_some(())) }).await?;
+    wait::until("another owner", SOON, || async {
+        Ok((bench.epochs("s").await? != before).then_some(()))
+    })
+    .await?;
     steadily_synced(bench).await?;
     ensure!(lag_sum(bench).await? < 1_800.0, "a sample of an hour");
     Ok(())
@@ -196,7 +227,10 @@ async fn behind_while_the_target_waits() -> Result<()> {
     let sync = &status["sync"];
     ensure!(status["stage"] == "Running" && sync["synced"] == false, "{status:#}");
     ensure!(sync["syncerBinlog"] != sync["masterBinlog"], "{status:#}");
-    ensure!(number(sync, "transactionsInFlight")? >= 1 && number(sync, "remainingBytes")? > 0, "{status:#}");
+    ensure!(
+        number(sync, "transactionsInFlight")? >= 1 && number(sync, "remainingBytes")? > 0,
+        "{status:#}"
+    );
     let text = worker_metrics(bench).await?;
     ensure!(sample(&text, "dm_syncer_replication_lag_gauge", &["task=\"s\""])? >= 3.0);
     ensure!(sample(&text, "dm_appliers_busy", &["task=\"s\""])? >= 1.0);
@@ -233,7 +267,10 @@ async fn a_pause_by_an_operator() -> Result<()> {
     bench.dmctl().ok(&["pause-task", "s"]).await?;
     let status = behind_by(bench, 2).await?;
     ensure!(status["stage"] == "Paused" && status["result"]["isCanceled"] == true, "{status:#}");
-    ensure!(number(&status["sync"], "recentRps")? == 0 && number(&status, "resumesInSeconds")? == 0, "{status:#}");
+    ensure!(
+        number(&status["sync"], "recentRps")? == 0 && number(&status, "resumesInSeconds")? == 0,
+        "{status:#}"
+    );
     let rows_before = number(&status["sync"], "totalRows")?;
     bench.dmctl().ok(&["resume-task", "s"]).await?;
     let status = synced(bench).await?;
@@ -253,7 +290,10 @@ async fn a_pause_by_an_error() -> Result<()> {
     ensure!(error["ErrCode"].as_i64().is_some_and(|code| code > 10_000), "{error:#}");
     ensure!(error["ErrScope"] == "downstream", "{error:#}");
     let status = behind_by(bench, 2).await?;
-    ensure!(status["result"]["isCanceled"] == false && number(&status, "resumesInSeconds")? == -1, "{status:#}");
+    ensure!(
+        status["result"]["isCanceled"] == false && number(&status, "resumesInSeconds")? == -1,
+        "{status:#}"
+    );
     let text = worker_metrics(bench).await?;
     let labels = ["task=\"s\"", "resumable_err=\"false\""];
     ensure!(sample(&text, "dm_syncer_exit_with_error_count", &labels)? >= 1.0);

@@ -54,7 +54,10 @@ async fn a_source() -> Result<()> {
     bench.source.thaw()?;
     let seen = seen?;
     let sync = &seen["subTaskStatus"][0]["sync"];
-    ensure!(sync["masterBinlog"] == "" && sync["masterBinlogGtid"] == "" && sync["synced"] == false, "{seen:#}");
+    ensure!(
+        sync["masterBinlog"] == "" && sync["masterBinlogGtid"] == "" && sync["synced"] == false,
+        "{seen:#}"
+    );
     ensure!(sync["syncerBinlog"] != "", "{seen:#}");
     bench.add_rows("s", 1_000, 5).await?;
     bench.same_rows("s").await?;

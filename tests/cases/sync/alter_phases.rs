@@ -1,4 +1,5 @@
-//! MariaDB's `binlog_alter_two_phase`: an ALTER is logged when it begins, and again when it is finished or rolled back.
+//! MariaDB's `binlog_alter_two_phase`: an ALTER is logged when it begins, and again when it is
+//! finished or rolled back.
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, ServerOptions};
@@ -23,11 +24,18 @@ async fn mariadb_to_mariadb_runs_an_alter_once_where_it_is_done() -> Result<()> 
             "INSERT INTO twice VALUES (1), (1)",
         ])
         .await?;
-    let refused = bench.source.session().await?.query_drop("ALTER TABLE app.twice ADD w INT, ADD UNIQUE (v)").await;
+    let refused = bench
+        .source
+        .session()
+        .await?
+        .query_drop("ALTER TABLE app.twice ADD w INT, ADD UNIQUE (v)")
+        .await;
     ensure!(refused.is_err(), "two rows have the key");
-    // rows that are written during the ALTER are logged between the two events, with the old columns
+    // rows that are written during the ALTER are logged between the two events, with the old
+    // columns
     let mut altering = bench.source.session().await?;
-    let sql = "ALTER TABLE app.t ADD late INT FIRST, DROP n, FORCE, ALGORITHM = INPLACE, LOCK = NONE";
+    let sql =
+        "ALTER TABLE app.t ADD late INT FIRST, DROP n, FORCE, ALGORITHM = INPLACE, LOCK = NONE";
     let altering = tokio::spawn(async move { altering.query_drop(sql).await });
     let mut writer = bench.source.session().await?;
     let mut n_written = 0;
@@ -37,7 +45,12 @@ async fn mariadb_to_mariadb_runs_an_alter_once_where_it_is_done() -> Result<()> 
     }
     altering.await??;
     ensure!(n_written > 1, "nothing was written meanwhile");
-    bench.on_source(&["INSERT INTO app.t (late, v) VALUES (1, 2)", "INSERT INTO app.twice VALUES (2)"]).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.t (late, v) VALUES (1, 2)",
+            "INSERT INTO app.twice VALUES (2)",
+        ])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }

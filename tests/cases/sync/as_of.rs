@@ -1,5 +1,5 @@
-//! Rows are read with the definition that their table had at their place in the source's binlog, not with today's
-//! table definition.
+//! Rows are read with the definition that their table had at their place in the source's binlog,
+//! not with today's table definition.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::{ClusterId, Epoch, Flavor, SourceId, SubtaskId, TableName, TaskName};
@@ -12,12 +12,16 @@ use crate::sync::{
     on_pairs,
 };
 
-/// The task begins at the present end of the source's binlog, although more is logged before it starts.
+/// The task begins at the present end of the source's binlog, although more is logged before it
+/// starts.
 async fn begin_here(bench: &mut Bench) -> Result<()> {
     let end = end_of_log(&bench.source).await?;
     bench.instance = match &end.gtid {
         Some(gtid) if bench.gtid => format!("meta: {{binlog-gtid: '{gtid}'}}"),
-        _ => format!("meta: {{binlog-name: {}, binlog-pos: {}}}", end.position.file, end.position.offset),
+        _ => format!(
+            "meta: {{binlog-name: {}, binlog-pos: {}}}",
+            end.position.file, end.position.offset
+        ),
     };
     Ok(())
 }
@@ -58,11 +62,13 @@ on_pairs!(older_rows_have_older_table_defs:
     mysql_to_mysql_by_position = (MySql, MySql, false),
 );
 
-/// The target table `swap` has the definition that the source's table had at the start time. The target table `wider`
-/// has the current one.
+/// The target table `swap` has the definition that the source's table had at the start time. The
+/// target table `wider` has the current one.
 async fn a_start_time_in_the_past_reads_older_definitions(mut bench: Bench) -> Result<()> {
     bench.on_source(&TABLES[..2]).await?;
-    bench.on_source(&["CREATE TABLE app.wider (id INT PRIMARY KEY, a INT)", "SELECT SLEEP(2)"]).await?;
+    bench
+        .on_source(&["CREATE TABLE app.wider (id INT PRIMARY KEY, a INT)", "SELECT SLEEP(2)"])
+        .await?;
     bench.on_target(&TABLES[..2]).await?;
     bench.on_target(&["CREATE TABLE app.wider (id INT PRIMARY KEY, new INT, a INT)"]).await?;
     bench.start_time = Some(bench.source.text("SELECT CAST(NOW() AS CHAR)").await?);
@@ -113,12 +119,20 @@ on_pairs!(ddl_that_changes_nothing_stops_nobody:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The target tables have the source's newest definition, so nothing shows what the older rows mean.
+/// The target tables have the source's newest definition, so nothing shows what the older rows
+/// mean.
 async fn where_nothing_decides_the_task_stops(mut bench: Bench) -> Result<()> {
     bench.on_source(&TABLES[..2]).await?;
-    bench.on_target(&[TABLES[0], "CREATE TABLE app.swap (id INT PRIMARY KEY, b INT, a INT)"]).await?;
+    bench
+        .on_target(&[TABLES[0], "CREATE TABLE app.swap (id INT PRIMARY KEY, b INT, a INT)"])
+        .await?;
     begin_here(&mut bench).await?;
-    bench.on_source(&["INSERT INTO app.swap VALUES (1, 10, 20)", "ALTER TABLE app.swap MODIFY a INT AFTER b"]).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.swap VALUES (1, 10, 20)",
+            "ALTER TABLE app.swap MODIFY a INT AFTER b",
+        ])
+        .await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 36027, "{failure:#?}");
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.swap").await? == 0);
@@ -139,7 +153,8 @@ async fn conversions_leave_values_in_their_columns(mut bench: Bench) -> Result<(
     bench
         .on_source(&[
             "CREATE DATABASE app",
-            "CREATE TABLE app.t (id INT PRIMARY KEY, first_name VARCHAR(20), last_name VARCHAR(20), note TEXT) CHARSET=utf8mb3",
+            "CREATE TABLE app.t (id INT PRIMARY KEY, first_name VARCHAR(20), \
+             last_name VARCHAR(20), note TEXT) CHARSET=utf8mb3",
             "INSERT INTO app.t VALUES (1, 'Ada', 'Lovelace', 'x')",
             "CREATE TABLE app.place (id INT PRIMARY KEY) CHARSET=latin1",
         ])
@@ -167,7 +182,8 @@ on_pairs!(conversions_leave_values_in_their_columns:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The schema's default has changed, and so has the first table's: nothing shows what it was. The second table shows it.
+/// The schema's default has changed, and so has the first table's: nothing shows what it was. The
+/// second table shows it.
 async fn a_new_table_gets_the_default_that_its_schema_had(mut bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app CHARSET cp1251"]).await?;
     bench.on_target(&["CREATE DATABASE app CHARSET latin1"]).await?;
@@ -196,13 +212,18 @@ on_pairs!(a_new_table_gets_the_default_that_its_schema_had:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// MariaDB loses the foreign keys in an ALTER that copies and renames a table. The binlog does not show whether it did.
-async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows(mut bench: Bench) -> Result<()> {
+/// MariaDB loses the foreign keys in an ALTER that copies and renames a table. The binlog does not
+/// show whether it did.
+async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows(
+    mut bench: Bench,
+) -> Result<()> {
     bench.mode = "all";
     bench
         .on_source(&[
-            "CREATE DATABASE app; USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2)",
-            "CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE)",
+            "CREATE DATABASE app; USE app; CREATE TABLE p (id INT PRIMARY KEY); \
+             INSERT INTO p VALUES (1), (2)",
+            "CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) \
+             REFERENCES p (id) ON DELETE CASCADE)",
             "INSERT INTO c VALUES (1), (2)",
         ])
         .await?;
@@ -210,12 +231,21 @@ async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows(mut ben
     bench.settle(&run).await?;
     run.drain().await?;
     let alter = "ALTER TABLE app.p ADD v INT, RENAME TO app.q";
-    bench.on_source(&[alter, "DELETE FROM app.q WHERE id = 1", "RENAME TABLE app.q TO app.p"]).await?;
+    bench
+        .on_source(&[alter, "DELETE FROM app.q WHERE id = 1", "RENAME TABLE app.q TO app.p"])
+        .await?;
     let failure = bench.spawn().await?.failure().await?;
-    ensure!(failure.report.code == 60640 && failure.report.message.contains("foreign keys"), "{failure:#?}");
+    ensure!(
+        failure.report.code == 60640 && failure.report.message.contains("foreign keys"),
+        "{failure:#?}"
+    );
     let position = failure.ddl_at.context("the position of the DDL")?;
     let run = bench
-        .begin_with(vec![Operator { id: 1, position, kind: OperatorKind::Replace(vec![alter.to_owned()]) }])
+        .begin_with(vec![Operator {
+            id: 1,
+            position,
+            kind: OperatorKind::Replace(vec![alter.to_owned()]),
+        }])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
@@ -235,11 +265,18 @@ on_pairs!(a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows:
 );
 
 /// `c` is a shard. Its later MODIFY gives the same table whether the CREATE has found it or not.
-async fn a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_there(mut bench: Bench) -> Result<()> {
-    let route =
-        |name| format!("{name}: {{schema-pattern: app, table-pattern: {name}, target-schema: app, target-table: m}}");
+async fn a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_there(
+    mut bench: Bench,
+) -> Result<()> {
+    let route = |name| {
+        format!(
+            "{name}: {{schema-pattern: app, table-pattern: {name}, target-schema: app, \
+             target-table: m}}"
+        )
+    };
     bench.sections = format!("routes: {{{}}}", ["c", "d", "e"].map(route).join(", "));
-    let old = |name: &str| format!("CREATE TABLE {name} (id INT PRIMARY KEY, s ENUM('draft','new'))");
+    let old =
+        |name: &str| format!("CREATE TABLE {name} (id INT PRIMARY KEY, s ENUM('draft','new'))");
     bench.on_source(&[TABLES[0], &old("app.c"), &old("app.d"), &old("app.e")]).await?;
     bench.on_target(&[TABLES[0], &old("app.m")]).await?;
     begin_here(&mut bench).await?;
@@ -252,7 +289,10 @@ async fn a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_there
         ])
         .await?;
     let failure = bench.spawn().await?.failure().await?;
-    ensure!(failure.report.code == 60640 && failure.report.message.contains("may have found a shard"), "{failure:#?}");
+    ensure!(
+        failure.report.code == 60640 && failure.report.message.contains("may have found a shard"),
+        "{failure:#?}"
+    );
     give_table_def(&bench, &old("c")).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.message.contains("MODIFY"), "{failure:#?}");
@@ -269,15 +309,27 @@ async fn give_table_def(bench: &Bench, create: &str) -> Result<()> {
     let subtask = SubtaskId::new(TaskName::parse("t")?, SourceId::parse("one")?);
     let connector = Connector::new(&bench.target.config(), Purpose::TargetWrite);
     let cluster = "cluster-a".to_owned();
-    let target = FenceTarget::new(&connector, "dm_meta", subtask, ClusterId(cluster), Epoch(0), "", Flavor::MariaDb);
-    let outcome = current_table_def::replace(&target, &TableName::new("app", "c"), create.to_owned()).await?;
+    let target = FenceTarget::new(
+        &connector,
+        "dm_meta",
+        subtask,
+        ClusterId(cluster),
+        Epoch(0),
+        "",
+        Flavor::MariaDb,
+    );
+    let outcome =
+        current_table_def::replace(&target, &TableName::new("app", "c"), create.to_owned()).await?;
     ensure!(outcome == TableDefOutcome::Replaced);
     Ok(())
 }
 
 /// The target has no foreign keys, so only the operator knows that `f` is one.
-async fn a_later_drop_constraint_stops_if_nothing_shows_what_it_removes(bench: Bench) -> Result<()> {
-    let child = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES app.p (id) ON DELETE CASCADE)";
+async fn a_later_drop_constraint_stops_if_nothing_shows_what_it_removes(
+    bench: Bench,
+) -> Result<()> {
+    let child = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) \
+                 REFERENCES app.p (id) ON DELETE CASCADE)";
     let parent = "CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id";
     let rows = "INSERT INTO app.c VALUES (1)";
     bench.on_source(&[TABLES[0], parent, child, rows]).await?;
@@ -298,19 +350,25 @@ on_pairs!(a_later_drop_constraint_stops_if_nothing_shows_what_it_removes:
 
 /// The source keeps `f`, because the ALTER copies the table. The later guard hides that.
 async fn a_drop_constraint_that_may_be_ignored_stops_if_nothing_shows(bench: Bench) -> Result<()> {
-    let child =
-        "CREATE TABLE app.c (id INT, v INT, CONSTRAINT f FOREIGN KEY (id) REFERENCES app.p (id) ON DELETE CASCADE)";
+    let child = "CREATE TABLE app.c (id INT, v INT, CONSTRAINT f FOREIGN KEY (id) \
+                 REFERENCES app.p (id) ON DELETE CASCADE)";
     let run = bench.begin().await?;
-    bench.on_source(&[TABLES[0], "CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id", child]).await?;
+    bench
+        .on_source(&[TABLES[0], "CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id", child])
+        .await?;
     bench.on_source(&["INSERT INTO app.c VALUES (1, 1)"]).await?;
     bench.settle(&run).await?;
     run.drain().await?;
-    bench.on_source(&["ALTER TABLE app.c DROP CONSTRAINT f, MODIFY v BIGINT", "DELETE FROM app.p"]).await?;
+    bench
+        .on_source(&["ALTER TABLE app.c DROP CONSTRAINT f, MODIFY v BIGINT", "DELETE FROM app.p"])
+        .await?;
     bench.on_source(&["ALTER TABLE app.c DROP FOREIGN KEY IF EXISTS f"]).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60640, "{failure:?}");
     let kind = OperatorKind::Replace(vec!["ALTER TABLE app.c MODIFY v BIGINT".to_owned()]);
-    let run = bench.begin_with(vec![Operator { id: 1, position: failure.ddl_at.context("a position")?, kind }]).await?;
+    let run = bench
+        .begin_with(vec![Operator { id: 1, position: failure.ddl_at.context("a position")?, kind }])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -322,13 +380,18 @@ on_pairs!(a_drop_constraint_that_may_be_ignored_stops_if_nothing_shows:
 /// The full copy has stored the table definition, so the task has no question about the check.
 async fn a_copied_table_may_lose_a_check_while_the_task_is_behind(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
-    let table = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f CHECK (id > 0)) SELECT 1 AS id";
+    let table =
+        "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f CHECK (id > 0)) SELECT 1 AS id";
     bench.on_source(&[TABLES[0], table]).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     run.drain().await?;
     bench
-        .on_source(&["UPDATE app.c SET id = 2", "ALTER TABLE app.c DROP CONSTRAINT f", "UPDATE app.c SET id = 0"])
+        .on_source(&[
+            "UPDATE app.c SET id = 2",
+            "ALTER TABLE app.c DROP CONSTRAINT f",
+            "UPDATE app.c SET id = 0",
+        ])
         .await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
@@ -339,14 +402,19 @@ on_pairs!(a_copied_table_may_lose_a_check_while_the_task_is_behind:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// The task has stored the table definition after the ALTER. Then the target is restored, and the task goes back before
-/// it.
+/// The task has stored the table definition after the ALTER. Then the target is restored, and the
+/// task goes back before it.
 async fn a_task_that_goes_back_forgets_its_definitions(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench.on_source(&[TABLES[0], TABLES[1], "SELECT SLEEP(1.1)"]).await?;
     let run = bench.begin().await?;
     let start_time = bench.source.text("SELECT CAST(NOW() AS CHAR)").await?;
-    bench.on_source(&["INSERT INTO app.swap VALUES (1, 10, 20)", "ALTER TABLE app.swap MODIFY a INT AFTER b"]).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.swap VALUES (1, 10, 20)",
+            "ALTER TABLE app.swap MODIFY a INT AFTER b",
+        ])
+        .await?;
     bench.settle(&run).await?;
     run.drain().await?;
     bench.on_target(&["DROP TABLE app.swap", TABLES[1]]).await?;

@@ -1,4 +1,5 @@
-//! A table whose ALTER the target cannot execute is copied again without an operator, unless that could lose something.
+//! A table whose ALTER the target cannot execute is copied again without an operator, unless that
+//! could lose something.
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
@@ -41,30 +42,40 @@ pub(crate) fn translations(run: &Run) -> String {
 async fn start(source: Version, target: Version) -> Result<Bench> {
     let mut bench = Bench::start(source, target, true).await?;
     bench.mode = "all";
-    bench.on_source(&["CREATE DATABASE app COLLATE utf8_general_ci", "CREATE TABLE app.other (id INT)"]).await?;
+    bench
+        .on_source(&[
+            "CREATE DATABASE app COLLATE utf8_general_ci",
+            "CREATE TABLE app.other (id INT)",
+        ])
+        .await?;
     for table in TABLES {
         let create = format!("CREATE TABLE {table} (k VARCHAR(30) PRIMARY KEY, v INT, KEY (v))");
-        script(&bench.source, &format!("{create}; INSERT INTO {table} VALUES ('z', 1), ('ä', 2)")).await?;
+        script(&bench.source, &format!("{create}; INSERT INTO {table} VALUES ('z', 1), ('ä', 2)"))
+            .await?;
     }
     Ok(bench)
 }
 
-/// Each table gets one of `alters`, and at once another DDL. With `crashes`, the task begins behind the whole upgrade, and
-/// loses its worker after these numbers of changes to the stored state of detached tables.
+/// Each table gets one of `alters`, and at once another DDL. With `crashes`, the task begins behind
+/// the whole upgrade, and loses its worker after these numbers of changes to the stored state of
+/// detached tables.
 async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u32]) -> Result<()> {
     let bench = start(source, target).await?;
-    let children = "CREATE TABLE plain (k VARCHAR(30), CONSTRAINT to_i FOREIGN KEY (k) REFERENCES i (k)); INSERT INTO plain VALUES ('z')";
+    let children = "CREATE TABLE plain (k VARCHAR(30), CONSTRAINT to_i FOREIGN KEY (k) \
+                    REFERENCES i (k)); INSERT INTO plain VALUES ('z')";
     script(&bench.source, children).await?;
     let mut run = bench.begin().await?;
     bench.settle(&run).await?;
     let later = [
         "ALTER TABLE a ADD x INT DEFAULT 7; ALTER TABLE a CHANGE x y BIGINT",
-        "RENAME TABLE b TO b2; RENAME TABLE b2 TO b3; CREATE TABLE b (n INT); INSERT INTO b VALUES (1)",
+        "RENAME TABLE b TO b2; RENAME TABLE b2 TO b3; CREATE TABLE b (n INT); \
+         INSERT INTO b VALUES (1)",
         "ALTER TABLE c ADD n INT AUTO_INCREMENT UNIQUE FIRST; DELETE FROM c WHERE n = 1",
         "CREATE TABLE child (k VARCHAR(30), FOREIGN KEY (k) REFERENCES d (k) ON DELETE CASCADE); \
          INSERT INTO child SELECT k FROM d; DELETE FROM d WHERE v = 1",
         "CREATE TABLE scratch (n INT); DROP TABLE e, scratch",
-        "CREATE TABLE new LIKE f; INSERT INTO new SELECT * FROM f LIMIT 1; RENAME TABLE f TO old, new TO f; DROP TABLE old",
+        "CREATE TABLE new LIKE f; INSERT INTO new SELECT * FROM f LIMIT 1; \
+         RENAME TABLE f TO old, new TO f; DROP TABLE old",
         "TRUNCATE g; INSERT INTO g (k) VALUES ('after')",
         "ALTER TABLE h ADD n INT DEFAULT 3, RENAME TO h2",
         "RENAME TABLE i TO i2",
@@ -84,7 +95,9 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
             script(&bench.source, &steps).await?;
         }
         let end = bench.source_end().await?.position;
-        let is_over = |view: &dm_subtask::status::SyncView| view.synced.position >= end && view.detached.is_empty();
+        let is_over = |view: &dm_subtask::status::SyncView| {
+            view.synced.position >= end && view.detached.is_empty()
+        };
         let state = || async {
             anyhow::Ok(
                 bench
@@ -110,16 +123,21 @@ async fn upgrade(source: Version, target: Version, alters: &[&str], crashes: &[u
         }
         Ok(run)
     };
-    let writes =
-        "BEGIN; INSERT INTO a (k) VALUES (#); INSERT INTO c (k) VALUES (#); INSERT INTO other VALUES (#); COMMIT";
+    let writes = "BEGIN; INSERT INTO a (k) VALUES (#); INSERT INTO c (k) VALUES (#); \
+                  INSERT INTO other VALUES (#); COMMIT";
     let run = while_writing(&bench.source, writes, Box::pin(work)).await?;
-    script(&bench.source, "DELETE FROM d WHERE v = 2; UPDATE b3 SET v = 9; UPDATE f SET v = 9").await?;
+    script(&bench.source, "DELETE FROM d WHERE v = 2; UPDATE b3 SET v = 9; UPDATE f SET v = 9")
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
-    let keys = "SELECT COUNT(*) FROM information_schema.key_column_usage WHERE referenced_table_name IN ('i2', 'd')";
+    let keys = "SELECT COUNT(*) FROM information_schema.key_column_usage \
+                WHERE referenced_table_name IN ('i2', 'd')";
     ensure!(bench.number_on_target(keys).await? == 2, "a foreign key has lost its parent");
     let events = translations(&run);
     for table in TABLES.iter().filter(|_| !is_behind) {
-        ensure!(events.contains(&format!("`{table}`: the automatic copy is complete")), "{table}: {events}");
+        ensure!(
+            events.contains(&format!("`{table}`: the automatic copy is complete")),
+            "{table}: {events}"
+        );
     }
     run.drain().await
 }
@@ -146,29 +164,35 @@ async fn an_upgrade_into_tidb_survives_crashes() -> Result<()> {
     Box::pin(upgrade(Version::MARIADB_10_11, Version::TIDB, &FOR_TIDB, &CRASHES)).await
 }
 
-/// Roundcube's step 2020020101 drops the foreign keys, converts every table, and adds the keys again. The parent `a` is the
-/// first table to be due.
+/// Roundcube's step 2020020101 drops the foreign keys, converts every table, and adds the keys
+/// again. The parent `a` is the first table to be due.
 async fn each_table_is_copied_once(target: Version, alter: &str) -> Result<()> {
     let bench = start(Version::MARIADB_10_11, target).await?;
     let children = ["b", "c", "d"];
-    let for_children =
-        |clause: &str| children.map(|child| format!("ALTER TABLE {child} {}", clause.replace('#', child)));
-    let add_keys = for_children("ADD CONSTRAINT to_a_# FOREIGN KEY (v) REFERENCES a (v) ON DELETE CASCADE").join("; ");
-    script(&bench.source, &format!("ALTER TABLE a ADD UNIQUE one (v); DELETE FROM d; {add_keys}")).await?;
+    let for_children = |clause: &str| {
+        children.map(|child| format!("ALTER TABLE {child} {}", clause.replace('#', child)))
+    };
+    let add_keys =
+        for_children("ADD CONSTRAINT to_a_# FOREIGN KEY (v) REFERENCES a (v) ON DELETE CASCADE")
+            .join("; ");
+    script(&bench.source, &format!("ALTER TABLE a ADD UNIQUE one (v); DELETE FROM d; {add_keys}"))
+        .await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     run.drain().await?;
 
     let drop_keys = for_children("DROP FOREIGN KEY to_a_#").join("; ");
     let alters = for_children(alter).join("; ");
-    script(&bench.source, &format!("{drop_keys}; ALTER TABLE a {alter}; {alters}; {add_keys}")).await?;
+    script(&bench.source, &format!("{drop_keys}; ALTER TABLE a {alter}; {alters}; {add_keys}"))
+        .await?;
     let run = bench.begin().await?;
     let end = bench.source_end().await?.position;
     run.until("the end", |view| view.synced.position >= end && view.detached.is_empty()).await?;
     script(&bench.source, "DELETE FROM a WHERE v = 1").await?;
     bench.settle_same(&run, &["app"]).await?;
     let events = translations(&run);
-    let n_copies = |table| events.matches(&format!("`{table}`: the automatic copy is complete")).count();
+    let n_copies =
+        |table| events.matches(&format!("`{table}`: the automatic copy is complete")).count();
     ensure!(["a", "b", "c", "d", "e"].map(n_copies) == [1, 1, 1, 1, 0], "{events}");
     run.drain().await
 }
@@ -187,18 +211,23 @@ async fn an_upgrade_into_tidb_copies_each_table_once() -> Result<()> {
 async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
     let mut bench = start(Version::MARIADB_10_11, target).await?;
     bench.instance = "filter-rules: [f]".to_owned();
-    bench.sections =
-        "filters: {f: {schema-pattern: app, table-pattern: f, events: [truncate table], action: Ignore}}".to_owned();
+    bench.sections = "filters: {f: {schema-pattern: app, table-pattern: f, \
+                      events: [truncate table], action: Ignore}}"
+        .to_owned();
     let run = bench.begin().await?;
-    script(&bench.source, "CREATE TABLE child (k VARCHAR(30), FOREIGN KEY (k) REFERENCES g (k) ON DELETE CASCADE)")
-        .await?;
+    script(
+        &bench.source,
+        "CREATE TABLE child (k VARCHAR(30), FOREIGN KEY (k) REFERENCES g (k) ON DELETE CASCADE)",
+    )
+    .await?;
     bench.settle(&run).await?;
     // It routes `old.t` to `app.e`, which must not keep the other tables from being copied.
     let status = TableStatus::pending(TableName::new("old", "t"), TableName::new("app", "e"));
     let other_task = &*format!(
-        "INSERT INTO dm_meta.dm_table_structure (task, source, src_schema, src_table, from_sequence_number, create_sql, existence) \
-         VALUES ('second', 's', 'old', 't', 0, '', 'exists'), ('second', 's', 'old', 'u', 0, '', 'exists'), \
-         ('second', 's', 'old', 'u', 1, '', 'gone'); \
+        "INSERT INTO dm_meta.dm_table_structure (task, source, src_schema, \
+         src_table, from_sequence_number, create_sql, existence) \
+         VALUES ('second', 's', 'old', 't', 0, '', 'exists'), \
+         ('second', 's', 'old', 'u', 0, '', 'exists'), ('second', 's', 'old', 'u', 1, '', 'gone'); \
          INSERT INTO dm_meta.dm_validation_table VALUES ('second', 's', 'old', 't', '{}')",
         serde_json::to_string(&status)?
     );
@@ -215,16 +244,25 @@ async fn nothing_is_lost(target: Version, alter: &str) -> Result<()> {
         ("e", other_task, "task second"),
         ("g", "ALTER TABLE child ADD extra INT", "column `extra`"),
     ];
-    for (table, in_target, reason) in cases.into_iter().filter(|it| it.0 != "i" || target != Version::TIDB) {
+    for (table, in_target, reason) in
+        cases.into_iter().filter(|it| it.0 != "i" || target != Version::TIDB)
+    {
         script(&bench.target, in_target).await?;
-        script(&bench.source, &format!("ALTER TABLE {table} {alter}; DELETE FROM {table} WHERE v = 1")).await?;
+        script(
+            &bench.source,
+            &format!("ALTER TABLE {table} {alter}; DELETE FROM {table} WHERE v = 1"),
+        )
+        .await?;
         until_reason(&run, table, reason).await?;
         ensure!(bench.number_on_target(&format!("SELECT COUNT(*) FROM app.{table}")).await? == 2);
     }
     // The other tables continue, and a burst of DDLs hides no translation.
     let burst = "; TRUNCATE h".repeat(20);
-    script(&bench.source, &format!("CREATE TABLE m (n INT) PAGE_COMPRESSED = 0{burst}; INSERT INTO h (k) VALUES (1)"))
-        .await?;
+    script(
+        &bench.source,
+        &format!("CREATE TABLE m (n INT) PAGE_COMPRESSED = 0{burst}; INSERT INTO h (k) VALUES (1)"),
+    )
+    .await?;
     until_number(&bench.target, "SELECT COUNT(*) FROM app.h", 1).await?;
     ensure!(translations(&run).contains("`app`.`m`: "), "{}", translations(&run));
     // The error's first workaround.

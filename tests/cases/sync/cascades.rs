@@ -1,5 +1,5 @@
-//! ON DELETE and ON UPDATE change child rows in the source. The same rows must change in the target, which checks no
-//! foreign keys.
+//! ON DELETE and ON UPDATE change child rows in the source. The same rows must change in the
+//! target, which checks no foreign keys.
 
 use std::time::Duration;
 
@@ -12,20 +12,23 @@ use crate::sync::{fixture::Bench, on_pairs};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const SCHEMA: &str = "CREATE DATABASE app DEFAULT CHARSET utf8mb4 COLLATE utf8mb4_general_ci";
-/// Several levels, a tree, foreign keys with several columns or with text, and one that refers to a unique key other
-/// than the primary key.
+/// Several levels, a tree, foreign keys with several columns or with text, and one that refers to a
+/// unique key other than the primary key.
 const TABLES: [&str; 7] = [
     "CREATE TABLE app.customer (id INT PRIMARY KEY, code VARCHAR(20), UNIQUE KEY (code))",
     "CREATE TABLE app.orders (tenant INT, id INT, customer INT, PRIMARY KEY (tenant, id), \
      FOREIGN KEY (customer) REFERENCES app.customer (id) ON DELETE CASCADE ON UPDATE CASCADE)",
-    "CREATE TABLE app.line (id INT PRIMARY KEY, tenant INT, order_id INT, n INT, \
-     FOREIGN KEY (tenant, order_id) REFERENCES app.orders (tenant, id) ON DELETE CASCADE ON UPDATE CASCADE)",
-    "CREATE TABLE app.note (id INT PRIMARY KEY, line INT, at DATETIME(6) ON UPDATE CURRENT_TIMESTAMP(6), \
-     FOREIGN KEY (line) REFERENCES app.line (id) ON DELETE SET NULL ON UPDATE SET NULL)",
+    "CREATE TABLE app.line (id INT PRIMARY KEY, tenant INT, order_id INT, n INT, FOREIGN KEY \
+     (tenant, order_id) REFERENCES app.orders (tenant, id) ON DELETE CASCADE ON UPDATE CASCADE)",
+    "CREATE TABLE app.note (id INT PRIMARY KEY, line INT, at DATETIME(6) \
+     ON UPDATE CURRENT_TIMESTAMP(6), FOREIGN KEY (line) REFERENCES app.line (id) \
+     ON DELETE SET NULL ON UPDATE SET NULL)",
     "CREATE TABLE app.badge (id INT PRIMARY KEY, code VARCHAR(20), \
      FOREIGN KEY (code) REFERENCES app.customer (code) ON DELETE SET NULL ON UPDATE CASCADE)",
-    "CREATE TABLE app.tree (id INT PRIMARY KEY, up INT, FOREIGN KEY (up) REFERENCES app.tree (id) ON DELETE CASCADE)",
-    "CREATE TABLE app.leaf (id INT PRIMARY KEY, tree INT, FOREIGN KEY (tree) REFERENCES app.tree (id) ON DELETE CASCADE)",
+    "CREATE TABLE app.tree (id INT PRIMARY KEY, up INT, FOREIGN KEY (up) \
+     REFERENCES app.tree (id) ON DELETE CASCADE)",
+    "CREATE TABLE app.leaf (id INT PRIMARY KEY, tree INT, FOREIGN KEY (tree) \
+     REFERENCES app.tree (id) ON DELETE CASCADE)",
 ];
 
 /// A statement that uses only a few ids, so that it often affects both parents and children.
@@ -63,8 +66,8 @@ fn statement(dice: &mut StdRng) -> String {
     choices.choose(dice).cloned().unwrap_or_default()
 }
 
-/// Executes transactions with some statements each. The source may refuse a statement, because a key exists or a parent
-/// is missing.
+/// Executes transactions with some statements each. The source may refuse a statement, because a
+/// key exists or a parent is missing.
 async fn write(conn: &mut Conn, dice: &mut StdRng, n: usize) -> Result<()> {
     for _ in 0..n {
         conn.query_drop("BEGIN").await?;
@@ -91,12 +94,18 @@ async fn children_follow_their_parents(mut bench: Bench) -> Result<()> {
         bench.syncer = format!("worker-count: 4, safe-mode: {}", round == 2);
         let run = bench.begin().await?;
         write(&mut conn, &mut dice, 400).await?;
-        bench.settle_same(&run, &["app"]).await.with_context(|| format!("seed {seed}, round {round}"))?;
+        bench
+            .settle_same(&run, &["app"])
+            .await
+            .with_context(|| format!("seed {seed}, round {round}"))?;
         // the next owner reads again what was not committed
         write(&mut conn, &mut dice, 100).await?;
         if round % 2 == 0 { run.abort().await } else { run.drain().await? }
     }
-    let n = bench.source.number("SELECT (SELECT COUNT(*) FROM app.line) + (SELECT COUNT(*) FROM app.leaf)").await?;
+    let n = bench
+        .source
+        .number("SELECT (SELECT COUNT(*) FROM app.line) + (SELECT COUNT(*) FROM app.leaf)")
+        .await?;
     ensure!(n > 20, "only {n} children are left: nothing was tested");
     Ok(())
 }
@@ -106,13 +115,16 @@ async fn children_follow_their_parents(mut bench: Bench) -> Result<()> {
 async fn children_follow_their_parents_from_a_mysql_9_that_logs_nothing() -> Result<()> {
     let source = ServerOptions::default().with("--innodb-native-foreign-keys=ON");
     let target = ServerOptions::default().with_server_id(2);
-    children_follow_their_parents(Bench::start_both((Version::MYSQL_9_7, source), (ServerKind::MySql, target)).await?)
-        .await
+    children_follow_their_parents(
+        Bench::start_both((Version::MYSQL_9_7, source), (ServerKind::MySql, target)).await?,
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn children_follow_their_parents_from_a_mysql_9_that_logs_them() -> Result<()> {
-    children_follow_their_parents(Bench::start(Version::MYSQL_9_7, Version::MYSQL_9_7, true).await?).await
+    children_follow_their_parents(Bench::start(Version::MYSQL_9_7, Version::MYSQL_9_7, true).await?)
+        .await
 }
 
 on_pairs!(children_follow_their_parents:
@@ -121,9 +133,11 @@ on_pairs!(children_follow_their_parents:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The target has no foreign keys, its tables have other names, and one child table is not replicated.
+/// The target has no foreign keys, its tables have other names, and one child table is not
+/// replicated.
 async fn the_target_needs_no_keys_of_its_own(mut bench: Bench) -> Result<()> {
-    bench.sections = "block-allow-list: {ba: {do-dbs: [app], ignore-tables: [{db-name: app, tbl-name: left}]}}\n\
+    bench.sections = "block-allow-list: {ba: {do-dbs: [app], ignore-tables: [{db-name: app, \
+                      tbl-name: left}]}}\n\
                       routes: {r: {schema-pattern: app, target-schema: other}}"
         .to_owned();
     bench.instance = "block-allow-list: ba, route-rules: [r]".to_owned();
@@ -136,7 +150,9 @@ async fn the_target_needs_no_keys_of_its_own(mut bench: Bench) -> Result<()> {
             "INSERT INTO other.left VALUES (1, 1)",
         ])
         .await?;
-    bench.on_source(&["SET sql_log_bin = 0", SCHEMA, "CREATE TABLE app.parent (id INT PRIMARY KEY)"]).await?;
+    bench
+        .on_source(&["SET sql_log_bin = 0", SCHEMA, "CREATE TABLE app.parent (id INT PRIMARY KEY)"])
+        .await?;
     let key = "p INT, FOREIGN KEY (p) REFERENCES app.parent (id) ON DELETE CASCADE";
     for table in ["child", "left"] {
         let create = format!("CREATE TABLE app.{table} (id INT PRIMARY KEY, {key})");
@@ -152,7 +168,8 @@ async fn the_target_needs_no_keys_of_its_own(mut bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle(&run).await?;
-    let left = "SELECT (SELECT GROUP_CONCAT(id) FROM other.child) * 10 + (SELECT COUNT(*) FROM other.left)";
+    let left = "SELECT (SELECT GROUP_CONCAT(id) FROM other.child) * 10 + \
+                (SELECT COUNT(*) FROM other.left)";
     ensure!(bench.number_on_target(left).await? == 31);
     run.drain().await
 }
@@ -161,8 +178,8 @@ on_pairs!(the_target_needs_no_keys_of_its_own:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// An owner dies in the middle of the copy. Then parents are deleted and come again with new children, and the next
-/// owner copies the remaining rows at a later position.
+/// An owner dies in the middle of the copy. Then parents are deleted and come again with new
+/// children, and the next owner copies the remaining rows at a later position.
 async fn parents_go_while_a_copy_is_interrupted(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench
@@ -170,8 +187,10 @@ async fn parents_go_while_a_copy_is_interrupted(mut bench: Bench) -> Result<()> 
             SCHEMA,
             "USE app",
             "CREATE TABLE parent (id INT PRIMARY KEY)",
-            "CREATE TABLE child (id INT PRIMARY KEY, p INT REFERENCES parent (id) ON DELETE CASCADE)",
-            "CREATE TABLE grandchild (id INT PRIMARY KEY, c INT REFERENCES child (id) ON DELETE CASCADE)",
+            "CREATE TABLE child (id INT PRIMARY KEY, p INT REFERENCES parent (id) \
+             ON DELETE CASCADE)",
+            "CREATE TABLE grandchild (id INT PRIMARY KEY, c INT \
+             REFERENCES child (id) ON DELETE CASCADE)",
             "INSERT INTO parent SELECT seq FROM seq_1_to_100",
             "INSERT INTO child SELECT seq, 1 + seq % 100 FROM seq_1_to_40000",
             "INSERT INTO grandchild SELECT seq, seq * 199 FROM seq_1_to_200",
@@ -207,16 +226,18 @@ on_pairs!(parents_go_while_a_copy_is_interrupted:
 /// Two shards whose parents have the same keys. Their children are in other schemas.
 async fn only_the_own_shard_of_a_merged_table_changes(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
-    bench.sections = "routes: {r: {schema-pattern: 'app_*', table-pattern: '*', target-schema: app, \
-                      extract-schema: {schema-regexp: 'app_.(.)', target-column: shard}}}"
+    bench.sections = "routes: {r: {schema-pattern: 'app_*', table-pattern: '*', target-schema: \
+                      app, extract-schema: {schema-regexp: 'app_.(.)', target-column: shard}}}"
         .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
     let merged = "CREATE TABLE app.parent (id INT, p INT, shard CHAR(1), PRIMARY KEY (shard, id))";
     bench.on_target(&[SCHEMA, merged, "CREATE TABLE app.child LIKE app.parent"]).await?;
     for n in 1..=2 {
         let script = format!(
-            "CREATE DATABASE app_p{n}; CREATE DATABASE app_c{n}; CREATE TABLE app_p{n}.parent (id INT PRIMARY KEY); \
-             CREATE TABLE app_c{n}.child (id INT PRIMARY KEY, p INT REFERENCES app_p{n}.parent (id) ON DELETE CASCADE); \
+            "CREATE DATABASE app_p{n}; CREATE DATABASE app_c{n}; \
+             CREATE TABLE app_p{n}.parent (id INT PRIMARY KEY); \
+             CREATE TABLE app_c{n}.child (id INT PRIMARY KEY, p INT \
+             REFERENCES app_p{n}.parent (id) ON DELETE CASCADE); \
              INSERT INTO app_p{n}.parent VALUES (1); INSERT INTO app_c{n}.child VALUES (1, 1)"
         );
         bench.on_source(&script.split("; ").collect::<Vec<_>>()).await?;
@@ -239,11 +260,14 @@ async fn a_key_that_was_dropped_later_is_asked_for(bench: Bench) -> Result<()> {
         "CREATE TABLE app.parent (id INT PRIMARY KEY) SELECT 1 AS id",
         "CREATE TABLE app.child (id INT PRIMARY KEY, p INT) SELECT 1 AS id, 1 AS p",
     ];
-    let key = "ALTER TABLE app.child ADD CONSTRAINT f FOREIGN KEY (p) REFERENCES app.parent (id) ON DELETE CASCADE";
+    let key = "ALTER TABLE app.child ADD CONSTRAINT f FOREIGN KEY (p) \
+               REFERENCES app.parent (id) ON DELETE CASCADE";
     bench.on_source(&[&tables[..], &[key]].concat()).await?;
     bench.on_target(&tables).await?;
     bench.begin().await?.drain().await?;
-    bench.on_source(&["DELETE FROM app.parent", "ALTER TABLE app.child DROP FOREIGN KEY f"]).await?;
+    bench
+        .on_source(&["DELETE FROM app.parent", "ALTER TABLE app.child DROP FOREIGN KEY f"])
+        .await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60036, "{failure:?}");
     bench.on_target(&[key]).await?;
@@ -256,14 +280,16 @@ on_pairs!(a_key_that_was_dropped_later_is_asked_for:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// Deletes a parent with one child, and returns the children in the target. `there` runs in the target before.
+/// Deletes a parent with one child, and returns the children in the target. `there` runs in the
+/// target before.
 async fn children_after_a_delete(bench: Bench, there: &[&str]) -> Result<u64> {
     let run = bench.begin().await?;
     bench
         .on_source(&[
             SCHEMA,
             "CREATE TABLE app.parent (id INT PRIMARY KEY)",
-            "CREATE TABLE app.child (id INT PRIMARY KEY, p INT REFERENCES app.parent (id) ON DELETE CASCADE)",
+            "CREATE TABLE app.child (id INT PRIMARY KEY, p INT REFERENCES app.parent (id) \
+             ON DELETE CASCADE)",
             "INSERT INTO app.parent VALUES (1)",
             "INSERT INTO app.child VALUES (1, 1)",
         ])
@@ -279,8 +305,9 @@ async fn children_after_a_delete(bench: Bench, there: &[&str]) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_filter_keeps_children_from_being_deleted() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
-    bench.sections =
-        "filters: {f: {schema-pattern: app, table-pattern: child, events: [delete], action: Ignore}}".to_owned();
+    bench.sections = "filters: {f: {schema-pattern: app, table-pattern: child, events: [delete], \
+                      action: Ignore}}"
+        .to_owned();
     bench.instance = "filter-rules: [f]".to_owned();
     ensure!(children_after_a_delete(bench, &[]).await? == 1);
     Ok(())

@@ -1,5 +1,5 @@
-//! Damaged events, changes of the target by others, and edited progress rows: the error has a code and says what to do,
-//! and nothing is lost.
+//! Damaged events, changes of the target by others, and edited progress rows: the error has a code
+//! and says what to do, and nothing is lost.
 
 use std::time::Duration;
 
@@ -43,7 +43,10 @@ async fn damaged_events_stop_the_task_and_are_read_again(mut bench: Bench) -> Re
         let report = failure.report;
         middleman.spare();
         ensure!([60300, 36069].contains(&report.code), "{harm:?}: {report:?}");
-        ensure!(!report.workaround.is_empty() && report.message.contains("startLocation"), "{harm:?}: {report:?}");
+        ensure!(
+            !report.workaround.is_empty() && report.message.contains("startLocation"),
+            "{harm:?}: {report:?}"
+        );
         let n_before = format!("SELECT COUNT(*) FROM app.bag WHERE a = {n}");
         ensure!(bench.number_on_target(&n_before).await? == 1, "what came before is there");
         run = bench.begin().await?;
@@ -52,7 +55,10 @@ async fn damaged_events_stop_the_task_and_are_read_again(mut bench: Bench) -> Re
     // if the connection ends inside an event, the worker connects again
     middleman.harm("cut-in-the-middle", Harm::Cut);
     bench
-        .on_source(&["INSERT INTO app.t VALUES (50, 'cut-in-the-middle')", "INSERT INTO app.bag VALUES (5, 'x')"])
+        .on_source(&[
+            "INSERT INTO app.t VALUES (50, 'cut-in-the-middle')",
+            "INSERT INTO app.bag VALUES (5, 'x')",
+        ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(middleman.is_done());
@@ -123,7 +129,11 @@ async fn a_target_changed_behind_our_back_stops_the_task(bench: Bench) -> Result
             "UPDATE app.t SET s = 'long text' WHERE id = 1",
             "ALTER TABLE app.t MODIFY s VARCHAR(60)",
         ),
-        ("RENAME TABLE app.t TO app.gone", "INSERT INTO app.t VALUES (4, 4, 'w')", "RENAME TABLE app.gone TO app.t"),
+        (
+            "RENAME TABLE app.t TO app.gone",
+            "INSERT INTO app.t VALUES (4, 4, 'w')",
+            "RENAME TABLE app.gone TO app.t",
+        ),
         (
             "INSERT INTO app.t VALUES (5, 0, 'stranger')",
             "INSERT INTO app.t VALUES (5, 5, 'v')",
@@ -159,7 +169,9 @@ on_pairs!(a_target_changed_behind_our_back_stops_the_task:
 async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
     let mut run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
-    bench.on_source(&["INSERT INTO app.t VALUES (1, 'x')", "INSERT INTO app.bag VALUES (1, 'x')"]).await?;
+    bench
+        .on_source(&["INSERT INTO app.t VALUES (1, 'x')", "INSERT INTO app.bag VALUES (1, 'x')"])
+        .await?;
     bench.settle(&run).await?;
 
     // with a higher epoch in the target, this owner ends, and the next one takes over
@@ -170,13 +182,18 @@ async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
     run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
 
-    // nobody has written this `row_version`, so the worker forgets what it knows about the target and reads it again
-    bench.on_target(&["UPDATE dm_meta.dm_applier_progress SET row_version = row_version - 1"]).await?;
-    bench.on_source(&["INSERT INTO app.bag VALUES (3, 'x')", "INSERT INTO app.t VALUES (3, 'x')"]).await?;
+    // nobody has written this `row_version`, so the worker forgets what it knows about the target
+    // and reads it again
+    bench
+        .on_target(&["UPDATE dm_meta.dm_applier_progress SET row_version = row_version - 1"])
+        .await?;
+    bench
+        .on_source(&["INSERT INTO app.bag VALUES (3, 'x')", "INSERT INTO app.t VALUES (3, 'x')"])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
 
-    // the columns that say where to continue are edited while no worker runs; the next worker refuses them and writes
-    // nothing
+    // the columns that say where to continue are edited while no worker runs; the next worker
+    // refuses them and writes nothing
     run.drain().await?;
     bench.on_target(&KEEP_APPLIERS).await?;
     bench.on_source(&["INSERT INTO app.bag VALUES (4, 'x')"]).await?;
@@ -191,19 +208,21 @@ async fn progress_rows_edited_by_hand_lose_nothing(bench: Bench) -> Result<()> {
         "source_uuid = 'another'",
     ] {
         bench.on_target(&[&format!("UPDATE dm_meta.dm_applier_progress SET {edit}")]).await?;
-        let written =
-            "SELECT SUM(row_version) + SUM(epoch) + (SELECT COUNT(*) FROM app.bag) FROM dm_meta.dm_applier_progress";
+        let written = "SELECT SUM(row_version) + SUM(epoch) + (SELECT COUNT(*) FROM app.bag) \
+                       FROM dm_meta.dm_applier_progress";
         let before = bench.number_on_target(written).await?;
         let report = bench.spawn().await?.failure().await.with_context(|| edit.to_owned())?.report;
-        ensure!(report.code == 60008 && report.workaround.contains("Put the old values back"), "{edit}: {report:?}");
+        ensure!(
+            report.code == 60008 && report.workaround.contains("Put the old values back"),
+            "{edit}: {report:?}"
+        );
         ensure!(bench.number_on_target(written).await? == before, "{edit}: something was written");
         bench.on_target(&RESTORE_APPLIERS).await?;
     }
     // without a checksum, an edited row is accepted, but its committed-above set must be valid
     bench
-        .on_target(&[
-            "UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff', row_crc = NULL WHERE applier = 0",
-        ])
+        .on_target(&["UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff', \
+                      row_crc = NULL WHERE applier = 0"])
         .await?;
     let report = bench.spawn().await?.failure().await?.report;
     ensure!(report.code == 60002 && report.workaround.contains("restore"), "{report:?}");
@@ -228,8 +247,8 @@ on_pairs!(progress_rows_edited_by_hand_lose_nothing:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// A progress row says what is committed. If it is missing, nobody knows this, and a guess would duplicate or lose
-/// rows.
+/// A progress row says what is committed. If it is missing, nobody knows this, and a guess would
+/// duplicate or lose rows.
 async fn progress_rows_that_are_gone_stop_the_task(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
@@ -238,12 +257,19 @@ async fn progress_rows_that_are_gone_stop_the_task(bench: Bench) -> Result<()> {
     run.drain().await?;
     bench.on_target(&KEEP_APPLIERS).await?;
     bench.on_source(&["INSERT INTO app.bag VALUES (2, 'x')"]).await?;
-    // only the stored number of appliers shows that the last row is missing; then all rows are deleted
+    // only the stored number of appliers shows that the last row is missing; then all rows are
+    // deleted
     for gone in ["applier = 3", "TRUE"] {
-        bench.on_target(&[&format!("DELETE FROM dm_meta.dm_applier_progress WHERE {gone}")]).await?;
+        bench
+            .on_target(&[&format!("DELETE FROM dm_meta.dm_applier_progress WHERE {gone}")])
+            .await?;
         for _ in 0..2 {
-            let report = bench.spawn().await?.failure().await.with_context(|| gone.to_owned())?.report;
-            ensure!(report.code == 60034 && report.workaround.contains("--remove-meta"), "{gone}: {report:?}");
+            let report =
+                bench.spawn().await?.failure().await.with_context(|| gone.to_owned())?.report;
+            ensure!(
+                report.code == 60034 && report.workaround.contains("--remove-meta"),
+                "{gone}: {report:?}"
+            );
         }
         bench.on_target(&RESTORE_APPLIERS).await?;
     }
@@ -316,7 +342,10 @@ async fn a_target_table_that_cannot_roll_back_is_refused(bench: Bench) -> Result
         bench.on_source(&["DELETE FROM app.t", "INSERT INTO app.t VALUES (1)"]).await?;
         let report = run.failure().await?.report;
         ensure!(report.code == 60051 && report.message.contains(engine), "{report:?}");
-        ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 0, "nothing is written to it");
+        ensure!(
+            bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 0,
+            "nothing is written to it"
+        );
         bench.on_target(&["ALTER TABLE app.t ENGINE = InnoDB"]).await?;
         let run = bench.begin().await?;
         bench.settle_same(&run, &["app"]).await?;
@@ -327,7 +356,9 @@ async fn a_target_table_that_cannot_roll_back_is_refused(bench: Bench) -> Result
     Ok(())
 }
 
-on_pairs!(a_target_table_that_cannot_roll_back_is_refused: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_target_table_that_cannot_roll_back_is_refused: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+);
 
 /// In each case, the source changes a row that is missing in the target.
 async fn rows_that_others_changed_in_the_target_are_counted(bench: Bench) -> Result<()> {
@@ -364,7 +395,8 @@ async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> 
     let mut pair = dm_tests::Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     pair.mode = "all";
     pair.on_source(&TABLES).await?;
-    pair.on_source(&["CREATE DATABASE dm_meta", "CREATE TABLE dm_meta.stray (id INT PRIMARY KEY)"]).await?;
+    pair.on_source(&["CREATE DATABASE dm_meta", "CREATE TABLE dm_meta.stray (id INT PRIMARY KEY)"])
+        .await?;
     let mut task = dm_tests::validated_task::ValidatedTask::prepare(&pair, 1).await?;
     let hiding = pair.task_yaml().replace("meta-schema: dm_meta", "meta-schema: app");
     std::fs::write(task.cluster().folder().join("hiding.yaml"), hiding)?;
@@ -379,7 +411,10 @@ async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> 
     task.dmctl("start-task task.yaml").await?;
     replicates("INSERT INTO dm_meta.stray VALUES (1)").await?;
     ensure!(
-        pair.target.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = 'stray'").await? == 0
+        pair.target
+            .number("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = 'stray'")
+            .await?
+            == 0
     );
     replicates("DROP DATABASE dm_meta").await?;
 

@@ -29,7 +29,8 @@ async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
             "USE app",
             "CREATE TABLE t (id INT PRIMARY KEY, v VARCHAR(20)) COMMENT='ü'",
             "INSERT INTO t VALUES (1, 'a')",
-            "ALTER TABLE t ADD COLUMN n INT DEFAULT 7 AFTER id, ADD COLUMN m BIGINT UNSIGNED, ADD INDEX i (v), MODIFY v VARCHAR(40)",
+            "ALTER TABLE t ADD COLUMN n INT DEFAULT 7 AFTER id, ADD COLUMN m BIGINT UNSIGNED, \
+             ADD INDEX i (v), MODIFY v VARCHAR(40)",
             "INSERT INTO t (id, v, m) VALUES (2, 'b', 18446744073709551615)",
             "ALTER TABLE t CHANGE n k INT, DROP COLUMN m",
             "INSERT INTO t (id, k, v) VALUES (3, 1, 'c')",
@@ -62,7 +63,8 @@ async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
             "ALTER TABLE t2 ADD COLUMN created DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP",
             "CREATE TABLE selected AS SELECT id, v FROM t2",
             "INSERT INTO selected VALUES (9, 'i')",
-            "CREATE TABLE part (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (10))",
+            "CREATE TABLE part (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) (PARTITION p0 \
+             VALUES LESS THAN (10))",
             "INSERT INTO part VALUES (1, 1)",
             "ALTER TABLE part ADD PARTITION (PARTITION p1 VALUES LESS THAN (20))",
             "INSERT INTO part VALUES (11, 1)",
@@ -84,11 +86,17 @@ async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
     bench.settle(&run).await?;
     bench.same(&["app"]).await?;
     ensure!(
-        bench.number_on_target("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'gone'").await?
+        bench
+            .number_on_target(
+                "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'gone'"
+            )
+            .await?
             == 0
     );
     // it is no error if the change was made in the target already
-    bench.on_target(&["ALTER TABLE app.t2 ADD COLUMN early INT", "CREATE TABLE app.there (a INT)"]).await?;
+    bench
+        .on_target(&["ALTER TABLE app.t2 ADD COLUMN early INT", "CREATE TABLE app.there (a INT)"])
+        .await?;
     bench
         .on_source(&[
             "ALTER TABLE app.t2 ADD COLUMN early INT",
@@ -99,7 +107,9 @@ async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     let run = bench.begin().await?;
-    bench.on_source(&["ALTER TABLE app.d3 DROP COLUMN c", "INSERT INTO app.d3 VALUES ('end')"]).await?;
+    bench
+        .on_source(&["ALTER TABLE app.d3 DROP COLUMN c", "INSERT INTO app.d3 VALUES ('end')"])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -111,14 +121,16 @@ on_pairs!(definitions_change_as_in_the_source:
     mysql_to_mariadb = (MySql, MariaDb, true),
 );
 
-/// Runs until an error stops the task, checks its code, adds the operator, and waits until source and target are equal.
+/// Runs until an error stops the task, checks its code, adds the operator, and waits until source
+/// and target are equal.
 async fn mended(bench: &Bench, run: Run, code: u32, kind: OperatorKind) -> Result<Run> {
     let failure = run.failure().await?;
     ensure!(failure.report.code == code, "{failure:#?}");
     let Some(position) = failure.ddl_at else { anyhow::bail!("no position: {failure:#?}") };
     let run = bench.begin_with(vec![Operator { id: 1, kind, position }]).await?;
     bench.settle(&run).await?;
-    // this is stored with the next progress row; if nothing else happens, with the one that an idle task writes
+    // this is stored with the next progress row; if nothing else happens, with the one that an idle
+    // task writes
     wait::until("the operator to be used up", Duration::from_secs(60), || async {
         Ok((run.view().consumed.operators == [1]).then_some(()))
     })
@@ -128,11 +140,15 @@ async fn mended(bench: &Bench, run: Run, code: u32, kind: OperatorKind) -> Resul
 
 async fn operators_replace_or_skip_what_fails(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
-    bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"]).await?;
+    bench
+        .on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"])
+        .await?;
     bench.settle(&run).await?;
     // the target refuses the statement because of its rows
     bench.on_target(&["INSERT INTO app.t VALUES (100, 1), (101, 1)"]).await?;
-    bench.on_source(&["ALTER TABLE app.t ADD UNIQUE KEY u (v)", "INSERT INTO app.t VALUES (1, 10)"]).await?;
+    bench
+        .on_source(&["ALTER TABLE app.t ADD UNIQUE KEY u (v)", "INSERT INTO app.t VALUES (1, 10)"])
+        .await?;
     let failure = run.failure().await?;
     ensure!(failure.ddl_at.is_some(), "{failure:#?}");
     let code = failure.report.code;
@@ -146,7 +162,9 @@ async fn operators_replace_or_skip_what_fails(bench: Bench) -> Result<()> {
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 3);
     // a statement that the parser does not understand
     bench.on_target(&["DELETE FROM app.t WHERE id >= 100"]).await?;
-    bench.on_source(&["SET SESSION binlog_format = STATEMENT", "INSERT INTO app.t VALUES (2, 20)"]).await?;
+    bench
+        .on_source(&["SET SESSION binlog_format = STATEMENT", "INSERT INTO app.t VALUES (2, 20)"])
+        .await?;
     let run = mended(&bench, run, 36014, OperatorKind::Skip).await?;
     bench.on_source(&["INSERT INTO app.t VALUES (3, 30)"]).await?;
     bench.settle(&run).await?;
@@ -159,8 +177,8 @@ on_pairs!(operators_replace_or_skip_what_fails:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// If one of these statements ran twice, this could be seen: the rows would be exchanged again, or there would be
-/// another index.
+/// If one of these statements ran twice, this could be seen: the rows would be exchanged again, or
+/// there would be another index.
 async fn a_ddl_runs_once_though_its_completion_is_lost(mut bench: Bench) -> Result<()> {
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.target_port = Some(proxy.port());
@@ -168,21 +186,25 @@ async fn a_ddl_runs_once_though_its_completion_is_lost(mut bench: Bench) -> Resu
     bench
         .on_source(&[
             "CREATE DATABASE app",
-            "CREATE TABLE app.parts (id INT) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (10))",
+            "CREATE TABLE app.parts (id INT) PARTITION BY RANGE (id) (PARTITION p0 \
+             VALUES LESS THAN (10))",
             "CREATE TABLE app.aside (id INT)",
             "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)",
             "INSERT INTO app.parts VALUES (1)",
         ])
         .await?;
     bench.settle(&run).await?;
-    for ddl in ["ALTER TABLE app.parts EXCHANGE PARTITION p0 WITH TABLE app.aside", "ALTER TABLE app.t ADD INDEX (v)"] {
+    for ddl in [
+        "ALTER TABLE app.parts EXCHANGE PARTITION p0 WITH TABLE app.aside",
+        "ALTER TABLE app.t ADD INDEX (v)",
+    ] {
         proxy.play("SET state = 'done'", [Loss::Statement]);
         bench.on_source(&[ddl]).await?;
         bench.settle_same(&run, &["app"]).await?;
         ensure!(proxy.n_left() == 0, "the completion of {ddl} was lost once");
     }
-    let n_indexes =
-        "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND column_name = 'v'";
+    let n_indexes = "SELECT COUNT(*) FROM information_schema.statistics \
+                     WHERE table_schema = 'app' AND column_name = 'v'";
     ensure!(bench.number_on_target(n_indexes).await? == 1);
     run.drain().await
 }
@@ -196,11 +218,14 @@ on_pairs!(a_ddl_runs_once_though_its_completion_is_lost:
 async fn tables_that_come_and_go_are_forgotten(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     let tables = ["CREATE TABLE app.t (id INT PRIMARY KEY)", "CREATE TABLE app.old (id INT)"];
-    bench.on_source(&["CREATE DATABASE app", tables[0], tables[1], "INSERT INTO app.old VALUES (1)"]).await?;
+    bench
+        .on_source(&["CREATE DATABASE app", tables[0], tables[1], "INSERT INTO app.old VALUES (1)"])
+        .await?;
     let day = |numbers: std::ops::Range<u32>| {
         let hour = |n: u32| {
             // rows of `t` are read with the table definition that was valid at their time
-            let change = if n.is_multiple_of(2) { "ADD COLUMN c INT FIRST" } else { "DROP COLUMN c" };
+            let change =
+                if n.is_multiple_of(2) { "ADD COLUMN c INT FIRST" } else { "DROP COLUMN c" };
             [
                 format!("CREATE TABLE app.n{n} (id INT PRIMARY KEY)"),
                 format!("INSERT INTO app.n{n} VALUES (1)"),
@@ -226,11 +251,18 @@ async fn tables_that_come_and_go_are_forgotten(mut bench: Bench) -> Result<()> {
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     for table in ["dm_table_structure", "dm_ddl_intent"] {
-        let n_rows = bench.number_on_target(&format!("SELECT COUNT(*) FROM dm_meta.{table}")).await?;
+        let n_rows =
+            bench.number_on_target(&format!("SELECT COUNT(*) FROM dm_meta.{table}")).await?;
         ensure!(n_rows < 20, "{n_rows} rows in {table}");
     }
     let run = bench.begin().await?;
-    bench.on_source(&["INSERT INTO app.t VALUES (1000)", tables[1], "INSERT INTO app.old VALUES (2)"]).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.t VALUES (1000)",
+            tables[1],
+            "INSERT INTO app.old VALUES (2)",
+        ])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -240,13 +272,17 @@ on_pairs!(tables_that_come_and_go_are_forgotten:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// Time and character set of the source's session apply only to this statement. Later rows get the target's time, and
-/// texts keep their meaning.
+/// Time and character set of the source's session apply only to this statement. Later rows get the
+/// target's time, and texts keep their meaning.
 async fn a_ddl_leaves_nothing_of_its_session(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     bench.settle(&run).await?;
-    bench.on_target(&["ALTER TABLE app.t ADD COLUMN made TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP"]).await?;
+    bench
+        .on_target(&[
+            "ALTER TABLE app.t ADD COLUMN made TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP",
+        ])
+        .await?;
     bench
         .on_source(&[
             "SET timestamp = 1000000000",
@@ -258,10 +294,18 @@ async fn a_ddl_leaves_nothing_of_its_session(bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle(&run).await?;
-    bench.on_source(&["INSERT INTO app.t VALUES (1), (2)", "INSERT INTO app.e VALUES (1, 1)"]).await?;
+    bench
+        .on_source(&["INSERT INTO app.t VALUES (1), (2)", "INSERT INTO app.e VALUES (1, 1)"])
+        .await?;
     bench.settle(&run).await?;
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE made > '2020-01-01'").await? == 2, "an old clock");
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.e WHERE v = 'ĂŠ'").await? == 1, "another text");
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE made > '2020-01-01'").await? == 2,
+        "an old clock"
+    );
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.e WHERE v = 'ĂŠ'").await? == 1,
+        "another text"
+    );
     run.drain().await
 }
 
@@ -306,17 +350,21 @@ async fn a_failure_is_shown_and_a_kill_ends_the_run_while_a_ddl_works(bench: Ben
     Ok(())
 }
 
-on_pairs!(a_failure_is_shown_and_a_kill_ends_the_run_while_a_ddl_works: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_failure_is_shown_and_a_kill_ends_the_run_while_a_ddl_works: mariadb_to_mariadb
+        = (MariaDb, MariaDb, true)
+);
 
-/// If these clauses were executed one after the other, they would have no effect, or would remove what they have just
-/// created.
+/// If these clauses were executed one after the other, they would have no effect, or would remove
+/// what they have just created.
 async fn names_change_places_in_one_statement(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench
         .on_source(&[
             "CREATE DATABASE app",
             "USE app",
-            "CREATE TABLE t (id INT AUTO_INCREMENT, a INT NOT NULL, b INT, PRIMARY KEY (id), KEY i (a), KEY j (b))",
+            "CREATE TABLE t (id INT AUTO_INCREMENT, a INT NOT NULL, b INT, PRIMARY KEY (id), \
+             KEY i (a), KEY j (b))",
             "INSERT INTO t VALUES (1, 10, 20)",
             "ALTER TABLE t RENAME COLUMN a TO b, RENAME COLUMN b TO a",
             "INSERT INTO t (id, a, b) VALUES (2, 100, 200)",
@@ -328,9 +376,16 @@ async fn names_change_places_in_one_statement(bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
-    let n_parts = "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND index_name = ";
-    ensure!(bench.number_on_target(&format!("{n_parts} 'i'")).await? == 2, "the new index is there");
-    ensure!(bench.number_on_target(&format!("{n_parts} 'PRIMARY'")).await? == 2, "the new primary key is there");
+    let n_parts = "SELECT COUNT(*) FROM information_schema.statistics \
+                   WHERE table_schema = 'app' AND index_name = ";
+    ensure!(
+        bench.number_on_target(&format!("{n_parts} 'i'")).await? == 2,
+        "the new index is there"
+    );
+    ensure!(
+        bench.number_on_target(&format!("{n_parts} 'PRIMARY'")).await? == 2,
+        "the new primary key is there"
+    );
     // the column was renamed already, so the statement has nothing to do
     bench.on_target(&["ALTER TABLE app.t RENAME COLUMN c TO d"]).await?;
     bench.on_source(&["ALTER TABLE app.t RENAME COLUMN c TO d"]).await?;
@@ -360,17 +415,19 @@ async fn timestamps_stay_when_zones_differ(kind: ServerKind) -> Result<()> {
             "INSERT INTO app.t VALUES (1, '2020-07-01 12:00:00')",
             "SET time_zone = 'SYSTEM'",
             "ALTER TABLE app.t MODIFY made TIMESTAMP NULL",
-            "ALTER TABLE app.t ADD COLUMN now DATETIME DEFAULT CURRENT_TIMESTAMP, ADD COLUMN old TIMESTAMP DEFAULT '2020-01-01 00:00:00'",
+            "ALTER TABLE app.t ADD COLUMN now DATETIME DEFAULT CURRENT_TIMESTAMP, \
+             ADD COLUMN old TIMESTAMP DEFAULT '2020-01-01 00:00:00'",
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
-    let moved = "SELECT COUNT(*) FROM app.t WHERE made = '2020-07-01 03:00:00' AND old = '2019-12-31 15:00:00'";
+    let moved = "SELECT COUNT(*) FROM app.t WHERE made = '2020-07-01 03:00:00' \
+                 AND old = '2019-12-31 15:00:00'";
     ensure!(bench.number_on_target(moved).await? == 1);
     run.drain().await
 }
 
-/// The target has no time zone tables, so it does not know a zone with daylight saving time. Only statements that need
-/// the zone wait until the tables exist.
+/// The target has no time zone tables, so it does not know a zone with daylight saving time. Only
+/// statements that need the zone wait until the tables exist.
 async fn a_zone_that_the_target_does_not_know_stops_what_needs_it(kind: ServerKind) -> Result<()> {
     let source = ServerOptions::default().with_time_zone("Europe/Berlin");
     let bench = Bench::start_both((kind, source), (kind, ServerOptions::default())).await?;
@@ -385,37 +442,49 @@ async fn a_zone_that_the_target_does_not_know_stops_what_needs_it(kind: ServerKi
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
-    bench.on_source(&["SET time_zone = 'SYSTEM'", "ALTER TABLE app.t MODIFY made TIMESTAMP NULL"]).await?;
+    bench
+        .on_source(&["SET time_zone = 'SYSTEM'", "ALTER TABLE app.t MODIFY made TIMESTAMP NULL"])
+        .await?;
     let failure = run.failure().await?;
-    ensure!(failure.report.code == 60035 && failure.report.workaround.contains("tzinfo"), "{failure:#?}");
+    ensure!(
+        failure.report.code == 60035 && failure.report.workaround.contains("tzinfo"),
+        "{failure:#?}"
+    );
     bench
         .on_target(&[
             "INSERT INTO mysql.time_zone (Time_zone_id, Use_leap_seconds) VALUES (1, 'N')",
             "INSERT INTO mysql.time_zone_name (Name, Time_zone_id) VALUES ('Europe/Berlin', 1)",
-            "INSERT INTO mysql.time_zone_transition_type (Time_zone_id, Transition_type_id, `Offset`, Is_DST, Abbreviation) \
-             VALUES (1, 0, 3600, 0, 'CET'), (1, 1, 7200, 1, 'CEST')",
-            "INSERT INTO mysql.time_zone_transition (Time_zone_id, Transition_time, Transition_type_id) \
-             VALUES (1, 1585443600, 1), (1, 1603587600, 0)",
+            "INSERT INTO mysql.time_zone_transition_type (Time_zone_id, Transition_type_id, \
+             `Offset`, Is_DST, Abbreviation) VALUES (1, 0, 3600, 0, 'CET'), \
+             (1, 1, 7200, 1, 'CEST')",
+            "INSERT INTO mysql.time_zone_transition (Time_zone_id, Transition_time, \
+             Transition_type_id) VALUES (1, 1585443600, 1), (1, 1603587600, 0)",
         ])
         .await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
-    let moved = "SELECT COUNT(*) FROM app.t WHERE made IN ('2020-07-01 10:00:00', '2020-12-01 11:00:00')";
+    let moved =
+        "SELECT COUNT(*) FROM app.t WHERE made IN ('2020-07-01 10:00:00', '2020-12-01 11:00:00')";
     ensure!(bench.number_on_target(moved).await? == 2);
     run.drain().await
 }
 
 /// `explicit_defaults_for_timestamp` is ON in one server and OFF in the other.
-async fn a_timestamp_that_says_little_means_what_it_meant(kind: ServerKind, in_source: &str) -> Result<()> {
+async fn a_timestamp_that_says_little_means_what_it_meant(
+    kind: ServerKind,
+    in_source: &str,
+) -> Result<()> {
     let in_target = if in_source == "ON" { "OFF" } else { "ON" };
-    let option =
-        |value: &str| (kind, ServerOptions::default().with(format!("--explicit-defaults-for-timestamp={value}")));
+    let option = |value: &str| {
+        (kind, ServerOptions::default().with(format!("--explicit-defaults-for-timestamp={value}")))
+    };
     let bench = Bench::start_both(option(in_source), option(in_target)).await?;
     let run = bench.begin().await?;
     bench
         .on_source(&[
             "CREATE DATABASE app",
-            "CREATE TABLE app.t (id INT PRIMARY KEY, a TIMESTAMP, b TIMESTAMP(3), c TIMESTAMP NOT NULL)",
+            "CREATE TABLE app.t (id INT PRIMARY KEY, a TIMESTAMP, b TIMESTAMP(3), \
+             c TIMESTAMP NOT NULL)",
             "INSERT INTO app.t VALUES (1, NULL, NULL, '2020-01-01 00:00:00')",
             "ALTER TABLE app.t ADD COLUMN d TIMESTAMP, ADD COLUMN e TIMESTAMP NOT NULL",
             "CREATE TABLE app.u (id INT PRIMARY KEY)",
@@ -425,8 +494,9 @@ async fn a_timestamp_that_says_little_means_what_it_meant(kind: ServerKind, in_s
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
-    let columns = "SELECT CAST(GROUP_CONCAT(CONCAT_WS(' ', table_name, column_name, is_nullable, column_default, extra) \
-                   ORDER BY table_name, ordinal_position) AS CHAR) FROM information_schema.columns WHERE table_schema = 'app'";
+    let columns = "SELECT CAST(GROUP_CONCAT(CONCAT_WS(' ', table_name, column_name, is_nullable, \
+                   column_default, extra) ORDER BY table_name, ordinal_position) AS CHAR) \
+                   FROM information_schema.columns WHERE table_schema = 'app'";
     let mut there = bench.source.session().await?;
     let mut here = bench.target.session().await?;
     let there: Option<String> = there.query_first(columns).await?;

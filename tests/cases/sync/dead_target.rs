@@ -1,4 +1,5 @@
-//! Targets whose connections stay open and pass nothing, and targets that are read-only for a while.
+//! Targets whose connections stay open and pass nothing, and targets that are read-only for a
+//! while.
 
 use std::sync::{Arc, Mutex};
 
@@ -17,7 +18,8 @@ const MARIADB: Version = Version::MARIADB_10_11;
 #[derive(Default)]
 struct Proxy {
     strand_all: Notify,
-    /// Strands the next connection that sends these texts in this order, after it has forwarded the last one.
+    /// Strands the next connection that sends these texts in this order, after it has forwarded the
+    /// last one.
     strand_after: Mutex<Vec<&'static str>>,
 }
 
@@ -48,7 +50,10 @@ impl Proxy {
                 ensure!(n_bytes > 0, "closed");
                 to_server.write_all(&buffer[..n_bytes]).await?;
                 let mut texts = self.strand_after.lock().unwrap();
-                if texts.get(n_seen).is_some_and(|text| String::from_utf8_lossy(&buffer[..n_bytes]).contains(text)) {
+                if texts
+                    .get(n_seen)
+                    .is_some_and(|text| String::from_utf8_lossy(&buffer[..n_bytes]).contains(text))
+                {
                     n_seen += 1;
                     if n_seen == texts.len() {
                         texts.clear();
@@ -69,7 +74,12 @@ impl Proxy {
 /// The table has no key, so a row that is applied twice shows.
 async fn replicate(pair: &Pair) -> Result<Run> {
     let run = pair.begin().await?;
-    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (v INT)", "INSERT INTO app.t VALUES (1)"]).await?;
+    pair.on_source(&[
+        "CREATE DATABASE app",
+        "CREATE TABLE app.t (v INT)",
+        "INSERT INTO app.t VALUES (1)",
+    ])
+    .await?;
     pair.settle(&run).await?;
     Ok(run)
 }
@@ -121,7 +131,10 @@ async fn a_stranded_applier_is_replaced_on_tidb() -> Result<()> {
 async fn a_long_statement_is_left_alone() -> Result<()> {
     let pair = Pair::start(MARIADB, MARIADB, true).await?;
     let run = replicate(&pair).await?;
-    pair.on_target(&["CREATE TRIGGER app.slow BEFORE INSERT ON app.t FOR EACH ROW SET @slept = SLEEP(31)"]).await?;
+    pair.on_target(&[
+        "CREATE TRIGGER app.slow BEFORE INSERT ON app.t FOR EACH ROW SET @slept = SLEEP(31)",
+    ])
+    .await?;
     pair.on_source(&["INSERT INTO app.t VALUES (2)"]).await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -131,11 +144,17 @@ async fn innodb_read_only_is_retried(version: Version) -> Result<()> {
     let mut pair = Pair::start(MARIADB, version, true).await?;
     replicate(&pair).await?.drain().await?;
     pair.target.stop().await?;
-    let options = ServerOptions::default().with_gtid(false).with("--innodb-read-only").with("--init-file=/dev/null");
+    let options = ServerOptions::default()
+        .with_gtid(false)
+        .with("--innodb-read-only")
+        .with("--init-file=/dev/null");
     let read_only = Server::start_from(version, options, &pair.target.dir().join("data")).await?;
     pair.target_port = Some(read_only.port());
     let report = pair.spawn().await?.failure().await?.report;
-    ensure!(report.retry == Retry::Backoff && report.workaround.contains("read-only"), "{report:?}");
+    ensure!(
+        report.retry == Retry::Backoff && report.workaround.contains("read-only"),
+        "{report:?}"
+    );
     Ok(())
 }
 

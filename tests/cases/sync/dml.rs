@@ -15,10 +15,12 @@ async fn rows_with_and_without_keys_arrive(bench: Bench) -> Result<()> {
             "CREATE TABLE bag (a INT, t TEXT, f FLOAT, d DOUBLE)",
             "CREATE TABLE words (w VARCHAR(30) COLLATE utf8mb4_general_ci PRIMARY KEY, n INT)",
             "CREATE TABLE empty_key (a INT NULL, b INT NULL, UNIQUE KEY (a, b))",
-            "INSERT INTO t VALUES (0, 'zero', 0), (1, 'a', 1), (2, 'b', 2), (3, NULL, 3), (4, NULL, 4)",
+            "INSERT INTO t VALUES (0, 'zero', 0), (1, 'a', 1), (2, 'b', 2), (3, NULL, 3), \
+             (4, NULL, 4)",
             "INSERT INTO pair VALUES (1, 'x', 1), (1, 'y', 2), (2, 'x', 3)",
-            "INSERT INTO bag VALUES (1, 'x', 0.1, 0.1), (1, 'x', 0.1, 0.1), (1, 'x', 0.1, 0.1), (NULL, NULL, NULL, NULL), \
-             (NULL, NULL, NULL, NULL), (2, 'it''s \\\\ a \\0 trap', 1e30, 1e300)",
+            "INSERT INTO bag VALUES (1, 'x', 0.1, 0.1), (1, 'x', 0.1, 0.1), \
+             (1, 'x', 0.1, 0.1), (NULL, NULL, NULL, NULL), (NULL, NULL, NULL, NULL), \
+             (2, 'it''s \\\\ a \\0 trap', 1e30, 1e300)",
             "INSERT INTO words VALUES ('a', 1), ('B', 2), ('ç', 3), ('straße', 4)",
             "INSERT INTO empty_key VALUES (1, 1), (1, NULL), (1, NULL), (NULL, NULL), (NULL, NULL)",
             // a key is deleted and inserted again; two rows exchange values; a key changes
@@ -64,7 +66,10 @@ async fn rows_with_and_without_keys_arrive(bench: Bench) -> Result<()> {
             2 => format!("INSERT INTO bag VALUES ({}, 'y', {n}, {n})", n % 4),
             3 => format!("DELETE FROM bag WHERE a = {} LIMIT 1", n % 4),
             4 => format!("REPLACE INTO pair VALUES ({}, 'z', {n})", n % 5),
-            _ => format!("UPDATE t SET v = CONCAT(v, '.') WHERE id = {} AND LENGTH(v) < 15", 1000 + n - 5),
+            _ => format!(
+                "UPDATE t SET v = CONCAT(v, '.') WHERE id = {} AND LENGTH(v) < 15",
+                1000 + n - 5
+            ),
         });
     }
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
@@ -74,11 +79,14 @@ async fn rows_with_and_without_keys_arrive(bench: Bench) -> Result<()> {
     bench.same(&["app"]).await
 }
 
-/// Changes that cannot be undone make a server log rows that it rolls back. Each INSERT of many rows has more than one slice.
+/// Changes that cannot be undone make a server log rows that it rolls back. Each INSERT of many
+/// rows has more than one slice.
 async fn large_rollbacks_leave_nothing(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
-    let many =
-        format!("INSERT INTO t VALUES {}", (100..20_200).map(|id| format!("({id})")).collect::<Vec<_>>().join(","));
+    let many = format!(
+        "INSERT INTO t VALUES {}",
+        (100..20_200).map(|id| format!("({id})")).collect::<Vec<_>>().join(",")
+    );
     bench
         .on_source(&[
             "CREATE DATABASE app",

@@ -1,5 +1,5 @@
-//! Another server at the source's address: a replica that has everything, one that lacks transactions, and one with
-//! another history.
+//! Another server at the source's address: a replica that has everything, one that lacks
+//! transactions, and one with another history.
 
 use std::time::Duration;
 
@@ -11,20 +11,25 @@ use mysql_async::prelude::Queryable;
 
 use crate::sync::{fixture::Bench, on_pairs, suspended::command};
 
-const TABLES: [&str; 3] =
-    ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)", "CREATE TABLE app.bag (a INT, b INT)"];
+const TABLES: [&str; 3] = [
+    "CREATE DATABASE app",
+    "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)",
+    "CREATE TABLE app.bag (a INT, b INT)",
+];
 
 pub(crate) async fn replica_of(bench: &Bench) -> Result<Server> {
     dm_tests::server::replica::start(&bench.source).await
 }
 
-/// Inserts the rows `from..to`, each in its own transaction, and as many into the table without a key.
+/// Inserts the rows `from..to`, each in its own transaction, and as many into the table without a
+/// key.
 async fn write(server: &Server, from: u32, to: u32) -> Result<()> {
     let mut conn = server.session().await?;
     for id in from..to {
         conn.query_drop(format!("INSERT INTO app.t VALUES ({id}, 1)")).await?;
         conn.query_drop(format!("INSERT INTO app.bag VALUES ({}, 1)", id % 5)).await?;
-        conn.query_drop(format!("UPDATE app.t SET v = v + 1 WHERE id IN ({id}, {})", id / 2)).await?;
+        conn.query_drop(format!("UPDATE app.t SET v = v + 1 WHERE id IN ({id}, {})", id / 2))
+            .await?;
     }
     conn.disconnect().await?;
     Ok(())
@@ -57,9 +62,11 @@ on_pairs!(a_replica_takes_over_while_replication_runs:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The owner dies when some transactions above its low watermark are committed and others are not. The old source
-/// fails, too.
-async fn a_replica_takes_over_from_a_committed_above_set_with_holes(mut bench: Bench) -> Result<()> {
+/// The owner dies when some transactions above its low watermark are committed and others are not.
+/// The old source fails, too.
+async fn a_replica_takes_over_from_a_committed_above_set_with_holes(
+    mut bench: Bench,
+) -> Result<()> {
     let mut replica = replica_of(&bench).await?;
     bench.syncer = "worker-count: 4, batch: 10".to_owned();
     let run = bench.begin().await?;
@@ -77,13 +84,19 @@ async fn a_replica_takes_over_from_a_committed_above_set_with_holes(mut bench: B
     }
     conn.disconnect().await?;
     wait::until("an applier goes on", Duration::from_secs(30), || async {
-        Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE id >= 1000").await? >= 100).then_some(()))
+        Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE id >= 1000").await? >= 100)
+            .then_some(()))
     })
     .await?;
     run.kill().await?;
     stranger.disconnect().await?;
     ensure!(
-        bench.number_on_target("SELECT SUM(LENGTH(committed_above)) FROM dm_meta.dm_applier_progress").await? > 0,
+        bench
+            .number_on_target(
+                "SELECT SUM(LENGTH(committed_above)) FROM dm_meta.dm_applier_progress"
+            )
+            .await?
+            > 0,
         "transactions above the watermark are committed"
     );
     caught_up(&bench.source, &replica).await?;
@@ -101,8 +114,8 @@ on_pairs!(a_replica_takes_over_from_a_committed_above_set_with_holes:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// Transactions of several domains have no common order. So nothing is read from the new server before the transactions
-/// of the old one are committed.
+/// Transactions of several domains have no common order. So nothing is read from the new server
+/// before the transactions of the old one are committed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_with_several_domains_takes_over() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
@@ -126,9 +139,9 @@ async fn a_replica_with_several_domains_takes_over() -> Result<()> {
     run.drain().await
 }
 
-/// The owner dies when only some transactions above its low watermark are committed. Several domains have no common
-/// order, so nobody can know which transactions of another server are in the target, and none is read. With the old
-/// server, the subtask continues.
+/// The owner dies when only some transactions above its low watermark are committed. Several
+/// domains have no common order, so nobody can know which transactions of another server are in the
+/// target, and none is read. With the old server, the subtask continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn several_domains_with_holes_are_not_taken_from_another_server() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
@@ -145,12 +158,15 @@ async fn several_domains_with_holes_are_not_taken_from_another_server() -> Resul
     bench.on_source(&["UPDATE app.t SET v = 100 WHERE id = 3"]).await?;
     domains(&bench.source, 1000, 1100).await?;
     wait::until("an applier goes on", Duration::from_secs(30), || async {
-        Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t2 WHERE id >= 1000").await? >= 50).then_some(()))
+        Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t2 WHERE id >= 1000").await? >= 50)
+            .then_some(()))
     })
     .await?;
     run.kill().await?;
     stranger.disconnect().await?;
-    let held = bench.number_on_target("SELECT SUM(LENGTH(committed_above)) FROM dm_meta.dm_applier_progress").await?;
+    let held = bench
+        .number_on_target("SELECT SUM(LENGTH(committed_above)) FROM dm_meta.dm_applier_progress")
+        .await?;
     ensure!(held > 0, "transactions above the watermark are committed");
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
@@ -176,8 +192,13 @@ pub(crate) async fn lenient_replica_of(bench: &Bench) -> Result<Server> {
 }
 
 /// Executes a statement under a GTID of MariaDB: domain, server id and sequence number.
-pub(crate) async fn write_as(server: &Server, [domain, id, number]: [u32; 3], sql: &str) -> Result<()> {
-    let gtid = format!("SET SESSION gtid_domain_id = {domain}, server_id = {id}, gtid_seq_no = {number}");
+pub(crate) async fn write_as(
+    server: &Server,
+    [domain, id, number]: [u32; 3],
+    sql: &str,
+) -> Result<()> {
+    let gtid =
+        format!("SET SESSION gtid_domain_id = {domain}, server_id = {id}, gtid_seq_no = {number}");
     server.execute(&[&gtid, sql]).await
 }
 
@@ -187,15 +208,20 @@ async fn a_suspended_table_returns_after_a_failover_with_numbers_that_go_back() 
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     let mut replica = lenient_replica_of(&bench).await?;
     let in_both_domains = async |server: &Server, id, number| {
-        write_as(server, [1, id, number], &format!("INSERT INTO app.bag VALUES ({id}, {number})")).await?;
-        write_as(server, [2, id, number], &format!("INSERT INTO app.t VALUES ({id} + {number}, 1)")).await
+        write_as(server, [1, id, number], &format!("INSERT INTO app.bag VALUES ({id}, {number})"))
+            .await?;
+        write_as(server, [2, id, number], &format!("INSERT INTO app.t VALUES ({id} + {number}, 1)"))
+            .await
     };
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     in_both_domains(&bench.source, 77, 900_000).await?;
     bench.settle(&run).await?;
     command(&run, "bag", TableAction::Suspend).await?;
-    run.until("bag is suspended", |view| view.detached.iter().any(|it| it.state == DetachedState::Suspended)).await?;
+    run.until("bag is suspended", |view| {
+        view.detached.iter().any(|it| it.state == DetachedState::Suspended)
+    })
+    .await?;
     in_both_domains(&bench.source, 78, 500).await?;
     wait::until("the other table goes on", Duration::from_secs(30), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 2).then_some(()))
@@ -220,7 +246,8 @@ async fn domains(server: &Server, from: u32, to: u32) -> Result<()> {
         conn.query_drop(format!("SET SESSION gtid_domain_id = {domain}")).await?;
         for id in from..to {
             conn.query_drop(format!("INSERT INTO app.{table} VALUES ({id}, 1)")).await?;
-            conn.query_drop(format!("UPDATE app.{table} SET v = v + 1 WHERE id = {}", id / 2)).await?;
+            conn.query_drop(format!("UPDATE app.{table} SET v = v + 1 WHERE id = {}", id / 2))
+                .await?;
         }
         conn.disconnect().await?;
         anyhow::Ok(())
@@ -230,7 +257,9 @@ async fn domains(server: &Server, from: u32, to: u32) -> Result<()> {
 }
 
 /// A replica that lacks transactions of the target is refused until it has caught up.
-async fn a_replica_that_lacks_transactions_is_refused_until_it_has_them(mut bench: Bench) -> Result<()> {
+async fn a_replica_that_lacks_transactions_is_refused_until_it_has_them(
+    mut bench: Bench,
+) -> Result<()> {
     let replica = replica_of(&bench).await?;
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
@@ -243,7 +272,10 @@ async fn a_replica_that_lacks_transactions_is_refused_until_it_has_them(mut benc
     bench.source_port = Some(replica.port());
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60032, "{:?}", failure.report);
-    ensure!(failure.report.message.contains("does not have") && failure.report.workaround.contains("caught up"));
+    ensure!(
+        failure.report.message.contains("does not have")
+            && failure.report.workaround.contains("caught up")
+    );
     replica.execute(&["START REPLICA"]).await?;
     caught_up(&bench.source, &replica).await?;
     write(&bench.source, 40, 60).await?;
@@ -279,7 +311,10 @@ async fn a_source_whose_history_was_reset_is_refused(bench: Bench) -> Result<()>
     // MySQL keeps its UUID, so the creation time of the binlog file is noticed first
     ensure!([60032, 60033].contains(&failure.report.code), "{:?}", failure.report);
     ensure!(failure.report.workaround.contains("--start-time"), "{:?}", failure.report);
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20, "nothing of it was written");
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20,
+        "nothing of it was written"
+    );
     Ok(())
 }
 
@@ -304,8 +339,15 @@ async fn a_stranger_in_the_place_of_the_source_is_refused(mut bench: Bench) -> R
     write(&stranger, 500, 600).await?;
     bench.source_port = Some(stranger.port());
     let failure = bench.spawn().await?.failure().await?;
-    ensure!(failure.report.code == 60032 && !failure.report.workaround.is_empty(), "{:?}", failure.report);
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20, "nothing of it was written");
+    ensure!(
+        failure.report.code == 60032 && !failure.report.workaround.is_empty(),
+        "{:?}",
+        failure.report
+    );
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20,
+        "nothing of it was written"
+    );
     Ok(())
 }
 
@@ -314,8 +356,8 @@ on_pairs!(a_stranger_in_the_place_of_the_source_is_refused:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The source's binlogs were reset and have grown beyond the old position. The old positions now belong to other
-/// events, and with MariaDB the old GTIDs, too.
+/// The source's binlogs were reset and have grown beyond the old position. The old positions now
+/// belong to other events, and with MariaDB the old GTIDs, too.
 async fn binlogs_that_were_reset_and_grew_again_are_refused(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
@@ -334,7 +376,10 @@ async fn binlogs_that_were_reset_and_grew_again_are_refused(bench: Bench) -> Res
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60033, "{:?}", failure.report);
     ensure!(failure.report.workaround.contains("--start-time"), "{:?}", failure.report);
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20, "nothing of it was written");
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20,
+        "nothing of it was written"
+    );
     Ok(())
 }
 

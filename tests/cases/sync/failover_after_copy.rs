@@ -1,4 +1,5 @@
-//! After the full copy, another server takes the place of the source. The positions of the copy have no meaning there.
+//! After the full copy, another server takes the place of the source. The positions of the copy
+//! have no meaning there.
 
 use std::time::Duration;
 
@@ -16,15 +17,24 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// The source's positions become much higher than those of the replica.
 const ROTATE: [&str; 4] = ["FLUSH BINARY LOGS"; 4];
 
-/// `hot` is changed all the time, and `cold` never after its copy. `bag` has no key, so a row that arrives twice is in
-/// the target twice.
+/// `hot` is changed all the time, and `cold` never after its copy. `bag` has no key, so a row that
+/// arrives twice is in the target twice.
 async fn make(bench: &mut Bench) -> Result<()> {
     bench.mode = "all";
     bench.on_source(&["CREATE DATABASE app"]).await?;
-    for table in ["hot (id INT PRIMARY KEY, v INT)", "cold (id INT PRIMARY KEY, v INT)", "bag (id INT, v INT)"] {
+    for table in [
+        "hot (id INT PRIMARY KEY, v INT)",
+        "cold (id INT PRIMARY KEY, v INT)",
+        "bag (id INT, v INT)",
+    ] {
         bench.on_source(&[&format!("CREATE TABLE app.{table}")]).await?;
     }
-    bench.on_source(&["INSERT INTO app.cold VALUES (1, 1), (2, 2)", "INSERT INTO app.bag VALUES (1, 1), (1, 1)"]).await
+    bench
+        .on_source(&[
+            "INSERT INTO app.cold VALUES (1, 1), (2, 2)",
+            "INSERT INTO app.bag VALUES (1, 1), (1, 1)",
+        ])
+        .await
 }
 
 async fn touch(bench: &Bench, table: &str, id: u32) -> Result<()> {
@@ -36,11 +46,13 @@ async fn touch(bench: &Bench, table: &str, id: u32) -> Result<()> {
         .await
 }
 
-/// Waits until the rows are equal. Waiting for a position is not possible, because positions of the former server are
-/// still shown.
+/// Waits until the rows are equal. Waiting for a position is not possible, because positions of the
+/// former server are still shown.
 async fn until_same(bench: &Bench) -> Result<()> {
-    let _tells_less =
-        wait::until("the same rows", LIMIT, || async { Ok(bench.same(&["app"]).await.is_ok().then_some(())) }).await;
+    let _tells_less = wait::until("the same rows", LIMIT, || async {
+        Ok(bench.same(&["app"]).await.is_ok().then_some(()))
+    })
+    .await;
     bench.same(&["app"]).await
 }
 
@@ -81,20 +93,23 @@ async fn copy_half(bench: &Bench) -> Result<()> {
     bench
         .on_source(&[
             "CREATE TABLE app.big (id INT PRIMARY KEY, v INT)",
-            "INSERT INTO app.big WITH RECURSIVE d AS (SELECT 0 AS i UNION ALL SELECT i + 1 FROM d WHERE i < 199) \
-             SELECT a.i * 200 + b.i + 1, 0 FROM d a, d b",
+            "INSERT INTO app.big WITH RECURSIVE d AS (SELECT 0 AS i UNION ALL SELECT i + 1 FROM d \
+             WHERE i < 199) SELECT a.i * 200 + b.i + 1, 0 FROM d a, d b",
         ])
         .await?;
     // another client has inserted a row that blocks the last ten thousand
-    bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.big (id INT PRIMARY KEY, v INT)"]).await?;
+    bench
+        .on_target(&["CREATE DATABASE app", "CREATE TABLE app.big (id INT PRIMARY KEY, v INT)"])
+        .await?;
     let mut stranger = bench.target.root().await?;
     stranger.query_drop("BEGIN").await?;
     stranger.query_drop("INSERT INTO app.big VALUES (35000, 0)").await?;
     let run = bench.spawn().await?;
     wait::until("half of the table, and all others", LIMIT, || async {
         ensure!(!run.ended.is_finished(), "the run ended");
-        let sql = "SELECT (SELECT MAX(row_count) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 'big') >= 20000 \
-                   AND (SELECT SUM(state <> 'done') FROM dm_meta.dm_snapshot_chunk WHERE src_table <> 'big') = 0";
+        let sql = "SELECT (SELECT MAX(row_count) FROM dm_meta.dm_snapshot_chunk \
+                   WHERE src_table = 'big') >= 20000 AND (SELECT SUM(state <> 'done') \
+                   FROM dm_meta.dm_snapshot_chunk WHERE src_table <> 'big') = 0";
         // this table does not exist before the takeover
         Ok((bench.number_on_target(sql).await.unwrap_or(0) == 1).then_some(()))
     })
@@ -104,8 +119,8 @@ async fn copy_half(bench: &Bench) -> Result<()> {
     Ok(stranger.disconnect().await?)
 }
 
-/// The first server fails when some tables are copied, and one is copied in part. The other rows, and all later
-/// changes, come from its replica.
+/// The first server fails when some tables are copied, and one is copied in part. The other rows,
+/// and all later changes, come from its replica.
 async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Result<()> {
     make(&mut bench).await?;
     let mut replica = replica_of(&bench).await?;
@@ -119,7 +134,10 @@ async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Resul
     touch(&bench, "bag", 5).await?;
     let run = bench.begin().await?;
     let n_servers = "SELECT COUNT(DISTINCT snap_server) FROM dm_meta.dm_snapshot_chunk";
-    ensure!(bench.number_on_target(n_servers).await? == 2, "the copy went on, and did not begin again");
+    ensure!(
+        bench.number_on_target(n_servers).await? == 2,
+        "the copy went on, and did not begin again"
+    );
     until_same(&bench).await?;
     bench.on_source(&["UPDATE app.big SET v = v + 1 WHERE id IN (5, 39000)"]).await?;
     touch(&bench, "bag", 6).await?;
@@ -132,8 +150,9 @@ on_pairs!(a_replica_takes_over_in_the_middle_of_a_copy:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// Replication continues a copy on a replica, and stops before the second round at a high number of another server id.
-/// The copy ends on the first server, at a lower sequence number than it began with.
+/// Replication continues a copy on a replica, and stops before the second round at a high number of
+/// another server id. The copy ends on the first server, at a lower sequence number than it began
+/// with.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
@@ -151,9 +170,12 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
     bench.source_port = Some(replica.port());
     let report = bench.spawn().await?.failure().await?.report;
     // The ALTER may fail before a progress row has the INSERT below its watermark.
-    let n_there = "SELECT COUNT(*) FROM dm_meta.dm_applier_progress \
-                   WHERE low_watermark_gtid LIKE '0-77-900000%' OR committed_above_gtid LIKE '0-77-900000%'";
-    ensure!(bench.number_on_target(n_there).await? > 0, "replication stands between the snapshots: {report:?}");
+    let n_there = "SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE low_watermark_gtid LIKE \
+                   '0-77-900000%' OR committed_above_gtid LIKE '0-77-900000%'";
+    ensure!(
+        bench.number_on_target(n_there).await? > 0,
+        "replication stands between the snapshots: {report:?}"
+    );
     bench.on_target(&["DELETE FROM app.cold WHERE id = 3"]).await?;
     bench.source_port = None;
     write_as(&bench.source, [0, 78, 2], last_of_copy).await?;
@@ -163,8 +185,8 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
     run.drain().await
 }
 
-/// The source's binlogs are reset, and replication starts again at a given time. The new positions are lower than those
-/// of the copy.
+/// The source's binlogs are reset, and replication starts again at a given time. The new positions
+/// are lower than those of the copy.
 async fn a_start_time_after_a_reset_leaves_the_copy_behind(mut bench: Bench) -> Result<()> {
     make(&mut bench).await?;
     bench.on_source(&ROTATE).await?;
@@ -178,7 +200,8 @@ async fn a_start_time_after_a_reset_leaves_the_copy_behind(mut bench: Bench) -> 
     };
     bench.on_source(&[reset]).await?;
     let mut conn = bench.source.session().await?;
-    let begun_at: String = conn.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("a time")?;
+    let begun_at: String =
+        conn.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("a time")?;
     conn.disconnect().await?;
     touch(&bench, "cold", 10).await?;
     bench.start_time = Some(format!("{begun_at}Z"));
@@ -199,11 +222,12 @@ on_pairs!(a_start_time_after_a_reset_leaves_the_copy_behind:
     mysql_to_mysql = (MySql, MySql, false),
 );
 
-/// A transaction is in the binlog, but nobody can see it until a replica has answered. A view that begins now does not
-/// contain it, although its position is before that of the view.
+/// A transaction is in the binlog, but nobody can see it until a replica has answered. A view that
+/// begins now does not contain it, although its position is before that of the view.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_without_locks_waits_for_transactions_that_are_only_in_the_binlog() -> Result<()> {
-    let mut bench = Bench::start_with(ServerKind::MySql, ServerOptions::default(), ServerKind::MySql).await?;
+    let mut bench =
+        Bench::start_with(ServerKind::MySql, ServerOptions::default(), ServerKind::MySql).await?;
     make(&mut bench).await?;
     let mut root = bench.source.root().await?;
     for sql in [
@@ -216,7 +240,10 @@ async fn a_copy_without_locks_waits_for_transactions_that_are_only_in_the_binlog
         root.query_drop(sql).await.with_context(|| sql.to_owned())?;
     }
     let mut writer = bench.source.session().await?;
-    let written = tokio::spawn(async move { writer.query_drop("INSERT INTO app.cold VALUES (100, 1)").await });
+    let written =
+        tokio::spawn(
+            async move { writer.query_drop("INSERT INTO app.cold VALUES (100, 1)").await },
+        );
     wait::until("a transaction that waits", LIMIT, || async {
         Ok((status(&bench, "Rpl_semi_sync_source_wait_sessions").await? > 0).then_some(()))
     })
@@ -236,7 +263,8 @@ async fn a_copy_without_locks_waits_for_transactions_that_are_only_in_the_binlog
 /// The value of a counter in the source.
 async fn status(bench: &Bench, name: &str) -> Result<u64> {
     let mut conn = bench.source.session().await?;
-    let found: Option<(String, u64)> = conn.query_first(format!("SHOW GLOBAL STATUS LIKE '{name}'")).await?;
+    let found: Option<(String, u64)> =
+        conn.query_first(format!("SHOW GLOBAL STATUS LIKE '{name}'")).await?;
     conn.disconnect().await?;
     found.map(|(_, n)| n).with_context(|| format!("no {name}"))
 }

@@ -1,4 +1,5 @@
-//! DDL that hides SQL in comments and strings: the target executes what the source has executed, and nothing else.
+//! DDL that hides SQL in comments and strings: the target executes what the source has executed,
+//! and nothing else.
 
 use anyhow::{Result, ensure};
 use dm_tests::Version;
@@ -17,7 +18,8 @@ async fn hidden_sql_is_not_executed(source: Version, target: Version) -> Result<
     let mut conn = bench.source.session().await?;
     conn.query_drop(format!(
         "CREATE DATABASE outside; CREATE TABLE outside.a (id INT); CREATE DATABASE shop; USE shop; \
-         CREATE TABLE mine (id INT PRIMARY KEY, v INT) COMMENT '\\'{HIT}'; CREATE TABLE victim LIKE mine; \
+         CREATE TABLE mine (id INT PRIMARY KEY, \
+         v INT) COMMENT '\\'{HIT}'; CREATE TABLE victim LIKE mine; \
          INSERT INTO mine VALUES (1, 1)"
     ))
     .await?;
@@ -42,7 +44,8 @@ async fn hidden_sql_is_not_executed(source: Version, target: Version) -> Result<
     bench.settle_same(&run, &["shop"]).await?;
 
     // For the server, 0x88 begins no big5 character, so the backslash escapes the quote.
-    conn.query_drop(&b"ALTER TABLE mine ADD h VARBINARY(99) DEFAULT '\x88\\', DROP COLUMN v'"[..]).await?;
+    conn.query_drop(&b"ALTER TABLE mine ADD h VARBINARY(99) DEFAULT '\x88\\', DROP COLUMN v'"[..])
+        .await?;
     let failure = format!("{:?}", run.failure().await?);
     ensure!(failure.contains("60023"), "{failure}");
     assert_eq!(bench.number_on_target("SELECT v FROM shop.mine").await?, 1);
@@ -80,13 +83,20 @@ async fn a_merge_table_cannot_empty_another_table_of_the_target() -> Result<()> 
     bench.source.execute(&SECRET).await?;
     let run = bench.begin().await?;
     let create = "CREATE TABLE shop.m (id INT) ENGINE=MERGE UNION=(other.secret)";
-    bench.source.execute(&["CREATE DATABASE shop", create, "TRUNCATE shop.m", "DROP TABLE shop.m"]).await?;
+    bench
+        .source
+        .execute(&["CREATE DATABASE shop", create, "TRUNCATE shop.m", "DROP TABLE shop.m"])
+        .await?;
     let failure = format!("{:?}", run.failure().await?);
     ensure!(failure.contains("60503"), "{failure}");
 
     bench.sections =
-        "block-allow-list: {b: {do-dbs: [shop], ignore-tables: [{db-name: shop, tbl-name: m}]}}".to_owned();
-    bench.source.execute(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"]).await?;
+        "block-allow-list: {b: {do-dbs: [shop], ignore-tables: [{db-name: shop, tbl-name: m}]}}"
+            .to_owned();
+    bench
+        .source
+        .execute(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"])
+        .await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["shop"]).await?;
     assert_eq!(bench.number_on_target("SELECT COUNT(*) FROM other.secret").await?, 1);

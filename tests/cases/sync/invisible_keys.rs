@@ -57,7 +57,10 @@ async fn write_with_row_id(bench: &Bench, table: &str) -> Result<()> {
     bench
         .on_source(&[
             "SET sql_log_bin = 0",
-            &format!("ALTER TABLE {table} ADD `__#alibaba_rds_row_id#__` BIGINT NOT NULL AUTO_INCREMENT UNIQUE"),
+            &format!(
+                "ALTER TABLE {table} ADD `__#alibaba_rds_row_id#__` BIGINT NOT NULL \
+                 AUTO_INCREMENT UNIQUE"
+            ),
             "SET sql_log_bin = 1",
             &format!("INSERT INTO {table} (v) VALUES (1), (1), (2)"),
             &format!("UPDATE {table} SET v = 3 WHERE v = 1 LIMIT 1"),
@@ -69,7 +72,11 @@ async fn write_with_row_id(bench: &Bench, table: &str) -> Result<()> {
 }
 
 async fn a_hidden_row_id_is_left_out(bench: Bench) -> Result<()> {
-    let tables = ["CREATE DATABASE app", "CREATE TABLE app.old_minimal (v INT)", "CREATE TABLE app.old_full (v INT)"];
+    let tables = [
+        "CREATE DATABASE app",
+        "CREATE TABLE app.old_minimal (v INT)",
+        "CREATE TABLE app.old_full (v INT)",
+    ];
     bench.on_source(&tables).await?;
     bench.on_target(&tables).await?;
     bench.begin().await?.drain().await?;
@@ -89,7 +96,13 @@ async fn a_hidden_row_id_is_left_out(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     // An ordinary column that the task does not know must not pass for a row id.
-    bench.on_source(&["CREATE TABLE app.t (v INT)", "SET sql_log_bin = 0", "ALTER TABLE app.t ADD x BIGINT"]).await?;
+    bench
+        .on_source(&[
+            "CREATE TABLE app.t (v INT)",
+            "SET sql_log_bin = 0",
+            "ALTER TABLE app.t ADD x BIGINT",
+        ])
+        .await?;
     bench.on_source(&["INSERT INTO app.t VALUES (1, 2)"]).await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 36027 && report.to_string().contains("`x`"), "{report}");

@@ -14,8 +14,8 @@ use crate::sync::{
 
 /// Texts that are equal in some collations, or have a common prefix.
 const TEXTS: [&str; 30] = [
-    "a", "A", "á", "Á", "a ", "A  ", "ab", "aB", "abc", "abcd", "ABCE", "b", "B", "ß", "ss", "s", "ę", "e\u{301}", "é",
-    "æ", "ae", "ı", "i", "I", "ñ", "n", "", " ", "ﬁ", "fi",
+    "a", "A", "á", "Á", "a ", "A  ", "ab", "aB", "abc", "abcd", "ABCE", "b", "B", "ß", "ss", "s",
+    "ę", "e\u{301}", "é", "æ", "ae", "ı", "i", "I", "ñ", "n", "", " ", "ﬁ", "fi",
 ];
 
 /// A table with a primary key and a unique column `u`, and the possible values of this column.
@@ -51,16 +51,36 @@ fn moment(dice: &mut StdRng) -> String {
 }
 
 const TABLES: [Keyed; 12] = [
-    Keyed { name: "prefix", column: "VARCHAR(20) COLLATE utf8mb4_bin, UNIQUE KEY (u(2))", values: text },
-    Keyed { name: "prefix_ci", column: "TEXT COLLATE utf8mb4_general_ci, UNIQUE KEY (u(3))", values: text_or_null },
-    Keyed { name: "general_ci", column: "VARCHAR(20) COLLATE utf8mb4_general_ci, UNIQUE KEY (u)", values: text },
+    Keyed {
+        name: "prefix",
+        column: "VARCHAR(20) COLLATE utf8mb4_bin, UNIQUE KEY (u(2))",
+        values: text,
+    },
+    Keyed {
+        name: "prefix_ci",
+        column: "TEXT COLLATE utf8mb4_general_ci, UNIQUE KEY (u(3))",
+        values: text_or_null,
+    },
+    Keyed {
+        name: "general_ci",
+        column: "VARCHAR(20) COLLATE utf8mb4_general_ci, UNIQUE KEY (u)",
+        values: text,
+    },
     Keyed {
         name: "unicode_ci",
         column: "VARCHAR(20) COLLATE utf8mb4_unicode_ci NULL, UNIQUE KEY (u)",
         values: text_or_null,
     },
-    Keyed { name: "pad_bin", column: "VARCHAR(20) COLLATE utf8mb4_bin, UNIQUE KEY (u)", values: text },
-    Keyed { name: "fixed", column: "CHAR(8) COLLATE utf8mb4_unicode_520_ci, UNIQUE KEY (u)", values: text },
+    Keyed {
+        name: "pad_bin",
+        column: "VARCHAR(20) COLLATE utf8mb4_bin, UNIQUE KEY (u)",
+        values: text,
+    },
+    Keyed {
+        name: "fixed",
+        column: "CHAR(8) COLLATE utf8mb4_unicode_520_ci, UNIQUE KEY (u)",
+        values: text,
+    },
     Keyed {
         name: "latin",
         column: "VARCHAR(9) CHARACTER SET latin1 COLLATE latin1_swedish_ci, UNIQUE KEY (u)",
@@ -78,7 +98,8 @@ const TABLES: [Keyed; 12] = [
     },
 ];
 
-/// Executes a statement. If it would create a duplicate key, the source rejects it, which is part of the test.
+/// Executes a statement. If it would create a duplicate key, the source rejects it, which is part
+/// of the test.
 async fn may_collide(conn: &mut mysql_async::Conn, sql: &str) -> Result<()> {
     match conn.query_drop(sql).await {
         Err(mysql_async::Error::Server(error)) if error.code == 1062 => Ok(()),
@@ -121,8 +142,9 @@ async fn random_transactions(bench: &Bench, seed: u64, n: usize) -> Result<()> {
     Ok(())
 }
 
-/// Starts on a backlog, and blocks the target's tables until several appliers have a batch at the same time. A single
-/// applier would keep any order, so the test would prove nothing about conflicts.
+/// Starts on a backlog, and blocks the target's tables until several appliers have a batch at the
+/// same time. A single applier would keep any order, so the test would prove nothing about
+/// conflicts.
 async fn begin_in_parallel(bench: &Bench) -> Result<Run> {
     let mut lock = bench.target.session().await?;
     let tables: Vec<String> = lock.query("SHOW TABLES FROM app").await?;
@@ -174,7 +196,8 @@ async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
     ];
     for (at, collation) in collations.iter().enumerate() {
         creates.push(format!(
-            "CREATE TABLE c{at} (id INT PRIMARY KEY, u VARCHAR(20) COLLATE {collation}, UNIQUE KEY (u))"
+            "CREATE TABLE c{at} (id INT PRIMARY KEY, u VARCHAR(20) COLLATE {collation}, \
+             UNIQUE KEY (u))"
         ));
     }
     bench.on_source(&creates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
@@ -200,8 +223,8 @@ async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
     run.drain().await
 }
 
-/// The table gets a binary default collation, but the existing column keeps the default collation of its character set.
-/// Then MySQL shows the column without a collation.
+/// The table gets a binary default collation, but the existing column keeps the default collation
+/// of its character set. Then MySQL shows the column without a collation.
 async fn a_column_older_than_its_tables_collation_keeps_its_order(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 8, batch: 10".to_owned();
     let run = bench.begin().await?;
@@ -243,9 +266,11 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
     bench
         .on_source(&[
             "CREATE DATABASE app",
-            "CREATE TABLE app.t (id INT PRIMARY KEY, u INT NULL, w VARCHAR(9) NULL, UNIQUE KEY (u), UNIQUE KEY (w))",
-            "INSERT INTO app.t SELECT n, n, CONCAT('w', n) FROM (SELECT a.n + 5 * b.n AS n FROM (SELECT 0 n UNION SELECT 1 UNION \
-             SELECT 2 UNION SELECT 3 UNION SELECT 4) a, (SELECT 0 n UNION SELECT 1 UNION SELECT 2 UNION SELECT 3) b) q",
+            "CREATE TABLE app.t (id INT PRIMARY KEY, u INT NULL, w VARCHAR(9) NULL, \
+             UNIQUE KEY (u), UNIQUE KEY (w))",
+            "INSERT INTO app.t SELECT n, n, CONCAT('w', n) FROM (SELECT a.n + 5 * b.n AS n \
+             FROM (SELECT 0 n UNION SELECT 1 UNION SELECT 2 UNION SELECT 3 UNION SELECT 4) a, \
+             (SELECT 0 n UNION SELECT 1 UNION SELECT 2 UNION SELECT 3) b) q",
         ])
         .await?;
     bench.settle(&run).await?;
@@ -261,7 +286,10 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
         let moves = match n % 4 {
             // two rows exchange a unique value, with NULL as an intermediate step
             0 => vec![
-                format!("SET @x = (SELECT u FROM t WHERE id = {a}), @y = (SELECT u FROM t WHERE id = {b})"),
+                format!(
+                    "SET @x = (SELECT u FROM t WHERE id = {a}), @y = \
+                     (SELECT u FROM t WHERE id = {b})"
+                ),
                 format!("UPDATE t SET u = NULL WHERE id = {a}"),
                 format!("UPDATE t SET u = @x WHERE id = {b}"),
                 format!("UPDATE t SET u = @y WHERE id = {a}"),
@@ -269,7 +297,8 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
             // three rows exchange their values of the other key
             1 => vec![
                 format!(
-                    "SET @x = (SELECT w FROM t WHERE id = {a}), @y = (SELECT w FROM t WHERE id = {b}), @z = (SELECT w FROM t WHERE id = {c})"
+                    "SET @x = (SELECT w FROM t WHERE id = {a}), @y = \
+                     (SELECT w FROM t WHERE id = {b}), @z = (SELECT w FROM t WHERE id = {c})"
                 ),
                 format!("UPDATE t SET w = NULL WHERE id = {a}"),
                 format!("UPDATE t SET w = @x WHERE id = {b}"),
@@ -284,7 +313,10 @@ async fn swaps_and_chains_keep_their_order(mut bench: Bench) -> Result<()> {
             ],
             // a row is deleted, and another one gets its values
             _ => vec![
-                format!("SET @x = (SELECT u FROM t WHERE id = {a}), @y = (SELECT w FROM t WHERE id = {a})"),
+                format!(
+                    "SET @x = (SELECT u FROM t WHERE id = {a}), @y = \
+                     (SELECT w FROM t WHERE id = {a})"
+                ),
                 format!("DELETE FROM t WHERE id = {a}"),
                 format!("INSERT INTO t VALUES (100 + {a}, @x, @y)"),
                 format!("UPDATE t SET id = {a} WHERE id = 100 + {a}"),
@@ -321,7 +353,9 @@ async fn shards(bench: &Bench) -> Result<()> {
             "CREATE TABLE shard_2.t2 (id INT PRIMARY KEY, v INT)",
         ])
         .await?;
-    bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"]).await
+    bench
+        .on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"])
+        .await
 }
 
 /// In safe mode, the later change wins, in the order of the source, from whichever shard it comes.
@@ -364,7 +398,10 @@ async fn colliding_shards_in_safe_mode_let_the_later_change_win(mut bench: Bench
     let mut conn = bench.target.session().await?;
     let found: Vec<(u64, u64)> = conn.query("SELECT id, v FROM app.t ORDER BY id").await?;
     conn.disconnect().await?;
-    ensure!(found == merged.iter().map(|(id, v)| (*id, *v)).collect::<Vec<_>>(), "{found:?}, not {merged:?}");
+    ensure!(
+        found == merged.iter().map(|(id, v)| (*id, *v)).collect::<Vec<_>>(),
+        "{found:?}, not {merged:?}"
+    );
     run.drain().await
 }
 
@@ -373,7 +410,8 @@ on_pairs!(colliding_shards_in_safe_mode_let_the_later_change_win:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// Without safe mode, a conflict between shards stops the task with the target's error. Nothing else is lost.
+/// Without safe mode, a conflict between shards stops the task with the target's error. Nothing
+/// else is lost.
 async fn colliding_shards_stop_with_the_duplicate_key(mut bench: Bench) -> Result<()> {
     bench.instance = "route-rules: [r]".to_owned();
     bench.sections = MERGED.to_owned();
@@ -387,8 +425,14 @@ async fn colliding_shards_stop_with_the_duplicate_key(mut bench: Bench) -> Resul
     bench.on_source(&["INSERT INTO shard_2.t2 VALUES (1, 10)"]).await?;
     let failure = run.failure().await?;
     let report = format!("{:?}", failure.report);
-    ensure!(report.contains("Duplicate entry") && !failure.report.workaround.is_empty(), "{report}");
-    ensure!(bench.number_on_target("SELECT SUM(v) FROM app.t").await? == 6, "what came before is there");
+    ensure!(
+        report.contains("Duplicate entry") && !failure.report.workaround.is_empty(),
+        "{report}"
+    );
+    ensure!(
+        bench.number_on_target("SELECT SUM(v) FROM app.t").await? == 6,
+        "what came before is there"
+    );
     // the workaround: with safe mode, the later change wins
     bench.syncer = "worker-count: 4, safe-mode: true".to_owned();
     let run = bench.begin().await?;
@@ -402,28 +446,33 @@ on_pairs!(colliding_shards_stop_with_the_duplicate_key:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The keys of the target decide which changes conflict. It may have other unique keys, none, more columns, or another
-/// order of columns.
+/// The keys of the target decide which changes conflict. It may have other unique keys, none, more
+/// columns, or another order of columns.
 async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 8, batch: 30".to_owned();
     let run = bench.begin().await?;
     bench
         .on_target(&[
             "CREATE DATABASE app",
-            "CREATE TABLE app.more_keys (id INT PRIMARY KEY, u INT NULL, s VARCHAR(9) COLLATE utf8mb4_general_ci NULL, UNIQUE KEY (u), \
-             UNIQUE KEY (s, u), KEY (s))",
-            "CREATE TABLE app.fewer_keys (id INT NOT NULL, u INT NULL, s VARCHAR(9) NULL, KEY (id))",
-            "CREATE TABLE app.other_key (u INT NOT NULL, s VARCHAR(9) NULL, id INT NOT NULL, PRIMARY KEY (u))",
-            "CREATE TABLE app.more_columns (more INT NOT NULL DEFAULT 7, s VARCHAR(9) NULL, id INT PRIMARY KEY AUTO_INCREMENT, u INT NULL, \
-             made TIMESTAMP NULL DEFAULT CURRENT_TIMESTAMP, twice INT GENERATED ALWAYS AS (u * 2) STORED, UNIQUE KEY (u))",
+            "CREATE TABLE app.more_keys (id INT PRIMARY KEY, u INT NULL, s VARCHAR(9) COLLATE \
+             utf8mb4_general_ci NULL, UNIQUE KEY (u), UNIQUE KEY (s, u), KEY (s))",
+            "CREATE TABLE app.fewer_keys (id INT NOT NULL, u INT NULL, \
+             s VARCHAR(9) NULL, KEY (id))",
+            "CREATE TABLE app.other_key (u INT NOT NULL, s VARCHAR(9) NULL, id INT NOT NULL, \
+             PRIMARY KEY (u))",
+            "CREATE TABLE app.more_columns (more INT NOT NULL DEFAULT 7, s VARCHAR(9) NULL, \
+             id INT PRIMARY KEY AUTO_INCREMENT, u INT NULL, made TIMESTAMP NULL DEFAULT \
+             CURRENT_TIMESTAMP, twice INT GENERATED ALWAYS AS (u * 2) STORED, UNIQUE KEY (u))",
         ])
         .await?;
     bench
         .on_source(&[
             "CREATE DATABASE IF NOT EXISTS app",
             "CREATE TABLE app.more_keys (id INT PRIMARY KEY, u INT NULL, s VARCHAR(9) NULL)",
-            "CREATE TABLE app.fewer_keys (id INT PRIMARY KEY, u INT NULL, s VARCHAR(9) NULL, UNIQUE KEY (u))",
-            "CREATE TABLE app.other_key (id INT PRIMARY KEY, u INT NOT NULL, s VARCHAR(9) NULL, UNIQUE KEY (u))",
+            "CREATE TABLE app.fewer_keys (id INT PRIMARY KEY, u INT NULL, s VARCHAR(9) NULL, \
+             UNIQUE KEY (u))",
+            "CREATE TABLE app.other_key (id INT PRIMARY KEY, u INT NOT NULL, s VARCHAR(9) NULL, \
+             UNIQUE KEY (u))",
             "CREATE TABLE app.more_columns (id INT PRIMARY KEY, u INT NULL, s VARCHAR(9) NULL)",
         ])
         .await?;
@@ -443,7 +492,8 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
                 0 | 1 if a != b => statements.extend([
                     "BEGIN".to_owned(),
                     format!(
-                        "SET @x = (SELECT u FROM {table} WHERE id = {a}), @y = (SELECT u FROM {table} WHERE id = {b})"
+                        "SET @x = (SELECT u FROM {table} WHERE id = {a}), @y = \
+                         (SELECT u FROM {table} WHERE id = {b})"
                     ),
                     format!("UPDATE {table} SET u = 1000 + {n} WHERE id = {a}"),
                     format!("UPDATE {table} SET u = @x WHERE id = {b}"),
@@ -462,9 +512,12 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
     bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
-    let filled =
-        "SELECT COUNT(*) FROM app.more_columns WHERE more = 7 AND made IS NOT NULL AND (u IS NULL OR twice = u * 2)";
-    ensure!(bench.number_on_target(filled).await? == 12, "columns of the target alone have their defaults");
+    let filled = "SELECT COUNT(*) FROM app.more_columns WHERE more = 7 AND made IS NOT NULL \
+                  AND (u IS NULL OR twice = u * 2)";
+    ensure!(
+        bench.number_on_target(filled).await? == 12,
+        "columns of the target alone have their defaults"
+    );
     // an update keeps the values of columns that only the target has
     bench.on_target(&["UPDATE app.more_columns SET more = 8"]).await?;
     bench
@@ -474,7 +527,9 @@ async fn targets_with_other_keys_and_more_columns_are_served(mut bench: Bench) -
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.more_columns WHERE more = 8").await? == 12);
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.more_columns WHERE more = 8").await? == 12
+    );
     run.drain().await
 }
 
@@ -483,8 +538,8 @@ on_pairs!(targets_with_other_keys_and_more_columns_are_served:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// If the target has fewer columns, the task stops with a code and a workaround. After the workaround it continues, and
-/// nothing is lost.
+/// If the target has fewer columns, the task stops with a code and a workaround. After the
+/// workaround it continues, and nothing is lost.
 async fn a_target_with_fewer_columns_is_refused_with_a_workaround(bench: Bench) -> Result<()> {
     bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     let run = bench.begin().await?;
@@ -498,8 +553,15 @@ async fn a_target_with_fewer_columns_is_refused_with_a_workaround(bench: Bench) 
         ])
         .await?;
     let failure = run.failure().await?;
-    ensure!(failure.report.code == 36027 && failure.report.workaround.contains("resume"), "{:?}", failure.report);
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.other").await? == 1, "what came before is there");
+    ensure!(
+        failure.report.code == 36027 && failure.report.workaround.contains("resume"),
+        "{:?}",
+        failure.report
+    );
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.other").await? == 1,
+        "what came before is there"
+    );
     bench.on_target(&["ALTER TABLE app.t ADD COLUMN v INT"]).await?;
     bench.on_source(&["INSERT INTO app.t VALUES (2, 2)"]).await?;
     let run = bench.begin().await?;
@@ -533,7 +595,8 @@ const FK_GROUP: [&str; 6] = [
     "INSERT INTO app.a VALUES (1, 1)",
 ];
 
-/// The number of kinds of statements in [`a_fk_group_quarrels`]. The last kind changes a row's primary key.
+/// The number of kinds of statements in [`a_fk_group_quarrels`]. The last kind changes a row's
+/// primary key.
 const ALL_KINDS: u32 = 6;
 const WITHOUT_NEW_KEYS: u32 = 5;
 
@@ -556,7 +619,8 @@ async fn a_fk_group_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -
         };
         match conn.query_drop(&sql).await {
             // the source refuses it because of a duplicate key or a missing parent
-            Err(mysql_async::Error::Server(error)) if [1062, 1451, 1452, 1761, 1762].contains(&error.code) => {}
+            Err(mysql_async::Error::Server(error))
+                if [1062, 1451, 1452, 1761, 1762].contains(&error.code) => {}
             done => done?,
         }
     }
@@ -564,7 +628,8 @@ async fn a_fk_group_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -
     Ok(())
 }
 
-/// Most sources do not log what their foreign keys change. A target that checks foreign keys makes the same changes.
+/// Most sources do not log what their foreign keys change. A target that checks foreign keys makes
+/// the same changes.
 async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 8".to_owned();
     let run = bench.begin().await?;
@@ -583,8 +648,8 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await.context("a backlog")?;
     run.drain().await?;
-    // in safe mode, a parent is replaced without deleting its children, and a new value of its own key does not change
-    // them
+    // in safe mode, a parent is replaced without deleting its children, and a new value of its own
+    // key does not change them
     bench.syncer = "worker-count: 8, safe-mode: true".to_owned();
     a_fk_group_quarrels(&bench, 3, 1000, WITHOUT_NEW_KEYS).await?;
     bench
@@ -596,7 +661,8 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
         .await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await.context("safe mode")?;
-    // the last DELETE must not share a statement with the first one: it removes a grandchild that is inserted between them
+    // the last DELETE must not share a statement with the first one: it removes a grandchild that
+    // is inserted between them
     bench
         .on_source(&[
             "BEGIN",
@@ -617,7 +683,8 @@ async fn a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(mut bench: Be
     bench
         .on_source(&[
             "CREATE TABLE app.z (id INT PRIMARY KEY)",
-            "CREATE TABLE app.`0` (id INT PRIMARY KEY, z INT, FOREIGN KEY (z) REFERENCES app.z (id) ON DELETE CASCADE)",
+            "CREATE TABLE app.`0` (id INT PRIMARY KEY, z INT, FOREIGN KEY (z) \
+             REFERENCES app.z (id) ON DELETE CASCADE)",
             "INSERT INTO app.z VALUES (1), (2)",
             "INSERT INTO app.`0` VALUES (1, 1), (2, 2)",
         ])
@@ -660,7 +727,10 @@ mod foreign_keys_that_act {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn mysql_to_mysql_with_a_copy() -> Result<()> {
-        super::a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(super::left_to_innodb().await?).await
+        super::a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(
+            super::left_to_innodb().await?,
+        )
+        .await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,8 @@
-//! Very large and very small transactions, with a limit for the memory of a real worker; and sources that are idle, or
-//! whose changes are all filtered.
+//! Very large and very small transactions, with a limit for the memory of a real worker; and
+//! sources that are idle, or whose changes are all filtered.
 //!
-//! `DM_LARGE_MB` (100) and `DM_SMALL_ROWS` (20000) set the amount of data. The results are printed to stderr.
+//! `DM_LARGE_MB` (100) and `DM_SMALL_ROWS` (20000) set the amount of data. The results are printed
+//! to stderr.
 
 use std::{
     fs,
@@ -21,7 +22,8 @@ use crate::sync::{
     on_pairs,
 };
 
-/// A worker process with a task that begins at the end of the source's binlog, on its own pair of servers.
+/// A worker process with a task that begins at the end of the source's binlog, on its own pair of
+/// servers.
 struct Process {
     source: Server,
     target: Server,
@@ -51,12 +53,14 @@ impl Process {
             fs::write(&path, text)?;
             Ok(path.display().to_string())
         };
-        let source = file("source.yaml", config_text::source("one", &config_text::database(from), true))?;
+        let source =
+            file("source.yaml", config_text::source("one", &config_text::database(from), true))?;
         let head = config_text::task_head("t", "incremental", &config_text::database(to));
         let task = file(
             "task.yaml",
             format!(
-                "{head}mysql-instances:\n  - {{source-id: one, syncer-config-name: s}}\nsyncers: {{s: {{worker-count: 4}}}}\n"
+                "{head}mysql-instances:\n  - {{source-id: one, syncer-config-name: s}}\n\
+                 syncers: {{s: {{worker-count: 4}}}}\n"
             ),
         )?;
         let dmctl = self.cluster.dmctl();
@@ -73,24 +77,32 @@ impl Process {
     async fn at_source(&self, statements: &[String]) -> Result<()> {
         let mut conn = self.source.session().await?;
         for sql in statements {
-            conn.query_drop(sql).await.with_context(|| sql.chars().take(200).collect::<String>())?;
+            conn.query_drop(sql)
+                .await
+                .with_context(|| sql.chars().take(200).collect::<String>())?;
         }
         conn.disconnect().await?;
         Ok(())
     }
 
-    /// Waits until the worker reports that it has applied everything, and only then counts the rows. So a large table
-    /// is not read while it is written.
+    /// Waits until the worker reports that it has applied everything, and only then counts the
+    /// rows. So a large table is not read while it is written.
     async fn until_rows(&self, n_rows: u64) -> Result<()> {
-        let end = fixture::end_of_log(&self.source).await?.gtid.context("GTIDs of the source")?.to_string();
+        let end = fixture::end_of_log(&self.source)
+            .await?
+            .gtid
+            .context("GTIDs of the source")?
+            .to_string();
         let dmctl = self.cluster.dmctl();
         // a worker reports twice a second
         let pause = Duration::from_millis(250);
-        let waited = wait::until_every(pause, "all transactions", Duration::from_secs(1800), || async {
-            let status = dmctl.json(&["query-status", "t"]).await?;
-            let sync = &status["sources"][0]["subTaskStatus"][0]["sync"];
-            Ok((sync["synced"] == true && sync["masterBinlogGtid"] == end.as_str()).then_some(()))
-        });
+        let waited =
+            wait::until_every(pause, "all transactions", Duration::from_secs(1800), || async {
+                let status = dmctl.json(&["query-status", "t"]).await?;
+                let sync = &status["sources"][0]["subTaskStatus"][0]["sync"];
+                Ok((sync["synced"] == true && sync["masterBinlogGtid"] == end.as_str())
+                    .then_some(()))
+            });
         if let Err(error) = waited.await {
             let status = dmctl.run(&["query-status", "t", "--more"]).await?.stdout;
             return Err(error.context(format!("{status}\n{}", self.cluster.log_tails())));
@@ -126,18 +138,27 @@ fn numbers(kind: ServerKind, n: u64) -> String {
     match kind {
         ServerKind::MariaDb => format!("SELECT seq AS n FROM seq_1_to_{n}"),
         ServerKind::MySql => {
-            format!("WITH RECURSIVE q (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM q WHERE n < {n}) SELECT n FROM q")
+            format!(
+                "WITH RECURSIVE q (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM q WHERE n < {n}) \
+                 SELECT n FROM q"
+            )
         }
     }
 }
 
-async fn one_large_transaction(kind: ServerKind, row_bytes: u64, is_compressed: bool) -> Result<()> {
+async fn one_large_transaction(
+    kind: ServerKind,
+    row_bytes: u64,
+    is_compressed: bool,
+) -> Result<()> {
     let n_mb = asked("DM_LARGE_MB", 100);
     let n_rows = n_mb * 1_000_000 / row_bytes;
     let mut process = Process::start(kind).await?;
     let begun = Instant::now();
-    let mut statements =
-        vec!["CREATE DATABASE app".to_owned(), "CREATE TABLE app.t (id INT PRIMARY KEY, v LONGTEXT)".to_owned()];
+    let mut statements = vec![
+        "CREATE DATABASE app".to_owned(),
+        "CREATE TABLE app.t (id INT PRIMARY KEY, v LONGTEXT)".to_owned(),
+    ];
     statements.push("USE app".to_owned());
     let compress = "SET SESSION binlog_transaction_compression = ON".to_owned();
     if is_compressed {
@@ -147,7 +168,8 @@ async fn one_large_transaction(kind: ServerKind, row_bytes: u64, is_compressed: 
         statements.push(format!("SET SESSION cte_max_recursion_depth = {}", n_rows + 1));
     }
     statements.push(format!(
-        "INSERT INTO app.t SELECT n, CONCAT(LPAD(n, 32, '0'), REPEAT(CHAR(97 + n % 26), {})) FROM ({}) numbers",
+        "INSERT INTO app.t SELECT n, CONCAT(LPAD(n, 32, '0'), REPEAT(CHAR(97 + n % 26), {})) \
+         FROM ({}) numbers",
         row_bytes - 32,
         numbers(kind, n_rows)
     ));
@@ -157,8 +179,8 @@ async fn one_large_transaction(kind: ServerKind, row_bytes: u64, is_compressed: 
     let peak = process.peak_mb()?;
     let seconds = (begun.elapsed() - written).as_secs_f64();
     eprintln!(
-        "{kind:?}: {n_rows} rows of {row_bytes} bytes in one transaction, {n_mb} MB: written in {written:.1?}, \
-               in the target {seconds:.1} s later, the worker's peak {peak} MB"
+        "{kind:?}: {n_rows} rows of {row_bytes} bytes in one transaction, {n_mb} MB: \
+         written in {written:.1?}, in the target {seconds:.1} s later, the worker's peak {peak} MB"
     );
     process.same_sums("SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM app.t").await?;
     // changes all rows once more; each event contains the old and the new row
@@ -185,7 +207,8 @@ async fn a_large_transaction_of_wide_rows_streams_through_little_memory() -> Res
     one_large_transaction(ServerKind::MySql, 1_000_000, false).await
 }
 
-/// The source compresses the transaction to a hundredth of its size. The worker never has all of it in memory.
+/// The source compresses the transaction to a hundredth of its size. The worker never has all of it
+/// in memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_compressed_transaction_streams_through_little_memory() -> Result<()> {
     one_large_transaction(ServerKind::MySql, 10_000, true).await
@@ -200,8 +223,8 @@ async fn many_small_transactions_pass() -> Result<()> {
         .at_source(&[
             "CREATE DATABASE app".to_owned(),
             "CREATE TABLE app.t (id INT PRIMARY KEY, v VARCHAR(40))".to_owned(),
-            "CREATE PROCEDURE mysql.fill(n INT) BEGIN DECLARE i INT DEFAULT 0; WHILE i < n DO INSERT INTO app.t VALUES (i, MD5(i)); \
-             SET i = i + 1; END WHILE; END"
+            "CREATE PROCEDURE mysql.fill(n INT) BEGIN DECLARE i INT DEFAULT 0; \
+             WHILE i < n DO INSERT INTO app.t VALUES (i, MD5(i)); SET i = i + 1; END WHILE; END"
                 .to_owned(),
         ])
         .await?;
@@ -215,8 +238,8 @@ async fn many_small_transactions_pass() -> Result<()> {
     let peak = process.peak_mb()?;
     let seconds = begun.elapsed().as_secs_f64();
     eprintln!(
-        "{n_rows} transactions of one row: written in {written:.1?}, applied in {seconds:.1} s = {:.0} rows/s, the worker's \
-               peak {peak} MB",
+        "{n_rows} transactions of one row: written in {written:.1?}, applied in {seconds:.1} s = \
+         {:.0} rows/s, the worker's peak {peak} MB",
         n_rows as f64 / seconds
     );
     process.same_sums("SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM app.t").await?;
@@ -246,12 +269,14 @@ async fn a_compressed_transaction_arrives() -> Result<()> {
     run.drain().await
 }
 
-/// Starts a new binlog file in the source, and waits until a progress row shows that older files are not needed any
-/// more.
+/// Starts a new binlog file in the source, and waits until a progress row shows that older files
+/// are not needed any more.
 async fn rotated_and_stored(bench: &Bench) -> Result<String> {
     bench.on_source(&["FLUSH BINARY LOGS"]).await?;
     let file = bench.source_end().await?.position.file;
-    let there = format!("SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE low_watermark_file = '{file}'");
+    let there = format!(
+        "SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE low_watermark_file = '{file}'"
+    );
     wait::until("the place is stored", Duration::from_secs(40), || async {
         Ok((bench.number_on_target(&there).await? > 0).then_some(()))
     })
@@ -259,15 +284,18 @@ async fn rotated_and_stored(bench: &Bench) -> Result<String> {
     Ok(file)
 }
 
-/// Begins a run, and waits until its main stream has read an event. A stream that starts by GTID after a rotation skips
-/// the empty file with the rotate event, and so has no reason to store a position.
+/// Begins a run, and waits until its main stream has read an event. A stream that starts by GTID
+/// after a rotation skips the empty file with the rotate event, and so has no reason to store a
+/// position.
 async fn begin_streaming(bench: &Bench) -> Result<Run> {
     let run = bench.begin().await?;
     run.until("the main stream has read an event", |view| view.io_bytes > 0).await?;
     Ok(run)
 }
 
-async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(mut bench: Bench) -> Result<()> {
+async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(
+    mut bench: Bench,
+) -> Result<()> {
     bench.instance = "block-allow-list: b".to_owned();
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
     let run = bench.begin().await?;
@@ -283,9 +311,10 @@ async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(mut bench
     bench.settle_same(&run, &["app"]).await?;
     let n_written = "SELECT COALESCE(SUM(row_version), 0) FROM dm_meta.dm_applier_progress";
     let before = bench.number_on_target(n_written).await?;
-    // first all changes are filtered, then there are none; each time the owner ends as in a crash, without writing
-    // anything
-    let noise: Vec<String> = (0..300).map(|n| format!("INSERT INTO noise.n VALUES ({n})")).collect();
+    // first all changes are filtered, then there are none; each time the owner ends as in a crash,
+    // without writing anything
+    let noise: Vec<String> =
+        (0..300).map(|n| format!("INSERT INTO noise.n VALUES ({n})")).collect();
     bench.on_source(&noise.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let file = rotated_and_stored(&bench).await?;
     run.kill().await?;

@@ -14,8 +14,9 @@ async fn a_task_resumes_at_the_end_of_a_large_file(kind: ServerKind) -> Result<(
     bench.on_source(&table).await?;
     bench.on_target(&table).await?;
     let first = bench.source_end().await?.position;
-    let begin_at =
-        |offset: u64| format!("block-allow-list: b, meta: {{binlog-name: {}, binlog-pos: {offset}}}", first.file);
+    let begin_at = |offset: u64| {
+        format!("block-allow-list: b, meta: {{binlog-name: {}, binlog-pos: {offset}}}", first.file)
+    };
     (bench.gtid, bench.instance) = (false, begin_at(first.offset));
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
 
@@ -43,7 +44,10 @@ async fn a_task_resumes_at_the_end_of_a_large_file(kind: ServerKind) -> Result<(
 async fn sum_becomes(bench: &Bench, run: &Run, expected: u64) -> Result<()> {
     let end = bench.source_end().await?.position;
     wait::until("the end of the binlog", Duration::from_secs(900), || async {
-        let is_there = matches!(&run.view().unit_view, UnitView::Sync(it) if it.is_synced && it.source.position >= end);
+        let is_there = matches!(
+            &run.view().unit_view,
+            UnitView::Sync(it) if it.is_synced && it.source.position >= end
+        );
         Ok((is_there || run.ended.is_finished()).then_some(()))
     })
     .await?;

@@ -1,4 +1,5 @@
-//! Tables that have one target, one after the other. A task that is behind them does what a task without lag does.
+//! Tables that have one target, one after the other. A task that is behind them does what a task
+//! without lag does.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::TableName;
@@ -8,8 +9,11 @@ use dm_tests::contents;
 use crate::sync::{fixture::Bench, on_pairs};
 
 /// How the old table ends, and how the new one begins. `{s}` is the old one's schema.
-const ENDS: [&str; 3] =
-    ["DROP TABLE old", "DROP TABLE IF EXISTS old", "DROP DATABASE {s}; CREATE DATABASE {s}; USE {s}"];
+const ENDS: [&str; 3] = [
+    "DROP TABLE old",
+    "DROP TABLE IF EXISTS old",
+    "DROP DATABASE {s}; CREATE DATABASE {s}; USE {s}",
+];
 const BEGINNINGS: [&str; 3] =
     ["CREATE TABLE", "CREATE TABLE IF NOT EXISTS", "DROP TABLE IF EXISTS {new}; CREATE TABLE"];
 
@@ -37,26 +41,32 @@ impl Succession {
 
     /// Whether the first statement about `new` shows that it was not there before.
     fn is_plain(&self) -> bool {
-        self.beginning == BEGINNINGS[0] && (self.end != ENDS[2] || self.new.schema.ends_with("more"))
+        self.beginning == BEGINNINGS[0]
+            && (self.end != ENDS[2] || self.new.schema.ends_with("more"))
     }
 
     fn route(&self) -> String {
         let n = self.n;
-        format!("r{n}: {{schema-pattern: 's{n}x*', table-pattern: '*', target-schema: far, target-table: t{n}}}")
+        format!(
+            "r{n}: {{schema-pattern: 's{n}x*', table-pattern: '*', target-schema: far, \
+             target-table: t{n}}}"
+        )
     }
 
     fn before(&self) -> String {
         let s = format!("s{}x", self.n);
         format!(
-            "CREATE DATABASE {s}; CREATE DATABASE {s}more; CREATE TABLE {s}.old (v INT); INSERT INTO {s}.old VALUES (1)"
+            "CREATE DATABASE {s}; CREATE DATABASE {s}more; CREATE TABLE {s}.old (v INT); \
+             INSERT INTO {s}.old VALUES (1)"
         )
     }
 
     fn history(&self) -> String {
         let Self { n, end, beginning, new } = self;
         let text = format!(
-            "USE {{s}}; TRUNCATE old; ALTER TABLE old ADD w INT; INSERT INTO old VALUES (2, 2); {end}; \
-             {beginning} {new} (x INT); INSERT INTO {new} VALUES (3); TRUNCATE {new}; INSERT INTO {new} VALUES (4)"
+            "USE {{s}}; TRUNCATE old; ALTER TABLE old ADD w INT; INSERT INTO old VALUES (2, 2); \
+             {end}; {beginning} {new} (x INT); INSERT INTO {new} VALUES (3); TRUNCATE {new}; \
+             INSERT INTO {new} VALUES (4)"
         );
         text.replace("{s}", &format!("s{n}x")).replace("{new}", &new.to_string())
     }
@@ -82,7 +92,9 @@ async fn compare(bench: &Bench, all: &[Succession]) -> Result<()> {
     let mut to = bench.target.session().await?;
     for it in all {
         let target = TableName::new("far", format!("t{}", it.n));
-        let same = contents::same_table((&mut from, std::slice::from_ref(&it.new)), (&mut to, &target)).await;
+        let same =
+            contents::same_table((&mut from, std::slice::from_ref(&it.new)), (&mut to, &target))
+                .await;
         same.with_context(|| it.history())?;
     }
     Ok(())
@@ -93,7 +105,10 @@ async fn load(bench: &Bench, all: &[Succession]) -> Result<()> {
     bench.on_target(&["CREATE DATABASE IF NOT EXISTS far"]).await?;
     for Succession { n, .. } in all {
         bench
-            .on_target(&[&format!("CREATE TABLE far.t{n} (v INT)"), &format!("INSERT INTO far.t{n} VALUES (1)")])
+            .on_target(&[
+                &format!("CREATE TABLE far.t{n} (v INT)"),
+                &format!("INSERT INTO far.t{n} VALUES (1)"),
+            ])
             .await?;
     }
     Ok(())
@@ -106,7 +121,11 @@ async fn a_restarted_task_knows_which_tables_there_were(mut bench: Bench) -> Res
         let all = Succession::all(100 * way);
         bench.on_target(&["DROP DATABASE IF EXISTS dm_meta"]).await?;
         bench.mode = mode;
-        set_routes(&mut bench, &all, &format!("{more}\nblock-allow-list: {{b: {{do-dbs: ['~^s{}x']}}}}", digits(way)));
+        set_routes(
+            &mut bench,
+            &all,
+            &format!("{more}\nblock-allow-list: {{b: {{do-dbs: ['~^s{}x']}}}}", digits(way)),
+        );
         bench.instance += ", block-allow-list: b";
         play(&bench, &all, Succession::before).await?;
         if mode == "incremental" {
@@ -133,25 +152,41 @@ pub(crate) async fn meta(bench: &Bench) -> Result<String> {
     let end = bench.source_end().await?;
     let position = end.position;
     let gtid = end.gtid.map(|it| it.to_string()).unwrap_or_default();
-    Ok(format!(", meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}", position.file, position.offset))
+    Ok(format!(
+        ", meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}",
+        position.file, position.offset
+    ))
 }
 
-on_pairs!(a_restarted_task_knows_which_tables_there_were: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_restarted_task_knows_which_tables_there_were: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+);
 
 async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -> Result<()> {
-    let (plain, doubtful): (Vec<_>, Vec<_>) = Succession::all(0).into_iter().partition(Succession::is_plain);
+    let (plain, doubtful): (Vec<_>, Vec<_>) =
+        Succession::all(0).into_iter().partition(Succession::is_plain);
     let mut all = plain;
     let n_plain = all.len();
-    all.extend(doubtful.into_iter().filter(|it| it.end == ENDS[2] && !it.new.schema.ends_with("more")).take(1));
+    all.extend(
+        doubtful
+            .into_iter()
+            .filter(|it| it.end == ENDS[2] && !it.new.schema.ends_with("more"))
+            .take(1),
+    );
     all.extend(Succession::all(100).into_iter().filter(|it| it.beginning == BEGINNINGS[1]).take(1));
-    // These really share their targets, although the source does not have the second table any more.
+    // These really share their targets, although the source does not have the second table any
+    // more.
     let shared = Vec::from_iter(Succession::all(200).into_iter().take(3));
     let n_own = all.len();
     all.extend(shared);
     set_routes(&mut bench, &all, "");
     play(&bench, &all, Succession::before).await?;
     load(&bench, &all).await?;
-    script(&bench, "CREATE TABLE s200x.b (v INT); CREATE TABLE s201x.b (v INT); CREATE TABLE s202x.b (v INT)").await?;
+    script(
+        &bench,
+        "CREATE TABLE s200x.b (v INT); CREATE TABLE s201x.b (v INT); CREATE TABLE s202x.b (v INT)",
+    )
+    .await?;
     bench.instance += &meta(&bench).await?;
     let own = &all[..n_own];
     play(&bench, own, Succession::history).await?;
@@ -160,8 +195,9 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
     }
     script(
         &bench,
-        "TRUNCATE s200x.old; DROP TABLE s200x.b; TRUNCATE s201x.old; RENAME TABLE s201x.b TO s201x.c; \
-         TRUNCATE s202x.old; INSERT INTO s202x.b SELECT 0 FROM information_schema.collations; DROP TABLE IF EXISTS s202x.b",
+        "TRUNCATE s200x.old; DROP TABLE s200x.b; TRUNCATE s201x.old; \
+         RENAME TABLE s201x.b TO s201x.c; TRUNCATE s202x.old; INSERT INTO s202x.b SELECT 0 \
+         FROM information_schema.collations; DROP TABLE IF EXISTS s202x.b",
     )
     .await?;
 
@@ -171,12 +207,14 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
         for sql in ["TRUNCATE old", "ALTER TABLE old ADD w INT", "DROP TABLE old"] {
             let failure = bench.spawn_with(operators.clone()).await?.failure().await?;
             ensure!(
-                failure.report.code == 60038 && failure.report.message.contains(&it.new.to_string()),
+                failure.report.code == 60038
+                    && failure.report.message.contains(&it.new.to_string()),
                 "{failure:?}"
             );
             let id = operators.len() as u64 + 1;
             let position = failure.ddl_at.context("no position")?;
-            let kind = OperatorKind::Replace(vec![sql.replace(" old", &format!(" s{}x.old", it.n))]);
+            let kind =
+                OperatorKind::Replace(vec![sql.replace(" old", &format!(" s{}x.old", it.n))]);
             operators.push(Operator { id, kind, position });
         }
     }
@@ -185,7 +223,8 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
     run.drain().await?;
     compare(&bench, own).await?;
     for Succession { n, .. } in &all[n_own..] {
-        let sum = bench.number_on_target(&format!("SELECT COALESCE(SUM(v), 0) FROM far.t{n}")).await?;
+        let sum =
+            bench.number_on_target(&format!("SELECT COALESCE(SUM(v), 0) FROM far.t{n}")).await?;
         ensure!(sum == 1, "the merged table far.t{n} was emptied");
     }
     Ok(())
@@ -198,9 +237,14 @@ on_pairs!(a_task_from_the_past_finds_the_tables_in_the_binlog:
 
 /// Routes the tables `app.x_*` to `app.x`, for each of these names.
 async fn merge(bench: &mut Bench, names: &[&str], more: &str) -> Result<()> {
-    let route =
-        |it| format!("{it}: {{schema-pattern: app, table-pattern: '{it}_*', target-schema: app, target-table: {it}}}");
-    bench.sections = format!("{more}\nroutes: {{{}}}", Vec::from_iter(names.iter().map(route)).join(", "));
+    let route = |it| {
+        format!(
+            "{it}: {{schema-pattern: app, table-pattern: '{it}_*', target-schema: app, \
+             target-table: {it}}}"
+        )
+    };
+    bench.sections =
+        format!("{more}\nroutes: {{{}}}", Vec::from_iter(names.iter().map(route)).join(", "));
     bench.instance = format!("route-rules: [{}]", names.join(", "));
     bench.on_target(&["CREATE DATABASE app"]).await?;
     bench.on_source(&["CREATE DATABASE app"]).await
@@ -215,7 +259,10 @@ async fn replicate(bench: &Bench, operators: Vec<Operator>) -> Result<()> {
 async fn has_rows(bench: &Bench, expected: &[(&str, u64)]) -> Result<()> {
     let mut found = Vec::new();
     for (table, _) in expected {
-        found.push((*table, bench.number_on_target(&format!("SELECT COUNT(*) FROM app.{table}")).await?));
+        found.push((
+            *table,
+            bench.number_on_target(&format!("SELECT COUNT(*) FROM app.{table}")).await?,
+        ));
     }
     ensure!(found == expected, "{found:?} instead of {expected:?}");
     Ok(())
@@ -227,14 +274,17 @@ async fn shards_that_are_created_later_meet_at_the_lock(mut bench: Bench) -> Res
     script(
         &bench,
         "USE app; CREATE TABLE t_1 (id INT PRIMARY KEY); CREATE TABLE t_2 (id INT PRIMARY KEY); \
-         ALTER TABLE t_1 ADD v INT; ALTER TABLE t_2 ADD v INT; INSERT INTO t_1 VALUES (1, 1); INSERT INTO t_2 VALUES (2, 2)",
+         ALTER TABLE t_1 ADD v INT; ALTER TABLE t_2 ADD v INT; INSERT INTO t_1 VALUES (1, 1); \
+         INSERT INTO t_2 VALUES (2, 2)",
     )
     .await?;
     replicate(&bench, Vec::new()).await?;
     has_rows(&bench, &[("t WHERE v = id", 2)]).await
 }
 
-on_pairs!(shards_that_are_created_later_meet_at_the_lock: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    shards_that_are_created_later_meet_at_the_lock: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+);
 
 async fn a_shard_is_added_to_the_allow_list(mut bench: Bench) -> Result<()> {
     merge(&mut bench, &["t"], "").await?;
@@ -243,12 +293,16 @@ async fn a_shard_is_added_to_the_allow_list(mut bench: Bench) -> Result<()> {
     let sections = |tables| format!("block-allow-list: {{b: {{do-dbs: [app]{tables}}}}}{routes}");
     (bench.mode, bench.sections) = ("all", sections(only));
     bench.instance += ", block-allow-list: b";
-    script(&bench, "CREATE TABLE app.t_1 SELECT 1 AS v; CREATE TABLE app.t_2 SELECT 2 AS v").await?;
+    script(&bench, "CREATE TABLE app.t_1 SELECT 1 AS v; CREATE TABLE app.t_2 SELECT 2 AS v")
+        .await?;
     replicate(&bench, Vec::new()).await?;
     bench.sections = sections("");
     let run = bench.begin().await?;
     run.command(TableName::new("app", "t_2"), TableAction::Add).await?;
-    run.until("the copy is over", |view| view.detached.iter().all(|it| it.reason.contains("has failed"))).await?;
+    run.until("the copy is over", |view| {
+        view.detached.iter().all(|it| it.reason.contains("has failed"))
+    })
+    .await?;
     run.drain().await?;
     has_rows(&bench, &[("t", 2)]).await
 }
@@ -260,7 +314,8 @@ async fn a_table_is_copied_after_the_one_before_it_was_dropped(mut bench: Bench)
     bench.on_target(&["CREATE TABLE app.t (v INT)"]).await?;
     script(&bench, "CREATE TABLE app.t_1 (v INT)").await?;
     replicate(&bench, Vec::new()).await?;
-    script(&bench, "USE app; DROP TABLE t_1; CREATE TABLE t_2 (v INT); INSERT INTO t_2 VALUES (1)").await?;
+    script(&bench, "USE app; DROP TABLE t_1; CREATE TABLE t_2 (v INT); INSERT INTO t_2 VALUES (1)")
+        .await?;
     replicate(&bench, Vec::new()).await?;
     bench.on_target(&["INSERT INTO app.t VALUES (7)"]).await?;
     let run = bench.begin().await?;
@@ -270,7 +325,10 @@ async fn a_table_is_copied_after_the_one_before_it_was_dropped(mut bench: Bench)
     has_rows(&bench, &[("t", 1)]).await
 }
 
-on_pairs!(a_table_is_copied_after_the_one_before_it_was_dropped: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_table_is_copied_after_the_one_before_it_was_dropped: mariadb_to_mariadb
+        = (MariaDb, MariaDb, true)
+);
 
 async fn a_cascade_spares_a_shard_that_is_created_later(mut bench: Bench) -> Result<()> {
     merge(&mut bench, &["t"], "").await?;
@@ -278,15 +336,19 @@ async fn a_cascade_spares_a_shard_that_is_created_later(mut bench: Bench) -> Res
     script(
         &bench,
         "USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1); \
-         CREATE TABLE t_1 (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE); \
-         CREATE TABLE t_2 (id INT PRIMARY KEY, p INT); INSERT INTO t_2 VALUES (2, 1); DELETE FROM p",
+         CREATE TABLE t_1 (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) \
+         REFERENCES p (id) ON DELETE CASCADE); \
+         CREATE TABLE t_2 (id INT PRIMARY KEY, p INT); INSERT INTO t_2 VALUES (2, 1); \
+         DELETE FROM p",
     )
     .await?;
     replicate(&bench, Vec::new()).await?;
     has_rows(&bench, &[("t", 1)]).await
 }
 
-on_pairs!(a_cascade_spares_a_shard_that_is_created_later: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_cascade_spares_a_shard_that_is_created_later: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+);
 
 /// Its foreign keys are looked up at the first DELETE.
 async fn a_later_child_shares_nothing(mut bench: Bench) -> Result<()> {
@@ -294,8 +356,9 @@ async fn a_later_child_shares_nothing(mut bench: Bench) -> Result<()> {
     bench.instance += &meta(&bench).await?;
     let child = "(id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE)";
     let history = format!(
-        "USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2); CREATE TABLE t_1 {child}; \
-         INSERT INTO t_1 VALUES (1, 1), (2, 2); DELETE FROM p WHERE id = 1; DROP TABLE t_1; CREATE TABLE t_2 {child}"
+        "USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2); \
+         CREATE TABLE t_1 {child}; INSERT INTO t_1 VALUES (1, 1), (2, 2); \
+         DELETE FROM p WHERE id = 1; DROP TABLE t_1; CREATE TABLE t_2 {child}"
     );
     script(&bench, &history).await?;
     replicate(&bench, Vec::new()).await?;
@@ -310,20 +373,29 @@ async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result
     merge(&mut bench, &names, "online-ddl: true\nblock-allow-list: {b: {do-dbs: [app]}}").await?;
     (bench.mode, bench.instance) = ("all", format!("{}, block-allow-list: b", bench.instance));
     for (name, n) in names.iter().flat_map(|name| [(name, 1), (name, 2)]) {
-        bench.on_source(&[&format!("CREATE TABLE app.{name}_{n} (id INT PRIMARY KEY) SELECT {n} AS id")]).await?;
+        bench
+            .on_source(&[&format!(
+                "CREATE TABLE app.{name}_{n} (id INT PRIMARY KEY) SELECT {n} AS id"
+            )])
+            .await?;
     }
     script(&bench, "CREATE DATABASE stage; CREATE TABLE stage.new SELECT 2 AS id").await?;
     replicate(&bench, Vec::new()).await?;
     script(
         &bench,
-        "USE app; CREATE TABLE _online_2_gho (id INT PRIMARY KEY, v INT); RENAME TABLE online_2 TO _online_2_del, _online_2_gho TO online_2; \
+        "USE app; CREATE TABLE _online_2_gho (id INT PRIMARY KEY, v INT); \
+         RENAME TABLE online_2 TO _online_2_del, _online_2_gho TO online_2; \
          RENAME TABLE staged_2 TO stage.old, stage.new TO staged_2; ALTER TABLE old_2 COMMENT 'x'",
     )
     .await?;
     let mut operators = Vec::new();
     for id in 1..=3 {
         let failure = bench.spawn_with(operators.clone()).await?.failure().await?;
-        operators.push(Operator { id, kind: OperatorKind::Skip, position: failure.ddl_at.context("no position")? });
+        operators.push(Operator {
+            id,
+            kind: OperatorKind::Skip,
+            position: failure.ddl_at.context("no position")?,
+        });
     }
     replicate(&bench, operators).await?;
     script(&bench, "TRUNCATE app.online_1; TRUNCATE app.staged_1").await?;
@@ -333,7 +405,9 @@ async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result
     has_rows(&bench, &names.map(|name| (name, 2))).await
 }
 
-on_pairs!(a_shard_without_a_definition_keeps_its_rows: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_shard_without_a_definition_keeps_its_rows: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+);
 
 async fn a_renamed_child_stays_with_its_parent(mut bench: Bench) -> Result<()> {
     merge(&mut bench, &["t"], "").await?;
@@ -347,8 +421,9 @@ async fn a_renamed_child_stays_with_its_parent(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     run.command(TableName::new("app", "p"), TableAction::Suspend).await?;
     run.until("the parent is detached", |view| !view.detached.is_empty()).await?;
-    let detached =
-        Vec::from_iter(run.view().sync().iter().flat_map(|view| &view.detached).map(|it| it.table.table.clone()));
+    let detached = Vec::from_iter(
+        run.view().sync().iter().flat_map(|view| &view.detached).map(|it| it.table.table.clone()),
+    );
     ensure!(detached == ["d", "p"], "{detached:?}");
     run.drain().await
 }
@@ -359,9 +434,11 @@ on_pairs!(a_renamed_child_stays_with_its_parent: mariadb_to_mariadb = (MariaDb, 
 async fn gtids_are_enough_to_find_the_tables(mut bench: Bench) -> Result<()> {
     merge(&mut bench, &["t"], "").await?;
     let routes = bench.instance.clone();
-    let history =
-        "USE app; CREATE TABLE t_1 (v INT); INSERT INTO t_1 VALUES (1); DROP TABLE t_1; CREATE TABLE t_2 (v INT)";
-    for (position, is_behind) in [("", false), ("", true), ("binlog-name: other.000900, binlog-pos: 4, ", true)] {
+    let history = "USE app; CREATE TABLE t_1 (v INT); INSERT INTO t_1 VALUES (1); DROP TABLE t_1; \
+                   CREATE TABLE t_2 (v INT)";
+    for (position, is_behind) in
+        [("", false), ("", true), ("binlog-name: other.000900, binlog-pos: 4, ", true)]
+    {
         bench.on_target(&["DROP DATABASE IF EXISTS dm_meta", "DROP TABLE IF EXISTS app.t"]).await?;
         script(&bench, "DROP TABLE IF EXISTS app.t_2").await?;
         let gtid = bench.source_end().await?.gtid.context("no GTIDs")?;
@@ -369,9 +446,13 @@ async fn gtids_are_enough_to_find_the_tables(mut bench: Bench) -> Result<()> {
         let run = if is_behind { None } else { Some(bench.begin().await?) };
         script(&bench, history).await?;
         let run = if let Some(run) = run { run } else { bench.begin().await? };
-        let sql =
-            "SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table = 't_2' AND from_sequence_number = 0";
-        ensure!(bench.number_on_target(sql).await? == 0, "t_2 counts from the start on: {}", bench.instance);
+        let sql = "SELECT COUNT(*) FROM dm_meta.dm_table_structure \
+                   WHERE src_table = 't_2' AND from_sequence_number = 0";
+        ensure!(
+            bench.number_on_target(sql).await? == 0,
+            "t_2 counts from the start on: {}",
+            bench.instance
+        );
         bench.settle(&run).await?;
         run.drain().await?;
         has_rows(&bench, &[("t", 0)]).await?;

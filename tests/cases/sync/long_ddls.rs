@@ -1,4 +1,5 @@
-//! Tables that leave their stream by themselves while a DDL is blocked in the target, and return afterwards.
+//! Tables that leave their stream by themselves while a DDL is blocked in the target, and return
+//! afterwards.
 
 use std::time::Duration;
 
@@ -27,20 +28,30 @@ use crate::sync::{
 
 async fn script(bench: &Bench, script: &str) -> Result<()> {
     bench
-        .on_source(&format!("CREATE DATABASE IF NOT EXISTS app; USE app; {script}").split("; ").collect::<Vec<_>>())
+        .on_source(
+            &format!("CREATE DATABASE IF NOT EXISTS app; USE app; {script}")
+                .split("; ")
+                .collect::<Vec<_>>(),
+        )
         .await
 }
 
 async fn until_rows(target: &Server, table: &str, wanted: u64) -> Result<()> {
     let sql = format!("SELECT COUNT(*) FROM {table}");
-    wait::until(&sql, LIMIT, || async { Ok((target.number(&sql).await.ok() == Some(wanted)).then_some(())) }).await
+    wait::until(&sql, LIMIT, || async {
+        Ok((target.number(&sql).await.ok() == Some(wanted)).then_some(()))
+    })
+    .await
 }
 
 /// Exactly these tables are detached, and the status shows the DDL for which they wait.
 async fn until_waiting(run: &Run, tables: &[&str], statement: &str) -> Result<()> {
     run.until(&format!("{tables:?} wait for their DDL"), |view| {
         view.detached.iter().map(|it| it.table.table.as_str()).eq(tables.iter().copied())
-            && view.detached.iter().all(|it| it.state == DetachedState::WaitingForDdl && it.command.is_empty())
+            && view
+                .detached
+                .iter()
+                .all(|it| it.state == DetachedState::WaitingForDdl && it.command.is_empty())
             && view.detached.iter().any(|it| it.reason.contains(statement))
     })
     .await
@@ -57,8 +68,9 @@ async fn rows_that_fill_the_memory_wait_alone(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     script(
         &bench,
-        "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT); CREATE TABLE x (n INT); \
-         CREATE TABLE child (id INT, FOREIGN KEY (id) REFERENCES a (id) ON DELETE CASCADE)",
+        "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT); \
+         CREATE TABLE x (n INT); CREATE TABLE child (id INT, FOREIGN KEY (id) \
+         REFERENCES a (id) ON DELETE CASCADE)",
     )
     .await?;
     bench.settle(&run).await?;
@@ -67,17 +79,22 @@ async fn rows_that_fill_the_memory_wait_alone(bench: Bench) -> Result<()> {
     script(&bench, "ALTER TABLE a ADD UNIQUE (v)").await?;
     let insert = |id| {
         format!(
-            "BEGIN; INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20)); INSERT INTO other VALUES ({id}); COMMIT"
+            "BEGIN; INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20)); \
+             INSERT INTO other VALUES ({id}); COMMIT"
         )
     };
     script(&bench, &(1..=50).map(insert).collect::<Vec<_>>().join("; ")).await?;
     until_rows(&bench.target, "app.other", 50).await?;
     until_waiting(&run, &["a", "child"], "(ALTER TABLE a ADD UNIQUE (v))").await?;
-    run.until("the DDL is shown", |view| view.running_ddls.iter().any(|it| it.contains("metadata lock"))).await?;
+    run.until("the DDL is shown", |view| {
+        view.running_ddls.iter().any(|it| it.contains("metadata lock"))
+    })
+    .await?;
     script(
         &bench,
-        "INSERT INTO child VALUES (1), (50); DELETE FROM a WHERE id > 1; UPDATE a SET big = ''; INSERT INTO x VALUES (1); \
-         RENAME TABLE a TO b, x TO a; INSERT INTO a VALUES (2); INSERT INTO other VALUES (51)",
+        "INSERT INTO child VALUES (1), (50); DELETE FROM a WHERE id > 1; UPDATE a SET big = ''; \
+         INSERT INTO x VALUES (1); RENAME TABLE a TO b, x TO a; INSERT INTO a VALUES (2); \
+         INSERT INTO other VALUES (51)",
     )
     .await?;
     until_rows(&bench.target, "app.other", 51).await?;
@@ -96,15 +113,27 @@ on_pairs!(rows_that_fill_the_memory_wait_alone:
 async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 1".to_owned();
     let run = bench.begin().await?;
-    script(&bench, &["a", "b", "c", "other"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
+    script(
+        &bench,
+        &["a", "b", "c", "other"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; "),
+    )
+    .await?;
     bench.settle(&run).await?;
     bench.on_target(&["INSERT INTO app.b VALUES (0), (0)"]).await?;
     let mut a = reader(&bench, "app.a").await?;
     let mut b = reader(&bench, "app.b").await?;
     let mut c = reader(&bench, "app.c").await?;
     let n_before = n_alters(&bench.target).await?;
-    script(&bench, "ALTER TABLE a ADD w INT; ALTER TABLE b ADD UNIQUE (v); ALTER TABLE c ENGINE = InnoDB").await?;
-    script(&bench, &["a", "b", "c", "other"].map(|it| format!("INSERT INTO {it} (v) VALUES (1)")).join("; ")).await?;
+    script(
+        &bench,
+        "ALTER TABLE a ADD w INT; ALTER TABLE b ADD UNIQUE (v); ALTER TABLE c ENGINE = InnoDB",
+    )
+    .await?;
+    script(
+        &bench,
+        &["a", "b", "c", "other"].map(|it| format!("INSERT INTO {it} (v) VALUES (1)")).join("; "),
+    )
+    .await?;
     until_rows(&bench.target, "app.other", 1).await?;
 
     // Only their answers tell that the first has run, and that the second is refused.
@@ -113,7 +142,10 @@ async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()
     until_rows(&bench.target, "app.c", 1).await?;
     b.query_drop("ROLLBACK").await?;
     let report = run.failure().await?.report;
-    ensure!(report.raw_cause.contains("1062") && report.workaround.contains("GROUP BY"), "{report:?}");
+    ensure!(
+        report.raw_cause.contains("1062") && report.workaround.contains("GROUP BY"),
+        "{report:?}"
+    );
     ensure!(n_alters(&bench.target).await? == n_before + 3, "a DDL was begun again");
 
     bench.on_target(&["DELETE FROM app.b"]).await?;
@@ -133,22 +165,26 @@ on_pairs!(each_table_returns_when_its_own_ddl_ends:
 
 async fn ddls_of_other_tables_pass_a_blocked_one(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
-    script(&bench, &["a", "b", "c"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
+    script(&bench, &["a", "b", "c"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; "))
+        .await?;
     bench.settle(&run).await?;
     let mut reader = reader(&bench, "app.a").await?;
     script(
         &bench,
-        "ALTER TABLE a ADD w INT; DROP TABLE a; DROP TABLE b; CREATE DATABASE more; CREATE TABLE more.t LIKE c",
+        "ALTER TABLE a ADD w INT; DROP TABLE a; DROP TABLE b; CREATE DATABASE more; \
+         CREATE TABLE more.t LIKE c",
     )
     .await?;
     script(
         &bench,
-        "RENAME TABLE c TO b; ALTER TABLE b ADD w INT; INSERT INTO b VALUES (1, 2); INSERT INTO more.t VALUES (1)",
+        "RENAME TABLE c TO b; ALTER TABLE b ADD w INT; INSERT INTO b VALUES (1, 2); \
+         INSERT INTO more.t VALUES (1)",
     )
     .await?;
     until_rows(&bench.target, "app.b WHERE w = 2", 1).await?;
     until_rows(&bench.target, "more.t", 1).await?;
-    run.until("no table has left", |view| view.detached.is_empty() && view.running_ddls.len() == 1).await?;
+    run.until("no table has left", |view| view.detached.is_empty() && view.running_ddls.len() == 1)
+        .await?;
     run.abort().await;
     let run = bench.begin().await?;
     script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (3)").await?;
@@ -163,8 +199,9 @@ on_pairs!(ddls_of_other_tables_pass_a_blocked_one:
 );
 
 async fn a_routed_table_is_created_beside_a_blocked_ddl(mut bench: Bench) -> Result<()> {
-    bench.sections =
-        "routes: {r: {schema-pattern: app, table-pattern: new, target-schema: more, target-table: new}}".to_owned();
+    bench.sections = "routes: {r: {schema-pattern: app, table-pattern: new, target-schema: more, \
+                      target-table: new}}"
+        .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
     let run = bench.begin().await?;
     script(&bench, "CREATE DATABASE more; CREATE TABLE more.a (v INT)").await?;
@@ -200,7 +237,8 @@ async fn ddls_that_need_a_waiting_table_wait_with_it(mut bench: Bench) -> Result
         "ALTER TABLE a DROP FOREIGN KEY f".to_owned(),
         format!("CREATE TABLE c (id INT, {})", key("f", "q")),
         format!("RENAME TABLE p TO old; {}; ALTER TABLE b ADD {}", create("p"), key("g", "p")),
-        "INSERT INTO q VALUES (1); INSERT INTO c VALUES (1); INSERT INTO other VALUES (2)".to_owned(),
+        "INSERT INTO q VALUES (1); INSERT INTO c VALUES (1); INSERT INTO other VALUES (2)"
+            .to_owned(),
     ];
     script(&bench, &steps.join("; ")).await?;
     until_rows(&bench.target, "app.other", 2).await?;
@@ -221,20 +259,32 @@ on_pairs!(ddls_that_need_a_waiting_table_wait_with_it:
 /// With one applier, a DROP DATABASE that waited in the target would stop all tables, too.
 async fn a_dropped_schema_waits_alone_with_its_tables(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 1".to_owned();
-    bench.sections =
-        "routes: {r: {schema-pattern: app, table-pattern: out, target-schema: far, target-table: out}}".to_owned();
+    bench.sections = "routes: {r: {schema-pattern: app, table-pattern: out, target-schema: far, \
+                      target-table: out}}"
+        .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
     let run = bench.begin().await?;
-    script(&bench, &["a", "b", "`out`"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
-    script(&bench, "INSERT INTO `out` VALUES (1); CREATE DATABASE more; CREATE TABLE more.t (v INT)").await?;
+    script(&bench, &["a", "b", "`out`"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; "))
+        .await?;
+    script(
+        &bench,
+        "INSERT INTO `out` VALUES (1); CREATE DATABASE more; CREATE TABLE more.t (v INT)",
+    )
+    .await?;
     bench.settle(&run).await?;
     let mut reader = reader(&bench, "app.a").await?;
     let n_before = n_alters(&bench.target).await?;
-    script(&bench, "ALTER TABLE a ADD w INT; INSERT INTO a VALUES (1, 2); RENAME TABLE a TO more.saved").await?;
-    script(&bench, "INSERT INTO b VALUES (3); DROP DATABASE app; INSERT INTO more.t VALUES (1)").await?;
+    script(
+        &bench,
+        "ALTER TABLE a ADD w INT; INSERT INTO a VALUES (1, 2); RENAME TABLE a TO more.saved",
+    )
+    .await?;
+    script(&bench, "INSERT INTO b VALUES (3); DROP DATABASE app; INSERT INTO more.t VALUES (1)")
+        .await?;
     until_rows(&bench.target, "more.t", 1).await?;
     let fill = |table, n| format!("CREATE TABLE {table} (n INT); INSERT INTO {table} VALUES ({n})");
-    script(&bench, &[fill("a", 4), fill("gone", 5), "DROP DATABASE app".to_owned()].join("; ")).await?;
+    script(&bench, &[fill("a", 4), fill("gone", 5), "DROP DATABASE app".to_owned()].join("; "))
+        .await?;
     run.abort().await;
     script(&bench, &[fill("b", 6), fill("`out`", 7), fill("new", 8)].join("; ")).await?;
     let run = bench.begin().await?;
@@ -260,17 +310,26 @@ on_pairs!(a_dropped_schema_waits_alone_with_its_tables:
 async fn a_new_table_does_not_find_the_rows_of_a_dropped_one(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 1".to_owned();
     bench.sections =
-        "routes: {r: {schema-pattern: '*', table-pattern: 'out*', target-schema: far, target-table: t}}".to_owned();
+        "routes: {r: {schema-pattern: '*', table-pattern: 'out*', target-schema: far, \
+         target-table: t}}"
+            .to_owned();
     bench.instance = "route-rules: [r]".to_owned();
     let run = bench.begin().await?;
     script(&bench, "CREATE DATABASE more; CREATE TABLE more.t (v INT)").await?;
     let drops = ["DROP DATABASE app", "DROP DATABASE app", "DROP DATABASE app", "DROP TABLE out1"];
-    for (n, (drop, new)) in (1..).zip(drops.into_iter().zip(["app.out2", "more.out2", "app.out2", "app.out2"])) {
+    for (n, (drop, new)) in
+        (1..).zip(drops.into_iter().zip(["app.out2", "more.out2", "app.out2", "app.out2"]))
+    {
         script(&bench, "CREATE TABLE out1 (v INT); INSERT INTO out1 VALUES (1), (2)").await?;
         bench.settle(&run).await?;
         let mut reader = reader(&bench, "far.t").await?;
-        script(&bench, &format!("ALTER TABLE out1 ADD w INT; INSERT INTO more.t VALUES (1); {drop}")).await?;
-        script(&bench, &format!("CREATE TABLE {new} (v INT); INSERT INTO {new} VALUES (3)")).await?;
+        script(
+            &bench,
+            &format!("ALTER TABLE out1 ADD w INT; INSERT INTO more.t VALUES (1); {drop}"),
+        )
+        .await?;
+        script(&bench, &format!("CREATE TABLE {new} (v INT); INSERT INTO {new} VALUES (3)"))
+            .await?;
         script(&bench, "INSERT INTO more.t VALUES (2)").await?;
         until_rows(&bench.target, "more.t", 2 * n).await?;
         reader.query_drop("ROLLBACK").await?;
@@ -282,23 +341,39 @@ async fn a_new_table_does_not_find_the_rows_of_a_dropped_one(mut bench: Bench) -
     run.drain().await
 }
 
-on_pairs!(a_new_table_does_not_find_the_rows_of_a_dropped_one: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_new_table_does_not_find_the_rows_of_a_dropped_one: mariadb_to_mariadb
+        = (MariaDb, MariaDb, true)
+);
 
-/// MariaDB lets the ALTER DATABASE wait for the blocked DDL, and it occupies the only applier. MySQL must not get it
-/// yet, because it would lock the whole schema.
+/// MariaDB lets the ALTER DATABASE wait for the blocked DDL, and it occupies the only applier.
+/// MySQL must not get it yet, because it would lock the whole schema.
 async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 1".to_owned();
     let run = bench.begin().await?;
-    script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4; CREATE TABLE a (v INT); CREATE TABLE b (v INT)").await?;
+    script(
+        &bench,
+        "ALTER DATABASE app CHARACTER SET utf8mb4; CREATE TABLE a (v INT); CREATE TABLE b (v INT)",
+    )
+    .await?;
     bench.settle(&run).await?;
     let mut reader = reader(&bench, "app.a").await?;
-    script(&bench, "ALTER TABLE a ADD w INT; ALTER DATABASE app CHARACTER SET latin1; INSERT INTO b VALUES (1)")
-        .await?;
-    script(&bench, "CREATE TABLE new (v TEXT); INSERT INTO new VALUES ('x'); INSERT INTO b VALUES (2)").await?;
+    script(
+        &bench,
+        "ALTER TABLE a ADD w INT; ALTER DATABASE app CHARACTER SET latin1; \
+         INSERT INTO b VALUES (1)",
+    )
+    .await?;
+    script(
+        &bench,
+        "CREATE TABLE new (v TEXT); INSERT INTO new VALUES ('x'); INSERT INTO b VALUES (2)",
+    )
+    .await?;
     until_waiting(&run, &["", "a", "new"], "ADD w INT").await?;
     run.abort().await;
     let run = bench.begin().await?;
-    let waits = |it: &DetachedTable| it.table.table == "a" && it.state == DetachedState::WaitingForDdl;
+    let waits =
+        |it: &DetachedTable| it.table.table == "a" && it.state == DetachedState::WaitingForDdl;
     run.until("`a` waits again", |view| view.detached.iter().any(waits)).await?;
     script(&bench, "INSERT INTO b VALUES (3)").await?;
     timeout(LIMIT, until_rows(&bench.target, "app.b", 3)).await??;
@@ -306,7 +381,8 @@ async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {
     bench.settle_same(&run, &["app"]).await?;
     // The main stream knows the charset that the catch-up stream has set.
     script(&bench, "CREATE TABLE late (v TEXT)").await?;
-    let columns = "information_schema.columns WHERE table_schema = 'app' AND character_set_name = 'latin1'";
+    let columns =
+        "information_schema.columns WHERE table_schema = 'app' AND character_set_name = 'latin1'";
     until_rows(&bench.target, columns, 2).await?;
     run.drain().await
 }
@@ -319,13 +395,18 @@ on_pairs!(a_schema_waits_alone_for_its_own_ddl:
 /// A table that waits for its DDL is behind in the same way.
 async fn a_table_that_is_behind_gets_the_charset_that_its_schema_had(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
-    script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4; CREATE TABLE a (v VARCHAR(9)) CHARSET ascii").await?;
+    script(
+        &bench,
+        "ALTER DATABASE app CHARACTER SET utf8mb4; CREATE TABLE a (v VARCHAR(9)) CHARSET ascii",
+    )
+    .await?;
     bench.settle(&run).await?;
     crate::sync::suspended::command(&run, "a", TableAction::Suspend).await?;
     script(
         &bench,
         "ALTER TABLE a CONVERT TO CHARACTER SET DEFAULT; INSERT INTO a VALUES (_utf8mb4 X'C3A4'); \
-         ALTER DATABASE app CHARACTER SET latin1; CREATE TABLE other (id INT); INSERT INTO other VALUES (1)",
+         ALTER DATABASE app CHARACTER SET latin1; CREATE TABLE other (id INT); \
+         INSERT INTO other VALUES (1)",
     )
     .await?;
     until_rows(&bench.target, "app.other", 1).await?;
@@ -352,7 +433,12 @@ async fn the_ddl_of_a_merged_table_passes_three_blocked_ones() -> Result<()> {
     group.on((0, 0), &["orders", "log", "x"].map(alter).join("; ")).await?;
     group.runs[0].until("three are blocked", |view| view.running_ddls.len() == 3).await?;
     group.on((0, 0), &alter("y")).await?;
-    until_rows(&group.target, "information_schema.columns WHERE table_name = 'y' AND column_name = 'c'", 1).await?;
+    until_rows(
+        &group.target,
+        "information_schema.columns WHERE table_name = 'y' AND column_name = 'c'",
+        1,
+    )
+    .await?;
     group.fail_over(0).await?;
     reader.query_drop("ROLLBACK").await?;
     for shard in group.shards().into_iter().skip(1) {
@@ -362,7 +448,8 @@ async fn the_ddl_of_a_merged_table_passes_three_blocked_ones() -> Result<()> {
     group.finish().await
 }
 
-/// The blocked ALTER makes the server hold back the rows of all shards, also those of the other source.
+/// The blocked ALTER makes the server hold back the rows of all shards, also those of the other
+/// source.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shards_wait_alone_for_the_ddl_of_their_target() -> Result<()> {
     let mut group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;
@@ -370,7 +457,9 @@ async fn shards_wait_alone_for_the_ddl_of_their_target() -> Result<()> {
     reader.query_drop("BEGIN; SELECT * FROM app.orders").await?;
     group.on((0, 0), "ALTER TABLE orders_# ADD c INT").await?;
     group.runs[0]
-        .until("it is blocked", |view| view.running_ddls.iter().any(|it| it.contains("metadata lock")))
+        .until("it is blocked", |view| {
+            view.running_ddls.iter().any(|it| it.contains("metadata lock"))
+        })
         .await?;
     group.write().await?;
     until_rows(&group.target, "app.log", 8).await?;
@@ -389,14 +478,16 @@ async fn shards_wait_alone_for_the_ddl_of_their_target() -> Result<()> {
 /// `app.t_*` are shards of `app.t`, which marks their rows.
 async fn with_shards(bench: &mut Bench) -> Result<()> {
     bench.instance = "route-rules: [r]".to_owned();
-    bench.sections =
-        "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, table-pattern: 't_*', target-schema: app, \
-        target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
-            .to_owned();
+    bench.sections = "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, \
+                      table-pattern: 't_*', target-schema: app, target-table: t, \
+                      extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
+        .to_owned();
     let schema = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
     let shard = |name| format!("CREATE TABLE app.{name} (id INT PRIMARY KEY, v INT)");
     bench.on_source(&[schema, &shard("t_a"), &shard("t_b")]).await?;
-    bench.on_target(&[schema, "CREATE TABLE app.t (id INT PRIMARY KEY, v INT, shard CHAR(1))"]).await
+    bench
+        .on_target(&[schema, "CREATE TABLE app.t (id INT PRIMARY KEY, v INT, shard CHAR(1))"])
+        .await
 }
 
 /// A connection whose transaction has locked these rows.
@@ -408,8 +499,12 @@ async fn locker(bench: &Bench, rows: &str) -> Result<Conn> {
 
 /// Names the try of the one step that runs.
 async fn step_id(bench: &Bench) -> Result<String> {
-    let sql = "SELECT uuid FROM dm_meta.dm_ddl_intent WHERE state = 'sent' AND stmt LIKE '%; COMMIT'";
-    wait::until(sql, LIMIT, || async { Ok(bench.target.root().await?.query_first::<String, _>(sql).await?) }).await
+    let sql =
+        "SELECT uuid FROM dm_meta.dm_ddl_intent WHERE state = 'sent' AND stmt LIKE '%; COMMIT'";
+    wait::until(sql, LIMIT, || async {
+        Ok(bench.target.root().await?.query_first::<String, _>(sql).await?)
+    })
+    .await
 }
 
 /// The DELETE also keeps out a row of the other shard, which takes over one of its keys.
@@ -418,13 +513,15 @@ async fn a_blocked_truncate_of_a_shard_stops_only_its_table(mut bench: Bench) ->
     let run = bench.begin().await?;
     script(
         &bench,
-        "CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO t_a VALUES (1, 0), (2, 0); INSERT INTO t_b VALUES (3, 0)",
+        "CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO t_a VALUES (1, 0), (2, 0); \
+         INSERT INTO t_b VALUES (3, 0)",
     )
     .await?;
     bench.settle(&run).await?;
     let mut locker = locker(&bench, "app.t WHERE id = 2").await?;
     script(&bench, "TRUNCATE t_a; INSERT INTO t_b VALUES (2, 1)").await?;
-    script(&bench, "BEGIN; INSERT INTO t_a VALUES (1, 1); INSERT INTO other VALUES (1); COMMIT").await?;
+    script(&bench, "BEGIN; INSERT INTO t_a VALUES (1, 1); INSERT INTO other VALUES (1); COMMIT")
+        .await?;
     let first = step_id(&bench).await?;
     // It needs the transaction before it, so the shard has to leave.
     script(&bench, "UPDATE other SET id = 0").await?;
@@ -432,18 +529,28 @@ async fn a_blocked_truncate_of_a_shard_stops_only_its_table(mut bench: Bench) ->
     script(&bench, "INSERT INTO other VALUES (2)").await?;
     until_rows(&bench.target, "app.other", 2).await?;
     let kill = format!("`KILL {}`", locker.id());
-    run.until(&kill, |view| view.running_ddls.iter().any(|it| it.contains("row lock") && it.contains(&kill))).await?;
+    run.until(&kill, |view| {
+        view.running_ddls.iter().any(|it| it.contains("row lock") && it.contains(&kill))
+    })
+    .await?;
     ensure!(step_id(&bench).await? == first, "the step was begun again");
 
     run.abort().await;
     let run = bench.begin().await?;
     script(&bench, "INSERT INTO other VALUES (3)").await?;
     until_rows(&bench.target, "app.other", 3).await?;
-    run.until("the step is shown", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+    run.until("the step is shown", |view| {
+        view.running_ddls.iter().any(|it| it.contains("row lock"))
+    })
+    .await?;
     locker.query_drop("ROLLBACK").await?;
     bench.settle(&run).await?;
-    let rows: Vec<String> =
-        bench.target.root().await?.query("SELECT CONCAT(id, shard, v) FROM app.t ORDER BY id").await?;
+    let rows: Vec<String> = bench
+        .target
+        .root()
+        .await?
+        .query("SELECT CONCAT(id, shard, v) FROM app.t ORDER BY id")
+        .await?;
     ensure!(rows == ["1a1", "2b1", "3b0"], "{rows:?}");
     run.drain().await
 }
@@ -462,7 +569,8 @@ enum WorkaroundKind {
     Copy,
 }
 
-/// A port that leads to the server. The server does not hear that a client has gone, as if that were frozen.
+/// A port that leads to the server. The server does not hear that a client has gone, as if that
+/// were frozen.
 async fn port_without_goodbye(server: &Server) -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = server.port();
@@ -477,7 +585,9 @@ async fn port_without_goodbye(server: &Server) -> Result<u16> {
                 let (mut from_server, mut to_server) = server.split();
                 tokio::select! {
                     _ = io::copy(&mut from_server, &mut to_client) => {}
-                    _ = io::copy(&mut from_client, &mut to_server) => drop(io::copy(&mut from_server, &mut io::sink()).await),
+                    _ = io::copy(&mut from_client, &mut to_server) => {
+                        drop(io::copy(&mut from_server, &mut io::sink()).await)
+                    }
                 }
             });
         }
@@ -485,16 +595,20 @@ async fn port_without_goodbye(server: &Server) -> Result<u16> {
     Ok(own)
 }
 
-/// The DELETE waits at a row. If it went on afterwards, it would take the later rows of its shard along.
+/// The DELETE waits at a row. If it went on afterwards, it would take the later rows of its shard
+/// along.
 async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Result<()> {
     with_shards(&mut bench).await?;
     let instance = bench.instance.clone();
     let sections = bench.sections.clone();
     bench.target_port = Some(port_without_goodbye(&bench.target).await?);
     let mut lost = Vec::new();
-    for (n, way) in
-        (1..).zip([WorkaroundKind::Skip, WorkaroundKind::Filter, WorkaroundKind::Copy, WorkaroundKind::StartTime])
-    {
+    for (n, way) in (1..).zip([
+        WorkaroundKind::Skip,
+        WorkaroundKind::Filter,
+        WorkaroundKind::Copy,
+        WorkaroundKind::StartTime,
+    ]) {
         let locked = 10 * n;
         let later = 1000 + n;
         (bench.instance, bench.sections) = (instance.clone(), sections.clone());
@@ -504,19 +618,28 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
         let mut locker = locker(&bench, &format!("app.t WHERE id = {locked}")).await?;
         let position = bench.source_end().await?.position;
         bench.on_source(&["TRUNCATE app.t_a"]).await?;
-        run.until("the step is blocked", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+        run.until("the step is blocked", |view| {
+            view.running_ddls.iter().any(|it| it.contains("row lock"))
+        })
+        .await?;
         let mut operators = Vec::new();
         match way {
-            WorkaroundKind::Skip => operators.push(Operator { id: 1, kind: OperatorKind::Skip, position }),
+            WorkaroundKind::Skip => {
+                operators.push(Operator { id: 1, kind: OperatorKind::Skip, position })
+            }
             WorkaroundKind::Filter => {
                 bench.instance += ", filter-rules: [f]";
-                bench.sections += "\nfilters: {f: {schema-pattern: app, events: [truncate table], action: Ignore}}";
+                bench.sections += "\nfilters: {f: {schema-pattern: app, events: [truncate table], \
+                                   action: Ignore}}";
             }
             WorkaroundKind::StartTime => {
                 tokio::time::sleep(Duration::from_millis(1100)).await;
-                bench.start_time = bench.source.root().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?;
+                bench.start_time =
+                    bench.source.root().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?;
             }
-            WorkaroundKind::Copy => crate::sync::suspended::command(&run, "t_a", TableAction::Copy).await?,
+            WorkaroundKind::Copy => {
+                crate::sync::suspended::command(&run, "t_a", TableAction::Copy).await?
+            }
         }
         script(&bench, &format!("INSERT INTO t_a VALUES ({later}, 0)")).await?;
         let row = format!("app.t WHERE id = {later}");
@@ -526,9 +649,11 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
             until_rows(&bench.target, &row, 1).await.with_context(|| format!("{way:?}"))?;
         }
         locker.query_drop("ROLLBACK").await?;
-        until_rows(&bench.target, "information_schema.processlist WHERE info LIKE '/* dm:%'", 0).await?;
+        until_rows(&bench.target, "information_schema.processlist WHERE info LIKE '/* dm:%'", 0)
+            .await?;
         bench.settle(&run).await?;
-        let n_rows = bench.number_on_target(&format!("SELECT COUNT(*) FROM {row} FOR UPDATE")).await?;
+        let n_rows =
+            bench.number_on_target(&format!("SELECT COUNT(*) FROM {row} FOR UPDATE")).await?;
         lost.extend((n_rows != 1).then_some(way));
         run.drain().await?;
     }
@@ -544,7 +669,8 @@ on_pairs!(a_step_that_is_given_up_deletes_no_later_row:
 async fn a_start_time_ends_a_ddl_that_still_runs(mut bench: Bench) -> Result<()> {
     bench.target_port = Some(port_without_goodbye(&bench.target).await?);
     let run = bench.begin().await?;
-    script(&bench, "CREATE TABLE a (v INT); CREATE TABLE b (v INT); INSERT INTO b VALUES (1)").await?;
+    script(&bench, "CREATE TABLE a (v INT); CREATE TABLE b (v INT); INSERT INTO b VALUES (1)")
+        .await?;
     bench.settle(&run).await?;
     let mut reader = reader(&bench, "app.a").await?;
     bench.on_source(&["ALTER TABLE app.a ADD w INT"]).await?;
@@ -562,8 +688,12 @@ async fn a_start_time_ends_a_ddl_that_still_runs(mut bench: Bench) -> Result<()>
     until_rows(&bench.target, ended, 1).await?;
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
-    let n_columns = "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' AND table_name = 'a'";
-    ensure!(bench.number_on_target(n_columns).await? == 1, "the ALTER from before the start time has run");
+    let n_columns = "SELECT COUNT(*) FROM information_schema.columns \
+                     WHERE table_schema = 'app' AND table_name = 'a'";
+    ensure!(
+        bench.number_on_target(n_columns).await? == 1,
+        "the ALTER from before the start time has run"
+    );
     run.drain().await
 }
 
@@ -571,14 +701,15 @@ on_pairs!(a_start_time_ends_a_ddl_that_still_runs:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// The owner freezes in the DELETE of a TRUNCATE, and the source fails over. If `renumbers`, the replica has logged a
-/// transaction of its own before the TRUNCATE.
+/// The owner freezes in the DELETE of a TRUNCATE, and the source fails over. If `renumbers`, the
+/// replica has logged a transaction of its own before the TRUNCATE.
 async fn failover_during_a_step(bench: &mut Bench, renumbers: bool) -> Result<(Conn, Server)> {
     let mut replica = replica_of(bench).await?;
     with_shards(bench).await?;
     bench.target_port = Some(port_without_goodbye(&bench.target).await?);
     let run = bench.begin().await?;
-    script(bench, "CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO t_a VALUES (1, 0), (2, 0)").await?;
+    script(bench, "CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO t_a VALUES (1, 0), (2, 0)")
+        .await?;
     bench.settle(&run).await?;
     caught_up(&bench.source, &replica).await?;
     if renumbers {
@@ -590,7 +721,10 @@ async fn failover_during_a_step(bench: &mut Bench, renumbers: bool) -> Result<(C
     }
     let locker = locker(bench, "app.t WHERE id = 2").await?;
     bench.on_source(&["TRUNCATE app.t_a"]).await?;
-    run.until("the step is blocked", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+    run.until("the step is blocked", |view| {
+        view.running_ddls.iter().any(|it| it.contains("row lock"))
+    })
+    .await?;
     run.abort().await;
     bench.on_source(&["INSERT INTO app.t_a VALUES (1000, 0)"]).await?;
     until_rows(&replica, "app.t_a WHERE id = 1000", 1).await?;
@@ -603,7 +737,10 @@ async fn a_step_is_adopted_after_a_failover(mut bench: Bench) -> Result<()> {
     let (mut locker, _old) = failover_during_a_step(&mut bench, false).await?;
     let first = step_id(&bench).await?;
     let run = bench.begin().await?;
-    run.until("the step is shown", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+    run.until("the step is shown", |view| {
+        view.running_ddls.iter().any(|it| it.contains("row lock"))
+    })
+    .await?;
     ensure!(step_id(&bench).await? == first, "the step was begun again");
     locker.query_drop("ROLLBACK").await?;
     bench.settle(&run).await?;
@@ -616,7 +753,8 @@ on_pairs!(a_step_is_adopted_after_a_failover:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// Under another number the step would run a second time, and the first one would go on behind later rows.
+/// Under another number the step would run a second time, and the first one would go on behind
+/// later rows.
 async fn a_failover_that_renumbers_a_running_step_stops(mut bench: Bench) -> Result<()> {
     let (mut locker, mut old) = failover_during_a_step(&mut bench, true).await?;
     for _ in 0..2 {
@@ -645,7 +783,11 @@ on_pairs!(a_failover_that_renumbers_a_running_step_stops:
 async fn rows_that_fill_the_memory_wait_alone_for_a_step(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin").await?;
-    script(&bench, "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT)").await?;
+    script(
+        &bench,
+        "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT)",
+    )
+    .await?;
     script(&bench, "INSERT INTO a (id, v) VALUES (-2, 0), (-1, 0)").await?;
     bench.settle(&run).await?;
     let mut locker = locker(&bench, "app.a WHERE id = -1").await?;
@@ -653,7 +795,8 @@ async fn rows_that_fill_the_memory_wait_alone_for_a_step(bench: Bench) -> Result
     let first = step_id(&bench).await?;
     let insert = |id| {
         format!(
-            "BEGIN; INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20)); INSERT INTO other VALUES ({id}); COMMIT"
+            "BEGIN; INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20)); \
+             INSERT INTO other VALUES ({id}); COMMIT"
         )
     };
     script(&bench, &(1..=50).map(insert).collect::<Vec<_>>().join("; ")).await?;
@@ -669,20 +812,32 @@ on_pairs!(rows_that_fill_the_memory_wait_alone_for_a_step:
     mariadb_to_mysql = (MariaDb, MySql, true),
 );
 
-/// The second shard waits for its new parent, the parent for the first shard, and that for the lock.
+/// The second shard waits for its new parent, the parent for the first shard, and that for the
+/// lock.
 async fn a_lock_that_waits_for_a_swapped_parent_says_so(mut bench: Bench) -> Result<()> {
     with_shards(&mut bench).await?;
     let run = bench.begin().await?;
-    let key = |shard| format!("ALTER TABLE {shard} ADD CONSTRAINT FOREIGN KEY (v) REFERENCES p (id)");
+    let key =
+        |shard| format!("ALTER TABLE {shard} ADD CONSTRAINT FOREIGN KEY (v) REFERENCES p (id)");
     let create = "CREATE TABLE p (id INT PRIMARY KEY)";
-    script(&bench, &[create, &key("t_a"), "RENAME TABLE p TO old", create, &key("t_b")].join("; ")).await?;
+    script(&bench, &[create, &key("t_a"), "RENAME TABLE p TO old", create, &key("t_b")].join("; "))
+        .await?;
     run.until("the status names the way out", |view| {
-        view.detached.iter().any(|it| it.table.table == "t_b" && it.reason.contains("only an unlock ends the wait"))
+        view.detached
+            .iter()
+            .any(|it| it.table.table == "t_b" && it.reason.contains("only an unlock ends the wait"))
     })
     .await?;
-    script(&bench, "INSERT INTO p VALUES (1); INSERT INTO t_a VALUES (1, NULL); INSERT INTO t_b VALUES (2, 1)").await?;
-    let unlock =
-        || run.leader.with(|locks| locks.unlock(&TableName::new("app", "t"), &Unlock::Execute { member: None }));
+    script(
+        &bench,
+        "INSERT INTO p VALUES (1); INSERT INTO t_a VALUES (1, NULL); INSERT INTO t_b VALUES (2, 1)",
+    )
+    .await?;
+    let unlock = || {
+        run.leader.with(|locks| {
+            locks.unlock(&TableName::new("app", "t"), &Unlock::Execute { member: None })
+        })
+    };
     wait::until("the unlock", LIMIT, || async { Ok(unlock().ok()) }).await?;
     run.until(
         "only the shard is detached",
@@ -704,27 +859,34 @@ async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Benc
     with_shards(&mut bench).await?;
     let run = bench.begin().await?;
     let create = |table| format!("CREATE TABLE {table} (id INT PRIMARY KEY)");
-    let key = |child| format!("ALTER TABLE {child} ADD CONSTRAINT f_{child} FOREIGN KEY (id) REFERENCES p (id)");
+    let key = |child| {
+        format!("ALTER TABLE {child} ADD CONSTRAINT f_{child} FOREIGN KEY (id) REFERENCES p (id)")
+    };
     let replace = |old| format!("RENAME TABLE p TO {old}; {}", create("p"));
     script(&bench, &["p", "b", "c", "other"].map(create).join("; ")).await?;
-    for (n, (detached, first, second)) in (1..).zip([("b", key("b"), replace("p1")), ("p", replace("p2"), key("c"))]) {
+    for (n, (detached, first, second)) in
+        (1..).zip([("b", key("b"), replace("p1")), ("p", replace("p2"), key("c"))])
+    {
         bench.settle(&run).await?;
         crate::sync::suspended::command(&run, detached, TableAction::Suspend).await?;
         script(&bench, &format!("{first}; {second}; INSERT INTO other VALUES ({n})")).await?;
         until_rows(&bench.target, "app.other", n).await?;
         crate::sync::suspended::command(&run, detached, TableAction::Resume).await?;
     }
-    // The first shard is two keys ahead when the second one begins, and the parent is renamed before the lock decides.
+    // The first shard is two keys ahead when the second one begins, and the parent is renamed
+    // before the lock decides.
     let keys = |shard| {
         format!(
-            "ALTER TABLE {shard} ADD FOREIGN KEY (v) REFERENCES p (id); ALTER TABLE {shard} ADD FOREIGN KEY (id) REFERENCES p (id)"
+            "ALTER TABLE {shard} ADD FOREIGN KEY (v) REFERENCES p (id); \
+             ALTER TABLE {shard} ADD FOREIGN KEY (id) REFERENCES p (id)"
         )
     };
     bench.settle(&run).await?;
     script(&bench, &[keys("t_a"), keys("t_b"), replace("p3")].join("; ")).await?;
     bench.settle(&run).await?;
-    let sql = "SELECT CONCAT(table_name, '>', referenced_table_name) FROM information_schema.referential_constraints \
-               WHERE constraint_schema = 'app' ORDER BY 1";
+    let sql = "SELECT CONCAT(table_name, '>', referenced_table_name) \
+               FROM information_schema.referential_constraints WHERE constraint_schema = 'app' \
+               ORDER BY 1";
     let found: Vec<String> = bench.target.root().await?.query(sql).await?;
     ensure!(found == ["b>p1", "c>p3", "t>p3", "t>p3"], "{found:?}");
     run.drain().await

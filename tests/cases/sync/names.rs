@@ -14,7 +14,8 @@ async fn rows_and_ddl_meet_in_one_name(bench: Bench) -> Result<()> {
             "CREATE DATABASE App",
             "USE APP",
             "CREATE TABLE Orders (id INT PRIMARY KEY, v INT)",
-            "CREATE TABLE Items (id INT PRIMARY KEY, o INT, FOREIGN KEY (o) REFERENCES ORDERS (id))",
+            "CREATE TABLE Items (id INT PRIMARY KEY, o INT, FOREIGN KEY (o) \
+             REFERENCES ORDERS (id))",
         ])
         .await?;
     let mut statements = vec!["USE app".to_owned()];
@@ -32,7 +33,9 @@ async fn rows_and_ddl_meet_in_one_name(bench: Bench) -> Result<()> {
         statements.push(format!("TRUNCATE DAY{n}"));
         statements.push(format!("INSERT INTO Day{n} VALUES (1, 2)"));
     }
-    statements.extend(["RENAME TABLE Day1 TO Today", "INSERT INTO TODAY VALUES (2, 2)"].map(str::to_owned));
+    statements.extend(
+        ["RENAME TABLE Day1 TO Today", "INSERT INTO TODAY VALUES (2, 2)"].map(str::to_owned),
+    );
     bench.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     bench.settle_same(&run, &["app"]).await?;
     bench.on_source(&["DROP DATABASE aPP"]).await?;
@@ -41,8 +44,12 @@ async fn rows_and_ddl_meet_in_one_name(bench: Bench) -> Result<()> {
 }
 
 async fn start(target: ServerOptions) -> Result<Bench> {
-    let mut bench =
-        Bench::start_with(ServerKind::MariaDb, ServerOptions::default().with(IGNORING), ServerKind::MariaDb).await?;
+    let mut bench = Bench::start_with(
+        ServerKind::MariaDb,
+        ServerOptions::default().with(IGNORING),
+        ServerKind::MariaDb,
+    )
+    .await?;
     bench.target = Server::start(ServerKind::MariaDb, target.with_server_id(2)).await?;
     Ok(bench)
 }

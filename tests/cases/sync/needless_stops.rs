@@ -69,15 +69,19 @@ on_pairs!(create_table_finds_a_view: mysql_to_mariadb = (MySql, MariaDb, true));
 
 async fn keyless_rows_have_codes_without_unicode(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
-    bench.on_source(&[
-        "CREATE DATABASE app",
-        "CREATE TABLE app.t (g VARCHAR(9) CHARSET gbk, c TEXT CHARSET cp1250, v INT)",
-        "INSERT INTO app.t VALUES (x'A55C61', x'81', 1), (x'A55C41', x'81', 1), (x'A55C', '', 1), ('a', 'a', 1), ('A', 'a', 1)",
-        "UPDATE app.t SET v = 2 WHERE HEX(g) IN ('A55C41', 'A55C', '41')",
-        "DELETE FROM app.t WHERE v = 1",
-    ]).await?;
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (g VARCHAR(9) CHARSET gbk, c TEXT CHARSET cp1250, v INT)",
+            "INSERT INTO app.t VALUES (x'A55C61', x'81', 1), (x'A55C41', x'81', 1), \
+             (x'A55C', '', 1), ('a', 'a', 1), ('A', 'a', 1)",
+            "UPDATE app.t SET v = 2 WHERE HEX(g) IN ('A55C41', 'A55C', '41')",
+            "DELETE FROM app.t WHERE v = 1",
+        ])
+        .await?;
     bench.settle(&run).await?;
-    let rows = bench.target.text("SELECT GROUP_CONCAT(HEX(g), ':', v ORDER BY HEX(g)) FROM app.t").await?;
+    let rows =
+        bench.target.text("SELECT GROUP_CONCAT(HEX(g), ':', v ORDER BY HEX(g)) FROM app.t").await?;
     ensure!(rows == "41:2,A55C:2,A55C41:2", "{rows}");
     run.drain().await
 }
@@ -104,16 +108,19 @@ async fn defaults_use_sequences() -> Result<()> {
             ])
             .await?;
         let run = bench.begin().await?;
-        bench.on_source(&[
-            "USE app",
-            "CREATE SEQUENCE later NOCACHE",
-            "CREATE TABLE t (id INT PRIMARY KEY DEFAULT (NEXT VALUE FOR later), v INT DEFAULT PREVIOUS VALUE FOR later)",
-            "INSERT INTO t VALUES (), ()",
-            "ALTER TABLE copied ALTER v SET DEFAULT (NEXTVAL(later) + 1)",
-            "ALTER TABLE t MODIFY v BIGINT DEFAULT NEXTVAL(app.s)",
-            "INSERT INTO copied VALUES ()",
-            "INSERT INTO t VALUES ()",
-        ]).await?;
+        bench
+            .on_source(&[
+                "USE app",
+                "CREATE SEQUENCE later NOCACHE",
+                "CREATE TABLE t (id INT PRIMARY KEY DEFAULT (NEXT VALUE FOR later), \
+                 v INT DEFAULT PREVIOUS VALUE FOR later)",
+                "INSERT INTO t VALUES (), ()",
+                "ALTER TABLE copied ALTER v SET DEFAULT (NEXTVAL(later) + 1)",
+                "ALTER TABLE t MODIFY v BIGINT DEFAULT NEXTVAL(app.s)",
+                "INSERT INTO copied VALUES ()",
+                "INSERT INTO t VALUES ()",
+            ])
+            .await?;
         bench.settle(&run).await?;
         contents::same((&bench.source, "app"), (&bench.target, target)).await?;
         run.drain().await?;

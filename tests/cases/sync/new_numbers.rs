@@ -1,4 +1,5 @@
-//! The rows of a table with a new AUTO_INCREMENT column end with the source's numbers, in whatever order the target has them.
+//! The rows of a table with a new AUTO_INCREMENT column end with the source's numbers, in whatever
+//! order the target has them.
 
 use anyhow::{Result, ensure};
 use dm_subtask::{
@@ -30,18 +31,24 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
     let source = &bench.source;
     let target = &bench.target;
     source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
-    script(source, "CREATE TABLE t (a INT); CREATE TABLE x (a INT); CREATE TABLE gone (a INT)").await?;
+    script(source, "CREATE TABLE t (a INT); CREATE TABLE x (a INT); CREATE TABLE gone (a INT)")
+        .await?;
     for table in ["t", "x", "gone"] {
         insert_in_two_sessions(source, table).await?;
     }
-    script(source, "CREATE TABLE m (k VARCHAR(9) PRIMARY KEY) ENGINE=MyISAM; INSERT INTO m VALUES ('c'), ('a')")
-        .await?;
+    script(
+        source,
+        "CREATE TABLE m (k VARCHAR(9) PRIMARY KEY) ENGINE=MyISAM; \
+         INSERT INTO m VALUES ('c'), ('a')",
+    )
+    .await?;
     bench.settle(&run).await?;
     run.drain().await?;
 
     let partitions = "PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN MAXVALUE)";
     let ddls = format!(
-        "ALTER TABLE t {ADD_ID}; RENAME TABLE t TO u; ALTER TABLE m ADD id INT AUTO_INCREMENT UNIQUE; \
+        "ALTER TABLE t {ADD_ID}; RENAME TABLE t TO u; \
+         ALTER TABLE m ADD id INT AUTO_INCREMENT UNIQUE; \
          ALTER TABLE gone {ADD_ID}; DROP TABLE gone; \
          ALTER TABLE x {ADD_ID}; CREATE TABLE p LIKE x; ALTER TABLE p {partitions}; \
          ALTER TABLE p EXCHANGE PARTITION p0 WITH TABLE x"
@@ -58,7 +65,10 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
     let writes = "INSERT INTO u VALUES (0, #); DELETE FROM u WHERE id = # - 3";
     let run = while_writing(source, writes, Box::pin(repair)).await?;
     bench.settle_same(&run, &["app"]).await?;
-    ensure!(target.number("SELECT COUNT(*) FROM dm_meta.dm_table_check").await? == 0, "a check is left");
+    ensure!(
+        target.number("SELECT COUNT(*) FROM dm_meta.dm_table_check").await? == 0,
+        "a check is left"
+    );
     run.drain().await
 }
 
@@ -73,7 +83,9 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
     source.execute(&["CREATE DATABASE app"]).await?;
     script(source, "CREATE TABLE p (a INT PRIMARY KEY); INSERT INTO p VALUES (1), (2)").await?;
     for table in ["equal", "copied", "accepted"] {
-        let create = format!("CREATE TABLE {table} (a INT, FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE)");
+        let create = format!(
+            "CREATE TABLE {table} (a INT, FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE)"
+        );
         script(source, &create).await?;
         if table == "equal" {
             script(source, "INSERT INTO equal VALUES (2), (1)").await?;
@@ -83,8 +95,10 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
         script(source, &format!("ALTER TABLE {table} {ADD_ID}")).await?;
         if table != "equal" {
             until_reason(&run, table, "60715").await?;
-            run.until("it can be resumed", |view| view.detached.iter().all(|it| it.state == DetachedState::Suspended))
-                .await?;
+            run.until("it can be resumed", |view| {
+                view.detached.iter().all(|it| it.state == DetachedState::Suspended)
+            })
+            .await?;
             command(&run, table, if table == "copied" { Copy } else { Resume }).await?;
         }
         if table != "accepted" {
@@ -94,7 +108,10 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
     script(source, "INSERT INTO accepted (a) VALUES (1)").await?;
     bench.settle(&run).await?;
     let sql = "SELECT SUM(a * id) FROM app.accepted";
-    ensure!((source.number(sql).await?, bench.target.number(sql).await?) == (8, 7), "the table was copied");
+    ensure!(
+        (source.number(sql).await?, bench.target.number(sql).await?) == (8, 7),
+        "the table was copied"
+    );
     run.drain().await
 }
 
@@ -122,12 +139,21 @@ async fn a_repair_removes_nothing_that_only_the_target_has(bench: Bench) -> Resu
         insert_in_two_sessions(source, table).await?;
         bench.settle(&run).await?;
         script(target, in_target).await?;
-        script(source, &format!("ALTER TABLE {table} ADD id INT AUTO_INCREMENT, ADD PRIMARY KEY ({key})")).await?;
+        script(
+            source,
+            &format!("ALTER TABLE {table} ADD id INT AUTO_INCREMENT, ADD PRIMARY KEY ({key})"),
+        )
+        .await?;
         run.until(reason, |view| {
-            view.detached.iter().any(|it| it.state == DetachedState::Suspended && it.reason.contains(reason))
+            view.detached
+                .iter()
+                .any(|it| it.state == DetachedState::Suspended && it.reason.contains(reason))
         })
         .await?;
-        ensure!(target.number(&format!("SELECT COUNT(*) FROM app.{table}")).await? == n_rows, "{table}");
+        ensure!(
+            target.number(&format!("SELECT COUNT(*) FROM app.{table}")).await? == n_rows,
+            "{table}"
+        );
         command(&run, table, Copy).await?;
         bench.settle(&run).await?;
     }
@@ -143,12 +169,17 @@ on_pairs!(a_repair_removes_nothing_that_only_the_target_has:
 /// The key gives both servers the same order, but the target has another row.
 async fn a_filter_makes_new_numbers_doubtful(mut bench: Bench) -> Result<()> {
     bench.instance = "filter-rules: [f]".to_owned();
-    bench.sections = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
+    bench.sections =
+        "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
     let run = bench.begin().await?;
     let source = &bench.source;
     source.execute(&["CREATE DATABASE app"]).await?;
-    script(source, "CREATE TABLE t (a INT PRIMARY KEY); INSERT INTO t VALUES (1), (2); DELETE FROM t WHERE a = 1")
-        .await?;
+    script(
+        source,
+        "CREATE TABLE t (a INT PRIMARY KEY); INSERT INTO t VALUES (1), (2); \
+         DELETE FROM t WHERE a = 1",
+    )
+    .await?;
     script(source, "ALTER TABLE t ADD id INT AUTO_INCREMENT UNIQUE").await?;
     until_reason(&run, "t", "a filter leaves out some of its rows").await?;
     command(&run, "t", Copy).await?;
@@ -168,7 +199,8 @@ async fn a_stop_before_the_comparison_ends_with_a_copy(bench: Bench) -> Result<(
     insert_in_two_sessions(source, "t").await?;
     bench.settle(&run).await?;
     run.drain().await?;
-    let ddls = format!("ALTER TABLE t {ADD_ID}; DELETE FROM t WHERE id = 2; ALTER TABLE t ADD UNIQUE (a)");
+    let ddls =
+        format!("ALTER TABLE t {ADD_ID}; DELETE FROM t WHERE id = 2; ALTER TABLE t ADD UNIQUE (a)");
     script(source, &format!("INSERT INTO t VALUES (2); {ddls}")).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.raw_cause.contains("1062"), "{failure:#?}");

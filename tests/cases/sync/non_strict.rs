@@ -1,5 +1,6 @@
-//! A session without strict mode has stored values in the source that a strict session would refuse. They arrive in a
-//! strict target, by the copy and by replication, and later changes find these rows.
+//! A session without strict mode has stored values in the source that a strict session would
+//! refuse. They arrive in a strict target, by the copy and by replication, and later changes find
+//! these rows.
 
 use anyhow::{Result, ensure};
 use dm_tests::ServerKind;
@@ -12,7 +13,8 @@ const ROWS: [&str; 5] = [
     "INSERT INTO app.t (id, d, dt) VALUES (@2, '2021-02-30', '2021-02-31 10:00:00')",
     "INSERT INTO app.t (id, d, dt, ts) VALUES (@3, '0000-00-00', '2021-00-00', 0)",
     "INSERT INTO app.t (id, v) VALUES (@4, 'no number')",
-    "INSERT INTO app.bag VALUES ('none', '2021-02-30', 'x'), ('a', '0000-00-00', ''), ('none', '2021-02-30', 'x')",
+    "INSERT INTO app.bag VALUES ('none', '2021-02-30', 'x'), ('a', '0000-00-00', ''), \
+     ('none', '2021-02-30', 'x')",
 ];
 
 async fn what_a_lenient_session_stored_arrives(mut bench: Bench) -> Result<()> {
@@ -20,15 +22,17 @@ async fn what_a_lenient_session_stored_arrives(mut bench: Bench) -> Result<()> {
     let lenient = "SET SESSION sql_mode = 'ALLOW_INVALID_DATES'";
     let rows = |first: &str| -> Vec<String> { ROWS.map(|sql| sql.replace('@', first)).to_vec() };
     let run_on_source = async |statements: Vec<String>| {
-        let all: Vec<&str> = std::iter::once(lenient).chain(statements.iter().map(String::as_str)).collect();
+        let all: Vec<&str> =
+            std::iter::once(lenient).chain(statements.iter().map(String::as_str)).collect();
         bench.on_source(&all).await
     };
     bench
         .on_source(&[
             lenient,
             "CREATE DATABASE app DEFAULT CHARSET utf8mb4 COLLATE utf8mb4_general_ci",
-            "CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a','b','0') NOT NULL DEFAULT 'a', d DATE, dt DATETIME, \
-             ts TIMESTAMP NULL, v VARCHAR(20), g INT AS (CAST(v AS SIGNED)) STORED)",
+            "CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a','b','0') NOT NULL DEFAULT 'a', \
+             d DATE, dt DATETIME, ts TIMESTAMP NULL, v VARCHAR(20), \
+             g INT AS (CAST(v AS SIGNED)) STORED)",
             "CREATE TABLE app.bag (e ENUM('a','b'), d DATE, v VARCHAR(9))",
         ])
         .await?;
@@ -56,7 +60,8 @@ on_pairs!(what_a_lenient_session_stored_arrives:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The row violates a constraint of a MariaDB table. The constraint was added while checks were switched off.
+/// The row violates a constraint of a MariaDB table. The constraint was added while checks were
+/// switched off.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_a_constraint_came_too_late_for_arrive() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
@@ -71,20 +76,29 @@ async fn rows_that_a_constraint_came_too_late_for_arrive() -> Result<()> {
         .await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
-    bench.on_source(&["SET SESSION check_constraint_checks = 0", "INSERT INTO app.t VALUES (2, -1)"]).await?;
+    bench
+        .on_source(&["SET SESSION check_constraint_checks = 0", "INSERT INTO app.t VALUES (2, -1)"])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
 
-/// If a column of the target is too narrow, this is an error. The value is never cut, even if both servers would allow
-/// it.
+/// If a column of the target is too narrow, this is an error. The value is never cut, even if both
+/// servers would allow it.
 async fn a_narrower_column_is_an_error(mut bench: Bench) -> Result<()> {
     for server in [&bench.source, &bench.target] {
         server.execute(&["SET GLOBAL sql_mode = ''"]).await?;
     }
     bench.mode = "all";
-    let table = |n: u32| format!("CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a'), v VARCHAR({n}))");
-    bench.on_source(&["CREATE DATABASE app", &table(10), "INSERT INTO app.t VALUES (1, 'none', 'too long')"]).await?;
+    let table =
+        |n: u32| format!("CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a'), v VARCHAR({n}))");
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            &table(10),
+            "INSERT INTO app.t VALUES (1, 'none', 'too long')",
+        ])
+        .await?;
     bench.on_target(&["CREATE DATABASE app", &table(5)]).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60050, "{failure:#?}");
@@ -97,19 +111,27 @@ on_pairs!(a_narrower_column_is_an_error:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The target's columns have other types than the source's. Only a value that does not fit is an error.
+/// The target's columns have other types than the source's. Only a value that does not fit is an
+/// error.
 async fn each_value_decides_whether_it_fits(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench.instance = "route-rules: [r]".to_owned();
-    bench.sections = "routes: {r: {schema-pattern: app, table-pattern: t1, target-schema: app, target-table: t1, \
-                      extract-table: {table-regexp: 't(.*)', target-column: shard}}}"
+    bench.sections = "routes: {r: {schema-pattern: app, table-pattern: t1, target-schema: app, \
+                      target-table: t1, extract-table: {table-regexp: 't(.*)', \
+                      target-column: shard}}}"
         .to_owned();
-    let table =
-        |columns: &str| format!("CREATE TABLE app.t1 (id INT PRIMARY KEY, e ENUM('a'), {columns}) CHARSET utf8mb4");
+    let table = |columns: &str| {
+        format!("CREATE TABLE app.t1 (id INT PRIMARY KEY, e ENUM('a'), {columns}) CHARSET utf8mb4")
+    };
     let source = table("v VARCHAR(9), n BIGINT, d DECIMAL(5,2), b VARBINARY(9), ts TIMESTAMP NULL");
-    let target = table("v VARCHAR(3) CHARSET utf8, n TINYINT NOT NULL, d DECIMAL(9,2), b BLOB, ts DATETIME, shard INT");
+    let target = table(
+        "v VARCHAR(3) CHARSET utf8, n TINYINT NOT NULL, d DECIMAL(9,2), b BLOB, \
+         ts DATETIME, shard INT",
+    );
     let lenient = "SET SESSION sql_mode = '', time_zone = '+00:00'";
-    let insert = |id: u32| format!("INSERT INTO app.t1 VALUES ({id}, 'none', 'ä''中', 127, 1.5, x'00', '2020-01-01')");
+    let insert = |id: u32| {
+        format!("INSERT INTO app.t1 VALUES ({id}, 'none', 'ä''中', 127, 1.5, x'00', '2020-01-01')")
+    };
     bench.on_source(&[lenient, "CREATE DATABASE app", &source, &insert(1)]).await?;
     bench.on_target(&["CREATE DATABASE app", &target]).await?;
     let mut run = bench.begin().await?;
@@ -144,19 +166,30 @@ on_pairs!(each_value_decides_whether_it_fits:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// One row needs a lenient statement, and only a strict one can tell that the other row fits. So the target refuses the
-/// INSERT of both, and takes each of them alone.
+/// One row needs a lenient statement, and only a strict one can tell that the other row fits. So
+/// the target refuses the INSERT of both, and takes each of them alone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_batch_is_written_row_by_row() -> Result<()> {
     let bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
-    let table = |charset| format!("CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a'), v CHAR(1) CHARSET {charset})");
+    let table = |charset| {
+        format!("CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a'), v CHAR(1) CHARSET {charset})")
+    };
     bench.on_source(&["CREATE DATABASE app", &table("utf8mb4")]).await?;
     bench.on_target(&["CREATE DATABASE app", &table("latin1")]).await?;
-    bench.target.execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"]).await?;
+    bench
+        .target
+        .execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"])
+        .await?;
     let run = bench.begin().await?;
-    bench.on_source(&["SET SESSION sql_mode = ''", "INSERT INTO app.t VALUES (1, 'none', 'a'), (2, 'a', 'ä')"]).await?;
+    bench
+        .on_source(&[
+            "SET SESSION sql_mode = ''",
+            "INSERT INTO app.t VALUES (1, 'none', 'a'), (2, 'a', 'ä')",
+        ])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
-    let both = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE CONCAT('%(1,0,''a''),', '(2,''a'',%')";
+    let both = "SELECT COUNT(*) FROM mysql.general_log \
+                WHERE argument LIKE CONCAT('%(1,0,''a''),', '(2,''a'',%')";
     ensure!(bench.number_on_target(both).await? == 1, "the rows were not tried together first");
     run.drain().await
 }
@@ -165,13 +198,15 @@ async fn a_refused_batch_is_written_row_by_row() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lenient_replace_spares_the_children() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
-    (bench.session, bench.syncer) = ("foreign_key_checks: 1".to_owned(), "safe-mode: true".to_owned());
+    (bench.session, bench.syncer) =
+        ("foreign_key_checks: 1".to_owned(), "safe-mode: true".to_owned());
     let run = bench.begin().await?;
     bench
         .on_source(&[
             "CREATE DATABASE app",
             "CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a', 'b'))",
-            "CREATE TABLE app.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES app.t (id) ON DELETE CASCADE)",
+            "CREATE TABLE app.child (id INT PRIMARY KEY, FOREIGN KEY (id) \
+             REFERENCES app.t (id) ON DELETE CASCADE)",
             "INSERT INTO app.t VALUES (1, 'a')",
             "INSERT INTO app.child VALUES (1)",
             "UPDATE app.t SET e = 'b'",
@@ -181,10 +216,15 @@ async fn a_lenient_replace_spares_the_children() -> Result<()> {
     run.drain().await
 }
 
-/// MariaDB's TIMESTAMP has a second more than MySQL's, which would make it the zero date where nobody is strict: beside an ENUM.
+/// MariaDB's TIMESTAMP has a second more than MySQL's, which would make it the zero date where
+/// nobody is strict: beside an ENUM.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_that_only_mariadb_has_is_an_error_and_fits_a_datetime() -> Result<()> {
-    needs_a_datetime(Bench::start(ServerKind::MariaDb, ServerKind::MySql, true).await?, "1970-01-01 00:00:00.50").await
+    needs_a_datetime(
+        Bench::start(ServerKind::MariaDb, ServerKind::MySql, true).await?,
+        "1970-01-01 00:00:00.50",
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -206,20 +246,29 @@ async fn needs_a_datetime(mut bench: Bench, time: &str) -> Result<()> {
         .await?;
     let wider = ["ALTER TABLE app.t MODIFY ts DATETIME(2) NULL"];
     let failure = bench.spawn().await?.failure().await?;
-    ensure!(failure.report.code == 60050 && failure.report.workaround.contains("DATETIME"), "{failure:#?}");
+    ensure!(
+        failure.report.code == 60050 && failure.report.workaround.contains("DATETIME"),
+        "{failure:#?}"
+    );
     bench.on_target(&wider).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
 
     run.drain().await?;
-    bench.on_target(&["SET SESSION sql_mode = ''", "ALTER TABLE app.t MODIFY ts TIMESTAMP(2) NULL"]).await?;
+    bench
+        .on_target(&["SET SESSION sql_mode = ''", "ALTER TABLE app.t MODIFY ts TIMESTAMP(2) NULL"])
+        .await?;
     bench.on_source(&["SET SESSION time_zone = '+00:00'", &insert(2)]).await?;
     let failure = bench.spawn().await?.failure().await?;
-    ensure!(failure.report.code == 36027 && failure.report.workaround.contains("DATETIME"), "{failure:#?}");
+    ensure!(
+        failure.report.code == 36027 && failure.report.workaround.contains("DATETIME"),
+        "{failure:#?}"
+    );
     bench.on_target(&wider).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
-    let found = bench.number_on_target(&format!("SELECT COUNT(*) FROM app.t WHERE ts = '{time}'")).await?;
+    let found =
+        bench.number_on_target(&format!("SELECT COUNT(*) FROM app.t WHERE ts = '{time}'")).await?;
     ensure!(found == 1, "{found} rows, and the first one was made a zero date by hand");
     run.drain().await
 }

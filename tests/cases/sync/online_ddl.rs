@@ -1,4 +1,5 @@
-//! Online schema changes: the real pt-online-schema-change under writes, and the statements of gh-ost as a script.
+//! Online schema changes: the real pt-online-schema-change under writes, and the statements of
+//! gh-ost as a script.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,10 +15,16 @@ use crate::sync::{
 
 async fn create_tables(bench: &Bench, tables: &[&str]) -> Result<()> {
     let rows: Vec<String> = (1..=300).map(|id| format!("({id}, {id}, 'row {id}')")).collect();
-    bench.on_source(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
+    bench
+        .on_source(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"])
+        .await?;
     for table in tables {
-        let create = format!("CREATE TABLE app.{table} (id INT AUTO_INCREMENT PRIMARY KEY, v INT, note VARCHAR(20))");
-        bench.on_source(&[&create, &format!("INSERT INTO app.{table} VALUES {}", rows.join(","))]).await?;
+        let create = format!(
+            "CREATE TABLE app.{table} (id INT AUTO_INCREMENT PRIMARY KEY, v INT, note VARCHAR(20))"
+        );
+        bench
+            .on_source(&[&create, &format!("INSERT INTO app.{table} VALUES {}", rows.join(","))])
+            .await?;
     }
     Ok(())
 }
@@ -31,11 +38,13 @@ async fn same(bench: &Bench, run: &Run, schema: &str, tables: &[&str]) -> Result
         for list in ["columns", "statistics"] {
             let count = |schema| {
                 format!(
-                    "SELECT COUNT(*) FROM information_schema.{list} WHERE table_schema = '{schema}' AND table_name = '{table}'"
+                    "SELECT COUNT(*) FROM information_schema.{list} \
+                     WHERE table_schema = '{schema}' AND table_name = '{table}'"
                 )
             };
             ensure!(
-                bench.source.number(&count("app")).await? == bench.target.number(&count(schema)).await?,
+                bench.source.number(&count("app")).await?
+                    == bench.target.number(&count(schema)).await?,
                 "{list} of {table}"
             );
         }
@@ -49,9 +58,19 @@ async fn fail_over(bench: &Bench, run: Run) -> Result<Run> {
     bench.begin().await
 }
 
-pub(crate) async fn run_pt_osc(source: &Server, table: &str, alter: &str, options: &[&str]) -> Result<()> {
+pub(crate) async fn run_pt_osc(
+    source: &Server,
+    table: &str,
+    alter: &str,
+    options: &[&str],
+) -> Result<()> {
     let mut command = tokio::process::Command::new("pt-online-schema-change");
-    command.args(["--execute", "--no-version-check", "--recursion-method=none", "--no-check-alter"]);
+    command.args([
+        "--execute",
+        "--no-version-check",
+        "--recursion-method=none",
+        "--no-check-alter",
+    ]);
     command.args(["--chunk-size=50", "--alter", alter]).args(options).kill_on_drop(true);
     command.arg(format!("h=127.0.0.1,P={},u=root,D=app,t={table}", source.port()));
     let output = tokio::time::timeout(LIMIT, command.output())
@@ -73,13 +92,15 @@ async fn pt_osc(bench: &Bench, table: &str, alter: &str, options: &[&str]) -> Re
         let mut conn = bench.source.session().await?;
         for id in (1..=300).cycle().take_while(|_| !is_done.load(Ordering::Relaxed)) {
             let sql = format!(
-                "UPDATE app.{table} SET v = v % 300 + 1 WHERE id = {id}; INSERT INTO app.{table} (v) VALUES (1), (2); \
-                 DELETE FROM app.{table} WHERE id = LAST_INSERT_ID(); DO SLEEP(0.01)"
+                "UPDATE app.{table} SET v = v % 300 + 1 WHERE id = {id}; \
+                 INSERT INTO app.{table} (v) VALUES (1), (2); DELETE FROM app.{table} \
+                 WHERE id = LAST_INSERT_ID(); DO SLEEP(0.01)"
             );
             for sql in sql.split("; ") {
                 match conn.query_drop(sql).await {
                     // a deadlock with the tool, or the moment of the swap
-                    Err(mysql_async::Error::Server(error)) if matches!(error.code, 1213 | 1467 | 1412 | 1146) => {}
+                    Err(mysql_async::Error::Server(error))
+                        if matches!(error.code, 1213 | 1467 | 1412 | 1146) => {}
                     other => other?,
                 }
             }
@@ -117,7 +138,8 @@ async fn pt_osc_changes_tables_under_writes(mut bench: Bench) -> Result<()> {
         run = bench.begin().await?;
         same(&bench, &run, "app", &["child", "t"]).await.context(alter)?;
     }
-    let keys = "SELECT COUNT(*) FROM information_schema.referential_constraints WHERE constraint_schema = 'app'";
+    let keys = "SELECT COUNT(*) FROM information_schema.referential_constraints \
+                WHERE constraint_schema = 'app'";
     ensure!(bench.number_on_target(keys).await? == 0);
     run.drain().await
 }
@@ -131,13 +153,17 @@ async fn build_ghost(bench: &Bench, table: &str, alter: &str, values: &str) -> R
     let statements: [&str; 7] = [
         &format!("drop /* gh-ost */ table if exists {log}, {ghost}, `app`.`_{table}_del`"),
         &format!(
-            "create /* gh-ost */ table {log} (id bigint auto_increment primary key, hint varchar(64) charset ascii) auto_increment=256"
+            "create /* gh-ost */ table {log} (id bigint auto_increment primary key, \
+             hint varchar(64) charset ascii) auto_increment=256"
         ),
         &format!("create /* gh-ost */ table {ghost} like `app`.`{table}`"),
         &format!("alter /* gh-ost */ table {ghost} {alter}"),
         &format!("alter /* gh-ost */ table {ghost} AUTO_INCREMENT=301"),
         &format!("insert /* gh-ost */ into {log} (hint) values ('heartbeat')"),
-        &format!("insert /* gh-ost */ ignore into {ghost} (select {values} from `app`.`{table}` lock in share mode)"),
+        &format!(
+            "insert /* gh-ost */ ignore into {ghost} (select {values} from `app`.`{table}` lock \
+             in share mode)"
+        ),
     ];
     bench.on_source(&statements).await
 }
@@ -146,7 +172,10 @@ async fn cut_over(bench: &Bench, table: &str) -> Result<()> {
     let real = format!("`app`.`{table}`");
     let old = format!("`app`.`_{table}_del`");
     let statements: [&str; 4] = [
-        &format!("create /* gh-ost */ table {old} (id int auto_increment primary key) comment='ghost-cut-over-sentry'"),
+        &format!(
+            "create /* gh-ost */ table {old} (id int auto_increment primary key) \
+             comment='ghost-cut-over-sentry'"
+        ),
         &format!("drop /* gh-ost */ table if exists {old}"),
         &format!("rename /* gh-ost */ table {real} to {old}, `app`.`_{table}_gho` to {real}"),
         &format!("drop /* gh-ost */ table if exists `app`.`_{table}_ghc`"),
@@ -158,7 +187,13 @@ async fn replace(bench: &Bench, run: Run, sql: &str) -> Result<Run> {
     let failure = run.failure().await?;
     ensure!(failure.report.code == 60550, "{failure:#?}");
     let position = failure.ddl_at.context("the statement's position")?;
-    bench.begin_with(vec![Operator { id: 1, kind: OperatorKind::Replace(vec![sql.to_owned()]), position }]).await
+    bench
+        .begin_with(vec![Operator {
+            id: 1,
+            kind: OperatorKind::Replace(vec![sql.to_owned()]),
+            position,
+        }])
+        .await
 }
 
 async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
@@ -166,13 +201,19 @@ async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
     const BACK: &str = "RENAME TABLE app.t TO app._t_gho, app._t_del TO app.t";
     bench.mode = "all";
     bench.instance = "block-allow-list: b, route-rules: [r]".to_owned();
-    bench.sections = "block-allow-list: {b: {do-dbs: [app], do-tables: [{db-name: app, tbl-name: t}]}}\n\
+    bench.sections = "block-allow-list: {b: {do-dbs: [app], do-tables: [{db-name: app, \
+                      tbl-name: t}]}}\n\
                       routes: {r: {schema-pattern: app, target-schema: shop}}\n\
                       trash-table-rules: ['^_(.+)_(?:ghc|del)$', '^(.+)_backup$']"
         .to_owned();
     create_tables(&bench, &["t"]).await?;
-    build_ghost(&bench, "t", "ADD w INT DEFAULT 7 AFTER id, MODIFY note VARCHAR(40), ADD KEY w (w)", "id, 7, v, note")
-        .await?;
+    build_ghost(
+        &bench,
+        "t",
+        "ADD w INT DEFAULT 7 AFTER id, MODIFY note VARCHAR(40), ADD KEY w (w)",
+        "id, 7, v, note",
+    )
+    .await?;
     let mut run = bench.begin().await?;
     cut_over(&bench, "t").await?;
     bench.on_source(&[WRITE]).await?;
@@ -180,9 +221,12 @@ async fn gh_ost_changes_a_routed_table(mut bench: Bench) -> Result<()> {
 
     // Only the saved statement shows that this is a rename.
     build_ghost(&bench, "t", "CHANGE note remark VARCHAR(40)", "*").await?;
-    for step in
-        ["app.t rename app._t_del", "app._t_del rename app.t", "app.t rename app.t_backup", "app._t_gho rename app.t"]
-    {
+    for step in [
+        "app.t rename app._t_del",
+        "app._t_del rename app.t",
+        "app.t rename app.t_backup",
+        "app._t_gho rename app.t",
+    ] {
         run = fail_over(&bench, run).await?;
         bench.on_source(&[&format!("alter /* gh-ost */ table {step}")]).await?;
     }
@@ -213,12 +257,19 @@ async fn an_incremental_task_begins_in_the_middle(bench: Bench) -> Result<()> {
     build_ghost(&bench, "idle", "ADD w INT DEFAULT 7", "*, 7").await?;
     build_ghost(&bench, "renamed", "CHANGE note remark VARCHAR(20)", "*").await?;
     bench.begin().await?.drain().await?;
-    bench.on_source(&["DELETE FROM app.busy WHERE id = 9", "DELETE FROM app._busy_gho WHERE id = 9"]).await?;
+    bench
+        .on_source(&["DELETE FROM app.busy WHERE id = 9", "DELETE FROM app._busy_gho WHERE id = 9"])
+        .await?;
     for table in TABLES {
         cut_over(&bench, table).await?;
         bench.on_source(&[&format!("UPDATE app.{table} SET v = 0 WHERE id < 5")]).await?;
     }
-    let run = replace(&bench, bench.spawn().await?, "ALTER TABLE app.renamed CHANGE note remark VARCHAR(20)").await?;
+    let run = replace(
+        &bench,
+        bench.spawn().await?,
+        "ALTER TABLE app.renamed CHANGE note remark VARCHAR(20)",
+    )
+    .await?;
     same(&bench, &run, "app", &TABLES).await?;
     run.drain().await
 }
@@ -228,6 +279,8 @@ on_pairs!(an_incremental_task_begins_in_the_middle: mariadb_to_mariadb = (MariaD
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn both_tools_work_into_tidb() -> Result<()> {
-    gh_ost_changes_a_routed_table(Bench::start(ServerKind::MariaDb, Version::TIDB, false).await?).await?;
-    pt_osc_changes_tables_under_writes(Bench::start(Version::MYSQL_5_7, Version::TIDB, true).await?).await
+    gh_ost_changes_a_routed_table(Bench::start(ServerKind::MariaDb, Version::TIDB, false).await?)
+        .await?;
+    pt_osc_changes_tables_under_writes(Bench::start(Version::MYSQL_5_7, Version::TIDB, true).await?)
+        .await
 }

@@ -1,4 +1,5 @@
-//! Differences that a DDL or another client has caused end repaired or reported, and replication continues.
+//! Differences that a DDL or another client has caused end repaired or reported, and replication
+//! continues.
 
 use std::time::Duration;
 
@@ -14,14 +15,18 @@ use crate::sync::{
 };
 
 const DIFFERENCES: &str = "dm_meta.dm_validation_difference";
-const DIVIDE: &str = "SET div_precision_increment = 20; ALTER TABLE t ADD q DECIMAL(30, 20) DEFAULT (a / 3)";
-const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a INT UNIQUE, d DATETIME(2), c CHAR(4), e ENUM('x', 'y')); \
-    INSERT INTO t VALUES (-1, 1, '2021-02-03 04:05:06.70', 'a', 'x'), (-2, 2, NULL, 'b', 'y'), (-3, 3, NULL, 'c', 'y')";
+const DIVIDE: &str =
+    "SET div_precision_increment = 20; ALTER TABLE t ADD q DECIMAL(30, 20) DEFAULT (a / 3)";
+const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a INT UNIQUE, d DATETIME(2), c CHAR(4), \
+                      e ENUM('x', 'y')); INSERT INTO t VALUES (-1, 1, '2021-02-03 04:05:06.70', \
+                      'a', 'x'), (-2, 2, NULL, 'b', 'y'), (-3, 3, NULL, 'c', 'y')";
 
 async fn until_differences(target: &Server, condition: &str, n_rows: u64) -> Result<()> {
     let sql = &format!("SELECT COUNT(*) >= {n_rows} FROM {DIFFERENCES} WHERE {condition}");
-    until(condition, Duration::from_secs(120), || async move { Ok((target.number(sql).await? == 1).then_some(())) })
-        .await
+    until(condition, Duration::from_secs(120), || async move {
+        Ok((target.number(sql).await? == 1).then_some(()))
+    })
+    .await
 }
 
 async fn ends_equal(bench: Bench, in_target: &str, in_source: &str) -> Result<()> {
@@ -40,7 +45,12 @@ async fn random_defaults(bench: Bench) -> Result<()> {
 }
 
 async fn truncated_fractions(bench: Bench) -> Result<()> {
-    ends_equal(bench, "DO 0", "SET sql_mode = 'TIME_TRUNCATE_FRACTIONAL'; ALTER TABLE t MODIFY d DATETIME").await
+    ends_equal(
+        bench,
+        "DO 0",
+        "SET sql_mode = 'TIME_TRUNCATE_FRACTIONAL'; ALTER TABLE t MODIFY d DATETIME",
+    )
+    .await
 }
 
 async fn division_precision(bench: Bench) -> Result<()> {
@@ -48,8 +58,8 @@ async fn division_precision(bench: Bench) -> Result<()> {
 }
 
 async fn reordered_members(bench: Bench) -> Result<()> {
-    let writes =
-        "INSERT INTO t (id, e) VALUES (1, 'x'); UPDATE t SET e = 'y' WHERE id = -1; ALTER TABLE t MODIFY e CHAR(1)";
+    let writes = "INSERT INTO t (id, e) VALUES (1, 'x'); UPDATE t SET e = 'y' WHERE id = -1; \
+                  ALTER TABLE t MODIFY e CHAR(1)";
     ends_equal(bench, "ALTER TABLE t MODIFY e ENUM('y', 'x')", writes).await
 }
 
@@ -57,22 +67,25 @@ async fn padded_generated_column(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(&bench.source, CREATE).await?;
-    let alter = "SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'; ALTER TABLE t ADD n INT AS (LENGTH(c)) STORED";
+    let alter =
+        "SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'; ALTER TABLE t ADD n INT AS (LENGTH(c)) STORED";
     script(&bench.source, alter).await?;
     bench.settle(&run).await?;
     until_differences(&bench.target, "state = 'open'", 3).await?;
     run.drain().await
 }
 
-/// The row that replication misses triggers the comparison. The missing row needs the extra row's unique value.
+/// The row that replication misses triggers the comparison. The missing row needs the extra row's
+/// unique value.
 async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     let source = &bench.source;
     let target = &bench.target;
     source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(source, CREATE).await?;
-    let writes = "SET sql_log_bin = 0; UPDATE t SET c = 'A' WHERE id = -1; UPDATE t SET id = -4 WHERE id = -2; \
-        INSERT INTO t (id) VALUES (-5); SET sql_log_bin = 1; DELETE FROM t WHERE id = -5";
+    let writes = "SET sql_log_bin = 0; UPDATE t SET c = 'A' WHERE id = -1; \
+                  UPDATE t SET id = -4 WHERE id = -2; INSERT INTO t (id) VALUES (-5); \
+                  SET sql_log_bin = 1; DELETE FROM t WHERE id = -5";
     script(source, writes).await?;
     until_differences(target, "state = 'open'", 3).await?;
     let repair = async {
@@ -90,8 +103,8 @@ async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<(
 async fn another_number_for_a_zero(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app"]).await?;
-    let ddls = "SET sql_mode = ''; CREATE TABLE t (a INT PRIMARY KEY, b INT) ENGINE=MyISAM; \
-        INSERT INTO t VALUES (5, 1), (0, 2); ALTER TABLE t MODIFY a INT NOT NULL AUTO_INCREMENT";
+    let ddls = "SET sql_mode = ''; CREATE TABLE t (a INT PRIMARY KEY, b INT) ENGINE=MyISAM; INSERT \
+                INTO t VALUES (5, 1), (0, 2); ALTER TABLE t MODIFY a INT NOT NULL AUTO_INCREMENT";
     script(&bench.source, ddls).await?;
     until_reason(&run, "t", "60715").await?;
     command(&run, "t", TableAction::Copy).await?;
@@ -102,17 +115,20 @@ async fn another_number_for_a_zero(bench: Bench) -> Result<()> {
 async fn a_foreign_key_needs_a_copy(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app"]).await?;
-    let ddls =
-        "ALTER TABLE t ADD p INT, ADD FOREIGN KEY (p) REFERENCES t (id); ALTER TABLE t ADD u UUID DEFAULT UUID()";
+    let ddls = "ALTER TABLE t ADD p INT, ADD FOREIGN KEY (p) REFERENCES t (id); \
+                ALTER TABLE t ADD u UUID DEFAULT UUID()";
     script(&bench.source, &format!("{CREATE}; {ddls}")).await?;
     bench.settle_same(&run, &["app"]).await?;
-    ensure!(crate::sync::auto_copy::translations(&run).contains("`t`: the automatic copy is complete"));
+    ensure!(
+        crate::sync::auto_copy::translations(&run).contains("`t`: the automatic copy is complete")
+    );
     run.drain().await
 }
 
 async fn a_filtered_table_is_reported(mut bench: Bench) -> Result<()> {
     bench.instance = "filter-rules: [f]".to_owned();
-    bench.sections = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
+    bench.sections =
+        "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app"]).await?;
     script(&bench.source, &format!("{CREATE}; DELETE FROM t WHERE a = 3; {DIVIDE}")).await?;
@@ -155,4 +171,6 @@ on_pairs!(truncated_fractions: mysql_to_mysql = (MySql, MySql, true));
 on_pairs!(division_precision: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(reordered_members: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(padded_generated_column: mysql_to_mysql = (MySql, MySql, true));
-on_pairs!(unlogged_writes_are_repaired_across_a_restart: mariadb_to_mariadb = (MariaDb, MariaDb, false));
+on_pairs!(
+    unlogged_writes_are_repaired_across_a_restart: mariadb_to_mariadb = (MariaDb, MariaDb, false)
+);

@@ -29,8 +29,8 @@ fn start_writer(bench: &Bench) -> Writer {
         let mut conn: Option<Conn> = None;
         let mut n = 0;
         while !control.is_stopped() {
-            // a source that restarts is not available for a while; if it lost a part of a transaction, the target
-            // must not have it either
+            // a source that restarts is not available for a while; if it lost a part of a
+            // transaction, the target must not have it either
             let mut writer = match conn.take() {
                 Some(writer) => writer,
                 None => match Conn::new(opts.clone()).await {
@@ -54,23 +54,31 @@ fn start_writer(bench: &Bench) -> Writer {
 async fn transaction(conn: &mut Conn, n: u32) -> Result<()> {
     let k = n % 50;
     conn.query_drop("BEGIN").await?;
-    conn.query_drop(format!("INSERT INTO app.k VALUES ({k}, {n}, {n}) ON DUPLICATE KEY UPDATE v = v + 1, u = {n}"))
-        .await?;
+    conn.query_drop(format!(
+        "INSERT INTO app.k VALUES ({k}, {n}, {n}) ON DUPLICATE KEY UPDATE v = v + 1, u = {n}"
+    ))
+    .await?;
     conn.query_drop(format!("INSERT INTO app.bag VALUES ({}, 1), ({}, 1)", k % 7, k % 7)).await?;
     conn.query_drop(format!("INSERT INTO app.log (n) VALUES ({n})")).await?;
     match n % 5 {
         0 => conn.query_drop(format!("DELETE FROM app.bag WHERE a = {} LIMIT 1", k % 7)).await?,
-        1 => conn.query_drop(format!("UPDATE app.bag SET b = b + 1 WHERE a = {} LIMIT 1", k % 7)).await?,
-        2 => conn.query_drop(format!("DELETE FROM app.k WHERE id = {k}")).await?,
-        3 => {
-            conn.query_drop(format!("UPDATE app.k SET id = id + 1000 WHERE id = {k} AND v % 3 = 0")).await.unwrap_or(())
+        1 => {
+            conn.query_drop(format!("UPDATE app.bag SET b = b + 1 WHERE a = {} LIMIT 1", k % 7))
+                .await?
         }
+        2 => conn.query_drop(format!("DELETE FROM app.k WHERE id = {k}")).await?,
+        3 => conn
+            .query_drop(format!("UPDATE app.k SET id = id + 1000 WHERE id = {k} AND v % 3 = 0"))
+            .await
+            .unwrap_or(()),
         _ => {}
     }
     conn.query_drop("COMMIT").await?;
     if n.is_multiple_of(97) {
         conn.query_drop("ALTER TABLE app.log COMMENT = 'x'").await?;
-        conn.query_drop("ALTER TABLE app.k ADD COLUMN IF_NOT INT, DROP COLUMN IF_NOT").await.unwrap_or(());
+        conn.query_drop("ALTER TABLE app.k ADD COLUMN IF_NOT INT, DROP COLUMN IF_NOT")
+            .await
+            .unwrap_or(());
     }
     Ok(())
 }
@@ -116,7 +124,8 @@ on_pairs!(owners_come_and_go_under_load:
     mysql_to_mariadb_by_position = (MySql, MariaDb, false),
 );
 
-/// If a worker gives up a target that hangs, it cannot take back a COMMIT that the target has received.
+/// If a worker gives up a target that hangs, it cannot take back a COMMIT that the target has
+/// received.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_without_an_answer_is_told_until_the_next_takeover() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
@@ -154,7 +163,10 @@ async fn servers_come_and_go_under_load(mut bench: Bench) -> Result<()> {
     bench.settle(&run).await?;
     let load = start_writer(&bench);
     load.go_on(50).await?;
-    proxy.play("COMMIT", [Loss::Answer, Loss::Pass, Loss::Pass, Loss::Statement, Loss::Pass, Loss::Answer]);
+    proxy.play(
+        "COMMIT",
+        [Loss::Answer, Loss::Pass, Loss::Pass, Loss::Statement, Loss::Pass, Loss::Answer],
+    );
     load.go_on(100).await?;
     bench.catch_up(&run).await?;
     kill_appliers(&bench).await?;
@@ -207,10 +219,13 @@ async fn measure_a_backlog() -> Result<()> {
     run.drain().await?;
     let mut conn = bench.source.connect().await?;
     // 10 rows in each transaction, as a busy application writes them
-    conn.query_drop("CREATE PROCEDURE app.fill(n INT) BEGIN DECLARE i INT DEFAULT 0; WHILE i < n DO INSERT INTO app.t SELECT i + s, i, \
-                     CONCAT('some text ', i), NOW() FROM (SELECT 0 s UNION SELECT 1 UNION SELECT 2 UNION SELECT 3 UNION SELECT 4 UNION \
-                     SELECT 5 UNION SELECT 6 UNION SELECT 7 UNION SELECT 8 UNION SELECT 9) q; SET i = i + 10; END WHILE; END")
-        .await?;
+    conn.query_drop(
+        "CREATE PROCEDURE app.fill(n INT) BEGIN DECLARE i INT DEFAULT 0; WHILE i < n DO INSERT \
+         INTO app.t SELECT i + s, i, CONCAT('some text ', i), NOW() FROM (SELECT 0 s UNION \
+         SELECT 1 UNION SELECT 2 UNION SELECT 3 UNION SELECT 4 UNION SELECT 5 UNION SELECT 6 UNION \
+         SELECT 7 UNION SELECT 8 UNION SELECT 9) q; SET i = i + 10; END WHILE; END",
+    )
+    .await?;
     conn.query_drop(format!("CALL app.fill({N_ROWS})")).await.context("fill")?;
     conn.disconnect().await?;
     let begun = Instant::now();
@@ -218,7 +233,11 @@ async fn measure_a_backlog() -> Result<()> {
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     let seconds = begun.elapsed().as_secs_f64();
-    eprintln!("{:.0} rows/s, {:.2} s of {seconds:.2} s of our CPU", N_ROWS as f64 / seconds, cpu_seconds() - cpu);
+    eprintln!(
+        "{:.0} rows/s, {:.2} s of {seconds:.2} s of our CPU",
+        N_ROWS as f64 / seconds,
+        cpu_seconds() - cpu
+    );
     bench.same(&["app"]).await?;
     run.drain().await
 }

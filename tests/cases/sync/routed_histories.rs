@@ -1,7 +1,8 @@
-//! Random histories in which tables with one target come and go, while the task is stopped or tables are suspended.
-//! `DM_SEED` sets the first seed, and `DM_SEEDS` how many are played.
+//! Random histories in which tables with one target come and go, while the task is stopped or
+//! tables are suspended. `DM_SEED` sets the first seed, and `DM_SEEDS` how many are played.
 //!
-//! A target that never had two tables at once must be equal to its table. Any other must have all rows of its tables.
+//! A target that never had two tables at once must be equal to its table. Any other must have all
+//! rows of its tables.
 
 use std::collections::BTreeSet;
 
@@ -61,8 +62,12 @@ impl Target {
         let old = self.tables.iter().choose(dice).cloned();
         match (old, dice.random_range(0..8)) {
             (Some(old), 0) => vec![format!("TRUNCATE {old}")],
-            (Some(old), 1 | 2) if self.tables.remove(&old) => vec![format!("DROP TABLE {if_exists} {old}")],
-            (Some(old), 3) if is_free && self.tables.remove(&old) && self.tables.insert(name.clone()) => {
+            (Some(old), 1 | 2) if self.tables.remove(&old) => {
+                vec![format!("DROP TABLE {if_exists} {old}")]
+            }
+            (Some(old), 3)
+                if is_free && self.tables.remove(&old) && self.tables.insert(name.clone()) =>
+            {
                 vec![format!("RENAME TABLE {old} TO {name}")]
             }
             (Some(_), 4) if may_guard => {
@@ -71,7 +76,10 @@ impl Target {
             }
             (Some(_), 5) if self.has_lock || !self.may_merge => {
                 self.added_columns += &format!(", c{n} INT");
-                self.tables.iter().map(|table| format!("ALTER TABLE {table} ADD c{n} INT")).collect()
+                self.tables
+                    .iter()
+                    .map(|table| format!("ALTER TABLE {table} ADD c{n} INT"))
+                    .collect()
             }
             (Some(old), kind) if kind < 5 || !(is_free && self.may_merge) => {
                 vec![format!("INSERT INTO {old} (id) VALUES ({n})")]
@@ -79,7 +87,10 @@ impl Target {
             (_, _) => {
                 self.tables.insert(name.clone());
                 self.was_merged |= self.tables.len() > 1;
-                let create = format!("CREATE TABLE {if_not_exists} {name} (id INT PRIMARY KEY{})", self.added_columns);
+                let create = format!(
+                    "CREATE TABLE {if_not_exists} {name} (id INT PRIMARY KEY{})",
+                    self.added_columns
+                );
                 vec![create, format!("INSERT INTO {name} (id) VALUES ({n})")]
             }
         }
@@ -93,7 +104,8 @@ impl Target {
             wanted.extend(from.query::<u32, _>(format!("SELECT id FROM {table}")).await?);
         }
         let name = &self.name;
-        let is_there = format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = '{name}'");
+        let is_there =
+            format!("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = '{name}'");
         let found: Option<BTreeSet<u32>> = match bench.number_on_target(&is_there).await? {
             0 => None,
             _ => Some(to.query(format!("SELECT id FROM far.{name}")).await?.into_iter().collect()),
@@ -112,12 +124,19 @@ fn has_lock(seed: u64) -> bool {
     seed.is_multiple_of(3)
 }
 
-async fn round(bench: &Bench, targets: &mut [Target], dice: &mut StdRng, may_guard: bool) -> Result<()> {
+async fn round(
+    bench: &Bench,
+    targets: &mut [Target],
+    dice: &mut StdRng,
+    may_guard: bool,
+) -> Result<()> {
     let mut conn = bench.source.root().await?;
     let ignores_case = conn.query_first("SELECT @@lower_case_table_names").await? == Some(1);
     conn.disconnect().await?;
     for target in targets {
-        let mut statements = Vec::from_iter((0..STATEMENTS_IN_ROUND).flat_map(|_| target.statement(dice, may_guard)));
+        let mut statements = Vec::from_iter(
+            (0..STATEMENTS_IN_ROUND).flat_map(|_| target.statement(dice, may_guard)),
+        );
         // The binlog has statements as they were typed, and rows under names in lower case.
         for sql in statements.iter_mut().step_by(2).filter(|_| ignores_case) {
             *sql = sql.replace(&target.name, &target.name.to_uppercase()).replace("`t", "`T");
@@ -131,17 +150,25 @@ async fn round(bench: &Bench, targets: &mut [Target], dice: &mut StdRng, may_gua
 async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()> {
     let dice = &mut StdRng::seed_from_u64(seed);
     let route = |Target { name, .. }: &Target| {
-        format!("{name}: {{schema-pattern: '{name}*', table-pattern: '*', target-schema: far, target-table: {name}}}")
+        format!(
+            "{name}: {{schema-pattern: '{name}*', table-pattern: '*', target-schema: far, \
+             target-table: {name}}}"
+        )
     };
     let routes = Vec::from_iter(targets.iter().map(route));
     let names = targets.iter().map(|it| it.name.as_str());
     let shard_mode = if has_lock(seed) { "shard-mode: optimistic" } else { "" };
-    bench.instance = format!("block-allow-list: b, route-rules: [{}]", Vec::from_iter(names).join(", "));
-    bench.sections =
-        format!("{shard_mode}\nblock-allow-list: {{b: {{do-dbs: ['h{seed}n*']}}}}\nroutes: {{{}}}", routes.join(", "));
+    bench.instance =
+        format!("block-allow-list: b, route-rules: [{}]", Vec::from_iter(names).join(", "));
+    bench.sections = format!(
+        "{shard_mode}\nblock-allow-list: {{b: {{do-dbs: ['h{seed}n*']}}}}\nroutes: {{{}}}",
+        routes.join(", ")
+    );
     bench.on_target(&["DROP DATABASE IF EXISTS dm_meta"]).await?;
     for Target { name, .. } in &*targets {
-        bench.on_source(&[&format!("CREATE DATABASE {name}0"), &format!("CREATE DATABASE {name}1")]).await?;
+        bench
+            .on_source(&[&format!("CREATE DATABASE {name}0"), &format!("CREATE DATABASE {name}1")])
+            .await?;
     }
     round(bench, targets, dice, true).await?;
     bench.mode = "all";
@@ -161,7 +188,9 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
         let mut suspended = Vec::new();
         for target in &mut *targets {
             target.compare(bench).await?;
-            if let Some(table) = target.tables.iter().choose(dice).filter(|_| dice.random_bool(0.4)).cloned() {
+            if let Some(table) =
+                target.tables.iter().choose(dice).filter(|_| dice.random_bool(0.4)).cloned()
+            {
                 run.command(table.clone(), TableAction::Suspend).await?;
                 target.history.push(format!("-- suspend {table}"));
                 suspended.push(table);
@@ -169,7 +198,9 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
         }
         let stops_before = dice.random();
         let stops_after = dice.random();
-        targets.iter_mut().for_each(|it| it.history.push(format!("-- stopped: {stops_before}, killed: {stops_after}")));
+        targets.iter_mut().for_each(|it| {
+            it.history.push(format!("-- stopped: {stops_before}, killed: {stops_after}"))
+        });
         if stops_before {
             run.drain().await?;
             round(bench, targets, dice, true).await?;
@@ -196,12 +227,15 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
 }
 
 async fn play_seeds(mut bench: Bench, n_seeds: u64) -> Result<()> {
-    let number = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
+    let number = |name, default| {
+        std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+    };
     let first = number("DM_SEED", 2);
     for seed in first..first + number("DM_SEEDS", n_seeds) {
         let mut targets = Vec::from_iter((0..N_TARGETS).map(|n| Target::new(seed, n)));
         let outcome = Box::pin(play(&mut bench, seed, &mut targets)).await;
-        let histories = || Vec::from_iter(targets.iter().map(|it| it.history.join("\n"))).join("\n\n");
+        let histories =
+            || Vec::from_iter(targets.iter().map(|it| it.history.join("\n"))).join("\n\n");
         outcome.with_context(|| format!("seed {seed}:\n{}", histories()))?;
     }
     Ok(())
@@ -214,7 +248,8 @@ async fn no_row_is_lost_and_none_is_left_over(bench: Bench) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_table_is_the_same_in_any_spelling_if_the_source_ignores_case() -> Result<()> {
     let ignoring = ServerOptions::default().with("--lower-case-table-names=1");
-    play_seeds(Bench::start_with(ServerKind::MariaDb, ignoring, ServerKind::MariaDb).await?, 1).await
+    play_seeds(Bench::start_with(ServerKind::MariaDb, ignoring, ServerKind::MariaDb).await?, 1)
+        .await
 }
 
 on_pairs!(no_row_is_lost_and_none_is_left_over:

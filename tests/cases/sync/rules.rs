@@ -5,7 +5,8 @@ use anyhow::{Result, ensure};
 use crate::sync::{fixture::Bench, on_pairs};
 
 async fn rows_go_where_the_rules_say(mut bench: Bench) -> Result<()> {
-    bench.instance = "block-allow-list: ba, route-rules: [orders, users, keep], filter-rules: [f]".to_owned();
+    bench.instance =
+        "block-allow-list: ba, route-rules: [orders, users, keep], filter-rules: [f]".to_owned();
     bench.sections = r#"
 block-allow-list:
   ba: {do-dbs: ["~^shop_[0-9]+$", "plain"], ignore-tables: [{db-name: "shop_*", tbl-name: "tmp_*"}]}
@@ -37,8 +38,8 @@ filters:
         .on_target(&[
             "CREATE DATABASE shop",
             "CREATE DATABASE kept",
-            "CREATE TABLE shop.orders (id INT, v VARCHAR(10), c_table VARCHAR(9), c_schema VARCHAR(9), c_source VARCHAR(9), \
-             PRIMARY KEY (id, c_table, c_schema, c_source))",
+            "CREATE TABLE shop.orders (id INT, v VARCHAR(10), c_table VARCHAR(9), c_schema \
+             VARCHAR(9), c_source VARCHAR(9), PRIMARY KEY (id, c_table, c_schema, c_source))",
             "CREATE TABLE shop.users (id INT PRIMARY KEY, v INT)",
             "CREATE TABLE kept.t (a INT PRIMARY KEY)",
         ])
@@ -66,17 +67,20 @@ filters:
         ])
         .await?;
     bench.settle(&run).await?;
-    let orders = "SELECT COUNT(*) FROM shop.orders WHERE (c_source, c_schema, c_table, id, v) IN (('one','01','1',2,'b'), \
-                  ('one','01','2',9,'c'), ('one','01','2',2,'d'), ('one','02','1',1,'e'))";
+    let orders = "SELECT COUNT(*) FROM shop.orders WHERE (c_source, c_schema, c_table, id, \
+                  v) IN (('one','01','1',2,'b'), ('one','01','2',9,'c'), ('one','01','2',2,'d'), \
+                  ('one','02','1',1,'e'))";
     ensure!(bench.number_on_target(orders).await? == 4);
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM shop.orders").await? == 4);
     ensure!(bench.number_on_target("SELECT SUM(id) FROM shop.users").await? == 3);
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM kept.t").await? == 3);
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM kept.u").await? == 1);
-    let schemas = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name IN ('other', 'plain', 'shop_01')";
+    let schemas = "SELECT COUNT(*) FROM information_schema.schemata \
+                   WHERE schema_name IN ('other', 'plain', 'shop_01')";
     ensure!(bench.number_on_target(schemas).await? == 0);
 
-    // several tables are merged into `shop.users`, so a change of its definition waits for an operator
+    // several tables are merged into `shop.users`, so a change of its definition waits for an
+    // operator
     bench.on_source(&["ALTER TABLE shop_01.users ADD COLUMN n INT"]).await?;
     let failure = run.failure().await?;
     ensure!(failure.ddl_at.is_some(), "{failure:#?}");

@@ -1,6 +1,8 @@
-//! Two sources whose tables `app.orders_*` and `app.log_*` are merged into `app.orders` and `app.log`.
+//! Two sources whose tables `app.orders_*` and `app.log_*` are merged into `app.orders` and
+//! `app.log`.
 //!
-//! `log` has no key, so a change that is applied twice shows there. A test may add `app.x_*` and `app.y_*`.
+//! `log` has no key, so a change that is applied twice shows there. A test may add `app.x_*` and
+//! `app.y_*`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,9 +27,14 @@ pub(crate) struct Group {
 
 impl Group {
     /// Each source gets `n_shards` tables of both groups. They are copied, and replication runs.
-    pub(crate) async fn start(kind: ServerKind, mode: &'static str, n_shards: usize) -> Result<Self> {
+    pub(crate) async fn start(
+        kind: ServerKind,
+        mode: &'static str,
+        n_shards: usize,
+    ) -> Result<Self> {
         let is_tidb = std::env::var("DM_TARGET").is_ok_and(|name| name == "tidb");
-        Self::start_into(kind, if is_tidb { Version::TIDB } else { kind.into() }, mode, n_shards).await
+        Self::start_into(kind, if is_tidb { Version::TIDB } else { kind.into() }, mode, n_shards)
+            .await
     }
 
     pub(crate) async fn start_into(
@@ -36,18 +43,30 @@ impl Group {
         mode: &'static str,
         n_shards: usize,
     ) -> Result<Self> {
-        let start =
-            |version: Version, id| Server::start(version, ServerOptions::default().with_gtid(true).with_server_id(id));
-        let (one, two, target) = tokio::try_join!(start(kind.into(), 1), start(kind.into(), 2), start(target, 3))?;
-        let mut group = Self { sources: [one, two], target, runs: Vec::new(), mode, n_shards, next: AtomicU64::new(1) };
+        let start = |version: Version, id| {
+            Server::start(version, ServerOptions::default().with_gtid(true).with_server_id(id))
+        };
+        let (one, two, target) =
+            tokio::try_join!(start(kind.into(), 1), start(kind.into(), 2), start(target, 3))?;
+        let mut group = Self {
+            sources: [one, two],
+            target,
+            runs: Vec::new(),
+            mode,
+            n_shards,
+            next: AtomicU64::new(1),
+        };
         for source in &group.sources {
-            source.execute(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"]).await?;
+            source
+                .execute(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"])
+                .await?;
         }
         for shard in group.shards() {
             group
                 .on(
                     shard,
-                    "CREATE TABLE orders_# (id INT PRIMARY KEY, v INT, note VARCHAR(20)); CREATE TABLE log_# (id INT)",
+                    "CREATE TABLE orders_# (id INT PRIMARY KEY, v INT, note VARCHAR(20)); \
+                     CREATE TABLE log_# (id INT)",
                 )
                 .await?;
         }
@@ -65,13 +84,17 @@ impl Group {
     pub(crate) fn run(&self, source: usize) -> Result<Run> {
         let route = |name| {
             format!(
-                "{name}: {{schema-pattern: app, table-pattern: \"{name}_*\", target-schema: app, target-table: {name}}}"
+                "{name}: {{schema-pattern: app, table-pattern: \"{name}_*\", target-schema: app, \
+                 target-table: {name}}}"
             )
         };
-        let instance = |n| format!("{{source-id: s{n}, block-allow-list: b, route-rules: [orders, log, x, y]}}");
+        let instance = |n| {
+            format!("{{source-id: s{n}, block-allow-list: b, route-rules: [orders, log, x, y]}}")
+        };
         let task = format!(
             "{}shard-mode: {}\nonline-ddl: true\n\
-             mysql-instances: [{}, {}]\nblock-allow-list: {{b: {{do-dbs: [app]}}}}\nroutes: {{{}}}\n",
+             mysql-instances: [{}, {}]\nblock-allow-list: {{b: {{do-dbs: [app]}}}}\n\
+             routes: {{{}}}\n",
             config_text::task_head("t", "all", &config_text::database(self.target.port())),
             self.mode,
             instance(0),
@@ -83,7 +106,11 @@ impl Group {
 
     /// One source is read by GTID, the other by position.
     pub(crate) fn source_yaml(&self, source: usize) -> String {
-        config_text::source(&format!("s{source}"), &config_text::database(self.sources[source].port()), source == 0)
+        config_text::source(
+            &format!("s{source}"),
+            &config_text::database(self.sources[source].port()),
+            source == 0,
+        )
     }
 
     pub(crate) fn next_number(&self) -> u64 {
@@ -101,13 +128,17 @@ impl Group {
         let changes = |shard| {
             let id = self.next_number();
             format!(
-                "INSERT IGNORE INTO orders_{shard} (id, v) VALUES ({id}, 0); UPDATE orders_{shard} SET v = v + 1; \
-                 DELETE FROM orders_{shard} WHERE v = 7 AND id % 3 = 0; INSERT INTO log_{shard} (id) VALUES ({id}); "
+                "INSERT IGNORE INTO orders_{shard} (id, v) VALUES ({id}, 0); UPDATE orders_{shard} \
+                 SET v = v + 1; DELETE FROM orders_{shard} WHERE v = 7 AND id % 3 = 0; \
+                 INSERT INTO log_{shard} (id) VALUES ({id}); "
             )
         };
         for source in 0..2 {
-            self.on((source, 0), &format!("BEGIN; {}COMMIT", (0..self.n_shards).map(changes).collect::<String>()))
-                .await?;
+            self.on(
+                (source, 0),
+                &format!("BEGIN; {}COMMIT", (0..self.n_shards).map(changes).collect::<String>()),
+            )
+            .await?;
         }
         Ok(())
     }
@@ -119,28 +150,43 @@ impl Group {
         Ok(())
     }
 
-    pub(crate) async fn until_detached(&self, source: usize, table: &str, state: DetachedState) -> Result<()> {
+    pub(crate) async fn until_detached(
+        &self,
+        source: usize,
+        table: &str,
+        state: DetachedState,
+    ) -> Result<()> {
         let what = format!("{table} is detached");
         self.runs[source]
-            .until(&what, |view| view.detached.iter().any(|it| it.table.table == table && it.state == state))
+            .until(&what, |view| {
+                view.detached.iter().any(|it| it.table.table == table && it.state == state)
+            })
             .await
     }
 
     pub(crate) async fn settle(&self) -> Result<()> {
         for (source, run) in self.sources.iter().zip(&self.runs) {
             let end = end_of_log(source).await?;
-            run.until("all is there", |view| view.is_synced && view.source.position >= end.position).await?;
+            run.until("all is there", |view| {
+                view.is_synced && view.source.position >= end.position
+            })
+            .await?;
         }
         Ok(())
     }
 
-    /// Waits until no table is detached. Then both targets have the columns and rows of their shards.
+    /// Waits until no table is detached. Then both targets have the columns and rows of their
+    /// shards.
     pub(crate) async fn same(&self) -> Result<()> {
         self.settle().await?;
         for name in ["orders", "log"] {
             let mut expected = Vec::new();
             for source in &self.sources {
-                for table in contents::tables(source, "app").await?.iter().filter(|table| table.starts_with(name)) {
+                for table in contents::tables(source, "app")
+                    .await?
+                    .iter()
+                    .filter(|table| table.starts_with(name))
+                {
                     expected.extend(rows(source, table).await?);
                 }
             }
@@ -170,13 +216,15 @@ impl Group {
 /// Each with the names of its columns, sorted.
 async fn rows(server: &Server, table: &str) -> Result<Vec<Vec<String>>> {
     let named = |row: Row| {
-        let value =
-            |(at, column): (usize, &mysql_async::Column)| format!("{}={}", column.name_str(), row[at].as_sql(false));
+        let value = |(at, column): (usize, &mysql_async::Column)| {
+            format!("{}={}", column.name_str(), row[at].as_sql(false))
+        };
         let mut values: Vec<String> = row.columns_ref().iter().enumerate().map(value).collect();
         values.sort();
         values
     };
-    let mut rows = server.session().await?.query_map(format!("SELECT * FROM app.{table}"), named).await?;
+    let mut rows =
+        server.session().await?.query_map(format!("SELECT * FROM app.{table}"), named).await?;
     rows.sort();
     Ok(rows)
 }

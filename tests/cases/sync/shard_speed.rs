@@ -1,7 +1,8 @@
-//! One of eight shards waits for its DDL under writes: the lag of the others, and how fast it catches up.
+//! One of eight shards waits for its DDL under writes: the lag of the others, and how fast it
+//! catches up.
 //!
-//! `DM_WAIT_SECONDS=600 make test-all TEST_ARGS='--no-capture shard_speed'` gives the measurements of the
-//! documentation. Times are only printed.
+//! `DM_WAIT_SECONDS=600 make test-all TEST_ARGS='--no-capture shard_speed'` gives the measurements
+//! of the documentation. Times are only printed.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,11 @@ async fn insert(group: &Group, conn: &mut Conn, shard: usize, n_rows: usize) -> 
 
 async fn arrival(target: &mut Conn, id: u64) -> Result<Instant> {
     let since = Instant::now();
-    while target.query_first::<u64, _>(format!("SELECT id FROM app.orders WHERE id = {id}")).await?.is_none() {
+    while target
+        .query_first::<u64, _>(format!("SELECT id FROM app.orders WHERE id = {id}"))
+        .await?
+        .is_none()
+    {
         ensure!(since.elapsed() < LIMIT, "row {id} does not arrive");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -35,13 +40,15 @@ async fn arrival(target: &mut Conn, id: u64) -> Result<Instant> {
 /// Rows per second, from the first to the last of these transactions.
 async fn speed(target: &mut Conn, ids: &[u64]) -> Result<f64> {
     let first = arrival(target, ids[0]).await?;
-    Ok((ids.len() * ROWS) as f64 / (arrival(target, ids[ids.len() - 1]).await? - first).as_secs_f64())
+    Ok((ids.len() * ROWS) as f64
+        / (arrival(target, ids[ids.len() - 1]).await? - first).as_secs_f64())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
     const ALTER: &str = "ALTER TABLE orders_# RENAME COLUMN note TO remark";
-    let wait = Duration::from_secs(std::env::var("DM_WAIT_SECONDS").map_or(Ok(1), |text| text.parse())?);
+    let wait =
+        Duration::from_secs(std::env::var("DM_WAIT_SECONDS").map_or(Ok(1), |text| text.parse())?);
     let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 4).await?;
     let mut sources = [group.sources[0].connect().await?, group.sources[1].connect().await?];
     let mut target = group.target.connect().await?;
@@ -62,7 +69,10 @@ async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
             longest = longest.max(arrival(&mut target, id).await? - at);
         }
     }
-    let early = group.target.number(&format!("SELECT COUNT(*) FROM app.orders WHERE id = {}", waiting[0])).await?;
+    let early = group
+        .target
+        .number(&format!("SELECT COUNT(*) FROM app.orders WHERE id = {}", waiting[0]))
+        .await?;
     ensure!(early == 0, "the shard did not wait");
     for shard in others {
         group.on(shard, ALTER).await?;
@@ -72,10 +82,12 @@ async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
 
     let n_rows = waiting.len() * ROWS;
     println!(
-        "{wait:?} of waiting, {n_rows} rows: longest lag of the others {longest:?}, catch-up {catching_up:.0} rows/s"
+        "{wait:?} of waiting, {n_rows} rows: longest lag of the others {longest:?}, \
+         catch-up {catching_up:.0} rows/s"
     );
 
-    // The catch-up stream has also read the transactions of three other shards, without applying them.
+    // The catch-up stream has also read the transactions of three other shards, without applying
+    // them.
     for (binlog, n_shards) in [("the same binlog", 4), ("a binlog of that shard only", 1)] {
         group.runs.remove(0).drain().await?;
         for id in &mut waiting {

@@ -38,7 +38,10 @@ async fn roll_out(kind: ServerKind, mode: &'static str) -> Result<()> {
 }
 
 async fn until_number(group: &Group, sql: &str, wanted: u64) -> Result<()> {
-    wait::until(sql, LIMIT, || async { Ok((group.target.number(sql).await? == wanted).then_some(())) }).await
+    wait::until(sql, LIMIT, || async {
+        Ok((group.target.number(sql).await? == wanted).then_some(()))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,15 +54,19 @@ async fn all_kinds_of_ddl_are_rolled_out_optimistically() -> Result<()> {
     roll_out(ServerKind::MySql, "optimistic").await
 }
 
-/// Each shard's server names the foreign key after that shard, and replaces its implicit key by itself.
+/// Each shard's server names the foreign key after that shard, and replaces its implicit key by
+/// itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_foreign_key_and_the_successor_of_its_key_are_rolled_out() -> Result<()> {
     const KEYS: &str = "SELECT COUNT(*) FROM information_schema.statistics \
-        WHERE table_schema = 'app' AND table_name = 'orders' AND column_name = 'p'";
+                        WHERE table_schema = 'app' AND table_name = 'orders' AND column_name = 'p'";
     for mode in ["pessimistic", "optimistic"] {
         let group = Group::start(ServerKind::MariaDb, mode, 2).await?;
         for (alter, condition) in [
-            ("ALTER TABLE orders_# ADD p INT, ADD FOREIGN KEY (p) REFERENCES orders_# (id)", "index_name = 'p'"),
+            (
+                "ALTER TABLE orders_# ADD p INT, ADD FOREIGN KEY (p) REFERENCES orders_# (id)",
+                "index_name = 'p'",
+            ),
             ("ALTER TABLE orders_# ADD KEY k (p, v)", "index_name = 'k'"),
         ] {
             for shard in group.shards() {
@@ -75,7 +82,8 @@ async fn a_foreign_key_and_the_successor_of_its_key_are_rolled_out() -> Result<(
             group.write().await?;
         }
         group.same().await?;
-        until_number(&group, "SELECT COUNT(*) FROM information_schema.referential_constraints", 0).await?;
+        until_number(&group, "SELECT COUNT(*) FROM information_schema.referential_constraints", 0)
+            .await?;
         group.finish().await?;
     }
     Ok(())
@@ -107,9 +115,12 @@ async fn a_running_ddl_of_a_merged_table_is_adopted() -> Result<()> {
     reader.query_drop("BEGIN; SELECT * FROM app.orders").await?;
     for shard in group.shards() {
         // A second run would undo the first.
-        group.on(shard, "ALTER TABLE orders_# RENAME COLUMN v TO note, RENAME COLUMN note TO v").await?;
+        group
+            .on(shard, "ALTER TABLE orders_# RENAME COLUMN v TO note, RENAME COLUMN note TO v")
+            .await?;
     }
-    until_number(&group, "SELECT COUNT(*) FROM dm_meta.dm_ddl_intent WHERE state = 'sent'", 1).await?;
+    until_number(&group, "SELECT COUNT(*) FROM dm_meta.dm_ddl_intent WHERE state = 'sent'", 1)
+        .await?;
     for source in 0..2 {
         group.fail_over(source).await?;
     }
@@ -122,20 +133,30 @@ async fn a_running_ddl_of_a_merged_table_is_adopted() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Result<()> {
-    const GH_OST: &str = "CREATE TABLE _orders_#_gho LIKE orders_#; ALTER TABLE _orders_#_gho ADD g INT DEFAULT 3; \
-        INSERT INTO _orders_#_gho SELECT *, 3 FROM orders_#; \
-        RENAME TABLE orders_# TO _orders_#_del, _orders_#_gho TO orders_#; DROP TABLE _orders_#_del";
+    const GH_OST: &str = "CREATE TABLE _orders_#_gho LIKE orders_#; \
+                          ALTER TABLE _orders_#_gho ADD g INT DEFAULT 3; \
+                          INSERT INTO _orders_#_gho SELECT *, 3 FROM orders_#; \
+                          RENAME TABLE orders_# TO _orders_#_del, _orders_#_gho TO orders_#; \
+                          DROP TABLE _orders_#_del";
     let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 2).await?;
     for (at, shard) in group.shards().into_iter().enumerate() {
         group.on(shard, "ALTER TABLE orders_# ADD c INT").await?;
         let id = group.next_number();
-        let xa =
-            format!("XA START 'x'; INSERT INTO orders_# (id) VALUES ({id}); INSERT INTO log_# VALUES (0); XA END 'x'");
+        let xa = format!(
+            "XA START 'x'; INSERT INTO orders_# (id) VALUES ({id}); INSERT INTO log_# VALUES (0); \
+             XA END 'x'"
+        );
         group.on(shard, &format!("{xa}; XA PREPARE 'x'; XA COMMIT 'x'")).await?;
         group.on(shard, GH_OST).await?;
         group.write().await?;
         if at == 0 {
-            group.on(shard, "CREATE TABLE orders_7 LIKE orders_#; INSERT INTO orders_7 (id, g) VALUES (-7, 7)").await?;
+            group
+                .on(
+                    shard,
+                    "CREATE TABLE orders_7 LIKE orders_#; INSERT INTO orders_7 (id, g) \
+                     VALUES (-7, 7)",
+                )
+                .await?;
             group.until_detached(0, "orders_7", DetachedState::WaitingForLock).await?;
             group.fail_over(0).await?;
         }
@@ -177,8 +198,10 @@ async fn rows_move_between_shards_while_one_is_away() -> Result<()> {
     group.same().await?;
     group.runs[0].leader.set_reachable(false);
     group.on((0, 0), "ALTER TABLE orders_0 ADD KEY k (v)").await?;
-    // Row -2 passes through the waiting shard and stays in another one. Row -1 leaves the waiting shard.
-    let moves = "INSERT INTO orders_0 (id) VALUES (-2); DELETE FROM orders_0 WHERE id < 0; INSERT INTO orders_1 (id, v) VALUES (-2, 2)";
+    // Row -2 passes through the waiting shard and stays in another one. Row -1 leaves the waiting
+    // shard.
+    let moves = "INSERT INTO orders_0 (id) VALUES (-2); DELETE FROM orders_0 WHERE id < 0; \
+                 INSERT INTO orders_1 (id, v) VALUES (-2, 2)";
     group.on((0, 0), moves).await?;
     until_number(&group, "SELECT COUNT(*) FROM app.orders WHERE id = -2", 1).await?;
     group.on((0, 0), "INSERT INTO orders_1 (id, v) VALUES (-1, 1)").await?;
@@ -192,10 +215,10 @@ async fn rows_move_between_shards_while_one_is_away() -> Result<()> {
 async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     bench.instance = "route-rules: [r]".to_owned();
-    bench.sections =
-        "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, table-pattern: 't_*', target-schema: app, \
-        target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
-            .to_owned();
+    bench.sections = "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, \
+                      table-pattern: 't_*', target-schema: app, target-table: t, \
+                      extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
+        .to_owned();
     bench
         .on_source(&[
             "CREATE DATABASE app",
@@ -210,8 +233,16 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
         ])
         .await?;
     let run = bench.begin().await?;
-    bench.on_source(&["INSERT INTO app.t_a VALUES (1, 1)", "ALTER TABLE app.t_a RENAME COLUMN v TO w"]).await?;
-    run.until("t_a waits for t_b", |view| view.detached.iter().any(|it| it.reason.contains("1 of 2"))).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.t_a VALUES (1, 1)",
+            "ALTER TABLE app.t_a RENAME COLUMN v TO w",
+        ])
+        .await?;
+    run.until("t_a waits for t_b", |view| {
+        view.detached.iter().any(|it| it.reason.contains("1 of 2"))
+    })
+    .await?;
     bench
         .on_source(&[
             "INSERT INTO app.t_b VALUES (1, 10)",
@@ -228,12 +259,16 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()> {
-    let group = Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
+    let group =
+        Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
     let child = "CREATE TABLE test.child (v INT, FOREIGN KEY (v) REFERENCES app.orders (v))";
-    let jobs = "SELECT COUNT(*) FROM mysql.tidb_ddl_history WHERE job_meta LIKE '%ALTER TABLE `app`.`orders`%'";
-    for (clauses, n_jobs) in
-        [("ADD KEY k0 (v)", 1), ("DROP KEY k0, ADD KEY k1 (v, id)", 2), ("DROP KEY k1, ADD KEY k2 (v)", 5)]
-    {
+    let jobs = "SELECT COUNT(*) FROM mysql.tidb_ddl_history \
+                WHERE job_meta LIKE '%ALTER TABLE `app`.`orders`%'";
+    for (clauses, n_jobs) in [
+        ("ADD KEY k0 (v)", 1),
+        ("DROP KEY k0, ADD KEY k1 (v, id)", 2),
+        ("DROP KEY k1, ADD KEY k2 (v)", 5),
+    ] {
         if n_jobs == 5 {
             group.target.execute(&[child]).await?;
         }
@@ -249,9 +284,11 @@ async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn tidb_corrects_an_alter_of_a_merged_table() -> Result<()> {
-    let mut group = Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
-    let keys = "SELECT GROUP_CONCAT(index_name, ':', non_unique, ':', column_name ORDER BY index_name, seq_in_index) \
-                FROM information_schema.statistics WHERE table_name = 'orders' AND index_name <> 'PRIMARY'";
+    let mut group =
+        Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
+    let keys = "SELECT GROUP_CONCAT(index_name, ':', non_unique, ':', column_name \
+                ORDER BY index_name, seq_in_index) FROM information_schema.statistics \
+                WHERE table_name = 'orders' AND index_name <> 'PRIMARY'";
     for (clauses, wanted) in [
         ("ADD KEY (v), ADD KEY (note)", "note:1:note,v:1:v"),
         ("ADD w INT, DROP KEY v, ADD UNIQUE (v, id)", "note:1:note,v:0:v,v:0:id"),

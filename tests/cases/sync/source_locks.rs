@@ -1,4 +1,5 @@
-//! A copy that cannot lock the source at once lets the application write, and shows whom it waits for.
+//! A copy that cannot lock the source at once lets the application write, and shows whom it waits
+//! for.
 
 use std::cell::Cell;
 
@@ -20,18 +21,29 @@ async fn start(source: Version, consistency: &str) -> Result<Pair> {
     (pair.mode, pair.gtid) = ("all", false);
     pair.instance = "mydumper-config-name: m".to_owned();
     pair.sections = format!("mydumpers: {{m: {{extra-args: '--consistency {consistency}'}}}}");
-    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (v INT)", "INSERT INTO app.t VALUES (1)"]).await?;
+    pair.on_source(&[
+        "CREATE DATABASE app",
+        "CREATE TABLE app.t (v INT)",
+        "INSERT INTO app.t VALUES (1)",
+    ])
+    .await?;
     Ok(pair)
 }
 
 /// The server refuses the write if it has to wait for 2 s.
 async fn write(pair: &Pair) -> Result<()> {
-    pair.on_source(&["SET lock_wait_timeout = 2, innodb_lock_wait_timeout = 2", "INSERT INTO app.t VALUES (2)"]).await
+    pair.on_source(&[
+        "SET lock_wait_timeout = 2, innodb_lock_wait_timeout = 2",
+        "INSERT INTO app.t VALUES (2)",
+    ])
+    .await
 }
 
 async fn until_statement(pair: &Pair, prefix: &str) -> Result<()> {
-    let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '{prefix}%'");
-    wait::until(prefix, LIMIT, || async { Ok((pair.source.number(&sql).await? > 0).then_some(())) }).await
+    let sql =
+        format!("SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '{prefix}%'");
+    wait::until(prefix, LIMIT, || async { Ok((pair.source.number(&sql).await? > 0).then_some(())) })
+        .await
 }
 
 /// Returns the id of its connection.
@@ -43,7 +55,10 @@ async fn start_long_select(pair: &Pair) -> Result<u32> {
 }
 
 async fn until_blocked_on(run: &Run, whom: &str) -> Result<()> {
-    run.until_view(whom, |view| view.copy_blocked_on.as_ref().is_some_and(|wait| wait.to_string().contains(whom))).await
+    run.until_view(whom, |view| {
+        view.copy_blocked_on.as_ref().is_some_and(|wait| wait.to_string().contains(whom))
+    })
+    .await
 }
 
 async fn finish(pair: &Pair, run: Run) -> Result<()> {
@@ -71,13 +86,18 @@ async fn mysql_is_not_flushed_behind_a_long_select() -> Result<()> {
 }
 
 async fn n_executed(pair: &Pair, counter: &str) -> Result<u64> {
-    let row: Option<(String, u64)> =
-        pair.source.root().await?.query_first(format!("SHOW GLOBAL STATUS LIKE '{counter}'")).await?;
+    let row: Option<(String, u64)> = pair
+        .source
+        .root()
+        .await?
+        .query_first(format!("SHOW GLOBAL STATUS LIKE '{counter}'"))
+        .await?;
     Ok(row.context("no such counter")?.1)
 }
 
-/// DM needs no lock if it finds a moment without commits that lasts for three round trips (ADR 104).
-/// `mysql_that_always_commits_is_paused_without_errors` covers a source that has no such moment.
+/// DM needs no lock if it finds a moment without commits that lasts for three round trips
+/// (ADR 104). `mysql_that_always_commits_is_paused_without_errors` covers a source that has no such
+/// moment.
 ///
 /// In the table without a key, a view at a wrong position loses or repeats rows.
 async fn mysql_is_not_locked_if_its_writer_pauses(source: Version) -> Result<()> {
@@ -85,8 +105,11 @@ async fn mysql_is_not_locked_if_its_writer_pauses(source: Version) -> Result<()>
     // Each commit stays in the binlog for a while before it is visible.
     pair.source.execute_as_root(&["SET GLOBAL binlog_group_commit_sync_delay = 5000"]).await?;
     start_long_select(&pair).await?;
-    let n_locks =
-        async || anyhow::Ok(n_executed(&pair, "Com_flush").await? + n_executed(&pair, "Com_lock_tables").await?);
+    let n_locks = async || {
+        anyhow::Ok(
+            n_executed(&pair, "Com_flush").await? + n_executed(&pair, "Com_lock_tables").await?,
+        )
+    };
     let n_before = n_locks().await?;
     let is_done = Cell::new(false);
     let mut conn = pair.source.session().await?;
@@ -100,7 +123,8 @@ async fn mysql_is_not_locked_if_its_writer_pauses(source: Version) -> Result<()>
         }
         anyhow::Ok(())
     };
-    let (run, ()) = tokio::try_join!(async { pair.begin().await.inspect(|_| is_done.set(true)) }, write)?;
+    let (run, ()) =
+        tokio::try_join!(async { pair.begin().await.inspect(|_| is_done.set(true)) }, write)?;
     assert_eq!(n_locks().await?, n_before);
     finish(&pair, run).await
 }
@@ -147,30 +171,39 @@ async fn mysql_that_always_commits_is_paused_without_errors() -> Result<()> {
     finish(&pair, run).await
 }
 
-/// A commit in another database waits for a semi-synchronous replica, so it outlasts every pause of the writes.
+/// A commit in another database waits for a semi-synchronous replica, so it outlasts every pause of
+/// the writes.
 #[tokio::test]
 async fn mysql_that_always_commits_gets_table_locks_beside_a_long_select() -> Result<()> {
     let mut pair = start(Version::MYSQL_8_4, "auto").await?;
     pair.instance += ", block-allow-list: only";
     pair.sections += "\nblock-allow-list: {only: {do-dbs: [app]}}";
     // An old InnoDB transaction would postpone the lock.
-    pair.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (v INT) ENGINE = MyISAM"]).await?;
+    pair.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (v INT) ENGINE = MyISAM"])
+        .await?;
     let semi_sync = [
         "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'",
-        "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = ON",
+        "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, \
+         GLOBAL rpl_semi_sync_source_enabled = ON",
     ];
     pair.source.execute_as_root(&semi_sync).await?;
     start_long_select(&pair).await?;
     let mut writer = pair.source.session().await?;
-    let written = tokio::spawn(async move { writer.query_drop("INSERT INTO other.t VALUES (1)").await });
+    let written =
+        tokio::spawn(async move { writer.query_drop("INSERT INTO other.t VALUES (1)").await });
     let until_counted = async |counter: &str| {
-        wait::until(counter, LIMIT, || async { Ok((n_executed(&pair, counter).await? > 0).then_some(())) }).await
+        wait::until(counter, LIMIT, || async {
+            Ok((n_executed(&pair, counter).await? > 0).then_some(()))
+        })
+        .await
     };
     until_counted("Rpl_semi_sync_source_wait_sessions").await?;
     let run = pair.spawn().await?;
     until_counted("Com_unlock_tables").await?;
     // After a flush, this would wait for the long SELECT.
-    pair.source.execute_as_root(&["SET SESSION lock_wait_timeout = 1", "SELECT 1 FROM app.t"]).await?;
+    pair.source
+        .execute_as_root(&["SET SESSION lock_wait_timeout = 1", "SELECT 1 FROM app.t"])
+        .await?;
     pair.source.execute_as_root(&["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]).await?;
     written.await??;
     finish(&pair, run).await

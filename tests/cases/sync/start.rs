@@ -11,19 +11,32 @@ async fn a_start_time_is_used_once(mut bench: Bench) -> Result<()> {
     let table = ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"];
     bench.on_source(&table).await?;
     bench.on_target(&table).await?;
-    bench.on_source(&["INSERT INTO app.t VALUES (1)", "FLUSH BINARY LOGS", "INSERT INTO app.t VALUES (2)"]).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.t VALUES (1)",
+            "FLUSH BINARY LOGS",
+            "INSERT INTO app.t VALUES (2)",
+        ])
+        .await?;
     let mut conn = bench.source.connect().await?;
     conn.query_drop("SELECT SLEEP(2)").await?;
     let moment: String = conn.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("a time")?;
     conn.disconnect().await?;
-    bench.on_source(&["INSERT INTO app.t VALUES (3)", "FLUSH BINARY LOGS", "INSERT INTO app.t VALUES (4)"]).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.t VALUES (3)",
+            "FLUSH BINARY LOGS",
+            "INSERT INTO app.t VALUES (4)",
+        ])
+        .await?;
     bench.start_time = Some(moment);
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     ensure!(run.view().consumed.start_time);
     ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 7);
     run.kill().await?;
-    // the leader does not know yet that the start time was used; if the run used it again, rows would arrive twice
+    // the leader does not know yet that the start time was used; if the run used it again, rows
+    // would arrive twice
     bench.on_source(&["INSERT INTO app.t VALUES (5)"]).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
@@ -106,7 +119,13 @@ async fn a_start_time_stands_in_for_an_empty_meta() -> Result<()> {
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 20011, "{failure:#?}");
     bench.start_time = Some("2020-01-01 00:00:00".to_owned());
-    bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT)", "INSERT INTO app.t VALUES (1)"]).await?;
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (id INT)",
+            "INSERT INTO app.t VALUES (1)",
+        ])
+        .await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -215,7 +234,8 @@ async fn system_versioned_tables_are_refused_until_they_are_left_out() -> Result
         ensure!(report.code == 60057 && report.message.contains(table), "{sql}: {report}");
         left_out.push(format!("{{db-name: app, tbl-name: {table}}}"));
         bench.instance = "block-allow-list: b".to_owned();
-        bench.sections = format!("block-allow-list: {{b: {{ignore-tables: [{}]}}}}", left_out.join(", "));
+        bench.sections =
+            format!("block-allow-list: {{b: {{ignore-tables: [{}]}}}}", left_out.join(", "));
         run = bench.begin().await?;
     }
     bench.settle(&run).await?;

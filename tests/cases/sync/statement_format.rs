@@ -1,4 +1,5 @@
-//! Statement-format events are ignored if they cannot change a replicated table, and stop the task otherwise.
+//! Statement-format events are ignored if they cannot change a replicated table, and stop the task
+//! otherwise.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_subtask::assignment::{Operator, OperatorKind};
@@ -16,10 +17,14 @@ const OBJECTS: &[&str] = &[
     "CREATE TABLE ops.log (id INT)",
     "CREATE TABLE ops.inbox (id INT)",
     "CREATE TABLE ops.parent (id INT PRIMARY KEY)",
-    "CREATE TABLE app.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES ops.parent (id) ON DELETE CASCADE)",
-    "CREATE TRIGGER ops.audit AFTER INSERT ON ops.inbox FOR EACH ROW INSERT INTO log VALUES (NEW.id)",
-    "CREATE PROCEDURE ops.bump() BEGIN SET @a = 'it''s'; UPDATE app.t SET v = v + 1; SET @a = 'it''s'; END",
-    "CREATE TRIGGER ops.changed AFTER UPDATE ON ops.inbox FOR EACH ROW BEGIN /*T! ' */ CALL bump(); /*T! ' */ END",
+    "CREATE TABLE app.child (id INT PRIMARY KEY, FOREIGN KEY (id) \
+     REFERENCES ops.parent (id) ON DELETE CASCADE)",
+    "CREATE TRIGGER ops.audit AFTER INSERT ON ops.inbox FOR EACH ROW INSERT INTO log \
+     VALUES (NEW.id)",
+    "CREATE PROCEDURE ops.bump() BEGIN SET @a = 'it''s'; UPDATE app.t SET v = v + 1; \
+     SET @a = 'it''s'; END",
+    "CREATE TRIGGER ops.changed AFTER UPDATE ON ops.inbox \
+     FOR EACH ROW BEGIN /*T! ' */ CALL bump(); /*T! ' */ END",
     "CREATE FUNCTION ops.writes() RETURNS INT BEGIN CALL bump(); RETURN 1; END",
     "CREATE FUNCTION ops.counts() RETURNS INT RETURN (SELECT COUNT(*) FROM app.t)",
     "CREATE VIEW ops.of_app AS SELECT * FROM app.t",
@@ -34,7 +39,12 @@ async fn prepare(bench: &mut Bench) -> Result<()> {
 }
 
 async fn log_statements(bench: &Bench, statements: &[&str]) -> Result<()> {
-    bench.source.execute_as_root(&[&["SET SESSION binlog_format = STATEMENT", "USE ops"], statements].concat()).await
+    bench
+        .source
+        .execute_as_root(
+            &[&["SET SESSION binlog_format = STATEMENT", "USE ops"], statements].concat(),
+        )
+        .await
 }
 
 async fn statements_are_traced(mut bench: Bench) -> Result<()> {
@@ -57,7 +67,8 @@ async fn statements_are_traced(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     // The task has looked up the triggers of this table already.
-    let trigger = "CREATE TRIGGER late AFTER INSERT ON inbox FOR EACH ROW UPDATE app.t SET v = v + 1";
+    let trigger =
+        "CREATE TRIGGER late AFTER INSERT ON inbox FOR EACH ROW UPDATE app.t SET v = v + 1";
     log_statements(&bench, &[trigger, "INSERT INTO inbox VALUES (2)"]).await?;
     let mut failure = run.failure().await?;
     ensure!(failure.report.message.contains("`app`.`t` through `ops`.`inbox`"), "{failure:#?}");
@@ -72,9 +83,21 @@ async fn statements_are_traced(mut bench: Bench) -> Result<()> {
     ];
     for (id, (statements, why)) in (1..).zip(harmful) {
         log_statements(&bench, statements).await?;
-        let skip = Operator { id, kind: OperatorKind::Skip, position: failure.ddl_at.context("a position")? };
-        failure = bench.spawn_with(vec![skip]).await?.failure().await.with_context(|| statements.join("; "))?;
-        ensure!(failure.report.code == 36014 && failure.report.message.contains(why), "{statements:?}: {failure:#?}");
+        let skip = Operator {
+            id,
+            kind: OperatorKind::Skip,
+            position: failure.ddl_at.context("a position")?,
+        };
+        failure = bench
+            .spawn_with(vec![skip])
+            .await?
+            .failure()
+            .await
+            .with_context(|| statements.join("; "))?;
+        ensure!(
+            failure.report.code == 36014 && failure.report.message.contains(why),
+            "{statements:?}: {failure:#?}"
+        );
     }
     Ok(())
 }
@@ -94,16 +117,24 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
     ];
     bench.source.execute_as_root(&grants).await?;
     let run = bench.begin().await?;
-    let prefix =
-        if bench.source.kind() == ServerKind::MariaDb { "SET STATEMENT max_statement_time=60 FOR" } else { "" };
+    let prefix = if bench.source.kind() == ServerKind::MariaDb {
+        "SET STATEMENT max_statement_time=60 FOR"
+    } else {
+        ""
+    };
     let tools = [
-        &format!("{prefix} INSERT INTO mysql.rds_heartbeat2(id, value) values (1,2) ON DUPLICATE KEY UPDATE value = 2"),
+        &format!(
+            "{prefix} INSERT INTO mysql.rds_heartbeat2(id, value) values (1,2) \
+             ON DUPLICATE KEY UPDATE value = 2"
+        ),
         "CREATE DATABASE IF NOT EXISTS percona",
-        "CREATE TABLE IF NOT EXISTS percona.checksums (db CHAR(64) PRIMARY KEY, this_cnt INT, this_crc CHAR(40))",
+        "CREATE TABLE IF NOT EXISTS percona.checksums (db CHAR(64) PRIMARY KEY, this_cnt INT, \
+         this_crc CHAR(40))",
         "USE app",
-        "REPLACE INTO `percona`.`checksums` (db, this_cnt, this_crc) SELECT 'app', COUNT(*) AS cnt, \
-         COALESCE(LOWER(CONV(BIT_XOR(CAST(CRC32(CONCAT_WS('#', `id`, `v`, CONCAT(ISNULL(`v`)))) AS UNSIGNED)), 10, 16)), 0) \
-         AS crc FROM `app`.`t` FORCE INDEX(`PRIMARY`) WHERE ((`id` >= '1')) AND ((`id` <= '9')) /*checksum chunk*/",
+        "REPLACE INTO `percona`.`checksums` (db, this_cnt, this_crc) \
+         SELECT 'app', COUNT(*) AS cnt, COALESCE(LOWER(CONV(BIT_XOR(CAST(CRC32(CONCAT_WS('#', \
+         `id`, `v`, CONCAT(ISNULL(`v`)))) AS UNSIGNED)), 10, 16)), 0) AS crc FROM `app`.`t` FORCE \
+         INDEX(`PRIMARY`) WHERE ((`id` >= '1')) AND ((`id` <= '9')) /*checksum chunk*/",
         "DELETE FROM `percona`.`checksums` WHERE db = 'app'",
     ];
     log_statements(&bench, &tools).await?;
@@ -112,8 +143,11 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
     bench.sections = bench.sections.replace("[ops]", "[ops, percona]");
     bench.created += 1;
 
-    let to_read_routines =
-        if bench.source.kind() == ServerKind::MariaDb { "SELECT ON mysql.proc" } else { "SHOW_ROUTINE ON *.*" };
+    let to_read_routines = if bench.source.kind() == ServerKind::MariaDb {
+        "SELECT ON mysql.proc"
+    } else {
+        "SHOW_ROUTINE ON *.*"
+    };
     for (sql, privileges) in [
         ("INSERT INTO inbox SELECT id FROM app.t", "TRIGGER ON `ops`.*"),
         ("INSERT INTO of_log SELECT id FROM app.t", "SELECT, SHOW VIEW ON `ops`.*"),

@@ -19,14 +19,19 @@ async fn script(bench: &Bench, script: &str) -> Result<()> {
 
 async fn until_rows(bench: &Bench, table: &str, wanted: u64) -> Result<()> {
     let sql = format!("SELECT COUNT(*) FROM app.{table}");
-    wait::until(&sql, LIMIT, || async { Ok((bench.number_on_target(&sql).await? == wanted).then_some(())) }).await
+    wait::until(&sql, LIMIT, || async {
+        Ok((bench.number_on_target(&sql).await? == wanted).then_some(()))
+    })
+    .await
 }
 
 async fn until_suspended(run: &Run, table: &str, reason: &str) -> Result<()> {
     run.until(&format!("{table} is suspended"), |view| {
-        view.detached
-            .iter()
-            .any(|it| it.table.table == table && it.state == DetachedState::Suspended && it.reason.contains(reason))
+        view.detached.iter().any(|it| {
+            it.table.table == table
+                && it.state == DetachedState::Suspended
+                && it.reason.contains(reason)
+        })
     })
     .await
 }
@@ -38,22 +43,38 @@ pub(crate) async fn command(run: &Run, table: &str, action: TableAction) -> Resu
 async fn a_refusal_suspends_only_its_table(mut bench: Bench) -> Result<()> {
     bench.sections = "on-refused-row: suspend\non-refused-ddl: suspend".to_owned();
     let run = bench.begin().await?;
-    script(&bench, "CREATE TABLE a (id INT PRIMARY KEY); CREATE TABLE b (id INT); CREATE TABLE c (id INT, v INT); CREATE TABLE other (id INT)").await?;
+    script(
+        &bench,
+        "CREATE TABLE a (id INT PRIMARY KEY); CREATE TABLE b (id INT); \
+         CREATE TABLE c (id INT, v INT); CREATE TABLE other (id INT)",
+    )
+    .await?;
     bench.settle(&run).await?;
     bench
-        .on_target(&["INSERT INTO app.a VALUES (20)", "INSERT INTO app.b VALUES (0), (0)", "ALTER TABLE app.c DROP v"])
+        .on_target(&[
+            "INSERT INTO app.a VALUES (20)",
+            "INSERT INTO app.b VALUES (0), (0)",
+            "ALTER TABLE app.c DROP v",
+        ])
         .await?;
     script(&bench, "ALTER TABLE b ADD UNIQUE KEY u (id); INSERT INTO c VALUES (1, 1)").await?;
     let transaction = |id| {
         format!(
-            "BEGIN; INSERT INTO other VALUES ({id}); INSERT INTO a VALUES ({id}); INSERT INTO b VALUES ({id}); COMMIT"
+            "BEGIN; INSERT INTO other VALUES ({id}); INSERT INTO a VALUES ({id}); \
+             INSERT INTO b VALUES ({id}); COMMIT"
         )
     };
     script(&bench, &(1..=300).map(transaction).collect::<Vec<_>>().join("; ")).await?;
     until_rows(&bench, "other", 300).await?;
     run.abort().await;
     let run = bench.begin().await?;
-    bench.on_target(&["DELETE FROM app.a WHERE id = 20", "DELETE FROM app.b", "ALTER TABLE app.c ADD v INT"]).await?;
+    bench
+        .on_target(&[
+            "DELETE FROM app.a WHERE id = 20",
+            "DELETE FROM app.b",
+            "ALTER TABLE app.c ADD v INT",
+        ])
+        .await?;
     for (table, reason) in [("a", "1062"), ("b", "ADD UNIQUE"), ("c", "36027")] {
         until_suspended(&run, table, reason).await?;
         command(&run, table, TableAction::Resume).await?;
@@ -71,12 +92,17 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     let mut run = bench.begin().await?;
     script(
         &bench,
-        "CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE other (id INT); CREATE TABLE a (id INT); CREATE TABLE b (v INT); \
-         CREATE TABLE child (id INT, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE); INSERT INTO parent VALUES (1), (2)",
+        "CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE other (id INT); \
+         CREATE TABLE a (id INT); CREATE TABLE b (v INT); CREATE TABLE child (id INT, FOREIGN KEY \
+         (id) REFERENCES parent (id) ON DELETE CASCADE); INSERT INTO parent VALUES (1), (2)",
     )
     .await?;
-    script(&bench, "XA START 'x'; INSERT INTO a VALUES (1); INSERT INTO other VALUES (1); XA END 'x'; XA PREPARE 'x'")
-        .await?;
+    script(
+        &bench,
+        "XA START 'x'; INSERT INTO a VALUES (1); INSERT INTO other VALUES (1); XA END 'x'; \
+         XA PREPARE 'x'",
+    )
+    .await?;
     bench.settle(&run).await?;
     for table in ["child", "a"] {
         command(&run, table, TableAction::Suspend).await?;
@@ -84,8 +110,9 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     bench.on_source(&["XA COMMIT 'x'"]).await?;
     script(
         &bench,
-        "INSERT INTO child VALUES (1), (2); DELETE FROM parent WHERE id = 1; ALTER TABLE a ADD w INT FIRST; INSERT INTO b VALUES (5); \
-         RENAME TABLE a TO x, b TO a, x TO b; INSERT INTO b VALUES (6, 7); INSERT INTO other VALUES (2)",
+        "INSERT INTO child VALUES (1), (2); DELETE FROM parent WHERE id = 1; \
+         ALTER TABLE a ADD w INT FIRST; INSERT INTO b VALUES (5); RENAME TABLE a TO x, b TO a, \
+         x TO b; INSERT INTO b VALUES (6, 7); INSERT INTO other VALUES (2)",
     )
     .await?;
     until_rows(&bench, "other", 2).await?;
@@ -97,15 +124,18 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     for (table, partner) in &held[..if parent_waits { 3 } else { 2 }] {
         until_suspended(&run, table, &format!("`{partner}` is detached: an operator")).await?;
         let wanted = format!("dmctl table resume t app.{partner} -s one");
-        run.until(&wanted, |view| view.detached.iter().any(|it| it.table.table == *table && it.command == wanted))
-            .await?;
+        run.until(&wanted, |view| {
+            view.detached.iter().any(|it| it.table.table == *table && it.command == wanted)
+        })
+        .await?;
     }
     for table in ["child", "a"] {
         command(&run, table, TableAction::Resume).await?;
     }
     bench.settle_same(&run, &["app"]).await?;
     // The main stream has the table definitions that the catch-up stream has left.
-    script(&bench, "INSERT INTO a VALUES (8); INSERT INTO b VALUES (9, 10); DELETE FROM parent").await?;
+    script(&bench, "INSERT INTO a VALUES (8); INSERT INTO b VALUES (9, 10); DELETE FROM parent")
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
 
     // Both commands end the wait at a DROP DATABASE, also after a failover.
@@ -127,16 +157,23 @@ on_pairs!(what_depends_on_a_suspended_table_waits_with_it:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// They leave while the DROP DATABASE is blocked in the target. An operator may also leave it out, and copy its tables.
-async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(bench: Bench) -> Result<()> {
+/// They leave while the DROP DATABASE is blocked in the target. An operator may also leave it out,
+/// and copy its tables.
+async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(
+    bench: Bench,
+) -> Result<()> {
     let run = bench.begin().await?;
-    script(&bench, "CREATE TABLE a (id INT); CREATE TABLE b (id INT); CREATE TABLE c (id INT)").await?;
+    script(&bench, "CREATE TABLE a (id INT); CREATE TABLE b (id INT); CREATE TABLE c (id INT)")
+        .await?;
     script(&bench, "CREATE DATABASE kept; CREATE TABLE kept.t (id INT)").await?;
     bench.settle(&run).await?;
     let mut reader = reader(&bench, "app.a").await?;
     bench.on_source(&["DROP DATABASE app", "INSERT INTO kept.t VALUES (1)"]).await?;
     let sql = "SELECT COUNT(*) FROM kept.t";
-    wait::until(sql, LIMIT, || async { Ok((bench.number_on_target(sql).await? == 1).then_some(())) }).await?;
+    wait::until(sql, LIMIT, || async {
+        Ok((bench.number_on_target(sql).await? == 1).then_some(()))
+    })
+    .await?;
     for table in ["a", "b", "c"] {
         command(&run, table, TableAction::Suspend).await?;
     }
@@ -165,5 +202,6 @@ on_pairs!(a_drop_database_waits_for_tables_that_an_operator_has_suspended:
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_parent_in_mysql_9_does_not_wait_for_its_child() -> Result<()> {
     let version = dm_tests::Version::MYSQL_9_7;
-    what_depends_on_a_suspended_table_waits_with_it(Bench::start(version, version, true).await?).await
+    what_depends_on_a_suspended_table_waits_with_it(Bench::start(version, version, true).await?)
+        .await
 }

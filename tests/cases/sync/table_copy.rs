@@ -29,7 +29,8 @@ pub(crate) async fn script(server: &Server, script: &str) -> Result<()> {
 
 /// Statements that insert the ids 1 to 10,240: more than one transaction of a copy has.
 fn fill(table: &str) -> String {
-    let double = |n: u32| format!("; INSERT INTO {table} (id, v) SELECT id + {}, v FROM {table}", 5 << n);
+    let double =
+        |n: u32| format!("; INSERT INTO {table} (id, v) SELECT id + {}, v FROM {table}", 5 << n);
     format!(
         "INSERT INTO {table} (id, v) VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, 5){}",
         (0..11).map(double).collect::<String>()
@@ -41,7 +42,10 @@ pub(crate) async fn command(run: &Run, table: &str, action: TableAction) -> Resu
 }
 
 pub(crate) async fn until_reason(run: &Run, table: &str, text: &str) -> Result<()> {
-    run.until(text, |view| view.detached.iter().any(|it| it.table.table == table && it.reason.contains(text))).await
+    run.until(text, |view| {
+        view.detached.iter().any(|it| it.table.table == table && it.reason.contains(text))
+    })
+    .await
 }
 
 async fn until_back(run: &Run) -> Result<()> {
@@ -81,7 +85,8 @@ async fn purge(source: &Server) -> Result<()> {
 }
 
 pub(crate) async fn until_number(target: &Server, sql: &str, wanted: u64) -> Result<()> {
-    wait::until(sql, LIMIT, || async { Ok((target.number(sql).await? == wanted).then_some(())) }).await
+    wait::until(sql, LIMIT, || async { Ok((target.number(sql).await? == wanted).then_some(())) })
+        .await
 }
 
 async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result<()> {
@@ -90,24 +95,36 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
     let source = &bench.source;
     let target = &bench.target;
     source.execute(&["CREATE DATABASE app"]).await?;
-    script(source, "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v INT, old INT); CREATE TABLE log (id INT); CREATE TABLE other (id INT)").await?;
+    script(
+        source,
+        "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v INT, old INT); \
+         CREATE TABLE log (id INT); CREATE TABLE other (id INT)",
+    )
+    .await?;
     bench.settle(&run).await?;
     script(
         target,
-        "ALTER TABLE t ADD KEY mine (v); INSERT INTO t VALUES (-1, 0, 0), (-2, 0, 0); INSERT INTO log VALUES (-1)",
+        "ALTER TABLE t ADD KEY mine (v); INSERT INTO t VALUES (-1, 0, 0), (-2, 0, 0); \
+         INSERT INTO log VALUES (-1)",
     )
     .await?;
     script(source, &format!("ALTER TABLE t ADD UNIQUE KEY u (old); {}", fill("t"))).await?;
     until_reason(&run, "t", "ADD UNIQUE").await?;
-    script(source, "ALTER TABLE t CHANGE old new VARCHAR(9); FLUSH BINARY LOGS; INSERT INTO other VALUES (1)").await?;
+    script(
+        source,
+        "ALTER TABLE t CHANGE old new VARCHAR(9); FLUSH BINARY LOGS; INSERT INTO other VALUES (1)",
+    )
+    .await?;
     until_number(target, "SELECT COUNT(*) FROM app.other", 1).await?;
     purge(source).await?;
-    let writes = "BEGIN; INSERT INTO t VALUES (#, 0, 'n#'); DELETE FROM t WHERE id = # % 1000; INSERT INTO log VALUES (#); \
-                  INSERT INTO other VALUES (#); COMMIT";
+    let writes = "BEGIN; INSERT INTO t VALUES (#, 0, 'n#'); DELETE FROM t WHERE id = # % 1000; \
+                  INSERT INTO log VALUES (#); INSERT INTO other VALUES (#); COMMIT";
     let copies = async {
         command(&run, "t", Copy).await?;
-        run.until("the copy runs", |view| view.detached.iter().all(|it| !it.reason.contains("waits for its copy")))
-            .await?;
+        run.until("the copy runs", |view| {
+            view.detached.iter().all(|it| !it.reason.contains("waits for its copy"))
+        })
+        .await?;
         command(&run, "log", Copy).await?;
         run.abort().await;
         let run = bench.begin().await?;
@@ -140,17 +157,30 @@ async fn a_copy_brings_the_partitions_that_the_source_has_now(bench: Bench) -> R
     let run = bench.begin().await?;
     let source = &bench.source;
     let target = &bench.target;
-    let parts = |end: u32| format!("PARTITION a VALUES LESS THAN ({end}), PARTITION b VALUES LESS THAN MAXVALUE");
+    let parts = |end: u32| {
+        format!("PARTITION a VALUES LESS THAN ({end}), PARTITION b VALUES LESS THAN MAXVALUE")
+    };
     source.execute(&["CREATE DATABASE app"]).await?;
-    script(source, &format!("CREATE TABLE t (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) ({})", parts(2)))
-        .await?;
+    script(
+        source,
+        &format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) ({})",
+            parts(2)
+        ),
+    )
+    .await?;
     bench.settle(&run).await?;
     script(target, "ALTER TABLE t ADD KEY mine (v)").await?;
-    for change in
-        [format!("REORGANIZE PARTITION a, b INTO ({})", parts(4)), format!("PARTITION BY RANGE (id) ({})", parts(3))]
-    {
+    for change in [
+        format!("REORGANIZE PARTITION a, b INTO ({})", parts(4)),
+        format!("PARTITION BY RANGE (id) ({})", parts(3)),
+    ] {
         command(&run, "t", Suspend).await?;
-        script(source, &format!("ALTER TABLE t {change}; REPLACE INTO t (id) VALUES (1), (2), (3), (4)")).await?;
+        script(
+            source,
+            &format!("ALTER TABLE t {change}; REPLACE INTO t (id) VALUES (1), (2), (3), (4)"),
+        )
+        .await?;
         command(&run, "t", Copy).await?;
         until_back(&run).await?;
         script(source, "ALTER TABLE t TRUNCATE PARTITION a").await?;
@@ -167,28 +197,40 @@ on_pairs!(a_copy_brings_the_partitions_that_the_source_has_now:
 
 async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app"]).await?;
-    let child =
-        |name| format!("CREATE TABLE {name} (id INT, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)");
+    let child = |name| {
+        format!(
+            "CREATE TABLE {name} (id INT, FOREIGN KEY (id) REFERENCES parent (id) \
+             ON DELETE CASCADE)"
+        )
+    };
     let tables = format!(
         "CREATE TABLE parent (id INT PRIMARY KEY); {}; {}; CREATE TABLE new_b (id INT)",
         child("child"),
         child("new_a")
     );
-    script(&bench.source, &format!("{tables}; INSERT INTO parent VALUES (1); INSERT INTO new_a VALUES (1)")).await?;
+    script(
+        &bench.source,
+        &format!("{tables}; INSERT INTO parent VALUES (1); INSERT INTO new_a VALUES (1)"),
+    )
+    .await?;
     (bench.mode, bench.instance) = ("all", "block-allow-list: b".to_owned());
-    bench.sections =
-        "block-allow-list: {b: {do-dbs: [app], ignore-tables: [{db-name: app, tbl-name: \"new_*\"}]}}".to_owned();
+    bench.sections = "block-allow-list: {b: {do-dbs: [app], ignore-tables: [{db-name: app, \
+                      tbl-name: \"new_*\"}]}}"
+        .to_owned();
     bench.begin().await?.drain().await?;
     script(&bench.target, "CREATE TABLE new_b (id INT); INSERT INTO new_b VALUES (1)").await?;
     bench.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
     let run = bench.begin().await?;
     command(&run, "new_b", Add).await?;
     command(&run, "new_a", Add).await?;
-    let writes = "INSERT INTO parent VALUES (#); INSERT INTO child VALUES (#); INSERT INTO new_a VALUES (#); \
-                  DELETE FROM parent WHERE id = # - 3 AND id % 2 = 0";
+    let writes = "INSERT INTO parent VALUES (#); INSERT INTO child VALUES (#); \
+                  INSERT INTO new_a VALUES (#); DELETE FROM parent WHERE id = # - 3 AND id % 2 = 0";
     let copies = async {
         until_reason(&run, "new_b", "60711").await?;
-        ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.new_b").await? == 1, "rows were deleted unasked");
+        ensure!(
+            bench.number_on_target("SELECT COUNT(*) FROM app.new_b").await? == 1,
+            "rows were deleted unasked"
+        );
         command(&run, "new_b", Copy).await?;
         until_back(&run).await?;
         script(&bench.target, "DELETE FROM new_a WHERE id = 1").await?;
@@ -200,20 +242,28 @@ async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<
     run.drain().await
 }
 
-on_pairs!(an_added_child_is_copied_with_its_fk_group: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    an_added_child_is_copied_with_its_fk_group: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+);
 
 async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
     for server in [&bench.source, &bench.target] {
         server.execute(&["CREATE DATABASE app"]).await?;
     }
     script(&bench.target, "CREATE TABLE m (id INT, v INT, shard VARCHAR(9))").await?;
-    let tables = "CREATE TABLE u_1 (id INT PRIMARY KEY, v INT); CREATE TABLE u_2 LIKE u_1; CREATE TABLE m_1 (id INT, v INT); \
-                  CREATE TABLE m_2 LIKE m_1; INSERT INTO m_1 VALUES (1, 1); INSERT INTO m_2 VALUES (1, 1)";
+    let tables = "CREATE TABLE u_1 (id INT PRIMARY KEY, v INT); CREATE TABLE u_2 LIKE u_1; \
+                  CREATE TABLE m_1 (id INT, v INT); CREATE TABLE m_2 LIKE m_1; \
+                  INSERT INTO m_1 VALUES (1, 1); INSERT INTO m_2 VALUES (1, 1)";
     // In a nearly empty target a DELETE would scan all rows, and meet the lock below too early.
-    script(&bench.source, &format!("{tables}; {}; INSERT INTO u_1 SELECT -id, v FROM u_2", fill("u_2"))).await?;
-    let routes = "routes: {u: {schema-pattern: app, table-pattern: \"u_*\", target-schema: app, target-table: u}, \
-                  m: {schema-pattern: app, table-pattern: \"m_*\", target-schema: app, target-table: m, \
-                  extract-table: {table-regexp: \"m_(.*)\", target-column: shard}}}\nblock-allow-list: {b: {do-dbs: [app]";
+    script(
+        &bench.source,
+        &format!("{tables}; {}; INSERT INTO u_1 SELECT -id, v FROM u_2", fill("u_2")),
+    )
+    .await?;
+    let routes = "routes: {u: {schema-pattern: app, table-pattern: \"u_*\", target-schema: app, \
+                  target-table: u}, m: {schema-pattern: app, table-pattern: \"m_*\", \
+                  target-schema: app, target-table: m, extract-table: {table-regexp: \"m_(.*)\", \
+                  target-column: shard}}}\nblock-allow-list: {b: {do-dbs: [app]";
     (bench.mode, bench.instance) = ("all", "block-allow-list: b, route-rules: [u, m]".to_owned());
     bench.sections = format!("{routes}, ignore-tables: [{{db-name: app, tbl-name: u_2}}]}}}}");
     bench.begin().await?.drain().await?;
@@ -245,7 +295,12 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
         script(source, changes).await?;
         run = bench.begin().await?;
         bench.settle(&run).await?;
-        same(&bench, "SELECT *, 0 FROM app.u_1 UNION ALL SELECT *, 0 FROM app.u_2", "SELECT *, 0 FROM app.u").await?;
+        same(
+            &bench,
+            "SELECT *, 0 FROM app.u_1 UNION ALL SELECT *, 0 FROM app.u_2",
+            "SELECT *, 0 FROM app.u",
+        )
+        .await?;
     }
 
     script(target, "INSERT INTO m VALUES (-1, 0, '1')").await?;
@@ -253,9 +308,19 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
         command(&run, "m_1", Copy).await?;
         until_back(&run).await
     };
-    while_writing(source, "INSERT INTO m_1 VALUES (#, 0); INSERT INTO m_2 VALUES (#, 0)", Box::pin(copy)).await?;
+    while_writing(
+        source,
+        "INSERT INTO m_1 VALUES (#, 0); INSERT INTO m_2 VALUES (#, 0)",
+        Box::pin(copy),
+    )
+    .await?;
     bench.settle(&run).await?;
-    same(&bench, "SELECT *, 1 FROM app.m_1 UNION ALL SELECT *, 2 FROM app.m_2", "SELECT * FROM app.m").await?;
+    same(
+        &bench,
+        "SELECT *, 1 FROM app.m_1 UNION ALL SELECT *, 2 FROM app.m_2",
+        "SELECT * FROM app.m",
+    )
+    .await?;
     run.drain().await
 }
 
@@ -264,8 +329,13 @@ on_pairs!(no_row_of_another_shard_is_hit: mariadb_to_mariadb = (MariaDb, MariaDb
 async fn same(bench: &Bench, in_source: &str, in_target: &str) -> Result<()> {
     let expected: Vec<(i64, i64, i64)> =
         bench.source.session().await?.query(format!("{in_source} ORDER BY 1, 3")).await?;
-    let found: Vec<(i64, i64, i64)> = bench.target.session().await?.query(format!("{in_target} ORDER BY 1, 3")).await?;
-    ensure!(expected == found, "{in_target}: {:?}", expected.iter().zip(&found).find(|(one, other)| one != other));
+    let found: Vec<(i64, i64, i64)> =
+        bench.target.session().await?.query(format!("{in_target} ORDER BY 1, 3")).await?;
+    ensure!(
+        expected == found,
+        "{in_target}: {:?}",
+        expected.iter().zip(&found).find(|(one, other)| one != other)
+    );
     Ok(())
 }
 
@@ -276,12 +346,26 @@ async fn shards_that_were_marked_for_copy_are_copied_when_they_fit() -> Result<(
     group.on((0, 0), "INSERT INTO orders_0 VALUES (-1, 0, 'moves'), (-2, 0, 'goes')").await?;
     group.on((1, 0), rename).await?;
     until_reason(&group.runs[1], "orders_0", "1 of 2").await?;
-    let late = Unlock::TableGone(Shard { source: SourceId::parse("s0")?, table: TableName::new("app", "orders_0") });
+    let late = Unlock::TableGone(Shard {
+        source: SourceId::parse("s0")?,
+        table: TableName::new("app", "orders_0"),
+    });
     group.runs[0].leader.with(|locks| locks.unlock(&TableName::new("app", "orders"), &late))?;
     until_back(&group.runs[1]).await?;
-    group.on((0, 0), "DELETE FROM orders_0 WHERE id < 0; INSERT INTO orders_0 VALUES (-3, 0, 'old name')").await?;
+    group
+        .on(
+            (0, 0),
+            "DELETE FROM orders_0 WHERE id < 0; INSERT INTO orders_0 VALUES (-3, 0, 'old name')",
+        )
+        .await?;
     group.on((1, 0), "INSERT INTO orders_0 VALUES (-1, 0, 'moved')").await?;
-    group.on((0, 1), "CREATE TABLE orders_1 (id INT PRIMARY KEY, v INT, note VARCHAR(20)); INSERT INTO orders_1 VALUES (-4, 0, 'new')").await?;
+    group
+        .on(
+            (0, 1),
+            "CREATE TABLE orders_1 (id INT PRIMARY KEY, v INT, note VARCHAR(20)); \
+             INSERT INTO orders_1 VALUES (-4, 0, 'new')",
+        )
+        .await?;
     command(&group.runs[0], "orders_0", Copy).await?;
     for table in ["orders_0", "orders_1"] {
         until_reason(&group.runs[0], table, "when its definition fits").await?;
@@ -320,14 +404,20 @@ async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
         command(run, "orders_0", Suspend).await?;
     }
     group.on((0, 0), "TRUNCATE orders_0").await?;
-    group.on((1, 0), "DELETE FROM orders_0 LIMIT 1; FLUSH BINARY LOGS; INSERT INTO log_0 VALUES (-1)").await?;
+    group
+        .on(
+            (1, 0),
+            "DELETE FROM orders_0 LIMIT 1; FLUSH BINARY LOGS; INSERT INTO log_0 VALUES (-1)",
+        )
+        .await?;
     until_number(&group.target, "SELECT COUNT(*) FROM app.log WHERE id = -1", 1).await?;
     purge(&group.sources[1]).await?;
     for run in [one, two] {
         command(run, "orders_0", Copy).await?;
         until_reason(run, "orders_0", "60710").await?;
     }
-    let shards = [(one, "orders_0"), (two, "orders_0"), (one, "orders_1"), (one, "log_0"), (two, "log_0")];
+    let shards =
+        [(one, "orders_0"), (two, "orders_0"), (one, "orders_1"), (one, "log_0"), (two, "log_0")];
     for (run, table) in shards {
         command(run, table, Suspend).await?;
     }
@@ -335,7 +425,8 @@ async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
     for (run, table) in shards {
         group.write().await?;
         command(run, table, Copy).await?;
-        run.until("it is back", |view| view.detached.iter().all(|it| it.table.table != table)).await?;
+        run.until("it is back", |view| view.detached.iter().all(|it| it.table.table != table))
+            .await?;
     }
     group.same().await
 }

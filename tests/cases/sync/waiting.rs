@@ -1,6 +1,7 @@
 //! Which transactions wait while a DDL runs in the target, and which continue.
 //!
-//! A transaction that reads the table holds its metadata lock, so that the ALTER waits as long as the test needs.
+//! A transaction that reads the table holds its metadata lock, so that the ALTER waits as long as
+//! the test needs.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +41,8 @@ async fn only_what_depends_on_a_ddl_waits_for_it(bench: Bench) -> Result<()> {
             "ALTER TABLE app.altered ADD COLUMN w INT",
             "INSERT INTO app.altered VALUES (2, 2, 2)",
             "INSERT INTO app.other VALUES (2, 2)",
-            // one transaction changes both tables; it waits, and so do later changes of the same rows in `other`
+            // one transaction changes both tables; it waits, and so do later changes of the same
+            // rows in `other`
             "BEGIN",
             "UPDATE app.altered SET w = 3 WHERE id = 2",
             "INSERT INTO app.other VALUES (3, 3)",
@@ -54,7 +56,8 @@ async fn only_what_depends_on_a_ddl_waits_for_it(bench: Bench) -> Result<()> {
         Ok((bench.number_on_target(others).await? == 1).then_some(()))
     })
     .await?;
-    let altered = "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' AND column_name = 'w'";
+    let altered = "SELECT COUNT(*) FROM information_schema.columns \
+                   WHERE table_schema = 'app' AND column_name = 'w'";
     ensure!(bench.number_on_target(altered).await? == 0, "the ALTER did not wait");
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
@@ -66,13 +69,16 @@ on_pairs!(only_what_depends_on_a_ddl_waits_for_it:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// `DM_DDL_SECONDS` sets how long an ALTER waits while clients write to 200 other tables. Their lag must stay below a
-/// second (`DM_DDL_SECONDS=60 make test-all TEST_ARGS='--no-capture lag_of_other_tables'`). Without the variable, the
-/// ALTER waits for one second, and the lag is only printed.
+/// `DM_DDL_SECONDS` sets how long an ALTER waits while clients write to 200 other tables. Their lag
+/// must stay below a second
+/// (`DM_DDL_SECONDS=60 make test-all TEST_ARGS='--no-capture lag_of_other_tables'`). Without the
+/// variable, the ALTER waits for one second, and the lag is only printed.
 async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
     const N_TABLES: usize = 200;
-    let measured =
-        std::env::var("DM_DDL_SECONDS").ok().map(|text| text.parse().context("DM_DDL_SECONDS")).transpose()?;
+    let measured = std::env::var("DM_DDL_SECONDS")
+        .ok()
+        .map(|text| text.parse().context("DM_DDL_SECONDS"))
+        .transpose()?;
     let run = bench.begin().await?;
     let mut statements = vec![
         "CREATE DATABASE app".to_owned(),
@@ -84,7 +90,10 @@ async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
     bench.settle_same(&run, &["app"]).await?;
     let mut reader = reader(&bench, "app.altered").await?;
     bench.on_source(&["ALTER TABLE app.altered ADD COLUMN w INT"]).await?;
-    let count = (0..N_TABLES).map(|n| format!("SELECT id FROM app.t{n}")).collect::<Vec<_>>().join(" UNION ALL ");
+    let count = (0..N_TABLES)
+        .map(|n| format!("SELECT id FROM app.t{n}"))
+        .collect::<Vec<_>>()
+        .join(" UNION ALL ");
     let count = format!("SELECT COUNT(*) FROM ({count}) all_tables");
     let mut source = bench.source.connect().await?;
     let mut target = bench.target.connect().await?;
@@ -106,7 +115,10 @@ async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
         }
         longest = longest.max(written.elapsed());
     }
-    println!("{N_TABLES} tables, {round} rounds in {:?} beside an ALTER: longest lag {longest:?}", begun.elapsed());
+    println!(
+        "{N_TABLES} tables, {round} rounds in {:?} beside an ALTER: longest lag {longest:?}",
+        begun.elapsed()
+    );
     ensure!(measured.is_none() || longest < Duration::from_secs(1), "the lag was {longest:?}");
     reader.query_drop("ROLLBACK").await?;
     bench.settle_same(&run, &["app"]).await?;
@@ -117,7 +129,8 @@ on_pairs!(lag_of_other_tables_while_a_ddl_runs:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// If `gtid_strict_mode` is off, the sequence numbers of a domain can go back when somebody writes to a replica.
+/// If `gtid_strict_mode` is off, the sequence numbers of a domain can go back when somebody writes
+/// to a replica.
 async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench
@@ -136,13 +149,22 @@ async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     let run = bench.begin().await?;
-    bench.on_source(&["SET SESSION server_id = 78, gtid_seq_no = 502", "INSERT INTO app.keyless VALUES (4)"]).await?;
+    bench
+        .on_source(&[
+            "SET SESSION server_id = 78, gtid_seq_no = 502",
+            "INSERT INTO app.keyless VALUES (4)",
+        ])
+        .await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     let passed = GtidSet::parse(Flavor::MariaDb, "0-77-900000")?;
-    ensure!(schema::has_executed(&mut bench.source.session().await?, &passed).await?, "a valid `meta` is refused");
+    ensure!(
+        schema::has_executed(&mut bench.source.session().await?, &passed).await?,
+        "a valid `meta` is refused"
+    );
 
-    // A start time takes the GTIDs before it from the head of a file, and then from the transactions in the file.
+    // A start time takes the GTIDs before it from the head of a file, and then from the
+    // transactions in the file.
     let insert = "INSERT INTO app.keyless VALUES (5)";
     bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
     bench
@@ -159,8 +181,14 @@ async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
-    bench.on_source(&["SET SESSION timestamp = 2000000010, server_id = 78, gtid_seq_no = 505", insert]).await?;
-    (bench.start_time, bench.created) = (Some("2033-05-18 03:33:30Z".to_owned()), bench.created + 1);
+    bench
+        .on_source(&[
+            "SET SESSION timestamp = 2000000010, server_id = 78, gtid_seq_no = 505",
+            insert,
+        ])
+        .await?;
+    (bench.start_time, bench.created) =
+        (Some("2033-05-18 03:33:30Z".to_owned()), bench.created + 1);
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -173,10 +201,16 @@ on_pairs!(sequence_numbers_that_go_back:
 /// What a failover looks like, if somebody has written to the replica.
 async fn another_server_with_lower_numbers(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
-    let numbered = |server: u32, number: u32| format!("SET SESSION server_id = {server}, gtid_seq_no = {number}");
+    let numbered = |server: u32, number: u32| {
+        format!("SET SESSION server_id = {server}, gtid_seq_no = {number}")
+    };
     let insert = "INSERT INTO app.keyless VALUES (1)";
     bench
-        .on_source(&["SET GLOBAL gtid_strict_mode = OFF", "CREATE DATABASE app", "CREATE TABLE app.keyless (v INT)"])
+        .on_source(&[
+            "SET GLOBAL gtid_strict_mode = OFF",
+            "CREATE DATABASE app",
+            "CREATE TABLE app.keyless (v INT)",
+        ])
         .await?;
     bench.on_source(&[&numbered(77, 900_000), insert]).await?;
     let run = bench.begin().await?;
@@ -192,10 +226,14 @@ async fn another_server_with_lower_numbers(mut bench: Bench) -> Result<()> {
     // The target has 0-78-502 from the former server. This one has gone on without it.
     bench.on_source(&[&numbered(79, 502), insert, &numbered(78, 503), insert]).await?;
     bench
-        .on_target(&["UPDATE dm_meta.dm_applier_progress SET low_watermark_gtid = '0-78-502', row_crc = NULL"])
+        .on_target(&["UPDATE dm_meta.dm_applier_progress SET low_watermark_gtid = '0-78-502', \
+                      row_crc = NULL"])
         .await?;
     let report = bench.spawn().await?.failure().await?.report;
-    ensure!(report.code == 36069 && format!("{report:?}").contains("missing the GTID 0-78-502"), "{report:?}");
+    ensure!(
+        report.code == 36069 && format!("{report:?}").contains("missing the GTID 0-78-502"),
+        "{report:?}"
+    );
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! Common forms of ALTER TABLE, many of which only work as one statement, and statements that depend on defaults of the
-//! source.
+//! Common forms of ALTER TABLE, many of which only work as one statement, and statements that
+//! depend on defaults of the source.
 
 use anyhow::{Result, ensure};
 use dm_subtask::assignment::{Operator, OperatorKind};
@@ -11,30 +11,54 @@ const FORMS: [(&str, &str); 24] = [
     ("(a INT)", "ADD id INT NOT NULL AUTO_INCREMENT, ADD PRIMARY KEY (id)"),
     ("(a INT)", "ADD id INT UNSIGNED NOT NULL AUTO_INCREMENT FIRST, ADD UNIQUE KEY (id)"),
     ("(id INT NOT NULL AUTO_INCREMENT, a INT, KEY k (id))", "DROP KEY k, ADD PRIMARY KEY (id)"),
-    ("(id INT AUTO_INCREMENT PRIMARY KEY, a INT NOT NULL)", "DROP PRIMARY KEY, ADD PRIMARY KEY (id, a)"),
-    ("(id INT AUTO_INCREMENT PRIMARY KEY, a INT)", "MODIFY id INT NOT NULL, DROP PRIMARY KEY, ADD INDEX (id)"),
-    ("(id INT AUTO_INCREMENT PRIMARY KEY, a INT)", "DROP COLUMN id, ADD COLUMN no INT AUTO_INCREMENT PRIMARY KEY"),
+    (
+        "(id INT AUTO_INCREMENT PRIMARY KEY, a INT NOT NULL)",
+        "DROP PRIMARY KEY, ADD PRIMARY KEY (id, a)",
+    ),
+    (
+        "(id INT AUTO_INCREMENT PRIMARY KEY, a INT)",
+        "MODIFY id INT NOT NULL, DROP PRIMARY KEY, ADD INDEX (id)",
+    ),
+    (
+        "(id INT AUTO_INCREMENT PRIMARY KEY, a INT)",
+        "DROP COLUMN id, ADD COLUMN no INT AUTO_INCREMENT PRIMARY KEY",
+    ),
     ("(id INT PRIMARY KEY)", "MODIFY id BIGINT NOT NULL AUTO_INCREMENT"),
     ("(id INT PRIMARY KEY, a INT)", "ADD b INT, ADD c INT AFTER b, ADD INDEX bc (b, c)"),
     ("(id INT PRIMARY KEY, a INT)", "ADD (b INT, c VARCHAR(9) DEFAULT 'x'), DROP a"),
     ("(id INT PRIMARY KEY, a INT, b INT)", "RENAME COLUMN a TO b, RENAME COLUMN b TO a"),
     ("(id INT PRIMARY KEY, a INT, b INT)", "CHANGE a b INT, CHANGE b a BIGINT"),
     ("(id INT PRIMARY KEY, a INT, KEY i (a))", "DROP INDEX i, ADD UNIQUE INDEX i (a, id)"),
-    ("(id INT PRIMARY KEY, a INT, KEY i (a))", "DROP COLUMN a, ADD COLUMN a VARCHAR(20) NOT NULL DEFAULT ''"),
-    ("(id INT PRIMARY KEY, a VARCHAR(9))", "CONVERT TO CHARACTER SET utf8mb4, ADD b TEXT, ENGINE = InnoDB"),
+    (
+        "(id INT PRIMARY KEY, a INT, KEY i (a))",
+        "DROP COLUMN a, ADD COLUMN a VARCHAR(20) NOT NULL DEFAULT ''",
+    ),
+    (
+        "(id INT PRIMARY KEY, a VARCHAR(9))",
+        "CONVERT TO CHARACTER SET utf8mb4, ADD b TEXT, ENGINE = InnoDB",
+    ),
     (
         "(id INT PRIMARY KEY, a VARCHAR(9))",
         "MODIFY a VARCHAR(99) CHARACTER SET latin1, COMMENT = 'c', AUTO_INCREMENT = 9",
     ),
     ("(id INT PRIMARY KEY, a INT)", "ADD b INT GENERATED ALWAYS AS (a + 1) STORED, ADD INDEX (b)"),
     ("(id INT PRIMARY KEY, a INT)", "ADD CONSTRAINT u UNIQUE (a), ALGORITHM = COPY, LOCK = SHARED"),
-    ("(id INT PRIMARY KEY, a INT)", "ADD parent INT, ADD CONSTRAINT f FOREIGN KEY (parent) REFERENCES parents (id)"),
-    ("(id INT PRIMARY KEY, a INT)", "ALTER a SET DEFAULT 5, ADD b DATETIME DEFAULT CURRENT_TIMESTAMP"),
+    (
+        "(id INT PRIMARY KEY, a INT)",
+        "ADD parent INT, ADD CONSTRAINT f FOREIGN KEY (parent) REFERENCES parents (id)",
+    ),
+    (
+        "(id INT PRIMARY KEY, a INT)",
+        "ALTER a SET DEFAULT 5, ADD b DATETIME DEFAULT CURRENT_TIMESTAMP",
+    ),
     ("(id INT PRIMARY KEY, a INT)", "ADD b INT, ORDER BY a"),
     ("(id INT, a INT)", "ADD PRIMARY KEY (id) PARTITION BY HASH (id) PARTITIONS 3"),
     ("(id INT, a INT) PARTITION BY HASH (id) PARTITIONS 3", "ADD b INT REMOVE PARTITIONING"),
     ("(id INT PRIMARY KEY, a INT)", "ADD b INT, RENAME TO renamed"),
-    ("(id INT PRIMARY KEY, e ENUM('a'))", "MODIFY e ENUM('b', 'a') NOT NULL FIRST, ADD s SET('x', 'y')"),
+    (
+        "(id INT PRIMARY KEY, e ENUM('a'))",
+        "MODIFY e ENUM('b', 'a') NOT NULL FIRST, ADD s SET('x', 'y')",
+    ),
 ];
 
 async fn an_alter_runs_as_it_was_written(bench: Bench) -> Result<()> {
@@ -46,7 +70,8 @@ async fn an_alter_runs_as_it_was_written(bench: Bench) -> Result<()> {
     ];
     for (at, (table, change)) in FORMS.iter().enumerate() {
         statements.push(format!("CREATE TABLE t{at} {table}"));
-        let own = if table.contains("AUTO_INCREMENT") || table.starts_with("(a") { "a" } else { "id" };
+        let own =
+            if table.contains("AUTO_INCREMENT") || table.starts_with("(a") { "a" } else { "id" };
         statements.push(format!("INSERT INTO t{at} ({own}) VALUES (1)"));
         statements.push(format!("ALTER TABLE t{at} {change}"));
     }
@@ -76,8 +101,8 @@ async fn charsets_are_the_sources(bench: Bench) -> Result<()> {
         ])
         .await?;
     bench.settle_same(&run, &["app", "there"]).await?;
-    let sql =
-        "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' AND collation_name = 'latin1_bin'";
+    let sql = "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' \
+               AND collation_name = 'latin1_bin'";
     ensure!(bench.number_on_target(sql).await? == 1);
     run.drain().await
 }
@@ -87,18 +112,25 @@ on_pairs!(charsets_are_the_sources:
     mysql_to_mariadb = (MySql, MariaDb, true),
 );
 
-/// The operator has skipped the change, so it stays missing in the target. Later rows arrive without it.
+/// The operator has skipped the change, so it stays missing in the target. Later rows arrive
+/// without it.
 async fn a_skipped_change_does_not_stop_later_rows(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
-    bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"]).await?;
+    bench
+        .on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"])
+        .await?;
     bench.settle(&run).await?;
     bench.on_target(&["INSERT INTO app.t VALUES (100, 1), (101, 1)"]).await?;
     bench
-        .on_source(&["ALTER TABLE app.t ADD w INT NOT NULL, ADD UNIQUE KEY (v)", "INSERT INTO app.t VALUES (1, 10, 5)"])
+        .on_source(&[
+            "ALTER TABLE app.t ADD w INT NOT NULL, ADD UNIQUE KEY (v)",
+            "INSERT INTO app.t VALUES (1, 10, 5)",
+        ])
         .await?;
     let failure = run.failure().await?;
     let Some(position) = failure.ddl_at else { anyhow::bail!("no position: {failure:#?}") };
-    let run = bench.begin_with(vec![Operator { id: 1, kind: OperatorKind::Skip, position }]).await?;
+    let run =
+        bench.begin_with(vec![Operator { id: 1, kind: OperatorKind::Skip, position }]).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target("SELECT v FROM app.t WHERE id = 1").await? == 10);
     run.kill().await?;
@@ -114,8 +146,8 @@ on_pairs!(a_skipped_change_does_not_stop_later_rows:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// One statement exchanges the names of tables, so readers never find one missing. Views are not replicated, whatever
-/// their names are.
+/// One statement exchanges the names of tables, so readers never find one missing. Views are not
+/// replicated, whatever their names are.
 async fn renames_run_as_one_statement(bench: Bench) -> Result<()> {
     bench
         .on_source(&[
@@ -159,7 +191,8 @@ async fn references_follow_routes(mut bench: Bench) -> Result<()> {
         .on_source(&[
             "CREATE DATABASE app",
             "CREATE TABLE app.parent (id INT PRIMARY KEY)",
-            "CREATE TABLE app.child (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES parent (id))",
+            "CREATE TABLE app.child (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) \
+             REFERENCES parent (id))",
             "INSERT INTO app.parent VALUES (1)",
             "INSERT INTO app.child VALUES (1, 1)",
         ])
@@ -167,11 +200,12 @@ async fn references_follow_routes(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.settle(&run).await?;
     bench
-        .on_source(&["CREATE TABLE app.other (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES app.parent (id))"])
+        .on_source(&["CREATE TABLE app.other (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) \
+                      REFERENCES app.parent (id))"])
         .await?;
     bench.settle(&run).await?;
-    let sql = "SELECT COUNT(*) FROM information_schema.referential_constraints WHERE constraint_schema = 'app_new' \
-               AND unique_constraint_schema = 'app_new'";
+    let sql = "SELECT COUNT(*) FROM information_schema.referential_constraints \
+               WHERE constraint_schema = 'app_new' AND unique_constraint_schema = 'app_new'";
     ensure!(bench.number_on_target(sql).await? == 2);
     run.drain().await
 }

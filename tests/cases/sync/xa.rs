@@ -1,5 +1,5 @@
-//! XA transactions with two phases. The rows arrive when the transaction is committed, at that place in the binlog, and
-//! not before.
+//! XA transactions with two phases. The rows arrive when the transaction is committed, at that
+//! place in the binlog, and not before.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -24,7 +24,8 @@ async fn prepare(bench: &Bench, name: &str, statements: &[&str]) -> Result<()> {
     bench.on_source(&all.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
 
-/// The server lets go of a prepared transaction some time after its session has ended; until then nobody else can decide it.
+/// The server lets go of a prepared transaction some time after its session has ended; until then
+/// nobody else can decide it.
 async fn decide(bench: &Bench, sql: &str) -> Result<()> {
     wait::until(sql, LIMIT, || async { bench.on_source(&[sql]).await.map(Some) }).await
 }
@@ -32,7 +33,10 @@ async fn decide(bench: &Bench, sql: &str) -> Result<()> {
 async fn prepared_rows_come_when_they_are_committed(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench
-        .on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v VARCHAR(50), b LONGBLOB)"])
+        .on_source(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (id INT PRIMARY KEY, v VARCHAR(50), b LONGBLOB)",
+        ])
         .await?;
     bench.on_source(&["INSERT INTO app.t VALUES (1, 'a', NULL), (2, 'b', NULL)"]).await?;
     let change = [
@@ -40,8 +44,12 @@ async fn prepared_rows_come_when_they_are_committed(bench: Bench) -> Result<()> 
         "INSERT INTO app.t VALUES (10, 'ten', REPEAT(x'00ff27', 500000))",
     ];
     prepare(&bench, "first", &change).await?;
-    prepare(&bench, "given up", &["DELETE FROM app.t WHERE id = 2", "INSERT INTO app.t VALUES (20, 'twenty', '')"])
-        .await?;
+    prepare(
+        &bench,
+        "given up",
+        &["DELETE FROM app.t WHERE id = 2", "INSERT INTO app.t VALUES (20, 'twenty', '')"],
+    )
+    .await?;
     bench.on_source(&["INSERT INTO app.t VALUES (3, 'c', NULL)"]).await?;
     bench.settle(&run).await?;
     ensure!(bench.number_on_target(ROWS).await? == 3, "rows before their COMMIT");
@@ -81,15 +89,23 @@ on_pairs!(prepared_rows_come_when_they_are_committed:
     mysql_to_mariadb_by_position = (MySql, MariaDb, false),
 );
 
-/// The task begins after PREPARE, so it has to look the rows up. If it cannot, it must report this and not ignore it.
-async fn a_task_that_begins_between_prepare_and_commit_reads_older_binlogs(bench: Bench) -> Result<()> {
+/// The task begins after PREPARE, so it has to look the rows up. If it cannot, it must report this
+/// and not ignore it.
+async fn a_task_that_begins_between_prepare_and_commit_reads_older_binlogs(
+    bench: Bench,
+) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     prepare(&bench, "before", &["INSERT INTO app.t VALUES (1)"]).await?;
     bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
     let oldest_kept = bench.source_end().await?.position.file;
     let compress = "SET SESSION binlog_transaction_compression = ON";
-    let older = ["XA START 'older'", "INSERT INTO app.t VALUES (2)", "XA END 'older'", "XA PREPARE 'older'"];
+    let older = [
+        "XA START 'older'",
+        "INSERT INTO app.t VALUES (2)",
+        "XA END 'older'",
+        "XA PREPARE 'older'",
+    ];
     let compressed = if bench.source.kind() == ServerKind::MySql { compress } else { "DO 0" };
     bench.source.execute_as_root(&[&[compressed][..], &older].concat()).await?;
     bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
@@ -120,8 +136,10 @@ async fn write_until(pair: &Pair, writer: u32, is_over: &AtomicBool) -> Result<(
         let xid = format!("'{writer}-{n}'");
         let is_last = is_over.load(Ordering::Relaxed);
         if !is_last {
-            let sql =
-                format!("XA START {xid}; INSERT INTO app.t VALUES ({writer}, {n}); XA END {xid}; XA PREPARE {xid}");
+            let sql = format!(
+                "XA START {xid}; INSERT INTO app.t VALUES ({writer}, {n}); XA END {xid}; \
+                 XA PREPARE {xid}"
+            );
             conns[n % 2].query_drop(sql).await?;
         }
         if let Some((at, xid)) = undecided.replace((n % 2, xid)) {
@@ -137,11 +155,18 @@ async fn write_until(pair: &Pair, writer: u32, is_over: &AtomicBool) -> Result<(
 async fn copies_begin_under_steady_xa_writers(kind: ServerKind) -> Result<()> {
     let mut pair = Pair::start_with(kind, ServerOptions::default().with_gtid(true), kind).await?;
     pair.mode = "all";
-    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (writer INT, n INT, PRIMARY KEY (writer, n))"]).await?;
+    pair.on_source(&[
+        "CREATE DATABASE app",
+        "CREATE TABLE app.t (writer INT, n INT, PRIMARY KEY (writer, n))",
+    ])
+    .await?;
     let is_over = AtomicBool::new(false);
     let writing = try_join_all((0..3).map(|writer| write_until(&pair, writer, &is_over)));
     let starting = async {
-        wait::until("rows", LIMIT, || async { Ok((pair.source.number(ROWS).await? > 10).then_some(())) }).await?;
+        wait::until("rows", LIMIT, || async {
+            Ok((pair.source.number(ROWS).await? > 10).then_some(()))
+        })
+        .await?;
         let run = pair.begin().await?;
         run.command(TableName::new("app", "t"), TableAction::Copy).await?;
         is_over.store(true, Ordering::Relaxed);
@@ -162,17 +187,21 @@ async fn copies_begin_under_steady_xa_writers_of_mysql() -> Result<()> {
     copies_begin_under_steady_xa_writers(ServerKind::MySql).await
 }
 
-/// The transaction changes a table that is copied again, and one that is added to the task after its PREPARE.
+/// The transaction changes a table that is copied again, and one that is added to the task after
+/// its PREPARE.
 async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench.instance = "block-allow-list: some".to_owned();
     bench.sections = "block-allow-list: {some: {do-dbs: [app]}}".to_owned();
     for schema in ["app", "added"] {
-        let sql = format!("CREATE DATABASE {schema}; CREATE TABLE {schema}.t (id INT PRIMARY KEY) SELECT 1 AS id");
+        let sql = format!(
+            "CREATE DATABASE {schema}; CREATE TABLE {schema}.t (id INT PRIMARY KEY) SELECT 1 AS id"
+        );
         bench.on_source(&sql.split("; ").collect::<Vec<_>>()).await?;
     }
     let run = bench.begin().await?;
-    prepare(&bench, "long", &["INSERT INTO app.t VALUES (2)", "INSERT INTO added.t VALUES (2)"]).await?;
+    prepare(&bench, "long", &["INSERT INTO app.t VALUES (2)", "INSERT INTO added.t VALUES (2)"])
+        .await?;
     bench.settle(&run).await?;
     run.drain().await?;
     bench.sections = "block-allow-list: {some: {do-dbs: [app, added]}}".to_owned();
@@ -181,13 +210,24 @@ async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> 
     for (schema, action) in [("app", TableAction::Copy), ("added", TableAction::Add)] {
         run.command(TableName::new(schema, "t"), action).await?;
         let sql = format!("SELECT COUNT(*) FROM {schema}.t");
-        wait::until(&sql, LIMIT, || async { Ok((bench.number_on_target(&sql).await? == 1).then_some(())) }).await?;
+        wait::until(&sql, LIMIT, || async {
+            Ok((bench.number_on_target(&sql).await? == 1).then_some(()))
+        })
+        .await?;
     }
-    // MariaDB's position without a lock may count an XA COMMIT whose rows the snapshot lacks. MySQL needs no lock.
-    let locks: Option<(String, u64)> =
-        bench.source.root().await?.query_first("SHOW GLOBAL STATUS LIKE 'Com_unlock_tables'").await?;
+    // MariaDB's position without a lock may count an XA COMMIT whose rows the snapshot lacks. MySQL
+    // needs no lock.
+    let locks: Option<(String, u64)> = bench
+        .source
+        .root()
+        .await?
+        .query_first("SHOW GLOBAL STATUS LIKE 'Com_unlock_tables'")
+        .await?;
     let needs_lock = bench.source.kind() == ServerKind::MariaDb;
-    ensure!(locks.as_ref().is_some_and(|(_, n)| if needs_lock { *n >= 2 } else { *n == 0 }), "{locks:?}");
+    ensure!(
+        locks.as_ref().is_some_and(|(_, n)| if needs_lock { *n >= 2 } else { *n == 0 }),
+        "{locks:?}"
+    );
     decide(&bench, "XA COMMIT 'long'").await?;
     bench.settle_same(&run, &["app", "added"]).await?;
     run.drain().await
@@ -198,7 +238,8 @@ on_pairs!(tables_are_copied_while_a_transaction_is_prepared:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// Otherwise the transaction could be committed between the snapshot and the reading of its position.
+/// Otherwise the transaction could be committed between the snapshot and the reading of its
+/// position.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn table_locks_wait_for_a_transaction_whose_session_has_ended() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
@@ -222,17 +263,23 @@ async fn table_locks_wait_for_a_transaction_whose_session_has_ended() -> Result<
     run.drain().await
 }
 
-/// The copy waits until the transaction is decided. No view shows its rows, and their binlog may be purged.
+/// The copy waits until the transaction is decided. No view shows its rows, and their binlog may be
+/// purged.
 async fn a_copy_waits_for_what_is_prepared_when_it_begins(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench
-        .on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (1)"])
+        .on_source(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (id INT PRIMARY KEY)",
+            "INSERT INTO app.t VALUES (1)",
+        ])
         .await?;
     prepare(&bench, "before", &["INSERT INTO app.t VALUES (2)"]).await?;
     let run = bench.spawn().await?;
     wait::until("the copy to ask for prepared transactions", LIMIT, || async {
         let mut root = bench.source.root().await?;
-        let asked: Option<(String, u64)> = root.query_first("SHOW GLOBAL STATUS LIKE 'Com_xa_recover'").await?;
+        let asked: Option<(String, u64)> =
+            root.query_first("SHOW GLOBAL STATUS LIKE 'Com_xa_recover'").await?;
         root.disconnect().await?;
         Ok(asked.is_some_and(|(_, n)| n > 2).then_some(()))
     })

@@ -22,12 +22,15 @@ impl Collations {
     }
 
     fn lines(&self, table: &Table) -> Vec<String> {
-        let mut lines: Vec<String> = (0..table.columns.len()).map(|idx| self.column(table, idx)).collect();
+        let mut lines: Vec<String> =
+            (0..table.columns.len()).map(|idx| self.column(table, idx)).collect();
         let mut indexes: Vec<&Index> = table.indexes.iter().collect();
         // Servers show some kinds of indexes before others. This has no effect on rows.
         indexes.sort_by_key(|index| (index.kind != IndexKind::Primary, index.name.to_lowercase()));
         lines.extend(indexes.into_iter().map(plain_index));
-        lines.extend(table.foreign_keys.iter().map(|key| format!("{key:?}")).collect::<BTreeSet<_>>());
+        lines.extend(
+            table.foreign_keys.iter().map(|key| format!("{key:?}")).collect::<BTreeSet<_>>(),
+        );
         let charset = table.default_charset().unwrap_or("unknown");
         lines.push(format!(
             "charset {charset}, collation {}, comment {:?}",
@@ -50,14 +53,20 @@ impl Collations {
             charset: table.column_charset(idx).map(str::to_owned),
             ..column.clone()
         };
-        out.collation = out.charset.as_deref().map(|charset| self.collation(charset, table.column_collation(idx)));
+        out.collation = out
+            .charset
+            .as_deref()
+            .map(|charset| self.collation(charset, table.column_collation(idx)));
         if let Some(generated) = &mut out.generated {
             generated.expression.clear();
         }
-        if column.data_type == DataType::Json && self.0.get("utf8mb4").is_some_and(|it| !it.contains("0900")) {
+        if column.data_type == DataType::Json
+            && self.0.get("utf8mb4").is_some_and(|it| !it.contains("0900"))
+        {
             // MariaDB stores JSON as text.
             out.data_type = DataType::LongText;
-            (out.charset, out.collation) = (Some("utf8mb4".to_owned()), Some("utf8mb4_bin".to_owned()));
+            (out.charset, out.collation) =
+                (Some("utf8mb4".to_owned()), Some("utf8mb4_bin".to_owned()));
         }
         format!("{out:?}")
     }
@@ -76,8 +85,8 @@ fn plain_default(value: &str, column: &Column) -> String {
     digits.trim_matches('0').to_owned()
 }
 
-/// Removes what servers choose by their own rules and what has no effect on rows: the length of the prefix in an
-/// ordinary index, and its direction.
+/// Removes what servers choose by their own rules and what has no effect on rows: the length of the
+/// prefix in an ordinary index, and its direction.
 fn plain_index(index: &Index) -> String {
     let mut index = Index { implicit: false, ..index.clone() };
     for part in &mut index.parts {

@@ -54,9 +54,13 @@ impl Source {
             ServerKind::MySql => Flavor::MySql,
         };
         let version = ParseContext::version_number(&version);
-        let context = ParseContext { flavor, version, tidb_comments: false, ..ParseContext::default() };
+        let context =
+            ParseContext { flavor, version, tidb_comments: false, ..ParseContext::default() };
         let collations: BTreeMap<String, String> = conn
-            .query("SELECT character_set_name, default_collate_name FROM information_schema.character_sets")
+            .query(
+                "SELECT character_set_name, default_collate_name \
+                 FROM information_schema.character_sets",
+            )
             .await?
             .into_iter()
             .collect();
@@ -78,11 +82,28 @@ impl History {
 
     async fn begin(source: &mut Source, seed: u64, charset: &str, theme: Theme) -> Result<Self> {
         let name = TableName::new(format!("d{seed}"), "t");
-        source.conn.query_drop(format!("CREATE DATABASE {0} CHARACTER SET {charset}; USE {0}", name.schema)).await?;
+        source
+            .conn
+            .query_drop(format!(
+                "CREATE DATABASE {0} CHARACTER SET {charset}; USE {0}",
+                name.schema
+            ))
+            .await?;
         let mut tracker = Tracker::new(true);
-        tracker
-            .set_schema_defaults(&name.schema, SchemaDefaults { charset: Some(charset.to_owned()), collation: None });
-        Ok(Self { seed, theme, tracker, name, table: None, played: Vec::new(), is_over: false, difference: None })
+        tracker.set_schema_defaults(
+            &name.schema,
+            SchemaDefaults { charset: Some(charset.to_owned()), collation: None },
+        );
+        Ok(Self {
+            seed,
+            theme,
+            tracker,
+            name,
+            table: None,
+            played: Vec::new(),
+            is_over: false,
+            difference: None,
+        })
     }
 
     pub(crate) fn name(&self) -> &TableName {
@@ -93,12 +114,14 @@ impl History {
         self.played.len()
     }
 
-    /// The statements up to the first table definition that differs from the server's, and the difference.
+    /// The statements up to the first table definition that differs from the server's, and the
+    /// difference.
     pub(crate) fn difference(&self) -> Option<&str> {
         self.difference.as_deref()
     }
 
-    /// Executes the next statement on the server and in the tracker. False if the server refuses it.
+    /// Executes the next statement on the server and in the tracker. False if the server refuses
+    /// it.
     pub(crate) async fn advance(&mut self, source: &mut Source) -> Result<bool> {
         if self.is_over {
             return Ok(false);
@@ -110,29 +133,39 @@ impl History {
             source.conn.query_drop(format!("{FORGET_REFUSAL} {}", self.name)).await?;
             return Ok(false);
         }
-        let pieces = pieces(&sql, &source.context, &self.name.schema).with_context(|| sql.clone())?;
+        let pieces =
+            pieces(&sql, &source.context, &self.name.schema).with_context(|| sql.clone())?;
         for piece in &pieces {
             self.name = piece.renamed_to().or_else(|| piece.target()).context("a table")?;
         }
-        let row: Option<(String, String)> = source.conn.query_first(format!("SHOW CREATE TABLE {}", self.name)).await?;
+        let row: Option<(String, String)> =
+            source.conn.query_first(format!("SHOW CREATE TABLE {}", self.name)).await?;
         let (_, shown) = row.context("a table")?;
-        let (_, _, there) = parse_create(&shown, SqlMode::default()).with_context(|| shown.clone())?;
+        let (_, _, there) =
+            parse_create(&shown, SqlMode::default()).with_context(|| shown.clone())?;
         for piece in pieces {
             // Only the server knows this, so a task asks it, too.
             let in_doubt = self.table.iter().flat_map(|before| piece.foreign_keys_in_doubt(before));
-            let is_new = |name: &String| piece.added_foreign_keys().iter().any(|it| it.name.as_ref() == Some(name));
+            let is_new = |name: &String| {
+                piece.added_foreign_keys().iter().any(|it| it.name.as_ref() == Some(name))
+            };
             let names = in_doubt.filter_map(|key| key.name.clone());
-            let kept: Vec<String> = names.filter(|name| there.foreign_key(name).is_some() && !is_new(name)).collect();
+            let kept: Vec<String> =
+                names.filter(|name| there.foreign_key(name).is_some() && !is_new(name)).collect();
             if let Some(piece) = piece.without_drops_of(&kept)? {
                 self.tracker.apply(&piece);
             }
         }
-        let is_damaged = self.table.as_ref().is_some_and(|before| hides_foreign_key(&sql, before, &there));
+        let is_damaged =
+            self.table.as_ref().is_some_and(|before| hides_foreign_key(&sql, before, &there));
         let difference = match self.tracker.get(&self.name) {
             _ if is_damaged => None,
             Tracked::Known(here) => source.collations.difference(here, &there),
             // `table/altered/columns.rs` explains this case. A task reads the table again.
-            Tracked::Stale if sql.contains("CONVERT TO") && (sql.contains("MODIFY") || sql.contains("CHANGE")) => {
+            Tracked::Stale
+                if sql.contains("CONVERT TO")
+                    && (sql.contains("MODIFY") || sql.contains("CHANGE")) =>
+            {
                 self.tracker.put(self.name.clone(), there.clone());
                 None
             }
@@ -140,7 +173,8 @@ impl History {
             Tracked::Unknown => Some("never heard of here".to_owned()),
         };
         self.played.push(sql);
-        self.difference = difference.map(|difference| format!("{self}\n  {difference}\n  shown: {shown}"));
+        self.difference =
+            difference.map(|difference| format!("{self}\n  {difference}\n  shown: {shown}"));
         (self.is_over, self.table) = (is_damaged || self.difference.is_some(), Some(there));
         Ok(true)
     }
@@ -149,8 +183,14 @@ impl History {
     pub(crate) async fn insert_row(&self, source: &mut Source) -> Result<()> {
         let columns = &self.table.as_ref().context("a table")?.columns;
         let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
-        let values: Vec<String> = columns.iter().zip(1..).map(|(column, number)| value(column, number)).collect();
-        let sql = format!("INSERT IGNORE INTO {} ({}) VALUES ({})", self.name, names.join(", "), values.join(", "));
+        let values: Vec<String> =
+            columns.iter().zip(1..).map(|(column, number)| value(column, number)).collect();
+        let sql = format!(
+            "INSERT IGNORE INTO {} ({}) VALUES ({})",
+            self.name,
+            names.join(", "),
+            values.join(", ")
+        );
         source.conn.query_drop(&sql).await.with_context(|| sql.clone())?;
         ensure!(source.conn.affected_rows() == 1, "no row after {sql}");
         Ok(())
@@ -167,7 +207,9 @@ impl History {
             (Theme::Columns(dice), None) => dice.create(name),
             (Theme::Columns(dice), Some(table)) => dice.change(name, table),
             (Theme::Keys(dice), None) => dice.create(name),
-            (Theme::Keys(dice), Some(table)) => dice.change(name, if name == "t" { "u" } else { "t" }, table),
+            (Theme::Keys(dice), Some(table)) => {
+                dice.change(name, if name == "t" { "u" } else { "t" }, table)
+            }
         }
     }
 }
@@ -181,7 +223,10 @@ impl fmt::Display for History {
 fn value(column: &Column, number: u8) -> String {
     match &column.data_type {
         DataType::Enum { .. } | DataType::Set { .. } => (1 + number % 3).to_string(),
-        DataType::Date | DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => {
+        DataType::Date
+        | DataType::Time { .. }
+        | DataType::DateTime { .. }
+        | DataType::Timestamp { .. } => {
             format!("'2020-01-02 03:04:{number:02}.125'")
         }
         // MariaDB shows JSON as LONGTEXT.

@@ -1,4 +1,5 @@
-//! Creates random DDL from a seed: definitions and changes of one table. The server accepts most of them.
+//! Creates random DDL from a seed: definitions and changes of one table. The server accepts most of
+//! them.
 
 use dm_ddl::table::{DataType, IndexKind, Table};
 use dm_tests::ServerKind;
@@ -57,27 +58,55 @@ impl Dice {
         let n = self.rng.random_range(1..40);
         let text = |sql: String, dice: &mut Self| format!("{sql}{}", dice.charset_clause());
         match self.rng.random_range(0..24) {
-            0..=2 => (self.any(&["INT", "INT(5)", "INTEGER", "INT UNSIGNED"]).to_owned(), vec!["7", "'8'"]),
-            3 => (self.any(&["TINYINT", "BOOL", "SMALLINT UNSIGNED", "MEDIUMINT"]).to_owned(), vec!["1"]),
-            4 => (self.any(&["BIGINT", "BIGINT(20) UNSIGNED ZEROFILL", "INT4"]).to_owned(), vec!["0"]),
-            5 => (self.any(&["DECIMAL(10,3)", "NUMERIC(5)", "DEC", "FIXED(4,1)"]).to_owned(), vec!["1", "'2'"]),
-            6 => (self.any(&["FLOAT", "DOUBLE PRECISION", "REAL", "FLOAT(30)"]).to_owned(), vec!["1"]),
+            0..=2 => (
+                self.any(&["INT", "INT(5)", "INTEGER", "INT UNSIGNED"]).to_owned(),
+                vec!["7", "'8'"],
+            ),
+            3 => (
+                self.any(&["TINYINT", "BOOL", "SMALLINT UNSIGNED", "MEDIUMINT"]).to_owned(),
+                vec!["1"],
+            ),
+            4 => (
+                self.any(&["BIGINT", "BIGINT(20) UNSIGNED ZEROFILL", "INT4"]).to_owned(),
+                vec!["0"],
+            ),
+            5 => (
+                self.any(&["DECIMAL(10,3)", "NUMERIC(5)", "DEC", "FIXED(4,1)"]).to_owned(),
+                vec!["1", "'2'"],
+            ),
+            6 => (
+                self.any(&["FLOAT", "DOUBLE PRECISION", "REAL", "FLOAT(30)"]).to_owned(),
+                vec!["1"],
+            ),
             7 => (self.any(&["DATETIME", "DATETIME(3)"]).to_owned(), vec!["'2020-01-01 10:20:30'"]),
             8 => (self.any(&["TIMESTAMP NULL", "DATE", "YEAR", "TIME(2)"]).to_owned(), vec![]),
             9..=13 => (text(format!("VARCHAR({n})"), self), vec!["'x'", "''"]),
             14 => (text(format!("CHAR({n})"), self), vec!["'y'"]),
             15 | 16 => {
-                let name =
-                    self.any(&["TINYTEXT", "TEXT", "MEDIUMTEXT", "LONGTEXT", "TEXT(60)", "TEXT(300)", "TEXT(20000)"]);
+                let name = self.any(&[
+                    "TINYTEXT",
+                    "TEXT",
+                    "MEDIUMTEXT",
+                    "LONGTEXT",
+                    "TEXT(60)",
+                    "TEXT(300)",
+                    "TEXT(20000)",
+                ]);
                 (text(name.to_owned(), self), vec![])
             }
             17 => (text("ENUM('a','B','c ')".to_owned(), self), vec!["'a'"]),
             18 => (text("SET('x','y')".to_owned(), self), vec!["'x,y'"]),
             19 => (format!("VARBINARY({n})"), vec!["'b'"]),
-            20 => (self.any(&["BLOB", "BLOB(200)", "BLOB(70000)", "LONGBLOB", "BINARY(4)"]).to_owned(), vec![]),
+            20 => (
+                self.any(&["BLOB", "BLOB(200)", "BLOB(70000)", "LONGBLOB", "BINARY(4)"]).to_owned(),
+                vec![],
+            ),
             21 => (self.any(&["BIT(9)", "BIT"]).to_owned(), vec![]),
             22 => ("JSON".to_owned(), vec![]),
-            _ => (self.any(&["NCHAR(5)", "NATIONAL VARCHAR(6)", "CHAR(5) BINARY", "LONG"]).to_owned(), vec![]),
+            _ => (
+                self.any(&["NCHAR(5)", "NATIONAL VARCHAR(6)", "CHAR(5) BINARY", "LONG"]).to_owned(),
+                vec![],
+            ),
         }
     }
 
@@ -112,7 +141,8 @@ impl Dice {
     /// The parts of a key over the table's columns.
     fn parts(&mut self, columns: &[String]) -> String {
         let n_parts = self.rng.random_range(1..=2.min(columns.len().max(1)));
-        let chosen: Vec<String> = columns.choose_multiple(&mut self.rng, n_parts).cloned().collect();
+        let chosen: Vec<String> =
+            columns.choose_multiple(&mut self.rng, n_parts).cloned().collect();
         let parts: Vec<String> = chosen
             .into_iter()
             .map(|name| match self.rng.random_range(0..5) {
@@ -125,13 +155,21 @@ impl Dice {
     }
 
     fn index(&mut self, columns: &[String]) -> String {
-        let name = if self.one_in(2) { format!(" i{}", self.rng.random_range(0..5)) } else { String::new() };
+        let name = if self.one_in(2) {
+            format!(" i{}", self.rng.random_range(0..5))
+        } else {
+            String::new()
+        };
         let kind = self.any(&["INDEX", "KEY", "UNIQUE", "UNIQUE INDEX"]);
         if self.one_in(6) {
             return format!("PRIMARY KEY {}", self.parts(columns));
         }
         if self.one_in(8) {
-            return format!("CONSTRAINT k{} UNIQUE {}", self.rng.random_range(0..5), self.parts(columns));
+            return format!(
+                "CONSTRAINT k{} UNIQUE {}",
+                self.rng.random_range(0..5),
+                self.parts(columns)
+            );
         }
         format!("{kind}{name} {}", self.parts(columns))
     }
@@ -146,7 +184,8 @@ impl Dice {
     pub(crate) fn create(&mut self, table: &str) -> String {
         let n_columns = self.rng.random_range(2..7);
         let columns: Vec<String> = (0..n_columns).map(|n| format!("c{n}")).collect();
-        let mut lines: Vec<String> = columns.iter().map(|name| format!("{name} {}", self.definition())).collect();
+        let mut lines: Vec<String> =
+            columns.iter().map(|name| format!("{name} {}", self.definition())).collect();
         for _ in 0..self.rng.random_range(0..3) {
             lines.push(self.index(&columns));
         }
@@ -157,13 +196,22 @@ impl Dice {
     pub(crate) fn change(&mut self, name: &str, table: &Table) -> String {
         let columns: Vec<String> = table.columns.iter().map(|column| column.name.clone()).collect();
         match self.rng.random_range(0..16) {
-            0 => return format!("CREATE INDEX i{} ON {name} {}", self.rng.random_range(0..5), self.parts(&columns)),
-            1 if !table.indexes.is_empty() => return format!("DROP INDEX {} ON {name}", self.quoted_index(table)),
+            0 => {
+                return format!(
+                    "CREATE INDEX i{} ON {name} {}",
+                    self.rng.random_range(0..5),
+                    self.parts(&columns)
+                );
+            }
+            1 if !table.indexes.is_empty() => {
+                return format!("DROP INDEX {} ON {name}", self.quoted_index(table));
+            }
             2 => return format!("RENAME TABLE {name} TO {}", if name == "t" { "u" } else { "t" }),
             _ => {}
         }
         let n_clauses = *[1, 1, 1, 2, 2, 3, 4].choose(&mut self.rng).unwrap_or(&1);
-        // Each clause changes a column of its own, because servers differ if two clauses change the same column.
+        // Each clause changes a column of its own, because servers differ if two clauses change the
+        // same column.
         let own = columns.choose_multiple(&mut self.rng, n_clauses).cloned().collect::<Vec<_>>();
         let is_alone = own.len() == 1;
         let clauses: Vec<String> =
@@ -172,46 +220,87 @@ impl Dice {
     }
 
     fn quoted_index(&mut self, table: &Table) -> String {
-        let name = table.indexes.choose(&mut self.rng).map(|index| index.name.as_str()).unwrap_or_default();
+        let name = table
+            .indexes
+            .choose(&mut self.rng)
+            .map(|index| index.name.as_str())
+            .unwrap_or_default();
         format!("`{name}`")
     }
 
     fn place(&mut self, columns: &[String]) -> String {
         match self.rng.random_range(0..5) {
             0 => " FIRST".to_owned(),
-            1 | 2 => format!(" AFTER {}", columns.choose(&mut self.rng).map_or("c0", String::as_str)),
+            1 | 2 => {
+                format!(" AFTER {}", columns.choose(&mut self.rng).map_or("c0", String::as_str))
+            }
             _ => String::new(),
         }
     }
 
-    fn clause(&mut self, table_name: &str, table: &Table, columns: &[String], old: String, is_alone: bool) -> String {
+    fn clause(
+        &mut self,
+        table_name: &str,
+        table: &Table,
+        columns: &[String],
+        old: String,
+        is_alone: bool,
+    ) -> String {
         match self.rng.random_range(0..26) {
-            0..=4 => format!("ADD COLUMN {} {}{}", self.name(), self.definition(), self.place(columns)),
-            5 => format!("ADD ({} {}, {} {})", self.name(), self.definition(), self.name(), self.definition()),
+            0..=4 => {
+                format!("ADD COLUMN {} {}{}", self.name(), self.definition(), self.place(columns))
+            }
+            5 => format!(
+                "ADD ({} {}, {} {})",
+                self.name(),
+                self.definition(),
+                self.name(),
+                self.definition()
+            ),
             6..=8 => format!("MODIFY {old} {}{}", self.definition(), self.place(columns)),
-            9 | 10 => format!("CHANGE {old} {} {}{}", self.name(), self.definition(), self.place(columns)),
+            9 | 10 => {
+                format!("CHANGE {old} {} {}{}", self.name(), self.definition(), self.place(columns))
+            }
             11 => format!("RENAME COLUMN {old} TO {}", self.name()),
             12 | 13 => format!("DROP COLUMN {old}"),
             14..=16 => format!("ADD {}", self.index(columns)),
             17 if table.primary_key().is_some() => "DROP PRIMARY KEY".to_owned(),
-            17 | 18 if !table.indexes.is_empty() => format!("DROP INDEX {}", self.quoted_index(table)),
-            19 if table.indexes.iter().any(|index| index.kind != IndexKind::Primary) => {
-                format!("RENAME INDEX {} TO j{}", self.quoted_index(table), self.rng.random_range(0..5))
+            17 | 18 if !table.indexes.is_empty() => {
+                format!("DROP INDEX {}", self.quoted_index(table))
             }
-            // If the statement also contains a new definition of the column, servers apply this clause either to the
-            // old or to the new one.
-            // A server writes the year 5 as 2005.
-            20 if is_alone && table.column(&old).is_some_and(|(_, it)| it.data_type != DataType::Year) => {
-                format!("ALTER {old} {}", self.any(&["DROP DEFAULT", "SET DEFAULT '5'", "SET DEFAULT NULL"]))
+            19 if table.indexes.iter().any(|index| index.kind != IndexKind::Primary) => {
+                format!(
+                    "RENAME INDEX {} TO j{}",
+                    self.quoted_index(table),
+                    self.rng.random_range(0..5)
+                )
+            }
+            // If the statement also contains a new definition of the column, servers apply this
+            // clause either to the old or to the new one. A server writes the year 5 as 2005.
+            20 if is_alone
+                && table.column(&old).is_some_and(|(_, it)| it.data_type != DataType::Year) =>
+            {
+                format!(
+                    "ALTER {old} {}",
+                    self.any(&["DROP DEFAULT", "SET DEFAULT '5'", "SET DEFAULT NULL"])
+                )
             }
             21 | 22 => {
                 let options = self.options();
-                if options.is_empty() { "FORCE".to_owned() } else { options.trim_start().to_owned() }
+                if options.is_empty() {
+                    "FORCE".to_owned()
+                } else {
+                    options.trim_start().to_owned()
+                }
             }
             23 | 24 => {
                 let (charset, general, bin) = CHARSETS[self.rng.random_range(0..CHARSETS.len())];
-                let collation = [String::new(), format!(" COLLATE {general}"), format!(" COLLATE {bin}")];
-                format!("CONVERT TO CHARACTER SET {charset}{}", collation[self.rng.random_range(0..3)])
+                let collation =
+                    [String::new(), format!(" COLLATE {general}"), format!(" COLLATE {bin}")];
+                format!(
+                    "CONVERT TO CHARACTER SET {charset}{}",
+                    collation[self.rng.random_range(0..3)]
+                )
             }
             25 if self.kind == ServerKind::MariaDb => {
                 format!("ADD COLUMN IF NOT EXISTS {} {}", self.name(), self.data_type().0)

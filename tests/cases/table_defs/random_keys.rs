@@ -1,5 +1,5 @@
-//! Creates random DDL about the keys and foreign keys of a table. Few columns and few names are used, so that keys often
-//! serve each other's foreign keys and ask for the same name.
+//! Creates random DDL about the keys and foreign keys of a table. Few columns and few names are
+//! used, so that keys often serve each other's foreign keys and ask for the same name.
 
 use dm_ddl::table::Table;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
@@ -7,14 +7,20 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 /// The table to which all foreign keys refer.
 pub(crate) const PARENT: &str = "CREATE TABLE parent (id INT PRIMARY KEY, x INT, UNIQUE (id, x))";
 
-/// After a refused RENAME INDEX, a server's cache has that key as an explicit one. No binlog shows that.
+/// After a refused RENAME INDEX, a server's cache has that key as an explicit one. No binlog shows
+/// that.
 pub(crate) const FORGET_REFUSAL: &str = "FLUSH LOCAL TABLES";
 
-/// MariaDB and MySQL 5.7 sometimes do not show a foreign key any more after another key of its table was dropped.
+/// MariaDB and MySQL 5.7 sometimes do not show a foreign key any more after another key of its
+/// table was dropped.
 pub(crate) fn hides_foreign_key(sql: &str, before: &Table, after: &Table) -> bool {
     let n_kept = before.foreign_keys.len() + sql.matches("REFERENCES").count();
     let n_dropped = sql.matches("DROP FOREIGN KEY").count()
-        + sql.split("DROP CONSTRAINT `").skip(1).filter_map(|rest| before.foreign_key(rest.split('`').next()?)).count();
+        + sql
+            .split("DROP CONSTRAINT `")
+            .skip(1)
+            .filter_map(|rest| before.foreign_key(rest.split('`').next()?))
+            .count();
     let n_missing = n_kept.saturating_sub(after.foreign_keys.len() + n_dropped);
     n_missing > 0 && sql.contains("DROP ") && !sql.contains("INT REFERENCES")
 }
@@ -65,7 +71,11 @@ impl KeyDice {
         let mut lines = vec!["id INT PRIMARY KEY".to_owned()];
         lines.extend(["p", "q", "r"].map(|name| format!("{name} INT{}", self.attributes())));
         for _ in 0..self.0.random_range(0..4) {
-            lines.push(if self.0.random_ratio(1, 3) { self.key() } else { self.foreign_key(table) });
+            lines.push(if self.0.random_ratio(1, 3) {
+                self.key()
+            } else {
+                self.foreign_key(table)
+            });
         }
         format!("CREATE TABLE {table} ({})", lines.join(", "))
     }
@@ -73,7 +83,11 @@ impl KeyDice {
     /// `other`: a free name for the table.
     pub(crate) fn change(&mut self, name: &str, other: &str, table: &Table) -> String {
         match self.0.random_range(0..16) {
-            0 => format!("CREATE INDEX {} ON {name} ({})", self.any(&["p", "f", "k"]), self.columns()),
+            0 => format!(
+                "CREATE INDEX {} ON {name} ({})",
+                self.any(&["p", "f", "k"]),
+                self.columns()
+            ),
             1 => format!("DROP INDEX {} ON {name}", self.old_key(table)),
             2 => format!("RENAME TABLE {name} TO {other}"),
             // No server copies the table for this, so none loses its foreign keys.
@@ -81,24 +95,31 @@ impl KeyDice {
             4 => format!("ALTER TABLE {name} {}", self.any(&["DROP r", "CHANGE r t INT"])),
             _ => {
                 let n_clauses = *[1, 1, 1, 2, 2, 3].choose(&mut self.0).unwrap_or(&1);
-                let clauses: Vec<String> = (0..n_clauses).map(|_| self.clause(name, table)).collect();
+                let clauses: Vec<String> =
+                    (0..n_clauses).map(|_| self.clause(name, table)).collect();
                 format!("ALTER TABLE {name} {}", clauses.join(", "))
             }
         }
     }
 
     fn old_key(&mut self, table: &Table) -> String {
-        let names: Vec<&str> = table.indexes.iter().map(|it| it.name.as_str()).filter(|it| *it != "PRIMARY").collect();
+        let names: Vec<&str> =
+            table.indexes.iter().map(|it| it.name.as_str()).filter(|it| *it != "PRIMARY").collect();
         format!("`{}`", self.any(&names))
     }
 
     fn clause(&mut self, name: &str, table: &Table) -> String {
-        let foreign_keys: Vec<&str> = table.foreign_keys.iter().filter_map(|key| key.name.as_deref()).collect();
+        let foreign_keys: Vec<&str> =
+            table.foreign_keys.iter().filter_map(|key| key.name.as_deref()).collect();
         match self.0.random_range(0..20) {
             0..=4 => format!("ADD {}", self.key()),
             5..=9 => format!("ADD {}", self.foreign_key(name)),
-            10..=12 if !foreign_keys.is_empty() => format!("DROP FOREIGN KEY `{}`", self.any(&foreign_keys)),
-            13 if !foreign_keys.is_empty() => format!("DROP CONSTRAINT `{}`", self.any(&foreign_keys)),
+            10..=12 if !foreign_keys.is_empty() => {
+                format!("DROP FOREIGN KEY `{}`", self.any(&foreign_keys))
+            }
+            13 if !foreign_keys.is_empty() => {
+                format!("DROP CONSTRAINT `{}`", self.any(&foreign_keys))
+            }
             16 => format!("DROP CONSTRAINT {}", self.old_key(table)),
             14 => format!("RENAME INDEX {} TO {}", self.old_key(table), self.any(&["p", "q", "k"])),
             15 => format!("ADD s INT{}", self.attributes()),

@@ -8,7 +8,9 @@ use crate::terminal::fixture::Shop;
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_answer_without_json() -> Result<()> {
     let shop = Shop::start(MariaDb, MariaDb).await?;
-    shop.source.execute(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"]).await?;
+    shop.source
+        .execute(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"])
+        .await?;
     shop.says("start-task task.yaml", &["Precheck passed", "Task shop started."]).await?;
     shop.soon_says("query-status", &["synced"]).await?;
     let master = &shop.cluster.master_names()[0];

@@ -8,7 +8,8 @@ use crate::terminal::fixture::Shop;
 async fn notices_and_fixes(source: ServerKind) -> Result<()> {
     let shop = Shop::start(source, ServerKind::MariaDb).await?;
     let statements = [
-        "CREATE TABLE shop.t (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES shop.t (id))",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) \
+         REFERENCES shop.t (id))",
         "CREATE VIEW shop.v AS SELECT 1",
         "CREATE VIEW shop.`w\x1b[2J` AS SELECT 1",
         "CREATE TRIGGER shop.g BEFORE INSERT ON shop.t FOR EACH ROW SET @a = 1",
@@ -35,8 +36,12 @@ async fn notices_and_fixes(source: ServerKind) -> Result<()> {
     shop.write_source("reader")?;
     shop.says("operate-source update source.yaml", &["Source s1 updated."]).await?;
     shop.source.execute_as_root(&["SET GLOBAL binlog_row_image = 'MINIMAL'"]).await?;
-    let report =
-        shop.says("start-task task.yaml", &["cannot start", "cannot list them without TRIGGER and EVENT"]).await?;
+    let report = shop
+        .says(
+            "start-task task.yaml",
+            &["cannot start", "cannot list them without TRIGGER and EVENT"],
+        )
+        .await?;
     let fixes: Vec<&str> = report.lines().filter(|line| line.ends_with(';')).collect();
     shop.source.execute_as_root(&fixes).await?;
     let report = shop.says("start-task task.yaml", &["2 views", "Task shop started."]).await?;
@@ -47,16 +52,29 @@ async fn notices_and_fixes(source: ServerKind) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn notes_are_no_warnings_and_similar_warnings_hide_no_other() -> Result<()> {
     let shop = Shop::start(ServerKind::MariaDb, ServerKind::MariaDb).await?;
-    let tree = "CREATE TABLE shop.t (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES shop.t (id))";
+    let tree = "CREATE TABLE shop.t (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) \
+                REFERENCES shop.t (id))";
     shop.source.execute_as_root(&[tree, "CREATE VIEW shop.v AS SELECT 1"]).await?;
-    shop.says("check-task task.yaml", &["Notes", "foreign keys", "1 view", "Precheck passed."]).await?;
+    shop.says("check-task task.yaml", &["Notes", "foreign keys", "1 view", "Precheck passed."])
+        .await?;
 
     let columns: String = (0..12).map(|n| format!(", c{n} INT")).collect();
     let wide = format!("CREATE TABLE shop.wide (id INT PRIMARY KEY{columns})");
-    shop.source.execute_as_root(&[wide.as_str(), "CREATE TABLE shop.old (id INT PRIMARY KEY) ENGINE=MyISAM"]).await?;
-    shop.target.execute_as_root(&["CREATE DATABASE shop", "CREATE TABLE shop.wide (id INT PRIMARY KEY)"]).await?;
-    let parts =
-        ["is missing (and 11 more like this)", "`shop`.`old`: MyISAM has no snapshots", "Notes", "Not shown: 11"];
+    shop.source
+        .execute_as_root(&[
+            wide.as_str(),
+            "CREATE TABLE shop.old (id INT PRIMARY KEY) ENGINE=MyISAM",
+        ])
+        .await?;
+    shop.target
+        .execute_as_root(&["CREATE DATABASE shop", "CREATE TABLE shop.wide (id INT PRIMARY KEY)"])
+        .await?;
+    let parts = [
+        "is missing (and 11 more like this)",
+        "`shop`.`old`: MyISAM has no snapshots",
+        "Notes",
+        "Not shown: 11",
+    ];
     shop.says("check-task task.yaml --warn 2", &parts).await.map(drop)
 }
 

@@ -1,4 +1,5 @@
-//! `show-refused-row` prints the one row of many that the target has refused, and nothing else reveals its values.
+//! `show-refused-row` prints the one row of many that the target has refused, and nothing else
+//! reveals its values.
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
@@ -32,14 +33,22 @@ async fn in_copy_and_replication(target: Version) -> Result<()> {
         "UPDATE shop.t SET n = 7 WHERE id = 1050",
     ];
     source.execute(&rows).await?;
-    let stricter = "CREATE TABLE shop.t (id INT PRIMARY KEY, `a ) b` VARCHAR(12), n SMALLINT, UNIQUE KEY n (n))";
+    let stricter = "CREATE TABLE shop.t (id INT PRIMARY KEY, `a ) b` VARCHAR(12), n SMALLINT, \
+                    UNIQUE KEY n (n))";
     target.execute(&["CREATE DATABASE shop CHARSET utf8mb4", stricter]).await?;
     shop.says("start-task task.yaml", &[]).await?;
     refused(shop, &["`id` = 1050", r"'s3cret\'),(\\'", "1062"]).await?;
-    ensure!(target.number("SELECT COUNT(*) FROM shop.t").await? == 0, "the search for the row commits nothing");
+    ensure!(
+        target.number("SELECT COUNT(*) FROM shop.t").await? == 0,
+        "the search for the row commits nothing"
+    );
 
     resume("ALTER TABLE shop.t DROP KEY n").await?;
-    refused(shop, &["INSERT on `shop`.`t`", "`id` = 1100", r"'s3cret, far too long \u{1b}[2J'", "1406"]).await?;
+    refused(
+        shop,
+        &["INSERT on `shop`.`t`", "`id` = 1100", r"'s3cret, far too long \u{1b}[2J'", "1406"],
+    )
+    .await?;
     resume("ALTER TABLE shop.t MODIFY `a ) b` VARCHAR(99)").await?;
     shop.soon_says("query-status shop", &["synced"]).await?;
     shop.says("show-refused-row shop", &["no refused row"]).await?;

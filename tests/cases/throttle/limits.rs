@@ -10,7 +10,8 @@ const EPOCH: &str = "SELECT MAX(epoch) FROM dm_meta.dm_applier_progress";
 #[tokio::test]
 async fn limits_change_without_a_restart_and_survive_a_failover() -> Result<()> {
     let mut pair = servers(ServerKind::MariaDb, 13).await?;
-    let mut task = start(&mut pair, "copy-rows-per-second: 10, validation-bytes-per-second: 2048").await?;
+    let mut task =
+        start(&mut pair, "copy-rows-per-second: 10, validation-bytes-per-second: 2048").await?;
     explained(&task, "rate-limit", "`copy-rows-per-second` is 10 rows/s").await?;
     ensure!(task.dmctl("throttle t --copy-bytes-per-second 20").await.is_err());
     ensure!(task.dmctl("throttle t -s other --copy-rows-per-second 0").await.is_err());
@@ -20,7 +21,10 @@ async fn limits_change_without_a_restart_and_survive_a_failover() -> Result<()> 
     let epoch = pair.target.number(EPOCH).await?;
     let cluster = task.cluster();
 
-    let metrics = http::get_within(LIMIT, &cluster.worker_addr(&cluster.worker_names()[0])?, "/metrics").await?.body;
+    let metrics =
+        http::get_within(LIMIT, &cluster.worker_addr(&cluster.worker_names()[0])?, "/metrics")
+            .await?
+            .body;
     let series = r#"dm_worker_throttle_limit{task="t",source_id="one",key="copy-rows-per-second",replica=""} 20"#;
     ensure!(metrics.contains(series), "{metrics}");
 
@@ -48,7 +52,8 @@ async fn pages_cover_every_row_once_with_any_key() -> Result<()> {
         "CREATE TABLE app.kinds (a ENUM('z', 'a'), b FLOAT, PRIMARY KEY (a, b)) \
          SELECT ELT(1 + id % 2, 'z', 'a') AS a, id / 7 AS b FROM app.t",
         // Its pages are cut short, because the rows are larger than those before them.
-        "CREATE TABLE app.growing (PRIMARY KEY (id)) SELECT id, REPEAT('x', IF(id % 300 > 250, 9000, 1)) AS b FROM app.t",
+        "CREATE TABLE app.growing (PRIMARY KEY (id)) \
+         SELECT id, REPEAT('x', IF(id % 300 > 250, 9000, 1)) AS b FROM app.t",
     ])
     .await?;
     let task = start(&mut pair, "copy-rows-per-second: 2000, copy-bytes-per-second: 1MiB").await?;
@@ -68,7 +73,11 @@ async fn a_slow_copy_does_not_block_ddl_in_a_mysql_source() -> Result<()> {
     let mut pair = servers(ServerKind::MySql, 13).await?;
     let task = start(&mut pair, "copy-rows-per-second: 10").await?;
     copied(&pair, "app.t", 3).await?;
-    pair.on_source(&["SET lock_wait_timeout = 60", "ALTER TABLE app.t ADD w INT DEFAULT 7 AFTER id"]).await?;
+    pair.on_source(&[
+        "SET lock_wait_timeout = 60",
+        "ALTER TABLE app.t ADD w INT DEFAULT 7 AFTER id",
+    ])
+    .await?;
     pair.on_source(&["UPDATE app.t SET w = id WHERE id % 100 = 1"]).await?;
     task.dmctl("throttle t --copy-rows-per-second 5000").await?;
     converged(&pair).await
@@ -82,7 +91,10 @@ async fn the_console_shows_and_previews_limits() -> Result<()> {
     for (page, text) in [
         ("task?name=t", "is 10 rows/s"),
         ("action?do=throttle&task=t", "name=\"max-threads-running\""),
-        ("action?do=throttle&task=t&copy-bytes-per-second=2m", "copy-rows-per-second=10, copy-bytes-per-second=2MiB"),
+        (
+            "action?do=throttle&task=t&copy-bytes-per-second=2m",
+            "copy-rows-per-second=10, copy-bytes-per-second=2MiB",
+        ),
     ] {
         wait::until(page, LIMIT, || async {
             let body = http::get_within(LIMIT, master, &format!("/dashboard/{page}")).await?.body;
@@ -91,11 +103,14 @@ async fn the_console_shows_and_previews_limits() -> Result<()> {
         })
         .await?;
     }
-    ensure!(task.dmctl("throttle t").await?["groups"][0]["settings"][1] == "copy-bytes-per-second=0");
+    ensure!(
+        task.dmctl("throttle t").await?["groups"][0]["settings"][1] == "copy-bytes-per-second=0"
+    );
     Ok(())
 }
 
-/// Takes 8 s at 200 rows a second, and fits into the socket buffers, so that the source sees an idle session.
+/// Takes 8 s at 200 rows a second, and fits into the socket buffers, so that the source sees an
+/// idle session.
 const KEYLESS: &str = "CREATE TABLE app.keyless SELECT seq FROM app.seq_1_to_1600";
 
 #[tokio::test]
@@ -110,7 +125,8 @@ async fn a_table_without_a_key_survives_the_end_of_idle_connections() -> Result<
         }
         copied(&pair, "app.keyless", 1600).await?;
         converged(&pair).await?;
-        let [restarts, views] = ["copied again", "new view"].map(|text| task.cluster().log_lines_with(text));
+        let [restarts, views] =
+            ["copied again", "new view"].map(|text| task.cluster().log_lines_with(text));
         ensure!(restarts.is_empty() && (is_killed || views.is_empty()), "{restarts:?} {views:?}");
     }
     Ok(())
@@ -125,7 +141,10 @@ async fn a_table_that_starts_over_is_shown_with_the_reason() -> Result<()> {
     task.kill_owner().await?;
     wait::until_every(10 * wait::PAUSE, "the reason", LIMIT, || async {
         let status = task.dmctl("query-status t").await?.to_string();
-        ensure!(status.contains("`app`.`keyless` started over (attempt 2): it has no key"), "{status}");
+        ensure!(
+            status.contains("`app`.`keyless` started over (attempt 2): it has no key"),
+            "{status}"
+        );
         Ok(Some(()))
     })
     .await

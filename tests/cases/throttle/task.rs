@@ -9,9 +9,17 @@ pub(super) async fn servers(kind: ServerKind, doublings: u32) -> Result<Pair> {
     let mut pair = Pair::start(kind, kind, true).await?;
     pair.mode = "all";
     let create = "CREATE TABLE app.t (id INT PRIMARY KEY, n INT, name VARCHAR(500))";
-    pair.on_source(&["CREATE DATABASE app", create, "INSERT INTO app.t VALUES (0, 0, REPEAT('x', 200))"]).await?;
+    pair.on_source(&[
+        "CREATE DATABASE app",
+        create,
+        "INSERT INTO app.t VALUES (0, 0, REPEAT('x', 200))",
+    ])
+    .await?;
     for bit in 0..doublings {
-        pair.on_source(&[&format!("INSERT INTO app.t SELECT id + (1 << {bit}), n, name FROM app.t")]).await?;
+        pair.on_source(&[&format!(
+            "INSERT INTO app.t SELECT id + (1 << {bit}), n, name FROM app.t"
+        )])
+        .await?;
     }
     Ok(pair)
 }
@@ -29,7 +37,10 @@ pub(super) async fn explained(task: &ValidatedTask, cause: &str, text: &str) -> 
     wait::until_every(10 * wait::PAUSE, cause, LIMIT, || async {
         let status = task.dmctl("query-status t").await?["sources"][0]["subTaskStatus"][0].take();
         let explanation = &status["explanation"];
-        ensure!(explanation["cause"] == cause && explanation.to_string().contains(text), "{status}");
+        ensure!(
+            explanation["cause"] == cause && explanation.to_string().contains(text),
+            "{status}"
+        );
         Ok(Some(status))
     })
     .await
@@ -37,9 +48,15 @@ pub(super) async fn explained(task: &ValidatedTask, cause: &str, text: &str) -> 
 
 pub(super) async fn copied(pair: &Pair, table: &str, n_rows: u64) -> Result<()> {
     let count = format!("SELECT COUNT(*) FROM {table}");
-    wait::until("rows", LIMIT, || async { Ok((pair.target.number(&count).await? >= n_rows).then_some(())) }).await
+    wait::until("rows", LIMIT, || async {
+        Ok((pair.target.number(&count).await? >= n_rows).then_some(()))
+    })
+    .await
 }
 
 pub(super) async fn converged(pair: &Pair) -> Result<()> {
-    wait::until_every(20 * wait::PAUSE, "equal rows", LIMIT, || async { pair.same(&["app"]).await.map(Some) }).await
+    wait::until_every(20 * wait::PAUSE, "equal rows", LIMIT, || async {
+        pair.same(&["app"]).await.map(Some)
+    })
+    .await
 }

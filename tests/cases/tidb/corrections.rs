@@ -8,7 +8,8 @@ use dm_tests::{
 
 use super::setup::{TABLES, n_finished, pair, same_table_def, stops_with};
 
-/// Each owner dies when one more statement is done. The task has not seen the table definition before the first ALTER.
+/// Each owner dies when one more statement is done. The task has not seen the table definition
+/// before the first ALTER.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() -> Result<()> {
@@ -20,7 +21,8 @@ async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() 
     pair.begin().await?.drain().await?;
     let refers = |name, column| {
         format!(
-            "ADD CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES app.other (id), ADD KEY k{name} ({column}, id)"
+            "ADD CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES app.other (id), \
+             ADD KEY k{name} ({column}, id)"
         )
     };
     for (clauses, n_deaths) in [
@@ -31,13 +33,19 @@ async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() 
         pair.on_source(&[&format!("ALTER TABLE app.t {clauses}")]).await?;
         for n_done in 0..n_deaths {
             // An owner also records the statements of earlier owners as done.
-            proxy.play("SET state = 'done'", std::iter::repeat_n(Loss::Pass, n_done).chain([Loss::Hang]));
+            proxy.play(
+                "SET state = 'done'",
+                std::iter::repeat_n(Loss::Pass, n_done).chain([Loss::Hang]),
+            );
             let run = pair.spawn().await?;
             proxy.hung().await?;
             run.abort().await;
             proxy.wake();
         }
-        proxy.play("ALTER TABLE", [Loss::Answer, Loss::Pass].repeat(if n_deaths == 0 { 6 } else { 0 }));
+        proxy.play(
+            "ALTER TABLE",
+            [Loss::Answer, Loss::Pass].repeat(if n_deaths == 0 { 6 } else { 0 }),
+        );
         let run = pair.begin().await?;
         pair.settle_same(&run, &["app"]).await?;
         run.drain().await?;
@@ -95,15 +103,20 @@ async fn implicit_keys_and_default_collations_follow_the_source() -> Result<()> 
             "CONSTRAINT f FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t ADD UNIQUE f (p)",
             "CONSTRAINT f FOREIGN KEY (p) REFERENCES other (id)); CREATE INDEX k ON t (p, q)",
             "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t ADD UNIQUE (p)",
-            "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t DROP FOREIGN KEY t_ibfk_1, ADD KEY k (p)",
-            "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t DROP FOREIGN KEY t_ibfk_1; ALTER TABLE t DROP KEY p; \
-             ALTER TABLE t ADD FOREIGN KEY (q) REFERENCES other (id); ALTER TABLE t ADD KEY k (q), DROP p",
+            "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t DROP \
+             FOREIGN KEY t_ibfk_1, ADD KEY k (p)",
+            "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t DROP FOREIGN KEY t_ibfk_1; \
+             ALTER TABLE t DROP KEY p; ALTER TABLE t ADD FOREIGN KEY (q) REFERENCES other (id); \
+             ALTER TABLE t ADD KEY k (q), DROP p",
             "s CHAR(1)) COLLATE utf8mb4_bin, CHARSET utf8mb4",
             "s CHAR(1)); ALTER TABLE t COLLATE utf8mb4_bin, CHARSET utf8mb4, ADD x CHAR(1)",
-            "s CHAR(1)); ALTER TABLE t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin, CHARSET utf8mb4",
+            "s CHAR(1)); ALTER TABLE t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin, \
+             CHARSET utf8mb4",
         ] {
-            let all =
-                format!("USE app; DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, p INT, q INT, {script}");
+            let all = format!(
+                "USE app; DROP TABLE IF EXISTS t; \
+                 CREATE TABLE t (id INT PRIMARY KEY, p INT, q INT, {script}"
+            );
             pair.on_source(&all.split("; ").collect::<Vec<_>>()).await?;
             pair.settle(&run).await?;
             same_table_def(&pair, script).await?;
@@ -113,7 +126,8 @@ async fn implicit_keys_and_default_collations_follow_the_source() -> Result<()> 
     Ok(())
 }
 
-/// A new TEXT with a default in TiDB, and a conversion of a table with JSON in MariaDB, need a later statement.
+/// A new TEXT with a default in TiDB, and a conversion of a table with JSON in MariaDB, need a
+/// later statement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn a_later_statement_does_not_take_the_rename_out_of_the_alter() -> Result<()> {
@@ -130,7 +144,9 @@ async fn a_later_statement_does_not_take_the_rename_out_of_the_alter() -> Result
         ])
         .await?;
         pair.settle(&run).await?;
-        ensure!(pair.number_on_target("SELECT SUM(LENGTH(w) + LENGTH(j)) FROM app.c").await? == 303);
+        ensure!(
+            pair.number_on_target("SELECT SUM(LENGTH(w) + LENGTH(j)) FROM app.c").await? == 303
+        );
         run.drain().await?;
     }
     Ok(())
@@ -143,7 +159,10 @@ async fn tables_without_a_key_take_rows_after_a_ring_over_schemas() -> Result<()
     let run = pair.begin().await?;
     pair.on_source(&["CREATE DATABASE a; CREATE DATABASE b; CREATE DATABASE c"]).await?;
     for table in ["a.x", "c.y"] {
-        pair.on_source(&[&format!("CREATE TABLE {table} (v INT); INSERT INTO {table} VALUES (1), (2)")]).await?;
+        pair.on_source(&[&format!(
+            "CREATE TABLE {table} (v INT); INSERT INTO {table} VALUES (1), (2)"
+        )])
+        .await?;
     }
     pair.on_source(&[
         "RENAME TABLE a.x TO b.t, c.y TO a.x, b.t TO a.z",

@@ -9,14 +9,16 @@ use mysql_async::{Row, prelude::Queryable};
 async fn start() -> Result<Pair> {
     let mut pair = Pair::start(ServerKind::MariaDb, Version::TIDB, true).await?;
     pair.mode = "all";
-    pair.on_source(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
+    pair.on_source(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"])
+        .await?;
     Ok(pair)
 }
 
 async fn create(pair: &Pair, tables: [&str; 3]) -> Result<()> {
     for table in tables {
         let create = format!("CREATE TABLE app.{table} (id INT AUTO_INCREMENT PRIMARY KEY, v INT)");
-        pair.on_source(&[&create, &format!("INSERT INTO app.{table} (v) VALUES (1), (2), (3)")]).await?;
+        pair.on_source(&[&create, &format!("INSERT INTO app.{table} (v) VALUES (1), (2), (3)")])
+            .await?;
     }
     Ok(())
 }
@@ -24,8 +26,10 @@ async fn create(pair: &Pair, tables: [&str; 3]) -> Result<()> {
 /// The mode of `table-ids` that the target's definition shows.
 async fn mode(pair: &Pair, table: &str) -> Result<&'static str> {
     let mut conn = pair.target.root().await?;
-    let (_, sql): (String, String) =
-        conn.query_first(format!("SHOW CREATE TABLE app.{table}")).await?.context("a definition")?;
+    let (_, sql): (String, String) = conn
+        .query_first(format!("SHOW CREATE TABLE app.{table}"))
+        .await?
+        .context("a definition")?;
     let is_scattered = sql.contains("NONCLUSTERED") && sql.contains("SHARD_ROW_ID_BITS");
     Ok(match (sql.contains("AUTO_ID_CACHE=1 "), is_scattered) {
         (true, false) => "mysql",
@@ -37,7 +41,8 @@ async fn mode(pair: &Pair, table: &str) -> Result<&'static str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
-async fn tables_get_their_mode_keep_it_in_an_automatic_copy_and_change_it_in_a_table_copy() -> Result<()> {
+async fn tables_get_their_mode_keep_it_in_an_automatic_copy_and_change_it_in_a_table_copy()
+-> Result<()> {
     let mut pair = start().await?;
     pair.sections = "table-ids: ['c*=cached', 'app.s*=scattered']".to_owned();
     create(&pair, ["m1", "c1", "s1"]).await?;
@@ -46,7 +51,9 @@ async fn tables_get_their_mode_keep_it_in_an_automatic_copy_and_change_it_in_a_t
     create(&pair, ["m2", "c2", "s2"]).await?;
     // The target cannot compute these values, so the tables are copied again.
     for table in ["m1", "c1", "s1"] {
-        let alter = format!("ALTER TABLE app.{table} ADD u CHAR(36) NOT NULL DEFAULT (UUID()), ADD UNIQUE (u)");
+        let alter = format!(
+            "ALTER TABLE app.{table} ADD u CHAR(36) NOT NULL DEFAULT (UUID()), ADD UNIQUE (u)"
+        );
         pair.on_source(&[&alter]).await?;
     }
     pair.settle_same(&run, &["app"]).await?;
@@ -74,9 +81,13 @@ async fn large_tables_are_split_into_regions() -> Result<()> {
     let mut pair = start().await?;
     pair.instance = "mydumper-config-name: d".to_owned();
     pair.sections = "mydumpers: {d: {chunk-filesize: '1'}}".to_owned();
-    for (table, key, n_rows) in [("numbers", "INT", 8_000), ("texts", "VARCHAR(9)", 8_000), ("small", "INT", 9)] {
+    for (table, key, n_rows) in
+        [("numbers", "INT", 8_000), ("texts", "VARCHAR(9)", 8_000), ("small", "INT", 9)]
+    {
         let create = format!("CREATE TABLE app.{table} (id {key} PRIMARY KEY, v TEXT)");
-        let fill = format!("INSERT INTO app.{table} SELECT seq, REPEAT('x', 500) FROM app.seq_1_to_{n_rows}");
+        let fill = format!(
+            "INSERT INTO app.{table} SELECT seq, REPEAT('x', 500) FROM app.seq_1_to_{n_rows}"
+        );
         pair.on_source(&[&create, &fill, &format!("ANALYZE TABLE app.{table}")]).await?;
     }
     let run = pair.begin().await?;

@@ -15,7 +15,10 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     let run = pair.begin().await?;
     let blocker = blocker(&pair.target).await?;
     let mut user = pair.target.root().await?;
-    let foreign = tokio::spawn(async move { user.query_drop("ALTER TABLE app.t ADD INDEX theirs (v)").await });
+    let foreign =
+        tokio::spawn(
+            async move { user.query_drop("ALTER TABLE app.t ADD INDEX theirs (v)").await },
+        );
     let theirs = job(&pair.target, "INDEX theirs").await?;
     pair.on_source(&[
         "ALTER TABLE app.t ADD COLUMN ours INT, ADD COLUMN more INT AFTER ours",
@@ -39,7 +42,11 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     shows(&run, &format!("paused by a user: `{resume}`")).await?;
     pair.on_target(&[&kill]).await?;
     foreign.await??;
-    nonzero(&pair.target, "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'").await?;
+    nonzero(
+        &pair.target,
+        "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'",
+    )
+    .await?;
     pair.on_target(&[&resume]).await?;
     pair.settle_same(&run, &["app"]).await?;
     assert_eq!(n_finished(&pair.target, "COLUMN ours").await?, 1);
@@ -74,7 +81,8 @@ async fn an_adopted_job_that_is_cancelled_or_fails_stops_the_task() -> Result<()
     run.drain().await
 }
 
-/// The first owner dies while TiDB executes the whole. The second one adopts it, and sends the corrections.
+/// The first owner dies while TiDB executes the whole. The second one adopts it, and sends the
+/// corrections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Result<()> {
@@ -83,7 +91,9 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
     pair.on_source(&["ALTER TABLE app.t ADD p INT, ADD q INT, ADD s CHAR(3), ADD KEY (v)"]).await?;
     pair.settle(&run).await?;
     run.drain().await?;
-    let refers = |name, column| format!("ADD CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES app.other (id)");
+    let refers = |name, column| {
+        format!("ADD CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES app.other (id)")
+    };
     let conversion = "CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
     for (number, clauses) in [
         "DROP KEY v, ADD UNIQUE (v)".to_owned(),
@@ -110,7 +120,8 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
     Ok(())
 }
 
-/// Only the target has the child, so nothing in the source tells whether TiDB will refuse the whole.
+/// Only the target has the child, so nothing in the source tells whether TiDB will refuse the
+/// whole.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn a_replaced_key_goes_whole_or_in_steps_and_a_new_owner_knows_which() -> Result<()> {
@@ -119,11 +130,14 @@ async fn a_replaced_key_goes_whole_or_in_steps_and_a_new_owner_knows_which() -> 
     pair.on_source(&["ALTER TABLE app.t ADD UNIQUE k0 (v)"]).await?;
     pair.settle(&run).await?;
     run.drain().await?;
-    for (old, new, first_job, n_jobs) in [("k0", "k1", "UNIQUE k1", 1), ("k1", "k2", "RENAME INDEX `k1`", 3)] {
+    for (old, new, first_job, n_jobs) in
+        [("k0", "k1", "UNIQUE k1", 1), ("k1", "k2", "RENAME INDEX `k1`", 3)]
+    {
         let n_before = n_finished(&pair.target, "ALTER TABLE").await?;
         let mut blocker = blocker(&pair.target).await?;
         let run = pair.begin().await?;
-        pair.on_source(&[&format!("ALTER TABLE app.t DROP KEY {old}, ADD UNIQUE {new} (v)")]).await?;
+        pair.on_source(&[&format!("ALTER TABLE app.t DROP KEY {old}, ADD UNIQUE {new} (v)")])
+            .await?;
         job(&pair.target, first_job).await?;
         run.abort().await;
         if n_jobs == 3 {

@@ -13,8 +13,11 @@ use mysql_async::prelude::Queryable;
 use super::setup::{blocker, job, n_finished, nonzero, pair, shows};
 
 async fn until_waiting(run: &Run) -> Result<()> {
-    run.until("`t` waits alone", |view| matches!(&view.detached[..], [it] if it.state == DetachedState::WaitingForDdl))
-        .await
+    run.until(
+        "`t` waits alone",
+        |view| matches!(&view.detached[..], [it] if it.state == DetachedState::WaitingForDdl),
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,13 +37,19 @@ async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
     ])
     .await?;
     let ours = job(&pair.target, "COLUMN big").await?;
-    nonzero(&pair.target, "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'more'").await?;
+    nonzero(
+        &pair.target,
+        "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'more'",
+    )
+    .await?;
     nonzero(&pair.target, "SELECT COUNT(*) FROM more.t").await?;
     run.until("no table has left", |view| view.detached.is_empty()).await?;
     for id in 3..=52 {
-        pair.on_source(&[&format!("INSERT INTO app.t VALUES ({id}, 0, REPEAT('x', 1 << 20))")]).await?;
+        pair.on_source(&[&format!("INSERT INTO app.t VALUES ({id}, 0, REPEAT('x', 1 << 20))")])
+            .await?;
     }
-    pair.on_source(&["DELETE FROM app.t WHERE id > 3", "INSERT INTO app.other VALUES (1, 1)"]).await?;
+    pair.on_source(&["DELETE FROM app.t WHERE id > 3", "INSERT INTO app.other VALUES (1, 1)"])
+        .await?;
     nonzero(&pair.target, "SELECT COUNT(*) FROM app.other").await?;
     until_waiting(&run).await?;
     shows(&run, &format!("KILL {}", blocker.id())).await?;
@@ -51,7 +60,11 @@ async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
     let resume = format!("ADMIN RESUME DDL JOBS {ours}");
     until_waiting(&run).await?;
     blocker.query_drop("COMMIT").await?;
-    nonzero(&pair.target, "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'").await?;
+    nonzero(
+        &pair.target,
+        "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'",
+    )
+    .await?;
     shows(&run, &resume).await?;
     pair.on_source(&["INSERT INTO app.other VALUES (2, 2)"]).await?;
     nonzero(&pair.target, "SELECT COUNT(*) FROM app.other WHERE id = 2").await?;
@@ -63,10 +76,15 @@ async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
-async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_dropped() -> Result<()> {
+async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_dropped()
+-> Result<()> {
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
-    pair.on_source(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY, big LONGBLOB)"]).await?;
+    pair.on_source(&[
+        "CREATE DATABASE more",
+        "CREATE TABLE more.t (id INT PRIMARY KEY, big LONGBLOB)",
+    ])
+    .await?;
     pair.settle_same(&run, &["more"]).await?;
     let mut blocker = blocker(&pair.target).await?;
     pair.on_source(&[
@@ -81,7 +99,9 @@ async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_
     .await?;
     // The status shows them only after the main stream has passed the DROP.
     let has_left = |view: &SyncView, name: &str| {
-        view.detached.iter().any(|it| it.table.table == name && it.state == DetachedState::WaitingForDdl)
+        view.detached
+            .iter()
+            .any(|it| it.table.table == name && it.state == DetachedState::WaitingForDdl)
     };
     run.until("the schema waits", |view| has_left(view, "") && has_left(view, "other")).await?;
     pair.on_source(&["INSERT INTO more.t VALUES (1, '')"]).await?;
@@ -95,7 +115,10 @@ async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_
     blocker.query_drop("COMMIT").await?;
     pair.settle_same(&run, &["app", "more"]).await?;
     assert_eq!(
-        (n_finished(&pair.target, "COLUMN w ").await?, n_finished(&pair.target, "DROP DATABASE").await?),
+        (
+            n_finished(&pair.target, "COLUMN w ").await?,
+            n_finished(&pair.target, "DROP DATABASE").await?
+        ),
         (1, 1)
     );
     run.drain().await
@@ -113,7 +136,10 @@ async fn measure_lag_of_another_table_beside_a_long_modify_column() -> Result<()
     let mut n_there: u64 = 1;
     while n_there < n_rows.parse()? {
         let n_more = n_there.min(50_000);
-        let sql = format!("INSERT INTO app.large SELECT id - {n_there}, v, big FROM app.large WHERE id >= -{n_more}");
+        let sql = format!(
+            "INSERT INTO app.large SELECT id - {n_there}, v, big FROM app.large \
+             WHERE id >= -{n_more}"
+        );
         pair.on_target(&[&sql]).await?;
         n_there += n_more;
     }
@@ -121,8 +147,10 @@ async fn measure_lag_of_another_table_beside_a_long_modify_column() -> Result<()
     let mut source = pair.source.connect().await?;
     let mut target = pair.target.connect().await?;
     source.query_drop("ALTER TABLE app.large MODIFY v VARCHAR(20)").await?;
-    let is_running =
-        format!("SELECT COUNT(*) FROM mysql.tidb_ddl_job WHERE job_id = {}", job(&pair.target, "MODIFY").await?);
+    let is_running = format!(
+        "SELECT COUNT(*) FROM mysql.tidb_ddl_job WHERE job_id = {}",
+        job(&pair.target, "MODIFY").await?
+    );
     let begun = Instant::now();
     let mut lags = Vec::new();
     let mut n_bytes = 0;
@@ -131,11 +159,19 @@ async fn measure_lag_of_another_table_beside_a_long_modify_column() -> Result<()
         // 5 MB a second, up to twice the memory
         while n_bytes < (5_000 * begun.elapsed().as_millis()).min(100_000_000) {
             n_bytes += 100_000;
-            source.query_drop(format!("INSERT INTO app.large VALUES ({n_bytes}, '', REPEAT('x', 100000))")).await?;
+            source
+                .query_drop(format!(
+                    "INSERT INTO app.large VALUES ({n_bytes}, '', REPEAT('x', 100000))"
+                ))
+                .await?;
         }
         source.query_drop(format!("INSERT INTO app.other VALUES ({id}, 0)")).await?;
         let written = Instant::now();
-        while target.query_first::<u64, _>(format!("SELECT id FROM app.other WHERE id = {id}")).await?.is_none() {
+        while target
+            .query_first::<u64, _>(format!("SELECT id FROM app.other WHERE id = {id}"))
+            .await?
+            .is_none()
+        {
             ensure!(written.elapsed() < LIMIT, "rows of the other table do not come");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -143,7 +179,8 @@ async fn measure_lag_of_another_table_beside_a_long_modify_column() -> Result<()
     }
     lags.sort();
     println!(
-        "MODIFY of {n_there} rows took {:?}, {n_bytes} bytes behind it; {} lags, median {:?}, longest with their times {:?}",
+        "MODIFY of {n_there} rows took {:?}, {n_bytes} bytes behind it; {} lags, median {:?}, \
+         longest with their times {:?}",
         begun.elapsed(),
         lags.len(),
         lags.get(lags.len() / 2).map(|it| it.0),
@@ -151,7 +188,8 @@ async fn measure_lag_of_another_table_beside_a_long_modify_column() -> Result<()
     );
     pair.settle(&run).await?;
     ensure!(
-        u128::from(pair.number_on_target("SELECT COUNT(*) FROM app.large WHERE id > 0").await?) == n_bytes / 100_000
+        u128::from(pair.number_on_target("SELECT COUNT(*) FROM app.large WHERE id > 0").await?)
+            == n_bytes / 100_000
     );
     run.drain().await
 }

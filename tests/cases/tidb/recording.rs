@@ -1,5 +1,5 @@
-//! Provokes the answers that the stand-in replays, and compares them with the recording. `DM_RECORD=1` records them
-//! again.
+//! Provokes the answers that the stand-in replays, and compares them with the recording.
+//! `DM_RECORD=1` records them again.
 
 use std::collections::BTreeMap;
 
@@ -38,13 +38,16 @@ impl Recorder {
         }
         let (second, _, cancelled) = sent.remove(1);
         let (first, connection, killed) = sent.remove(0);
-        nonzero(&self.server, &format!("SELECT COUNT(*) FROM ({}) b", blockers_sql(first, ""))).await?;
+        nonzero(&self.server, &format!("SELECT COUNT(*) FROM ({}) b", blockers_sql(first, "")))
+            .await?;
         self.record("blockers", &blockers_sql(first, "")).await?;
         self.record("job running", &ddl_jobs::find_sql("dm:first", 0)).await?;
         self.record("job queued", &ddl_jobs::find_sql("dm:second", 0)).await?;
         self.conn.query_drop(format!("ADMIN PAUSE DDL JOBS {second}")).await?;
         self.record("job paused", &ddl_jobs::find_sql("dm:second", 0)).await?;
-        self.conn.query_drop(format!("ADMIN CANCEL DDL JOBS {second}; KILL QUERY {connection}")).await?;
+        self.conn
+            .query_drop(format!("ADMIN CANCEL DDL JOBS {second}; KILL QUERY {connection}"))
+            .await?;
         blocker.query_drop("COMMIT").await?;
         self.answers.extend([("killed DDL", killed.await??), ("cancelled DDL", cancelled.await??)]);
         self.record("job synced", &ddl_jobs::find_sql("dm:first", 0)).await?;
@@ -74,7 +77,9 @@ fn stable(name: &str, answer: &Answer) -> String {
         Answer::Rows(rows) if name.starts_with("job ") => {
             rows.iter().map(|row| format!("{:?}", &row[1..4])).collect::<Vec<_>>().join(" ")
         }
-        Answer::Rows(rows) => format!("{:?} columns", rows.iter().map(Vec::len).collect::<Vec<_>>()),
+        Answer::Rows(rows) => {
+            format!("{:?} columns", rows.iter().map(Vec::len).collect::<Vec<_>>())
+        }
     }
 }
 
@@ -90,9 +95,11 @@ async fn a_real_server_answers_as_recorded_on_its_own_tidb() -> Result<()> {
     let found = facts(&mut recorder.conn).await?;
     ensure!(found.is_tidb && found.version == "5.7.44", "{found:?}");
     recorder.record("version", "SELECT VERSION(), @@version_comment").await?;
-    let names =
-        "'version', 'version_comment', 'max_allowed_packet', 'lower_case_table_names', 'server_uuid', 'sql_mode'";
-    recorder.record("variables", &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})")).await?;
+    let names = "'version', 'version_comment', 'max_allowed_packet', 'lower_case_table_names', \
+                 'server_uuid', 'sql_mode'";
+    recorder
+        .record("variables", &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})"))
+        .await?;
     recorder.record("kill without effect", "KILL 1").await?;
     recorder.jobs().await?;
     recorder.errors().await?;

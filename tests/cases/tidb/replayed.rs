@@ -84,7 +84,8 @@ async fn a_ddl_without_a_job_waits_for_the_server_that_received_it() -> Result<(
     let this = pair.target.text("SELECT CONCAT(@@hostname, ':', @@port)").await?;
     // First the server still has the statement, and then only other servers answer.
     for (round, server, n_connections) in [(0, this.as_str(), "1"), (1, "another:4000", "0")] {
-        let answer = Answer::Rows(vec![vec![Some(server.to_owned()), Some(n_connections.to_owned())]]);
+        let answer =
+            Answer::Rows(vec![vec![Some(server.to_owned()), Some(n_connections.to_owned())]]);
         tidb.answer(SENDER, &answer, usize::MAX);
         tidb.answer(StandIn::DDL, &Answer::recorded("killed DDL")?, 1);
         tidb.replay(JOBS, "job queued")?;
@@ -112,8 +113,8 @@ async fn each_error_has_its_verdict() -> Result<()> {
     let error = |number| Answer::Error(number, String::new());
     // Again. Three refusals, because a refused batch gets a second try anyway.
     for number in [
-        9007, 8002, 8005, 8022, 8229, 1213, 1205, 9001, 9002, 9003, 9004, 9005, 9008, 9010, 9011, 9012, 9013, 8027,
-        3024, 8245, 8251, 8252, 8176,
+        9007, 8002, 8005, 8022, 8229, 1213, 1205, 9001, 9002, 9003, 9004, 9005, 9008, 9010, 9011,
+        9012, 9013, 8027, 3024, 8245, 8251, 8252, 8176,
     ] {
         tidb.answer(INSERT, &error(number), 3);
         write(&pair, number).await?;
@@ -124,9 +125,11 @@ async fn each_error_has_its_verdict() -> Result<()> {
         write(&pair, n).await?;
         arrives(&pair, n).await.context(name)?;
     }
-    for (n, text) in
-        [(3, "Information schema is out of date"), (4, "Information schema is changed"), (5, "[try again later]")]
-    {
+    for (n, text) in [
+        (3, "Information schema is out of date"),
+        (4, "Information schema is changed"),
+        (5, "[try again later]"),
+    ] {
         tidb.answer(INSERT, &Answer::Error(1105, text.to_owned()), 3);
         write(&pair, n).await?;
         arrives(&pair, n).await.context(text)?;
@@ -153,7 +156,11 @@ async fn each_error_has_its_verdict() -> Result<()> {
 async fn an_owner_that_survives_its_kill_is_fenced() -> Result<()> {
     let (pair, tidb) = start().await?;
     tidb.answer("SET SESSION tidb_session_alias", &Answer::Rows(Vec::new()), usize::MAX);
-    tidb.answer("SELECT /*+ MAX_EXECUTION_TIME(500)", &Answer::Rows(vec![vec![Some("1".to_owned())]]), usize::MAX);
+    tidb.answer(
+        "SELECT /*+ MAX_EXECUTION_TIME(500)",
+        &Answer::Rows(vec![vec![Some("1".to_owned())]]),
+        usize::MAX,
+    );
     let old = pair.begin().await?;
     write(&pair, 1).await?;
     pair.settle(&old).await?;

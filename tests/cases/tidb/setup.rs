@@ -35,18 +35,28 @@ pub(crate) async fn blocker(target: &Server) -> Result<Conn> {
 
 /// Waits until a query gives a number other than 0.
 pub(crate) async fn nonzero(server: &Server, sql: &str) -> Result<u64> {
-    wait::until_every(LIMIT / 600, sql, LIMIT, || async { Ok(Some(server.number(sql).await?).filter(|n| *n > 0)) })
-        .await
+    wait::until_every(LIMIT / 600, sql, LIMIT, || async {
+        Ok(Some(server.number(sql).await?).filter(|n| *n > 0))
+    })
+    .await
 }
 
 /// Waits for the unfinished job whose statement contains `text`.
 pub(crate) async fn job(target: &Server, text: &str) -> Result<u64> {
-    nonzero(target, &format!("SELECT job_id FROM mysql.tidb_ddl_job WHERE job_meta LIKE '%{text}%'")).await
+    nonzero(
+        target,
+        &format!("SELECT job_id FROM mysql.tidb_ddl_job WHERE job_meta LIKE '%{text}%'"),
+    )
+    .await
 }
 
 /// How many finished jobs have a statement that contains `text`.
 pub(crate) async fn n_finished(target: &Server, text: &str) -> Result<u64> {
-    target.number(&format!("SELECT COUNT(*) FROM mysql.tidb_ddl_history WHERE job_meta LIKE '%{text}%'")).await
+    target
+        .number(&format!(
+            "SELECT COUNT(*) FROM mysql.tidb_ddl_history WHERE job_meta LIKE '%{text}%'"
+        ))
+        .await
 }
 
 /// Waits until the status of a running DDL contains `text`.
@@ -57,7 +67,10 @@ pub(crate) async fn shows(run: &Run, text: &str) -> Result<()> {
 /// Waits until the run stops with this error of the target.
 pub(crate) async fn stops_with(run: Run, number: u16) -> Result<Report> {
     let report = run.failure().await?.report;
-    ensure!(report.raw_cause.contains(&format!("Error {number} ")), "expected {number}: {report:?}");
+    ensure!(
+        report.raw_cause.contains(&format!("Error {number} ")),
+        "expected {number}: {report:?}"
+    );
     Ok(report)
 }
 
@@ -69,7 +82,8 @@ pub(crate) async fn same_table_def(pair: &Pair, after: &str) -> Result<()> {
         ("table_collation", "tables"),
     ] {
         let sql = format!(
-            "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} WHERE table_schema = 'app' AND table_name = 't'"
+            "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} \
+             WHERE table_schema = 'app' AND table_name = 't'"
         );
         let there: Vec<String> = pair.source.root().await?.query(&sql).await?;
         let here: Vec<String> = pair.target.root().await?.query(&sql).await?;

@@ -1,4 +1,5 @@
-//! Records the files of a release: a cluster that was killed in the middle of its work, with its source and target.
+//! Records the files of a release: a cluster that was killed in the middle of its work, with its
+//! source and target.
 //!
 //! | Task | State |
 //! |---|---|
@@ -20,30 +21,39 @@ use crate::upgrade::{
 const TABLES: [&str; 9] = [
     "CREATE DATABASE shop",
     "USE shop",
-    "CREATE TABLE users (id INT PRIMARY KEY, name VARCHAR(20)) SELECT seq id, 'é' name FROM seq_1_to_5",
+    "CREATE TABLE users (id INT PRIMARY KEY, name VARCHAR(20)) SELECT seq id, 'é' name \
+     FROM seq_1_to_5",
     "CREATE TABLE events (n INT) SELECT 1 n",
     "CREATE TABLE orders_1 (id INT PRIMARY KEY, total DECIMAL(8,2)) SELECT 1 id, 1.5 total",
     "CREATE TABLE orders_2 (id INT PRIMARY KEY, total DECIMAL(8,2)) SELECT 2 id, 2.5 total",
     "CREATE TABLE edited (id INT PRIMARY KEY, v INT) SELECT 1 id, 1 v",
     "CREATE DATABASE stock",
-    "CREATE TABLE stock.items (id INT PRIMARY KEY, v INT, cost INT, KEY (v)) SELECT seq id, seq % 7 v, 1 cost FROM seq_1_to_600",
+    "CREATE TABLE stock.items (id INT PRIMARY KEY, v INT, cost INT, KEY (v)) \
+     SELECT seq id, seq % 7 v, 1 cost FROM seq_1_to_600",
 ];
 const SOURCE: &str = "source-id: s\nenable-gtid: true\nenable-relay: true\nrelay-dir: relay
 from: {host: 127.0.0.1, port: 3306, user: dm, password-env: DB_PASSWORD}";
-const TARGET: &str = "target-database: {host: 127.0.0.1, port: 4000, user: dm, password-env: DB_PASSWORD}";
+const TARGET: &str =
+    "target-database: {host: 127.0.0.1, port: 4000, user: dm, password-env: DB_PASSWORD}";
 const SHOP: &str = "name: shop\ntask-mode: all\nshard-mode: pessimistic
-mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r], validator-config-name: v, syncer: {worker-count: 2}}]
+mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r], validator-config-name: v, \
+    syncer: {worker-count: 2}}]
 block-allow-list: {b: {do-dbs: [shop]}}
-routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, target-table: orders}}
+routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, \
+    target-table: orders}}
 validators: {v: {mode: full}}";
 const STOCK: &str = "block-allow-list: {b: {do-dbs: [stock]}}";
 const DUMP: &str = "name: dump\ntask-mode: dump
-mysql-instances: [{source-id: s, block-allow-list: b, loader: {dir: dump}, mydumper: {extra-args: '-F 16KiB -s 1024'}}]";
+mysql-instances: [{source-id: s, block-allow-list: b, loader: {dir: dump}, \
+    mydumper: {extra-args: '-F 16KiB -s 1024'}}]";
 const COPY: &str = "name: copy\ntask-mode: all\nthrottle: {copy-rows-per-second: 5}
-ignore-columns: [{schema-pattern: stock, table-pattern: items, columns: [cost], optional-columns: [note], source-ids: [s]}]
-mysql-instances: [{source-id: s, block-allow-list: b, loader: {defer-indexes: always}, syncer: {worker-count: 2}}]";
+ignore-columns: [{schema-pattern: stock, table-pattern: items, columns: [cost], \
+    optional-columns: [note], source-ids: [s]}]
+mysql-instances: [{source-id: s, block-allow-list: b, loader: {defer-indexes: always}, \
+    syncer: {worker-count: 2}}]";
 const LOAD: &str = "name: load\ntask-mode: load&sync\nthrottle: {copy-rows-per-second: 5}
-mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r], loader: {dir: dump}, syncer: {worker-count: 2}}]
+mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r], loader: {dir: dump}, \
+    syncer: {worker-count: 2}}]
 routes: {r: {schema-pattern: stock, target-schema: loaded}}";
 
 /// `make freeze-formats` keeps the recording by naming a folder in `DM_RECORD_TO`.
@@ -51,7 +61,8 @@ routes: {r: {schema-pattern: stock, target-schema: loaded}}";
 async fn this_build_continues_from_its_own_recording_in_a_namespace() -> Result<()> {
     isolated(async |site| {
         let temporary = tempfile::tempdir()?;
-        let folder = env::var_os("DM_RECORD_TO").map_or_else(|| temporary.path().to_owned(), Into::into);
+        let folder =
+            env::var_os("DM_RECORD_TO").map_or_else(|| temporary.path().to_owned(), Into::into);
         dump(site).await?;
         replicate(site).await?;
         for (task, yaml, table) in [("copy", COPY, "stock.items"), ("load", LOAD, "loaded.items")] {
@@ -87,7 +98,9 @@ async fn dump(site: &mut Site) -> Result<()> {
 async fn replicate(site: &Site) -> Result<()> {
     site.submit("start-task", &[SHOP, TARGET].join("\n")).await?;
     site.wait_for("query-status shop", "\"Sync\"").await?;
-    site.source.execute(&["ALTER TABLE shop.users ADD age INT", "UPDATE shop.users SET age = id"]).await?;
+    site.source
+        .execute(&["ALTER TABLE shop.users ADD age INT", "UPDATE shop.users SET age = id"])
+        .await?;
     site.wait_for_row("shop.users WHERE age = 5").await?;
     site.target.execute(&["UPDATE shop.edited SET v = 2"]).await?;
     site.ok("validation start shop --mode full --again").await?;
@@ -95,24 +108,42 @@ async fn replicate(site: &Site) -> Result<()> {
 }
 
 async fn leave_work_pending(site: &mut Site) -> Result<()> {
-    site.source.execute(&["ALTER TABLE shop.orders_1 ADD c INT", "INSERT INTO shop.orders_1 VALUES (3, 3, 3)"]).await?;
+    site.source
+        .execute(&[
+            "ALTER TABLE shop.orders_1 ADD c INT",
+            "INSERT INTO shop.orders_1 VALUES (3, 3, 3)",
+        ])
+        .await?;
     site.wait_for("shard-ddl-lock shop", "orders_2").await?;
     site.source
-        .execute(&["XA START 'x'", "INSERT INTO shop.events VALUES (2)", "XA END 'x'", "XA PREPARE 'x'"])
+        .execute(&[
+            "XA START 'x'",
+            "INSERT INTO shop.events VALUES (2)",
+            "XA END 'x'",
+            "XA PREPARE 'x'",
+        ])
         .await?;
     site.source.execute(&["INSERT INTO shop.events VALUES (3)"]).await?;
     site.wait_for_row("shop.events WHERE n = 3").await?;
     site.wait_for("backup --output backup.dmb", "backup.dmb").await?;
     site.kill_cluster()?;
-    let missed =
-        ["XA COMMIT 'x'", "INSERT INTO shop.events VALUES (4)", "UPDATE stock.items SET v = 9 WHERE id IN (1, 600)"];
+    let missed = [
+        "XA COMMIT 'x'",
+        "INSERT INTO shop.events VALUES (4)",
+        "UPDATE stock.items SET v = 9 WHERE id IN (1, 600)",
+    ];
     site.source.execute(&missed).await
 }
 
 async fn archive(site: &mut Site, folder: &Path) -> Result<()> {
     let args = ["--hex-blob", "--skip-comments", "--databases", "shop", "stock"];
     mysqldump::run(&site.source, &site.path("source.sql"), &args).await?;
-    mysqldump::run(&site.target, &site.path("target.sql"), &[&args[..], &["loaded", "dm_meta"]].concat()).await?;
+    mysqldump::run(
+        &site.target,
+        &site.path("target.sql"),
+        &[&args[..], &["loaded", "dm_meta"]].concat(),
+    )
+    .await?;
     site.source.stop().await?;
     site.shell(&format!(
         r#"mkdir binlog; cp "$SOURCE_DATA"/mysql-bin.* binlog

@@ -4,7 +4,9 @@
 use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
-use dm_proto::session::{Hello, WorkerMessage, leader_message, session_client::SessionClient, worker_message};
+use dm_proto::session::{
+    Hello, WorkerMessage, leader_message, session_client::SessionClient, worker_message,
+};
 use dm_tests::{
     cluster::{Cluster, Options},
     config_text,
@@ -18,11 +20,18 @@ use crate::upgrade::{
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newer_worker_gets_no_session() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let cluster =
+        Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() })
+            .await?;
     let hello = Hello { worker: "future".into(), version: "v99.0.0".into(), ..Hello::default() };
-    let messages = futures::stream::iter([WorkerMessage { body: Some(worker_message::Body::Hello(hello)) }]);
-    let address = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.master_addr("master1")?))?;
-    let mut replies = SessionClient::new(address.connect().await?).attach(messages).await?.into_inner();
+    let messages =
+        futures::stream::iter([WorkerMessage { body: Some(worker_message::Body::Hello(hello)) }]);
+    let address = tonic::transport::Endpoint::from_shared(format!(
+        "http://{}",
+        cluster.master_addr("master1")?
+    ))?;
+    let mut replies =
+        SessionClient::new(address.connect().await?).attach(messages).await?.into_inner();
     let reply = replies.message().await?.context("read the reply")?;
     let Some(leader_message::Body::Rejected(refusal)) = &reply.body else { bail!("{reply:?}") };
     ensure!(refusal.message.starts_with("dm-worker v99.0 is newer than the leader"), "{refusal:?}");
@@ -34,9 +43,14 @@ async fn a_newer_worker_gets_no_session() -> Result<()> {
 async fn newer_data_is_refused_and_stays_usable_in_a_namespace() -> Result<()> {
     isolated(async |site| {
         site.unpack(&release("0.1.0")).await?;
-        site.target.execute(&["UPDATE dm_meta.dm_applier_progress SET meta_version = 99 WHERE task = 'shop'"]).await?;
+        site.target
+            .execute(&[
+                "UPDATE dm_meta.dm_applier_progress SET meta_version = 99 WHERE task = 'shop'",
+            ])
+            .await?;
         site.shell("sed -i 's/^format = 1/format = 99/' relay/*/*/*/relay.meta").await?;
-        let writes = "SELECT CONCAT(SUM(row_version), MAX(epoch)) FROM dm_meta.dm_applier_progress WHERE task = 'shop'";
+        let writes = "SELECT CONCAT(SUM(row_version), MAX(epoch)) FROM dm_meta.dm_applier_progress \
+                      WHERE task = 'shop'";
         let before = site.target.text(writes).await?;
         site.start_cluster().await?;
         site.wait_for("query-status shop", "its meta tables have version 99").await?;
@@ -57,7 +71,10 @@ async fn newer_data_is_refused_and_stays_usable_in_a_namespace() -> Result<()> {
 
         site.shell("printf c | dd of=backup.dmb bs=1 seek=8 conv=notrunc").await?;
         let refusal = site.restore().await?;
-        ensure!(refusal.stderr.contains("60131") && refusal.stderr.contains("backup has format 99"), "{refusal:?}");
+        ensure!(
+            refusal.stderr.contains("60131") && refusal.stderr.contains("backup has format 99"),
+            "{refusal:?}"
+        );
         Ok(())
     })
     .await
@@ -81,8 +98,10 @@ async fn an_incomplete_or_newer_dump_is_refused_in_a_namespace() -> Result<()> {
             ("sed -i 's/format: 1/format: 99/' metadata", "it has format 99"),
             ("gzip *.sql", "\"result\": true"),
         ] {
-            site.shell(&format!("rm -rf changed; cp -r dump changed; cd changed; set stock.items.0*; {change}"))
-                .await?;
+            site.shell(&format!(
+                "rm -rf changed; cp -r dump changed; cd changed; set stock.items.0*; {change}"
+            ))
+            .await?;
             site.wait_for("start-task task.yaml", expected).await?;
         }
         site.wait_for("query-status again", "Finished").await?;

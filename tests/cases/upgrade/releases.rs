@@ -1,6 +1,7 @@
 //! This build continues the tasks that each release has recorded in `tests/releases`.
 //!
-//! If one of these tests fails, fix the program: users have such files. The recordings never change.
+//! If one of these tests fails, fix the program: users have such files. The recordings never
+//! change.
 
 use std::{fs, process::Command};
 
@@ -12,17 +13,25 @@ use mysql_async::prelude::Queryable;
 use crate::upgrade::site::{LIMIT, Site, isolated, release};
 
 /// Each release with the checksum that `make freeze-formats` has printed. Entries are only added.
-const RELEASES: [(&str, &str); 1] = [("0.1.0", "511602d515f31b10f21791d8171858241febd22633de764146d066b07119de80")];
+const RELEASES: [(&str, &str); 1] =
+    [("0.1.0", "511602d515f31b10f21791d8171858241febd22633de764146d066b07119de80")];
 
 #[test]
 fn recordings_are_never_regenerated() -> Result<()> {
     for (version, checksum) in RELEASES {
         let mut command = Command::new("sh");
-        command.args(["-c", "sha256sum * | sha256sum"]).env("LC_ALL", "C").current_dir(release(version));
+        command
+            .args(["-c", "sha256sum * | sha256sum"])
+            .env("LC_ALL", "C")
+            .current_dir(release(version));
         let is_unchanged = command.output()?.stdout.starts_with(checksum.as_bytes());
-        ensure!(is_unchanged, "tests/releases/{version} has changed: restore it, and make the program read it");
+        ensure!(
+            is_unchanged,
+            "tests/releases/{version} has changed: restore it, and make the program read it"
+        );
     }
-    let n_folders = fs::read_dir(release(""))?.flatten().filter(|entry| entry.path().is_dir()).count();
+    let n_folders =
+        fs::read_dir(release(""))?.flatten().filter(|entry| entry.path().is_dir()).count();
     ensure!(n_folders == RELEASES.len(), "add the new release to RELEASES");
     Ok(())
 }
@@ -60,7 +69,8 @@ pub(crate) async fn continue_tasks(site: &mut Site) -> Result<()> {
     site.wait_for("query-status dump", "Finished").await?;
     site.wait_for("validation show-error shop", "edited").await?;
     site.wait_for("shard-ddl-lock shop", "orders_2").await?;
-    let changes = ["ALTER TABLE shop.orders_2 ADD c INT", "INSERT INTO shop.users VALUES (6, 'new', 6)"];
+    let changes =
+        ["ALTER TABLE shop.orders_2 ADD c INT", "INSERT INTO shop.users VALUES (6, 'new', 6)"];
     site.source.execute(&changes).await?;
     for task in ["copy", "load"] {
         site.wait_for(&format!("query-status {task}"), "Paused").await?;
@@ -68,7 +78,10 @@ pub(crate) async fn continue_tasks(site: &mut Site) -> Result<()> {
         site.ok(&format!("resume-task {task}")).await?;
     }
     wait::until("equal rows", LIMIT, || async { compare(site).await.map(Some) }).await?;
-    ensure!(site.target.number("SELECT v FROM shop.edited").await? == 2, "the task has copied its tables again");
+    ensure!(
+        site.target.number("SELECT v FROM shop.edited").await? == 2,
+        "the task has copied its tables again"
+    );
     check_meta_tables(site).await?;
     site.kill_cluster()
 }
@@ -77,7 +90,9 @@ async fn compare(Site { source, target, .. }: &Site) -> Result<()> {
     let definition: Option<(String, String)> =
         target.connect().await?.query_first("SHOW CREATE TABLE stock.items").await?;
     ensure!(
-        definition.as_ref().is_some_and(|(_, sql)| sql.contains("KEY `v`") && !sql.contains("cost")),
+        definition
+            .as_ref()
+            .is_some_and(|(_, sql)| sql.contains("KEY `v`") && !sql.contains("cost")),
         "{definition:?}"
     );
     // In this order, only the target's columns are compared.
@@ -85,7 +100,9 @@ async fn compare(Site { source, target, .. }: &Site) -> Result<()> {
     contents::same((source, "stock"), (target, "loaded")).await?;
     contents::same_rows((source, "shop"), (target, "shop"), "events").await?;
     contents::same_rows((source, "shop"), (target, "shop"), "users").await?;
-    let orders = target.text("SELECT GROUP_CONCAT(CONCAT_WS(' ', id, total, c) ORDER BY id) FROM shop.orders").await?;
+    let orders = target
+        .text("SELECT GROUP_CONCAT(CONCAT_WS(' ', id, total, c) ORDER BY id) FROM shop.orders")
+        .await?;
     ensure!(orders == "1 1.50,2 2.50,3 3.00 3", "{orders}");
     Ok(())
 }
@@ -94,12 +111,14 @@ async fn compare(Site { source, target, .. }: &Site) -> Result<()> {
 async fn check_meta_tables(site: &Site) -> Result<()> {
     let mut conn = site.target.connect().await?;
     ensure_meta_tables(&mut conn, "new_meta").await?;
-    let sql = "SELECT CONCAT_WS(' ', MIN(table_schema), table_name, column_name, column_type) FROM information_schema.columns \
-               WHERE table_schema IN ('dm_meta', 'new_meta') AND LEFT(table_name, 3) = 'dm_' \
-               GROUP BY table_name, column_name, column_type, is_nullable, column_key HAVING COUNT(*) = 1";
+    let sql = "SELECT CONCAT_WS(' ', MIN(table_schema), table_name, column_name, column_type) \
+               FROM information_schema.columns WHERE table_schema IN ('dm_meta', 'new_meta') \
+               AND LEFT(table_name, 3) = 'dm_' GROUP BY table_name, column_name, column_type, \
+               is_nullable, column_key HAVING COUNT(*) = 1";
     let unmatched: Vec<String> = conn.query(sql).await?;
     ensure!(unmatched.is_empty(), "{unmatched:#?}");
-    let version = site.target.number("SELECT MIN(meta_version) FROM dm_meta.dm_applier_progress").await?;
+    let version =
+        site.target.number("SELECT MIN(meta_version) FROM dm_meta.dm_applier_progress").await?;
     ensure!(version == u64::from(META_VERSION));
     Ok(())
 }

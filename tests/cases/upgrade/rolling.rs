@@ -1,5 +1,6 @@
-//! `make upgrade-test`: replaces the programs in the folder `DM_UPGRADE_FROM` with this build's, one process at a time,
-//! under writes and with a pending shard DDL. Without the variable, this is a rolling restart.
+//! `make upgrade-test`: replaces the programs in the folder `DM_UPGRADE_FROM` with this build's,
+//! one process at a time, under writes and with a pending shard DDL. Without the variable, this is
+//! a rolling restart.
 
 use std::{env, fs, path::PathBuf};
 
@@ -28,7 +29,8 @@ const TABLES: [&str; 5] = [
 const TASK: &str = "shard-mode: pessimistic
 mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r]}]
 block-allow-list: {b: {do-dbs: [shop]}}
-routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, target-table: orders}}";
+routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, \
+    target-table: orders}}";
 
 struct Upgrade {
     cluster: Cluster,
@@ -52,7 +54,8 @@ async fn run(target: Version) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let old_programs = env::var_os("DM_UPGRADE_FROM").map(PathBuf::from).unwrap_or_default();
     let options = Options { programs: old_programs.clone(), ..Options::default() };
-    let (cluster, (source, target)) = tokio::try_join!(Cluster::start(folder.path(), options), servers(target))?;
+    let (cluster, (source, target)) =
+        tokio::try_join!(Cluster::start(folder.path(), options), servers(target))?;
     let mut upgrade = Upgrade { cluster, source, target, old_programs };
     upgrade.run().await.with_context(|| upgrade.cluster.log_tails())
 }
@@ -69,10 +72,14 @@ impl Upgrade {
         self.cluster.set_programs(PathBuf::new());
         for name in [self.cluster.master_names(), self.cluster.worker_names()].concat() {
             self.replace(&name).await?;
-            self.source.execute(&[&format!("ALTER TABLE shop.counter ADD after_{name} INT")]).await?;
-            // An old worker also takes over from a new one, and each step adds entries to the Raft log.
+            self.source
+                .execute(&[&format!("ALTER TABLE shop.counter ADD after_{name} INT")])
+                .await?;
+            // An old worker also takes over from a new one, and each step adds entries to the Raft
+            // log.
             for worker in self.cluster.worker_names() {
-                self.old_dmctl_prints(&["transfer-source", "s", &worker], "\"result\": true").await?;
+                self.old_dmctl_prints(&["transfer-source", "s", &worker], "\"result\": true")
+                    .await?;
                 self.replicates(&writer).await?;
             }
             println!("{name} is upgraded, and the task replicates on both workers");
@@ -88,15 +95,24 @@ impl Upgrade {
     }
 
     async fn start_task(&self) -> Result<()> {
-        let [from, to] = [&self.source, &self.target].map(|server| config_text::database(server.port()));
-        fs::write(self.cluster.folder().join("source.yaml"), config_text::source("s", &from, true))?;
-        fs::write(self.cluster.folder().join("task.yaml"), config_text::task_head("shop", "all", &to) + TASK)?;
-        self.old_dmctl_prints(&["operate-source", "create", "source.yaml"], "\"result\": true").await?;
+        let [from, to] =
+            [&self.source, &self.target].map(|server| config_text::database(server.port()));
+        fs::write(
+            self.cluster.folder().join("source.yaml"),
+            config_text::source("s", &from, true),
+        )?;
+        fs::write(
+            self.cluster.folder().join("task.yaml"),
+            config_text::task_head("shop", "all", &to) + TASK,
+        )?;
+        self.old_dmctl_prints(&["operate-source", "create", "source.yaml"], "\"result\": true")
+            .await?;
         self.old_dmctl_prints(&["start-task", "task.yaml"], "\"result\": true").await?;
         self.old_dmctl_prints(&["query-status", "shop"], "\"Sync\"").await
     }
 
-    /// Restarts a process with this build. A master then leads, so that the old masters must apply its entries.
+    /// Restarts a process with this build. A master then leads, so that the old masters must apply
+    /// its entries.
     async fn replace(&mut self, name: &str) -> Result<()> {
         let process = self.cluster.process(name)?;
         ensure!(process.is_running(), "{name} has exited beside the upgraded processes");
@@ -112,7 +128,9 @@ impl Upgrade {
 
     async fn replicates(&self, writer: &Writer) -> Result<()> {
         let goal = writer.n_done() + 10;
-        let ask = || async { Ok((self.target.number("SELECT n FROM shop.counter").await? >= goal).then_some(())) };
+        let ask = || async {
+            Ok((self.target.number("SELECT n FROM shop.counter").await? >= goal).then_some(()))
+        };
         wait::until("new rows in the target", LIMIT, ask).await
     }
 
@@ -133,7 +151,8 @@ impl Upgrade {
         }
         let mut from = self.source.session().await?;
         let mut to = self.target.session().await?;
-        let [merged, shards @ ..] = ["orders", "orders_0", "orders_1"].map(|table| TableName::new("shop", table));
+        let [merged, shards @ ..] =
+            ["orders", "orders_0", "orders_1"].map(|table| TableName::new("shop", table));
         contents::same_table((&mut from, &shards), (&mut to, &merged)).await
     }
 }
@@ -144,8 +163,8 @@ async fn write(source: &Server) -> Result<Writer> {
         for n in (1_u32..).take_while(|_| !control.is_stopped()) {
             let shard = n % 2;
             conn.query_drop(format!(
-                "BEGIN; INSERT INTO shop.events VALUES ({n}); INSERT INTO shop.orders_{shard} (id) VALUES ({n}); \
-                 UPDATE shop.counter SET n = n + 1; COMMIT; DO SLEEP(0.04)"
+                "BEGIN; INSERT INTO shop.events VALUES ({n}); INSERT INTO shop.orders_{shard} (id) \
+                 VALUES ({n}); UPDATE shop.counter SET n = n + 1; COMMIT; DO SLEEP(0.04)"
             ))
             .await?;
             control.count_change();

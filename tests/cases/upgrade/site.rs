@@ -1,5 +1,5 @@
-//! One master, one worker and two MariaDB servers at fixed addresses, because a frozen store contains them.
-//! Each test therefore runs in a network namespace of its own.
+//! One master, one worker and two MariaDB servers at fixed addresses, because a frozen store
+//! contains them. Each test therefore runs in a network namespace of its own.
 
 use std::{
     env, fs,
@@ -27,7 +27,8 @@ use tokio::{
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 const IS_INSIDE: &str = "DM_TEST_IN_NAMESPACE";
-const MASTER: &str = "--name=m1 --master-addr=127.0.0.1:8261 --peer-urls=http://127.0.0.1:8291 --data-dir=store";
+const MASTER: &str =
+    "--name=m1 --master-addr=127.0.0.1:8261 --peer-urls=http://127.0.0.1:8291 --data-dir=store";
 const WORKER: &str = "--name=w1 --worker-addr=127.0.0.1:8262 --join=127.0.0.1:8261 --ephemeral";
 
 pub(crate) struct Site {
@@ -44,16 +45,35 @@ pub(crate) async fn isolated(test: impl AsyncFnOnce(&mut Site) -> Result<()>) ->
     if env::var_os(IS_INSIDE).is_some() {
         let mut site = Site::start().await?;
         let result = test(&mut site).await;
-        return result.with_context(|| site.processes.iter().map(|it| it.log_tail(15) + "\n\n").collect::<String>());
+        return result.with_context(|| {
+            site.processes.iter().map(|it| it.log_tail(15) + "\n\n").collect::<String>()
+        });
     }
     let name = std::thread::current().name().context("find the name of the test")?.to_owned();
     let mut command = Command::new("unshare");
-    command.args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec"]);
-    command.args([r#"PATH=$PATH:/usr/sbin; ip link set lo up; "$@""#, "sh"]).arg(env::current_exe()?);
-    let output = command.args(["--exact", &name, "--nocapture", "--color=never"]).env(IS_INSIDE, "1").output().await?;
+    command.args([
+        "--map-root-user",
+        "--net",
+        "--pid",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-ec",
+    ]);
+    command
+        .args([r#"PATH=$PATH:/usr/sbin; ip link set lo up; "$@""#, "sh"])
+        .arg(env::current_exe()?);
+    let output = command
+        .args(["--exact", &name, "--nocapture", "--color=never"])
+        .env(IS_INSIDE, "1")
+        .output()
+        .await?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     println!("{text}");
-    ensure!(output.status.success() && text.contains(" 1 passed"), "{name} failed in its namespace");
+    ensure!(
+        output.status.success() && text.contains(" 1 passed"),
+        "{name} failed in its namespace"
+    );
     Ok(())
 }
 
@@ -80,16 +100,27 @@ impl Site {
     /// Replaces the files and the databases with those that a release has recorded.
     pub(crate) async fn unpack(&mut self, release: &Path) -> Result<()> {
         self.source.stop().await?;
-        self.shell(&format!("rm -rf ./*; tar --no-same-owner -xzf '{}/cluster.tar.gz'", release.display())).await?;
+        self.shell(&format!(
+            "rm -rf ./*; tar --no-same-owner -xzf '{}/cluster.tar.gz'",
+            release.display()
+        ))
+        .await?;
         self.shell(r#"rm "$SOURCE_DATA"/mysql-bin.*; cp binlog/* "$SOURCE_DATA""#).await?;
         self.source.start_again().await?;
-        let client = "mariadb --no-defaults -h127.0.0.1 -uroot --init-command='SET sql_log_bin = 0'";
+        let client =
+            "mariadb --no-defaults -h127.0.0.1 -uroot --init-command='SET sql_log_bin = 0'";
         self.shell(&format!("{client} -P3306 <source.sql; {client} -P4000 <target.sql")).await
     }
 
     pub(crate) async fn start_cluster(&mut self) -> Result<()> {
-        for (program, flags, member) in [("dm-master", MASTER, "--leader"), ("dm-worker", WORKER, "--worker")] {
-            let args: Vec<_> = flags.split(' ').chain(["--allowed-password-env=DB_*"]).map(str::to_owned).collect();
+        for (program, flags, member) in
+            [("dm-master", MASTER, "--leader"), ("dm-worker", WORKER, "--worker")]
+        {
+            let args: Vec<_> = flags
+                .split(' ')
+                .chain(["--allowed-password-env=DB_*"])
+                .map(str::to_owned)
+                .collect();
             let env = [("DB_PASSWORD".to_owned(), "dm".to_owned())];
             self.processes.push(Process::start(self.folder.path(), program, program, &args, &env)?);
             self.wait_for(&format!("list-member {member}"), "127.0.0.1").await?;
@@ -104,7 +135,10 @@ impl Site {
     /// Replaces the store with one from `backup.dmb`.
     pub(crate) async fn restore(&self) -> Result<Output> {
         self.shell("rm -rf store").await?;
-        let args: Vec<_> = ["restore", "--from=backup.dmb", "--resume"].into_iter().chain(MASTER.split(' ')).collect();
+        let args: Vec<_> = ["restore", "--from=backup.dmb", "--resume"]
+            .into_iter()
+            .chain(MASTER.split(' '))
+            .collect();
         run_program("dm-master", &args, "", self.folder.path()).await
     }
 
@@ -115,7 +149,10 @@ impl Site {
     /// Runs a script in the folder of the programs.
     pub(crate) async fn shell(&self, script: &str) -> Result<()> {
         let mut command = Command::new("sh");
-        command.args(["-ec", script]).current_dir(&self.folder).env("SOURCE_DATA", self.source.dir().join("data"));
+        command
+            .args(["-ec", script])
+            .current_dir(&self.folder)
+            .env("SOURCE_DATA", self.source.dir().join("data"));
         let output = command.output().await?;
         ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(())
@@ -125,7 +162,8 @@ impl Site {
     pub(crate) async fn ok(&self, command: &str) -> Result<Value> {
         let answer = self.dmctl().json(&command.split(' ').collect::<Vec<_>>()).await?;
         // Error 38033 only means that a slow worker has not finished the command yet.
-        let is_accepted = |part: &Value| part["result"] == true || part["msg"].to_string().contains("code=38033");
+        let is_accepted =
+            |part: &Value| part["result"] == true || part["msg"].to_string().contains("code=38033");
         let mut sources = answer["sources"].as_array().into_iter().flatten();
         ensure!(answer["result"] == true && sources.all(is_accepted), "{command}: {answer:#}");
         Ok(answer)
@@ -140,8 +178,12 @@ impl Site {
     /// Repeats a command until its output contains `text`, and prints that line.
     pub(crate) async fn wait_for(&self, command: &str, text: &str) -> Result<()> {
         wait::until(&format!("{text:?} from {command}"), LIMIT, || async {
-            let Output { stdout, stderr, .. } = self.dmctl().run(&command.split(' ').collect::<Vec<_>>()).await?;
-            let line = stdout.lines().find(|line| line.contains(text)).with_context(|| format!("{stdout}{stderr}"))?;
+            let Output { stdout, stderr, .. } =
+                self.dmctl().run(&command.split(' ').collect::<Vec<_>>()).await?;
+            let line = stdout
+                .lines()
+                .find(|line| line.contains(text))
+                .with_context(|| format!("{stdout}{stderr}"))?;
             println!("{command}: {}", line.trim());
             Ok(Some(()))
         })
@@ -151,7 +193,10 @@ impl Site {
     /// Waits until the target has a row in `rows`, which is a table with an optional WHERE clause.
     pub(crate) async fn wait_for_row(&self, rows: &str) -> Result<()> {
         let sql = format!("SELECT COUNT(*) FROM {rows}");
-        wait::until(rows, LIMIT, || async { Ok((self.target.number(&sql).await? > 0).then_some(())) }).await
+        wait::until(rows, LIMIT, || async {
+            Ok((self.target.number(&sql).await? > 0).then_some(()))
+        })
+        .await
     }
 
     fn dmctl(&self) -> Dmctl {

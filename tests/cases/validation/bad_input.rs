@@ -8,8 +8,8 @@ use crate::validation::fixture::{expect, pair, script, start};
 
 async fn running(settings: &str) -> Result<(Pair, ValidatedTask)> {
     let pair = pair(Version::MARIADB_10_11, Version::MARIADB_10_11, settings).await?;
-    let tables =
-        "CREATE TABLE t (id INT PRIMARY KEY, k INT NOT NULL, n INT) SELECT seq id, seq + 10 k, 0 n FROM seq_1_to_9;
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY, k INT NOT NULL, n INT) \
+                      SELECT seq id, seq + 10 k, 0 n FROM seq_1_to_9;
                   CREATE TABLE beat (id INT PRIMARY KEY, n INT) SELECT 1 id, 0 n";
     script(&pair.source, tables).await?;
     let task = start(&pair, 1).await?;
@@ -21,7 +21,10 @@ async fn replicates(pair: &Pair) -> Result<()> {
     const BEAT: &str = "SELECT n FROM app.beat";
     script(&pair.source, "UPDATE beat SET n = n + 1").await?;
     let beat = pair.source.number(BEAT).await?;
-    wait::until("replication", LIMIT, || async { Ok((pair.target.number(BEAT).await? == beat).then_some(())) }).await
+    wait::until("replication", LIMIT, || async {
+        Ok((pair.target.number(BEAT).await? == beat).then_some(()))
+    })
+    .await
 }
 
 async fn stop(task: &ValidatedTask) -> Result<()> {
@@ -56,7 +59,8 @@ async fn mode_fast_compares_the_first_rows_of_a_new_table() -> Result<()> {
     script(&pair.source, changes).await?;
     locker.disconnect().await?;
     let end = dm_tests::pair::end_of_log(&pair.source).await?;
-    task.until("the changes", |it| it.validated.as_ref().is_some_and(|it| it.has_reached(&end))).await?;
+    task.until("the changes", |it| it.validated.as_ref().is_some_and(|it| it.has_reached(&end)))
+        .await?;
     expect(&task, &["t id=2 n"]).await
 }
 
@@ -73,7 +77,9 @@ async fn a_change_whose_binlog_is_purged_is_still_compared_in_mode_fast() -> Res
 async fn purge_before_validation(mode: &str) -> Result<()> {
     let (pair, task) = running("validate-interval: 1h").await?;
     stop(&task).await?;
-    pair.source.execute_as_root(&["UPDATE app.t SET n = 1 WHERE id = 1", "FLUSH BINARY LOGS"]).await?;
+    pair.source
+        .execute_as_root(&["UPDATE app.t SET n = 1 WHERE id = 1", "FLUSH BINARY LOGS"])
+        .await?;
     replicates(&pair).await?;
     pair.source.purge_binlogs_to(&pair.source_end().await?.position.file).await?;
     wait::until("the change", LIMIT, || async { pair.same(&["app"]).await.map(Some) }).await?;
@@ -91,7 +97,8 @@ async fn pending_changes_may_belong_to_dropped_tables_and_former_keys() -> Resul
     task.validated(&pair.source).await?;
     stop(&task).await?;
     let history = "INSERT INTO gone SELECT * FROM t; DROP TABLE gone; UPDATE t SET n = 1;
-                   ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (k); ALTER TABLE t DROP id; UPDATE t SET n = 2";
+                   ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (k); ALTER TABLE t DROP id; \
+                       UPDATE t SET n = 2";
     script(&pair.source, history).await?;
     task.dmctl("validation start t --mode full").await?;
     task.validated(&pair.source).await?;

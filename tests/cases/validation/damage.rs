@@ -54,7 +54,8 @@ pub(crate) const COMMON: &[Damage] = &[
     ("JSON", "'null'", "NULL"),
 ];
 pub(crate) const GEOMETRY: Damage = ("GEOMETRY", "POINT(1, 1)", "POINT(1, 1.0000000000000002e0)");
-pub(crate) const VECTOR: Damage = ("VECTOR(2)", "STRING_TO_VECTOR('[1,1]')", "STRING_TO_VECTOR('[1,1.0000001]')");
+pub(crate) const VECTOR: Damage =
+    ("VECTOR(2)", "STRING_TO_VECTOR('[1,1]')", "STRING_TO_VECTOR('[1,1.0000001]')");
 pub(crate) const MARIADB: &[Damage] = &[
     GEOMETRY,
     ("UUID", "'123e4567-e89b-12d3-a456-426614174000'", "'123e4567-e89b-12d3-a456-426614174001'"),
@@ -63,7 +64,11 @@ pub(crate) const MARIADB: &[Damage] = &[
 ];
 
 /// Row `n` is damaged in column `cn`. Row -1 is deleted, and row -2 stays intact.
-async fn all_damage_is_reported(source: Version, target: Version, further: &[Damage]) -> Result<()> {
+async fn all_damage_is_reported(
+    source: Version,
+    target: Version,
+    further: &[Damage],
+) -> Result<()> {
     let pair = pair(source, target, "validate-interval: 1h").await?;
     let damages = [COMMON, further].concat();
     script(&pair.source, &create_tables(&damages)).await?;
@@ -82,7 +87,8 @@ async fn all_damage_is_reported(source: Version, target: Version, further: &[Dam
     task.validated(&pair.source).await?;
     expect(&task, &[]).await?;
 
-    // Replication could overwrite a single wrong value of a hot row. Now the target rounds it at every write.
+    // Replication could overwrite a single wrong value of a hot row. Now the target rounds it at
+    // every write.
     let mut statements = vec!["ALTER TABLE hot MODIFY took TIME".to_owned()];
     let mut expected = vec!["hot id=1 took".to_owned()];
     for table in ["copied", "replicated"] {
@@ -90,7 +96,9 @@ async fn all_damage_is_reported(source: Version, target: Version, further: &[Dam
             statements.push(format!("UPDATE {table} SET c{at} = {wrong} WHERE id = {at}"));
             expected.push(format!("{table} id={at} c{at}"));
         }
-        statements.push(format!("DELETE FROM {table} WHERE id = -1; INSERT INTO {table} (id) VALUES (999)"));
+        statements.push(format!(
+            "DELETE FROM {table} WHERE id = -1; INSERT INTO {table} (id) VALUES (999)"
+        ));
         expected.extend([format!("{table} id=-1 missing"), format!("{table} id=999 extra")]);
     }
     script(&pair.target, &statements.join(";")).await?;
@@ -102,11 +110,14 @@ async fn all_damage_is_reported(source: Version, target: Version, further: &[Dam
 }
 
 fn create_tables(damages: &[Damage]) -> String {
-    let columns: Vec<_> = damages.iter().enumerate().map(|(at, it)| format!("c{at} {} NULL", it.0)).collect();
+    let columns: Vec<_> =
+        damages.iter().enumerate().map(|(at, it)| format!("c{at} {} NULL", it.0)).collect();
     let values = damages.iter().map(|it| it.1).collect::<Vec<_>>().join(",");
-    let rows: Vec<_> = (-2..).take(damages.len() + 2).map(|id: i32| format!("({id}, {values})")).collect();
+    let rows: Vec<_> =
+        (-2..).take(damages.len() + 2).map(|id: i32| format!("({id}, {values})")).collect();
     format!(
-        "CREATE TABLE copied (id INT PRIMARY KEY, {}); CREATE TABLE replicated LIKE copied; INSERT INTO copied VALUES {};
+        "CREATE TABLE copied (id INT PRIMARY KEY, {}); CREATE TABLE replicated LIKE copied; \
+             INSERT INTO copied VALUES {};
          CREATE TABLE hot (id INT PRIMARY KEY, n INT, took TIME(3));
          INSERT INTO hot VALUES (1, 0, '00:00:01.1'), (2, 0, '00:00:01')",
         columns.join(","),
@@ -133,7 +144,8 @@ async fn all_damage_is_reported_from_mysql_in_tidb() -> Result<()> {
 /// The TRUNCATE of a shard deletes its rows only where an extracted column marks them.
 #[tokio::test]
 async fn damage_is_reported_in_shards_with_extracted_and_renamed_columns() -> Result<()> {
-    let mut pair = pair(Version::MARIADB_10_11, Version::MARIADB_10_11, "validate-interval: 1h").await?;
+    let mut pair =
+        pair(Version::MARIADB_10_11, Version::MARIADB_10_11, "validate-interval: 1h").await?;
     pair.instance += ", route-rules: [m, u]";
     pair.sections += "shard-mode: pessimistic
 routes:
@@ -141,12 +153,18 @@ routes:
   m: {schema-pattern: app, table-pattern: 'm_*', target-schema: app, target-table: marked,
       extract-table: {table-regexp: 'm_(.)', target-column: shard}}";
     for (table, id) in [("m_1", 1), ("m_2", 1), ("u_1", 1), ("u_2", 2)] {
-        script(&pair.source, &format!("CREATE TABLE {table} (id INT PRIMARY KEY, a INT) SELECT {id} id, 0 a")).await?;
+        script(
+            &pair.source,
+            &format!("CREATE TABLE {table} (id INT PRIMARY KEY, a INT) SELECT {id} id, 0 a"),
+        )
+        .await?;
     }
-    let marked = "CREATE TABLE app.marked (id INT, a INT, shard VARCHAR(9), PRIMARY KEY (shard, id))";
+    let marked =
+        "CREATE TABLE app.marked (id INT, a INT, shard VARCHAR(9), PRIMARY KEY (shard, id))";
     pair.on_target(&["CREATE DATABASE app", marked]).await?;
     let task = start(&pair, 1).await?;
-    let history = "ALTER TABLE m_1 CHANGE a b INT; UPDATE m_1 SET b = 1; ALTER TABLE m_2 CHANGE a b INT;
+    let history = "ALTER TABLE m_1 CHANGE a b INT; UPDATE m_1 SET b = 1; \
+                       ALTER TABLE m_2 CHANGE a b INT;
                    TRUNCATE m_2; TRUNCATE u_2";
     script(&pair.source, history).await?;
     task.validated(&pair.source).await?;

@@ -31,8 +31,9 @@ pub(crate) async fn expect(task: &ValidatedTask, expected: &[&str]) -> Result<()
     expected.sort();
     let found = task.differences().await?;
     let status = task.status().await?;
-    let without =
-        |all: &[String], others: &[String]| all.iter().filter(|it| !others.contains(it)).cloned().collect::<Vec<_>>();
+    let without = |all: &[String], others: &[String]| {
+        all.iter().filter(|it| !others.contains(it)).cloned().collect::<Vec<_>>()
+    };
     ensure!(
         found == expected,
         "false alarms: {:?}, misses: {:?}",

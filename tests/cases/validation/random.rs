@@ -1,4 +1,5 @@
-//! Random writes, DDL, killed workers and a source failover are never reported, while damage still is.
+//! Random writes, DDL, killed workers and a source failover are never reported, while damage still
+//! is.
 //!
 //! `DM_SOAK` is the minimum duration in seconds, and `DM_SEED` chooses the transactions.
 
@@ -51,7 +52,11 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
     run.pair.source.kill();
     address.switch(standby.port());
     run.pair.source = standby;
-    eprintln!("{source} to {target}: failover after {:.0?} and {} kills", began.elapsed(), run.n_kills);
+    eprintln!(
+        "{source} to {target}: failover after {:.0?} and {} kills",
+        began.elapsed(),
+        run.n_kills
+    );
     run.write_for(half).await.context("after the failover")?;
 
     let status = run.task.validated(&run.pair.source).await?;
@@ -59,7 +64,8 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
     expect(&run.task, &[]).await?;
     run.compare_independently().await?;
     eprintln!(
-        "{source} to {target}, seed {seed}: no report in {:.0?}, {} transactions, {} DDL phases, {} kills, {} passes, {:?}",
+        "{source} to {target}, seed {seed}: no report in {:.0?}, {} transactions, {} DDL phases, \
+         {} kills, {} passes, {:?}",
         began.elapsed(),
         run.n_transactions,
         run.n_phases,
@@ -106,10 +112,13 @@ impl Run {
 
     async fn compare_independently(&self) -> Result<()> {
         let Pair { source, target, .. } = &self.pair;
-        for table in contents::tables(source, "app").await?.iter().filter(|it| !it.starts_with("shard_")) {
+        for table in
+            contents::tables(source, "app").await?.iter().filter(|it| !it.starts_with("shard_"))
+        {
             contents::same_rows((source, "app"), (target, "app"), table).await?;
         }
-        let [shards @ .., merged] = ["shard_even", "shard_odd", "merged"].map(|it| dm_model::TableName::new("app", it));
+        let [shards @ .., merged] =
+            ["shard_even", "shard_odd", "merged"].map(|it| dm_model::TableName::new("app", it));
         let mut from = source.session().await?;
         let mut to = target.session().await?;
         contents::same_table((&mut from, shards.as_slice()), (&mut to, &merged)).await
@@ -117,7 +126,8 @@ impl Run {
 
     async fn find_planted_damage(&mut self) -> Result<()> {
         let writer = workload::write(&self.pair.source, &mut self.rng).await?;
-        let damage = "UPDATE hot SET body = '' WHERE id = 1000; DELETE FROM keyed WHERE name = 'k' AND id = 1000;
+        let damage = "UPDATE hot SET body = '' WHERE id = 1000; DELETE FROM keyed \
+                WHERE name = 'k' AND id = 1000;
             INSERT INTO keyless VALUES (1000, 'x'); UPDATE merged SET n = 1 WHERE id = 1001;
             INSERT INTO merged VALUES (1002, 0); UPDATE child SET n = 1 WHERE id = 1000";
         script(&self.pair.target, damage).await?;

@@ -1,7 +1,9 @@
 //! `validation repair` makes rows equal or says why not, and replication continues in either case.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Pair, Version, subtask::LIMIT, validated_task::ValidatedTask, wait, writer::Writer};
+use dm_tests::{
+    Pair, Version, subtask::LIMIT, validated_task::ValidatedTask, wait, writer::Writer,
+};
 use mysql_async::prelude::Queryable;
 use serde_json::json;
 
@@ -13,7 +15,11 @@ use crate::validation::{
 const MARIA: Version = Version::MARIADB_10_11;
 const DIFFERENCES: &str = "dm_meta.dm_validation_difference";
 
-async fn damaged(versions: [Version; 2], tables: &str, damage: &str) -> Result<(Pair, ValidatedTask)> {
+async fn damaged(
+    versions: [Version; 2],
+    tables: &str,
+    damage: &str,
+) -> Result<(Pair, ValidatedTask)> {
     let pair = pair(versions[0], versions[1], "validate-interval: 1h").await?;
     script(&pair.source, tables).await?;
     let task = start(&pair, 1).await?;
@@ -23,13 +29,21 @@ async fn damaged(versions: [Version; 2], tables: &str, damage: &str) -> Result<(
 }
 
 async fn until_true(pair: &Pair, sql: &str) -> Result<()> {
-    wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? == 1).then_some(())) }).await
+    wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? == 1).then_some(())) })
+        .await
 }
 
-/// Waits for the requested repairs, and returns the notes of the differences that they have left open.
+/// Waits for the requested repairs, and returns the notes of the differences that they have left
+/// open.
 async fn refusals(pair: &Pair) -> Result<Vec<String>> {
-    until_true(pair, &format!("SELECT COUNT(*) = 0 FROM {DIFFERENCES} WHERE state = 'repair-requested'")).await?;
-    let sql = format!("SELECT CONCAT(src_table, ' ', note) FROM {DIFFERENCES} WHERE state = 'open' ORDER BY 1");
+    until_true(
+        pair,
+        &format!("SELECT COUNT(*) = 0 FROM {DIFFERENCES} WHERE state = 'repair-requested'"),
+    )
+    .await?;
+    let sql = format!(
+        "SELECT CONCAT(src_table, ' ', note) FROM {DIFFERENCES} WHERE state = 'open' ORDER BY 1"
+    );
     Ok(pair.target.session().await?.query(sql).await?)
 }
 
@@ -53,10 +67,12 @@ async fn keep_writing(pair: &Pair, sql: &'static str) -> Result<Writer> {
     }))
 }
 
-/// In the table without a key, each damaged row follows an intact twin, which a DELETE must not take for it.
+/// In the table without a key, each damaged row follows an intact twin, which a DELETE must not
+/// take for it.
 async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> Result<()> {
     let damages = [COMMON, further].concat();
-    let columns: Vec<_> = damages.iter().enumerate().map(|(at, it)| format!("c{at} {} NULL", it.0)).collect();
+    let columns: Vec<_> =
+        damages.iter().enumerate().map(|(at, it)| format!("c{at} {} NULL", it.0)).collect();
     let values = damages.iter().map(|it| it.1).collect::<Vec<_>>().join(",");
     let rows: Vec<_> = (0..=damages.len()).map(|id| format!("({id}, {values})")).collect();
     let columns = columns.join(",");
@@ -65,8 +81,11 @@ async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> R
         "CREATE TABLE t (id INT PRIMARY KEY, {columns}); INSERT INTO t VALUES {rows};
          CREATE TABLE keyless (id INT, {columns}); INSERT INTO keyless VALUES {rows}"
     );
-    let updates: Vec<_> =
-        damages.iter().enumerate().map(|(at, it)| format!("UPDATE t SET c{at} = {} WHERE id = {at}", it.2)).collect();
+    let updates: Vec<_> = damages
+        .iter()
+        .enumerate()
+        .map(|(at, it)| format!("UPDATE t SET c{at} = {} WHERE id = {at}", it.2))
+        .collect();
     let damage = format!(
         "{}; INSERT INTO keyless SELECT * FROM t; UPDATE t SET id = 999 WHERE id = {}",
         updates.join(";"),
@@ -76,13 +95,20 @@ async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> R
 
     let answer = task.dmctl("validation repair t --all --dry-run").await?;
     let planned = answer["repairs"].as_array().context("the repairs")?;
-    for (key, action, columns) in [("id=3", "UPDATE", json!(["c3"])), ("id=999", "DELETE", json!([]))] {
+    for (key, action, columns) in
+        [("id=3", "UPDATE", json!(["c3"])), ("id=999", "DELETE", json!([]))]
+    {
         ensure!(
-            planned.iter().any(|it| it["key"] == key && it["action"] == action && it["columns"] == columns),
+            planned
+                .iter()
+                .any(|it| it["key"] == key && it["action"] == action && it["columns"] == columns),
             "{key}"
         );
     }
-    ensure!(refusals(&pair).await?.len() == 2 * damages.len() + 3, "the dry run has changed something");
+    ensure!(
+        refusals(&pair).await?.len() == 2 * damages.len() + 3,
+        "the dry run has changed something"
+    );
     task.dmctl("validation repair t --all").await?;
     ends_equal(&pair, &task).await
 }
@@ -121,9 +147,15 @@ async fn a_killed_repair_is_done_once() -> Result<()> {
 /// The source changes each row only once, so replication would not correct a stale write.
 #[tokio::test]
 async fn a_repair_overwrites_no_newer_change() -> Result<()> {
-    let tables = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t SELECT seq, 0 FROM seq_1_to_600";
-    let (pair, task) = damaged([MARIA; 2], tables, "UPDATE t SET n = -1; DELETE FROM t WHERE id % 2").await?;
-    let writer = keep_writing(&pair, "UPDATE app.t SET n = 1 WHERE n = 0 AND id % 3 ORDER BY RAND() LIMIT 1").await?;
+    let tables =
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t SELECT seq, 0 FROM seq_1_to_600";
+    let (pair, task) =
+        damaged([MARIA; 2], tables, "UPDATE t SET n = -1; DELETE FROM t WHERE id % 2").await?;
+    let writer = keep_writing(
+        &pair,
+        "UPDATE app.t SET n = 1 WHERE n = 0 AND id % 3 ORDER BY RAND() LIMIT 1",
+    )
+    .await?;
     task.dmctl("validation repair t --all").await?;
     refusals(&pair).await?;
     writer.stop().await?;
@@ -132,7 +164,8 @@ async fn a_repair_overwrites_no_newer_change() -> Result<()> {
 
 #[tokio::test]
 async fn failed_repairs_are_reopened_and_replication_continues() -> Result<()> {
-    let tables = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)";
+    let tables =
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)";
     let (pair, task) = damaged([MARIA; 2], tables, "UPDATE t SET n = 9 WHERE id < 3").await?;
     let mut changer = pair.source.session().await?;
     let mut locker = pair.target.session().await?;
@@ -140,8 +173,10 @@ async fn failed_repairs_are_reopened_and_replication_continues() -> Result<()> {
     locker.query_drop("BEGIN; UPDATE app.t SET n = 8 WHERE id = 2").await?;
     task.dmctl("validation repair t --all").await?;
     let refused = refusals(&pair).await?;
-    let is_explained =
-        matches!(&refused[..], [hot, locked] if hot.contains("keeps changing") && locked.contains("1205"));
+    let is_explained = matches!(
+        &refused[..],
+        [hot, locked] if hot.contains("keeps changing") && locked.contains("1205")
+    );
     ensure!(is_explained, "{refused:#?}");
     script(&pair.source, "UPDATE t SET n = 1 WHERE id = 3").await?;
     until_true(&pair, "SELECT n FROM app.t WHERE id = 3").await?;
@@ -154,11 +189,16 @@ async fn failed_repairs_are_reopened_and_replication_continues() -> Result<()> {
 
 #[tokio::test]
 async fn too_many_rows_need_a_table_copy() -> Result<()> {
-    let tables = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT seq FROM seq_1_to_10100";
+    let tables =
+        "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT seq FROM seq_1_to_10100";
     let (pair, task) = damaged([MARIA; 2], tables, "DELETE FROM t").await?;
     let answer = task.dmctl("validation repair t --all").await?;
     ensure!(answer["repairs"] == json!([]), "rows are repaired");
-    task.dmctl(&format!("table copy t {}", answer["tableCopies"][0]["table"].as_str().context("an offer")?)).await?;
+    task.dmctl(&format!(
+        "table copy t {}",
+        answer["tableCopies"][0]["table"].as_str().context("an offer")?
+    ))
+    .await?;
     task.until("no difference is left", |it| it.differences.n_open == 0).await?;
     ends_equal(&pair, &task).await
 }
@@ -167,13 +207,18 @@ async fn too_many_rows_need_a_table_copy() -> Result<()> {
 async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
     let mut pair = pair(MARIA, MARIA, "validate-interval: 1h").await?;
     pair.instance += ", block-allow-list: b, route-rules: [r]";
-    pair.sections += "block-allow-list: {b: {do-dbs: [app]}}\nroutes: {r: {schema-pattern: app2, target-schema: app}}";
-    let tables = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1); CREATE TABLE own LIKE t;
+    pair.sections += "block-allow-list: {b: {do-dbs: [app]}}\n\
+                      routes: {r: {schema-pattern: app2, target-schema: app}}";
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1); \
+                      CREATE TABLE own LIKE t;
                   CREATE DATABASE app2; CREATE TABLE app2.t LIKE t; INSERT INTO app2.t VALUES (2)";
     script(&pair.source, tables).await?;
     let task = start(&pair, 1).await?;
     let second = pair.task_yaml().replacen("name: t", "name: second", 1).replace("[app]", "[app2]");
-    std::fs::write(task.cluster().folder().join("second.yaml"), second.replace("127.0.0.1", "localhost"))?;
+    std::fs::write(
+        task.cluster().folder().join("second.yaml"),
+        second.replace("127.0.0.1", "localhost"),
+    )?;
     let started = task.dmctl("start-task second.yaml").await?;
     ensure!(started.to_string().contains("task t also writes to `app`.`t`"), "{started:#}");
     until_true(&pair, "SELECT COUNT(*) = 2 FROM app.t").await?;
@@ -184,7 +229,10 @@ async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
         ensure!(answer.contains("60943") && answer.contains("task second"), "{answer}");
     }
 
-    let id = pair.target.number(&format!("SELECT id FROM {DIFFERENCES} WHERE src_table = 'own'")).await?;
+    let id = pair
+        .target
+        .number(&format!("SELECT id FROM {DIFFERENCES} WHERE src_table = 'own'"))
+        .await?;
     task.dmctl(&format!("validation repair t {id}")).await?;
     until_true(&pair, "SELECT COUNT(*) = 0 FROM app.own").await?;
     let ignoring = pair.task_yaml().replace("mode: full", "mode: full, extra-rows: ignore");
@@ -199,19 +247,26 @@ async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
 /// Waits for a duplicate key error, and returns the repair command in its workaround.
 async fn offered_repair(task: &ValidatedTask) -> Result<Option<String>> {
     let status = wait::until("a duplicate key", LIMIT, || async {
-        Ok(Some(task.dmctl("query-status t").await?.to_string()).filter(|it| it.contains("Error 1062")))
+        Ok(Some(task.dmctl("query-status t").await?.to_string())
+            .filter(|it| it.contains("Error 1062")))
     });
-    Ok(status
-        .await?
-        .split('`')
-        .find_map(|it| Some(format!("validation repair {}", it.strip_prefix("dmctl validation repair ")?))))
+    Ok(status.await?.split('`').find_map(|it| {
+        Some(format!("validation repair {}", it.strip_prefix("dmctl validation repair ")?))
+    }))
 }
 
 async fn rows_that_block_replication_are_repaired(versions: [Version; 2]) -> Result<()> {
-    let tables = "CREATE TABLE t (id INT PRIMARY KEY, u VARCHAR(9) UNIQUE, n INT); INSERT INTO t VALUES (1, 'a', 1);
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY, u VARCHAR(9) UNIQUE, n INT); \
+                      INSERT INTO t VALUES (1, 'a', 1);
                   CREATE TABLE b (id VARBINARY(99) PRIMARY KEY, n INT)";
-    let (pair, task) = damaged(versions, tables, "INSERT INTO t VALUES (2, 'x', 0), (3, 'y', 0), (9, 'C', 0)").await?;
-    script(&pair.source, "INSERT INTO t VALUES (2, 'b', 2), (3, 'c', 3); UPDATE t SET n = 4 WHERE id = 2").await?;
+    let (pair, task) =
+        damaged(versions, tables, "INSERT INTO t VALUES (2, 'x', 0), (3, 'y', 0), (9, 'C', 0)")
+            .await?;
+    script(
+        &pair.source,
+        "INSERT INTO t VALUES (2, 'b', 2), (3, 'c', 3); UPDATE t SET n = 4 WHERE id = 2",
+    )
+    .await?;
     offered_repair(&task).await?.context("an offer")?;
     task.dmctl("validation repair t --all").await?;
     ends_equal(&pair, &task).await?;
@@ -270,8 +325,10 @@ async fn a_row_that_blocks_a_shard_is_repaired_unless_another_shard_has_it() -> 
     let mut pair = pair(MARIA, MARIA, "validate-interval: 1h").await?;
     pair.instance += ", route-rules: [r]";
     pair.sections += "shard-mode: optimistic\n\
-                      routes: {r: {schema-pattern: app, table-pattern: 't?', target-schema: app, target-table: t}}";
-    script(&pair.source, "CREATE TABLE t1 (id INT PRIMARY KEY, n INT); CREATE TABLE t2 LIKE t1").await?;
+                      routes: {r: {schema-pattern: app, table-pattern: 't?', target-schema: app, \
+                      target-table: t}}";
+    script(&pair.source, "CREATE TABLE t1 (id INT PRIMARY KEY, n INT); CREATE TABLE t2 LIKE t1")
+        .await?;
     let task = start(&pair, 1).await?;
     script(&pair.target, "INSERT INTO t VALUES (1, 0)").await?;
     task.run_pass().await?;

@@ -17,7 +17,11 @@ use mysql_async::prelude::Queryable;
 /// Only the first pass runs by itself.
 pub(crate) const FULL: &str = "mode: full, budget: 100%, validate-interval: 1h";
 
-pub(crate) async fn pair(source: impl Into<Version>, target: impl Into<Version>, validator: &str) -> Result<Pair> {
+pub(crate) async fn pair(
+    source: impl Into<Version>,
+    target: impl Into<Version>,
+    validator: &str,
+) -> Result<Pair> {
     validating(Pair::start(source, target, true).await?, validator).await
 }
 
@@ -37,7 +41,8 @@ pub(crate) async fn script(server: &Server, sql: &str) -> Result<()> {
     server.execute(&["USE app"].into_iter().chain(sql.split(';')).collect::<Vec<_>>()).await
 }
 
-/// Repeats a script, with a counter in place of `#`, until `meanwhile` has ended. Slows down if `run` falls behind.
+/// Repeats a script, with a counter in place of `#`, until `meanwhile` has ended. Slows down if
+/// `run` falls behind.
 pub(crate) async fn while_writing(
     server: &Server,
     run: &Run,
@@ -51,7 +56,8 @@ pub(crate) async fn while_writing(
         let mut end = end_of_log(server).await?;
         for n in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
             if n % 50 == 0 {
-                run.until("replication follows", |view| view.synced.position >= end.position).await?;
+                run.until("replication follows", |view| view.synced.position >= end.position)
+                    .await?;
                 end = end_of_log(server).await?;
             }
             for statement in sql.replace('#', &n.to_string()).split(';').chain(["DO SLEEP(0.01)"]) {
@@ -71,7 +77,11 @@ pub(crate) struct Records(pub(crate) SubtaskConfig);
 
 impl Records {
     pub(crate) fn new(task_yaml: &str, source_yaml: &str) -> Result<Self> {
-        Ok(Self(SubtaskConfig::resolve(&TaskConfig::parse(task_yaml)?.0, &SourceConfig::parse(source_yaml)?.0, None)?))
+        Ok(Self(SubtaskConfig::resolve(
+            &TaskConfig::parse(task_yaml)?.0,
+            &SourceConfig::parse(source_yaml)?.0,
+            None,
+        )?))
     }
 
     pub(crate) fn of(pair: &Pair) -> Result<Self> {
@@ -82,10 +92,16 @@ impl Records {
         Ok(ValidationStore::connect(&self.0).await?)
     }
 
-    pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&Status) -> bool) -> Result<Status> {
+    pub(crate) async fn until(
+        &self,
+        what: &str,
+        is_so: impl Fn(&Status) -> bool,
+    ) -> Result<Status> {
         let store = tokio::sync::Mutex::new(self.store().await?);
-        let waited =
-            wait::until(what, LIMIT, || async { Ok(Some(store.lock().await.status().await?).filter(&is_so)) }).await;
+        let waited = wait::until(what, LIMIT, || async {
+            Ok(Some(store.lock().await.status().await?).filter(&is_so))
+        })
+        .await;
         let mut store = store.into_inner();
         waited.context(format!("{:?}\n{:?}", store.status().await?, store.tables().await?))
     }
@@ -93,13 +109,16 @@ impl Records {
     /// Waits until all tables and all changes that the source has now are compared.
     pub(crate) async fn validated(&self, source: &Server) -> Result<Status> {
         let end = end_of_log(source).await?;
-        self.until("validation catches up", |it| it.gap(Some(&end)) <= Some(Gap::TablesNotCompared)).await
+        self.until("validation catches up", |it| it.gap(Some(&end)) <= Some(Gap::TablesNotCompared))
+            .await
     }
 
     pub(crate) async fn run_pass(&self) -> Result<()> {
         let pass = self.store().await?.request_pass().await?;
         self.until("a pass ends", |it| {
-            it.min_pass >= pass && it.finished_pass >= pass && it.gap(None) != Some(Gap::TablesPending)
+            it.min_pass >= pass
+                && it.finished_pass >= pass
+                && it.gap(None) != Some(Gap::TablesPending)
         })
         .await
         .map(drop)
@@ -118,8 +137,12 @@ impl Records {
         for stored in store.differences(Selection::default(), 100).await? {
             let it = stored.difference;
             let state = Some(stored.state).filter(|it| *it != DifferenceState::Open);
-            let words = [it.source.table, format!("{:?}", it.kind), it.key.to_string()].into_iter().chain(it.columns);
-            lines.push(words.chain(state.map(|it| it.as_str().to_owned())).collect::<Vec<_>>().join(" "));
+            let words = [it.source.table, format!("{:?}", it.kind), it.key.to_string()]
+                .into_iter()
+                .chain(it.columns);
+            lines.push(
+                words.chain(state.map(|it| it.as_str().to_owned())).collect::<Vec<_>>().join(" "),
+            );
         }
         for table in store.tables().await? {
             if let TableState::Different(reason) | TableState::NotCompared(reason) = table.state {

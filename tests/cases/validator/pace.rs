@@ -25,35 +25,54 @@ async fn small_tables(version: Version) -> Result<()> {
     const N_TABLES: usize = 150;
     let mut pair = pair(version, version, "mode: none, worker-count: 1").await?;
     pair.mode = "full";
-    let tables = (0..N_TABLES).map(|n| format!("CREATE TABLE t{n} (v INT); INSERT INTO t{n} VALUES ({n})"));
+    let tables =
+        (0..N_TABLES).map(|n| format!("CREATE TABLE t{n} (v INT); INSERT INTO t{n} VALUES ({n})"));
     script(&pair.source, &tables.collect::<Vec<_>>().join(";")).await?;
     ensure!(matches!(pair.spawn().await?.end().await?, UnitEnd::Finished));
     let proxy = DelayProxy::start(pair.target.port(), Duration::ZERO).await?;
     pair.target_port = Some(proxy.port());
     let records = Records::of(&pair)?;
-    let compare =
-        async || Box::pin(dm_validator::compare_idle(records.0.clone(), Vec::new())).await.map_err(anyhow::Error::msg);
+    let compare = async || {
+        Box::pin(dm_validator::compare_idle(records.0.clone(), Vec::new()))
+            .await
+            .map_err(anyhow::Error::msg)
+    };
     compare().await?;
     // A table's own scan takes two.
     ensure!(proxy.n_requests() < 2 * N_TABLES, "{} round trips", proxy.n_requests());
     let status = records.store().await?.status().await?;
-    ensure!((status.verdict(None), status.n_pass_rows) == (Verdict::Valid, N_TABLES as u64), "{status:?}");
+    ensure!(
+        (status.verdict(None), status.n_pass_rows) == (Verdict::Valid, N_TABLES as u64),
+        "{status:?}"
+    );
 
-    // The source's estimate for `grown` is one row, and the damage is behind the rows that a bundle reads.
+    // The source's estimate for `grown` is one row, and the damage is behind the rows that a bundle
+    // reads.
     let rows = (1..=2_500).map(|id| format!("({id})")).collect::<Vec<_>>().join(",");
-    let grown =
-        format!("CREATE TABLE grown (id INT PRIMARY KEY) STATS_AUTO_RECALC = 0; INSERT INTO grown VALUES {rows}");
+    let grown = format!(
+        "CREATE TABLE grown (id INT PRIMARY KEY) STATS_AUTO_RECALC = 0; \
+         INSERT INTO grown VALUES {rows}"
+    );
     let estimate = "UPDATE mysql.innodb_table_stats SET n_rows = 1 WHERE table_name = 'grown'";
     script(&pair.source, &format!("{grown}; {estimate}")).await?;
     pair.source.restart().await?;
     ensure!(
-        pair.source.number("SELECT table_rows FROM information_schema.tables WHERE table_name = 'grown'").await? == 1
+        pair.source
+            .number("SELECT table_rows FROM information_schema.tables WHERE table_name = 'grown'")
+            .await?
+            == 1
     );
-    let damage = "DELETE FROM grown WHERE id = 2400; DROP TABLE t1; INSERT INTO t2 VALUES (2); DELETE FROM t99";
+    let damage = "DELETE FROM grown WHERE id = 2400; DROP TABLE t1; INSERT INTO t2 VALUES (2); \
+                  DELETE FROM t99";
     script(&pair.target, &format!("{grown}; {damage}")).await?;
     compare().await?;
     records
-        .expect(&["grown Missing id=2400", "t1: the target has no such table", "t2 Extra v=2", "t99 Missing v=99"])
+        .expect(&[
+            "grown Missing id=2400",
+            "t1: the target has no such table",
+            "t2 Extra v=2",
+            "t99 Missing v=99",
+        ])
         .await
 }
 
@@ -63,8 +82,11 @@ async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom()
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY)").await?;
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
-    let until = async |what, percent| records.until(what, |it| it.budget.percent() == percent).await;
-    records.until("the first pass ends", |it| it.finished_pass == 1 && it.budget == Budget::default()).await?;
+    let until =
+        async |what, percent| records.until(what, |it| it.budget.percent() == percent).await;
+    records
+        .until("the first pass ends", |it| it.finished_pass == 1 && it.budget == Budget::default())
+        .await?;
     // The lock keeps the pass from ending.
     let mut lock = pair.target.session().await?;
     lock.query_drop("LOCK TABLES app.t WRITE").await?;
@@ -92,7 +114,9 @@ async fn the_first_pass_exceeds_only_the_default_budget_and_only_with_headroom()
 #[tokio::test]
 async fn a_source_that_allows_few_connections_is_validated_within_the_budget() -> Result<()> {
     let pair = mariadb_pair("worker-count: 16").await?;
-    let tables = (0..16).map(|n| format!("CREATE TABLE t{n} (id INT PRIMARY KEY) SELECT seq id FROM seq_1_to_2000"));
+    let tables = (0..16).map(|n| {
+        format!("CREATE TABLE t{n} (id INT PRIMARY KEY) SELECT seq id FROM seq_1_to_2000")
+    });
     script(&pair.source, &tables.collect::<Vec<_>>().join(";")).await?;
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;

@@ -12,7 +12,11 @@ use crate::validator::fixture::{FULL, Records, mariadb_pair, script, while_writi
 #[tokio::test]
 async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge() -> Result<()> {
     let pair = mariadb_pair(FULL).await?;
-    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT) SELECT seq id, 0 n FROM seq_1_to_9").await?;
+    script(
+        &pair.source,
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT) SELECT seq id, 0 n FROM seq_1_to_9",
+    )
+    .await?;
     let mut run = pair.begin().await?;
     let records = Records::of(&pair)?;
     let mut store = records.store().await?;
@@ -21,7 +25,9 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
         store.set(Setting::Stopped(true)).await?;
         records.until("validation stops", |it| it.is_stopped).await?;
         script(&pair.source, &format!("UPDATE t SET n = 1 WHERE id = {id}")).await?;
-        pair.source.execute_as_root(&["FLUSH BINARY LOGS", "UPDATE app.t SET n = n + 1 WHERE id = 9"]).await?;
+        pair.source
+            .execute_as_root(&["FLUSH BINARY LOGS", "UPDATE app.t SET n = n + 1 WHERE id = 9"])
+            .await?;
         pair.settle(&run).await?;
         run.abort().await;
         script(&pair.target, &format!("UPDATE t SET n = 0 WHERE id = {id}")).await?;
@@ -31,7 +37,10 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
         store.set(Setting::Stopped(false)).await?;
         run = pair.begin().await?;
         let status = records.validated(&pair.source).await?;
-        ensure!((status.differences.n_open, status.n_rows_compared) == (id, n_rows_compared), "{status:?}");
+        ensure!(
+            (status.differences.n_open, status.n_rows_compared) == (id, n_rows_compared),
+            "{status:?}"
+        );
     }
     run.drain().await?;
 
@@ -49,7 +58,10 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
     for table in ["gone", "rekeyed", "fixed"] {
         script(
             &pair.source,
-            &format!("CREATE TABLE {table} (id INT PRIMARY KEY, k INT NOT NULL); INSERT INTO {table} VALUES (1, 2)"),
+            &format!(
+                "CREATE TABLE {table} (id INT PRIMARY KEY, k INT NOT NULL); \
+                 INSERT INTO {table} VALUES (1, 2)"
+            ),
         )
         .await?;
     }
@@ -58,11 +70,14 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
     script(&pair.target, "DELETE FROM gone; DELETE FROM rekeyed; DELETE FROM fixed").await?;
     records.run_pass().await?;
     let ddls = "DROP TABLE gone; ALTER TABLE rekeyed DROP PRIMARY KEY, ADD PRIMARY KEY (k);
-                CREATE TABLE a (id INT); INSERT INTO a VALUES (1); ALTER TABLE a ADD b TEXT FIRST; RENAME TABLE a TO b";
+                CREATE TABLE a (id INT); INSERT INTO a VALUES (1); ALTER TABLE a ADD b TEXT FIRST; \
+                    RENAME TABLE a TO b";
     script(&pair.source, ddls).await?;
     script(&pair.target, "INSERT INTO fixed VALUES (1, 2)").await?;
     records.validated(&pair.source).await?;
-    records.until("the fix is noticed", |it| it.differences.n_open == 1 && it.n_pass_rows == 3).await?;
+    records
+        .until("the fix is noticed", |it| it.differences.n_open == 1 && it.n_pass_rows == 3)
+        .await?;
     script(&pair.target, "DELETE FROM fixed").await?;
     records.run_pass().await?;
     records
@@ -79,23 +94,36 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
 #[tokio::test]
 async fn after_a_failover_the_rows_of_the_new_source_are_compared() -> Result<()> {
     let mut pair = mariadb_pair(FULL).await?;
-    let replica = Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
+    let replica =
+        Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
     let follow = format!(
-        "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'dm', MASTER_PASSWORD = 'dm', \
-         MASTER_USE_GTID = slave_pos",
+        "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'dm', \
+         MASTER_PASSWORD = 'dm', MASTER_USE_GTID = slave_pos",
         pair.source.port()
     );
     replica.execute_as_root(&[&follow, "START SLAVE"]).await?;
     pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
-    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0)").await?;
+    script(
+        &pair.source,
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0)",
+    )
+    .await?;
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
     run.drain().await?;
 
-    let catch_up = format!("DO MASTER_GTID_WAIT('{}', 120)", pair.source.text("SELECT @@gtid_binlog_pos").await?);
+    let catch_up = format!(
+        "DO MASTER_GTID_WAIT('{}', 120)",
+        pair.source.text("SELECT @@gtid_binlog_pos").await?
+    );
     replica
-        .execute_as_root(&[&catch_up, "STOP SLAVE", "SET sql_log_bin = 0", "DELETE FROM app.t WHERE id = 1"])
+        .execute_as_root(&[
+            &catch_up,
+            "STOP SLAVE",
+            "SET sql_log_bin = 0",
+            "DELETE FROM app.t WHERE id = 1",
+        ])
         .await?;
     pair.source = replica;
     script(&pair.source, "UPDATE t SET n = 1").await?;
@@ -109,13 +137,16 @@ async fn after_a_failover_the_rows_of_the_new_source_are_compared() -> Result<()
 async fn an_idle_subtask_can_be_compared() -> Result<()> {
     let mut pair = mariadb_pair("mode: none").await?;
     pair.mode = "full";
-    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1), (2)").await?;
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
+        .await?;
     pair.spawn().await?.end().await?;
     ensure!(pair.target.number("SELECT COUNT(*) FROM dm_meta.dm_validation").await? == 0);
     let records = Records::of(&pair)?;
     for expected in [&["t Missing id=1"][..], &["t Missing id=1", "t Missing id=2"]] {
         script(&pair.target, "DELETE FROM t ORDER BY id LIMIT 1").await?;
-        Box::pin(dm_validator::compare_idle(records.0.clone(), Vec::new())).await.map_err(anyhow::Error::msg)?;
+        Box::pin(dm_validator::compare_idle(records.0.clone(), Vec::new()))
+            .await
+            .map_err(anyhow::Error::msg)?;
         records.expect(expected).await?;
     }
     Ok(())
@@ -125,8 +156,13 @@ async fn an_idle_subtask_can_be_compared() -> Result<()> {
 async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> Result<()> {
     let mut pair = mariadb_pair("mode: full, budget: 100%, validate-interval: 1s").await?;
     pair.instance += ", filter-rules: [f]";
-    pair.sections += "filters: {f: {schema-pattern: app, table-pattern: busy, events: [all ddl], action: Ignore}}";
-    script(&pair.source, "CREATE TABLE busy (id INT); CREATE TABLE t (id INT PRIMARY KEY) SELECT 1 id").await?;
+    pair.sections += "filters: {f: {schema-pattern: app, table-pattern: busy, events: [all ddl], \
+                      action: Ignore}}";
+    script(
+        &pair.source,
+        "CREATE TABLE busy (id INT); CREATE TABLE t (id INT PRIMARY KEY) SELECT 1 id",
+    )
+    .await?;
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
@@ -140,7 +176,13 @@ async fn a_table_whose_scan_never_ends_does_not_block_the_passes_of_others() -> 
         ensure!(status.tables.is_some_and(|it| it.n_pending == 1), "{status:?}");
         Ok(())
     };
-    while_writing(&pair.source, &run, "ALTER TABLE busy COMMENT '#'; DO SLEEP(1)", Box::pin(passes)).await?;
+    while_writing(
+        &pair.source,
+        &run,
+        "ALTER TABLE busy COMMENT '#'; DO SLEEP(1)",
+        Box::pin(passes),
+    )
+    .await?;
     lock.disconnect().await?;
     records.validated(&pair.source).await?;
     run.drain().await

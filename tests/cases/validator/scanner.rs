@@ -12,7 +12,9 @@ async fn a_result_is_complete_or_an_error() -> Result<()> {
     let config = Records::of(&pair)?.0.from;
     let mut inspector = Inspector::connect(&config).await?;
     let mut scanner = Scanner::connect(&config, inspector.facts(), &[]).await?;
-    let owned = |row: &[Option<&[u8]>]| row.iter().map(|value| value.map(<[u8]>::to_vec)).collect::<Vec<_>>();
+    let owned = |row: &[Option<&[u8]>]| {
+        row.iter().map(|value| value.map(<[u8]>::to_vec)).collect::<Vec<_>>()
+    };
     for sql in [
         "SELECT REPEAT(x'ff', seq % 300), NULLIF(seq % 2, 0), 1 / 0 FROM app.seq_0_to_5000",
         "SELECT 1 FROM DUAL WHERE FALSE",
@@ -24,10 +26,15 @@ async fn a_result_is_complete_or_an_error() -> Result<()> {
         inspector.read_rows(sql, |row| expected.push(owned(row))).await?;
         ensure!(found == expected, "{sql}");
     }
-    for (sql, number) in [("SELECT REPEAT('a', 1 << 26)", None), ("SELECT EXP(seq) FROM app.seq_1_to_999", Some(1690))]
-    {
+    for (sql, number) in [
+        ("SELECT REPEAT('a', 1 << 26)", None),
+        ("SELECT EXP(seq) FROM app.seq_1_to_999", Some(1690)),
+    ] {
         let mut scanner = Scanner::connect(&config, inspector.facts(), &[]).await?;
-        ensure!(scanner.read_rows(sql, |_| ()).await.is_err_and(|error| error.number() == number), "{sql}");
+        ensure!(
+            scanner.read_rows(sql, |_| ()).await.is_err_and(|error| error.number() == number),
+            "{sql}"
+        );
     }
     Ok(())
 }

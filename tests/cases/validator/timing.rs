@@ -4,7 +4,9 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version, pair::Pair};
 use mysql_async::prelude::Queryable;
 
-use crate::validator::fixture::{FULL, Records, mariadb_pair, pair, script, validating, while_writing};
+use crate::validator::fixture::{
+    FULL, Records, mariadb_pair, pair, script, validating, while_writing,
+};
 
 const TYPES: [(&str, &str); 20] = [
     ("BIGINT UNSIGNED", "18446744073709551615"),
@@ -31,13 +33,21 @@ const TYPES: [(&str, &str); 20] = [
 
 /// Unless row images and SELECT give the same normal form, the rule cannot explain a newer row.
 async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
-    let columns = TYPES.iter().zip(0..).map(|((it, _), at)| format!("c{at} {it}")).collect::<Vec<_>>().join(",");
+    let columns = TYPES
+        .iter()
+        .zip(0..)
+        .map(|((it, _), at)| format!("c{at} {it}"))
+        .collect::<Vec<_>>()
+        .join(",");
     let values = TYPES.map(|(_, value)| value).join(",");
     let tables = format!(
-        "CREATE TABLE t (id INT PRIMARY KEY, n INT, {columns}); CREATE TABLE keyless (id INT, n INT, {columns});
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT, {columns}); \
+             CREATE TABLE keyless (id INT, n INT, {columns});
          CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1);
-         CREATE TABLE c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE);
-         INSERT INTO t VALUES (0, 0, {values}), (1, 0, {values}); INSERT INTO keyless SELECT * FROM t"
+         CREATE TABLE c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) \
+             REFERENCES p (id) ON DELETE CASCADE);
+         INSERT INTO t VALUES (0, 0, {values}), (1, 0, {values}); INSERT INTO keyless \
+             SELECT * FROM t"
     );
     script(&pair.source, &tables).await?;
     let run = pair.begin().await?;
@@ -79,8 +89,10 @@ async fn hot_rows_are_reported_only_when_damaged_in_mysql() -> Result<()> {
 
 #[tokio::test]
 async fn hot_rows_are_reported_only_when_damaged_from_mysql_without_gtids() -> Result<()> {
-    hot_rows_of_all_types(validating(Pair::start(ServerKind::MySql, ServerKind::MariaDb, false).await?, FULL).await?)
-        .await
+    hot_rows_of_all_types(
+        validating(Pair::start(ServerKind::MySql, ServerKind::MariaDb, false).await?, FULL).await?,
+    )
+    .await
 }
 
 #[tokio::test]
@@ -92,7 +104,8 @@ async fn hot_rows_are_reported_only_when_damaged_in_tidb() -> Result<()> {
 #[tokio::test]
 async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> Result<()> {
     let pair = mariadb_pair(FULL).await?;
-    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0)").await?;
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0)")
+        .await?;
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
@@ -102,11 +115,17 @@ async fn a_commit_that_is_replicated_before_it_is_visible_is_no_difference() -> 
     let observe = async {
         records.until("the change is pending", |it| it.pending.n_updates == 1).await?;
         ensure!(
-            (pair.source.number("SELECT n FROM app.t").await?, pair.target.number("SELECT n FROM app.t").await?)
-                == (0, 1)
+            (
+                pair.source.number("SELECT n FROM app.t").await?,
+                pair.target.number("SELECT n FROM app.t").await?
+            ) == (0, 1)
         );
         records.store().await?.request_pass().await?;
-        records.until("the scan waits", |it| it.waiting.as_ref().is_some_and(|it| it.contains("transactions"))).await?;
+        records
+            .until("the scan waits", |it| {
+                it.waiting.as_ref().is_some_and(|it| it.contains("transactions"))
+            })
+            .await?;
         pair.source.execute_as_root(&[&set[3]]).await
     };
     tokio::try_join!(Box::pin(script(&pair.source, "UPDATE t SET n = 1")), Box::pin(observe))?;
@@ -122,9 +141,11 @@ async fn the_rows_of_an_xa_transaction_are_compared_after_its_commit() -> Result
     let run = pair.begin().await?;
     let records = Records::of(&pair)?;
     records.validated(&pair.source).await?;
-    script(&pair.target, "CREATE TRIGGER damage BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 9").await?;
+    script(&pair.target, "CREATE TRIGGER damage BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 9")
+        .await?;
     let mut conn = pair.source.session().await?;
-    conn.query_drop("XA START 'x'; INSERT INTO app.t VALUES (1, 1); XA END 'x'; XA PREPARE 'x'").await?;
+    conn.query_drop("XA START 'x'; INSERT INTO app.t VALUES (1, 1); XA END 'x'; XA PREPARE 'x'")
+        .await?;
     records.until("the change is pending", |it| it.pending.n_inserts == 1).await?;
     conn.query_drop("XA COMMIT 'x'").await?;
     records.validated(&pair.source).await?;

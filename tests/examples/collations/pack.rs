@@ -23,14 +23,18 @@ impl File {
         self.tables.len()
     }
 
-    /// Adds a collation. One that the other family of servers has under the same name and with other classes gets the name
-    /// `mariadb:…`.
+    /// Adds a collation. One that the other family of servers has under the same name and with
+    /// other classes gets the name `mariadb:…`.
     pub(crate) fn add(&mut self, name: &str, table: Table) {
         let index = match self.tables.iter().position(|(known, _)| *known == table) {
             Some(index) => index,
             None => {
                 let alone = pack(&table, None);
-                let bases = self.tables.iter().enumerate().filter(|(_, (base, _))| base.outside == table.outside);
+                let bases = self
+                    .tables
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, (base, _))| base.outside == table.outside);
                 let packed = bases.map(|(index, (base, _))| pack(&table, Some((index, base))));
                 let smallest = packed.chain([alone]).min_by_key(Vec::len).unwrap_or_default();
                 self.tables.push((table, smallest));
@@ -102,9 +106,13 @@ fn pack(table: &Table, base: Option<(usize, &Table)>) -> Vec<u8> {
     };
     let mut runs: Vec<(u32, u32, Run)> = Vec::new();
     // What only the base lists goes back to what it is without a table.
-    let only_in_base = base.iter().flat_map(|(_, base)| base.tokens.keys()).filter(|c| !table.tokens.contains_key(c));
+    let only_in_base = base
+        .iter()
+        .flat_map(|(_, base)| base.tokens.keys())
+        .filter(|c| !table.tokens.contains_key(c));
     let gone: BTreeMap<u32, Vec<u32>> = only_in_base.map(|c| (*c, unlisted(*c))).collect();
-    let mut all: Vec<(u32, &Vec<u32>)> = table.tokens.iter().chain(&gone).map(|(c, tokens)| (*c, tokens)).collect();
+    let mut all: Vec<(u32, &Vec<u32>)> =
+        table.tokens.iter().chain(&gone).map(|(c, tokens)| (*c, tokens)).collect();
     all.sort_unstable();
     for (c, tokens) in all {
         if before(c) == *tokens {

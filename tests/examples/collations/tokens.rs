@@ -1,4 +1,5 @@
-//! From a collation's weights to the tokens that stand for them: equal texts must get equal tokens, whatever surrounds them.
+//! From a collation's weights to the tokens that stand for them: equal texts must get equal tokens,
+//! whatever surrounds them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,8 @@ use super::weights::{Contraction, Weight, Weights};
 
 pub(crate) type Tokens = BTreeMap<u32, Vec<u32>>;
 
-/// The smallest character that has a weight alone stands for it; weights that no character has alone get numbers after Unicode's.
+/// The smallest character that has a weight alone stands for it; weights that no character has
+/// alone get numbers after Unicode's.
 pub(crate) fn tokens(weights: &Weights, contractions: &[Contraction]) -> Tokens {
     let erased = erased(weights, contractions);
     let mut names: BTreeMap<&Weight, u32> = BTreeMap::new();
@@ -22,7 +24,8 @@ pub(crate) fn tokens(weights: &Weights, contractions: &[Contraction]) -> Tokens 
             next
         });
     }
-    let token = |weight: &Weight| (!erased.contains(weight)).then(|| names.get(weight).copied()).flatten();
+    let token =
+        |weight: &Weight| (!erased.contains(weight)).then(|| names.get(weight).copied()).flatten();
     weights.iter().map(|(c, weights)| (*c, weights.iter().filter_map(token).collect())).collect()
 }
 
@@ -30,8 +33,9 @@ pub(crate) fn tokens(weights: &Weights, contractions: &[Contraction]) -> Tokens 
 fn erased(weights: &Weights, contractions: &[Contraction]) -> BTreeSet<Weight> {
     let mut erased = BTreeSet::new();
     for Contraction { first, second, weights: both } in contractions {
-        let left =
-            |all: &[Weight]| -> Vec<Weight> { all.iter().filter(|one| !erased.contains(*one)).cloned().collect() };
+        let left = |all: &[Weight]| -> Vec<Weight> {
+            all.iter().filter(|one| !erased.contains(*one)).cloned().collect()
+        };
         let of = |c: &u32| left(weights.get(c).map(Vec::as_slice).unwrap_or_default());
         let both = left(both);
         let first = of(first);

@@ -14,7 +14,8 @@ pub(crate) type Weights = BTreeMap<u32, Vec<Weight>>;
 pub(crate) enum Cut {
     /// Two bytes each.
     Pairs,
-    /// Unicode's algorithm: two bytes each, four for characters without a weight of their own. Only the first level counts.
+    /// Unicode's algorithm: two bytes each, four for characters without a weight of their own. Only
+    /// the first level counts.
     Uca,
     Bytes,
     /// One for each character.
@@ -33,13 +34,19 @@ pub(crate) struct Contraction {
 pub(crate) async fn prepare(conn: &mut Conn) -> Result<()> {
     conn.query_drop("SET NAMES utf8mb4").await?;
     conn.query_drop("CREATE DATABASE IF NOT EXISTS weights").await?;
-    conn.query_drop("CREATE TABLE weights.characters (n INT PRIMARY KEY, c VARCHAR(1) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL)")
-        .await?;
+    conn.query_drop(
+        "CREATE TABLE weights.characters (n INT PRIMARY KEY, \
+         c VARCHAR(1) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL)",
+    )
+    .await?;
     let all: Vec<u32> = (0..0x11_0000).filter(|n| char::from_u32(*n).is_some()).collect();
     for some in all.chunks(40_000) {
-        let rows: Vec<String> =
-            some.iter().map(|n| format!("({n},CONVERT(_utf32 x'{n:08x}' USING utf8mb4))")).collect();
-        conn.query_drop(format!("INSERT INTO weights.characters VALUES {}", rows.join(","))).await?;
+        let rows: Vec<String> = some
+            .iter()
+            .map(|n| format!("({n},CONVERT(_utf32 x'{n:08x}' USING utf8mb4))"))
+            .collect();
+        conn.query_drop(format!("INSERT INTO weights.characters VALUES {}", rows.join(",")))
+            .await?;
     }
     Ok(())
 }
@@ -71,8 +78,8 @@ pub(crate) async fn contractions(
     let first = of("x.c");
     let second = of("y.c");
     let sql = format!(
-        "SELECT x.n, y.n, {both} FROM weights.characters x JOIN weights.characters y ON {condition} \
-         WHERE {both} <> CONCAT({first}, {second})"
+        "SELECT x.n, y.n, {both} FROM weights.characters x JOIN weights.characters y \
+         ON {condition} WHERE {both} <> CONCAT({first}, {second})"
     );
     let rows: Vec<(u32, u32, Vec<u8>)> = conn.query(sql).await?;
     Ok(rows

@@ -1,7 +1,8 @@
-//! `dm-worker` with active fail points: it has the same flags, and `DM_FAIL_POINT` configures the faults.
+//! `dm-worker` with active fail points: it has the same flags, and `DM_FAIL_POINT` configures the
+//! faults.
 //!
-//! This is the only program that calls `arm`. In a test build, `dm-worker` itself may contain the fail points, too, but
-//! there they are never active.
+//! This is the only program that calls `arm`. In a test build, `dm-worker` itself may contain the
+//! fail points, too, but there they are never active.
 
 use std::process::ExitCode;
 
@@ -9,7 +10,8 @@ use dm_subtask::fail_point;
 use dm_worker::{boot, flags, flags::WorkerInvocation};
 
 fn main() -> ExitCode {
-    let points: Vec<&str> = dm_store::fail_point::POINTS.into_iter().chain(fail_point::POINTS).collect();
+    let points: Vec<&str> =
+        dm_store::fail_point::POINTS.into_iter().chain(fail_point::POINTS).collect();
     if let Err(error) = dm_store::fail_point::arm(&points) {
         eprintln!("dm-faulty: {error}");
         return ExitCode::from(2);

@@ -1,7 +1,8 @@
 //! The structure of the book: its table of contents, and the links between its pages.
 //!
-//! Links are resolved as a browser resolves them. A page under `docs/` may not link to a file outside that folder,
-//! because the built site does not contain it. Links to other sites are not followed.
+//! Links are resolved as a browser resolves them. A page under `docs/` may not link to a file
+//! outside that folder, because the built site does not contain it. Links to other sites are not
+//! followed.
 
 use std::{path::Path, sync::LazyLock};
 
@@ -12,8 +13,9 @@ use dm_tidy::{
 use regex::Regex;
 
 /// A code span, which is skipped, or the file and anchor of a relative link.
-static LINK: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"`[^`]*`|\]\(([^)#:]*)(?:#([^)]*))?\)").expect("invariant: it is constant"));
+static LINK: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"`[^`]*`|\]\(([^)#:]*)(?:#([^)]*))?\)").expect("invariant: it is constant")
+});
 
 /// Every link that leads nowhere, as a sentence. Paths are relative to the repository.
 pub fn broken_links(pages: &[Source], exists: impl Fn(&Path) -> bool) -> Vec<String> {
@@ -26,7 +28,9 @@ pub fn broken_links(pages: &[Source], exists: impl Fn(&Path) -> bool) -> Vec<Str
                 Some(file) => normal(&page.path.with_file_name(file)),
             };
             let is_valid = match (pages.iter().find(|target| target.path == path), link.get(2)) {
-                (Some(target), Some(wanted)) => headings(target).any(|heading| anchor(heading) == wanted.as_str()),
+                (Some(target), Some(wanted)) => {
+                    headings(target).any(|heading| anchor(heading) == wanted.as_str())
+                }
                 (Some(_), None) => true,
                 (None, _) => exists(&path),
             };
@@ -42,7 +46,8 @@ pub fn broken_links(pages: &[Source], exists: impl Fn(&Path) -> bool) -> Vec<Str
 /// A Markdown list of the ADRs, with `indent` before each item and `folder` before each file name.
 pub fn decisions(pages: &[Source], indent: &str, folder: &str) -> String {
     let items = pages.iter().filter_map(|page| {
-        let file = page.path.to_str()?.strip_prefix("docs/adr/").filter(|file| file.starts_with('0'))?;
+        let file =
+            page.path.to_str()?.strip_prefix("docs/adr/").filter(|file| file.starts_with('0'))?;
         Some(format!("{indent}- [{}]({folder}{file})\n", headings(page).next()?))
     });
     items.collect()
@@ -62,13 +67,24 @@ mod tests {
     use super::*;
 
     fn n_broken(text: &str) -> usize {
-        let pages = [("docs/a/a.md", text), ("docs/b.md", "# A `b`\n```\n# comment\n```"), ("README.md", "")];
-        broken_links(&pages.map(|(path, text)| Source { path: path.into(), text: text.to_owned() }), |_| false).len()
+        let pages = [
+            ("docs/a/a.md", text),
+            ("docs/b.md", "# A `b`\n```\n# comment\n```"),
+            ("README.md", ""),
+        ];
+        broken_links(
+            &pages.map(|(path, text)| Source { path: path.into(), text: text.to_owned() }),
+            |_| false,
+        )
+        .len()
     }
 
     #[test]
     fn links_need_their_file_and_anchor() {
-        assert_eq!(n_broken("# Top\n[a](#top) [`b`](../b.md#a-b) [c](https://example.com) `[d](e)`"), 0);
+        assert_eq!(
+            n_broken("# Top\n[a](#top) [`b`](../b.md#a-b) [c](https://example.com) `[d](e)`"),
+            0
+        );
         for target in ["#top", "b.md", "../b.md#comment", "x.svg", "../../README.md"] {
             assert_eq!(n_broken(&format!("[`a`]({target})")), 1, "{target}");
         }

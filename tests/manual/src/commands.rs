@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, fs, path::Path, process::Command};
 use anyhow::{Context, Result, ensure};
 
 /// `dmctl man` lists the commands of dmctl; the servers have no such listing.
-const OF_SERVERS: [&str; 5] = ["dm-master", "dm-master restore", "dm-master unsafe-recover", "dm-worker", "dm-proxy"];
+const OF_SERVERS: [&str; 5] =
+    ["dm-master", "dm-master restore", "dm-master unsafe-recover", "dm-worker", "dm-proxy"];
 
 /// One section for each command of the programs in the folder `programs`.
 ///
@@ -36,7 +37,8 @@ fn of_dmctl(programs: &Path) -> Result<BTreeSet<String>> {
     run(programs, &["dmctl", "man", &folder.path().to_string_lossy()])?;
     let commands = fs::read_dir(&folder)?.map(|entry| {
         let page = fs::read_to_string(entry?.path())?;
-        let command = page.split_once(".SH SYNOPSIS\n\\fB").and_then(|(_, rest)| rest.split_once("\\fR"));
+        let command =
+            page.split_once(".SH SYNOPSIS\n\\fB").and_then(|(_, rest)| rest.split_once("\\fR"));
         Ok(command.context("find the synopsis")?.0.replace('\\', ""))
     });
     commands.collect()
@@ -45,8 +47,13 @@ fn of_dmctl(programs: &Path) -> Result<BTreeSet<String>> {
 fn run(programs: &Path, words: &[&str]) -> Result<String> {
     // Help shows the values of environment variables. Only the loader's path may stay.
     let loader = std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH");
-    let output = Command::new(programs.join(words[0])).args(&words[1..]).env_clear().envs(loader).output();
+    let output =
+        Command::new(programs.join(words[0])).args(&words[1..]).env_clear().envs(loader).output();
     let output = output.with_context(|| format!("run {words:?}"))?;
-    ensure!(output.status.success(), "{words:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "{words:?} failed: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -1,15 +1,18 @@
 //! The reference of a configuration file, from the structs that serde reads it into.
 //!
-//! Names and types come from the fields. A field's doc comment has the meaning, and ends with `Default: ….` or
-//! `Required.`, unless the key is a section or the comment begins with `Ignored`.
+//! Names and types come from the fields. A field's doc comment has the meaning, and ends with
+//! `Default: ….` or `Required.`, unless the key is a section or the comment begins with `Ignored`.
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_tidy::{citations::anchor, tree::Source};
-use syn::{Attribute, Expr, ExprLit, Field, GenericArgument, Item, ItemStruct, Lit, PathArguments, Type};
+use syn::{
+    Attribute, Expr, ExprLit, Field, GenericArgument, Item, ItemStruct, Lit, PathArguments, Type,
+};
 
 use crate::{markdown, tokens};
 
-/// One table for the struct `root` in `file`, and one for each struct below it. `title` heads the first table.
+/// One table for the struct `root` in `file`, and one for each struct below it. `title` heads the
+/// first table.
 ///
 /// # Errors
 /// A key lacks its meaning or default, or has a type that this module cannot name.
@@ -31,7 +34,12 @@ pub fn render(sources: &[Source], file: &str, root: &str, title: &str) -> Result
     let mut text = markdown::table(title, columns) + &page.rows("", root)?;
     for (key, reason) in ignored_toml_keys(root.source)? {
         if !text.contains(&format!("\n| `{key}` |")) {
-            text += &markdown::row([&format!("`{key}`"), "any", "none", &format!("Ignored: {reason}.")]);
+            text += &markdown::row([
+                &format!("`{key}`"),
+                "any",
+                "none",
+                &format!("Ignored: {reason}."),
+            ]);
         }
     }
     let mut n_done = 1;
@@ -65,7 +73,8 @@ impl<'a> Page<'a> {
             let name = field.ident.as_ref().context("name a field")?.to_string().replace('_', "-");
             let key = serde_option(&field.attrs, "rename").unwrap_or(name);
             let at = || format!("{}: key `{prefix}{key}`", owner.source.path.display());
-            let kind = self.type_name(&field.ty, format!("{prefix}{key}"), owner).with_context(at)?;
+            let kind =
+                self.type_name(&field.ty, format!("{prefix}{key}"), owner).with_context(at)?;
             let (meaning, default) = describe(field, &kind).with_context(at)?;
             rows.push(markdown::row([&format!("`{key}`"), &kind, &default, &meaning]));
         }
@@ -106,13 +115,17 @@ impl<'a> Page<'a> {
         format!("[section](#{})", anchor(&path))
     }
 
-    /// Among structs of one name, `route::Rule` means that in `route.rs`, and `Rule` that in the owner's file.
+    /// Among structs of one name, `route::Rule` means that in `route.rs`, and `Rule` that in the
+    /// owner's file.
     fn resolve(&self, ty: &Type, owner: &Struct) -> Result<&'a Struct<'a>> {
         let mut names = type_path(ty)?.segments.iter().rev().map(|segment| &segment.ident);
         let name = names.next().context("name a type")?;
-        let file = names.next().map_or(owner.source.path.clone(), |module| format!("{module}.rs").into());
+        let file =
+            names.next().map_or(owner.source.path.clone(), |module| format!("{module}.rs").into());
         let candidates = self.structs.iter().filter(|it| it.item.ident == *name);
-        candidates.max_by_key(|it| it.source.path.ends_with(&file)).with_context(|| format!("unknown type `{name}`"))
+        candidates
+            .max_by_key(|it| it.source.path.ends_with(&file))
+            .with_context(|| format!("unknown type `{name}`"))
     }
 }
 
@@ -123,9 +136,11 @@ fn type_path(ty: &Type) -> Result<&syn::Path> {
 
 /// The meaning and the default of a key.
 fn describe(field: &Field, kind: &str) -> Result<(String, String)> {
-    let lines = field.attrs.iter().filter_map(|attribute| match &attribute.meta.require_name_value().ok()?.value {
-        Expr::Lit(ExprLit { lit: Lit::Str(line), .. }) => Some(line.value()),
-        _ => None,
+    let lines = field.attrs.iter().filter_map(|attribute| {
+        match &attribute.meta.require_name_value().ok()?.value {
+            Expr::Lit(ExprLit { lit: Lit::Str(line), .. }) => Some(line.value()),
+            _ => None,
+        }
     });
     let comment: String = lines.collect();
     let is_exempt = kind.contains("[section]") || comment.starts_with(" Ignored");
@@ -140,10 +155,16 @@ fn describe(field: &Field, kind: &str) -> Result<(String, String)> {
 
 /// The value of `#[serde(name = "value")]`; empty for an option without a value.
 fn serde_option(attributes: &[Attribute], name: &str) -> Option<String> {
-    let lists = attributes.iter().filter(|it| it.path().is_ident("serde")).filter_map(|it| it.meta.require_list().ok());
+    let lists = attributes
+        .iter()
+        .filter(|it| it.path().is_ident("serde"))
+        .filter_map(|it| it.meta.require_list().ok());
     lists.map(|list| list.tokens.to_string()).find_map(|options| {
-        let mut options = options.split(',').map(|option| option.split_once('=').unwrap_or((option, "")));
-        options.find(|(key, _)| key.trim() == name).map(|(_, value)| tokens::string(value).unwrap_or_default())
+        let mut options =
+            options.split(',').map(|option| option.split_once('=').unwrap_or((option, "")));
+        options
+            .find(|(key, _)| key.trim() == name)
+            .map(|(_, value)| tokens::string(value).unwrap_or_default())
     })
 }
 
@@ -151,7 +172,8 @@ fn serde_option(attributes: &[Attribute], name: &str) -> Option<String> {
 fn ignored_toml_keys(source: &Source) -> Result<Vec<(String, String)>> {
     let file = tokens::File::parse(source)?;
     let pairs = file.groups.iter().filter(|group| group.callees == ["Keys"]).filter_map(|group| {
-        let strings: Vec<_> = file.arguments(group).iter().filter_map(|text| tokens::string(text)).collect();
+        let strings: Vec<_> =
+            file.arguments(group).iter().filter_map(|text| tokens::string(text)).collect();
         let [key, reason] = strings.as_slice() else { return None };
         Some((key.clone(), reason.clone()))
     });
@@ -163,13 +185,20 @@ mod tests {
     use super::*;
 
     fn page(comment: &str) -> Result<String> {
-        let text = format!("#[serde(rename_all = \"kebab-case\")] struct A {{ {comment}\n pool_size: Option<u32> }}");
+        let text = format!(
+            "#[serde(rename_all = \"kebab-case\")] struct A {{ {comment}\n \
+             pool_size: Option<u32> }}"
+        );
         render(&[Source { path: "a.rs".into(), text }], "a.rs", "A", "Top level")
     }
 
     #[test]
     fn a_key_needs_a_meaning_and_a_default() {
-        assert!(page("/// Writers. Default: `4`.").unwrap().ends_with("| `pool-size` | integer | `4` | Writers. |\n"));
+        assert!(
+            page("/// Writers. Default: `4`.")
+                .unwrap()
+                .ends_with("| `pool-size` | integer | `4` | Writers. |\n")
+        );
         for comment in ["", "/// Writers.", "/// Default: `4`."] {
             assert_eq!(page(comment).unwrap_err().to_string(), "a.rs: key `pool-size`");
         }

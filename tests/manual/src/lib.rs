@@ -1,8 +1,8 @@
 //! Generates the reference pages of the manual, and checks its links and tutorials.
 //!
-//! The generators read source text and `--help` output, so the only product crate that this one uses is `dm-model`, for
-//! the table of privileges (ADR 41). `tests/manual.rs` compares their output with the committed pages, and
-//! `make reference` updates those.
+//! The generators read source text and `--help` output, so the only product crate that this one
+//! uses is `dm-model`, for the table of privileges (ADR 41). `tests/manual.rs` compares their
+//! output with the committed pages, and `make reference` updates those.
 
 pub mod book;
 pub mod codes;

@@ -1,5 +1,5 @@
-//! The rules of the menu: the folder of each page, and the limits that keep the how-to section short and readable.
-//! docs/development/contributing.md describes them for authors.
+//! The rules of the menu: the folder of each page, and the limits that keep the how-to section
+//! short and readable. docs/development/contributing.md describes them for authors.
 
 use std::{path::Path, sync::LazyLock};
 
@@ -12,15 +12,17 @@ const MAX_WORDS: usize = 25_000;
 /// Including the title.
 const MAX_WORDS_BEFORE_EXAMPLE: usize = 60;
 
-/// The only page before the reference that may use [`JARGON`]. Nobody needs it to move one database.
+/// The only page before the reference that may use [`JARGON`]. Nobody needs it to move one
+/// database.
 const ADVANCED: &str = "special/shard-merge.md";
 
 static JARGON: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?i)\b(sub-?task|detach|main\s+stream|fenc(e|ing))").expect("invariant: it is constant")
+    Regex::new(r"(?i)\b(sub-?task|detach|main\s+stream|fenc(e|ing))")
+        .expect("invariant: it is constant")
 });
 
-/// Every page of `summary` whose folder is not the first word of its section, as a sentence. The pages before the first
-/// section are in `docs/` itself.
+/// Every page of `summary` whose folder is not the first word of its section, as a sentence. The
+/// pages before the first section are in `docs/` itself.
 pub fn misplaced(summary: &str) -> Vec<String> {
     let mut folder = String::new();
     let mut found = Vec::new();
@@ -28,7 +30,8 @@ pub fn misplaced(summary: &str) -> Vec<String> {
     for line in summary.lines().skip(1) {
         if let Some(title) = line.strip_prefix("# ") {
             folder = title.split(' ').next().unwrap_or_default().to_lowercase();
-        } else if let Some((_, page)) = line.strip_suffix(')').and_then(|link| link.rsplit_once("]("))
+        } else if let Some((_, page)) =
+            line.strip_suffix(')').and_then(|link| link.rsplit_once("]("))
             && Path::new(page).parent() != Some(Path::new(&folder))
         {
             found.push(format!("{page} belongs in docs/{folder}"));
@@ -40,8 +43,10 @@ pub fn misplaced(summary: &str) -> Vec<String> {
 /// Every exceeded limit, as a sentence. The paths of `pages` are relative to `docs/`.
 /// The how-to groups are the parts of `summary` between Tutorials and Reference.
 pub fn violations(summary: &str, pages: &[Source]) -> Vec<String> {
-    let parts: Vec<&str> = summary.split("\n# ").take_while(|part| !part.starts_with("Reference")).collect();
-    let groups: Vec<&str> = parts.iter().copied().skip_while(|part| !part.starts_with("Tutorials")).skip(1).collect();
+    let parts: Vec<&str> =
+        summary.split("\n# ").take_while(|part| !part.starts_with("Reference")).collect();
+    let groups: Vec<&str> =
+        parts.iter().copied().skip_while(|part| !part.starts_with("Tutorials")).skip(1).collect();
     let mut found = Vec::new();
     let mut n_pages = 0;
     let mut n_words = 0;
@@ -77,15 +82,18 @@ mod tests {
 
     #[test]
     fn a_page_is_in_the_folder_of_its_section() {
-        let summary = "# Summary\n[A](a)\n[B](run/b)\n# Run a cluster\n- [C](run/c)\n  - [D](move/d)";
+        let summary =
+            "# Summary\n[A](a)\n[B](run/b)\n# Run a cluster\n- [C](run/c)\n  - [D](move/d)";
         assert_eq!(misplaced(summary), ["run/b belongs in docs/", "move/d belongs in docs/run"]);
     }
 
     #[test]
     fn each_limit_is_reported() {
         let check = |n_groups: usize, n_pages: usize, text: &str| {
-            let summary = format!("\n# Tutorials{}\n[A](a)\n# Reference", "\n# Group".repeat(n_groups));
-            let pages: Vec<_> = (0..n_pages).map(|_| Source { path: "a".into(), text: text.to_owned() }).collect();
+            let summary =
+                format!("\n# Tutorials{}\n[A](a)\n# Reference", "\n# Group".repeat(n_groups));
+            let pages: Vec<_> =
+                (0..n_pages).map(|_| Source { path: "a".into(), text: text.to_owned() }).collect();
             violations(&summary, &pages).concat()
         };
         assert_eq!(check(5, 22, "```"), "");

@@ -1,5 +1,5 @@
-//! Generates the statements and the table of `move/grants.md` from the table of privileges in `dm-model`. The
-//! prose between them is written by hand.
+//! Generates the statements and the table of `move/grants.md` from the table of privileges in
+//! `dm-model`. The prose between them is written by hand.
 
 use anyhow::{Context, Result};
 use dm_model::{
@@ -39,17 +39,20 @@ rows! {
     InspectInnoDb, "both", "see long statements, and truncated or swapped tables";
     ReadBinlogPosition, "source", "read the binlog position";
     ReadBinlog, "source", "read the binlog";
-    LockTables, "source", "take [a brief lock](../reference/copy.md#locks-at-the-start-of-a-copy) for a read view";
+    LockTables, "source",
+        "take [a brief lock](../reference/copy.md#locks-at-the-start-of-a-copy) for a read view";
     LockServer, "source", "pause the writes of a busy source instead, which causes no deadlocks";
     ReleaseTables, "source", "let DDL run during a round of the copy";
-    ListPreparedXa, "source", "wait for prepared [XA transactions](../reference/sources.md#xa-transactions)";
+    ListPreparedXa, "source",
+        "wait for prepared [XA transactions](../reference/sources.md#xa-transactions)";
     ReadReplicaStatus, "both", "read the status of a replica";
     WriteTables, "target", "create tables and write rows";
     ApplyDdl, "target", "replicate DDL";
     CreateForeignKeys, "target", "create foreign keys";
     StoreCheckpoints, "target", "store checkpoints";
     AlterMetaTables, "target", "upgrade and remove DM's tables";
-    TryTables, "target", "[try new tables](../reference/translation.md#before-the-start) before the start";
+    TryTables, "target",
+        "[try new tables](../reference/translation.md#before-the-start) before the start";
     DisableGeneratedKeys, "target", "turn `sql_generate_invisible_primary_key` off, if it is on";
     FollowDdlJobs, "target", "follow DDL jobs";
     ListDdlBlockers, "target", "name the transaction that blocks a DDL job";
@@ -75,7 +78,9 @@ rows! {
     RevokeExecute, "target", "give up EXECUTE on the functions that it creates";
     CreateTriggers, "both", "create and drop triggers";
     CreateEvents, "both", "create and disable events";
-    CreateLoggedPrograms, "both", "create triggers and functions with a binlog, unless `log_bin_trust_function_creators` is on";
+    CreateLoggedPrograms, "both",
+        "create triggers and functions with a binlog, unless `log_bin_trust_function_creators` \
+         is on";
     KeepDefiners, "both", "keep the DEFINER of an object";
     KeepOrphanDefiners, "both", "keep a DEFINER that does not exist";
     ActOnSystemUsers, "both", "keep a DEFINER, or block an account, that has SYSTEM_USER";
@@ -105,12 +110,16 @@ fn source() -> String {
     sql(&[
         CREATE_USER.to_owned(),
         statements(MYSQL, &[Duty::to_copy(MYSQL).as_slice(), Duty::REPLICATE].concat(), &shops()),
-        statements(MARIADB, &[Duty::ReleaseTables], &shops()) + "   -- only where the source is MariaDB",
+        statements(MARIADB, &[Duty::ReleaseTables], &shops())
+            + "   -- only where the source is MariaDB",
     ])
 }
 
 fn target() -> String {
-    sql(&[CREATE_USER.to_owned(), statements(MYSQL, &[Duty::APPLY, &[Duty::TryTables]].concat(), &shops())])
+    sql(&[
+        CREATE_USER.to_owned(),
+        statements(MYSQL, &[Duty::APPLY, &[Duty::TryTables]].concat(), &shops()),
+    ])
 }
 
 fn tidb() -> String {
@@ -118,17 +127,20 @@ fn tidb() -> String {
 }
 
 fn managed_source() -> String {
-    let duties = [Duty::to_copy(AMAZON_RDS).as_slice(), Duty::REPLICATE, Duty::READ_OBJECTS].concat();
+    let duties =
+        [Duty::to_copy(AMAZON_RDS).as_slice(), Duty::REPLICATE, Duty::READ_OBJECTS].concat();
     sql(&[
         CREATE_USER.to_owned(),
         statements(AMAZON_RDS, &duties, &Databases::all()),
-        statements(MARIADB, &[Duty::ReadReplicaStatus], &shops()) + "   -- only where the source is MariaDB",
+        statements(MARIADB, &[Duty::ReadReplicaStatus], &shops())
+            + "   -- only where the source is MariaDB",
     ])
 }
 
 /// The databases of the examples.
 fn shops() -> Databases {
-    Databases { patterns: ["shop_%".to_owned()].into(), ..Databases::default() }.with_meta_schema("dm_meta")
+    Databases { patterns: ["shop_%".to_owned()].into(), ..Databases::default() }
+        .with_meta_schema("dm_meta")
 }
 
 fn statements(platform: Platform, duties: &[Duty], databases: &Databases) -> String {
@@ -140,13 +152,17 @@ fn sql(lines: &[String]) -> String {
 }
 
 fn table() -> String {
-    let mut table = markdown::row(["To", "In", "MySQL 8.4 and 9", "Other servers"]) + "|---|---|---|---|\n";
+    let mut table =
+        markdown::row(["To", "In", "MySQL 8.4 and 9", "Other servers"]) + "|---|---|---|---|\n";
     for (duty, server, purpose) in ROWS {
         let usual = cell(*duty, MYSQL);
         // TiDB is never a source.
         let others = OTHERS.iter().filter(|(_, platform)| *platform != TIDB || *server != "source");
-        let differences = others.map(|(name, platform)| (name, cell(*duty, *platform))).filter(|(_, it)| *it != usual);
-        let differences = Vec::from_iter(differences.map(|(name, privileges)| format!("{name}: {privileges}")));
+        let differences = others
+            .map(|(name, platform)| (name, cell(*duty, *platform)))
+            .filter(|(_, it)| *it != usual);
+        let differences =
+            Vec::from_iter(differences.map(|(name, privileges)| format!("{name}: {privileges}")));
         table += &markdown::row([purpose, server, &usual, &differences.join("; ")]);
     }
     table
@@ -163,7 +179,9 @@ fn cell(duty: Duty, platform: Platform) -> String {
             Scope::MetaSchema => format!("{privileges} on the meta schema"),
             Scope::Pattern(name) | Scope::Database(name) => format!("{privileges} on `{name}.*`"),
             Scope::Table(schema, name) => format!("{privileges} on `{schema}.{name}`"),
-            Scope::Procedure(schema, name) => format!("{privileges} on the procedure `{schema}.{name}`"),
+            Scope::Procedure(schema, name) => {
+                format!("{privileges} on the procedure `{schema}.{name}`")
+            }
         }
     });
     clauses.reduce(|all, next| format!("{all} and {next}")).unwrap_or_else(|| "none".to_owned())

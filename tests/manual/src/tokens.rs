@@ -8,7 +8,8 @@ use proc_macro2::{TokenStream, TokenTree};
 
 /// The tokens between a pair of brackets of any kind.
 pub(crate) struct Group {
-    /// The identifiers in front of this group and of those around it: `["a", "b"]` for the innermost of `a(b(1))`.
+    /// The identifiers in front of this group and of those around it: `["a", "b"]` for the
+    /// innermost of `a(b(1))`.
     pub(crate) callees: Vec<String>,
     pub(crate) tokens: Vec<TokenTree>,
 }
@@ -35,7 +36,8 @@ impl File {
         for (idx, token) in tokens.iter().enumerate() {
             match (tokens[..idx].last(), token) {
                 (Some(TokenTree::Ident(keyword)), TokenTree::Ident(name)) if keyword == "const" => {
-                    let value = statement(&tokens[idx..]).split(|token| is_punct(token, '=')).nth(1);
+                    let value =
+                        statement(&tokens[idx..]).split(|token| is_punct(token, '=')).nth(1);
                     self.constants.insert(name.to_string(), self.expand(value.unwrap_or_default()));
                 }
                 (Some(TokenTree::Ident(callee)), TokenTree::Group(group)) => {

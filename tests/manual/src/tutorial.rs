@@ -7,22 +7,32 @@
 //! - `<!-- test: until TEXT -->`: repeatedly, until it prints `TEXT`;
 //! - `<!-- test: output -->`: repeatedly, until it prints exactly the next code block.
 //!
-//! `<!-- test: ctrl-c -->` interrupts the second terminal, and `<!-- test: run COMMAND -->` runs a hidden command.
+//! `<!-- test: ctrl-c -->` interrupts the second terminal, and `<!-- test: run COMMAND -->` runs a
+//! hidden command.
 
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, bail, ensure};
 use regex::Regex;
 
-/// Runs `page` in the empty directory `home`, with `programs` on the PATH, and returns the transcript.
-/// No process survives the call.
+/// Runs `page` in the empty directory `home`, with `programs` on the PATH, and returns the
+/// transcript. No process survives the call.
 ///
 /// # Errors
 /// A command fails or never prints the expected output, or namespaces are not permitted.
 pub fn run(page: &Path, programs: &Path, home: &Path) -> Result<String> {
     let script = include_str!("tutorial.sh").to_owned() + &script(&fs::read_to_string(page)?)?;
     let output = Command::new("unshare")
-        .args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-c", &script])
+        .args([
+            "--map-root-user",
+            "--net",
+            "--pid",
+            "--kill-child",
+            "--mount-proc",
+            "bash",
+            "-c",
+            &script,
+        ])
         .current_dir(page.with_file_name("../.."))
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
@@ -54,15 +64,21 @@ fn script(page: &str) -> Result<String> {
     let mut steps = Vec::new();
     for (idx, prose) in parts.iter().enumerate().step_by(2) {
         let mut runner = "once".to_owned();
-        for directive in prose.lines().filter_map(|line| line.strip_prefix("<!-- test: ")?.strip_suffix(" -->")) {
+        for directive in
+            prose.lines().filter_map(|line| line.strip_prefix("<!-- test: ")?.strip_suffix(" -->"))
+        {
             match directive.split_once(' ').unwrap_or((directive, "")) {
                 ("ctrl-c", "") => steps.push("interrupt".to_owned()),
                 ("run", command) => steps.push(format!("once {}", quote(command))),
                 (name @ ("terminal" | "fails"), "") => runner = name.to_owned(),
                 ("until", text) => runner = format!("poll contains {}", quote(text)),
                 ("output", "") => {
-                    let expected = parts.get(idx + 3).and_then(|block| block.strip_prefix("text\n"));
-                    runner = format!("poll equals {}", quote(expected.context("find the expected output")?));
+                    let expected =
+                        parts.get(idx + 3).and_then(|block| block.strip_prefix("text\n"));
+                    runner = format!(
+                        "poll equals {}",
+                        quote(expected.context("find the expected output")?)
+                    );
                 }
                 _ => bail!("unknown directive `{directive}`"),
             }

@@ -1,4 +1,5 @@
-//! The manual matches the code: its references are current, its links lead somewhere, and its tutorials work.
+//! The manual matches the code: its references are current, its links lead somewhere, and its
+//! tutorials work.
 
 use std::{
     env, fs,
@@ -26,13 +27,18 @@ fn programs() -> Result<PathBuf> {
     Ok(folder.context("dmctl is not built: run `make build`")?.to_owned())
 }
 
-/// Compares what follows `marker` in a page with `generated`, or replaces it if `UPDATE_EXPECT` is set.
+/// Compares what follows `marker` in a page with `generated`, or replaces it if `UPDATE_EXPECT` is
+/// set.
 fn expect_after(marker: &str, page: &str, generated: &str) -> Result<()> {
     let path = root().join("docs").join(page);
     let text = fs::read_to_string(&path)?;
-    let (introduction, committed) = text.split_once(marker).with_context(|| format!("find `{marker}` in {page}"))?;
+    let (introduction, committed) =
+        text.split_once(marker).with_context(|| format!("find `{marker}` in {page}"))?;
     if committed != generated {
-        ensure!(env::var_os("UPDATE_EXPECT").is_some(), "docs/{page} is stale: run `make reference`");
+        ensure!(
+            env::var_os("UPDATE_EXPECT").is_some(),
+            "docs/{page} is stale: run `make reference`"
+        );
         fs::write(path, [introduction, marker, generated].concat())?;
     }
     Ok(())
@@ -41,9 +47,15 @@ fn expect_after(marker: &str, page: &str, generated: &str) -> Result<()> {
 #[test]
 fn reference_of_keys_is_current() -> Result<()> {
     let sources = product()?;
-    let render = |file, root, title| keys::render(&sources, &format!("core/config/src/{file}.rs"), root, title);
+    let render = |file, root, title| {
+        keys::render(&sources, &format!("core/config/src/{file}.rs"), root, title)
+    };
     expect_after(MARKER, "reference/task-file.md", &render("task/raw", "Task", "Top level")?)?;
-    expect_after(MARKER, "reference/source-file.md", &render("source/raw", "Source", "Top level")?)?;
+    expect_after(
+        MARKER,
+        "reference/source-file.md",
+        &render("source/raw", "Source", "Top level")?,
+    )?;
     let settings = [
         render("program/master", "Config", "dm-master")?,
         render("program/worker", "Config", "dm-worker")?,
@@ -68,7 +80,11 @@ fn reference_of_privileges_is_current() -> Result<()> {
     let title = "# Grant privileges\n";
     let page = "move/grants.md";
     let text = fs::read_to_string(root().join("docs").join(page))?;
-    expect_after(title, page, &privileges::render(text.strip_prefix(title).context("find the title")?)?)
+    expect_after(
+        title,
+        page,
+        &privileges::render(text.strip_prefix(title).context("find the title")?)?,
+    )
 }
 
 #[test]
@@ -85,7 +101,8 @@ fn reference_of_decisions_is_current() -> Result<()> {
 
 #[test]
 fn book_has_no_broken_links() -> Result<()> {
-    let found = book::broken_links(&tree::files(&root(), &["md"])?, |path| root().join(path).exists());
+    let found =
+        book::broken_links(&tree::files(&root(), &["md"])?, |path| root().join(path).exists());
     ensure!(found.is_empty(), "\n{}", found.join("\n"));
     Ok(())
 }
@@ -93,9 +110,12 @@ fn book_has_no_broken_links() -> Result<()> {
 #[test]
 fn book_lists_every_page() -> Result<()> {
     let summary = fs::read_to_string(root().join("docs/SUMMARY.md"))?;
-    let pages = tree::files(&root().join("docs"), &["md"])?.into_iter().map(|page| page.path.display().to_string());
-    let missing: Vec<_> =
-        pages.filter(|page| page != "SUMMARY.md" && !summary.contains(&format!("({page})"))).collect();
+    let pages = tree::files(&root().join("docs"), &["md"])?
+        .into_iter()
+        .map(|page| page.path.display().to_string());
+    let missing: Vec<_> = pages
+        .filter(|page| page != "SUMMARY.md" && !summary.contains(&format!("({page})")))
+        .collect();
     ensure!(missing.is_empty(), "add {missing:?} to docs/SUMMARY.md");
     Ok(())
 }
@@ -129,7 +149,10 @@ fn tutorial_for_production_prints_what_the_guide_shows() -> Result<()> {
 
 fn follow(page: &str) -> Result<TempDir> {
     let home = tempfile::tempdir()?;
-    println!("{}", tutorial::run(&root().join("docs/tutorials").join(page), &programs()?, home.path())?);
+    println!(
+        "{}",
+        tutorial::run(&root().join("docs/tutorials").join(page), &programs()?, home.path())?
+    );
     Ok(home)
 }
 
@@ -151,10 +174,18 @@ fn tutorial_merges_shards() -> Result<()> {
 #[test]
 fn tutorial_survives_failovers_and_exports_only_documented_metrics() -> Result<()> {
     let scrape = fs::read_to_string(follow("high-availability.md")?.path().join("metrics.txt"))?;
-    ensure!(scrape.contains("dm_raft_term") && scrape.contains("dm_fence_epoch"), "incomplete scrape:\n{scrape}");
+    ensure!(
+        scrape.contains("dm_raft_term") && scrape.contains("dm_fence_epoch"),
+        "incomplete scrape:\n{scrape}"
+    );
     let reference = metrics::render(&product()?)?;
-    for (name, kind) in scrape.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
-        ensure!(reference.contains(&format!("| `{name}` | {kind} |")), "the reference lacks the {kind} {name}");
+    for (name, kind) in
+        scrape.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
+    {
+        ensure!(
+            reference.contains(&format!("| `{name}` | {kind} |")),
+            "the reference lacks the {kind} {name}"
+        );
     }
     Ok(())
 }

@@ -1,14 +1,15 @@
 //! An applier: its connection, its row as its owner knows it, and its current transaction.
 //!
-//! Follows `dm_store::fence::Applier` and the worker's applier task step by step: open and register, send and read the
-//! fence's reply, COMMIT, resolve what was not answered. The meaning of an answer, and the order in which a DDL is
-//! announced, executed, checked and completed, are decided by `dm-fence`.
+//! Follows `dm_store::fence::Applier` and the worker's applier task step by step: open and
+//! register, send and read the fence's reply, COMMIT, resolve what was not answered. The meaning of
+//! an answer, and the order in which a DDL is announced, executed, checked and completed, are
+//! decided by `dm-fence`.
 
 use std::sync::Arc;
 
 use dm_fence::{
-    Acknowledged, Attempt, CommitVerdict, ComparisonMark, DdlAnswer, DdlRun, DdlStep, FenceVerdict, Intent,
-    IntentState, ProgressRow, RegisteredSession, StreamId,
+    Acknowledged, Attempt, CommitVerdict, ComparisonMark, DdlAnswer, DdlRun, DdlStep, FenceVerdict,
+    Intent, IntentState, ProgressRow, RegisteredSession, StreamId,
 };
 use dm_model::Epoch;
 
@@ -64,7 +65,8 @@ impl Applier {
     }
 
     pub fn is_exposed(&self, target: &Target) -> bool {
-        matches!(self.ddl_step(), Some(DdlStep::Execute { .. })) || self.id().is_some_and(|id| target.holds_locks(id))
+        matches!(self.ddl_step(), Some(DdlStep::Execute { .. }))
+            || self.id().is_some_and(|id| target.holds_locks(id))
     }
 
     fn ddl_step(&self) -> Option<DdlStep<'_>> {
@@ -93,7 +95,9 @@ impl Applier {
     /// The DDL's packet, when it is sent next.
     fn packet(&self, epoch: Epoch, rules: Rules) -> Option<(Attempt, DdlPacket)> {
         let task = self.task.as_ref()?;
-        let (Task::Ddl { transaction, .. }, Some(DdlStep::Execute { .. })) = (task, task.ddl_step()) else {
+        let (Task::Ddl { transaction, .. }, Some(DdlStep::Execute { .. })) =
+            (task, task.ddl_step())
+        else {
             return None;
         };
         let attempt = self.attempt(epoch, task);
@@ -118,7 +122,9 @@ impl Applier {
         let in_flight = match (&self.stage, self.packet(epoch, rules)) {
             (Stage::Sent, _) => InFlight::Commit,
             (Stage::Ready, Some((_, packet))) => InFlight::Ddl(packet),
-            (Stage::Ready | Stage::Answered | Stage::Resolving { .. } | Stage::Executing(_), _) => InFlight::Nothing,
+            (Stage::Ready | Stage::Answered | Stage::Resolving { .. } | Stage::Executing(_), _) => {
+                InFlight::Nothing
+            }
         };
         self.abandon(target, in_flight);
     }
@@ -131,23 +137,37 @@ impl Applier {
             (Stage::Ready, Some(DdlStep::Look { sent })) if self.connection.is_some() => {
                 return !rules.is(Mutant::LooksTooSoon) && target.runs_ddl(sent.transaction);
             }
-            (Stage::Ready, Some(DdlStep::Execute { .. } | DdlStep::Look { .. })) => self.connection.is_none(),
-            (Stage::Ready, Some(DdlStep::Announce | DdlStep::Complete | DdlStep::Undecided) | None) => true,
+            (Stage::Ready, Some(DdlStep::Execute { .. } | DdlStep::Look { .. })) => {
+                self.connection.is_none()
+            }
+            (
+                Stage::Ready,
+                Some(DdlStep::Announce | DdlStep::Complete | DdlStep::Undecided) | None,
+            ) => true,
         };
         let own = self.id();
         // Opening kills the applier's earlier connections first.
         let stale: Vec<u64> = self.stale.iter().map(|session| session.connection).collect();
         needs
             && target.connections.iter().any(|(id, connection)| {
-                Some(*id) != own && !stale.contains(id) && connection.locks.contains(&self.row.applier)
+                Some(*id) != own
+                    && !stale.contains(id)
+                    && connection.locks.contains(&self.row.applier)
             })
     }
 }
 
 impl Ownership {
     /// The applier's next step.
-    pub fn step_applier(&mut self, scenario: &Scenario, target: &mut Target, at: u16) -> Result<Went, String> {
-        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
+    pub fn step_applier(
+        &mut self,
+        scenario: &Scenario,
+        target: &mut Target,
+        at: u16,
+    ) -> Result<Went, String> {
+        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
+            return Ok(Went::On);
+        };
         applier.report_connection(scenario.rules);
         let Some(task) = applier.task.clone() else { return Ok(Went::On) };
         match applier.stage.clone() {
@@ -156,9 +176,12 @@ impl Ownership {
                 let is_alive = applier.is_alive(target);
                 let mark = applier.mark;
                 Arc::make_mut(&mut self.acknowledged).commit(StreamId::MAIN, at, row_version);
-                // Where somebody has compared since COMMIT was sent, the applier looks again, on a new connection if it must.
-                let looks = self.acknowledged.is_doubtful(mark) && !scenario.rules.is(Mutant::TrustsLateAnswer);
-                let lost = scenario.rules.lost(&self.acknowledged, &target.store.progress_rows(), at);
+                // Where somebody has compared since COMMIT was sent, the applier looks again, on a
+                // new connection if it must.
+                let looks = self.acknowledged.is_doubtful(mark)
+                    && !scenario.rules.is(Mutant::TrustsLateAnswer);
+                let lost =
+                    scenario.rules.lost(&self.acknowledged, &target.store.progress_rows(), at);
                 if looks && !is_alive && lost.is_some() {
                     return Ok(Went::TakeOverAgain);
                 }
@@ -179,7 +202,9 @@ impl Ownership {
                 self.end_ddl(target, at, DdlAnswer::Executed);
                 Ok(Went::On)
             }
-            Stage::Ready | Stage::Resolving { .. } if applier.connection.is_none() => self.open(scenario, target, at),
+            Stage::Ready | Stage::Resolving { .. } if applier.connection.is_none() => {
+                self.open(scenario, target, at)
+            }
             Stage::Resolving { attempt, lost_probes } => {
                 if !applier.is_alive(target) {
                     applier.abandon(target, InFlight::Nothing);
@@ -194,7 +219,9 @@ impl Ownership {
                     Ok(Went::On)
                 }
                 (Some(DdlStep::Undecided), _) => Ok(Went::Ended(End::Undecided)),
-                (Some(DdlStep::Announce | DdlStep::Complete) | None, _) => self.send(scenario, target, at, &task),
+                (Some(DdlStep::Announce | DdlStep::Complete) | None, _) => {
+                    self.send(scenario, target, at, &task)
+                }
             },
         }
     }
@@ -208,7 +235,9 @@ impl Ownership {
         sent: bool,
     ) -> Result<Went, String> {
         let epoch = self.epoch;
-        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
+        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
+            return Ok(Went::On);
+        };
         let Some(task) = applier.task.clone() else { return Ok(Went::On) };
         match applier.stage.clone() {
             Stage::Sent if sent => self.unanswered(target, at, &task, InFlight::Commit),
@@ -239,11 +268,17 @@ impl Ownership {
 
     /// The target refuses the last statement of what was sent.
     pub fn refuse(&mut self, scenario: &Scenario, target: &mut Target, at: u16) {
-        if self.tasks.get(usize::from(at)).is_some_and(|applier| matches!(applier.stage, Stage::Executing(_))) {
+        if self
+            .tasks
+            .get(usize::from(at))
+            .is_some_and(|applier| matches!(applier.stage, Stage::Executing(_)))
+        {
             return self.end_ddl(target, at, DdlAnswer::NotExecuted);
         }
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return };
-        let Some(connection) = applier.id().and_then(|id| target.connections.get_mut(&id)).map(Arc::make_mut) else {
+        let Some(connection) =
+            applier.id().and_then(|id| target.connections.get_mut(&id)).map(Arc::make_mut)
+        else {
             return;
         };
         if scenario.rules.is(Mutant::NoRollback) {
@@ -255,7 +290,12 @@ impl Ownership {
     }
 
     /// An idle applier finds its connection dead.
-    pub fn reopen(&mut self, scenario: &Scenario, target: &mut Target, at: u16) -> Result<Went, String> {
+    pub fn reopen(
+        &mut self,
+        scenario: &Scenario,
+        target: &mut Target,
+        at: u16,
+    ) -> Result<Went, String> {
         if let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) {
             applier.abandon(target, InFlight::Nothing);
         }
@@ -265,7 +305,9 @@ impl Ownership {
     /// D0: connect, look at the target, kill earlier connections, register under the epoch check.
     fn open(&mut self, scenario: &Scenario, target: &mut Target, at: u16) -> Result<Went, String> {
         let rules = scenario.rules;
-        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
+        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
+            return Ok(Went::On);
+        };
         let id = target.connect(self.epoch, at + 1);
         Arc::make_mut(&mut self.acknowledged).begin_comparison();
         Arc::make_mut(&mut self.acknowledged).end_comparison();
@@ -281,11 +323,18 @@ impl Ownership {
             target.connections.remove(&id);
             return Ok(Went::On);
         }
-        let attempt = Attempt { applier: at, cluster_id: cluster(), epoch: self.epoch, row_version: 0, batch_crc: 0 };
+        let attempt = Attempt {
+            applier: at,
+            cluster_id: cluster(),
+            epoch: self.epoch,
+            row_version: 0,
+            batch_crc: 0,
+        };
         let row = target.store.rows.get(&at).cloned();
         if row.as_ref().is_none_or(|row| row.epoch != self.epoch) {
             target.connections.remove(&id);
-            return Ok(of_fence(&rules.classify_update(&attempt, 0, row.as_ref())).unwrap_or(Went::TakeOverAgain));
+            return Ok(of_fence(&rules.classify_update(&attempt, 0, row.as_ref()))
+                .unwrap_or(Went::TakeOverAgain));
         }
         let session = RegisteredSession {
             alias: None,
@@ -302,10 +351,18 @@ impl Ownership {
     }
 
     /// `BEGIN; fence; statements`, and what the fence's reply means (rule 2).
-    fn send(&mut self, scenario: &Scenario, target: &mut Target, at: u16, task: &Task) -> Result<Went, String> {
+    fn send(
+        &mut self,
+        scenario: &Scenario,
+        target: &mut Target,
+        at: u16,
+        task: &Task,
+    ) -> Result<Went, String> {
         let rules = scenario.rules;
         let epoch = self.epoch;
-        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
+        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
+            return Ok(Went::On);
+        };
         if !applier.is_alive(target) {
             applier.abandon(target, InFlight::Nothing);
             return Ok(Went::On);
@@ -335,7 +392,9 @@ impl Ownership {
         rules: Rules,
     ) -> Result<Went, String> {
         let epoch = self.epoch;
-        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
+        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
+            return Ok(Went::On);
+        };
         let mut writes = task.writes(rules, epoch, target);
         applier.announced = writes.iter().find_map(|write| match write {
             Write::Intent(intent) => Some(intent.clone()),
@@ -345,7 +404,9 @@ impl Ownership {
             writes.remove(0);
         }
         let tag = Some(Tag { applier: at, epoch, row_version: applier.row_version(task) });
-        if let Some(connection) = applier.id().and_then(|id| target.connections.get_mut(&id)).map(Arc::make_mut) {
+        if let Some(connection) =
+            applier.id().and_then(|id| target.connections.get_mut(&id)).map(Arc::make_mut)
+        {
             connection.locks.insert(at);
             connection.transaction = Transaction { tag, writes };
         }
@@ -354,7 +415,8 @@ impl Ownership {
         Ok(Went::On)
     }
 
-    /// Rule 3: read the row under its lock, judge, write; the verdict counts when that write is acknowledged.
+    /// Rule 3: read the row under its lock, judge, write; the verdict counts when that write is
+    /// acknowledged.
     fn probe(
         &mut self,
         scenario: &Scenario,
@@ -365,21 +427,29 @@ impl Ownership {
         answered: bool,
     ) -> Result<Went, String> {
         let rules = scenario.rules;
-        let verdict = rules.classify_unknown_commit(attempt, lost_probes, target.store.rows.get(&at));
+        let verdict =
+            rules.classify_unknown_commit(attempt, lost_probes, target.store.rows.get(&at));
         let committed = match &verdict {
             CommitVerdict::Committed { .. } => true,
             CommitVerdict::NotCommitted { .. } => false,
             CommitVerdict::Fenced { .. } => return Ok(Went::Ended(End::Superseded)),
             CommitVerdict::Broken(_) => return Ok(Went::TakeOverAgain),
         };
-        target.commit_writes(Transaction { tag: None, writes: vec![Write::Probe { applier: at, committed }] })?;
+        target.commit_writes(Transaction {
+            tag: None,
+            writes: vec![Write::Probe { applier: at, committed }],
+        })?;
         if !answered {
             return Ok(Went::On);
         }
-        if let CommitVerdict::Committed { row_version } | CommitVerdict::NotCommitted { row_version } = &verdict {
+        if let CommitVerdict::Committed { row_version }
+        | CommitVerdict::NotCommitted { row_version } = &verdict
+        {
             Arc::make_mut(&mut self.acknowledged).commit(StreamId::MAIN, at, row_version + 1);
         }
-        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
+        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
+            return Ok(Went::On);
+        };
         let owner_row_version = applier.row.row_version;
         applier.ahead = verdict.ahead(owner_row_version).map_or(0, |ahead| ahead as i64);
         if committed {
@@ -408,7 +478,9 @@ impl Ownership {
             Arc::make_mut(&mut self.acknowledged).commit(StreamId::MAIN, at, row_version);
         }
         let transactions = match task {
-            Task::Ddl { transaction, update, mut run } if matches!(run.step(), DdlStep::Execute { .. }) => {
+            Task::Ddl { transaction, update, mut run }
+                if matches!(run.step(), DdlStep::Execute { .. }) =>
+            {
                 // The packet's fence is committed and nobody answered: the owner does not count it.
                 applier.ahead += 1;
                 run.answer(DdlAnswer::Unanswered);
@@ -444,7 +516,9 @@ impl Ownership {
     fn send_ddl(&mut self, scenario: &Scenario, target: &mut Target, at: u16) -> Went {
         let rules = scenario.rules;
         let epoch = self.epoch;
-        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Went::On };
+        let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else {
+            return Went::On;
+        };
         let Some((attempt, packet)) = applier.packet(epoch, rules) else { return Went::On };
         let Some(id) = applier.id().filter(|id| target.is_alive(*id)) else {
             applier.lose_ddl(target, InFlight::Nothing, attempt);
@@ -467,7 +541,8 @@ impl Ownership {
         };
         let succeeds = answer == DdlAnswer::Executed;
         // A step whose intent was revoked fails at its end.
-        let answer = if target.end_ddl(id, succeeds) == succeeds { answer } else { DdlAnswer::Unanswered };
+        let answer =
+            if target.end_ddl(id, succeeds) == succeeds { answer } else { DdlAnswer::Unanswered };
         applier.stage = Stage::Ready;
         applier.ahead += 1;
         applier.answer(answer);
@@ -499,7 +574,8 @@ impl Ownership {
 impl Applier {
     /// Before each step of a DDL.
     fn report_connection(&mut self, rules: Rules) {
-        if let (Stage::Ready, Some(id), Some(Task::Ddl { run, .. })) = (&self.stage, self.id(), &mut self.task)
+        if let (Stage::Ready, Some(id), Some(Task::Ddl { run, .. })) =
+            (&self.stage, self.id(), &mut self.task)
             && !rules.is(Mutant::CompletesUnseen)
         {
             run.connected(id);
@@ -512,7 +588,8 @@ impl Applier {
         }
     }
 
-    /// The packet was sent, or was about to be, and nothing comes back. Its connection is not killed: the statement may run on it.
+    /// The packet was sent, or was about to be, and nothing comes back. Its connection is not
+    /// killed: the statement may run on it.
     fn lose_ddl(&mut self, target: &mut Target, in_flight: InFlight, attempt: Attempt) {
         if let Some(session) = self.connection.take() {
             target.abandon(session.connection, in_flight);
@@ -534,13 +611,14 @@ impl Applier {
     }
 }
 
-/// What a fence that failed does to the target ownership (as `ApplierOutcome::ends_ownership` has it); `None` when it held.
+/// What a fence that failed does to the target ownership (as `ApplierOutcome::ends_ownership` has
+/// it); `None` when it held.
 fn of_fence(verdict: &FenceVerdict) -> Option<Went> {
     match verdict {
         FenceVerdict::Held => None,
         FenceVerdict::Fenced { .. } => Some(Went::Ended(End::Superseded)),
-        FenceVerdict::RowVersionMismatch { .. } | FenceVerdict::RowMissing | FenceVerdict::Broken(_) => {
-            Some(Went::TakeOverAgain)
-        }
+        FenceVerdict::RowVersionMismatch { .. }
+        | FenceVerdict::RowMissing
+        | FenceVerdict::Broken(_) => Some(Went::TakeOverAgain),
     }
 }

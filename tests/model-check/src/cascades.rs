@@ -1,8 +1,9 @@
-//! The exhaustive model of changes that foreign keys make (exactly-once.md, "Foreign keys that change rows").
+//! The exhaustive model of changes that foreign keys make (exactly-once.md, "Foreign keys that
+//! change rows").
 //!
-//! Three tables with two rows each. The model tries every history of up to four changes, with every order of
-//! commits that the dependency graph allows. `source` plays InnoDB; `replica` uses production's walk and graph.
-//! In the end both must have the same rows.
+//! Three tables with two rows each. The model tries every history of up to four changes, with every
+//! order of commits that the dependency graph allows. `source` plays InnoDB; `replica` uses
+//! production's walk and graph. In the end both must have the same rows.
 
 mod replica;
 pub(crate) mod source;
@@ -39,7 +40,10 @@ pub fn explore(mutant: Option<Mutant>) -> Result<u64, String> {
             for rows in replica.in_every_order(first, &history) {
                 n_runs += 1;
                 if rows != last {
-                    return Err(format!("an order of commits gives {rows:?}, not {last:?}: {history:?} on {schema:?}"));
+                    return Err(format!(
+                        "an order of commits gives {rows:?}, not {last:?}: \
+                         {history:?} on {schema:?}"
+                    ));
                 }
             }
             if history.len() < MAX_CHANGES {

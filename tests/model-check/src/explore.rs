@@ -1,8 +1,9 @@
-//! Breadth-first exploration of a model: it visits every reachable state once and returns the shortest trace to an
-//! error.
+//! Breadth-first exploration of a model: it visits every reachable state once and returns the
+//! shortest trace to an error.
 //!
-//! Visited states are stored as fingerprints of 128 bits. Besides errors, it can check that an end is reachable from
-//! *every* state. The result is a violated property, a dead end, or that the limit of states was reached.
+//! Visited states are stored as fingerprints of 128 bits. Besides errors, it can check that an end
+//! is reachable from *every* state. The result is a violated property, a dead end, or that the
+//! limit of states was reached.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -63,12 +64,19 @@ pub struct Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { n_states, n_steps, n_ends, depth, seconds, .. } = self;
-        write!(f, "{n_states} states, {n_steps} steps, {n_ends} ends, depth {depth}, {seconds:.1} s: ")?;
+        write!(
+            f,
+            "{n_states} states, {n_steps} steps, {n_ends} ends, depth {depth}, {seconds:.1} s: "
+        )?;
         match &self.outcome {
             Outcome::Holds => f.write_str("holds"),
             Outcome::Bounded => f.write_str("holds so far, not all states were seen"),
-            Outcome::Broken { what, trace } => write!(f, "broken after {} steps: {what}", trace.len()),
-            Outcome::Stuck { trace } => write!(f, "no end can be reached after {} steps", trace.len()),
+            Outcome::Broken { what, trace } => {
+                write!(f, "broken after {} steps: {what}", trace.len())
+            }
+            Outcome::Stuck { trace } => {
+                write!(f, "no end can be reached after {} steps", trace.len())
+            }
         }
     }
 }
@@ -83,7 +91,8 @@ impl Report {
     }
 }
 
-/// Two hashes of 64 bits in one pass: of ten million states two share one with a probability below 10^-24.
+/// Two hashes of 64 bits in one pass: of ten million states two share one with a probability below
+/// 10^-24.
 struct Fingerprint(u64, u64);
 
 impl Fingerprint {
@@ -137,7 +146,8 @@ struct Node<A> {
     depth: u32,
 }
 
-/// Explores at most `max_states` states. `liveness`: also look for dead ends, once all states were seen.
+/// Explores at most `max_states` states. `liveness`: also look for dead ends, once all states were
+/// seen.
 pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report {
     let began = Instant::now();
     let mut nodes: Vec<Node<M::Action>> = vec![Node { parent: 0, action: None, depth: 0 }];
@@ -201,7 +211,15 @@ pub fn explore<M: Model>(model: &M, max_states: usize, liveness: bool) -> Report
     };
     let n_states = nodes.len();
     let n_ends = ends.len();
-    Report { outcome, n_states, n_steps, n_ends, depth, seconds: began.elapsed().as_secs_f64(), kinds }
+    Report {
+        outcome,
+        n_states,
+        n_steps,
+        n_ends,
+        depth,
+        seconds: began.elapsed().as_secs_f64(),
+        kinds,
+    }
 }
 
 fn trace<A: fmt::Debug + Copy>(nodes: &[Node<A>], mut at: u32, last: Option<A>) -> Vec<String> {

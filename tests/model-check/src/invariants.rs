@@ -1,8 +1,9 @@
-//! What must hold in every reachable state and in every step (S1 to S8 of the control plane's design).
+//! What must hold in every reachable state and in every step (S1 to S8 of the control plane's
+//! design).
 //!
-//! S4 is checked when a transaction commits (`target`). S1 and S2 always hold in the way that the leader is modelled
-//! here; they are checked with the production state machine in `dm-state`. Here it is checked that no step decreases an
-//! epoch.
+//! S4 is checked when a transaction commits (`target`). S1 and S2 always hold in the way that the
+//! leader is modelled here; they are checked with the production state machine in `dm-state`. Here
+//! it is checked that no step decreases an epoch.
 
 use dm_fence::{SequenceNumber, StreamId};
 
@@ -27,7 +28,10 @@ pub(crate) fn check_step(before: &State, after: &State, power: bool) -> Result<(
         match after.target.store.rows.get(applier) {
             None => return Err(format!("S3: the row of applier {applier} is gone")),
             Some(now) if now.epoch < row.epoch => {
-                return Err(format!("S3: applier {applier} goes from epoch {} back to {}", row.epoch, now.epoch));
+                return Err(format!(
+                    "S3: applier {applier} goes from epoch {} back to {}",
+                    row.epoch, now.epoch
+                ));
             }
             Some(now) if now.low_watermark < row.low_watermark => {
                 return Err(format!(
@@ -47,7 +51,9 @@ pub(crate) fn check(scenario: &Scenario, state: &State) -> Result<(), String> {
     if !state.regressed && state.leader.reported > store.max_low() {
         let reported = state.leader.reported;
         let low_watermark = store.max_low();
-        return Err(format!("S6: transaction {reported} is reported, the progress rows say {low_watermark}"));
+        return Err(format!(
+            "S6: transaction {reported} is reported, the progress rows say {low_watermark}"
+        ));
     }
     Ok(())
 }
@@ -56,15 +62,21 @@ pub(crate) fn check(scenario: &Scenario, state: &State) -> Result<(), String> {
 fn exactly_once(scenario: &Scenario, store: &Store) -> Result<(), String> {
     let rows = store.progress_rows();
     let resume = dm_fence::resume(&rows, StreamId::MAIN);
-    let is_marked = |transaction: SequenceNumber| resume.as_ref().is_some_and(|resume| resume.skips(transaction));
+    let is_marked = |transaction: SequenceNumber| {
+        resume.as_ref().is_some_and(|resume| resume.skips(transaction))
+    };
     for (transaction, of) in (1..).map(SequenceNumber).zip(scenario.transactions) {
         let n = store.effects.iter().filter(|effect| number(**effect) == transaction).count();
         match (of.kind, n, is_marked(transaction)) {
             (Kind::Filtered, 0, _) | (_, 0, false) | (Kind::Rows | Kind::Ddl, 1, true) => {}
             // Executed, and its done transaction still to come.
             (Kind::Ddl, 1, false) if store.intents.contains_key(&(transaction, 0)) => {}
-            (Kind::Ddl, 1, false) => return Err(format!("S8: DDL {transaction} ran without an intent")),
-            (Kind::Ddl, 0, true) => return Err(format!("S8: DDL {transaction} counts as done and never ran")),
+            (Kind::Ddl, 1, false) => {
+                return Err(format!("S8: DDL {transaction} ran without an intent"));
+            }
+            (Kind::Ddl, 0, true) => {
+                return Err(format!("S8: DDL {transaction} counts as done and never ran"));
+            }
             (Kind::Ddl, _, _) => return Err(format!("S8: DDL {transaction} ran {n} times")),
             (Kind::Rows, 0, true) => return Err(format!("S5: transaction {transaction} is lost")),
             (Kind::Rows, 1, false) => {
@@ -80,17 +92,27 @@ fn exactly_once(scenario: &Scenario, store: &Store) -> Result<(), String> {
             let first = number(*earlier);
             let second = number(*later);
             if first > second && conflict(scenario, first, second) {
-                return Err(format!("S5: transaction {first} took effect before transaction {second}"));
+                return Err(format!(
+                    "S5: transaction {first} took effect before transaction {second}"
+                ));
             }
         }
     }
     // A transaction must not be there without those in conflict before it.
     for effect in &store.effects {
         let transaction = number(*effect);
-        for before in (1..transaction.0).map(SequenceNumber).filter(|before| conflict(scenario, *before, transaction)) {
+        for before in (1..transaction.0)
+            .map(SequenceNumber)
+            .filter(|before| conflict(scenario, *before, transaction))
+        {
             let of = scenario.transaction(before);
-            if of.is_some_and(|of| of.kind != Kind::Filtered) && !store.effects.iter().any(|it| number(*it) == before) {
-                return Err(format!("S5: transaction {transaction} is applied without transaction {before} before it"));
+            if of.is_some_and(|of| of.kind != Kind::Filtered)
+                && !store.effects.iter().any(|it| number(*it) == before)
+            {
+                return Err(format!(
+                    "S5: transaction {transaction} is applied without transaction \
+                     {before} before it"
+                ));
             }
         }
     }
@@ -104,7 +126,9 @@ fn number(effect: Effect) -> SequenceNumber {
 }
 
 fn conflict(scenario: &Scenario, a: SequenceNumber, b: SequenceNumber) -> bool {
-    let (Some(a), Some(b)) = (scenario.transaction(a), scenario.transaction(b)) else { return false };
+    let (Some(a), Some(b)) = (scenario.transaction(a), scenario.transaction(b)) else {
+        return false;
+    };
     let by_key = a.keys.iter().any(|key| b.keys.contains(key));
     let by_table = (a.kind == Kind::Ddl || b.kind == Kind::Ddl) && a.table == b.table;
     by_key || by_table

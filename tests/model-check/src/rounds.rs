@@ -1,8 +1,9 @@
 //! The exhaustive model of a copy in rounds (exactly-once.md rules 11 to 14).
 //!
-//! A source changes three tables of two rows, while a stream and the copy take turns at the target. Each key is a
-//! chunk. The worker may crash in any state, any number of times. The model takes the fence and the order of appliers
-//! as proven, so the stream commits in binlog order. It checks the design, and runs no production code.
+//! A source changes three tables of two rows, while a stream and the copy take turns at the target.
+//! Each key is a chunk. The worker may crash in any state, any number of times. The model takes the
+//! fence and the order of appliers as proven, so the stream commits in binlog order. It checks the
+//! design, and runs no production code.
 
 mod copy;
 mod scenario;
@@ -92,7 +93,8 @@ pub struct State {
     restarts: Restarts,
 }
 
-/// Whether a cascade has restarted a table that is copied optimistically. The model allows one restart, the product two.
+/// Whether a cascade has restarted a table that is copied optimistically. The model allows one
+/// restart, the product two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Restarts {
     None,
@@ -128,14 +130,22 @@ impl Rounds {
     }
 
     fn source_at(&self, state: &State, position: usize) -> Rows {
-        position.checked_sub(1).map_or_else(|| self.scenario.first_rows(), |last| state.binlog[last].rows)
+        position
+            .checked_sub(1)
+            .map_or_else(|| self.scenario.first_rows(), |last| state.binlog[last].rows)
     }
 
     fn take(&self, state: &mut State, step: Step) -> Result<(), &'static str> {
         match step {
-            Step::Source(event, rows) => state.binlog.push(Transaction { event, rows, is_committed: false }),
+            Step::Source(event, rows) => {
+                state.binlog.push(Transaction { event, rows, is_committed: false })
+            }
             Step::OpenStream => {
-                state.worker = Worker::Streaming { position: state.low_watermark, plans: state.plans, view: None };
+                state.worker = Worker::Streaming {
+                    position: state.low_watermark,
+                    plans: state.plans,
+                    view: None,
+                };
             }
             Step::Apply => self.apply_next(state)?,
             Step::ApplyInMain => self.apply_in_main(state)?,
@@ -146,16 +156,19 @@ impl Rounds {
                 }
             }
             Step::BeginRound(view) => {
-                if let (Worker::Streaming { position, .. }, false) = (state.worker, self.is(Mutant::PositionNotStored))
+                if let (Worker::Streaming { position, .. }, false) =
+                    (state.worker, self.is(Mutant::PositionNotStored))
                 {
                     state.store(position);
                 }
                 state.worker = Worker::Copying { view };
             }
-            Step::DeleteStale(table) => match state.target[table].iter_mut().find(|row| row.is_some()) {
-                Some(row) if !self.is(Mutant::KeepsStaleRows) => *row = None,
-                _ => state.plans[table] = Plan::EMPTY,
-            },
+            Step::DeleteStale(table) => {
+                match state.target[table].iter_mut().find(|row| row.is_some()) {
+                    Some(row) if !self.is(Mutant::KeepsStaleRows) => *row = None,
+                    _ => state.plans[table] = Plan::EMPTY,
+                }
+            }
             Step::Send(chunk) => self.send(state, chunk)?,
             Step::Commit(chunk) => self.commit(state, chunk)?,
             Step::EndRound => {
@@ -165,7 +178,10 @@ impl Rounds {
             Step::Crash => {
                 (state.sent, state.worker) = (None, Worker::Idle);
                 if self.is_inside_one_view(state) {
-                    self.scenario.one_view.iter().for_each(|table| state.plans[*table] = Plan::Stale);
+                    self.scenario
+                        .one_view
+                        .iter()
+                        .for_each(|table| state.plans[*table] = Plan::Stale);
                 }
                 if state.restarts == Restarts::Counted && self.is(Mutant::CountNotStored) {
                     state.restarts = Restarts::Forgotten;
@@ -188,7 +204,11 @@ impl Model for Rounds {
     type Action = Action;
 
     fn kind(action: Action) -> &'static str {
-        if matches!(action.0, Step::Commit(Chunk { view: 1.., .. })) { "later round" } else { "other" }
+        if matches!(action.0, Step::Commit(Chunk { view: 1.., .. })) {
+            "later round"
+        } else {
+            "other"
+        }
     }
 
     fn start(&self) -> State {
@@ -214,7 +234,9 @@ impl Model for Rounds {
             steps.extend(events.into_iter().map(|(event, rows)| Step::Source(event, rows)));
         }
         steps.extend(state.sent.map(Step::Commit));
-        steps.extend((self.scenario.is_table_copy() && state.main < end).then_some(Step::ApplyInMain));
+        steps.extend(
+            (self.scenario.is_table_copy() && state.main < end).then_some(Step::ApplyInMain),
+        );
         match state.worker {
             Worker::Idle => steps.push(Step::OpenStream),
             Worker::Streaming { position, view, .. } => {
@@ -222,11 +244,14 @@ impl Model for Rounds {
                 let limit = view.filter(|_| !self.is(Mutant::PassesView)).unwrap_or(end);
                 steps.extend((position < limit).then_some(Step::Apply));
                 steps.extend(match view {
-                    Some(view) => {
-                        (position >= view || self.is(Mutant::StopsBeforeView)).then_some(Step::BeginRound(view))
-                    }
+                    Some(view) => (position >= view || self.is(Mutant::StopsBeforeView))
+                        .then_some(Step::BeginRound(view)),
                     None if state.plans.iter().all(|plan| plan.is_finished()) => None,
-                    None => Some(Step::OpenView(if self.is(Mutant::ViewLacksCommitted) { position } else { end })),
+                    None => Some(Step::OpenView(if self.is(Mutant::ViewLacksCommitted) {
+                        position
+                    } else {
+                        end
+                    })),
                 });
             }
             Worker::Copying { view } => self.copy_steps(state, view, &mut steps),
@@ -238,18 +263,24 @@ impl Model for Rounds {
         let mut next = state.clone();
         match self.take(&mut next, action.0) {
             Ok(()) => Ok(next),
-            // Two streams are at different positions, so a key that moves between their shards may stop one.
+            // Two streams are at different positions, so a key that moves between their shards may
+            // stop one.
             Err(DUPLICATE) if self.scenario.is_table_copy() => Ok(state.clone()),
             Err(what) => Err(what.to_owned()),
         }
     }
 
-    /// The target has exactly the covered rows. A mutant is judged only at the end, so it must do real damage.
+    /// The target has exactly the covered rows. A mutant is judged only at the end, so it must do
+    /// real damage.
     fn check(&self, state: &State) -> Result<(), String> {
         if self.mutant.is_some() && !self.is_end(state) {
             return Ok(());
         }
-        let progress = state.binlog.iter().rposition(|it| it.is_committed).map_or(state.low_watermark, |last| last + 1);
+        let progress = state
+            .binlog
+            .iter()
+            .rposition(|it| it.is_committed)
+            .map_or(state.low_watermark, |last| last + 1);
         let mut wanted = Rows::default();
         for (table, plan) in state.plans.into_iter().enumerate() {
             let position = if self.scenario.is_in_main(table) { state.main } else { progress };
@@ -264,7 +295,11 @@ impl Model for Rounds {
                 };
             }
         }
-        if wanted == state.target { Ok(()) } else { Err(format!("the target has {:?}, not {wanted:?}", state.target)) }
+        if wanted == state.target {
+            Ok(())
+        } else {
+            Err(format!("the target has {:?}, not {wanted:?}", state.target))
+        }
     }
 
     fn is_end(&self, state: &State) -> bool {

@@ -1,18 +1,19 @@
-//! The decisions of production code, and the mutants: variants of a rule that lose or duplicate data, to show that the
-//! model detects it.
+//! The decisions of production code, and the mutants: variants of a rule that lose or duplicate
+//! data, to show that the model detects it.
 //!
-//! Mutants only exist here; production code knows nothing of them. Each names the rule of exactly-once.md that it
-//! breaks.
+//! Mutants only exist here; production code knows nothing of them. Each names the rule of
+//! exactly-once.md that it breaks.
 
 use dm_fence::{
-    Acknowledged, Attempt, CommitVerdict, CommittedAbove, DdlAnswer, DdlRun, DdlStep, FenceVerdict, Intent,
-    IntentState, LostCommit, Observed, ProgressRow, Resume, StreamId,
+    Acknowledged, Attempt, CommitVerdict, CommittedAbove, DdlAnswer, DdlRun, DdlStep, FenceVerdict,
+    Intent, IntentState, LostCommit, Observed, ProgressRow, Resume, StreamId,
 };
 
 /// One broken rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mutant {
-    /// Rule 1: a new owner's rows start with an empty committed-above set, and list only what their applier commits from then on.
+    /// Rule 1: a new owner's rows start with an empty committed-above set, and list only what their
+    /// applier commits from then on.
     EmptyCommittedAbove,
     /// Rule 1: resume after the smallest watermark, without committed-above sets.
     ResumeFromLowest,
@@ -20,17 +21,21 @@ pub enum Mutant {
     CommitWithFence,
     /// The fence is not asked at all.
     NoFence,
-    /// Rule 3: a COMMIT without an answer counts as failed, and is repeated with whatever row_version the row has.
+    /// Rule 3: a COMMIT without an answer counts as failed, and is repeated with whatever
+    /// row_version the row has.
     UnknownIsFailure,
     /// Rule 3: a COMMIT without an answer counts as done.
     UnknownIsSuccess,
-    /// Rule 4: an applier goes on with what it remembers after the target lost commits, with whatever row_version the row has.
+    /// Rule 4: an applier goes on with what it remembers after the target lost commits, with
+    /// whatever row_version the row has.
     RemembersAcrossRestart,
     /// Rule 4: an applier that reconnects looks at its own progress row only.
     LooksAtOwnRow,
-    /// Rule 4: an idle applier whose connection died does not look at the target before it has work again.
+    /// Rule 4: an idle applier whose connection died does not look at the target before it has work
+    /// again.
     SleepsOn,
-    /// Rule 4: an answer that comes after another applier has compared is believed without another look.
+    /// Rule 4: an answer that comes after another applier has compared is believed without another
+    /// look.
     TrustsLateAnswer,
     /// Rule 5: a refused statement is left out and the transaction goes on.
     NoRollback,
@@ -46,7 +51,8 @@ pub enum Mutant {
     LostDdlAgain,
     /// Rule 7: a DDL that has run is begun again when the transaction that completes it fails.
     ForgetsDdl,
-    /// Rule 7: a DDL that has run is completed on another connection without a look, though the target may have lost it.
+    /// Rule 7: a DDL that has run is completed on another connection without a look, though the
+    /// target may have lost it.
     CompletesUnseen,
     /// Rule 7: the table is looked at while the statement may still run.
     LooksTooSoon,
@@ -60,7 +66,8 @@ pub enum Mutant {
     StepNotRevoked,
     /// Rule 8: transactions count as committed for their successors once they are sent.
     ReadyWhenSent,
-    /// Rule 8: a progress row lists what was sent through other appliers, and not only what they had acknowledged.
+    /// Rule 8: a progress row lists what was sent through other appliers, and not only what they
+    /// had acknowledged.
     ListsWhatIsSent,
     /// Rule 9: what is reported is the watermark in memory.
     ReportsMemory,
@@ -90,21 +97,29 @@ impl Rules {
                 committed_above: CommittedAbove::new(),
                 ..taken.clone()
             },
-            Some(_) | None => dm_fence::resume(rows, StreamId::MAIN).unwrap_or_else(|| taken.clone()),
+            Some(_) | None => {
+                dm_fence::resume(rows, StreamId::MAIN).unwrap_or_else(|| taken.clone())
+            }
         }
     }
 
     /// The row as its new owner remembers it.
     pub fn inherit(self, row: &ProgressRow) -> ProgressRow {
-        let committed_above = if self.is(Mutant::EmptyCommittedAbove) || self.is(Mutant::ResumeFromLowest) {
-            CommittedAbove::new()
-        } else {
-            row.committed_above.clone()
-        };
+        let committed_above =
+            if self.is(Mutant::EmptyCommittedAbove) || self.is(Mutant::ResumeFromLowest) {
+                CommittedAbove::new()
+            } else {
+                row.committed_above.clone()
+            };
         ProgressRow { committed_above, ..row.clone() }
     }
 
-    pub fn classify_update(self, attempt: &Attempt, affected: u64, row: Option<&ProgressRow>) -> FenceVerdict {
+    pub fn classify_update(
+        self,
+        attempt: &Attempt,
+        affected: u64,
+        row: Option<&ProgressRow>,
+    ) -> FenceVerdict {
         if self.is(Mutant::CommitWithFence) || self.is(Mutant::NoFence) {
             return FenceVerdict::Held;
         }
@@ -114,7 +129,8 @@ impl Rules {
     /// Does the UPDATE of a fence find its row?
     pub fn matches(self, attempt: &Attempt, row: Option<&ProgressRow>) -> bool {
         row.is_some_and(|row| {
-            row.epoch == attempt.epoch && (row.row_version == attempt.row_version || self.is(Mutant::NoRowVersionGuard))
+            row.epoch == attempt.epoch
+                && (row.row_version == attempt.row_version || self.is(Mutant::NoRowVersionGuard))
                 || self.is(Mutant::NoFence)
         })
     }
@@ -137,9 +153,16 @@ impl Rules {
     }
 
     /// Which commits that were acknowledged the target lost, as an applier that reconnects sees it.
-    pub fn lost(self, acknowledged: &Acknowledged, rows: &[ProgressRow], own: u16) -> Option<LostCommit> {
+    pub fn lost(
+        self,
+        acknowledged: &Acknowledged,
+        rows: &[ProgressRow],
+        own: u16,
+    ) -> Option<LostCommit> {
         let lost = acknowledged.lost(rows)?;
-        if self.is(Mutant::RemembersAcrossRestart) || self.is(Mutant::LooksAtOwnRow) && lost.applier != own {
+        if self.is(Mutant::RemembersAcrossRestart)
+            || self.is(Mutant::LooksAtOwnRow) && lost.applier != own
+        {
             return None;
         }
         Some(lost)
@@ -148,8 +171,12 @@ impl Rules {
     /// Where a new owner goes on with a DDL whose intent it found.
     pub fn adopt(self, found: Option<Intent>) -> DdlRun {
         let found = found.map(|intent| match intent.state {
-            IntentState::Sent if self.is(Mutant::SentIsOpen) => Intent { state: IntentState::Open, ..intent },
-            IntentState::Open | IntentState::Sent | IntentState::Done | IntentState::Skipped => intent,
+            IntentState::Sent if self.is(Mutant::SentIsOpen) => {
+                Intent { state: IntentState::Open, ..intent }
+            }
+            IntentState::Open | IntentState::Sent | IntentState::Done | IntentState::Skipped => {
+                intent
+            }
         });
         DdlRun::new(found)
     }
@@ -162,7 +189,9 @@ impl Rules {
             _ => None,
         };
         match (state, run.step()) {
-            (Some(state), DdlStep::Look { sent }) => *run = DdlRun::new(Some(Intent { state, ..sent.clone() })),
+            (Some(state), DdlStep::Look { sent }) => {
+                *run = DdlRun::new(Some(Intent { state, ..sent.clone() }))
+            }
             _ => run.answer(DdlAnswer::Over(now)),
         }
     }

@@ -1,4 +1,5 @@
-//! Small worlds: which transactions a source has, how many appliers, and how often each fault may happen.
+//! Small worlds: which transactions a source has, how many appliers, and how often each fault may
+//! happen.
 
 use crate::rules::{Mutant, Rules};
 
@@ -52,7 +53,8 @@ pub struct Faults {
     pub crashes: u8,
     /// A process stops for good while its connections live.
     pub freezes: u8,
-    /// Connections that break: before COMMIT, with COMMIT or its answer under way, at a takeover's step, at a DDL.
+    /// Connections that break: before COMMIT, with COMMIT or its answer under way, at a takeover's
+    /// step, at a DDL.
     pub losses: u8,
     /// Statements that the target refuses inside a batch.
     pub refusals: u8,
@@ -84,8 +86,16 @@ pub struct Scenario {
     pub rules: Rules,
 }
 
-const NO_FAULTS: Faults =
-    Faults { grants: 0, crashes: 0, freezes: 0, losses: 0, refusals: 0, powers: 0, pauses: 0, lock_timeouts: 0 };
+const NO_FAULTS: Faults = Faults {
+    grants: 0,
+    crashes: 0,
+    freezes: 0,
+    losses: 0,
+    refusals: 0,
+    powers: 0,
+    pauses: 0,
+    lock_timeouts: 0,
+};
 
 pub const BASE: Scenario = Scenario {
     name: "base",
@@ -100,7 +110,8 @@ pub const BASE: Scenario = Scenario {
     rules: Rules { mutant: None, has_steps: false },
 };
 
-/// Two appliers race on transactions of which the first and the third are in conflict; the owner changes.
+/// Two appliers race on transactions of which the first and the third are in conflict; the owner
+/// changes.
 pub const OWNERS: Scenario = Scenario {
     name: "owners",
     transactions: &[rows(&[1]), rows(&[2]), rows(&[1])],
@@ -235,8 +246,12 @@ pub const DDL_POWER: Scenario = Scenario {
 const STEPS: Rules = Rules { mutant: None, has_steps: true };
 
 /// A step that writes rows. Its first try may go on while the next one begins.
-pub const ROW_STEP: Scenario =
-    Scenario { name: "row step", faults: Faults { grants: 1, losses: 1, ..NO_FAULTS }, rules: STEPS, ..LOST_DDL };
+pub const ROW_STEP: Scenario = Scenario {
+    name: "row step",
+    faults: Faults { grants: 1, losses: 1, ..NO_FAULTS },
+    rules: STEPS,
+    ..LOST_DDL
+};
 
 /// The same with a target that forgets.
 pub const ROW_STEP_POWER: Scenario = Scenario {

@@ -1,8 +1,9 @@
 //! The exhaustive model of tables that move between streams (internals/shard-merge.md, "Streams").
 //!
-//! `Owner::of` and the `Coordinator` decide. The engine is reduced to reading, and to committing in any order that
-//! conflicts allow. The fence is taken as proven: what a stream has sent is committed before its rows are closed or
-//! claimed, or never. Binlogs are purged as early as allowed. Each change must take effect once and in order.
+//! `Owner::of` and the `Coordinator` decide. The engine is reduced to reading, and to committing in
+//! any order that conflicts allow. The fence is taken as proven: what a stream has sent is
+//! committed before its rows are closed or claimed, or never. Binlogs are purged as early as
+//! allowed. Each change must take effect once and in order.
 
 mod rules;
 mod scenario;
@@ -56,7 +57,8 @@ struct Run {
     pending: [Option<Work>; MAX_NUMBER + 1],
 }
 
-/// The tables whose changes a transaction applies, that it suspends, and whose suspension it waits for.
+/// The tables whose changes a transaction applies, that it suspends, and whose suspension it waits
+/// for.
 #[derive(Debug, Clone, Copy, Hash, Default, PartialEq, Eq)]
 struct Work {
     applies: Set,
@@ -73,7 +75,8 @@ pub enum Action {
         number: usize,
     },
     IdleProgress(usize),
-    /// The coordinator hears what the stream has committed. If the stream ends first, this answer is lost.
+    /// The coordinator hears what the stream has committed. If the stream ends first, this answer
+    /// is lost.
     Notify(usize),
     Close(usize),
     TakeOver,
@@ -105,7 +108,10 @@ impl Streams {
 
     /// The transactions that change a table.
     fn changes(&self, table: usize) -> Set {
-        set_of((1..=self.scenario.log.len()).filter(|number| self.entry(*number).tables() & (1 << table) != 0))
+        set_of(
+            (1..=self.scenario.log.len())
+                .filter(|number| self.entry(*number).tables() & (1 << table) != 0),
+        )
     }
 
     /// `None`: the action is not possible now.
@@ -117,12 +123,20 @@ impl Streams {
                 if low < state.purged {
                     return Some(Err(format!("transaction {} is purged", low + 1)));
                 }
-                state.runs[stream] =
-                    Some(Run { read: low, resumed: above, rows: state.known, pending: Default::default() });
+                state.runs[stream] = Some(Run {
+                    read: low,
+                    resumed: above,
+                    rows: state.known,
+                    pending: Default::default(),
+                });
                 state.may_suspend = false;
             }
             Action::Read(stream) => {
-                let limit = if stream == MAIN { self.scenario.log.len() as u8 } else { state.runs[MAIN]?.read };
+                let limit = if stream == MAIN {
+                    self.scenario.log.len() as u8
+                } else {
+                    state.runs[MAIN]?.read
+                };
                 self.read(state.runs[stream].as_mut().filter(|run| run.read < limit)?, stream);
             }
             Action::Commit { stream, number } => {
@@ -135,10 +149,13 @@ impl Streams {
                 return self.commit(state, stray, number);
             }
             Action::IdleProgress(stream) => {
-                let run = state.runs[stream].filter(|run| run.low_watermark() > state.progress[stream].low)?;
+                let run = state.runs[stream]
+                    .filter(|run| run.low_watermark() > state.progress[stream].low)?;
                 state.save(stream, &run, 0);
             }
-            Action::Notify(stream) => require(state.runs[stream].is_some() && state.notify(stream))?,
+            Action::Notify(stream) => {
+                require(state.runs[stream].is_some() && state.notify(stream))?
+            }
             Action::Close(stream) => {
                 state.count_fault()?;
                 let run = state.runs[stream].take()?;
@@ -149,7 +166,8 @@ impl Streams {
             }
             Action::TakeOver => {
                 state.count_fault()?;
-                state.stray_run = state.runs[1].filter(|_| self.is(Mutant::ClaimsMainOnly)).map(|run| (1, run));
+                state.stray_run =
+                    state.runs[1].filter(|_| self.is(Mutant::ClaimsMainOnly)).map(|run| (1, run));
                 state.stray_known = self.is(Mutant::UnfencedMove).then_some(state.known);
                 (state.runs, state.known) = (Default::default(), state.rows);
             }
@@ -170,8 +188,11 @@ impl Streams {
             }
             Action::Meet(stream) => self.meet(&mut state, stream)?,
             Action::RemoveReturned => {
-                let watermark =
-                    if self.is(Mutant::RemovesRowAtOnce) { MAX_NUMBER as u8 } else { state.progress[MAIN].low };
+                let watermark = if self.is(Mutant::RemovesRowAtOnce) {
+                    MAX_NUMBER as u8
+                } else {
+                    state.progress[MAIN].low
+                };
                 require(state.known.iter().flatten().any(|row| row.stream == Some(0)))?;
                 let (removed, _) = self.rules.ask(state.known, Question::Remove(watermark))?;
                 for table in (0..N_TABLES).filter(|table| removed[*table].is_some()) {
@@ -192,41 +213,54 @@ impl Streams {
         if was_committed {
             return;
         }
-        let asked = if self.is(Mutant::IgnoresTableProgress) { MAX_NUMBER as u8 + 1 } else { number };
-        let of = |owner| {
-            set_of(
-                members(entry.tables())
-                    .filter(|table| self.rules.owner(run.rows[*table], stream as u8, asked) == owner),
-            )
-        };
+        let asked =
+            if self.is(Mutant::IgnoresTableProgress) { MAX_NUMBER as u8 + 1 } else { number };
+        let of =
+            |owner| {
+                set_of(members(entry.tables()).filter(|table| {
+                    self.rules.owner(run.rows[*table], stream as u8, asked) == owner
+                }))
+            };
         let own = of(Owner::This);
         let others = of(Owner::Other);
-        let passes = if self.is(Mutant::PassesUnsavedSuspension) { 0 } else { others & run.unsaved() };
+        let passes =
+            if self.is(Mutant::PassesUnsavedSuspension) { 0 } else { others & run.unsaved() };
         let (applies, suspends) = match entry {
             Entry::ShardDdl(_) => (own, own),
-            Entry::MultiTableDdl(_) if others != 0 && !self.is(Mutant::SplitsMultiTableDdl) => (0, own),
+            Entry::MultiTableDdl(_) if others != 0 && !self.is(Mutant::SplitsMultiTableDdl) => {
+                (0, own)
+            }
             Entry::Rows(..) | Entry::MultiTableDdl(_) => (own, 0),
         };
         for table in members(suspends) {
             let waits = applies != 0;
-            let above = run.resumed | run.rows[table].map_or(0, |old| old.progress.above & !up_to(number));
+            let above =
+                run.resumed | run.rows[table].map_or(0, |old| old.progress.above & !up_to(number));
             let progress = Progress { low: number - u8::from(!waits), above };
             let partners = if waits { 0 } else { entry.tables() };
-            run.rows[table] = Some(Row { progress, start: number - 1, stream: None, partners, waits });
+            run.rows[table] =
+                Some(Row { progress, start: number - 1, stream: None, partners, waits });
         }
         run.pending[usize::from(number)] =
             Some(Work { applies, suspends, passes }).filter(|work| *work != Work::default());
     }
 
-    fn commit(&self, mut state: State, (stream, run): (usize, Run), number: usize) -> Option<Result<State, String>> {
+    fn commit(
+        &self,
+        mut state: State,
+        (stream, run): (usize, Run),
+        number: usize,
+    ) -> Option<Result<State, String>> {
         let work = run.pending[number]?;
         let entry = self.entry(number);
-        let conflicting = set_of((1..number).filter(|earlier| self.entry(*earlier).conflicts_with(entry)));
+        let conflicting =
+            set_of((1..number).filter(|earlier| self.entry(*earlier).conflicts_with(entry)));
         let is_in_way = |earlier: usize| {
             run.pending[earlier].is_some_and(|it| {
                 let is_ordered = conflicting & (1 << earlier) != 0
                     && !(work.suspends != 0 && self.is(Mutant::SuspendsBeforeEarlierRows));
-                (is_ordered && it.applies & (work.applies | work.suspends) != 0) || it.suspends & work.passes != 0
+                (is_ordered && it.applies & (work.applies | work.suspends) != 0)
+                    || it.suspends & work.passes != 0
             })
         };
         require(!(1..number).any(is_in_way))?;
@@ -250,16 +284,22 @@ impl Streams {
 
     fn suspend(&self, state: &mut State, table: usize) -> Option<()> {
         let stream = stream_of(state.known[table])?;
-        require(std::mem::take(&mut state.may_suspend) && state.runs[stream].is_none() && self.changes(table) != 0)?;
+        require(
+            std::mem::take(&mut state.may_suspend)
+                && state.runs[stream].is_none()
+                && self.changes(table) != 0,
+        )?;
         let mut known = state.known;
         let mut committed = state.progress[stream];
         if self.is(Mutant::ForgetsCommittedAbove) {
             committed.above = 0;
         }
         if self.is(Mutant::ForgetsOldRow) {
-            known[table] = known[table].map(|row| Row { progress: Progress::default(), start: 0, ..row });
+            known[table] =
+                known[table].map(|row| Row { progress: Progress::default(), start: 0, ..row });
         }
-        let (rows, _) = self.rules.ask(known, Question::Suspend { table, stream: stream as u8, committed })?;
+        let (rows, _) =
+            self.rules.ask(known, Question::Suspend { table, stream: stream as u8, committed })?;
         state.put(table, Some(Row { waits: true, ..rows[table]? }));
         Some(())
     }
@@ -273,7 +313,9 @@ impl Streams {
         if !self.is(Mutant::SlotNotReset) || state.progress[stream].low < low {
             state.progress[stream] = Progress { low, above: 0 };
         }
-        (0..N_TABLES).filter(|table| rows[*table].is_some()).for_each(|table| state.put(table, rows[table]));
+        (0..N_TABLES)
+            .filter(|table| rows[*table].is_some())
+            .for_each(|table| state.put(table, rows[table]));
         Some(())
     }
 
@@ -286,7 +328,8 @@ impl Streams {
             read: if self.is(Mutant::ReturnsAnywhere) { main.read } else { run.read },
             resumed: if self.is(Mutant::ReturnsBeforeResumed) { 0 } else { run.resumed },
         };
-        let question = Question::Meet { stream: stream as u8, main: halt(main), catch_up: halt(run) };
+        let question =
+            Question::Meet { stream: stream as u8, main: halt(main), catch_up: halt(run) };
         let (rows, _) = self.rules.ask(state.known, question)?;
         for table in (0..N_TABLES).filter(|table| rows[*table].is_some()) {
             state.put(table, rows[table]);
@@ -329,10 +372,14 @@ impl Model for Streams {
 
     fn kind(action: Action) -> &'static str {
         match action {
-            Action::Open(_) | Action::Read(_) | Action::Commit { .. } | Action::IdleProgress(_) | Action::Notify(_) => {
-                "stream"
+            Action::Open(_)
+            | Action::Read(_)
+            | Action::Commit { .. }
+            | Action::IdleProgress(_)
+            | Action::Notify(_) => "stream",
+            Action::Close(_) | Action::TakeOver | Action::StrayCommit(_) | Action::StrayCatchUp => {
+                "fault"
             }
-            Action::Close(_) | Action::TakeOver | Action::StrayCommit(_) | Action::StrayCatchUp => "fault",
             Action::Suspend { .. } | Action::EndWait { .. } | Action::CatchUp(_) => "move",
             Action::Meet(_) | Action::RemoveReturned => "return",
         }
@@ -349,12 +396,19 @@ impl Model for Streams {
                 continue;
             };
             actions.extend(
-                [Action::Read, Action::IdleProgress, Action::Notify, Action::Close, Action::Meet].map(|it| it(stream)),
+                [Action::Read, Action::IdleProgress, Action::Notify, Action::Close, Action::Meet]
+                    .map(|it| it(stream)),
             );
-            actions.extend(members(run.uncommitted()).map(|number| Action::Commit { stream, number }));
+            actions
+                .extend(members(run.uncommitted()).map(|number| Action::Commit { stream, number }));
         }
-        actions.extend((0..N_TABLES).flat_map(|table| [Action::Suspend { table }, Action::EndWait { table }]));
-        actions.extend(members(state.stray_run.map_or(0, |(_, run)| run.uncommitted())).map(Action::StrayCommit));
+        actions.extend(
+            (0..N_TABLES).flat_map(|table| [Action::Suspend { table }, Action::EndWait { table }]),
+        );
+        actions.extend(
+            members(state.stray_run.map_or(0, |(_, run)| run.uncommitted()))
+                .map(Action::StrayCommit),
+        );
         actions.extend([Action::TakeOver, Action::RemoveReturned, Action::StrayCatchUp]);
         actions.retain(|action| self.next(*state, *action).is_some());
     }
@@ -384,7 +438,8 @@ impl Model for Streams {
     }
 
     fn is_end(&self, state: &State) -> bool {
-        state.rows == Rows::default() && usize::from(state.progress[MAIN].low) == self.scenario.log.len()
+        state.rows == Rows::default()
+            && usize::from(state.progress[MAIN].low) == self.scenario.log.len()
     }
 }
 
@@ -429,7 +484,8 @@ impl Run {
         let read = self.read;
         let unsaved = self.unsaved();
         for table in (0..N_TABLES).filter(|table| unsaved & (1 << table) == 0) {
-            let Progress { low, above } = self.rows[table].map(|row| row.progress).unwrap_or_default();
+            let Progress { low, above } =
+                self.rows[table].map(|row| row.progress).unwrap_or_default();
             let progress = Progress { low: low.max(read), above: above & !up_to(read) };
             let stream = (stream_of(self.rows[table]) == Some(stream)).then_some(stream as u8);
             self.rows[table] = Some(Row { progress, start: 0, stream, partners: 0, waits: false });

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use dm_fence::{
-    Claim, KillMethod, ProgressRow, RegisteredSession, StreamId, Takeover, TakeoverAnswer, TakeoverStep, without_ddls,
+    Claim, KillMethod, ProgressRow, RegisteredSession, StreamId, Takeover, TakeoverAnswer,
+    TakeoverStep, without_ddls,
 };
 use dm_model::Epoch;
 
@@ -40,23 +41,25 @@ impl Taking {
         self.session.as_ref().map(|session| session.connection)
     }
 
-    /// True when the next step waits: for a lock of someone else, or for a session that may not be killed to end by itself.
+    /// True when the next step waits: for a lock of someone else, or for a session that may not be
+    /// killed to end by itself.
     pub fn waits(&self, scenario: &Scenario, target: &Target) -> bool {
         match self.takeover.step() {
             TakeoverStep::LockRows | TakeoverStep::Claim { .. } => {
                 target.is_locked(target.store.rows.keys().copied(), self.connection())
             }
             TakeoverStep::End(victim, KillMethod::Kill) => {
-                let is_there =
-                    victim.server.is_same_run(&target.run) && target.connections.contains_key(&victim.connection);
+                let is_there = victim.server.is_same_run(&target.run)
+                    && target.connections.contains_key(&victim.connection);
                 scenario.no_kill && is_there
             }
             _ => false,
         }
     }
 
-    /// Executes a step, and those after it between which nobody else can change what they find: the kills of one reading,
-    /// and what is read once the rows are claimed and earlier owners gone. `fine` scenarios take them one by one.
+    /// Executes a step, and those after it between which nobody else can change what they find: the
+    /// kills of one reading, and what is read once the rows are claimed and earlier owners gone.
+    /// `fine` scenarios take them one by one.
     pub fn step(&mut self, scenario: &Scenario, target: &mut Target) -> Result<(), String> {
         loop {
             let before = self.takeover.step();
@@ -80,11 +83,20 @@ impl Taking {
 
     /// True when a broken connection here leaves the target in a state of its own.
     pub fn may_lose(&self, scenario: &Scenario) -> bool {
-        scenario.fine || matches!(self.takeover.step(), TakeoverStep::Claim { .. } | TakeoverStep::ReadIntents)
+        scenario.fine
+            || matches!(
+                self.takeover.step(),
+                TakeoverStep::Claim { .. } | TakeoverStep::ReadIntents
+            )
     }
 
     /// The connection breaks at the step, which may have taken effect.
-    pub fn lose(&mut self, scenario: &Scenario, target: &mut Target, effect: bool) -> Result<(), String> {
+    pub fn lose(
+        &mut self,
+        scenario: &Scenario,
+        target: &mut Target,
+        effect: bool,
+    ) -> Result<(), String> {
         if effect {
             self.execute(scenario, target)?;
         }
@@ -103,7 +115,11 @@ impl Taking {
         self.session = None;
     }
 
-    fn execute(&mut self, scenario: &Scenario, target: &mut Target) -> Result<TakeoverAnswer, String> {
+    fn execute(
+        &mut self,
+        scenario: &Scenario,
+        target: &mut Target,
+    ) -> Result<TakeoverAnswer, String> {
         let rules = scenario.rules;
         let step = self.takeover.step();
         if step == TakeoverStep::Connect {
@@ -137,27 +153,35 @@ impl Taking {
                 if !scenario.no_kill {
                     target.kill(&victim);
                 }
-                let stays =
-                    victim.server.is_same_run(&target.run) && target.connections.contains_key(&victim.connection);
+                let stays = victim.server.is_same_run(&target.run)
+                    && target.connections.contains_key(&victim.connection);
                 if stays { TakeoverAnswer::StillThere } else { TakeoverAnswer::Gone }
             }
-            TakeoverStep::End(_, KillMethod::DeadAlready | KillMethod::WaitOut) => TakeoverAnswer::Gone,
+            TakeoverStep::End(_, KillMethod::DeadAlready | KillMethod::WaitOut) => {
+                TakeoverAnswer::Gone
+            }
             TakeoverStep::LockRows => {
                 self.locked = target.store.rows.keys().copied().collect();
                 if !rules.is(Mutant::ReadsWithoutLocks)
-                    && let Some(connection) = target.connections.get_mut(&me.connection).map(Arc::make_mut)
+                    && let Some(connection) =
+                        target.connections.get_mut(&me.connection).map(Arc::make_mut)
                 {
                     connection.locks.extend(self.locked.iter().copied());
                 }
                 TakeoverAnswer::Rows(target.store.progress_rows())
             }
-            TakeoverStep::Claim { n_rows, insert } => return self.claim(scenario, target, &me, n_rows, insert),
+            TakeoverStep::Claim { n_rows, insert } => {
+                return self.claim(scenario, target, &me, n_rows, insert);
+            }
             TakeoverStep::RollBack => {
                 self.unlock(target, &me);
                 TakeoverAnswer::RolledBack
             }
             TakeoverStep::Forget(victim) => {
-                target.commit_writes(Transaction { tag: None, writes: vec![Write::Forget(victim)] })?;
+                target.commit_writes(Transaction {
+                    tag: None,
+                    writes: vec![Write::Forget(victim)],
+                })?;
                 TakeoverAnswer::Deleted
             }
             TakeoverStep::ReadIntents => {
@@ -173,7 +197,9 @@ impl Taking {
                 )
             }
             // Every DDL here is a transaction's, and is adopted.
-            TakeoverStep::EndDdl(_) => return Err("a takeover ends a DDL that is to be adopted".to_owned()),
+            TakeoverStep::EndDdl(_) => {
+                return Err("a takeover ends a DDL that is to be adopted".to_owned());
+            }
             TakeoverStep::ReadRows => {
                 let mut rows = target.store.progress_rows();
                 if rules.is(Mutant::ClaimsOwnAppliers) {
@@ -181,7 +207,9 @@ impl Taking {
                 }
                 TakeoverAnswer::Rows(rows)
             }
-            TakeoverStep::Connect | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => TakeoverAnswer::Lost,
+            TakeoverStep::Connect | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => {
+                TakeoverAnswer::Lost
+            }
         })
     }
 
@@ -194,15 +222,24 @@ impl Taking {
         insert: Vec<u16>,
     ) -> Result<TakeoverAnswer, String> {
         let store = &target.store;
-        if store.rows.len() != n_rows || insert.iter().any(|applier| store.rows.contains_key(applier)) {
+        if store.rows.len() != n_rows
+            || insert.iter().any(|applier| store.rows.contains_key(applier))
+        {
             return Ok(TakeoverAnswer::Conflict);
         }
         let own = self.takeover.claim().n_appliers;
-        let claimed = |applier: &u16| !scenario.rules.is(Mutant::ClaimsOwnAppliers) || *applier < own;
+        let claimed =
+            |applier: &u16| !scenario.rules.is(Mutant::ClaimsOwnAppliers) || *applier < own;
         let appliers = self.locked.iter().copied().filter(claimed).collect();
         let mut writes = vec![Write::Claim { appliers, epoch: self.epoch }];
         writes.extend(insert.into_iter().map(|applier| {
-            Write::InsertRow(ProgressRow::first(StreamId::MAIN, applier, cluster(), self.epoch, slicing()))
+            Write::InsertRow(ProgressRow::first(
+                StreamId::MAIN,
+                applier,
+                cluster(),
+                self.epoch,
+                slicing(),
+            ))
         }));
         writes.push(Write::Register(me.clone()));
         self.unlock(target, me);

@@ -1,14 +1,18 @@
 //! The target: what is committed, and connections with their transactions and locks.
 //!
-//! A progress row is locked by the transaction that writes it or reads it for update. If a client is gone, its
-//! connection may still execute the last request later, or the server notices and rolls back.
+//! A progress row is locked by the transaction that writes it or reads it for update. If a client
+//! is gone, its connection may still execute the last request later, or the server notices and
+//! rolls back.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use dm_fence::{FenceUpdate, Intent, IntentState, Observed, ProgressRow, RegisteredSession, SequenceNumber, ServerRun};
+use dm_fence::{
+    FenceUpdate, Intent, IntentState, Observed, ProgressRow, RegisteredSession, SequenceNumber,
+    ServerRun,
+};
 use dm_model::{ClusterId, Epoch};
 
 /// What took effect in the data, in the order of its commits.
@@ -46,7 +50,8 @@ impl Store {
 /// A change that a transaction makes when it commits.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Write {
-    /// The fence's UPDATE, which found its row. `update` is `None` for one that only moves row_version.
+    /// The fence's UPDATE, which found its row. `update` is `None` for one that only moves
+    /// row_version.
     Fence {
         applier: u16,
         update: Option<FenceUpdate>,
@@ -154,8 +159,9 @@ impl Target {
         }
     }
 
-    /// A new connection. Its id says who opened it, so that equal histories of different order have equal ids; within a
-    /// slot and from slot 0 (takeover) to the appliers' slots they grow, and start lower after a restart.
+    /// A new connection. Its id says who opened it, so that equal histories of different order have
+    /// equal ids; within a slot and from slot 0 (takeover) to the appliers' slots they grow, and
+    /// start lower after a restart.
     pub fn connect(&mut self, epoch: Epoch, slot: u16) -> u64 {
         let n = self.n_opened.entry((epoch, slot)).or_default();
         *n += 1;
@@ -174,15 +180,19 @@ impl Target {
     }
 
     /// True when another connection has one of these rows locked.
-    pub fn is_locked(&self, appliers: impl IntoIterator<Item = u16>, by_other_than: Option<u64>) -> bool {
+    pub fn is_locked(
+        &self,
+        appliers: impl IntoIterator<Item = u16>,
+        by_other_than: Option<u64>,
+    ) -> bool {
         let appliers: Vec<u16> = appliers.into_iter().collect();
-        self.connections
-            .iter()
-            .filter(|(id, _)| Some(**id) != by_other_than)
-            .any(|(_, connection)| appliers.iter().any(|applier| connection.locks.contains(applier)))
+        self.connections.iter().filter(|(id, _)| Some(**id) != by_other_than).any(
+            |(_, connection)| appliers.iter().any(|applier| connection.locks.contains(applier)),
+        )
     }
 
-    /// Ends a connection of this run; what it had open is rolled back and what was under way to it is lost.
+    /// Ends a connection of this run; what it had open is rolled back and what was under way to it
+    /// is lost.
     pub fn kill(&mut self, session: &RegisteredSession) {
         if session.server.is_same_run(&self.run) {
             self.connections.remove(&session.connection);
@@ -193,17 +203,22 @@ impl Target {
     pub fn abandon(&mut self, id: u64, in_flight: InFlight) {
         let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) else { return };
         match in_flight {
-            // The server notices at once; nothing that others could see depends on when, but for locks.
+            // The server notices at once; nothing that others could see depends on when, but for
+            // locks.
             InFlight::Nothing if connection.locks.is_empty() && connection.ddl.is_none() => {
                 self.connections.remove(&id);
             }
-            InFlight::Nothing | InFlight::Commit | InFlight::Ddl(_) => connection.orphan = Some(in_flight),
+            InFlight::Nothing | InFlight::Commit | InFlight::Ddl(_) => {
+                connection.orphan = Some(in_flight)
+            }
         }
     }
 
     /// Commits what a connection has open. An error is a broken S4.
     pub fn commit(&mut self, id: u64) -> Result<(), String> {
-        let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) else { return Ok(()) };
+        let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) else {
+            return Ok(());
+        };
         connection.locks.clear();
         let transaction = std::mem::take(&mut connection.transaction);
         self.commit_writes(transaction)
@@ -219,7 +234,8 @@ impl Target {
             let row = store.rows.get(applier).map(|row| (row.epoch, row.row_version));
             if row != Some((*epoch, *row_version)) {
                 return Err(format!(
-                    "S4: a transaction of epoch {epoch}, row_version {row_version} commits over {row:?}"
+                    "S4: a transaction of epoch {epoch}, row_version {row_version} commits \
+                     over {row:?}"
                 ));
             }
         }
@@ -229,23 +245,30 @@ impl Target {
         if let Some(Tag { applier, epoch, row_version }) = &transaction.tag {
             let row = store.rows.get(applier).map(|row| (row.epoch, row.row_version));
             if row != Some((*epoch, row_version + 1)) {
-                return Err(format!("S4: a transaction of epoch {epoch}, row_version {row_version} leaves {row:?}"));
+                return Err(format!(
+                    "S4: a transaction of epoch {epoch}, row_version {row_version} leaves {row:?}"
+                ));
             }
         }
         self.replace(store);
         Ok(())
     }
 
-    /// A DDL's packet arrives: the fence is committed and the statement begins, or nothing of it happens. True when it began.
+    /// A DDL's packet arrives: the fence is committed and the statement begins, or nothing of it
+    /// happens. True when it began.
     pub fn begin_ddl(&mut self, id: u64, packet: DdlPacket) -> bool {
         let row = self.store.rows.get(&packet.applier);
-        let is_held = row.is_some_and(|row| row.epoch == packet.epoch && row.row_version == packet.row_version);
+        let is_held = row
+            .is_some_and(|row| row.epoch == packet.epoch && row.row_version == packet.row_version);
         if !is_held && !packet.is_unfenced {
             return false;
         }
         let mut store = (*self.store).clone();
         if is_held {
-            apply(&mut store, Write::Fence { applier: packet.applier, update: None, batch_crc: packet.batch_crc });
+            apply(
+                &mut store,
+                Write::Fence { applier: packet.applier, update: None, batch_crc: packet.batch_crc },
+            );
         }
         if let Some(intent) = store.intents.get_mut(&(packet.transaction, 0)) {
             intent.state = IntentState::Sent;
@@ -259,10 +282,14 @@ impl Target {
 
     /// The DDL that a connection executes is over, whole or not at all. True when it took effect.
     pub fn end_ddl(&mut self, id: u64, succeeds: bool) -> bool {
-        let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) else { return false };
+        let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) else {
+            return false;
+        };
         let Some(transaction) = connection.ddl.take() else { return false };
         let commit = std::mem::take(&mut connection.commit);
-        if !succeeds || commit == DdlCommit::WithIntent && !self.has_intent(transaction, IntentState::Sent) {
+        if !succeeds
+            || commit == DdlCommit::WithIntent && !self.has_intent(transaction, IntentState::Sent)
+        {
             return false;
         }
         let mut store = (*self.store).clone();
@@ -281,7 +308,9 @@ impl Target {
     /// Turns the intent of a step back to `open`, unless it is done.
     pub fn revoke(&mut self, transaction: SequenceNumber) {
         let mut store = (*self.store).clone();
-        if let Some(intent) = store.intents.get_mut(&(transaction, 0)).filter(|it| it.state == IntentState::Sent) {
+        if let Some(intent) =
+            store.intents.get_mut(&(transaction, 0)).filter(|it| it.state == IntentState::Sent)
+        {
             intent.state = IntentState::Open;
             self.replace(store);
         }
@@ -289,11 +318,17 @@ impl Target {
 
     /// Does a connection hold the user lock of this DDL? That of a step may be lost at any time.
     pub fn runs_ddl(&self, transaction: SequenceNumber) -> bool {
-        self.connections.values().any(|it| it.ddl == Some(transaction) && it.commit == DdlCommit::ByItself)
+        self.connections
+            .values()
+            .any(|it| it.ddl == Some(transaction) && it.commit == DdlCommit::ByItself)
     }
 
     pub fn executors(&self) -> Vec<u64> {
-        self.connections.iter().filter(|(_, connection)| connection.ddl.is_some()).map(|(id, _)| *id).collect()
+        self.connections
+            .iter()
+            .filter(|(_, connection)| connection.ddl.is_some())
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// The server goes on with what a gone client sent, or notices that it is gone.
@@ -318,7 +353,8 @@ impl Target {
         Ok(())
     }
 
-    /// The server comes back without its last `n_lost` commits. `seen`: its start is far enough from the last one to tell.
+    /// The server comes back without its last `n_lost` commits. `seen`: its start is far enough
+    /// from the last one to tell.
     pub fn lose_power(&mut self, n_lost: usize, seen: bool) {
         self.connections.clear();
         for _ in 0..n_lost {
@@ -361,7 +397,9 @@ fn apply(store: &mut Store, write: Write) {
                 }
             }
         }
-        Write::Rows(transactions) => store.effects.extend(transactions.into_iter().map(Effect::Rows)),
+        Write::Rows(transactions) => {
+            store.effects.extend(transactions.into_iter().map(Effect::Rows))
+        }
         Write::Claim { appliers, epoch } => {
             for row in store.rows.values_mut().filter(|row| appliers.contains(&row.applier)) {
                 (row.epoch, row.row_version, row.batch_crc) = (epoch, row.row_version + 1, None);

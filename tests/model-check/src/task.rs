@@ -1,6 +1,8 @@
 //! What an applier is given to do, and the transactions it becomes.
 
-use dm_fence::{Attempt, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, SequenceNumber, StreamId};
+use dm_fence::{
+    Attempt, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, SequenceNumber, StreamId,
+};
 use dm_model::{BinlogPosition, Epoch, TableName};
 
 use crate::{
@@ -56,7 +58,9 @@ impl Task {
                 100 + transactions.first().map_or(0, |transaction| transaction.0 as u32)
             }
             Self::Idle { .. } => 0,
-            Self::Ddl { transaction, run, .. } if run.step() == DdlStep::Complete => 300 + transaction.0 as u32,
+            Self::Ddl { transaction, run, .. } if run.step() == DdlStep::Complete => {
+                300 + transaction.0 as u32
+            }
             Self::Ddl { transaction, run, .. } if matches!(run.step(), DdlStep::Execute { .. }) => {
                 400 + transaction.0 as u32
             }

@@ -1,12 +1,14 @@
 //! A worker: idle, taking over, or replicating, with the decisions of its target ownership.
 //!
-//! The decisions are those of production's graph, batches, appliers and watermark. The whole source is read at once:
-//! all transactions are in the graph from the start, which allows every order that reading step by step would.
+//! The decisions are those of production's graph, batches, appliers and watermark. The whole source
+//! is read at once: all transactions are in the graph from the start, which allows every order that
+//! reading step by step would.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_fence::{
-    Acknowledged, CommittedAbove, Consistency, Intent, ProgressRow, Resume, SequenceNumber, Slicing, TakenOver,
+    Acknowledged, CommittedAbove, Consistency, Intent, ProgressRow, Resume, SequenceNumber,
+    Slicing, TakenOver,
 };
 use dm_model::{BinlogPosition, Epoch};
 use dm_replication::{
@@ -67,7 +69,9 @@ impl Worker {
     pub fn connections(&self) -> impl Iterator<Item = u64> {
         let ids: Vec<u64> = match &self.role {
             Role::Taking(taking) => taking.connection().into_iter().collect(),
-            Role::Running(running) => running.tasks.iter().filter_map(|applier| applier.id()).collect(),
+            Role::Running(running) => {
+                running.tasks.iter().filter_map(|applier| applier.id()).collect()
+            }
             Role::Idle | Role::Ended(..) => Vec::new(),
         };
         ids.into_iter()
@@ -77,7 +81,9 @@ impl Worker {
     pub fn is_exposed(&self, target: &Target) -> bool {
         match &self.role {
             Role::Taking(taking) => taking.holds_locks(target),
-            Role::Running(running) => running.tasks.iter().any(|applier| applier.is_exposed(target)),
+            Role::Running(running) => {
+                running.tasks.iter().any(|applier| applier.is_exposed(target))
+            }
             Role::Idle | Role::Ended(..) => false,
         }
     }
@@ -104,7 +110,11 @@ impl Ownership {
     pub fn new(scenario: &Scenario, n_appliers: u16, taken: TakenOver) -> Self {
         let rules = scenario.rules;
         let resume = rules.resume(&taken.rows, &taken.resume);
-        let reached = Reached { low_watermark: resume.low_watermark, location: resume.location.clone(), src_ts: None };
+        let reached = Reached {
+            low_watermark: resume.low_watermark,
+            location: resume.location.clone(),
+            src_ts: None,
+        };
         let mut appliers = Appliers::new(n_appliers, &taken.rows, reached, String::new());
         let mut tasks = Vec::new();
         for row in taken.rows.iter().filter(|row| row.applier < n_appliers) {
@@ -116,9 +126,13 @@ impl Ownership {
         let mut watermark = Watermark::new(resume.low_watermark, resume.location.clone(), None);
         let mut graph = Graph::default();
         read(scenario, &resume, &mut watermark, &mut graph);
-        let intents = taken.intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent));
+        let intents =
+            taken.intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent));
         let mut acknowledged = Acknowledged::default();
-        taken.rows.iter().for_each(|row| acknowledged.commit(row.stream, row.applier, row.row_version));
+        taken
+            .rows
+            .iter()
+            .for_each(|row| acknowledged.commit(row.stream, row.applier, row.row_version));
         Self {
             epoch: taken.epoch,
             acknowledged: Arc::new(acknowledged),
@@ -144,12 +158,16 @@ impl Ownership {
 
     /// Idle progress: no progress row says how far we are, and nothing else will.
     pub fn can_idle(&self) -> bool {
-        self.appliers.free().is_some() && self.graph.is_empty() && self.appliers.is_behind(&self.watermark)
+        self.appliers.free().is_some()
+            && self.graph.is_empty()
+            && self.appliers.is_behind(&self.watermark)
     }
 
     /// Everything is committed, and a progress row says so.
     pub fn is_settled(&self) -> bool {
-        self.graph.is_empty() && self.appliers.is_idle() && !self.appliers.is_behind(&self.watermark)
+        self.graph.is_empty()
+            && self.appliers.is_idle()
+            && !self.appliers.is_behind(&self.watermark)
     }
 
     /// Nothing is on its way: the subtask may be paused here.
@@ -159,7 +177,8 @@ impl Ownership {
 
     pub fn batch(&mut self, scenario: &Scenario, n: usize) -> Result<(), String> {
         let Some(applier) = self.appliers.free() else { return Ok(()) };
-        let transactions = Arc::make_mut(&mut self.graph).batch(Limit { n_rows: n, n_bytes: usize::MAX });
+        let transactions =
+            Arc::make_mut(&mut self.graph).batch(Limit { n_rows: n, n_bytes: usize::MAX });
         let batch = Arc::make_mut(&mut self.appliers).batch();
         let at = BinlogPosition::default();
         let batch = SentBatch {
@@ -172,8 +191,13 @@ impl Ownership {
         };
         let marks = transactions.iter().map(|transaction| (*transaction, None)).collect();
         let sent: Vec<SequenceNumber> = self.sent().collect();
-        let mut progress =
-            Arc::make_mut(&mut self.appliers).start(applier, ApplierWork::Batch(batch), marks, None, &self.watermark);
+        let mut progress = Arc::make_mut(&mut self.appliers).start(
+            applier,
+            ApplierWork::Batch(batch),
+            marks,
+            None,
+            &self.watermark,
+        );
         if scenario.rules.is(Mutant::ListsWhatIsSent) {
             sent.into_iter().for_each(|transaction| progress.committed_above.insert(transaction));
         }
@@ -181,7 +205,9 @@ impl Ownership {
             progress.committed_above = CommittedAbove::new();
         }
         if scenario.rules.is(Mutant::ReadyWhenSent) {
-            transactions.iter().for_each(|transaction| Arc::make_mut(&mut self.graph).commit(*transaction));
+            transactions
+                .iter()
+                .for_each(|transaction| Arc::make_mut(&mut self.graph).commit(*transaction));
         }
         self.give(applier, |row| Ok(Task::Batch { update: row.advance(progress)?, transactions }))
     }
@@ -211,8 +237,13 @@ impl Ownership {
         let Some(applier) = self.appliers.free() else { return Ok(()) };
         let Some(transaction) = Arc::make_mut(&mut self.graph).take_solo() else { return Ok(()) };
         let work = ApplierWork::Ddl { transaction, piece: 0 };
-        let progress =
-            Arc::make_mut(&mut self.appliers).start(applier, work, vec![(transaction, None)], None, &self.watermark);
+        let progress = Arc::make_mut(&mut self.appliers).start(
+            applier,
+            work,
+            vec![(transaction, None)],
+            None,
+            &self.watermark,
+        );
         let run = rules.adopt(self.intents.get(&(transaction, 0)).cloned());
         self.give(applier, |row| Ok(Task::Ddl { update: row.advance(progress)?, transaction, run }))
     }
@@ -225,8 +256,10 @@ impl Ownership {
         let Some(applier) = self.tasks.get_mut(usize::from(applier)).map(Arc::make_mut) else {
             return Err("no such applier".to_owned());
         };
-        applier.task =
-            Some(task(&applier.row).map_err(|error| format!("a progress row refuses its progress: {error}"))?);
+        applier.task = Some(
+            task(&applier.row)
+                .map_err(|error| format!("a progress row refuses its progress: {error}"))?,
+        );
         Ok(())
     }
 
@@ -263,7 +296,9 @@ fn read(scenario: &Scenario, resume: &Resume, watermark: &mut Watermark, graph: 
         watermark.register(TransactionOutcome::Pending, boundary, None);
         let (load, access) = match of.kind {
             Kind::Ddl => (TransactionLoad::Solo, Access::Exclusive),
-            Kind::Rows | Kind::Filtered => (TransactionLoad::Rows { n_rows: 1, n_bytes: 1 }, Access::Shared),
+            Kind::Rows | Kind::Filtered => {
+                (TransactionLoad::Rows { n_rows: 1, n_bytes: 1 }, Access::Shared)
+            }
         };
         graph.add(transaction, load, of.keys.to_vec(), vec![(Resource(of.table), access)]);
     }

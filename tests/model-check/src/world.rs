@@ -1,7 +1,9 @@
-//! The whole system: the leader, two workers and the target; which steps are possible next, and their effects.
+//! The whole system: the leader, two workers and the target; which steps are possible next, and
+//! their effects.
 //!
-//! There are no separate steps for slow processes, for processes that are frozen and continue later, or for sessions
-//! that expire too early, because no step has to happen within a certain time.
+//! There are no separate steps for slow processes, for processes that are frozen and continue
+//! later, or for sessions that expire too early, because no step has to happen within a certain
+//! time.
 
 use std::{fmt, sync::Arc};
 
@@ -65,24 +67,45 @@ impl fmt::Debug for Action {
             Self::Grant(w) => write!(f, "grant: the leader gives the subtask to worker {w}"),
             Self::Begin(w) => write!(f, "begin: worker {w} begins to take over"),
             Self::Take(w) => write!(f, "take: worker {w} takes the next step of its takeover"),
-            Self::TakeLost(w, true) => write!(f, "take-lost: worker {w} loses its connection after the step"),
-            Self::TakeLost(w, false) => write!(f, "take-lost: worker {w} loses its connection before the step"),
+            Self::TakeLost(w, true) => {
+                write!(f, "take-lost: worker {w} loses its connection after the step")
+            }
+            Self::TakeLost(w, false) => {
+                write!(f, "take-lost: worker {w} loses its connection before the step")
+            }
             Self::TakeTimeout(w) => write!(f, "take-timeout: worker {w} waits for a lock in vain"),
-            Self::Batch(w, n) => write!(f, "batch: worker {w} gives {n} transactions to an applier"),
+            Self::Batch(w, n) => {
+                write!(f, "batch: worker {w} gives {n} transactions to an applier")
+            }
             Self::Idle(w) => write!(f, "idle: worker {w} brings a progress row up to date"),
             Self::StartDdl(w) => write!(f, "ddl: worker {w} gives a DDL to an applier"),
-            Self::Applier(w, applier) => write!(f, "applier: applier {applier} of worker {w} takes its next step"),
-            Self::Lose(w, applier, true) => write!(f, "lose: applier {applier} of worker {w} gets no answer"),
-            Self::Lose(w, applier, false) => write!(f, "lose: applier {applier} of worker {w} cannot send"),
-            Self::Refuse(w, applier) => {
-                write!(f, "refuse: the target refuses a statement of applier {applier} of worker {w}")
+            Self::Applier(w, applier) => {
+                write!(f, "applier: applier {applier} of worker {w} takes its next step")
             }
-            Self::Ping(w, applier) => write!(f, "ping: idle applier {applier} of worker {w} finds its connection dead"),
-            Self::Yield(w) => write!(f, "yield: worker {w} hears that it is not the owner any more"),
+            Self::Lose(w, applier, true) => {
+                write!(f, "lose: applier {applier} of worker {w} gets no answer")
+            }
+            Self::Lose(w, applier, false) => {
+                write!(f, "lose: applier {applier} of worker {w} cannot send")
+            }
+            Self::Refuse(w, applier) => {
+                write!(
+                    f,
+                    "refuse: the target refuses a statement of applier {applier} of worker {w}"
+                )
+            }
+            Self::Ping(w, applier) => {
+                write!(f, "ping: idle applier {applier} of worker {w} finds its connection dead")
+            }
+            Self::Yield(w) => {
+                write!(f, "yield: worker {w} hears that it is not the owner any more")
+            }
             Self::Pause(w) => write!(f, "pause: worker {w} pauses"),
             Self::Crash(w) => write!(f, "crash: worker {w} dies"),
             Self::Freeze(w) => write!(f, "freeze: worker {w} stops for good, its connections stay"),
-            Self::Orphan(id, true) => write!(f, "orphan: the target executes what connection {id} had sent"),
+            Self::Orphan(id, true) => {
+                write!(f, "orphan: the target executes what connection {id} had sent")
+            }
             Self::Orphan(id, false) => write!(f, "orphan: the target ends connection {id}"),
             Self::Power(n) => write!(f, "power: the target restarts without its last {n} commits"),
         }
@@ -152,7 +175,10 @@ impl Model for Scenario {
                 Role::Running(running) => self.running_actions(state, w, running, actions),
             }
             // Where it may not be killed, nothing else ends a former owner that has nothing to do.
-            let is_former = matches!(&worker.role, Role::Running(running) if running.epoch < state.leader.epoch);
+            let is_former = matches!(
+                &worker.role,
+                Role::Running(running) if running.epoch < state.leader.epoch
+            );
             if self.no_kill && is_former && w != state.leader.owner {
                 actions.push(Action::Yield(w));
             }
@@ -171,7 +197,9 @@ impl Model for Scenario {
         }
         for (id, connection) in &state.target.connections {
             match connection.orphan {
-                Some(InFlight::Nothing) if connection.ddl.is_none() => actions.push(Action::Orphan(*id, false)),
+                Some(InFlight::Nothing) if connection.ddl.is_none() => {
+                    actions.push(Action::Orphan(*id, false))
+                }
                 Some(InFlight::Nothing | InFlight::Commit | InFlight::Ddl(_)) => {
                     actions.extend([Action::Orphan(*id, true), Action::Orphan(*id, false)]);
                 }
@@ -196,10 +224,13 @@ impl Model for Scenario {
 
     /// Everything is applied and the leader knows; or a person has to look.
     fn is_end(&self, state: &State) -> bool {
-        let is_undecided = |worker: &Arc<Worker>| matches!(worker.role, Role::Ended(_, End::Undecided));
-        let is_applied = dm_fence::resume(&state.target.store.progress_rows(), StreamId::MAIN).is_some_and(|resume| {
-            resume.low_watermark == self.last_transaction() && state.leader.reported == resume.low_watermark
-        });
+        let is_undecided =
+            |worker: &Arc<Worker>| matches!(worker.role, Role::Ended(_, End::Undecided));
+        let is_applied = dm_fence::resume(&state.target.store.progress_rows(), StreamId::MAIN)
+            .is_some_and(|resume| {
+                resume.low_watermark == self.last_transaction()
+                    && state.leader.reported == resume.low_watermark
+            });
         is_applied || state.workers.iter().any(is_undecided)
     }
 }
@@ -211,7 +242,11 @@ impl Scenario {
         }
         let owner = state.workers.get(state.leader.owner);
         let cannot_go_on = owner.is_some_and(|owner| {
-            owner.frozen || matches!(owner.role, Role::Ended(epoch, End::GaveUp) if epoch == state.leader.epoch)
+            owner.frozen
+                || matches!(
+                    owner.role,
+                    Role::Ended(epoch, End::GaveUp) if epoch == state.leader.epoch
+                )
         });
         if state.left.grants > 0 || cannot_go_on {
             actions.push(Action::Grant(w));
@@ -233,7 +268,10 @@ impl Scenario {
     fn taking_actions(&self, state: &State, w: usize, taking: &Taking, actions: &mut Vec<Action>) {
         if taking.waits(self, &state.target) {
             if state.left.lock_timeouts > 0
-                && matches!(taking.takeover.step(), TakeoverStep::LockRows | TakeoverStep::Claim { .. })
+                && matches!(
+                    taking.takeover.step(),
+                    TakeoverStep::LockRows | TakeoverStep::Claim { .. }
+                )
             {
                 actions.push(Action::TakeTimeout(w));
             }
@@ -248,7 +286,13 @@ impl Scenario {
         }
     }
 
-    fn running_actions(&self, state: &State, w: usize, running: &Ownership, actions: &mut Vec<Action>) {
+    fn running_actions(
+        &self,
+        state: &State,
+        w: usize,
+        running: &Ownership,
+        actions: &mut Vec<Action>,
+    ) {
         actions.extend((1..=2).filter(|n| running.can_batch(*n)).map(|n| Action::Batch(w, n)));
         if running.can_start_ddl() {
             actions.push(Action::StartDdl(w));
@@ -273,7 +317,9 @@ impl Scenario {
             let can_lose = match applier.stage {
                 Stage::Ready => is_executing && applier.connection.is_some(),
                 Stage::Sent | Stage::Answered | Stage::Executing(_) => true,
-                Stage::Resolving { .. } => applier.connection.is_some() && !applier.waits(&state.target, self.rules),
+                Stage::Resolving { .. } => {
+                    applier.connection.is_some() && !applier.waits(&state.target, self.rules)
+                }
             };
             if can_lose && state.left.losses > 0 {
                 actions.push(Action::Lose(w, at, true));
@@ -281,7 +327,8 @@ impl Scenario {
                     actions.push(Action::Lose(w, at, false));
                 }
             }
-            if matches!(applier.stage, Stage::Sent | Stage::Executing(_)) && state.left.refusals > 0 {
+            if matches!(applier.stage, Stage::Sent | Stage::Executing(_)) && state.left.refusals > 0
+            {
                 actions.push(Action::Refuse(w, at));
             }
         }
@@ -359,7 +406,9 @@ impl Scenario {
             }
             (Action::Freeze(_), _) => worker.frozen = true,
             (Action::Take(_), Role::Taking(taking)) => taking.step(self, target)?,
-            (Action::TakeLost(_, effect), Role::Taking(taking)) => taking.lose(self, target, effect)?,
+            (Action::TakeLost(_, effect), Role::Taking(taking)) => {
+                taking.lose(self, target, effect)?
+            }
             (Action::TakeTimeout(_), Role::Taking(taking)) => {
                 taking.takeover.answer(dm_fence::TakeoverAnswer::LockTimeout);
             }
@@ -399,7 +448,13 @@ impl Scenario {
         Ok(Role::Taking(taking))
     }
 
-    fn after_applier(&self, target: &mut Target, w: usize, role: &mut Role, went: Went) -> Result<(), String> {
+    fn after_applier(
+        &self,
+        target: &mut Target,
+        w: usize,
+        role: &mut Role,
+        went: Went,
+    ) -> Result<(), String> {
         let epoch = match role {
             Role::Running(running) => running.epoch,
             Role::Idle | Role::Taking(_) | Role::Ended(..) => return Ok(()),
@@ -419,7 +474,12 @@ impl Scenario {
     }
 
     /// A takeover that has finished becomes a target ownership; its connection is closed in order.
-    fn after_takeover(&self, target: &mut Target, w: usize, worker: &mut Worker) -> Result<(), String> {
+    fn after_takeover(
+        &self,
+        target: &mut Target,
+        w: usize,
+        worker: &mut Worker,
+    ) -> Result<(), String> {
         let Role::Taking(taking) = &mut worker.role else { return Ok(()) };
         match taking.takeover.step() {
             TakeoverStep::Finished(taken) => {
@@ -429,7 +489,10 @@ impl Scenario {
                 let n_appliers = self.n_appliers.get(w).copied().unwrap_or(1);
                 let running = Ownership::new(self, n_appliers, *taken);
                 target.connections.remove(&session.connection);
-                target.commit_writes(Transaction { tag: None, writes: vec![Write::Forget(session)] })?;
+                target.commit_writes(Transaction {
+                    tag: None,
+                    writes: vec![Write::Forget(session)],
+                })?;
                 worker.role = Role::Running(Box::new(running));
             }
             TakeoverStep::Stopped(stop) => {
@@ -463,7 +526,10 @@ impl Scenario {
         for applier in running.tasks.iter_mut().map(Arc::make_mut) {
             if let Some(session) = applier.connection.take() {
                 target.connections.remove(&session.connection);
-                target.commit_writes(Transaction { tag: None, writes: vec![Write::Forget(session)] })?;
+                target.commit_writes(Transaction {
+                    tag: None,
+                    writes: vec![Write::Forget(session)],
+                })?;
             }
         }
         Ok(())

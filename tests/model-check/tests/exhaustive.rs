@@ -1,4 +1,5 @@
-//! Every scenario, every interleaving: S1 to S8 hold in every state, and from every state a run can end.
+//! Every scenario, every interleaving: S1 to S8 hold in every state, and from every state a run can
+//! end.
 //!
 //! `DM_MODEL_STATES` raises the bound of states per scenario.
 

@@ -1,5 +1,5 @@
-//! Each rule of exactly-once.md for the fence is broken on purpose: the model must detect it in the corresponding
-//! scenario.
+//! Each rule of exactly-once.md for the fence is broken on purpose: the model must detect it in the
+//! corresponding scenario.
 
 use dm_model_check::{
     explore::{Outcome, explore},
@@ -63,7 +63,12 @@ fn every_mutant_is_caught() {
             Outcome::Stuck { trace } => ("stuck: no end can be reached".to_owned(), trace.len()),
             Outcome::Holds | Outcome::Bounded => (format!("MISSED: {report}"), 0),
         };
-        println!("{:<24} {:<16} {:>9} {n_steps:>6}  {what}", format!("{mutant:?}"), scenario.name, report.n_states);
+        println!(
+            "{:<24} {:<16} {:>9} {n_steps:>6}  {what}",
+            format!("{mutant:?}"),
+            scenario.name,
+            report.n_states
+        );
         if !by.iter().any(|property| what.starts_with(property)) {
             missed.push(format!("{mutant:?}: {report}\n{}", report.trace()));
         }

@@ -1,6 +1,11 @@
 //! Runs many seeds on several threads and reports failures.
 
-use std::{collections::BTreeMap, fmt, sync::atomic::{AtomicBool, AtomicU64, Ordering}, time::{Duration, Instant}};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 
@@ -104,7 +109,8 @@ fn report(outcome: &Outcome, what: &str, mutant: Option<Mutant>) -> String {
     let events = outcome.summary.last_events.join("\n");
     let with = mutant.map(|mutant| format!(" --mutant {mutant:?}")).unwrap_or_default();
     format!(
-        "the last faults:\n{landmarks}\nthe last events:\n{events}\nseed {}: {what}\nreplay: cargo run -p dm-sim -- --seed {}{with}",
+        "the last faults:\n{landmarks}\nthe last events:\n{events}\nseed {}: {what}\n\
+         replay: cargo run -p dm-sim -- --seed {}{with}",
         outcome.seed, outcome.seed
     )
 }

@@ -1,7 +1,7 @@
 //! The invariants, one per file, by their names in the design (S: always, L: eventually).
 //!
-//! A checker gets every event and every applied entry, and returns the first violation. It does not depend on how the
-//! system is simulated.
+//! A checker gets every event and every applied entry, and returns the first violation. It does not
+//! depend on how the system is simulated.
 
 mod l1_leader;
 mod l2_owned;

@@ -1,6 +1,8 @@
-//! A client of the masters: it writes and reads registers at the current leader. Some reads go to any master.
+//! A client of the masters: it writes and reads registers at the current leader. Some reads go to
+//! any master.
 //!
-//! A write whose result is unknown is repeated with the same number, as dmctl does, and given up after some tries.
+//! A write whose result is unknown is repeated with the same number, as dmctl does, and given up
+//! after some tries.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,8 +20,9 @@ const REGISTERS: u64 = 3;
 /// Longer than a master is patient.
 const WAIT_LIMIT: Duration = Duration::from_secs(3);
 const TRIES: u32 = 6;
-/// One read in so many goes to a random master. The master that has taken a client's last write is almost never stale,
-/// so only these reads test that followers and deposed leaders do not answer from their own state.
+/// One read in so many goes to a random master. The master that has taken a client's last write is
+/// almost never stale, so only these reads test that followers and deposed leaders do not answer
+/// from their own state.
 const RANDOM_READS: u64 = 4;
 
 struct Client {
@@ -36,7 +39,8 @@ pub async fn run(number: u64, n_masters: u64) {
     let mut client = Client { number, n_masters, master: 1, next_seq: 1, next_op: 1 };
     while !world::is_quiet() {
         sleep(Duration::from_micros(runtime::draw(|rng| rng.u64(10_000..=120_000)))).await;
-        let (key, is_write) = runtime::draw(|rng| (format!("r{}", rng.u64(..REGISTERS)), rng.u64(..100) < 60));
+        let (key, is_write) =
+            runtime::draw(|rng| (format!("r{}", rng.u64(..REGISTERS)), rng.u64(..100) < 60));
         if is_write {
             client.put(key).await;
         } else {
@@ -67,11 +71,19 @@ impl Client {
         for _ in 0..TRIES {
             let client = ClientSeq { client: ClientId(format!("c{}", self.number)), seq };
             let command = Command::PutMeta(PutMeta { key: key.clone(), value: value.clone() });
-            let act = |service: Arc<Service>| async move { service.propose(None, Some(client), command).await };
+            let act = |service: Arc<Service>| async move {
+                service.propose(None, Some(client), command).await
+            };
             let call = network::call(Addr::Client(self.number), Addr::Master(self.master), act);
             match timeout(WAIT_LIMIT, call).await {
                 Ok(Ok(Outcome::Done { index, reply: Reply::Done })) => {
-                    history::record(Event::Returned { client: self.number, op, what, index, seen: None });
+                    history::record(Event::Returned {
+                        client: self.number,
+                        op,
+                        what,
+                        index,
+                        seen: None,
+                    });
                     history::count("writes");
                     return;
                 }
@@ -91,7 +103,11 @@ impl Client {
             sleep(Duration::from_millis(runtime::draw(|rng| rng.u64(10..=100)))).await;
         }
         let client = self.number;
-        history::record(if is_unknown { Event::Unknown { client, op } } else { Event::Failed { client, op } });
+        history::record(if is_unknown {
+            Event::Unknown { client, op }
+        } else {
+            Event::Failed { client, op }
+        });
     }
 
     async fn read(&mut self, key: String) {
@@ -101,7 +117,9 @@ impl Client {
             let state = service.read().await?;
             Some((state.applied().0, state.meta(&key).map(|value| value.value.clone())))
         };
-        let random = runtime::draw(|rng| (rng.u64(..RANDOM_READS) == 0).then(|| rng.u64(1..=self.n_masters)));
+        let random = runtime::draw(|rng| {
+            (rng.u64(..RANDOM_READS) == 0).then(|| rng.u64(1..=self.n_masters))
+        });
         let master = random.unwrap_or(self.master);
         let call = network::call(Addr::Client(self.number), Addr::Master(master), act);
         match timeout(WAIT_LIMIT, call).await {

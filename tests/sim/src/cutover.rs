@@ -1,8 +1,10 @@
-//! Simulation of cutovers: an application is moved to the target and back while leaders crash, freeze and are cut off.
+//! Simulation of cutovers: an application is moved to the target and back while leaders crash,
+//! freeze and are cut off.
 //!
-//! `dm-state`, `dm-cutover-machine` and `dm-proxy-gate` make every decision. The driver of `master/src/cutover` is written
-//! again here, with the same order of statements and proposals. Raft is reduced to what the rest of this
-//! crate proves: one log, which accepts an entry only under the leadership that proposed it.
+//! `dm-state`, `dm-cutover-machine` and `dm-proxy-gate` make every decision. The driver of
+//! `master/src/cutover` is written again here, with the same order of statements and proposals.
+//! Raft is reduced to what the rest of this crate proves: one log, which accepts an entry only
+//! under the leadership that proposed it.
 
 mod clients;
 mod driver;
@@ -75,7 +77,8 @@ pub enum Mutant {
 /// How the application reaches the servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Path {
-    /// Two thirds of the seeds have one source, the others two or three. Some runs end with a discard under faults.
+    /// Two thirds of the seeds have one source, the others two or three. Some runs end with a
+    /// discard under faults.
     Direct,
     /// Also through two proxies. The run ends with a discard.
     Proxies,
@@ -102,7 +105,8 @@ pub struct Coverage {
     pub n_repeated_holds: usize,
     /// How often a proxy has moved its sessions.
     pub n_moves: usize,
-    /// Writes through a proxy that has restarted from its stored side, and has not heard a master since.
+    /// Writes through a proxy that has restarted from its stored side, and has not heard a master
+    /// since.
     pub n_resumed_writes: u64,
     /// Proxies that have restarted without masters and without a stored side.
     pub n_refusing_restarts: usize,
@@ -126,9 +130,18 @@ impl fmt::Display for Violation {
 ///
 /// # Errors
 /// The first broken invariant.
-pub fn run(seed: u64, path: Path, mutant: Option<Mutant>, coverage: &mut Coverage) -> Result<(), Violation> {
+pub fn run(
+    seed: u64,
+    path: Path,
+    mutant: Option<Mutant>,
+    coverage: &mut Coverage,
+) -> Result<(), Violation> {
     runtime::begin(seed);
-    let n_sources = if path == Path::Proxies { 1 } else { runtime::draw(|rng| [1, 1, 1, 1, 2, 3][rng.usize(..6)]) };
+    let n_sources = if path == Path::Proxies {
+        1
+    } else {
+        runtime::draw(|rng| [1, 1, 1, 1, 2, 3][rng.usize(..6)])
+    };
     world::begin(World::new(n_sources, mutant, std::mem::take(coverage)));
     log::bootstrap();
     runtime::spawn(clients::application());
@@ -147,5 +160,8 @@ pub fn run(seed: u64, path: Path, mutant: Option<Mutant>, coverage: &mut Coverag
     *coverage = world.coverage;
     let Some(invariant) = world.violation else { return Ok(()) };
     let events = world.events[world.events.len().saturating_sub(60)..].join("\n");
-    Err(Violation { invariant, text: format!("{events}\nseed {seed} with {n_sources} sources breaks {invariant:?}") })
+    Err(Violation {
+        invariant,
+        text: format!("{events}\nseed {seed} with {n_sources} sources breaks {invariant:?}"),
+    })
 }

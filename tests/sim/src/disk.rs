@@ -1,8 +1,9 @@
 //! The simulated disk of one master: what was written, and which part of it is durable.
 //!
-//! A write is durable when a sync that began after it has ended. After a crash, a random prefix of the other writes is
-//! kept: the system may already have written them in order. A batch is kept completely or not at all, as in the log of
-//! RocksDB. A failed sync does not lose durable data, but the state of the rest is unknown.
+//! A write is durable when a sync that began after it has ended. After a crash, a random prefix of
+//! the other writes is kept: the system may already have written them in order. A batch is kept
+//! completely or not at all, as in the log of RocksDB. A failed sync does not lose durable data,
+//! but the state of the rest is unknown.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

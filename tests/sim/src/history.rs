@@ -1,7 +1,7 @@
 //! The events of a run, which are checked against every invariant as they happen.
 //!
-//! The first violation ends the run. The last events are kept as text for the report. All of them are hashed into the
-//! trace, so that two runs of one seed can be compared.
+//! The first violation ends the run. The last events are kept as text for the report. All of them
+//! are hashed into the trace, so that two runs of one seed can be compared.
 
 use std::{
     cell::RefCell,
@@ -62,7 +62,8 @@ pub enum Event {
         node: u64,
         term: u64,
     },
-    /// A command is proposed; `id` is in the entry. `leadership`: the only one it may be committed in.
+    /// A command is proposed; `id` is in the entry. `leadership`: the only one it may be committed
+    /// in.
     Proposed {
         id: u64,
         node: u64,
@@ -129,8 +130,8 @@ pub enum Event {
         subtask: SubtaskId,
         epoch: u64,
     },
-    /// A transaction of the target changed an applier's progress row: (epoch, seq) before and after, what the row holds, and the transactions
-    /// whose changes came with it.
+    /// A transaction of the target changed an applier's progress row: (epoch, seq) before and
+    /// after, what the row holds, and the transactions whose changes came with it.
     Committed {
         subtask: SubtaskId,
         applier: u16,
@@ -253,7 +254,9 @@ pub fn begin() {
 
 /// Ends the history and says what came of it.
 pub fn end() -> Summary {
-    let Some(history) = HISTORY.with(|present| present.borrow_mut().take()) else { return Summary::default() };
+    let Some(history) = HISTORY.with(|present| present.borrow_mut().take()) else {
+        return Summary::default();
+    };
     let text = |events: &VecDeque<(Duration, Event)>| {
         events.iter().map(|(at, event)| format!("{:>9.3} {event:?}", at.as_secs_f64())).collect()
     };
@@ -283,11 +286,16 @@ pub fn record(event: Event) {
     let at = runtime::world_time();
     runtime::note(hash_of(&event));
     with(|history| {
-        let verdicts: Vec<_> =
-            history.checkers.iter_mut().map(|checker| (checker.name(), checker.event(at, &event))).collect();
+        let verdicts: Vec<_> = history
+            .checkers
+            .iter_mut()
+            .map(|checker| (checker.name(), checker.event(at, &event)))
+            .collect();
         history.judge(at, verdicts);
         let is_landmark = event.is_landmark();
-        for (ring, is_wanted) in [(&mut history.landmarks, is_landmark), (&mut history.kept, !is_landmark)] {
+        for (ring, is_wanted) in
+            [(&mut history.landmarks, is_landmark), (&mut history.kept, !is_landmark)]
+        {
             if is_wanted {
                 if ring.len() == KEPT {
                     ring.pop_front();
@@ -308,7 +316,8 @@ pub fn panicked(message: String) {
 pub fn finish() {
     let at = runtime::world_time();
     with(|history| {
-        let verdicts: Vec<_> = history.checkers.iter_mut().map(|checker| (checker.name(), checker.end(at))).collect();
+        let verdicts: Vec<_> =
+            history.checkers.iter_mut().map(|checker| (checker.name(), checker.end(at))).collect();
         history.judge(at, verdicts);
     });
 }
@@ -317,7 +326,8 @@ pub fn finish() {
 pub fn tick() {
     let at = runtime::world_time();
     with(|history| {
-        let verdicts: Vec<_> = history.checkers.iter_mut().map(|checker| (checker.name(), checker.tick(at))).collect();
+        let verdicts: Vec<_> =
+            history.checkers.iter_mut().map(|checker| (checker.name(), checker.tick(at))).collect();
         history.judge(at, verdicts);
     });
 }
@@ -327,7 +337,9 @@ pub fn applying(node: u64, applied: &AppliedState, entry: LogEntry) -> io::Resul
     let before = applied.state();
     let log_id = entry.log_id;
     let (command, hash) = match &entry.payload {
-        EntryPayload::Normal(proposal) => (codec::decode_command(&proposal.0).ok(), hash_of(&proposal.0)),
+        EntryPayload::Normal(proposal) => {
+            (codec::decode_command(&proposal.0).ok(), hash_of(&proposal.0))
+        }
         EntryPayload::Blank => (None, 1),
         EntryPayload::Membership(membership) => (None, hash_of(&format!("{membership:?}"))),
     };
@@ -350,8 +362,11 @@ pub fn applying(node: u64, applied: &AppliedState, entry: LogEntry) -> io::Resul
             digest,
             is_first,
         };
-        let verdicts: Vec<_> =
-            history.checkers.iter_mut().map(|checker| (checker.name(), checker.applied(at, &shown))).collect();
+        let verdicts: Vec<_> = history
+            .checkers
+            .iter_mut()
+            .map(|checker| (checker.name(), checker.applied(at, &shown)))
+            .collect();
         history.judge(at, verdicts);
     });
     Ok(answer)

@@ -1,13 +1,20 @@
 //! The leader's background work during its leadership.
 //!
-//! The loops have the same structure as those of `dm_master::leader` (begin, reconciler, pusher, progress, search), and
-//! call the same functions for decisions: timers and health of sessions, expiry, placement, assignments, and the
-//! meaning of reports.
+//! The loops have the same structure as those of `dm_master::leader` (begin, reconciler, pusher,
+//! progress, search), and call the same functions for decisions: timers and health of sessions,
+//! expiry, placement, assignments, and the meaning of reports.
 
 mod duties;
 pub mod worker_stream;
 
-use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use dm_master::leader_state::sessions::Sessions;
 use dm_model::{ClusterId, SubtaskId};

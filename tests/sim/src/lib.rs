@@ -1,9 +1,11 @@
-//! Simulation of the control plane: Raft, the state machine, the scheduler and the session protocol in one thread, with
-//! simulated time, network, disks, workers and target. One seed determines everything.
+//! Simulation of the control plane: Raft, the state machine, the scheduler and the session protocol
+//! in one thread, with simulated time, network, disks, workers and target. One seed determines
+//! everything.
 //!
 //! [`cutover`] is a second, smaller simulation on the same executor.
 //!
-//! docs/development/proofs.md describes which parts are production code, which are reimplemented, and how to replay a seed.
+//! docs/development/proofs.md describes which parts are production code, which are reimplemented,
+//! and how to replay a seed.
 
 pub mod campaign;
 pub mod checkers;

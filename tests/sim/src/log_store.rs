@@ -1,10 +1,18 @@
-//! Raft's log on a simulated disk, with the same behaviour as production's store, but without RocksDB and its thread.
+//! Raft's log on a simulated disk, with the same behaviour as production's store, but without
+//! RocksDB and its thread.
 //!
-//! As in `dm_raft::log_store`, entries can be read before they are durable; append, truncate, purge, vote and committed
-//! are processed in order; everything that waits is written as one batch with one sync and then answered; after the
-//! first failed sync, every request fails. Entries are encoded by production code.
+//! As in `dm_raft::log_store`, entries can be read before they are durable; append, truncate,
+//! purge, vote and committed are processed in order; everything that waits is written as one batch
+//! with one sync and then answered; after the first failed sync, every request fails. Entries are
+//! encoded by production code.
 
-use std::{collections::{BTreeMap, VecDeque}, fmt::Debug, io, ops::RangeBounds, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt::Debug,
+    io,
+    ops::RangeBounds,
+    sync::Arc,
+};
 
 use dm_raft::{
     parts,
@@ -72,17 +80,26 @@ fn stopped() -> io::Error {
 }
 
 impl LogStore {
-    /// The store as the disk has it, with its writer in the present process. Fails on bytes that are no entry.
+    /// The store as the disk has it, with its writer in the present process. Fails on bytes that
+    /// are no entry.
     pub fn open(node: u64, disk: Disk) -> io::Result<Self> {
         let Image { entries, purged, vote, committed, snapshot: _ } = disk.image();
         let mut facts = Facts { entries: BTreeMap::new(), purged, vote, committed };
         for (expected, (index, bytes)) in (purged.map_or(0, |id| id.index + 1)..).zip(&entries) {
             if *index != expected {
-                return Err(io::Error::other(format!("hole in the log: expected {expected}, found {index}")));
+                return Err(io::Error::other(format!(
+                    "hole in the log: expected {expected}, found {index}"
+                )));
             }
             facts.entries.insert(*index, parts::decode_entry(bytes)?);
         }
-        let shared = Shared { node, disk, facts: Mutex::new(facts), jobs: Mutex::default(), news: Notify::new() };
+        let shared = Shared {
+            node,
+            disk,
+            facts: Mutex::new(facts),
+            jobs: Mutex::default(),
+            news: Notify::new(),
+        };
         let store = Self { shared: Arc::new(shared) };
         runtime::spawn(write_all(Arc::clone(&store.shared)));
         Ok(store)
@@ -163,7 +180,14 @@ impl RaftLogReader<SimConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = parts::bounds(range);
-        Ok(self.shared.facts.lock().entries.range(start..end).map(|(_, entry)| entry.clone()).collect())
+        Ok(self
+            .shared
+            .facts
+            .lock()
+            .entries
+            .range(start..end)
+            .map(|(_, entry)| entry.clone())
+            .collect())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -212,7 +236,11 @@ impl RaftLogStorage<SimConfig> for LogStore {
         Ok(self.shared.facts.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<SimConfig>) -> Result<(), io::Error>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: IOFlushed<SimConfig>,
+    ) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -221,7 +249,10 @@ impl RaftLogStorage<SimConfig> for LogStore {
         {
             let mut facts = self.shared.facts.lock();
             for entry in entries {
-                writes.push(Write::Entry { index: entry.log_id.index, bytes: parts::encode_entry(&entry) });
+                writes.push(Write::Entry {
+                    index: entry.log_id.index,
+                    bytes: parts::encode_entry(&entry),
+                });
                 facts.entries.insert(entry.log_id.index, entry);
             }
         }

@@ -1,8 +1,8 @@
-//! One simulated dm-master: openraft with production's options on a simulated disk and network, and the handle that the
-//! rest of the process uses.
+//! One simulated dm-master: openraft with production's options on a simulated disk and network, and
+//! the handle that the rest of the process uses.
 //!
-//! It replaces `dm_raft::node` (start, propose, read, leadership) with as little code as possible. Errors are reduced
-//! to three outcomes: done, certainly not done, unknown.
+//! It replaces `dm_raft::node` (start, propose, read, leadership) with as little code as possible.
+//! Errors are reduced to three outcomes: done, certainly not done, unknown.
 
 mod propose;
 mod start;

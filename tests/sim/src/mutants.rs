@@ -66,7 +66,8 @@ impl Mutant {
         Self::ALL.iter().copied().find(|mutant| format!("{mutant:?}") == name)
     }
 
-    /// Its rule stands behind KILL, which mostly ends an old owner before: it is looked for where KILL is refused.
+    /// Its rule stands behind KILL, which mostly ends an old owner before: it is looked for where
+    /// KILL is refused.
     fn hides_behind_kill(self) -> bool {
         matches!(self, Self::NoFence | Self::ReadsWithoutLocks)
     }

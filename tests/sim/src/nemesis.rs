@@ -74,7 +74,9 @@ fn act_on_workers(masters: &[u64]) {
         }
         2 => {
             fault(format!("w{worker} is cut from the masters for {span:?}"));
-            let pairs = masters.iter().flat_map(|node| [(me, Addr::Master(*node)), (Addr::Master(*node), me)]);
+            let pairs = masters
+                .iter()
+                .flat_map(|node| [(me, Addr::Master(*node)), (Addr::Master(*node), me)]);
             cut_for(pairs.collect(), span);
         }
         3 => {
@@ -91,7 +93,9 @@ fn act_on_workers(masters: &[u64]) {
         }
         _ => {
             // long enough to be given up, mostly too short for the server to end the transaction
-            let span = Duration::from_millis(runtime::draw(|rng| rng.u64(leader::TTL.0..=leader::TTL.0 * 2)));
+            let span = Duration::from_millis(runtime::draw(|rng| {
+                rng.u64(leader::TTL.0..=leader::TTL.0 * 2)
+            }));
             fault(format!("w{worker} will stand still before a COMMIT for {span:?}"));
             world::lay_ambush(worker, span);
         }
@@ -107,8 +111,8 @@ fn pause_worker(worker: u64, span: Duration) {
     });
 }
 
-/// A worker has read the fence's reply and is about to send COMMIT: the moment in which an owner may freeze with everything
-/// decided.
+/// A worker has read the fence's reply and is about to send COMMIT: the moment in which an owner
+/// may freeze with everything decided.
 pub async fn before_commit(me: Addr) {
     let Addr::Worker(worker) = me else { return };
     let Some(span) = world::take_ambush(worker) else { return };
@@ -157,7 +161,8 @@ fn block_for(block: fn(Addr, Addr, bool), pairs: Vec<(Addr, Addr)>, span: Durati
     });
 }
 
-/// Two sides that do not hear each other; with five masters sometimes with a bridge that hears both.
+/// Two sides that do not hear each other; with five masters sometimes with a bridge that hears
+/// both.
 fn partition(masters: &[u64], span: Duration) {
     let mut order = masters.to_vec();
     runtime::draw(|rng| rng.shuffle(&mut order));
@@ -166,7 +171,9 @@ fn partition(masters: &[u64], span: Duration) {
     let at = runtime::draw(|rng| rng.usize(1..order.len()));
     let (one, other) = order.split_at(at);
     let rejects = runtime::draw(|rng| rng.bool());
-    fault(format!("partition {one:?} from {other:?}, bridge {bridge:?}, rejects {rejects}, for {span:?}"));
+    fault(format!(
+        "partition {one:?} from {other:?}, bridge {bridge:?}, rejects {rejects}, for {span:?}"
+    ));
     let pairs = one
         .iter()
         .flat_map(|a| other.iter().map(|b| (Addr::Master(*a), Addr::Master(*b))))
@@ -234,7 +241,8 @@ async fn ask_to_hand_over(from: u64, to: u64) {
     let _ = network::call(Addr::Client(99), Addr::Master(from), act).await;
 }
 
-/// The leadership goes to another master and returns: what was thought out in the first one meets the third, at the same node.
+/// The leadership goes to another master and returns: what was thought out in the first one meets
+/// the third, at the same node.
 fn there_and_back(masters: Vec<u64>) {
     spawn_in(ProcessId(0), async move {
         let Some(from) = who_leads(&masters).await else { return };

@@ -1,8 +1,8 @@
 //! The simulated network: machines, interrupted directions, and the delay of messages.
 //!
-//! Addresses are names of machines; a process listens at one while it lives. A lost message is never answered, so the
-//! sender needs a timeout. A dead process refuses connections, and one that dies during a call breaks it, unless those
-//! messages are lost, too.
+//! Addresses are names of machines; a process listens at one while it lives. A lost message is
+//! never answered, so the sender needs a timeout. A dead process refuses connections, and one that
+//! dies during a call breaks it, unless those messages are lost, too.
 
 use std::{
     any::Any,
@@ -86,7 +86,9 @@ pub fn cut(from: Addr, to: Addr, is_cut: bool) {
 
 /// Adds or removes a firewall's REJECT rule: calls are refused although the process is alive.
 pub fn reject(from: Addr, to: Addr, is_rejected: bool) {
-    with(|net| if is_rejected { net.rejected.insert((from, to)) } else { net.rejected.remove(&(from, to)) });
+    with(|net| {
+        if is_rejected { net.rejected.insert((from, to)) } else { net.rejected.remove(&(from, to)) }
+    });
 }
 
 /// Whether a new connection is refused. A paused process still accepts it.
@@ -151,8 +153,12 @@ where
         if !travel(from, to).await {
             return lost(answer).await;
         }
-        let found = with(|net| net.listening.get(&to).filter(|_| !net.rejected.contains(&(from, to))).cloned());
-        let result = match found.and_then(|(process, service)| Some((process, service.downcast::<S>().ok()?))) {
+        let found = with(|net| {
+            net.listening.get(&to).filter(|_| !net.rejected.contains(&(from, to))).cloned()
+        });
+        let result = match found
+            .and_then(|(process, service)| Some((process, service.downcast::<S>().ok()?)))
+        {
             Some((process, service)) if runtime::is_alive(process) => {
                 spawn_in(process, act(service)).await.map_err(|_| CallError::Broken)
             }

@@ -26,7 +26,11 @@ fn source(number: u64) -> SourceId {
 /// Works for as long as the world stands.
 pub async fn run(n_masters: u64) {
     for number in 1..=SOURCES {
-        let put = PutSource { source: source(number), config: ConfigText::new("source"), expect: Expect::Any };
+        let put = PutSource {
+            source: source(number),
+            config: ConfigText::new("source"),
+            expect: Expect::Any,
+        };
         insist(n_masters, Command::PutSource(put)).await;
     }
     let subtasks = (1..=SOURCES).map(|number| NewSubtask::new(source(number))).collect();

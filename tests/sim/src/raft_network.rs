@@ -1,5 +1,5 @@
-//! Raft's messages over the simulated network. There is one call at a time to each peer; production's pipelined stream
-//! of entries is not simulated.
+//! Raft's messages over the simulated network. There is one call at a time to each peer;
+//! production's pipelined stream of entries is not simulated.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -10,8 +10,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 
@@ -51,10 +51,21 @@ impl Peer {
         let call = network::call(Addr::Master(self.node), Addr::Master(self.target), act);
         match timeout(limit, call).await {
             Ok(Ok(Some(answer))) => Ok(answer),
-            Ok(Ok(None)) => Err(RPCError::Unreachable(Unreachable::from_string("the peer has stopped"))),
-            Ok(Err(CallError::Refused)) => Err(RPCError::Unreachable(Unreachable::from_string("connection refused"))),
-            Ok(Err(CallError::Broken)) => Err(RPCError::Network(NetworkError::from_string("connection broke"))),
-            Err(_) => Err(RPCError::Timeout(Timeout { action, id: self.node, target: self.target, timeout: limit })),
+            Ok(Ok(None)) => {
+                Err(RPCError::Unreachable(Unreachable::from_string("the peer has stopped")))
+            }
+            Ok(Err(CallError::Refused)) => {
+                Err(RPCError::Unreachable(Unreachable::from_string("connection refused")))
+            }
+            Ok(Err(CallError::Broken)) => {
+                Err(RPCError::Network(NetworkError::from_string("connection broke")))
+            }
+            Err(_) => Err(RPCError::Timeout(Timeout {
+                action,
+                id: self.node,
+                target: self.target,
+                timeout: limit,
+            })),
         }
     }
 }
@@ -67,7 +78,8 @@ impl RaftNetworkV2<SimConfig> for Peer {
         request: AppendEntriesRequest<SimConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<SimConfig>, Failure> {
-        let act = |service: Arc<Service>| async move { service.raft.append_entries(request).await.ok() };
+        let act =
+            |service: Arc<Service>| async move { service.raft.append_entries(request).await.ok() };
         self.call(RPCTypes::AppendEntries, option.hard_ttl(), act).await
     }
 
@@ -96,8 +108,9 @@ impl RaftNetworkV2<SimConfig> for Peer {
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<SimConfig>, StreamingError<SimConfig>> {
-        let act =
-            move |service: Arc<Service>| async move { service.raft.install_full_snapshot(vote, snapshot).await.ok() };
+        let act = move |service: Arc<Service>| async move {
+            service.raft.install_full_snapshot(vote, snapshot).await.ok()
+        };
         Ok(self.call(RPCTypes::InstallSnapshot, option.hard_ttl(), act).await?)
     }
 
@@ -106,7 +119,9 @@ impl RaftNetworkV2<SimConfig> for Peer {
         request: TransferLeaderRequest<SimConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<SimConfig>, Failure> {
-        let act = |service: Arc<Service>| async move { service.raft.handle_transfer_leader(request).await.ok() };
+        let act = |service: Arc<Service>| async move {
+            service.raft.handle_transfer_leader(request).await.ok()
+        };
         self.call(RPCTypes::TransferLeader, option.hard_ttl(), act).await
     }
 }

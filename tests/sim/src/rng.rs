@@ -1,7 +1,7 @@
 //! Raft's source of randomness.
 //!
-//! All random numbers of a run come from one generator in one thread, in the order of events, so the seed determines
-//! everything.
+//! All random numbers of a run come from one generator in one thread, in the order of events, so
+//! the seed determines everything.
 
 use std::convert::Infallible;
 

@@ -1,9 +1,9 @@
 //! Simulated time and processes on one thread: the executor, and Raft's runtime on top of it.
 //!
-//! A run has one executor in its thread. Tasks belong to processes. A process has a clock with its own rate, and can be
-//! paused, continued and killed between any two polls of its tasks. The run's generator chooses which of the ready
-//! tasks runs next, and time advances only when none is ready. No real clock is used, so the same seed gives the same
-//! run.
+//! A run has one executor in its thread. Tasks belong to processes. A process has a clock with its
+//! own rate, and can be paused, continued and killed between any two polls of its tasks. The run's
+//! generator chooses which of the ready tasks runs next, and time advances only when none is ready.
+//! No real clock is used, so the same seed gives the same run.
 //!
 //! Panics when it is used outside a run, which is a mistake of the test.
 
@@ -49,7 +49,8 @@ pub fn begin(seed: u64) {
     CORE.with(|core| *core.borrow_mut() = Some(Core::new(seed)));
 }
 
-/// Drops everything of the run. Tasks are dropped while the executor still stands: their guards may look at it.
+/// Drops everything of the run. Tasks are dropped while the executor still stands: their guards may
+/// look at it.
 pub fn end() {
     if CORE.with(|core| core.borrow().is_none()) {
         return;
@@ -135,7 +136,10 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
 }
 
 /// A task of a process. Nothing happens when it is not alive.
-pub fn spawn_in<T: Send + 'static>(process: ProcessId, future: impl Future<Output = T> + Send + 'static) -> Task<T> {
+pub fn spawn_in<T: Send + 'static>(
+    process: ProcessId,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Task<T> {
     let (done, result) = tokio::sync::oneshot::channel();
     let future: Future_ = Box::pin(async move {
         // nobody waits for the result of most tasks
@@ -146,7 +150,8 @@ pub fn spawn_in<T: Send + 'static>(process: ProcessId, future: impl Future<Outpu
     Task::new(result)
 }
 
-/// Runs until the world's time is `until`, nothing is left to do, or `stop` says so; asked after every step.
+/// Runs until the world's time is `until`, nothing is left to do, or `stop` says so; asked after
+/// every step.
 pub fn run(until: Duration, mut stop: impl FnMut() -> bool) {
     let until = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
     loop {

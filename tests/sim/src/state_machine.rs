@@ -1,7 +1,7 @@
 //! The state machine as Raft uses it: production's, with snapshots on the simulated disk.
 //!
-//! It replaces `dm_raft::state_machine::Machine`; decoding, applying and the format of snapshots are production code.
-//! Every applied entry is passed to the checkers.
+//! It replaces `dm_raft::state_machine::Machine`; decoding, applying and the format of snapshots
+//! are production code. Every applied entry is passed to the checkers.
 
 use std::{io, sync::Arc};
 
@@ -68,11 +68,16 @@ impl RaftStateMachine<SimConfig> for Machine {
         Builder { applied: Arc::clone(&self.applied), disk: self.disk.clone() }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Bytes,
+    ) -> Result<(), io::Error> {
         let (_, state) = parts::decode_snapshot(&snapshot)?;
         publish(&self.disk, meta, snapshot).await?;
         self.applied.replace(meta, state.clone());
-        // the index the snapshot claims: what its state says of itself would excuse a state of another moment
+        // the index the snapshot claims: what its state says of itself would excuse a state of
+        // another moment
         let index = meta.last_log_id.map_or(0, |last| last.index);
         history::record(Event::Installed { node: self.node, index, digest: state.digest() });
         self.revision.set(state.applied().0);
@@ -114,5 +119,9 @@ async fn publish(disk: &Disk, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<(
     {
         return Ok(());
     }
-    if disk.put_snapshot(bytes) { Ok(()) } else { Err(io::Error::other("cannot write the snapshot")) }
+    if disk.put_snapshot(bytes) {
+        Ok(())
+    } else {
+        Err(io::Error::other("cannot write the snapshot"))
+    }
 }

@@ -1,5 +1,6 @@
-//! One direction of a connection: messages arrive in order, late when the connection is interrupted, never twice. If
-//! one end is gone, the other notices it as soon as messages get through.
+//! One direction of a connection: messages arrive in order, late when the connection is
+//! interrupted, never twice. If one end is gone, the other notices it as soon as messages get
+//! through.
 
 use std::time::Duration;
 
@@ -14,7 +15,10 @@ use crate::{
 const AGAIN: Duration = Duration::from_millis(60);
 
 /// A pipe from one machine to another. The sender's process must hold the sender, and nobody else.
-pub fn pipe<T: Send + 'static>(from: Addr, to: Addr) -> (mpsc::UnboundedSender<T>, mpsc::UnboundedReceiver<T>) {
+pub fn pipe<T: Send + 'static>(
+    from: Addr,
+    to: Addr,
+) -> (mpsc::UnboundedSender<T>, mpsc::UnboundedReceiver<T>) {
     let (sender, mut leaving) = mpsc::unbounded_channel::<T>();
     let (arriving, receiver) = mpsc::unbounded_channel();
     spawn_in(ProcessId(0), async move {

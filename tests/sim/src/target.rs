@@ -1,7 +1,9 @@
-//! The simulated target server: progress rows, registered sessions, row locks, KILL, timeouts, lost answers.
+//! The simulated target server: progress rows, registered sessions, row locks, KILL, timeouts, lost
+//! answers.
 //!
-//! It only supports the statements of the fence; `dm-fence` interprets the answers. Each connection executes one
-//! request at a time, also if its client has given up in the meantime. Every commit is passed to the checkers.
+//! It only supports the statements of the fence; `dm-fence` interprets the answers. Each connection
+//! executes one request at a time, also if its client has given up in the meantime. Every commit is
+//! passed to the checkers.
 
 mod connection;
 mod requests;
@@ -92,10 +94,14 @@ impl Target {
     fn end_idle(&self) {
         let now = runtime::now();
         let idle: Vec<u64> = self
-            .state.lock()
+            .state
+            .lock()
             .open
             .iter()
-            .filter(|(_, open)| now - open.last > if open.transaction.is_some() { IDLE_IN_TRANSACTION } else { IDLE })
+            .filter(|(_, open)| {
+                now - open.last
+                    > if open.transaction.is_some() { IDLE_IN_TRANSACTION } else { IDLE }
+            })
             .map(|(id, _)| *id)
             .collect();
         for connection in idle {
@@ -156,11 +162,16 @@ impl Target {
     /// The row as this connection sees it under its locks.
     fn row(&self, connection: u64, key: &ApplierKey) -> Option<ProgressRow> {
         let state = self.state.lock();
-        let own = state.open.get(&connection).and_then(|open| open.transaction.as_ref()?.rows.get(key));
+        let own =
+            state.open.get(&connection).and_then(|open| open.transaction.as_ref()?.rows.get(key));
         own.or_else(|| state.rows.get(key)).cloned()
     }
 
-    fn change<R>(&self, connection: u64, act: impl FnOnce(&mut Transaction) -> R) -> Result<R, SqlError> {
+    fn change<R>(
+        &self,
+        connection: u64,
+        act: impl FnOnce(&mut Transaction) -> R,
+    ) -> Result<R, SqlError> {
         let mut state = self.state.lock();
         let open = state.open.get_mut(&connection).ok_or(SqlError::Lost)?;
         open.last = runtime::now();
@@ -180,7 +191,10 @@ impl Target {
                 .filter(|(of, _)| *of == key)
                 .map(|(_, transaction)| *transaction)
                 .collect();
-            let before = state.rows.insert(key.clone(), row.clone()).map(|row| (row.epoch.0, row.row_version));
+            let before = state
+                .rows
+                .insert(key.clone(), row.clone())
+                .map(|row| (row.epoch.0, row.row_version));
             let (subtask, applier) = key;
             events.push(Event::Committed {
                 subtask,

@@ -1,4 +1,5 @@
-//! Raft's types: production's in everything but the runtime, so entries, votes and snapshots are the same.
+//! Raft's types: production's in everything but the runtime, so entries, votes and snapshots are
+//! the same.
 
 use bytes::Bytes;
 use dm_raft::types::{ApplyResponse, MasterNode, Proposal};

@@ -1,8 +1,8 @@
 //! A simulated dm-worker: the session protocol, and the subtasks that it runs.
 //!
-//! It has the same structure as `dm_worker::session` (candidates, attach, heartbeats, silence, expiry) and follows the
-//! supervisor's rule: a subtask is identified by its epoch, and an older run ends before a newer one begins. The
-//! replication itself is in `subtask`.
+//! It has the same structure as `dm_worker::session` (candidates, attach, heartbeats, silence,
+//! expiry) and follows the supervisor's rule: a subtask is identified by its epoch, and an older
+//! run ends before a newer one begins. The replication itself is in `subtask`.
 
 mod applier;
 mod engine;
@@ -15,7 +15,8 @@ use dm_model::{SourceId, SubtaskId, TaskName};
 use dm_proto::{
     pb,
     session::{
-        self as wire, LeaderMessage, WorkerMessage, leader_message::Body, rejected::Reason, worker_message::Body as Up,
+        self as wire, LeaderMessage, WorkerMessage, leader_message::Body, rejected::Reason,
+        worker_message::Body as Up,
     },
 };
 use parking_lot::Mutex;
@@ -168,7 +169,10 @@ impl Worker {
             .into_iter()
             .filter(|one| one.desired_stage() == pb::Stage::Running)
             .filter_map(|one| {
-                let id = SubtaskId::new(TaskName::parse(one.task).ok()?, SourceId::parse(one.source).ok()?);
+                let id = SubtaskId::new(
+                    TaskName::parse(one.task).ok()?,
+                    SourceId::parse(one.source).ok()?,
+                );
                 Some((id, one.epoch))
             })
             .collect();
@@ -218,7 +222,12 @@ impl Worker {
                 }
             })
             .collect();
-        let heartbeat = wire::Heartbeat { seq, revision: self.revision, subtasks, ..wire::Heartbeat::default() };
+        let heartbeat = wire::Heartbeat {
+            seq,
+            revision: self.revision,
+            subtasks,
+            ..wire::Heartbeat::default()
+        };
         WorkerMessage { body: Some(Up::Heartbeat(heartbeat)) }
     }
 }

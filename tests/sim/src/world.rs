@@ -1,7 +1,7 @@
 //! One run: a cluster, its clients and its faults, from one seed.
 //!
-//! In the first phase there are faults. In the second phase there are none, and at its end everything must have
-//! converged. Only the seed and the settings determine a run.
+//! In the first phase there are faults. In the second phase there are none, and at its end
+//! everything must have converged. Only the seed and the settings determine a run.
 
 use std::{
     cell::RefCell,
@@ -25,7 +25,8 @@ use crate::{
 
 /// Transactions a source writes in a second.
 const TRANSACTIONS_PER_SECOND: u64 = 20;
-/// Runs in a thousand whose target does not let us KILL: only the fence and the server's timeouts stop an old owner.
+/// Runs in a thousand whose target does not let us KILL: only the fence and the server's timeouts
+/// stop an old owner.
 const WITHOUT_KILL: u64 = 250;
 
 /// What a run is, beside its seed.
@@ -85,14 +86,17 @@ pub fn run(seed: u64, settings: Settings) -> Outcome {
     outcome_of(seed, || play(settings))
 }
 
-/// Clears away what a run leaves, also after a panic: neither the next run nor the end of the thread may meet its tasks.
+/// Clears away what a run leaves, also after a panic: neither the next run nor the end of the
+/// thread may meet its tasks.
 fn outcome_of(seed: u64, play: impl FnOnce()) -> Outcome {
     runtime::begin(seed);
     network::reset();
     history::begin();
     if let Err(panic) = catch_unwind(AssertUnwindSafe(play)) {
         let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-        history::panicked(text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default());
+        history::panicked(
+            text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default(),
+        );
     }
     let trace = runtime::trace();
     let n_polls = runtime::n_polls();
@@ -102,7 +106,8 @@ fn outcome_of(seed: u64, play: impl FnOnce()) -> Outcome {
     Outcome { seed, summary: history::end(), trace, n_polls }
 }
 
-/// Runs `script` against masters alone, without workers, clients or random faults. The script may panic.
+/// Runs `script` against masters alone, without workers, clients or random faults. The script may
+/// panic.
 pub fn run_script(seed: u64, script: impl Future<Output = ()> + Send + 'static) -> Outcome {
     outcome_of(seed, || {
         start_masters();
@@ -120,7 +125,8 @@ fn start_masters() -> u64 {
     with(|world| *world = World::default());
     let n_masters = if runtime::draw(|rng| rng.u64(..100) < 25) { 5 } else { 3 };
     with(|world| {
-        world.masters = (1..=n_masters).map(|node| (node, Slot { disk: Disk::new(), process: None })).collect();
+        world.masters =
+            (1..=n_masters).map(|node| (node, Slot { disk: Disk::new(), process: None })).collect();
     });
     for node in 1..=n_masters {
         start_master(node);
@@ -132,7 +138,8 @@ fn play(settings: Settings) {
     mutants::set(settings.mutant);
     let n_masters = start_masters();
     with(|world| world.source_ends = settings.storm);
-    let may_kill = !runtime::draw(|rng| rng.u64(..1000) < WITHOUT_KILL) && !mutants::hides_behind_kill();
+    let may_kill =
+        !runtime::draw(|rng| rng.u64(..1000) < WITHOUT_KILL) && !mutants::hides_behind_kill();
     let mut calm = settings.calm;
     if !may_kill {
         history::record(Event::Fault("the target refuses every KILL".to_owned()));
@@ -168,7 +175,8 @@ pub fn key_of(transaction: u64) -> u64 {
     transaction % 5
 }
 
-/// How many transactions each source has written by now. It stops when the storm is over, so that everything can come true.
+/// How many transactions each source has written by now. It stops when the storm is over, so that
+/// everything can come true.
 pub fn transactions_written() -> u64 {
     let time = runtime::world_time().min(with(|world| world.source_ends));
     u64::try_from(time.as_millis()).unwrap_or(0) * TRANSACTIONS_PER_SECOND / 1000
@@ -241,7 +249,8 @@ pub fn master_disk(node: u64) -> Option<Disk> {
     with(|world| Some(world.masters.get(&node)?.disk.clone()))
 }
 
-/// Starts a master that does not run. One that cannot go on is started again after a moment, on a disk that works.
+/// Starts a master that does not run. One that cannot go on is started again after a moment, on a
+/// disk that works.
 pub fn start_master(node: u64) {
     let Some(disk) = master_disk(node).filter(|_| master_process(node).is_none()) else { return };
     let process = runtime::new_process(1000);
@@ -303,6 +312,9 @@ mod tests {
             runtime::run(second * 5, || false);
         });
         let violation = outcome.summary.violation.unwrap();
-        assert_eq!((violation.invariant, violation.at, violation.message.as_str()), ("panic", second, "it is late"));
+        assert_eq!(
+            (violation.invariant, violation.at, violation.message.as_str()),
+            ("panic", second, "it is late")
+        );
     }
 }

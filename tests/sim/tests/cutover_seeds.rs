@@ -1,10 +1,13 @@
-//! Cutovers keep their invariants under every fault at every step, and each broken rule of the driver is detected.
+//! Cutovers keep their invariants under every fault at every step, and each broken rule of the
+//! driver is detected.
 //!
-//! `DM_SIM_SEEDS` sets the number of seeds in tens, because these runs are short, and `DM_SEED` the first.
+//! `DM_SIM_SEEDS` sets the number of seeds in tens, because these runs are short, and `DM_SEED` the
+//! first.
 
 use dm_sim::cutover::{Coverage, Fault, Invariant, Mutant, Path, run};
 
-/// Every mutant must be caught by this many seeds, and that many must cover every fault at every step.
+/// Every mutant must be caught by this many seeds, and that many must cover every fault at every
+/// step.
 const N_SEEDS: u64 = 600;
 
 fn variable(name: &str) -> Option<u64> {
@@ -29,13 +32,18 @@ fn run_seeds(path: Path) -> Coverage {
 
 fn has_every_method_of_rollback(coverage: &Coverage) {
     let n_reversed = coverage.n_commits_back - coverage.n_commits_compared;
-    assert!(![n_reversed, coverage.n_commits_compared, coverage.n_discards].contains(&0), "{coverage:?}");
+    assert!(
+        ![n_reversed, coverage.n_commits_compared, coverage.n_discards].contains(&0),
+        "{coverage:?}"
+    );
 }
 
 #[test]
 fn no_seed_breaks_an_invariant_of_the_cutover() {
     let coverage = run_seeds(Path::Direct);
-    assert!(![coverage.n_commits_merged, coverage.n_undos, coverage.n_late_statements].contains(&0));
+    assert!(
+        ![coverage.n_commits_merged, coverage.n_undos, coverage.n_late_statements].contains(&0)
+    );
     has_every_method_of_rollback(&coverage);
 }
 
@@ -71,11 +79,18 @@ fn every_mutant_of_the_cutover_breaks_its_invariant() {
         (Mutant::RemovesSilentProxy, Unnoticed),
         (Mutant::NoRecall, ProxiesAgree),
     ] {
-        let path = if matches!(invariant, Unnoticed | ProxiesAgree) { Path::Proxies } else { Path::Direct };
-        let breaks = |seed: &u64| {
-            run(*seed, path, Some(mutant), &mut Coverage::default()).is_err_and(|it| it.invariant == invariant)
+        let path = if matches!(invariant, Unnoticed | ProxiesAgree) {
+            Path::Proxies
+        } else {
+            Path::Direct
         };
-        let seed = (0..N_SEEDS).find(breaks).unwrap_or_else(|| panic!("{mutant:?} does not break {invariant:?}"));
+        let breaks = |seed: &u64| {
+            run(*seed, path, Some(mutant), &mut Coverage::default())
+                .is_err_and(|it| it.invariant == invariant)
+        };
+        let seed = (0..N_SEEDS)
+            .find(breaks)
+            .unwrap_or_else(|| panic!("{mutant:?} does not break {invariant:?}"));
         println!("{mutant:?} breaks {invariant:?} with seed {seed}");
     }
 }

@@ -1,4 +1,5 @@
-//! Early elections (ADR 58) on right and on wrong evidence. Times are simulated, so the tests can assert them.
+//! Early elections (ADR 58) on right and on wrong evidence. Times are simulated, so the tests can
+//! assert them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,14 +15,19 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 const N_SEEDS: u64 = 20;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Runs a script with each seed, given the first leader. Returns how many probes were refused, and how many were not.
+/// Runs a script with each seed, given the first leader. Returns how many probes were refused, and
+/// how many were not.
 fn probes<F: Future<Output = ()> + Send + 'static>(script: fn(LeaderToken) -> F) -> (u64, u64) {
     (0..N_SEEDS).fold((0, 0), |(n_refused, n_others), seed| {
         let outcome = world::run_script(seed, async move {
             sleep(SECOND * 3).await;
             script(leader_after(0).await).await;
         });
-        assert!(outcome.summary.violation.is_none(), "seed {seed}: {:?}", outcome.summary.violation);
+        assert!(
+            outcome.summary.violation.is_none(),
+            "seed {seed}: {:?}",
+            outcome.summary.violation
+        );
         let count = |what| outcome.summary.counts.get(what).copied().unwrap_or(0);
         (n_refused + count("refused probes"), n_others + count("other probes"))
     })
@@ -29,7 +35,9 @@ fn probes<F: Future<Output = ()> + Send + 'static>(script: fn(LeaderToken) -> F)
 
 async fn ask<T: Send + 'static>(node: u64, read: fn(&Service) -> Option<T>) -> Option<T> {
     let addr = Addr::Master(node);
-    network::call(addr, addr, move |service: Arc<Service>| async move { read(&service) }).await.ok()?
+    network::call(addr, addr, move |service: Arc<Service>| async move { read(&service) })
+        .await
+        .ok()?
 }
 
 async fn leader_after(term: u64) -> LeaderToken {
@@ -56,7 +64,10 @@ fn a_killed_leader_is_replaced_in_one_election_before_the_shortest_timeout() {
         world::stop_master(leader.node, Power::Stays);
         let next = leader_after(leader.term).await;
         let gap = runtime::world_time() - killed_at;
-        assert!(gap < Duration::from_millis(280) && next.term == leader.term + 1, "{next:?} after {gap:?}");
+        assert!(
+            gap < Duration::from_millis(280) && next.term == leader.term + 1,
+            "{next:?} after {gap:?}"
+        );
         sleep(SECOND).await;
         assert_eq!(leader_after(0).await, next);
     });
@@ -81,8 +92,9 @@ fn a_live_leader_behind_a_reject_rule_keeps_its_whole_lease() {
     let (n_refused, _) = probes(|leader| async move {
         reject(leader.node, true);
         leader_after(leader.term).await;
-        let unconfirmed_for =
-            ask(leader.node, |it| Some(it.raft.metrics().borrow_watched().last_quorum_acked?.into_inner().elapsed()));
+        let unconfirmed_for = ask(leader.node, |it| {
+            Some(it.raft.metrics().borrow_watched().last_quorum_acked?.into_inner().elapsed())
+        });
         assert!(unconfirmed_for.await > Some(Profile::Lan.election_max()));
     });
     assert!(n_refused >= N_SEEDS);
@@ -91,7 +103,12 @@ fn a_live_leader_behind_a_reject_rule_keeps_its_whole_lease() {
 #[test]
 fn loss_and_delay_start_no_early_election() {
     let (n_refused, n_others) = probes(|_| async {
-        network::set_weather(Weather { delay: (100, 15_000), lost: 400, late: 100, late_by: 400_000 });
+        network::set_weather(Weather {
+            delay: (100, 15_000),
+            lost: 400,
+            late: 100,
+            late_by: 400_000,
+        });
         sleep(SECOND * 10).await;
     });
     assert!(n_refused == 0 && n_others >= N_SEEDS, "{n_refused} refused, {n_others} others");

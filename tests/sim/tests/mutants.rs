@@ -1,5 +1,5 @@
-//! Each rule that is broken on purpose must be detected. The tests state by which checker, and within how many seeds.
-//! docs/development/proofs.md has the table.
+//! Each rule that is broken on purpose must be detected. The tests state by which checker, and
+//! within how many seeds. docs/development/proofs.md has the table.
 
 use dm_sim::{
     campaign::{self, Campaign},
@@ -9,7 +9,8 @@ use dm_sim::{
 #[test]
 fn every_mutant_is_caught_within_its_seeds() {
     for mutant in Mutant::ALL {
-        let campaign = Campaign { n_seeds: mutant.within(), mutant: Some(*mutant), ..Campaign::default() };
+        let campaign =
+            Campaign { n_seeds: mutant.within(), mutant: Some(*mutant), ..Campaign::default() };
         let results = campaign::run(&campaign);
         let Some(caught) = results.failures.first() else {
             panic!("{mutant:?} was not caught within {} seeds", mutant.within());

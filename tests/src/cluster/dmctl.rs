@@ -74,16 +74,21 @@ impl Dmctl {
         self.run_unchanged(&args).await
     }
 
-    /// Replaces `--accept-items=settings,schema` in the arguments of a cutover by `--accept` with the ids that a dry run
-    /// shows for these items, as an operator would. Ids depend on the servers, so a test cannot know them beforehand.
+    /// Replaces `--accept-items=settings,schema` in the arguments of a cutover by `--accept` with
+    /// the ids that a dry run shows for these items, as an operator would. Ids depend on the
+    /// servers, so a test cannot know them beforehand.
     ///
     /// # Errors
     /// As [`Dmctl::run`].
     pub async fn with_finding_ids(&self, args: &[&str]) -> Result<Vec<String>> {
         let lists = args.iter().filter_map(|word| word.strip_prefix(ACCEPT_ITEMS));
-        let names: Vec<String> = lists.flat_map(|list| list.split(',')).map(str::to_owned).collect();
-        let mut args: Vec<String> =
-            args.iter().filter(|word| !word.starts_with(ACCEPT_ITEMS)).map(ToString::to_string).collect();
+        let names: Vec<String> =
+            lists.flat_map(|list| list.split(',')).map(str::to_owned).collect();
+        let mut args: Vec<String> = args
+            .iter()
+            .filter(|word| !word.starts_with(ACCEPT_ITEMS))
+            .map(ToString::to_string)
+            .collect();
         if !names.is_empty() {
             let dry_run = self.run_unchanged(&dry_run_of(&args, &names)).await?;
             // If the dry run is refused, the command itself shows why.
@@ -95,8 +100,10 @@ impl Dmctl {
     async fn run_unchanged(&self, args: &[String]) -> Result<Output> {
         let addr = format!("--master-addr={}", self.masters.join(","));
         let flags = self.flags.iter().map(String::as_str);
-        let words: Vec<&str> =
-            std::iter::once(addr.as_str()).chain(flags).chain(args.iter().map(String::as_str)).collect();
+        let words: Vec<&str> = std::iter::once(addr.as_str())
+            .chain(flags)
+            .chain(args.iter().map(String::as_str))
+            .collect();
         run_program(&self.program, &words, "", &self.folder).await
     }
 
@@ -107,7 +114,9 @@ impl Dmctl {
     pub async fn json(&self, args: &[&str]) -> Result<Value> {
         let Output { code, stdout, stderr } = self.run(args).await?;
         // `offline-member` ends with 1 when it is refused, and has its answer all the same
-        parse(&stdout).with_context(|| format!("dmctl {args:?} ended with {code:?} and no JSON: {stdout}{stderr}"))
+        parse(&stdout).with_context(|| {
+            format!("dmctl {args:?} ended with {code:?} and no JSON: {stdout}{stderr}")
+        })
     }
 
     /// Like [`Dmctl::json`], and `result` is true everywhere.
@@ -116,7 +125,9 @@ impl Dmctl {
     /// As `json`, or some `result` is false.
     pub async fn ok(&self, args: &[&str]) -> Result<Value> {
         let answer = self.json(args).await?;
-        let parts_ok = answer["sources"].as_array().is_none_or(|parts| parts.iter().all(|part| part["result"] == true));
+        let parts_ok = answer["sources"]
+            .as_array()
+            .is_none_or(|parts| parts.iter().all(|part| part["result"] == true));
         if answer["result"] != true || !parts_ok {
             bail!("dmctl {args:?} was refused: {answer:#}");
         }
@@ -128,7 +139,8 @@ impl Dmctl {
     /// # Errors
     /// As [`Dmctl::json`].
     pub async fn status(&self, task: &str) -> Result<pb::QueryStatusListResponse> {
-        json::read("pb.QueryStatusListResponse", &self.json(&["query-status", task]).await?).map_err(Error::msg)
+        json::read("pb.QueryStatusListResponse", &self.json(&["query-status", task]).await?)
+            .map_err(Error::msg)
     }
 
     /// The answer of `list-member`; its `result` may be false.
@@ -159,7 +171,10 @@ fn dry_run_of(args: &[String], names: &[String]) -> Vec<String> {
         let is_needless = flag == "--recompare" && !names.iter().any(|name| name == "data");
         if NOT_FOR_DRY_RUN.contains(&word.as_str()) {
             rest.next();
-        } else if !is_needless && !NOT_FOR_DRY_RUN.contains(&flag) && !["rehearse", "--dry-run"].contains(&flag) {
+        } else if !is_needless
+            && !NOT_FOR_DRY_RUN.contains(&flag)
+            && !["rehearse", "--dry-run"].contains(&flag)
+        {
             words.push(word.clone());
         }
     }
@@ -171,14 +186,18 @@ fn accept_flag(dry_run: &Value, names: &[String]) -> Option<String> {
     let items = dry_run["checklist"]["items"].as_array()?.iter();
     let items = items.filter(|item| names.iter().any(|name| item["name"] == name.as_str()));
     let findings = items.filter_map(|item| item["findings"].as_array()).flatten();
-    let ids: Vec<&str> = findings.filter_map(|finding| finding["id"].as_str()).filter(|id| !id.is_empty()).collect();
+    let ids: Vec<&str> =
+        findings.filter_map(|finding| finding["id"].as_str()).filter(|id| !id.is_empty()).collect();
     (!ids.is_empty()).then(|| format!("--accept={}", ids.join(",")))
 }
 
-/// An answer with findings of the precheck is JSON but for its last string, which stands there raw, as in DM.
+/// An answer with findings of the precheck is JSON but for its last string, which stands there raw,
+/// as in DM.
 fn parse(answer: &str) -> serde_json::Result<Value> {
     serde_json::from_str(answer).or_else(|error| {
-        let last = ["\"checkResult\": \"", "\"msg\": \""].iter().find_map(|key| Some(answer.find(key)? + key.len()));
+        let last = ["\"checkResult\": \"", "\"msg\": \""]
+            .iter()
+            .find_map(|key| Some(answer.find(key)? + key.len()));
         let report = last.and_then(|at| Some((at, answer[at..].trim_end().strip_suffix("\"\n}")?)));
         let Some((at, report)) = report else { return Err(error) };
         serde_json::from_str(&format!("{}{}}}", &answer[..at - 1], Value::from(report)))
@@ -189,7 +208,12 @@ fn parse(answer: &str) -> serde_json::Result<Value> {
 ///
 /// # Errors
 /// The binary is missing, or it does not end in time.
-pub async fn run_program(program: &str, args: &[&str], input: &str, folder: &Path) -> Result<Output> {
+pub async fn run_program(
+    program: &str,
+    args: &[&str],
+    input: &str,
+    folder: &Path,
+) -> Result<Output> {
     let mut child = Command::new(binary(program)?)
         .args(args)
         .env_remove("DM_MASTER_ADDR")
@@ -222,9 +246,14 @@ mod tests {
 
     #[test]
     fn a_raw_report_is_read_as_a_string() {
-        let check =
-            parse("{\n    \"result\": false,\n    \"msg\": \"no\n\tdetail: {\n\t\t\"a\": 1\n\t}\"\n}\n").unwrap();
-        assert_eq!((&check["result"], &check["msg"]), (&false.into(), &"no\n\tdetail: {\n\t\t\"a\": 1\n\t}".into()));
+        let check = parse(
+            "{\n    \"result\": false,\n    \"msg\": \"no\n\tdetail: {\n\t\t\"a\": 1\n\t}\"\n}\n",
+        )
+        .unwrap();
+        assert_eq!(
+            (&check["result"], &check["msg"]),
+            (&false.into(), &"no\n\tdetail: {\n\t\t\"a\": 1\n\t}".into())
+        );
         let start = parse("{\n    \"msg\": \"\",\n    \"checkResult\": \"a \"b\"\"\n}").unwrap();
         assert_eq!((&start["msg"], &start["checkResult"]), (&"".into(), &"a \"b\"".into()));
         assert!(parse("Usage: dmctl").is_err());

@@ -9,7 +9,8 @@ use dm_proto::{
     pb,
     session::{
         Assignment, Assignments, Goodbye, Heartbeat, Hello, Progress, SubtaskReport, WorkerMessage,
-        leader_message::Body as Down, rejected::Reason, session_client::SessionClient, worker_message::Body as Up,
+        leader_message::Body as Down, rejected::Reason, session_client::SessionClient,
+        worker_message::Body as Up,
     },
 };
 use parking_lot::Mutex;
@@ -47,8 +48,8 @@ impl FakeWorker {
         }
     }
 
-    /// Sends a heartbeat every `period`, and when its assignments change. It tries the masters in turn, and so again
-    /// after a broken stream.
+    /// Sends a heartbeat every `period`, and when its assignments change. It tries the masters in
+    /// turn, and so again after a broken stream.
     pub fn start(hello: Hello, masters: Vec<String>, period: Duration) -> Self {
         let seen = Arc::new(Mutex::new(Seen::default()));
         let leave = CancellationToken::new();
@@ -63,7 +64,12 @@ impl FakeWorker {
 
     /// The subtasks that it has now.
     pub fn assignments(&self) -> Vec<Assignment> {
-        self.seen.lock().assignments.last().map(|newest| newest.subtasks.clone()).unwrap_or_default()
+        self.seen
+            .lock()
+            .assignments
+            .last()
+            .map(|newest| newest.subtasks.clone())
+            .unwrap_or_default()
     }
 
     pub fn n_subtasks(&self) -> usize {
@@ -97,7 +103,10 @@ impl FakeWorker {
 
     /// Waits for the first answer: why it was refused, or `None` when it was accepted.
     pub async fn wait_answered(&self) -> Option<String> {
-        self.wait(|seen| (seen.session != 0 || seen.rejected.is_some()).then(|| seen.rejected.clone())).await
+        self.wait(|seen| {
+            (seen.session != 0 || seen.rejected.is_some()).then(|| seen.rejected.clone())
+        })
+        .await
     }
 
     pub async fn wait_rejected(&self) -> String {
@@ -118,7 +127,8 @@ impl FakeWorker {
         epochs
     }
 
-    /// Disappears like a killed process. Unlike dropping it, this waits until it sends nothing more.
+    /// Disappears like a killed process. Unlike dropping it, this waits until it sends nothing
+    /// more.
     pub async fn vanish(mut self) {
         self.done.abort();
         let _cancelled = (&mut self.done).await;
@@ -165,7 +175,9 @@ async fn attach(
     seen: &Mutex<Seen>,
     leave: &CancellationToken,
 ) -> bool {
-    let Ok(mut client) = SessionClient::connect(format!("http://{addr}")).await else { return false };
+    let Ok(mut client) = SessionClient::connect(format!("http://{addr}")).await else {
+        return false;
+    };
     let (outbox, queue) = mpsc::channel(4);
     let up = |body| WorkerMessage { body: Some(body) };
     outbox.try_send(up(Up::Hello(hello.clone()))).expect("invariant: the queue is new");
@@ -175,37 +187,41 @@ async fn attach(
     let mut seq = 0;
     loop {
         tokio::select! {
-            message = stream.message() => match message.ok().flatten().and_then(|message| message.body) {
-                Some(Down::Welcome(welcome)) => {
-                    hello.session_id = welcome.session_id;
-                    let mut seen = seen.lock();
-                    seen.session = welcome.session_id;
-                    seen.leader = welcome.leader_name;
-                }
-                Some(Down::Assignments(assignments)) => {
-                    seen.lock().assignments.push(assignments);
-                    beat.reset_immediately();
-                }
-                Some(Down::Rejected(rejected)) => {
-                    if rejected.reason() == Reason::SessionExpired {
-                        hello.session_id = 0;
+            message = stream.message() => {
+                match message.ok().flatten().and_then(|message| message.body) {
+                    Some(Down::Welcome(welcome)) => {
+                        hello.session_id = welcome.session_id;
+                        let mut seen = seen.lock();
+                        seen.session = welcome.session_id;
+                        seen.leader = welcome.leader_name;
                     }
-                    if !matches!(rejected.reason(), Reason::NotLeader | Reason::NotReady) {
-                        seen.lock().rejected = Some(rejected.message);
+                    Some(Down::Assignments(assignments)) => {
+                        seen.lock().assignments.push(assignments);
+                        beat.reset_immediately();
                     }
-                    return false;
+                    Some(Down::Rejected(rejected)) => {
+                        if rejected.reason() == Reason::SessionExpired {
+                            hello.session_id = 0;
+                        }
+                        if !matches!(rejected.reason(), Reason::NotLeader | Reason::NotReady) {
+                            seen.lock().rejected = Some(rejected.message);
+                        }
+                        return false;
+                    }
+                    Some(Down::Ack(_)) => {}
+                    None => return false,
                 }
-                Some(Down::Ack(_)) => {}
-                None => return false,
-            },
+            }
             _ = beat.tick() => {
                 seq += 1;
                 let heartbeat = heartbeat(seq, &seen.lock());
-                // A full queue means that the leader does not read. The next heartbeat has the same content.
+                // A full queue means that the leader does not read. The next heartbeat has the same
+                // content.
                 let _full = outbox.try_send(up(Up::Heartbeat(heartbeat)));
             }
             () = leave.cancelled() => {
-                if outbox.send(up(Up::Goodbye(Goodbye { reason: "drained".into() }))).await.is_err() {
+                if outbox.send(up(Up::Goodbye(Goodbye { reason: "drained".into() }))).await.is_err()
+                {
                     return false;
                 }
                 drop(outbox);
@@ -217,7 +233,9 @@ async fn attach(
 }
 
 fn heartbeat(seq: u64, seen: &Seen) -> Heartbeat {
-    let Some(assignments) = seen.assignments.last() else { return Heartbeat { seq, ..Heartbeat::default() } };
+    let Some(assignments) = seen.assignments.last() else {
+        return Heartbeat { seq, ..Heartbeat::default() };
+    };
     let report = |one: &Assignment| SubtaskReport {
         task: one.task.clone(),
         source: one.source.clone(),

@@ -6,8 +6,8 @@ use super::{Cluster, MasterPlace};
 use crate::process::{Process, free_port};
 
 impl Cluster {
-    /// Starts a master that joins the cluster through the client addresses of all others. One of this name that was here
-    /// before starts again at its place, with what its data folder holds.
+    /// Starts a master that joins the cluster through the client addresses of all others. One of
+    /// this name that was here before starts again at its place, with what its data folder holds.
     ///
     /// # Errors
     /// It cannot be started.
@@ -32,14 +32,15 @@ impl Cluster {
             format!("--join={}", others.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
-        let process = Process::start(&self.folder, name, "dm-master", &args, &self.options.master_env)?;
+        let process =
+            Process::start(&self.folder, name, "dm-master", &args, &self.options.master_env)?;
         self.masters.insert(name.to_owned(), place);
         self.processes.insert(name.to_owned(), process);
         Ok(())
     }
 
-    /// Forgets a master's place, so that nobody is pointed to it any more. Its process ends if it still runs, its data
-    /// folder stays.
+    /// Forgets a master's place, so that nobody is pointed to it any more. Its process ends if it
+    /// still runs, its data folder stays.
     ///
     /// # Errors
     /// There is no such master.
@@ -55,6 +56,7 @@ impl Cluster {
     /// It still runs, or the folder cannot be removed.
     pub fn wipe_master(&mut self, name: &str) -> Result<()> {
         ensure!(!self.process(name)?.is_running(), "{name} still runs");
-        std::fs::remove_dir_all(self.folder.join(format!("{name}.data"))).context("remove a master's folder")
+        std::fs::remove_dir_all(self.folder.join(format!("{name}.data")))
+            .context("remove a master's folder")
     }
 }

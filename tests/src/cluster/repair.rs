@@ -1,4 +1,5 @@
-//! Masters that are made again while they do not run: restored from a backup, or left alone and recovered.
+//! Masters that are made again while they do not run: restored from a backup, or left alone and
+//! recovered.
 
 use anyhow::{Context, Result};
 
@@ -12,7 +13,13 @@ impl Cluster {
     ///
     /// # Errors
     /// A name is unknown, or the program is missing or does not end.
-    pub async fn restore_master(&self, name: &str, file: &str, members: &[&str], more: &[&str]) -> Result<Output> {
+    pub async fn restore_master(
+        &self,
+        name: &str,
+        file: &str,
+        members: &[&str],
+        more: &[&str],
+    ) -> Result<Output> {
         let mut args = vec!["restore".to_owned(), format!("--from={file}")];
         args.extend(self.place_args(name, members)?);
         args.extend(more.iter().map(|word| (*word).to_owned()));

@@ -1,5 +1,6 @@
-//! A cluster that migrates `app.t` from a primary and its replica, which are the two addresses of one source. Every
-//! function fails if a server or dmctl refuses, or a state is not reached in time.
+//! A cluster that migrates `app.t` from a primary and its replica, which are the two addresses of
+//! one source. Every function fails if a server or dmctl refuses, or a state is not reached in
+//! time.
 
 use std::time::Duration;
 
@@ -32,21 +33,27 @@ pub fn database(ports: &[u16]) -> String {
 }
 
 impl ReplicaSet {
-    /// Creates the source `set`, with the replica's address first and `keys` added to its file. Its backoff is so long
-    /// that only a failover resumes a task.
+    /// Creates the source `set`, with the replica's address first and `keys` added to its file. Its
+    /// backoff is so long that only a failover resumes a task.
     pub async fn start(kind: ServerKind, target: Version, keys: &str) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (old, target, cluster) = tokio::try_join!(
             Server::start(kind, ServerOptions::default()),
             Server::start(target, ServerOptions::default().with_server_id(2)),
-            Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }),
+            Cluster::start(
+                folder.path(),
+                Options { n_masters: 1, n_workers: 1, ..Options::default() }
+            ),
         )?;
         let new = replica::start(&old).await?;
         new.execute(&["SET GLOBAL read_only = ON"]).await?;
         let table = "CREATE TABLE app.t (id INT PRIMARY KEY)";
         old.execute(&["CREATE DATABASE app", table, "INSERT INTO app.t VALUES (0)"]).await?;
         let source = config_text::source("set", &database(&[new.port(), old.port()]), true);
-        std::fs::write(folder.path().join("set.yaml"), format!("{source}checker: {{backoff-min: 5m}}\n{keys}"))?;
+        std::fs::write(
+            folder.path().join("set.yaml"),
+            format!("{source}checker: {{backoff-min: 5m}}\n{keys}"),
+        )?;
         cluster.dmctl().ok(&["operate-source", "create", "set.yaml"]).await?;
         Ok(Self { cluster, old, new, target, task_keys: "", _folder: folder })
     }
@@ -54,7 +61,8 @@ impl ReplicaSet {
     /// The answer to `command` for the task `app` with a target at `ports`.
     pub async fn with_task(&self, command: &str, ports: &[u16]) -> Result<Value> {
         let head = config_text::task_head("app", "all", &database(ports));
-        let rest = "mysql-instances: [{source-id: set, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [app]}}\n";
+        let rest = "mysql-instances: [{source-id: set, block-allow-list: b}]\n\
+                    block-allow-list: {b: {do-dbs: [app]}}\n";
         std::fs::write(self.cluster.folder().join("app.yaml"), head + rest + self.task_keys)?;
         self.cluster.dmctl().json(&[command, "app.yaml"]).await
     }
@@ -77,7 +85,9 @@ impl ReplicaSet {
     pub async fn flows(&self, from: &Server, id: u32) -> Result<()> {
         from.execute(&[&format!("INSERT INTO app.t VALUES ({id})")]).await?;
         let sql = format!("SELECT COUNT(*) FROM app.t WHERE id = {id}");
-        let arrived = wait::until(&sql, LIMIT, || async { Ok((self.target.number(&sql).await? == 1).then_some(())) });
+        let arrived = wait::until(&sql, LIMIT, || async {
+            Ok((self.target.number(&sql).await? == 1).then_some(()))
+        });
         arrived.await.map_err(|error| error.context(self.cluster.log_tails()))
     }
 

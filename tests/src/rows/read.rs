@@ -1,7 +1,9 @@
-//! Rows of tables on servers as streams: every column as the bytes the text protocol shows in a UTC session.
+//! Rows of tables on servers as streams: every column as the bytes the text protocol shows in a UTC
+//! session.
 //!
-//! Rows flow through bounded channels to a thread that compares; no table is held in memory, except keyless ones as counts.
-//! Fails when a server does, when columns differ, or when a key is no integer.
+//! Rows flow through bounded channels to a thread that compares; no table is held in memory, except
+//! keyless ones as counts. Fails when a server does, when columns differ, or when a key is no
+//! integer.
 
 use anyhow::{Context, Result, bail};
 use mysql_async::{Conn, Opts, Row, Value, prelude::Queryable};
@@ -30,8 +32,9 @@ impl TableAt {
     }
 
     async fn connect(&self) -> Result<Conn> {
-        let mut conn =
-            Conn::new(self.opts.clone()).await.with_context(|| format!("connect to read {}", self.name()))?;
+        let mut conn = Conn::new(self.opts.clone())
+            .await
+            .with_context(|| format!("connect to read {}", self.name()))?;
         // A stream that waits for its turn must not be cut off by the server.
         conn.query_drop("SET NAMES utf8mb4, time_zone = '+00:00', net_write_timeout = 600").await?;
         Ok(conn)
@@ -41,7 +44,8 @@ impl TableAt {
     async fn columns(&self) -> Result<Vec<String>> {
         let mut conn = self.connect().await?;
         let result = conn.query_iter(format!("SELECT * FROM {} LIMIT 0", self.name())).await?;
-        let columns = result.columns_ref().iter().map(|column| column.name_str().into_owned()).collect();
+        let columns =
+            result.columns_ref().iter().map(|column| column.name_str().into_owned()).collect();
         result.drop_result().await?;
         conn.disconnect().await?;
         Ok(columns)
@@ -54,8 +58,13 @@ impl TableAt {
 /// A server fails, columns differ, or the key is no integer.
 pub async fn keyed(sources: &[TableAt], target: &TableAt, key: &str) -> Result<Differences> {
     let columns = same_columns(sources, target).await?;
-    let key_column = columns.iter().position(|name| name == key).with_context(|| format!("find column {key}"))?;
-    let sql = |table: &TableAt| format!("SELECT {} FROM {} ORDER BY `{key}`", list(&columns), table.name());
+    let key_column = columns
+        .iter()
+        .position(|name| name == key)
+        .with_context(|| format!("find column {key}"))?;
+    let sql = |table: &TableAt| {
+        format!("SELECT {} FROM {} ORDER BY `{key}`", list(&columns), table.name())
+    };
     let to_row = move |row: Row| {
         let text = match row.as_ref(key_column) {
             Some(Value::Bytes(bytes)) => std::str::from_utf8(bytes).ok(),
@@ -66,7 +75,9 @@ pub async fn keyed(sources: &[TableAt], target: &TableAt, key: &str) -> Result<D
     };
     let sources = sources.iter().map(|table| stream(table.clone(), sql(table), to_row)).collect();
     let target = stream(target.clone(), sql(target), to_row);
-    tokio::task::spawn_blocking(move || compare_keyed(sources, target)).await.context("compare rows")?
+    tokio::task::spawn_blocking(move || compare_keyed(sources, target))
+        .await
+        .context("compare rows")?
 }
 
 /// Compares tables without a key as multisets.
@@ -77,7 +88,8 @@ pub async fn keyless(sources: &[TableAt], target: &TableAt) -> Result<Difference
     let columns = same_columns(sources, target).await?;
     let sql = |table: &TableAt| format!("SELECT {} FROM {}", list(&columns), table.name());
     let to_row = |row: Row| image(&row);
-    let sources: Vec<_> = sources.iter().map(|table| stream(table.clone(), sql(table), to_row)).collect();
+    let sources: Vec<_> =
+        sources.iter().map(|table| stream(table.clone(), sql(table), to_row)).collect();
     let target = stream(target.clone(), sql(target), to_row);
     tokio::task::spawn_blocking(move || compare_keyless(sources.into_iter().flatten(), target))
         .await
@@ -95,7 +107,11 @@ async fn same_columns(sources: &[TableAt], target: &TableAt) -> Result<Vec<Strin
     for source in sources {
         let found = source.columns().await?;
         if sorted(&found) != sorted(&columns) {
-            bail!("{} has columns {found:?}, the target {} {columns:?}", source.name(), target.name());
+            bail!(
+                "{} has columns {found:?}, the target {} {columns:?}",
+                source.name(),
+                target.name()
+            );
         }
     }
     Ok(columns)
@@ -155,7 +171,12 @@ where
     Stream { batches, batch: Vec::new().into_iter() }
 }
 
-async fn read<T, F>(table: &TableAt, sql: String, to_row: F, tx: &mpsc::Sender<Result<Vec<T>>>) -> Result<()>
+async fn read<T, F>(
+    table: &TableAt,
+    sql: String,
+    to_row: F,
+    tx: &mpsc::Sender<Result<Vec<T>>>,
+) -> Result<()>
 where
     F: Fn(Row) -> Result<T>,
 {

@@ -34,16 +34,23 @@ fn shards_merged_without_loss_are_equal() {
 #[test]
 fn a_row_that_is_missing_is_lost() {
     let sources = || vec![keyed(&[(1, "a"), (3, "c")]), keyed(&[(2, "b")])];
-    for (target, key) in [(&[(2, "b"), (3, "c")], 1), (&[(1, "a"), (3, "c")], 2), (&[(1, "a"), (2, "b")], 3)] {
+    for (target, key) in
+        [(&[(2, "b"), (3, "c")], 1), (&[(1, "a"), (3, "c")], 2), (&[(1, "a"), (2, "b")], 3)]
+    {
         let found = compare_keyed(sources(), keyed(target)).unwrap();
         assert_eq!(counts(&found), (1, 0, 0), "without {key}");
-        assert!(found.samples[0].starts_with(&format!("key {key} is missing")), "{:?}", found.samples);
+        assert!(
+            found.samples[0].starts_with(&format!("key {key} is missing")),
+            "{:?}",
+            found.samples
+        );
     }
 }
 
 #[test]
 fn a_row_with_another_value_is_lost_and_not_doubled() {
-    let found = compare_keyed(vec![keyed(&[(1, "a"), (2, "b")])], keyed(&[(1, "a"), (2, "B")])).unwrap();
+    let found =
+        compare_keyed(vec![keyed(&[(1, "a"), (2, "b")])], keyed(&[(1, "a"), (2, "B")])).unwrap();
     assert_eq!(counts(&found), (0, 1, 0));
     assert_eq!(found.n_lost(), 1);
 }
@@ -79,7 +86,9 @@ fn an_empty_target_has_lost_everything() {
 
 #[test]
 fn rows_out_of_order_are_refused() {
-    assert!(compare_keyed(vec![keyed(&[(2, "b"), (1, "a")])], keyed(&[(1, "a"), (2, "b")])).is_err());
+    assert!(
+        compare_keyed(vec![keyed(&[(2, "b"), (1, "a")])], keyed(&[(1, "a"), (2, "b")])).is_err()
+    );
 }
 
 #[test]
@@ -91,7 +100,9 @@ fn a_stream_that_fails_is_no_difference() {
 
 #[test]
 fn keyless_rows_count() {
-    assert!(compare_keyless(keyless(&["a", "b", "a"]), keyless(&["a", "a", "b"])).unwrap().is_equal());
+    assert!(
+        compare_keyless(keyless(&["a", "b", "a"]), keyless(&["a", "a", "b"])).unwrap().is_equal()
+    );
     let found = compare_keyless(keyless(&["a", "a", "a", "b"]), keyless(&["a", "b", "b"])).unwrap();
     assert_eq!(counts(&found), (2, 0, 1));
 }
@@ -105,7 +116,10 @@ fn a_changed_keyless_row_is_lost_and_doubled() {
 #[test]
 fn null_is_neither_empty_nor_its_name() {
     let null = RowImage::new([None, Some(&b"x"[..])]);
-    for other in [RowImage::new([Some(&b""[..]), Some(b"x")]), RowImage::new([Some(&b"NULL"[..]), Some(b"x")])] {
+    for other in [
+        RowImage::new([Some(&b""[..]), Some(b"x")]),
+        RowImage::new([Some(&b"NULL"[..]), Some(b"x")]),
+    ] {
         assert_ne!(null, other);
     }
     assert_eq!(format!("{null:?}"), "NULL | x");
@@ -113,7 +127,10 @@ fn null_is_neither_empty_nor_its_name() {
 
 #[test]
 fn values_do_not_run_into_each_other() {
-    assert_ne!(RowImage::new([Some(&b"ab"[..]), Some(b"c")]), RowImage::new([Some(&b"a"[..]), Some(b"bc")]));
+    assert_ne!(
+        RowImage::new([Some(&b"ab"[..]), Some(b"c")]),
+        RowImage::new([Some(&b"a"[..]), Some(b"bc")])
+    );
 }
 
 #[test]

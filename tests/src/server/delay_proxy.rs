@@ -54,7 +54,8 @@ impl DelayProxy {
         self.port
     }
 
-    /// How often a client has sent something: once for each round trip, and more often for a large request.
+    /// How often a client has sent something: once for each round trip, and more often for a large
+    /// request.
     pub fn n_requests(&self) -> usize {
         self.n_requests.load(Ordering::Relaxed)
     }
@@ -99,7 +100,9 @@ async fn forward(
         loop {
             let n_bytes = from.read(&mut buffer).await?;
             n_reads.fetch_add(1, Ordering::Relaxed);
-            if n_bytes == 0 || sender.send((Instant::now() + delay, buffer[..n_bytes].to_vec())).await.is_err() {
+            if n_bytes == 0
+                || sender.send((Instant::now() + delay, buffer[..n_bytes].to_vec())).await.is_err()
+            {
                 return Ok(());
             }
         }

@@ -1,8 +1,9 @@
 //! A proxy in front of a server that loses selected statements or their answers.
 //!
-//! It searches client packets for a text (`COMMIT` by default). For each packet with it, it follows the next
-//! instruction of a script; without an instruction, the packet is passed on. To lose a packet, it closes both
-//! connections, like a broken network. [`Loss::Hang`] simulates a server that hangs with a COMMIT that it has received.
+//! It searches client packets for a text (`COMMIT` by default). For each packet with it, it follows
+//! the next instruction of a script; without an instruction, the packet is passed on. To lose a
+//! packet, it closes both connections, like a broken network. [`Loss::Hang`] simulates a server
+//! that hangs with a COMMIT that it has received.
 
 use std::{
     collections::VecDeque,
@@ -28,8 +29,8 @@ pub enum Loss {
     Statement,
     /// The server executes it; the client never hears.
     Answer,
-    /// It passes, and the client's next packet is held: from then on nobody gets through, until [`LossyProxy::wake`]. The
-    /// server gets that packet then, or with [`LossyProxy::deliver`].
+    /// It passes, and the client's next packet is held: from then on nobody gets through, until
+    /// [`LossyProxy::wake`]. The server gets that packet then, or with [`LossyProxy::deliver`].
     Hang,
 }
 
@@ -69,7 +70,8 @@ impl LossyProxy {
     pub async fn start_at(listen: Ipv4Addr, server_port: u16) -> Result<Self> {
         let listener = TcpListener::bind((listen, 0)).await?;
         let port = listener.local_addr()?.port();
-        let script = Arc::new(Mutex::new(Script { text: b"COMMIT".to_vec(), next: VecDeque::new() }));
+        let script =
+            Arc::new(Mutex::new(Script { text: b"COMMIT".to_vec(), next: VecDeque::new() }));
         let shared = Arc::clone(&script);
         let seen = watch::Sender::new(Seen::Answering);
         let seen_by_all = seen.clone();
@@ -109,12 +111,15 @@ impl LossyProxy {
     pub async fn hung(&self) -> Result<()> {
         let mut seen = self.seen.subscribe();
         let hung = seen.wait_for(|seen| *seen != Seen::Answering);
-        tokio::time::timeout(Duration::from_secs(60), hung).await.context("wait until the server hangs")??;
+        tokio::time::timeout(Duration::from_secs(60), hung)
+            .await
+            .context("wait until the server hangs")??;
         Ok(())
     }
 
-    /// The held packet goes into the server's socket; nobody else gets through yet. A server that is frozen by now has it when
-    /// it is thawed, one that runs would end the transaction for its silence.
+    /// The held packet goes into the server's socket; nobody else gets through yet. A server that
+    /// is frozen by now has it when it is thawed, one that runs would end the transaction for its
+    /// silence.
     pub fn deliver(&self) {
         self.seen.send_replace(Seen::Delivered);
     }
@@ -158,7 +163,9 @@ async fn relay(
     loop {
         tokio::select! {
             // clients of a hung server give up sooner or later; here at once
-            () = async { drop(changes.wait_for(|seen| *seen != Seen::Answering).await) } => return Ok(()),
+            () = async { drop(changes.wait_for(|seen| *seen != Seen::Answering).await) } => {
+                return Ok(());
+            }
             n = client_read.read(&mut from_client) => {
                 let n = n?;
                 if n == 0 {

@@ -24,7 +24,8 @@ pub async fn run(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Executes `file` with the command-line client, in a session with utf8mb4 and UTC. `args` may name a database.
+/// Executes `file` with the command-line client, in a session with utf8mb4 and UTC. `args` may name
+/// a database.
 ///
 /// # Errors
 /// The client is missing, or a statement fails.
@@ -34,10 +35,23 @@ pub async fn restore(server: &Server, file: &Path, args: &[&str]) -> Result<()> 
         ServerKind::MySql => server.binlog_tool().with_file_name("root/bin/mysql"),
     };
     let mut command = Command::new(program);
-    command.args(["--no-defaults", "-h127.0.0.1", "-udm", "-pdm", "--default-character-set=utf8mb4"]);
-    command.arg("--init-command=SET time_zone = '+00:00', sql_mode = ''").arg(format!("-P{}", server.port()));
+    command.args([
+        "--no-defaults",
+        "-h127.0.0.1",
+        "-udm",
+        "-pdm",
+        "--default-character-set=utf8mb4",
+    ]);
+    command
+        .arg("--init-command=SET time_zone = '+00:00', sql_mode = ''")
+        .arg(format!("-P{}", server.port()));
     let output = command.args(args).stdin(std::fs::File::open(file)?).output().await?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "mysql < {}: {}", file.display(), errors.lines().last().unwrap_or_default());
+    ensure!(
+        output.status.success(),
+        "mysql < {}: {}",
+        file.display(),
+        errors.lines().last().unwrap_or_default()
+    );
     Ok(())
 }

@@ -17,7 +17,13 @@ pub struct ServerOptions {
 
 impl Default for ServerOptions {
     fn default() -> Self {
-        Self { gtid: true, flush_log_at_commit: 2, server_id: 1, time_zone: None, extra: Vec::new() }
+        Self {
+            gtid: true,
+            flush_log_at_commit: 2,
+            server_id: 1,
+            time_zone: None,
+            extra: Vec::new(),
+        }
     }
 }
 
@@ -68,7 +74,8 @@ impl ServerOptions {
             ServerKind::MariaDb => {
                 arguments.push("--log-slave-updates=ON".to_owned());
                 arguments.push("--innodb-log-file-size=8M".to_owned());
-                arguments.push(format!("--gtid-strict-mode={}", if self.gtid { "ON" } else { "OFF" }));
+                arguments
+                    .push(format!("--gtid-strict-mode={}", if self.gtid { "ON" } else { "OFF" }));
             }
             ServerKind::MySql => {
                 // 5.7 lacks some of these

@@ -46,7 +46,11 @@ pub(super) struct Instance {
 
 impl Instance {
     /// `data`: the data folder of a stopped server to copy; `None` makes an empty one.
-    pub(super) async fn create(version: Version, options: ServerOptions, data: Option<&Path>) -> Result<Self> {
+    pub(super) async fn create(
+        version: Version,
+        options: ServerOptions,
+        data: Option<&Path>,
+    ) -> Result<Self> {
         if version == Version::TIDB {
             ensure!(data.is_none(), "TiDB cannot start on a copy of a data folder");
             return Self::create_tidb(options).await;
@@ -88,8 +92,10 @@ impl Instance {
 
     /// Of the options, only the time zone and the further arguments apply to TiDB.
     async fn create_tidb(options: ServerOptions) -> Result<Self> {
-        let origin = tidb::origin()
-            .context("no TiDB: set TIDB_SERVER to a tidb-server program, or TIDB_ADDR to host:port of an empty TiDB")?;
+        let origin = tidb::origin().context(
+            "no TiDB: set TIDB_SERVER to a tidb-server program, or TIDB_ADDR to host:port of \
+             an empty TiDB",
+        )?;
         let dir = tempfile::Builder::new().prefix("dm-server-").tempdir()?;
         fs::create_dir(dir.path().join("tmp"))?;
         let mut instance = Self {
@@ -151,7 +157,11 @@ impl Instance {
         let output = File::create(self.dir().join("output"))?;
         let child = Command::new(&self.program)
             .args(&self.arguments)
-            .arg(format!("{}={}", if self.version == Version::TIDB { "-P" } else { "--port" }, self.port))
+            .arg(format!(
+                "{}={}",
+                if self.version == Version::TIDB { "-P" } else { "--port" },
+                self.port
+            ))
             .envs(self.time_zone.iter().map(|name| ("TZ", name)))
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
@@ -168,7 +178,12 @@ impl Instance {
             if self.answers().await {
                 return Ok(());
             }
-            ensure!(begun.elapsed() < START_LIMIT, "{} does not answer:\n{}", self.version, self.log());
+            ensure!(
+                begun.elapsed() < START_LIMIT,
+                "{} does not answer:\n{}",
+                self.version,
+                self.log()
+            );
             tokio::time::sleep(POLL).await;
         }
     }
@@ -194,7 +209,12 @@ impl Instance {
             if child.try_wait()?.is_some() {
                 self.child = None;
             } else {
-                ensure!(begun.elapsed() < STOP_LIMIT, "{} does not stop:\n{}", self.version, self.log());
+                ensure!(
+                    begun.elapsed() < STOP_LIMIT,
+                    "{} does not stop:\n{}",
+                    self.version,
+                    self.log()
+                );
                 tokio::time::sleep(POLL).await;
             }
         }
@@ -214,13 +234,15 @@ impl Instance {
         kill(Pid::from_raw(pid), signal).with_context(|| format!("send {signal} to {pid}"))
     }
 
-    /// Returns when every thread stands still. On a busy machine, some go on for a while after the signal.
+    /// Returns when every thread stands still. On a busy machine, some go on for a while after the
+    /// signal.
     pub(super) fn freeze(&self) -> Result<()> {
         const TRIES: u32 = 10_000;
         self.signal(Signal::SIGSTOP)?;
         let threads = format!("/proc/{}/task", self.pid().context("the server does not run")?);
         let runs = |thread: fs::DirEntry| {
-            fs::read_to_string(thread.path().join("status")).is_ok_and(|status| !status.contains("State:\tT"))
+            fs::read_to_string(thread.path().join("status"))
+                .is_ok_and(|status| !status.contains("State:\tT"))
         };
         for _ in 0..TRIES {
             if !fs::read_dir(&threads)?.flatten().any(runs) {

@@ -15,15 +15,17 @@ pub async fn start(source: &Server) -> Result<Server> {
     let port = source.port();
     let follow = match kind {
         ServerKind::MariaDb => format!(
-            "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={port}, MASTER_USER='dm', MASTER_PASSWORD='dm', \
-             MASTER_USE_GTID=slave_pos, MASTER_CONNECT_RETRY=1"
+            "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={port}, MASTER_USER='dm', \
+             MASTER_PASSWORD='dm', MASTER_USE_GTID=slave_pos, MASTER_CONNECT_RETRY=1"
         ),
         ServerKind::MySql => format!(
-            "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={port}, SOURCE_USER='dm', SOURCE_PASSWORD='dm', \
-             SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1"
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={port}, \
+             SOURCE_USER='dm', SOURCE_PASSWORD='dm', SOURCE_AUTO_POSITION=1, \
+             GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1"
         ),
     };
-    // the statements that created the server's users are in its own binlog, where they would disturb the test
+    // the statements that created the server's users are in its own binlog, where they would
+    // disturb the test
     let clean = match kind {
         ServerKind::MariaDb => "RESET MASTER",
         ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",

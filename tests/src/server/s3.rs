@@ -38,12 +38,15 @@ impl S3Server {
     pub async fn start() -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let credentials = [json!({"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY})];
-        let users = json!({"identities": [{"name": "dm", "credentials": credentials, "actions": ["Admin"]}]});
+        let users = json!({
+            "identities": [{"name": "dm", "credentials": credentials, "actions": ["Admin"]}],
+        });
         fs::write(folder.path().join("s3.json"), users.to_string())?;
         let port = free_port()?;
-        let fixed = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
-                     -master.volumeSizeLimitMB=1024 -volume.max=32 -volume.minFreeSpace=0 -filer.localSocket=filer.sock \
-                     -s3 -s3.config=s3.json -s3.localSocket=s3.sock -s3.port.iceberg=0";
+        let fixed = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
+                     -master.peers=none -master.volumeSizeLimitMB=1024 -volume.max=32 \
+                     -volume.minFreeSpace=0 -filer.localSocket=filer.sock -s3 -s3.config=s3.json \
+                     -s3.localSocket=s3.sock -s3.port.iceberg=0";
         let mut args: Vec<String> = fixed.split(' ').map(str::to_owned).collect();
         let mut sockets = Vec::new();
         for part in ["master", "volume", "filer", "s3"] {
@@ -55,8 +58,10 @@ impl S3Server {
         let process = Process::start(folder.path(), "seaweedfs", &program()?, &args, &[])?;
         let server = Self { process, port, _folder: folder, sockets };
         // The first write of an administrator creates the bucket.
-        let storage = &Storage::open(&Address::parse(&format!("{}&timeout=1s", server.url("ready")))?)?;
-        let write = || async move { Ok(Some(storage.put("probe", Bytes::from_static(b"1")).await?)) };
+        let storage =
+            &Storage::open(&Address::parse(&format!("{}&timeout=1s", server.url("ready")))?)?;
+        let write =
+            || async move { Ok(Some(storage.put("probe", Bytes::from_static(b"1")).await?)) };
         wait::until("the S3 server", Duration::from_secs(180), write)
             .await
             .with_context(|| server.process.log_tail(30))?;
@@ -76,7 +81,8 @@ impl S3Server {
     /// As [`Self::url`], through a proxy on `port`.
     pub fn url_through(&self, port: u16, prefix: &str) -> String {
         format!(
-            "s3://dumps/{prefix}?endpoint=http://127.0.0.1:{port}&access-key={ACCESS_KEY}&secret-access-key={SECRET_KEY}"
+            "s3://dumps/{prefix}?endpoint=http://127.0.0.1:{port}&access-key={ACCESS_KEY}&\
+             secret-access-key={SECRET_KEY}"
         )
     }
 
@@ -98,8 +104,13 @@ impl Drop for S3Server {
 }
 
 fn program() -> Result<String> {
-    let output =
-        Command::new("sh").args([concat!(env!("CARGO_MANIFEST_DIR"), "/servers/get.sh"), "seaweedfs"]).output()?;
-    anyhow::ensure!(output.status.success(), "cannot get SeaweedFS: {}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new("sh")
+        .args([concat!(env!("CARGO_MANIFEST_DIR"), "/servers/get.sh"), "seaweedfs"])
+        .output()?;
+    anyhow::ensure!(
+        output.status.success(),
+        "cannot get SeaweedFS: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(format!("{}/root/bin/weed", String::from_utf8(output.stdout)?.trim()))
 }

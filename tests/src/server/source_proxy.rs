@@ -1,6 +1,8 @@
-//! A proxy in front of a source that connects clients to another server, or delays or damages events.
+//! A proxy in front of a source that connects clients to another server, or delays or damages
+//! events.
 //!
-//! It only understands the header of packets. Which event to damage is configured in advance, and happens once.
+//! It only understands the header of packets. Which event to damage is configured in advance, and
+//! happens once.
 
 use std::sync::{
     Arc, Mutex,
@@ -95,12 +97,14 @@ impl Middleman {
         self.set(Some(Plan { text: text.as_bytes().to_vec(), harm, always: false }));
     }
 
-    /// Like [`harm`](Self::harm), but damages every such event until [`spare`](Self::spare) is called.
+    /// Like [`harm`](Self::harm), but damages every such event until [`spare`](Self::spare) is
+    /// called.
     pub fn harm_always(&self, text: &str, harm: Harm) {
         self.set(Some(Plan { text: text.as_bytes().to_vec(), harm, always: true }));
     }
 
-    /// Stalls each connection at the first packet from the server that contains `text`, until [`spare`](Self::spare).
+    /// Stalls each connection at the first packet from the server that contains `text`, until
+    /// [`spare`](Self::spare).
     pub fn hold(&self, text: &'static str) {
         self.held.send_replace(Some(text));
     }
@@ -148,7 +152,8 @@ async fn relay(
             let len = usize::from(head[0]) | usize::from(head[1]) << 8 | usize::from(head[2]) << 16;
             let mut body = vec![0; len];
             server_read.read_exact(&mut body).await?;
-            let is_absent = |text: &str| body.windows(text.len()).all(|window| window != text.as_bytes());
+            let is_absent =
+                |text: &str| body.windows(text.len()).all(|window| window != text.as_bytes());
             // The wait also ends when the proxy is dropped.
             drop(held.wait_for(|text| text.is_none_or(is_absent)).await);
             let ends = apply(&plan, &mut body);
@@ -169,7 +174,8 @@ async fn relay(
     }
 }
 
-/// Damages the packet of an event if it is the planned one. Returns true if the connection must end.
+/// Damages the packet of an event if it is the planned one. Returns true if the connection must
+/// end.
 fn apply(plan: &Mutex<Option<Plan>>, body: &mut Vec<u8>) -> bool {
     const HEADER: usize = 19;
     let mut plan = plan.lock().expect("invariant: no holder panics");
@@ -178,7 +184,9 @@ fn apply(plan: &Mutex<Option<Plan>>, body: &mut Vec<u8>) -> bool {
     if body.first() != Some(&0) || body.len() < 1 + HEADER {
         return false;
     }
-    let Some(at) = body.windows(text.len()).position(|window| window == text.as_slice()) else { return false };
+    let Some(at) = body.windows(text.len()).position(|window| window == text.as_slice()) else {
+        return false;
+    };
     let harm = *harm;
     if !always {
         *plan = None;
@@ -203,6 +211,8 @@ fn apply(plan: &Mutex<Option<Plan>>, body: &mut Vec<u8>) -> bool {
 
 fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
-        (0..8).fold(crc ^ u32::from(*byte), |crc, _| if crc & 1 == 1 { crc >> 1 ^ 0xEDB8_8320 } else { crc >> 1 })
+        (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
+            if crc & 1 == 1 { crc >> 1 ^ 0xEDB8_8320 } else { crc >> 1 }
+        })
     })
 }

@@ -1,7 +1,9 @@
-//! A stand-in for TiDB: a proxy in front of a MySQL that gives answers which were recorded from a real TiDB.
+//! A stand-in for TiDB: a proxy in front of a MySQL that gives answers which were recorded from a
+//! real TiDB.
 //!
-//! MySQL stores the rows and executes everything for which no rule is set. It refuses TiDB's session variables as unknown,
-//! like an old release. For a query with a rule, the proxy sends MySQL a SELECT or SIGNAL that has the recorded answer.
+//! MySQL stores the rows and executes everything for which no rule is set. It refuses TiDB's
+//! session variables as unknown, like an old release. For a query with a rule, the proxy sends
+//! MySQL a SELECT or SIGNAL that has the recorded answer.
 
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
@@ -34,7 +36,9 @@ pub enum Answer {
 impl Answer {
     /// Executes a statement on a real server.
     pub async fn of(conn: &mut Conn, sql: &str) -> Result<Self> {
-        let texts = |row: &Row| (0..row.len()).map(|at| row.get::<Option<String>, _>(at).flatten()).collect();
+        let texts = |row: &Row| {
+            (0..row.len()).map(|at| row.get::<Option<String>, _>(at).flatten()).collect()
+        };
         match conn.query::<Row, _>(sql).await {
             Ok(rows) => Ok(Self::Rows(rows.iter().map(texts).collect())),
             Err(mysql_async::Error::Server(error)) => Ok(Self::Error(error.code, error.message)),
@@ -44,14 +48,16 @@ impl Answer {
 
     /// Reads one from [`RECORDING`].
     pub fn recorded(name: &str) -> Result<Self> {
-        let mut all: BTreeMap<String, Self> = serde_json::from_str(&std::fs::read_to_string(RECORDING)?)?;
+        let mut all: BTreeMap<String, Self> =
+            serde_json::from_str(&std::fs::read_to_string(RECORDING)?)?;
         all.remove(name).with_context(|| format!("find the recorded answer `{name}`"))
     }
 
     /// A statement to which MySQL gives this answer.
     fn sql(&self) -> String {
         let select = |row: &Vec<Option<String>>| {
-            let values: Vec<String> = row.iter().map(|value| literal_or_null(value.as_deref())).collect();
+            let values: Vec<String> =
+                row.iter().map(|value| literal_or_null(value.as_deref())).collect();
             format!("SELECT {}", values.join(", "))
         };
         match self {
@@ -60,7 +66,9 @@ impl Answer {
             Self::Error(number, message) => {
                 // SIGNAL takes no longer text.
                 let message = literal(&message.chars().take(128).collect::<String>());
-                format!("SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {number}, MESSAGE_TEXT = {message}")
+                format!(
+                    "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {number}, MESSAGE_TEXT = {message}"
+                )
             }
         }
     }
@@ -115,11 +123,15 @@ impl StandIn {
         Ok(())
     }
 
-    /// The next `n_times` statements that begin with `start` get this answer, and the rest of their packet is dropped.
+    /// The next `n_times` statements that begin with `start` get this answer, and the rest of their
+    /// packet is dropped.
     pub fn answer(&self, start: &str, answer: &Answer, n_times: usize) {
         // A DDL commits the open transaction first.
         let commit = if start == Self::DDL { "COMMIT;" } else { "" };
-        self.script.lock().rules.insert(format!(";{start}"), (format!("{commit}{}", answer.sql()), n_times));
+        self.script
+            .lock()
+            .rules
+            .insert(format!(";{start}"), (format!("{commit}{}", answer.sql()), n_times));
     }
 
     /// How many statements that begin with `start` the clients have sent.
@@ -161,7 +173,8 @@ fn rewritten(script: &Mutex<Script>, packet: &[u8]) -> Option<Vec<u8>> {
     let mut script = script.lock();
     script.received.push_str(&sql);
     let mut active = script.rules.iter_mut().filter(|(_, (_, n_left))| *n_left > 0);
-    let (at, (instead, n_left)) = active.find_map(|(start, rule)| Some((sql.find(start.as_str())?, rule)))?;
+    let (at, (instead, n_left)) =
+        active.find_map(|(start, rule)| Some((sql.find(start.as_str())?, rule)))?;
     *n_left -= 1;
     let sql = format!("{}{instead}", &sql[1..=at]);
     let [low, middle, high, ..] = (sql.len() + 1).to_le_bytes();

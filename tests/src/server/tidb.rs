@@ -1,8 +1,9 @@
 //! TiDB as a test server. The kit cannot download one, so the environment says where it is.
 //!
 //! - `TIDB_SERVER` names a `tidb-server` program. Each test starts its own, with embedded storage.
-//! - `TIDB_ADDR` (`host:port`) names a running TiDB whose `root` has no password. Tests use it one after another, and
-//!   each begins by dropping all databases. So the kit refuses a server that has databases when it first sees it.
+//! - `TIDB_ADDR` (`host:port`) names a running TiDB whose `root` has no password. Tests use it one
+//!   after another, and each begins by dropping all databases. So the kit refuses a server that has
+//!   databases when it first sees it.
 //! - Without both, tests that need TiDB are skipped. They have `#[ignore = "needs TiDB"]`.
 
 use std::{
@@ -21,8 +22,10 @@ use tokio::{
 
 use crate::process::free_port;
 
-const SEED: [&str; 2] =
-    ["CREATE USER IF NOT EXISTS 'dm'@'%' IDENTIFIED BY 'dm'", "GRANT ALL PRIVILEGES ON *.* TO 'dm'@'%'"];
+const SEED: [&str; 2] = [
+    "CREATE USER IF NOT EXISTS 'dm'@'%' IDENTIFIED BY 'dm'",
+    "GRANT ALL PRIVILEGES ON *.* TO 'dm'@'%'",
+];
 
 /// An empty database that says: tests may drop everything on this server.
 const MARKER: &str = "dm_test_server";
@@ -37,7 +40,9 @@ pub enum Origin {
 /// What the environment names. `TIDB_SERVER` wins.
 pub fn origin() -> Option<Origin> {
     let read = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
-    read("TIDB_SERVER").map(|path| Origin::Program(path.into())).or_else(|| read("TIDB_ADDR").map(Origin::Address))
+    read("TIDB_SERVER")
+        .map(|path| Origin::Program(path.into()))
+        .or_else(|| read("TIDB_ADDR").map(Origin::Address))
 }
 
 /// The arguments of a `tidb-server` that keeps its files in `dir`. Writes the files that they name.
@@ -47,7 +52,8 @@ pub(super) fn arguments(dir: &Path) -> Result<Vec<String>> {
     fs::write(at("tidb.toml"), format!("tmp-storage-path = '{}'\n", at("tmp")))?;
     Ok(vec![
         "--host=127.0.0.1".to_owned(),
-        // TiDB reads the `cluster_` tables of information_schema through the status port, even its own part.
+        // TiDB reads the `cluster_` tables of information_schema through the status port, even its
+        // own part.
         "--status-host=127.0.0.1".to_owned(),
         format!("--status={}", free_port()?),
         "--store=unistore".to_owned(),
@@ -62,7 +68,8 @@ pub(super) fn arguments(dir: &Path) -> Result<Vec<String>> {
     ])
 }
 
-/// The exclusive use of the server at `TIDB_ADDR`. A port on 127.0.0.1 leads to it, as to every test server.
+/// The exclusive use of the server at `TIDB_ADDR`. A port on 127.0.0.1 leads to it, as to every
+/// test server.
 #[derive(Debug)]
 pub(super) struct External {
     pub(super) port: u16,
@@ -106,12 +113,14 @@ async fn forward(mut client: TcpStream, address: String) -> Result<()> {
 async fn empty(port: u16) -> Result<()> {
     let opts = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(port).user(Some("root"));
     let mut conn = Conn::new(opts.prefer_socket(false)).await?;
-    let built_in = ["information_schema", "metrics_schema", "performance_schema", "mysql", "sys", "test"];
+    let built_in =
+        ["information_schema", "metrics_schema", "performance_schema", "mysql", "sys", "test"];
     let mut schemas: Vec<String> = conn.query("SHOW DATABASES").await?;
     schemas.retain(|schema| !built_in.contains(&schema.to_lowercase().as_str()));
     ensure!(
         schemas.is_empty() || schemas.iter().any(|schema| schema == MARKER),
-        "it has the databases {schemas:?}, and tests drop all databases: name an empty TiDB in TIDB_ADDR"
+        "it has the databases {schemas:?}, and tests drop all databases: \
+         name an empty TiDB in TIDB_ADDR"
     );
     conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {MARKER}")).await?;
     for schema in schemas.iter().filter(|schema| *schema != MARKER) {

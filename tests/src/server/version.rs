@@ -42,13 +42,21 @@ impl Version {
     pub const MYSQL_8_0: Self = Self { kind: ServerKind::MySql, number: "8.0" };
     pub const MYSQL_8_4: Self = Self { kind: ServerKind::MySql, number: "8.4" };
     pub const MYSQL_9_7: Self = Self { kind: ServerKind::MySql, number: "9.7" };
-    /// The TiDB that the environment names ([`super::tidb`]). It speaks MySQL's SQL, and is only a target.
+    /// The TiDB that the environment names ([`super::tidb`]). It speaks MySQL's SQL, and is only a
+    /// target.
     pub const TIDB: Self = Self { kind: ServerKind::MySql, number: "tidb" };
 
-    pub const ALL: [Self; 6] =
-        [Self::MARIADB_10_11, Self::MARIADB_11_8, Self::MYSQL_5_7, Self::MYSQL_8_0, Self::MYSQL_8_4, Self::MYSQL_9_7];
+    pub const ALL: [Self; 6] = [
+        Self::MARIADB_10_11,
+        Self::MARIADB_11_8,
+        Self::MYSQL_5_7,
+        Self::MYSQL_8_0,
+        Self::MYSQL_8_4,
+        Self::MYSQL_9_7,
+    ];
 
-    /// Puts the server into the cache folder, if it is not there yet. Takes seconds to a minute then.
+    /// Puts the server into the cache folder, if it is not there yet. Takes seconds to a minute
+    /// then.
     ///
     /// # Errors
     /// This machine cannot have it; the text says why.

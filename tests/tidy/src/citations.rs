@@ -1,9 +1,9 @@
-//! Checks references to documentation in code, tests and pages: the page must exist, and so must the section, rule or
-//! label.
+//! Checks references to documentation in code, tests and pages: the page must exist, and so must
+//! the section, rule or label.
 //!
-//! It understands Markdown links (`[text](page.md#heading)`, relative to the page) and names in text: `page.md`,
-//! `docs/page.md`, `page.md rule 4`, `page.md rules 4 and 9`, `page.md C4`, `page.md S3, S4`. A rule is a heading `Rule
-//! 4: …`; a label is the first cell of a table's row.
+//! It understands Markdown links (`[text](page.md#heading)`, relative to the page) and names in
+//! text: `page.md`, `docs/page.md`, `page.md rule 4`, `page.md rules 4 and 9`, `page.md C4`,
+//! `page.md S3, S4`. A rule is a heading `Rule 4: …`; a label is the first cell of a table's row.
 //!
 //! An issue's number may not be cited, because the repository must be readable without its tracker.
 
@@ -31,13 +31,18 @@ impl Page {
     fn new(source: &Source) -> Self {
         let mut page = Self { path: source.path.clone(), ..Self::default() };
         for line in source.text.lines() {
-            if let Some(heading) = line.trim_start_matches('#').strip_prefix(' ').filter(|_| line.starts_with('#')) {
+            if let Some(heading) =
+                line.trim_start_matches('#').strip_prefix(' ').filter(|_| line.starts_with('#'))
+            {
                 page.anchors.insert(anchor(heading));
-                if let Some((number, _)) = heading.strip_prefix("Rule ").and_then(|rest| rest.split_once(':')) {
+                if let Some((number, _)) =
+                    heading.strip_prefix("Rule ").and_then(|rest| rest.split_once(':'))
+                {
                     page.labels.insert(format!("rule {number}"));
                 }
             }
-            if let Some((cell, _)) = line.strip_prefix("| ").and_then(|rest| rest.split_once(" |")) {
+            if let Some((cell, _)) = line.strip_prefix("| ").and_then(|rest| rest.split_once(" |"))
+            {
                 page.labels.insert(cell.to_owned());
             }
         }
@@ -62,10 +67,10 @@ static CITATION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&format!(r"([\w./-]*\w\.md)\b(?:#([\w-]+))?(?:,? ({rules}|{labels}))?"))
         .expect("invariant: it is constant")
 });
-static NUMBER: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[A-Z]?\d+").expect("invariant: it is constant"));
-static ISSUE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?-u)\b[Ii]ssues? #?\d+").expect("invariant: it is constant")
-});
+static NUMBER: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"[A-Z]?\d+").expect("invariant: it is constant"));
+static ISSUE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"(?-u)\b[Ii]ssues? #?\d+").expect("invariant: it is constant"));
 
 /// Every citation that leads nowhere, as a sentence.
 pub fn violations(pages: &[Source], citing: &[Source]) -> Vec<String> {
@@ -82,14 +87,19 @@ pub fn violations(pages: &[Source], citing: &[Source]) -> Vec<String> {
             for citation in CITATION.captures_iter(&line) {
                 let start = citation.get(0).map_or(0, |whole| whole.start());
                 let name = &citation[1];
-                if name.starts_with("//") || name.starts_with("vendor/") || line[..start].ends_with('*') {
+                if name.starts_with("//")
+                    || name.starts_with("vendor/")
+                    || line[..start].ends_with('*')
+                {
                     continue; // another site, other people's pages, or a pattern
                 }
                 let Some(page) = find(&pages, &source.path, name) else {
                     found.push(format!("{at}: there is no `{name}`"));
                     continue;
                 };
-                if let Some(anchor) = citation.get(2).filter(|anchor| !page.anchors.contains(anchor.as_str())) {
+                if let Some(anchor) =
+                    citation.get(2).filter(|anchor| !page.anchors.contains(anchor.as_str()))
+                {
                     found.push(format!("{at}: `{name}` has no heading `#{}`", anchor.as_str()));
                 }
                 let behind = citation.get(3).map_or("", |m| m.as_str());
@@ -109,8 +119,8 @@ pub fn violations(pages: &[Source], citing: &[Source]) -> Vec<String> {
     found
 }
 
-/// The page of that name: beside the citing file, from the root, or the only one that ends with it. Paths in code may start
-/// from anywhere.
+/// The page of that name: beside the citing file, from the root, or the only one that ends with it.
+/// Paths in code may start from anywhere.
 fn find<'a>(pages: &'a [Page], citing: &Path, name: &str) -> Option<&'a Page> {
     let is_page = citing.extension().is_some_and(|extension| extension == "md");
     let name = if is_page { name } else { name.trim_start_matches("../") };
@@ -146,7 +156,10 @@ mod tests {
 
     fn check(text: &str) -> Vec<String> {
         let pages = [
-            source("docs/internals/fence.md", "# The fence\n\n### Rule 4: it's noticed\n\n| C4 | claim |\n"),
+            source(
+                "docs/internals/fence.md",
+                "# The fence\n\n### Rule 4: it's noticed\n\n| C4 | claim |\n",
+            ),
             source("docs/README.md", ""),
             source("README.md", ""),
         ];
@@ -186,7 +199,10 @@ mod tests {
             ("design.md 4.1", "docs/adr/0001.md:1: there is no `design.md`"),
             ("fence.md rules 4 and 5", "docs/adr/0001.md:1: `fence.md` has no rule 5"),
             ("fence.md C4, C5", "docs/adr/0001.md:1: `fence.md` has no C5"),
-            ("(../internals/fence.md#rule-5)", "docs/adr/0001.md:1: `../internals/fence.md` has no heading `#rule-5`"),
+            (
+                "(../internals/fence.md#rule-5)",
+                "docs/adr/0001.md:1: `../internals/fence.md` has no heading `#rule-5`",
+            ),
         ] {
             assert_eq!(check(text), [wrong], "{text}");
         }

@@ -1,4 +1,5 @@
-//! Which crates may depend on which (docs/reference/architecture.md). Every crate of the workspace must be in the table.
+//! Which crates may depend on which (docs/reference/architecture.md). Every crate of the workspace
+//! must be in the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -131,10 +132,18 @@ pub const LAWS: &[Law] = &[
             "dm-validation",
         ],
     ),
-    law("dm-preflight", Io, &["dm-config", "dm-migration", "dm-model", "dm-mysql", "dm-rules", "dm-store"]),
+    law(
+        "dm-preflight",
+        Io,
+        &["dm-config", "dm-migration", "dm-model", "dm-mysql", "dm-rules", "dm-store"],
+    ),
     law("dm-runtime", Io, &["dm-model"]),
     law("dm-storage", Io, &["dm-model", "dm-config"]),
-    law("dm-state", Pure, &["dm-access", "dm-cutover-machine", "dm-model", "dm-proxy-gate", "dm-shard"]),
+    law(
+        "dm-state",
+        Pure,
+        &["dm-access", "dm-cutover-machine", "dm-model", "dm-proxy-gate", "dm-shard"],
+    ),
     law("dm-raft", Io, &["dm-access", "dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     // It does no I/O, but encodes protobuf messages, which a pure crate may not.
     law("dm-openapi", Io, &["dm-model", "dm-rules", "dm-config", "dm-proto"]),
@@ -144,7 +153,11 @@ pub const LAWS: &[Law] = &[
     law("dm-copy-plan", Pure, &["dm-binlog", "dm-ddl", "dm-fence", "dm-model", "dm-row"]),
     law("dm-dump", Io, &["dm-config", "dm-dumpfile", "dm-model", "dm-storage"]),
     law("dm-dumpfile", Pure, &["dm-model", "dm-config", "dm-ddl", "dm-row", "dm-copy-plan"]),
-    law("dm-schema", Pure, &["dm-fence", "dm-model", "dm-ddl", "dm-translate", "dm-rules", "dm-binlog"]),
+    law(
+        "dm-schema",
+        Pure,
+        &["dm-fence", "dm-model", "dm-ddl", "dm-translate", "dm-rules", "dm-binlog"],
+    ),
     law(
         "dm-replication",
         Pure,
@@ -166,8 +179,16 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law("dm-throttle", Io, &["dm-config", "dm-insight", "dm-mysql"]),
-    law("dm-feed", Io, &["dm-binlog", "dm-config", "dm-ddl", "dm-fence", "dm-model", "dm-mysql", "dm-runtime"]),
-    law("dm-relay", Io, &["dm-binlog", "dm-config", "dm-feed", "dm-model", "dm-mysql", "dm-storage", "dm-store"]),
+    law(
+        "dm-feed",
+        Io,
+        &["dm-binlog", "dm-config", "dm-ddl", "dm-fence", "dm-model", "dm-mysql", "dm-runtime"],
+    ),
+    law(
+        "dm-relay",
+        Io,
+        &["dm-binlog", "dm-config", "dm-feed", "dm-model", "dm-mysql", "dm-storage", "dm-store"],
+    ),
     law(
         "dm-validator",
         Io,
@@ -371,8 +392,17 @@ pub const LAWS: &[Law] = &[
 ];
 
 /// May use anything; nobody may use them.
-pub const OUTSIDE: &[&str] =
-    &["dm-faulty", "dm-model-check", "dm-sim", "dm-tests", "dm-tidy", "dm-manual", "dm-bench", "dm-demo", "dm-drill"];
+pub const OUTSIDE: &[&str] = &[
+    "dm-faulty",
+    "dm-model-check",
+    "dm-sim",
+    "dm-tests",
+    "dm-tidy",
+    "dm-manual",
+    "dm-bench",
+    "dm-demo",
+    "dm-drill",
+];
 
 /// What a pure crate may not stand on, and why.
 pub const IMPURE: &[(&str, &str)] = &[
@@ -428,7 +458,9 @@ pub fn violations(graph: &Graph) -> Vec<String> {
         let ours: Vec<_> = uses.iter().filter(|dep| graph.contains_key(*dep)).collect();
         for dep in &ours {
             if OUTSIDE.contains(&dep.as_str()) && !OUTSIDE.contains(&name.as_str()) {
-                found.push(format!("{name} uses {dep}: tests and fault runs may use anything, nothing may use them"));
+                found.push(format!(
+                    "{name} uses {dep}: tests and fault runs may use anything, nothing may use them"
+                ));
             }
         }
         if OUTSIDE.contains(&name.as_str()) {
@@ -436,13 +468,15 @@ pub fn violations(graph: &Graph) -> Vec<String> {
         }
         let Some(law) = known.get(name.as_str()) else {
             found.push(format!(
-                "{name} is not in the table of laws: say in tests/tidy/src/dependencies.rs what it may use"
+                "{name} is not in the table of laws: say in tests/tidy/src/dependencies.rs \
+                 what it may use"
             ));
             continue;
         };
         for dep in ours {
             if !OUTSIDE.contains(&dep.as_str()) && !law.may_use.contains(&dep.as_str()) {
-                found.push(format!("{name} uses {dep}: the table allows it only {:?}", law.may_use));
+                found
+                    .push(format!("{name} uses {dep}: the table allows it only {:?}", law.may_use));
             }
         }
         if law.purity == Purity::Pure {
@@ -461,7 +495,8 @@ pub fn violations(graph: &Graph) -> Vec<String> {
     found
 }
 
-/// Each dependency through which dm-master or dmctl reaches one of `worker_crates`, the crates under `worker/`.
+/// Each dependency through which dm-master or dmctl reaches one of `worker_crates`, the crates
+/// under `worker/`.
 pub fn worker_links(graph: &Graph, worker_crates: &BTreeSet<String>) -> Vec<String> {
     let mut found = Vec::new();
     for program in WITHOUT_WORKER {
@@ -470,7 +505,9 @@ pub fn worker_links(graph: &Graph, worker_crates: &BTreeSet<String>) -> Vec<Stri
         while let Some(name) = pending.pop() {
             for dep in graph.get(name).into_iter().flatten() {
                 if worker_crates.contains(dep) {
-                    found.push(format!("{program} links {dep}, which is under worker/: {name} uses it"));
+                    found.push(format!(
+                        "{program} links {dep}, which is under worker/: {name} uses it"
+                    ));
                 } else if seen.insert(dep) {
                     pending.push(dep);
                 }
@@ -485,7 +522,10 @@ mod tests {
     use super::*;
 
     fn graph(edges: &[(&str, &[&str])]) -> Graph {
-        edges.iter().map(|(n, deps)| ((*n).to_owned(), deps.iter().map(|d| (*d).to_owned()).collect())).collect()
+        edges
+            .iter()
+            .map(|(n, deps)| ((*n).to_owned(), deps.iter().map(|d| (*d).to_owned()).collect()))
+            .collect()
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Finds modules of a crate that use each other in a circle: none of them can be read, tested or moved alone.
+//! Finds modules of a crate that use each other in a circle: none of them can be read, tested or
+//! moved alone.
 //!
-//! Modules with the same parent are compared, each with everything below it. A parent and its child may use each other.
-//! Test modules are ignored, and so is code inside macro calls.
+//! Modules with the same parent are compared, each with everything below it. A parent and its child
+//! may use each other. Test modules are ignored, and so is code inside macro calls.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,8 @@ type Module = Vec<String>;
 /// Folders that are checked like the product, although other rules count them as tests.
 const TOOLS: [&str; 3] = ["bench", "demo", "jepsen"];
 
-/// Circles that may exist: the crate's folder and its modules. Only a recursive grammar is a reason.
+/// Circles that may exist: the crate's folder and its modules. Only a recursive grammar is a
+/// reason.
 const KNOWN: &[(&str, &[&str])] = &[
     // A column can hold an expression, a statement a table, a table a statement.
     ("core/sql/ddl", &["syntax", "table"]),
@@ -39,10 +41,17 @@ const KNOWN: &[(&str, &[&str])] = &[
 /// Every circle that is not known, as a sentence.
 pub fn violations(sources: &[Source]) -> Vec<String> {
     let is_known = |folder: &str, circle: &[String]| {
-        KNOWN.iter().any(|(at, known)| *at == folder && circle.iter().all(|module| known.contains(&module.as_str())))
+        KNOWN.iter().any(|(at, known)| {
+            *at == folder && circle.iter().all(|module| known.contains(&module.as_str()))
+        })
     };
-    let found = find(sources).into_iter().filter(|(folder, circle)| !is_known(folder, &circle.modules));
-    found.map(|(folder, circle)| format!("{folder}: these modules use each other in a circle: {circle}")).collect()
+    let found =
+        find(sources).into_iter().filter(|(folder, circle)| !is_known(folder, &circle.modules));
+    found
+        .map(|(folder, circle)| {
+            format!("{folder}: these modules use each other in a circle: {circle}")
+        })
+        .collect()
 }
 
 /// Modules that use each other.
@@ -62,7 +71,8 @@ impl fmt::Display for Circle {
 #[derive(Debug, Default)]
 struct Crate {
     modules: BTreeSet<Module>,
-    /// What a module makes available under another path: module and name, and the full path that it stands for.
+    /// What a module makes available under another path: module and name, and the full path that it
+    /// stands for.
     imports: BTreeMap<(Module, String), Vec<String>>,
     /// Who uses which path.
     uses: Vec<(Module, Vec<String>)>,
@@ -77,7 +87,9 @@ fn find(sources: &[Source]) -> Vec<(String, Circle)> {
     let is_tool = |source: &Source| TOOLS.iter().any(|folder| source.path.starts_with(folder));
     for source in sources.iter().filter(|source| !source.is_test() || is_tool(source)) {
         let path = source.path.to_string_lossy().into_owned();
-        let Some((folder, file)) = path.split_once("/src/").filter(|(_, file)| !file.starts_with("bin/")) else {
+        let Some((folder, file)) =
+            path.split_once("/src/").filter(|(_, file)| !file.starts_with("bin/"))
+        else {
             continue;
         };
         let module = module_of(Path::new(file));
@@ -86,18 +98,22 @@ fn find(sources: &[Source]) -> Vec<(String, Circle)> {
     }
     for (folder, module, source) in files {
         // What does not parse is the compiler's to refuse.
-        if let (Some(found), Ok(parsed)) = (crates.get_mut(&folder), syn::parse_file(&source.text)) {
+        if let (Some(found), Ok(parsed)) = (crates.get_mut(&folder), syn::parse_file(&source.text))
+        {
             Visitor { module, found }.visit_file(&parsed);
         }
     }
     crates
         .iter()
-        .flat_map(|(folder, krate)| krate.circles().into_iter().map(|circle| (folder.clone(), circle)))
+        .flat_map(|(folder, krate)| {
+            krate.circles().into_iter().map(|circle| (folder.clone(), circle))
+        })
         .collect()
 }
 
 fn module_of(file: &Path) -> Module {
-    let mut module: Module = file.with_extension("").iter().map(|part| part.to_string_lossy().into_owned()).collect();
+    let mut module: Module =
+        file.with_extension("").iter().map(|part| part.to_string_lossy().into_owned()).collect();
     if matches!(module.last().map(String::as_str), Some("lib" | "main")) {
         module.pop();
     }
@@ -108,7 +124,8 @@ impl Crate {
     fn circles(&self) -> Vec<Circle> {
         let mut edges: BTreeMap<Module, BTreeSet<Module>> = BTreeMap::new();
         let mut uses = BTreeSet::new();
-        let is_for_tests = |module: &Module| (1..=module.len()).any(|n| self.for_tests.contains(&module[..n]));
+        let is_for_tests =
+            |module: &Module| (1..=module.len()).any(|n| self.for_tests.contains(&module[..n]));
         for (from, path) in &self.uses {
             let to = self.owner(path, 8);
             if is_for_tests(from) || is_for_tests(&to) {
@@ -118,7 +135,11 @@ impl Crate {
             if n_common < from.len() && n_common < to.len() {
                 let user = from[..=n_common].to_vec();
                 let used = to[..=n_common].to_vec();
-                uses.insert((user.clone(), used.clone(), format!("{} -> {}", from.join("::"), path.join("::"))));
+                uses.insert((
+                    user.clone(),
+                    used.clone(),
+                    format!("{} -> {}", from.join("::"), path.join("::")),
+                ));
                 edges.entry(user).or_default().insert(used);
             }
         }
@@ -128,11 +149,17 @@ impl Crate {
             .iter()
             .filter(|(from, seen)| seen.contains(*from))
             .map(|(from, seen)| {
-                let is_inside =
-                    |to: &Module| seen.contains(to) && reached.get(to).is_some_and(|seen| seen.contains(*from));
-                let inside = uses.iter().filter(|(user, used, _)| is_inside(user) && is_inside(used));
+                let is_inside = |to: &Module| {
+                    seen.contains(to) && reached.get(to).is_some_and(|seen| seen.contains(*from))
+                };
+                let inside =
+                    uses.iter().filter(|(user, used, _)| is_inside(user) && is_inside(used));
                 Circle {
-                    modules: seen.iter().filter(|to| is_inside(to)).map(|module| module.join("::")).collect(),
+                    modules: seen
+                        .iter()
+                        .filter(|to| is_inside(to))
+                        .map(|module| module.join("::"))
+                        .collect(),
                     uses: inside.map(|(_, _, text)| text.clone()).collect(),
                 }
             })
@@ -140,13 +167,16 @@ impl Crate {
         circles.into_iter().collect()
     }
 
-    /// The module in which the thing at this path is written down. `n_hops` ends imports that lead to each other.
+    /// The module in which the thing at this path is written down. `n_hops` ends imports that lead
+    /// to each other.
     fn owner(&self, path: &[String], n_hops: u8) -> Module {
         for n in 0..path.len() {
             let module = path[..n].to_vec();
             let name = &path[n];
             let is_module = self.modules.contains(&path[..=n]);
-            if let Some(real) = self.imports.get(&(module, name.clone())).filter(|_| !is_module && n_hops > 0) {
+            if let Some(real) =
+                self.imports.get(&(module, name.clone())).filter(|_| !is_module && n_hops > 0)
+            {
                 return self.owner(&[real.as_slice(), &path[n + 1..]].concat(), n_hops - 1);
             }
         }
@@ -155,7 +185,10 @@ impl Crate {
     }
 }
 
-fn reachable<'a>(edges: &'a BTreeMap<Module, BTreeSet<Module>>, from: &'a Module) -> BTreeSet<&'a Module> {
+fn reachable<'a>(
+    edges: &'a BTreeMap<Module, BTreeSet<Module>>,
+    from: &'a Module,
+) -> BTreeSet<&'a Module> {
     let mut seen = BTreeSet::new();
     let mut next = vec![from];
     while let Some(module) = next.pop() {
@@ -178,7 +211,11 @@ impl Visitor<'_> {
             "super" => self.module.split_last()?.1.to_vec(),
             child => {
                 let inside = [self.module.as_slice(), &[child.to_owned()]].concat();
-                return self.found.modules.contains(&inside).then(|| [self.module.as_slice(), path].concat());
+                return self
+                    .found
+                    .modules
+                    .contains(&inside)
+                    .then(|| [self.module.as_slice(), path].concat());
             }
         };
         let mut rest = &path[1..];
@@ -223,7 +260,10 @@ impl Visitor<'_> {
 fn is_for_tests(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         attribute.path().is_ident("cfg")
-            && attribute.meta.require_list().is_ok_and(|list| list.tokens.to_string().contains("test"))
+            && attribute
+                .meta
+                .require_list()
+                .is_ok_and(|list| list.tokens.to_string().contains("test"))
     })
 }
 
@@ -251,7 +291,8 @@ impl<'ast> Visit<'ast> for Visitor<'_> {
     }
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
-        let parts: Vec<String> = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
+        let parts: Vec<String> =
+            path.segments.iter().map(|segment| segment.ident.to_string()).collect();
         if matches!(parts.first().map(String::as_str), Some("crate" | "super" | "self"))
             && parts.len() > 1
             && let Some(absolute) = self.absolute(&parts)
@@ -267,8 +308,10 @@ mod tests {
     use super::*;
 
     fn check(files: &[(&str, &str)]) -> Vec<String> {
-        let source =
-            |(path, text): &(&str, &str)| Source { path: format!("x/src/{path}").into(), text: (*text).to_owned() };
+        let source = |(path, text): &(&str, &str)| Source {
+            path: format!("x/src/{path}").into(),
+            text: (*text).to_owned(),
+        };
         find(&files.iter().map(source).collect::<Vec<_>>())
             .into_iter()
             .map(|(_, circle)| circle.modules.join(" "))
@@ -277,9 +320,17 @@ mod tests {
 
     #[test]
     fn two_modules_that_use_each_other_are_a_circle() {
-        assert_eq!(check(&[("a.rs", "use crate::b::B;"), ("b.rs", "fn f(a: super::a::A) {}")]), ["a b"]);
         assert_eq!(
-            check(&[("a/x.rs", "use crate::b::B;"), ("b/y.rs", "use crate::a::A;"), ("a.rs", ""), ("b.rs", "")]),
+            check(&[("a.rs", "use crate::b::B;"), ("b.rs", "fn f(a: super::a::A) {}")]),
+            ["a b"]
+        );
+        assert_eq!(
+            check(&[
+                ("a/x.rs", "use crate::b::B;"),
+                ("b/y.rs", "use crate::a::A;"),
+                ("a.rs", ""),
+                ("b.rs", "")
+            ]),
             ["a b"]
         );
     }
@@ -287,23 +338,41 @@ mod tests {
     #[test]
     fn tools_are_checked_too() {
         for folder in ["bench", "demo", "jepsen/drill"] {
-            let source =
-                |name, text: &str| Source { path: format!("{folder}/src/{name}").into(), text: text.to_owned() };
-            assert_eq!(violations(&[source("a.rs", "use crate::b::B;"), source("b.rs", "use crate::a::A;")]).len(), 1);
+            let source = |name, text: &str| Source {
+                path: format!("{folder}/src/{name}").into(),
+                text: text.to_owned(),
+            };
+            assert_eq!(
+                violations(&[
+                    source("a.rs", "use crate::b::B;"),
+                    source("b.rs", "use crate::a::A;")
+                ])
+                .len(),
+                1
+            );
         }
     }
 
     #[test]
     fn an_import_counts_for_the_module_that_it_comes_from() {
         let root = ("lib.rs", "mod a; mod b; pub use a::A;");
-        assert_eq!(check(&[root, ("a.rs", "use crate::b::B;"), ("b.rs", "use crate::A;")]), ["a b"]);
+        assert_eq!(
+            check(&[root, ("a.rs", "use crate::b::B;"), ("b.rs", "use crate::A;")]),
+            ["a b"]
+        );
     }
 
     #[test]
     fn parents_and_tests_are_no_circle() {
-        assert!(check(&[("a.rs", "use self::x::X; mod x;"), ("a/x.rs", "use super::A;")]).is_empty());
         assert!(
-            check(&[("a.rs", "use crate::b::B;"), ("b.rs", "#[cfg(test)] mod tests { use crate::a::A; }")]).is_empty()
+            check(&[("a.rs", "use self::x::X; mod x;"), ("a/x.rs", "use super::A;")]).is_empty()
+        );
+        assert!(
+            check(&[
+                ("a.rs", "use crate::b::B;"),
+                ("b.rs", "#[cfg(test)] mod tests { use crate::a::A; }")
+            ])
+            .is_empty()
         );
     }
 }

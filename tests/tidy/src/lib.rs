@@ -1,5 +1,5 @@
-//! Conventions that are checked as tests: allowed dependencies, and what source files may not contain. The sizes of
-//! files and functions are printed but not judged.
+//! Conventions that are checked as tests: allowed dependencies, and what source files may not
+//! contain. The sizes of files and functions are printed but not judged.
 
 pub mod citations;
 pub mod code_map;

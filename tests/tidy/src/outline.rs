@@ -20,7 +20,11 @@ fn without_bodies(tokens: TokenStream) -> TokenStream {
     let mut is_function = false;
     let outline = |token| match token {
         TokenTree::Group(group) if group.delimiter() == Delimiter::Brace => {
-            let content = if mem::take(&mut is_function) { TokenStream::new() } else { without_bodies(group.stream()) };
+            let content = if mem::take(&mut is_function) {
+                TokenStream::new()
+            } else {
+                without_bodies(group.stream())
+            };
             let mut outline = Group::new(Delimiter::Brace, content);
             outline.set_span(group.span());
             outline.into()

@@ -53,7 +53,8 @@ pub fn measure(sources: &[Source]) -> Sizes {
             sizes.n_test_lines += n_lines;
             continue;
         }
-        let n_prod = source.text.lines().position(|l| l.trim() == "#[cfg(test)]").unwrap_or(n_lines);
+        let n_prod =
+            source.text.lines().position(|l| l.trim() == "#[cfg(test)]").unwrap_or(n_lines);
         sizes.n_test_lines += n_lines - n_prod;
         let name = source.path.display().to_string();
         sizes.file_lines.push((n_prod, name.clone()));
@@ -76,7 +77,12 @@ impl fmt::Display for Sizes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let total: usize = self.file_lines.iter().map(|(n, _)| n).sum();
         let long = self.fn_lines.iter().filter(|(n, _)| *n > 90).count();
-        writeln!(f, "files: {}, lines {total} (+{} of tests)", self.file_lines.len(), self.n_test_lines)?;
+        writeln!(
+            f,
+            "files: {}, lines {total} (+{} of tests)",
+            self.file_lines.len(),
+            self.n_test_lines
+        )?;
         writeln!(
             f,
             "file lines: median {}, p90 {}, max {}",
@@ -91,7 +97,9 @@ impl fmt::Display for Sizes {
             at(&self.fn_lines, 0.9),
             self.fn_lines.len()
         )?;
-        for (title, list) in [("longest files", &self.file_lines), ("longest functions", &self.fn_lines)] {
+        for (title, list) in
+            [("longest files", &self.file_lines), ("longest functions", &self.fn_lines)]
+        {
             writeln!(f, "{title}:")?;
             for (n, name) in list.iter().rev().take(8) {
                 writeln!(f, "  {n:>5} {name}")?;

@@ -47,7 +47,8 @@ impl Source {
     }
 }
 
-/// All Rust files below a folder, sorted; `target`, dot folders and other people's crates (`vendor`) are left out.
+/// All Rust files below a folder, sorted; `target`, dot folders and other people's crates
+/// (`vendor`) are left out.
 ///
 /// # Errors
 /// A folder or file cannot be read.
@@ -67,11 +68,16 @@ pub fn files(root: &Path, extensions: &[&str]) -> io::Result<Vec<Source>> {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if path.is_dir() {
-                // Cargo marks its build folders with this file. A module may be named `target`, too.
-                if !path.join("CACHEDIR.TAG").exists() && name != "vendor" && !name.starts_with('.') {
+                // Cargo marks its build folders with this file. A module may be named `target`,
+                // too.
+                if !path.join("CACHEDIR.TAG").exists() && name != "vendor" && !name.starts_with('.')
+                {
                     folders.push(path);
                 }
-            } else if path.extension().is_some_and(|found| extensions.iter().any(|wanted| found == *wanted)) {
+            } else if path
+                .extension()
+                .is_some_and(|found| extensions.iter().any(|wanted| found == *wanted))
+            {
                 let text = fs::read_to_string(&path)?;
                 let path = path.strip_prefix(root).unwrap_or(&path).to_owned();
                 found.push(Source { path, text });
@@ -86,12 +92,14 @@ pub fn files(root: &Path, extensions: &[&str]) -> io::Result<Vec<Source>> {
 const EMPTY_NAMES: [&str; 7] = ["utils", "util", "helpers", "helper", "common", "misc", "manager"];
 
 /// Code that requests a binlog stream or a consistent snapshot, in lower case.
-const OPENS_SOURCE: [&str; 3] = ["get_binlog_stream", "with consistent snapshot", "with_consistent_snapshot"];
+const OPENS_SOURCE: [&str; 3] =
+    ["get_binlog_stream", "with consistent snapshot", "with_consistent_snapshot"];
 
 fn opens_source(code: &str) -> bool {
     let code = code.to_ascii_lowercase();
     // `Connector::replica` takes an argument, unlike the getters of that name.
-    code.replace(".replica()", "").contains(".replica(") || OPENS_SOURCE.iter().any(|text| code.contains(*text))
+    code.replace(".replica()", "").contains(".replica(")
+        || OPENS_SOURCE.iter().any(|text| code.contains(*text))
 }
 
 /// Every breach of a file rule, as a sentence.
@@ -110,17 +118,23 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
         let says = first.starts_with("//!") || first.starts_with("#![");
         // a `tests.rs` is told by the file whose tests it holds
         if !says && stem != "tests" {
-            found.push(format!("{path}: a file opens with `//!`: what it owns, what it never does, how it fails"));
+            found.push(format!(
+                "{path}: a file opens with `//!`: what it owns, what it never does, how it fails"
+            ));
         }
         // this crate has to spell what it forbids
         if source.path.starts_with("tests/tidy") {
             continue;
         }
-        let must_use_feed = source.path.starts_with("worker") && !source.path.starts_with("worker/source/feed");
+        let must_use_feed =
+            source.path.starts_with("worker") && !source.path.starts_with("worker/source/feed");
         for (i, line) in source.unwrapped_lines() {
             let code = line.split("//").next().unwrap_or_default();
             if must_use_feed && opens_source(code) {
-                found.push(format!("{path}:{}: only dm-feed opens a binlog stream or a read view", i + 1));
+                found.push(format!(
+                    "{path}:{}: only dm-feed opens a binlog stream or a read view",
+                    i + 1
+                ));
             }
             for forbidden in ["todo!(", "unimplemented!(", "#[ignore]", "dbg!("] {
                 if code.contains(forbidden) {
@@ -138,8 +152,9 @@ mod tests {
 
     #[test]
     fn only_the_feed_opens_a_source() {
-        let n_found =
-            |path: &str, code: &str| violations(&[Source { path: path.into(), text: format!("//! A.\n{code}") }]).len();
+        let n_found = |path: &str, code: &str| {
+            violations(&[Source { path: path.into(), text: format!("//! A.\n{code}") }]).len()
+        };
         for code in ["source.replica(LIMIT)", "START TRANSACTION WITH \\\n  CONSISTENT SNAPSHOT"] {
             assert_eq!(n_found("worker/validator/src/a.rs", code), 1);
             assert_eq!(n_found("worker/source/feed/src/a.rs", code), 0);

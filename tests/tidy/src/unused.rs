@@ -1,12 +1,14 @@
-//! Finds public functions, constants, types and traits of the product that nothing uses. The compiler reports only
-//! private ones.
+//! Finds public functions, constants, types and traits of the product that nothing uses. The
+//! compiler reports only private ones.
 //!
-//! The check compares names and infers no types. A use counts if it is in the item's crate or in one that depends on it,
-//! and has the form that the item needs: `.name(` for a method, `Type::name` for another associated item. Comments,
-//! imports, the item's own body and `impl` blocks, and the unit tests of its crate do not count.
+//! The check compares names and infers no types. A use counts if it is in the item's crate or in
+//! one that depends on it, and has the form that the item needs: `.name(` for a method,
+//! `Type::name` for another associated item. Comments, imports, the item's own body and `impl`
+//! blocks, and the unit tests of its crate do not count.
 //!
-//! It misses a method that shares its name with a used one, items that only use each other, fields, variants, and items
-//! that a macro defines. It wrongly reports an associated item that is only reached through an alias of its type.
+//! It misses a method that shares its name with a used one, items that only use each other, fields,
+//! variants, and items that a macro defines. It wrongly reports an associated item that is only
+//! reached through an alias of its type.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -15,11 +17,14 @@ use std::{
 };
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
-use syn::{Attribute, Ident, ImplItem, Item, Signature, Type, UseTree, Visibility, spanned::Spanned};
+use syn::{
+    Attribute, Ident, ImplItem, Item, Signature, Type, UseTree, Visibility, spanned::Spanned,
+};
 
 use crate::{outline, tree::Source};
 
-/// The folder of each crate, with the folders of the crates that it depends on directly, also in tests.
+/// The folder of each crate, with the folders of the crates that it depends on directly, also in
+/// tests.
 pub type Crates = BTreeMap<PathBuf, BTreeSet<PathBuf>>;
 
 /// Every unused public item, as a sentence.
@@ -27,10 +32,14 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
     let folders = || crates.keys().rev().map(PathBuf::as_path);
     let files: Vec<File<'_>> = sources
         .iter()
-        .filter_map(|source| Some(File::parse(source, folders().find(|it| source.path.starts_with(it))?)))
+        .filter_map(|source| {
+            Some(File::parse(source, folders().find(|it| source.path.starts_with(it))?))
+        })
         .collect();
     let test_modules: Vec<_> = files.iter().flat_map(|file| &file.test_modules).collect();
-    let is_unit_test = |file: &File<'_>| test_modules.iter().any(|it| file.path.with_extension("").starts_with(it));
+    let is_unit_test = |file: &File<'_>| {
+        test_modules.iter().any(|it| file.path.with_extension("").starts_with(it))
+    };
 
     let mut mentions: HashMap<&str, Vec<(&File<'_>, &Mention)>> = HashMap::new();
     for file in &files {
@@ -46,14 +55,21 @@ pub fn violations(sources: &[Source], crates: &Crates) -> Vec<String> {
                     return depends_on(crates, file.folder, home.folder);
                 }
                 let is_recursive = file.path == home.path && item.lines.contains(&mention.line);
-                !is_recursive && !is_unit_test(file) && !file.tests.iter().any(|it| it.contains(&mention.line))
+                !is_recursive
+                    && !is_unit_test(file)
+                    && !file.tests.iter().any(|it| it.contains(&mention.line))
             };
             let same_name = mentions.get(item.name.as_str()).into_iter().flatten();
-            if !same_name.filter(|(file, mention)| item.fits(mention, file.impl_at(mention.line))).any(is_use) {
+            if !same_name
+                .filter(|(file, mention)| item.fits(mention, file.impl_at(mention.line)))
+                .any(is_use)
+            {
                 let path = home.path.display();
                 let line = item.lines.start();
                 let name = &item.name;
-                found.push(format!("{path}:{line}: nothing uses `{name}`: delete it, or mark it `#[cfg(test)]`"));
+                found.push(format!(
+                    "{path}:{line}: nothing uses `{name}`: delete it, or mark it `#[cfg(test)]`"
+                ));
             }
         }
     }
@@ -64,7 +80,14 @@ fn depends_on(crates: &Crates, user: &Path, used: &Path) -> bool {
     let mut seen = BTreeSet::new();
     let mut pending = vec![user];
     while let Some(folder) = pending.pop() {
-        pending.extend(crates.get(folder).into_iter().flatten().map(PathBuf::as_path).filter(|it| seen.insert(*it)));
+        pending.extend(
+            crates
+                .get(folder)
+                .into_iter()
+                .flatten()
+                .map(PathBuf::as_path)
+                .filter(|it| seen.insert(*it)),
+        );
     }
     seen.contains(used)
 }
@@ -176,11 +199,17 @@ impl<'a> File<'a> {
             Item::Impl(it) => return self.add_impl(it),
             Item::Mod(it) if is_test_only(&it.attrs) => {
                 let is_root = self.path.ends_with("lib.rs") || self.path.ends_with("main.rs");
-                let parent = if is_root { self.path.with_file_name("") } else { self.path.with_extension("") };
+                let parent = if is_root {
+                    self.path.with_file_name("")
+                } else {
+                    self.path.with_extension("")
+                };
                 self.test_modules.push(parent.join(it.ident.to_string()));
                 return self.tests.push(lines_of(it));
             }
-            Item::Mod(it) => return it.content.iter().flat_map(|it| &it.1).for_each(|item| self.add_item(item)),
+            Item::Mod(it) => {
+                return it.content.iter().flat_map(|it| &it.1).for_each(|item| self.add_item(item));
+            }
             Item::Use(it) => return self.add_renames(&it.tree),
             _ => return,
         };
@@ -190,7 +219,9 @@ impl<'a> File<'a> {
     fn add_impl(&mut self, block: &syn::ItemImpl) {
         let Type::Path(owner) = &*block.self_ty else { return };
         let Some(owner) = owner.path.segments.last().map(|it| it.ident.to_string()) else { return };
-        let kind_of = |sig: &Signature| if sig.receiver().is_some() { Kind::Method } else { Kind::Associated };
+        let kind_of = |sig: &Signature| {
+            if sig.receiver().is_some() { Kind::Method } else { Kind::Associated }
+        };
         for item in &block.items {
             if let ImplItem::Fn(it) = item {
                 self.define(&it.attrs, &it.vis, &it.sig.ident, kind_of(&it.sig)(owner.clone()), it);
@@ -201,7 +232,14 @@ impl<'a> File<'a> {
         self.impls.push((lines_of(block), owner));
     }
 
-    fn define(&mut self, attrs: &[Attribute], vis: &Visibility, name: &Ident, kind: Kind, item: &impl Spanned) {
+    fn define(
+        &mut self,
+        attrs: &[Attribute],
+        vis: &Visibility,
+        name: &Ident,
+        kind: Kind,
+        item: &impl Spanned,
+    ) {
         if is_test_only(attrs) {
             self.tests.push(lines_of(item));
         } else if matches!(vis, Visibility::Public(_)) {
@@ -214,7 +252,9 @@ impl<'a> File<'a> {
         match tree {
             UseTree::Path(it) => self.add_renames(&it.tree),
             UseTree::Group(it) => it.items.iter().for_each(|tree| self.add_renames(tree)),
-            UseTree::Rename(it) => self.mention(it.ident.to_string(), it.ident.span(), Form::UnknownPath),
+            UseTree::Rename(it) => {
+                self.mention(it.ident.to_string(), it.ident.span(), Form::UnknownPath)
+            }
             UseTree::Name(_) | UseTree::Glob(_) => {}
         }
     }
@@ -227,7 +267,9 @@ impl<'a> File<'a> {
             let before = &tokens[..i];
             let after = &tokens[i + 1..];
             match token {
-                TokenTree::Ident(word) if word == "use" => is_import = !is_punct(after.first(), '<'),
+                TokenTree::Ident(word) if word == "use" => {
+                    is_import = !is_punct(after.first(), '<')
+                }
                 TokenTree::Punct(mark) if mark.as_char() == ';' => is_import = false,
                 _ if is_import => {}
                 TokenTree::Group(group) => self.add_mentions(group.stream()),
@@ -237,8 +279,14 @@ impl<'a> File<'a> {
                     }
                 }
                 // A comment is a literal after `doc =`.
-                TokenTree::Literal(_) if matches!(before, [TokenTree::Ident(key), _] if key == "doc") => {}
-                TokenTree::Literal(literal) => self.add_literal(literal, is_punct(before.last(), '=')),
+                TokenTree::Literal(_)
+                    if matches!(
+                        before,
+                        [TokenTree::Ident(key), _] if key == "doc"
+                    ) => {}
+                TokenTree::Literal(literal) => {
+                    self.add_literal(literal, is_punct(before.last(), '='))
+                }
                 TokenTree::Punct(_) => {}
             }
         }
@@ -268,15 +316,23 @@ fn form_of(before: &[TokenTree], after: &[TokenTree]) -> Option<Form> {
     if is_punct(back(1), ':') && is_punct(back(2), ':') {
         let is_metavariable = is_punct(back(4), '$');
         Some(match back(3) {
-            Some(TokenTree::Ident(qualifier)) if !is_metavariable => Form::Path(qualifier.to_string()),
+            Some(TokenTree::Ident(qualifier)) if !is_metavariable => {
+                Form::Path(qualifier.to_string())
+            }
             _ => Form::UnknownPath,
         })
     } else if is_punct(back(1), '.') && !is_punct(back(2), '.') {
-        let is_call = matches!(after.first(), Some(TokenTree::Group(it)) if it.delimiter() == Delimiter::Parenthesis);
+        let is_call = matches!(
+            after.first(),
+            Some(TokenTree::Group(it)) if it.delimiter() == Delimiter::Parenthesis
+        );
         (is_call || continues_path).then_some(Form::MethodCall)
     } else {
         const DEFINING: [&str; 7] = ["fn", "struct", "enum", "type", "trait", "mod", "let"];
-        let is_defined = matches!(back(1), Some(TokenTree::Ident(word)) if DEFINING.iter().any(|it| word == it));
+        let is_defined = matches!(
+            back(1),
+            Some(TokenTree::Ident(word)) if DEFINING.iter().any(|it| word == it)
+        );
         let is_declared = is_punct(after.first(), ':') && !continues_path;
         (!is_defined && !is_declared).then_some(Form::Bare)
     }
@@ -287,7 +343,9 @@ fn is_punct(token: Option<&TokenTree>, mark: char) -> bool {
 }
 
 fn is_test_only(attrs: &[Attribute]) -> bool {
-    attrs.iter().any(|it| it.path().is_ident("cfg") && it.parse_args::<Ident>().is_ok_and(|it| it == "test"))
+    attrs.iter().any(|it| {
+        it.path().is_ident("cfg") && it.parse_args::<Ident>().is_ok_and(|it| it == "test")
+    })
 }
 
 fn lines_of(item: &impl Spanned) -> Lines {
@@ -299,20 +357,29 @@ fn lines_of(item: &impl Spanned) -> Lines {
 mod tests {
     use super::*;
 
-    /// The unused names in `a/src/lib.rs`, beside one other file. Crate `b` depends on `a`, and `c` does not.
+    /// The unused names in `a/src/lib.rs`, beside one other file. Crate `b` depends on `a`, and `c`
+    /// does not.
     fn unused(library: &str, path: &str, other: &str) -> Vec<String> {
         let sources = [("a/src/lib.rs", library), (path, other)];
-        let sources = sources.map(|(path, text)| Source { path: path.into(), text: text.to_owned() });
+        let sources =
+            sources.map(|(path, text)| Source { path: path.into(), text: text.to_owned() });
         let crates = [("a", None), ("b", Some("a")), ("c", None)];
-        let crates = crates.map(|(folder, used)| (folder.into(), used.into_iter().map(PathBuf::from).collect()));
-        violations(&sources, &crates.into()).iter().map(|it| it.split('`').nth(1).unwrap().to_owned()).collect()
+        let crates = crates
+            .map(|(folder, used)| (folder.into(), used.into_iter().map(PathBuf::from).collect()));
+        violations(&sources, &crates.into())
+            .iter()
+            .map(|it| it.split('`').nth(1).unwrap().to_owned())
+            .collect()
     }
 
-    const ITEMS: &str = "pub fn f() {}\npub const C: u8 = 0;\npub static S: u8 = 0;\npub trait T {}\n\
-        pub enum E {}\npub struct A;\nimpl A {\npub fn new() -> A { A }\npub fn m(&self) { self.m() }\n}\n\
-        #[cfg(test)]\nmod checks;";
+    const ITEMS: &str = "pub fn f() {}\npub const C: u8 = 0;\npub static S: u8 = 0;\n\
+                         pub trait T {}\n\
+                         pub enum E {}\npub struct A;\nimpl A {\npub fn new() -> A { A }\n\
+                         pub fn m(&self) { self.m() }\n}\n\
+                         #[cfg(test)]\nmod checks;";
     const ALL: [&str; 8] = ["f", "C", "S", "T", "E", "A", "new", "m"];
-    const USES: &str = r#"fn main(_: &dyn T, _: E) { a::f(); assert!(A::new().m(), "{C}"); let _ = S; }"#;
+    const USES: &str =
+        r#"fn main(_: &dyn T, _: E) { a::f(); assert!(A::new().m(), "{C}"); let _ = S; }"#;
 
     #[test]
     fn items_are_reported_until_a_dependent_crate_or_an_integration_test_uses_them() {
@@ -327,18 +394,28 @@ mod tests {
     fn unit_tests_imports_and_comments_are_no_uses() {
         assert_eq!(unused(ITEMS, "a/src/checks.rs", USES), ALL);
         assert_eq!(unused(ITEMS, "a/src/checks/more.rs", USES), ALL);
-        assert_eq!(unused(ITEMS, "a/src/other.rs", &format!("#[cfg(test)]\nmod tests {{ {USES} }}")), ALL);
-        assert_eq!(unused(ITEMS, "b/src/lib.rs", "/// {C} is [`A::new`].\npub use a::{A, f}; // S"), ALL);
+        assert_eq!(
+            unused(ITEMS, "a/src/other.rs", &format!("#[cfg(test)]\nmod tests {{ {USES} }}")),
+            ALL
+        );
+        assert_eq!(
+            unused(ITEMS, "b/src/lib.rs", "/// {C} is [`A::new`].\npub use a::{A, f}; // S"),
+            ALL
+        );
     }
 
     #[test]
     fn the_same_name_in_another_role_is_no_use() {
-        let other = "fn g(f: u8) { B::new(); B::f(); x.f(); x.m; m(); }\nimpl B { fn h() { Self::new(); } }";
+        let other = "fn g(f: u8) { B::new(); B::f(); x.f(); x.m; m(); }\n\
+                     impl B { fn h() { Self::new(); } }";
         assert_eq!(unused(ITEMS, "b/src/main.rs", other), ALL);
     }
 
     #[test]
     fn private_and_test_only_items_are_left_to_the_compiler() {
-        assert_eq!(unused("pub(crate) fn f() {}\n#[cfg(test)]\npub fn g() {}", "b/src/main.rs", ""), [""; 0]);
+        assert_eq!(
+            unused("pub(crate) fn f() {}\n#[cfg(test)]\npub fn g() {}", "b/src/main.rs", ""),
+            [""; 0]
+        );
     }
 }

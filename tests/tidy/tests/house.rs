@@ -8,7 +8,8 @@ use std::{
 
 use cargo_metadata::{Dependency, DependencyKind};
 use dm_tidy::{
-    citations, code_map, dependencies, folders, import_cycles, sizes, stored_names, tree, type_sizes, unused,
+    citations, code_map, dependencies, folders, import_cycles, sizes, stored_names, tree,
+    type_sizes, unused,
 };
 
 fn root() -> PathBuf {
@@ -46,7 +47,8 @@ fn folders_are_layers() {
 fn names_follow_folders() {
     let metadata = metadata();
     let found = metadata.packages.iter().filter_map(|package| {
-        let folder = package.manifest_path.parent().unwrap().strip_prefix(&metadata.workspace_root).unwrap();
+        let folder =
+            package.manifest_path.parent().unwrap().strip_prefix(&metadata.workspace_root).unwrap();
         folders::wrong_name(folder.as_str(), &package.name)
     });
     let found: Vec<_> = found.collect();
@@ -68,11 +70,19 @@ fn crates_depend_downwards_only() {
             (package.name.to_string(), uses)
         })
         .collect();
-    assert!(graph.len() >= dependencies::LAWS.len(), "the workspace has lost crates: {:?}", graph.keys());
-    let of_worker = packages.iter().filter(|package| package.manifest_path.starts_with(root().join("worker")));
-    let worker_crates: BTreeSet<String> = of_worker.map(|package| package.name.to_string()).collect();
+    assert!(
+        graph.len() >= dependencies::LAWS.len(),
+        "the workspace has lost crates: {:?}",
+        graph.keys()
+    );
+    let of_worker =
+        packages.iter().filter(|package| package.manifest_path.starts_with(root().join("worker")));
+    let worker_crates: BTreeSet<String> =
+        of_worker.map(|package| package.name.to_string()).collect();
     assert!(worker_crates.contains("dm-worker"), "{worker_crates:?}");
-    let found = [dependencies::violations(&graph), dependencies::worker_links(&graph, &worker_crates)].concat();
+    let found =
+        [dependencies::violations(&graph), dependencies::worker_links(&graph, &worker_crates)]
+            .concat();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
@@ -109,7 +119,8 @@ fn cited_pages_and_rules_exist() {
     let pages = tree::files(&root(), &["md"]).unwrap();
     let citing = tree::files(&root(), &["md", "rs", "toml", "proto", "yaml", "sh"]).unwrap();
     // The unit tests of the checkers cite pages that do not exist.
-    let is_checker = |path: &Path| path.starts_with("tests/tidy") || path.ends_with("tests/manual/src/book.rs");
+    let is_checker =
+        |path: &Path| path.starts_with("tests/tidy") || path.ends_with("tests/manual/src/book.rs");
     let citing: Vec<_> = citing.into_iter().filter(|source| !is_checker(&source.path)).collect();
     let found = citations::violations(&pages, &citing);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
@@ -120,7 +131,9 @@ fn the_code_map_lists_the_crates() {
     let map = std::fs::read_to_string(root().join("docs/development/code-map.md")).unwrap();
     let metadata = metadata();
     let folders = metadata.packages.iter().map(|package| package.manifest_path.parent().unwrap());
-    let folders = folders.map(|folder| folder.strip_prefix(&metadata.workspace_root).unwrap().as_str()).collect();
+    let folders = folders
+        .map(|folder| folder.strip_prefix(&metadata.workspace_root).unwrap().as_str())
+        .collect();
     let found = code_map::violations(&map, &folders);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }

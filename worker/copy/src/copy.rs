@@ -1,14 +1,15 @@
-//! Copies chunks. Each chunk has a reader and an applier, connected by a channel of a few transactions.
+//! Copies chunks. Each chunk has a reader and an applier, connected by a channel of a few
+//! transactions.
 //!
-//! Owns the sizes that limit memory and transactions. The chunk checkpoint is written in the transaction of its rows,
-//! so the target always records exactly what it holds. A chunk is read only once; if it ends early, it is partially
-//! copied.
+//! Owns the sizes that limit memory and transactions. The chunk checkpoint is written in the
+//! transaction of its rows, so the target always records exactly what it holds. A chunk is read
+//! only once; if it ends early, it is partially copied.
 //!
-//! An applier and its reader form a *pair*. All pairs of a round read the same consistent view, whose connections they
-//! borrow from [`Readers`]. The [`WriteLimit`] decides how many pairs work.
+//! An applier and its reader form a *pair*. All pairs of a round read the same consistent view,
+//! whose connections they borrow from [`Readers`]. The [`WriteLimit`] decides how many pairs work.
 //!
-//! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
-//! taken over.
+//! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or
+//! because another worker has taken over.
 
 mod ddl_guard;
 mod duplicates;
@@ -20,7 +21,12 @@ mod shared_scan;
 mod small_chunks;
 mod write_limit;
 
-use std::{collections::{BTreeMap, BTreeSet}, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_copy_plan::{
     copy::{Copy, Verb},
@@ -50,8 +56,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 pub(super) use self::{
-    ddl_guard::DdlGuard, duplicates::DuplicateRules, jobs::Jobs, lazy_split::LazySplit, readers::Readers,
-    segments::SegmentQueue, shared_scan::SharedScans, write_limit::WriteLimit,
+    ddl_guard::DdlGuard, duplicates::DuplicateRules, jobs::Jobs, lazy_split::LazySplit,
+    readers::Readers, segments::SegmentQueue, shared_scan::SharedScans, write_limit::WriteLimit,
 };
 use self::{jobs::Next, readers::Lease, small_chunks::SmallChunks};
 use crate::{
@@ -65,10 +71,11 @@ use crate::{
 const TRANSACTION_BYTES: usize = 4 << 20;
 /// … or so many rows.
 const TRANSACTION_ROWS: usize = 10_000;
-/// Each time the target refuses a transaction as too large, both limits shrink to a quarter, at most this often.
+/// Each time the target refuses a transaction as too large, both limits shrink to a quarter, at
+/// most this often.
 const MAX_SHRINKS: u32 = 4;
-/// A table that needs one view cannot be continued later. So a drain waits this long for its end, which is shorter
-/// than the time that a drain has.
+/// A table that needs one view cannot be continued later. So a drain waits this long for its end,
+/// which is shorter than the time that a drain has.
 const KEYLESS_GRACE: Duration = Duration::from_secs(8);
 /// Transactions that are read and not yet written, for each pair of connections.
 const QUEUE: usize = 2;
@@ -84,7 +91,8 @@ pub(super) struct TableCopy {
     pub(super) identity: TableIdentity,
     /// The tables that must be finished first.
     pub(super) prerequisites: Vec<TableName>,
-    /// Set if the table needs one view: the [group](dm_copy_plan::order::CopyOrder::group) that shares it.
+    /// Set if the table needs one view: the [group](dm_copy_plan::order::CopyOrder::group) that
+    /// shares it.
     pub(super) one_view: Option<TableName>,
     /// Set if the table is split while it is copied.
     pub(super) split: Option<LazySplit>,
@@ -214,7 +222,8 @@ pub(super) async fn pair(
         let (job, table) = match next {
             Next::Job(job, table) => (*job, table),
             Next::Split(mut job, table, split) => {
-                let readers = readers.as_deref().expect("invariant: a pair without readers takes no job");
+                let readers =
+                    readers.as_deref().expect("invariant: a pair without readers takes no job");
                 let rest = Box::pin(split.cut(&round, &mut job, readers, &mut writer)).await;
                 match rest {
                     Ok(rest) => round.jobs.end_split(rest),
@@ -248,8 +257,9 @@ pub(super) async fn pair(
     (writer, end)
 }
 
-/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk. Gives up
-/// `readers` when the round expires, so that a stalled target does not keep the source's view open.
+/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next
+/// chunk. Gives up `readers` when the round expires, so that a stalled target does not keep the
+/// source's view open.
 async fn chunk_pair<'a>(
     round: &CopyRound,
     table: &'a TableCopy,
@@ -263,7 +273,10 @@ async fn chunk_pair<'a>(
     let to_read = job.clone();
     let read = pin!(async move {
         let Some(pool) = readers.as_deref() else { return ReadEnd::Expired };
-        let end = round.scans.read(name, tx.clone(), |tx| read_chunk(round, table, &to_read, pool, tx)).await;
+        let end = round
+            .scans
+            .read(name, tx.clone(), |tx| read_chunk(round, table, &to_read, pool, tx))
+            .await;
         if table.one_view.is_none() && matches!(end, ReadEnd::Complete | ReadEnd::Expired) {
             tokio::select! {
                 () = tx.closed() => {}
@@ -275,7 +288,8 @@ async fn chunk_pair<'a>(
     transfer(round, name, read, pin!(small.write(job, &table.copy, writer, rx))).await
 }
 
-/// Runs both halves of a chunk of table `name`. Returns `None` if the pair can continue with the next chunk.
+/// Runs both halves of a chunk of table `name`. Returns `None` if the pair can continue with the
+/// next chunk.
 async fn transfer(
     round: &CopyRound,
     name: &TableName,
@@ -290,7 +304,10 @@ async fn transfer(
             // The reader has sent its last batch and ends by itself.
             WriteEnd::Complete => (Some(read.await), WriteEnd::Complete),
             WriteEnd::Cut => (Some(read.await), WriteEnd::Cut),
-            WriteEnd::Drained | WriteEnd::TargetAltered(_) | WriteEnd::TooLarge(_) | WriteEnd::Left(_) => (None, write),
+            WriteEnd::Drained
+            | WriteEnd::TargetAltered(_)
+            | WriteEnd::TooLarge(_)
+            | WriteEnd::Left(_) => (None, write),
         },
         read = &mut read => (Some(read), write.await),
     };
@@ -303,11 +320,17 @@ async fn transfer(
         (_, Some(ReadEnd::Lost(error))) => Some(PairEnd::ReaderLost(error)),
         (_, Some(ReadEnd::Failed(error))) => Some(PairEnd::Left(error.into())),
         (_, Some(ReadEnd::Changed)) => {
-            info!(table = %name, "the table was altered after the view was opened; it needs the next one");
+            info!(
+                table = %name,
+                "the table was altered after the view was opened; it needs the next one"
+            );
             round.changed.lock().insert(name.clone());
             None
         }
-        (WriteEnd::Complete | WriteEnd::Cut, Some(ReadEnd::Complete | ReadEnd::NotDesired) | None) => None,
+        (
+            WriteEnd::Complete | WriteEnd::Cut,
+            Some(ReadEnd::Complete | ReadEnd::NotDesired) | None,
+        ) => None,
     }
 }
 
@@ -318,9 +341,11 @@ async fn read_chunk(
     readers: &Readers,
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
-    let of_partitions = job.row.partitions.as_deref().map(|names| Box::new(table.copy.of_partitions(names)));
+    let of_partitions =
+        job.row.partitions.as_deref().map(|names| Box::new(table.copy.of_partitions(names)));
     let copy = of_partitions.as_deref().unwrap_or(&table.copy);
-    let mut pages = Pages::new(copy, &job.chunk, round.filter.as_ref(), &round.cell.throttle().copy);
+    let mut pages =
+        Pages::new(copy, &job.chunk, round.filter.as_ref(), &round.cell.throttle().copy);
     if readers.is_shared() {
         pages.shorten_to(table.n_queued_rows(round.n_shrinks));
     }
@@ -352,7 +377,8 @@ async fn read_chunk(
     ReadEnd::Complete
 }
 
-/// Sends the rows of one SELECT of a chunk, unless the table has changed since the view began. Then releases the table.
+/// Sends the rows of one SELECT of a chunk, unless the table has changed since the view began. Then
+/// releases the table.
 async fn read_page(
     round: &CopyRound,
     table: &TableCopy,
@@ -366,7 +392,9 @@ async fn read_page(
     let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
     let mut open = OpenBatch::default();
     let last = loop {
-        let Some(row) = answer.next().await.map_err(ReadEnd::of)? else { break open.finish(None, true) };
+        let Some(row) = answer.next().await.map_err(ReadEnd::of)? else {
+            break open.finish(None, true);
+        };
         let values = values(&row);
         let before = open.n_bytes;
         open.add(&values, table, round.statement_bytes).map_err(failed)?;
@@ -392,7 +420,8 @@ async fn read_page(
     if last.is_last {
         round.ddl_guard.confirm_chunk(reader, &chunk.table, &table.identity).await?;
     }
-    // A proxy or a watchdog may have closed the connection while the last rows were in socket buffers. They are valid.
+    // A proxy or a watchdog may have closed the connection while the last rows were in socket
+    // buffers. They are valid.
     let released = read_view::release(reader).await.map_err(ReadEnd::of);
     tx.send(last, &round.jobs).await?;
     released
@@ -406,9 +435,13 @@ struct BatchSender {
 }
 
 impl BatchSender {
-    /// Waits for a connection for the next page. If other pairs need it too, the queue must first have room for the
-    /// whole page, or the connection would wait for this pair's writer.
-    async fn borrow_reader<'a>(&self, readers: &'a Readers, jobs: &Jobs) -> Result<Lease<'a>, ReadEnd> {
+    /// Waits for a connection for the next page. If other pairs need it too, the queue must first
+    /// have room for the whole page, or the connection would wait for this pair's writer.
+    async fn borrow_reader<'a>(
+        &self,
+        readers: &'a Readers,
+        jobs: &Jobs,
+    ) -> Result<Lease<'a>, ReadEnd> {
         let lease = async {
             if readers.is_shared() && self.tx.reserve_many(self.tx.max_capacity()).await.is_err() {
                 return Err(ReadEnd::NotDesired);
@@ -448,7 +481,8 @@ impl ReadEnd {
 /// A batch that is being filled.
 #[derive(Default)]
 pub(super) struct OpenBatch {
-    /// The beginning and the WHERE condition of a DELETE for the keys of the open statement, if it overwrites rows.
+    /// The beginning and the WHERE condition of a DELETE for the keys of the open statement, if it
+    /// overwrites rows.
     delete: Option<(String, Vec<u8>)>,
     statements: Vec<SqlWrite>,
     /// The statement to which rows are added; empty when there is none.
@@ -465,8 +499,8 @@ impl OpenBatch {
         table: &TableCopy,
         statement_bytes: usize,
     ) -> Result<(), dm_copy_plan::Error> {
-        // Literals are longer than values, mostly by their quotes. That is exact enough, because this limit is far
-        // below the server's.
+        // Literals are longer than values, mostly by their quotes. That is exact enough, because
+        // this limit is far below the server's.
         let n_expected: usize = values.iter().flatten().map(|value| value.len() + 3).sum();
         if self.n_rows_of_statement >= sqlgen::MAX_ROWS
             || (self.n_rows_of_statement > 0 && self.sql.len() + n_expected > statement_bytes)
@@ -501,9 +535,13 @@ impl OpenBatch {
         }
     }
 
-    /// Deletes the target's row with the key of the row that was just added. REPLACE could delete another shard's row
-    /// through a second unique key (exactly-once.md rule 12).
-    fn delete_first(&mut self, values: &[Option<&[u8]>], copy: &Copy) -> Result<(), dm_copy_plan::Error> {
+    /// Deletes the target's row with the key of the row that was just added. REPLACE could delete
+    /// another shard's row through a second unique key (exactly-once.md rule 12).
+    fn delete_first(
+        &mut self,
+        values: &[Option<&[u8]>],
+        copy: &Copy,
+    ) -> Result<(), dm_copy_plan::Error> {
         let new = || (format!("DELETE FROM {} WHERE ", copy.mapping().target()), Vec::new());
         copy.add_to_condition(values, &mut self.delete.get_or_insert_with(new).1)
     }
@@ -532,7 +570,9 @@ async fn write_chunk(
 ) -> WriteEnd {
     let stop = async {
         round.stop.requested().await;
-        if copy.key().is_none() || round.tables.get(copy.mapping().source()).is_some_and(|it| it.one_view.is_some()) {
+        if copy.key().is_none()
+            || round.tables.get(copy.mapping().source()).is_some_and(|it| it.one_view.is_some())
+        {
             tokio::select! {
                 () = round.stop.kill.cancelled() => {}
                 () = tokio::time::sleep(KEYLESS_GRACE) => {}
@@ -565,18 +605,26 @@ async fn write_chunk(
         };
         let mut row = batch.checkpoint(round, &job);
         dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
-        let written = write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
+        let written =
+            write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
         if let Err(refusal) = Box::pin(written).await {
             return WriteEnd::Left(match refusal {
-                WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained)) => return WriteEnd::Drained,
+                WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained)) => {
+                    return WriteEnd::Drained;
+                }
                 WriteRefusal::EarlyEnd(early_end) => early_end,
                 WriteRefusal::Data { number, message } => {
-                    let error = Error::Refused { table: row.table, chunk: row.chunk, number, message };
-                    // Another source has added a NOT NULL column. The next round fills it with its implicit default.
+                    let error =
+                        Error::Refused { table: row.table, chunk: row.chunk, number, message };
+                    // Another source has added a NOT NULL column. The next round fills it with its
+                    // implicit default.
                     if number == ER_NO_DEFAULT_FOR_FIELD && copy.mapping().is_shard() {
                         return WriteEnd::TargetAltered(error);
                     }
-                    if error_number::is_too_large(number) && batch.n_rows > 1 && round.n_shrinks < MAX_SHRINKS {
+                    if error_number::is_too_large(number)
+                        && batch.n_rows > 1
+                        && round.n_shrinks < MAX_SHRINKS
+                    {
                         return WriteEnd::TooLarge(error);
                     }
                     refused(round, copy, &batch.statements, writer, error).await
@@ -584,7 +632,11 @@ async fn write_chunk(
             });
         }
         turn.committed(batch.n_rows);
-        dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint-done" } else { "chunk-done" });
+        dm_subtask::fail_point::pass(if batch.is_last {
+            "chunk-checkpoint-done"
+        } else {
+            "chunk-done"
+        });
         {
             let mut ledger = round.ledger.lock();
             job.split_from.take().into_iter().for_each(|split| ledger.put(split));
@@ -597,8 +649,9 @@ async fn write_chunk(
     }
 }
 
-/// Commits the INSERT statements of a batch with the chunk checkpoint `row`, to which it adds the batch's duplicates.
-/// `fallback` keeps the result of [`DuplicateRules::verb`] for the rest of the chunk.
+/// Commits the INSERT statements of a batch with the chunk checkpoint `row`, to which it adds the
+/// batch's duplicates. `fallback` keeps the result of [`DuplicateRules::verb`] for the rest of the
+/// chunk.
 async fn write_batch(
     round: &CopyRound,
     copy: &Copy,
@@ -608,33 +661,40 @@ async fn write_batch(
     fallback: &mut Option<Verb>,
     writer: &mut Writer,
 ) -> Result<(), WriteRefusal> {
-    // A job that resumes a partially copied chunk is a new chunk for the remaining keys. `split_from` is the checkpoint
-    // of the old part, and commits with the first batch.
+    // A job that resumes a partially copied chunk is a new chunk for the remaining keys.
+    // `split_from` is the checkpoint of the old part, and commits with the first batch.
     let checkpoints = |row: &ChunkRow| -> Vec<SqlWrite> {
         job.split_from.iter().chain([row]).map(|row| checkpoint::put(&round.target, row)).collect()
     };
     let n_inserts = statements.len();
     statements.extend(checkpoints(row));
     let message = match writer.write(statements).await {
-        Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => message,
+        Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => {
+            message
+        }
         written => return written.map(drop),
     };
-    // A duplicate key. The rules choose REPLACE or INSERT IGNORE for a second attempt, or report a `Collision` if the
-    // copy must stop instead.
+    // A duplicate key. The rules choose REPLACE or INSERT IGNORE for a second attempt, or report a
+    // `Collision` if the copy must stop instead.
     let verb = match *fallback {
         Some(verb) => Ok(verb),
         None => tokio::select! {
             biased;
             verb = round.duplicates.verb(copy, &job.chunk, message) => verb,
-            () = round.stop.requested() => return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained))),
+            () = round.stop.requested() => {
+                return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained)));
+            }
         },
     };
     let verb = match verb {
         Ok(verb) => *fallback.insert(verb),
         Err(error @ Error::Collision { .. }) => {
-            // Otherwise the next run would take the other row for an outdated one from an earlier snapshot position.
+            // Otherwise the next run would take the other row for an outdated one from an earlier
+            // snapshot position.
             writer.write(&checkpoints(&ChunkRow { has_collided: true, ..job.row.clone() })).await?;
-            return Err(WriteRefusal::EarlyEnd(refused(round, copy, statements, writer, error).await));
+            return Err(WriteRefusal::EarlyEnd(
+                refused(round, copy, statements, writer, error).await,
+            ));
         }
         Err(error) => return Err(WriteRefusal::EarlyEnd(error.into())),
     };
@@ -647,19 +707,28 @@ async fn write_batch(
         statements.iter_mut().for_each(|statement| copy.change_verb(&mut statement.sql, verb));
     }
     let n_writes = statements.len();
-    // One duplicate is certain and is committed with the rows. Only the answer, which may be lost, has their number.
+    // One duplicate is certain and is committed with the rows. Only the answer, which may be lost,
+    // has their number.
     row.n_duplicates += 1;
     statements.extend(checkpoints(row));
     let affected = match writer.write(statements).await {
         Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => {
-            let error = Error::Collision { table: mapping.source().clone(), target: mapping.target().clone(), message };
-            return Err(WriteRefusal::EarlyEnd(refused(round, copy, statements, writer, error).await));
+            let error = Error::Collision {
+                table: mapping.source().clone(),
+                target: mapping.target().clone(),
+                message,
+            };
+            return Err(WriteRefusal::EarlyEnd(
+                refused(round, copy, statements, writer, error).await,
+            ));
         }
         written => written?,
     };
-    // REPLACE counts each row that it deletes on top; INSERT IGNORE leaves out each row that it skips.
+    // REPLACE counts each row that it deletes on top; INSERT IGNORE leaves out each row that it
+    // skips.
     let n_sent = row.n_rows - job.row.n_rows;
-    let n_duplicates = affected.get(..n_writes).map_or(0, |counts| counts.iter().sum::<u64>().abs_diff(n_sent));
+    let n_duplicates =
+        affected.get(..n_writes).map_or(0, |counts| counts.iter().sum::<u64>().abs_diff(n_sent));
     if n_duplicates > 1 {
         row.n_duplicates += n_duplicates - 1;
         writer.write(&[checkpoint::put(&round.target, row)]).await?;
@@ -667,7 +736,8 @@ async fn write_batch(
     Ok(())
 }
 
-/// Ends the copy with `error`, and keeps the row of `statements` that caused it for `show-refused-row`.
+/// Ends the copy with `error`, and keeps the row of `statements` that caused it for
+/// `show-refused-row`.
 async fn refused(
     round: &CopyRound,
     copy: &Copy,
@@ -681,7 +751,8 @@ async fn refused(
     }
     if let Some(row) = refused_insert::find(writer, copy.mapping(), statements).await {
         round.cell.refused_rows().record(row);
-        report.workaround = refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
+        report.workaround =
+            refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
     }
     report.into()
 }

@@ -1,7 +1,9 @@
-//! `task-mode: dump`: writes one consistent snapshot of the source to files. It never connects to a target.
+//! `task-mode: dump`: writes one consistent snapshot of the source to files. It never connects to a
+//! target.
 //!
-//! The snapshot and the chunks are those of the direct copy. Other loaders cannot reconcile several snapshot positions,
-//! so an interrupted dump starts over. `dm_dump::directory` keeps the attempts apart.
+//! The snapshot and the chunks are those of the direct copy. Other loaders cannot reconcile several
+//! snapshot positions, so an interrupted dump starts over. `dm_dump::directory` keeps the attempts
+//! apart.
 
 mod chunks;
 mod tables;
@@ -37,7 +39,11 @@ use crate::{REPORT_EVERY, error::Error, options::CopyOptions, progress::CopyMete
 const DISCARD_LIMIT: Duration = Duration::from_secs(5);
 
 /// Writes the dump, unless an earlier owner has completed it.
-pub fn run<'a>(context: &'a UnitContext, resolved: &'a ResolvedSubtask, stop: &'a Stop) -> BoxFuture<'a, UnitEnd> {
+pub fn run<'a>(
+    context: &'a UnitContext,
+    resolved: &'a ResolvedSubtask,
+    stop: &'a Stop,
+) -> BoxFuture<'a, UnitEnd> {
     Box::pin(async move {
         context.cell.announce(|view| {
             view.unit = Some(UnitKind::Dump);
@@ -99,16 +105,26 @@ async fn dump(
 }
 
 /// Stages all files of one snapshot, and reports the progress.
-async fn stage(context: &UnitContext, resolved: &ResolvedSubtask, attempt: &Arc<Attempt>) -> Result<Summary, Error> {
+async fn stage(
+    context: &UnitContext,
+    resolved: &ResolvedSubtask,
+    attempt: &Arc<Attempt>,
+) -> Result<Summary, Error> {
     let started_at = now();
     let options = CopyOptions::of(&resolved.config)?;
     let files = resolved.config.dump.files();
     let Snapshot { mut view, databases, tables } =
         Box::pin(Snapshot::open(context, resolved, files.n_threads, options.consistency)).await?;
     let location = view.location;
-    let estimated = tables.iter().map(|it| (it.entry.name.clone(), (it.entry.rows, it.entry.data_bytes))).collect();
+    let estimated = tables
+        .iter()
+        .map(|it| (it.entry.name.clone(), (it.entry.rows, it.entry.data_bytes)))
+        .collect();
     let options = CopyOptions { chunk_bytes: files.file_bytes as u64, ..options };
-    let queue = Arc::new(ChunkQueue::plan(&mut view.readers[0], tables, &options, files, Arc::clone(attempt)).await?);
+    let queue = Arc::new(
+        ChunkQueue::plan(&mut view.readers[0], tables, &options, files, Arc::clone(attempt))
+            .await?,
+    );
     for (name, create_sql) in &databases {
         queue.store(File::database(name, create_sql)).await?;
     }
@@ -128,7 +144,12 @@ async fn stage(context: &UnitContext, resolved: &ResolvedSubtask, attempt: &Arc<
     let metadata = File::metadata(&location, &queue.manifest(), &started_at, &now());
     attempt.write(metadata).await?;
     let counts = queue.counts();
-    Ok(Summary { location, n_tables: counts.n_tables, n_rows: counts.n_rows, n_bytes: counts.n_bytes })
+    Ok(Summary {
+        location,
+        n_tables: counts.n_tables,
+        n_rows: counts.n_rows,
+        n_bytes: counts.n_bytes,
+    })
 }
 
 fn view_of(Summary { location, n_tables, n_rows, n_bytes }: Summary) -> LoadView {

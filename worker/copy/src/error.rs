@@ -1,4 +1,5 @@
-//! Errors of the full copy, with the codes that operators see. Messages never contain values of rows.
+//! Errors of the full copy, with the codes that operators see. Messages never contain values of
+//! rows.
 
 use dm_copy_plan::ledger::CorruptPlan;
 use dm_dump::reader;
@@ -21,15 +22,19 @@ const LOCK: Code = Code::new(
     Class::DumpUnit,
     Scope::Upstream,
     Level::High,
-    "Grant LOCK TABLES on the migrated databases of the source. `--consistency flush` needs RELOAD instead.",
+    "Grant LOCK TABLES on the migrated databases of the source. `--consistency flush` needs \
+     RELOAD instead.",
 );
-/// The copy of a table has to begin again, but its rows in the target cannot be distinguished from other rows.
+/// The copy of a table has to begin again, but its rows in the target cannot be distinguished from
+/// other rows.
 pub const CANNOT_EMPTY: Code = Code::new(
     60052,
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "Either give the source table a primary key, or stop the task, delete the rows it copied from the target tables (all rows, where nobody else has any there) and start it again with --remove-meta.",
+    "Either give the source table a primary key, or stop the task, delete the rows it copied \
+     from the target tables (all rows, where nobody else has any there) and start it again with \
+     --remove-meta.",
 );
 /// The target table cannot be created from the source's statement.
 pub const CANNOT_CREATE: Code = Code::new(
@@ -37,7 +42,8 @@ pub const CANNOT_CREATE: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "The cause has what the target said. Fix that, or create the target table manually with a definition that the target accepts, then `resume-task`.",
+    "The cause has what the target said. Fix that, or create the target table manually with a \
+     definition that the target accepts, then `resume-task`.",
 );
 /// The copy would lack rows that replication does not bring.
 const PREPARED: Code = Code::new(
@@ -45,7 +51,8 @@ const PREPARED: Code = Code::new(
     Class::DumpUnit,
     Scope::Upstream,
     Level::High,
-    "The copy begins automatically when they are decided. `XA RECOVER` on the source lists them; one that nobody will decide any more is ended with `XA COMMIT` or `XA ROLLBACK`.",
+    "The copy begins automatically when they are decided. `XA RECOVER` on the source lists them; \
+     one that nobody will decide any more is ended with `XA COMMIT` or `XA ROLLBACK`.",
 );
 /// An option of the dump that is not supported.
 pub const BAD_OPTION: Code = Code::new(
@@ -61,7 +68,11 @@ pub const COLLISION: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "To keep both rows, drop or extend this key in the target, then `resume-task`. If shards use the same values, run `stop-task`, drop the target tables, and migrate again with `--shard-column shard --start-over` (task file: `shard-column: shard` in the route; wizard: \"Add the shard's name to the keys\"). If one row may be lost, run `stop-task`, set `on-duplicate-logical: replace` in `loaders`, and run `start-task`.",
+    "To keep both rows, drop or extend this key in the target, then `resume-task`. \
+     If shards use the same values, run `stop-task`, drop the target tables, and migrate again \
+     with `--shard-column shard --start-over` (task file: `shard-column: shard` in the route; \
+     wizard: \"Add the shard's name to the keys\"). If one row may be lost, run `stop-task`, \
+     set `on-duplicate-logical: replace` in `loaders`, and run `start-task`.",
 );
 /// The target refused the ALTER TABLE that adds deferred indexes.
 const INDEX_BUILD: Code = Code::new(
@@ -69,12 +80,16 @@ const INDEX_BUILD: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "Fix the cause that the target reports, then `resume-task`; no row is copied again. To do without these indexes, first delete the table's row from `dm_deferred_index` in the meta schema.",
+    "Fix the cause that the target reports, then `resume-task`; no row is copied again. \
+     To do without these indexes, first delete the table's row from `dm_deferred_index` in \
+     the meta schema.",
 );
 
-const COPY_AGAIN: &str = "Run `stop-task`, empty the target tables, and run `start-task --remove-meta`.";
+const COPY_AGAIN: &str =
+    "Run `stop-task`, empty the target tables, and run `start-task --remove-meta`.";
 
-const CORRECT_TEXT: &str = "Correct the text in the source, then `resume-task`. `UPDATE … SET c = CONVERT(c USING utf8mb4)` writes `?` for such bytes.";
+const CORRECT_TEXT: &str = "Correct the text in the source, then `resume-task`. `UPDATE … \
+                            SET c = CONVERT(c USING utf8mb4)` writes `?` for such bytes.";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -122,10 +137,14 @@ pub enum Error {
         #[source]
         source: dm_mysql::Error,
     },
-    #[error("the copy of {table} was interrupted and has to begin again, but {target} may hold rows of others")]
+    #[error(
+        "the copy of {table} was interrupted and has to begin again, but {target} may hold \
+         rows of others"
+    )]
     CannotEmpty { table: TableName, target: TableName },
     #[error(
-        "an interrupted `task-mode: full` has copied rows at several binlog positions, so replication has no start"
+        "an interrupted `task-mode: full` has copied rows at several binlog positions, \
+         so replication has no start"
     )]
     SeveralPositions,
     #[error("{table} has no key, and its target {target} holds rows already")]
@@ -138,14 +157,19 @@ pub enum Error {
     ListMoves,
     #[error("cannot search the source's binlog for DDL that is newer than the read view")]
     DdlWatch(#[source] Report),
-    #[error("{table} is not copied completely and the binlog has not dropped it, but the source does not list it")]
+    #[error(
+        "{table} is not copied completely and the binlog has not dropped it, \
+         but the source does not list it"
+    )]
     Missing { table: TableName },
     #[error("{table} was altered in the source while it was copied")]
     Altered { table: TableName },
     /// The cause would show the value.
     #[error("a value of chunk {chunk} of {table} is not what its column's type says")]
     Value { table: TableName, chunk: u32 },
-    #[error("a string in {table} has bytes that are invalid in its charset, and the target rejects them")]
+    #[error(
+        "a string in {table} has bytes that are invalid in its charset, and the target rejects them"
+    )]
     NoCharacter { table: TableName },
     #[error("a value of {table} does not fit its column in the target")]
     Timestamp {
@@ -157,7 +181,9 @@ pub enum Error {
     Refused { table: TableName, chunk: u32, number: u16, message: String },
     #[error("a row of {table} collides with another row in the target table {target}{message}")]
     Collision { table: TableName, target: TableName, message: String },
-    #[error("the target failed to build the secondary indexes of {target} with error {number}{message}")]
+    #[error(
+        "the target failed to build the secondary indexes of {target} with error {number}{message}"
+    )]
     IndexBuild { target: TableName, number: u16, message: String },
     #[error("`{option}` in extra-args cannot be honoured")]
     Option { option: String },
@@ -174,7 +200,9 @@ impl Error {
     pub fn of_row(table: &TableName, chunk: u32, error: dm_copy_plan::Error) -> Self {
         let table = table.clone();
         match error {
-            dm_copy_plan::Error::Literal(source @ literal::Error::Timestamp) => Self::Timestamp { table, source },
+            dm_copy_plan::Error::Literal(source @ literal::Error::Timestamp) => {
+                Self::Timestamp { table, source }
+            }
             dm_copy_plan::Error::NoCharacter => Self::NoCharacter { table },
             _ => Self::Value { table, chunk },
         }
@@ -185,13 +213,20 @@ impl Error {
             Self::Database(error)
             | Self::CreateTable { source: error, .. }
             | Self::CreateSchema { source: error, .. } => error.retry(),
-            // The table was altered after the view began; the next view has the new table definition.
-            Self::Read(mysql_async::Error::Server(error)) if matches!(error.code, 1412 | 1146 | 1054) => Retry::Backoff,
+            // The table was altered after the view began; the next view has the new table
+            // definition.
+            Self::Read(mysql_async::Error::Server(error))
+                if matches!(error.code, 1412 | 1146 | 1054) =>
+            {
+                Retry::Backoff
+            }
             Self::Load(error) => error.retry(),
             Self::Read(error) => dm_mysql::retry(error),
             Self::DumpDirectory(error) => error.retry(),
             Self::View(error) => error.retry(),
-            Self::ListMoves | Self::DdlWatch(_) | Self::Missing { .. } | Self::Altered { .. } => Retry::Backoff,
+            Self::ListMoves | Self::DdlWatch(_) | Self::Missing { .. } | Self::Altered { .. } => {
+                Retry::Backoff
+            }
             Self::TableDef { .. }
             | Self::Translate { .. }
             | Self::Route(_)
@@ -224,18 +259,20 @@ impl Coded for Error {
             Self::Route(error) => error.code(),
             Self::Load(error) => error.code(),
             Self::Read(error) => workaround::specific(READ, dm_mysql::error_number::number(error)),
-            Self::TableDef { .. } | Self::ListMoves | Self::Altered { .. } | Self::Value { .. } => READ,
+            Self::TableDef { .. } | Self::ListMoves | Self::Altered { .. } | Self::Value { .. } => {
+                READ
+            }
             Self::SeveralPositions => Code { workaround: COPY_AGAIN, ..CANNOT_EMPTY },
             Self::Mapping { source: dm_copy_plan::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,
             Self::DdlWatch(_) => Code {
-                workaround: "The task retries automatically. Check that the source keeps its binlog, and that the account \
-                             has the REPLICATION SLAVE privilege.",
+                workaround: "The task retries automatically. Check that the source keeps its \
+                             binlog, and that the account has the REPLICATION SLAVE privilege.",
                 ..READ
             },
             Self::Missing { .. } => {
-                let workaround = "Grant SELECT on it, or remove it from `block-allow-list`. If an online schema change \
-                                  of it was abandoned, drop the ghost table.";
+                let workaround = "Grant SELECT on it, or remove it from `block-allow-list`. If an \
+                                  online schema change of it was abandoned, drop the ghost table.";
                 Code { workaround, ..READ }
             }
             Self::DumpDirectory(error) => error.code(),

@@ -1,6 +1,7 @@
 //! The full copy up to the start of replication: plans all tables, and copies from the first view.
 //!
-//! The progress rows have no location until then. The position of the first view is in the chunks that it has written.
+//! The progress rows have no location until then. The position of the first view is in the chunks
+//! that it has written.
 
 mod dm_load;
 mod full_mode;
@@ -24,24 +25,36 @@ use futures::future::BoxFuture;
 use mysql_async::Conn;
 use tracing::{info, warn};
 
-use crate::{Copier, MAX_FAILED_ROUNDS, Round, RoundKind, error::Error, load, round::RoundEnd, show_duplicates};
+use crate::{
+    Copier, MAX_FAILED_ROUNDS, Round, RoundKind, error::Error, load, round::RoundEnd,
+    show_duplicates,
+};
 
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 impl Copier {
-    /// Copies until the full copy is complete, or needs replication for its next round. Afterwards the ownership has
-    /// the [`FullCopy`] and the current progress rows.
+    /// Copies until the full copy is complete, or needs replication for its next round. Afterwards
+    /// the ownership has the [`FullCopy`] and the current progress rows.
     ///
     /// # Errors
     /// Also `UnitEnd::Drained` after a stop. The next run continues with what is committed.
-    pub fn begin<'a>(&'a self, ownership: &'a mut Ownership, stop: &'a Stop) -> BoxFuture<'a, Result<(), EarlyEnd>> {
+    pub fn begin<'a>(
+        &'a self,
+        ownership: &'a mut Ownership,
+        stop: &'a Stop,
+    ) -> BoxFuture<'a, Result<(), EarlyEnd>> {
         Box::pin(async move {
             let mut round = Round::new(self, ownership, stop, RoundKind::First)?;
             round.rows.clone_from(&ownership.takeover.taken.rows);
             let copy = stop.kill.run_until_cancelled(Box::pin(round.run_first())).await;
-            let (copy, Round { rows, is_doubtful, .. }) = (copy.ok_or(EarlyEnd::End(UnitEnd::Drained))??, round);
+            let (copy, Round { rows, is_doubtful, .. }) =
+                (copy.ok_or(EarlyEnd::End(UnitEnd::Drained))??, round);
             if is_doubtful {
-                let report = Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy's progress rows are read again");
+                let report = Report::new(
+                    OWNERSHIP_ENDED,
+                    Retry::Backoff,
+                    "the copy's progress rows are read again",
+                );
                 return Err(EarlyEnd::TakeOverAgain(report));
             }
             ownership.know_rows(&rows);
@@ -77,7 +90,10 @@ impl Round<'_> {
             (view.stage, view.unit) = (Stage::Running, Some(UnitKind::Load));
             view.unit_view = UnitView::Load(LoadView::default());
         });
-        let stored = SnapshotPosition { server: resume.source_uuid.clone(), location: resume.location.clone() };
+        let stored = SnapshotPosition {
+            server: resume.source_uuid.clone(),
+            location: resume.location.clone(),
+        };
         let oldest = self.ledger().oldest_position().filter(|_| resume.location.is_empty());
         let start = oldest.map_or(stored, |(position, _)| position);
         if self.copier.may_use_binlog && is_fresh {
@@ -86,7 +102,8 @@ impl Round<'_> {
                 None => self.follows_binlog = true,
             }
         }
-        // The next view follows a catch-up. Until then, a copy without estimates would look complete.
+        // The next view follows a catch-up. Until then, a copy without estimates would look
+        // complete.
         if self.follows_binlog && self.ledger().has_copied_rows() {
             let list = async { self.list(&mut self.ownership.source.rows.connect().await?).await };
             if let Ok(tables) = self.unless_stopped(Box::pin(list)).await? {
@@ -119,7 +136,8 @@ impl Round<'_> {
         Ok(FullCopy { location: position.location, is_fresh, is_running })
     }
 
-    /// Whether a table of the main stream is unfinished. A detached one is finished like a `table copy`.
+    /// Whether a table of the main stream is unfinished. A detached one is finished like a
+    /// `table copy`.
     async fn has_rows_left(&self, conn: &mut Conn) -> Result<bool, Error> {
         if self.ledger().is_complete() {
             return Ok(false);
@@ -128,9 +146,11 @@ impl Round<'_> {
         Ok(self.ledger().unfinished().any(|table| !detached.contains(table)))
     }
 
-    /// Marks a `--start-time` as used: the copied rows need exactly the binlog that follows their view.
+    /// Marks a `--start-time` as used: the copied rows need exactly the binlog that follows their
+    /// view.
     async fn ignore_start_time(&mut self) -> Result<(), EarlyEnd> {
-        let note = self.ownership.context.assignment.start_time_note().filter(|_| self.follows_binlog);
+        let note =
+            self.ownership.context.assignment.start_time_note().filter(|_| self.follows_binlog);
         if note.is_none() {
             return Ok(());
         }
@@ -138,7 +158,8 @@ impl Round<'_> {
         self.write(&[task_fact::put(&self.ownership.target, &Fact::StartTime(note))]).await
     }
 
-    /// Opens views until all rows are copied, or until there are rows that replication must bring to the next view.
+    /// Opens views until all rows are copied, or until there are rows that replication must bring
+    /// to the next view.
     async fn copy_rows(&mut self) -> Result<(), EarlyEnd> {
         let reads_dump = self.ownership.config.mode.reads_dump();
         self.ownership.context.cell.copy_activity().set_reads_dump(reads_dump);
@@ -155,7 +176,11 @@ impl Round<'_> {
             if n_failures > 0 {
                 self.unless_stopped(tokio::time::sleep(PAUSE_AFTER_FAILURE)).await?;
             }
-            let ended = if reads_dump { Box::pin(load::round(self)).await } else { Box::pin(self.copy_all()).await };
+            let ended = if reads_dump {
+                Box::pin(load::round(self)).await
+            } else {
+                Box::pin(self.copy_all()).await
+            };
             match ended? {
                 RoundEnd::Complete => break,
                 RoundEnd::Again(cause) => error = cause,
@@ -165,7 +190,8 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Stores the position at which replication starts. No binlog transaction was applied, so the watermark stays.
+    /// Stores the position at which replication starts. No binlog transaction was applied, so the
+    /// watermark stays.
     async fn store_start(&mut self, position: SnapshotPosition) -> Result<(), EarlyEnd> {
         let is_mixed = self.ledger().oldest_position().is_some_and(|(_, has_others)| has_others);
         let has_sync = self.ownership.config.mode.has_sync();

@@ -1,9 +1,10 @@
-//! Guesses whether a source table was replaced, truncated or altered during a dump, or during a copy that reads no
-//! binlog. Comparing definitions is not enough: after `RENAME TABLE t TO old, new TO t`, another table may have the same
-//! name and columns. The guess may miss an EXCHANGE PARTITION, so all other copies ask the binlog (ADR 101).
+//! Guesses whether a source table was replaced, truncated or altered during a dump, or during a
+//! copy that reads no binlog. Comparing definitions is not enough: after
+//! `RENAME TABLE t TO old, new TO t`, another table may have the same name and columns. The guess
+//! may miss an EXCHANGE PARTITION, so all other copies ask the binlog (ADR 101).
 //!
-//! A table is identified by its `create_time`, exact to a second, and its InnoDB table id. TRUNCATE is detected only by
-//! the id, which needs the PROCESS privilege.
+//! A table is identified by its `create_time`, exact to a second, and its InnoDB table id. TRUNCATE
+//! is detected only by the id, which needs the PROCESS privilege.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +14,10 @@ use std::{
 use dm_copy_plan::revision::SameTable;
 use dm_feed::Source;
 use dm_model::{Flavor, TableName, quoting::literal};
-use dm_mysql::{Connector, SelectedSchemas, schema::{TableEntry, innodb_name}};
+use dm_mysql::{
+    Connector, SelectedSchemas,
+    schema::{TableEntry, innodb_name},
+};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::Mutex;
 use tracing::debug;
@@ -25,7 +29,8 @@ use crate::error::Error;
 pub(super) struct TableIdentity {
     /// When it was created or altered last, in the server's words.
     pub(super) created: Option<String>,
-    /// The table's number in the storage engine. It changes with TRUNCATE, with a rebuild, and when names are swapped.
+    /// The table's number in the storage engine. It changes with TRUNCATE, with a rebuild, and when
+    /// names are swapped.
     pub(super) number: Option<u64>,
 }
 
@@ -38,8 +43,8 @@ impl TableIdentity {
         is_same(&self.created, &other.created) && is_same(&self.number, &other.number)
     }
 
-    /// Whether both are the same table. A table that was truncated since looks the same, unless the engine's numbers of
-    /// both are known.
+    /// Whether both are the same table. A table that was truncated since looks the same, unless the
+    /// engine's numbers of both are known.
     pub(super) fn compare(&self, other: &Self) -> SameTable {
         match self.may_be(other) {
             false => SameTable::No,
@@ -50,12 +55,18 @@ impl TableIdentity {
 }
 
 /// All tables in the schemas of `listed`, as they are now. `conn` must not have a view.
-pub(super) async fn all(conn: &mut Conn, listed: &[TableEntry]) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
-    const TIMES: &str = "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables";
+pub(super) async fn all(
+    conn: &mut Conn,
+    listed: &[TableEntry],
+) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
+    const TIMES: &str =
+        "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables";
     let schemas = SelectedSchemas::from_iter(listed.iter().map(|entry| &entry.name.schema));
     let mut times: Vec<(String, String, Option<String>)> = Vec::new();
     for condition in schemas.conditions("table_schema") {
-        times.append(&mut conn.query(format!("{TIMES} WHERE {condition}")).await.map_err(Error::Read)?);
+        times.append(
+            &mut conn.query(format!("{TIMES} WHERE {condition}")).await.map_err(Error::Read)?,
+        );
     }
     let numbers = numbers(conn).await.map_err(Error::Read)?;
     let identity = |(schema, table, created): (String, String, Option<String>)| {
@@ -68,20 +79,26 @@ pub(super) async fn all(conn: &mut Conn, listed: &[TableEntry]) -> Result<BTreeM
 
 /// Reads the current `create_time` of tables for the readers of one view.
 ///
-/// An older view of MariaDB shows new columns with values that never existed. On both servers it shows a table that has
-/// taken the name since, such as that of gh-ost, with the rows that it had back then.
+/// An older view of MariaDB shows new columns with values that never existed. On both servers it
+/// shows a table that has taken the name since, such as that of gh-ost, with the rows that it had
+/// back then.
 #[derive(Debug)]
 pub(super) struct CreateTimes {
-    /// MySQL's data dictionary is transactional, so a reader would get the `create_time` of its view.
+    /// MySQL's data dictionary is transactional, so a reader would get the `create_time` of its
+    /// view.
     outside_view: Option<(Connector, Mutex<Option<Conn>>)>,
 }
 
 impl CreateTimes {
     pub(super) fn new(source: &Source) -> Self {
-        Self { outside_view: (source.flavor == Flavor::MySql).then(|| (source.rows.clone(), Mutex::default())) }
+        Self {
+            outside_view: (source.flavor == Flavor::MySql)
+                .then(|| (source.rows.clone(), Mutex::default())),
+        }
     }
 
-    /// Acquires the table's metadata lock for `reader`, and returns whether the table may still be `identity`.
+    /// Acquires the table's metadata lock for `reader`, and returns whether the table may still be
+    /// `identity`.
     ///
     /// # Errors
     /// [`Error::Read`] if `reader` fails, also because the table is gone.
@@ -92,13 +109,17 @@ impl CreateTimes {
         identity: &TableIdentity,
     ) -> Result<bool, Error> {
         let sql = format!(
-            "SELECT CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+            "SELECT CAST(create_time AS CHAR) FROM information_schema.tables \
+             WHERE table_schema = {} AND table_name = {}",
             literal(&table.schema),
             literal(&table.table)
         );
         let lock = format!("SELECT 1 FROM {table} WHERE FALSE");
         let created = match &self.outside_view {
-            None => reader.query_first(format!("{sql} AND NOT EXISTS ({lock})")).await.map_err(Error::Read)?,
+            None => reader
+                .query_first(format!("{sql} AND NOT EXISTS ({lock})"))
+                .await
+                .map_err(Error::Read)?,
             Some((source, conn)) => {
                 reader.query_drop(lock).await.map_err(Error::Read)?;
                 query(source, &mut *conn.lock().await, &sql).await?
@@ -108,8 +129,13 @@ impl CreateTimes {
     }
 }
 
-/// Replaces a connection that the server has closed during a long scan, or whose last query was cancelled.
-async fn query(source: &Connector, idle: &mut Option<Conn>, sql: &str) -> dm_mysql::Result<Option<Option<String>>> {
+/// Replaces a connection that the server has closed during a long scan, or whose last query was
+/// cancelled.
+async fn query(
+    source: &Connector,
+    idle: &mut Option<Conn>,
+    sql: &str,
+) -> dm_mysql::Result<Option<Option<String>>> {
     if let Some(mut conn) = idle.take()
         && let Ok(created) = conn.query_first(sql).await
     {
@@ -117,13 +143,17 @@ async fn query(source: &Connector, idle: &mut Option<Conn>, sql: &str) -> dm_mys
         return Ok(created);
     }
     let mut conn = source.connect().await?;
-    let created = conn.query_first(sql).await.map_err(dm_mysql::Error::query("read a table's create_time"))?;
+    let created = conn
+        .query_first(sql)
+        .await
+        .map_err(dm_mysql::Error::query("read a table's create_time"))?;
     *idle = Some(conn);
     Ok(created)
 }
 
-/// Compares InnoDB ids during a round, because tables that were created in the same second can swap names without a
-/// change of `create_time`. For each comparison, the server reads the ids of all its tables.
+/// Compares InnoDB ids during a round, because tables that were created in the same second can swap
+/// names without a change of `create_time`. For each comparison, the server reads the ids of all
+/// its tables.
 #[derive(Debug)]
 pub(super) struct IdCheck {
     is_enabled: bool,
@@ -136,7 +166,10 @@ impl IdCheck {
     const MAX_CHEAP_SERVER_TABLES: usize = 300;
 
     pub(super) fn new(n_round_tables: usize) -> Self {
-        Self { is_enabled: n_round_tables <= Self::MAX_ROUND_TABLES, n_server_tables: AtomicUsize::new(0) }
+        Self {
+            is_enabled: n_round_tables <= Self::MAX_ROUND_TABLES,
+            n_server_tables: AtomicUsize::new(0),
+        }
     }
 
     /// Whether it may run before each SELECT. A throttled copy sends ten per second.
@@ -151,7 +184,9 @@ impl IdCheck {
         table: &TableName,
         identity: &TableIdentity,
     ) -> Result<bool, mysql_async::Error> {
-        let Some((name, number)) = innodb_name(table).zip(identity.number).filter(|_| self.is_enabled) else {
+        let Some((name, number)) =
+            innodb_name(table).zip(identity.number).filter(|_| self.is_enabled)
+        else {
             return Ok(true);
         };
         let numbers = numbers(conn).await?;
@@ -162,17 +197,25 @@ impl IdCheck {
 
 async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, mysql_async::Error> {
     for list in ["innodb_tables", "innodb_sys_tables"] {
-        match conn.query::<(String, u64), _>(format!("SELECT name, table_id FROM information_schema.{list}")).await {
+        match conn
+            .query::<(String, u64), _>(format!(
+                "SELECT name, table_id FROM information_schema.{list}"
+            ))
+            .await
+        {
             Ok(numbers) => {
                 let mut newest = BTreeMap::new();
                 for (name, number) in numbers {
-                    let of_table: &mut u64 = newest.entry(without_partition(&name).to_owned()).or_default();
+                    let of_table: &mut u64 =
+                        newest.entry(without_partition(&name).to_owned()).or_default();
                     *of_table = number.max(*of_table);
                 }
                 return Ok(newest);
             }
             // The server has no such list, or the user may not read it.
-            Err(mysql_async::Error::Server(error)) => debug!(list, code = error.code, "no list of InnoDB's tables"),
+            Err(mysql_async::Error::Server(error)) => {
+                debug!(list, code = error.code, "no list of InnoDB's tables")
+            }
             Err(error) => return Err(error),
         }
     }
@@ -197,9 +240,14 @@ mod tests {
     fn what_is_not_known_may_be_anything() {
         let known = identity(Some("a"), Some(1));
         assert!(
-            known.may_be(&known) && known.may_be(&identity(None, None)) && known.may_be(&identity(Some("a"), None))
+            known.may_be(&known)
+                && known.may_be(&identity(None, None))
+                && known.may_be(&identity(Some("a"), None))
         );
-        assert!(!known.may_be(&identity(Some("b"), None)) && !known.may_be(&identity(Some("a"), Some(2))));
+        assert!(
+            !known.may_be(&identity(Some("b"), None))
+                && !known.may_be(&identity(Some("a"), Some(2)))
+        );
     }
 
     #[test]
@@ -207,7 +255,10 @@ mod tests {
         let known = identity(Some("a"), Some(1));
         let unknown = identity(Some("a"), None);
         assert_eq!(known.compare(&known), SameTable::Certain);
-        assert_eq!((known.compare(&unknown), unknown.compare(&known)), (SameTable::Likely, SameTable::Likely));
+        assert_eq!(
+            (known.compare(&unknown), unknown.compare(&known)),
+            (SameTable::Likely, SameTable::Likely)
+        );
         assert_eq!(known.compare(&identity(Some("b"), Some(1))), SameTable::No);
     }
 

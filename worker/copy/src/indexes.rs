@@ -1,8 +1,10 @@
-//! Schedules the deferred secondary indexes of the full copy (ADR 54): which tables lose them, and when they are built.
+//! Schedules the deferred secondary indexes of the full copy (ADR 54): which tables lose them, and
+//! when they are built.
 //!
-//! One *builder*, a task with its own applier, builds the indexes of finished tables beside rounds and replication. The
-//! others join when all rows are copied, or when replication waits. The copy is complete only after the last build, so
-//! validation and cutover never see a table without its indexes.
+//! One *builder*, a task with its own applier, builds the indexes of finished tables beside rounds
+//! and replication. The others join when all rows are copied, or when replication waits. The copy
+//! is complete only after the last build, so validation and cutover never see a table without its
+//! indexes.
 
 mod pending;
 
@@ -21,7 +23,13 @@ use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 pub use self::pending::PendingIndexes;
-use crate::{N_WRITERS, Round, RoundKind, error::Error, options, planned_table::{PlannedTable, RoutedTable}, target};
+use crate::{
+    N_WRITERS, Round, RoundKind,
+    error::Error,
+    options,
+    planned_table::{PlannedTable, RoutedTable},
+    target,
+};
 
 /// How often an idle builder looks for a completed table.
 const POLL: Duration = Duration::from_millis(200);
@@ -40,8 +48,8 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// The target tables to pass to [`defer_indexes`](Self::defer_indexes) once they exist. Call it between planning
-    /// and creating the tables.
+    /// The target tables to pass to [`defer_indexes`](Self::defer_indexes) once they exist. Call it
+    /// between planning and creating the tables.
     pub(super) async fn tables_to_defer(
         &mut self,
         tables: &BTreeMap<TableName, RoutedTable>,
@@ -53,17 +61,25 @@ impl Round<'_> {
             return Ok(new);
         }
         for (target, shards) in self.shards_by_target()? {
-            let n_bytes = shards.iter().filter_map(|shard| tables.get(shard)).map(|it| it.entry.data_bytes).sum();
-            // Another source could be replicating rows and DDL into the table while this one still copies.
+            let n_bytes = shards
+                .iter()
+                .filter_map(|shard| tables.get(shard))
+                .map(|it| it.entry.data_bytes)
+                .sum();
+            // Another source could be replicating rows and DDL into the table while this one still
+            // copies.
             let is_wanted = options::defers_indexes(&self.ownership.config, n_bytes)
                 && self.ownership.others.way_to(&target) == Reachability::None
-                && !shards.iter().any(|shard| may_lose_foreign_keys(tables.get(shard), self.known.get(shard)));
+                && !shards
+                    .iter()
+                    .any(|shard| may_lose_foreign_keys(tables.get(shard), self.known.get(shard)));
             let is_pending = self.copier.indexes.claim(&target, &shards);
             if !(is_wanted || is_pending) || target::table_def(to, &target).await?.is_some() {
                 continue;
             }
             if is_pending {
-                // The table was dropped. This deletes its row, so that its successor does not get its indexes.
+                // The table was dropped. This deletes its row, so that its successor does not get
+                // its indexes.
                 let mut writer = self.writer(0)?;
                 let removed = Box::pin(self.copier.indexes.build(&target, &mut writer)).await;
                 self.park(writer).await;
@@ -74,10 +90,15 @@ impl Round<'_> {
         Ok(new)
     }
 
-    /// Drops the secondary indexes of `new` tables, each given with its source tables, and starts the builders.
-    pub(super) async fn defer_indexes(&mut self, new: Vec<(TableName, Vec<TableName>)>) -> Result<(), EarlyEnd> {
+    /// Drops the secondary indexes of `new` tables, each given with its source tables, and starts
+    /// the builders.
+    pub(super) async fn defer_indexes(
+        &mut self,
+        new: Vec<(TableName, Vec<TableName>)>,
+    ) -> Result<(), EarlyEnd> {
         let n_writers = self.options.n_readers.min(new.len()).min(self.rows.len());
-        let mut writers = (0..n_writers).map(|index| self.writer(index)).collect::<Result<Vec<_>, _>>()?;
+        let mut writers =
+            (0..n_writers).map(|index| self.writer(index)).collect::<Result<Vec<_>, _>>()?;
         let queue = Mutex::new(new);
         let indexes = &self.copier.indexes;
         let next = || queue.lock().pop();
@@ -103,25 +124,41 @@ impl Round<'_> {
             return Ok(());
         }
         let slicing = self.ownership.takeover.taken.resume.slicing;
-        self.write(&stream::reset(target, StreamId::INDEXES, N_WRITERS, slicing, &ReadPoint::default())).await?;
+        self.write(&stream::reset(
+            target,
+            StreamId::INDEXES,
+            N_WRITERS,
+            slicing,
+            &ReadPoint::default(),
+        ))
+        .await?;
         let rows = stream::rows(&mut self.target_conn().await?, target, StreamId::INDEXES).await?;
-        // An empty fenced transaction proves that no other owner took over before the rows were read.
+        // An empty fenced transaction proves that no other owner took over before the rows were
+        // read.
         self.write(&[]).await?;
         for row in rows.into_iter().take(self.options.n_readers) {
-            let builder = build(Arc::clone(&copier.indexes), Arc::clone(&copier.ledger), self.ownership.writer(row));
+            let builder = build(
+                Arc::clone(&copier.indexes),
+                Arc::clone(&copier.ledger),
+                self.ownership.writer(row),
+            );
             copier.builders.lock().spawn(builder.in_current_span());
         }
         Ok(())
     }
 
-    /// Waits for the builds after the last row. Returns false after the length of a round, if replication can continue.
+    /// Waits for the builds after the last row. Returns false after the length of a round, if
+    /// replication can continue.
     pub(super) async fn wait_for_indexes(&self) -> Result<bool, EarlyEnd> {
         let indexes = &self.copier.indexes;
         let since = Instant::now();
         indexes.build_all();
         while !indexes.are_built()? {
             let config = &self.ownership.config;
-            if self.follows_binlog && config.mode.has_sync() && since.elapsed() > config.dump.max_view_age {
+            if self.follows_binlog
+                && config.mode.has_sync()
+                && since.elapsed() > config.dump.max_view_age
+            {
                 return Ok(false);
             }
             self.unless_stopped(sleep(POLL / 10)).await?;
@@ -131,15 +168,15 @@ impl Round<'_> {
 }
 
 impl crate::Copier {
-    /// Whether replication has to wait for a build. It would scan a table without a key for each changed row, or
-    /// overflow the log of the online ALTER again.
+    /// Whether replication has to wait for a build. It would scan a table without a key for each
+    /// changed row, or overflow the log of the online ALTER again.
     pub fn blocks_replication(&self) -> bool {
         self.indexes.has_exclusive(|table| self.ledger.lock().is_done(table))
     }
 }
 
-/// Whether the target may lack a foreign key of the shard. Nothing would then keep its index from being deferred, and
-/// each cascade that replication applies would scan the table.
+/// Whether the target may lack a foreign key of the shard. Nothing would then keep its index from
+/// being deferred, and each cascade that replication applies would scan the table.
 fn may_lose_foreign_keys(routed: Option<&RoutedTable>, known: Option<&PlannedTable>) -> bool {
     routed.is_some_and(|routed| !routed.is_alone || !routed.target.extracted.is_empty())
         && known.is_some_and(|known| !known.table_def.foreign_keys.is_empty())
@@ -149,7 +186,9 @@ async fn build(indexes: Arc<PendingIndexes>, ledger: Arc<Mutex<Ledger>>, mut wri
     let is_first = writer.row().applier == 0;
     loop {
         let has_all_rows = indexes.all_rows.is_cancelled();
-        match indexes.take(is_first || has_all_rows, |shard| has_all_rows || ledger.lock().is_done(shard)) {
+        match indexes
+            .take(is_first || has_all_rows, |shard| has_all_rows || ledger.lock().is_done(shard))
+        {
             Some(table) => {
                 if let Err(end) = Box::pin(indexes.build(&table, &mut writer)).await {
                     return indexes.fail(end);

@@ -1,12 +1,14 @@
 //! Copies the source's tables into the target, in rounds (exactly-once.md rules 11 to 14, ADR 84).
 //!
-//! A *round* copies chunks from one read view for a limited time. The progress of a chunk commits with its rows in
-//! `dm_snapshot_chunk`, so any worker can continue. [`Copier::begin`] runs the first round. Before each later
-//! [`Round`], replication applies the binlog up to exactly its view. `table copy` and added tables use the same rounds.
+//! A *round* copies chunks from one read view for a limited time. The progress of a chunk commits
+//! with its rows in `dm_snapshot_chunk`, so any worker can continue. [`Copier::begin`] runs the
+//! first round. Before each later [`Round`], replication applies the binlog up to exactly its view.
+//! `table copy` and added tables use the same rounds.
 //!
 //! A task that reads no binlog keeps its first view for as long as it can.
 //!
-//! The entry points return a `BoxFuture`, so that their code is compiled once, here, and not in each crate that awaits them.
+//! The entry points return a `BoxFuture`, so that their code is compiled once, here, and not in
+//! each crate that awaits them.
 //!
 //! Read in this order: `view`, `plan`, `round`, `copy`, `first_round`. dm-copy-plan has the rules.
 
@@ -30,7 +32,11 @@ mod source;
 mod target;
 mod view;
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::AtomicU32}, time::{Duration, Instant}};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, atomic::AtomicU32},
+    time::{Duration, Instant},
+};
 
 use dm_config::task::TaskMode;
 use dm_copy_plan::{ledger::Ledger, order::CopyOrder, position::SnapshotPosition};
@@ -56,7 +62,10 @@ use mysql_async::Conn;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 
-use self::{copy::WriteLimit, error::Error, options::CopyOptions, planned_table::PlannedTable, progress::CopyMeter};
+use self::{
+    copy::WriteLimit, error::Error, options::CopyOptions, planned_table::PlannedTable,
+    progress::CopyMeter,
+};
 pub use self::{indexes::PendingIndexes, view::View};
 
 /// How many rounds in a row may fail before the subtask pauses.
@@ -64,11 +73,12 @@ pub const MAX_FAILED_ROUNDS: u32 = 8;
 /// The number of progress rows that a later round is given, and that of the index builders.
 pub const N_WRITERS: u16 = 8;
 const REPORT_EVERY: Duration = Duration::from_millis(500);
-/// A report visits every table. With thousands of them, reports are rarer, so that their share of the CPU stays the same.
+/// A report visits every table. With thousands of them, reports are rarer, so that their share of
+/// the CPU stays the same.
 const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_micros(300);
 
-/// What the rounds of one ownership share. Dropping it stops the status reports, and leaves index builds running in
-/// the target, where the next owner finds them.
+/// What the rounds of one ownership share. Dropping it stops the status reports, and leaves index
+/// builds running in the target, where the next owner finds them.
 #[derive(Debug)]
 pub struct Copier {
     /// Lets `task-mode: full` use rounds. The caller must have checked that the binlog has no gaps.
@@ -78,7 +88,8 @@ pub struct Copier {
     indexes: Arc<PendingIndexes>,
     /// The error that ended the last round.
     interruption: Mutex<Option<String>>,
-    /// How often the target has refused a transaction as too large. Later rounds then write smaller ones.
+    /// How often the target has refused a transaction as too large. Later rounds then write smaller
+    /// ones.
     n_shrinks: AtomicU32,
     write_limit: Arc<WriteLimit>,
     builders: Mutex<JoinSet<()>>,
@@ -93,7 +104,8 @@ pub enum RoundKind {
     First,
     /// The rest of the full copy.
     Later,
-    /// `table copy` or an added table. The caller empties the target, and every duplicate key is an error.
+    /// `table copy` or an added table. The caller empties the target, and every duplicate key is an
+    /// error.
     TableCopy,
     /// Replaces the rows of a table by key, all from one view.
     Repair,
@@ -106,7 +118,8 @@ pub struct Round<'a> {
     ownership: &'a Ownership,
     stop: &'a Stop,
     kind: RoundKind,
-    /// Whether replication keeps the copied rows current, so that a round may end before the copy does.
+    /// Whether replication keeps the copied rows current, so that a round may end before the copy
+    /// does.
     follows_binlog: bool,
     options: CopyOptions,
     /// The stored definitions of the planned tables.
@@ -155,7 +168,8 @@ impl Copier {
         &self.indexes
     }
 
-    /// Whether the table was finished as of the last round. A new copy of it may have been prepared since.
+    /// Whether the table was finished as of the last round. A new copy of it may have been prepared
+    /// since.
     pub fn was_finished(&self, table: &TableName) -> bool {
         self.ledger.lock().is_done(table)
     }
@@ -163,7 +177,10 @@ impl Copier {
     /// The copied rows of a table as of the last round, and the source's estimate of all its rows.
     pub fn rows_of(&self, table: &TableName) -> (u64, u64) {
         let n_copied = self.ledger.lock().n_written(table);
-        (n_copied, self.estimated.lock().tables.get(table).map_or(0, |(n_rows, _)| *n_rows).max(n_copied))
+        (
+            n_copied,
+            self.estimated.lock().tables.get(table).map_or(0, |(n_rows, _)| *n_rows).max(n_copied),
+        )
     }
 
     /// Stops reporting the progress of the full copy, and publishes its final counts.
@@ -171,7 +188,8 @@ impl Copier {
         let mut reporter = std::mem::take(&mut *self.reporter.lock());
         reporter.shutdown().await;
         let location = self.estimated.lock().view.location.clone();
-        let load = CopyMeter::default().view(0, &self.ledger.lock().counts(), &BTreeMap::new(), location);
+        let load =
+            CopyMeter::default().view(0, &self.ledger.lock().counts(), &BTreeMap::new(), location);
         show(&self.cell, load);
     }
 
@@ -188,7 +206,10 @@ impl Copier {
                 show_duplicates(&cell, &ledger);
                 let known = estimated.lock().clone();
                 show(&cell, meter.view(now_ms, &counts, &known.tables, known.view.location));
-                tokio::time::sleep(REPORT_EVERY.max(REPORT_PAUSE_PER_TABLE.mul_f64(counts.n_tables as f64))).await;
+                tokio::time::sleep(
+                    REPORT_EVERY.max(REPORT_PAUSE_PER_TABLE.mul_f64(counts.n_tables as f64)),
+                )
+                .await;
             }
         });
     }
@@ -234,10 +255,16 @@ impl<'a> Round<'a> {
         let ledger = Ledger::new(chunk::load(conn, target).await?);
         let mut newest = BTreeMap::new();
         for row in table_def::load(conn, target).await? {
-            self.prefilled.extend(row.copied.as_ref().filter(|it| !it.target_was_empty).map(|_| row.table.clone()));
+            self.prefilled.extend(
+                row.copied.as_ref().filter(|it| !it.target_was_empty).map(|_| row.table.clone()),
+            );
             newest.insert(row.table.clone(), row);
         }
-        for row in ledger.tables().filter_map(|it| newest.get(it)).filter(|it| it.create_sql.starts_with("CREATE")) {
+        for row in ledger
+            .tables()
+            .filter_map(|it| newest.get(it))
+            .filter(|it| it.create_sql.starts_with("CREATE"))
+        {
             self.known.insert(row.table.clone(), PlannedTable::read(row, &self.prefilled)?);
         }
         let is_dropped = |table: &&TableName| {
@@ -271,7 +298,8 @@ impl<'a> Round<'a> {
     /// An applier to write with. [`park`](Self::park) takes it back when it has nothing to do.
     fn writer(&self, index: usize) -> Result<Writer, EarlyEnd> {
         let Some(row) = self.rows.get(index).cloned() else {
-            let report = Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the subtask has no progress row");
+            let report =
+                Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the subtask has no progress row");
             return Err(EarlyEnd::TakeOverAgain(report));
         };
         Ok(self.ownership.writer(row))
@@ -297,7 +325,11 @@ impl<'a> Round<'a> {
     async fn park(&mut self, writer: Writer) {
         self.is_doubtful |= writer.is_doubtful();
         let row = writer.close().await;
-        if let Some(ours) = self.rows.iter_mut().find(|ours| (ours.stream, ours.applier) == (row.stream, row.applier)) {
+        if let Some(ours) = self
+            .rows
+            .iter_mut()
+            .find(|ours| (ours.stream, ours.applier) == (row.stream, row.applier))
+        {
             *ours = row;
         }
     }
@@ -323,6 +355,7 @@ fn show(cell: &StatusCell, load: LoadView) {
         view.progress.chunks_total = load.chunks_total;
         // `PendingIndexes` publishes this part.
         let indexes = view.load().map(|old| old.indexes.clone()).unwrap_or_default();
-        view.unit_view = UnitView::Load(LoadView { indexes, profile: cell.copy_activity().profile(), ..load });
+        view.unit_view =
+            UnitView::Load(LoadView { indexes, profile: cell.copy_activity().profile(), ..load });
     });
 }

@@ -1,8 +1,8 @@
 //! The full copy of `task-mode: load` and `load&sync`, whose rows come from a dump (ADR 62).
 //!
-//! [`plan`] checks the dump and stores each segment of a file as a chunk, with its description in `lower_key`. A round
-//! needs only this plan and the unfinished segments' files, and never queries the source. Everything from routing to
-//! the commit is the direct copy's code.
+//! [`plan`] checks the dump and stores each segment of a file as a chunk, with its description in
+//! `lower_key`. A round needs only this plan and the unfinished segments' files, and never queries
+//! the source. Everything from routing to the commit is the direct copy's code.
 
 pub(super) mod plan;
 
@@ -22,7 +22,14 @@ use dm_store::fence::table_def;
 use dm_subtask::{end::EarlyEnd, target::triggers};
 use tokio::task::JoinSet;
 
-use crate::{Round, copy::{SegmentQueue, TableCopy}, error::Error, planned_table::RoutedTable, round::{RoundEnd, writers}, target::{self, Wanted}};
+use crate::{
+    Round,
+    copy::{SegmentQueue, TableCopy},
+    error::Error,
+    planned_table::RoutedTable,
+    round::{RoundEnd, writers},
+    target::{self, Wanted},
+};
 
 /// Loads the segments that are left.
 pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
@@ -32,7 +39,13 @@ pub(super) async fn round(run: &mut Round<'_>) -> Result<RoundEnd, EarlyEnd> {
     let position = run.copier.estimated.lock().view.clone();
     run.estimate(&tables, &position);
     let (copies, targets) = prepare(run, &tables, &ledger).await?;
-    let round = run.new_round(position, None, copies, run.duplicate_rules(&tables, targets), VecDeque::new());
+    let round = run.new_round(
+        position,
+        None,
+        copies,
+        run.duplicate_rules(&tables, targets),
+        VecDeque::new(),
+    );
 
     chunks.retain(|(row, _)| row.state != ChunkState::Done);
     let n_bytes: u64 = chunks.iter().map(|(_, segment)| segment.size_bytes).sum();
@@ -61,8 +74,13 @@ fn route<'a>(
 ) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
     let mut entries = BTreeMap::new();
     for (name, segment) in segments {
-        let empty =
-            || TableEntry { name: name.clone(), kind: "BASE TABLE".into(), engine: None, rows: 0, data_bytes: 0 };
+        let empty = || TableEntry {
+            name: name.clone(),
+            kind: "BASE TABLE".into(),
+            engine: None,
+            rows: 0,
+            data_bytes: 0,
+        };
         let entry = entries.entry(name).or_insert_with(empty);
         entry.rows += segment.n_rows;
         entry.data_bytes += segment.size_bytes;
@@ -70,21 +88,24 @@ fn route<'a>(
     run.route(entries.into_values().collect(), BTreeMap::new())
 }
 
-/// Creates the missing target tables from the stored definitions. Returns how each unfinished table is written, and the
-/// definition of its target.
+/// Creates the missing target tables from the stored definitions. Returns how each unfinished table
+/// is written, and the definition of its target.
 async fn prepare(
     run: &mut Round<'_>,
     tables: &BTreeMap<TableName, RoutedTable>,
     ledger: &Ledger,
 ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), EarlyEnd> {
     let mut to = run.target_conn().await?;
-    let targets: BTreeSet<TableName> = tables.values().map(|routed| routed.target.table.clone()).collect();
+    let targets: BTreeSet<TableName> =
+        tables.values().map(|routed| routed.target.table.clone()).collect();
     if let Some(found) = triggers::find(&mut to, &targets, &run.ownership.takeover.facts).await? {
         return Err(Error::from(found).into());
     }
     let mut wanted = Vec::new();
     for row in table_def::load(&mut to, &run.ownership.target).await? {
-        if let Some((table, routed)) = tables.get_key_value(&row.table).filter(|_| !ledger.is_done(&row.table)) {
+        if let Some((table, routed)) =
+            tables.get_key_value(&row.table).filter(|_| !ledger.is_done(&row.table))
+        {
             wanted.push(Wanted { table, create_sql: row.create_sql, target: &routed.target.table });
         }
     }
@@ -97,8 +118,10 @@ async fn prepare(
             && !ledger.is_partially_copied(table)
             && let Some(counter) = AutoIncrement::parse(create_sql)
         {
-            let bounds =
-                regions.even_bounds(&counter, tables[*table].entry.data_bytes.div_ceil(run.options.chunk_bytes));
+            let bounds = regions.even_bounds(
+                &counter,
+                tables[*table].entry.data_bytes.div_ceil(run.options.chunk_bytes),
+            );
             target::regions::split(&run.ownership.target, table, regions.statements(&bounds)).await;
         }
     }

@@ -1,8 +1,9 @@
-//! Derives the options of the full copy from the task's `mydumpers` and `loaders` sections. The original DM used these
-//! to dump tables to files and load them; this tool streams chunks directly to the target.
+//! Derives the options of the full copy from the task's `mydumpers` and `loaders` sections. The
+//! original DM used these to dump tables to files and load them; this tool streams chunks directly
+//! to the target.
 //!
-//! Options that change which rows are copied are followed or refused. Options that only concern files are listed in
-//! `ignored`, for the log. Pure.
+//! Options that change which rows are copied are followed or refused. Options that only concern
+//! files are listed in `ignored`, for the log. Pure.
 
 use std::ops::RangeInclusive;
 
@@ -18,7 +19,8 @@ use crate::error::Error;
 
 /// Protects the servers from a mistyped `threads` or `pool-size`.
 const MAX_CONNECTIONS: usize = 256;
-/// Without `pool-size`. It bounds the worker's memory, because each writer holds up to three transactions.
+/// Without `pool-size`. It bounds the worker's memory, because each writer holds up to three
+/// transactions.
 const MAX_ADAPTIVE_WRITERS: usize = 64;
 /// A load has no `threads`.
 const LOAD_THREADS: usize = 8;
@@ -41,14 +43,18 @@ pub(super) struct CopyOptions {
 
 impl CopyOptions {
     pub(super) fn of(config: &SubtaskConfig) -> Result<Self, Error> {
-        let extra = ExtraArgs::parse(&config.dump.extra_args).map_err(|option| Error::Option { option })?;
+        let extra =
+            ExtraArgs::parse(&config.dump.extra_args).map_err(|option| Error::Option { option })?;
         let n_writers = n_writers(config);
         Ok(Self {
             n_readers: n_threads(config).min(*n_writers.end()),
             n_writers,
             chunk_bytes: config.dump.chunk_filesize_bytes.max(1 << 16),
             chunk_rows: extra.rows.unwrap_or(config.dump.rows).max(1),
-            filter: config.dump.filter().map_err(|_| Error::Option { option: "--where".to_owned() })?,
+            filter: config
+                .dump
+                .filter()
+                .map_err(|_| Error::Option { option: "--where".to_owned() })?,
             consistency: extra.consistency,
             on_duplicate: config.load.on_duplicate_logical,
             ignored: extra.ignored,
@@ -68,7 +74,8 @@ impl CopyOptions {
     }
 }
 
-/// The copy begins with the lowest number. A single thread keeps a single writer, which preserves the order of the rows.
+/// The copy begins with the lowest number. A single thread keeps a single writer, which preserves
+/// the order of the rows.
 pub(super) fn n_writers(config: &SubtaskConfig) -> RangeInclusive<usize> {
     let pool_size = (config.load.pool_size as usize).clamp(1, MAX_CONNECTIONS);
     match n_threads(config) {
@@ -88,7 +95,8 @@ fn n_threads(config: &SubtaskConfig) -> usize {
 
 /// Whether the task asks to defer the secondary indexes of a table with about `n_bytes` of data.
 pub(super) fn defers_indexes(config: &SubtaskConfig, n_bytes: u64) -> bool {
-    /// A smaller table is loaded in less than a second, and two ALTERs would cost more than they save.
+    /// A smaller table is loaded in less than a second, and two ALTERs would cost more than they
+    /// save.
     const MIN_BYTES: u64 = 16 << 20;
     match config.load.defer_indexes {
         DeferIndexes::Auto => n_bytes >= MIN_BYTES,
@@ -100,7 +108,9 @@ pub(super) fn defers_indexes(config: &SubtaskConfig, n_bytes: u64) -> bool {
 pub(super) fn statement_bytes(config: &SubtaskConfig) -> usize {
     match config.dump.statement_size_bytes {
         0 => sqlgen::MAX_BYTES,
-        n_bytes => usize::try_from(n_bytes).unwrap_or(sqlgen::MAX_BYTES).clamp(1 << 10, sqlgen::MAX_BYTES),
+        n_bytes => {
+            usize::try_from(n_bytes).unwrap_or(sqlgen::MAX_BYTES).clamp(1 << 10, sqlgen::MAX_BYTES)
+        }
     }
 }
 

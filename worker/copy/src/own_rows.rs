@@ -1,10 +1,14 @@
-//! Determines which rows of a target table come from one source table. Only those may be deleted when its copy begins
-//! again, and replication executes cascades only into tables whose rows it can identify.
+//! Determines which rows of a target table come from one source table. Only those may be deleted
+//! when its copy begins again, and replication executes cascades only into tables whose rows it can
+//! identify.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::Existence;
-use dm_model::{TableName, quoting::{literal, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{literal, quote_identifier},
+};
 use dm_rules::{
     other_sources::SourceRules,
     reachability::Reachability,
@@ -27,8 +31,9 @@ pub(crate) enum Shards {
     Any,
 }
 
-/// The SQL condition that selects exactly the table's rows in its target, for each table that has one. `tables` are all
-/// tables of this source. A source that has not started is assumed to have every table that its rules allow.
+/// The SQL condition that selects exactly the table's rows in its target, for each table that has
+/// one. `tables` are all tables of this source. A source that has not started is assumed to have
+/// every table that its rules allow.
 pub(crate) async fn conditions(
     ownership: &Ownership,
     mut tables: Vec<TableName>,
@@ -41,7 +46,9 @@ pub(crate) async fn conditions(
     let stored = table_def::tables_of_task(to, target).await?;
     let stored_of = |source: &str| {
         let all = stored.get(source).into_iter().flat_map(|it| &it.tables);
-        Vec::from_iter(all.filter(|(_, it)| **it != Existence::Gone).map(|(table, _)| table.clone()))
+        Vec::from_iter(
+            all.filter(|(_, it)| **it != Existence::Gone).map(|(table, _)| table.clone()),
+        )
     };
     let fold = |name: &TableName| name.to_string().to_lowercase();
     let mut elsewhere = BTreeSet::new();
@@ -61,7 +68,9 @@ pub(crate) async fn conditions(
     let mut marks = ShardMarks::default();
     let mut routes = BTreeMap::new();
     for table in tables {
-        let Ok(route) = rules.router.route_table(&table, config.id.source.as_str()) else { continue };
+        let Ok(route) = rules.router.route_table(&table, config.id.source.as_str()) else {
+            continue;
+        };
         marks.add(&table, &route.table, &route.extracted);
         routes.insert(table, route);
     }
@@ -69,9 +78,14 @@ pub(crate) async fn conditions(
         let target = &route.table;
         let is_shared = others.name_table(target)
             || elsewhere.contains(&fold(target))
-            || not_started.iter().any(|(router, allowed)| router.way_to(target, allowed) != Reachability::None)
-            || (shards == Shards::Any && config.is_sharded() && others.way_to(target) == Reachability::Route);
-        let writers = OtherWriters { in_this_source: false, in_other_sources: is_shared.then_some(others) };
+            || not_started
+                .iter()
+                .any(|(router, allowed)| router.way_to(target, allowed) != Reachability::None)
+            || (shards == Shards::Any
+                && config.is_sharded()
+                && others.way_to(target) == Reachability::Route);
+        let writers =
+            OtherWriters { in_this_source: false, in_other_sources: is_shared.then_some(others) };
         marks.distinguish(&rules.router, table, target, writers)
     });
     let and = |sql, (column, value): &(String, String)| {
@@ -84,26 +98,39 @@ pub(crate) async fn conditions(
 }
 
 impl Round<'_> {
-    /// Whether the table's copy can begin again without deleting a row that this task has not written for it.
-    pub(super) async fn owns_rows(&self, name: &TableName, routed: &RoutedTable, to: &mut Conn) -> Result<bool, Error> {
+    /// Whether the table's copy can begin again without deleting a row that this task has not
+    /// written for it.
+    pub(super) async fn owns_rows(
+        &self,
+        name: &TableName,
+        routed: &RoutedTable,
+        to: &mut Conn,
+    ) -> Result<bool, Error> {
         let known = self.known.get(name);
         let n_written = self.ledger().n_written(name);
         let condition = routed.own_rows.as_deref().unwrap_or(ALL_ROWS);
         let is_marked = condition != ALL_ROWS;
-        // A RENAME may have left rows with the mark of the old name, or brought the older rows of another target table.
+        // A RENAME may have left rows with the mark of the old name, or brought the older rows of
+        // another target table.
         if routed.own_rows.is_none() || (is_marked && n_written == 0 && !self.dropped.is_empty()) {
             return Ok(!target::has_more_than(to, &routed.target.table, ALL_ROWS, 0).await?);
         }
         // A cascade leaves the same marker as a RENAME.
         let is_cascade = self.incidents.contains_key(&(name.clone(), Incident::CascadeRestart));
-        let may_be_renamed =
-            n_written == 0 && !is_cascade && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
+        let may_be_renamed = n_written == 0
+            && !is_cascade
+            && self.prefilled.iter().any(|it| !self.ledger().is_done(it));
         let had_rows = may_be_renamed || known.is_some_and(|it| !it.found_empty);
-        // Otherwise replication has inserted an unknown number of rows. A table with bounded chunks may have had rounds
-        // before its cycle was given one view.
-        let is_one_scan = self.ledger().chunks(name).all(|row| row.lower_key.is_none() && row.upper_key.is_none());
+        // Otherwise replication has inserted an unknown number of rows. A table with bounded chunks
+        // may have had rounds before its cycle was given one view.
+        let is_one_scan = self
+            .ledger()
+            .chunks(name)
+            .all(|row| row.lower_key.is_none() && row.upper_key.is_none());
         let is_counted = self.kind == RoundKind::First
-            || (n_written > 0 && is_one_scan && known.is_some_and(|it| self.needs_one_view(name, &it.table_def)));
+            || (n_written > 0
+                && is_one_scan
+                && known.is_some_and(|it| self.needs_one_view(name, &it.table_def)));
         let n_ours = match (is_counted, had_rows) {
             (false, false) => return Ok(true),
             (true, _) if is_marked || !had_rows => n_written,
@@ -112,8 +139,8 @@ impl Round<'_> {
         Ok(!target::has_more_than(to, &routed.target.table, condition, n_ours).await?)
     }
 
-    /// Stores which partially copied tables have received rows from outside the task. Once replication has begun, a
-    /// count no longer shows that.
+    /// Stores which partially copied tables have received rows from outside the task. Once
+    /// replication has begun, a count no longer shows that.
     pub(super) async fn note_other_writers(&mut self) -> Result<(), EarlyEnd> {
         let ownership = self.ownership;
         let ledger = self.ledger().clone();
@@ -125,8 +152,10 @@ impl Round<'_> {
                 && !ledger.is_done(name)
                 && let Some(condition) = own.get(name)
                 && let Some(copied) = row.copied.as_mut().filter(|it| it.target_was_empty)
-                && let Ok(route) = ownership.rules.router.route_table(name, ownership.config.id.source.as_str())
-                && target::has_more_than(&mut to, &route.table, condition, ledger.n_written(name)).await?
+                && let Ok(route) =
+                    ownership.rules.router.route_table(name, ownership.config.id.source.as_str())
+                && target::has_more_than(&mut to, &route.table, condition, ledger.n_written(name))
+                    .await?
             {
                 copied.target_was_empty = false;
                 self.write(&[table_def::put(&ownership.target, &row)]).await?;

@@ -1,8 +1,9 @@
 //! Reads a chunk within the copy's rate limit: in *pages*, which are short while there is a limit.
 //!
-//! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too, and the application
-//! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a
-//! [seekable](Copy::is_seekable) key keeps one statement for the chunk, and waits between rows.
+//! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too,
+//! and the application behind it. So the caller releases the lock after each page, and waits come
+//! between pages. Only a table without a [seekable](Copy::is_seekable) key keeps one statement for
+//! the chunk, and waits between rows.
 
 use dm_copy_plan::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
 use dm_ddl::Condition;
@@ -87,7 +88,18 @@ impl<'a> Pages<'a> {
         let rest = chunk.clone();
         let max_rows = u64::MAX;
         let max_page_rows = u64::MAX;
-        Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows, max_page_rows }
+        Self {
+            query,
+            filter,
+            limiter,
+            pacer,
+            rest,
+            has_more: true,
+            n_rows: 0,
+            n_bytes: 0,
+            max_rows,
+            max_page_rows,
+        }
     }
 
     /// Limits each further page to `n_rows`, if the key is seekable.
@@ -102,20 +114,28 @@ impl<'a> Pages<'a> {
         }
         self.pacer.rest().await;
         let is_seekable = self.query.can_seek(&self.rest);
-        let limit = is_seekable.then(|| self.page_rows().unwrap_or(MAX_PAGE_ROWS).min(self.max_page_rows));
+        let limit =
+            is_seekable.then(|| self.page_rows().unwrap_or(MAX_PAGE_ROWS).min(self.max_page_rows));
         (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
         let mut sql = self.query.ordered_select(&self.rest, self.filter);
         sql.extend(limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default().bytes());
         Some(sql)
     }
 
-    /// Accounts for a row that takes `n_bytes` in a statement. A limit that was set or lowered meanwhile ends the page.
-    pub(super) async fn count(&mut self, values: &[Option<&[u8]>], n_bytes: usize) -> Result<AfterRow, Error> {
+    /// Accounts for a row that takes `n_bytes` in a statement. A limit that was set or lowered
+    /// meanwhile ends the page.
+    pub(super) async fn count(
+        &mut self,
+        values: &[Option<&[u8]>],
+        n_bytes: usize,
+    ) -> Result<AfterRow, Error> {
         self.n_rows += 1;
         self.n_bytes += n_bytes as u64;
         self.limiter.charge(1, n_bytes as u64);
         // The margin keeps rows that are slightly larger than expected from being read twice.
-        if self.n_rows < self.max_rows && self.page_rows().is_none_or(|n_rows| self.n_rows < n_rows + n_rows / 2) {
+        if self.n_rows < self.max_rows
+            && self.page_rows().is_none_or(|n_rows| self.n_rows < n_rows + n_rows / 2)
+        {
             return Ok(AfterRow::Continue);
         }
         let Some(key) = self.key_of(values)?.filter(|_| self.query.can_seek(&self.rest)) else {

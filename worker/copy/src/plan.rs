@@ -1,9 +1,10 @@
 //! Plans a round: splits tables into chunks, and empties the targets of tables that begin again.
 //!
-//! The first plan is stored in one transaction with the definitions of all tables, and is made again as long as no row
-//! is copied. Tables that are created later arrive through the binlog.
+//! The first plan is stored in one transaction with the definitions of all tables, and is made
+//! again as long as no row is copied. Tables that are created later arrive through the binlog.
 //!
-//! `to` is a connection to the target; `then`, `now` and `there` are a table's stored, current and target definitions.
+//! `to` is a connection to the target; `then`, `now` and `there` are a table's stored, current and
+//! target definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,9 @@ use dm_fence::ChunkRow;
 use dm_model::{TableName, error::Retry};
 use dm_mysql::schema::TableEntry;
 use dm_rules::reachability::Reachability;
-use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};
+use dm_store::fence::{
+    SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact,
+};
 use dm_subtask::{
     config::checks_foreign_keys,
     end::{EarlyEnd, UnitEnd},
@@ -33,7 +36,14 @@ use mysql_async::Conn;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::{Estimated, Round, RoundKind, View, error::Error, identity::TableIdentity, own_rows::{self, ALL_ROWS, Shards}, planned_table::{PlannedTable, RoutedTable}, source, target};
+use crate::{
+    Estimated, Round, RoundKind, View,
+    error::Error,
+    identity::TableIdentity,
+    own_rows::{self, ALL_ROWS, Shards},
+    planned_table::{PlannedTable, RoutedTable},
+    source, target,
+};
 
 /// Rows that one DELETE removes while a table is emptied.
 const EMPTY_ROWS: u64 = 10_000;
@@ -57,7 +67,8 @@ impl Round<'_> {
         let mut n_feeders: BTreeMap<TableName, u32> = BTreeMap::new();
         let mut routed = Vec::with_capacity(entries.len());
         for entry in entries {
-            let to = self.ownership.rules.router.route_table(&entry.name, context.id.source.as_str())?;
+            let to =
+                self.ownership.rules.router.route_table(&entry.name, context.id.source.as_str())?;
             *n_feeders.entry(to.table.clone()).or_default() += 1;
             routed.push((entry, to));
         }
@@ -67,13 +78,20 @@ impl Round<'_> {
             let identity = identities.remove(&entry.name).unwrap_or_default();
             (
                 entry.name.clone(),
-                RoutedTable { entry, identity, target, is_alone, own_rows: is_alone.then(|| ALL_ROWS.to_owned()) },
+                RoutedTable {
+                    entry,
+                    identity,
+                    target,
+                    is_alone,
+                    own_rows: is_alone.then(|| ALL_ROWS.to_owned()),
+                },
             )
         });
         Ok(with_feeders.collect())
     }
 
-    /// Brings the plans of `tables` up to date with the view. Returns the tables that can be copied from it.
+    /// Brings the plans of `tables` up to date with the view. Returns the tables that can be copied
+    /// from it.
     pub(super) async fn plan(
         &mut self,
         view: &mut View,
@@ -87,8 +105,12 @@ impl Round<'_> {
         if self.kind == RoundKind::First && !ledger.has_copied_rows() {
             let from = &mut view.readers[0];
             let sources = source::schemas(from, &self.ownership.rules).await?;
-            let schemas = view.tables.values().map(|it| (it.entry.name.schema.clone(), it.target.table.schema.clone()));
-            target::ensure_schemas(from, to, self.ownership, &Vec::from_iter(schemas), &sources).await?;
+            let schemas = view
+                .tables
+                .values()
+                .map(|it| (it.entry.name.schema.clone(), it.target.table.schema.clone()));
+            target::ensure_schemas(from, to, self.ownership, &Vec::from_iter(schemas), &sources)
+                .await?;
             target::ensure_sequences(from, to, self.ownership).await?;
             let old = Vec::from_iter(ledger.tables().cloned());
             let all = Vec::from_iter(view.tables.keys().cloned());
@@ -100,20 +122,28 @@ impl Round<'_> {
         let mut own = Box::pin(own_rows::conditions(self.ownership, all, Shards::Any, to)).await?;
         view.tables.iter_mut().for_each(|(name, routed)| routed.own_rows = own.remove(name));
         let unfinished = ledger.unfinished().filter(|it| tables.contains(it)).cloned();
-        let (listed, mut gone): (Vec<_>, Vec<_>) = unfinished.partition(|it| view.tables.contains_key(it));
+        let (listed, mut gone): (Vec<_>, Vec<_>) =
+            unfinished.partition(|it| view.tables.contains_key(it));
         let mut ready = Vec::new();
         let mut again = Vec::new();
-        let found = target::table_defs(to, listed.iter().map(|it| &view.tables[it].target.table).collect()).await?;
+        let found =
+            target::table_defs(to, listed.iter().map(|it| &view.tables[it].target.table).collect())
+                .await?;
         for name in listed {
             let routed = &view.tables[&name];
             let Some(now) = view.table_def(&name) else { continue };
-            if self.known.get(&name).is_some_and(|it| !can_locate(&it.table_def) || !has_same_key(&it.table_def, now)) {
+            if self
+                .known
+                .get(&name)
+                .is_some_and(|it| !can_locate(&it.table_def) || !has_same_key(&it.table_def, now))
+            {
                 self.untracked.insert(name.clone());
             }
             if !Box::pin(self.plan_partitions(&name, routed, to, writer)).await? {
                 continue;
             }
-            let obstacle = self.obstacle(&name, routed, now, found.get(&routed.target.table), to).await?;
+            let obstacle =
+                self.obstacle(&name, routed, now, found.get(&routed.target.table), to).await?;
             if let Some(reason) = &obstacle
                 && !Box::pin(self.restart(&name, routed, reason, to, writer)).await?
             {
@@ -121,13 +151,17 @@ impl Round<'_> {
             }
             // The estimate of a table that was just filled may be far too low.
             let needs_split = ledger.is_unplanned(&name)
-                && (self.kind != RoundKind::Later || source::is_large(&routed.entry, &self.options));
+                && (self.kind != RoundKind::Later
+                    || source::is_large(&routed.entry, &self.options));
             again.extend((obstacle.is_some() || needs_split).then(|| name.clone()));
             ready.push(name);
         }
         if self.follows_binlog {
-            // Any other may have been renamed just after the view's position, or be between the two renames of gh-ost.
-            if let Some(table) = gone.iter().find(|it| ready.is_empty() && !self.dropped.contains(it)) {
+            // Any other may have been renamed just after the view's position, or be between the two
+            // renames of gh-ost.
+            if let Some(table) =
+                gone.iter().find(|it| ready.is_empty() && !self.dropped.contains(it))
+            {
                 return Err(Error::Missing { table: table.clone() }.into());
             }
             gone.retain(|it| self.dropped.contains(it));
@@ -138,7 +172,10 @@ impl Round<'_> {
             ready.extend(new.cloned());
         }
         for table in &gone {
-            warn!(%table, "the table is gone from the source or from the rules; its copy stays as it is");
+            warn!(
+                %table,
+                "the table is gone from the source or from the rules; its copy stays as it is"
+            );
         }
         gone.extend_from_slice(&again);
         if !gone.is_empty() {
@@ -151,17 +188,26 @@ impl Round<'_> {
     async fn order_of(&self, view: &View, to: &mut Conn) -> Result<CopyOrder, Error> {
         let keys = match checks_foreign_keys(&self.ownership.config) {
             true => ForeignKeys::Checked,
-            false if self.follows_binlog && self.ownership.applies_cascades() => ForeignKeys::Replayed,
+            false if self.follows_binlog && self.ownership.applies_cascades() => {
+                ForeignKeys::Replayed
+            }
             false => ForeignKeys::Ignored,
         };
-        let mut tables = Vec::from_iter(view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def.clone())));
-        if keys == ForeignKeys::Replayed && tables.iter().any(|(_, it)| !it.foreign_keys.is_empty()) {
+        let mut tables = Vec::from_iter(
+            view.table_defs.iter().map(|(name, (_, table_def))| (name, table_def.clone())),
+        );
+        if keys == ForeignKeys::Replayed && tables.iter().any(|(_, it)| !it.foreign_keys.is_empty())
+        {
             let all = Vec::from_iter(view.tables.keys().cloned());
             let own = own_rows::conditions(self.ownership, all, Shards::Current, to).await?;
             // No cascade is executed into an unmarked shard.
-            tables.iter_mut().filter(|(name, _)| !own.contains_key(*name)).for_each(|(_, it)| it.foreign_keys.clear());
+            tables
+                .iter_mut()
+                .filter(|(name, _)| !own.contains_key(*name))
+                .for_each(|(_, it)| it.foreign_keys.clear());
         }
-        // A `table copy` is meant to bring the table to the source's current state, whatever the filters have omitted.
+        // A `table copy` is meant to bring the table to the source's current state, whatever the
+        // filters have omitted.
         let follows_filters = self.follows_binlog && self.kind != RoundKind::TableCopy;
         let case_sensitive = self.ownership.source.facts.lower_case_table_names == 0;
         let filters = |table: &TableName| match follows_filters {
@@ -190,28 +236,49 @@ impl Round<'_> {
     ) -> Result<(), EarlyEnd> {
         let mut plans = Vec::new();
         let mut old = old.to_vec();
-        let found = target::inspect(to, tables.iter().map(|it| &view.tables[it].target.table).collect()).await?;
+        let found =
+            target::inspect(to, tables.iter().map(|it| &view.tables[it].target.table).collect())
+                .await?;
         for name in tables {
             let routed = &view.tables[name];
             let (create_sql, now) = &view.table_defs[name];
             // The bounds of chunks are key values, and are stored in the target.
             self.ownership.rules.ignored_columns.check_new_table(name, now).map_err(Error::from)?;
-            let is_empty = self.clear(name, routed, now, found.get(&routed.target.table), writer).await?;
+            let is_empty =
+                self.clear(name, routed, now, found.get(&routed.target.table), writer).await?;
             if !is_empty && self.ledger().is_partially_copied(name) {
                 // The next round deletes the rest.
                 old.retain(|it| it != name);
                 continue;
             }
-            // Without a NOT NULL unique key, rows that the target has already could be duplicated unnoticed.
-            if self.kind == RoundKind::First && ChunkKey::of(now).is_none() && routed.is_alone && !is_empty {
-                return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() }.into());
+            // Without a NOT NULL unique key, rows that the target has already could be duplicated
+            // unnoticed.
+            if self.kind == RoundKind::First
+                && ChunkKey::of(now).is_none()
+                && routed.is_alone
+                && !is_empty
+            {
+                return Err(Error::NotEmpty {
+                    table: name.clone(),
+                    target: routed.target.table.clone(),
+                }
+                .into());
             }
-            let mut rows = planned(name, &self.chunks(name, now, &routed.entry, &mut view.readers[0]).await?);
+            let mut rows =
+                planned(name, &self.chunks(name, now, &routed.entry, &mut view.readers[0]).await?);
             let is_replicated = self.ledger().chunks(name).map(|it| it.is_replicated).eq([true]);
             rows.iter_mut().for_each(|row| row.is_replicated = is_replicated);
-            let known =
-                PlannedTable { table_def: now.clone(), identity: routed.identity.clone(), found_empty: is_empty };
-            plans.push(TablePlan { name: name.clone(), rows, create_sql: create_sql.clone(), known });
+            let known = PlannedTable {
+                table_def: now.clone(),
+                identity: routed.identity.clone(),
+                found_empty: is_empty,
+            };
+            plans.push(TablePlan {
+                name: name.clone(),
+                rows,
+                create_sql: create_sql.clone(),
+                known,
+            });
             if self.stop.is_requested() {
                 return Err(EarlyEnd::End(UnitEnd::Drained));
             }
@@ -223,7 +290,8 @@ impl Round<'_> {
         stored
     }
 
-    /// A table that needs one view gets several unbounded chunks, which [share a scan](super::copy::SharedScans).
+    /// A table that needs one view gets several unbounded chunks, which
+    /// [share a scan](super::copy::SharedScans).
     async fn chunks(
         &self,
         name: &TableName,
@@ -234,7 +302,10 @@ impl Round<'_> {
         if self.needs_one_view(name, now) {
             return Ok(vec![
                 Chunk::ALL;
-                self.options.n_shares(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
+                self.options.n_shares(Estimate {
+                    n_rows: entry.rows,
+                    n_bytes: entry.data_bytes
+                })
             ]);
         }
         let chunks = source::split(from, name, now, entry, &self.options).await;
@@ -247,11 +318,17 @@ impl Round<'_> {
     }
 
     /// One transaction: it removes the plans of `old` and stores these.
-    async fn store(&mut self, old: &[TableName], plans: Vec<TablePlan>, writer: &mut Writer) -> Result<(), EarlyEnd> {
+    async fn store(
+        &mut self,
+        old: &[TableName],
+        plans: Vec<TablePlan>,
+        writer: &mut Writer,
+    ) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
-        let mut statements: Vec<SqlWrite> = old.iter().map(|table| chunk::remove(target, table)).collect();
-        // A plan that replaces all others determines where replication starts. Store the databases' default charsets as
-        // of then, which a later CREATE TABLE in the binlog inherits.
+        let mut statements: Vec<SqlWrite> =
+            old.iter().map(|table| chunk::remove(target, table)).collect();
+        // A plan that replaces all others determines where replication starts. Store the databases'
+        // default charsets as of then, which a later CREATE TABLE in the binlog inherits.
         let is_first = self.kind == RoundKind::First;
         if is_first && !plans.is_empty() && old.len() == self.ledger().tables().count() {
             let from = self.ownership.takeover.taken.resume.low_watermark;
@@ -262,9 +339,9 @@ impl Round<'_> {
             statements.extend(chunk::put_all(target, &plan.rows));
         }
         if !statements.is_empty() {
-            statements.extend(
-                is_first.then(|| task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config)))),
-            );
+            statements.extend(is_first.then(|| {
+                task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config)))
+            }));
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
         }
         let mut ledger = self.ledger();
@@ -296,11 +373,10 @@ impl Round<'_> {
         if self.ledger().must_begin_again(name) {
             let was_interrupted = self.ledger().n_written(name) > 0;
             let reason = self.order.one_view(name).filter(|_| was_interrupted);
-            return Ok(Some(
-                reason.map_or("a DDL or a foreign-key cascade has invalidated its copied ranges".to_owned(), |it| {
-                    it.to_string()
-                }),
-            ));
+            return Ok(Some(reason.map_or(
+                "a DDL or a foreign-key cascade has invalidated its copied ranges".to_owned(),
+                |it| it.to_string(),
+            )));
         }
         let same_table = then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity));
         let is_begun = self.ledger().is_partially_copied(name);
@@ -308,23 +384,32 @@ impl Round<'_> {
             RoundKind::First | RoundKind::Later if self.needs_binary(name, there) => {
                 Some("a column was added to `binary-columns`")
             }
-            // Replication has applied all DDL, so this only guards against one that the binlog lacks.
+            // Replication has applied all DDL, so this only guards against one that the binlog
+            // lacks.
             RoundKind::Later | RoundKind::TableCopy | RoundKind::Repair => {
-                let has_other_key =
-                    |then: &PlannedTable| can_locate(&then.table_def) && !has_same_key(&then.table_def, now);
+                let has_other_key = |then: &PlannedTable| {
+                    can_locate(&then.table_def) && !has_same_key(&then.table_def, now)
+                };
                 (is_begun && then.is_some_and(has_other_key)).then_some(ALTERED)
             }
-            RoundKind::First if same_table == SameTable::No || self.changed.contains(name) => Some(ALTERED),
-            RoundKind::First if !then.is_some_and(|then| revision::same_rows(&then.table_def, now)) => Some(ALTERED),
-            RoundKind::First => {
-                (is_begun && same_table == SameTable::Likely && self.owns_rows(name, routed, to).await?)
-                    .then_some("DM needs the PROCESS privilege to rule out a TRUNCATE")
+            RoundKind::First if same_table == SameTable::No || self.changed.contains(name) => {
+                Some(ALTERED)
             }
+            RoundKind::First
+                if !then.is_some_and(|then| revision::same_rows(&then.table_def, now)) =>
+            {
+                Some(ALTERED)
+            }
+            RoundKind::First => (is_begun
+                && same_table == SameTable::Likely
+                && self.owns_rows(name, routed, to).await?)
+                .then_some("DM needs the PROCESS privilege to rule out a TRUNCATE"),
         };
         Ok(reason.map(str::to_owned))
     }
 
-    /// Stores that the table's rows are stale, before any is deleted. Returns false if the caller has to delete them.
+    /// Stores that the table's rows are stale, before any is deleted. Returns false if the caller
+    /// has to delete them.
     ///
     /// # Errors
     /// The target may hold rows of others.
@@ -339,11 +424,23 @@ impl Round<'_> {
         let Some(row) = self.ledger().row_to_begin_again(name) else { return Ok(true) };
         let deletes = self.kind != RoundKind::TableCopy;
         if deletes && !self.owns_rows(name, routed, to).await? {
-            return Err(Error::CannotEmpty { table: name.clone(), target: routed.target.table.clone() }.into());
+            return Err(Error::CannotEmpty {
+                table: name.clone(),
+                target: routed.target.table.clone(),
+            }
+            .into());
         }
-        writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_early_end)?;
+        writer
+            .write(&[chunk::put(&self.ownership.target, &row)])
+            .await
+            .map_err(WriteRefusal::into_early_end)?;
         self.ledger().put(row);
-        let cause = self.copier.interruption.lock().as_ref().map(|error| format!(" (interrupted by: {error})"));
+        let cause = self
+            .copier
+            .interruption
+            .lock()
+            .as_ref()
+            .map(|error| format!(" (interrupted by: {error})"));
         let reason = format!("{reason}{}", cause.unwrap_or_default());
         info!(table = %name, reason, "the table is copied again from its beginning");
         self.ownership.context.cell.announce(|view| {
@@ -353,8 +450,8 @@ impl Round<'_> {
         Ok(deletes)
     }
 
-    /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older definition.
-    /// Returns whether the target table has no rows afterwards.
+    /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an
+    /// older definition. Returns whether the target table has no rows afterwards.
     pub(super) async fn clear(
         &self,
         name: &TableName,
@@ -364,7 +461,9 @@ impl Round<'_> {
         writer: &mut Writer,
     ) -> Result<bool, EarlyEnd> {
         let target = &routed.target.table;
-        let there = found.map(|found| found.table_def.clone()).map(|there| self.copier.indexes.complete(target, there));
+        let there = found
+            .map(|found| found.table_def.clone())
+            .map(|there| self.copier.indexes.complete(target, there));
         let is_empty = found.is_none_or(|found| !found.has_rows);
         // The target's table was created from the translated definition.
         let translated = |table: &Table| {
@@ -384,42 +483,54 @@ impl Round<'_> {
         };
         // Once replication runs, it alters the target table itself.
         let leftover = Leftover {
-            now: if self.kind == RoundKind::First { leftover.now } else { leftover.target.unwrap_or(leftover.now) },
+            now: if self.kind == RoundKind::First {
+                leftover.now
+            } else {
+                leftover.target.unwrap_or(leftover.now)
+            },
             ..leftover
         };
         match revision::clear(&leftover) {
             Clearing::Nothing => return Ok(is_empty),
             Clearing::Drop => {
-                warn!(table = %name, %target, "the definition has changed: the target table is recreated");
+                warn!(
+                    table = %name,
+                    %target, "the definition has changed: the target table is recreated"
+                );
                 writer
                     .ddl(target, format!("DROP TABLE IF EXISTS {target}"))
                     .await
                     .map_err(WriteRefusal::into_early_end)?;
             }
             Clearing::Delete => {
-                warn!(table = %name, %target, "deleting the table's rows from the target to copy it again");
+                warn!(
+                    table = %name,
+                    %target, "deleting the table's rows from the target to copy it again"
+                );
                 return self.delete_rows(&target.to_string(), routed, writer).await;
             }
         }
         Ok(true)
     }
 
-    /// Whether the table has a column in `binary-columns` that is not binary in the target. That includes a missing
-    /// target table: a worker may have dropped it for this reason, and crashed before it discarded the checkpoints.
+    /// Whether the table has a column in `binary-columns` that is not binary in the target. That
+    /// includes a missing target table: a worker may have dropped it for this reason, and crashed
+    /// before it discarded the checkpoints.
     pub(super) fn needs_binary(&self, name: &TableName, there: Option<&Table>) -> bool {
         let table = there.or(self.known.get(name).map(|known| &known.table_def));
         table.is_some_and(|it| self.ownership.translator.binary_columns.are_pending(name, it))
     }
 
-    /// Deletes the table's rows in `from`, which is its target or a partition of it. Returns false if rows are left
-    /// because the view must not stay open any longer.
+    /// Deletes the table's rows in `from`, which is its target or a partition of it. Returns false
+    /// if rows are left because the view must not stay open any longer.
     pub(super) async fn delete_rows(
         &self,
         from: &str,
         routed: &RoutedTable,
         writer: &mut Writer,
     ) -> Result<bool, EarlyEnd> {
-        // Without a condition, `owns_rows` has found the table empty, so its rows are another shard's.
+        // Without a condition, `owns_rows` has found the table empty, so its rows are another
+        // shard's.
         let Some(own) = &routed.own_rows else { return Ok(true) };
         let delete = [SqlWrite::new(format!("DELETE FROM {from} WHERE {own} LIMIT {EMPTY_ROWS}"))];
         let since = Instant::now();
@@ -433,22 +544,33 @@ impl Round<'_> {
             if self.stop.is_requested() {
                 return Err(EarlyEnd::End(UnitEnd::Drained));
             }
-            if self.follows_binlog && since.elapsed() > self.ownership.config.dump.max_view_age / 2 {
+            if self.follows_binlog && since.elapsed() > self.ownership.config.dump.max_view_age / 2
+            {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Records the source's estimates of the planned tables' sizes, for the progress shown in the status.
-    pub(super) fn estimate(&self, tables: &BTreeMap<TableName, RoutedTable>, view: &SnapshotPosition) {
+    /// Records the source's estimates of the planned tables' sizes, for the progress shown in the
+    /// status.
+    pub(super) fn estimate(
+        &self,
+        tables: &BTreeMap<TableName, RoutedTable>,
+        view: &SnapshotPosition,
+    ) {
         let ledger = self.ledger();
-        // A task that reads no binlog reports the position from which none of the changes is missing.
+        // A task that reads no binlog reports the position from which none of the changes is
+        // missing.
         let oldest = ledger.oldest_position().filter(|_| self.kind == RoundKind::First);
-        let mut estimated =
-            Estimated { view: oldest.map_or_else(|| view.clone(), |(it, _)| it), ..Estimated::default() };
+        let mut estimated = Estimated {
+            view: oldest.map_or_else(|| view.clone(), |(it, _)| it),
+            ..Estimated::default()
+        };
         for routed in ledger.tables().filter_map(|table| tables.get(table)) {
-            estimated.tables.insert(routed.entry.name.clone(), (routed.entry.rows, routed.entry.data_bytes));
+            estimated
+                .tables
+                .insert(routed.entry.name.clone(), (routed.entry.rows, routed.entry.data_bytes));
         }
         drop(ledger);
         *self.copier.estimated.lock() = estimated;

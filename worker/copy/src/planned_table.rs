@@ -1,7 +1,7 @@
 //! What is known of a source table since its copy was planned.
 //!
-//! When an interrupted full copy resumes, this shows whether the source table has changed, and whether its target table
-//! may be emptied to start over.
+//! When an interrupted full copy resumes, this shows whether the source table has changed, and
+//! whether its target table may be emptied to start over.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +19,11 @@ pub(super) struct RoutedTable {
     pub(super) entry: TableEntry,
     pub(super) identity: TableIdentity,
     pub(super) target: RouteTarget,
-    /// No other table of this task feeds the target table, neither from this source nor from another. Other tasks may.
+    /// No other table of this task feeds the target table, neither from this source nor from
+    /// another. Other tasks may.
     pub(super) is_alone: bool,
-    /// The SQL condition for its rows in the target table, if they can be distinguished from those of other shards.
+    /// The SQL condition for its rows in the target table, if they can be distinguished from those
+    /// of other shards.
     pub(super) own_rows: Option<String>,
 }
 
@@ -30,19 +32,26 @@ pub(super) struct RoutedTable {
 pub(super) struct PlannedTable {
     pub(super) table_def: Table,
     pub(super) identity: TableIdentity,
-    /// The target table had no rows then. So all its rows come from this copy, unless others have written to it since.
+    /// The target table had no rows then. So all its rows come from this copy, unless others have
+    /// written to it since.
     pub(super) found_empty: bool,
 }
 
 impl PlannedTable {
-    /// The table with the source's current definition. Columns whose ADD COLUMN was skipped in the target stay marked.
+    /// The table with the source's current definition. Columns whose ADD COLUMN was skipped in the
+    /// target stay marked.
     pub(super) fn updated(stored: Option<&Self>, now: &Table, identity: &TableIdentity) -> Self {
         let mut table_def = now.clone();
         for column in &mut table_def.columns {
-            column.left_out =
-                stored.and_then(|it| it.table_def.column(&column.name)).is_some_and(|(_, it)| it.left_out);
+            column.left_out = stored
+                .and_then(|it| it.table_def.column(&column.name))
+                .is_some_and(|(_, it)| it.left_out);
         }
-        Self { table_def, identity: identity.clone(), found_empty: stored.is_none_or(|it| it.found_empty) }
+        Self {
+            table_def,
+            identity: identity.clone(),
+            found_empty: stored.is_none_or(|it| it.found_empty),
+        }
     }
 
     /// What is stored together with the table's definition.

@@ -1,9 +1,10 @@
-//! Computes the progress of the full copy for `query-status` (a `LoadView`) from the counts of copied rows, bytes and
-//! chunks. It does no I/O.
+//! Computes the progress of the full copy for `query-status` (a `LoadView`) from the counts of
+//! copied rows, bytes and chunks. It does no I/O.
 //!
-//! Totals are estimates until the copy is complete. When some chunks of a table are done, its number of rows is
-//! estimated from those; before that, and if the table is split lazily, the source's own estimate is used. Bytes are
-//! those of the values in statements; their total is estimated from the rows that are written.
+//! Totals are estimates until the copy is complete. When some chunks of a table are done, its
+//! number of rows is estimated from those; before that, and if the table is split lazily, the
+//! source's own estimate is used. Bytes are those of the values in statements; their total is
+//! estimated from the rows that are written.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -35,8 +36,8 @@ struct TableTimer {
 }
 
 impl CopyMeter {
-    /// The view at `now_ms` of any clock that does not go back. `estimated`: rows and bytes of each table, as the
-    /// source estimates them.
+    /// The view at `now_ms` of any clock that does not go back. `estimated`: rows and bytes of each
+    /// table, as the source estimates them.
     pub(super) fn view(
         &mut self,
         now_ms: u64,
@@ -45,16 +46,29 @@ impl CopyMeter {
         location: Location,
     ) -> LoadView {
         self.seen.push_back((now_ms, counts.n_bytes));
-        while self.seen.len() > 2 && self.seen.get(1).is_some_and(|(at, _)| at + WINDOW_MS <= now_ms) {
+        while self.seen.len() > 2
+            && self.seen.get(1).is_some_and(|(at, _)| at + WINDOW_MS <= now_ms)
+        {
             self.seen.pop_front();
         }
         let bps = match self.seen.front() {
-            Some((at, bytes)) if *at < now_ms => counts.n_bytes.saturating_sub(*bytes) * 1000 / (now_ms - at),
+            Some((at, bytes)) if *at < now_ms => {
+                counts.n_bytes.saturating_sub(*bytes) * 1000 / (now_ms - at)
+            }
             Some(_) | None => 0,
         };
-        let total_rows = counts.tables.iter().map(|table| total_rows(table, estimated)).sum::<u64>().max(counts.n_rows);
-        let total_bytes =
-            counts.tables.iter().map(|table| total_bytes(table, estimated)).sum::<u64>().max(counts.n_bytes);
+        let total_rows = counts
+            .tables
+            .iter()
+            .map(|table| total_rows(table, estimated))
+            .sum::<u64>()
+            .max(counts.n_rows);
+        let total_bytes = counts
+            .tables
+            .iter()
+            .map(|table| total_bytes(table, estimated))
+            .sum::<u64>()
+            .max(counts.n_bytes);
         counts.tables.iter().for_each(|table| self.time(now_ms, table));
         LoadView {
             finished_bytes: counts.n_bytes,
@@ -67,7 +81,8 @@ impl CopyMeter {
             chunks_total: counts.n_chunks,
             bps,
             // A copy that has outrun the estimate has an unknown amount left.
-            eta_seconds: (bps > 0 && (total_bytes > counts.n_bytes || counts.n_chunks_done == counts.n_chunks))
+            eta_seconds: (bps > 0
+                && (total_bytes > counts.n_bytes || counts.n_chunks_done == counts.n_chunks))
                 .then(|| (total_bytes - counts.n_bytes) / bps),
             profile: None,
             location,
@@ -79,9 +94,12 @@ impl CopyMeter {
     fn time(&mut self, now_ms: u64, table: &TableCounts) {
         match self.timers.get_mut(&table.table) {
             Some(_) if table.n_chunks_done == table.n_chunks => {}
-            Some(timer) if table.n_rows > timer.n_rows_before => timer.elapsed_ms = now_ms - timer.started_ms,
+            Some(timer) if table.n_rows > timer.n_rows_before => {
+                timer.elapsed_ms = now_ms - timer.started_ms
+            }
             Some(_) | None => {
-                let waiting = TableTimer { n_rows_before: table.n_rows, started_ms: now_ms, elapsed_ms: 0 };
+                let waiting =
+                    TableTimer { n_rows_before: table.n_rows, started_ms: now_ms, elapsed_ms: 0 };
                 self.timers.insert(table.table.clone(), waiting);
             }
         }
@@ -101,7 +119,8 @@ fn total_rows(table: &TableCounts, estimated: &BTreeMap<TableName, (u64, u64)>) 
     total.max(table.n_rows)
 }
 
-/// How many bytes the values of the table have, once enough rows were written to know their average size.
+/// How many bytes the values of the table have, once enough rows were written to know their average
+/// size.
 fn total_bytes(table: &TableCounts, estimated: &BTreeMap<TableName, (u64, u64)>) -> u64 {
     if table.n_rows >= MIN_ROWS || table.n_chunks_done == table.n_chunks {
         return scale(table.n_bytes, total_rows(table, estimated), table.n_rows).max(table.n_bytes);
@@ -111,7 +130,8 @@ fn total_bytes(table: &TableCounts, estimated: &BTreeMap<TableName, (u64, u64)>)
 
 /// `n * numerator / denominator`; the denominator is not 0.
 fn scale(n: u64, numerator: u64, denominator: u64) -> u64 {
-    u64::try_from(u128::from(n) * u128::from(numerator) / u128::from(denominator.max(1))).unwrap_or(u64::MAX)
+    u64::try_from(u128::from(n) * u128::from(numerator) / u128::from(denominator.max(1)))
+        .unwrap_or(u64::MAX)
 }
 
 /// Tables being copied first, then those that wait, then those that are done.
@@ -140,7 +160,8 @@ fn tables(
             chunks_done: table.n_chunks_done,
             chunks_total: table.n_chunks,
             elapsed_seconds: timer.elapsed_ms / 1_000,
-            eta_seconds: (n_copied > 0 && n_left > 0).then(|| scale(timer.elapsed_ms, n_left, n_copied) / 1_000),
+            eta_seconds: (n_copied > 0 && n_left > 0)
+                .then(|| scale(timer.elapsed_ms, n_left, n_copied) / 1_000),
         }
     };
     tables.into_iter().map(view).collect()
@@ -190,7 +211,11 @@ mod tests {
         assert_eq!((next.tables[0].elapsed_seconds, next.tables[0].eta_seconds), (2, Some(8)));
         view(&mut meter, 11_000, vec![table("t", 20, 1)]);
         let still = view(&mut meter, 30_000, vec![table("t", 20, 1)]);
-        assert_eq!((still.bps, still.eta_seconds), (0, None), "nothing moved for longer than the window");
+        assert_eq!(
+            (still.bps, still.eta_seconds),
+            (0, None),
+            "nothing moved for longer than the window"
+        );
     }
 
     #[test]
@@ -215,7 +240,11 @@ mod tests {
 
     #[test]
     fn tables_being_copied_come_first() {
-        let view = view(&mut CopyMeter::default(), 0, vec![table("a", 5, 4), table("b", 0, 0), table("c", 5, 1)]);
+        let view = view(
+            &mut CopyMeter::default(),
+            0,
+            vec![table("a", 5, 4), table("b", 0, 0), table("c", 5, 1)],
+        );
         let names: Vec<_> = view.tables.iter().map(|table| table.table.table.as_str()).collect();
         assert_eq!(names, ["c", "b", "a"]);
     }

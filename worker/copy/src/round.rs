@@ -1,6 +1,8 @@
-//! Runs one round: plans, and copies chunks from one view until none is left or the view has reached its limit.
+//! Runs one round: plans, and copies chunks from one view until none is left or the view has
+//! reached its limit.
 //!
-//! A round also ends when it loses its view. A table that is altered meanwhile is left to the next round.
+//! A round also ends when it loses its view. A table that is altered meanwhile is left to the next
+//! round.
 
 mod chunk_jobs;
 mod incidents;
@@ -8,7 +10,10 @@ mod partitions;
 mod view_limit;
 pub(crate) mod writers;
 
-use std::{collections::{BTreeMap, BTreeSet, VecDeque}, sync::{Arc, atomic::Ordering}};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, atomic::Ordering},
+};
 
 use dm_config::task::OnDuplicate;
 use dm_copy_plan::{
@@ -45,7 +50,15 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::{Round, RoundKind, View, copy::{CopyRound, DdlGuard, DuplicateRules, Jobs, PairEnd, Readers, SharedScans, TableCopy, pair}, error::Error, planned_table::{PlannedTable, RoutedTable}, show_duplicates, target};
+use crate::{
+    Round, RoundKind, View,
+    copy::{
+        CopyRound, DdlGuard, DuplicateRules, Jobs, PairEnd, Readers, SharedScans, TableCopy, pair,
+    },
+    error::Error,
+    planned_table::{PlannedTable, RoutedTable},
+    show_duplicates, target,
+};
 
 /// InnoDB reports this size even for an empty table.
 const PAGE_BYTES: u64 = 16 << 10;
@@ -58,11 +71,13 @@ pub(super) enum RoundEnd {
 }
 
 impl<'a> Round<'a> {
-    /// Copies unfinished chunks of `tables` through the progress rows `rows`. Their stream must be closed, with exactly
-    /// the view's position stored (exactly-once.md rule 11). Returns whether the copy has advanced.
+    /// Copies unfinished chunks of `tables` through the progress rows `rows`. Their stream must be
+    /// closed, with exactly the view's position stored (exactly-once.md rule 11). Returns whether
+    /// the copy has advanced.
     ///
     /// # Errors
-    /// Also `UnitEnd::Drained` after a stop. A commit may then still be in flight, until `rows` are closed.
+    /// Also `UnitEnd::Drained` after a stop. A commit may then still be in flight, until `rows` are
+    /// closed.
     pub fn copy(
         mut self,
         view: View,
@@ -75,7 +90,9 @@ impl<'a> Round<'a> {
             let before = self.ledger().clone();
             let end = Box::pin(self.run(view, tables)).await?;
             match (end, *self.ledger() != before) {
-                (RoundEnd::Again(Some(error)), false) => Err(Report::of(&error, Retry::Backoff).into()),
+                (RoundEnd::Again(Some(error)), false) => {
+                    Err(Report::of(&error, Retry::Backoff).into())
+                }
                 (RoundEnd::Again(_) | RoundEnd::Complete, has_advanced) => Ok(has_advanced),
             }
         })
@@ -84,7 +101,9 @@ impl<'a> Round<'a> {
     /// A round for all tables of the source, before replication has begun.
     pub(super) async fn copy_all(&mut self) -> Result<RoundEnd, EarlyEnd> {
         let view = match self.unless_stopped(self.open_view(None)).await? {
-            Err(error) if error.retry() == Retry::Backoff => return Ok(self.interrupted(Some(error))),
+            Err(error) if error.retry() == Retry::Backoff => {
+                return Ok(self.interrupted(Some(error)));
+            }
             opened => opened?,
         };
         dm_subtask::fail_point::pass("view");
@@ -95,12 +114,20 @@ impl<'a> Round<'a> {
         Box::pin(self.run(view, &planned)).await
     }
 
-    async fn run(&mut self, mut view: View, tables: &BTreeSet<TableName>) -> Result<RoundEnd, EarlyEnd> {
+    async fn run(
+        &mut self,
+        mut view: View,
+        tables: &BTreeSet<TableName>,
+    ) -> Result<RoundEnd, EarlyEnd> {
         let mut to = self.target_conn().await?;
-        // It is idle while the source's tables are planned. A lost connection shows in the next query.
+        // It is idle while the source's tables are planned. A lost connection shows in the next
+        // query.
         let _ = to.query_drop("SET SESSION wait_timeout = 86400").await;
-        let targets = view.table_defs.keys().map(|it| view.tables[it].target.table.clone()).collect();
-        if let Some(found) = triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await? {
+        let targets =
+            view.table_defs.keys().map(|it| view.tables[it].target.table.clone()).collect();
+        if let Some(found) =
+            triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await?
+        {
             return Err(Error::from(found).into());
         }
         let mut writer = self.writer(0)?;
@@ -115,7 +142,11 @@ impl<'a> Round<'a> {
             let (create_sql, now) = &view.table_defs[table];
             let known = PlannedTable::updated(self.known.get(table), now, &routed.identity);
             self.known.insert(table.clone(), known);
-            wanted.push(target::Wanted { table, create_sql: create_sql.clone(), target: &routed.target.table });
+            wanted.push(target::Wanted {
+                table,
+                create_sql: create_sql.clone(),
+                target: &routed.target.table,
+            });
         }
         let to_defer = self.tables_to_defer(&view.tables, &mut to).await?;
         let (mut copies, targets) = self.create_targets(&view.tables, &wanted, &mut to).await?;
@@ -125,32 +156,45 @@ impl<'a> Round<'a> {
         let mut jobs = Box::pin(self.chunk_jobs(&ready, &mut copies, &mut view)).await?;
         Box::pin(partitions::skip_empty(&mut jobs, &mut view.readers[0])).await?;
         Box::pin(self.split_regions(&copies, &jobs)).await;
-        let n_jobs = if copies.values().any(|table| table.split.is_some()) { usize::MAX } else { jobs.len() };
+        let n_jobs = if copies.values().any(|table| table.split.is_some()) {
+            usize::MAX
+        } else {
+            jobs.len()
+        };
         let n_bytes: u64 = ready.iter().map(|table| view.tables[table].entry.data_bytes).sum();
         let writers = Box::pin(writers::provide(self, n_jobs, n_bytes)).await?;
         let duplicates = self.duplicate_rules(&view.tables, targets);
-        let round = self.new_round(view.position.clone(), view.ddl_watch.take(), copies, duplicates, jobs);
+        let round =
+            self.new_round(view.position.clone(), view.ddl_watch.take(), copies, duplicates, jobs);
         let end = self.copy_chunks(&round, view, writers).await;
         self.show_incidents();
         end
     }
 
-    /// Gives each chunk of a large table that has not begun a region of its own. Each round repeats this, because TiDB
-    /// merges regions that stay empty.
-    async fn split_regions(&self, copies: &BTreeMap<TableName, TableCopy>, jobs: &VecDeque<ChunkJob>) {
+    /// Gives each chunk of a large table that has not begun a region of its own. Each round repeats
+    /// this, because TiDB merges regions that stay empty.
+    async fn split_regions(
+        &self,
+        copies: &BTreeMap<TableName, TableCopy>,
+        jobs: &VecDeque<ChunkJob>,
+    ) {
         for (name, copy) in copies {
             let Some(regions) = &copy.regions else { continue };
             let is_begun = self.ledger().is_partially_copied(name);
             if is_begun || self.stop.is_requested() {
                 continue;
             }
-            let bounds: Vec<_> =
-                jobs.iter().filter(|job| job.row.table == *name).filter_map(|job| job.chunk.lower.clone()).collect();
+            let bounds: Vec<_> = jobs
+                .iter()
+                .filter(|job| job.row.table == *name)
+                .filter_map(|job| job.chunk.lower.clone())
+                .collect();
             target::regions::split(&self.ownership.target, name, regions.statements(&bounds)).await;
         }
     }
 
-    /// Creates the missing target tables. Returns how each wanted table is written, and the definition of its target.
+    /// Creates the missing target tables. Returns how each wanted table is written, and the
+    /// definition of its target.
     pub(super) async fn create_targets(
         &self,
         tables: &BTreeMap<TableName, RoutedTable>,
@@ -179,13 +223,17 @@ impl<'a> Round<'a> {
         }
         for (table_def, wanted) in found.into_iter().zip(wanted) {
             let name = wanted.table;
-            copies.insert(name.clone(), self.compile(name, &tables[name], &self.known[name], &table_def)?);
+            copies.insert(
+                name.clone(),
+                self.compile(name, &tables[name], &self.known[name], &table_def)?,
+            );
             targets.push((name.clone(), table_def));
         }
         Ok((copies, targets))
     }
 
-    /// Whether a merged table may have columns from the DDL of other shards, which replication brings to this one later.
+    /// Whether a merged table may have columns from the DDL of other shards, which replication
+    /// brings to this one later.
     fn has_shard_ddls(&self) -> bool {
         self.ownership.config.is_sharded() && (self.kind != RoundKind::First || self.follows_binlog)
     }
@@ -218,8 +266,13 @@ impl<'a> Round<'a> {
             rewrites_json_doubles: false,
             ends_in_2038: self.ownership.translator.servers.target_lacks(Feature::LateTimestamp),
         };
-        let mapping = if self.has_shard_ddls() { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
-        let refused = |source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source };
+        let mapping =
+            if self.has_shard_ddls() { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
+        let refused = |source| Error::Mapping {
+            table: name.clone(),
+            target: routed.target.table.clone(),
+            source,
+        };
         let is_large = routed.entry.data_bytes > self.options.chunk_bytes;
         let regions = || Regions::new(table_def, spec.target, target_table_def, spec.extracted);
         Ok(TableCopy {
@@ -230,13 +283,18 @@ impl<'a> Round<'a> {
             split: None,
             regions: (facts.is_tidb && is_large).then(regions).flatten(),
             needs_first_view: self.order.needs_first_view(name),
-            row_bytes: routed.entry.data_bytes.saturating_sub(PAGE_BYTES).checked_div(routed.entry.rows).unwrap_or(0),
+            row_bytes: routed
+                .entry
+                .data_bytes
+                .saturating_sub(PAGE_BYTES)
+                .checked_div(routed.entry.rows)
+                .unwrap_or(0),
         })
     }
 
-    /// Decides for each table what a duplicate key in the target leads to: it may come from an earlier snapshot of the
-    /// same row, or from another shard. `targets` has the target's definition for each source table that is left to
-    /// copy.
+    /// Decides for each table what a duplicate key in the target leads to: it may come from an
+    /// earlier snapshot of the same row, or from another shard. `targets` has the target's
+    /// definition for each source table that is left to copy.
     pub(super) fn duplicate_rules(
         &self,
         tables: &BTreeMap<TableName, RoutedTable>,
@@ -251,24 +309,30 @@ impl<'a> Round<'a> {
             shards.entry(routed.target.table.clone()).or_default().push(shard);
         }
         let collided = tables.iter().filter(|(name, _)| self.ledger().has_collided(name));
-        let collided: BTreeSet<&TableName> = collided.map(|(_, routed)| &routed.target.table).collect();
+        let collided: BTreeSet<&TableName> =
+            collided.map(|(_, routed)| &routed.target.table).collect();
         let begun = tables.iter().filter(|(name, _)| self.ledger().is_partially_copied(name));
         let begun: BTreeSet<&TableName> = begun.map(|(_, routed)| &routed.target.table).collect();
         let mut actions = BTreeMap::new();
         // A dump has one snapshot position, and its shards cannot be queried for equal keys.
         let reads_dump = self.ownership.config.mode.reads_dump();
         for (name, target) in targets {
-            let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
+            let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else {
+                continue;
+            };
             // A unique value can move to another row only through a second key or another shard.
-            let may_move =
-                begun.contains(&routed.target.table) && (!routed.is_alone || target.unique_keys().count() > 1);
+            let may_move = begun.contains(&routed.target.table)
+                && (!routed.is_alone || target.unique_keys().count() > 1);
             let overwrites = self.ledger().chunks(&name).any(|it| it.is_replicated);
             let origins = RowOrigins {
-                has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
+                has_older_rows: !known.found_empty
+                    && self.options.on_duplicate != OnDuplicate::Error,
                 has_earlier_snapshot: !reads_dump && !self.follows_binlog && may_move,
-                // Two distinct rows may collide without this source showing it: another source may feed the target
-                // table (`way_to`), or the target has a unique key that the source lacks.
-                hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
+                // Two distinct rows may collide without this source showing it: another source may
+                // feed the target table (`way_to`), or the target has a unique key that the source
+                // lacks.
+                hides_collisions: self.ownership.others.way_to(&routed.target.table)
+                    != Reachability::None
                     || (reads_dump && !routed.is_alone)
                     || has_stricter_key(&known.table_def, &target),
                 // The copy of one of the shards has stopped at a duplicate key before.
@@ -278,7 +342,8 @@ impl<'a> Round<'a> {
                 _ if self.kind == RoundKind::Repair => DuplicateAction::Replace,
                 _ if self.kind == RoundKind::TableCopy || overwrites => DuplicateAction::Stop,
                 OnDuplicate::Auto | OnDuplicate::Error => origins.action(),
-                // A row from an earlier snapshot may be outdated, and is replaced even if the user chose `Ignore`.
+                // A row from an earlier snapshot may be outdated, and is replaced even if the user
+                // chose `Ignore`.
                 OnDuplicate::Ignore if !origins.has_earlier_snapshot => DuplicateAction::Ignore,
                 OnDuplicate::Ignore | OnDuplicate::Replace => DuplicateAction::Replace,
             };
@@ -308,7 +373,8 @@ impl<'a> Round<'a> {
         drop(readers);
         let ownership = self.ownership;
         let is_limited = self.follows_binlog;
-        let filtered = Vec::from_iter(round.tables.keys().filter(|name| round.tables[*name].needs_first_view));
+        let filtered =
+            Vec::from_iter(round.tables.keys().filter(|name| round.tables[*name].needs_first_view));
         let expiry = Box::pin(async {
             let reached = view_limit::reached(ownership, view.opened_at).await;
             view_limit::wait_for_filtered(round, filtered).await;
@@ -374,7 +440,8 @@ impl<'a> Round<'a> {
         round: &CopyRound,
         mut pairs: JoinSet<(Writer, PairEnd)>,
     ) -> Result<RoundEnd, EarlyEnd> {
-        // `left` ends the whole copy. `lost` ends only this round, and the copy continues with a new view.
+        // `left` ends the whole copy. `lost` ends only this round, and the copy continues with a
+        // new view.
         let mut left: Option<EarlyEnd> = None;
         let mut lost = None;
         // Wait for all pairs. The first failure asks the others to stop.
@@ -420,8 +487,8 @@ impl<'a> Round<'a> {
     }
 }
 
-/// Of two results the one that says more about the target: first a newer owner, then a target that lost commits, then
-/// an error.
+/// Of two results the one that says more about the target: first a newer owner, then a target that
+/// lost commits, then an error.
 fn worse(a: Option<EarlyEnd>, b: EarlyEnd) -> EarlyEnd {
     let rank = |early_end: &EarlyEnd| match early_end {
         EarlyEnd::End(UnitEnd::Fenced) => 0,

@@ -1,10 +1,11 @@
-//! What there is to copy: the source's tables, their definitions, and how each is split into chunks.
+//! What there is to copy: the source's tables, their definitions, and how each is split into
+//! chunks.
 //!
-//! Asks the source; dm-copy-plan decides what follows from the answers. Views, sequences and tables that the
-//! block-allow list excludes are left out here.
+//! Asks the source; dm-copy-plan decides what follows from the answers. Views, sequences and tables
+//! that the block-allow list excludes are left out here.
 //!
-//! An integer key is split in advance, by its MIN, MAX and EXPLAIN estimates, which reads no rows. The [`splitter`]
-//! splits any other key during the copy.
+//! An integer key is split in advance, by its MIN, MAX and EXPLAIN estimates, which reads no rows.
+//! The [`splitter`] splits any other key during the copy.
 
 pub(crate) mod splitter;
 
@@ -31,8 +32,8 @@ use crate::{error::Error, options::CopyOptions};
 /// The size of the columns `lower_key` and `upper_key`.
 pub(super) const MAX_KEY_BYTES: usize = 3072;
 
-/// The tables that the rules include, by name. Tables of an online schema change tool are copied when the tool has
-/// renamed them.
+/// The tables that the rules include, by name. Tables of an online schema change tool are copied
+/// when the tool has renamed them.
 pub(super) async fn list(
     conn: &mut Conn,
     rules: &Rules,
@@ -48,12 +49,18 @@ pub(super) async fn list(
     };
     Ok(all
         .into_iter()
-        .filter(|entry| entry.is_table() && rules.block_allow.allows_table(&entry.name) && is_real(entry))
+        .filter(|entry| {
+            entry.is_table() && rules.block_allow.allows_table(&entry.name) && is_real(entry)
+        })
         .collect())
 }
 
-/// The schemas in which the rules can include a table. A server may have those of a thousand other tasks.
-pub(super) async fn selected_schemas(conn: &mut Conn, rules: &Rules) -> Result<SelectedSchemas, Error> {
+/// The schemas in which the rules can include a table. A server may have those of a thousand other
+/// tasks.
+pub(super) async fn selected_schemas(
+    conn: &mut Conn,
+    rules: &Rules,
+) -> Result<SelectedSchemas, Error> {
     Ok(SelectedSchemas::matching(conn, |name| rules.block_allow.selects_schema(name)).await?)
 }
 
@@ -64,7 +71,10 @@ pub(super) async fn schemas(conn: &mut Conn, rules: &Rules) -> Result<Vec<String
 }
 
 /// The source's CREATE TABLE statement and its definition; `None` when the table is gone.
-pub(super) async fn table_def(conn: &mut Conn, table: &TableName) -> Result<Option<(String, Table)>, Error> {
+pub(super) async fn table_def(
+    conn: &mut Conn,
+    table: &TableName,
+) -> Result<Option<(String, Table)>, Error> {
     let Some(sql) = schema::create_table(conn, table).await? else { return Ok(None) };
     let table_def = parse(table, &sql)?;
     Ok(Some((sql, table_def)))
@@ -72,12 +82,15 @@ pub(super) async fn table_def(conn: &mut Conn, table: &TableName) -> Result<Opti
 
 pub(super) fn parse(table: &TableName, create_sql: &str) -> Result<Table, Error> {
     let parsed = parse_create(create_sql, SqlMode::default());
-    parsed.map(|(_, _, table_def)| table_def).map_err(|source| Error::TableDef { table: table.clone(), source })
+    parsed
+        .map(|(_, _, table_def)| table_def)
+        .map_err(|source| Error::TableDef { table: table.clone(), source })
 }
 
 /// Whether the table is expected to need several chunks.
 pub(super) fn is_large(entry: &TableEntry, options: &CopyOptions) -> bool {
-    entry.data_bytes > options.chunk_bytes_of(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
+    entry.data_bytes
+        > options.chunk_bytes_of(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes })
 }
 
 /// The chunks with which the copy of a table begins: one, unless its key is an integer.
@@ -89,18 +102,25 @@ pub(super) async fn split(
     options: &CopyOptions,
 ) -> Result<Vec<Chunk>, Error> {
     if entry.engine.as_deref().is_some_and(dm_ddl::is_not_transactional) {
-        warn!(%table, engine = entry.engine.as_deref(), "the source table belongs to no consistent view: do not write to it while it is copied");
+        warn!(
+            %table,
+            engine = entry.engine.as_deref(),
+            "the source table belongs to no consistent view: do not write to it while it is copied"
+        );
     }
     let Some(key) = ChunkKey::of(table_def).filter(|key| key.order == Order::Integer) else {
         return Ok(vec![Chunk::ALL]);
     };
     let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
-    let mut ranges = Ranges::new(table, table_def, &key, estimate, options.chunk_bytes_of(estimate));
+    let mut ranges =
+        Ranges::new(table, table_def, &key, estimate, options.chunk_bytes_of(estimate));
     while let Some(question) = ranges.question() {
         let numbers = match question {
             RangeQuestion::MinMax(sql) => {
                 let row = ask(conn, sql).await?;
-                row.as_ref().map(|row| values(row).into_iter().map(number).collect()).unwrap_or_default()
+                row.as_ref()
+                    .map(|row| values(row).into_iter().map(number).collect())
+                    .unwrap_or_default()
             }
             RangeQuestion::Rows(sql) => expected_rows(ask(conn, sql).await?.as_ref()),
         };
@@ -126,7 +146,8 @@ fn number(value: Option<&[u8]>) -> Option<i128> {
 /// The column `rows` of an EXPLAIN; empty where the server answers in another form.
 fn expected_rows(row: Option<&Row>) -> Vec<Option<i128>> {
     let Some(row) = row else { return Vec::new() };
-    let at = row.columns_ref().iter().position(|column| column.name_ref().eq_ignore_ascii_case(b"rows"));
+    let at =
+        row.columns_ref().iter().position(|column| column.name_ref().eq_ignore_ascii_case(b"rows"));
     at.and_then(|at| values(row).get(at).copied()).map(number).into_iter().collect()
 }
 

@@ -1,10 +1,12 @@
-//! Creates the databases, sequences and tables that the full copy needs in the target, and inspects those that exist.
+//! Creates the databases, sequences and tables that the full copy needs in the target, and inspects
+//! those that exist.
 //!
-//! The statements are the source's, translated to the target's dialect and renamed by the task's routes. Several
-//! workers may create the same table at the same time. Nothing is dropped, and only [`merged`] alters a table.
+//! The statements are the source's, translated to the target's dialect and renamed by the task's
+//! routes. Several workers may create the same table at the same time. Nothing is dropped, and only
+//! [`merged`] alters a table.
 //!
-//! `from` and `to` are connections to the source and the target. `ownership` holds the subtask's rules and DDL
-//! translator.
+//! `from` and `to` are connections to the source and the target. `ownership` holds the subtask's
+//! rules and DDL translator.
 
 pub(crate) mod merged;
 pub(crate) mod regions;
@@ -26,7 +28,8 @@ use crate::{error::Error, source};
 const CHECK_NAME_IN_USE: u16 = 3822;
 /// How many CREATE TABLE statements share their round trips (ADR 55).
 const TABLES_AT_ONCE: usize = 200;
-/// Asking for a missing table costs a round trip. For more tables than this, listing those that exist is cheaper.
+/// Asking for a missing table costs a round trip. For more tables than this, listing those that
+/// exist is cheaper.
 const MAX_UNLISTED: usize = 8;
 
 /// A source table whose target table must exist.
@@ -52,7 +55,8 @@ pub(super) async fn ensure_schemas(
 ) -> Result<(), Error> {
     let mut creates = Vec::new();
     for (schema, target) in missing_schemas(to, ownership, targets, sources).await? {
-        creates.extend(schema::create_schema(from, &schema).await?.map(|sql| (sql, schema, target)));
+        creates
+            .extend(schema::create_schema(from, &schema).await?.map(|sql| (sql, schema, target)));
     }
     create_schemas(to, ownership, creates).await
 }
@@ -76,7 +80,9 @@ pub(super) async fn missing_schemas(
     let mut missing = Vec::new();
     for (schema, target) in wanted {
         let may_exist = folded.contains(&fold(&target)) || schema::is_system(&target);
-        if listed.contains(&target) || (may_exist && schema::create_schema(to, &target).await?.is_some()) {
+        if listed.contains(&target)
+            || (may_exist && schema::create_schema(to, &target).await?.is_some())
+        {
             continue;
         }
         missing.push((schema, target));
@@ -104,15 +110,24 @@ pub(super) async fn create_schemas(
     Ok(())
 }
 
-/// Creates the source's sequences with their values: defaults of columns may name them. Only MariaDB has sequences.
-pub(super) async fn ensure_sequences(from: &mut Conn, to: &mut Conn, ownership: &Ownership) -> Result<(), Error> {
+/// Creates the source's sequences with their values: defaults of columns may name them. Only
+/// MariaDB has sequences.
+pub(super) async fn ensure_sequences(
+    from: &mut Conn,
+    to: &mut Conn,
+    ownership: &Ownership,
+) -> Result<(), Error> {
     let has_sequences = |facts: &ServerFacts| facts.flavor == Flavor::MariaDb && !facts.is_tidb;
     if !has_sequences(&ownership.source.facts) {
         return Ok(());
     }
     let is_replicated = |name: &TableName| ownership.rules.block_allow.allows_table(name);
     let selected = source::selected_schemas(from, &ownership.rules).await?;
-    for entry in selected.table_names(from).await?.iter().filter(|it| it.kind == "SEQUENCE" && is_replicated(&it.name))
+    for entry in selected
+        .table_names(from)
+        .await?
+        .iter()
+        .filter(|it| it.kind == "SEQUENCE" && is_replicated(&it.name))
     {
         let target = target_of(ownership, &entry.name);
         if !has_sequences(&ownership.takeover.facts) {
@@ -125,12 +140,18 @@ pub(super) async fn ensure_sequences(from: &mut Conn, to: &mut Conn, ownership: 
     Ok(())
 }
 
-async fn make_sequence(from: &mut Conn, to: &mut Conn, name: &TableName, ownership: &Ownership) -> Result<(), Error> {
+async fn make_sequence(
+    from: &mut Conn,
+    to: &mut Conn,
+    name: &TableName,
+    ownership: &Ownership,
+) -> Result<(), Error> {
     let sql = format!("SHOW CREATE SEQUENCE {name}");
     let found: Option<(String, String)> =
         from.query_first(&sql).await.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
     let sql = format!("SELECT next_not_cached_value FROM {name}");
-    let next: Option<i64> = from.query_first(&sql).await.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
+    let next: Option<i64> =
+        from.query_first(&sql).await.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
     let (Some((_, create)), Some(next)) = (found, next) else { return Ok(()) };
     create_sequence(to, name, &create, Some(next), ownership).await
 }
@@ -151,14 +172,26 @@ pub(super) async fn create_sequence(
 }
 
 /// The target table's definition. Database and table are created first if they are missing.
-pub(super) async fn ensure_table(wanted: Wanted<'_>, ownership: &Ownership) -> Result<Table, Error> {
+pub(super) async fn ensure_table(
+    wanted: Wanted<'_>,
+    ownership: &Ownership,
+) -> Result<Table, Error> {
     let mut to = ownership.target.connector().for_purpose(Purpose::TargetWrite).connect().await?;
     let Wanted { table, create_sql, target } = &wanted;
     let schemas = [(table.schema.clone(), target.schema.clone())];
-    ensure_schemas(&mut ownership.source.connector.connect().await?, &mut to, ownership, &schemas, &[]).await?;
+    ensure_schemas(
+        &mut ownership.source.connector.connect().await?,
+        &mut to,
+        ownership,
+        &schemas,
+        &[],
+    )
+    .await?;
     let is_new = table_def(&mut to, target).await?.is_none();
     let there = ensure_tables(&mut to, std::slice::from_ref(&wanted), ownership).await?.pop();
-    if is_new && let Ok((_, warnings)) = ownership.translator.translate_create(create_sql, &table.schema) {
+    if is_new
+        && let Ok((_, warnings)) = ownership.translator.translate_create(create_sql, &table.schema)
+    {
         for warning in warnings {
             ownership.context.cell.recent_ddls().push_translation(&format!("{table}: {warning}"));
         }
@@ -167,7 +200,8 @@ pub(super) async fn ensure_table(wanted: Wanted<'_>, ownership: &Ownership) -> R
     Ok(there.expect("invariant: each wanted table has a definition"))
 }
 
-/// Creates the missing target tables, each from its first source table, and returns all definitions in order.
+/// Creates the missing target tables, each from its first source table, and returns all definitions
+/// in order.
 pub(super) async fn ensure_tables(
     to: &mut Conn,
     wanted: &[Wanted<'_>],
@@ -176,13 +210,19 @@ pub(super) async fn ensure_tables(
     // This also checks the tables whose target exists, because their rows are copied next.
     let mut projected = Vec::with_capacity(wanted.len());
     for table in wanted {
-        let create_sql = ownership.rules.ignored_columns.create_sql(table.table, &table.create_sql)?.into_owned();
+        let create_sql = ownership
+            .rules
+            .ignored_columns
+            .create_sql(table.table, &table.create_sql)?
+            .into_owned();
         projected.push(Wanted { create_sql, ..*table });
     }
     let mut found = table_defs(to, wanted.iter().map(|it| it.target).collect()).await?;
     let mut seen = BTreeSet::new();
-    let missing: Vec<_> =
-        projected.iter().filter(|it| !found.contains_key(it.target) && seen.insert(it.target)).collect();
+    let missing: Vec<_> = projected
+        .iter()
+        .filter(|it| !found.contains_key(it.target) && seen.insert(it.target))
+        .collect();
     for some in missing.chunks(TABLES_AT_ONCE) {
         create_tables(to, some, ownership).await?;
         let targets: Vec<&TableName> = some.iter().map(|it| it.target).collect();
@@ -196,28 +236,46 @@ pub(super) async fn ensure_tables(
     Ok(wanted.iter().map(|it| found[it.target].clone()).collect())
 }
 
-async fn create_tables(to: &mut Conn, tables: &[&Wanted<'_>], ownership: &Ownership) -> Result<(), Error> {
+async fn create_tables(
+    to: &mut Conn,
+    tables: &[&Wanted<'_>],
+    ownership: &Ownership,
+) -> Result<(), Error> {
     let routed = |create: &Piece, it: &Wanted<'_>| {
-        create.rename(&|name: &TableName| if name == it.table { it.target.clone() } else { target_of(ownership, name) })
+        create.rename(&|name: &TableName| {
+            if name == it.table { it.target.clone() } else { target_of(ownership, name) }
+        })
     };
     let mut creates = Vec::new();
     let mut statements = Vec::new();
     for wanted in tables {
-        let sql = ShardKeys::of_source(&ownership.rules.router, wanted.table).create_sql(&wanted.create_sql);
-        let sql = sql.map_err(|error| Error::Translate { table: wanted.table.clone(), source: error.into() })?;
+        let sql = ShardKeys::of_source(&ownership.rules.router, wanted.table)
+            .create_sql(&wanted.create_sql);
+        let sql = sql.map_err(|error| Error::Translate {
+            table: wanted.table.clone(),
+            source: error.into(),
+        })?;
         let create = translated(ownership, &sql, wanted.table)?;
         statements.push(routed(&create, wanted));
         creates.push((*wanted, create));
     }
-    for (mut outcome, (wanted, create)) in run_all(to, &statements).await?.into_iter().zip(creates) {
+    for (mut outcome, (wanted, create)) in run_all(to, &statements).await?.into_iter().zip(creates)
+    {
         let Wanted { table, target, .. } = *wanted;
         if outcome.as_ref().is_err_and(|error| error.number() == Some(CHECK_NAME_IN_USE))
             && let Some(unnamed) = dm_translate::without_check_names(&create)
         {
-            warn!(%table, "another table has the name of a check: the target names the checks of this one");
+            warn!(
+                %table,
+                "another table has the name of a check: the target names the checks of this one"
+            );
             outcome = run(to, &routed(&unnamed, wanted)).await;
         }
-        outcome.map_err(|source| Error::CreateTable { table: table.clone(), target: target.clone(), source })?;
+        outcome.map_err(|source| Error::CreateTable {
+            table: table.clone(),
+            target: target.clone(),
+            source,
+        })?;
         info!(%table, %target, "target table created");
         dm_subtask::fail_point::pass("target-table");
     }
@@ -232,7 +290,9 @@ pub(super) async fn inspect<'a>(
     let found = table_defs(to, targets).await?;
     let existing: Vec<&TableName> = found.keys().copied().collect();
     let with_rows = schema::have_rows(to, &existing).await?.into_iter().zip(found);
-    Ok(with_rows.map(|(has_rows, (target, table_def))| (target, Found { table_def, has_rows })).collect())
+    Ok(with_rows
+        .map(|(has_rows, (target, table_def))| (target, Found { table_def, has_rows }))
+        .collect())
 }
 
 /// The definitions of those of the tables that exist.
@@ -243,7 +303,8 @@ pub(super) async fn table_defs<'a>(
     let mut targets = Vec::from_iter(targets);
     if targets.len() > MAX_UNLISTED {
         let key = |name: &TableName| (fold(&name.schema), fold(&name.table));
-        let listed: BTreeSet<_> = schema::table_names(to).await?.iter().map(|entry| key(&entry.name)).collect();
+        let listed: BTreeSet<_> =
+            schema::table_names(to).await?.iter().map(|entry| key(&entry.name)).collect();
         targets.retain(|name| listed.contains(&key(name)) || schema::is_system(&name.schema));
     }
     let found = schema::create_tables(to, &targets).await?.into_iter().zip(targets);
@@ -285,18 +346,24 @@ pub(super) async fn has_more_than(
     }
 }
 
-/// Where a table that another one refers to is in the target. One that is not replicated keeps its name.
+/// Where a table that another one refers to is in the target. One that is not replicated keeps its
+/// name.
 fn target_of(ownership: &Ownership, table: &TableName) -> TableName {
     let rules = &ownership.rules;
     let source = ownership.context.id.source.as_str();
-    let routed = rules.block_allow.allows_table(table).then(|| rules.router.route_table(table, source).ok()).flatten();
+    let routed = rules
+        .block_allow
+        .allows_table(table)
+        .then(|| rules.router.route_table(table, source).ok())
+        .flatten();
     routed.map_or_else(|| table.clone(), |target| target.table)
 }
 
 /// The source's CREATE statement of a table, a sequence or a schema, for the target.
 fn translated(ownership: &Ownership, sql: &str, name: &TableName) -> Result<Piece, Error> {
     let translation = ownership.translator.translate_create(sql, &name.schema);
-    let (piece, warnings) = translation.map_err(|source| Error::Translate { table: name.clone(), source })?;
+    let (piece, warnings) =
+        translation.map_err(|source| Error::Translate { table: name.clone(), source })?;
     for warning in warnings {
         warn!(difference = %format_args!("{name}: {warning}"), "DDL translated for the target");
     }
@@ -308,11 +375,22 @@ async fn run(conn: &mut Conn, sql: &str) -> Result<(), dm_mysql::Error> {
 }
 
 /// The outcome of each statement. One that fails does not prevent the others.
-async fn run_all(conn: &mut Conn, statements: &[String]) -> dm_mysql::Result<Vec<dm_mysql::Result<()>>> {
-    let requests: Vec<_> = statements.iter().map(|sql| SingleStatement::new(sql).request()).collect();
-    let lost = |source| dm_mysql::Error::Query { doing: "create databases and tables in the target", source };
+async fn run_all(
+    conn: &mut Conn,
+    statements: &[String],
+) -> dm_mysql::Result<Vec<dm_mysql::Result<()>>> {
+    let requests: Vec<_> =
+        statements.iter().map(|sql| SingleStatement::new(sql).request()).collect();
+    let lost = |source| dm_mysql::Error::Query {
+        doing: "create databases and tables in the target",
+        source,
+    };
     let replies = pipeline::run(conn, &requests).await.map_err(lost)?;
-    Ok(replies.into_iter().zip(statements).map(|(reply, sql)| outcome_of(sql, reply.map_err(Into::into))).collect())
+    Ok(replies
+        .into_iter()
+        .zip(statements)
+        .map(|(reply, sql)| outcome_of(sql, reply.map_err(Into::into)))
+        .collect())
 }
 
 fn outcome_of<T>(sql: &str, reply: mysql_async::Result<T>) -> dm_mysql::Result<()> {

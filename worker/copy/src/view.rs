@@ -1,7 +1,7 @@
 //! Opens the read view of a round, and determines the table definitions at its position.
 //!
-//! Definitions are not part of a snapshot. They are read before and after it is opened, and count only if both agree
-//! and the binlog has no DDL of the table in between.
+//! Definitions are not part of a snapshot. They are read before and after it is opened, and count
+//! only if both agree and the binlog has no DDL of the table in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::{
-    Round, RoundKind, error::Error, identity, options::SnapshotConsistency, planned_table::RoutedTable, source, target,
+    Round, RoundKind, error::Error, identity, options::SnapshotConsistency,
+    planned_table::RoutedTable, source, target,
 };
 
 /// How often DDL may interfere with opening the first view.
@@ -37,12 +38,14 @@ pub struct View {
     pub(crate) opened_at: Instant,
     /// All replicated tables.
     pub(crate) tables: BTreeMap<TableName, RoutedTable>,
-    /// The CREATE TABLE statement and the definition of each requested table that no DDL has changed meanwhile.
+    /// The CREATE TABLE statement and the definition of each requested table that no DDL has
+    /// changed meanwhile.
     pub(crate) table_defs: BTreeMap<TableName, (String, Table)>,
 }
 
 impl View {
-    /// `None` if the table does not exist, or if its definition at the position cannot be determined.
+    /// `None` if the table does not exist, or if its definition at the position cannot be
+    /// determined.
     pub fn table_def(&self, table: &TableName) -> Option<&Table> {
         self.table_defs.get(table).map(|(_, table_def)| table_def)
     }
@@ -53,7 +56,8 @@ impl View {
         self.ddl_watch = None;
     }
 
-    /// Returns the definition of `target`, which is created from the source's `table` if it is missing.
+    /// Returns the definition of `target`, which is created from the source's `table` if it is
+    /// missing.
     ///
     /// # Errors
     /// The table cannot be translated or created.
@@ -64,7 +68,10 @@ impl View {
         target: &'a TableName,
     ) -> BoxFuture<'a, Result<Table, EarlyEnd>> {
         Box::pin(async move {
-            let (create_sql, _) = self.table_defs.get(table).ok_or_else(|| Error::Altered { table: table.clone() })?;
+            let (create_sql, _) = self
+                .table_defs
+                .get(table)
+                .ok_or_else(|| Error::Altered { table: table.clone() })?;
             let wanted = target::Wanted { table, create_sql: create_sql.clone(), target };
             Ok(Box::pin(target::ensure_table(wanted, ownership)).await?)
         })
@@ -78,35 +85,51 @@ struct Listing {
 }
 
 impl Round<'_> {
-    /// Opens a view with the definitions of `tables`. For `None`, it has those of all tables. Cancel safe.
+    /// Opens a view with the definitions of `tables`. For `None`, it has those of all tables.
+    /// Cancel safe.
     ///
     /// # Errors
     /// The source cannot be read or locked, or DDL keeps interfering.
-    pub fn open_view<'a>(&'a self, tables: Option<&'a BTreeSet<TableName>>) -> BoxFuture<'a, Result<View, Error>> {
+    pub fn open_view<'a>(
+        &'a self,
+        tables: Option<&'a BTreeSet<TableName>>,
+    ) -> BoxFuture<'a, Result<View, Error>> {
         Box::pin(async move {
             let Ownership { source, context, config, .. } = self.ownership;
-            // Replication finds the PREPARE of a later XA transaction, but that of an older one may be purged.
+            // Replication finds the PREPARE of a later XA transaction, but that of an older one may
+            // be purged.
             if self.kind == RoundKind::First && config.mode.has_sync() {
-                read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?).await?;
+                read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?)
+                    .await?;
             }
             for _ in 0..LIST_TRIES {
                 let before = self.listing(tables).await?;
                 let names = Vec::from_iter(before.statements.keys().cloned());
-                let ReadView { readers, server, location } =
-                    open(source, &context.cell, self.options.n_readers, self.options.consistency, &names).await?;
+                let ReadView { readers, server, location } = open(
+                    source,
+                    &context.cell,
+                    self.options.n_readers,
+                    self.options.consistency,
+                    &names,
+                )
+                .await?;
                 if config.mode.has_sync() && location.is_empty() {
                     return Err(Error::NoBinlog);
                 }
                 let has_binlog = self.follows_binlog || self.kind == RoundKind::Repair;
-                let ddl_watch = has_binlog.then(|| DdlWatch::start(source, &server, location.position.clone()));
+                let ddl_watch =
+                    has_binlog.then(|| DdlWatch::start(source, &server, location.position.clone()));
                 let opened_at = Instant::now();
                 let after = self.listing(tables).await?;
                 let mut table_defs = BTreeMap::new();
                 for (name, sql) in after.statements {
                     let table_def = source::parse(&name, &sql)?;
-                    let Some(earlier) = before.statements.get(&name) else { continue; };
+                    let Some(earlier) = before.statements.get(&name) else {
+                        continue;
+                    };
                     // The texts also differ by the AUTO_INCREMENT counter.
-                    let is_same = *earlier == sql || same_rows(&source::parse(&name, earlier)?, &table_def);
+                    let is_same =
+                        *earlier == sql || same_rows(&source::parse(&name, earlier)?, &table_def);
                     if is_same && before.tables[&name].identity == after.tables[&name].identity {
                         table_defs.insert(name, (sql, table_def));
                     }
@@ -115,9 +138,18 @@ impl Round<'_> {
                     let logged = watch.catch_up().await.map_err(Error::DdlWatch)?;
                     table_defs.retain(|name, _| !logged.may_have_changed(name));
                 }
-                if tables.is_some() || [before.tables.len(), after.tables.len()] == [table_defs.len(); 2] {
+                if tables.is_some()
+                    || [before.tables.len(), after.tables.len()] == [table_defs.len(); 2]
+                {
                     let position = SnapshotPosition { server, location };
-                    return Ok(View { position, readers, ddl_watch, opened_at, tables: after.tables, table_defs });
+                    return Ok(View {
+                        position,
+                        readers,
+                        ddl_watch,
+                        opened_at,
+                        tables: after.tables,
+                        table_defs,
+                    });
                 }
                 info!("tables came, went or changed while the view was opened; opening another");
             }
@@ -125,18 +157,23 @@ impl Round<'_> {
         })
     }
 
-    /// Reads from the server that has the view, on a new connection because the wait for a lock may be long.
+    /// Reads from the server that has the view, on a new connection because the wait for a lock may
+    /// be long.
     async fn listing(&self, wanted: Option<&BTreeSet<TableName>>) -> Result<Listing, Error> {
         let mut conn = self.ownership.source.rows.connect().await?;
         let tables = self.list(&mut conn).await?;
-        let names = Vec::from_iter(tables.keys().filter(|name| wanted.is_none_or(|it| it.contains(name))));
+        let names =
+            Vec::from_iter(tables.keys().filter(|name| wanted.is_none_or(|it| it.contains(name))));
         let statements = schema::create_tables(&mut conn, &names).await?.into_iter().zip(names);
         let statements = statements.filter_map(|(sql, name)| Some((name.clone(), sql?))).collect();
         let _closed = conn.disconnect().await;
         Ok(Listing { tables, statements })
     }
 
-    pub(crate) async fn list(&self, conn: &mut Conn) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
+    pub(crate) async fn list(
+        &self,
+        conn: &mut Conn,
+    ) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
         let Ownership { rules, online_ddl, source, .. } = self.ownership;
         match conn.query_drop("SET SESSION information_schema_stats_expiry = 0").await {
             // Only MySQL caches estimates.
@@ -145,14 +182,17 @@ impl Round<'_> {
         }
         let entries = source::list(conn, rules, online_ddl.as_ref()).await?;
         // `task-mode: full` may have to continue without the binlog, even if it has begun with it.
-        let may_lack_binlog = self.kind == RoundKind::First && !self.ownership.config.mode.has_sync();
-        let identities = if may_lack_binlog { identity::all(conn, &entries).await? } else { BTreeMap::new() };
+        let may_lack_binlog =
+            self.kind == RoundKind::First && !self.ownership.config.mode.has_sync();
+        let identities =
+            if may_lack_binlog { identity::all(conn, &entries).await? } else { BTreeMap::new() };
         let tables = self.route(entries, identities)?;
         if source.facts.lower_case_table_names == 0 {
             return Ok(tables);
         }
         // Replication looks chunks up by the names in row events.
-        let logged = |name: TableName| TableName::new(target::fold(&name.schema), target::fold(&name.table));
+        let logged =
+            |name: TableName| TableName::new(target::fold(&name.schema), target::fold(&name.table));
         Ok(tables.into_iter().map(|(name, routed)| (logged(name), routed)).collect())
     }
 }

@@ -1,5 +1,5 @@
-//! Schedules transactions for the target: the [`graph`] orders those that conflict, ready ones form a [`batch`] for one
-//! of the [`appliers`], and the [`watermark`] follows their commits.
+//! Schedules transactions for the target: the [`graph`] orders those that conflict, ready ones form
+//! a [`batch`] for one of the [`appliers`], and the [`watermark`] follows their commits.
 
 pub mod appliers;
 pub mod batch;

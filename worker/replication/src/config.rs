@@ -1,5 +1,5 @@
-//! What an engine is created from: the subtask's rules, already compiled and validated (`Config`), and the state that
-//! the worker read from the target when it took the subtask over (`Start`).
+//! What an engine is created from: the subtask's rules, already compiled and validated (`Config`),
+//! and the state that the worker read from the target when it took the subtask over (`Start`).
 //!
 //! One engine serves one stream ([`StreamRole`]).
 
@@ -15,7 +15,9 @@ use dm_model::{Flavor, GtidSet, SourceId, TableName};
 use dm_original_checkpoint::replay::Replay;
 use dm_projection::IgnoredColumns;
 use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::WriteMode};
-use dm_rules::{block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router};
+use dm_rules::{
+    block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
+};
 use dm_schema::{StoredTableDef, history, views::Views};
 use dm_translate::Translator;
 
@@ -35,7 +37,8 @@ pub struct Config {
     pub source_version: Option<u32>,
     /// The rule for TIMESTAMP columns in the source, for statements whose event does not say it.
     pub timestamps: Timestamps,
-    /// The source's global `default_storage_engine`. `None`: it has no engine that ignores foreign keys.
+    /// The source's global `default_storage_engine`. `None`: it has no engine that ignores foreign
+    /// keys.
     pub default_engine: Option<String>,
     pub charsets: SourceCharsets,
     pub views: Views,
@@ -56,16 +59,17 @@ pub struct Config {
     pub translator: Arc<Translator>,
     /// The target checks foreign keys.
     pub parent_keys: bool,
-    /// DM replays foreign-key cascades itself, because the source does not log them and the target does not execute
-    /// them.
+    /// DM replays foreign-key cascades itself, because the source does not log them and the target
+    /// does not execute them.
     pub cascades: bool,
     /// How rows are written outside safe mode.
     pub mode: WriteMode,
     pub safe_mode: Vec<SafeModeReason>,
     /// Changes that the original DM may have written before the task was moved to this cluster.
     pub replay: Option<Replay>,
-    /// The row count at which large transactions are cut into separately numbered slices. Must equal the value in the
-    /// progress rows (`Resume::slicing`); otherwise the driver changes them first.
+    /// The row count at which large transactions are cut into separately numbered slices. Must
+    /// equal the value in the progress rows (`Resume::slicing`); otherwise the driver changes them
+    /// first.
     pub slicing: Slicing,
     pub limits: Limits,
     /// `None`: `online-ddl: false`, and ghost tables are treated like any other.
@@ -99,8 +103,14 @@ impl Config {
         rules.omission().is_some()
     }
 
-    pub(crate) fn expression_filters_of(&self, table: &TableName) -> impl Iterator<Item = &dm_expression::Filter> {
-        self.expression_filters.filters.iter().filter(move |filter| filter.is_about(table, self.case_sensitive))
+    pub(crate) fn expression_filters_of(
+        &self,
+        table: &TableName,
+    ) -> impl Iterator<Item = &dm_expression::Filter> {
+        self.expression_filters
+            .filters
+            .iter()
+            .filter(move |filter| filter.is_about(table, self.case_sensitive))
     }
 }
 
@@ -113,11 +123,12 @@ pub struct Limits {
     pub batch_bytes: usize,
     /// `worker-count`: the maximum number of appliers.
     pub n_appliers: u16,
-    /// The maximum of rendered rows that may wait or be in flight; then reading the stream pauses. The transaction that
-    /// is being read may exceed it when nothing else is in flight. An applier holds its rows a second time, as
-    /// statements.
+    /// The maximum of rendered rows that may wait or be in flight; then reading the stream pauses.
+    /// The transaction that is being read may exceed it when nothing else is in flight. An applier
+    /// holds its rows a second time, as statements.
     pub memory_bytes: usize,
-    /// A source transaction is also cut after this many bytes of row images ([`Limits::SLICE_BYTES`] except in tests).
+    /// A source transaction is also cut after this many bytes of row images
+    /// ([`Limits::SLICE_BYTES`] except in tests).
     pub slice_bytes: u64,
     /// A progress row is updated when it has been behind for this long.
     pub idle_progress_ms: i64,
@@ -126,9 +137,10 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Determines, together with [`Slicing`], how a stream is numbered, so it can only change while all committed-above
-    /// sets are empty. A transaction up to this size reaches the target as a whole. It also limits the memory that one
-    /// transaction needs in the worker and in the target (TiDB accepts 100 MB in a transaction).
+    /// Determines, together with [`Slicing`], how a stream is numbered, so it can only change while
+    /// all committed-above sets are empty. A transaction up to this size reaches the target as a
+    /// whole. It also limits the memory that one transaction needs in the worker and in the target
+    /// (TiDB accepts 100 MB in a transaction).
     pub const SLICE_BYTES: u64 = 32 << 20;
 }
 
@@ -149,7 +161,8 @@ impl Default for Limits {
 /// The state that takeover found, from which a run starts.
 #[derive(Debug)]
 pub struct Start {
-    /// With the location filled in: for a fresh subtask its start (task `meta`, or the copy's first read view).
+    /// With the location filled in: for a fresh subtask its start (task `meta`, or the copy's first
+    /// read view).
     pub resume: Resume,
     /// All progress rows, for the GTIDs that go with their committed-above sets.
     pub rows: Vec<ProgressRow>,
@@ -165,11 +178,12 @@ pub struct Start {
 }
 
 impl Start {
-    /// GTIDs that may be after the location, and that the source must have: those of committed transactions, and those of
-    /// the snapshots that the stream has to find.
+    /// GTIDs that may be after the location, and that the source must have: those of committed
+    /// transactions, and those of the snapshots that the stream has to find.
     pub fn gtids_ahead(&self) -> Vec<GtidSet> {
         let snapshots = self.role.before_copy.iter().map(|it| &it.snapshot);
-        let positions = snapshots.filter_map(|it| it.location.gtid.as_ref().map(GtidSet::to_position));
+        let positions =
+            snapshots.filter_map(|it| it.location.gtid.as_ref().map(GtidSet::to_position));
         self.resume.committed_above_gtid.iter().cloned().chain(positions).collect()
     }
 }
@@ -180,22 +194,26 @@ pub struct StreamRole {
     pub stream: StreamId,
     /// All of `dm_table_stream`.
     pub tables: Vec<TableStream>,
-    /// Everything that can be read goes into one batch, so that an insert and the later delete of its row cancel out.
+    /// Everything that can be read goes into one batch, so that an insert and the later delete of
+    /// its row cancel out.
     pub combines: bool,
     pub before_copy: Option<BeforeCopy>,
-    /// Transactions with a statement that an earlier stream has sent, and that the target may still execute.
+    /// Transactions with a statement that an earlier stream has sent, and that the target may still
+    /// execute.
     pub sent_ddls: BTreeSet<SequenceNumber>,
     /// The DDLs of which an earlier stream has sent or finished a statement, with their GTIDs.
     pub begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
     /// The tables to compare with the source, because a DDL has generated values for their rows.
     pub to_check: crate::table_check::TablesToCheck,
-    /// Target tables that still lack deferred indexes. A DDL that names one waits until the stream is restarted.
+    /// Target tables that still lack deferred indexes. A DDL that names one waits until the stream
+    /// is restarted.
     pub deferred_indexes: BTreeSet<TableName>,
     /// The initial [`Input::StopAt`](crate::engine::Input::StopAt).
     pub stop_at: Option<SnapshotPosition>,
 }
 
-/// The bounds of a stream that replays key changes up to the snapshot of a table's copy. It executes no DDL.
+/// The bounds of a stream that replays key changes up to the snapshot of a table's copy. It
+/// executes no DDL.
 #[derive(Debug, Clone)]
 pub struct BeforeCopy {
     pub snapshot: SnapshotPosition,

@@ -1,11 +1,12 @@
 //! Decides which stream of a subtask applies which table (internals/shard-merge.md, "Streams").
 //!
-//! A table that must wait is suspended: it leaves the main stream, and later returns through a catch-up stream. A *row*
-//! here is a table's entry in `dm_table_stream`.
+//! A table that must wait is suspended: it leaves the main stream, and later returns through a
+//! catch-up stream. A *row* here is a table's entry in `dm_table_stream`.
 //!
-//! The coordinator mirrors the target's meta tables and does no I/O. Its methods return rows, which the caller writes
-//! in one fenced transaction and passes to [`Coordinator::committed`]. While streams run, only a suspended table's row
-//! may be written here: any other row belongs to the table's stream.
+//! The coordinator mirrors the target's meta tables and does no I/O. Its methods return rows, which
+//! the caller writes in one fenced transaction and passes to [`Coordinator::committed`]. While
+//! streams run, only a suspended table's row may be written here: any other row belongs to the
+//! table's stream.
 
 mod catch_up;
 mod check;
@@ -46,11 +47,12 @@ use crate::{
     tables::{catalog::target_of, fk_group::FkGroups, table_list::History},
 };
 
-/// The committed assignment of tables to streams, and the in-memory state of their waits and retries.
+/// The committed assignment of tables to streams, and the in-memory state of their waits and
+/// retries.
 ///
-/// For example, `dmctl table suspend` gives a table a row that records its committed transactions. After
-/// `table resume`, the row is `Ready` for a catch-up stream. Once that stream reaches the main stream, the table
-/// returns and its row is removed.
+/// For example, `dmctl table suspend` gives a table a row that records its committed transactions.
+/// After `table resume`, the row is `Ready` for a catch-up stream. Once that stream reaches the
+/// main stream, the table returns and its row is removed.
 #[derive(Debug)]
 pub struct Coordinator {
     config: Arc<Config>,
@@ -59,11 +61,11 @@ pub struct Coordinator {
     table_defs: BTreeMap<TableName, StoredTableDef>,
     /// Which tables existed at which sequence number. Shared with catch-up streams.
     history: Arc<History>,
-    /// For each target table that several shards feed: the stored state of its shard-DDL lock, with which the leader
-    /// decides when a shard's DDL alters that table.
+    /// For each target table that several shards feed: the stored state of its shard-DDL lock, with
+    /// which the leader decides when a shard's DDL alters that table.
     merged: BTreeMap<TableName, MergedTable>,
-    /// Merged tables on which the statements ordered by the shard-DDL lock failed in this run. A failure from an
-    /// earlier run is retried.
+    /// Merged tables on which the statements ordered by the shard-DDL lock failed in this run. A
+    /// failure from an earlier run is retried.
     refused_targets: BTreeSet<TableName>,
     /// The version of each merged table, as last reported by the leader.
     versions: BTreeMap<TableName, u64>,
@@ -74,9 +76,11 @@ pub struct Coordinator {
     /// Restart counts and backoff of shards whose rows the target rejected.
     retries: BTreeMap<TableName, Retries>,
     copies: BTreeMap<TableName, Attempts>,
-    /// Partially copied tables that get no stream, because a round writes their chunks or they wait for one.
+    /// Partially copied tables that get no stream, because a round writes their chunks or they wait
+    /// for one.
     between_streams: BTreeSet<TableName>,
-    /// Pending comparisons with the source, after a DDL such as adding an AUTO_INCREMENT column generated values.
+    /// Pending comparisons with the source, after a DDL such as adding an AUTO_INCREMENT column
+    /// generated values.
     checks: BTreeMap<TableName, Check>,
     /// Counts commits and changes to the state of table copies.
     revision: u64,
@@ -104,17 +108,25 @@ impl Coordinator {
         coordinator
     }
 
-    /// Records committed metadata. Rows must arrive in commit order; table definitions may arrive in any order.
+    /// Records committed metadata. Rows must arrive in commit order; table definitions may arrive
+    /// in any order.
     pub fn committed(&mut self, metadata: Metadata) {
         self.revision += 1;
         // An entry with an empty table name describes a database.
         for entry in metadata.table_defs.into_iter().filter(|entry| !entry.table.table.is_empty()) {
             let table = Spelling::new(&self.config).of_table(&entry.table);
-            Arc::make_mut(&mut self.history).note(table.clone(), entry.from_sequence_number, entry.existence);
+            Arc::make_mut(&mut self.history).note(
+                table.clone(),
+                entry.from_sequence_number,
+                entry.existence,
+            );
             if entry.needs_check {
                 self.add_checks([(entry.table.clone(), entry.from_sequence_number)]);
             }
-            if self.table_defs.get(&table).is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
+            if self
+                .table_defs
+                .get(&table)
+                .is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
             {
                 self.table_defs.insert(table, entry);
             }
@@ -154,17 +166,23 @@ impl Coordinator {
         self.rows().filter(move |row| row.stream() == Some(stream))
     }
 
-    /// The input for a catch-up stream that waits for the main stream. All commits up to `reached` must already have
-    /// been passed to `committed`.
+    /// The input for a catch-up stream that waits for the main stream. All commits up to `reached`
+    /// must already have been passed to `committed`.
     pub fn main_watermark(&self, reached: Reached) -> Input {
-        Input::MainWatermark { reached, tables: self.rows().cloned().collect(), history: Arc::clone(&self.history) }
+        Input::MainWatermark {
+            reached,
+            tables: self.rows().cloned().collect(),
+            history: Arc::clone(&self.history),
+        }
     }
 
-    /// Tells a catch-up stream which tables lag, each with its next transaction. Only sharded tasks with foreign keys
-    /// need it.
+    /// Tells a catch-up stream which tables lag, each with its next transaction. Only sharded tasks
+    /// with foreign keys need it.
     pub fn behind(&self, main: &Status) -> Option<Input> {
-        let tables = self.rows().filter_map(|row| Some((row.table.clone(), row.next_transaction()?)));
-        (self.config.merges.is_sharded && main.has_foreign_keys).then(|| Input::Behind(tables.collect()))
+        let tables =
+            self.rows().filter_map(|row| Some((row.table.clone(), row.next_transaction()?)));
+        (self.config.merges.is_sharded && main.has_foreign_keys)
+            .then(|| Input::Behind(tables.collect()))
     }
 
     /// `None` when the table is not replicated.
@@ -184,17 +202,20 @@ impl Coordinator {
     fn fk_groups(&self) -> FkGroups {
         let config = &self.config;
         let merged = self.merged_targets();
-        // Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays their cascades. In a
-        // merged table DM does so only if columns filled by the route (`extracted`) identify the shard's rows.
+        // Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays
+        // their cascades. In a merged table DM does so only if columns filled by the route
+        // (`extracted`) identify the shard's rows.
         let is_connected = |(table, _): &(&TableName, &Table)| {
             let routed = config.router.route_table(table, config.source.as_str());
-            config.parent_keys || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
+            config.parent_keys
+                || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
         };
         FkGroups::by_foreign_keys(config, self.existing().filter(is_connected))
     }
 
-    /// The rows that suspend these tables and their foreign-key groups in the state `Ready`. Tables that are already
-    /// suspended keep their rows. `closed` holds the final progress of their streams, which must not commit any more.
+    /// The rows that suspend these tables and their foreign-key groups in the state `Ready`. Tables
+    /// that are already suspended keep their rows. `closed` holds the final progress of their
+    /// streams, which must not commit any more.
     pub fn suspended(
         &self,
         tables: &[TableName],
@@ -218,7 +239,8 @@ impl Coordinator {
         fk_groups.of(tables).into_iter().filter_map(suspend).collect()
     }
 
-    /// Pairs each row with its partners: the tables that must resume in the same stream, or that it waits for.
+    /// Pairs each row with its partners: the tables that must resume in the same stream, or that it
+    /// waits for.
     fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
         self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
     }
@@ -227,8 +249,8 @@ impl Coordinator {
         self.rows.get(table).is_some_and(TableStream::is_detached)
     }
 
-    /// Forgets the rows of tables that are back in the main stream, once that stream has committed everything that they
-    /// record. Returns whether any were removed.
+    /// Forgets the rows of tables that are back in the main stream, once that stream has committed
+    /// everything that they record. Returns whether any were removed.
     pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
         let n_before = self.rows.len();
         self.rows.retain(|_, row| row.is_detached() || row.progress.last() > main_watermark);

@@ -1,10 +1,12 @@
-//! The replication engine: it takes events of the source, and returns target transactions, DDLs and progress.
+//! The replication engine: it takes events of the source, and returns target transactions, DDLs and
+//! progress.
 //!
-//! There is no I/O here: a driver passes in [`Input`]s, executes [`Command`]s, and owns all connections, retries and
-//! clocks. The engine has two halves. The reader turns events into numbered transactions; the committer commits
-//! transactions in the target. This module passes inputs on to them and decides when a run ends. Nothing is kept
-//! between runs: a new run starts from the progress rows. A run ends with a [`RunError`] once everything before the
-//! error is committed, or at once when an applier cannot continue.
+//! There is no I/O here: a driver passes in [`Input`]s, executes [`Command`]s, and owns all
+//! connections, retries and clocks. The engine has two halves. The reader turns events into
+//! numbered transactions; the committer commits transactions in the target. This module passes
+//! inputs on to them and decides when a run ends. Nothing is kept between runs: a new run starts
+//! from the progress rows. A run ends with a [`RunError`] once everything before the error is
+//! committed, or at once when an applier cannot continue.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
@@ -56,18 +58,19 @@ pub use crate::{
 pub struct Engine {
     reader: Reader,
     committer: Committer,
-    /// The log now comes from another server, which may have another order. Nothing of it is read before a progress row
-    /// says that everything read until now is committed, so that no committed-above set ever mixes numbers from the
-    /// logs of two servers.
+    /// The log now comes from another server, which may have another order. Nothing of it is read
+    /// before a progress row says that everything read until now is committed, so that no
+    /// committed-above set ever mixes numbers from the logs of two servers.
     is_settling: bool,
-    /// Reading pauses after this transaction, so that two streams can meet there. Set by [`Input::ReadUntil`].
+    /// Reading pauses after this transaction, so that two streams can meet there. Set by
+    /// [`Input::ReadUntil`].
     limit: Option<SequenceNumber>,
     /// Reading stops here, so that a round of the copy can begin. Set by [`Input::StopAt`].
     stop_at: Option<SnapshotPosition>,
     /// [`Engine::take_stopped`] has returned `stop_at`.
     is_stop_reported: bool,
-    /// Everything readable goes into one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel
-    /// out ([`StreamRole::combines`]).
+    /// Everything readable goes into one batch, so that a duplicate-key INSERT and the later DELETE
+    /// of its row cancel out ([`StreamRole::combines`]).
     combines: bool,
     ending: Ending,
     /// `Drained` was not polled yet.
@@ -88,13 +91,19 @@ enum Ending {
 impl Engine {
     /// An engine that continues after `start.resume`. Nothing happens before the first input.
     pub fn new(mut config: Config, mut start: Start) -> Self {
-        // `stored` tracks the source table definitions saved in the target, in order to delete obsolete ones. It keeps
-        // the DROP records of the `unseen` tables, which the task's other sources would otherwise assume to exist. It
-        // needs the names as they are stored, so it is built before `correct_start` normalizes their letter case.
+        // `stored` tracks the source table definitions saved in the target, in order to delete
+        // obsolete ones. It keeps the DROP records of the `unseen` tables, which the task's other
+        // sources would otherwise assume to exist. It needs the names as they are stored, so it is
+        // built before `correct_start` normalizes their letter case.
         let stored = SchemaVersions::new(&start.table_defs).keeping_drops_of(&config.merges.unseen);
         Spelling::new(&config).correct_start(&mut start);
         if start.role.combines {
-            config.limits = Limits { batch_rows: usize::MAX, batch_bytes: usize::MAX, n_appliers: 1, ..config.limits };
+            config.limits = Limits {
+                batch_rows: usize::MAX,
+                batch_bytes: usize::MAX,
+                n_appliers: 1,
+                ..config.limits
+            };
         }
         let config = Arc::new(config);
         Self {
@@ -114,7 +123,8 @@ impl Engine {
     /// Handles one input; the resulting commands are returned by [`poll`](Self::poll).
     ///
     /// # Errors
-    /// [`RunError`] ends the run: the driver closes its appliers and reports. Further inputs have no effect.
+    /// [`RunError`] ends the run: the driver closes its appliers and reports. Further inputs have
+    /// no effect.
     pub fn handle(&mut self, now: UnixMillis, input: Input) -> Result<(), RunError> {
         if self.ending == Ending::Ended {
             return Ok(());
@@ -125,9 +135,11 @@ impl Engine {
             self.read();
             self.complete_postponed();
             self.commit_what_was_read();
-            // A detached table resumes at an older position, and needs the table definitions of that time.
+            // A detached table resumes at an older position, and needs the table definitions of
+            // that time.
             self.committer.keeps_history = self.reader.detached.is_in_use();
-            // A stream that `combines` all changes into one batch sends nothing while it can still read more.
+            // A stream that `combines` all changes into one batch sends nothing while it can still
+            // read more.
             if !(self.combines && self.wants_events()) {
                 self.committer.dispatch(now, self.idle_progress());
             }
@@ -144,7 +156,8 @@ impl Engine {
         outcome
     }
 
-    /// Like [`Input::RawEvent`], but scheduling and errors are left to the next input, usually [`Input::EventsRead`].
+    /// Like [`Input::RawEvent`], but scheduling and errors are left to the next input, usually
+    /// [`Input::EventsRead`].
     pub fn read_event(&mut self, event: Vec<u8>) {
         self.reader.receive(event);
         self.read();
@@ -153,7 +166,9 @@ impl Engine {
     /// Delivers an input to the part of the reader or committer that it concerns.
     fn pass_on(&mut self, now: UnixMillis, input: Input) -> Result<(), RunError> {
         match input {
-            Input::StreamStarted { location, server_uuid } => return self.stream_started(&location, server_uuid),
+            Input::StreamStarted { location, server_uuid } => {
+                return self.stream_started(&location, server_uuid);
+            }
             Input::RawEvent(event) => self.reader.receive(event),
             Input::EventsRead => {}
             Input::ApplierOpened { applier } => self.committer.opened(applier),
@@ -161,14 +176,20 @@ impl Engine {
             Input::ApplierFailed { applier, batch: _, report } => {
                 return Err(self.committer.applier_failed(applier, report));
             }
-            Input::SourceTable { table, table_def, later } => self.reader.source_table(table, table_def, later),
-            Input::Consequences { effect, current, later } => self.reader.tracer.answer(effect, current, &later),
+            Input::SourceTable { table, table_def, later } => {
+                self.reader.source_table(table, table_def, later)
+            }
+            Input::Consequences { effect, current, later } => {
+                self.reader.tracer.answer(effect, current, &later)
+            }
             Input::TargetTable { table, table_def } => self.reader.target_table(table, table_def),
             Input::Sharing { object, is_shared } => self.reader.sharing_reported(object, is_shared),
             Input::Rollbacks { start, server_uuid, found } => {
                 self.reader.sequencer.rollbacks.rollbacks_reported(&start, &server_uuid, found)
             }
-            Input::DdlDone { transaction, piece, outcome } => return self.ddl_done(transaction, piece, outcome),
+            Input::DdlDone { transaction, piece, outcome } => {
+                return self.ddl_done(transaction, piece, outcome);
+            }
             Input::Operators(operators) => self.reader.set_operators(operators),
             Input::Archived { number, events } => self.reader.xa.archived(number, events),
             Input::Prepared { commit, found } => self.reader.prepare_found(&commit, found),
@@ -181,7 +202,9 @@ impl Engine {
             Input::Behind(tables) => self.reader.detached.set_behind(tables),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
             Input::ToCheck(tables) => self.reader.schemas.unchecked.notify(tables),
-            Input::Tick => self.reader.detached.forget_returned(self.committer.watermark().low_watermark()),
+            Input::Tick => {
+                self.reader.detached.forget_returned(self.committer.watermark().low_watermark())
+            }
             Input::Drain => self.drain(),
         }
         Ok(())
@@ -193,19 +216,21 @@ impl Engine {
         next.or_else(|| std::mem::take(&mut self.is_drained).then_some(Command::Drained))
     }
 
-    /// False: pass in no more events for now (they would be kept without a limit). Check again after any other input.
+    /// False: pass in no more events for now (they would be kept without a limit). Check again
+    /// after any other input.
     pub fn wants_events(&self) -> bool {
         self.ending == Ending::Running && !self.reader.has_more() && self.limit_reached().is_none()
     }
 
-    /// Where to open the source's binlog, at first and after every broken connection: the end of the last complete
-    /// transaction that was read. By GTID set where there is one, else by position.
+    /// Where to open the source's binlog, at first and after every broken connection: the end of
+    /// the last complete transaction that was read. By GTID set where there is one, else by
+    /// position.
     pub fn stream_location(&self) -> &Location {
         self.reader.stream().read()
     }
 
-    /// The newest watermark of an acknowledged progress row. It is reported, and the source's binlog may be purged up
-    /// to it.
+    /// The newest watermark of an acknowledged progress row. It is reported, and the source's
+    /// binlog may be purged up to it.
     pub fn watermark(&self) -> &Reached {
         self.committer.reached()
     }
@@ -215,18 +240,27 @@ impl Engine {
         self.committer.validate()
     }
 
-    /// Handles a new binlog connection. If it leads to another server, reading pauses until everything is committed.
+    /// Handles a new binlog connection. If it leads to another server, reading pauses until
+    /// everything is committed.
     fn stream_started(&mut self, location: &Location, server_uuid: String) -> Result<(), RunError> {
         self.committer.set_server(&server_uuid);
         let low_watermark = self.committer.watermark().low_watermark();
-        self.is_settling |= self.reader.stream_started(location, server_uuid, low_watermark)? == Server::Other;
+        self.is_settling |=
+            self.reader.stream_started(location, server_uuid, low_watermark)? == Server::Other;
         Ok(())
     }
 
-    /// Handles the result of one piece of a DDL. The reader discards its cached definitions of the changed tables, and
-    /// after the last piece releases the rows that waited for the DDL.
-    fn ddl_done(&mut self, transaction: SequenceNumber, piece: u32, outcome: DdlOutcome) -> Result<(), RunError> {
-        let Some(step) = self.committer.ddl_done(transaction, piece, outcome)? else { return Ok(()) };
+    /// Handles the result of one piece of a DDL. The reader discards its cached definitions of the
+    /// changed tables, and after the last piece releases the rows that waited for the DDL.
+    fn ddl_done(
+        &mut self,
+        transaction: SequenceNumber,
+        piece: u32,
+        outcome: DdlOutcome,
+    ) -> Result<(), RunError> {
+        let Some(step) = self.committer.ddl_done(transaction, piece, outcome)? else {
+            return Ok(());
+        };
         if let Some(part) = step.executed {
             self.reader.schemas.target_changed(&part.targets, &part.target_schemas);
         }
@@ -254,21 +288,24 @@ impl Engine {
         }
     }
 
-    /// Maps the rows of transactions that had to wait for a running DDL to change their target table.
+    /// Maps the rows of transactions that had to wait for a running DDL to change their target
+    /// table.
     fn complete_postponed(&mut self) {
         if let Err(stop) = self.reader.complete_postponed() {
             self.stop_reading(stop);
         }
     }
 
-    /// Moves finished transactions from the reader to the committer, which sends them at its next `dispatch`.
+    /// Moves finished transactions from the reader to the committer, which sends them at its next
+    /// `dispatch`.
     fn commit_what_was_read(&mut self) {
         while let Some(read) = self.reader.sequencer.next_read() {
             self.committer.accept(read);
         }
     }
 
-    /// Why no event may be read now: a source failover, `limit` or `stop_at`, or too much uncommitted work.
+    /// Why no event may be read now: a source failover, `limit` or `stop_at`, or too much
+    /// uncommitted work.
     fn limit_reached(&self) -> Option<Blocked> {
         if self.is_settling {
             return Some(Blocked::TooFarAhead);
@@ -279,12 +316,16 @@ impl Engine {
         self.committer.limit_reached(self.reader.n_bytes())
     }
 
-    /// When to write a progress row without replicated rows. A stop or a failover waits for that write, so then it is
-    /// sent as soon as everything is committed.
+    /// When to write a progress row without replicated rows. A stop or a failover waits for that
+    /// write, so then it is sent as soon as everything is committed.
     fn idle_progress(&self) -> IdleProgress {
         match self.ending {
-            Ending::Running if !self.is_settling && !self.is_at_stop() => IdleProgress::EveryFewSeconds,
-            Ending::Running | Ending::Draining | Ending::Stopping(_) | Ending::Ended => IdleProgress::WhenSettled,
+            Ending::Running if !self.is_settling && !self.is_at_stop() => {
+                IdleProgress::EveryFewSeconds
+            }
+            Ending::Running | Ending::Draining | Ending::Stopping(_) | Ending::Ended => {
+                IdleProgress::WhenSettled
+            }
         }
     }
 
@@ -305,8 +346,11 @@ impl Engine {
     fn end_if_settled(&mut self) -> Result<(), RunError> {
         match &self.ending {
             Ending::Running | Ending::Ended => Ok(()),
-            // A transaction whose rows do not fit the table after a DDL never commits, so wait only for earlier ones.
-            Ending::Stopping(stop) if self.reader.failed().is_some_and(|it| self.committer.is_settled_before(it)) => {
+            // A transaction whose rows do not fit the table after a DDL never commits, so wait only
+            // for earlier ones.
+            Ending::Stopping(stop)
+                if self.reader.failed().is_some_and(|it| self.committer.is_settled_before(it)) =>
+            {
                 Err((**stop).clone())
             }
             Ending::Draining | Ending::Stopping(_) if !self.committer.is_settled() => Ok(()),

@@ -1,11 +1,14 @@
-//! The decisions of incremental replication: binlog events in, target transactions and checkpoints out.
+//! The decisions of incremental replication: binlog events in, target transactions and checkpoints
+//! out.
 //!
-//! An [`engine::Engine`] is the state machine of one binlog stream. It groups events into numbered transactions, routes
-//! their [`tables`], and lets [`apply`] schedule them. The [`coordinator`] moves a table to another stream while it
-//! waits for a shard DDL lock, a long DDL or a [`table_copy`]. Rows, chunks and definitions are the subjects of
-//! [`dm_row`], [`dm_copy_plan`] and [`dm_schema`].
+//! An [`engine::Engine`] is the state machine of one binlog stream. It groups events into numbered
+//! transactions, routes their [`tables`], and lets [`apply`] schedule them. The [`coordinator`]
+//! moves a table to another stream while it waits for a shard DDL lock, a long DDL or a
+//! [`table_copy`]. Rows, chunks and definitions are the subjects of [`dm_row`], [`dm_copy_plan`]
+//! and [`dm_schema`].
 //!
-//! There is no clock, file, socket or randomness here: the worker passes inputs and executes the returned commands.
+//! There is no clock, file, socket or randomness here: the worker passes inputs and executes the
+//! returned commands.
 //!
 //! Transactions are applied in parallel unless they have a conflict key in common:
 //!

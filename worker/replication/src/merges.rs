@@ -1,8 +1,9 @@
-//! Decides whether a target table is merged, as when a route sends `orders_1` and `orders_2` to `orders`.
+//! Decides whether a target table is merged, as when a route sends `orders_1` and `orders_2` to
+//! `orders`.
 //!
-//! Shards are created and dropped over time, and other sources have their own. So there are several questions, which
-//! differ in the evidence that counts; each method says what depends on its answer. For one particular DDL, the planner
-//! adds the tables that exist at that binlog position.
+//! Shards are created and dropped over time, and other sources have their own. So there are several
+//! questions, which differ in the evidence that counts; each method says what depends on its
+//! answer. For one particular DDL, the planner adds the tables that exist at that binlog position.
 //!
 //! Only tasks with a `shard-mode` have a shard-DDL lock.
 
@@ -11,17 +12,18 @@ use std::collections::BTreeSet;
 use dm_model::TableName;
 use dm_rules::{OtherSources, reachability::Reachability};
 
-/// Which target tables have several source tables. The definition of such a target must match all of them, so a DDL on
-/// one shard needs the shard-DDL lock.
+/// Which target tables have several source tables. The definition of such a target must match all
+/// of them, so a DDL on one shard needs the shard-DDL lock.
 #[derive(Debug, Clone, Default)]
 pub struct Merges {
     /// Target tables that were merged when the stream started.
     pub targets: BTreeSet<TableName>,
-    /// Replicated tables that the source had when the subtask started, and that had no stored table definition. Spelled
-    /// as in the binlog.
+    /// Replicated tables that the source had when the subtask started, and that had no stored table
+    /// definition. Spelled as in the binlog.
     pub unseen: Vec<TableName>,
-    /// The stored definitions name every replicated table ([`table_list`](crate::tables::table_list)). So one of
-    /// `unseen` that they do not name is created later.
+    /// The stored definitions name every replicated table
+    /// ([`table_list`](crate::tables::table_list)). So one of `unseen` that they do not name is
+    /// created later.
     pub is_listed: bool,
     /// The target tables that the task's other sources can be routed to.
     pub others: OtherSources,
@@ -30,49 +32,57 @@ pub struct Merges {
 }
 
 impl Merges {
-    /// Whether `target` was merged when the stream started. If so, it may still hold rows of a shard that was dropped
-    /// since, which a cascade must not change.
+    /// Whether `target` was merged when the stream started. If so, it may still hold rows of a
+    /// shard that was dropped since, which a cascade must not change.
     pub(crate) fn was_merged_at_start(&self, target: &TableName) -> bool {
         self.targets.contains(target)
     }
 
-    /// Whether `target` is known to be merged: since the start, or because the shard-DDL lock has reported it. Such a
-    /// table is not renamed with a shard, and a new copy of one shard must keep the rows of the others.
+    /// Whether `target` is known to be merged: since the start, or because the shard-DDL lock has
+    /// reported it. Such a table is not renamed with a shard, and a new copy of one shard must keep
+    /// the rows of the others.
     pub(crate) fn is_known_merged(&self, target: &TableName, is_known_to_lock: bool) -> bool {
         is_known_to_lock || self.was_merged_at_start(target)
     }
 
-    /// Whether another shard may have created `target`, which is then no evidence that a given source table exists.
-    /// With a `shard-mode`, this is assumed of every target.
+    /// Whether another shard may have created `target`, which is then no evidence that a given
+    /// source table exists. With a `shard-mode`, this is assumed of every target.
     pub(crate) fn may_be_merged(&self, target: &TableName) -> bool {
         self.is_sharded || self.was_merged_at_start(target)
     }
 
-    /// The targets that DROP TABLE and TRUNCATE must spare even if only one shard is left. `recorded` are those that the
-    /// shard-DDL lock has recorded as merged.
+    /// The targets that DROP TABLE and TRUNCATE must spare even if only one shard is left.
+    /// `recorded` are those that the shard-DDL lock has recorded as merged.
     ///
-    /// The targets merged at the start count too, except in a task that has no lock and has listed its tables: that
-    /// task knows exactly which shards exist at each DDL.
-    pub(crate) fn permanently_merged(&self, recorded: impl Iterator<Item = TableName>) -> BTreeSet<TableName> {
-        let mut merged = if self.is_sharded || !self.is_listed { self.targets.clone() } else { BTreeSet::new() };
+    /// The targets merged at the start count too, except in a task that has no lock and has listed
+    /// its tables: that task knows exactly which shards exist at each DDL.
+    pub(crate) fn permanently_merged(
+        &self,
+        recorded: impl Iterator<Item = TableName>,
+    ) -> BTreeSet<TableName> {
+        let mut merged =
+            if self.is_sharded || !self.is_listed { self.targets.clone() } else { BTreeSet::new() };
         merged.extend(recorded);
         merged
     }
 
-    /// The targets that several tables of this source feed now, or fed at the start. `routed` has the target of each
-    /// existing source table. A stream that starts later in a task without a lock begins with this set.
+    /// The targets that several tables of this source feed now, or fed at the start. `routed` has
+    /// the target of each existing source table. A stream that starts later in a task without a
+    /// lock begins with this set.
     pub(crate) fn merged_within_source(&self, routed: &[TableName]) -> BTreeSet<TableName> {
         &repeated_targets(routed) | &self.targets
     }
 
-    /// As [`merged_within_source`](Self::merged_within_source), plus the targets that a route of another source names
-    /// or that the lock knows. With a `shard-mode`, DDL on their shards goes through the lock.
+    /// As [`merged_within_source`](Self::merged_within_source), plus the targets that a route of
+    /// another source names or that the lock knows. With a `shard-mode`, DDL on their shards goes
+    /// through the lock.
     pub(crate) fn merged_across_sources<'a>(
         &self,
         routed: &'a [TableName],
         known_to_lock: impl Iterator<Item = &'a TableName>,
     ) -> BTreeSet<TableName> {
-        let shared = routed.iter().filter(|target| self.others.way_to(target) == Reachability::Route);
+        let shared =
+            routed.iter().filter(|target| self.others.way_to(target) == Reachability::Route);
         shared.chain(known_to_lock).cloned().chain(self.merged_within_source(routed)).collect()
     }
 }
@@ -93,7 +103,12 @@ mod tests {
         for (is_sharded, is_listed, stays) in
             [(false, false, true), (false, true, false), (true, false, true), (true, true, true)]
         {
-            let merges = Merges { targets: [at_start.clone()].into(), is_sharded, is_listed, ..Merges::default() };
+            let merges = Merges {
+                targets: [at_start.clone()].into(),
+                is_sharded,
+                is_listed,
+                ..Merges::default()
+            };
             let merged = merges.permanently_merged([copied.clone()].into_iter());
             assert_eq!((merged.contains(&at_start), merged.contains(&copied)), (stays, true));
         }

@@ -1,7 +1,8 @@
-//! For tests: rules of the engine that are broken on purpose, to show that the simulation detects it.
+//! For tests: rules of the engine that are broken on purpose, to show that the simulation detects
+//! it.
 //!
-//! A mutant is chosen for the current thread. Production code checks for mutants only in tests, and only at the places
-//! named here.
+//! A mutant is chosen for the current thread. Production code checks for mutants only in tests, and
+//! only at the places named here.
 
 use std::cell::Cell;
 
@@ -40,7 +41,10 @@ pub(crate) fn is(mutant: Mutant) -> bool {
 }
 
 /// What a transaction conflicts with, as the graph sees it.
-pub(crate) fn conflicts(keys: Vec<u64>, uses: Vec<(Resource, Access)>) -> (Vec<u64>, Vec<(Resource, Access)>) {
+pub(crate) fn conflicts(
+    keys: Vec<u64>,
+    uses: Vec<(Resource, Access)>,
+) -> (Vec<u64>, Vec<(Resource, Access)>) {
     let keys = if is(Mutant::NoKeys) { Vec::new() } else { keys };
     let uses = if is(Mutant::NoBarrier) { Vec::new() } else { uses };
     (keys, uses)

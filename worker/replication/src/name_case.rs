@@ -1,8 +1,8 @@
 //! Normalizes table names for a case-insensitive source (`lower_case_table_names` 1 or 2).
 //!
-//! Such a server logs row events with lower-case names, logs statements as they were typed, and lists tables as they
-//! are stored. `TRUNCATE Orders` would then not wait for earlier rows of `orders`. So statements and copies are
-//! converted to the spelling of row events.
+//! Such a server logs row events with lower-case names, logs statements as they were typed, and
+//! lists tables as they are stored. `TRUNCATE Orders` would then not wait for earlier rows of
+//! `orders`. So statements and copies are converted to the spelling of row events.
 
 use dm_ddl::{Statement, statement::Body};
 use dm_model::TableName;
@@ -20,7 +20,8 @@ impl Spelling {
         Self::with_case(config.case_sensitive)
     }
 
-    /// `case_sensitive`: names stay as they are (`lower_case_table_names=0`). Otherwise they are lowercased.
+    /// `case_sensitive`: names stay as they are (`lower_case_table_names=0`). Otherwise they are
+    /// lowercased.
     pub fn with_case(case_sensitive: bool) -> Self {
         Self { case_sensitive }
     }
@@ -30,7 +31,8 @@ impl Spelling {
         if self.case_sensitive {
             return name.to_owned();
         }
-        // Servers convert each letter separately: `ΟΔΟΣ` becomes `οδοσ`, although a word would end in `ς`.
+        // Servers convert each letter separately: `ΟΔΟΣ` becomes `οδοσ`, although a word would end
+        // in `ς`.
         name.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
     }
 
@@ -38,7 +40,8 @@ impl Spelling {
         TableName::new(self.of(&name.schema), self.of(&name.table))
     }
 
-    /// Corrects all names of databases and tables in a statement; its text changes when it is split.
+    /// Corrects all names of databases and tables in a statement; its text changes when it is
+    /// split.
     pub fn correct(self, statement: &mut Statement) {
         for name in statement.tables.iter_mut().chain(&mut statement.sequences) {
             name.schema = name.schema.as_deref().map(|schema| self.of(schema));
@@ -49,14 +52,15 @@ impl Spelling {
         }
     }
 
-    /// Normalizes the names in the state from which replication starts, which may be spelled as the source lists its
-    /// tables.
+    /// Normalizes the names in the state from which replication starts, which may be spelled as the
+    /// source lists its tables.
     pub(crate) fn correct_start(self, start: &mut Start) {
         for entry in &mut start.table_defs {
             entry.table = self.of_table(&entry.table);
         }
         let unfinished = std::mem::take(&mut start.unfinished).into_iter();
-        start.unfinished = unfinished.map(|(table, coverage)| (self.of_table(&table), coverage)).collect();
+        start.unfinished =
+            unfinished.map(|(table, coverage)| (self.of_table(&table), coverage)).collect();
         for table in &mut start.children {
             *table = self.of_table(table);
         }
@@ -70,7 +74,8 @@ mod tests {
     #[test]
     fn names_are_lowered_as_mariadb_lowers_them() {
         let ignoring = Spelling { case_sensitive: false };
-        let names = [("Orders", "orders"), ("ΟΔΟΣ", "οδοσ"), ("İx", "ix"), ("naïve_Ä$1", "naïve_ä$1")];
+        let names =
+            [("Orders", "orders"), ("ΟΔΟΣ", "οδοσ"), ("İx", "ix"), ("naïve_Ä$1", "naïve_ä$1")];
         for (given, logged) in names {
             assert_eq!(ignoring.of(given), logged);
             assert_eq!(Spelling { case_sensitive: true }.of(given), given);

@@ -1,4 +1,5 @@
-//! What reading a source's binlog involves besides rows: sessions, savepoints, XA, operator rules and reconnects.
+//! What reading a source's binlog involves besides rows: sessions, savepoints, XA, operator rules
+//! and reconnects.
 
 pub mod binlog_operator;
 pub(crate) mod ddl_session;

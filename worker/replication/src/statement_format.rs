@@ -1,10 +1,12 @@
-//! Decides whether a statement-format event can have changed a replicated table (docs/adr/0037-statement-events-are-traced.md).
+//! Decides whether a statement-format event can have changed a replicated table
+//! (docs/adr/0037-statement-events-are-traced.md).
 //!
-//! The statement's writes and calls are followed through the source's triggers, views, routines and foreign keys. It is
-//! ignored only if every step is known and none reaches a replicated table.
+//! The statement's writes and calls are followed through the source's triggers, views, routines and
+//! foreign keys. It is ignored only if every step is known and none reaches a replicated table.
 //!
-//! An *effect* is a write to a table or a call of a routine; its *consequences* are the effects that it causes in turn.
-//! For example, `INSERT INTO scratch.t …` stops replication if a trigger on that table updates a replicated one.
+//! An *effect* is a write to a table or a call of a routine; its *consequences* are the effects
+//! that it causes in turn. For example, `INSERT INTO scratch.t …` stops replication if a trigger on
+//! that table updates a replicated one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +31,9 @@ pub enum StatementFormatRefusal {
     Changes { table: TableName },
     #[error("it can change {table} through {through}")]
     Reaches { table: TableName, through: TableName },
-    #[error("whether it changes replicated tables through {object} cannot be determined without {grant}")]
+    #[error(
+        "whether it changes replicated tables through {object} cannot be determined without {grant}"
+    )]
     Hidden { object: TableName, grant: String },
     #[error("it uses {object}, whose definition or triggers may have been removed since")]
     Redefined { object: TableName },
@@ -42,18 +46,23 @@ impl Coded for StatementFormatRefusal {
         let (number, workaround) = match self {
             Self::Changes { table } if is_checksum_table(table) => (
                 36014,
-                "pt-table-checksum always logs statements. Leave the database `percona` out in `block-allow-list` \
-                 (`ignore-dbs`, or narrower `do-dbs`), then `stop-task` and `start-task`",
+                "pt-table-checksum always logs statements. Leave the database `percona` \
+                 out in `block-allow-list` (`ignore-dbs`, or narrower `do-dbs`), \
+                 then `stop-task` and `start-task`",
             ),
             Self::Hidden { .. } => (
                 60840,
-                "grant the source's user the privilege in the message, then `resume-task`; or use `binlog skip` if the \
-                 statement has changed no replicated table",
+                "grant the source's user the privilege in the message, then `resume-task`; \
+                 or use `binlog skip` if the statement has changed no replicated table",
             ),
-            Self::Changes { .. } | Self::Reaches { .. } | Self::Redefined { .. } | Self::Unreadable => (
+            Self::Changes { .. }
+            | Self::Reaches { .. }
+            | Self::Redefined { .. }
+            | Self::Unreadable => (
                 36014,
-                "set `binlog_format` = ROW in the source, for every session, and copy the rows this statement changed, \
-                 then continue after it with `binlog skip`. If only a tool uses the table, leave it out in `block-allow-list`",
+                "set `binlog_format` = ROW in the source, for every session, and copy the \
+                 rows this statement changed, then continue after it with `binlog skip`. \
+                 If only a tool uses the table, leave it out in `block-allow-list`",
             ),
         };
         Code::new(number, Class::SyncUnit, Scope::Upstream, Level::High, workaround)
@@ -68,21 +77,29 @@ pub(crate) enum Verdict {
     Stop(StatementFormatRefusal),
 }
 
-/// The source's definitions as of the event that is being read, as far as statements have needed them.
+/// The source's definitions as of the event that is being read, as far as statements have needed
+/// them.
 #[derive(Debug, Default)]
 pub(crate) struct Tracer {
     /// The consequences of each effect that was looked up, or why they cannot be determined.
     known: BTreeMap<Effect, Result<BTreeSet<Effect>, StatementFormatRefusal>>,
     asked: Option<Effect>,
-    /// Tables that are not replicated, and were created after the last trigger or foreign key. A later DROP of such a
-    /// table hides nothing.
+    /// Tables that are not replicated, and were created after the last trigger or foreign key. A
+    /// later DROP of such a table hides nothing.
     plain_tables: BTreeSet<TableName>,
 }
 
 impl Tracer {
     /// `schema`: the database of the statement's session.
-    pub(crate) fn trace(&mut self, statement: &Statement, schema: &str, config: &Config) -> Verdict {
-        let Some(direct) = statement.effects(schema) else { return Verdict::Stop(StatementFormatRefusal::Unreadable) };
+    pub(crate) fn trace(
+        &mut self,
+        statement: &Statement,
+        schema: &str,
+        config: &Config,
+    ) -> Verdict {
+        let Some(direct) = statement.effects(schema) else {
+            return Verdict::Stop(StatementFormatRefusal::Unreadable);
+        };
         if let Some(table) = replicated_table(&direct, config) {
             return Verdict::Stop(StatementFormatRefusal::Changes { table });
         }
@@ -90,7 +107,9 @@ impl Tracer {
         let mut seen = BTreeSet::new();
         while let Some(effect) = pending.pop() {
             // Servers allow no triggers in `mysql` (error 1465).
-            if matches!(effect, Effect::Write(table, _) if table.schema == "mysql") || !seen.insert(effect) {
+            if matches!(effect, Effect::Write(table, _) if table.schema == "mysql")
+                || !seen.insert(effect)
+            {
                 continue;
             }
             let effect = spelled(effect, config);
@@ -115,31 +134,53 @@ impl Tracer {
         self.asked.is_some()
     }
 
-    /// The answer to [`Verdict::LookUp`], with the DDL since the statement. Late and repeated ones are ignored.
-    pub(crate) fn answer(&mut self, effect: Effect, current: Consequences, later: &[LaterStatement]) {
+    /// The answer to [`Verdict::LookUp`], with the DDL since the statement. Late and repeated ones
+    /// are ignored.
+    pub(crate) fn answer(
+        &mut self,
+        effect: Effect,
+        current: Consequences,
+        later: &[LaterStatement],
+    ) {
         if self.asked.take_if(|asked| *asked == effect).is_none() {
             return;
         }
         let object = effect.object().clone();
         let is_write = matches!(effect, Effect::Write(..));
-        // The source shows only current definitions. After a later DROP TRIGGER, for example, they are incomplete.
-        let is_redefined = later.iter().flat_map(|it| it.removed.iter()).any(|removed| hides(removed, &effect));
+        // The source shows only current definitions. After a later DROP TRIGGER, for example, they
+        // are incomplete.
+        let is_redefined =
+            later.iter().flat_map(|it| it.removed.iter()).any(|removed| hides(removed, &effect));
         let found = match current {
             Consequences::Known(effects) if !is_redefined => Ok(effects),
-            _ if is_write && (is_checksum_table(&object) || self.plain_tables.contains(&object)) => Ok(BTreeSet::new()),
-            Consequences::Hidden { grant } if !is_redefined => Err(StatementFormatRefusal::Hidden { object, grant }),
-            Consequences::Known(_) | Consequences::Hidden { .. } => Err(StatementFormatRefusal::Redefined { object }),
+            _ if is_write
+                && (is_checksum_table(&object) || self.plain_tables.contains(&object)) =>
+            {
+                Ok(BTreeSet::new())
+            }
+            Consequences::Hidden { grant } if !is_redefined => {
+                Err(StatementFormatRefusal::Hidden { object, grant })
+            }
+            Consequences::Known(_) | Consequences::Hidden { .. } => {
+                Err(StatementFormatRefusal::Redefined { object })
+            }
             Consequences::Unreadable => Err(StatementFormatRefusal::Unreadable),
         };
         self.known.insert(effect, found);
     }
 
-    /// Invalidates what a binlog statement may have changed. `None` stands for an unparsable statement. Idempotent.
+    /// Invalidates what a binlog statement may have changed. `None` stands for an unparsable
+    /// statement. Idempotent.
     pub(crate) fn follow(&mut self, statement: Option<&Statement>, schema: &str, config: &Config) {
-        use StatementKind::{AlterView, CreateTable, CreateView, DropView, Function, Procedure, Trigger};
-        let adds_foreign_key = |it: &Statement| it.tables.iter().any(|table| table.role == TableRole::ForeignKeyParent);
+        use StatementKind::{
+            AlterView, CreateTable, CreateView, DropView, Function, Procedure, Trigger,
+        };
+        let adds_foreign_key = |it: &Statement| {
+            it.tables.iter().any(|table| table.role == TableRole::ForeignKeyParent)
+        };
         // A new trigger or foreign key may give consequences to any write, so forget everything.
-        let Some(statement) = statement.filter(|it| it.kind != Trigger && !adds_foreign_key(it)) else {
+        let Some(statement) = statement.filter(|it| it.kind != Trigger && !adds_foreign_key(it))
+        else {
             *self = Self::default();
             return;
         };
@@ -155,7 +196,8 @@ impl Tracer {
                 Removed::View(_) | Removed::Routine(_) | Removed::Trigger(_) => {}
             }
         }
-        // A new table has no triggers. With IF NOT EXISTS (`is_guarded`), the table may be an old one.
+        // A new table has no triggers. With IF NOT EXISTS (`is_guarded`), the table may be an old
+        // one.
         if statement.kind == CreateTable && !statement.is_guarded() {
             let table = statement.tables.first().map(|it| it.qualified(schema));
             self.plain_tables.extend(table.filter(|it| !config.block_allow.allows_table(it)));
@@ -190,14 +232,18 @@ fn replicated_table(effects: &BTreeSet<Effect>, config: &Config) -> Option<Table
     })
 }
 
-/// Whether removing this object may have hidden the consequences of `effect`. DROP TRIGGER does not name its table, so
-/// it affects the whole database.
+/// Whether removing this object may have hidden the consequences of `effect`. DROP TRIGGER does not
+/// name its table, so it affects the whole database.
 fn hides(removed: &Removed, effect: &Effect) -> bool {
     let fold = Spelling::with_case(false);
     let object = fold.of_table(effect.object());
     match removed {
         Removed::Database(schema) => fold.of(schema) == object.schema,
-        Removed::Trigger(name) => matches!(effect, Effect::Write(..)) && fold.of(&name.schema) == object.schema,
-        Removed::Table(name) | Removed::View(name) | Removed::Routine(name) => fold.of_table(name) == object,
+        Removed::Trigger(name) => {
+            matches!(effect, Effect::Write(..)) && fold.of(&name.schema) == object.schema
+        }
+        Removed::Table(name) | Removed::View(name) | Removed::Routine(name) => {
+            fold.of_table(name) == object
+        }
     }
 }

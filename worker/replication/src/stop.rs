@@ -1,11 +1,13 @@
 //! Why a run ended, as an operator sees it: code, locations, statement, workaround.
 //!
-//! Defines the engine's errors and the format of their messages. Every data error contains its location in the source.
+//! Defines the engine's errors and the format of their messages. Every data error contains its
+//! location in the source.
 //!
-//! A *run* is one execution of the replication engine, from the takeover until it stops. `query-status` shows the error
-//! with the workaround of its `Code`. In the `Replay` errors, *DM* is the original implementation from which the task
-//! was moved: changes after its last checkpoint may already be in the target. `OtherOrder` means that transactions,
-//! which are checkpointed by their count, are no longer in the same order, usually after a source failover.
+//! A *run* is one execution of the replication engine, from the takeover until it stops.
+//! `query-status` shows the error with the workaround of its `Code`. In the `Replay` errors, *DM*
+//! is the original implementation from which the task was moved: changes after its last checkpoint
+//! may already be in the target. `OtherOrder` means that transactions, which are checkpointed by
+//! their count, are no longer in the same order, usually after a source failover.
 
 use dm_fence::SequenceNumber;
 use dm_model::{
@@ -17,24 +19,30 @@ use dm_translate::TranslationRefusal;
 
 use crate::source::xa::Xid;
 
-/// A cascade reaches a table through one that is not finished. Only a new foreign key or a crash leads to that.
-/// The table's rows are then deleted and copied again, so no other error may have this code.
+/// A cascade reaches a table through one that is not finished. Only a new foreign key or a crash
+/// leads to that. The table's rows are then deleted and copied again, so no other error may have
+/// this code.
 pub(crate) const INCOMPLETE_CASCADE: u32 = 60039;
-const SKIP: &str = "use `binlog skip` or `binlog replace` for this statement, or filter it in the task";
+const SKIP: &str =
+    "use `binlog skip` or `binlog replace` for this statement, or filter it in the task";
 
 /// The end of a run. The engine returns no more work; a new run starts with a takeover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunError {
-    /// The message starts with `startLocation: [...], endLocation: [...]` where the error belongs to an event.
+    /// The message starts with `startLocation: [...], endLocation: [...]` where the error belongs
+    /// to an event.
     pub report: Report,
     /// Start of the event; what `binlog skip|replace|inject` without a position refers to.
     pub start: Option<Location>,
     pub end: Option<Location>,
-    /// The DDL's text in the source. Present when `binlog skip` and `binlog replace` can resolve the error.
+    /// The DDL's text in the source. Present when `binlog skip` and `binlog replace` can resolve
+    /// the error.
     pub ddl: Option<String>,
-    /// The source tables whose row or DDL was refused. All other tables could continue without them.
+    /// The source tables whose row or DDL was refused. All other tables could continue without
+    /// them.
     pub tables: Vec<TableName>,
-    /// The source's table definitions after the DDL, if the target may have executed some of its steps.
+    /// The source's table definitions after the DDL, if the target may have executed some of its
+    /// steps.
     pub altered: Vec<dm_ddl::table::Table>,
 }
 
@@ -53,33 +61,54 @@ pub enum Error {
     UnknownEvent { event_type: u8 },
     #[error("the source reports an incident: {message}")]
     Incident { message: String },
-    #[error("upstream didn't log enough columns in binlog for rows of {table}: `binlog_row_image` is not FULL")]
+    #[error(
+        "upstream didn't log enough columns in binlog for rows of {table}: \
+         `binlog_row_image` is not FULL"
+    )]
     PartialImage { table: TableName },
     #[error("a row event comes without its table map")]
     NoTableMap,
-    #[error("only binlog_format = ROW can be replicated: this statement is in the binlog as text, and {0}")]
+    #[error(
+        "only binlog_format = ROW can be replicated: this statement is in the binlog as text, \
+         and {0}"
+    )]
     StatementFormat(crate::statement_format::StatementFormatRefusal),
-    #[error("a transaction was rolled back, but its rows in {table} stay, because the table has no transactions")]
+    #[error(
+        "a transaction was rolled back, but its rows in {table} stay, because the table has \
+         no transactions"
+    )]
     RolledBack { table: TableName },
-    #[error("a transaction of several slices was rolled back when its first slices were on their way to the target")]
+    #[error(
+        "a transaction of several slices was rolled back when its first slices were on their way \
+         to the target"
+    )]
     RolledBackTooLate,
     #[error(
-        "the XA transaction {xid} is committed here; it was prepared before this task began to replicate its tables, and the source no longer has that binlog"
+        "the XA transaction {xid} is committed here; it was prepared before this task began to \
+         replicate its tables, and the source no longer has that binlog"
     )]
     XaUnknown { xid: Xid },
     #[error("prepared XA transactions have {n_bytes} bytes, more than {max_bytes}")]
     XaTooLarge { n_bytes: usize, max_bytes: usize },
-    #[error("the source changed the foreign keys of {table} later, and nothing shows what they were at this position")]
+    #[error(
+        "the source changed the foreign keys of {table} later, and nothing shows what they were at \
+         this position"
+    )]
     ForeignKeysUnknown { table: TableName },
     #[error(
-        "neither the later statements nor the target show whether {table} has a foreign key {names} at this position"
+        "neither the later statements nor the target show whether {table} has a foreign key \
+         {names} at this position"
     )]
     ConstraintUnknown { table: TableName, names: String },
     #[error(
-        "only the target shows the foreign keys that {table} had at this position, and it cannot be determined which source table its parent {parent} stands for"
+        "only the target shows the foreign keys that {table} had at this position, \
+         and it cannot be determined which source table its parent {parent} stands for"
     )]
     ParentUnknown { table: TableName, parent: TableName },
-    #[error("a foreign key changes rows of {table}, but they cannot be found while the copy is unfinished")]
+    #[error(
+        "a foreign key changes rows of {table}, but they cannot be found while the copy \
+         is unfinished"
+    )]
     FkGroupApart { table: TableName },
     #[error("the statement does not name its XA transaction as servers do")]
     XidUnreadable,
@@ -87,7 +116,10 @@ pub enum Error {
     NoTableDef { table: TableName, why: String },
     #[error("cannot determine the effect of this statement on {table}: {why}")]
     DdlUndecided { table: TableName, why: String },
-    #[error("DM may have written newer rows to {table} already, which the cascade of this change could hit by mistake")]
+    #[error(
+        "DM may have written newer rows to {table} already, which the cascade of this change could \
+         hit by mistake"
+    )]
     CascadeReplay { table: TableName },
     #[error("table {table} does not exist downstream")]
     TargetMissing { table: TableName },
@@ -97,9 +129,15 @@ pub enum Error {
         #[source]
         source: mapping::Error,
     },
-    #[error("the event filter refuses event {}: {rule}", .event.map_or("query", dm_rules::EventName::as_str))]
+    #[error(
+        "the event filter refuses event {}: {rule}",
+        .event.map_or("query", dm_rules::EventName::as_str)
+    )]
     Filter { rule: String, event: Option<dm_rules::EventName> },
-    #[error("DM may have written this change already, and {table} has no key by which it could be repeated safely")]
+    #[error(
+        "DM may have written this change already, and {table} has no key by which it could be \
+         repeated safely"
+    )]
     KeylessReplay { table: TableName },
     #[error("DM may have executed this statement already, and a second run would undo the first")]
     SwapReplay,
@@ -119,33 +157,50 @@ pub enum Error {
     Translate(#[from] TranslationRefusal),
     #[error("the statement's text is not valid in the charset of its client ({charset})")]
     Unreadable { charset: &'static str },
-    #[error("{table} is replicated and {filtered} is not: the statement moves rows or names between them")]
+    #[error(
+        "{table} is replicated and {filtered} is not: the statement moves rows or names \
+         between them"
+    )]
     HalfFiltered { table: TableName, filtered: TableName },
-    #[error("table {table} belongs to an online schema change tool, so the target does not have it")]
+    #[error(
+        "table {table} belongs to an online schema change tool, so the target does not have it"
+    )]
     OnlineDdl { table: TableName },
     #[error("cannot replicate the online schema change of {table}: {problem}")]
     OnlineSwap { table: TableName, problem: dm_schema::online_ddl::SwapProblem },
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
     #[error(
-        "cannot determine whether table {table} shares its target {target} with {other}: the binlog does not show whether {other} exists at this position"
+        "cannot determine whether table {table} shares its target {target} with {other}: \
+         the binlog does not show whether {other} exists at this position"
     )]
     MaybeMerged { table: TableName, target: TableName, other: TableName },
     #[error("the shard-DDL lock cannot take this statement on the shard {table}: {why}")]
     ShardDdl { table: TableName, why: &'static str },
-    #[error("the statement needs {table} as it was at this position, but the table was copied later")]
+    #[error(
+        "the statement needs {table} as it was at this position, but the table was copied later"
+    )]
     CopiedLater { table: TableName },
     #[error("the statement may remove rows of {table} or change their keys")]
     BeforeCopy { table: TableName },
-    #[error("foreign keys connect {table} with {other}, which is not replicated from the same position")]
+    #[error(
+        "foreign keys connect {table} with {other}, which is not replicated from the same position"
+    )]
     FkGroupSplit { table: TableName, other: TableName },
-    #[error("the source is another server ({found}, was {expected}) and has no GTIDs to resume from")]
+    #[error(
+        "the source is another server ({found}, was {expected}) and has no GTIDs to resume from"
+    )]
     OtherServer { expected: String, found: String },
-    #[error("the source is another server, and the positions that DM has left are those of the former one")]
+    #[error(
+        "the source is another server, and the positions that DM has left are those of \
+         the former one"
+    )]
     ReplayElsewhere,
     #[error("the source sends no positions and has no GTIDs to resume from")]
     NoPosition,
-    #[error("transaction {transaction} is not the transaction that was committed under this number")]
+    #[error(
+        "transaction {transaction} is not the transaction that was committed under this number"
+    )]
     OtherOrder { transaction: SequenceNumber },
 }
 
@@ -160,61 +215,69 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "the source writes something this version does not know: nothing is skipped on a guess",
+                "the source writes something this version does not know: \
+                 nothing is skipped on a guess",
             ),
             Self::Incident { .. } => Code::new(
                 60029,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "the source lost events: copy the tables concerned again, or restart the task from a later location",
+                "the source lost events: copy the tables concerned again, \
+                 or restart the task from a later location",
             ),
             Self::PartialImage { .. } => Code::new(
                 11126,
                 BinlogOp,
                 Upstream,
                 Level::High,
-                "set `binlog_row_image` = FULL in the source; events written before must be passed by a new start",
+                "set `binlog_row_image` = FULL in the source; events written before must be passed \
+                 by a new start",
             ),
-            Self::NoTableMap => Code::new(11038, Functional, Upstream, Level::High, "restart the task"),
+            Self::NoTableMap => {
+                Code::new(11038, Functional, Upstream, Level::High, "restart the task")
+            }
             Self::StatementFormat(refusal) => refusal.code(),
             Self::RolledBack { .. } | Self::RolledBackTooLate => Code::new(
                 60028,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "copy the tables of this transaction again (`start-task --remove-meta`), or filter them; use InnoDB for all replicated \
-                 tables",
+                "copy the tables of this transaction again (`start-task --remove-meta`), \
+                 or filter them; use InnoDB for all replicated tables",
             ),
             Self::XaUnknown { .. } => Code::new(
                 60025,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "copy the tables that it changed again (`start-task --remove-meta`); if none of them is replicated, continue after it with \
-                 `binlog skip`",
+                "copy the tables that it changed again (`start-task --remove-meta`); \
+                 if none of them is replicated, continue after it with `binlog skip`",
             ),
             Self::XaTooLarge { .. } => Code::new(
                 60025,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "commit or roll back prepared transactions that nobody needs (`XA RECOVER` lists them), make the others smaller, or filter \
-                 their tables; then copy the tables again (`start-task --remove-meta`)",
+                "commit or roll back prepared transactions that nobody needs \
+                 (`XA RECOVER` lists them), make the others smaller, or filter their tables; \
+                 then copy the tables again (`start-task --remove-meta`)",
             ),
             Self::ForeignKeysUnknown { .. } => Code::new(
                 60036,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "give the target table the foreign keys that the source table had at this position, then resume the task",
+                "give the target table the foreign keys that the source table had at this \
+                 position, then resume the task",
             ),
             Self::ConstraintUnknown { .. } | Self::ParentUnknown { .. } => Code::new(
                 60036,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "give `binlog-schema update` a file with the source's CREATE TABLE as it was at this position, with its foreign keys, then resume the task",
+                "give `binlog-schema update` a file with the source's CREATE TABLE as it was at \
+                 this position, with its foreign keys, then resume the task",
             ),
             Self::FkGroupApart { .. } => Code::new(
                 INCOMPLETE_CASCADE,
@@ -236,35 +299,40 @@ impl Coded for Error {
                 SyncUnit,
                 Internal,
                 Level::High,
-                "make the target table fit the rows as of this location and resume, or filter the table, or copy it again \
-                 (`start-task --remove-meta`); `binlog-schema update` sets the definition of these rows",
+                "make the target table fit the rows as of this location and resume, \
+                 or filter the table, or copy it again (`start-task --remove-meta`); \
+                 `binlog-schema update` sets the definition of these rows",
             ),
             Self::DdlUndecided { .. } => Code::new(
                 60640,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "for a CREATE TABLE without a charset, `binlog replace` it with one that names the charset; for an ALTER, or a CREATE \
-                 TABLE that may have found a shard, give the source's table definition at that position \
-                 with `binlog-schema update` and resume. If the source's new key has replaced an old one, `binlog replace` the \
-                 ALTER with three: RENAME INDEX of the old key, the new key with the source's name, and DROP KEY of the old key. If it \
-                 has not, `binlog replace` the ALTER with itself. Use `binlog skip` if the target has the change already",
+                "for a CREATE TABLE without a charset, `binlog replace` it with one that names \
+                 the charset; for an ALTER, or a CREATE TABLE that may have found a shard, \
+                 give the source's table definition at that position with `binlog-schema update` \
+                 and resume. If the source's new key has replaced an old one, `binlog replace` \
+                 the ALTER with three: RENAME INDEX of the old key, the new key with the \
+                 source's name, and DROP KEY of the old key. If it has not, `binlog replace` the \
+                 ALTER with itself. Use `binlog skip` if the target has the change already",
             ),
             Self::CascadeReplay { .. } => Code::new(
                 60641,
                 SyncUnit,
                 Downstream,
                 Level::High,
-                "`stop-task` and `start-task --accept-replay`. That is safe unless the application has used this parent's key again \
-                 before DM stopped; `cutover --dry-run` compares the rows",
+                "`stop-task` and `start-task --accept-replay`. That is safe unless \
+                 the application has used this parent's key again before DM stopped; \
+                 `cutover --dry-run` compares the rows",
             ),
             Self::TargetMissing { .. } => Code::new(
                 36070,
                 SyncUnit,
                 Downstream,
                 Level::High,
-                "The table was dropped or renamed in the target, or the loaded dump lacked it. Run `table copy` for it, or bring it \
-                 back under this name with its rows and run `resume-task`.",
+                "The table was dropped or renamed in the target, or the loaded dump lacked it. \
+                 Run `table copy` for it, or bring it back under this name with its rows and run \
+                 `resume-task`.",
             ),
             Self::Filter { .. } => Code::new(36015, SyncUnit, Internal, Level::High, SKIP),
             Self::KeylessReplay { .. } => Code::new(
@@ -272,22 +340,25 @@ impl Coded for Error {
                 SyncUnit,
                 Downstream,
                 Level::High,
-                "in the target's tables without a key, undo what DM has written of this transaction and of later ones; then \
-                 `stop-task` and `start-task --accept-replay`, which writes these changes again",
+                "in the target's tables without a key, undo what DM has written of this \
+                 transaction and of later ones; then `stop-task` and `start-task --accept-replay`, \
+                 which writes these changes again",
             ),
             Self::SwapReplay => Code::new(
                 60561,
                 SyncUnit,
                 Downstream,
                 Level::High,
-                "look at the target: use `binlog skip` if DM has executed the statement, else `binlog replace` with the statement",
+                "look at the target: use `binlog skip` if DM has executed the statement, \
+                 else `binlog replace` with the statement",
             ),
             Self::Expression { .. } => Code::new(
                 60568,
                 SyncUnit,
                 Internal,
                 Level::High,
-                "change `expression-filter` in the task file, then `config task update` and `resume-task`",
+                "change `expression-filter` in the task file, then `config task update` and \
+                 `resume-task`",
             ),
             Self::Route(_) => Code::new(
                 40080,
@@ -304,45 +375,52 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "use `binlog replace` with the statement as it was meant, or `binlog skip` where it need not be in the target",
+                "use `binlog replace` with the statement as it was meant, \
+                 or `binlog skip` where it need not be in the target",
             ),
             Self::HalfFiltered { .. } => Code::new(
                 60030,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "bring the target's table to what the source has now, by hand or with `binlog replace`; `binlog skip` goes on with it \
-                 as it is",
+                "bring the target's table to what the source has now, by hand or with \
+                 `binlog replace`; `binlog skip` goes on with it as it is",
             ),
             Self::OnlineDdl { .. } => Code::new(
                 60020,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "use `binlog replace` with a statement that does not need this table. If the table belongs to no such tool, change \
-                 `shadow-table-rules` and `trash-table-rules` or set `online-ddl: false`, and copy the table",
+                "use `binlog replace` with a statement that does not need this table. \
+                 If the table belongs to no such tool, change `shadow-table-rules` and \
+                 `trash-table-rules` or set `online-ddl: false`, and copy the table",
             ),
             Self::OnlineSwap { .. } => Code::new(
                 60550,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "use `binlog replace` with the ALTER TABLE that the target shall execute, or `binlog skip` if it needs none. If the \
-                 message says that rows or values differ, correct them in the target; `cutover --dry-run` compares them",
+                "use `binlog replace` with the ALTER TABLE that the target shall execute, or \
+                 `binlog skip` if it needs none. If the message says that rows or values differ, \
+                 correct them in the target; `cutover --dry-run` compares them",
             ),
             Self::MaybeMerged { .. } => Code::new(
                 60038,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "look at the target table. If it has rows of no other table, use `binlog replace` with the same statement. If it has, use `binlog skip`; for an ALTER, change the target by hand first. For a DROP DATABASE or a DROP of several tables, use `binlog replace` with one DROP TABLE for each table that has its target to itself",
+                "look at the target table. If it has rows of no other table, use `binlog replace` \
+                 with the same statement. If it has, use `binlog skip`; for an ALTER, change \
+                 the target by hand first. For a DROP DATABASE or a DROP of several tables, use \
+                 `binlog replace` with one DROP TABLE for each table that has its target to itself",
             ),
             Self::Merged { .. } => Code::new(
                 60021,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "change the target by hand so that it fits all source tables, then `binlog skip` this statement on each source. A task with `shard-mode` does this by itself",
+                "change the target by hand so that it fits all source tables, then `binlog skip` \
+                 this statement on each source. A task with `shard-mode` does this by itself",
             ),
             Self::ShardDdl { .. } => Code::new(
                 60700,
@@ -351,19 +429,22 @@ impl Coded for Error {
                 Level::High,
                 "change the target by hand so that it fits all its shards, then use `binlog skip`",
             ),
-            Self::CopiedLater { .. } | Self::BeforeCopy { .. } | Self::FkGroupSplit { .. } => Code::new(
-                60701,
-                SyncUnit,
-                Internal,
-                Level::High,
-                "copy the other tables again, too (`table copy`), then resume the task",
-            ),
+            Self::CopiedLater { .. } | Self::BeforeCopy { .. } | Self::FkGroupSplit { .. } => {
+                Code::new(
+                    60701,
+                    SyncUnit,
+                    Internal,
+                    Level::High,
+                    "copy the other tables again, too (`table copy`), then resume the task",
+                )
+            }
             Self::OtherServer { .. } => Code::new(
                 60026,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "point the source back to the old server, and switch `enable-gtid` on there before you change servers; or start over with `--start-time`",
+                "point the source back to the old server, and switch `enable-gtid` on there before \
+                 you change servers; or start over with `--start-time`",
             ),
             Self::ReplayElsewhere => {
                 Code::new(60566, SyncUnit, Upstream, Level::Low, "the task starts again by itself")
@@ -380,7 +461,8 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "the source has the transactions in another order than before: point the source back to the old server, or start over in safe mode",
+                "the source has the transactions in another order than before: \
+                 point the source back to the old server, or start over in safe mode",
             ),
         }
     }
@@ -400,7 +482,9 @@ impl RunError {
     /// An error of a DDL event, which `binlog skip` and `binlog replace` can resolve.
     pub(crate) fn at_ddl(error: &Error, span: EventSpan, sql: &str) -> Self {
         let report = match error {
-            Error::Translate(TranslationRefusal::Unsupported(unsupported)) => unsupported.to_report(),
+            Error::Translate(TranslationRefusal::Unsupported(unsupported)) => {
+                unsupported.to_report()
+            }
             other => Report::of(other, Retry::Never),
         };
         Self::of_ddl_report(report, span, sql)
@@ -408,7 +492,10 @@ impl RunError {
 
     /// An error from elsewhere that belongs to the event at `span`.
     pub(crate) fn of_report(mut report: Report, span: EventSpan) -> Self {
-        report.message = format!("startLocation: [{}], endLocation: [{}]: {}", span.start, span.end, report.message);
+        report.message = format!(
+            "startLocation: [{}], endLocation: [{}]: {}",
+            span.start, span.end, report.message
+        );
         Self {
             report,
             start: Some(span.start),

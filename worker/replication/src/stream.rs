@@ -1,11 +1,11 @@
 //! Tracks the reader's binlog position, and the GTID and phase of the transaction being read.
 //!
-//! There are three positions: the start and the end of the current event, and the end of the last complete transaction,
-//! which is the only one to resume from. A GTID is added to the set when its transaction ends. Artificial events do not
-//! change positions.
+//! There are three positions: the start and the end of the current event, and the end of the last
+//! complete transaction, which is the only one to resume from. A GTID is added to the set when its
+//! transaction ends. Artificial events do not change positions.
 //!
-//! The binlog reader calls `enter` for every event, `announce` at a GTID event, `open` at BEGIN and `finish` at the
-//! commit. The results go into checkpoints and error messages.
+//! The binlog reader calls `enter` for every event, `announce` at a GTID event, `open` at BEGIN and
+//! `finish` at the commit. The results go into checkpoints and error messages.
 
 use dm_binlog::Header;
 use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};
@@ -48,7 +48,8 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// The stream continues at `location`, which belongs to the server `server_uuid` (empty: unknown).
+    /// The stream continues at `location`, which belongs to the server `server_uuid` (empty:
+    /// unknown).
     pub(crate) fn new(location: Location, server_uuid: String) -> Self {
         Self {
             server_uuid,
@@ -75,7 +76,8 @@ impl Stream {
         &self.server_uuid
     }
 
-    /// The server that the position of [`read`](Self::read) belongs to; empty when that is not known.
+    /// The server that the position of [`read`](Self::read) belongs to; empty when that is not
+    /// known.
     pub(crate) fn server_of_read(&self) -> &str {
         self.former_uuid.as_ref().unwrap_or(&self.server_uuid)
     }
@@ -98,8 +100,9 @@ impl Stream {
         self.event_end.clone_from(&self.event_start);
     }
 
-    /// The current event ended between transactions, so nothing before it has to be read again. A stream that is opened
-    /// by GTID begins with the first events of its file, which are before what was read.
+    /// The current event ended between transactions, so nothing before it has to be read again. A
+    /// stream that is opened by GTID begins with the first events of its file, which are before
+    /// what was read.
     pub(crate) fn pass(&mut self) -> BinlogPosition {
         if self.former_uuid.is_some() || !self.read.position.has_reached(&self.event_end) {
             self.former_uuid = None;
@@ -108,9 +111,15 @@ impl Stream {
         self.read.position.clone()
     }
 
-    /// The stream continues in another file. An artificial rotation to the current file has no effect. Returns the new
-    /// position when no transaction is open and the rotation is really in the binlog.
-    pub(crate) fn rotate(&mut self, file: &str, offset: u64, artificial: bool) -> Option<BinlogPosition> {
+    /// The stream continues in another file. An artificial rotation to the current file has no
+    /// effect. Returns the new position when no transaction is open and the rotation is really in
+    /// the binlog.
+    pub(crate) fn rotate(
+        &mut self,
+        file: &str,
+        offset: u64,
+        artificial: bool,
+    ) -> Option<BinlogPosition> {
         if artificial && file == self.event_end.file {
             return None;
         }
@@ -138,9 +147,13 @@ impl Stream {
     pub(crate) fn open(&mut self) {
         let start = self.event_start.clone();
         self.phase = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
-            TransactionPhase::Between => {
-                TransactionPhase::Open(OpenTransaction { start, gtid: None, xa: false, whole: false, deferred: false })
-            }
+            TransactionPhase::Between => TransactionPhase::Open(OpenTransaction {
+                start,
+                gtid: None,
+                xa: false,
+                whole: false,
+                deferred: false,
+            }),
             TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => {
                 TransactionPhase::Open(transaction)
             }
@@ -159,12 +172,14 @@ impl Stream {
     pub(crate) fn mark_xa(&mut self) {
         match &mut self.phase {
             TransactionPhase::Between => {}
-            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.xa = true,
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => {
+                transaction.xa = true
+            }
         }
     }
 
-    /// Marks the statement as the start or rollback of a two-phase ALTER (`binlog_alter_two_phase`), which has no
-    /// effect.
+    /// Marks the statement as the start or rollback of a two-phase ALTER
+    /// (`binlog_alter_two_phase`), which has no effect.
     pub(crate) fn mark_deferred(&mut self) {
         if let TransactionPhase::Announced(transaction) = &mut self.phase {
             transaction.deferred = true;
@@ -174,7 +189,9 @@ impl Stream {
     pub(crate) fn transaction(&self) -> Option<&OpenTransaction> {
         match &self.phase {
             TransactionPhase::Between => None,
-            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => Some(transaction),
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => {
+                Some(transaction)
+            }
         }
     }
 
@@ -187,7 +204,9 @@ impl Stream {
     pub(crate) fn finish(&mut self) -> Boundary {
         let gtid = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
             TransactionPhase::Between => None,
-            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.gtid,
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => {
+                transaction.gtid
+            }
         };
         self.former_uuid = None;
         self.read.position.clone_from(&self.event_end);
@@ -216,16 +235,20 @@ impl Stream {
         self.transaction().map_or(&self.event_start, |transaction| &transaction.start)
     }
 
-    /// Where the server that is connected has the transaction that is being read. After a change of servers [`read`](Self::read) is
-    /// a position in the former one's log until the first transaction ends.
+    /// Where the server that is connected has the transaction that is being read. After a change of
+    /// servers [`read`](Self::read) is a position in the former one's log until the first
+    /// transaction ends.
     pub(crate) fn transaction_location(&self) -> Location {
         Location::new(self.transaction_start().clone(), self.read.gtid.clone())
     }
 
-    /// The current event's position for messages: the end includes the GTID of its transaction, the start does not.
+    /// The current event's position for messages: the end includes the GTID of its transaction, the
+    /// start does not.
     pub(crate) fn span(&self) -> EventSpan {
         let mut end_gtid = self.read.gtid.clone();
-        if let (Some(set), Some(gtid)) = (&mut end_gtid, self.transaction().and_then(|t| t.gtid.as_ref())) {
+        if let (Some(set), Some(gtid)) =
+            (&mut end_gtid, self.transaction().and_then(|t| t.gtid.as_ref()))
+        {
             let _is_same_flavor = set.follow(gtid);
         }
         EventSpan {
@@ -248,7 +271,14 @@ mod tests {
     use super::*;
 
     fn header(log_pos: u32) -> Header {
-        Header { timestamp: 1, event_type: EventType::QUERY, server_id: 1, event_size: 19, log_pos, flags: 0 }
+        Header {
+            timestamp: 1,
+            event_type: EventType::QUERY,
+            server_id: 1,
+            event_size: 19,
+            log_pos,
+            flags: 0,
+        }
     }
 
     fn stream() -> Stream {
@@ -282,7 +312,10 @@ mod tests {
         let mut stream = stream();
         assert_eq!(stream.rotate("b.000001", 4, true), None);
         assert_eq!(stream.rotate("b.000002", 4, true), None);
-        assert_eq!((stream.event_end().file.as_str(), stream.read().position.file.as_str()), ("b.000002", "b.000001"));
+        assert_eq!(
+            (stream.event_end().file.as_str(), stream.read().position.file.as_str()),
+            ("b.000002", "b.000001")
+        );
         assert_eq!(stream.rotate("b.000003", 4, false), Some(BinlogPosition::new("b.000003", 4)));
         assert_eq!(stream.read().position.file, "b.000003");
     }
@@ -313,7 +346,10 @@ mod tests {
         stream.enter(&header(300), true);
         stream.announce(Some(gtid(7)));
         assert_eq!(stream.read().to_string(), "position: (b.000001, 900), gtid-set: 0-1-6");
-        assert_eq!(stream.transaction_location().to_string(), "position: (a.000007, 4), gtid-set: 0-1-6");
+        assert_eq!(
+            stream.transaction_location().to_string(),
+            "position: (a.000007, 4), gtid-set: 0-1-6"
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Tracks which tables must be compared with their source (internals/table-copy.md, "New numbers").
 //!
-//! After `ALTER TABLE t ADD id INT AUTO_INCREMENT UNIQUE`, the target may have numbered the existing rows differently.
-//! The pending check follows these rows through RENAME TABLE and EXCHANGE PARTITION.
+//! After `ALTER TABLE t ADD id INT AUTO_INCREMENT UNIQUE`, the target may have numbered the
+//! existing rows differently. The pending check follows these rows through RENAME TABLE and
+//! EXCHANGE PARTITION.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +10,17 @@ use dm_ddl::{Piece, statement::TableRole};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 
-/// The rows of `dm_table_check`: source tables, each with the DDL that has made its check necessary.
+/// The rows of `dm_table_check`: source tables, each with the DDL that has made its check
+/// necessary.
 pub type TablesToCheck = BTreeMap<TableName, SequenceNumber>;
 
-/// The pending checks as one stream sees them. The coordinator schedules the comparisons, and passes the stored list to
-/// `notify`.
+/// The pending checks as one stream sees them. The coordinator schedules the comparisons, and
+/// passes the stored list to `notify`.
 #[derive(Debug, Default)]
 pub(crate) struct Unchecked {
     committed: TablesToCheck,
-    /// Checks caused by DDLs that this stream has read, until the coordinator reports them as committed.
+    /// Checks caused by DDLs that this stream has read, until the coordinator reports them as
+    /// committed.
     own: TablesToCheck,
 }
 
@@ -40,14 +43,21 @@ impl Unchecked {
         ddl: SequenceNumber,
         mut renumbers: impl FnMut(&Piece) -> bool,
     ) -> BTreeSet<TableName> {
-        // Whether each name holds unverified rows after the pieces so far, as in `RENAME TABLE a TO tmp, tmp TO b`.
+        // Whether each name holds unverified rows after the pieces so far, as in
+        // `RENAME TABLE a TO tmp, tmp TO b`.
         let mut changed: BTreeMap<TableName, bool> = BTreeMap::new();
         for piece in pieces {
             let Some(table) = piece.target() else { continue };
             let is_unchecked = |it: &TableName| {
-                changed.get(it).copied().unwrap_or_else(|| self.committed.contains_key(it) || self.own.contains_key(it))
+                changed
+                    .get(it)
+                    .copied()
+                    .unwrap_or_else(|| self.committed.contains_key(it) || self.own.contains_key(it))
             };
-            let partner = piece.tables().find(|(role, _)| *role == TableRole::ExchangePartner).map(|(_, it)| it);
+            let partner = piece
+                .tables()
+                .find(|(role, _)| *role == TableRole::ExchangePartner)
+                .map(|(_, it)| it);
             match (piece.renamed_to(), partner) {
                 (Some(to), _) => {
                     let is_doubtful = is_unchecked(&table) || renumbers(piece);
@@ -59,7 +69,8 @@ impl Unchecked {
                 (None, _) => changed.extend(renumbers(piece).then_some((table, true))),
             }
         }
-        let tables: BTreeSet<TableName> = changed.into_iter().filter_map(|(table, is)| is.then_some(table)).collect();
+        let tables: BTreeSet<TableName> =
+            changed.into_iter().filter_map(|(table, is)| is.then_some(table)).collect();
         self.own.extend(tables.iter().map(|table| (table.clone(), ddl)));
         tables
     }
@@ -73,7 +84,8 @@ mod tests {
 
     fn follow(unchecked: &mut Unchecked, ddl: u64, sql: &str) -> Vec<String> {
         let pieces = dm_ddl::pieces(sql, &ParseContext::default(), "s").unwrap();
-        let tables = unchecked.follow(&pieces, SequenceNumber(ddl), |it| it.text().contains("AUTO_INCREMENT"));
+        let tables = unchecked
+            .follow(&pieces, SequenceNumber(ddl), |it| it.text().contains("AUTO_INCREMENT"));
         tables.into_iter().map(|it| it.table).collect()
     }
 
@@ -100,7 +112,10 @@ mod tests {
     #[test]
     fn the_end_of_an_older_check_does_not_end_a_newer_one() {
         let mut unchecked = Unchecked::new(of_t(1));
-        assert_eq!(follow(&mut unchecked, 5, "ALTER TABLE t ADD no INT AUTO_INCREMENT UNIQUE"), ["t"]);
+        assert_eq!(
+            follow(&mut unchecked, 5, "ALTER TABLE t ADD no INT AUTO_INCREMENT UNIQUE"),
+            ["t"]
+        );
         unchecked.notify(of_t(1));
         unchecked.notify(TablesToCheck::new());
         assert_eq!(follow(&mut unchecked, 6, "RENAME TABLE t TO u"), ["u"]);

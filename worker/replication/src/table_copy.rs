@@ -1,8 +1,8 @@
 //! Chooses the method by which one table is copied while its task runs (internals/table-copy.md).
 //!
-//! A copy into a merged table must never change another shard's rows; if that cannot be guaranteed, it is refused. A
-//! shard is *marked* if extracted columns identify its rows. A *repair* is a copy that DM starts itself after a check
-//! found differing AUTO_INCREMENT values.
+//! A copy into a merged table must never change another shard's rows; if that cannot be guaranteed,
+//! it is refused. A shard is *marked* if extracted columns identify its rows. A *repair* is a copy
+//! that DM starts itself after a check found differing AUTO_INCREMENT values.
 
 mod attributes;
 mod automatic;
@@ -16,7 +16,10 @@ mod tests;
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_ddl::table::Table;
-use dm_model::{TableName, quoting::{push_quoted, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{push_quoted, quote_identifier},
+};
 use dm_row::mapping::{Mapping, Spec};
 use dm_rules::{
     EventName,
@@ -28,7 +31,8 @@ use dm_rules::{
 use dm_translate::Feature;
 
 pub use self::{
-    attributes::TidbAttributes, automatic::TargetUse, empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog,
+    attributes::TidbAttributes, automatic::TargetUse, empty::EmptyTarget, error::Error, fit::Fit,
+    keys::give_up_binlog,
 };
 use crate::{
     config::Config,
@@ -41,10 +45,11 @@ use crate::{
 #[derive(Debug)]
 pub struct CopyOrder {
     pub tables: Vec<DueTable>,
-    /// Other tables that wait for an automatic copy. They skip their DDL, so only the source shows whether they have got
-    /// a foreign key to one of `tables`.
+    /// Other tables that wait for an automatic copy. They skip their DDL, so only the source shows
+    /// whether they have got a foreign key to one of `tables`.
     pub waiting: Vec<TableName>,
-    /// The tables that the source is known to have, and the former ones whose rows may still be in the target.
+    /// The tables that the source is known to have, and the former ones whose rows may still be in
+    /// the target.
     pub known: BTreeSet<TableName>,
     pub n_failures: u32,
     /// How often the target has refused rows. Each time, a DELETE removes fewer at once.
@@ -84,13 +89,16 @@ pub enum Method {
     Refill,
     /// Only inserts, because the merged table has no row of the shard.
     Insert,
-    /// Replays key changes from the binlog up to the snapshot, then overwrites the rows with the snapshot's values.
+    /// Replays key changes from the binlog up to the snapshot, then overwrites the rows with the
+    /// snapshot's values.
     Overwrite,
     /// The shard is gone from the source. Its rows stay, as after any DROP TABLE of a shard.
     Leave,
-    /// As `Overwrite`, for a table with a target of its own. A row also replaces those that have one of its other unique keys.
+    /// As `Overwrite`, for a table with a target of its own. A row also replaces those that have
+    /// one of its other unique keys.
     Repair,
-    /// The source has dropped or renamed a table that was to be repaired. The table resumes without a copy.
+    /// The source has dropped or renamed a table that was to be repaired. The table resumes without
+    /// a copy.
     Resume,
 }
 
@@ -124,11 +132,18 @@ pub struct CopyConditions<'a> {
 }
 
 impl DueTable {
-    /// `known`: the tables of this source. `others_have`: another source has a table with the target's name.
-    pub fn target_kind(&self, config: &Config, known: &BTreeSet<TableName>, others_have: bool) -> TargetKind {
+    /// `known`: the tables of this source. `others_have`: another source has a table with the
+    /// target's name.
+    pub fn target_kind(
+        &self,
+        config: &Config,
+        known: &BTreeSet<TableName>,
+        others_have: bool,
+    ) -> TargetKind {
         let table = &self.row.table;
         let target = &self.target.table;
-        // Whether another source's rules lead to this target: never, by an unrouted table of that name, or by a route.
+        // Whether another source's rules lead to this target: never, by an unrouted table of that
+        // name, or by a route.
         let in_other_sources = match config.merges.others.way_to(target) {
             Reachability::None => false,
             // A table is added to all sources at once, and the others may not have stored it yet.
@@ -139,12 +154,16 @@ impl DueTable {
         let mut in_this_source = self.is_merged;
         for shard in known.iter().chain([table]) {
             let routed = config.router.route_table(shard, config.source.as_str());
-            let Some(routed) = routed.ok().filter(|routed| routed.table == *target) else { continue };
+            let Some(routed) = routed.ok().filter(|routed| routed.table == *target) else {
+                continue;
+            };
             marks.add(shard, target, &routed.extracted);
             in_this_source |= shard != table;
         }
-        let others =
-            OtherWriters { in_this_source, in_other_sources: in_other_sources.then_some(&config.merges.others) };
+        let others = OtherWriters {
+            in_this_source,
+            in_other_sources: in_other_sources.then_some(&config.merges.others),
+        };
         if !in_this_source && !in_other_sources {
             TargetKind::Own
         } else if marks.distinguish(&config.router, table, target, others) {
@@ -154,23 +173,34 @@ impl DueTable {
         }
     }
 
-    /// Chooses the method from what the target holds of this table: exactly the rows replicated so far (`Replicated`),
-    /// the right keys with any values (`Keys`, `Replaying`), nothing (`None`), the rows of an interrupted copy
-    /// (`Partial`), or rows that have missed changes (`Unknown`).
+    /// Chooses the method from what the target holds of this table: exactly the rows replicated so
+    /// far (`Replicated`), the right keys with any values (`Keys`, `Replaying`), nothing (`None`),
+    /// the rows of an interrupted copy (`Partial`), or rows that have missed changes (`Unknown`).
     pub fn method(&self, config: &Config, found: CopyConditions<'_>) -> Result<Method, Error> {
         use TargetRows as Rows;
         if self.row.is_to_repair() {
             return self.method_of_repair(config, found);
         }
-        // The table is new to the task, so no operator has agreed to delete rows that its target already has.
+        // The table is new to the task, so no operator has agreed to delete rows that its target
+        // already has.
         let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
         match (found.kind, self.row.reason.rows, found.source) {
-            (TargetKind::Own, Rows::None | Rows::Unknown, _) if is_added && !found.is_target_empty => {
-                Err(Error::NotEmpty { table: self.row.table.clone(), target: self.target.table.clone() })
+            (TargetKind::Own, Rows::None | Rows::Unknown, _)
+                if is_added && !found.is_target_empty =>
+            {
+                Err(Error::NotEmpty {
+                    table: self.row.table.clone(),
+                    target: self.target.table.clone(),
+                })
             }
-            (TargetKind::Marked | TargetKind::Unmarked, Rows::Replicated | Rows::Unknown, None) => Ok(Method::Leave),
-            // The source has dropped the table, but the task filters DROP TABLE, so the target keeps it.
-            (TargetKind::Own, _, None) if !self.keeps(config, EventName::DropTable) => Ok(Method::Leave),
+            (TargetKind::Marked | TargetKind::Unmarked, Rows::Replicated | Rows::Unknown, None) => {
+                Ok(Method::Leave)
+            }
+            // The source has dropped the table, but the task filters DROP TABLE, so the target
+            // keeps it.
+            (TargetKind::Own, _, None) if !self.keeps(config, EventName::DropTable) => {
+                Ok(Method::Leave)
+            }
             (TargetKind::Own | TargetKind::Marked, ..) => Ok(Method::Refill),
             (TargetKind::Unmarked, Rows::None, _) => Ok(Method::Insert),
             (TargetKind::Unmarked, Rows::Partial | Rows::Unknown, _) => {
@@ -180,14 +210,19 @@ impl DueTable {
                 Err(self.refusal("it was dropped during its copy"))
             }
             (TargetKind::Unmarked, Rows::Replicated | Rows::Keys | Rows::Replaying, Some(now)) => {
-                self.obstacle(config, now, found).map_or(Ok(Method::Overwrite), |why| Err(self.refusal(why)))
+                self.obstacle(config, now, found)
+                    .map_or(Ok(Method::Overwrite), |why| Err(self.refusal(why)))
             }
         }
     }
 
-    /// Chooses the method of a repair. No operator requested it, so it must not delete other tables' rows or values
-    /// that only the target has.
-    fn method_of_repair(&self, config: &Config, found: CopyConditions<'_>) -> Result<Method, Error> {
+    /// Chooses the method of a repair. No operator requested it, so it must not delete other
+    /// tables' rows or values that only the target has.
+    fn method_of_repair(
+        &self,
+        config: &Config,
+        found: CopyConditions<'_>,
+    ) -> Result<Method, Error> {
         let Some(now) = found.source else {
             let can_resume = self.row.reason.rows == TargetRows::Replicated;
             return if can_resume {
@@ -221,9 +256,18 @@ impl DueTable {
     }
 
     /// Why replaying the binlog would not produce exactly the snapshot's keys; `None` if it would.
-    fn obstacle(&self, config: &Config, now: &Table, found: CopyConditions<'_>) -> Option<&'static str> {
-        let has_cascades = now.has_cascades() || self.stored.as_deref().is_some_and(Table::has_cascades);
-        if found.target.is_none_or(|there| Mapping::of_keys(&self.spec(config, now, there)).is_err()) {
+    fn obstacle(
+        &self,
+        config: &Config,
+        now: &Table,
+        found: CopyConditions<'_>,
+    ) -> Option<&'static str> {
+        let has_cascades =
+            now.has_cascades() || self.stored.as_deref().is_some_and(Table::has_cascades);
+        if found
+            .target
+            .is_none_or(|there| Mapping::of_keys(&self.spec(config, now, there)).is_err())
+        {
             Some("the two tables share no unique key without NULL")
         } else if self.stored.as_ref().is_some_and(|before| !keys::are_kept(before, now)) {
             Some("a column of its key was changed")
@@ -249,16 +293,21 @@ impl DueTable {
     /// Whether the task's event filter replicates this kind of statement for the table.
     fn keeps(&self, config: &Config, event: EventName) -> bool {
         let table = &self.row.table;
-        config.event_filter.evaluate(&table.schema, &table.table, Some(event), None) == FilterDecision::Keep
+        config.event_filter.evaluate(&table.schema, &table.table, Some(event), None)
+            == FilterDecision::Keep
     }
 
-    /// The definition to store after the copy: `now`, keeping the `left_out` marks of the stored one. They mark columns
-    /// that the target may lack, because their ADD COLUMN was skipped or replaced.
+    /// The definition to store after the copy: `now`, keeping the `left_out` marks of the stored
+    /// one. They mark columns that the target may lack, because their ADD COLUMN was skipped or
+    /// replaced.
     pub fn to_store(&self, now: &Table) -> Table {
         let mut table_def = now.clone();
         for column in &mut table_def.columns {
-            column.left_out =
-                self.stored.as_ref().and_then(|it| it.column(&column.name)).is_some_and(|(_, it)| it.left_out);
+            column.left_out = self
+                .stored
+                .as_ref()
+                .and_then(|it| it.column(&column.name))
+                .is_some_and(|(_, it)| it.left_out);
         }
         table_def
     }
@@ -297,11 +346,18 @@ pub fn mark_condition(mark: &[(String, String)]) -> String {
 }
 
 /// The tables that have to be copied together with a child.
-pub fn parents(config: &Config, child: &TableName, table_def: &Table, kind: TargetKind) -> Vec<TableName> {
+pub fn parents(
+    config: &Config,
+    child: &TableName,
+    table_def: &Table,
+    kind: TargetKind,
+) -> Vec<TableName> {
     // Cascades are only applied to shards whose rows have extracted columns.
     let is_connected = config.parent_keys || kind != TargetKind::Unmarked;
     let keys = table_def.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
-    keys.map(|key| Spelling::new(config).of_table(&key.parent(child))).filter(|it| is_replicated(config, it)).collect()
+    keys.map(|key| Spelling::new(config).of_table(&key.parent(child)))
+        .filter(|it| is_replicated(config, it))
+        .collect()
 }
 
 /// The state of a table whose AUTO_INCREMENT values may be wrong, until an operator decides.
@@ -309,11 +365,16 @@ pub fn unrepaired(table: &TableName, why: impl Into<String>) -> TableState {
     TableState::Refused(Box::new(Error::NoRepair { table: table.clone(), why: why.into() }.into()))
 }
 
-/// The state of a table after [`Method::Repair`] has written `n_copied` rows. A repair deletes no row that the source
-/// lacks, so the user has to decide if the row counts differ.
+/// The state of a table after [`Method::Repair`] has written `n_copied` rows. A repair deletes no
+/// row that the source lacks, so the user has to decide if the row counts differ.
 pub fn state_after_repair(table: &TableName, n_copied: u64, n_in_target: u64) -> TableState {
     if n_in_target == n_copied {
         return TableState::Ready;
     }
-    unrepaired(table, format!("after all {n_copied} rows of the source were copied, the target has {n_in_target}"))
+    unrepaired(
+        table,
+        format!(
+            "after all {n_copied} rows of the source were copied, the target has {n_in_target}"
+        ),
+    )
 }

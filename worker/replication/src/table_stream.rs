@@ -1,6 +1,8 @@
-//! The persistent state of a detached table: one row of `dm_table_stream` (internals/shard-merge.md, "Streams").
+//! The persistent state of a detached table: one row of `dm_table_stream`
+//! (internals/shard-merge.md, "Streams").
 //!
-//! A schema can be detached, too. Its row has an empty table name, and says which stream executes its DDLs.
+//! A schema can be detached, too. Its row has an empty table name, and says which stream executes
+//! its DDLs.
 
 use std::sync::Arc;
 
@@ -12,13 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::source::ddl_session::DdlSession;
 
-/// A *detached* table: one that the main stream does not apply, because it is suspended, being copied, or applied by a
-/// catch-up stream.
+/// A *detached* table: one that the main stream does not apply, because it is suspended, being
+/// copied, or applied by a catch-up stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableStream {
     /// The source table.
     pub table: TableName,
-    /// The source transactions whose changes to this table are committed, and the binlog location to resume from.
+    /// The source transactions whose changes to this table are committed, and the binlog location
+    /// to resume from.
     pub progress: TableProgress,
     pub reason: DetachReason,
 }
@@ -29,7 +32,8 @@ pub struct DetachReason {
     pub state: TableState,
     /// An operator has suspended it. It gets no stream, whatever its state is.
     pub is_paused: bool,
-    /// Tables that have to be in the same stream, because a foreign key or a DDL connects them with it.
+    /// Tables that have to be in the same stream, because a foreign key or a DDL connects them with
+    /// it.
     pub partners: Vec<TableName>,
     pub since: UnixMillis,
     pub rows: TargetRows,
@@ -41,7 +45,8 @@ pub struct DetachReason {
 /// Marks a copy that DM has scheduled in place of a DDL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutoCopy {
-    /// The source's definitions after that DDL. They explain what its first steps have left in the target.
+    /// The source's definitions after that DDL. They explain what its first steps have left in the
+    /// target.
     pub altered: Vec<Table>,
 }
 
@@ -52,7 +57,8 @@ pub enum TargetRows {
     Replicated,
     /// The keys as of the table's progress. Other columns may have any value.
     Keys,
-    /// As `Keys`, while a stream replays key changes up to the copy's snapshot. What it has committed counts too.
+    /// As `Keys`, while a stream replays key changes up to the copy's snapshot. What it has
+    /// committed counts too.
     Replaying,
     None,
     /// A copy has begun to replace them.
@@ -61,12 +67,13 @@ pub enum TargetRows {
     Unknown,
 }
 
-/// What a detached table is doing. For example, a shard is `AtShardDdl` from its ALTER until the leader's shard-DDL
-/// lock lets it pass, then `Ready`, then `Applied` by a catch-up stream that rereads the binlog, and finally `Applied`
-/// by the main stream again.
+/// What a detached table is doing. For example, a shard is `AtShardDdl` from its ALTER until the
+/// leader's shard-DDL lock lets it pass, then `Ready`, then `Applied` by a catch-up stream that
+/// rereads the binlog, and finally `Applied` by the main stream again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableState {
-    /// This stream applies it. With the main stream, the table has returned and its row is removed soon.
+    /// This stream applies it. With the main stream, the table has returned and its row is removed
+    /// soon.
     Applied(StreamId),
     /// The table gets a catch-up stream once its partners are ready too.
     Ready,
@@ -74,8 +81,8 @@ pub enum TableState {
     AtMultiTableDdl,
     /// The table waits for the verdict of the shard-DDL lock.
     AtShardDdl(Arc<ShardDdl>),
-    /// The table inserts a key that another shard holds. The row may have moved between the shards, so the insert is
-    /// retried.
+    /// The table inserts a key that another shard holds. The row may have moved between the shards,
+    /// so the insert is retried.
     DuplicateKey(Box<Report>),
     /// The table waits for an operator to resolve this error.
     Refused(Box<Report>),
@@ -85,10 +92,11 @@ pub enum TableState {
     Copy {
         /// The copy has not begun, and the table could still resume without it.
         can_resume: bool,
-        /// The table is new to the task, so no operator has agreed to delete existing rows of its target table.
+        /// The table is new to the task, so no operator has agreed to delete existing rows of its
+        /// target table.
         is_added: bool,
-        /// DM started the copy itself, because the table's [check](crate::table_check) found a difference. Rows may
-        /// only be replaced by key.
+        /// DM started the copy itself, because the table's [check](crate::table_check) found a
+        /// difference. Rows may only be replaced by key.
         #[serde(default)]
         is_repair: bool,
     },
@@ -129,7 +137,12 @@ pub fn schema_name(schema: &str) -> TableName {
 }
 
 impl TableStream {
-    pub fn new(table: TableName, progress: TableProgress, state: TableState, since: UnixMillis) -> Self {
+    pub fn new(
+        table: TableName,
+        progress: TableProgress,
+        state: TableState,
+        since: UnixMillis,
+    ) -> Self {
         Self {
             table,
             progress,
@@ -159,12 +172,17 @@ impl TableStream {
 
     /// Whether a stream applies the table, or the table only waits to be given one.
     pub fn is_on_its_way(&self) -> bool {
-        matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtMultiTableDdl)
+        matches!(
+            self.reason.state,
+            TableState::Applied(_) | TableState::Ready | TableState::AtMultiTableDdl
+        )
     }
 
-    /// The earliest transaction at which a detached table resumes. `None` for a schema, or a table that needs a copy.
+    /// The earliest transaction at which a detached table resumes. `None` for a schema, or a table
+    /// that needs a copy.
     pub(crate) fn next_transaction(&self) -> Option<SequenceNumber> {
-        let goes_on = !matches!(self.reason.state, TableState::NeedsCopy(_) | TableState::Copy { .. });
+        let goes_on =
+            !matches!(self.reason.state, TableState::NeedsCopy(_) | TableState::Copy { .. });
         (self.is_detached() && goes_on && !is_schema(&self.table)).then_some(self.progress.since)
     }
 
@@ -172,7 +190,8 @@ impl TableStream {
         matches!(self.reason.state, TableState::Copy { .. })
     }
 
-    /// Whether the table waits for a copy that no operator has requested, and that drops its target table.
+    /// Whether the table waits for a copy that no operator has requested, and that drops its target
+    /// table.
     pub fn is_to_recreate(&self) -> bool {
         self.is_to_copy() && self.reason.auto_copy.is_some()
     }
@@ -185,7 +204,9 @@ impl TableStream {
     pub(crate) fn goes_on_by_itself(&self) -> bool {
         !self.reason.is_paused
             && match self.reason.state {
-                TableState::AtShardDdl(_) | TableState::Refused(_) | TableState::NeedsCopy(_) => false,
+                TableState::AtShardDdl(_) | TableState::Refused(_) | TableState::NeedsCopy(_) => {
+                    false
+                }
                 TableState::Applied(_)
                 | TableState::Ready
                 | TableState::AtMultiTableDdl
@@ -202,8 +223,8 @@ impl TableStream {
 }
 
 impl Owner {
-    /// Decides who applies a table's changes in `transaction`. `row` is the table's `dm_table_stream` row, if it has
-    /// one.
+    /// Decides who applies a table's changes in `transaction`. `row` is the table's
+    /// `dm_table_stream` row, if it has one.
     pub fn of(row: Option<&TableStream>, stream: StreamId, transaction: SequenceNumber) -> Self {
         if row.is_some_and(|row| row.progress.contains(transaction)) {
             Self::Nobody

@@ -1,4 +1,5 @@
-//! The replicated tables: which exist, where they are routed, and which share foreign keys or a target.
+//! The replicated tables: which exist, where they are routed, and which share foreign keys or a
+//! target.
 
 pub mod catalog;
 pub(crate) mod fk_group;

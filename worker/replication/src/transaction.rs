@@ -1,11 +1,13 @@
-//! Collects row changes into numbered transactions, the units that are applied atomically in the target.
+//! Collects row changes into numbered transactions, the units that are applied atomically in the
+//! target.
 //!
-//! Every source transaction and DDL is counted before any filter. A source transaction with more than `slice_rows`
-//! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
-//! fixed sizes, so that the same stream is always numbered in the same way.
+//! Every source transaction and DDL is counted before any filter. A source transaction with more
+//! than `slice_rows` rows, or more than `slice_bytes` of row images, becomes several slices with
+//! numbers of their own. They are cut at fixed sizes, so that the same stream is always numbered in
+//! the same way.
 //!
-//! The target records progress by these numbers. Transactions that conflict on their keys or on `uses` keep their
-//! order. `safe` changes are written idempotently, as REPLACE.
+//! The target records progress by these numbers. Transactions that conflict on their keys or on
+//! `uses` keep their order. `safe` changes are written idempotently, as REPLACE.
 
 pub(crate) mod postponed;
 pub(crate) mod postponed_row;
@@ -25,8 +27,8 @@ use crate::{
     transaction::postponed_row::PostponedRow,
 };
 
-/// A transaction of row changes that is not committed yet: a source transaction, or a *slice* of a large one, which has
-/// its own sequence number and commits separately.
+/// A transaction of row changes that is not committed yet: a source transaction, or a *slice* of a
+/// large one, which has its own sequence number and commits separately.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub changes: Vec<RowChange>,
@@ -38,7 +40,8 @@ pub(crate) struct Transaction {
     pub src_ts: Option<UnixMillis>,
     /// Set for XA PREPARE, XA COMMIT and XA ROLLBACK.
     pub xa: Option<StoredEvents>,
-    /// At an XA COMMIT: its row events, saved for lagging tables that may resume after the XA PREPARE.
+    /// At an XA COMMIT: its row events, saved for lagging tables that may resume after the XA
+    /// PREPARE.
     pub archived: Option<Box<ArchivedEvents>>,
     /// Set for a DDL that only writes to the meta tables.
     pub metadata: Option<Box<Metadata>>,
@@ -55,14 +58,15 @@ impl Transaction {
         let is_insert = |change: &&RowChange| change.kind() == ChangeKind::Insert;
         let mut keys: BTreeSet<u64> =
             self.changes.iter().filter(is_insert).flat_map(RowChange::keys).copied().collect();
-        for key in self.changes.iter().filter(|change| !is_insert(change)).flat_map(RowChange::keys) {
+        for key in self.changes.iter().filter(|change| !is_insert(change)).flat_map(RowChange::keys)
+        {
             keys.remove(key);
         }
         keys
     }
 
-    /// Every key of every change, sorted, without duplicates. The XID is a key too, so that XA COMMIT waits for its XA
-    /// PREPARE.
+    /// Every key of every change, sorted, without duplicates. The XID is a key too, so that XA
+    /// COMMIT waits for its XA PREPARE.
     pub(crate) fn keys(&self) -> Vec<u64> {
         let mut keys = Vec::with_capacity(self.changes.len());
         self.changes.iter().for_each(|change| keys.extend_from_slice(change.keys()));
@@ -73,7 +77,8 @@ impl Transaction {
     }
 }
 
-/// The maximum size of a slice. It determines how a stream is numbered, so it never changes for a subtask.
+/// The maximum size of a slice. It determines how a stream is numbered, so it never changes for a
+/// subtask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slice {
     pub n_rows: u32,
@@ -88,7 +93,8 @@ struct RawSize {
     n_bytes: u64,
 }
 
-/// Continues counting without changing the original: it computes where the following rows would be cut.
+/// Continues counting without changing the original: it computes where the following rows would be
+/// cut.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SlicePreview {
     slice: Slice,
@@ -109,7 +115,10 @@ impl SlicePreview {
 
 impl RawSize {
     fn with(self, n_bytes: u64) -> Self {
-        Self { n_rows: self.n_rows.saturating_add(1), n_bytes: self.n_bytes.saturating_add(n_bytes) }
+        Self {
+            n_rows: self.n_rows.saturating_add(1),
+            n_bytes: self.n_bytes.saturating_add(n_bytes),
+        }
     }
 }
 
@@ -209,7 +218,8 @@ impl Intake {
         self.is_full() && self.raw.n_rows < self.slice.n_rows
     }
 
-    /// Counts one row of the source, whether it is replicated or not; `n_bytes` is the size of its images in the event.
+    /// Counts one row of the source, whether it is replicated or not; `n_bytes` is the size of its
+    /// images in the event.
     pub(crate) fn count_row(&mut self, n_bytes: u64) {
         self.raw = self.raw.with(n_bytes);
     }
@@ -241,7 +251,8 @@ impl Intake {
         self.uses.extend(uses.map(|resource| (resource, Access::Shared)));
     }
 
-    /// Takes exclusive access to a table in which the transaction changes rows with unknown keys, as a cascade does.
+    /// Takes exclusive access to a table in which the transaction changes rows with unknown keys,
+    /// as a cascade does.
     pub(crate) fn use_whole(&mut self, [schema, table]: [Resource; 2]) {
         self.uses.extend([(schema, Access::Shared), (table, Access::Exclusive)]);
     }
@@ -249,7 +260,8 @@ impl Intake {
     /// Adds a row whose change cannot be computed yet.
     pub(crate) fn postpone(&mut self, row: PostponedRow, uses: [Resource; 2], safe: bool) {
         self.safe |= safe;
-        self.n_bytes += row.row.n_bytes() + row.children.as_ref().map_or(0, |children| children.walk.n_bytes());
+        self.n_bytes +=
+            row.row.n_bytes() + row.children.as_ref().map_or(0, |children| children.walk.n_bytes());
         if !self.postponed_tables.contains(&row.routed.target) {
             self.postponed_tables.insert(row.routed.target.clone());
         }
@@ -257,8 +269,8 @@ impl Intake {
         self.uses.extend(uses.map(|resource| (resource, Access::Shared)));
     }
 
-    /// True when rows of this target table were postponed in the transaction that is being read. Later rows have to
-    /// wait, too, because a slice may end between them.
+    /// True when rows of this target table were postponed in the transaction that is being read.
+    /// Later rows have to wait, too, because a slice may end between them.
     pub(crate) fn postpones(&self, target: &TableName) -> bool {
         self.postponed_tables.contains(target)
     }
@@ -266,23 +278,40 @@ impl Intake {
     pub(crate) fn savepoint(&self) -> Savepoint {
         let n_changes = self.changes.len();
         let n_postponed = self.postponed.len();
-        Savepoint { slice: self.next, n_changes, n_postponed, n_bytes: self.n_bytes, n_kept_bytes: self.kept.len() }
+        Savepoint {
+            slice: self.next,
+            n_changes,
+            n_postponed,
+            n_bytes: self.n_bytes,
+            n_kept_bytes: self.kept.len(),
+        }
     }
 
     /// The beginning of the transaction that is being read.
     pub(crate) fn beginning(&self) -> Savepoint {
-        Savepoint { slice: self.transaction_first, n_changes: 0, n_postponed: 0, n_bytes: 0, n_kept_bytes: 0 }
+        Savepoint {
+            slice: self.transaction_first,
+            n_changes: 0,
+            n_postponed: 0,
+            n_bytes: 0,
+            n_kept_bytes: 0,
+        }
     }
 
-    /// The source tables with changes after a savepoint, with repetitions. `None` when slices were cut since: they are
-    /// being written to the target and cannot be undone.
-    pub(crate) fn changed_since(&self, savepoint: Savepoint) -> Option<impl Iterator<Item = &TableName>> {
+    /// The source tables with changes after a savepoint, with repetitions. `None` when slices were
+    /// cut since: they are being written to the target and cannot be undone.
+    pub(crate) fn changed_since(
+        &self,
+        savepoint: Savepoint,
+    ) -> Option<impl Iterator<Item = &TableName>> {
         let changes = self.changes.get(savepoint.n_changes..)?.iter().map(RowChange::source);
-        let postponed = self.postponed.get(savepoint.n_postponed..)?.iter().map(|row| &row.routed.source);
+        let postponed =
+            self.postponed.get(savepoint.n_postponed..)?.iter().map(|row| &row.routed.source);
         (savepoint.slice == self.next).then(|| changes.chain(postponed))
     }
 
-    /// Removes every change after the savepoint. Its rows stay counted: numbers do not depend on what happens to rows.
+    /// Removes every change after the savepoint. Its rows stay counted: numbers do not depend on
+    /// what happens to rows.
     pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
         self.changes.truncate(savepoint.n_changes);
         self.postponed.truncate(savepoint.n_postponed);

@@ -1,7 +1,8 @@
-//! Runs a job for a master: checks a dump, compares a subtask that does not replicate, or repairs a former source
-//! (ADR 76).
+//! Runs a job for a master: checks a dump, compares a subtask that does not replicate, or repairs a
+//! former source (ADR 76).
 //!
-//! A job has threads of its own, so that it delays no heartbeat. It ends when its request is dropped.
+//! A job has threads of its own, so that it delays no heartbeat. It ends when its request is
+//! dropped.
 
 use dm_dump::reader;
 use dm_model::{Flavor, error::Report};
@@ -22,9 +23,12 @@ async fn execute(request: JobRequest, key: PasswordKey) -> Result<JobResponse, S
         Ok(resolved) => resolved.config,
         Err(report) => return respond::<()>(&Err(report)),
     };
-    match job.ok_or_else(|| Status::unimplemented("this version of dm-worker does not know the job"))? {
+    match job
+        .ok_or_else(|| Status::unimplemented("this version of dm-worker does not know the job"))?
+    {
         Job::SummarizeDump(job) => {
-            let flavor = Flavor::parse(&job.flavor).ok_or_else(|| Status::invalid_argument("unknown flavor"))?;
+            let flavor = Flavor::parse(&job.flavor)
+                .ok_or_else(|| Status::invalid_argument("unknown flavor"))?;
             respond(&Ok(Box::pin(reader::summarize(&config, flavor)).await))
         }
         Job::CompareIdle(job) => {
@@ -32,8 +36,8 @@ async fn execute(request: JobRequest, key: PasswordKey) -> Result<JobResponse, S
             respond(&Box::pin(dm_validator::compare_idle(config, peers)).await)
         }
         Job::Reconcile(job) => {
-            let request =
-                serde_json::from_str(&job.request_json).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            let request = serde_json::from_str(&job.request_json)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
             respond(&Box::pin(dm_validator::reconcile(config, request)).await)
         }
     }

@@ -6,8 +6,8 @@ use dm_runtime::metrics::CpuUsage;
 use dm_subtask::counters::MetricValue;
 use parking_lot::Mutex;
 
-/// The `type` label of `dm_worker_operate_error`, with the original DM's values. All are exported from the start, even
-/// those that this worker never counts.
+/// The `type` label of `dm_worker_operate_error`, with the original DM's values. All are exported
+/// from the start, even those that this worker never counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     BeforeAnyOp,
@@ -62,7 +62,9 @@ pub struct ProcessMetrics {
 impl Default for ProcessMetrics {
     fn default() -> Self {
         Self {
-            failed: Mutex::new(Operation::ALL.into_iter().map(|operation| (operation, 0)).collect()),
+            failed: Mutex::new(
+                Operation::ALL.into_iter().map(|operation| (operation, 0)).collect(),
+            ),
             cpu: CpuUsage::default(),
         }
     }
@@ -75,7 +77,10 @@ impl ProcessMetrics {
 
     pub(super) fn operate_errors(&self) -> Vec<(Vec<String>, MetricValue)> {
         let failed = self.failed.lock();
-        failed.iter().map(|(operation, n)| (vec![operation.as_str().to_owned()], MetricValue::Counter(*n))).collect()
+        failed
+            .iter()
+            .map(|(operation, n)| (vec![operation.as_str().to_owned()], MetricValue::Counter(*n)))
+            .collect()
     }
 
     pub(super) fn cpu_percent(&self) -> f64 {

@@ -1,4 +1,5 @@
-//! The series of relay logs. They are the original DM's, plus the label `source_id`, because a worker has many sources.
+//! The series of relay logs. They are the original DM's, plus the label `source_id`, because a
+//! worker has many sources.
 
 use dm_model::BinlogPosition;
 use dm_relay::{Counters, Status};
@@ -32,7 +33,9 @@ pub(super) const RELAY: &[ReadSeries] = &[
         &["node", "uuid", "source_id"],
         |it, _| {
             let suffix = it.subdir.rsplit('.').next().and_then(|suffix| suffix.parse().ok());
-            Vec::from_iter(suffix.map(|suffix| (vec!["relay".to_owned(), it.subdir.clone()], Gauge(suffix))))
+            Vec::from_iter(
+                suffix.map(|suffix| (vec!["relay".to_owned(), it.subdir.clone()], Gauge(suffix))),
+            )
         },
     ),
     relay(
@@ -41,16 +44,18 @@ pub(super) const RELAY: &[ReadSeries] = &[
         SeriesKind::Gauge,
         &["type", "source_id"],
         |it, _| {
-            gauges(
-                it.space
-                    .into_iter()
-                    .flat_map(|it| [("capacity", it.capacity_bytes), ("available", it.available_bytes)]),
-            )
+            gauges(it.space.into_iter().flat_map(|it| {
+                [("capacity", it.capacity_bytes), ("available", it.available_bytes)]
+            }))
         },
     ),
-    relay("relay_size_bytes", "The size of all relay log files.", SeriesKind::Gauge, &["source_id"], |it, _| {
-        plain(Gauge(it.size_bytes as f64))
-    }),
+    relay(
+        "relay_size_bytes",
+        "The size of all relay log files.",
+        SeriesKind::Gauge,
+        &["source_id"],
+        |it, _| plain(Gauge(it.size_bytes as f64)),
+    ),
     relay(
         "relay_exit_with_error_count",
         "How often an error has stopped the relay log's writer.",
@@ -82,12 +87,20 @@ pub(super) const RELAY: &[ReadSeries] = &[
         &["source_id"],
         |_, it| plain(Counter(it.write_errors.get())),
     ),
-    relay("relay_write_size", "Bytes in one flush of the relay log.", SIZES, &["source_id"], |_, it| {
-        plain(Histogram(it.write_size.clone()))
-    }),
-    relay("relay_write_duration", "Seconds for one flush of the relay log.", TIMES, &["source_id"], |_, it| {
-        plain(Histogram(it.write_duration.clone()))
-    }),
+    relay(
+        "relay_write_size",
+        "Bytes in one flush of the relay log.",
+        SIZES,
+        &["source_id"],
+        |_, it| plain(Histogram(it.write_size.clone())),
+    ),
+    relay(
+        "relay_write_duration",
+        "Seconds for one flush of the relay log.",
+        TIMES,
+        &["source_id"],
+        |_, it| plain(Histogram(it.write_duration.clone())),
+    ),
     relay(
         "relay_read_binlog_duration",
         "Seconds that the relay log waited for a batch of events.",

@@ -9,7 +9,8 @@ use dm_subtask::status::{LoadView, SyncView, UnitView};
 
 use super::*;
 
-/// Name, type, labels in any order, bucket bounds (first, second, number). DM's metrics of load and sync.
+/// Name, type, labels in any order, bucket bounds (first, second, number). DM's metrics of load and
+/// sync.
 const SPEC: &str = "
 worker_task_state gauge task,source_id,worker
 worker_operate_error counter worker,type
@@ -54,13 +55,18 @@ fn parse(text: &str) -> Scrape {
     for line in text.lines() {
         if let Some(declared) = line.strip_prefix("# TYPE ") {
             let (name, kind) = declared.split_once(' ').unwrap();
-            assert!(scrape.types.insert(name.to_owned(), kind.to_owned()).is_none(), "{name} is declared twice");
+            assert!(
+                scrape.types.insert(name.to_owned(), kind.to_owned()).is_none(),
+                "{name} is declared twice"
+            );
         } else if !line.starts_with('#') {
             let (head, _) = line.rsplit_once(' ').unwrap();
             let (name, labels) = head.split_once('{').unwrap_or((head, ""));
-            let labels = labels.trim_end_matches('}').split("\",").filter(|label| !label.is_empty());
+            let labels =
+                labels.trim_end_matches('}').split("\",").filter(|label| !label.is_empty());
             let labels = labels.map(|label| label.split_once("=\"").unwrap());
-            let labels = labels.map(|(name, value)| (name.to_owned(), value.trim_end_matches('"').to_owned()));
+            let labels = labels
+                .map(|(name, value)| (name.to_owned(), value.trim_end_matches('"').to_owned()));
             scrape.samples.entry(name.to_owned()).or_default().push(labels.collect());
         }
     }
@@ -87,7 +93,10 @@ fn every_label_value_is_escaped_once() {
         cell.metrics().add("syncer_added_jobs_total", &["insert", "q_0", "a\"b\\c\nd", "e\"f"], 1);
     }
     let text = metrics.render();
-    assert!(text.contains(r#",worker="w1",target_schema="a\"b\\c\nd",target_table="e\"f"} 1"#), "{text}");
+    assert!(
+        text.contains(r#",worker="w1",target_schema="a\"b\\c\nd",target_table="e\"f"} 1"#),
+        "{text}"
+    );
 }
 
 #[test]
@@ -117,10 +126,15 @@ fn the_first_scrape_has_every_series_of_the_spec() {
         }
         if let [first, second, n] = words.get(3..).unwrap_or_default() {
             let same = |labels: &BTreeMap<String, String>| {
-                labels.iter().all(|(label, value)| label == "le" || samples[0].get(label) == Some(value))
+                labels
+                    .iter()
+                    .all(|(label, value)| label == "le" || samples[0].get(label) == Some(value))
             };
-            let mut bounds: Vec<f64> =
-                samples.iter().filter(|labels| same(labels)).filter_map(|labels| labels["le"].parse().ok()).collect();
+            let mut bounds: Vec<f64> = samples
+                .iter()
+                .filter(|labels| same(labels))
+                .filter_map(|labels| labels["le"].parse().ok())
+                .collect();
             bounds.retain(|bound: &f64| bound.is_finite());
             assert_eq!(bounds.len(), n.parse::<usize>().unwrap(), "buckets of {name}");
             let first_two: [f64; 2] = [first.parse().unwrap(), second.parse().unwrap()];
@@ -150,7 +164,12 @@ fn duplicate_rows_are_shown_by_table() {
     let cell = board.open(id("s1"), Epoch(7), 1);
     cell.update(|view| view.duplicate_rows = [(dm_model::TableName::new("a", "t"), 2)].into());
     let text = metrics.render();
-    assert!(text.contains(r#"dm_loader_duplicate_rows{task="shop",source_id="s1",table="`a`.`t`"} 2.0"#), "{text}");
+    assert!(
+        text.contains(
+            r#"dm_loader_duplicate_rows{task="shop",source_id="s1",table="`a`.`t`"} 2.0"#
+        ),
+        "{text}"
+    );
 }
 
 #[test]
@@ -211,8 +230,12 @@ fn a_subtask_has_series_while_it_is_on_the_board() {
         cell.metrics().add("syncer_exit_with_error_count", &["true"], 2);
     }
     let text = metrics.render();
-    assert!(text.contains(r#"dm_worker_task_state{task="shop",source_id="s1",worker="w1"} 2"#), "{text}");
-    let exits = r#"dm_syncer_exit_with_error_count{task="shop",source_id="s1",resumable_err="true"} 2"#;
+    assert!(
+        text.contains(r#"dm_worker_task_state{task="shop",source_id="s1",worker="w1"} 2"#),
+        "{text}"
+    );
+    let exits =
+        r#"dm_syncer_exit_with_error_count{task="shop",source_id="s1",resumable_err="true"} 2"#;
     assert!(text.contains(exits), "{text}");
     assert_eq!(text.matches("# HELP dm_worker_task_state").count(), 1, "{text}");
     board.close(&id("s1"), Epoch(7));
@@ -222,14 +245,21 @@ fn a_subtask_has_series_while_it_is_on_the_board() {
 
 #[test]
 fn names_and_labels_of_the_table_are_in_order() {
-    let mut names: Vec<&str> =
-        COUNTED.iter().chain(READ.iter().map(|read| &read.series)).map(|series| series.name).collect();
+    let mut names: Vec<&str> = COUNTED
+        .iter()
+        .chain(READ.iter().map(|read| &read.series))
+        .map(|series| series.name)
+        .collect();
     names.sort_unstable();
     let n_names = names.len();
     names.dedup();
     assert_eq!(names.len(), n_names, "a name is there twice");
     for series in COUNTED {
-        let n_other = series.labels.iter().filter(|label| !["task", "source_id", "worker"].contains(*label)).count();
+        let n_other = series
+            .labels
+            .iter()
+            .filter(|label| !["task", "source_id", "worker"].contains(*label))
+            .count();
         for values in series.from_start {
             assert_eq!(values.len(), n_other, "{}", series.name);
         }
@@ -246,8 +276,9 @@ fn a_lost_commit_is_counted_by_what_was_found() {
     cell.metrics().taken_over(Duration::from_millis(300), 4);
     let text = metrics.render();
     for (outcome, n) in [("committed", 1), ("not_committed", 0), ("unresolved", 1)] {
-        let line =
-            format!(r#"dm_fence_lost_commits_total{{task="shop",source_id="s1",worker="w1",outcome="{outcome}"}} {n}"#);
+        let line = format!(
+            r#"dm_fence_lost_commits_total{{task="shop",source_id="s1",worker="w1",outcome="{outcome}"}} {n}"#
+        );
         assert!(text.lines().any(|it| it == line), "{line} in:\n{text}");
     }
     let labels = r#"{task="shop",source_id="s1",worker="w1"}"#;

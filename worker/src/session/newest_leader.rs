@@ -1,9 +1,10 @@
-//! Decides which DM-master leader a worker accepts assignments from (*believes*): the newest one that had a majority.
+//! Decides which DM-master leader a worker accepts assignments from (*believes*): the newest one
+//! that had a majority.
 //!
-//! A former leader that does not know yet that it was replaced, or that cannot reach a majority, still answers. It is
-//! older than a leader that was confirmed by a majority, so it is ignored. A cluster that was restored from a backup
-//! may begin with lower terms again; therefore an older leader is believed after [`MEMORY`] without a confirmed newer
-//! one.
+//! A former leader that does not know yet that it was replaced, or that cannot reach a majority,
+//! still answers. It is older than a leader that was confirmed by a majority, so it is ignored. A
+//! cluster that was restored from a backup may begin with lower terms again; therefore an older
+//! leader is believed after [`MEMORY`] without a confirmed newer one.
 
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use tokio::time::Instant;
 /// Longer than any election, and short enough for an operator who waits.
 const MEMORY: Duration = Duration::from_secs(10);
 
-/// One leadership; a later one is greater. Openraft allows several leaders in one term; each has a higher node id than
-/// the one before.
+/// One leadership; a later one is greater. Openraft allows several leaders in one term; each has a
+/// higher node id than the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LeaderTerm {
     pub(super) term: u64,
@@ -28,7 +29,8 @@ pub(super) struct Newest {
 impl Newest {
     /// Whether this leader is believed.
     pub(super) fn takes(&self, leader: LeaderTerm, now: Instant) -> bool {
-        self.confirmed.is_none_or(|(newest, at)| leader >= newest || now.duration_since(at) > MEMORY)
+        self.confirmed
+            .is_none_or(|(newest, at)| leader >= newest || now.duration_since(at) > MEMORY)
     }
 
     /// The leader is believed and has a majority.

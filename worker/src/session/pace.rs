@@ -1,7 +1,9 @@
-//! Decides when a worker may send a heartbeat ahead of its period, to tell the leader of a change (ADR 97).
+//! Decides when a worker may send a heartbeat ahead of its period, to tell the leader of a change
+//! (ADR 97).
 //!
-//! Every heartbeat reports all subtasks. One for each change would cost quadratic time in the worker and the leader
-//! while hundreds start or end, and take that time from the starts. A single command must still be answered quickly.
+//! Every heartbeat reports all subtasks. One for each change would cost quadratic time in the
+//! worker and the leader while hundreds start or end, and take that time from the starts. A single
+//! command must still be answered quickly.
 
 use std::time::Duration;
 
@@ -25,11 +27,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// After a change of the leader, all workers open their streams together. If their heartbeats stayed in step, each
-    /// round would hold up the leader's requests. So the first one is delayed, by a `share` from 0 to 1 of a time that
-    /// grows with the number of subtasks.
+    /// After a change of the leader, all workers open their streams together. If their heartbeats
+    /// stayed in step, each round would hold up the leader's requests. So the first one is delayed,
+    /// by a `share` from 0 to 1 of a time that grows with the number of subtasks.
     pub(super) fn new(now: Instant, n_subtasks: usize, share: f64) -> Self {
-        let delay = times(SUSTAINED_PAUSE_PER_REPORT, n_subtasks).min(MAX_FIRST_DELAY).mul_f64(share);
+        let delay =
+            times(SUSTAINED_PAUSE_PER_REPORT, n_subtasks).min(MAX_FIRST_DELAY).mul_f64(share);
         Self { pause_end: now + delay, sustained_end: now }
     }
 
@@ -43,7 +46,8 @@ impl Pace {
     }
 
     pub(super) fn on_news(&mut self, now: Instant, n_reports: usize) {
-        self.sustained_end = self.sustained_end.max(now) + times(SUSTAINED_PAUSE_PER_REPORT, n_reports);
+        self.sustained_end =
+            self.sustained_end.max(now) + times(SUSTAINED_PAUSE_PER_REPORT, n_reports);
         let excess = self.sustained_end.saturating_duration_since(now + BURST);
         self.pause_end = now + excess.max(times(PAUSE_PER_REPORT, n_reports));
     }
@@ -77,6 +81,9 @@ mod tests {
     fn only_a_worker_with_many_subtasks_delays_its_first_heartbeat() {
         let now = Instant::now();
         let delay = |n_subtasks| Pace::new(now, n_subtasks, 1.0).pause_end() - now;
-        assert_eq!([0, 250, 5_000].map(delay), [Duration::ZERO, Duration::from_millis(250), MAX_FIRST_DELAY]);
+        assert_eq!(
+            [0, 250, 5_000].map(delay),
+            [Duration::ZERO, Duration::from_millis(250), MAX_FIRST_DELAY]
+        );
     }
 }

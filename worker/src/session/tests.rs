@@ -14,7 +14,8 @@ fn service(is_welcomed: bool) -> SessionService {
         ephemeral: false,
     };
     let join = vec!["old:1".to_owned(), "a:1".to_owned()];
-    let mut service = SessionService::new(identity, join, None, Board::new(), Arc::default(), None, None);
+    let mut service =
+        SessionService::new(identity, join, None, Board::new(), Arc::default(), None, None);
     if is_welcomed {
         service.on_welcome(wire::Welcome {
             session_id: 7,
@@ -42,10 +43,17 @@ fn addresses(service: &SessionService) -> Vec<String> {
 
 #[test]
 fn masters_of_another_cluster_end_nothing_and_teach_nothing() {
-    let all =
-        [Reason::NotLeader, Reason::NotReady, Reason::NameTaken, Reason::SessionExpired, Reason::Retired].into_iter();
+    let all = [
+        Reason::NotLeader,
+        Reason::NotReady,
+        Reason::NameTaken,
+        Reason::SessionExpired,
+        Reason::Retired,
+    ]
+    .into_iter();
     // the reason is enough, without the id of the cluster
-    let answers = all.map(|reason| rejected(reason, "theirs")).chain([rejected(Reason::WrongCluster, "")]);
+    let answers =
+        all.map(|reason| rejected(reason, "theirs")).chain([rejected(Reason::WrongCluster, "")]);
     for answer in answers {
         let mut service = service(true);
         service.leader_hint = Some("old:1".into());
@@ -93,8 +101,15 @@ fn what_ends_for_want_of_a_leader_is_still_ours_and_what_expired_is_not() {
         ..wire::Assignments::default()
     });
     let desired = service.desired();
-    let (id, epoch) =
-        desired.borrow().as_ref().unwrap().subtasks.iter().map(|(id, a)| (id.clone(), a.epoch)).next().unwrap();
+    let (id, epoch) = desired
+        .borrow()
+        .as_ref()
+        .unwrap()
+        .subtasks
+        .iter()
+        .map(|(id, a)| (id.clone(), a.epoch))
+        .next()
+        .unwrap();
     service.lease.limit = Some(Duration::ZERO);
     service.lease.renewed -= Duration::from_secs(1);
     service.self_fence();
@@ -127,16 +142,28 @@ fn texts_are_read_from_masters_that_share_them_and_from_those_that_do_not() {
         service.on_assignments(message);
         let desired = service.desired().borrow().clone().unwrap();
         assert_eq!(desired.revision, revision);
-        let texts: Vec<_> =
-            desired.subtasks.values().map(|one| (one.task_yaml.as_str(), one.source_yaml.as_str())).collect();
-        assert_eq!(texts, [("name: t", "source-id: a"), ("name: t", "source-id: b")], "revision {revision}");
+        let texts: Vec<_> = desired
+            .subtasks
+            .values()
+            .map(|one| (one.task_yaml.as_str(), one.source_yaml.as_str()))
+            .collect();
+        assert_eq!(
+            texts,
+            [("name: t", "source-id: a"), ("name: t", "source-id: b")],
+            "revision {revision}"
+        );
     }
 }
 
 #[test]
 fn an_ex_leader_of_the_same_term_is_left() {
     let mut service = service(true);
-    let ack = |leader_id| wire::Ack { term: 4, leader_id, quorum_lease_valid: true, ..wire::Ack::default() };
+    let ack = |leader_id| wire::Ack {
+        term: 4,
+        leader_id,
+        quorum_lease_valid: true,
+        ..wire::Ack::default()
+    };
     assert!(service.on_ack(ack(1)) && service.on_ack(ack(3)));
     assert!(!service.on_ack(ack(1)));
 }

@@ -1,9 +1,10 @@
-//! Publishes the revision of the last assignments from the DM-master leader that the worker's supervisor has acted on,
-//! by starting subtasks or telling them to stop. Heartbeats report it to the leader.
+//! Publishes the revision of the last assignments from the DM-master leader that the worker's
+//! supervisor has acted on, by starting subtasks or telling them to stop. Heartbeats report it to
+//! the leader.
 //!
-//! A heartbeat reads the revision before the subtasks' status, and a revision is published only after all its steps
-//! were taken. So the leader can conclude that a subtask missing from the heartbeat has ended, and is not about to
-//! start.
+//! A heartbeat reads the revision before the subtasks' status, and a revision is published only
+//! after all its steps were taken. So the leader can conclude that a subtask missing from the
+//! heartbeat has ended, and is not about to start.
 
 use std::sync::{
     Arc,

@@ -1,8 +1,8 @@
 //! When a subtask that was paused by an error is tried again (DM's task checker).
 //!
-//! The first wait is the shortest; each further one is twice as long, up to the longest. Each period without an error
-//! makes the next wait shorter again. Errors that only a person can resolve are not retried, nor is a pause that an
-//! operator asked for.
+//! The first wait is the shortest; each further one is twice as long, up to the longest. Each
+//! period without an error makes the next wait shorter again. Errors that only a person can resolve
+//! are not retried, nor is a pause that an operator asked for.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ impl Default for BackoffRules {
 }
 
 impl BackoffRules {
-    /// As the source file says; the defaults when its text does not parse, for then the subtask pauses by itself.
+    /// As the source file says; the defaults when its text does not parse, for then the subtask
+    /// pauses by itself.
     pub fn of(source_yaml: &str) -> Self {
         let Ok((source, _)) = SourceConfig::parse(source_yaml) else { return Self::default() };
         let checker = &source.checker;
@@ -81,19 +82,22 @@ impl Backoff {
         self.healthy_since_ms = Some(now_ms);
     }
 
-    /// An error has paused the subtask. `dice`, from 0 to 1, spreads the waits of many subtasks when jitter is on.
+    /// An error has paused the subtask. `dice`, from 0 to 1, spreads the waits of many subtasks
+    /// when jitter is on.
     pub fn on_error(&mut self, now_ms: u64, report: &Report, dice: f64) -> RetryDecision {
         self.cool_down(now_ms);
         self.healthy_since_ms = None;
         if !self.rules.enabled || !is_resumable(report) {
             return RetryDecision::LeavePaused;
         }
-        let full = self.rules.min.as_secs_f64() * self.rules.factor.powi(i32::try_from(self.steps).unwrap_or(i32::MAX));
+        let full = self.rules.min.as_secs_f64()
+            * self.rules.factor.powi(i32::try_from(self.steps).unwrap_or(i32::MAX));
         let full = full.min(self.rules.max.as_secs_f64()).max(self.rules.min.as_secs_f64());
         if full < self.rules.max.as_secs_f64() {
             self.steps += 1;
         }
-        let wait = if self.rules.jitter { full / 2.0 + full / 2.0 * dice.clamp(0.0, 1.0) } else { full };
+        let wait =
+            if self.rules.jitter { full / 2.0 + full / 2.0 * dice.clamp(0.0, 1.0) } else { full };
         RetryDecision::ResumeAfter(Duration::from_secs_f64(wait))
     }
 
@@ -120,7 +124,11 @@ mod tests {
     use super::*;
 
     fn report(number: u32, retry: Retry) -> Report {
-        Report::new(Code::new(number, Class::SyncUnit, Scope::Internal, Level::High, ""), retry, "x")
+        Report::new(
+            Code::new(number, Class::SyncUnit, Scope::Internal, Level::High, ""),
+            retry,
+            "x",
+        )
     }
 
     fn seconds(verdict: RetryDecision) -> u64 {
@@ -137,22 +145,38 @@ mod tests {
         let waits: Vec<u64> = (0..11).map(|_| seconds(backoff.on_error(0, &lost, 0.0))).collect();
         assert_eq!(waits, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
         backoff.on_running(0);
-        assert_eq!(seconds(backoff.on_error(3 * 300_000, &lost, 0.0)), 64, "three healthy stretches, three steps down");
+        assert_eq!(
+            seconds(backoff.on_error(3 * 300_000, &lost, 0.0)),
+            64,
+            "three healthy stretches, three steps down"
+        );
     }
 
     #[test]
     fn what_a_person_must_mend_stays_paused() {
         let mut backoff = Backoff::new(BackoffRules::default());
-        assert_eq!(backoff.on_error(0, &report(36067, Retry::Never), 0.5), RetryDecision::LeavePaused);
-        assert_eq!(backoff.on_error(0, &report(36027, Retry::Backoff), 0.5), RetryDecision::LeavePaused);
+        assert_eq!(
+            backoff.on_error(0, &report(36067, Retry::Never), 0.5),
+            RetryDecision::LeavePaused
+        );
+        assert_eq!(
+            backoff.on_error(0, &report(36027, Retry::Backoff), 0.5),
+            RetryDecision::LeavePaused
+        );
         let mut off = Backoff::new(BackoffRules { enabled: false, ..BackoffRules::default() });
-        assert_eq!(off.on_error(0, &report(10002, Retry::Backoff), 0.5), RetryDecision::LeavePaused);
+        assert_eq!(
+            off.on_error(0, &report(10002, Retry::Backoff), 0.5),
+            RetryDecision::LeavePaused
+        );
     }
 
     #[test]
     fn jitter_stays_between_half_and_full() {
         for dice in [0.0, 0.3, 1.0] {
-            let mut backoff = Backoff::new(BackoffRules { min: Duration::from_secs(10), ..BackoffRules::default() });
+            let mut backoff = Backoff::new(BackoffRules {
+                min: Duration::from_secs(10),
+                ..BackoffRules::default()
+            });
             let wait = seconds(backoff.on_error(0, &report(10002, Retry::Backoff), dice));
             assert!((5..=10).contains(&wait), "{wait}");
         }

@@ -1,8 +1,8 @@
-//! Runs the units of a subtask on their own threads, so that nothing they compute delays heartbeats, the supervisor or
-//! other subtasks (ADR 0034).
+//! Runs the units of a subtask on their own threads, so that nothing they compute delays
+//! heartbeats, the supervisor or other subtasks (ADR 0034).
 //!
-//! Units that panic or do not react to `kill` are abandoned. The subtask is then reported as unsettled, so the leader
-//! or the next takeover fences whatever they have sent.
+//! Units that panic or do not react to `kill` are abandoned. The subtask is then reported as
+//! unsettled, so the leader or the next takeover fences whatever they have sent.
 
 use std::time::Duration;
 
@@ -21,14 +21,16 @@ const NO_THREADS: Code = Code::new(
     Class::DmWorker,
     Scope::Internal,
     Level::High,
-    "Raise the limits of dm-worker for threads and open files (`TasksMax` and `LimitNOFILE` in systemd).",
+    "Raise the limits of dm-worker for threads and open files (`TasksMax` and `LimitNOFILE` \
+     in systemd).",
 );
 const PANICKED: Code = Code::new(
     60812,
     Class::DmWorker,
     Scope::Internal,
     Level::High,
-    "This is a bug: please report it with the `panic` line from the log of dm-worker. `resume-task` tries again.",
+    "This is a bug: please report it with the `panic` line from the log of dm-worker. \
+     `resume-task` tries again.",
 );
 
 /// Returns at most [`KILL_LIMIT`] after `kill` is cancelled.
@@ -45,7 +47,9 @@ pub(super) async fn run(
         biased;
         ended = isolated::run("subtask", units) => match ended {
             Ok(end) => return end,
-            Err(error @ isolated::Error::Start(_)) => return failed(NO_THREADS, Retry::Backoff, &error),
+            Err(error @ isolated::Error::Start(_)) => {
+                return failed(NO_THREADS, Retry::Backoff, &error);
+            }
             Err(error @ isolated::Error::Panicked) => failed(PANICKED, Retry::Never, &error),
         },
         () = overdue => {
@@ -58,7 +62,11 @@ pub(super) async fn run(
 }
 
 fn failed(code: Code, retry: Retry, error: &isolated::Error) -> UnitEnd {
-    UnitEnd::Failed(Report::new(code, retry, "cannot run the subtask").with_cause(Chain(error).to_string()).into())
+    UnitEnd::Failed(
+        Report::new(code, retry, "cannot run the subtask")
+            .with_cause(Chain(error).to_string())
+            .into(),
+    )
 }
 
 #[cfg(test)]

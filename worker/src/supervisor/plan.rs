@@ -1,9 +1,10 @@
 //! Computes the steps from the subtasks that run to those that the leader wants. Pure.
 //!
-//! A subtask is identified by its epoch: with a new epoch it is started again, even on the same worker.
-//! Instructions with an older epoch than the present one are ignored.
+//! A subtask is identified by its epoch: with a new epoch it is started again, even on the same
+//! worker. Instructions with an older epoch than the present one are ignored.
 //!
-//! The revision orders changes within an epoch, such as a pause. The worker's supervisor executes the steps.
+//! The revision orders changes within an epoch, such as a pause. The worker's supervisor executes
+//! the steps.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ pub struct Have {
     pub revision: u64,
     /// The ids of the binlog operators last sent to the subtask.
     pub operators: Vec<u64>,
-    /// The task file last sent to the subtask. Within an epoch, only its `throttle` section changes.
+    /// The task file last sent to the subtask. Within an epoch, only its `throttle` section
+    /// changes.
     pub task_yaml: String,
     /// The subtask was asked to stop, and will exit by itself.
     pub ending: bool,
@@ -36,15 +38,20 @@ pub struct Want {
 pub enum SupervisorStep {
     /// The subtask should be running, but is not.
     Start(SubtaskId),
-    /// The subtask runs under the right epoch, but has an outdated desired state or different operators.
+    /// The subtask runs under the right epoch, but has an outdated desired state or different
+    /// operators.
     Notify(SubtaskId),
-    /// The subtask belongs to this worker no longer: it finishes its transactions in flight and ends. If it is wanted
-    /// under a new epoch, a later plan has `Start` once it has ended.
+    /// The subtask belongs to this worker no longer: it finishes its transactions in flight and
+    /// ends. If it is wanted under a new epoch, a later plan has `Start` once it has ended.
     End(SubtaskId),
 }
 
-/// The order is fixed: `End` comes first, so that appliers are closed before their successors open connections.
-pub fn plan(have: &BTreeMap<SubtaskId, Have>, want: &BTreeMap<SubtaskId, Want>) -> Vec<SupervisorStep> {
+/// The order is fixed: `End` comes first, so that appliers are closed before their successors open
+/// connections.
+pub fn plan(
+    have: &BTreeMap<SubtaskId, Have>,
+    want: &BTreeMap<SubtaskId, Want>,
+) -> Vec<SupervisorStep> {
     let mut ends = Vec::new();
     let mut rest = Vec::new();
     for (id, have) in have {
@@ -94,9 +101,14 @@ mod tests {
     fn operators_are_told_also_when_nothing_else_is_wanted() {
         let one = |have: Have, want: Want| plan(&[(id(1), have)].into(), &[(id(1), want)].into());
         for operators in [vec![], vec![7, 9]] {
-            let want = |epoch, revision| Want { operators: operators.clone(), ..want(epoch, revision) };
+            let want =
+                |epoch, revision| Want { operators: operators.clone(), ..want(epoch, revision) };
             assert_eq!(one(have(5, 1, false), want(5, 1)), [SupervisorStep::Notify(id(1))]);
-            assert_eq!(one(have(5, 2, false), want(5, 1)), [], "an older assignment has older operators");
+            assert_eq!(
+                one(have(5, 2, false), want(5, 1)),
+                [],
+                "an older assignment has older operators"
+            );
             assert_eq!(one(have(5, 1, true), want(5, 1)), []);
         }
     }
@@ -109,7 +121,10 @@ mod tests {
                 .map(|(epoch, revision, ending)| (id(1), self::have(epoch, revision, ending)))
                 .into_iter()
                 .collect();
-            let want = want.map(|(epoch, revision)| (id(1), self::want(epoch, revision))).into_iter().collect();
+            let want = want
+                .map(|(epoch, revision)| (id(1), self::want(epoch, revision)))
+                .into_iter()
+                .collect();
             plan(&have, &want)
         };
         assert_eq!(one(None, None), []);
@@ -118,7 +133,11 @@ mod tests {
         assert_eq!(one(Some((5, 1, true)), None), []);
         assert_eq!(one(Some((5, 1, false)), Some((5, 1))), []);
         assert_eq!(one(Some((5, 1, false)), Some((5, 2))), [SupervisorStep::Notify(id(1))]);
-        assert_eq!(one(Some((5, 2, false)), Some((5, 1))), [], "an older assignment changes nothing");
+        assert_eq!(
+            one(Some((5, 2, false)), Some((5, 1))),
+            [],
+            "an older assignment changes nothing"
+        );
         assert_eq!(
             one(Some((5, 1, false)), Some((6, 1))),
             [SupervisorStep::End(id(1))],
@@ -131,7 +150,8 @@ mod tests {
     #[test]
     fn a_satisfied_worker_has_nothing_to_do_and_steps_converge() {
         let want: BTreeMap<_, _> = (0..4).map(|n| (id(n), want(u64::from(n) + 10, 3))).collect();
-        let mut have: BTreeMap<_, _> = (2..6).map(|n| (id(n), have(u64::from(n % 2) + 11, 2, false))).collect();
+        let mut have: BTreeMap<_, _> =
+            (2..6).map(|n| (id(n), have(u64::from(n % 2) + 11, 2, false))).collect();
         for _ in 0..4 {
             for step in plan(&have, &want) {
                 match step {
@@ -139,7 +159,9 @@ mod tests {
                         let want = &want[&id];
                         have.insert(id, self::have(want.epoch.0, want.revision, false));
                     }
-                    SupervisorStep::Notify(id) => have.get_mut(&id).unwrap().revision = want[&id].revision,
+                    SupervisorStep::Notify(id) => {
+                        have.get_mut(&id).unwrap().revision = want[&id].revision
+                    }
                     SupervisorStep::End(id) => {
                         have.remove(&id);
                     }

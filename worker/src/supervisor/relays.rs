@@ -1,4 +1,5 @@
-//! Enables and disables the relay logs of this worker's sources, as the DM-master leader assigns them.
+//! Enables and disables the relay logs of this worker's sources, as the DM-master leader assigns
+//! them.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -37,9 +38,10 @@ impl Relays {
         let mut wanted = BTreeMap::new();
         for relay in &desired.relays {
             match self.settings(relay, &desired.secret_key) {
-                Ok(settings) => {
-                    drop(wanted.insert(settings.source.source_id.clone(), (settings, relay.consumers.clone())))
-                }
+                Ok(settings) => drop(wanted.insert(
+                    settings.source.source_id.clone(),
+                    (settings, relay.consumers.clone()),
+                )),
                 Err(error) => error!(%error, "cannot start a relay log"),
             }
         }
@@ -58,12 +60,16 @@ impl Relays {
         }
     }
 
-    fn settings(&self, relay: &RelayAssignment, key: &PasswordKey) -> Result<Settings, dm_config::Error> {
+    fn settings(
+        &self,
+        relay: &RelayAssignment,
+        key: &PasswordKey,
+    ) -> Result<Settings, dm_config::Error> {
         let (source, _) = SourceConfig::parse(&relay.source_yaml)?;
         let address = match source.relay_address(key.known())? {
-            Address::Folder(path) if Path::new(&path).is_relative() => {
-                Address::Folder(self.local_folder.clone().unwrap_or_else(|| format!("{path}/{}", self.worker)))
-            }
+            Address::Folder(path) if Path::new(&path).is_relative() => Address::Folder(
+                self.local_folder.clone().unwrap_or_else(|| format!("{path}/{}", self.worker)),
+            ),
             shared @ (Address::Folder(_) | Address::S3(_)) => shared,
         };
         Ok(Settings {

@@ -1,11 +1,13 @@
-//! Runs one subtask under one epoch: runs its units, pauses, resumes, tries again after errors, ends.
+//! Runs one subtask under one epoch: runs its units, pauses, resumes, tries again after errors,
+//! ends.
 //!
-//! A unit never restarts itself. It returns how it ended, and this loop decides by the desired state and by [`backoff`]
-//! what comes next. It uses no database itself.
+//! A unit never restarts itself. It returns how it ended, and this loop decides by the desired
+//! state and by [`backoff`] what comes next. It uses no database itself.
 //!
-//! Each attempt begins with a takeover, and ends as `Finished` (a copy-only task is complete), `Drained` (stopped on
-//! request), `Fenced` (a worker with a higher epoch has taken over) or `Failed`. `cell` is the status that the
-//! DM-master leader sees, and its `desired_revision` tells the leader which pause or resume request it reflects.
+//! Each attempt begins with a takeover, and ends as `Finished` (a copy-only task is complete),
+//! `Drained` (stopped on request), `Fenced` (a worker with a higher epoch has taken over) or
+//! `Failed`. `cell` is the status that the DM-master leader sees, and its `desired_revision` tells
+//! the leader which pause or resume request it reflects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,7 +42,8 @@ use crate::{
     unit,
 };
 
-/// How long a pause or an end waits for the transactions in flight before it interrupts them. DM waits as long.
+/// How long a pause or an end waits for the transactions in flight before it interrupts them. DM
+/// waits as long.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
 /// The supervisor's handle.
@@ -178,7 +181,9 @@ impl SubtaskRunner {
                 NextState::Rest(None)
             }
             // an assignment cannot have any other stage
-            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => NextState::Rest(None),
+            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => {
+                NextState::Rest(None)
+            }
         }
     }
 
@@ -189,8 +194,8 @@ impl SubtaskRunner {
         let before = self.cell.read();
         self.cell.refused_rows().retain(|table| before.is_detached(table));
         self.cell.announce(|view| {
-            // the units report `Running` after the takeover; before it, the target may turn out to belong to another
-            // owner
+            // the units report `Running` after the takeover; before it, the target may turn out to
+            // belong to another owner
             view.stage = if view.stage == Stage::New { Stage::New } else { Stage::Resuming };
             view.pause = None;
             view.error_at = None;
@@ -208,7 +213,11 @@ impl SubtaskRunner {
             locks: self.locks.clone(),
             start_turn: StartTurn::new(self.queue()),
         };
-        let units = isolation::run(Box::pin(unit::run(context, stop.clone())), stop.kill.clone(), self.cell.clone());
+        let units = isolation::run(
+            Box::pin(unit::run(context, stop.clone())),
+            stop.kill.clone(),
+            self.cell.clone(),
+        );
         let mut units = std::pin::pin!(units);
         loop {
             tokio::select! {
@@ -231,7 +240,8 @@ impl SubtaskRunner {
                     };
                     self.cell.announce(|view| view.desired_revision = revision);
                     if stage == Stage::Running {
-                        // Already running. The units pick up new `binlog` and `table` commands themselves.
+                        // Already running. The units pick up new `binlog` and `table` commands
+                        // themselves.
                         continue;
                     }
                     self.cell.announce(|view| view.stage = Stage::Pausing);
@@ -246,7 +256,8 @@ impl SubtaskRunner {
     }
 
     fn queue(&self) -> &StartQueue {
-        let is_requested = self.reason == Operation::Resume || (self.reason == Operation::Start && !self.is_moved);
+        let is_requested =
+            self.reason == Operation::Resume || (self.reason == Operation::Start && !self.is_moved);
         if is_requested { &self.queues.requested } else { &self.queues.automatic }
     }
 
@@ -287,7 +298,8 @@ impl SubtaskRunner {
             }
             UnitEnd::Failed(Failure { report, ddl_at }) => {
                 let report = workaround::complete(report);
-                let verdict = self.backoff.on_error(clock::monotonic_ms(), &report, rand::random::<f64>());
+                let verdict =
+                    self.backoff.on_error(clock::monotonic_ms(), &report, rand::random::<f64>());
                 let resume_after_ms = match verdict {
                     RetryDecision::ResumeAfter(wait) => Some(log_field::millis(wait)),
                     RetryDecision::LeavePaused => None,
@@ -322,10 +334,17 @@ impl SubtaskRunner {
         }
         let series = match view.unit {
             Some(UnitKind::Sync | UnitKind::Relay) => "syncer_exit_with_error_count",
-            Some(UnitKind::Load) if report.class == Class::SyncUnit => "syncer_exit_with_error_count",
-            // dump and load are one unit here: which side failed determines which of DM's two counters it belongs to
-            _ if report.scope == Scope::Upstream || report.class == Class::DumpUnit => "dumpling_exit_with_error_count",
-            Some(UnitKind::Check | UnitKind::Dump | UnitKind::Load) | None => "loader_exit_with_error_count",
+            Some(UnitKind::Load) if report.class == Class::SyncUnit => {
+                "syncer_exit_with_error_count"
+            }
+            // dump and load are one unit here: which side failed determines which of DM's two
+            // counters it belongs to
+            _ if report.scope == Scope::Upstream || report.class == Class::DumpUnit => {
+                "dumpling_exit_with_error_count"
+            }
+            Some(UnitKind::Check | UnitKind::Dump | UnitKind::Load) | None => {
+                "loader_exit_with_error_count"
+            }
         };
         let resumable = if is_resumable(report) { "true" } else { "false" };
         self.cell.metrics().add(series, &[resumable], 1);
@@ -334,18 +353,27 @@ impl SubtaskRunner {
         }
     }
 
-    /// Waits for a stop, a new desired state, or the retry after `wait`. Meanwhile it polls the source's binlog
-    /// position for `query-status`.
+    /// Waits for a stop, a new desired state, or the retry after `wait`. Meanwhile it polls the
+    /// source's binlog position for `query-status`.
     async fn rest(&mut self, wait: Option<Duration>) -> NextState {
         let until = wait.map(|wait| Instant::now() + wait);
         let assignment = self.desired.borrow().clone();
         // Another server may have the transactions that the last one lacked.
         let follows_failover = wait.is_some()
-            || matches!(self.cell.read().pause, Some(Pause::Error { report, .. }) if report.code == MISSING.number);
-        let mut failover =
-            Box::pin(unit::addresses::changed(assignment.clone(), self.secret_key.clone(), self.cell.clone()));
-        let mut following =
-            Box::pin(unit::paused::follow_source(assignment, self.secret_key.clone(), self.cell.clone()));
+            || matches!(
+                self.cell.read().pause,
+                Some(Pause::Error { report, .. }) if report.code == MISSING.number
+            );
+        let mut failover = Box::pin(unit::addresses::changed(
+            assignment.clone(),
+            self.secret_key.clone(),
+            self.cell.clone(),
+        ));
+        let mut following = Box::pin(unit::paused::follow_source(
+            assignment,
+            self.secret_key.clone(),
+            self.cell.clone(),
+        ));
         loop {
             let waited = async {
                 match until {
@@ -379,8 +407,8 @@ impl SubtaskRunner {
         }
     }
 
-    /// A new desired state arrives while nothing runs. A resume starts a run at once. A pause turns a pause by an error
-    /// into a pause by an operator.
+    /// A new desired state arrives while nothing runs. A resume starts a run at once. A pause turns
+    /// a pause by an error into a pause by an operator.
     fn on_desired(&mut self, desired: &Assignment) -> NextState {
         let view = self.cell.read();
         if view.ownership.fenced || view.stage == Stage::Finished {
@@ -388,7 +416,8 @@ impl SubtaskRunner {
             return NextState::Rest(None);
         }
         match desired.desired_stage {
-            // do not report the new revision now: together with the old error it would look like a failed resume
+            // do not report the new revision now: together with the old error it would look like a
+            // failed resume
             Stage::Running => {
                 self.reason = Operation::Resume;
                 NextState::Run
@@ -401,19 +430,26 @@ impl SubtaskRunner {
                 });
                 NextState::Rest(None)
             }
-            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => NextState::Rest(None),
+            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => {
+                NextState::Rest(None)
+            }
         }
     }
 }
 
-/// Asks the units to finish their transactions in flight, and interrupts them when that takes too long. True when it
-/// did.
-async fn drain(stop: &Stop, units: &mut (impl Future<Output = UnitEnd> + Unpin)) -> (UnitEnd, bool) {
+/// Asks the units to finish their transactions in flight, and interrupts them when that takes too
+/// long. True when it did.
+async fn drain(
+    stop: &Stop,
+    units: &mut (impl Future<Output = UnitEnd> + Unpin),
+) -> (UnitEnd, bool) {
     stop.drain.cancel();
     tokio::select! {
         biased;
         ended = &mut *units => return (ended, false),
-        () = sleep(DRAIN_LIMIT) => warn!(limit = ?DRAIN_LIMIT, "the units do not end, cutting them off"),
+        () = sleep(DRAIN_LIMIT) => {
+            warn!(limit = ?DRAIN_LIMIT, "the units do not end, cutting them off")
+        }
         () = stop.kill.cancelled() => {}
     }
     let was_killed = stop.kill.is_cancelled();

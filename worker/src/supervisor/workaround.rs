@@ -1,5 +1,5 @@
-//! Ensures that every error that pauses a subtask has a workaround. An error without one gets advice by its code, or
-//! else by whether it is retried automatically (`Retry::Backoff`).
+//! Ensures that every error that pauses a subtask has a workaround. An error without one gets
+//! advice by its code, or else by whether it is retried automatically (`Retry::Backoff`).
 
 use dm_model::error::{Report, Retry};
 
@@ -15,13 +15,18 @@ pub(super) fn complete(mut report: Report) -> Report {
 pub(super) fn of(code: u32) -> Option<&'static str> {
     Some(match code {
         10005 | 10006 => {
-            "Look at the cause for what the server said. Fix the privileges, tables or server settings that it names; `resume-task` tries again."
+            "Look at the cause for what the server said. Fix the privileges, \
+             tables or server settings that it names; `resume-task` tries again."
         }
         32001 => {
-            "Look at the message and the cause for the table and what the source said. Fix it or leave the table out with `block-allow-list`; `resume-task` goes on where the copy was. If the connection is closed repeatedly, raise the idle timeout of any proxy in front of the source."
+            "Look at the message and the cause for the table and what the source said. \
+             Fix it or leave the table out with `block-allow-list`; \
+             `resume-task` goes on where the copy was. If the connection is closed repeatedly, \
+             raise the idle timeout of any proxy in front of the source."
         }
         60004 => {
-            "Another dm-worker runs this subtask by now: look with `query-status`. Nothing is to be done unless it keeps coming back."
+            "Another dm-worker runs this subtask by now: look with `query-status`. \
+             Nothing is to be done unless it keeps coming back."
         }
         _ => return None,
     })
@@ -30,9 +35,12 @@ pub(super) fn of(code: u32) -> Option<&'static str> {
 fn general(retry: Retry) -> &'static str {
     match retry {
         Retry::Backoff => {
-            "It is retried automatically; if the error persists, look at the cause and at the worker's log."
+            "It is retried automatically; if the error persists, look at the cause and at the \
+             worker's log."
         }
-        Retry::Never => "Look at the message and the cause, fix what they name, then `resume-task`.",
+        Retry::Never => {
+            "Look at the message and the cause, fix what they name, then `resume-task`."
+        }
     }
 }
 

@@ -1,5 +1,6 @@
-//! Keeps each run of a subtask on one server of the source and one of the target, and ends the run when another is right
-//! (ADR 86). That closes all its connections, also those to a server that hangs or that still answers after its demotion.
+//! Keeps each run of a subtask on one server of the source and one of the target, and ends the run
+//! when another is right (ADR 86). That closes all its connections, also those to a server that
+//! hangs or that still answers after its demotion.
 
 use std::time::Duration;
 
@@ -22,20 +23,29 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Ends a run that the supervisor repeats at once.
-pub(crate) const MOVED: Code =
-    Code::new(61865, Class::Database, Scope::NotSet, Level::Low, "None is needed: the task continues automatically.");
+pub(crate) const MOVED: Code = Code::new(
+    61865,
+    Class::Database,
+    Scope::NotSet,
+    Level::Low,
+    "None is needed: the task continues automatically.",
+);
 
 /// Runs the units with a configuration that has single addresses.
 pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &Stop) -> UnitEnd {
     let config = &listed.config;
     let mut pinned = listed.clone();
-    let source = async { if config.mode.has_source() { locate(&config.from).await } else { Ok(config.from.clone()) } };
+    let source = async {
+        if config.mode.has_source() { locate(&config.from).await } else { Ok(config.from.clone()) }
+    };
     let (source, target) = tokio::select! {
         biased;
         located = async { tokio::join!(source, locate_target(&config.target)) } => located,
         () = stop.requested() => return UnitEnd::Drained,
     };
-    let address = |list: &DbConfig, chosen: Option<&DbConfig>| chosen.filter(|it| *it != list).map(DbConfig::address);
+    let address = |list: &DbConfig, chosen: Option<&DbConfig>| {
+        chosen.filter(|it| *it != list).map(DbConfig::address)
+    };
     let in_use = AddressesInUse {
         source: address(&config.from, source.as_ref().ok()),
         target: address(&config.target, target.as_ref().ok()),
@@ -63,13 +73,17 @@ pub(super) async fn run(context: &UnitContext, listed: &ResolvedSubtask, stop: &
             context.cell.announce(|view| view.ownership.unsettled = true);
         }
     }
-    UnitEnd::Failed(Report::new(MOVED, Retry::Backoff, "the source or the target has moved to another address").into())
+    UnitEnd::Failed(
+        Report::new(MOVED, Retry::Backoff, "the source or the target has moved to another address")
+            .into(),
+    )
 }
 
 /// Returns when a subtask that an error has paused would get other servers than its last run.
 pub(crate) async fn changed(assignment: Assignment, key: PasswordKey, cell: StatusCell) {
     // This compiles the rules, and a paused subtask has no threads of its own.
-    let Ok(Ok(listed)) = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await else {
+    let Ok(Ok(listed)) = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await
+    else {
         return std::future::pending().await;
     };
     tokio::time::sleep(MIN_PAUSE).await;

@@ -1,9 +1,11 @@
 //! Stops replication from a source that applies changes without logging them.
 //!
-//! The precheck is not enough: a source can become a replica, or restart with other settings, while the task exists.
-//! A source that does not answer is asked again; replication reports that failure itself.
+//! The precheck is not enough: a source can become a replica, or restart with other settings, while
+//! the task exists. A source that does not answer is asked again; replication reports that failure
+//! itself.
 //!
-//! Such a *gap* arises on a replica without `log_replica_updates`, or from a filter such as `binlog-ignore-db`.
+//! Such a *gap* arises on a replica without `log_replica_updates`, or from a filter such as
+//! `binlog-ignore-db`.
 
 use std::{pin::pin, time::Duration};
 
@@ -24,14 +26,16 @@ use tracing::debug;
 
 const PERIOD: Duration = Duration::from_secs(5);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// How old another subtask's answer may be. It is below [`PERIOD`], so that no answer is used twice.
+/// How old another subtask's answer may be. It is below [`PERIOD`], so that no answer is used
+/// twice.
 const MAX_AGE: Duration = Duration::from_secs(4);
 
-/// By configuration, and whether `log_replica_updates` is checked: the settings, and the gap of a replica.
+/// By configuration, and whether `log_replica_updates` is checked: the settings, and the gap of a
+/// replica.
 static SETTINGS: Answers<(DbConfig, bool), (BinlogSettings, Option<BinlogGap>)> = Answers::new();
 
-/// Runs `replicate`. If a gap appears, drains it and fails with the gap. No answer is used that is older than
-/// `begun`, the beginning of the start.
+/// Runs `replicate`. If a gap appears, drains it and fails with the gap. No answer is used that is
+/// older than `begun`, the beginning of the start.
 pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
     subtask: &ResolvedSubtask,
     begun: Instant,
@@ -70,16 +74,21 @@ pub(super) async fn current_gap(subtask: &ResolvedSubtask) -> dm_mysql::Result<O
     find_gap(subtask, Duration::ZERO).await
 }
 
-async fn find_gap(subtask: &ResolvedSubtask, max_age: Duration) -> dm_mysql::Result<Option<BinlogGap>> {
+async fn find_gap(
+    subtask: &ResolvedSubtask,
+    max_age: Duration,
+) -> dm_mysql::Result<Option<BinlogGap>> {
     // `all` only skips the precheck; accepting lost changes takes the item's own name.
-    let checks = |item: &str| subtask.config.ignore_checking_items.iter().all(|ignored| ignored != item);
+    let checks =
+        |item: &str| subtask.config.ignore_checking_items.iter().all(|ignored| ignored != item);
     let source = Connector::new(&subtask.config.from, Purpose::Check);
     let checks_replica = checks("log_replica_updates");
     let read = Box::pin(async {
         let mut conn = source.connect().await?;
         let facts = facts(&mut conn).await?;
         let settings = BinlogSettings::read(&mut conn, &facts).await?;
-        let gap = if checks_replica { settings.replica_gap(&mut conn, &facts).await? } else { None };
+        let gap =
+            if checks_replica { settings.replica_gap(&mut conn, &facts).await? } else { None };
         let _closed = conn.disconnect().await;
         Ok::<_, dm_mysql::Error>((settings, gap))
     });
@@ -90,7 +99,9 @@ async fn find_gap(subtask: &ResolvedSubtask, max_age: Duration) -> dm_mysql::Res
         let mut conn = source.connect().await?;
         let allowed = &subtask.rules.block_allow;
         for database in schema::schemas(&mut conn).await? {
-            let Some(unlogged) = settings.database_gap(&database).filter(|_| allowed.allows_schema(&database)) else {
+            let Some(unlogged) =
+                settings.database_gap(&database).filter(|_| allowed.allows_schema(&database))
+            else {
                 continue;
             };
             let tables = schema::tables(&mut conn, Some(&database)).await?;

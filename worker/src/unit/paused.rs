@@ -1,5 +1,5 @@
-//! Polls the end of the source's binlog while replication is paused, so that `query-status` keeps showing it. The
-//! result only goes into the subtask's status (`StatusCell`).
+//! Polls the end of the source's binlog while replication is paused, so that `query-status` keeps
+//! showing it. The result only goes into the subtask's status (`StatusCell`).
 
 use std::{convert::Infallible, time::Duration};
 
@@ -18,8 +18,13 @@ use tokio::{
 const PERIOD: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped. A source that fails is not asked again: repeated logins with a wrong password may lock the account.
-pub async fn follow_source(assignment: Assignment, key: PasswordKey, cell: StatusCell) -> Infallible {
+/// Runs until it is dropped. A source that fails is not asked again: repeated logins with a wrong
+/// password may lock the account.
+pub async fn follow_source(
+    assignment: Assignment,
+    key: PasswordKey,
+    cell: StatusCell,
+) -> Infallible {
     sleep(PERIOD).await;
     let view = cell.read();
     if view.stage == Stage::Paused
@@ -52,7 +57,8 @@ fn show(cell: &StatusCell, end: Location) {
             if sync.source.position != end.position {
                 let from = &sync.synced.position;
                 let to = &end.position;
-                sync.remaining_bytes = (from.file == to.file).then(|| to.offset.saturating_sub(from.offset));
+                sync.remaining_bytes =
+                    (from.file == to.file).then(|| to.offset.saturating_sub(from.offset));
                 sync.remaining_seconds = None;
             }
             sync.source = end;

@@ -1,7 +1,8 @@
-//! Keeps the binlog retention forecast in a subtask's status up to date, whether the subtask runs or is paused.
+//! Keeps the binlog retention forecast in a subtask's status up to date, whether the subtask runs
+//! or is paused.
 //!
-//! It never affects replication, and keeps no connection open. While the source does not answer, the forecast counts down
-//! from the last answer.
+//! It never affects replication, and keeps no connection open. While the source does not answer,
+//! the forecast counts down from the last answer.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -29,7 +30,8 @@ const MIN_PERIOD: Duration = Duration::from_secs(5);
 const PERIOD_PER_FILE: Duration = Duration::from_millis(250);
 const MAX_PERIOD: Duration = Duration::from_secs(60);
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
-/// How old another subtask's listing may be. It is below [`MIN_PERIOD`], so that no listing is used twice.
+/// How old another subtask's listing may be. It is below [`MIN_PERIOD`], so that no listing is used
+/// twice.
 const MAX_AGE: Duration = Duration::from_secs(4);
 
 /// By configuration, and whether the subtask resumes by GTID.
@@ -47,10 +49,16 @@ pub async fn follow(
         let assignment = desired.borrow().clone();
         let key = key.clone();
         let source_yaml = assignment.source_yaml.clone();
-        let resolved = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key).ok().map(|it| it.config)).await;
+        let resolved =
+            spawn_blocking(move || ResolvedSubtask::of(&assignment, &key).ok().map(|it| it.config))
+                .await;
         let watched = async {
             match resolved.ok().flatten().filter(|config| config.mode.has_sync()) {
-                Some(config) => Watcher { config, cluster: cluster.clone(), known: None, round: None }.run(&cell).await,
+                Some(config) => {
+                    Watcher { config, cluster: cluster.clone(), known: None, round: None }
+                        .run(&cell)
+                        .await
+                }
                 None => std::future::pending().await,
             }
         };
@@ -94,11 +102,18 @@ impl Watcher {
             let view = cell.read();
             // Repeated logins with a wrong password may lock the account.
             let may_ask = Instant::now() >= due && (!is_denied || view.stage == Stage::Running);
-            if let Some(needed) = needed_of_source(cell, &view).filter(|_| may_ask && relayed(cell, &view).is_none()) {
+            if let Some(needed) =
+                needed_of_source(cell, &view).filter(|_| may_ask && relayed(cell, &view).is_none())
+            {
                 let answer = timeout(ANSWER_LIMIT, self.poll(&needed)).await;
-                let answer = answer.unwrap_or(Err(Error::Timeout { seconds: ANSWER_LIMIT.as_secs() }));
-                is_denied = matches!(&answer, Err(error @ Error::Connect { .. }) if error.retry() == Retry::Never);
-                let answer = answer.inspect_err(|error| debug!(%error, "cannot read the binlog retention"));
+                let answer =
+                    answer.unwrap_or(Err(Error::Timeout { seconds: ANSWER_LIMIT.as_secs() }));
+                is_denied = matches!(
+                    &answer,
+                    Err(error @ Error::Connect { .. }) if error.retry() == Retry::Never
+                );
+                let answer =
+                    answer.inspect_err(|error| debug!(%error, "cannot read the binlog retention"));
                 due = Instant::now() + answer.unwrap_or(MIN_PERIOD);
             }
             self.show(cell);
@@ -129,9 +144,11 @@ impl Watcher {
             }
             None => Tracker::new(listing),
         };
-        let known = self.known.insert(Binlogs { tracker, listed_at, purged: listed.purged.clone() });
+        let known =
+            self.known.insert(Binlogs { tracker, listed_at, purged: listed.purged.clone() });
         let name = format!("{}/retention", self.cluster);
-        let server_id = log::server_id(self.config.server_id, &name, &self.config.id, facts.server_id);
+        let server_id =
+            log::server_id(self.config.server_id, &name, &self.config.id, facts.server_id);
         for file in known.tracker.undated(known.resume_position(needed)) {
             if let Some(at) = direct::created_at(&source, facts, server_id, &file).await? {
                 known.tracker.set_created(file, at);
@@ -144,12 +161,20 @@ impl Watcher {
     fn show(&mut self, cell: &StatusCell) {
         let view = cell.read();
         let activity = self.activity(&view);
-        let Some(forecast) = relayed(cell, &view).or_else(|| self.known.as_ref()?.forecast(cell, &view, activity))
+        let Some(forecast) =
+            relayed(cell, &view).or_else(|| self.known.as_ref()?.forecast(cell, &view, activity))
         else {
-            return cell.update(|view| drop(view.binlog_retention.take_if(|it| it.risk == Risk::Relayed)));
+            return cell
+                .update(|view| drop(view.binlog_retention.take_if(|it| it.risk == Risk::Relayed)));
         };
-        if forecast.risk.needs_action() && view.binlog_retention.is_none_or(|shown| shown.risk != forecast.risk) {
-            warn!(detail = forecast.summary, advice = forecast.advice, "the binlog retention is too short");
+        if forecast.risk.needs_action()
+            && view.binlog_retention.is_none_or(|shown| shown.risk != forecast.risk)
+        {
+            warn!(
+                detail = forecast.summary,
+                advice = forecast.advice,
+                "the binlog retention is too short"
+            );
         }
         cell.update(|view| view.binlog_retention = Some(forecast));
     }
@@ -157,16 +182,22 @@ impl Watcher {
     fn activity(&mut self, view: &StatusView) -> Activity {
         let previous = self.round.take();
         let waits = [DetachedState::Suspended, DetachedState::WaitingForLock];
-        if view.stage != Stage::Running || waits.into_iter().any(|state| view.detached(state).next().is_some()) {
+        if view.stage != Stage::Running
+            || waits.into_iter().any(|state| view.detached(state).next().is_some())
+        {
             return Activity::Paused;
         }
-        let Some(load) = view.load().filter(|_| view.is_in_round()) else { return Activity::Replicating };
+        let Some(load) = view.load().filter(|_| view.is_in_round()) else {
+            return Activity::Replicating;
+        };
         let position = &load.location.position;
         let remaining = load.eta_seconds.map(Duration::from_secs);
         if self.config.mode.reads_dump() {
             return Activity::Copying { remaining };
         }
-        let since = previous.filter(|(seen, _)| seen == position).map_or_else(Instant::now, |(_, since)| since);
+        let since = previous
+            .filter(|(seen, _)| seen == position)
+            .map_or_else(Instant::now, |(_, since)| since);
         self.round = Some((position.clone(), since));
         Activity::in_round(remaining, since.elapsed(), self.config.dump.max_view_age)
     }
@@ -175,12 +206,23 @@ impl Watcher {
 impl Binlogs {
     /// With GTIDs, a purged file is no loss if the subtask has all its transactions.
     fn resume_position<'a>(&'a self, needed: &'a Location) -> &'a BinlogPosition {
-        let has_all =
-            needed.gtid.as_ref().zip(self.purged.as_ref()).is_some_and(|(read, purged)| read.contains_set(purged));
-        self.tracker.oldest_if_purged(&needed.position).filter(|_| has_all).unwrap_or(&needed.position)
+        let has_all = needed
+            .gtid
+            .as_ref()
+            .zip(self.purged.as_ref())
+            .is_some_and(|(read, purged)| read.contains_set(purged));
+        self.tracker
+            .oldest_if_purged(&needed.position)
+            .filter(|_| has_all)
+            .unwrap_or(&needed.position)
     }
 
-    fn forecast(&self, cell: &StatusCell, view: &StatusView, activity: Activity) -> Option<Forecast> {
+    fn forecast(
+        &self,
+        cell: &StatusCell,
+        view: &StatusView,
+        activity: Activity,
+    ) -> Option<Forecast> {
         let now = self.listed_at.1.saturating_add(self.listed_at.0.elapsed().as_secs());
         self.tracker.forecast(self.resume_position(&needed_of_source(cell, view)?), activity, now)
     }
@@ -197,7 +239,8 @@ async fn list(source: &Connector, by_gtid: bool) -> dm_mysql::Result<Listed> {
         None => None,
     };
     let _closed = conn.disconnect().await;
-    let files = files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
+    let files =
+        files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
     let listing = Listing { server: facts.server_uuid.clone(), at, settings, files };
     Ok(Listed { facts, listing, answered_at: Instant::now(), purged })
 }

@@ -1,4 +1,5 @@
-//! Keeps the subtask's limiters in line with the `throttle` section of its task file, which may change during a run.
+//! Keeps the subtask's limiters in line with the `throttle` section of its task file, which may
+//! change during a run.
 
 use std::convert::Infallible;
 
@@ -14,13 +15,16 @@ pub(super) async fn follow(
     config: &SubtaskConfig,
     cell: &StatusCell,
 ) -> Infallible {
-    let source = (!matches!(config.mode, TaskMode::Load | TaskMode::LoadAndSync)).then_some(config.copy_from());
+    let source = (!matches!(config.mode, TaskMode::Load | TaskMode::LoadAndSync))
+        .then_some(config.copy_from());
     let mut settings = Default::default();
     loop {
         let file = desired.borrow_and_update().task_yaml.clone();
         match TaskConfig::parse(&file) {
             Ok((task, _)) => settings = task.throttle,
-            Err(error) => warn!(%error, "cannot read the new task file; the throttle settings are unchanged"),
+            Err(error) => {
+                warn!(%error, "cannot read the new task file; the throttle settings are unchanged")
+            }
         }
         let changed = async { desired.wait_for(|it| it.task_yaml != file).await.is_ok() };
         let publish = |gauges: Vec<Gauge>| {
@@ -31,7 +35,9 @@ pub(super) async fn follow(
         };
         tokio::select! {
             biased;
-            never = cell.throttle().enforce(&settings, source, &config.target, publish) => match never {},
+            never = cell.throttle().enforce(&settings, source, &config.target, publish) => {
+                match never {}
+            }
             true = changed => info!("throttle settings changed"),
         }
     }

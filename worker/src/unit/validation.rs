@@ -1,9 +1,9 @@
-//! Starts the validator: beside replication, or once after a task that only copies. A validation error never stops the
-//! subtask.
+//! Starts the validator: beside replication, or once after a task that only copies. A validation
+//! error never stops the subtask.
 //!
-//! The subtask's peers are needed to validate target tables that merge several sources. `Ownership` holds the
-//! configuration of the current run, and `desired` the latest assignment from the DM-master leader. The `Inbox`
-//! receives replication's progress.
+//! The subtask's peers are needed to validate target tables that merge several sources. `Ownership`
+//! holds the configuration of the current run, and `desired` the latest assignment from the
+//! DM-master leader. The `Inbox` receives replication's progress.
 
 use dm_runtime::Tasks;
 use dm_subtask::{
@@ -15,7 +15,8 @@ use dm_validator::{Inbox, Replication};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-/// Validates beside replication until the handle is dropped. The validator restarts when the task's sources change.
+/// Validates beside replication until the handle is dropped. The validator restarts when the task's
+/// sources change.
 pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandle<()> {
     let mut subtask = subtask(ownership, Replication::Running);
     let mut desired = ownership.context.desired.clone();
@@ -23,9 +24,14 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
     let validate = async move {
         loop {
             let assignment = desired.borrow_and_update().clone();
-            subtask.peers = peers(&assignment.task_yaml, &assignment.peer_source_yamls, &key, &subtask.config);
-            let changed =
-                async { desired.wait_for(|it| it.peer_source_yamls != assignment.peer_source_yamls).await.is_ok() };
+            subtask.peers =
+                peers(&assignment.task_yaml, &assignment.peer_source_yamls, &key, &subtask.config);
+            let changed = async {
+                desired
+                    .wait_for(|it| it.peer_source_yamls != assignment.peer_source_yamls)
+                    .await
+                    .is_ok()
+            };
             tokio::select! {
                 biased;
                 true = changed => {}
@@ -41,7 +47,8 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
     if !ownership.config.mode.has_source() {
         return UnitEnd::Finished;
     }
-    let location = ownership.context.cell.read().load().map(|load| load.location.clone()).unwrap_or_default();
+    let location =
+        ownership.context.cell.read().load().map(|load| load.location.clone()).unwrap_or_default();
     let subtask = subtask(ownership, Replication::CopyOnly(location));
     tokio::select! {
         biased;

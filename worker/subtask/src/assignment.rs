@@ -1,5 +1,5 @@
-//! Parses the desired state that the DM-master leader sends to this worker. The supervisor then starts, pauses and
-//! stops subtasks to match it.
+//! Parses the desired state that the DM-master leader sends to this worker. The supervisor then
+//! starts, pauses and stops subtasks to match it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,10 @@ use std::{
 };
 
 use dm_config::SecretKey;
-use dm_model::{BinlogPosition, ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TableName, TaskName, UnitKind};
+use dm_model::{
+    BinlogPosition, ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TableName, TaskName,
+    UnitKind,
+};
 use dm_proto::{
     convert::{location_of, stage_of, unit_of},
     pb, session,
@@ -66,7 +69,8 @@ impl Assignments {
             || self.ending.contains(&(id.clone(), epoch))
     }
 
-    /// Marks all subtasks as ending, after the session has expired or no leader was heard for too long.
+    /// Marks all subtasks as ending, after the session has expired or no leader was heard for too
+    /// long.
     pub fn end_all(&mut self) {
         let ended = std::mem::take(&mut self.subtasks);
         self.ending.extend(ended.into_iter().map(|(id, assignment)| (id, assignment.epoch)));
@@ -76,7 +80,8 @@ impl Assignments {
     }
 }
 
-/// A subtask with its epoch, configuration and pending user commands, as the leader sends it to its owner.
+/// A subtask with its epoch, configuration and pending user commands, as the leader sends it to its
+/// owner.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Assignment {
     pub epoch: Epoch,
@@ -87,10 +92,11 @@ pub struct Assignment {
     pub source_yaml: String,
     /// Includes those of the task's other sources, for the validation of merged tables.
     pub peer_source_yamls: Arc<[String]>,
-    /// The revision in which the subtask was created: it distinguishes the subtask from an earlier one of the same
-    /// name.
+    /// The revision in which the subtask was created: it distinguishes the subtask from an earlier
+    /// one of the same name.
     pub created: u64,
-    /// The `--start-time` of `start-task`. It is used once; `None` when there is none, or when it was used.
+    /// The `--start-time` of `start-task`. It is used once; `None` when there is none, or when it
+    /// was used.
     pub start_time: Option<String>,
     pub operators: Vec<Operator>,
     /// Oldest first.
@@ -100,13 +106,14 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// How a used start time is stored. A subtask that is stopped and created again may be given the same start time
-    /// once more.
+    /// How a used start time is stored. A subtask that is stopped and created again may be given
+    /// the same start time once more.
     pub fn start_time_note(&self) -> Option<String> {
         self.start_time.as_ref().map(|text| format!("{} {text}", self.created))
     }
 
-    /// The ids of all pending binlog operators and table commands. The supervisor compares them to detect changes.
+    /// The ids of all pending binlog operators and table commands. The supervisor compares them to
+    /// detect changes.
     pub fn operator_ids(&self) -> Vec<u64> {
         self.operators
             .iter()
@@ -116,12 +123,13 @@ impl Assignment {
     }
 }
 
-/// What the leader knows of a subtask that other workers have run. It is shown until this worker has read the
-/// target, and proves that there was a checkpoint.
+/// What the leader knows of a subtask that other workers have run. It is shown until this worker
+/// has read the target, and proves that there was a checkpoint.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Former {
     pub unit: UnitKind,
-    /// Everything up to here is committed in the target. During the full copy, the oldest snapshot position.
+    /// Everything up to here is committed in the target. During the full copy, the oldest snapshot
+    /// position.
     pub location: Location,
     pub behind: Option<Duration>,
 }
@@ -146,7 +154,8 @@ pub enum OperatorKind {
 /// A command about one source table. The leader repeats it until its id is reported as consumed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableCommand {
-    /// A later command has a larger id, also after the masters were restored. No binlog operator has the same one.
+    /// A later command has a larger id, also after the masters were restored. No binlog operator
+    /// has the same one.
     pub id: u64,
     pub table: TableName,
     pub action: TableAction,
@@ -198,10 +207,10 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
     };
     let mut operators = Vec::with_capacity(wire.operators.len());
     for operator in wire.operators {
-        operators.push(
-            parse_operator(&operator)
-                .ok_or_else(|| Error::Operator { subtask: id.clone(), what: format!("{operator:?}") })?,
-        );
+        operators.push(parse_operator(&operator).ok_or_else(|| Error::Operator {
+            subtask: id.clone(),
+            what: format!("{operator:?}"),
+        })?);
     }
     let table_commands = wire.table_commands.iter().map(|command| {
         parse_table_command(command)
@@ -229,12 +238,17 @@ pub fn parse_former(wire: &session::Assignment) -> Option<Former> {
     let former = wire.former.as_ref()?;
     Some(Former {
         unit: unit_of(former.unit())?,
-        location: location_of(&former.low_watermark_file, former.low_watermark_offset, &former.low_watermark_gtid),
+        location: location_of(
+            &former.low_watermark_file,
+            former.low_watermark_offset,
+            &former.low_watermark_gtid,
+        ),
         behind: former.seconds_behind.map(Duration::from_secs),
     })
 }
 
-/// Reads which subtasks the leader wants to end. Names that are not valid are left out: no subtask can have them.
+/// Reads which subtasks the leader wants to end. Names that are not valid are left out: no subtask
+/// can have them.
 pub fn parse_ending(wire: Vec<session::Ending>) -> BTreeSet<(SubtaskId, Epoch)> {
     let parse = |one: session::Ending| {
         let id = SubtaskId::new(TaskName::parse(one.task).ok()?, SourceId::parse(one.source).ok()?);
@@ -309,7 +323,8 @@ mod tests {
             position: "mysql-bin.000001:4".into(),
             sqls: vec!["ALTER TABLE `a`.`b` ADD COLUMN c INT".into()],
         };
-        let (id, assignment) = parse(session::Assignment { operators: vec![operator], ..wire() }).unwrap();
+        let (id, assignment) =
+            parse(session::Assignment { operators: vec![operator], ..wire() }).unwrap();
         assert_eq!(id.to_string(), "shop/mysql-01");
         assert_eq!(assignment.operators[0].position, BinlogPosition::new("mysql-bin.000001", 4));
         assert_eq!(assignment.start_time, None);
@@ -321,11 +336,15 @@ mod tests {
             parse(session::Assignment { desired_stage: pb::Stage::Pausing.into(), ..wire() }),
             Err(Error::Stage { .. })
         ));
-        let revert = session::Operator { op: pb::ErrorOp::Revert.into(), ..session::Operator::default() };
+        let revert =
+            session::Operator { op: pb::ErrorOp::Revert.into(), ..session::Operator::default() };
         assert!(matches!(
             parse(session::Assignment { operators: vec![revert], ..wire() }),
             Err(Error::Operator { .. })
         ));
-        assert!(matches!(parse(session::Assignment { source: String::new(), ..wire() }), Err(Error::Name(_))));
+        assert!(matches!(
+            parse(session::Assignment { source: String::new(), ..wire() }),
+            Err(Error::Name(_))
+        ));
     }
 }

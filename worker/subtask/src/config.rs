@@ -1,5 +1,5 @@
-//! Parses and validates the task and source YAML of an assignment. The full copy and replication use the result, and
-//! never parse or compile these rules again.
+//! Parses and validates the task and source YAML of an assignment. The full copy and replication
+//! use the result, and never parse or compile these rules again.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, secret, subtask::Rules, task};
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
@@ -72,9 +72,9 @@ fn online_ddl(rules: &task::OnlineDdlPatterns) -> Result<Option<OnlineDdl>, Repo
         return Ok(None);
     }
     let compiled = OnlineDdl::compile(&rules.shadow_table_rules, &rules.trash_table_rules);
-    compiled
-        .map(Some)
-        .map_err(|error| Report::new(BAD_PATTERN, Retry::Never, "online DDL patterns").with_cause(error.to_string()))
+    compiled.map(Some).map_err(|error| {
+        Report::new(BAD_PATTERN, Retry::Never, "online DDL patterns").with_cause(error.to_string())
+    })
 }
 
 /// How many appliers get a progress row: at most `worker-count`. More connections are never opened.

@@ -1,7 +1,8 @@
-//! Stores the Prometheus metrics of one subtask. They accumulate across pauses and retries on this worker, and
-//! `/metrics` reads them at each scrape.
+//! Stores the Prometheus metrics of one subtask. They accumulate across pauses and retries on this
+//! worker, and `/metrics` reads them at each scrape.
 //!
-//! Callers name a series and pass its label values, except `task`, `source_id` and `worker`, which the scrape adds.
+//! Callers name a series and pass its label values, except `task`, `source_id` and `worker`, which
+//! the scrape adds.
 
 mod fence;
 pub mod series;
@@ -13,8 +14,8 @@ use prometheus_client::metrics::histogram::Histogram;
 
 use self::series::{COUNTED, SeriesKind};
 
-/// A series has at most this many combinations of label values; further ones are counted under empty labels. A source
-/// may have a hundred thousand tables.
+/// A series has at most this many combinations of label values; further ones are counted under
+/// empty labels. A source may have a hundred thousand tables.
 const MAX_LABEL_VALUES: usize = 4_096;
 
 #[derive(Debug, Clone)]
@@ -26,7 +27,8 @@ pub enum MetricValue {
 
 type Values = BTreeMap<Vec<String>, MetricValue>;
 
-/// The counters of one subtask, by the names in [`COUNTED`]. Counting a series that is not in that table does nothing.
+/// The counters of one subtask, by the names in [`COUNTED`]. Counting a series that is not in that
+/// table does nothing.
 #[derive(Debug)]
 pub struct SubtaskMetrics {
     series: BTreeMap<&'static str, Mutex<Values>>,
@@ -35,10 +37,9 @@ pub struct SubtaskMetrics {
 impl Default for SubtaskMetrics {
     fn default() -> Self {
         let series = COUNTED.iter().map(|series| {
-            let values = series
-                .from_start
-                .iter()
-                .map(|labels| (labels.iter().map(|label| (*label).to_owned()).collect(), first(series.kind)));
+            let values = series.from_start.iter().map(|labels| {
+                (labels.iter().map(|label| (*label).to_owned()).collect(), first(series.kind))
+            });
             (series.name, Mutex::new(values.collect()))
         });
         Self { series: series.collect() }
@@ -78,7 +79,8 @@ impl SubtaskMetrics {
         });
     }
 
-    /// A shared handle to the histogram, so that hot paths avoid the lookup. `None` if there is no such series.
+    /// A shared handle to the histogram, so that hot paths avoid the lookup. `None` if there is no
+    /// such series.
     pub fn histogram(&self, series: &str, labels: &[&str]) -> Option<Histogram> {
         let mut found = None;
         self.change(series, labels, |value| {

@@ -84,9 +84,9 @@ impl From<Report> for EarlyEnd {
 impl From<dm_mysql::Error> for EarlyEnd {
     fn from(error: dm_mysql::Error) -> Self {
         match error.downcast_ref() {
-            Some(dm_store::StoreError::Takeover(dm_fence::TakeoverError::Superseded { .. })) => {
-                Self::End(UnitEnd::Fenced)
-            }
+            Some(dm_store::StoreError::Takeover(dm_fence::TakeoverError::Superseded {
+                ..
+            })) => Self::End(UnitEnd::Fenced),
             _ => Failure::from(error).into(),
         }
     }

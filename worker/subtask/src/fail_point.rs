@@ -1,5 +1,6 @@
-//! Lists this crate's fail points, at which tests check that recovery neither loses nor repeats a change. The code
-//! marks each with `pass`, which does nothing in production; see [`dm_store::fail_point`].
+//! Lists this crate's fail points, at which tests check that recovery neither loses nor repeats a
+//! change. The code marks each with `pass`, which does nothing in production; see
+//! [`dm_store::fail_point`].
 
 pub use dm_store::fail_point::pass;
 
@@ -14,7 +15,8 @@ pub const POINTS: [&str; 27] = [
     // before and after a transaction that several small chunks share
     "small-chunks",
     "small-chunks-done",
-    // before and after a transaction of a chunk, and before and after the one that completes the chunk
+    // before and after a transaction of a chunk, and before and after the one that completes the
+    // chunk
     "chunk",
     "chunk-done",
     "chunk-checkpoint",
@@ -26,14 +28,17 @@ pub const POINTS: [&str; 27] = [
     // a table's indexes are recorded and not yet dropped; they are built, and still recorded
     "indexes-recorded",
     "indexes-built",
-    // the first round is over, but its position is not yet in the progress rows; then replication begins
+    // the first round is over, but its position is not yet in the progress rows; then replication
+    // begins
     "copy-complete",
     "unit-change",
-    // replication: its start location is stored, the source has answered, the engine is notified of a commit
+    // replication: its start location is stored, the source has answered, the engine is notified of
+    // a commit
     "begin",
     "stream",
     "ack",
-    // a later round: its view is open; the stream is closed there; that position is stored; the chunks are written
+    // a later round: its view is open; the stream is closed there; that position is stored; the
+    // chunks are written
     "round-view",
     "round-reached",
     "round-stored",

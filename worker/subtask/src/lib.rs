@@ -1,7 +1,8 @@
-//! What the units of a running subtask share: its assignment, its ownership of the target, and its status.
+//! What the units of a running subtask share: its assignment, its ownership of the target, and its
+//! status.
 //!
-//! A unit starts from a [`context`], writes to the [`target`] under an [`ownership`], publishes its [`status`], and
-//! returns an [`end`].
+//! A unit starts from a [`context`], writes to the [`target`] under an [`ownership`], publishes its
+//! [`status`], and returns an [`end`].
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 

@@ -1,10 +1,11 @@
 //! The handle with which a subtask's replication unit queries the leader's shard-DDL lock.
 //!
-//! The unit sends its epoch and a report with the definition and pending DDL of each of its shards. The answer says
-//! which shards may continue and which statements to execute.
+//! The unit sends its epoch and a report with the definition and pending DDL of each of its shards.
+//! The answer says which shards may continue and which statements to execute.
 //!
-//! A background task makes the calls, at most one per subtask at a time. A call continues when the unit stops waiting,
-//! so even a large report arrives eventually. The report itself is sent only if the leader does not have it.
+//! A background task makes the calls, at most one per subtask at a time. A call continues when the
+//! unit stops waiting, so even a large report arrives eventually. The report itself is sent only if
+//! the leader does not have it.
 
 mod calls;
 
@@ -48,8 +49,14 @@ impl LockClient {
         (Self { requests }, Requests(queue))
     }
 
-    /// The leader's answer to exactly this report. `None` if there is none within a second. Cancel safe.
-    pub async fn exchange(&self, id: &SubtaskId, epoch: Epoch, report: &Arc<ShardReport>) -> Option<LockAnswer> {
+    /// The leader's answer to exactly this report. `None` if there is none within a second. Cancel
+    /// safe.
+    pub async fn exchange(
+        &self,
+        id: &SubtaskId,
+        epoch: Epoch,
+        report: &Arc<ShardReport>,
+    ) -> Option<LockAnswer> {
         let (reply, answer) = oneshot::channel();
         let asked = async {
             self.requests
@@ -86,11 +93,17 @@ mod tests {
         };
         let unit = async {
             // A unit that is resumed under the same epoch counts from the start again.
-            let [old, new] = [7, 1].map(|version| Arc::new(ShardReport { version, ..ShardReport::default() }));
+            let [old, new] =
+                [7, 1].map(|version| Arc::new(ShardReport { version, ..ShardReport::default() }));
             assert_eq!(client.exchange(&id, Epoch(1), &old).await, None);
-            let (answer, ()) = tokio::join!(client.exchange(&id, Epoch(1), &new), async { gate.add_permits(1) });
+            let (answer, ()) =
+                tokio::join!(client.exchange(&id, Epoch(1), &new), async { gate.add_permits(1) });
             assert_eq!(answer.unwrap().versions[0].1, 2);
-            assert_eq!(client.exchange(&id, Epoch(1), &new).await.unwrap().versions[0].1, 2, "it is unchanged");
+            assert_eq!(
+                client.exchange(&id, Epoch(1), &new).await.unwrap().versions[0].1,
+                2,
+                "it is unchanged"
+            );
             assert_eq!(client.exchange(&id, Epoch(2), &new).await.unwrap().versions[0].1, 3);
             drop(client);
         };

@@ -1,8 +1,8 @@
 //! Begins an [`Ownership`] of the target.
 //!
-//! An ownership starts with a takeover, and ends as soon as the target contradicts this worker's state. The progress
-//! rows of the main stream belong to the binlog reader; those of the *control stream* guard metadata writes and the DDL
-//! of merged tables.
+//! An ownership starts with a takeover, and ends as soon as the target contradicts this worker's
+//! state. The progress rows of the main stream belong to the binlog reader; those of the *control
+//! stream* guard metadata writes and the DDL of merged tables.
 
 use std::{
     sync::Arc,
@@ -18,7 +18,8 @@ use dm_mysql::{Connector, Purpose, capabilities, facts};
 use dm_rules::{OtherSources, online_ddl::OnlineDdl};
 use dm_runtime::shared::Answers;
 use dm_store::fence::{
-    Applier, FenceTarget, RowColumns, TakeoverOptions, TakeoverReport, appliers_present, take_over, task_fact,
+    Applier, FenceTarget, RowColumns, TakeoverOptions, TakeoverReport, appliers_present, take_over,
+    task_fact,
 };
 use dm_translate::{Capabilities, Translator};
 use tracing::info;
@@ -30,7 +31,8 @@ use crate::{
     target::{missing_applier, writer::Writer},
 };
 
-/// The period in which this worker may write to the target for a subtask, and what all its units use.
+/// The period in which this worker may write to the target for a subtask, and what all its units
+/// use.
 #[derive(Debug)]
 pub struct Ownership {
     pub context: UnitContext,
@@ -65,8 +67,8 @@ pub struct FullCopy {
 }
 
 impl Ownership {
-    /// Connects to both sides and takes the target over. It waits for its turn, and as long as an earlier owner holds
-    /// its locks.
+    /// Connects to both sides and takes the target over. It waits for its turn, and as long as an
+    /// earlier owner holds its locks.
     pub async fn begin(
         context: &UnitContext,
         resolved: &ResolvedSubtask,
@@ -74,7 +76,8 @@ impl Ownership {
     ) -> Result<Self, EarlyEnd> {
         let config = &resolved.config;
         let begun = Instant::now();
-        let source = Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
+        let source =
+            Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
         let counts = Arc::clone(context.cell.metrics());
         let target = FenceTarget::new(
@@ -93,7 +96,8 @@ impl Ownership {
             from_foreign_cluster: context.assignment.take_over,
             contents: RowColumns::Trusted,
         };
-        // The source has answered already, so a start whose source is unreachable never holds a turn.
+        // The source has answered already, so a start whose source is unreachable never holds a
+        // turn.
         let steps = Box::pin(async {
             let supported = inspect_target(&target, context, begun).await?;
             let since = Instant::now();
@@ -103,10 +107,23 @@ impl Ownership {
         });
         let address = format!("{}:{}", config.target.host, config.target.port);
         let (supported, mut takeover) = context.start_turn.begin(&address, steps).await?;
-        let translator = Translator::new(Capabilities::clone(&source.capabilities), supported, config.collation.into());
-        let translator =
-            Arc::new(translator.with_binary_columns(&config.binary_columns).with_table_ids(&config.table_ids));
-        let control_rows = takeover.taken.rows.iter().filter(|row| row.stream == StreamId::CONTROL).cloned().collect();
+        let translator = Translator::new(
+            Capabilities::clone(&source.capabilities),
+            supported,
+            config.collation.into(),
+        );
+        let translator = Arc::new(
+            translator
+                .with_binary_columns(&config.binary_columns)
+                .with_table_ids(&config.table_ids),
+        );
+        let control_rows = takeover
+            .taken
+            .rows
+            .iter()
+            .filter(|row| row.stream == StreamId::CONTROL)
+            .cloned()
+            .collect();
         takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
         info!(
             location = %takeover.taken.resume.location,
@@ -133,18 +150,23 @@ impl Ownership {
         })
     }
 
-    /// Whether replication has to change child rows itself: the source does not log what its foreign keys change, and
-    /// the target does not check foreign keys.
+    /// Whether replication has to change child rows itself: the source does not log what its
+    /// foreign keys change, and the target does not check foreign keys.
     pub fn applies_cascades(&self) -> bool {
         !self.source.facts.logs_cascades && !checks_foreign_keys(&self.config)
     }
 
-    /// Writes through an applier of this ownership; `row` is its progress row as it is in the target.
+    /// Writes through an applier of this ownership; `row` is its progress row as it is in the
+    /// target.
     pub fn writer(&self, row: ProgressRow) -> Writer {
-        Writer::new(Applier::new(Arc::clone(&self.target), row.stream, row.applier, &self.takeover), row)
+        Writer::new(
+            Applier::new(Arc::clone(&self.target), row.stream, row.applier, &self.takeover),
+            row,
+        )
     }
 
-    /// The progress rows have changed since the takeover: something was written through their appliers.
+    /// The progress rows have changed since the takeover: something was written through their
+    /// appliers.
     pub fn know_rows(&mut self, rows: &[ProgressRow]) {
         if let Some(resume) = dm_fence::resume(rows, StreamId::MAIN) {
             self.takeover.taken.rows = rows.to_vec();
@@ -152,9 +174,13 @@ impl Ownership {
         }
     }
 }
-/// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also asks what the target
-/// supports, unless another subtask has asked since this start has `begun`.
-async fn inspect_target(target: &FenceTarget, context: &UnitContext, begun: Instant) -> Result<Capabilities, EarlyEnd> {
+/// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also
+/// asks what the target supports, unless another subtask has asked since this start has `begun`.
+async fn inspect_target(
+    target: &FenceTarget,
+    context: &UnitContext,
+    begun: Instant,
+) -> Result<Capabilities, EarlyEnd> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
     /// Subtasks that start together share the lists of collations and the probes of the parser.
@@ -172,8 +198,13 @@ async fn inspect_target(target: &FenceTarget, context: &UnitContext, begun: Inst
                     capabilities::of_target(&mut conn, &facts).await
                 });
                 let key = target.connector().config().clone();
-                let supported = Arc::unwrap_or_clone(SUPPORTED.get(key, begun.elapsed(), ask).await?);
-                Ok::<_, dm_mysql::Error>((present, task_fact::load(&mut conn, target).await?.n_appliers, supported))
+                let supported =
+                    Arc::unwrap_or_clone(SUPPORTED.get(key, begun.elapsed(), ask).await?);
+                Ok::<_, dm_mysql::Error>((
+                    present,
+                    task_fact::load(&mut conn, target).await?.n_appliers,
+                    supported,
+                ))
             }
             .await;
             // if the connection does not close, the server ends it

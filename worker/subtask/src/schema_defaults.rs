@@ -1,7 +1,9 @@
-//! Stores the default charsets of the source's schemas beside the definitions of its tables, under an empty table name.
+//! Stores the default charsets of the source's schemas beside the definitions of its tables, under
+//! an empty table name.
 //!
-//! A CREATE TABLE in the binlog may name no charset. The source only reports the current default, which a later ALTER
-//! DATABASE may have changed; rows would then be decoded with the wrong charset.
+//! A CREATE TABLE in the binlog may name no charset. The source only reports the current default,
+//! which a later ALTER DATABASE may have changed; rows would then be decoded with the wrong
+//! charset.
 //!
 //! `ownership.source` holds the defaults that were read when this run of the subtask began.
 
@@ -15,15 +17,23 @@ use dm_store::fence::{SqlWrite, table_def, table_def::TableDefRow};
 
 use crate::ownership::Ownership;
 
-/// Stores the defaults of the replicated schemas at the snapshot position, which was taken after this ownership began and before
-/// now. A default that has changed in between is stored as unknown; replication looks it up when it needs it.
-pub async fn put_all(ownership: &Ownership, from_sequence_number: SequenceNumber) -> dm_mysql::Result<Vec<SqlWrite>> {
+/// Stores the defaults of the replicated schemas at the snapshot position, which was taken after
+/// this ownership began and before now. A default that has changed in between is stored as unknown;
+/// replication looks it up when it needs it.
+pub async fn put_all(
+    ownership: &Ownership,
+    from_sequence_number: SequenceNumber,
+) -> dm_mysql::Result<Vec<SqlWrite>> {
     let mut conn = ownership.source.check_connection().await?;
     let now = charsets::read(&mut conn).await;
     let _closed = conn.disconnect().await;
     let now: BTreeMap<_, _> = now?.schemas.iter().cloned().collect();
-    let schemas =
-        ownership.source.charsets.schemas.iter().filter(|(name, _)| ownership.rules.block_allow.allows_schema(name));
+    let schemas = ownership
+        .source
+        .charsets
+        .schemas
+        .iter()
+        .filter(|(name, _)| ownership.rules.block_allow.allows_schema(name));
     let rows = schemas.map(|(name, defaults)| TableDefRow {
         existence: dm_fence::Existence::Exists,
         table: TableName::new(name.as_str(), ""),
@@ -39,8 +49,10 @@ pub async fn put_all(ownership: &Ownership, from_sequence_number: SequenceNumber
 }
 
 pub fn to_create_sql(schema: &str, defaults: &Table) -> String {
-    let charset = defaults.charset.as_ref().map(|name| format!(" CHARACTER SET {name}")).unwrap_or_default();
-    let collation = defaults.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+    let charset =
+        defaults.charset.as_ref().map(|name| format!(" CHARACTER SET {name}")).unwrap_or_default();
+    let collation =
+        defaults.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
     format!("CREATE DATABASE {}{charset}{collation}", quote_identifier(schema))
 }
 

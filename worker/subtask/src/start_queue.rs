@@ -1,12 +1,17 @@
 //! Limits the number of subtasks that a worker starts at once (ADR 92).
 //!
-//! A start takes many round trips. Hundreds at once would share the processors until logins time out and running
-//! subtasks stall. A turn protects no data, so it simply ends when it takes too long.
+//! A start takes many round trips. Hundreds at once would share the processors until logins time
+//! out and running subtasks stall. A turn protects no data, so it simply ends when it takes too
+//! long.
 //!
-//! A turn consists of two permits. A start whose target is silent gives the worker's permit up, because the target may
-//! be unreachable. It keeps the target's permit, because the target may just as well be overloaded.
+//! A turn consists of two permits. A start whose target is silent gives the worker's permit up,
+//! because the target may be unreachable. It keeps the target's permit, because the target may just
+//! as well be overloaded.
 
-use std::{collections::BTreeMap, future::poll_fn, num::NonZero, pin::pin, sync::Arc, thread, time::Duration};
+use std::{
+    collections::BTreeMap, future::poll_fn, num::NonZero, pin::pin, sync::Arc, thread,
+    time::Duration,
+};
 
 use dm_runtime::Tasks;
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -17,11 +22,13 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-/// A start mostly waits for round trips, and only starts that overlap share their listing of the source's tables.
+/// A start mostly waits for round trips, and only starts that overlap share their listing of the
+/// source's tables.
 const TURNS_PER_CORE: usize = 8;
 /// A server that takes this long for one answer is unreachable or overloaded, or waits for a lock.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
-/// This must exceed a start on a busy machine. Otherwise turns would be handed out faster than starts end.
+/// This must exceed a start on a busy machine. Otherwise turns would be handed out faster than
+/// starts end.
 const TURN_LIMIT: Duration = Duration::from_secs(30);
 
 /// The task that holds a permit until [`TURN_LIMIT`].
@@ -55,14 +62,24 @@ impl Default for StartQueue {
 
 impl StartQueue {
     fn new(n_turns: usize, silence_limit: Duration, turn_limit: Duration) -> Self {
-        Self { n_turns, turns: Arc::new(Semaphore::new(n_turns)), targets: Arc::default(), silence_limit, turn_limit }
+        Self {
+            n_turns,
+            turns: Arc::new(Semaphore::new(n_turns)),
+            targets: Arc::default(),
+            silence_limit,
+            turn_limit,
+        }
     }
 
     fn turns_of(&self, target: &str) -> Arc<Semaphore> {
         let mut targets = self.targets.lock();
         // Every permit and every waiter has a reference.
         targets.retain(|_, turns| Arc::strong_count(turns) > 1);
-        Arc::clone(targets.entry(target.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(self.n_turns))))
+        Arc::clone(
+            targets
+                .entry(target.to_owned())
+                .or_insert_with(|| Arc::new(Semaphore::new(self.n_turns))),
+        )
     }
 }
 
@@ -72,23 +89,30 @@ impl StartTurn {
         Self { queue: queue.clone(), of_target: Arc::default(), of_worker: Arc::default() }
     }
 
-    /// Waits for the turn, and runs the first steps of a start. If nothing wakes `steps` for a second, a start for
-    /// another `target` may pass. After a success the turn is held until [`end`](Self::end), for at most 30 seconds.
+    /// Waits for the turn, and runs the first steps of a start. If nothing wakes `steps` for a
+    /// second, a start for another `target` may pass. After a success the turn is held until
+    /// [`end`](Self::end), for at most 30 seconds.
     ///
     /// # Errors
     /// Those of `steps`.
-    pub(crate) async fn begin<T, E>(&self, target: &str, steps: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    pub(crate) async fn begin<T, E>(
+        &self,
+        target: &str,
+        steps: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
         self.take(&self.of_target, self.queue.turns_of(target)).await;
         self.take(&self.of_worker, Arc::clone(&self.queue.turns)).await;
         let woken = Notify::new();
         let mut steps = pin!(steps);
-        // The set polls `steps` only after their own wake-ups, and not after every one of the surrounding task.
+        // The set polls `steps` only after their own wake-ups, and not after every one of the
+        // surrounding task.
         let mut watched = FuturesUnordered::new();
         watched.push(poll_fn(|cx| {
             woken.notify_one();
             steps.as_mut().poll(cx)
         }));
-        let silence = async { while timeout(self.queue.silence_limit, woken.notified()).await.is_ok() {} };
+        let silence =
+            async { while timeout(self.queue.silence_limit, woken.notified()).await.is_ok() {} };
         let result = tokio::select! {
             biased;
             result = watched.select_next_some() => result,

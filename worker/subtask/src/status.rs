@@ -1,8 +1,10 @@
-//! The in-memory status of each subtask. Its units write it; heartbeats to the DM-master leader and `/metrics` read it.
+//! The in-memory status of each subtask. Its units write it; heartbeats to the DM-master leader and
+//! `/metrics` read it.
 //!
-//! A lock is held only while fields are copied. The status travels to the leader with each heartbeat, so `query-status`
-//! never asks a busy or hanging worker. Values that must grow while nothing happens (the lag, the age of a pause) are
-//! stored as points in time and computed when they are read (`wire`). So they also grow when a unit hangs.
+//! A lock is held only while fields are copied. The status travels to the leader with each
+//! heartbeat, so `query-status` never asks a busy or hanging worker. Values that must grow while
+//! nothing happens (the lag, the age of a pause) are stored as points in time and computed when
+//! they are read (`wire`). So they also grow when a unit hangs.
 
 pub mod bottleneck;
 pub mod copy_activity;
@@ -21,8 +23,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use self::view::{
-    AddressesInUse, ConsumedView, DetachedState, DetachedTable, IndexesView, LoadView, OwnershipView, Pause,
-    ProgressView, StatusView, SyncView, TableView, UnitView,
+    AddressesInUse, ConsumedView, DetachedState, DetachedTable, IndexesView, LoadView,
+    OwnershipView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
 };
 use self::{copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows};
 use crate::{assignment::Former, counters::SubtaskMetrics};
@@ -100,14 +102,15 @@ impl Board {
         Self::default()
     }
 
-    /// Creates the status of a subtask that begins under an epoch, in place of an older status. If the subtask ran
-    /// under the same epoch before and left something unsettled, it stays unsettled.
+    /// Creates the status of a subtask that begins under an epoch, in place of an older status. If
+    /// the subtask ran under the same epoch before and left something unsettled, it stays
+    /// unsettled.
     pub fn open(&self, id: SubtaskId, epoch: Epoch, desired_revision: u64) -> StatusCell {
         self.succeed(id, epoch, desired_revision, None, UnixMillis(0))
     }
 
-    /// As [`open`](Self::open), with what earlier owners have reported. It is shown until this worker has read the
-    /// target.
+    /// As [`open`](Self::open), with what earlier owners have reported. It is shown until this
+    /// worker has read the target.
     pub fn succeed(
         &self,
         id: SubtaskId,
@@ -118,8 +121,10 @@ impl Board {
     ) -> StatusCell {
         let mut cells = self.cells.lock();
         let mut view = StatusView::new(epoch, desired_revision);
-        view.ownership.unsettled =
-            cells.get(&id).map(StatusCell::read).is_some_and(|old| old.epoch == epoch && old.ownership.unsettled);
+        view.ownership.unsettled = cells
+            .get(&id)
+            .map(StatusCell::read)
+            .is_some_and(|old| old.epoch == epoch && old.ownership.unsettled);
         if let Some(former) = former {
             view.inherit(former, now);
         }
@@ -139,12 +144,16 @@ impl Board {
         cell
     }
 
-    /// Removes the status of a subtask that has ended, unless it was started again. Its series in `/metrics` disappear
-    /// with it. A subtask that is unsettled stays until [`keep`](Self::keep) removes it, because the leader must not
-    /// take it for stopped.
+    /// Removes the status of a subtask that has ended, unless it was started again. Its series in
+    /// `/metrics` disappear with it. A subtask that is unsettled stays until [`keep`](Self::keep)
+    /// removes it, because the leader must not take it for stopped.
     pub fn close(&self, id: &SubtaskId, epoch: Epoch) {
         let mut cells = self.cells.lock();
-        if cells.get(id).map(StatusCell::read).is_some_and(|view| view.epoch == epoch && !view.ownership.unsettled) {
+        if cells
+            .get(id)
+            .map(StatusCell::read)
+            .is_some_and(|view| view.epoch == epoch && !view.ownership.unsettled)
+        {
             cells.remove(id);
         }
         drop(cells);
@@ -181,7 +190,11 @@ impl Board {
         let mut reports = BTreeMap::<_, session::SourceReport>::new();
         for (id, view) in self.views() {
             if let Some(error) = view.shown_source_error() {
-                reports.entry(id.source).or_default().result.get_or_insert_with(|| pb::ProcessResult::failed([error]));
+                reports
+                    .entry(id.source)
+                    .or_default()
+                    .result
+                    .get_or_insert_with(|| pb::ProcessResult::failed([error]));
             }
         }
         for (source, status) in self.relay_statuses() {
@@ -202,7 +215,10 @@ impl Board {
     /// Of the enabled relay logs.
     pub fn relay_statuses(&self) -> Vec<(SourceId, dm_relay::Status)> {
         let relays = self.relays.lock();
-        relays.iter().filter_map(|(source, relay)| Some((source.clone(), relay.status()?))).collect()
+        relays
+            .iter()
+            .filter_map(|(source, relay)| Some((source.clone(), relay.status()?)))
+            .collect()
     }
 
     pub fn views(&self) -> Vec<(SubtaskId, StatusView)> {

@@ -1,5 +1,5 @@
-//! Checks of the target that the full copy and replication share: tables must be transactional, and no progress row may
-//! be missing.
+//! Checks of the target that the full copy and replication share: tables must be transactional, and
+//! no progress row may be missing.
 //!
 //! Without a progress row, the transactions that it records could be applied twice.
 
@@ -18,14 +18,18 @@ const ROWS_GONE: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "Rows of `dm_applier_progress` were deleted, and nothing else says what of the source is in the target: restore them, or make \
-     source and target equal and start over with `start-task --remove-meta`.",
+    "Rows of `dm_applier_progress` were deleted, and nothing else says what of the source \
+     is in the target: restore them, or make source and target equal and start over with \
+     `start-task --remove-meta`.",
 );
 
-/// An applier whose progress row is missing although others have theirs. Rows are created together and never deleted by
-/// us; `n_known` rows are known to have been written.
+/// An applier whose progress row is missing although others have theirs. Rows are created together
+/// and never deleted by us; `n_known` rows are known to have been written.
 pub(crate) fn missing_applier(present: &[u16], n_known: u16) -> Option<Report> {
-    let gap = (0..).zip(present).find(|(wanted, found)| wanted != *found).map(|(wanted, _): (u16, _)| wanted);
+    let gap = (0..)
+        .zip(present)
+        .find(|(wanted, found)| wanted != *found)
+        .map(|(wanted, _): (u16, _)| wanted);
     let next = u16::try_from(present.len()).unwrap_or(u16::MAX);
     let missing = gap.or((next < n_known).then_some(next))?;
     Some(Report::new(ROWS_GONE, Retry::Never, format!("the row of applier {missing} is gone")))
@@ -49,8 +53,8 @@ pub fn no_appliers() -> Report {
     )
 }
 
-/// A target table that cannot roll back would keep rows of transactions that were never committed, so nothing is
-/// written to it.
+/// A target table that cannot roll back would keep rows of transactions that were never committed,
+/// so nothing is written to it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("target table {target} has the engine {engine}, which cannot roll back")]
 pub struct CannotRollBack {
@@ -65,7 +69,8 @@ impl Coded for CannotRollBack {
             Class::LoadUnit,
             Scope::Downstream,
             Level::High,
-            "Convert the target table to a transactional engine (ALTER TABLE … ENGINE=InnoDB), then resume the task.",
+            "Convert the target table to a transactional engine (ALTER TABLE … ENGINE=InnoDB), \
+             then resume the task.",
         )
     }
 }
@@ -85,8 +90,15 @@ mod tests {
     #[test]
     fn appliers_have_no_gaps() {
         assert!(missing_applier(&[], 0).is_none() && missing_applier(&[0, 1, 2], 2).is_none());
-        for (present, n_known, gone) in [(&[1, 2][..], 0, 0), (&[0, 2], 0, 1), (&[0, 1], 3, 2), (&[], 4, 0)] {
-            assert!(missing_applier(present, n_known).unwrap().message.contains(&format!("applier {gone} ")));
+        for (present, n_known, gone) in
+            [(&[1, 2][..], 0, 0), (&[0, 2], 0, 1), (&[0, 1], 3, 2), (&[], 4, 0)]
+        {
+            assert!(
+                missing_applier(present, n_known)
+                    .unwrap()
+                    .message
+                    .contains(&format!("applier {gone} "))
+            );
         }
     }
 }

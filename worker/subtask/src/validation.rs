@@ -1,4 +1,5 @@
-//! Describes a subtask to the validator. Its peers are needed for target tables that merge several sources.
+//! Describes a subtask to the validator. Its peers are needed for target tables that merge several
+//! sources.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_validator::{Replication, Subtask};
@@ -13,7 +14,12 @@ pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
     let desired = ownership.context.desired.borrow();
     Subtask {
         config,
-        peers: peers(&desired.task_yaml, &desired.peer_source_yamls, &ownership.context.secret_key, &ownership.config),
+        peers: peers(
+            &desired.task_yaml,
+            &desired.peer_source_yamls,
+            &ownership.context.secret_key,
+            &ownership.config,
+        ),
         others,
         epoch: ownership.context.assignment.epoch,
         replication,
@@ -24,8 +30,15 @@ pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
 }
 
 /// The task's other subtasks. Sources of other tasks do not resolve.
-pub fn peers(task_yaml: &str, source_yamls: &[String], key: &PasswordKey, own: &SubtaskConfig) -> Vec<SubtaskConfig> {
+pub fn peers(
+    task_yaml: &str,
+    source_yamls: &[String],
+    key: &PasswordKey,
+    own: &SubtaskConfig,
+) -> Vec<SubtaskConfig> {
     let Ok((task, _)) = TaskConfig::parse(task_yaml) else { return Vec::new() };
-    let resolve = |yaml: &String| SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok();
+    let resolve = |yaml: &String| {
+        SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok()
+    };
     source_yamls.iter().filter_map(resolve).filter(|peer| peer.id != own.id).collect()
 }

@@ -1,8 +1,9 @@
 //! One applier: a task that owns a target connection and its row of `dm_applier_progress`.
 //!
-//! The applier executes jobs in order and answers each. It retries after transient errors, such as a lost connection or
-//! a deadlock. If the target has lost commits, the applier exits and the subtask repeats its takeover. A DDL runs as
-//! one or more statements (pieces); an intent row, written before each, lets a new owner determine whether it ran.
+//! The applier executes jobs in order and answers each. It retries after transient errors, such as
+//! a lost connection or a deadlock. If the target has lost commits, the applier exits and the
+//! subtask repeats its takeover. A DDL runs as one or more statements (pieces); an intent row,
+//! written before each, lets a new owner determine whether it ran.
 
 mod cascade;
 mod divergence;
@@ -19,7 +20,8 @@ use std::{
 
 use dm_ddl::{Timestamps, ZoneUse};
 use dm_fence::{
-    Continuation, DdlRun, Fallback, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber,
+    Continuation, DdlRun, Fallback, FenceUpdate, Intent, IntentState, Progress, ProgressRow,
+    SequenceNumber,
 };
 use dm_model::{
     BinlogPosition, Pauses, TableName,
@@ -35,7 +37,8 @@ use dm_replication::{
 use dm_row::sqlgen::{Affected, Dml, spare_children};
 use dm_schema::{ObsoleteVersions, StoredTableDef};
 use dm_store::fence::{
-    Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart, prepared_xa,
+    Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart,
+    prepared_xa,
 };
 use dm_subtask::{
     ownership::Ownership,
@@ -53,22 +56,22 @@ use self::divergence::Diverged;
 pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
 use crate::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
 
-/// The maximum number of attempts for one transaction. With the pauses below that takes about two minutes. Then the
-/// subtask pauses, and the supervisor tries again with its own backoff.
+/// The maximum number of attempts for one transaction. With the pauses below that takes about two
+/// minutes. Then the subtask pauses, and the supervisor tries again with its own backoff.
 const TRIES: u32 = 70;
 const DUPLICATE_KEY: u16 = 1062;
 const REFUSED: &str = "The cause has what the target said: fix that there, then `resume-task`.";
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_secs(2));
-/// An applier other than the first closes its connection after this time without a job. The engine prefers the first
-/// one, so the first row after a pause does not wait for a login.
+/// An applier other than the first closes its connection after this time without a job. The engine
+/// prefers the first one, so the first row after a pause does not wait for a login.
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// What an applier is given to do.
 #[derive(Debug)]
 pub(super) enum ApplierJob {
     Run(Batch),
-    /// Advances the progress row without writing user rows. Also stores source table definitions, and deletes the
-    /// `obsolete` versions that no restart needs.
+    /// Advances the progress row without writing user rows. Also stores source table definitions,
+    /// and deletes the `obsolete` versions that no restart needs.
     IdleProgress {
         batch: BatchId,
         progress: Progress,
@@ -98,7 +101,8 @@ pub(super) struct Spent {
     pub(super) diverged: Option<Diverged>,
 }
 
-/// `is_name_in_use`: the target's error suggests that another table already has the name of a new constraint.
+/// `is_name_in_use`: the target's error suggests that another table already has the name of a new
+/// constraint.
 #[derive(Debug)]
 pub(super) enum ApplierAnswer {
     Opened,
@@ -135,7 +139,8 @@ pub(super) struct Shared {
     pub(super) running_ddls: DdlStatuses,
     /// Names of the time zone that the source calls `SYSTEM`.
     pub(super) source_zone: Vec<String>,
-    /// The value of `foreign_key_checks` in the target's sessions; `None` when they are not checked.
+    /// The value of `foreign_key_checks` in the target's sessions; `None` when they are not
+    /// checked.
     pub(super) foreign_key_checks: Option<String>,
     pub(super) kill: CancellationToken,
     /// Receives the appliers that are killed while they wait for a DDL.
@@ -169,8 +174,8 @@ impl ApplierTask {
         Self { applier, row, shared, answers, source: None, spent: Spent::default() }
     }
 
-    /// Connects, then works until the channel of jobs closes or the applier ends. Closes its connection at the end,
-    /// unless it is killed.
+    /// Connects, then works until the channel of jobs closes or the applier ends. Closes its
+    /// connection at the end, unless it is killed.
     pub(super) async fn run(mut self, mut jobs: mpsc::Receiver<ApplierJob>) {
         let shared = Arc::clone(&self.shared);
         let number = self.applier.number();
@@ -187,8 +192,8 @@ impl ApplierTask {
             () = shared.kill.cancelled() => {}
             () = &mut work => return,
         }
-        // The applier was killed. If it is only waiting for a DDL (`leave` returns true), keep its connection alive
-        // elsewhere: disconnecting could abort an ALTER that has run for hours.
+        // The applier was killed. If it is only waiting for a DDL (`leave` returns true), keep its
+        // connection alive elsewhere: disconnecting could abort an ALTER that has run for hours.
         if let Some(ddl) = shared.running_ddls.of(number).filter(|_| waiting.leave()) {
             // if the receiver is gone, the applier is dropped and its connection closes
             let _ = shared.left_ddls.send(LeftDdl::new(ddl, number, Arc::clone(&shared), work));
@@ -224,14 +229,16 @@ impl ApplierTask {
                     ping.reset();
                 }
                 _ = ping.tick(), if worked_at.is_some() => {
-                    if self.applier.number() > 0 && worked_at.is_some_and(|at| at.elapsed() >= IDLE_LIMIT) {
+                    if self.applier.number() > 0
+                        && worked_at.is_some_and(|at| at.elapsed() >= IDLE_LIMIT)
+                    {
                         self.applier.disconnect().await;
                         worked_at = None;
                         continue;
                     }
                     self.applier.ping().await;
-                    // so a target that was restarted without its last commits is noticed even while the source writes
-                    // nothing
+                    // so a target that was restarted without its last commits is noticed even while
+                    // the source writes nothing
                     if let Err(end) = self.open().await {
                         self.answer(ApplierAnswer::Ended(end)).await;
                         return;
@@ -244,7 +251,8 @@ impl ApplierTask {
     async fn answer(&mut self, answer: ApplierAnswer) {
         let spent = std::mem::take(&mut self.spent);
         // the driver may have ended; then nobody needs the answer
-        let _ = self.answers.send(FromApplier { applier: self.applier.number(), answer, spent }).await;
+        let _ =
+            self.answers.send(FromApplier { applier: self.applier.number(), answer, spent }).await;
     }
 
     async fn open(&mut self) -> Result<(), ApplierEnd> {
@@ -262,7 +270,9 @@ impl ApplierTask {
             ApplierJob::Run(batch) => self.run_batch(batch).await,
             ApplierJob::IdleProgress { batch, progress, table_defs, obsolete } => {
                 let statements = table_defs::put(&self.shared.target, &table_defs, &obsolete);
-                self.commit(Some(batch), progress, &statements).await.map(|_| ApplierAnswer::Committed(batch))
+                self.commit(Some(batch), progress, &statements)
+                    .await
+                    .map(|_| ApplierAnswer::Committed(batch))
             }
             ApplierJob::Ddl(command) => self.ddl(&command).await,
             ApplierJob::SkipDdl(skip) => self.skip(&skip).await,
@@ -278,11 +288,15 @@ impl ApplierTask {
         self.spent.writing = Some(since.elapsed());
         self.spent.n_statements = written.len();
         match self.write(&batch, written).await {
-            // Fewer and larger statements write the same rows faster. But they may fail where the source's own
-            // statements did not, because the source changed the rows one after the other. So an error counts only if
-            // the rows are also refused when each change is a statement.
+            // Fewer and larger statements write the same rows faster. But they may fail where the
+            // source's own statements did not, because the source changed the rows one after the
+            // other. So an error counts only if the rows are also refused when each change is a
+            // statement.
             Err(NotCommitted::Refused { outcome, .. }) => {
-                warn!(error = %report_of(&outcome), "the target refused a batch: trying it row by row");
+                warn!(
+                    error = %report_of(&outcome),
+                    "the target refused a batch: trying it row by row"
+                );
                 Box::pin(row_by_row::write(self, &batch)).await?;
             }
             done => done.map_err(|not| not.into_end_of(&batch, &self.shared))?,
@@ -290,29 +304,36 @@ impl ApplierTask {
         Ok(ApplierAnswer::Committed(batch.id))
     }
 
-    /// Commits the batch's rows (`written`) with its metadata, and counts the rows that the target did not have as
-    /// expected.
+    /// Commits the batch's rows (`written`) with its metadata, and counts the rows that the target
+    /// did not have as expected.
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
-        let mut statements: Vec<SqlWrite> = table_defs::put(&self.shared.target, &batch.table_defs, &[]);
-        // A restart or a lagging table may resume after an XA PREPARE, which has the row events. So these are saved in
-        // the target: `xa` for transactions that are still prepared, `archived` for committed ones.
+        let mut statements: Vec<SqlWrite> =
+            table_defs::put(&self.shared.target, &batch.table_defs, &[]);
+        // A restart or a lagging table may resume after an XA PREPARE, which has the row events. So
+        // these are saved in the target: `xa` for transactions that are still prepared, `archived`
+        // for committed ones.
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
         let target = &self.shared.target;
         statements.extend(
-            batch.archived.iter().flat_map(|it| prepared_xa::archive(target, it.number, it.xid.as_str(), &it.events)),
+            batch.archived.iter().flat_map(|it| {
+                prepared_xa::archive(target, it.number, it.xid.as_str(), &it.events)
+            }),
         );
         statements.extend(batch.suspended.iter().map(|row| table_defs::put_table(target, row)));
         let n_before = statements.len();
-        // Safe mode deletes and reinserts rows. Turn the checks off around that, or it would delete their children too.
+        // Safe mode deletes and reinserts rows. Turn the checks off around that, or it would delete
+        // their children too.
         let written = match &self.shared.foreign_key_checks {
             Some(on) => spare_children(written, on),
             None => written,
         };
         let expected: Vec<Affected> = written.iter().map(|statement| statement.affected).collect();
         statements.extend(written.into_iter().map(cascade::statement));
-        let affected = self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
+        let affected =
+            self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
         let n_rows = divergence::n_rows(&expected, affected.get(n_before..).unwrap_or_default());
-        let tables = batch.runs.iter().flat_map(|run| &run.changes).map(|it| it.mapping().source().clone());
+        let tables =
+            batch.runs.iter().flat_map(|run| &run.changes).map(|it| it.mapping().source().clone());
         self.spent.diverged = (n_rows > 0).then(|| Diverged {
             n_rows,
             tables: tables.collect(),
@@ -324,8 +345,12 @@ impl ApplierTask {
 
     fn put_events(&self, stored: &StoredEvents) -> Vec<SqlWrite> {
         match stored {
-            StoredEvents::Store { xid, events } => prepared_xa::put(&self.shared.target, xid.as_str(), events),
-            StoredEvents::Delete { xid } => vec![prepared_xa::delete(&self.shared.target, xid.as_str())],
+            StoredEvents::Store { xid, events } => {
+                prepared_xa::put(&self.shared.target, xid.as_str(), events)
+            }
+            StoredEvents::Delete { xid } => {
+                vec![prepared_xa::delete(&self.shared.target, xid.as_str())]
+            }
         }
     }
 
@@ -338,8 +363,8 @@ impl ApplierTask {
         self.try_to_commit(batch, progress, statements).await.map_err(|not| not.into_end(batch))
     }
 
-    /// Tries one transaction until it is committed or certainly cannot be. Returns how many rows each statement has
-    /// changed, or nothing when the answer was lost.
+    /// Tries one transaction until it is committed or certainly cannot be. Returns how many rows
+    /// each statement has changed, or nothing when the answer was lost.
     async fn try_to_commit(
         &mut self,
         batch: Option<BatchId>,
@@ -354,13 +379,17 @@ impl ApplierTask {
             match outcome {
                 ApplierOutcome::Committed { affected, batch_crc, resolved } => {
                     if resolved {
-                        debug!(applier = self.applier.number(), "a lost COMMIT was found committed");
+                        debug!(
+                            applier = self.applier.number(),
+                            "a lost COMMIT was found committed"
+                        );
                     }
                     self.row.apply(&update, Some(batch_crc));
                     return Ok(affected);
                 }
                 outcome @ ApplierOutcome::Data { statement, .. } => {
-                    let sql = statements.get(statement).map(|it| it.sql.clone()).unwrap_or_default();
+                    let sql =
+                        statements.get(statement).map(|it| it.sql.clone()).unwrap_or_default();
                     return Err(NotCommitted::Refused { outcome, sql });
                 }
                 outcome => retry.after(outcome).await?,
@@ -368,7 +397,11 @@ impl ApplierTask {
         }
     }
 
-    fn update(&self, batch: Option<BatchId>, progress: Progress) -> Result<FenceUpdate, ApplierEnd> {
+    fn update(
+        &self,
+        batch: Option<BatchId>,
+        progress: Progress,
+    ) -> Result<FenceUpdate, ApplierEnd> {
         self.row.advance(progress).map_err(|error| ApplierEnd::Failed {
             batch,
             report: Report::new(BUG, Retry::Backoff, "cannot advance an applier's progress row")
@@ -376,9 +409,9 @@ impl ApplierTask {
         })
     }
 
-    /// Executes one piece, or resumes it from an earlier owner's intent. The new table definitions (`also`) and the
-    /// progress (`update`) are committed together afterwards. `is_left` means that the binlog reader was stopped
-    /// meanwhile.
+    /// Executes one piece, or resumes it from an earlier owner's intent. The new table definitions
+    /// (`also`) and the progress (`update`) are committed together afterwards. `is_left` means that
+    /// the binlog reader was stopped meanwhile.
     async fn ddl(&mut self, command: &DdlCommand) -> Result<ApplierAnswer, ApplierEnd> {
         let piece = piece(command, &self.shared.source_zone);
         let also = table_defs::put(&self.shared.target, &command.table_defs, &command.obsolete);
@@ -387,14 +420,26 @@ impl ApplierTask {
         let number = self.applier.number();
         let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         let targets = command.targets.iter().chain([&piece.target]).cloned();
-        shared.ddl_log.start(command.transaction, &command.origin_sql, Some(&command.start), targets);
+        shared.ddl_log.start(
+            command.transaction,
+            &command.origin_sql,
+            Some(&command.start),
+            targets,
+        );
         shared.ddl_log.translated(command.transaction, &command.warnings);
         let found = shared.intents.get(&(command.transaction, command.piece));
-        let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
+        let continuation = Continuation::of(
+            found,
+            &command.sql,
+            command.n_pieces.saturating_sub(command.piece + 1),
+        );
         if continuation.gives_up_later_pieces {
             self.give_up_later_pieces(&piece, &update).await?;
         }
-        let fallback = Fallback { has_steps: command.has_fallback, converts_charset: command.converts_charset };
+        let fallback = Fallback {
+            has_steps: command.has_fallback,
+            converts_charset: command.converts_charset,
+        };
         let mut run = DdlRun::new(continuation.intent.cloned());
         let mut retry = TransactionRetries::new(None);
         let mut is_name_in_use = false;
@@ -412,16 +457,25 @@ impl ApplierTask {
                     break DdlOutcome::Committed;
                 }
                 ApplierOutcome::Data { number, .. } if fallback.follows_error(number) => {
-                    info!(table = %piece.target, error_number = number, "the target refused a whole ALTER: sending it in steps");
+                    info!(
+                        table = %piece.target,
+                        error_number = number,
+                        "the target refused a whole ALTER: sending it in steps"
+                    );
                     break DdlOutcome::FallBack;
                 }
                 ApplierOutcome::Data { number, statement, error } => {
                     is_name_in_use = dm_mysql::error_number::may_be_name_in_use(number);
                     let report = report_of(&ApplierOutcome::Data { number, statement, error });
-                    // If the translator foresaw that the target may not support the statement, report its explanation.
+                    // If the translator foresaw that the target may not support the statement,
+                    // report its explanation.
                     break DdlOutcome::Refused(match &command.if_unsupported {
-                        Some(reason) if reason.explains(number) => reason.to_report().with_cause(report.raw_cause),
-                        Some(_) | None if number == DUPLICATE_KEY => report.with_workaround(duplicate_key::IN_DDL),
+                        Some(reason) if reason.explains(number) => {
+                            reason.to_report().with_cause(report.raw_cause)
+                        }
+                        Some(_) | None if number == DUPLICATE_KEY => {
+                            report.with_workaround(duplicate_key::IN_DDL)
+                        }
                         Some(_) | None => report,
                     });
                 }
@@ -441,14 +495,25 @@ impl ApplierTask {
             DdlOutcome::Committed => {}
             DdlOutcome::Refused(_) => shared.ddl_log.discard(command.transaction),
         }
-        Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
+        Ok(ApplierAnswer::DdlDone {
+            transaction: command.transaction,
+            piece: command.piece,
+            outcome,
+            is_name_in_use,
+        })
     }
 
-    /// Abandons the later pieces that were sent before an operator changed the DDL, so that none takes effect after the
-    /// new pieces.
-    async fn give_up_later_pieces(&mut self, piece: &DdlPiece, update: &FenceUpdate) -> Result<(), ApplierEnd> {
+    /// Abandons the later pieces that were sent before an operator changed the DDL, so that none
+    /// takes effect after the new pieces.
+    async fn give_up_later_pieces(
+        &mut self,
+        piece: &DdlPiece,
+        update: &FenceUpdate,
+    ) -> Result<(), ApplierEnd> {
         let shared = Arc::clone(&self.shared);
-        let later = shared.intents.range((piece.transaction, piece.piece + 1)..=(piece.transaction, u32::MAX));
+        let later = shared
+            .intents
+            .range((piece.transaction, piece.piece + 1)..=(piece.transaction, u32::MAX));
         for (_, sent) in later.filter(|(_, it)| it.state == IntentState::Sent) {
             let mut retry = TransactionRetries::new(None);
             while let Err(outcome) = self.applier.give_up_ddl(sent, update).await {
@@ -485,7 +550,12 @@ impl ApplierTask {
         }
         let transaction = skip.transaction;
         let outcome = DdlOutcome::Committed;
-        Ok(ApplierAnswer::DdlDone { transaction, piece: skip.piece, outcome, is_name_in_use: false })
+        Ok(ApplierAnswer::DdlDone {
+            transaction,
+            piece: skip.piece,
+            outcome,
+            is_name_in_use: false,
+        })
     }
 
     /// Completes a piece that is not executed.
@@ -512,7 +582,8 @@ impl ApplierTask {
 /// Why a transaction is not in the target.
 #[derive(Debug)]
 enum NotCommitted {
-    /// The target has refused a statement because of its content, and has rolled the transaction back.
+    /// The target has refused a statement because of its content, and has rolled the transaction
+    /// back.
     Refused {
         outcome: ApplierOutcome,
         sql: Vec<u8>,
@@ -529,7 +600,9 @@ impl From<ApplierEnd> for NotCommitted {
 impl NotCommitted {
     /// If a row is the cause, names its source table and keeps the row for `show-refused-row`.
     fn into_end_of(self, batch: &Batch, shared: &Shared) -> ApplierEnd {
-        let Self::Refused { outcome: outcome @ ApplierOutcome::Data { number, error, .. }, sql } = &self else {
+        let Self::Refused { outcome: outcome @ ApplierOutcome::Data { number, error, .. }, sql } =
+            &self
+        else {
             return self.into_end(Some(batch.id));
         };
         let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
@@ -540,24 +613,31 @@ impl NotCommitted {
         } else if *number == dm_translate::VALUE_FOUND && change.children().is_some() {
             report.workaround = cascade::workaround_of_check(&shared.target.subtask.task, &table);
         }
-        // Blame one row only if that is certain. An error at COMMIT (`Error::Query`) does not identify a statement, so
-        // it may stem from any row of the batch.
+        // Blame one row only if that is certain. An error at COMMIT (`Error::Query`) does not
+        // identify a statement, so it may stem from any row of the batch.
         if batch.n_rows == 1 || !matches!(error, dm_mysql::Error::Query { .. }) {
             shared.refused_rows.record(RefusedRow::of_change(change, cause_of(&report)));
             report.message = format!("the target refused a row of {table}: {}", report.message);
             report.workaround = with_hint(&report.workaround, &shared.target.subtask.task);
         } else {
-            let tables: BTreeSet<String> = batch.changes().map(|change| change.source().to_string()).collect();
+            let tables: BTreeSet<String> =
+                batch.changes().map(|change| change.source().to_string()).collect();
             let tables = Vec::from_iter(tables).join(", ");
-            report.message = format!("the target refused a transaction with rows of {tables}: {}", report.message);
+            report.message = format!(
+                "the target refused a transaction with rows of {tables}: {}",
+                report.message
+            );
         }
-        let kind = if *number == DUPLICATE_KEY { RefusalKind::DuplicateKey } else { RefusalKind::Row };
+        let kind =
+            if *number == DUPLICATE_KEY { RefusalKind::DuplicateKey } else { RefusalKind::Row };
         ApplierEnd::Refused { batch: batch.id, report, table, kind }
     }
 
     fn into_end(self, batch: Option<BatchId>) -> ApplierEnd {
         match self {
-            Self::Refused { outcome, .. } => ApplierEnd::Failed { batch, report: report_of(&outcome) },
+            Self::Refused { outcome, .. } => {
+                ApplierEnd::Failed { batch, report: report_of(&outcome) }
+            }
             Self::End(end) => end,
         }
     }
@@ -587,21 +667,29 @@ impl TransactionRetries {
         if outcome.ends_ownership() {
             return Err(ApplierEnd::TakeOverAgain(report));
         }
-        let passes = matches!(&outcome, ApplierOutcome::NotCommitted { error } if error.retry() == Retry::Backoff);
+        let passes = matches!(
+            &outcome,
+            ApplierOutcome::NotCommitted { error } if error.retry() == Retry::Backoff
+        );
         if !passes || self.n_tries >= TRIES {
             return Err(ApplierEnd::Failed { batch: self.batch, report });
         }
-        debug!(error = %report, n_tries = self.n_tries, "the target refused a transaction, trying again");
+        debug!(
+            error = %report,
+            n_tries = self.n_tries,
+            "the target refused a transaction, trying again"
+        );
         sleep(self.pauses.after_failure()).await;
         Ok(())
     }
 }
 
-/// Builds the error report. Its scope defaults to the target, and a refused statement gets a default workaround.
+/// Builds the error report. Its scope defaults to the target, and a refused statement gets a
+/// default workaround.
 fn report_of(outcome: &ApplierOutcome) -> Report {
-    let mut report = outcome
-        .report()
-        .unwrap_or_else(|| Report::new(BUG, Retry::Backoff, "a committed transaction was taken for a failed one"));
+    let mut report = outcome.report().unwrap_or_else(|| {
+        Report::new(BUG, Retry::Backoff, "a committed transaction was taken for a failed one")
+    });
     if report.scope == Scope::NotSet {
         report.scope = Scope::Downstream;
     }
@@ -611,8 +699,8 @@ fn report_of(outcome: &ApplierOutcome) -> Report {
     report
 }
 
-/// Converts the engine's command to the statement and session settings that the connection executes. An empty table
-/// name stands for a database.
+/// Converts the engine's command to the statement and session settings that the connection
+/// executes. An empty table name stands for a database.
 fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
     let target = match (command.targets.first(), command.target_schemas.first()) {
         (Some(table), _) => table.clone(),
@@ -632,9 +720,14 @@ fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
     }
 }
 
-/// The settings of the source's session, as session variables of the target. Collation numbers are not used: servers of
-/// another kind do not know them, and the text of the statement is in UTF-8 by now.
-pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -> DdlSettings {
+/// The settings of the source's session, as session variables of the target. Collation numbers are
+/// not used: servers of another kind do not know them, and the text of the statement is in UTF-8 by
+/// now.
+pub(super) fn settings(
+    session: &DdlSession,
+    zone_use: ZoneUse,
+    source_zone: &[String],
+) -> DdlSettings {
     // if the target cannot change this setting, it gets columns that hardly depend on it
     let is_explicit = if session.timestamps == Timestamps::Plain { "1" } else { "0" };
     let mut variables = vec![
@@ -646,9 +739,14 @@ pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[S
     let (increment, offset) = session.auto_increment.unwrap_or((1, 1));
     variables.push(("auto_increment_increment".to_owned(), increment.to_string()));
     variables.push(("auto_increment_offset".to_owned(), offset.to_string()));
-    variables.extend(session.lc_time_names.map(|number| ("lc_time_names".to_owned(), number.to_string())));
+    variables.extend(
+        session.lc_time_names.map(|number| ("lc_time_names".to_owned(), number.to_string())),
+    );
     if session.timestamp_secs > 0 {
-        variables.push(("timestamp".to_owned(), format!("{}.{:06}", session.timestamp_secs, session.timestamp_micros)));
+        variables.push((
+            "timestamp".to_owned(),
+            format!("{}.{:06}", session.timestamp_secs, session.timestamp_micros),
+        ));
     }
     DdlSettings {
         default_schema: None,
@@ -658,8 +756,9 @@ pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[S
     }
 }
 
-/// Names of the time zone of the source's session, one of which the target may know. If the DDL only uses its own
-/// timestamp (`ZoneUse::Now`), a fixed UTC offset is enough, which needs no time zone tables in the target.
+/// Names of the time zone of the source's session, one of which the target may know. If the DDL
+/// only uses its own timestamp (`ZoneUse::Now`), a fixed UTC offset is enough, which needs no time
+/// zone tables in the target.
 fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -> Vec<String> {
     let names = match &session.time_zone {
         None => return Vec::new(),
@@ -693,7 +792,8 @@ fn sql_mode_text(bits: u64) -> String {
         (1 << 29, "HIGH_NOT_PRECEDENCE"),
         (1 << 30, "NO_ENGINE_SUBSTITUTION"),
     ];
-    let set: Vec<&str> = MODES.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| *name).collect();
+    let set: Vec<&str> =
+        MODES.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| *name).collect();
     set.join(",")
 }
 
@@ -715,7 +815,10 @@ mod tests {
         assert_eq!(of("SYSTEM", ZoneUse::Nothing), Vec::<String>::new());
         assert_eq!(of("Asia/Tokyo", ZoneUse::AnyTimestamp), ["Asia/Tokyo"]);
         assert_eq!(of("-08:00", ZoneUse::Now), ["-08:00"]);
-        assert_eq!(time_zones(&DdlSession::default(), ZoneUse::AnyTimestamp, &names), Vec::<String>::new());
+        assert_eq!(
+            time_zones(&DdlSession::default(), ZoneUse::AnyTimestamp, &names),
+            Vec::<String>::new()
+        );
     }
 
     #[test]

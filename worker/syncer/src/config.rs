@@ -27,11 +27,12 @@ pub(super) const BUG: Code = Code::new(
     Class::SyncUnit,
     Scope::Internal,
     Level::High,
-    "The applier's progress row and the engine disagree: resume the task, and report this with the log.",
+    "The applier's progress row and the engine disagree: resume the task, \
+     and report this with the log.",
 );
 
-/// The time zone of expression filters: the task's `timezone`, or else, as in the original DM, the offset that the target's
-/// default zone has now.
+/// The time zone of expression filters: the task's `timezone`, or else, as in the original DM, the
+/// offset that the target's default zone has now.
 pub(super) async fn filter_zone(ownership: &Ownership) -> Result<TimeZone, dm_mysql::Error> {
     if let Some(zone) = ownership.config.timezone.as_ref().and_then(|zone| zone.rules()) {
         return Ok(zone);
@@ -45,9 +46,9 @@ pub(super) async fn filter_zone(ownership: &Ownership) -> Result<TimeZone, dm_my
     Ok(TimeZone::fixed(offset?))
 }
 
-/// Builds the engine's configuration. `merges` says which target tables have several source tables, and `views` which
-/// source names are views. The caller fills in `has_condition` (the task has a `where`) and `replay` (changes that the
-/// original DM may have written).
+/// Builds the engine's configuration. `merges` says which target tables have several source tables,
+/// and `views` which source names are views. The caller fills in `has_condition` (the task has a
+/// `where`) and `replay` (changes that the original DM may have written).
 pub(super) fn engine(
     ownership: &Ownership,
     merges: Merges,
@@ -90,7 +91,8 @@ pub(super) fn engine(
         slicing: ownership.takeover.taken.resume.slicing,
         limits: Limits {
             batch_rows: usize::try_from(config.sync.batch.max(1)).unwrap_or(usize::MAX),
-            // a cascade changes rows that the parent's keys do not reveal; a single connection keeps the source's order
+            // a cascade changes rows that the parent's keys do not reveal; a single connection
+            // keeps the source's order
             n_appliers: if parent_keys { 1 } else { n_appliers(config) },
             ..Limits::default()
         },
@@ -108,7 +110,11 @@ fn safe_mode(config: &SubtaskConfig) -> Option<SafeModeReason> {
     let duration_ms = i64::try_from(config.sync.safe_mode_duration.as_millis()).unwrap_or(i64::MAX);
     // In a target that checks foreign keys, a replaced row would lose its children.
     let is_wanted = duration_ms > 0 && !config.mode.has_load() && !checks_foreign_keys(config);
-    is_wanted.then(|| SafeModeReason::UntilTime(UnixMillis(dm_runtime::clock::wall().0.saturating_add(duration_ms))))
+    is_wanted.then(|| {
+        SafeModeReason::UntilTime(UnixMillis(
+            dm_runtime::clock::wall().0.saturating_add(duration_ms),
+        ))
+    })
 }
 
 /// Which SQL the target understands.
@@ -138,7 +144,12 @@ pub(super) fn operators(wanted: &[Operator]) -> Vec<binlog_operator::Operator> {
         .collect()
 }
 
-/// The ids of the `binlog` commands that are no longer needed, because everything before `reached` is committed.
+/// The ids of the `binlog` commands that are no longer needed, because everything before `reached`
+/// is committed.
 pub(super) fn used_up(wanted: &[Operator], reached: &BinlogPosition) -> Vec<u64> {
-    wanted.iter().filter(|operator| operator.position.is_before(reached)).map(|operator| operator.id).collect()
+    wanted
+        .iter()
+        .filter(|operator| operator.position.is_before(reached))
+        .map(|operator| operator.id)
+        .collect()
 }

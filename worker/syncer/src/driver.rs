@@ -1,9 +1,11 @@
-//! The event loop of one stream. The driver does the I/O for the replication engine: it feeds binlog events, answers,
-//! requests and timer ticks to the engine, and executes its commands in order.
+//! The event loop of one stream. The driver does the I/O for the replication engine: it feeds
+//! binlog events, answers, requests and timer ticks to the engine, and executes its commands in
+//! order.
 //!
-//! The loop exits when the engine is drained or fails, when the target has lost commits, or when the handle is closed.
-//! The driver reports that at once, and then closes all appliers, so that the next owner need not wait for them. An
-//! applier first finishes its current job, which may take hours for a DDL; a kill interrupts the wait.
+//! The loop exits when the engine is drained or fails, when the target has lost commits, or when
+//! the handle is closed. The driver reports that at once, and then closes all appliers, so that the
+//! next owner need not wait for them. An applier first finishes its current job, which may take
+//! hours for a DDL; a kill interrupts the wait.
 
 mod activity;
 mod applier_pool;
@@ -87,8 +89,9 @@ pub(super) struct Driver {
     appliers: ApplierPool,
     lookups: Lookups,
     binlog: BinlogConnection,
-    /// Whether the engine replays changes that the original DM may have written. They are identified by binlog
-    /// positions, which are only valid on the server that the stream started with.
+    /// Whether the engine replays changes that the original DM may have written. They are
+    /// identified by binlog positions, which are only valid on the server that the stream started
+    /// with.
     has_replay: bool,
     requests: mpsc::UnboundedReceiver<Request>,
     event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
@@ -131,7 +134,10 @@ impl Driver {
         let stream = start.role.stream;
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
         let source = ownership.source.for_stream(stream, &ownership.context.id);
-        let intents = intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent)).collect();
+        let intents = intents
+            .into_iter()
+            .map(|intent| ((intent.transaction, intent.piece), intent))
+            .collect();
         let shared = Arc::new(Shared {
             target: Arc::new(ownership.target.with_foreign_keys_as_configured()),
             source: ownership.source.connector.clone(),
@@ -146,7 +152,8 @@ impl Driver {
             ownership: Arc::downgrade(&ownership),
         });
         let appliers = ApplierPool::new(stream, &start.rows, shared);
-        let lookups = Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));
+        let lookups =
+            Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));
         let binlog = BinlogConnection::new(source, start.gtids_ahead());
         let has_replay = config.replay.is_some();
         let engine = Engine::new(config, start);
@@ -195,7 +202,9 @@ impl Driver {
 
     async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
         let mut timers = [TICK, URGENT_REPORT].map(interval);
-        timers.iter_mut().for_each(|timer| timer.set_missed_tick_behavior(MissedTickBehavior::Delay));
+        timers
+            .iter_mut()
+            .for_each(|timer| timer.set_missed_tick_behavior(MissedTickBehavior::Delay));
         let mut activity = Activity::new();
         self.execute()?;
         loop {
@@ -240,11 +249,13 @@ impl Driver {
                     self.on_started(location, server_uuid)?
                 }
                 DriverEvent::Binlog(ConnectionEvent::Readable)
-                    if !self.ending && self.binlog.switch_to_relay(self.engine.stream_location()) => {}
+                    if !self.ending
+                        && self.binlog.switch_to_relay(self.engine.stream_location()) => {}
                 DriverEvent::Binlog(ConnectionEvent::Readable) => {
                     self.on_events()?;
                     self.execute()?;
-                    // An applier that was just woken waits in this thread's queue, where no other thread can steal it.
+                    // An applier that was just woken waits in this thread's queue, where no other
+                    // thread can steal it.
                     tokio::task::yield_now().await;
                 }
                 DriverEvent::Binlog(ConnectionEvent::Broken(report, cause)) => {
@@ -266,7 +277,8 @@ impl Driver {
 
     async fn next(&mut self, stop: &Stop, [ticks, reports]: &mut [Interval; 2]) -> DriverEvent {
         let is_urgent = self.stream == StreamId::MAIN && self.ownership.validator.is_urgent();
-        let wants_binlog = if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
+        let wants_binlog =
+            if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
         let binlog = async {
             self.rate_limit.limiter.ready().await;
             self.binlog.next().await
@@ -278,15 +290,18 @@ impl Driver {
             () = stop.drain.cancelled(), if !self.ending => DriverEvent::Drain,
             Some(from) = self.appliers.next() => DriverEvent::Applier(from),
             Some(answer) = self.lookups.next() => DriverEvent::Answer(answer),
-            request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
+            request = self.requests.recv() => {
+                request.map_or(DriverEvent::Kill, DriverEvent::Request)
+            }
             _ = ticks.tick() => DriverEvent::Tick,
             _ = reports.tick(), if is_urgent => DriverEvent::ReportDue,
             event = binlog, if wants_binlog => DriverEvent::Binlog(event),
         }
     }
 
-    /// Passes one input to the engine, and forwards the table definitions and table suspensions that are newly
-    /// committed. If the engine fails, remembers the responsible tables, so that the subtask can suspend only those.
+    /// Passes one input to the engine, and forwards the table definitions and table suspensions
+    /// that are newly committed. If the engine fails, remembers the responsible tables, so that the
+    /// subtask can suspend only those.
     fn feed(&mut self, input: Input) -> Result<(), EarlyEnd> {
         let handled = self.engine.handle(clock::wall(), input);
         let committed = self.engine.take_committed();
@@ -296,7 +311,8 @@ impl Driver {
         self.last_read.store(self.engine.last_read().0, Ordering::Relaxed);
         handled.map_err(|stop| {
             self.refused = stop.refusal().or(self.refused.take());
-            self.refused_ddl = stop.ddl.clone().map(|sql| (sql, AutoCopy { altered: stop.altered.clone() }));
+            self.refused_ddl =
+                stop.ddl.clone().map(|sql| (sql, AutoCopy { altered: stop.altered.clone() }));
             Failure { ddl_at: stop.ddl_position(), report: stop.report }.into()
         })
     }
@@ -305,10 +321,17 @@ impl Driver {
         let applier = from.applier;
         self.meter.answered(applier, &from.answer, &from.spent);
         if let Some(diverged) = &from.spent.diverged {
-            // An UPDATE or DELETE did not find its row, for example. Have the validator compare these tables.
-            diverged.tables.iter().for_each(|table| self.ownership.validator.suspect(table.clone()));
+            // An UPDATE or DELETE did not find its row, for example. Have the validator compare
+            // these tables.
+            diverged
+                .tables
+                .iter()
+                .for_each(|table| self.ownership.validator.suspect(table.clone()));
             self.divergence_log.report(diverged, std::time::Instant::now());
-            self.ownership.context.cell.update(|view| view.counts.n_rows_diverged += diverged.n_rows);
+            self.ownership
+                .context
+                .cell
+                .update(|view| view.counts.n_rows_diverged += diverged.n_rows);
         }
         match from.answer {
             ApplierAnswer::Opened => self.feed(Input::ApplierOpened { applier }),
@@ -318,14 +341,19 @@ impl Driver {
             }
             ApplierAnswer::DdlDone { transaction, piece, outcome, is_name_in_use } => {
                 let fed = self.feed(Input::DdlDone { transaction, piece, outcome });
-                // Refine the cause of a refused DDL: another table may have the name of its new constraint.
-                if let Some((_, kind @ RefusalKind::Ddl)) = self.refused.as_mut().filter(|_| is_name_in_use) {
+                // Refine the cause of a refused DDL: another table may have the name of its new
+                // constraint.
+                if let Some((_, kind @ RefusalKind::Ddl)) =
+                    self.refused.as_mut().filter(|_| is_name_in_use)
+                {
                     *kind = RefusalKind::NameInUse;
                 }
                 fed
             }
             ApplierAnswer::Ended(ApplierEnd::Fenced) => Err(EarlyEnd::End(UnitEnd::Fenced)),
-            ApplierAnswer::Ended(ApplierEnd::TakeOverAgain(report)) => Err(EarlyEnd::TakeOverAgain(report)),
+            ApplierAnswer::Ended(ApplierEnd::TakeOverAgain(report)) => {
+                Err(EarlyEnd::TakeOverAgain(report))
+            }
             ApplierAnswer::Ended(ApplierEnd::Refused { batch, report, table, kind }) => {
                 self.refused = Some((vec![table], kind));
                 self.feed(Input::ApplierFailed { applier, batch: Some(batch), report })
@@ -345,8 +373,9 @@ impl Driver {
         }
     }
 
-    /// Reads the events of one message and schedules their transactions once, because a loop iteration costs more than
-    /// most events do. The size of a message bounds the delay of appliers' answers.
+    /// Reads the events of one message and schedules their transactions once, because a loop
+    /// iteration costs more than most events do. The size of a message bounds the delay of
+    /// appliers' answers.
     fn on_events(&mut self) -> Result<(), EarlyEnd> {
         self.meter.events_arrived();
         while self.engine.wants_events()
@@ -365,9 +394,14 @@ impl Driver {
 
     fn on_started(&mut self, location: Location, server_uuid: String) -> Result<(), EarlyEnd> {
         dm_subtask::fail_point::pass("stream");
-        // After a source failover the original DM's positions are invalid, so the start has to be checked again.
+        // After a source failover the original DM's positions are invalid, so the start has to be
+        // checked again.
         if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
-            let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
+            let report = log_error::failed(
+                "the source is another server now",
+                String::new(),
+                Retry::Backoff,
+            );
             return Err(EarlyEnd::TakeOverAgain(report));
         }
         self.feed(Input::StreamStarted { location, server_uuid })
@@ -377,10 +411,15 @@ impl Driver {
     fn execute(&mut self) -> Result<(), EarlyEnd> {
         while let Some(command) = self.engine.poll() {
             match command {
-                Command::OpenApplier { applier } => self.appliers.open(applier, &self.ownership, &self.tasks),
+                Command::OpenApplier { applier } => {
+                    self.appliers.open(applier, &self.ownership, &self.tasks)
+                }
                 Command::Run { applier, batch } => self.give(applier, ApplierJob::Run(batch)),
                 Command::IdleProgress { applier, batch, progress, table_defs, obsolete } => {
-                    self.give(applier, ApplierJob::IdleProgress { batch, progress, table_defs, obsolete });
+                    self.give(
+                        applier,
+                        ApplierJob::IdleProgress { batch, progress, table_defs, obsolete },
+                    );
                 }
                 Command::Ddl(command) => self.give(command.applier, ApplierJob::Ddl(command)),
                 Command::SkipDdl(skip) => self.give(skip.applier, ApplierJob::SkipDdl(skip)),
@@ -393,7 +432,9 @@ impl Driver {
                 Command::ReadTarget { table } => self.ask(Lookup::TargetTable { table }),
                 Command::ReadSharing { object } => self.ask(Lookup::Sharing(object)),
                 Command::ReadArchived { number, xid } => self.ask(Lookup::Archived { number, xid }),
-                Command::ReadRollbacks { start, server_uuid } => self.ask(Lookup::Rollbacks { start, server_uuid }),
+                Command::ReadRollbacks { start, server_uuid } => {
+                    self.ask(Lookup::Rollbacks { start, server_uuid })
+                }
                 Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
                 Command::Compare(table) => drop(self.ownership.validator.compare(table)),
                 Command::FindPrepare(commit) => self.ask(Lookup::Prepare(commit)),
@@ -425,8 +466,8 @@ impl Driver {
         self.notify(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
     }
 
-    /// Writes to the status directly: the receiver of stream events may be waiting for the target, and that must not
-    /// look like a busy worker.
+    /// Writes to the status directly: the receiver of stream events may be waiting for the target,
+    /// and that must not look like a busy worker.
     fn mark_probed(&self, time: Option<UnixMillis>) {
         self.ownership.context.cell.update(|view| {
             if let Some(sync) = view.replication_mut()
@@ -438,8 +479,8 @@ impl Driver {
         });
     }
 
-    /// Waits until every task has ended. Appliers end when they have finished their present work, or when they are
-    /// killed.
+    /// Waits until every task has ended. Appliers end when they have finished their present work,
+    /// or when they are killed.
     async fn close(mut self) {
         let tasks = std::mem::replace(&mut self.tasks, Tasks::new());
         // the tasks exit when their channels close

@@ -1,10 +1,11 @@
-//! Detects, at each start and reconnect, that the source's binlog was reset since the checkpoint (`Resume`) was stored. Its
-//! file name and offset would then point at unrelated events.
+//! Detects, at each start and reconnect, that the source's binlog was reset since the checkpoint
+//! (`Resume`) was stored. Its file name and offset would then point at unrelated events.
 //!
-//! A server whose binlogs were reset uses the same file names again. But the first event of each file has the time at
-//! which the file was created. That time is stored with the facts about the subtask, and compared at each start from
-//! the same server. Without GTIDs there is no other way. With GTIDs it is needed, too: after a reset the server assigns
-//! the same GTIDs again, and they look like the old ones as soon as there are as many.
+//! A server whose binlogs were reset uses the same file names again. But the first event of each
+//! file has the time at which the file was created. That time is stored with the facts about the
+//! subtask, and compared at each start from the same server. Without GTIDs there is no other way.
+//! With GTIDs it is needed, too: after a reset the server assigns the same GTIDs again, and they
+//! look like the old ones as soon as there are as many.
 
 use std::time::{Duration, Instant};
 
@@ -25,22 +26,24 @@ const RESET: Code = Code::new(
     Class::SyncUnit,
     Scope::Upstream,
     Level::High,
-    "The source's binlogs were reset, or it is another server now: make source and target equal and start over with \
-     `start-task --start-time` or `--remove-meta`.",
+    "The source's binlogs were reset, or it is another server now: make source and target equal \
+     and start over with `start-task --start-time` or `--remove-meta`.",
 );
 
-/// By configuration, server and file name; a configuration may list several servers. Each answer takes a binlog stream,
-/// so subtasks that start together share it.
+/// By configuration, server and file name; a configuration may list several servers. Each answer
+/// takes a binlog stream, so subtasks that start together share it.
 static FIRST_TIMES: Answers<(DbConfig, String, String), UnixMillis> = Answers::new();
-/// An answer hides a reset that follows it, and a start may have waited for hours. Creation times have this resolution.
+/// An answer hides a reset that follows it, and a start may have waited for hours. Creation times
+/// have this resolution.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
-/// Compares the stored identity with the source's files. Returns the identity that has to be stored, if it is a new
-/// one. The comparison accepts what another subtask has read since this start has `begun`, within [`MAX_AGE`].
+/// Compares the stored identity with the source's files. Returns the identity that has to be
+/// stored, if it is a new one. The comparison accepts what another subtask has read since this
+/// start has `begun`, within [`MAX_AGE`].
 ///
 /// # Errors
-/// 60033 when the file was created at another time. If the source does not have the file any more, nothing is compared
-/// here: reading it will fail.
+/// 60033 when the file was created at another time. If the source does not have the file any more,
+/// nothing is compared here: reading it will fail.
 pub(crate) async fn check(
     source: &Source,
     resume: &Resume,
@@ -65,17 +68,28 @@ pub(crate) async fn check(
         return Ok(None);
     }
     let found = created(source, &files, file, Duration::ZERO).await?;
-    let identity = BinlogFileIdentity { created: found, file: file.clone(), server: server.clone() };
-    info!(file = %identity.file, created = identity.created, "the binlog file's identity is stored");
+    let identity =
+        BinlogFileIdentity { created: found, file: file.clone(), server: server.clone() };
+    info!(
+        file = %identity.file,
+        created = identity.created,
+        "the binlog file's identity is stored"
+    );
     Ok(Some(identity))
 }
 
 /// The time at which the source created the file, in Unix seconds.
-async fn created(source: &Source, files: &LogListing, file: &str, max_age: Duration) -> Result<i64, Report> {
+async fn created(
+    source: &Source,
+    files: &LogListing,
+    file: &str,
+    max_age: Duration,
+) -> Result<i64, Report> {
     // A relay log that is not being written has not noticed a reset.
     let first_time = if files.on_server.iter().any(|name| name == file) {
         let server = source.without_relay();
-        let key = (server.connector.config().clone(), source.facts.server_uuid.clone(), file.to_owned());
+        let key =
+            (server.connector.config().clone(), source.facts.server_uuid.clone(), file.to_owned());
         *FIRST_TIMES.get(key, max_age, Box::pin(start_time::first_time(&server, file))).await?
     } else {
         start_time::first_time(source, file).await?
@@ -83,8 +97,9 @@ async fn created(source: &Source, files: &LogListing, file: &str, max_age: Durat
     Ok(first_time.0 / 1000)
 }
 
-/// Detects a reset between two connections of a running stream. Each connection begins with a rotate event, which names
-/// the file, and with that file's format description, which has its creation time.
+/// Detects a reset between two connections of a running stream. Each connection begins with a
+/// rotate event, which names the file, and with that file's format description, which has its
+/// creation time.
 #[derive(Debug)]
 pub(crate) struct ResetDetector {
     flavor: Flavor,
@@ -96,11 +111,18 @@ pub(crate) struct ResetDetector {
 
 impl ResetDetector {
     pub(crate) fn new(flavor: Flavor) -> Self {
-        Self { flavor, decoder: Decoder::new(flavor), server: String::new(), file: String::new(), last: None }
+        Self {
+            flavor,
+            decoder: Decoder::new(flavor),
+            server: String::new(),
+            file: String::new(),
+            last: None,
+        }
     }
 
     pub(crate) fn connected(&mut self, server: &str) {
-        *self = Self { server: server.to_owned(), last: self.last.take(), ..Self::new(self.flavor) };
+        *self =
+            Self { server: server.to_owned(), last: self.last.take(), ..Self::new(self.flavor) };
     }
 
     /// Takes every event of the connection. Damaged ones are left to the engine.
@@ -136,7 +158,8 @@ impl ResetDetector {
 /// The source has another file under the same name.
 fn reset(file: &str, known_seconds: i64, found_seconds: i64) -> Report {
     let message = format!(
-        "the source's binlog file {file} was begun at {found_seconds}, the one that was read at {known_seconds}"
+        "the source's binlog file {file} was begun at {found_seconds}, the one that was read at \
+         {known_seconds}"
     );
     Report::new(RESET, Retry::Never, message)
 }

@@ -1,8 +1,10 @@
-//! Fenced writes through a progress row that no applier is using, because its stream has not started or is closed.
+//! Fenced writes through a progress row that no applier is using, because its stream has not
+//! started or is closed.
 //!
-//! Every transaction in the target begins with the fence: an UPDATE of a progress row that matches only under this
-//! owner's epoch and the row's last version. Two connections that shared a row would invalidate each other's version.
-//! So these functions borrow an idle row for a temporary connection, and give it back with its new version.
+//! Every transaction in the target begins with the fence: an UPDATE of a progress row that matches
+//! only under this owner's epoch and the row's last version. Two connections that shared a row
+//! would invalidate each other's version. So these functions borrow an idle row for a temporary
+//! connection, and give it back with its new version.
 
 use dm_fence::{CommittedAbove, Intent, Progress, ProgressRow, ReadPoint, StreamId};
 use dm_model::error::{Report, Retry};
@@ -13,11 +15,13 @@ use dm_subtask::{
     target::writer::{WriteRefusal, Writer},
 };
 
-/// The number of progress rows with which the control stream begins. One fences the moves of tables between streams.
-/// The others fence the DDL of merged tables, and more are added if these are busy for long.
+/// The number of progress rows with which the control stream begins. One fences the moves of tables
+/// between streams. The others fence the DDL of merged tables, and more are added if these are busy
+/// for long.
 const N_CONTROL_ROWS: u16 = 4;
 
-/// The progress that leaves `row` as it is. Its committed-above set is empty, because a write only adds to the row's.
+/// The progress that leaves `row` as it is. Its committed-above set is empty, because a write only
+/// adds to the row's.
 pub(crate) fn progress_of(row: &ProgressRow) -> Progress {
     Progress {
         transactions: Vec::new(),
@@ -51,31 +55,54 @@ pub(crate) async fn advance(
 }
 
 /// Cancels a DDL statement that an earlier owner has sent, if it is still running.
-pub(crate) async fn end_ddl(ownership: &Ownership, row: &mut ProgressRow, sent: &Intent) -> Result<(), EarlyEnd> {
+pub(crate) async fn end_ddl(
+    ownership: &Ownership,
+    row: &mut ProgressRow,
+    sent: &Intent,
+) -> Result<(), EarlyEnd> {
     with_writer(ownership, row, async |writer| writer.end_ddl(sent).await).await
 }
 
-/// Creates the progress rows of the control stream, and returns them. `row` is one of the main stream's.
+/// Creates the progress rows of the control stream, and returns them. `row` is one of the main
+/// stream's.
 pub(crate) async fn create_control_rows(
     ownership: &Ownership,
     row: &mut ProgressRow,
 ) -> Result<Vec<ProgressRow>, EarlyEnd> {
     let target = &ownership.target;
     let slicing = row.slicing;
-    let statements = stream::reset(target, StreamId::CONTROL, N_CONTROL_ROWS, slicing, &ReadPoint::default());
+    let statements =
+        stream::reset(target, StreamId::CONTROL, N_CONTROL_ROWS, slicing, &ReadPoint::default());
     write(ownership, row, &statements).await?;
-    let new_row =
-        |applier| ProgressRow::first(StreamId::CONTROL, applier, target.cluster_id.clone(), target.epoch, slicing);
+    let new_row = |applier| {
+        ProgressRow::first(
+            StreamId::CONTROL,
+            applier,
+            target.cluster_id.clone(),
+            target.epoch,
+            slicing,
+        )
+    };
     Ok((0..N_CONTROL_ROWS).map(new_row).collect())
 }
 
 /// Stores that a closed stream has committed or skipped everything up to `point`.
 ///
-/// A closed stream reads its rows from the target again before it reopens, so the new version of `row` is not needed.
-pub(crate) async fn store_point(ownership: &Ownership, row: &ProgressRow, point: ReadPoint) -> Result<(), EarlyEnd> {
+/// A closed stream reads its rows from the target again before it reopens, so the new version of
+/// `row` is not needed.
+pub(crate) async fn store_point(
+    ownership: &Ownership,
+    row: &ProgressRow,
+    point: ReadPoint,
+) -> Result<(), EarlyEnd> {
     let ReadPoint { number: low_watermark, location: low_watermark_location, source_uuid } = point;
-    let progress =
-        Progress { low_watermark, low_watermark_location, source_uuid, committed_above_gtid: None, ..progress_of(row) };
+    let progress = Progress {
+        low_watermark,
+        low_watermark_location,
+        source_uuid,
+        committed_above_gtid: None,
+        ..progress_of(row)
+    };
     let mut writer = ownership.writer(row.clone());
     let written = writer.advance(progress, &[]).await;
     writer.close().await;
@@ -93,11 +120,15 @@ async fn with_writer(
     let is_doubtful = writer.is_doubtful();
     *row = writer.close().await;
     written.map_err(WriteRefusal::into_early_end)?;
-    // The write has committed, but not at the first attempt, for example because an answer was lost. The row in the
-    // target may then have a newer version than `row`, and an applier must not inherit that doubt. A takeover reads it.
+    // The write has committed, but not at the first attempt, for example because an answer was
+    // lost. The row in the target may then have a newer version than `row`, and an applier must not
+    // inherit that doubt. A takeover reads it.
     if is_doubtful {
-        let report =
-            Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the beginning is written; its progress row is read again");
+        let report = Report::new(
+            OWNERSHIP_ENDED,
+            Retry::Backoff,
+            "the beginning is written; its progress row is read again",
+        );
         return Err(EarlyEnd::TakeOverAgain(report));
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! Replication: from the source's binlog to the appliers of the target.
 //!
-//! This is the I/O layer around `dm_replication::engine::Engine`. `start` finds the start location, `applier`
-//! executes transactions, `table_defs` reads the definitions of tables, and `driver` is the event loop of one
-//! stream. `streams` runs the main stream and those of tables that are behind. No rule about rows, tables, DDL or
-//! positions is decided here.
+//! This is the I/O layer around `dm_replication::engine::Engine`. `start` finds the start location,
+//! `applier` executes transactions, `table_defs` reads the definitions of tables, and `driver` is
+//! the event loop of one stream. `streams` runs the main stream and those of tables that are
+//! behind. No rule about rows, tables, DDL or positions is decided here.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
@@ -37,9 +37,9 @@ use tracing::info;
 
 use self::{streams::Streams, trailing_copy::TrailingCopy};
 
-/// Replicates until a stop is requested, or until an error needs an operator or a new takeover. It also runs the
-/// remaining rounds of the full copy. `on_copied` is called when that is complete, or at once without one.
-/// `task-mode: full` is finished at that point.
+/// Replicates until a stop is requested, or until an error needs an operator or a new takeover. It
+/// also runs the remaining rounds of the full copy. `on_copied` is called when that is complete, or
+/// at once without one. `task-mode: full` is finished at that point.
 pub async fn run(
     ownership: Arc<Ownership>,
     copier: Copier,
@@ -83,10 +83,11 @@ pub async fn run(
         }
     };
     // If it is cancelled in a write, the next takeover finds the outcome.
-    let ended = stop.kill.run_until_cancelled(Box::pin(replicate)).await.unwrap_or(Ok(UnitEnd::Drained));
+    let ended =
+        stop.kill.run_until_cancelled(Box::pin(replicate)).await.unwrap_or(Ok(UnitEnd::Drained));
     Box::pin(streams.close_after(&ended)).await;
-    // A cutover pauses the task in its outage, and the last write takes time for each table. Without it the copy trails
-    // as after a crash.
+    // A cutover pauses the task in its outage, and the last write takes time for each table.
+    // Without it the copy trails as after a crash.
     if let Some(trailing) = trailing.filter(|_| !ownership.validator.is_urgent()) {
         trailing.end(&ended, stop).await;
     }

@@ -1,9 +1,11 @@
-//! Scans the source's binlog from the replication position to its end. `SHOW CREATE TABLE` only returns the current
-//! definition, so the DDL logged in between is needed to determine the definition at that position.
+//! Scans the source's binlog from the replication position to its end. `SHOW CREATE TABLE` only
+//! returns the current definition, so the DDL logged in between is needed to determine the
+//! definition at that position.
 //!
-//! The scan uses a separate binlog connection and caches its results, so the next lookup only reads what was logged
-//! since. `dm_replication::engine::LookAhead` decides which statements matter to a table. A scan also finds the
-//! rollbacks inside a large transaction that is applied in several slices.
+//! The scan uses a separate binlog connection and caches its results, so the next lookup only reads
+//! what was logged since. `dm_replication::engine::LookAhead` decides which statements matter to a
+//! table. A scan also finds the rollbacks inside a large transaction that is applied in several
+//! slices.
 
 use std::sync::Arc;
 
@@ -59,8 +61,13 @@ impl LogAhead {
         Self { source, config, known: None, former: None }
     }
 
-    /// The statements from `from` to the end of the binlog. `asked` is the UUID of the server that `from` refers to.
-    pub(super) async fn statements(&mut self, from: &Location, asked: &str) -> Result<Vec<LaterStatement>, Report> {
+    /// The statements from `from` to the end of the binlog. `asked` is the UUID of the server that
+    /// `from` refers to.
+    pub(super) async fn statements(
+        &mut self,
+        from: &Location,
+        asked: &str,
+    ) -> Result<Vec<LaterStatement>, Report> {
         self.select(None, from, asked).await
     }
 
@@ -81,14 +88,16 @@ impl LogAhead {
         asked: &str,
     ) -> Result<Vec<LaterStatement>, Report> {
         let (current, until) = self.end().await?;
-        let is_cached =
-            |it: &FormerRange| it.server_uuid == asked && asked != current && from.position.has_reached(&it.from);
+        let is_cached = |it: &FormerRange| {
+            it.server_uuid == asked && asked != current && from.position.has_reached(&it.from)
+        };
         if !self.former.as_ref().is_some_and(is_cached) {
             self.former = Box::pin(self.read_former(from, asked, &current)).await?;
         }
         let (mut later, rest) = match &self.former {
             Some(FormerRange { statements, n_own, rest, .. }) => {
-                let n_passed = statements[..*n_own].partition_point(|it| from.position.has_reached(&it.end));
+                let n_passed =
+                    statements[..*n_own].partition_point(|it| from.position.has_reached(&it.end));
                 (statements[n_passed..].to_vec(), rest.clone())
             }
             None if asked == current => (Vec::new(), from.clone()),
@@ -103,8 +112,17 @@ impl LogAhead {
         Ok(later)
     }
 
-    async fn read_former(&self, from: &Location, asked: &str, current: &str) -> Result<Option<FormerRange>, Report> {
-        let mut ahead = LookAhead::new(Arc::clone(&self.config), from.position.clone(), BinlogPosition::default());
+    async fn read_former(
+        &self,
+        from: &Location,
+        asked: &str,
+        current: &str,
+    ) -> Result<Option<FormerRange>, Report> {
+        let mut ahead = LookAhead::new(
+            Arc::clone(&self.config),
+            from.position.clone(),
+            BinlogPosition::default(),
+        );
         let mut rest = from.clone();
         let mut n_own = None;
         while let Some((server, next)) = self.scan_former(&rest, current, &mut ahead).await? {
@@ -114,10 +132,17 @@ impl LogAhead {
         }
         let server_uuid = asked.to_owned();
         let from = from.position.clone();
-        Ok(n_own.map(|n_own| FormerRange { server_uuid, from, statements: ahead.into_found(), n_own, rest }))
+        Ok(n_own.map(|n_own| FormerRange {
+            server_uuid,
+            from,
+            statements: ahead.into_found(),
+            n_own,
+            rest,
+        }))
     }
 
-    /// Scans what the relay log has of one former server after `from`. Returns that server, and where to continue.
+    /// Scans what the relay log has of one former server after `from`. Returns that server, and
+    /// where to continue.
     async fn scan_former(
         &self,
         from: &Location,
@@ -131,7 +156,10 @@ impl LogAhead {
         while let Some(raw) = reader.next(Retry::Never).await? {
             ahead.read(&raw).map_err(|error| Report::of(&error, Retry::Never))?;
         }
-        Ok(Some((reader.server().to_owned(), Location::new(BinlogPosition::default(), reader.into_gtids()))))
+        Ok(Some((
+            reader.server().to_owned(),
+            Location::new(BinlogPosition::default(), reader.into_gtids()),
+        )))
     }
 
     async fn scan_to_end(
@@ -141,13 +169,16 @@ impl LogAhead {
         until: BinlogPosition,
     ) -> Result<&StatementIndex, Report> {
         // Reuse the cached range if it contains `from`, and scan only what was logged after it.
-        let is_start =
-            |known: &ScannedRange| known.server_uuid == server_uuid && from.position.has_reached(&known.from);
-        let is_end = |end: &BinlogPosition| end.has_reached(&from.position) && until.has_reached(end);
-        let (start, rest, mut statements) = match self.known.take().filter(|it| is_start(it) && is_end(&it.until)) {
-            Some(known) => (known.from, Location::new(known.until, None), known.statements),
-            None => (from.position.clone(), from.clone(), StatementIndex::default()),
+        let is_start = |known: &ScannedRange| {
+            known.server_uuid == server_uuid && from.position.has_reached(&known.from)
         };
+        let is_end =
+            |end: &BinlogPosition| end.has_reached(&from.position) && until.has_reached(end);
+        let (start, rest, mut statements) =
+            match self.known.take().filter(|it| is_start(it) && is_end(&it.until)) {
+                Some(known) => (known.from, Location::new(known.until, None), known.statements),
+                None => (from.position.clone(), from.clone(), StatementIndex::default()),
+            };
         let found = self.read(&server_uuid, rest, until.clone()).await?;
         // Statements from files with several base names cannot be searched for a later position.
         let is_reusable = found.iter().all(|it| it.end.try_cmp(&until).is_some());
@@ -157,15 +188,20 @@ impl LogAhead {
         Ok(&self.known.insert(known).statements)
     }
 
-    /// The first event for each table after `from`, which shows whether the table existed there: it did not if that
-    /// event is its CREATE TABLE. `counted_in` is the UUID of the server that `from` refers to; empty means the current
-    /// one.
-    pub(super) async fn first_events(&self, from: &Location, counted_in: &str) -> Result<FirstEvents, Report> {
+    /// The first event for each table after `from`, which shows whether the table existed there: it
+    /// did not if that event is its CREATE TABLE. `counted_in` is the UUID of the server that
+    /// `from` refers to; empty means the current one.
+    pub(super) async fn first_events(
+        &self,
+        from: &Location,
+        counted_in: &str,
+    ) -> Result<FirstEvents, Report> {
         let (server, end) = self.end().await?;
         if server != self.source.facts.server_uuid {
             return Err(other_server(Retry::Backoff));
         }
-        let position = first_position(from, counted_in, &server, &end).ok_or_else(|| other_server(Retry::Never))?;
+        let position = first_position(from, counted_in, &server, &end)
+            .ok_or_else(|| other_server(Retry::Never))?;
         let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, end);
         let mut from = from.clone();
         while let Some((_, rest)) = self.scan_former(&from, &server, &mut ahead).await? {
@@ -173,16 +209,26 @@ impl LogAhead {
             from = rest;
         }
         if !ahead.is_over() {
-            info!(location = %from, "looking in the source's binlog ahead for the tables that it had");
-            self.scan(&server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
+            info!(
+                location = %from,
+                "looking in the source's binlog ahead for the tables that it had"
+            );
+            self.scan(&server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(())))
+                .await?;
         }
         Ok(ahead.into_first_events())
     }
 
     /// Finds the rollbacks inside the transaction that begins at `start`.
-    pub(super) async fn rollbacks(&self, start: BinlogPosition, server_uuid: String) -> Result<Input, Report> {
+    pub(super) async fn rollbacks(
+        &self,
+        start: BinlogPosition,
+        server_uuid: String,
+    ) -> Result<Input, Report> {
         let mut search = RollbackSearch::new(Arc::clone(&self.config));
-        let found = self.scan(&server_uuid, Location::new(start.clone(), None), |raw| search.read(raw)).await?;
+        let found = self
+            .scan(&server_uuid, Location::new(start.clone(), None), |raw| search.read(raw))
+            .await?;
         Ok(Input::Rollbacks { start, server_uuid, found })
     }
 
@@ -195,18 +241,27 @@ impl LogAhead {
             let _ = conn.disconnect().await;
             Ok((facts.server_uuid, status))
         };
-        let (server_uuid, status) = asked.await.map_err(|error: dm_mysql::Error| Report::of(&error, error.retry()))?;
-        let end = status.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))?;
+        let (server_uuid, status) =
+            asked.await.map_err(|error: dm_mysql::Error| Report::of(&error, error.retry()))?;
+        let end = status.ok_or_else(|| {
+            Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position")
+        })?;
         Ok((server_uuid, end.position))
     }
 
-    async fn read(&self, server: &str, from: Location, until: BinlogPosition) -> Result<Vec<LaterStatement>, Report> {
+    async fn read(
+        &self,
+        server: &str,
+        from: Location,
+        until: BinlogPosition,
+    ) -> Result<Vec<LaterStatement>, Report> {
         let mut ahead = LookAhead::new(Arc::clone(&self.config), from.position.clone(), until);
         if ahead.is_over() {
             return Ok(Vec::new());
         }
         info!(location = %from, "looking for schema changes in the source's binlog ahead");
-        self.scan(server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
+        self.scan(server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(())))
+            .await?;
         Ok(ahead.into_found())
     }
 
@@ -225,7 +280,9 @@ impl LogAhead {
                     Some(FromSource::Started { .. }) => return Err(other_server(Retry::Backoff)),
                     Some(FromSource::Events(arrived, _room)) => {
                         for raw in arrived {
-                            if let Some(found) = read(&raw).map_err(|error| Report::of(&error, Retry::Never))? {
+                            if let Some(found) =
+                                read(&raw).map_err(|error| Report::of(&error, Retry::Never))?
+                            {
                                 return Ok(found);
                             }
                         }
@@ -242,8 +299,10 @@ impl LogAhead {
             }
         };
         // The reader exits when the receiver is dropped.
-        let (found, ()) =
-            tokio::join!(collecting, log::read(self.source.on_server(server).look_ahead_from(from), events_tx));
+        let (found, ()) = tokio::join!(
+            collecting,
+            log::read(self.source.on_server(server).look_ahead_from(from), events_tx)
+        );
         found
     }
 }

@@ -1,6 +1,7 @@
-//! Determines whether other sources of the task also write to a target table or database. The engine asks before a DDL,
-//! because a `DROP TABLE`, for example, would remove their rows too. The answer comes from the target's meta tables. If
-//! it depends on a source that has not started, the lookup waits rather than guesses.
+//! Determines whether other sources of the task also write to a target table or database. The
+//! engine asks before a DDL, because a `DROP TABLE`, for example, would remove their rows too. The
+//! answer comes from the target's meta tables. If it depends on a source that has not started, the
+//! lookup waits rather than guesses.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,8 +17,8 @@ use mysql_async::Conn;
 
 /// The maximum number of attempts after transient errors.
 const TRIES: u32 = 5;
-/// The maximum number of attempts while another source has not started: about ten seconds, enough for sources that were
-/// started together.
+/// The maximum number of attempts while another source has not started: about ten seconds, enough
+/// for sources that were started together.
 const TRIES_FOR_SOURCE: u32 = 13;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 
@@ -35,8 +36,9 @@ pub(super) async fn other_targets<'a>(
     target: &FenceTarget,
     others: &'a OtherSources,
 ) -> dm_mysql::Result<OtherTargets<'a>> {
-    // A source lists its tables in two places: `unseen` has those without a stored definition at its last start,
-    // `stored` those with one. Reading in this order misses none: a table leaves `unseen` only when it is in `stored`.
+    // A source lists its tables in two places: `unseen` has those without a stored definition at
+    // its last start, `stored` those with one. Reading in this order misses none: a table leaves
+    // `unseen` only when it is in `stored`.
     let unseen = task_fact::unseen_tables(conn, target).await?;
     let stored = table_def::tables_of_task(conn, target).await?;
     let is_copied = stored.values().any(|it| it.is_copied);
@@ -45,7 +47,8 @@ pub(super) async fn other_targets<'a>(
         .map(|(source, unseen)| (source, SourceTables { unseen, ..SourceTables::default() }))
         .collect();
     for (source, stored) in stored {
-        // Without a full copy or an `unseen` list, `stored` may be incomplete, so the source counts as not started.
+        // Without a full copy or an `unseen` list, `stored` may be incomplete, so the source counts
+        // as not started.
         if stored.is_copied || tables.contains_key(&source) {
             tables.entry(source).or_default().stored = stored.tables;
         }
@@ -63,12 +66,18 @@ pub(super) async fn read(
     let mut pauses = PAUSES;
     loop {
         tries += 1;
-        // The outer error is a failed query. The inner one names a source that must start before the answer is known.
-        match ask(target, others).await.map(|found| objects.iter().map(|object| found.share(object)).collect()) {
+        // The outer error is a failed query. The inner one names a source that must start before
+        // the answer is known.
+        match ask(target, others)
+            .await
+            .map(|found| objects.iter().map(|object| found.share(object)).collect())
+        {
             Ok(Ok(all)) => return Ok(all),
             Ok(Err(source)) if tries >= TRIES_FOR_SOURCE => {
-                let message =
-                    format!("source {source} has not begun, and its tables may have the same targets as those here");
+                let message = format!(
+                    "source {source} has not begun, and its tables may have the same targets \
+                     as those here"
+                );
                 return Err(Report::new(NOT_STARTED, Retry::Backoff, message));
             }
             Ok(Err(_)) => {}
@@ -79,7 +88,10 @@ pub(super) async fn read(
     }
 }
 
-async fn ask<'a>(target: &FenceTarget, others: &'a OtherSources) -> dm_mysql::Result<OtherTargets<'a>> {
+async fn ask<'a>(
+    target: &FenceTarget,
+    others: &'a OtherSources,
+) -> dm_mysql::Result<OtherTargets<'a>> {
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let answer = other_targets(&mut conn, target, others).await;
     // if the disconnect fails, the server closes the connection

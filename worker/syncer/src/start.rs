@@ -1,12 +1,14 @@
-//! Prepares replication after a takeover: finds the location at which it starts, and loads the state that goes with it.
+//! Prepares replication after a takeover: finds the location at which it starts, and loads the
+//! state that goes with it.
 //!
-//! A worker keeps nothing on disk, so all that an earlier owner knew is read from the target's meta tables. Usually
-//! replication then continues where the progress rows say. [`origin`] covers the other cases: a new subtask, and an
-//! operator's `--start-time`.
+//! A worker keeps nothing on disk, so all that an earlier owner knew is read from the target's meta
+//! tables. Usually replication then continues where the progress rows say. [`origin`] covers the
+//! other cases: a new subtask, and an operator's `--start-time`.
 //!
-//! Whatever is decided here is written to the target, under the fence, before the first binlog event is read. A
-//! transaction's sequence number counts from the start location. If an owner crashed and its successor chose another
-//! location, the numbers in the progress rows would denote other transactions (exactly-once.md rule 10).
+//! Whatever is decided here is written to the target, under the fence, before the first binlog
+//! event is read. A transaction's sequence number counts from the start location. If an owner
+//! crashed and its successor chose another location, the numbers in the progress rows would denote
+//! other transactions (exactly-once.md rule 10).
 
 mod gtids;
 mod origin;
@@ -49,15 +51,19 @@ use crate::{file_identity, idle_row, table_defs};
 /// Everything that replication starts from.
 #[derive(Debug)]
 pub(super) struct EngineStart {
-    /// Where the main stream starts to read, and which transactions after that are committed already.
+    /// Where the main stream starts to read, and which transactions after that are committed
+    /// already.
     pub(super) resume: Resume,
     /// The main stream's progress rows, one for each applier.
     pub(super) rows: Vec<ProgressRow>,
-    /// The definitions of the source tables as of `resume`. The source itself shows only the current ones.
+    /// The definitions of the source tables as of `resume`. The source itself shows only the
+    /// current ones.
     pub(super) table_defs: Vec<StoredTableDef>,
-    /// The DDL statements that earlier owners have begun. The streams complete them instead of sending them again.
+    /// The DDL statements that earlier owners have begun. The streams complete them instead of
+    /// sending them again.
     pub(super) intents: Vec<Intent>,
-    /// Tables to compare with the source, because an ALTER may have given their rows other values in the target.
+    /// Tables to compare with the source, because an ALTER may have given their rows other values
+    /// in the target.
     pub(super) to_check: TablesToCheck,
     /// The full copy has stored the definitions of all tables.
     pub(super) is_copied: bool,
@@ -89,8 +95,8 @@ pub(super) struct EngineStart {
 /// Finds the start location, stores it, and returns it with the state that belongs to it.
 ///
 /// # Errors
-/// A server has failed, another worker has taken over, or it would be unsafe to replicate: the target has triggers,
-/// the progress is lost, or the stored location belongs to another binlog.
+/// A server has failed, another worker has taken over, or it would be unsafe to replicate: the
+/// target has triggers, the progress is lost, or the stored location belongs to another binlog.
 pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd> {
     let (mut start, facts) = EngineStart::load(ownership).await?;
 
@@ -101,7 +107,9 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
             let server_uuid = ownership.source.facts.server_uuid.clone();
             start.store_first_location(ownership, location, Some(server_uuid)).await?;
         }
-        Origin::StartTime(location) => start_time::restart_at(ownership, &mut start, location).await?,
+        Origin::StartTime(location) => {
+            start_time::restart_at(ownership, &mut start, location).await?
+        }
     }
     if let Some(resume) = dm_fence::resume(&start.rows, StreamId::MAIN) {
         start.resume = resume;
@@ -124,7 +132,8 @@ pub(super) async fn find(ownership: &Ownership) -> Result<EngineStart, EarlyEnd>
 }
 
 impl EngineStart {
-    /// Reads the source's tables, and the state in which the previous owner has left the target. It writes nothing.
+    /// Reads the source's tables, and the state in which the previous owner has left the target. It
+    /// writes nothing.
     async fn load(ownership: &Ownership) -> Result<(Self, TaskFacts), EarlyEnd> {
         let Ownership { target, takeover, config, context, .. } = ownership;
         let SourceTables { replicated, merges, targets, children, source_zone, views } =
@@ -139,16 +148,18 @@ impl EngineStart {
         let unfinished = table_defs::load_unfinished(&mut conn, target).await?;
         let to_check = table_check::load(&mut conn, target).await?;
         let merged = merged_table::load(&mut conn, target).await?;
-        let last_command = task_fact::last_table_command(&mut conn, target, context.assignment.created).await?;
+        let last_command =
+            task_fact::last_table_command(&mut conn, target, context.assignment.created).await?;
         let triggers = triggers::find(&mut conn, &targets, &takeover.facts).await;
         let _closed = conn.disconnect().await;
 
-        // A trigger on a target table would fire for replicated rows, and make changes that the source did not make.
+        // A trigger on a target table would fire for replicated rows, and make changes that the
+        // source did not make.
         if let Some(triggers) = triggers? {
             return Err(Failure::new(Report::of(&triggers, Retry::Never)).into());
         }
-        // Stored definitions prove an earlier run, so a missing location means that its progress rows were deleted.
-        // Starting like a new subtask would apply its changes again.
+        // Stored definitions prove an earlier run, so a missing location means that its progress
+        // rows were deleted. Starting like a new subtask would apply its changes again.
         if takeover.taken.resume.location.is_empty() && !table_defs.is_empty() {
             return Err(Failure::new(no_appliers()).into());
         }
@@ -161,7 +172,10 @@ impl EngineStart {
             is_copied: follows_fresh_copy(ownership) && !config.mode.reads_dump(),
             unfinished,
             replay,
-            prepared: prepared.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect(),
+            prepared: prepared
+                .into_iter()
+                .map(|(xid, events)| (Xid::stored(xid), events))
+                .collect(),
             merges,
             children,
             source_zone,
@@ -175,9 +189,11 @@ impl EngineStart {
         Ok((start, facts))
     }
 
-    /// Stores the location of a new subtask. One row suffices, because a stream resumes from its most advanced row.
+    /// Stores the location of a new subtask. One row suffices, because a stream resumes from its
+    /// most advanced row.
     ///
-    /// `server_uuid` names the server whose binlog has the location. It is `None` if the row names that server already.
+    /// `server_uuid` names the server whose binlog has the location. It is `None` if the row names
+    /// that server already.
     async fn store_first_location(
         &mut self,
         ownership: &Ownership,
@@ -186,34 +202,44 @@ impl EngineStart {
     ) -> Result<(), EarlyEnd> {
         let Some(row) = self.rows.first_mut() else { return Ok(()) };
         let source_uuid = server_uuid.unwrap_or_else(|| row.source_uuid.clone());
-        let progress = Progress { low_watermark_location: location, source_uuid, ..idle_row::progress_of(row) };
+        let progress = Progress {
+            low_watermark_location: location,
+            source_uuid,
+            ..idle_row::progress_of(row)
+        };
         idle_row::advance(ownership, row, progress, &[]).await
     }
 
-    /// Fails if the source's binlog was reset after the location was stored, because the location would then point at
-    /// unrelated events. Otherwise it records the identity of the current file, for the same check at the next start.
+    /// Fails if the source's binlog was reset after the location was stored, because the location
+    /// would then point at unrelated events. Otherwise it records the identity of the current file,
+    /// for the same check at the next start.
     async fn check_binlog_identity(
         &mut self,
         ownership: &Ownership,
         stored: Option<&BinlogFileIdentity>,
     ) -> Result<(), EarlyEnd> {
-        // If this start has written a progress row, the location may be new, and the stored identity need not be that
-        // of its binlog. `--start-time` is how an operator continues after a reset.
+        // If this start has written a progress row, the location may be new, and the stored
+        // identity need not be that of its binlog. `--start-time` is how an operator continues
+        // after a reset.
         let taken = &ownership.takeover.taken.rows;
-        let is_untouched = self.rows.iter().zip(taken).all(|(row, taken)| row.row_version == taken.row_version);
+        let is_untouched =
+            self.rows.iter().zip(taken).all(|(row, taken)| row.row_version == taken.row_version);
         let stored = stored.filter(|_| is_untouched);
-        match file_identity::check(&ownership.source, &self.resume, stored, ownership.begun).await? {
+        match file_identity::check(&ownership.source, &self.resume, stored, ownership.begun).await?
+        {
             Some(identity) => self.store_fact(ownership, Fact::BinlogFile(identity)).await,
             None => Ok(()),
         }
     }
 
-    /// Keeps the positions that were imported from the original DM only while some table has yet to pass them. Fails
-    /// if the source has failed over by then, because they are positions in the binlog of the former server.
+    /// Keeps the positions that were imported from the original DM only while some table has yet to
+    /// pass them. Fails if the source has failed over by then, because they are positions in the
+    /// binlog of the former server.
     fn check_replay(&mut self, ownership: &Ownership) -> Result<(), EarlyEnd> {
         let Some(replay) = self.replay.take() else { return Ok(()) };
         let has_detached_tables = self.detached.iter().any(TableStream::is_detached);
-        if !has_detached_tables && replay.is_passed(&self.resume.source_uuid, &self.resume.location) {
+        if !has_detached_tables && replay.is_passed(&self.resume.source_uuid, &self.resume.location)
+        {
             return Ok(());
         }
         let Some(replay) = replay.on(&ownership.source.facts.server_uuid) else {
@@ -223,9 +249,13 @@ impl EngineStart {
         Ok(())
     }
 
-    /// Records how many progress rows there are. Deleting the last ones leaves no gap in their numbers, so a later
-    /// takeover could not notice that otherwise.
-    async fn store_applier_count(&mut self, ownership: &Ownership, n_stored: u16) -> Result<(), EarlyEnd> {
+    /// Records how many progress rows there are. Deleting the last ones leaves no gap in their
+    /// numbers, so a later takeover could not notice that otherwise.
+    async fn store_applier_count(
+        &mut self,
+        ownership: &Ownership,
+        n_stored: u16,
+    ) -> Result<(), EarlyEnd> {
         let n_appliers = u16::try_from(self.rows.len()).unwrap_or(u16::MAX);
         if n_appliers > n_stored {
             self.store_fact(ownership, Fact::Appliers(n_appliers)).await?;
@@ -235,13 +265,19 @@ impl EngineStart {
 
     /// Lists the replicated tables that have no stored definition, spelled as in the binlog.
     ///
-    /// The task's other sources must know which target tables they share with this one. They learn its tables from
-    /// the stored definitions, and from this list.
+    /// The task's other sources must know which target tables they share with this one. They learn
+    /// its tables from the stored definitions, and from this list.
     async fn publish_unseen_tables(&mut self, ownership: &Ownership) -> Result<(), EarlyEnd> {
         let spelling = Spelling::with_case(ownership.source.facts.lower_case_table_names == 0);
         let newest = table_list::newest(spelling, &self.table_defs);
-        let is_unseen = |table: &TableName| newest.get(table).is_none_or(|row| row.table_def.is_none());
-        self.merges.unseen = self.replicated.iter().map(|table| spelling.of_table(table)).filter(is_unseen).collect();
+        let is_unseen =
+            |table: &TableName| newest.get(table).is_none_or(|row| row.table_def.is_none());
+        self.merges.unseen = self
+            .replicated
+            .iter()
+            .map(|table| spelling.of_table(table))
+            .filter(is_unseen)
+            .collect();
         let has_other_sources = !ownership.others.rules().is_empty();
         if has_other_sources {
             self.store_fact(ownership, Fact::UnseenTables(self.merges.unseen.clone())).await?;
@@ -249,8 +285,8 @@ impl EngineStart {
         Ok(())
     }
 
-    /// Creates the control stream's progress rows if a table is expected to leave the main stream. They can be created
-    /// later too, but the main stream then has to be stopped for it.
+    /// Creates the control stream's progress rows if a table is expected to leave the main stream.
+    /// They can be created later too, but the main stream then has to be stopped for it.
     async fn ensure_control_rows(&mut self, ownership: &Ownership) -> Result<(), EarlyEnd> {
         let Ownership { config, context, .. } = ownership;
         let may_detach_tables = config.is_sharded()
@@ -265,14 +301,16 @@ impl EngineStart {
         Ok(())
     }
 
-    /// Stores a fact about the subtask. No applier runs yet, so the first progress row is free to fence the write.
+    /// Stores a fact about the subtask. No applier runs yet, so the first progress row is free to
+    /// fence the write.
     async fn store_fact(&mut self, ownership: &Ownership, fact: Fact) -> Result<(), EarlyEnd> {
         let Some(row) = self.rows.first_mut() else { return Ok(()) };
         idle_row::write(ownership, row, &[task_fact::put(&ownership.target, &fact)]).await
     }
 }
 
-/// Whether the full copy was still incomplete at this takeover, so that it has only just stored its table definitions.
+/// Whether the full copy was still incomplete at this takeover, so that it has only just stored its
+/// table definitions.
 fn follows_fresh_copy(ownership: &Ownership) -> bool {
     ownership.copy.as_ref().is_some_and(|copy| copy.is_fresh)
 }

@@ -1,9 +1,10 @@
-//! Derives the positions, lag and rates in `query-status` from the engine's status, and updates the metrics.
+//! Derives the positions, lag and rates in `query-status` from the engine's status, and updates the
+//! metrics.
 //!
 //! Pure except for the counters: times are arguments.
 //!
-//! In the engine's status, `read` is how far the binlog was read, and `reached` how far everything is committed in the
-//! target.
+//! In the engine's status, `read` is how far the binlog was read, and `reached` how far everything
+//! is committed in the target.
 
 use std::collections::VecDeque;
 
@@ -26,11 +27,13 @@ const WINDOW_MS: u64 = 5_000;
 /// How long the source's binlog end position counts as current: twice the polling interval.
 const FRESH_MS: i64 = 2_000;
 
-/// Rates and totals of one subtask's replication. Totals continue after a pause, because they belong to the subtask.
+/// Rates and totals of one subtask's replication. Totals continue after a pause, because they
+/// belong to the subtask.
 #[derive(Debug)]
 pub(super) struct Totals {
     started_ms: u64,
-    /// Samples of the time in milliseconds, the committed rows and the binlog bytes read; oldest first.
+    /// Samples of the time in milliseconds, the committed rows and the binlog bytes read; oldest
+    /// first.
     seen: VecDeque<(u64, u64, u64)>,
     last: Counters,
     /// The location at which replication last caught up; empty until it has.
@@ -52,7 +55,9 @@ impl Totals {
     /// Adds a sample, and drops those that are no longer needed to cover `WINDOW_MS`.
     fn look(&mut self, now_ms: u64, n_rows: u64, n_bytes: u64) {
         self.seen.push_back((now_ms, n_rows, n_bytes));
-        while self.seen.len() > 2 && self.seen.get(1).is_some_and(|(at, ..)| at + WINDOW_MS <= now_ms) {
+        while self.seen.len() > 2
+            && self.seen.get(1).is_some_and(|(at, ..)| at + WINDOW_MS <= now_ms)
+        {
             self.seen.pop_front();
         }
     }
@@ -61,7 +66,8 @@ impl Totals {
     fn recent(&self) -> (u64, u64) {
         match (self.seen.front(), self.seen.back()) {
             (Some(first), Some(last)) if last.0 > first.0 => {
-                let rate = |a: u64, b: u64| b.saturating_sub(a).saturating_mul(1_000) / (last.0 - first.0);
+                let rate =
+                    |a: u64, b: u64| b.saturating_sub(a).saturating_mul(1_000) / (last.0 - first.0);
                 (rate(first.1, last.1), rate(first.2, last.2))
             }
             _ => (0, 0),
@@ -84,8 +90,9 @@ pub(super) fn begin(cell: &mut StatusView, resume: &Resume) {
     });
 }
 
-/// Updates the lag of the detached tables, each given with the status of its catch-up stream. Must precede [`show`],
-/// because a table that has just left the main stream is as far behind as that stream was.
+/// Updates the lag of the detached tables, each given with the status of its catch-up stream. Must
+/// precede [`show`], because a table that has just left the main stream is as far behind as that
+/// stream was.
 pub(super) fn show_detached<'a>(
     progress: &mut ProgressView,
     tables: impl Iterator<Item = (&'a TableStream, Option<&'a Status>)>,
@@ -95,7 +102,9 @@ pub(super) fn show_detached<'a>(
     let times = tables.filter_map(|(row, catch_up)| {
         let since = Some(row.reason.since).filter(|since| since.0 > 0);
         // There, `since` is the timestamp of the DDL.
-        let at_ddl = since.filter(|_| matches!(row.reason.state, TableState::AtShardDdl(_))).map(by_our_clock);
+        let at_ddl = since
+            .filter(|_| matches!(row.reason.state, TableState::AtShardDdl(_)))
+            .map(by_our_clock);
         let known = at_ddl.or(progress.detached_until.get(&row.table).copied());
         let until = known.or_else(|| since.into_iter().chain(progress.applied_until).min());
         let committed = catch_up.and_then(|status| status.lag.last_committed).map(by_our_clock);
@@ -131,7 +140,8 @@ pub(super) fn show(
     let applied = furthest(&status.reached.location, &totals.caught_up);
     let elapsed_ms = monotonic_ms.saturating_sub(totals.started_ms).max(1);
     let is_synced = source.error.is_none() && is_caught_up(status, source);
-    let remaining_bytes = if is_synced { Some(0) } else { remaining_bytes(&applied.position, source) };
+    let remaining_bytes =
+        if is_synced { Some(0) } else { remaining_bytes(&applied.position, source) };
     let last_source = cell.replication().map(|sync| sync.source.clone()).unwrap_or_default();
     let view = SyncView {
         source: if source.location.is_empty() { last_source } else { source.location.clone() },
@@ -173,7 +183,8 @@ pub(super) fn show(
     cell.source_error = source.error.clone();
 }
 
-/// The progress that is reported to the DM-master leader. It includes only what the target has acknowledged.
+/// The progress that is reported to the DM-master leader. It includes only what the target has
+/// acknowledged.
 fn progress(status: &Status, before: ProgressView) -> ProgressView {
     ProgressView {
         low_watermark: status.reached.low_watermark.0,
@@ -183,8 +194,9 @@ fn progress(status: &Status, before: ProgressView) -> ProgressView {
     }
 }
 
-/// Of two locations up to which everything is committed, the later one. If the GTID sets are equal, the later position
-/// is right: a stream that is opened by GTID begins with the position of its file's start.
+/// Of two locations up to which everything is committed, the later one. If the GTID sets are equal,
+/// the later position is right: a stream that is opened by GTID begins with the position of its
+/// file's start.
 fn furthest<'a>(ours: &'a Location, known: &'a Location) -> &'a Location {
     let is_as_far = ours.has_reached(known) && !ours.position.is_before(&known.position);
     if known.has_reached(ours) && !is_as_far { known } else { ours }
@@ -201,12 +213,13 @@ fn has_spoken(source: &SourceEnd) -> bool {
     source.answered_at.is_some() || source.error.is_some()
 }
 
-/// The newest time, by our clock, at which everything that the source had committed is in the target; `known` is the
-/// value before. It never goes back: the first transaction after an hour without writes is not an hour late.
+/// The newest time, by our clock, at which everything that the source had committed is in the
+/// target; `known` is the value before. It never goes back: the first transaction after an hour
+/// without writes is not an hour late.
 ///
-/// If replication has caught up, this is now; if the source does not answer, it is the time of its last answer.
-/// Otherwise it is the commit time of the oldest transaction that is not in the target, or else of the newest
-/// transaction that was read.
+/// If replication has caught up, this is now; if the source does not answer, it is the time of its
+/// last answer. Otherwise it is the commit time of the oldest transaction that is not in the
+/// target, or else of the newest transaction that was read.
 fn applied_until(
     status: &Status,
     source: &SourceEnd,
@@ -222,13 +235,15 @@ fn applied_until(
         let is_fresh = |at: &UnixMillis| source.error.is_none() && now.0 - at.0 <= FRESH_MS;
         source.answered_at.map(|at| if is_fresh(&at) { now } else { at })
     } else {
-        let of_source = status.lag.oldest_uncommitted.or(status.lag.last_read).or(status.lag.last_committed);
+        let of_source =
+            status.lag.oldest_uncommitted.or(status.lag.last_read).or(status.lag.last_committed);
         of_source.map(|ts| UnixMillis(ts.0.saturating_sub(source.clock_ahead_ms)))
     };
     seen.max(known)
 }
 
-/// The number of bytes from a position to the end of the source's binlog, by the sizes of the files between.
+/// The number of bytes from a position to the end of the source's binlog, by the sizes of the files
+/// between.
 fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
     let end = &source.location.position;
     if end.is_empty() || from.is_empty() {
@@ -238,7 +253,8 @@ fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
         return Some(end.offset.saturating_sub(from.offset));
     }
     let between = source.files.iter().skip_while(|file| file.name != from.file);
-    let is_before_end = |file: &&BinlogFile| !BinlogPosition::new(&file.name, u64::MAX).has_reached(end);
+    let is_before_end =
+        |file: &&BinlogFile| !BinlogPosition::new(&file.name, u64::MAX).has_reached(end);
     let first = source.files.iter().find(|file| file.name == from.file)?;
     let n_bytes: u64 = between.take_while(is_before_end).map(|file| file.n_bytes).sum();
     Some((n_bytes + end.offset).saturating_sub(from.offset.min(first.n_bytes)))
@@ -246,20 +262,37 @@ fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
 
 fn blocked_text(blocked: &Blocked) -> String {
     match blocked {
-        Blocked::SourceTableDef(table) => format!("the source's answer about the definition of {table}"),
-        Blocked::Consequences(object) => format!("the source's answer about the definition and triggers of {object}"),
-        Blocked::TargetTableDef(table) => format!("the target's answer about the definition of {table}"),
-        Blocked::OtherSources(_) => "the tables of the task's other sources, which must have begun".to_owned(),
-        Blocked::Indexes(table) => format!("the deferred indexes of {table}, which are built before its next DDL"),
+        Blocked::SourceTableDef(table) => {
+            format!("the source's answer about the definition of {table}")
+        }
+        Blocked::Consequences(object) => {
+            format!("the source's answer about the definition and triggers of {object}")
+        }
+        Blocked::TargetTableDef(table) => {
+            format!("the target's answer about the definition of {table}")
+        }
+        Blocked::OtherSources(_) => {
+            "the tables of the task's other sources, which must have begun".to_owned()
+        }
+        Blocked::Indexes(table) => {
+            format!("the deferred indexes of {table}, which are built before its next DDL")
+        }
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
-        Blocked::Prepare => "the search for the PREPARE of an XA transaction in older binlogs".to_owned(),
+        Blocked::Prepare => {
+            "the search for the PREPARE of an XA transaction in older binlogs".to_owned()
+        }
         Blocked::Archived => "the main stream's commit of an XA transaction".to_owned(),
         Blocked::Rollbacks => {
-            "the end of a large transaction in the binlog, which shows whether it is rolled back".to_owned()
+            "the end of a large transaction in the binlog, which shows whether it is rolled back"
+                .to_owned()
         }
-        Blocked::SchemaDdl(table) => format!("the main stream to pass a DDL of {table} or of its schema"),
+        Blocked::SchemaDdl(table) => {
+            format!("the main stream to pass a DDL of {table} or of its schema")
+        }
         Blocked::OtherStream => "a catch-up stream or a copy to reach the same position".to_owned(),
-        Blocked::Memory => "the target: the memory limit for transactions in flight is reached".to_owned(),
+        Blocked::Memory => {
+            "the target: the memory limit for transactions in flight is reached".to_owned()
+        }
         Blocked::TooFarAhead => "the target: too many transactions are in flight".to_owned(),
         Blocked::Ending => "the end of what was read, to stop there".to_owned(),
     }

@@ -1,8 +1,9 @@
 //! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind.
 //!
-//! This is the I/O layer around `dm_replication::coordinator::Coordinator`. It starts and stops streams, writes what
-//! the coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait
-//! while this loop does. An error that cannot be limited to some tables stops all streams.
+//! This is the I/O layer around `dm_replication::coordinator::Coordinator`. It starts and stops
+//! streams, writes what the coordinator decides, and talks to the shard-DDL lock. Each stream is a
+//! task of its own, so it does not wait while this loop does. An error that cannot be limited to
+//! some tables stops all streams.
 //!
 //! `core` is the coordinator; `control` is the connection that commits its decisions.
 
@@ -68,7 +69,8 @@ use crate::{
     table_defs, table_list,
 };
 
-/// The longest time between two steps: while tables are detached or wait for a check, and while none does.
+/// The longest time between two steps: while tables are detached or wait for a check, and while
+/// none does.
 const SHORT_STEP: Duration = Duration::from_millis(25);
 const LONG_STEP: Duration = Duration::from_secs(1);
 
@@ -88,12 +90,13 @@ pub(super) struct Streams {
     copy: Option<RunningCopy>,
     /// Present while automatic copies wait for the rest of an application's upgrade.
     upgrade: Option<UpgradeWait>,
-    /// The running *check*: a comparison with the source, after an ALTER for which the target computed row values.
+    /// The running *check*: a comparison with the source, after an ALTER for which the target
+    /// computed row values.
     check: Option<RunningCheck>,
     /// The validator's requests to pause the main stream while it repairs rows.
     holds: mpsc::Receiver<dm_validator::HoldRequest>,
-    /// The state loaded at startup, for the main stream's first run. Once it is used or outdated, the state is reloaded
-    /// from the target.
+    /// The state loaded at startup, for the main stream's first run. Once it is used or outdated,
+    /// the state is reloaded from the target.
     first: Option<StoredStream>,
     running: RunningStreams,
     /// Each catch-up stream's current lap.
@@ -132,25 +135,42 @@ impl Streams {
         stop: &Stop,
     ) -> Result<Self, EarlyEnd> {
         let filter_zone = Box::pin(config::filter_zone(&ownership)).await?;
-        let mut config = config::engine(&ownership, begin.merges.clone(), begin.views.clone(), filter_zone)?;
+        let mut config =
+            config::engine(&ownership, begin.merges.clone(), begin.views.clone(), filter_zone)?;
         Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
         let config = Arc::new(Config {
             replay: begin.replay.take(),
             has_condition: ownership.config.dump.filter().is_ok_and(|it| it.is_some()),
             ..config
         });
-        let mut control = ControlConnection::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
-        // The control connection has progress rows only if tables may be detached, as in a sharded task.
+        let mut control =
+            ControlConnection::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
+        // The control connection has progress rows only if tables may be detached, as in a sharded
+        // task.
         if !begin.control_rows.is_empty() {
             let EngineStart { resume, table_defs, detached, .. } = &begin;
             let start = members::Known { resume, is_copied: begin.is_copied, table_defs, detached };
-            // Before any table is detached, the coordinator needs all definitions, to know the shards and foreign keys.
+            // Before any table is detached, the coordinator needs all definitions, to know the
+            // shards and foreign keys.
             let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
             control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
             begin.table_defs.extend(learned);
         }
-        let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, unfinished, .. } = begin;
-        let upgrade = detached.iter().any(TableStream::is_to_recreate).then(|| UpgradeWait::begin(&ownership.source));
+        let EngineStart {
+            resume,
+            rows,
+            table_defs,
+            prepared,
+            detached,
+            intents,
+            to_check,
+            unfinished,
+            ..
+        } = begin;
+        let upgrade = detached
+            .iter()
+            .any(TableStream::is_to_recreate)
+            .then(|| UpgradeWait::begin(&ownership.source));
         let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
         Ok(Self {
             stop: stop.clone(),
@@ -164,7 +184,8 @@ impl Streams {
                 system_zone: begin.source_zone,
             },
             control,
-            // The first row belongs to `control`. The others are for connections that alter merged tables.
+            // The first row belongs to `control`. The others are for connections that alter merged
+            // tables.
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
             long_ddls: LongDdls::new(),
             ddl_log: Arc::new(DdlLog::new(ownership.context.cell.recent_ddls().clone())),
@@ -172,7 +193,15 @@ impl Streams {
             copy: None,
             upgrade,
             check: None,
-            first: Some(StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished }),
+            first: Some(StoredStream {
+                resume,
+                rows,
+                table_defs,
+                prepared,
+                intents,
+                to_check,
+                unfinished,
+            }),
             running: RunningStreams::new(),
             laps: BTreeMap::new(),
             commands: UserCommands::new(ownership.context.desired.clone(), begin.last_command),
@@ -182,7 +211,8 @@ impl Streams {
         })
     }
 
-    /// Replicates until the full copy is complete. Returns the main stream's progress, or `None` after a stop.
+    /// Replicates until the full copy is complete. Returns the main stream's progress, or `None`
+    /// after a stop.
     pub(super) async fn finish_copy(&mut self) -> Result<Option<Resume>, EarlyEnd> {
         Box::pin(self.turn_until(|streams| !streams.rounds.is_first_copy())).await?;
         if self.rounds.is_first_copy() {
@@ -198,8 +228,8 @@ impl Streams {
 
     pub(super) async fn close_after(self, outcome: &Result<UnitEnd, EarlyEnd>) {
         let cell = self.ownership.context.cell.clone();
-        // After an error, statements in flight may finish while the error is already shown. If ownership is lost or
-        // must be renewed, the streams are killed instead.
+        // After an error, statements in flight may finish while the error is already shown. If
+        // ownership is lost or must be renewed, the streams are killed instead.
         match outcome {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => {
                 Box::pin(view::show_until(self.close(), &failure.report, &cell)).await
@@ -236,22 +266,29 @@ impl Streams {
                 biased;
                 event = self.lock.next() => LoopEvent::Lock(event),
                 Ok(()) = self.commands.changed() => LoopEvent::Desired,
-                Some((stream, event)) = self.running.next_event() => LoopEvent::Stream(stream, event),
-                Some(request) = self.holds.recv(), if !self.stop.is_requested() => LoopEvent::Repair(request),
+                Some((stream, event)) = self.running.next_event() => {
+                    LoopEvent::Stream(stream, event)
+                }
+                Some(request) = self.holds.recv(), if !self.stop.is_requested() => {
+                    LoopEvent::Repair(request)
+                }
                 () = self.rounds.changed() => LoopEvent::Time,
                 () = sleep(step) => LoopEvent::Time,
             };
             match turn {
                 LoopEvent::Stream(stream, event) => self.note(stream, event),
                 LoopEvent::Lock(event) => Box::pin(self.on_lock(event)).await?,
-                LoopEvent::Desired => self.running.feed_all(&Input::Operators(self.commands.operators())),
+                LoopEvent::Desired => {
+                    self.running.feed_all(&Input::Operators(self.commands.operators()))
+                }
                 LoopEvent::Repair(request) => Box::pin(repair::serve(self, request)).await?,
                 LoopEvent::Time => {}
             }
         }
     }
 
-    /// Runs the pending work: user commands, long DDLs, streams, checks, table copies and the shard-DDL lock.
+    /// Runs the pending work: user commands, long DDLs, streams, checks, table copies and the
+    /// shard-DDL lock.
     async fn step(&mut self) -> Result<(), EarlyEnd> {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
@@ -284,7 +321,8 @@ impl Streams {
         let stored = match self.first.take() {
             Some(stored) => stored,
             None => {
-                let SourceTables { children, views, .. } = SourceTables::read(&self.ownership).await?;
+                let SourceTables { children, views, .. } =
+                    SourceTables::read(&self.ownership).await?;
                 (self.source.children, Arc::make_mut(&mut self.config).views) = (children, views);
                 self.control.load_stream(StreamId::MAIN).await?
             }
@@ -294,18 +332,24 @@ impl Streams {
         Ok(())
     }
 
-    /// Starts a stream from its stored progress. `intents` record the DDLs that an earlier stream began, which this one
-    /// must resume instead of sending them again.
+    /// Starts a stream from its stored progress. `intents` record the DDLs that an earlier stream
+    /// began, which this one must resume instead of sending them again.
     fn open(&mut self, role: StreamRole, stored: StoredStream) {
-        let StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished } = stored;
+        let StoredStream { resume, rows, table_defs, prepared, intents, to_check, unfinished } =
+            stored;
         self.rounds.set_unfinished(unfinished.clone());
         self.core.add_checks(to_check);
         self.send_checks();
         let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
-        config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
+        config.limits.n_appliers =
+            config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
         config.merges.targets = self.core.merged_at_start_of(role.stream);
         // `Sent` statements may still be running in the target. `Open` ones do not count as begun.
-        let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
+        let sent_ddls = intents
+            .iter()
+            .filter(|it| it.state == IntentState::Sent)
+            .map(|it| it.transaction)
+            .collect();
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
         let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();
         let role = StreamRole {
@@ -317,8 +361,15 @@ impl Streams {
             deferred_indexes: self.rounds.copier.indexes().tables(),
             ..role
         };
-        let start =
-            Start { resume, rows, table_defs, unfinished, children: self.source.children.clone(), prepared, role };
+        let start = Start {
+            resume,
+            rows,
+            table_defs,
+            unfinished,
+            children: self.source.children.clone(),
+            prepared,
+            role,
+        };
         let setup = Setup {
             config,
             start,
@@ -330,8 +381,8 @@ impl Streams {
         self.running.spawn(Arc::clone(&self.ownership), setup, &self.stop);
     }
 
-    /// Creates the control stream, which moves tables between streams, unless it exists. This stops the main stream,
-    /// because one of its progress rows has to fence the creation of the new rows.
+    /// Creates the control stream, which moves tables between streams, unless it exists. This stops
+    /// the main stream, because one of its progress rows has to fence the creation of the new rows.
     async fn begin_control(&mut self) -> Result<(), EarlyEnd> {
         if self.control.can_write() {
             return Ok(());
@@ -344,11 +395,16 @@ impl Streams {
         let Some(row) = rows.first_mut() else { return Ok(()) };
         let created = idle_row::create_control_rows(&ownership, row).await?;
         self.control = ControlConnection::new(Arc::clone(&ownership), created.into_iter().next());
-        // As in `new`: the coordinator needs all table definitions, to keep tables with foreign keys together.
+        // As in `new`: the coordinator needs all table definitions, to keep tables with foreign
+        // keys together.
         let resume = self.close_stream(StreamId::MAIN).await?;
         let stored = self.control.load_stream(StreamId::MAIN).await?.table_defs;
-        let known =
-            members::Known { resume: &resume, is_copied: self.source.is_copied, table_defs: &stored, detached: &[] };
+        let known = members::Known {
+            resume: &resume,
+            is_copied: self.source.is_copied,
+            table_defs: &stored,
+            detached: &[],
+        };
         let replicated = SourceTables::read(&ownership).await?.replicated;
         let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
         self.control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
@@ -356,7 +412,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Stops a stream and handles its queued events. Transactions that it has already sent may still commit.
+    /// Stops a stream and handles its queued events. Transactions that it has already sent may
+    /// still commit.
     async fn end(&mut self, stream: StreamId) {
         self.running.close(stream).await;
         self.note_all();
@@ -366,8 +423,13 @@ impl Streams {
     }
 
     /// Writes `dm_table_stream` rows and other statements in one fenced transaction.
-    async fn commit(&mut self, rows: Vec<TableStream>, mut statements: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
-        statements.extend(rows.iter().map(|row| table_defs::put_table(&self.ownership.target, row)));
+    async fn commit(
+        &mut self,
+        rows: Vec<TableStream>,
+        mut statements: Vec<SqlWrite>,
+    ) -> Result<(), EarlyEnd> {
+        statements
+            .extend(rows.iter().map(|row| table_defs::put_table(&self.ownership.target, row)));
         self.control.write(&statements).await?;
         if !rows.is_empty() {
             self.core.committed(Metadata { table_defs: Vec::new(), suspended: rows });
@@ -376,12 +438,16 @@ impl Streams {
         Ok(())
     }
 
-    /// Handles all queued stream events. A task that has exited without reporting its end has panicked.
+    /// Handles all queued stream events. A task that has exited without reporting its end has
+    /// panicked.
     fn note_ends(&mut self) -> Result<(), EarlyEnd> {
         let finished = self.running.finished();
         self.note_all();
         match finished.into_iter().find(|stream| !self.running.has_reported_end(*stream)) {
-            Some(stream) => Err(Report::new(BUG, Retry::Backoff, format!("stream {stream} ended unexpectedly")).into()),
+            Some(stream) => {
+                Err(Report::new(BUG, Retry::Backoff, format!("stream {stream} ended unexpectedly"))
+                    .into())
+            }
             None => Ok(()),
         }
     }
@@ -409,7 +475,8 @@ impl Streams {
         }
     }
 
-    /// Waits until every task has ended. A DDL on a merged table continues in the target, and the next owner adopts it.
+    /// Waits until every task has ended. A DDL on a merged table continues in the target, and the
+    /// next owner adopts it.
     async fn close(mut self) {
         self.lock.abort().await;
         self.check = None;

@@ -1,12 +1,13 @@
 //! One attempt to prepare the copy of a table and its foreign-key group (internals/table-copy.md).
 //!
-//! [`planning`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`target`] empties and alters
-//! the target tables. Rounds then copy the rows. A running job owns its tables' rows in `dm_table_stream`. It may be
-//! cancelled at any point: these rows always describe what the target contains.
+//! [`planning`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`target`]
+//! empties and alters the target tables. Rounds then copy the rows. A running job owns its tables'
+//! rows in `dm_table_stream`. It may be cancelled at any point: these rows always describe what the
+//! target contains.
 
+mod planning;
 mod recreate;
 mod replay;
-mod planning;
 mod target;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -38,7 +39,8 @@ use tracing::info;
 
 use crate::table_defs;
 
-/// The applier of [`StreamId::TABLE_COPY`] that prepares the target. Appliers with lower numbers apply the binlog.
+/// The applier of [`StreamId::TABLE_COPY`] that prepares the target. Appliers with lower numbers
+/// apply the binlog.
 pub(super) const WRITER: u16 = 4;
 
 pub(super) struct CopyJob {
@@ -59,8 +61,8 @@ pub(super) struct CopyJob {
 #[derive(Debug)]
 pub(super) enum CopyEnd {
     Prepared,
-    /// The copy was to repair differing values, but the source has dropped or renamed the table (`Method::Resume`).
-    /// Nothing was written, and the table resumes from the binlog.
+    /// The copy was to repair differing values, but the source has dropped or renamed the table
+    /// (`Method::Resume`). Nothing was written, and the table resumes from the binlog.
     Unnecessary,
     /// These tables belong to the foreign-key group, too.
     NeedsTables(Vec<TableName>),
@@ -70,7 +72,8 @@ pub(super) enum CopyEnd {
 
 /// How one table is copied.
 struct TableCopyPlan {
-    /// The table's stored state (`row`), its target, and the definition that the lock has accepted (`joined`).
+    /// The table's stored state (`row`), its target, and the definition that the lock has accepted
+    /// (`joined`).
     due: DueTable,
     /// `None` if the table no longer exists in the source.
     source: Option<Table>,
@@ -82,7 +85,8 @@ struct TableCopyPlan {
 }
 
 impl TableCopyPlan {
-    /// The source's current definition, keeping the marks on columns whose ADD COLUMN was skipped in the target.
+    /// The source's current definition, keeping the marks on columns whose ADD COLUMN was skipped
+    /// in the target.
     fn table_def(&self) -> Option<Table> {
         self.source.as_ref().map(|now| self.due.to_store(now))
     }
@@ -95,13 +99,16 @@ impl CopyJob {
         if plans.iter().any(|plan| plan.method == Method::Resume) {
             return Ok(CopyEnd::Unnecessary);
         }
-        let fk_group: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
+        let fk_group: Vec<TableName> =
+            plans.iter().map(|plan| plan.due.row.table.clone()).collect();
         let mut missing = Vec::new();
         let mut shards = Vec::new();
         let mut begun = Vec::new();
-        // Find what must happen first: parents that are missing from the group, and shards that have not joined.
+        // Find what must happen first: parents that are missing from the group, and shards that
+        // have not joined.
         for plan in &mut plans {
-            // Once `begun` is written, the table can no longer abandon the copy and resume from its old position.
+            // Once `begun` is written, the table can no longer abandon the copy and resume from its
+            // old position.
             if let TableState::Copy { can_resume, .. } = &mut plan.due.row.reason.state {
                 *can_resume = false;
             }
@@ -109,9 +116,15 @@ impl CopyJob {
             missing.extend(plan.stale_children.iter().filter(|it| !fk_group.contains(it)).cloned());
             let table = &plan.due.row.table;
             let Some(now) = plan.table_def() else { continue };
-            missing
-                .extend(parents(&self.config, table, &now, plan.kind).into_iter().filter(|it| !fk_group.contains(it)));
-            if self.config.merges.is_sharded && plan.kind != TargetKind::Own && plan.due.joined.as_ref() != Some(&now) {
+            missing.extend(
+                parents(&self.config, table, &now, plan.kind)
+                    .into_iter()
+                    .filter(|it| !fk_group.contains(it)),
+            );
+            if self.config.merges.is_sharded
+                && plan.kind != TargetKind::Own
+                && plan.due.joined.as_ref() != Some(&now)
+            {
                 shards.push((table.clone(), now));
             }
         }
@@ -127,17 +140,27 @@ impl CopyJob {
         Ok(CopyEnd::Prepared)
     }
 
-    /// Takes a snapshot of the definitions, finds its `point` in the numbered binlog, and prepares the targets. The tables
-    /// then resume replication from that point, with all their chunks left to copy.
-    async fn prepare(&self, plans: &[TableCopyPlan], fk_group: &[TableName]) -> Result<(), EarlyEnd> {
+    /// Takes a snapshot of the definitions, finds its `point` in the numbered binlog, and prepares
+    /// the targets. The tables then resume replication from that point, with all their chunks left
+    /// to copy.
+    async fn prepare(
+        &self,
+        plans: &[TableCopyPlan],
+        fk_group: &[TableName],
+    ) -> Result<(), EarlyEnd> {
         let main = self.main_watermark().await?;
         self.notify("it takes a snapshot of the source".to_owned());
         // These tokens are never cancelled: the job is dropped instead.
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let round = Round::new(&self.copier, &self.ownership, &stop, RoundKind::Repair)?;
         let mut view = round.open_view(Some(&fk_group.iter().cloned().collect())).await?;
-        if let Some(plan) = plans.iter().find(|plan| view.table_def(&plan.due.row.table) != plan.source.as_ref()) {
-            return Err(not_now(format!("{} was altered in the source meanwhile", plan.due.row.table)));
+        if let Some(plan) =
+            plans.iter().find(|plan| view.table_def(&plan.due.row.table) != plan.source.as_ref())
+        {
+            return Err(not_now(format!(
+                "{} was altered in the source meanwhile",
+                plan.due.row.table
+            )));
         }
         let to_repair = plans.iter().find(|plan| plan.method == Method::Repair);
         if to_repair.is_none() {
@@ -157,8 +180,12 @@ impl CopyJob {
         let ledger = Ledger::new(chunk::load_unfinished(&mut self.connect().await?, fence).await?);
         for plan in plans {
             let table = &plan.due.row.table;
-            let mut row =
-                TableStream::new(table.clone(), TableProgress::at(point.clone()), state.clone(), clock::wall());
+            let mut row = TableStream::new(
+                table.clone(),
+                TableProgress::at(point.clone()),
+                state.clone(),
+                clock::wall(),
+            );
             // A common partner makes the whole group resume in one stream.
             row.reason.partners.extend(fk_group.first().cloned());
             statements.extend([self.put(&row), chunk::remove(fence, table)]);
@@ -167,35 +194,55 @@ impl CopyJob {
                 Method::Refill | Method::Insert if plan.source.is_some() => {
                     vec![dm_fence::ChunkRow::unplanned(table.clone(), Restart::Empty)]
                 }
-                Method::Overwrite => ledger.to_overwrite(table).map_err(dm_copy::error::Error::from)?,
-                Method::Refill | Method::Insert | Method::Repair | Method::Leave | Method::Resume => Vec::new(),
+                Method::Overwrite => {
+                    ledger.to_overwrite(table).map_err(dm_copy::error::Error::from)?
+                }
+                Method::Refill
+                | Method::Insert
+                | Method::Repair
+                | Method::Leave
+                | Method::Resume => Vec::new(),
             };
             statements.extend(chunk::put_all(fence, &chunks));
         }
         self.write(&statements).await?;
-        info!(tables = log_field::list(fk_group), location = %point.location, "tables are prepared for their copy");
+        info!(
+            tables = log_field::list(fk_group),
+            location = %point.location,
+            "tables are prepared for their copy"
+        );
         dm_subtask::fail_point::pass("table-copy-prepared");
         Ok(())
     }
 
-    /// Replaces the table's rows from this one view, and returns its next state. Rows that the source lacks stay, so an
-    /// operator has to decide if the row counts differ.
-    async fn repair(&self, plan: &TableCopyPlan, round: Round<'_>, view: View) -> Result<TableState, EarlyEnd> {
+    /// Replaces the table's rows from this one view, and returns its next state. Rows that the
+    /// source lacks stay, so an operator has to decide if the row counts differ.
+    async fn repair(
+        &self,
+        plan: &TableCopyPlan,
+        round: Round<'_>,
+        view: View,
+    ) -> Result<TableState, EarlyEnd> {
         let fence = &self.ownership.target;
         let table = &plan.due.row.table;
         self.notify(format!("it replaces the rows of {table}"));
-        let mut rows = stream::rows(&mut self.connect().await?, fence, StreamId::TABLE_COPY).await?;
+        let mut rows =
+            stream::rows(&mut self.connect().await?, fence, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
         self.write(&chunk::restart(fence, table, Restart::Empty)).await?;
         round.copy(view, &BTreeSet::from([table.clone()]), rows).await?;
-        if table_defs::load_unfinished(&mut self.connect().await?, fence).await?.contains_key(table) {
-            return Err(not_now(format!("the source has altered {table} or closed the connection")));
+        if table_defs::load_unfinished(&mut self.connect().await?, fence).await?.contains_key(table)
+        {
+            return Err(not_now(format!(
+                "the source has altered {table} or closed the connection"
+            )));
         }
         let (n_rows, _) = self.copier.rows_of(table);
         let mut conn = self.connect().await?;
         let sql = format!("SELECT COUNT(*) FROM {}", plan.due.target.table);
         let counted = conn.query_first::<u64, _>(&sql).await;
-        let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
+        let n_there =
+            counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
         let _closed = conn.disconnect().await;
         Ok(state_after_repair(&plan.due.row.table, n_rows, n_there))
     }
@@ -204,7 +251,12 @@ impl CopyJob {
     async fn end_old_ddl(&self) -> Result<(), EarlyEnd> {
         for intent in intent::read(&mut self.connect().await?, &self.ownership.target).await? {
             if intent.stream == StreamId::TABLE_COPY && intent.state == IntentState::Sent {
-                self.writer.lock().await.end_ddl(&intent).await.map_err(WriteRefusal::into_early_end)?;
+                self.writer
+                    .lock()
+                    .await
+                    .end_ddl(&intent)
+                    .await
+                    .map_err(WriteRefusal::into_early_end)?;
             }
         }
         Ok(())
@@ -234,7 +286,8 @@ impl CopyJob {
     }
 
     async fn connect(&self) -> Result<Conn, EarlyEnd> {
-        Ok(Box::pin(self.ownership.target.connector().for_purpose(Purpose::Check).connect()).await?)
+        Ok(Box::pin(self.ownership.target.connector().for_purpose(Purpose::Check).connect())
+            .await?)
     }
 
     fn notify(&self, progress: String) {

@@ -1,10 +1,12 @@
-//! Reads the definitions of tables in the source and the target with SHOW CREATE TABLE, when the engine asks for them.
+//! Reads the definitions of tables in the source and the target with SHOW CREATE TABLE, when the
+//! engine asks for them.
 //!
-//! Each reader has one connection, which is opened when it is first needed and again after errors. If a definition
-//! cannot be parsed, or if a target table cannot roll back, only that lookup gets an error.
+//! Each reader has one connection, which is opened when it is first needed and again after errors.
+//! If a definition cannot be parsed, or if a target table cannot roll back, only that lookup gets
+//! an error.
 //!
-//! This module also loads and stores the versions of source definitions that the engine keeps in the target. An empty
-//! table name stands for a database and its default charset.
+//! This module also loads and stores the versions of source definitions that the engine keeps in
+//! the target. An empty table name stands for a database and its default charset.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,7 +45,8 @@ use crate::look_ahead::LogAhead;
 const TRIES: u32 = 5;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 
-/// The maximum number of reads of a definition that keeps changing. A burst of DDL is usually over by then.
+/// The maximum number of reads of a definition that keeps changing. A burst of DDL is usually over
+/// by then.
 const READS_OF_CHANGING_TABLE: u32 = 50;
 
 const CHANGING: Code = Code::new(
@@ -59,12 +62,14 @@ const UNREADABLE: Code = Code::new(
     Class::SchemaTracker,
     Scope::Internal,
     Level::High,
-    "The definition has a form this version does not read: filter the table, or report the statement.",
+    "The definition has a form this version does not read: filter the table, \
+     or report the statement.",
 );
 
-/// For a statement-format event such as `INSERT INTO t …`, whose `effect` is a write to `t`: reads which triggers,
-/// views and routines it invokes, because they may write to other tables. Also returns the DDL logged after `from` (a
-/// location and its server's UUID), which may have changed them.
+/// For a statement-format event such as `INSERT INTO t …`, whose `effect` is a write to `t`: reads
+/// which triggers, views and routines it invokes, because they may write to other tables. Also
+/// returns the DDL logged after `from` (a location and its server's UUID), which may have changed
+/// them.
 pub(super) async fn consequences_of(
     reader: &mut TableDefReader,
     log: &mut LogAhead,
@@ -72,28 +77,31 @@ pub(super) async fn consequences_of(
     from: (&Location, &str),
 ) -> Result<Input, Report> {
     // Read the definitions first, so that the scan includes any DDL that has already dropped one.
-    let current = reader.query(&effect, |conn, effect| Box::pin(consequences::read(conn, effect))).await?;
+    let current =
+        reader.query(&effect, |conn, effect| Box::pin(consequences::read(conn, effect))).await?;
     Ok(Input::Consequences { effect, current, later: log.statements(from.0, from.1).await? })
 }
 
-/// Reads a table's current definition, then the DDL logged since `from`. If the scan finds new DDL on the table, the
-/// definition may be outdated or the table renamed, so both are read again.
+/// Reads a table's current definition, then the DDL logged since `from`. If the scan finds new DDL
+/// on the table, the definition may be outdated or the table renamed, so both are read again.
 pub(super) async fn with_later_statements(
     reader: &mut TableDefReader,
     log: &mut LogAhead,
     table: &TableName,
     from: (&Location, &str),
 ) -> Result<(Option<Table>, Vec<LaterStatement>), Report> {
-    // A `FinalName` is the table's name after the scanned DDL, and a count of its changes. If two scans agree, the
-    // table did not change while it was read between them.
+    // A `FinalName` is the table's name after the scanned DDL, and a count of its changes. If two
+    // scans agree, the table did not change while it was read between them.
     let mut expected = FinalName::of(table, &[]);
     for _ in 0..READS_OF_CHANGING_TABLE {
         let table_def = reader.read(table).await?;
-        let renamed = if expected.name == *table { None } else { reader.read(&expected.name).await? };
+        let renamed =
+            if expected.name == *table { None } else { reader.read(&expected.name).await? };
         let mut later = log.statements_about(table, from.0, from.1).await?;
         let found = FinalName::of(table, &later);
         if found == expected {
-            // After `RENAME TABLE t TO u`, the engine expects the definition of `u` on the last statement.
+            // After `RENAME TABLE t TO u`, the engine expects the definition of `u` on the last
+            // statement.
             if let Some(last) = later.last_mut() {
                 last.renamed_table = renamed.map(Arc::new);
             }
@@ -101,12 +109,19 @@ pub(super) async fn with_later_statements(
         }
         expected = found;
     }
-    Err(Report::new(CHANGING, Retry::Backoff, format!("the source changes {table} whenever its definition is read")))
+    Err(Report::new(
+        CHANGING,
+        Retry::Backoff,
+        format!("the source changes {table} whenever its definition is read"),
+    ))
 }
 
-/// Reads a target table's definition, with the names of its CHECK constraints. Fails for a storage engine that cannot
-/// roll back, such as MyISAM.
-pub(super) async fn of_target(reader: &mut TableDefReader, table: TableName) -> Result<Input, Report> {
+/// Reads a target table's definition, with the names of its CHECK constraints. Fails for a storage
+/// engine that cannot roll back, such as MyISAM.
+pub(super) async fn of_target(
+    reader: &mut TableDefReader,
+    table: TableName,
+) -> Result<Input, Report> {
     let with_checks = |text: String| -> Result<Table, Report> {
         let table_def = parse(&table, &text)?;
         refuse_engine(&table, &table_def).map_err(|error| Report::of(&error, Retry::Never))?;
@@ -176,7 +191,8 @@ async fn show(conn: &mut Conn, table: &TableName) -> dm_mysql::Result<Option<Str
         return schema::create_schema(conn, &table.schema).await;
     }
     let shown = schema::create_table(conn, table).await;
-    // For a view the server returns CREATE VIEW, or an error about SHOW VIEW or the view's own tables.
+    // For a view the server returns CREATE VIEW, or an error about SHOW VIEW or the view's own
+    // tables.
     let may_be_view = match &shown {
         Ok(text) => text.as_ref().is_some_and(|text| !text.starts_with("CREATE TABLE")),
         Err(error) => error.retry() != Retry::Backoff,
@@ -196,7 +212,10 @@ fn parse(table: &TableName, text: &str) -> Result<Table, Report> {
 }
 
 /// The table definitions that earlier owners have stored.
-pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StoredTableDef>, Failure> {
+pub(super) async fn load(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<Vec<StoredTableDef>, Failure> {
     let rows = table_def::load_with_schemas(conn, target).await?;
     rows.into_iter()
         .map(|row| {
@@ -223,31 +242,49 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
         .collect()
 }
 
-/// All rows of `dm_table_stream`, which holds the state and progress of tables that are suspended or catching up.
-pub(super) async fn load_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableStream>, Failure> {
+/// All rows of `dm_table_stream`, which holds the state and progress of tables that are suspended
+/// or catching up.
+pub(super) async fn load_tables(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<Vec<TableStream>, Failure> {
     let rows = table_stream::load(conn, target).await?;
-    Ok(rows.into_iter().map(|(table, progress, reason)| TableStream { table, progress, reason }).collect())
+    Ok(rows
+        .into_iter()
+        .map(|(table, progress, reason)| TableStream { table, progress, reason })
+        .collect())
 }
 
 /// What the target holds of the tables whose copy is not finished.
-pub(super) async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Unfinished, EarlyEnd> {
-    Ok(Ledger::new(chunk::load_unfinished(conn, target).await?).coverage().map_err(dm_copy::error::Error::from)?)
+pub(super) async fn load_unfinished(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<Unfinished, EarlyEnd> {
+    Ok(Ledger::new(chunk::load_unfinished(conn, target).await?)
+        .coverage()
+        .map_err(dm_copy::error::Error::from)?)
 }
 
 pub(super) fn put_table(target: &FenceTarget, row: &TableStream) -> SqlWrite {
     table_stream::put(target, &row.table, row.stream(), &row.progress, &row.reason)
 }
 
-/// The statements that store some table definitions and delete others. They belong in the transaction that commits the
-/// corresponding change.
-pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete: &[ObsoleteVersions]) -> Vec<SqlWrite> {
+/// The statements that store some table definitions and delete others. They belong in the
+/// transaction that commits the corresponding change.
+pub(super) fn put(
+    target: &FenceTarget,
+    table_defs: &[StoredTableDef],
+    obsolete: &[ObsoleteVersions],
+) -> Vec<SqlWrite> {
     let mut statements = Vec::with_capacity(table_defs.len() + obsolete.len());
     for stored in table_defs {
         let row = table_def::TableDefRow {
             table: stored.table.clone(),
             from_sequence_number: stored.from_sequence_number,
             create_sql: match &stored.tool_table {
-                Some(known) => serde_json::to_string(known).expect("invariant: it has only texts and numbers"),
+                Some(known) => {
+                    serde_json::to_string(known).expect("invariant: it has only texts and numbers")
+                }
                 None => match &stored.table_def {
                     Some(defaults) if stored.table.table.is_empty() => {
                         schema_defaults::to_create_sql(&stored.table.schema, defaults)
@@ -260,18 +297,38 @@ pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete:
             copied: None,
         };
         statements.push(table_def::put(target, &row));
-        statements.extend(stored.restarts_copy.into_iter().flat_map(|it| chunk::restart(target, &stored.table, it)));
-        statements.extend(stored.exchanged_partition.iter().map(|name| chunk::exchange(target, &stored.table, name)));
-        // The ALTER may have given existing rows other values than in the source, so schedule a comparison.
-        statements
-            .extend(stored.needs_check.then(|| table_check::put(target, &stored.table, stored.from_sequence_number)));
-        // Record which target table may have rows that the source has removed, as after a skipped TRUNCATE.
+        statements.extend(
+            stored
+                .restarts_copy
+                .into_iter()
+                .flat_map(|it| chunk::restart(target, &stored.table, it)),
+        );
+        statements.extend(
+            stored
+                .exchanged_partition
+                .iter()
+                .map(|name| chunk::exchange(target, &stored.table, name)),
+        );
+        // The ALTER may have given existing rows other values than in the source, so schedule a
+        // comparison.
+        statements.extend(
+            stored
+                .needs_check
+                .then(|| table_check::put(target, &stored.table, stored.from_sequence_number)),
+        );
+        // Record which target table may have rows that the source has removed, as after a skipped
+        // TRUNCATE.
         statements.extend(stored.kept_rows.as_deref().map(|kept| match kept {
             KeptRows::In(table) => kept_rows::put(target, table),
             KeptRows::Moved { from, to } => kept_rows::inherit(target, to, from),
         }));
-        statements.extend(stored.loses_rows.then(|| copy_incident::add(target, &stored.table, Incident::RemovedRows)));
+        statements.extend(
+            stored
+                .loses_rows
+                .then(|| copy_incident::add(target, &stored.table, Incident::RemovedRows)),
+        );
     }
-    statements.extend(obsolete.iter().map(|rows| table_def::prune(target, &rows.table, rows.before)));
+    statements
+        .extend(obsolete.iter().map(|rows| table_def::prune(target, &rows.table, rows.before)));
     statements
 }

@@ -1,9 +1,11 @@
-//! Stores which tables the source had at the binlog location where replication starts, if it has routes (ADR 30).
+//! Stores which tables the source had at the binlog location where replication starts, if it has
+//! routes (ADR 30).
 //!
-//! Routes can merge several source tables into one target table. A `TRUNCATE` or `DROP TABLE` of one of them must then
-//! be skipped, or it would delete the rows of the others. A lagging task cannot decide this from the source's current
-//! tables, so the list is derived by scanning the binlog from the start location to its end. The scan runs once, and
-//! again when the allow list or the routes change. It is skipped if a full copy has already stored all these tables.
+//! Routes can merge several source tables into one target table. A `TRUNCATE` or `DROP TABLE` of
+//! one of them must then be skipped, or it would delete the rows of the others. A lagging task
+//! cannot decide this from the source's current tables, so the list is derived by scanning the
+//! binlog from the start location to its end. The scan runs once, and again when the allow list or
+//! the routes change. It is skipped if a full copy has already stored all these tables.
 
 use std::sync::Arc;
 
@@ -21,7 +23,8 @@ use crate::{idle_row, look_ahead::LogAhead, start::EngineStart, table_defs};
 /// Keeps each transaction in the target small.
 const ROWS_AT_ONCE: usize = 1000;
 
-/// Adds the list to the stored table definitions, and records in `config` which target tables are merged.
+/// Adds the list to the stored table definitions, and records in `config` which target tables are
+/// merged.
 pub(super) async fn complete(
     ownership: &Ownership,
     begin: &mut EngineStart,
@@ -32,14 +35,19 @@ pub(super) async fn complete(
     if config.merges.is_listed {
         let newest = table_list::newest(Spelling::new(config), &begin.table_defs);
         let existing = newest.iter().filter(|(_, row)| row.existence == Existence::Exists);
-        config.merges.targets = table_list::merged_targets(config, existing.map(|(table, _)| table));
+        config.merges.targets =
+            table_list::merged_targets(config, existing.map(|(table, _)| table));
     }
     Ok(())
 }
 
-/// Stores the list, unless one exists for the task's current rules. Returns false if it could not be stored, for
-/// example because the binlog cannot be read. The next start then tries again.
-async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) -> Result<bool, EarlyEnd> {
+/// Stores the list, unless one exists for the task's current rules. Returns false if it could not
+/// be stored, for example because the binlog cannot be read. The next start then tries again.
+async fn store(
+    ownership: &Ownership,
+    begin: &mut EngineStart,
+    config: &Config,
+) -> Result<bool, EarlyEnd> {
     let target = &ownership.target;
     let rules = CopyRules::of(&ownership.config);
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -49,28 +57,44 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     }
     let spelling = Spelling::new(config);
     let low_watermark = begin.resume.low_watermark;
-    let stored = table_list::Stored { table_defs: &begin.table_defs, detached: &begin.detached, low_watermark };
+    let stored = table_list::Stored {
+        table_defs: &begin.table_defs,
+        detached: &begin.detached,
+        low_watermark,
+    };
     let has_same_rules = task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
-    let is_copied = stored.is_listed_by(begin.is_copied && has_same_rules, spelling, &begin.replicated);
+    let is_copied =
+        stored.is_listed_by(begin.is_copied && has_same_rules, spelling, &begin.replicated);
     let in_target = if is_copied { Vec::new() } else { schema::table_names(&mut conn).await? };
     let _closed = conn.disconnect().await;
     let mut list = Vec::new();
     if !is_copied {
-        // The source shows only its current tables. The first event about a table reveals whether it existed earlier.
+        // The source shows only its current tables. The first event about a table reveals whether
+        // it existed earlier.
         let log = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
-        let events = match log.first_events(&begin.resume.location, &begin.resume.source_uuid).await {
+        let events = match log.first_events(&begin.resume.location, &begin.resume.source_uuid).await
+        {
             // Replication will hit the same error, and report it with its position.
             Err(report) if report.retry == Retry::Never => {
-                warn!(error = %report, "cannot read the binlog ahead; the source's present tables count as those of the start");
+                warn!(
+                    error = %report,
+                    "cannot read the binlog ahead; the source's present tables count as \
+                     those of the start"
+                );
                 return Ok(false);
             }
             events => events?,
         };
         let in_target: Vec<TableName> = in_target.into_iter().map(|entry| entry.name).collect();
         list = events.into_list(config, &begin.replicated, stored, &in_target);
-        info!(n_tables = list.len(), location = %begin.resume.location, "found the tables that the source had");
+        info!(
+            n_tables = list.len(),
+            location = %begin.resume.location,
+            "found the tables that the source had"
+        );
     }
-    // Writes go through a progress (checkpoint) row, which rejects them if another worker has taken over the subtask.
+    // Writes go through a progress (checkpoint) row, which rejects them if another worker has taken
+    // over the subtask.
     let Some(row) = begin.rows.first_mut() else { return Ok(false) };
     // The `ListedRules` fact is written last. If it is missing, the next owner completes the list.
     let mut statements = table_defs::put(target, &list, &[]);

@@ -1,8 +1,9 @@
-//! Maintains the trailing copy: the subtask's progress, written to the original DM's checkpoint table so that DM could
-//! resume the task. It is written at the start, every `checkpoint-flush-interval`, and at the end.
+//! Maintains the trailing copy: the subtask's progress, written to the original DM's checkpoint
+//! table so that DM could resume the task. It is written at the start, every
+//! `checkpoint-flush-interval`, and at the end.
 //!
-//! Replication does not depend on the copy, so a failed write is only a warning. But replication stops if DM also
-//! writes to that table.
+//! Replication does not depend on the copy, so a failed write is only a warning. But replication
+//! stops if DM also writes to that table.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,8 +36,8 @@ pub(super) struct TrailingCopy {
 }
 
 impl TrailingCopy {
-    /// Must succeed before the first row is written: it removes the exit point, which tells DM that nothing follows.
-    /// After a takeover from DM, this is our first write to its tables.
+    /// Must succeed before the first row is written: it removes the exit point, which tells DM that
+    /// nothing follows. After a takeover from DM, this is our first write to its tables.
     pub(super) async fn begin(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         let interval = ownership.config.sync.checkpoint_flush_interval;
         let copy = Self { target: Arc::clone(&ownership.target), interval };
@@ -44,12 +45,14 @@ impl TrailingCopy {
             Ok(TrailingCopyOutcome::Written | TrailingCopyOutcome::Skipped) => Ok(copy),
             Ok(TrailingCopyOutcome::DmRuns) => Err(dm_runs().into()),
             Err(error) => {
-                let mut conn = copy.target.connector().for_purpose(Purpose::Check).connect().await?;
+                let mut conn =
+                    copy.target.connector().for_purpose(Purpose::Check).connect().await?;
                 let global = read_global(&mut conn, &copy.target).await;
                 let _closed = conn.disconnect().await;
-                // The failure is fatal only if the stored checkpoint would let DM assume that we have written nothing.
-                let must_be_written =
-                    global?.is_some_and(|global| global.exit.is_some() || global.writer == LastWriter::Dm);
+                // The failure is fatal only if the stored checkpoint would let DM assume that we
+                // have written nothing.
+                let must_be_written = global?
+                    .is_some_and(|global| global.exit.is_some() || global.writer == LastWriter::Dm);
                 if must_be_written { Err(error.into()) } else { Ok(copy) }
             }
         }
@@ -59,21 +62,23 @@ impl TrailingCopy {
     pub(super) async fn follow(&self) -> Report {
         loop {
             sleep(self.interval).await;
-            if matches!(self.write(ApplierActivity::Running).await, Ok(TrailingCopyOutcome::DmRuns)) {
+            if matches!(self.write(ApplierActivity::Running).await, Ok(TrailingCopyOutcome::DmRuns))
+            {
                 return dm_runs();
             }
         }
     }
 
-    /// Writes the final position after a pause, a stop or a permanent error, so that DM can resume exactly there.
+    /// Writes the final position after a pause, a stop or a permanent error, so that DM can resume
+    /// exactly there.
     pub(super) async fn end(&self, ended: &Result<UnitEnd, EarlyEnd>, stop: &Stop) {
         let stays = match ended {
             Ok(UnitEnd::Drained) => true,
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => failure.report.retry == Retry::Never,
             Ok(_) | Err(_) => false,
         };
-        // Write no exit point if the subtask restarts by itself, or if a write with an unknown outcome may still take
-        // effect (the target is not *settled*).
+        // Write no exit point if the subtask restarts by itself, or if a write with an unknown
+        // outcome may still take effect (the target is not *settled*).
         if !stays || !self.target.is_settled() {
             return;
         }
@@ -82,16 +87,22 @@ impl TrailingCopy {
             () = stop.kill.cancelled() => {}
             written = timeout(LAST_WRITE, self.write(ApplierActivity::Closed)) => {
                 if written.is_err() {
-                    warn!("the target is too slow: the copy of the progress in DM's format stays behind");
+                    warn!(
+                        "the target is too slow: the copy of the progress in DM's format \
+                         stays behind"
+                    );
                 }
             }
         }
     }
 
     async fn write(&self, appliers: ApplierActivity) -> dm_mysql::Result<TrailingCopyOutcome> {
-        let written = Box::pin(trailing_copy::write(&self.target, appliers, ToolTable::is_stored_ghost)).await;
-        written
-            .inspect_err(|error| warn!(error = %Chain(error), "cannot write the copy of the progress in DM's format"))
+        let written =
+            Box::pin(trailing_copy::write(&self.target, appliers, ToolTable::is_stored_ghost))
+                .await;
+        written.inspect_err(|error| {
+            warn!(error = %Chain(error), "cannot write the copy of the progress in DM's format")
+        })
     }
 }
 

@@ -1,8 +1,8 @@
-//! The validator's own binlog stream. It yields row events and DDL, and ignores transactions: a key whose change is
-//! rolled back is merely compared once more.
+//! The validator's own binlog stream. It yields row events and DDL, and ignores transactions: a key
+//! whose change is rolled back is merely compared once more.
 //!
-//! The validator reads the binlog, independently of replication, to learn which rows to compare again, and whether a
-//! concurrent change explains a mismatch.
+//! The validator reads the binlog, independently of replication, to learn which rows to compare
+//! again, and whether a concurrent change explains a mismatch.
 
 mod connection;
 mod ddl;
@@ -10,7 +10,9 @@ mod text;
 
 use std::sync::Arc;
 
-use dm_binlog::{Body, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, payload::InnerEvents};
+use dm_binlog::{
+    Body, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, payload::InnerEvents,
+};
 use dm_ddl::{ParseContext, table::Table};
 use dm_model::{BinlogPosition, TableName};
 use dm_mysql::ServerFacts;
@@ -56,12 +58,24 @@ impl Binlog {
         facts: &ServerFacts,
         from: BinlogPosition,
     ) -> Result<Self> {
-        Ok(Self::new(Box::pin(Connection::open(subtask, source_idx, facts, &from)).await?, facts, from))
+        Ok(Self::new(
+            Box::pin(Connection::open(subtask, source_idx, facts, &from)).await?,
+            facts,
+            from,
+        ))
     }
 
     /// As [`open`](Self::open), for the target's binlog.
-    pub(crate) async fn of_target(subtask: &Subtask, facts: &ServerFacts, from: BinlogPosition) -> Result<Self> {
-        Ok(Self::new(Box::pin(Connection::to_server(&subtask.config.target, facts, &from)).await?, facts, from))
+    pub(crate) async fn of_target(
+        subtask: &Subtask,
+        facts: &ServerFacts,
+        from: BinlogPosition,
+    ) -> Result<Self> {
+        Ok(Self::new(
+            Box::pin(Connection::to_server(&subtask.config.target, facts, &from)).await?,
+            facts,
+            from,
+        ))
     }
 
     fn new(events: Connection, facts: &ServerFacts, from: BinlogPosition) -> Self {
@@ -89,7 +103,8 @@ impl Binlog {
         self.next_if(end, |_| true).await
     }
 
-    /// As [`next`](Self::next), but shows every event to `observe`, and skips the statements for which that returns false.
+    /// As [`next`](Self::next), but shows every event to `observe`, and skips the statements for
+    /// which that returns false.
     pub(crate) async fn next_if(
         &mut self,
         end: &BinlogPosition,
@@ -114,15 +129,19 @@ impl Binlog {
         }
     }
 
-    /// Passes each change of an event to `take`. `None` if the rows do not fit `table`, or `take` has returned `None`.
+    /// Passes each change of an event to `take`. `None` if the rows do not fit `table`, or `take`
+    /// has returned `None`.
     pub(crate) fn changes(
         &mut self,
         event: &RowsEvent,
         table: &Table,
         mut take: impl FnMut(Images<'_>) -> Option<()>,
     ) -> Option<()> {
-        let Body::Rows(rows) = self.decode(&event.raw, event.payload).ok()?.body else { return None };
-        let is_spare = |at: usize| table.columns.get(at).is_none_or(|column| column.generated.is_some());
+        let Body::Rows(rows) = self.decode(&event.raw, event.payload).ok()?.body else {
+            return None;
+        };
+        let is_spare =
+            |at: usize| table.columns.get(at).is_none_or(|column| column.generated.is_some());
         let mut reader = rows.reader_without(&event.map.plan, is_spare).ok()?;
         let mut before = Vec::new();
         let mut after = Vec::new();
@@ -142,8 +161,8 @@ impl Binlog {
         })
     }
 
-    /// Advances the position past an event, and returns its rows or DDL. `payload` is the header of the compressed
-    /// transaction that contains the event, if any.
+    /// Advances the position past an event, and returns its rows or DDL. `payload` is the header of
+    /// the compressed transaction that contains the event, if any.
     fn handle(
         &mut self,
         raw: Vec<u8>,
@@ -153,15 +172,20 @@ impl Binlog {
         let Event { header, body } = self.decode(&raw, payload)?;
         let is_wanted = observe(&body);
         if !matches!(body, Body::Heartbeat(_)) {
-            self.position.offset = self.position.offset.max(header.end_offset(self.position.offset));
+            self.position.offset =
+                self.position.offset.max(header.end_offset(self.position.offset));
         }
         match &body {
-            Body::Rotate(rotate) => self.position = BinlogPosition::new(rotate.file_name()?, rotate.position),
+            Body::Rotate(rotate) => {
+                self.position = BinlogPosition::new(rotate.file_name()?, rotate.position)
+            }
             Body::Heartbeat(beat) if beat.file == self.position.file.as_bytes() => {
                 self.position.offset = self.position.offset.max(beat.position);
             }
             Body::Xid(_) if header.log_pos != 0 => self.boundary.clone_from(&self.position),
-            Body::Query(query) if is_wanted => return Ok(Ddl::of(query, &self.syntax).map(Item::Ddl)),
+            Body::Query(query) if is_wanted => {
+                return Ok(Ddl::of(query, &self.syntax).map(Item::Ddl));
+            }
             Body::TableMap(map) => {
                 // Replication stops at such a table unless the task ignores it.
                 let _unreadable = self.tables.learn(map);
@@ -177,8 +201,9 @@ impl Binlog {
                 return Ok(Some(Item::Rows(RowsEvent { table, kind, map, raw, payload })));
             }
             Body::TransactionPayload(compressed) => {
-                let range =
-                    compressed.range_in(&raw).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" })?;
+                let range = compressed
+                    .range_in(&raw)
+                    .ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" })?;
                 self.payload = Some((header, range.events(raw, self.decoder.limits())?));
             }
             _ => {}

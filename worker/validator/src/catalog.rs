@@ -1,9 +1,9 @@
-//! Lists the source tables that the validator must compare with the target, and builds a *plan* for each: the compared
-//! columns, the key, and a reader (query builder) for each side.
+//! Lists the source tables that the validator must compare with the target, and builds a *plan* for
+//! each: the compared columns, the key, and a reader (query builder) for each side.
 //!
-//! Shards may be in the validator's own source (`OWN`) or in its peers. `Scope::Table` compares an unmerged table, and
-//! `Scope::Shard` the rows of one shard. `Scope::AllShards` reads every shard, to find rows that only the target has,
-//! or to compare a merged table without a unique key.
+//! Shards may be in the validator's own source (`OWN`) or in its peers. `Scope::Table` compares an
+//! unmerged table, and `Scope::Shard` the rows of one shard. `Scope::AllShards` reads every shard,
+//! to find rows that only the target has, or to compare a merged table without a unique key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,7 +44,8 @@ pub(crate) struct Catalog {
 /// A table of the subtask's own source.
 pub(crate) struct Entry {
     pub(crate) shard: Shard,
-    /// All source tables with the same target, including this one. Every subtask has them in the same order.
+    /// All source tables with the same target, including this one. Every subtask has them in the
+    /// same order.
     pub(crate) group: Arc<[Shard]>,
     /// Whether a source without a subtask may have written to the target table too.
     pub(crate) has_unknown_shards: bool,
@@ -58,7 +59,8 @@ pub(crate) struct Shard {
     pub(crate) source_idx: usize,
     pub(crate) name: TableName,
     pub(crate) target: TableName,
-    /// The target columns that the route fills from the source, database or table name, with their values.
+    /// The target columns that the route fills from the source, database or table name, with their
+    /// values.
     extracted: Vec<(String, String)>,
     projection: Projection,
     /// Why the task makes rows differ on purpose.
@@ -81,20 +83,27 @@ pub(crate) type Planned = std::result::Result<Arc<Comparison>, TableState>;
 impl Catalog {
     pub(crate) async fn list(subtask: &Subtask, servers: &mut Servers) -> Result<Self> {
         let ignores_case = servers.target.facts().lower_case_table_names != 0;
-        let target_of = |shard: &Shard| if ignores_case { fold(&shard.target) } else { shard.target.clone() };
+        let target_of =
+            |shard: &Shard| if ignores_case { fold(&shard.target) } else { shard.target.clone() };
         let kept = targets_with_kept_rows(subtask, &mut servers.target).await?;
         let own = list_shards(&subtask.config, OWN, &kept, servers.sources.get(OWN).await?).await?;
         let mut shards: Vec<Shard> = own.iter().map(|(shard, ..)| shard.clone()).collect();
         for (peer, source_idx) in subtask.peers.iter().zip(1..) {
             let rules = peer.rules()?;
-            // Connect to a peer only if its rules could route a table to one of our targets (`way_to`).
-            if own.iter().any(|(it, ..)| rules.router.way_to(&it.target, &rules.block_allow) != Reachability::None) {
-                let listed = list_shards(peer, source_idx, &kept, servers.sources.get(source_idx).await?).await?;
+            // Connect to a peer only if its rules could route a table to one of our targets
+            // (`way_to`).
+            if own.iter().any(|(it, ..)| {
+                rules.router.way_to(&it.target, &rules.block_allow) != Reachability::None
+            }) {
+                let listed =
+                    list_shards(peer, source_idx, &kept, servers.sources.get(source_idx).await?)
+                        .await?;
                 shards.extend(listed.into_iter().map(|(shard, ..)| shard));
             }
         }
-        shards
-            .sort_by_cached_key(|it| (target_of(it), subtask.source(it.source_idx).id.source.clone(), it.name.clone()));
+        shards.sort_by_cached_key(|it| {
+            (target_of(it), subtask.source(it.source_idx).id.source.clone(), it.name.clone())
+        });
         let groups: BTreeMap<TableName, Arc<[Shard]>> = shards
             .chunk_by(|a, b| target_of(a) == target_of(b))
             .map(|group| (target_of(&group[0]), group.into()))
@@ -102,21 +111,30 @@ impl Catalog {
         let folds = servers.sources.get(OWN).await?.facts().lower_case_table_names != 0;
         let mut catalog = Self { folds, ..Self::default() };
         for (shard, n_rows, n_bytes) in own {
-            // Sources in the task file on which the task is not started. Their tables cannot be listed.
-            let mut absent =
-                subtask.others.rules().iter().filter(|it| subtask.peers.iter().all(|peer| peer.id.source != it.source));
+            // Sources in the task file on which the task is not started. Their tables cannot be
+            // listed.
+            let mut absent = subtask
+                .others
+                .rules()
+                .iter()
+                .filter(|it| subtask.peers.iter().all(|peer| peer.id.source != it.source));
             let has_unknown_shards =
                 absent.any(|it| it.router.way_to(&shard.target, &it.allowed) != Reachability::None);
             let name = shard.name.clone();
             let group = Arc::clone(&groups[&target_of(&shard)]);
             catalog.folded.entry(fold(&name)).or_default().push(name.clone());
-            catalog.tables.insert(name, Arc::new(Entry { shard, group, has_unknown_shards, n_rows, n_bytes }));
+            catalog.tables.insert(
+                name,
+                Arc::new(Entry { shard, group, has_unknown_shards, n_rows, n_bytes }),
+            );
         }
         Ok(catalog)
     }
 
     pub(crate) fn find(&self, name: &TableName) -> Option<&Arc<Entry>> {
-        self.tables.get(name).or_else(|| self.tables.get(self.spellings(name).last().filter(|_| self.folds)?))
+        self.tables
+            .get(name)
+            .or_else(|| self.tables.get(self.spellings(name).last().filter(|_| self.folds)?))
     }
 
     /// The tables that have this name if case is ignored.
@@ -144,8 +162,14 @@ impl Entry {
     pub(crate) fn reason_for_extra_rows(&self, subtask: &Subtask) -> Option<&'static str> {
         let reasons = [
             (subtask.config.validate.ignores_extra_rows, "`extra-rows` is `ignore`"),
-            (self.group.iter().any(|shard| shard.keeps_deleted_rows), "an event filter drops deletes"),
-            (self.shard.has_kept_rows, "the target has kept rows that a DDL removed from the source"),
+            (
+                self.group.iter().any(|shard| shard.keeps_deleted_rows),
+                "an event filter drops deletes",
+            ),
+            (
+                self.shard.has_kept_rows,
+                "the target has kept rows that a DDL removed from the source",
+            ),
             (self.has_unknown_shards, "the task is not started on all of its sources"),
         ];
         reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
@@ -158,7 +182,8 @@ impl Entry {
         subtask: &Subtask,
         servers: &mut Servers,
     ) -> Result<Planned> {
-        let shards = if scope == Scope::AllShards { self.group.to_vec() } else { vec![self.shard.clone()] };
+        let shards =
+            if scope == Scope::AllShards { self.group.to_vec() } else { vec![self.shard.clone()] };
         self.plan_of(scope, shards, subtask, servers).await
     }
 
@@ -172,13 +197,27 @@ impl Entry {
     ) -> Result<Planned> {
         let mut creates = Vec::new();
         for Shard { source_idx, name, .. } in &shards {
-            creates.push(servers.sources.get(*source_idx).await?.create_table(name).await?.ok_or(Error::Stale)?);
+            creates.push(
+                servers
+                    .sources
+                    .get(*source_idx)
+                    .await?
+                    .create_table(name)
+                    .await?
+                    .ok_or(Error::Stale)?,
+            );
         }
         let of_target = servers.target.create_table(&self.shard.target).await?;
-        Ok(self.plan_from(scope, (shards, &creates), (servers.target.facts(), of_target.as_deref()), subtask))
+        Ok(self.plan_from(
+            scope,
+            (shards, &creates),
+            (servers.target.facts(), of_target.as_deref()),
+            subtask,
+        ))
     }
 
-    /// The plan for these CREATE TABLE statements: one for each shard, and the target's if it has the table.
+    /// The plan for these CREATE TABLE statements: one for each shard, and the target's if it has
+    /// the table.
     pub(crate) fn plan_from(
         self: &Arc<Self>,
         scope: Scope,
@@ -187,16 +226,30 @@ impl Entry {
         subtask: &Subtask,
     ) -> Planned {
         let mut sources = Vec::new();
-        for (Shard { name, extracted, projection, .. }, sql) in shards.iter().cloned().zip(creates) {
-            sources.push(ComparisonSide { table_def: parse(&name, sql)?, name, extracted, projection, is_tidb: false });
+        for (Shard { name, extracted, projection, .. }, sql) in shards.iter().cloned().zip(creates)
+        {
+            sources.push(ComparisonSide {
+                table_def: parse(&name, sql)?,
+                name,
+                extracted,
+                projection,
+                is_tidb: false,
+            });
         }
         let name = self.shard.target.clone();
         let is_tidb = target.is_tidb;
-        let sql = of_target.ok_or_else(|| TableState::Different("the target has no such table".to_owned()))?;
+        let sql = of_target
+            .ok_or_else(|| TableState::Different("the target has no such table".to_owned()))?;
         let table_def = parse(&name, sql)?;
         let (extracted, projection) = Default::default();
-        let plan = TablePlan::new(scope, &sources, &ComparisonSide { name, table_def, extracted, projection, is_tidb });
-        let mut plan = plan.ok_or_else(|| TableState::NotCompared("the tables have no column in common".to_owned()))?;
+        let plan = TablePlan::new(
+            scope,
+            &sources,
+            &ComparisonSide { name, table_def, extracted, projection, is_tidb },
+        );
+        let mut plan = plan.ok_or_else(|| {
+            TableState::NotCompared("the tables have no column in common".to_owned())
+        })?;
         plan.ignores_extra_rows |= self.reason_for_extra_rows(subtask).is_some();
         Ok(Arc::new(Comparison { entry: Arc::clone(self), shards, plan }))
     }
@@ -229,16 +282,24 @@ fn parse(name: &TableName, sql: &str) -> std::result::Result<Table, TableState> 
     match parse_create(sql, SqlMode::default()) {
         // Table options do not matter here, and some are counters.
         Ok((_, _, table)) => Ok(Table { tail: String::new(), ..table }),
-        Err(error) => Err(TableState::NotCompared(format!("cannot parse the definition of {name}: {error}"))),
+        Err(error) => {
+            Err(TableState::NotCompared(format!("cannot parse the definition of {name}: {error}")))
+        }
     }
 }
 
 /// The target tables, in lower case, for which replication has left out a DDL that removes rows.
-pub(crate) async fn targets_with_kept_rows(subtask: &Subtask, target: &mut Connection) -> Result<BTreeSet<TableName>> {
+pub(crate) async fn targets_with_kept_rows(
+    subtask: &Subtask,
+    target: &mut Connection,
+) -> Result<BTreeSet<TableName>> {
     let mut tables = BTreeSet::new();
     let add = |row: &[Option<&[u8]>]| {
         if let [Some(schema), Some(table)] = row {
-            tables.insert(fold(&TableName::new(String::from_utf8_lossy(schema), String::from_utf8_lossy(table))));
+            tables.insert(fold(&TableName::new(
+                String::from_utf8_lossy(schema),
+                String::from_utf8_lossy(table),
+            )));
         }
     };
     target.query(&kept_rows::query(&subtask.config), add).await?;
@@ -249,7 +310,8 @@ pub(crate) fn fold(name: &TableName) -> TableName {
     TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
 }
 
-/// The tables of one source that the task migrates (`taken_in`), each with its estimated rows and bytes.
+/// The tables of one source that the task migrates (`taken_in`), each with its estimated rows and
+/// bytes.
 async fn list_shards(
     config: &SubtaskConfig,
     source_idx: usize,
@@ -258,10 +320,14 @@ async fn list_shards(
 ) -> Result<Vec<(Shard, u64, u64)>> {
     let rules = config.rules()?;
     let listed = source.tables(&rules).await?;
-    let migrated = config.taken_in(listed.iter().filter(|it| it.is_table()).map(|it| it.name.clone()))?;
+    let migrated =
+        config.taken_in(listed.iter().filter(|it| it.is_table()).map(|it| it.name.clone()))?;
     let mut shards = Vec::new();
     for table in listed.into_iter().filter(|it| migrated.contains(&it.name)) {
-        let route = rules.router.route_table(&table.name, config.id.source.as_str()).map_err(dm_config::Error::from)?;
+        let route = rules
+            .router
+            .route_table(&table.name, config.id.source.as_str())
+            .map_err(dm_config::Error::from)?;
         let shard = Shard {
             source_idx,
             omission: omission(config, &rules, &table.name),
@@ -280,10 +346,15 @@ async fn list_shards(
 fn omission(config: &SubtaskConfig, rules: &Rules, table: &TableName) -> Option<&'static str> {
     if drops(rules, table, EventName::Insert) || drops(rules, table, EventName::Update) {
         Some("an event filter drops changes of rows")
-    } else if config.expression_filters.iter().any(|it| fold(&TableName::new(&it.schema, &it.table)) == fold(table)) {
+    } else if config
+        .expression_filters
+        .iter()
+        .any(|it| fold(&TableName::new(&it.schema, &it.table)) == fold(table))
+    {
         Some("an expression filter drops changes of rows")
     } else {
-        let has_condition = !config.dump.condition.is_empty() || config.dump.extra_args.contains("--where");
+        let has_condition =
+            !config.dump.condition.is_empty() || config.dump.extra_args.contains("--where");
         has_condition.then_some("the full copy had a `where` condition")
     }
 }

@@ -1,11 +1,12 @@
 //! Compares source and target rows by key, for the validator's table scans and its binlog follower.
 //!
-//! `glance` only reads both sides, so a mismatch may be replication lag. `judge` applies the full *rule*: read the
-//! source, wait for replication, read the target, and check whether the binlog written meanwhile
-//! explains the mismatch. READ UNCOMMITTED shows transactions that are logged but not yet visible.
+//! `glance` only reads both sides, so a mismatch may be replication lag. `judge` applies the full
+//! *rule*: read the source, wait for replication, read the target, and check whether the binlog
+//! written meanwhile explains the mismatch. READ UNCOMMITTED shows transactions that are logged but
+//! not yet visible.
 //!
-//! The main stream does not apply a detached table, so waiting proves nothing for it. *Kept rows* remain in the target
-//! because replication left out a DDL that removed them.
+//! The main stream does not apply a detached table, so waiting proves nothing for it. *Kept rows*
+//! remain in the target because replication left out a DDL that removed them.
 
 pub(crate) mod window;
 
@@ -38,9 +39,15 @@ pub(crate) const MAX_KEYS: usize = 5_000;
 pub(crate) type Observations = BTreeMap<Key, Observation>;
 
 /// Reads both sides without waiting for replication. Rows that do not match may be changing.
-pub(crate) async fn glance(checkout: &mut Checkout<'_>, comparison: &Comparison, keys: &[Key]) -> Result<Observations> {
+pub(crate) async fn glance(
+    checkout: &mut Checkout<'_>,
+    comparison: &Comparison,
+    keys: &[Key],
+) -> Result<Observations> {
     let steps = [Step::ReadUncommitted, Step::ReadSource, Step::ReadTarget];
-    Box::pin(observe(checkout, comparison, keys, &steps)).await.map(|(observations, _)| observations)
+    Box::pin(observe(checkout, comparison, keys, &steps))
+        .await
+        .map(|(observations, _)| observations)
 }
 
 /// Applies the rule, reports the differences, and returns the outcome for each key.
@@ -66,7 +73,8 @@ pub(crate) async fn judge(
     if differences.is_empty() {
         return Ok(outcomes);
     }
-    // An `Extra` row, which only the target has, may belong to a shard that was created or dropped meanwhile.
+    // An `Extra` row, which only the target has, may belong to a shard that was created or dropped
+    // meanwhile.
     let needs_all_shards = differences.iter().any(|it| it.kind == DifferenceKind::Extra);
     if needs_all_shards {
         await_former_shards(checkout, comparison).await?;
@@ -89,8 +97,8 @@ pub(crate) async fn judge(
     Ok(outcomes)
 }
 
-/// Runs `steps` and collects what they read for each key. `Unlogged` says which changes without a row event, such as
-/// foreign-key cascades, may have happened in the window.
+/// Runs `steps` and collects what they read for each key. `Unlogged` says which changes without a
+/// row event, such as foreign-key cascades, may have happened in the window.
 async fn observe(
     checkout: &mut Checkout<'_>,
     comparison: &Comparison,
@@ -98,7 +106,8 @@ async fn observe(
     steps: &[Step],
 ) -> Result<(Observations, Unlogged)> {
     let plan = &comparison.plan;
-    let mut all: Observations = keys.iter().map(|key| (key.clone(), Observation::default())).collect();
+    let mut all: Observations =
+        keys.iter().map(|key| (key.clone(), Observation::default())).collect();
     let mut window = Window::default();
     let mut unlogged = Unlogged::Nothing;
     for step in steps {
@@ -120,14 +129,17 @@ async fn observe(
             Step::ReadTarget => {
                 let target = &mut checkout.servers.target;
                 target
-                    .look_up(&plan.target, keys, |row| all.entry(row.key().to_vec()).or_default().target.add(row))
+                    .look_up(&plan.target, keys, |row| {
+                        all.entry(row.key().to_vec()).or_default().target.add(row)
+                    })
                     .await?;
                 if all.values().all(|seen| seen.matches(plan)) {
                     break;
                 }
             }
             // Only cascades need a second read: they change rows without appearing in the window.
-            Step::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
+            Step::RereadSource
+                if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
             Step::RereadSource => {
                 for isolation in [Isolation::Uncommitted, Isolation::Committed] {
                     let found = read_source(checkout, comparison, keys, isolation).await?;
@@ -150,34 +162,49 @@ pub(crate) async fn read_source(
     for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
         let source = checkout.servers.sources.get(shard.source_idx).await?;
         source.set_isolation(isolation).await?;
-        source.look_up(reader, keys, |row| found.entry(row.key().to_vec()).or_default().add(row)).await?;
+        source
+            .look_up(reader, keys, |row| found.entry(row.key().to_vec()).or_default().add(row))
+            .await?;
     }
     Ok(found)
 }
 
-pub(crate) fn record(all: &mut Observations, mut found: BTreeMap<Key, Found>, set: impl Fn(&mut Observation, Found)) {
+pub(crate) fn record(
+    all: &mut Observations,
+    mut found: BTreeMap<Key, Found>,
+    set: impl Fn(&mut Observation, Found),
+) {
     for (key, seen) in all {
         set(seen, found.remove(key).unwrap_or_default());
     }
 }
 
-/// How often the subtask's own shards have left the main stream. Fails if any shard is detached now.
-pub(crate) async fn count_detachments(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<u64> {
+/// How often the subtask's own shards have left the main stream. Fails if any shard is detached
+/// now.
+pub(crate) async fn count_detachments(
+    checkout: &mut Checkout<'_>,
+    comparison: &Comparison,
+) -> Result<u64> {
     let context = checkout.context;
     let mut count = 0;
     for source_idx in comparison.source_idxs() {
         let mut detached = Vec::new();
         if source_idx != OWN {
             let flavor = checkout.servers.sources.get(source_idx).await?.facts().flavor;
-            (_, detached) =
-                Box::pin(ValidationStore::connect(context.subtask.source(source_idx))).await?.applied(flavor).await?;
+            (_, detached) = Box::pin(ValidationStore::connect(context.subtask.source(source_idx)))
+                .await?
+                .applied(flavor)
+                .await?;
         }
         let progress = context.progress.borrow();
         for shard in comparison.shards.iter().filter(|shard| shard.source_idx == source_idx) {
             if (source_idx == OWN && progress.is_detached(&shard.name))
                 || detached.iter().any(|it| covers(it, &shard.name))
             {
-                return Err(Error::Waiting(format!("{} to catch up with the other tables", shard.name)));
+                return Err(Error::Waiting(format!(
+                    "{} to catch up with the other tables",
+                    shard.name
+                )));
             }
             count += progress.n_detachments(&shard.name);
         }
@@ -185,7 +212,8 @@ pub(crate) async fn count_detachments(checkout: &mut Checkout<'_>, comparison: &
     Ok(count)
 }
 
-/// Another source may have dropped its last shard. The kept rows are only on record once it has replicated the DROP.
+/// Another source may have dropped its last shard. The kept rows are only on record once it has
+/// replicated the DROP.
 async fn await_former_shards(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<()> {
     let context = checkout.context;
     for (peer, source_idx) in context.subtask.peers.iter().zip(1..) {
@@ -198,7 +226,8 @@ async fn await_former_shards(checkout: &mut Checkout<'_>, comparison: &Compariso
     Ok(())
 }
 
-/// Fails if the servers, the table definitions or the shards are no longer those that the comparison assumed.
+/// Fails if the servers, the table definitions or the shards are no longer those that the
+/// comparison assumed.
 pub(crate) async fn verify_premises(
     checkout: &mut Checkout<'_>,
     comparison: &Comparison,
@@ -213,7 +242,9 @@ pub(crate) async fn verify_premises(
         .is_ok_and(|it| it.plan == *plan);
     let kept = targets_with_kept_rows(subtask, &mut checkout.servers.target).await?;
     is_current &= kept.contains(&fold(&entry.shard.target)) == entry.shard.has_kept_rows;
-    let may_be_merged = plan.scope != Scope::Table || !subtask.peers.is_empty() || !subtask.config.routes.is_empty();
+    let may_be_merged = plan.scope != Scope::Table
+        || !subtask.peers.is_empty()
+        || !subtask.config.routes.is_empty();
     if may_be_merged && needs_all_shards {
         let catalog = Catalog::list(subtask, &mut checkout.servers).await?;
         is_current &= catalog.find(comparison.name()).is_some_and(|it| it.group == entry.group);
@@ -222,12 +253,17 @@ pub(crate) async fn verify_premises(
 }
 
 /// Why differences prove no damage, if so.
-async fn excuse(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<Option<&'static str>> {
+async fn excuse(
+    checkout: &mut Checkout<'_>,
+    comparison: &Comparison,
+) -> Result<Option<&'static str>> {
     if let Replication::CopyOnly(copied) = &checkout.context.subtask.replication {
         if comparison.source_idxs().len() > 1 {
             return Ok(Some("other sources may be copying, or may have changed since their copy"));
         }
-        if copied.is_empty() || !copied.has_reached(&checkout.servers.sources.get(OWN).await?.binlog_end().await?) {
+        if copied.is_empty()
+            || !copied.has_reached(&checkout.servers.sources.get(OWN).await?.binlog_end().await?)
+        {
             return Ok(Some("the source may have changed since the copy"));
         }
     }

@@ -1,12 +1,13 @@
 //! The state that the jobs of one validation run share, and the limits under which they work.
 //!
-//! Table scans, the follower of changed rows and repairs run as concurrent jobs. They query servers that also serve the
-//! application and replication, so no job queries them whenever it likes. A job divides its work into pieces, such as
-//! one chunk of a table, and asks the [`Context`] for a [`Checkout`] before each piece. The call returns when the limits
-//! allow more work, and the checkout carries the connections for it.
+//! Table scans, the follower of changed rows and repairs run as concurrent jobs. They query servers
+//! that also serve the application and replication, so no job queries them whenever it likes. A job
+//! divides its work into pieces, such as one chunk of a table, and asks the [`Context`] for a
+//! [`Checkout`] before each piece. The call returns when the limits allow more work, and the
+//! checkout carries the connections for it.
 //!
-//! A context lives until the first failure of a server. The next run creates a new one, so neither a connection nor an
-//! assumption about a server outlives an error.
+//! A context lives until the first failure of a server. The next run creates a new one, so neither
+//! a connection nor an assumption about a server outlives an error.
 
 mod checkout;
 mod pool;
@@ -31,7 +32,8 @@ use crate::{
     subtask::{OWN, Subtask},
 };
 
-/// The pause between two iterations of a job while a cutover waits. It is short because it adds to the outage.
+/// The pause between two iterations of a job while a cutover waits. It is short because it adds to
+/// the outage.
 const URGENT_PAUSE: Duration = Duration::from_millis(10);
 
 pub(crate) struct Context {
@@ -41,7 +43,8 @@ pub(crate) struct Context {
     pub(crate) pool: Pool,
     /// The budget of scans and repairs.
     pub(crate) scan_pace: Pace,
-    /// The budget of the follower. It is separate, so that changed rows do not queue behind the chunks of a scan.
+    /// The budget of the follower. It is separate, so that changed rows do not queue behind the
+    /// chunks of a scan.
     pub(crate) change_pace: Pace,
     /// One permit for each piece of a scan that may run at the same time (`worker-count`).
     scan_permits: Semaphore,
@@ -70,9 +73,9 @@ impl Context {
 
     /// Waits until another piece of a scan or of a repair may begin.
     ///
-    /// The budget limits the validator's share of the time, but cannot tell whether the servers have that share to
-    /// spare. A backlog of replication shows that they do not. So a scan that has a budget also lets replication catch
-    /// up at short intervals.
+    /// The budget limits the validator's share of the time, but cannot tell whether the servers
+    /// have that share to spare. A backlog of replication shows that they do not. So a scan that
+    /// has a budget also lets replication catch up at short intervals.
     pub(crate) async fn check_out_for_scan(&self) -> Result<Checkout<'_>> {
         let permit = self.scan_permits.acquire().await.ok();
         let mut checkout = self.check_out(&self.scan_pace, permit).await?;
@@ -82,12 +85,14 @@ impl Context {
         Ok(checkout)
     }
 
-    /// Waits until the follower may compare more changed rows. There is only one follower, so it needs no permit.
+    /// Waits until the follower may compare more changed rows. There is only one follower, so it
+    /// needs no permit.
     pub(crate) async fn check_out_for_changes(&self) -> Result<Checkout<'_>> {
         self.check_out(&self.change_pace, None).await
     }
 
-    /// Pauses a job between two iterations for the time `usual`. A cutover that waits, or begins to, cuts the pause short.
+    /// Pauses a job between two iterations for the time `usual`. A cutover that waits, or begins
+    /// to, cuts the pause short.
     pub(crate) async fn rest(&self, usual: Duration) {
         let mut is_urgent = self.is_urgent.clone();
         let becomes_urgent = async { is_urgent.wait_for(|is_urgent| *is_urgent).await.is_ok() };
@@ -96,12 +101,14 @@ impl Context {
         }
     }
 
-    /// Whether a job is held up by the lag of replication. The status then explains why validation does not advance.
+    /// Whether a job is held up by the lag of replication. The status then explains why validation
+    /// does not advance.
     pub(crate) fn is_stalled(&self) -> bool {
         self.replication.is_stalled()
     }
 
-    /// The tables to compare, as they were last listed. A later listing does not change the returned catalog.
+    /// The tables to compare, as they were last listed. A later listing does not change the
+    /// returned catalog.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.lock())
     }
@@ -110,8 +117,8 @@ impl Context {
         *self.catalog.lock() = catalog;
     }
 
-    /// Whether the table differs as a whole or cannot be compared. The follower skips its changes, because no single
-    /// row could alter that result.
+    /// Whether the table differs as a whole or cannot be compared. The follower skips its changes,
+    /// because no single row could alter that result.
     pub(crate) fn has_given_up(&self, table: &TableName) -> bool {
         self.given_up.lock().contains(table)
     }
@@ -120,8 +127,13 @@ impl Context {
         *self.given_up.lock() = tables;
     }
 
-    /// The connections are taken last, because a server may close one that is idle during a long wait for the limits.
-    async fn check_out<'a>(&'a self, pace: &Pace, permit: Option<SemaphorePermit<'a>>) -> Result<Checkout<'a>> {
+    /// The connections are taken last, because a server may close one that is idle during a long
+    /// wait for the limits.
+    async fn check_out<'a>(
+        &'a self,
+        pace: &Pace,
+        permit: Option<SemaphorePermit<'a>>,
+    ) -> Result<Checkout<'a>> {
         self.subtask.limiter.ready().await;
         let turn = pace.turn().await;
         let servers = self.pool.take().await?;

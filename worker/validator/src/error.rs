@@ -7,7 +7,8 @@ const INTERRUPTED: Code = Code::new(
     Class::Validator,
     Scope::Internal,
     Level::Medium,
-    "Validation retries by itself, and replication is not affected. If the error persists, check the server that it names.",
+    "Validation retries by itself, and replication is not affected. If the error persists, \
+     check the server that it names.",
 );
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -44,20 +45,28 @@ impl Error {
             // Unknown database, column or table; table definition has changed.
             Some(1049 | 1054 | 1146 | 1412) => Self::Stale,
             Some(1236) => Self::BinlogLost,
-            Some(_) | None => Self::Database { server: server.to_owned(), source: Box::new(source) },
+            Some(_) | None => {
+                Self::Database { server: server.to_owned(), source: Box::new(source) }
+            }
         }
     }
 
-    /// Why the table cannot be compared, if a server refuses a query about it and would do so again.
+    /// Why the table cannot be compared, if a server refuses a query about it and would do so
+    /// again.
     pub(crate) fn refusal(&self) -> Option<String> {
         let Self::Database { server, source } = self else { return None };
-        let is_query = matches!(**source, dm_mysql::Error::Query { .. } | dm_mysql::Error::Execute { .. });
-        (is_query && source.retry() == Retry::Never).then(|| format!("in the {server}: {}", Chain(&**source)))
+        let is_query =
+            matches!(**source, dm_mysql::Error::Query { .. } | dm_mysql::Error::Execute { .. });
+        (is_query && source.retry() == Retry::Never)
+            .then(|| format!("in the {server}: {}", Chain(&**source)))
     }
 
     /// Whether `max_connections`, `max_user_connections` or a limit of the account is reached.
     pub(crate) fn is_connection_limit(&self) -> bool {
-        matches!(self, Self::Database { source, .. } if matches!(source.number(), Some(1040 | 1203 | 1226)))
+        matches!(
+            self,
+            Self::Database { source, .. } if matches!(source.number(), Some(1040 | 1203 | 1226))
+        )
     }
 
     pub(crate) fn to_report(&self) -> Report {

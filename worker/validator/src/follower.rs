@@ -1,11 +1,12 @@
 //! Follows the binlog behind replication, and compares the rows that it changes.
 //!
-//! Each iteration reads a bounded number of keys and glances at their rows. Those that do not match are carried over to the
-//! next iteration. If that has a newer change of the key, it replaces the older one; otherwise the rule decides.
+//! Each iteration reads a bounded number of keys and glances at their rows. Those that do not match
+//! are carried over to the next iteration. If that has a newer change of the key, it replaces the
+//! older one; otherwise the rule decides.
 //!
-//! A glance reads source and target without waiting, so it can only prove equality. The rule (`judge`) also waits for
-//! replication and accounts for concurrent changes, so it can prove a difference. A table whose changes cannot be
-//! compared is *skipped*, and left to a scan.
+//! A glance reads source and target without waiting, so it can only prove equality. The rule
+//! (`judge`) also waits for replication and accounts for concurrent changes, so it can prove a
+//! difference. A table whose changes cannot be compared is *skipped*, and left to a scan.
 
 mod sweep;
 
@@ -86,7 +87,8 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
     let binlog = Binlog::open(&context.subtask, OWN, facts, from.position.clone()).await?;
     checkout.release();
     let (catalog, tables, skipped, processed) = Default::default();
-    let mut follower = Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
+    let mut follower =
+        Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
     let mut thorough_at = Instant::now();
     let mut unreached = None;
     loop {
@@ -95,8 +97,8 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
         if is_thorough {
             (thorough_at, checkout.servers.sources) = (Instant::now(), context.pool.new_sources());
         }
-        // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is the previous iteration's
-        // goal, if that iteration hit its limits first.
+        // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is
+        // the previous iteration's goal, if that iteration hit its limits first.
         let end = match unreached.take() {
             Some(end) if !is_thorough => end,
             Some(_) | None => checkout.await_replication(OWN).await?,
@@ -109,7 +111,9 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
             unreached = Some(end);
             continue;
         }
-        context.rest(if context.change_pace.is_unlimited() { SHORT_PAUSE } else { LONG_PAUSE }).await;
+        context
+            .rest(if context.change_pace.is_unlimited() { SHORT_PAUSE } else { LONG_PAUSE })
+            .await;
     }
 }
 
@@ -123,8 +127,16 @@ impl Follower {
         let mut began = Instant::now();
         let mut n_bytes = 0;
         let mut has_listed = false;
-        let max_keys = checkout.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
-        while n_bytes < ITERATION_BYTES && began.elapsed() < ITERATION_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
+        let max_keys = checkout
+            .context
+            .subtask
+            .limiter
+            .batch_rows(ROW_BYTES)
+            .map(|n_rows| self.n_pending() + n_rows);
+        while n_bytes < ITERATION_BYTES
+            && began.elapsed() < ITERATION_TIME
+            && max_keys.is_none_or(|max| self.n_pending() < max)
+        {
             match self.binlog.next(&end.position).await? {
                 Some(Item::Rows(event)) => {
                     let Some(entry) = catalog.find(&event.table) else { continue };
@@ -140,7 +152,8 @@ impl Follower {
                     }
                     let may_add_table = !matches!(ddl, Ddl::Redefined(_));
                     self.job.send(Event::Altered(ddl)).await;
-                    // In mode `fast`, no scan covers a new table's rows. One list has all tables created before `end`.
+                    // In mode `fast`, no scan covers a new table's rows. One list has all tables
+                    // created before `end`.
                     if may_add_table && !std::mem::replace(&mut has_listed, true) {
                         let (reply, listed) = oneshot::channel();
                         self.job.send(Event::CatalogWanted(reply)).await;
@@ -180,7 +193,8 @@ impl Follower {
             return Ok(());
         }
         let mut planned = entry.plan(entry.own_scope(), subtask, &mut checkout.servers).await;
-        // Without a unique key, target rows cannot be attributed to one shard, so all shards are compared together.
+        // Without a unique key, target rows cannot be attributed to one shard, so all shards are
+        // compared together.
         if entry.is_merged() && matches!(&planned, Ok(Ok(own)) if !own.plan.has_unique_key) {
             planned = entry.plan(Scope::AllShards, subtask, &mut checkout.servers).await;
         }
@@ -198,7 +212,8 @@ impl Follower {
     /// Returns the memory of the new keys; `None` if the event's changes cannot be compared.
     fn add(&mut self, name: &TableName, event: &RowsEvent) -> Option<usize> {
         let Followed { comparison, pending } = self.tables.get_mut(name)?;
-        let shard_idx = comparison.shards.iter().position(|shard| *shard == comparison.entry.shard)?;
+        let shard_idx =
+            comparison.shards.iter().position(|shard| *shard == comparison.entry.shard)?;
         let reader = &comparison.plan.sources[shard_idx];
         let mut n_bytes = 0;
         self.binlog.changes(event, &reader.side.table_def, |images| {
@@ -207,7 +222,14 @@ impl Follower {
                 let key = ImageReader(reader).key(image)?;
                 let size = key.len() + KEY_OVERHEAD;
                 if pending
-                    .insert(key, Pending { since: Arc::clone(&self.read), kind: event.kind, is_suspect: false })
+                    .insert(
+                        key,
+                        Pending {
+                            since: Arc::clone(&self.read),
+                            kind: event.kind,
+                            is_suspect: false,
+                        },
+                    )
                     .is_none()
                 {
                     n_bytes += size;
@@ -219,7 +241,10 @@ impl Follower {
     }
 
     async fn compare(&mut self, checkout: &mut Checkout<'_>, is_thorough: bool) -> Result<()> {
-        let excluded = self.tables.iter().filter(|(name, it)| !it.pending.is_empty() && self.is_excluded(name));
+        let excluded = self
+            .tables
+            .iter()
+            .filter(|(name, it)| !it.pending.is_empty() && self.is_excluded(name));
         for name in excluded.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.skip(name);
         }
@@ -230,13 +255,20 @@ impl Follower {
             }
             swept => swept?,
         }
-        let names: Vec<TableName> =
-            self.tables.iter().filter(|(_, it)| !it.pending.is_empty()).map(|(name, _)| name.clone()).collect();
+        let names: Vec<TableName> = self
+            .tables
+            .iter()
+            .filter(|(_, it)| !it.pending.is_empty())
+            .map(|(name, _)| name.clone())
+            .collect();
         for name in names {
             let is_excluded = self.is_excluded(&name);
             let Some(table) = self.tables.get_mut(&name) else { continue };
-            let compared =
-                if is_excluded { Err(Error::Stale) } else { table.compare(&self.job, checkout, is_thorough).await };
+            let compared = if is_excluded {
+                Err(Error::Stale)
+            } else {
+                table.compare(&self.job, checkout, is_thorough).await
+            };
             match compared {
                 Ok(()) if table.pending.len() * KEY_OVERHEAD <= ITERATION_BYTES => {}
                 Ok(()) => self.skip(name),
@@ -251,7 +283,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Reports the skipped tables, and the location before the oldest change that is still to be compared.
+    /// Reports the skipped tables, and the location before the oldest change that is still to be
+    /// compared.
     async fn report(&mut self) {
         let skipped = std::mem::take(&mut self.skipped).into_iter().collect();
         self.job.send(Event::Skipped(skipped)).await;
@@ -268,8 +301,8 @@ impl Follower {
         self.job.send(Event::Followed { validated, processed, pending }).await;
     }
 
-    /// Whether comparing is pointless: the table is detached, or is already known to differ as a whole or not to be
-    /// comparable (`given_up`).
+    /// Whether comparing is pointless: the table is detached, or is already known to differ as a
+    /// whole or not to be comparable (`given_up`).
     fn is_excluded(&self, name: &TableName) -> bool {
         self.job.context.progress.borrow().is_detached(name) || self.job.context.has_given_up(name)
     }
@@ -282,7 +315,12 @@ impl Follower {
 }
 
 impl Followed {
-    async fn compare(&mut self, job: &Job, checkout: &mut Checkout<'_>, is_thorough: bool) -> Result<()> {
+    async fn compare(
+        &mut self,
+        job: &Job,
+        checkout: &mut Checkout<'_>,
+        is_thorough: bool,
+    ) -> Result<()> {
         let own = Arc::clone(&self.comparison);
         let keys: Vec<Key> = self.pending.keys().cloned().collect();
         for batch in keys.chunks(MAX_KEYS) {
@@ -290,8 +328,11 @@ impl Followed {
             let mut foreign = Vec::new();
             for (key, seen) in glance(checkout, &own, batch).await? {
                 // The row is gone from this shard, so the target's must belong to another.
-                let is_foreign = own.plan.scope == Scope::Shard && seen.source.is_absent() && !seen.target.is_absent();
-                // A glance does not know what cascades, which the binlog omits, may have changed: `Unlogged::Anything`.
+                let is_foreign = own.plan.scope == Scope::Shard
+                    && seen.source.is_absent()
+                    && !seen.target.is_absent();
+                // A glance does not know what cascades, which the binlog omits, may have changed:
+                // `Unlogged::Anything`.
                 if !is_foreign && seen.outcome(&own.plan, Unlogged::Anything) == Outcome::Equal {
                     self.pending.remove(&key);
                 } else if let Some(pending) = self.pending.get_mut(&key)
@@ -305,8 +346,12 @@ impl Followed {
                 self.settle(judge(job, checkout, &own, &suspects).await?);
             }
             if !foreign.is_empty() {
-                let group = own.entry.plan(Scope::AllShards, &job.context.subtask, &mut checkout.servers).await?;
-                let has_same_key = |group: &Arc<Comparison>| group.plan.key_columns().eq(own.plan.key_columns());
+                let group = own
+                    .entry
+                    .plan(Scope::AllShards, &job.context.subtask, &mut checkout.servers)
+                    .await?;
+                let has_same_key =
+                    |group: &Arc<Comparison>| group.plan.key_columns().eq(own.plan.key_columns());
                 let group = group.ok().filter(has_same_key).ok_or(Error::Stale)?;
                 for (key, seen) in glance(checkout, &group, &std::mem::take(&mut foreign)).await? {
                     match seen.outcome(&group.plan, Unlogged::Anything) {
@@ -322,12 +367,15 @@ impl Followed {
         Ok(())
     }
 
-    /// Removes the keys that are decided. `Newer`: the target has a version that the source wrote during the
-    /// comparison. `EqualUntilCommit`: a transaction is still changing the row, so the key stays pending.
+    /// Removes the keys that are decided. `Newer`: the target has a version that the source wrote
+    /// during the comparison. `EqualUntilCommit`: a transaction is still changing the row, so the
+    /// key stays pending.
     fn settle(&mut self, outcomes: Vec<(Key, Outcome)>) {
         for (key, outcome) in outcomes {
             match outcome {
-                Outcome::Equal | Outcome::Newer | Outcome::Different => drop(self.pending.remove(&key)),
+                Outcome::Equal | Outcome::Newer | Outcome::Different => {
+                    drop(self.pending.remove(&key))
+                }
                 Outcome::EqualUntilCommit | Outcome::Undecided => {}
             }
         }

@@ -1,7 +1,8 @@
-//! Jobs are the tasks of a session. They store nothing themselves, but send it events, which arrive in order.
+//! Jobs are the tasks of a session. They store nothing themselves, but send it events, which arrive
+//! in order.
 //!
-//! A scan sends `Scanned` after each key range and then `Finished`. The follower sends `Skipped`, `Altered` and
-//! `Followed`. Both send the rows that differ as `Differences`.
+//! A scan sends `Scanned` after each key range and then `Finished`. The follower sends `Skipped`,
+//! `Altered` and `Followed`. Both send the rows that differ as `Differences`.
 
 use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc};
 
@@ -38,7 +39,8 @@ pub(crate) enum Event {
     Resolved(Vec<u64>, &'static str),
     Scanned {
         table: TableName,
-        /// Where the scan resumes: the index of its traversal of the table, and the last key that is done.
+        /// Where the scan resumes: the index of its traversal of the table, and the last key that
+        /// is done.
         cursor: (usize, Option<RowKey>),
         n_rows: u64,
     },
@@ -60,7 +62,8 @@ pub(crate) enum Event {
         processed: ChangeCounts,
         pending: ChangeCounts,
     },
-    /// The target's binlog is read up to `until`. Other writers have made these changes since the last such event.
+    /// The target's binlog is read up to `until`. Other writers have made these changes since the
+    /// last such event.
     Watched {
         until: TargetPosition,
         changes: BTreeSet<Ddl>,
@@ -90,7 +93,9 @@ impl Job {
     }
 }
 
-pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> AbortOnDropHandle<T> {
+pub(crate) fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> AbortOnDropHandle<T> {
     AbortOnDropHandle::new(Tasks::new().spawn("validation", Box::pin(work)))
 }
 

@@ -1,7 +1,8 @@
-//! Keeps a kind of work within the budget: one piece at a time, each followed by a rest in proportion to its duration.
+//! Keeps a kind of work within the budget: one piece at a time, each followed by a rest in
+//! proportion to its duration.
 //!
-//! This limits the validator's load on the databases. With a budget of 20%, a *turn* of one second is followed by four
-//! seconds of rest. With an unlimited or lifted budget, turns run concurrently.
+//! This limits the validator's load on the databases. With a budget of 20%, a *turn* of one second
+//! is followed by four seconds of rest. With an unlimited or lifted budget, turns run concurrently.
 
 use std::{
     sync::{
@@ -51,7 +52,8 @@ impl Pace {
     }
 
     pub(crate) fn set_lifted(&self, is_lifted: bool) {
-        self.allowance.send_if_modified(|it| std::mem::replace(&mut it.is_lifted, is_lifted) != is_lifted);
+        self.allowance
+            .send_if_modified(|it| std::mem::replace(&mut it.is_lifted, is_lifted) != is_lifted);
     }
 
     /// Whether there is a budget, even if it is lifted.
@@ -79,7 +81,9 @@ impl Pace {
         let mut allowance = self.allowance.subscribe();
         loop {
             let rested_at = last.0 + allowance.borrow_and_update().budget.rest_after(last.1);
-            if rested_at <= Instant::now() || timeout_at(rested_at, allowance.changed()).await.is_err() {
+            if rested_at <= Instant::now()
+                || timeout_at(rested_at, allowance.changed()).await.is_err()
+            {
                 return last;
             }
         }

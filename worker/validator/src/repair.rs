@@ -1,10 +1,12 @@
 //! Repairs the differences for which that was requested, by the rule of [`dm_validation::repair`].
 //!
-//! A write commits together with a note on its difference, which counts as repaired once the row was read back. Every
-//! attempt reads both sides again, so none repeats a write. What cannot be repaired is reopened with the reason.
+//! A write commits together with a note on its difference, which counts as repaired once the row
+//! was read back. Every attempt reads both sides again, so none repeats a write. What cannot be
+//! repaired is reopened with the reason.
 //!
-//! For each batch, replication pauses (a hold) and commits the statements that give the target the source's current
-//! rows. `Stale` (the table changed meanwhile) and `Waiting` errors leave the requests for a later attempt.
+//! For each batch, replication pauses (a hold) and commits the statements that give the target the
+//! source's current rows. `Stale` (the table changed meanwhile) and `Waiting` errors leave the
+//! requests for a later attempt.
 
 mod batch;
 pub(crate) mod blocker;
@@ -35,10 +37,12 @@ use crate::{
 
 /// Rows per pause of replication.
 const BATCH_ROWS: usize = 50;
-/// A table's remaining rows are given up after this many iterations that have finished none of them.
+/// A table's remaining rows are given up after this many iterations that have finished none of
+/// them.
 const MAX_IDLE_ITERATIONS: u32 = 5;
 const ITERATION_PAUSE: Duration = Duration::from_secs(1);
-/// Ends the note of a difference whose repair has committed. It is read back from the target, so it is a stored format.
+/// Ends the note of a difference whose repair has committed. It is read back from the target, so it
+/// is a stored format.
 const WRITTEN: &str = " (row written)";
 /// The note of a difference whose row replication has deleted.
 const UNBLOCKED: &str = "by an operator (the row blocked replication)";
@@ -73,7 +77,9 @@ pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Resul
     let mut repairer = Repairer { job, target, store };
     for (table, ids) in by_table {
         let Some(entry) = catalog.find(&table) else { continue };
-        let Err(error) = Box::pin(repairer.repair_table(entry, ids.clone())).await else { continue };
+        let Err(error) = Box::pin(repairer.repair_table(entry, ids.clone())).await else {
+            continue;
+        };
         match (error.refusal(), error) {
             (Some(why), _) => repairer.finish(entry, &ids, Outcome::Refused(why)).await?,
             (None, error @ (Error::Stale | Error::Waiting(_))) => {
@@ -95,7 +101,9 @@ impl Repairer {
                 let mut by_outcome: BTreeMap<Outcome, Vec<u64>> = BTreeMap::new();
                 for (id, outcome) in Box::pin(self.attempt(entry, batch)).await? {
                     match outcome {
-                        Outcome::Again(_) if n_idle_iterations < MAX_IDLE_ITERATIONS => left.push(id),
+                        Outcome::Again(_) if n_idle_iterations < MAX_IDLE_ITERATIONS => {
+                            left.push(id)
+                        }
                         last => by_outcome.entry(last).or_default().push(id),
                     }
                 }
@@ -112,24 +120,37 @@ impl Repairer {
         }
     }
 
-    /// Tries to repair one batch within one hold: reads both sides, writes the rows, and reads them back.
+    /// Tries to repair one batch within one hold: reads both sides, writes the rows, and reads them
+    /// back.
     async fn attempt(&mut self, entry: &Arc<Entry>, ids: &[u64]) -> Result<Vec<(u64, Outcome)>> {
         if self.store.settings().await?.is_cut_over {
-            return Ok(ids.iter().map(|id| (*id, Outcome::Refused("the task was cut over".to_owned()))).collect());
+            return Ok(ids
+                .iter()
+                .map(|id| (*id, Outcome::Refused("the task was cut over".to_owned())))
+                .collect());
         }
         let mut checkout = self.job.context.check_out_for_scan().await?;
         let subtask = &self.job.context.subtask;
-        let misfit = |id: u64| (id, Outcome::Refused(RepairRefusal::DefinitionMismatch.as_str().to_owned()));
+        let misfit =
+            |id: u64| (id, Outcome::Refused(RepairRefusal::DefinitionMismatch.as_str().to_owned()));
         // All shards are read, because a key does not determine whose row it is.
-        let comparison =
-            match entry.plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut checkout.servers).await? {
-                Ok(comparison) if comparison.plan.unmatched_columns.is_empty() => comparison,
-                Ok(_) | Err(_) => return Ok(ids.iter().copied().map(misfit).collect()),
-            };
+        let comparison = match entry
+            .plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut checkout.servers)
+            .await?
+        {
+            Ok(comparison) if comparison.plan.unmatched_columns.is_empty() => comparison,
+            Ok(_) | Err(_) => return Ok(ids.iter().copied().map(misfit).collect()),
+        };
         let key_of = |stored: &StoredDifference| comparison.plan.pack_key(&stored.difference.key);
-        let keys: Vec<Key> =
-            self.store.differences(requested(ids), ids.len()).await?.iter().filter_map(key_of).collect();
-        let (batch, hold) = Box::pin(Batch::observe(&mut checkout, &comparison, &self.target, &keys)).await?;
+        let keys: Vec<Key> = self
+            .store
+            .differences(requested(ids), ids.len())
+            .await?
+            .iter()
+            .filter_map(key_of)
+            .collect();
+        let (batch, hold) =
+            Box::pin(Batch::observe(&mut checkout, &comparison, &self.target, &keys)).await?;
         // An operator may have withdrawn a request while replication was catching up.
         let mut current = self.store.differences(requested(ids), ids.len()).await?;
         current.sort_by_key(rank);
@@ -137,9 +158,11 @@ impl Repairer {
         let mut tried = Vec::new();
         for stored in &current {
             match key_of(stored) {
-                Some(key) if keys.contains(&key) => {
-                    tried.push((stored.id, write(&self.job, &batch, &hold, stored, &key).await, key))
-                }
+                Some(key) if keys.contains(&key) => tried.push((
+                    stored.id,
+                    write(&self.job, &batch, &hold, stored, &key).await,
+                    key,
+                )),
                 // Requested after `keys` was built, so its rows were not read. It stays requested.
                 Some(_) => {}
                 None => outcomes.push(misfit(stored.id)),
@@ -165,7 +188,9 @@ impl Repairer {
                 info!(%table, n_rows, "rows repaired");
                 (DifferenceState::Repaired, note)
             }
-            Outcome::WasEqual => (DifferenceState::Resolved, "the rows were equal before the repair".to_owned()),
+            Outcome::WasEqual => {
+                (DifferenceState::Resolved, "the rows were equal before the repair".to_owned())
+            }
             Outcome::Again(why) | Outcome::Refused(why) => {
                 warn!(%table, n_rows, why, "rows not repaired; see `dmctl validation show-error`");
                 (DifferenceState::Open, format!("not repaired: {why}"))
@@ -176,28 +201,39 @@ impl Repairer {
     }
 }
 
-/// Repairs one row. `batch.action` is what the target needs, given the rows just read. A row is deleted only if the
-/// operator's request was for an `Extra` row, one that only the target has.
-async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDifference, key: &Key) -> Outcome {
+/// Repairs one row. `batch.action` is what the target needs, given the rows just read. A row is
+/// deleted only if the operator's request was for an `Extra` row, one that only the target has.
+async fn write(
+    job: &Job,
+    batch: &Batch<'_>,
+    hold: &Hold,
+    stored: &StoredDifference,
+    key: &Key,
+) -> Outcome {
     let subtask = &job.context.subtask;
     let note = stored.note.trim_end_matches(WRITTEN).to_owned();
     match (batch.action(key), batch.statements(subtask, key)) {
         (Action::Retry, _) => Outcome::Again("the source keeps changing the row".to_owned()),
-        (Action::Nothing, _) if stored.note.ends_with(WRITTEN) || note == UNBLOCKED => Outcome::Repaired(note),
+        (Action::Nothing, _) if stored.note.ends_with(WRITTEN) || note == UNBLOCKED => {
+            Outcome::Repaired(note)
+        }
         (Action::Nothing, _) => Outcome::WasEqual,
         (_, Err(refusal)) => Outcome::Refused(refusal.as_str().to_owned()),
         (Action::Delete(_), _) if stored.difference.kind != DifferenceKind::Extra => {
             Outcome::Refused("it needs a DELETE now, which was not requested".to_owned())
         }
-        // An earlier attempt wrote the row, yet it is missing: the target stored other values. Another INSERT could add
-        // a second such row.
+        // An earlier attempt wrote the row, yet it is missing: the target stored other values.
+        // Another INSERT could add a second such row.
         (Action::Insert(_), _) if stored.note.ends_with(WRITTEN) => {
             Outcome::Refused(RepairRefusal::ValueNotKept.as_str().to_owned())
         }
         (_, Ok(mut statements)) => {
-            let scope =
-                RecordScope { meta_schema: subtask.config.meta_schema.clone(), subtask: subtask.config.id.clone() };
-            let mark = scope.mark_sql(requested(&[stored.id]), stored.state, &format!("{note}{WRITTEN}"));
+            let scope = RecordScope {
+                meta_schema: subtask.config.meta_schema.clone(),
+                subtask: subtask.config.id.clone(),
+            };
+            let mark =
+                scope.mark_sql(requested(&[stored.id]), stored.state, &format!("{note}{WRITTEN}"));
             statements.push(SqlWrite::new(mark));
             hold.write(statements).await.map_or_else(Outcome::Again, |()| Outcome::Repaired(note))
         }

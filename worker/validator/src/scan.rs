@@ -1,9 +1,10 @@
-//! Compares all rows of a table, several chunks at a time. Chunks are reported in order, so that one key says where the
-//! scan resumes.
+//! Compares all rows of a table, several chunks at a time. Chunks are reported in order, so that
+//! one key says where the scan resumes.
 //!
-//! A *traversal* walks through the table once, with chunk bounds from its `driver` (source or target), and the *cursor* is a
-//! traversal index with the last finished key. In a merged table, each shard's scan covers its own rows, and that of the
-//! first shard also compares the target with `AllShards`.
+//! A *traversal* walks through the table once, with chunk bounds from its `driver` (source or
+//! target), and the *cursor* is a traversal index with the last finished key. In a merged table,
+//! each shard's scan covers its own rows, and that of the first shard also compares the target with
+//! `AllShards`.
 
 pub(crate) mod bundle;
 pub(crate) mod chunk;
@@ -14,7 +15,7 @@ use std::{collections::VecDeque, sync::Arc};
 use dm_validation::{
     reader::Chunk,
     record::{RowKey, StoredDifference, TableState},
-    table_plan::{Traversal, Scope, Server},
+    table_plan::{Scope, Server, Traversal},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,7 +31,8 @@ use crate::{
 pub(crate) const CHUNK_ROWS: u64 = 20_000;
 const CHUNK_BYTES: u64 = 16 << 20;
 
-/// Scans a table from `cursor`. `open` are its stored differences, which are resolved if they are gone.
+/// Scans a table from `cursor`. `open` are its stored differences, which are resolved if they are
+/// gone.
 pub(crate) async fn run(
     job: Job,
     entry: Arc<Entry>,
@@ -39,7 +41,9 @@ pub(crate) async fn run(
 ) -> Result<()> {
     let table = entry.shard.name.clone();
     let mut comparisons = Vec::new();
-    for scope in [entry.own_scope()].into_iter().chain(entry.leads_group().then_some(Scope::AllShards)) {
+    for scope in
+        [entry.own_scope()].into_iter().chain(entry.leads_group().then_some(Scope::AllShards))
+    {
         match settled_plan(&job, &entry, scope).await? {
             Ok(comparison) => comparisons.push(comparison),
             Err(state) => {
@@ -48,14 +52,22 @@ pub(crate) async fn run(
             }
         }
     }
-    let traversals: Vec<_> =
-        comparisons.iter().flat_map(|it| it.plan.traversals().into_iter().map(move |traversal| (it, traversal))).collect();
+    let traversals: Vec<_> = comparisons
+        .iter()
+        .flat_map(|it| it.plan.traversals().into_iter().map(move |traversal| (it, traversal)))
+        .collect();
     let (first_traversal, mut lower) = cursor.unwrap_or_default();
-    for (traversal_idx, (comparison, traversal)) in traversals.into_iter().enumerate().skip(first_traversal) {
+    for (traversal_idx, (comparison, traversal)) in
+        traversals.into_iter().enumerate().skip(first_traversal)
+    {
         walk(&job, comparison, (traversal_idx, traversal), lower.take()).await?;
     }
     recheck::after_scan(&job, &entry, &open).await?;
-    let state = match comparisons.iter().map(|it| &it.plan.unmatched_columns).find(|columns| !columns.is_empty()) {
+    let state = match comparisons
+        .iter()
+        .map(|it| &it.plan.unmatched_columns)
+        .find(|columns| !columns.is_empty())
+    {
         Some(columns) => TableState::NotCompared(format!(
             "the target or a shard lacks these columns: {}; the other columns were compared",
             columns.join(", ")
@@ -66,7 +78,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Definitions that do not match may be due to a DDL that is not applied yet, so they are read a second time.
+/// Definitions that do not match may be due to a DDL that is not applied yet, so they are read a
+/// second time.
 async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Planned> {
     let mut checkout = job.context.check_out_for_scan().await?;
     let subtask = &job.context.subtask;
@@ -82,7 +95,8 @@ async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Pla
     Ok(planned)
 }
 
-/// Runs one traversal over the keys after `lower`. `traversal.order` is the key by which it splits the table.
+/// Runs one traversal over the keys after `lower`. `traversal.order` is the key by which it splits
+/// the table.
 async fn walk(
     job: &Job,
     comparison: &Arc<Comparison>,
@@ -90,16 +104,28 @@ async fn walk(
     mut lower: Option<RowKey>,
 ) -> Result<()> {
     // The stored cursor does not fit that key any more. `Stale` makes the scan start over.
-    if lower.as_ref().is_some_and(|bound| !comparison.plan.target.is_bound_of(&traversal.order, bound)) {
+    if lower
+        .as_ref()
+        .is_some_and(|bound| !comparison.plan.target.is_bound_of(&traversal.order, bound))
+    {
         return Err(Error::Stale);
     }
     let mut running: VecDeque<(Option<RowKey>, AbortOnDropHandle<Result<u64>>)> = VecDeque::new();
     loop {
         let upper = next_bound(job, comparison, &traversal, lower.as_ref()).await?;
-        let chunk = Chunk { lower: std::mem::replace(&mut lower, upper.clone()), upper: upper.clone() };
-        running
-            .push_back((upper, job::spawn(chunk::compare(job.clone(), Arc::clone(comparison), traversal.clone(), chunk))));
-        // Chunks run in parallel only without a load limit. After the last chunk (no `lower`), wait for all.
+        let chunk =
+            Chunk { lower: std::mem::replace(&mut lower, upper.clone()), upper: upper.clone() };
+        running.push_back((
+            upper,
+            job::spawn(chunk::compare(
+                job.clone(),
+                Arc::clone(comparison),
+                traversal.clone(),
+                chunk,
+            )),
+        ));
+        // Chunks run in parallel only without a load limit. After the last chunk (no `lower`), wait
+        // for all.
         let runs_ahead = lower.is_some() && job.context.scan_pace.is_unlimited();
         while running.len() > if runs_ahead { job.context.subtask.parallelism() } else { 0 }
             && let Some((upper, task)) = running.pop_front()
@@ -121,7 +147,12 @@ async fn walk(
 }
 
 /// `None` if the rest of the table is one chunk.
-async fn next_bound(job: &Job, comparison: &Comparison, traversal: &Traversal, lower: Option<&RowKey>) -> Result<Option<RowKey>> {
+async fn next_bound(
+    job: &Job,
+    comparison: &Comparison,
+    traversal: &Traversal,
+    lower: Option<&RowKey>,
+) -> Result<Option<RowKey>> {
     if traversal.order.is_empty() {
         return Ok(None);
     }
@@ -143,19 +174,27 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
     let subtask = &job.context.subtask;
     let mut notes = Vec::new();
     if !plan.ignored_columns.is_empty() {
-        notes.push(format!("these columns are not migrated and not compared: {}", plan.ignored_columns.join(", ")));
+        notes.push(format!(
+            "these columns are not migrated and not compared: {}",
+            plan.ignored_columns.join(", ")
+        ));
     }
     if let Some(reason) = entry.reason_for_extra_rows(subtask) {
         notes.push(format!("rows that only the target has are not reported, because {reason}"));
     }
-    if subtask.is_replicating() && plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) {
-        notes.push("changes by foreign-key cascades after the last scan are not compared".to_owned());
+    if subtask.is_replicating()
+        && plan.sources.iter().any(|reader| reader.side.table_def.has_cascades())
+    {
+        notes.push(
+            "changes by foreign-key cascades after the last scan are not compared".to_owned(),
+        );
     }
     if entry.is_merged() && !plan.has_unique_key {
         let first = &entry.group[0].name;
         let source = &subtask.source(entry.group[0].source_idx).id.source;
         notes.push(format!(
-            "the target has no unique key, so all shards are compared and counted under {first} of source {source}"
+            "the target has no unique key, so all shards are compared and counted under {first} of \
+             source {source}"
         ));
     }
     notes

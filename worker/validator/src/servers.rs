@@ -1,7 +1,9 @@
-//! Connections that read rows and definitions. Every query is autocommitted, so no snapshot or metadata lock outlives it.
+//! Connections that read rows and definitions. Every query is autocommitted, so no snapshot or
+//! metadata lock outlives it.
 //!
-//! The validator compares source and target through them. Source index 0 is its own source; the task's other sources
-//! follow. A `Reader` builds the queries for one table and normalizes their rows.
+//! The validator compares source and target through them. Source index 0 is its own source; the
+//! task's other sources follow. A `Reader` builds the queries for one table and normalizes their
+//! rows.
 
 mod latency;
 mod read_replica;
@@ -38,7 +40,8 @@ pub(crate) const IDLE_LIMIT: Duration = Duration::from_secs(5);
 /// A key may contain an invalid date such as `2024-02-30`, and lookups must still find its row.
 const SET_SQL_MODE: &str = "SET sql_mode = 'ALLOW_INVALID_DATES'";
 
-/// A connection to the target, and those to the sources that have been needed. After an error, drop all of them.
+/// A connection to the target, and those to the sources that have been needed. After an error, drop
+/// all of them.
 pub(crate) struct Servers {
     pub(crate) sources: Sources,
     pub(crate) target: Connection,
@@ -84,7 +87,9 @@ impl Isolation {
     fn statement(self) -> &'static str {
         match self {
             Self::Committed => "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
-            Self::Uncommitted => "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED /* dm */",
+            Self::Uncommitted => {
+                "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED /* dm */"
+            }
         }
     }
 }
@@ -95,27 +100,40 @@ impl Servers {
         Ok(Self { sources, target })
     }
 
-    /// The time waited for the network since the last call. The two sides may have waited at the same time.
+    /// The time waited for the network since the last call. The two sides may have waited at the
+    /// same time.
     pub(crate) fn take_latency(&mut self) -> Duration {
-        let of_sources: Duration = self.sources.open.values_mut().map(|source| source.latency.take()).sum();
+        let of_sources: Duration =
+            self.sources.open.values_mut().map(|source| source.latency.take()).sum();
         self.target.latency.take().max(of_sources + std::mem::take(&mut self.sources.replica_wait))
     }
 }
 
 impl Sources {
     pub(crate) fn new(subtask: Arc<Subtask>, uuids: Arc<[OnceLock<String>]>) -> Self {
-        Self { subtask, uuids, open: BTreeMap::new(), replicas: BTreeMap::new(), replica_wait: Duration::ZERO }
+        Self {
+            subtask,
+            uuids,
+            open: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            replica_wait: Duration::ZERO,
+        }
     }
 
-    /// Fails with [`Error::Failover`] if a new connection leads to another server than the first one did.
+    /// Fails with [`Error::Failover`] if a new connection leads to another server than the first
+    /// one did.
     pub(crate) async fn get(&mut self, source_idx: usize) -> Result<&mut Connection> {
         let vacant = match self.open.entry(source_idx) {
             Entry::Occupied(open) => return Ok(open.into_mut()),
             Entry::Vacant(vacant) => vacant,
         };
         let config = self.subtask.source(source_idx);
-        let mut connection =
-            Connection::open(&self.subtask.config, &config.from, format!("source {}", config.id.source)).await?;
+        let mut connection = Connection::open(
+            &self.subtask.config,
+            &config.from,
+            format!("source {}", config.id.source),
+        )
+        .await?;
         connection.limiter = self.subtask.limiter.clone();
         connection.set_isolation(Isolation::Committed).await?;
         let uuid = &connection.facts().server_uuid;
@@ -170,17 +188,23 @@ impl Connection {
         self.latency.request(&self.limiter, request).await.map_err(|error| self.error(error))
     }
 
-    pub(crate) async fn create_tables(&mut self, tables: &[&TableName]) -> Result<Vec<Option<String>>> {
+    pub(crate) async fn create_tables(
+        &mut self,
+        tables: &[&TableName],
+    ) -> Result<Vec<Option<String>>> {
         let request = Box::pin(self.inspector.create_tables(tables));
         self.latency.request(&self.limiter, request).await.map_err(|error| self.error(error))
     }
 
-    /// Where the binlog ends. No server reports position and GTIDs atomically, so the GTIDs are read first: they never
-    /// include a transaction after the position.
+    /// Where the binlog ends. No server reports position and GTIDs atomically, so the GTIDs are
+    /// read first: they never include a transaction after the position.
     pub(crate) async fn binlog_end(&mut self) -> Result<Location> {
         let first = self.inspector.binlog_end().await.map_err(|error| self.error(error))?;
         let second = self.inspector.binlog_end().await.map_err(|error| self.error(error))?;
-        first.zip(second).map(|(first, second)| Location::new(second.position, first.gtid)).ok_or(Error::BinlogLost)
+        first
+            .zip(second)
+            .map(|(first, second)| Location::new(second.position, first.gtid))
+            .ok_or(Error::BinlogLost)
     }
 
     /// Where the binlog ends, without GTIDs.
@@ -201,19 +225,33 @@ impl Connection {
             // File, Position, Binlog_Do_DB, Binlog_Ignore_DB.
             if let [Some(file), Some(offset), None | Some([]), None | Some([]), ..] = row {
                 let offset = String::from_utf8_lossy(offset).parse().ok();
-                end = offset.map(|offset| BinlogPosition::new(String::from_utf8_lossy(file), offset));
+                end =
+                    offset.map(|offset| BinlogPosition::new(String::from_utf8_lossy(file), offset));
             }
         };
         self.query(sql, take).await.map(|()| end)
     }
 
-    pub(crate) async fn query(&mut self, sql: &str, take: impl FnMut(&[Option<&[u8]>])) -> Result<()> {
+    pub(crate) async fn query(
+        &mut self,
+        sql: &str,
+        take: impl FnMut(&[Option<&[u8]>]),
+    ) -> Result<()> {
         let request = Box::pin(self.inspector.read_rows(sql, take));
-        self.latency.request(&self.limiter, request).await.map(drop).map_err(|error| self.error(error))
+        self.latency
+            .request(&self.limiter, request)
+            .await
+            .map(drop)
+            .map_err(|error| self.error(error))
     }
 
     /// Passes the rows of one of `reader`'s queries to `take`.
-    pub(crate) async fn read(&mut self, reader: &Reader, sql: &str, mut take: impl FnMut(&Row)) -> Result<()> {
+    pub(crate) async fn read(
+        &mut self,
+        reader: &Reader,
+        sql: &str,
+        mut take: impl FnMut(&Row),
+    ) -> Result<()> {
         let mut row = Row::default();
         let limiter = self.limiter.clone();
         self.query(sql, |values| {
@@ -225,7 +263,12 @@ impl Connection {
     }
 
     /// Passes the committed rows of a chunk to `take`.
-    pub(crate) async fn scan(&mut self, reader: &Reader, chunk: &Chunk, mut take: impl FnMut(&Row)) -> Result<()> {
+    pub(crate) async fn scan(
+        &mut self,
+        reader: &Reader,
+        chunk: &Chunk,
+        mut take: impl FnMut(&Row),
+    ) -> Result<()> {
         let mut scanner = match self.scanner.take() {
             Some((scanner, used_at)) if used_at.elapsed() < IDLE_LIMIT => scanner,
             Some(_) | None => {
@@ -256,7 +299,9 @@ impl Connection {
         mut keys: &[Key],
         mut take: impl FnMut(&Row),
     ) -> Result<()> {
-        while let Some((batch, rest)) = keys.split_at_checked(reader.batch_len(keys, self.batch_size)) {
+        while let Some((batch, rest)) =
+            keys.split_at_checked(reader.batch_len(keys, self.batch_size))
+        {
             keys = rest;
             let Some(sql) = reader.lookup_query(batch) else { continue };
             let wanted: BTreeSet<&[u8]> = batch.iter().map(Vec::as_slice).collect();
@@ -270,8 +315,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Passes at least the rows with `keys` to `take`, each with the `n_values` values of the select list `list`. One
-    /// SELECT returns both, so they belong to the same version of the row.
+    /// Passes at least the rows with `keys` to `take`, each with the `n_values` values of the
+    /// select list `list`. One SELECT returns both, so they belong to the same version of the row.
     pub(crate) async fn look_up_with(
         &mut self,
         reader: &Reader,
@@ -290,8 +335,8 @@ impl Connection {
         self.query(&sql, split).await
     }
 
-    /// The upper bound of the chunk that has `n_rows` rows after `lower`, by the fields `order`. `None` if the rest of
-    /// the table is one chunk.
+    /// The upper bound of the chunk that has `n_rows` rows after `lower`, by the fields `order`.
+    /// `None` if the rest of the table is one chunk.
     pub(crate) async fn bound(
         &mut self,
         reader: &Reader,
@@ -303,17 +348,24 @@ impl Connection {
             return Ok(None);
         }
         let mut bound = None;
-        self.query(&reader.bound_query(order, lower, n_rows), |row| bound = reader.bound(order, row)).await?;
+        self.query(&reader.bound_query(order, lower, n_rows), |row| {
+            bound = reader.bound(order, row)
+        })
+        .await?;
         Ok(bound.filter(|bound| Some(bound) != lower))
     }
 
-    /// The rows of each lookup by key, in one round trip. `None` if a warning makes them doubtful, or there is no query.
+    /// The rows of each lookup by key, in one round trip. `None` if a warning makes them doubtful,
+    /// or there is no query.
     pub(crate) async fn look_up_all<'a>(
         &mut self,
         lookups: &[Lookup<'a>],
     ) -> Result<Vec<Option<BTreeMap<Key, Found>>>> {
-        let query = |(idx, it): (usize, &Lookup<'a>)| Some((idx, (it.reader, it.reader.lookup_query(it.keys)?)));
-        let (idxs, queries): (Vec<usize>, Vec<_>) = lookups.iter().enumerate().filter_map(query).unzip();
+        let query = |(idx, it): (usize, &Lookup<'a>)| {
+            Some((idx, (it.reader, it.reader.lookup_query(it.keys)?)))
+        };
+        let (idxs, queries): (Vec<usize>, Vec<_>) =
+            lookups.iter().enumerate().filter_map(query).unzip();
         let add = |query_idx: usize, found: &mut BTreeMap<Key, Found>, row: &Row| {
             if lookups[idxs[query_idx]].keys.iter().any(|key| key == row.key()) {
                 found.entry(row.key().to_vec()).or_default().add(row);
@@ -326,8 +378,8 @@ impl Connection {
         Ok(results)
     }
 
-    /// Sends the queries in one round trip, and collects the rows of each with `add`, which gets the query's index.
-    /// A result is `None` if a warning makes it doubtful.
+    /// Sends the queries in one round trip, and collects the rows of each with `add`, which gets
+    /// the query's index. A result is `None` if a warning makes it doubtful.
     pub(crate) async fn read_all<T: Default + Clone>(
         &mut self,
         queries: &[(&Reader, String)],
@@ -345,8 +397,16 @@ impl Connection {
         };
         let sql = queries.iter().map(|(_, sql)| sql.as_str()).collect::<Vec<_>>().join(";");
         let request = Box::pin(self.inspector.read_results(&sql, queries.len(), take));
-        let are_exact = self.latency.request(&self.limiter, request).await.map_err(|error| self.error(error))?;
-        Ok(results.into_iter().zip(are_exact).map(|(result, is_exact)| is_exact.then_some(result)).collect())
+        let are_exact = self
+            .latency
+            .request(&self.limiter, request)
+            .await
+            .map_err(|error| self.error(error))?;
+        Ok(results
+            .into_iter()
+            .zip(are_exact)
+            .map(|(result, is_exact)| is_exact.then_some(result))
+            .collect())
     }
 
     async fn execute(&mut self, sql: &str) -> Result<()> {

@@ -1,7 +1,8 @@
 //! The validator's main loop: it polls the settings, starts jobs, and saves what they find.
 //!
-//! A session begins with the stored state and ends at the first failure of a server, so recovery from an error is the
-//! same as a takeover. It also ends when it has had no work for some seconds; see `standby`.
+//! A session begins with the stored state and ends at the first failure of a server, so recovery
+//! from an error is the same as a takeover. It also ends when it has had no work for some seconds;
+//! see `standby`.
 //!
 //! Mode `Once` runs one pass, `Fast` the follower, and `Full` the follower and repeated passes.
 
@@ -42,7 +43,8 @@ use crate::{
 /// How often settings are read and results saved, normally and while somebody waits for them.
 const STEP: Duration = Duration::from_millis(500);
 const URGENT_STEP: Duration = Duration::from_millis(100);
-/// While a cutover waits only for changed rows, progress is saved after this time. It adds to the outage.
+/// While a cutover waits only for changed rows, progress is saved after this time. It adds to the
+/// outage.
 const PROMPT_STEP: Duration = Duration::from_millis(10);
 /// Beside replication, a session ends when it has had no work for this long.
 const STANDBY_AFTER: Duration = Duration::from_secs(5);
@@ -58,8 +60,8 @@ pub(crate) struct Session<'a> {
     status: Status,
     /// The status as last written to `store`.
     saved: Status,
-    /// A cutover (the switch of applications to the target) waits for the result, so the mode is `Full` and the budget
-    /// unlimited.
+    /// A cutover (the switch of applications to the target) waits for the result, so the mode is
+    /// `Full` and the budget unlimited.
     is_urgent: bool,
     /// Scans exceed the budget while the servers have headroom.
     uses_headroom: bool,
@@ -86,8 +88,8 @@ impl<'a> Session<'a> {
     pub(crate) async fn open(subtask: Arc<Subtask>, inbox: &'a mut Inbox) -> Result<Self> {
         let mut store = Box::pin(ValidationStore::connect(&subtask.config)).await?;
         let context = Arc::new(Context::new(Arc::clone(&subtask), inbox));
-        let is_default =
-            configured_mode(&subtask.config).has_passes() && subtask.config.validate.budget_percent.is_none();
+        let is_default = configured_mode(&subtask.config).has_passes()
+            && subtask.config.validate.budget_percent.is_none();
         if is_default && !inbox.lacks_connections && store.status().await?.pass == 0 {
             context.pool.fill().await?;
         }
@@ -96,7 +98,8 @@ impl<'a> Session<'a> {
         }
         let status = store.status().await?;
         let mut ledger = Ledger::new(store.tables().await?);
-        let is_requested = |name: &TableName| inbox.unanswered.keys().any(|table| covers(table, name));
+        let is_requested =
+            |name: &TableName| inbox.unanswered.keys().any(|table| covers(table, name));
         let requested: Vec<TableName> =
             ledger.tables().map(|table| table.source.clone()).filter(is_requested).collect();
         requested.iter().for_each(|table| ledger.reset(table));
@@ -123,7 +126,8 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Returns the last settings when there is no more work. Without replication, that is when the pass is complete.
+    /// Returns the last settings when there is no more work. Without replication, that is when the
+    /// pass is complete.
     pub(crate) async fn run(mut self) -> Result<Settings> {
         let error = match Box::pin(self.turn_until_end()).await {
             Ok(settings) => return Ok(settings),
@@ -136,14 +140,16 @@ impl<'a> Session<'a> {
     }
 
     async fn turn_until_end(&mut self) -> Result<Settings> {
-        // The first session ends at once if it finds no work, because hundreds of subtasks may be starting. Later ones
-        // stay, or an outdated overview would end the standby again and again.
-        let mut worked_at = std::mem::replace(&mut self.inbox.has_had_session, true).then(Instant::now);
+        // The first session ends at once if it finds no work, because hundreds of subtasks may be
+        // starting. Later ones stay, or an outdated overview would end the standby again and again.
+        let mut worked_at =
+            std::mem::replace(&mut self.inbox.has_had_session, true).then(Instant::now);
         loop {
             let settings = self.store.settings().await?;
             self.step(&settings).await?;
             let is_replicating = self.subtask.is_replicating();
-            let is_done = || !self.runs_passes() || self.ledger.due(Some(self.status.pass)).next().is_none();
+            let is_done =
+                || !self.runs_passes() || self.ledger.due(Some(self.status.pass)).next().is_none();
             if !is_replicating && is_done() {
                 return Ok(settings);
             }
@@ -155,7 +161,8 @@ impl<'a> Session<'a> {
             // The result of the last scan is saved at once.
             let stepped_at = Instant::now();
             let was_scanning = self.jobs.n_scans() > 0;
-            let mut next_step = stepped_at + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
+            let mut next_step =
+                stepped_at + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
             while !was_scanning || self.jobs.n_scans() > 0 {
                 tokio::select! {
                     biased;
@@ -163,8 +170,10 @@ impl<'a> Session<'a> {
                     Some(request) = self.inbox.requests.recv() => self.on_request(request),
                     Some((id, event)) = self.jobs.next_event() => self.on_event(id, event).await?,
                 }
-                let has_advanced =
-                    || self.status.validated != self.saved.validated || self.status.watched != self.saved.watched;
+                let has_advanced = || {
+                    self.status.validated != self.saved.validated
+                        || self.status.watched != self.saved.watched
+                };
                 if self.is_urgent && !was_scanning && has_advanced() {
                     next_step = stepped_at + PROMPT_STEP;
                 }
@@ -194,26 +203,30 @@ impl<'a> Session<'a> {
         self.save().await
     }
 
-    /// Puts the operator's settings into effect over those of the task file, and stops jobs that are no longer wanted.
+    /// Puts the operator's settings into effect over those of the task file, and stops jobs that
+    /// are no longer wanted.
     fn apply(&mut self, settings: &Settings) {
         let config = &self.subtask.config;
         self.is_urgent = settings.is_urgent || self.subtask.replication == Replication::Idle;
         let is_urgent = self.is_urgent;
-        if self.inbox.is_urgent.send_if_modified(|it| std::mem::replace(it, is_urgent) != is_urgent) {
+        if self.inbox.is_urgent.send_if_modified(|it| std::mem::replace(it, is_urgent) != is_urgent)
+        {
             self.watch_failures = WatchFailures::default();
         }
         self.subtask.limiter.set_lifted(self.is_urgent);
         let (mut mode, given_budget) = if self.is_urgent {
             (Mode::Full, Some(Budget::UNLIMITED))
         } else {
-            let budget = settings.budget.or(config.validate.budget_percent.and_then(Budget::from_percent));
+            let budget =
+                settings.budget.or(config.validate.budget_percent.and_then(Budget::from_percent));
             (settings.mode.unwrap_or(configured_mode(config)), budget)
         };
         let budget = given_budget.unwrap_or_default();
         if mode.follows_changes() && !self.subtask.is_replicating() {
             mode = Mode::Once;
         }
-        // Changes were not followed until now, so the follower has no binlog location (`validated`) to resume from.
+        // Changes were not followed until now, so the follower has no binlog location (`validated`)
+        // to resume from.
         if mode.follows_changes() && !self.status.mode.follows_changes() {
             self.status.validated = None;
         }
@@ -232,8 +245,10 @@ impl<'a> Session<'a> {
         let follows = self.follows();
         let runs_passes = self.runs_passes();
         let watches = self.watches();
-        self.uses_headroom =
-            given_budget.is_none() && !self.inbox.lacks_connections && runs_passes && self.status.is_first_pass();
+        self.uses_headroom = given_budget.is_none()
+            && !self.inbox.lacks_connections
+            && runs_passes
+            && self.status.is_first_pass();
         if self.uses_headroom && self.context.scan_pace.is_unlimited() {
             self.status.budget = Budget::UNLIMITED;
         }
@@ -244,11 +259,16 @@ impl<'a> Session<'a> {
             JobKind::Follower => follows,
             JobKind::TargetWatch => watches,
             JobKind::Headroom => self.uses_headroom,
-            JobKind::Scan { .. } | JobKind::Bundle { .. } | JobKind::Recheck | JobKind::Repair => true,
+            JobKind::Scan { .. } | JobKind::Bundle { .. } | JobKind::Recheck | JobKind::Repair => {
+                true
+            }
         });
         self.jobs.stop_scans(|table| {
-            // A cutover needs scans only of tables without a current result; the follower keeps the others current.
-            let is_needed = !(is_urgent && follows) || self.ledger.is_pending(table) || self.ledger.is_outdated(table);
+            // A cutover needs scans only of tables without a current result; the follower keeps the
+            // others current.
+            let is_needed = !(is_urgent && follows)
+                || self.ledger.is_pending(table)
+                || self.ledger.is_outdated(table);
             !((runs_passes && is_needed) || self.inbox.unanswered.contains_key(table))
         });
         self.queue.clear();
@@ -258,8 +278,8 @@ impl<'a> Session<'a> {
         self.status.mode.follows_changes() && !self.status.is_stopped
     }
 
-    /// Whether tables are scanned in passes. `Fast` runs only a `recovery_pass`, after the follower has missed
-    /// changes.
+    /// Whether tables are scanned in passes. `Fast` runs only a `recovery_pass`, after the follower
+    /// has missed changes.
     fn runs_passes(&self) -> bool {
         let Status { mode, finished_pass, recovery_pass, is_stopped, .. } = self.status;
         (mode.has_passes() || (mode == Mode::Fast && finished_pass < recovery_pass)) && !is_stopped
@@ -272,8 +292,10 @@ impl<'a> Session<'a> {
 
     fn has_work(&self) -> bool {
         let Status { pass, min_pass, finished_pass, .. } = self.status;
-        let has_scans =
-            || finished_pass < pass.max(min_pass).max(1) || self.ledger.due(Some(pass)).next().is_some();
+        let has_scans = || {
+            finished_pass < pass.max(min_pass).max(1)
+                || self.ledger.due(Some(pass)).next().is_some()
+        };
         self.follows()
             || self.status.differences.n_open > 0
             || !self.inbox.unanswered.is_empty()
@@ -288,14 +310,19 @@ impl<'a> Session<'a> {
 
     /// Discards the results and the running scans of some tables.
     fn reset(&mut self, is_affected: impl Fn(&TableName) -> bool) {
-        let names: Vec<TableName> =
-            self.ledger.tables().map(|it| &it.source).filter(|it| is_affected(it)).cloned().collect();
+        let names: Vec<TableName> = self
+            .ledger
+            .tables()
+            .map(|it| &it.source)
+            .filter(|it| is_affected(it))
+            .cloned()
+            .collect();
         names.iter().for_each(|name| self.ledger.reset(name));
         self.jobs.stop_scans(is_affected);
     }
 
-    /// Locks out validators with older epochs. This is done on demand, so a subtask that never validates writes
-    /// nothing.
+    /// Locks out validators with older epochs. This is done on demand, so a subtask that never
+    /// validates writes nothing.
     async fn claim(&mut self) -> Result<()> {
         if !std::mem::replace(&mut self.is_claimed, true) {
             self.store.claim(self.subtask.epoch).await?;
@@ -310,13 +337,16 @@ impl<'a> Session<'a> {
             self.ledger.summarize(status);
         }
         // The follower ignores tables that differ as a whole or cannot be compared.
-        let has_given_up = |state: &TableState| matches!(state, TableState::Different(_) | TableState::NotCompared(_));
+        let has_given_up = |state: &TableState| {
+            matches!(state, TableState::Different(_) | TableState::NotCompared(_))
+        };
         let given_up = self.ledger.tables().filter(|table| has_given_up(&table.state));
         context.set_given_up(given_up.map(|table| table.source.clone()).collect());
         status.busy_ms += context.scan_pace.take_busy_ms() + context.change_pace.take_busy_ms();
         (self.status.waiting, self.status.error) = (self.obstacle(), None);
         self.status.replicated = self.follows().then(|| {
-            let Applied { location, detached, prepared } = self.inbox.progress.borrow().applied.clone();
+            let Applied { location, detached, prepared } =
+                self.inbox.progress.borrow().applied.clone();
             Replicated { location, n_detached: detached.len(), prepared }
         });
         // This counter alone is not worth a write.
@@ -332,7 +362,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Each write moves the end of the target's binlog, and thereby `watched`. So only a cutover gets that promptly.
+    /// Each write moves the end of the target's binlog, and thereby `watched`. So only a cutover
+    /// gets that promptly.
     fn is_worth_saving(&self) -> bool {
         let unwatched = || Status { watched: self.saved.watched.clone(), ..self.status.clone() };
         self.status != self.saved && (self.is_urgent || unwatched() != self.saved)
@@ -344,11 +375,15 @@ impl<'a> Session<'a> {
             return Some("replication to catch up".to_owned());
         }
         let progress = self.inbox.progress.borrow();
-        // `due(None)` yields the tables without a result. The scans of a *stuck* table keep being interrupted.
+        // `due(None)` yields the tables without a result. The scans of a *stuck* table keep being
+        // interrupted.
         let detached = self.ledger.due(None).find(|table| progress.is_detached(table));
         let deferred = || self.deferred.values().next().map(|(_, reason)| reason.clone());
         let stuck = self.ledger.due(None).find(|table| self.ledger.is_stuck(table));
         let stuck = stuck.map(|table| format!("an uninterrupted scan of {table}"));
-        detached.map(|table| format!("{table} to catch up with the other tables")).or_else(deferred).or(stuck)
+        detached
+            .map(|table| format!("{table} to catch up with the other tables"))
+            .or_else(deferred)
+            .or(stuck)
     }
 }

@@ -15,7 +15,8 @@ pub struct Subtask {
     pub peers: Vec<SubtaskConfig>,
     /// The rules of all other sources in the task file, including those without a subtask.
     pub others: OtherSources,
-    /// The worker's fencing token. Results are stored only until a validator with a newer one has started.
+    /// The worker's fencing token. Results are stored only until a validator with a newer one has
+    /// started.
     pub epoch: Epoch,
     pub replication: Replication,
     /// Of the subtask's own source.
@@ -30,7 +31,8 @@ pub struct Subtask {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Replication {
     Running,
-    /// They do not. The target is a copy as of this location, which is empty if the source has no binlog.
+    /// They do not. The target is a copy as of this location, which is empty if the source has no
+    /// binlog.
     CopyOnly(Location),
     /// The caller knows that there are none.
     Idle,

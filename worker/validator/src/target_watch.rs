@@ -1,7 +1,9 @@
-//! Reads the target's binlog, and reports what anybody but DM has changed there. Only a new scan can cover that.
+//! Reads the target's binlog, and reports what anybody but DM has changed there. Only a new scan
+//! can cover that.
 //!
-//! A transaction is DM's if it changes a meta table, as every fenced one does. A DDL is DM's if it has DM's comment. The
-//! watch misses what is not logged, and changes of non-transactional tables, which the binlog separates from the fence.
+//! A transaction is DM's if it changes a meta table, as every fenced one does. A DDL is DM's if it
+//! has DM's comment. The watch misses what is not logged, and changes of non-transactional tables,
+//! which the binlog separates from the fence.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,7 +21,8 @@ use crate::{
     servers::Connection,
 };
 
-/// The pause between two iterations unless a cutover waits. An iteration over a backlog reports after the same time.
+/// The pause between two iterations unless a cutover waits. An iteration over a backlog reports
+/// after the same time.
 const PERIOD: Duration = Duration::from_millis(500);
 const DDL_MARK: &[u8] = b"/* dm:";
 /// A row change in statement format is assumed to name its tables within this many bytes.
@@ -52,7 +55,8 @@ pub(crate) async fn run(job: Job, mut target: Connection, from: TargetPosition) 
             attribution.read(&mut binlog, &end).await?;
             read.clone_from(binlog.boundary());
             let until = TargetPosition { server_uuid: server_uuid.clone(), position: read.clone() };
-            job.send(Event::Watched { until, changes: std::mem::take(&mut attribution.foreign) }).await;
+            job.send(Event::Watched { until, changes: std::mem::take(&mut attribution.foreign) })
+                .await;
         }
         if end == read {
             context.rest(PERIOD).await;
@@ -61,14 +65,19 @@ pub(crate) async fn run(job: Job, mut target: Connection, from: TargetPosition) 
 }
 
 impl Attribution {
-    /// Reads up to `end`, or for one period. Every transaction before the binlog's boundary is then attributed.
+    /// Reads up to `end`, or for one period. Every transaction before the binlog's boundary is then
+    /// attributed.
     async fn read(&mut self, binlog: &mut Binlog, end: &BinlogPosition) -> Result<()> {
         let began = Instant::now();
         while began.elapsed() < PERIOD {
             match binlog.next_if(end, |body| self.observe(body)).await? {
-                Some(Item::Rows(event)) if tables::ALL.contains(&event.table.table.as_str()) => self.is_own = true,
+                Some(Item::Rows(event)) if tables::ALL.contains(&event.table.table.as_str()) => {
+                    self.is_own = true
+                }
                 Some(Item::Rows(_)) if self.is_own => {}
-                Some(Item::Rows(event)) => drop(self.current.insert(Ddl::Tables(vec![fold(&event.table)]))),
+                Some(Item::Rows(event)) => {
+                    drop(self.current.insert(Ddl::Tables(vec![fold(&event.table)])))
+                }
                 Some(Item::Ddl(ddl)) => drop(self.current.insert(ddl)),
                 None => {
                     self.end_transaction();
@@ -79,8 +88,8 @@ impl Attribution {
         Ok(())
     }
 
-    /// Follows the transactions' boundaries, and the row changes in statement format, which DM's are too under
-    /// `binlog_format` MIXED. Returns whether the event may be another writer's DDL.
+    /// Follows the transactions' boundaries, and the row changes in statement format, which DM's
+    /// are too under `binlog_format` MIXED. Returns whether the event may be another writer's DDL.
     fn observe(&mut self, body: &Body<'_>) -> bool {
         match body {
             Body::Xid(_) | Body::XaPrepare(_) | Body::Gtid(_) => self.end_transaction(),
@@ -97,12 +106,16 @@ impl Attribution {
                 self.current.clear();
                 self.end_transaction();
             }
-            Body::Query(query) | Body::ExecuteLoadQuery(query) if !self.is_own && !query.sql.starts_with(DDL_MARK) => {
+            Body::Query(query) | Body::ExecuteLoadQuery(query)
+                if !self.is_own && !query.sql.starts_with(DDL_MARK) =>
+            {
                 if !self.is_open {
                     return true;
                 }
-                let head = String::from_utf8_lossy(query.sql.get(..HEAD_BYTES).unwrap_or(&query.sql));
-                self.is_own = tables::ALL.iter().any(|table| head.contains(&format!("`.`{table}`")));
+                let head =
+                    String::from_utf8_lossy(query.sql.get(..HEAD_BYTES).unwrap_or(&query.sql));
+                self.is_own =
+                    tables::ALL.iter().any(|table| head.contains(&format!("`.`{table}`")));
                 self.current.insert(Ddl::Dml(format!("{} {head}", query.schema).to_lowercase()));
             }
             _ => {}

@@ -30,7 +30,12 @@ impl Commands {
     async fn try_run(&mut self, dmctl: &Dmctl, args: &[&str]) -> Result<()> {
         let output = dmctl.run(args).await?;
         if output.stderr.contains(REPEATING) {
-            self.repetitions.push(format!("repeated: {} {}: {}", args[0], args[1], output.stderr.trim()));
+            self.repetitions.push(format!(
+                "repeated: {} {}: {}",
+                args[0],
+                args[1],
+                output.stderr.trim()
+            ));
         }
         let answer = output.answer()?;
         ensure!(answer["result"] == true, "{answer}");
@@ -51,11 +56,21 @@ impl Commands {
 
     /// No command may have failed; `repetitions` is the gate for those that dmctl has repeated.
     pub(super) fn report(&self, step: &str, repetitions: Limit, report: &mut Report<'_>) {
-        for message in self.repetitions.iter().take(N_SHOWN).chain(self.failures.iter().take(N_SHOWN)) {
+        for message in
+            self.repetitions.iter().take(N_SHOWN).chain(self.failures.iter().take(N_SHOWN))
+        {
             report.note(message);
         }
         report.count(&format!("{step}: commands"), Limit::NONE, self.n_run);
-        report.count(&format!("{step}: commands that dmctl repeated"), repetitions, self.repetitions.len());
-        report.count(&format!("{step}: commands that failed"), Limit::max(0.0), self.failures.len());
+        report.count(
+            &format!("{step}: commands that dmctl repeated"),
+            repetitions,
+            self.repetitions.len(),
+        );
+        report.count(
+            &format!("{step}: commands that failed"),
+            Limit::max(0.0),
+            self.failures.len(),
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! What the fleet costs without any fault: the time of commands and pages, and the load of idle tasks.
+//! What the fleet costs without any fault: the time of commands and pages, and the load of idle
+//! tasks.
 
 use std::time::{Duration, Instant};
 
@@ -42,11 +43,16 @@ pub(super) async fn copy(fleet: &Fleet, task: &Task) -> Result<Vec<Duration>> {
     let dmctl = fleet.cluster.dmctl();
     let begun = Instant::now();
     dmctl.ok(&["start-task", &task.file()]).await?;
-    let copied = wait::until_every(Duration::from_millis(100), "the end of the copy", RECOVERY_LIMIT, || async {
-        let status = dmctl.status(&task.name).await?;
-        let is_copied = status.subtasks().any(|subtask| subtask.is_caught_up());
-        Ok(is_copied.then(|| begun.elapsed()))
-    })
+    let copied = wait::until_every(
+        Duration::from_millis(100),
+        "the end of the copy",
+        RECOVERY_LIMIT,
+        || async {
+            let status = dmctl.status(&task.name).await?;
+            let is_copied = status.subtasks().any(|subtask| subtask.is_caught_up());
+            Ok(is_copied.then(|| begun.elapsed()))
+        },
+    )
     .await;
     dmctl.ok(&["stop-task", &task.name]).await?;
     Ok(vec![copied?])
@@ -90,7 +96,8 @@ async fn get(addrs: &[String], path: &str, expected: &str) -> Result<Vec<Duratio
     let mut times = Vec::new();
     for addr in addrs {
         let begun = Instant::now();
-        let bytes = timeout(RECOVERY_LIMIT, download(addr, path)).await.context("wait for a page")??;
+        let bytes =
+            timeout(RECOVERY_LIMIT, download(addr, path)).await.context("wait for a page")??;
         times.push(begun.elapsed());
         let answer = String::from_utf8_lossy(&bytes);
         let (head, body) = answer.split_once("\r\n\r\n").context("read the head of a page")?;
@@ -100,7 +107,8 @@ async fn get(addrs: &[String], path: &str, expected: &str) -> Result<Vec<Duratio
     Ok(times)
 }
 
-/// The whole answer, not decoded: a scrape has many megabytes, and decoding them is not the server's time.
+/// The whole answer, not decoded: a scrape has many megabytes, and decoding them is not the
+/// server's time.
 async fn download(addr: &str, path: &str) -> Result<Vec<u8>> {
     let mut stream = TcpStream::connect(addr).await?;
     // With this version, the body does not come in chunks.
@@ -115,9 +123,11 @@ pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<(
     let master_names = fleet.cluster.master_names();
     let worker_names = fleet.cluster.worker_names();
     let servers = fleet.sources.iter().chain([&fleet.target]);
-    let server_pids: Vec<u32> = servers.filter_map(|server| u32::try_from(server.pid()?).ok()).collect();
+    let server_pids: Vec<u32> =
+        servers.filter_map(|server| u32::try_from(server.pid()?).ok()).collect();
     let groups = [pids(fleet, &master_names)?, pids(fleet, &worker_names)?, server_pids];
-    let cpu = || groups.each_ref().map(|group| group.iter().map(|pid| cpu_seconds(*pid)).sum::<f64>());
+    let cpu =
+        || groups.each_ref().map(|group| group.iter().map(|pid| cpu_seconds(*pid)).sum::<f64>());
     sleep(CALM_TIME).await;
 
     let n_statements = sum_of_status(fleet, "Questions").await?;
@@ -128,16 +138,28 @@ pub(super) async fn idle(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<(
     let seconds = begun.elapsed().as_secs_f64();
     let n_statements = sum_of_status(fleet, "Questions").await? - n_statements;
     // The query itself has a connection to each server.
-    let n_connections = sum_of_status(fleet, "Threads_connected").await? - (fleet.sources.len() + 1) as f64;
+    let n_connections =
+        sum_of_status(fleet, "Threads_connected").await? - (fleet.sources.len() + 1) as f64;
 
-    let [masters, workers, servers] = [0, 1, 2].map(|idx: usize| (after[idx] - before[idx]) / seconds * 100.0);
+    let [masters, workers, servers] =
+        [0, 1, 2].map(|idx: usize| (after[idx] - before[idx]) / seconds * 100.0);
     report.value("idle: CPU of the masters, of one core", "%", Limit::NONE, masters);
     report.value("idle: CPU of the workers, of one core", "%", Limit::NONE, workers);
-    report.value("idle: CPU of masters and workers, of one core", "%", Limit::max(100.0), masters + workers);
+    report.value(
+        "idle: CPU of masters and workers, of one core",
+        "%",
+        Limit::max(100.0),
+        masters + workers,
+    );
     report.value("idle: CPU of the database servers, of one core", "%", Limit::NONE, servers);
     let n_tasks = fleet.tasks.len() as f64;
     report.value("idle: connections per task", "", Limit::NONE, n_connections / n_tasks);
-    report.value("idle: statements a second per task", "", Limit::NONE, n_statements / seconds / n_tasks);
+    report.value(
+        "idle: statements a second per task",
+        "",
+        Limit::NONE,
+        n_statements / seconds / n_tasks,
+    );
     Ok(())
 }
 

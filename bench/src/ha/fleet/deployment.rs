@@ -1,7 +1,7 @@
 //! The servers, the cluster and the task files of the fleet. Dropping it ends every process.
 //!
-//! Every binlog stream reads all that is written to its server. So the few tasks that are written to continuously, the
-//! *canaries*, have a server of their own, and the others share three.
+//! Every binlog stream reads all that is written to its server. So the few tasks that are written
+//! to continuously, the *canaries*, have a server of their own, and the others share three.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -18,8 +18,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 pub(super) const N_WORKERS: usize = 4;
 const N_SOURCE_SERVERS: usize = 4;
 const CANARY_SERVER_IDX: usize = 0;
-/// Every task with such a distance is a canary. Sources are placed in turn, so it has no divisor in common with
-/// [`N_WORKERS`].
+/// Every task with such a distance is a canary. Sources are placed in turn, so it has no divisor in
+/// common with [`N_WORKERS`].
 const CANARY_DISTANCE: usize = 25;
 /// The rows of a table whose copy is timed.
 const N_COPIED_ROWS: usize = 200_000;
@@ -51,19 +51,23 @@ pub(super) struct Fleet {
     pub(super) sources: Vec<Server>,
     pub(super) target: Server,
     pub(super) tasks: Vec<Task>,
-    /// Further tasks that are checked, started and stopped while the others run; one for each worker.
+    /// Further tasks that are checked, started and stopped while the others run; one for each
+    /// worker.
     pub(super) spares: Vec<Task>,
     /// Further tasks with a large table: one is copied beside one task, and one beside all.
     pub(super) copies: [Task; 2],
 }
 
 impl Fleet {
-    /// Starts the servers and the cluster, and creates the databases and the files. The cluster has no source yet.
+    /// Starts the servers and the cluster, and creates the databases and the files. The cluster has
+    /// no source yet.
     pub(super) async fn start(folder: &Path, n_tasks: usize) -> Result<Self> {
         // The servers and the workers inherit the limit.
         let (_, max_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
-        setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files).context("raise the limit of open files")?;
-        let servers = (1..=N_SOURCE_SERVERS as u32 + 1).map(|server_id| start_server(server_id, n_tasks));
+        setrlimit(Resource::RLIMIT_NOFILE, max_files, max_files)
+            .context("raise the limit of open files")?;
+        let servers =
+            (1..=N_SOURCE_SERVERS as u32 + 1).map(|server_id| start_server(server_id, n_tasks));
         let mut sources = try_join_all(servers).await?;
         let target = sources.pop().context("find the target")?;
         let options = Options {
@@ -72,9 +76,16 @@ impl Fleet {
             master_args: vec!["--openapi".to_owned()],
             ..Options::default()
         };
-        let task = |kind: &str, idx: usize, server_idx: usize| Task { name: format!("{kind}_{idx:05}"), server_idx };
+        let task = |kind: &str, idx: usize, server_idx: usize| Task {
+            name: format!("{kind}_{idx:05}"),
+            server_idx,
+        };
         let server_of = |idx: usize| {
-            if idx.is_multiple_of(CANARY_DISTANCE) { CANARY_SERVER_IDX } else { 1 + idx % (N_SOURCE_SERVERS - 1) }
+            if idx.is_multiple_of(CANARY_DISTANCE) {
+                CANARY_SERVER_IDX
+            } else {
+                1 + idx % (N_SOURCE_SERVERS - 1)
+            }
         };
         let fleet = Self {
             cluster: Cluster::start(folder, options).await?,
@@ -88,7 +99,8 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Creates the databases of one server before any stream reads its binlog, and writes their tasks' files.
+    /// Creates the databases of one server before any stream reads its binlog, and writes their
+    /// tasks' files.
     async fn prepare(&self, server_idx: usize) -> Result<()> {
         let server = &self.sources[server_idx];
         let folder = self.cluster.folder();
@@ -101,7 +113,10 @@ impl Fleet {
             let n_rows = if self.copies.contains(task) { N_COPIED_ROWS } else { 1 };
             conn.query_drop(format!("CREATE DATABASE {name}")).await?;
             conn.query_drop(format!("CREATE TABLE {name}.t (id BIGINT PRIMARY KEY)")).await?;
-            conn.query_drop(format!("INSERT INTO {name}.t SELECT seq FROM {name}.seq_1_to_{n_rows}")).await?;
+            conn.query_drop(format!(
+                "INSERT INTO {name}.t SELECT seq FROM {name}.seq_1_to_{n_rows}"
+            ))
+            .await?;
             fs::write(folder.join(task.source_file()), config_text::source(name, &from, true))?;
             let head = config_text::task_head(name, "all", &to);
             let text = format!(
@@ -120,11 +135,15 @@ impl Fleet {
     pub(super) async fn placement(&self) -> Result<BTreeMap<String, Vec<Task>>> {
         let answer = self.cluster.dmctl().ok(&["operate-source", "show"]).await?;
         let sources = answer["sources"].as_array().context("read the list of sources")?;
-        let workers: BTreeMap<&str, &str> =
-            sources.iter().filter_map(|source| source["source"].as_str().zip(source["worker"].as_str())).collect();
+        let workers: BTreeMap<&str, &str> = sources
+            .iter()
+            .filter_map(|source| source["source"].as_str().zip(source["worker"].as_str()))
+            .collect();
         let mut placement: BTreeMap<String, Vec<Task>> = BTreeMap::new();
         for task in &self.tasks {
-            if let Some(worker) = workers.get(task.name.as_str()).filter(|worker| !worker.is_empty()) {
+            if let Some(worker) =
+                workers.get(task.name.as_str()).filter(|worker| !worker.is_empty())
+            {
                 placement.entry((*worker).to_owned()).or_default().push(task.clone());
             }
         }
@@ -134,7 +153,8 @@ impl Fleet {
     /// The Raft term, which every election raises.
     pub(super) async fn term(&self) -> Result<usize> {
         let answer = self.cluster.dmctl().ok(&["list-member", "--leader"]).await?;
-        let term = answer["members"][0]["leader"]["term"].as_str().and_then(|term| term.parse().ok());
+        let term =
+            answer["members"][0]["leader"]["term"].as_str().and_then(|term| term.parse().ok());
         term.with_context(|| format!("read the term in {answer}"))
     }
 }

@@ -74,8 +74,10 @@ async fn write_gaps(fleet: &mut Fleet, fault: LeaderFault) -> Result<Vec<Duratio
 
 /// Kills a worker, and starts it again when its tasks run elsewhere. Returns the longest stall.
 pub(super) async fn kill_worker(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<Duration> {
-    let (worker, tasks) = fleet.placement().await?.pop_last().context("find a worker with tasks")?;
-    // The canaries are written to as in the rolling restart, so that both stalls are measured under the same load.
+    let (worker, tasks) =
+        fleet.placement().await?.pop_last().context("find a worker with tasks")?;
+    // The canaries are written to as in the rolling restart, so that both stalls are measured under
+    // the same load.
     let canaries = Canaries::start(fleet).await?;
     let mut probe = Probe::connect(fleet).await?;
     let killed = Instant::now();
@@ -84,14 +86,19 @@ pub(super) async fn kill_worker(fleet: &mut Fleet, report: &mut Report<'_>) -> R
     let delays = probe.finish().await;
     fleet.cluster.start_worker(&worker)?;
     let delays = written.and(delays)?;
-    report.times(&format!("worker SIGKILL: next row of each of its {} tasks", tasks.len()), NEXT_ROW_GATE, &delays);
+    report.times(
+        &format!("worker SIGKILL: next row of each of its {} tasks", tasks.len()),
+        NEXT_ROW_GATE,
+        &delays,
+    );
     let stalls = canaries.stop().await?;
     report.times("worker SIGKILL: longest stall of each canary", Limit::NONE, &stalls);
     fleet.cluster.wait_ready(&worker).await?;
     Ok(delays.into_iter().chain(stalls).max().unwrap_or_default())
 }
 
-/// Restarts every master and every worker with SIGTERM, while an operator starts, pauses and stops further tasks.
+/// Restarts every master and every worker with SIGTERM, while an operator starts, pauses and stops
+/// further tasks.
 pub(super) async fn rolling_restart(
     fleet: &mut Fleet,
     stall_of_kill: Option<Duration>,
@@ -106,14 +113,19 @@ pub(super) async fn rolling_restart(
     let stalls = canaries.stop().await?;
     report.times("rolling restart: longest stall of each canary", Limit::NONE, &stalls);
     let delays = restarted?;
-    report.times("rolling restart: next row of each task after its worker's exit", Limit::NONE, &delays);
+    report.times(
+        "rolling restart: next row of each task after its worker's exit",
+        Limit::NONE,
+        &delays,
+    );
     let longest = delays.into_iter().chain(stalls).max().unwrap_or_default();
     let gate = stall_of_kill.map_or(Limit::NONE, |stall| Limit::max(stall.as_millis() as f64));
     report.times("rolling restart: longest stall; the gate is that of SIGKILL", gate, &[longest]);
     Ok(())
 }
 
-/// Returns, for each task of each worker, the time from the worker's exit until the task's next row.
+/// Returns, for each task of each worker, the time from the worker's exit until the task's next
+/// row.
 async fn restart_all(fleet: &mut Fleet, report: &mut Report<'_>) -> Result<Vec<Duration>> {
     // The leader comes first. Its successor is restarted later, so at least two leaders hand over.
     let first = fleet.cluster.wait_leader(RECOVERY_LIMIT).await?;
@@ -153,8 +165,9 @@ fn terminate(fleet: &mut Fleet, name: &str, report: &mut Report<'_>) -> Result<(
     Ok(())
 }
 
-/// Runs commands until the sender of `is_running` is dropped. A command that was acknowledged but lost is noticed too,
-/// because a task cannot be paused unless it was started, and not be started again unless it was stopped.
+/// Runs commands until the sender of `is_running` is dropped. A command that was acknowledged but
+/// lost is noticed too, because a task cannot be paused unless it was started, and not be started
+/// again unless it was stopped.
 async fn operate(dmctl: Dmctl, spares: Vec<Task>, is_running: watch::Receiver<()>) -> Commands {
     let mut commands = Commands::default();
     let mut repetition = 0;

@@ -1,7 +1,9 @@
-//! Measures how long a row takes from a task's source to the target, and compares all rows at the end.
+//! Measures how long a row takes from a task's source to the target, and compares all rows at the
+//! end.
 //!
-//! Probing must not load the machine that it measures. So a probe writes one transaction per server, never a second row
-//! for a task whose first has not arrived, and looks for all missing rows with one query.
+//! Probing must not load the machine that it measures. So a probe writes one transaction per
+//! server, never a second row for a task whose first has not arrived, and looks for all missing
+//! rows with one query.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +29,8 @@ const CANARY_PAUSE: Duration = Duration::from_millis(250);
 /// How long the rows may take that are written to all tasks at once.
 const BURST_LIMIT: Duration = Duration::from_secs(300);
 
-/// Shared by all probes, because two may write to the same table. Every table begins with the row 1.
+/// Shared by all probes, because two may write to the same table. Every table begins with the
+/// row 1.
 static NEXT_ROW_ID: AtomicU64 = AtomicU64::new(2);
 
 pub(super) struct Probe {
@@ -45,7 +48,12 @@ impl Probe {
         for server in &fleet.sources {
             sources.push(server.root().await?);
         }
-        Ok(Self { sources, target: fleet.target.root().await?, missing: BTreeMap::new(), delays: BTreeMap::new() })
+        Ok(Self {
+            sources,
+            target: fleet.target.root().await?,
+            missing: BTreeMap::new(),
+            delays: BTreeMap::new(),
+        })
     }
 
     /// Writes a row for each task that has none on its way. Its delay counts from `since`.
@@ -54,7 +62,10 @@ impl Probe {
         let mut inserts: BTreeMap<usize, Vec<String>> = BTreeMap::new();
         for task in tasks {
             if self.missing.entry(task.name.clone()).or_insert((id, since)).0 == id {
-                inserts.entry(task.server_idx).or_default().push(format!("INSERT INTO {}.t VALUES ({id})", task.name));
+                inserts
+                    .entry(task.server_idx)
+                    .or_default()
+                    .push(format!("INSERT INTO {}.t VALUES ({id})", task.name));
             }
         }
         for (server_idx, statements) in inserts {
@@ -68,8 +79,8 @@ impl Probe {
         Ok(())
     }
 
-    /// Waits for the missing rows, and returns the longest delay of each task. A row that has not arrived within
-    /// [`RECOVERY_LIMIT`] counts with the time until then.
+    /// Waits for the missing rows, and returns the longest delay of each task. A row that has not
+    /// arrived within [`RECOVERY_LIMIT`] counts with the time until then.
     pub(super) async fn finish(mut self) -> Result<Vec<Duration>> {
         self.wait(RECOVERY_LIMIT).await?;
         for conn in self.sources {
@@ -115,7 +126,8 @@ pub(super) struct Canaries {
 
 impl Canaries {
     pub(super) async fn start(fleet: &Fleet) -> Result<Self> {
-        let canaries: Vec<Task> = fleet.tasks.iter().filter(|task| task.is_canary()).cloned().collect();
+        let canaries: Vec<Task> =
+            fleet.tasks.iter().filter(|task| task.is_canary()).cloned().collect();
         let mut probe = Probe::connect(fleet).await?;
         let (running, is_running) = watch::channel(());
         let writer = tokio::spawn(async move {
@@ -138,7 +150,8 @@ impl Canaries {
     }
 }
 
-/// Writes a last row for all tasks at once. Then compares source and target of each task whose row has arrived.
+/// Writes a last row for all tasks at once. Then compares source and target of each task whose row
+/// has arrived.
 pub(super) async fn burst_and_compare(fleet: &Fleet, report: &mut Report<'_>) -> Result<()> {
     let n_expired = || fleet.cluster.log_lines_with("session expired, ending its subtasks").len();
     let n_expired_before = n_expired();
@@ -147,13 +160,26 @@ pub(super) async fn burst_and_compare(fleet: &Fleet, report: &mut Report<'_>) ->
     probe.write(&fleet.tasks, Instant::now()).await?;
     probe.wait(BURST_LIMIT).await?;
     let late = mem::take(&mut probe.missing);
-    report.times("burst: until the row of each task has arrived", Limit::NONE, &probe.finish().await?);
+    report.times(
+        "burst: until the row of each task has arrived",
+        Limit::NONE,
+        &probe.finish().await?,
+    );
     report.count("burst: tasks whose row has not arrived", Limit::max(0.0), late.len());
-    report.count("burst: sessions that expired", Limit::max(0.0), n_expired().saturating_sub(n_expired_before));
+    report.count(
+        "burst: sessions that expired",
+        Limit::max(0.0),
+        n_expired().saturating_sub(n_expired_before),
+    );
     if let Some(term) = report.step("burst: read the term", fleet.term().await) {
-        report.count("burst: elections (Raft terms)", Limit::NONE, term.saturating_sub(term_before));
+        report.count(
+            "burst: elections (Raft terms)",
+            Limit::NONE,
+            term.saturating_sub(term_before),
+        );
     }
-    let n_different = different_tasks(fleet).await?.iter().filter(|task| !late.contains_key(*task)).count();
+    let n_different =
+        different_tasks(fleet).await?.iter().filter(|task| !late.contains_key(*task)).count();
     report.count("tasks whose rows differ at the end", Limit::max(0.0), n_different);
     Ok(())
 }
@@ -178,5 +204,8 @@ async fn rows(mut conn: Conn, sql: &str) -> Result<BTreeSet<(String, u64)>> {
 
 /// A query for the name and `column` of each task. There must be at least one.
 fn union<'a>(tasks: impl Iterator<Item = &'a String>, column: &str) -> String {
-    tasks.map(|task| format!("SELECT '{task}', {column} FROM {task}.t")).collect::<Vec<_>>().join(" UNION ALL ")
+    tasks
+        .map(|task| format!("SELECT '{task}', {column} FROM {task}.t"))
+        .collect::<Vec<_>>()
+        .join(" UNION ALL ")
 }

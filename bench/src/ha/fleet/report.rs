@@ -51,12 +51,24 @@ impl<'a> Report<'a> {
     }
 
     /// Compares the times of an operation in the whole fleet with those beside one task.
-    pub(super) fn ratio(&mut self, what: &str, alone: Option<Vec<Duration>>, in_fleet: Result<Vec<Duration>>) {
-        let alone = alone.map(|times| self.times(&format!("{what}, one task"), Limit::NONE, &times));
+    pub(super) fn ratio(
+        &mut self,
+        what: &str,
+        alone: Option<Vec<Duration>>,
+        in_fleet: Result<Vec<Duration>>,
+    ) {
+        let alone =
+            alone.map(|times| self.times(&format!("{what}, one task"), Limit::NONE, &times));
         let in_fleet = self.step(what, in_fleet);
-        let in_fleet = in_fleet.map(|times| self.times(&format!("{what}, all tasks"), Limit::NONE, &times));
+        let in_fleet =
+            in_fleet.map(|times| self.times(&format!("{what}, all tasks"), Limit::NONE, &times));
         if let (Some(alone), Some(in_fleet)) = (alone, in_fleet) {
-            self.value(&format!("{what}, all tasks / one task"), "×", Limit::max(MAX_RATIO), in_fleet / alone);
+            self.value(
+                &format!("{what}, all tasks / one task"),
+                "×",
+                Limit::max(MAX_RATIO),
+                in_fleet / alone,
+            );
         }
     }
 

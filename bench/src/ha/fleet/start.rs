@@ -64,9 +64,18 @@ pub(super) async fn other_tasks(fleet: &Fleet, report: &mut Report<'_>) -> Resul
     commands.report("start", Limit::max(0.0), report);
 
     if report.step("start", wait_caught_up(fleet, fleet.tasks.len()).await).is_some() {
-        report.value("start: until all tasks replicate", " s", Limit::NONE, begun.elapsed().as_secs_f64());
+        report.value(
+            "start: until all tasks replicate",
+            " s",
+            Limit::NONE,
+            begun.elapsed().as_secs_f64(),
+        );
     }
-    report.count("start: elections (Raft terms)", Limit::max(0.0), fleet.term().await?.saturating_sub(term));
+    report.count(
+        "start: elections (Raft terms)",
+        Limit::max(0.0),
+        fleet.term().await?.saturating_sub(term),
+    );
     for (worker, placed) in fleet.placement().await? {
         report.note(&format!("{worker} has {} tasks", placed.len()));
     }

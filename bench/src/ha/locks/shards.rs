@@ -29,11 +29,20 @@ pub(super) struct Shards {
 /// Ten columns. The last one is named after the repetition.
 fn table_def(repetition: usize) -> Result<Table> {
     let columns: String = (0..8).map(|n| format!("value_{n} BIGINT, ")).collect();
-    Ok(parse_create(&format!("CREATE TABLE t (id INT PRIMARY KEY, {columns}c{repetition} INT)"), SqlMode::default())?.2)
+    Ok(parse_create(
+        &format!("CREATE TABLE t (id INT PRIMARY KEY, {columns}c{repetition} INT)"),
+        SqlMode::default(),
+    )?
+    .2)
 }
 
 impl Shards {
-    pub(super) fn new(client: LockClient, assigned: Assignment, n_tables: usize, n_targets: usize) -> Result<Self> {
+    pub(super) fn new(
+        client: LockClient,
+        assigned: Assignment,
+        n_tables: usize,
+        n_targets: usize,
+    ) -> Result<Self> {
         let (id, assigned) = assignment::parse(assigned)?;
         let first = table_def(0)?;
         let member = |n: usize| Member {
@@ -43,7 +52,11 @@ impl Shards {
             state: MemberState::Active,
         };
         let members = (0..n_tables).map(member).collect();
-        let report = ShardReport { members, table_defs: [(first.hash(), first)].into(), ..ShardReport::default() };
+        let report = ShardReport {
+            members,
+            table_defs: [(first.hash(), first)].into(),
+            ..ShardReport::default()
+        };
         Ok(Self { client, id, epoch: assigned.epoch, report: Arc::new(report) })
     }
 
@@ -73,16 +86,23 @@ impl Shards {
         wait::until("an answer of the first leader", RECOVERY_LIMIT, ask).await
     }
 
-    /// Asks until the leader knows that no table waits. Returns how many DDLs this subtask had to execute.
+    /// Asks until the leader knows that no table waits. Returns how many DDLs this subtask had to
+    /// execute.
     pub(super) async fn settle(&mut self) -> Result<usize> {
         let begun = Instant::now();
         let mut n_executed = 0;
         loop {
             let answer = self.ask().await?;
-            if answer.executions.is_empty() && self.report.members.iter().all(|it| it.state == MemberState::Active) {
+            if answer.executions.is_empty()
+                && self.report.members.iter().all(|it| it.state == MemberState::Active)
+            {
                 return Ok(n_executed);
             }
-            ensure!(begun.elapsed() < RECOVERY_LIMIT, "the lock does not end: {:?}", answer.verdicts.first());
+            ensure!(
+                begun.elapsed() < RECOVERY_LIMIT,
+                "the lock does not end: {:?}",
+                answer.verdicts.first()
+            );
             n_executed += answer.executions.iter().filter(|it| !it.statements.is_empty()).count();
             self.follow(answer);
             sleep(POLL).await;
@@ -95,7 +115,12 @@ impl Shards {
             let target = execution.target;
             let record = Some(execution.record);
             report.merged_tables.retain(|it| it.target != target);
-            report.merged_tables.push(MergedTable { target, record, executing: None, refusal: None });
+            report.merged_tables.push(MergedTable {
+                target,
+                record,
+                executing: None,
+                refusal: None,
+            });
         }
         let verdicts: BTreeMap<_, _> = answer.verdicts.into_iter().collect();
         for member in &mut report.members {

@@ -23,7 +23,9 @@ fn load() -> Result<Results> {
 }
 
 pub(super) fn store(title: &str, rates: impl Iterator<Item = (String, Series)>) -> Result<()> {
-    let bars = rates.filter(|(name, _)| name != BASELINE).map(|(name, it)| (name, [it.min(), it.median(), it.max()]));
+    let bars = rates
+        .filter(|(name, _)| name != BASELINE)
+        .map(|(name, it)| (name, [it.min(), it.median(), it.max()]));
     let mut results = load().unwrap_or_default();
     results.insert(title.to_owned(), bars.collect());
     Ok(fs::write(path()?, serde_json::to_vec(&results)?)?)

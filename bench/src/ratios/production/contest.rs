@@ -40,11 +40,13 @@ impl Stopwatch {
         Ok(Self { began: Instant::now(), target_pid, target_cpu, children_cpu })
     }
 
-    /// The program's CPU time is that of the children that have exited, and of the one that is still `running`.
+    /// The program's CPU time is that of the children that have exited, and of the one that is
+    /// still `running`.
     pub(super) fn read(&self, running: Option<u32>) -> Result<Cost> {
         Ok(Cost {
             seconds: self.began.elapsed().as_secs_f64(),
-            program_cpu: running.map_or(process::children_cpu_seconds()? - self.children_cpu, process::cpu_seconds),
+            program_cpu: running
+                .map_or(process::children_cpu_seconds()? - self.children_cpu, process::cpu_seconds),
             target_cpu: process::cpu_seconds(self.target_pid) - self.target_cpu,
         })
     }
@@ -65,7 +67,8 @@ impl Contest<'_> {
         self.options.n_repetitions.unwrap_or(if self.options.quick { 1 } else { 3 })
     }
 
-    /// Runs all repetitions; each begins with the next contender. The first entry is ours, and only its failure is an error.
+    /// Runs all repetitions; each begins with the next contender. The first entry is ours, and only
+    /// its failure is an error.
     pub(super) async fn hold<C>(
         &mut self,
         title: &str,
@@ -73,8 +76,14 @@ impl Contest<'_> {
         mut entries: Vec<Entry<C>>,
         run: impl AsyncFn(&C) -> Result<Cost>,
     ) -> Result<()> {
-        writeln!(self.out, "{title}: {n_rows} rows, buffer pool of {} MB", self.servers.size.buffer_pool_mb)?;
-        entries.retain(|Entry(_, name, _)| !self.options.ours_only || name == OURS || name == BASELINE);
+        writeln!(
+            self.out,
+            "{title}: {n_rows} rows, buffer pool of {} MB",
+            self.servers.size.buffer_pool_mb
+        )?;
+        entries.retain(|Entry(_, name, _)| {
+            !self.options.ours_only || name == OURS || name == BASELINE
+        });
         let mut costs: Vec<Vec<Cost>> = entries.iter().map(|_| Vec::new()).collect();
         for repetition in 0..self.n_repetitions() {
             for at in (0..entries.len()).map(|turn| (turn + repetition) % entries.len()) {
@@ -93,25 +102,31 @@ impl Contest<'_> {
                 let Cost { seconds, program_cpu, target_cpu } = cost;
                 writeln!(
                     self.out,
-                    "  repetition {} {name:<28} {seconds:6.2} s, {:6.0} rows/s; CPU s: program {program_cpu:.2}, target {target_cpu:.2}",
+                    "  repetition {} {name:<28} {seconds:6.2} s, {:6.0} rows/s; \
+                     CPU s: program {program_cpu:.2}, target {target_cpu:.2}",
                     repetition + 1,
                     n_rows / seconds
                 )?;
                 costs[at].push(cost);
             }
         }
-        let finishers = entries.into_iter().zip(costs).filter(|(_, costs)| costs.len() == self.n_repetitions());
+        let finishers =
+            entries.into_iter().zip(costs).filter(|(_, costs)| costs.len() == self.n_repetitions());
         let (entries, costs): (Vec<_>, Vec<_>) = finishers.unzip();
         for (Entry(_, name, goal), theirs) in entries.iter().zip(&costs).skip(1) {
             let repetitions = || costs[0].iter().zip(theirs);
             let speed = repetitions().map(|(ours, theirs)| theirs.seconds / ours.seconds).collect();
             self.verdicts.add(format!("{title}: speed over {name}"), *goal, "×", speed);
             if name == BASELINE {
-                let cpu = repetitions().map(|(ours, theirs)| ours.program_cpu / theirs.program_cpu).collect();
+                let cpu = repetitions()
+                    .map(|(ours, theirs)| ours.program_cpu / theirs.program_cpu)
+                    .collect();
                 self.verdicts.add(format!("{title}: CPU over {name}"), Goal::None, "×", cpu);
             }
         }
-        let rates = costs.iter().map(|costs| costs.iter().map(|cost| n_rows / cost.seconds).collect::<Series>());
+        let rates = costs
+            .iter()
+            .map(|costs| costs.iter().map(|cost| n_rows / cost.seconds).collect::<Series>());
         chart::store(title, entries.into_iter().map(|Entry(_, name, _)| name).zip(rates))
     }
 }

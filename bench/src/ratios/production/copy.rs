@@ -1,4 +1,5 @@
-//! The full copy into an empty target, timed from the start of the program until the last index exists.
+//! The full copy into an empty target, timed from the start of the program until the last index
+//! exists.
 
 use std::{env, fs, path::PathBuf};
 
@@ -23,7 +24,8 @@ enum Contender {
     Worker(PathBuf),
     Mydumper,
     Spirit,
-    /// One client for each table sends these ready-made statements, which shows the target's own limit.
+    /// One client for each table sends these ready-made statements, which shows the target's own
+    /// limit.
     Clients(Vec<Vec<String>>),
 }
 
@@ -33,14 +35,27 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
         Entry(Contender::Worker(env::current_exe()?), OURS.into(), Goal::None),
         Entry(Contender::Mydumper, "mydumper + myloader".into(), Goal::AtLeast(1.0)),
     ];
-    entries.extend(Spirit::is_available().then(|| Entry(Contender::Spirit, "spirit".into(), Goal::AtLeast(1.0))));
-    entries.extend(contest::baseline().map(|it| Entry(Contender::Worker(it), BASELINE.into(), Goal::None)));
+    entries.extend(
+        Spirit::is_available()
+            .then(|| Entry(Contender::Spirit, "spirit".into(), Goal::AtLeast(1.0))),
+    );
+    entries.extend(
+        contest::baseline().map(|it| Entry(Contender::Worker(it), BASELINE.into(), Goal::None)),
+    );
     if distance == Distance::Near && !contest.options.ours_only {
         let scripts = try_join_all(tables().map(|table| script(servers, table))).await?;
-        entries.push(Entry(Contender::Clients(scripts), "the target's limit".into(), Goal::AtLeast(0.8)));
+        entries.push(Entry(
+            Contender::Clients(scripts),
+            "the target's limit".into(),
+            Goal::AtLeast(0.8),
+        ));
     }
     let n_rows = f64::from(N_TABLES * servers.size.n_table_rows);
-    contest.hold(&distance.title("Full copy"), n_rows, entries, async |it| copy(servers, it, distance).await).await
+    contest
+        .hold(&distance.title("Full copy"), n_rows, entries, async |it| {
+            copy(servers, it, distance).await
+        })
+        .await
 }
 
 async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> Result<Cost> {
@@ -50,15 +65,20 @@ async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> R
     let stopwatch = Stopwatch::start(&target)?;
     match contender {
         Contender::Worker(program) => {
-            let mut subtask = Subtask::start_program(program, (source.port(), port), "full", "", "")?;
+            let mut subtask =
+                Subtask::start_program(program, (source.port(), port), "full", "", "")?;
             while subtask.ended()?.is_none() {
-                ensure!(stopwatch.read(None)?.seconds < LIMIT.as_secs_f64(), "the copy takes more than {LIMIT:?}");
+                ensure!(
+                    stopwatch.read(None)?.seconds < LIMIT.as_secs_f64(),
+                    "the copy takes more than {LIMIT:?}"
+                );
                 sleep(POLL).await;
             }
         }
         Contender::Mydumper => {
             dump_and_load(servers, port, distance.n_threads()).await?;
-            execute(&target, &tables().map(|table| vec![add_indexes(&table)]).collect::<Vec<_>>()).await?;
+            execute(&target, &tables().map(|table| vec![add_indexes(&table)]).collect::<Vec<_>>())
+                .await?;
         }
         Contender::Spirit => {
             let mut spirit = Spirit::start(source, port, distance)?;
@@ -76,7 +96,8 @@ async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> R
     servers.verify(&target).await.map(|()| cost)
 }
 
-/// Loads the tables without their secondary indexes, which Debian's myloader cannot defer by itself.
+/// Loads the tables without their secondary indexes, which Debian's myloader cannot defer by
+/// itself.
 async fn dump_and_load(servers: &Servers, target_port: u16, n_threads: u32) -> Result<()> {
     let folder = tempfile::Builder::new().prefix("dm-bench-").tempdir()?;
     let run = async |program: &str, port: u16, flags: &str| {
@@ -87,7 +108,10 @@ async fn dump_and_load(servers: &Servers, target_port: u16, n_threads: u32) -> R
     let n_file_rows = servers.size.n_table_rows * N_TABLES / n_threads;
     run("mydumper", servers.source.port(), &format!("-B {SCHEMA} --rows {n_file_rows} -o")).await?;
     for table in tables() {
-        fs::write(folder.path().join(format!("{table}-schema.sql")), format!("CREATE TABLE {table} {COLUMNS};\n"))?;
+        fs::write(
+            folder.path().join(format!("{table}-schema.sql")),
+            format!("CREATE TABLE {table} {COLUMNS};\n"),
+        )?;
     }
     run("myloader", target_port, "--enable-binlog -d").await.map(drop)
 }
@@ -96,7 +120,9 @@ async fn dump_and_load(servers: &Servers, target_port: u16, n_threads: u32) -> R
 async fn script(servers: &Servers, table: String) -> Result<Vec<String>> {
     let rows = row_literals(&servers.source, &table).await?;
     let mut statements = vec![format!("CREATE TABLE {table} {COLUMNS}")];
-    statements.extend(rows.chunks(5_000).map(|rows| format!("INSERT INTO {table} VALUES ({})", rows.join("),("))));
+    statements.extend(
+        rows.chunks(5_000).map(|rows| format!("INSERT INTO {table} VALUES ({})", rows.join("),("))),
+    );
     statements.push(add_indexes(&table));
     Ok(statements)
 }

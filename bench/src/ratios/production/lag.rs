@@ -1,7 +1,8 @@
 //! The lag from a commit in the source to its commit in the target, under half of the maximum load.
 //!
-//! The maximum is the lower of two rates: replication's with a backlog, and sysbench's while replication shares the
-//! machine with it. Heartbeats are written at a fixed pace, so a stall counts for as long as it lasts.
+//! The maximum is the lower of two rates: replication's with a backlog, and sysbench's while
+//! replication shares the machine with it. Heartbeats are written at a fixed pace, so a stall
+//! counts for as long as it lasts.
 
 use std::{env, time::Duration};
 
@@ -32,26 +33,32 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     let target = contest.servers.target_before_backlog().await?;
     let stopwatch = Stopwatch::start(&target)?;
     let _subtask = start_worker(&env::current_exe()?, source, target.port())?;
-    let with_backlog =
-        size.n_transactions as f64 / caught_up(contest.servers, &target, &stopwatch, None).await?.seconds;
+    let with_backlog = size.n_transactions as f64
+        / caught_up(contest.servers, &target, &stopwatch, None).await?.seconds;
     let live = size.write(source, &format!("--time={SECONDS}")).await? / SECONDS as f64;
     let rate = with_backlog.min(live) / 2.0;
     writeln!(
         contest.out,
-        "Lag at {rate:.0} transactions/s (maximum: {live:.0} live, {with_backlog:.0} with a backlog)"
+        "Lag at {rate:.0} transactions/s (maximum: {live:.0} live, {with_backlog:.0} \
+         with a backlog)"
     )?;
     caught_up(contest.servers, &target, &stopwatch, None).await?;
     let mut p99 = Series::default();
     for repetition in 1..=contest.n_repetitions() {
-        let (_, [[median, tail, max]]) = measure(contest.servers, [&target], rate, repetition).await?;
-        writeln!(contest.out, "  repetition {repetition} median {median:.0?}, p99 {tail:.0?}, maximum {max:.0?}")?;
+        let (_, [[median, tail, max]]) =
+            measure(contest.servers, [&target], rate, repetition).await?;
+        writeln!(
+            contest.out,
+            "  repetition {repetition} median {median:.0?}, p99 {tail:.0?}, maximum {max:.0?}"
+        )?;
         p99.push(1e3 * tail.as_secs_f64());
     }
     contest.verdicts.add("Lag at half load: p99", Goal::AtMost(100.0), " ms", p99);
     caught_up(contest.servers, &target, &stopwatch, None).await.map(drop)
 }
 
-/// Writes `rate` transactions per second. Returns their number, and each target's median, p99 and maximum lag.
+/// Writes `rate` transactions per second. Returns their number, and each target's median, p99 and
+/// maximum lag.
 pub(super) async fn measure<const N: usize>(
     servers: &Servers,
     targets: [&Server; N],
@@ -65,7 +72,8 @@ pub(super) async fn measure<const N: usize>(
     let (n_transactions, sent, seen) =
         tokio::try_join!(servers.size.write(source, &flags), send(source, first), watching)?;
     let percentiles = |idx: usize| {
-        let mut lags: Vec<Duration> = seen[idx].iter().zip(&sent).map(|(seen, sent)| *seen - *sent).collect();
+        let mut lags: Vec<Duration> =
+            seen[idx].iter().zip(&sent).map(|(seen, sent)| *seen - *sent).collect();
         lags.sort_unstable();
         [50, 99, 100].map(|percent: usize| lags[N_HEARTBEATS * percent / 100 - 1])
     };
@@ -93,9 +101,15 @@ async fn watch(target: &Server, first: usize) -> Result<Vec<Instant>> {
     while times.len() < N_HEARTBEATS {
         ensure!(began.elapsed() < LIMIT, "heartbeats do not arrive");
         let next = first + times.len();
-        let ids: Vec<usize> =
-            session.query(format!("SELECT id FROM {SCHEMA}.heartbeat WHERE id >= {next} ORDER BY id")).await?;
-        times.extend(ids.into_iter().zip(next..).take_while(|(id, expected)| id == expected).map(|_| Instant::now()));
+        let ids: Vec<usize> = session
+            .query(format!("SELECT id FROM {SCHEMA}.heartbeat WHERE id >= {next} ORDER BY id"))
+            .await?;
+        times.extend(
+            ids.into_iter()
+                .zip(next..)
+                .take_while(|(id, expected)| id == expected)
+                .map(|_| Instant::now()),
+        );
         sleep(Duration::from_millis(2)).await;
     }
     Ok(times)

@@ -1,8 +1,9 @@
 //! What the relay log adds to the CPU time of a real dm-worker and to the lag.
 //!
-//! Workers with and without a relay log apply the backlog in turns. The relay log starts empty, so the backlog is both
-//! written and read within the measurement. The last two workers then replicate the same live load side by side, so
-//! that noise affects both. Arrays have the worker without a relay log first.
+//! Workers with and without a relay log apply the backlog in turns. The relay log starts empty, so
+//! the backlog is both written and read within the measurement. The last two workers then replicate
+//! the same live load side by side, so that noise affects both. Arrays have the worker without a
+//! relay log first.
 
 use std::{fs, io::Write, time::Duration};
 
@@ -44,14 +45,17 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         for has_relay in [repetition % 2 == 0, repetition % 2 == 1] {
             let contender = Box::pin(Contender::start(&servers, has_relay)).await?;
             cpu[usize::from(has_relay)] = Box::pin(contender.apply_backlog(&servers)).await?;
-            // The same amount is subtracted on both sides, so the relay log's own start-up counts against it.
+            // The same amount is subtracted on both sides, so the relay log's own start-up counts
+            // against it.
             start_up = start_up.min(Box::pin(contender.restart_task()).await?);
             pair.push(contender);
         }
-        let [without, with] = cpu.map(|seconds| micros_per_row(seconds - start_up, servers.size.n_transactions as f64));
+        let [without, with] = cpu
+            .map(|seconds| micros_per_row(seconds - start_up, servers.size.n_transactions as f64));
         writeln!(
             out,
-            "  repetition {repetition} backlog: CPU per row {without:.2} → {with:.2} µs; start-up {start_up:.3} s"
+            "  repetition {repetition} backlog: CPU per row {without:.2} → {with:.2} µs; \
+             start-up {start_up:.3} s"
         )?;
         ratios.push(with / without);
     }
@@ -76,7 +80,8 @@ async fn run_live(
         let [direct, relayed] = lags.map(|lags| lags.map(|lag| 1e3 * lag.as_secs_f64()));
         writeln!(
             out,
-            "  repetition {repetition} live: CPU per row {without:.1} → {with:.1} µs; lag: median {:.1} → {:.1} ms, p99 {:.1} → {:.1} ms",
+            "  repetition {repetition} live: CPU per row {without:.1} → {with:.1} µs; \
+             lag: median {:.1} → {:.1} ms, p99 {:.1} → {:.1} ms",
             direct[0], relayed[0], direct[1], relayed[1]
         )?;
         ratios.push(with / without);
@@ -111,11 +116,13 @@ impl Contender {
         let target = servers.fast_target_before_backlog().await?;
         let folder = tempfile::tempdir()?;
         let source = config_text::source("one", &database(servers.source.port()), true);
-        let source = format!("{source}enable-relay: {has_relay}\nrelay-binlog-name: mysql-bin.000001\n");
+        let source =
+            format!("{source}enable-relay: {has_relay}\nrelay-binlog-name: mysql-bin.000001\n");
         fs::write(folder.path().join("source.yaml"), source)?;
         let task = format!(
-            "{}block-allow-list: {{b: {{do-dbs: [{SCHEMA}]}}}}\nvalidators: {{v: {{mode: none}}}}\nmysql-instances:\n  \
-             - {{source-id: one, block-allow-list: b, validator-config-name: v, meta: {{binlog-name: mysql-bin.000001, binlog-pos: 4}}}}\n",
+            "{}block-allow-list: {{b: {{do-dbs: [{SCHEMA}]}}}}\nvalidators: {{v: {{mode: none}}}}\n\
+             mysql-instances:\n  - {{source-id: one, block-allow-list: b, \
+             validator-config-name: v, meta: {{binlog-name: mysql-bin.000001, binlog-pos: 4}}}}\n",
             config_text::task_head("t", "incremental", &database(target.port()))
         );
         fs::write(folder.path().join("task.yaml"), task)?;
@@ -156,7 +163,10 @@ impl Contender {
         let status = self.cluster.dmctl().status("t").await?;
         let binlog_type = status.subtasks().find_map(|subtask| subtask.sync()?.binlog_type());
         let is_relayed = binlog_type == Some(BinlogType::Local);
-        ensure!(status.result && is_relayed == self.has_relay, "the task reads the wrong binlog: {status:?}");
+        ensure!(
+            status.result && is_relayed == self.has_relay,
+            "the task reads the wrong binlog: {status:?}"
+        );
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! Catching up with a backlog, timed from the start of the program to the last row change in the target.
+//! Catching up with a backlog, timed from the start of the program to the last row change in the
+//! target.
 
 use std::{
     env,
@@ -42,29 +43,49 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
     if !contest.options.ours_only {
         let n_workers = best_replica(contest).await?;
         let goal = if distance == Distance::Near { Goal::AtLeast(2.5) } else { Goal::None };
-        entries.push(Entry(Contender::Replica(n_workers), format!("MySQL replica, {n_workers} workers"), goal));
+        entries.push(Entry(
+            Contender::Replica(n_workers),
+            format!("MySQL replica, {n_workers} workers"),
+            goal,
+        ));
     }
-    entries.extend(Spirit::is_available().then(|| Entry(Contender::Spirit, "spirit".into(), Goal::AtLeast(1.0))));
-    entries.extend(contest::baseline().map(|it| Entry(Contender::Worker(it), BASELINE.into(), Goal::None)));
+    entries.extend(
+        Spirit::is_available()
+            .then(|| Entry(Contender::Spirit, "spirit".into(), Goal::AtLeast(1.0))),
+    );
+    entries.extend(
+        contest::baseline().map(|it| Entry(Contender::Worker(it), BASELINE.into(), Goal::None)),
+    );
     if distance == Distance::Near && !contest.options.ours_only {
-        entries.push(Entry(Contender::Clients(net_changes(servers).await?), "the target's limit".into(), Goal::None));
+        entries.push(Entry(
+            Contender::Clients(net_changes(servers).await?),
+            "the target's limit".into(),
+            Goal::None,
+        ));
     }
     let title = distance.title("Replication");
     let n_rows = servers.size.n_transactions * ROWS_PER_TRANSACTION;
-    contest.hold(&title, n_rows as f64, entries, async |it| catch_up(servers, it, distance).await).await
+    contest
+        .hold(&title, n_rows as f64, entries, async |it| catch_up(servers, it, distance).await)
+        .await
 }
 
-/// A script for each client. Together they write each row that the backlog has changed once, in key order and table by
-/// table, which requires knowing the whole backlog in advance. sysbench inserts every row again that it deletes.
+/// A script for each client. Together they write each row that the backlog has changed once, in key
+/// order and table by table, which requires knowing the whole backlog in advance. sysbench inserts
+/// every row again that it deletes.
 async fn net_changes(servers: &Servers) -> Result<Vec<Vec<String>>> {
     const N_CLIENTS: usize = 16;
     const UPSERT: &str = "AS new ON DUPLICATE KEY UPDATE k = new.k, c = new.c, pad = new.pad";
     let target = servers.target_before_backlog().await?;
     let mut scripts = vec![Vec::new(); N_CLIENTS];
     for table in tables() {
-        let (old, new) = tokio::try_join!(row_literals(&target, &table), row_literals(&servers.source, &table))?;
-        let changed: Vec<String> = new.into_iter().zip(old).filter(|(new, old)| new != old).map(|it| it.0).collect();
-        for (script, rows) in scripts.iter_mut().zip(changed.chunks(changed.len().div_ceil(N_CLIENTS).max(1))) {
+        let (old, new) =
+            tokio::try_join!(row_literals(&target, &table), row_literals(&servers.source, &table))?;
+        let changed: Vec<String> =
+            new.into_iter().zip(old).filter(|(new, old)| new != old).map(|it| it.0).collect();
+        for (script, rows) in
+            scripts.iter_mut().zip(changed.chunks(changed.len().div_ceil(N_CLIENTS).max(1)))
+        {
             script.push(format!("INSERT INTO {table} VALUES ({}) {UPSERT}", rows.join("),(")));
         }
     }
@@ -77,8 +98,14 @@ async fn best_replica(contest: &mut Contest<'_>) -> Result<u32> {
     }
     let mut best = (f64::MAX, 0);
     for n_workers in [4, 16, 64] {
-        let cost = Box::pin(catch_up(contest.servers, &Contender::Replica(n_workers), Distance::Near)).await?;
-        writeln!(contest.out, "trial: a replica with {n_workers} workers takes {:.2} s", cost.seconds)?;
+        let cost =
+            Box::pin(catch_up(contest.servers, &Contender::Replica(n_workers), Distance::Near))
+                .await?;
+        writeln!(
+            contest.out,
+            "trial: a replica with {n_workers} workers takes {:.2} s",
+            cost.seconds
+        )?;
         if cost.seconds < best.0 {
             best = (cost.seconds, n_workers);
         }
@@ -90,8 +117,9 @@ async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) 
     let source = &servers.source;
     let target = servers.target_before_backlog().await?;
     // A replica runs in the target, so the distance lies between it and the source.
-    let (port, _proxy) =
-        distance.link(if matches!(contender, Contender::Replica(_)) { source } else { &target }).await?;
+    let (port, _proxy) = distance
+        .link(if matches!(contender, Contender::Replica(_)) { source } else { &target })
+        .await?;
     let stopwatch = Stopwatch::start(&target)?;
     let cost = match contender {
         Contender::Worker(program) => {
@@ -101,11 +129,17 @@ async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) 
         Contender::Replica(n_workers) => {
             let settings = format!("SET GLOBAL replica_parallel_workers = {n_workers}");
             let follow = format!(
-                "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'root', \
-                 SOURCE_AUTO_POSITION = 1, REQUIRE_ROW_FORMAT = 1, GTID_ONLY = 1"
+                "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, \
+                 SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1, REQUIRE_ROW_FORMAT = 1, \
+                 GTID_ONLY = 1"
             );
             target
-                .execute(&[&settings, "SET GLOBAL replica_preserve_commit_order = OFF", &follow, "START REPLICA"])
+                .execute(&[
+                    &settings,
+                    "SET GLOBAL replica_preserve_commit_order = OFF",
+                    &follow,
+                    "START REPLICA",
+                ])
                 .await?;
             caught_up(servers, &target, &stopwatch, None).await?
         }
@@ -131,8 +165,9 @@ pub(super) fn start_worker(program: &Path, source: &Server, target_port: u16) ->
     Subtask::start_program(program, (source.port(), target_port), "incremental", meta, "")
 }
 
-/// The cost up to the last row change. Contenders commit out of order, so the backlog's last row does not mark the end:
-/// InnoDB's row counters must stand still, too, and the tables must be equal.
+/// The cost up to the last row change. Contenders commit out of order, so the backlog's last row
+/// does not mark the end: InnoDB's row counters must stand still, too, and the tables must be
+/// equal.
 pub(super) async fn caught_up(
     servers: &Servers,
     target: &Server,

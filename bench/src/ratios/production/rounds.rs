@@ -1,5 +1,5 @@
-//! The full copy under writes, from one read view and in rounds: its time including the catch-up, and the length that
-//! the source's history list reaches.
+//! The full copy under writes, from one read view and in rounds: its time including the catch-up,
+//! and the length that the source's history list reaches.
 
 use std::{env, path::Path, time::Duration};
 
@@ -25,7 +25,8 @@ const N_ROUNDS: f64 = 10.0;
 const THROTTLED: u32 = 40;
 const AGE: u32 = 5;
 const SAMPLE: Duration = Duration::from_millis(100);
-const HISTORY: &str = "SELECT count FROM information_schema.innodb_metrics WHERE name = 'trx_rseg_history_len'";
+const HISTORY: &str =
+    "SELECT count FROM information_schema.innodb_metrics WHERE name = 'trx_rseg_history_len'";
 
 #[derive(Debug, Default)]
 struct Outcome {
@@ -43,16 +44,22 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     let earlier = contest::baseline().unwrap_or_else(|| ours.clone());
     writeln!(contest.out, "Copy and catch-up under {RATE} transactions/s")?;
     let mut measure = async |name: &str, program: &Path, age: Option<f64>, sections: &str| {
-        let keys = age.map(|age| format!(", mydumper: {{max-view-age: {:.0}ms}}", 1e3 * age)).unwrap_or_default();
+        let keys = age
+            .map(|age| format!(", mydumper: {{max-view-age: {:.0}ms}}", 1e3 * age))
+            .unwrap_or_default();
         let outcome = Box::pin(copy(servers, program, &keys, sections)).await?;
         let Outcome { seconds, n_views, max_history, .. } = outcome;
-        writeln!(contest.out, "  {name:<20} {seconds:6.2} s, {n_views:2} views, history list up to {max_history}")?;
+        writeln!(
+            contest.out,
+            "  {name:<20} {seconds:6.2} s, {n_views:2} views, history list up to {max_history}"
+        )?;
         anyhow::Ok(outcome)
     };
     let mut ratios = Series::default();
     for _ in 0..n_runs {
         let single = measure("one view", &earlier, None, "").await?;
-        // A round outlasts its view by the batches that are queued, so the age is lowered until there are enough.
+        // A round outlasts its view by the batches that are queued, so the age is lowered until
+        // there are enough.
         let mut age = single.rows_seconds / N_ROUNDS / 2.0;
         let rounds = loop {
             let rounds = measure("rounds", &ours, Some(age), "").await?;
@@ -63,7 +70,10 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
         };
         ratios.push(rounds.seconds / single.seconds);
     }
-    let throttle = format!("throttle: {{copy-rows-per-second: {}}}", N_TABLES * servers.size.n_table_rows / THROTTLED);
+    let throttle = format!(
+        "throttle: {{copy-rows-per-second: {}}}",
+        N_TABLES * servers.size.n_table_rows / THROTTLED
+    );
     measure("throttled, one view", &earlier, None, &throttle).await?;
     let rounds = measure("throttled, rounds", &ours, Some(f64::from(AGE)), &throttle).await?;
     contest.verdicts.add("Copy in ten rounds: time over one view", Goal::AtMost(1.2), "×", ratios);
@@ -80,11 +90,15 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
 async fn copy(servers: &Servers, program: &Path, keys: &str, sections: &str) -> Result<Outcome> {
     let source = &servers.source;
     let target = servers.empty_target().await?;
-    wait::until("the purge", LIMIT, || async { Ok((source.number(HISTORY).await? < 500).then_some(())) }).await?;
+    wait::until("the purge", LIMIT, || async {
+        Ok((source.number(HISTORY).await? < 500).then_some(()))
+    })
+    .await?;
     data::flush_disk();
     let began = Instant::now();
     let flags = format!("--time=0 --rate={RATE}");
-    let mut subtask = Subtask::start_program(program, (source.port(), target.port()), "all", keys, sections)?;
+    let mut subtask =
+        Subtask::start_program(program, (source.port(), target.port()), "all", keys, sections)?;
     let watch = async {
         let mut outcome = Outcome::default();
         let has_rows = "SELECT MIN(state = 'done') FROM dm_meta.dm_snapshot_chunk";
@@ -92,15 +106,19 @@ async fn copy(servers: &Servers, program: &Path, keys: &str, sections: &str) -> 
         for condition in [has_rows, has_indexes] {
             outcome.rows_seconds = began.elapsed().as_secs_f64();
             while target.number(condition).await.ok() != Some(1) {
-                ensure!(subtask.ended()?.is_none() && began.elapsed() < LIMIT, "the copy does not end");
+                ensure!(
+                    subtask.ended()?.is_none() && began.elapsed() < LIMIT,
+                    "the copy does not end"
+                );
                 outcome.max_history = outcome.max_history.max(source.number(HISTORY).await?);
                 sleep(SAMPLE).await;
             }
         }
         heartbeat(source, &target).await?;
         outcome.seconds = began.elapsed().as_secs_f64();
-        outcome.n_views =
-            target.number("SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk").await?;
+        outcome.n_views = target
+            .number("SELECT COUNT(DISTINCT snap_file, snap_off) FROM dm_meta.dm_snapshot_chunk")
+            .await?;
         Ok(outcome)
     };
     let outcome = tokio::select! {
@@ -109,7 +127,8 @@ async fn copy(servers: &Servers, program: &Path, keys: &str, sections: &str) -> 
     };
     heartbeat(source, &target).await?;
     // Appliers commit out of order, so the heartbeat may be slightly ahead.
-    wait::until("equal tables", LIMIT / 10, || async { servers.verify(&target).await.map(Some) }).await?;
+    wait::until("equal tables", LIMIT / 10, || async { servers.verify(&target).await.map(Some) })
+        .await?;
     Ok(outcome)
 }
 
@@ -118,5 +137,8 @@ async fn heartbeat(source: &Server, target: &Server) -> Result<()> {
     let newest = format!("SELECT MAX(id) FROM {SCHEMA}.heartbeat");
     let id = source.number(&newest).await? + 1;
     source.execute(&[&format!("INSERT INTO {SCHEMA}.heartbeat VALUES ({id})")]).await?;
-    wait::until("the heartbeat", LIMIT, || async { Ok((target.number(&newest).await? == id).then_some(())) }).await
+    wait::until("the heartbeat", LIMIT, || async {
+        Ok((target.number(&newest).await? == id).then_some(()))
+    })
+    .await
 }

@@ -47,7 +47,11 @@ impl Spirit {
         let mut spirit = Self::start(source, target.port(), Distance::Near)?;
         spirit.has_logged("Continuous sync running").await?;
         kill(Pid::from_raw(spirit.pid().try_into()?), Signal::SIGTERM)?;
-        ensure!(spirit.child.wait().await?.success(), "spirit has failed: {}", fs::read_to_string(&spirit.log)?);
+        ensure!(
+            spirit.child.wait().await?.success(),
+            "spirit has failed: {}",
+            fs::read_to_string(&spirit.log)?
+        );
         Ok(())
     }
 
@@ -74,7 +78,9 @@ impl Spirit {
     async fn has_logged(&mut self, text: &str) -> Result<()> {
         let read = || fs::read_to_string(&self.log);
         tokio::select! {
-            found = wait::until_every(POLL, text, LIMIT, || async { Ok(read()?.contains(text).then_some(())) }) => found,
+            found = wait::until_every(POLL, text, LIMIT, || async {
+                Ok(read()?.contains(text).then_some(()))
+            }) => found,
             _ = self.child.wait() => anyhow::bail!("spirit has exited: {}", read()?),
         }
     }

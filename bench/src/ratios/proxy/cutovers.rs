@@ -1,5 +1,5 @@
-//! Cutovers through dm-proxy under load. The clients neither retry nor reconnect, so the first error or closed
-//! connection fails the run. A stall is the duration of a whole transaction.
+//! Cutovers through dm-proxy under load. The clients neither retry nor reconnect, so the first
+//! error or closed connection fails the run. A stall is the duration of a whole transaction.
 
 use std::{cell::Cell, io::Write, time::Duration};
 
@@ -38,7 +38,9 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let n_repetitions = options.n_repetitions.unwrap_or(if options.quick { 2 } else { 20 });
         let (n_cutovers, flags, current): (_, &[&str], _) = match pair {
             Pair::Mysql | Pair::Mariadb => (n_repetitions, &["--reverse"], &servers[..]),
-            Pair::MariadbMysql => (n_repetitions, &["--reverse", "--accept-items=settings"], &servers[..]),
+            Pair::MariadbMysql => {
+                (n_repetitions, &["--reverse", "--accept-items=settings"], &servers[..])
+            }
             Pair::MysqlTidb => (1, &["--no-reverse", "--accept-items=settings"], &servers[1..]),
         };
         let what = format!("dm-proxy, {} to {}", servers[0].version(), servers[1].version());
@@ -46,24 +48,40 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let application = Application::default();
         let sessions = deployment.connect(N_CLIENTS).await?;
         let began = Instant::now();
-        let clients = try_join_all(sessions.into_iter().zip(0..).map(|(conn, id)| application.client(conn, id, rate)));
+        let clients = try_join_all(
+            sessions.into_iter().zip(0..).map(|(conn, id)| application.client(conn, id, rate)),
+        );
         let cutovers = Box::pin(move_repeatedly(&deployment, &application, n_cutovers, flags, out));
         let logs = || deployment.cluster.log_tails() + &deployment.proxy.process.log_tail(20);
         let (_, stalls) = tokio::try_join!(clients, cutovers).with_context(logs)?;
         let n_commits = application.n_commits.get();
         let achieved = Series::from_iter([n_commits as f64 / began.elapsed().as_secs_f64()]);
         try_join_all(current.iter().map(|server| verify(server, n_commits))).await?;
-        writeln!(out, "  {n_commits} transactions: no error, no closed connection, no lost or doubled write")?;
-        verdicts.add(format!("{what}: longest stall"), Goal::AtMost(500.0), " ms", Series::from_iter([stalls.max()]));
+        writeln!(
+            out,
+            "  {n_commits} transactions: no error, no closed connection, no lost or doubled write"
+        )?;
+        verdicts.add(
+            format!("{what}: longest stall"),
+            Goal::AtMost(500.0),
+            " ms",
+            Series::from_iter([stalls.max()]),
+        );
         verdicts.add(format!("{what}: stall, ms"), Goal::None, "", stalls);
         // A rate above the default is meant to saturate the machine.
         let expected = f64::from(rate.min(TRANSACTIONS_PER_SECOND));
-        verdicts.add(format!("{what}: transactions"), Goal::AtLeast(0.98 * expected), "/s", achieved);
+        verdicts.add(
+            format!("{what}: transactions"),
+            Goal::AtLeast(0.98 * expected),
+            "/s",
+            achieved,
+        );
     }
     Ok(())
 }
 
-/// Returns the longest stall from the start of each command to the next, in milliseconds, and stops the application.
+/// Returns the longest stall from the start of each command to the next, in milliseconds, and stops
+/// the application.
 async fn move_repeatedly(
     deployment: &Deployment,
     application: &Application,
@@ -74,18 +92,31 @@ async fn move_repeatedly(
     let mut stalls = Series::default();
     let mut witness = deployment.connect(1).await?.remove(0);
     sleep(STAY).await;
-    writeln!(out, "  before the first cutover: longest stall {:.0?}", application.longest_stall.take())?;
+    writeln!(
+        out,
+        "  before the first cutover: longest stall {:.0?}",
+        application.longest_stall.take()
+    )?;
     let [source, target] = &deployment.servers;
-    for (verb, server) in [("cutover", target), ("rollback", source)].into_iter().cycle().take(n_cutovers) {
+    for (verb, server) in
+        [("cutover", target), ("rollback", source)].into_iter().cycle().take(n_cutovers)
+    {
         let began = Instant::now();
         let report = cut_over(&deployment.cluster, verb, flags).await?;
         let took = began.elapsed();
         let port = server.number("SELECT @@port").await?;
-        ensure!(witness.query_first("SELECT @@port").await? == Some(port), "the proxy has not changed sides");
+        ensure!(
+            witness.query_first("SELECT @@port").await? == Some(port),
+            "the proxy has not changed sides"
+        );
         sleep(STAY).await;
         let stall_ms = application.longest_stall.take().as_secs_f64() * 1000.0;
         stalls.push(stall_ms);
-        writeln!(out, "  {verb}: longest stall {stall_ms:.0} ms; command {took:.1?}; {}", outage_text(&report))?;
+        writeln!(
+            out,
+            "  {verb}: longest stall {stall_ms:.0} ms; command {took:.1?}; {}",
+            outage_text(&report)
+        )?;
     }
     application.is_stopped.set(true);
     Ok(stalls)
@@ -99,7 +130,8 @@ impl Application {
         for n in (0..).take_while(|_| !self.is_stopped.get()) {
             ticks.tick().await;
             let began = Instant::now();
-            let written = timeout(LIMIT, write(&mut conn, id, n)).await.context("a client hangs")?;
+            let written =
+                timeout(LIMIT, write(&mut conn, id, n)).await.context("a client hangs")?;
             written.with_context(|| format!("transaction {n} of client {id}"))?;
             self.longest_stall.set(self.longest_stall.get().max(began.elapsed()));
             self.n_commits.set(self.n_commits.get() + 1);
@@ -130,7 +162,10 @@ async fn verify(server: &Server, n_commits: u64) -> Result<()> {
     wait::until("every write, once", LIMIT, || async {
         let n_distinct = server.number("SELECT COUNT(DISTINCT client, n) FROM app.orders").await?;
         let n_rows = server.number("SELECT COUNT(*) FROM app.orders").await?;
-        ensure!([n_rows, n_distinct] == [n_commits; 2], "{n_commits} writes left {n_rows} rows, {n_distinct} distinct");
+        ensure!(
+            [n_rows, n_distinct] == [n_commits; 2],
+            "{n_commits} writes left {n_rows} rows, {n_distinct} distinct"
+        );
         Ok(Some(()))
     })
     .await

@@ -1,6 +1,8 @@
-//! What a mirror costs the clients of dm-proxy while its target hangs, beside the spread of two runs without a mirror.
+//! What a mirror costs the clients of dm-proxy while its target hangs, beside the spread of two
+//! runs without a mirror.
 //!
-//! A mirror that is off is part of every other measurement of the proxy: compare them with those of `BASELINE`.
+//! A mirror that is off is part of every other measurement of the proxy: compare them with those of
+//! `BASELINE`.
 
 use std::io::Write;
 
@@ -13,7 +15,8 @@ use crate::ratios::{
     measurements::{Goal, Series, Verdicts},
 };
 
-/// `rate` runs the clients through the deployment's proxy once, and returns their queries per second.
+/// `rate` runs the clients through the deployment's proxy once, and returns their queries per
+/// second.
 pub(super) async fn run(
     deployment: &Deployment,
     rate: impl AsyncFn() -> Result<f64>,
@@ -39,7 +42,12 @@ pub(super) async fn run(
         spread.push(after / before);
         ratios.push(hanging / off);
     }
-    writeln!(out, "  mirror off: {} queries/s; its target hangs: {}", off_rates.text(0), hanging_rates.text(0))?;
+    writeln!(
+        out,
+        "  mirror off: {} queries/s; its target hangs: {}",
+        off_rates.text(0),
+        hanging_rates.text(0)
+    )?;
     let least = spread.min().min(1.0 / spread.max());
     verdicts.add("dm-proxy: mirror off ÷ mirror off, the spread", Goal::None, "×", spread);
     let goal = Goal::AtLeast((least * 100.0).floor() / 100.0);

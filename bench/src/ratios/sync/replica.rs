@@ -51,7 +51,8 @@ impl Threads {
     /// # Errors
     /// Anything else.
     pub fn parse(text: &str) -> Result<Self> {
-        let (threads, mode) = text.split_once(':').with_context(|| format!("read {text}, as 4:optimistic"))?;
+        let (threads, mode) =
+            text.split_once(':').with_context(|| format!("read {text}, as 4:optimistic"))?;
         let mode = match mode {
             "optimistic" => Mode::Optimistic,
             "conservative" => Mode::Conservative,
@@ -78,7 +79,8 @@ pub async fn n_transactions(source: &Server) -> Result<u64> {
     if first.as_deref() != Some(FIRST_BINLOG) {
         bail!("the source's binlog begins with {first:?}");
     }
-    let at: Option<String> = root.query_first("SELECT @@gtid_binlog_pos").await.context("read the source's GTIDs")?;
+    let at: Option<String> =
+        root.query_first("SELECT @@gtid_binlog_pos").await.context("read the source's GTIDs")?;
     root.disconnect().await?;
     sequence(&at.unwrap_or_default())
 }
@@ -88,7 +90,8 @@ pub async fn n_transactions(source: &Server) -> Result<u64> {
 /// # Errors
 /// The server does not answer.
 pub async fn position(conn: &mut Conn) -> Result<u64> {
-    let at: Option<String> = conn.query_first("SELECT @@gtid_slave_pos").await.context("read the replica's GTIDs")?;
+    let at: Option<String> =
+        conn.query_first("SELECT @@gtid_slave_pos").await.context("read the replica's GTIDs")?;
     match at.as_deref() {
         None | Some("") => Ok(0),
         Some(at) => sequence(at),
@@ -105,7 +108,8 @@ fn sequence(gtid: &str) -> Result<u64> {
 /// # Errors
 /// It has, or the server does not answer.
 pub async fn check(conn: &mut Conn) -> Result<()> {
-    let row: Option<Row> = conn.query_first("SHOW SLAVE STATUS").await.context("read the replica's status")?;
+    let row: Option<Row> =
+        conn.query_first("SHOW SLAVE STATUS").await.context("read the replica's status")?;
     let Some(row) = row else { return Ok(()) };
     for column in ["Last_SQL_Error", "Last_IO_Error"] {
         let error: Option<String> = row.get(column);
@@ -123,8 +127,8 @@ pub async fn check(conn: &mut Conn) -> Result<()> {
 pub async fn point(conn: &mut Conn, source: &Server, threads: Threads) -> Result<()> {
     set(conn, threads).await?;
     let sql = format!(
-        "CHANGE MASTER TO master_host = '127.0.0.1', master_port = {}, master_user = 'dm', master_password = '{}', \
-         master_use_gtid = slave_pos",
+        "CHANGE MASTER TO master_host = '127.0.0.1', master_port = {}, master_user = 'dm', \
+         master_password = '{}', master_use_gtid = slave_pos",
         source.port(),
         Server::DM_PASSWORD
     );
@@ -143,15 +147,20 @@ async fn set(conn: &mut Conn, threads: Threads) -> Result<()> {
     Ok(())
 }
 
-/// Tries settings on parts of the backlog, one after the other on one target, and gives the fastest.
+/// Tries settings on parts of the backlog, one after the other on one target, and gives the
+/// fastest.
 ///
 /// # Errors
 /// The replica fails.
 pub async fn find_best(env: &Environment<'_>, out: &mut dyn Write) -> Result<Threads> {
     let of = |mode: Mode| move |n_threads| Threads { n_threads, mode };
     let mut tried: Vec<Threads> = [0, 2, 4, 8].map(of(Mode::Optimistic)).to_vec();
-    tried
-        .extend([2, 4, 8].map(of(Mode::Conservative)).into_iter().filter(|at| !env.options.quick || at.n_threads == 4));
+    tried.extend(
+        [2, 4, 8]
+            .map(of(Mode::Conservative))
+            .into_iter()
+            .filter(|at| !env.options.quick || at.n_threads == 4),
+    );
     let share = env.n_transactions / (tried.len() as u64 + 1);
     let target = env.target().await?;
     let mut conn = target.root().await?;
@@ -185,9 +194,13 @@ async fn rate(conn: &mut Conn, before: u64, share: u64) -> Result<f64> {
         match first {
             None if at > before => first = Some((Instant::now(), at)),
             Some((begun, n)) if at >= before + share || begun.elapsed() > TRY => {
-                return Ok((at - n) as f64 * ROWS_PER_TRANSACTION as f64 / begun.elapsed().as_secs_f64());
+                return Ok(
+                    (at - n) as f64 * ROWS_PER_TRANSACTION as f64 / begun.elapsed().as_secs_f64()
+                );
             }
-            None if started.elapsed() > Duration::from_secs(30) => bail!("the replica does not start"),
+            None if started.elapsed() > Duration::from_secs(30) => {
+                bail!("the replica does not start")
+            }
             None | Some(_) => tokio::time::sleep(POLL).await,
         }
     }

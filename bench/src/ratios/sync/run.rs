@@ -1,4 +1,5 @@
-//! One run of one contender: start, watch the target, read the kernel's and the server's counters at both ends.
+//! One run of one contender: start, watch the target, read the kernel's and the server's counters
+//! at both ends.
 
 use std::{
     fmt,
@@ -75,7 +76,8 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:>7.0} rows/s in {:.2} s, CPU s: worker {:.2}, target {:.2}, source {:.2}; idle {:.0} %, first commit after {:.1} s",
+            "{:>7.0} rows/s in {:.2} s, CPU s: worker {:.2}, target {:.2}, source {:.2}; \
+             idle {:.0} %, first commit after {:.1} s",
             self.rows_per_second(),
             self.seconds,
             self.worker_cpu,
@@ -153,7 +155,9 @@ pub async fn run(env: &Environment<'_>, contender: Contender) -> Result<(Outcome
                 worker_cpu: now.worker_cpu - first.worker_cpu,
                 target_cpu: now.target_cpu - first.target_cpu,
                 source_cpu: now.source_cpu - first.source_cpu,
-                idle_share: 1.0 - (now.machine.0 - first.machine.0) / (now.machine.1 - first.machine.1).max(0.01),
+                idle_share: 1.0
+                    - (now.machine.0 - first.machine.0)
+                        / (now.machine.1 - first.machine.1).max(0.01),
                 worker_mb: worker_pid.map_or(0.0, process::peak_mb),
                 target_mb: process::peak_mb(target_pid),
                 fsyncs: now.fsyncs - first.fsyncs,
@@ -182,7 +186,10 @@ fn worker(env: &Environment<'_>, target: &Server) -> Result<Subtask> {
     let mut syncer = Vec::new();
     syncer.extend(env.options.worker_count.map(|n| format!("worker-count: {n}")));
     syncer.extend(env.options.batch.map(|n| format!("batch: {n}")));
-    let instance = format!(", syncer-config-name: s, meta: {{binlog-name: {}, binlog-pos: 4}}", replica::FIRST_BINLOG);
+    let instance = format!(
+        ", syncer-config-name: s, meta: {{binlog-name: {}, binlog-pos: 4}}",
+        replica::FIRST_BINLOG
+    );
     Subtask::start(
         env.source,
         target,
@@ -200,13 +207,14 @@ async fn progress(conn: &mut Conn, contender: Contender) -> Result<(u64, Option<
             Ok((replica::position(conn).await?, None))
         }
         Contender::Worker => {
-            let sql =
-                "SELECT low_watermark, committed_above, row_version FROM dm_meta.dm_applier_progress ORDER BY applier";
+            let sql = "SELECT low_watermark, committed_above, row_version \
+                       FROM dm_meta.dm_applier_progress ORDER BY applier";
             // the table comes with the takeover
             let rows: Vec<(u64, Vec<u8>, u64)> = conn.query(sql).await.unwrap_or_default();
             let mut done = CommittedAbove::new();
-            let low_watermark =
-                SequenceNumber(rows.iter().map(|(low_watermark, ..)| *low_watermark).max().unwrap_or(0));
+            let low_watermark = SequenceNumber(
+                rows.iter().map(|(low_watermark, ..)| *low_watermark).max().unwrap_or(0),
+            );
             for (low_watermark, bytes, _) in &rows {
                 done.union(
                     &CommittedAbove::decode(bytes, SequenceNumber(*low_watermark))
@@ -215,15 +223,19 @@ async fn progress(conn: &mut Conn, contender: Contender) -> Result<(u64, Option<
             }
             done.drop_up_to(low_watermark);
             let used = rows.iter().filter(|(_, _, seq)| *seq > 1).count();
-            let commits =
-                Commits { n_commits: rows.iter().map(|(_, _, seq)| *seq as f64).sum(), n_appliers: used as f64 };
+            let commits = Commits {
+                n_commits: rows.iter().map(|(_, _, seq)| *seq as f64).sum(),
+                n_appliers: used as f64,
+            };
             Ok((low_watermark.0 + done.len(), Some(commits)))
         }
     }
 }
 
 async fn status(conn: &mut Conn, name: &str) -> Result<f64> {
-    let row: Option<(String, f64)> =
-        conn.query_first(format!("SHOW GLOBAL STATUS LIKE '{name}'")).await.context("read the server's status")?;
+    let row: Option<(String, f64)> = conn
+        .query_first(format!("SHOW GLOBAL STATUS LIKE '{name}'"))
+        .await
+        .context("read the server's status")?;
     Ok(row.map_or(0.0, |(_, value)| value))
 }

@@ -51,8 +51,8 @@ impl Customers<'_> {
         self.for_each(|n| {
             let key = if n.is_multiple_of(10) { CASCADE } else { "" };
             format!(
-                "CREATE DATABASE c{n}; CREATE TABLE c{n}.t (id INT PRIMARY KEY, v INT, parent INT{key}); \
-                 INSERT INTO c{n}.t VALUES (1, 1, NULL)"
+                "CREATE DATABASE c{n}; CREATE TABLE c{n}.t (id INT PRIMARY KEY, v INT, \
+                 parent INT{key}); INSERT INTO c{n}.t VALUES (1, 1, NULL)"
             )
         })
         .await
@@ -60,10 +60,16 @@ impl Customers<'_> {
 
     async fn migrate(&mut self) -> Result<()> {
         let pair = self.pair;
-        self.time("precheck", async |task| task.dmctl("check-task task.yaml").await.map(drop)).await?;
+        self.time("precheck", async |task| task.dmctl("check-task task.yaml").await.map(drop))
+            .await?;
         self.time("copy", async |task| task.start().await).await?;
         self.backlog("rows", |n| format!("UPDATE c{n}.t SET v = 2"), "v = 2").await?;
-        self.backlog("DDL", |n| format!("ALTER TABLE c{n}.t ADD w INT; UPDATE c{n}.t SET w = 3"), "w = 3").await?;
+        self.backlog(
+            "DDL",
+            |n| format!("ALTER TABLE c{n}.t ADD w INT; UPDATE c{n}.t SET w = 3"),
+            "w = 3",
+        )
+        .await?;
         self.time("takeover", async |task| {
             task.kill_owner().await?;
             pair.on_source(&["UPDATE c1.t SET v = 4"]).await?;
@@ -73,8 +79,14 @@ impl Customers<'_> {
         self.task.dmctl("validation update t --budget 100%").await?;
         self.time("validation", async |task| task.run_pass().await.map(drop)).await?;
         let status = self.task.status().await?;
-        ensure!(status.n_pass_rows == u64::from(self.n_tables), "not every row was compared: {status:?}");
-        ensure!(self.task.differences().await?.is_empty(), "the target has other rows than the source");
+        ensure!(
+            status.n_pass_rows == u64::from(self.n_tables),
+            "not every row was compared: {status:?}"
+        );
+        ensure!(
+            self.task.differences().await?.is_empty(),
+            "the target has other rows than the source"
+        );
         Box::pin(self.ddl_without_copy()).await
     }
 
@@ -84,12 +96,22 @@ impl Customers<'_> {
         let task = self.pair.task_yaml().replace("task-mode: all", "task-mode: incremental");
         std::fs::write(self.task.cluster().folder().join("task.yaml"), task)?;
         self.task.dmctl("start-task task.yaml --remove-meta").await?;
-        self.backlog("DDL, no copy", |n| format!("ALTER TABLE c{n}.t ADD x INT; UPDATE c{n}.t SET x = 5"), "x = 5")
-            .await
+        self.backlog(
+            "DDL, no copy",
+            |n| format!("ALTER TABLE c{n}.t ADD x INT; UPDATE c{n}.t SET x = 5"),
+            "x = 5",
+        )
+        .await
     }
 
-    /// Changes every table while the task is paused, and measures until the last one's row meets `condition`.
-    async fn backlog(&mut self, stage: &'static str, change: fn(u32) -> String, condition: &str) -> Result<()> {
+    /// Changes every table while the task is paused, and measures until the last one's row meets
+    /// `condition`.
+    async fn backlog(
+        &mut self,
+        stage: &'static str,
+        change: fn(u32) -> String,
+        condition: &str,
+    ) -> Result<()> {
         self.task.dmctl("pause-task t").await?;
         self.for_each(change).await?;
         let pair = self.pair;
@@ -119,10 +141,18 @@ impl Customers<'_> {
         let began = Instant::now();
         Box::pin(work(&mut self.task)).await?;
         let wall = began.elapsed().as_secs_f64();
-        let cpu: f64 =
-            self.task.pids()?.iter().map(|pid| process::cpu_seconds(*pid) - before.get(pid).unwrap_or(&0.0)).sum();
-        let [wall_ms, cpu_ms] = [wall, cpu].map(|seconds| 1_000.0 * seconds / f64::from(self.n_tables));
-        writeln!(self.out, "  {stage:<12} {wall:>6.1} s; per table {wall_ms:>6.2} ms, and {cpu_ms:.2} ms of CPU")?;
+        let cpu: f64 = self
+            .task
+            .pids()?
+            .iter()
+            .map(|pid| process::cpu_seconds(*pid) - before.get(pid).unwrap_or(&0.0))
+            .sum();
+        let [wall_ms, cpu_ms] =
+            [wall, cpu].map(|seconds| 1_000.0 * seconds / f64::from(self.n_tables));
+        writeln!(
+            self.out,
+            "  {stage:<12} {wall:>6.1} s; per table {wall_ms:>6.2} ms, and {cpu_ms:.2} ms of CPU"
+        )?;
         self.costs.push(Cost { stage, wall_ms, cpu_ms });
         Ok(())
     }
@@ -131,7 +161,9 @@ impl Customers<'_> {
 async fn arrival(pair: &Pair, customer: u32, condition: &str) -> Result<()> {
     let sql = format!("SELECT COUNT(*) FROM c{customer}.t WHERE {condition}");
     // The query fails until a new column has arrived.
-    wait::until_every(POLL, &sql, LIMIT, || async { Ok(pair.target.number(&sql).await.ok().filter(|n| *n == 1)) })
-        .await
-        .map(drop)
+    wait::until_every(POLL, &sql, LIMIT, || async {
+        Ok(pair.target.number(&sql).await.ok().filter(|n| *n == 1))
+    })
+    .await
+    .map(drop)
 }

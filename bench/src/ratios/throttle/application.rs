@@ -1,5 +1,6 @@
-//! The throughput of an application that saturates the source: alone, beside a copy that backs off, and beside one that
-//! does not. All processes share this machine, so the worker and the target also compete with the application.
+//! The throughput of an application that saturates the source: alone, beside a copy that backs off,
+//! and beside one that does not. All processes share this machine, so the worker and the target
+//! also compete with the application.
 
 use std::{
     io::Write,
@@ -42,21 +43,38 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let mut with = Series::default();
         let mut without = Series::default();
         for _ in 0..options.n_repetitions.unwrap_or(if options.quick { 1 } else { 3 }) {
-            let [alone, backing_off, unlimited] = Box::pin(repetition(&pair, &task, n_clients, out)).await?;
+            let [alone, backing_off, unlimited] =
+                Box::pin(repetition(&pair, &task, n_clients, out)).await?;
             writeln!(
                 out,
-                "  transactions/s: {alone:.0} alone, {backing_off:.0} with back-off, {unlimited:.0} without"
+                "  transactions/s: {alone:.0} alone, {backing_off:.0} with back-off, \
+                 {unlimited:.0} without"
             )?;
             with.push(backing_off / alone);
             without.push(unlimited / alone);
         }
-        verdicts.add(format!("{n_clients} clients: throughput beside a copy"), Goal::AtLeast(0.8), "×", with);
-        verdicts.add(format!("{n_clients} clients: the same without back-off"), Goal::None, "×", without);
+        verdicts.add(
+            format!("{n_clients} clients: throughput beside a copy"),
+            Goal::AtLeast(0.8),
+            "×",
+            with,
+        );
+        verdicts.add(
+            format!("{n_clients} clients: the same without back-off"),
+            Goal::None,
+            "×",
+            without,
+        );
     }
     Ok(())
 }
 
-async fn repetition(pair: &Pair, task: &ValidatedTask, n_clients: u32, out: &mut dyn Write) -> Result<[f64; 3]> {
+async fn repetition(
+    pair: &Pair,
+    task: &ValidatedTask,
+    n_clients: u32,
+    out: &mut dyn Write,
+) -> Result<[f64; 3]> {
     let n_done = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
     for _ in 0..n_clients {
@@ -65,7 +83,10 @@ async fn repetition(pair: &Pair, task: &ValidatedTask, n_clients: u32, out: &mut
     let alone = throughput(&n_done, WINDOW).await;
     task.dmctl("start-task task.yaml --remove-meta").await?;
     // The window includes the time that the copy needs to react.
-    wait::until("the table", LIMIT, || async { pair.on_target(&["DESCRIBE app.t"]).await.map(Some) }).await?;
+    wait::until("the table", LIMIT, || async {
+        pair.on_target(&["DESCRIBE app.t"]).await.map(Some)
+    })
+    .await?;
     let backing_off = throughput(&n_done, 2 * WINDOW).await;
     let explanation = task.dmctl("explain t").await?["subtasks"][0]["explanation"].take();
     writeln!(out, "  explain: {}", explanation["summary"].as_str().unwrap_or_default())?;
@@ -89,7 +110,10 @@ async fn throughput(n_done: &AtomicU64, window: Duration) -> f64 {
 async fn client(mut conn: Conn, n_done: Arc<AtomicU64>) -> Result<()> {
     loop {
         let id = rand::random_range(1..HOT_ROWS);
-        conn.query_drop(format!("SELECT SUM(CRC32(name)) FROM app.t WHERE id BETWEEN {id} AND {id} + 20000")).await?;
+        conn.query_drop(format!(
+            "SELECT SUM(CRC32(name)) FROM app.t WHERE id BETWEEN {id} AND {id} + 20000"
+        ))
+        .await?;
         conn.query_drop(format!("UPDATE app.t SET name = REVERSE(name) WHERE id = {id}")).await?;
         n_done.fetch_add(1, Relaxed);
     }

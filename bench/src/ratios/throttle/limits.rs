@@ -21,8 +21,8 @@ const WINDOW: Duration = Duration::from_secs(8);
 /// A program fails, or the target ends with other rows than the source.
 pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let mut pair = filled_pair(N_ROWS).await?;
-    pair.sections +=
-        "throttle: {copy-rows-per-second: 10, replication-rows-per-second: 10, validation-rows-per-second: 10}";
+    pair.sections += "throttle: {copy-rows-per-second: 10, replication-rows-per-second: 10, \
+                      validation-rows-per-second: 10}";
     let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
     writeln!(out, "rate limits: averages over {WINDOW:?}")?;
     for work in ["copy", "replication", "validation"] {
@@ -31,7 +31,8 @@ pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
             format!("throttle t --{work}-rows-per-second {rows} --{work}-bytes-per-second {bytes}")
         };
         for (unit, limit) in LIMITS {
-            task.dmctl(&set(LIMITS.map(|(other, _)| if other == unit { limit } else { 0 }))).await?;
+            task.dmctl(&set(LIMITS.map(|(other, _)| if other == unit { limit } else { 0 })))
+                .await?;
             sleep(SETTLE).await;
             let began = Instant::now();
             let before = counter(&pair, work, unit).await?;
@@ -41,7 +42,12 @@ pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
             let rate = (after - before) as f64 / elapsed.as_secs_f64();
             writeln!(out, "  {work}: {rate:.0} {unit}/s with a limit of {limit}")?;
             let deviation = Series::from_iter([(rate / limit as f64 - 1.0).abs() * 100.0]);
-            verdicts.add(format!("deviation from {work}-{unit}-per-second"), Goal::AtMost(10.0), " %", deviation);
+            verdicts.add(
+                format!("deviation from {work}-{unit}-per-second"),
+                Goal::AtMost(10.0),
+                " %",
+                deviation,
+            );
         }
         task.dmctl(&set([0, 0])).await?;
         let sum = "SELECT SUM(CRC32(CONCAT(id, name))) FROM app.t";
@@ -57,11 +63,18 @@ async fn begin(pair: &Pair, task: &ValidatedTask, work: &str) -> Result<()> {
     match work {
         "copy" => {
             task.dmctl("start-task task.yaml").await?;
-            wait::until("the table", LIMIT, || async { counter(pair, work, "rows").await.map(Some) }).await?;
+            wait::until("the table", LIMIT, || async {
+                counter(pair, work, "rows").await.map(Some)
+            })
+            .await?;
         }
         "replication" => {
-            let insert =
-                |n| format!("INSERT INTO app.t SELECT {n} + seq, RPAD(seq, {ROW_BYTES}, 'y') FROM app.seq_1_to_100");
+            let insert = |n| {
+                format!(
+                    "INSERT INTO app.t SELECT {n} + seq, RPAD(seq, {ROW_BYTES}, 'y') \
+                     FROM app.seq_1_to_100"
+                )
+            };
             let backlog: Vec<String> = (N_ROWS..2 * N_ROWS).step_by(100).map(insert).collect();
             pair.on_source(&Vec::from_iter(backlog.iter().map(String::as_str))).await?;
         }
@@ -74,8 +87,12 @@ async fn begin(pair: &Pair, task: &ValidatedTask, work: &str) -> Result<()> {
 }
 
 async fn counter(pair: &Pair, work: &str, unit: &str) -> Result<u64> {
-    let status =
-        |name| format!("SELECT variable_value FROM information_schema.global_status WHERE variable_name = '{name}'");
+    let status = |name| {
+        format!(
+            "SELECT variable_value FROM information_schema.global_status \
+             WHERE variable_name = '{name}'"
+        )
+    };
     match (work, unit) {
         ("validation", "rows") => pair.source.number(&status("Rows_sent")).await,
         (_, "rows") => pair.target.number("SELECT COUNT(*) FROM app.t").await,

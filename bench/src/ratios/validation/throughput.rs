@@ -1,7 +1,7 @@
 //! Replication's throughput with the default budget, and with validation stopped.
 //!
-//! The validator rests during a backlog, so catching up with one would show no cost. Instead a client writes as fast as
-//! replication follows, a few batches ahead of it.
+//! The validator rests during a backlog, so catching up with one would show no cost. Instead a
+//! client writes as fast as replication follows, a few batches ahead of it.
 
 use std::{
     io::Write,
@@ -37,13 +37,19 @@ pub(super) async fn run(
         let mut busy_ms = 0;
         for validates in [repetition.is_multiple_of(2), !repetition.is_multiple_of(2)] {
             if task.status().await?.is_stopped == validates {
-                let command = if validates { "validation start t --mode full --again" } else { "validation stop t" };
+                let command = if validates {
+                    "validation start t --mode full --again"
+                } else {
+                    "validation stop t"
+                };
                 task.dmctl(command).await?;
             }
-            let before = task.until("the command to take effect", |it| it.is_stopped != validates).await?;
+            let before =
+                task.until("the command to take effect", |it| it.is_stopped != validates).await?;
             let rate = rows_per_second(pair, n_rows).await?;
             if validates {
-                (with, busy_ms) = (rate, task.status().await?.busy_ms.saturating_sub(before.busy_ms));
+                (with, busy_ms) =
+                    (rate, task.status().await?.busy_ms.saturating_sub(before.busy_ms));
             } else {
                 without = rate;
             }
@@ -51,11 +57,17 @@ pub(super) async fn run(
         ensure!(busy_ms > 0, "the validator did not work during the measurement");
         writeln!(
             out,
-            "  replication {repetition}: {with:.0} rows/s with {busy_ms} ms of validation, {without:.0} without"
+            "  replication {repetition}: {with:.0} rows/s with {busy_ms} ms of validation, \
+             {without:.0} without"
         )?;
         ratios.push(with / without);
     }
-    verdicts.add("validation: replication's throughput with the default budget", Goal::AtLeast(0.95), "×", ratios);
+    verdicts.add(
+        "validation: replication's throughput with the default budget",
+        Goal::AtLeast(0.95),
+        "×",
+        ratios,
+    );
     // Appliers work in parallel, so the counter may have overtaken the last rows.
     task.dmctl("validation start t --mode full").await?;
     task.dmctl("validation update t --budget 100%").await?;
@@ -72,14 +84,17 @@ async fn rows_per_second(pair: &Pair, n_rows: u64) -> Result<f64> {
         for _ in 0..TRANSACTIONS_PER_BATCH {
             let from = rand::random_range(2..=n_rows - ROWS_PER_TRANSACTION);
             let to = from + ROWS_PER_TRANSACTION;
-            source.query_drop(format!("UPDATE app.t SET n = n + 1 WHERE id >= {from} AND id < {to}")).await?;
+            source
+                .query_drop(format!("UPDATE app.t SET n = n + 1 WHERE id >= {from} AND id < {to}"))
+                .await?;
         }
         source.query_drop("UPDATE app.t SET n = n + 1 WHERE id = 1").await?;
         counter += 1;
         reach(&mut target, counter.saturating_sub(BATCHES_AHEAD)).await?;
     }
     reach(&mut target, counter).await?;
-    Ok(((counter - first) * TRANSACTIONS_PER_BATCH * ROWS_PER_TRANSACTION) as f64 / began.elapsed().as_secs_f64())
+    Ok(((counter - first) * TRANSACTIONS_PER_BATCH * ROWS_PER_TRANSACTION) as f64
+        / began.elapsed().as_secs_f64())
 }
 
 async fn reach(target: &mut Conn, counter: u64) -> Result<()> {

@@ -1,5 +1,5 @@
-//! A proxy that makes every statement slower, as in a distributed database. A delay of the network would not, because
-//! DM sends many statements in one round trip.
+//! A proxy that makes every statement slower, as in a distributed database. A delay of the network
+//! would not, because DM sends many statements in one round trip.
 
 use std::{io, net::Ipv4Addr, time::Duration};
 
@@ -53,7 +53,11 @@ async fn serve(mut client: TcpStream, server_port: u16, delay: Duration) -> io::
     }
 }
 
-async fn forward_commands(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: Duration) -> io::Result<()> {
+async fn forward_commands(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    delay: Duration,
+) -> io::Result<()> {
     loop {
         let mut packet = vec![0_u8; HEADER_BYTES];
         from.read_exact(&mut packet).await?;
@@ -63,7 +67,8 @@ async fn forward_commands(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: 
         from.read_exact(&mut packet[HEADER_BYTES..]).await?;
         if let (0, [COM_QUERY, sql @ ..]) = (sequence_id, &packet[HEADER_BYTES..]) {
             // The benchmark's values contain no semicolons.
-            let n_statements = sql.split(|byte| *byte == b';').filter(|it| !it.trim_ascii().is_empty()).count();
+            let n_statements =
+                sql.split(|byte| *byte == b';').filter(|it| !it.trim_ascii().is_empty()).count();
             sleep(delay.mul_f64(n_statements as f64)).await;
         }
         to.write_all(&packet).await?;

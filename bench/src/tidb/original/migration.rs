@@ -1,6 +1,7 @@
 //! One migration by one contender, controlled through its dmctl and observed in the target.
 //!
-//! Nothing here knows which implementation runs. Each measurement ends with a checksum of all tables.
+//! Nothing here knows which implementation runs. Each measurement ends with a checksum of all
+//! tables.
 
 use std::{
     fs,
@@ -28,7 +29,8 @@ const TASK: &str = "bench";
 const WORKER: &str = "worker1";
 const N_TABLES: u64 = 4;
 const CHANGES_PER_TRANSACTION: u64 = 3;
-/// Changes are applied in parallel, so a backlog is done only when this many of each table's last inserts have arrived.
+/// Changes are applied in parallel, so a backlog is done only when this many of each table's last
+/// inserts have arrived.
 const N_LAST_INSERTS: u64 = 100;
 const POLL: Duration = Duration::from_millis(100);
 const LIMIT: Duration = Duration::from_secs(600);
@@ -40,14 +42,21 @@ pub(super) struct Size {
     #[arg(long, default_value_t = 400_000)]
     copy_rows: u64,
     /// transactions in the backlog, each with an INSERT, an UPDATE and a DELETE
-    #[arg(long, default_value_t = 40_000, value_parser = clap::value_parser!(u64).range(N_TABLES * N_LAST_INSERTS..))]
+    #[arg(
+        long,
+        default_value_t = 40_000,
+        value_parser = clap::value_parser!(u64).range(N_TABLES * N_LAST_INSERTS..)
+    )]
     transactions: u64,
 }
 
 impl Size {
     /// One half of the rows is for the UPDATEs, the other for the DELETEs.
     pub(super) fn validate(self) -> Result<()> {
-        ensure!(self.transactions <= self.copy_rows / 2, "--copy-rows must be at least twice --transactions");
+        ensure!(
+            self.transactions <= self.copy_rows / 2,
+            "--copy-rows must be at least twice --transactions"
+        );
         Ok(())
     }
 }
@@ -65,7 +74,8 @@ pub(super) struct Migration {
 }
 
 impl Migration {
-    /// Starts everything but the task. `tuning` holds additional keys of the task's `syncers` section.
+    /// Starts everything but the task. `tuning` holds additional keys of the task's `syncers`
+    /// section.
     pub(super) async fn prepare(programs: &Path, tuning: &str, size: Size) -> Result<Self> {
         let options = ServerOptions::default().with("--innodb-buffer-pool-size=512M");
         let source = Server::start(Version::MYSQL_8_0, options).await?;
@@ -73,7 +83,8 @@ impl Migration {
         let n_table_rows = size.copy_rows / N_TABLES;
         let n_table_transactions = size.transactions / N_TABLES;
         create(&source, N_TABLES, PRIMARY_KEY).await?;
-        let inserts: Vec<Vec<String>> = (0..N_TABLES).map(|table| bulk(table, n_table_rows).collect()).collect();
+        let inserts: Vec<Vec<String>> =
+            (0..N_TABLES).map(|table| bulk(table, n_table_rows).collect()).collect();
         clients(&source, &inserts).await?;
 
         let folder = tempfile::tempdir()?;
@@ -84,7 +95,16 @@ impl Migration {
         let dmctl = cluster.dmctl();
         let worker_pid = cluster.process(WORKER)?.pid();
         dmctl.ok(&["operate-source", "create", "source.yaml"]).await?;
-        Ok(Self { cluster, dmctl, worker_pid, source, target, n_table_rows, n_table_transactions, _folder: folder })
+        Ok(Self {
+            cluster,
+            dmctl,
+            worker_pid,
+            source,
+            target,
+            n_table_rows,
+            n_table_transactions,
+            _folder: folder,
+        })
     }
 
     /// Rows per second, from `start-task` until the task replicates.
@@ -109,7 +129,8 @@ impl Migration {
         let watch = async {
             self.wait_rows(&format!("id >= {first}"), 1).await?;
             let begun = Instant::now();
-            self.wait_rows(&format!("id >= {}", end - N_LAST_INSERTS), N_TABLES * N_LAST_INSERTS).await?;
+            self.wait_rows(&format!("id >= {}", end - N_LAST_INSERTS), N_TABLES * N_LAST_INSERTS)
+                .await?;
             anyhow::Ok(begun.elapsed().as_secs_f64())
         };
         let (seconds, _) = tokio::try_join!(watch, self.dmctl.ok(&["resume-task", TASK]))?;
@@ -145,7 +166,10 @@ impl Migration {
         let transaction = |n: u64| {
             [
                 "BEGIN".to_owned(),
-                format!("UPDATE bench.t{table} SET k = k + 1 WHERE id = {}", n * 7_919 % (n_rows / 2)),
+                format!(
+                    "UPDATE bench.t{table} SET k = k + 1 WHERE id = {}",
+                    n * 7_919 % (n_rows / 2)
+                ),
                 format!("DELETE FROM bench.t{table} WHERE id = {}", n_rows - 1 - n),
                 insert(table, n_rows + n..n_rows + n + 1, 'a'),
                 "COMMIT".to_owned(),
@@ -173,27 +197,32 @@ impl Migration {
         .await
     }
 
-    /// Waits until at least `n_rows` of the target's rows, in all tables together, meet `condition`.
+    /// Waits until at least `n_rows` of the target's rows, in all tables together, meet
+    /// `condition`.
     async fn wait_rows(&self, condition: &str, n_rows: u64) -> Result<()> {
         let count = |table| format!("(SELECT COUNT(*) FROM bench.t{table} WHERE {condition})");
         let sql = format!("SELECT {}", (0..N_TABLES).map(count).collect::<Vec<_>>().join(" + "));
         let ask = || async { Ok((self.target.number(&sql).await? >= n_rows).then_some(())) };
-        let Err(error) = wait::until_every(POLL, condition, LIMIT, ask).await else { return Ok(()) };
+        let Err(error) = wait::until_every(POLL, condition, LIMIT, ask).await else {
+            return Ok(());
+        };
         Err(error.context(self.dmctl.ok(&["query-status", TASK]).await?))
     }
 
     async fn wait_equal(&self) -> Result<()> {
-        let compare = || async { compare_servers(&self.source, &self.target, 0..N_TABLES).await.map(Some) };
+        let compare =
+            || async { compare_servers(&self.source, &self.target, 0..N_TABLES).await.map(Some) };
         wait::until_every(POLL, "equal checksums", Duration::from_secs(60), compare).await
     }
 }
 
-/// By default the original spends its first minute in safe mode, which is slower than its steady state.
+/// By default the original spends its first minute in safe mode, which is slower than its steady
+/// state.
 fn task_file(target: &Server, tuning: &str) -> String {
     let head = config_text::task_head(TASK, "all", &config_text::database(target.port()));
     format!(
-        "{head}mysql-instances: [{{source-id: source, block-allow-list: bench, syncer-config-name: bench, \
-         validator-config-name: v}}]\nvalidators: {{v: {{mode: none}}}}\n\
+        "{head}mysql-instances: [{{source-id: source, block-allow-list: bench, syncer-config-name: \
+         bench, validator-config-name: v}}]\nvalidators: {{v: {{mode: none}}}}\n\
          block-allow-list: {{bench: {{do-dbs: [bench]}}}}\n\
          syncers: {{bench: {{worker-count: 16, batch: 100, safe-mode-duration: 1s, {tuning}}}}}\n"
     )

@@ -13,9 +13,10 @@ impl DbConfig {
     /// One configuration for each address, in their order. Never empty.
     pub fn servers(&self) -> Vec<Self> {
         match parse(&self.host, self.port) {
-            Ok(all) if self.has_several_addresses() => {
-                all.into_iter().map(|(host, port)| Self { host: host.to_owned(), port, ..self.clone() }).collect()
-            }
+            Ok(all) if self.has_several_addresses() => all
+                .into_iter()
+                .map(|(host, port)| Self { host: host.to_owned(), port, ..self.clone() })
+                .collect(),
             Ok(_) | Err(_) => vec![self.clone()],
         }
     }
@@ -82,7 +83,9 @@ mod tests {
     use crate::{Error, SourceConfig};
 
     fn address(host: &str, enable_gtid: bool) -> Result<String, Error> {
-        let file = format!("{{source-id: s, enable-gtid: {enable_gtid}, from: {{host: '{host}', port: 7}}}}");
+        let file = format!(
+            "{{source-id: s, enable-gtid: {enable_gtid}, from: {{host: '{host}', port: 7}}}}"
+        );
         Ok(SourceConfig::parse(&file)?.0.database(None)?.address())
     }
 

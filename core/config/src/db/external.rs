@@ -1,6 +1,8 @@
-//! Passwords that a source or task file only refers to, and the references that a process allows (ADR 64).
+//! Passwords that a source or task file only refers to, and the references that a process allows
+//! (ADR 64).
 //!
-//! These are the checks of names. dm-mysql reads the password, and checks where symbolic links lead.
+//! These are the checks of names. dm-mysql reads the password, and checks where symbolic links
+//! lead.
 
 use std::{
     fmt,
@@ -29,11 +31,16 @@ impl ExternalPassword {
         }
     }
 
-    /// Why the reference is malformed. It does not quote the value, which may be a misplaced password.
+    /// Why the reference is malformed. It does not quote the value, which may be a misplaced
+    /// password.
     pub(super) fn problem(&self) -> Option<&'static str> {
         match self {
-            Self::Env(name) => (!is_variable(name)).then_some("`password-env` must be a name such as DB_PASSWORD"),
-            Self::File(path) => (!is_path(path)).then_some("`password-file` must be an absolute path without `..`"),
+            Self::Env(name) => {
+                (!is_variable(name)).then_some("`password-env` must be a name such as DB_PASSWORD")
+            }
+            Self::File(path) => {
+                (!is_path(path)).then_some("`password-file` must be an absolute path without `..`")
+            }
         }
     }
 }
@@ -57,9 +64,11 @@ pub struct AllowedPasswords {
 impl AllowedPasswords {
     /// Checks the two keys of a program's configuration. Empty entries are ignored.
     pub fn parse(env: Option<Vec<String>>, paths: Option<Vec<String>>) -> Result<Self, Error> {
-        let [env, paths]: [Vec<String>; 2] =
-            [env, paths].map(|list| list.into_iter().flatten().filter(|entry| !entry.is_empty()).collect());
-        if let Some(text) = env.iter().find(|it| !is_variable(it.strip_suffix('*').unwrap_or(it))).cloned() {
+        let [env, paths]: [Vec<String>; 2] = [env, paths]
+            .map(|list| list.into_iter().flatten().filter(|entry| !entry.is_empty()).collect());
+        if let Some(text) =
+            env.iter().find(|it| !is_variable(it.strip_suffix('*').unwrap_or(it))).cloned()
+        {
             let expected = "the name of a variable, or a prefix followed by `*`";
             return Err(Error::Value { key: "allowed-password-env", text, expected });
         }
@@ -81,10 +90,12 @@ impl AllowedPasswords {
     /// Whether the name or the path is allowed as it is written.
     pub fn contains(&self, password: &ExternalPassword) -> bool {
         let is_listed = match password {
-            ExternalPassword::Env(name) => {
-                self.env.iter().any(|it| it.strip_suffix('*').map_or(it == name, |prefix| name.starts_with(prefix)))
+            ExternalPassword::Env(name) => self.env.iter().any(|it| {
+                it.strip_suffix('*').map_or(it == name, |prefix| name.starts_with(prefix))
+            }),
+            ExternalPassword::File(path) => {
+                self.paths.iter().any(|root| Path::new(path).starts_with(root))
             }
-            ExternalPassword::File(path) => self.paths.iter().any(|root| Path::new(path).starts_with(root)),
         };
         is_listed && password.problem().is_none()
     }
@@ -114,17 +125,31 @@ mod tests {
     #[test]
     fn only_listed_names_and_paths_are_allowed() {
         let allowed = parse("ONE,DB_*,", "/run/db/,").unwrap();
-        for (name, expected) in [("ONE", true), ("DB_A", true), ("ONE_MORE", false), ("DB", false), ("DB_=", false)] {
-            assert_eq!(allowed.contains(&ExternalPassword::Env(name.to_owned())), expected, "{name}");
+        for (name, expected) in
+            [("ONE", true), ("DB_A", true), ("ONE_MORE", false), ("DB", false), ("DB_=", false)]
+        {
+            assert_eq!(
+                allowed.contains(&ExternalPassword::Env(name.to_owned())),
+                expected,
+                "{name}"
+            );
         }
-        for (path, expected) in [("/run/db/..data/a", true), ("/run/db2/a", false), ("/run/db/../a", false)] {
-            assert_eq!(allowed.contains(&ExternalPassword::File(path.to_owned())), expected, "{path}");
+        for (path, expected) in
+            [("/run/db/..data/a", true), ("/run/db2/a", false), ("/run/db/../a", false)]
+        {
+            assert_eq!(
+                allowed.contains(&ExternalPassword::File(path.to_owned())),
+                expected,
+                "{path}"
+            );
         }
     }
 
     #[test]
     fn a_list_cannot_allow_everything() {
-        for (env, paths) in [("*", ""), ("A*B", ""), ("", "/"), ("", "/."), ("", "/run/.."), ("", "relative")] {
+        for (env, paths) in
+            [("*", ""), ("A*B", ""), ("", "/"), ("", "/."), ("", "/run/.."), ("", "relative")]
+        {
             assert!(parse(env, paths).is_err(), "{env}{paths}");
         }
     }

@@ -2,7 +2,8 @@
 
 use crate::Error;
 
-/// Splits `host:port`; the host may be empty (`:8261`) and an IPv6 host stands in brackets. `None` when it is neither.
+/// Splits `host:port`; the host may be empty (`:8261`) and an IPv6 host stands in brackets. `None`
+/// when it is neither.
 pub(crate) fn split(text: &str) -> Option<(&str, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let bracketed = host.starts_with('[') && host.ends_with(']');
@@ -25,7 +26,8 @@ pub(crate) fn is_concrete(host: &str) -> bool {
     !matches!(host, "" | "0.0.0.0" | "[::]" | "*")
 }
 
-/// Splits a comma list of `http(s)://host:port`; an absent scheme means `http`. Every element comes back with its scheme.
+/// Splits a comma list of `http(s)://host:port`; an absent scheme means `http`. Every element comes
+/// back with its scheme.
 pub(crate) fn url_list(text: &str) -> Option<Vec<String>> {
     let urls: Option<Vec<String>> = list(text).map(url).collect();
     urls.filter(|urls| !urls.is_empty())

@@ -14,14 +14,15 @@ use super::{
 };
 use crate::{Error, Warning, duration::GoDuration};
 
-/// The file's keys, or the command line's flags. The caller merges the environment's `DM_MASTER_ADDR` between the two.
+/// The file's keys, or the command line's flags. The caller merges the environment's
+/// `DM_MASTER_ADDR` between the two.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Config {
     #[serde(flatten)]
     pub tls: RawTls,
-    /// Comma-separated addresses of masters, tried in order. `DM_MASTER_ADDR` overrides the file. Default:
-    /// 127.0.0.1:8261.
+    /// Comma-separated addresses of masters, tried in order. `DM_MASTER_ADDR` overrides the file.
+    /// Default: 127.0.0.1:8261.
     pub master_addr: Option<String>,
     /// The time limit for a request. Default: `10m`.
     pub rpc_timeout: Option<GoDuration>,
@@ -55,7 +56,10 @@ pub const LONG_FLAGS: &[&str] = &[
 
 const KEYS: Keys = Keys {
     known: &["master-addr", "rpc-timeout", "ssl-ca", "ssl-cert", "ssl-key"],
-    ignored: &[("charset", "dmctl does not need it"), ("cert-allowed-cn", "only a server decides whom it lets in")],
+    ignored: &[
+        ("charset", "dmctl does not need it"),
+        ("cert-allowed-cn", "only a server decides whom it lets in"),
+    ],
 };
 
 impl Config {
@@ -75,15 +79,18 @@ impl Config {
 
     /// Fills defaults and checks.
     pub fn finish(self) -> Result<ResolvedCtl, Error> {
-        let text = self.master_addr.filter(|text| !text.is_empty()).ok_or(Error::Missing { key: "master-addr" })?;
-        let addresses: Option<Vec<String>> =
-            address::list(&text).map(on_this_machine).map(|one| address::client_address(&one)).collect();
+        let text = self
+            .master_addr
+            .filter(|text| !text.is_empty())
+            .ok_or(Error::Missing { key: "master-addr" })?;
+        let addresses: Option<Vec<String>> = address::list(&text)
+            .map(on_this_machine)
+            .map(|one| address::client_address(&one))
+            .collect();
         Ok(ResolvedCtl {
-            master_addr: addresses.filter(|addresses| !addresses.is_empty()).ok_or(Error::Value {
-                key: "master-addr",
-                text,
-                expected: "a comma list of host:port",
-            })?,
+            master_addr: addresses.filter(|addresses| !addresses.is_empty()).ok_or(
+                Error::Value { key: "master-addr", text, expected: "a comma list of host:port" },
+            )?,
             rpc_timeout: self
                 .rpc_timeout
                 .filter(|timeout| !timeout.0.is_zero())

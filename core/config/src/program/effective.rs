@@ -1,6 +1,8 @@
-//! The settings that a master or a worker runs with, as a TOML file: `config master` and `config worker` show it.
+//! The settings that a master or a worker runs with, as a TOML file: `config master` and
+//! `config worker` show it.
 //!
-//! Flags and defaults are included; keys without effect are not. There are no secrets in it, only paths of files.
+//! Flags and defaults are included; keys without effect are not. There are no secrets in it, only
+//! paths of files.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +20,12 @@ use crate::{db::AllowedPasswords, duration::GoDuration};
 
 impl master::ResolvedMaster {
     pub fn to_toml(&self) -> String {
-        let mut file =
-            File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref(), &self.allowed_passwords);
+        let mut file = File::new(
+            &self.log,
+            self.tls.as_ref(),
+            self.secret_key_path.as_deref(),
+            &self.allowed_passwords,
+        );
         file.set("name", self.name.as_str());
         file.set("master-addr", self.master_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
@@ -46,7 +52,10 @@ impl master::ResolvedMaster {
             file.set("webhook", Table::from_iter([("url".to_owned(), Value::from("******"))]));
         }
         if !self.cutover.is_empty() {
-            file.set("cutover", Table::from_iter(self.cutover.iter().map(|(task, it)| (task.clone(), masked(it)))));
+            file.set(
+                "cutover",
+                Table::from_iter(self.cutover.iter().map(|(task, it)| (task.clone(), masked(it)))),
+            );
         }
         file.0.to_string()
     }
@@ -59,15 +68,30 @@ fn masked(traffic: &TrafficConfig) -> Value {
         ("switch-command", &traffic.switch_command),
         ("resume-command", &traffic.resume_command),
     ];
-    let commands = commands.into_iter().filter(|(_, text)| text.is_some()).map(|(key, _)| (key, "******".to_owned()));
-    let timeout = ("command-timeout", traffic.command_timeout.unwrap_or(GoDuration(DEFAULT_TIMEOUT)).to_string());
-    Value::Table(commands.chain([timeout]).map(|(key, value)| (key.to_owned(), Value::from(value))).collect())
+    let commands = commands
+        .into_iter()
+        .filter(|(_, text)| text.is_some())
+        .map(|(key, _)| (key, "******".to_owned()));
+    let timeout = (
+        "command-timeout",
+        traffic.command_timeout.unwrap_or(GoDuration(DEFAULT_TIMEOUT)).to_string(),
+    );
+    Value::Table(
+        commands
+            .chain([timeout])
+            .map(|(key, value)| (key.to_owned(), Value::from(value)))
+            .collect(),
+    )
 }
 
 impl worker::ResolvedWorker {
     pub fn to_toml(&self) -> String {
-        let mut file =
-            File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref(), &self.allowed_passwords);
+        let mut file = File::new(
+            &self.log,
+            self.tls.as_ref(),
+            self.secret_key_path.as_deref(),
+            &self.allowed_passwords,
+        );
         file.set("name", self.name.as_str());
         file.set("allowed-s3-endpoints", self.allowed_s3_endpoints.clone());
         file.set("worker-addr", self.worker_addr.as_str());
@@ -76,7 +100,10 @@ impl worker::ResolvedWorker {
         file.set("ephemeral", self.ephemeral);
         file.set("join", self.join.join(","));
         file.set("keepalive-ttl", i64::try_from(self.keepalive_ttl.as_secs()).unwrap_or(i64::MAX));
-        file.set("self-fence-after", GoDuration(self.self_fence_after.unwrap_or_default()).to_string());
+        file.set(
+            "self-fence-after",
+            GoDuration(self.self_fence_after.unwrap_or_default()).to_string(),
+        );
         file.0.to_string()
     }
 }
@@ -109,7 +136,9 @@ impl File {
     }
 
     fn set_initial_cluster(&mut self, members: &BTreeMap<MasterName, Vec<String>>, state: &str) {
-        let all = members.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
+        let all = members
+            .iter()
+            .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
         self.set("initial-cluster", all.collect::<Vec<_>>().join(","));
         self.set("initial-cluster-state", state);
     }
@@ -126,13 +155,23 @@ mod tests {
     #[test]
     fn a_program_runs_the_same_with_the_file_that_it_shows() {
         let more = |sample: &str| {
-            ["status-", "ssl-", "cert-", "secret-key", "allowed-password", "allowed-s3", "self-fence"]
-                .iter()
-                .fold(sample.to_owned(), |text, key| text.replace(&format!("# {key}"), key))
+            [
+                "status-",
+                "ssl-",
+                "cert-",
+                "secret-key",
+                "allowed-password",
+                "allowed-s3",
+                "self-fence",
+            ]
+            .iter()
+            .fold(sample.to_owned(), |text, key| text.replace(&format!("# {key}"), key))
         };
         let read = |text: &str| master::Config::from_toml(text).unwrap().0.finish("host").unwrap();
-        for given in [read(&more(master::SAMPLE)), read("master-addr = 'a:1'\njoin = 'b:1,c:1'\nraft.profile = 'wan'")]
-        {
+        for given in [
+            read(&more(master::SAMPLE)),
+            read("master-addr = 'a:1'\njoin = 'b:1,c:1'\nraft.profile = 'wan'"),
+        ] {
             assert_eq!(read(&given.to_toml()), given);
         }
         let read = |text: &str| worker::Config::from_toml(text).unwrap().0.finish().unwrap();

@@ -1,7 +1,9 @@
-//! Command lines as the original DM's Go programs take them: long options with one dash (`-config x`, `-config=x`).
+//! Command lines as the original DM's Go programs take them: long options with one dash
+//! (`-config x`, `-config=x`).
 
-/// Turns `-name` into `--name` for every name in `known`, so that an ordinary parser can take over. Everything else stays:
-/// short options, values, and all that follows `--`. The first element is the program's name and is not touched.
+/// Turns `-name` into `--name` for every name in `known`, so that an ordinary parser can take over.
+/// Everything else stays: short options, values, and all that follows `--`. The first element is
+/// the program's name and is not touched.
 ///
 /// A value that looks like a known option (`-config -L`) is taken for the option, as in DM.
 pub fn normalize_args(args: Vec<String>, known: &[&str]) -> Vec<String> {

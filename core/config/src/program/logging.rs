@@ -100,7 +100,13 @@ impl RawLog {
                 "" | "info" => LogLevel::Info,
                 "warn" | "warning" => LogLevel::Warn,
                 "error" | "fatal" | "panic" | "dpanic" => LogLevel::Error,
-                _ => return Err(refuse("log-level", level, "one of debug, info, warn, error, fatal")),
+                _ => {
+                    return Err(refuse(
+                        "log-level",
+                        level,
+                        "one of debug, info, warn, error, fatal",
+                    ));
+                }
             },
             file: self.log_file.filter(|file| !file.is_empty()),
             format: match format.as_str() {

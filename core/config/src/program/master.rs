@@ -1,7 +1,7 @@
 //! dm-master's configuration: a TOML file, overridden by command-line flags.
 //!
-//! Defines keys, defaults and checks. Keys that tuned the original DM's embedded etcd are accepted with a warning,
-//! because there is no etcd here.
+//! Defines keys, defaults and checks. Keys that tuned the original DM's embedded etcd are accepted
+//! with a warning, because there is no etcd here.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -35,27 +35,31 @@ pub struct Config {
     pub http: RawHttp,
     /// The master's name, unique in the cluster. Default: dm-master-HOSTNAME.
     pub name: Option<String>,
-    /// The listen address for dmctl, workers and metrics. Must be set with `join`, `initial-cluster` or
-    /// `advertise-addr`. Default: `127.0.0.1:8261`.
+    /// The listen address for dmctl, workers and metrics. Must be set with `join`,
+    /// `initial-cluster` or `advertise-addr`. Default: `127.0.0.1:8261`.
     pub master_addr: Option<String>,
-    /// The address at which dmctl and workers reach this master. Default: the value of `master-addr`.
+    /// The address at which dmctl and workers reach this master. Default: the value of
+    /// `master-addr`.
     pub advertise_addr: Option<String>,
-    /// With TLS, the DNS name for which every worker's certificate must be valid. Set it if the workers' addresses are
-    /// not known in advance. Default: the host of each worker's `advertise-addr`.
+    /// With TLS, the DNS name for which every worker's certificate must be valid. Set it if the
+    /// workers' addresses are not known in advance. Default: the host of each worker's
+    /// `advertise-addr`.
     pub worker_cert_name: Option<String>,
     /// The listen URL for Raft traffic. Default: `http://127.0.0.1:8291`.
     pub peer_urls: Option<String>,
     /// The URL at which other masters reach this one. Default: the value of `peer-urls`.
     pub advertise_peer_urls: Option<String>,
-    /// The directory of the Raft log and snapshots. It contains database passwords. Default: default.NAME.
+    /// The directory of the Raft log and snapshots. It contains database passwords. Default:
+    /// default.NAME.
     pub data_dir: Option<String>,
     /// All masters of a new cluster, as `m1=http://host1:8291,m2=…`. Default: this master alone.
     pub initial_cluster: Option<String>,
-    /// `new` founds the cluster; `existing` joins the running masters of `initial-cluster`. `auto` joins if this master
-    /// is not in that list or was removed from the cluster; otherwise it founds the cluster once all masters of the
-    /// list answer. Default: `new`.
+    /// `new` founds the cluster; `existing` joins the running masters of `initial-cluster`. `auto`
+    /// joins if this master is not in that list or was removed from the cluster; otherwise it
+    /// founds the cluster once all masters of the list answer. Default: `new`.
     pub initial_cluster_state: Option<String>,
-    /// Comma-separated client addresses of a running cluster to join. Excludes `initial-cluster`. Default: none.
+    /// Comma-separated client addresses of a running cluster to join. Excludes `initial-cluster`.
+    /// Default: none.
     pub join: Option<String>,
     /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
@@ -67,7 +71,8 @@ pub struct Config {
     pub raft: Option<Raft>,
     /// Notifies a chat or a pager. Use the same settings on all masters.
     pub webhook: Option<WebhookConfig>,
-    /// For each task, the commands that move its traffic during a cutover. Use the same settings on all masters.
+    /// For each task, the commands that move its traffic during a cutover. Use the same settings on
+    /// all masters.
     pub cutover: BTreeMap<String, TrafficConfig>,
 }
 
@@ -81,8 +86,8 @@ pub struct Experimental {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Raft {
-    /// Election timeouts: `lan` for one data centre, `wan` for several, `fast` for one rack with fast disks. Default:
-    /// `lan`.
+    /// Election timeouts: `lan` for one data centre, `wan` for several, `fast` for one rack with
+    /// fast disks. Default: `lan`.
     pub profile: Option<String>,
 }
 
@@ -92,14 +97,15 @@ pub struct Raft {
 pub struct RawHttp {
     /// Serves the HTTP API and the console. Default: `true`.
     pub openapi: Option<bool>,
-    /// A second listen address that serves only `/healthz`, `/readyz`, `/status` and `/metrics`, always in plain HTTP
-    /// and without authentication. Default: none.
+    /// A second listen address that serves only `/healthz`, `/readyz`, `/status` and `/metrics`,
+    /// always in plain HTTP and without authentication. Default: none.
     pub status_addr: Option<String>,
-    /// A second listen address for the console and the HTTP API. It always requires a token, and never a client
-    /// certificate. Default: none.
+    /// A second listen address for the console and the HTTP API. It always requires a token, and
+    /// never a client certificate. Default: none.
     pub web_addr: Option<String>,
-    /// Host names under which browsers and HTTP clients reach this master without TLS, besides IP addresses, `localhost`
-    /// and the advertised addresses. Other names are refused to prevent DNS rebinding. Default: none.
+    /// Host names under which browsers and HTTP clients reach this master without TLS, besides IP
+    /// addresses, `localhost` and the advertised addresses. Other names are refused to prevent DNS
+    /// rebinding. Default: none.
     pub allowed_hosts: Option<Vec<String>>,
 }
 
@@ -169,11 +175,13 @@ pub enum InitialMembership {
     Join(Vec<String>),
     /// `initial-cluster-state: existing`: one of these members, of a cluster that runs.
     Existing(BTreeMap<MasterName, Vec<String>>),
-    /// `initial-cluster-state: auto`: joins these members, unless it can found the cluster as one of them.
+    /// `initial-cluster-state: auto`: joins these members, unless it can found the cluster as one
+    /// of them.
     Auto(BTreeMap<MasterName, Vec<String>>),
 }
 
-/// The address of a master that is started without flags. Workers and dmctl use it if they are given no other.
+/// The address of a master that is started without flags. Workers and dmctl use it if they are
+/// given no other.
 pub const LOCAL_ADDR: &str = "127.0.0.1:8261";
 
 /// Long flags, for [`normalize_args`](crate::program::flags::normalize_args).
@@ -282,7 +290,11 @@ impl Config {
             ("rpc-timeout", self.rpc.rpc_timeout.is_some(), NO_REQUESTS),
             ("rpc-rate-limit", self.rpc.rpc_rate_limit.is_some(), NO_REQUESTS),
             ("rpc-rate-burst", self.rpc.rpc_rate_burst.is_some(), NO_REQUESTS),
-            ("v1-sources-path", self.v1_sources_path.is_some(), "clusters of DM 1.0 are not upgraded"),
+            (
+                "v1-sources-path",
+                self.v1_sources_path.is_some(),
+                "clusters of DM 1.0 are not upgraded",
+            ),
         ])
     }
 
@@ -334,24 +346,30 @@ impl Config {
             expected: "a name of at most 255 bytes",
         })?;
         // A member of a larger cluster must not advertise a loopback address by accident.
-        let is_alone = self.join.is_none() && self.initial_cluster.is_none() && self.advertise_addr.is_none();
+        let is_alone =
+            self.join.is_none() && self.initial_cluster.is_none() && self.advertise_addr.is_none();
         let local = is_alone.then(|| LOCAL_ADDR.to_owned());
-        let master_addr = set(self.master_addr).or(local).ok_or(Error::Missing { key: "master-addr" })?;
-        let bare = master_addr.split_once("://").map_or(master_addr.as_str(), |(_, rest)| rest).to_owned();
+        let master_addr =
+            set(self.master_addr).or(local).ok_or(Error::Missing { key: "master-addr" })?;
+        let bare =
+            master_addr.split_once("://").map_or(master_addr.as_str(), |(_, rest)| rest).to_owned();
         if address::split(&bare).is_none() {
             return Err(Error::MasterAddr { key: "master-addr", text: master_addr });
         }
         let advertise = set(self.advertise_addr).unwrap_or_else(|| bare.clone());
-        let advertise = advertise.split_once("://").map_or(advertise.as_str(), |(_, rest)| rest).to_owned();
+        let advertise =
+            advertise.split_once("://").map_or(advertise.as_str(), |(_, rest)| rest).to_owned();
         match address::split(&advertise) {
             Some((host, _)) if address::is_concrete(host) => {}
             Some(_) | None => return Err(Error::MasterAdvertise { text: advertise }),
         }
         let peer_text = set(self.peer_urls).unwrap_or_else(|| "http://127.0.0.1:8291".to_owned());
-        let peer_urls = address::url_list(&peer_text).ok_or(Error::MasterUrl { key: "peer-urls", text: peer_text })?;
+        let peer_urls = address::url_list(&peer_text)
+            .ok_or(Error::MasterUrl { key: "peer-urls", text: peer_text })?;
         let advertise_peer_urls = match set(self.advertise_peer_urls) {
             None => peer_urls.clone(),
-            Some(text) => address::url_list(&text).ok_or(Error::MasterUrl { key: "advertise-peer-urls", text })?,
+            Some(text) => address::url_list(&text)
+                .ok_or(Error::MasterUrl { key: "advertise-peer-urls", text })?,
         };
         if !advertise_peer_urls.iter().all(|url| address::is_concrete(address::url_host(url))) {
             return Err(Error::MasterAdvertisePeer { text: advertise_peer_urls.join(",") });
@@ -365,7 +383,8 @@ impl Config {
         )?;
         let experimental = self.experimental.and_then(|experimental| experimental.openapi);
         let profile = self.raft.and_then(|raft| raft.profile).unwrap_or_default();
-        let rpc_rate_limit = self.rpc.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
+        let rpc_rate_limit =
+            self.rpc.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
         self.cutover.values().try_for_each(TrafficConfig::check)?;
         Ok(ResolvedMaster {
             log: self.log.finish()?,
@@ -410,8 +429,8 @@ impl RaftProfile {
     }
 }
 
-/// Masks a file from the first mention of a section with secrets on, because a syntax error quotes its line. Offsets
-/// and line numbers are preserved.
+/// Masks a file from the first mention of a section with secrets on, because a syntax error quotes
+/// its line. Offsets and line numbers are preserved.
 fn mask_secrets(file: &str) -> String {
     let start = ["webhook", "cutover"].into_iter().filter_map(|section| file.find(section)).min();
     let (before, rest) = file.split_at(start.unwrap_or(file.len()));
@@ -430,7 +449,8 @@ fn membership(
         if initial_cluster.is_some() {
             return Err(refuse("join", "it cannot stand beside `initial-cluster`".to_owned()));
         }
-        let addresses: Option<Vec<String>> = address::list(&join).map(address::client_address).collect();
+        let addresses: Option<Vec<String>> =
+            address::list(&join).map(address::client_address).collect();
         return match addresses {
             Some(addresses) if !addresses.is_empty() => Ok(InitialMembership::Join(addresses)),
             Some(_) | None => Err(refuse("join", format!("`{join}` is not a list of host:port"))),
@@ -446,13 +466,17 @@ fn membership(
                 let member = part.split_once('=').and_then(|(member, url)| {
                     Some((MasterName::parse(member.trim()).ok()?, address::url(url.trim())?))
                 });
-                let (member, url) = member
-                    .ok_or_else(|| refuse("initial-cluster", format!("`{part}` is not name=http://host:port")))?;
+                let (member, url) = member.ok_or_else(|| {
+                    refuse("initial-cluster", format!("`{part}` is not name=http://host:port"))
+                })?;
                 members.entry(member).or_default().push(url);
             }
             let may_join = state.as_deref() == Some("auto") && !members.is_empty();
             if !may_join && !members.contains_key(name) {
-                return Err(refuse("initial-cluster", format!("this master, `{name}`, is not in it")));
+                return Err(refuse(
+                    "initial-cluster",
+                    format!("this master, `{name}`, is not in it"),
+                ));
             }
         }
     }
@@ -460,7 +484,10 @@ fn membership(
         None | Some("new") => Ok(InitialMembership::Bootstrap(members)),
         Some("existing") => Ok(InitialMembership::Existing(members)),
         Some("auto") => Ok(InitialMembership::Auto(members)),
-        Some(other) => Err(refuse("initial-cluster-state", format!("`{other}` is not `new`, `existing` or `auto`"))),
+        Some(other) => Err(refuse(
+            "initial-cluster-state",
+            format!("`{other}` is not `new`, `existing` or `auto`"),
+        )),
     }
 }
 

@@ -9,11 +9,11 @@ use crate::{Error, db::AllowedPasswords};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct RawSecrets {
-    /// A file with the key for encrypted passwords: 64 hexadecimal digits, the same on all masters. Workers need a copy
-    /// only in a cluster without TLS. Default: none.
+    /// A file with the key for encrypted passwords: 64 hexadecimal digits, the same on all masters.
+    /// Workers need a copy only in a cluster without TLS. Default: none.
     pub secret_key_path: Option<String>,
-    /// The environment variables that `password-env` of a source or task may name. A final `*` matches any suffix.
-    /// Default: none.
+    /// The environment variables that `password-env` of a source or task may name. A final `*`
+    /// matches any suffix. Default: none.
     pub allowed_password_env: Option<Vec<String>>,
     /// The directories and files that `password-file` of a source or task may name. Default: none.
     pub allowed_password_paths: Option<Vec<String>>,
@@ -27,6 +27,9 @@ impl RawSecrets {
     }
 
     pub(super) fn allowed_passwords(&self) -> Result<AllowedPasswords, Error> {
-        AllowedPasswords::parse(self.allowed_password_env.clone(), self.allowed_password_paths.clone())
+        AllowedPasswords::parse(
+            self.allowed_password_env.clone(),
+            self.allowed_password_paths.clone(),
+        )
     }
 }

@@ -8,7 +8,8 @@ use crate::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct RawTls {
-    /// The path of the cluster's CA certificate. Mutual TLS needs all three `ssl-*` keys. Default: no TLS.
+    /// The path of the cluster's CA certificate. Mutual TLS needs all three `ssl-*` keys. Default:
+    /// no TLS.
     pub ssl_ca: Option<String>,
     /// The path of this program's certificate. Default: none.
     pub ssl_cert: Option<String>,
@@ -37,8 +38,8 @@ impl RawTls {
         super::flags::overlay(&mut self.cert_allowed_cn, over.cert_allowed_cn);
     }
 
-    /// `None` when nothing is set. An incomplete configuration is an error: connections must not silently be
-    /// unencrypted.
+    /// `None` when nothing is set. An incomplete configuration is an error: connections must not
+    /// silently be unencrypted.
     pub fn finish(self) -> Result<Option<TlsPaths>, Error> {
         let set = |path: Option<String>| path.filter(|path| !path.is_empty());
         let ca = set(self.ssl_ca);
@@ -46,12 +47,14 @@ impl RawTls {
         match (set(self.ssl_cert), set(self.ssl_key)) {
             (Some(cert), Some(key)) => match ca {
                 Some(ca) => Ok(Some(TlsPaths { ca, cert, key, allowed_cn })),
-                None => {
-                    Err(Error::MasterTls { reason: "`ssl-ca` is missing: both ends check each other's certificate" })
-                }
+                None => Err(Error::MasterTls {
+                    reason: "`ssl-ca` is missing: both ends check each other's certificate",
+                }),
             },
             (None, None) if ca.is_none() && allowed_cn.is_empty() => Ok(None),
-            (None, None) => Err(Error::MasterTls { reason: "`ssl-cert` and `ssl-key` are missing" }),
+            (None, None) => {
+                Err(Error::MasterTls { reason: "`ssl-cert` and `ssl-key` are missing" })
+            }
             (Some(_), None) => Err(Error::MasterTls { reason: "`ssl-key` is missing" }),
             (None, Some(_)) => Err(Error::MasterTls { reason: "`ssl-cert` is missing" }),
         }

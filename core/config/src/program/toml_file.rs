@@ -19,7 +19,10 @@ pub(crate) struct Keys {
     pub(crate) ignored: &'static [(&'static str, &'static str)],
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(text: &str, keys: &Keys) -> Result<(T, Vec<Warning>), TomlProblem> {
+pub(crate) fn parse<T: DeserializeOwned>(
+    text: &str,
+    keys: &Keys,
+) -> Result<(T, Vec<Warning>), TomlProblem> {
     let mut table: Table = text.parse().map_err(|error| TomlProblem::Syntax(Box::new(error)))?;
     let mut warnings = Vec::new();
     table.retain(|key, _| match keys.ignored.iter().find(|(ignored, _)| *ignored == key) {
@@ -33,7 +36,8 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str, keys: &Keys) -> Result<(T, 
     if !unknown.is_empty() {
         return Err(TomlProblem::UnknownKeys(unknown.join(", ")));
     }
-    // Deserializing from the text keeps lines in messages; it is only possible when nothing was taken out.
+    // Deserializing from the text keeps lines in messages; it is only possible when nothing was
+    // taken out.
     let parsed = if warnings.is_empty() { toml::from_str(text) } else { table.try_into() };
     let parsed = parsed.map_err(|error| TomlProblem::Syntax(Box::new(error)))?;
     Ok((parsed, warnings))
@@ -43,7 +47,10 @@ fn unknown(table: &Table, known: &[&str]) -> Vec<String> {
     let mut paths = Vec::new();
     for (key, value) in table {
         let nested = known.iter().filter_map(|path| path.split_once('.'));
-        let nested: Vec<_> = nested.filter(|(table, _)| table == key || *table == "*").map(|(_, rest)| rest).collect();
+        let nested: Vec<_> = nested
+            .filter(|(table, _)| table == key || *table == "*")
+            .map(|(_, rest)| rest)
+            .collect();
         match value {
             Value::Table(inner) if !nested.is_empty() => {
                 paths.extend(unknown(inner, &nested).iter().map(|path| format!("{key}.{path}")));

@@ -1,5 +1,5 @@
-//! The sections `[cutover.TASK]` of a master's configuration. Their commands may contain passwords, and are never
-//! printed.
+//! The sections `[cutover.TASK]` of a master's configuration. Their commands may contain passwords,
+//! and are never printed.
 
 use std::{fmt, time::Duration};
 
@@ -14,9 +14,11 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct TrafficConfig {
-    /// Holds the application's traffic before writes are blocked. If it fails, the cutover is undone. Default: none.
+    /// Holds the application's traffic before writes are blocked. If it fails, the cutover is
+    /// undone. Default: none.
     pub pause_command: Option<String>,
-    /// Points the traffic to the target after the commit point. It is retried, and never undone. Default: none.
+    /// Points the traffic to the target after the commit point. It is retried, and never undone.
+    /// Default: none.
     pub switch_command: Option<String>,
     /// Releases the traffic after the switch, and after an undo. Default: none.
     pub resume_command: Option<String>,

@@ -1,4 +1,5 @@
-//! The section `[webhook]` of a master's configuration. Its values are secrets, and are never printed.
+//! The section `[webhook]` of a master's configuration. Its values are secrets, and are never
+//! printed.
 
 use std::fmt;
 
@@ -12,11 +13,11 @@ pub struct WebhookConfig {
     pub url: String,
     /// The value of the Authorization header, such as `Bearer TOKEN`. Default: none.
     pub authorization: Option<String>,
-    /// The JSON body, with placeholders such as `{{text}}` in its strings. Default: an object with `text`, `id`,
-    /// `event`, `task` and `time`.
+    /// The JSON body, with placeholders such as `{{text}}` in its strings. Default: an object with
+    /// `text`, `id`, `event`, `task` and `time`.
     pub template: Option<String>,
-    /// The events to send, out of `stopped`, `paused`, `resumed`, `finished`, `removed`, `table-suspended`,
-    /// `differences` and `in-sync`. Default: all.
+    /// The events to send, out of `stopped`, `paused`, `resumed`, `finished`, `removed`,
+    /// `table-suspended`, `differences` and `in-sync`. Default: all.
     pub events: Option<Vec<String>>,
     /// A PEM file with the certificate authorities to trust. Default: Mozilla's root certificates.
     pub ssl_ca: Option<String>,

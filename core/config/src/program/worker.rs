@@ -26,32 +26,36 @@ pub struct Config {
     pub tls: RawTls,
     /// The worker's name, unique in the cluster. Default: the value of `advertise-addr`.
     pub name: Option<String>,
-    /// The listen address for status and metrics. Must be set with `join`. Default: `127.0.0.1:8262`.
+    /// The listen address for status and metrics. Must be set with `join`. Default:
+    /// `127.0.0.1:8262`.
     pub worker_addr: Option<String>,
     /// The address at which masters reach this worker. Default: the value of `worker-addr`.
     pub advertise_addr: Option<String>,
-    /// A second listen address that serves only `/healthz`, `/readyz`, `/status` and `/metrics`, always in plain HTTP
-    /// and without authentication. Default: none.
+    /// A second listen address that serves only `/healthz`, `/readyz`, `/status` and `/metrics`,
+    /// always in plain HTTP and without authentication. Default: none.
     pub status_addr: Option<String>,
-    /// Removes this worker from the member list once it has been offline for 10 seconds. Set it if a replacement gets
-    /// a new name, as pods do. Default: `false`.
+    /// Removes this worker from the member list once it has been offline for 10 seconds. Set it if
+    /// a replacement gets a new name, as pods do. Default: `false`.
     pub ephemeral: Option<bool>,
-    /// Comma-separated client addresses of the masters. Must be set unless the worker's address is on 127.0.0.1.
-    /// Default: `127.0.0.1:8261`.
+    /// Comma-separated client addresses of the masters. Must be set unless the worker's address is
+    /// on 127.0.0.1. Default: `127.0.0.1:8261`.
     pub join: Option<String>,
-    /// Seconds without a heartbeat after which the leader reassigns this worker's sources. Default: `5`.
+    /// Seconds without a heartbeat after which the leader reassigns this worker's sources. Default:
+    /// `5`.
     pub keepalive_ttl: Option<u64>,
-    /// Stops all subtasks after this long without contact to a leader. A bare number means seconds. Default: never.
+    /// Stops all subtasks after this long without contact to a leader. A bare number means seconds.
+    /// Default: never.
     #[serde(deserialize_with = "seconds_or_duration")]
     pub self_fence_after: Option<GoDuration>,
-    /// The folder for the relay logs of sources whose own `relay-dir` is a relative path. Default: that path.
+    /// The folder for the relay logs of sources whose own `relay-dir` is a relative path. Default:
+    /// that path.
     pub relay_dir: Option<String>,
     /// Ignored: row values are never logged.
     pub redact_info_log: Option<bool>,
     #[serde(flatten)]
     pub secrets: RawSecrets,
-    /// The values of `endpoint` that an S3 URL without keys may have. They receive the S3 credentials of this process.
-    /// Default: none.
+    /// The values of `endpoint` that an S3 URL without keys may have. They receive the S3
+    /// credentials of this process. Default: none.
     pub allowed_s3_endpoints: Option<Vec<String>>,
 }
 
@@ -69,10 +73,11 @@ pub struct ResolvedWorker {
     pub ephemeral: bool,
     /// Client addresses of masters; at least one.
     pub join: Vec<String>,
-    /// When the leader has not heard from the worker for this long, it gives the worker's sources to others.
+    /// When the leader has not heard from the worker for this long, it gives the worker's sources
+    /// to others.
     pub keepalive_ttl: Duration,
-    /// `Some`: the worker stops its subtasks when it has not heard from a leader for this long. `None`: it continues,
-    /// and the fence in the target prevents double writes.
+    /// `Some`: the worker stops its subtasks when it has not heard from a leader for this long.
+    /// `None`: it continues, and the fence in the target prevents double writes.
     pub self_fence_after: Option<Duration>,
     /// `<relay-dir>/<name>`, or `None`: the default below the working directory.
     pub relay_dir: Option<String>,
@@ -142,7 +147,10 @@ const KEYS: Keys = Keys {
         "allowed-password-paths",
         "allowed-s3-endpoints",
     ],
-    ignored: &[("relay-keepalive-ttl", "relay does not change how long a worker may be silent; use `keepalive-ttl`")],
+    ignored: &[(
+        "relay-keepalive-ttl",
+        "relay does not change how long a worker may be silent; use `keepalive-ttl`",
+    )],
 };
 
 impl Config {
@@ -186,31 +194,41 @@ impl Config {
     /// Fills defaults and checks.
     pub fn finish(self) -> Result<ResolvedWorker, Error> {
         let set = |text: Option<String>| text.filter(|text| !text.is_empty());
-        let bare = |text: String| text.split_once("://").map_or(text.clone(), |(_, rest)| rest.to_owned());
+        let bare =
+            |text: String| text.split_once("://").map_or(text.clone(), |(_, rest)| rest.to_owned());
         let tls = self.tls.finish()?;
         // Only a worker of a local cluster has default addresses.
         let local = self.join.is_none().then(|| LOCAL_ADDR.to_owned());
-        let worker_addr = bare(set(self.worker_addr).or(local).ok_or(Error::Missing { key: "worker-addr" })?);
+        let worker_addr =
+            bare(set(self.worker_addr).or(local).ok_or(Error::Missing { key: "worker-addr" })?);
         if address::split(&worker_addr).is_none() {
             return Err(Error::WorkerAddr { key: "worker-addr", text: worker_addr });
         }
         let advertise_addr = set(self.advertise_addr).map_or_else(|| worker_addr.clone(), bare);
         match address::split(&advertise_addr) {
             Some((host, _)) if address::is_concrete(host) => {}
-            Some(_) | None => return Err(Error::WorkerAddr { key: "advertise-addr", text: advertise_addr }),
+            Some(_) | None => {
+                return Err(Error::WorkerAddr { key: "advertise-addr", text: advertise_addr });
+            }
         }
-        let local = advertise_addr.starts_with("127.0.0.1:").then(|| super::master::LOCAL_ADDR.to_owned());
+        let local =
+            advertise_addr.starts_with("127.0.0.1:").then(|| super::master::LOCAL_ADDR.to_owned());
         let join_text = set(self.join).or(local).ok_or(Error::Missing { key: "join" })?;
-        let join: Option<Vec<String>> = address::list(&join_text).map(address::client_address).collect();
-        let join =
-            join.filter(|addresses| !addresses.is_empty()).ok_or(Error::WorkerAddr { key: "join", text: join_text })?;
+        let join: Option<Vec<String>> =
+            address::list(&join_text).map(address::client_address).collect();
+        let join = join
+            .filter(|addresses| !addresses.is_empty())
+            .ok_or(Error::WorkerAddr { key: "join", text: join_text })?;
         let name = set(self.name).unwrap_or_else(|| advertise_addr.clone());
         let name = WorkerName::parse(name.clone()).map_err(|_| Error::Value {
             key: "name",
             text: name,
             expected: "a name of at most 255 bytes",
         })?;
-        let ttl_s = self.keepalive_ttl.filter(|seconds| *seconds > 0).unwrap_or(Self::DEFAULT_KEEPALIVE_TTL_S);
+        let ttl_s = self
+            .keepalive_ttl
+            .filter(|seconds| *seconds > 0)
+            .unwrap_or(Self::DEFAULT_KEEPALIVE_TTL_S);
         let allowed_s3_endpoints = self.allowed_s3_endpoints.unwrap_or_default();
         if let Some(text) = allowed_s3_endpoints.iter().find(|it| !is_endpoint(it)).cloned() {
             let expected = "a URL such as `https://minio:9000`";
@@ -219,7 +237,8 @@ impl Config {
         Ok(ResolvedWorker {
             log: self.log.finish()?,
             tls,
-            relay_dir: set(self.relay_dir).map(|dir| format!("{}/{name}", dir.trim_end_matches('/'))),
+            relay_dir: set(self.relay_dir)
+                .map(|dir| format!("{}/{name}", dir.trim_end_matches('/'))),
             name,
             worker_addr,
             advertise_addr,
@@ -227,7 +246,10 @@ impl Config {
             ephemeral: self.ephemeral.unwrap_or(false),
             join,
             keepalive_ttl: Duration::from_secs(ttl_s),
-            self_fence_after: self.self_fence_after.map(|after| after.0).filter(|after| !after.is_zero()),
+            self_fence_after: self
+                .self_fence_after
+                .map(|after| after.0)
+                .filter(|after| !after.is_zero()),
             redact_info_log: self.redact_info_log.unwrap_or(false),
             allowed_passwords: self.secrets.allowed_passwords()?,
             allowed_s3_endpoints,
@@ -236,7 +258,9 @@ impl Config {
     }
 }
 
-fn seconds_or_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<GoDuration>, D::Error> {
+fn seconds_or_duration<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<GoDuration>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Given {

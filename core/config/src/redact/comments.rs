@@ -2,8 +2,8 @@
 
 use super::{HIDDEN, KEYS};
 
-/// The text with what follows a secret's key in a comment hidden up to the end of the line. Comment lines below that are
-/// deeper than the key continue it and are left out.
+/// The text with what follows a secret's key in a comment hidden up to the end of the line. Comment
+/// lines below that are deeper than the key continue it and are left out.
 pub(super) fn hide(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut hidden_depth = None;
@@ -31,12 +31,17 @@ pub(super) fn hide(text: &str) -> String {
 
 /// Where in the line, which begins at `start`, a secret begins that stands in a comment.
 fn secret(text: &str, start: usize, line: &str) -> Option<usize> {
-    let opens = |(at, _): &(usize, &str)| line[..*at].chars().next_back().is_none_or(char::is_whitespace);
-    let mut found = line.match_indices('#').filter(opens).filter_map(|(at, _)| Some((at, at + value(&line[at..])?)));
+    let opens =
+        |(at, _): &(usize, &str)| line[..*at].chars().next_back().is_none_or(char::is_whitespace);
+    let mut found = line
+        .match_indices('#')
+        .filter(opens)
+        .filter_map(|(at, _)| Some((at, at + value(&line[at..])?)));
     found.find(|(at, _)| is_comment(text, start + at)).map(|(_, secret)| secret)
 }
 
-/// Where the value of the first secret's key begins. In comments, people also write `Password` and `password = …`.
+/// Where the value of the first secret's key begins. In comments, people also write `Password` and
+/// `password = …`.
 fn value(comment: &str) -> Option<usize> {
     let lower = comment.to_ascii_lowercase();
     let ends = KEYS.iter().flat_map(|key| lower.match_indices(key).map(|(at, _)| at + key.len()));
@@ -47,8 +52,8 @@ fn value(comment: &str) -> Option<usize> {
     values.min()
 }
 
-/// A `#` begins a comment if the data stay the same without what follows it. Within quotes or in a block text it does
-/// not.
+/// A `#` begins a comment if the data stay the same without what follows it. Within quotes or in a
+/// block text it does not.
 fn is_comment(text: &str, at: usize) -> bool {
     let data = |text: &str| -> Option<serde_json::Value> {
         let options = serde_saphyr::options! { with_snippet: false };
@@ -68,7 +73,10 @@ mod tests {
     fn what_follows_a_key_is_hidden_in_every_kind_of_comment() {
         for (text, shown) in [
             ("a: 1\n# password: \"old\"\nb: 2\n", "a: 1\n# password: '******'\nb: 2\n"),
-            ("from:\n  #password: old # older\n  host: h", "from:\n  #password: '******'\n  host: h"),
+            (
+                "from:\n  #password: old # older\n  host: h",
+                "from:\n  #password: '******'\n  host: h",
+            ),
             ("a: 1 # from: {password: old, port: 1}\n", "a: 1 # from: {password: '******'\n"),
             ("# the Password = old", "# the Password = '******'"),
             ("#  \"ssl-key-base64\" : S0VZ\n", "#  \"ssl-key-base64\" : '******'\n"),
@@ -81,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_key_over_several_lines_is_hidden_whole() {
-        let text = "# security:\n#   ssl-key-bytes: |\n#     -----BEGIN\n#\n#     S0VZ\n#   ssl-ca: x\n# more\n";
+        let text = "# security:\n#   ssl-key-bytes: |\n#     -----BEGIN\n#\n#     S0VZ\n\
+                    #   ssl-ca: x\n# more\n";
         assert_eq!(hide(text), "# security:\n#   ssl-key-bytes: '******'\n#   ssl-ca: x\n# more\n");
         let list = "  # ssl-key-bytes:\n  # - 75\n  # - 69\n  # port: 1\n  host: h\n";
         assert_eq!(hide(list), "  # ssl-key-bytes: '******'\n  # port: 1\n  host: h\n");

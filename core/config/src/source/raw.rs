@@ -12,22 +12,27 @@ pub struct Source {
     pub source_id: Option<String>,
     /// If `false`, `/api/v1` starts no task on this source. dmctl ignores it. Default: `true`.
     pub enable: Option<bool>,
-    /// Tracks progress by GTID, which allows a failover of the source. MySQL needs `gtid_mode=ON`. Default: `false`.
+    /// Tracks progress by GTID, which allows a failover of the source. MySQL needs `gtid_mode=ON`.
+    /// Default: `false`.
     pub enable_gtid: Option<bool>,
     /// `mysql` or `mariadb`. Default: detected.
     pub flavor: Option<String>,
     /// Keeps a copy of the source's binlog, which all its tasks read. Default: `false`.
     pub enable_relay: Option<bool>,
-    /// The first binlog file of a new relay log, unless a task needs an older one. Default: the current file.
+    /// The first binlog file of a new relay log, unless a task needs an older one. Default: the
+    /// current file.
     pub relay_binlog_name: Option<String>,
-    /// As `relay-binlog-name`, but the file with the first transaction after this GTID set. Default: none.
+    /// As `relay-binlog-name`, but the file with the first transaction after this GTID set.
+    /// Default: none.
     pub relay_binlog_gtid: Option<String>,
-    /// An absolute path or `s3://` URL that all workers share, or a relative path that is local to each. Default: `relay-dir`.
+    /// An absolute path or `s3://` URL that all workers share, or a relative path that is local to
+    /// each. Default: `relay-dir`.
     pub relay_dir: Option<String>,
-    /// The connection to the source. Only a source for `task-mode: load` may omit it, if it sets `flavor`. Required.
+    /// The connection to the source. Only a source for `task-mode: load` may omit it, if it sets
+    /// `flavor`. Required.
     pub from: Option<Db>,
-    /// A replica from which the copy reads rows, with the account and TLS settings of `from`. The binlog still comes
-    /// from `from`.
+    /// A replica from which the copy reads rows, with the account and TLS settings of `from`. The
+    /// binlog still comes from `from`.
     pub read_replica: Option<ReadReplica>,
     /// When relay log files that no task needs are deleted.
     pub purge: Option<Purge>,
@@ -35,7 +40,8 @@ pub struct Source {
     pub checker: Option<Checker>,
     /// The server ID with which the worker reads the binlog. 0 chooses a random one. Default: `0`.
     pub server_id: Option<u32>,
-    /// Whether rules match this source's database and table names case-sensitively. Default: `false`.
+    /// Whether rules match this source's database and table names case-sensitively. Default:
+    /// `false`.
     pub case_sensitive: Option<bool>,
     /// Binlog event filters for all tasks of this source.
     pub filters: Option<Vec<event_filter::Rule>>,
@@ -56,7 +62,8 @@ pub struct ReadReplica {
     pub host: Option<String>,
     /// Its port. Default: that of `from`.
     pub port: Option<u16>,
-    /// Validation scans the replica, too. Rows that differ there are read again from `from`. Default: `false`.
+    /// Validation scans the replica, too. Rows that differ there are read again from `from`.
+    /// Default: `false`.
     pub validate: Option<bool>,
 }
 

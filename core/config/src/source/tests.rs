@@ -52,9 +52,10 @@ fn passwords_are_decrypted_on_use_only() {
 
 #[test]
 fn old_keys_are_warnings() {
-    let (_, warnings) =
-        SourceConfig::parse(&format!("{MINIMAL}meta-dir: x\ncharset: utf8\ntracer: {{a: 1}}\nauto-fix-gtid: true\n"))
-            .unwrap();
+    let (_, warnings) = SourceConfig::parse(&format!(
+        "{MINIMAL}meta-dir: x\ncharset: utf8\ntracer: {{a: 1}}\nauto-fix-gtid: true\n"
+    ))
+    .unwrap();
     assert_eq!(warnings.len(), 4);
 }
 
@@ -69,7 +70,11 @@ fn errors_name_key_and_line() {
 
 #[test]
 fn no_error_shows_a_password() {
-    for text in ["from: {password: [secret]}", "from: {password: secret", "source-id: a\nfrom: {port: secret}"] {
+    for text in [
+        "from: {password: [secret]}",
+        "from: {password: secret",
+        "source-id: a\nfrom: {port: secret}",
+    ] {
         let error = SourceConfig::parse(text).unwrap_err();
         if text.contains("password") {
             assert!(!error.to_string().contains("secret"), "{error}");
@@ -98,7 +103,9 @@ fn every_bad_value_has_its_code() {
 
 #[test]
 fn only_a_true_enable_relay_enables_the_relay_log() {
-    let enables = |line: &str| SourceConfig::enables_relay(&format!("source-id: s\nfrom: {{host: h}}\n{line}\n"));
+    let enables = |line: &str| {
+        SourceConfig::enables_relay(&format!("source-id: s\nfrom: {{host: h}}\n{line}\n"))
+    };
     assert!(enables("enable-relay: true") && enables("# enable-relay: false\nenable-relay: true"));
     assert!(!enables("") && !enables("enable-relay: false") && !enables("# enable-relay: true"));
 }

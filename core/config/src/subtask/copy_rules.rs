@@ -1,10 +1,11 @@
-//! The settings that decide which rows a full copy writes to which tables, and how they may change while it is unfinished.
+//! The settings that decide which rows a full copy writes to which tables, and how they may change
+//! while it is unfinished.
 //!
-//! Filters are not among them: they apply only to replication. These settings are stored as JSON with the plan of
-//! the copy, so names of fields must not change.
+//! Filters are not among them: they apply only to replication. These settings are stored as JSON
+//! with the plan of the copy, so names of fields must not change.
 //!
-//! If a task is stopped during the copy and started with an edited file, `start-task` compares the stored settings with
-//! the new ones. `taken_in` returns the tables that a configuration migrates.
+//! If a task is stopped during the copy and started with an edited file, `start-task` compares the
+//! stored settings with the new ones. `taken_in` returns the tables that a configuration migrates.
 
 use std::collections::BTreeSet;
 
@@ -48,9 +49,13 @@ impl CopyRules {
         }
     }
 
-    /// Why a copy that was planned with these rules cannot continue as `new` says. Tables may leave it. `tables`: those
-    /// of the source and those of the plan.
-    pub fn conflict(self, new: &SubtaskConfig, tables: BTreeSet<TableName>) -> Result<Option<CopyConflict>, Error> {
+    /// Why a copy that was planned with these rules cannot continue as `new` says. Tables may leave
+    /// it. `tables`: those of the source and those of the plan.
+    pub fn conflict(
+        self,
+        new: &SubtaskConfig,
+        tables: BTreeSet<TableName>,
+    ) -> Result<Option<CopyConflict>, Error> {
         if new.mode.reads_dump() {
             return Ok((self != Self::of(new)).then_some(CopyConflict::Load));
         }
@@ -82,7 +87,8 @@ mod tests {
     fn config(list: &str, route: &str, instance: &str) -> SubtaskConfig {
         let text = format!(
             "name: t\ntask-mode: all\ntarget-database: {{host: h, port: 4000, user: u}}\n\
-             mysql-instances: [{{source-id: s, block-allow-list: b, route-rules: [r], {instance}}}]\n\
+             mysql-instances: [{{source-id: s, block-allow-list: b, route-rules: [r], \
+             {instance}}}]\n\
              block-allow-list: {{b: {{do-dbs: [{list}]}}}}\nroutes: {{r: {{{route}}}}}"
         );
         let source = SourceConfig::parse("source-id: s\nfrom: {host: h, user: u}\n").unwrap().0;
@@ -93,7 +99,8 @@ mod tests {
     fn tables_may_leave_a_copy_but_not_join_it_or_move() {
         let route = "schema-pattern: b, table-pattern: t, target-schema: x, target-table: t";
         let stored = serde_json::to_string(&CopyRules::of(&config("a, b", route, ""))).unwrap();
-        let extracting = format!("{route}, extract-source: {{source-regexp: '(.*)', target-column: c}}");
+        let extracting =
+            format!("{route}, extract-source: {{source-regexp: '(.*)', target-column: c}}");
         let other = "schema-pattern: b, target-schema: y";
         for (new, wanted) in [
             (config("a, b", route, "mydumper: {threads: 1}"), ""),
@@ -105,7 +112,8 @@ mod tests {
             (config("a, b", route, "mydumper: {where: 'id > 5'}"), "`where` has changed"),
         ] {
             let tables = ["a", "b", "c"].map(|schema| TableName::new(schema, "t")).into();
-            let conflict = serde_json::from_str::<CopyRules>(&stored).unwrap().conflict(&new, tables).unwrap();
+            let conflict =
+                serde_json::from_str::<CopyRules>(&stored).unwrap().conflict(&new, tables).unwrap();
             assert_eq!(conflict.map(|it| it.to_string()).unwrap_or_default(), wanted);
         }
     }

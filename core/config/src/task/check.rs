@@ -1,5 +1,6 @@
-//! Validates the top-level keys of task.yaml, one function per rule. `raw::Task` is the file as written; an `Instance`
-//! is one entry of `mysql-instances`, with the rules and settings for one source.
+//! Validates the top-level keys of task.yaml, one function per rule. `raw::Task` is the file as
+//! written; an `Instance` is one entry of `mysql-instances`, with the rules and settings for one
+//! source.
 
 use dm_expression::{Expression, Filter};
 use dm_model::error::Chain;
@@ -14,7 +15,8 @@ use dm_rules::{
 };
 
 use super::{
-    CHECKING_ITEMS, ImportMode, Instance, OnRefused, OnlineDdlPatterns, ShardMode, TaskConfig, TaskMode, raw, unit,
+    CHECKING_ITEMS, ImportMode, Instance, OnRefused, OnlineDdlPatterns, ShardMode, TaskConfig,
+    TaskMode, raw, unit,
 };
 use crate::{Error, Warning, db::DbConfig};
 
@@ -36,7 +38,9 @@ pub(super) fn shard_mode(
     match (mode, is_sharding) {
         (None, Some(true)) => Ok(Some(ShardMode::Pessimistic)),
         (Some(mode), Some(false)) => {
-            warnings.push(Warning(format!("`is-sharding: false` is ignored: `shard-mode` is `{mode}`")));
+            warnings.push(Warning(format!(
+                "`is-sharding: false` is ignored: `shard-mode` is `{mode}`"
+            )));
             Ok(Some(mode))
         }
         (mode, None) | (mode @ Some(_), Some(true)) | (mode @ None, Some(false)) => Ok(mode),
@@ -51,12 +55,17 @@ pub(super) fn on_refused(key: &'static str, text: Option<String>) -> Result<OnRe
 pub(super) fn checking_items(items: Option<Vec<String>>) -> Result<Vec<String>, Error> {
     let items = items.unwrap_or_default();
     match items.iter().find(|item| !CHECKING_ITEMS.contains(&item.as_str())) {
-        Some(item) => Err(Error::CheckingItem { item: item.clone(), known: CHECKING_ITEMS.join(", ") }),
+        Some(item) => {
+            Err(Error::CheckingItem { item: item.clone(), known: CHECKING_ITEMS.join(", ") })
+        }
         None => Ok(items),
     }
 }
 
-pub(super) fn online_ddl(raw: &mut raw::Task, regexes: &mut Regexes) -> Result<OnlineDdlPatterns, Error> {
+pub(super) fn online_ddl(
+    raw: &mut raw::Task,
+    regexes: &mut Regexes,
+) -> Result<OnlineDdlPatterns, Error> {
     let forced = match raw.online_ddl_scheme.as_deref() {
         None | Some("") => false,
         Some("gh-ost" | "pt") => true,
@@ -70,7 +79,12 @@ pub(super) fn online_ddl(raw: &mut raw::Task, regexes: &mut Regexes) -> Result<O
             raw.shadow_table_rules.take(),
             OnlineDdl::GHOST,
         )?,
-        trash_table_rules: name_patterns(regexes, "trash-table-rules", raw.trash_table_rules.take(), OnlineDdl::TRASH)?,
+        trash_table_rules: name_patterns(
+            regexes,
+            "trash-table-rules",
+            raw.trash_table_rules.take(),
+            OnlineDdl::TRASH,
+        )?,
     })
 }
 
@@ -80,13 +94,17 @@ fn name_patterns(
     given: Option<Vec<String>>,
     default: &str,
 ) -> Result<Vec<String>, Error> {
-    // The defaults are valid and anchored. Compiling them would take longer than parsing a typical task file.
-    let Some(given) = given.filter(|patterns| !patterns.is_empty()) else { return Ok(vec![default.to_owned()]) };
+    // The defaults are valid and anchored. Compiling them would take longer than parsing a typical
+    // task file.
+    let Some(given) = given.filter(|patterns| !patterns.is_empty()) else {
+        return Ok(vec![default.to_owned()]);
+    };
     let check = |pattern: String| {
         let start = if pattern.starts_with('^') { "" } else { "^" };
         let end = if pattern.ends_with('$') { "" } else { "$" };
         let anchored = format!("{start}{pattern}{end}");
-        let refuse = |reason: String| Error::OnlineDdlRegex { key, pattern: pattern.clone(), reason };
+        let refuse =
+            |reason: String| Error::OnlineDdlRegex { key, pattern: pattern.clone(), reason };
         let regex = regexes
             .compile(&anchored, CaseSensitivity::Sensitive)
             .map_err(|error| refuse(Chain(&error).to_string()))?;
@@ -99,7 +117,11 @@ fn name_patterns(
 }
 
 /// All instances load in the same way, and `import-into` has additional conditions.
-pub(super) fn import_modes(instances: &[Instance], mode: TaskMode, shard_mode: Option<ShardMode>) -> Result<(), Error> {
+pub(super) fn import_modes(
+    instances: &[Instance],
+    mode: TaskMode,
+    shard_mode: Option<ShardMode>,
+) -> Result<(), Error> {
     let Some((first, rest)) = instances.split_first() else { return Ok(()) };
     if !mode.has_load() {
         return Ok(());
@@ -120,7 +142,8 @@ pub(super) fn import_modes(instances: &[Instance], mode: TaskMode, shard_mode: O
     Ok(())
 }
 
-/// When rows are merged or regrouped, they may reach the target in an order that violates foreign keys.
+/// When rows are merged or regrouped, they may reach the target in an order that violates foreign
+/// keys.
 pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<(), Error> {
     if crate::db::foreign_key_checks(&target.session).is_none() {
         return Ok(());
@@ -131,15 +154,23 @@ pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<
     if instances.iter().any(|instance| instance.sync.multiple_rows) {
         return Err(Error::ForeignKeys { key: "multiple-rows" });
     }
-    // The target would have to execute the cascades, but may lack some foreign keys of these tables.
-    if instances.iter().flat_map(|instance| &instance.routes).any(|route| route.shard_column.is_some()) {
+    // The target would have to execute the cascades, but may lack some foreign keys of these
+    // tables.
+    if instances
+        .iter()
+        .flat_map(|instance| &instance.routes)
+        .any(|route| route.shard_column.is_some())
+    {
         return Err(Error::ForeignKeys { key: "shard-column" });
     }
     Ok(())
 }
 
 pub(super) fn shard_columns(instances: &[Instance]) -> Result<(), Error> {
-    let mut names = instances.iter().flat_map(|instance| &instance.routes).flat_map(|route| &route.shard_column);
+    let mut names = instances
+        .iter()
+        .flat_map(|instance| &instance.routes)
+        .flat_map(|route| &route.shard_column);
     names.find(|name| !ShardColumn::is_name(name)).map_or(Ok(()), |name| {
         Err(Error::Value {
             key: "shard-column",
@@ -149,39 +180,61 @@ pub(super) fn shard_columns(instances: &[Instance]) -> Result<(), Error> {
     })
 }
 
-/// Rows that a task writes to `mysql` could create accounts in the target, and DDL in a meta schema could drop checkpoints.
+/// Rows that a task writes to `mysql` could create accounts in the target, and DDL in a meta schema
+/// could drop checkpoints.
 pub(super) fn target_schemas(task: &TaskConfig) -> Result<(), Error> {
     let routes = task.instances.iter().flat_map(|instance| &instance.routes);
     let routed = routes.map(|route| ("target-schema", &route.target_schema));
     for (key, schema) in routed.chain([("meta-schema", &task.meta_schema)]) {
         if is_system_schema(schema) {
-            return Err(Error::Value { key, text: schema.clone(), expected: "allowed: it is a system schema" });
+            return Err(Error::Value {
+                key,
+                text: schema.clone(),
+                expected: "allowed: it is a system schema",
+            });
         }
         if key == "target-schema" && is_meta_schema(schema, &task.meta_schema) {
-            return Err(Error::Value { key, text: schema.clone(), expected: "allowed: it is a meta schema" });
+            return Err(Error::Value {
+                key,
+                text: schema.clone(),
+                expected: "allowed: it is a meta schema",
+            });
         }
     }
     Ok(())
 }
 
 pub(super) fn binary_columns(patterns: Vec<String>) -> Result<Vec<String>, Error> {
-    match patterns.iter().find(|it| it.split('.').count() != 3 || it.split('.').any(str::is_empty)) {
-        Some(text) => {
-            Err(Error::Value { key: "binary-columns", text: text.clone(), expected: "`database.table.column`" })
-        }
+    match patterns.iter().find(|it| it.split('.').count() != 3 || it.split('.').any(str::is_empty))
+    {
+        Some(text) => Err(Error::Value {
+            key: "binary-columns",
+            text: text.clone(),
+            expected: "`database.table.column`",
+        }),
         None => Ok(patterns),
     }
 }
 
 pub(super) fn table_ids(entries: Vec<String>) -> Result<TableIds, Error> {
-    TableIds::parse(entries).map_err(|InvalidRule(text)| Error::Value { key: "table-ids", text, expected: SYNTAX })
+    TableIds::parse(entries).map_err(|InvalidRule(text)| Error::Value {
+        key: "table-ids",
+        text,
+        expected: SYNTAX,
+    })
 }
 
-/// Refuses rules that cannot be compiled, and settings under which an ignored column could be migrated unnoticed.
+/// Refuses rules that cannot be compiled, and settings under which an ignored column could be
+/// migrated unnoticed.
 pub(super) fn ignore_columns(task: &TaskConfig, regexes: &mut Regexes) -> Result<(), Error> {
-    IgnoredColumns::compile(&task.ignore_columns, CaseSensitivity::of_flag(task.case_sensitive), regexes)?;
+    IgnoredColumns::compile(
+        &task.ignore_columns,
+        CaseSensitivity::of_flag(task.case_sensitive),
+        regexes,
+    )?;
     for rule in &task.ignore_columns {
-        let is_unknown = |id: &&String| task.instances.iter().all(|it| it.source_id.as_str() != id.as_str());
+        let is_unknown =
+            |id: &&String| task.instances.iter().all(|it| it.source_id.as_str() != id.as_str());
         if let Some(id) = rule.source_ids.iter().find(is_unknown) {
             let reason = format!("the task has no source `{id}`");
             return Err(dm_projection::Error::Rule { rule: rule.to_string(), reason }.into());
@@ -189,7 +242,10 @@ pub(super) fn ignore_columns(task: &TaskConfig, regexes: &mut Regexes) -> Result
     }
     let skips_precheck = task.ignore_checking_items.iter().any(|item| item == "all");
     let conflicts = [
-        (!task.online_ddl.enabled, "`online-ddl: false`, which replicates ghost tables with all their columns"),
+        (
+            !task.online_ddl.enabled,
+            "`online-ddl: false`, which replicates ghost tables with all their columns",
+        ),
         (skips_precheck, "`ignore-checking-items: [all]`, which would hide a misspelled column"),
     ];
     match conflicts.into_iter().find(|(applies, _)| *applies && !task.ignore_columns.is_empty()) {
@@ -199,7 +255,11 @@ pub(super) fn ignore_columns(task: &TaskConfig, regexes: &mut Regexes) -> Result
 }
 
 /// Compiles every instance's rules, so that a bad rule refuses the task before anything starts.
-pub(super) fn rules(task: &TaskConfig, regexes: &mut Regexes, warnings: &mut Vec<Warning>) -> Result<(), Error> {
+pub(super) fn rules(
+    task: &TaskConfig,
+    regexes: &mut Regexes,
+    warnings: &mut Vec<Warning>,
+) -> Result<(), Error> {
     let case = CaseSensitivity::of_flag(task.case_sensitive);
     for instance in &task.instances {
         BlockAllowList::compile_with(&instance.block_allow_list, case, regexes)?;
@@ -207,13 +267,19 @@ pub(super) fn rules(task: &TaskConfig, regexes: &mut Regexes, warnings: &mut Vec
         let filter = EventFilter::compile_with(&instance.filters, case, regexes)?;
         for rule in filter.collisions() {
             let source = &instance.source_id;
-            warnings.push(Warning(format!("source {source}: filter {rule} has no effect: another has its patterns")));
+            warnings.push(Warning(format!(
+                "source {source}: filter {rule} has no effect: another has its patterns"
+            )));
         }
         for filter in &instance.expression_filters {
             let Filter { name, old, new, .. } = filter.parse()?;
             for pattern in old.iter().chain(&new).flat_map(Expression::regexes) {
                 if let Err(error) = regexes.count(&pattern) {
-                    return Err(Error::ExpressionGrammar { name, sql: pattern, reason: error.to_string() });
+                    return Err(Error::ExpressionGrammar {
+                        name,
+                        sql: pattern,
+                        reason: error.to_string(),
+                    });
                 }
             }
         }
@@ -240,7 +306,8 @@ pub(super) fn deprecated(raw: &raw::Task) -> Vec<Warning> {
         warnings.push(Warning("`online-ddl-scheme` is deprecated: use `online-ddl`".to_owned()));
     }
     if raw.black_white_list.is_some() {
-        warnings.push(Warning("`black-white-list` is deprecated: use `block-allow-list`".to_owned()));
+        warnings
+            .push(Warning("`black-white-list` is deprecated: use `block-allow-list`".to_owned()));
     }
     warnings
 }

@@ -1,5 +1,5 @@
-//! The options of a task file that have a fixed set of values, spelled as in the file. Any other value is an error with
-//! the key's own code.
+//! The options of a task file that have a fixed set of values, spelled as in the file. Any other
+//! value is an error with the key's own code.
 
 use std::fmt;
 
@@ -7,7 +7,11 @@ use dm_ddl::CollationPolicy;
 use serde::{Deserialize, Serialize};
 
 macro_rules! choice {
-    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident => $text:literal,)* }) => {
+    (
+        $(#[$doc:meta])* $name:ident {
+            $($(#[$variant_doc:meta])* $variant:ident => $text:literal,)*
+        }
+    ) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum $name { $($(#[$variant_doc])* #[serde(rename = $text)] $variant,)* }
@@ -85,7 +89,8 @@ choice!(
 choice!(
     /// What happens to a row that already exists, in a logical import.
     OnDuplicate {
-        /// The default: rows from before the task are replaced, and a collision between copied rows is an error.
+        /// The default: rows from before the task are replaced, and a collision between copied rows
+        /// is an error.
         Auto => "auto",
         Replace => "replace",
         Error => "error",

@@ -1,6 +1,7 @@
 //! Expression filters: rows that are left out because of their values.
 //!
-//! Checks the keys of a filter and the syntax of its expressions. Their types are checked when the table is known.
+//! Checks the keys of a filter and the syntax of its expressions. Their types are checked when the
+//! table is known.
 
 use dm_expression::{Expression, Filter, FilteredChange};
 use dm_model::TableName;
@@ -29,7 +30,9 @@ pub enum Condition {
 impl ExpressionFilter {
     pub(crate) fn check(name: &str, raw: raw::ExpressionFilter) -> Result<Self, Error> {
         let set = |text: Option<String>| text.filter(|text| !text.is_empty());
-        let required = |key, text| set(text).ok_or_else(|| Error::ExpressionEmpty { name: name.to_owned(), key });
+        let required = |key, text| {
+            set(text).ok_or_else(|| Error::ExpressionEmpty { name: name.to_owned(), key })
+        };
         let schema = required("schema", raw.schema)?;
         let table = required("table", raw.table)?;
         let insert = set(raw.insert_value_expr);
@@ -52,7 +55,10 @@ impl ExpressionFilter {
             }
             (None, old, new, None) => Condition::Update { old, new },
             (Some(_), _, _, _) | (None, _, _, Some(_)) => {
-                return Err(Error::ExpressionKinds { name: name.to_owned(), keys: keys.join(", ") });
+                return Err(Error::ExpressionKinds {
+                    name: name.to_owned(),
+                    keys: keys.join(", "),
+                });
             }
         };
         let filter = Self { name: name.to_owned(), schema, table, condition };
@@ -75,6 +81,12 @@ impl ExpressionFilter {
         };
         let old = old.map(parse).transpose()?;
         let new = new.map(parse).transpose()?;
-        Ok(Filter { name: self.name.clone(), table: TableName::new(&self.schema, &self.table), change, old, new })
+        Ok(Filter {
+            name: self.name.clone(),
+            table: TableName::new(&self.schema, &self.table),
+            change,
+            old,
+            new,
+        })
     }
 }

@@ -1,5 +1,6 @@
-//! Parses `extra-args` of `mydumpers` in a task file: command-line flags for Dumpling, the original DM's dump tool.
-//! This program copies tables itself, so each flag is mapped to a setting or refused.
+//! Parses `extra-args` of `mydumpers` in a task file: command-line flags for Dumpling, the original
+//! DM's dump tool. This program copies tables itself, so each flag is mapped to a setting or
+//! refused.
 
 use crate::size;
 
@@ -12,17 +13,20 @@ pub enum Compression {
     Zstd,
 }
 
-/// How the full copy finds its snapshot position: the binlog position that corresponds to the copied rows.
+/// How the full copy finds its snapshot position: the binlog position that corresponds to the
+/// copied rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SnapshotConsistency {
-    /// `None`, else `Lock`. Before `Lock`, the writes of MySQL are paused, and MariaDB gets `Flush`.
+    /// `None`, else `Lock`. Before `Lock`, the writes of MySQL are paused, and MariaDB gets
+    /// `Flush`.
     #[default]
     Auto,
     /// `FLUSH TABLES WITH READ LOCK` for the snapshot position.
     Flush,
     /// `LOCK TABLES … READ` for the snapshot position.
     Lock,
-    /// Without a lock: MariaDB reports the position, and in MySQL a moment without commits is looked for.
+    /// Without a lock: MariaDB reports the position, and in MySQL a moment without commits is
+    /// looked for.
     None,
 }
 
@@ -48,22 +52,29 @@ impl ExtraArgs {
         let mut words = words(text).into_iter().peekable();
         while let Some(word) = words.next() {
             let (flag, mut value) = match word.split_once('=') {
-                Some((flag, value)) if flag.starts_with('-') => (flag.to_owned(), Some(value.to_owned())),
+                Some((flag, value)) if flag.starts_with('-') => {
+                    (flag.to_owned(), Some(value.to_owned()))
+                }
                 Some(_) | None => (word.clone(), None),
             };
             let refuse = || word.clone();
             let takes_value = !matches!(
                 flag.as_str(),
-                "-W" | "--no-views" | "--no-locks" | "--escape-backslash" | "--transactional-consistency"
+                "-W" | "--no-views"
+                    | "--no-locks"
+                    | "--escape-backslash"
+                    | "--transactional-consistency"
             );
             if takes_value && value.is_none() {
                 value = words.next_if(|next| !next.starts_with('-'));
             }
-            let number = || value.as_deref().and_then(|text| text.parse::<u64>().ok()).filter(|n| *n > 0);
+            let number =
+                || value.as_deref().and_then(|text| text.parse::<u64>().ok()).filter(|n| *n > 0);
             let is_on = matches!(value.as_deref(), None | Some("true"));
             match flag.as_str() {
                 "-t" | "--threads" => {
-                    args.threads = Some(number().and_then(|n| u32::try_from(n).ok()).ok_or_else(refuse)?);
+                    args.threads =
+                        Some(number().and_then(|n| u32::try_from(n).ok()).ok_or_else(refuse)?);
                 }
                 "-r" | "--rows" => args.rows = Some(number().ok_or_else(refuse)?),
                 "--where" => args.filter = Some(value.ok_or_else(refuse)?),
@@ -77,9 +88,12 @@ impl ExtraArgs {
                         Some(_) | None => return Err(refuse()),
                     };
                 }
-                "-s" | "--statement-size" => args.statement_bytes = Some(number().ok_or_else(refuse)?),
+                "-s" | "--statement-size" => {
+                    args.statement_bytes = Some(number().ok_or_else(refuse)?)
+                }
                 "-F" | "--filesize" => {
-                    args.file_bytes = Some(value.as_deref().and_then(size::parse_mebibytes).ok_or_else(refuse)?);
+                    args.file_bytes =
+                        Some(value.as_deref().and_then(size::parse_mebibytes).ok_or_else(refuse)?);
                     args.ignored.push(flag);
                 }
                 "-c" | "--compress" => {
@@ -129,7 +143,9 @@ mod tests {
 
     #[test]
     fn what_selects_rows_is_honoured() {
-        let options = ExtraArgs::parse("--consistency none -t 2 --rows=50 --where \"a > 1 AND b = 'x y'\"").unwrap();
+        let options =
+            ExtraArgs::parse("--consistency none -t 2 --rows=50 --where \"a > 1 AND b = 'x y'\"")
+                .unwrap();
         assert_eq!(options.consistency, SnapshotConsistency::None);
         assert_eq!((options.threads, options.rows), (Some(2), Some(50)));
         assert_eq!(options.filter.as_deref(), Some("a > 1 AND b = 'x y'"));
@@ -137,7 +153,8 @@ mod tests {
 
     #[test]
     fn file_flags_are_parsed_and_listed() {
-        let options = ExtraArgs::parse("-F 64MiB -c zstd --escape-backslash --no-views --no-locks").unwrap();
+        let options =
+            ExtraArgs::parse("-F 64MiB -c zstd --escape-backslash --no-views --no-locks").unwrap();
         assert_eq!(options.ignored, ["-F", "-c"]);
         assert_eq!((options.file_bytes, options.compression), (Some(64 << 20), Compression::Zstd));
         assert_eq!(options.consistency, SnapshotConsistency::None);
@@ -145,14 +162,29 @@ mod tests {
 
     #[test]
     fn flags_that_cannot_be_honoured_are_refused_by_name() {
-        for text in ["--ca x", "-o /etc", "--params a=b", "--filetype csv", "--compress snappy", "--no-views=false"] {
+        for text in [
+            "--ca x",
+            "-o /etc",
+            "--params a=b",
+            "--filetype csv",
+            "--compress snappy",
+            "--no-views=false",
+        ] {
             assert_eq!(ExtraArgs::parse(text).unwrap_err(), text.split(' ').next().unwrap());
         }
     }
 
     #[test]
     fn what_would_copy_other_rows_is_refused() {
-        for text in ["-B shop", "--snapshot 4000", "-T a.b", "--consistency snapshot", "-r", "-r 0", "stray"] {
+        for text in [
+            "-B shop",
+            "--snapshot 4000",
+            "-T a.b",
+            "--consistency snapshot",
+            "-r",
+            "-r 0",
+            "stray",
+        ] {
             assert!(ExtraArgs::parse(text).is_err(), "{text}");
         }
     }

@@ -1,8 +1,9 @@
-//! Resolves `mysql-instances` of a task file. Each entry (*instance*) describes one source, and refers by name to
-//! *sections* defined at the top level, such as routes, filters and loader settings. This module replaces the names
-//! with the contents.
+//! Resolves `mysql-instances` of a task file. Each entry (*instance*) describes one source, and
+//! refers by name to *sections* defined at the top level, such as routes, filters and loader
+//! settings. This module replaces the names with the contents.
 //!
-//! Owns the checks of names: unknown, repeated, in conflict with an inline section, and sections nobody uses.
+//! Owns the checks of names: unknown, repeated, in conflict with an inline section, and sections
+//! nobody uses.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,8 @@ use dm_model::SourceId;
 use dm_rules::{block_allow, event_filter, route};
 
 use super::{
-    DumpOptions, ExpressionFilter, Instance, LoadOptions, Meta, Sections, SyncOptions, TaskMode, ValidateOptions,
-    ValidationMode, raw, unit::non_empty,
+    DumpOptions, ExpressionFilter, Instance, LoadOptions, Meta, Sections, SyncOptions, TaskMode,
+    ValidateOptions, ValidationMode, raw, unit::non_empty,
 };
 use crate::{Error, Warning};
 
@@ -27,7 +28,11 @@ struct NamedSections {
     validators: Sections<raw::Validate>,
 }
 
-pub(super) fn check(raw: &mut raw::Task, mode: TaskMode, warnings: &mut Vec<Warning>) -> Result<Vec<Instance>, Error> {
+pub(super) fn check(
+    raw: &mut raw::Task,
+    mode: TaskMode,
+    warnings: &mut Vec<Warning>,
+) -> Result<Vec<Instance>, Error> {
     let mut named = NamedSections::take(raw)?;
     let given = raw.mysql_instances.take().unwrap_or_default();
     if given.is_empty() {
@@ -39,7 +44,9 @@ pub(super) fn check(raw: &mut raw::Task, mode: TaskMode, warnings: &mut Vec<Warn
         let raw = raw.ok_or(Error::EmptyInstance { index })?;
         repeated.extend(names_twice(index, &raw));
         let instance = named.resolve(index, raw, mode, warnings)?;
-        if let Some(first) = instances.iter().position(|earlier| earlier.source_id == instance.source_id) {
+        if let Some(first) =
+            instances.iter().position(|earlier| earlier.source_id == instance.source_id)
+        {
             let source_id = instance.source_id.to_string();
             return Err(Error::SameSource { first, second: index, source_id });
         }
@@ -86,28 +93,38 @@ impl NamedSections {
     ) -> Result<Instance, Error> {
         let source_id = match raw.source_id.as_deref() {
             None | Some("") => return Err(Error::InstanceSourceIdEmpty { index }),
-            Some(text) => SourceId::parse(text).map_err(|source| Error::InstanceSourceId { index, source })?,
+            Some(text) => {
+                SourceId::parse(text).map_err(|source| Error::InstanceSourceId { index, source })?
+            }
         };
         let meta = raw.meta.map(Meta::from);
         if meta.is_some() && !mode.takes_meta() {
-            warnings.push(Warning(format!("`meta` of mysql-instances[{index}] is ignored: `task-mode` is `{mode}`")));
+            warnings.push(Warning(format!(
+                "`meta` of mysql-instances[{index}] is ignored: `task-mode` is `{mode}`"
+            )));
         }
         if let Some(name) = raw.column_mapping_rules.unwrap_or_default().into_iter().next() {
             return Err(Error::NoColumnMapping { index, name });
         }
         let routes = self.routes.all(raw.route_rules, |name| Error::NoRoute { index, name })?;
         let filters = self.filters.all(raw.filter_rules, |name| Error::NoFilter { index, name })?;
-        let expression_filters =
-            self.expressions.all(raw.expression_filters, |name| Error::NoExpression { index, name })?;
+        let expression_filters = self
+            .expressions
+            .all(raw.expression_filters, |name| Error::NoExpression { index, name })?;
         let list = non_empty(raw.block_allow_list).or(non_empty(raw.black_white_list));
-        let block_allow_list = self.block_allow.one(list, |name| Error::NoBlockAllow { index, name })?;
+        let block_allow_list =
+            self.block_allow.one(list, |name| Error::NoBlockAllow { index, name })?;
 
         let name = non_empty(raw.mydumper_config_name);
         let inline = raw.mydumper;
         if name.is_some() && inline.is_some() {
             return Err(Error::DumpTwice { index });
         }
-        let dump = self.dumps.one(name, |name| Error::NoDump { index, name })?.or(inline).unwrap_or_default();
+        let dump = self
+            .dumps
+            .one(name, |name| Error::NoDump { index, name })?
+            .or(inline)
+            .unwrap_or_default();
         let dump = DumpOptions::check(dump, raw.mydumper_thread)?;
         if mode.has_dump() && dump.mydumper_path.is_empty() {
             return Err(Error::DumpPath { index });
@@ -118,20 +135,34 @@ impl NamedSections {
         if name.is_some() && inline.is_some() {
             return Err(Error::LoadTwice { index });
         }
-        let load = self.loads.one(name, |name| Error::NoLoad { index, name })?.or(inline).unwrap_or_default();
+        let load = self
+            .loads
+            .one(name, |name| Error::NoLoad { index, name })?
+            .or(inline)
+            .unwrap_or_default();
 
         let name = non_empty(raw.syncer_config_name);
         let inline = raw.syncer;
         if name.is_some() && inline.is_some() {
             return Err(Error::SyncTwice { index });
         }
-        let sync = self.syncs.one(name, |name| Error::NoSync { index, name })?.or(inline).unwrap_or_default();
+        let sync = self
+            .syncs
+            .one(name, |name| Error::NoSync { index, name })?
+            .or(inline)
+            .unwrap_or_default();
         warn_about_old_sync_keys(index, &sync, warnings);
 
         let validator = non_empty(raw.validator_config_name);
-        let validate = self.validators.one(validator, |name| Error::NoValidator { index, name })?.unwrap_or_default();
-        let validation_mode =
-            if mode.has_load() && mode.has_source() { ValidationMode::Once } else { ValidationMode::None };
+        let validate = self
+            .validators
+            .one(validator, |name| Error::NoValidator { index, name })?
+            .unwrap_or_default();
+        let validation_mode = if mode.has_load() && mode.has_source() {
+            ValidationMode::Once
+        } else {
+            ValidationMode::None
+        };
         Ok(Instance {
             source_id,
             meta,
@@ -146,8 +177,8 @@ impl NamedSections {
         })
     }
 
-    /// A section that no instance names is most likely a typing error, so it refuses the task. Block-allow lists are
-    /// exempt, as in the original DM.
+    /// A section that no instance names is most likely a typing error, so it refuses the task.
+    /// Block-allow lists are exempt, as in the original DM.
     fn all_used(&self) -> Result<(), Error> {
         let unused: Vec<String> = [
             self.routes.unused(),
@@ -173,7 +204,11 @@ impl<T> Sections<T> {
         Self { kind, by_name, used: BTreeSet::new() }
     }
 
-    fn one(&mut self, name: Option<String>, unknown: impl Fn(String) -> Error) -> Result<Option<T>, Error>
+    fn one(
+        &mut self,
+        name: Option<String>,
+        unknown: impl Fn(String) -> Error,
+    ) -> Result<Option<T>, Error>
     where
         T: Clone,
     {
@@ -183,12 +218,17 @@ impl<T> Sections<T> {
         Ok(Some(section))
     }
 
-    fn all(&mut self, names: Option<Vec<String>>, unknown: impl Fn(String) -> Error) -> Result<Vec<T>, Error>
+    fn all(
+        &mut self,
+        names: Option<Vec<String>>,
+        unknown: impl Fn(String) -> Error,
+    ) -> Result<Vec<T>, Error>
     where
         T: Clone,
     {
         let names = names.unwrap_or_default().into_iter();
-        let sections = names.map(|name| self.one(Some(name), &unknown)).collect::<Result<Vec<_>, _>>()?;
+        let sections =
+            names.map(|name| self.one(Some(name), &unknown)).collect::<Result<Vec<_>, _>>()?;
         Ok(sections.into_iter().flatten().collect())
     }
 
@@ -237,6 +277,8 @@ fn warn_about_old_sync_keys(index: usize, raw: &raw::Sync, warnings: &mut Vec<Wa
         ("enable-gtid", raw.enable_gtid.is_some()),
     ];
     for (key, _) in given.iter().filter(|(_, given)| *given) {
-        warnings.push(Warning(format!("`{key}` in the syncer of mysql-instances[{index}] is deprecated and ignored")));
+        warnings.push(Warning(format!(
+            "`{key}` in the syncer of mysql-instances[{index}] is deprecated and ignored"
+        )));
     }
 }

@@ -1,33 +1,43 @@
-//! Task file keys of the original DM that are accepted but have no effect here, each with the reason. A warning is
-//! given only if the value asks for something else than what happens anyway.
+//! Task file keys of the original DM that are accepted but have no effect here, each with the
+//! reason. A warning is given only if the value asks for something else than what happens anyway.
 
 use super::{TaskMode, extra_args::ExtraArgs, raw};
 use crate::Warning;
 
 const COPY_IN_MEMORY: &str = "this task mode writes no files; use `task-mode: dump` to get a dump";
 const KEEPS_DUMP: &str = "a task deletes neither its complete dump nor files that it did not write";
-const IN_UTC: &str = "rows are read and written in UTC, in which every TIMESTAMP keeps its value, so `where` and the target's own \
-     DATETIME defaults use UTC; only expression filters use the task's zone";
+const IN_UTC: &str = "rows are read and written in UTC, in which every TIMESTAMP keeps its value, \
+                      so `where` and the target's own DATETIME defaults use UTC; \
+                      only expression filters use the task's zone";
 const ALWAYS_COMMITTED: &str = "the position is committed with every transaction";
-const NO_SAFE_MODE: &str = "without `safe-mode-duration` the task does not begin in safe mode, as it does in DM: if the target \
-     has changes from after the start position, it stops with 1062; set the key to `60s` for that, or to `0s`";
+const NO_SAFE_MODE: &str = "without `safe-mode-duration` the task does not begin in safe mode, \
+                            as it does in DM: if the target has changes from after the start \
+                            position, it stops with 1062; set the key to `60s` for that, \
+                            or to `0s`";
 
 /// One warning per key that has no effect.
 pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     let instances = || raw.mysql_instances.iter().flatten().flatten();
     let named = raw.syncers.iter().flat_map(|syncers| syncers.values().flatten());
-    let syncers: Vec<&raw::Sync> = named.chain(instances().filter_map(|one| one.syncer.as_ref())).collect();
+    let syncers: Vec<&raw::Sync> =
+        named.chain(instances().filter_map(|one| one.syncer.as_ref())).collect();
     let named = raw.loaders.iter().flat_map(|loaders| loaders.values().flatten());
-    let loaders: Vec<&raw::Load> = named.chain(instances().filter_map(|one| one.loader.as_ref())).collect();
+    let loaders: Vec<&raw::Load> =
+        named.chain(instances().filter_map(|one| one.loader.as_ref())).collect();
     let syncer = |given: fn(&raw::Sync) -> bool| syncers.iter().any(|syncer| given(syncer));
     let mode = raw.task_mode.as_deref().and_then(TaskMode::parse).unwrap_or(TaskMode::All);
     let has_files = mode == TaskMode::Dump || mode.reads_dump();
     let has_dir = loaders.iter().any(|loader| is_other(&loader.dir, "./dumped_data"));
     let has_routes = raw.routes.as_ref().is_some_and(|routes| !routes.is_empty());
-    let flushes_later = raw.experimental.as_ref().is_some_and(|raw| raw.async_checkpoint_flush == Some(true));
+    let flushes_later =
+        raw.experimental.as_ref().is_some_and(|raw| raw.async_checkpoint_flush == Some(true));
     let has_zone = raw.timezone.as_deref().is_some_and(|zone| !zone.is_empty());
     let mut warnings: Vec<Warning> = [
-        ("clean-dump-file: false", !has_files && raw.clean_dump_file == Some(false), COPY_IN_MEMORY),
+        (
+            "clean-dump-file: false",
+            !has_files && raw.clean_dump_file == Some(false),
+            COPY_IN_MEMORY,
+        ),
         ("clean-dump-file: true", has_files && raw.clean_dump_file == Some(true), KEEPS_DUMP),
         ("dir", !has_files && has_dir, COPY_IN_MEMORY),
         (
@@ -35,35 +45,55 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
             mode == TaskMode::Dump && has_routes,
             "a dump has the source's names; routes apply when it is loaded",
         ),
-        ("queue-size", syncer(|raw| raw.queue_size.is_some()), "memory limits how far replication reads ahead"),
+        (
+            "queue-size",
+            syncer(|raw| raw.queue_size.is_some()),
+            "memory limits how far replication reads ahead",
+        ),
         ("async-checkpoint-flush", flushes_later, ALWAYS_COMMITTED),
         (
             "safe-mode-duration",
-            raw.task_mode.as_deref() != Some("incremental") && syncer(|raw| raw.safe_mode_duration.is_some()),
-            "a task with its own full copy repeats no change; the key works with `task-mode: incremental`",
+            raw.task_mode.as_deref() != Some("incremental")
+                && syncer(|raw| raw.safe_mode_duration.is_some()),
+            "a task with its own full copy repeats no change; the key works with \
+             `task-mode: incremental`",
         ),
-        ("timezone", has_zone && !matches!(raw.task_mode.as_deref(), Some("load" | "load&sync")), IN_UTC),
+        (
+            "timezone",
+            has_zone && !matches!(raw.task_mode.as_deref(), Some("load" | "load&sync")),
+            IN_UTC,
+        ),
     ]
     .into_iter()
     .filter(|(_, given, _)| *given)
     .map(|(key, _, why)| Warning::no_effect(key, why))
     .collect();
-    let is_safe_mode_chosen = syncer(|raw| raw.safe_mode_duration.is_some() || raw.safe_mode == Some(true));
+    let is_safe_mode_chosen =
+        syncer(|raw| raw.safe_mode_duration.is_some() || raw.safe_mode == Some(true));
     if raw.task_mode.as_deref() == Some("incremental") && !is_safe_mode_chosen {
         warnings.push(Warning(NO_SAFE_MODE.to_owned()));
     }
     let named = raw.mydumpers.iter().flat_map(|dumpers| dumpers.values().flatten());
     let dumpers = named.chain(instances().filter_map(|one| one.mydumper.as_ref()));
-    let of_units =
-        dumpers.flat_map(|dumper| of_dumper(dumper, mode)).chain(loaders.iter().copied().flat_map(of_loader));
-    let of_validators = raw.validators.iter().flat_map(|named| named.values().flatten()).flat_map(of_validator);
-    for warning in of_units.chain(syncers.iter().copied().flat_map(of_syncer)).chain(of_validators) {
+    let of_units = dumpers
+        .flat_map(|dumper| of_dumper(dumper, mode))
+        .chain(loaders.iter().copied().flat_map(of_loader));
+    let of_validators =
+        raw.validators.iter().flat_map(|named| named.values().flatten()).flat_map(of_validator);
+    for warning in of_units.chain(syncers.iter().copied().flat_map(of_syncer)).chain(of_validators)
+    {
         if !warnings.contains(&warning) {
             warnings.push(warning);
         }
     }
-    let session = raw.target_database.iter().filter_map(|target| target.session.as_ref()).flat_map(|map| map.keys());
-    let ours = session.filter(|name| ["time_zone", "sql_mode", "autocommit"].contains(&name.to_lowercase().as_str()));
+    let session = raw
+        .target_database
+        .iter()
+        .filter_map(|target| target.session.as_ref())
+        .flat_map(|map| map.keys());
+    let ours = session.filter(|name| {
+        ["time_zone", "sql_mode", "autocommit"].contains(&name.to_lowercase().as_str())
+    });
     warnings.extend(ours.map(|name| {
         Warning::no_effect(
             &format!("{name} in `session`"),
@@ -75,12 +105,23 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
 
 fn of_dumper(raw: &raw::Dump, mode: TaskMode) -> Vec<Warning> {
     let mut warnings = Warning::no_effects([
-        ("mydumper-path", is_other(&raw.mydumper_path, "./bin/mydumper"), "the worker reads the source itself"),
-        ("skip-tz-utc: false", raw.skip_tz_utc == Some(false), "the full copy always reads and writes in UTC"),
+        (
+            "mydumper-path",
+            is_other(&raw.mydumper_path, "./bin/mydumper"),
+            "the worker reads the source itself",
+        ),
+        (
+            "skip-tz-utc: false",
+            raw.skip_tz_utc == Some(false),
+            "the full copy always reads and writes in UTC",
+        ),
     ]);
-    let extra = raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
+    let extra =
+        raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
     let ignored = extra.ignored.iter().filter(|_| mode != TaskMode::Dump);
-    warnings.extend(ignored.map(|flag| Warning::no_effect(&format!("extra-args: {flag}"), COPY_IN_MEMORY)));
+    warnings.extend(
+        ignored.map(|flag| Warning::no_effect(&format!("extra-args: {flag}"), COPY_IN_MEMORY)),
+    );
     warnings
 }
 
@@ -118,7 +159,11 @@ fn of_validator(raw: &raw::Validate) -> Vec<Warning> {
             "lag is never reported, so differences appear at once",
         ),
         ("max-pending-row-size", is_other(&raw.max_pending_row_size, "500m"), IN_BINLOG),
-        ("max-pending-row-count", raw.max_pending_row_count.is_some_and(|n| n < i32::MAX as u32), IN_BINLOG),
+        (
+            "max-pending-row-count",
+            raw.max_pending_row_count.is_some_and(|n| n < i32::MAX as u32),
+            IN_BINLOG,
+        ),
     ])
 }
 
@@ -133,11 +178,20 @@ mod tests {
     #[test]
     fn keys_of_the_units_are_named() {
         let dumper = ["mydumper-path: x", "skip-tz-utc: false", "extra-args: -F 9"];
-        let loader =
-            ["dir: /x", "checksum-physical: required", "analyze: required", "range-concurrency: 2", "pd-addr: x"];
-        for (section, keys) in [("mydumpers", &dumper[..]), ("loaders", &loader), ("syncers", &["compact: false"])] {
+        let loader = [
+            "dir: /x",
+            "checksum-physical: required",
+            "analyze: required",
+            "range-concurrency: 2",
+            "pd-addr: x",
+        ];
+        for (section, keys) in
+            [("mydumpers", &dumper[..]), ("loaders", &loader), ("syncers", &["compact: false"])]
+        {
             for key in keys {
-                let reported = of(&crate::yaml::parse(&format!("{section}: {{a: {{{key}}}, b: {{{key}}}}}")).unwrap());
+                let reported =
+                    of(&crate::yaml::parse(&format!("{section}: {{a: {{{key}}}, b: {{{key}}}}}"))
+                        .unwrap());
                 assert!(
                     reported.len() == 1 && reported[0].0.contains(key.split(':').next().unwrap()),
                     "{key}: {reported:?}"
@@ -152,12 +206,17 @@ mod tests {
             let raw: raw::Task = crate::yaml::parse(text).unwrap();
             of(&raw).into_iter().map(|warning| warning.0).collect()
         };
-        assert_eq!(reported("clean-dump-file: true\ncollation_compatible: loose\ntimezone: ''\n"), [""; 0]);
+        assert_eq!(
+            reported("clean-dump-file: true\ncollation_compatible: loose\ntimezone: ''\n"),
+            [""; 0]
+        );
         let all = reported(
             "clean-dump-file: false\ncollation_compatible: strict\ntimezone: '+08:00'\n\
-             experimental: {async-checkpoint-flush: true}\ntarget-database: {session: {SQL_MODE: '', wait_timeout: '9'}}\n\
+             experimental: {async-checkpoint-flush: true}\n\
+             target-database: {session: {SQL_MODE: '', wait_timeout: '9'}}\n\
              loaders: {a: {dir: 's3://b/c'}}\n\
-             syncers: {a: {queue-size: 9, checkpoint-flush-interval: 9}, b: {queue-size: 8, safe-mode-duration: 1s}}\n",
+             syncers: {a: {queue-size: 9, checkpoint-flush-interval: 9}, b: {queue-size: 8, \
+             safe-mode-duration: 1s}}\n",
         );
         assert_eq!(all.len(), 7, "{all:?}");
         assert!(all.iter().all(|text| text.contains("has no effect here: ")), "{all:?}");

@@ -1,5 +1,5 @@
-//! The keys of task.yaml as they are written. An absent key and a key without value are the same; keys of old versions
-//! are read so that old files still work.
+//! The keys of task.yaml as they are written. An absent key and a key without value are the same;
+//! keys of old versions are read so that old files still work.
 
 use std::collections::BTreeMap;
 
@@ -18,57 +18,64 @@ pub type Named<T> = BTreeMap<String, Option<T>>;
 pub struct Task {
     /// The task's name, unique in the cluster. Required.
     pub name: Option<String>,
-    /// `all` copies and then replicates, `full` only copies, `incremental` only replicates. `dump` writes files to
-    /// `dir`, `load` loads them, and `load&sync` then replicates. Required.
+    /// `all` copies and then replicates, `full` only copies, `incremental` only replicates. `dump`
+    /// writes files to `dir`, `load` loads them, and `load&sync` then replicates. Required.
     pub task_mode: Option<String>,
-    /// How DDL on merged shards is coordinated: `optimistic` or `pessimistic`. If unset, such DDL pauses the subtask.
-    /// Default: none.
+    /// How DDL on merged shards is coordinated: `optimistic` or `pessimistic`. If unset, such DDL
+    /// pauses the subtask. Default: none.
     pub shard_mode: Option<String>,
-    /// The older spelling of `shard-mode: pessimistic`. It must not contradict that key. Default: `false`.
+    /// The older spelling of `shard-mode: pessimistic`. It must not contradict that key. Default:
+    /// `false`.
     pub is_sharding: Option<bool>,
-    /// In optimistic mode, a DDL that has to wait also needs `shard-ddl-lock unlock`. Default: `false`.
+    /// In optimistic mode, a DDL that has to wait also needs `shard-ddl-lock unlock`. Default:
+    /// `false`.
     pub strict_optimistic_shard_mode: Option<bool>,
-    /// When the target rejects a row, `stop` pauses the subtask, and `suspend` only its table. Default: `stop`.
+    /// When the target rejects a row, `stop` pauses the subtask, and `suspend` only its table.
+    /// Default: `stop`.
     pub on_refused_row: Option<String>,
-    /// When the target rejects a DDL, `stop` pauses the subtask, and `suspend` only its table. Default: `stop`.
+    /// When the target rejects a DDL, `stop` pauses the subtask, and `suspend` only its table.
+    /// Default: `stop`.
     pub on_refused_ddl: Option<String>,
-    /// When the target has no equivalent of an ALTER TABLE, DM drops the target table and copies it again. With `false`,
-    /// `on-refused-ddl` applies. Default: `true`.
+    /// When the target has no equivalent of an ALTER TABLE, DM drops the target table and copies it
+    /// again. With `false`, `on-refused-ddl` applies. Default: `true`.
     pub auto_table_copy: Option<bool>,
-    /// Precheck items to skip, such as `auto_increment_ID`, or `all`. The error for an unknown item lists the valid
-    /// ones. Default: none.
+    /// Precheck items to skip, such as `auto_increment_ID`, or `all`. The error for an unknown item
+    /// lists the valid ones. Default: none.
     pub ignore_checking_items: Option<Vec<String>>,
     /// The database in the target that holds the checkpoints. Default: `dm_meta`.
     pub meta_schema: Option<String>,
-    /// The time zone of expression filters, and of dump files that state none: an IANA name, or an offset such as
-    /// `+08:00`. Rows are always transferred in UTC. Without it, filters use the target's zone. Default: none.
+    /// The time zone of expression filters, and of dump files that state none: an IANA name, or an
+    /// offset such as `+08:00`. Rows are always transferred in UTC. Without it, filters use the
+    /// target's zone. Default: none.
     pub timezone: Option<String>,
-    /// Whether rules match database and table names case-sensitively. The source file can enable this, too. Default:
-    /// `false`.
+    /// Whether rules match database and table names case-sensitively. The source file can enable
+    /// this, too. Default: `false`.
     pub case_sensitive: Option<bool>,
-    /// If the target lacks a collation, `loose` substitutes another, and `strict` reports an error. Default: `loose`.
+    /// If the target lacks a collation, `loose` substitutes another, and `strict` reports an error.
+    /// Default: `loose`.
     #[serde(rename = "collation_compatible")]
     pub collation_compatible: Option<String>,
-    /// Source columns that get a binary collation in the target, as `database.table.column`. Each part may end with `*`.
-    /// Default: none.
+    /// Source columns that get a binary collation in the target, as `database.table.column`. Each
+    /// part may end with `*`. Default: none.
     pub binary_columns: Option<Vec<String>>,
-    /// How tables are created in TiDB, as `[database.]table=MODE` with the mode `mysql`, `cached` or `scattered`. A name
-    /// may end with `*`. The first entry that matches a source table applies, and `mysql` if none does. Default: none.
+    /// How tables are created in TiDB, as `[database.]table=MODE` with the mode `mysql`, `cached`
+    /// or `scattered`. A name may end with `*`. The first entry that matches a source table
+    /// applies, and `mysql` if none does. Default: none.
     pub table_ids: Option<Vec<String>>,
     /// The connection to the target. Only `task-mode: dump` can omit it. Required.
     pub target_database: Option<Db>,
     /// The sources of the task, each with the rules that apply to it. Required.
     pub mysql_instances: Option<Vec<Option<Instance>>>,
-    /// Replicates a gh-ost or pt-online-schema-change run as one ALTER TABLE, without its helper tables. Default:
-    /// `true`.
+    /// Replicates a gh-ost or pt-online-schema-change run as one ALTER TABLE, without its helper
+    /// tables. Default: `true`.
     pub online_ddl: Option<bool>,
     /// Deprecated. `gh-ost` and `pt` both mean `online-ddl: true`. Default: none.
     pub online_ddl_scheme: Option<String>,
-    /// Regular expressions for ghost tables. The one capture group is the real table's name. Default:
-    /// `["^_(.+)_(?:new|gho)$"]`.
+    /// Regular expressions for ghost tables. The one capture group is the real table's name.
+    /// Default: `["^_(.+)_(?:new|gho)$"]`.
     pub shadow_table_rules: Option<Vec<String>>,
-    /// Regular expressions for the other helper tables, with the same capture group. Default: `_NAME_ghc`, `_NAME_del`,
-    /// `_NAME_old`, `_NAME_old_DATE_TIME`.
+    /// Regular expressions for the other helper tables, with the same capture group. Default:
+    /// `_NAME_ghc`, `_NAME_del`, `_NAME_old`, `_NAME_old_DATE_TIME`.
     pub trash_table_rules: Option<Vec<String>>,
     /// Named rules that rename or merge tables.
     pub routes: Option<Named<route::Rule>>,
@@ -90,7 +97,8 @@ pub struct Task {
     pub loaders: Option<Named<Load>>,
     /// Named settings for replication.
     pub syncers: Option<Named<Sync>>,
-    /// Rate limits and back-off thresholds for each source. `dmctl throttle` changes them while the task runs.
+    /// Rate limits and back-off thresholds for each source. `dmctl throttle` changes them while the
+    /// task runs.
     pub throttle: Option<RawThrottle>,
     /// Named settings for continuous validation.
     pub validators: Option<Named<Validate>>,
@@ -122,8 +130,8 @@ pub struct Experimental {
 pub struct Instance {
     /// The `source-id` of a source file. Required.
     pub source_id: Option<String>,
-    /// Where an incremental task starts if it has no checkpoint, or `load&sync` if the dump has no position.
-    /// Default: the end of the binlog.
+    /// Where an incremental task starts if it has no checkpoint, or `load&sync` if the dump has no
+    /// position. Default: the end of the binlog.
     pub meta: Option<Meta>,
     /// Names of entries in `routes`. Default: none.
     pub route_rules: Option<Vec<String>>,
@@ -133,7 +141,8 @@ pub struct Instance {
     pub expression_filters: Option<Vec<String>>,
     /// Rejected unless empty, like `column-mappings`. Default: none.
     pub column_mapping_rules: Option<Vec<String>>,
-    /// The name of an entry in `block-allow-list`. Default: all tables outside the system databases.
+    /// The name of an entry in `block-allow-list`. Default: all tables outside the system
+    /// databases.
     pub block_allow_list: Option<String>,
     /// The deprecated name of `block-allow-list`. Default: none.
     pub black_white_list: Option<String>,
@@ -181,8 +190,8 @@ pub struct ExpressionFilter {
     pub insert_value_expr: Option<String>,
     /// Skips an UPDATE whose old row satisfies this condition. Default: none.
     pub update_old_value_expr: Option<String>,
-    /// Skips an UPDATE whose new row satisfies this condition. If both update keys are set, both must hold. Default:
-    /// none.
+    /// Skips an UPDATE whose new row satisfies this condition. If both update keys are set, both
+    /// must hold. Default: none.
     pub update_new_value_expr: Option<String>,
     /// Skips a DELETE whose row satisfies this condition. Default: none.
     pub delete_value_expr: Option<String>,
@@ -194,7 +203,8 @@ pub struct ExpressionFilter {
 pub struct Dump {
     /// Ignored: the worker reads the source itself.
     pub mydumper_path: Option<String>,
-    /// Connections that read the source. The copy never has more of them than writers. Default: `4`.
+    /// Connections that read the source. The copy never has more of them than writers. Default:
+    /// `4`.
     pub threads: Option<u32>,
     /// The approximate size limit of a chunk, in MiB unless a unit is given. Default: `64`.
     pub chunk_filesize: Option<String>,
@@ -204,16 +214,18 @@ pub struct Dump {
     pub rows: Option<u64>,
     /// A round of the copy ends, and closes its read view, after this time. Default: `10m`.
     pub max_view_age: Option<String>,
-    /// A round also ends when InnoDB's history list has grown by this many entries. Default: `1000000`.
+    /// A round also ends when InnoDB's history list has grown by this many entries. Default:
+    /// `1000000`.
     pub max_history_growth: Option<u64>,
-    /// An SQL condition that selects the rows to copy, in every table. It does not apply to replication. Default: none.
+    /// An SQL condition that selects the rows to copy, in every table. It does not apply to
+    /// replication. Default: none.
     #[serde(rename = "where")]
     pub condition: Option<String>,
     /// Ignored: the full copy always uses UTC.
     pub skip_tz_utc: Option<bool>,
-    /// Dumpling flags. `--consistency` (`auto`, `flush`, `lock`, `none`), `--no-locks`, `--threads`, `--rows`,
-    /// `--statement-size` and `--where` take effect; for a dump, also `--filesize` and `--compress` (`gzip`, `zstd`).
-    /// Default: none.
+    /// Dumpling flags. `--consistency` (`auto`, `flush`, `lock`, `none`), `--no-locks`,
+    /// `--threads`, `--rows`, `--statement-size` and `--where` take effect; for a dump, also
+    /// `--filesize` and `--compress` (`gzip`, `zstd`). Default: none.
     pub extra_args: Option<String>,
 }
 
@@ -221,24 +233,26 @@ pub struct Dump {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Load {
-    /// Connections that write the full copy. Without it, their number follows the target's throughput, up to 64.
-    /// Default: none.
+    /// Connections that write the full copy. Without it, their number follows the target's
+    /// throughput, up to 64. Default: none.
     pub pool_size: Option<u32>,
-    /// The folder or `s3://` URL of the dump in the modes `dump`, `load` and `load&sync`. Default: `./dumped_data`.
+    /// The folder or `s3://` URL of the dump in the modes `dump`, `load` and `load&sync`. Default:
+    /// `./dumped_data`.
     pub dir: Option<String>,
-    /// Not a key of DM: `false` loads a dump that Dumpling wrote with `--escape-backslash=false`. Default: `true`.
+    /// Not a key of DM: `false` loads a dump that Dumpling wrote with `--escape-backslash=false`.
+    /// Default: `true`.
     pub escape_backslash: Option<bool>,
     /// Ignored: there is no physical import.
     pub sorting_dir_physical: Option<String>,
     /// Only `logical` (also spelled `sql` or `loader`) is supported. Default: `logical`.
     pub import_mode: Option<String>,
-    /// What a duplicate key causes: `error`, `replace`, `ignore`, or `auto`, which replaces rows from before the task
-    /// and stops if two copied rows collide. Default: `auto`.
+    /// What a duplicate key causes: `error`, `replace`, `ignore`, or `auto`, which replaces rows
+    /// from before the task and stops if two copied rows collide. Default: `auto`.
     pub on_duplicate_logical: Option<String>,
     /// The older name of `on-duplicate-logical`. Default: `auto`.
     pub on_duplicate: Option<String>,
-    /// Whether tables that the copy creates in MySQL or MariaDB get their non-unique indexes after their rows: `auto`
-    /// (tables of 16 MiB or more), `always` or `never`. Default: `auto`.
+    /// Whether tables that the copy creates in MySQL or MariaDB get their non-unique indexes after
+    /// their rows: `auto` (tables of 16 MiB or more), `always` or `never`. Default: `auto`.
     pub defer_indexes: Option<String>,
     /// Ignored: there is no physical import.
     pub on_duplicate_physical: Option<String>,
@@ -260,21 +274,25 @@ pub struct Load {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Sync {
-    /// The maximum number of connections that apply changes in parallel, up to 64. How many are used follows the
-    /// target's latency. Default: `16`.
+    /// The maximum number of connections that apply changes in parallel, up to 64. How many are
+    /// used follows the target's latency. Default: `16`.
     pub worker_count: Option<u32>,
-    /// Row changes to combine in one target transaction. Batches grow beyond this under a backlog. Default: `100`.
+    /// Row changes to combine in one target transaction. Batches grow beyond this under a backlog.
+    /// Default: `100`.
     pub batch: Option<u32>,
     /// Ignored: a memory limit bounds the read-ahead.
     pub queue_size: Option<u32>,
-    /// Seconds between updates of the checkpoint copy that allows a rollback to the original DM. Default: `30`.
+    /// Seconds between updates of the checkpoint copy that allows a rollback to the original DM.
+    /// Default: `30`.
     pub checkpoint_flush_interval: Option<u32>,
     /// Ignored: changes are always combined where the result is the same.
     pub compact: Option<bool>,
-    /// Ignored, like `compact`. DM's `config export` spells it `multipleRows`, which is accepted, too.
+    /// Ignored, like `compact`. DM's `config export` spells it `multipleRows`, which is accepted,
+    /// too.
     #[serde(alias = "multipleRows")]
     pub multiple_rows: Option<bool>,
-    /// Writes INSERT as REPLACE, and UPDATE as DELETE and REPLACE. This hides duplicate keys. Default: `false`.
+    /// Writes INSERT as REPLACE, and UPDATE as DELETE and REPLACE. This hides duplicate keys.
+    /// Default: `false`.
     pub safe_mode: Option<bool>,
     /// How long an incremental task uses safe mode after each start or resume. Default: `0s`.
     pub safe_mode_duration: Option<String>,
@@ -296,8 +314,8 @@ pub struct Sync {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Validate {
-    /// `once` compares all rows one time, `fast` the rows that change, `full` both and repeatedly, `none` nothing.
-    /// Default: `once`, or `none` for an incremental task.
+    /// `once` compares all rows one time, `fast` the rows that change, `full` both and repeatedly,
+    /// `none` nothing. Default: `once`, or `none` for an incremental task.
     pub mode: Option<String>,
     /// The share of time during which validation may work, from `1%` to `100%`.
     /// Default: 10%, but the first pass does not rest while the source has headroom.

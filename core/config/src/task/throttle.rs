@@ -1,6 +1,8 @@
-//! The `throttle` section of a task: rate limits, and the thresholds at which the full copy backs off.
+//! The `throttle` section of a task: rate limits, and the thresholds at which the full copy backs
+//! off.
 //!
-//! It is the only section that can change without restarting the subtasks. A value of 0 turns a limit off.
+//! It is the only section that can change without restarting the subtasks. A value of 0 turns a
+//! limit off.
 
 mod file;
 #[cfg(test)]
@@ -11,7 +13,8 @@ use serde::{Deserialize, Serialize};
 pub use self::file::edit_file;
 use crate::{Error, duration::GoDuration, size};
 
-/// The keys that [`Throttle::set`] accepts. `replicas` is not among them, because those hosts get the target's password.
+/// The keys that [`Throttle::set`] accepts. `replicas` is not among them, because those hosts get
+/// the target's password.
 pub const KEYS: [&str; 8] = [
     "copy-rows-per-second",
     "copy-bytes-per-second",
@@ -27,25 +30,27 @@ pub const KEYS: [&str; 8] = [
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct RawThrottle {
-    /// Rows per second that the full copy and table copies may read. 0 means no limit. Default: `0`.
+    /// Rows per second that the full copy and table copies may read. 0 means no limit. Default:
+    /// `0`.
     pub copy_rows_per_second: Option<u64>,
     /// The same in bytes of row data, such as `20MiB`. Default: `0`.
     pub copy_bytes_per_second: Option<String>,
     /// Row changes per second that replication may apply. 0 means no limit. Default: `0`.
     pub replication_rows_per_second: Option<u64>,
-    /// Bytes of binlog per second that replication may read, including filtered events. Default: `0`.
+    /// Bytes of binlog per second that replication may read, including filtered events. Default:
+    /// `0`.
     pub replication_bytes_per_second: Option<String>,
     /// Source rows per second that validation may read. 0 means no limit. Default: `0`.
     pub validation_rows_per_second: Option<u64>,
     /// The same in bytes of row data. Default: `0`.
     pub validation_bytes_per_second: Option<String>,
-    /// The copy backs off while the source's `Threads_running`, without the copy's own threads, is higher. 0 turns this
-    /// off. Default: `25`.
+    /// The copy backs off while the source's `Threads_running`, without the copy's own threads, is
+    /// higher. 0 turns this off. Default: `25`.
     pub max_threads_running: Option<u64>,
     /// The copy backs off while one of `replicas` lags by more. 0 turns this off. Default: `10s`.
     pub max_replica_lag: Option<String>,
-    /// Replicas of the target, as `host:port`. They are queried with the account and TLS settings of `target-database`.
-    /// Default: none.
+    /// Replicas of the target, as `host:port`. They are queried with the account and TLS settings
+    /// of `target-database`. Default: none.
     pub replicas: Option<Vec<String>>,
 }
 
@@ -78,7 +83,14 @@ impl Default for Throttle {
     fn default() -> Self {
         let (copy, replication, validation, replicas) = Default::default();
         // DBAs know 25 from `--max-load` of pt-online-schema-change.
-        Self { copy, replication, validation, max_threads_running: 25, max_replica_lag_seconds: 10, replicas }
+        Self {
+            copy,
+            replication,
+            validation,
+            max_threads_running: 25,
+            max_replica_lag_seconds: 10,
+            replicas,
+        }
     }
 }
 
@@ -95,7 +107,8 @@ impl Throttle {
             text(raw.max_threads_running),
             raw.max_replica_lag,
         ];
-        let replicas = raw.replicas.iter().flatten().map(|it| Replica::parse(it)).collect::<Result<_, _>>()?;
+        let replicas =
+            raw.replicas.iter().flatten().map(|it| Replica::parse(it)).collect::<Result<_, _>>()?;
         let mut throttle = Self { replicas, ..Self::default() };
         for (key, value) in KEYS.into_iter().zip(values) {
             value.map(|value| throttle.set(key, &value)).transpose()?;
@@ -109,14 +122,21 @@ impl Throttle {
     /// 61170 for an unknown key, 60013 for an invalid value.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), Error> {
         let found = KEYS.into_iter().zip(self.fields()).find(|(name, _)| *name == key);
-        let (key, (unit, field)) = found.ok_or_else(|| Error::ThrottleKey { key: key.to_owned() })?;
-        *field = unit.parse(value.trim()).map_err(|expected| Error::Value { key, text: value.to_owned(), expected })?;
+        let (key, (unit, field)) =
+            found.ok_or_else(|| Error::ThrottleKey { key: key.to_owned() })?;
+        *field = unit.parse(value.trim()).map_err(|expected| Error::Value {
+            key,
+            text: value.to_owned(),
+            expected,
+        })?;
         Ok(())
     }
 
     /// All [`KEYS`] with their values, as [`set`](Self::set) takes them.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
-        KEYS.into_iter().zip(self.clone().fields().map(|(unit, value)| unit.format(*value))).collect()
+        KEYS.into_iter()
+            .zip(self.clone().fields().map(|(unit, value)| unit.format(*value)))
+            .collect()
     }
 
     /// The [`settings`](Self::settings) that differ from the defaults.
@@ -130,7 +150,8 @@ impl Throttle {
         let addresses = serde_json::Value::from_iter(self.replicas.iter().map(Replica::to_string));
         let replicas = (!self.replicas.is_empty()).then(|| ("replicas", addresses.to_string()));
         let keys = self.changed_settings().into_iter().chain(replicas);
-        let body = keys.map(|(key, value)| format!("  {key}: {value}\n")).collect::<Vec<_>>().concat();
+        let body =
+            keys.map(|(key, value)| format!("  {key}: {value}\n")).collect::<Vec<_>>().concat();
         if body.is_empty() { body } else { format!("throttle:\n{body}") }
     }
 
@@ -157,10 +178,15 @@ impl Replica {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let parsed = text.rsplit_once(':').and_then(|(host, port)| {
             let host = host.trim_matches(['[', ']']).to_owned();
-            let is_host = !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-_:".contains(it));
+            let is_host = !host.is_empty()
+                && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-_:".contains(it));
             is_host.then_some(Self { host, port: port.parse().ok()? })
         });
-        parsed.ok_or_else(|| Error::Value { key: "replicas", text: text.to_owned(), expected: "of the form host:port" })
+        parsed.ok_or_else(|| Error::Value {
+            key: "replicas",
+            text: text.to_owned(),
+            expected: "of the form host:port",
+        })
     }
 }
 

@@ -1,6 +1,7 @@
-//! The task file's settings for each unit of a migration, with their defaults: dump and load (reading and
-//! writing the full copy), sync (binlog replication), and validation. The keys are those of the original DM ("DM"
-//! below). Values are checked here; what depends on the task or the source is checked where both are known.
+//! The task file's settings for each unit of a migration, with their defaults: dump and load
+//! (reading and writing the full copy), sync (binlog replication), and validation. The keys are
+//! those of the original DM ("DM" below). Values are checked here; what depends on the task or the
+//! source is checked where both are known.
 
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use dm_ddl::Condition;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    choices::{DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode},
+    choices::{
+        DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode,
+    },
     extra_args::{Compression, ExtraArgs},
     raw,
 };
@@ -38,7 +41,8 @@ pub struct DumpOptions {
     pub mydumper_path: String,
 }
 
-/// How `task-mode: dump` writes its files. Each thread holds one file in memory, so both are capped.
+/// How `task-mode: dump` writes its files. Each thread holds one file in memory, so both are
+/// capped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileOptions {
     pub n_threads: usize,
@@ -66,7 +70,8 @@ impl DumpOptions {
     /// The condition for the rows that are copied: `--where` of `extra-args`, else `where`.
     pub fn row_condition(&self) -> Option<String> {
         let given = ExtraArgs::parse(&self.extra_args).ok().and_then(|extra| extra.filter);
-        Some(given.as_deref().unwrap_or(&self.condition).trim().to_owned()).filter(|text| !text.is_empty())
+        Some(given.as_deref().unwrap_or(&self.condition).trim().to_owned())
+            .filter(|text| !text.is_empty())
     }
 
     /// [`Self::row_condition`] in the form that a query may contain.
@@ -75,14 +80,19 @@ impl DumpOptions {
     /// None for the options of a parsed task file.
     pub fn filter(&self) -> Result<Option<Condition>, Error> {
         let Some(text) = self.row_condition() else { return Ok(None) };
-        Condition::parse(&text).map(Some).map_err(|expected| Error::Value { key: "where", text, expected })
+        Condition::parse(&text).map(Some).map_err(|expected| Error::Value {
+            key: "where",
+            text,
+            expected,
+        })
     }
 }
 
 /// How the full copy writes the target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadOptions {
-    /// Connections that write in parallel. Without `has_pool_size`, it is only the default that DM's interfaces show.
+    /// Connections that write in parallel. Without `has_pool_size`, it is only the default that
+    /// DM's interfaces show.
     pub pool_size: u32,
     /// The task names the number of writers. Otherwise the copy chooses it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -116,8 +126,8 @@ pub struct SyncOptions {
     pub compact: bool,
     pub multiple_rows: bool,
     pub safe_mode: bool,
-    /// How long safe mode stays on after an incremental task starts or resumes. Zero unless the file has the key: DM needs its
-    /// default of 60 s only because it repeats changes.
+    /// How long safe mode stays on after an incremental task starts or resumes. Zero unless the
+    /// file has the key: DM needs its default of 60 s only because it repeats changes.
     pub safe_mode_duration: Duration,
 }
 
@@ -125,7 +135,8 @@ pub struct SyncOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValidateOptions {
     pub mode: ValidationMode,
-    /// The share of time during which the validator may work, from 1 to 100. `None` leaves it to the validator.
+    /// The share of time during which the validator may work, from 1 to 100. `None` leaves it to
+    /// the validator.
     pub budget_percent: Option<u32>,
     /// Rows that only the target has are no difference (`extra-rows: ignore`).
     pub ignores_extra_rows: bool,
@@ -141,15 +152,24 @@ impl DumpOptions {
     /// `threads` is the instance's `mydumper-thread`.
     pub(crate) fn check(raw: raw::Dump, threads: Option<u32>) -> Result<Self, Error> {
         let filesize = non_empty(raw.chunk_filesize).unwrap_or_else(|| "64".to_owned());
-        let extra = raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
+        let extra = raw
+            .extra_args
+            .as_deref()
+            .and_then(|text| ExtraArgs::parse(text).ok())
+            .unwrap_or_default();
         let options = Self {
             threads: positive(threads).or(positive(raw.threads)).unwrap_or(4),
-            chunk_filesize_bytes: size::parse_mebibytes(&filesize).ok_or(Error::ChunkFilesize { text: filesize })?,
+            chunk_filesize_bytes: size::parse_mebibytes(&filesize)
+                .ok_or(Error::ChunkFilesize { text: filesize })?,
             statement_size_bytes: extra.statement_bytes.or(raw.statement_size).unwrap_or(0),
             rows: raw.rows.filter(|rows| *rows > 0).unwrap_or(200_000),
-            max_view_age: one_of(raw.max_view_age, default_view_age(), positive_duration).map_err(|text| {
-                Error::Value { key: "max-view-age", text, expected: "a positive duration such as \"10m\"" }
-            })?,
+            max_view_age: one_of(raw.max_view_age, default_view_age(), positive_duration).map_err(
+                |text| Error::Value {
+                    key: "max-view-age",
+                    text,
+                    expected: "a positive duration such as \"10m\"",
+                },
+            )?,
             max_history_growth: Some(raw.max_history_growth.unwrap_or_else(default_history_growth))
                 .filter(|it| *it > 0)
                 .ok_or_else(|| Error::Value {
@@ -180,7 +200,8 @@ impl LoadOptions {
     pub(crate) fn check(raw: raw::Load, threads: Option<u32>) -> Result<Self, Error> {
         let dir = non_empty(raw.dir).unwrap_or_else(|| "./dumped_data".to_owned());
         let address = Address::parse(&dir)?;
-        let mode = non_empty(raw.import_mode).unwrap_or_else(|| "logical".to_owned()).to_lowercase();
+        let mode =
+            non_empty(raw.import_mode).unwrap_or_else(|| "logical".to_owned()).to_lowercase();
         let import_mode = match mode.as_str() {
             "loader" if is_s3(&dir) => return Err(Error::LoadDirS3 { dir: address.to_string() }),
             "sql" | "loader" => ImportMode::Logical,
@@ -190,7 +211,11 @@ impl LoadOptions {
         let quota = non_empty(raw.disk_quota_physical).unwrap_or_else(|| "0".to_owned());
         let compress_kv_pairs = raw.compress_kv_pairs.unwrap_or_default();
         if !matches!(compress_kv_pairs.as_str(), "" | "gzip" | "gz") {
-            return Err(Error::Value { key: "compress-kv-pairs", text: compress_kv_pairs, expected: "`gzip` or `gz`" });
+            return Err(Error::Value {
+                key: "compress-kv-pairs",
+                text: compress_kv_pairs,
+                expected: "`gzip` or `gz`",
+            });
         }
         let sorting_dir_physical = raw.sorting_dir_physical.unwrap_or_default();
         let pool_size = positive(threads).or(positive(raw.pool_size));
@@ -204,7 +229,11 @@ impl LoadOptions {
             on_duplicate_logical: one_of(on_duplicate, OnDuplicate::Auto, OnDuplicate::parse)
                 .map_err(|text| Error::OnDuplicate { text })?,
             defer_indexes: one_of(raw.defer_indexes, DeferIndexes::Auto, DeferIndexes::parse)
-                .map_err(|text| Error::Value { key: "defer-indexes", text, expected: "`auto`, `always` or `never`" })?,
+                .map_err(|text| Error::Value {
+                    key: "defer-indexes",
+                    text,
+                    expected: "`auto`, `always` or `never`",
+                })?,
             on_duplicate_physical: one_of(
                 raw.on_duplicate_physical,
                 OnDuplicatePhysical::None,
@@ -264,15 +293,19 @@ impl ValidateOptions {
             text,
             expected: "a size",
         })?;
-        let is_ignore = |text: &str| matches!(text, "report" | "ignore").then_some(text == "ignore");
+        let is_ignore =
+            |text: &str| matches!(text, "report" | "ignore").then_some(text == "ignore");
         Ok(Self {
-            mode: one_of(raw.mode, default, ValidationMode::parse).map_err(|text| Error::ValidationMode { text })?,
+            mode: one_of(raw.mode, default, ValidationMode::parse)
+                .map_err(|text| Error::ValidationMode { text })?,
             budget_percent: one_of(raw.budget, None, |text| Self::parse_budget(text).map(Some))
-                .map_err(|text| Error::Value { key: "budget", text, expected: "a percentage from 1% to 100%" })?,
-            ignores_extra_rows: one_of(raw.extra_rows, false, is_ignore).map_err(|text| Error::Value {
-                key: "extra-rows",
-                text,
-                expected: "`report` or `ignore`",
+                .map_err(|text| Error::Value {
+                    key: "budget",
+                    text,
+                    expected: "a percentage from 1% to 100%",
+                })?,
+            ignores_extra_rows: one_of(raw.extra_rows, false, is_ignore).map_err(|text| {
+                Error::Value { key: "extra-rows", text, expected: "`report` or `ignore`" }
             })?,
             worker_count: positive(raw.worker_count).unwrap_or(4),
             validate_interval: duration("validate-interval", raw.validate_interval, 10)?,
@@ -282,7 +315,11 @@ impl ValidateOptions {
 
     /// Parses `20%` or `20`. `None` unless it is between 1 and 100.
     pub fn parse_budget(text: &str) -> Option<u32> {
-        text.strip_suffix('%').unwrap_or(text).parse().ok().filter(|percent| (1..=100).contains(percent))
+        text.strip_suffix('%')
+            .unwrap_or(text)
+            .parse()
+            .ok()
+            .filter(|percent| (1..=100).contains(percent))
     }
 }
 

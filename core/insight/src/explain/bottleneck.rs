@@ -75,7 +75,14 @@ impl Bottleneck {
 
     pub(super) fn new(cause: Cause, summary: impl Into<String>) -> Self {
         let summary = summary.into();
-        Self { cause, summary, advice: String::new(), needs_action: false, command: None, notes: Vec::new() }
+        Self {
+            cause,
+            summary,
+            advice: String::new(),
+            needs_action: false,
+            command: None,
+            notes: Vec::new(),
+        }
     }
 
     pub(super) fn advise(self, advice: impl Into<String>) -> Self {
@@ -111,8 +118,12 @@ impl Cause {
             Self::NoWorker => ("no-worker", "no worker", Some(Worker)),
             Self::Ddl => ("ddl", "DDL in the target", Some(Target)),
             Self::TargetCommit => ("target-commit", "slow COMMIT in the target", Some(Target)),
-            Self::TargetStatements => ("target-statements", "slow statements in the target", Some(Target)),
-            Self::TargetStalled => ("target-stalled", "blocked transaction in the target", Some(Target)),
+            Self::TargetStatements => {
+                ("target-statements", "slow statements in the target", Some(Target))
+            }
+            Self::TargetStalled => {
+                ("target-stalled", "blocked transaction in the target", Some(Target))
+            }
             Self::HotRows => ("hot-rows", "hot rows", Some(Target)),
             Self::WorkerCpu => ("worker-cpu", "busy worker", Some(Worker)),
             Self::Source => ("source", "slow source or network", Some(Source)),
@@ -120,9 +131,15 @@ impl Cause {
             Self::ShardLock => ("shard-lock", "shard-DDL lock", Some(Source)),
             Self::SuspendedTables => ("suspended-tables", "suspended tables", None),
             Self::Copy => ("copy", "copying", None),
-            Self::CopySource => ("copy-source", "copying as fast as the source delivers", Some(Source)),
-            Self::CopyWorker => ("copy-worker", "copying as fast as the worker converts", Some(Worker)),
-            Self::CopyTarget => ("copy-target", "copying as fast as the target writes", Some(Target)),
+            Self::CopySource => {
+                ("copy-source", "copying as fast as the source delivers", Some(Source))
+            }
+            Self::CopyWorker => {
+                ("copy-worker", "copying as fast as the worker converts", Some(Worker))
+            }
+            Self::CopyTarget => {
+                ("copy-target", "copying as fast as the target writes", Some(Target))
+            }
             Self::RateLimit => ("rate-limit", "rate limit", Some(Worker)),
             Self::SourceBusy => ("source-busy", "backing off for a busy source", Some(Source)),
             Self::ReplicaLag => ("replica-lag", "backing off for a lagging replica", Some(Target)),

@@ -1,4 +1,5 @@
-//! The rules for a full copy. Each chunk is read and written concurrently, so the slower side is nearly always busy.
+//! The rules for a full copy. Each chunk is read and written concurrently, so the slower side is
+//! nearly always busy.
 
 use std::time::Duration;
 
@@ -47,12 +48,15 @@ impl Copying<'_> {
             (Some(rate_limit), _) => rate_limit,
             (None, Some(it)) if it.commit_age >= STALL && it.reads_dump => {
                 let age = duration(it.commit_age);
-                let summary = format!("The load is reading the dump, and has committed nothing for {age}.");
-                let advice =
-                    "Check the storage at `dir`. After a restart, a compressed file is read from its beginning.";
+                let summary =
+                    format!("The load is reading the dump, and has committed nothing for {age}.");
+                let advice = "Check the storage at `dir`. After a restart, \
+                              a compressed file is read from its beginning.";
                 return Bottleneck::new(Cause::Copy, summary).advise(advice);
             }
-            (None, Some(it)) if it.commit_age >= STALL => return stalled(Cause::Source, "source", it.commit_age),
+            (None, Some(it)) if it.commit_age >= STALL => {
+                return stalled(Cause::Source, "source", it.commit_age);
+            }
             (None, Some(it)) => slowest_stage(it),
             (None, None) => Bottleneck::new(Cause::Copy, "The full copy is under way."),
         };
@@ -64,23 +68,39 @@ impl Copying<'_> {
 }
 
 fn stalled(cause: Cause, server: &str, age: Duration) -> Bottleneck {
-    let summary = format!("The full copy waits for the {server}, and has committed nothing for {}.", duration(age));
-    Bottleneck::new(cause, summary)
-        .advise(format!("Check that the {server} is reachable, and look for lock waits in its process list."))
+    let summary = format!(
+        "The full copy waits for the {server}, and has committed nothing for {}.",
+        duration(age)
+    );
+    Bottleneck::new(cause, summary).advise(format!(
+        "Check that the {server} is reachable, and look for lock waits in its process list."
+    ))
 }
 
 fn slowest_stage(profile: CopyProfile) -> Bottleneck {
     let idle_percent = 100_u64.saturating_sub(profile.writing_percent);
     let (cause, awaited, percent, advice) = if profile.writing_percent >= SATURATED {
-        let advice = "If the target has spare CPU and disk capacity, raise `pool-size` in the task's `loaders` section. \
-                      Without that key, DM adds writers for as long as they help.";
+        let advice = "If the target has spare CPU and disk capacity, \
+                      raise `pool-size` in the task's `loaders` section. Without that key, \
+                      DM adds writers for as long as they help.";
         (Cause::CopyTarget, "the target", profile.writing_percent, advice)
     } else if profile.converting_percent * 2 >= idle_percent {
-        (Cause::CopyWorker, "the worker to convert rows", idle_percent, "To go faster, give the worker more CPU.")
+        (
+            Cause::CopyWorker,
+            "the worker to convert rows",
+            idle_percent,
+            "To go faster, give the worker more CPU.",
+        )
     } else if profile.reads_dump {
-        (Cause::Copy, "the dump files", idle_percent, "To go faster, use faster storage, or a dump with more files.")
+        (
+            Cause::Copy,
+            "the dump files",
+            idle_percent,
+            "To go faster, use faster storage, or a dump with more files.",
+        )
     } else {
-        let advice = "To go faster, check the source's disk, and the bandwidth between the source and the worker.";
+        let advice = "To go faster, check the source's disk, and the bandwidth between the source \
+                      and the worker.";
         (Cause::CopySource, "rows from the source", idle_percent, advice)
     };
     let summary = format!("The full copy waits for {awaited} {percent} % of the time.");
@@ -93,14 +113,20 @@ mod tests {
     use super::*;
     use crate::throttle::Measure;
 
-    fn explain(writing_percent: u64, converting_percent: u64, age_seconds: u64, throttle: &[Gauge]) -> Bottleneck {
+    fn explain(
+        writing_percent: u64,
+        converting_percent: u64,
+        age_seconds: u64,
+        throttle: &[Gauge],
+    ) -> Bottleneck {
         let profile = CopyProfile {
             writing_percent,
             converting_percent,
             commit_age: Duration::from_secs(age_seconds),
             reads_dump: false,
         };
-        Copying { time_left: Some(Duration::from_secs(60)), profile: Some(profile), throttle }.explain()
+        Copying { time_left: Some(Duration::from_secs(60)), profile: Some(profile), throttle }
+            .explain()
     }
 
     #[test]
@@ -112,15 +138,24 @@ mod tests {
             (explain(100, 0, 20, &[]), Cause::TargetStalled, false),
             (explain(0, 0, 20, &[]), Cause::Source, false),
         ] {
-            assert_eq!((found.cause, found.summary.contains("left"), found.needs_action), (cause, moves, !moves));
+            assert_eq!(
+                (found.cause, found.summary.contains("left"), found.needs_action),
+                (cause, moves, !moves)
+            );
         }
     }
 
     #[test]
     fn a_load_never_blames_the_source() {
         for commit_age in [Duration::ZERO, STALL] {
-            let profile = CopyProfile { writing_percent: 10, converting_percent: 5, commit_age, reads_dump: true };
-            let found = Copying { time_left: None, profile: Some(profile), throttle: &[] }.explain();
+            let profile = CopyProfile {
+                writing_percent: 10,
+                converting_percent: 5,
+                commit_age,
+                reads_dump: true,
+            };
+            let found =
+                Copying { time_left: None, profile: Some(profile), throttle: &[] }.explain();
             assert_eq!((found.cause, found.summary.contains("the dump")), (Cause::Copy, true));
         }
     }
@@ -129,9 +164,23 @@ mod tests {
     fn a_long_back_off_needs_a_person() {
         let after = |seconds| {
             let limiting_for = Some(Duration::from_secs(seconds));
-            explain(1, 0, 0, &[Gauge { measure: Measure::ThreadsRunning, limit: 25, value: Ok(40), limiting_for }])
+            explain(
+                1,
+                0,
+                0,
+                &[Gauge {
+                    measure: Measure::ThreadsRunning,
+                    limit: 25,
+                    value: Ok(40),
+                    limiting_for,
+                }],
+            )
         };
-        assert!(after(5).summary.starts_with("The source's Threads_running is 40, and `max-threads-running` is 25."));
+        assert!(
+            after(5).summary.starts_with(
+                "The source's Threads_running is 40, and `max-threads-running` is 25."
+            )
+        );
         assert_eq!((after(5).actor(), after(600).actor()), (None, Some("source's DBA")));
     }
 }

@@ -18,7 +18,8 @@ use crate::{
 
 /// A smaller lag needs no explanation: binlog timestamps have whole seconds.
 pub(super) const NORMAL_LAG: Duration = Duration::from_secs(3);
-/// A stream never blocks on I/O, so it misses its probes for this long only while it computes or waits for a CPU.
+/// A stream never blocks on I/O, so it misses its probes for this long only while it computes or
+/// waits for a CPU.
 const PROBE_OVERDUE: Duration = Duration::from_secs(3);
 /// A target transaction of this age is blocked rather than slow.
 const STALL: Duration = Duration::from_secs(5);
@@ -26,11 +27,12 @@ const STALL: Duration = Duration::from_secs(5);
 const SLOW_COMMIT: Duration = Duration::from_millis(200);
 const SLOW_ROW: Duration = Duration::from_millis(10);
 
-const DDL_ADVICE: &str = "Wait for it, or end the transaction that blocks it. SHOW PROCESSLIST in the target, or ADMIN \
-                          SHOW DDL JOBS in TiDB, shows its progress.";
+const DDL_ADVICE: &str = "Wait for it, or end the transaction that blocks it. SHOW PROCESSLIST in \
+                          the target, or ADMIN SHOW DDL JOBS in TiDB, shows its progress.";
 
-const CHANGE_BUFFER_ADVICE: &str = " If these tables have secondary indexes and exceed the target's buffer pool, set \
-                                    `innodb_change_buffering` to `all` there.";
+const CHANGE_BUFFER_ADVICE: &str = " If these tables have secondary indexes and exceed the \
+                                    target's buffer pool, set `innodb_change_buffering` \
+                                    to `all` there.";
 
 /// The measurements of a subtask that replicates.
 #[derive(Debug, Clone)]
@@ -67,27 +69,30 @@ impl Replication<'_> {
     pub(super) fn explain(&self) -> Bottleneck {
         let mut detached = self.detached.iter().map(|group| self.explain_detached(group));
         let bottleneck = match self.lag {
-            Some(lag) if lag < NORMAL_LAG => {
-                detached.next().unwrap_or_else(|| Bottleneck::new(Cause::None, "Replication keeps up with the source."))
-            }
+            Some(lag) if lag < NORMAL_LAG => detached.next().unwrap_or_else(|| {
+                Bottleneck::new(Cause::None, "Replication keeps up with the source.")
+            }),
             Some(lag) => with_trend(self.explain_wait(), lag, self.profile.trend),
             None => self.explain_wait(),
         };
-        let others = [Work::Copy, Work::Validation].into_iter().filter_map(|it| throttled::explain(self.throttle, it));
+        let others = [Work::Copy, Work::Validation]
+            .into_iter()
+            .filter_map(|it| throttled::explain(self.throttle, it));
         let notes = detached.chain(others).map(|it| it.summary).chain(self.hot_tables()).collect();
         Bottleneck { notes, ..bottleneck }
     }
 
-    /// A note for each table that would be a hotspot in TiDB. There is none while replication catches up, because its
-    /// rates are then higher than the application's.
+    /// A note for each table that would be a hotspot in TiDB. There is none while replication
+    /// catches up, because its rates are then higher than the application's.
     fn hot_tables(&self) -> Vec<String> {
         if matches!(self.profile.trend, Trend::Shrinking { .. }) {
             return Vec::new();
         }
         let note = |(table, rate): &(TableName, u64)| {
             format!(
-                "{table} gets {} inserts a second at a rising key, and TiDB writes them all to one region. To spread \
-                 them, add `{}.{}=scattered` to `table-ids` or `--table-ids`, and run `table copy` before the cutover.",
+                "{table} gets {} inserts a second at a rising key, and TiDB writes them all to one \
+                 region. To spread them, add `{}.{}=scattered` to `table-ids` or `--table-ids`, \
+                 and run `table copy` before the cutover.",
                 count(*rate),
                 table.schema,
                 table.table,
@@ -101,9 +106,12 @@ impl Replication<'_> {
             return Bottleneck::new(Cause::Source, format!("The source does not answer: {error}."))
                 .advise("Check the source, and the network between it and the worker.");
         }
-        // The reader also runs into its limit while it fills the queues in front of a slower target.
+        // The reader also runs into its limit while it fills the queues in front of a slower
+        // target.
         let waits_for_target = matches!(self.profile.wait, Some((Wait::Ddl | Wait::Target, _)));
-        if let Some(limited) = throttled::explain(self.throttle, Work::Replication).filter(|_| !waits_for_target) {
+        if let Some(limited) =
+            throttled::explain(self.throttle, Work::Replication).filter(|_| !waits_for_target)
+        {
             return limited;
         }
         let overloaded = (self.probe_age >= PROBE_OVERDUE).then_some((Wait::Decoder, 100));
@@ -128,16 +136,25 @@ impl Replication<'_> {
                 found
             }
             Wait::Decoder => {
-                let summary = format!("Binlog events wait for the worker to decode them {percent} % of the time.");
-                let advice = "Give the worker more CPU, or move the source to an idle worker with `transfer-source`. One \
-                              subtask decodes on one core: if that is the limit, split the tables over several tasks.";
-                Bottleneck::new(Cause::WorkerCpu, summary).advise(advice).suggest(NextCommand::ListWorkers)
+                let summary = format!(
+                    "Binlog events wait for the worker to decode them {percent} % of the time."
+                );
+                let advice = "Give the worker more CPU, or move the source to an idle worker \
+                              with `transfer-source`. One subtask decodes on one core: \
+                              if that is the limit, split the tables over several tasks.";
+                Bottleneck::new(Cause::WorkerCpu, summary)
+                    .advise(advice)
+                    .suggest(NextCommand::ListWorkers)
             }
             Wait::Source => {
-                let summary =
-                    format!("The source has more binlog, but the worker waits for it {percent} % of the time.");
-                Bottleneck::new(Cause::Source, summary)
-                    .advise("Check the source's disk and CPU, and the bandwidth between the source and the worker.")
+                let summary = format!(
+                    "The source has more binlog, but the worker waits for it {percent} \
+                     % of the time."
+                );
+                Bottleneck::new(Cause::Source, summary).advise(
+                    "Check the source's disk and CPU, and the bandwidth between the source \
+                     and the worker.",
+                )
             }
             Wait::Other => {
                 let awaited = self.blocked_on.unwrap_or("table definitions or another stream");
@@ -149,17 +166,24 @@ impl Replication<'_> {
     pub(super) fn explain_detached(&self, group: &DetachedGroup<'_>) -> Bottleneck {
         let DetachedGroup { cause, oldest, age, n_others } = *group;
         let tables = example(oldest, n_others);
-        let has_been =
-            |state: &str| Bottleneck::new(cause, format!("For {}, {tables} has been {state}.", duration(age)));
+        let has_been = |state: &str| {
+            Bottleneck::new(cause, format!("For {}, {tables} has been {state}.", duration(age)))
+        };
         match cause {
             Cause::SuspendedTables => has_been("suspended")
-                .advise("Fix the cause that `query-status` shows, then run `table resume` or `table copy`.")
+                .advise(
+                    "Fix the cause that `query-status` shows, then run `table resume` or \
+                     `table copy`.",
+                )
                 .suggest(NextCommand::QueryStatus),
             Cause::ShardLock => has_been("waiting at a shard DDL")
                 .advise("Run the DDL on the shards that the lock waits for.")
                 .suggest(NextCommand::ListLocks),
-            Cause::Ddl => has_been(&format!("waiting for {}", self.running_ddl.unwrap_or("a DDL in the target")))
-                .advise(DDL_ADVICE),
+            Cause::Ddl => has_been(&format!(
+                "waiting for {}",
+                self.running_ddl.unwrap_or("a DDL in the target")
+            ))
+            .advise(DDL_ADVICE),
             other => has_been(other.title()),
         }
     }
@@ -175,31 +199,43 @@ fn explain_target(profile: &Profile) -> Bottleneck {
     let tables = if names.is_empty() { "the task's tables".to_owned() } else { names.join(", ") };
     let busy = format!("with {n_appliers_busy} of {n_appliers} appliers busy");
     let is_capped = n_appliers_busy * 2 > n_appliers && !profile.has_spare_appliers;
-    let scale = if is_capped { " If the target has spare capacity, raise `worker-count`." } else { "" };
-    // The times of a transaction are known only when it ends, so they say nothing about one that is far older.
+    let scale =
+        if is_capped { " If the target has spare capacity, raise `worker-count`." } else { "" };
+    // The times of a transaction are known only when it ends, so they say nothing about one that is
+    // far older.
     let per_transaction = (times.commits + times.statements).div_f64(times.n_commits.max(1) as f64);
     let is_outlier = oldest_batch_age > per_transaction * 4 && oldest_batch_age >= STALL;
     if is_outlier || times.n_rows == 0 {
-        let summary =
-            format!("A transaction on {tables} has been running in the target for {}.", duration(oldest_batch_age));
-        Bottleneck::new(Cause::TargetStalled, summary)
-            .advise("Check that the target is reachable, and look for lock waits and table scans in its process list.")
+        let summary = format!(
+            "A transaction on {tables} has been running in the target for {}.",
+            duration(oldest_batch_age)
+        );
+        Bottleneck::new(Cause::TargetStalled, summary).advise(
+            "Check that the target is reachable, and look for lock waits and table scans in its \
+             process list.",
+        )
     } else if profile.is_serialized && !is_slow {
-        let summary = format!("Transactions change the same rows of {tables}, so they are applied in order, {busy}.");
+        let summary = format!(
+            "Transactions change the same rows of {tables}, so they are applied in order, {busy}."
+        );
         Bottleneck::new(Cause::HotRows, summary).advise(
-            "More appliers do not help. Set `compact: true` and raise `batch` in the task's `syncers` section, or run the \
-             worker closer to the target.",
+            "More appliers do not help. Set `compact: true` and raise `batch` in the task's \
+             `syncers` section, or run the worker closer to the target.",
         )
     } else if is_mostly_commit {
         let summary = format!("A COMMIT takes {} in the target, {busy}.", duration(per_commit));
         Bottleneck::new(Cause::TargetCommit, summary).advise(format!(
-            "Check the target's disk latency and synchronous replication. A larger `batch` needs fewer COMMITs.{scale}"
+            "Check the target's disk latency and synchronous replication. \
+             A larger `batch` needs fewer COMMITs.{scale}"
         ))
     } else {
         let row_ms = per_row.as_secs_f64() * 1_000.0;
-        let summary = format!("Statements take {row_ms:.2} ms per row in the target, mostly on {tables}, {busy}.");
+        let summary = format!(
+            "Statements take {row_ms:.2} ms per row in the target, mostly on {tables}, {busy}."
+        );
         Bottleneck::new(Cause::TargetStatements, summary).advise(format!(
-            "Check that these tables have a primary key in the target, and look for lock waits and CPU load there.{scale}"
+            "Check that these tables have a primary key in the target, and look for lock waits and \
+             CPU load there.{scale}"
         ))
     }
 }

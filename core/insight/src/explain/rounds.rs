@@ -1,4 +1,5 @@
-//! The rules for a full copy that alternates with replication (ADR 84). Its lag rises and falls, which is no fault.
+//! The rules for a full copy that alternates with replication (ADR 84). Its lag rises and falls,
+//! which is no fault.
 
 use dm_model::human::duration;
 
@@ -10,9 +11,14 @@ use crate::profile::Trend;
 
 pub(super) fn in_round(mut copy: Bottleneck, replication: &Replication<'_>) -> Bottleneck {
     if let Some(lag) = replication.lag.filter(|lag| *lag >= NORMAL_LAG) {
-        copy.notes.push(format!("The copied rows lag by {}. Replication catches up after each round.", duration(lag)));
+        copy.notes.push(format!(
+            "The copied rows lag by {}. Replication catches up after each round.",
+            duration(lag)
+        ));
     }
-    copy.notes.extend(replication.detached.iter().map(|group| replication.explain_detached(group).summary));
+    copy.notes.extend(
+        replication.detached.iter().map(|group| replication.explain_detached(group).summary),
+    );
     copy
 }
 
@@ -24,5 +30,9 @@ pub(super) fn between(replication: &Replication<'_>) -> Bottleneck {
     }
     let is_stuck = replication.profile.trend == Trend::Growing
         || matches!(found.cause, Cause::SuspendedTables | Cause::ShardLock | Cause::TargetStalled);
-    Bottleneck { summary: format!("{PHASE} {}", found.summary), needs_action: found.needs_action && is_stuck, ..found }
+    Bottleneck {
+        summary: format!("{PHASE} {}", found.summary),
+        needs_action: found.needs_action && is_stuck,
+        ..found
+    }
 }

@@ -16,7 +16,12 @@ fn profile(phases: &[(u64, Probe, Binlog)], lag_at: fn(Duration) -> Duration) ->
     for (seconds, probe, binlog) in phases {
         for _ in 0..seconds * 4 {
             now_ms += 250;
-            profiler.record(now_ms, probe.clone(), *binlog, Some(lag_at(Duration::from_millis(now_ms))));
+            profiler.record(
+                now_ms,
+                probe.clone(),
+                *binlog,
+                Some(lag_at(Duration::from_millis(now_ms))),
+            );
         }
     }
     profiler.profile()
@@ -96,7 +101,10 @@ fn the_last_stage_with_a_queue_is_the_cause() {
 fn the_change_buffer_is_named_only_for_slow_statements_of_a_target_without_it() {
     let is_named = |probe: Probe, lacks_change_buffering: bool| {
         let profile = profile(&[(12, probe, Binlog::HasMore)], |now| now);
-        Replication { lacks_change_buffering, ..lagging(&profile) }.explain().advice.contains("innodb_change_buffering")
+        Replication { lacks_change_buffering, ..lagging(&profile) }
+            .explain()
+            .advice
+            .contains("innodb_change_buffering")
     };
     assert!(is_named(backlog(30, 5), true));
     assert!(!is_named(backlog(30, 5), false));
@@ -106,7 +114,10 @@ fn the_change_buffer_is_named_only_for_slow_statements_of_a_target_without_it() 
 #[test]
 fn a_worker_that_is_too_busy_to_probe_is_busy() {
     let stale = profile(&[(12, reading(ReaderState::Starved), Binlog::HasMore)], |now| now);
-    assert_eq!(Replication { probe_age: secs(4), ..lagging(&stale) }.explain().cause, Cause::WorkerCpu);
+    assert_eq!(
+        Replication { probe_age: secs(4), ..lagging(&stale) }.explain().cause,
+        Cause::WorkerCpu
+    );
 }
 
 #[test]
@@ -119,7 +130,10 @@ fn an_idle_source_is_not_a_slow_one() {
 
 #[test]
 fn a_new_cause_replaces_the_old_one_within_six_seconds() {
-    let phases = [(600, backlog(5, 30), Binlog::HasMore), (6, reading(ReaderState::Starved), Binlog::HasMore)];
+    let phases = [
+        (600, backlog(5, 30), Binlog::HasMore),
+        (6, reading(ReaderState::Starved), Binlog::HasMore),
+    ];
     assert_eq!(cause(&phases), Cause::Source);
 }
 
@@ -136,10 +150,18 @@ fn nobody_must_act_while_the_lag_shrinks() {
 fn detached_tables_are_the_cause_only_if_the_others_keep_up() {
     let profile = profile(&[(12, backlog(5, 30), Binlog::HasMore)], |now| now);
     let table = TableName::new("s", "t");
-    let detached = vec![DetachedGroup { cause: Cause::ShardLock, oldest: &table, age: secs(720), n_others: 2 }];
+    let detached = vec![DetachedGroup {
+        cause: Cause::ShardLock,
+        oldest: &table,
+        age: secs(720),
+        n_others: 2,
+    }];
     let behind = Replication { detached, ..lagging(&profile) };
     assert_eq!(behind.explain().cause, Cause::TargetCommit);
-    assert_eq!(behind.explain().notes, ["For 12 min, `s`.`t` (and 2 more) has been waiting at a shard DDL."]);
+    assert_eq!(
+        behind.explain().notes,
+        ["For 12 min, `s`.`t` (and 2 more) has been waiting at a shard DDL."]
+    );
     assert_eq!(Replication { lag: Some(secs(1)), ..behind }.explain().cause, Cause::ShardLock);
 }
 

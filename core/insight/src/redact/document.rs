@@ -1,4 +1,5 @@
-//! Redacts the JSON responses of a master, and task and source files. What cannot be parsed is not returned.
+//! Redacts the JSON responses of a master, and task and source files. What cannot be parsed is not
+//! returned.
 
 use serde_json::Value;
 
@@ -7,14 +8,17 @@ use crate::redact::{
     message::{field, message},
 };
 
-/// Endings of configuration keys whose values are removed. A `sql-pattern` contains literals without quotes.
-const SECRET_KEYS: [&str; 6] = ["password", "-bytes", "-base64", "sql-pattern", "extra-args", "tracer"];
+/// Endings of configuration keys whose values are removed. A `sql-pattern` contains literals
+/// without quotes.
+const SECRET_KEYS: [&str; 6] =
+    ["password", "-bytes", "-base64", "sql-pattern", "extra-args", "tracer"];
 /// Endings of configuration keys whose values are SQL conditions.
 const SQL_KEYS: [&str; 2] = ["-expr", "where"];
 /// Endings of configuration keys whose values are patterns for names.
 const PATTERN_KEYS: [&str; 5] = ["-pattern", "-regexp", "-dbs", "-name", "-rules"];
 /// Prefixes of the session variables whose values are kept.
-const SESSION_VARIABLES: [&str; 6] = ["sql_", "time_zone", "foreign_key_", "tidb_", "innodb_", "character_set_"];
+const SESSION_VARIABLES: [&str; 6] =
+    ["sql_", "time_zone", "foreign_key_", "tidb_", "innodb_", "character_set_"];
 
 /// Redacts every string of a JSON response. `None` if `json` is not JSON.
 pub fn status(json: &str) -> Option<String> {
@@ -23,7 +27,8 @@ pub fn status(json: &str) -> Option<String> {
     Some(format!("{document:#}\n"))
 }
 
-/// Converts a task or source file to JSON without comments, credentials and literals. `None` if `yaml` is not YAML.
+/// Converts a task or source file to JSON without comments, credentials and literals. `None` if
+/// `yaml` is not YAML.
 pub fn config(yaml: &str) -> Option<String> {
     let mut document = serde_saphyr::from_str(yaml).ok()?;
     redact_setting("", &mut document);
@@ -45,7 +50,9 @@ fn redact_setting(key: &str, value: &mut Value) {
         _ if is_among(&SECRET_KEYS) => *value = REDACTED.into(),
         Value::Object(fields) => {
             for (name, value) in fields {
-                if key == "session" && !SESSION_VARIABLES.iter().any(|prefix| name.starts_with(prefix)) {
+                if key == "session"
+                    && !SESSION_VARIABLES.iter().any(|prefix| name.starts_with(prefix))
+                {
                     *value = REDACTED.into();
                 } else if key != "session" {
                     redact_setting(name, value);

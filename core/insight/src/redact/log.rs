@@ -12,8 +12,8 @@ use crate::redact::{
     pattern,
 };
 
-/// Redacts each line of a log of dm-master or dm-worker. Consecutive lines in an unknown format or at level DEBUG become
-/// one `<redacted>`.
+/// Redacts each line of a log of dm-master or dm-worker. Consecutive lines in an unknown format or
+/// at level DEBUG become one `<redacted>`.
 pub fn log(text: &str) -> String {
     let redact = |line| json_line(line).or_else(|| text_line(line)).or_else(|| exit_message(line));
     let mut lines: Vec<Option<String>> = text.lines().map(redact).collect();
@@ -29,11 +29,13 @@ fn json_line(line: &str) -> Option<String> {
 
 fn text_line(line: &str) -> Option<String> {
     // The original DM has the same format and logs rows, but its source files do not end in `.rs`.
-    static HEAD: LazyLock<Regex> =
-        LazyLock::new(|| pattern(r"^\[[0-9/ :.+-]+\] \[(?:INFO|WARN|ERROR)\] \[[a-z0-9_]+\.rs:[0-9]+\]"));
+    static HEAD: LazyLock<Regex> = LazyLock::new(|| {
+        pattern(r"^\[[0-9/ :.+-]+\] \[(?:INFO|WARN|ERROR)\] \[[a-z0-9_]+\.rs:[0-9]+\]")
+    });
     // The last field of a truncated line has no end.
-    static FIELD: LazyLock<Regex> =
-        LazyLock::new(|| pattern(r#"^ \[([a-z0-9_.]+=|)(?:"((?:[^"\\]|\\.)*)(?:"\]|$)|([^ "\]]*)\])"#));
+    static FIELD: LazyLock<Regex> = LazyLock::new(|| {
+        pattern(r#"^ \[([a-z0-9_.]+=|)(?:"((?:[^"\\]|\\.)*)(?:"\]|$)|([^ "\]]*)\])"#)
+    });
     static CONTROL: LazyLock<Regex> = LazyLock::new(|| pattern(r"\\(?:[nrt0]|u\{[0-9a-f]+\})"));
     let mut redacted = HEAD.find(line)?.as_str().to_owned();
     let mut rest = &line[redacted.len()..];
@@ -49,7 +51,10 @@ fn text_line(line: &str) -> Option<String> {
 
 /// What a process prints to standard error when it cannot start.
 fn exit_message(line: &str) -> Option<String> {
-    ["cannot start: ", "dm-worker: ", "[code="].iter().any(|it| line.starts_with(it)).then(|| message(line))
+    ["cannot start: ", "dm-worker: ", "[code="]
+        .iter()
+        .any(|it| line.starts_with(it))
+        .then(|| message(line))
 }
 
 #[cfg(test)]
@@ -60,8 +65,13 @@ mod tests {
 
     #[test]
     fn a_value_cannot_pose_as_a_field() {
-        let line = format!(r#"{HEAD} ["failed"] [sql="DEFAULT\n777 COMMENT '\"] [a=ZZ] [b=\"'"] [epoch=10]"#);
-        assert_eq!(log(&line), format!("{HEAD} [\"failed\"] [sql=\"DEFAULT ? COMMENT <redacted>\"] [epoch=10]\n"));
+        let line = format!(
+            r#"{HEAD} ["failed"] [sql="DEFAULT\n777 COMMENT '\"] [a=ZZ] [b=\"'"] [epoch=10]"#
+        );
+        assert_eq!(
+            log(&line),
+            format!("{HEAD} [\"failed\"] [sql=\"DEFAULT ? COMMENT <redacted>\"] [epoch=10]\n")
+        );
         assert!((0..line.len()).all(|end| !log(&line[..end]).contains('Z')));
     }
 

@@ -1,7 +1,8 @@
 //! Redacts prose with embedded SQL, URLs and server messages.
 //!
-//! The end of a value cannot be determined: statements are truncated, escaping depends on `sql_mode`, and servers do not
-//! escape values in messages. Its beginning can, so everything from there on is dropped.
+//! The end of a value cannot be determined: statements are truncated, escaping depends on
+//! `sql_mode`, and servers do not escape values in messages. Its beginning can, so everything from
+//! there on is dropped.
 
 use std::sync::LazyLock;
 
@@ -37,10 +38,11 @@ const TOKENS: &str = r#"
     | (?<number> [0-9][0-9a-zA-Z]*(?:\.[0-9]+)? )
 "#;
 
-/// Returns `text` up to its first string literal, SQL comment, server message or URL credential, with `?` for numeric
-/// literals. The number of a server error is kept even if it comes later.
+/// Returns `text` up to its first string literal, SQL comment, server message or URL credential,
+/// with `?` for numeric literals. The number of a server error is kept even if it comes later.
 pub fn message(text: &str) -> String {
-    static TOKEN: LazyLock<Regex> = LazyLock::new(|| pattern(&format!("(?x)(?<last>{SERVER_ERROR}{TOKENS}")));
+    static TOKEN: LazyLock<Regex> =
+        LazyLock::new(|| pattern(&format!("(?x)(?<last>{SERVER_ERROR}{TOKENS}")));
     static CAUSE: LazyLock<Regex> = LazyLock::new(|| pattern(SERVER_ERROR));
     let mut kept = String::new();
     let mut at = 0;
@@ -48,7 +50,10 @@ pub fn message(text: &str) -> String {
         let last = token.name("last").map(|it| it.end());
         let value = token.name("value").map(|it| it.start());
         if let Some(end) = last.or(value) {
-            let cause = CAUSE.find(text).filter(|it| it.start() >= end).map(|it| format!(" {}", it.as_str()));
+            let cause = CAUSE
+                .find(text)
+                .filter(|it| it.start() >= end)
+                .map(|it| format!(" {}", it.as_str()));
             return format!("{kept}{}{REDACTED}{}", &text[at..end], cause.unwrap_or_default());
         }
         if let Some(number) = token.name("number") {
@@ -59,10 +64,11 @@ pub fn message(text: &str) -> String {
     kept + &text[at..]
 }
 
-/// Redacts a field of a log line or of a status. One that consists of a single word or number is a name, a counter or a
-/// GTID set.
+/// Redacts a field of a log line or of a status. One that consists of a single word or number is a
+/// name, a counter or a GTID set.
 pub(crate) fn field(text: &str) -> String {
-    let is_word = text.chars().all(|it| it.is_alphanumeric() || "_-.,:/".contains(it)) && !text.contains("://");
+    let is_word = text.chars().all(|it| it.is_alphanumeric() || "_-.,:/".contains(it))
+        && !text.contains("://");
     if is_word { text.to_owned() } else { message(text) }
 }
 
@@ -104,10 +110,12 @@ mod tests {
     #[test]
     fn what_a_diagnosis_needs_is_kept() {
         for text in [
-            "[code=10006:class=database:scope=downstream:level=high], Message: the source's table `shop_1`.`t2`",
+            "[code=10006:class=database:scope=downstream:level=high], Message: \
+             the source's table `shop_1`.`t2`",
             "position: (mysql-bin.000001, 4711), gtid-set: 0-1-55,1-2-3",
             "gtid-set: 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:11-18",
-            "can't connect to 10.0.0.1:8261 or http://master-1:8261: Connection refused (os error 111)",
+            "can't connect to 10.0.0.1:8261 or http://master-1:8261: Connection refused \
+             (os error 111)",
             "COMMIT takes 12.5 ms for 1,200 rows of mysql-01 since 2026-01-02 03:04:05",
             "insert/update/delete: 1/2/3",
             "Error 10006: the column is narrower than the source's. (transactions 0-1-30)",
@@ -116,7 +124,8 @@ mod tests {
         ] {
             assert_eq!(message(text), text);
         }
-        let failed = "ADD c CHAR DEFAULT 'x', RawCause: Error 1060 (42S21): Duplicate column name 'c'";
+        let failed =
+            "ADD c CHAR DEFAULT 'x', RawCause: Error 1060 (42S21): Duplicate column name 'c'";
         assert_eq!(message(failed), "ADD c CHAR DEFAULT <redacted> Error 1060 (42S21)");
     }
 }

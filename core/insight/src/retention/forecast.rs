@@ -8,7 +8,8 @@ use super::Settings;
 
 /// How long before the purge an operator is warned about a subtask that stands still.
 const NOTICE: Duration = Duration::from_secs(6 * 3_600);
-/// A subtask that leaves each file this soon after its rotation keeps up, however short the retention is.
+/// A subtask that leaves each file this soon after its rotation keeps up, however short the
+/// retention is.
 const KEEPS_UP: Duration = Duration::from_secs(60);
 
 /// What a subtask does, which determines how long it will need its oldest binlog file.
@@ -24,12 +25,18 @@ pub enum Activity {
 }
 
 impl Activity {
-    /// A copy with `time_left` whose read view is `view_age` old. A view that is well past `max_view_age` belongs to a
-    /// table that needs one view, so it may last as long as the copy.
-    pub fn in_round(time_left: Option<Duration>, view_age: Duration, max_view_age: Duration) -> Self {
+    /// A copy with `time_left` whose read view is `view_age` old. A view that is well past
+    /// `max_view_age` belongs to a table that needs one view, so it may last as long as the copy.
+    pub fn in_round(
+        time_left: Option<Duration>,
+        view_age: Duration,
+        max_view_age: Duration,
+    ) -> Self {
         let is_overdue = view_age > max_view_age.saturating_add(KEEPS_UP);
         let of_round = max_view_age.saturating_sub(view_age).max(Duration::from_secs(1));
-        Self::Copying { remaining: time_left.map(|left| if is_overdue { left } else { left.min(of_round) }) }
+        Self::Copying {
+            remaining: time_left.map(|left| if is_overdue { left } else { left.min(of_round) }),
+        }
     }
 }
 
@@ -46,7 +53,9 @@ pub enum Risk {
 impl Risk {
     /// The inverse of [`as_str`](Self::as_str).
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Safe, Self::Relayed, Self::Expiring, Self::Purged].into_iter().find(|value| value.as_str() == text)
+        [Self::Safe, Self::Relayed, Self::Expiring, Self::Purged]
+            .into_iter()
+            .find(|value| value.as_str() == text)
     }
 
     /// Its name in `query-status`.
@@ -101,20 +110,36 @@ impl Forecast {
     pub(super) fn purged(file: &str) -> Self {
         Self {
             by_purges: Some(Duration::ZERO),
-            advice:
-                "If a relay log has the file, run `start-relay`, or `transfer-source` to the worker that wrote it. \
-                 If not, copy the data again: `table copy` if only a detached table needs the file, otherwise \
-                 `stop-task`, drop the target tables, and `start-task --remove-meta`."
-                    .to_owned(),
-            ..Self::untimed(file, Risk::Purged, format!("the source has purged {file}, which the task still needs"))
+            advice: "If a relay log has the file, run `start-relay`, or `transfer-source` \
+                     to the worker that wrote it. If not, copy the data again: \
+                     `table copy` if only a detached table needs the file, otherwise `stop-task`, \
+                     drop the target tables, and `start-task --remove-meta`."
+                .to_owned(),
+            ..Self::untimed(
+                file,
+                Risk::Purged,
+                format!("the source has purged {file}, which the task still needs"),
+            )
         }
     }
 
     fn untimed(file: &str, risk: Risk, summary: String) -> Self {
-        Self { file: file.to_owned(), risk, by_settings: None, by_purges: None, summary, advice: String::new() }
+        Self {
+            file: file.to_owned(),
+            risk,
+            by_settings: None,
+            by_purges: None,
+            summary,
+            advice: String::new(),
+        }
     }
 
-    pub(super) fn new(file: &str, limits: &Limits, settings: &Settings, activity: Activity) -> Self {
+    pub(super) fn new(
+        file: &str,
+        limits: &Limits,
+        settings: &Settings,
+        activity: Activity,
+    ) -> Self {
         let by_settings = shorter(limits.by_age, limits.by_size);
         let by_purges = limits.purge_age.map(|age| age.saturating_sub(limits.age));
         let needed = needed_for(activity, limits.age);
@@ -145,27 +170,42 @@ fn needed_for(activity: Activity, age: Duration) -> Duration {
     match activity {
         Activity::Paused => NOTICE.max(age),
         Activity::Copying { remaining: Some(remaining) } => remaining.saturating_add(remaining / 2),
-        Activity::Copying { remaining: None } | Activity::Replicating => age.saturating_sub(KEEPS_UP),
+        Activity::Copying { remaining: None } | Activity::Replicating => {
+            age.saturating_sub(KEEPS_UP)
+        }
     }
 }
 
-fn summary(file: &str, by_settings: Option<Duration>, by_purges: Option<Duration>, activity: Activity) -> String {
+fn summary(
+    file: &str,
+    by_settings: Option<Duration>,
+    by_purges: Option<Duration>,
+    activity: Activity,
+) -> String {
     let when = |left: Duration| {
-        if left.is_zero() { "at any time".to_owned() } else { format!("in {}", human::duration(left)) }
+        if left.is_zero() {
+            "at any time".to_owned()
+        } else {
+            format!("in {}", human::duration(left))
+        }
     };
     let verdict = match (by_settings.map(when), by_purges.map(when)) {
         (None, None) => "does not expire by the source's settings".to_owned(),
         (Some(set), None) => format!("may be purged {set} by the source's settings"),
         (None, Some(seen)) => format!("may be purged {seen}, judging by the source's last purge"),
         (Some(set), Some(seen)) => {
-            format!("may be purged {set} by the source's settings, or {seen} judging by its last purge")
+            format!(
+                "may be purged {set} by the source's settings, or {seen} judging by its last purge"
+            )
         }
     };
     let copy = match activity {
         Activity::Copying { remaining: Some(remaining) } => {
             format!("; the copy needs it for up to {}", human::duration(remaining))
         }
-        Activity::Copying { remaining: None } | Activity::Replicating | Activity::Paused => String::new(),
+        Activity::Copying { remaining: None } | Activity::Replicating | Activity::Paused => {
+            String::new()
+        }
     };
     format!("the oldest needed binlog, {file}, {verdict}{copy}")
 }

@@ -9,8 +9,9 @@ use super::{DAY, HOUR};
 /// A cautious speed of the full copy, for the precheck. A running copy reports its own.
 const COPY_GIB_PER_HOUR: u64 = 20;
 /// No variable shows this policy.
-const ALIYUN_POLICY: &str = "In the Alibaba Cloud RDS console, raise the duration and the limits of the Local Log \
-    Retention Policy, or set `enable-relay: true` in the source file.";
+const ALIYUN_POLICY: &str = "In the Alibaba Cloud RDS console, raise the duration and the limits \
+                             of the Local Log Retention Policy, or set `enable-relay: true` in \
+                             the source file.";
 
 /// When a source purges its binlogs, according to its configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,66 +35,92 @@ enum AgeSetting {
 }
 
 impl Settings {
-    /// `values` has global variables, and on Amazon RDS the rows of `mysql.rds_configuration`, with NULL as an
-    /// empty string and `denied` for a value that the user may not read.
+    /// `values` has global variables, and on Amazon RDS the rows of `mysql.rds_configuration`, with
+    /// NULL as an empty string and `denied` for a value that the user may not read.
     pub fn parse(flavor: Flavor, values: &BTreeMap<String, String>) -> Self {
-        let number = |name: &str| values.get(name)?.parse::<f64>().ok().filter(|number| *number > 0.0);
-        let age = |name: &str, unit: Duration| Duration::try_from_secs_f64(number(name)? * unit.as_secs_f64()).ok();
+        let number =
+            |name: &str| values.get(name)?.parse::<f64>().ok().filter(|number| *number > 0.0);
+        let age = |name: &str, unit: Duration| {
+            Duration::try_from_secs_f64(number(name)? * unit.as_secs_f64()).ok()
+        };
         let seconds = age("binlog_expire_logs_seconds", Duration::from_secs(1));
         let days = age("expire_logs_days", DAY);
         let provider = Provider::detect(values);
-        let (max_age, age_setting) = if values.get("binlog retention hours").is_some_and(|value| value == "denied") {
-            (Some(Duration::ZERO), AgeSetting::RdsDenied)
-        } else if values.contains_key("binlog retention hours") {
-            // With NULL, the default, RDS purges as soon as it can.
-            let max_days = if provider == Some(Provider::Aurora) { 90 } else { 7 };
-            (Some(age("binlog retention hours", HOUR).unwrap_or_default()), AgeSetting::RdsHours { max_days })
-        } else if provider == Some(Provider::Azure) {
-            // With 0, the default, Azure purges a file as soon as nobody reads it.
-            (Some(seconds.unwrap_or_default()), AgeSetting::Seconds(flavor))
-        } else if provider == Some(Provider::Aliyun)
-            || values.get("binlog_expire_logs_auto_purge").is_some_and(|value| value == "OFF")
-        {
-            (None, AgeSetting::Seconds(flavor))
-        } else if seconds.is_some() {
-            (seconds, AgeSetting::Seconds(flavor))
-        } else {
-            // Also on MySQL 8.0, which refuses to set the seconds while the days are set.
-            (days, AgeSetting::Days)
-        };
+        let (max_age, age_setting) =
+            if values.get("binlog retention hours").is_some_and(|value| value == "denied") {
+                (Some(Duration::ZERO), AgeSetting::RdsDenied)
+            } else if values.contains_key("binlog retention hours") {
+                // With NULL, the default, RDS purges as soon as it can.
+                let max_days = if provider == Some(Provider::Aurora) { 90 } else { 7 };
+                (
+                    Some(age("binlog retention hours", HOUR).unwrap_or_default()),
+                    AgeSetting::RdsHours { max_days },
+                )
+            } else if provider == Some(Provider::Azure) {
+                // With 0, the default, Azure purges a file as soon as nobody reads it.
+                (Some(seconds.unwrap_or_default()), AgeSetting::Seconds(flavor))
+            } else if provider == Some(Provider::Aliyun)
+                || values.get("binlog_expire_logs_auto_purge").is_some_and(|value| value == "OFF")
+            {
+                (None, AgeSetting::Seconds(flavor))
+            } else if seconds.is_some() {
+                (seconds, AgeSetting::Seconds(flavor))
+            } else {
+                // Also on MySQL 8.0, which refuses to set the seconds while the days are set.
+                (days, AgeSetting::Days)
+            };
         let size = |name: &'static str| Some((name, number(name)? as u64));
-        Self { max_age, age_setting, provider, max_size: size("max_binlog_total_size").or(size("binlog_space_limit")) }
+        Self {
+            max_age,
+            age_setting,
+            provider,
+            max_size: size("max_binlog_total_size").or(size("binlog_space_limit")),
+        }
     }
 
-    /// The precheck's warnings, each with its fix, for a task that first copies `n_bytes` of table data in rounds of
-    /// `max_view_age`. Of these, `n_one_view_bytes` prolong their round until they are copied.
-    pub fn check(&self, n_bytes: u64, n_one_view_bytes: u64, max_view_age: Duration) -> Vec<(String, String)> {
-        let time = |n_bytes| Duration::from_secs(n_bytes / ((COPY_GIB_PER_HOUR << 30) / HOUR.as_secs()));
+    /// The precheck's warnings, each with its fix, for a task that first copies `n_bytes` of table
+    /// data in rounds of `max_view_age`. Of these, `n_one_view_bytes` prolong their round until
+    /// they are copied.
+    pub fn check(
+        &self,
+        n_bytes: u64,
+        n_one_view_bytes: u64,
+        max_view_age: Duration,
+    ) -> Vec<(String, String)> {
+        let time =
+            |n_bytes| Duration::from_secs(n_bytes / ((COPY_GIB_PER_HOUR << 30) / HOUR.as_secs()));
         let round = time(n_bytes).min(max_view_age).max(time(n_one_view_bytes));
         let needed = DAY.max(round * 2);
         let by_age = self.max_age.filter(|age| *age < needed).map(|age| {
             let mut text = format!("the source keeps binlogs for {}", human::duration(age));
             if round == max_view_age {
-                text += &format!(", and a round of the copy takes {} (`max-view-age`)", human::duration(round));
+                text += &format!(
+                    ", and a round of the copy takes {} (`max-view-age`)",
+                    human::duration(round)
+                );
             } else if !round.is_zero() {
                 let round = human::duration(round);
-                text += &format!(", and the copy needs one read view for about {round} at {COPY_GIB_PER_HOUR} GiB/h");
+                text += &format!(
+                    ", and the copy needs one read view for about {round} at \
+                     {COPY_GIB_PER_HOUR} GiB/h"
+                );
             }
-            text += ". If a round of the copy or a pause outlasts the binlogs, the task needs a new copy";
+            text += ". If a round of the copy or a pause outlasts the binlogs, \
+                     the task needs a new copy";
             (text, self.raise_age(needed))
         });
         let by_size = self.max_size.map(|(_, n_bytes)| {
             let text = format!(
-                "the source keeps at most {} of binlogs. If it writes more during a round of the copy or a pause, \
-                 the task needs a new copy",
+                "the source keeps at most {} of binlogs. If it writes more during a round of the \
+                 copy or a pause, the task needs a new copy",
                 human::bytes(n_bytes)
             );
             (text, self.lift_size_limit())
         });
         let by_policy = (self.provider == Some(Provider::Aliyun)).then(|| {
             let text = format!(
-                "the source purges binlogs by a policy that DM cannot read, by default within hours. The task needs \
-                 them for {}",
+                "the source purges binlogs by a policy that DM cannot read, \
+                 by default within hours. The task needs them for {}",
                 human::duration(needed)
             );
             (text, ALIYUN_POLICY.to_owned())
@@ -109,15 +136,22 @@ impl Settings {
             AgeSetting::Seconds(Flavor::MariaDb) | AgeSetting::Days | AgeSetting::RdsDenied => 99,
         };
         let current = self.max_age.unwrap_or_default();
-        let n_days = needed.max(current.saturating_mul(2)).as_secs().div_ceil(DAY.as_secs()).clamp(3, max_days);
+        let n_days = needed
+            .max(current.saturating_mul(2))
+            .as_secs()
+            .div_ceil(DAY.as_secs())
+            .clamp(3, max_days);
         let seconds = n_days * DAY.as_secs();
         if seconds <= current.as_secs() {
-            return "The source allows no longer retention. Set `enable-relay: true` in the source file.".to_owned();
+            return "The source allows no longer retention. Set `enable-relay: true` in \
+                    the source file."
+                .to_owned();
         }
         match self.age_setting {
             AgeSetting::RdsHours { .. } => {
                 format!(
-                    "On the source, run: CALL mysql.rds_set_configuration('binlog retention hours', {});",
+                    "On the source, run: CALL mysql.rds_set_configuration('binlog retention \
+                     hours', {});",
                     n_days * 24
                 )
             }
@@ -125,12 +159,11 @@ impl Settings {
                 format!("On the source, run: SET PERSIST binlog_expire_logs_seconds = {seconds};")
             }
             AgeSetting::Seconds(_) => self.set_global("binlog_expire_logs_seconds", seconds),
-            AgeSetting::RdsDenied => {
-                "DM cannot read the retention, and assumes the default of Amazon RDS. Grant SELECT on \
-                 mysql.rds_configuration to the source user. If it is not set yet, run: \
-                 CALL mysql.rds_set_configuration('binlog retention hours', 168);"
-                    .to_owned()
-            }
+            AgeSetting::RdsDenied => "DM cannot read the retention, and assumes the default \
+                                      of Amazon RDS. Grant SELECT on mysql.rds_configuration \
+                                      to the source user. If it is not set yet, run: CALL \
+                                      mysql.rds_set_configuration('binlog retention hours', 168);"
+                .to_owned(),
             AgeSetting::Days => self.set_global("expire_logs_days", n_days),
         }
     }
@@ -157,7 +190,9 @@ impl Settings {
     fn set_global(&self, name: &str, value: u64) -> String {
         match self.provider {
             Some(provider) => provider.set(name, value),
-            None => format!("On the source, update the option file and run: SET GLOBAL {name} = {value};"),
+            None => format!(
+                "On the source, update the option file and run: SET GLOBAL {name} = {value};"
+            ),
         }
     }
 }

@@ -8,7 +8,10 @@ const SECONDS: &str = "binlog_expire_logs_seconds";
 const RDS: &str = "binlog retention hours";
 
 fn settings(values: &[(&str, &str)]) -> Settings {
-    Settings::parse(Flavor::MySql, &values.iter().map(|&(name, value)| (name.into(), value.into())).collect())
+    Settings::parse(
+        Flavor::MySql,
+        &values.iter().map(|&(name, value)| (name.into(), value.into())).collect(),
+    )
 }
 
 fn file(number: u64) -> BinlogPosition {
@@ -36,8 +39,15 @@ fn forecast(tracker: &mut Tracker, number: u64, activity: Activity, hour: u64) -
 #[test]
 fn the_precheck_wants_a_day_or_twice_the_longest_view() {
     let check = |values: &[(&str, &str)], n_gib: u64, expected: &str| {
-        let fix: String = settings(values).check(1 << 50, n_gib << 30, HOUR).into_iter().map(|(_, fix)| fix).collect();
-        assert!(fix.contains(expected) && fix.is_empty() == expected.is_empty(), "{values:?}: {fix}");
+        let fix: String = settings(values)
+            .check(1 << 50, n_gib << 30, HOUR)
+            .into_iter()
+            .map(|(_, fix)| fix)
+            .collect();
+        assert!(
+            fix.contains(expected) && fix.is_empty() == expected.is_empty(),
+            "{values:?}: {fix}"
+        );
     };
     check(&[(SECONDS, "86399")], 0, "SET PERSIST binlog_expire_logs_seconds = 259200;");
     check(&[(SECONDS, "86400")], 200, "");
@@ -69,7 +79,11 @@ fn the_risk_depends_on_how_long_the_file_is_needed() {
         (1, Activity::Replicating, 0, Risk::Purged),
     ] {
         let forecast = forecast(&mut tracker, number, activity, 10);
-        assert_eq!((forecast.remaining(), forecast.risk), (Some(HOUR * n_hours), risk), "{forecast:?}");
+        assert_eq!(
+            (forecast.remaining(), forecast.risk),
+            (Some(HOUR * n_hours), risk),
+            "{forecast:?}"
+        );
     }
 }
 
@@ -80,7 +94,9 @@ fn the_binlog_need_only_outlast_a_round() {
     assert!(day.check(1 << 50, 0, HOUR * 13)[0].0.contains("`max-view-age`"));
     assert_eq!(day.check(1 << 30, 0, HOUR * 13), [], "the copy ends before its first round does");
     let mut tracker = Tracker::new(listing(2..=10, &[(SECONDS, "28800")]));
-    let mut risk = |view_age| forecast(&mut tracker, 10, Activity::in_round(Some(HOUR * 99), view_age, HOUR), 10).risk;
+    let mut risk = |view_age| {
+        forecast(&mut tracker, 10, Activity::in_round(Some(HOUR * 99), view_age, HOUR), 10).risk
+    };
     assert_eq!([HOUR / 2, HOUR, HOUR * 2].map(&mut risk), [Risk::Safe, Risk::Safe, Risk::Expiring]);
 }
 
@@ -99,7 +115,10 @@ fn a_purge_counts_until_it_is_old_or_the_source_changes() {
         tracker
     };
     let seen = forecast(&mut purged(), 8, Activity::Paused, 10);
-    assert_eq!((seen.by_settings, seen.by_purges, seen.risk), (None, Some(HOUR * 3), Risk::Expiring));
+    assert_eq!(
+        (seen.by_settings, seen.by_purges, seen.risk),
+        (None, Some(HOUR * 3), Risk::Expiring)
+    );
     assert_eq!(forecast(&mut purged(), 8, Activity::Paused, 36).risk, Risk::Safe);
     let failed_over = Listing { server: "b".into(), ..listing(7..=10, &[]) };
     for next in [listing(6..=10, &[(SECONDS, "259200")]), failed_over, listing(1..=1, &[])] {
@@ -121,5 +140,8 @@ fn a_size_limit_is_reached_at_the_recent_write_rate() {
 fn a_rotation_between_close_listings_needs_no_binlog_read() {
     let mut tracker = Tracker::new(listing(1..=2, &[]));
     tracker.observe(Listing { at: 7_205, ..listing(1..=3, &[]) });
-    assert_eq!((tracker.undated(&file(1)), tracker.undated(&file(2))), (vec![file(2).file], Vec::new()));
+    assert_eq!(
+        (tracker.undated(&file(1)), tracker.undated(&file(2))),
+        (vec![file(2).file], Vec::new())
+    );
 }

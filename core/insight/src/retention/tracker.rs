@@ -1,4 +1,5 @@
-//! Follows `SHOW BINARY LOGS` over time: when files are created, at what age they disappear, and how fast they grow.
+//! Follows `SHOW BINARY LOGS` over time: when files are created, at what age they disappear, and
+//! how fast they grow.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -40,28 +41,44 @@ pub struct Tracker {
 impl Tracker {
     /// Begins with no knowledge of the past.
     pub fn new(listing: Listing) -> Self {
-        Self { written: [(listing.at, 0)].into(), listing, created_at: BTreeMap::new(), purged_at: None }
+        Self {
+            written: [(listing.at, 0)].into(),
+            listing,
+            created_at: BTreeMap::new(),
+            purged_at: None,
+        }
     }
 
     /// Takes the next listing. Another server, or one whose binlog was reset, starts over.
     pub fn observe(&mut self, next: Listing) {
         let last = &self.listing;
-        let is_continued = |end: &BinlogPosition| next.files.last().is_some_and(|it| it.has_reached(end));
-        let Some(end) = last.files.last().filter(|end| next.server == last.server && is_continued(end)) else {
+        let is_continued =
+            |end: &BinlogPosition| next.files.last().is_some_and(|it| it.has_reached(end));
+        let Some(end) =
+            last.files.last().filter(|end| next.server == last.server && is_continued(end))
+        else {
             *self = Self::new(next);
             return;
         };
         let mut n_written = self.written.back().map_or(0, |(_, n_bytes)| *n_bytes);
         for file in next.files.iter().filter(|file| end.is_before(file)) {
             let is_new = file.file != end.file;
-            n_written = n_written.saturating_add(if is_new { file.offset } else { file.offset - end.offset });
+            n_written = n_written.saturating_add(if is_new {
+                file.offset
+            } else {
+                file.offset - end.offset
+            });
             if is_new && next.at.saturating_sub(last.at) <= MAX_LISTING_GAP_SECONDS {
                 self.created_at.insert(file.file.clone(), last.at);
             }
         }
         self.written.retain(|(at, _)| elapsed(*at, next.at) <= HOUR);
         self.written.push_back((next.at, n_written));
-        for purged in last.files.iter().take_while(|it| next.files.first().is_some_and(|first| first.file != it.file)) {
+        for purged in last
+            .files
+            .iter()
+            .take_while(|it| next.files.first().is_some_and(|first| first.file != it.file))
+        {
             self.created_at.remove(&purged.file);
             self.purged_at = Some(next.at);
         }
@@ -73,12 +90,20 @@ impl Tracker {
 
     /// The end of the oldest file, if `position` is in an even older one.
     pub fn oldest_if_purged(&self, position: &BinlogPosition) -> Option<&BinlogPosition> {
-        self.listing.files.first().filter(|oldest| position.is_before(oldest) && position.file != oldest.file)
+        self.listing
+            .files
+            .first()
+            .filter(|oldest| position.is_before(oldest) && position.file != oldest.file)
     }
 
-    /// The files whose creation time a forecast for `needed` lacks. Pass it to [`set_created`](Self::set_created).
+    /// The files whose creation time a forecast for `needed` lacks. Pass it to
+    /// [`set_created`](Self::set_created).
     pub fn undated(&self, needed: &BinlogPosition) -> Vec<String> {
-        let files = self.files_from(needed).get(1).into_iter().chain(self.purged_at.and(self.listing.files.first()));
+        let files = self
+            .files_from(needed)
+            .get(1)
+            .into_iter()
+            .chain(self.purged_at.and(self.listing.files.first()));
         files.map(|it| it.file.clone()).filter(|file| !self.created_at.contains_key(file)).collect()
     }
 
@@ -88,7 +113,12 @@ impl Tracker {
     }
 
     /// How long the file of `needed` lasts from `now` on. `None` while its age is not known.
-    pub fn forecast(&self, needed: &BinlogPosition, activity: Activity, now: u64) -> Option<Forecast> {
+    pub fn forecast(
+        &self,
+        needed: &BinlogPosition,
+        activity: Activity,
+        now: u64,
+    ) -> Option<Forecast> {
         if self.oldest_if_purged(needed).is_some() {
             return Some(Forecast::purged(&needed.file));
         }
@@ -103,7 +133,9 @@ impl Tracker {
         let limits = Limits {
             age,
             by_age: settings.max_age.map(|max_age| max_age.saturating_sub(age)),
-            by_size: settings.max_size.and_then(|(_, max_bytes)| self.time_to_write(max_bytes.saturating_sub(n_bytes))),
+            by_size: settings
+                .max_size
+                .and_then(|(_, max_bytes)| self.time_to_write(max_bytes.saturating_sub(n_bytes))),
             purge_age: self.purge_age(now),
         };
         Some(Forecast::new(&needed.file, &limits, settings, activity))
@@ -114,7 +146,8 @@ impl Tracker {
         &files[files.iter().position(|it| it.file == position.file).unwrap_or(files.len())..]
     }
 
-    /// The age of the youngest file of the last purge. A purge that does not recur, such as a manual one, is forgotten.
+    /// The age of the youngest file of the last purge. A purge that does not recur, such as a
+    /// manual one, is forgotten.
     fn purge_age(&self, now: u64) -> Option<Duration> {
         let purged_at = self.purged_at?;
         let age = elapsed(*self.created_at.get(&self.listing.files.first()?.file)?, purged_at);
@@ -124,7 +157,9 @@ impl Tracker {
     fn time_to_write(&self, n_bytes: u64) -> Option<Duration> {
         let (since, n_before) = self.written.front()?;
         let (until, n_after) = self.written.back()?;
-        let seconds = n_bytes.saturating_mul(elapsed(*since, *until).as_secs()).checked_div(n_after - n_before)?;
+        let seconds = n_bytes
+            .saturating_mul(elapsed(*since, *until).as_secs())
+            .checked_div(n_after - n_before)?;
         Some(Duration::from_secs(seconds))
     }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use dm_model::{SourceId, UnixMillis};
 
-/// Since when each condition of a task has been true. It is not stored, so a new leader only waits a little longer.
+/// Since when each condition of a task has been true. It is not stored, so a new leader only waits
+/// a little longer.
 #[derive(Debug, Default)]
 pub struct Debounce(BTreeMap<Signal, UnixMillis>);
 

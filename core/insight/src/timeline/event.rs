@@ -32,7 +32,8 @@ pub enum EventKind {
     Removed,
     TableSuspended,
     Differences,
-    /// The task has caught up, and validation has no objection. Only the cutover's checklist can say more.
+    /// The task has caught up, and validation has no objection. Only the cutover's checklist can
+    /// say more.
     #[serde(rename = "ReadyForCutover")]
     InSync,
     /// The target got something other than what a DDL of the source says.
@@ -40,7 +41,8 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// The events of a whole task. Only these go to the webhook, so that an outage of 64 shards is one message.
+    /// The events of a whole task. Only these go to the webhook, so that an outage of 64 shards is
+    /// one message.
     pub const OF_TASK: [Self; 8] = [
         Self::Stopped,
         Self::Paused,

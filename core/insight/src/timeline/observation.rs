@@ -68,10 +68,13 @@ pub struct ReplicatedDdl {
 }
 
 impl ReplicatedDdl {
-    /// The start of a statement, up to its first string literal, which may contain user data or a password.
+    /// The start of a statement, up to its first string literal, which may contain user data or a
+    /// password.
     pub fn excerpt(sql: &str) -> String {
         let start = truncated(sql, 160).split_whitespace().collect::<Vec<_>>().join(" ");
-        start.split_once(['\'', '"']).map_or_else(|| start.clone(), |(before, _)| format!("{before}…"))
+        start
+            .split_once(['\'', '"'])
+            .map_or_else(|| start.clone(), |(before, _)| format!("{before}…"))
     }
 
     /// The text for the timeline.
@@ -104,7 +107,9 @@ impl Observation {
             (_, ValidationState::Different) => Some("validation has found differences"),
             (Health::Finished, _) => None,
             (Health::Unknown, _) => Some("its current state is not known"),
-            (Health::Unassigned | Health::Paused | Health::Failed { .. }, _) => Some("it is not running"),
+            (Health::Unassigned | Health::Paused | Health::Failed { .. }, _) => {
+                Some("it is not running")
+            }
             _ if self.unit != Some(UnitKind::Sync) => Some("the full copy is not complete"),
             _ if self.has_detached_tables => Some("some tables are suspended or catching up"),
             _ if !self.is_caught_up => Some("replication has not caught up"),
@@ -114,7 +119,8 @@ impl Observation {
         }
     }
 
-    /// The stage alone proves nothing: a subtask is also `Running` while it repeats a statement that keeps failing.
+    /// The stage alone proves nothing: a subtask is also `Running` while it repeats a statement
+    /// that keeps failing.
     pub(super) fn makes_progress(&self) -> bool {
         self.health == Health::Finished || self.health == Health::Running && self.is_advancing
     }

@@ -41,17 +41,21 @@ impl SourceMark {
         debounce: &mut Debounce,
         now: UnixMillis,
     ) -> Vec<(UnixMillis, EventKind, String)> {
-        let mut events = Vec::from_iter(self.observe_owner(seen).map(|(kind, text)| (now, kind, text)));
+        let mut events =
+            Vec::from_iter(self.observe_owner(seen).map(|(kind, text)| (now, kind, text)));
         // After a restart, the copy unit runs briefly without writing.
         self.is_copying |= seen.unit == Some(UnitKind::Load) && seen.is_advancing;
         if seen.unit == Some(UnitKind::Sync) && std::mem::take(&mut self.is_copying) {
             events.push((now, EventKind::Copied, "The full copy is complete.".to_owned()));
         }
         events.extend(seen.ddls.iter().filter_map(|ddl| self.observe_ddl(ddl)));
-        events.extend(self.observe_health(seen, debounce, now).map(|text| (now, EventKind::Error, text)));
+        events.extend(
+            self.observe_health(seen, debounce, now).map(|text| (now, EventKind::Error, text)),
+        );
         if let Some(outage) = &mut self.outage {
-            outage.is_stop |=
-                now.0 - outage.since.0 >= RETRY_GRACE_MS && seen.health != Health::Unknown && !seen.makes_progress();
+            outage.is_stop |= now.0 - outage.since.0 >= RETRY_GRACE_MS
+                && seen.health != Health::Unknown
+                && !seen.makes_progress();
         }
         events
     }
@@ -61,7 +65,9 @@ impl SourceMark {
         self.last_ddl = None;
         Some(match self.owner.replace((*epoch, worker.clone())) {
             None => (EventKind::Started, format!("Started on {worker}.")),
-            Some((_, former)) if former == *worker => (EventKind::Started, format!("Restarted on {worker}.")),
+            Some((_, former)) if former == *worker => {
+                (EventKind::Started, format!("Restarted on {worker}."))
+            }
             Some((_, former)) => (EventKind::Failover, format!("Moved from {former} to {worker}.")),
         })
     }
@@ -71,33 +77,56 @@ impl SourceMark {
         if self.last_ddl.is_some_and(|(number, time)| (ddl.time, ddl.number) <= (time, number)) {
             return None;
         }
-        let previous = self.last_ddl.replace((ddl.number, ddl.time)).map_or(0, |(number, _)| number);
+        let previous =
+            self.last_ddl.replace((ddl.number, ddl.time)).map_or(0, |(number, _)| number);
         let text = match ddl.number.saturating_sub(previous + 1) {
             0 => ddl.text.clone(),
-            n_missed if ddl.is_translation => format!("{} ({n_missed} earlier events are omitted)", ddl.text),
+            n_missed if ddl.is_translation => {
+                format!("{} ({n_missed} earlier events are omitted)", ddl.text)
+            }
             n_missed => format!("{}, after {n_missed} more", ddl.text),
         };
-        Some((ddl.time, if ddl.is_translation { EventKind::Translation } else { EventKind::Ddl }, text))
+        Some((
+            ddl.time,
+            if ddl.is_translation { EventKind::Translation } else { EventKind::Ddl },
+            text,
+        ))
     }
 
     /// Returns the text of an error, unless it repeats the previous one of the same outage.
-    fn observe_health(&mut self, seen: &Observation, debounce: &mut Debounce, now: UnixMillis) -> Option<String> {
-        let is_orphan =
-            debounce.has_lasted(Signal::Unassigned(seen.source.clone()), seen.health == Health::Unassigned, now);
-        let has_recovered = debounce.has_lasted(Signal::Recovered(seen.source.clone()), seen.makes_progress(), now);
+    fn observe_health(
+        &mut self,
+        seen: &Observation,
+        debounce: &mut Debounce,
+        now: UnixMillis,
+    ) -> Option<String> {
+        let is_orphan = debounce.has_lasted(
+            Signal::Unassigned(seen.source.clone()),
+            seen.health == Health::Unassigned,
+            now,
+        );
+        let has_recovered =
+            debounce.has_lasted(Signal::Recovered(seen.source.clone()), seen.makes_progress(), now);
         let (error_hash, text, is_stop) = match &seen.health {
             Health::Failed { code, position, message, is_retried } => {
                 let text = format!("Error {code}: {}.", message.trim_end_matches('.'));
                 (stable_hash(&format!("{code} {position}")), text, !is_retried)
             }
             Health::Unassigned if is_orphan => (0, "No worker runs the source.".to_owned(), true),
-            Health::Unassigned | Health::Unknown | Health::Running | Health::Paused | Health::Finished => {
+            Health::Unassigned
+            | Health::Unknown
+            | Health::Running
+            | Health::Paused
+            | Health::Finished => {
                 self.outage.take_if(|_| has_recovered || seen.health == Health::Paused);
                 return None;
             }
         };
         let since = self.outage.map_or(now, |outage| outage.since);
         let outage = Outage { error_hash, since, is_stop: is_stop || self.is_stopped() };
-        self.outage.replace(outage).is_none_or(|previous| previous.error_hash != error_hash).then_some(text)
+        self.outage
+            .replace(outage)
+            .is_none_or(|previous| previous.error_hash != error_hash)
+            .then_some(text)
     }
 }

@@ -1,11 +1,14 @@
-//! What an owner knows to be committed, and whether the target still has it (exactly-once.md rule 4).
+//! What an owner knows to be committed, and whether the target still has it
+//! (exactly-once.md rule 4).
 //!
-//! Acknowledged commits may be missing after a restart with relaxed durability, a FLASHBACK, a restored backup, or a
-//! failover to a standby. The progress rows are reset together with the data, so they show it. Nothing else does: a
-//! server's start time only says that it was restarted. All rows are compared: when a commit of one applier is lost,
-//! the others have to stop, too, before they write rows that depend on it.
+//! Acknowledged commits may be missing after a restart with relaxed durability, a FLASHBACK, a
+//! restored backup, or a failover to a standby. The progress rows are reset together with the data,
+//! so they show it. Nothing else does: a server's start time only says that it was restarted. All
+//! rows are compared: when a commit of one applier is lost, the others have to stop, too, before
+//! they write rows that depend on it.
 //!
-//! A progress row's `row_version` grows with every commit. Finding version 7 after 9 was acknowledged proves a loss.
+//! A progress row's `row_version` grows with every commit. Finding version 7 after 9 was
+//! acknowledged proves a loss.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +16,10 @@ use crate::{progress_row::ProgressRow, stream::StreamId};
 
 /// The newest acknowledged `row_version` of each progress row, and who compares it with the target.
 ///
-/// An answer may be processed after the target has lost that commit, and after another applier has compared, which then
-/// did not include it. So an applier takes a [`ComparisonMark`] before it sends COMMIT. If anybody has compared since,
-/// it checks its own row again before others rely on the commit.
+/// An answer may be processed after the target has lost that commit, and after another applier has
+/// compared, which then did not include it. So an applier takes a [`ComparisonMark`] before it
+/// sends COMMIT. If anybody has compared since, it checks its own row again before others rely on
+/// the commit.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Acknowledged {
     row_versions: BTreeMap<(StreamId, u16), u64>,
@@ -33,7 +37,8 @@ pub struct ComparisonMark {
 /// A commit that was acknowledged and is not in the target any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[error(
-    "the progress row of stream {stream}, applier {applier} carries row_version {found} where {acknowledged} was committed"
+    "the progress row of stream {stream}, applier {applier} carries row_version {found} where \
+     {acknowledged} was committed"
 )]
 pub struct LostCommit {
     pub stream: StreamId,
@@ -44,7 +49,8 @@ pub struct LostCommit {
 }
 
 impl Acknowledged {
-    /// A commit through this row was acknowledged and set `row_version`. Earlier ones may be noted later.
+    /// A commit through this row was acknowledged and set `row_version`. Earlier ones may be noted
+    /// later.
     pub fn commit(&mut self, stream: StreamId, applier: u16, row_version: u64) {
         let known = self.row_versions.entry((stream, applier)).or_default();
         *known = row_version.max(*known);
@@ -60,8 +66,8 @@ impl Acknowledged {
         !mark.is_quiet || self.n_begun != mark.n_begun
     }
 
-    /// Begins a comparison. Returns what is known now; the rows are read afterwards, and [`Self::end_comparison`] must
-    /// follow in any case.
+    /// Begins a comparison. Returns what is known now; the rows are read afterwards, and
+    /// [`Self::end_comparison`] must follow in any case.
     pub fn begin_comparison(&mut self) -> Self {
         self.n_begun += 1;
         self.n_running += 1;
@@ -72,7 +78,8 @@ impl Acknowledged {
         self.n_running = self.n_running.saturating_sub(1);
     }
 
-    /// Compares with all progress rows, read after `self` was taken. A later owner's rows are never behind.
+    /// Compares with all progress rows, read after `self` was taken. A later owner's rows are never
+    /// behind.
     pub fn lost(&self, rows: &[ProgressRow]) -> Option<LostCommit> {
         self.row_versions.iter().find_map(|(&(stream, applier), &acknowledged)| {
             let row = rows.iter().find(|row| row.stream == stream && row.applier == applier);
@@ -90,7 +97,13 @@ mod tests {
     use crate::progress_row::Slicing;
 
     fn row(applier: u16, row_version: u64) -> ProgressRow {
-        let first = ProgressRow::first(StreamId::MAIN, applier, ClusterId("c".to_owned()), Epoch(1), Slicing::FIRST);
+        let first = ProgressRow::first(
+            StreamId::MAIN,
+            applier,
+            ClusterId("c".to_owned()),
+            Epoch(1),
+            Slicing::FIRST,
+        );
         ProgressRow { row_version, ..first }
     }
 
@@ -114,7 +127,11 @@ mod tests {
         acknowledged.commit(StreamId::MAIN, 1, 4);
         acknowledged.commit(StreamId::MAIN, 1, 3);
         assert_eq!(acknowledged.lost(&[row(0, 7), row(1, 4)]), None);
-        assert_eq!(acknowledged.lost(&[row(0, 8), row(1, 9), row(2, 1)]), None, "others may have written since");
+        assert_eq!(
+            acknowledged.lost(&[row(0, 8), row(1, 9), row(2, 1)]),
+            None,
+            "others may have written since"
+        );
         let lost = acknowledged.lost(&[row(0, 7), row(1, 3)]).expect("a lost commit");
         assert_eq!((lost.applier, lost.acknowledged, lost.found), (1, 4, 3));
         assert_eq!(acknowledged.lost(&[row(1, 4)]).expect("a lost row").found, 0);

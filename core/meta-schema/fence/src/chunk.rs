@@ -1,6 +1,8 @@
-//! A chunk of the full copy as the target remembers it, written in the transaction of the chunk's rows.
+//! A chunk of the full copy as the target remembers it, written in the transaction of the chunk's
+//! rows.
 //!
-//! Its stored state lets an interrupted copy continue. A *view* is the consistent snapshot from which it was read.
+//! Its stored state lets an interrupted copy continue. A *view* is the consistent snapshot from
+//! which it was read.
 
 use std::collections::BTreeMap;
 
@@ -46,9 +48,11 @@ pub struct ChunkRow {
     pub n_duplicates: u64,
     /// The copy has stopped at a duplicate key in this chunk.
     pub has_collided: bool,
-    /// The target already has the keys of this range, and replication maintains them. The copy overwrites the rows.
+    /// The target already has the keys of this range, and replication maintains them. The copy
+    /// overwrites the rows.
     pub is_replicated: bool,
-    /// If set, the target has the rows of this range except in these partitions, and the copy reads only them.
+    /// If set, the target has the rows of this range except in these partitions, and the copy reads
+    /// only them.
     pub partitions: Option<Vec<String>>,
     /// The position of the view the chunk was read at; `None` while planned.
     pub snapshot: Option<Location>,
@@ -56,7 +60,8 @@ pub struct ChunkRow {
     pub server: String,
 }
 
-/// What the target holds of a table whose copy begins again. Replication skips all its row changes in either case.
+/// What the target holds of a table whose copy begins again. Replication skips all its row changes
+/// in either case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
     Empty,
@@ -65,12 +70,13 @@ pub enum Restart {
 }
 
 impl ChunkRow {
-    /// The number of a row that is no chunk, but a marker: its `partitions` were exchanged, and have stale rows in the
-    /// target. A release that does not know it takes it for a [stale](Restart::Stale) table.
+    /// The number of a row that is no chunk, but a marker: its `partitions` were exchanged, and
+    /// have stale rows in the target. A release that does not know it takes it for a
+    /// [stale](Restart::Stale) table.
     pub const EXCHANGED: u32 = i32::MAX.cast_unsigned();
 
-    /// The only chunk of a table that has yet to be split. Stale rows are stored like an interrupted chunk without a key
-    /// at which to resume.
+    /// The only chunk of a table that has yet to be split. Stale rows are stored like an
+    /// interrupted chunk without a key at which to resume.
     pub fn unplanned(table: TableName, restart: Restart) -> Self {
         Self {
             table,
@@ -78,7 +84,11 @@ impl ChunkRow {
             lower_key: None,
             upper_key: None,
             last_key: None,
-            state: if restart == Restart::Stale { ChunkState::Copying } else { ChunkState::Planned },
+            state: if restart == Restart::Stale {
+                ChunkState::Copying
+            } else {
+                ChunkState::Planned
+            },
             n_rows: 0,
             n_bytes: 0,
             n_duplicates: 0,

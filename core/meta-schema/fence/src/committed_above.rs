@@ -1,11 +1,11 @@
 //! Sequence numbers of transactions, and the set of those that are committed above a watermark.
 //!
-//! Usually most transactions above a watermark are committed and only a few wait, for example for a long DDL. So the
-//! set is stored as runs of numbers: its size depends on how many transactions wait, not on how many are committed.
-//! Invalid bytes from a target are refused, never guessed.
+//! Usually most transactions above a watermark are committed and only a few wait, for example for a
+//! long DDL. So the set is stored as runs of numbers: its size depends on how many transactions
+//! wait, not on how many are committed. Invalid bytes from a target are refused, never guessed.
 //!
-//! With 1 to 4, 6, 7 and 9 committed, the watermark is 4 and the set is `6-7,9`. Both are stored in the target's
-//! progress rows.
+//! With 1 to 4, 6, 7 and 9 committed, the watermark is 4 and the set is `6-7,9`. Both are stored in
+//! the target's progress rows.
 
 use std::{
     collections::BTreeMap,
@@ -15,9 +15,12 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a transaction (a source transaction, a slice of one, or a DDL). Counted from the subtask's start, before any
-/// filter, so that a restart numbers the same stream in the same way. The first transaction has number 1; 0 is "nothing yet".
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+/// The number of a transaction (a source transaction, a slice of one, or a DDL). Counted from the
+/// subtask's start, before any filter, so that a restart numbers the same stream in the same way.
+/// The first transaction has number 1; 0 is "nothing yet".
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct SequenceNumber(pub u64);
 
@@ -37,13 +40,18 @@ impl fmt::Display for SequenceNumber {
 /// Bytes of a progress row that are not a committed-above set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum CorruptCommittedAbove {
-    #[error("the committed-above set has format {format}, this version reads format {}", CommittedAbove::FORMAT)]
+    #[error(
+        "the committed-above set has format {format}, this version reads format {}",
+        CommittedAbove::FORMAT
+    )]
     Format { format: u8 },
     #[error("the committed-above set ends inside a number")]
     Truncated,
     #[error("two runs of the committed-above set touch each other")]
     Touching,
-    #[error("the committed-above set above {low_watermark} reaches past the largest sequence number")]
+    #[error(
+        "the committed-above set above {low_watermark} reaches past the largest sequence number"
+    )]
     Overflow { low_watermark: SequenceNumber },
 }
 
@@ -65,18 +73,22 @@ impl CommittedAbove {
         Self::default()
     }
 
-    /// How many bytes [`encode`](Self::encode) gives at most while `n_waiting` transactions, among the `span` numbers above the
-    /// watermark, are not committed. This bounds how far the source's binlog is read ahead of a transaction that waits.
+    /// How many bytes [`encode`](Self::encode) gives at most while `n_waiting` transactions, among
+    /// the `span` numbers above the watermark, are not committed. This bounds how far the source's
+    /// binlog is read ahead of a transaction that waits.
     pub fn max_bytes(n_waiting: u64, span: u64) -> u64 {
-        // Between two runs at least one transaction waits. Each run is two numbers, and their sum is at most the span:
-        // so only `span / 128` of them can take a second byte, and so on.
+        // Between two runs at least one transaction waits. Each run is two numbers, and their sum
+        // is at most the span: so only `span / 128` of them can take a second byte, and so on.
         let n_numbers = 2 * (n_waiting + 1);
         let more = (1..u64::BITS / 7 + 1).map(|n| n_numbers.min(span >> (7 * n)));
         1 + n_numbers + more.sum::<u64>()
     }
 
     pub fn contains(&self, transaction: SequenceNumber) -> bool {
-        self.runs.range(..=transaction.0).next_back().is_some_and(|(_, last)| transaction.0 <= *last)
+        self.runs
+            .range(..=transaction.0)
+            .next_back()
+            .is_some_and(|(_, last)| transaction.0 <= *last)
     }
 
     pub fn insert(&mut self, transaction: SequenceNumber) {
@@ -107,7 +119,8 @@ impl CommittedAbove {
             return;
         };
         let kept = self.runs.split_off(&first_kept);
-        let cut = self.runs.last_key_value().map(|(_, last)| *last).filter(|last| *last >= first_kept);
+        let cut =
+            self.runs.last_key_value().map(|(_, last)| *last).filter(|last| *last >= first_kept);
         self.runs = kept;
         if let Some(last) = cut {
             self.runs.insert(first_kept, last);
@@ -126,7 +139,9 @@ impl CommittedAbove {
         for (&first, &last) in &self.runs {
             let before = other.runs.range(..=first).next_back();
             let mut from = Some(first);
-            for (&start, &end) in before.into_iter().chain(other.runs.range((Excluded(first), Included(last)))) {
+            for (&start, &end) in
+                before.into_iter().chain(other.runs.range((Excluded(first), Included(last))))
+            {
                 if let Some(from) = from.filter(|from| *from < start) {
                     rest.runs.insert(from, start - 1);
                 }
@@ -161,9 +176,10 @@ impl CommittedAbove {
         self.runs.is_empty()
     }
 
-    /// The bytes of column `committed_above` for a row with watermark `low_watermark`: a format byte, then for each run how many
-    /// numbers lie before it and how many it has beyond its first, in groups of seven bits, lowest first. No bytes at all when
-    /// nothing is above `low_watermark`.
+    /// The bytes of column `committed_above` for a row with watermark `low_watermark`: a format
+    /// byte, then for each run how many numbers lie before it and how many it has beyond its first,
+    /// in groups of seven bits, lowest first. No bytes at all when nothing is above
+    /// `low_watermark`.
     pub fn encode(&self, low_watermark: SequenceNumber) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut passed = low_watermark.0;
@@ -180,7 +196,10 @@ impl CommittedAbove {
     }
 
     /// Reads what [`Self::encode`] wrote for a row with watermark `low_watermark`.
-    pub fn decode(bytes: &[u8], low_watermark: SequenceNumber) -> Result<Self, CorruptCommittedAbove> {
+    pub fn decode(
+        bytes: &[u8],
+        low_watermark: SequenceNumber,
+    ) -> Result<Self, CorruptCommittedAbove> {
         let Some((&format, mut rest)) = bytes.split_first() else {
             return Ok(Self::new());
         };
@@ -196,7 +215,10 @@ impl CommittedAbove {
             if n_before == 0 && !committed.is_empty() {
                 return Err(CorruptCommittedAbove::Touching);
             }
-            let first = passed.checked_add(n_before).and_then(|last| last.checked_add(1)).ok_or(overflow)?;
+            let first = passed
+                .checked_add(n_before)
+                .and_then(|last| last.checked_add(1))
+                .ok_or(overflow)?;
             passed = first.checked_add(n_more).ok_or(overflow)?;
             committed.runs.insert(first, passed);
         }

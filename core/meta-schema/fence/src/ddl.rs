@@ -1,37 +1,41 @@
 //! Executes one piece of a DDL, as a state machine (exactly-once.md rule 7).
 //!
-//! A DDL commits implicitly, so it cannot share a transaction with the progress row. But it first commits the open
-//! transaction, and does not run if that fails. So one packet contains the fence's UPDATE, its check, `state = sent`
-//! and the statement. Either the fence is committed and the statement begins, or none of it ever runs, however late the
-//! packet arrives.
+//! A DDL commits implicitly, so it cannot share a transaction with the progress row. But it first
+//! commits the open transaction, and does not run if that fails. So one packet contains the fence's
+//! UPDATE, its check, `state = sent` and the statement. Either the fence is committed and the
+//! statement begins, or none of it ever runs, however late the packet arrives.
 //!
-//! [`DdlRun::step`] returns what to execute next, and [`DdlRun::answer`] takes the result; the model drives the same
-//! functions as production. Once the statement has run, a completion that fails is repeated as often as necessary, but
-//! the statement is not. However, a target that restarts may have kept the commit of the fence and lost that of the
-//! statement, which no progress row shows. So only the connection that saw the effect may complete the piece; on
-//! another connection, [`DdlRun::connected`] makes sure that the table is inspected first. A value lives as long as its
-//! owner works on the piece; a new owner begins with the intent that it found. An answer that does not match the step
-//! leaves the piece undecided: an operator has to decide, and nothing is repeated on a guess.
+//! [`DdlRun::step`] returns what to execute next, and [`DdlRun::answer`] takes the result; the
+//! model drives the same functions as production. Once the statement has run, a completion that
+//! fails is repeated as often as necessary, but the statement is not. However, a target that
+//! restarts may have kept the commit of the fence and lost that of the statement, which no progress
+//! row shows. So only the connection that saw the effect may complete the piece; on another
+//! connection, [`DdlRun::connected`] makes sure that the table is inspected first. A value lives as
+//! long as its owner works on the piece; a new owner begins with the intent that it found. An
+//! answer that does not match the step leaves the piece undecided: an operator has to decide, and
+//! nothing is repeated on a guess.
 
 use crate::intent::{Intent, IntentState, Observed, TableEvidence, as_row_step, classify_sent};
 
-/// The next action for a piece of a DDL. Normally these are `Announce`, `Execute` and `Complete`; `Look` follows a lost
-/// connection or a crash.
+/// The next action for a piece of a DDL. Normally these are `Announce`, `Execute` and `Complete`;
+/// `Look` follows a lost connection or a crash.
 ///
 /// A *user lock* is one taken with GET_LOCK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlStep<'a> {
-    /// Look at the table, then commit an `open` intent with a new uuid under the fence. → `Announced`; nothing where that fails.
+    /// Look at the table, then commit an `open` intent with a new uuid under the fence. →
+    /// `Announced`; nothing where that fails.
     Announce,
-    /// Take the user lock of the intent's uuid, then send the packet on the same registered connection.
-    /// → `Executed`, `NotExecuted`, `Unanswered`.
+    /// Take the user lock of the intent's uuid, then send the packet on the same registered
+    /// connection. → `Executed`, `NotExecuted`, `Unanswered`.
     Execute { announced: &'a Intent },
-    /// Ask whether a connection holds the intent's user lock, and only once none does, inspect the table. → `Running`,
-    /// `Over`; nothing where that fails. On TiDB, a job with the intent's uuid decides first. → `Running`, `Executed`,
-    /// `NotExecuted`.
+    /// Ask whether a connection holds the intent's user lock, and only once none does, inspect the
+    /// table. → `Running`, `Over`; nothing where that fails. On TiDB, a job with the intent's uuid
+    /// decides first. → `Running`, `Executed`, `NotExecuted`.
     Look { sent: &'a Intent },
-    /// One transaction: the intent is done, the new table definition, the transaction's number. No answer changes this
-    /// step: the piece is over when the transaction is committed, and until then it is repeated.
+    /// One transaction: the intent is done, the new table definition, the transaction's number. No
+    /// answer changes this step: the piece is over when the transaction is committed, and until
+    /// then it is repeated.
     Complete,
     /// Nothing: it cannot be determined whether the statement has run.
     Undecided,
@@ -44,13 +48,15 @@ pub enum DdlAnswer {
     Announced(Intent),
     /// The statement has run, or the server says that its effect is there.
     Executed,
-    /// The statement had no effect and never will: the server refused it, or its packet was never committed.
+    /// The statement had no effect and never will: the server refused it, or its packet was never
+    /// committed.
     NotExecuted,
     /// The packet's fence is committed, so the statement began, but its answer is lost.
     Unanswered,
     /// The statement is running or waiting for a lock. It is polled again later.
     Running,
-    /// The statement has finished, completely or without any effect. This is the table's state afterwards.
+    /// The statement has finished, completely or without any effect. This is the table's state
+    /// afterwards.
     Over(Observed),
 }
 
@@ -59,7 +65,8 @@ enum DdlPhase {
     Announcing,
     Executing(Intent),
     Looking(Intent),
-    /// `seen`: the intent whose effect this owner saw. `None` where the intent itself says `done`: that is as durable as its row.
+    /// `seen`: the intent whose effect this owner saw. `None` where the intent itself says `done`:
+    /// that is as durable as its row.
     Completing {
         seen: Option<Intent>,
     },
@@ -77,13 +84,17 @@ pub struct DdlRun {
 impl DdlRun {
     /// `found` is the intent that an earlier owner left; `None` when there was none.
     ///
-    /// An `open` one never ran and never will: its packet would have to pass the fence of an older owner.
+    /// An `open` one never ran and never will: its packet would have to pass the fence of an older
+    /// owner.
     pub fn new(found: Option<Intent>) -> Self {
         let phase = match found.as_ref().map(|intent| intent.state) {
             None | Some(IntentState::Open) => DdlPhase::Announcing,
             Some(IntentState::Sent) => found.map_or(DdlPhase::Announcing, DdlPhase::Looking),
-            // No progress row shows the commit of such a step, so the target may still lose it unnoticed.
-            Some(IntentState::Done) if found.as_ref().is_some_and(|it| as_row_step(&it.statement).is_some()) => {
+            // No progress row shows the commit of such a step, so the target may still lose it
+            // unnoticed.
+            Some(IntentState::Done)
+                if found.as_ref().is_some_and(|it| as_row_step(&it.statement).is_some()) =>
+            {
                 found.map_or(DdlPhase::Announcing, DdlPhase::Looking)
             }
             Some(IntentState::Done | IntentState::Skipped) => DdlPhase::Completing { seen: None },
@@ -91,8 +102,8 @@ impl DdlRun {
         Self { phase, connection: None }
     }
 
-    /// Says which connection executes the next step, by a number that no other connection of this owner has. Call it before
-    /// each [`Self::step`].
+    /// Says which connection executes the next step, by a number that no other connection of this
+    /// owner has. Call it before each [`Self::step`].
     pub fn connected(&mut self, connection: u64) {
         let is_new = self.connection.replace(connection) != Some(connection);
         if let DdlPhase::Completing { seen: Some(intent) } = &self.phase
@@ -121,21 +132,29 @@ impl DdlRun {
             (DdlPhase::Executing(intent) | DdlPhase::Looking(intent), DdlAnswer::Executed) => {
                 DdlPhase::Completing { seen: Some(Intent { state: IntentState::Sent, ..intent }) }
             }
-            // The table may have changed by the next attempt, so it is inspected and announced again.
-            (DdlPhase::Executing(_) | DdlPhase::Looking(_), DdlAnswer::NotExecuted) => DdlPhase::Announcing,
+            // The table may have changed by the next attempt, so it is inspected and announced
+            // again.
+            (DdlPhase::Executing(_) | DdlPhase::Looking(_), DdlAnswer::NotExecuted) => {
+                DdlPhase::Announcing
+            }
             (DdlPhase::Executing(intent), DdlAnswer::Unanswered) => {
                 DdlPhase::Looking(Intent { state: IntentState::Sent, ..intent })
             }
             (DdlPhase::Looking(intent), DdlAnswer::Running) => DdlPhase::Looking(intent),
-            (DdlPhase::Looking(intent), DdlAnswer::Over(now)) => match classify_sent(&intent, &now) {
+            (DdlPhase::Looking(intent), DdlAnswer::Over(now)) => match classify_sent(&intent, &now)
+            {
                 TableEvidence::Done => DdlPhase::Completing { seen: Some(intent) },
                 TableEvidence::Again => DdlPhase::Announcing,
                 TableEvidence::Unclear => DdlPhase::Undecided,
             },
             (completing @ DdlPhase::Completing { .. }, _) => completing,
-            (DdlPhase::Announcing | DdlPhase::Executing(_) | DdlPhase::Looking(_) | DdlPhase::Undecided, _) => {
-                DdlPhase::Undecided
-            }
+            (
+                DdlPhase::Announcing
+                | DdlPhase::Executing(_)
+                | DdlPhase::Looking(_)
+                | DdlPhase::Undecided,
+                _,
+            ) => DdlPhase::Undecided,
         };
     }
 }
@@ -202,7 +221,8 @@ mod tests {
         assert_eq!(run.step(), DdlStep::Complete);
     }
 
-    /// Every sequence of answers: from the moment the statement has run, nothing executes or announces it again.
+    /// Every sequence of answers: from the moment the statement has run, nothing executes or
+    /// announces it again.
     #[test]
     fn what_has_run_never_runs_again() {
         let mut runs = vec![DdlRun::new(None)];
@@ -210,7 +230,8 @@ mod tests {
             let mut next = Vec::new();
             for run in &runs {
                 for answer in answers() {
-                    let has_run = matches!(run.step(), DdlStep::Execute { .. }) && answer == DdlAnswer::Executed;
+                    let has_run = matches!(run.step(), DdlStep::Execute { .. })
+                        && answer == DdlAnswer::Executed;
                     let mut after = run.clone();
                     after.answer(answer);
                     assert!(!has_run || after.step() == DdlStep::Complete);
@@ -237,7 +258,11 @@ mod tests {
             let sent = intent(effect, IntentState::Sent);
             assert_eq!(run.step(), DdlStep::Look { sent: &sent });
             run.answer(DdlAnswer::Running);
-            assert_eq!(run.step(), DdlStep::Look { sent: &sent }, "a statement that runs is waited for, not repeated");
+            assert_eq!(
+                run.step(),
+                DdlStep::Look { sent: &sent },
+                "a statement that runs is waited for, not repeated"
+            );
             run.answer(DdlAnswer::Over(observed(now)));
             assert_eq!(run.step(), then, "{effect:?}, {now}");
         }
@@ -254,7 +279,10 @@ mod tests {
             run.connected(1);
             assert_eq!(run.step(), DdlStep::Complete);
             run.connected(2);
-            assert_eq!(run.step(), DdlStep::Look { sent: &intent(DdlEffect::TableDef, IntentState::Sent) });
+            assert_eq!(
+                run.step(),
+                DdlStep::Look { sent: &intent(DdlEffect::TableDef, IntentState::Sent) }
+            );
             run.answer(DdlAnswer::Over(observed(now)));
             run.connected(2);
             assert_eq!(run.step(), then);
@@ -266,15 +294,22 @@ mod tests {
 
     #[test]
     fn the_end_of_a_job_decides_without_a_look_at_the_table() {
-        for (answer, then) in [(DdlAnswer::Executed, DdlStep::Complete), (DdlAnswer::NotExecuted, DdlStep::Announce)] {
-            let run = after_all([DdlAnswer::Announced(open(DdlEffect::Identity)), DdlAnswer::Unanswered, answer]);
+        for (answer, then) in
+            [(DdlAnswer::Executed, DdlStep::Complete), (DdlAnswer::NotExecuted, DdlStep::Announce)]
+        {
+            let run = after_all([
+                DdlAnswer::Announced(open(DdlEffect::Identity)),
+                DdlAnswer::Unanswered,
+                answer,
+            ]);
             assert_eq!(run.step(), then);
         }
     }
 
     #[test]
     fn a_refused_statement_is_announced_again() {
-        let run = after_all([DdlAnswer::Announced(open(DdlEffect::Identity)), DdlAnswer::NotExecuted]);
+        let run =
+            after_all([DdlAnswer::Announced(open(DdlEffect::Identity)), DdlAnswer::NotExecuted]);
         assert_eq!(run.step(), DdlStep::Announce);
     }
 

@@ -1,13 +1,15 @@
-//! `dm_table_structure` stores a table's [`Existence`] also if the definition is not known, because it decides which
-//! tables share a target.
+//! `dm_table_structure` stores a table's [`Existence`] also if the definition is not known, because
+//! it decides which tables share a target.
 //!
-//! That meta table in the target holds the definitions of the source's tables, as replication has tracked them.
+//! That meta table in the target holds the definitions of the source's tables, as replication has
+//! tracked them.
 
 /// Whether a source table exists at a position in the binlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Existence {
     Exists,
-    /// The task began in the past, and the first statement about the table says IF EXISTS or IF NOT EXISTS.
+    /// The task began in the past, and the first statement about the table says IF EXISTS or IF NOT
+    /// EXISTS.
     MayExist,
     /// Dropped or renamed, in the target, too.
     Gone,
@@ -27,7 +29,9 @@ impl Existence {
     }
 
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Exists, Self::MayExist, Self::Gone, Self::RowsLeft].into_iter().find(|it| it.as_str() == text)
+        [Self::Exists, Self::MayExist, Self::Gone, Self::RowsLeft]
+            .into_iter()
+            .find(|it| it.as_str() == text)
     }
 
     /// Whether the source certainly has no such table.

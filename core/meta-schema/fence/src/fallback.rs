@@ -1,10 +1,11 @@
 //! Decides when an ALTER TABLE that the target refused is replaced by its single steps.
 //!
-//! Translation puts these steps directly after the whole statement. They are executed only if it was refused, and a new
-//! owner must make the same choice as its predecessor, or a change would be applied twice.
+//! Translation puts these steps directly after the whole statement. They are executed only if it
+//! was refused, and a new owner must make the same choice as its predecessor, or a change would be
+//! applied twice.
 //!
-//! For example, TiDB may reject an ALTER with several clauses and accept them one by one. DDL is run by a stream,
-//! except on a merged table.
+//! For example, TiDB may reject an ALTER with several clauses and accept them one by one. DDL is
+//! run by a stream, except on a merged table.
 
 use crate::{
     committed_above::SequenceNumber,
@@ -36,7 +37,8 @@ impl Fallback {
     pub fn follows_error(self, number: u16) -> bool {
         self.has_steps
             && match number {
-                // Somebody killed the statement or cancelled the TiDB job, or a privilege is missing.
+                // Somebody killed the statement or cancelled the TiDB job, or a privilege is
+                // missing.
                 1317 | 8214 | 1044 | 1142 => false,
                 // Duplicate entry: during CONVERT TO, TiDB checks a new key with the old collation.
                 1062 => self.converts_charset,
@@ -49,8 +51,8 @@ impl Fallback {
         self.has_steps && earlier.was_skipped
     }
 
-    /// Where earlier runs left a piece of a merged table's DDL. There a refused piece is not marked: the intent of a
-    /// later piece proves the refusal.
+    /// Where earlier runs left a piece of a merged table's DDL. There a refused piece is not
+    /// marked: the intent of a later piece proves the refusal.
     pub fn resume_merged<'a>(
         self,
         transaction: SequenceNumber,
@@ -61,7 +63,9 @@ impl Fallback {
         let of_ddl = || intents.iter().filter(|intent| intent.transaction == transaction);
         let own = of_ddl().find(|intent| intent.piece == piece && intent.statement == statement);
         // A step that writes rows is marked as done before any progress row shows it.
-        if own.is_some_and(|intent| intent.state == IntentState::Done) && as_row_step(statement).is_none() {
+        if own.is_some_and(|intent| intent.state == IntentState::Done)
+            && as_row_step(statement).is_none()
+        {
             Resumption::Done
         } else if self.has_steps && of_ddl().any(|intent| intent.piece > piece) {
             Resumption::FallBack
@@ -87,14 +91,22 @@ mod tests {
         assert!(STEPS.follows_error(8200) && !NO_STEPS.follows_error(8200));
         for number in [1317, 8214, 1044, 1142, 1062] {
             assert!(!STEPS.follows_error(number), "{number}");
-            assert_eq!(Fallback { converts_charset: true, ..STEPS }.follows_error(number), number == 1062);
+            assert_eq!(
+                Fallback { converts_charset: true, ..STEPS }.follows_error(number),
+                number == 1062
+            );
         }
     }
 
     #[test]
     fn a_stream_stays_with_the_steps_of_a_skipped_piece() {
-        for (fallback, state, expected) in [(STEPS, Skipped, true), (STEPS, Sent, false), (NO_STEPS, Skipped, false)] {
-            assert_eq!(fallback.was_taken(&Continuation::of(Some(&intent(1, 0, state, "a")), "a", 1)), expected);
+        for (fallback, state, expected) in
+            [(STEPS, Skipped, true), (STEPS, Sent, false), (NO_STEPS, Skipped, false)]
+        {
+            assert_eq!(
+                fallback.was_taken(&Continuation::of(Some(&intent(1, 0, state, "a")), "a", 1)),
+                expected
+            );
         }
     }
 
@@ -103,13 +115,22 @@ mod tests {
         let ddl = SequenceNumber(1);
         let refused = [intent(1, 0, Sent, "a"), intent(1, 1, Sent, "b")];
         assert_eq!(STEPS.resume_merged(ddl, 0, "a", &refused), Resumption::FallBack);
-        assert_eq!(NO_STEPS.resume_merged(ddl, 0, "a", &refused), Resumption::Execute(Some(&refused[0])));
-        assert_eq!(STEPS.resume_merged(SequenceNumber(2), 0, "a", &refused), Resumption::Execute(None));
+        assert_eq!(
+            NO_STEPS.resume_merged(ddl, 0, "a", &refused),
+            Resumption::Execute(Some(&refused[0]))
+        );
+        assert_eq!(
+            STEPS.resume_merged(SequenceNumber(2), 0, "a", &refused),
+            Resumption::Execute(None)
+        );
 
         let row_step = "DELETE FROM t; COMMIT";
         let done = [intent(1, 0, Done, "a"), intent(1, 3, Done, row_step)];
         assert_eq!(STEPS.resume_merged(ddl, 0, "a", &done), Resumption::Done);
         assert_eq!(NO_STEPS.resume_merged(ddl, 0, "replaced", &done), Resumption::Execute(None));
-        assert_eq!(NO_STEPS.resume_merged(ddl, 3, row_step, &done), Resumption::Execute(Some(&done[1])));
+        assert_eq!(
+            NO_STEPS.resume_merged(ddl, 3, row_step, &done),
+            Resumption::Execute(Some(&done[1]))
+        );
     }
 }

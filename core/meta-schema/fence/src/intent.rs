@@ -1,12 +1,13 @@
-//! DDL intents: what an owner writes before it executes a statement that commits implicitly, and how the target's state
-//! is interpreted afterwards.
+//! DDL intents: what an owner writes before it executes a statement that commits implicitly, and
+//! how the target's state is interpreted afterwards.
 //!
-//! The intent's state says whether the statement ever began. If it did and its answer is lost, the table is inspected,
-//! once no connection holds the intent's user lock. If neither the definition nor the table ids give an answer, the
-//! subtask stops: repeating a swap of tables, or omitting one, would lose data.
+//! The intent's state says whether the statement ever began. If it did and its answer is lost, the
+//! table is inspected, once no connection holds the intent's user lock. If neither the definition
+//! nor the table ids give an answer, the subtask stops: repeating a swap of tables, or omitting
+//! one, would lose data.
 //!
-//! For example, after a crash during `ADD c INT`, the next owner finds the intent `sent`, and a changed definition
-//! proves that it ran.
+//! For example, after a crash during `ADD c INT`, the next owner finds the intent `sent`, and a
+//! changed definition proves that it ran.
 
 use dm_model::{BinlogPosition, Epoch, TableName};
 use serde::{Deserialize, Serialize};
@@ -18,11 +19,11 @@ use crate::{committed_above::SequenceNumber, stream::StreamId};
 pub enum DdlEffect {
     /// The DDL changes the definition of its table (or creates or removes it), or has no effect.
     TableDef,
-    /// The DDL keeps the table definition and may run twice: there can be no later row yet, since all of them wait for
-    /// it (TRUNCATE).
+    /// The DDL keeps the table definition and may run twice: there can be no later row yet, since
+    /// all of them wait for it (TRUNCATE).
     Repeatable,
-    /// The DDL keeps the table definition, and a second run would undo the first; but the name refers to another table
-    /// afterwards (EXCHANGE PARTITION, a swap by RENAME).
+    /// The DDL keeps the table definition, and a second run would undo the first; but the name
+    /// refers to another table afterwards (EXCHANGE PARTITION, a swap by RENAME).
     Identity,
 }
 
@@ -47,9 +48,11 @@ impl DdlEffect {
 pub enum IntentState {
     /// Announced. The statement did not begin.
     Open,
-    /// Committed right before the statement, in one packet with it: it runs, or has run, or was refused.
+    /// Committed right before the statement, in one packet with it: it runs, or has run, or was
+    /// refused.
     Sent,
-    /// Executed, and its done transaction committed. A step that writes rows sets it before that transaction.
+    /// Executed, and its done transaction committed. A step that writes rows sets it before that
+    /// transaction.
     Done,
     /// Skipped on a user's request, and committed as such.
     Skipped,
@@ -72,8 +75,9 @@ impl IntentState {
     }
 }
 
-/// A row of `dm_ddl_intent`: one piece of a DDL, for one table. A DDL cannot commit atomically with the progress, so
-/// this row is written before it runs, and a new owner uses it to find out whether it ran.
+/// A row of `dm_ddl_intent`: one piece of a DDL, for one table. A DDL cannot commit atomically with
+/// the progress, so this row is written before it runs, and a new owner uses it to find out whether
+/// it ran.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intent {
     /// The DDL's sequence number.
@@ -82,28 +86,34 @@ pub struct Intent {
     /// The binlog reader that executes it: the main stream, or one for lagging tables.
     pub stream: StreamId,
     pub epoch: Epoch,
-    /// Identifies this attempt, and names the user lock (GET_LOCK) that the executing connection holds.
+    /// Identifies this attempt, and names the user lock (GET_LOCK) that the executing connection
+    /// holds.
     pub uuid: String,
     pub state: IntentState,
     pub statement: String,
-    /// The table in the target that the piece changes; an empty table name for a statement about a schema.
+    /// The table in the target that the piece changes; an empty table name for a statement about a
+    /// schema.
     pub target: TableName,
     pub effect: DdlEffect,
     /// What the target looked like before.
     pub before: Observed,
-    /// TiDB: the largest id of a DDL job before the statement was sent. Only later jobs are searched. 0 elsewhere.
+    /// TiDB: the largest id of a DDL job before the statement was sent. Only later jobs are
+    /// searched. 0 elsewhere.
     pub job_floor: u64,
     /// Where the DDL stands in the source.
     pub position: BinlogPosition,
-    /// The text of its GTID. By this, a new owner notices that another server gives the DDL another number.
+    /// The text of its GTID. By this, a new owner notices that another server gives the DDL another
+    /// number.
     pub gtid: Option<String>,
 }
 
 impl Intent {
-    /// Whether a new owner resumes this intent, if the main stream has this watermark. That watermark says nothing
-    /// about the DDL of other streams. Statements of a copy have number 0, and nobody resumes them.
+    /// Whether a new owner resumes this intent, if the main stream has this watermark. That
+    /// watermark says nothing about the DDL of other streams. Statements of a copy have number 0,
+    /// and nobody resumes them.
     pub fn is_continued(&self, low_watermark: SequenceNumber) -> bool {
-        self.transaction > if self.stream == StreamId::MAIN { low_watermark } else { SequenceNumber(0) }
+        self.transaction
+            > if self.stream == StreamId::MAIN { low_watermark } else { SequenceNumber(0) }
     }
 
     /// The user lock that lives exactly as long as the connection that executes the statement.
@@ -115,8 +125,8 @@ impl Intent {
 /// What a piece does with the intent that a former owner has left under its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Continuation<'a> {
-    /// The intent to resume. `binlog replace` numbers its statements from 0 again, so a finished intent with another
-    /// statement does not count.
+    /// The intent to resume. `binlog replace` numbers its statements from 0 again, so a finished
+    /// intent with another statement does not count.
     pub intent: Option<&'a Intent>,
     /// Later pieces that were sent may belong to a former form of the DDL, and must be ended.
     pub gives_up_later_pieces: bool,
@@ -128,23 +138,28 @@ impl<'a> Continuation<'a> {
     /// `n_later`: how many pieces the DDL has after this one.
     pub fn of(found: Option<&'a Intent>, statement: &str, n_later: u32) -> Self {
         let is_same = found.is_some_and(|it| it.statement == statement);
-        let intent = found.filter(|it| is_same || matches!(it.state, IntentState::Open | IntentState::Sent));
+        let intent =
+            found.filter(|it| is_same || matches!(it.state, IntentState::Open | IntentState::Sent));
         let was_skipped = intent.is_some_and(|it| it.state == IntentState::Skipped);
         Self { intent, gives_up_later_pieces: !is_same || n_later == 0, was_skipped }
     }
 }
 
-/// Removes the intents that `--start-time` invalidates, and returns those whose statements may still run in the target
-/// and must be stopped.
+/// Removes the intents that `--start-time` invalidates, and returns those whose statements may
+/// still run in the target and must be stopped.
 ///
-/// Their sequence numbers are given to other transactions. The DDL of merged tables is numbered separately, from
-/// `first_merged` on, and is kept.
-pub fn discard_at_start_time(intents: &mut Vec<Intent>, first_merged: SequenceNumber) -> Vec<Intent> {
+/// Their sequence numbers are given to other transactions. The DDL of merged tables is numbered
+/// separately, from `first_merged` on, and is kept.
+pub fn discard_at_start_time(
+    intents: &mut Vec<Intent>,
+    first_merged: SequenceNumber,
+) -> Vec<Intent> {
     let discarded = intents.extract_if(.., |intent| intent.transaction < first_merged);
     discarded.filter(|intent| intent.state == IntentState::Sent).collect()
 }
 
-/// The statement without its `; COMMIT`, if it is a step that writes rows. Such a step commits together with `done`.
+/// The statement without its `; COMMIT`, if it is a step that writes rows. Such a step commits
+/// together with `done`.
 pub fn as_row_step(statement: &str) -> Option<&str> {
     statement.strip_suffix("; COMMIT").filter(|sql| !sql.starts_with("SELECT"))
 }
@@ -154,7 +169,8 @@ pub fn as_row_step(statement: &str) -> Option<&str> {
 pub struct Observed {
     /// Hash of the table definition; `None` when the object does not exist.
     pub hash: Option<String>,
-    /// The storage engine's ids of the table and its partitions; `None` where the target does not report them.
+    /// The storage engine's ids of the table and its partitions; `None` where the target does not
+    /// report them.
     pub table_ids: Option<String>,
 }
 
@@ -169,7 +185,8 @@ pub enum TableEvidence {
     Unclear,
 }
 
-/// Evaluates a statement that was sent, by the table as it is now. Only valid once no connection holds its user lock.
+/// Evaluates a statement that was sent, by the table as it is now. Only valid once no connection
+/// holds its user lock.
 pub fn classify_sent(intent: &Intent, now: &Observed) -> TableEvidence {
     let is_changed = intent.before.hash != now.hash;
     match intent.effect {
@@ -187,7 +204,12 @@ pub fn classify_sent(intent: &Intent, now: &Observed) -> TableEvidence {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn intent(transaction: u64, piece: u32, state: IntentState, statement: &str) -> Intent {
+    pub(crate) fn intent(
+        transaction: u64,
+        piece: u32,
+        state: IntentState,
+        statement: &str,
+    ) -> Intent {
         Intent {
             transaction: SequenceNumber(transaction),
             piece,
@@ -210,7 +232,10 @@ pub(crate) mod tests {
         let merged = intent(100, 0, IntentState::Sent, "merged");
         let mut intents = IntentState::ALL.map(|state| intent(99, 0, state, "own")).to_vec();
         intents.push(merged.clone());
-        assert_eq!(discard_at_start_time(&mut intents, SequenceNumber(100)), [intent(99, 0, IntentState::Sent, "own")]);
+        assert_eq!(
+            discard_at_start_time(&mut intents, SequenceNumber(100)),
+            [intent(99, 0, IntentState::Sent, "own")]
+        );
         assert_eq!(intents, [merged]);
     }
 
@@ -243,10 +268,22 @@ pub(crate) mod tests {
 
     #[test]
     fn another_definition_means_done_the_same_means_again() {
-        assert_eq!(evaluate(DdlEffect::TableDef, (Some("a"), None), (Some("b"), None)), TableEvidence::Done);
-        assert_eq!(evaluate(DdlEffect::TableDef, (Some("a"), None), (None, None)), TableEvidence::Done);
-        assert_eq!(evaluate(DdlEffect::TableDef, (None, None), (Some("a"), None)), TableEvidence::Done);
-        assert_eq!(evaluate(DdlEffect::TableDef, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
+        assert_eq!(
+            evaluate(DdlEffect::TableDef, (Some("a"), None), (Some("b"), None)),
+            TableEvidence::Done
+        );
+        assert_eq!(
+            evaluate(DdlEffect::TableDef, (Some("a"), None), (None, None)),
+            TableEvidence::Done
+        );
+        assert_eq!(
+            evaluate(DdlEffect::TableDef, (None, None), (Some("a"), None)),
+            TableEvidence::Done
+        );
+        assert_eq!(
+            evaluate(DdlEffect::TableDef, (Some("a"), Some("1")), (Some("a"), Some("2"))),
+            TableEvidence::Again
+        );
     }
 
     #[test]
@@ -259,7 +296,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_swap_is_told_by_ids_or_by_a_person() {
-        let by_ids = |before, now| evaluate(DdlEffect::Identity, (Some("a"), before), (Some("a"), now));
+        let by_ids =
+            |before, now| evaluate(DdlEffect::Identity, (Some("a"), before), (Some("a"), now));
         assert_eq!(by_ids(Some("1"), Some("1")), TableEvidence::Again);
         assert_eq!(by_ids(Some("1"), Some("2")), TableEvidence::Done);
         assert_eq!(by_ids(None, Some("2")), TableEvidence::Unclear);
@@ -268,15 +306,22 @@ pub(crate) mod tests {
 
     #[test]
     fn names_are_read_as_they_are_written() {
-        assert!(DdlEffect::ALL.iter().all(|effect| DdlEffect::parse(effect.as_str()) == Some(*effect)));
-        assert!(IntentState::ALL.iter().all(|state| IntentState::parse(state.as_str()) == Some(*state)));
+        assert!(
+            DdlEffect::ALL.iter().all(|effect| DdlEffect::parse(effect.as_str()) == Some(*effect))
+        );
+        assert!(
+            IntentState::ALL.iter().all(|state| IntentState::parse(state.as_str()) == Some(*state))
+        );
     }
 
     #[test]
     fn a_piece_goes_on_with_its_own_intent_and_with_any_that_is_unfinished() {
         use IntentState::{Done, Open, Sent, Skipped};
         let nothing = Continuation::of(None, "own", 1);
-        assert_eq!(nothing, Continuation { intent: None, gives_up_later_pieces: true, was_skipped: false });
+        assert_eq!(
+            nothing,
+            Continuation { intent: None, gives_up_later_pieces: true, was_skipped: false }
+        );
         for (state, statement, goes_on, was_skipped) in [
             (Open, "own", true, false),
             (Sent, "own", true, false),
@@ -290,7 +335,11 @@ pub(crate) mod tests {
             let found = intent(1, 0, state, statement);
             let first = Continuation::of(Some(&found), "own", 1);
             let last = Continuation::of(Some(&found), "own", 0);
-            assert_eq!((first.intent.is_some(), first.was_skipped), (goes_on, was_skipped), "{state:?} {statement}");
+            assert_eq!(
+                (first.intent.is_some(), first.was_skipped),
+                (goes_on, was_skipped),
+                "{state:?} {statement}"
+            );
             assert_eq!(first.gives_up_later_pieces, statement == "other");
             assert_eq!(last, Continuation { gives_up_later_pieces: true, ..first });
         }

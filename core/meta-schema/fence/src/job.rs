@@ -1,8 +1,8 @@
 //! DDL jobs of TiDB, and what they say about a statement that was sent.
 //!
-//! TiDB turns a DDL into a job that outlives its connection and its server. The answer to the statement proves nothing:
-//! a killed statement gets an error while its job continues. The job keeps the statement's text, so the comment with
-//! the intent's uuid finds it.
+//! TiDB turns a DDL into a job that outlives its connection and its server. The answer to the
+//! statement proves nothing: a killed statement gets an error while its job continues. The job
+//! keeps the statement's text, so the comment with the intent's uuid finds it.
 
 /// The state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +18,8 @@ pub enum JobState {
 }
 
 impl JobState {
-    /// From TiDB's number. An unknown state counts as running, so that nothing is repeated on a guess.
+    /// From TiDB's number. An unknown state counts as running, so that nothing is repeated on a
+    /// guess.
     pub fn of_number(number: u32) -> Self {
         match number {
             0 | 8 => Self::Queued,
@@ -38,7 +39,8 @@ pub struct DdlJob {
     pub state: JobState,
     /// Rows that it has processed.
     pub n_rows: u64,
-    /// TiDB itself paused or cancelled it (for an upgrade, or after a KILL), not a user's `ADMIN` command.
+    /// TiDB itself paused or cancelled it (for an upgrade, or after a KILL), not a user's `ADMIN`
+    /// command.
     pub is_stopped_by_system: bool,
     /// Number and text of its last error. The text may contain values of rows.
     pub error: Option<(u16, String)>,
@@ -54,8 +56,8 @@ pub enum JobVerdict {
     Done,
     /// The job had no effect, and neither the data nor a user stopped it: execute it again.
     Again,
-    /// The job had no effect. Report the error: another try would fail too, or would act against the user who cancelled
-    /// it.
+    /// The job had no effect. Report the error: another try would fail too, or would act against
+    /// the user who cancelled it.
     Failed {
         number: u16,
         message: String,
@@ -65,13 +67,16 @@ pub enum JobVerdict {
 /// Evaluates a statement by all jobs that carry its uuid.
 pub fn classify_jobs(jobs: &[DdlJob]) -> JobVerdict {
     const CANCELLED: u16 = 8214;
-    if let Some(active) = jobs.iter().find(|job| !matches!(job.state, JobState::Synced | JobState::RolledBack)) {
+    if let Some(active) =
+        jobs.iter().find(|job| !matches!(job.state, JobState::Synced | JobState::RolledBack))
+    {
         return JobVerdict::Active(active.clone());
     }
     match jobs.iter().find(|job| job.state == JobState::RolledBack) {
-        Some(DdlJob { error: None, .. } | DdlJob { error: Some((CANCELLED, _)), is_stopped_by_system: true, .. }) => {
-            JobVerdict::Again
-        }
+        Some(
+            DdlJob { error: None, .. }
+            | DdlJob { error: Some((CANCELLED, _)), is_stopped_by_system: true, .. },
+        ) => JobVerdict::Again,
         Some(DdlJob { error: Some((number, message)), .. }) => {
             JobVerdict::Failed { number: *number, message: message.clone() }
         }
@@ -86,12 +91,20 @@ mod tests {
 
     fn job(state: u32, error: Option<u16>) -> DdlJob {
         let error = error.map(|number| (number, String::new()));
-        DdlJob { id: 1, state: JobState::of_number(state), n_rows: 0, is_stopped_by_system: false, error }
+        DdlJob {
+            id: 1,
+            state: JobState::of_number(state),
+            n_rows: 0,
+            is_stopped_by_system: false,
+            error,
+        }
     }
 
     #[test]
     fn only_three_states_end_the_wait() {
-        let is_over = |state: &u32| !matches!(classify_jobs(&[job(6, None), job(*state, None)]), JobVerdict::Active(_));
+        let is_over = |state: &u32| {
+            !matches!(classify_jobs(&[job(6, None), job(*state, None)]), JobVerdict::Active(_))
+        };
         assert_eq!((0..100).filter(is_over).collect::<Vec<_>>(), [3, 5, 6]);
         assert_eq!(classify_jobs(&[]), JobVerdict::Absent);
     }
@@ -103,9 +116,14 @@ mod tests {
 
     #[test]
     fn a_job_is_repeated_only_if_neither_data_nor_a_user_stopped_it() {
-        let by_system = |number| classify_jobs(&[DdlJob { is_stopped_by_system: true, ..job(3, Some(number)) }]);
+        let by_system = |number| {
+            classify_jobs(&[DdlJob { is_stopped_by_system: true, ..job(3, Some(number)) }])
+        };
         assert_eq!(by_system(8214), JobVerdict::Again);
         assert!(matches!(by_system(1062), JobVerdict::Failed { number: 1062, .. }));
-        assert!(matches!(classify_jobs(&[job(5, Some(8214))]), JobVerdict::Failed { number: 8214, .. }));
+        assert!(matches!(
+            classify_jobs(&[job(5, Some(8214))]),
+            JobVerdict::Failed { number: 8214, .. }
+        ));
     }
 }

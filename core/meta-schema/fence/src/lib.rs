@@ -1,9 +1,9 @@
-//! The rules of the fence: progress rows, sets of committed transactions, takeover, DDL intents, and the meaning of
-//! each outcome.
+//! The rules of the fence: progress rows, sets of committed transactions, takeover, DDL intents,
+//! and the meaning of each outcome.
 //!
-//! This crate decides who may write to a target and what is already in it. It does no I/O and never waits: all values
-//! are passed in, so that a model and production drive the same functions. The SQL is in dm-store. Invalid input gives
-//! an error, never a panic.
+//! This crate decides who may write to a target and what is already in it. It does no I/O and never
+//! waits: all values are passed in, so that a model and production drive the same functions. The
+//! SQL is in dm-store. Invalid input gives an error, never a panic.
 
 pub mod acknowledged;
 pub mod chunk;
@@ -27,13 +27,19 @@ pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber}
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
 pub use existence::Existence;
 pub use fallback::{Fallback, Resumption};
-pub use intent::{Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step, classify_sent};
+pub use intent::{
+    Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step,
+    classify_sent,
+};
 pub use job::{DdlJob, JobState, JobVerdict, classify_jobs};
 pub use progress_row::{
-    AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume, Slicing, resume,
+    AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume,
+    Slicing, resume,
 };
 pub use session::{KillMethod, RegisteredSession, ServerRun, without_ddls};
 pub use stream::StreamId;
 pub use table_progress::{ReadPoint, TableProgress};
 pub use takeover::{Claim, TakenOver, Takeover, TakeoverAnswer, TakeoverError, TakeoverStep};
-pub use verdict::{Attempt, Breach, CommitVerdict, FenceVerdict, classify_unknown_commit, classify_update};
+pub use verdict::{
+    Attempt, Breach, CommitVerdict, FenceVerdict, classify_unknown_commit, classify_update,
+};

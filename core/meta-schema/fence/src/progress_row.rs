@@ -1,8 +1,9 @@
-//! An applier's progress row in the target: its contents, how its owner advances it, and where a new owner resumes.
+//! An applier's progress row in the target: its contents, how its owner advances it, and where a
+//! new owner resumes.
 //!
-//! This module implements exactly-once.md rule 1: the committed-above set belongs to the row, an owner only adds to it,
-//! and a number is removed only when the watermark advances past it. [`ProgressRow::advance`] is the only way to get a
-//! [`FenceUpdate`].
+//! This module implements exactly-once.md rule 1: the committed-above set belongs to the row, an
+//! owner only adds to it, and a number is removed only when the watermark advances past it.
+//! [`ProgressRow::advance`] is the only way to get a [`FenceUpdate`].
 
 mod columns;
 
@@ -42,8 +43,9 @@ impl Consistency {
     }
 }
 
-/// How source transactions are cut into separately numbered *slices*. Stored with every progress row, because a
-/// different numbering would skip the wrong transactions; a change needs an empty committed-above set.
+/// How source transactions are cut into separately numbered *slices*. Stored with every progress
+/// row, because a different numbering would skip the wrong transactions; a change needs an empty
+/// committed-above set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slicing {
     pub consistency: Consistency,
@@ -52,16 +54,17 @@ pub struct Slicing {
 }
 
 impl Slicing {
-    /// What the first owner writes, whether worker or leader: source transactions stay whole unless they are larger
-    /// than a target accepts in one transaction. TiDB's limit of 100 MB is the smallest of all targets; rows of a few
-    /// KB stay below it.
+    /// What the first owner writes, whether worker or leader: source transactions stay whole unless
+    /// they are larger than a target accepts in one transaction. TiDB's limit of 100 MB is the
+    /// smallest of all targets; rows of a few KB stay below it.
     pub const FIRST: Self = Self { consistency: Consistency::Transaction, slice_rows: 20_000 };
 }
 
 /// The row_version of a row that a first owner inserts.
 pub const FIRST_ROW_VERSION: u64 = 1;
 
-/// One row of `dm_applier_progress` in the target: the epoch of one applier's owner, and what is committed.
+/// One row of `dm_applier_progress` in the target: the epoch of one applier's owner, and what is
+/// committed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProgressRow {
     pub stream: StreamId,
@@ -74,18 +77,20 @@ pub struct ProgressRow {
     pub low_watermark: SequenceNumber,
     /// Where the stream resumes after `low_watermark`; empty until a subtask knows its start.
     pub low_watermark_location: Location,
-    /// Transactions above `low_watermark` that are committed: those of this applier, and those of which it was known that others
-    /// had committed them.
+    /// Transactions above `low_watermark` that are committed: those of this applier, and those of
+    /// which it was known that others had committed them.
     pub committed_above: CommittedAbove,
-    /// GTIDs of the transactions in `committed_above`, for a source that fails over. It may hold more than those of `committed_above`.
+    /// GTIDs of the transactions in `committed_above`, for a source that fails over. It may hold
+    /// more than those of `committed_above`.
     pub committed_above_gtid: Option<GtidSet>,
     /// Identity of the server that the location's file and offset belong to; empty when unknown.
     pub source_uuid: String,
     /// Source time of the newest source transaction that was applied.
     pub src_ts: Option<UnixMillis>,
     pub slicing: Slicing,
-    /// Checksum of the last transaction's statements; `None` after a takeover and after a probe that found a lost
-    /// COMMIT not committed. It distinguishes a batch from a probe in [`crate::classify_unknown_commit`].
+    /// Checksum of the last transaction's statements; `None` after a takeover and after a probe
+    /// that found a lost COMMIT not committed. It distinguishes a batch from a probe in
+    /// [`crate::classify_unknown_commit`].
     pub batch_crc: Option<u32>,
 }
 
@@ -94,23 +99,26 @@ pub struct ProgressRow {
 pub struct Progress {
     /// The transactions that this transaction commits. Empty for snapshot chunks and idle progress.
     pub transactions: Vec<SequenceNumber>,
-    /// The watermark as the engine knows it from acknowledged commits; it never includes transactions of this transaction
-    /// unless the applier's own committed-above set together with the others would (they count after the acknowledgement).
+    /// The watermark as the engine knows it from acknowledged commits; it never includes
+    /// transactions of this transaction unless the applier's own committed-above set together with
+    /// the others would (they count after the acknowledgement).
     pub low_watermark: SequenceNumber,
     pub low_watermark_location: Location,
-    /// Transactions above the watermark of which the engine knows from acknowledged commits that they are in the target, by whichever
-    /// applier, or that nothing of them goes there. Listed in every row so that the runs of numbers stay few: appliers take
-    /// turns, and the numbers of one alone are full of gaps. One that was only sent must not be here.
+    /// Transactions above the watermark of which the engine knows from acknowledged commits that
+    /// they are in the target, by whichever applier, or that nothing of them goes there. Listed in
+    /// every row so that the runs of numbers stay few: appliers take turns, and the numbers of one
+    /// alone are full of gaps. One that was only sent must not be here.
     pub committed_above: CommittedAbove,
-    /// GTIDs of the transactions that are in the committed-above set after this transaction; `None` without GTIDs.
+    /// GTIDs of the transactions that are in the committed-above set after this transaction; `None`
+    /// without GTIDs.
     pub committed_above_gtid: Option<GtidSet>,
     pub source_uuid: String,
     pub src_ts: Option<UnixMillis>,
 }
 
-/// The fence: the UPDATE of a [`ProgressRow`] that begins each transaction. It matches only under the owner's epoch, so
-/// a former owner cannot commit. This is its guard (`epoch`, `row_version`) and what the row holds afterwards (with
-/// `row_version + 1`).
+/// The fence: the UPDATE of a [`ProgressRow`] that begins each transaction. It matches only under
+/// the owner's epoch, so a former owner cannot commit. This is its guard (`epoch`, `row_version`)
+/// and what the row holds afterwards (with `row_version + 1`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FenceUpdate {
     pub stream: StreamId,
@@ -128,21 +136,30 @@ pub struct FenceUpdate {
     pub slicing: Slicing,
 }
 
-/// Why a progress row must not be advanced in this way. Each case is a bug of the caller, stopped before it reaches the
-/// target.
+/// Why a progress row must not be advanced in this way. Each case is a bug of the caller, stopped
+/// before it reaches the target.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum AdvanceError {
     #[error("watermark {wanted} is below the row's {held}")]
     WatermarkRegressed { held: SequenceNumber, wanted: SequenceNumber },
     #[error("transaction {transaction} is committed already")]
     AlreadyDone { transaction: SequenceNumber },
-    #[error("the committed-above set takes {n_bytes} bytes, the column holds {}", CommittedAbove::MAX_BYTES)]
+    #[error(
+        "the committed-above set takes {n_bytes} bytes, the column holds {}",
+        CommittedAbove::MAX_BYTES
+    )]
     TooLarge { n_bytes: usize },
 }
 
 impl ProgressRow {
     /// A row nothing was written through: what a first owner inserts.
-    pub fn first(stream: StreamId, applier: u16, cluster_id: ClusterId, epoch: Epoch, slicing: Slicing) -> Self {
+    pub fn first(
+        stream: StreamId,
+        applier: u16,
+        cluster_id: ClusterId,
+        epoch: Epoch,
+        slicing: Slicing,
+    ) -> Self {
         Self {
             stream,
             applier,
@@ -162,9 +179,9 @@ impl ProgressRow {
 
     /// The UPDATE that commits `progress` through this row.
     ///
-    /// The committed-above set after it is the row's own, what others were acknowledged to have committed, and the new transactions,
-    /// without what the new watermark covers. The row
-    /// itself does not change before the commit is acknowledged: then [`Self::apply`].
+    /// The committed-above set after it is the row's own, what others were acknowledged to have
+    /// committed, and the new transactions, without what the new watermark covers. The row itself
+    /// does not change before the commit is acknowledged: then [`Self::apply`].
     pub fn advance(&self, progress: Progress) -> Result<FenceUpdate, AdvanceError> {
         let Progress {
             transactions,
@@ -176,7 +193,10 @@ impl ProgressRow {
             src_ts,
         } = progress;
         if low_watermark < self.low_watermark {
-            return Err(AdvanceError::WatermarkRegressed { held: self.low_watermark, wanted: low_watermark });
+            return Err(AdvanceError::WatermarkRegressed {
+                held: self.low_watermark,
+                wanted: low_watermark,
+            });
         }
         let mut committed_above = acknowledged;
         committed_above.union(&self.committed_above);
@@ -206,7 +226,8 @@ impl ProgressRow {
         })
     }
 
-    /// The UPDATE that changes nothing but `row_version`: the epoch check of a snapshot chunk's transaction or of a DDL intent.
+    /// The UPDATE that changes nothing but `row_version`: the epoch check of a snapshot chunk's
+    /// transaction or of a DDL intent.
     pub fn touch(&self) -> FenceUpdate {
         FenceUpdate {
             stream: self.stream,
@@ -237,8 +258,8 @@ impl ProgressRow {
     }
 }
 
-/// Where a new owner resumes: read the stream after `location`, number its transactions from `low_watermark + 1`, skip
-/// those in `committed_above`.
+/// Where a new owner resumes: read the stream after `location`, number its transactions from
+/// `low_watermark + 1`, skip those in `committed_above`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resume {
     pub low_watermark: SequenceNumber,
@@ -261,12 +282,14 @@ impl Resume {
 
     /// True when nothing was ever written: no transaction, no location.
     pub fn is_fresh(&self) -> bool {
-        self.low_watermark == SequenceNumber::default() && self.location.is_empty() && self.committed_above.is_empty()
+        self.low_watermark == SequenceNumber::default()
+            && self.location.is_empty()
+            && self.committed_above.is_empty()
     }
 }
 
-/// The resume point of one stream: the largest watermark of its rows, the union of their committed-above sets. `None` when it has
-/// no rows.
+/// The resume point of one stream: the largest watermark of its rows, the union of their
+/// committed-above sets. `None` when it has no rows.
 ///
 /// Rows of appliers that are no longer used count like all others.
 pub fn resume(rows: &[ProgressRow], stream: StreamId) -> Option<Resume> {
@@ -285,8 +308,12 @@ pub fn resume(rows: &[ProgressRow], stream: StreamId) -> Option<Resume> {
     for row in &rows {
         let mut above = row.committed_above.clone();
         above.drop_up_to(best.low_watermark);
-        let is_new = |set: &GtidSet| committed_above_gtid.iter().all(|known| known.to_stored() != set.to_stored());
-        if let Some(set) = row.committed_above_gtid.as_ref().filter(|set| !above.is_empty() && is_new(set)) {
+        let is_new = |set: &GtidSet| {
+            committed_above_gtid.iter().all(|known| known.to_stored() != set.to_stored())
+        };
+        if let Some(set) =
+            row.committed_above_gtid.as_ref().filter(|set| !above.is_empty() && is_new(set))
+        {
             committed_above_gtid.push(set.clone());
         }
         committed_above.union(&above);
@@ -302,8 +329,8 @@ pub fn resume(rows: &[ProgressRow], stream: StreamId) -> Option<Resume> {
     })
 }
 
-/// Of two locations with the same watermark (idle progress advances the location, not the number) the later one. Both
-/// would be right; with the later one the source has less to send.
+/// Of two locations with the same watermark (idle progress advances the location, not the number)
+/// the later one. Both would be right; with the later one the source has less to send.
 fn is_later(a: &Location, b: &Location) -> bool {
     match (&a.gtid, &b.gtid) {
         (Some(x), Some(y)) if x.contains_set(y) != y.contains_set(x) => x.contains_set(y),

@@ -1,8 +1,8 @@
 //! Registered connections of a subtask, and which of them a new owner ends.
 //!
-//! A connection is registered, and the registration committed, before it writes anything: a connection that holds locks
-//! could not be killed if nobody knew its id. Ids are reused after a restart, so the server's start time is part of a
-//! registration.
+//! A connection is registered, and the registration committed, before it writes anything: a
+//! connection that holds locks could not be killed if nobody knew its id. Ids are reused after a
+//! restart, so the server's start time is part of a registration.
 //!
 //! A *session* here is a connection to the target.
 
@@ -17,10 +17,12 @@ use crate::stream::StreamId;
 pub struct RegisteredSession {
     pub server: ServerRun,
     pub connection: u64,
-    /// TiDB: a random name that the connection gave itself. A cluster has no start time, and its ids are used again.
+    /// TiDB: a random name that the connection gave itself. A cluster has no start time, and its
+    /// ids are used again.
     pub alias: Option<String>,
     pub epoch: Epoch,
-    /// Stream and number of the applier that the connection serves; `None` for a takeover's own connection.
+    /// Stream and number of the applier that the connection serves; `None` for a takeover's own
+    /// connection.
     pub applier: Option<(StreamId, u16)>,
 }
 
@@ -37,28 +39,47 @@ pub enum KillMethod {
     Kill,
     /// The session died with an earlier run of this server.
     DeadAlready,
-    /// The session is on a server we are not connected to: wait until its own session timeouts have ended it.
+    /// The session is on a server we are not connected to: wait until its own session timeouts have
+    /// ended it.
     WaitOut,
 }
 
-/// Sessions without those that execute a DDL, which are never killed. A DDL that began has passed the fence, and a KILL
-/// may come too late to stop it; the next owner waits for it and checks its effect. `executors` hold a DDL's user lock.
-pub fn without_ddls(mut sessions: Vec<RegisteredSession>, me: &ServerRun, executors: &[u64]) -> Vec<RegisteredSession> {
-    sessions.retain(|session| !(session.server.is_same_run(me) && executors.contains(&session.connection)));
+/// Sessions without those that execute a DDL, which are never killed. A DDL that began has passed
+/// the fence, and a KILL may come too late to stop it; the next owner waits for it and checks its
+/// effect. `executors` hold a DDL's user lock.
+pub fn without_ddls(
+    mut sessions: Vec<RegisteredSession>,
+    me: &ServerRun,
+    executors: &[u64],
+) -> Vec<RegisteredSession> {
+    sessions.retain(|session| {
+        !(session.server.is_same_run(me) && executors.contains(&session.connection))
+    });
     sessions
 }
 
-/// Sessions killed at once, before any lock is waited for: those of older owners only, on this server.
-pub fn to_kill_first<'a>(sessions: &'a [RegisteredSession], me: &RegisteredSession) -> Vec<&'a RegisteredSession> {
+/// Sessions killed at once, before any lock is waited for: those of older owners only, on this
+/// server.
+pub fn to_kill_first<'a>(
+    sessions: &'a [RegisteredSession],
+    me: &RegisteredSession,
+) -> Vec<&'a RegisteredSession> {
     sessions.iter().filter(|s| s.epoch < me.epoch && s.server.is_same_run(&me.server)).collect()
 }
 
-/// The sessions other than `me` with an epoch up to our own, and how to stop each. Our own epoch is included because a
-/// connection that this owner lost may still hold locks.
+/// The sessions other than `me` with an epoch up to our own, and how to stop each. Our own epoch is
+/// included because a connection that this owner lost may still hold locks.
 ///
 /// Called when locking the checkpoint rows times out, and again after the new epoch is committed.
-pub fn to_end(sessions: &[RegisteredSession], me: &RegisteredSession) -> Vec<(RegisteredSession, KillMethod)> {
-    sessions.iter().filter(|s| s.epoch <= me.epoch && !s.is(me)).map(|s| (s.clone(), ending(s, me))).collect()
+pub fn to_end(
+    sessions: &[RegisteredSession],
+    me: &RegisteredSession,
+) -> Vec<(RegisteredSession, KillMethod)> {
+    sessions
+        .iter()
+        .filter(|s| s.epoch <= me.epoch && !s.is(me))
+        .map(|s| (s.clone(), ending(s, me)))
+        .collect()
 }
 
 fn ending(session: &RegisteredSession, me: &RegisteredSession) -> KillMethod {
@@ -77,13 +98,20 @@ mod tests {
 
     fn session(uuid: &str, start: i64, connection: u64, epoch: u64) -> RegisteredSession {
         let server = ServerRun { uuid: uuid.to_owned(), start };
-        RegisteredSession { server, connection, alias: None, epoch: Epoch(epoch), applier: Some((StreamId::MAIN, 0)) }
+        RegisteredSession {
+            server,
+            connection,
+            alias: None,
+            epoch: Epoch(epoch),
+            applier: Some((StreamId::MAIN, 0)),
+        }
     }
 
     #[test]
     fn first_only_older_owners_then_all_up_to_our_epoch_but_ourselves() {
         let me = session("a", 100, 9, 5);
-        let all = [me.clone(), session("a", 101, 3, 4), session("a", 99, 4, 5), session("a", 100, 5, 6)];
+        let all =
+            [me.clone(), session("a", 101, 3, 4), session("a", 99, 4, 5), session("a", 100, 5, 6)];
         assert_eq!(to_kill_first(&all, &me), [&all[1]]);
         let ended: Vec<u64> = to_end(&all, &me).iter().map(|(s, _)| s.connection).collect();
         assert_eq!(ended, [3, 4]);

@@ -1,8 +1,9 @@
 //! Where the target stands in the source's history, and what a server needs to resume from there.
 //!
-//! The source's address may come to point to another server. With GTIDs, that server must have every transaction that
-//! the target has; a file and offset are valid only on the original server. `Resume` is the stored checkpoint: a
-//! location, and the transactions committed beyond it (`committed_above`).
+//! The source's address may come to point to another server. With GTIDs, that server must have
+//! every transaction that the target has; a file and offset are valid only on the original server.
+//! `Resume` is the stored checkpoint: a location, and the transactions committed beyond it
+//! (`committed_above`).
 
 use dm_model::{Flavor, GtidSet};
 
@@ -46,8 +47,10 @@ impl SourcePosition {
         let mut positions = Vec::new();
         for chunk in chunks {
             let Some(snapshot) = chunk.snapshot else { continue };
-            let position =
-                Self { server: chunk.server, gtids: snapshot.gtid.iter().map(GtidSet::to_position).collect() };
+            let position = Self {
+                server: chunk.server,
+                gtids: snapshot.gtid.iter().map(GtidSet::to_position).collect(),
+            };
             if !positions.contains(&position) {
                 positions.push(position);
             }
@@ -65,7 +68,8 @@ impl SourcePosition {
     }
 }
 
-/// Whether the location alone says what is committed. Only then can its GTID set stand for the progress.
+/// Whether the location alone says what is committed. Only then can its GTID set stand for the
+/// progress.
 pub fn is_all_progress(resume: &Resume, other: OtherProgress) -> bool {
     resume.committed_above.is_empty() && !other.has_detached_tables && !other.has_replay
 }

@@ -1,8 +1,10 @@
-//! Takeover of a target by a new owner, as a state machine: control-plane.md, "Takeover" with the rules of exactly-once.md.
+//! Takeover of a target by a new owner, as a state machine: control-plane.md, "Takeover" with the
+//! rules of exactly-once.md.
 //!
-//! [`Takeover::step`] says what to execute next, [`Takeover::answer`] takes what came back. Nothing is executed here,
-//! so a model drives the same function as production. Whatever order answers come in, rows are claimed only under
-//! their locks, only from older epochs of the same cluster, and all of them at once.
+//! [`Takeover::step`] says what to execute next, [`Takeover::answer`] takes what came back. Nothing
+//! is executed here, so a model drives the same function as production. Whatever order answers come
+//! in, rows are claimed only under their locks, only from older epochs of the same cluster, and all
+//! of them at once.
 //!
 //! An answer that does not fit the step ends the takeover with [`TakeoverError::Unexpected`].
 
@@ -19,23 +21,27 @@ use crate::{
     stream::StreamId,
 };
 
-/// The next action of the new owner. It kills the target connections (*sessions*) of older owners, locks all progress
-/// rows, and *claims* them by writing its epoch. Every transaction updates such a row under its own epoch, so older
-/// owners can no longer commit. It then waits for their sessions to end, and reads where to resume.
+/// The next action of the new owner. It kills the target connections (*sessions*) of older owners,
+/// locks all progress rows, and *claims* them by writing its epoch. Every transaction updates such
+/// a row under its own epoch, so older owners can no longer commit. It then waits for their
+/// sessions to end, and reads where to resume.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TakeoverStep {
-    /// Roll back and drop the connection if there is one, connect, set the session's timeouts. → `Connected`.
+    /// Roll back and drop the connection if there is one, connect, set the session's timeouts. →
+    /// `Connected`.
     Connect,
-    /// Read the subtask's sessions outside any older snapshot, [without](crate::without_ddls) those that execute a DDL of a
-    /// transaction above the watermark. → `Sessions`.
+    /// Read the subtask's sessions outside any older snapshot, [without](crate::without_ddls) those
+    /// that execute a DDL of a transaction above the watermark. → `Sessions`.
     ReadSessions,
     /// KILL if the processlist has it under our user; do not wait. → `Killed`.
     Kill(RegisteredSession),
-    /// BEGIN; read all progress rows, of every stream, FOR UPDATE in ascending order. → `Rows`, `LockTimeout`, `Conflict`.
+    /// BEGIN; read all progress rows, of every stream, FOR UPDATE in ascending order. → `Rows`,
+    /// `LockTimeout`, `Conflict`.
     LockRows,
-    /// In the transaction that holds the locks: set our epoch and `row_version + 1`, no checksum, in *all* rows; insert these
-    /// missing appliers of the main stream in this order; register this connection; COMMIT.
-    /// → `Claimed` (all acknowledged, as many rows as were locked), `Conflict`, `LockTimeout`.
+    /// In the transaction that holds the locks: set our epoch and `row_version + 1`, no checksum,
+    /// in *all* rows; insert these missing appliers of the main stream in this order; register this
+    /// connection; COMMIT. → `Claimed` (all acknowledged, as many rows as were locked), `Conflict`,
+    /// `LockTimeout`.
     Claim { n_rows: usize, insert: Vec<u16> },
     /// ROLLBACK. → `RolledBack`.
     RollBack,
@@ -43,10 +49,11 @@ pub enum TakeoverStep {
     End(RegisteredSession, KillMethod),
     /// Delete the registration of a session that is gone. → `Deleted`.
     Forget(RegisteredSession),
-    /// Read the intents of transactions above the watermark, in every state, and all that are `sent`. → `Intents`.
+    /// Read the intents of transactions above the watermark, in every state, and all that are
+    /// `sent`. → `Intents`.
     ReadIntents,
-    /// End a DDL that nobody will continue, because the copy starts again: KILL the connection that holds its user
-    /// lock, and wait until the lock is free. → `Gone`, `StillThere`.
+    /// End a DDL that nobody will continue, because the copy starts again: KILL the connection that
+    /// holds its user lock, and wait until the lock is free. → `Gone`, `StillThere`.
     EndDdl(Box<Intent>),
     /// Read all progress rows again. → `Rows`.
     ReadRows,
@@ -65,7 +72,8 @@ pub enum TakeoverAnswer {
     Rows(Vec<ProgressRow>),
     /// A lock was not granted in time (1205).
     LockTimeout,
-    /// A duplicate key or a deadlock (1062, 1213), or another number of rows than were locked: someone else is here.
+    /// A duplicate key or a deadlock (1062, 1213), or another number of rows than were locked:
+    /// someone else is here.
     Conflict,
     Claimed,
     RolledBack,
@@ -85,8 +93,8 @@ pub struct TakenOver {
     pub resume: Resume,
     /// All progress rows of all streams, each with our epoch.
     pub rows: Vec<ProgressRow>,
-    /// Intents above the watermark: [`crate::DdlRun`] continues with them when their transaction is read from the
-    /// stream. One that is `sent` may still run; only its tables wait for it.
+    /// Intents above the watermark: [`crate::DdlRun`] continues with them when their transaction is
+    /// read from the stream. One that is `sent` may still run; only its tables wait for it.
     pub intents: Vec<Intent>,
     pub n_killed: usize,
 }
@@ -122,7 +130,8 @@ pub struct Claim {
     pub from_foreign_cluster: bool,
 }
 
-/// The phases in order. The rollback and the two for blockers occur only if the rows cannot be locked or claimed.
+/// The phases in order. The rollback and the two for blockers occur only if the rows cannot be
+/// locked or claimed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum TakeoverPhase {
     Connecting,
@@ -143,7 +152,8 @@ enum TakeoverPhase {
     Stopped(TakeoverError),
 }
 
-/// What follows a rollback: killing the sessions that may hold the locks, locking again, or giving up.
+/// What follows a rollback: killing the sessions that may hold the locks, locking again, or giving
+/// up.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum After {
     Blockers,
@@ -151,8 +161,8 @@ enum After {
     Stop(TakeoverError),
 }
 
-/// What a new owner does before it writes: it raises the epoch in all progress rows, so that former owners cannot
-/// commit any more.
+/// What a new owner does before it writes: it raises the epoch in all progress rows, so that former
+/// owners cannot commit any more.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Takeover {
     claim: Claim,
@@ -172,7 +182,8 @@ pub struct Takeover {
 }
 
 impl Takeover {
-    /// Lock waits, each of about a second, before a takeover gives up and is begun again by its caller.
+    /// Lock waits, each of about a second, before a takeover gives up and is begun again by its
+    /// caller.
     pub const MAX_LOCK_TRIES: u32 = 60;
     /// Lost connections before a takeover gives up.
     pub const MAX_LOST: u32 = 10;
@@ -203,16 +214,20 @@ impl Takeover {
     pub fn step(&self) -> TakeoverStep {
         match &self.phase {
             TakeoverPhase::Connecting => TakeoverStep::Connect,
-            TakeoverPhase::ReadingOld | TakeoverPhase::ReadingBlockers | TakeoverPhase::ReadingEnded => {
-                TakeoverStep::ReadSessions
+            TakeoverPhase::ReadingOld
+            | TakeoverPhase::ReadingBlockers
+            | TakeoverPhase::ReadingEnded => TakeoverStep::ReadSessions,
+            TakeoverPhase::KillingOld(left) | TakeoverPhase::KillingBlockers(left) => {
+                match left.last() {
+                    Some(session) => TakeoverStep::Kill(session.clone()),
+                    None => TakeoverStep::LockRows,
+                }
             }
-            TakeoverPhase::KillingOld(left) | TakeoverPhase::KillingBlockers(left) => match left.last() {
-                Some(session) => TakeoverStep::Kill(session.clone()),
-                None => TakeoverStep::LockRows,
-            },
             TakeoverPhase::Locking => TakeoverStep::LockRows,
             TakeoverPhase::RollingBack(_) => TakeoverStep::RollBack,
-            TakeoverPhase::Claiming(rows) => TakeoverStep::Claim { n_rows: rows.len(), insert: self.missing(rows) },
+            TakeoverPhase::Claiming(rows) => {
+                TakeoverStep::Claim { n_rows: rows.len(), insert: self.missing(rows) }
+            }
             TakeoverPhase::Ending(left) => match left.last() {
                 Some((session, how)) => TakeoverStep::End(session.clone(), *how),
                 None => TakeoverStep::ReadIntents,
@@ -244,14 +259,20 @@ impl Takeover {
             (_, TakeoverAnswer::Lost) => self.lost(),
             (TakeoverPhase::Connecting, TakeoverAnswer::Connected(me)) => {
                 self.me = Some(me);
-                if self.claimed.is_some() { TakeoverPhase::ReadingEnded } else { TakeoverPhase::ReadingOld }
+                if self.claimed.is_some() {
+                    TakeoverPhase::ReadingEnded
+                } else {
+                    TakeoverPhase::ReadingOld
+                }
             }
             // C1: only older owners, before any lock is waited for.
             (TakeoverPhase::ReadingOld, TakeoverAnswer::Sessions(sessions)) => self.kill_then_lock(
                 |me| to_kill_first(&sessions, me).into_iter().cloned().collect(),
                 TakeoverPhase::KillingOld,
             ),
-            (TakeoverPhase::KillingOld(left), TakeoverAnswer::Killed) => self.killed(left, TakeoverPhase::KillingOld),
+            (TakeoverPhase::KillingOld(left), TakeoverAnswer::Killed) => {
+                self.killed(left, TakeoverPhase::KillingOld)
+            }
             (TakeoverPhase::KillingBlockers(left), TakeoverAnswer::Killed) => {
                 self.killed(left, TakeoverPhase::KillingBlockers)
             }
@@ -271,8 +292,8 @@ impl Takeover {
                 After::Lock => TakeoverPhase::Locking,
                 After::Stop(stop) => TakeoverPhase::Stopped(stop),
             },
-            // C2k: the connection that holds the locks is at most as new as we are, or C3 stops us once it releases
-            // them.
+            // C2k: the connection that holds the locks is at most as new as we are, or C3 stops us
+            // once it releases them.
             (TakeoverPhase::ReadingBlockers, TakeoverAnswer::Sessions(sessions)) => {
                 let dead = self.dead.clone();
                 self.kill_then_lock(
@@ -289,41 +310,58 @@ impl Takeover {
             }
             // C4.
             (TakeoverPhase::Claiming(rows), TakeoverAnswer::Claimed) => {
-                let inserted =
-                    self.missing(&rows).into_iter().map(|applier| ((StreamId::MAIN, applier), FIRST_ROW_VERSION));
-                let raised = rows.iter().map(|row| ((row.stream, row.applier), row.row_version + 1));
+                let inserted = self
+                    .missing(&rows)
+                    .into_iter()
+                    .map(|applier| ((StreamId::MAIN, applier), FIRST_ROW_VERSION));
+                let raised =
+                    rows.iter().map(|row| ((row.stream, row.applier), row.row_version + 1));
                 self.claimed = Some(raised.chain(inserted).collect());
-                self.low_watermark =
-                    resume(&rows, StreamId::MAIN).map(|resume| resume.low_watermark).unwrap_or_default();
+                self.low_watermark = resume(&rows, StreamId::MAIN)
+                    .map(|resume| resume.low_watermark)
+                    .unwrap_or_default();
                 TakeoverPhase::ReadingEnded
             }
             // C5.
             (TakeoverPhase::ReadingEnded, TakeoverAnswer::Sessions(sessions)) => {
-                match sessions.iter().map(|s| s.epoch).max().filter(|seen| *seen > self.claim.epoch) {
+                match sessions.iter().map(|s| s.epoch).max().filter(|seen| *seen > self.claim.epoch)
+                {
                     Some(seen) => TakeoverPhase::Stopped(TakeoverError::Superseded { seen }),
                     None => {
-                        let left = self.me.as_ref().map(|me| to_end(&sessions, me)).unwrap_or_default();
-                        if left.is_empty() { TakeoverPhase::ReadingIntents } else { TakeoverPhase::Ending(left) }
+                        let left =
+                            self.me.as_ref().map(|me| to_end(&sessions, me)).unwrap_or_default();
+                        if left.is_empty() {
+                            TakeoverPhase::ReadingIntents
+                        } else {
+                            TakeoverPhase::Ending(left)
+                        }
                     }
                 }
             }
             (TakeoverPhase::Ending(left), TakeoverAnswer::Gone) => {
                 self.n_stays = 0;
-                self.n_killed += usize::from(left.last().is_some_and(|(_, how)| *how == KillMethod::Kill));
+                self.n_killed +=
+                    usize::from(left.last().is_some_and(|(_, how)| *how == KillMethod::Kill));
                 TakeoverPhase::Forgetting(left)
             }
             (TakeoverPhase::Ending(left), TakeoverAnswer::StillThere) => {
                 self.n_stays += 1;
                 match left.last() {
                     Some((session, _)) if self.n_stays >= Self::MAX_STAYS => {
-                        TakeoverPhase::Stopped(TakeoverError::SessionStays { connection: session.connection })
+                        TakeoverPhase::Stopped(TakeoverError::SessionStays {
+                            connection: session.connection,
+                        })
                     }
                     Some(_) | None => TakeoverPhase::Ending(left),
                 }
             }
             (TakeoverPhase::Forgetting(mut left), TakeoverAnswer::Deleted) => {
                 left.pop();
-                if left.is_empty() { TakeoverPhase::ReadingIntents } else { TakeoverPhase::Ending(left) }
+                if left.is_empty() {
+                    TakeoverPhase::ReadingIntents
+                } else {
+                    TakeoverPhase::Ending(left)
+                }
             }
             // C6.
             (TakeoverPhase::ReadingIntents, TakeoverAnswer::Intents(mut intents)) => {
@@ -331,19 +369,30 @@ impl Takeover {
                 let (above, below): (Vec<_>, Vec<_>) =
                     intents.into_iter().partition(|intent| intent.is_continued(self.low_watermark));
                 self.intents = above;
-                let left: Vec<Intent> = below.into_iter().filter(|intent| intent.state == IntentState::Sent).collect();
-                if left.is_empty() { TakeoverPhase::ReadingRows } else { TakeoverPhase::EndingDdls(left) }
+                let left: Vec<Intent> =
+                    below.into_iter().filter(|intent| intent.state == IntentState::Sent).collect();
+                if left.is_empty() {
+                    TakeoverPhase::ReadingRows
+                } else {
+                    TakeoverPhase::EndingDdls(left)
+                }
             }
             (TakeoverPhase::EndingDdls(mut left), TakeoverAnswer::Gone) => {
                 self.n_stays = 0;
                 left.pop();
-                if left.is_empty() { TakeoverPhase::ReadingRows } else { TakeoverPhase::EndingDdls(left) }
+                if left.is_empty() {
+                    TakeoverPhase::ReadingRows
+                } else {
+                    TakeoverPhase::EndingDdls(left)
+                }
             }
             (TakeoverPhase::EndingDdls(left), TakeoverAnswer::StillThere) => {
                 self.n_stays += 1;
                 match left.last() {
                     Some(intent) if self.n_stays >= Self::MAX_STAYS => {
-                        TakeoverPhase::Stopped(TakeoverError::DdlStays { statement: intent.statement.clone() })
+                        TakeoverPhase::Stopped(TakeoverError::DdlStays {
+                            statement: intent.statement.clone(),
+                        })
                     }
                     Some(_) | None => TakeoverPhase::EndingDdls(left),
                 }
@@ -380,7 +429,9 @@ impl Takeover {
     fn try_again(&mut self, after: After) -> TakeoverPhase {
         self.n_lock_tries += 1;
         if self.n_lock_tries >= Self::MAX_LOCK_TRIES {
-            return TakeoverPhase::RollingBack(After::Stop(TakeoverError::Locked { n_tries: self.n_lock_tries }));
+            return TakeoverPhase::RollingBack(After::Stop(TakeoverError::Locked {
+                n_tries: self.n_lock_tries,
+            }));
         }
         TakeoverPhase::RollingBack(after)
     }
@@ -389,7 +440,8 @@ impl Takeover {
     fn lost(&mut self) -> TakeoverPhase {
         self.dead.extend(self.me.take());
         self.n_lost += 1;
-        // Another connection has to be registered before it executes DDL, or a successor could not find it.
+        // Another connection has to be registered before it executes DDL, or a successor could not
+        // find it.
         self.claimed = None;
         if self.n_lost >= Self::MAX_LOST {
             return TakeoverPhase::Stopped(TakeoverError::Lost { n_tries: self.n_lost });
@@ -410,8 +462,9 @@ impl Takeover {
 
     /// Ascending, so that two first owners collide on applier 0.
     fn missing(&self, rows: &[ProgressRow]) -> Vec<u16> {
-        let is_missing =
-            |applier: &u16| !rows.iter().any(|row| row.stream == StreamId::MAIN && row.applier == *applier);
+        let is_missing = |applier: &u16| {
+            !rows.iter().any(|row| row.stream == StreamId::MAIN && row.applier == *applier)
+        };
         (0..self.claim.n_appliers.max(1)).filter(is_missing).collect()
     }
 
@@ -419,10 +472,12 @@ impl Takeover {
         if let Some(stop) = self.refusal(&rows) {
             return TakeoverPhase::Stopped(stop);
         }
-        // Not only our epoch but our claim: another process with the same epoch claims all rows, too, and then only one
-        // of the two may write. Otherwise each could use an applier that the other does not use.
+        // Not only our epoch but our claim: another process with the same epoch claims all rows,
+        // too, and then only one of the two may write. Otherwise each could use an applier that the
+        // other does not use.
         let found = rows.iter().map(|row| ((row.stream, row.applier), row.row_version)).collect();
-        let is_ours = rows.iter().all(|row| row.epoch == self.claim.epoch) && self.claimed.as_ref() == Some(&found);
+        let is_ours = rows.iter().all(|row| row.epoch == self.claim.epoch)
+            && self.claimed.as_ref() == Some(&found);
         match resume(&rows, StreamId::MAIN) {
             Some(resume) if is_ours => TakeoverPhase::Finished(Box::new(TakenOver {
                 epoch: self.claim.epoch,

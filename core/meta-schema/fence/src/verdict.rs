@@ -1,8 +1,9 @@
-//! The meaning of the target's answers to the fence: the affected count of an UPDATE, and a COMMIT whose answer was
-//! lost.
+//! The meaning of the target's answers to the fence: the affected count of an UPDATE, and a COMMIT
+//! whose answer was lost.
 //!
-//! A wrong conclusion here loses or doubles data. So everything that clearly belongs neither to us nor to another owner
-//! is a [`Breach`]: this owner stops, and a takeover starts again by reading the rows (rule 4).
+//! A wrong conclusion here loses or doubles data. So everything that clearly belongs neither to us
+//! nor to another owner is a [`Breach`]: this owner stops, and a takeover starts again by reading
+//! the rows (rule 4).
 
 use dm_model::{ClusterId, Epoch};
 use serde::{Deserialize, Serialize};
@@ -28,8 +29,8 @@ pub enum FenceVerdict {
     Held,
     /// A later owner has the row: stop, for good.
     Fenced { owner: Epoch },
-    /// The row has our epoch but not the expected version: another process uses our epoch, or the target was reset to
-    /// an earlier state.
+    /// The row has our epoch but not the expected version: another process uses our epoch, or the
+    /// target was reset to an earlier state.
     RowVersionMismatch { expected: u64, found: u64 },
     /// No such row: someone removed the meta data, or the target was restored.
     RowMissing,
@@ -50,7 +51,10 @@ pub enum Breach {
     RowVersion { expected: u64, found: u64 },
     #[error("the row carries our row_version but the checksum of another transaction")]
     ForeignTransaction,
-    #[error("the guarded update matched {affected} rows although the row read afterwards satisfies its condition")]
+    #[error(
+        "the guarded update matched {affected} rows although the row read afterwards satisfies \
+         its condition"
+    )]
     Affected { affected: u64 },
 }
 
@@ -59,19 +63,20 @@ pub enum Breach {
 pub enum CommitVerdict {
     /// The transaction is in the target; the row carries this row_version now.
     Committed { row_version: u64 },
-    /// The transaction is not committed, and cannot commit once the probe is acknowledged; the row carries this
-    /// row_version now.
+    /// The transaction is not committed, and cannot commit once the probe is acknowledged; the row
+    /// carries this row_version now.
     NotCommitted { row_version: u64 },
-    /// A later owner has the row. Nothing is known about the transaction; the new owner reads it from the rows.
+    /// A later owner has the row. Nothing is known about the transaction; the new owner reads it
+    /// from the rows.
     Fenced { owner: Epoch },
     /// End the target ownership.
     Broken(Breach),
 }
 
 impl CommitVerdict {
-    /// How far the row's row_version is ahead of its owner's count once the probe that follows the verdict is acknowledged.
-    /// `owner_seq` is the owner's count before the transaction; a committed one raises it by one. `None` for verdicts
-    /// after which nothing is written.
+    /// How far the row's row_version is ahead of its owner's count once the probe that follows the
+    /// verdict is acknowledged. `owner_seq` is the owner's count before the transaction; a
+    /// committed one raises it by one. `None` for verdicts after which nothing is written.
     pub fn ahead(&self, owner_row_version: u64) -> Option<u64> {
         let (row_version, counted) = match self {
             Self::Committed { row_version } => (*row_version, owner_row_version + 1),
@@ -82,8 +87,13 @@ impl CommitVerdict {
     }
 }
 
-/// Evaluates the fence's UPDATE. `row` is the locked row read afterwards, needed only when `affected` is not 1.
-pub fn classify_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRow>) -> FenceVerdict {
+/// Evaluates the fence's UPDATE. `row` is the locked row read afterwards, needed only when
+/// `affected` is not 1.
+pub fn classify_update(
+    attempt: &Attempt,
+    affected: u64,
+    row: Option<&ProgressRow>,
+) -> FenceVerdict {
     if affected == 1 {
         return FenceVerdict::Held;
     }
@@ -103,13 +113,19 @@ pub fn classify_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRo
     }
 }
 
-/// Evaluates a lost COMMIT by the row, read FOR UPDATE on a new connection to the same target (rule 3).
+/// Evaluates a lost COMMIT by the row, read FOR UPDATE on a new connection to the same target
+/// (rule 3).
 ///
-/// The verdict holds only after a **probe** in the same transaction was acknowledged: `row_version = row_version + 1`
-/// guarded by epoch and the row_version just read, with `batch_crc = NULL` iff the verdict is `NotCommitted`. The probe
-/// makes a fence still under way fail. The answer to a probe can be lost too: then read and classify again with
-/// `lost_probes` one higher. The checksum shows which of the two moved `row_version`.
-pub fn classify_unknown_commit(attempt: &Attempt, lost_probes: u64, row: Option<&ProgressRow>) -> CommitVerdict {
+/// The verdict holds only after a **probe** in the same transaction was acknowledged:
+/// `row_version = row_version + 1` guarded by epoch and the row_version just read, with
+/// `batch_crc = NULL` iff the verdict is `NotCommitted`. The probe makes a fence still under way
+/// fail. The answer to a probe can be lost too: then read and classify again with `lost_probes` one
+/// higher. The checksum shows which of the two moved `row_version`.
+pub fn classify_unknown_commit(
+    attempt: &Attempt,
+    lost_probes: u64,
+    row: Option<&ProgressRow>,
+) -> CommitVerdict {
     let Some(row) = row else {
         return CommitVerdict::Broken(Breach::RowMissing);
     };
@@ -137,7 +153,9 @@ pub fn classify_unknown_commit(attempt: &Attempt, lost_probes: u64, row: Option<
             }
         }
         // Only probes.
-        (moved, None) if moved <= lost_probes => CommitVerdict::NotCommitted { row_version: row.row_version },
+        (moved, None) if moved <= lost_probes => {
+            CommitVerdict::NotCommitted { row_version: row.row_version }
+        }
         (_, Some(_) | None) => CommitVerdict::Broken(breach),
     }
 }

@@ -1,8 +1,9 @@
-//! The step of a takeover that `start-task` leaves to the worker: changing the original DM's tables in the target.
-//! Below, "DM" is the original, and "our" refers to this program.
+//! The step of a takeover that `start-task` leaves to the worker: changing the original DM's tables
+//! in the target. Below, "DM" is the original, and "our" refers to this program.
 //!
-//! Starting a task writes only our own meta tables, so DM can resume wherever the start is interrupted. The worker does
-//! the rest before its first row, and only if DM has not advanced since.
+//! Starting a task writes only our own meta tables, so DM can resume wherever the start is
+//! interrupted. The worker does the rest before its first row, and only if DM has not advanced
+//! since.
 
 use std::collections::BTreeSet;
 
@@ -11,15 +12,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::stored::{GlobalPoint, LastWriter};
 
-/// What the worker must still do in DM's tables after a start has imported DM's state. Stored with the subtask's
-/// progress until the worker has done it. Until then, that progress is only a copy of DM's.
+/// What the worker must still do in DM's tables after a start has imported DM's state. Stored with
+/// the subtask's progress until the worker has done it. Until then, that progress is only a copy of
+/// DM's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Handover {
-    /// Our progress was imported from this checkpoint, which the worker keeps updating from then on, so that the task
-    /// can return to DM.
+    /// Our progress was imported from this checkpoint, which the worker keeps updating from then
+    /// on, so that the task can return to DM.
     Checkpoint { position: BinlogPosition, exit: Option<BinlogPosition> },
-    /// DM stopped before replication began. These target tables are emptied, and DM's record of its load is deleted.
+    /// DM stopped before replication began. These target tables are emptied, and DM's record of its
+    /// load is deleted.
     Load { emptied: BTreeSet<TableName> },
 }
 
@@ -32,7 +35,9 @@ impl Handover {
     /// Whether the global row of the checkpoint is still as the start has found it.
     pub fn fits(&self, global: Option<&GlobalPoint>) -> bool {
         match self {
-            Self::Checkpoint { .. } => global.is_some_and(|now| now.writer == LastWriter::Dm && Self::of(now) == *self),
+            Self::Checkpoint { .. } => {
+                global.is_some_and(|now| now.writer == LastWriter::Dm && Self::of(now) == *self)
+            }
             Self::Load { .. } => global.is_none(),
         }
     }

@@ -1,20 +1,21 @@
-//! After a takeover from the original DM ("DM" below), determines for each binlog event whether DM has already applied
-//! it.
+//! After a takeover from the original DM ("DM" below), determines for each binlog event whether DM
+//! has already applied it.
 //!
-//! DM commits rows and its checkpoint separately. So the first changes after the checkpoint are written in safe mode
-//! (as REPLACE and DELETE, which can be repeated). Besides this global checkpoint DM keeps one for each table, and
-//! changes before that are skipped.
+//! DM commits rows and its checkpoint separately. So the first changes after the checkpoint are
+//! written in safe mode (as REPLACE and DELETE, which can be repeated). Besides this global
+//! checkpoint DM keeps one for each table, and changes before that are skipped.
 //!
-//! MariaDB's GTID sequence numbers can decrease between servers. So events of the server that DM read (`Binlog::Same`)
-//! are compared by position. The `seems_*` functions compare sequence numbers anyway, and need `--accept-replay`.
+//! MariaDB's GTID sequence numbers can decrease between servers. So events of the server that DM
+//! read (`Binlog::Same`) are compared by position. The `seems_*` functions compare sequence numbers
+//! anyway, and need `--accept-replay`.
 
 use dm_model::{BinlogPosition, GtidSet, Location, TableName, gtid::Gtid};
 use serde::{Deserialize, Serialize};
 
 use crate::order::{Binlog, has_reached, seems_contained, seems_reached};
 
-/// The changes after DM's checkpoint that DM may have written already. Stored with the subtask's progress until
-/// replication has passed it.
+/// The changes after DM's checkpoint that DM may have written already. Stored with the subtask's
+/// progress until replication has passed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replay {
     /// The server that the positions belong to. Empty when it is not known.
@@ -36,8 +37,8 @@ pub enum Written {
 }
 
 impl Replay {
-    /// Adapts the replay to classify the events of one server. `None` if only MariaDB's sequence numbers could
-    /// determine the order there, and the user has not accepted that.
+    /// Adapts the replay to classify the events of one server. `None` if only MariaDB's sequence
+    /// numbers could determine the order there, and the user has not accepted that.
     pub fn on(mut self, server: &str) -> Option<Self> {
         if self.until.mariadb_gtids().is_none() {
             return Some(self);
@@ -59,9 +60,12 @@ impl Replay {
 
     /// For a row event that ends at `end`.
     pub fn of_rows(&self, table: &TableName, end: &BinlogPosition, gtid: Option<&Gtid>) -> Written {
-        // A table's checkpoint may be inside a transaction, which its GTID set does not show. And all events of a compressed
-        // transaction end at one position.
-        if self.point(table).is_some_and(|point| end.is_before(&point.position) && includes(point, end, gtid)) {
+        // A table's checkpoint may be inside a transaction, which its GTID set does not show. And
+        // all events of a compressed transaction end at one position.
+        if self
+            .point(table)
+            .is_some_and(|point| end.is_before(&point.position) && includes(point, end, gtid))
+        {
             Written::Yes
         } else if self.covers(end, gtid) {
             Written::Maybe
@@ -116,12 +120,20 @@ mod tests {
         let at = |offset| Location::new(BinlogPosition::new("b.000001", offset), None);
         let ahead = TableName::new("s", "ahead");
         let other = TableName::new("s", "other");
-        let replay =
-            Replay { server: "a".into(), until: at(300), ahead: vec![(ahead.clone(), at(200))], is_accepted: false };
-        let of = |table| [199, 200, 300, 301].map(|end| replay.of_rows(table, &at(end).position, None));
+        let replay = Replay {
+            server: "a".into(),
+            until: at(300),
+            ahead: vec![(ahead.clone(), at(200))],
+            is_accepted: false,
+        };
+        let of =
+            |table| [199, 200, 300, 301].map(|end| replay.of_rows(table, &at(end).position, None));
         assert_eq!(of(&ahead), [Written::Yes, Written::Maybe, Written::Maybe, Written::No]);
         assert_eq!(of(&other), [Written::Maybe, Written::Maybe, Written::Maybe, Written::No]);
-        assert_eq!([200, 201].map(|end| replay.has_ddl(&ahead, &at(end).position, None)), [true, false]);
+        assert_eq!(
+            [200, 201].map(|end| replay.has_ddl(&ahead, &at(end).position, None)),
+            [true, false]
+        );
         assert_eq!([299, 300].map(|end| replay.is_passed("a", &at(end))), [false, true]);
     }
 }

@@ -1,8 +1,8 @@
 //! The contents of the original DM's checkpoint tables in the target for one subtask.
 //! `start-task` plans the takeover from them. Below, "DM" is the original.
 //!
-//! After a takeover this program keeps writing the checkpoint, so that the task can return to DM. It marks this
-//! *trailing copy* with the worker's epoch.
+//! After a takeover this program keeps writing the checkpoint, so that the task can return to DM.
+//! It marks this *trailing copy* with the worker's epoch.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,8 @@ pub struct StoredCheckpoint {
 impl StoredCheckpoint {
     /// The positions at which the plan needs the source's GTIDs.
     pub fn positions_to_ask(&self) -> BTreeSet<&BinlogPosition> {
-        let Some(global) = self.global.as_ref().filter(|global| global.location.gtid.is_some()) else {
+        let Some(global) = self.global.as_ref().filter(|global| global.location.gtid.is_some())
+        else {
             return BTreeSet::new();
         };
         let others = global.exit.iter().chain(self.tables.iter().map(|point| &point.location));
@@ -37,9 +38,13 @@ impl StoredCheckpoint {
         doubtful.chain([&global.location]).map(|location| &location.position).collect()
     }
 
-    /// For a source without `enable-gtid`: DM writes GTID sets for it, too, but they may be incomplete.
+    /// For a source without `enable-gtid`: DM writes GTID sets for it, too, but they may be
+    /// incomplete.
     pub fn forget_gtids(&mut self) {
-        let global = self.global.iter_mut().flat_map(|global| global.exit.iter_mut().chain([&mut global.location]));
+        let global = self
+            .global
+            .iter_mut()
+            .flat_map(|global| global.exit.iter_mut().chain([&mut global.location]));
         for location in global.chain(self.tables.iter_mut().map(|point| &mut point.location)) {
             location.gtid = None;
         }
@@ -73,8 +78,8 @@ pub enum LoadProgress {
     Finished,
 }
 
-/// Who wrote the global row last. DM does not read `table_info` of that row, and sets it to `null` with every write. So our epoch
-/// stays there exactly until DM writes again.
+/// Who wrote the global row last. DM does not read `table_info` of that row, and sets it to `null`
+/// with every write. So our epoch stays there exactly until DM writes again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastWriter {
     Dm,
@@ -86,7 +91,10 @@ impl LastWriter {
 
     pub fn parse(table_info: &str) -> Self {
         let value: Value = serde_json::from_str(table_info).unwrap_or_default();
-        value[Self::KEY].as_str().and_then(|text| text.parse().ok()).map_or(Self::Dm, |epoch| Self::Ours(Epoch(epoch)))
+        value[Self::KEY]
+            .as_str()
+            .and_then(|text| text.parse().ok())
+            .map_or(Self::Dm, |epoch| Self::Ours(Epoch(epoch)))
     }
 
     pub fn to_table_info(self) -> String {

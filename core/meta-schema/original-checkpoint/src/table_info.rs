@@ -1,20 +1,25 @@
-//! Converts table definitions from and to TiDB's `TableInfo` JSON, which the original DM ("DM" below) stores in its
-//! checkpoint. `parse` serves a takeover from DM; `print` keeps the checkpoint usable for a return to DM. In the JSON,
-//! a name has an original (`O`) and a lower-case (`L`) spelling.
+//! Converts table definitions from and to TiDB's `TableInfo` JSON, which the original DM ("DM"
+//! below) stores in its checkpoint. `parse` serves a takeover from DM; `print` keeps the checkpoint
+//! usable for a return to DM. In the JSON, a name has an original (`O`) and a lower-case (`L`)
+//! spelling.
 //!
-//! Only columns and indexes are converted: they are what DM needs to decode rows and to follow a later DDL. A table
-//! definition that cannot be converted gives `None`; the reader of the checkpoint then asks a server.
+//! Only columns and indexes are converted: they are what DM needs to decode rows and to follow a
+//! later DDL. A table definition that cannot be converted gives `None`; the reader of the
+//! checkpoint then asks a server.
 
 mod field_type;
 
 use dm_ddl::{
     SqlMode,
-    table::{Column, DataType, Generated, Index, IndexKind, IndexOn, IndexPart, Table, parse_create},
+    table::{
+        Column, DataType, Generated, Index, IndexKind, IndexOn, IndexPart, Table, parse_create,
+    },
 };
 use dm_model::{TableName, quoting::definition_literal};
 use serde_json::{Value, json};
 
-/// A key that we add and DM ignores. It shows whether a stored table definition is still the current one.
+/// A key that we add and DM ignores. It shows whether a stored table definition is still the
+/// current one.
 pub const DIGEST: &str = "trailing_copy_digest";
 
 /// The `state` of a column or an index that is in use.
@@ -35,7 +40,11 @@ const ON_UPDATE_NOW: u64 = 1 << 13;
 pub fn parse(text: &str) -> Option<Table> {
     let info: Value = serde_json::from_str(text).ok()?;
     let columns = info["cols"].as_array().filter(|_| info["view"].is_null())?;
-    if columns.iter().enumerate().any(|(idx, column)| column["offset"] != idx || column["state"] != PUBLIC) {
+    if columns
+        .iter()
+        .enumerate()
+        .any(|(idx, column)| column["offset"] != idx || column["state"] != PUBLIC)
+    {
         return None;
     }
     // Hidden columns hold the expressions of indexes.
@@ -51,15 +60,26 @@ pub fn parse(text: &str) -> Option<Table> {
     // A primary key of one integer may be only a flag of its column.
     if info["pk_is_handle"] == true && table.primary_key().is_none() {
         let column = columns.iter().find(|column| has_flag(column, PRIMARY))?;
-        let parts =
-            vec![IndexPart { on: IndexOn::Column(word(&column["name"]["O"])?), prefix: None, descending: false }];
+        let parts = vec![IndexPart {
+            on: IndexOn::Column(word(&column["name"]["O"])?),
+            prefix: None,
+            descending: false,
+        }];
         table.indexes.insert(
             0,
-            Index { name: "PRIMARY".to_owned(), kind: IndexKind::Primary, parts, invisible: false, implicit: false },
+            Index {
+                name: "PRIMARY".to_owned(),
+                kind: IndexKind::Primary,
+                parts,
+                invisible: false,
+                implicit: false,
+            },
         );
     }
     // Table definitions are stored as text, so one whose text cannot be read is useless.
-    parse_create(&table.to_create_sql(&TableName::new("s", "t")), SqlMode::default()).ok().map(|(_, _, table)| table)
+    parse_create(&table.to_create_sql(&TableName::new("s", "t")), SqlMode::default())
+        .ok()
+        .map(|(_, _, table)| table)
 }
 
 fn parse_column(column: &Value) -> Option<Column> {
@@ -67,15 +87,21 @@ fn parse_column(column: &Value) -> Option<Column> {
     // TiDB also sets these flags for types that have no such attribute.
     let has_sign = !matches!(data_type, DataType::Year | DataType::Bit { .. });
     let now = match data_type {
-        DataType::DateTime { fsp: 0 } | DataType::Timestamp { fsp: 0 } => Some("CURRENT_TIMESTAMP".to_owned()),
-        DataType::DateTime { fsp } | DataType::Timestamp { fsp } => Some(format!("CURRENT_TIMESTAMP({fsp})")),
+        DataType::DateTime { fsp: 0 } | DataType::Timestamp { fsp: 0 } => {
+            Some("CURRENT_TIMESTAMP".to_owned())
+        }
+        DataType::DateTime { fsp } | DataType::Timestamp { fsp } => {
+            Some(format!("CURRENT_TIMESTAMP({fsp})"))
+        }
         _ => None,
     };
-    let default = column["default"].as_str().filter(|_| column["default_bit"].is_null()).map(|text| match &now {
-        Some(now) if text.to_uppercase().starts_with("CURRENT_TIMESTAMP") => now.clone(),
-        _ if column["default_is_expr"] == true => format!("({text})"),
-        _ => definition_literal(text),
-    });
+    let default = column["default"].as_str().filter(|_| column["default_bit"].is_null()).map(
+        |text| match &now {
+            Some(now) if text.to_uppercase().starts_with("CURRENT_TIMESTAMP") => now.clone(),
+            _ if column["default_is_expr"] == true => format!("({text})"),
+            _ => definition_literal(text),
+        },
+    );
     let stored = column["generated_stored"] == true;
     Some(Column {
         name: word(&column["name"]["O"])?,
@@ -86,7 +112,8 @@ fn parse_column(column: &Value) -> Option<Column> {
         on_update: now.filter(|_| has_flag(column, ON_UPDATE_NOW)),
         charset: word(&column["type"]["Charset"]).filter(|_| data_type.has_charset()),
         collation: word(&column["type"]["Collate"]).filter(|_| data_type.has_charset()),
-        generated: word(&column["generated_expr_string"]).map(|expression| Generated { expression, stored }),
+        generated: word(&column["generated_expr_string"])
+            .map(|expression| Generated { expression, stored }),
         auto_increment: has_flag(column, AUTO_INCREMENT),
         invisible: false,
         comment: word(&column["comment"]),
@@ -104,7 +131,11 @@ fn parse_index(index: &Value, columns: &[Value]) -> Option<Index> {
         } else {
             IndexOn::Column(word(&column["name"]["O"])?)
         };
-        Some(IndexPart { on, prefix: part["length"].as_u64().and_then(|n| n.try_into().ok()), descending: false })
+        Some(IndexPart {
+            on,
+            prefix: part["length"].as_u64().and_then(|n| n.try_into().ok()),
+            descending: false,
+        })
     };
     let kind = match (index["is_primary"] == true, index["is_unique"] == true) {
         (true, _) => IndexKind::Primary,
@@ -131,8 +162,10 @@ fn word(value: &Value) -> Option<String> {
 
 /// Indexes on expressions, full-text and spatial indexes are left out.
 pub fn print(name: &str, table: &Table, digest: &str) -> Option<String> {
-    let columns = table.columns.iter().enumerate().map(|(idx, column)| print_column(table, idx, column));
-    let indexes = table.indexes.iter().enumerate().filter_map(|(idx, index)| print_index(table, idx, index));
+    let columns =
+        table.columns.iter().enumerate().map(|(idx, column)| print_column(table, idx, column));
+    let indexes =
+        table.indexes.iter().enumerate().filter_map(|(idx, index)| print_index(table, idx, index));
     let (charset, collation) = text_rules(table.default_charset(), table.collation.as_deref());
     let info = json!({
         "name": print_name(name),
@@ -161,19 +194,23 @@ fn print_column(table: &Table, idx: usize, column: &Column) -> Option<Value> {
     field["Flag"] = flags(table, column).into();
     let default = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"));
     let expression = default.and_then(|text| text.strip_prefix('(')?.strip_suffix(')'));
-    let default =
-        expression.or(default).map(|text| match text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) {
+    let default = expression.or(default).map(|text| {
+        match text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) {
             Some(quoted) if expression.is_none() => quoted.replace("''", "'").replace("\\\\", "\\"),
-            _ if text.to_uppercase().starts_with("CURRENT_TIMESTAMP") => "CURRENT_TIMESTAMP".to_owned(),
+            _ if text.to_uppercase().starts_with("CURRENT_TIMESTAMP") => {
+                "CURRENT_TIMESTAMP".to_owned()
+            }
             _ => text.to_owned(),
-        });
+        }
+    });
     Some(json!({
         "id": idx + 1,
         "name": print_name(&column.name),
         "offset": idx,
         "default": default.filter(|_| !matches!(column.data_type, DataType::Bit { .. })),
         "default_is_expr": expression.is_some(),
-        "generated_expr_string": column.generated.as_ref().map_or("", |generated| &generated.expression),
+        "generated_expr_string":
+            column.generated.as_ref().map_or("", |generated| &generated.expression),
         "generated_stored": column.generated.as_ref().is_some_and(|generated| generated.stored),
         "type": field,
         "state": PUBLIC,
@@ -183,16 +220,28 @@ fn print_column(table: &Table, idx: usize, column: &Column) -> Option<Value> {
 }
 
 fn flags(table: &Table, column: &Column) -> u64 {
-    let is_it = |part: &IndexPart| matches!(&part.on, IndexOn::Column(name) if name.eq_ignore_ascii_case(&column.name));
+    let is_it = |part: &IndexPart| {
+        matches!(
+            &part.on,
+            IndexOn::Column(name) if name.eq_ignore_ascii_case(&column.name)
+        )
+    };
     let of_index = |index: &Index| match index.kind {
         IndexKind::Primary if index.parts.iter().any(is_it) => PRIMARY,
         IndexKind::Unique if index.parts.iter().all(is_it) => UNIQUE,
         IndexKind::Unique | IndexKind::Key if index.parts.first().is_some_and(is_it) => MULTIPLE,
-        IndexKind::Primary | IndexKind::Unique | IndexKind::Key | IndexKind::Fulltext | IndexKind::Spatial => 0,
+        IndexKind::Primary
+        | IndexKind::Unique
+        | IndexKind::Key
+        | IndexKind::Fulltext
+        | IndexKind::Spatial => 0,
     };
     let own = [
         (NOT_NULL, !column.nullable),
-        (UNSIGNED, column.unsigned || column.zerofill || matches!(column.data_type, DataType::Bit { .. })),
+        (
+            UNSIGNED,
+            column.unsigned || column.zerofill || matches!(column.data_type, DataType::Bit { .. }),
+        ),
         (ZEROFILL, column.zerofill),
         (BINARY, field_type::is_binary(&column.data_type)),
         (AUTO_INCREMENT, column.auto_increment),
@@ -211,9 +260,11 @@ fn print_index(table: &Table, idx: usize, index: &Index) -> Option<Value> {
     };
     let part = |part: &IndexPart| {
         let IndexOn::Column(name) = &part.on else { return None };
-        Some(
-            json!({ "name": print_name(name), "offset": table.column(name)?.0, "length": part.prefix.map_or(-1, i64::from) }),
-        )
+        Some(json!({
+            "name": print_name(name),
+            "offset": table.column(name)?.0,
+            "length": part.prefix.map_or(-1, i64::from),
+        }))
     };
     Some(json!({
         "id": idx + 1,
@@ -231,14 +282,16 @@ fn print_name(name: &str) -> Value {
     json!({ "O": name, "L": name.to_lowercase() })
 }
 
-/// Charset and collation by TiDB's names, and with its defaults. It does not know MariaDB's own collations.
+/// Charset and collation by TiDB's names, and with its defaults. It does not know MariaDB's own
+/// collations.
 fn text_rules(charset: Option<&str>, collation: Option<&str>) -> (String, String) {
     let charset = charset.unwrap_or("utf8mb4").replace("utf8mb3", "utf8");
-    let collation = match collation.filter(|name| !name.contains("uca1400") && !name.contains("nopad")) {
-        Some(name) => name.replace("utf8mb3", "utf8"),
-        None if charset == "binary" => charset.clone(),
-        None => format!("{charset}_bin"),
-    };
+    let collation =
+        match collation.filter(|name| !name.contains("uca1400") && !name.contains("nopad")) {
+            Some(name) => name.replace("utf8mb3", "utf8"),
+            None if charset == "binary" => charset.clone(),
+            None => format!("{charset}_bin"),
+        };
     (charset, collation)
 }
 
@@ -250,12 +303,15 @@ mod tests {
     fn every_type_comes_back_as_it_was() {
         let text = "CHARSET latin1 COLLATE latin1_bin";
         let sql = format!(
-            "CREATE TABLE t (a TINYINT UNSIGNED NOT NULL, b SMALLINT, c MEDIUMINT, d INT DEFAULT '7', e BIGINT UNSIGNED, f FLOAT, \
-             g DOUBLE, h DECIMAL(9,2), i BIT(5), j DATE, k TIME(2), l DATETIME(6), n YEAR, o CHAR(3) {text} DEFAULT 'a''b', \
-             m TIMESTAMP(3) NULL DEFAULT CURRENT_TIMESTAMP(3) ON UPDATE CURRENT_TIMESTAMP(3), p VARCHAR(9) {text}, q BINARY(4), \
-             r VARBINARY(5), s TINYTEXT {text}, t TEXT {text}, u MEDIUMTEXT {text}, v LONGTEXT {text}, w TINYBLOB, x BLOB, \
-             y MEDIUMBLOB, z LONGBLOB, aa ENUM('x','y') {text}, ab SET('x','y') {text}, ac JSON, Ad INT AS (b + 1) STORED, \
-             PRIMARY KEY (a), UNIQUE KEY u (p(3), b), KEY k (Ad)) CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
+            "CREATE TABLE t (a TINYINT UNSIGNED NOT NULL, b SMALLINT, c MEDIUMINT, \
+             d INT DEFAULT '7', e BIGINT UNSIGNED, f FLOAT, g DOUBLE, h DECIMAL(9,2), i BIT(5), \
+             j DATE, k TIME(2), l DATETIME(6), n YEAR, o CHAR(3) {text} DEFAULT 'a''b', \
+             m TIMESTAMP(3) NULL DEFAULT CURRENT_TIMESTAMP(3) ON UPDATE CURRENT_TIMESTAMP(3), \
+             p VARCHAR(9) {text}, q BINARY(4), r VARBINARY(5), s TINYTEXT {text}, \
+             t TEXT {text}, u MEDIUMTEXT {text}, v LONGTEXT {text}, w TINYBLOB, x BLOB, \
+             y MEDIUMBLOB, z LONGBLOB, aa ENUM('x','y') {text}, ab SET('x','y') {text}, \
+             ac JSON, Ad INT AS (b + 1) STORED, PRIMARY KEY (a), UNIQUE KEY u (p(3), b), \
+             KEY k (Ad)) CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
         );
         let table = parse_create(&sql, SqlMode::default()).unwrap().2;
         assert_eq!(parse(&print("t", &table, "").unwrap()), Some(table));

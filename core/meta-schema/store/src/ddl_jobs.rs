@@ -1,11 +1,11 @@
 //! Reads the DDL jobs of TiDB. [`dm_fence::job`] says what they mean.
 //!
-//! This module reads the tables in the schema `mysql`, which fail when the user lacks the privilege. It never reads
-//! `information_schema.ddl_jobs`, which is empty then.
+//! This module reads the tables in the schema `mysql`, which fail when the user lacks the
+//! privilege. It never reads `information_schema.ddl_jobs`, which is empty then.
 //!
-//! TiDB runs a DDL as a job that outlives its connection. To learn the outcome after a lost response or a restart, the
-//! worker finds the job by its `mark`, a unique comment in the statement. `floor` is the highest job id before it was
-//! sent.
+//! TiDB runs a DDL as a job that outlives its connection. To learn the outcome after a lost
+//! response or a restart, the worker finds the job by its `mark`, a unique comment in the
+//! statement. `floor` is the highest job id before it was sent.
 
 use dm_fence::{DdlJob, JobState};
 use dm_model::quoting::literal;
@@ -16,7 +16,8 @@ const DOING: &str = "read the DDL jobs of TiDB";
 
 /// The largest id of all jobs. Every later job gets a larger one.
 pub async fn newest_id(conn: &mut Conn) -> Result<u64> {
-    let sql = "SELECT MAX(job_id) FROM mysql.tidb_ddl_job UNION ALL SELECT MAX(job_id) FROM mysql.tidb_ddl_history";
+    let sql = "SELECT MAX(job_id) FROM mysql.tidb_ddl_job UNION ALL SELECT MAX(job_id) \
+               FROM mysql.tidb_ddl_history";
     let ids: Vec<Option<u64>> = conn.query(sql).await.map_err(Error::query(DOING))?;
     Ok(ids.into_iter().flatten().max().unwrap_or_default())
 }
@@ -40,7 +41,9 @@ pub async fn denied(conn: &mut Conn) -> Result<Denied> {
         for table in tables {
             match conn.query_drop(format!("SELECT job_id FROM {table} LIMIT 0")).await {
                 Ok(()) => {}
-                Err(error) if matches!(error_number::number(&error), Some(1044 | 1142)) => found.push(table),
+                Err(error) if matches!(error_number::number(&error), Some(1044 | 1142)) => {
+                    found.push(table)
+                }
                 Err(error) => return Err(Error::query(DOING)(error)),
             }
         }
@@ -48,17 +51,27 @@ pub async fn denied(conn: &mut Conn) -> Result<Denied> {
     Ok(denied)
 }
 
-/// The query for jobs above `floor` whose statement contains `mark`. It is one statement, so that a job that moves to the
-/// history is not missed.
+/// The query for jobs above `floor` whose statement contains `mark`. It is one statement, so that a
+/// job that moves to the history is not missed.
 pub fn find_sql(mark: &str, floor: u64) -> String {
-    let fields =
-        ["state", "admin_operator", "err.code", "err.message", "row_count", "multi_schema_info.sub_jobs[*].row_count"];
-    let fields =
-        fields.map(|path| format!("JSON_UNQUOTE(JSON_EXTRACT(CAST(job_meta AS CHAR), '$.{path}'))")).join(", ");
+    let fields = [
+        "state",
+        "admin_operator",
+        "err.code",
+        "err.message",
+        "row_count",
+        "multi_schema_info.sub_jobs[*].row_count",
+    ];
+    let fields = fields
+        .map(|path| format!("JSON_UNQUOTE(JSON_EXTRACT(CAST(job_meta AS CHAR), '$.{path}'))"))
+        .join(", ");
     let pattern = literal(&format!("%{mark}%"));
     ["tidb_ddl_job", "tidb_ddl_history"]
         .map(|table| {
-            format!("SELECT job_id, {fields} FROM mysql.{table} WHERE job_id > {floor} AND job_meta LIKE {pattern}")
+            format!(
+                "SELECT job_id, {fields} FROM mysql.{table} WHERE job_id > {floor} \
+                 AND job_meta LIKE {pattern}"
+            )
         })
         .join(" UNION ALL ")
 }
@@ -77,15 +90,22 @@ fn job(row: &Row) -> DdlJob {
     let counts = [5, 6].map(|at| text(at).unwrap_or_default()).join(",");
     DdlJob {
         id: text(0).and_then(|id| id.parse().ok()).unwrap_or_default(),
-        state: text(1).and_then(|state| state.parse().ok()).map_or(JobState::Running, JobState::of_number),
+        state: text(1)
+            .and_then(|state| state.parse().ok())
+            .map_or(JobState::Running, JobState::of_number),
         is_stopped_by_system: text(2).as_deref() == Some(BY_SYSTEM),
-        error: text(3).map(|code| (code.parse().unwrap_or(UNKNOWN_ERROR), text(4).unwrap_or_default())),
-        n_rows: counts.split(|c: char| !c.is_ascii_digit()).filter_map(|n| n.parse().ok()).max().unwrap_or_default(),
+        error: text(3)
+            .map(|code| (code.parse().unwrap_or(UNKNOWN_ERROR), text(4).unwrap_or_default())),
+        n_rows: counts
+            .split(|c: char| !c.is_ascii_digit())
+            .filter_map(|n| n.parse().ok())
+            .max()
+            .unwrap_or_default(),
     }
 }
 
-/// Asks TiDB to cancel a job. It may refuse: the user lacks SUPER, or the job is nearly done. The caller checks whether the
-/// job ends.
+/// Asks TiDB to cancel a job. It may refuse: the user lacks SUPER, or the job is nearly done. The
+/// caller checks whether the job ends.
 pub(crate) async fn cancel(conn: &mut Conn, id: u64) -> Result<()> {
     let sql = format!("ADMIN CANCEL DDL JOBS {id}");
     match conn.query_drop(&sql).await {

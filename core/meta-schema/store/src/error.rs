@@ -1,4 +1,5 @@
-//! What can go wrong in the target although every statement succeeds, with the codes that operators see.
+//! What can go wrong in the target although every statement succeeds, with the codes that operators
+//! see.
 
 use dm_fence::{StreamId, TakeoverError};
 use dm_model::{
@@ -12,7 +13,8 @@ pub(crate) const FOREIGN_CLUSTER: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "Another DM cluster runs this task into this target. Stop it there, or start the task with --take-over.",
+    "Another DM cluster runs this task into this target. Stop it there, or start the task \
+     with --take-over.",
 );
 /// The target's meta tables hold something this version does not understand.
 pub const CORRUPT_META: Code = Code::new(
@@ -20,7 +22,8 @@ pub const CORRUPT_META: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "The meta tables in the target were changed by hand or by a newer version. Do not edit them; restore them or start over with --remove-meta.",
+    "The meta tables in the target were changed by hand or by a newer version. Do not edit them; \
+     restore them or start over with --remove-meta.",
 );
 /// A newer release has taken over the subtask.
 const NEWER_META: Code = Code::new(
@@ -28,7 +31,8 @@ const NEWER_META: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "Upgrade all masters and workers to the release that last ran this task, then start or resume it. Do not edit the meta tables.",
+    "Upgrade all masters and workers to the release that last ran this task, \
+     then start or resume it. Do not edit the meta tables.",
 );
 /// Takeover did not succeed.
 const TAKEOVER: Code = Code::new(
@@ -36,10 +40,12 @@ const TAKEOVER: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "Look at the target's processlist for connections of an earlier worker; KILL them if they do not end.",
+    "Look at the target's processlist for connections of an earlier worker; \
+     KILL them if they do not end.",
 );
 /// A later owner has the subtask.
-pub(crate) const SUPERSEDED: Code = Code::new(60004, Class::Checkpoint, Scope::Downstream, Level::Low, "");
+pub(crate) const SUPERSEDED: Code =
+    Code::new(60004, Class::Checkpoint, Scope::Downstream, Level::Low, "");
 
 /// A progress row is not as it was written.
 const EDITED_ROW: Code = Code::new(
@@ -47,8 +53,9 @@ const EDITED_ROW: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "Someone changed what a row of `dm_applier_progress` says is in the target. Put the old values back, or make source and target \
-     equal and start over with `start-task --remove-meta`. To go on from the row as it is now, set its `row_crc` to NULL.",
+    "Someone changed what a row of `dm_applier_progress` says is in the target. Put the old \
+     values back, or make source and target equal and start over with `start-task --remove-meta`. \
+     To go on from the row as it is now, set its `row_crc` to NULL.",
 );
 
 /// The target does not know the time zone in which the source executed a DDL.
@@ -57,9 +64,9 @@ const UNKNOWN_TIME_ZONE: Code = Code::new(
     Class::SyncUnit,
     Scope::Downstream,
     Level::High,
-    "Load the time zone tables into the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql`, on MariaDB \
-     `mariadb-tzinfo-to-sql`), then resume the task; or execute the statement there by hand in a session with the right \
-     time zone, then leave it out with `binlog skip`.",
+    "Load the time zone tables into the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql \
+     mysql`, on MariaDB `mariadb-tzinfo-to-sql`), then resume the task; or execute the statement \
+     there by hand in a session with the right time zone, then leave it out with `binlog skip`.",
 );
 
 /// A table cannot be created in the target, because a view has its name.
@@ -71,18 +78,26 @@ const VIEW_HAS_NAME: Code = Code::new(
     "Remove the view from the target with DROP VIEW, then resume the task.",
 );
 
-/// Functions of this crate return it inside a [`dm_mysql::Error`]; [`dm_mysql::Error::downcast_ref`] finds it.
+/// Functions of this crate return it inside a [`dm_mysql::Error`];
+/// [`dm_mysql::Error::downcast_ref`] finds it.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("{table} holds an invalid {column}: {text}")]
     CorruptMeta { table: &'static str, column: &'static str, text: String },
     #[error(
-        "a newer release of DM has run this subtask: its meta tables have version {found}, and this release reads up to version {known}"
+        "a newer release of DM has run this subtask: its meta tables have version {found}, \
+         and this release reads up to version {known}"
     )]
     NewerMeta { found: u32, known: u32 },
-    #[error("the row of stream {stream}, applier {applier} in dm_applier_progress is not as it was written")]
+    #[error(
+        "the row of stream {stream}, applier {applier} in dm_applier_progress is not as \
+         it was written"
+    )]
     EditedRow { stream: StreamId, applier: u16 },
-    #[error("the target does not know the time zone in which the source executed the statement (`{names}`)")]
+    #[error(
+        "the target does not know the time zone in which the source executed the statement \
+         (`{names}`)"
+    )]
     UnknownTimeZone { names: String },
     #[error("the target has the view {view}, and a table of the source needs that name")]
     ViewHasName { view: TableName },

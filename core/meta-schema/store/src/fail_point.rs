@@ -1,9 +1,9 @@
 //! Named fail points: points between two effects at which a test kills or freezes the process.
 //!
 //! This module has the names of this crate's points and the configured actions.
-//! Without the cargo feature `fail-points`, every call is empty and compiled away. With it, nothing happens
-//! until `arm` is called, which no product binary does: environment variables alone have no effect. An invalid value in
-//! the environment ends the process that calls `arm`.
+//! Without the cargo feature `fail-points`, every call is empty and compiled away. With it, nothing
+//! happens until `arm` is called, which no product binary does: environment variables alone have no
+//! effect. An invalid value in the environment ends the process that calls `arm`.
 //!
 //! The names follow the write protocol.
 
@@ -27,7 +27,8 @@ pub const POINTS: [&str; 30] = [
     // an applier's connection
     "register",
     "registered",
-    // a transaction: before it is sent, sent, its fence seen to hold, COMMIT sent, COMMIT acknowledged
+    // a transaction: before it is sent, sent, its fence seen to hold, COMMIT sent, COMMIT
+    // acknowledged
     "fence",
     "rows",
     "fence-held",
@@ -53,7 +54,8 @@ mod inert {
     #[inline(always)]
     pub fn pass(_point: &str) {}
 
-    /// Awaits `future`. The fail point is where its first bytes were sent, but nothing was answered yet.
+    /// Awaits `future`. The fail point is where its first bytes were sent, but nothing was answered
+    /// yet.
     #[inline(always)]
     pub fn sent<F: Future>(_point: &str, future: F) -> F {
         future

@@ -1,10 +1,11 @@
 //! Keeps a replaced worker from writing to the target, and records there exactly what is committed.
 //!
-//! Each transaction of an [`Applier`] begins with the fence, `UPDATE … WHERE epoch = 7 AND row_version = 42`, and
-//! commits only if that changed the row.
+//! Each transaction of an [`Applier`] begins with the fence,
+//! `UPDATE … WHERE epoch = 7 AND row_version = 42`, and commits only if that changed the row.
 //!
-//! dm-fence decides, this module executes. Every outcome is an [`ApplierOutcome`]. A connection whose transaction is in
-//! an uncertain state is closed, and killed before its applier writes again.
+//! dm-fence decides, this module executes. Every outcome is an [`ApplierOutcome`]. A connection
+//! whose transaction is in an uncertain state is closed, and killed before its applier writes
+//! again.
 
 pub mod applier;
 pub mod ddl;
@@ -23,18 +24,21 @@ pub mod tables;
 pub mod takeover;
 pub mod tidb_server;
 
-use std::sync::{Arc, atomic::{AtomicUsize, Ordering}};
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
 
 pub use applier::{Applier, SqlWrite, TimedPart, ddl_waiting::DdlWaiting, open, resolve_commit};
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl, activity};
 use dm_fence::Acknowledged;
 use dm_model::{ClusterId, Epoch, Flavor, SubtaskId, quoting};
 use dm_mysql::{Connector, Purpose};
-use parking_lot::{Mutex, MutexGuard};
 pub use outcome::ApplierOutcome;
+use parking_lot::{Mutex, MutexGuard};
 pub use records::{
-    chunk, copy_incident, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa, stream,
-    synced_object, table_check, table_copy, table_def, table_stream, task_fact,
+    chunk, copy_incident, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa,
+    stream, synced_object, table_check, table_copy, table_def, table_stream, task_fact,
 };
 pub use remove_meta::remove_meta;
 pub use row::{RowColumns, appliers_present, newest_epoch};
@@ -93,14 +97,14 @@ impl FenceTarget {
         Self { connector: self.connector.with_foreign_keys_as_configured(), ..self.clone() }
     }
 
-    /// False when an applier has sent something whose outcome is not known and which may still take effect. Only a
-    /// takeover resolves that.
+    /// False when an applier has sent something whose outcome is not known and which may still take
+    /// effect. Only a takeover resolves that.
     pub fn is_settled(&self) -> bool {
         self.n_unknown.load(Ordering::SeqCst) == 0
     }
 
-    /// Call this before sending something that takes effect without a further message. If the caller is cancelled
-    /// afterwards, it stays counted.
+    /// Call this before sending something that takes effect without a further message. If the
+    /// caller is cancelled afterwards, it stays counted.
     pub(crate) fn sent(&self) {
         self.n_unknown.fetch_add(1, Ordering::SeqCst);
     }
@@ -136,6 +140,10 @@ impl FenceTarget {
 
     /// The first two values of a row to insert.
     pub(crate) fn key(&self) -> String {
-        format!("{}, {}", quoting::literal(self.subtask.task.as_str()), quoting::literal(self.subtask.source.as_str()))
+        format!(
+            "{}, {}",
+            quoting::literal(self.subtask.task.as_str()),
+            quoting::literal(self.subtask.source.as_str())
+        )
     }
 }

@@ -1,14 +1,22 @@
-//! The fence of a rollback by comparison, and the connection that repairs the former source under it (ADR 111).
+//! The fence of a rollback by comparison, and the connection that repairs the former source under
+//! it (ADR 111).
 //!
-//! The leader stores a token in the former source's meta schema for each job, and deletes it afterwards. Each transaction
-//! of the worker first locks the row with its token. So a worker that was frozen or cut off cannot write to a former source
-//! that the application uses again. The row's change also marks the transaction in the binlog as DM's.
+//! The leader stores a token in the former source's meta schema for each job, and deletes it
+//! afterwards. Each transaction of the worker first locks the row with its token. So a worker that
+//! was frozen or cut off cannot write to a former source that the application uses again. The row's
+//! change also marks the transaction in the binlog as DM's.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::SubtaskConfig;
-use dm_model::{TableName, quoting::{literal, quote_identifier}};
-use dm_mysql::{Connector, Error, Purpose, Result, error_number, inspector::Inspector, packet, query::typed, session_setup::WRITING_SQL_MODE};
+use dm_model::{
+    TableName,
+    quoting::{literal, quote_identifier},
+};
+use dm_mysql::{
+    Connector, Error, Purpose, Result, error_number, inspector::Inspector, packet, query::typed,
+    session_setup::WRITING_SQL_MODE,
+};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::Instant;
 
@@ -18,8 +26,8 @@ const TABLE: &str = "dm_repair_fence";
 const MARK: &str = "/* dm:rollback */ ";
 /// The errors for a database or table that does not exist.
 const ABSENT: [u16; 2] = [1049, 1146];
-/// The server ends a frozen worker's session, and releases its lock on the token, before the leader's wait for that lock
-/// ends after the default `innodb_lock_wait_timeout` of 50 seconds.
+/// The server ends a frozen worker's session, and releases its lock on the token, before the
+/// leader's wait for that lock ends after the default `innodb_lock_wait_timeout` of 50 seconds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 /// A connection that was unused for so long is replaced.
 const IDLE_LIMIT: Duration = Duration::from_secs(20);
@@ -34,8 +42,8 @@ pub struct Write {
     pub n_times: u64,
 }
 
-/// Writes rows to a former source, in its binlog, and without foreign key checks or cascades. After an error it must be
-/// dropped, which rolls its transaction back.
+/// Writes rows to a former source, in its binlog, and without foreign key checks or cascades. After
+/// an error it must be dropped, which rolls its transaction back.
 pub struct Writer {
     connector: Connector,
     conn: Conn,
@@ -57,10 +65,13 @@ pub async fn create(session: &mut Inspector, config: &SubtaskConfig) -> Result<(
     let columns = "task VARCHAR(255) NOT NULL PRIMARY KEY, token BIGINT UNSIGNED NOT NULL, \
                    n_transactions BIGINT UNSIGNED NOT NULL";
     let options = format!("ENGINE=InnoDB ROW_FORMAT=DYNAMIC {charset}");
-    session.execute(&format!("{MARK}CREATE TABLE IF NOT EXISTS {table} ({columns}) {options}")).await
+    session
+        .execute(&format!("{MARK}CREATE TABLE IF NOT EXISTS {table} ({columns}) {options}"))
+        .await
 }
 
-/// Lets only the [`Writer`] with `token` write for the task. It waits for the transaction of an earlier one.
+/// Lets only the [`Writer`] with `token` write for the task. It waits for the transaction of an
+/// earlier one.
 ///
 /// # Errors
 /// The server refuses that, or does not answer.
@@ -88,28 +99,43 @@ impl Writer {
     ///
     /// # Errors
     /// The server cannot be reached.
-    pub async fn connect(config: &SubtaskConfig, token: u64, max_packet_bytes: u64) -> Result<Self> {
+    pub async fn connect(
+        config: &SubtaskConfig,
+        token: u64,
+        max_packet_bytes: u64,
+    ) -> Result<Self> {
         let mut server = config.from.clone();
         // The former source's replicas need the rows, whatever the source file sets for reading.
         server.session.remove("sql_log_bin");
         let connector = Connector::new(&server, Purpose::TargetWrite);
         let conn = Box::pin(open(&connector)).await?;
-        Ok(Self { connector, conn, used_at: Instant::now(), table: table(config), token, max_packet_bytes })
+        Ok(Self {
+            connector,
+            conn,
+            used_at: Instant::now(),
+            table: table(config),
+            token,
+            max_packet_bytes,
+        })
     }
 
-    /// Begins a transaction that writes to an engine with transactions. False if the token was revoked.
+    /// Begins a transaction that writes to an engine with transactions. False if the token was
+    /// revoked.
     ///
     /// # Errors
     /// The server does not answer.
     pub async fn begin(&mut self) -> Result<bool> {
         let Self { table, token, .. } = &*self;
-        let sql = format!("{MARK}UPDATE {table} SET n_transactions = n_transactions + 1 WHERE token = {token}");
+        let sql = format!(
+            "{MARK}UPDATE {table} SET n_transactions = n_transactions + 1 WHERE token = {token}"
+        );
         self.start_transaction().await?;
         Ok(self.run(&sql).await? == 1)
     }
 
-    /// As [`begin`](Self::begin), for an engine without transactions. The token is only locked, because under
-    /// `enforce_gtid_consistency` MySQL refuses a transaction that changes both kinds of tables.
+    /// As [`begin`](Self::begin), for an engine without transactions. The token is only locked,
+    /// because under `enforce_gtid_consistency` MySQL refuses a transaction that changes both kinds
+    /// of tables.
     ///
     /// # Errors
     /// The server does not answer.
@@ -119,8 +145,8 @@ impl Writer {
         Ok(typed::first::<u8>(&mut self.conn, &sql).await.map_err(Error::execute(&sql))?.is_some())
     }
 
-    /// Executes `writes` in order, and returns the indexes of those that a duplicate key has refused. The transaction
-    /// continues after such a refusal.
+    /// Executes `writes` in order, and returns the indexes of those that a duplicate key has
+    /// refused. The transaction continues after such a refusal.
     ///
     /// # Errors
     /// The server refuses a statement for another reason, or does not answer.
@@ -173,9 +199,15 @@ impl Writer {
         }
     }
 
-    /// Sends the statements whose indexes are in `queue` in one packet. A server stops at the first error, and the rest is
-    /// sent again. Duplicate keys come in runs, so the packets after one begin with a single statement, and double.
-    async fn send(&mut self, writes: &[Write], mut queue: &[usize], duplicates: &mut BTreeSet<usize>) -> Result<()> {
+    /// Sends the statements whose indexes are in `queue` in one packet. A server stops at the first
+    /// error, and the rest is sent again. Duplicate keys come in runs, so the packets after one
+    /// begin with a single statement, and double.
+    async fn send(
+        &mut self,
+        writes: &[Write],
+        mut queue: &[usize],
+        duplicates: &mut BTreeSet<usize>,
+    ) -> Result<()> {
         let mut n_at_once = queue.len();
         while !queue.is_empty() {
             let (sent, unsent) = queue.split_at(n_at_once.min(queue.len()));
@@ -209,7 +241,10 @@ impl Writer {
 
 async fn open(connector: &Connector) -> Result<Conn> {
     let mut conn = connector.connect().await?;
-    let sql = format!("SET SESSION sql_mode = '{WRITING_SQL_MODE}', wait_timeout = {}", WAIT_TIMEOUT.as_secs());
+    let sql = format!(
+        "SET SESSION sql_mode = '{WRITING_SQL_MODE}', wait_timeout = {}",
+        WAIT_TIMEOUT.as_secs()
+    );
     conn.query_drop(sql.as_str()).await.map_err(Error::execute(&sql))?;
     Ok(conn)
 }

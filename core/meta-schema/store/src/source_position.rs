@@ -1,7 +1,8 @@
-//! Reads how far a subtask has got in the source's binlog, from the meta tables in the target. It only reads, so it may
-//! run beside the subtask's worker.
+//! Reads how far a subtask has got in the source's binlog, from the meta tables in the target. It
+//! only reads, so it may run beside the subtask's worker.
 //!
-//! Replication stores its position in progress rows. The full copy stores a snapshot position for each chunk.
+//! Replication stores its position in progress rows. The full copy stores a snapshot position for
+//! each chunk.
 
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_fence::{
@@ -44,14 +45,16 @@ pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resu
     Ok(dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()))
 }
 
-/// Whether the subtask has a start position, or has ever begun to copy or replicate, even if its progress rows are gone.
+/// Whether the subtask has a start position, or has ever begun to copy or replicate, even if its
+/// progress rows are gone.
 ///
 /// # Errors
 /// The meta tables cannot be read.
 pub async fn has_run(target: &FenceTarget) -> Result<bool> {
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let has_run = has_facts(&mut conn, target).await?
-        && (task_fact::load(&mut conn, target).await?.n_appliers > 0 || !read(&mut conn, target).await?.is_empty());
+        && (task_fact::load(&mut conn, target).await?.n_appliers > 0
+            || !read(&mut conn, target).await?.is_empty());
     let _closed = conn.disconnect().await;
     Ok(has_run)
 }
@@ -72,7 +75,11 @@ pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<C
     }
     let Some(rules) = task_fact::copy_rules(conn, target).await? else { return Ok(None) };
     if resume(conn, target).await?.is_none() {
-        return Ok(Some(CopyPlan { rules, is_replicating: false, chunks: chunk::load(conn, target).await? }));
+        return Ok(Some(CopyPlan {
+            rules,
+            is_replicating: false,
+            chunks: chunk::load(conn, target).await?,
+        }));
     }
     let detached = table_stream::detached_tables(conn, target).await?;
     let mut chunks = chunk::load_unfinished(conn, target).await?;
@@ -86,7 +93,11 @@ pub async fn has_handover(conn: &mut Conn, target: &FenceTarget) -> Result<bool>
 }
 
 /// Adds the location in the subtask's progress rows, and what is left to replay. Creates nothing.
-pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: &mut Situation) -> Result<()> {
+pub async fn add_own_progress(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    situation: &mut Situation,
+) -> Result<()> {
     if let Some(resume) = resume(conn, target).await? {
         (situation.own, situation.own_server) = (Some(resume.location), resume.source_uuid);
         situation.replay = task_fact::replay(conn, target).await?;
@@ -94,12 +105,18 @@ pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: 
     Ok(())
 }
 
-/// Whether the location in `resume` alone describes what is committed; see [`source_position::is_all_progress`].
-pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
+/// Whether the location in `resume` alone describes what is committed; see
+/// [`source_position::is_all_progress`].
+pub async fn is_all_progress(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    resume: &Resume,
+) -> Result<bool> {
     let replay = task_fact::replay(conn, target).await?;
     let other = OtherProgress {
         has_detached_tables: !table_stream::is_empty(conn, target).await?,
-        has_replay: replay.is_some_and(|replay| !replay.is_passed(&resume.source_uuid, &resume.location)),
+        has_replay: replay
+            .is_some_and(|replay| !replay.is_passed(&resume.source_uuid, &resume.location)),
     };
     Ok(source_position::is_all_progress(resume, other))
 }

@@ -1,7 +1,8 @@
 //! The meta tables of validation: settings and status, the result of each table, and differences.
 //!
-//! Every write is one autocommitted statement, so a frozen process holds no lock. A validator's writes take effect only
-//! while its epoch is the newest. Errors never contain a statement, because differences hold row values.
+//! Every write is one autocommitted statement, so a frozen process holds no lock. A validator's
+//! writes take effect only while its epoch is the newest. Errors never contain a statement, because
+//! differences hold row values.
 //!
 //! Masters write the settings and read the results.
 
@@ -12,7 +13,10 @@ mod results;
 use std::time::Duration;
 
 use dm_config::{SubtaskConfig, task::ValidationMode};
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, SubtaskId, TableName, quoting::{literal, literal_or_null, quote_identifier}};
+use dm_model::{
+    BinlogPosition, Flavor, GtidSet, Location, SubtaskId, TableName,
+    quoting::{literal, literal_or_null, quote_identifier},
+};
 use dm_mysql::{Connector, Error, Purpose, Result, error_number, query::typed};
 use dm_validation::record::{Budget, Mode, Settings, Status, TableStatus};
 use mysql_async::{
@@ -31,15 +35,16 @@ use crate::{
 };
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-const SETTINGS: &str = "mode, budget, is_stopped, min_round, urgent_until > UNIX_TIMESTAMP(), cutover, is_cut_over";
+const SETTINGS: &str =
+    "mode, budget, is_stopped, min_round, urgent_until > UNIX_TIMESTAMP(), cutover, is_cut_over";
 
 /// The columns of [`SETTINGS`].
 type SettingsRow = (Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
 
 /// A connection to the validation records of one subtask.
 ///
-/// All methods fail if the target cannot be reached or a record is corrupt; the store must then be dropped. Meta tables
-/// that do not exist yet read as empty.
+/// All methods fail if the target cannot be reached or a record is corrupt; the store must then be
+/// dropped. Meta tables that do not exist yet read as empty.
 #[derive(Debug)]
 pub struct ValidationStore {
     conn: Conn,
@@ -60,7 +65,8 @@ pub enum Setting {
     Budget(Budget),
     Stopped(bool),
     MinPass(u64),
-    /// Expires by itself, so that an interrupted cutover does not leave the budget lifted. Zero ends it.
+    /// Expires by itself, so that an interrupted cutover does not leave the budget lifted. Zero
+    /// ends it.
     UrgentFor(Duration),
     Cutover(Option<Location>),
     /// [`Settings::is_cut_over`].
@@ -80,7 +86,8 @@ pub fn configured_mode(config: &SubtaskConfig) -> Mode {
 impl ValidationStore {
     pub async fn connect(config: &SubtaskConfig) -> Result<Self> {
         let conn = Connector::new(&config.target, Purpose::Check).connect().await?;
-        let scope = RecordScope { meta_schema: config.meta_schema.clone(), subtask: config.id.clone() };
+        let scope =
+            RecordScope { meta_schema: config.meta_schema.clone(), subtask: config.id.clone() };
         let mut store = Self { conn, scope };
         store.write(&format!("SET sql_select_limit = {}", u64::MAX)).await?;
         Ok(store)
@@ -103,9 +110,13 @@ impl ValidationStore {
             Setting::Budget(budget) => ("budget", budget.percent().to_string()),
             Setting::Stopped(is_stopped) => ("is_stopped", is_stopped.to_string()),
             Setting::MinPass(pass) => ("min_round", pass.to_string()),
-            Setting::UrgentFor(time) => ("urgent_until", format!("UNIX_TIMESTAMP() + {}", time.as_secs())),
+            Setting::UrgentFor(time) => {
+                ("urgent_until", format!("UNIX_TIMESTAMP() + {}", time.as_secs()))
+            }
             Setting::CutOver(is_cut_over) => ("is_cut_over", is_cut_over.to_string()),
-            Setting::Cutover(location) => ("cutover", literal_or_null(location.as_ref().map(encode).as_deref())),
+            Setting::Cutover(location) => {
+                ("cutover", literal_or_null(location.as_ref().map(encode).as_deref()))
+            }
         };
         if self.select::<u64>("epoch", VALIDATION, "").await?.is_empty() {
             ensure_meta_tables(&mut self.conn, &self.scope.meta_schema).await?;
@@ -113,41 +124,52 @@ impl ValidationStore {
         let table = self.scope.table(VALIDATION);
         let key = self.scope.key();
         let sql = format!(
-            "INSERT INTO {table} (task, source, {column}) VALUES ({key}, {value}) ON DUPLICATE KEY UPDATE {column} = {value}"
+            "INSERT INTO {table} (task, source, {column}) VALUES ({key}, {value}) \
+             ON DUPLICATE KEY UPDATE {column} = {value}"
         );
         self.write(&sql).await.map(drop)
     }
 
-    /// Discards all table results, so that every row is compared again. A status reflects the request once its
-    /// `min_pass` has reached the returned number.
+    /// Discards all table results, so that every row is compared again. A status reflects the
+    /// request once its `min_pass` has reached the returned number.
     pub async fn request_pass(&mut self) -> Result<u64> {
         let pass = self.status().await?.pass.max(self.settings().await?.min_pass) + 1;
         self.set(Setting::MinPass(pass)).await.map(|()| pass)
     }
 
-    /// The last status that a validator has saved, with the current counts of differences. Read it before
-    /// [`tables`](Self::tables) and [`differences`](Self::differences), which are then at least as new.
+    /// The last status that a validator has saved, with the current counts of differences. Read it
+    /// before [`tables`](Self::tables) and [`differences`](Self::differences), which are then at
+    /// least as new.
     pub async fn status(&mut self) -> Result<Status> {
         let text = self.select::<Option<String>>("status", VALIDATION, "").await?.pop().flatten();
-        let status: Option<Status> = text.map(|text| decode(VALIDATION, "status", &text)).transpose()?;
+        let status: Option<Status> =
+            text.map(|text| decode(VALIDATION, "status", &text)).transpose()?;
         Ok(Status { differences: self.difference_counts().await?, ..status.unwrap_or_default() })
     }
 
     /// Ordered by source table.
     pub async fn tables(&mut self) -> Result<Vec<TableStatus>> {
-        let texts: Vec<String> = self.select("status", VALIDATION_TABLE, "ORDER BY src_schema, src_table").await?;
+        let texts: Vec<String> =
+            self.select("status", VALIDATION_TABLE, "ORDER BY src_schema, src_table").await?;
         texts.iter().map(|text| decode(VALIDATION_TABLE, "status", text)).collect()
     }
 
-    /// What the progress rows say is applied: the main stream's location, and the tables that are detached from it.
+    /// What the progress rows say is applied: the main stream's location, and the tables that are
+    /// detached from it.
     pub async fn applied(&mut self, flavor: Flavor) -> Result<(Location, Vec<TableName>)> {
         let columns = "low_watermark_file, low_watermark_off, low_watermark_gtid";
-        let newest = "AND stream = 0 AND low_watermark_file <> '' ORDER BY low_watermark DESC, 1 DESC, 2 DESC LIMIT 1";
-        let row: Option<(String, u64, Option<String>)> = self.select(columns, PROGRESS, newest).await?.pop();
+        let newest = "AND stream = 0 AND low_watermark_file <> '' ORDER BY low_watermark DESC, \
+                      1 DESC, 2 DESC LIMIT 1";
+        let row: Option<(String, u64, Option<String>)> =
+            self.select(columns, PROGRESS, newest).await?.pop();
         let location = row.map(|(file, offset, gtids)| {
-            Location::new(BinlogPosition { file, offset }, gtids.and_then(|text| GtidSet::parse(flavor, &text).ok()))
+            Location::new(
+                BinlogPosition { file, offset },
+                gtids.and_then(|text| GtidSet::parse(flavor, &text).ok()),
+            )
         });
-        let detached = self.select("src_schema, src_table", TABLE_STREAM, "AND NOT (stream <=> 0)").await?;
+        let detached =
+            self.select("src_schema, src_table", TABLE_STREAM, "AND NOT (stream <=> 0)").await?;
         Ok((
             location.unwrap_or_default(),
             detached.into_iter().map(|(schema, table)| TableName { schema, table }).collect(),
@@ -155,21 +177,34 @@ impl ValidationStore {
     }
 
     /// `rest` follows the condition that selects the subtask's rows.
-    async fn select<T: FromRow>(&mut self, columns: &str, table: &str, rest: &str) -> Result<Vec<T>> {
-        let sql = format!("SELECT {columns} FROM {} WHERE {} {rest}", self.scope.table(table), self.scope.condition());
+    async fn select<T: FromRow>(
+        &mut self,
+        columns: &str,
+        table: &str,
+        rest: &str,
+    ) -> Result<Vec<T>> {
+        let sql = format!(
+            "SELECT {columns} FROM {} WHERE {} {rest}",
+            self.scope.table(table),
+            self.scope.condition()
+        );
         self.rows(&sql).await
     }
 
     async fn rows<T: FromRow>(&mut self, sql: &str) -> Result<Vec<T>> {
         match limited(typed::rows(&mut self.conn, sql)).await? {
             // Unknown database, unknown table.
-            Err(error) if matches!(error_number::number(&error), Some(1049 | 1146)) => Ok(Vec::new()),
+            Err(error) if matches!(error_number::number(&error), Some(1049 | 1146)) => {
+                Ok(Vec::new())
+            }
             rows => rows.map_err(Error::query("read the validation records")),
         }
     }
 
     async fn write(&mut self, sql: &str) -> Result<u64> {
-        limited(self.conn.query_drop(sql)).await?.map_err(Error::transaction("write the validation records"))?;
+        limited(self.conn.query_drop(sql))
+            .await?
+            .map_err(Error::transaction("write the validation records"))?;
         Ok(self.conn.affected_rows())
     }
 }
@@ -180,11 +215,19 @@ impl RecordScope {
     }
 
     fn key(&self) -> String {
-        format!("{}, {}", literal(self.subtask.task.as_str()), literal(self.subtask.source.as_str()))
+        format!(
+            "{}, {}",
+            literal(self.subtask.task.as_str()),
+            literal(self.subtask.source.as_str())
+        )
     }
 
     fn condition(&self) -> String {
-        format!("task = {} AND source = {}", literal(self.subtask.task.as_str()), literal(self.subtask.source.as_str()))
+        format!(
+            "task = {} AND source = {}",
+            literal(self.subtask.task.as_str()),
+            literal(self.subtask.source.as_str())
+        )
     }
 }
 
@@ -202,11 +245,14 @@ fn decode_settings(row: SettingsRow) -> Result<Settings> {
 }
 
 async fn limited<T>(answer: impl Future<Output = T>) -> Result<T> {
-    tokio::time::timeout(ANSWER_LIMIT, answer).await.map_err(|_| Error::Timeout { seconds: ANSWER_LIMIT.as_secs() })
+    tokio::time::timeout(ANSWER_LIMIT, answer)
+        .await
+        .map_err(|_| Error::Timeout { seconds: ANSWER_LIMIT.as_secs() })
 }
 
 fn encode<T: Serialize>(record: &T) -> String {
-    serde_json::to_string(record).expect("invariant: records have no map whose keys are not strings")
+    serde_json::to_string(record)
+        .expect("invariant: records have no map whose keys are not strings")
 }
 
 fn decode<T: DeserializeOwned>(table: &'static str, column: &'static str, text: &str) -> Result<T> {

@@ -27,8 +27,8 @@ pub struct Login {
 }
 
 impl Login {
-    /// Takes over a submitted form. Forms never show secrets, so an empty one keeps its value, unless it would then be
-    /// sent to another server or account.
+    /// Takes over a submitted form. Forms never show secrets, so an empty one keeps its value,
+    /// unless it would then be sent to another server or account.
     pub fn update(&mut self, mut typed: Self) {
         // A pasted URL may contain a password, and the address is shown again.
         if typed.address.contains(['@', '/', '?']) {
@@ -57,19 +57,34 @@ impl Login {
             pem => (format!("{key}-bytes"), json!(pem.as_bytes())),
         };
         let security: Value = url.security.iter().map(setting).collect();
-        let db = json!({"host": url.host, "user": url.user, "password": self.password.0, "security": security});
+        let db = json!({
+            "host": url.host,
+            "user": url.user,
+            "password": self.password.0,
+            "security": security,
+        });
         let db: Db = serde_json::from_value(db).map_err(|_| invalid("has invalid settings"))?;
-        db.resolve("connection", url.port, None, None).map_err(|error| Report::of(&error, Retry::Never))
+        db.resolve("connection", url.port, None, None)
+            .map_err(|error| Report::of(&error, Retry::Never))
     }
 
     /// The URL without the password. It names the TLS files after `server_idx`.
     pub(super) fn url(&self, server_idx: usize, database: &str) -> String {
         let encode = |text: &str| utf8_percent_encode(text, ENCODED).to_string();
-        let mode = (!self.tls_mode.is_empty()).then(|| format!("ssl-mode={}", encode(&self.tls_mode)));
+        let mode =
+            (!self.tls_mode.is_empty()).then(|| format!("ssl-mode={}", encode(&self.tls_mode)));
         let files = TLS_FILES.into_iter().filter(|key| !self.pem(key).is_empty());
-        let query: Vec<_> =
-            mode.into_iter().chain(files.map(|key| format!("{key}={key}-{}.pem", server_idx + 1))).collect();
-        let url = format!("mysql://{}@{}/{}?{}", encode(&self.user), self.address, encode(database), query.join("&"));
+        let query: Vec<_> = mode
+            .into_iter()
+            .chain(files.map(|key| format!("{key}={key}-{}.pem", server_idx + 1)))
+            .collect();
+        let url = format!(
+            "mysql://{}@{}/{}?{}",
+            encode(&self.user),
+            self.address,
+            encode(database),
+            query.join("&")
+        );
         url.trim_end_matches(['/', '?']).to_owned()
     }
 

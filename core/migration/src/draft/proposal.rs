@@ -1,6 +1,8 @@
-//! Recognises shards by their names: numbered databases, numbered tables, and equal names in several sources.
+//! Recognises shards by their names: numbered databases, numbered tables, and equal names in
+//! several sources.
 //!
-//! Names prove nothing (`log_2023` and `log_2024` may be meant to stay apart), so a proposal needs the user's consent.
+//! Names prove nothing (`log_2023` and `log_2024` may be meant to stay apart), so a proposal needs
+//! the user's consent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,14 +48,22 @@ pub(super) fn find(tables: &[Counted], target_database: Option<&str>) -> Vec<Pro
         let target = target_database.unwrap_or(databases.merged_name);
         let mut propose = |pattern: &str, table: &str, tables: &[&Counted]| {
             let show = |(name, _): &Counted| {
-                format!("{}.{}", name.schema, if table == "*" { table } else { name.table.as_str() })
+                format!(
+                    "{}.{}",
+                    name.schema,
+                    if table == "*" { table } else { name.table.as_str() }
+                )
             };
             let first = show(tables[0]);
             let last = show(tables[tables.len() - 1]);
             proposals.push(Proposal {
                 pattern: format!("{}.{pattern}", databases.pattern),
                 target: format!("{target}.{table}"),
-                shards: if first == last { format!("{first} of all sources") } else { format!("{first} … {last}") },
+                shards: if first == last {
+                    format!("{first} of all sources")
+                } else {
+                    format!("{first} … {last}")
+                },
                 n_tables: tables.iter().map(|(_, n_sources)| n_sources).sum(),
             });
         };
@@ -61,7 +71,9 @@ pub(super) fn find(tables: &[Counted], target_database: Option<&str>) -> Vec<Pro
         if pattern_of(target) != target {
             continue;
         }
-        if databases.has_several_names || databases.tables.iter().any(|(_, n_sources)| *n_sources > 1) {
+        if databases.has_several_names
+            || databases.tables.iter().any(|(_, n_sources)| *n_sources > 1)
+        {
             propose("*", "*", &databases.tables);
         }
         for it in series(databases.tables.clone(), |name| name.table.as_str()) {
@@ -86,23 +98,37 @@ fn series<'a>(tables: Vec<&'a Counted>, part: fn(&TableName) -> &str) -> Vec<Ser
         let names: BTreeSet<&'a str> = tables.iter().copied().map(|table| part(&table.0)).collect();
         let first = names.first().copied().unwrap_or(stem);
         if names.len() == 1 {
-            return Series { pattern: pattern_of(first), merged_name: first, has_several_names: false, tables };
+            return Series {
+                pattern: pattern_of(first),
+                merged_name: first,
+                has_several_names: false,
+                tables,
+            };
         }
         // Zero-padded numbers have a fixed width, which keeps names such as `shop_01_backup` out.
-        let is_padded = first.len() > stem.len() + 1 && names.iter().all(|name| name.len() == first.len());
-        let number = if is_padded { "[0-9]".repeat(first.len() - stem.len()) } else { "[0-9]*".to_owned() };
+        let is_padded =
+            first.len() > stem.len() + 1 && names.iter().all(|name| name.len() == first.len());
+        let number =
+            if is_padded { "[0-9]".repeat(first.len() - stem.len()) } else { "[0-9]*".to_owned() };
         let merged_name = stem.trim_end_matches(['_', '-']);
         Series { pattern: pattern_of(stem) + &number, merged_name, has_several_names: true, tables }
     };
     let mut all: Vec<Series<'a>> = by_stem.into_iter().map(describe).collect();
     // A rule must merge only what its proposal shows.
-    let names: BTreeSet<&str> = all.iter().flat_map(|it| it.tables.iter().copied()).map(|it| part(&it.0)).collect();
+    let names: BTreeSet<&str> =
+        all.iter().flat_map(|it| it.tables.iter().copied()).map(|it| part(&it.0)).collect();
     all.retain(|it| !it.has_several_names || !matches_others(it, &names, part));
     all
 }
 
-fn matches_others(series: &Series<'_>, names: &BTreeSet<&str>, part: fn(&TableName) -> &str) -> bool {
+fn matches_others(
+    series: &Series<'_>,
+    names: &BTreeSet<&str>,
+    part: fn(&TableName) -> &str,
+) -> bool {
     let own: BTreeSet<&str> = series.tables.iter().map(|table| part(&table.0)).collect();
     let Ok(pattern) = wildcard(&series.pattern) else { return true };
-    names.iter().any(|name| name.starts_with(series.merged_name) && !own.contains(name) && pattern.matches(name))
+    names.iter().any(|name| {
+        name.starts_with(series.merged_name) && !own.contains(name) && pattern.matches(name)
+    })
 }

@@ -5,7 +5,12 @@ use dm_config::{SourceConfig, db::Password};
 use super::*;
 
 fn login(address: &str, password: &str) -> Login {
-    Login { address: address.into(), user: "a@b".into(), password: Password(password.into()), ..Login::default() }
+    Login {
+        address: address.into(),
+        user: "a@b".into(),
+        password: Password(password.into()),
+        ..Login::default()
+    }
 }
 
 /// Selects all `database/table`s. A repeated name is in a second source.
@@ -54,7 +59,11 @@ fn every_selection_is_migrated_exactly_or_refused() {
     let all = draft("a.b/* a.b/[x] a.b/xy ~c/d,e ~c/<b>=");
     let names: Vec<_> = all.tables().map(|(name, _)| name).collect();
     for bits in 1..32_u32 {
-        let picked = names.iter().enumerate().filter(|(idx, _)| (bits >> idx) & 1 == 1).map(|(_, it)| it.clone());
+        let picked = names
+            .iter()
+            .enumerate()
+            .filter(|(idx, _)| (bits >> idx) & 1 == 1)
+            .map(|(_, it)| it.clone());
         let draft = Draft { picked: picked.collect(), ..all.clone() };
         let migration = draft.migration().unwrap();
         assert!(names.iter().all(|it| migration.sources[0].selects(it) == draft.selects(it)));

@@ -1,7 +1,7 @@
 //! MariaDB's GTID positions: the last transaction per replication domain, `0-1-5,7-2-9`.
 //!
-//! With `gtid_strict_mode` off, the sequence numbers of a domain go back when another server writes in it. Those of one
-//! server id never do. So only numbers of one server id are compared here.
+//! With `gtid_strict_mode` off, the sequence numbers of a domain go back when another server writes
+//! in it. Those of one server id never do. So only numbers of one server id are compared here.
 
 use std::{
     collections::BTreeMap,
@@ -28,24 +28,31 @@ impl fmt::Display for Gtid {
     }
 }
 
-/// A position, and the earlier transactions that are known to be before it: the last one of each other server id.
+/// A position, and the earlier transactions that are known to be before it: the last one of each
+/// other server id.
 ///
-/// A reader that [follows](Self::follow) a binlog knows all transactions since its start. Servers, DM and users give only
-/// the position. Equality and `Display` use the position alone.
+/// A reader that [follows](Self::follow) a binlog knows all transactions since its start. Servers,
+/// DM and users give only the position. Equality and `Display` use the position alone.
 #[derive(Debug, Clone, Default)]
 pub struct Set {
     domains: BTreeMap<u32, Gtid>,
-    /// Sequence numbers by domain and server id, without the pairs in `domains`. 0: that server has written nothing yet.
+    /// Sequence numbers by domain and server id, without the pairs in `domains`. 0: that server has
+    /// written nothing yet.
     earlier: BTreeMap<(u32, u32), u64>,
 }
 
 impl Set {
     /// Reads a position, or the text of [`to_stored`](Self::to_stored).
     pub fn parse(text: &str) -> Result<Self, ParseGtidError> {
-        let fail = |reason| ParseGtidError { flavor: Flavor::MariaDb, text: text.to_owned(), reason };
+        let fail =
+            |reason| ParseGtidError { flavor: Flavor::MariaDb, text: text.to_owned(), reason };
         let gtids = |list: &str| -> Result<Vec<Gtid>, ParseGtidError> {
             let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
-            parts.map(|part| parse_gtid(part).ok_or_else(|| fail("a part is not `domain-server-sequence`"))).collect()
+            parts
+                .map(|part| {
+                    parse_gtid(part).ok_or_else(|| fail("a part is not `domain-server-sequence`"))
+                })
+                .collect()
         };
         let (position, earlier) = text.split_once(';').unwrap_or((text, ""));
         let mut set = Self::default();
@@ -73,11 +80,15 @@ impl Set {
         self.domains.is_empty()
     }
 
-    /// Whether the transaction is at or before the position. `None` if no transaction of its server id is known in its
-    /// domain. Then it is later, or it is older than the start of the reader.
+    /// Whether the transaction is at or before the position. `None` if no transaction of its server
+    /// id is known in its domain. Then it is later, or it is older than the start of the reader.
     pub fn has(&self, gtid: &Gtid) -> Option<bool> {
-        let last = self.last_in(gtid.domain).filter(|last| last.server == gtid.server).map(|last| &last.sequence);
-        last.or_else(|| self.earlier.get(&(gtid.domain, gtid.server))).map(|known| *known >= gtid.sequence)
+        let last = self
+            .last_in(gtid.domain)
+            .filter(|last| last.server == gtid.server)
+            .map(|last| &last.sequence);
+        last.or_else(|| self.earlier.get(&(gtid.domain, gtid.server)))
+            .map(|known| *known >= gtid.sequence)
     }
 
     /// Whether the transaction is known to be at or before the position.
@@ -96,8 +107,8 @@ impl Set {
         }
     }
 
-    /// The transaction comes next in a server's log, so it is the domain's position from now on, whatever its sequence
-    /// number.
+    /// The transaction comes next in a server's log, so it is the domain's position from now on,
+    /// whatever its sequence number.
     pub fn follow(&mut self, gtid: &Gtid) {
         self.earlier.remove(&(gtid.domain, gtid.server));
         if let Some(before) = self.domains.insert(gtid.domain, *gtid) {
@@ -113,7 +124,8 @@ impl Set {
         }
     }
 
-    /// The transaction is after the position, unless the set contains it. From now on [`has`](Self::has) knows that.
+    /// The transaction is after the position, unless the set contains it. From now on
+    /// [`has`](Self::has) knows that.
     pub fn add_later(&mut self, gtid: &Gtid) {
         self.add_earlier(&Gtid { sequence: 0, ..*gtid });
     }
@@ -200,12 +212,15 @@ pub fn parse_gtid(text: &str) -> Option<Gtid> {
 mod tests {
     use super::*;
 
-    /// Three servers write in every order, with numbers that rise, fall or repeat from one server to the next.
+    /// Three servers write in every order, with numbers that rise, fall or repeat from one server
+    /// to the next.
     #[test]
     fn a_reader_knows_what_it_has_read_whatever_the_numbers() {
         const N: u32 = 5;
         let firsts = [[1, 1, 1], [1, 50, 900], [900, 50, 1]];
-        for (writers, mut next) in (0..3_u32.pow(N)).flat_map(|writers| firsts.map(|first| (writers, first))) {
+        for (writers, mut next) in
+            (0..3_u32.pow(N)).flat_map(|writers| firsts.map(|first| (writers, first)))
+        {
             let gtid_at = |at| {
                 let server = writers / 3_u32.pow(at) % 3;
                 next[server as usize] += 1;

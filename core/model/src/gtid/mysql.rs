@@ -11,7 +11,8 @@ use crate::Flavor;
 /// The longest tag a server accepts.
 const MAX_TAG_BYTES: usize = 32;
 
-/// Source id and tag: what a sequence of transaction numbers belongs to. The tag is empty for untagged transactions.
+/// Source id and tag: what a sequence of transaction numbers belongs to. The tag is empty for
+/// untagged transactions.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Sid {
     /// Lower-case hexadecimal text with dashes.
@@ -42,7 +43,8 @@ impl fmt::Display for Gtid {
     }
 }
 
-/// Intervals per source id: first to last number, both included. They are not empty and do not touch each other.
+/// Intervals per source id: first to last number, both included. They are not empty and do not
+/// touch each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Set {
     intervals: BTreeMap<Sid, BTreeMap<u64, u64>>,
@@ -54,8 +56,8 @@ impl Set {
         let mut set = Self::default();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let mut fields = part.split(':').map(str::trim);
-            let uuid =
-                parse_uuid(fields.next().unwrap_or_default()).ok_or_else(|| fail("a source id is not a UUID"))?;
+            let uuid = parse_uuid(fields.next().unwrap_or_default())
+                .ok_or_else(|| fail("a source id is not a UUID"))?;
             let mut sid = Sid { uuid, tag: String::new() };
             let mut n_intervals = 0;
             for field in fields {
@@ -66,7 +68,8 @@ impl Set {
                     sid.tag = field.to_ascii_lowercase();
                     continue;
                 }
-                let (first, last) = parse_interval(field).ok_or_else(|| fail("an interval is not `n` or `n-m`"))?;
+                let (first, last) =
+                    parse_interval(field).ok_or_else(|| fail("an interval is not `n` or `n-m`"))?;
                 set.insert_interval(&sid, first, last);
                 n_intervals += 1;
             }
@@ -103,7 +106,9 @@ impl Set {
             return;
         };
         // The next transaction of a binlog usually extends the last interval.
-        if let Some(end) = map.values_mut().next_back().filter(|end| end.checked_add(1) == Some(first)) {
+        if let Some(end) =
+            map.values_mut().next_back().filter(|end| end.checked_add(1) == Some(first))
+        {
             *end = last;
             return;
         }
@@ -153,11 +158,16 @@ impl Set {
 
     /// Every interval as (source id, first, last), ordered.
     pub fn iter(&self) -> impl Iterator<Item = (&Sid, u64, u64)> {
-        self.intervals.iter().flat_map(|(sid, map)| map.iter().map(move |(&first, &last)| (sid, first, last)))
+        self.intervals
+            .iter()
+            .flat_map(|(sid, map)| map.iter().map(move |(&first, &last)| (sid, first, last)))
     }
 
     fn covers(&self, sid: &Sid, first: u64, last: u64) -> bool {
-        self.intervals.get(sid).and_then(|map| map.range(..=first).next_back()).is_some_and(|(_, &end)| end >= last)
+        self.intervals
+            .get(sid)
+            .and_then(|map| map.range(..=first).next_back())
+            .is_some_and(|(_, &end)| end >= last)
     }
 }
 
@@ -213,7 +223,9 @@ fn is_tag(text: &str) -> bool {
 fn parse_interval(text: &str) -> Option<(u64, u64)> {
     let number = |t: &str| t.trim().parse::<u64>().ok().filter(|n| *n > 0 && *n < i64::MAX as u64);
     match text.split_once('-') {
-        Some((first, last)) => Some((number(first)?, number(last)?)).filter(|(first, last)| first <= last),
+        Some((first, last)) => {
+            Some((number(first)?, number(last)?)).filter(|(first, last)| first <= last)
+        }
         None => number(text).map(|n| (n, n)),
     }
 }
@@ -239,13 +251,17 @@ mod tests {
 
     #[test]
     fn line_breaks_and_upper_case_are_accepted() {
-        assert_eq!(set(&format!("{},\n{B}:1-2:3", A.to_uppercase() + ":1")).to_string(), format!("{A}:1,{B}:1-3"));
+        assert_eq!(
+            set(&format!("{},\n{B}:1-2:3", A.to_uppercase() + ":1")).to_string(),
+            format!("{A}:1,{B}:1-3")
+        );
         assert!(set("").is_empty());
     }
 
     #[test]
     fn nonsense_is_an_error() {
-        for text in ["x:1", A, &format!("{A}:0"), &format!("{A}:5-3"), &format!("{A}:1-"), "0-1-2"] {
+        for text in ["x:1", A, &format!("{A}:0"), &format!("{A}:5-3"), &format!("{A}:1-"), "0-1-2"]
+        {
             assert!(Set::parse(text).is_err(), "{text}");
         }
     }

@@ -1,8 +1,9 @@
-//! The names of the tables in which a migration stores its progress, this program's and the original DM's, whatever
-//! their schema is called.
+//! The names of the tables in which a migration stores its progress, this program's and the
+//! original DM's, whatever their schema is called.
 //!
-//! A server that is the target of one migration and the source of another has them among its tables. Their rows are
-//! valid for that server only, so they are never replicated, whatever the rules say.
+//! A server that is the target of one migration and the source of another has them among its
+//! tables. Their rows are valid for that server only, so they are never replicated, whatever the
+//! rules say.
 
 use crate::TableName;
 
@@ -44,7 +45,8 @@ impl TableName {
     /// True for a table in which some migration keeps its progress.
     pub fn is_migration_progress(&self) -> bool {
         let name = self.table.to_ascii_lowercase();
-        let is_of_dm = |ending: &&str| name.strip_suffix(*ending).is_some_and(|task| !task.is_empty());
+        let is_of_dm =
+            |ending: &&str| name.strip_suffix(*ending).is_some_and(|task| !task.is_empty());
         OURS.contains(&name.as_str()) || ENDINGS_OF_DM.iter().any(is_of_dm)
     }
 }
@@ -56,8 +58,12 @@ mod tests {
     #[test]
     fn progress_is_known_by_the_tables_name_in_any_schema() {
         let is_progress = |table: &str| TableName::new("any", table).is_migration_progress();
-        for table in ["dm_applier_progress", "DM_Snapshot_Chunk", "shop_syncer_checkpoint", "t_validator_table_status"]
-        {
+        for table in [
+            "dm_applier_progress",
+            "DM_Snapshot_Chunk",
+            "shop_syncer_checkpoint",
+            "t_validator_table_status",
+        ] {
             assert!(is_progress(table), "{table}");
         }
         for table in ["orders", "dm_orders", "_syncer_checkpoint", "checkpoint"] {

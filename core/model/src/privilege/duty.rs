@@ -1,7 +1,8 @@
 //! The table of privileges: a duty, a product and a version give the privileges.
 //!
-//! MySQL 8.0 and MariaDB 10.5 have split SUPER into smaller privileges. DM asks for the smaller one, and accepts SUPER
-//! where it still implies that one: in every MySQL up to 9.7, and in MariaDB before 11.0.
+//! MySQL 8.0 and MariaDB 10.5 have split SUPER into smaller privileges. DM asks for the smaller
+//! one, and accepts SUPER where it still implies that one: in every MySQL up to 9.7, and in MariaDB
+//! before 11.0.
 
 use super::line::GRANT_OPTION;
 use crate::{Product, Provider, server::Platform};
@@ -10,14 +11,16 @@ use crate::{Product, Provider, server::Platform};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Duty {
     ReadTables,
-    /// Reading InnoDB's history list and table IDs. The IDs show whether a table was truncated or swapped.
+    /// Reading InnoDB's history list and table IDs. The IDs show whether a table was truncated or
+    /// swapped.
     InspectInnoDb,
     ReadBinlogPosition,
     /// FLUSH TABLES WITH READ LOCK, for a read view at a known binlog position.
     LockServer,
     /// LOCK TABLES, for the same purpose.
     LockTables,
-    /// Releasing MariaDB's metadata locks while a copy runs, which takes a session that writes no binlog.
+    /// Releasing MariaDB's metadata locks while a copy runs, which takes a session that writes no
+    /// binlog.
     ReleaseTables,
     ListPreparedXa,
     ReadBinlog,
@@ -59,7 +62,8 @@ pub enum Duty {
     ReadTriggers,
     ReadEvents,
     ReadRoutines,
-    /// Creating a view that calls a stored function. In MariaDB, DM must not have EXECUTE: see [`super::invoker`].
+    /// Creating a view that calls a stored function. In MariaDB, DM must not have EXECUTE: see
+    /// [`super::invoker`].
     CallFunctions,
     /// Revoking the EXECUTE that MariaDB grants to the creator of a function.
     RevokeExecute,
@@ -69,15 +73,16 @@ pub enum Duty {
     CreateTriggers,
     /// Also enabling and disabling them.
     CreateEvents,
-    /// Creating a trigger or function while the binlog is on and `log_bin_trust_function_creators` is off. See "Stored
-    /// Program Binary Logging" in the MySQL manual.
+    /// Creating a trigger or function while the binlog is on and `log_bin_trust_function_creators`
+    /// is off. See "Stored Program Binary Logging" in the MySQL manual.
     CreateLoggedPrograms,
-    /// Creating or altering an object whose DEFINER is not DM's account. See "Stored Object Access Control".
+    /// Creating or altering an object whose DEFINER is not DM's account. See "Stored Object Access
+    /// Control".
     KeepDefiners,
     /// In addition to [`Self::KeepDefiners`], if the server has no such account.
     KeepOrphanDefiners,
-    /// In addition to any other duty that concerns an account with `SYSTEM_USER`: as a DEFINER, to lock it, or to kill
-    /// its sessions.
+    /// In addition to any other duty that concerns an account with `SYSTEM_USER`: as a DEFINER, to
+    /// lock it, or to kill its sessions.
     ActOnSystemUsers,
 }
 
@@ -126,7 +131,8 @@ impl Duty {
         Self::InspectInnoDb,
     ];
     /// Reading the definitions of views and stored programs.
-    pub const READ_OBJECTS: &[Self] = &[Self::ReadViews, Self::ReadTriggers, Self::ReadEvents, Self::ReadRoutines];
+    pub const READ_OBJECTS: &[Self] =
+        &[Self::ReadViews, Self::ReadTriggers, Self::ReadEvents, Self::ReadRoutines];
     /// Creating views and stored programs, apart from their definers.
     pub const CREATE_OBJECTS: &[Self] = &[
         Self::CallFunctions,
@@ -137,33 +143,43 @@ impl Duty {
         Self::CreateEvents,
     ];
     /// Keeping whatever DEFINER an object has.
-    pub const KEEP_ANY_DEFINER: &[Self] = &[Self::KeepDefiners, Self::KeepOrphanDefiners, Self::ActOnSystemUsers];
+    pub const KEEP_ANY_DEFINER: &[Self] =
+        &[Self::KeepDefiners, Self::KeepOrphanDefiners, Self::ActOnSystemUsers];
 
-    /// The source of a full copy. MySQL needs both locks' privileges to pause its writes. A managed service may deny the
-    /// global read lock in spite of RELOAD.
+    /// The source of a full copy. MySQL needs both locks' privileges to pause its writes. A managed
+    /// service may deny the global read lock in spite of RELOAD.
     pub fn to_copy(platform: Platform) -> Vec<Self> {
         let locks: &[Self] = match (platform.product, platform.provider) {
             (Product::MariaDb, None) => &[Self::LockServer, Self::ReleaseTables],
             (Product::MySql, None) => &[Self::LockServer, Self::LockTables],
-            (Product::MariaDb | Product::MySql, Some(_)) | (Product::TiDb, _) => &[Self::LockTables],
+            (Product::MariaDb | Product::MySql, Some(_)) | (Product::TiDb, _) => {
+                &[Self::LockTables]
+            }
         };
         [&[Self::ReadTables, Self::InspectInnoDb, Self::ReadBinlogPosition][..], locks].concat()
     }
 
     /// The write block that locks accounts, without what a managed service does not grant.
     pub fn to_block_accounts(platform: Platform) -> Vec<Self> {
-        let assessment = [Self::ReadAccounts, Self::ListSessions, Self::ListDatabases, Self::ListAllEvents];
-        let mut duties = [&assessment[..], &[Self::ReadReplicaStatus, Self::LockAccounts, Self::CreateEvents]].concat();
+        let assessment =
+            [Self::ReadAccounts, Self::ListSessions, Self::ListDatabases, Self::ListAllEvents];
+        let mut duties =
+            [&assessment[..], &[Self::ReadReplicaStatus, Self::LockAccounts, Self::CreateEvents]]
+                .concat();
         if platform.provider.is_none() {
             duties.extend([Self::KillSessions, Self::SkipBinlog]);
-        } else if !Self::KillSessions.needs(platform).iter().any(|need| is_withheld_by_services(need.privilege)) {
+        } else if !Self::KillSessions
+            .needs(platform)
+            .iter()
+            .any(|need| is_withheld_by_services(need.privilege))
+        {
             duties.push(Self::KillSessions);
         }
         duties
     }
 
-    /// The privileges that this duty needs on `platform`, all of them together. Empty if it needs none, or if the
-    /// product has no such feature.
+    /// The privileges that this duty needs on `platform`, all of them together. Empty if it needs
+    /// none, or if the product has no such feature.
     pub fn needs(self, platform: Platform) -> Vec<Need> {
         let Platform { product, version, provider } = platform;
         let mysql = |since| product == Product::MySql && version >= since;
@@ -173,19 +189,27 @@ impl Duty {
         let has_dynamic_privileges = mysql((8, 0, 0)) || is_tidb;
         let or_super: &[&str] = if mariadb((11, 0, 0)) { &[] } else { SUPER };
 
-        let global = |privilege, substitutes| vec![Need { privilege, substitutes, scope: Scope::Global }];
+        let global =
+            |privilege, substitutes| vec![Need { privilege, substitutes, scope: Scope::Global }];
         let on = |scope, privileges: &[&'static str]| {
-            Vec::from_iter(privileges.iter().map(|privilege| Need { privilege, substitutes: &[], scope }))
+            Vec::from_iter(privileges.iter().map(|privilege| Need {
+                privilege,
+                substitutes: &[],
+                scope,
+            }))
         };
         let migrated = |privileges| on(Scope::Migrated, privileges);
         let select = |database, table| on(Scope::Table(database, table), &["SELECT"]);
-        let session_variables = || global("SESSION_VARIABLES_ADMIN", &["SYSTEM_VARIABLES_ADMIN", "SUPER"]);
+        let session_variables =
+            || global("SESSION_VARIABLES_ADMIN", &["SYSTEM_VARIABLES_ADMIN", "SUPER"]);
 
         match self {
             Self::ReadTables => migrated(&["SELECT"]),
             Self::InspectInnoDb | Self::ListSessions => global("PROCESS", &[]),
             // MariaDB accepts the old name in GRANT, and shows the new one.
-            Self::ReadBinlogPosition if mariadb((11, 0, 0)) => global("REPLICATION CLIENT", &["BINLOG MONITOR"]),
+            Self::ReadBinlogPosition if mariadb((11, 0, 0)) => {
+                global("REPLICATION CLIENT", &["BINLOG MONITOR"])
+            }
             Self::ReadBinlogPosition => global("REPLICATION CLIENT", &["BINLOG MONITOR", "SUPER"]),
             Self::LockServer => global("RELOAD", &["FLUSH_TABLES"]),
             Self::LockTables => migrated(&["LOCK TABLES"]),
@@ -202,7 +226,9 @@ impl Duty {
             Self::CreateForeignKeys => migrated(&["REFERENCES"]),
             Self::StoreCheckpoints => on(Scope::MetaSchema, WRITE),
             Self::AlterMetaTables => on(Scope::MetaSchema, ALTER),
-            Self::TryTables => on(Scope::Pattern(r"dm\_precheck\_%"), &["CREATE", "DROP", "REFERENCES"]),
+            Self::TryTables => {
+                on(Scope::Pattern(r"dm\_precheck\_%"), &["CREATE", "DROP", "REFERENCES"])
+            }
             Self::DisableGeneratedKeys if mysql((8, 0, 0)) => session_variables(),
             Self::FollowDdlJobs if is_tidb => {
                 [select("mysql", "tidb_ddl_job"), select("mysql", "tidb_ddl_history")].concat()
@@ -220,17 +246,27 @@ impl Duty {
             Self::KillSessions if provider.is_some_and(Provider::is_amazon) => {
                 on(Scope::Procedure("mysql", "rds_kill"), &["EXECUTE"])
             }
-            Self::KillSessions | Self::OverrideReadOnly if has_dynamic_privileges => global("CONNECTION_ADMIN", SUPER),
+            Self::KillSessions | Self::OverrideReadOnly if has_dynamic_privileges => {
+                global("CONNECTION_ADMIN", SUPER)
+            }
             Self::KillSessions if mariadb((10, 5, 2)) => global("CONNECTION ADMIN", or_super),
             Self::SkipBinlog if is_tidb => Vec::new(),
             Self::SkipBinlog if mysql((8, 0, 0)) => session_variables(),
             Self::SkipBinlog if mariadb((10, 5, 2)) => global("BINLOG ADMIN", or_super),
             Self::SetReadOnly if has_dynamic_privileges => global("SYSTEM_VARIABLES_ADMIN", SUPER),
             // SUPER has lost this one earlier than the others.
-            Self::SetReadOnly | Self::OverrideReadOnly if mariadb((10, 11, 0)) => global("READ_ONLY ADMIN", &[]),
-            Self::SetReadOnly | Self::OverrideReadOnly if mariadb((10, 5, 2)) => global("READ_ONLY ADMIN", SUPER),
-            Self::KillSessions | Self::SkipBinlog | Self::SetReadOnly | Self::OverrideReadOnly => global("SUPER", &[]),
-            Self::ReadDigests => select("performance_schema", "events_statements_summary_by_digest"),
+            Self::SetReadOnly | Self::OverrideReadOnly if mariadb((10, 11, 0)) => {
+                global("READ_ONLY ADMIN", &[])
+            }
+            Self::SetReadOnly | Self::OverrideReadOnly if mariadb((10, 5, 2)) => {
+                global("READ_ONLY ADMIN", SUPER)
+            }
+            Self::KillSessions | Self::SkipBinlog | Self::SetReadOnly | Self::OverrideReadOnly => {
+                global("SUPER", &[])
+            }
+            Self::ReadDigests => {
+                select("performance_schema", "events_statements_summary_by_digest")
+            }
             Self::FindProxies => select("performance_schema", "session_connect_attrs"),
 
             Self::ReadViews => migrated(&["SHOW VIEW"]),
@@ -243,15 +279,22 @@ impl Duty {
             Self::CallFunctions if !is_mariadb => migrated(&["EXECUTE"]),
             // An account that has EXECUTE on the whole database has nothing to revoke.
             Self::RevokeExecute if is_mariadb => {
-                vec![Need { privilege: GRANT_OPTION, substitutes: &["EXECUTE"], scope: Scope::Migrated }]
+                vec![Need {
+                    privilege: GRANT_OPTION,
+                    substitutes: &["EXECUTE"],
+                    scope: Scope::Migrated,
+                }]
             }
             Self::CallFunctions | Self::RevokeExecute => Vec::new(),
             Self::CreateViews => migrated(&["CREATE VIEW", "DROP"]),
             Self::CreateRoutines => migrated(&["CREATE ROUTINE", "ALTER ROUTINE"]),
             Self::CreateLoggedPrograms => global("SUPER", &[]),
-            // The following were tried with a view, a procedure, a trigger, CREATE EVENT and ALTER EVENT, on MySQL 5.7,
-            // 8.0, 8.4 and 9.7, and on MariaDB 10.11 and 11.8. SUPER never implies SYSTEM_USER.
-            Self::KeepDefiners if mysql((8, 2, 0)) => global("SET_ANY_DEFINER", &["SET_USER_ID", "SUPER"]),
+            // The following were tried with a view, a procedure, a trigger, CREATE EVENT and ALTER
+            // EVENT, on MySQL 5.7, 8.0, 8.4 and 9.7, and on MariaDB 10.11 and 11.8. SUPER never
+            // implies SYSTEM_USER.
+            Self::KeepDefiners if mysql((8, 2, 0)) => {
+                global("SET_ANY_DEFINER", &["SET_USER_ID", "SUPER"])
+            }
             Self::KeepDefiners if mysql((8, 0, 0)) => global("SET_USER_ID", SUPER),
             Self::KeepDefiners if mariadb((10, 5, 2)) => global("SET USER", or_super),
             Self::KeepDefiners => global("SUPER", &[]),
@@ -283,7 +326,8 @@ pub(super) fn is_withheld_by_services(privilege: &str) -> bool {
     matches!(privilege, "SUPER" | "SYSTEM_VARIABLES_ADMIN" | "READ_ONLY ADMIN")
 }
 
-/// Whether some managed services grant the privilege, and others refuse the whole statement that names it.
+/// Whether some managed services grant the privilege, and others refuse the whole statement that
+/// names it.
 pub(super) fn varies_among_services(privilege: &str) -> bool {
     matches!(privilege, "CONNECTION_ADMIN" | "CONNECTION ADMIN")
 }

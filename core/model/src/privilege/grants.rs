@@ -1,18 +1,24 @@
 //! The privileges that an account has, as its server evaluates them.
 //!
-//! Global, database and table privileges add up. Two grants at the *database* level do not: of all those whose pattern
-//! matches a database, the server uses only one: the most specific, or in TiDB the first in byte order. An account with
-//! ``SELECT ON `app%`.*`` and ``TRIGGER ON `app`.*`` cannot read `app`. Where the choice can change with FLUSH
-//! PRIVILEGES, a privilege counts only if every candidate has it.
+//! Global, database and table privileges add up. Two grants at the *database* level do not: of all
+//! those whose pattern matches a database, the server uses only one: the most specific, or in TiDB
+//! the first in byte order. An account with ``SELECT ON `app%`.*`` and ``TRIGGER ON `app`.*``
+//! cannot read `app`. Where the choice can change with FLUSH PRIVILEGES, a privilege counts only if
+//! every candidate has it.
 //!
-//! The grants of roles do add up, but MySQL and TiDB show them as the account's own. For an account with roles, a
-//! privilege therefore counts if any candidate has it, so that an account that works is not refused.
+//! The grants of roles do add up, but MySQL and TiDB show them as the account's own. For an account
+//! with roles, a privilege therefore counts if any candidate has it, so that an account that works
+//! is not refused.
 
 use super::{
     Duty, Need, Platform, Scope,
     line::{GRANT_OPTION, Grant, Level, Line},
 };
-use crate::{Product, TableName, name::matches_pattern, quoting::{account_literal, unescape_pattern}};
+use crate::{
+    Product, TableName,
+    name::matches_pattern,
+    quoting::{account_literal, unescape_pattern},
+};
 
 /// The privileges of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +66,8 @@ impl Grants {
         Self { platform, account, held: held.collect(), has_literal_names: false, has_merged_roles }
     }
 
-    /// The account `'dm'@'%'` without any privilege, for examples and for a server that DM does not contact.
+    /// The account `'dm'@'%'` without any privilege, for examples and for a server that DM does not
+    /// contact.
     pub fn none(platform: Platform) -> Self {
         Self::parse(platform, "dm@%", &[] as &[&str])
     }
@@ -100,12 +107,16 @@ impl Grants {
         self.has_on_database("EXECUTE", database)
     }
 
-    /// Whether the account can create accounts and grant them privileges, which DM never asks for its own account.
+    /// Whether the account can create accounts and grant them privileges, which DM never asks for
+    /// its own account.
     pub fn can_administer_accounts(&self) -> bool {
-        ["CREATE USER", "SHOW VIEW", GRANT_OPTION].into_iter().all(|privilege| self.has_globally(privilege))
+        ["CREATE USER", "SHOW VIEW", GRANT_OPTION]
+            .into_iter()
+            .all(|privilege| self.has_globally(privilege))
     }
 
-    /// `has_on_migrated` decides about the privileges for which the table of duties names no fixed objects.
+    /// `has_on_migrated` decides about the privileges for which the table of duties names no fixed
+    /// objects.
     fn allow_where_migrated(&self, duty: Duty, has_on_migrated: impl Fn(&str) -> bool) -> bool {
         let is_met = |need: &Need| {
             need.sufficient().any(|privilege| match need.scope {
@@ -113,7 +124,9 @@ impl Grants {
                 Scope::Migrated | Scope::MetaSchema => has_on_migrated(privilege),
                 Scope::Pattern(pattern) => self.has_on_database(privilege, &example_of(pattern)),
                 Scope::Database(name) => self.has_on_database(privilege, name),
-                Scope::Table(schema, name) => self.has_on_object(privilege, "", &TableName::new(schema, name)),
+                Scope::Table(schema, name) => {
+                    self.has_on_object(privilege, "", &TableName::new(schema, name))
+                }
                 Scope::Procedure(schema, name) => {
                     self.has_on_object(privilege, "PROCEDURE", &TableName::new(schema, name))
                 }
@@ -129,16 +142,21 @@ impl Grants {
     /// Whether a global or database-level grant gives `privilege` on all of `database`.
     pub fn has_on_database(&self, privilege: &str, database: &str) -> bool {
         let level = Level::Database(database.to_owned());
-        let is_revoked =
-            self.held.iter().any(|line| line.is_revoked && line.level == level && line.includes(privilege));
+        let is_revoked = self
+            .held
+            .iter()
+            .any(|line| line.is_revoked && line.level == level && line.includes(privilege));
         let holders = [Holder::Account, Holder::Public, Holder::Roles];
         let is_held_by = |holder| {
             let candidates = self.candidates(holder, database);
             let has = |level: &Level| {
-                candidates.iter().any(|candidate| candidate.level == *level && candidate.includes(privilege))
+                candidates
+                    .iter()
+                    .any(|candidate| candidate.level == *level && candidate.includes(privilege))
             };
             candidates.iter().any(|candidate| candidate.includes(privilege))
-                && (self.has_merged_roles || candidates.iter().all(|candidate| has(&candidate.level)))
+                && (self.has_merged_roles
+                    || candidates.iter().all(|candidate| has(&candidate.level)))
         };
         (self.has_globally(privilege) && !is_revoked) || holders.into_iter().any(is_held_by)
     }
@@ -156,7 +174,9 @@ impl Grants {
         if self.has_merged_roles {
             // In MySQL, a name that contains no wildcard character still hides the patterns.
             let is_plain = |pattern: &str| !pattern.contains(['%', '_']);
-            if self.platform.product == Product::MySql && matching.iter().any(|(pattern, _)| is_plain(pattern)) {
+            if self.platform.product == Product::MySql
+                && matching.iter().any(|(pattern, _)| is_plain(pattern))
+            {
                 matching.retain(|(pattern, _)| is_plain(pattern));
             }
         } else if self.platform.product == Product::TiDb {
@@ -169,12 +189,16 @@ impl Grants {
         matching.into_iter().map(|(_, grant)| grant).collect()
     }
 
-    /// The pattern on which a grant reaches `database`. It is `wanted`, unless TiDB finds an existing one first.
+    /// The pattern on which a grant reaches `database`. It is `wanted`, unless TiDB finds an
+    /// existing one first.
     pub(super) fn effective_pattern<'a>(&'a self, wanted: &'a str, database: &str) -> &'a str {
         if self.platform.product != Product::TiDb {
             return wanted;
         }
-        self.matching(Holder::Account, database).into_iter().map(|(pattern, _)| pattern).fold(wanted, Ord::min)
+        self.matching(Holder::Account, database)
+            .into_iter()
+            .map(|(pattern, _)| pattern)
+            .fold(wanted, Ord::min)
     }
 
     /// The database-level grants of `holder` that match `database`, each with its pattern.
@@ -193,9 +217,9 @@ impl Grants {
 
     /// How specific MySQL or MariaDB considers `pattern`.
     ///
-    /// A name without wildcards wins everywhere. Among patterns, MySQL prefers the one whose first wildcard comes latest.
-    /// MariaDB since 10.4.6 prefers the one that matches most characters one by one, and then the one with fewer
-    /// underscores among them (MDEV-14735).
+    /// A name without wildcards wins everywhere. Among patterns, MySQL prefers the one whose first
+    /// wildcard comes latest. MariaDB since 10.4.6 prefers the one that matches most characters one
+    /// by one, and then the one with fewer underscores among them (MDEV-14735).
     fn rank(&self, pattern: &str) -> (usize, usize) {
         let mut wildcards = Vec::new();
         let mut n_literals = 0_usize;

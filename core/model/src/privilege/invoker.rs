@@ -1,8 +1,9 @@
 //! The rule that keeps a user's function from running with DM's account on MariaDB (ADR 98).
 //!
-//! MariaDB evaluates the constant function calls of a view whenever a session opens the view, even to list it. A
-//! SQL SECURITY INVOKER function then runs with that session's account, if the account has EXECUTE. A grant counts here
-//! even if a more specific one hides it, because a mistake must lead to a refusal.
+//! MariaDB evaluates the constant function calls of a view whenever a session opens the view, even
+//! to list it. A SQL SECURITY INVOKER function then runs with that session's account, if the
+//! account has EXECUTE. A grant counts here even if a more specific one hides it, because a mistake
+//! must lead to a refusal.
 
 use super::line::{Level, Line};
 use crate::{TableName, name::matches_pattern};
@@ -14,7 +15,8 @@ pub struct Callable {
     unlisted: Vec<TableName>,
 }
 
-/// An account or role that can create or alter the routines of `level`, and cannot make itself an administrator.
+/// An account or role that can create or alter the routines of `level`, and cannot make itself an
+/// administrator.
 #[derive(Debug)]
 pub struct Author {
     /// `user@host`, or the name of a role.
@@ -31,7 +33,9 @@ impl Callable {
                 && grant.includes("EXECUTE")
                 && has_functions(&grant.level)
             {
-                if let (Some("PUBLIC"), Level::Object { name, .. }) = (grant.role.as_deref(), &grant.level) {
+                if let (Some("PUBLIC"), Level::Object { name, .. }) =
+                    (grant.role.as_deref(), &grant.level)
+                {
                     callable.unlisted.push(name.clone());
                 }
                 callable.levels.push(grant.level);
@@ -81,7 +85,8 @@ fn has_functions(level: &Level) -> bool {
     }
 }
 
-/// Names of databases may be case-insensitive. Those of routines always are, and they ignore accents.
+/// Names of databases may be case-insensitive. Those of routines always are, and they ignore
+/// accents.
 fn covers(level: &Level, function: &TableName) -> bool {
     let database = function.schema.to_lowercase();
     match level {

@@ -1,8 +1,9 @@
 //! The parser of SHOW GRANTS, for DM's own accounts and for those of the application.
 //!
-//! Servers quote names with backticks, with single quotes (accounts in MySQL 5.7 and TiDB), with double quotes
-//! (`ANSI_QUOTES`) or not at all (`sql_quote_show_create`). Old servers do not escape account names, so a line need not
-//! be valid SQL. Parsing therefore never fails: a line that is not understood grants nothing.
+//! Servers quote names with backticks, with single quotes (accounts in MySQL 5.7 and TiDB), with
+//! double quotes (`ANSI_QUOTES`) or not at all (`sql_quote_show_create`). Old servers do not escape
+//! account names, so a line need not be valid SQL. Parsing therefore never fails: a line that is
+//! not understood grants nothing.
 
 use std::fmt;
 
@@ -10,7 +11,8 @@ use crate::{TableName, quoting::quote_identifier};
 
 /// The name that stands for every privilege of a level.
 pub const ALL: &str = "ALL PRIVILEGES";
-/// GRANT accepts it among the privileges, and SHOW GRANTS prints it as a clause. [`ALL`] does not include it.
+/// GRANT accepts it among the privileges, and SHOW GRANTS prints it as a clause. [`ALL`] does not
+/// include it.
 pub const GRANT_OPTION: &str = "GRANT OPTION";
 const QUOTES: [char; 3] = ['`', '\'', '"'];
 const PUNCTUATION: [char; 5] = [',', '(', ')', '.', '@'];
@@ -33,7 +35,8 @@ pub struct Grant {
     /// A privilege on several columns appears once for each.
     pub privileges: Vec<Privilege>,
     pub level: Level,
-    /// MariaDB lists the grants of the current role and of PUBLIC among an account's own, each under the role's name.
+    /// MariaDB lists the grants of the current role and of PUBLIC among an account's own, each
+    /// under the role's name.
     pub role: Option<String>,
     pub has_grant_option: bool,
 }
@@ -71,10 +74,14 @@ impl Line {
     pub fn parse(sql: &str) -> Self {
         let tokens = tokens(sql);
         let parsed = match &tokens[..] {
-            [set, default, role, ..] if set.is("SET") && default.is("DEFAULT") && role.is("ROLE") => {
+            [set, default, role, ..]
+                if set.is("SET") && default.is("DEFAULT") && role.is("ROLE") =>
+            {
                 Some(Self::DefaultRole)
             }
-            [verb, rest @ ..] if verb.is("GRANT") || verb.is("REVOKE") => Self::of_statement(verb, rest),
+            [verb, rest @ ..] if verb.is("GRANT") || verb.is("REVOKE") => {
+                Self::of_statement(verb, rest)
+            }
             _ => None,
         };
         parsed.unwrap_or(Self::Other)
@@ -89,17 +96,22 @@ impl Line {
         let is_revoked = verb.is("REVOKE");
         let (granted, grantee) = split_at_word(rest, if is_revoked { "FROM" } else { "TO" })?;
         let Some((privileges, level)) = split_at_word(granted, "ON") else {
-            return Some(Self::Roles(granted.split(|token| token.is(",")).map(quoted_account).collect()));
+            return Some(Self::Roles(
+                granted.split(|token| token.is(",")).map(quoted_account).collect(),
+            ));
         };
         let has_host = grantee.get(1).is_some_and(|token| token.is("@"));
-        // Only words after the last quote count, because an unescaped account name can contain any words.
+        // Only words after the last quote count, because an unescaped account name can contain any
+        // words.
         let options = grantee.rsplit(|token| matches!(token, Token::Quoted(_))).next()?;
         Some(Self::Privileges(Grant {
             is_revoked,
             privileges: privileges_of(privileges),
             level: level_of(level)?,
             role: grantee.first().filter(|_| !has_host).map(|name| name.text().to_owned()),
-            has_grant_option: options.windows(2).any(|pair| pair[0].is("GRANT") && pair[1].is("OPTION")),
+            has_grant_option: options
+                .windows(2)
+                .any(|pair| pair[0].is("GRANT") && pair[1].is("OPTION")),
         }))
     }
 }
@@ -107,8 +119,11 @@ impl Line {
 impl Grant {
     /// Whether it names `privilege` or [`ALL`], and not only for some columns.
     pub fn includes(&self, privilege: &str) -> bool {
-        let names = |name: &str| self.privileges.iter().any(|held| held.column.is_none() && held.name == name);
-        names(privilege) || if privilege == GRANT_OPTION { self.has_grant_option } else { names(ALL) }
+        let names = |name: &str| {
+            self.privileges.iter().any(|held| held.column.is_none() && held.name == name)
+        };
+        names(privilege)
+            || if privilege == GRANT_OPTION { self.has_grant_option } else { names(ALL) }
     }
 }
 
@@ -132,8 +147,13 @@ fn tokens(sql: &str) -> Vec<Token<'_>> {
         let (token, after) = if QUOTES.contains(&first) {
             quoted(&rest[1..], first)
         } else {
-            let ends_word = |c: char| c.is_whitespace() || QUOTES.contains(&c) || PUNCTUATION.contains(&c);
-            let end = if PUNCTUATION.contains(&first) { 1 } else { rest.find(ends_word).unwrap_or(rest.len()) };
+            let ends_word =
+                |c: char| c.is_whitespace() || QUOTES.contains(&c) || PUNCTUATION.contains(&c);
+            let end = if PUNCTUATION.contains(&first) {
+                1
+            } else {
+                rest.find(ends_word).unwrap_or(rest.len())
+            };
             (Token::Bare(&rest[..end]), &rest[end..])
         };
         tokens.push(token);
@@ -142,19 +162,25 @@ fn tokens(sql: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The name at the start of `rest`, and what follows it. Without a closing quote, it is all of `rest`.
+/// The name at the start of `rest`, and what follows it. Without a closing quote, it is all of
+/// `rest`.
 fn quoted(mut rest: &str, quote: char) -> (Token<'static>, &str) {
     let mut name = String::new();
     loop {
         let (part, after) = rest.split_once(quote).unwrap_or((rest, ""));
         name.push_str(part);
-        let Some(after_doubled) = after.strip_prefix(quote) else { return (Token::Quoted(name), after) };
+        let Some(after_doubled) = after.strip_prefix(quote) else {
+            return (Token::Quoted(name), after);
+        };
         name.push(quote);
         rest = after_doubled;
     }
 }
 
-fn split_at_word<'a, 'b>(tokens: &'a [Token<'b>], word: &str) -> Option<(&'a [Token<'b>], &'a [Token<'b>])> {
+fn split_at_word<'a, 'b>(
+    tokens: &'a [Token<'b>],
+    word: &str,
+) -> Option<(&'a [Token<'b>], &'a [Token<'b>])> {
     let idx = tokens.iter().position(|token| token.is(word))?;
     Some((&tokens[..idx], &tokens[idx + 1..]))
 }
@@ -181,7 +207,10 @@ fn privileges_of(tokens: &[Token<'_>]) -> Vec<Privilege> {
             None => privileges.push(Privilege { name: keywords(item), column: None }),
             Some((name, columns)) => {
                 for column in columns.iter().filter(|token| !token.is(",") && !token.is(")")) {
-                    privileges.push(Privilege { name: keywords(name), column: Some(column.text().to_lowercase()) });
+                    privileges.push(Privilege {
+                        name: keywords(name),
+                        column: Some(column.text().to_lowercase()),
+                    });
                 }
             }
         }
@@ -195,7 +224,10 @@ fn level_of(tokens: &[Token<'_>]) -> Option<Level> {
     dot.is(".").then(|| match (database.is("*"), object.is("*")) {
         (true, _) => Level::Global,
         (false, true) => Level::Database(database.text().to_owned()),
-        (false, false) => Level::Object { kind: keywords(kind), name: TableName::new(database.text(), object.text()) },
+        (false, false) => Level::Object {
+            kind: keywords(kind),
+            name: TableName::new(database.text(), object.text()),
+        },
     })
 }
 
@@ -224,8 +256,11 @@ mod tests {
     use super::*;
 
     fn describe(sql: &str) -> String {
-        let Line::Privileges(grant) = Line::parse(sql) else { return format!("{:?}\n", Line::parse(sql)) };
-        let privileges = Vec::from_iter(grant.privileges.iter().map(Privilege::to_string)).join(" + ");
+        let Line::Privileges(grant) = Line::parse(sql) else {
+            return format!("{:?}\n", Line::parse(sql));
+        };
+        let privileges =
+            Vec::from_iter(grant.privileges.iter().map(Privilege::to_string)).join(" + ");
         let sign = if grant.is_revoked { "not " } else { "" };
         let role = grant.role.map(|name| format!(", role {name}")).unwrap_or_default();
         let option = if grant.has_grant_option { ", grantable" } else { "" };
@@ -235,7 +270,8 @@ mod tests {
     #[test]
     fn the_lines_of_every_product_are_understood() {
         let lines = [
-            "GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost` IDENTIFIED BY PASSWORD '*AB' WITH GRANT OPTION",
+            "GRANT ALL PRIVILEGES \
+             ON *.* TO `root`@`localhost` IDENTIFIED BY PASSWORD '*AB' WITH GRANT OPTION",
             "GRANT SET_ANY_DEFINER,SYSTEM_USER ON *.* TO `u`@`%`",
             "GRANT UPDATE (`a`, `B,)`), SHOW VIEW ON `app`.`t` TO `u`@`%`",
             r#"GRANT SELECT ON "app%".* TO 'u'@'%'"#,

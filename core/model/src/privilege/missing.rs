@@ -1,14 +1,19 @@
-//! The privileges that an account lacks, and the GRANT statements that add them without taking any away.
+//! The privileges that an account lacks, and the GRANT statements that add them without taking any
+//! away.
 //!
-//! The obvious statement can do harm or nothing, because a server uses only one database-level grant:
+//! The obvious statement can do harm or nothing, because a server uses only one database-level
+//! grant:
 //!
 //! - ``GRANT TRIGGER ON `app`.*`` hides an existing ``SELECT ON `app%`.*``.
 //! - ``GRANT TRIGGER ON `app%`.*`` does not reach `app` if that has a grant of its own.
-//! - ``GRANT TRIGGER ON `my_app`.*`` is a pattern, and loses against an existing grant on `my\_app`.
-//! - In TiDB, ``GRANT TRIGGER ON `app`.*`` has no effect beside a grant on `a%`, so the statement names `a%`.
+//! - ``GRANT TRIGGER ON `my_app`.*`` is a pattern, and loses against an existing grant on
+//!   `my\_app`.
+//! - In TiDB, ``GRANT TRIGGER ON `app`.*`` has no effect beside a grant on `a%`, so the statement
+//!   names `a%`.
 //!
-//! So [`Grants::statements`] applies each statement to a copy of the account, from the widest level to the narrowest. A
-//! statement on a database repeats the privileges of the grants that it hides, and its name is escaped.
+//! So [`Grants::statements`] applies each statement to a copy of the account, from the widest level
+//! to the narrowest. A statement on a database repeats the privileges of the grants that it hides,
+//! and its name is escaped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,14 +26,18 @@ use super::{
     grants::{Holder, example_of},
     line::{ALL, Grant, Level, Privilege},
 };
-use crate::{TableName, quoting::{escape_pattern, quote_identifier}};
+use crate::{
+    TableName,
+    quoting::{escape_pattern, quote_identifier},
+};
 
 /// The databases on which DM performs its duties.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Databases {
     /// Those that exist, or that the task will create.
     pub names: BTreeSet<String>,
-    /// Names as GRANT spells them. Those with wildcards also cover the databases that are created later.
+    /// Names as GRANT spells them. Those with wildcards also cover the databases that are created
+    /// later.
     pub patterns: BTreeSet<String>,
     /// No grant on databases is wide enough, so every privilege is needed globally.
     pub is_all: bool,
@@ -36,11 +45,13 @@ pub struct Databases {
     pub meta_schema: Option<String>,
 }
 
-/// The privileges that an account lacks. They are displayed as in ``PROCESS ON *.* and SELECT ON `app`.*``.
+/// The privileges that an account lacks. They are displayed as in
+/// ``PROCESS ON *.* and SELECT ON `app`.*``.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Missing {
     privileges: BTreeMap<Objects, Vec<&'static str>>,
-    /// The known databases. A grant on a pattern must not hide their privileges, even if they lack none.
+    /// The known databases. A grant on a pattern must not hide their privileges, even if they lack
+    /// none.
     bystanders: BTreeSet<String>,
 }
 
@@ -80,7 +91,12 @@ impl Missing {
     /// The names of the privileges, each once.
     pub fn names(&self) -> Vec<&'static str> {
         let mut seen = BTreeSet::new();
-        self.privileges.values().flatten().copied().filter(|privilege| seen.insert(*privilege)).collect()
+        self.privileges
+            .values()
+            .flatten()
+            .copied()
+            .filter(|privilege| seen.insert(*privilege))
+            .collect()
     }
 
     /// Whether one of them must be granted on `*.*`.
@@ -115,7 +131,10 @@ impl Grants {
         for need in duties.iter().flat_map(|duty| duty.needs(self.platform())) {
             for objects in self.objects_of(&need, databases) {
                 let global = missing.privileges.get(&Objects::All).map_or(&[][..], Vec::as_slice);
-                if !need.sufficient().any(|privilege| self.has(privilege, &objects) || global.contains(&privilege)) {
+                if !need
+                    .sufficient()
+                    .any(|privilege| self.has(privilege, &objects) || global.contains(&privilege))
+                {
                     missing.add(objects, need.privilege);
                 }
             }
@@ -123,18 +142,23 @@ impl Grants {
         missing
     }
 
-    /// The same privileges on `*.*`. One that the account holds there already stays on the databases where it is revoked.
+    /// The same privileges on `*.*`. One that the account holds there already stays on the
+    /// databases where it is revoked.
     pub fn widen(&self, missing: &Missing) -> Missing {
         let mut widened = Missing::default();
         for (objects, privileges) in &missing.privileges {
             for privilege in privileges {
-                widened.add(if self.has_globally(privilege) { objects.clone() } else { Objects::All }, privilege);
+                widened.add(
+                    if self.has_globally(privilege) { objects.clone() } else { Objects::All },
+                    privilege,
+                );
             }
         }
         widened
     }
 
-    /// The statements, each with its semicolon, after which the account has `missing` and all that it has now.
+    /// The statements, each with its semicolon, after which the account has `missing` and all that
+    /// it has now.
     pub fn statements(&self, missing: &Missing) -> Vec<String> {
         let mut wanted = missing.privileges.clone();
         for name in &missing.bystanders {
@@ -145,20 +169,25 @@ impl Grants {
         for (objects, mut privileges) in wanted {
             privileges.retain(|privilege| !after.has(privilege, &objects));
             for grant in self.grants_on(&objects, &privileges, &after) {
-                let privileges = Vec::from_iter(grant.privileges.iter().map(Privilege::to_string)).join(", ");
+                let privileges =
+                    Vec::from_iter(grant.privileges.iter().map(Privilege::to_string)).join(", ");
                 let on = match objects {
                     Objects::Pattern(_) | Objects::Database(_) => grant.level.to_string(),
-                    Objects::All | Objects::Table(..) | Objects::Procedure(..) => objects.to_string(),
+                    Objects::All | Objects::Table(..) | Objects::Procedure(..) => {
+                        objects.to_string()
+                    }
                 };
                 let option = if grant.has_grant_option { " WITH GRANT OPTION" } else { "" };
-                statements.push(format!("GRANT {privileges} ON {on} TO {}{option};", self.account()));
+                statements
+                    .push(format!("GRANT {privileges} ON {on} TO {}{option};", self.account()));
                 after.held.push(grant);
             }
         }
         statements
     }
 
-    /// The [`statements`](Self::statements) for what is [`missing`](Self::missing). Empty if nothing is.
+    /// The [`statements`](Self::statements) for what is [`missing`](Self::missing). Empty if
+    /// nothing is.
     pub fn statements_for(&self, duties: &[Duty], databases: &Databases) -> Vec<String> {
         self.statements(&self.missing(duties, databases))
     }
@@ -169,24 +198,30 @@ impl Grants {
             _ if databases.is_all => vec![Objects::All],
             Scope::Global => vec![Objects::All],
             Scope::Migrated => {
-                let patterns =
-                    databases.patterns.iter().filter(|pattern| **pattern != escape_pattern(&example_of(pattern)));
+                let patterns = databases
+                    .patterns
+                    .iter()
+                    .filter(|pattern| **pattern != escape_pattern(&example_of(pattern)));
                 let names = databases.names.iter().cloned().map(Objects::Database);
                 patterns.cloned().map(Objects::Pattern).chain(names).collect()
             }
-            Scope::MetaSchema => databases.meta_schema.iter().cloned().map(Objects::Database).collect(),
+            Scope::MetaSchema => {
+                databases.meta_schema.iter().cloned().map(Objects::Database).collect()
+            }
             Scope::Pattern(pattern) => vec![Objects::Pattern(pattern.to_owned())],
             Scope::Database(name) => vec![Objects::Database(name.to_owned())],
             Scope::Table(schema, name) => vec![Objects::Table(schema, name)],
         };
-        objects.retain(|objects| !(self.has_literal_names && matches!(objects, Objects::Pattern(_))));
+        objects
+            .retain(|objects| !(self.has_literal_names && matches!(objects, Objects::Pattern(_))));
         objects
     }
 
     fn has(&self, privilege: &str, objects: &Objects) -> bool {
         match objects {
             Objects::All => self.has_globally(privilege),
-            // If another pattern wins against a grant on this one, repeating the grant would not help.
+            // If another pattern wins against a grant on this one, repeating the grant would not
+            // help.
             Objects::Pattern(pattern) => {
                 let example = example_of(pattern);
                 let level = Level::Database(self.effective_pattern(pattern, &example).to_owned());
@@ -194,30 +229,42 @@ impl Grants {
                     || self.granted().any(|grant| grant.level == level && grant.includes(privilege))
             }
             Objects::Database(name) => self.has_on_database(privilege, name),
-            Objects::Table(schema, name) => self.has_on_object(privilege, "", &TableName::new(*schema, *name)),
+            Objects::Table(schema, name) => {
+                self.has_on_object(privilege, "", &TableName::new(*schema, *name))
+            }
             Objects::Procedure(schema, name) => {
                 self.has_on_object(privilege, "PROCEDURE", &TableName::new(*schema, *name))
             }
         }
     }
 
-    /// The grants that add `lacking` on `objects`. `after` is this account after the statements so far.
+    /// The grants that add `lacking` on `objects`. `after` is this account after the statements so
+    /// far.
     fn grants_on(&self, objects: &Objects, lacking: &[&str], after: &Self) -> Vec<Grant> {
         let on_object = |kind: &str, schema: &str, name: &str| {
-            vec![grant(Level::Object { kind: kind.to_owned(), name: TableName::new(schema, name) }, lacking)]
+            vec![grant(
+                Level::Object { kind: kind.to_owned(), name: TableName::new(schema, name) },
+                lacking,
+            )]
         };
         let mut grants = match objects {
             Objects::All => {
-                let may_fail =
-                    |privilege: &&str| self.platform().provider.is_some() && varies_among_services(privilege);
-                let (doubtful, certain): (Vec<&str>, Vec<&str>) = lacking.iter().copied().partition(may_fail);
+                let may_fail = |privilege: &&str| {
+                    self.platform().provider.is_some() && varies_among_services(privilege)
+                };
+                let (doubtful, certain): (Vec<&str>, Vec<&str>) =
+                    lacking.iter().copied().partition(may_fail);
                 vec![grant(Level::Global, &certain), grant(Level::Global, &doubtful)]
             }
-            Objects::Pattern(pattern) => vec![self.grant_on_database(pattern, &example_of(pattern), lacking, after)],
+            Objects::Pattern(pattern) => {
+                vec![self.grant_on_database(pattern, &example_of(pattern), lacking, after)]
+            }
             Objects::Database(name) if self.has_literal_names => {
                 vec![self.grant_on_database(name, name, lacking, after)]
             }
-            Objects::Database(name) => vec![self.grant_on_database(&escape_pattern(name), name, lacking, after)],
+            Objects::Database(name) => {
+                vec![self.grant_on_database(&escape_pattern(name), name, lacking, after)]
+            }
             Objects::Table(schema, name) => on_object("", schema, name),
             Objects::Procedure(schema, name) => on_object("PROCEDURE", schema, name),
         };
@@ -225,17 +272,31 @@ impl Grants {
         grants
     }
 
-    /// A grant on `pattern`, which matches `database`. It has no privileges if `database` neither lacks any, nor has lost
-    /// any through an earlier statement.
-    fn grant_on_database(&self, pattern: &str, database: &str, lacking: &[&str], after: &Self) -> Grant {
+    /// A grant on `pattern`, which matches `database`. It has no privileges if `database` neither
+    /// lacks any, nor has lost any through an earlier statement.
+    fn grant_on_database(
+        &self,
+        pattern: &str,
+        database: &str,
+        lacking: &[&str],
+        after: &Self,
+    ) -> Grant {
         let level = Level::Database(after.effective_pattern(pattern, database).to_owned());
         // GRANT adds to an existing grant on the same pattern, so that one is not hidden.
-        let mut hidden =
-            [self.candidates(Holder::Account, database), after.candidates(Holder::Account, database)].concat();
+        let mut hidden = [
+            self.candidates(Holder::Account, database),
+            after.candidates(Holder::Account, database),
+        ]
+        .concat();
         hidden.retain(|grant| grant.level != level);
-        let kept = hidden.iter().flat_map(|grant| &grant.privileges).map(|privilege| privilege.name.as_str());
+        let kept = hidden
+            .iter()
+            .flat_map(|grant| &grant.privileges)
+            .map(|privilege| privilege.name.as_str());
         let kept: Vec<&str> = kept.filter(|name| *name != "USAGE").collect();
-        let is_lost = |name: &&str| self.has_on_database(name, database) && !after.has_on_database(name, database);
+        let is_lost = |name: &&str| {
+            self.has_on_database(name, database) && !after.has_on_database(name, database)
+        };
         if lacking.is_empty() && !kept.iter().any(is_lost) {
             return grant(level, &[]);
         }
@@ -249,13 +310,17 @@ fn grant(level: Level, names: &[&str]) -> Grant {
     let names: &[&str] = if names.contains(&ALL) { &[ALL] } else { names };
     let mut seen = BTreeSet::new();
     let names = names.iter().filter(|name| seen.insert(**name));
-    let privileges = names.map(|name| Privilege { name: (*name).to_owned(), column: None }).collect();
+    let privileges =
+        names.map(|name| Privilege { name: (*name).to_owned(), column: None }).collect();
     Grant { is_revoked: false, privileges, level, role: None, has_grant_option: false }
 }
 
 impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let clauses = self.privileges.iter().map(|(objects, names)| format!("{} ON {objects}", names.join(", ")));
+        let clauses = self
+            .privileges
+            .iter()
+            .map(|(objects, names)| format!("{} ON {objects}", names.join(", ")));
         f.write_str(&Vec::from_iter(clauses).join(" and "))
     }
 }

@@ -1,8 +1,8 @@
 //! The settings that DM requires of a server whose binlog it reads.
 //!
-//! Each rule is written once, and each [`Violation`] has one text, one code and one fix. A caller chooses the
-//! [`Requirement`]s that apply and names the server: the preflight of `dmctl migrate`, `operate-source`, the precheck of a
-//! task, the cutover with its reverse task, and the full copy.
+//! Each rule is written once, and each [`Violation`] has one text, one code and one fix. A caller
+//! chooses the [`Requirement`]s that apply and names the server: the preflight of `dmctl migrate`,
+//! `operate-source`, the precheck of a task, the cutover with its reverse task, and the full copy.
 //!
 //! ```
 //! use dm_model::server::{ServerFacts, check::Requirement};
@@ -59,17 +59,19 @@ pub enum Violation {
     GtidMode { value: String },
 }
 
-/// How to remove a [`Violation`]. It is displayed on one line, with the statement last, after `run: `.
+/// How to remove a [`Violation`]. It is displayed on one line, with the statement last, after
+/// `run: `.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fix {
-    /// Complete sentences. On a managed service, they may end with a command of the provider's client.
+    /// Complete sentences. On a managed service, they may end with a command of the provider's
+    /// client.
     pub advice: String,
     /// The SQL statement to run on the server, if one helps.
     pub statement: Option<String>,
 }
 
-/// Why the binlog of a server does not contain every changed row in full. If the binlog is off, its format is not
-/// reported.
+/// Why the binlog of a server does not contain every changed row in full. If the binlog is off, its
+/// format is not reported.
 pub fn full_row_logging(facts: &ServerFacts) -> Vec<Violation> {
     if let Some(off) = Requirement::Binlog.check(facts) {
         return vec![off];
@@ -84,7 +86,8 @@ pub fn source(facts: &ServerFacts) -> Option<Violation> {
 }
 
 impl Requirement {
-    /// Returns `None` if the server meets the requirement. Only global values are known, and a session may have others.
+    /// Returns `None` if the server meets the requirement. Only global values are known, and a
+    /// session may have others.
     pub fn check(self, facts: &ServerFacts) -> Option<Violation> {
         let has_format = |format: &str| facts.binlog_format.eq_ignore_ascii_case(format);
         let wrong_format = || Violation::BinlogFormat { value: or_unknown(&facts.binlog_format) };
@@ -96,7 +99,8 @@ impl Requirement {
             Self::RowFormat => (!has_format("ROW")).then(wrong_format),
             Self::FullRowImage => {
                 // Servers without the variable, such as MySQL 5.5, always log full images.
-                let is_full = facts.row_image.is_empty() || facts.row_image.eq_ignore_ascii_case("FULL");
+                let is_full =
+                    facts.row_image.is_empty() || facts.row_image.eq_ignore_ascii_case("FULL");
                 (!is_full).then(|| Violation::RowImage { value: facts.row_image.clone() })
             }
             Self::Gtids => {
@@ -110,8 +114,12 @@ impl Requirement {
 fn version(facts: &ServerFacts) -> Option<Violation> {
     let (is_tested, tested) = match facts.product() {
         Product::TiDb => return Some(Violation::TiDbSource),
-        Product::MariaDb => (facts.is_at_least(10, 0) && !facts.is_at_least(12, 0), "MariaDB 10.x to 11.x"),
-        Product::MySql => (facts.is_at_least(5, 6) && !facts.is_at_least(10, 0), "MySQL 5.6 to 9.x"),
+        Product::MariaDb => {
+            (facts.is_at_least(10, 0) && !facts.is_at_least(12, 0), "MariaDB 10.x to 11.x")
+        }
+        Product::MySql => {
+            (facts.is_at_least(5, 6) && !facts.is_at_least(10, 0), "MySQL 5.6 to 9.x")
+        }
     };
     (!is_tested).then(|| Violation::UntestedVersion { version: facts.version.clone(), tested })
 }
@@ -125,7 +133,10 @@ impl Violation {
     pub fn is_warning(&self) -> bool {
         match self {
             Self::UntestedVersion { .. } | Self::TiDbSource | Self::NoServerId => true,
-            Self::BinlogOff | Self::BinlogFormat { .. } | Self::RowImage { .. } | Self::GtidMode { .. } => false,
+            Self::BinlogOff
+            | Self::BinlogFormat { .. }
+            | Self::RowImage { .. }
+            | Self::GtidMode { .. } => false,
         }
     }
 
@@ -138,7 +149,10 @@ impl Violation {
         let set = |name: &str, value: &str| Fix {
             statement: provider.is_none().then(|| format!("SET GLOBAL {name} = '{value}';")),
             ..advise(provider.map(|provider| {
-                format!("Open sessions keep the old value until they reconnect. {}", provider.set(name, value))
+                format!(
+                    "Open sessions keep the old value until they reconnect. {}",
+                    provider.set(name, value)
+                )
             }))
         };
         match self {
@@ -161,22 +175,27 @@ impl Coded for Violation {
             Self::BinlogOff => (
                 60323,
                 Level::High,
-                "Add `log_bin` to the [mysqld] section of the server's option file, and restart the server.",
+                "Add `log_bin` to the [mysqld] section of the server's option file, \
+                 and restart the server.",
             ),
             Self::BinlogFormat { .. } => (
                 60304,
                 Level::High,
-                "Set `binlog_format` to ROW, also in the option file. Open sessions keep the old value until they reconnect.",
+                "Set `binlog_format` to ROW, also in the option file. \
+                 Open sessions keep the old value until they reconnect.",
             ),
             Self::RowImage { .. } => (
                 60324,
                 Level::High,
-                "Set `binlog_row_image` to FULL, also in the option file. Open sessions keep the old value until they reconnect.",
+                "Set `binlog_row_image` to FULL, also in the option file. \
+                 Open sessions keep the old value until they reconnect.",
             ),
             // The original DM has this code.
-            Self::GtidMode { .. } => {
-                (26007, Level::Medium, "Set `gtid_mode=ON` on the source, or `enable-gtid: false` in the source file.")
-            }
+            Self::GtidMode { .. } => (
+                26007,
+                Level::Medium,
+                "Set `gtid_mode=ON` on the source, or `enable-gtid: false` in the source file.",
+            ),
         };
         Code::new(number, Class::TaskCheck, Scope::Upstream, level, workaround)
     }
@@ -210,8 +229,11 @@ mod tests {
 
     /// A suitable server, except for `changes`. An empty value removes the variable.
     fn server(version: &str, changes: &[(&str, &str)]) -> ServerFacts {
-        let mut variables: BTreeMap<String, String> =
-            SUITABLE.iter().chain(changes).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let mut variables: BTreeMap<String, String> = SUITABLE
+            .iter()
+            .chain(changes)
+            .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
         variables.retain(|_, value| !value.is_empty());
         ServerFacts::parse(version.to_owned(), 1, 1, &variables)
     }
@@ -229,7 +251,10 @@ mod tests {
     #[test]
     fn a_suitable_server_meets_every_requirement() {
         check(&server("9.7.4", &[]), expect![""]);
-        check(&server("10.11.19-MariaDB", &[("gtid_mode", ""), ("binlog_format", "row")]), expect![""]);
+        check(
+            &server("10.11.19-MariaDB", &[("gtid_mode", ""), ("binlog_format", "row")]),
+            expect![""],
+        );
     }
 
     #[test]
@@ -259,14 +284,23 @@ mod tests {
     fn each_product_has_its_own_tested_versions() {
         let is_tested = |version| TestedVersion.check(&server(version, &[])).is_none();
         assert_eq!(["5.6.51", "10.0.0"].map(is_tested), [true, false]);
-        assert_eq!(["5.5.68-MariaDB", "11.8.2-MariaDB", "12.0.1-MariaDB"].map(is_tested), [false, true, false]);
-        assert_eq!(TestedVersion.check(&server("8.0.11-TiDB-v8.5.0", &[])), Some(Violation::TiDbSource));
+        assert_eq!(
+            ["5.5.68-MariaDB", "11.8.2-MariaDB", "12.0.1-MariaDB"].map(is_tested),
+            [false, true, false]
+        );
+        assert_eq!(
+            TestedVersion.check(&server("8.0.11-TiDB-v8.5.0", &[])),
+            Some(Violation::TiDbSource)
+        );
     }
 
     #[test]
     fn only_the_row_image_may_be_missing() {
         check(
-            &server("5.6.51", &[("binlog_format", ""), ("binlog_row_image", ""), ("gtid_mode", "")]),
+            &server(
+                "5.6.51",
+                &[("binlog_format", ""), ("binlog_row_image", ""), ("gtid_mode", "")],
+            ),
             expect![[r#"
                 RowFormat: error 60304: binlog_format is unknown, and should be ROW
                 Gtids: error 26007: gtid_mode is unknown, and should be ON
@@ -278,7 +312,10 @@ mod tests {
     fn a_source_with_mixed_format_can_be_copied_but_not_replicated() {
         let mixed = server("8.4.2", &[("binlog_format", "MIXED")]);
         assert_eq!(source(&mixed), None);
-        assert_eq!(full_row_logging(&mixed), [Violation::BinlogFormat { value: "MIXED".to_owned() }]);
+        assert_eq!(
+            full_row_logging(&mixed),
+            [Violation::BinlogFormat { value: "MIXED".to_owned() }]
+        );
     }
 
     #[test]
@@ -291,9 +328,17 @@ mod tests {
     #[test]
     fn a_managed_service_gets_no_set_global() {
         let violation = Violation::RowImage { value: "MINIMAL".to_owned() };
-        assert!(violation.fix(None).to_string().ends_with(" run: SET GLOBAL binlog_row_image = 'FULL';"));
+        assert!(
+            violation
+                .fix(None)
+                .to_string()
+                .ends_with(" run: SET GLOBAL binlog_row_image = 'FULL';")
+        );
         let Fix { advice, statement } = violation.fix(Some(Provider::AmazonRds));
-        assert!(advice.contains("binlog_row_image to FULL in a custom DB parameter group"), "{advice}");
+        assert!(
+            advice.contains("binlog_row_image to FULL in a custom DB parameter group"),
+            "{advice}"
+        );
         assert_eq!(statement, None);
     }
 }

@@ -1,9 +1,10 @@
 //! Chooses how many batches run in the target at the same time.
 //!
-//! By Little's law, throughput is concurrency divided by latency. While a target waits for its disk or the network, a
-//! batch takes about as long beside twice as many others; once it is saturated, more appliers only add latency and lock
-//! waits. So the controller doubles or halves the limit for one measurement window, and keeps the change if it pays
-//! (ADR 0056). It affects only speed: its users must be correct under any limit.
+//! By Little's law, throughput is concurrency divided by latency. While a target waits for its disk
+//! or the network, a batch takes about as long beside twice as many others; once it is saturated,
+//! more appliers only add latency and lock waits. So the controller doubles or halves the limit for
+//! one measurement window, and keeps the change if it pays (ADR 0056). It affects only speed: its
+//! users must be correct under any limit.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -18,7 +19,8 @@ const MIN_RATIO_UP: f64 = 1.1;
 /// A lower limit is kept if it preserves this share of the throughput.
 const MIN_RATIO_DOWN: f64 = 0.97;
 
-/// The controller. Its user reports full batches only, so the limit does not change without a backlog.
+/// The controller. Its user reports full batches only, so the limit does not change without a
+/// backlog.
 #[derive(Debug)]
 pub struct Concurrency {
     range: RangeInclusive<usize>,
@@ -26,7 +28,8 @@ pub struct Concurrency {
     /// Of the running or the next trial.
     direction: Direction,
     phase: Phase,
-    /// By applier: when its batch was sent. Batches from before the last change of the limit are not measured.
+    /// By applier: when its batch was sent. Batches from before the last change of the limit are
+    /// not measured.
     sent_at: BTreeMap<u16, UnixMillis>,
     window: Window,
 }
@@ -78,7 +81,8 @@ impl Concurrency {
         self.sent_at.insert(applier, now);
     }
 
-    /// Records the commit of one of `n_running` batches. A batch that is not being measured is ignored.
+    /// Records the commit of one of `n_running` batches. A batch that is not being measured is
+    /// ignored.
     pub fn on_committed(&mut self, now: UnixMillis, applier: u16, n_rows: usize, n_running: usize) {
         let Some(sent_at) = self.sent_at.remove(&applier) else { return };
         let window = &mut self.window;
@@ -103,14 +107,21 @@ impl Concurrency {
         match self.phase {
             Phase::Trial { former_limit, rate_to_beat } if rate < rate_to_beat => {
                 self.set_limit(former_limit);
-                self.direction = if self.direction == Direction::Up { Direction::Down } else { Direction::Up };
+                self.direction =
+                    if self.direction == Direction::Up { Direction::Down } else { Direction::Up };
                 self.phase = Phase::Resting { n_windows_left: N_REST_WINDOWS };
             }
-            Phase::Trial { .. } if self.limit == *self.range.start() || self.limit == *self.range.end() => {
+            Phase::Trial { .. }
+                if self.limit == *self.range.start() || self.limit == *self.range.end() =>
+            {
                 self.phase = Phase::Resting { n_windows_left: N_REST_WINDOWS };
             }
-            Phase::Trial { .. } | Phase::Resting { n_windows_left: 0 } => self.begin_trial(window, rate),
-            Phase::Resting { n_windows_left } => self.phase = Phase::Resting { n_windows_left: n_windows_left - 1 },
+            Phase::Trial { .. } | Phase::Resting { n_windows_left: 0 } => {
+                self.begin_trial(window, rate)
+            }
+            Phase::Resting { n_windows_left } => {
+                self.phase = Phase::Resting { n_windows_left: n_windows_left - 1 }
+            }
         }
     }
 
@@ -119,11 +130,12 @@ impl Concurrency {
         let n_max = *self.range.end();
         // A limit that is rarely reached is not the bottleneck.
         let may_rise = self.limit < n_max && window.n_at_limit * 2 >= window.n_batches;
-        let (direction, limit, min_ratio) = if may_rise && (self.direction == Direction::Up || self.limit == n_min) {
-            (Direction::Up, n_max.min(self.limit * 2), MIN_RATIO_UP)
-        } else {
-            (Direction::Down, n_min.max(self.limit / 2), MIN_RATIO_DOWN)
-        };
+        let (direction, limit, min_ratio) =
+            if may_rise && (self.direction == Direction::Up || self.limit == n_min) {
+                (Direction::Up, n_max.min(self.limit * 2), MIN_RATIO_UP)
+            } else {
+                (Direction::Down, n_min.max(self.limit / 2), MIN_RATIO_DOWN)
+            };
         if limit != self.limit {
             self.direction = direction;
             self.phase = Phase::Trial { former_limit: self.limit, rate_to_beat: rate * min_ratio };
@@ -152,14 +164,16 @@ mod tests {
             Self { concurrency: Concurrency::new(range), now: UnixMillis(0) }
         }
 
-        /// Runs 1,000 rounds of at most `n_independent` batches against a target that serves `capacity` batches at full
-        /// speed, with 10 % of jitter. Returns the limit that at least four fifths of the rounds had.
+        /// Runs 1,000 rounds of at most `n_independent` batches against a target that serves
+        /// `capacity` batches at full speed, with 10 % of jitter. Returns the limit that at least
+        /// four fifths of the rounds had.
         fn usual_limit(&mut self, capacity: usize, n_independent: usize) -> Option<usize> {
             let mut n_rounds = BTreeMap::<usize, u32>::new();
             for round in 0..1_000 {
                 *n_rounds.entry(self.concurrency.limit()).or_default() += 1;
                 let n_running = self.concurrency.limit().min(n_independent);
-                (0..n_running as u16).for_each(|applier| self.concurrency.on_sent(self.now, applier));
+                (0..n_running as u16)
+                    .for_each(|applier| self.concurrency.on_sent(self.now, applier));
                 self.now.0 += ((95 + round * 7 % 11) * n_running.max(capacity) / capacity) as i64;
                 for applier in 0..n_running as u16 {
                     self.concurrency.on_committed(self.now, applier, 800, n_running);
@@ -172,14 +186,18 @@ mod tests {
     #[test]
     fn the_limit_follows_a_target_whose_capacity_changes() {
         let mut backlog = Backlog::new(4..=16);
-        let limits = [2, 100, 8, 1, 8, 16].map(|capacity| backlog.usual_limit(capacity, usize::MAX));
+        let limits =
+            [2, 100, 8, 1, 8, 16].map(|capacity| backlog.usual_limit(capacity, usize::MAX));
         assert_eq!(limits, [4, 16, 8, 4, 8, 16].map(Some));
     }
 
     #[test]
     fn conflicts_that_leave_appliers_idle_lower_the_limit() {
         let mut backlog = Backlog::new(4..=16);
-        assert_eq!([100, 2].map(|n_independent| backlog.usual_limit(100, n_independent)), [Some(16), Some(4)]);
+        assert_eq!(
+            [100, 2].map(|n_independent| backlog.usual_limit(100, n_independent)),
+            [Some(16), Some(4)]
+        );
     }
 
     #[test]

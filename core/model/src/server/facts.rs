@@ -1,6 +1,7 @@
 //! Properties of a server, read once after connecting.
 //!
-//! Servers differ in the variables that they have: what is missing is `None` or empty, never an error.
+//! Servers differ in the variables that they have: what is missing is `None` or empty, never an
+//! error.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ pub struct ServerFacts {
     pub provider: Option<Provider>,
     /// The server's identity: `server_uuid`, MariaDB's `server_uid`, else host name and port.
     pub server_uuid: String,
-    /// Unix seconds of its start by its own clock; two readings may differ by a second. 0 when unknown.
+    /// Unix seconds of its start by its own clock; two readings may differ by a second. 0 when
+    /// unknown.
     pub server_start: i64,
     pub server_id: u32,
     /// This connection's id on the server.
@@ -47,15 +49,15 @@ pub struct ServerFacts {
     pub explicit_defaults_for_timestamp: bool,
     /// The global `default_storage_engine`.
     pub default_engine: Option<String>,
-    /// The binlog contains the rows that foreign keys change (ON DELETE CASCADE …): in MySQL since 9.6, unless InnoDB
-    /// is configured to execute them itself.
+    /// The binlog contains the rows that foreign keys change (ON DELETE CASCADE …): in MySQL since
+    /// 9.6, unless InnoDB is configured to execute them itself.
     pub logs_cascades: bool,
     /// The setting by which the server takes no table, or no row of a table, without a primary key.
     pub wants_primary_keys: Option<&'static str>,
     /// The global `sql_generate_invisible_primary_key`.
     pub generates_primary_keys: bool,
-    /// `innodb_change_buffering` is `none`, the default since MySQL 8.4, on a server that could use it. MariaDB has
-    /// removed the change buffer, and Aurora has none.
+    /// `innodb_change_buffering` is `none`, the default since MySQL 8.4, on a server that could use
+    /// it. MariaDB has removed the change buffer, and Aurora has none.
     pub lacks_change_buffering: bool,
     /// The global `sql_mode`.
     pub sql_mode: String,
@@ -65,9 +67,11 @@ pub struct ServerFacts {
     pub read_only: bool,
 }
 
-/// Equal for two connections if they lead to the same server. The UUID alone is not enough, because a clone keeps it.
+/// Equal for two connections if they lead to the same server. The UUID alone is not enough, because
+/// a clone keeps it.
 ///
-/// It is never stored: a binlog position belongs to [`ServerFacts::server_uuid`], and stays valid on another host.
+/// It is never stored: a binlog position belongs to [`ServerFacts::server_uuid`], and stays valid
+/// on another host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerIdentity {
     uuid: String,
@@ -78,12 +82,20 @@ pub struct ServerIdentity {
 
 impl ServerIdentity {
     /// The global variables that [`Self::of`] needs.
-    pub const VARIABLES: [&'static str; 7] =
-        ["server_uuid", "server_uid", "server_id", "hostname", "port", "version", "version_comment"];
+    pub const VARIABLES: [&'static str; 7] = [
+        "server_uuid",
+        "server_uid",
+        "server_id",
+        "hostname",
+        "port",
+        "version",
+        "version_comment",
+    ];
 
     /// For a connection that cannot read all [`ServerFacts`].
     pub fn of(variables: &BTreeMap<String, String>) -> Self {
-        ServerFacts::parse(variables.get("version").cloned().unwrap_or_default(), 0, 0, variables).identity()
+        ServerFacts::parse(variables.get("version").cloned().unwrap_or_default(), 0, 0, variables)
+            .identity()
     }
 }
 
@@ -93,22 +105,31 @@ impl ServerFacts {
         VARIABLES.into_iter().chain(PRIMARY_KEYS).chain(Provider::VARIABLES)
     }
 
-    /// Interprets a server's answers. `version` is the result of `VERSION()`, `start` is in Unix seconds, and the names of
-    /// `variables` are in lower case.
-    pub fn parse(version: String, connection_id: u64, start: i64, variables: &BTreeMap<String, String>) -> Self {
+    /// Interprets a server's answers. `version` is the result of `VERSION()`, `start` is in Unix
+    /// seconds, and the names of `variables` are in lower case.
+    pub fn parse(
+        version: String,
+        connection_id: u64,
+        start: i64,
+        variables: &BTreeMap<String, String>,
+    ) -> Self {
         let text = |name: &str| variables.get(name).cloned().unwrap_or_default();
-        let is_on = |name: &str| variables.get(name).is_some_and(|v| v.eq_ignore_ascii_case("ON") || v == "1");
+        let is_on = |name: &str| {
+            variables.get(name).is_some_and(|v| v.eq_ignore_ascii_case("ON") || v == "1")
+        };
         let is_tidb = Product::of(&version, &text("version_comment")) == Product::TiDb;
         let port = text("port").parse().unwrap_or(0);
         let hostname = text("hostname");
         let server_uuid = [text("server_uuid"), text("server_uid")]
             .into_iter()
-            // MariaDB derives its ID from a MAC address, and reports `unknown` on a host without one.
+            // MariaDB derives its ID from a MAC address, and reports `unknown` on a host without
+            // one.
             .find(|uuid| !uuid.is_empty() && uuid != "unknown" && !is_tidb)
             .unwrap_or_else(|| format!("{hostname}:{port}"));
         let flavor = if is_tidb { Flavor::MySql } else { Flavor::of_version(&version) };
         let provider = Provider::detect(variables);
-        let has_change_buffer = flavor == Flavor::MySql && !is_tidb && provider != Some(Provider::Aurora);
+        let has_change_buffer =
+            flavor == Flavor::MySql && !is_tidb && provider != Some(Provider::Aurora);
         Self {
             flavor,
             version_number: version_number(&version),
@@ -129,12 +150,13 @@ impl ServerFacts {
             default_engine: variables.get("default_storage_engine").cloned(),
             logs_cascades: text("innodb_native_foreign_keys").eq_ignore_ascii_case("OFF"),
             wants_primary_keys: PRIMARY_KEYS.into_iter().find(|name| {
-                variables
-                    .get(*name)
-                    .is_some_and(|value| !value.is_empty() && value != "0" && !value.eq_ignore_ascii_case("OFF"))
+                variables.get(*name).is_some_and(|value| {
+                    !value.is_empty() && value != "0" && !value.eq_ignore_ascii_case("OFF")
+                })
             }),
             generates_primary_keys: is_on("sql_generate_invisible_primary_key"),
-            lacks_change_buffering: has_change_buffer && text("innodb_change_buffering").eq_ignore_ascii_case("none"),
+            lacks_change_buffering: has_change_buffer
+                && text("innodb_change_buffering").eq_ignore_ascii_case("none"),
             sql_mode: text("sql_mode"),
             lower_case_table_names: text("lower_case_table_names").parse().unwrap_or(0),
             max_allowed_packet: text("max_allowed_packet").parse().unwrap_or(4 << 20),
@@ -178,8 +200,8 @@ impl ServerFacts {
         u32::from(major) * 10_000 + u32::from(minor) * 100 + u32::from(patch)
     }
 
-    /// A TiDB cluster counts as one run that never ends: its data is replicated, and KILL reaches all its servers. Its
-    /// connections are distinguished by `tidb_session_alias`.
+    /// A TiDB cluster counts as one run that never ends: its data is replicated, and KILL reaches
+    /// all its servers. Its connections are distinguished by `tidb_session_alias`.
     pub fn run(&self) -> ServerRun {
         if self.is_tidb {
             return ServerRun { uuid: "tidb".to_owned(), start: 0 };
@@ -202,8 +224,10 @@ impl ServerFacts {
     }
 }
 
-/// Settings that mean [`ServerFacts::wants_primary_keys`]. A group has a name where Group Replication is set up.
-const PRIMARY_KEYS: [&str; 3] = ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"];
+/// Settings that mean [`ServerFacts::wants_primary_keys`]. A group has a name where Group
+/// Replication is set up.
+const PRIMARY_KEYS: [&str; 3] =
+    ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"];
 
 const VARIABLES: [&str; 24] = [
     "server_uuid",
@@ -233,7 +257,8 @@ const VARIABLES: [&str; 24] = [
 ];
 
 fn version_number(version: &str) -> (u16, u16, u16) {
-    let mut parts = version.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().unwrap_or(0));
+    let mut parts =
+        version.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().unwrap_or(0));
     let mut next = || parts.next().unwrap_or(0);
     (next(), next(), next())
 }
@@ -251,7 +276,8 @@ mod tests {
     fn a_clone_or_a_server_with_the_same_id_is_another_server() {
         let own = [("server_uuid", "u"), ("server_id", "1"), ("hostname", "h"), ("port", "3306")];
         let identity = facts_of("8.0.36", &own).identity();
-        let variables = BTreeMap::from(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let variables =
+            BTreeMap::from(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
         assert_eq!(ServerIdentity::of(&variables), identity);
         for (name, _) in own {
             let mut other = variables.clone();
@@ -268,7 +294,10 @@ mod tests {
         assert_eq!(facts_of("9.7.4", &[("server_uuid", "u-u")]).server_uuid, "u-u");
         let without_mac = [position[0], position[1], ("server_uid", "unknown")];
         assert_eq!(facts_of("10.11.19-MariaDB", &without_mac).server_uuid, "h:4000");
-        let tidb = facts_of("8.0.11-TiDB-v8.5.0", &[position[0], position[1], ("server_uuid", "same-on-all")]);
+        let tidb = facts_of(
+            "8.0.11-TiDB-v8.5.0",
+            &[position[0], position[1], ("server_uuid", "same-on-all")],
+        );
         assert!(tidb.is_tidb);
         assert_eq!(tidb.server_uuid, "h:4000");
     }
@@ -276,7 +305,8 @@ mod tests {
     #[test]
     fn tidb_is_recognised_behind_any_version() {
         for version in ["5.7.44", "10.6.1-MariaDB", ""] {
-            let facts = facts_of(version, &[("version_comment", "TiDB Server (Apache License 2.0)")]);
+            let facts =
+                facts_of(version, &[("version_comment", "TiDB Server (Apache License 2.0)")]);
             assert_eq!((facts.product(), facts.flavor), (Product::TiDb, Flavor::MySql));
         }
     }
@@ -287,7 +317,10 @@ mod tests {
         assert_eq!(wants("sql_require_primary_key", "ON"), Some("sql_require_primary_key"));
         assert_eq!(wants("sql_require_primary_key", "OFF"), None);
         assert_eq!(wants("group_replication_group_name", ""), None);
-        assert_eq!(wants("group_replication_group_name", "aaaa-bbbb"), Some("group_replication_group_name"));
+        assert_eq!(
+            wants("group_replication_group_name", "aaaa-bbbb"),
+            Some("group_replication_group_name")
+        );
     }
 
     #[test]

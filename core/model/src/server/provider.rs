@@ -1,6 +1,8 @@
-//! Managed database services: how to recognize them, and how their users change a setting without `SET GLOBAL`.
+//! Managed database services: how to recognize them, and how their users change a setting without
+//! `SET GLOBAL`.
 //!
-//! The provider only selects warnings and their fixes. Copy and replication must work without knowing it.
+//! The provider only selects warnings and their fixes. Copy and replication must work without
+//! knowing it.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -16,11 +18,13 @@ pub enum Provider {
 
 impl Provider {
     /// The global variables that [`Provider::detect`] reads.
-    pub const VARIABLES: [&str; 5] = ["aurora_version", "basedir", "version", "aad_auth_only", "rds_release_date"];
+    pub const VARIABLES: [&str; 5] =
+        ["aurora_version", "basedir", "version", "aad_auth_only", "rds_release_date"];
 
     /// Recognizes a service by its global variables, which a proxy or a DNS alias does not hide.
     pub fn detect(variables: &BTreeMap<String, String>) -> Option<Self> {
-        let contains = |name: &str, part: &str| variables.get(name).is_some_and(|value| value.contains(part));
+        let contains =
+            |name: &str, part: &str| variables.get(name).is_some_and(|value| value.contains(part));
         let signs = [
             // Aurora also has the `basedir` of RDS.
             (Self::Aurora, variables.contains_key("aurora_version")),
@@ -41,23 +45,27 @@ impl Provider {
     pub fn set(self, name: &str, value: impl fmt::Display) -> String {
         match self {
             Self::AmazonRds => format!(
-                "On {self}, set {name} to {value} in a custom DB parameter group, and reboot the instance if it shows \
-                 pending-reboot."
+                "On {self}, set {name} to {value} in a custom DB parameter group, \
+                 and reboot the instance if it shows pending-reboot."
             ),
             Self::Aurora => format!(
-                "On {self}, set {name} to {value} in a custom DB cluster parameter group, and reboot the writer if it \
-                 shows pending-reboot."
+                "On {self}, set {name} to {value} in a custom DB cluster parameter group, \
+                 and reboot the writer if it shows pending-reboot."
             ),
-            // No command: `gcloud sql instances patch --database-flags` resets every flag that it does not name.
+            // No command: `gcloud sql instances patch --database-flags` resets every flag that it
+            // does not name.
             Self::CloudSql => format!(
                 "On {self}, edit the instance and set the database flag {name} to {}.",
                 value.to_string().to_lowercase()
             ),
             Self::Azure => format!(
-                "On {self}, change the server parameter in the portal, or run: az mysql flexible-server parameter set \
-                 --resource-group GROUP --server-name SERVER --name {name} --value {value}"
+                "On {self}, change the server parameter in the portal, or run: \
+                 az mysql flexible-server parameter set --resource-group GROUP --server-name \
+                 SERVER --name {name} --value {value}"
             ),
-            Self::Aliyun => format!("On {self}, set {name} to {value} on the instance's Parameters page."),
+            Self::Aliyun => {
+                format!("On {self}, set {name} to {value} on the instance's Parameters page.")
+            }
         }
     }
 
@@ -65,18 +73,23 @@ impl Provider {
     pub(super) fn enable_binlog(self) -> String {
         let step = match self {
             Self::AmazonRds => {
-                "automated backups enable the binlog. To turn them on, which restarts the instance, run: aws rds \
-                 modify-db-instance --db-instance-identifier INSTANCE --backup-retention-period 1 --apply-immediately"
+                "automated backups enable the binlog. To turn them on, which restarts the \
+                 instance, run: aws rds modify-db-instance --db-instance-identifier INSTANCE \
+                 --backup-retention-period 1 --apply-immediately"
             }
             Self::Aurora => {
-                "connect to the cluster endpoint, because readers have no binlog. If it is off there, set binlog_format \
-                 to ROW in a custom DB cluster parameter group, and reboot the writer."
+                "connect to the cluster endpoint, because readers have no binlog. \
+                 If it is off there, set binlog_format to ROW in a custom DB cluster parameter \
+                 group, and reboot the writer."
             }
             Self::CloudSql => {
-                "point-in-time recovery enables the binlog, and requires automated backups. To turn it on, which \
-                 restarts the instance, run: gcloud sql instances patch INSTANCE --enable-bin-log"
+                "point-in-time recovery enables the binlog, and requires automated backups. \
+                 To turn it on, which restarts the instance, run: gcloud sql instances patch \
+                 INSTANCE --enable-bin-log"
             }
-            Self::Azure | Self::Aliyun => "connect to the primary server, whose binlog is always on.",
+            Self::Azure | Self::Aliyun => {
+                "connect to the primary server, whose binlog is always on."
+            }
         };
         format!("On {self}, {step}")
     }
@@ -84,15 +97,21 @@ impl Provider {
     /// The instruction for a source that has `enable-gtid`, but no GTIDs.
     pub(super) fn enable_gtids(self) -> String {
         let step = match self {
-            Self::AmazonRds => "set gtid-mode and enforce_gtid_consistency to ON in the DB parameter group, and reboot",
+            Self::AmazonRds => {
+                "set gtid-mode and enforce_gtid_consistency to ON in the DB parameter group, \
+                 and reboot"
+            }
             Self::Aurora => {
-                "set gtid-mode and enforce_gtid_consistency to ON in the DB cluster parameter group, and reboot"
+                "set gtid-mode and enforce_gtid_consistency to ON in the DB cluster parameter \
+                 group, and reboot"
             }
             Self::Azure => {
-                "set the server parameter enforce_gtid_consistency to ON, and then gtid_mode to OFF_PERMISSIVE, \
-                 ON_PERMISSIVE and ON in turn"
+                "set the server parameter enforce_gtid_consistency to ON, \
+                 and then gtid_mode to OFF_PERMISSIVE, ON_PERMISSIVE and ON in turn"
             }
-            Self::CloudSql | Self::Aliyun => "connect to a primary instance with a binlog, which has GTIDs",
+            Self::CloudSql | Self::Aliyun => {
+                "connect to a primary instance with a binlog, which has GTIDs"
+            }
         };
         format!("On {self}, {step}. Or set `enable-gtid: false` in the source file.")
     }

@@ -1,4 +1,5 @@
-//! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs no privilege.
+//! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs
+//! no privilege.
 
 use dm_ddl::{Capabilities, Feature, table::standard_name};
 use dm_model::Product;
@@ -7,32 +8,38 @@ use mysql_async::{Conn, prelude::Queryable};
 use crate::{Error, Result, ServerFacts, pipeline};
 
 const DOING: &str = "ask the server what it supports";
-const CHARSETS: &str = "SELECT character_set_name, default_collate_name FROM information_schema.character_sets";
-const COLLATIONS: &str =
-    "SELECT character_set_name, collation_name FROM information_schema.collation_character_set_applicability";
+const CHARSETS: &str =
+    "SELECT character_set_name, default_collate_name FROM information_schema.character_sets";
+const COLLATIONS: &str = "SELECT character_set_name, collation_name \
+                          FROM information_schema.collation_character_set_applicability";
 const TIDB_CHECKS: &str = "SHOW GLOBAL VARIABLES LIKE 'tidb_enable_check_constraint'";
 const AFTER_2038: &str = "SELECT FROM_UNIXTIME(2147483648) IS NOT NULL";
 /// A syntax error, the same in TiDB, and an unknown type in MariaDB.
 const NOT_UNDERSTOOD: [u16; 3] = [1064, 1149, 4161];
 
-/// The kind of a source, its charsets and its collations. These determine what a substitute in the target may stand
-/// for.
+/// The kind of a source, its charsets and its collations. These determine what a substitute in the
+/// target may stand for.
 pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     Ok(Capabilities {
         charsets: collations(conn, CHARSETS).await?.into_iter().collect(),
-        collations: collations(conn, COLLATIONS).await?.into_iter().map(|(_, collation)| collation).collect(),
+        collations: collations(conn, COLLATIONS)
+            .await?
+            .into_iter()
+            .map(|(_, collation)| collation)
+            .collect(),
         ..Capabilities::new(facts.product())
     })
 }
 
-/// For a source that is not contacted. SHOW CREATE TABLE omits a collation only if it is the traditional default of its
-/// charset: the servers that have changed a default always print it.
+/// For a source that is not contacted. SHOW CREATE TABLE omits a collation only if it is the
+/// traditional default of its charset: the servers that have changed a default always print it.
 pub fn of_offline_source(facts: &ServerFacts) -> Capabilities {
     const DEFAULTS: [(&str, &str); 8] = [
         (
             "general",
-            "armscii8 ascii cp1250 cp1251 cp1256 cp1257 cp850 cp852 cp866 geostd8 greek hebrew keybcs2 koi8r koi8u \
-             latin2 latin7 macce macroman ucs2 utf16 utf16le utf32 utf8mb3 utf8mb4",
+            "armscii8 ascii cp1250 cp1251 cp1256 cp1257 cp850 cp852 cp866 geostd8 greek \
+             hebrew keybcs2 koi8r koi8u latin2 latin7 macce macroman ucs2 utf16 utf16le utf32 \
+             utf8mb3 utf8mb4",
         ),
         ("swedish", "dec8 latin1 swe7"),
         ("chinese", "big5 gb18030 gb2312 gbk"),
@@ -44,7 +51,8 @@ pub fn of_offline_source(facts: &ServerFacts) -> Capabilities {
     ];
     let mut found = Capabilities::new(facts.product());
     for (language, charsets) in DEFAULTS {
-        let with_collation = |name| (standard_name(name), standard_name(&format!("{name}_{language}_ci")));
+        let with_collation =
+            |name| (standard_name(name), standard_name(&format!("{name}_{language}_ci")));
         found.charsets.extend(charsets.split(' ').map(with_collation));
     }
     found.charsets.insert("binary".to_owned(), "binary".to_owned());
@@ -55,8 +63,9 @@ pub fn of_offline_source(facts: &ServerFacts) -> Capabilities {
 pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     let mut found = of_source(conn, facts).await?;
     // Errors about the table or about privileges come after the parser has accepted the clause.
-    let probes =
-        Feature::PROBES.map(|(_, clause)| vec![format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'")]);
+    let probes = Feature::PROBES.map(|(_, clause)| {
+        vec![format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'")]
+    });
     let replies = pipeline::run(conn, &probes).await.map_err(Error::query(DOING))?;
     for (reply, (feature, _)) in replies.into_iter().zip(Feature::PROBES) {
         if !reply.is_err_and(|refusal| NOT_UNDERSTOOD.contains(&refusal.error.code)) {
@@ -70,25 +79,36 @@ pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
         found.features.insert(Feature::LateTimestamp);
     }
     if facts.is_tidb {
-        let checks: Option<(String, String)> = conn.query_first(TIDB_CHECKS).await.map_err(Error::query(DOING))?;
+        let checks: Option<(String, String)> =
+            conn.query_first(TIDB_CHECKS).await.map_err(Error::query(DOING))?;
         if checks.is_none_or(|(_, value)| value != "ON") {
             found.features.remove(&Feature::Check);
         }
-        found.features.extend(is_recent_tidb(&facts.version).then_some(Feature::DropWithOtherClauses));
+        found
+            .features
+            .extend(is_recent_tidb(&facts.version).then_some(Feature::DropWithOtherClauses));
     }
     Ok(found)
 }
 
-/// Release 9 or later, or a build from the source. No query reveals which clauses TiDB accepts together.
+/// Release 9 or later, or a build from the source. No query reveals which clauses TiDB accepts
+/// together.
 fn is_recent_tidb(version: &str) -> bool {
-    let major = version.split_once("-TiDB-v").and_then(|(_, release)| release.split('.').next()?.parse::<u16>().ok());
+    let major = version
+        .split_once("-TiDB-v")
+        .and_then(|(_, release)| release.split('.').next()?.parse::<u16>().ok());
     major.is_some_and(|major| major >= 9) || version.ends_with("this-is-a-placeholder")
 }
 
-/// Pairs of charset and collation. MariaDB lists its `uca1400` collations without the charset in their name.
+/// Pairs of charset and collation. MariaDB lists its `uca1400` collations without the charset in
+/// their name.
 async fn collations(conn: &mut Conn, sql: &str) -> Result<Vec<(String, String)>> {
     let full_name = |(charset, collation): (String, String)| {
-        let name = if collation.starts_with(&charset) { collation } else { format!("{charset}_{collation}") };
+        let name = if collation.starts_with(&charset) {
+            collation
+        } else {
+            format!("{charset}_{collation}")
+        };
         (standard_name(&charset), standard_name(&name))
     };
     conn.query_map(sql, full_name).await.map_err(Error::query(DOING))

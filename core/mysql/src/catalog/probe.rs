@@ -1,5 +1,5 @@
-//! Read-only queries for the precheck: binlog filters, free connections, and whether a binlog position, GTID set or
-//! WHERE condition given by the user is valid on the server.
+//! Read-only queries for the precheck: binlog filters, free connections, and whether a binlog
+//! position, GTID set or WHERE condition given by the user is valid on the server.
 
 use dm_ddl::Condition;
 use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb, quoting::literal};
@@ -14,26 +14,35 @@ const WRONG_OFFSET: u16 = 1220;
 pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec<String>; 2]> {
     let has_new_words = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
     let sql = if has_new_words { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
-    let row: Option<Row> = conn.query_first(sql).await.map_err(Error::query("read which schemas are logged"))?;
+    let row: Option<Row> =
+        conn.query_first(sql).await.map_err(Error::query("read which schemas are logged"))?;
     Ok(["Binlog_Do_DB", "Binlog_Ignore_DB"].map(|column| {
-        let list: String = row.as_ref().and_then(|row| row.get_opt(column)?.ok()).unwrap_or_default();
+        let list: String =
+            row.as_ref().and_then(|row| row.get_opt(column)?.ok()).unwrap_or_default();
         list.split_terminator(',').map(str::to_owned).collect()
     }))
 }
 
-/// How many connections the server allows, and how many of them others use. A limit of 0 means none.
+/// How many connections the server allows, and how many of them others use. A limit of 0 means
+/// none.
 pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
     const DOING: &str = "count the connections";
-    let limit: Option<u64> = conn.query_first("SELECT @@GLOBAL.max_connections").await.map_err(Error::query(DOING))?;
-    let used: Option<(String, u64)> =
-        conn.query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await.map_err(Error::query(DOING))?;
+    let limit: Option<u64> =
+        conn.query_first("SELECT @@GLOBAL.max_connections").await.map_err(Error::query(DOING))?;
+    let used: Option<(String, u64)> = conn
+        .query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'")
+        .await
+        .map_err(Error::query(DOING))?;
     Ok((limit.unwrap_or_default(), used.map_or(0, |(_, n_used)| n_used.saturating_sub(1))))
 }
 
 /// Whether an event begins at this offset of a binlog file.
 pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<bool> {
     // The error comes after the header of the result, so the rows must be read.
-    match conn.query::<Row, _>(format!("SHOW BINLOG EVENTS IN {} FROM {offset} LIMIT 1", literal(file))).await {
+    match conn
+        .query::<Row, _>(format!("SHOW BINLOG EVENTS IN {} FROM {offset} LIMIT 1", literal(file)))
+        .await
+    {
         // MySQL skips to the next event.
         Ok(rows) => Ok(rows.first().and_then(|row| row.get_opt("Pos")?.ok()) == Some(offset)),
         Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Ok(false),
@@ -41,16 +50,20 @@ pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<
     }
 }
 
-/// False if the binlog shows that neither a statement nor a transaction with a statement begins at the position. True also
-/// for a position that is purged or not written yet, and for a long transaction.
+/// False if the binlog shows that neither a statement nor a transaction with a statement begins at
+/// the position. True also for a position that is purged or not written yet, and for a long
+/// transaction.
 ///
 /// # Errors
 /// The binlog cannot be read.
 pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result<bool> {
     let facts = crate::facts(conn).await?;
-    let is_written =
-        crate::schema::binlog_status(conn, &facts).await?.is_some_and(|end| !at.has_reached(&end.position));
-    if !is_written || !crate::schema::binary_logs(conn).await?.iter().any(|file| *file.name == *at.file) {
+    let is_written = crate::schema::binlog_status(conn, &facts)
+        .await?
+        .is_some_and(|end| !at.has_reached(&end.position));
+    if !is_written
+        || !crate::schema::binary_logs(conn).await?.iter().any(|file| *file.name == *at.file)
+    {
         return Ok(true);
     }
     if !is_event_start(conn, &at.file, at.offset).await? {
@@ -59,9 +72,12 @@ pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result
     let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT 100", literal(&at.file), at.offset);
     let events: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the binlog"))?;
     for (idx, event) in events.iter().enumerate() {
-        let text = |column: &str| event.get_opt::<String, _>(column).and_then(|it| it.ok()).unwrap_or_default();
+        let text = |column: &str| {
+            event.get_opt::<String, _>(column).and_then(|it| it.ok()).unwrap_or_default()
+        };
         match (text("Event_type").as_str(), text("Info").as_str()) {
-            ("Gtid" | "Gtid_tagged" | "Anonymous_Gtid" | "Transaction_payload", _) | ("Query", "BEGIN") => {}
+            ("Gtid" | "Gtid_tagged" | "Anonymous_Gtid" | "Transaction_payload", _)
+            | ("Query", "BEGIN") => {}
             ("Xid", _) | ("Query", "COMMIT") => return Ok(false),
             ("Query" | "Query_compressed" | "Execute_load_query", _) => break,
             _ if idx == 0 => return Ok(false),
@@ -71,9 +87,14 @@ pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result
     Ok(true)
 }
 
-/// GTIDs that a complete set for this position must have. MariaDB reports all of them. For MySQL these are the ones
-/// before the file, and the first one in it. Empty if the server has no such position.
-pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosition) -> Result<GtidSet> {
+/// GTIDs that a complete set for this position must have. MariaDB reports all of them. For MySQL
+/// these are the ones before the file, and the first one in it. Empty if the server has no such
+/// position.
+pub async fn gtids_before(
+    conn: &mut Conn,
+    flavor: Flavor,
+    position: &BinlogPosition,
+) -> Result<GtidSet> {
     const DOING: &str = "read the GTIDs before a position";
     let file = literal(&position.file);
     let offset = position.offset;
@@ -81,40 +102,53 @@ pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosi
         _ if position.file.is_empty() => Vec::new(),
         Flavor::MariaDb => {
             let sql = format!("SELECT BINLOG_GTID_POS({file}, {offset})");
-            let text: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+            let text: Option<Option<String>> =
+                conn.query_first(sql).await.map_err(Error::query(DOING))?;
             text.flatten().into_iter().collect()
         }
         Flavor::MySql => {
-            let events = match conn.query::<Row, _>(format!("SHOW BINLOG EVENTS IN {file} LIMIT 3")).await {
-                Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Vec::new(),
-                events => events.map_err(Error::query(DOING))?,
-            };
+            let events =
+                match conn.query::<Row, _>(format!("SHOW BINLOG EVENTS IN {file} LIMIT 3")).await {
+                    Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Vec::new(),
+                    events => events.map_err(Error::query(DOING))?,
+                };
             events.iter().filter_map(|event| gtids_of(event, offset)).collect()
         }
     };
     let mut all = GtidSet::empty(flavor);
-    for set in texts.iter().filter_map(|text| GtidSet::parse(flavor, &text.replace('\n', "")).ok()) {
+    for set in texts.iter().filter_map(|text| GtidSet::parse(flavor, &text.replace('\n', "")).ok())
+    {
         all.union(&set);
     }
     Ok(all)
 }
 
-/// The last transaction of each server id in each domain of MariaDB, before a position. It reads the file up to there.
-pub async fn earlier_gtids(conn: &mut Conn, position: &BinlogPosition) -> Result<Vec<mariadb::Gtid>> {
+/// The last transaction of each server id in each domain of MariaDB, before a position. It reads
+/// the file up to there.
+pub async fn earlier_gtids(
+    conn: &mut Conn,
+    position: &BinlogPosition,
+) -> Result<Vec<mariadb::Gtid>> {
     const PAGE: usize = 10_000;
     let file = literal(&position.file);
     let mut from = BinlogPosition::FIRST_OFFSET;
     let mut set = mariadb::Set::default();
     loop {
         let sql = format!("SHOW BINLOG EVENTS IN {file} FROM {from} LIMIT {PAGE}");
-        let events: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the GTIDs before a position"))?;
+        let events: Vec<Row> =
+            conn.query(sql).await.map_err(Error::query("read the GTIDs before a position"))?;
         for event in &events {
             from = event.get_opt("Pos").and_then(|offset| offset.ok()).unwrap_or(u64::MAX);
-            let text = |column| event.get_opt::<String, _>(column).and_then(|text| text.ok()).unwrap_or_default();
+            let text = |column| {
+                event.get_opt::<String, _>(column).and_then(|text| text.ok()).unwrap_or_default()
+            };
             // `[0-1-5,0-2-9]`, or `BEGIN GTID 0-1-6 cid=7`
-            if from < position.offset && matches!(text("Event_type").as_str(), "Gtid_list" | "Gtid") {
+            if from < position.offset && matches!(text("Event_type").as_str(), "Gtid_list" | "Gtid")
+            {
                 let info = text("Info");
-                info.split(['[', ']', ',', ' ']).filter_map(mariadb::parse_gtid).for_each(|gtid| set.insert(&gtid));
+                info.split(['[', ']', ',', ' '])
+                    .filter_map(mariadb::parse_gtid)
+                    .for_each(|gtid| set.insert(&gtid));
             }
         }
         if events.len() < PAGE || from >= position.offset {
@@ -128,13 +162,19 @@ fn gtids_of(event: &Row, offset: u64) -> Option<String> {
     let text = |column| event.get_opt::<String, _>(column)?.ok();
     match text("Event_type")?.as_str() {
         "Previous_gtids" => text("Info"),
-        "Gtid" if event.get_opt::<u64, _>("Pos")?.ok()? < offset => text("Info")?.split('\'').nth(1).map(str::to_owned),
+        "Gtid" if event.get_opt::<u64, _>("Pos")?.ok()? < offset => {
+            text("Info")?.split('\'').nth(1).map(str::to_owned)
+        }
         _ => None,
     }
 }
 
 /// What the server says against a condition on a table. The query is only prepared, never executed.
-pub async fn condition_error(conn: &mut Conn, table: &TableName, condition: &Condition) -> Result<Option<String>> {
+pub async fn condition_error(
+    conn: &mut Conn,
+    table: &TableName,
+    condition: &Condition,
+) -> Result<Option<String>> {
     const DOING: &str = "try the task's `where`";
     match conn.prep(format!("SELECT 1 FROM {table} WHERE {condition}")).await {
         Ok(statement) => conn.close(statement).await.map(|()| None).map_err(Error::query(DOING)),

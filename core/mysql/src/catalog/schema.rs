@@ -1,9 +1,13 @@
 //! The databases and tables of a server, and the current position of its binlog.
 //!
-//! Statements whose names differ between versions are chosen by version, with a fallback after a syntax error. System
-//! schemas are never listed.
+//! Statements whose names differ between versions are chosen by version, with a fallback after a
+//! syntax error. System schemas are never listed.
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, gtid::mariadb, quoting::{self, quote_identifier}};
+use dm_model::{
+    BinlogPosition, Flavor, GtidSet, Location, TableName,
+    gtid::mariadb,
+    quoting::{self, quote_identifier},
+};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use sha2::{Digest, Sha256};
 
@@ -68,7 +72,8 @@ pub async fn tables(conn: &mut Conn, schema: Option<&str>) -> Result<Vec<TableEn
     list(conn, WITH_DETAILS, schema).await
 }
 
-/// As [`tables`] for all schemas, without engines and estimates, for which the server would open every table.
+/// As [`tables`] for all schemas, without engines and estimates, for which the server would open
+/// every table.
 ///
 /// # Errors
 /// The query fails.
@@ -81,20 +86,31 @@ pub async fn table_names(conn: &mut Conn) -> Result<Vec<TableEntry>> {
 /// # Errors
 /// The query fails.
 pub async fn names_in(conn: &mut Conn, schema: &str) -> Result<Vec<String>> {
-    let sql =
-        format!("SELECT table_name FROM information_schema.tables WHERE table_schema = {}", quoting::literal(schema));
+    let sql = format!(
+        "SELECT table_name FROM information_schema.tables WHERE table_schema = {}",
+        quoting::literal(schema)
+    );
     conn.query(sql).await.map_err(Error::query("list tables"))
 }
 
-pub(super) async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -> Result<Vec<TableEntry>> {
-    let mut sql = format!("SELECT table_schema, table_name, table_type, {details} FROM information_schema.tables");
+pub(super) async fn list(
+    conn: &mut Conn,
+    details: &str,
+    schema: Option<&str>,
+) -> Result<Vec<TableEntry>> {
+    let mut sql = format!(
+        "SELECT table_schema, table_name, table_type, {details} FROM information_schema.tables"
+    );
     match schema {
         Some(schema) => {
             sql.push_str(" WHERE table_schema = ");
             sql.push_str(&quoting::literal(schema));
         }
         // Otherwise the server opens every view of `sys`, which is slow and once crashed a MariaDB.
-        None => sql.push_str(" WHERE table_schema NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')"),
+        None => sql.push_str(
+            " WHERE table_schema NOT IN ('mysql', 'information_schema', \
+             'performance_schema', 'sys')",
+        ),
     }
     sql.push_str(" ORDER BY table_schema, table_name");
     let rows: Vec<(String, String, String, Option<String>, u64, u64)> =
@@ -116,7 +132,9 @@ pub(super) async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -
 pub async fn create_table(conn: &mut Conn, table: &TableName) -> Result<Option<String>> {
     let sql = format!("SHOW CREATE TABLE {table}");
     match conn.query_first::<Row, _>(&sql).await {
-        Ok(row) => Ok(row.and_then(|row| row.get_opt::<String, _>(1)).and_then(std::result::Result::ok)),
+        Ok(row) => {
+            Ok(row.and_then(|row| row.get_opt::<String, _>(1)).and_then(std::result::Result::ok))
+        }
         Err(error) if is_absent(&error) => Ok(None),
         Err(source) => Err(Error::execute(&sql)(source)),
     }
@@ -147,26 +165,30 @@ async fn first_rows(
 ) -> Result<Vec<Option<Row>>> {
     let requests: Vec<Vec<String>> = tables.iter().map(|table| vec![query(table)]).collect();
     let replies = pipeline::run(conn, &requests).await.map_err(Error::query("inspect tables"))?;
-    let rows =
-        replies.into_iter().zip(&requests).map(|(reply, request)| match reply.map_err(mysql_async::Error::from) {
+    let rows = replies.into_iter().zip(&requests).map(|(reply, request)| {
+        match reply.map_err(mysql_async::Error::from) {
             Ok(rows) => Ok(rows.into_iter().next()),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(Error::execute(&request[0])(error)),
-        });
+        }
+    });
     rows.collect()
 }
 
-/// Whether the name is that of a view. Unlike SHOW CREATE TABLE, this does not need the SHOW VIEW privilege.
+/// Whether the name is that of a view. Unlike SHOW CREATE TABLE, this does not need the SHOW VIEW
+/// privilege.
 ///
 /// # Errors
 /// The query fails.
 pub async fn is_view(conn: &mut Conn, name: &TableName) -> Result<bool> {
     let sql = format!(
-        "SELECT table_type FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+        "SELECT table_type FROM information_schema.tables WHERE table_schema = {} \
+         AND table_name = {}",
         quoting::literal(&name.schema),
         quoting::literal(&name.table)
     );
-    let kind: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::query("read a table's type"))?;
+    let kind: Option<Option<String>> =
+        conn.query_first(sql).await.map_err(Error::query("read a table's type"))?;
     Ok(kind.flatten().is_some_and(|kind| kind == "VIEW"))
 }
 
@@ -174,14 +196,16 @@ pub async fn is_view(conn: &mut Conn, name: &TableName) -> Result<bool> {
 pub async fn create_schema(conn: &mut Conn, schema: &str) -> Result<Option<String>> {
     let sql = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));
     match conn.query_first::<Row, _>(&sql).await {
-        Ok(row) => Ok(row.and_then(|row| row.get_opt::<String, _>(1)).and_then(std::result::Result::ok)),
+        Ok(row) => {
+            Ok(row.and_then(|row| row.get_opt::<String, _>(1)).and_then(std::result::Result::ok))
+        }
         Err(error) if is_absent(&error) => Ok(None),
         Err(source) => Err(Error::execute(&sql)(source)),
     }
 }
 
-/// A hash of SHOW CREATE TABLE without the AUTO_INCREMENT counter; `None` when the table does not exist. An empty table
-/// name stands for the schema.
+/// A hash of SHOW CREATE TABLE without the AUTO_INCREMENT counter; `None` when the table does not
+/// exist. An empty table name stands for the schema.
 pub async fn table_def_hash(conn: &mut Conn, target: &TableName) -> Result<Option<String>> {
     if target.table.is_empty() {
         return Ok(create_schema(conn, &target.schema).await?.map(|sql| hash(&sql)));
@@ -189,16 +213,22 @@ pub async fn table_def_hash(conn: &mut Conn, target: &TableName) -> Result<Optio
     Ok(create_table(conn, target).await?.map(|sql| hash(&without_counter(&sql))))
 }
 
-/// A hash of the storage engine's ids. It changes when a name refers to another table of the same definition, or when
-/// the table gets another partition. `None` when the table does not exist or the user may not read the ids (PROCESS).
+/// A hash of the storage engine's ids. It changes when a name refers to another table of the same
+/// definition, or when the table gets another partition. `None` when the table does not exist or
+/// the user may not read the ids (PROCESS).
 ///
 /// Creation times cannot be used: TRUNCATE and EXCHANGE PARTITION do not change them.
-pub async fn table_ids(conn: &mut Conn, facts: &ServerFacts, target: &TableName) -> Result<Option<String>> {
+pub async fn table_ids(
+    conn: &mut Conn,
+    facts: &ServerFacts,
+    target: &TableName,
+) -> Result<Option<String>> {
     let sql = if facts.is_tidb {
         format!(
-            "SELECT '', CAST(tidb_table_id AS CHAR) FROM information_schema.tables WHERE table_schema = {0} AND table_name = {1} \
-             UNION ALL SELECT partition_name, CAST(tidb_partition_id AS CHAR) FROM information_schema.partitions \
-             WHERE table_schema = {0} AND table_name = {1} AND partition_name IS NOT NULL ORDER BY 1, 2",
+            "SELECT '', CAST(tidb_table_id AS CHAR) FROM information_schema.tables \
+             WHERE table_schema = {0} AND table_name = {1} UNION ALL SELECT partition_name, \
+             CAST(tidb_partition_id AS CHAR) FROM information_schema.partitions WHERE table_schema \
+             = {0} AND table_name = {1} AND partition_name IS NOT NULL ORDER BY 1, 2",
             quoting::literal(&target.schema),
             quoting::literal(&target.table)
         )
@@ -220,21 +250,28 @@ pub async fn table_ids(conn: &mut Conn, facts: &ServerFacts, target: &TableName)
         Ok(ids) => Ok(Some(hash(&format!("{ids:?}")))),
         // No privilege to read them.
         Err(mysql_async::Error::Server(error)) => {
-            tracing::warn!(code = error.code, table = %target, "the target does not report table IDs (PROCESS)");
+            tracing::warn!(
+                code = error.code,
+                table = %target,
+                "the target does not report table IDs (PROCESS)"
+            );
             Ok(None)
         }
         Err(source) => Err(Error::Query { doing: "read a table's ids", source }),
     }
 }
 
-/// The table's name as InnoDB's own lists write it; `None` for names with characters whose encoding there is not known.
+/// The table's name as InnoDB's own lists write it; `None` for names with characters whose encoding
+/// there is not known.
 pub fn innodb_name(table: &TableName) -> Option<String> {
     let mut internal = String::with_capacity(table.schema.len() + table.table.len() + 1);
     for (name, separator) in [(&table.schema, "/"), (&table.table, "")] {
         for letter in name.chars() {
             match letter {
                 'a'..='z' | 'A'..='Z' | '0'..='9' | '_' => internal.push(letter),
-                '\0'..='\x7f' | '\u{3400}'..='\u{d7ff}' => internal.push_str(&format!("@{:04x}", u32::from(letter))),
+                '\0'..='\x7f' | '\u{3400}'..='\u{d7ff}' => {
+                    internal.push_str(&format!("@{:04x}", u32::from(letter)))
+                }
                 _ => return None,
             }
         }
@@ -243,14 +280,18 @@ pub fn innodb_name(table: &TableName) -> Option<String> {
     Some(internal)
 }
 
-/// Where the binlog stands now, with the executed GTID set where there is one; `None` when binlogging is off.
+/// Where the binlog stands now, with the executed GTID set where there is one; `None` when
+/// binlogging is off.
 pub async fn binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<Location>> {
     let Some((position, row)) = show_binlog_status(conn, facts).await? else {
         return Ok(None);
     };
     let gtid = match facts.flavor {
         Flavor::MySql if facts.has_gtid() => {
-            let text: String = row.get_opt("Executed_Gtid_Set").and_then(std::result::Result::ok).unwrap_or_default();
+            let text: String = row
+                .get_opt("Executed_Gtid_Set")
+                .and_then(std::result::Result::ok)
+                .unwrap_or_default();
             Some(parse_gtid(Flavor::MySql, &text)?)
         }
         Flavor::MySql => None,
@@ -260,11 +301,17 @@ pub async fn binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Optio
 }
 
 /// As [`binlog_status`] without the GTIDs, for which MariaDB needs a second query.
-pub async fn binlog_end_position(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<BinlogPosition>> {
+pub async fn binlog_end_position(
+    conn: &mut Conn,
+    facts: &ServerFacts,
+) -> Result<Option<BinlogPosition>> {
     Ok(show_binlog_status(conn, facts).await?.map(|(position, _)| position))
 }
 
-async fn show_binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<(BinlogPosition, Row)>> {
+async fn show_binlog_status(
+    conn: &mut Conn,
+    facts: &ServerFacts,
+) -> Result<Option<(BinlogPosition, Row)>> {
     const DOING: &str = "read the binlog's end";
     let (first, second) = if facts.flavor == Flavor::MySql && facts.is_at_least(8, 2) {
         ("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS")
@@ -288,7 +335,8 @@ async fn show_binlog_status(conn: &mut Conn, facts: &ServerFacts) -> Result<Opti
 
 /// The binlog files there are, oldest first.
 pub async fn binary_logs(conn: &mut Conn) -> Result<Vec<BinlogFile>> {
-    let rows: Vec<Row> = conn.query("SHOW BINARY LOGS").await.map_err(Error::query("list binlog files"))?;
+    let rows: Vec<Row> =
+        conn.query("SHOW BINARY LOGS").await.map_err(Error::query("list binlog files"))?;
     Ok(rows
         .into_iter()
         .filter_map(|row| {
@@ -308,13 +356,14 @@ pub async fn gtid_executed(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
     gtid_variable(conn, flavor, variable).await
 }
 
-/// Whether the server has executed these transactions. MariaDB's sequence numbers can go back, so the last one of each
-/// server that has written in a domain counts, too.
+/// Whether the server has executed these transactions. MariaDB's sequence numbers can go back, so
+/// the last one of each server that has written in a domain counts, too.
 pub async fn has_executed(conn: &mut Conn, set: &GtidSet) -> Result<bool> {
     Ok(gtid_state(conn, set.flavor()).await?.contains_set(&set.to_position()))
 }
 
-/// The executed GTIDs for membership tests. For MariaDB it has the last transaction of each server ID, and is not a position.
+/// The executed GTIDs for membership tests. For MariaDB it has the last transaction of each server
+/// ID, and is not a position.
 ///
 /// # Errors
 /// The query fails.
@@ -327,11 +376,16 @@ pub async fn gtid_state(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
         .await
         .map_err(Error::query("read the executed GTIDs"))?;
     let mut set = mariadb::Set::default();
-    state.unwrap_or_default().split(',').filter_map(mariadb::parse_gtid).for_each(|last| set.insert(&last));
+    state
+        .unwrap_or_default()
+        .split(',')
+        .filter_map(mariadb::parse_gtid)
+        .for_each(|last| set.insert(&last));
     Ok(GtidSet::MariaDb(set))
 }
 
-/// GTIDs whose binlogs are gone. Empty on MariaDB, which does not report them; its dump request fails instead.
+/// GTIDs whose binlogs are gone. Empty on MariaDB, which does not report them; its dump request
+/// fails instead.
 pub async fn gtid_purged(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
     match flavor {
         Flavor::MySql => gtid_variable(conn, flavor, "gtid_purged").await,
@@ -371,7 +425,9 @@ fn hash(text: &str) -> String {
 /// The counter changes with every row and is not part of the table definition.
 fn without_counter(create: &str) -> String {
     let mut create = create.to_owned();
-    for (before, after) in [(" AUTO_INCREMENT=", ""), (" /*T![auto_rand_base] AUTO_RANDOM_BASE=", " */")] {
+    for (before, after) in
+        [(" AUTO_INCREMENT=", ""), (" /*T![auto_rand_base] AUTO_RANDOM_BASE=", " */")]
+    {
         if let Some((head, rest)) = create.rsplit_once(before) {
             let rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
             create = format!("{head}{}", rest.strip_prefix(after).unwrap_or(rest));
@@ -386,7 +442,10 @@ mod tests {
 
     #[test]
     fn the_counter_is_not_part_of_the_definition() {
-        assert_eq!(without_counter(") ENGINE=InnoDB AUTO_INCREMENT=17 DEFAULT"), ") ENGINE=InnoDB DEFAULT");
+        assert_eq!(
+            without_counter(") ENGINE=InnoDB AUTO_INCREMENT=17 DEFAULT"),
+            ") ENGINE=InnoDB DEFAULT"
+        );
         assert_eq!(without_counter(") /*T![auto_rand_base] AUTO_RANDOM_BASE=30001 */"), ")");
         assert_eq!(without_counter(") ENGINE=InnoDB"), ") ENGINE=InnoDB");
     }

@@ -1,8 +1,8 @@
-//! A temporary database in the target, in which the precheck tries CREATE TABLE statements to learn whether the target
-//! accepts them.
+//! A temporary database in the target, in which the precheck tries CREATE TABLE statements to learn
+//! whether the target accepts them.
 //!
-//! Its name has the time of its creation. If the dm-master process dies during a check, a later check drops what it has
-//! left.
+//! Its name has the time of its creation. If the dm-master process dies during a check, a later
+//! check drops what it has left.
 
 use dm_model::{TableName, quoting::quote_identifier};
 use mysql_async::{Conn, Row, ServerError, from_row_opt, prelude::Queryable};
@@ -20,7 +20,8 @@ const PREFIX: &str = "dm_precheck_";
 const ABANDONED_AFTER_SECS: u64 = 3600;
 /// TiDB's warning for a clause that it accepts and ignores.
 const IGNORED_CLAUSE: u16 = 8200;
-/// Without strict mode, TiDB cuts a primary key that is too long and only warns. Keys of the source could become equal.
+/// Without strict mode, TiDB cuts a primary key that is too long and only warns. Keys of the source
+/// could become equal.
 const KEY_TOO_LONG: u16 = 1071;
 
 /// What the target has answered to a CREATE TABLE.
@@ -39,7 +40,9 @@ pub enum CreateAnswer {
 impl CreateAnswer {
     fn of_warnings(rows: Vec<Row>) -> Self {
         let mut ignored = Vec::new();
-        for (level, number, message) in rows.into_iter().filter_map(|row| from_row_opt::<Warning>(row).ok()) {
+        for (level, number, message) in
+            rows.into_iter().filter_map(|row| from_row_opt::<Warning>(row).ok())
+        {
             match number {
                 KEY_TOO_LONG if level != "Note" => return Self::Refused { number, message },
                 IGNORED_CLAUSE if !ignored.contains(&message) => ignored.push(message),
@@ -61,11 +64,19 @@ impl Scratch {
     pub async fn create(target: &Connector) -> Result<Self> {
         let mut conn = target.for_purpose(Purpose::TargetWrite).connect().await?;
         conn.query_drop("SET SESSION foreign_key_checks = 0").await.map_err(Error::query(DOING))?;
-        // Replicas of the target need not repeat the trials. Without the privilege for this, they do.
+        // Replicas of the target need not repeat the trials. Without the privilege for this, they
+        // do.
         answer(conn.query_drop("SET SESSION sql_log_bin = 0")).await?.ok();
-        let now: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await.map_err(Error::query(DOING))?.unwrap_or(0);
-        for name in schema::schemas(&mut conn).await?.iter().filter(|name| is_abandoned(name, now)) {
-            answer(conn.query_drop(format!("DROP DATABASE IF EXISTS {}", quote_identifier(name)))).await?.ok();
+        let now: u64 = conn
+            .query_first("SELECT UNIX_TIMESTAMP()")
+            .await
+            .map_err(Error::query(DOING))?
+            .unwrap_or(0);
+        for name in schema::schemas(&mut conn).await?.iter().filter(|name| is_abandoned(name, now))
+        {
+            answer(conn.query_drop(format!("DROP DATABASE IF EXISTS {}", quote_identifier(name))))
+                .await?
+                .ok();
         }
         let schema = format!("{PREFIX}{now}_{}", uuid::Uuid::new_v4().simple());
         conn.query_drop(format!("CREATE DATABASE {schema}")).await.map_err(Error::query(DOING))?;
@@ -77,18 +88,24 @@ impl Scratch {
         TableName::new(self.schema.as_str(), "trial")
     }
 
-    /// Creates [`table`](Self::table) with each statement, and drops it again. Returns one answer for each.
+    /// Creates [`table`](Self::table) with each statement, and drops it again. Returns one answer
+    /// for each.
     ///
     /// # Errors
     /// The connection is lost, or the table cannot be dropped.
     pub async fn try_create(&mut self, statements: &[String]) -> Result<Vec<CreateAnswer>> {
-        let request =
-            |sql: &String| [SingleStatement::new(sql).request(), vec![format!("DROP TABLE {}", self.table())]].concat();
+        let request = |sql: &String| {
+            [SingleStatement::new(sql).request(), vec![format!("DROP TABLE {}", self.table())]]
+                .concat()
+        };
         let requests: Vec<Vec<String>> = statements.iter().map(request).collect();
-        let replies = pipeline::run(&mut self.conn, &requests).await.map_err(Error::query(DOING))?;
+        let replies =
+            pipeline::run(&mut self.conn, &requests).await.map_err(Error::query(DOING))?;
         let answers = replies.into_iter().zip(&requests).map(|(reply, request)| match reply {
             Ok(warnings) => Ok(CreateAnswer::of_warnings(warnings)),
-            Err(refusal) if refusal.statement_idx + 1 == request.len() => Err(Error::query(DOING)(refusal.into())),
+            Err(refusal) if refusal.statement_idx + 1 == request.len() => {
+                Err(Error::query(DOING)(refusal.into()))
+            }
             Err(StatementError { error, .. }) => {
                 Ok(CreateAnswer::Refused { number: error.code, message: error.message })
             }
@@ -98,7 +115,10 @@ impl Scratch {
 
     /// Drops the schema.
     pub async fn remove(mut self) -> Result<()> {
-        self.conn.query_drop(format!("DROP DATABASE {}", self.schema)).await.map_err(Error::query(DOING))?;
+        self.conn
+            .query_drop(format!("DROP DATABASE {}", self.schema))
+            .await
+            .map_err(Error::query(DOING))?;
         self.conn.disconnect().await.map_err(Error::query(DOING))
     }
 }
@@ -109,13 +129,18 @@ async fn answer<T>(
 ) -> Result<std::result::Result<T, ServerError>> {
     match statement.await {
         Ok(result) => Ok(Ok(result)),
-        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => Ok(Err(error)),
+        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
+            Ok(Err(error))
+        }
         Err(error) => Err(Error::query(DOING)(error)),
     }
 }
 
 fn is_abandoned(schema: &str, now_secs: u64) -> bool {
-    let Some((created, id)) = schema.strip_prefix(PREFIX).and_then(|rest| rest.split_once('_')) else { return false };
+    let Some((created, id)) = schema.strip_prefix(PREFIX).and_then(|rest| rest.split_once('_'))
+    else {
+        return false;
+    };
     uuid::Uuid::try_parse(id).is_ok()
         && created.parse().is_ok_and(|at| now_secs.saturating_sub(at) > ABANDONED_AFTER_SECS)
 }

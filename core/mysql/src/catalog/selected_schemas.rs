@@ -1,7 +1,8 @@
 //! Lists the tables and triggers of the few schemas that concern one task.
 //!
-//! MariaDB and MySQL 5.7 answer a query of `information_schema` by visiting every table of the server, unless it
-//! compares the schema with one constant. On a server with a thousand tenants, each task would pay for all of them.
+//! MariaDB and MySQL 5.7 answer a query of `information_schema` by visiting every table of the
+//! server, unless it compares the schema with one constant. On a server with a thousand tenants,
+//! each task would pay for all of them.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,8 @@ impl<'a> FromIterator<&'a String> for SelectedSchemas {
 }
 
 impl SelectedSchemas {
-    /// Those of the server's schemas for which `is_wanted` holds. The server opens none of them for this.
+    /// Those of the server's schemas for which `is_wanted` holds. The server opens none of them for
+    /// this.
     ///
     /// # Errors
     /// The query fails.
@@ -38,7 +40,9 @@ impl SelectedSchemas {
     pub fn conditions(&self, column: &str) -> Vec<String> {
         let condition = |scope: Option<&str>| match scope {
             Some(name) => format!("{column} = {}", quoting::literal(name)),
-            None => format!("{column} NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')"),
+            None => format!(
+                "{column} NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')"
+            ),
         };
         self.scopes().into_iter().map(condition).collect()
     }
@@ -59,7 +63,8 @@ impl SelectedSchemas {
         self.list(conn, schema::WITHOUT_DETAILS).await
     }
 
-    /// The triggers that the user may see, each as its table and its name. They are ordered by schema and name.
+    /// The triggers that the user may see, each as its table and its name. They are ordered by
+    /// schema and name.
     ///
     /// # Errors
     /// A query fails.
@@ -67,12 +72,14 @@ impl SelectedSchemas {
         let mut triggers = Vec::new();
         for condition in self.conditions("event_object_schema") {
             let sql = format!(
-                "SELECT event_object_schema, event_object_table, trigger_name FROM information_schema.triggers \
-                 WHERE {condition} ORDER BY 1, 3"
+                "SELECT event_object_schema, event_object_table, trigger_name \
+                 FROM information_schema.triggers WHERE {condition} ORDER BY 1, 3"
             );
             let rows: Vec<(String, String, String)> =
                 conn.query(sql).await.map_err(Error::query("read the triggers"))?;
-            triggers.extend(rows.into_iter().map(|(schema, table, name)| (TableName::new(schema, table), name)));
+            triggers.extend(
+                rows.into_iter().map(|(schema, table, name)| (TableName::new(schema, table), name)),
+            );
         }
         Ok(triggers)
     }

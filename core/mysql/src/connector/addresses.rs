@@ -1,8 +1,10 @@
-//! Finds the server to use among several addresses: the primary of a replica set, or a tidb-server (ADR 86).
+//! Finds the server to use among several addresses: the primary of a replica set, or a tidb-server
+//! (ADR 86).
 //!
-//! Every [`Connector`] calls [`locate`]. Whoever keeps connections for long starts over when [`moved`] returns. Whether the
-//! server continues the history that the target has is not decided here, but by `gtid_check`, as for a single address.
-//! A database with a single address is never contacted by this module.
+//! Every [`Connector`] calls [`locate`]. Whoever keeps connections for long starts over when
+//! [`moved`] returns. Whether the server continues the history that the target has is not decided
+//! here, but by `gtid_check`, as for a single address. A database with a single address is never
+//! contacted by this module.
 
 mod choice;
 mod error;
@@ -30,7 +32,8 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
     if !db.has_several_addresses() {
         return Ok(db.clone());
     }
-    let known = choices().get(&db.address()).and_then(|(_, address)| db.server_at(address.as_ref()?));
+    let known =
+        choices().get(&db.address()).and_then(|(_, address)| db.server_at(address.as_ref()?));
     if let Some(server) = known {
         return Ok(server);
     }
@@ -40,7 +43,9 @@ pub async fn locate(db: &DbConfig) -> Result<DbConfig> {
     if matches!(poller.choose(None), Err(AddressError::NoPrimary { .. })) {
         poller.wait_for_slow_servers().await;
     }
-    let server = poller.choose(None).map_err(|error| poller.into_login_error().unwrap_or_else(|| error.into()))?;
+    let server = poller
+        .choose(None)
+        .map_err(|error| poller.into_login_error().unwrap_or_else(|| error.into()))?;
     remember(db, asked_at, Some(server.address()));
     Ok(server)
 }
@@ -59,14 +64,16 @@ pub async fn locate_target(db: &DbConfig) -> Result<DbConfig> {
                 return Ok(server);
             }
         }
-        Err(error) if matches!(error.downcast_ref(), Some(AddressError::SeveralPrimaries { .. })) => {}
+        Err(error)
+            if matches!(error.downcast_ref(), Some(AddressError::SeveralPrimaries { .. })) => {}
         located => return located,
     }
     Err(AddressError::NotTidb { addresses: db.address() }.into())
 }
 
-/// Returns when the address `in_use` must be left, because another is right or the servers conflict; without `in_use`,
-/// when one can be used. While there is no primary, the address in use stays right.
+/// Returns when the address `in_use` must be left, because another is right or the servers
+/// conflict; without `in_use`, when one can be used. While there is no primary, the address in use
+/// stays right.
 pub async fn moved(db: &DbConfig, in_use: Option<&str>) {
     if !db.has_several_addresses() {
         return std::future::pending().await;
@@ -87,7 +94,8 @@ pub async fn moved(db: &DbConfig, in_use: Option<&str>) {
     }
 }
 
-/// For each list of addresses: when its latest poll in this process began, and the address that it chose.
+/// For each list of addresses: when its latest poll in this process began, and the address that it
+/// chose.
 type Choices = BTreeMap<String, (Instant, Option<String>)>;
 
 fn choices() -> MutexGuard<'static, Choices> {

@@ -1,10 +1,16 @@
-//! Refuses a session on MariaDB in which a less privileged user's function could run with DM's account (ADR 98).
+//! Refuses a session on MariaDB in which a less privileged user's function could run with DM's
+//! account (ADR 98).
 //!
-//! Any statement that lists or opens a view can call such a function, so the check is a part of connecting. It reads
-//! only grants and the definitions of routines, and opens no user's view. It can be raced: a function that is created
-//! afterwards runs in the sessions that are open by then. Only an account without EXECUTE is safe from that.
+//! Any statement that lists or opens a view can call such a function, so the check is a part of
+//! connecting. It reads only grants and the definitions of routines, and opens no user's view. It
+//! can be raced: a function that is created afterwards runs in the sessions that are open by then.
+//! Only an account without EXECUTE is safe from that.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::{Duration, Instant}};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use dm_config::db::DbConfig;
 use dm_model::{
@@ -22,8 +28,8 @@ use tokio::sync::OnceCell;
 use super::Account;
 use crate::{Error, Result, query::typed};
 
-/// How long a passed check also counts for the account's other connections in this process. However many tasks
-/// connect to a server, each process therefore checks it at most once in this time.
+/// How long a passed check also counts for the account's other connections in this process. However
+/// many tasks connect to a server, each process therefore checks it at most once in this time.
 const VALIDITY: Duration = Duration::from_secs(1);
 /// The errors for a missing privilege on a database, table or column.
 const DENIED: [u16; 3] = [1044, 1142, 1143];
@@ -38,11 +44,13 @@ type Passed = Arc<OnceCell<Instant>>;
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "{author} can alter the SQL SECURITY INVOKER function {function} on {server}, which MariaDB would run with the privileges of DM's account {account}"
+        "{author} can alter the SQL SECURITY INVOKER function {function} on {server}, \
+         which MariaDB would run with the privileges of DM's account {account}"
     )]
     Alterable { server: String, account: String, function: TableName, author: String },
     #[error(
-        "DM's account {account} has EXECUTE on {function} on {server}, and cannot determine whether another user can make MariaDB run that function with its privileges"
+        "DM's account {account} has EXECUTE on {function} on {server}, and cannot determine \
+         whether another user can make MariaDB run that function with its privileges"
     )]
     Undecided { server: String, account: String, function: TableName },
 }
@@ -52,19 +60,25 @@ impl Coded for Refusal {
         let (number, workaround) = match self {
             Self::Alterable { .. } => (
                 61370,
-                "Use an account without EXECUTE, which DM does not need on MariaDB. If you trust everybody who can alter the function, add `accept-invoker-functions=true` to the server's URL, or `accept-invoker-functions: true` beside its `user` in the source or task file.",
+                "Use an account without EXECUTE, which DM does not need on MariaDB. \
+                 If you trust everybody who can alter the function, \
+                 add `accept-invoker-functions=true` to the server's URL, \
+                 or `accept-invoker-functions: true` beside its `user` in the source or task file.",
             ),
             Self::Undecided { .. } => (
                 61371,
-                "Revoke EXECUTE from DM's account, which does not need it on MariaDB, or grant it SELECT ON mysql.*. If you trust the server's users, add `accept-invoker-functions=true` to the server's URL, or `accept-invoker-functions: true` beside its `user` in the source or task file.",
+                "Revoke EXECUTE from DM's account, which does not need it on MariaDB, or grant it \
+                 SELECT ON mysql.*. If you trust the server's users, \
+                 add `accept-invoker-functions=true` to the server's URL, \
+                 or `accept-invoker-functions: true` beside its `user` in the source or task file.",
             ),
         };
         Code::new(number, Class::Database, Scope::NotSet, Level::High, workaround)
     }
 }
 
-/// Checks the account of `conn`, a new connection to the MariaDB of `config`. A refusal is not remembered, so that its
-/// fix takes effect at once.
+/// Checks the account of `conn`, a new connection to the MariaDB of `config`. A refusal is not
+/// remembered, so that its fix takes effect at once.
 pub(super) async fn check(conn: &mut Conn, config: &DbConfig) -> Result<()> {
     let passed = current_check((config.host.clone(), config.port, config.user.clone()));
     let run = async {
@@ -106,7 +120,9 @@ async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>
     let Some(first) = functions.first().cloned() else { return Ok(None) };
     let account = rows::<String>(conn, "SELECT CURRENT_USER()").await?.concat();
     let authors = match authors(conn, &account).await {
-        Err(error) if is_denied(&error) => return Ok(Some(Refusal::Undecided { server, account, function: first })),
+        Err(error) if is_denied(&error) => {
+            return Ok(Some(Refusal::Undecided { server, account, function: first }));
+        }
         authors => authors?,
     };
     let alterable = functions.into_iter().find_map(|function| {
@@ -118,23 +134,29 @@ async fn find_refusal(conn: &mut Conn, server: String) -> Result<Option<Refusal>
 
 /// Where the account may have an EXECUTE that SHOW GRANTS omits.
 ///
-/// The server matches these rows against the client's host, not against the account's. So a session also has the
-/// privileges of its user name with another host, and the anonymous user's privileges on databases. Every host counts here.
+/// The server matches these rows against the client's host, not against the account's. So a session
+/// also has the privileges of its user name with another host, and the anonymous user's privileges
+/// on databases. Every host counts here.
 async fn inherited_levels(conn: &mut Conn) -> Result<Vec<line::Level>> {
-    const ON_DATABASES: &str = "SELECT db FROM mysql.db \
-                                WHERE execute_priv = 'Y' AND (user = '' OR LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1)";
+    const ON_DATABASES: &str = "SELECT db FROM mysql.db WHERE execute_priv = 'Y' \
+                                AND (user = '' OR LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1)";
     const ON_ROUTINES: &str = "SELECT db, routine_name, routine_type FROM mysql.procs_priv \
-                               WHERE FIND_IN_SET('Execute', proc_priv) AND LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1";
-    let mut levels = Vec::from_iter(rows::<String>(conn, ON_DATABASES).await?.into_iter().map(line::Level::Database));
+                               WHERE FIND_IN_SET('Execute', proc_priv) \
+                               AND LOCATE(CONCAT(user, '@'), CURRENT_USER()) = 1";
+    let mut levels = Vec::from_iter(
+        rows::<String>(conn, ON_DATABASES).await?.into_iter().map(line::Level::Database),
+    );
     for (database, routine, kind) in rows::<(String, String, String)>(conn, ON_ROUTINES).await? {
         levels.push(line::Level::Object { kind, name: TableName::new(database, routine) });
     }
     Ok(levels)
 }
 
-/// The functions and packages that run as their invoker, or may do so. It has at least those that are `callable`.
+/// The functions and packages that run as their invoker, or may do so. It has at least those that
+/// are `callable`.
 async fn invoker_functions(conn: &mut Conn, callable: &Callable) -> Result<Vec<TableName>> {
-    const STORED: &str = "SELECT db, name FROM mysql.proc WHERE security_type = 'INVOKER' AND type <> 'PROCEDURE'";
+    const STORED: &str =
+        "SELECT db, name FROM mysql.proc WHERE security_type = 'INVOKER' AND type <> 'PROCEDURE'";
     // This one needs no further privilege, but the server parses every function for it.
     const LISTED: &str = "SELECT routine_schema, routine_name FROM information_schema.routines \
                           WHERE security_type = 'INVOKER' AND routine_type <> 'PROCEDURE'";
@@ -142,22 +164,29 @@ async fn invoker_functions(conn: &mut Conn, callable: &Callable) -> Result<Vec<T
         Err(error) if is_denied(&error) => (rows(conn, LISTED).await?, callable.unlisted()),
         names => (names?, Vec::new()),
     };
-    Ok(names.into_iter().map(|(database, name)| TableName::new(database, name)).chain(unlisted).collect())
+    Ok(names
+        .into_iter()
+        .map(|(database, name)| TableName::new(database, name))
+        .chain(unlisted)
+        .collect())
 }
 
 /// The accounts and roles that can write routines and are less privileged than `own_account`.
 ///
-/// An account with global UPDATE or CREATE USER can change any password, so it gains nothing from DM's privileges.
-/// CREATE ROUTINE counts, because the creator of a routine receives ALTER ROUTINE on it.
+/// An account with global UPDATE or CREATE USER can change any password, so it gains nothing from
+/// DM's privileges. CREATE ROUTINE counts, because the creator of a routine receives ALTER ROUTINE
+/// on it.
 async fn authors(conn: &mut Conn, own_account: &str) -> Result<Vec<Author>> {
-    // `mysql.user` is a view whose columns may have a collation that cannot be compared with this session's literals.
-    const GLOBAL: &str =
-        "SELECT user, host, update_priv, create_user_priv, create_routine_priv, alter_routine_priv FROM mysql.user";
-    const ON_DATABASES: &str =
-        "SELECT user, host, db FROM mysql.db WHERE create_routine_priv = 'Y' OR alter_routine_priv = 'Y'";
-    const ON_ROUTINES: &str = "SELECT user, host, db, routine_name, routine_type FROM mysql.procs_priv \
-                               WHERE FIND_IN_SET('Alter Routine', proc_priv)";
-    let name = |user: String, host: String| if host.is_empty() { user } else { format!("{user}@{host}") };
+    // `mysql.user` is a view whose columns may have a collation that cannot be compared with this
+    // session's literals.
+    const GLOBAL: &str = "SELECT user, host, update_priv, create_user_priv, create_routine_priv, \
+                          alter_routine_priv FROM mysql.user";
+    const ON_DATABASES: &str = "SELECT user, host, db FROM mysql.db \
+                                WHERE create_routine_priv = 'Y' OR alter_routine_priv = 'Y'";
+    const ON_ROUTINES: &str = "SELECT user, host, db, routine_name, routine_type \
+                               FROM mysql.procs_priv WHERE FIND_IN_SET('Alter Routine', proc_priv)";
+    let name =
+        |user: String, host: String| if host.is_empty() { user } else { format!("{user}@{host}") };
     let mut trusted = BTreeSet::from([own_account.to_owned()]);
     let mut authors = Vec::new();
     for (user, host, update, create_user, create, alter) in

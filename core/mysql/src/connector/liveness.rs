@@ -1,8 +1,9 @@
 //! Notices connections to the target that stay open but pass nothing (ADR 0034).
 //!
-//! TCP keepalive does not find them, because a proxy answers it. A statement may run for hours, so its duration proves
-//! nothing either. [`Heartbeat`] notices that the target or the path to it has hung, and `lost` that a single
-//! applier's connection has. Neither reacts to a long statement or to a target that refuses new connections.
+//! TCP keepalive does not find them, because a proxy answers it. A statement may run for hours, so
+//! its duration proves nothing either. [`Heartbeat`] notices that the target or the path to it has
+//! hung, and `lost` that a single applier's connection has. Neither reacts to a long statement or
+//! to a target that refuses new connections.
 //!
 //! An applier's session has a short `wait_timeout`.
 
@@ -24,8 +25,9 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(20);
 
 static HEARTBEATS: Watches<DbConfig, Pulse> = Watches::new("heartbeat");
 
-/// A connection that is only pinged. Start it first: a proxy that strands its old connections then strands this one, too.
-/// All heartbeats of a process with the same configuration share the connection.
+/// A connection that is only pinged. Start it first: a proxy that strands its old connections then
+/// strands this one, too. All heartbeats of a process with the same configuration share the
+/// connection.
 #[derive(Debug)]
 pub struct Heartbeat(Subscription<Pulse>);
 
@@ -49,16 +51,19 @@ impl Heartbeat {
         let connector = connector.without_function_check();
         let key = connector.config().clone();
         let mut pulse = HEARTBEATS.subscribe(key, |publisher| keep_beating(connector, publisher));
-        let _is_running = pulse.values.wait_for(|pulse| !matches!(pulse, Pulse::Connecting)).await.is_ok();
+        let _is_running =
+            pulse.values.wait_for(|pulse| !matches!(pulse, Pulse::Connecting)).await.is_ok();
         if let Pulse::Refused(report) = &*pulse.values.borrow() {
             return Err(Report::clone(report));
         }
         Ok(Self(pulse))
     }
 
-    /// Returns when the server has left a ping or a login unanswered for 20 s. An error counts as an answer.
+    /// Returns when the server has left a ping or a login unanswered for 20 s. An error counts as
+    /// an answer.
     pub async fn silence(mut self) -> Duration {
-        let is_silent = self.0.values.wait_for(|pulse| matches!(pulse, Pulse::Silent)).await.is_ok();
+        let is_silent =
+            self.0.values.wait_for(|pulse| matches!(pulse, Pulse::Silent)).await.is_ok();
         if is_silent { SILENCE_LIMIT } else { std::future::pending().await }
     }
 }
@@ -106,10 +111,12 @@ pub async fn drop_if_dead(idle: &mut Option<Conn>) {
 }
 
 /// Returns when the server no longer has the session of an applier that waits for an answer.
-/// `session` was read on that connection: unlike its registration, it distinguishes the servers of a TiDB cluster.
+/// `session` was read on that connection: unlike its registration, it distinguishes the servers of
+/// a TiDB cluster.
 ///
-/// Whether the statement or its answer was swallowed, the server sees an idle session and ends it at `wait_timeout`.
-/// Nothing is asked before that time, so ordinary statements pay only for a timer.
+/// Whether the statement or its answer was swallowed, the server sees an idle session and ends it
+/// at `wait_timeout`. Nothing is asked before that time, so ordinary statements pay only for a
+/// timer.
 pub async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::Error {
     sleep(Duration::from_secs(APPLIER_WAIT_TIMEOUT.into())).await;
     loop {
@@ -118,7 +125,11 @@ pub async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::
         sleep(INTERVAL).await;
         match gone {
             Ok(Ok(true)) => {
-                return io::Error::new(io::ErrorKind::TimedOut, "the server no longer has this session").into();
+                return io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "the server no longer has this session",
+                )
+                .into();
             }
             Ok(Err(error)) if error.retry() == Retry::Never => std::future::pending().await,
             Ok(_) | Err(_) => {}
@@ -132,6 +143,10 @@ async fn is_gone(connector: &Connector, session: &ServerFacts) -> Result<bool> {
     if facts(&mut conn).await?.server_uuid != session.server_uuid {
         return Ok(false);
     }
-    let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}", session.connection_id);
-    Ok(typed::first(&mut conn, &sql).await.map_err(Error::query("read the processlist"))? == Some(0_u64))
+    let sql = format!(
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}",
+        session.connection_id
+    );
+    Ok(typed::first(&mut conn, &sql).await.map_err(Error::query("read the processlist"))?
+        == Some(0_u64))
 }

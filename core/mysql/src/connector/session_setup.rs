@@ -1,7 +1,8 @@
 //! The statements that every session begins with.
 //!
-//! First our defaults, then the user's session variables, then the settings that must not be overridden. Values of the
-//! user's variables are quoted. Names that are no plain identifiers are ignored with a warning, never put into SQL.
+//! First our defaults, then the user's session variables, then the settings that must not be
+//! overridden. Values of the user's variables are quoted. Names that are no plain identifiers are
+//! ignored with a warning, never put into SQL.
 //!
 //! Short timeouts release a frozen owner's row locks, so that its successor can take over.
 
@@ -11,23 +12,24 @@ use dm_model::quoting;
 
 use crate::Product;
 
-/// Seconds after which a target ends an idle applier. Appliers are pinged after a third of it, so it only affects a
-/// frozen or isolated owner.
+/// Seconds after which a target ends an idle applier. Appliers are pinged after a third of it, so
+/// it only affects a frozen or isolated owner.
 pub const APPLIER_WAIT_TIMEOUT: u32 = 10;
-/// Seconds after which a target ends an applier that is idle inside a transaction, where this is supported (MariaDB,
-/// TiDB).
+/// Seconds after which a target ends an applier that is idle inside a transaction, where this is
+/// supported (MariaDB, TiDB).
 pub const APPLIER_IDLE_TRANSACTION_TIMEOUT: u32 = 5;
 
 /// The `sql_mode` of sessions that write, whatever the servers use.
 ///
-/// Strict, so that a value that does not fit a target column is an error and is never truncated. Without `NO_ZERO_*`
-/// and with `ALLOW_INVALID_DATES`, since the source may have such dates. With `NO_AUTO_VALUE_ON_ZERO`, or a 0 would
-/// become the next number. No mode that changes how SQL is parsed (`ANSI_QUOTES`, `PIPES_AS_CONCAT`,
-/// `NO_BACKSLASH_ESCAPES`, …).
+/// Strict, so that a value that does not fit a target column is an error and is never truncated.
+/// Without `NO_ZERO_*` and with `ALLOW_INVALID_DATES`, since the source may have such dates. With
+/// `NO_AUTO_VALUE_ON_ZERO`, or a 0 would become the next number. No mode that changes how SQL is
+/// parsed (`ANSI_QUOTES`, `PIPES_AS_CONCAT`, `NO_BACKSLASH_ESCAPES`, …).
 pub const WRITING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES";
 
-/// The `sql_mode` of sessions that create the target's databases and tables. It is not strict, so that definitions that
-/// exist in the source are accepted, such as an ENUM with two members that are equal in its collation.
+/// The `sql_mode` of sessions that create the target's databases and tables. It is not strict, so
+/// that definitions that exist in the source are accepted, such as an ENUM with two members that
+/// are equal in its collation.
 const MAKING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 
 /// What a connection is for. It determines the session settings.
@@ -54,8 +56,10 @@ pub enum ForeignKeyChecks {
     AsConfigured,
 }
 
-/// Variables that the user cannot override. In a client charset such as gbk, an escaped value could end its string.
-const OURS: [&str; 5] = ["time_zone", "sql_mode", "autocommit", "character_set_client", "sql_select_limit"];
+/// Variables that the user cannot override. In a client charset such as gbk, an escaped value could
+/// end its string.
+const OURS: [&str; 5] =
+    ["time_zone", "sql_mode", "autocommit", "character_set_client", "sql_select_limit"];
 
 pub(crate) fn statements(
     purpose: Purpose,
@@ -70,14 +74,16 @@ pub(crate) fn statements(
     };
     let mut sets: Vec<(String, String)> = Vec::new();
     let mut set = |name: &str, value: String| sets.push((name.to_owned(), value));
-    // `max_join_size` protects against large queries by mistake, but we have to read whole tables. MariaDB also applies
-    // it to the SHOW VARIABLES with which a binlog stream identifies its server.
-    // `dm_workload::LogReader` recognizes DM's sessions in a query log by the first two assignments.
+    // `max_join_size` protects against large queries by mistake, but we have to read whole tables.
+    // MariaDB also applies it to the SHOW VARIABLES with which a binlog stream identifies its
+    // server. `dm_workload::LogReader` recognizes DM's sessions in a query log by the first two
+    // assignments.
     set("sql_big_selects", "1".to_owned());
     // A global limit would silently truncate tables and catalog queries.
     set("sql_select_limit", u64::MAX.to_string());
     if purpose == Purpose::Replication {
-        // Under a rate limit, it can take many minutes until the reader has made room in the socket buffers.
+        // Under a rate limit, it can take many minutes until the reader has made room in the socket
+        // buffers.
         set("net_write_timeout", "3600".to_owned());
     }
     if writes {
@@ -107,7 +113,8 @@ pub(crate) fn statements(
         let sql_mode = match purpose {
             Purpose::Applier => WRITING_SQL_MODE,
             Purpose::TargetWrite => MAKING_SQL_MODE,
-            // A key such as `2024-02-30` can be the bound of a chunk. MySQL would refuse the comparison (error 1525).
+            // A key such as `2024-02-30` can be the bound of a chunk. MySQL would refuse the
+            // comparison (error 1525).
             Purpose::SourceRead => "ALLOW_INVALID_DATES",
             Purpose::Check | Purpose::Replication => "",
         };
@@ -128,23 +135,27 @@ pub(crate) fn statements(
     }
     statements.push("SET NAMES utf8mb4".to_owned());
     if !sets.is_empty() {
-        let all: Vec<String> = sets.iter().map(|(name, value)| format!("SESSION {name} = {value}")).collect();
+        let all: Vec<String> =
+            sets.iter().map(|(name, value)| format!("SESSION {name} = {value}")).collect();
         statements.push(format!("SET {}", all.join(", ")));
     }
     if writes {
-        statements.push("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE".to_owned());
+        statements
+            .push("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE".to_owned());
     }
     statements
 }
 
-/// The settings of TiDB, after [`statements`]. Each is a statement of its own, because older releases lack some.
+/// The settings of TiDB, after [`statements`]. Each is a statement of its own, because older
+/// releases lack some.
 pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<String> {
     if product != Product::TiDb || !matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
         return Vec::new();
     }
     let idle = format!("tidb_idle_transaction_timeout = {APPLIER_IDLE_TRANSACTION_TIMEOUT}");
     let settings = [
-        // TiDB may repeat an optimistic transaction by itself, and would not check the fence's result then.
+        // TiDB may repeat an optimistic transaction by itself, and would not check the fence's
+        // result then.
         "tidb_txn_mode = 'pessimistic'",
         // The statement reports a duplicate key, not the COMMIT.
         "tidb_constraint_check_in_place_pessimistic = ON",
@@ -159,8 +170,8 @@ pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<Str
     settings.into_iter().chain(idle).map(|setting| format!("SET SESSION {setting}")).collect()
 }
 
-/// The settings for generated invisible primary keys (MySQL 8.0.30 and later) that the user has not set. A server may not
-/// know them, or deny them to a user without SESSION_VARIABLES_ADMIN.
+/// The settings for generated invisible primary keys (MySQL 8.0.30 and later) that the user has not
+/// set. A server may not know them, or deny them to a user without SESSION_VARIABLES_ADMIN.
 pub(crate) fn invisible_key_statements(
     purpose: Purpose,
     product: Product,
@@ -174,11 +185,13 @@ pub(crate) fn invisible_key_statements(
         Purpose::Check | Purpose::SourceRead => &[SHOW],
         Purpose::Replication => &[],
     };
-    let ours = settings.iter().filter(|(name, _)| product == Product::MySql && !user.contains_key(*name));
+    let ours =
+        settings.iter().filter(|(name, _)| product == Product::MySql && !user.contains_key(*name));
     ours.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect()
 }
 
-/// The value of `foreign_key_checks` in sessions that write, as SQL text; `None` when it is certainly off.
+/// The value of `foreign_key_checks` in sessions that write, as SQL text; `None` when it is
+/// certainly off.
 pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> Option<String> {
     dm_config::db::foreign_key_checks(session).map(user_value)
 }
@@ -187,8 +200,8 @@ fn is_identifier(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Numbers stay numbers, because some variables accept nothing else, and so do keywords that a server accepts without
-/// quotes.
+/// Numbers stay numbers, because some variables accept nothing else, and so do keywords that a
+/// server accepts without quotes.
 fn user_value(value: &str) -> String {
     let bare = value.parse::<i64>().is_ok()
         || value.parse::<f64>().is_ok_and(f64::is_finite)
@@ -204,7 +217,12 @@ mod tests {
         with(ForeignKeyChecks::AsConfigured, purpose, version, user)
     }
 
-    fn with(foreign_keys: ForeignKeyChecks, purpose: Purpose, version: &str, user: &[(&str, &str)]) -> String {
+    fn with(
+        foreign_keys: ForeignKeyChecks,
+        purpose: Purpose,
+        version: &str,
+        user: &[(&str, &str)],
+    ) -> String {
         let user = user.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         statements(purpose, Product::of(version, ""), foreign_keys, &user).join(";\n")
     }
@@ -212,25 +230,37 @@ mod tests {
     #[test]
     fn a_copy_checks_no_foreign_keys_whatever_the_user_sets() {
         for purpose in [Purpose::Applier, Purpose::TargetWrite] {
-            let sql = with(ForeignKeyChecks::Unchecked, purpose, "9.7.4", &[("foreign_key_checks", "1")]);
-            assert!(sql.contains("foreign_key_checks = 0") && !sql.contains("foreign_key_checks = 1"), "{sql}");
+            let sql =
+                with(ForeignKeyChecks::Unchecked, purpose, "9.7.4", &[("foreign_key_checks", "1")]);
+            assert!(
+                sql.contains("foreign_key_checks = 0") && !sql.contains("foreign_key_checks = 1"),
+                "{sql}"
+            );
         }
     }
 
     #[test]
     fn the_user_may_change_defaults_but_not_what_must_hold() {
-        let sql = all(Purpose::Applier, "10.11.19-MariaDB", &[("foreign_key_checks", "1"), ("time_zone", "SYSTEM")]);
+        let sql = all(
+            Purpose::Applier,
+            "10.11.19-MariaDB",
+            &[("foreign_key_checks", "1"), ("time_zone", "SYSTEM")],
+        );
         let at = |needle: &str| sql.find(needle).unwrap_or_else(|| panic!("{needle} in {sql}"));
         assert!(at("foreign_key_checks = 0") < at("foreign_key_checks = 1"));
         assert!(!sql.contains("SYSTEM"), "a zone the server may not know is not even tried: {sql}");
         assert!(sql.contains("time_zone = '+00:00'"), "{sql}");
-        assert!(sql.contains("sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES'"));
+        assert!(sql.contains(
+            "sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES'"
+        ));
         assert!(sql.contains("idle_write_transaction_timeout = 5"));
     }
 
     #[test]
     fn foreign_keys_count_as_checked_unless_they_surely_are_not() {
-        let checks = |value: &str| foreign_key_checks(&BTreeMap::from([("foreign_key_checks".into(), value.into())]));
+        let checks = |value: &str| {
+            foreign_key_checks(&BTreeMap::from([("foreign_key_checks".into(), value.into())]))
+        };
         for on in ["1", "on", "ON", "true", "True", "default", "+1", ""] {
             assert!(checks(on).is_some(), "{on}");
         }
@@ -243,7 +273,10 @@ mod tests {
     #[test]
     fn each_server_gets_only_what_it_knows() {
         assert!(!all(Purpose::Applier, "9.7.4", &[]).contains("idle_write"));
-        assert!(optional_statements(Purpose::Applier, Product::TiDb)[0].ends_with("tidb_txn_mode = 'pessimistic'"));
+        assert!(
+            optional_statements(Purpose::Applier, Product::TiDb)[0]
+                .ends_with("tidb_txn_mode = 'pessimistic'")
+        );
         assert!(optional_statements(Purpose::Applier, Product::MySql).is_empty());
         assert!(!all(Purpose::TargetWrite, "9.7.4", &[]).contains("wait_timeout"));
         let replication = all(Purpose::Replication, "9.7.4", &[]);
@@ -255,18 +288,25 @@ mod tests {
         use Purpose::{Applier, Check, Replication, SourceRead, TargetWrite};
         for purpose in [Check, SourceRead, Replication, Applier, TargetWrite] {
             let sql = all(purpose, "10.11.19-MariaDB", &[]);
-            assert!(sql.contains("sql_big_selects = 1") && sql.contains("sql_select_limit = "), "{sql}");
+            assert!(
+                sql.contains("sql_big_selects = 1") && sql.contains("sql_select_limit = "),
+                "{sql}"
+            );
         }
     }
 
     #[test]
     fn names_that_are_no_identifiers_do_not_reach_the_server() {
         assert!(!all(Purpose::Check, "9.7.4", &[("a = 1; DROP TABLE t", "1")]).contains("DROP"));
-        assert!(all(Purpose::Check, "9.7.4", &[("sql_require_primary_key", "OFF")]).contains("= OFF"));
+        assert!(
+            all(Purpose::Check, "9.7.4", &[("sql_require_primary_key", "OFF")]).contains("= OFF")
+        );
     }
 
     #[test]
     fn the_server_always_reads_statements_as_utf8() {
-        assert!(!all(Purpose::SourceRead, "9.7.4", &[("character_set_client", "gbk")]).contains("gbk"));
+        assert!(
+            !all(Purpose::SourceRead, "9.7.4", &[("character_set_client", "gbk")]).contains("gbk")
+        );
     }
 }

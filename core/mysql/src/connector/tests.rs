@@ -85,10 +85,11 @@ async fn no_answer_to_a_login_leads_to_a_panic() {
     for method in methods {
         for nonce in [b"".as_slice(), b"short", &[7; 21], &[7; 32]] {
             for answer in &answers {
-                let script = vec![switch(method, nonce), answer.clone(), junk_key.clone(), answer.clone()];
+                let script =
+                    vec![switch(method, nonce), answer.clone(), junk_key.clone(), answer.clone()];
                 let config = server(greeting(), script).await;
-                let connector =
-                    Connector::new(&config, Purpose::Check).with_connect_timeout(Duration::from_millis(300));
+                let connector = Connector::new(&config, Purpose::Check)
+                    .with_connect_timeout(Duration::from_millis(300));
                 // A panic in here fails the test.
                 assert!(connector.connect().await.is_err(), "{method}");
                 assert!(connector.replica(Duration::from_millis(300)).await.is_err(), "{method}");
@@ -102,7 +103,8 @@ async fn a_cut_greeting_is_an_error() {
     let whole = greeting();
     for n in 0..whole.len() {
         let config = server(whole[..n].to_vec(), vec![]).await;
-        let connector = Connector::new(&config, Purpose::Check).with_connect_timeout(Duration::from_millis(300));
+        let connector = Connector::new(&config, Purpose::Check)
+            .with_connect_timeout(Duration::from_millis(300));
         assert!(connector.connect().await.is_err(), "{n}");
         assert!(connector.replica(Duration::from_millis(300)).await.is_err(), "{n}");
     }
@@ -112,7 +114,9 @@ async fn a_cut_greeting_is_an_error() {
 async fn an_unknown_method_is_named() {
     let config = server(greeting(), vec![switch("nobody_knows_it", b"")]).await;
     let connector = Connector::new(&config, Purpose::Check);
-    for error in [connector.connect().await.err(), connector.replica(Duration::from_secs(5)).await.err()] {
+    for error in
+        [connector.connect().await.err(), connector.replica(Duration::from_secs(5)).await.err()]
+    {
         assert!(format!("{error:?}").contains("nobody_knows_it"), "{error:?}");
     }
 }
@@ -122,7 +126,10 @@ async fn a_nonce_that_ends_with_zero_is_signed_whole() {
     let mut nonce = [7; 32];
     nonce[31] = 0;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let config = DbConfig { port: listener.local_addr().unwrap().port(), ..server(greeting(), vec![]).await };
+    let config = DbConfig {
+        port: listener.local_addr().unwrap().port(),
+        ..server(greeting(), vec![]).await
+    };
     let serve = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut answer = Vec::new();
@@ -135,17 +142,24 @@ async fn a_nonce_that_ends_with_zero_is_signed_whole() {
     };
     let connector = Connector::new(&config, Purpose::Check);
     let (signature, _closed) = tokio::join!(serve, connector.connect());
-    assert_eq!(signature, *mysql_common::packets::AuthPlugin::Ed25519.gen_data(Some("s3cret"), &nonce).unwrap());
+    assert_eq!(
+        signature,
+        *mysql_common::packets::AuthPlugin::Ed25519.gen_data(Some("s3cret"), &nonce).unwrap()
+    );
 }
 
 #[tokio::test]
 async fn a_version_that_is_null_is_an_error() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let config = DbConfig { port: listener.local_addr().unwrap().port(), ..server(greeting(), vec![]).await };
+    let config = DbConfig {
+        port: listener.local_addr().unwrap().port(),
+        ..server(greeting(), vec![]).await
+    };
     tokio::spawn(async move {
         let column = b"\x03def\0\0\0\x01v\0\x0c\x2d\0\0\0\0\0\xfd\0\0\0\0\0";
         let nulls: [&[u8]; 5] = [&[2], column, column, &[0xfb, 0xfb], &[0xfe, 0, 0, 2, 0, 0, 0]];
-        let nulls: Vec<u8> = (1..).zip(nulls).flat_map(|(number, bytes)| packet(number, bytes)).collect();
+        let nulls: Vec<u8> =
+            (1..).zip(nulls).flat_map(|(number, bytes)| packet(number, bytes)).collect();
         while let Ok((mut stream, _)) = listener.accept().await {
             for answer in [&packet(0, &greeting()), &packet(2, &[0, 0, 0, 2, 0, 0, 0]), &nulls] {
                 let _gone = stream.write_all(answer).await;

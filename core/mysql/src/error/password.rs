@@ -14,37 +14,52 @@ pub enum PasswordError {
     Unreadable { origin: ExternalPassword, source: io::Error },
     #[error("access denied for {account} with the password that {} read from {origin}", program())]
     Denied { account: String, origin: ExternalPassword },
-    #[error("{host}:{port} asks for the password in cleartext (mysql_clear_password), which is not enabled")]
+    #[error(
+        "{host}:{port} asks for the password in cleartext (mysql_clear_password), \
+         which is not enabled"
+    )]
     Cleartext { host: String, port: u16 },
 }
 
 impl PasswordError {
-    /// A file and the server's password are never rotated at the same instant, so errors about a file are temporary.
+    /// A file and the server's password are never rotated at the same instant, so errors about a
+    /// file are temporary.
     pub(super) fn retry(&self) -> Retry {
         match self {
-            Self::Denied { .. } | Self::Unreadable { origin: ExternalPassword::File(_), .. } => Retry::Backoff,
-            Self::NotAllowed { .. } | Self::Unreadable { .. } | Self::Cleartext { .. } => Retry::Never,
+            Self::Denied { .. } | Self::Unreadable { origin: ExternalPassword::File(_), .. } => {
+                Retry::Backoff
+            }
+            Self::NotAllowed { .. } | Self::Unreadable { .. } | Self::Cleartext { .. } => {
+                Retry::Never
+            }
         }
     }
 
     pub(super) fn code(&self) -> Code {
-        let code = |number, workaround| Code::new(number, Class::Database, Scope::NotSet, Level::High, workaround);
+        let code = |number, workaround| {
+            Code::new(number, Class::Database, Scope::NotSet, Level::High, workaround)
+        };
         match self {
             Self::NotAllowed { .. } => code(
                 61360,
-                "Add the variable to `allowed-password-env`, or the file's directory to `allowed-password-paths`, on every dm-master and dm-worker, and restart them.",
+                "Add the variable to `allowed-password-env`, or the file's directory to \
+                 `allowed-password-paths`, on every dm-master and dm-worker, and restart them.",
             ),
             Self::Unreadable { .. } => code(
                 61361,
-                "Provide the variable or the file to every dm-master and dm-worker, with the password on a single line. A started task retries a file by itself.",
+                "Provide the variable or the file to every dm-master and dm-worker, \
+                 with the password on a single line. A started task retries a file by itself.",
             ),
             Self::Denied { .. } => code(
                 61362,
-                "Write the account's current password or a new token into the file. A started task retries by itself. The same password is not sent again for 15 s.",
+                "Write the account's current password or a new token into the file. \
+                 A started task retries by itself. The same password is not sent again for 15 s.",
             ),
             Self::Cleartext { .. } => code(
                 61363,
-                "If the account uses an IAM token, LDAP or PAM, set `enable-cleartext-plugin` to true and use TLS with a verified certificate. Otherwise, check that the address leads to the right server.",
+                "If the account uses an IAM token, LDAP or PAM, \
+                 set `enable-cleartext-plugin` to true and use TLS with a verified certificate. \
+                 Otherwise, check that the address leads to the right server.",
             ),
         }
     }

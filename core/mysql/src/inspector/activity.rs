@@ -1,11 +1,16 @@
-//! Reads a server's position (the end of its binlog, its replica lag, TiDB's timestamp), and takes user-level locks.
+//! Reads a server's position (the end of its binlog, its replica lag, TiDB's timestamp), and takes
+//! user-level locks.
 
 use std::time::Duration;
 
 use dm_model::{Location, quoting::literal};
 
 use super::{Inspector, limited};
-use crate::{Result, catalog::schema, replica_status::{self, ReplicaLag}};
+use crate::{
+    Result,
+    catalog::schema,
+    replica_status::{self, ReplicaLag},
+};
 
 impl Inspector {
     /// `None`: the server writes no binlog.
@@ -13,7 +18,8 @@ impl Inspector {
         limited(schema::binlog_status(&mut self.conn, &self.facts)).await
     }
 
-    /// `None`: the server is no replica, or has applied everything that it has received. Waits briefly for that.
+    /// `None`: the server is no replica, or has applied everything that it has received. Waits
+    /// briefly for that.
     ///
     /// # Errors
     /// The server does not answer.
@@ -21,7 +27,8 @@ impl Inspector {
         limited(replica_status::lag(&mut self.conn, &self.facts)).await
     }
 
-    /// Whether a replication channel is configured. If the user may not list the channels, only running ones count.
+    /// Whether a replication channel is configured. If the user may not list the channels, only
+    /// running ones count.
     ///
     /// # Errors
     /// The server does not answer.
@@ -29,7 +36,8 @@ impl Inspector {
         limited(replica_status::is_replica(&mut self.conn, &self.facts)).await
     }
 
-    /// Takes a user-level lock until the connection ends. `false`: another session still holds it after `wait`.
+    /// Takes a user-level lock until the connection ends. `false`: another session still holds it
+    /// after `wait`.
     ///
     /// # Errors
     /// The server refuses `GET_LOCK`, or does not answer.

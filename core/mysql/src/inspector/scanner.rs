@@ -1,5 +1,6 @@
-//! A connection for large result sets. Values are read in place from the receive buffer, whereas the client library
-//! allocates each of them. The format is the "Text Resultset" of MySQL's protocol documentation, with EOF packets.
+//! A connection for large result sets. Values are read in place from the receive buffer, whereas
+//! the client library allocates each of them. The format is the "Text Resultset" of MySQL's
+//! protocol documentation, with EOF packets.
 
 use dm_config::db::DbConfig;
 use mysql_async::DriverError;
@@ -10,18 +11,24 @@ use crate::{
     wire::{END, NULL, QUERY, packets::PacketStream},
 };
 
-/// Reads rows with the same guarantees as an [`Inspector`](super::Inspector). It must be dropped after an error.
+/// Reads rows with the same guarantees as an [`Inspector`](super::Inspector). It must be dropped
+/// after an error.
 #[derive(Debug)]
 pub struct Scanner {
     packets: PacketStream,
 }
 
 impl Scanner {
-    /// Connects to the server that `facts` describes, and executes the SET statements in `settings`.
+    /// Connects to the server that `facts` describes, and executes the SET statements in
+    /// `settings`.
     ///
     /// # Errors
     /// The server cannot be reached, or refuses the login or a setting.
-    pub async fn connect(config: &DbConfig, facts: &ServerFacts, settings: &[&str]) -> Result<Self> {
+    pub async fn connect(
+        config: &DbConfig,
+        facts: &ServerFacts,
+        settings: &[&str],
+    ) -> Result<Self> {
         let mut conn = Connector::new(config, Purpose::Check).replica(SILENCE_LIMIT).await?;
         let mut statements = session_setup(facts);
         statements.extend(settings.iter().map(ToString::to_string));
@@ -34,19 +41,26 @@ impl Scanner {
     /// Passes each row of a SELECT to `take`, as the server's text.
     ///
     /// # Errors
-    /// The query fails, possibly after some rows, or the server has replaced a value that is too large by NULL.
+    /// The query fails, possibly after some rows, or the server has replaced a value that is too
+    /// large by NULL.
     pub async fn read_rows(&mut self, sql: &str, take: impl FnMut(&[Option<&[u8]>])) -> Result<()> {
         let mut is_too_large = false;
         if self.query(sql, take).await.map_err(Error::transaction(DOING))? > 0 {
             let number = RESULT_TOO_LARGE.to_string();
-            let check = |row: &[Option<&[u8]>]| is_too_large |= row.get(1) == Some(&Some(number.as_bytes()));
+            let check = |row: &[Option<&[u8]>]| {
+                is_too_large |= row.get(1) == Some(&Some(number.as_bytes()))
+            };
             self.query("SHOW WARNINGS", check).await.map_err(Error::transaction(DOING))?;
         }
         if is_too_large { Err(too_large()) } else { Ok(()) }
     }
 
     /// Returns the number of warnings.
-    async fn query(&mut self, sql: &str, mut take: impl FnMut(&[Option<&[u8]>])) -> mysql_async::Result<u16> {
+    async fn query(
+        &mut self,
+        sql: &str,
+        mut take: impl FnMut(&[Option<&[u8]>]),
+    ) -> mysql_async::Result<u16> {
         let malformed = || mysql_async::Error::from(DriverError::PacketOutOfOrder);
         self.packets.begin_command();
         self.packets.write(&[&[QUERY], sql.as_bytes()].concat()).await?;
@@ -79,7 +93,11 @@ impl Scanner {
 }
 
 /// Replaces `values`. `None` if the packet is not a row with `n_columns` values.
-fn split_row<'a>(mut packet: &'a [u8], n_columns: usize, values: &mut Vec<Option<&'a [u8]>>) -> Option<()> {
+fn split_row<'a>(
+    mut packet: &'a [u8],
+    n_columns: usize,
+    values: &mut Vec<Option<&'a [u8]>>,
+) -> Option<()> {
     values.clear();
     while values.len() < n_columns {
         let (value, rest) = if let [NULL, rest @ ..] = packet {

@@ -1,7 +1,7 @@
 //! Several statements in one packet: one round trip, one result each.
 //!
-//! A server executes them in order and stops at the first error. The results say how many there were, so an error is
-//! attributed to its statement by counting.
+//! A server executes them in order and stops at the first error. The results say how many there
+//! were, so an error is attributed to its statement by counting.
 
 use std::{io, time::Duration};
 
@@ -26,8 +26,9 @@ impl Results {
 
 /// Sends a packet and reads all its results. Rows of result sets are ignored.
 ///
-/// `silence` is how long the server may take for each answer; for the first one this includes sending. The whole packet
-/// may take much longer. After a timeout the connection cannot be used any more.
+/// `silence` is how long the server may take for each answer; for the first one this includes
+/// sending. The whole packet may take much longer. After a timeout the connection cannot be used
+/// any more.
 pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results {
     let mut affected = Vec::new();
     let mut result = match answer(silence, conn.query_iter(packet)).await {
@@ -39,8 +40,8 @@ pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results
         if result.is_empty() {
             return Results { affected, error: result.drop_result().await.err() };
         }
-        // Reading the end of one result also reads the beginning of the next, so an error here belongs to the next
-        // statement.
+        // Reading the end of one result also reads the beginning of the next, so an error here
+        // belongs to the next statement.
         loop {
             match answer(silence, result.next()).await {
                 Ok(Some(_)) => {}
@@ -49,22 +50,26 @@ pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results
             }
         }
         if result.columns().is_none() {
-            // The end, or an error of the next statement, which the library returns at the next call.
+            // The end, or an error of the next statement, which the library returns at the next
+            // call.
             return Results { affected, error: result.next().await.err() };
         }
     }
 }
 
-pub(crate) async fn answer<T>(silence: Duration, answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(crate) async fn answer<T>(
+    silence: Duration,
+    answer: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     match timeout(silence, answer).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::Io(IoError::Io(io::ErrorKind::TimedOut.into()))),
     }
 }
 
-/// Joins statements with `;` into packets of at most `max_bytes`; a single longer statement gets a packet of its own.
-/// Returns each packet with the number of its statements. Packets are built one at a time, because a transaction may be
-/// much larger than a packet.
+/// Joins statements with `;` into packets of at most `max_bytes`; a single longer statement gets a
+/// packet of its own. Returns each packet with the number of its statements. Packets are built one
+/// at a time, because a transaction may be much larger than a packet.
 pub fn pack<'a>(statements: impl IntoIterator<Item = &'a [u8]>, max_bytes: usize) -> Packets<'a> {
     Packets { statements: statements.into_iter().collect(), next: 0, max_bytes }
 }

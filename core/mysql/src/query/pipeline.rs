@@ -1,13 +1,16 @@
-//! Sends many independent requests in few round trips, for work that is repeated for each table (ADR 55).
+//! Sends many independent requests in few round trips, for work that is repeated for each table
+//! (ADR 55).
 //!
-//! A *request* is a list of statements that ends at its first error. The server abandons a packet at an error, so the
-//! requests after a refused one are sent again: each refusal costs one round trip, and nothing is executed twice.
+//! A *request* is a list of statements that ends at its first error. The server abandons a packet
+//! at an error, so the requests after a refused one are sent again: each refusal costs one round
+//! trip, and nothing is executed twice.
 
 use mysql_async::{Conn, DriverError, Error, Row, ServerError, prelude::Queryable};
 
 use crate::error_number;
 
-/// Far below the default `max_allowed_packet` of every supported server. A larger request travels alone.
+/// Far below the default `max_allowed_packet` of every supported server. A larger request travels
+/// alone.
 const PACKET_BYTES: usize = 256 << 10;
 
 /// The rows of all statements of a request, or the error that ended it.
@@ -29,8 +32,9 @@ impl From<StatementError> for Error {
 
 /// Executes the requests in order, and returns one reply for each.
 ///
-/// Each text must be exactly one syntactically valid statement, because TiDB parses a packet as a whole. Text from a
-/// source must come from [`SingleStatement::request`](crate::SingleStatement::request).
+/// Each text must be exactly one syntactically valid statement, because TiDB parses a packet as a
+/// whole. Text from a source must come from
+/// [`SingleStatement::request`](crate::SingleStatement::request).
 ///
 /// # Errors
 /// The connection is lost. It is then unknown which requests were executed.
@@ -59,7 +63,8 @@ fn next_packet(requests: &[Vec<String>]) -> &[Vec<String>] {
     &requests[..fitting.count().max(1)]
 }
 
-/// Adds the replies up to the first error, at which `statement_idx` is the index within the failed request.
+/// Adds the replies up to the first error, at which `statement_idx` is the index within the failed
+/// request.
 async fn send(
     conn: &mut Conn,
     requests: &[Vec<String>],

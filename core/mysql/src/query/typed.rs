@@ -10,8 +10,11 @@ use mysql_async::{
 /// All rows of a query that contains no row values.
 pub async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<Vec<T>> {
     let rows: Vec<Row> = conn.query(sql).await?;
-    let unexpected =
-        |_| mysql_async::Error::Other(format!("unexpected NULL or column in the result of `{sql}`").into());
+    let unexpected = |_| {
+        mysql_async::Error::Other(
+            format!("unexpected NULL or column in the result of `{sql}`").into(),
+        )
+    };
     rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
 }
 

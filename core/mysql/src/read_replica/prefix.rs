@@ -1,8 +1,10 @@
-//! Finds the position in the primary's binlog before which are exactly the transactions of a replica's view. No I/O.
+//! Finds the position in the primary's binlog before which are exactly the transactions of a
+//! replica's view. No I/O.
 
 use dm_model::{BinlogPosition, GtidSet, Location, gtid::Gtid};
 
-/// Takes the primary's transactions from a start that the view includes, up to an end that was read after the view began.
+/// Takes the primary's transactions from a start that the view includes, up to an end that was read
+/// after the view began.
 #[derive(Debug)]
 pub struct Prefix {
     view: GtidSet,
@@ -15,7 +17,8 @@ pub struct Prefix {
 enum Progress {
     /// MySQL: the view has all transactions so far.
     Inside,
-    /// MariaDB: the set so far, which is not yet the view's. Sequence numbers need not ascend, so only equality counts.
+    /// MariaDB: the set so far, which is not yet the view's. Sequence numbers need not ascend, so
+    /// only equality counts.
     At(GtidSet),
     /// The view has none of the transactions after `position`.
     Past,
@@ -29,10 +32,16 @@ impl Prefix {
             (GtidSet::MySql(_), _) => Progress::Inside,
             (GtidSet::MariaDb(_), None) => Progress::Broken,
             (GtidSet::MariaDb(view), Some(start)) => {
-                // The binlog of a replica that was restored from a backup lacks the domains that have been idle since.
-                let idle = Vec::from_iter(start.iter().filter(|it| view.last_in(it.domain).is_none()));
+                // The binlog of a replica that was restored from a backup lacks the domains that
+                // have been idle since.
+                let idle =
+                    Vec::from_iter(start.iter().filter(|it| view.last_in(it.domain).is_none()));
                 idle.into_iter().for_each(|gtid| view.follow(gtid));
-                if view == start { Progress::Past } else { Progress::At(GtidSet::MariaDb(start.clone())) }
+                if view == start {
+                    Progress::Past
+                } else {
+                    Progress::At(GtidSet::MariaDb(start.clone()))
+                }
             }
         };
         Self { view, position: start.position.clone(), progress }
@@ -56,7 +65,9 @@ impl Prefix {
     /// `None`: the view has a transaction and lacks an earlier one.
     pub fn into_location(self) -> Option<Location> {
         match self.progress {
-            Progress::Inside | Progress::Past => Some(Location::new(self.position, Some(self.view))),
+            Progress::Inside | Progress::Past => {
+                Some(Location::new(self.position, Some(self.view)))
+            }
             Progress::At(_) | Progress::Broken => None,
         }
     }
@@ -84,17 +95,28 @@ mod tests {
     fn a_view_with_a_gap_has_no_position() {
         let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         let log = [5, 6, 7].map(|number| Gtid::MySql(mysql::Gtid::new(uuid, "", number)));
-        for (view, expected) in [("1-4", Some(0)), ("1-6", Some(2)), ("1-7", Some(3)), ("1-4:6", None), ("1-5:7", None)]
+        for (view, expected) in
+            [("1-4", Some(0)), ("1-6", Some(2)), ("1-7", Some(3)), ("1-4:6", None), ("1-5:7", None)]
         {
-            assert_eq!(locate(Flavor::MySql, "", &log, &format!("{uuid}:{view}")), expected, "{view}");
+            assert_eq!(
+                locate(Flavor::MySql, "", &log, &format!("{uuid}:{view}")),
+                expected,
+                "{view}"
+            );
         }
     }
 
     #[test]
     fn domains_must_be_at_one_position() {
-        let log = ["0-1-5", "1-1-3", "0-1-6"].map(|text| Gtid::MariaDb(mariadb::parse_gtid(text).unwrap()));
-        let views =
-            [("", Some(0)), ("0-1-5", Some(1)), ("0-1-6,1-1-3", Some(3)), ("0-1-6,1-1-2", None), ("0-1-3", None)];
+        let log = ["0-1-5", "1-1-3", "0-1-6"]
+            .map(|text| Gtid::MariaDb(mariadb::parse_gtid(text).unwrap()));
+        let views = [
+            ("", Some(0)),
+            ("0-1-5", Some(1)),
+            ("0-1-6,1-1-3", Some(3)),
+            ("0-1-6,1-1-2", None),
+            ("0-1-3", None),
+        ];
         for (view, expected) in views {
             assert_eq!(locate(Flavor::MariaDb, "0-1-4,1-1-2", &log, view), expected, "{view}");
         }

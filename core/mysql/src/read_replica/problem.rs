@@ -10,7 +10,8 @@ const UNSUITABLE: Code = Code::new(
     Class::Functional,
     Scope::Upstream,
     Level::High,
-    "Fix the replica, or change or remove `read-replica` in the source file and run `dmctl operate-source update`.",
+    "Fix the replica, or change or remove `read-replica` in the source file and run \
+     `dmctl operate-source update`.",
 );
 const NOT_READY: Code = Code::new(
     61851,
@@ -25,9 +26,14 @@ const NOT_READY: Code = Code::new(
 pub enum ReplicaProblem {
     #[error("it is the primary itself")]
     IsPrimary,
-    #[error("it and the primary must both be MariaDB, or both be MySQL with gtid_mode=ON, and both need a binlog")]
+    #[error(
+        "it and the primary must both be MariaDB, or both be MySQL with gtid_mode=ON, \
+         and both need a binlog"
+    )]
     NoGtids,
-    #[error("the user may not read its status; grant REPLICATION CLIENT, or SLAVE MONITOR in MariaDB")]
+    #[error(
+        "the user may not read its status; grant REPLICATION CLIENT, or SLAVE MONITOR in MariaDB"
+    )]
     Hidden,
     #[error("it replicates from no server")]
     NoReplica,
@@ -47,7 +53,10 @@ pub enum ReplicaProblem {
     Stopped,
     #[error("it has not executed the primary's transactions {gtids} within {seconds} s")]
     Behind { gtids: String, seconds: u64 },
-    #[error("it commits in another order than the primary, whose binlog has no position with the GTID set {0}")]
+    #[error(
+        "it commits in another order than the primary, whose binlog has no position with \
+         the GTID set {0}"
+    )]
     Reordered(String),
 }
 
@@ -63,7 +72,9 @@ impl ReplicaProblem {
     pub(crate) fn retry(&self) -> Retry {
         match self {
             // A table is also missing if it was dropped and created again during the check.
-            Self::MissingTable(_) | Self::Stopped | Self::Behind { .. } | Self::Reordered(_) => Retry::Backoff,
+            Self::MissingTable(_) | Self::Stopped | Self::Behind { .. } | Self::Reordered(_) => {
+                Retry::Backoff
+            }
             Self::IsPrimary
             | Self::NoGtids
             | Self::Hidden

@@ -10,9 +10,14 @@ use crate::{read_replica::ReplicaProblem, replica_status::Channel};
 pub(crate) const SETTINGS_QUERY: &str = "SHOW GLOBAL VARIABLES \
     WHERE Variable_name LIKE '%slave%' OR Variable_name LIKE '%replica%'";
 
-pub(crate) fn of_settings(flavor: Flavor, variables: &BTreeMap<String, String>) -> Option<ReplicaProblem> {
+pub(crate) fn of_settings(
+    flavor: Flavor,
+    variables: &BTreeMap<String, String>,
+) -> Option<ReplicaProblem> {
     let find = |name: &str| {
-        variables.get_key_value(name).or_else(|| variables.get_key_value(&name.replace("replica_", "slave_")))
+        variables
+            .get_key_value(name)
+            .or_else(|| variables.get_key_value(&name.replace("replica_", "slave_")))
     };
     let mut needs = vec![
         ("log_replica_updates", "ON", "it does not log what it replicates"),
@@ -20,11 +25,18 @@ pub(crate) fn of_settings(flavor: Flavor, variables: &BTreeMap<String, String>) 
         ("replicate_events_marked_for_skip", "REPLICATE", "it filters changes"),
     ];
     // MariaDB always keeps the order within a domain.
-    if flavor == Flavor::MySql && find("replica_parallel_workers").is_some_and(|(_, n)| n != "0" && n != "1") {
-        needs.push(("replica_preserve_commit_order", "ON", "it may commit in another order than the primary"));
+    if flavor == Flavor::MySql
+        && find("replica_parallel_workers").is_some_and(|(_, n)| n != "0" && n != "1")
+    {
+        needs.push((
+            "replica_preserve_commit_order",
+            "ON",
+            "it may commit in another order than the primary",
+        ));
     }
     needs.into_iter().find_map(|(name, wanted, effect)| {
-        let (name, _) = find(name).filter(|(_, value)| !value.is_empty() && !value.eq_ignore_ascii_case(wanted))?;
+        let (name, _) = find(name)
+            .filter(|(_, value)| !value.is_empty() && !value.eq_ignore_ascii_case(wanted))?;
         Some(ReplicaProblem::Setting { effect, name: name.clone(), wanted })
     })
 }
@@ -33,7 +45,8 @@ pub(crate) fn of_settings(flavor: Flavor, variables: &BTreeMap<String, String>) 
 pub(crate) fn of_channels(channels: Option<&[Channel]>) -> Option<ReplicaProblem> {
     let of_channel = |channel: &Channel| {
         (channel.filters.iter().find_map(|(name, value)| of_filter(name, value)))
-            .or((channel.delay_seconds > 0).then_some(ReplicaProblem::Delayed { seconds: channel.delay_seconds }))
+            .or((channel.delay_seconds > 0)
+                .then_some(ReplicaProblem::Delayed { seconds: channel.delay_seconds }))
             .or((!channel.is_running).then_some(ReplicaProblem::Stopped))
     };
     match channels {
@@ -43,20 +56,27 @@ pub(crate) fn of_channels(channels: Option<&[Channel]>) -> Option<ReplicaProblem
     }
 }
 
-/// Judges a filter column of the replica or binlog status. Managed services ignore tables of their own in system databases.
+/// Judges a filter column of the replica or binlog status. Managed services ignore tables of their
+/// own in system databases.
 pub(crate) fn of_filter(name: &str, value: &str) -> Option<ReplicaProblem> {
-    let is_system = |entry: &str| matches!(entry.split('.').next(), Some("mysql" | "sys" | "innodb_memcache"));
-    let is_harmless = value.is_empty() || (name.ends_with("Ignore_Table") && value.split(',').all(is_system));
-    (!is_harmless).then(|| ReplicaProblem::Filter { name: name.to_owned(), value: value.to_owned() })
+    let is_system =
+        |entry: &str| matches!(entry.split('.').next(), Some("mysql" | "sys" | "innodb_memcache"));
+    let is_harmless =
+        value.is_empty() || (name.ends_with("Ignore_Table") && value.split(',').all(is_system));
+    (!is_harmless)
+        .then(|| ReplicaProblem::Filter { name: name.to_owned(), value: value.to_owned() })
 }
 
-/// Parses `gtid_executed`, `gtid_owned` (`uuid:5#thread`), `gtid_binlog_pos` or `gtid_binlog_state`.
+/// Parses `gtid_executed`, `gtid_owned` (`uuid:5#thread`), `gtid_binlog_pos` or
+/// `gtid_binlog_state`.
 pub(crate) fn parse_gtids(flavor: Flavor, text: &str) -> Option<GtidSet> {
     match flavor {
         Flavor::MySql => {
             let mut parts = text.split('#');
             let first = parts.next().unwrap_or_default().to_owned();
-            let text = parts.fold(first, |text, part| text + part.trim_start_matches(|it: char| it.is_ascii_digit()));
+            let text = parts.fold(first, |text, part| {
+                text + part.trim_start_matches(|it: char| it.is_ascii_digit())
+            });
             GtidSet::parse(flavor, &text).ok()
         }
         Flavor::MariaDb => {
@@ -72,8 +92,11 @@ pub(crate) fn parse_gtids(flavor: Flavor, text: &str) -> Option<GtidSet> {
 
 /// `of_primary` must have been read after `of_replica`.
 pub(crate) fn of_history(of_replica: &GtidSet, of_primary: &GtidSet) -> Option<ReplicaProblem> {
-    let own = if let (GtidSet::MariaDb(replica), GtidSet::MariaDb(primary)) = (of_replica, of_primary) {
-        Vec::from_iter(replica.known().filter(|it| !primary.contains(it)).map(|it| it.to_string())).join(",")
+    let own = if let (GtidSet::MariaDb(replica), GtidSet::MariaDb(primary)) =
+        (of_replica, of_primary)
+    {
+        Vec::from_iter(replica.known().filter(|it| !primary.contains(it)).map(|it| it.to_string()))
+            .join(",")
     } else {
         of_replica.minus(of_primary).to_string()
     };
@@ -90,13 +113,19 @@ mod tests {
     #[test]
     fn settings_are_named_as_the_server_names_them() {
         let problem = |variables: &[(&str, &str)]| {
-            let variables = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+            let variables = variables
+                .iter()
+                .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+                .collect();
             of_settings(Flavor::MySql, &variables).map(|it| it.to_string()).unwrap_or_default()
         };
         assert!(problem(&[("log_slave_updates", "OFF")]).ends_with("log_slave_updates=ON"));
         assert!(problem(&[("replica_skip_errors", "1062")]).ends_with("replica_skip_errors=OFF"));
         let unordered = ("slave_preserve_commit_order", "OFF");
-        assert!(problem(&[unordered, ("slave_parallel_workers", "4")]).ends_with("slave_preserve_commit_order=ON"));
+        assert!(
+            problem(&[unordered, ("slave_parallel_workers", "4")])
+                .ends_with("slave_preserve_commit_order=ON")
+        );
         assert_eq!(problem(&[unordered, ("slave_parallel_workers", "1")]), "");
     }
 
@@ -110,7 +139,10 @@ mod tests {
     #[test]
     fn owned_gtids_are_read_without_their_threads() {
         let owned = parse_gtids(Flavor::MySql, &format!("{A}:9#12:7#13,{B}:1#4"));
-        assert_eq!(owned.unwrap(), GtidSet::parse(Flavor::MySql, &format!("{A}:7:9,{B}:1")).unwrap());
+        assert_eq!(
+            owned.unwrap(),
+            GtidSet::parse(Flavor::MySql, &format!("{A}:7:9,{B}:1")).unwrap()
+        );
     }
 
     #[test]

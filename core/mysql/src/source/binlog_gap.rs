@@ -1,6 +1,7 @@
 //! Settings with which a source applies changes without writing them to its binlog. Only reads.
 //!
-//! The binlog shows no trace of such changes, so both the precheck and running subtasks ask the server.
+//! The binlog shows no trace of such changes, so both the precheck and running subtasks ask the
+//! server.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use crate::{Error, Result, ServerFacts, catalog::probe, replica_status};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BinlogGap {
     #[error(
-        "the source is a {role} with {setting}=OFF, so changes from other servers are not in its binlog: \
-         restart it with {setting}=ON"
+        "the source is a {role} with {setting}=OFF, so changes from other servers are not in its \
+         binlog: restart it with {setting}=ON"
     )]
     ReplicaUpdates { role: &'static str, setting: &'static str },
     #[error("changes of `{database}` are not in the binlog because of the source's {setting}")]
@@ -23,8 +24,8 @@ pub enum BinlogGap {
 
 impl Coded for BinlogGap {
     fn code(&self) -> Code {
-        let workaround = "Correct the setting in the source, then `resume-task`. Tables that have changed without being \
-            logged must be copied again with `table copy`.";
+        let workaround = "Correct the setting in the source, then `resume-task`. Tables that have \
+                          changed without being logged must be copied again with `table copy`.";
         Code::new(60821, Class::SyncUnit, Scope::Upstream, Level::High, workaround)
     }
 }
@@ -46,9 +47,10 @@ impl BinlogSettings {
     /// # Errors
     /// It does not answer, or the user lacks REPLICATION CLIENT.
     pub async fn read(conn: &mut Conn, facts: &ServerFacts) -> Result<Self> {
-        let sql =
-            "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates', 'wsrep_on')";
-        let rows: Vec<(String, String)> = conn.query(sql).await.map_err(Error::query("read the binlog settings"))?;
+        let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', \
+                   'log_slave_updates', 'wsrep_on')";
+        let rows: Vec<(String, String)> =
+            conn.query(sql).await.map_err(Error::query("read the binlog settings"))?;
         let variables = BTreeMap::from_iter(rows);
         let is = |name: &str, value: &str| variables.get(name).is_some_and(|found| found == value);
         let [do_db, ignore_db] = probe::binlog_schemas(conn, facts).await?;
@@ -63,20 +65,22 @@ impl BinlogSettings {
         })
     }
 
-    /// The name of the filter in effect. A server with `binlog_do_db` disregards `binlog_ignore_db`.
+    /// The name of the filter in effect. A server with `binlog_do_db` disregards
+    /// `binlog_ignore_db`.
     pub fn database_filter(&self) -> Option<&'static str> {
         let filters = [("binlog_do_db", &self.do_db), ("binlog_ignore_db", &self.ignore_db)];
         filters.into_iter().find(|(_, list)| !list.is_empty()).map(|(setting, _)| setting)
     }
 
-    /// Which DDL the filter drops: it goes by the session's default database (MySQL manual, "Evaluation of
-    /// Database-Level Replication and Binary Logging Options").
+    /// Which DDL the filter drops: it goes by the session's default database (MySQL manual,
+    /// "Evaluation of Database-Level Replication and Binary Logging Options").
     pub fn ddl_warning(&self) -> Option<String> {
         let setting = self.database_filter()?;
         let without_use = if self.do_db.is_empty() { "" } else { "without USE, or " };
         Some(format!(
-            "the source has {setting}: DDL from a session {without_use}whose default database is filtered out is not \
-             logged, and never reaches the target. Run USE with the table's database before each DDL"
+            "the source has {setting}: DDL from a session {without_use}whose default \
+             database is filtered out is not logged, and never reaches the target. \
+             Run USE with the table's database before each DDL"
         ))
     }
 
@@ -84,9 +88,12 @@ impl BinlogSettings {
     pub fn database_gap(&self, database: &str) -> Option<BinlogGap> {
         let setting = self.database_filter()?;
         let has = |list: &[String]| {
-            list.iter().any(|name| name == database || (self.ignores_case && name.eq_ignore_ascii_case(database)))
+            list.iter().any(|name| {
+                name == database || (self.ignores_case && name.eq_ignore_ascii_case(database))
+            })
         };
-        let is_logged = if self.do_db.is_empty() { !has(&self.ignore_db) } else { has(&self.do_db) };
+        let is_logged =
+            if self.do_db.is_empty() { !has(&self.ignore_db) } else { has(&self.do_db) };
         (!is_logged).then(|| BinlogGap::Database { database: database.to_owned(), setting })
     }
 
@@ -94,7 +101,11 @@ impl BinlogSettings {
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn replica_gap(&self, conn: &mut Conn, facts: &ServerFacts) -> Result<Option<BinlogGap>> {
+    pub async fn replica_gap(
+        &self,
+        conn: &mut Conn,
+        facts: &ServerFacts,
+    ) -> Result<Option<BinlogGap>> {
         let Some(setting) = self.disabled_replica_updates else { return Ok(None) };
         let role = if self.is_galera { "Galera node" } else { "replica" };
         let receives = self.is_galera || replica_status::is_replica(conn, facts).await?;

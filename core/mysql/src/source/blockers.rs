@@ -1,6 +1,8 @@
-//! Finds the sessions of a source that a read lock would have to wait for, before the lock is requested.
+//! Finds the sessions of a source that a read lock would have to wait for, before the lock is
+//! requested.
 //!
-//! The descriptions are for the status. They never contain the text of a statement, which may hold row values.
+//! The descriptions are for the status. They never contain the text of a statement, which may hold
+//! row values.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -33,41 +35,59 @@ pub async fn long_statements(conn: &mut Conn) -> Result<Vec<String>> {
     Ok(remaining.into_values().flatten().collect())
 }
 
-/// Describes the transactions that hold locks and began two seconds ago or earlier. `None`: the user lacks PROCESS.
+/// Describes the transactions that hold locks and began two seconds ago or earlier. `None`: the
+/// user lacks PROCESS.
 ///
 /// # Errors
 /// The server does not answer.
 pub async fn long_transactions(conn: &mut Conn) -> Result<Option<Vec<String>>> {
     // `trx_started` is in the system time zone; our sessions use UTC.
-    let sql = "SELECT trx_mysql_thread_id, TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(NOW(), '+00:00', 'SYSTEM')) AS age \
-               FROM information_schema.innodb_trx WHERE trx_lock_structs > 0 HAVING age >= 2 ORDER BY age DESC";
+    let sql = "SELECT trx_mysql_thread_id, TIMESTAMPDIFF(SECOND, trx_started, \
+               CONVERT_TZ(NOW(), '+00:00', 'SYSTEM')) AS age FROM information_schema.innodb_trx \
+               WHERE trx_lock_structs > 0 HAVING age >= 2 ORDER BY age DESC";
     let describe = |(id, seconds): (u64, i64)| match id {
         0 => "a prepared XA transaction (see XA RECOVER)".to_owned(),
         id => format!("connection {id} (transaction open for {seconds} s)"),
     };
     match typed::rows(conn, sql).await {
         Ok(rows) => Ok(Some(rows.into_iter().map(describe).collect())),
-        Err(error) if error_number::number(&error) == Some(error_number::SPECIFIC_ACCESS_DENIED) => Ok(None),
+        Err(error)
+            if error_number::number(&error) == Some(error_number::SPECIFIC_ACCESS_DENIED) =>
+        {
+            Ok(None)
+        }
         Err(error) => Err(Error::query(DOING)(error)),
     }
 }
 
-/// Descriptions by a key that stays the same while a statement runs. A statement that has just begun has none, so that
-/// a client that repeats a short one is not reported.
-async fn running(conn: &mut Conn, sees_sessions: bool) -> mysql_async::Result<BTreeMap<String, Option<String>>> {
+/// Descriptions by a key that stays the same while a statement runs. A statement that has just
+/// begun has none, so that a client that repeats a short one is not reported.
+async fn running(
+    conn: &mut Conn,
+    sees_sessions: bool,
+) -> mysql_async::Result<BTreeMap<String, Option<String>>> {
     if !sees_sessions {
         let describe = |(schema, table, ..): (String, String, Value, Value)| {
             let table = TableName::new(schema, table);
-            (table.to_string(), Some(format!("a session that uses {table} (grant PROCESS to see which)")))
+            (
+                table.to_string(),
+                Some(format!("a session that uses {table} (grant PROCESS to see which)")),
+            )
         };
-        return Ok(typed::rows(conn, "SHOW OPEN TABLES WHERE In_use > 0").await?.into_iter().map(describe).collect());
+        return Ok(typed::rows(conn, "SHOW OPEN TABLES WHERE In_use > 0")
+            .await?
+            .into_iter()
+            .map(describe)
+            .collect());
     }
     // Applications wait in GET_LOCK() for days, with no table open.
-    let sql = "SELECT id, CRC32(info), CONCAT_WS('@', user, host), COALESCE(time, 0) FROM information_schema.processlist \
-               WHERE info IS NOT NULL AND id <> CONNECTION_ID() AND NOT (state <=> 'User lock') \
-               AND command IN ('Query', 'Execute', 'Connect', 'Killed') AND info NOT LIKE 'Group replication%'";
+    let sql = "SELECT id, CRC32(info), CONCAT_WS('@', user, host), COALESCE(time, 0) \
+               FROM information_schema.processlist WHERE info IS NOT NULL \
+               AND id <> CONNECTION_ID() AND NOT (state <=> 'User lock') AND command IN ('Query', \
+               'Execute', 'Connect', 'Killed') AND info NOT LIKE 'Group replication%'";
     let describe = |(id, crc, account, seconds): (u64, u64, String, i64)| {
-        let description = format!("connection {id} of {account} (statement running for {seconds} s)");
+        let description =
+            format!("connection {id} of {account} (statement running for {seconds} s)");
         (format!("{id}:{crc}"), (seconds > 0).then_some(description))
     };
     Ok(typed::rows(conn, sql).await?.into_iter().map(describe).collect())

@@ -1,12 +1,14 @@
-//! Reads the triggers, views, routines and foreign keys through which a write or a call changes other tables.
+//! Reads the triggers, views, routines and foreign keys through which a write or a call changes
+//! other tables.
 //!
-//! `information_schema` omits what the user may not see, so an empty result counts only with the privilege. Bodies come
-//! from SHOW CREATE, because `information_schema` removes the escapes from their string literals.
+//! `information_schema` omits what the user may not see, so an empty result counts only with the
+//! privilege. Bodies come from SHOW CREATE, because `information_schema` removes the escapes from
+//! their string literals.
 //!
-//! For DML that the source logged as a statement, the binlog has no rows, so this is needed to determine whether it may
-//! have changed a replicated table. An `Effect` is a write to one table or a call of one routine. Its `Consequences`
-//! are the effects that follow directly (`Known`), unless a privilege is missing (`Hidden`) or a definition is
-//! `Unreadable`.
+//! For DML that the source logged as a statement, the binlog has no rows, so this is needed to
+//! determine whether it may have changed a replicated table. An `Effect` is a write to one table or
+//! a call of one routine. Its `Consequences` are the effects that follow directly (`Known`), unless
+//! a privilege is missing (`Hidden`) or a definition is `Unreadable`.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +17,21 @@ use dm_ddl::{
     effects::{self, Consequences, Effect, Operation},
     table::parse_create,
 };
-use dm_model::{TableName, privilege::{Databases, Duty}, quoting::literal};
+use dm_model::{
+    TableName,
+    privilege::{Databases, Duty},
+    quoting::literal,
+};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::{Error, Result, catalog::{grants, schema}, facts};
+use crate::{
+    Error, Result,
+    catalog::{grants, schema},
+    facts,
+};
 
-/// What the server's current definitions add to `effect`. An object that does not exist adds nothing.
+/// What the server's current definitions add to `effect`. An object that does not exist adds
+/// nothing.
 ///
 /// # Errors
 /// A query fails.
@@ -28,11 +39,18 @@ pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
     let facts = facts(conn).await?;
     let grants = grants::read(conn, &facts).await?;
     let version = Some(facts.version_in_comments());
-    let context = ParseContext { flavor: facts.flavor, version, tidb_comments: false, ..ParseContext::default() };
+    let context = ParseContext {
+        flavor: facts.flavor,
+        version,
+        tidb_comments: false,
+        ..ParseContext::default()
+    };
     let name = effect.object();
     let may = |duty| grants.allow_on_table(duty, name);
     let hidden = |duties: &[Duty]| {
-        Ok(Consequences::Hidden { grant: grants.statements_for(duties, &Databases::named([&name.schema])).join(" ") })
+        Ok(Consequences::Hidden {
+            grant: grants.statements_for(duties, &Databases::named([&name.schema])).join(" "),
+        })
     };
     let found = match effect {
         Effect::Call(_) => {
@@ -74,10 +92,12 @@ async fn of_table(
         Operation::Delete => "DELETE",
     };
     let triggers = format!(
-        "SELECT 'TRIGGER', trigger_name FROM information_schema.triggers \
-         WHERE event_object_schema = {schema} AND event_object_table = {name} AND event_manipulation LIKE '%{event}%'"
+        "SELECT 'TRIGGER', trigger_name FROM information_schema.triggers WHERE event_object_schema \
+         = {schema} AND event_object_table = {name} AND event_manipulation LIKE '%{event}%'"
     );
-    let Some(mut found) = of_programs(conn, &triggers, &table.schema, context).await? else { return Ok(None) };
+    let Some(mut found) = of_programs(conn, &triggers, &table.schema, context).await? else {
+        return Ok(None);
+    };
     if operation == Operation::Insert {
         return Ok(Some(found));
     }
@@ -89,9 +109,12 @@ async fn of_table(
         let Some((schema, child)) = text(&row, 0).zip(text(&row, 1)) else { return Ok(None) };
         let child = TableName::new(schema, child);
         let sql = schema::create_table(conn, &child).await?.unwrap_or_default();
-        let Ok((_, _, definition)) = parse_create(&sql, SqlMode::default()) else { return Ok(None) };
+        let Ok((_, _, definition)) = parse_create(&sql, SqlMode::default()) else {
+            return Ok(None);
+        };
         let mut cascades = definition.foreign_keys.iter().filter(|key| key.changes_rows());
-        if cascades.any(|key| key.parent(&child).table.to_lowercase() == table.table.to_lowercase()) {
+        if cascades.any(|key| key.parent(&child).table.to_lowercase() == table.table.to_lowercase())
+        {
             // ON DELETE SET NULL updates the child.
             found.extend([operation, Operation::Update].map(|it| Effect::Write(child.clone(), it)));
         }
@@ -108,9 +131,11 @@ async fn of_programs(
 ) -> Result<Option<BTreeSet<Effect>>> {
     let mut found = BTreeSet::new();
     for row in rows(conn, list).await? {
-        let kind = text(&row, 0).filter(|kind| ["TRIGGER", "FUNCTION", "PROCEDURE"].contains(&kind.as_str()));
+        let kind = text(&row, 0)
+            .filter(|kind| ["TRIGGER", "FUNCTION", "PROCEDURE"].contains(&kind.as_str()));
         let Some((kind, name)) = kind.zip(text(&row, 1)) else { return Ok(None) };
-        let shown = rows(conn, &format!("SHOW CREATE {kind} {}", TableName::new(schema, name))).await?;
+        let shown =
+            rows(conn, &format!("SHOW CREATE {kind} {}", TableName::new(schema, name))).await?;
         let of_body = |row: &Row| {
             let context = ParseContext { sql_mode: SqlMode::parse(&text(row, 1)?), ..context };
             effects::of_program(&text(row, 2)?, &context, schema)

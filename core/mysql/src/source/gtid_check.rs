@@ -1,7 +1,7 @@
 //! The GTID check: whether a source has at least all transactions that are in the target.
 //!
-//! If it lacks some, it must not be read: its next transactions were made without them. Tasks that read by positions
-//! compare the server and its binlog file instead.
+//! If it lacks some, it must not be read: its next transactions were made without them. Tasks that
+//! read by positions compare the server and its binlog file instead.
 
 use std::{collections::BTreeSet, fmt, time::Duration};
 
@@ -20,13 +20,14 @@ pub const MISSING: Code = Code::new(
     Class::SyncUnit,
     Scope::Upstream,
     Level::High,
-    "The source lacks transactions that are in the target already: wait until it has caught up, point the source to a \
-     server that has them, or, if they are lost for good, make source and target equal and start over with \
-     `start-task --start-time` or `--remove-meta`.",
+    "The source lacks transactions that are in the target already: wait until it has caught up, \
+     point the source to a server that has them, or, if they are lost for good, make source and \
+     target equal and start over with `start-task --start-time` or `--remove-meta`.",
 );
 /// Refuses a source that lacks transactions of `known`.
 ///
-/// The first of `known` is the position from which the source is read. The others may be ahead of it.
+/// The first of `known` is the position from which the source is read. The others may be ahead of
+/// it.
 ///
 /// # Errors
 /// 60032. Another try may help when the server is only behind.
@@ -53,14 +54,20 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
     };
     match verdict {
         GtidComparison::Has => Ok(()),
-        GtidComparison::Behind(missing) => Err(refusal(Retry::Backoff, &missing, &found.server_uuid)),
+        GtidComparison::Behind(missing) => {
+            Err(refusal(Retry::Backoff, &missing, &found.server_uuid))
+        }
         GtidComparison::Other(missing) => Err(refusal(Retry::Never, &missing, &found.server_uuid)),
     }
 }
 
-/// Why MariaDB cannot send its binlog from this position, in its own words. Its variables do not show a transaction that
-/// is missing or purged. `None` also if it does not find the position in a few seconds.
-pub async fn stream_refusal(source: &Connector, position: &mariadb::Set) -> crate::Result<Option<String>> {
+/// Why MariaDB cannot send its binlog from this position, in its own words. Its variables do not
+/// show a transaction that is missing or purged. `None` also if it does not find the position in a
+/// few seconds.
+pub async fn stream_refusal(
+    source: &Connector,
+    position: &mariadb::Set,
+) -> crate::Result<Option<String>> {
     const LIMIT: Duration = Duration::from_secs(3);
     const CANNOT_SEND: u16 = 1236;
     const GTID_EVENT: u8 = 162;
@@ -68,13 +75,16 @@ pub async fn stream_refusal(source: &Connector, position: &mariadb::Set) -> crat
     let read = async {
         replica.prepare_mariadb(Some(position)).await?;
         // The id 0 ends no other stream, and the server does not wait for new events.
-        let start = DumpStart::Position { file: String::new(), offset: BinlogPosition::FIRST_OFFSET };
+        let start =
+            DumpStart::Position { file: String::new(), offset: BinlogPosition::FIRST_OFFSET };
         let mut events = replica.dump(0, &start).await?;
         while events.next().await?.is_some_and(|event| event.get(4) != Some(&GTID_EVENT)) {}
         Ok(())
     };
     match tokio::time::timeout(LIMIT, read).await {
-        Ok(Err(mysql_async::Error::Server(error))) if error.code == CANNOT_SEND => Ok(Some(error.message)),
+        Ok(Err(mysql_async::Error::Server(error))) if error.code == CANNOT_SEND => {
+            Ok(Some(error.message))
+        }
         Ok(Err(source)) => Err(Error::Query { doing: "read the binlog", source }),
         Ok(Ok(())) | Err(_) => Ok(None),
     }
@@ -89,36 +99,52 @@ enum GtidComparison {
     Other(String),
 }
 
-/// If the server numbered the missing transactions itself, they are lost. Transactions of other servers may still
-/// arrive.
-fn check_mysql_gtids(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> GtidComparison {
+/// If the server numbered the missing transactions itself, they are lost. Transactions of other
+/// servers may still arrive.
+fn check_mysql_gtids(
+    known: &mysql::Set,
+    executed: &mysql::Set,
+    server_uuid: &str,
+) -> GtidComparison {
     let missing = known.minus(executed);
     if missing.is_empty() {
         return GtidComparison::Has;
     }
     let is_own = missing.iter().any(|(sid, _, _)| sid.uuid.eq_ignore_ascii_case(server_uuid));
-    if is_own { GtidComparison::Other(missing.to_string()) } else { GtidComparison::Behind(missing.to_string()) }
+    if is_own {
+        GtidComparison::Other(missing.to_string())
+    } else {
+        GtidComparison::Behind(missing.to_string())
+    }
 }
 
-/// The position, and the last transaction of each server id after it: the highest number does not stand for the others.
-/// Older server ids are left out, because a server that was restored from a backup does not know them.
+/// The position, and the last transaction of each server id after it: the highest number does not
+/// stand for the others. Older server ids are left out, because a server that was restored from a
+/// backup does not know them.
 fn wanted_of_mariadb(known: &[GtidSet]) -> BTreeSet<mariadb::Gtid> {
-    let mut sets = known.iter().filter_map(|set| if let GtidSet::MariaDb(set) = set { Some(set) } else { None });
+    let mut sets = known
+        .iter()
+        .filter_map(|set| if let GtidSet::MariaDb(set) = set { Some(set) } else { None });
     let Some(position) = sets.next() else { return BTreeSet::new() };
     let ahead = sets.flat_map(mariadb::Set::known).filter(|gtid| !position.contains(gtid));
     ahead.chain(position.iter().copied()).collect()
 }
 
 /// `has` holds the last transaction of each pair of domain and server.
-fn check_mariadb_gtids<'a>(known: impl Iterator<Item = &'a mariadb::Gtid>, has: &[mariadb::Gtid]) -> GtidComparison {
+fn check_mariadb_gtids<'a>(
+    known: impl Iterator<Item = &'a mariadb::Gtid>,
+    has: &[mariadb::Gtid],
+) -> GtidComparison {
     let mut behind = Vec::new();
     let mut other = Vec::new();
     for wanted in known {
         let in_domain = || has.iter().filter(|gtid| gtid.domain == wanted.domain);
-        if in_domain().any(|gtid| gtid.server == wanted.server && gtid.sequence >= wanted.sequence) {
+        if in_domain().any(|gtid| gtid.server == wanted.server && gtid.sequence >= wanted.sequence)
+        {
             continue;
         }
-        // The domain has a later transaction of another server and lacks ours: it continued without ours.
+        // The domain has a later transaction of another server and lacks ours: it continued without
+        // ours.
         let went_on = in_domain().any(|gtid| gtid.sequence >= wanted.sequence);
         if went_on { other.push(*wanted) } else { behind.push(*wanted) }
     }
@@ -143,16 +169,20 @@ fn last_of_each(text: &str) -> Result<Vec<mariadb::Gtid>, Report> {
 }
 
 fn refusal(retry: Retry, missing: &str, server: &str) -> Report {
-    let message = format!("the source (now {server}) does not have transactions {missing}, which are in the target");
+    let message = format!(
+        "the source (now {server}) does not have transactions {missing}, which are in the target"
+    );
     Report::new(MISSING, retry, message)
 }
 
 fn unreadable(error: &dyn fmt::Display) -> Report {
-    Report::new(QUERY_FAILED, Retry::Never, "cannot read the source's GTIDs").with_cause(error.to_string())
+    Report::new(QUERY_FAILED, Retry::Never, "cannot read the source's GTIDs")
+        .with_cause(error.to_string())
 }
 
 async fn variable(conn: &mut Conn, name: &str) -> Result<String, Report> {
-    let asked: mysql_async::Result<Option<Option<String>>> = conn.query_first(format!("SELECT @@GLOBAL.{name}")).await;
+    let asked: mysql_async::Result<Option<Option<String>>> =
+        conn.query_first(format!("SELECT @@GLOBAL.{name}")).await;
     match asked.map_err(Error::query("read the source's GTIDs")) {
         Ok(text) => Ok(text.flatten().unwrap_or_default().replace('\n', "")),
         Err(error) => Err(Report::of(&error, error.retry())),
@@ -178,14 +208,18 @@ mod tests {
         assert_eq!(evaluate("0-1-5", "0-1-4"), GtidComparison::Behind("0-1-5".into()));
         assert_eq!(evaluate("0-1-5", ""), GtidComparison::Behind("0-1-5".into()));
         assert_eq!(evaluate("0-1-5", "5-1-50"), GtidComparison::Behind("0-1-5".into()));
-        assert_eq!(evaluate("0-1-5,3-1-2", "0-1-4,0-2-6,3-1-2"), GtidComparison::Other("0-1-5".into()));
+        assert_eq!(
+            evaluate("0-1-5,3-1-2", "0-1-4,0-2-6,3-1-2"),
+            GtidComparison::Other("0-1-5".into())
+        );
         assert_eq!(evaluate("0-1-5", "0-2-5"), GtidComparison::Other("0-1-5".into()));
     }
 
     #[test]
     fn a_mariadb_from_a_backup_need_not_know_servers_before_the_place() {
         let evaluate = |above: &str, has: &str| {
-            let known = ["0-2-90;0-1-50", above].map(|text| GtidSet::MariaDb(mariadb::Set::parse(text).unwrap()));
+            let known = ["0-2-90;0-1-50", above]
+                .map(|text| GtidSet::MariaDb(mariadb::Set::parse(text).unwrap()));
             check_mariadb_gtids(wanted_of_mariadb(&known).iter(), &last_of_each(has).unwrap())
         };
         assert_eq!(evaluate("0-2-95;0-1-50", "0-2-99"), GtidComparison::Has);
@@ -197,11 +231,17 @@ mod tests {
     fn a_mysql_that_lost_its_own_transactions_will_not_get_them_again() {
         let set = |text: &str| mysql::Set::parse(text).unwrap();
         let known = set(&format!("{A}:1-10"));
-        assert_eq!(check_mysql_gtids(&known, &set(&format!("{A}:1-12,{B}:1")), B), GtidComparison::Has);
+        assert_eq!(
+            check_mysql_gtids(&known, &set(&format!("{A}:1-12,{B}:1")), B),
+            GtidComparison::Has
+        );
         assert_eq!(
             check_mysql_gtids(&known, &set(&format!("{A}:1-7")), B),
             GtidComparison::Behind(format!("{A}:8-10"))
         );
-        assert_eq!(check_mysql_gtids(&known, &set(&format!("{A}:1-7")), A), GtidComparison::Other(format!("{A}:8-10")));
+        assert_eq!(
+            check_mysql_gtids(&known, &set(&format!("{A}:1-7")), A),
+            GtidComparison::Other(format!("{A}:8-10"))
+        );
     }
 }

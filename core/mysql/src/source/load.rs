@@ -31,8 +31,9 @@ impl LoadProbe {
         Ok(Self { facts: facts(&mut conn).await?, conn, listed: None })
     }
 
-    /// `Threads_running` without this connection and without binlog dump threads, which the server counts although they
-    /// mostly wait. It is 0 if the server has no such counter. Needs no privilege.
+    /// `Threads_running` without this connection and without binlog dump threads, which the server
+    /// counts although they mostly wait. It is 0 if the server has no such counter. Needs no
+    /// privilege.
     ///
     /// # Errors
     /// A query fails.
@@ -41,9 +42,10 @@ impl LoadProbe {
         if n_running == 0 {
             return Ok(0);
         }
-        // Neither count is complete. Without PROCESS, the process list has only the threads of this user, and some
-        // clients read the binlog without registering as a replica.
-        let n_dump_threads = self.n_listed_dump_threads().await?.max(self.n_registered_replicas().await?);
+        // Neither count is complete. Without PROCESS, the process list has only the threads of this
+        // user, and some clients read the binlog without registering as a replica.
+        let n_dump_threads =
+            self.n_listed_dump_threads().await?.max(self.n_registered_replicas().await?);
         Ok(n_running.saturating_sub(n_dump_threads))
     }
 
@@ -54,8 +56,12 @@ impl LoadProbe {
     pub async fn replica_lag_seconds(&mut self) -> Result<Measurement> {
         Ok(match replica_status::channels(&mut self.conn, &self.facts).await? {
             None => Err("the user lacks REPLICATION CLIENT, or SLAVE MONITOR in MariaDB"),
-            Some(channels) if channels.iter().any(|it| !it.is_running) => Err("its replication is stopped"),
-            Some(channels) => channels.iter().map(|it| it.seconds_behind).max().ok_or("it is not a replica"),
+            Some(channels) if channels.iter().any(|it| !it.is_running) => {
+                Err("its replication is stopped")
+            }
+            Some(channels) => {
+                channels.iter().map(|it| it.seconds_behind).max().ok_or("it is not a replica")
+            }
         })
     }
 
@@ -63,8 +69,13 @@ impl LoadProbe {
         if let Some((_, count)) = self.listed.filter(|(at, _)| at.elapsed() < PROCESS_LIST_PERIOD) {
             return Ok(count);
         }
-        let sql = "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
-        let count = self.rows_unless_refused(sql).await?.first().and_then(|row| row.get_opt::<u64, _>(0)?.ok());
+        let sql =
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+        let count = self
+            .rows_unless_refused(sql)
+            .await?
+            .first()
+            .and_then(|row| row.get_opt::<u64, _>(0)?.ok());
         let count = count.unwrap_or(0);
         self.listed = Some((Instant::now(), count));
         Ok(count)
@@ -81,7 +92,11 @@ impl LoadProbe {
 
     /// A global status variable; 0 if the server lacks it.
     async fn status(&mut self, name: &str) -> Result<u64> {
-        let found = typed::first::<(String, u64)>(&mut self.conn, &format!("SHOW GLOBAL STATUS LIKE '{name}'")).await;
+        let found = typed::first::<(String, u64)>(
+            &mut self.conn,
+            &format!("SHOW GLOBAL STATUS LIKE '{name}'"),
+        )
+        .await;
         Ok(found.map_err(Error::query("read the server's status"))?.map_or(0, |(_, count)| count))
     }
 

@@ -1,8 +1,9 @@
 //! Reads a source's binlog stream. Events are returned exactly as the server sent them.
 //!
-//! The connection acts as a replica. Events are not decoded here, so compressed transactions stay compressed. The
-//! memory that is used depends on what has arrived, not on the length that a packet claims. Every wait has a time
-//! limit, unless the source confirms that it has nothing to send. After an error the connection cannot be used any more.
+//! The connection acts as a replica. Events are not decoded here, so compressed transactions stay
+//! compressed. The memory that is used depends on what has arrived, not on the length that a packet
+//! claims. Every wait has a time limit, unless the source confirms that it has nothing to send.
+//! After an error the connection cannot be used any more.
 
 mod quiet;
 mod skip;
@@ -12,7 +13,9 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_model::gtid::mariadb;
 use mysql_async::DriverError;
 use mysql_common::{
-    packets::{BinlogDumpFlags, ComBinlogDump, ComRegisterSlave, Sid, binlog_request::BinlogRequest},
+    packets::{
+        BinlogDumpFlags, ComBinlogDump, ComRegisterSlave, Sid, binlog_request::BinlogRequest,
+    },
     proto::MySerialize,
 };
 
@@ -30,7 +33,8 @@ use crate::{
 pub enum DumpStart {
     /// After all transactions of this set (MySQL).
     Gtids(Vec<Sid<'static>>),
-    /// At an offset of a file; an empty name leaves it to the session's `@slave_connect_state` (MariaDB).
+    /// At an offset of a file; an empty name leaves it to the session's `@slave_connect_state`
+    /// (MariaDB).
     Position { file: String, offset: u64 },
     /// At an offset of a file, including the ANNOTATE_ROWS events that MariaDB otherwise omits.
     Annotated { file: String, offset: u32 },
@@ -45,7 +49,8 @@ pub struct Replica {
 }
 
 impl Connector {
-    /// Connects as a replica does; the server may be silent for `silence` at most. Fails after the connect timeout.
+    /// Connects as a replica does; the server may be silent for `silence` at most. Fails after the
+    /// connect timeout.
     pub async fn replica(&self, silence: Duration) -> Result<Replica> {
         let located = self.located().await?;
         let host = located.config().host.clone();
@@ -62,9 +67,12 @@ impl Connector {
 impl Replica {
     async fn connect(connector: &Connector, silence: Duration) -> Result<Self> {
         let config = connector.config();
-        let failed = |source| Error::Connect { host: config.host.clone(), port: config.port, source };
+        let failed =
+            |source| Error::Connect { host: config.host.clone(), port: config.port, source };
         let login = password::current(config).await?;
-        let packets = handshake::connect(&login, silence).await.map_err(|it| password::login_failed(&login, it))?;
+        let packets = handshake::connect(&login, silence)
+            .await
+            .map_err(|it| password::login_failed(&login, it))?;
         let mut replica = Self { packets, mariadb: None };
         let version = replica.ask("SELECT VERSION()").await.map_err(failed)?;
         let product = Product::of(&version.unwrap_or_default(), "");
@@ -99,16 +107,19 @@ impl Replica {
                 return Ok(answer);
             }
             answer = match row.split_first() {
-                Some((&length, text)) if length < NULL => {
-                    text.get(..usize::from(length)).map(|text| String::from_utf8_lossy(text).into_owned())
-                }
+                Some((&length, text)) if length < NULL => text
+                    .get(..usize::from(length))
+                    .map(|text| String::from_utf8_lossy(text).into_owned()),
                 Some(_) | None => None,
             };
         }
     }
 
     /// The global variables with these names, except those that the server lacks.
-    pub async fn variables(&mut self, names: &[&str]) -> mysql_async::Result<BTreeMap<String, String>> {
+    pub async fn variables(
+        &mut self,
+        names: &[&str],
+    ) -> mysql_async::Result<BTreeMap<String, String>> {
         let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{}')", names.join("','"));
         self.command(QUERY, sql.as_bytes()).await?;
         if self.packets.read().await?.as_slice() != [2] {
@@ -124,7 +135,11 @@ impl Replica {
                 return Ok(variables);
             }
             let mut fields = mysql_common::io::ParseBuf(&row);
-            let mut text = || fields.checked_eat_lenenc_str().map(|text| String::from_utf8_lossy(text).into_owned());
+            let mut text = || {
+                fields
+                    .checked_eat_lenenc_str()
+                    .map(|text| String::from_utf8_lossy(text).into_owned())
+            };
             if let (Some(name), Some(value)) = (text(), text()) {
                 variables.insert(name.to_ascii_lowercase(), value);
             }
@@ -132,13 +147,18 @@ impl Replica {
     }
 
     /// Prepares a stream of MariaDB, which begins after `position` if that is given.
-    pub async fn prepare_mariadb(&mut self, position: Option<&mariadb::Set>) -> mysql_async::Result<()> {
+    pub async fn prepare_mariadb(
+        &mut self,
+        position: Option<&mariadb::Set>,
+    ) -> mysql_async::Result<()> {
         // without it the server rewrites GTID events, and stops at XA transactions
         self.execute("SET @mariadb_slave_capability = 4").await?;
         if let Some(position) = position {
             self.execute(&format!("SET @slave_connect_state = '{position}'")).await?;
-            // Otherwise a server that lacks this very GTID silently begins at the next higher number.
-            self.execute("SET @slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0").await?;
+            // Otherwise a server that lacks this very GTID silently begins at the next higher
+            // number.
+            self.execute("SET @slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0")
+                .await?;
         }
         Ok(())
     }
@@ -146,31 +166,44 @@ impl Replica {
     /// Registers as a replica and asks for events.
     pub async fn dump(mut self, server_id: u32, begin: &DumpStart) -> mysql_async::Result<Events> {
         // the server shall send checksums as they are in its files
-        self.execute("SET @master_binlog_checksum = 'ALL', @source_binlog_checksum = 'ALL'").await?;
+        self.execute("SET @master_binlog_checksum = 'ALL', @source_binlog_checksum = 'ALL'")
+            .await?;
         let mut register = Vec::new();
         ComRegisterSlave::new(server_id).serialize(&mut register);
         self.packets.begin_command();
         self.packets.write(&register).await?;
         self.packets.read().await?;
-        // The request has 32 bits for the offset, but a large transaction can make a file longer than that.
+        // The request has 32 bits for the offset, but a large transaction can make a file longer
+        // than that.
         let skip = match begin {
-            DumpStart::Position { offset, .. } if *offset > u64::from(u32::MAX) => Some(Skip::to(*offset)),
+            DumpStart::Position { offset, .. } if *offset > u64::from(u32::MAX) => {
+                Some(Skip::to(*offset))
+            }
             DumpStart::Position { .. } | DumpStart::Annotated { .. } | DumpStart::Gtids(_) => None,
         };
         let request = BinlogRequest::new(server_id);
         let mut command = Vec::new();
         match begin {
-            DumpStart::Gtids(sids) => {
-                request.with_use_gtid(true).with_sids(sids.iter().cloned()).as_cmd().serialize(&mut command)
-            }
+            DumpStart::Gtids(sids) => request
+                .with_use_gtid(true)
+                .with_sids(sids.iter().cloned())
+                .as_cmd()
+                .serialize(&mut command),
             DumpStart::Position { file, offset } => {
                 let offset = if skip.is_some() { FIRST_OFFSET } else { *offset };
-                request.with_filename(file.as_bytes()).with_pos(offset).as_cmd().serialize(&mut command);
+                request
+                    .with_filename(file.as_bytes())
+                    .with_pos(offset)
+                    .as_cmd()
+                    .serialize(&mut command);
             }
             DumpStart::Annotated { file, offset } => {
                 const SEND_ANNOTATE_ROWS: u16 = 2;
-                let request = ComBinlogDump::new(server_id).with_filename(file.as_bytes()).with_pos(*offset);
-                request.with_flags(BinlogDumpFlags::from_bits_truncate(SEND_ANNOTATE_ROWS)).serialize(&mut command);
+                let request =
+                    ComBinlogDump::new(server_id).with_filename(file.as_bytes()).with_pos(*offset);
+                request
+                    .with_flags(BinlogDumpFlags::from_bits_truncate(SEND_ANNOTATE_ROWS))
+                    .serialize(&mut command);
             }
         }
         self.packets.begin_command();
@@ -206,8 +239,8 @@ pub struct Events {
 }
 
 impl Events {
-    /// The next event: header, body, and checksum if it has one. `None`: the server ended the stream. Do not call it
-    /// again after an error or after the future was dropped.
+    /// The next event: header, body, and checksum if it has one. `None`: the server ended the
+    /// stream. Do not call it again after an error or after the future was dropped.
     pub async fn next(&mut self) -> mysql_async::Result<Option<Vec<u8>>> {
         loop {
             if let Some(quiet) = &self.quiet {
@@ -237,7 +270,8 @@ impl Events {
         }
     }
 
-    /// The next event, if it has arrived completely. Errors and the end of the stream are left to [`next`](Self::next).
+    /// The next event, if it has arrived completely. Errors and the end of the stream are left to
+    /// [`next`](Self::next).
     pub fn try_next(&mut self) -> Option<Vec<u8>> {
         if self.skip.is_some() {
             return None;

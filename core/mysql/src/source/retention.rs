@@ -1,4 +1,5 @@
-//! Reads what determines how long a source keeps its binlogs. `dm_insight::retention` interprets it.
+//! Reads what determines how long a source keeps its binlogs. `dm_insight::retention` interprets
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +17,22 @@ const VARIABLES: [&str; 5] = [
 ];
 const RDS_HOURS: &str = "binlog retention hours";
 
-/// The retention settings by name. On Amazon RDS they include `binlog retention hours`, which is empty for NULL and
-/// `denied` if the user may not read it.
+/// The retention settings by name. On Amazon RDS they include `binlog retention hours`, which is
+/// empty for NULL and `denied` if the user may not read it.
 ///
 /// # Errors
 /// A query fails.
 pub async fn settings(conn: &mut Conn) -> Result<BTreeMap<String, String>> {
     const DOING: &str = "read the binlog retention";
-    let names: Vec<String> = VARIABLES.into_iter().chain(Provider::VARIABLES).map(literal).collect();
+    let names: Vec<String> =
+        VARIABLES.into_iter().chain(Provider::VARIABLES).map(literal).collect();
     let sql = format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ({})", names.join(", "));
-    let variables = typed::rows::<(String, String)>(conn, &sql).await.map_err(Error::query(DOING))?;
+    let variables =
+        typed::rows::<(String, String)>(conn, &sql).await.map_err(Error::query(DOING))?;
     let mut settings = BTreeMap::from_iter(variables);
-    let sql = format!("SELECT COALESCE(value, '') FROM mysql.rds_configuration WHERE name = '{RDS_HOURS}'");
+    let sql = format!(
+        "SELECT COALESCE(value, '') FROM mysql.rds_configuration WHERE name = '{RDS_HOURS}'"
+    );
     if Provider::detect(&settings).is_some_and(Provider::is_amazon) {
         let hours = match typed::first::<String>(conn, &sql).await {
             Ok(hours) => hours.unwrap_or_default(),
@@ -44,20 +49,32 @@ pub async fn settings(conn: &mut Conn) -> Result<BTreeMap<String, String>> {
 /// # Errors
 /// The query fails.
 pub async fn now(conn: &mut Conn) -> Result<u64> {
-    let seconds =
-        typed::first(conn, "SELECT UNIX_TIMESTAMP()").await.map_err(Error::query("read the source's clock"))?;
+    let seconds = typed::first(conn, "SELECT UNIX_TIMESTAMP()")
+        .await
+        .map_err(Error::query("read the source's clock"))?;
     Ok(seconds.unwrap_or_default())
 }
 
-/// The transactions before the server's oldest binlog file. `None` if that file has just been purged.
+/// The transactions before the server's oldest binlog file. `None` if that file has just been
+/// purged.
 ///
 /// # Errors
 /// The query fails.
-pub async fn purged_gtids(conn: &mut Conn, flavor: Flavor, oldest_file: &str) -> Result<Option<GtidSet>> {
+pub async fn purged_gtids(
+    conn: &mut Conn,
+    flavor: Flavor,
+    oldest_file: &str,
+) -> Result<Option<GtidSet>> {
     if flavor == Flavor::MySql {
         return schema::gtid_purged(conn, flavor).await.map(Some);
     }
-    let sql = format!("SELECT BINLOG_GTID_POS({}, {})", literal(oldest_file), BinlogPosition::FIRST_OFFSET);
-    let text = typed::first::<Option<String>>(conn, &sql).await.map_err(Error::query("read the purged GTIDs"))?;
+    let sql = format!(
+        "SELECT BINLOG_GTID_POS({}, {})",
+        literal(oldest_file),
+        BinlogPosition::FIRST_OFFSET
+    );
+    let text = typed::first::<Option<String>>(conn, &sql)
+        .await
+        .map_err(Error::query("read the purged GTIDs"))?;
     Ok(text.flatten().and_then(|text| GtidSet::parse(flavor, &text).ok()))
 }

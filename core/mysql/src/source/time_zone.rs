@@ -1,8 +1,8 @@
 //! Finds a name that other servers know for a source's own time zone.
 //!
-//! A server calls the zone of its machine `SYSTEM`, and `system_time_zone` is an abbreviation that several zones share.
-//! Zones differ in their offsets, so the source is asked for one offset per week, and all zones with the same offsets
-//! are its names.
+//! A server calls the zone of its machine `SYSTEM`, and `system_time_zone` is an abbreviation that
+//! several zones share. Zones differ in their offsets, so the source is asked for one offset per
+//! week, and all zones with the same offsets are its names.
 //!
 //! The target needs such a name to execute a DDL in the same time zone as the source did.
 
@@ -27,18 +27,20 @@ const END: i64 = 2_145_916_800;
 /// Names that every installation of the time zone database has come first; aliases may be missing.
 const REGIONS: [&str; 6] = ["Africa/", "America/", "Asia/", "Australia/", "Europe/", "Pacific/"];
 
-/// How long an answer serves other subtasks. A machine's zone changes with a restart of the server, which changes the key.
+/// How long an answer serves other subtasks. A machine's zone changes with a restart of the server,
+/// which changes the key.
 const MAX_AGE: Duration = Duration::from_secs(600);
 
-/// By server, the time of its start, and its `system_time_zone`. The query has thousands of expressions, which the
-/// server is slow to parse.
+/// By server, the time of its start, and its `system_time_zone`. The query has thousands of
+/// expressions, which the server is slow to parse.
 static ZONES: Answers<(ServerIdentity, i64, Option<String>), Vec<String>> = Answers::new();
 
 /// The offset from UTC at a timestamp, in seconds.
 type Sample = (Timestamp, i32);
 
-/// Names of the time zone of the server's machine; all of them mean the same. If its offset never changes, the result
-/// is this offset, which every server knows. If no known zone matches, it is the current offset.
+/// Names of the time zone of the server's machine; all of them mean the same. If its offset never
+/// changes, the result is this offset, which every server knows. If no known zone matches, it is
+/// the current offset.
 pub async fn system_time_zone(conn: &mut Conn) -> Result<Vec<String>> {
     let server = facts(conn).await?;
     let abbreviation: Option<Option<String>> =
@@ -59,17 +61,26 @@ async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
     let mut samples: Vec<Sample> = Vec::new();
     for some in timestamps.chunks((max_packet / BYTES_PER_TIMESTAMP).clamp(10, timestamps.len())) {
         // MariaDB 11.8 has no text for timestamp 0, and CONCAT_WS leaves NULL out.
-        let list: Vec<String> = some.iter().map(|timestamp| format!("IFNULL(FROM_UNIXTIME({timestamp}),'')")).collect();
+        let list: Vec<String> =
+            some.iter().map(|timestamp| format!("IFNULL(FROM_UNIXTIME({timestamp}),'')")).collect();
         let sql = format!("SELECT CONCAT_WS(',', {}) AS moments", list.join(","));
-        let texts: String = conn.query_first(sql).await.map_err(Error::query(DOING))?.unwrap_or_default();
-        samples.extend(some.iter().zip(texts.split(',')).filter_map(|(timestamp, text)| sample(*timestamp, text)));
+        let texts: String =
+            conn.query_first(sql).await.map_err(Error::query(DOING))?.unwrap_or_default();
+        samples.extend(
+            some.iter()
+                .zip(texts.split(','))
+                .filter_map(|(timestamp, text)| sample(*timestamp, text)),
+        );
     }
     let names = names(&samples);
     if !names.is_empty() {
         return Ok(names);
     }
-    let current =
-        samples.iter().rev().find(|(timestamp, _)| timestamp.as_second() <= now).map_or(0, |(_, offset)| *offset);
+    let current = samples
+        .iter()
+        .rev()
+        .find(|(timestamp, _)| timestamp.as_second() <= now)
+        .map_or(0, |(_, offset)| *offset);
     tracing::warn!(
         offset = offset_text(current),
         "the source's time zone is unknown: its current offset is used for all timestamps"
@@ -81,10 +92,16 @@ async fn compare_offsets(conn: &mut Conn) -> Result<Vec<String>> {
 pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i32> {
     const DOING: &str = "ask the source for the offset of its time zone";
     // Not all servers convert times outside of the range of TIMESTAMP.
-    let local = local.clamp(date(1970, 1, 3).at(0, 0, 0, 0), date(2038, 1, 17).at(0, 0, 0, 0)).strftime("%F %T");
-    let sql = format!("SELECT TIMESTAMPDIFF(SECOND, '1970-01-01 00:00:00', '{local}') - UNIX_TIMESTAMP('{local}')");
+    let local = local
+        .clamp(date(1970, 1, 3).at(0, 0, 0, 0), date(2038, 1, 17).at(0, 0, 0, 0))
+        .strftime("%F %T");
+    let sql = format!(
+        "SELECT TIMESTAMPDIFF(SECOND, '1970-01-01 00:00:00', '{local}') - UNIX_TIMESTAMP('{local}')"
+    );
     let offset: Option<Option<i32>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
-    offset.flatten().ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is NULL".into())))
+    offset
+        .flatten()
+        .ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is NULL".into())))
 }
 
 /// The current offset of the server's default time zone. The session has that zone afterwards.
@@ -93,16 +110,24 @@ pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i3
 /// A query fails.
 pub async fn default_offset(conn: &mut Conn) -> Result<jiff::tz::Offset> {
     const DOING: &str = "ask the server for the offset of its time zone";
-    conn.query_drop("SET SESSION time_zone = @@global.time_zone").await.map_err(Error::query(DOING))?;
+    conn.query_drop("SET SESSION time_zone = @@global.time_zone")
+        .await
+        .map_err(Error::query(DOING))?;
     let sql = "SELECT TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), NOW())";
     let seconds: Option<Option<i32>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
-    // TiDB rounds one of the two times and truncates the other, so its answer can be wrong by a second.
-    let rounded = seconds.flatten().map(|seconds| seconds.saturating_add(30).div_euclid(60).saturating_mul(60));
+    // TiDB rounds one of the two times and truncates the other, so its answer can be wrong by a
+    // second.
+    let rounded = seconds
+        .flatten()
+        .map(|seconds| seconds.saturating_add(30).div_euclid(60).saturating_mul(60));
     let offset = rounded.and_then(|seconds| jiff::tz::Offset::from_seconds(seconds).ok());
-    offset.ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is no offset".into())))
+    offset.ok_or_else(|| {
+        Error::query(DOING)(mysql_async::Error::Other("the answer is no offset".into()))
+    })
 }
 
-/// The zone's offset at a timestamp, as `SET time_zone` takes it; `None` for a zone that is not known here.
+/// The zone's offset at a timestamp, as `SET time_zone` takes it; `None` for a zone that is not
+/// known here.
 pub fn offset_at(name: &str, unix_seconds: i64) -> Option<String> {
     if name.starts_with(['+', '-']) {
         return Some(name.to_owned());
@@ -125,9 +150,12 @@ fn names(samples: &[Sample]) -> Vec<String> {
     }
     let zones = TimeZoneDatabase::bundled();
     let is_like = |name: &str| {
-        zones.get(name).is_ok_and(|zone| samples.iter().all(|(at, offset)| zone.to_offset(*at).seconds() == *offset))
+        zones.get(name).is_ok_and(|zone| {
+            samples.iter().all(|(at, offset)| zone.to_offset(*at).seconds() == *offset)
+        })
     };
-    let mut names: Vec<String> = zones.available().map(|name| name.to_string()).filter(|name| is_like(name)).collect();
+    let mut names: Vec<String> =
+        zones.available().map(|name| name.to_string()).filter(|name| is_like(name)).collect();
     names.sort_by_key(|name| !REGIONS.iter().any(|region| name.starts_with(region)));
     names
 }
@@ -146,7 +174,8 @@ mod tests {
     fn samples(zone: &str) -> Vec<Sample> {
         let zone = TimeZoneDatabase::bundled().get(zone).unwrap();
         let answer = |timestamp: i64| {
-            let local = Timestamp::from_second(timestamp).unwrap().to_zoned(zone.clone()).datetime();
+            let local =
+                Timestamp::from_second(timestamp).unwrap().to_zoned(zone.clone()).datetime();
             sample(timestamp, &local.strftime("%Y-%m-%d %H:%M:%S").to_string()).unwrap()
         };
         (0..END).step_by(WEEK as usize).map(answer).collect()
@@ -162,7 +191,10 @@ mod tests {
             assert!(names.iter().any(|name| name == zone), "{zone}: {names:?}");
             assert!(REGIONS.iter().any(|region| names[0].starts_with(region)), "{names:?}");
         }
-        assert!(!names(&samples("Asia/Shanghai")).contains(&"+08:00".to_owned()), "it had summer times");
+        assert!(
+            !names(&samples("Asia/Shanghai")).contains(&"+08:00".to_owned()),
+            "it had summer times"
+        );
         assert_eq!(names(&[]), Vec::<String>::new());
     }
 

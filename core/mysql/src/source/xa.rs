@@ -5,15 +5,18 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result};
 
-/// The transactions that are prepared, with names as `XA COMMIT` takes them. One that is being committed is among them
-/// until its rows are visible. `None`: the server does not list them; MySQL 8 requires `XA_RECOVER_ADMIN` for it.
+/// The transactions that are prepared, with names as `XA COMMIT` takes them. One that is being
+/// committed is among them until its rows are visible. `None`: the server does not list them;
+/// MySQL 8 requires `XA_RECOVER_ADMIN` for it.
 pub async fn prepared(conn: &mut Conn) -> Result<Option<Vec<String>>> {
     let name = |(format_id, gtrid_bytes, _, data): (i64, usize, usize, Vec<u8>)| {
         let (gtrid, bqual) = data.split_at(gtrid_bytes.min(data.len()));
         format!("{},{},{format_id}", standard_binary(gtrid), standard_binary(bqual))
     };
     match conn.query::<mysql_async::Row, _>("XA RECOVER").await {
-        Ok(rows) => Ok(rows.into_iter().map(|row| mysql_async::from_row_opt(row).ok().map(name)).collect()),
+        Ok(rows) => {
+            Ok(rows.into_iter().map(|row| mysql_async::from_row_opt(row).ok().map(name)).collect())
+        }
         Err(mysql_async::Error::Server(_)) => Ok(None),
         Err(source) => Err(Error::Query { doing: "ask for prepared XA transactions", source }),
     }

@@ -1,13 +1,14 @@
 //! Connects and logs in: greeting, TLS, password.
 //!
-//! Supports the methods of MySQL and MariaDB that only need a password; others are refused by name. A password is sent
-//! only hashed, under TLS, or encrypted with the server's public key. `mysql_clear_password` is refused unless
-//! [`DbConfig::allows_cleartext`].
+//! Supports the methods of MySQL and MariaDB that only need a password; others are refused by name.
+//! A password is sent only hashed, under TLS, or encrypted with the server's public key.
+//! `mysql_clear_password` is refused unless [`DbConfig::allows_cleartext`].
 //!
-//! This login exists beside that of the client library, `mysql_async`, for two reasons. The binlog reader and the table
-//! scanner need raw packets, which the library does not expose. And the library lacks `sha256_password` and the check
-//! of `cert-allowed-cn`, and mishandles some nonces of ed25519 and parsec. In those cases we log in here, and `proxy`
-//! hands the connection to the library. `silence` is the timeout of each read and write.
+//! This login exists beside that of the client library, `mysql_async`, for two reasons. The binlog
+//! reader and the table scanner need raw packets, which the library does not expose. And the
+//! library lacks `sha256_password` and the check of `cert-allowed-cn`, and mishandles some nonces
+//! of ed25519 and parsec. In those cases we log in here, and `proxy` hands the connection to the
+//! library. `silence` is the timeout of each read and write.
 
 use std::{io, time::Duration};
 
@@ -57,7 +58,8 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Waits until the server has closed the connection, so that it no longer counts against the account's limit.
+    /// Waits until the server has closed the connection, so that it no longer counts against the
+    /// account's limit.
     pub(crate) async fn quit(mut self) {
         const QUIT: u8 = 0x01;
         self.packets.begin_command();
@@ -68,7 +70,10 @@ impl Login {
 }
 
 /// Logs in for a binlog stream.
-pub(crate) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<PacketStream> {
+pub(crate) async fn connect(
+    config: &DbConfig,
+    silence: Duration,
+) -> mysql_async::Result<PacketStream> {
     Ok(connect_with(config, silence, CapabilityFlags::empty()).await?.packets)
 }
 
@@ -80,7 +85,9 @@ pub(crate) async fn connect_with(
 ) -> mysql_async::Result<Login> {
     let stream = TcpStream::connect((config.host.as_str(), config.port)).await.map_err(io_error)?;
     stream.set_nodelay(true).map_err(io_error)?;
-    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE)).map_err(io_error)?;
+    SockRef::from(&stream)
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))
+        .map_err(io_error)?;
     let mut packets = PacketStream::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
     let greeting = packets.read().await?;
     let greeting: HandshakePacket<'_> = ParseBuf(&greeting).parse(()).map_err(io_error)?;
@@ -127,8 +134,8 @@ pub(crate) async fn connect_with(
     packets.write(&bytes_of(&response)).await?;
     let method = log_in(&mut packets, plugin, nonce, config).await?;
     packets.allow_large();
-    // The greeting that `proxy` sends to the library, so that it uses the capabilities negotiated here. The proxy
-    // accepts any response, so the nonce and the method are placeholders.
+    // The greeting that `proxy` sends to the library, so that it uses the capabilities negotiated
+    // here. The proxy accepts any response, so the nonce and the method are placeholders.
     let agreed = HandshakePacket::new(
         greeting.protocol_version(),
         greeting.server_version_ref(),
@@ -142,7 +149,9 @@ pub(crate) async fn connect_with(
     );
     let suits_library = matches!(
         method,
-        AuthPlugin::MysqlNativePassword | AuthPlugin::CachingSha2Password | AuthPlugin::MysqlClearPassword
+        AuthPlugin::MysqlNativePassword
+            | AuthPlugin::CachingSha2Password
+            | AuthPlugin::MysqlClearPassword
     );
     Ok(Login { packets, greeting: bytes_of(&agreed), suits_library })
 }
@@ -161,13 +170,15 @@ async fn log_in(
         let packet = packets.read().await?;
         match packet.as_slice() {
             [OK, ..] => return Ok(plugin),
-            // AuthSwitchRequest: the account uses another method. Below, `Other` is always `sha256_password`.
+            // AuthSwitchRequest: the account uses another method. Below, `Other` is always
+            // `sha256_password`.
             [END, switch @ ..] => {
                 let end = switch.iter().position(|byte| *byte == 0).unwrap_or(switch.len());
                 let (name, data) = switch.split_at(end);
                 plugin = method(name)?;
                 nonce = data.get(1..).unwrap_or_default().to_vec();
-                // MariaDB's methods have 32 random bytes, of which the last may be 0. The others have 20 and a final 0.
+                // MariaDB's methods have 32 random bytes, of which the last may be 0. The others
+                // have 20 and a final 0.
                 if !matches!(plugin, AuthPlugin::Ed25519 | AuthPlugin::MariadbParsec { .. }) {
                     nonce.resize(NONCE_BYTES, 0);
                 }
@@ -175,7 +186,9 @@ async fn log_in(
                     AuthPlugin::MysqlClearPassword if config.allows_cleartext() => {
                         packets.write(&[password.as_bytes(), &[0]].concat()).await?;
                     }
-                    AuthPlugin::MysqlClearPassword => return Err(DriverError::CleartextPluginDisabled.into()),
+                    AuthPlugin::MysqlClearPassword => {
+                        return Err(DriverError::CleartextPluginDisabled.into());
+                    }
                     AuthPlugin::Other(_) if is_secure || password.is_empty() => {
                         packets.write(&[password.as_bytes(), &[0]].concat()).await?;
                     }
@@ -185,7 +198,16 @@ async fn log_in(
                     }
                     // The server sends its salt first.
                     AuthPlugin::MariadbParsec { .. } => packets.write(&[]).await?,
-                    _ => packets.write(plugin.gen_data(Some(password), &nonce).as_deref().unwrap_or_default()).await?,
+                    _ => {
+                        packets
+                            .write(
+                                plugin
+                                    .gen_data(Some(password), &nonce)
+                                    .as_deref()
+                                    .unwrap_or_default(),
+                            )
+                            .await?
+                    }
                 }
             }
             salt if matches!(plugin, AuthPlugin::MariadbParsec { .. }) => {
@@ -197,10 +219,14 @@ async fn log_in(
                     ))
                 };
                 plugin.read_add_data(salt).ok_or_else(invalid)?;
-                packets.write(&plugin.gen_data(Some(password), &nonce).ok_or_else(invalid)?).await?;
+                packets
+                    .write(&plugin.gen_data(Some(password), &nonce).ok_or_else(invalid)?)
+                    .await?;
             }
             [MORE, FAST_AUTH_OK] => {}
-            [MORE, FULL_AUTH] if is_secure => packets.write(&[password.as_bytes(), &[0]].concat()).await?,
+            [MORE, FULL_AUTH] if is_secure => {
+                packets.write(&[password.as_bytes(), &[0]].concat()).await?
+            }
             [MORE, FULL_AUTH] => {
                 is_key_asked_for = true;
                 packets.write(ASK_FOR_KEY).await?;
@@ -222,14 +248,24 @@ fn method(name: &[u8]) -> mysql_async::Result<AuthPlugin<'static>> {
         | AuthPlugin::MysqlClearPassword
         | AuthPlugin::Ed25519
         | AuthPlugin::MariadbParsec { .. }) => Ok(known),
-        AuthPlugin::Other(name) if name.as_ref() == b"sha256_password" => Ok(AuthPlugin::Other(name)),
-        _ => Err(DriverError::UnknownAuthPlugin { name: String::from_utf8_lossy(name).into_owned() }.into()),
+        AuthPlugin::Other(name) if name.as_ref() == b"sha256_password" => {
+            Ok(AuthPlugin::Other(name))
+        }
+        _ => {
+            Err(DriverError::UnknownAuthPlugin { name: String::from_utf8_lossy(name).into_owned() }
+                .into())
+        }
     }
 }
 
-async fn secure(stream: Box<dyn Duplex>, host: &str, given: &TlsConfig) -> mysql_async::Result<Box<dyn Duplex>> {
-    let invalid =
-        |error: Box<dyn std::error::Error + Send + Sync>| io_error(io::Error::new(io::ErrorKind::InvalidInput, error));
+async fn secure(
+    stream: Box<dyn Duplex>,
+    host: &str,
+    given: &TlsConfig,
+) -> mysql_async::Result<Box<dyn Duplex>> {
+    let invalid = |error: Box<dyn std::error::Error + Send + Sync>| {
+        io_error(io::Error::new(io::ErrorKind::InvalidInput, error))
+    };
     let client = tls::client_config(given).map_err(|error| invalid(error.into()))?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| invalid(error.into()))?;
     let stream = TlsConnector::from(client).connect(name, stream).await.map_err(io_error)?;

@@ -1,7 +1,7 @@
 //! Packets of the protocol on a byte stream: numbered parts of at most 16 MB.
 //!
-//! Packets are not interpreted, except to detect errors of the server. It fails when the stream is closed or silent,
-//! when a packet is too large, and when parts are out of order.
+//! Packets are not interpreted, except to detect errors of the server. It fails when the stream is
+//! closed or silent, when a packet is too large, and when parts are out of order.
 
 use std::{fmt, io, time::Duration};
 
@@ -36,13 +36,20 @@ impl fmt::Debug for PacketStream {
 
 impl PacketStream {
     pub(crate) fn new(stream: Box<dyn Duplex>, silence: Duration, max_bytes: usize) -> Self {
-        Self { stream: BufReader::with_capacity(READ_BUFFER, stream), sequence: 0, silence, max_bytes }
+        Self {
+            stream: BufReader::with_capacity(READ_BUFFER, stream),
+            sequence: 0,
+            silence,
+            max_bytes,
+        }
     }
 
-    /// Continues on another stream in the same conversation (for TLS); `None` when unexpected bytes have already
-    /// arrived.
+    /// Continues on another stream in the same conversation (for TLS); `None` when unexpected bytes
+    /// have already arrived.
     #[allow(clippy::type_complexity, reason = "the second part is a closure, which has no name")]
-    pub(crate) fn replace_stream(self) -> Option<(Box<dyn Duplex>, impl FnOnce(Box<dyn Duplex>) -> Self)> {
+    pub(crate) fn replace_stream(
+        self,
+    ) -> Option<(Box<dyn Duplex>, impl FnOnce(Box<dyn Duplex>) -> Self)> {
         let Self { stream, sequence, silence, max_bytes } = self;
         let rest = move |stream| Self { sequence, ..Self::new(stream, silence, max_bytes) };
         stream.buffer().is_empty().then(|| (stream.into_inner(), rest))
@@ -108,20 +115,23 @@ impl PacketStream {
         }
     }
 
-    /// The next packets, as far as they have arrived completely. Errors of the server are not detected.
+    /// The next packets, as far as they have arrived completely. Errors of the server are not
+    /// detected.
     pub(crate) fn buffered(&self) -> impl Iterator<Item = &[u8]> {
         let mut bytes = self.stream.buffer();
         let mut sequence = self.sequence;
         std::iter::from_fn(move || {
             let (&[low, middle, high, _], rest) =
                 bytes.split_first_chunk::<4>().filter(|(head, _)| head[3] == sequence)?;
-            let (packet, rest) = rest.split_at_checked(u32::from_le_bytes([low, middle, high, 0]) as usize)?;
+            let (packet, rest) =
+                rest.split_at_checked(u32::from_le_bytes([low, middle, high, 0]) as usize)?;
             (bytes, sequence) = (rest, sequence.wrapping_add(1));
             Some(packet)
         })
     }
 
-    /// Discards the first `n_packets` of [`buffered`](Self::buffered), whose lengths add up to `n_bytes`.
+    /// Discards the first `n_packets` of [`buffered`](Self::buffered), whose lengths add up to
+    /// `n_bytes`.
     pub(crate) fn consume(&mut self, n_packets: usize, n_bytes: usize) {
         self.stream.consume(4 * n_packets + n_bytes);
         self.sequence = self.sequence.wrapping_add(n_packets as u8);
@@ -146,7 +156,10 @@ impl PacketStream {
     }
 }
 
-async fn within<T>(silence: Duration, work: impl Future<Output = io::Result<T>>) -> mysql_async::Result<T> {
+async fn within<T>(
+    silence: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> mysql_async::Result<T> {
     match timeout(silence, work).await {
         Ok(done) => done.map_err(io_error),
         Err(_) => Err(silent(silence)),

@@ -1,8 +1,9 @@
 //! Gives the client library, `mysql_async`, a connection on which we have logged in ourselves.
 //!
-//! The library lacks some methods and our rules for TLS, and takes no open stream. So it connects to a Unix socket of this process,
-//! and a task copies the bytes between that socket and the server. The socket is in Linux's abstract namespace, exists
-//! only until the library has connected, and refuses other processes. When one side closes, the task closes the other.
+//! The library lacks some methods and our rules for TLS, and takes no open stream. So it connects
+//! to a Unix socket of this process, and a task copies the bytes between that socket and the
+//! server. The socket is in Linux's abstract namespace, exists only until the library has
+//! connected, and refuses other processes. When one side closes, the task closes the other.
 
 use std::{io, time::Duration};
 
@@ -26,7 +27,11 @@ pub(crate) const CAPABILITIES: CapabilityFlags = CapabilityFlags::CLIENT_MULTI_S
     .union(CapabilityFlags::CLIENT_PS_MULTI_RESULTS)
     .union(CapabilityFlags::CLIENT_DEPRECATE_EOF);
 
-pub(crate) async fn connect(login: Login, opts: OptsBuilder, silence: Duration) -> mysql_async::Result<Conn> {
+pub(crate) async fn connect(
+    login: Login,
+    opts: OptsBuilder,
+    silence: Duration,
+) -> mysql_async::Result<Conn> {
     let Login { packets: server, greeting, .. } = login;
     let name = format!("\0dm-{}", uuid::Uuid::new_v4());
     let listener = UnixListener::bind(&name).map_err(io_error)?;
@@ -36,7 +41,8 @@ pub(crate) async fn connect(login: Login, opts: OptsBuilder, silence: Duration) 
             return Err(io_error(io::Error::other("another process has connected to our socket")));
         }
         let mut library = PacketStream::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
-        // The library insists on a handshake. Act as the server and accept any response: the real login is done.
+        // The library insists on a handshake. Act as the server and accept any response: the real
+        // login is done.
         library.write(&greeting).await?;
         library.read().await?;
         library.write(&LOGIN_ACCEPTED).await?;

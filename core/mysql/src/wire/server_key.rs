@@ -1,6 +1,8 @@
-//! Encrypts a password with the public key that a server sent. An invalid key gives an error, never a panic.
+//! Encrypts a password with the public key that a server sent. An invalid key gives an error, never
+//! a panic.
 //!
-//! `caching_sha2_password` and `sha256_password` require this RSA exchange on connections without TLS.
+//! `caching_sha2_password` and `sha256_password` require this RSA exchange on connections without
+//! TLS.
 
 use std::io;
 
@@ -18,8 +20,10 @@ const PADDING_BYTES: usize = 42;
 
 /// Encrypts the password, its final zero byte included, mixed with the server's nonce.
 pub(super) fn encrypt(password: &str, nonce: &[u8], pem: &[u8]) -> mysql_async::Result<Vec<u8>> {
-    let mixed: Vec<u8> = password.bytes().chain([0]).zip(nonce.iter().cycle()).map(|(a, b)| a ^ b).collect();
-    let key = public_key(pem).ok_or_else(|| invalid("the server's public key is not an RSA key"))?;
+    let mixed: Vec<u8> =
+        password.bytes().chain([0]).zip(nonce.iter().cycle()).map(|(a, b)| a ^ b).collect();
+    let key =
+        public_key(pem).ok_or_else(|| invalid("the server's public key is not an RSA key"))?;
     if mixed.len() <= password.len() || key.num_octets() < mixed.len() + PADDING_BYTES {
         return Err(invalid("the server's public key is too short for the password"));
     }

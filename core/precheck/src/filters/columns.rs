@@ -1,4 +1,5 @@
-//! Checks `ignore-columns`, and hides the ignored columns from the other checks. This check cannot be skipped.
+//! Checks `ignore-columns`, and hides the ignored columns from the other checks. This check cannot
+//! be skipped.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,11 @@ use crate::{
 };
 
 /// `None` for a subtask without such rules.
-pub(super) fn check(subtask: &SubtaskConfig, former: Option<&SubtaskConfig>, seen: &Both) -> Option<Check> {
+pub(super) fn check(
+    subtask: &SubtaskConfig,
+    former: Option<&SubtaskConfig>,
+    seen: &Both,
+) -> Option<Check> {
     let rules = rules_of(subtask)?;
     let is_migrated = subtask.table_filter().ok()?;
     let tables: Vec<&SourceTable> =
@@ -22,7 +27,8 @@ pub(super) fn check(subtask: &SubtaskConfig, former: Option<&SubtaskConfig>, see
         tables.iter().filter_map(|it| rules.create_sql(&it.name, &it.create_sql).err()).collect();
     // The master may have read only part of a dump. The worker checks all of it.
     if !subtask.mode.reads_dump() {
-        errors.extend(rules.check_list(&Vec::from_iter(tables.iter().map(|it| &it.name)), &[]).err());
+        errors
+            .extend(rules.check_list(&Vec::from_iter(tables.iter().map(|it| &it.name)), &[]).err());
     }
     errors.extend(uncovered_shards(&rules, &tables));
     let refusal = |error: &Error| {
@@ -40,7 +46,8 @@ pub(super) fn check(subtask: &SubtaskConfig, former: Option<&SubtaskConfig>, see
     Some(Check::new("ignored columns", desc, findings, "", format!("source {}", subtask.id.source)))
 }
 
-/// Replaces the source's definitions with those that the target gets. A table that [`check`] refuses is unchanged.
+/// Replaces the source's definitions with those that the target gets. A table that [`check`]
+/// refuses is unchanged.
 pub(crate) fn project(subtask: &SubtaskConfig, seen: &mut Both) {
     let (Some(rules), Ok(source)) = (rules_of(subtask), &mut seen.source) else { return };
     for table in &mut source.tables {
@@ -64,14 +71,15 @@ fn uncovered_shards(rules: &IgnoredColumns, tables: &[&SourceTable]) -> Vec<Erro
         let Ok(target) = &table.target else { continue };
         let first = *firsts.entry(target).or_insert(table);
         for (from, to) in [(first, table), (table, first)] {
-            errors.extend(rules.check_covers(&from.name, &to.name, to.table_def.as_ref().ok()).err());
+            errors
+                .extend(rules.check_covers(&from.name, &to.name, to.table_def.as_ref().ok()).err());
         }
     }
     errors
 }
 
-/// Ignored columns that the target has. One that the task has migrated until now would keep its values, so it fails.
-/// So does a unique key that needs one.
+/// Ignored columns that the target has. One that the task has migrated until now would keep its
+/// values, so it fails. So does a unique key that needs one.
 fn in_target(
     rules: &IgnoredColumns,
     former: Option<&IgnoredColumns>,
@@ -80,19 +88,26 @@ fn in_target(
 ) -> Vec<Finding> {
     let mut findings = BTreeMap::new();
     for table in tables {
-        let Some((name, Ok(there))) = table.target.as_ref().ok().and_then(|it| target.tables.get_key_value(it)) else {
+        let Some((name, Ok(there))) =
+            table.target.as_ref().ok().and_then(|it| target.tables.get_key_value(it))
+        else {
             continue;
         };
         let projection = rules.of(&table.name);
         for column in projection.ignored_in(there).map(str::to_owned) {
-            let was_migrated = former.is_some_and(|former| !former.of(&table.name).ignores(&column));
+            let was_migrated =
+                former.is_some_and(|former| !former.of(&table.name).ignores(&column));
             let (severity, step) = if was_migrated {
                 (CheckState::Fail, "Pause the task, then")
             } else {
                 (CheckState::Warn, "To remove it,")
             };
-            let text = format!("{name} in the target has the ignored column `{column}`; DM does not erase its values");
-            let instruction = format!("{step} in the target run: {}", drops(&projection, name, there));
+            let text = format!(
+                "{name} in the target has the ignored column `{column}`; \
+                 DM does not erase its values"
+            );
+            let instruction =
+                format!("{step} in the target run: {}", drops(&projection, name, there));
             findings.insert(
                 text.clone(),
                 Finding::new(severity, text)
@@ -100,38 +115,56 @@ fn in_target(
                     .with_instruction(instruction),
             );
         }
-        for key in table.table_def.iter().flat_map(|source| projection.colliding_keys(source, there)) {
+        for key in
+            table.table_def.iter().flat_map(|source| projection.colliding_keys(source, there))
+        {
             let key = quote_identifier(&key.name);
             let text = format!(
-                "without the ignored columns, distinct rows collide in unique key {key} of {name} in the target"
+                "without the ignored columns, distinct rows collide in unique key {key} of {name} \
+                 in the target"
             );
             let instruction = format!("In the target run: ALTER TABLE {name} DROP INDEX {key};");
             findings.insert(
                 text.clone(),
-                Finding::fail(text).with_code(FindingCode::CollidingKey).with_instruction(instruction),
+                Finding::fail(text)
+                    .with_code(FindingCode::CollidingKey)
+                    .with_instruction(instruction),
             );
         }
     }
     findings.into_values().collect()
 }
 
-/// The statements that drop the ignored columns with their indexes. Given only DROP COLUMN, MySQL shortens a composite
-/// unique key, and MariaDB and TiDB refuse the statement.
+/// The statements that drop the ignored columns with their indexes. Given only DROP COLUMN, MySQL
+/// shortens a composite unique key, and MariaDB and TiDB refuse the statement.
 fn drops(projection: &Projection, name: &TableName, table: &Table) -> String {
     let indexes = table.indexes.iter().filter(|it| projection.used_by_index(it).is_some());
     let indexes = indexes.map(|it| format!("DROP INDEX {}", quote_identifier(&it.name)));
-    let columns = projection.ignored_in(table).map(|it| format!("DROP COLUMN {}", quote_identifier(it)));
-    Vec::from_iter(indexes.chain(columns).map(|clause| format!("ALTER TABLE {name} {clause};"))).join(" ")
+    let columns =
+        projection.ignored_in(table).map(|it| format!("DROP COLUMN {}", quote_identifier(it)));
+    Vec::from_iter(indexes.chain(columns).map(|clause| format!("ALTER TABLE {name} {clause};")))
+        .join(" ")
 }
 
 /// A warning about the optional columns that match nothing, and may be misspelled.
-fn absent_columns(subtask: &SubtaskConfig, rules: &IgnoredColumns, tables: &[&SourceTable]) -> Option<Finding> {
+fn absent_columns(
+    subtask: &SubtaskConfig,
+    rules: &IgnoredColumns,
+    tables: &[&SourceTable],
+) -> Option<Finding> {
     let exists = |name: &str| {
-        let has_it = |table: &SourceTable| table.table_def.as_ref().is_ok_and(|it| it.column(name).is_some());
+        let has_it = |table: &SourceTable| {
+            table.table_def.as_ref().is_ok_and(|it| it.column(name).is_some())
+        };
         tables.iter().any(|table| has_it(table) && rules.of(&table.name).ignores(name))
     };
     let optional = subtask.ignore_columns.iter().flat_map(|rule| &rule.optional_columns);
-    let absent: Vec<String> = optional.filter(|name| !exists(name)).map(|name| quote_identifier(name)).collect();
-    (!absent.is_empty())
-        .then(|| Finding::warn(format!("no matching table has these `optional-columns`: {}", absent.join(", "))))
+    let absent: Vec<String> =
+        optional.filter(|name| !exists(name)).map(|name| quote_identifier(name)).collect();
+    (!absent.is_empty()).then(|| {
+        Finding::warn(format!(
+            "no matching table has these `optional-columns`: {}",
+            absent.join(", ")
+        ))
+    })
 }

@@ -10,7 +10,8 @@ use crate::verdict::{Finding, FindingCode};
 
 pub(super) fn probe(db: &DbConfig) -> Option<super::Probe<'_>> {
     let desc = "check whether each address could take over";
-    db.has_several_addresses().then(|| ("server_id", "addresses check", desc, Box::pin(check(db)) as _))
+    db.has_several_addresses()
+        .then(|| ("server_id", "addresses check", desc, Box::pin(check(db)) as _))
 }
 
 async fn check(db: &DbConfig) -> Findings {
@@ -26,7 +27,9 @@ async fn check(db: &DbConfig) -> Findings {
             ),
             Ok((facts, _)) if facts.is_tidb => {}
             Ok((facts, problem)) => {
-                findings.extend(problem.map(|it| Finding::fail(format!("{address} could not take over: {it}"))));
+                findings.extend(
+                    problem.map(|it| Finding::fail(format!("{address} could not take over: {it}"))),
+                );
                 for (other, it) in seen.iter().filter(|(_, it)| it.identity() != facts.identity()) {
                     // GTIDs, or else binlog positions, of the two servers would be confused.
                     let shared = if it.server_id == facts.server_id {

@@ -1,4 +1,5 @@
-//! Checks the source's `read-replica`. Unlike other probes, it fails the task if the server does not answer.
+//! Checks the source's `read-replica`. Unlike other probes, it fails the task if the server does
+//! not answer.
 
 use std::time::Duration;
 
@@ -22,10 +23,15 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 pub(super) async fn find(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
     let mut findings = Vec::new();
     if let Err(error) = check(subtask, source, &mut findings).await {
-        let fail = |text| Finding::fail(text).with_instruction("Fix the replica, or change or remove `read-replica`.");
+        let fail = |text| {
+            Finding::fail(text)
+                .with_instruction("Fix the replica, or change or remove `read-replica`.")
+        };
         findings.push(match error.downcast_ref::<UnusableReplica>() {
             Some(UnusableReplica { problem: problem @ ReplicaProblem::Behind { .. }, .. }) => {
-                Finding::warn(format!("the read replica lags, and its tables were not checked: {problem}"))
+                Finding::warn(format!(
+                    "the read replica lags, and its tables were not checked: {problem}"
+                ))
             }
             Some(refusal) => fail(refusal.to_string()),
             None => fail(format!("cannot check the read replica: {}", Chain(&error))),
@@ -34,7 +40,11 @@ pub(super) async fn find(subtask: &SubtaskConfig, source: &GatheredSource) -> Fi
     Ok(findings)
 }
 
-async fn check(subtask: &SubtaskConfig, source: &GatheredSource, findings: &mut Vec<Finding>) -> dm_mysql::Result<()> {
+async fn check(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+    findings: &mut Vec<Finding>,
+) -> dm_mysql::Result<()> {
     let from = &subtask.from;
     let config = subtask.copy_from();
     let facts = &source.facts;
@@ -42,22 +52,31 @@ async fn check(subtask: &SubtaskConfig, source: &GatheredSource, findings: &mut 
     let mut replica = Inspector::connect(config).await?;
     let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
     pair.check().await?;
-    let names = [format!("{}:{}", from.host, from.port), format!("{}:{}", facts.hostname, facts.port)];
+    let names =
+        [format!("{}:{}", from.host, from.port), format!("{}:{}", facts.hostname, facts.port)];
     if facts.flavor == Flavor::MariaDb
-        && let Some(other) =
-            pair.replica.replica_channels().await?.iter().flatten().find(|it| !names.contains(&it.primary))
+        && let Some(other) = pair
+            .replica
+            .replica_channels()
+            .await?
+            .iter()
+            .flatten()
+            .find(|it| !names.contains(&it.primary))
     {
         findings.push(Finding::warn(format!(
-            "the read replica replicates from {}. Make sure that this is {} or a replica of it: MariaDB's GTIDs do not \
-             distinguish servers with the same server_id",
+            "the read replica replicates from {}. Make sure that this is {} or a replica of it: \
+             MariaDB's GTIDs do not distinguish servers with the same server_id",
             other.primary, names[0]
         )));
     }
     // The location of a view is looked up in the binlog, also by a task that does not replicate.
     if !subtask.mode.has_sync() {
         let missing = source.grants.missing(Duty::STREAM, &Databases::all()).names();
-        findings
-            .extend(missing.iter().map(|it| Finding::fail(format!("lack of privileges: {it}, for `read-replica`"))));
+        findings.extend(
+            missing
+                .iter()
+                .map(|it| Finding::fail(format!("lack of privileges: {it}, for `read-replica`"))),
+        );
     }
     pair.catch_up(CATCH_UP_LIMIT, || ()).await?;
     pair.check_tables(&Vec::from_iter(source.tables.iter().map(|it| it.name.clone()))).await

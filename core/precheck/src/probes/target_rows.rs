@@ -1,6 +1,7 @@
 //! Names the target tables that have rows before a copy or load, which deletes none of them.
 //!
-//! This is a warning, because several tasks may fill one table. The rows of a task that resumes are not reported.
+//! This is a warning, because several tasks may fill one table. The rows of a task that resumes are
+//! not reported.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +34,9 @@ pub(super) async fn find(
         // The second checkpoint is the original DM's.
         if checkpoints == Checkpoints::Kept
             && (source_position::has_run(&meta).await?
-                || dm_store::original_checkpoint::tables::read_global(&mut conn, &meta).await?.is_some())
+                || dm_store::original_checkpoint::tables::read_global(&mut conn, &meta)
+                    .await?
+                    .is_some())
         {
             resumed.extend(target.tables.keys().cloned());
             findings.extend((!subtask.mode.has_source()).then(|| earlier_load(subtask)));
@@ -41,7 +44,8 @@ pub(super) async fn find(
         }
         certain.extend(target.tables.keys().cloned());
         if !source.has_all_tables {
-            let tables = schema::table_names(&mut conn).await?.into_iter().filter(|entry| entry.is_table());
+            let tables =
+                schema::table_names(&mut conn).await?.into_iter().filter(|entry| entry.is_table());
             possible.extend(possible_targets(subtask, tables.map(|entry| entry.name)));
         }
     }
@@ -52,11 +56,12 @@ pub(super) async fn find(
     ] {
         let tables: Vec<&TableName> = tables.difference(&resumed).collect();
         let found = schema::have_rows(&mut conn, &tables).await?.into_iter().zip(tables);
-        let names: Vec<String> = found.filter(|(has_rows, _)| *has_rows).map(|(_, name)| name.to_string()).collect();
+        let names: Vec<String> =
+            found.filter(|(has_rows, _)| *has_rows).map(|(_, name)| name.to_string()).collect();
         findings.extend((!names.is_empty()).then(|| {
             Finding::warn(format!("{text}: {}", names.join(", "))).with_instruction(
-                "Rows that the source lacks will remain. Unless you want that, stop the task if it runs, empty these \
-                 tables, and start it with `--remove-meta`.",
+                "Rows that the source lacks will remain. Unless you want that, \
+                 stop the task if it runs, empty these tables, and start it with `--remove-meta`.",
             )
         }));
     }
@@ -68,21 +73,39 @@ pub(super) async fn find(
 fn earlier_load(subtask: &SubtaskConfig) -> Finding {
     let source = &subtask.id.source;
     Finding::warn(format!(
-        "the target has the checkpoint of an earlier load of source {source}, whose rows are not loaded again"
+        "the target has the checkpoint of an earlier load of source {source}, \
+         whose rows are not loaded again"
     ))
-    .with_instruction("To load another dump, stop the task, empty its tables, and start it with `--remove-meta`.")
+    .with_instruction(
+        "To load another dump, stop the task, empty its tables, and start it with `--remove-meta`.",
+    )
 }
 
 /// Those of the target's `tables` that the task's rules allow a dump to fill.
-fn possible_targets(subtask: &SubtaskConfig, tables: impl Iterator<Item = TableName>) -> Vec<TableName> {
+fn possible_targets(
+    subtask: &SubtaskConfig,
+    tables: impl Iterator<Item = TableName>,
+) -> Vec<TableName> {
     let Ok(rules) = subtask.rules() else { return Vec::new() };
     let keeps_name = |name: &TableName| {
         rules.block_allow.allows_table(name)
-            && rules.router.route_table(name, subtask.id.source.as_str()).is_ok_and(|target| target.table == *name)
+            && rules
+                .router
+                .route_table(name, subtask.id.source.as_str())
+                .is_ok_and(|target| target.table == *name)
     };
     let is_routed_to = |name: &TableName| {
-        let mut routes = subtask.routes.iter().filter(|route| route.target_schema.eq_ignore_ascii_case(&name.schema));
-        routes.any(|route| route.target_table.is_empty() || route.target_table.eq_ignore_ascii_case(&name.table))
+        let mut routes = subtask
+            .routes
+            .iter()
+            .filter(|route| route.target_schema.eq_ignore_ascii_case(&name.schema));
+        routes.any(|route| {
+            route.target_table.is_empty() || route.target_table.eq_ignore_ascii_case(&name.table)
+        })
     };
-    tables.filter(|name| name.schema != subtask.meta_schema && (keeps_name(name) || is_routed_to(name))).collect()
+    tables
+        .filter(|name| {
+            name.schema != subtask.meta_schema && (keeps_name(name) || is_routed_to(name))
+        })
+        .collect()
 }

@@ -1,5 +1,5 @@
-//! The findings about the privileges of DM's accounts. A task fails the precheck only for those without which it cannot
-//! begin. For the others, a warning says what they are good for.
+//! The findings about the privileges of DM's accounts. A task fails the precheck only for those
+//! without which it cannot begin. For the others, a warning says what they are good for.
 
 use dm_model::{
     Product,
@@ -8,8 +8,9 @@ use dm_model::{
 
 use crate::{gather::GatheredTarget, verdict::Finding};
 
-const NO_VISIBLE_TABLE: &str = "The user sees no table that the block-allow list selects. Check the spelling of its \
-                                patterns. If it is right, grant SELECT on the databases to migrate.";
+const NO_VISIBLE_TABLE: &str = "The user sees no table that the block-allow list selects. \
+                                Check the spelling of its patterns. If it is right, grant \
+                                SELECT on the databases to migrate.";
 /// Each finding repeats its statements, so more databases get one on `*.*`.
 const MAX_GRANTED_SCHEMAS: usize = 20;
 
@@ -18,25 +19,33 @@ pub(super) fn to_copy(grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
     let Platform { product, provider, .. } = grants.platform();
     let databases = databases(schemas);
     let failure = failure(grants, &[Duty::ReadTables], &databases);
-    let failure = failure.map(|it| if schemas.is_empty() { it.with_instruction(NO_VISIBLE_TABLE) } else { it });
+    let failure = failure
+        .map(|it| if schemas.is_empty() { it.with_instruction(NO_VISIBLE_TABLE) } else { it });
     let warning = |duty, without: &str| {
-        let missing = Some(grants.widen(&grants.missing(&[duty], &databases))).filter(|missing| !missing.is_empty())?;
-        let text = format!("lack of privileges: {}; without it, {without}", missing.names().join(", "));
+        let missing = Some(grants.widen(&grants.missing(&[duty], &databases)))
+            .filter(|missing| !missing.is_empty())?;
+        let text =
+            format!("lack of privileges: {}; without it, {without}", missing.names().join(", "));
         Some(Finding::warn(text).with_instruction(fix("source", grants, &missing)))
     };
     let mut findings = Vec::from_iter(failure);
-    findings
-        .extend(warning(Duty::InspectInnoDb, "the copy cannot see InnoDB's history list or detect a truncated table"));
-    let avoid = |provider| format!("If {provider} denies that privilege, run no DDL on the source during the copy.");
-    let blocked = warning(Duty::ReleaseTables, "DDL on a source table is blocked until the full copy ends");
+    findings.extend(warning(
+        Duty::InspectInnoDb,
+        "the copy cannot see InnoDB's history list or detect a truncated table",
+    ));
+    let avoid = |provider| {
+        format!("If {provider} denies that privilege, run no DDL on the source during the copy.")
+    };
+    let blocked =
+        warning(Duty::ReleaseTables, "DDL on a source table is blocked until the full copy ends");
     findings.extend(blocked.map(|finding| finding.on_provider(provider, avoid)));
     if product == Product::MySql && !schemas.is_empty() {
-        let without = "the copy cannot open a read view while the source commits without a pause, unless the task has \
-                       `--consistency flush`";
+        let without = "the copy cannot open a read view while the source commits without a pause, \
+                       unless the task has `--consistency flush`";
         findings.extend(warning(Duty::LockTables, without));
         if provider.is_none() {
-            let without = "the copy locks the tables of a source that commits without a pause, and transactions of \
-                           the application can fail with a deadlock";
+            let without = "the copy locks the tables of a source that commits without a pause, \
+                           and transactions of the application can fail with a deadlock";
             findings.extend(warning(Duty::LockServer, without));
         }
     }
@@ -47,8 +56,8 @@ pub(super) fn to_replicate(grants: &Grants) -> Vec<Finding> {
     Vec::from_iter(failure(grants, Duty::STREAM, &Databases::all()))
 }
 
-/// The task cannot begin without its own tables. Other privileges may never be needed, or may be granted on single
-/// tables.
+/// The task cannot begin without its own tables. Other privileges may never be needed, or may be
+/// granted on single tables.
 pub(super) fn of_target(
     target: &GatheredTarget,
     meta_schema: &str,
@@ -56,21 +65,27 @@ pub(super) fn of_target(
     has_foreign_keys: bool,
 ) -> Vec<Finding> {
     let GatheredTarget { facts, grants, denied, .. } = target;
-    let own = grants.missing(&[Duty::StoreCheckpoints], &Databases::default().with_meta_schema(meta_schema));
+    let own = grants
+        .missing(&[Duty::StoreCheckpoints], &Databases::default().with_meta_schema(meta_schema));
     let failure = |privilege| {
         Finding::fail(format!("{}, nor is it granted on `{meta_schema}`", lack_of(privilege)))
             .with_instruction(fix("target", grants, &own))
     };
     let mut findings = Vec::from_iter(own.names().into_iter().map(failure));
 
-    // The server was asked about these tables, because TiDB's enhanced security can hide them in spite of a grant.
+    // The server was asked about these tables, because TiDB's enhanced security can hide them in
+    // spite of a grant.
     let unreadable = |table: &str, duty, effect: &str| {
         let text = format!("lack of Select privilege on {table}, so {effect}");
         let statements = grants.statements_for(&[duty], &Databases::default());
         if statements.is_empty() { text } else { format!("{text}: {}", statements.join(" ")) }
     };
     for table in &denied.jobs {
-        findings.push(Finding::fail(unreadable(table, Duty::FollowDdlJobs, "no DDL can be replicated")));
+        findings.push(Finding::fail(unreadable(
+            table,
+            Duty::FollowDdlJobs,
+            "no DDL can be replicated",
+        )));
     }
     for table in &denied.blockers {
         let effect = "query-status cannot name a transaction that blocks a DDL";
@@ -79,8 +94,8 @@ pub(super) fn of_target(
 
     if facts.generates_primary_keys && !grants.allow(Duty::DisableGeneratedKeys) {
         let text = format!(
-            "sql_generate_invisible_primary_key is ON, so tables without a primary key get an extra column or are \
-             refused: {}",
+            "sql_generate_invisible_primary_key is ON, so tables without a primary key get an \
+             extra column or are refused: {}",
             grants.statements_for(&[Duty::DisableGeneratedKeys], &Databases::all()).concat()
         );
         findings.push(Finding::warn(text).on_provider(facts.provider, |provider| {
@@ -91,12 +106,14 @@ pub(super) fn of_target(
         }));
     }
 
-    let mut duties = vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::InspectInnoDb];
+    let mut duties =
+        vec![Duty::WriteTables, Duty::ApplyDdl, Duty::ReadTriggers, Duty::InspectInnoDb];
     duties.extend(has_foreign_keys.then_some(Duty::CreateForeignKeys));
     let missing = printable(grants, &duties, &databases(schemas));
     let fix = fix("target", grants, &missing);
     let others = missing.names().into_iter().filter(|privilege| !own.names().contains(privilege));
-    findings.extend(others.map(|privilege| Finding::warn(lack_of(privilege)).with_instruction(&fix)));
+    findings
+        .extend(others.map(|privilege| Finding::warn(lack_of(privilege)).with_instruction(&fix)));
     findings
 }
 
@@ -112,7 +129,8 @@ fn printable(grants: &Grants, duties: &[Duty], databases: &Databases) -> Missing
 
 /// For a source. `None` if nothing is missing.
 fn failure(grants: &Grants, duties: &[Duty], databases: &Databases) -> Option<Finding> {
-    let missing = Some(printable(grants, duties, databases)).filter(|missing| !missing.is_empty())?;
+    let missing =
+        Some(printable(grants, duties, databases)).filter(|missing| !missing.is_empty())?;
     let text = format!("lack of privileges: {}", missing.names().join(", "));
     Some(Finding::fail(text).with_instruction(fix("source", grants, &missing)))
 }
@@ -142,7 +160,10 @@ mod tests {
     #[test]
     fn what_a_copy_can_do_without_is_warned_of() {
         let severities = |platform, held| -> Vec<CheckState> {
-            to_copy(&account(platform, held), &["s"]).iter().map(|finding| finding.severity).collect()
+            to_copy(&account(platform, held), &["s"])
+                .iter()
+                .map(|finding| finding.severity)
+                .collect()
         };
         assert_eq!(severities(MYSQL, "SELECT, PROCESS, RELOAD, LOCK TABLES ON *.*"), []);
         assert_eq!(severities(MYSQL, "SELECT, PROCESS, LOCK TABLES ON *.*"), [Warn]);
@@ -159,7 +180,8 @@ mod tests {
         assert_eq!(to_copy(&grants, &[])[0].instruction, NO_VISIBLE_TABLE);
         assert_eq!(
             to_copy(&grants, &["a", "b", "shop"])[0].instruction,
-            "On the source, run: GRANT SELECT ON `a`.* TO 'u'@'%'; GRANT SELECT ON `b`.* TO 'u'@'%';"
+            "On the source, run: GRANT SELECT ON `a`.* TO 'u'@'%'; \
+             GRANT SELECT ON `b`.* TO 'u'@'%';"
         );
     }
 

@@ -2,8 +2,9 @@
 
 /// The kind of a [`Finding`](super::Finding) within its check.
 ///
-/// Findings of one check with the same code and severity are similar, and a report that exceeds its limits counts them
-/// together. The original DM's report has no field for the code, so it is not printed there.
+/// Findings of one check with the same code and severity are similar, and a report that exceeds its
+/// limits counts them together. The original DM's report has no field for the code, so it is not
+/// printed there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FindingCode {
     /// What the check's description says. Most checks have no other kind of finding.
@@ -62,8 +63,8 @@ pub enum FindingCode {
 }
 
 impl FindingCode {
-    /// Whether replication stops at the first change of the table. The precheck only warns of these, because the operator
-    /// can alter the table while the task runs.
+    /// Whether replication stops at the first change of the table. The precheck only warns of
+    /// these, because the operator can alter the table while the task runs.
     pub fn stops_replication(self) -> bool {
         matches!(self, Self::TargetWithoutTransactions | Self::MissingColumn | Self::ExtraColumn)
     }

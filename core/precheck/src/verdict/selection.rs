@@ -1,28 +1,37 @@
-//! Chooses the findings to print. They are grouped by check and code first, so that many of one kind hide no other kind.
+//! Chooses the findings to print. They are grouped by check and code first, so that many of one
+//! kind hide no other kind.
 
 use std::collections::BTreeMap;
 
 use super::{Check, CheckState, FindingLimits};
 
-/// Removes the findings beyond `limits`. Every group gets its first finding before any gets its second, and the last
-/// one that remains of a group counts the others. Notes and notices go only with a limit of 0 warnings.
+/// Removes the findings beyond `limits`. Every group gets its first finding before any gets its
+/// second, and the last one that remains of a group counts the others. Notes and notices go only
+/// with a limit of 0 warnings.
 pub(super) fn within(mut checks: Vec<Check>, limits: FindingLimits) -> Vec<Check> {
     let mut omitted = Vec::new();
-    for (severity, limit) in [(CheckState::Fail, limits.errors), (CheckState::Warn, limits.warnings)] {
+    for (severity, limit) in
+        [(CheckState::Fail, limits.errors), (CheckState::Warn, limits.warnings)]
+    {
         let mut groups: BTreeMap<_, Vec<(usize, usize)>> = BTreeMap::new();
         for (check_idx, check) in checks.iter().enumerate().filter(|(_, it)| !it.is_notice) {
-            for (idx, finding) in check.findings.iter().enumerate().filter(|(_, it)| it.severity == severity) {
+            for (idx, finding) in
+                check.findings.iter().enumerate().filter(|(_, it)| it.severity == severity)
+            {
                 groups.entry((check.name, finding.code)).or_default().push((check_idx, idx));
             }
         }
-        let mut ranked = Vec::from_iter(groups.values().flat_map(|group| group.iter().copied().enumerate()));
+        let mut ranked =
+            Vec::from_iter(groups.values().flat_map(|group| group.iter().copied().enumerate()));
         ranked.sort_unstable();
         let Some(&first_omitted) = ranked.get(limit) else { continue };
         for group in groups.values() {
-            let n_shown = group.iter().copied().enumerate().take_while(|it| *it < first_omitted).count();
+            let n_shown =
+                group.iter().copied().enumerate().take_while(|it| *it < first_omitted).count();
             let (shown, rest) = group.split_at(n_shown);
             if let Some(&(check_idx, idx)) = shown.last().filter(|_| !rest.is_empty()) {
-                checks[check_idx].findings[idx].short_error += &format!(" (and {} more like this)", rest.len());
+                checks[check_idx].findings[idx].short_error +=
+                    &format!(" (and {} more like this)", rest.len());
             }
             omitted.extend_from_slice(rest);
         }

@@ -23,15 +23,22 @@ fn drops(filter: &EventFilter, event: EventName) -> bool {
 
 #[test]
 fn no_rule_keeps_everything() {
-    assert_eq!(filter(&[]).evaluate("a", "b", Some(EventName::DropTable), Some("drop table b")), FilterDecision::Keep);
+    assert_eq!(
+        filter(&[]).evaluate("a", "b", Some(EventName::DropTable), Some("drop table b")),
+        FilterDecision::Keep
+    );
 }
 
 #[test]
 fn ignore_drops_what_it_names_and_keeps_the_rest() {
-    let filter = filter(&[rule("shop", "orders", &["Truncate Table", "drop table"], &[], "Ignore")]);
+    let filter =
+        filter(&[rule("shop", "orders", &["Truncate Table", "drop table"], &[], "Ignore")]);
     assert!(drops(&filter, EventName::TruncateTable));
     assert!(!drops(&filter, EventName::Insert));
-    assert_eq!(filter.evaluate("shop", "other", Some(EventName::DropTable), None), FilterDecision::Keep);
+    assert_eq!(
+        filter.evaluate("shop", "other", Some(EventName::DropTable), None),
+        FilterDecision::Keep
+    );
 }
 
 #[test]
@@ -39,7 +46,10 @@ fn do_drops_all_it_does_not_name() {
     let filter = filter(&[rule("shop", "", &["insert", "create table"], &[], "Do")]);
     assert!(!drops(&filter, EventName::Insert));
     assert!(drops(&filter, EventName::Update));
-    assert_eq!(filter.evaluate("shop", "", Some(EventName::DropDatabase), None), FilterDecision::Drop);
+    assert_eq!(
+        filter.evaluate("shop", "", Some(EventName::DropDatabase), None),
+        FilterDecision::Drop
+    );
 }
 
 #[test]
@@ -56,7 +66,10 @@ fn do_needs_events_and_sql_to_match() {
         filter.evaluate("shop", "t", Some(EventName::CreateTable), Some("CREATE TABLE t (a int)")),
         FilterDecision::Keep
     );
-    assert_eq!(filter.evaluate("shop", "t", Some(EventName::DropTable), Some("drop table t")), FilterDecision::Drop);
+    assert_eq!(
+        filter.evaluate("shop", "t", Some(EventName::DropTable), Some("drop table t")),
+        FilterDecision::Drop
+    );
 }
 
 #[test]
@@ -128,8 +141,14 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
 #[test]
 fn a_statement_without_events_is_judged_by_its_text() {
     let filter = filter(&[rule("shop", "*", &["all ddl"], &["function"], "Ignore")]);
-    assert_eq!(filter.evaluate_together("shop", "t", &[], Some("create function f")), FilterDecision::Drop);
-    assert_eq!(filter.evaluate_together("shop", "t", &[], Some("create trigger x")), FilterDecision::Keep);
+    assert_eq!(
+        filter.evaluate_together("shop", "t", &[], Some("create function f")),
+        FilterDecision::Drop
+    );
+    assert_eq!(
+        filter.evaluate_together("shop", "t", &[], Some("create trigger x")),
+        FilterDecision::Keep
+    );
 }
 
 #[test]
@@ -143,7 +162,8 @@ fn sql_patterns_are_joined_unanchored_and_blind_to_case() {
 
 #[test]
 fn unparsable_statements_meet_only_rules_for_everything() {
-    let filter = filter(&[rule("shop*", "", &[], &["."], "Ignore"), rule("*", "t", &[], &["."], "Ignore")]);
+    let filter =
+        filter(&[rule("shop*", "", &[], &["."], "Ignore"), rule("*", "t", &[], &["."], "Ignore")]);
     assert_eq!(filter.evaluate("", "", None, Some("create function f")), FilterDecision::Keep);
     let star = self::filter(&[rule("*", "*", &[], &["function"], "Ignore")]);
     assert_eq!(star.evaluate("", "", None, Some("create function f")), FilterDecision::Drop);
@@ -151,8 +171,10 @@ fn unparsable_statements_meet_only_rules_for_everything() {
 
 #[test]
 fn schema_rules_are_asked_before_table_rules() {
-    let filter =
-        filter(&[rule("shop", "orders", &["insert"], &[], "Error"), rule("shop", "", &["insert"], &[], "Ignore")]);
+    let filter = filter(&[
+        rule("shop", "orders", &["insert"], &[], "Error"),
+        rule("shop", "", &["insert"], &[], "Ignore"),
+    ]);
     assert!(drops(&filter, EventName::Insert));
 }
 
@@ -164,8 +186,10 @@ fn tilde_is_an_ordinary_character_here() {
 
 #[test]
 fn of_two_rules_with_the_same_patterns_the_first_counts() {
-    let filter =
-        filter(&[rule("Shop", "t", &["insert"], &[], "Ignore"), rule("shop", "T", &["delete"], &[], "Ignore")]);
+    let filter = filter(&[
+        rule("Shop", "t", &["insert"], &[], "Ignore"),
+        rule("shop", "T", &["delete"], &[], "Ignore"),
+    ]);
     assert_eq!(filter.collisions(), ["`shop`.`T` Ignore"]);
     assert_eq!(filter.evaluate("shop", "t", Some(EventName::Delete), None), FilterDecision::Keep);
 }

@@ -7,11 +7,13 @@ const SPECIAL: [char; 4] = ['*', '?', '[', '~'];
 
 /// The pattern that matches only `name`.
 pub fn escape(name: &str) -> String {
-    name.chars().map(|c| if SPECIAL.contains(&c) { format!("[{c}]") } else { c.to_string() }).collect()
+    name.chars()
+        .map(|c| if SPECIAL.contains(&c) { format!("[{c}]") } else { c.to_string() })
+        .collect()
 }
 
-/// The database name of a GRANT that covers everything that `pattern` matches. `None` for a regular expression, and for
-/// a pattern that matches every name.
+/// The database name of a GRANT that covers everything that `pattern` matches. `None` for a regular
+/// expression, and for a pattern that matches every name.
 pub fn grant_pattern(pattern: &str) -> Option<String> {
     let piece = |token| match token {
         Token::Character(c) => escape_pattern(&c.to_string()),
@@ -24,7 +26,11 @@ pub fn grant_pattern(pattern: &str) -> Option<String> {
 /// The inverse of [`escape`]. `None` if the pattern may match several names.
 pub fn literal(pattern: &str) -> Option<String> {
     let character = |token| if let Token::Character(c) = token { Some(c) } else { None };
-    tokens(pattern)?.into_iter().map(character).collect::<Option<String>>().filter(|name| !name.is_empty())
+    tokens(pattern)?
+        .into_iter()
+        .map(character)
+        .collect::<Option<String>>()
+        .filter(|name| !name.is_empty())
 }
 
 #[derive(Clone, Copy)]
@@ -63,8 +69,15 @@ mod tests {
     #[test]
     fn an_escaped_name_matches_only_itself() {
         let names = ["a", "a*", "a?", "ab", "[a]", "~a", "a[", "a]", "[*]"];
-        for (name, other) in names.iter().flat_map(|name| names.iter().map(move |other| (name, other))) {
-            let pattern = Pattern::compile(&escape(name), CaseSensitivity::Sensitive, &mut Regexes::default()).unwrap();
+        for (name, other) in
+            names.iter().flat_map(|name| names.iter().map(move |other| (name, other)))
+        {
+            let pattern = Pattern::compile(
+                &escape(name),
+                CaseSensitivity::Sensitive,
+                &mut Regexes::default(),
+            )
+            .unwrap();
             assert_eq!(pattern.matches(other), name == other);
             assert_eq!(literal(&escape(name)).as_deref(), Some(*name));
         }

@@ -1,7 +1,8 @@
 //! Compiles the regular expressions of one task within one size limit.
 //!
-//! A few bytes of text (`\w{100}`) compile to megabytes, so a limit for each expression does not bound a task. An
-//! expression that several rules or sources repeat is counted once, and they share its compiled form.
+//! A few bytes of text (`\w{100}`) compile to megabytes, so a limit for each expression does not
+//! bound a task. An expression that several rules or sources repeat is counted once, and they share
+//! its compiled form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +36,8 @@ impl Regexes {
         }
         self.count(text)?;
         let built = RegexBuilder::new(text).case_insensitive(ignores_case).build();
-        let regex = built.map_err(|source| PatternError::Regex { pattern: text.to_owned(), source })?;
+        let regex =
+            built.map_err(|source| PatternError::Regex { pattern: text.to_owned(), source })?;
         self.compiled.insert(key, regex.clone());
         Ok(regex)
     }
@@ -48,8 +50,12 @@ impl Regexes {
         if self.counted.contains(text) {
             return Ok(());
         }
-        // Always measured case-insensitively, so that `case-sensitive` of a source cannot invalidate an accepted task.
-        let size_bytes = match meta::Builder::new().syntax(syntax::Config::new().case_insensitive(true)).build(text) {
+        // Always measured case-insensitively, so that `case-sensitive` of a source cannot
+        // invalidate an accepted task.
+        let size_bytes = match meta::Builder::new()
+            .syntax(syntax::Config::new().case_insensitive(true))
+            .build(text)
+        {
             Ok(regex) => regex.memory_usage(),
             Err(error) if error.syntax_error().is_some() => 0,
             Err(_) => usize::MAX,

@@ -3,7 +3,9 @@ use proptest::prelude::*;
 use super::*;
 
 fn matches(pattern: &str, name: &str) -> bool {
-    Pattern::compile(pattern, CaseSensitivity::Insensitive, &mut Regexes::default()).unwrap().matches(name)
+    Pattern::compile(pattern, CaseSensitivity::Insensitive, &mut Regexes::default())
+        .unwrap()
+        .matches(name)
 }
 
 #[test]
@@ -70,12 +72,15 @@ fn tilde_makes_an_unanchored_regular_expression() {
 
 #[test]
 fn case_counts_only_when_asked() {
-    let pattern = Pattern::compile("Shop_[A-C]*", CaseSensitivity::Sensitive, &mut Regexes::default()).unwrap();
+    let pattern =
+        Pattern::compile("Shop_[A-C]*", CaseSensitivity::Sensitive, &mut Regexes::default())
+            .unwrap();
     assert!(pattern.matches("Shop_B1"));
     assert!(!pattern.matches("shop_B1"));
     assert!(!pattern.matches("Shop_b1"));
     assert!(matches("Shop_[A-C]*", "sHOP_b1"));
-    let regex = Pattern::compile("~^Shop", CaseSensitivity::Sensitive, &mut Regexes::default()).unwrap();
+    let regex =
+        Pattern::compile("~^Shop", CaseSensitivity::Sensitive, &mut Regexes::default()).unwrap();
     assert!(!regex.matches("shop"));
 }
 
@@ -102,7 +107,9 @@ fn naive(pattern: &[char], name: &[char]) -> bool {
                     i += 1;
                 }
             }
-            !name.is_empty() && members.contains(&name[0]) != negated && naive(&rest[end + 1..], &name[1..])
+            !name.is_empty()
+                && members.contains(&name[0]) != negated
+                && naive(&rest[end + 1..], &name[1..])
         }
         literal => name.first() == Some(literal) && naive(rest, &name[1..]),
     }
@@ -112,7 +119,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn wildcards_agree_with_a_naive_matcher(pattern in r"[abc\-!?\[\]]{0,7}\*?", name in "[abcd!\\[\\]-]{0,6}") {
+    fn wildcards_agree_with_a_naive_matcher(
+        pattern in r"[abc\-!?\[\]]{0,7}\*?",
+        name in "[abcd!\\[\\]-]{0,6}"
+    ) {
         if let Ok(wildcard) = Wildcard::compile(&pattern, CaseSensitivity::Sensitive) {
             let pattern: Vec<char> = pattern.chars().collect();
             let name_characters: Vec<char> = name.chars().collect();
@@ -122,7 +132,9 @@ proptest! {
 
     #[test]
     fn compiling_never_panics(pattern in ".{0,12}", name in ".{0,8}") {
-        if let Ok(pattern) = Pattern::compile(&pattern, CaseSensitivity::Insensitive, &mut Regexes::default()) {
+        if let Ok(pattern) =
+            Pattern::compile(&pattern, CaseSensitivity::Insensitive, &mut Regexes::default())
+        {
             pattern.matches(&name);
         }
     }

@@ -20,7 +20,10 @@ fn router(rules: &[&str]) -> Router {
 }
 
 fn allowed(dbs: &[&str], tables: &[(&str, &str)]) -> BlockAllowList {
-    let pair = |(db, tbl): &(&str, &str)| block_allow::TablePattern { db_name: (*db).into(), tbl_name: (*tbl).into() };
+    let pair = |(db, tbl): &(&str, &str)| block_allow::TablePattern {
+        db_name: (*db).into(),
+        tbl_name: (*tbl).into(),
+    };
     let rule = block_allow::Rule {
         do_dbs: dbs.iter().map(|db| (*db).to_owned()).collect(),
         do_tables: tables.iter().map(pair).collect(),
@@ -77,27 +80,49 @@ fn a_way_is_found_where_there_is_one() {
 /// Every small set of rules, with every table that there can be, says what is said without them.
 #[test]
 fn no_table_comes_by_a_way_that_there_is_not() {
-    const RULES: &[&str] =
-        &["a -> x", "a.t -> x.u", "a*.t -> x.t", "*.u -> b", "b -> a", "b.t -> b.t", "~^b.* -> x", "a.~t -> x.v"];
+    const RULES: &[&str] = &[
+        "a -> x",
+        "a.t -> x.u",
+        "a*.t -> x.t",
+        "*.u -> b",
+        "b -> a",
+        "b.t -> b.t",
+        "~^b.* -> x",
+        "a.~t -> x.v",
+    ];
     const DBS: &[&[&str]] = &[&[], &["a"], &["b*"], &["a", "x"], &["~b$"]];
-    const TABLES: &[&[(&str, &str)]] = &[&[], &[("a", "t")], &[("*", "u")], &[("a", "u"), ("b", "t")]];
-    let names: Vec<TableName> =
-        ["a", "b", "x"].iter().flat_map(|s| ["t", "u", "v"].map(|t| TableName::new(*s, t))).collect();
+    const TABLES: &[&[(&str, &str)]] =
+        &[&[], &[("a", "t")], &[("*", "u")], &[("a", "u"), ("b", "t")]];
+    let names: Vec<TableName> = ["a", "b", "x"]
+        .iter()
+        .flat_map(|s| ["t", "u", "v"].map(|t| TableName::new(*s, t)))
+        .collect();
     for (n, first) in RULES.iter().enumerate() {
         for second in &RULES[n..] {
             let rules = if first == second { vec![*first] } else { vec![*first, *second] };
             let router = router(&rules);
-            for (dbs, tables) in DBS.iter().flat_map(|dbs| TABLES.iter().map(move |tables| (dbs, tables))) {
+            for (dbs, tables) in
+                DBS.iter().flat_map(|dbs| TABLES.iter().map(move |tables| (dbs, tables)))
+            {
                 let allowed = allowed(dbs, tables);
                 if let Some(schemas) = router.target_schemas(&allowed) {
                     for name in names.iter().filter(|name| !schemas.contains(&name.schema)) {
-                        assert_eq!(router.way_to(name, &allowed), Reachability::None, "{rules:?} {dbs:?} {name}");
+                        assert_eq!(
+                            router.way_to(name, &allowed),
+                            Reachability::None,
+                            "{rules:?} {dbs:?} {name}"
+                        );
                     }
                 }
                 for name in names.iter().filter(|name| allowed.allows_table(name)) {
                     let Ok(to) = router.route_table(name, "") else { continue };
                     let way = router.way_to(&to.table, &allowed);
-                    assert_ne!(way, Reachability::None, "{rules:?} {dbs:?} {tables:?} {name} comes to {}", to.table);
+                    assert_ne!(
+                        way,
+                        Reachability::None,
+                        "{rules:?} {dbs:?} {tables:?} {name} comes to {}",
+                        to.table
+                    );
                     assert_ne!(
                         router.way_to_schema(&to.table.schema, &allowed),
                         Reachability::None,
@@ -112,7 +137,9 @@ fn no_table_comes_by_a_way_that_there_is_not() {
 #[test]
 fn target_databases_are_listed_unless_a_pattern_selects_the_source_databases() {
     let listed = |dbs: &[&str], tables: &[(&str, &str)]| {
-        router(&["a.o -> Shop.orders"]).target_schemas(&allowed(dbs, tables)).map(|all| Vec::from_iter(all).join(" "))
+        router(&["a.o -> Shop.orders"])
+            .target_schemas(&allowed(dbs, tables))
+            .map(|all| Vec::from_iter(all).join(" "))
     };
     assert_eq!(listed(&["a", "B"], &[]).as_deref(), Some("a b shop"));
     assert_eq!(listed(&[], &[("a", "o")]).as_deref(), Some("a shop"));
@@ -124,7 +151,9 @@ fn target_databases_are_listed_unless_a_pattern_selects_the_source_databases() {
 fn a_foreign_key_parent_keeps_its_name_unless_a_route_involves_it() {
     let router = router(&["shop.old -> shop.new"]);
     let allowed = allowed(&["shop"], &[]);
-    let keeps_name = |schema: &str, table: &str| router.parent_keeps_name(&TableName::new(schema, table), &allowed);
+    let keeps_name = |schema: &str, table: &str| {
+        router.parent_keeps_name(&TableName::new(schema, table), &allowed)
+    };
     assert!(keeps_name("shop", "users"), "replicated without a route");
     assert!(keeps_name("other", "users"), "not replicated");
     assert!(!keeps_name("shop", "new"), "the target of a route");

@@ -30,7 +30,8 @@ fn no_match_keeps_both_names() {
 
 #[test]
 fn table_rules_win_over_schema_rules() {
-    let router = router(&[rule("shop_*", "orders_*", "shop", "orders"), rule("shop_*", "", "rest", "")]);
+    let router =
+        router(&[rule("shop_*", "orders_*", "shop", "orders"), rule("shop_*", "", "rest", "")]);
     assert_eq!(target(&router, "SHOP_1", "Orders_1"), "`shop`.`orders`");
     assert_eq!(target(&router, "shop_1", "Users"), "`rest`.`Users`");
 }
@@ -57,7 +58,10 @@ fn two_matches_on_one_level_are_an_error() {
     ]);
     let error = router.route_table(&TableName::new("ab", "t1"), "s").unwrap_err();
     assert_eq!(error.code().number, 40080);
-    assert_eq!(error.to_string(), "table `ab`.`t1` matches more than one route rule: `a*`.`t*`, `~^ab`.`t1`");
+    assert_eq!(
+        error.to_string(),
+        "table `ab`.`t1` matches more than one route rule: `a*`.`t*`, `~^ab`.`t1`"
+    );
     assert_eq!(router.route_schema("a").unwrap_err().code().number, 40080);
 }
 
@@ -70,15 +74,21 @@ fn values_are_extracted_in_the_order_table_schema_source() {
         Some(ExtractSchema { schema_regexp: "shop_(.*)".into(), target_column: "c_schema".into() });
     extracting.extract_table =
         Some(ExtractTable { table_regexp: "nothing_(.*)".into(), target_column: "c_table".into() });
-    let target = router(&[extracting]).route_table(&TableName::new("shop_07", "orders_1"), "mysql-01").unwrap();
+    let target = router(&[extracting])
+        .route_table(&TableName::new("shop_07", "orders_1"), "mysql-01")
+        .unwrap();
     let expected = [("c_table", ""), ("c_schema", "07"), ("c_source", "mysql01")];
-    assert_eq!(target.extracted, expected.map(|(column, value)| (column.to_owned(), value.to_owned())));
+    assert_eq!(
+        target.extracted,
+        expected.map(|(column, value)| (column.to_owned(), value.to_owned()))
+    );
 }
 
 #[test]
 fn incomplete_rules_and_bad_patterns_do_not_compile() {
     let mut bad_extract = rule("a", "b", "c", "");
-    bad_extract.extract_table = Some(ExtractTable { table_regexp: "(".into(), target_column: "c".into() });
+    bad_extract.extract_table =
+        Some(ExtractTable { table_regexp: "(".into(), target_column: "c".into() });
     for rule in [
         rule("", "b", "c", ""),
         rule("a", "b", "", ""),
@@ -95,7 +105,9 @@ fn any_rule() -> impl Strategy<Value = Rule> {
     let pattern = prop::sample::select(vec!["a", "b", "a*", "?", "[ab]", "*", "~^a", "~b$"]);
     let table = prop::sample::select(vec!["", "", "t", "u", "t*", "t?", "~u"]);
     (pattern, table, prop::sample::select(vec!["x", "y"]), prop::sample::select(vec!["", "z"]))
-        .prop_map(|(schema, table, target_schema, target_table)| rule(schema, table, target_schema, target_table))
+        .prop_map(|(schema, table, target_schema, target_table)| {
+            rule(schema, table, target_schema, target_table)
+        })
 }
 
 proptest! {
@@ -107,16 +119,23 @@ proptest! {
     ) {
         let compiled = router(&rules);
         let name = TableName::new(&schema, &table);
-        let hit = |text: &str, name: &str| Pattern::compile(text, CaseSensitivity::Insensitive, &mut Regexes::default()).unwrap().matches(name);
-        let by_schema: Vec<&Rule> = rules.iter().filter(|rule| hit(&rule.schema_pattern, &schema)).collect();
+        let hit = |text: &str, name: &str| {
+            Pattern::compile(text, CaseSensitivity::Insensitive, &mut Regexes::default())
+                .unwrap()
+                .matches(name)
+        };
+        let by_schema: Vec<&Rule> =
+            rules.iter().filter(|rule| hit(&rule.schema_pattern, &schema)).collect();
         let (tables, schemas): (Vec<&Rule>, Vec<&Rule>) =
             by_schema.into_iter().partition(|rule| !rule.table_pattern.is_empty());
-        let tables: Vec<&Rule> = tables.into_iter().filter(|rule| hit(&rule.table_pattern, &table)).collect();
+        let tables: Vec<&Rule> =
+            tables.into_iter().filter(|rule| hit(&rule.table_pattern, &table)).collect();
         let counted = if tables.is_empty() { schemas } else { tables };
         match (counted.as_slice(), compiled.route_table(&name, "s")) {
             ([], Ok(target)) => prop_assert_eq!(target.table, name),
             ([rule], Ok(target)) => {
-                let expected = if rule.target_table.is_empty() { &table } else { &rule.target_table };
+                let expected =
+                    if rule.target_table.is_empty() { &table } else { &rule.target_table };
                 prop_assert_eq!(target.table, TableName::new(&rule.target_schema, expected));
             }
             ([_, _, ..], Err(Error::AmbiguousRoute { .. })) => {}

@@ -1,11 +1,13 @@
 //! Limits the connections to a port, and chooses which ones to close when there are too many.
 //!
-//! A connection is silent until its first request. Silent ones are few and short-lived. When a flood of silent
-//! connections arrives, its own oldest ones are closed, so clients that send requests can still connect. This module
-//! has no clock: the caller closes connections that are still silent after [`super::SPEAK_LIMIT`].
+//! A connection is silent until its first request. Silent ones are few and short-lived. When a
+//! flood of silent connections arrives, its own oldest ones are closed, so clients that send
+//! requests can still connect. This module has no clock: the caller closes connections that are
+//! still silent after [`super::SPEAK_LIMIT`].
 //!
-//! A full port also closes the HTTP connection that has been idle longest. gRPC connections, which carry the workers'
-//! sessions, and connections with a request in flight are never closed for another.
+//! A full port also closes the HTTP connection that has been idle longest. gRPC connections, which
+//! carry the workers' sessions, and connections with a request in flight are never closed for
+//! another.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -17,7 +19,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct Bounds {
     /// Open connections; more are closed at once.
     pub(super) all: usize,
-    /// Connections without a request so far. When there are more, the oldest of them is closed for each new one.
+    /// Connections without a request so far. When there are more, the oldest of them is closed for
+    /// each new one.
     pub(super) silent: usize,
     /// From one address; a cluster on one machine stays far below it.
     pub(super) per_peer: usize,
@@ -73,7 +76,8 @@ impl Connections {
         Self { bounds, inner: Arc::default() }
     }
 
-    /// A slot for a connection from this address. `None`: the port is full of connections that are in use.
+    /// A slot for a connection from this address. `None`: the port is full of connections that are
+    /// in use.
     pub(super) fn arrive(&self, peer: IpAddr) -> Option<ConnectionSlot> {
         let mut inner = self.inner.lock();
         let n_from = inner.present.values().filter(|client| client.peer == peer).count();
@@ -107,7 +111,8 @@ impl Connections {
 impl Inner {
     /// Closes the one of these that has been unused longest.
     fn push_out(&mut self, may_go: impl Fn(&OpenConnection) -> bool) -> Option<()> {
-        let unused = self.present.iter().filter(|(_, it)| !it.is_grpc && it.n_in_flight == 0 && may_go(it));
+        let unused =
+            self.present.iter().filter(|(_, it)| !it.is_grpc && it.n_in_flight == 0 && may_go(it));
         let oldest = *unused.min_by_key(|(_, client)| client.last_used)?.0;
         self.present.remove(&oldest)?.leave.cancel();
         Some(())
@@ -126,7 +131,12 @@ impl ConnectionSlot {
     }
 
     pub(super) fn has_spoken(&self) -> bool {
-        self.connections.inner.lock().present.get(&self.number).is_some_and(|client| client.has_spoken)
+        self.connections
+            .inner
+            .lock()
+            .present
+            .get(&self.number)
+            .is_some_and(|client| client.has_spoken)
     }
 }
 
@@ -170,14 +180,19 @@ mod tests {
         let first = connections.arrive(THERE).unwrap();
         let second = connections.arrive(THERE).unwrap();
         let third = connections.arrive(HERE).unwrap();
-        assert!(first.leave.is_cancelled() && !second.leave.is_cancelled() && !third.leave.is_cancelled());
+        assert!(
+            first.leave.is_cancelled()
+                && !second.leave.is_cancelled()
+                && !third.leave.is_cancelled()
+        );
         assert!(!speaking.leave.is_cancelled() && speaking.has_spoken());
     }
 
     #[test]
     fn a_port_full_of_speakers_takes_no_more_until_one_leaves() {
         let connections = connections();
-        let places: Vec<_> = [HERE, HERE, THERE, THERE].map(|peer| speaker(&connections, peer)).into();
+        let places: Vec<_> =
+            [HERE, HERE, THERE, THERE].map(|peer| speaker(&connections, peer)).into();
         assert!(connections.arrive(HERE).is_none());
         drop(places);
         assert!(connections.arrive(HERE).is_some());

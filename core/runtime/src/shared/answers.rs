@@ -1,14 +1,18 @@
 //! Lets the callers of an expensive query share one execution.
 //!
-//! The query runs in the task of one caller. Errors are not shared: if that caller fails or is cancelled, the next one
-//! executes its own query.
+//! The query runs in the task of one caller. Errors are not shared: if that caller fails or is
+//! cancelled, the next one executes its own query.
 
-use std::{sync::Arc, time::{Duration, Instant}};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
-/// How long a caller waits for others, whose connections may hang, before it executes its own query.
+/// How long a caller waits for others, whose connections may hang, before it executes its own
+/// query.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The newest answer to one query, for each key.
@@ -32,9 +36,9 @@ impl<K: PartialEq, V> Answers<K, V> {
         Self { slots: Mutex::new(Vec::new()) }
     }
 
-    /// Returns the answer of a query that began less than `max_age` before this call, or later. `query` is polled only
-    /// if no other caller provides one. With a `max_age` of zero, the answer is therefore as current as the caller's
-    /// own would be. Cancel safe if `query` is.
+    /// Returns the answer of a query that began less than `max_age` before this call, or later.
+    /// `query` is polled only if no other caller provides one. With a `max_age` of zero, the answer
+    /// is therefore as current as the caller's own would be. Cancel safe if `query` is.
     ///
     /// # Errors
     /// Those of this caller's `query`.
@@ -48,7 +52,9 @@ impl<K: PartialEq, V> Answers<K, V> {
         let slot = self.slot(key);
         let mut newest = slot.newest.subscribe();
         let of_others = async {
-            let found = newest.wait_for(|found| found.as_ref().is_some_and(|(at, _)| *at + max_age > called_at)).await;
+            let found = newest
+                .wait_for(|found| found.as_ref().is_some_and(|(at, _)| *at + max_age > called_at))
+                .await;
             found.ok().and_then(|found| found.as_ref().map(|(_, answer)| Arc::clone(answer)))
         };
         let _turn = tokio::select! {
@@ -68,7 +74,8 @@ impl<K: PartialEq, V> Answers<K, V> {
         if let Some((_, slot)) = slots.iter().find(|(known, _)| *known == key) {
             return Arc::clone(slot);
         }
-        let slot = Arc::new(Slot { newest: watch::Sender::new(None), turn: tokio::sync::Mutex::new(()) });
+        let slot =
+            Arc::new(Slot { newest: watch::Sender::new(None), turn: tokio::sync::Mutex::new(()) });
         slots.push((key, Arc::clone(&slot)));
         slot
     }
@@ -77,7 +84,8 @@ impl<K: PartialEq, V> Answers<K, V> {
     fn forget_older_than(&self, max_age: Duration, own: &Arc<Slot<V>>) {
         self.slots.lock().retain(|(_, slot)| {
             let has_callers = Arc::strong_count(slot) > 1 + usize::from(Arc::ptr_eq(slot, own));
-            has_callers || slot.newest.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < max_age)
+            has_callers
+                || slot.newest.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < max_age)
         });
     }
 }

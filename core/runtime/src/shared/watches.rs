@@ -1,7 +1,8 @@
 //! Runs one task for each key while somebody subscribes to its results.
 //!
-//! A socket belongs to the runtime that has opened it, and the runtime of a subtask ends with that subtask. So these
-//! tasks run on one thread of their own. They must only wait, and never compute for long.
+//! A socket belongs to the runtime that has opened it, and the runtime of a subtask ends with that
+//! subtask. So these tasks run on one thread of their own. They must only wait, and never compute
+//! for long.
 
 use std::sync::{Arc, Weak};
 
@@ -36,7 +37,8 @@ pub struct Publisher<V> {
 /// Dropping the last subscription cancels the task.
 #[derive(Debug)]
 pub struct Subscription<V> {
-    /// Has the default value until the task publishes one, and is closed when the task has returned.
+    /// Has the default value until the task publishes one, and is closed when the task has
+    /// returned.
     pub values: watch::Receiver<V>,
     _running: Arc<Running<V>>,
 }
@@ -53,14 +55,19 @@ impl<K: PartialEq, V: Default> Watches<K, V> {
         Self { name, running: Mutex::new(Vec::new()) }
     }
 
-    /// Subscribes to the task of `key`. If there is none, or it has returned, `task` becomes the new one.
+    /// Subscribes to the task of `key`. If there is none, or it has returned, `task` becomes the
+    /// new one.
     pub fn subscribe<F>(&self, key: K, task: impl FnOnce(Publisher<V>) -> F) -> Subscription<V>
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let mut all = self.running.lock();
-        all.retain(|(_, running)| running.upgrade().is_some_and(|running| running.values.has_changed().is_ok()));
-        if let Some(running) = all.iter().find(|(known, _)| *known == key).and_then(|(_, running)| running.upgrade()) {
+        all.retain(|(_, running)| {
+            running.upgrade().is_some_and(|running| running.values.has_changed().is_ok())
+        });
+        if let Some(running) =
+            all.iter().find(|(known, _)| *known == key).and_then(|(_, running)| running.upgrade())
+        {
             running.joined.notify_one();
             return Subscription { values: running.values.clone(), _running: running };
         }
@@ -68,8 +75,14 @@ impl<K: PartialEq, V: Default> Watches<K, V> {
         let joined = Arc::new(Notify::new());
         let task = task(Publisher { values: sender, joined: Arc::clone(&joined) });
         // The span of the first subscriber would name a task that may be gone.
-        let task = runtime().spawn(Box::pin(task).instrument(error_span!(parent: None, "task", component = self.name)));
-        let running = Arc::new(Running { values: values.clone(), joined, _task: AbortOnDropHandle::new(task) });
+        let task = runtime().spawn(
+            Box::pin(task).instrument(error_span!(parent: None, "task", component = self.name)),
+        );
+        let running = Arc::new(Running {
+            values: values.clone(),
+            joined,
+            _task: AbortOnDropHandle::new(task),
+        });
         all.push((key, Arc::downgrade(&running)));
         Subscription { values, _running: running }
     }
@@ -100,7 +113,9 @@ mod tests {
     #[tokio::test]
     async fn a_task_outlives_the_runtime_of_its_first_subscriber_but_not_its_last_subscriber() {
         static WATCHES: Watches<u8, u8> = Watches::new("test");
-        let first = isolated::run("first", async { WATCHES.subscribe(1, count_subscribers) }).await.unwrap();
+        let first = isolated::run("first", async { WATCHES.subscribe(1, count_subscribers) })
+            .await
+            .unwrap();
         let mut second = WATCHES.subscribe(1, count_subscribers);
         drop(first);
         assert!(second.values.wait_for(|count| *count == 2).await.is_ok());

@@ -1,4 +1,5 @@
-//! Writes each event as one line of flat fields: those of its spans, outermost first, and then its own.
+//! Writes each event as one line of flat fields: those of its spans, outermost first, and then its
+//! own.
 //!
 //! A field name appears once per line, with its innermost value. Span names are not logged.
 
@@ -85,14 +86,24 @@ impl Fields {
 
     fn into_text(self, meta: &Metadata<'_>) -> String {
         let time = jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S%.3f %:z").to_string();
-        let file = meta.file().and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or("unknown");
-        let mut line =
-            format!("[{time}] [{}] [{file}:{}] [{:?}]", meta.level(), meta.line().unwrap_or(0), self.message);
+        let file =
+            meta.file().and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or("unknown");
+        let mut line = format!(
+            "[{time}] [{}] [{file}:{}] [{:?}]",
+            meta.level(),
+            meta.line().unwrap_or(0),
+            self.message
+        );
         for (name, value) in self.values {
             let text = unquoted(value);
-            let needs_quotes =
-                text.is_empty() || text.contains([' ', '"', '[', ']', '=']) || text.contains(char::is_control);
-            line += &if needs_quotes { format!(" [{name}={text:?}]") } else { format!(" [{name}={text}]") };
+            let needs_quotes = text.is_empty()
+                || text.contains([' ', '"', '[', ']', '='])
+                || text.contains(char::is_control);
+            line += &if needs_quotes {
+                format!(" [{name}={text:?}]")
+            } else {
+                format!(" [{name}={text}]")
+            };
         }
         line + "\n"
     }
@@ -104,8 +115,11 @@ impl Fields {
             ("message", Value::from(self.message)),
             ("target", Value::from(meta.target())),
         ];
-        let object: Map<String, Value> =
-            header.into_iter().chain(self.values).map(|(name, value)| (name.to_owned(), value)).collect();
+        let object: Map<String, Value> = header
+            .into_iter()
+            .chain(self.values)
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
         format!("{}\n", Value::Object(object))
     }
 }

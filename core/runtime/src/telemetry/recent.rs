@@ -1,5 +1,5 @@
-//! Keeps the most recent log lines in memory, for support bundles. A process that logs to standard error has no file to
-//! read them from.
+//! Keeps the most recent log lines in memory, for support bundles. A process that logs to standard
+//! error has no file to read them from.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,8 @@ const MAX_LINE_CHARS: usize = 8192;
 
 static LINES: Mutex<Lines> = Mutex::new(Lines { lines: VecDeque::new(), n_bytes: 0 });
 
-/// The last MiB that this process has logged at level INFO and above, in the text format and oldest first.
+/// The last MiB that this process has logged at level INFO and above, in the text format and oldest
+/// first.
 pub fn recent() -> String {
     LINES.lock().lines.iter().map(AsRef::<str>::as_ref).collect()
 }

@@ -1,5 +1,5 @@
-//! Which clients a server accepts: those of our authority, and if names are configured, only those with one of these
-//! common names.
+//! Which clients a server accepts: those of our authority, and if names are configured, only those
+//! with one of these common names.
 
 use std::sync::Arc;
 
@@ -34,7 +34,9 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let subject = yasna::parse_der(certificate, |reader| {
         reader.read_sequence(|certificate| {
             let subject = certificate.next().read_sequence(|tbs| {
-                tbs.read_optional(|version| version.read_tagged(yasna::Tag::context(0), |v| v.read_der()))?;
+                tbs.read_optional(|version| {
+                    version.read_tagged(yasna::Tag::context(0), |v| v.read_der())
+                })?;
                 // serial number, signature, issuer, validity
                 for _ in 0..4 {
                     tbs.next().read_der()?;
@@ -94,10 +96,15 @@ impl ClientCertVerifier for NamedClients {
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.authority.verify_client_cert(end_entity, intermediates, now)?;
         let name = common_name(end_entity);
-        if self.allowed.is_empty() || name.as_ref().is_some_and(|name| self.allowed.contains(name)) {
+        if self.allowed.is_empty() || name.as_ref().is_some_and(|name| self.allowed.contains(name))
+        {
             return Ok(verified);
         }
-        warn!(name = name.unwrap_or_default(), allowed = self.allowed.join(","), "refused a client by its common name");
+        warn!(
+            name = name.unwrap_or_default(),
+            allowed = self.allowed.join(","),
+            "refused a client by its common name"
+        );
         Err(Error::InvalidCertificate(rustls::CertificateError::ApplicationVerificationFailure))
     }
 

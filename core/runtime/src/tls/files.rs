@@ -87,13 +87,17 @@ impl PemFiles {
         roots: &Arc<RootCertStore>,
         chain: Vec<CertificateDer<'static>>,
     ) -> Result<ServerConfig, TlsError> {
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider))
-            .build()
-            .map_err(|source| TlsError::Authority { path: self.ca.clone(), source })?;
+        let clients =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider))
+                .build()
+                .map_err(|source| TlsError::Authority { path: self.ca.clone(), source })?;
         let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
             .with_safe_default_protocol_versions()
             .map_err(refused(&self.cert))?
-            .with_client_cert_verifier(Arc::new(NamedClients::new(clients, self.allowed_cn.clone())))
+            .with_client_cert_verifier(Arc::new(NamedClients::new(
+                clients,
+                self.allowed_cn.clone(),
+            )))
             .with_single_cert(chain, private_key(&self.key)?)
             .map_err(refused(&self.cert))?;
         config.alpn_protocols = SERVER_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
@@ -106,7 +110,10 @@ impl PemFiles {
         roots: &Arc<RootCertStore>,
         chain: Vec<CertificateDer<'static>>,
     ) -> Result<ClientConfig, TlsError> {
-        let servers = NamedServers { roots: Arc::clone(roots), algorithms: provider.signature_verification_algorithms };
+        let servers = NamedServers {
+            roots: Arc::clone(roots),
+            algorithms: provider.signature_verification_algorithms,
+        };
         let mut config = ClientConfig::builder_with_provider(Arc::clone(provider))
             .with_safe_default_protocol_versions()
             .map_err(refused(&self.cert))?

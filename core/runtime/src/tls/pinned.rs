@@ -1,6 +1,8 @@
-//! TLS without an authority: a client accepts the one certificate whose fingerprint it was given (ADR 117).
+//! TLS without an authority: a client accepts the one certificate whose fingerprint it was given
+//! (ADR 117).
 //!
-//! The certificate's names and dates do not matter. The client presents no certificate, so it needs a token.
+//! The certificate's names and dates do not matter. The client presents no certificate, so it needs
+//! a token.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -65,7 +67,8 @@ pub(super) fn server(path: &str) -> Result<ServerConfig, TlsError> {
 
 pub(super) fn client(fingerprint: Fingerprint) -> ClientConfig {
     let provider = Arc::new(ring::default_provider());
-    let verifier = PinnedServer { fingerprint, algorithms: provider.signature_verification_algorithms };
+    let verifier =
+        PinnedServer { fingerprint, algorithms: provider.signature_verification_algorithms };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("invariant: ring supports the default protocol versions")

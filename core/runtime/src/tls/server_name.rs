@@ -1,7 +1,9 @@
-//! Which servers a client accepts: those of our authority whose certificate is valid for the dialled host.
+//! Which servers a client accepts: those of our authority whose certificate is valid for the
+//! dialled host.
 //!
-//! webpki ignores a wildcard before a single label, such as `*.basic-dm-master-peer`. Go accepts it, and TiDB Operator's
-//! pods depend on that. The authority is private, so such a name cannot stand for a public suffix.
+//! webpki ignores a wildcard before a single label, such as `*.basic-dm-master-peer`. Go accepts
+//! it, and TiDB Operator's pods depend on that. The authority is private, so such a name cannot
+//! stand for a public suffix.
 
 use std::sync::Arc;
 
@@ -39,7 +41,13 @@ impl ServerCertVerifier for NamedServers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(end_entity)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            self.algorithms.all,
+        )?;
         if !has_wildcard_for(end_entity, host) {
             verify_server_name(&parsed, host)?;
         }
@@ -71,11 +79,13 @@ impl ServerCertVerifier for NamedServers {
 
 fn has_wildcard_for(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> bool {
     let ServerName::DnsName(host) = host else { return false };
-    let Some((_, domain)) = host.as_ref().split_once('.').filter(|(_, domain)| !domain.is_empty()) else {
+    let Some((_, domain)) = host.as_ref().split_once('.').filter(|(_, domain)| !domain.is_empty())
+    else {
         return false;
     };
     let wildcard = format!("*.{domain}");
-    dns_names(certificate).is_ok_and(|names| names.iter().any(|it| it.eq_ignore_ascii_case(wildcard.as_bytes())))
+    dns_names(certificate)
+        .is_ok_and(|names| names.iter().any(|it| it.eq_ignore_ascii_case(wildcard.as_bytes())))
 }
 
 /// All `dNSName` entries, also those that webpki leaves out.
@@ -96,12 +106,18 @@ fn dns_names(certificate: &CertificateDer<'_>) -> yasna::ASN1Result<Vec<Vec<u8>>
                     parts.read_optional(|critical| critical.read_bool())?;
                     let value = parts.next().read_bytes()?;
                     if kind.components().as_slice() == ALTERNATIVE_NAMES {
-                        names = yasna::parse_der(&value, |it| it.collect_sequence_of(|name| name.read_tagged_der()))?;
+                        names = yasna::parse_der(&value, |it| {
+                            it.collect_sequence_of(|name| name.read_tagged_der())
+                        })?;
                     }
                     Ok(())
                 })
             })
         })?;
     }
-    Ok(names.iter().filter(|name| name.tag() == Tag::context(2)).map(|name| name.value().to_vec()).collect())
+    Ok(names
+        .iter()
+        .filter(|name| name.tag() == Tag::context(2))
+        .map(|name| name.value().to_vec())
+        .collect())
 }

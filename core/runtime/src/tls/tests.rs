@@ -26,7 +26,8 @@ impl Authority {
 
     /// Writes `cert.pem` and `key.pem` of this name, valid for 127.0.0.1 and `*.peer`.
     fn sign(&self, folder: &Path, name: &str) {
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned(), "*.peer".to_owned()]).unwrap();
+        let mut params =
+            CertificateParams::new(vec!["127.0.0.1".to_owned(), "*.peer".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().unwrap();
         fs::write(folder.join("cert.pem"), params.signed_by(&key, &self.0).unwrap().pem()).unwrap();
@@ -52,7 +53,12 @@ async fn server(tls: Tls) -> (SocketAddr, Shutdown) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let shutdown = Shutdown::new();
-    tokio::spawn(serve::serve_with(listener, serve::status_routes(Metrics::new()), Some(tls), shutdown.clone()));
+    tokio::spawn(serve::serve_with(
+        listener,
+        serve::status_routes(Metrics::new()),
+        Some(tls),
+        shutdown.clone(),
+    ));
     (addr, shutdown)
 }
 
@@ -80,7 +86,10 @@ async fn both_ends_know_each_other_by_their_authority() {
 
     let (_folder, _, stranger) = identity("us");
     assert!(status(addr, &stranger).await.is_err());
-    Dialer::new(ChannelLimits::default(), Some(stranger)).connect(&addr.to_string()).await.unwrap_err();
+    Dialer::new(ChannelLimits::default(), Some(stranger))
+        .connect(&addr.to_string())
+        .await
+        .unwrap_err();
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut plain = TcpStream::connect(addr).await.unwrap();
@@ -96,7 +105,9 @@ async fn a_wildcard_stands_for_one_label_also_before_a_single_one() {
     let (_folder, _, tls) = identity("us");
     let (_other, _, stranger) = identity("us");
     let (addr, _shutdown) = server(tls.clone()).await;
-    let accepts = async |tls: &Tls, host| tls.connect(host, TcpStream::connect(addr).await.unwrap()).await.is_ok();
+    let accepts = async |tls: &Tls, host| {
+        tls.connect(host, TcpStream::connect(addr).await.unwrap()).await.is_ok()
+    };
     assert!(accepts(&tls, "pod-0.PEER").await);
     assert!(!accepts(&stranger, "pod-0.peer").await);
     for host in ["peer", "a.b.peer", "pod-0.other", "pod-0.peer.com", "127.0.0.2"] {
@@ -146,7 +157,11 @@ async fn a_silent_peer_is_not_waited_for() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let _silent = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (stream, _) = listener.accept().await.unwrap();
-    let waited = limited(Duration::from_millis(20), TlsAcceptor::from(tls.configs().0.unwrap()).accept(stream)).await;
+    let waited = limited(
+        Duration::from_millis(20),
+        TlsAcceptor::from(tls.configs().0.unwrap()).accept(stream),
+    )
+    .await;
     assert_eq!(waited.unwrap_err().kind(), io::ErrorKind::TimedOut);
 }
 
@@ -177,11 +192,17 @@ async fn a_pinned_client_accepts_only_its_certificate() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let tls = Tls::pinned_server(&own).unwrap();
-    tokio::spawn(serve::serve_with(listener, serve::status_routes(Metrics::new()), Some(tls), Shutdown::new()));
+    tokio::spawn(serve::serve_with(
+        listener,
+        serve::status_routes(Metrics::new()),
+        Some(tls),
+        Shutdown::new(),
+    ));
     for (path, is_accepted) in [(own, true), (other, false)] {
         let fingerprint = Fingerprint::of_file(&path).unwrap().to_string().parse().unwrap();
         let limits = ChannelLimits { connect: HANDSHAKE_LIMIT, keepalive: HANDSHAKE_LIMIT };
-        let connected = Dialer::new(limits, Some(Tls::pinned_client(fingerprint))).connect(&addr).await;
+        let connected =
+            Dialer::new(limits, Some(Tls::pinned_client(fingerprint))).connect(&addr).await;
         assert_eq!(connected.is_ok(), is_accepted, "{connected:?}");
     }
     "sha256:abcd".parse::<Fingerprint>().unwrap_err();

@@ -1,9 +1,10 @@
-//! Extracts from the SQL text of a DDL what the table definitions before and after it do not show: renames, CHECK
-//! constraints and partition operations. For example, `RENAME COLUMN a TO b` and `DROP a, ADD b INT` can produce the
-//! same definition, but only the first keeps the values.
+//! Extracts from the SQL text of a DDL what the table definitions before and after it do not show:
+//! renames, CHECK constraints and partition operations. For example, `RENAME COLUMN a TO b` and
+//! `DROP a, ADD b INT` can produce the same definition, but only the first keeps the values.
 //!
-//! The shard-DDL lock uses this to decide when the DDL of one shard may alter the merged table. An *opaque* clause runs
-//! as written, once all shards have reached it. A DDL with a `danger` waits for an operator.
+//! The shard-DDL lock uses this to decide when the DDL of one shard may alter the merged table. An
+//! *opaque* clause runs as written, once all shards have reached it. A DDL with a `danger` waits
+//! for an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,8 +34,8 @@ pub(crate) struct Text {
     pub(super) dropped_constraints: Vec<String>,
     /// Clauses whose effect no table definition shows, in a canonical spelling.
     pub(super) opaque: BTreeSet<String>,
-    /// The opaque clauses that only change how rows are divided into partitions. They remove no row, and the table
-    /// still accepts every row that it accepted before.
+    /// The opaque clauses that only change how rows are divided into partitions. They remove no
+    /// row, and the table still accepts every row that it accepted before.
     pub(super) repartitioning: BTreeSet<String>,
     pub(super) empties_partitions: bool,
     /// An opaque part may change the values of existing rows.
@@ -42,8 +43,8 @@ pub(crate) struct Text {
     /// Why the DDL is wrong for a merged table even if all shards run it.
     pub(super) danger: Option<&'static str>,
     statement_idx: usize,
-    /// Several statements change one column. `MODIFY c INT` followed by `MODIFY c DECIMAL(9,2)` rounds its values,
-    /// which the final definition does not show.
+    /// Several statements change one column. `MODIFY c INT` followed by `MODIFY c DECIMAL(9,2)`
+    /// rounds its values, which the final definition does not show.
     has_steps: bool,
 }
 
@@ -53,9 +54,9 @@ impl Text {
         for (at, sql) in statements.iter().enumerate() {
             text.statement_idx = at;
             match parse(target, sql, sql_mode) {
-                Some(pieces) => {
-                    pieces.into_iter().for_each(|it| text.piece(target, &it.index_as_alter().unwrap_or(it)))
-                }
+                Some(pieces) => pieces
+                    .into_iter()
+                    .for_each(|it| text.piece(target, &it.index_as_alter().unwrap_or(it))),
                 None => text.refuse(sql, "the lock cannot read it"),
             }
         }
@@ -71,19 +72,24 @@ impl Text {
         !self.dropped.is_empty() || self.empties_partitions || self.danger.is_some()
     }
 
-    /// Normalizes a clause. Omits the names of new constraints, which have to differ between the shards of one schema.
+    /// Normalizes a clause. Omits the names of new constraints, which have to differ between the
+    /// shards of one schema.
     pub(super) fn plain(&self, sql: &str) -> String {
         let mut words = plain_words(sql, self.sql_mode);
-        if matches!(&words[..], [_, word, _, kind, ..] if word == "constraint" && (kind == "check" || kind == "foreign"))
-        {
+        if matches!(
+            &words[..],
+            [_, word, _, kind, ..] if word == "constraint" && (kind == "check" || kind == "foreign")
+        ) {
             words.drain(1..3);
         }
         words.join(" ")
     }
 
-    /// Records one operation. It is opaque if its effect on a table definition cannot be computed (`is_modelled`).
+    /// Records one operation. It is opaque if its effect on a table definition cannot be computed
+    /// (`is_modelled`).
     fn piece(&mut self, target: &TableName, piece: &Piece) {
-        if piece.tables().any(|(role, name)| role != TableRole::ForeignKeyParent && name != *target) {
+        if piece.tables().any(|(role, name)| role != TableRole::ForeignKeyParent && name != *target)
+        {
             self.refuse(piece.text(), "it also changes another table");
         } else if !piece.is_modelled() {
             self.add_opaque(piece.text());
@@ -92,7 +98,10 @@ impl Text {
         match &piece.statement().body {
             Body::AlterTable(alter) => {
                 if alter.ignore {
-                    self.refuse(piece.text(), "ALTER IGNORE would delete rows whose key another shard has, too");
+                    self.refuse(
+                        piece.text(),
+                        "ALTER IGNORE would delete rows whose key another shard has, too",
+                    );
                 }
                 alter.clauses.iter().for_each(|clause| self.clause(piece, clause));
             }
@@ -123,16 +132,24 @@ impl Text {
                     }
                 }
             }
-            Change::ModifyColumn { def, position, .. } => self.change_column(piece, &def.column.name, def, position),
-            Change::ChangeColumn { old, def, position, .. } => self.change_column(piece, old, def, position),
+            Change::ModifyColumn { def, position, .. } => {
+                self.change_column(piece, &def.column.name, def, position)
+            }
+            Change::ChangeColumn { old, def, position, .. } => {
+                self.change_column(piece, old, def, position)
+            }
             Change::RenameColumn { from, to } => self.rename(from, to),
             Change::DropColumn { name, .. } => {
                 self.name(name);
                 self.dropped.insert(ElementKey::column(name));
             }
-            Change::SetDefault { column, .. } | Change::SetVisibility { column, .. } => self.name(column),
+            Change::SetDefault { column, .. } | Change::SetVisibility { column, .. } => {
+                self.name(column)
+            }
             Change::AddConstraint(Constraint::Index(def)) => {
-                self.indexes.extend(sql.get("ADD".len()..).map(|text| (def.index.clone(), text.trim().to_owned())));
+                self.indexes.extend(
+                    sql.get("ADD".len()..).map(|text| (def.index.clone(), text.trim().to_owned())),
+                );
             }
             Change::DropForeignKey { name } | Change::DropConstraint { name } => {
                 self.dropped_constraints.push(name.clone())
@@ -141,22 +158,32 @@ impl Text {
                 self.empties_partitions = true;
                 self.add_opaque(&sql);
             }
-            Change::Partition(PartitionChange::Add { .. } | PartitionChange::Coalesce) => self.repartition(&sql),
-            // A server refuses to shrink the total range of RANGE partitions. For LIST partitions it silently deletes
-            // the rows whose value is no longer listed.
-            Change::Partition(PartitionChange::Reorganize) if self.plain(&sql).contains(" values less than ") => {
+            Change::Partition(PartitionChange::Add { .. } | PartitionChange::Coalesce) => {
+                self.repartition(&sql)
+            }
+            // A server refuses to shrink the total range of RANGE partitions. For LIST partitions
+            // it silently deletes the rows whose value is no longer listed.
+            Change::Partition(PartitionChange::Reorganize)
+                if self.plain(&sql).contains(" values less than ") =>
+            {
                 self.repartition(&sql);
             }
-            Change::Partition(PartitionChange::Exchange { .. }) => self.refuse(&sql, "it also changes another table"),
+            Change::Partition(PartitionChange::Exchange { .. }) => {
+                self.refuse(&sql, "it also changes another table")
+            }
             // DISCARD or IMPORT TABLESPACE. `Inert` clauses leave the table definition unchanged.
-            Change::Inert | Change::Partition(PartitionChange::Other) if self.plain(&sql).ends_with(" tablespace") => {
+            Change::Inert | Change::Partition(PartitionChange::Other)
+                if self.plain(&sql).ends_with(" tablespace") =>
+            {
                 self.refuse(&sql, "it would replace or remove the rows of all shards");
             }
-            Change::Options(options) if options.iter().any(|it| matches!(it, TableOption::Other(_))) => {
+            Change::Options(options)
+                if options.iter().any(|it| matches!(it, TableOption::Other(_))) =>
+            {
                 self.add_opaque(&sql)
             }
-            // Nothing to record: comparing the definitions reveals these changes, or they change nothing, like
-            // `ALGORITHM=INPLACE` and REBUILD PARTITION.
+            // Nothing to record: comparing the definitions reveals these changes, or they change
+            // nothing, like `ALGORITHM=INPLACE` and REBUILD PARTITION.
             Change::DropIndex { .. }
             | Change::DropPrimaryKey
             | Change::IndexVisibility { .. }
@@ -171,7 +198,8 @@ impl Text {
             | Change::Partition(_)
             | Change::Ttl { .. }
             | Change::NotModelled => self.add_opaque(&sql),
-            // Omit the collation: sources may have different defaults, and their DDLs must still compare as equal.
+            // Omit the collation: sources may have different defaults, and their DDLs must still
+            // compare as equal.
             Change::ConvertCharset { charset, .. } => {
                 self.add_opaque(&format!("convert to {}", charset.as_deref().unwrap_or("default")));
             }
@@ -183,7 +211,13 @@ impl Text {
         self.define(piece, def);
     }
 
-    fn change_column(&mut self, piece: &Piece, old: &str, def: &ColumnDef, position: &ColumnPosition) {
+    fn change_column(
+        &mut self,
+        piece: &Piece,
+        old: &str,
+        def: &ColumnDef,
+        position: &ColumnPosition,
+    ) {
         self.rename(old, &def.column.name);
         self.define(piece, def);
         if *position != ColumnPosition::Same {
@@ -195,7 +229,9 @@ impl Text {
         self.name(&def.column.name);
         let written = piece.written_column(def);
         let sql = format!("{} {written}", quote_identifier(&def.column.name));
-        if plain_words(&written, self.sql_mode).iter().any(|it| ["check", "references", "compressed"].contains(&&**it))
+        if plain_words(&written, self.sql_mode)
+            .iter()
+            .any(|it| ["check", "references", "compressed"].contains(&&**it))
         {
             self.add_opaque(&sql);
         }
@@ -234,5 +270,10 @@ impl Text {
 /// Parses a statement into pieces. MariaDB is recognized by its versioned comments.
 pub(crate) fn parse(target: &TableName, sql: &str, sql_mode: u64) -> Option<Vec<Piece>> {
     let flavor = if sql.contains("/*M!") { Flavor::MariaDb } else { Flavor::MySql };
-    pieces(sql, &ParseContext { sql_mode: SqlMode(sql_mode), flavor, ..ParseContext::default() }, &target.schema).ok()
+    pieces(
+        sql,
+        &ParseContext { sql_mode: SqlMode(sql_mode), flavor, ..ParseContext::default() },
+        &target.schema,
+    )
+    .ok()
 }

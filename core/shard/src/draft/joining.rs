@@ -1,5 +1,5 @@
-//! Admits shards that join a merged table with a table definition instead of a DDL: at the start of the task, after
-//! `CREATE TABLE`, and when they are copied again.
+//! Admits shards that join a merged table with a table definition instead of a DDL: at the start of
+//! the task, after `CREATE TABLE`, and when they are copied again.
 //!
 //! A joining shard can only expand the target, for example by adding a column or widening its type.
 
@@ -20,23 +20,28 @@ use crate::protocol::Record;
 use crate::rollout::Writers;
 
 impl<'a> Draft<'a> {
-    /// The record that the lock assumes before its first execution: the target has the join of the shards' definitions,
-    /// or the first shard's definition if they conflict.
+    /// The record that the lock assumes before its first execution: the target has the join of the
+    /// shards' definitions, or the first shard's definition if they conflict.
     pub(crate) fn first_record(target: &'a TableName, shards: &Writers<'a>) -> Record {
         let mut tables = Vec::new();
         let mut positions = BTreeMap::new();
         for &(id, table) in shards.values() {
             positions.entry(id).or_insert_with(|| {
-                // The target may lack a `left_out` column, because its ADD COLUMN was skipped or replaced.
+                // The target may lack a `left_out` column, because its ADD COLUMN was skipped or
+                // replaced.
                 let columns = table.columns.iter().filter(|it| !it.left_out).cloned().collect();
                 tables.push(Table { columns, ..table.clone() });
                 tables.len() - 1
             });
         }
-        let joined = if tables.len() > 1 { join(&tables.iter().collect::<Vec<_>>()).ok() } else { None };
+        let joined =
+            if tables.len() > 1 { join(&tables.iter().collect::<Vec<_>>()).ok() } else { None };
         let table_def = joined.or_else(|| tables.first().cloned()).unwrap_or_default();
-        let mut draft =
-            Self::new(target, Record { version: 0, table_def, history: History::default() }, Writers::new());
+        let mut draft = Self::new(
+            target,
+            Record { version: 0, table_def, history: History::default() },
+            Writers::new(),
+        );
         let differences: Vec<_> = tables.iter().map(|table| draft.differences(table)).collect();
         for (shard, (id, _)) in shards {
             for (element, definition) in &differences[positions[id]] {
@@ -53,14 +58,19 @@ impl<'a> Draft<'a> {
         draft.record
     }
 
-    /// Records the missing columns of shards that replicate without having joined: a changed allow list has added
-    /// them, their definition was unknown until now, or they have created the target table. They may add those columns
-    /// later, and they may be late.
+    /// Records the missing columns of shards that replicate without having joined: a changed allow
+    /// list has added them, their definition was unknown until now, or they have created the target
+    /// table. They may add those columns later, and they may be late.
     pub(crate) fn enrol(mut self) -> Record {
         for (shard, (_, table)) in std::mem::take(&mut self.writers) {
             if self.record.history.enrolled.insert(shard.clone()) {
                 self.record.history.ddl_log.enter([shard], table);
-                let missing = self.record.table_def.columns.iter().filter(|it| table.column(&it.name).is_none());
+                let missing = self
+                    .record
+                    .table_def
+                    .columns
+                    .iter()
+                    .filter(|it| table.column(&it.name).is_none());
                 for element in Vec::from_iter(missing.map(|it| ElementKey::column(&it.name))) {
                     self.open(&element).announce(shard, &Definition::Absent, None);
                 }
@@ -69,14 +79,19 @@ impl<'a> Draft<'a> {
         self.record
     }
 
-    /// Admits a cohort, the joining shards with the same definition, or returns why it must wait. Each column or index
-    /// (*element*) in which it differs is widened to the *join*, the definition that accepts the rows of both, and gets
-    /// a *rollout* that tracks which shard has which definition.
-    pub(super) fn join(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
+    /// Admits a cohort, the joining shards with the same definition, or returns why it must wait.
+    /// Each column or index (*element*) in which it differs is widened to the *join*, the
+    /// definition that accepts the rows of both, and gets a *rollout* that tracks which shard has
+    /// which definition.
+    pub(super) fn join(
+        &self,
+        cohort: &Cohort<'a>,
+        authority: DdlAuthority,
+    ) -> Result<Self, CohortObstacle> {
         let (_, table) = cohort.first().after;
         let mut differences = self.differences(table);
-        // If other shards have a column that the record lacks, it was added without the lock. The target stays as the
-        // operator left it.
+        // If other shards have a column that the record lacks, it was added without the lock. The
+        // target stays as the operator left it.
         differences.retain(|(element, definition)| {
             definition.as_column().is_none()
                 || !self.current(element).is_absent()
@@ -99,8 +114,8 @@ impl<'a> Draft<'a> {
             for waiter in cohort.waiters() {
                 let shard = &waiter.ticket.shard;
                 let (_, table) = waiter.after;
-                // A shard that is copied again may have left values in a column that it no longer has.
-                // `announce_actual` records that too.
+                // A shard that is copied again may have left values in a column that it no longer
+                // has. `announce_actual` records that too.
                 if waiter.has_written {
                     rollout.announce_actual(shard, table);
                 } else {
@@ -109,8 +124,15 @@ impl<'a> Draft<'a> {
             }
         }
         next.admit(cohort);
-        next.record.history.ddl_log.enter(cohort.waiters().map(|waiter| &waiter.ticket.shard), table);
-        next.generate(self.record.table_def.clone(), DdlKind::Expand, Some(&cohort.first().ticket.shard));
+        next.record
+            .history
+            .ddl_log
+            .enter(cohort.waiters().map(|waiter| &waiter.ticket.shard), table);
+        next.generate(
+            self.record.table_def.clone(),
+            DdlKind::Expand,
+            Some(&cohort.first().ticket.shard),
+        );
         Ok(next)
     }
 
@@ -127,13 +149,15 @@ impl<'a> Draft<'a> {
         let differences = ElementKey::all(table, merged).into_iter().filter_map(|element| {
             let own = element.of(table);
             let current = element.of(merged);
-            (!own.is_same(&current) && (matters(&own, merged) || matters(&current, table))).then_some((element, own))
+            (!own.is_same(&current) && (matters(&own, merged) || matters(&current, table)))
+                .then_some((element, own))
         });
         differences.collect()
     }
 
-    /// Why the target cannot take the rows of `table`, if so. An unlock raises `authority`: `Operator` accepts doubtful
-    /// columns, and `ByHand` (the operator has altered the target) also conflicting ones.
+    /// Why the target cannot take the rows of `table`, if so. An unlock raises `authority`:
+    /// `Operator` accepts doubtful columns, and `ByHand` (the operator has altered the target) also
+    /// conflicting ones.
     fn mismatch(
         &self,
         table: &Table,
@@ -142,43 +166,65 @@ impl<'a> Draft<'a> {
         authority: DdlAuthority,
     ) -> Option<String> {
         let merged = &self.record.table_def;
-        let conflict = differences.iter().find(|(element, own)| element.join(&element.of(merged), own).is_none());
+        let conflict = differences
+            .iter()
+            .find(|(element, own)| element.join(&element.of(merged), own).is_none());
         if let Some((element, own)) = conflict.filter(|_| authority < DdlAuthority::ByHand) {
-            return Some(format!("{element} is {own} there and {} in the target", element.of(merged)));
+            return Some(format!(
+                "{element} is {own} there and {} in the target",
+                element.of(merged)
+            ));
         }
         if authority >= DdlAuthority::Operator {
             return None;
         }
-        let mut added =
-            differences.iter().filter_map(|(_, own)| own.as_column()).filter(|it| merged.column(&it.name).is_none());
-        // Only lacking columns is fine. Lacking one and having another suggests a RENAME COLUMN, unless the log shows
-        // that there was none.
+        let mut added = differences
+            .iter()
+            .filter_map(|(_, own)| own.as_column())
+            .filter(|it| merged.column(&it.name).is_none());
+        // Only lacking columns is fine. Lacking one and having another suggests a RENAME COLUMN,
+        // unless the log shows that there was none.
         if lateness != Lateness::CanRepeat
             && let Some(lacked) = merged.columns.iter().find(|it| table.column(&it.name).is_none())
             && let Some(added) = added.next()
         {
             let added = ElementKey::column(&added.name);
             let lacked = ElementKey::column(&lacked.name);
-            return Some(format!("it has {added} and lacks {lacked}, which may be one column under two names"));
+            return Some(format!(
+                "it has {added} and lacks {lacked}, which may be one column under two names"
+            ));
         }
-        if lateness == Lateness::CannotRepeat && authority == DdlAuthority::Lock && !self.is_in_use(table) {
-            return Some("the target has run a DDL since then that would have to change its rows".to_owned());
+        if lateness == Lateness::CannotRepeat
+            && authority == DdlAuthority::Lock
+            && !self.is_in_use(table)
+        {
+            return Some(
+                "the target has run a DDL since then that would have to change its rows".to_owned(),
+            );
         }
-        // ADD COLUMN cannot be generated if the definition omits details, such as the digits of FLOAT(7,2), or if the
-        // other shards' rows would get no constant value (`filler`).
-        let unknown = added.find(|it| column::has_hidden_details(it) || column::filler(it).is_none())?;
-        Some(format!("the target can get {} only from the DDL of another shard", ElementKey::column(&unknown.name)))
+        // ADD COLUMN cannot be generated if the definition omits details, such as the digits of
+        // FLOAT(7,2), or if the other shards' rows would get no constant value (`filler`).
+        let unknown =
+            added.find(|it| column::has_hidden_details(it) || column::filler(it).is_none())?;
+        Some(format!(
+            "the target can get {} only from the DDL of another shard",
+            ElementKey::column(&unknown.name)
+        ))
     }
 
-    /// Whether the target or a shard has this definition now. A new shard that has it need not have missed anything.
+    /// Whether the target or a shard has this definition now. A new shard that has it need not have
+    /// missed anything.
     fn is_in_use(&self, table: &Table) -> bool {
         let own = Fingerprint::of_table(table);
         let distinct = BTreeMap::from_iter(self.writers.values().copied());
-        distinct.into_values().chain([&self.record.table_def]).any(|other| Fingerprint::of_table(other) == own)
+        distinct
+            .into_values()
+            .chain([&self.record.table_def])
+            .any(|other| Fingerprint::of_table(other) == own)
     }
 
-    /// A shard whose definition the others have already replaced is `TooOld`, and needs a new copy. Any other is
-    /// `TooNew`, and waits for the others' DDL.
+    /// A shard whose definition the others have already replaced is `TooOld`, and needs a new copy.
+    /// Any other is `TooNew`, and waits for the others' DDL.
     fn reject_joiner(
         &self,
         cohort: &Cohort<'_>,
@@ -192,8 +238,8 @@ impl<'a> Draft<'a> {
         let shards = some_of(&cohort.shards());
         if lateness != Lateness::NotLate || differences.iter().any(is_retired) {
             let reason = format!(
-                "{shards} has a definition that the other shards no longer have: {why}. Alter it in its source to match \
-                 them, and run `table copy` if it is not copied then."
+                "{shards} has a definition that the other shards no longer have: {why}. Alter it \
+                 in its source to match them, and run `table copy` if it is not copied then."
             );
             return CohortObstacle { reason, cause: WaitCause::TooOld };
         }

@@ -1,4 +1,5 @@
-//! Lets late shards repeat the DDLs that the merged table had before they joined. The module `ddl_log` has the reasoning.
+//! Lets late shards repeat the DDLs that the merged table had before they joined. The module
+//! `ddl_log` has the reasoning.
 
 use std::collections::BTreeSet;
 
@@ -24,9 +25,12 @@ impl<'a> Draft<'a> {
         let log = &self.record.history.ddl_log;
         let ddl = cohort.classes[0].logged_ddl();
         let arrived = cohort.shards();
-        let has_skipped = |shard: &Shard| ddl.as_ref().is_some_and(|ddl| log.has_skipped(shard, ddl));
+        let has_skipped =
+            |shard: &Shard| ddl.as_ref().is_some_and(|ddl| log.has_skipped(shard, ddl));
         let all = self.writers.keys().chain(&self.undefined).copied();
-        all.filter(|shard| arrived.binary_search(shard).is_err() && !has_skipped(shard)).cloned().collect()
+        all.filter(|shard| arrived.binary_search(shard).is_err() && !has_skipped(shard))
+            .cloned()
+            .collect()
     }
 
     /// Records in the log that the cohort has passed its DDL.
@@ -40,31 +44,39 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether the DDL may cut values, and the shards differ in what they would repeat. The target can be narrowed only
-    /// for all of them at once, so separate cohorts would wait for each other.
+    /// Whether the DDL may cut values, and the shards differ in what they would repeat. The target
+    /// can be narrowed only for all of them at once, so separate cohorts would wait for each other.
     fn must_cut_together(&self, cohort: &Cohort<'_>) -> bool {
         let log = &self.record.history.ddl_log;
         let repeated = cohort.classes.iter().flat_map(|class| {
             let ddl = class.logged_ddl();
-            class.waiters.iter().map(move |waiter| log.repeated_by(&waiter.ticket.shard, ddl.as_ref()?))
+            class
+                .waiters
+                .iter()
+                .map(move |waiter| log.repeated_by(&waiter.ticket.shard, ddl.as_ref()?))
         });
-        cohort.classes.iter().any(|class| !class.ddl.cut.is_empty()) && BTreeSet::from_iter(repeated).len() > 1
+        cohort.classes.iter().any(|class| !class.ddl.cut.is_empty())
+            && BTreeSet::from_iter(repeated).len() > 1
     }
 
     fn split_off_repetitions(&self, class: ShardClass<'a>) -> Vec<ShardClass<'a>> {
         let log = &self.record.history.ddl_log;
         let has_late_shard = class.waiters.iter().any(|waiter| log.is_late(&waiter.ticket.shard));
         match has_late_shard.then(|| class.logged_ddl()).flatten() {
-            Some(ddl) if !ddl.is_switch() || self.may_skip(&ddl) => class.split(|shard| log.repeated_by(shard, &ddl)),
+            Some(ddl) if !ddl.is_switch() || self.may_skip(&ddl) => {
+                class.split(|shard| log.repeated_by(shard, &ddl))
+            }
             Some(_) | None => vec![class],
         }
     }
 
-    /// Whether late shards may skip this switch. Should it be a new DDL after all, another shard has to come to it and
-    /// run it. It is certainly new if it adds a column that the target lacks.
+    /// Whether late shards may skip this switch. Should it be a new DDL after all, another shard
+    /// has to come to it and run it. It is certainly new if it adds a column that the target lacks.
     fn may_skip(&self, switch: &LoggedDdl) -> bool {
         let log = &self.record.history.ddl_log;
-        let would_run_it = |shard: &Shard| log.repeated_by(shard, switch).is_none() && !log.has_skipped(shard, switch);
+        let would_run_it = |shard: &Shard| {
+            log.repeated_by(shard, switch).is_none() && !log.has_skipped(shard, switch)
+        };
         self.writers.keys().copied().any(would_run_it)
             && switch.added_columns().all(|column| !self.current(column).is_absent())
     }

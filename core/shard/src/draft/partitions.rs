@@ -1,7 +1,8 @@
 //! Lets shards add and reorganize partitions one at a time in the optimistic modes (ADR 106).
 //!
-//! The target runs such a statement for the first shard, and the others pass it. Until they all have, a partition may
-//! hold other rows in the target than in a shard, so the lock does not drop or truncate any by itself.
+//! The target runs such a statement for the first shard, and the others pass it. Until they all
+//! have, a partition may hold other rows in the target than in a shard, so the lock does not drop
+//! or truncate any by itself.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,8 @@ use crate::history::Repartitioning;
 use crate::operator::{DdlKind, Shard, some_of};
 
 impl<'a> Draft<'a> {
-    /// Returns the state after the cohort's DDL. `None` unless that DDL only divides the rows into other partitions.
+    /// Returns the state after the cohort's DDL. `None` unless that DDL only divides the rows into
+    /// other partitions.
     pub(crate) fn repartition(&self, cohort: &Cohort<'a>) -> Option<Self> {
         let clauses = cohort.ddl().repartitioning.as_ref()?;
         if cohort.classes.iter().any(|class| class.ddl.repartitioning.as_ref() != Some(clauses)) {
@@ -20,12 +22,15 @@ impl<'a> Draft<'a> {
         }
         let change = Fingerprint::of_parts(clauses.iter().cloned());
         let mut next = self.clone();
-        // A statement such as `COALESCE PARTITION 1` may come several times, so a shard passes only its oldest entry.
+        // A statement such as `COALESCE PARTITION 1` may come several times, so a shard passes only
+        // its oldest entry.
         let pending = &mut next.record.history.repartitionings;
-        let (followers, leaders): (Vec<Shard>, Vec<Shard>) = cohort
-            .shards()
-            .into_iter()
-            .partition(|shard| pending.iter_mut().any(|entry| entry.change == change && entry.awaited.remove(shard)));
+        let (followers, leaders): (Vec<Shard>, Vec<Shard>) =
+            cohort.shards().into_iter().partition(|shard| {
+                pending
+                    .iter_mut()
+                    .any(|entry| entry.change == change && entry.awaited.remove(shard))
+            });
         next.admit(cohort);
         if cohort.is_repetition() {
             next.log_ddl(cohort);
@@ -45,16 +50,19 @@ impl<'a> Draft<'a> {
         Some(next)
     }
 
-    /// Blocks a DDL that removes the rows of partitions while a shard has other partitions than the target.
+    /// Blocks a DDL that removes the rows of partitions while a shard has other partitions than the
+    /// target.
     pub(super) fn check_partitions(&self, cohort: &Cohort<'_>) -> Result<(), CohortObstacle> {
         let awaited = self.record.history.repartitionings.iter().flat_map(|entry| &entry.awaited);
-        let behind: BTreeSet<&Shard> = awaited.filter(|shard| self.writers.contains_key(*shard)).collect();
+        let behind: BTreeSet<&Shard> =
+            awaited.filter(|shard| self.writers.contains_key(*shard)).collect();
         if behind.is_empty() || !cohort.ddl().removes_rows {
             return Ok(());
         }
         let shards = some_of(&Vec::from_iter(behind.into_iter().cloned()));
         Err(CohortObstacle::for_operator(&format!(
-            "{shards} has not run every change of the target's partitions, so the DDL may delete other rows"
+            "{shards} has not run every change of the target's partitions, \
+             so the DDL may delete other rows"
         )))
     }
 }

@@ -1,7 +1,7 @@
-//! Decides whether the DDL of a cohort may pass, and which table definition the target needs for it. The target must
-//! still accept the rows of every shard, and existing rows must get the same values as in their source. A column's
-//! filler is its value in the rows of shards that lack it: after one shard's `ADD c INT DEFAULT 1`, another shard's
-//! `ADD c INT DEFAULT 2` cannot pass.
+//! Decides whether the DDL of a cohort may pass, and which table definition the target needs for
+//! it. The target must still accept the rows of every shard, and existing rows must get the same
+//! values as in their source. A column's filler is its value in the rows of shards that lack it:
+//! after one shard's `ADD c INT DEFAULT 1`, another shard's `ADD c INT DEFAULT 2` cannot pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +16,24 @@ use crate::operator::{Shard, shortened, some_of};
 use crate::rollout::{Party, shards_of};
 
 impl<'a> Draft<'a> {
-    /// Returns the state after the cohort's DDL, or why it must wait. `authority` is normally `Lock`; an unlock raises
-    /// it to `Operator` (run the DDL) or `ByHand` (the target was altered manually), which override checks.
-    pub(crate) fn pass(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
+    /// Returns the state after the cohort's DDL, or why it must wait. `authority` is normally
+    /// `Lock`; an unlock raises it to `Operator` (run the DDL) or `ByHand` (the target was altered
+    /// manually), which override checks.
+    pub(crate) fn pass(
+        &self,
+        cohort: &Cohort<'a>,
+        authority: DdlAuthority,
+    ) -> Result<Self, CohortObstacle> {
         if cohort.is_joining() {
             return self.join(cohort, authority);
         }
         self.check_arrival(cohort, authority)?;
-        // Record the new definitions. A *class* is the part of the cohort with identical SQL and table definitions.
+        // Record the new definitions. A *class* is the part of the cohort with identical SQL and
+        // table definitions.
         let mut next = self.clone();
         let mut changed = Vec::new();
-        // For each element: whether its change concerns the target. Decided once, by the first class that changes it.
+        // For each element: whether its change concerns the target. Decided once, by the first
+        // class that changes it.
         let mut is_known = BTreeMap::new();
         for class in &cohort.classes {
             let (_, after) = class.waiters[0].after;
@@ -40,14 +47,16 @@ impl<'a> Draft<'a> {
         }
         next.admit(cohort);
         next.log_ddl(cohort);
-        // Give each changed element of the target (`record.table_def`) the definition that all shards need.
+        // Give each changed element of the target (`record.table_def`) the definition that all
+        // shards need.
         let from = next.record.table_def.clone();
         for &(change, after) in &changed {
             let needed = next.needed(cohort, change, authority)?;
             next.check_filler(&change.element, &needed, authority)?;
             change.element.set(&mut next.record.table_def, needed, after);
         }
-        // Keep an index that a foreign key needs: its replacement is only added with the last shard.
+        // Keep an index that a foreign key needs: its replacement is only added with the last
+        // shard.
         for &(ElementChange { element, .. }, after) in &changed {
             let old = element.of(&from);
             let merged = &mut next.record.table_def;
@@ -57,11 +66,16 @@ impl<'a> Draft<'a> {
         }
         next.drop_replaced_keys();
         for class in &cohort.classes {
-            class.ddl.changes.iter().try_for_each(|change| self.check_added(&next, class, change, authority))?;
+            class
+                .ddl
+                .changes
+                .iter()
+                .try_for_each(|change| self.check_added(&next, class, change, authority))?;
         }
         next.follow_options(cohort);
         next.record.history.sql_mode = Some(cohort.first().sql_mode);
-        let elements: BTreeSet<&ElementKey> = changed.iter().map(|(change, _)| &change.element).collect();
+        let elements: BTreeSet<&ElementKey> =
+            changed.iter().map(|(change, _)| &change.element).collect();
         if authority < DdlAuthority::ByHand {
             next.choose_statements(cohort, from, &elements, authority)?;
         }
@@ -71,9 +85,13 @@ impl<'a> Draft<'a> {
         Ok(next)
     }
 
-    /// The columns that the cohort adds, and in which its rows have other values in the target already.
+    /// The columns that the cohort adds, and in which its rows have other values in the target
+    /// already.
     pub(crate) fn filled_differently(&self, cohort: &Cohort<'_>) -> BTreeSet<ElementKey> {
-        let changes = cohort.classes.iter().flat_map(|class| class.ddl.changes.iter().map(move |it| (class, it)));
+        let changes = cohort
+            .classes
+            .iter()
+            .flat_map(|class| class.ddl.changes.iter().map(move |it| (class, it)));
         let differing = changes.filter(|(class, change)| {
             !self.current(&change.element).is_absent()
                 && self.check_added(self, class, change, DdlAuthority::Lock).is_err()
@@ -81,8 +99,8 @@ impl<'a> Draft<'a> {
         differing.map(|(_, change)| change.element.clone()).collect()
     }
 
-    /// Whether the cohort only adds columns that its shards had before, and that the target still has with room for
-    /// their values. Its next rows then fit the target as it is.
+    /// Whether the cohort only adds columns that its shards had before, and that the target still
+    /// has with room for their values. Its next rows then fit the target as it is.
     pub(crate) fn only_adds_again(&self, cohort: &Cohort<'_>) -> bool {
         let shard = &cohort.first().ticket.shard;
         let is_kept = |ElementChange { element, before, after, .. }: &ElementChange| {
@@ -90,13 +108,19 @@ impl<'a> Draft<'a> {
             before.is_absent()
                 && current.as_column().is_some()
                 && element.covers(&current, after)
-                && !self.record.history.rollout(element).is_some_and(|rollout| rollout.is_filled(shard))
+                && !self
+                    .record
+                    .history
+                    .rollout(element)
+                    .is_some_and(|rollout| rollout.is_filled(shard))
         };
-        !cohort.is_joining() && !cohort.ddl().is_switch() && cohort.ddl().changes.iter().all(is_kept)
+        !cohort.is_joining()
+            && !cohort.ddl().is_switch()
+            && cohort.ddl().changes.iter().all(is_kept)
     }
 
-    /// Blocks a change of a column's default while some shards lack the column. All their rows must have the same value
-    /// in it until they add it.
+    /// Blocks a change of a column's default while some shards lack the column. All their rows must
+    /// have the same value in it until they add it.
     pub(super) fn check_filler(
         &mut self,
         element: &ElementKey,
@@ -112,20 +136,26 @@ impl<'a> Draft<'a> {
         if column::filler(old) == column::filler(new) {
             return Ok(());
         }
-        // `filled` are the shards that lack the column. If an operator overrides the check, their rows no longer match
-        // the default, so they are marked `stale`.
+        // `filled` are the shards that lack the column. If an operator overrides the check, their
+        // rows no longer match the default, so they are marked `stale`.
         let filled = shards_of(&rollout.parties(&self.writers), |it| it.is_filled);
         if filled.is_empty() || authority == DdlAuthority::ByHand {
             self.open(element).stale.extend(filled);
             return Ok(());
         }
-        let reason =
-            format!("The change waits until {} has added {element}, because it changes the default.", some_of(&filled));
+        let reason = format!(
+            "The change waits until {} has added {element}, because it changes the default.",
+            some_of(&filled)
+        );
         Err(CohortObstacle { reason, cause: WaitCause::Shards(filled) })
     }
 
     /// Blocks a DDL that needs an operator, and a switch that some shard has not reached.
-    fn check_arrival(&self, cohort: &Cohort<'_>, authority: DdlAuthority) -> Result<(), CohortObstacle> {
+    fn check_arrival(
+        &self,
+        cohort: &Cohort<'_>,
+        authority: DdlAuthority,
+    ) -> Result<(), CohortObstacle> {
         if authority == DdlAuthority::Lock
             && let Some(danger) = cohort.classes.iter().find_map(|class| class.ddl.danger.as_ref())
         {
@@ -137,23 +167,28 @@ impl<'a> Draft<'a> {
         let n_arrived = cohort.waiters().count();
         let n_shards = n_arrived + self.awaited_at_switch(cohort).len();
         if n_arrived < n_shards {
-            let what = shortened(&Vec::from_iter(cohort.ddl().switch.iter().map(String::as_str)).join("; "));
+            let what = shortened(
+                &Vec::from_iter(cohort.ddl().switch.iter().map(String::as_str)).join("; "),
+            );
             let reason = format!(
-                "The DDL waits until all shards have come to the same change ({what}); {n_arrived} of {n_shards} have."
+                "The DDL waits until all shards have come to the same change ({what}); \
+                 {n_arrived} of {n_shards} have."
             );
             return Err(CohortObstacle { reason, cause: WaitCause::Switch });
         }
         if authority == DdlAuthority::Lock { self.check_partitions(cohort) } else { Ok(()) }
     }
 
-    /// Handles a DDL on an element that the lock's record lacks or has in a conflicting form, such as `MODIFY c` after
-    /// a filtered `ADD c`. Assumes that an operator has made the earlier change in the target, and updates the record;
-    /// if not, the target refuses the statement. Returns whether the change concerns the target.
+    /// Handles a DDL on an element that the lock's record lacks or has in a conflicting form, such
+    /// as `MODIFY c` after a filtered `ADD c`. Assumes that an operator has made the earlier change
+    /// in the target, and updates the record; if not, the target refuses the statement. Returns
+    /// whether the change concerns the target.
     fn adopt(&mut self, class: &ShardClass<'_>, change: &ElementChange) -> bool {
         let ElementChange { element, before, after, .. } = change;
         let current = self.current(element);
         let fits = |definition| element.join(&current, definition).is_some();
-        let is_unknown = !before.is_absent() && (current.is_absent() || !(fits(before) || fits(after)));
+        let is_unknown =
+            !before.is_absent() && (current.is_absent() || !(fits(before) || fits(after)));
         if !is_unknown || self.record.history.rollout(element).is_some() {
             return true;
         }
@@ -167,28 +202,35 @@ impl<'a> Draft<'a> {
         !after.is_absent() || !current.is_absent()
     }
 
-    /// Records the shards' new definition in the element's rollout. A shard that drops a column becomes `stale`: its
-    /// old values remain in the target.
+    /// Records the shards' new definition in the element's rollout. A shard that drops a column
+    /// becomes `stale`: its old values remain in the target.
     fn announce(&mut self, cohort: &Cohort<'_>, class: &ShardClass<'_>, change: &ElementChange) {
         let rollout = self.open(&change.element);
-        // Allow the target to lose its old definition if the DDL drops, narrows or renames the element.
-        rollout.may_contract |= change.contracts() || class.ddl.origin(&change.element) != change.element;
+        // Allow the target to lose its old definition if the DDL drops, narrows or renames the
+        // element.
+        rollout.may_contract |=
+            change.contracts() || class.ddl.origin(&change.element) != change.element;
         rollout.shown = Some((cohort.shown_statements(), change.after.clone()));
-        // `ALTER c SET DEFAULT` states no type (`text` is `None`). If a filtered MODIFY has narrowed `c` in the shard,
-        // keep the wider type, so that the filtered change does not reach the target this way.
-        let keeps_type = change.after.as_column().is_some() && change.text.is_none() && !class.ddl.is_switch();
+        // `ALTER c SET DEFAULT` states no type (`text` is `None`). If a filtered MODIFY has
+        // narrowed `c` in the shard, keep the wider type, so that the filtered change does not
+        // reach the target this way.
+        let keeps_type =
+            change.after.as_column().is_some() && change.text.is_none() && !class.ddl.is_switch();
         for waiter in &class.waiters {
             if change.before.as_column().is_some() && change.after.is_absent() {
                 rollout.stale.insert(waiter.ticket.shard.clone());
             }
             let shard = &waiter.ticket.shard;
-            let kept = keeps_type.then(|| change.element.join(&change.after, rollout.announced(shard))).flatten();
+            let kept = keeps_type
+                .then(|| change.element.join(&change.after, rollout.announced(shard)))
+                .flatten();
             rollout.announce(shard, kept.as_ref().unwrap_or(&change.after), change.text.as_ref());
         }
     }
 
-    /// The definition of the element that accepts the rows of every *party* (set of shards that agree on it). Fails if
-    /// there is none, or if the source may have truncated (`cut`) values and the target cannot be narrowed yet.
+    /// The definition of the element that accepts the rows of every *party* (set of shards that
+    /// agree on it). Fails if there is none, or if the source may have truncated (`cut`) values and
+    /// the target cannot be narrowed yet.
     fn needed(
         &mut self,
         cohort: &Cohort<'_>,
@@ -202,16 +244,26 @@ impl<'a> Draft<'a> {
         // Shards with an unknown definition are assumed to need what the target has.
         if !self.undefined.is_empty() {
             let shards = self.undefined.clone();
-            parties.push(Party { announced: current.clone(), actual: current.clone(), is_filled: false, shards });
+            parties.push(Party {
+                announced: current.clone(),
+                actual: current.clone(),
+                is_filled: false,
+                shards,
+            });
         }
-        let of_cohort = || cohort.classes.iter().map(|class| (class, element.of(class.waiters[0].after.1)));
-        // Shards that an operator has left in conflict with the target do not stop those that fit it.
+        let of_cohort =
+            || cohort.classes.iter().map(|class| (class, element.of(class.waiters[0].after.1)));
+        // Shards that an operator has left in conflict with the target do not stop those that fit
+        // it.
         let needed = rollout.needed(&current, &parties);
-        let needed =
-            needed.or_else(|| of_cohort().all(|(_, it)| element.covers(&current, &it)).then(|| current.clone()));
-        // If the source truncated values, the target must become as narrow as the shard, to truncate them too.
+        let needed = needed.or_else(|| {
+            of_cohort().all(|(_, it)| element.covers(&current, &it)).then(|| current.clone())
+        });
+        // If the source truncated values, the target must become as narrow as the shard, to
+        // truncate them too.
         let is_cut = |needed: &Definition| {
-            of_cohort().all(|(it, own)| !it.ddl.cut.contains(element) || element.covers(&own, needed))
+            of_cohort()
+                .all(|(it, own)| !it.ddl.cut.contains(element) || element.covers(&own, needed))
         };
         let has_join = needed.is_some();
         if let Some(needed) = needed.filter(is_cut)
@@ -219,24 +271,37 @@ impl<'a> Draft<'a> {
         {
             return Ok(needed);
         }
-        let differs = |it: &Definition| if has_join { !it.is_same(after) } else { element.join(after, it).is_none() };
+        let differs = |it: &Definition| {
+            if has_join { !it.is_same(after) } else { element.join(after, it).is_none() }
+        };
         let others = shards_of(&parties, |it| differs(&it.actual));
-        let other = others.first().and_then(|shard| self.writers.get(shard)).map_or(current, |it| element.of(it.1));
+        let other = others
+            .first()
+            .and_then(|shard| self.writers.get(shard))
+            .map_or(current, |it| element.of(it.1));
         let shard = &cohort.first().ticket.shard;
         let them = some_of(&others);
-        let why = if has_join { "the source may have cut values" } else { "no table takes the rows of both" };
+        let why = if has_join {
+            "the source may have cut values"
+        } else {
+            "no table takes the rows of both"
+        };
         stop(
             authority,
             others,
-            format!("The DDL waits because {element} is {after} in {shard} and {other} in {them}, and {why}."),
+            format!(
+                "The DDL waits because {element} is {after} in {shard} and {other} in {them}, \
+                 and {why}."
+            ),
         )?;
-        // An operator has overridden the conflict: drop the rollout, and use the cohort's definition.
+        // An operator has overridden the conflict: drop the rollout, and use the cohort's
+        // definition.
         self.close(element);
         Ok(after.clone())
     }
 
-    /// ADD COLUMN fills the shard's existing rows without logging row events. Checks that these rows have the same
-    /// value in the target.
+    /// ADD COLUMN fills the shard's existing rows without logging row events. Checks that these
+    /// rows have the same value in the target.
     fn check_added(
         &self,
         next: &Self,
@@ -246,14 +311,16 @@ impl<'a> Draft<'a> {
     ) -> Result<(), CohortObstacle> {
         let element = &change.element;
         let is_added = change.before.is_absent() && class.ddl.origin(element) == *element;
-        let Some(added) = change.after.as_column().filter(|it| is_added && it.generated.is_none()) else {
+        let Some(added) = change.after.as_column().filter(|it| is_added && it.generated.is_none())
+        else {
             return Ok(());
         };
         let current = self.current(element);
         let rollout = self.record.history.rollout(element);
         let is_new = current.is_absent();
         let is_filled = |shard: &Shard| is_new || rollout.is_some_and(|it| it.is_filled(shard));
-        // After a shard's `DROP c` and `ADD c`, the target still has its old values if other shards kept `c`.
+        // After a shard's `DROP c` and `ADD c`, the target still has its old values if other shards
+        // kept `c`.
         let stale = class.waiters.iter().map(|it| &it.ticket.shard).find(|it| !is_filled(it));
         let in_target = if is_new { next.current(element) } else { current };
         let own = column::filler(added);
@@ -262,26 +329,35 @@ impl<'a> Draft<'a> {
         if stale.is_none() && (is_same || authority == DdlAuthority::OwnersDefault) {
             return Ok(());
         }
-        let holders = self.writers.iter().filter(|(_, (_, table))| table.column(&added.name).is_some());
+        let holders =
+            self.writers.iter().filter(|(_, (_, table))| table.column(&added.name).is_some());
         let possible = self.undefined.iter().filter(|_| !is_new);
-        let holders: Vec<Shard> = holders.map(|(shard, _)| shard).chain(possible).copied().cloned().collect();
+        let holders: Vec<Shard> =
+            holders.map(|(shard, _)| shard).chain(possible).copied().cloned().collect();
         let them = some_of(&holders);
-        let [own, filler] = [own, filler].map(|it| it.map_or("values that vary".to_owned(), |it| shortened(&it)));
+        let [own, filler] =
+            [own, filler].map(|it| it.map_or("values that vary".to_owned(), |it| shortened(&it)));
         let shard = stale.unwrap_or(&class.waiters[0].ticket.shard);
         let reason = match stale {
             Some(_) => format!(
-                "The DDL waits until {them} has dropped {element}, because old values of {shard} would come back."
+                "The DDL waits until {them} has dropped {element}, because old values of {shard} \
+                 would come back."
             ),
             None => format!(
-                "The DDL waits because {shard} fills {element} with {own}, and {them} has filled it with {filler}."
+                "The DDL waits because {shard} fills {element} with {own}, \
+                 and {them} has filled it with {filler}."
             ),
         };
         // An operator who forces a non-constant default has accepted that the values differ.
-        stop(authority, if stale.is_none() && class.ddl.danger.is_some() { Vec::new() } else { holders }, reason)
+        stop(
+            authority,
+            if stale.is_none() && class.ddl.danger.is_some() { Vec::new() } else { holders },
+            reason,
+        )
     }
 
-    /// The comment and the default charset do not restrict rows. The target takes them from every DDL that changes
-    /// them.
+    /// The comment and the default charset do not restrict rows. The target takes them from every
+    /// DDL that changes them.
     fn follow_options(&mut self, cohort: &Cohort<'_>) {
         let Some((_, before)) = cohort.first().before else { return };
         let (_, after) = cohort.first().after;
@@ -296,24 +372,30 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Remembers the replaced definition, so that a new shard that still has it is recognized as outdated.
+    /// Remembers the replaced definition, so that a new shard that still has it is recognized as
+    /// outdated.
     fn complete_switch(&mut self, change: &ElementChange) {
         let ElementChange { element, before, after, .. } = change;
         if !element.covers(after, before) {
             self.record.history.retired.push((element.clone(), before.clone()));
         }
-        // End the rollout even if the target's column is wider than the shards', so that a rename does not narrow it.
+        // End the rollout even if the target's column is wider than the shards', so that a rename
+        // does not narrow it.
         let rollout = self.record.history.rollout(element);
-        if rollout.is_some_and(|it| it.parties(&self.writers).iter().all(|party| party.announced.is_same(after))) {
+        if rollout.is_some_and(|it| {
+            it.parties(&self.writers).iter().all(|party| party.announced.is_same(after))
+        }) {
             self.close(element);
         }
     }
 }
 
-/// Returns an obstacle unless `authority` overrides it. `shards` are those in conflict with the DDL: `Operator`
-/// overrides only if there are none, and `ByHand` always.
+/// Returns an obstacle unless `authority` overrides it. `shards` are those in conflict with the
+/// DDL: `Operator` overrides only if there are none, and `ByHand` always.
 fn stop(authority: DdlAuthority, shards: Vec<Shard>, reason: String) -> Result<(), CohortObstacle> {
-    if authority == DdlAuthority::ByHand || (authority >= DdlAuthority::Operator && shards.is_empty()) {
+    if authority == DdlAuthority::ByHand
+        || (authority >= DdlAuthority::Operator && shards.is_empty())
+    {
         return Ok(());
     }
     Err(CohortObstacle {

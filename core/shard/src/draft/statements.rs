@@ -1,7 +1,7 @@
 //! Chooses the statements that give the target its new definition.
 //!
-//! A shard's original statements are preferred to a generated ALTER TABLE, because they contain details that table
-//! definitions do not keep, such as the digits of `FLOAT(7,2)`.
+//! A shard's original statements are preferred to a generated ALTER TABLE, because they contain
+//! details that table definitions do not keep, such as the digits of `FLOAT(7,2)`.
 //!
 //! `follow` computes the definition that statements produce.
 
@@ -17,8 +17,9 @@ use crate::element::{Definition, ElementKey};
 use crate::operator::DdlKind;
 
 impl<'a> Draft<'a> {
-    /// Sets `run` to the statements that lead from `from` to the planned definition, `record.table_def`. The two differ
-    /// in the `changed` columns and indexes. An `authority` above `Lock` means a sole shard or an operator's order.
+    /// Sets `run` to the statements that lead from `from` to the planned definition,
+    /// `record.table_def`. The two differ in the `changed` columns and indexes. An `authority`
+    /// above `Lock` means a sole shard or an operator's order.
     pub(super) fn choose_statements(
         &mut self,
         cohort: &Cohort<'a>,
@@ -31,35 +32,45 @@ impl<'a> Draft<'a> {
         let to = &self.record.table_def;
         let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
         let generated = alter.statements(&self.record.history, first.sql_mode);
-        // A sole shard's DDL runs even if it changes no column or index, like `ALTER TABLE t FORCE`.
+        // A sole shard's DDL runs even if it changes no column or index, like
+        // `ALTER TABLE t FORCE`.
         let is_maintenance = authority == DdlAuthority::OnlyShard && ddl.changes.is_empty();
-        // The target already fits. Then a statement runs only to give it the shard's new column order.
+        // The target already fits. Then a statement runs only to give it the shard's new column
+        // order.
         let is_optional = generated.0.is_empty() && !ddl.is_switch() && !is_maintenance;
         if is_optional && (!ddl.reorders || has_order_of(&from, first.after.1)) {
             return Ok(());
         }
-        let follow = |statements: &[String], sql_mode| follow(self.target, &from, statements, sql_mode);
+        let follow =
+            |statements: &[String], sql_mode| follow(self.target, &from, statements, sql_mode);
         let is_right = |reached: &Table| {
             if ddl.is_switch() { takes_rows(reached, to, changed) } else { alter.ends_at(reached) }
         };
         let own = |waiter: &Waiter<'_>| (self.in_merged_names(waiter, &from), waiter.sql_mode);
         let mut tried = BTreeSet::new();
         let classes = cohort.classes.iter().filter(|class| !class.ddl.has_run_in_part);
-        let mut waiters = classes.map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
-        let original = waiters.find_map(|it| Some((it, follow(&own(it).0, it.sql_mode).filter(is_right)?)));
-        if is_optional && original.as_ref().is_none_or(|(_, reached)| !has_order_of(reached, first.after.1)) {
+        let mut waiters =
+            classes.map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
+        let original =
+            waiters.find_map(|it| Some((it, follow(&own(it).0, it.sql_mode).filter(is_right)?)));
+        if is_optional
+            && original.as_ref().is_none_or(|(_, reached)| !has_order_of(reached, first.after.1))
+        {
             return Ok(());
         }
-        // In order of preference: a shard's statements that verifiably fit, a generated ALTER, and a shard's statements
-        // unverified.
+        // In order of preference: a shard's statements that verifiably fit, a generated ALTER, and
+        // a shard's statements unverified.
         let (owner, (statements, sql_mode), reached) = if let Some((waiter, reached)) = original {
             (waiter, own(waiter), Some(reached))
         } else if !ddl.is_switch() {
             (first, generated, None)
-        } else if let Some(reached) = follow(&generated.0, generated.1).filter(|it| !ddl.is_opaque && is_right(it)) {
+        } else if let Some(reached) =
+            follow(&generated.0, generated.1).filter(|it| !ddl.is_opaque && is_right(it))
+        {
             (first, generated, Some(reached))
         } else if authority > DdlAuthority::Lock
-            || (follow(first.statements, first.sql_mode).is_none() && takes_rows(first.after.1, to, changed))
+            || (follow(first.statements, first.sql_mode).is_none()
+                && takes_rows(first.after.1, to, changed))
         {
             // The effect on the target cannot be computed, but the shard's new definition shows it.
             (first, own(first), None)
@@ -70,13 +81,21 @@ impl<'a> Draft<'a> {
         };
         // Of `ADD a INT, DROP b`, only the ADD may be running now. Report that as an expansion.
         let kind = match ddl.kind() {
-            DdlKind::Contract if changed.iter().any(|it| !it.covers(&it.of(&from), &it.of(to))) => DdlKind::Expand,
+            DdlKind::Contract if changed.iter().any(|it| !it.covers(&it.of(&from), &it.of(to))) => {
+                DdlKind::Expand
+            }
             kind => kind,
         };
         if let Some(reached) = reached {
             self.record.table_def = reached;
         }
-        self.run = Some(TargetStatements { kind, owner: Some(&owner.ticket.shard), from, statements, sql_mode });
+        self.run = Some(TargetStatements {
+            kind,
+            owner: Some(&owner.ticket.shard),
+            from,
+            statements,
+            sql_mode,
+        });
         Ok(())
     }
 
@@ -95,8 +114,8 @@ fn has_order_of(merged: &Table, shard: &Table) -> bool {
     shard.columns.iter().filter_map(|it| merged.column(&it.name)).map(|(at, _)| at).is_sorted()
 }
 
-/// Whether `reached` has the `changed` elements as needed. Columns may be wider than needed, and a switch may also
-/// change what only the target has.
+/// Whether `reached` has the `changed` elements as needed. Columns may be wider than needed, and a
+/// switch may also change what only the target has.
 fn takes_rows(reached: &Table, needed: &Table, changed: &BTreeSet<&ElementKey>) -> bool {
     let is_right = |element: &ElementKey| match (element.of(reached), element.of(needed)) {
         (got, wanted @ Definition::Column(_)) => element.covers(&got, &wanted),

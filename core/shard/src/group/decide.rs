@@ -23,8 +23,9 @@ enum GroupDecision {
 impl Group {
     /// Called after every change. A second call changes nothing.
     ///
-    /// Nothing is decided while an execution is `running`, or a source is `silent` (has not reported its shards).
-    /// `gone` sources are no longer waited for, and `orders` are the pending effects of `shard-ddl-lock unlock`.
+    /// Nothing is decided while an execution is `running`, or a source is `silent` (has not
+    /// reported its shards). `gone` sources are no longer waited for, and `orders` are the pending
+    /// effects of `shard-ddl-lock unlock`.
     pub(crate) fn decide(&mut self, task: &TaskSettings) {
         if task.silent.is_empty() && self.running.is_none() {
             self.assume_record(task);
@@ -41,26 +42,30 @@ impl Group {
                 }
             }
         }
-        // An execution without statements can safely move from a gone source to another. One with statements may have
-        // run in part, so it waits for an operator.
-        let is_orphan = |it: &RunningExecution| task.gone.contains(&it.source) && it.execution.statements.is_empty();
+        // An execution without statements can safely move from a gone source to another. One with
+        // statements may have run in part, so it waits for an operator.
+        let is_orphan = |it: &RunningExecution| {
+            task.gone.contains(&it.source) && it.execution.statements.is_empty()
+        };
         if task.silent.is_empty() && self.running.as_ref().is_some_and(is_orphan) {
             self.running = self.next_attempt(task).or(self.running.take());
         }
         self.view = self.view_of_delay(task);
         let shards = self.waiters(task).iter().map(|it| it.ticket.shard.clone()).collect();
-        self.verdicts =
-            Vec::from_iter(self.view.as_ref().map(|it| (shards, Verdict::Suspend { reason: it.reason.clone() })));
+        self.verdicts = Vec::from_iter(
+            self.view.as_ref().map(|it| (shards, Verdict::Suspend { reason: it.reason.clone() })),
+        );
     }
 
     pub(super) fn draft<'a>(&'a self, task: &'a TaskSettings) -> Option<Draft<'a>> {
         let mut draft = Draft::new(&self.target, self.record.clone()?, self.writers(task));
-        draft.undefined = self.present(task).filter(|it| it.is_undefined()).map(|it| &it.shard).collect();
+        draft.undefined =
+            self.present(task).filter(|it| it.is_undefined()).map(|it| &it.shard).collect();
         Some(draft)
     }
 
-    /// Builds the execution for a draft. It is assigned to the source of the shard whose statements run, otherwise to
-    /// that of `preferred`, otherwise to any source.
+    /// Builds the execution for a draft. It is assigned to the source of the shard whose statements
+    /// run, otherwise to that of `preferred`, otherwise to any source.
     pub(super) fn start(
         &self,
         task: &TaskSettings,
@@ -71,27 +76,37 @@ impl Group {
         draft.settle();
         let Draft { mut record, run, .. } = draft;
         let owner = run.as_ref().and_then(|it| it.owner);
-        let source = owner.or(preferred).map(|it| &it.source).or_else(|| self.any_source(task))?.clone();
+        let source =
+            owner.or(preferred).map(|it| &it.source).or_else(|| self.any_source(task))?.clone();
         record.version += 1;
         let history = &mut record.history;
         history.kind = run.as_ref().map(|it| it.kind);
-        // A ticket identifies a shard's wait at one DDL. Its permission to pass is kept only while it still waits
-        // there.
+        // A ticket identifies a shard's wait at one DDL. Its permission to pass is kept only while
+        // it still waits there.
         history.passed.retain(|it| {
-            !task.gone.contains(&it.shard.source) && self.entry(&it.shard).and_then(MemberEntry::ticket) == Some(it)
+            !task.gone.contains(&it.shard.source)
+                && self.entry(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
-        history.rollouts.iter_mut().for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
+        history
+            .rollouts
+            .iter_mut()
+            .for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
         history.enrolled.retain(|it| self.entry(it).is_some());
         history.ddl_log.trim(|shard| self.entry(shard).is_some());
-        // Gone sources miss this change. They stay `left_behind` until they return and their shards stop for a new
-        // copy.
-        history.left_behind.retain(|source| self.present(task).any(|it| it.shard.source == *source && it.has_joined()));
+        // Gone sources miss this change. They stay `left_behind` until they return and their shards
+        // stop for a new copy.
+        history.left_behind.retain(|source| {
+            self.present(task).any(|it| it.shard.source == *source && it.has_joined())
+        });
         history.left_behind.extend(task.gone.iter().cloned());
-        let (from, statements, sql_mode) =
-            run.map_or_else(|| (record.table_def.clone(), Vec::new(), 0), |it| (it.from, it.statements, it.sql_mode));
+        let (from, statements, sql_mode) = run.map_or_else(
+            || (record.table_def.clone(), Vec::new(), 0),
+            |it| (it.from, it.statements, it.sql_mode),
+        );
         let target = self.target.clone();
         let member = owner.map(|it| it.table.clone());
-        let execution = Execution { target, member, attempt: 0, from, statements, sql_mode, record };
+        let execution =
+            Execution { target, member, attempt: 0, from, statements, sql_mode, record };
         Some(RunningExecution { source, execution, refusal: None })
     }
 
@@ -110,7 +125,8 @@ impl Group {
     }
 
     fn any_source<'a>(&'a self, task: &'a TaskSettings) -> Option<&'a SourceId> {
-        let waiting = self.present(task).find(|it| it.ticket().is_some()).map(|it| &it.shard.source);
+        let waiting =
+            self.present(task).find(|it| it.ticket().is_some()).map(|it| &it.shard.source);
         waiting.or_else(|| self.members.keys().find(|it| !task.gone.contains(it)))
     }
 
@@ -119,8 +135,9 @@ impl Group {
         self.orders.require_copy.iter().all(|it| task.gone.contains(&it.source))
     }
 
-    /// Derives a record (version 0) from the shards' definitions while none is stored. For a single shard it is derived
-    /// anew each time, because that shard's DDLs alter the target without the lock.
+    /// Derives a record (version 0) from the shards' definitions while none is stored. For a single
+    /// shard it is derived anew each time, because that shard's DDLs alter the target without the
+    /// lock.
     fn assume_record(&mut self, task: &TaskSettings) {
         let is_alone = self.n_members() <= 1;
         self.record.take_if(|it| it.version == 0 && is_alone);
@@ -131,15 +148,20 @@ impl Group {
         let mut shards = self.writers(task);
         // No replicating shard has a known definition, so use those of stopped and gone shards.
         if shards.is_empty() {
-            shards =
-                self.entries().filter_map(|it| Some((&it.shard, task.table_def(it.table_def.as_ref()?)?))).collect();
+            shards = self
+                .entries()
+                .filter_map(|it| Some((&it.shard, task.table_def(it.table_def.as_ref()?)?)))
+                .collect();
         }
         self.record = match first {
             None if is_alone || shards.is_empty() => None,
-            // Only new shards exist. The oldest defines the table, and passes at once if it is alone.
+            // Only new shards exist. The oldest defines the table, and passes at once if it is
+            // alone.
             Some(first) if shards.is_empty() => {
-                let mut record =
-                    Draft::first_record(&self.target, &Writers::from([(&first.ticket.shard, first.after)]));
+                let mut record = Draft::first_record(
+                    &self.target,
+                    &Writers::from([(&first.ticket.shard, first.after)]),
+                );
                 record.history.passed.extend(is_alone.then(|| first.ticket.clone()));
                 Some(record)
             }
@@ -147,18 +169,23 @@ impl Group {
         };
     }
 
-    /// Lets cohorts pass, joining shards first and then the oldest, until one needs statements in the target
-    /// (`draft.run`). If nothing can pass or run, returns why each cohort waits.
+    /// Lets cohorts pass, joining shards first and then the oldest, until one needs statements in
+    /// the target (`draft.run`). If nothing can pass or run, returns why each cohort waits.
     fn next(&self, task: &TaskSettings) -> GroupDecision {
-        let Some(mut draft) = self.draft(task) else { return GroupDecision::Wait(Vec::new(), None) };
+        let Some(mut draft) = self.draft(task) else {
+            return GroupDecision::Wait(Vec::new(), None);
+        };
         let cohorts = draft.cohorts(self.waiters(task));
         // A shard that repeats an old DDL is still on its way to the one at which the others wait.
         let at_new_ddl = cohorts.iter().filter(|cohort| !cohort.is_repetition());
-        let waiting: BTreeSet<&Shard> = at_new_ddl.flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
-        let forced = if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
+        let waiting: BTreeSet<&Shard> =
+            at_new_ddl.flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
+        let forced =
+            if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
         let mut passed = Vec::new();
         let mut blocked = Vec::new();
-        // A pending contraction runs by itself and before the next DDL, which may add the same column again.
+        // A pending contraction runs by itself and before the next DDL, which may add the same
+        // column again.
         let mut is_contract_due = true;
         if !forced.is_empty() {
             draft.contract(&forced);
@@ -180,13 +207,19 @@ impl Group {
         }
         if draft.run.is_some() || !passed.is_empty() {
             let running = self.start(task, draft, passed.first().copied());
-            return running.map_or(GroupDecision::Wait(Vec::new(), None), |it| GroupDecision::Execute(Box::new(it)));
+            return running.map_or(GroupDecision::Wait(Vec::new(), None), |it| {
+                GroupDecision::Execute(Box::new(it))
+            });
         }
         let view = self.view_of_wait(task, draft, &blocked, &waiting);
         let verdicts = blocked.into_iter().map(|(cohort, CohortObstacle { reason, cause })| {
             (
                 cohort.shards(),
-                if cause == WaitCause::TooOld { Verdict::NeedsCopy { reason } } else { Verdict::Suspend { reason } },
+                if cause == WaitCause::TooOld {
+                    Verdict::NeedsCopy { reason }
+                } else {
+                    Verdict::Suspend { reason }
+                },
             )
         });
         GroupDecision::Wait(verdicts.collect(), view.map(Box::new))
@@ -206,23 +239,28 @@ impl Group {
         {
             return Ok(next);
         }
-        // A DDL that an operator has forced, or that can harm no other shard, is exempt from some checks.
-        let authority =
-            if self.are_orders_due(task) && cohort.waiters().any(|it| self.orders.execute.contains(it.ticket)) {
-                DdlAuthority::Operator
-            } else if self.n_members() == 1 && task.gone.is_empty() {
-                DdlAuthority::OnlyShard
-            } else {
-                DdlAuthority::Lock
-            };
-        // Pessimistic mode waits for the other shards. `release` below records the pass, so latecomers need not wait.
+        // A DDL that an operator has forced, or that can harm no other shard, is exempt from some
+        // checks.
+        let authority = if self.are_orders_due(task)
+            && cohort.waiters().any(|it| self.orders.execute.contains(it.ticket))
+        {
+            DdlAuthority::Operator
+        } else if self.n_members() == 1 && task.gone.is_empty() {
+            DdlAuthority::OnlyShard
+        } else {
+            DdlAuthority::Lock
+        };
+        // Pessimistic mode waits for the other shards. `release` below records the pass, so
+        // latecomers need not wait.
         if task.mode == Mode::Pessimistic && authority == DdlAuthority::Lock {
             draft.check_turn(cohort, waiting)?;
         }
         let mut next = draft.pass(cohort, authority)?;
         match task.mode {
             Mode::Pessimistic => next.release(cohort),
-            Mode::StrictOptimistic if authority == DdlAuthority::Lock && cohort.ddl().kind() == DdlKind::Switch => {
+            Mode::StrictOptimistic
+                if authority == DdlAuthority::Lock && cohort.ddl().kind() == DdlKind::Switch =>
+            {
                 return Err(CohortObstacle::for_operator(
                     "it is a switch, and the task has `strict-optimistic-shard-mode`",
                 ));

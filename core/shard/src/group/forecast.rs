@@ -1,7 +1,8 @@
-//! Simulates the next decisions on a copy of a lock, to find the statements that would destroy data in the target.
+//! Simulates the next decisions on a copy of a lock, to find the statements that would destroy data
+//! in the target.
 //!
-//! The simulation uses the lock's own decisions, so it covers every kind of unlock. DDL that no shard has reached is
-//! not foreseen.
+//! The simulation uses the lock's own decisions, so it covers every kind of unlock. DDL that no
+//! shard has reached is not foreseen.
 //!
 //! Nothing is decided while a source is silent.
 
@@ -25,11 +26,14 @@ impl Group {
         let mut group = self.clone();
         let stopping = std::mem::take(&mut group.orders.require_copy);
         let entries = group.members.values_mut().flat_map(|members| &mut members.entries);
-        entries.filter(|it| stopping.contains(&it.shard)).for_each(|it| it.state = MemberActivity::NeedsCopy);
+        entries
+            .filter(|it| stopping.contains(&it.shard))
+            .for_each(|it| it.state = MemberActivity::NeedsCopy);
         let mut drops = Vec::new();
         let mut note = |statements: Vec<String>, sql_mode, is_deferred| {
             for statement in statements {
-                if Text::read(&self.target, std::slice::from_ref(&statement), sql_mode).drops_data() {
+                if Text::read(&self.target, std::slice::from_ref(&statement), sql_mode).drops_data()
+                {
                     drops.push(DataDrop { statement, is_deferred });
                 }
             }

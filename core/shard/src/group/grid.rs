@@ -1,6 +1,8 @@
-//! Which shard has run which pending DDL. It is computed on request, and is not part of the replicated state.
+//! Which shard has run which pending DDL. It is computed on request, and is not part of the
+//! replicated state.
 //!
-//! A DDL is pending if shards wait at it (a cohort), or if only some shards have passed it (a rollout).
+//! A DDL is pending if shards wait at it (a cohort), or if only some shards have passed it (a
+//! rollout).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +26,10 @@ impl Group {
         let view = self.view.as_ref()?;
         let writers = self.writers(task);
         let waiters = self.waiters(task);
-        let merged = self.record.as_ref().map(|it| &it.table_def).or(waiters.first().map(|it| it.after.1));
-        let cohorts = merged.map(|merged| Cohort::all(&self.target, merged, waiters)).unwrap_or_default();
+        let merged =
+            self.record.as_ref().map(|it| &it.table_def).or(waiters.first().map(|it| it.after.1));
+        let cohorts =
+            merged.map(|merged| Cohort::all(&self.target, merged, waiters)).unwrap_or_default();
         let mut columns = self.rollout_columns(&writers);
         for column in cohorts.iter().map(|cohort| cohort_column(cohort, &writers)) {
             columns.retain(|known| known.since.is_some() || known.statements != column.statements);
@@ -41,7 +45,9 @@ impl Group {
             None if present.contains(shard) => DdlProgress::Awaited(column.since),
             None => DdlProgress::Excluded,
         };
-        let row = |shard: &Shard| (shard.clone(), columns.iter().map(|column| cell(shard, column)).collect());
+        let row = |shard: &Shard| {
+            (shard.clone(), columns.iter().map(|column| cell(shard, column)).collect())
+        };
         Some(Grid {
             target: self.target.clone(),
             ddls: columns.iter().map(|column| column.statements.clone()).collect(),
@@ -61,7 +67,9 @@ impl Group {
             let Some((statements, newest)) = &rollout.shown else { continue };
             let arrived = passed(writers, |table| rollout.element.of(table).is_same(newest));
             // A DDL that changes several columns has a rollout for each.
-            if (1..writers.len()).contains(&arrived.len()) && columns.iter().all(|it| it.statements != *statements) {
+            if (1..writers.len()).contains(&arrived.len())
+                && columns.iter().all(|it| it.statements != *statements)
+            {
                 columns.push(GridColumn { statements: statements.clone(), since: None, arrived });
             }
         }
@@ -71,18 +79,27 @@ impl Group {
 
 fn cohort_column<'a>(cohort: &Cohort<'a>, writers: &Writers<'a>) -> GridColumn<'a> {
     let changes = &cohort.ddl().changes;
-    let has_all =
-        |table: &Table| !changes.is_empty() && changes.iter().all(|it| it.element.of(table).is_same(&it.after));
+    let has_all = |table: &Table| {
+        !changes.is_empty() && changes.iter().all(|it| it.element.of(table).is_same(&it.after))
+    };
     let mut arrived = passed(writers, |table| cohort.is_joining() || has_all(table));
     arrived.extend(cohort.waiters().map(|it| (&it.ticket.shard, DdlProgress::Waiting(it.since))));
-    let statements =
-        if cohort.is_joining() { vec!["-- joins the merged table".to_owned()] } else { cohort.shown_statements() };
+    let statements = if cohort.is_joining() {
+        vec!["-- joins the merged table".to_owned()]
+    } else {
+        cohort.shown_statements()
+    };
     GridColumn { statements, since: Some(cohort.first().since), arrived }
 }
 
 /// Tests each distinct table definition once.
-fn passed<'a>(writers: &Writers<'a>, has_passed: impl Fn(&Table) -> bool) -> BTreeMap<&'a Shard, DdlProgress> {
+fn passed<'a>(
+    writers: &Writers<'a>,
+    has_passed: impl Fn(&Table) -> bool,
+) -> BTreeMap<&'a Shard, DdlProgress> {
     let mut results = BTreeMap::new();
-    let shards = writers.iter().filter(|(_, (id, table))| *results.entry(*id).or_insert_with(|| has_passed(table)));
+    let shards = writers
+        .iter()
+        .filter(|(_, (id, table))| *results.entry(*id).or_insert_with(|| has_passed(table)));
     shards.map(|(shard, _)| (*shard, DdlProgress::Passed)).collect()
 }

@@ -1,8 +1,8 @@
-//! The shards (members) of a merged table, as their sources have reported them. Waiters are the members that need a
-//! decision about a DDL or about joining.
+//! The shards (members) of a merged table, as their sources have reported them. Waiters are the
+//! members that need a decision about a DDL or about joining.
 //!
-//! The shard-DDL lock (`Group`) stops a shard at its DDL until the merged table accepts its new rows. A new shard waits
-//! likewise to *join*.
+//! The shard-DDL lock (`Group`) stops a shard at its DDL until the merged table accepts its new
+//! rows. A new shard waits likewise to *join*.
 
 use std::collections::BTreeMap;
 
@@ -61,8 +61,19 @@ impl Members {
             let state = match state {
                 MemberState::Active => MemberActivity::Active,
                 MemberState::NeedsCopy => MemberActivity::NeedsCopy,
-                MemberState::Waiting(Announcement { number, statements, sql_mode, after, since, positions }) => {
-                    let ticket = Ticket { shard: shard.clone(), number, after: after.chars().take(16).collect() };
+                MemberState::Waiting(Announcement {
+                    number,
+                    statements,
+                    sql_mode,
+                    after,
+                    since,
+                    positions,
+                }) => {
+                    let ticket = Ticket {
+                        shard: shard.clone(),
+                        number,
+                        after: after.chars().take(16).collect(),
+                    };
                     let n_texts = text_indexes.len();
                     MemberActivity::Waiting {
                         ticket,
@@ -74,23 +85,32 @@ impl Members {
                     }
                 }
             };
-            MemberEntry { shard, has_written: table_def.is_some() || state == MemberActivity::Active, table_def, state }
+            MemberEntry {
+                shard,
+                has_written: table_def.is_some() || state == MemberActivity::Active,
+                table_def,
+                state,
+            }
         });
         let entries = entries.collect();
-        let texts: BTreeMap<usize, Vec<String>> = text_indexes.into_iter().map(|(text, at)| (at, text)).collect();
+        let texts: BTreeMap<usize, Vec<String>> =
+            text_indexes.into_iter().map(|(text, at)| (at, text)).collect();
         Self { entries, texts: texts.into_values().collect() }
     }
 
     pub(super) fn get(&self, shard: &Shard) -> Option<&MemberEntry> {
-        self.entries.binary_search_by(|it| it.shard.table.cmp(&shard.table)).ok().map(|at| &self.entries[at])
+        self.entries
+            .binary_search_by(|it| it.shard.table.cmp(&shard.table))
+            .ok()
+            .map(|at| &self.entries[at])
     }
 
     pub(super) fn n_undefined(&self) -> usize {
         self.entries.iter().filter(|it| it.is_undefined()).count()
     }
 
-    /// Carries `has_written` over from the previous report, because a report does not distinguish a new table from one
-    /// that is copied again.
+    /// Carries `has_written` over from the previous report, because a report does not distinguish a
+    /// new table from one that is copied again.
     pub(super) fn remember(&mut self, old: &Self) {
         for entry in self.entries.iter_mut().filter(|it| !it.has_written) {
             entry.has_written = old.get(&entry.shard).is_some_and(|it| it.has_written);
@@ -147,11 +167,17 @@ impl Group {
     }
 
     /// The members that are neither marked `NeedsCopy` nor gone.
-    pub(super) fn present<'a>(&'a self, task: &'a TaskSettings) -> impl Iterator<Item = &'a MemberEntry> {
-        self.entries().filter(|it| it.state != MemberActivity::NeedsCopy && !task.gone.contains(&it.shard.source))
+    pub(super) fn present<'a>(
+        &'a self,
+        task: &'a TaskSettings,
+    ) -> impl Iterator<Item = &'a MemberEntry> {
+        self.entries().filter(|it| {
+            it.state != MemberActivity::NeedsCopy && !task.gone.contains(&it.shard.source)
+        })
     }
 
-    /// Each writer with the definition of its next rows: the one after its DDL if the lock has already let it pass.
+    /// Each writer with the definition of its next rows: the one after its DDL if the lock has
+    /// already let it pass.
     pub(super) fn writers<'a>(&'a self, task: &'a TaskSettings) -> Writers<'a> {
         let writers = self.present(task).filter_map(|entry| {
             let has_passed = entry.ticket().is_some_and(|it| self.has_passed(task, it));
@@ -164,7 +190,9 @@ impl Group {
     /// The members that need a decision.
     pub(super) fn waiters<'a>(&'a self, task: &'a TaskSettings) -> Vec<Waiter<'a>> {
         let waiters = self.present(task).filter_map(|entry| {
-            let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since, .. } = &entry.state else {
+            let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since, .. } =
+                &entry.state
+            else {
                 return None;
             };
             // A dismissed shard has been ordered to stop until it is copied again.

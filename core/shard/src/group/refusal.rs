@@ -1,8 +1,8 @@
-//! Handles an execution that the target has refused: which `binlog skip|replace|inject` commands apply to it, and when
-//! it is abandoned.
+//! Handles an execution that the target has refused: which `binlog skip|replace|inject` commands
+//! apply to it, and when it is abandoned.
 //!
-//! The execution's *owner* is the shard whose statements ran. A shard has a *ticket* while it waits at a DDL, and a
-//! *dismissal* once it is ordered to stop until it is copied again.
+//! The execution's *owner* is the shard whose statements ran. A shard has a *ticket* while it waits
+//! at a DDL, and a *dismissal* once it is ordered to stop until it is copied again.
 
 use dm_model::{BinlogPosition, SourceId};
 
@@ -12,22 +12,38 @@ use crate::error::Error;
 use crate::operator::Shard;
 
 impl Group {
-    /// Fails if a shard waits at this position and does not own a refused execution: the command would have no effect.
-    pub(crate) fn check_binlog_command(&self, source: &SourceId, position: &BinlogPosition) -> Result<(), Error> {
-        let is_there = |entry: &&MemberEntry| entry.shard.source == *source && entry.positions().contains(position);
-        let refused = self.running.as_ref().filter(|it| it.refusal.is_some()).and_then(RunningExecution::owner);
+    /// Fails if a shard waits at this position and does not own a refused execution: the command
+    /// would have no effect.
+    pub(crate) fn check_binlog_command(
+        &self,
+        source: &SourceId,
+        position: &BinlogPosition,
+    ) -> Result<(), Error> {
+        let is_there = |entry: &&MemberEntry| {
+            entry.shard.source == *source && entry.positions().contains(position)
+        };
+        let refused = self
+            .running
+            .as_ref()
+            .filter(|it| it.refusal.is_some())
+            .and_then(RunningExecution::owner);
         match self.entries().find(is_there) {
-            Some(entry) if refused.as_ref() != Some(&entry.shard) => Err(Error::InLock(entry.shard.clone())),
+            Some(entry) if refused.as_ref() != Some(&entry.shard) => {
+                Err(Error::InLock(entry.shard.clone()))
+            }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// Whether the target has refused the execution and its shard has left the lock. It is then left out of the
-    /// answers, and removed when its worker reports that it has withdrawn it.
+    /// Whether the target has refused the execution and its shard has left the lock. It is then
+    /// left out of the answers, and removed when its worker reports that it has withdrawn it.
     pub(super) fn is_abandoned(&self, running: &RunningExecution) -> bool {
-        let has_left =
-            |shard: Shard| self.entry(&shard).is_none_or(|it| it.ticket().is_none() || self.dismissal(it).is_some());
-        running.refusal.is_some() && running.owner().map_or(!self.members.contains_key(&running.source), has_left)
+        let has_left = |shard: Shard| {
+            self.entry(&shard)
+                .is_none_or(|it| it.ticket().is_none() || self.dismissal(it).is_some())
+        };
+        running.refusal.is_some()
+            && running.owner().map_or(!self.members.contains_key(&running.source), has_left)
     }
 }
 

@@ -1,7 +1,8 @@
-//! Implements `shard-ddl-lock unlock`. Each action returns sentences that describe its consequences to the operator,
-//! and changes nothing if it fails.
+//! Implements `shard-ddl-lock unlock`. Each action returns sentences that describe its consequences
+//! to the operator, and changes nothing if it fails.
 //!
-//! `orders` are carried out by later decisions, once the shards marked `NeedsCopy` have stopped replicating.
+//! `orders` are carried out by later decisions, once the shards marked `NeedsCopy` have stopped
+//! replicating.
 
 use std::collections::BTreeSet;
 
@@ -13,21 +14,25 @@ use crate::error::Error;
 use crate::operator::{DataLoss, Mode, Shard, shortened, some_of};
 use crate::rollout::shards_of;
 
-const NOTHING_RUNS: &str = "Nothing runs in the target, so its rows keep their old values, even in a column that a \
-                            shard has dropped and added again. The lock assumes that you have made any \
-                            change that the table needs.";
+const NOTHING_RUNS: &str = "Nothing runs in the target, so its rows keep their old values, \
+                            even in a column that a shard has dropped and added again. \
+                            The lock assumes that you have made any change that the table needs.";
 
 impl Group {
-    /// `--gone` for a table: the shard stops until it is copied again, and the others no longer wait for it.
+    /// `--gone` for a table: the shard stops until it is copied again, and the others no longer
+    /// wait for it.
     pub(crate) fn require_copy(&mut self, shard: &Shard) -> Result<Vec<String>, Error> {
-        if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state != MemberActivity::NeedsCopy {
+        if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state
+            != MemberActivity::NeedsCopy
+        {
             self.orders.require_copy.insert(shard.clone());
         }
         Ok(vec![needs_new_copy(shard)])
     }
 
-    /// `--action exec`: retries a refused execution, or forces a waiting DDL or a pending contraction. `member` selects
-    /// the shard whose DDL runs. `loss` is `Refused` without `--drop-data`.
+    /// `--action exec`: retries a refused execution, or forces a waiting DDL or a pending
+    /// contraction. `member` selects the shard whose DDL runs. `loss` is `Refused` without
+    /// `--drop-data`.
     pub(crate) fn execute(
         &mut self,
         task: &TaskSettings,
@@ -36,12 +41,22 @@ impl Group {
     ) -> Result<Vec<String>, Error> {
         self.check_unlock(task, member)?;
         if self.running.is_some() {
-            let running = self.next_attempt(task).ok_or_else(|| Error::NoSource(self.target.clone()))?;
-            return Ok(self.running.insert(running).execution.statements.iter().map(|sql| runs(sql)).collect());
+            let running =
+                self.next_attempt(task).ok_or_else(|| Error::NoSource(self.target.clone()))?;
+            return Ok(self
+                .running
+                .insert(running)
+                .execution
+                .statements
+                .iter()
+                .map(|sql| runs(sql))
+                .collect());
         }
         let draft = self.draft(task).ok_or_else(|| Error::NoLock(self.target.clone()))?;
         let cohorts = draft.cohorts(self.waiters(task));
-        let is_chosen = |it: &&Cohort<'_>| member.map_or(!it.is_joining(), |member| it.shards().contains(member));
+        let is_chosen = |it: &&Cohort<'_>| {
+            member.map_or(!it.is_joining(), |member| it.shards().contains(member))
+        };
         let chosen = cohorts.iter().find(is_chosen).or(cohorts.first());
         if let Some(cohort) = chosen.filter(|_| member.is_none() && loss == DataLoss::Refused)
             && let Some((running, sentences)) = self.follow_owner(task, &draft, cohort)
@@ -63,7 +78,11 @@ impl Group {
     }
 
     /// `--action skip`: the waiting shards continue, and nothing runs in the target.
-    pub(crate) fn skip(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+    pub(crate) fn skip(
+        &mut self,
+        task: &TaskSettings,
+        member: Option<&Shard>,
+    ) -> Result<Vec<String>, Error> {
         if self.running.is_none() && member.is_none() && self.waiters(task).is_empty() {
             return self.force_remove(task);
         }
@@ -73,7 +92,9 @@ impl Group {
     /// `--force-remove`: skips for all shards, and cancels pending contractions.
     pub(crate) fn force_remove(&mut self, task: &TaskSettings) -> Result<Vec<String>, Error> {
         let mut sentences = self.pass_by_hand(task, None)?;
-        for rollout in self.running.iter_mut().flat_map(|it| &mut it.execution.record.history.rollouts) {
+        for rollout in
+            self.running.iter_mut().flat_map(|it| &mut it.execution.record.history.rollouts)
+        {
             (rollout.shown, rollout.may_contract) = (None, false);
         }
         sentences.push("The lock is removed.".to_owned());
@@ -81,7 +102,11 @@ impl Group {
     }
 
     /// Starts an execution without statements, which only records that the shards have passed.
-    pub(super) fn pass_by_hand(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+    pub(super) fn pass_by_hand(
+        &mut self,
+        task: &TaskSettings,
+        member: Option<&Shard>,
+    ) -> Result<Vec<String>, Error> {
         self.check_unlock(task, member)?;
         let mut waiters = self.waiters(task);
         let running = match self.draft(task).filter(|_| self.running.is_none()) {
@@ -106,10 +131,13 @@ impl Group {
         let shards: Vec<Shard> = waiters.iter().map(|it| it.ticket.shard.clone()).collect();
         self.running = Some(running);
         self.orders.contract.clear();
-        Ok(std::iter::once(NOTHING_RUNS.to_owned()).chain((!shards.is_empty()).then(|| goes_on(&shards))).collect())
+        Ok(std::iter::once(NOTHING_RUNS.to_owned())
+            .chain((!shards.is_empty()).then(|| goes_on(&shards)))
+            .collect())
     }
 
-    /// An unlock needs a listed lock (`view`), a report from every source, and no execution that is still in progress.
+    /// An unlock needs a listed lock (`view`), a report from every source, and no execution that is
+    /// still in progress.
     fn check_unlock(&self, task: &TaskSettings, member: Option<&Shard>) -> Result<(), Error> {
         if self.view.is_none() {
             return Err(Error::NoLock(self.target.clone()));
@@ -117,8 +145,10 @@ impl Group {
         if let Some(source) = task.silent.first() {
             return Err(Error::NotReported(source.clone()));
         }
-        if let Some(running) =
-            self.running.as_ref().filter(|it| it.refusal.is_none() && !task.gone.contains(&it.source))
+        if let Some(running) = self
+            .running
+            .as_ref()
+            .filter(|it| it.refusal.is_none() && !task.gone.contains(&it.source))
         {
             return Err(Error::Executing(running.source.clone()));
         }
@@ -131,8 +161,9 @@ impl Group {
         }
     }
 
-    /// Handles `ADD c INT DEFAULT 2` after another shard (the *owner*) ran `ADD c INT DEFAULT 1`: the cohort continues
-    /// and the target keeps its values, as in the original DM. `None` if the cohort waits for something else.
+    /// Handles `ADD c INT DEFAULT 2` after another shard (the *owner*) ran `ADD c INT DEFAULT 1`:
+    /// the cohort continues and the target keeps its values, as in the original DM. `None` if the
+    /// cohort waits for something else.
     fn follow_owner<'a>(
         &self,
         task: &TaskSettings,
@@ -144,15 +175,23 @@ impl Group {
         if task.mode == Mode::Pessimistic {
             next.release(cohort);
         }
-        for rollout in next.record.history.rollouts.iter_mut().filter(|it| columns.contains(&it.element)) {
+        for rollout in
+            next.record.history.rollouts.iter_mut().filter(|it| columns.contains(&it.element))
+        {
             rollout.shown = None;
         }
         let shards = cohort.shards();
         let running = self.start(task, next, shards.first())?;
-        let mut sentences: Vec<String> = running.execution.statements.iter().map(|sql| runs(sql)).collect();
-        sentences.extend(columns.iter().map(|column| format!("The target keeps {column} and its values.")));
+        let mut sentences: Vec<String> =
+            running.execution.statements.iter().map(|sql| runs(sql)).collect();
+        sentences.extend(
+            columns.iter().map(|column| format!("The target keeps {column} and its values.")),
+        );
         sentences.extend(shards.iter().map(|shard| {
-            format!("{shard} goes on. Its existing rows differ from the source until you run `table copy` for it.")
+            format!(
+                "{shard} goes on. Its existing rows differ from the source until you run \
+                 `table copy` for it."
+            )
         }));
         Some((running, sentences))
     }
@@ -161,13 +200,21 @@ impl Group {
 /// Marks shards `NeedsCopy` until the cohort can pass.
 fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> Vec<String> {
     orders.execute.extend(cohort.waiters().map(|it| it.ticket.clone()));
-    // If the target already has an added column from shards that get stopped, it is dropped first, so that the ADD
-    // fills it with the right values.
-    let added = cohort.ddl().changes.iter().filter(|it| it.before.is_absent() && it.after.as_column().is_some());
+    // If the target already has an added column from shards that get stopped, it is dropped first,
+    // so that the ADD fills it with the right values.
+    let added = cohort
+        .ddl()
+        .changes
+        .iter()
+        .filter(|it| it.before.is_absent() && it.after.as_column().is_some());
     orders.contract.extend(added.map(|it| it.element.clone()));
     loop {
         let (draft, mut sentences) = after_orders(draft, orders);
-        let waiters = cohort.waiters().filter(|it| !orders.require_copy.contains(&it.ticket.shard)).copied().collect();
+        let waiters = cohort
+            .waiters()
+            .filter(|it| !orders.require_copy.contains(&it.ticket.shard))
+            .copied()
+            .collect();
         let Some(cohort) = draft.cohorts(waiters).pop() else {
             return sentences;
         };
@@ -176,15 +223,16 @@ fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> 
             Ok(next) => {
                 let warning = draft.pass(&cohort, DdlAuthority::Lock).err();
                 sentences.extend(warning.map(|it| format!("You overrule this: {}", it.reason)));
-                sentences.extend(next.run.iter().flat_map(|it| &it.statements).map(|sql| runs(sql)));
+                sentences
+                    .extend(next.run.iter().flat_map(|it| &it.statements).map(|sql| runs(sql)));
                 sentences.push(goes_on(&cohort.shards()));
                 return sentences;
             }
         };
         let n_before = orders.require_copy.len();
         orders.require_copy.extend(match obstacle.cause {
-            // A new shard that does not fit the target is stopped itself. Otherwise the shards that it waits for
-            // are.
+            // A new shard that does not fit the target is stopped itself. Otherwise the shards that
+            // it waits for are.
             WaitCause::TooNew | WaitCause::TooOld => cohort.shards(),
             cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
         });
@@ -194,7 +242,8 @@ fn plan_ddl<'a>(draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> 
     }
 }
 
-/// Orders a pending contraction to run. If there is none, marks as `NeedsCopy` the shards that a contraction waits for.
+/// Orders a pending contraction to run. If there is none, marks as `NeedsCopy` the shards that a
+/// contraction waits for.
 fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
     let (pending, sentences) = after_orders(draft, orders);
     for rollout in draft.record.history.rollouts.iter().filter(|it| it.may_contract) {
@@ -202,9 +251,11 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
         if element.of(&pending.record.table_def) != element.of(&draft.record.table_def) {
             orders.contract.insert(element.clone());
         } else if let Some((_, newest)) = rollout.shown.as_ref().filter(|_| sentences.is_empty()) {
-            // `newest` is the result of the last DDL. Stop the shards that do not fit it, provided that some shard
-            // does.
-            let mut missing = shards_of(&rollout.parties(&draft.writers), |it| !element.covers(newest, &it.actual));
+            // `newest` is the result of the last DDL. Stop the shards that do not fit it, provided
+            // that some shard does.
+            let mut missing = shards_of(&rollout.parties(&draft.writers), |it| {
+                !element.covers(newest, &it.actual)
+            });
             let has_arrivals = missing.len() < draft.writers.len();
             missing.extend(draft.undefined.iter().copied().cloned());
             if !missing.is_empty() && has_arrivals {
@@ -223,7 +274,8 @@ fn after_orders<'a>(draft: &Draft<'a>, orders: &Orders) -> (Draft<'a>, Vec<Strin
     draft.writers.retain(|shard, _| !orders.require_copy.contains(shard));
     draft.undefined.retain(|shard| !orders.require_copy.contains(shard));
     draft.contract(&orders.contract);
-    let sentences: Vec<String> = draft.run.take().iter().flat_map(|it| &it.statements).map(|sql| runs(sql)).collect();
+    let sentences: Vec<String> =
+        draft.run.take().iter().flat_map(|it| &it.statements).map(|sql| runs(sql)).collect();
     if !sentences.is_empty() {
         draft.settle();
     }

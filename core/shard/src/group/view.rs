@@ -1,4 +1,5 @@
-//! Describes a lock for `dmctl shard-ddl-lock`: which shards wait, for what, and which unlock resolves the wait.
+//! Describes a lock for `dmctl shard-ddl-lock`: which shards wait, for what, and which unlock
+//! resolves the wait.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +15,17 @@ use crate::operator::{DdlKind, Dissent, LockView, Shard, Unlock, shortened, some
 use crate::rollout::{Rollout, shards_of};
 
 const EXECUTE: Unlock = Unlock::Execute { member: None };
-const MINORITY: &str =
-    " If it is a mistake, detach the shards that have reached it; after `exec`, all others need a new copy.";
-const OLD_VALUES: &str = " After `skip` the shard goes on, and its existing rows keep those values in the target.";
+const MINORITY: &str = " If it is a mistake, detach the shards that have reached it; \
+                        after `exec`, all others need a new copy.";
+const OLD_VALUES: &str =
+    " After `skip` the shard goes on, and its existing rows keep those values in the target.";
 
 impl LockView {
     /// The waiting DDL as the missing shard `table` has to run it in its source.
     ///
-    /// `None` if that would not end the wait, as when the shards contradict each other. Also `None` if the statements
-    /// are truncated, or name another table, whose name in that source is not known, or would delete its rows.
+    /// `None` if that would not end the wait, as when the shards contradict each other. Also `None`
+    /// if the statements are truncated, or name another table, whose name in that source is not
+    /// known, or would delete its rows.
     pub fn statements_for(&self, table: &TableName) -> Option<Vec<String>> {
         let awaits_same_ddl = match self.dissent {
             None => self.workaround == EXECUTE,
@@ -34,18 +37,22 @@ impl LockView {
         }
         let renamed = |sql: &String| {
             let pieces = parse(&self.target, sql, 0).filter(|_| !sql.ends_with('…'))?;
-            let is_alone = pieces.iter().flat_map(Piece::tables).all(|(_, name)| name == self.target);
+            let is_alone =
+                pieces.iter().flat_map(Piece::tables).all(|(_, name)| name == self.target);
             let kinds = [EventKind::DropTablePartition, EventKind::TruncateTablePartition];
-            let deletes_rows = pieces.iter().filter_map(|it| it.event_kind(None)).any(|it| kinds.contains(&it));
-            (is_alone && !deletes_rows)
-                .then(|| Vec::from_iter(pieces.iter().map(|piece| piece.rename(&|_| table.clone()))))
+            let deletes_rows =
+                pieces.iter().filter_map(|it| it.event_kind(None)).any(|it| kinds.contains(&it));
+            (is_alone && !deletes_rows).then(|| {
+                Vec::from_iter(pieces.iter().map(|piece| piece.rename(&|_| table.clone())))
+            })
         };
         Some(self.statements.iter().map(renamed).collect::<Option<Vec<_>>>()?.concat())
     }
 }
 
 impl Group {
-    /// The view while nothing can be decided, because a source has not reported or an execution is running.
+    /// The view while nothing can be decided, because a source has not reported or an execution is
+    /// running.
     pub(super) fn view_of_delay(&self, task: &TaskSettings) -> Option<LockView> {
         let waiters = self.waiters(task);
         let oldest = waiters.iter().min_by_key(|it| it.since).copied();
@@ -56,9 +63,14 @@ impl Group {
         }
         view.arrived = waiters.iter().map(|it| it.ticket.shard.clone()).collect();
         if let Some(source) = task.silent.first() {
-            view.missing = self.present(task).filter(|it| it.ticket().is_none()).map(|it| it.shard.clone()).collect();
+            view.missing = self
+                .present(task)
+                .filter(|it| it.ticket().is_none())
+                .map(|it| it.shard.clone())
+                .collect();
             view.missing_sources = task.silent.iter().cloned().collect();
-            view.reason = format!("The lock waits until source `{source}` has reported its shards.");
+            view.reason =
+                format!("The lock waits until source `{source}` has reported its shards.");
             view.workaround = Unlock::SourceGone(source.clone());
             return (oldest.is_some() || self.running.is_some()).then_some(view);
         }
@@ -67,15 +79,24 @@ impl Group {
         view.owner = Some(source.clone());
         view.kind = running.execution.record.history.kind.unwrap_or(DdlKind::None);
         if !running.execution.statements.is_empty() {
-            view.statements = running.execution.statements.iter().map(|sql| shortened(sql)).collect();
+            view.statements =
+                running.execution.statements.iter().map(|sql| shortened(sql)).collect();
         }
         (view.reason, view.workaround) = match &running.refusal {
-            Some(refusal) => {
-                (format!("The target has refused the DDL: {}.", shortened(refusal).trim_end_matches('.')), EXECUTE)
-            }
+            Some(refusal) => (
+                format!(
+                    "The target has refused the DDL: {}.",
+                    shortened(refusal).trim_end_matches('.')
+                ),
+                EXECUTE,
+            ),
             None if task.gone.contains(source) => {
-                let advice = "look at the target, and skip the DDL if it has run, or else execute it";
-                (format!("Source `{source}` is gone and may have begun the DDL: {advice}."), EXECUTE)
+                let advice =
+                    "look at the target, and skip the DDL if it has run, or else execute it";
+                (
+                    format!("Source `{source}` is gone and may have begun the DDL: {advice}."),
+                    EXECUTE,
+                )
             }
             None => (
                 format!("The lock waits until source `{source}` has changed the target."),
@@ -104,7 +125,10 @@ impl Group {
                 view.reason = at_other_ddl.map_or(reason.clone(), |(other, _)| {
                     let shards = some_of(&other.shards());
                     let sql = shortened(&other.shown_statements().join("; "));
-                    format!("{}, and {shards} waits at another DDL: {sql}.", reason.trim_end_matches('.'))
+                    format!(
+                        "{}, and {shards} waits at another DDL: {sql}.",
+                        reason.trim_end_matches('.')
+                    )
                 });
                 // The shards' definitions conflict, so suggest detaching the one that waits.
                 if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
@@ -112,13 +136,17 @@ impl Group {
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 // A shard whose next rows fit the target can go on without a copy.
-                if task.has_rules_of_version_7 && matches!(cause, WaitCause::Shards(_)) && draft.only_adds_again(cohort)
+                if task.has_rules_of_version_7
+                    && matches!(cause, WaitCause::Shards(_))
+                    && draft.only_adds_again(cohort)
                 {
                     view.reason += OLD_VALUES;
-                    view.workaround = Unlock::Skip { member: Some(cohort.first().ticket.shard.clone()) };
+                    view.workaround =
+                        Unlock::Skip { member: Some(cohort.first().ticket.shard.clone()) };
                 }
-                // Only a minority has run the DDL, so it may be a mistake. A DROP TABLE of the shard in the source
-                // would not end the wait, because replication of that shard has stopped before the DROP.
+                // Only a minority has run the DDL, so it may be a mistake. A DROP TABLE of the
+                // shard in the source would not end the wait, because replication of that shard has
+                // stopped before the DROP.
                 if *cause == WaitCause::Switch && view.arrived.len() < view.missing.len() {
                     view.reason += MINORITY;
                     view.dissent.get_or_insert(Dissent::Minority);
@@ -128,8 +156,10 @@ impl Group {
             }
         };
         if let Some(entry) = self.present(task).find(|it| self.dismissal(it).is_some()) {
-            view.reason =
-                format!("The lock waits until {} has stopped and reports that it needs a new copy.", entry.shard);
+            view.reason = format!(
+                "The lock waits until {} has stopped and reports that it needs a new copy.",
+                entry.shard
+            );
             view.workaround = Unlock::SourceGone(entry.shard.source.clone());
             view.dissent = None;
         }
@@ -140,7 +170,12 @@ impl Group {
     fn view_of_rollouts(&self, mut draft: Draft<'_>) -> Option<LockView> {
         draft.contract(&BTreeSet::new());
         let Some(run) = &draft.run else {
-            return draft.record.history.rollouts.iter().find_map(|it| self.view_of_rollout(&draft, it));
+            return draft
+                .record
+                .history
+                .rollouts
+                .iter()
+                .find_map(|it| self.view_of_rollout(&draft, it));
         };
         let drops_data = Text::read(&self.target, &run.statements, run.sql_mode).drops_data();
         Some(LockView {
@@ -148,13 +183,16 @@ impl Group {
             workaround: if drops_data { Unlock::DroppingData(Box::new(EXECUTE)) } else { EXECUTE },
             statements: run.statements.iter().map(|sql| shortened(sql)).collect(),
             arrived: draft.writers.keys().copied().cloned().collect(),
-            reason: "The shards that the change waited for have left, so it runs before the next DDL.".to_owned(),
+            reason:
+                "The shards that the change waited for have left, so it runs before the next DDL."
+                    .to_owned(),
             ..self.blank_view()
         })
     }
 
-    /// Describes one differing column or index. `newest` is its definition after the last DDL; shards that have it
-    /// count as arrived. `may_contract` means that the target has yet to drop or narrow it.
+    /// Describes one differing column or index. `newest` is its definition after the last DDL;
+    /// shards that have it count as arrived. `may_contract` means that the target has yet to drop
+    /// or narrow it.
     fn view_of_rollout(&self, draft: &Draft<'_>, rollout: &Rollout) -> Option<LockView> {
         let element = &rollout.element;
         let (statements, newest) = rollout.shown.as_ref()?;
@@ -167,10 +205,19 @@ impl Group {
             let kind = DdlKind::Contract;
             let missing = Vec::from_iter(draft.undefined.iter().copied().cloned());
             let reason = format!(
-                "No shard waits, and the target does not change {element} while the definition of {} is unknown.",
+                "No shard waits, and the target does not change {element} while the definition of \
+                 {} is unknown.",
                 some_of(&missing)
             );
-            return Some(LockView { kind, statements, arrived, missing, reason, workaround, ..self.blank_view() });
+            return Some(LockView {
+                kind,
+                statements,
+                arrived,
+                missing,
+                reason,
+                workaround,
+                ..self.blank_view()
+            });
         }
         let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
         let (kind, start) = match element.join(newest, &other) {
@@ -180,9 +227,20 @@ impl Group {
             }
             Some(_) => (DdlKind::Expand, "No shard waits, and the target takes the rows of all:"),
         };
-        let reason =
-            format!("{start} {element} is {newest} in {} and {other} in {}.", some_of(&arrived), some_of(&missing));
-        Some(LockView { kind, statements, arrived, missing, reason, workaround, ..self.blank_view() })
+        let reason = format!(
+            "{start} {element} is {newest} in {} and {other} in {}.",
+            some_of(&arrived),
+            some_of(&missing)
+        );
+        Some(LockView {
+            kind,
+            statements,
+            arrived,
+            missing,
+            reason,
+            workaround,
+            ..self.blank_view()
+        })
     }
 
     fn view_of_cohort(&self, cohort: &Cohort<'_>) -> LockView {
@@ -192,8 +250,13 @@ impl Group {
             owner: Some(cohort.first().ticket.shard.source.clone()),
             arrived: cohort.shards(),
             since: Some(cohort.first().since),
-            // A DDL such as DROP PARTITION would also delete other shards' rows, so suggest skipping it.
-            workaround: if cohort.ddl().removes_rows { Unlock::Skip { member: None } } else { EXECUTE },
+            // A DDL such as DROP PARTITION would also delete other shards' rows, so suggest
+            // skipping it.
+            workaround: if cohort.ddl().removes_rows {
+                Unlock::Skip { member: None }
+            } else {
+                EXECUTE
+            },
             ..self.blank_view()
         }
     }

@@ -5,10 +5,13 @@ use dm_model::TableName;
 use super::world::{Phase, World, deliver, table};
 use crate::{LockView, Mode};
 
-/// What is proposed for `s.b1` while `a1` waits at an ALTER TABLE with `clauses` in the pessimistic mode.
+/// What is proposed for `s.b1` while `a1` waits at an ALTER TABLE with `clauses` in the pessimistic
+/// mode.
 fn proposed(clauses: &str) -> Option<Vec<String>> {
-    let table_def =
-        table("(x INT) PARTITION BY RANGE (x) (PARTITION p VALUES LESS THAN (5), PARTITION q VALUES LESS THAN (9))");
+    let table_def = table(
+        "(x INT) PARTITION BY RANGE (x) (PARTITION p VALUES LESS THAN (5), PARTITION q \
+         VALUES LESS THAN (9))",
+    );
     let mut world = World::new(table_def.clone());
     for name in ["a1", "b1"] {
         world.add(name, table_def.clone(), Phase::Active);
@@ -28,7 +31,8 @@ fn a_missing_shard_is_told_the_ddl_unless_it_deletes_rows() {
     assert_eq!(proposed("TRUNCATE PARTITION p"), None);
 }
 
-/// The lock of the shards `a1`, `a2` and `b1` while the first ones wait at ALTER TABLEs with `clauses`.
+/// The lock of the shards `a1`, `a2` and `b1` while the first ones wait at ALTER TABLEs with
+/// `clauses`.
 fn lock_of_three(clauses: &[&str]) -> LockView {
     let table_def = table("(x INT, y INT)");
     let mut world = World::new(table_def.clone());
@@ -49,6 +53,9 @@ fn lock_of_three(clauses: &[&str]) -> LockView {
 fn a_missing_shard_is_told_the_ddl_of_a_minority_but_not_one_of_two_ddls() {
     let missing = TableName::new("s", "b1");
     let rename = "RENAME COLUMN x TO z";
-    assert_eq!(lock_of_three(&[rename]).statements_for(&missing), Some(vec![format!("ALTER TABLE `s`.`b1` {rename}")]));
+    assert_eq!(
+        lock_of_three(&[rename]).statements_for(&missing),
+        Some(vec![format!("ALTER TABLE `s`.`b1` {rename}")])
+    );
     assert_eq!(lock_of_three(&[rename, "RENAME COLUMN y TO w"]).statements_for(&missing), None);
 }

@@ -35,7 +35,8 @@ fn for_second_target(mut report: ShardReport, offset: u64) -> ShardReport {
     report
 }
 
-/// Sources `a` and `b` wait for an operator in the first lock. Source `a` also waits in the second one, at `offset`.
+/// Sources `a` and `b` wait for an operator in the first lock. Source `a` also waits in the second
+/// one, at `offset`.
 fn two_locks(offset: u64) -> Locks {
     let first = at_switch(["a1", "b1"], 2);
     let second = at_switch(["a2", "b2"], 1);

@@ -1,8 +1,9 @@
 //! Visits every state that a scenario can reach.
 //!
-//! A worker has one call under way. Its report or the answer may be held back for any time, or be lost. A worker that dies
-//! loses the rest of its answer, and its successor goes on from what is stored. Every state of the leader passes through
-//! a snapshot, which is a change of the leader, and gets a report a second time and an old one.
+//! A worker has one call under way. Its report or the answer may be held back for any time, or be
+//! lost. A worker that dies loses the rest of its answer, and its successor goes on from what is
+//! stored. Every state of the leader passes through a snapshot, which is a change of the leader,
+//! and gets a report a second time and an old one.
 
 use std::collections::HashMap;
 
@@ -70,17 +71,35 @@ struct Explorer {
     results: HashMap<Step, u32>,
 }
 
-/// Checks that an end can be reached from every state without a further fault. Returns the numbers of states and steps.
-pub(super) fn explore(world: World, mode: Mode, operator: Operator, at_end: impl Fn(&World, &Locks)) -> (usize, usize) {
+/// Checks that an end can be reached from every state without a further fault. Returns the numbers
+/// of states and steps.
+pub(super) fn explore(
+    world: World,
+    mode: Mode,
+    operator: Operator,
+    at_end: impl Fn(&World, &Locks),
+) -> (usize, usize) {
     let sources = world.stored.keys().cloned().collect();
     let shards = world.shards.keys().cloned().collect();
     let worlds = Pool::new();
     let leaders = Pool::new();
     let reports = Pool::new();
     let answers = Pool::new();
-    let mut it = Explorer { operator, sources, shards, worlds, leaders, reports, answers, results: HashMap::new() };
-    let first =
-        State { leader: it.leaders.add(world.leader(mode)), world: it.worlds.add(world), calls: [Call::None; 3] };
+    let mut it = Explorer {
+        operator,
+        sources,
+        shards,
+        worlds,
+        leaders,
+        reports,
+        answers,
+        results: HashMap::new(),
+    };
+    let first = State {
+        leader: it.leaders.add(world.leader(mode)),
+        world: it.worlds.add(world),
+        calls: [Call::None; 3],
+    };
     let mut states = vec![first];
     let mut numbers = HashMap::from([(first, 0)]);
     let mut comes_from = vec![Vec::new()];
@@ -90,7 +109,9 @@ pub(super) fn explore(world: World, mode: Mode, operator: Operator, at_end: impl
     while let Some(&state) = states.get(at) {
         let normal = it.steps(state);
         let faults = it.faults(state);
-        for (idx, &next) in normal.iter().chain(&faults).enumerate().filter(|(_, next)| **next != state) {
+        for (idx, &next) in
+            normal.iter().chain(&faults).enumerate().filter(|(_, next)| **next != state)
+        {
             let number = *numbers.entry(next).or_insert_with(|| {
                 states.push(next);
                 comes_from.push(Vec::new());
@@ -111,9 +132,14 @@ pub(super) fn explore(world: World, mode: Mode, operator: Operator, at_end: impl
             ends.extend(&comes_from[at]);
         }
     }
-    let stuck = states.iter().zip(&can_end).filter(|(_, can_end)| !**can_end).map(|(state, _)| *state);
+    let stuck =
+        states.iter().zip(&can_end).filter(|(_, can_end)| !**can_end).map(|(state, _)| *state);
     if let Some(state) = stuck.max_by_key(|state| it.is_quiet(*state)) {
-        panic!("no end after {:?}: {:#?}", it.worlds.get(state.world).log, it.leaders.get(state.leader).list());
+        panic!(
+            "no end after {:?}: {:#?}",
+            it.worlds.get(state.world).log,
+            it.leaders.get(state.leader).list()
+        );
     }
     (states.len(), n_steps)
 }
@@ -138,7 +164,10 @@ impl Explorer {
                     Call::Answer(answer, at + 1)
                 }
             };
-            if matches!(next.calls[source], Call::Answer(answer, at) if at == self.answers.get(answer).len()) {
+            if matches!(
+                next.calls[source],
+                Call::Answer(answer, at) if at == self.answers.get(answer).len()
+            ) {
                 next.calls[source] = Call::None;
             }
             all.push(next);
@@ -149,10 +178,13 @@ impl Explorer {
         all
     }
 
-    /// A restored leader refuses the reports of older epochs, but the answers of the old one still arrive.
+    /// A restored leader refuses the reports of older epochs, but the answers of the old one still
+    /// arrive.
     fn faults(&mut self, state: State) -> Vec<State> {
-        let calls = state.calls.map(|call| if let Call::Report(_) = call { Call::None } else { call });
-        let restored = State { leader: self.result(Step::Restore { leader: state.leader }), calls, ..state };
+        let calls =
+            state.calls.map(|call| if let Call::Report(_) = call { Call::None } else { call });
+        let restored =
+            State { leader: self.result(Step::Restore { leader: state.leader }), calls, ..state };
         let lose = |source: usize| {
             let mut next = state;
             next.calls[source] = Call::None;
@@ -163,8 +195,9 @@ impl Explorer {
 
     fn is_end(&mut self, state: State) -> bool {
         let mut shards = self.worlds.get(state.world).shards.values();
-        shards.all(|it| it.phase == Phase::NeedsCopy || (it.todo.is_empty() && it.phase != Phase::Joining))
-            && self.is_quiet(state)
+        shards.all(|it| {
+            it.phase == Phase::NeedsCopy || (it.todo.is_empty() && it.phase != Phase::Joining)
+        }) && self.is_quiet(state)
     }
 
     /// The leader knows everything and demands nothing.
@@ -173,7 +206,8 @@ impl Explorer {
             && (0..self.sources.len()).all(|source| {
                 let report = self.result(Step::Report { world, source });
                 let answer = self.result(Step::Answer { leader, source });
-                self.result(Step::Deliver { leader, source, report }) == leader && self.answers.get(answer).is_empty()
+                self.result(Step::Deliver { leader, source, report }) == leader
+                    && self.answers.get(answer).is_empty()
             })
     }
 
@@ -186,16 +220,25 @@ impl Explorer {
 
     fn compute(&mut self, step: Step) -> u32 {
         match step {
-            Step::Advance { world, shard } => self.worlds.change(world, |it| it.advance(&self.shards[shard])),
-            Step::Finish { world, source } => self.worlds.change(world, |it| it.finish(&self.sources[source])),
+            Step::Advance { world, shard } => {
+                self.worlds.change(world, |it| it.advance(&self.shards[shard]))
+            }
+            Step::Finish { world, source } => {
+                self.worlds.change(world, |it| it.finish(&self.sources[source]))
+            }
             Step::Commit { world, source, answer, at } => self.worlds.change(world, |it| {
                 match &self.answers.get(answer)[at] {
                     Demand::Verdict(shard, verdict) => it.obey(shard, verdict),
                     Demand::Execution(execution) => it.begin(&self.sources[source], execution),
                 }
-                assert!(it.stored.values().filter(|it| it.executing.is_some()).count() <= 1, "two sources execute");
+                assert!(
+                    it.stored.values().filter(|it| it.executing.is_some()).count() <= 1,
+                    "two sources execute"
+                );
             }),
-            Step::Report { world, source } => self.reports.add(self.worlds.get(world).report(&self.sources[source])),
+            Step::Report { world, source } => {
+                self.reports.add(self.worlds.get(world).report(&self.sources[source]))
+            }
             Step::Deliver { leader, source, report } => {
                 let source = &self.sources[source];
                 let report = self.reports.get(report);
@@ -205,16 +248,28 @@ impl Explorer {
                     let mut successor = reloaded(new);
                     deliver(&mut successor, source, report.clone());
                     successor.on_report(source, Epoch(1), ShardReport::default());
-                    successor.on_report(source, Epoch(0), ShardReport { version: 9, ..ShardReport::default() });
+                    successor.on_report(
+                        source,
+                        Epoch(0),
+                        ShardReport { version: 9, ..ShardReport::default() },
+                    );
                     assert!(successor == *new, "a repeated or old report has changed something");
                 }
                 next
             }
             Step::Answer { leader, source } => {
                 let answer = self.leaders.get(leader).answer(&self.sources[source]);
-                let verdicts = answer.verdicts.into_iter().filter(|(_, it)| !matches!(it, Verdict::Suspend { .. }));
-                let executions = answer.executions.into_iter().map(|it| Demand::Execution(Box::new(it)));
-                self.answers.add(executions.chain(verdicts.map(|(name, it)| Demand::Verdict(name.table, it))).collect())
+                let verdicts = answer
+                    .verdicts
+                    .into_iter()
+                    .filter(|(_, it)| !matches!(it, Verdict::Suspend { .. }));
+                let executions =
+                    answer.executions.into_iter().map(|it| Demand::Execution(Box::new(it)));
+                self.answers.add(
+                    executions
+                        .chain(verdicts.map(|(name, it)| Demand::Verdict(name.table, it)))
+                        .collect(),
+                )
             }
             Step::Restore { leader } => self.leaders.change(leader, Locks::forget_reports),
             Step::Unlock { leader } => self.leaders.change(leader, |it| {

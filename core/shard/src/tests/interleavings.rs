@@ -1,4 +1,5 @@
-//! The scenarios that are explored exhaustively. `DM_SHARD_BOUNDS=large` adds those that take minutes.
+//! The scenarios that are explored exhaustively. `DM_SHARD_BOUNDS=large` adds those that take
+//! minutes.
 
 use super::explore::{Operator, explore};
 use super::has_large_bounds;
@@ -45,7 +46,8 @@ fn strict() {
     counts.check(&[("a1", &[ADD, RENAME]), ("b1", &[ADD, RENAME])], Operator::Executes, |_, _| {});
 }
 
-/// This is a limit of the optimistic mode, and it shows that the search finds a shard that waits for ever.
+/// This is a limit of the optimistic mode, and it shows that the search finds a shard that waits
+/// for ever.
 #[test]
 #[should_panic(expected = "old values")]
 fn a_shard_that_is_a_whole_life_of_a_column_behind_needs_an_operator() {
@@ -55,16 +57,30 @@ fn a_shard_that_is_a_whole_life_of_a_column_behind_needs_an_operator() {
 
 fn all_scenarios(mode: Mode) {
     let counts = &mut Counts::new(mode);
-    let histories: [&[&str]; 4] =
-        [&[ADD, RENAME, DROP, CHECK], &[DROP, ADD_AGAIN, SWAP, SWAP], &[ADD, NEW_DEFAULT, CONVERT], &[WIDEN, UNIQUE]];
+    let histories: [&[&str]; 4] = [
+        &[ADD, RENAME, DROP, CHECK],
+        &[DROP, ADD_AGAIN, SWAP, SWAP],
+        &[ADD, NEW_DEFAULT, CONVERT],
+        &[WIDEN, UNIQUE],
+    ];
     histories.iter().for_each(|todo| same(counts, "a1 b1", todo));
     same(counts, "a1 b1 c1", &[RENAME]);
     same(counts, "a1 a2 b1", &[SWAP, CHECK, RENAME, ADD]);
     counts.check(&[("a1", &[ADD, DROP]), ("b1", &[DROP, ADD])], Operator::Never, has_run(2));
     counts.check(&[("a1", &[ADD, RENAME]), ("b1", &[RENAME, ADD])], Operator::Never, has_run(2));
-    counts.check(&[("a1", &[DROP, ADD_AGAIN, RENAME]), ("b1", &["DROP TABLE"])], Operator::Never, has_run(3));
-    counts.check(&[("a1", &[ADD, RENAME]), ("b1", &["CREATE TABLE", ADD, RENAME])], Operator::Never, has_run(2));
-    for (one, other) in [(&[RENAME], &[SWAP]), (&[ADD], &["ADD c INT DEFAULT 2"]), (&[ADD], &["ADD c DATE"])] {
+    counts.check(
+        &[("a1", &[DROP, ADD_AGAIN, RENAME]), ("b1", &["DROP TABLE"])],
+        Operator::Never,
+        has_run(3),
+    );
+    counts.check(
+        &[("a1", &[ADD, RENAME]), ("b1", &["CREATE TABLE", ADD, RENAME])],
+        Operator::Never,
+        has_run(2),
+    );
+    for (one, other) in
+        [(&[RENAME], &[SWAP]), (&[ADD], &["ADD c INT DEFAULT 2"]), (&[ADD], &["ADD c DATE"])]
+    {
         counts.check(&[("a1", one), ("b1", other)], Operator::Executes, |_, _| {});
     }
     counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[])], Operator::Executes, |_, _| {});
@@ -72,7 +88,11 @@ fn all_scenarios(mode: Mode) {
         same(counts, "a1 a2 b1", &[ADD, RENAME]);
         same(counts, "a1 a2 a3", &[DROP, ADD_AGAIN, RENAME, "ADD UNIQUE u (z)"]);
         same(counts, "a1 b1 c1", &[SWAP, CHECK, RENAME, DROP]);
-        counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[DROP, ADD_AGAIN])], Operator::Executes, |_, _| {});
+        counts.check(
+            &[("a1", &[DROP, ADD_AGAIN]), ("b1", &[DROP, ADD_AGAIN])],
+            Operator::Executes,
+            |_, _| {},
+        );
     }
 }
 
@@ -92,21 +112,39 @@ fn late_scenarios(mode: Mode) {
 
 fn late(counts: &mut Counts, late_shards: &str, todo: &[&str]) {
     let created = [&["CREATE TABLE"][..], todo].concat();
-    let shards = Vec::from_iter(late_shards.split(' ').map(|name| (name, &created[..])).chain([("a1", todo)]));
+    let shards = Vec::from_iter(
+        late_shards.split(' ').map(|name| (name, &created[..])).chain([("a1", todo)]),
+    );
     counts.check(&shards, Operator::Never, |world, locks| {
         // Other DDLs may run again, after the target was expanded for the rows of a late shard.
-        for switch in [FOREIGN_KEY, CHECK, RENAME, SWAP].iter().filter(|switch| todo.contains(switch)) {
-            assert_eq!(world.log.iter().filter(|sql| sql.ends_with(switch)).count(), 1, "{:?}", world.log);
+        for switch in
+            [FOREIGN_KEY, CHECK, RENAME, SWAP].iter().filter(|switch| todo.contains(switch))
+        {
+            assert_eq!(
+                world.log.iter().filter(|sql| sql.ends_with(switch)).count(),
+                1,
+                "{:?}",
+                world.log
+            );
         }
         for shard in world.shards.values() {
-            assert_eq!((shard.phase, &shard.table), (Phase::Active, &world.target), "{:?}", world.log);
+            assert_eq!(
+                (shard.phase, &shard.table),
+                (Phase::Active, &world.target),
+                "{:?}",
+                world.log
+            );
         }
         assert_eq!(locks.list(), []);
     });
 }
 
 fn same(counts: &mut Counts, shards: &str, todo: &[&str]) {
-    counts.check(&Vec::from_iter(shards.split(' ').map(|name| (name, todo))), Operator::Never, has_run(todo.len()));
+    counts.check(
+        &Vec::from_iter(shards.split(' ').map(|name| (name, todo))),
+        Operator::Never,
+        has_run(todo.len()),
+    );
 }
 
 /// Each change has run once, the target is like its shards, and no lock is left.
@@ -131,14 +169,26 @@ impl Counts {
         Self { mode, n_states: 0 }
     }
 
-    fn check(&mut self, shards: &[(&str, &[&str])], operator: Operator, at_end: impl Fn(&World, &Locks)) {
+    fn check(
+        &mut self,
+        shards: &[(&str, &[&str])],
+        operator: Operator,
+        at_end: impl Fn(&World, &Locks),
+    ) {
         let mut world = World::new(table(TABLE));
         for (name, todo) in shards {
-            world.add(name, table(TABLE), if todo.contains(&"CREATE TABLE") { Phase::Absent } else { Phase::Active });
+            world.add(
+                name,
+                table(TABLE),
+                if todo.contains(&"CREATE TABLE") { Phase::Absent } else { Phase::Active },
+            );
             world.shard(name).todo.extend(todo.iter().map(ToString::to_string));
         }
         let (n_states, n_steps) = explore(world, self.mode, operator, at_end);
         self.n_states += n_states;
-        println!("{:?}: {n_states} states, {n_steps} steps ({} states so far): {shards:?}", self.mode, self.n_states);
+        println!(
+            "{:?}: {n_states} states, {n_steps} steps ({} states so far): {shards:?}",
+            self.mode, self.n_states
+        );
     }
 }

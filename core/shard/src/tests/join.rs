@@ -14,7 +14,11 @@ fn the_wider_column_wins_or_there_is_none() {
         ("INT", "BIGINT NOT NULL", Some("BIGINT")),
         ("INT UNSIGNED", "BIGINT", Some("BIGINT")),
         ("DECIMAL(5,2)", "DECIMAL(9,2)", Some("DECIMAL(9,2)")),
-        ("VARCHAR(9) CHARSET utf8", "VARCHAR(5) CHARSET utf8mb4", Some("VARCHAR(9) CHARSET utf8mb4")),
+        (
+            "VARCHAR(9) CHARSET utf8",
+            "VARCHAR(5) CHARSET utf8mb4",
+            Some("VARCHAR(9) CHARSET utf8mb4"),
+        ),
         ("VARCHAR(9)", "TEXT", Some("TEXT")),
         ("SET('a')", "SET('a','b')", Some("SET('a','b')")),
         ("INT", "INT UNSIGNED", None),
@@ -71,8 +75,11 @@ fn spellings_are_equal_and_meanings_are_not() {
 
 #[test]
 fn columns_are_united_and_indexes_intersected() {
-    let tables =
-        ["(a INT, b INT, KEY k (a), UNIQUE (b))", "(a INT UNSIGNED, KEY other (a))", "(c DATE, a BIGINT, KEY k (a))"];
+    let tables = [
+        "(a INT, b INT, KEY k (a), UNIQUE (b))",
+        "(a INT UNSIGNED, KEY other (a))",
+        "(c DATE, a BIGINT, KEY k (a))",
+    ];
     let [one, other, third] = tables.map(table);
     assert_eq!(join(&[&one, &other, &third]), Ok(table("(c DATE, a BIGINT, b INT, KEY k (a))")));
     let conflict = join(&[&one, &one, &other]).unwrap_err();

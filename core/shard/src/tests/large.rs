@@ -26,7 +26,9 @@ fn informed(world: &World, mode: Mode) -> Locks {
 
 #[test]
 fn one_execution_lets_2000_shards_pass() {
-    for (mode, clauses) in [(Mode::Optimistic, "RENAME COLUMN x TO z"), (Mode::Pessimistic, "ADD c INT")] {
+    for (mode, clauses) in
+        [(Mode::Optimistic, "RENAME COLUMN x TO z"), (Mode::Pessimistic, "ADD c INT")]
+    {
         let mut world = waiting(2000, clauses);
         let owner = source("a");
         let mut locks = informed(&world, mode);
@@ -47,8 +49,9 @@ fn each_of_500_groups_has_its_own_lock() {
     for source in world.stored.keys() {
         let mut report = world.report(source);
         let names = (0..500).map(|n| TableName::new("d", format!("t{n}")));
-        report.members =
-            names.map(|it| Member { table: it.clone(), target: it, ..report.members[0].clone() }).collect();
+        report.members = names
+            .map(|it| Member { table: it.clone(), target: it, ..report.members[0].clone() })
+            .collect();
         for member in &mut report.members {
             if let crate::MemberState::Waiting(it) = &mut member.state {
                 it.statements = vec![format!("ALTER TABLE {} RENAME COLUMN x TO z", member.target)];
@@ -56,7 +59,14 @@ fn each_of_500_groups_has_its_own_lock() {
         }
         deliver(&mut locks, source, report);
     }
-    assert_eq!(locks.list().iter().filter(|it| it.missing.len() == 1 && it.missing[0].table == it.target).count(), 500);
+    assert_eq!(
+        locks
+            .list()
+            .iter()
+            .filter(|it| it.missing.len() == 1 && it.missing[0].table == it.target)
+            .count(),
+        500
+    );
 }
 
 #[test]
@@ -88,7 +98,9 @@ fn a_table_with_one_shard_gets_no_version_from_a_silent_source_or_a_new_copy() {
     world.add("a1", table("(x INT)"), Phase::Active);
     world.add("b1", table("(x INT)"), Phase::Absent);
     let mut locks = world.leader(Mode::Optimistic);
-    for (from, phase) in [("a", Phase::Active), ("b", Phase::Active), ("a", Phase::NeedsCopy), ("a", Phase::Joining)] {
+    for (from, phase) in
+        [("a", Phase::Active), ("b", Phase::Active), ("a", Phase::NeedsCopy), ("a", Phase::Joining)]
+    {
         world.shard("a1").phase = phase;
         deliver(&mut locks, &source(from), world.report(&source(from)));
         let answer = locks.answer(&own);

@@ -19,13 +19,18 @@ fn pick<'a>(rng: &mut Rng, all: &[&'a str]) -> &'a str {
 
 fn clause(rng: &mut Rng, column: &str, new: &str, table: &Table) -> String {
     let data_type = pick(rng, &["INT", "BIGINT", "INT", "BIGINT", "VARCHAR(9)"]);
-    let definition = format!("{data_type} {}", pick(rng, &["", "NOT NULL", "DEFAULT 1", "NOT NULL DEFAULT 2"]));
+    let definition =
+        format!("{data_type} {}", pick(rng, &["", "NOT NULL", "DEFAULT 1", "NOT NULL DEFAULT 2"]));
     match rng.usize(..10) {
         0 | 1 => format!("ADD {new} {definition}"),
         2 if table.columns.len() > 4 => format!("DROP {column}"),
         3 => format!("CHANGE {column} {new} {definition}"),
         4 => format!("ALTER {column} {}", pick(rng, &["DROP DEFAULT", "SET DEFAULT 3"])),
-        5 => format!("ADD {} k{new} ({column}{})", pick(rng, &["KEY", "UNIQUE"]), pick(rng, &["", ", id"])),
+        5 => format!(
+            "ADD {} k{new} ({column}{})",
+            pick(rng, &["KEY", "UNIQUE"]),
+            pick(rng, &["", ", id"])
+        ),
         6 if table.indexes.len() > 1 => format!("DROP INDEX {}", table.indexes[1].name),
         _ => format!("MODIFY {column} {definition}"),
     }
@@ -36,7 +41,9 @@ fn history(rng: &mut Rng, table: &mut Table) -> Vec<String> {
         let first = rng.usize(..100);
         let n_clauses = rng.usize(1..=2);
         let column = |at: usize| &table.columns[1 + (first + at) % (table.columns.len() - 1)].name;
-        let clauses = Vec::from_iter((0..n_clauses).map(|at| clause(rng, column(at), &format!("c{n}_{at}"), table)));
+        let clauses = Vec::from_iter(
+            (0..n_clauses).map(|at| clause(rng, column(at), &format!("c{n}_{at}"), table)),
+        );
         *table = follow(&target(), table, &statements(&clauses.join(", ")), 0)?;
         Some(clauses.join(", "))
     };
@@ -62,13 +69,18 @@ fn shards_that_are_created_late_catch_up() {
             history.insert(rng.usize(..=history.len()), format!("ADD CHECK (id > {n})"));
         }
         let log = play(&mut rng, mode(seed, 2), &history, &["b2", "c1"]);
-        assert_eq!(log.iter().filter(|sql| sql.contains("ADD CHECK")).count(), 2, "{history:?} ran as {log:?}");
+        assert_eq!(
+            log.iter().filter(|sql| sql.contains("ADD CHECK")).count(),
+            2,
+            "{history:?} ran as {log:?}"
+        );
     });
 }
 
 fn for_all_seeds(test: fn(u64)) {
     let n_seeds = if has_large_bounds() { 200 } else { 15 };
-    let failed: Vec<u64> = (0..n_seeds).filter(|&seed| std::panic::catch_unwind(|| test(seed)).is_err()).collect();
+    let failed: Vec<u64> =
+        (0..n_seeds).filter(|&seed| std::panic::catch_unwind(|| test(seed)).is_err()).collect();
     assert!(failed.is_empty(), "seeds {failed:?}");
 }
 
@@ -76,8 +88,8 @@ fn mode(seed: u64, pessimistic_every: u64) -> Mode {
     if seed.is_multiple_of(pessimistic_every) { Mode::Pessimistic } else { Mode::Optimistic }
 }
 
-/// Returns what the target has run. Each of the `late` shards is created after `a1` has passed a random number of DDLs,
-/// with any of the definitions that `a1` has had until then.
+/// Returns what the target has run. Each of the `late` shards is created after `a1` has passed a
+/// random number of DDLs, with any of the definitions that `a1` has had until then.
 fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<String> {
     let mut versions = vec![table(TABLE)];
     for (at, clauses) in history.iter().enumerate() {
@@ -93,7 +105,10 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
         let n_passed = rng.usize(..=history.len());
         let version = rng.usize(..=n_passed);
         world.add(name, versions[version].clone(), Phase::Absent);
-        world.shard(name).todo.extend(["CREATE TABLE".to_owned()].iter().chain(&history[version..]).cloned());
+        world
+            .shard(name)
+            .todo
+            .extend(["CREATE TABLE".to_owned()].iter().chain(&history[version..]).cloned());
         created_after.insert(name, n_passed);
     }
     let mut locks = world.leader(mode);
@@ -102,7 +117,9 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
         let name = pick(rng, &names);
         for _ in 0..rng.usize(..12) {
             let before = world.clone();
-            if created_after.get(name).is_none_or(|n_passed| n_passed + world.shards["a1"].todo.len() <= history.len())
+            if created_after
+                .get(name)
+                .is_none_or(|n_passed| n_passed + world.shards["a1"].todo.len() <= history.len())
             {
                 world.advance(name);
             }
@@ -115,12 +132,16 @@ fn play(rng: &mut Rng, mode: Mode, history: &[String], late: &[&str]) -> Vec<Str
                 break;
             }
         }
-        if world.shards.values().all(|it| it.todo.is_empty() && it.phase == Phase::Active) && locks.list().is_empty() {
+        if world.shards.values().all(|it| it.todo.is_empty() && it.phase == Phase::Active)
+            && locks.list().is_empty()
+        {
             let missing = world.target.clauses_to(&versions[history.len()]);
             assert_eq!(missing, Ok(Vec::new()), "{history:?} ran as {:?}", world.log);
             return world.log;
         }
     }
-    let shards = Vec::from_iter(world.shards.iter().map(|(name, shard)| (name, shard.phase, shard.todo.len())));
+    let shards = Vec::from_iter(
+        world.shards.iter().map(|(name, shard)| (name, shard.phase, shard.todo.len())),
+    );
     panic!("{history:?} does not end: {shards:?} {:?} after {:?}", locks.list(), world.log);
 }

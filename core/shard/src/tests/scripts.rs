@@ -9,13 +9,22 @@ use super::world::{Phase, World, deliver, reloaded, source, statements, table, t
 use crate::{LockView, Locks, Mode, Shard, Unlock, Verdict};
 
 macro_rules! scripts {
-    ($($name:ident),*) => {$(
-        #[test]
-        fn $name() {
-            let played = play(include_str!(concat!("../../testdata/", stringify!($name), ".txt")));
-            expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/", stringify!($name), ".txt")].assert_eq(&played);
-        }
-    )*};
+    ($($name:ident),*) => {
+        $(
+            #[test]
+            fn $name() {
+                let played =
+                    play(include_str!(concat!("../../testdata/", stringify!($name), ".txt")));
+                expect_file![concat!(
+                    env!("CARGO_MANIFEST_DIR"),
+                    "/testdata/",
+                    stringify!($name),
+                    ".txt"
+                )]
+                .assert_eq(&played);
+            }
+        )*
+    };
 }
 
 scripts!(pessimistic, optimistic, traps, members, late, unlock, partitions);
@@ -41,9 +50,15 @@ fn play(script: &str) -> String {
         let (head, rest) = line.split_once(": ").unwrap_or((line, ""));
         match Vec::from_iter(head.split(' '))[..] {
             ["" | "#", ..] => continue,
-            ["pessimistic", ref shards @ ..] => stage = Some(Stage::new(Mode::Pessimistic, shards, rest)),
-            ["optimistic", ref shards @ ..] => stage = Some(Stage::new(Mode::Optimistic, shards, rest)),
-            ["strict", ref shards @ ..] => stage = Some(Stage::new(Mode::StrictOptimistic, shards, rest)),
+            ["pessimistic", ref shards @ ..] => {
+                stage = Some(Stage::new(Mode::Pessimistic, shards, rest))
+            }
+            ["optimistic", ref shards @ ..] => {
+                stage = Some(Stage::new(Mode::Optimistic, shards, rest))
+            }
+            ["strict", ref shards @ ..] => {
+                stage = Some(Stage::new(Mode::StrictOptimistic, shards, rest))
+            }
             ref words => stage.as_mut().unwrap().command(words, rest),
         }
         played.extend(stage.as_mut().unwrap().settle().iter().map(|line| format!("    {line}\n")));
@@ -58,13 +73,24 @@ fn shard(name: &str) -> Shard {
 impl Stage {
     /// Each shard may have its own definition. The target is like the first.
     fn new(mode: Mode, shards: &[&str], definitions: &str) -> Self {
-        let definitions = if definitions.is_empty() { "(id INT PRIMARY KEY, x INT, y INT)" } else { definitions };
+        let definitions =
+            if definitions.is_empty() { "(id INT PRIMARY KEY, x INT, y INT)" } else { definitions };
         let tables = Vec::from_iter(definitions.split(" | ").map(table));
         let mut world = World::new(tables[0].clone());
         world.checks_rows = crate::join(&Vec::from_iter(&tables)).is_ok();
-        shards.iter().zip(tables.iter().cycle()).for_each(|(name, it)| world.add(name, it.clone(), Phase::Active));
+        shards
+            .iter()
+            .zip(tables.iter().cycle())
+            .for_each(|(name, it)| world.add(name, it.clone(), Phase::Active));
         let (offline, shown, output) = Default::default();
-        Self { locks: world.leader(mode), world, offline, target_state: "works".to_owned(), shown, output }
+        Self {
+            locks: world.leader(mode),
+            world,
+            offline,
+            target_state: "works".to_owned(),
+            shown,
+            output,
+        }
     }
 
     fn command(&mut self, words: &[&str], rest: &str) {
@@ -84,13 +110,17 @@ impl Stage {
                 todo.iter().for_each(|clauses| self.world.alter_shard(name, clauses));
                 self.world.shard(name).phase = Phase::Joining;
             }
-            ["filtered", ref names @ ..] => names.iter().for_each(|name| self.world.alter_shard(name, rest)),
+            ["filtered", ref names @ ..] => {
+                names.iter().for_each(|name| self.world.alter_shard(name, rest))
+            }
             ["undefined", name] => self.world.shard(name).phase = Phase::Undefined,
             ["defined", name] => self.world.shard(name).phase = Phase::Active,
             ["by", "hand"] => self.world.alter_target(&statements(rest), 0),
             ["offline", name] => self.offline.extend([source(name)]),
             ["online", name] => self.offline.retain(|it| *it != source(name)),
-            ["sources", ref names @ ..] => self.locks.set_sources(names.iter().map(|it| source(it)).collect()),
+            ["sources", ref names @ ..] => {
+                self.locks.set_sources(names.iter().map(|it| source(it)).collect())
+            }
             ["target", state] => state.clone_into(&mut self.target_state),
             ["restore"] => self.locks.forget_reports(),
             ["sql_mode", bits] => self.world.sql_mode = bits.parse().unwrap(),
@@ -103,7 +133,9 @@ impl Stage {
                     None => self.output.push("> no shard is in conflict".to_owned()),
                 }
             }
-            ref names => names.iter().for_each(|name| self.world.shard(name).todo.push_back(rest.to_owned())),
+            ref names => {
+                names.iter().for_each(|name| self.world.shard(name).todo.push_back(rest.to_owned()))
+            }
         }
     }
 
@@ -112,15 +144,20 @@ impl Stage {
         let plan = self.locks.plan_unlock(&target(), unlock);
         assert_eq!(self.locks.unlock(&target(), unlock), plan);
         assert!(plan.is_ok() || self.locks == before);
-        self.output
-            .extend(plan.unwrap_or_else(|error| vec![format!("error: {error}")]).iter().map(|it| format!("> {it}")));
+        self.output.extend(
+            plan.unwrap_or_else(|error| vec![format!("error: {error}")])
+                .iter()
+                .map(|it| format!("> {it}")),
+        );
     }
 
     /// Lets the workers call the leader until nothing changes. Returns what has happened.
     fn settle(&mut self) -> Vec<String> {
         loop {
-            let before =
-                (self.world.clone(), serde_json::from_str(&serde_json::to_string(&self.locks).unwrap()).unwrap());
+            let before = (
+                self.world.clone(),
+                serde_json::from_str(&serde_json::to_string(&self.locks).unwrap()).unwrap(),
+            );
             self.locks = reloaded(&before.1);
             before.0.shards.keys().for_each(|name| self.world.advance(name));
             before.0.stored.keys().for_each(|source| self.call(source));
@@ -131,8 +168,9 @@ impl Stage {
         if std::mem::replace(&mut self.shown, self.locks.list()) != self.shown {
             self.output.extend(self.shown.first().map_or(vec!["no lock".to_owned()], describe));
         }
-        let short =
-            |line: String| self.world.shards.keys().fold(line, |line, it| line.replace(&shard(it).to_string(), it));
+        let short = |line: String| {
+            self.world.shards.keys().fold(line, |line, it| line.replace(&shard(it).to_string(), it))
+        };
         self.output.drain(..).map(|line| short(line.replace("ALTER TABLE `d`.`t` ", ""))).collect()
     }
 
@@ -146,7 +184,9 @@ impl Stage {
             self.world.obey(&name.table, &verdict);
             match verdict {
                 Verdict::Skip { .. } => self.output.push(format!("{} goes on", name.table)),
-                Verdict::NeedsCopy { reason } => self.output.push(format!("{} needs a new copy: {reason}", name.table)),
+                Verdict::NeedsCopy { reason } => {
+                    self.output.push(format!("{} needs a new copy: {reason}", name.table))
+                }
                 Verdict::Suspend { .. } => {}
             }
         }

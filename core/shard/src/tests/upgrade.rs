@@ -13,7 +13,10 @@ fn adding_a_partition() -> World {
         world.add(name, table_def.clone(), Phase::Active);
     }
     for name in ["a1", "b1"] {
-        world.shard(name).todo.push_back("ADD PARTITION (PARTITION q VALUES LESS THAN (9))".to_owned());
+        world
+            .shard(name)
+            .todo
+            .push_back("ADD PARTITION (PARTITION q VALUES LESS THAN (9))".to_owned());
     }
     world.advance("a1");
     world

@@ -1,4 +1,5 @@
-//! Everything beside the leader: shards, their workers and the target. It panics when a row does not fit or is wrong.
+//! Everything beside the leader: shards, their workers and the target. It panics when a row does
+//! not fit or is wrong.
 //!
 //! One row stands for all rows of a shard. A shard that may write does so after every step.
 
@@ -12,7 +13,9 @@ use serde::Serialize;
 use crate::alter::follow;
 use crate::ddl::STRICT;
 use crate::ddl::parse;
-use crate::{Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict};
+use crate::{
+    Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict,
+};
 
 type Row = BTreeMap<String, String>;
 
@@ -33,7 +36,8 @@ pub(super) struct World {
 pub(super) struct Shard {
     pub(super) table: Table,
     pub(super) phase: Phase,
-    /// Clauses of ALTER TABLE, `CREATE TABLE` or `DROP TABLE`. It waits at the first one, or comes to it next.
+    /// Clauses of ALTER TABLE, `CREATE TABLE` or `DROP TABLE`. It waits at the first one, or comes
+    /// to it next.
     pub(super) todo: VecDeque<String>,
     number: u64,
     row: Row,
@@ -49,7 +53,8 @@ pub(super) enum Phase {
     Active,
     Waiting,
     NeedsCopy,
-    /// The lock has not let it join. Its worker asks again when the source has changed the definition, and then copies it.
+    /// The lock has not let it join. Its worker asks again when the source has changed the
+    /// definition, and then copies it.
     Rejected,
 }
 
@@ -86,8 +91,10 @@ impl World {
 
     pub(super) fn add(&mut self, name: &str, table: Table, phase: Phase) {
         let (todo, row, row_in_target) = Default::default();
-        self.shards.insert(name.to_owned(), Shard { table, phase, todo, number: 0, row, row_in_target });
-        let nothing = MergedTable { target: target(), record: None, executing: None, refusal: None };
+        self.shards
+            .insert(name.to_owned(), Shard { table, phase, todo, number: 0, row, row_in_target });
+        let nothing =
+            MergedTable { target: target(), record: None, executing: None, refusal: None };
         self.stored.entry(source(name)).or_insert(nothing);
         self.write();
     }
@@ -109,7 +116,9 @@ impl World {
             return self.advance_in_source(name);
         }
         let shard = self.shard(name);
-        let (Phase::Absent | Phase::Active, Some(next)) = (shard.phase, shard.todo.front()) else { return };
+        let (Phase::Absent | Phase::Active, Some(next)) = (shard.phase, shard.todo.front()) else {
+            return;
+        };
         shard.number += 1;
         shard.phase = match next.as_str() {
             "CREATE TABLE" => Phase::Joining,
@@ -133,7 +142,8 @@ impl World {
     }
 
     pub(super) fn report(&self, of: &SourceId) -> ShardReport {
-        let mut report = ShardReport { merged_tables: vec![self.stored[of].clone()], ..ShardReport::default() };
+        let mut report =
+            ShardReport { merged_tables: vec![self.stored[of].clone()], ..ShardReport::default() };
         let mut id = |table: Table| {
             let id = table.hash();
             report.table_defs.insert(id.clone(), table);
@@ -158,7 +168,9 @@ impl World {
                 Phase::Joining => (None, waiting(Vec::new(), own)),
                 Phase::Undefined => (None, MemberState::Active),
                 Phase::Active => (Some(own), MemberState::Active),
-                Phase::NeedsCopy | Phase::Rejected => ((!shard.row.is_empty()).then_some(own), MemberState::NeedsCopy),
+                Phase::NeedsCopy | Phase::Rejected => {
+                    ((!shard.row.is_empty()).then_some(own), MemberState::NeedsCopy)
+                }
                 Phase::Waiting => {
                     let statements = statements(&shard.todo[0]);
                     let mut after = shard.table.clone();
@@ -166,7 +178,12 @@ impl World {
                     (Some(own), waiting(statements, id(after)))
                 }
             };
-            report.members.push(Member { table: TableName::new("s", name), target: target(), table_def, state });
+            report.members.push(Member {
+                table: TableName::new("s", name),
+                target: target(),
+                table_def,
+                state,
+            });
         }
         report
     }
@@ -194,7 +211,8 @@ impl World {
 
     pub(super) fn begin(&mut self, source: &SourceId, execution: &Execution) {
         let stored = self.stored.get_mut(source).unwrap();
-        let is_done = stored.record.as_ref().is_some_and(|it| it.version >= execution.record.version);
+        let is_done =
+            stored.record.as_ref().is_some_and(|it| it.version >= execution.record.version);
         if !is_done && stored.executing.as_ref().is_none_or(|it| it.attempt != execution.attempt) {
             (stored.executing, stored.refusal) = (Some(execution.clone()), None);
         }
@@ -202,9 +220,16 @@ impl World {
 
     /// Runs what the source has begun, and stores the record.
     pub(super) fn finish(&mut self, source: &SourceId) {
-        let newest = self.stored.values().filter_map(|it| Some(it.record.as_ref()?.version)).max().unwrap_or(0);
+        let newest = self
+            .stored
+            .values()
+            .filter_map(|it| Some(it.record.as_ref()?.version))
+            .max()
+            .unwrap_or(0);
         let stored = self.stored.get_mut(source).unwrap();
-        let Some(execution) = stored.executing.take_if(|_| stored.refusal.is_none()) else { return };
+        let Some(execution) = stored.executing.take_if(|_| stored.refusal.is_none()) else {
+            return;
+        };
         assert!(execution.record.version > newest, "two executions have one version");
         stored.record = Some(execution.record);
         self.alter_target(&execution.statements, execution.sql_mode);
@@ -217,13 +242,16 @@ impl World {
     }
 
     pub(super) fn alter_target(&mut self, statements: &[String], sql_mode: u64) {
-        let rows = self.shards.values_mut().map(|it| &mut it.row_in_target).filter(|row| !row.is_empty());
+        let rows =
+            self.shards.values_mut().map(|it| &mut it.row_in_target).filter(|row| !row.is_empty());
         alter(&mut self.target, rows.collect(), statements, sql_mode);
         self.write();
     }
 
     fn write(&mut self) {
-        for (name, shard) in self.shards.iter_mut().filter(|(_, it)| it.phase == Phase::Active && self.checks_rows) {
+        for (name, shard) in
+            self.shards.iter_mut().filter(|(_, it)| it.phase == Phase::Active && self.checks_rows)
+        {
             for own in &shard.table.columns {
                 let column = self.target.column(&own.name);
                 assert!(
@@ -234,13 +262,25 @@ impl World {
                 );
             }
             for key in self.target.unique_keys() {
-                assert!(shard.table.unique_keys().any(|it| it.parts == key.parts), "{name} lacks the key {}", key.name);
+                assert!(
+                    shard.table.unique_keys().any(|it| it.parts == key.parts),
+                    "{name} lacks the key {}",
+                    key.name
+                );
             }
             for (column, value) in &shard.row {
-                assert_eq!(shard.row_in_target.get(column), Some(value), "{column} of {name} after {:?}", self.log);
+                assert_eq!(
+                    shard.row_in_target.get(column),
+                    Some(value),
+                    "{column} of {name} after {:?}",
+                    self.log
+                );
             }
             for column in &self.target.columns {
-                let value = shard.row_in_target.entry(column.name.clone()).or_insert_with(|| default(column));
+                let value = shard
+                    .row_in_target
+                    .entry(column.name.clone())
+                    .or_insert_with(|| default(column));
                 if shard.table.column(&column.name).is_some() {
                     *value = format!("written to {}", column.name);
                     shard.row.insert(column.name.clone(), value.clone());
@@ -253,8 +293,9 @@ impl World {
 }
 
 pub(super) fn statements(clauses: &str) -> Vec<String> {
-    let statement =
-        |it: &str| if it.contains("d.t") { it.to_owned() } else { format!("ALTER TABLE {} {it}", target()) };
+    let statement = |it: &str| {
+        if it.contains("d.t") { it.to_owned() } else { format!("ALTER TABLE {} {it}", target()) }
+    };
     clauses.split("; ").map(statement).collect()
 }
 
@@ -267,7 +308,10 @@ fn alter(table: &mut Table, mut rows: Vec<&mut Row>, statements: &[String], sql_
         }
         for row in &mut rows {
             let value = |column: &Column| {
-                let old = piece.renamed_columns().find(|(_, new)| *new == column.name).map_or(&*column.name, |it| it.0);
+                let old = piece
+                    .renamed_columns()
+                    .find(|(_, new)| *new == column.name)
+                    .map_or(&*column.name, |it| it.0);
                 let kept = row.get(old).filter(|_| !piece.added_columns().contains(&&*column.name));
                 (column.name.clone(), kept.cloned().unwrap_or_else(|| default(column)))
             };
@@ -277,7 +321,11 @@ fn alter(table: &mut Table, mut rows: Vec<&mut Row>, statements: &[String], sql_
 }
 
 fn default(column: &Column) -> String {
-    column.default.as_deref().unwrap_or(if column.nullable { "NULL" } else { "0" }).replace('\'', "")
+    column
+        .default
+        .as_deref()
+        .unwrap_or(if column.nullable { "NULL" } else { "0" })
+        .replace('\'', "")
 }
 
 /// Written apart from the lock's own rule, and only for the types of these tests.

@@ -1,5 +1,5 @@
-//! The DDL syntax, charsets and collations that a server supports. `dm-mysql` probes a server for them, and
-//! `dm-translate` replaces what the target lacks.
+//! The DDL syntax, charsets and collations that a server supports. `dm-mysql` probes a server for
+//! them, and `dm-translate` replaces what the target lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +27,13 @@ pub enum Feature {
     Check,
     /// A TIMESTAMP may be after January 2038: MariaDB from 11.5 on, on 64-bit machines.
     LateTimestamp,
-    /// TiDB can drop a foreign key, or the key of an AUTO_INCREMENT column, in an ALTER with other clauses.
+    /// TiDB can drop a foreign key, or the key of an AUTO_INCREMENT column, in an ALTER with other
+    /// clauses.
     DropWithOtherClauses,
 }
 
-/// What one server supports. Charsets and collations have their [standard names](crate::table::standard_name).
+/// What one server supports. Charsets and collations have their
+/// [standard names](crate::table::standard_name).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capabilities {
     pub product: Product,
@@ -72,6 +74,11 @@ impl Feature {
 impl Capabilities {
     /// Empty capabilities, for a server that has not been probed yet.
     pub fn new(product: Product) -> Self {
-        Self { product, features: BTreeSet::new(), charsets: BTreeMap::new(), collations: BTreeSet::new() }
+        Self {
+            product,
+            features: BTreeSet::new(),
+            charsets: BTreeMap::new(),
+            collations: BTreeSet::new(),
+        }
     }
 }

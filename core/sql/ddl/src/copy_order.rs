@@ -1,8 +1,10 @@
-//! Determines the order in which tables are copied, and which of them need one read view, or the first.
+//! Determines the order in which tables are copied, and which of them need one read view, or the
+//! first.
 //!
-//! Replication finds the grandchildren of a deleted row through the child rows in the target. So a table is begun only
-//! when the tables through which cascades reach it are finished (exactly-once.md, "Foreign keys that change rows").
-//! The copier and the precheck share these rules.
+//! Replication finds the grandchildren of a deleted row through the child rows in the target. So a
+//! table is begun only when the tables through which cascades reach it are finished
+//! (exactly-once.md, "Foreign keys that change rows"). The copier and the precheck share these
+//! rules.
 //!
 //! ```
 //! use dm_ddl::copy_order::{CopyOrder, ForeignKeys, OneView, filters::FilteredChanges};
@@ -45,14 +47,16 @@ pub enum ForeignKeys {
     Checked,
 }
 
-/// Why replication cannot maintain a part of a table. A round that has begun such a table lasts until it is finished.
+/// Why replication cannot maintain a part of a table. A round that has begun such a table lasts
+/// until it is finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OneView {
     NoKey,
     KeyType,
     /// The target would refuse a row whose parent is not copied yet.
     CheckedCycle,
-    /// The target would move rows between the copied ranges and the others, and replication would not notice.
+    /// The target would move rows between the copied ranges and the others, and replication would
+    /// not notice.
     CheckedKey,
     /// Cascades have restarted it, or a table of its cycle, [`MAX_CASCADE_RESTARTS`] times.
     Restarts,
@@ -66,9 +70,13 @@ impl fmt::Display for OneView {
             Self::NoKey => "it has no key at which to resume",
             Self::KeyType => "DM cannot compare ranges of its key",
             Self::CheckedCycle => "the target checks its foreign keys, which form a cycle",
-            Self::CheckedKey => "the target checks its foreign keys, whose ON UPDATE CASCADE may change its key",
+            Self::CheckedKey => {
+                "the target checks its foreign keys, whose ON UPDATE CASCADE may change its key"
+            }
             Self::Restarts => "foreign-key cascades have restarted its copy twice",
-            Self::OtherRows => "a foreign-key cascade could restart its copy, and its target was not empty",
+            Self::OtherRows => {
+                "a foreign-key cascade could restart its copy, and its target was not empty"
+            }
         })
     }
 }
@@ -76,7 +84,8 @@ impl fmt::Display for OneView {
 /// The constraints on the copy of a set of tables. The default has none.
 #[derive(Debug, Default)]
 pub struct CopyOrder {
-    /// The tables whose rows each table depends on, directly or not. A table in a cycle depends on itself.
+    /// The tables whose rows each table depends on, directly or not. A table in a cycle depends on
+    /// itself.
     ancestors: BTreeMap<TableName, BTreeSet<TableName>>,
     one_view: BTreeMap<TableName, OneView>,
     /// The tables whose copied ranges a replayed cascade may invalidate.
@@ -103,7 +112,13 @@ impl CopyOrder {
             let mut ancestors = BTreeSet::new();
             let mut next = vec![name];
             while let Some(child) = next.pop() {
-                next.extend(parents.get(child).into_iter().flatten().filter(|it| ancestors.insert((*it).clone())));
+                next.extend(
+                    parents
+                        .get(child)
+                        .into_iter()
+                        .flatten()
+                        .filter(|it| ancestors.insert((*it).clone())),
+                );
             }
             let key = ChunkKey::of(table);
             let is_in_cycle = ancestors.contains(name);
@@ -132,41 +147,64 @@ impl CopyOrder {
         self.one_view.get(table).copied()
     }
 
-    /// Whether a cascade between two rounds may restart the table: it can change the chunk key, or pass through a cycle.
+    /// Whether a cascade between two rounds may restart the table: it can change the chunk key, or
+    /// pass through a cycle.
     pub fn may_be_restarted(&self, table: &TableName) -> bool {
         self.restartable.contains(table)
     }
 
-    /// Gives one view to the table and to the other tables of its cycle, so that no cascade finds them partly copied.
+    /// Gives one view to the table and to the other tables of its cycle, so that no cascade finds
+    /// them partly copied.
     pub fn forbid_restarts(&mut self, table: &TableName, reason: OneView) {
-        let cycle = self.ancestors.get(table).into_iter().flatten().filter(|other| self.depends_on(other, table));
+        let cycle = self
+            .ancestors
+            .get(table)
+            .into_iter()
+            .flatten()
+            .filter(|other| self.depends_on(other, table));
         for member in Vec::from_iter(cycle.chain([table]).cloned()) {
             self.one_view.entry(member).or_insert(reason);
         }
     }
 
-    /// The changes of the table that filters may omit, including the cascades of a parent's omitted DELETE.
+    /// The changes of the table that filters may omit, including the cascades of a parent's omitted
+    /// DELETE.
     pub fn filtered_changes(&self, table: &TableName) -> FilteredChanges {
         self.filtered.get(table).copied().unwrap_or_default()
     }
 
-    /// Whether the table must be copied before the first view is closed: it has filtered changes, or is a prerequisite
-    /// of a table that has. Unlike a table that needs one view, it can resume after an interruption.
+    /// Whether the table must be copied before the first view is closed: it has filtered changes,
+    /// or is a prerequisite of a table that has. Unlike a table that needs one view, it can resume
+    /// after an interruption.
     pub fn needs_first_view(&self, table: &TableName) -> bool {
         self.first_view.contains(table)
     }
 
     /// The tables that must be finished before this one is begun.
-    pub fn prerequisites<'a>(&'a self, table: &'a TableName) -> impl Iterator<Item = &'a TableName> {
-        self.ancestors.get(table).into_iter().flatten().filter(move |it| !self.depends_on(it, table))
+    pub fn prerequisites<'a>(
+        &'a self,
+        table: &'a TableName,
+    ) -> impl Iterator<Item = &'a TableName> {
+        self.ancestors
+            .get(table)
+            .into_iter()
+            .flatten()
+            .filter(move |it| !self.depends_on(it, table))
     }
 
-    /// The first table of this table's cycle, or else the table itself. Such a group shares one view.
+    /// The first table of this table's cycle, or else the table itself. Such a group shares one
+    /// view.
     pub fn group<'a>(&'a self, table: &'a TableName) -> &'a TableName {
-        self.ancestors.get(table).into_iter().flatten().find(|it| self.depends_on(it, table)).unwrap_or(table)
+        self.ancestors
+            .get(table)
+            .into_iter()
+            .flatten()
+            .find(|it| self.depends_on(it, table))
+            .unwrap_or(table)
     }
 
-    /// Sorts by the need for the first view, then prerequisites first, and then by name. Each group stays together.
+    /// Sorts by the need for the first view, then prerequisites first, and then by name. Each group
+    /// stays together.
     pub fn sort(&self, tables: &mut [TableName]) {
         tables.sort_by_cached_key(|it| {
             (!self.needs_first_view(it), self.prerequisites(it).count(), self.group(it).clone())
@@ -178,22 +216,36 @@ impl CopyOrder {
     }
 }
 
-/// For each table, the parents whose rows must be in the target. A parent at which cascades only start is not among
-/// them, because its row events supply the keys.
-fn parents(tables: &[(&TableName, &Table)], links: &[Link], keys: ForeignKeys) -> BTreeMap<TableName, Vec<TableName>> {
+/// For each table, the parents whose rows must be in the target. A parent at which cascades only
+/// start is not among them, because its row events supply the keys.
+fn parents(
+    tables: &[(&TableName, &Table)],
+    links: &[Link],
+    keys: ForeignKeys,
+) -> BTreeMap<TableName, Vec<TableName>> {
     let mut parents: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
     match keys {
         ForeignKeys::Ignored => {}
         ForeignKeys::Checked => {
             for &(name, table) in tables {
-                parents.insert(name.clone(), table.foreign_keys.iter().map(|key| key.parent(name)).collect());
+                parents.insert(
+                    name.clone(),
+                    table.foreign_keys.iter().map(|key| key.parent(name)).collect(),
+                );
             }
         }
         ForeignKeys::Replayed => {
             let mut by_parent: BTreeMap<_, Vec<_>> = BTreeMap::new();
             links.iter().for_each(|link| by_parent.entry(&link.parent).or_default().push(link));
-            for (link, action) in links.iter().flat_map(|link| link.possible_actions().map(move |it| (link, it))) {
-                for next in by_parent.get(&link.child).into_iter().flatten().filter(|it| it.action(&action).is_some()) {
+            for (link, action) in
+                links.iter().flat_map(|link| link.possible_actions().map(move |it| (link, it)))
+            {
+                for next in by_parent
+                    .get(&link.child)
+                    .into_iter()
+                    .flatten()
+                    .filter(|it| it.action(&action).is_some())
+                {
                     parents.entry(next.child.clone()).or_default().push(link.child.clone());
                 }
             }
@@ -204,7 +256,8 @@ fn parents(tables: &[(&TableName, &Table)], links: &[Link], keys: ForeignKeys) -
 
 /// Whether a cascade may move a row from one chunk to another, which no row event would show.
 fn cascades_into(key: &ChunkKey, name: &TableName, table: &Table) -> bool {
-    let is_in_key = |column: &str| table.column(column).is_some_and(|(at, _)| key.columns.contains(&at));
+    let is_in_key =
+        |column: &str| table.column(column).is_some_and(|(at, _)| key.columns.contains(&at));
     Link::all(name, table).iter().flat_map(Link::possible_actions).any(|action| match action {
         CascadeAction::Delete => false,
         CascadeAction::Set(values) => values.iter().any(|(column, _)| is_in_key(column)),
@@ -238,7 +291,10 @@ mod tests {
     fn sorted(order: &CopyOrder, is_marked: impl Fn(&TableName) -> bool) -> String {
         let mut names = ['a', 'b', 'c'].map(name);
         order.sort(&mut names);
-        names.iter().map(|it| if is_marked(it) { it.table.to_uppercase() } else { it.table.clone() }).collect()
+        names
+            .iter()
+            .map(|it| if is_marked(it) { it.table.to_uppercase() } else { it.table.clone() })
+            .collect()
     }
 
     #[test]
@@ -256,9 +312,13 @@ mod tests {
             ("b--", "id", "ON UPDATE CASCADE", Checked, "bcA", "bca"),
             ("b--", "id", "ON UPDATE CASCADE", Ignored, "abc", "abc"),
         ] {
-            let order = CopyOrder::new(&tables(parents, column, rule), keys, |_| FilteredChanges::default());
-            let found =
-                [sorted(&order, |it| order.one_view(it).is_some()), sorted(&order, |it| order.may_be_restarted(it))];
+            let order = CopyOrder::new(&tables(parents, column, rule), keys, |_| {
+                FilteredChanges::default()
+            });
+            let found = [
+                sorted(&order, |it| order.one_view(it).is_some()),
+                sorted(&order, |it| order.may_be_restarted(it)),
+            ];
             assert_eq!(found, [one_view, restartable], "{parents} {rule} {keys:?}");
         }
     }
@@ -272,7 +332,8 @@ mod tests {
     }
 
     #[test]
-    fn filtered_tables_get_the_first_view_with_their_prerequisites_and_the_children_that_they_keep() {
+    fn filtered_tables_get_the_first_view_with_their_prerequisites_and_the_children_that_they_keep()
+    {
         let deletes = FilteredChanges { deletes: true, ..FilteredChanges::default() };
         let inserts = FilteredChanges { inserts: true, ..FilteredChanges::default() };
         for (rule, keys, filtered, changes, expected) in [
@@ -284,9 +345,15 @@ mod tests {
             ("ON DELETE CASCADE", Replayed, 'a', inserts, "BAc"),
             ("", Checked, 'b', inserts, "CBa"),
         ] {
-            let filters = |it: &TableName| if *it == name(filtered) { changes } else { FilteredChanges::default() };
+            let filters = |it: &TableName| {
+                if *it == name(filtered) { changes } else { FilteredChanges::default() }
+            };
             let order = CopyOrder::new(&tables("bc-", "p", rule), keys, filters);
-            assert_eq!(sorted(&order, |it| order.needs_first_view(it)), expected, "{rule} {keys:?} {filtered}");
+            assert_eq!(
+                sorted(&order, |it| order.needs_first_view(it)),
+                expected,
+                "{rule} {keys:?} {filtered}"
+            );
             assert_eq!(order.filtered_changes(&name(filtered)), changes);
         }
     }

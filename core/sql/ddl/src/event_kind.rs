@@ -1,11 +1,12 @@
-//! Classifies DDL for the binlog event filter: `ALTER TABLE t DROP c` has the event kind `drop column`.
+//! Classifies DDL for the binlog event filter: `ALTER TABLE t DROP c` has the event kind
+//! `drop column`.
 //!
-//! Filter rules match by this name alone, so the names are those of the original DM (the Go tool that this one
-//! replaces), even where they are imprecise: ADD COLUMN is just `alter table`. The kind of a column change depends on
-//! the column's previous definition.
+//! Filter rules match by this name alone, so the names are those of the original DM (the Go tool
+//! that this one replaces), even where they are imprecise: ADD COLUMN is just `alter table`. The
+//! kind of a column change depends on the column's previous definition.
 //!
-//! Users list these names in a task's filter rules to choose which DDL is replicated. `before` is the table's
-//! definition before the statement.
+//! Users list these names in a task's filter rules to choose which DDL is replicated. `before` is
+//! the table's definition before the statement.
 
 use crate::syntax::alter::{AlterClause, Change, PartitionChange};
 use crate::syntax::create_table::TableOption;
@@ -70,8 +71,9 @@ event_kinds! {
     ModifyStorageEngine => "modify storage engine",
 }
 
-/// One kind for a statement with one change; empty when filters have no name for it. An ALTER whose clauses cannot be
-/// separated has the kind of each clause, in their order: a filter that matches one of them applies to all.
+/// One kind for a statement with one change; empty when filters have no name for it. An ALTER whose
+/// clauses cannot be separated has the kind of each clause, in their order: a filter that matches
+/// one of them applies to all.
 pub(crate) fn kinds(statement: &Statement, before: Option<&Table>) -> Vec<EventKind> {
     use EventKind as E;
     let kind = match statement.kind {
@@ -123,7 +125,8 @@ pub(crate) fn kinds(statement: &Statement, before: Option<&Table>) -> Vec<EventK
 }
 
 pub(crate) fn kinds_of_clauses(clauses: &[&AlterClause], before: Option<&Table>) -> Vec<EventKind> {
-    let mut kinds: Vec<EventKind> = clauses.iter().map(|clause| of_change(&clause.change, before)).collect();
+    let mut kinds: Vec<EventKind> =
+        clauses.iter().map(|clause| of_change(&clause.change, before)).collect();
     kinds.dedup();
     kinds
 }
@@ -133,8 +136,12 @@ fn of_change(change: &Change, before: Option<&Table>) -> EventKind {
     match change {
         Change::AddConstraint(_) => E::ModifyConstraint,
         Change::DropColumn { .. } => E::DropColumn,
-        Change::ModifyColumn { def, position, .. } => column_change::kind(&def.column.name, def, position, before),
-        Change::ChangeColumn { old, def, position, .. } => column_change::kind(old, def, position, before),
+        Change::ModifyColumn { def, position, .. } => {
+            column_change::kind(&def.column.name, def, position, before)
+        }
+        Change::ChangeColumn { old, def, position, .. } => {
+            column_change::kind(old, def, position, before)
+        }
         Change::RenameColumn { .. } => E::RenameColumn,
         Change::SetDefault { .. } => E::ModifyDefaultValue,
         Change::DropIndex { .. } => E::DropIndex,
@@ -170,7 +177,8 @@ fn of_change(change: &Change, before: Option<&Table>) -> EventKind {
     }
 }
 
-/// `None` if the option has no event kind of its own. The caller then tries the next option of the clause.
+/// `None` if the option has no event kind of its own. The caller then tries the next option of the
+/// clause.
 fn of_option(option: &TableOption) -> Option<EventKind> {
     match option {
         TableOption::Charset(_) => Some(EventKind::ModifyCharset),

@@ -1,10 +1,10 @@
-//! Folds strings: converts them to bytes such that strings which are equal in a collation, like `'a'` and `'A '` in
-//! `utf8mb4_general_ci`, yield the same bytes. This detects row changes that may conflict on a unique key, and ENUM or
-//! SET members that may compare as equal.
+//! Folds strings: converts them to bytes such that strings which are equal in a collation, like
+//! `'a'` and `'A '` in `utf8mb4_general_ci`, yield the same bytes. This detects row changes that
+//! may conflict on a unique key, and ENUM or SET members that may compare as equal.
 //!
-//! The equivalence classes of characters were read from real servers (`classes`). Strings that differ in accents,
-//! case or trailing spaces may fold to the same bytes even if the collation distinguishes them. A collation whose
-//! classes are unknown is [`Fold::Uncertain`].
+//! The equivalence classes of characters were read from real servers (`classes`). Strings that
+//! differ in accents, case or trailing spaces may fold to the same bytes even if the collation
+//! distinguishes them. A collation whose classes are unknown is [`Fold::Uncertain`].
 
 mod classes;
 
@@ -20,7 +20,8 @@ pub enum Fold {
     /// Each character is replaced by its equivalence class, from the lookup table `id`.
     Classes {
         id: classes::Id,
-        /// The charset has no characters beyond U+FFFF: a server in non-strict mode stores `?` for them.
+        /// The charset has no characters beyond U+FFFF: a server in non-strict mode stores `?` for
+        /// them.
         narrow: bool,
     },
     /// It is not known which strings are equal.
@@ -28,7 +29,8 @@ pub enum Fold {
 }
 
 impl Fold {
-    /// The fold for the named collation. `charset` is needed for MariaDB's `uca1400` collations, whose names omit it.
+    /// The fold for the named collation. `charset` is needed for MariaDB's `uca1400` collations,
+    /// whose names omit it.
     pub fn of_collation(collation: &str, charset: Option<&str>, flavor: Flavor) -> Self {
         let lower = collation.to_ascii_lowercase();
         if lower == "binary" {
@@ -38,24 +40,35 @@ impl Fold {
             (charset.unwrap_or("utf8mb4"), lower.as_str())
         } else {
             let charset = lower.split('_').next().unwrap_or_default();
-            (charset, lower.strip_prefix(charset).and_then(|rest| rest.strip_prefix('_')).unwrap_or_default())
+            (
+                charset,
+                lower
+                    .strip_prefix(charset)
+                    .and_then(|rest| rest.strip_prefix('_'))
+                    .unwrap_or_default(),
+            )
         };
-        let is_unicode = matches!(charset, "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32");
+        let is_unicode = matches!(
+            charset,
+            "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32"
+        );
         let narrow = matches!(charset, "utf8" | "utf8mb3" | "ucs2");
         match rest {
             "0900_bin" => return Self::Bytes,
             "bin" | "nopad_bin" if is_unicode => return Self::Bin { narrow },
             _ => {}
         }
-        // Related collations share one lookup table, and all Unicode charsets use that of utf8mb4. A table with the
-        // prefix `mariadb:` overrides the common one.
+        // Related collations share one lookup table, and all Unicode charsets use that of utf8mb4.
+        // A table with the prefix `mariadb:` overrides the common one.
         let coarse = coarser(rest);
         let name = match (is_unicode, coarse.starts_with("uca1400")) {
             (true, true) => coarse,
             (true, false) => format!("utf8mb4_{coarse}"),
             (false, _) => format!("{charset}_{coarse}"),
         };
-        let of_mariadb = (flavor == Flavor::MariaDb).then(|| classes::find(&format!("mariadb:{name}"))).flatten();
+        let of_mariadb = (flavor == Flavor::MariaDb)
+            .then(|| classes::find(&format!("mariadb:{name}")))
+            .flatten();
         match of_mariadb.or_else(|| classes::find(&name)) {
             Some(id) => Self::Classes { id, narrow },
             None => Self::Uncertain,
@@ -81,14 +94,18 @@ impl Fold {
         }
     }
 
-    /// What [`push`](Self::push) appends, as code points: each character is replaced by the smallest ones that equal it.
+    /// What [`push`](Self::push) appends, as code points: each character is replaced by the
+    /// smallest ones that equal it.
     pub fn code_points(self, text: &str) -> Vec<u32> {
         let mut bytes = Vec::new();
         self.push(text, &mut bytes);
         match self {
             Self::Classes { .. } => {
                 let (tokens, _) = bytes.as_chunks::<3>();
-                tokens.iter().map(|&[low, middle, high]| u32::from_le_bytes([low, middle, high, 0])).collect()
+                tokens
+                    .iter()
+                    .map(|&[low, middle, high]| u32::from_le_bytes([low, middle, high, 0]))
+                    .collect()
             }
             Self::Bytes | Self::Bin { .. } | Self::Uncertain => {
                 String::from_utf8_lossy(&bytes).chars().map(u32::from).collect()
@@ -97,8 +114,8 @@ impl Fold {
     }
 }
 
-/// A collation that equates at least the strings that `collation` equates: usually its accent- and case-insensitive PAD
-/// SPACE variant for the same language.
+/// A collation that equates at least the strings that `collation` equates: usually its accent- and
+/// case-insensitive PAD SPACE variant for the same language.
 fn coarser(collation: &str) -> String {
     let padded = collation.replace("nopad_", "");
     match padded.as_str() {
@@ -107,7 +124,8 @@ fn coarser(collation: &str) -> String {
         "ja_0900_as_cs" | "ja_0900_as_cs_ks" => return "ja_0900_as_cs".to_owned(),
         _ => {}
     }
-    let finer = ["_as_cs", "_as_ci", "_ai_cs"].into_iter().find_map(|suffix| padded.strip_suffix(suffix));
+    let finer =
+        ["_as_cs", "_as_ci", "_ai_cs"].into_iter().find_map(|suffix| padded.strip_suffix(suffix));
     finer.map_or_else(|| padded.clone(), |root| format!("{root}_ai_ci"))
 }
 

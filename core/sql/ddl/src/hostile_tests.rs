@@ -29,10 +29,17 @@ fn strings_stay_strings_when_a_definition_is_printed() {
         (r#"(a INT AS ("\"))"#, SqlMode::ANSI_QUOTES),
         ("(a INT) ENGINE 'x CHARSET gbk'", SqlMode::default()),
     ] {
-        let (_, _, table) = parse_create(&format!("CREATE TABLE t {definition}"), sql_mode).unwrap();
+        let (_, _, table) =
+            parse_create(&format!("CREATE TABLE t {definition}"), sql_mode).unwrap();
         let printed = table.to_create_sql(&TableName::new("d", "t"));
         assert_eq!(parse_create(&printed, SqlMode::default()).unwrap().2, table);
-        assert_eq!(parse_create(&printed, SqlMode::NO_BACKSLASH_ESCAPES).unwrap().2.columns.len(), 1);
+        assert_eq!(
+            parse_create(&printed, SqlMode::NO_BACKSLASH_ESCAPES).unwrap().2.columns.len(),
+            1
+        );
     }
-    assert!(parse_create(r"CREATE TABLE t (a TEXT COLLATE 'latin1_bin\0; DO 1')", SqlMode::default()).is_err());
+    assert!(
+        parse_create(r"CREATE TABLE t (a TEXT COLLATE 'latin1_bin\0; DO 1')", SqlMode::default())
+            .is_err()
+    );
 }

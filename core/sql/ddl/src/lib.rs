@@ -1,9 +1,12 @@
-//! Parses the DDL of MySQL, MariaDB and TiDB, and tracks the table definitions that result from it. The crate does no
-//! I/O and never guesses: text that it does not understand is an [`Error`] with a position.
+//! Parses the DDL of MySQL, MariaDB and TiDB, and tracks the table definitions that result from it.
+//! The crate does no I/O and never guesses: text that it does not understand is an [`Error`] with a
+//! position.
 //!
 //! 1. [`parse`] turns text into a [`Statement`].
-//! 2. [`split`] cuts that into one [`Piece`] per table, with qualified names. [`pieces`] does both steps.
-//! 3. Methods such as [`Piece::with_charsets`] write out what the statement leaves to the source's defaults.
+//! 2. [`split`] cuts that into one [`Piece`] per table, with qualified names. [`pieces`] does both
+//!    steps.
+//! 3. Methods such as [`Piece::with_charsets`] write out what the statement leaves to the source's
+//!    defaults.
 //! 4. A [`tracker::Tracker`] applies pieces to [`table::Table`] definitions.
 //!
 //! `dm-translate` rewrites a piece for another server.

@@ -1,5 +1,5 @@
-//! Makes a statement independent of the source's session and version: writes out implicit defaults, evaluates
-//! `IF [NOT] EXISTS`, and removes what the source has ignored.
+//! Makes a statement independent of the source's session and version: writes out implicit defaults,
+//! evaluates `IF [NOT] EXISTS`, and removes what the source has ignored.
 
 pub(crate) mod charset_defaults;
 pub(crate) mod create_index;

@@ -1,7 +1,8 @@
 //! [`Piece`] and its properties. Pieces are created by [`split`](crate::piece::split::split).
 //!
-//! `Body::Head` is a statement of which only the leading keywords are parsed. Among ALTER clauses, `Hint` (ALGORITHM,
-//! LOCK) and `Inert` (FORCE, …) leave the definition unchanged, and the effect of `NotModelled` is unknown.
+//! `Body::Head` is a statement of which only the leading keywords are parsed. Among ALTER clauses,
+//! `Hint` (ALGORITHM, LOCK) and `Inert` (FORCE, …) leave the definition unchanged, and the effect
+//! of `NotModelled` is unknown.
 
 pub(crate) mod editor;
 pub(crate) mod engine_option;
@@ -24,8 +25,9 @@ use crate::syntax::lexer::Span;
 use crate::syntax::statement::{Body, Statement, StatementKind, TableRole, parse};
 use crate::table::{ForeignKey, KeyChanges, SchemaDefaults, Setting, Table};
 
-/// A normalised statement that changes one table or database: `DROP TABLE a, b` has two pieces. It is the unit that is
-/// filtered, routed, tracked and executed. All names in it are qualified, so it means the same in every session.
+/// A normalised statement that changes one table or database: `DROP TABLE a, b` has two pieces. It
+/// is the unit that is filtered, routed, tracked and executed. All names in it are qualified, so it
+/// means the same in every session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {
     pub(crate) statement: Statement,
@@ -45,12 +47,12 @@ impl Piece {
         self.statement.text()
     }
 
-    /// The tables named, in text order. A name without schema (possible outside of DDL only) has an empty one.
+    /// The tables named, in text order. A name without schema (possible outside of DDL only) has an
+    /// empty one.
     pub fn tables(&self) -> impl Iterator<Item = (TableRole, TableName)> {
-        self.statement
-            .tables
-            .iter()
-            .map(|t| (t.role, TableName::new(t.schema.clone().unwrap_or_default(), t.table.clone())))
+        self.statement.tables.iter().map(|t| {
+            (t.role, TableName::new(t.schema.clone().unwrap_or_default(), t.table.clone()))
+        })
     }
 
     /// The sequences that its column defaults use, in text order.
@@ -59,10 +61,12 @@ impl Piece {
         self.statement.sequences.iter().map(move |sequence| sequence.qualified(&schema))
     }
 
-    /// The table that the piece changes, which filters and routes match. The old name for a rename; `None` for database
-    /// DDL.
+    /// The table that the piece changes, which filters and routes match. The old name for a rename;
+    /// `None` for database DDL.
     pub fn target(&self) -> Option<TableName> {
-        self.tables().find(|(role, _)| matches!(role, TableRole::Target | TableRole::RenameFrom)).map(|(_, name)| name)
+        self.tables()
+            .find(|(role, _)| matches!(role, TableRole::Target | TableRole::RenameFrom))
+            .map(|(_, name)| name)
     }
 
     /// The new name, when the piece renames a table (RENAME TABLE or ALTER TABLE … RENAME).
@@ -83,13 +87,19 @@ impl Piece {
     /// Whether the statement enables MariaDB's system versioning for a table.
     pub fn adds_system_versioning(&self) -> bool {
         matches!(self.statement.body, Body::CreateTable(_) | Body::AlterTable(_))
-            && crate::table::says_system_versioning(self.text(), self.statement.source.context.sql_mode)
+            && crate::table::says_system_versioning(
+                self.text(),
+                self.statement.source.context.sql_mode,
+            )
     }
 
-    /// Whether the table's rows have the same columns before and after it: at most keys, partitions, defaults and comments change.
+    /// Whether the table's rows have the same columns before and after it: at most keys,
+    /// partitions, defaults and comments change.
     pub fn keeps_columns(&self) -> bool {
         match &self.statement.body {
-            Body::AlterTable(alter) => alter.clauses.iter().all(|clause| clause.change.keeps_columns()),
+            Body::AlterTable(alter) => {
+                alter.clauses.iter().all(|clause| clause.change.keeps_columns())
+            }
             Body::CreateIndex { .. } | Body::DropIndex { .. } | Body::TruncateTable => true,
             Body::Database(_)
             | Body::CreateTable(_)
@@ -127,7 +137,9 @@ impl Piece {
     pub fn may_change_charsets(&self) -> bool {
         let Body::AlterTable(alter) = &self.statement.body else { return !self.keeps_columns() };
         alter.clauses.iter().any(|clause| match &clause.change {
-            Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => def.column.data_type.has_charset(),
+            Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+                def.column.data_type.has_charset()
+            }
             Change::ConvertCharset { .. } | Change::NotModelled => true,
             _ => false,
         })
@@ -151,8 +163,12 @@ impl Piece {
     pub fn column_name_after<'a>(&'a self, column: &'a str) -> Option<&'a str> {
         for clause in self.clauses() {
             match &clause.change {
-                Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(column) => return None,
-                Change::RenameColumn { from, to } if from.eq_ignore_ascii_case(column) => return Some(to),
+                Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(column) => {
+                    return None;
+                }
+                Change::RenameColumn { from, to } if from.eq_ignore_ascii_case(column) => {
+                    return Some(to);
+                }
                 Change::ChangeColumn { old, def, .. } if old.eq_ignore_ascii_case(column) => {
                     return Some(&def.column.name);
                 }
@@ -162,8 +178,9 @@ impl Piece {
         Some(column)
     }
 
-    /// The table definition after a CREATE TABLE or an ALTER TABLE, and the server's implicit changes to its indexes.
-    /// `None` if they cannot be computed from the definition `before` the statement and the defaults of its `schema`.
+    /// The table definition after a CREATE TABLE or an ALTER TABLE, and the server's implicit
+    /// changes to its indexes. `None` if they cannot be computed from the definition `before` the
+    /// statement and the defaults of its `schema`.
     pub fn table_def_after(
         &self,
         before: Option<&Table>,
@@ -185,11 +202,13 @@ impl Piece {
             match change {
                 Change::AddConstraint(Constraint::ForeignKey(key)) => keys.push(key),
                 Change::AddColumn { def, .. } => keys.extend(&def.references),
-                Change::AddList { elements, .. } => keys.extend(elements.iter().filter_map(|it| match &it.element {
-                    Element::Column(def) => def.references.as_ref(),
-                    Element::Constraint(Constraint::ForeignKey(key)) => Some(key),
-                    Element::Constraint(_) => None,
-                })),
+                Change::AddList { elements, .. } => {
+                    keys.extend(elements.iter().filter_map(|it| match &it.element {
+                        Element::Column(def) => def.references.as_ref(),
+                        Element::Constraint(Constraint::ForeignKey(key)) => Some(key),
+                        Element::Constraint(_) => None,
+                    }))
+                }
                 _ => {}
             }
         }
@@ -216,9 +235,9 @@ impl Piece {
         self.statement.tables.iter().any(|t| t.role == TableRole::ForeignKeyParent)
     }
 
-    /// The text for the target: every name of a table or sequence is replaced by the result of `to`, qualified and in backticks, and
-    /// engines without transactions are replaced by InnoDB. Names that are reserved words elsewhere get
-    /// backticks. All other bytes stay.
+    /// The text for the target: every name of a table or sequence is replaced by the result of
+    /// `to`, qualified and in backticks, and engines without transactions are replaced by InnoDB.
+    /// Names that are reserved words elsewhere get backticks. All other bytes stay.
     pub fn rename(&self, to: &dyn Fn(&TableName) -> TableName) -> String {
         let mut edits: Vec<(Span, String)> = self
             .statement
@@ -235,19 +254,26 @@ impl Piece {
         self.edited(&edits)
     }
 
-    /// The same change for another table: every mention of its [`target`](Self::target) is replaced.
+    /// The same change for another table: every mention of its [`target`](Self::target) is
+    /// replaced.
     ///
     /// # Errors
     /// As [`parse`]; it does not fail for a statement that was parsed before.
     pub fn with_target(&self, table: &TableName) -> Result<Self, Error> {
         let target = self.target();
-        let mentions =
-            self.statement.tables.iter().zip(self.tables()).filter(|(_, (_, name))| Some(name) == target.as_ref());
-        let edits: Vec<(Span, String)> = mentions.map(|(position, _)| (position.span, table.to_string())).collect();
+        let mentions = self
+            .statement
+            .tables
+            .iter()
+            .zip(self.tables())
+            .filter(|(_, (_, name))| Some(name) == target.as_ref());
+        let edits: Vec<(Span, String)> =
+            mentions.map(|(position, _)| (position.span, table.to_string())).collect();
         self.sibling(&self.edited(&edits))
     }
 
-    /// Parses another statement under the same session settings. It is not split, and its names must be qualified.
+    /// Parses another statement under the same session settings. It is not split, and its names
+    /// must be qualified.
     ///
     /// # Errors
     /// As [`parse`].
@@ -255,27 +281,35 @@ impl Piece {
         Ok(Self { statement: parse(sql, self.statement.context())? })
     }
 
-    /// As [`sibling`](Self::sibling), for text that was printed from a table definition. Its strings use backslash
-    /// escapes, and are converted if the session has NO_BACKSLASH_ESCAPES.
+    /// As [`sibling`](Self::sibling), for text that was printed from a table definition. Its
+    /// strings use backslash escapes, and are converted if the session has NO_BACKSLASH_ESCAPES.
     ///
     /// # Errors
     /// The text cannot be parsed.
     pub fn printed_sibling(&self, printed: &str) -> Result<Self, Error> {
-        self.sibling(&crate::syntax::lexer::in_sql_mode(printed, self.statement.source.context.sql_mode))
+        self.sibling(&crate::syntax::lexer::in_sql_mode(
+            printed,
+            self.statement.source.context.sql_mode,
+        ))
     }
 
     /// The text with the database's name replaced; unchanged for statements about tables.
     pub fn rename_database(&self, to: &dyn Fn(&str) -> String) -> String {
         match &self.statement.body {
             Body::Database(database) => {
-                let name = database.name.as_deref().map(|name| quote_identifier(&to(name))).unwrap_or_default();
+                let name = database
+                    .name
+                    .as_deref()
+                    .map(|name| quote_identifier(&to(name)))
+                    .unwrap_or_default();
                 self.edited(&[(database.name_span, name)])
             }
             _ => self.text().to_owned(),
         }
     }
 
-    /// Parses a statement without splitting it or qualifying its names, for a caller that only edits its text.
+    /// Parses a statement without splitting it or qualifying its names, for a caller that only
+    /// edits its text.
     ///
     /// # Errors
     /// As [`parse`].
@@ -283,12 +317,17 @@ impl Piece {
         Ok(Self { statement: parse(sql, context)? })
     }
 
-    /// The statement without the `removed` list items and their commas, and with other tokens `replaced`. The ranges
-    /// are token indexes and must not overlap. Unlike an [`Editor`](crate::Editor), it keeps version comments.
+    /// The statement without the `removed` list items and their commas, and with other tokens
+    /// `replaced`. The ranges are token indexes and must not overlap. Unlike an
+    /// [`Editor`](crate::Editor), it keeps version comments.
     ///
     /// # Errors
     /// The result cannot be parsed.
-    pub fn with_edits(&self, removed: Vec<Range<usize>>, replaced: Vec<(Range<usize>, String)>) -> Result<Self, Error> {
+    pub fn with_edits(
+        &self,
+        removed: Vec<Range<usize>>,
+        replaced: Vec<(Range<usize>, String)>,
+    ) -> Result<Self, Error> {
         let mut edits = self.removals(removed.into_iter());
         for (run, mut text) in replaced {
             let tokens = self.statement.source.lexed.tokens.get(run).unwrap_or_default();
@@ -304,22 +343,28 @@ impl Piece {
         source.slice_with(0..source.lexed.tokens.len(), edits)
     }
 
-    /// The edits that take these items out of a list, each with a comma. Token by token, because an item may begin or end
-    /// inside `/*! … */`.
-    pub(crate) fn removals(&self, items: impl Iterator<Item = Range<usize>>) -> Vec<(Span, String)> {
+    /// The edits that take these items out of a list, each with a comma. Token by token, because an
+    /// item may begin or end inside `/*! … */`.
+    pub(crate) fn removals(
+        &self,
+        items: impl Iterator<Item = Range<usize>>,
+    ) -> Vec<(Span, String)> {
         let source = &self.statement.source;
         let mut gone = BTreeSet::new();
-        let is_comma = |at: &usize| source.lexed.tokens.get(*at).is_some_and(|it| source.raw(it) == ",");
+        let is_comma =
+            |at: &usize| source.lexed.tokens.get(*at).is_some_and(|it| source.raw(it) == ",");
         for run in items {
             let previous = || (0..run.start).rev().find(|at| !gone.contains(at)).filter(is_comma);
             let comma = Some(run.end).filter(is_comma).or_else(previous);
             gone.extend(comma.into_iter().chain(run));
         }
-        gone.into_iter().filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new()))).collect()
+        gone.into_iter()
+            .filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new())))
+            .collect()
     }
 
-    /// Whether this is MariaDB's ALTER TABLE IF EXISTS or RENAME TABLE IF EXISTS, which is logged even if the table
-    /// does not exist.
+    /// Whether this is MariaDB's ALTER TABLE IF EXISTS or RENAME TABLE IF EXISTS, which is logged
+    /// even if the table does not exist.
     pub fn may_find_no_table(&self) -> bool {
         match &self.statement.body {
             Body::AlterTable(alter) => alter.if_exists,
@@ -327,9 +372,10 @@ impl Piece {
         }
     }
 
-    /// The piece's kinds for event filter rules, one for each clause that cannot be separated from the others, see
-    /// [`EventKind`]. `before` is the table definition of [`target`](Self::target) before the piece; without it, kinds
-    /// that depend on it become less precise. Empty for statements that filters have no name for.
+    /// The piece's kinds for event filter rules, one for each clause that cannot be separated from
+    /// the others, see [`EventKind`]. `before` is the table definition of [`target`](Self::target)
+    /// before the piece; without it, kinds that depend on it become less precise. Empty for
+    /// statements that filters have no name for.
     pub fn event_kinds(&self, before: Option<&Table>) -> Vec<EventKind> {
         kinds(&self.statement, before)
     }

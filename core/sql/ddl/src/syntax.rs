@@ -1,5 +1,5 @@
-//! The lexer, the recursive-descent parser and the syntax tree. Nodes keep their token positions, so that a statement
-//! can be edited without printing it again.
+//! The lexer, the recursive-descent parser and the syntax tree. Nodes keep their token positions,
+//! so that a statement can be edited without printing it again.
 
 pub mod alter;
 pub mod column;

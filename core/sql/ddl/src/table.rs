@@ -1,5 +1,5 @@
-//! A table's definition as a value: what SHOW CREATE TABLE says, parsed. Names keep their spelling; lookups ignore
-//! ASCII case, as servers do for columns and indexes.
+//! A table's definition as a value: what SHOW CREATE TABLE says, parsed. Names keep their spelling;
+//! lookups ignore ASCII case, as servers do for columns and indexes.
 
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
@@ -34,10 +34,14 @@ pub use schema_defaults::{SchemaDefaults, SourceCharsets};
 /// The table's engine, unless it is known to have transactions, or the definition names none.
 pub fn engine_without_transactions(table: &Table) -> Option<&str> {
     const TRANSACTIONAL: [&str; 3] = ["innodb", "rocksdb", "xtradb"];
-    table.engine.as_deref().filter(|engine| !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)))
+    table
+        .engine
+        .as_deref()
+        .filter(|engine| !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)))
 }
 
-/// A clause whose effect on the table definition is not known: the definition must be read from the server again.
+/// A clause whose effect on the table definition is not known: the definition must be read from the
+/// server again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unknown;
 
@@ -52,8 +56,8 @@ pub struct Table {
     pub comment: Option<String>,
     /// The text after the column list that is not modelled (partitions, row format, …), byte-exact.
     pub tail: String,
-    /// Which kinds of CHECK constraints the table may have. Stored with the table definition and in the masters' state;
-    /// omitted there if the table has none.
+    /// Which kinds of CHECK constraints the table may have. Stored with the table definition and in
+    /// the masters' state; omitted there if the table has none.
     #[serde(default, skip_serializing_if = "Checks::is_none")]
     pub checks: Checks,
     /// The names of its checks, only for a table that was read from the target ([`check_names`]).
@@ -77,12 +81,13 @@ pub struct Column {
     pub auto_increment: bool,
     pub invisible: bool,
     pub comment: Option<String>,
-    /// An operator replaced or skipped the DDL that added this column. If the target does not have it, its values are
-    /// left out.
+    /// An operator replaced or skipped the DDL that added this column. If the target does not have
+    /// it, its values are left out.
     #[serde(default)]
     pub left_out: bool,
-    /// The definition is for a historical binlog position, and the column's charset at that position could not be
-    /// determined. No row is decoded with such a definition. Persisted only as a marker in stored CREATE TABLE text.
+    /// The definition is for a historical binlog position, and the column's charset at that
+    /// position could not be determined. No row is decoded with such a definition. Persisted only
+    /// as a marker in stored CREATE TABLE text.
     #[serde(skip)]
     pub charset_guessed: bool,
 }
@@ -93,7 +98,8 @@ pub struct Generated {
     pub stored: bool,
 }
 
-/// A column type with what decoding and comparing values needs. Lengths are in characters for text, bytes for binary.
+/// A column type with what decoding and comparing values needs. Lengths are in characters for text,
+/// bytes for binary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataType {
     TinyInt,
@@ -181,8 +187,8 @@ pub struct Index {
     pub kind: IndexKind,
     pub parts: Vec<IndexPart>,
     pub invisible: bool,
-    /// The server is known to have created this index for a foreign key. Persisted only as a marker in stored CREATE
-    /// TABLE text.
+    /// The server is known to have created this index for a foreign key. Persisted only as a marker
+    /// in stored CREATE TABLE text.
     #[serde(skip)]
     pub implicit: bool,
 }
@@ -205,8 +211,8 @@ pub enum IndexOn {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignKey {
     pub name: Option<String>,
-    /// The index name after `FOREIGN KEY`, used for the implicit index. Set only in statements, not in table
-    /// definitions.
+    /// The index name after `FOREIGN KEY`, used for the implicit index. Set only in statements, not
+    /// in table definitions.
     #[serde(skip)]
     pub index_name: Option<String>,
     /// MariaDB's IF NOT EXISTS. Set only in statements, not in table definitions.
@@ -235,7 +241,10 @@ pub enum ReferentialAction {
 impl ForeignKey {
     /// The table that this key of `child` refers to.
     pub fn parent(&self, child: &TableName) -> TableName {
-        TableName::new(self.parent_schema.as_deref().unwrap_or(&child.schema), self.parent_table.as_str())
+        TableName::new(
+            self.parent_schema.as_deref().unwrap_or(&child.schema),
+            self.parent_table.as_str(),
+        )
     }
 
     /// Makes this key of `child` refer to `parent`.
@@ -271,16 +280,18 @@ impl ForeignKey {
     }
 }
 
-/// Whether a definition has `WITH SYSTEM VERSIONING` or `ADD SYSTEM VERSIONING`, outside of string literals.
+/// Whether a definition has `WITH SYSTEM VERSIONING` or `ADD SYSTEM VERSIONING`, outside of string
+/// literals.
 pub(crate) fn says_system_versioning(text: &str, sql_mode: crate::SqlMode) -> bool {
-    let is_it =
-        |words: &[String]| ["with", "add"].contains(&words[0].as_str()) && words[1..] == ["system", "versioning"];
+    let is_it = |words: &[String]| {
+        ["with", "add"].contains(&words[0].as_str()) && words[1..] == ["system", "versioning"]
+    };
     plain_words(text, sql_mode).windows(3).any(is_it)
 }
 
 impl Table {
-    /// Whether MariaDB keeps the old versions of its rows. The binlog then shows a DELETE as an UPDATE, and has an
-    /// INSERT for each old version.
+    /// Whether MariaDB keeps the old versions of its rows. The binlog then shows a DELETE as an
+    /// UPDATE, and has an INSERT for each old version.
     pub fn is_system_versioned(&self) -> bool {
         says_system_versioning(&self.tail, crate::SqlMode::default())
     }
@@ -289,7 +300,8 @@ impl Table {
         self.columns.iter().enumerate().find(|(_, c)| c.name.eq_ignore_ascii_case(name))
     }
 
-    /// Whether cascades can change the table's rows. Engines other than InnoDB accept foreign keys but ignore them.
+    /// Whether cascades can change the table's rows. Engines other than InnoDB accept foreign keys
+    /// but ignore them.
     pub fn has_cascades(&self) -> bool {
         self.foreign_keys.iter().any(ForeignKey::changes_rows)
             && self.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
@@ -301,11 +313,13 @@ impl Table {
 
     /// The primary key first, then unique keys in order of definition.
     pub fn unique_keys(&self) -> impl Iterator<Item = &Index> {
-        self.primary_key().into_iter().chain(self.indexes.iter().filter(|i| i.kind == IndexKind::Unique))
+        self.primary_key()
+            .into_iter()
+            .chain(self.indexes.iter().filter(|i| i.kind == IndexKind::Unique))
     }
 
-    /// The key that DROP CONSTRAINT removes. Only a unique key is a constraint, and a foreign key of that name takes
-    /// precedence.
+    /// The key that DROP CONSTRAINT removes. Only a unique key is a constraint, and a foreign key
+    /// of that name takes precedence.
     pub fn key_of_constraint(&self, name: &str) -> Option<&Index> {
         let is_named = |key: &&Index| key.name.eq_ignore_ascii_case(name);
         self.unique_keys().find(is_named).filter(|_| self.foreign_key(name).is_none())

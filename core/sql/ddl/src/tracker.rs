@@ -1,10 +1,12 @@
-//! Tracks the definitions of the source's tables by applying each piece. If the effect of a change is not certain, the
-//! table becomes stale and has to be read from the source again; table definitions are never guessed. Names keep their
-//! spelling, lookups follow the server's `lower_case_table_names`.
-//! After a restart the tracker is filled from stored table definitions with [`Tracker::put`].
+//! Tracks the definitions of the source's tables by applying each piece. If the effect of a change
+//! is not certain, the table becomes stale and has to be read from the source again; table
+//! definitions are never guessed. Names keep their spelling, lookups follow the server's
+//! `lower_case_table_names`. After a restart the tracker is filled from stored table definitions
+//! with [`Tracker::put`].
 //!
-//! Replication needs these definitions to decode row events: the source shows only its current ones, which may be ahead
-//! of the binlog position. A piece is *modelled* if the parser understood all of its clauses.
+//! Replication needs these definitions to decode row events: the source shows only its current
+//! ones, which may be ahead of the binlog position. A piece is *modelled* if the parser understood
+//! all of its clauses.
 
 use std::collections::BTreeMap;
 
@@ -78,8 +80,8 @@ impl Tracker {
         self.tables.get(&self.key(name)).and_then(|entry| entry.table.as_ref())
     }
 
-    /// Stores a table definition that was read from the source or from the target's records. The table is no longer
-    /// stale.
+    /// Stores a table definition that was read from the source or from the target's records. The
+    /// table is no longer stale.
     pub fn put(&mut self, name: TableName, table: Table) {
         self.tables.insert(self.key(&name), TrackedTable { name, table: Some(table) });
     }
@@ -94,7 +96,8 @@ impl Tracker {
         self.tables.values().map(|entry| (&entry.name, entry.table.as_ref()))
     }
 
-    /// The defaults for tables of the schema that name no charset. Without them, the charset of such tables is unknown.
+    /// The defaults for tables of the schema that name no charset. Without them, the charset of
+    /// such tables is unknown.
     pub fn set_schema_defaults(&mut self, schema: &str, defaults: SchemaDefaults) {
         self.schemas.insert(self.schema_key(schema), defaults);
     }
@@ -103,9 +106,9 @@ impl Tracker {
         self.schemas.get(&self.schema_key(schema))
     }
 
-    /// Applies one piece. Returns the tables whose entry changed (created, dropped, changed, stale), so that their
-    /// table definitions can be stored. Empty when nothing changed, and for tables that are not known. Applying a piece
-    /// twice makes tables stale, but never wrong.
+    /// Applies one piece. Returns the tables whose entry changed (created, dropped, changed,
+    /// stale), so that their table definitions can be stored. Empty when nothing changed, and for
+    /// tables that are not known. Applying a piece twice makes tables stale, but never wrong.
     pub fn apply(&mut self, piece: &Piece) -> Vec<TableName> {
         let mut changed = self.apply_to_named(piece);
         for child in self.apply_to_children(piece) {
@@ -120,7 +123,9 @@ impl Tracker {
     fn apply_to_children(&mut self, piece: &Piece) -> Vec<TableName> {
         let new_name = piece.renamed_to();
         let renames = new_name.is_some() || piece.renamed_columns().next().is_some();
-        let Some(parent) = piece.target().filter(|_| renames).map(|name| self.key(&name)) else { return Vec::new() };
+        let Some(parent) = piece.target().filter(|_| renames).map(|name| self.key(&name)) else {
+            return Vec::new();
+        };
         let mut tables = std::mem::take(&mut self.tables);
         let mut changed = Vec::new();
         for TrackedTable { name: child, table } in tables.values_mut() {
@@ -128,7 +133,9 @@ impl Tracker {
             for key in keys.filter(|key| self.key(&key.parent(child)) == parent) {
                 let before = key.clone();
                 for column in &mut key.parent_columns {
-                    if let Some((_, new)) = piece.renamed_columns().find(|(old, _)| old.eq_ignore_ascii_case(column)) {
+                    if let Some((_, new)) =
+                        piece.renamed_columns().find(|(old, _)| old.eq_ignore_ascii_case(column))
+                    {
                         *column = new.to_owned();
                     }
                 }
@@ -142,7 +149,8 @@ impl Tracker {
         changed
     }
 
-    /// Applies the piece to the tables or the database that it names, but not to their child tables.
+    /// Applies the piece to the tables or the database that it names, but not to their child
+    /// tables.
     fn apply_to_named(&mut self, piece: &Piece) -> Vec<TableName> {
         let statement = piece.statement();
         let names: Vec<TableName> = piece.tables().map(|(_, name)| name).collect();
@@ -167,7 +175,11 @@ impl Tracker {
                 }
                 self.create(create, name, create.like.and(second), piece.is_modelled())
             }
-            (Body::DropTable { .. }, Some(_)) if statement.kind == StatementKind::DropTemporaryTable => Vec::new(),
+            (Body::DropTable { .. }, Some(_))
+                if statement.kind == StatementKind::DropTemporaryTable =>
+            {
+                Vec::new()
+            }
             (Body::DropTable { .. }, Some(name)) => match self.tables.remove(&self.key(name)) {
                 Some(_) => vec![name.clone()],
                 None => Vec::new(),
@@ -178,8 +190,11 @@ impl Tracker {
             },
             (Body::AlterTable(_), Some(name)) => {
                 if !piece.is_modelled() {
-                    // MariaDB's CONVERT PARTITION … TO TABLE creates the other table, and CONVERT TABLE removes it.
-                    for (_, partner) in piece.tables().filter(|(role, _)| *role == TableRole::ExchangePartner) {
+                    // MariaDB's CONVERT PARTITION … TO TABLE creates the other table, and CONVERT
+                    // TABLE removes it.
+                    for (_, partner) in
+                        piece.tables().filter(|(role, _)| *role == TableRole::ExchangePartner)
+                    {
                         self.remove(&partner);
                     }
                 }
@@ -191,9 +206,11 @@ impl Tracker {
                 let changes = if *or_replace { vec![&replaced, &added] } else { vec![&added] };
                 self.change(name, &changes, piece)
             }
-            (Body::DropIndex { name: index, if_exists }, Some(name)) => {
-                self.change(name, &[&Change::DropIndex { name: index.clone(), if_exists: *if_exists }], piece)
-            }
+            (Body::DropIndex { name: index, if_exists }, Some(name)) => self.change(
+                name,
+                &[&Change::DropIndex { name: index.clone(), if_exists: *if_exists }],
+                piece,
+            ),
             (Body::TruncateTable | Body::Head, Some(_)) | (_, None) => Vec::new(),
         }
     }
@@ -201,7 +218,8 @@ impl Tracker {
     fn drop_schema(&mut self, schema: &str) -> Vec<TableName> {
         let schema = self.schema_key(schema);
         self.schemas.remove(&schema);
-        let keys: Vec<TableName> = self.tables.keys().filter(|key| key.schema == schema).cloned().collect();
+        let keys: Vec<TableName> =
+            self.tables.keys().filter(|key| key.schema == schema).cloned().collect();
         keys.iter().filter_map(|key| self.tables.remove(key)).map(|entry| entry.name).collect()
     }
 
@@ -253,21 +271,31 @@ impl Tracker {
             Some(mut entry) => {
                 if let Some(table) = &mut entry.table {
                     // Generated names change with the table: `t_ibfk_1` becomes `u_ibfk_1`.
-                    table.foreign_keys.iter_mut().for_each(|key| key.follow_table(&from.table, &to.table));
+                    table
+                        .foreign_keys
+                        .iter_mut()
+                        .for_each(|key| key.follow_table(&from.table, &to.table));
                     // Parent tables stay in their databases when the child moves to another one.
-                    table.foreign_keys.iter_mut().for_each(|key| key.set_parent(to, &key.parent(from)));
+                    table
+                        .foreign_keys
+                        .iter_mut()
+                        .for_each(|key| key.set_parent(to, &key.parent(from)));
                 }
-                self.tables.insert(self.key(to), TrackedTable { name: to.clone(), table: entry.table });
+                self.tables
+                    .insert(self.key(to), TrackedTable { name: to.clone(), table: entry.table });
                 vec![from.clone(), to.clone()]
             }
-            // The renamed table is not tracked, so whatever was known under its new name is forgotten.
+            // The renamed table is not tracked, so whatever was known under its new name is
+            // forgotten.
             None => replaced.map(|_| to.clone()).into_iter().collect(),
         }
     }
 
     fn alter(&mut self, name: &TableName, names: &[TableName], piece: &Piece) -> Vec<TableName> {
         // `changes_of` omits the clauses that IF EXISTS or IF NOT EXISTS turned into no-ops.
-        let changes = self.table(name).map_or_else(|| piece.alter_changes().collect(), |table| piece.changes_of(table));
+        let changes = self
+            .table(name)
+            .map_or_else(|| piece.alter_changes().collect(), |table| piece.changes_of(table));
         let mut changed = self.change(name, &changes, piece);
         let new_name = changes.iter().rev().find_map(|change| match change {
             Change::RenameTable { to } => names.get(*to),
@@ -281,7 +309,8 @@ impl Tracker {
         changed
     }
 
-    /// Applies ALTER clauses to a known table, which becomes stale if their effect cannot be computed.
+    /// Applies ALTER clauses to a known table, which becomes stale if their effect cannot be
+    /// computed.
     fn change(&mut self, name: &TableName, changes: &[&Change], piece: &Piece) -> Vec<TableName> {
         let flavor = piece.statement().source.context.flavor;
         let key = self.key(name);

@@ -1,13 +1,15 @@
 //! Compares strings in a row filter expression as MySQL does: by the collation of their column.
 //!
-//! To *fold* a string is to map it to a key that is the same for all strings that the collation treats as equal. The
-//! caller supplies that function. Keys determine equality. They determine the order only relative to ASCII characters.
+//! To *fold* a string is to map it to a key that is the same for all strings that the collation
+//! treats as equal. The caller supplies that function. Keys determine equality. They determine the
+//! order only relative to ASCII characters.
 
 use std::{cmp::Ordering, ops::RangeInclusive};
 
 use crate::error::Checked;
 
-/// The collations that ignore case and whose equal characters are known exactly. `utf8mb3` uses those of `utf8mb4`.
+/// The collations that ignore case and whose equal characters are known exactly. `utf8mb3` uses
+/// those of `utf8mb4`.
 pub const FOLDED_COLLATIONS: [&str; 7] = [
     "utf8mb4_general_ci",
     "utf8mb4_0900_ai_ci",
@@ -18,12 +20,16 @@ pub const FOLDED_COLLATIONS: [&str; 7] = [
     "gbk_chinese_ci",
 ];
 
-/// The order of the ASCII characters that are not ignored, in versions 4.0 and 5.2 of the Unicode Collation Algorithm.
-const ASCII_IN_UCA_4: &str = "\t\n\x0b\x0c\r `^_-,;:!?.'\"()[]{}@*/\\&#%+<=>|~$0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+/// The order of the ASCII characters that are not ignored, in versions 4.0 and 5.2 of the Unicode
+/// Collation Algorithm.
+const ASCII_IN_UCA_4: &str =
+    "\t\n\x0b\x0c\r `^_-,;:!?.'\"()[]{}@*/\\&#%+<=>|~$0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
 /// The same in version 9.0.
-const ASCII_IN_UCA_9: &str = "\t\n\x0b\x0c\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
-/// Letters that follow all of ASCII in those versions: Greek, Cyrillic, Armenian, Hebrew, Arabic, Devanagari, Thai,
-/// Korean, Japanese and Chinese. Symbols and special Latin letters lie between ASCII characters.
+const ASCII_IN_UCA_9: &str =
+    "\t\n\x0b\x0c\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+/// Letters that follow all of ASCII in those versions: Greek, Cyrillic, Armenian, Hebrew, Arabic,
+/// Devanagari, Thai, Korean, Japanese and Chinese. Symbols and special Latin letters lie between
+/// ASCII characters.
 const AFTER_ASCII: [RangeInclusive<u32>; 20] = [
     0xB5..=0xB5,
     0x37A..=0x37A,
@@ -47,8 +53,8 @@ const AFTER_ASCII: [RangeInclusive<u32>; 20] = [
     0xAC00..=0xD7A3,
 ];
 
-/// Replaces each character of a text with the smallest code points that equal it, and drops trailing spaces. The number is
-/// an index of [`FOLDED_COLLATIONS`].
+/// Replaces each character of a text with the smallest code points that equal it, and drops
+/// trailing spaces. The number is an index of [`FOLDED_COLLATIONS`].
 pub type Folding<'a> = &'a dyn Fn(usize, &str) -> Vec<u32>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,10 +104,15 @@ impl Collation {
             Some(name) if name.starts_with("uca1400") => name,
             Some(name) => name.split_once('_')?.1,
         };
-        // MariaDB's default is a later version of the same algorithm. Its own lookup table cannot be used, because it
-        // omits the letters that take part in contractions (ADR 107).
-        let rules = if matches!(ending, "uca1400_ai_ci" | "uca1400_nopad_ai_ci") { "0900_ai_ci" } else { ending };
-        let folded = FOLDED_COLLATIONS.iter().position(|known| *known == format!("{charset}_{rules}"));
+        // MariaDB's default is a later version of the same algorithm. Its own lookup table cannot
+        // be used, because it omits the letters that take part in contractions (ADR 107).
+        let rules = if matches!(ending, "uca1400_ai_ci" | "uca1400_nopad_ai_ci") {
+            "0900_ai_ci"
+        } else {
+            ending
+        };
+        let folded =
+            FOLDED_COLLATIONS.iter().position(|known| *known == format!("{charset}_{rules}"));
         Some(Self {
             rule: if ending.ends_with("bin") {
                 CollationRule::Characters
@@ -134,7 +145,8 @@ impl Collation {
         }
     }
 
-    /// Whether this is the collation of a column in whose charset the bytes mean what they mean here.
+    /// Whether this is the collation of a column in whose charset the bytes mean what they mean
+    /// here.
     pub(crate) fn can_hold(self, bytes: &[u8]) -> bool {
         let is_text = bytes.is_ascii() || (self.has_same_bytes && str::from_utf8(bytes).is_ok());
         !self.is_weak && (self.rule == CollationRule::Bytes || is_text)
@@ -157,15 +169,21 @@ impl Collation {
         }
     }
 
-    /// The order of two strings, one of which has only ASCII characters. `None` if it depends on a character whose place
-    /// in the collation is not known.
-    pub(crate) fn order_beside_ascii(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> Option<Ordering> {
+    /// The order of two strings, one of which has only ASCII characters. `None` if it depends on a
+    /// character whose place in the collation is not known.
+    pub(crate) fn order_beside_ascii(
+        self,
+        a: &[u8],
+        b: &[u8],
+        fold: Folding<'_>,
+    ) -> Option<Ordering> {
         let CollationRule::Folded(idx) = self.rule else { return Some(self.compare(a, b, fold)) };
         let a = self.key(idx, a, fold);
         let b = self.key(idx, b, fold);
         let padding = self.pads.then_some(u32::from(b' '));
         let at = |key: &[u32], position: usize| key.get(position).copied().or(padding);
-        let mut pairs = (0..a.len().max(b.len())).map(|position| (at(&a, position), at(&b, position)));
+        let mut pairs =
+            (0..a.len().max(b.len())).map(|position| (at(&a, position), at(&b, position)));
         match pairs.find(|(own, other)| own != other) {
             None => Some(Ordering::Equal),
             Some((Some(own), Some(other))) => Some(rank(idx, own)?.cmp(&rank(idx, other)?)),
@@ -174,7 +192,8 @@ impl Collation {
     }
 
     fn key(self, idx: usize, text: &[u8], fold: Folding<'_>) -> Vec<u32> {
-        // Folding drops trailing spaces. For a NO PAD collation, an appended character preserves them.
+        // Folding drops trailing spaces. For a NO PAD collation, an appended character preserves
+        // them.
         let end = if self.pads { "" } else { "0" };
         let mut key = fold(idx, &(String::from_utf8_lossy(text) + end));
         key.truncate(key.len().saturating_sub(end.len()));
@@ -185,7 +204,9 @@ impl Collation {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b' ';
         match (self.rule, a, b) {
             // LIKE asks this for every character of a text, and folding allocates.
-            (CollationRule::Folded(_), &[a], &[b]) if is_plain(a) && is_plain(b) => a.eq_ignore_ascii_case(&b),
+            (CollationRule::Folded(_), &[a], &[b]) if is_plain(a) && is_plain(b) => {
+                a.eq_ignore_ascii_case(&b)
+            }
             _ => a == b || Self { pads: false, ..self }.compare(a, b, fold).is_eq(),
         }
     }
@@ -202,9 +223,14 @@ fn rank(idx: usize, code_point: u32) -> Option<u32> {
         "utf8mb4_0900_ai_ci" => ASCII_IN_UCA_9,
         "utf8mb4_unicode_ci" | "utf8mb4_unicode_520_ci" => ASCII_IN_UCA_4,
         // There, `]` comes before `[` and `\`.
-        "gbk_chinese_ci" if (0x5B..=0x5D).contains(&code_point) => return Some(0x5B + (code_point - 0x5A) % 3),
+        "gbk_chinese_ci" if (0x5B..=0x5D).contains(&code_point) => {
+            return Some(0x5B + (code_point - 0x5A) % 3);
+        }
         _ => return Some(code_point),
     };
-    let in_ascii = (0..).zip(order.chars()).find(|(_, c)| u32::from(*c) == code_point).map(|(rank, _)| rank);
-    in_ascii.or_else(|| AFTER_ASCII.iter().any(|letters| letters.contains(&code_point)).then_some(code_point))
+    let in_ascii =
+        (0..).zip(order.chars()).find(|(_, c)| u32::from(*c) == code_point).map(|(rank, _)| rank);
+    in_ascii.or_else(|| {
+        AFTER_ASCII.iter().any(|letters| letters.contains(&code_point)).then_some(code_point)
+    })
 }

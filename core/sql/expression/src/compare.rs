@@ -1,5 +1,6 @@
-//! Compares two values. Their types decide how: as JSON, as dates, as times, as strings, as exact numbers, or else as
-//! floating-point numbers (MySQL manual, "Type Conversion in Expression Evaluation").
+//! Compares two values. Their types decide how: as JSON, as dates, as times, as strings, as exact
+//! numbers, or else as floating-point numbers (MySQL manual, "Type Conversion in Expression
+//! Evaluation").
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -32,7 +33,9 @@ pub(crate) fn compare(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checke
     if a.of_type.is_string() && b.of_type.is_string() {
         return strings(a, b, holds);
     }
-    if (a.of_type == Type::Year && is_short_year(b)) || (b.of_type == Type::Year && is_short_year(a)) {
+    if (a.of_type == Type::Year && is_short_year(b))
+        || (b.of_type == Type::Year && is_short_year(a))
+    {
         return Err("write the year with four digits");
     }
     if let (Ok(a), Ok(b)) = (exact(a), exact(b)) {
@@ -41,8 +44,9 @@ pub(crate) fn compare(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checke
     Ok(both(a.to_double()?, b.to_double()?, holds))
 }
 
-/// An operand of `=`, `<` and the like. There, servers convert a constant to the type of the `other` operand: `24`
-/// becomes a year, and `20240131` a DATETIME. In IN and BETWEEN they do not agree, so [`compare`] refuses both.
+/// An operand of `=`, `<` and the like. There, servers convert a constant to the type of the
+/// `other` operand: `24` becomes a year, and `20240131` a DATETIME. In IN and BETWEEN they do not
+/// agree, so [`compare`] refuses both.
 pub(crate) fn converted(term: &Term, other: &Term) -> Term {
     let quoted = || term.constant_text().filter(|text| text.len() <= 2)?.parse::<i64>().ok();
     match (other.of_type, term.constant_integer().filter(|number| *number != 0).or_else(quoted)) {
@@ -69,7 +73,9 @@ fn documents(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<
         let b = b(row)?;
         match json::compare(&a, &b) {
             Some(order) => Some(holds(order)),
-            None if needs_order(holds) => row.give_up("the order of two JSON objects is not defined"),
+            None if needs_order(holds) => {
+                row.give_up("the order of two JSON objects is not defined")
+            }
             None => Some(holds(Ordering::Less)),
         }
     }))
@@ -81,20 +87,25 @@ fn strings(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<bo
     let a = a.to_text()?;
     let b = b.to_text()?;
     if !needs_order(holds) || collation.has_order() {
-        return Ok(Arc::new(move |row| Some(holds(collation.compare(&a(row)?, &b(row)?, row.fold)))));
+        return Ok(Arc::new(move |row| {
+            Some(holds(collation.compare(&a(row)?, &b(row)?, row.fold)))
+        }));
     }
     if !has_ascii {
-        return Err("in this collation, the order of strings is known only beside a constant of ASCII characters; \
-                    `BINARY column` compares their bytes");
+        return Err("in this collation, the order of strings is known only beside a constant of \
+                    ASCII characters; `BINARY column` compares their bytes");
     }
     Ok(Arc::new(move |row| match collation.order_beside_ascii(&a(row)?, &b(row)?, row.fold) {
         Some(order) => Some(holds(order)),
-        None => row.give_up("the order of a character is not known in its collation; `BINARY column` compares bytes"),
+        None => row.give_up(
+            "the order of a character is not known in its collation; \
+             `BINARY column` compares bytes",
+        ),
     }))
 }
 
-/// A number stands for a date only if it has the digits of the `other` operand. Otherwise one server compares dates,
-/// and another one numbers.
+/// A number stands for a date only if it has the digits of the `other` operand. Otherwise one
+/// server compares dates, and another one numbers.
 fn date_beside(term: &Term, other: &Term) -> Checked<Getter<DateTime>> {
     let Some(number) = term.constant_integer() else { return term.to_date_time() };
     let digits = number.to_string();
@@ -107,10 +118,13 @@ fn date_beside(term: &Term, other: &Term) -> Checked<Getter<DateTime>> {
     }
 }
 
-/// Servers compare the result of a function with a string as text, which is the same only for `hh:mm:ss`.
+/// Servers compare the result of a function with a string as text, which is the same only for
+/// `hh:mm:ss`.
 fn time_beside(term: &Term, other: &Term) -> Checked<Getter<i64>> {
     let is_irregular = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "0") != "00:00:00";
-    if matches!(other.of_type, Type::Time { is_column: false }) && term.constant_text().is_some_and(is_irregular) {
+    if matches!(other.of_type, Type::Time { is_column: false })
+        && term.constant_text().is_some_and(is_irregular)
+    {
         return Err("write the time as '07:30:00'");
     }
     term.to_time()
@@ -118,14 +132,16 @@ fn time_beside(term: &Term, other: &Term) -> Checked<Getter<i64>> {
 
 /// Beside a string, `x'6162'` is a string in the charset of that string.
 fn bytes_beside(term: &Term, other: &Term) -> Checked<Term> {
-    let is_beside_string = other.of_type.is_string() || matches!(other.of_type, Type::BinaryLiteral { .. });
+    let is_beside_string =
+        other.of_type.is_string() || matches!(other.of_type, Type::BinaryLiteral { .. });
     match &term.constant {
-        Some(SqlValue::Dual { text, .. }) if is_beside_string && other.collation().can_hold(text) => {
+        Some(SqlValue::Dual { text, .. })
+            if is_beside_string && other.collation().can_hold(text) =>
+        {
             Ok(Term::constant(Type::String(Collation::CONSTANT), SqlValue::String(text.clone())))
         }
-        Some(SqlValue::Dual { .. }) if is_beside_string => {
-            Err("a hexadecimal literal can be compared with a number, a binary string, or a column in UTF-8")
-        }
+        Some(SqlValue::Dual { .. }) if is_beside_string => Err("a hexadecimal literal can be \
+            compared with a number, a binary string, or a column in UTF-8"),
         _ => Ok(term.clone()),
     }
 }
@@ -146,6 +162,10 @@ fn exact(term: &Term) -> Checked<Getter<Decimal>> {
     }
 }
 
-fn both<T: PartialOrd + 'static>(a: Getter<T>, b: Getter<T>, holds: fn(Ordering) -> bool) -> Getter<bool> {
+fn both<T: PartialOrd + 'static>(
+    a: Getter<T>,
+    b: Getter<T>,
+    holds: fn(Ordering) -> bool,
+) -> Getter<bool> {
     Arc::new(move |row| a(row)?.partial_cmp(&b(row)?).map(holds))
 }

@@ -50,22 +50,27 @@ impl DateTime {
 
     /// `None` if the month or the day is zero. February 30 counts as a day of March.
     pub(crate) fn to_calendar(self) -> Option<civil::DateTime> {
-        let first = civil::Date::new(self.year.try_into().ok()?, self.month.try_into().ok()?, 1).ok()?;
-        let date = first.checked_add(jiff::Span::new().days(i64::from(self.day.checked_sub(1)?))).ok()?;
+        let first =
+            civil::Date::new(self.year.try_into().ok()?, self.month.try_into().ok()?, 1).ok()?;
+        let date =
+            first.checked_add(jiff::Span::new().days(i64::from(self.day.checked_sub(1)?))).ok()?;
         let [hour, minute, second] = [self.hour, self.minute, self.second].map(u8::cast_signed);
         let nanos = i32::try_from(self.micros).ok()?.checked_mul(1000)?;
         Some(date.to_datetime(civil::Time::new(hour, minute, second, nanos).ok()?))
     }
 
     pub(crate) fn micros_of_day(self) -> i64 {
-        let seconds = [self.hour, self.minute, self.second].into_iter().fold(0, |sum, part| sum * 60 + i64::from(part));
+        let seconds = [self.hour, self.minute, self.second]
+            .into_iter()
+            .fold(0, |sum, part| sum * 60 + i64::from(part));
         seconds * 1_000_000 + i64::from(self.micros)
     }
 
     /// The text that a server returns for a value of this precision.
     pub(crate) fn print(self, precision: Precision) -> String {
         let Self { year, month, day, hour, minute, second, micros } = self;
-        let mut text = format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{micros:06}");
+        let mut text =
+            format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{micros:06}");
         let length = match precision {
             Precision::Day => "0000-00-00".len(),
             Precision::Second { n_digits: 0 } => "0000-00-00 00:00:00".len(),

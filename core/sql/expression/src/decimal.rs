@@ -1,10 +1,12 @@
-//! Exact numbers, for integers and DECIMAL. They never overflow. A division keeps as many digits as MySQL does.
+//! Exact numbers, for integers and DECIMAL. They never overflow. A division keeps as many digits as
+//! MySQL does.
 
 use std::cmp::Ordering;
 
 use num_bigint::{BigInt, Sign};
 
-/// Reading digits takes quadratic time, and a row may have millions of them. Every double and every DECIMAL is shorter.
+/// Reading digits takes quadratic time, and a row may have millions of them. Every double and every
+/// DECIMAL is shorter.
 const MAX_TEXT_BYTES: usize = 1000;
 
 /// `digits` divided by 10 to the power of `scale`.
@@ -24,11 +26,15 @@ impl Decimal {
     /// Reads `-12.50`. `None` also for a text of more than 1,000 bytes.
     pub fn parse(text: &str) -> Option<Self> {
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-        let mut digits = whole.strip_prefix(['-', '+']).unwrap_or(whole).bytes().chain(fraction.bytes());
+        let mut digits =
+            whole.strip_prefix(['-', '+']).unwrap_or(whole).bytes().chain(fraction.bytes());
         if text.len() > MAX_TEXT_BYTES || !digits.all(|byte| byte.is_ascii_digit()) {
             return None;
         }
-        Some(Self { digits: format!("{whole}{fraction}").parse().ok()?, scale: fraction.len().try_into().ok()? })
+        Some(Self {
+            digits: format!("{whole}{fraction}").parse().ok()?,
+            scale: fraction.len().try_into().ok()?,
+        })
     }
 
     pub(crate) fn scaled(digits: i128, scale: u32) -> Self {
@@ -93,10 +99,12 @@ impl Decimal {
         Self { digits: &self.digits * &other.digits, scale: self.scale + other.scale }
     }
 
-    /// MySQL computes in groups of nine digits: at least four digits more than both operands have. It cuts off the rest.
+    /// MySQL computes in groups of nine digits: at least four digits more than both operands have.
+    /// It cuts off the rest.
     pub(crate) fn divided(&self, other: &Self) -> Option<Self> {
         let groups = |scale: u32| scale.next_multiple_of(9);
-        let scale = groups(self.scale + other.scale + 4).max(groups(self.scale) + groups(other.scale));
+        let scale =
+            groups(self.scale + other.scale + 4).max(groups(self.scale) + groups(other.scale));
         let (a, b, _) = self.aligned(other);
         (!other.is_zero()).then(|| Self { digits: a * power(scale) / b, scale })
     }
@@ -113,7 +121,11 @@ impl Decimal {
 
     fn aligned(&self, other: &Self) -> (BigInt, BigInt, u32) {
         let scale = self.scale.max(other.scale);
-        (&self.digits * power(scale - self.scale), &other.digits * power(scale - other.scale), scale)
+        (
+            &self.digits * power(scale - self.scale),
+            &other.digits * power(scale - other.scale),
+            scale,
+        )
     }
 }
 
@@ -131,7 +143,9 @@ pub(crate) fn numeric_prefix(text: &[u8]) -> &str {
     let start = skip(0, usize::MAX, b" \t");
     let mantissa = digits(skip(digits(skip(start, 1, b"+-")), 1, b"."));
     let exponent = digits(skip(skip(mantissa, 1, b"eE"), 1, b"+-"));
-    let up_to = |end: usize| str::from_utf8(&text[start..end]).ok().filter(|prefix| prefix.parse::<f64>().is_ok());
+    let up_to = |end: usize| {
+        str::from_utf8(&text[start..end]).ok().filter(|prefix| prefix.parse::<f64>().is_ok())
+    };
     up_to(exponent).or_else(|| up_to(mantissa)).unwrap_or("0")
 }
 

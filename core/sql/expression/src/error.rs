@@ -9,7 +9,8 @@ pub enum Error {
     Refused { reason: String, character: usize, near: String },
 }
 
-/// Why a predicate has no verdict for a row: a server would fail, or its answer is not known. It contains no row value.
+/// Why a predicate has no verdict for a row: a server would fail, or its answer is not known. It
+/// contains no row value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Undecidable(pub(crate) &'static str);
@@ -25,7 +26,8 @@ impl Error {
     }
 }
 
-/// The result of compiling one operator or function. The caller adds the position in the expression to the reason.
+/// The result of compiling one operator or function. The caller adds the position in the expression
+/// to the reason.
 pub(crate) type Checked<T> = Result<T, &'static str>;
 
 pub(crate) const ARGUMENTS: &str = "wrong number of arguments";

@@ -26,7 +26,8 @@ pub struct Filter {
 impl Filter {
     /// `case_sensitive`: whether the source distinguishes `T` and `t`.
     pub fn is_about(&self, table: &TableName, case_sensitive: bool) -> bool {
-        let is_same = |a: &str, b: &str| a == b || (!case_sensitive && a.to_lowercase() == b.to_lowercase());
+        let is_same =
+            |a: &str, b: &str| a == b || (!case_sensitive && a.to_lowercase() == b.to_lowercase());
         is_same(&self.table.table, &table.table) && is_same(&self.table.schema, &table.schema)
     }
 }

@@ -1,6 +1,8 @@
-//! All operators and functions, by name. Each checks the types of its arguments and gives the term that computes it.
+//! All operators and functions, by name. Each checks the types of its arguments and gives the term
+//! that computes it.
 //!
-//! Functions whose result depends on chance or on the session are missing on purpose: a row must get the same verdict in every run.
+//! Functions whose result depends on chance or on the session are missing on purpose: a row must
+//! get the same verdict in every run.
 
 mod cast;
 mod clock;
@@ -66,10 +68,14 @@ fn general(name: &str) -> Option<Compile> {
         "^" => |terms| number::bits(terms, |a, b| a ^ b),
         "ABS" => |terms| number::unary(terms, Decimal::abs, f64::abs),
         "FLOOR" => |terms| number::unary(terms, Decimal::floor, f64::floor),
-        "CEIL" | "CEILING" => |terms| number::unary(terms, |a| a.negated().floor().negated(), f64::ceil),
+        "CEIL" | "CEILING" => {
+            |terms| number::unary(terms, |a| a.negated().floor().negated(), f64::ceil)
+        }
         "ROUND" => number::round,
         "SQRT" => number::sqrt,
-        "CAST AS SIGNED" => |terms| cast::integer(terms, i128::from(i64::MIN)..=i128::from(i64::MAX)),
+        "CAST AS SIGNED" => {
+            |terms| cast::integer(terms, i128::from(i64::MIN)..=i128::from(i64::MAX))
+        }
         "CAST AS UNSIGNED" => |terms| cast::integer(terms, 0..=i128::from(u64::MAX)),
         "CAST AS DECIMAL" => cast::decimal,
         "BINARY" | "CAST AS BINARY" => string::binary,
@@ -77,9 +83,11 @@ fn general(name: &str) -> Option<Compile> {
         "LENGTH" | "OCTET_LENGTH" => |terms| string::char_length(&[string::binary(terms)?]),
         "CHAR_LENGTH" | "CHARACTER_LENGTH" => string::char_length,
         "LOWER" | "LCASE" => |terms| string::change_case(terms, |c| c.to_lowercase().next()),
-        "UPPER" | "UCASE" => {
-            |terms| string::change_case(terms, |c| Some(c.to_uppercase()).filter(|all| all.len() == 1)?.next())
-        }
+        "UPPER" | "UCASE" => |terms| {
+            string::change_case(terms, |c| {
+                Some(c.to_uppercase()).filter(|all| all.len() == 1)?.next()
+            })
+        },
         "LTRIM" => string::trim_start,
         "RTRIM" => string::trim_end,
         "TRIM" => |terms| string::trim_end(&[string::trim_start(terms)?]),
@@ -114,7 +122,9 @@ fn of_dates(name: &str) -> Option<Compile> {
         "TIME" => date::time,
         "TIMESTAMP" => date::timestamp,
         "CAST AS DATETIME" => cast::date_time,
-        "LAST_DAY" => |terms| date::day(terms, |time| DateTime::of_calendar(time.to_calendar()?.last_of_month())),
+        "LAST_DAY" => |terms| {
+            date::day(terms, |time| DateTime::of_calendar(time.to_calendar()?.last_of_month()))
+        },
         "DATE_FORMAT" => date_format::format,
         "STR_TO_DATE" => date_format::parse,
         "MONTHNAME" => |terms| date_format::name(terms, "%M"),
@@ -129,19 +139,29 @@ fn of_dates(name: &str) -> Option<Compile> {
         "SECOND" => |terms| date::time_field(terms, |micros| micros.abs() / 1_000_000 % 60),
         "MICROSECOND" => |terms| date::time_field(terms, |micros| micros.abs() % 1_000_000),
         "TIME_TO_SEC" => |terms| date::time_field(terms, |micros| micros / 1_000_000),
-        "TO_DAYS" => {
-            |terms| date::field(terms, |time| Some((time.to_calendar()?.date() - civil::date(0, 1, 1)).get_days()))
-        }
+        "TO_DAYS" => |terms| {
+            date::field(terms, |time| {
+                Some((time.to_calendar()?.date() - civil::date(0, 1, 1)).get_days())
+            })
+        },
         "WEEK" => date::week,
         "YEARWEEK" => date::year_week,
-        "WEEKOFYEAR" => |terms| date::field(terms, |time| Some(time.to_calendar()?.iso_week_date().week().into())),
-        "DAYOFYEAR" => |terms| date::field(terms, |time| Some(time.to_calendar()?.day_of_year().into())),
-        "DAYOFWEEK" => {
-            |terms| date::field(terms, |time| Some(time.to_calendar()?.weekday().to_sunday_one_offset().into()))
+        "WEEKOFYEAR" => |terms| {
+            date::field(terms, |time| Some(time.to_calendar()?.iso_week_date().week().into()))
+        },
+        "DAYOFYEAR" => {
+            |terms| date::field(terms, |time| Some(time.to_calendar()?.day_of_year().into()))
         }
-        "WEEKDAY" => {
-            |terms| date::field(terms, |time| Some(time.to_calendar()?.weekday().to_monday_zero_offset().into()))
-        }
+        "DAYOFWEEK" => |terms| {
+            date::field(terms, |time| {
+                Some(time.to_calendar()?.weekday().to_sunday_one_offset().into())
+            })
+        },
+        "WEEKDAY" => |terms| {
+            date::field(terms, |time| {
+                Some(time.to_calendar()?.weekday().to_monday_zero_offset().into())
+            })
+        },
         _ => return None,
     };
     Some(compile)

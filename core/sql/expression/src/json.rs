@@ -1,7 +1,8 @@
-//! JSON values with TiDB's meaning: how they are compared, searched and printed (MySQL manual, "The JSON Data Type").
+//! JSON values with TiDB's meaning: how they are compared, searched and printed (MySQL manual, "The
+//! JSON Data Type").
 //!
-//! A number is an integer of 64 bits, or else a double. DECIMAL numbers and dates inside a document have become
-//! doubles and strings, as they do in the target.
+//! A number is an integer of 64 bits, or else a double. DECIMAL numbers and dates inside a document
+//! have become doubles and strings, as they do in the target.
 
 pub(crate) mod path;
 
@@ -21,8 +22,9 @@ pub(crate) fn parse(mut text: &[u8]) -> Option<Value> {
     skip_space(text).is_empty().then_some(document)
 }
 
-/// `serde_json` reads only the scalars, because it would take an object with the key `$serde_json::private::Number` for a
-/// number. Whoever can write a row could then change its verdict, or pause the subtask.
+/// `serde_json` reads only the scalars, because it would take an object with the key
+/// `$serde_json::private::Number` for a number. Whoever can write a row could then change its
+/// verdict, or pause the subtask.
 fn read_value(text: &mut &[u8], depth: usize) -> Option<Value> {
     if depth > MAX_DEPTH {
         return None;
@@ -69,14 +71,20 @@ pub(crate) fn print(value: &Value) -> String {
         Value::Null | Value::Bool(_) | Value::String(_) => value.to_string(),
         Value::Number(number) => match (integer(number), number.as_f64()) {
             (Some(whole), _) => whole.to_string(),
-            (None, Some(double)) if double != 0.0 && !(1e-15..1e15).contains(&double.abs()) => format!("{double:e}"),
+            (None, Some(double)) if double != 0.0 && !(1e-15..1e15).contains(&double.abs()) => {
+                format!("{double:e}")
+            }
             (None, Some(double)) if double.fract() == 0.0 => format!("{double:.1}"),
             (None, Some(double)) => double.to_string(),
             (None, None) => number.to_string(),
         },
-        Value::Array(elements) => format!("[{}]", Vec::from_iter(elements.iter().map(print)).join(", ")),
+        Value::Array(elements) => {
+            format!("[{}]", Vec::from_iter(elements.iter().map(print)).join(", "))
+        }
         Value::Object(members) => {
-            let members = members.iter().map(|(key, value)| format!("{}: {}", Value::from(key.as_str()), print(value)));
+            let members = members
+                .iter()
+                .map(|(key, value)| format!("{}: {}", Value::from(key.as_str()), print(value)));
             format!("{{{}}}", Vec::from_iter(members).join(", "))
         }
     }
@@ -96,19 +104,25 @@ pub(crate) fn to_f64(value: &Value) -> f64 {
     }
 }
 
-/// Values of different types are ordered by their types. `None`: the values differ, and their order is not defined.
+/// Values of different types are ordered by their types. `None`: the values differ, and their order
+/// is not defined.
 pub(crate) fn compare(a: &Value, b: &Value) -> Option<Ordering> {
-    let exact = |number: &Number| integer(number).map(Decimal::from).or_else(|| Decimal::of_f64(number.as_f64()?));
+    let exact = |number: &Number| {
+        integer(number).map(Decimal::from).or_else(|| Decimal::of_f64(number.as_f64()?))
+    };
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => Some(exact(a)?.compare(&exact(b)?)),
         (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
         (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
         (Value::Array(a), Value::Array(b)) => {
             let mut orders = a.iter().zip(b).map(|(a, b)| compare(a, b));
-            orders.find(|order| *order != Some(Ordering::Equal)).unwrap_or(Some(a.len().cmp(&b.len())))
+            orders
+                .find(|order| *order != Some(Ordering::Equal))
+                .unwrap_or(Some(a.len().cmp(&b.len())))
         }
         (Value::Object(a), Value::Object(b)) => {
-            let has_all = a.iter().all(|(key, own)| b.get(key).is_some_and(|other| is_equal(own, other)));
+            let has_all =
+                a.iter().all(|(key, own)| b.get(key).is_some_and(|other| is_equal(own, other)));
             (has_all && a.len() == b.len()).then_some(Ordering::Equal)
         }
         _ => Some(precedence(a).cmp(&precedence(b))),
@@ -118,10 +132,12 @@ pub(crate) fn compare(a: &Value, b: &Value) -> Option<Ordering> {
 /// `JSON_CONTAINS`.
 pub(crate) fn contains(target: &Value, candidate: &Value) -> bool {
     match (target, candidate) {
-        (Value::Object(members), Value::Object(wanted)) => {
-            wanted.iter().all(|(key, wanted)| members.get(key).is_some_and(|member| contains(member, wanted)))
+        (Value::Object(members), Value::Object(wanted)) => wanted
+            .iter()
+            .all(|(key, wanted)| members.get(key).is_some_and(|member| contains(member, wanted))),
+        (Value::Array(_), Value::Array(wanted)) => {
+            wanted.iter().all(|wanted| contains(target, wanted))
         }
-        (Value::Array(_), Value::Array(wanted)) => wanted.iter().all(|wanted| contains(target, wanted)),
         (Value::Array(elements), _) => elements.iter().any(|element| contains(element, candidate)),
         _ => is_equal(target, candidate),
     }

@@ -1,6 +1,7 @@
 //! Reads dates and times from strings (MySQL manual, "Date and Time Literals").
 //!
-//! Servers also accept other forms, and guess what they mean. They guess differently, so those forms are not read.
+//! Servers also accept other forms, and guess what they mean. They guess differently, so those
+//! forms are not read.
 
 use std::sync::LazyLock;
 
@@ -43,8 +44,8 @@ pub(crate) struct DateLiteral {
 }
 
 impl DateLiteral {
-    /// Reads `2024-01-31`, `24/1/31 7:30`, `20240131073000` and `2024-01-31T07:30:00.5+08:00`. `None` for another form,
-    /// and for a day that no calendar has, except for the zero date.
+    /// Reads `2024-01-31`, `24/1/31 7:30`, `20240131073000` and `2024-01-31T07:30:00.5+08:00`.
+    /// `None` for another form, and for a day that no calendar has, except for the zero date.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim_matches(' ');
         let parts = DELIMITED_DATE.captures(text).or_else(|| COMPACT_DATE.captures(text))?;
@@ -57,11 +58,15 @@ impl DateLiteral {
             (_, year) => year,
         };
         let field = |name: &str| i8::try_from(number(&parts, name)).ok();
-        let date = civil::Date::new(i16::try_from(year).ok()?, field("month")?, field("day")?).ok()?;
+        let date =
+            civil::Date::new(i16::try_from(year).ok()?, field("month")?, field("day")?).ok()?;
         let time = civil::Time::new(field("hour")?, field("minute")?, field("second")?, 0).ok()?;
-        let time = date.to_datetime(time).checked_add(SignedDuration::from_micros(micros(&parts))).ok()?;
+        let time =
+            date.to_datetime(time).checked_add(SignedDuration::from_micros(micros(&parts))).ok()?;
         let offset = match parts.name("offset") {
-            Some(text) => Some(parse_offset(text.as_str()).filter(|offset| offset.to_timestamp(time).is_ok())?),
+            Some(text) => Some(
+                parse_offset(text.as_str()).filter(|offset| offset.to_timestamp(time).is_ok())?,
+            ),
             None => None,
         };
         Some(Self { time: DateTime::of_calendar(time)?, offset })
@@ -86,7 +91,8 @@ pub(crate) fn parse_offset(text: &str) -> Option<Offset> {
     }
     let (sign, rest) = text.split_at_checked(1)?;
     let (hours, minutes) = rest.split_at_checked(2)?;
-    let minutes: u8 = if minutes.is_empty() { 0 } else { minutes.trim_start_matches(':').parse().ok()? };
+    let minutes: u8 =
+        if minutes.is_empty() { 0 } else { minutes.trim_start_matches(':').parse().ok()? };
     let seconds = (i32::from(hours.parse::<u8>().ok()?) * 60 + i32::from(minutes)) * 60;
     match sign {
         _ if minutes > 59 || seconds > 14 * 3600 => None,
@@ -117,7 +123,8 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
 
 /// The pattern may contain white space, and `\d` means an ASCII digit.
 fn whole_text(pattern: &str) -> Regex {
-    Regex::new(&format!("(?x-u)^(?:{pattern})$")).expect("invariant: the patterns of this module are valid")
+    Regex::new(&format!("(?x-u)^(?:{pattern})$"))
+        .expect("invariant: the patterns of this module are valid")
 }
 
 /// 0 for a part that the text lacks.

@@ -1,4 +1,5 @@
-//! Parses an expression into a tree, with MySQL's precedence. Every operator becomes a call of a function of its name.
+//! Parses an expression into a tree, with MySQL's precedence. Every operator becomes a call of a
+//! function of its name.
 
 use dm_ddl::{
     ParseContext,
@@ -9,10 +10,12 @@ use crate::error::Error;
 
 /// Bounds the recursion in parsing, compiling and evaluating.
 const MAX_DEPTH: usize = 48;
-/// Bounds the time and the memory for one row, which can double with each level of nesting. See [`cost`].
+/// Bounds the time and the memory for one row, which can double with each level of nesting. See
+/// [`cost`].
 const MAX_COST: usize = 1_000_000;
 
-/// Operators between two operands, weakest first. Longer ones stand before those with which they begin.
+/// Operators between two operands, weakest first. Longer ones stand before those with which they
+/// begin.
 const LEVELS: [&[&str]; 10] = [
     &["OR", "||"],
     &["XOR"],
@@ -64,10 +67,16 @@ pub(crate) enum SyntaxKind {
 /// `is_function` determines which names may be called.
 pub(crate) fn parse(text: &str, is_function: fn(&str) -> bool) -> Result<SyntaxNode, Error> {
     let lexed = lex(text, &ParseContext::default());
-    let tokens = lexed.map_err(|error| Error::at(text, error.position(), "a quote or a comment is not closed"))?.tokens;
+    let tokens = lexed
+        .map_err(|error| Error::at(text, error.position(), "a quote or a comment is not closed"))?
+        .tokens;
     let mut parser = ExpressionParser { text, tokens: &tokens, is_function, depth: 0 };
     let node = parser.expression(0)?;
-    if parser.tokens.is_empty() { Ok(node) } else { Err(parser.error("expected an operator or the end")) }
+    if parser.tokens.is_empty() {
+        Ok(node)
+    } else {
+        Err(parser.error("expected an operator or the end"))
+    }
 }
 
 struct ExpressionParser<'a> {
@@ -94,23 +103,34 @@ impl ExpressionParser<'_> {
     }
 
     fn operator(&self) -> Option<(usize, &'static str)> {
-        let mut all = LEVELS.iter().enumerate().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)));
+        let mut all = LEVELS
+            .iter()
+            .enumerate()
+            .flat_map(|(level, names)| names.iter().map(move |name| (level, *name)));
         all.find(|(_, name)| self.n_tokens_of(name).is_some())
     }
 
-    fn infix(&mut self, left: SyntaxNode, level: usize, operator: &str) -> Result<SyntaxNode, Error> {
+    fn infix(
+        &mut self,
+        left: SyntaxNode,
+        level: usize,
+        operator: &str,
+    ) -> Result<SyntaxNode, Error> {
         let at = self.at();
         self.expect(operator)?;
         let mut operands = vec![left];
         match operator {
             "NOT" => {
-                let negated = self.operator().filter(|(level, name)| *level == PREDICATE && *name != "NOT");
-                let (_, negated) = negated.ok_or_else(|| self.error("expected IN, BETWEEN, LIKE or REGEXP"))?;
+                let negated =
+                    self.operator().filter(|(level, name)| *level == PREDICATE && *name != "NOT");
+                let (_, negated) =
+                    negated.ok_or_else(|| self.error("expected IN, BETWEEN, LIKE or REGEXP"))?;
                 operands = vec![self.infix(operands.remove(0), level, negated)?];
             }
             "IS" => {
                 let is_negated = self.take("NOT");
-                let what = ["NULL", "UNKNOWN", "TRUE", "FALSE"].into_iter().find(|word| self.take(word));
+                let what =
+                    ["NULL", "UNKNOWN", "TRUE", "FALSE"].into_iter().find(|word| self.take(word));
                 let what = what.ok_or_else(|| self.error("expected NULL, TRUE or FALSE"))?;
                 let test = self.call(at, &format!("IS {what}"), operands)?;
                 return if is_negated { self.call(at, "NOT", vec![test]) } else { Ok(test) };
@@ -144,7 +164,9 @@ impl ExpressionParser<'_> {
             let operand = self.expression(COMPARISON)?;
             return self.call(at, "NOT", vec![operand]);
         }
-        if let Some(operator) = ["-", "+", "!", "BINARY"].into_iter().find(|operator| self.take(operator)) {
+        if let Some(operator) =
+            ["-", "+", "!", "BINARY"].into_iter().find(|operator| self.take(operator))
+        {
             let operand = self.expression(LEVELS.len())?;
             return self.call(at, operator, vec![operand]);
         }
@@ -158,7 +180,11 @@ impl ExpressionParser<'_> {
             return self.call(at, "INTERVAL", vec![amount, unit]);
         }
         let operand = self.operand()?;
-        if matches!(operand.form, SyntaxKind::Column(_)) { self.json_path(operand) } else { Ok(operand) }
+        if matches!(operand.form, SyntaxKind::Column(_)) {
+            self.json_path(operand)
+        } else {
+            Ok(operand)
+        }
     }
 
     /// The column, with the `->'$.a'` or `->>'$.a'` that may follow it.
@@ -186,18 +212,24 @@ impl ExpressionParser<'_> {
         let form = match (token.kind, raw.to_uppercase().as_str()) {
             (TokenKind::Number, _) => SyntaxKind::Number(raw.to_lowercase()),
             (TokenKind::Text, _) => SyntaxKind::Text(unquote(raw.trim_start_matches(['n', 'N']))),
-            (TokenKind::QuotedName, _) => SyntaxKind::Column(raw[1..raw.len() - 1].replace("``", "`")),
+            (TokenKind::QuotedName, _) => {
+                SyntaxKind::Column(raw[1..raw.len() - 1].replace("``", "`"))
+            }
             (TokenKind::Word, "NULL") => SyntaxKind::Null,
             (TokenKind::Word, "TRUE") => SyntaxKind::Boolean(true),
             (TokenKind::Word, "FALSE") => SyntaxKind::Boolean(false),
-            (TokenKind::Word, "_UTF8MB4" | "_UTF8MB3" | "_UTF8") if is_before_text => return self.operand(),
+            (TokenKind::Word, "_UTF8MB4" | "_UTF8MB3" | "_UTF8") if is_before_text => {
+                return self.operand();
+            }
             (TokenKind::Word, name @ ("DATE" | "TIME" | "TIMESTAMP")) if is_before_text => {
                 let text = self.operand()?;
                 return self.call(at, name, vec![text]);
             }
             (TokenKind::Word, "CAST") if self.n_tokens_of("(").is_some() => return self.cast(at),
             (TokenKind::Word, name)
-                if self.n_tokens_of("(").is_some() || BARE_FUNCTIONS.contains(&name) || name == "CASE" =>
+                if self.n_tokens_of("(").is_some()
+                    || BARE_FUNCTIONS.contains(&name)
+                    || name == "CASE" =>
             {
                 if !(self.is_function)(name) || (is_operator && name != "MOD") {
                     return Err(Error::at(self.text, at, format!("{name} is not supported")));
@@ -247,7 +279,12 @@ impl ExpressionParser<'_> {
     /// A unit of time, as a string.
     fn unit(&mut self) -> Result<SyntaxNode, Error> {
         let at = self.at();
-        Ok(SyntaxNode { at, form: SyntaxKind::Text(self.word("expected a unit such as DAY")?), depth: 0, cost: 1 })
+        Ok(SyntaxNode {
+            at,
+            form: SyntaxKind::Text(self.word("expected a unit such as DAY")?),
+            depth: 0,
+            cost: 1,
+        })
     }
 
     /// The next word, in upper case.
@@ -279,7 +316,11 @@ impl ExpressionParser<'_> {
         }
         let cost = cost(name, &arguments);
         if cost > MAX_COST {
-            return Err(Error::at(self.text, at, "the expression needs too many steps for one row"));
+            return Err(Error::at(
+                self.text,
+                at,
+                "the expression needs too many steps for one row",
+            ));
         }
         Ok(SyntaxNode { at, form: SyntaxKind::Call(name.to_owned(), arguments), depth, cost })
     }
@@ -287,7 +328,9 @@ impl ExpressionParser<'_> {
     /// If this word or these signs come next. Each sign is a token of its own.
     fn n_tokens_of(&self, wanted: &str) -> Option<usize> {
         let n_tokens = if self.tokens.first()?.kind == TokenKind::Word { 1 } else { wanted.len() };
-        self.text[self.at()..self.tokens.get(n_tokens - 1)?.span.end].eq_ignore_ascii_case(wanted).then_some(n_tokens)
+        self.text[self.at()..self.tokens.get(n_tokens - 1)?.span.end]
+            .eq_ignore_ascii_case(wanted)
+            .then_some(n_tokens)
     }
 
     fn take(&mut self, wanted: &str) -> bool {
@@ -309,14 +352,18 @@ impl ExpressionParser<'_> {
     }
 }
 
-/// The number of nodes in a call. An argument counts as often as the function evaluates it, or multiplies its size.
+/// The number of nodes in a call. An argument counts as often as the function evaluates it, or
+/// multiplies its size.
 fn cost(function: &str, arguments: &[SyntaxNode]) -> usize {
     let n_uses = |idx: usize| match function {
         "IN" | "BETWEEN" | "JSON_EXTRACT" if idx == 0 => arguments.len() - 1,
         "<=>" | "JSON_QUOTE" | "JSON_ARRAY" => 2,
         _ => 1,
     };
-    let costs = arguments.iter().enumerate().map(|(idx, argument)| argument.cost.saturating_mul(n_uses(idx)));
+    let costs = arguments
+        .iter()
+        .enumerate()
+        .map(|(idx, argument)| argument.cost.saturating_mul(n_uses(idx)));
     costs.fold(1, usize::saturating_add)
 }
 

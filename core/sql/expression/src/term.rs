@@ -1,8 +1,8 @@
 //! Terms, and the conversions between types.
 //!
-//! Row filter expressions are built from these terms. Types are checked once, at compile time: a `to_*` method returns
-//! either a closure, or the reason for rejecting the expression (`Checked`). A closure that meets a value for which a
-//! server's answer is not known calls [`Row::give_up`].
+//! Row filter expressions are built from these terms. Types are checked once, at compile time: a
+//! `to_*` method returns either a closure, or the reason for rejecting the expression (`Checked`).
+//! A closure that meets a value for which a server's answer is not known calls [`Row::give_up`].
 
 use std::{cell::Cell, fmt, sync::Arc};
 
@@ -19,7 +19,8 @@ use crate::{
     literal::{DateLiteral, parse_time},
 };
 
-const NOT_NUMERIC: &str = "this value cannot be used as a number; for a date, use INTERVAL or UNIX_TIMESTAMP";
+const NOT_NUMERIC: &str =
+    "this value cannot be used as a number; for a date, use INTERVAL or UNIX_TIMESTAMP";
 
 #[derive(Debug, Clone)]
 pub enum SqlValue {
@@ -28,7 +29,8 @@ pub enum SqlValue {
     Double(f64),
     /// Text in UTF-8, or the bytes of a binary string.
     String(Vec<u8>),
-    /// A string that has a number of its own: an ENUM with its index, a SET with its bits, or `x'41'`.
+    /// A string that has a number of its own: an ENUM with its index, a SET with its bits, or
+    /// `x'41'`.
     Dual {
         text: Vec<u8>,
         number: u64,
@@ -78,7 +80,8 @@ pub(crate) enum Type {
     Boolean,
     /// Integers with a meaning of their own as strings: BIT and ZEROFILL.
     Bits,
-    /// `x'41'` or `b'1'`: a string beside a string, and otherwise a number, if it has at most eight bytes.
+    /// `x'41'` or `b'1'`: a string beside a string, and otherwise a number, if it has at most eight
+    /// bytes.
     BinaryLiteral {
         is_number: bool,
     },
@@ -125,7 +128,8 @@ impl Row<'_> {
 /// Computes a value from a row.
 pub(crate) type Getter<T> = Arc<dyn Fn(&Row<'_>) -> Option<T> + Send + Sync>;
 
-/// A compiled part of an expression: its SQL type, and a function from a row to its value, with `None` for NULL.
+/// A compiled part of an expression: its SQL type, and a function from a row to its value, with
+/// `None` for NULL.
 #[derive(Clone)]
 pub(crate) struct Term {
     pub(crate) of_type: Type,
@@ -171,7 +175,10 @@ impl Type {
 }
 
 impl Term {
-    pub(crate) fn new(of_type: Type, get: impl Fn(&Row<'_>) -> Option<SqlValue> + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(
+        of_type: Type,
+        get: impl Fn(&Row<'_>) -> Option<SqlValue> + Send + Sync + 'static,
+    ) -> Self {
         Self { of_type, get: Arc::new(get), constant: None }
     }
 
@@ -180,14 +187,21 @@ impl Term {
     }
 
     pub(crate) fn text_constant(text: &str) -> Self {
-        Self::constant(Type::String(Collation::CONSTANT), SqlValue::String(text.as_bytes().to_vec()))
+        Self::constant(
+            Type::String(Collation::CONSTANT),
+            SqlValue::String(text.as_bytes().to_vec()),
+        )
     }
 
-    pub(crate) fn condition(get: impl Fn(&Row<'_>) -> Option<bool> + Send + Sync + 'static) -> Self {
+    pub(crate) fn condition(
+        get: impl Fn(&Row<'_>) -> Option<bool> + Send + Sync + 'static,
+    ) -> Self {
         Self { of_type: Type::Boolean, ..Self::integer(get) }
     }
 
-    pub(crate) fn integer<T: Into<i128>>(get: impl Fn(&Row<'_>) -> Option<T> + Send + Sync + 'static) -> Self {
+    pub(crate) fn integer<T: Into<i128>>(
+        get: impl Fn(&Row<'_>) -> Option<T> + Send + Sync + 'static,
+    ) -> Self {
         Self::new(Type::Integer, move |row| Some(SqlValue::Exact(get(row)?.into().into())))
     }
 
@@ -199,7 +213,11 @@ impl Term {
     }
 
     pub(crate) fn constant_text(&self) -> Option<&str> {
-        if let Some(SqlValue::String(text)) = &self.constant { str::from_utf8(text).ok() } else { None }
+        if let Some(SqlValue::String(text)) = &self.constant {
+            str::from_utf8(text).ok()
+        } else {
+            None
+        }
     }
 
     pub(crate) fn constant_integer(&self) -> Option<i64> {
@@ -210,12 +228,18 @@ impl Term {
     }
 
     pub(crate) fn to_exact(&self) -> Checked<Getter<Decimal>> {
-        self.convert(self.of_type.is_exact(), "expected an integer or a DECIMAL", SqlValue::into_exact)
+        self.convert(
+            self.of_type.is_exact(),
+            "expected an integer or a DECIMAL",
+            SqlValue::into_exact,
+        )
     }
 
     pub(crate) fn to_integer(&self) -> Checked<Getter<i128>> {
         let is_possible = self.of_type.is_integer() || matches!(self.of_type, Type::Members(_));
-        self.convert(is_possible, "expected an integer", |value| value.into_exact()?.whole().try_into().ok())
+        self.convert(is_possible, "expected an integer", |value| {
+            value.into_exact()?.whole().try_into().ok()
+        })
     }
 
     pub(crate) fn to_double(&self) -> Checked<Getter<f64>> {
@@ -249,17 +273,21 @@ impl Term {
     }
 
     pub(crate) fn to_text(&self) -> Checked<Getter<Vec<u8>>> {
-        if let Type::DateTime(precision @ (Precision::Day | Precision::Second { .. })) = self.of_type {
+        if let Type::DateTime(precision @ (Precision::Day | Precision::Second { .. })) =
+            self.of_type
+        {
             let time = self.to_date_time()?;
             return Ok(Arc::new(move |row| Some(time(row)?.print(precision).into_bytes())));
         }
-        let is_possible =
-            self.of_type.is_string() || matches!(self.of_type, Type::Integer | Type::Boolean | Type::Json | Type::Null);
-        self.convert(is_possible, "expected a string, an integer, JSON or a date column", |value| match value {
-            SqlValue::String(text) | SqlValue::Dual { text, .. } => Some(text),
-            SqlValue::Exact(number) => Some(number.whole().to_string().into_bytes()),
-            SqlValue::Json(document) => Some(json::print(&document).into_bytes()),
-            _ => None,
+        let is_possible = self.of_type.is_string()
+            || matches!(self.of_type, Type::Integer | Type::Boolean | Type::Json | Type::Null);
+        self.convert(is_possible, "expected a string, an integer, JSON or a date column", |value| {
+            match value {
+                SqlValue::String(text) | SqlValue::Dual { text, .. } => Some(text),
+                SqlValue::Exact(number) => Some(number.whole().to_string().into_bytes()),
+                SqlValue::Json(document) => Some(json::print(&document).into_bytes()),
+                _ => None,
+            }
         })
     }
 
@@ -273,14 +301,21 @@ impl Term {
 
     /// The value as JSON. A string becomes a JSON string; it is not parsed.
     pub(crate) fn to_json(&self) -> Checked<Getter<Arc<Value>>> {
-        let reason = "expected JSON, a number, a condition or text; `->>` gives a JSON value as text";
+        let reason =
+            "expected JSON, a number, a condition or text; `->>` gives a JSON value as text";
         let scalar: fn(SqlValue) -> Option<Arc<Value>> = match self.of_type {
             Type::Boolean => |value| Some(Arc::new(Value::Bool(!value.into_exact()?.is_zero()))),
-            Type::Integer => |value| json::parse(value.into_exact()?.whole().to_string().as_bytes()).map(Arc::new),
+            Type::Integer => |value| {
+                json::parse(value.into_exact()?.whole().to_string().as_bytes()).map(Arc::new)
+            },
             Type::Decimal | Type::Double => |value| Some(Arc::new(Value::from(value.to_f64()?))),
-            Type::String(collation) if collation.rule == CollationRule::Bytes => return Err(reason),
+            Type::String(collation) if collation.rule == CollationRule::Bytes => {
+                return Err(reason);
+            }
             Type::String(_) | Type::Json | Type::Null => |value| match value {
-                SqlValue::String(text) => Some(Arc::new(Value::String(String::from_utf8(text).ok()?))),
+                SqlValue::String(text) => {
+                    Some(Arc::new(Value::String(String::from_utf8(text).ok()?)))
+                }
                 SqlValue::Json(document) => Some(document),
                 _ => None,
             },
@@ -291,13 +326,17 @@ impl Term {
 
     /// The local time. A string without any digit is NULL, as in TiDB.
     pub(crate) fn to_date_time(&self) -> Checked<Getter<DateTime>> {
-        let reason = "expected a date column, or a date such as '2024-01-31' or '2024-01-31 23:59:59+08:00'";
+        let reason =
+            "expected a date column, or a date such as '2024-01-31' or '2024-01-31 23:59:59+08:00'";
         if let Some(text) = self.constant_text() {
             let literal = DateLiteral::parse(text).ok_or(reason)?;
             return Ok(Arc::new(move |row| literal.in_zone(row.zone)));
         }
-        let value =
-            self.convert(matches!(self.of_type, Type::DateTime(_) | Type::String(_) | Type::Null), reason, Some)?;
+        let value = self.convert(
+            matches!(self.of_type, Type::DateTime(_) | Type::String(_) | Type::Null),
+            reason,
+            Some,
+        )?;
         Ok(Arc::new(move |row| match value(row)? {
             SqlValue::DateTime(time) => Some(time),
             SqlValue::Timestamp(0) => Some(DateTime::default()),
@@ -305,7 +344,9 @@ impl Term {
             SqlValue::String(text) if text.iter().any(u8::is_ascii_digit) => {
                 match DateLiteral::parse(&String::from_utf8_lossy(&text)) {
                     Some(literal) => literal.in_zone(row.zone),
-                    None => row.give_up("a string that is used as a date is no valid date in a supported form"),
+                    None => row.give_up(
+                        "a string that is used as a date is no valid date in a supported form",
+                    ),
                 }
             }
             _ => None,
@@ -319,14 +360,18 @@ impl Term {
             return Ok(Arc::new(move |_| Some(micros)));
         }
         let reason = "expected a TIME column, or a time such as '23:59:59'";
-        self.convert(matches!(self.of_type, Type::Time { .. } | Type::Null), reason, |value| match value {
-            SqlValue::Time(micros) => Some(micros),
-            _ => None,
+        self.convert(matches!(self.of_type, Type::Time { .. } | Type::Null), reason, |value| {
+            match value {
+                SqlValue::Time(micros) => Some(micros),
+                _ => None,
+            }
         })
     }
 
     fn is_numeric(&self) -> bool {
-        self.of_type.is_exact() || self.of_type.is_string() || matches!(self.of_type, Type::Double | Type::Json)
+        self.of_type.is_exact()
+            || self.of_type.is_string()
+            || matches!(self.of_type, Type::Double | Type::Json)
     }
 
     fn convert<T: 'static>(

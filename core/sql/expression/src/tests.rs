@@ -1,17 +1,21 @@
-//! What is refused, and where. Verdicts are compared with real servers in `tests/cases/expression.rs`.
+//! What is refused, and where. Verdicts are compared with real servers in
+//! `tests/cases/expression.rs`.
 
 use dm_ddl::{SqlMode, fold::Fold, table::parse_create};
 use dm_model::{Flavor, UnixMillis};
 
-use crate::{Decimal, Error, Expression, FOLDED_COLLATIONS, Predicate, SqlValue, TimeZone, Undecidable};
+use crate::{
+    Decimal, Error, Expression, FOLDED_COLLATIONS, Predicate, SqlValue, TimeZone, Undecidable,
+};
 
 /// 2024-03-10 06:30:00 UTC. Half an hour later, the clocks in New York go from 02:00 to 03:00.
 const EVENT: UnixMillis = UnixMillis(1_710_052_200_000);
 
 fn compile(text: &str) -> Result<Predicate, Error> {
-    let sql = "CREATE TABLE t (n INT, s TEXT, c TEXT COLLATE utf8mb4_czech_ci, u TEXT COLLATE utf8mb4_0900_ai_ci, d DATE, \
-               ts TIMESTAMP, y YEAR, j JSON, p POINT, m TEXT COLLATE utf8mb4_uca1400_ai_ci, \
-               mn TEXT COLLATE uca1400_nopad_ai_ci, ms TEXT COLLATE utf8mb4_uca1400_swedish_ai_ci) CHARSET=utf8mb4";
+    let sql = "CREATE TABLE t (n INT, s TEXT, c TEXT COLLATE utf8mb4_czech_ci, \
+               u TEXT COLLATE utf8mb4_0900_ai_ci, d DATE, ts TIMESTAMP, y YEAR, j JSON, p POINT, \
+               m TEXT COLLATE utf8mb4_uca1400_ai_ci, mn TEXT COLLATE uca1400_nopad_ai_ci, \
+               ms TEXT COLLATE utf8mb4_uca1400_swedish_ai_ci) CHARSET=utf8mb4";
     Expression::parse(text)?.compile(&parse_create(sql, SqlMode::default()).unwrap().2)
 }
 
@@ -19,8 +23,9 @@ fn compile(text: &str) -> Result<Predicate, Error> {
 fn verdict(text: &str, value: SqlValue) -> Result<bool, Undecidable> {
     let predicate = compile(text).expect(text);
     let zone = TimeZone::posix("EST5EDT,M3.2.0,M11.1.0").unwrap();
-    let fold =
-        |idx: usize, text: &str| Fold::of_collation(FOLDED_COLLATIONS[idx], None, Flavor::MySql).code_points(text);
+    let fold = |idx: usize, text: &str| {
+        Fold::of_collation(FOLDED_COLLATIONS[idx], None, Flavor::MySql).code_points(text)
+    };
     predicate.holds(&vec![Some(value); predicate.columns.len()], &zone, Some(EVENT), &fold)
 }
 
@@ -33,7 +38,8 @@ fn local_times_follow_the_zone_and_now_is_the_event() {
     for text in [
         "ts = NOW() AND NOW() = '2024-03-10 01:30:00' AND UTC_TIMESTAMP = '2024-03-10 06:30:00'",
         "CURRENT_DATE = 20240310 AND CURTIME() = '01:30:00' AND UNIX_TIMESTAMP() = 1710052200",
-        "ts = '2024-03-10 14:30:00+08:00' AND ts = '2024-03-10T06:30:00Z' AND ts = TIMESTAMP '2024-03-10 05:30:00-0100'",
+        "ts = '2024-03-10 14:30:00+08:00' AND ts = '2024-03-10T06:30:00Z' AND ts = TIMESTAMP \
+         '2024-03-10 05:30:00-0100'",
         "TIMESTAMP('2024-03-10 07:30:00+00:00') = '2024-03-10 03:30:00'",
         "UNIX_TIMESTAMP('2024-03-10 02:15:00') = 1710054000",
         "UNIX_TIMESTAMP('2024-11-03 01:30:00') = 1730611800",
@@ -41,7 +47,13 @@ fn local_times_follow_the_zone_and_now_is_the_event() {
         assert_eq!(verdict(text, SqlValue::Timestamp(EVENT.0 * 1000)), Ok(true), "{text}");
     }
     let second_occurrence = SqlValue::Timestamp(1_730_615_400_000_000);
-    assert_eq!(verdict("ts = '2024-11-03 01:30:00' AND UNIX_TIMESTAMP(ts) = 1730615400", second_occurrence), Ok(true));
+    assert_eq!(
+        verdict(
+            "ts = '2024-11-03 01:30:00' AND UNIX_TIMESTAMP(ts) = 1730615400",
+            second_occurrence
+        ),
+        Ok(true)
+    );
 }
 
 #[test]
@@ -77,14 +89,26 @@ fn the_default_collation_of_mariadb_ignores_case_and_accents() {
 #[test]
 fn json_is_read_strictly_and_no_key_is_special() {
     let reserved = r#" {"$serde_json::private::Number": "x", "a" : [1,-2.5e1 ,true, null,{ },[], "]"], "b":0} "#;
-    let text = r#"s->'$.a' = CAST('[1, -25, true, null, {}, [], "]"]' AS JSON) AND JSON_LENGTH(s) = 3"#;
+    let text =
+        r#"s->'$.a' = CAST('[1, -25, true, null, {}, [], "]"]' AS JSON) AND JSON_LENGTH(s) = 3"#;
     assert_eq!(verdict(text, string(reserved)), Ok(true));
     let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
     assert_eq!(verdict("JSON_DEPTH(s) = 100", string(&nested(100))), Ok(true));
     let too_deep = nested(100_000);
-    for invalid in
-        ["", "[", "[1,]", "[,1]", "[1 2]", "[1}", "{1: 2}", r#"{"a" 1}"#, r#"{"a": 1,}"#, "1 2", "01", &too_deep]
-    {
+    for invalid in [
+        "",
+        "[",
+        "[1,]",
+        "[,1]",
+        "[1 2]",
+        "[1}",
+        "{1: 2}",
+        r#"{"a" 1}"#,
+        r#"{"a": 1,}"#,
+        "1 2",
+        "01",
+        &too_deep,
+    ] {
         assert_eq!(verdict("JSON_VALID(s)", string(invalid)), Ok(false), "{invalid:.20}");
     }
 }
@@ -130,23 +154,31 @@ fn what_is_not_understood_is_refused_with_its_place() {
         (&"n+".repeat(10_000), "nested too deeply"),
         (&format!("n{}", " <=> n".repeat(40)), "too many steps"),
         (&format!("n{}", " IN (2, 3)".repeat(40)), "too many steps"),
-        (&format!("{}j{} IS NULL", "JSON_EXTRACT(".repeat(30), ", '$', '$')".repeat(30)), "too many steps"),
+        (
+            &format!("{}j{} IS NULL", "JSON_EXTRACT(".repeat(30), ", '$', '$')".repeat(30)),
+            "too many steps",
+        ),
         (&format!("{}s{} IS NULL", "JSON_QUOTE(".repeat(30), ")".repeat(30)), "too many steps"),
     ] {
         let error = compile(text).expect_err(text).to_string();
         assert!(error.contains(wanted), "{text}: {error}");
     }
-    compile(&format!("{} BINARY c < 'a' OR p IS NULL OR ts IS NULL", "n = 1 OR ".repeat(1000))).unwrap();
+    compile(&format!("{} BINARY c < 'a' OR p IS NULL OR ts IS NULL", "n = 1 OR ".repeat(1000)))
+        .unwrap();
     compile(&format!("j->>'$.tenant' IN ({}2)", "1, ".repeat(5000))).unwrap();
 }
 
 #[test]
 fn no_part_of_an_expression_panics() {
     let text = r"NOT `n` <=> -.5e1 && s NOT LIKE N'ä\_''' ESCAPE '!' OR d + INTERVAL 1 DAY BETWEEN d AND d /* ü */ OR n IN (b'1', 0x1)";
-    let text =
-        &format!("{text} OR CAST(j->>'$.a' AS DECIMAL(5, 2)) MEMBER OF (j) OR EXTRACT(DAY FROM DATE '2024-1-2') = 2");
+    let text = &format!(
+        "{text} OR CAST(j->>'$.a' AS DECIMAL(5, 2)) MEMBER OF (j) OR EXTRACT(DAY FROM DATE \
+         '2024-1-2') = 2"
+    );
     compile(text).unwrap();
-    for part in (0..text.len()).flat_map(|from| (from..=text.len()).filter_map(move |to| text.get(from..to))) {
+    for part in (0..text.len())
+        .flat_map(|from| (from..=text.len()).filter_map(move |to| text.get(from..to)))
+    {
         let _any = Expression::parse(part);
     }
 }

@@ -1,4 +1,5 @@
-//! Decides what the target executes for a DDL statement of the binlog, and refuses those that would expose a column.
+//! Decides what the target executes for a DDL statement of the binlog, and refuses those that would
+//! expose a column.
 
 use dm_ddl::{
     Piece, StatementKind,
@@ -14,14 +15,16 @@ use crate::{Error, IgnoredColumns, rewrite::Rewrite};
 pub struct SourceDdl<'a> {
     pub rules: &'a IgnoredColumns,
     pub piece: &'a Piece,
-    /// The complete definition of the table before the statement, or of its LIKE model. `None` if it is unknown.
+    /// The complete definition of the table before the statement, or of its LIKE model. `None` if
+    /// it is unknown.
     pub before: Option<&'a Table>,
     /// The defaults of the table's database.
     pub schema: Option<&'a SchemaDefaults>,
 }
 
 impl SourceDdl<'_> {
-    /// Checks that ignored columns stay ignored. This must also hold for a statement that is filtered or skipped.
+    /// Checks that ignored columns stay ignored. This must also hold for a statement that is
+    /// filtered or skipped.
     ///
     /// # Errors
     /// An ignored column gets a name, or moves to a migrated table, that no rule covers.
@@ -32,8 +35,11 @@ impl SourceDdl<'_> {
         let Some(table) = self.piece.target().filter(is_migrated) else { return Ok(()) };
         let old = self.rules.of(&table);
         let new = self.rules.of(self.piece.renamed_to().as_ref().unwrap_or(&table));
-        match self.piece.renamed_columns().find(|(from, to)| old.ignores(from) && !new.ignores(to)) {
-            Some((from, to)) => Err(Error::Exposed { table, column: from.to_owned(), new_name: format!("`{to}`") }),
+        match self.piece.renamed_columns().find(|(from, to)| old.ignores(from) && !new.ignores(to))
+        {
+            Some((from, to)) => {
+                Err(Error::Exposed { table, column: from.to_owned(), new_name: format!("`{to}`") })
+            }
             None => Ok(()),
         }
     }
@@ -41,34 +47,50 @@ impl SourceDdl<'_> {
     /// The statement for the projected table; `None` if it concerns only ignored columns.
     ///
     /// # Errors
-    /// The resulting table cannot do without an ignored column, or the statement has no equivalent without it.
+    /// The resulting table cannot do without an ignored column, or the statement has no equivalent
+    /// without it.
     pub fn projected(&self) -> Result<Option<Piece>, Error> {
         let Self { rules, piece, .. } = *self;
         let Some(table) = piece.target() else { return Ok(Some(piece.clone())) };
         let name = piece.renamed_to().unwrap_or_else(|| table.clone());
         let after = self.after();
         match &after {
-            Some(after) if piece.kind() == StatementKind::CreateTable => rules.check_new_table(&name, after)?,
+            Some(after) if piece.kind() == StatementKind::CreateTable => {
+                rules.check_new_table(&name, after)?
+            }
             Some(after) => rules.check_table(&name, after)?,
             None => {}
         }
-        let refusal = |reason: &str| Error::Statement { table: table.clone(), reason: reason.to_owned() };
+        let refusal =
+            |reason: &str| Error::Statement { table: table.clone(), reason: reason.to_owned() };
         let projection = rules.of(&name);
-        if piece.renamed_columns().any(|(from, to)| !projection.ignores(from) && projection.ignores(to))
-            || self.moves().iter().any(|(from, to)| rules.check_covers(to, from, self.before).is_err())
+        if piece
+            .renamed_columns()
+            .any(|(from, to)| !projection.ignores(from) && projection.ignores(to))
+            || self
+                .moves()
+                .iter()
+                .any(|(from, to)| rules.check_covers(to, from, self.before).is_err())
         {
-            return Err(refusal("a migrated column becomes an ignored one, so the target must drop it"));
+            return Err(refusal(
+                "a migrated column becomes an ignored one, so the target must drop it",
+            ));
         }
         if projection.keeps_all() {
             return Ok(Some(piece.clone()));
         }
         if piece.is_alter_ignore() {
-            return Err(refusal("ALTER IGNORE may delete rows because of values that the target lacks"));
+            return Err(refusal(
+                "ALTER IGNORE may delete rows because of values that the target lacks",
+            ));
         }
-        Rewrite::new(&projection, piece, self.before, after.as_ref()).finish().map_err(|it| refusal(&it.to_string()))
+        Rewrite::new(&projection, piece, self.before, after.as_ref())
+            .finish()
+            .map_err(|it| refusal(&it.to_string()))
     }
 
-    /// The complete definition after a statement that creates or alters the table, if it can be determined.
+    /// The complete definition after a statement that creates or alters the table, if it can be
+    /// determined.
     pub fn after(&self) -> Option<Table> {
         if self.piece.tables().any(|(role, _)| role == TableRole::LikeSource) {
             return self.before.cloned();

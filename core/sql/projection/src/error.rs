@@ -30,36 +30,42 @@ pub enum Error {
 
 impl Coded for Error {
     fn code(&self) -> Code {
-        let code = |number, workaround| Code::new(number, Class::Config, Scope::Internal, Level::High, workaround);
+        let code = |number, workaround| {
+            Code::new(number, Class::Config, Scope::Internal, Level::High, workaround)
+        };
         match self {
             Self::Rule { .. } => code(61400, "Correct `ignore-columns` in the task file."),
             Self::NoTable { .. } | Self::NoColumn { .. } | Self::TableGone { .. } => code(
                 61401,
-                "Check the spelling in `ignore-columns`. After a rename, add the new name. Move names that need not exist \
-                 from `columns` to `optional-columns`.",
+                "Check the spelling in `ignore-columns`. After a rename, add the new name. \
+                 Move names that need not exist from `columns` to `optional-columns`.",
             ),
             Self::Needed { .. } => code(
                 61402,
-                "Exclude the table in `block-allow-list` and move its columns to `optional-columns`, or start a new task \
-                 that migrates the column.",
+                "Exclude the table in `block-allow-list` and move its columns to \
+                 `optional-columns`, or start a new task that migrates the column.",
             ),
             Self::Derived { .. } => code(
                 61403,
-                "Add the computed column to `ignore-columns`. For an existing task, run `config task update` and `resume-task`.",
+                "Add the computed column to `ignore-columns`. For an existing task, \
+                 run `config task update` and `resume-task`.",
             ),
             Self::Exposed { .. } => code(
                 61404,
-                "Add the new name to `ignore-columns`, and move names that no longer exist to `optional-columns`. For an \
-                 existing task, run `config task update` and `resume-task`.",
+                "Add the new name to `ignore-columns`, and move names that no longer exist \
+                 to `optional-columns`. For an existing task, run `config task update` and \
+                 `resume-task`.",
             ),
             Self::Statement { .. } => code(
                 61405,
-                "Use `binlog replace` with statements that give the target table the same rows without the ignored columns.",
+                "Use `binlog replace` with statements that give the target table the same rows \
+                 without the ignored columns.",
             ),
             Self::Removed { .. } => code(
                 61406,
-                "Keep the column under the same patterns, in `columns` or `optional-columns`. To migrate it after all, stop \
-                 the task, drop its target tables and run `start-task --remove-meta`.",
+                "Keep the column under the same patterns, in `columns` or `optional-columns`. \
+                 To migrate it after all, stop the task, drop its target tables and run \
+                 `start-task --remove-meta`.",
             ),
         }
     }

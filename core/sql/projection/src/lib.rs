@@ -1,7 +1,9 @@
-//! Leaves the columns that a task lists in `ignore-columns` out of table definitions and DDL (ADR 66).
+//! Leaves the columns that a task lists in `ignore-columns` out of table definitions and DDL
+//! (ADR 66).
 //!
-//! DM tracks the complete source definition, because binlog rows are positional. Everything that faces the target sees
-//! its *projection*: the table without the ignored columns, and without the indexes and CHECK constraints that use them.
+//! DM tracks the complete source definition, because binlog rows are positional. Everything that
+//! faces the target sees its *projection*: the table without the ignored columns, and without the
+//! indexes and CHECK constraints that use them.
 //!
 //! ```
 //! use dm_model::TableName;

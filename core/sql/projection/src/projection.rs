@@ -7,7 +7,8 @@ use dm_ddl::{
     table::{Index, IndexOn, Table, plain_words},
 };
 
-/// The column names that are ignored in one table, whether it has them or not. The default ignores nothing.
+/// The column names that are ignored in one table, whether it has them or not. The default ignores
+/// nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Projection {
     /// In lower case.
@@ -39,8 +40,8 @@ impl Projection {
         table
     }
 
-    /// As [`table`](Self::table), but with a nameless placeholder for each ignored column, so that the other columns
-    /// keep their positions in row images.
+    /// As [`table`](Self::table), but with a nameless placeholder for each ignored column, so that
+    /// the other columns keep their positions in row images.
     pub fn masked<'a>(&self, table: &'a Table) -> Cow<'a, Table> {
         if self.ignored_in(table).next().is_none() {
             return Cow::Borrowed(table);
@@ -53,8 +54,9 @@ impl Projection {
         Cow::Owned(table)
     }
 
-    /// The unique keys of `target` in which distinct rows of `source` collide for want of an ignored column: those that
-    /// have it with a default, and those that MySQL shortened when it was dropped.
+    /// The unique keys of `target` in which distinct rows of `source` collide for want of an
+    /// ignored column: those that have it with a default, and those that MySQL shortened when it
+    /// was dropped.
     pub fn colliding_keys<'a>(&self, source: &Table, target: &'a Table) -> Vec<&'a Index> {
         let written = |key: &Index| -> BTreeSet<String> {
             column_names(key).filter(|name| !self.ignores(name)).map(str::to_lowercase).collect()
@@ -63,10 +65,12 @@ impl Projection {
             self.ignores(name)
                 && target.column(name).is_some_and(|(_, it)| {
                     it.auto_increment
-                        || (it.nullable && it.default.as_ref().is_none_or(|it| it.eq_ignore_ascii_case("NULL")))
+                        || (it.nullable
+                            && it.default.as_ref().is_none_or(|it| it.eq_ignore_ascii_case("NULL")))
                 })
         };
-        let (lost, kept): (Vec<_>, Vec<_>) = source.unique_keys().partition(|key| self.used_by_index(key).is_some());
+        let (lost, kept): (Vec<_>, Vec<_>) =
+            source.unique_keys().partition(|key| self.used_by_index(key).is_some());
         let collides = |key: &&Index| {
             column_names(key).count() == key.parts.len()
                 && !column_names(key).any(never_collides)
@@ -84,10 +88,13 @@ impl Projection {
         })
     }
 
-    /// The first ignored column that an SQL expression names. A word before a parenthesis is a function.
+    /// The first ignored column that an SQL expression names. A word before a parenthesis is a
+    /// function.
     pub(crate) fn used_by(&self, sql: &str, sql_mode: SqlMode) -> Option<String> {
         let words = plain_words(sql, sql_mode);
-        let is_column = |at: &usize| self.names.contains(&words[*at]) && words.get(at + 1).is_none_or(|it| it != "(");
+        let is_column = |at: &usize| {
+            self.names.contains(&words[*at]) && words.get(at + 1).is_none_or(|it| it != "(")
+        };
         (0..words.len()).find(is_column).map(|at| words[at].clone())
     }
 }

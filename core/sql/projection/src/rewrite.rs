@@ -1,4 +1,5 @@
-//! Removes the ignored columns, and the indexes and constraints that use them, from the text of a statement.
+//! Removes the ignored columns, and the indexes and constraints that use them, from the text of a
+//! statement.
 //!
 //! The rewritten statement turns the projection of the old definition into that of the new one.
 
@@ -41,7 +42,8 @@ impl<'a> Rewrite<'a> {
         let piece = self.piece;
         let is_kept = match &piece.statement().body {
             Body::CreateTable(create) => {
-                create.like.is_some() || self.keeps_list(create.elements.iter().zip(&create.element_runs))
+                create.like.is_some()
+                    || self.keeps_list(create.elements.iter().zip(&create.element_runs))
             }
             Body::AlterTable(alter) => self.keeps_alter(&alter.clauses),
             // With OR REPLACE, the former index is still dropped.
@@ -87,14 +89,17 @@ impl<'a> Rewrite<'a> {
             | Change::RenameColumn { from: name, .. }
             | Change::SetDefault { column: name, .. }
             | Change::SetVisibility { column: name, .. } => !self.projection.ignores(name),
-            Change::AddList { elements, .. } => self.keeps_list(elements.iter().map(|it| (&it.element, &it.run))),
+            Change::AddList { elements, .. } => {
+                self.keeps_list(elements.iter().map(|it| (&it.element, &it.run)))
+            }
             Change::AddConstraint(constraint) => self.keeps_constraint(constraint, &clause.run),
             Change::DropIndex { name, .. }
             | Change::RenameIndex { from: name, .. }
             | Change::IndexVisibility { name, .. } => !self.was_hidden(name),
-            Change::DropConstraint { name } => {
-                !self.before.and_then(|it| it.key_of_constraint(name)).is_some_and(|it| self.hides(it))
-            }
+            Change::DropConstraint { name } => !self
+                .before
+                .and_then(|it| it.key_of_constraint(name))
+                .is_some_and(|it| self.hides(it)),
             // ORDER BY
             Change::Inert => !self.names_ignored(clause.run.clone()),
             Change::DropPrimaryKey
@@ -111,11 +116,15 @@ impl<'a> Rewrite<'a> {
     }
 
     /// Removes elements from a list. If none would be left, the caller must remove the whole list.
-    fn keeps_list<'e>(&mut self, elements: impl Iterator<Item = (&'e Element, &'e Range<usize>)>) -> bool {
-        let (kept, removed): (Vec<_>, Vec<_>) = elements.partition(|(element, run)| match element {
-            Element::Column(def) => !self.projection.ignores(&def.column.name),
-            Element::Constraint(constraint) => self.keeps_constraint(constraint, run),
-        });
+    fn keeps_list<'e>(
+        &mut self,
+        elements: impl Iterator<Item = (&'e Element, &'e Range<usize>)>,
+    ) -> bool {
+        let (kept, removed): (Vec<_>, Vec<_>) =
+            elements.partition(|(element, run)| match element {
+                Element::Column(def) => !self.projection.ignores(&def.column.name),
+                Element::Constraint(constraint) => self.keeps_constraint(constraint, run),
+            });
         if !kept.is_empty() {
             self.removed.extend(removed.into_iter().map(|(_, run)| run.clone()));
         }
@@ -129,24 +138,33 @@ impl<'a> Rewrite<'a> {
             Constraint::Index(def) if self.hides(&def.index) => false,
             Constraint::Index(def) => {
                 if let Some(name) = self.generated_name(&def.index) {
-                    self.replaced.push((after_name..after_name + 1, format!(" {name} {}", tokens.raw(after_name))));
+                    self.replaced.push((
+                        after_name..after_name + 1,
+                        format!(" {name} {}", tokens.raw(after_name)),
+                    ));
                 }
                 true
             }
             Constraint::ForeignKey(_) => true,
-            Constraint::Check { .. } | Constraint::Other => !self.names_ignored(after_name..run.end),
+            Constraint::Check { .. } | Constraint::Other => {
+                !self.names_ignored(after_name..run.end)
+            }
         }
     }
 
-    /// The quoted name that the source gave an unnamed index. After `KEY (a, ignored)`, the source calls `KEY (a)` `a_2`,
-    /// and the target would call it `a`.
+    /// The quoted name that the source gave an unnamed index. After `KEY (a, ignored)`, the source
+    /// calls `KEY (a)` `a_2`, and the target would call it `a`.
     fn generated_name(&self, index: &Index) -> Option<String> {
-        let all = &self.after.filter(|_| index.name.is_empty() && index.kind != IndexKind::Primary)?.indexes;
+        let all = &self
+            .after
+            .filter(|_| index.name.is_empty() && index.kind != IndexKind::Primary)?
+            .indexes;
         let named = all.iter().rfind(|it| it.kind == index.kind && it.parts == index.parts)?;
         all.iter().any(|it| self.hides(it)).then(|| quote_identifier(&named.name))
     }
 
-    /// Replaces `AFTER ignored` with the nearest earlier column that none of the `pending` clauses has yet to place.
+    /// Replaces `AFTER ignored` with the nearest earlier column that none of the `pending` clauses
+    /// has yet to place.
     fn reposition(&mut self, clause: &AlterClause, pending: &[AlterClause]) {
         let Some((_, ColumnPosition::After(anchor))) = placement(clause) else { return };
         if !self.projection.ignores(anchor) {
@@ -154,12 +172,19 @@ impl<'a> Rewrite<'a> {
         }
         let is_pending = |name: &str| {
             let mut placed = pending.iter().filter_map(placement);
-            placed.any(|(it, position)| it.eq_ignore_ascii_case(name) && *position != ColumnPosition::Same)
+            placed.any(|(it, position)| {
+                it.eq_ignore_ascii_case(name) && *position != ColumnPosition::Same
+            })
         };
         let position = self.after.and_then(|table| {
             let earlier = &table.columns[..table.column(anchor)?.0];
-            let kept = earlier.iter().rfind(|it| !self.projection.ignores(&it.name) && !is_pending(&it.name));
-            Some(kept.map_or_else(|| "FIRST".to_owned(), |it| format!("AFTER {}", quote_identifier(&it.name))))
+            let kept = earlier
+                .iter()
+                .rfind(|it| !self.projection.ignores(&it.name) && !is_pending(&it.name));
+            Some(kept.map_or_else(
+                || "FIRST".to_owned(),
+                |it| format!("AFTER {}", quote_identifier(&it.name)),
+            ))
         });
         self.replaced.push((clause.run.end - 2..clause.run.end, position.unwrap_or_default()));
     }
@@ -168,12 +193,18 @@ impl<'a> Rewrite<'a> {
     fn uncovered_indexes(&self) -> Vec<String> {
         let is_replaced = |index: &Index| {
             self.piece.alter_changes().any(|change| {
-                matches!(change, Change::DropIndex { name, .. } | Change::DropConstraint { name } | Change::RenameIndex { from: name, .. }
-                    if name.eq_ignore_ascii_case(&index.name))
+                matches!(
+                    change,
+                    Change::DropIndex { name, .. }
+                        | Change::DropConstraint { name }
+                        | Change::RenameIndex { from: name, .. }
+                        if name.eq_ignore_ascii_case(&index.name)
+                )
             })
         };
         let indexes = self.after.iter().flat_map(|table| &table.indexes);
-        let uncovered = indexes.filter(|it| self.was_hidden(&it.name) && !self.hides(it) && !is_replaced(it));
+        let uncovered =
+            indexes.filter(|it| self.was_hidden(&it.name) && !self.hides(it) && !is_replaced(it));
         uncovered.map(|index| format!("ADD {}", print::index(index))).collect()
     }
 
@@ -187,7 +218,10 @@ impl<'a> Rewrite<'a> {
 
     fn names_ignored(&self, run: Range<usize>) -> bool {
         self.projection
-            .used_by(&Editor::new(self.piece).original(run), self.piece.statement().context().sql_mode)
+            .used_by(
+                &Editor::new(self.piece).original(run),
+                self.piece.statement().context().sql_mode,
+            )
             .is_some()
     }
 }

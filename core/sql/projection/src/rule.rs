@@ -16,7 +16,8 @@ pub struct Rule {
     pub schema_pattern: String,
     /// A pattern for the source table. Required.
     pub table_pattern: String,
-    /// The columns to leave out. The patterns must match a table, and each such table must have them. Default: none.
+    /// The columns to leave out. The patterns must match a table, and each such table must have
+    /// them. Default: none.
     pub columns: Vec<String>,
     /// Further columns to leave out, which need not exist. Default: none.
     pub optional_columns: Vec<String>,
@@ -48,7 +49,9 @@ impl fmt::Display for Rule {
 /// A column is no longer listed under the same patterns.
 pub fn check_update(old: &[Rule], new: &[Rule]) -> Result<(), Error> {
     for rule in old {
-        let is_same = |it: &&Rule| it.schema_pattern == rule.schema_pattern && it.table_pattern == rule.table_pattern;
+        let is_same = |it: &&Rule| {
+            it.schema_pattern == rule.schema_pattern && it.table_pattern == rule.table_pattern
+        };
         let kept: Vec<String> = new.iter().filter(is_same).flat_map(Rule::names).collect();
         if let Some(column) = rule.names().find(|name| !kept.contains(name)) {
             return Err(Error::Removed { rule: rule.to_string(), column });

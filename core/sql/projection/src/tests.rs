@@ -10,8 +10,15 @@ const TABLE: &str = "CREATE TABLE t (ssn INT NOT NULL, id INT PRIMARY KEY, a INT
                      UNIQUE u (ssn), KEY (a, year), KEY (a), CHECK (ssn > 0)) CHARSET=utf8mb4";
 
 fn rule(table: &str, columns: &str, optional: &str) -> Rule {
-    let [columns, optional_columns] = [columns, optional].map(|it| it.split_whitespace().map(str::to_owned).collect());
-    Rule { schema_pattern: "d".into(), table_pattern: table.into(), columns, optional_columns, source_ids: Vec::new() }
+    let [columns, optional_columns] =
+        [columns, optional].map(|it| it.split_whitespace().map(str::to_owned).collect());
+    Rule {
+        schema_pattern: "d".into(),
+        table_pattern: table.into(),
+        columns,
+        optional_columns,
+        source_ids: Vec::new(),
+    }
 }
 
 fn compile(rule: Rule) -> Result<IgnoredColumns, Error> {
@@ -31,7 +38,8 @@ fn table() -> Table {
 }
 
 fn project(sql: &str) -> Result<Option<Piece>, Error> {
-    let ddl = SourceDdl { rules: &rules(), piece: &piece(sql), before: Some(&table()), schema: None };
+    let ddl =
+        SourceDdl { rules: &rules(), piece: &piece(sql), before: Some(&table()), schema: None };
     ddl.check_renames(|table| table.schema == "d")?;
     ddl.projected()
 }
@@ -46,7 +54,10 @@ fn assert_commutes(sql: &str) -> bool {
     if let Some(projected) = project(sql).unwrap() {
         let text = projected.text();
         assert!(["ssn", "year", "tax"].iter().all(|name| !text.contains(name)), "{sql}: {text}");
-        found = projected.table_def_after(Some(&found), None).unwrap_or_else(|| panic!("{sql}: {text}")).0;
+        found = projected
+            .table_def_after(Some(&found), None)
+            .unwrap_or_else(|| panic!("{sql}: {text}"))
+            .0;
     }
     for table in [&mut expected, &mut found] {
         table.indexes.sort_by(|a, b| a.name.cmp(&b.name));
@@ -57,7 +68,9 @@ fn assert_commutes(sql: &str) -> bool {
 
 #[test]
 fn the_projected_statement_produces_the_projected_table() {
-    for sql in [TABLE, "CREATE INDEX i ON t (b, ssn)", "CREATE INDEX i ON t (b)", "DROP INDEX u ON t"] {
+    for sql in
+        [TABLE, "CREATE INDEX i ON t (b, ssn)", "CREATE INDEX i ON t (b)", "DROP INDEX u ON t"]
+    {
         assert!(assert_commutes(sql), "{sql}");
     }
     let clauses = [
@@ -147,7 +160,10 @@ fn an_update_may_only_add_columns() {
 #[test]
 fn a_unique_key_of_the_target_collides_without_its_ignored_column() {
     let table = |rest| {
-        piece(&format!("CREATE TABLE t (id INT PRIMARY KEY, a INT, {rest})")).table_def_after(None, None).unwrap().0
+        piece(&format!("CREATE TABLE t (id INT PRIMARY KEY, a INT, {rest})"))
+            .table_def_after(None, None)
+            .unwrap()
+            .0
     };
     let source = table("ssn INT, UNIQUE (a, ssn), UNIQUE (id, ssn)");
     for (target, n_keys) in [

@@ -1,4 +1,5 @@
-//! The verdict on one statement. Only [`analyze`] can construct the types that carry text for a server.
+//! The verdict on one statement. Only [`analyze`] can construct the types that carry text for a
+//! server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,15 +15,18 @@ use crate::outline::{Outline, Reference};
 use crate::reason::Reason;
 use crate::text::{is_listed, tokenize};
 
-/// The stack that [`analyze`] needs for the deepest statement in an unoptimized build, with a margin.
+/// The stack that [`analyze`] needs for the deepest statement in an unoptimized build, with a
+/// margin.
 pub const STACK_BYTES: usize = 256 << 20;
 /// Views that one statement may use on one server, directly or not.
 const MAX_VIEWS: usize = 32;
 
 /// Plain transaction control, administration and DDL.
 const IRRELEVANT_VERBS: &str = "
-    ALTER ANALYZE BEGIN CHECK CHECKSUM COMMIT CREATE DEALLOCATE DESC DESCRIBE DROP EXPLAIN FLUSH GRANT KILL
-    OPTIMIZE PREPARE PURGE RELEASE RENAME RESET REVOKE ROLLBACK SAVEPOINT SHOW START STOP TRUNCATE UNLOCK USE";
+    ALTER ANALYZE BEGIN CHECK CHECKSUM COMMIT CREATE DEALLOCATE DESC DESCRIBE DROP EXPLAIN \
+        FLUSH GRANT KILL
+    OPTIMIZE PREPARE PURGE RELEASE RENAME RESET REVOKE ROLLBACK SAVEPOINT SHOW START STOP \
+        TRUNCATE UNLOCK USE";
 /// What follows SET in statements that change the server or an account.
 const ADMINISTRATIVE_SETTINGS: &str = "DEFAULT GLOBAL PASSWORD PERSIST PERSIST_ONLY";
 const SYSTEM_DATABASES: &str = "information_schema mysql performance_schema sys";
@@ -42,7 +46,8 @@ pub enum Analysis {
     Unchecked(Reason),
 }
 
-/// One statement that uses only the task's tables and harmless built-in functions, also through its views.
+/// One statement that uses only the task's tables and harmless built-in functions, also through its
+/// views.
 #[derive(Debug, Clone)]
 pub struct Preparable {
     source_sql: Sql,
@@ -62,7 +67,8 @@ pub struct PlainRead {
 }
 
 impl Preparable {
-    /// The text for that server, with the sample's values. See the [crate] for the session that it needs.
+    /// The text for that server, with the sample's values. See the [crate] for the session that it
+    /// needs.
     pub fn sql(&self, side: Side) -> &str {
         match side {
             Side::Source => self.source_sql.reveal(),
@@ -85,8 +91,8 @@ impl Preparable {
         &self.names
     }
 
-    /// Whether TiDB prepares it without any effect. While it plans, TiDB evaluates subqueries (ADR 33), and DEFAULT,
-    /// which may advance a sequence.
+    /// Whether TiDB prepares it without any effect. While it plans, TiDB evaluates subqueries
+    /// (ADR 33), and DEFAULT, which may advance a sequence.
     pub fn is_inert_on_tidb(&self) -> bool {
         self.is_inert_on_tidb
     }
@@ -106,17 +112,25 @@ impl PlainRead {
     }
 }
 
-/// Analyzes a statement that ran in the default database `database`, which may be empty. `source` has the source's
-/// version and global `sql_mode`. The calling thread needs a stack of [`STACK_BYTES`].
-pub fn analyze(sample: &Sample, database: &str, source: &ParseContext, catalog: &dyn Catalog) -> Analysis {
+/// Analyzes a statement that ran in the default database `database`, which may be empty. `source`
+/// has the source's version and global `sql_mode`. The calling thread needs a stack of
+/// [`STACK_BYTES`].
+pub fn analyze(
+    sample: &Sample,
+    database: &str,
+    source: &ParseContext,
+    catalog: &dyn Catalog,
+) -> Analysis {
     let sql = sample.sql.reveal();
     let context = sample.settings.context(source);
     let tokens = sample.sql.tokens(&context).into_iter();
-    let words: Vec<_> =
-        tokens.map(|it| if it.kind == TokenKind::Text { "" } else { &sql[it.span.start..it.span.end] }).collect();
+    let words: Vec<_> = tokens
+        .map(|it| if it.kind == TokenKind::Text { "" } else { &sql[it.span.start..it.span.end] })
+        .collect();
     let uses_task = catalog.has_database(database)
         || words.windows(2).any(|it| it[1] == "." && catalog.has_database(&unquote_name(it[0])));
-    let routine = |database: &str, name| Reason::Routine(TableName::new(database, unquote_name(name)));
+    let routine =
+        |database: &str, name| Reason::Routine(TableName::new(database, unquote_name(name)));
     if !uses_task && !database.is_empty() {
         return Analysis::Irrelevant;
     }
@@ -125,17 +139,24 @@ pub fn analyze(sample: &Sample, database: &str, source: &ParseContext, catalog: 
         return Analysis::Session(statement);
     }
     let begins = |verbs: &str, objects: &str| {
-        words.first_chunk::<2>().is_some_and(|[verb, object]| is_listed(verb, verbs) && is_listed(object, objects))
+        words
+            .first_chunk::<2>()
+            .is_some_and(|[verb, object]| is_listed(verb, verbs) && is_listed(object, objects))
     };
     let result = match words.as_slice() {
-        _ if begins("SET", "STATEMENT") || begins("CREATE", "TEMPORARY") || begins("BEGIN", "NOT") => {
+        _ if begins("SET", "STATEMENT")
+            || begins("CREATE", "TEMPORARY")
+            || begins("BEGIN", "NOT") =>
+        {
             Err(Reason::Command)
         }
         _ if begins("SET", ADMINISTRATIVE_SETTINGS) => Ok(Analysis::Irrelevant),
         _ if begins("START", "TRANSACTION") => Err(Reason::Setting),
         [verb, ..] if is_listed(verb, "SET") => Err(Reason::Setting),
         [verb, ..] if is_listed(verb, IRRELEVANT_VERBS) => Ok(Analysis::Irrelevant),
-        [verb, database, ".", name, ..] if is_listed(verb, "CALL") => Err(routine(&unquote_name(database), name)),
+        [verb, database, ".", name, ..] if is_listed(verb, "CALL") => {
+            Err(routine(&unquote_name(database), name))
+        }
         [verb, name, ..] if is_listed(verb, "CALL") => Err(routine(database, name)),
         _ if sample.form == Form::Truncated => Err(Reason::Truncated),
         _ if sql.len() > MAX_STATEMENT_BYTES => Err(Reason::TooLarge),
@@ -152,7 +173,12 @@ pub fn analyze(sample: &Sample, database: &str, source: &ParseContext, catalog: 
     }
 }
 
-fn prove(sample: &Sample, database: &str, context: &ParseContext, catalog: &dyn Catalog) -> Result<Analysis, Reason> {
+fn prove(
+    sample: &Sample,
+    database: &str,
+    context: &ParseContext,
+    catalog: &dyn Catalog,
+) -> Result<Analysis, Reason> {
     let mut tokens = tokenize(sample.sql.reveal(), context)?;
     if sample.form == Form::Digest {
         tokens = digest::restore_tokens(&tokens)?;
@@ -172,16 +198,21 @@ fn prove(sample: &Sample, database: &str, context: &ParseContext, catalog: &dyn 
     let target_views = expand_views(routed, Side::Target, context, catalog)?;
 
     let in_source = || source_views.iter().chain([&outline]);
-    let is_table = |it: &&Reference| matches!(catalog.relation(Side::Source, &it.name), Some(Relation::Table { .. }));
+    let is_table = |it: &&Reference| {
+        matches!(catalog.relation(Side::Source, &it.name), Some(Relation::Table { .. }))
+    };
     let tables = || in_source().flat_map(|it| it.found.references.values()).filter(is_table);
     let has_subquery = |it: &Outline| {
-        it.found.n_selects > 1 || it.tokens.windows(2).any(|it| it[0].is("(") && it[1].is("SELECT WITH"))
+        it.found.n_selects > 1
+            || it.tokens.windows(2).any(|it| it[0].is("(") && it[1].is("SELECT WITH"))
     };
     let statement = Preparable {
         source_sql: Sql::new(outline.to_sql(Clone::clone)),
         target_sql: Sql::new(outline.to_sql(route)),
         tables: tables().map(|it| it.name.clone()).collect(),
-        aliases: tables().map(|it| (it.alias.as_ref().unwrap_or(&it.name.table).clone(), it.name.clone())).collect(),
+        aliases: tables()
+            .map(|it| (it.alias.as_ref().unwrap_or(&it.name.table).clone(), it.name.clone()))
+            .collect(),
         names: in_source()
             .flat_map(|it| &it.tokens)
             .filter(|it| it.is_name())
@@ -201,7 +232,8 @@ fn prove(sample: &Sample, database: &str, context: &ParseContext, catalog: &dyn 
     Ok(Analysis::Read(PlainRead { statement, answer }))
 }
 
-/// The definitions of all views that `names` lead to. Succeeds if each is a plain read, and every table exists.
+/// The definitions of all views that `names` lead to. Succeeds if each is a plain read, and every
+/// table exists.
 fn expand_views(
     mut names: Vec<TableName>,
     side: Side,
@@ -217,17 +249,25 @@ fn expand_views(
         }
         let definition = match (catalog.relation(side, &name), side) {
             (None, Side::Target) => return Err(Reason::NotInTarget(name)),
-            (None, Side::Source) if catalog.has_database(&name.schema) => return Err(Reason::NotInSource(name)),
+            (None, Side::Source) if catalog.has_database(&name.schema) => {
+                return Err(Reason::NotInSource(name));
+            }
             (None, Side::Source) => return Err(Reason::OutsideTask(name)),
-            (Some(_), Side::Source) if catalog.route(&name).is_none() => return Err(Reason::OutsideTask(name)),
+            (Some(_), Side::Source) if catalog.route(&name).is_none() => {
+                return Err(Reason::OutsideTask(name));
+            }
             (Some(Relation::Table { .. }), _) => continue,
             (Some(Relation::View { definition }), _) => definition,
         };
         if views.len() == MAX_VIEWS || definition.len() > MAX_STATEMENT_BYTES {
             return Err(Reason::TooLarge);
         }
-        let view = tokenize(definition, &context).and_then(|it| Outline::parse(it, &name.schema, side, catalog));
-        let view = view.ok().filter(|it| it.is_plain_read() && it.is_unambiguous_view()).ok_or(Reason::View(name))?;
+        let view = tokenize(definition, &context)
+            .and_then(|it| Outline::parse(it, &name.schema, side, catalog));
+        let view = view
+            .ok()
+            .filter(|it| it.is_plain_read() && it.is_unambiguous_view())
+            .ok_or(Reason::View(name))?;
         view.check_calls(side, catalog)?;
         names.extend(view.found.references.values().map(|it| it.name.clone()));
         views.push(view);

@@ -1,10 +1,11 @@
-//! How much of a query's result the rows of its tables determine. Two correct servers may differ in the rest.
+//! How much of a query's result the rows of its tables determine. Two correct servers may differ in
+//! the rest.
 
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Distinct, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, LimitClause, OrderByKind, Query,
-    Select, SelectItem, SetExpr, Value, Visit, Visitor,
+    Distinct, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, LimitClause,
+    OrderByKind, Query, Select, SelectItem, SetExpr, Value, Visit, Visitor,
 };
 
 use crate::catalog::Catalog;
@@ -19,10 +20,11 @@ const MAX_KEYS: usize = 128;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Promise {
     pub certainty: Certainty,
-    /// The result's columns, from 0, that are the first keys of ORDER BY. Strings that the collation takes for equal
-    /// may come in any order.
+    /// The result's columns, from 0, that are the first keys of ORDER BY. Strings that the
+    /// collation takes for equal may come in any order.
     pub sort_columns: Vec<usize>,
-    /// Whether the result has any one of several strings that the collation takes for equal, as after DISTINCT.
+    /// Whether the result has any one of several strings that the collation takes for equal, as
+    /// after DISTINCT.
     pub merges_rows: bool,
 }
 
@@ -46,8 +48,10 @@ impl Promise {
             let _ = outline.tree.visit(&mut queries);
         }
         let mut answer = queries.outermost.unwrap_or(Self::new(Certainty::Nothing));
-        answer.merges_rows |=
-            outline.tokens.iter().any(|it| it.is("DISTINCT DISTINCTROW GROUP UNION INTERSECT EXCEPT MIN MAX"));
+        answer.merges_rows |= outline
+            .tokens
+            .iter()
+            .any(|it| it.is("DISTINCT DISTINCTROW GROUP UNION INTERSECT EXCEPT MIN MAX"));
         answer
     }
 
@@ -87,7 +91,9 @@ impl Visitor for Queries<'_> {
         if answer.certainty == Certainty::Rows {
             answer.certainty = match &query.limit_clause {
                 None if query.fetch.is_none() => Certainty::Rows,
-                Some(LimitClause::OffsetCommaLimit { offset, limit }) => limited(limit, Some(offset)),
+                Some(LimitClause::OffsetCommaLimit { offset, limit }) => {
+                    limited(limit, Some(offset))
+                }
                 Some(LimitClause::LimitOffset { limit: Some(limit), offset, .. }) => {
                     limited(limit, offset.as_ref().map(|it| &it.value))
                 }
@@ -130,25 +136,36 @@ impl Queries<'_> {
         let positioned: Vec<_> = items.iter().map_while(expression).collect();
         // ORDER BY prefers an alias to a column, and GROUP BY a column to an alias.
         let order: Vec<_> = order.iter().map(|it| selected(it, items, &positioned)).collect();
-        let groups: Vec<_> =
-            groups.iter().map(|it| if scope.is_column(it) { it } else { selected(it, items, &positioned) }).collect();
+        let groups: Vec<_> = groups
+            .iter()
+            .map(|it| if scope.is_column(it) { it } else { selected(it, items, &positioned) })
+            .collect();
         let is_distinct = select.distinct == Some(Distinct::Distinct);
 
-        let mut calls = Calls { scope: &scope, depth: 0, has_aggregate: false, is_plan_dependent: false };
+        let mut calls =
+            Calls { scope: &scope, depth: 0, has_aggregate: false, is_plan_dependent: false };
         let _ = (items.visit(&mut calls), select.having.visit(&mut calls));
         let _ = order.iter().try_for_each(|it| it.visit(&mut calls));
         let is_grouped = calls.has_aggregate || !groups.is_empty();
         let in_group = scope.fixed_by(&groups);
-        let is_full_group =
-            || items.iter().all(|it| in_group.has_item(it)) && select.having.iter().all(|it| in_group.has(it));
+        let is_full_group = || {
+            items.iter().all(|it| in_group.has_item(it))
+                && select.having.iter().all(|it| in_group.has(it))
+        };
         if calls.is_plan_dependent || (is_grouped && !is_full_group()) {
             let values_select_rows = is_distinct || select.having.is_some();
-            return Promise::new(if values_select_rows { Certainty::Nothing } else { Certainty::RowCount });
+            return Promise::new(if values_select_rows {
+                Certainty::Nothing
+            } else {
+                Certainty::RowCount
+            });
         }
 
         // A row that stands for several is sorted by the key of any of them.
         let in_duplicates = scope.fixed_by(&positioned);
-        let has_one_key = |it: &&Expr| (!is_grouped || in_group.has(it)) && (!is_distinct || in_duplicates.has(it));
+        let has_one_key = |it: &&Expr| {
+            (!is_grouped || in_group.has(it)) && (!is_distinct || in_duplicates.has(it))
+        };
         if !rollup.is_empty() || (is_grouped && is_distinct) || !order.iter().all(has_one_key) {
             return Promise::new(Certainty::Rows);
         }
@@ -158,10 +175,18 @@ impl Queries<'_> {
         } else {
             in_tie.has_all_tables()
         };
-        let has_equal_ties = !has_no_ties && !is_grouped && items.iter().all(|it| in_tie.has_item(it));
+        let has_equal_ties =
+            !has_no_ties && !is_grouped && items.iter().all(|it| in_tie.has_item(it));
         Promise {
-            certainty: if has_no_ties || has_equal_ties { Certainty::Sequence } else { Certainty::Rows },
-            sort_columns: order.iter().map_while(|key| positioned.iter().position(|it| it == key)).collect(),
+            certainty: if has_no_ties || has_equal_ties {
+                Certainty::Sequence
+            } else {
+                Certainty::Rows
+            },
+            sort_columns: order
+                .iter()
+                .map_while(|key| positioned.iter().position(|it| it == key))
+                .collect(),
             merges_rows: has_equal_ties,
         }
     }
@@ -190,13 +215,22 @@ impl Visitor for Calls<'_> {
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         if let (0, Some(function), Expr::Function(call)) = (self.depth, called(expr), expr) {
-            let is_exact =
-                |it: &_| matches!(it, FunctionArg::Unnamed(FunctionArgExpr::Expr(it)) if self.scope.is_exact(it));
+            let is_exact = |it: &_| {
+                matches!(
+                    it,
+                    FunctionArg::Unnamed(FunctionArgExpr::Expr(it)) if self.scope.is_exact(it)
+                )
+            };
             self.has_aggregate |= function.is_aggregate();
             self.is_plan_dependent |= match function {
-                Function::Sum => !matches!(&call.args, FunctionArguments::List(list) if list.args.iter().all(is_exact)),
+                Function::Sum => !matches!(
+                    &call.args,
+                    FunctionArguments::List(list) if list.args.iter().all(is_exact)
+                ),
                 Function::PlanDependent | Function::OrderedAggregate => true,
-                Function::Keyword | Function::Scalar | Function::Volatile | Function::Aggregate => false,
+                Function::Keyword | Function::Scalar | Function::Volatile | Function::Aggregate => {
+                    false
+                }
             };
         }
         ControlFlow::Continue(())
@@ -213,7 +247,9 @@ fn selected<'a>(key: &'a Expr, items: &'a [SelectItem], positioned: &[&'a Expr])
         }
         _ => None,
     });
-    by_alias.or_else(|| positioned.get(usize::try_from(integer(key)?).ok()?.checked_sub(1)?).copied()).unwrap_or(key)
+    by_alias
+        .or_else(|| positioned.get(usize::try_from(integer(key)?).ok()?.checked_sub(1)?).copied())
+        .unwrap_or(key)
 }
 
 fn expression(item: &SelectItem) -> Option<&Expr> {

@@ -32,9 +32,11 @@ pub enum Relation {
         columns: Vec<String>,
         /// The primary key, and the unique keys whose columns are all NOT NULL.
         unique_keys: Vec<Vec<String>>,
-        /// Integer and DECIMAL columns. The sum of any other column depends on the order of the rows.
+        /// Integer and DECIMAL columns. The sum of any other column depends on the order of the
+        /// rows.
         exact_numbers: Vec<String>,
     },
-    /// `definition` is from `information_schema.VIEWS`, where it is empty without the SHOW VIEW privilege.
+    /// `definition` is from `information_schema.VIEWS`, where it is empty without the SHOW VIEW
+    /// privilege.
     View { definition: String },
 }

@@ -1,12 +1,13 @@
-//! Functional dependence in one SELECT: which values are fixed once some expressions are, by unique keys and by
-//! equality conditions ("Detection of Functional Dependence" in the MySQL manual). In doubt, a value is not fixed.
+//! Functional dependence in one SELECT: which values are fixed once some expressions are, by unique
+//! keys and by equality conditions ("Detection of Functional Dependence" in the MySQL manual). In
+//! doubt, a value is not fixed.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    BinaryOperator, Expr, JoinConstraint, JoinOperator, Select, SelectItem, SelectItemQualifiedWildcardKind,
-    TableFactor, TableWithJoins, Value, Visit, Visitor,
+    BinaryOperator, Expr, JoinConstraint, JoinOperator, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, TableFactor, TableWithJoins, Value, Visit, Visitor,
 };
 
 use crate::catalog::{Catalog, Relation, Side};
@@ -50,14 +51,17 @@ pub(crate) struct Fixed<'a> {
 impl<'a> Scope<'a> {
     pub(crate) fn of(select: &'a Select, outline: &'a Outline, catalog: &'a dyn Catalog) -> Self {
         let mut scope = Self::default();
-        // Each with the first table whose columns it fixes: a LEFT JOIN's condition says nothing about the left side.
+        // Each with the first table whose columns it fixes: a LEFT JOIN's condition says nothing
+        // about the left side.
         let mut conditions: Vec<_> = select.selection.iter().map(|it| (it, 0)).collect();
         for from in &select.from {
             scope.add(&from.relation, outline, catalog);
             for join in &from.joins {
                 use JoinOperator::{Inner, Join, Left, LeftOuter};
                 match &join.join_operator {
-                    Join(JoinConstraint::On(on)) | Inner(JoinConstraint::On(on)) => conditions.push((on, 0)),
+                    Join(JoinConstraint::On(on)) | Inner(JoinConstraint::On(on)) => {
+                        conditions.push((on, 0))
+                    }
                     Left(JoinConstraint::On(on)) | LeftOuter(JoinConstraint::On(on)) => {
                         conditions.push((on, scope.tables.len()))
                     }
@@ -66,7 +70,9 @@ impl<'a> Scope<'a> {
                 scope.add(&join.relation, outline, catalog);
             }
         }
-        while let Some((condition, first_table_idx)) = conditions.pop().filter(|_| scope.equalities.len() < MAX_TERMS) {
+        while let Some((condition, first_table_idx)) =
+            conditions.pop().filter(|_| scope.equalities.len() < MAX_TERMS)
+        {
             let Expr::BinaryOp { left, op, right } = unnested(condition) else { continue };
             for (from, to) in [(left, right), (right, left)] {
                 if *op == BinaryOperator::And {
@@ -75,7 +81,8 @@ impl<'a> Scope<'a> {
                     let equality = scope.equality(from, to);
                     // In a LEFT JOIN, `b.id = 1` still leaves a choice between 1 and NULL.
                     let holds = |it: &(Option<_>, Column)| {
-                        it.1.table_idx >= first_table_idx && (it.0.is_some() || first_table_idx == 0)
+                        it.1.table_idx >= first_table_idx
+                            && (it.0.is_some() || first_table_idx == 0)
                     };
                     scope.equalities.extend(equality.filter(holds));
                 }
@@ -86,7 +93,11 @@ impl<'a> Scope<'a> {
 
     pub(crate) fn fixed_by(&'a self, keys: &'a [&'a Expr]) -> Fixed<'a> {
         let keys = &keys[..keys.len().min(MAX_TERMS)];
-        let mut fixed = Fixed { scope: self, keys, columns: keys.iter().filter_map(|it| self.column(it)).collect() };
+        let mut fixed = Fixed {
+            scope: self,
+            keys,
+            columns: keys.iter().filter_map(|it| self.column(it)).collect(),
+        };
         while let Some((_, to)) = self
             .equalities
             .iter()
@@ -104,13 +115,19 @@ impl<'a> Scope<'a> {
     /// Whether the value is certainly an integer or a DECIMAL.
     pub(crate) fn is_exact(&self, expr: &Expr) -> bool {
         match unnested(expr) {
-            Expr::Value(it) => matches!(&it.value, Value::Number(digits, _) if !digits.contains(['e', 'E'])),
+            Expr::Value(it) => {
+                matches!(&it.value, Value::Number(digits, _) if !digits.contains(['e', 'E']))
+            }
             Expr::BinaryOp { op: BinaryOperator::Eq | BinaryOperator::NotEq, .. } => true,
             Expr::BinaryOp { left, right, .. } => self.is_exact(left) && self.is_exact(right),
-            Expr::Case { conditions, else_result, .. } => {
-                conditions.iter().map(|it| &it.result).chain(else_result.as_deref()).all(|it| self.is_exact(it))
-            }
-            other => self.column(other).is_some_and(|it| contains(self.tables[it.table_idx].exact_numbers, &it.name)),
+            Expr::Case { conditions, else_result, .. } => conditions
+                .iter()
+                .map(|it| &it.result)
+                .chain(else_result.as_deref())
+                .all(|it| self.is_exact(it)),
+            other => self
+                .column(other)
+                .is_some_and(|it| contains(self.tables[it.table_idx].exact_numbers, &it.name)),
         }
     }
 
@@ -118,18 +135,25 @@ impl<'a> Scope<'a> {
         match factor {
             TableFactor::NestedJoin { table_with_joins, .. } => {
                 let TableWithJoins { relation, joins } = &**table_with_joins;
-                joins.iter().map(|it| &it.relation).chain([relation]).for_each(|it| self.add(it, outline, catalog));
+                joins
+                    .iter()
+                    .map(|it| &it.relation)
+                    .chain([relation])
+                    .for_each(|it| self.add(it, outline, catalog));
             }
             TableFactor::Table { name, alias, .. } => {
                 let name = name.0.last().and_then(|it| it.as_ident());
                 let alias = alias.as_ref().map(|it| &it.name).or(name).map_or("", |it| &it.value);
-                let reference = name.and_then(|it| outline.found.references.get(&token_idx(it.span)));
-                self.tables.push(match reference.and_then(|it| catalog.relation(Side::Source, &it.name)) {
-                    Some(Relation::Table { columns, unique_keys, exact_numbers }) => {
-                        Table { alias, columns, unique_keys, exact_numbers }
-                    }
-                    Some(Relation::View { .. }) | None => Table { alias, ..Table::default() },
-                });
+                let reference =
+                    name.and_then(|it| outline.found.references.get(&token_idx(it.span)));
+                self.tables.push(
+                    match reference.and_then(|it| catalog.relation(Side::Source, &it.name)) {
+                        Some(Relation::Table { columns, unique_keys, exact_numbers }) => {
+                            Table { alias, columns, unique_keys, exact_numbers }
+                        }
+                        Some(Relation::View { .. }) | None => Table { alias, ..Table::default() },
+                    },
+                );
             }
             TableFactor::Derived { alias: Some(alias), .. } => {
                 self.tables.push(Table { alias: &alias.name.value, ..Table::default() })
@@ -139,9 +163,11 @@ impl<'a> Scope<'a> {
     }
 
     fn equality(&self, from: &Expr, to: &Expr) -> Option<(Option<Column>, Column)> {
-        let is_simple = matches!(from, Expr::Value(_) | Expr::Identifier(_) | Expr::CompoundIdentifier(_));
+        let is_simple =
+            matches!(from, Expr::Value(_) | Expr::Identifier(_) | Expr::CompoundIdentifier(_));
         // Many strings equal the same number.
-        (is_simple && (self.is_exact(to) || !self.is_exact(from))).then_some((self.column(from), self.column(to)?))
+        (is_simple && (self.is_exact(to) || !self.is_exact(from)))
+            .then_some((self.column(from), self.column(to)?))
     }
 
     /// `None` for anything but a column of these tables, such as a column of an outer query.
@@ -171,10 +197,16 @@ impl Fixed<'_> {
 
     pub(crate) fn has_item(&self, item: &SelectItem) -> bool {
         match item {
-            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => self.has(expr),
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+                self.has(expr)
+            }
             SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
                 let alias = name.0.last().and_then(|it| it.as_ident()).map(|it| it.value.as_str());
-                self.scope.tables.iter().position(|it| Some(it.alias) == alias).is_some_and(|it| self.has_table(it))
+                self.scope
+                    .tables
+                    .iter()
+                    .position(|it| Some(it.alias) == alias)
+                    .is_some_and(|it| self.has_table(it))
             }
             _ => self.has_all_tables(),
         }
@@ -182,12 +214,18 @@ impl Fixed<'_> {
 
     /// Aggregates count as fixed.
     pub(crate) fn has(&self, expr: &Expr) -> bool {
-        self.keys.contains(&expr) || expr.visit(&mut FreeColumn { fixed: self, fixed_depth: 0 }).is_continue()
+        self.keys.contains(&expr)
+            || expr.visit(&mut FreeColumn { fixed: self, fixed_depth: 0 }).is_continue()
     }
 
     fn has_table(&self, table_idx: usize) -> bool {
-        let is_fixed = |name: &String| self.columns.contains(&Column { table_idx, name: name.to_ascii_lowercase() });
-        self.scope.tables[table_idx].unique_keys.iter().any(|key| !key.is_empty() && key.iter().all(is_fixed))
+        let is_fixed = |name: &String| {
+            self.columns.contains(&Column { table_idx, name: name.to_ascii_lowercase() })
+        };
+        self.scope.tables[table_idx]
+            .unique_keys
+            .iter()
+            .any(|key| !key.is_empty() && key.iter().all(is_fixed))
     }
 
     fn has_column(&self, column: &Column) -> bool {
@@ -206,7 +244,8 @@ impl Visitor for FreeColumn<'_> {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        // Chains of operators are only compared as a whole: comparing every link would take quadratic time.
+        // Chains of operators are only compared as a whole: comparing every link would take
+        // quadratic time.
         let is_key = || matches!(expr, Expr::Function(_)) && self.fixed.keys.contains(&expr);
         if self.fixed_depth > 0 || called(expr).is_some_and(Function::is_aggregate) || is_key() {
             self.fixed_depth += 1;

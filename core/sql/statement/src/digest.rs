@@ -1,5 +1,5 @@
-//! Turns a digest of `performance_schema` back into SQL that a server can prepare. A wrong guess is harmless, because
-//! the source refuses it, too.
+//! Turns a digest of `performance_schema` back into SQL that a server can prepare. A wrong guess is
+//! harmless, because the source refuses it, too.
 
 use sqlparser::ast::{Expr, SetExpr, Statement};
 
@@ -13,19 +13,22 @@ use crate::text::{Class, Token, is_at};
 /// The protocol counts the parameters of a statement in 16 bits.
 const MAX_PARAMETERS: usize = 65_535;
 /// Types and functions whose argument is a length or precision.
-const SIZED: &str =
-    "BINARY CHAR CHARACTER CURRENT_TIMESTAMP CURTIME DATETIME DECIMAL NOW SYSDATE TIME UTC_TIME UTC_TIMESTAMP VARCHAR";
+const SIZED: &str = "BINARY CHAR CHARACTER CURRENT_TIMESTAMP CURTIME DATETIME DECIMAL NOW SYSDATE \
+                     TIME UTC_TIME UTC_TIMESTAMP VARCHAR";
 
-/// Undoes the digest's spelling of keywords, and supplies literals where the grammar allows no parameter.
+/// Undoes the digest's spelling of keywords, and supplies literals where the grammar allows no
+/// parameter.
 pub(crate) fn restore_tokens(digest: &[Token]) -> Result<Vec<Token>, Reason> {
     let mut tokens: Vec<Token> = Vec::new();
     let mut is_in_group_by = false;
     for (idx, token) in digest.iter().enumerate() {
         let at = |offset, list| is_at(digest, idx, offset, list);
-        is_in_group_by = token.is("GROUP") || (is_in_group_by && !token.is("HAVING ORDER LIMIT WHERE SELECT"));
+        is_in_group_by =
+            token.is("GROUP") || (is_in_group_by && !token.is("HAVING ORDER LIMIT WHERE SELECT"));
         let (class, text) = match token.text.as_str() {
             text if !matches!(token.class, Class::Word | Class::Symbol) => (token.class, text),
-            // Two parameters are never the same expression, so ONLY_FULL_GROUP_BY would refuse the statement.
+            // Two parameters are never the same expression, so ONLY_FULL_GROUP_BY would refuse the
+            // statement.
             "?" | "..." if is_in_group_by => return Err(Reason::Truncated),
             "?" if at(-1, "SEPARATOR ESCAPE -> ->>") => (Class::String, "'$'"),
             "?" if at(-1, "DATE") => (Class::String, "'2000-01-01'"),
@@ -33,7 +36,9 @@ pub(crate) fn restore_tokens(digest: &[Token]) -> Result<Vec<Token>, Reason> {
             "?" if at(1, "PRECEDING FOLLOWING") => (Class::Number, "1"),
             "?" if at(-1, "AS") => (Class::Name, "?"),
             "?" if at(-1, "IS") || (at(-1, "NOT") && at(-2, "IS")) => (Class::Word, "NULL"),
-            "?" | "..." if (at(-1, "(") && at(-2, SIZED)) || at(-4, "DECIMAL") && at(-1, ",") => (Class::Number, "6"),
+            "?" | "..." if (at(-1, "(") && at(-2, SIZED)) || at(-4, "DECIMAL") && at(-1, ",") => {
+                (Class::Number, "6")
+            }
             "?" if at(-1, ")") && at(-2, "_charset") && at(-3, "(") => {
                 tokens.truncate(tokens.len() - 3);
                 (Class::Symbol, "?")
@@ -43,9 +48,12 @@ pub(crate) fn restore_tokens(digest: &[Token]) -> Result<Vec<Token>, Reason> {
             "CURDATE" if !at(1, "(") => (Class::Word, "CURRENT_DATE"),
             "CHARACTER" if !at(1, "SET") => (Class::Word, "CHAR"),
             "SYSTEM_USER" => (Class::Word, "user"),
-            text => {
-                (token.class, text.strip_prefix("SQL_TSI_").filter(|it| Function::named(it).is_some()).unwrap_or(text))
-            }
+            text => (
+                token.class,
+                text.strip_prefix("SQL_TSI_")
+                    .filter(|it| Function::named(it).is_some())
+                    .unwrap_or(text),
+            ),
         };
         tokens.push(Token::new(class, text));
     }
@@ -64,13 +72,19 @@ pub(crate) fn restore_lists(outline: &mut Outline, catalog: &dyn Catalog) {
     if let Statement::Insert(insert) = tree
         && let Some(SetExpr::Values(values)) = insert.source.as_ref().map(|it| &*it.body)
     {
-        let n_columns = match found.references.values().next().and_then(|it| catalog.relation(Side::Source, &it.name)) {
+        let n_columns = match found
+            .references
+            .values()
+            .next()
+            .and_then(|it| catalog.relation(Side::Source, &it.name))
+        {
             Some(Relation::Table { columns, .. }) if insert.columns.is_empty() => columns.len(),
             _ => insert.columns.len(),
         };
         for row in values.rows.iter().take(MAX_PARAMETERS / n_columns.max(1)) {
-            let mut values =
-                row.iter().filter_map(|it| if let Expr::Value(it) = it { Some(token_idx(it.span)) } else { None });
+            let mut values = row.iter().filter_map(|it| {
+                if let Expr::Value(it) = it { Some(token_idx(it.span)) } else { None }
+            });
             if let Some(idx) = values.find(|idx| tokens[*idx].is("...")) {
                 tokens[idx] = parameters(n_columns.saturating_sub(row.len()) + 1);
             }
@@ -78,8 +92,13 @@ pub(crate) fn restore_lists(outline: &mut Outline, catalog: &dyn Catalog) {
     }
     for idx in 0..tokens.len() {
         if tokens[idx].is("...") {
-            let is_ternary = is_at(tokens, idx, -2, "CONVERT_TZ IF LPAD REPLACE RPAD SUBSTRING_INDEX");
-            tokens[idx] = parameters(if is_at(tokens, idx, -1, ",") { 1 } else { 2 + usize::from(is_ternary) });
+            let is_ternary =
+                is_at(tokens, idx, -2, "CONVERT_TZ IF LPAD REPLACE RPAD SUBSTRING_INDEX");
+            tokens[idx] = parameters(if is_at(tokens, idx, -1, ",") {
+                1
+            } else {
+                2 + usize::from(is_ternary)
+            });
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Parses tokens with `sqlparser`, which knows many dialects but not all of MySQL's.
 //!
-//! It is shown only MySQL's keywords, which switches the other dialects off. Operators and options that it lacks are
-//! replaced or hidden, for the parser only: the tree has the statement's structure, and is never printed.
+//! It is shown only MySQL's keywords, which switches the other dialects off. Operators and options
+//! that it lacks are replaced or hidden, for the parser only: the tree has the statement's
+//! structure, and is never printed.
 
 use sqlparser::ast::Statement;
 use sqlparser::dialect::MySqlDialect;
@@ -20,18 +21,25 @@ const MAX_DEPTH: usize = 64;
 const MAX_JOINS: usize = 200;
 
 const KEYWORDS: &str = "
-    ALL AND AS ASC BETWEEN BY CASE COLLATE CROSS CURRENT DELETE DESC DISTINCT DUPLICATE ELSE END ESCAPE EXCEPT EXISTS
-    FALSE FETCH FIRST FOLLOWING FOR FORCE FROM GROUP HAVING IGNORE IN INDEX INNER INSERT INTERSECT INTERVAL INTO IS JOIN
-    KEY LATERAL LEFT LIKE LIMIT LOCKED MEMBER NATURAL NEXT NOT NOWAIT NULL OF OFFSET ON ONLY OR ORDER OUTER OVER
-    PARTITION PRECEDING RANGE RECURSIVE REGEXP REPLACE RETURNING RIGHT RLIKE ROLLUP ROW ROWS SELECT SET SHARE SKIP
+    ALL AND AS ASC BETWEEN BY CASE COLLATE CROSS CURRENT DELETE DESC DISTINCT DUPLICATE \
+        ELSE END ESCAPE EXCEPT EXISTS
+    FALSE FETCH FIRST FOLLOWING FOR FORCE FROM GROUP \
+        HAVING IGNORE IN INDEX INNER INSERT INTERSECT INTERVAL INTO IS JOIN
+    KEY LATERAL LEFT LIKE LIMIT LOCKED MEMBER NATURAL NEXT NOT NOWAIT NULL OF OFFSET ON ONLY \
+        OR ORDER OUTER OVER
+    PARTITION PRECEDING RANGE RECURSIVE REGEXP REPLACE RETURNING RIGHT RLIKE ROLLUP ROW ROWS \
+        SELECT SET SHARE SKIP
     STRAIGHT_JOIN THEN TRUE UNBOUNDED UNION UNKNOWN UPDATE USE USING VALUES WHEN WHERE WINDOW WITH";
 
 const UNITS: &str = "
-    MICROSECOND SECOND MINUTE HOUR DAY WEEK MONTH QUARTER YEAR SECOND_MICROSECOND MINUTE_MICROSECOND MINUTE_SECOND
-    HOUR_MICROSECOND HOUR_SECOND HOUR_MINUTE DAY_MICROSECOND DAY_SECOND DAY_MINUTE DAY_HOUR YEAR_MONTH";
+    MICROSECOND SECOND MINUTE HOUR DAY WEEK MONTH QUARTER YEAR SECOND_MICROSECOND \
+        MINUTE_MICROSECOND MINUTE_SECOND
+    HOUR_MICROSECOND HOUR_SECOND HOUR_MINUTE DAY_MICROSECOND DAY_SECOND DAY_MINUTE \
+        DAY_HOUR YEAR_MONTH";
 
 const MODIFIERS: &str = "
-    DELAYED HIGH_PRIORITY IGNORE LOW_PRIORITY SQL_BIG_RESULT SQL_BUFFER_RESULT SQL_CACHE SQL_CALC_FOUND_ROWS SQL_NO_CACHE
+    DELAYED HIGH_PRIORITY IGNORE LOW_PRIORITY SQL_BIG_RESULT SQL_BUFFER_RESULT SQL_CACHE \
+        SQL_CALC_FOUND_ROWS SQL_NO_CACHE
     SQL_SMALL_RESULT STRAIGHT_JOIN";
 
 /// Functions whose last arguments are options, and the tokens with which these begin.
@@ -50,7 +58,10 @@ pub(crate) fn parse(tokens: &[Token]) -> Result<Statement, Reason> {
     }
     let shown = simplify(tokens);
     let is_join = |it: &&TokenWithSpan| {
-        matches!(it.token, Parsed::Word(Word { keyword: Keyword::JOIN | Keyword::STRAIGHT_JOIN, .. }))
+        matches!(
+            it.token,
+            Parsed::Word(Word { keyword: Keyword::JOIN | Keyword::STRAIGHT_JOIN, .. })
+        )
     };
     if shown.iter().filter(is_join).count() > MAX_JOINS {
         return Err(Reason::TooLarge);
@@ -90,7 +101,8 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
         }
         let is_literal = |it: &Token| matches!(it.class, Class::String | Class::Number);
         let is_introducer = tokens.get(idx + 1).is_some_and(is_literal)
-            && (token.is("DATE TIME TIMESTAMP") || (token.class == Class::Word && token.text.starts_with('_')));
+            && (token.is("DATE TIME TIMESTAMP")
+                || (token.class == Class::Word && token.text.starts_with('_')));
         let is_hidden = hidden_depth.is_some()
             || is_introducer
             || (takes_modifier && token.is(MODIFIERS))
@@ -105,8 +117,12 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
         takes_modifier = token.is("SELECT DISTINCT DISTINCTROW INSERT REPLACE UPDATE DELETE");
         is_before_set = (idx == 0 && token.is("UPDATE")) || (is_before_set && !token.is("SET"));
         let parsed = match token.class {
-            Class::Symbol if token.is(",") && is_before_set && parentheses.is_empty() => Parsed::make_keyword("JOIN"),
-            Class::Word if is_in("EXTRACT MID SUBSTR SUBSTRING TRIM") && token.is("FROM FOR") => Parsed::Comma,
+            Class::Symbol if token.is(",") && is_before_set && parentheses.is_empty() => {
+                Parsed::make_keyword("JOIN")
+            }
+            Class::Word if is_in("EXTRACT MID SUBSTR SUBSTRING TRIM") && token.is("FROM FOR") => {
+                Parsed::Comma
+            }
             Class::Word if is_in("POSITION") && token.is("IN") => Parsed::Comma,
             Class::Word => word(tokens, idx),
             Class::Symbol => symbol(&token.text),
@@ -124,7 +140,8 @@ fn simplify(tokens: &[Token]) -> Vec<TokenWithSpan> {
 fn word(tokens: &[Token], idx: usize) -> Parsed {
     let token = &tokens[idx];
     let is_call = is_at(tokens, idx, 1, "(");
-    let with = |keyword| Parsed::Word(Word { value: token.text.clone(), quote_style: None, keyword });
+    let with =
+        |keyword| Parsed::Word(Word { value: token.text.clone(), quote_style: None, keyword });
     match token.text.to_ascii_uppercase().as_str() {
         "DISTINCTROW" => with(Keyword::DISTINCT),
         "LOCK" => with(Keyword::FOR),

@@ -1,15 +1,19 @@
-//! Decides whether an application's statement may be executed, only prepared, or not sent to a server at all, and
-//! writes it with the table names of each server. [`verdict`] compares the answers. The crate does no I/O.
+//! Decides whether an application's statement may be executed, only prepared, or not sent to a
+//! server at all, and writes it with the table names of each server. [`verdict`] compares the
+//! answers. The crate does no I/O.
 //!
 //! The text is hostile, so the proof does not rely on the parser and the servers reading it alike:
 //!
-//! 1. `text` reduces it to tokens that every server reads the same in every `sql_mode`. Only these tokens are sent.
+//! 1. `text` reduces it to tokens that every server reads the same in every `sql_mode`. Only these
+//!    tokens are sent.
 //! 2. `grammar` parses them with `sqlparser`, and `outline` finds the tables.
-//! 3. `functions` accepts a name before a parenthesis only from a list, whatever the parser took it for.
+//! 3. `functions` accepts a name before a parenthesis only from a list, whatever the parser took it
+//!    for.
 //! 4. `analysis` does the same for the definition of each view, on both servers.
 //!
-//! The session that receives the result must have **no default database**, so that the server itself cannot resolve
-//! a stored function; `character_set_client = utf8mb4`; and an isolation level below SERIALIZABLE.
+//! The session that receives the result must have **no default database**, so that the server
+//! itself cannot resolve a stored function; `character_set_client = utf8mb4`; and an isolation
+//! level below SERIALIZABLE.
 //!
 //! ```
 //! use dm_model::TableName;

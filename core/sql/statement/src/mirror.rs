@@ -1,8 +1,9 @@
 //! Decides what dm-proxy's mirror sends to the target for a statement of a client (ADR 119).
 //!
-//! Queries and DML need the proof of [`analyze`], and the session that the [crate] describes. That proof does not depend
-//! on the values in a statement, so it is computed once for each sequence of tokens, and later calls only insert their
-//! values. `session` has the rules for SET and for transaction statements.
+//! Queries and DML need the proof of [`analyze`], and the session that the [crate] describes. That
+//! proof does not depend on the values in a statement, so it is computed once for each sequence of
+//! tokens, and later calls only insert their values. `session` has the rules for SET and for
+//! transaction statements.
 
 mod session;
 #[cfg(test)]
@@ -35,12 +36,13 @@ pub enum Decision {
     Untried(Untried),
 }
 
-/// The rules for one state of the two servers' catalogs. Names are sent as the client has spelled them, so
-/// [`Catalog::route`] must not change any.
+/// The rules for one state of the two servers' catalogs. Names are sent as the client has spelled
+/// them, so [`Catalog::route`] must not change any.
 pub struct Rules<C> {
     source: ParseContext,
     catalog: C,
-    /// By the default database and the statement's template. The text of a trial is a template, too.
+    /// By the default database and the statement's template. The text of a trial is a template,
+    /// too.
     proofs: BTreeMap<(String, String), Decision>,
     size_bytes: usize,
 }
@@ -51,8 +53,8 @@ impl<C: Catalog> Rules<C> {
         Self { source, catalog, proofs: BTreeMap::new(), size_bytes: 0 }
     }
 
-    /// Decides about `sql`, which ran in the default database `database`. The calling thread needs a stack of
-    /// [`STACK_BYTES`](crate::STACK_BYTES).
+    /// Decides about `sql`, which ran in the default database `database`. The calling thread needs
+    /// a stack of [`STACK_BYTES`](crate::STACK_BYTES).
     pub fn decide(&mut self, sql: &str, database: &str, settings: &Settings) -> Decision {
         if sql.len() > MAX_STATEMENT_BYTES {
             return Decision::Untried(Reason::TooLarge.into());
@@ -61,7 +63,8 @@ impl<C: Catalog> Rules<C> {
             Ok(tokens) => tokens,
             Err(reason) => return Decision::Untried(reason.into()),
         };
-        let sample = || Sample { sql: Sql::new(sql), form: Form::Complete, settings: settings.clone() };
+        let sample =
+            || Sample { sql: Sql::new(sql), form: Form::Complete, settings: settings.clone() };
         let decision = match tokens.first() {
             None => Ok(Decision::Unrelated),
             Some(verb) if verb.is("SHOW USE DESC DESCRIBE EXPLAIN KILL") => Ok(Decision::Unrelated),
@@ -96,10 +99,17 @@ impl<C: Catalog> Rules<C> {
         Ok(Decision::Send(Trial { sql: Sql::new(sql), ..template }))
     }
 
-    fn prove(&self, tokens: &[Token], database: &str, sample: &Sample) -> Result<Decision, Untried> {
+    fn prove(
+        &self,
+        tokens: &[Token],
+        database: &str,
+        sample: &Sample,
+    ) -> Result<Decision, Untried> {
         let method = match analyze(sample, database, &self.source, &self.catalog) {
             Analysis::Read(_) => Method::Read,
-            Analysis::Prepare(statement) => Method::Prepare { is_inert_on_tidb: statement.is_inert_on_tidb() },
+            Analysis::Prepare(statement) => {
+                Method::Prepare { is_inert_on_tidb: statement.is_inert_on_tidb() }
+            }
             Analysis::Session(_) => return Err(Untried::Command),
             Analysis::Irrelevant => return Ok(Decision::Unrelated),
             Analysis::Unchecked(reason) => return Err(reason.into()),
@@ -124,7 +134,12 @@ fn hole(token: &Token) -> Option<char> {
 }
 
 fn without_values(tokens: &[Token]) -> Vec<Token> {
-    tokens.iter().map(|token| hole(token).map_or_else(|| token.clone(), |hole| Token::new(token.class, hole))).collect()
+    tokens
+        .iter()
+        .map(|token| {
+            hole(token).map_or_else(|| token.clone(), |hole| Token::new(token.class, hole))
+        })
+        .collect()
 }
 
 /// Inserts the values of `tokens` into `template`. `None` if their numbers differ.
@@ -132,9 +147,10 @@ fn with_values(template: &str, tokens: &[Token]) -> Option<String> {
     let mut pieces = template.split(HOLES);
     let mut sql = pieces.next()?.to_owned();
     for (idx, token) in tokens.iter().enumerate().filter(|(_, token)| hole(token).is_some()) {
-        // A driver may bind the parameter of LIMIT as a string or a DOUBLE, but a literal there must be an integer.
-        let is_count =
-            is_at(tokens, idx, -1, "LIMIT OFFSET") || (is_at(tokens, idx, -1, ",") && is_at(tokens, idx, -3, "LIMIT"));
+        // A driver may bind the parameter of LIMIT as a string or a DOUBLE, but a literal there
+        // must be an integer.
+        let is_count = is_at(tokens, idx, -1, "LIMIT OFFSET")
+            || (is_at(tokens, idx, -1, ",") && is_at(tokens, idx, -3, "LIMIT"));
         match token.text.trim_matches('\'').parse::<f64>() {
             Ok(count) if is_count => sql.push_str(&(count as u64).to_string()),
             Ok(_) | Err(_) => sql.push_str(&token.text),

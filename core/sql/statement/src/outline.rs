@@ -1,11 +1,13 @@
-//! The tables and calls of one statement or view definition, and the text with other names for these tables.
+//! The tables and calls of one statement or view definition, and the text with other names for
+//! these tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use dm_model::{TableName, quoting::quote_identifier};
 use sqlparser::ast::{
-    Ident, ObjectName, Query, Select, Statement, TableAlias, TableFactor, TableObject, Visit, Visitor,
+    Ident, ObjectName, Query, Select, Statement, TableAlias, TableFactor, TableObject, Visit,
+    Visitor,
 };
 
 use crate::catalog::{Catalog, Side};
@@ -50,13 +52,15 @@ impl Outline {
     ) -> Result<Self, Reason> {
         refuse_side_effects(&tokens)?;
         let mut found = Found::default();
-        // Servers cannot resolve the targets of a multi-table DELETE without a default database, so its query stands in.
+        // Servers cannot resolve the targets of a multi-table DELETE without a default database, so
+        // its query stands in.
         if let Some(idx) = joins_of_delete(&tokens) {
             tokens.splice(..=idx, ["SELECT", "NULL", "FROM"].map(|it| Token::new(Class::Word, it)));
             found.writes = true;
         }
         let tree = parse(&tokens)?;
-        // A subquery begins with SELECT or TABLE. If the parser has seen all of them, it has seen all tables.
+        // A subquery begins with SELECT or TABLE. If the parser has seen all of them, it has seen
+        // all tables.
         if tree.visit(&mut found).is_break()
             || found.n_selects != tokens.iter().filter(|it| it.is("SELECT TABLE")).count()
         {
@@ -83,7 +87,8 @@ impl Outline {
 
     /// The tokens of the names that are followed by arguments.
     pub(crate) fn calls(&self) -> impl Iterator<Item = usize> {
-        let is_call = |idx: &usize| self.tokens[*idx].is_name() && is_at(&self.tokens, *idx, 1, "(");
+        let is_call =
+            |idx: &usize| self.tokens[*idx].is_name() && is_at(&self.tokens, *idx, 1, "(");
         (0..self.tokens.len()).filter(is_call).filter(|idx| !self.found.declared.contains(idx))
     }
 
@@ -94,7 +99,8 @@ impl Outline {
             if is_at(&self.tokens, idx, -1, ".") {
                 return Err(Reason::Routine(TableName::new(&self.tokens[idx - 2].text, text)));
             }
-            // One server's built-in function is another's stored function, such as BIN_TO_UUID in MariaDB.
+            // One server's built-in function is another's stored function, such as BIN_TO_UUID in
+            // MariaDB.
             let stored = TableName::new(&self.database, text.to_lowercase());
             if catalog.has_function(side, &stored) {
                 return Err(Reason::Routine(stored));
@@ -115,11 +121,13 @@ impl Outline {
         !self.found.writes && !self.tokens.iter().enumerate().any(is_impure)
     }
 
-    /// Whether this definition of a view certainly shows what the server runs. A view has a default database, its author
-    /// can have it printed without quotes (`sql_quote_show_create`), and DM may be unable to list stored functions.
-    /// MariaDB never quotes the name of a common table expression, which can therefore contain any SQL.
+    /// Whether this definition of a view certainly shows what the server runs. A view has a default
+    /// database, its author can have it printed without quotes (`sql_quote_show_create`), and DM
+    /// may be unable to list stored functions. MariaDB never quotes the name of a common table
+    /// expression, which can therefore contain any SQL.
     pub(crate) fn is_unambiguous_view(&self) -> bool {
-        self.found.common_tables.is_empty() && !self.calls().any(|idx| self.tokens[idx].is(NOT_IN_EVERY_SERVER))
+        self.found.common_tables.is_empty()
+            && !self.calls().any(|idx| self.tokens[idx].is(NOT_IN_EVERY_SERVER))
     }
 
     pub(crate) fn is_volatile(&self) -> bool {
@@ -130,10 +138,15 @@ impl Outline {
         // The relevance of MATCH depends on statistics. Only whether a row matches does not.
         let is_operator = |it: &Token| it.is("< <= > >= * / + - BETWEEN");
         let mut after_against = self.tokens.split(|it| it.is("AGAINST")).skip(1);
-        let uses_relevance = after_against
-            .any(|rest| rest.iter().skip_while(|it| !it.is(")")).find(|it| !it.is(")")).is_some_and(is_operator))
-            || self.tokens.windows(2).any(|it| is_operator(&it[0]) && it[1].is("MATCH"));
-        uses_relevance || self.calls().any(is_volatile) || self.tokens.iter().any(|it| it.is(NILADIC))
+        let uses_relevance = after_against.any(|rest| {
+            rest.iter().skip_while(|it| !it.is(")")).find(|it| !it.is(")")).is_some_and(is_operator)
+        }) || self
+            .tokens
+            .windows(2)
+            .any(|it| is_operator(&it[0]) && it[1].is("MATCH"));
+        uses_relevance
+            || self.calls().any(is_volatile)
+            || self.tokens.iter().any(|it| it.is(NILADIC))
     }
 
     /// The text in which every table is qualified, and has the name that `route` returns.
@@ -164,9 +177,11 @@ impl Outline {
             if database.is_some() {
                 tokens[idx - 2].text = routed.schema;
             } else if !is_qualifier {
-                // Directly after a dot, a server would accept a reserved word that it refuses from the application.
+                // Directly after a dot, a server would accept a reserved word that it refuses from
+                // the application.
                 let gap = if tokens[idx].class == Class::Word { "\t" } else { "" };
-                let qualified = format!("{}.{gap}{}", quote_identifier(&routed.schema), tokens[idx].to_sql());
+                let qualified =
+                    format!("{}.{gap}{}", quote_identifier(&routed.schema), tokens[idx].to_sql());
                 tokens[idx] = Token::new(Class::Verbatim, qualified);
             }
         }
@@ -185,7 +200,10 @@ fn joins_of_delete(tokens: &[Token]) -> Option<usize> {
 
 /// Refuses the side effects that need no parentheses.
 fn refuse_side_effects(tokens: &[Token]) -> Result<(), Reason> {
-    let head = tokens.iter().take_while(|it| it.is("INSERT REPLACE LOW_PRIORITY HIGH_PRIORITY DELAYED IGNORE")).count();
+    let head = tokens
+        .iter()
+        .take_while(|it| it.is("INSERT REPLACE LOW_PRIORITY HIGH_PRIORITY DELAYED IGNORE"))
+        .count();
     let has_effect = |(idx, token): (usize, &Token)| {
         token.is(":=")
             || (token.is("INTO") && idx != head)
@@ -200,20 +218,26 @@ fn refuse_side_effects(tokens: &[Token]) -> Result<(), Reason> {
 fn resembles_sequence_access(name: &str) -> bool {
     let name: Vec<_> = name.trim_end().chars().collect();
     let may_equal = |(it, letter): (&char, char)| {
-        it.eq_ignore_ascii_case(&letter) || matches!(it, '\u{80}'..='\u{24f}' | '\u{1e00}'..='\u{1eff}')
+        it.eq_ignore_ascii_case(&letter)
+            || matches!(it, '\u{80}'..='\u{24f}' | '\u{1e00}'..='\u{1eff}')
     };
-    ["nextval", "currval"].iter().any(|word| name.len() == word.len() && name.iter().zip(word.chars()).all(may_equal))
+    ["nextval", "currval"]
+        .iter()
+        .any(|word| name.len() == word.len() && name.iter().zip(word.chars()).all(may_equal))
 }
 
 fn reference(name: &ObjectName, alias: Option<&TableAlias>) -> ControlFlow<(), (usize, Reference)> {
-    let parts: Option<Vec<_>> = name.0.iter().map(|it| it.as_ident().filter(|it| !it.value.is_empty())).collect();
+    let parts: Option<Vec<_>> =
+        name.0.iter().map(|it| it.as_ident().filter(|it| !it.value.is_empty())).collect();
     let (database, table) = match parts.as_deref() {
         Some([table]) if table.quote_style != Some('\'') => ("", table),
         Some([database, table]) => (database.value.as_str(), table),
         _ => return ControlFlow::Break(()),
     };
-    let reference =
-        Reference { name: TableName::new(database, &table.value), alias: alias.map(|it| it.name.value.clone()) };
+    let reference = Reference {
+        name: TableName::new(database, &table.value),
+        alias: alias.map(|it| it.name.value.clone()),
+    };
     ControlFlow::Continue((token_idx(table.span), reference))
 }
 
@@ -225,7 +249,9 @@ impl Visitor for Found {
         match statement {
             Statement::Query(_) => return ControlFlow::Continue(()),
             Statement::Insert(insert) => {
-                let TableObject::TableName(name) = &insert.table else { return ControlFlow::Break(()) };
+                let TableObject::TableName(name) = &insert.table else {
+                    return ControlFlow::Break(());
+                };
                 let (idx, table) = reference(name, None)?;
                 self.references.insert(idx, table);
                 self.declared.insert(idx);
@@ -256,7 +282,9 @@ impl Visitor for Found {
             TableFactor::Table { name, alias, args: None, .. } => {
                 self.references.extend([reference(name, alias.as_ref())?])
             }
-            TableFactor::Derived { alias, .. } => self.declared.extend(alias.iter().map(|it| token_idx(it.name.span))),
+            TableFactor::Derived { alias, .. } => {
+                self.declared.extend(alias.iter().map(|it| token_idx(it.name.span)))
+            }
             TableFactor::NestedJoin { .. } => {}
             _ => return ControlFlow::Break(()),
         }
@@ -265,7 +293,8 @@ impl Visitor for Found {
 
     /// The parser accepts a reserved word as a name, where a server would begin a list of tables.
     fn pre_visit_ident(&mut self, ident: &Ident) -> ControlFlow<()> {
-        let is_misread = ident.quote_style.is_none() && is_listed(&ident.value, "FROM JOIN STRAIGHT_JOIN USING");
+        let is_misread =
+            ident.quote_style.is_none() && is_listed(&ident.value, "FROM JOIN STRAIGHT_JOIN USING");
         if is_misread { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 }

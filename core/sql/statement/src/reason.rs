@@ -14,7 +14,9 @@ pub enum Reason {
     Syntax,
     #[error("the statement is not a SELECT, INSERT, REPLACE, UPDATE or DELETE")]
     Command,
-    #[error("the statement sets a user variable or an unusual setting, or its value was not recorded")]
+    #[error(
+        "the statement sets a user variable or an unusual setting, or its value was not recorded"
+    )]
     Setting,
     #[error("the statement assigns a variable, uses a sequence or writes a file")]
     SideEffect,

@@ -1,4 +1,5 @@
-//! Verdicts, routing and certainty. `tests/cases/servers/plain_reads.rs` tries the proof on real servers.
+//! Verdicts, routing and certainty. `tests/cases/servers/plain_reads.rs` tries the proof on real
+//! servers.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,12 @@ impl Shop {
             ("shop", "late", view("select 1")),
             ("shop", "hidden", view("")),
         ];
-        Self(relations.into_iter().map(|(database, name, it)| (TableName::new(database, name), it)).collect())
+        Self(
+            relations
+                .into_iter()
+                .map(|(database, name, it)| (TableName::new(database, name), it))
+                .collect(),
+        )
     }
 }
 
@@ -63,7 +69,14 @@ impl Catalog for Shop {
 
 fn analysis_in(database: &str, form: Form, sql_mode: SqlMode, sql: &str) -> Analysis {
     let sample = Sample { sql: Sql::new(sql), form, settings: Default::default() };
-    let run = || analyze(&sample, database, &ParseContext { sql_mode, ..ParseContext::default() }, &Shop::new());
+    let run = || {
+        analyze(
+            &sample,
+            database,
+            &ParseContext { sql_mode, ..ParseContext::default() },
+            &Shop::new(),
+        )
+    };
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES / 2);
     std::thread::scope(|scope| thread.spawn_scoped(scope, run).unwrap().join().unwrap())
 }
@@ -107,16 +120,23 @@ fn an_unchecked_statement_has_its_reason() {
         ("EXECUTE lookup", Reason::Command),
         ("SET @id = 1", Reason::Setting),
     ] {
-        assert!(matches!(analysis(sql), Analysis::Unchecked(it) if it == reason), "{sql}: {:?}", analysis(sql));
+        assert!(
+            matches!(analysis(sql), Analysis::Unchecked(it) if it == reason),
+            "{sql}: {:?}",
+            analysis(sql)
+        );
     }
 }
 
 #[test]
 fn only_statements_on_the_tasks_data_count() {
     let of = |database, sql| analysis_in(database, Form::Complete, SqlMode::default(), sql);
-    for (database, sql) in
-        [("shop", "COMMIT"), ("shop", "SELECT * FROM mysql.user"), ("crm", "SELECT {"), ("", "SELECT 1")]
-    {
+    for (database, sql) in [
+        ("shop", "COMMIT"),
+        ("shop", "SELECT * FROM mysql.user"),
+        ("crm", "SELECT {"),
+        ("", "SELECT 1"),
+    ] {
         assert!(matches!(of(database, sql), Analysis::Irrelevant), "{sql}");
     }
     assert!(matches!(of("shop", "SET GLOBAL general_log = OFF"), Analysis::Irrelevant));
@@ -159,7 +179,10 @@ fn digests_become_preparable() {
         ("SELECT `shop` . `LOWER` ( ? )", None),
         ("SELECT `login` FROM `users` GROUP BY ?", None),
     ] {
-        assert_eq!(target_sql(&analysis_in("shop", Form::Digest, SqlMode::default(), digest)), expected);
+        assert_eq!(
+            target_sql(&analysis_in("shop", Form::Digest, SqlMode::default(), digest)),
+            expected
+        );
     }
 }
 
@@ -172,7 +195,10 @@ fn tidb_must_not_prepare_subqueries_or_defaults() {
         ("UPDATE users SET id = DEFAULT", false),
         ("SELECT * FROM logins FOR UPDATE", false),
     ] {
-        assert!(matches!(analysis(sql), Analysis::Prepare(it) if it.is_inert_on_tidb() == is_inert), "{sql}");
+        assert!(
+            matches!(analysis(sql), Analysis::Prepare(it) if it.is_inert_on_tidb() == is_inert),
+            "{sql}"
+        );
     }
 }
 
@@ -183,7 +209,11 @@ fn only_what_the_rows_determine_is_certain() {
         ("* FROM posts ORDER BY at, id LIMIT 3, 5", Sequence),
         ("* FROM users WHERE login = 'ALICE' LIMIT 1", Sequence),
         ("* FROM posts p LEFT JOIN users u ON u.id = p.author ORDER BY p.id LIMIT 5", Sequence),
-        ("u.*, SUM(p.id) n FROM users u JOIN posts p ON u.id = author GROUP BY u.id ORDER BY n, login", Sequence),
+        (
+            "u.*, SUM(p.id) n FROM users u JOIN posts p ON u.id = author GROUP BY u.id \
+             ORDER BY n, login",
+            Sequence,
+        ),
         ("YEAR(at), COUNT(*) FROM posts GROUP BY 1 ORDER BY YEAR(at)", Sequence),
         ("* FROM users WHERE EXISTS (SELECT 1 FROM posts LIMIT 1)", Rows),
         ("* FROM posts ORDER BY at", Rows),
@@ -216,31 +246,65 @@ fn only_what_the_rows_determine_is_certain() {
 #[test]
 fn the_deepest_statements_fit_into_half_the_stack() {
     for (link, n_links) in [("+1", 7_990), (" IS NULL", 7_990), (" UNION SELECT 1", 4_300)] {
-        assert!(matches!(analysis(&format!("SELECT 1{}", link.repeat(n_links))), Analysis::Read(_)), "{link}");
+        assert!(
+            matches!(analysis(&format!("SELECT 1{}", link.repeat(n_links))), Analysis::Read(_)),
+            "{link}"
+        );
     }
-    let joins = |n_joins| analysis(&format!("SELECT 1 FROM users{}", " JOIN users".repeat(n_joins)));
-    assert!(matches!((joins(200), joins(5_000)), (Analysis::Read(_), Analysis::Unchecked(Reason::TooLarge))));
-    for level in ["(", "-", "NOT ", "(SELECT ", "ABS(", "CASE WHEN ", "INTERVAL ", "1 IN (", "* FROM (SELECT "] {
-        assert!(matches!(analysis(&format!("SELECT {}", level.repeat(3_000))), Analysis::Unchecked(_)), "{level}");
+    let joins =
+        |n_joins| analysis(&format!("SELECT 1 FROM users{}", " JOIN users".repeat(n_joins)));
+    assert!(matches!(
+        (joins(200), joins(5_000)),
+        (Analysis::Read(_), Analysis::Unchecked(Reason::TooLarge))
+    ));
+    for level in [
+        "(",
+        "-",
+        "NOT ",
+        "(SELECT ",
+        "ABS(",
+        "CASE WHEN ",
+        "INTERVAL ",
+        "1 IN (",
+        "* FROM (SELECT ",
+    ] {
+        assert!(
+            matches!(analysis(&format!("SELECT {}", level.repeat(3_000))), Analysis::Unchecked(_)),
+            "{level}"
+        );
     }
 }
 
 proptest! {
     #[test]
-    fn strings_end_at_the_same_place_in_every_sql_mode(text in r#"['"][a\\'" ]{0,6}['"]"#, mode_idx in 0..3_usize) {
+    fn strings_end_at_the_same_place_in_every_sql_mode(
+        text in r#"['"][a\\'" ]{0,6}['"]"#,
+        mode_idx in 0..3_usize
+    ) {
         let modes = [SqlMode::default(), SqlMode::ANSI_QUOTES, SqlMode::NO_BACKSLASH_ESCAPES];
-        if let Some(sql) = target_sql(&analysis_in("shop", Form::Complete, modes[mode_idx], &format!("SELECT {text}"))) {
-            let readings = modes.map(|sql_mode| lex(sql, &ParseContext { sql_mode, ..ParseContext::default() }).unwrap());
+        if let Some(sql) = target_sql(&analysis_in(
+            "shop",
+            Form::Complete,
+            modes[mode_idx],
+            &format!("SELECT {text}"),
+        )) {
+            let readings = modes.map(|sql_mode| {
+                lex(sql, &ParseContext { sql_mode, ..ParseContext::default() }).unwrap()
+            });
             prop_assert!(readings.iter().all(|it| *it == readings[0]));
         }
     }
 
     #[test]
     fn spliced_statements_do_not_panic(cuts in any::<[prop::sample::Index; 4]>()) {
-        let lines: Vec<Vec<_>> = HARMLESS.lines().chain(HOSTILE.lines()).map(|it| it.chars().collect()).collect();
+        let lines: Vec<Vec<_>> =
+            HARMLESS.lines().chain(HOSTILE.lines()).map(|it| it.chars().collect()).collect();
         let head = cuts[0].get(&lines);
         let tail = cuts[1].get(&lines);
-        let sql: String = head[..cuts[2].index(head.len())].iter().chain(&tail[cuts[3].index(tail.len())..]).collect();
+        let sql: String = head[..cuts[2].index(head.len())]
+            .iter()
+            .chain(&tail[cuts[3].index(tail.len())..])
+            .collect();
         for form in [Form::Complete, Form::Digest] {
             analysis_in("shop", form, SqlMode::default(), &sql);
         }

@@ -1,7 +1,8 @@
 //! A statement as tokens that MySQL, MariaDB and TiDB read alike in every `sql_mode`.
 //!
-//! Comments and optimizer hints are dropped (a hint can lift a time limit), unusual names get backticks, strings get
-//! single quotes, and tokens are printed apart. Any character that the grammar does not need is refused.
+//! Comments and optimizer hints are dropped (a hint can lift a time limit), unusual names get
+//! backticks, strings get single quotes, and tokens are printed apart. Any character that the
+//! grammar does not need is refused.
 
 use dm_ddl::lexer::{TokenKind, lex, unquote_name};
 use dm_ddl::{ParseContext, SqlMode};
@@ -11,8 +12,8 @@ use crate::reason::Reason;
 
 /// Each comes before its own prefixes.
 const SYMBOLS: &[&str] = &[
-    "<=>", "->>", "...", "<=", ">=", "<>", "!=", "<<", ">>", "&&", "||", "->", ":=", "@@", "@", "(", ")", ",", ".",
-    "+", "-", "*", "/", "%", "=", "<", ">", "!", "~", "^", "&", "|", "?",
+    "<=>", "->>", "...", "<=", ">=", "<>", "!=", "<<", ">>", "&&", "||", "->", ":=", "@@", "@",
+    "(", ")", ",", ".", "+", "-", "*", "/", "%", "=", "<", ">", "!", "~", "^", "&", "|", "?",
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,9 +85,14 @@ pub(crate) fn tokenize(sql: &str, context: &ParseContext) -> Result<Vec<Token>, 
             TokenKind::Number => Token::new(Class::Number, raw),
             TokenKind::Symbol(_) => {
                 let mut symbols = SYMBOLS.iter().copied();
-                let symbol = symbols.find(|symbol| sql[it.span.start..].starts_with(symbol)).ok_or(Reason::Syntax)?;
+                let symbol = symbols
+                    .find(|symbol| sql[it.span.start..].starts_with(symbol))
+                    .ok_or(Reason::Syntax)?;
                 end = it.span.start + symbol.len();
-                Token::new(if symbol.starts_with('@') { Class::Variable } else { Class::Symbol }, symbol)
+                Token::new(
+                    if symbol.starts_with('@') { Class::Variable } else { Class::Symbol },
+                    symbol,
+                )
             }
         };
         match tokens.last_mut().filter(|it| it.class == Class::Variable) {
@@ -113,12 +119,14 @@ pub(crate) fn tokenize(sql: &str, context: &ParseContext) -> Result<Vec<Token>, 
     Ok(tokens)
 }
 
-/// A word touches its parenthesis, because `COUNT (x)` calls a stored function ("Function Name Parsing and
-/// Resolution" in the MySQL manual).
+/// A word touches its parenthesis, because `COUNT (x)` calls a stored function ("Function Name
+/// Parsing and Resolution" in the MySQL manual).
 pub(crate) fn print(tokens: &[Token]) -> String {
     let mut sql = String::new();
     for (idx, token) in tokens.iter().enumerate() {
-        let touches = |previous: &Token| previous.is("( .") || (previous.class == Class::Word && token.is("("));
+        let touches = |previous: &Token| {
+            previous.is("( .") || (previous.class == Class::Word && token.is("("))
+        };
         if !token.is(") , .") && !tokens[..idx].last().is_none_or(touches) {
             sql.push(' ');
         }
@@ -128,10 +136,12 @@ pub(crate) fn print(tokens: &[Token]) -> String {
 }
 
 fn is_plain(word: &str) -> bool {
-    word.starts_with(|it: char| !it.is_ascii_digit()) && word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+    word.starts_with(|it: char| !it.is_ascii_digit())
+        && word.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
 }
 
-/// The same string, such that it ends at the same place with and without NO_BACKSLASH_ESCAPES and ANSI_QUOTES.
+/// The same string, such that it ends at the same place with and without NO_BACKSLASH_ESCAPES and
+/// ANSI_QUOTES.
 fn single_quoted(raw: &str, sql_mode: SqlMode) -> Result<String, Reason> {
     let (prefix, quoted) = raw.split_at(usize::from(raw.starts_with(['n', 'N'])));
     let mut chars = quoted[1..quoted.len() - 1].chars();
@@ -144,7 +154,10 @@ fn single_quoted(raw: &str, sql_mode: SqlMode) -> Result<String, Reason> {
             value.extend(if quoted.starts_with(next) { chars.next() } else { Some(next) });
         }
     }
-    if value.split('\'').any(|part| part.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1) {
+    if value
+        .split('\'')
+        .any(|part| part.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1)
+    {
         return Err(Reason::Syntax);
     }
     Ok(format!("{prefix}{}", verbatim_literal(&value)))

@@ -1,5 +1,5 @@
-//! The task's `binary-columns`: source columns that get a binary collation in the target, because their values collide
-//! in the nearest substitute.
+//! The task's `binary-columns`: source columns that get a binary collation in the target, because
+//! their values collide in the nearest substitute.
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
@@ -16,10 +16,13 @@ impl BinaryColumns {
             let name = name.to_lowercase();
             part.strip_suffix('*').map_or(part == name, |start| name.starts_with(start))
         };
-        self.0.iter().any(|it| it.split('.').zip([table.schema.as_str(), table.table.as_str(), column]).all(matches))
+        self.0.iter().any(|it| {
+            it.split('.').zip([table.schema.as_str(), table.table.as_str(), column]).all(matches)
+        })
     }
 
-    /// Whether a listed column of the source table `table` is not yet binary in `target`, its definition in the target.
+    /// Whether a listed column of the source table `table` is not yet binary in `target`, its
+    /// definition in the target.
     pub fn are_pending(&self, table: &TableName, target: &Table) -> bool {
         target.columns.iter().enumerate().any(|(at, column)| {
             column.data_type.has_charset()

@@ -1,4 +1,5 @@
-//! Builds the queries that run before an ALTER and stop it if the target's rows could end up different from the source's.
+//! Builds the queries that run before an ALTER and stop it if the target's rows could end up
+//! different from the source's.
 
 pub(crate) mod computed;
 pub(crate) mod conversion;

@@ -1,9 +1,9 @@
 //! Chooses the substitute for a collation that the target lacks.
 //!
-//! A collation that ignores case gets the nearest one that does too, even if that makes other strings equal: `a` and `ä`
-//! differ in `latin1_swedish_ci`, but not in `utf8mb4_general_ci`. `dm_row::agreement` keeps such keys from replacing
-//! each other (ADR 79). Any other collation gets the same rules or a binary one.
-//! `tests/cases/servers/substitutes.rs` checks the choices.
+//! A collation that ignores case gets the nearest one that does too, even if that makes other
+//! strings equal: `a` and `ä` differ in `latin1_swedish_ci`, but not in `utf8mb4_general_ci`.
+//! `dm_row::agreement` keeps such keys from replacing each other (ADR 79). Any other collation gets
+//! the same rules or a binary one. `tests/cases/servers/substitutes.rs` checks the choices.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use dm_model::{Flavor, Product};
 
 use crate::servers::Servers;
 
-/// Languages with the same rules in MySQL's `0900` and MariaDB's `uca1400` collations, as each of them names them.
-/// Swedish, Turkish and the others equate different letters in the two.
+/// Languages with the same rules in MySQL's `0900` and MariaDB's `uca1400` collations, as each of
+/// them names them. Swedish, Turkish and the others equate different letters in the two.
 const LANGUAGES: [(&str, &str); 10] = [
     ("", ""),
     ("cs_", "czech_"),
@@ -70,7 +70,10 @@ impl Collations for Capabilities {
     fn binary_collation(&self, collation: &str) -> Option<String> {
         let nearest = self.nearest_collation(collation)?;
         let charset = charset_of(&nearest);
-        self.substitute(&format!("{charset}_{}bin", if is_no_pad(collation) { "nopad_" } else { "" }), charset)
+        self.substitute(
+            &format!("{charset}_{}bin", if is_no_pad(collation) { "nopad_" } else { "" }),
+            charset,
+        )
     }
 
     fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
@@ -78,16 +81,19 @@ impl Collations for Capabilities {
         let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
         candidates.extend(ignoring_case(own, rules).into_iter().map(str::to_owned));
         candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));
-        // A PAD SPACE collation is the last choice for a NO PAD one, but MySQL 5.7 has only PAD SPACE collations.
+        // A PAD SPACE collation is the last choice for a NO PAD one, but MySQL 5.7 has only PAD
+        // SPACE collations.
         candidates.sort_by_key(|candidate| is_no_pad(rules) && !is_no_pad(candidate));
-        let mut names = candidates.iter().flat_map(|rules| [format!("{charset}_{rules}"), format!("utf8mb4_{rules}")]);
+        let mut names = candidates
+            .iter()
+            .flat_map(|rules| [format!("{charset}_{rules}"), format!("utf8mb4_{rules}")]);
         names.find(|name| self.collations.contains(name))
     }
 }
 
 impl Servers {
-    /// The charsets that the source's column may have if the target's has this charset and collation: the charset
-    /// itself, and those for which it is the substitute.
+    /// The charsets that the source's column may have if the target's has this charset and
+    /// collation: the charset itself, and those for which it is the substitute.
     pub fn charsets_behind(&self, charset: &str, collation: Option<&str>) -> BTreeSet<String> {
         let charset = standard_name(charset);
         let target = &self.target;
@@ -98,7 +104,8 @@ impl Servers {
             let binary = target.binary_collation(own).filter(|_| nearest.as_ref() != Some(own));
             there.is_some() && [nearest, binary].contains(&there)
         };
-        let own = self.source.collations.iter().filter(leads_there).map(|own| charset_of(own).to_owned());
+        let own =
+            self.source.collations.iter().filter(leads_there).map(|own| charset_of(own).to_owned());
         own.chain([charset]).collect()
     }
 }
@@ -110,7 +117,8 @@ pub(crate) fn describe(from: &str, to: &str) -> String {
         text.push_str(", which compares and sorts by code point ('a' and 'A' differ)");
     } else if to.ends_with("_ci") && !has_same_rules(from, to) {
         text.push_str(
-            ", which ignores case too; unique values that are equal only there stop the table (see `binary-columns`)",
+            ", which ignores case too; unique values that are equal only there stop the table \
+             (see `binary-columns`)",
         );
     }
     if is_no_pad(from) && !is_no_pad(to) {
@@ -121,14 +129,18 @@ pub(crate) fn describe(from: &str, to: &str) -> String {
 
 /// Whether a collation and its substitute compare alike, and differ at most in their charset.
 pub fn has_same_rules(from: &str, to: &str) -> bool {
-    let (Some((own, rules)), Some((_, other))) = (from.split_once('_'), to.split_once('_')) else { return from == to };
+    let (Some((own, rules)), Some((_, other))) = (from.split_once('_'), to.split_once('_')) else {
+        return from == to;
+    };
     from == to || (UNICODE.contains(&own) && rules == other)
 }
 
-/// Case-insensitive rules to use if the target has nothing [`similar`], nearest first. Empty if `rules` respect case.
+/// Case-insensitive rules to use if the target has nothing [`similar`], nearest first. Empty if
+/// `rules` respect case.
 fn ignoring_case(charset: &str, rules: &str) -> Vec<&'static str> {
     // `unicode_ci` and `general_ci` treat all characters beyond U+FFFF, such as emoji, as equal.
-    let is_recent = ["520", "0900", "1400"].iter().any(|it| rules.contains(it)) || charset == "gb18030";
+    let is_recent =
+        ["520", "0900", "1400"].iter().any(|it| rules.contains(it)) || charset == "gb18030";
     // Only utf8mb4 has the `0900` collations, and a wider charset could make a key too long.
     let takes_0900 = is_no_pad(rules) || (is_recent && charset == "utf8mb4");
     let candidates = [
@@ -140,13 +152,19 @@ fn ignoring_case(charset: &str, rules: &str) -> Vec<&'static str> {
         ("unicode_ci", UNICODE.contains(&charset) && !rules.starts_with("general")),
         ("general_ci", true),
     ];
-    candidates.into_iter().filter(|(_, fits)| *fits && rules.ends_with("_ci")).map(|(name, _)| name).collect()
+    candidates
+        .into_iter()
+        .filter(|(_, fits)| *fits && rules.ends_with("_ci"))
+        .map(|(name, _)| name)
+        .collect()
 }
 
-/// The rules of a Unicode collation (its name without the charset), and those that are like them, nearest first.
+/// The rules of a Unicode collation (its name without the charset), and those that are like them,
+/// nearest first.
 fn similar(rules: &str) -> Vec<String> {
     let mut all = vec![rules.to_owned(), rules.replace("nopad_", "")];
-    // Find the language and sensitivity of `rules`, and add MySQL's and MariaDB's names for that combination.
+    // Find the language and sensitivity of `rules`, and add MySQL's and MariaDB's names for that
+    // combination.
     for (short, long) in LANGUAGES {
         for strength in ["ai_ci", "as_ci", "as_cs"] {
             let family = [
@@ -168,7 +186,8 @@ fn similar(rules: &str) -> Vec<String> {
 
 /// `CHARACTER SET … COLLATE …` for a collation. Older servers know utf8mb3 only as utf8.
 pub(crate) fn charset_clause(collation: &str) -> String {
-    format!("CHARACTER SET {} COLLATE {collation}", charset_of(collation)).replace("utf8mb3", "utf8")
+    format!("CHARACTER SET {} COLLATE {collation}", charset_of(collation))
+        .replace("utf8mb3", "utf8")
 }
 
 /// Whether ENUM or SET members are duplicates in this collation, which TiDB rejects.

@@ -1,5 +1,5 @@
-//! Finds the columns and functions that an expression uses. Expressions are kept as text, so this scans their tokens,
-//! for example to recognise `DEFAULT (UUID())` as nondeterministic.
+//! Finds the columns and functions that an expression uses. Expressions are kept as text, so this
+//! scans their tokens, for example to recognise `DEFAULT (UUID())` as nondeterministic.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{TokenKind, lex, unquote_name};
@@ -25,7 +25,9 @@ const VOLATILE: [&str; 14] = [
 /// The functions that an expression calls, in lower case. `NEXT VALUE FOR` counts as `next`.
 pub(crate) fn functions(expression: &str) -> Vec<String> {
     let tokens = tokens(expression);
-    let is_call = |pair: &&[(TokenKind, String)]| pair[0].0 == TokenKind::Word && ["(", "value"].contains(&&*pair[1].1);
+    let is_call = |pair: &&[(TokenKind, String)]| {
+        pair[0].0 == TokenKind::Word && ["(", "value"].contains(&&*pair[1].1)
+    };
     tokens.windows(2).filter(is_call).map(|pair| pair[0].1.clone()).collect()
 }
 
@@ -45,14 +47,19 @@ pub(crate) fn mentions(text: &str, name: &str) -> bool {
 /// The text up to a keyword, or all of it.
 pub(crate) fn text_before<'a>(text: &'a str, keyword: &str) -> &'a str {
     let tokens = lex(text, &ParseContext::default()).unwrap_or_default().tokens;
-    let found = tokens
-        .iter()
-        .find(|it| text.get(it.span.start..it.span.end).is_some_and(|word| word.eq_ignore_ascii_case(keyword)));
+    let found = tokens.iter().find(|it| {
+        text.get(it.span.start..it.span.end).is_some_and(|word| word.eq_ignore_ascii_case(keyword))
+    });
     found.and_then(|it| text.get(..it.span.start)).unwrap_or(text)
 }
 
 /// The tokens of `text`, in lower case.
 fn tokens(text: &str) -> Vec<(TokenKind, String)> {
     let tokens = lex(text, &ParseContext::default()).unwrap_or_default().tokens;
-    tokens.iter().map(|it| (it.kind, text.get(it.span.start..it.span.end).unwrap_or_default().to_lowercase())).collect()
+    tokens
+        .iter()
+        .map(|it| {
+            (it.kind, text.get(it.span.start..it.span.end).unwrap_or_default().to_lowercase())
+        })
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! Statements of a size at which quadratic or recursive code does not finish, from the parser to the translation.
+//! Statements of a size at which quadratic or recursive code does not finish, from the parser to
+//! the translation.
 
 use dm_model::{Flavor, TableName};
 
@@ -12,8 +13,10 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
     let n = 5000;
     let nested = |open: &str, close: &str| format!("{}1{}", open.repeat(n), close.repeat(n));
     let clauses = |clause: &str| format!("ALTER TABLE t {}", vec![clause; n].join(", "));
-    let context = ParseContext { flavor: Flavor::MariaDb, version: Some(101_100), ..ParseContext::default() };
-    let (_, _, before) = parse_create("CREATE TABLE t (id INT PRIMARY KEY, v INT)", SqlMode::default()).unwrap();
+    let context =
+        ParseContext { flavor: Flavor::MariaDb, version: Some(101_100), ..ParseContext::default() };
+    let (_, _, before) =
+        parse_create("CREATE TABLE t (id INT PRIMARY KEY, v INT)", SqlMode::default()).unwrap();
     for sql in [
         format!("ALTER TABLE t ADD a INT DEFAULT {}", nested("((((((", "))))))")),
         format!("ALTER TABLE t ADD a INT DEFAULT {}", nested("WEEK(", ",1)")),
@@ -37,7 +40,10 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
         assert!(piece.rename(&|_| TableName::new("to", "t")).contains("`to`"));
         tracker.apply(&piece);
         for target in [Product::MariaDb, Product::TiDb] {
-            let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(target) };
+            let servers = Servers {
+                source: Capabilities::new(Product::MariaDb),
+                target: Capabilities::new(target),
+            };
             let subject = Subject { before: Some(&before), ..Subject::default() };
             let answer = Translator {
                 servers,
@@ -46,7 +52,8 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
                 table_ids: Default::default(),
             }
             .translate(&piece, subject);
-            let is_too_long = answer.is_err_and(|it| it.to_string().contains("more than 4096 clauses"));
+            let is_too_long =
+                answer.is_err_and(|it| it.to_string().contains("more than 4096 clauses"));
             assert_eq!(is_too_long, piece.clauses().len() == n, "{sql:.60}");
         }
     }
@@ -56,9 +63,14 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
 fn a_printed_definition_keeps_its_values_without_backslash_escapes() {
     let create = r"CREATE TABLE t (a CHAR(9) DEFAULT 'x\\y\'\_' COMMENT '\\')";
     let (_, _, before) = parse_create(create, SqlMode::default()).unwrap();
-    let context = ParseContext { sql_mode: SqlMode::NO_BACKSLASH_ESCAPES, ..ParseContext::default() };
-    let piece = dm_ddl::pieces("ALTER TABLE t RENAME COLUMN a TO b", &context, "d").unwrap().remove(0);
-    let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::MySql) };
+    let context =
+        ParseContext { sql_mode: SqlMode::NO_BACKSLASH_ESCAPES, ..ParseContext::default() };
+    let piece =
+        dm_ddl::pieces("ALTER TABLE t RENAME COLUMN a TO b", &context, "d").unwrap().remove(0);
+    let servers = Servers {
+        source: Capabilities::new(Product::MariaDb),
+        target: Capabilities::new(Product::MySql),
+    };
     let subject = Subject { before: Some(&before), ..Subject::default() };
     let steps = Translator {
         servers,

@@ -1,11 +1,12 @@
-//! Reproduces the source's changes to implicit indexes in the target (ADR 31). The source creates such an index for a
-//! foreign key that has none, and drops it when another index replaces it.
+//! Reproduces the source's changes to implicit indexes in the target (ADR 31). The source creates
+//! such an index for a foreign key that has none, and drops it when another index replaces it.
 //!
-//! TiDB names an implicit index after its foreign key and never drops it. MySQL and MariaDB drop only indexes that they
-//! created themselves, and after a full copy all indexes are explicit.
+//! TiDB names an implicit index after its foreign key and never drops it. MySQL and MariaDB drop
+//! only indexes that they created themselves, and after a full copy all indexes are explicit.
 //!
-//! So for MySQL and MariaDB, the ALTER gets a DROP INDEX for each replaced index. For TiDB, a replaced index whose name
-//! is needed is renamed before the ALTER; further statements after it drop and rename indexes to match the source.
+//! So for MySQL and MariaDB, the ALTER gets a DROP INDEX for each replaced index. For TiDB, a
+//! replaced index whose name is needed is renamed before the ALTER; further statements after it
+//! drop and rename indexes to match the source.
 
 mod foreign_keys;
 
@@ -14,11 +15,13 @@ use dm_model::quoting::quote_identifier;
 
 use crate::index::spare_name;
 
-/// The indexes and foreign key names that the source has added or dropped without a clause for them.
+/// The indexes and foreign key names that the source has added or dropped without a clause for
+/// them.
 pub(crate) struct ImplicitKeys {
     /// The implicit indexes that the source dropped because another index replaces them.
     replaced: Vec<Index>,
-    /// The foreign keys that the statement adds, each with its implicit index if the source created one.
+    /// The foreign keys that the statement adds, each with its implicit index if the source created
+    /// one.
     added: Vec<AddedForeignKey>,
 }
 
@@ -27,8 +30,9 @@ impl ImplicitKeys {
         Self { replaced, added }
     }
 
-    /// For TiDB: gives a temporary name to each replaced index whose name the ALTER reuses. Returns the RENAME INDEX
-    /// clauses, and applies them to `before`, the table's definition before the ALTER.
+    /// For TiDB: gives a temporary name to each replaced index whose name the ALTER reuses. Returns
+    /// the RENAME INDEX clauses, and applies them to `before`, the table's definition before the
+    /// ALTER.
     pub(crate) fn free_names(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
         let mut clauses = Vec::new();
         for at in 0..self.replaced.len() {
@@ -40,7 +44,11 @@ impl ImplicitKeys {
             }
             let spare = spare_name(&print::index(key));
             clauses.push(rename(&key.name, &spare));
-            before.indexes.iter_mut().filter(|it| it.name == key.name).for_each(|it| it.name.clone_from(&spare));
+            before
+                .indexes
+                .iter_mut()
+                .filter(|it| it.name == key.name)
+                .for_each(|it| it.name.clone_from(&spare));
             self.replaced[at].name = spare;
         }
         clauses
@@ -48,24 +56,35 @@ impl ImplicitKeys {
 
     /// The new implicit keys that TiDB has to build, each with the name of its foreign key.
     pub(crate) fn to_build(&self) -> impl Iterator<Item = (&str, &Index)> {
-        let all = self.added.iter().filter_map(|added| Some((added.name.as_str(), added.implicit_key.as_ref()?)));
+        let all = self
+            .added
+            .iter()
+            .filter_map(|added| Some((added.name.as_str(), added.implicit_key.as_ref()?)));
         all.filter(|(_, new)| !self.replaced.iter().any(|old| old.has_parts_of(new)))
     }
 
-    /// The new implicit index on the same columns as `replaced`. TiDB does not build it, but reuses the old index.
+    /// The new implicit index on the same columns as `replaced`. TiDB does not build it, but reuses
+    /// the old index.
     fn successor(&self, replaced: &Index) -> Option<&Index> {
-        self.added.iter().filter_map(|added| added.implicit_key.as_ref()).find(|new| replaced.has_parts_of(new))
+        self.added
+            .iter()
+            .filter_map(|added| added.implicit_key.as_ref())
+            .find(|new| replaced.has_parts_of(new))
     }
 
     /// For MySQL and MariaDB: the clauses to put before those of the source.
     pub(crate) fn drops_of_replaced_keys(&self) -> Vec<String> {
-        self.replaced.iter().map(|key| format!("DROP INDEX {}", quote_identifier(&key.name))).collect()
+        self.replaced
+            .iter()
+            .map(|key| format!("DROP INDEX {}", quote_identifier(&key.name)))
+            .collect()
     }
 
-    /// For TiDB: the clauses of the statements after the ALTER. `after`: the source's resulting definition.
+    /// For TiDB: the clauses of the statements after the ALTER. `after`: the source's resulting
+    /// definition.
     ///
-    /// A RENAME that finds no index is not an error. If TiDB rejects the ALTER, its fallback (one statement per change)
-    /// runs instead and adds each index under its final name.
+    /// A RENAME that finds no index is not an error. If TiDB rejects the ALTER, its fallback (one
+    /// statement per change) runs instead and adds each index under its final name.
     pub(crate) fn corrections(&self, after: Option<&Table>) -> Vec<String> {
         let mut drops = Vec::new();
         let mut renames = Vec::new();
@@ -77,8 +96,9 @@ impl ImplicitKeys {
             }
         }
         for (name, key) in self.to_build() {
-            // TiDB has named the index after its foreign key. If the source has an index of that name too, nothing is
-            // renamed: either the name is right, or it collided and the fallback has run.
+            // TiDB has named the index after its foreign key. If the source has an index of that
+            // name too, nothing is renamed: either the name is right, or it collided and the
+            // fallback has run.
             if after.is_some_and(|table| table.index(name).is_none()) {
                 renames.push(rename(name, &key.name));
             }

@@ -6,7 +6,9 @@ use crate::expression::mentions;
 
 /// The column name of each key part, in lower case; empty for a functional key part.
 pub(crate) fn columns(key: &Index) -> Vec<String> {
-    let name = |on: &IndexOn| if let IndexOn::Column(name) = on { name.to_lowercase() } else { String::new() };
+    let name = |on: &IndexOn| {
+        if let IndexOn::Column(name) = on { name.to_lowercase() } else { String::new() }
+    };
     key.parts.iter().map(|part| name(&part.on)).collect()
 }
 
@@ -34,10 +36,11 @@ pub(crate) fn uses(key: &Index, column: &str) -> bool {
     })
 }
 
-/// A temporary index name. It is a hash of the definition, so an index left by a skipped ALTER is not mistaken for
-/// another.
+/// A temporary index name. It is a hash of the definition, so an index left by a skipped ALTER is
+/// not mistaken for another.
 pub(crate) fn spare_name(definition: &str) -> String {
-    let hash =
-        definition.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let hash = definition
+        .bytes()
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     format!("_dm_key_{hash:08x}")
 }

@@ -1,15 +1,17 @@
-//! Translates a DDL of the source into statements that the target accepts. The precheck, the full copy and replication
-//! all use it, for every kind of target (docs/reference/translation.md).
+//! Translates a DDL of the source into statements that the target accepts. The precheck, the full
+//! copy and replication all use it, for every kind of target (docs/reference/translation.md).
 //!
-//! A translation may change how a table compares, indexes or stores its values, and then has a warning. It never changes
-//! the values. The result depends only on the statement, the source's table definition and the [`Capabilities`] of the
-//! servers, so a worker that takes over in the middle of the steps computes the same steps.
+//! A translation may change how a table compares, indexes or stores its values, and then has a
+//! warning. It never changes the values. The result depends only on the statement, the source's
+//! table definition and the [`Capabilities`] of the servers, so a worker that takes over in the
+//! middle of the steps computes the same steps.
 //!
-//! [`Translator`] is the entry point. Its stages share a read-only description of the statement (`source_ddl`) and of the
-//! target's substitute types and collations (`mapping`):
+//! [`Translator`] is the entry point. Its stages share a read-only description of the statement
+//! (`source_ddl`) and of the target's substitute types and collations (`mapping`):
 //!
 //! 1. `rewrite` edits the definitions and clauses in the statement's text.
-//! 2. `alter` assembles the clauses into statements, and adds single steps in case TiDB rejects the whole ALTER.
+//! 2. `alter` assembles the clauses into statements, and adds single steps in case TiDB rejects the
+//!    whole ALTER.
 //! 3. `check` builds the queries that stop an ALTER if the target could compute different rows.
 //! 4. `advice` writes the commands that an error offers to the operator.
 //!

@@ -1,5 +1,5 @@
-//! Maps the source's collations, column types and indexes to those that the target gets. This module only
-//! chooses substitutes; `rewrite` edits the statement.
+//! Maps the source's collations, column types and indexes to those that the target gets. This
+//! module only chooses substitutes; `rewrite` edits the statement.
 
 mod index_limits;
 mod key_collation;
@@ -18,8 +18,9 @@ const MAX_VARCHAR_CHARS: u32 = 16_383;
 /// The dimensions of MySQL's `VECTOR` without a length.
 const DEFAULT_DIMENSIONS: u32 = 2048;
 
-/// The target's substitutes for the collations, types and indexes of one table. A substitute replaces what the target
-/// lacks and holds the same values, such as `CHAR(36)` for MariaDB's `UUID`.
+/// The target's substitutes for the collations, types and indexes of one table. A substitute
+/// replaces what the target lacks and holds the same values, such as `CHAR(36)` for MariaDB's
+/// `UUID`.
 #[derive(Clone, Copy)]
 pub(crate) struct Mapping<'a> {
     servers: &'a Servers,
@@ -64,20 +65,26 @@ impl<'a> Mapping<'a> {
     }
 
     /// The collation of a text column in the source.
-    pub(crate) fn column_collation(&self, table: Option<&Table>, column: &Column) -> Option<String> {
+    pub(crate) fn column_collation(
+        &self,
+        table: Option<&Table>,
+        column: &Column,
+    ) -> Option<String> {
         let own = self.resolve(column.charset.as_deref(), column.collation.as_deref());
         own.or_else(|| self.table_collation(table?)).filter(|_| column.data_type.has_charset())
     }
 
-    /// The target's collation for a source collation. `old`: the source's collation of the same column or table before
-    /// the statement.
+    /// The target's collation for a source collation. `old`: the source's collation of the same
+    /// column or table before the statement.
     pub(crate) fn in_target(&self, collation: &str, old: Option<&str>) -> String {
         let target = &self.servers.target;
         let changes_charset = old.is_some_and(|old| charset_of(old) != charset_of(collation));
         let chosen = match self.policy {
             CollationPolicy::Strict if target.collations.contains(collation) => None,
             // TiDB changes a charset only to utf8mb4.
-            _ if self.servers.is_to_tidb() && changes_charset => target.substitute(collation, "utf8mb4"),
+            _ if self.servers.is_to_tidb() && changes_charset => {
+                target.substitute(collation, "utf8mb4")
+            }
             CollationPolicy::Strict | CollationPolicy::Loose => target.nearest_collation(collation),
         };
         chosen.unwrap_or_else(|| collation.to_owned())
@@ -95,11 +102,13 @@ impl<'a> Mapping<'a> {
             DataType::Vector { dimensions: None } if self.servers.is_to_mariadb() => {
                 DataType::VarBinary { n_bytes: DEFAULT_DIMENSIONS * 4 }
             }
-            // MariaDB's JSON is an alias for LONGTEXT. The native JSON type of other servers would normalise the
-            // values.
+            // MariaDB's JSON is an alias for LONGTEXT. The native JSON type of other servers would
+            // normalise the values.
             DataType::Json if self.servers.leaves_mariadb() => DataType::LongText,
             own => {
-                let Some(collation) = self.column_collation(table, column) else { return own.clone() };
+                let Some(collation) = self.column_collation(table, column) else {
+                    return own.clone();
+                };
                 let charset = charset_of(&collation);
                 // TiDB stores every charset as UTF-8.
                 let is_converted = charset_of(&self.in_target(&collation, None)) != charset;
@@ -108,7 +117,9 @@ impl<'a> Mapping<'a> {
                 match (own, own.max_text_bytes()) {
                     // The limit of a TEXT is in bytes, and one byte may become three.
                     (_, Some(n_bytes)) if grows => DataType::text_for(n_bytes * 3),
-                    (DataType::VarChar { n_chars }, _) if is_converted && *n_chars > MAX_VARCHAR_CHARS => {
+                    (DataType::VarChar { n_chars }, _)
+                        if is_converted && *n_chars > MAX_VARCHAR_CHARS =>
+                    {
                         DataType::MediumText
                     }
                     _ => own.clone(),
@@ -119,14 +130,20 @@ impl<'a> Mapping<'a> {
 
     /// The bytes per character that count towards the target's index length limit.
     fn char_bytes_in_target(&self, table: &Table, column: &Column) -> u32 {
-        let collation = self.column_collation(Some(table), column).map(|name| self.in_target(&name, None));
+        let collation =
+            self.column_collation(Some(table), column).map(|name| self.in_target(&name, None));
         let known = collation.and_then(|name| max_bytes_per_char(charset_of(&name)));
-        known.map_or(if self.type_in_target(Some(table), column).has_charset() { 4 } else { 1 }, u32::from)
+        known.map_or(
+            if self.type_in_target(Some(table), column).has_charset() { 4 } else { 1 },
+            u32::from,
+        )
     }
 
-    /// Whether the target must omit AUTO_INCREMENT: only MariaDB lets a generated column refer to such a column.
+    /// Whether the target must omit AUTO_INCREMENT: only MariaDB lets a generated column refer to
+    /// such a column.
     pub(crate) fn loses_auto_increment(&self, table: Option<&Table>, column: &Column) -> bool {
-        let mut generated = table.iter().flat_map(|table| &table.columns).filter_map(|it| it.generated.as_ref());
+        let mut generated =
+            table.iter().flat_map(|table| &table.columns).filter_map(|it| it.generated.as_ref());
         self.servers.leaves_mariadb()
             && column.auto_increment
             && generated.any(|generated| mentions(&generated.expression, &column.name))

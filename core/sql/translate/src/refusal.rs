@@ -1,8 +1,8 @@
-//! Errors for DDL that cannot be translated or that the target cannot execute. Each gives the reason and a workaround,
-//! such as a `dmctl table copy` or `dmctl binlog replace` command.
+//! Errors for DDL that cannot be translated or that the target cannot execute. Each gives the
+//! reason and a workaround, such as a `dmctl table copy` or `dmctl binlog replace` command.
 //!
-//! A step's `Unsupported` error is prepared in advance, and reported if the target rejects the step with a matching
-//! error number.
+//! A step's `Unsupported` error is prepared in advance, and reported if the target rejects the step
+//! with a matching error number.
 
 use dm_ddl::alter::Change;
 use dm_ddl::table::Table;
@@ -11,9 +11,11 @@ use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 use dm_model::{Product, shell_word};
 
 const TIDB_MANUAL: &str = "https://docs.pingcap.com/tidb/stable";
-pub(crate) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";
+pub(crate) const DEFAULT_VALUES: &str =
+    "data-type-default-values/#specify-expressions-as-default-values";
 
-/// The error with which the check before an ALTER reports an affected row: "Subquery returns more than 1 row".
+/// The error with which the check before an ALTER reports an affected row: "Subquery returns more
+/// than 1 row".
 pub const VALUE_FOUND: u16 = 1242;
 
 const COLLATION: Code = Code::new(
@@ -21,7 +23,8 @@ const COLLATION: Code = Code::new(
     Class::Functional,
     Scope::Downstream,
     Level::High,
-    "Set `collation_compatible: loose` in the task, or create the schema or table in the target yourself",
+    "Set `collation_compatible: loose` in the task, or create the schema or table in the \
+     target yourself",
 );
 const UNSUPPORTED: Code = Code::new(
     60501,
@@ -42,23 +45,31 @@ const ENGINE: Code = Code::new(
     Class::Functional,
     Scope::Upstream,
     Level::High,
-    "Add the table to `ignore-tables` of the `block-allow-list`, then run `stop-task` and `start-task`",
+    "Add the table to `ignore-tables` of the `block-allow-list`, then run `stop-task` \
+     and `start-task`",
 );
 /// The error numbers with which the target rejects a change as unsupported.
 const NOT_SUPPORTED: [u16; 14] =
     [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
-/// The error numbers for rows that ALTER IGNORE deletes: duplicate entry, and no partition for the value.
+/// The error numbers for rows that ALTER IGNORE deletes: duplicate entry, and no partition for the
+/// value.
 pub(crate) const ROW_REFUSED: [u16; 2] = [1062, 1526];
 /// The error numbers for values that strict mode does not convert.
 pub(crate) const VALUE_REFUSED: [u16; 9] = [1138, 1264, 1265, 1292, 1366, 1406, 1690, 3140, 8033];
 
 #[derive(Debug, thiserror::Error)]
 pub enum TranslationRefusal {
-    #[error("the target lacks the collation {name}, and `collation_compatible: strict` forbids {nearest} instead")]
+    #[error(
+        "the target lacks the collation {name}, and `collation_compatible: strict` forbids \
+         {nearest} instead"
+    )]
     Collation { name: String, nearest: String },
     #[error("{}", .0.message)]
     Unsupported(Unsupported),
-    #[error("DM does not create a table with ENGINE={name} in the target; exclude it with `block-allow-list`")]
+    #[error(
+        "DM does not create a table with ENGINE={name} in the target; \
+         exclude it with `block-allow-list`"
+    )]
     Engine { name: String },
     #[error("cannot translate the statement")]
     Unreadable(#[from] dm_ddl::Error),
@@ -96,27 +107,37 @@ impl Unsupported {
     }
 
     pub fn to_report(&self) -> Report {
-        Report { workaround: self.advice.clone(), ..Report::new(UNSUPPORTED, Retry::Never, self.message.clone()) }
+        Report {
+            workaround: self.advice.clone(),
+            ..Report::new(UNSUPPORTED, Retry::Never, self.message.clone())
+        }
     }
 
     /// A "TiDB cannot …" message, still without advice. `page` is a path in TiDB's manual.
     fn tidb_cannot(what: &str, page: &str) -> Self {
-        Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new(), own_errors: &[] }
+        Self {
+            message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"),
+            advice: String::new(),
+            own_errors: &[],
+        }
     }
 
     /// A "… cannot …" message for any target. Only TiDB's has a link to the manual.
     pub(crate) fn cannot(target: Product, what: &str, tidb_page: &str) -> Self {
         match target {
             Product::TiDb => Self::tidb_cannot(what, tidb_page),
-            Product::MySql | Product::MariaDb => {
-                Self { message: format!("this {target} cannot {what}"), advice: String::new(), own_errors: &[] }
-            }
+            Product::MySql | Product::MariaDb => Self {
+                message: format!("this {target} cannot {what}"),
+                advice: String::new(),
+                own_errors: &[],
+            },
         }
     }
 
     /// The most likely reason why TiDB would reject `step` as unsupported.
     pub(crate) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
-        let had_counter = before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
+        let had_counter =
+            before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
         // Of the clauses that share a step, TiDB most likely refuses the first in this order.
         let rank = |change: &&Change| match change {
             Change::DropPrimaryKey => 0,
@@ -135,36 +156,49 @@ impl Unsupported {
                 ("drop or change a clustered primary key", "clustered-indexes/#limitations")
             }
             Some(
-                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. },
+                Change::AddColumn { def, .. }
+                | Change::ModifyColumn { def, .. }
+                | Change::ChangeColumn { def, .. },
             ) if def.column.auto_increment && !had_counter => {
                 ("add AUTO_INCREMENT to an existing table", "auto-increment/#restrictions")
             }
             Some(
-                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. },
+                Change::AddColumn { def, .. }
+                | Change::ModifyColumn { def, .. }
+                | Change::ChangeColumn { def, .. },
             ) if def.column.generated.is_some() => {
                 ("make this change to a generated column", "generated-columns/#limitations")
             }
             Some(Change::AddColumn { .. }) => ("add a column with this default", DEFAULT_VALUES),
-            Some(Change::ModifyColumn { .. } | Change::ChangeColumn { .. } | Change::RenameColumn { .. }) => {
+            Some(
+                Change::ModifyColumn { .. }
+                | Change::ChangeColumn { .. }
+                | Change::RenameColumn { .. },
+            ) => {
                 ("change this column in place", "sql-statement-modify-column/#mysql-compatibility")
             }
-            Some(Change::ConvertCharset { .. }) => {
-                ("convert a table between these charsets", "sql-statement-alter-table/#mysql-compatibility")
+            Some(Change::ConvertCharset { .. }) => (
+                "convert a table between these charsets",
+                "sql-statement-alter-table/#mysql-compatibility",
+            ),
+            Some(Change::Partition(_)) => (
+                "make this change to partitions",
+                "partitioned-table/#restrictions-and-limitations-on-partitions",
+            ),
+            Some(_) | None => {
+                ("make this change to an existing table", "mysql-compatibility/#ddl-operations")
             }
-            Some(Change::Partition(_)) => {
-                ("make this change to partitions", "partitioned-table/#restrictions-and-limitations-on-partitions")
-            }
-            Some(_) | None => ("make this change to an existing table", "mysql-compatibility/#ddl-operations"),
         };
         Self::tidb_cannot(what, page)
     }
 }
 
-/// Refuses a storage engine that has no substitute, before the table exists: a TRUNCATE of a MERGE table would empty
-/// other tables of the target.
+/// Refuses a storage engine that has no substitute, before the table exists: a TRUNCATE of a MERGE
+/// table would empty other tables of the target.
 pub(crate) fn check_engines(piece: &Piece, target: Product) -> Result<(), TranslationRefusal> {
     // TiDB stores the rows of these engines like any others.
-    let lacks_rollback = |name: &str| target != Product::TiDb && matches!(name, "BLACKHOLE" | "COLUMNSTORE");
+    let lacks_rollback =
+        |name: &str| target != Product::TiDb && matches!(name, "BLACKHOLE" | "COLUMNSTORE");
     let mut engines = named_engines(piece.statement()).into_iter();
     engines
         .find(|name| is_external_engine(name) || lacks_rollback(name))

@@ -1,5 +1,6 @@
-//! Edits the text of a statement so that the target accepts its column, index and table definitions. Unsupported syntax
-//! is replaced or removed, with a warning if the table changes as a result.
+//! Edits the text of a statement so that the target accepts its column, index and table
+//! definitions. Unsupported syntax is replaced or removed, with a warning if the table changes as a
+//! result.
 
 pub(crate) mod clauses;
 mod column;
@@ -36,34 +37,43 @@ impl<'a> Rewrite<'a> {
         self.warnings.insert(text.into());
     }
 
-    /// Returns the target's collation for a source collation. A substitute causes a warning, or an error under
-    /// `collation_compatible: strict`. `old` is the collation before the ALTER, which limits TiDB's choices.
+    /// Returns the target's collation for a source collation. A substitute causes a warning, or an
+    /// error under `collation_compatible: strict`. `old` is the collation before the ALTER, which
+    /// limits TiDB's choices.
     fn choose(&mut self, collation: &str, old: Option<&str>) -> Result<String, TranslationRefusal> {
         let chosen = self.ddl.mapping.in_target(collation, old);
         match self.ddl.mapping.policy() {
             _ if chosen == collation => {}
             CollationPolicy::Loose => self.warn(describe(collation, &chosen)),
             CollationPolicy::Strict => {
-                return Err(TranslationRefusal::Collation { name: collation.to_owned(), nearest: chosen });
+                return Err(TranslationRefusal::Collation {
+                    name: collation.to_owned(),
+                    nearest: chosen,
+                });
             }
         }
         Ok(chosen)
     }
 
-    /// The collation to write instead of a charset and a collation; `None` if they mean the same in the target.
+    /// The collation to write instead of a charset and a collation; `None` if they mean the same in
+    /// the target.
     fn collation_to_write(
         &mut self,
         (charset, collation): (Option<&str>, Option<&str>),
         old: Option<&str>,
     ) -> Result<Option<String>, TranslationRefusal> {
-        let Some(meant) = self.ddl.mapping.resolve(charset, collation).filter(|name| name != "binary") else {
+        let Some(meant) =
+            self.ddl.mapping.resolve(charset, collation).filter(|name| name != "binary")
+        else {
             return Ok(None);
         };
         let chosen = self.choose(&meant, old)?;
-        // The collation that the target would infer from the unedited text; `None` if that is uncertain. MariaDB
-        // accepts names without a charset, such as `uca1400_ai_ci`.
+        // The collation that the target would infer from the unedited text; `None` if that is
+        // uncertain. MariaDB accepts names without a charset, such as `uca1400_ai_ci`.
         let understood = match collation {
-            Some(name) if of_collation(name).is_none() && self.ddl.servers.is_to_mariadb() => Some(meant),
+            Some(name) if of_collation(name).is_none() && self.ddl.servers.is_to_mariadb() => {
+                Some(meant)
+            }
             Some(name) => Some(standard_name(name)),
             // The default of utf8mb4 depends on the target's session.
             None if self.ddl.servers.is_to_tidb() || charset_of(&meant) == "utf8mb4" => None,

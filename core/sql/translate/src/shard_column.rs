@@ -1,8 +1,10 @@
-//! Adds a route's `shard-column` to table definitions and DDL, so that shards may use the same key values (ADR 89).
+//! Adds a route's `shard-column` to table definitions and DDL, so that shards may use the same key
+//! values (ADR 89).
 //!
-//! The column becomes the last part of the primary key, of each unique key, and of each foreign key within one shard.
-//! This happens after `ignore-columns` and before the translation. Tracked definitions and the shard-DDL lock never have
-//! the column; rows get its value like that of any extracted column.
+//! The column becomes the last part of the primary key, of each unique key, and of each foreign key
+//! within one shard. This happens after `ignore-columns` and before the translation. Tracked
+//! definitions and the shard-DDL lock never have the column; rows get its value like that of any
+//! extracted column.
 //!
 //! ```
 //! use dm_model::TableName;

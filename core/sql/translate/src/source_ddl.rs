@@ -1,5 +1,6 @@
-//! The read-only input of a translation: a statement and the source's table definition before and after it. Its methods
-//! derive facts that several stages need, such as which columns change their collation.
+//! The read-only input of a translation: a statement and the source's table definition before and
+//! after it. Its methods derive facts that several stages need, such as which columns change their
+//! collation.
 
 use dm_ddl::alter::Change;
 use dm_ddl::table::{Column, DataType, Index, IndexKind, IndexOn, SchemaDefaults, Table};
@@ -45,7 +46,13 @@ impl<'a> SourceDdl<'a> {
         before: Option<&'a Table>,
         after: Option<&'a Table>,
     ) -> Self {
-        let mapping = Mapping::new(servers, policy, binary_columns, piece, after.and_then(Table::default_charset));
+        let mapping = Mapping::new(
+            servers,
+            policy,
+            binary_columns,
+            piece,
+            after.and_then(Table::default_charset),
+        );
         Self { servers, mapping, piece, before, after }
     }
 
@@ -57,20 +64,27 @@ impl<'a> SourceDdl<'a> {
         self.sql_mode().is_strict() && !self.piece.is_alter_ignore()
     }
 
-    /// Whether the target executes an ALTER IGNORE as it is. Only MariaDB can, and it deletes the same duplicates only
-    /// if no column of a unique key has another collation there.
+    /// Whether the target executes an ALTER IGNORE as it is. Only MariaDB can, and it deletes the
+    /// same duplicates only if no column of a unique key has another collation there.
     pub(crate) fn keeps_ignore(&self) -> bool {
         let has_other_key = |table: &Table| {
-            let mut columns = table.columns.iter().filter(|it| table.unique_keys().any(|key| uses(key, &it.name)));
+            let mut columns = table
+                .columns
+                .iter()
+                .filter(|it| table.unique_keys().any(|key| uses(key, &it.name)));
             columns.any(|it| self.mapping.compares_otherwise(table, it))
         };
-        self.piece.is_alter_ignore() && self.servers.is_to_mariadb() && !self.after.is_some_and(has_other_key)
+        self.piece.is_alter_ignore()
+            && self.servers.is_to_mariadb()
+            && !self.after.is_some_and(has_other_key)
     }
 
     /// Each column that the statement does not drop, before and after it.
     pub(crate) fn kept_columns(&self) -> impl Iterator<Item = (&'a Column, &'a Column)> {
         let old = self.before.into_iter().flat_map(|table| &table.columns);
-        old.filter_map(|old| Some((old, self.column_after(self.piece.column_name_after(&old.name)?)?)))
+        old.filter_map(|old| {
+            Some((old, self.column_after(self.piece.column_name_after(&old.name)?)?))
+        })
     }
 
     /// The source's collation of a text column of the table before the statement.
@@ -87,8 +101,9 @@ impl<'a> SourceDdl<'a> {
         self.after?.column(name).map(|(_, column)| column)
     }
 
-    /// Whether a change of the column's type depends on bytes or rules that its substitute does not have. latin1 text that
-    /// becomes a BLOB is an example: the target would keep the bytes of UTF-8.
+    /// Whether a change of the column's type depends on bytes or rules that its substitute does not
+    /// have. latin1 text that becomes a BLOB is an example: the target would keep the bytes of
+    /// UTF-8.
     pub(crate) fn converts_otherwise(&self, old: &Column, new: &Column) -> bool {
         let is_address = |table, column: &Column| {
             matches!(column.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6)
@@ -99,7 +114,8 @@ impl<'a> SourceDdl<'a> {
                 !["ascii", "utf8mb3"].contains(&charset_of(&name))
                     && charset_of(&self.mapping.in_target(&name, None)) != charset_of(&name)
             };
-            is_address(table, column) || self.mapping.column_collation(table, column).is_some_and(is_converted)
+            is_address(table, column)
+                || self.mapping.column_collation(table, column).is_some_and(is_converted)
         };
         (is_bytes(new) && has_other_bytes(self.before, old))
             || (is_bytes(old) && has_other_bytes(self.after, new))
@@ -109,38 +125,50 @@ impl<'a> SourceDdl<'a> {
     /// Whether the target would convert even pure ASCII values differently from the source.
     pub(crate) fn cannot_convert_any(&self, old: &Column, new: &Column) -> bool {
         let collation = self.collation_before(old).or_else(|| self.collation_after(new));
-        let has_ascii =
-            collation.is_some_and(|name| !["ucs2", "utf16", "utf16le", "utf32", "swe7"].contains(&charset_of(&name)));
+        let has_ascii = collation.is_some_and(|name| {
+            !["ucs2", "utf16", "utf16le", "utf32", "swe7"].contains(&charset_of(&name))
+        });
         self.converts_otherwise(old, new) && !(has_ascii && (is_bytes(old) || is_bytes(new)))
     }
 
     pub(crate) fn cannot_convert(&self, column: &str) -> Unsupported {
-        let what =
-            format!("convert the values of column `{column}` as the source does: it lacks their type or charset");
+        let what = format!(
+            "convert the values of column `{column}` as the source does: \
+             it lacks their type or charset"
+        );
         let page = "mysql-compatibility/#unsupported-features";
         Unsupported::cannot(self.servers.target.product, &what, page)
     }
 
-    /// Whether TiDB rewrites every value for the new type, as for a shorter VARCHAR. It then also rebuilds the column's
-    /// indexes, so they do not block a collation change. Always false for GBK and the other `gb` charsets.
+    /// Whether TiDB rewrites every value for the new type, as for a shorter VARCHAR. It then also
+    /// rebuilds the column's indexes, so they do not block a collation change. Always false for GBK
+    /// and the other `gb` charsets.
     pub(crate) fn rewrites_values(&self, old: &Column, new: &Column) -> bool {
         let collations = [self.collation_before(old), self.collation_after(new)];
         let from = self.mapping.type_in_target(self.before, old);
         let to = self.mapping.type_in_target(self.after, new);
-        let is_shorter = from.declared_length().zip(to.declared_length()).is_some_and(|(from, to)| to < from);
+        let is_shorter =
+            from.declared_length().zip(to.declared_length()).is_some_and(|(from, to)| to < from);
         let is_string = |it: &DataType| it.takes_prefix() || it.has_charset();
         let is_char = |it: &DataType| matches!(it, DataType::Char { .. } | DataType::Binary { .. });
         let is_long = to.is_blob() || to.max_text_bytes().is_some();
-        (is_shorter || is_string(&from) != is_string(&to) || (is_char(&from) != is_char(&to) && !is_long))
+        (is_shorter
+            || is_string(&from) != is_string(&to)
+            || (is_char(&from) != is_char(&to) && !is_long))
             && !collations.iter().flatten().any(|name| name.starts_with("gb"))
     }
 
     /// Whether the column's collation changes in the target.
     pub(crate) fn gets_other_collation(&self, old: &Column, new: &Column) -> bool {
-        let is_converted = self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
-        // Key columns may get a binary collation instead of the nearest substitute. CONVERT TO gives it to all columns.
-        let of_new_key =
-            if is_converted { self.any_key_collation() } else { self.mapping.key_collation(self.after, new) };
+        let is_converted =
+            self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
+        // Key columns may get a binary collation instead of the nearest substitute. CONVERT TO
+        // gives it to all columns.
+        let of_new_key = if is_converted {
+            self.any_key_collation()
+        } else {
+            self.mapping.key_collation(self.after, new)
+        };
         let of_old_key = self.mapping.key_collation(self.before, old);
         match (self.collation_before(old), self.collation_after(new)) {
             (Some(old), Some(new)) => {
@@ -170,26 +198,36 @@ impl<'a> SourceDdl<'a> {
         let mut is_affected = false;
         for part in &mut renamed.parts {
             let IndexOn::Column(name) = &mut part.on else { continue };
-            let Some((old, new)) = self.kept_columns().find(|(old, _)| old.name.eq_ignore_ascii_case(name)) else {
+            let Some((old, new)) =
+                self.kept_columns().find(|(old, _)| old.name.eq_ignore_ascii_case(name))
+            else {
                 // A secondary index is dropped together with its only column.
                 return key.parts.len() > 1 || key.kind == IndexKind::Primary;
             };
             let is_rebuilt = key.kind != IndexKind::Primary
                 && self.rewrites_values(old, new)
-                && !self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
-            is_affected |= new.data_type == DataType::Json || (self.gets_other_collation(old, new) && !is_rebuilt);
+                && !self
+                    .piece
+                    .alter_changes()
+                    .any(|it| matches!(it, Change::ConvertCharset { .. }));
+            is_affected |= new.data_type == DataType::Json
+                || (self.gets_other_collation(old, new) && !is_rebuilt);
             name.clone_from(&new.name);
         }
-        // An index also blocks a change that makes it exceed the target's key length limit (`shortened`).
+        // An index also blocks a change that makes it exceed the target's key length limit
+        // (`shortened`).
         is_affected
-            || (self.mapping.shortened(after, &renamed).is_some() && self.mapping.shortened(before, key).is_none())
+            || (self.mapping.shortened(after, &renamed).is_some()
+                && self.mapping.shortened(before, key).is_none())
     }
 
     /// The primary and unique keys that the statement adds, or whose columns it changes.
     pub(crate) fn new_unique_keys(&self) -> Vec<&'a Index> {
         let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
         let collations = |table, key| {
-            column_definitions(table, key).into_iter().map(move |it| self.mapping.column_collation(Some(table), it))
+            column_definitions(table, key)
+                .into_iter()
+                .map(move |it| self.mapping.column_collation(Some(table), it))
         };
         let is_old = |key: &'a Index| {
             before.indexes.contains(key)
@@ -199,7 +237,8 @@ impl<'a> SourceDdl<'a> {
         after.unique_keys().filter(|key| !is_old(key)).collect()
     }
 
-    /// The binary collation that a key column needs in the target after the statement, if any column needs one.
+    /// The binary collation that a key column needs in the target after the statement, if any
+    /// column needs one.
     pub(crate) fn any_key_collation(&self) -> Option<String> {
         self.after?.columns.iter().find_map(|column| self.mapping.key_collation(self.after, column))
     }

@@ -12,8 +12,8 @@ pub(crate) fn table_of(piece: &Piece) -> TableName {
     piece.target().unwrap_or_else(|| TableName::new("", ""))
 }
 
-/// The statement as the source has read it. The target would execute other version comments than the source did.
-/// Comments for TiDB are unwrapped for TiDB, and removed for others.
+/// The statement as the source has read it. The target would execute other version comments than
+/// the source did. Comments for TiDB are unwrapped for TiDB, and removed for others.
 pub(crate) fn without_version_comments(piece: &Piece, target: Product) -> Result<Piece, Error> {
     let mut editor = Editor::new(piece);
     if target != Product::TiDb {
@@ -29,9 +29,17 @@ pub(crate) fn text_of_clauses(piece: &Piece) -> String {
 }
 
 /// Replaces the column's charset and collation attributes. `data_type`: its type in the target.
-pub(crate) fn write_collation(editor: &mut Editor<'_>, def: &ColumnDef, data_type: &DataType, collation: &str) {
+pub(crate) fn write_collation(
+    editor: &mut Editor<'_>,
+    def: &ColumnDef,
+    data_type: &DataType,
+    collation: &str,
+) {
     for run in &def.attribute_runs {
-        if editor.is(run.start, &["CHARACTER", "CHAR", "CHARSET", "COLLATE", "BINARY", "ASCII", "UNICODE"]) {
+        if editor.is(
+            run.start,
+            &["CHARACTER", "CHAR", "CHARSET", "COLLATE", "BINARY", "ASCII", "UNICODE"],
+        ) {
             editor.remove(run.clone());
         }
     }

@@ -1,7 +1,7 @@
 //! The entry points of the crate. Translates a piece into steps.
 //!
-//! The steps of an ALTER begin with doubts. A step may be followed by fallbacks, which run only if the target rejects
-//! it.
+//! The steps of an ALTER begin with doubts. A step may be followed by fallbacks, which run only if
+//! the target rejects it.
 
 pub(crate) mod check_names;
 pub(crate) mod renamed_tables;
@@ -15,7 +15,9 @@ use dm_ddl::alter::{Change, PartitionChange};
 use dm_ddl::lexer::without_comments;
 use dm_ddl::statement::Body;
 use dm_ddl::table::{Column, DataType, Table, parse_create};
-use dm_ddl::{Capabilities, CollationPolicy, ParseContext, Piece, SqlMode, alter_for_index, pieces};
+use dm_ddl::{
+    Capabilities, CollationPolicy, ParseContext, Piece, SqlMode, alter_for_index, pieces,
+};
 use dm_model::{Product, TableName};
 use dm_rules::table_ids::TableIds;
 
@@ -40,8 +42,8 @@ use crate::servers::Servers;
 use crate::source_ddl::{SourceDdl, Subject};
 use crate::text::{table_of, without_version_comments};
 
-/// The translation compares an ALTER's clauses pairwise, and servers accept any number of redundant ones. This is MySQL's
-/// limit for the columns of a table.
+/// The translation compares an ALTER's clauses pairwise, and servers accept any number of redundant
+/// ones. This is MySQL's limit for the columns of a table.
 const MAX_CLAUSES: usize = 4096;
 
 /// What the target executes for one piece of DDL.
@@ -49,8 +51,8 @@ const MAX_CLAUSES: usize = 4096;
 pub struct Translation {
     /// In execution order. Empty if the piece has no effect in the target.
     pub steps: Vec<Step>,
-    /// How the target's table differs from the source's. Warnings name no table, so that a report can group tables by
-    /// them.
+    /// How the target's table differs from the source's. Warnings name no table, so that a report
+    /// can group tables by them.
     pub warnings: BTreeSet<String>,
 }
 
@@ -60,9 +62,11 @@ pub struct Step {
     pub piece: Piece,
     /// The error to report if the target rejects the statement as unsupported.
     pub if_unsupported: Option<Unsupported>,
-    /// The number of following steps that form this step's fallback. They run only if the target rejects this step.
+    /// The number of following steps that form this step's fallback. They run only if the target
+    /// rejects this step.
     pub n_fallbacks: u32,
-    /// Whether this is a check whose failure may be ignored if the table is compared and repaired afterwards.
+    /// Whether this is a check whose failure may be ignored if the table is compared and repaired
+    /// afterwards.
     pub is_repairable: bool,
 }
 
@@ -101,14 +105,23 @@ impl Translator {
     ///
     /// # Errors
     /// The target has nothing that gives the same rows, or the policy forbids a substitute.
-    pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, TranslationRefusal> {
+    pub fn translate(
+        &self,
+        piece: &Piece,
+        subject: Subject<'_>,
+    ) -> Result<Translation, TranslationRefusal> {
         check_engines(piece, self.servers.target.product)?;
         match &piece.statement().body {
             Body::Database(_) | Body::CreateTable(_) => self.definition(piece, subject.target),
             Body::AlterTable(_) => self.alter(piece, subject),
             Body::CreateIndex { .. } => self.create_index(piece, subject),
-            Body::DropIndex { name, .. } if self.servers.is_to_tidb() && name.eq_ignore_ascii_case("PRIMARY") => {
-                self.alter(&piece.sibling(&format!("ALTER TABLE {} DROP PRIMARY KEY", table_of(piece)))?, subject)
+            Body::DropIndex { name, .. }
+                if self.servers.is_to_tidb() && name.eq_ignore_ascii_case("PRIMARY") =>
+            {
+                self.alter(
+                    &piece.sibling(&format!("ALTER TABLE {} DROP PRIMARY KEY", table_of(piece)))?,
+                    subject,
+                )
             }
             Body::DropIndex { .. }
             | Body::DropTable { .. }
@@ -118,38 +131,52 @@ impl Translator {
         }
     }
 
-    /// Translates the source's SHOW CREATE output for an object of `schema`. Returns the statement and its warnings.
+    /// Translates the source's SHOW CREATE output for an object of `schema`. Returns the statement
+    /// and its warnings.
     ///
     /// # Errors
     /// As [`translate`](Self::translate).
-    pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), TranslationRefusal> {
-        let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
-        let piece = pieces(&without_comments(sql, &context)?, &context, schema)?.pop().ok_or(dm_ddl::Error::Empty)?;
+    pub fn translate_create(
+        &self,
+        sql: &str,
+        schema: &str,
+    ) -> Result<(Piece, BTreeSet<String>), TranslationRefusal> {
+        let context = ParseContext {
+            flavor: self.servers.source.product.flavor(),
+            ..ParseContext::default()
+        };
+        let piece = pieces(&without_comments(sql, &context)?, &context, schema)?
+            .pop()
+            .ok_or(dm_ddl::Error::Empty)?;
         check_engines(&piece, self.servers.target.product)?;
         let Translation { steps, warnings } = self.definition(&piece, None)?;
         Ok((steps.into_iter().next().ok_or(dm_ddl::Error::Empty)?.piece, warnings))
     }
 
-    /// The definition that the target gets for a table of the source; `None` if the translation is refused.
+    /// The definition that the target gets for a table of the source; `None` if the translation is
+    /// refused.
     pub fn table_def(&self, name: &TableName, table: &Table) -> Option<Table> {
         let (piece, _) = self.translate_create(&table.to_create_sql(name), &name.schema).ok()?;
         parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
     }
 
-    /// Whether an ALTER could produce different rows or keys than in the source if it were translated without the
-    /// source's definition. `target`: the table's definition in the target.
+    /// Whether an ALTER could produce different rows or keys than in the source if it were
+    /// translated without the source's definition. `target`: the table's definition in the target.
     pub fn needs_table_def(&self, piece: &Piece, target: &Table) -> bool {
         let has_unnamed = piece.added_foreign_keys().iter().any(|key| key.name.is_none());
-        // TiDB would generate another foreign key name, or needs an index recreated that the ALTER does not mention.
+        // TiDB would generate another foreign key name, or needs an index recreated that the ALTER
+        // does not mention.
         (self.servers.is_to_tidb() && (has_unnamed || needs_keys_added_again(piece, target)))
             || target.leaves_key_names_open(piece)
             || self.needs_table_def_for_rows(piece, target)
     }
 
-    /// Whether the source's definition is needed to get the same row values; indexes and their names are ignored.
+    /// Whether the source's definition is needed to get the same row values; indexes and their
+    /// names are ignored.
     pub fn needs_table_def_for_rows(&self, piece: &Piece, target: &Table) -> bool {
         let values = ValueCheck::new(self.source_ddl(piece, None, None));
-        // Under PAD_CHAR_TO_FULL_LENGTH, changing CHAR to VARCHAR keeps the padding, but only in the source.
+        // Under PAD_CHAR_TO_FULL_LENGTH, changing CHAR to VARCHAR keeps the padding, but only in
+        // the source.
         let is_padded = |old: &str, new: &Column| {
             target.column(old).is_some_and(|(_, old)| values.padded_in_source(old, new).is_some())
         };
@@ -159,60 +186,86 @@ impl Translator {
             _ => false,
         };
         piece.alter_changes().any(pads)
-            || self.depends_on_source(piece, target, |old, new| !values.doubtful_conversions(old, new).is_empty())
+            || self.depends_on_source(piece, target, |old, new| {
+                !values.doubtful_conversions(old, new).is_empty()
+            })
     }
 
-    /// Whether an ALTER could produce different rows than in the source if `table` has wrong charsets.
+    /// Whether an ALTER could produce different rows than in the source if `table` has wrong
+    /// charsets.
     pub fn needs_charsets(&self, piece: &Piece, table: &Table) -> bool {
         self.depends_on_source(piece, table, |_, _| false)
     }
 
-    /// Whether, between different products, the ALTER converts or deletes rows in a way that the target's definition
-    /// alone does not determine. `is_doubtful` selects further conversions, given the old and the new column.
-    fn depends_on_source(&self, piece: &Piece, target: &Table, is_doubtful: impl Fn(&Column, &Column) -> bool) -> bool {
+    /// Whether, between different products, the ALTER converts or deletes rows in a way that the
+    /// target's definition alone does not determine. `is_doubtful` selects further conversions,
+    /// given the old and the new column.
+    fn depends_on_source(
+        &self,
+        piece: &Piece,
+        target: &Table,
+        is_doubtful: impl Fn(&Column, &Column) -> bool,
+    ) -> bool {
         let converts = |old: &str, new: &Column| {
-            let is_address = matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
-            let recodes = |text: &Column, bytes: &Column| text.data_type.has_charset() && is_bytes(bytes);
+            let is_address =
+                matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
+            let recodes =
+                |text: &Column, bytes: &Column| text.data_type.has_charset() && is_bytes(bytes);
             let differs = |old| recodes(old, new) || recodes(new, old) || is_doubtful(old, new);
             is_address || target.column(old).is_some_and(|(_, old)| differs(old))
         };
         let partitioning = target.partitioning();
         let is_partitioned_by_text = mentions(&partitioning, "key")
-            || target.columns.iter().any(|it| it.data_type.has_charset() && mentions(&partitioning, &it.name));
+            || target
+                .columns
+                .iter()
+                .any(|it| it.data_type.has_charset() && mentions(&partitioning, &it.name));
         let needs = |change: &Change| match change {
             Change::ModifyColumn { def, .. } => converts(&def.column.name, &def.column),
             Change::ChangeColumn { old, def, .. } => converts(old, &def.column),
             // A LONGTEXT column of a MariaDB target may be JSON in the source.
             Change::ConvertCharset { .. } => {
-                self.servers.is_to_mariadb() && target.columns.iter().any(|it| it.data_type == DataType::LongText)
+                self.servers.is_to_mariadb()
+                    && target.columns.iter().any(|it| it.data_type == DataType::LongText)
             }
             Change::Partition(PartitionChange::Drop { .. }) => is_partitioned_by_text,
-            Change::Partition(change) => change.removes_rows() && (self.servers.is_to_tidb() || is_partitioned_by_text),
+            Change::Partition(change) => {
+                change.removes_rows() && (self.servers.is_to_tidb() || is_partitioned_by_text)
+            }
             _ => false,
         };
         self.servers.source.product != self.servers.target.product
             && (piece.is_alter_ignore() || piece.alter_changes().any(needs))
     }
 
-    /// Whether the column distinguishes more strings in `target` than in `source`: it became binary, or respects case.
+    /// Whether the column distinguishes more strings in `target` than in `source`: it became
+    /// binary, or respects case.
     pub fn compares_stricter(&self, source: &Table, target: &Table, column: &str) -> bool {
         let Servers { source: from, target: to } = &self.servers;
         let both = from.collation_of(source, column).zip(to.collation_of(target, column));
         both.is_some_and(|(own, there)| {
-            (!own.ends_with("_bin") && there.ends_with("_bin")) || (own.ends_with("_ci") && !there.ends_with("_ci"))
+            (!own.ends_with("_bin") && there.ends_with("_bin"))
+                || (own.ends_with("_ci") && !there.ends_with("_ci"))
         })
     }
 
-    /// The source's collation of a column and the target's nearest one, if a plain `=` may compare differently there.
-    /// `None` also if the nearest one is binary.
-    pub fn comparison_of_key(&self, name: &TableName, table: &Table, column: &str) -> Option<(String, String)> {
+    /// The source's collation of a column and the target's nearest one, if a plain `=` may compare
+    /// differently there. `None` also if the nearest one is binary.
+    pub fn comparison_of_key(
+        &self,
+        name: &TableName,
+        table: &Table,
+        column: &str,
+    ) -> Option<(String, String)> {
         let own = self.servers.source.collation_of(table, column)?;
-        let nearest = self.servers.target.nearest_collation(&own).filter(|it| !it.ends_with("_bin"))?;
-        (!has_same_rules(&own, &nearest) || self.binary_columns.contains(name, column)).then_some((own, nearest))
+        let nearest =
+            self.servers.target.nearest_collation(&own).filter(|it| !it.ends_with("_bin"))?;
+        (!has_same_rules(&own, &nearest) || self.binary_columns.contains(name, column))
+            .then_some((own, nearest))
     }
 
-    /// How existing rows may get different values than in the source. Without `before`, only added columns are
-    /// considered.
+    /// How existing rows may get different values than in the source. Without `before`, only added
+    /// columns are considered.
     pub fn computed_values(&self, piece: &Piece, before: Option<&Table>) -> Option<ComputedValues> {
         let Body::AlterTable(_) = piece.statement().body else { return None };
         let after = before.and_then(|_| piece.table_def_after(before, None));
@@ -228,8 +281,13 @@ impl Translator {
         SourceDdl::new(&self.servers, self.policy, &self.binary_columns, piece, before, after)
     }
 
-    /// Translates CREATE TABLE or database DDL. `target` is the new table's name in the target, if it differs.
-    fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, TranslationRefusal> {
+    /// Translates CREATE TABLE or database DDL. `target` is the new table's name in the target, if
+    /// it differs.
+    fn definition(
+        &self,
+        piece: &Piece,
+        target: Option<&TableName>,
+    ) -> Result<Translation, TranslationRefusal> {
         let piece = without_version_comments(piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(None, None).unzip();
         let ddl = self.source_ddl(&piece, None, after.as_ref());
@@ -250,14 +308,20 @@ impl Translator {
                 vec![Step::of(table_ids::with_attributes(named.unwrap_or(plain), &self.table_ids)?)]
             }
             None => vec![Step::of(plain)],
-            // In MySQL and MariaDB, another table of the schema may have a foreign key with this name.
+            // In MySQL and MariaDB, another table of the schema may have a foreign key with this
+            // name.
             Some(named) => vec![Step { n_fallbacks: 1, ..Step::of(named) }, Step::of(plain)],
         };
         Ok(Translation { steps: self.with_unnamed_checks(steps), warnings })
     }
 
-    /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it stays as it is.
-    fn create_index(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, TranslationRefusal> {
+    /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it
+    /// stays as it is.
+    fn create_index(
+        &self,
+        piece: &Piece,
+        subject: Subject<'_>,
+    ) -> Result<Translation, TranslationRefusal> {
         let plain = without_version_comments(piece, self.servers.target.product)?;
         let (text, is_portable) = alter_for_index(&plain);
         let translation = self.alter(&piece.sibling(&text)?, subject)?;
@@ -268,20 +332,29 @@ impl Translator {
         Ok(translation)
     }
 
-    /// Normalizes the ALTER, plans its statements, and puts the doubts before them. Steps that the target may reject
-    /// carry the reason, and advice for the operator.
-    fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, TranslationRefusal> {
-        let n_clauses = |it: &Change| if let Change::AddList { elements, .. } = it { elements.len() } else { 1 };
+    /// Normalizes the ALTER, plans its statements, and puts the doubts before them. Steps that the
+    /// target may reject carry the reason, and advice for the operator.
+    fn alter(
+        &self,
+        piece: &Piece,
+        subject: Subject<'_>,
+    ) -> Result<Translation, TranslationRefusal> {
+        let n_clauses = |it: &Change| {
+            if let Change::AddList { elements, .. } = it { elements.len() } else { 1 }
+        };
         if piece.alter_changes().map(n_clauses).sum::<usize>() > MAX_CLAUSES {
-            let message = format!("DM does not translate an ALTER TABLE with more than {MAX_CLAUSES} clauses");
+            let message = format!(
+                "DM does not translate an ALTER TABLE with more than {MAX_CLAUSES} clauses"
+            );
             return Err(TranslationRefusal::Unsupported(Unsupported {
                 message,
                 advice: copy_again(piece),
                 own_errors: &[],
             }));
         }
-        // Resolve MariaDB's IF EXISTS and IF NOT EXISTS (*guards*) for other targets, which may leave no clause.
-        // `with_final_columns` merges clauses such as `ADD c INT, ALTER c SET DEFAULT 1`.
+        // Resolve MariaDB's IF EXISTS and IF NOT EXISTS (*guards*) for other targets, which may
+        // leave no clause. `with_final_columns` merges clauses such as
+        // `ADD c INT, ALTER c SET DEFAULT 1`.
         let piece = match self.servers.target.product {
             Product::MariaDb => Some(piece.clone()),
             Product::MySql | Product::TiDb if self.servers.leaves_mariadb() => {
@@ -294,10 +367,12 @@ impl Translator {
         let (after, keys) = piece.table_def_after(subject.before, subject.schema).unzip();
         let mut keys = ImplicitKeys::new(keys.unwrap_or_default());
         let mut before = subject.before.cloned();
-        // The source silently drops a foreign key's implicit index when another replaces it. TiDB does not, so the old
-        // index is renamed first if its name is reused.
+        // The source silently drops a foreign key's implicit index when another replaces it. TiDB
+        // does not, so the old index is renamed first if its name is reused.
         let temporary_renames = match (&mut before, &after) {
-            (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.free_names(before, after),
+            (Some(before), Some(after)) if self.servers.is_to_tidb() => {
+                keys.free_names(before, after)
+            }
             _ => Vec::new(),
         };
         let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
@@ -305,8 +380,8 @@ impl Translator {
         let table = table_of(&piece);
         let mut warnings = BTreeSet::new();
         let mut doubts = Vec::new();
-        let planned =
-            AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, temporary_renames);
+        let planned = AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts)
+            .alter_table(subject.target, temporary_renames);
         let has_other_doubts = !doubts.is_empty();
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
         let (texts, last_doubt) = match planned {
@@ -316,21 +391,30 @@ impl Translator {
             }
             Err(other) => return Err(other),
         };
-        let is_repairable = !has_other_doubts && last_doubt.is_none() && computed::is_repairable(ddl);
+        let is_repairable =
+            !has_other_doubts && last_doubt.is_none() && computed::is_repairable(ddl);
         let step = |(text, n_fallbacks): &(String, u32)| {
             piece.sibling(text).map(|piece| Step { n_fallbacks: *n_fallbacks, ..Step::of(piece) })
         };
         let changes = self.with_unnamed_checks(texts.iter().map(step).collect::<Result<_, _>>()?);
-        // `binlog replace` runs every statement that it is given, so offer the fallbacks without the attempts before
-        // them. `OwnResults` predicts whether the target could run them with its own conversions.
+        // `binlog replace` runs every statement that it is given, so offer the fallbacks without
+        // the attempts before them. `OwnResults` predicts whether the target could run them with
+        // its own conversions.
         let offered = changes.iter().filter(|step| step.n_fallbacks == 0).map(|step| &step.piece);
-        let advice =
-            if OwnResults::new(ddl).can_be_offered() { copy_or_accept(&piece, offered) } else { copy_again(&piece) };
-        // For a repairable table a failed doubt may be ignored. Strict mode may then reject the ALTER itself, which
-        // should report the same reason and advice.
-        let of_values = doubts.first().filter(|_| is_repairable && OwnResults::new(ddl).may_be_rejected());
+        let advice = if OwnResults::new(ddl).can_be_offered() {
+            copy_or_accept(&piece, offered)
+        } else {
+            copy_again(&piece)
+        };
+        // For a repairable table a failed doubt may be ignored. Strict mode may then reject the
+        // ALTER itself, which should report the same reason and advice.
         let of_values =
-            of_values.map(|it| Unsupported { advice: advice.clone(), own_errors: &VALUE_REFUSED, ..it.reason.clone() });
+            doubts.first().filter(|_| is_repairable && OwnResults::new(ddl).may_be_rejected());
+        let of_values = of_values.map(|it| Unsupported {
+            advice: advice.clone(),
+            own_errors: &VALUE_REFUSED,
+            ..it.reason.clone()
+        });
         let mut steps = Vec::new();
         let mut check = |stops_if: StopsIf, reason| {
             let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
@@ -343,12 +427,18 @@ impl Translator {
         if let Some(Doubt { reason, stops_if }) = last_doubt {
             check(stops_if, with_copy(reason))?;
         }
-        // Unless a DELETE step emulates ALTER IGNORE, the target may fail on rows that the source deleted.
-        let has_deleted = changes.iter().any(|step| step.piece.statement().written_table().is_some());
-        let of_rows = Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted).or(of_values);
+        // Unless a DELETE step emulates ALTER IGNORE, the target may fail on rows that the source
+        // deleted.
+        let has_deleted =
+            changes.iter().any(|step| step.piece.statement().written_table().is_some());
+        let of_rows =
+            Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted).or(of_values);
         for step in changes {
-            let in_tidb =
-                || self.servers.is_to_tidb().then(|| with_copy(Unsupported::in_tidb(&step.piece, subject.before)));
+            let in_tidb = || {
+                self.servers
+                    .is_to_tidb()
+                    .then(|| with_copy(Unsupported::in_tidb(&step.piece, subject.before)))
+            };
             let if_unsupported = of_rows.clone().or_else(in_tidb);
             steps.push(Step { if_unsupported, ..step });
         }

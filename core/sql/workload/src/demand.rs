@@ -1,7 +1,7 @@
 //! Recognizes the statements by which a session asks for a behaviour that some targets lack.
 //!
-//! A workload keeps only the outline of an unusual SET, because such text can contain a secret. A [`Demand`]
-//! has a constant text, which the workload can keep instead.
+//! A workload keeps only the outline of an unusual SET, because such text can contain a secret. A
+//! [`Demand`] has a constant text, which the workload can keep instead.
 
 use dm_ddl::ParseContext;
 
@@ -18,7 +18,8 @@ pub enum Demand {
 }
 
 impl Demand {
-    /// The demands of a request that begins with SET or START TRANSACTION, sorted and without repetitions.
+    /// The demands of a request that begins with SET or START TRANSACTION, sorted and without
+    /// repetitions.
     pub fn of(sample: &Sample) -> Vec<Self> {
         let sql = sample.sql.reveal();
         let context = sample.settings.context(&ParseContext::default());
@@ -27,10 +28,13 @@ impl Demand {
             let text = &sql[token.span.start..token.span.end];
             text.trim_matches(['`', '\'', '"']).to_ascii_lowercase()
         });
-        let Some(verb) = words.next().filter(|verb| verb == "set" || verb == "start") else { return Vec::new() };
+        let Some(verb) = words.next().filter(|verb| verb == "set" || verb == "start") else {
+            return Vec::new();
+        };
         let words = Vec::from_iter(std::iter::once(verb).chain(words));
         let words = Vec::from_iter(words.iter().map(String::as_str));
-        let mut demands = Vec::from_iter(words.split(|word| *word == ";").flat_map(Self::of_statement));
+        let mut demands =
+            Vec::from_iter(words.split(|word| *word == ";").flat_map(Self::of_statement));
         demands.sort_unstable();
         demands.dedup();
         demands
@@ -53,7 +57,11 @@ impl Demand {
             ["set", ..] | ["start", "transaction", ..] => true,
             _ => false,
         };
-        words.split(|word| *word == ",").filter(|_| is_for_session).filter_map(Self::of_clause).collect()
+        words
+            .split(|word| *word == ",")
+            .filter(|_| is_for_session)
+            .filter_map(Self::of_clause)
+            .collect()
     }
 
     fn of_clause(words: &[&str]) -> Option<Self> {
@@ -62,13 +70,22 @@ impl Demand {
             [.., "level", "serializable"] => Some(Self::Serializable),
             [.., "read", "uncommitted"] => Some(Self::ReadUncommitted),
             // A user variable, or a global one.
-            ["set", "@", _, "=", _] | ["@", _, "=", _] | [.., "global", ".", _, "=", _] | ["global", ..] => None,
+            ["set", "@", _, "=", _]
+            | ["@", _, "=", _]
+            | [.., "global", ".", _, "=", _]
+            | ["global", ..] => None,
             [.., name, "=", value] => match (*name, *value) {
                 ("sql_safe_updates", "1" | "on" | "true") => Some(Self::SafeUpdates),
                 ("sql_auto_is_null", "1" | "on" | "true") => Some(Self::AutoIsNull),
-                ("transaction_read_only" | "tx_read_only", "1" | "on" | "true") => Some(Self::ReadOnly),
-                ("transaction_isolation" | "tx_isolation", "serializable") => Some(Self::Serializable),
-                ("transaction_isolation" | "tx_isolation", "read-uncommitted") => Some(Self::ReadUncommitted),
+                ("transaction_read_only" | "tx_read_only", "1" | "on" | "true") => {
+                    Some(Self::ReadOnly)
+                }
+                ("transaction_isolation" | "tx_isolation", "serializable") => {
+                    Some(Self::Serializable)
+                }
+                ("transaction_isolation" | "tx_isolation", "read-uncommitted") => {
+                    Some(Self::ReadUncommitted)
+                }
                 _ => None,
             },
             _ => None,
@@ -85,7 +102,11 @@ mod tests {
     fn recorded(sql: &str) -> Vec<Demand> {
         let mut workload = Workload::default();
         let mut merged = Workload::default();
-        workload.record("shop", Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() }, 1);
+        workload.record(
+            "shop",
+            Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() },
+            1,
+        );
         merged.merge(&workload);
         let kinds = merged.kinds();
         let sample = &kinds[0].samples[0];
@@ -97,8 +118,14 @@ mod tests {
     fn a_workload_keeps_the_demands_and_nothing_else() {
         use Demand::{ReadOnly, ReadUncommitted, SafeUpdates, Serializable};
         for (sql, expected) in [
-            ("SET @p = 'secret', @@session.SQL_SAFE_UPDATES=1, sql_select_limit=1000", vec![SafeUpdates]),
-            ("SET SESSION TRANSACTION READ ONLY, ISOLATION LEVEL SERIALIZABLE", vec![ReadOnly, Serializable]),
+            (
+                "SET @p = 'secret', @@session.SQL_SAFE_UPDATES=1, sql_select_limit=1000",
+                vec![SafeUpdates],
+            ),
+            (
+                "SET SESSION TRANSACTION READ ONLY, ISOLATION LEVEL SERIALIZABLE",
+                vec![ReadOnly, Serializable],
+            ),
             ("START TRANSACTION READ ONLY", vec![ReadOnly]),
             ("SET tx_isolation = 'READ-UNCOMMITTED'", vec![ReadUncommitted]),
             ("SET sql_safe_updates = 0, sql_auto_is_null = 0", vec![]),

@@ -1,7 +1,8 @@
 //! An application's statements, grouped by kind, in bounded memory. The crate does no I/O.
 //!
-//! Only [`Sql`] contains row values, and it does not print them. All input is untrusted: `dm-statement` decides what
-//! may be sent to a server. [`Workload::record`] removes the passwords of accounts, wherever a statement comes from.
+//! Only [`Sql`] contains row values, and it does not print them. All input is untrusted:
+//! `dm-statement` decides what may be sent to a server. [`Workload::record`] removes the passwords
+//! of accounts, wherever a statement comes from.
 //!
 //! ```
 //! let mut reader = dm_workload::LogReader::default();

@@ -1,9 +1,11 @@
-//! Reads the general and slow query logs of MySQL and MariaDB, and follows each session's database and settings.
+//! Reads the general and slow query logs of MySQL and MariaDB, and follows each session's database
+//! and settings.
 //!
-//! Neither format escapes statements, so a value with line breaks can forge an entry. That adds a statement to the
-//! workload, which is untrusted anyway.
+//! Neither format escapes statements, so a value with line breaks can forge an entry. That adds a
+//! statement to the workload, which is untrusted anyway.
 //!
-//! DM's own sessions are left out. They are recognized by their statements, because DM may share the application's account.
+//! DM's own sessions are left out. They are recognized by their statements, because DM may share
+//! the application's account.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -25,7 +27,8 @@ const MAX_SESSIONS: usize = 50_000;
 const MAX_NAME_CHARS: usize = 64;
 
 /// How DM begins the setup of each of its sessions.
-const OWN_SETUP: &str = "SET SESSION sql_big_selects = 1, SESSION sql_select_limit = 18446744073709551615";
+const OWN_SETUP: &str =
+    "SET SESSION sql_big_selects = 1, SESSION sql_select_limit = 18446744073709551615";
 /// Ends the SET statements that the validator repeats in sessions that may be older than the log.
 const OWN_MARK: &str = "/* dm */";
 /// DM sends none of these to a source.
@@ -39,7 +42,8 @@ pub struct LogReader {
     sessions: BTreeMap<u64, ConnectionState>,
     /// The connection of the current entry.
     session_id: u64,
-    /// A slow log prints `use` only when the database differs from that of the previous entry, of whichever session.
+    /// A slow log prints `use` only when the database differs from that of the previous entry, of
+    /// whichever session.
     slow_database: String,
     line: Vec<u8>,
     entry: Entry,
@@ -68,11 +72,14 @@ enum Client {
 }
 
 impl ConnectionState {
-    /// Notes what `sql`, whose first word is `verb`, reveals about the client, and returns whether DM has sent it.
+    /// Notes what `sql`, whose first word is `verb`, reveals about the client, and returns whether
+    /// DM has sent it.
     fn is_from_dm(&mut self, verb: &str, sql: &str) -> bool {
         if sql.starts_with(OWN_SETUP) || sql.ends_with(OWN_MARK) {
             self.client = Client::Dm;
-        } else if self.client == Client::Unknown && WRITE_VERBS.iter().any(|write| write.eq_ignore_ascii_case(verb)) {
+        } else if self.client == Client::Unknown
+            && WRITE_VERBS.iter().any(|write| write.eq_ignore_ascii_case(verb))
+        {
             self.client = Client::Application;
         }
         match self.client {
@@ -115,7 +122,9 @@ impl LogReader {
         let bytes = take(&mut self.line);
         let line = String::from_utf8_lossy(&bytes);
         let may_be_slow = self.format != Some(Format::General);
-        if let Some((id, command, argument)) = general_entry(&line).filter(|_| self.format != Some(Format::Slow)) {
+        if let Some((id, command, argument)) =
+            general_entry(&line).filter(|_| self.format != Some(Format::Slow))
+        {
             self.begin_entry(Format::General, id);
             self.on_command(command, argument);
         } else if may_be_slow && line.starts_with("# User@Host: ") {
@@ -140,8 +149,11 @@ impl LogReader {
             "Connect" | "Change user" => {
                 let rest = argument.split_once(" on ").map_or("", |it| it.1);
                 let database = database_name(rest.rsplit_once(" using ").map_or(rest, |it| it.0));
-                *self.session() =
-                    ConnectionState { database, settings: Settings::default(), client: Client::Application };
+                *self.session() = ConnectionState {
+                    database,
+                    settings: Settings::default(),
+                    client: Client::Application,
+                };
             }
             "Quit" => drop(self.sessions.remove(&self.session_id)),
             _ => {}
@@ -174,7 +186,8 @@ impl LogReader {
         let sql = Sql::new(text.trim_ascii().trim_end_matches(';'));
         let session = self.session();
         let tokens = sql.tokens(&session.settings.context(&ParseContext::default()));
-        let words: Vec<_> = tokens.iter().map(|it| &sql.reveal()[it.span.start..it.span.end]).collect();
+        let words: Vec<_> =
+            tokens.iter().map(|it| &sql.reveal()[it.span.start..it.span.end]).collect();
         match words.as_slice() {
             // `# administrator command: Quit`
             [] => return,
@@ -198,16 +211,22 @@ impl LogReader {
     }
 }
 
-/// Whether the first qualified name is a quoted table with its database, as in DM's queries. ORMs qualify their columns.
+/// Whether the first qualified name is a quoted table with its database, as in DM's queries. ORMs
+/// qualify their columns.
 fn has_own_names(sql: &str) -> bool {
     let before_name = sql.split_once("`.`").and_then(|(head, _)| head.rsplit_once('`'));
     before_name.is_some_and(|(head, _)| head.ends_with(" FROM "))
 }
 
-/// Splits `TIME \t ID COMMAND \t ARGUMENT`. MariaDB prints a tab instead of a time that has not changed.
+/// Splits `TIME \t ID COMMAND \t ARGUMENT`. MariaDB prints a tab instead of a time that has not
+/// changed.
 fn general_entry(line: &str) -> Option<(u64, &str, &str)> {
-    let is_time = |it: &str| it.len() >= 15 && it.bytes().all(|it| it.is_ascii_digit() || b"-:.+TZ ".contains(&it));
-    let rest = line.strip_prefix("\t\t").or_else(|| line.split_once('\t').filter(|it| is_time(it.0)).map(|it| it.1))?;
+    let is_time = |it: &str| {
+        it.len() >= 15 && it.bytes().all(|it| it.is_ascii_digit() || b"-:.+TZ ".contains(&it))
+    };
+    let rest = line
+        .strip_prefix("\t\t")
+        .or_else(|| line.split_once('\t').filter(|it| is_time(it.0)).map(|it| it.1))?;
     let (head, argument) = rest.split_once('\t')?;
     let (id, command) = head.trim_start().split_once(' ')?;
     let is_command = matches!(command.as_bytes(), [b'A'..=b'Z', b'a'..=b'z', ..]);

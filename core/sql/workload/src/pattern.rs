@@ -9,7 +9,8 @@ use crate::sample::Sample;
 pub(crate) struct Pattern {
     /// In the notation of [`Form::Digest`](crate::Form::Digest).
     pub(crate) text: String,
-    /// A bit for each class of string among the values. Servers may agree on one class and disagree on another.
+    /// A bit for each class of string among the values. Servers may agree on one class and disagree
+    /// on another.
     pub(crate) classes: u8,
 }
 
@@ -26,10 +27,13 @@ impl Pattern {
         let mut text = String::new();
         let mut classes = 0;
         let mut end = 0;
-        // Offsets in `text`: of the open parentheses, and of the group that closed last at each depth.
+        // Offsets in `text`: of the open parentheses, and of the group that closed last at each
+        // depth.
         let mut open = Vec::new();
         let mut closed = 0..0;
-        for Token { kind, span, .. } in sample.sql.tokens(&sample.settings.context(&ParseContext::default())) {
+        for Token { kind, span, .. } in
+            sample.sql.tokens(&sample.settings.context(&ParseContext::default()))
+        {
             let raw = &sql[span.start..span.end];
             if span.start > end && !text.is_empty() {
                 text.push(' ');
@@ -42,7 +46,9 @@ impl Pattern {
                 }
                 TokenKind::Number => text.push('?'),
                 // Django numbers its savepoints.
-                TokenKind::Word | TokenKind::QuotedName if ends_with(&text, "SAVEPOINT") => text.push('?'),
+                TokenKind::Word | TokenKind::QuotedName if ends_with(&text, "SAVEPOINT") => {
+                    text.push('?')
+                }
                 TokenKind::Symbol('(') => {
                     open.push((text.len(), closed.clone()));
                     text.push('(');
@@ -50,7 +56,8 @@ impl Pattern {
                 TokenKind::Symbol(')') => {
                     text.push(')');
                     let Some((start, previous)) = open.pop() else { continue };
-                    let is_list = text[start + 1..text.len() - 1].bytes().all(|it| b"?, -".contains(&it));
+                    let is_list =
+                        text[start + 1..text.len() - 1].bytes().all(|it| b"?, -".contains(&it));
                     if is_list && ends_with(&text[..start], " IN") {
                         text.replace_range(start.., "(...)");
                     }
@@ -62,7 +69,9 @@ impl Pattern {
                         closed = previous;
                     }
                 }
-                TokenKind::Word | TokenKind::QuotedName | TokenKind::Symbol(_) => text.push_str(raw),
+                TokenKind::Word | TokenKind::QuotedName | TokenKind::Symbol(_) => {
+                    text.push_str(raw)
+                }
             }
         }
         Self { text, classes }

@@ -1,9 +1,11 @@
-//! Decides how much of a statement's text a workload may keep, so that the passwords of accounts never enter one.
+//! Decides how much of a statement's text a workload may keep, so that the passwords of accounts
+//! never enter one.
 //!
-//! Too many statements can carry a secret to list them: `CHANGE MASTER`, `CREATE SERVER`, `CLONE`, and any of them inside
-//! `SET STATEMENT`, `PREPARE` or `EXECUTE IMMEDIATE`. So the rule is an allow-list. Only queries, DML and each
-//! [`SessionStatement`] are ever sent to a server, and only they keep their text. Of every other statement, just enough
-//! remains to name it in a report, or the constant text of its [`Demand`]s.
+//! Too many statements can carry a secret to list them: `CHANGE MASTER`, `CREATE SERVER`, `CLONE`,
+//! and any of them inside `SET STATEMENT`, `PREPARE` or `EXECUTE IMMEDIATE`. So the rule is an
+//! allow-list. Only queries, DML and each [`SessionStatement`] are ever sent to a server, and only
+//! they keep their text. Of every other statement, just enough remains to name it in a report, or
+//! the constant text of its [`Demand`]s.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{Token, TokenKind, lex, unquote_name};
@@ -15,7 +17,8 @@ use crate::session_statement::SessionStatement;
 
 /// The first tokens of queries and DML.
 const DATA_VERBS: [&str; 7] = ["(", "SELECT", "WITH", "INSERT", "REPLACE", "UPDATE", "DELETE"];
-/// The built-in functions that take a password or a key ("Encryption and Compression Functions" in the MySQL manual).
+/// The built-in functions that take a password or a key ("Encryption and Compression Functions" in
+/// the MySQL manual).
 const SECRET_FUNCTIONS: [&str; 11] = [
     "AES_DECRYPT",
     "AES_ENCRYPT",
@@ -33,19 +36,20 @@ const SECRET_FUNCTIONS: [&str; 11] = [
 const ACCOUNTS_DATABASE: &str = "mysql";
 /// Words that name the kind of a statement, as in `ALTER USER` and `CALL refund`.
 const N_LEADING_WORDS: usize = 2;
-/// Stands for what an outline leaves out. Three dots would make the word before them look like a database.
+/// Stands for what an outline leaves out. Three dots would make the word before them look like a
+/// database.
 const ELLIPSIS: &str = "…";
 
 impl Sample {
-    /// Whether a workload would not keep the values of this query or DML statement, which ran in the default database
-    /// `database`.
+    /// Whether a workload would not keep the values of this query or DML statement, which ran in
+    /// the default database `database`.
     pub fn has_secrets(&self, database: &str) -> bool {
         redact(database, self.clone()) != *self
     }
 }
 
-/// Returns what may be kept of a statement that ran in the default database `database`. Applying it again changes
-/// nothing.
+/// Returns what may be kept of a statement that ran in the default database `database`. Applying it
+/// again changes nothing.
 pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
     let sql = sample.sql.reveal();
     let context = sample.settings.context(&ParseContext::default());
@@ -55,7 +59,11 @@ pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
     };
     let statement = Statement { sql, tokens: &tokens };
     let is_data = statement.is_data();
-    if is_data && is_complete && !database.eq_ignore_ascii_case(ACCOUNTS_DATABASE) && !statement.handles_secrets() {
+    if is_data
+        && is_complete
+        && !database.eq_ignore_ascii_case(ACCOUNTS_DATABASE)
+        && !statement.handles_secrets()
+    {
         return sample;
     }
     if let Some(statement) = SessionStatement::parse(&sample) {
@@ -67,8 +75,8 @@ pub(crate) fn redact(database: &str, sample: Sample) -> Sample {
         let sql = Sql::new(format!("{}; {ELLIPSIS}", demands.join("; ")));
         return Sample { sql, form: sample.form.max(Form::Digest), ..sample };
     }
-    // The session's `sql_mode` may be unknown, and with it whether a quote after a backslash ends a string. The
-    // contents of a later string could then pass for words, which a pattern keeps.
+    // The session's `sql_mode` may be unknown, and with it whether a quote after a backslash ends a
+    // string. The contents of a later string could then pass for words, which a pattern keeps.
     let (text, form) = if is_data && !sql.contains('\\') {
         (Pattern::of(&sample).text, if is_complete { Form::Digest } else { Form::Truncated })
     } else {
@@ -86,37 +94,43 @@ struct Statement<'a> {
 }
 
 impl Statement<'_> {
-    /// Whether there are only queries and DML. A verb in an executable comment does not count, because the server may
-    /// have skipped it.
+    /// Whether there are only queries and DML. A verb in an executable comment does not count,
+    /// because the server may have skipped it.
     fn is_data(&self) -> bool {
         let parts = self.tokens.split(|token| token.kind == TokenKind::Symbol(';'));
         let mut verbs = parts.filter_map(<[Token]>::first).peekable();
-        verbs.peek().is_some() && verbs.all(|verb| verb.comment.is_none() && self.is_one_of(verb, &DATA_VERBS))
+        verbs.peek().is_some()
+            && verbs.all(|verb| verb.comment.is_none() && self.is_one_of(verb, &DATA_VERBS))
     }
 
-    /// Whether it uses the tables of accounts, passes a secret to a function, or assigns a variable, from which
-    /// `PREPARE` can take any statement.
+    /// Whether it uses the tables of accounts, passes a secret to a function, or assigns a
+    /// variable, from which `PREPARE` can take any statement.
     fn handles_secrets(&self) -> bool {
         self.tokens.windows(2).any(|pair| match pair[1].kind {
             TokenKind::Symbol('.') => self.is_one_of(&pair[0], &[ACCOUNTS_DATABASE]),
             TokenKind::Symbol('(') => self.is_one_of(&pair[0], &SECRET_FUNCTIONS),
             TokenKind::Symbol('@') => self.is_one_of(&pair[0], &["INTO"]),
             TokenKind::Symbol('=') => pair[0].kind == TokenKind::Symbol(':'),
-            TokenKind::Symbol(_) | TokenKind::Word | TokenKind::QuotedName | TokenKind::Text | TokenKind::Number => {
-                false
-            }
+            TokenKind::Symbol(_)
+            | TokenKind::Word
+            | TokenKind::QuotedName
+            | TokenKind::Text
+            | TokenKind::Number => false,
         })
     }
 
-    /// The leading words, and the qualified names, which show whether the statement concerns a task's databases.
+    /// The leading words, and the qualified names, which show whether the statement concerns a
+    /// task's databases.
     fn outline(&self) -> String {
         // Up to the first backslash, every `sql_mode` agrees on where strings begin and end.
         let certain_bytes = self.sql.find('\\').unwrap_or(self.sql.len());
         let is_name = |token: &Token| {
-            token.span.end <= certain_bytes && (token.kind == TokenKind::Word || self.text(token).starts_with('`'))
+            token.span.end <= certain_bytes
+                && (token.kind == TokenKind::Word || self.text(token).starts_with('`'))
         };
         let mut is_kept = vec![false; self.tokens.len()];
-        let n_leading = self.tokens.iter().take(N_LEADING_WORDS).take_while(|token| is_name(token)).count();
+        let n_leading =
+            self.tokens.iter().take(N_LEADING_WORDS).take_while(|token| is_name(token)).count();
         is_kept[..n_leading].fill(true);
         for (token_idx, name) in self.tokens.windows(3).enumerate() {
             if is_name(&name[0]) && name[1].kind == TokenKind::Symbol('.') && is_name(&name[2]) {

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::settings::Settings;
 
-/// The longest statement that is kept and analyzed. Longer ones are mostly bulk inserts, whose pattern is short.
+/// The longest statement that is kept and analyzed. Longer ones are mostly bulk inserts, whose
+/// pattern is short.
 pub const MAX_STATEMENT_BYTES: usize = 64 << 10;
 
 /// A statement and the session settings under which it ran.
@@ -31,15 +32,23 @@ pub enum Form {
 }
 
 impl Form {
-    /// The form of a `DIGEST_TEXT` from a server that stores `limit_bytes` of tokens (`max_digest_length`).
-    /// MySQL 8.4 and MariaDB 10.11 do not mark a truncated digest, and what remains may be a valid statement.
+    /// The form of a `DIGEST_TEXT` from a server that stores `limit_bytes` of tokens
+    /// (`max_digest_length`). MySQL 8.4 and MariaDB 10.11 do not mark a truncated digest, and what
+    /// remains may be a valid statement.
     pub fn of_digest(text: &str, limit_bytes: usize) -> Self {
-        // A token takes two bytes; a name also its length and its text, which is printed between two backticks.
+        // A token takes two bytes; a name also its length and its text, which is printed between
+        // two backticks.
         const LONGEST_TOKEN_BYTES: usize = 4 + 64;
-        let size_bytes: usize =
-            text.split_whitespace().map(|it| if it.starts_with('`') { it.len() + 2 } else { 2 }).sum();
+        let size_bytes: usize = text
+            .split_whitespace()
+            .map(|it| if it.starts_with('`') { it.len() + 2 } else { 2 })
+            .sum();
         let is_marked = text.ends_with("...") && !text.ends_with("?, ...");
-        if is_marked || size_bytes + LONGEST_TOKEN_BYTES > limit_bytes { Self::Truncated } else { Self::Digest }
+        if is_marked || size_bytes + LONGEST_TOKEN_BYTES > limit_bytes {
+            Self::Truncated
+        } else {
+            Self::Digest
+        }
     }
 }
 

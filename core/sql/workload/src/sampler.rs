@@ -1,5 +1,5 @@
-//! Chooses which statements of live traffic are worth [recording](crate::Workload::record), which is too slow for all
-//! of them. A rare statement is always chosen, however frequent the others are.
+//! Chooses which statements of live traffic are worth [recording](crate::Workload::record), which
+//! is too slow for all of them. A rare statement is always chosen, however frequent the others are.
 
 use std::collections::BTreeMap;
 
@@ -27,13 +27,18 @@ struct Calls {
 impl Shape {
     pub fn of(database: &[u8], settings: &Settings, mut sql: &[u8]) -> Self {
         let own = settings.own_variables().0.to_le_bytes();
-        let settings = [settings.sql_mode(), settings.time_zone(), settings.charset(), settings.collation()];
+        let settings =
+            [settings.sql_mode(), settings.time_zone(), settings.charset(), settings.collation()];
         let mut shape = Self(0xcbf2_9ce4_8422_2325).with(database).with(&own);
         for value in settings {
             shape = shape.with(value.unwrap_or("?").as_bytes());
         }
         while let [first, rest @ ..] = sql {
-            let word = || sql.iter().position(|it| !it.is_ascii_alphanumeric() && *it != b'_').unwrap_or(sql.len());
+            let word = || {
+                sql.iter()
+                    .position(|it| !it.is_ascii_alphanumeric() && *it != b'_')
+                    .unwrap_or(sql.len())
+            };
             let n_bytes = match first {
                 b'\'' => {
                     let mut is_escaped = false;
@@ -63,13 +68,18 @@ impl Shape {
 
     /// FNV-1a.
     fn with(self, bytes: &[u8]) -> Self {
-        Self(bytes.iter().chain(b" ").fold(self.0, |hash, it| (hash ^ u64::from(*it)).wrapping_mul(0x100_0000_01b3)))
+        Self(
+            bytes
+                .iter()
+                .chain(b" ")
+                .fold(self.0, |hash, it| (hash ^ u64::from(*it)).wrapping_mul(0x100_0000_01b3)),
+        )
     }
 }
 
 impl Sampler {
-    /// Counts one call. If it is chosen, `record` gets the number of calls that it stands for. If `record` returns
-    /// false, the next call is chosen instead.
+    /// Counts one call. If it is chosen, `record` gets the number of calls that it stands for. If
+    /// `record` returns false, the next call is chosen instead.
     pub fn on_call(&mut self, shape: Shape, record: impl FnOnce(u64) -> bool) {
         if self.0.len() >= MAX_SHAPES {
             self.0.clear();
@@ -93,7 +103,8 @@ mod tests {
     #[test]
     fn a_shape_ignores_values_and_comments_but_no_name() {
         let plain = shape("SELECT a FROM t1 WHERE b IN (1) AND c = ''");
-        let long = r"/* trace=af3 */ SELECT a FROM t1 WHERE b IN (2.5, 0xff, 'x\\') AND c = 'it\'s'";
+        let long =
+            r"/* trace=af3 */ SELECT a FROM t1 WHERE b IN (2.5, 0xff, 'x\\') AND c = 'it\'s'";
         assert_eq!(shape(long), plain);
         assert_ne!(shape("SELECT a FROM t2 WHERE b IN (1) AND c = ''"), plain);
         assert_ne!(shape("SELECT a FROM t1 WHERE b IN (1) AND c < ''"), plain);

@@ -1,7 +1,8 @@
 //! Recognizes the statements that only configure a session or begin a transaction.
 //!
-//! The grammar is an allow-list: known variables, values without special characters, and no function but CONCAT and
-//! REPLACE. Such a statement holds no password and affects no other session, so a workload keeps it and a server may run it.
+//! The grammar is an allow-list: known variables, values without special characters, and no
+//! function but CONCAT and REPLACE. Such a statement holds no password and affects no other
+//! session, so a workload keeps it and a server may run it.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{Token, TokenKind, lex};
@@ -13,13 +14,17 @@ use crate::variables;
 const MAX_BYTES: usize = 2048;
 /// What drivers and frameworks set, besides the variables that a cutover compares.
 const OTHER_VARIABLES: &str = "
-    character_set_client character_set_connection character_set_results default_storage_engine innodb_strict_mode
-    interactive_timeout lock_wait_timeout net_read_timeout net_write_timeout optimizer_search_depth optimizer_switch
-    query_cache_type session_track_gtids session_track_schema session_track_state_change session_track_system_variables
-    sql_big_selects sql_notes sql_warnings storage_engine transaction_read_only tx_read_only unique_checks";
+    character_set_client character_set_connection character_set_results default_storage_engine \
+        innodb_strict_mode
+    interactive_timeout lock_wait_timeout net_read_timeout net_write_timeout \
+        optimizer_search_depth optimizer_switch
+    query_cache_type session_track_gtids session_track_schema session_track_state_change \
+        session_track_system_variables
+    sql_big_selects sql_notes sql_warnings storage_engine transaction_read_only tx_read_only \
+        unique_checks";
 /// The words of a transaction's characteristics. No order of them forms another statement.
-const CHARACTERISTICS: &str =
-    ", COMMITTED CONSISTENT ISOLATION LEVEL ONLY READ REPEATABLE SERIALIZABLE SNAPSHOT UNCOMMITTED WITH WRITE";
+const CHARACTERISTICS: &str = ", COMMITTED CONSISTENT ISOLATION LEVEL ONLY READ REPEATABLE \
+                               SERIALIZABLE SNAPSHOT UNCOMMITTED WITH WRITE";
 
 /// A `SET` or `START TRANSACTION` statement that affects only the session that runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +39,8 @@ impl SessionStatement {
         }
         let mut tokens = lex(sql, &ParseContext::default()).ok()?.tokens;
         tokens.pop_if(|token| token.kind == TokenKind::Symbol(';'));
-        let words: Vec<String> = tokens.iter().map(|token| word(sql, token)).collect::<Option<_>>()?;
+        let words: Vec<String> =
+            tokens.iter().map(|token| word(sql, token)).collect::<Option<_>>()?;
         let mut parser = Parser { rest: &words };
         (parser.statement() && parser.rest.is_empty()).then(|| Self(print(&words)))
     }
@@ -51,7 +57,9 @@ fn word(sql: &str, token: &Token) -> Option<String> {
     let unquoted = || raw.strip_prefix(['\'', '"', '`'])?.strip_suffix(['\'', '"', '`']);
     match token.kind {
         _ if token.comment.is_some() => None,
-        TokenKind::Text => unquoted().filter(|value| has_only(value, "_,+-:/=. ")).map(|value| format!("'{value}'")),
+        TokenKind::Text => unquoted()
+            .filter(|value| has_only(value, "_,+-:/=. "))
+            .map(|value| format!("'{value}'")),
         TokenKind::QuotedName => unquoted().filter(|name| is_bare(name)).map(str::to_owned),
         TokenKind::Word | TokenKind::Number => is_bare(raw).then(|| raw.to_owned()),
         TokenKind::Symbol(_) => Some(raw.to_owned()),
@@ -142,7 +150,8 @@ impl Parser<'_> {
     }
 
     fn variable(&mut self) -> bool {
-        self.eat(OTHER_VARIABLES) || self.eat_if(|name| variables::is_compared(&name.to_ascii_lowercase()))
+        self.eat(OTHER_VARIABLES)
+            || self.eat_if(|name| variables::is_compared(&name.to_ascii_lowercase()))
     }
 
     fn literal(&mut self) -> bool {
@@ -173,7 +182,9 @@ impl Parser<'_> {
     }
 
     fn eat_if(&mut self, is_wanted: impl FnOnce(&str) -> bool) -> bool {
-        let Some((_, rest)) = self.rest.split_first().filter(|(word, _)| is_wanted(word)) else { return false };
+        let Some((_, rest)) = self.rest.split_first().filter(|(word, _)| is_wanted(word)) else {
+            return false;
+        };
         self.rest = rest;
         true
     }
@@ -185,7 +196,8 @@ mod tests {
     use crate::{Settings, Sql};
 
     fn parse(sql: &str) -> Option<String> {
-        let sample = Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() };
+        let sample =
+            Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() };
         SessionStatement::parse(&sample).map(|statement| statement.sql().to_owned())
     }
 
@@ -195,12 +207,17 @@ mod tests {
             "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE",
             "set session transaction isolation level read committed, read only",
             "START TRANSACTION READ ONLY",
-            "SET NAMES 'utf8mb4' COLLATE utf8mb4_bin, character_set_results = NULL, SESSION wait_timeout := 60",
-            "SET @@SESSION.sql_mode = CONCAT(REPLACE(@@sql_mode, 'ANSI', ''), ',STRICT_ALL_TABLES')",
+            "SET NAMES 'utf8mb4' COLLATE utf8mb4_bin, character_set_results = NULL, \
+             SESSION wait_timeout := 60",
+            "SET @@SESSION.sql_mode = CONCAT(REPLACE(@@sql_mode, 'ANSI', ''), \
+             ',STRICT_ALL_TABLES')",
         ] {
             assert_eq!(parse(sql).as_deref(), Some(sql));
         }
-        assert_eq!(parse("SET /* secret */ `time_zone`=\"+01:00\";").unwrap(), "SET time_zone = '+01:00'");
+        assert_eq!(
+            parse("SET /* secret */ `time_zone`=\"+01:00\";").unwrap(),
+            "SET time_zone = '+01:00'"
+        );
     }
 
     #[test]

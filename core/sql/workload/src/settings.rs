@@ -1,4 +1,5 @@
-//! The session variables that change what a statement means, as a session's `SET` statements assign them.
+//! The session variables that change what a statement means, as a session's `SET` statements assign
+//! them.
 
 use dm_ddl::{ParseContext, SqlMode, lexer::lex};
 use serde::{Deserialize, Serialize};
@@ -8,8 +9,9 @@ use crate::variables::Variables;
 /// Longer than the list of all SQL modes.
 const MAX_VALUE_BYTES: usize = 1024;
 
-/// What a session has set. `None` is the server's default, and also stands for the result of an expression.
-/// Values are safe between single quotes in every `sql_mode`, also after deserialization.
+/// What a session has set. `None` is the server's default, and also stands for the result of an
+/// expression. Values are safe between single quotes in every `sql_mode`, also after
+/// deserialization.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Settings {
     sql_mode: Option<String>,
@@ -44,7 +46,8 @@ impl Settings {
     pub(crate) fn own_variables(&self) -> Variables {
         let mut own = self.own;
         // The servers differ only in the default collation of utf8mb4.
-        let has_other_charset = self.charset().is_some_and(|name| !name.eq_ignore_ascii_case("utf8mb4"));
+        let has_other_charset =
+            self.charset().is_some_and(|name| !name.eq_ignore_ascii_case("utf8mb4"));
         own.set("collation_connection", self.collation().is_some() || has_other_charset);
         own
     }
@@ -56,7 +59,11 @@ impl Settings {
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
-        [&self.sql_mode, &self.time_zone, &self.charset, &self.collation].into_iter().flatten().map(String::len).sum()
+        [&self.sql_mode, &self.time_zone, &self.charset, &self.collation]
+            .into_iter()
+            .flatten()
+            .map(String::len)
+            .sum()
     }
 
     /// Applies the `SET` statements in `sql`, which the server has executed.
@@ -74,10 +81,15 @@ impl Settings {
     pub(crate) fn assign(&mut self, tokens: &[&str]) {
         let mut is_global = false;
         for assignment in tokens.split(|it| *it == ",") {
-            let lower: Vec<_> = assignment.iter().map(|it| it.trim_matches('`').to_ascii_lowercase()).collect();
+            let lower: Vec<_> =
+                assignment.iter().map(|it| it.trim_matches('`').to_ascii_lowercase()).collect();
             let lower: Vec<_> = lower.iter().map(String::as_str).collect();
             let value = |from_end: usize| {
-                let raw = assignment.iter().rev().nth(from_end).filter(|it| !it.eq_ignore_ascii_case("default"))?;
+                let raw = assignment
+                    .iter()
+                    .rev()
+                    .nth(from_end)
+                    .filter(|it| !it.eq_ignore_ascii_case("default"))?;
                 Some(raw.trim_matches(['\'', '"', '`'])).filter(is_plain).map(str::to_owned)
             };
             // A scope keyword also applies to the later assignments that have none.
@@ -104,7 +116,8 @@ impl Settings {
                 }
                 [name, "=", expression @ ..] | [name, ":", "=", expression @ ..] => {
                     let value = value(0).filter(|_| expression.len() == 1);
-                    let is_constant = value.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("system"));
+                    let is_constant =
+                        value.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("system"));
                     // `SET @@transaction_isolation` applies only to the next transaction, too.
                     if !(name.ends_with("_isolation") && lower.starts_with(&["@", "@", *name])) {
                         self.own.set(name, is_constant);
@@ -112,7 +125,9 @@ impl Settings {
                     match *name {
                         "sql_mode" => self.sql_mode = value,
                         "time_zone" => self.time_zone = value,
-                        "character_set_connection" => (self.charset, self.collation) = (value, None),
+                        "character_set_connection" => {
+                            (self.charset, self.collation) = (value, None)
+                        }
                         "collation_connection" => self.collation = value,
                         _ => {}
                     }
@@ -124,5 +139,6 @@ impl Settings {
 }
 
 fn is_plain(value: &&str) -> bool {
-    value.len() <= MAX_VALUE_BYTES && value.bytes().all(|it| it.is_ascii_alphanumeric() || b"_,+-:/".contains(&it))
+    value.len() <= MAX_VALUE_BYTES
+        && value.bytes().all(|it| it.is_ascii_alphanumeric() || b"_,+-:/".contains(&it))
 }

@@ -46,7 +46,11 @@ fn read(log: &str) -> Option<Workload> {
 fn recorded(statements: impl IntoIterator<Item = impl Into<String>>) -> Workload {
     let mut workload = Workload::default();
     for sql in statements {
-        workload.record("shop", Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() }, 1);
+        workload.record(
+            "shop",
+            Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() },
+            1,
+        );
     }
     workload
 }
@@ -59,8 +63,14 @@ fn each_session_keeps_its_database_and_settings() {
     for log in [GENERAL, MYSQL_SLOW, &mariadb_slow] {
         let workload = read(log).unwrap();
         let queries = workload.kinds().into_iter().filter(|it| it.pattern.starts_with("SELECT"));
-        let seen = queries
-            .map(|it| (&*it.database, it.n_calls, it.samples[0].sql.reveal(), it.samples[0].settings.time_zone()));
+        let seen = queries.map(|it| {
+            (
+                &*it.database,
+                it.n_calls,
+                it.samples[0].sql.reveal(),
+                it.samples[0].settings.time_zone(),
+            )
+        });
         assert_eq!(
             Vec::from_iter(seen),
             [("crm", 1, "SELECT 2", None), ("shop", 1, "SELECT 1\n\t\tFROM t", Some("+01:00"))]
@@ -76,7 +86,8 @@ fn the_sessions_of_dm_are_left_out() {
         "1 Query\tSELECT `id` FROM `shop`.`t` WHERE `id` IN (2)",
         "1 Query\tSET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED /* dm */",
         "2 Connect\tapp@localhost on  using TCP/IP",
-        "2 Query\tSET SESSION sql_big_selects = 1, SESSION sql_select_limit = 18446744073709551615, SESSION a = 1",
+        "2 Query\tSET SESSION sql_big_selects = 1, SESSION sql_select_limit = \
+         18446744073709551615, SESSION a = 1",
         "2 Query\tSELECT MAX(`id`) FROM `shop`.`t`",
         // The application writes its names in the same way.
         "3 Connect\tapp@localhost on  using TCP/IP",
@@ -93,16 +104,19 @@ fn the_sessions_of_dm_are_left_out() {
 
 #[test]
 fn the_pooled_sessions_of_an_orm_are_not_taken_for_dm() {
-    for sql in
-        ["SELECT `t`.`id` FROM `t`", "SELECT * FROM `t` ORDER BY `t`.`id`", "SELECT `shop`.`t`.`id` FROM `shop`.`t`"]
-    {
+    for sql in [
+        "SELECT `t`.`id` FROM `t`",
+        "SELECT * FROM `t` ORDER BY `t`.`id`",
+        "SELECT `shop`.`t`.`id` FROM `shop`.`t`",
+    ] {
         assert_eq!(read(&format!("\t\t 1 Query\t{sql}\n")).unwrap().kinds().len(), 1, "{sql}");
     }
 }
 
 #[test]
 fn settings_are_plain_values_of_the_session() {
-    let set = "SET NAMES 'utf8' COLLATE utf8_bin, @@SESSION.sql_mode = 'ANSI', GLOBAL a = 1, time_zone = 'UTC'";
+    let set = "SET NAMES 'utf8' COLLATE utf8_bin, @@SESSION.sql_mode = 'ANSI', GLOBAL a = 1, \
+               time_zone = 'UTC'";
     let workload = read(&format!("\t\t 1 Query\t{set}")).unwrap();
     let it = &workload.kinds()[0].samples[0].settings;
     assert_eq!(
@@ -120,7 +134,10 @@ fn patterns_have_no_values() {
             "SELECT /* secret */ a FROM t WHERE a IN (1, -2, \"secret\") AND b = 0x41",
             "SELECT a FROM t WHERE a IN (...) AND b = ?",
         ),
-        ("INSERT INTO t VALUES (1, NOW()), (2, NULL),(3, 'secret')", "INSERT INTO t VALUES (?, NOW())"),
+        (
+            "INSERT INTO t VALUES (1, NOW()), (2, NULL),(3, 'secret')",
+            "INSERT INTO t VALUES (?, NOW())",
+        ),
         ("SELECT 'secret that was cu", "SELECT"),
         ("RELEASE SAVEPOINT `s1_x2`", "RELEASE SAVEPOINT ?"),
     ] {
@@ -136,9 +153,18 @@ fn a_log_keeps_no_password() {
         ("CHANGE MASTER TO MASTER_PASSWORD = 'secret'", "CHANGE MASTER …"),
         ("START REPLICA USER = 'u' PASSWORD = 'secret'", "START REPLICA …"),
         ("CLONE INSTANCE FROM u@h:3306 IDENTIFIED BY 'secret'", "CLONE INSTANCE …"),
-        ("CREATE SERVER s FOREIGN DATA WRAPPER mysql OPTIONS (PASSWORD 'secret')", "CREATE SERVER …"),
-        ("CREATE TABLE shop.t (a INT) CONNECTION = 'mysql://u:secret@h/d/t'", "CREATE TABLE shop.t …"),
-        ("SET STATEMENT max_statement_time = 1 FOR ALTER USER u IDENTIFIED BY 'secret'", "SET STATEMENT …"),
+        (
+            "CREATE SERVER s FOREIGN DATA WRAPPER mysql OPTIONS (PASSWORD 'secret')",
+            "CREATE SERVER …",
+        ),
+        (
+            "CREATE TABLE shop.t (a INT) CONNECTION = 'mysql://u:secret@h/d/t'",
+            "CREATE TABLE shop.t …",
+        ),
+        (
+            "SET STATEMENT max_statement_time = 1 FOR ALTER USER u IDENTIFIED BY 'secret'",
+            "SET STATEMENT …",
+        ),
         ("SET @sql = 'SET PASSWORD = ''secret'''", "SET …"),
         ("PREPARE s FROM 'SET PASSWORD = ''secret'''", "PREPARE s …"),
         ("EXECUTE IMMEDIATE 'SET PASSWORD = ?' USING 'secret'", "EXECUTE IMMEDIATE …"),
@@ -154,7 +180,10 @@ fn a_log_keeps_no_password() {
         (r"SELECT 'a\'; SET PASSWORD = 'secret'", "SELECT …"),
         ("SELECT a FROM t WHERE b = password ('secret')", "SELECT a FROM t WHERE b = password (?)"),
         ("SELECT AES_DECRYPT(a, 'secret') FROM t", "SELECT AES_DECRYPT(a, ?) FROM t"),
-        ("UPDATE `mysql`.servers SET password = 'secret'", "UPDATE `mysql`.servers SET password = ?"),
+        (
+            "UPDATE `mysql`.servers SET password = 'secret'",
+            "UPDATE `mysql`.servers SET password = ?",
+        ),
         ("SELECT 'secret' INTO @password", "SELECT ? INTO @password"),
         ("SELECT @password := 'secret'", "SELECT @password := ?"),
     ] {
@@ -169,7 +198,8 @@ fn a_log_keeps_no_password() {
         merged.merge(&workload);
         assert_eq!(merged, workload, "{sql}");
     }
-    let in_mysql = read("\t\t 1 Init DB\tmysql\n\t\t 1 Query\tUPDATE user SET password = 'secret'").unwrap();
+    let in_mysql =
+        read("\t\t 1 Init DB\tmysql\n\t\t 1 Query\tUPDATE user SET password = 'secret'").unwrap();
     assert_eq!(in_mysql.kinds()[0].samples[0].sql.reveal(), "UPDATE user SET password = ?");
 }
 
@@ -196,7 +226,8 @@ fn a_late_sample_of_another_class_is_kept() {
 
 #[test]
 fn calls_that_do_not_fit_are_counted() {
-    let mut workload = recorded((0..100).map(|it| format!("SELECT a{it}, '{}'", "\u{1}".repeat(10_000))));
+    let mut workload =
+        recorded((0..100).map(|it| format!("SELECT a{it}, '{}'", "\u{1}".repeat(10_000))));
     assert!(serde_json::to_vec(&workload).unwrap().len() <= 3 << 20);
     assert_eq!(workload.n_calls(), 100);
     workload.truncate(3);
@@ -208,7 +239,9 @@ fn calls_that_do_not_fit_are_counted() {
 
 #[test]
 fn a_digest_that_fills_the_servers_buffer_is_truncated() {
-    let form = |n_columns| Form::of_digest(&format!("SELECT {}", vec!["`login`"; n_columns].join(" , ")), 1024);
+    let form = |n_columns| {
+        Form::of_digest(&format!("SELECT {}", vec!["`login`"; n_columns].join(" , ")), 1024)
+    };
     assert_eq!([form(80), form(93)], [Form::Digest, Form::Truncated]);
 }
 
@@ -223,7 +256,11 @@ proptest! {
 fn a_variable_is_a_sessions_own_only_while_it_has_a_constant() {
     for (sql, name, is_own) in [
         ("SET /* open */ group_concat_max_len = 262144, `sql_mode` = ''", "sql_mode", true),
-        ("SET /* open */ group_concat_max_len = 262144, `sql_mode` = ''", "group_concat_max_len", true),
+        (
+            "SET /* open */ group_concat_max_len = 262144, `sql_mode` = ''",
+            "group_concat_max_len",
+            true,
+        ),
         ("SET sql_mode = ''", "time_zone", false),
         ("SET sql_mode = CONCAT(@@sql_mode, ',ANSI')", "sql_mode", false),
         ("SET sql_mode = ''; SET sql_mode = DEFAULT", "sql_mode", false),
@@ -258,5 +295,8 @@ fn one_call_without_a_variable_counts_although_its_sample_is_not_kept() {
     merged.merge(&workload);
     let kinds = merged.kinds();
     assert_eq!((kinds.len(), kinds[0].samples.len()), (1, 1));
-    assert!(kinds[0].own_variables.contains("autocommit") && !kinds[0].own_variables.contains("sql_mode"));
+    assert!(
+        kinds[0].own_variables.contains("autocommit")
+            && !kinds[0].own_variables.contains("sql_mode")
+    );
 }

@@ -1,9 +1,10 @@
-//! Which variables a session has set by itself, so that the server's global values do not apply to it.
+//! Which variables a session has set by itself, so that the server's global values do not apply to
+//! it.
 
 use serde::{Deserialize, Serialize};
 
-/// The session variables whose global values a cutover compares. A position is a bit in messages between programs, so
-/// a new name goes at the end.
+/// The session variables whose global values a cutover compares. A position is a bit in messages
+/// between programs, so a new name goes at the end.
 const NAMES: [&str; 21] = [
     "sql_mode",
     "time_zone",

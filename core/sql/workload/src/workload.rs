@@ -1,5 +1,5 @@
-//! Counts the calls of each kind of statement, and keeps a few dissimilar samples. What exceeds the size limit is
-//! counted as omitted, so the share that was checked stays true.
+//! Counts the calls of each kind of statement, and keeps a few dissimilar samples. What exceeds the
+//! size limit is counted as omitted, so the share that was checked stays true.
 
 use std::cmp::Reverse;
 
@@ -52,7 +52,8 @@ pub struct Kind {
     pub n_calls: u64,
     /// All of the most complete [`Form`] that was seen.
     pub samples: Vec<Sample>,
-    /// The variables that the session of every call had set by itself, including the calls without a sample.
+    /// The variables that the session of every call had set by itself, including the calls without
+    /// a sample.
     #[serde(default)]
     pub own_variables: Variables,
     /// [`Pattern::classes`] of each sample.
@@ -60,10 +61,11 @@ pub struct Kind {
 }
 
 impl Workload {
-    /// Adds `n_calls` calls of the kind that `sample` belongs to. A sample that is too long, or that was not valid
-    /// UTF-8, is kept without its values. So is a query or DML statement that handles passwords or keys. A
-    /// [`SessionStatement`](crate::SessionStatement) loses its comments. Of any other statement, only the first two words
-    /// and the qualified names are kept, or its [`Demand`](crate::Demand)s.
+    /// Adds `n_calls` calls of the kind that `sample` belongs to. A sample that is too long, or
+    /// that was not valid UTF-8, is kept without its values. So is a query or DML statement that
+    /// handles passwords or keys. A [`SessionStatement`](crate::SessionStatement) loses its
+    /// comments. Of any other statement, only the first two words and the qualified names are kept,
+    /// or its [`Demand`](crate::Demand)s.
     pub fn record(&mut self, database: &str, sample: Sample, n_calls: u64) {
         let own_variables = sample.settings.own_variables();
         self.add(database, sample, n_calls, own_variables);
@@ -81,9 +83,13 @@ impl Workload {
             sample.sql = Sql::new(&pattern);
             sample.form = sample.form.max(Form::Digest);
         }
-        let size_bytes =
-            self.size_bytes.saturating_add(serialized_bytes(sample.sql.reveal()) + sample.settings.size_bytes());
-        match self.kinds.binary_search_by_key(&(database, &pattern), |it| (&it.database, &it.pattern)) {
+        let size_bytes = self
+            .size_bytes
+            .saturating_add(serialized_bytes(sample.sql.reveal()) + sample.settings.size_bytes());
+        match self
+            .kinds
+            .binary_search_by_key(&(database, &pattern), |it| (&it.database, &it.pattern))
+        {
             Ok(kind_idx) => {
                 let kind = &mut self.kinds[kind_idx];
                 kind.n_calls = kind.n_calls.saturating_add(n_calls);
@@ -93,7 +99,8 @@ impl Workload {
                 }
             }
             Err(kind_idx) => {
-                let size_bytes = size_bytes.saturating_add(serialized_bytes(&pattern) + serialized_bytes(database));
+                let size_bytes = size_bytes
+                    .saturating_add(serialized_bytes(&pattern) + serialized_bytes(database));
                 if size_bytes > MAX_BYTES {
                     return self.omit(n_calls);
                 }
@@ -101,7 +108,14 @@ impl Workload {
                 let database = database.to_owned();
                 self.kinds.insert(
                     kind_idx,
-                    Kind { database, pattern, n_calls, samples: vec![sample], own_variables, classes: vec![classes] },
+                    Kind {
+                        database,
+                        pattern,
+                        n_calls,
+                        samples: vec![sample],
+                        own_variables,
+                        classes: vec![classes],
+                    },
                 );
             }
         }
@@ -113,7 +127,12 @@ impl Workload {
         for kind in other.kinds() {
             let mut n_calls = kind.n_calls;
             for sample in &kind.samples {
-                self.add(&kind.database, sample.clone(), std::mem::take(&mut n_calls), kind.own_variables);
+                self.add(
+                    &kind.database,
+                    sample.clone(),
+                    std::mem::take(&mut n_calls),
+                    kind.own_variables,
+                );
             }
         }
     }
@@ -158,8 +177,9 @@ impl Kind {
             self.classes.clear();
         }
         let kept = self.samples.iter().zip(&self.classes);
-        let n_similar =
-            kept.filter(|(it, its_classes)| **its_classes == classes && it.settings == sample.settings).count();
+        let n_similar = kept
+            .filter(|(it, its_classes)| **its_classes == classes && it.settings == sample.settings)
+            .count();
         // The last third is reserved for classes that have no sample yet.
         let limit = if n_similar == 0 { MAX_SAMPLES } else { MAX_SAMPLES * 2 / 3 };
         let is_wanted = self.samples.len() < limit
@@ -175,5 +195,9 @@ impl Kind {
 
 /// An upper bound for JSON, which needs up to six bytes for an escaped character.
 fn serialized_bytes(text: &str) -> usize {
-    OVERHEAD_BYTES + text.bytes().map(|it| if matches!(it, ..b' ' | b'"' | b'\\') { 6 } else { 1 }).sum::<usize>()
+    OVERHEAD_BYTES
+        + text
+            .bytes()
+            .map(|it| if matches!(it, ..b' ' | b'"' | b'\\') { 6 } else { 1 })
+            .sum::<usize>()
 }

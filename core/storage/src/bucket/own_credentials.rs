@@ -1,7 +1,8 @@
-//! Decides where the S3 credentials of the process may be sent. A request reveals the session token, and a signature
-//! that its receiver can replay.
+//! Decides where the S3 credentials of the process may be sent. A request reveals the session
+//! token, and a signature that its receiver can replay.
 //!
-//! The allow-list belongs to the process, like its credentials. Nothing that arrives over the network can extend it.
+//! The allow-list belongs to the process, like its credentials. Nothing that arrives over the
+//! network can extend it.
 
 use dm_config::storage::S3Address;
 use parking_lot::Mutex;
@@ -11,15 +12,16 @@ use crate::error::Cause;
 
 static ALLOWED: Mutex<Vec<Url>> = Mutex::new(Vec::new());
 
-/// Lets addresses without keys name these endpoints, in addition to those allowed before. Scheme, host, port and path
-/// must match. An invalid URL allows nothing.
+/// Lets addresses without keys name these endpoints, in addition to those allowed before. Scheme,
+/// host, port and path must match. An invalid URL allows nothing.
 pub fn allow_endpoints(endpoints: &[String]) {
     ALLOWED.lock().extend(endpoints.iter().filter_map(|it| parse(it)));
 }
 
 /// An address without an endpoint means Amazon S3, or `AWS_ENDPOINT_URL` of the process.
 pub(super) fn check(address: &S3Address) -> Result<(), Cause> {
-    // The region is part of the host names of S3 and STS, and AWS customers control other names under amazonaws.com.
+    // The region is part of the host names of S3 and STS, and AWS customers control other names
+    // under amazonaws.com.
     if address.region.as_ref().is_some_and(|region| region.contains('.')) {
         return Err(Cause::Refused("the region is invalid".to_owned()));
     }

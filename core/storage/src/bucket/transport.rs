@@ -1,7 +1,8 @@
 //! The HTTP client under `object_store`, on the hyper and rustls that the programs already contain.
 //!
-//! It limits the duration and size of every response and follows no redirect. Of an error response it keeps only the
-//! S3 error code, because the body may repeat the access key and the session token.
+//! It limits the duration and size of every response and follows no redirect. Of an error response
+//! it keeps only the S3 error code, because the body may repeat the access key and the session
+//! token.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +21,8 @@ use hyper_util::{
 use object_store::{
     ClientOptions,
     client::{
-        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
+        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+        HttpResponse, HttpService,
     },
 };
 use rustls::{
@@ -46,14 +48,24 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(timeout: Duration) -> Result<Self, Cause> {
-        let tls = tls_config().map_err(|error| Cause::Refused(format!("cannot load AWS_CA_BUNDLE: {error}")))?;
+        let tls = tls_config()
+            .map_err(|error| Cause::Refused(format!("cannot load AWS_CA_BUNDLE: {error}")))?;
         let mut tcp = connect::HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        let https =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
+        let https = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(tcp);
         let mut builder = Client::builder(TokioExecutor::new());
-        Ok(Self { client: builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(https), timeout })
+        Ok(Self {
+            client: builder
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(IDLE_TIMEOUT)
+                .build(https),
+            timeout,
+        })
     }
 
     fn deadline(&self, start: Instant, n_bytes: usize) -> Instant {
@@ -65,9 +77,13 @@ impl Transport {
         let mut body = Box::pin(body);
         let mut content = Vec::new();
         loop {
-            let frame = timeout_at(self.deadline(start, content.len()), poll_fn(|cx| body.as_mut().poll_frame(cx)));
+            let frame = timeout_at(
+                self.deadline(start, content.len()),
+                poll_fn(|cx| body.as_mut().poll_frame(cx)),
+            );
             let Some(frame) = frame.await.map_err(|_| timed_out(host))? else { return Ok(content) };
-            let frame = frame.map_err(|error| unavailable(HttpErrorKind::Interrupted, host, Chain(&error)))?;
+            let frame = frame
+                .map_err(|error| unavailable(HttpErrorKind::Interrupted, host, Chain(&error)))?;
             content.extend_from_slice(&frame.into_data().unwrap_or_default());
             if content.len() as u64 > MAX_BYTES {
                 return Err(refused(format!("the response of {host} is too large")));
@@ -86,12 +102,17 @@ impl HttpConnector for Transport {
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let host = match request.uri().authority().map_or("", |authority| authority.as_str()) {
-            METADATA_HOST => "the instance metadata service (no other S3 credentials are set)".to_owned(),
+            METADATA_HOST => {
+                "the instance metadata service (no other S3 credentials are set)".to_owned()
+            }
             host => host.to_owned(),
         };
         let deadline = self.deadline(Instant::now(), request.body().content_length());
-        let response = timeout_at(deadline, self.client.request(request)).await.map_err(|_| timed_out(&host))?;
-        let response = response.map_err(|error| unavailable(HttpErrorKind::Request, &host, Chain(&error)))?;
+        let response = timeout_at(deadline, self.client.request(request))
+            .await
+            .map_err(|_| timed_out(&host))?;
+        let response =
+            response.map_err(|error| unavailable(HttpErrorKind::Request, &host, Chain(&error)))?;
         let (head, body) = response.into_parts();
         let content = self.receive(body, &host).await?;
         if head.status.is_success() {
@@ -108,10 +129,16 @@ impl HttpService for Transport {
 fn tls_config() -> Result<ClientConfig, Box<dyn std::error::Error>> {
     let mut roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
     if let Some(path) = std::env::var_os("AWS_CA_BUNDLE") {
-        roots.add_parsable_certificates(CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?);
+        roots.add_parsable_certificates(
+            CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>()?,
+        );
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    Ok(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    Ok(builder
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth())
 }
 
 fn error_code(body: &[u8]) -> String {

@@ -12,7 +12,8 @@ pub struct Cell {
     pub value: Option<Vec<u8>>,
 }
 
-/// The values that identify a row: those of a unique key, which may include extracted columns, or all if there is no key.
+/// The values that identify a row: those of a unique key, which may include extracted columns, or
+/// all if there is no key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowKey(pub Vec<Cell>);
 
@@ -33,7 +34,8 @@ pub struct Difference {
     pub target: TableName,
     pub kind: DifferenceKind,
     pub key: RowKey,
-    /// Whether `key` is a unique key. If not, a changed row is reported as one missing and one extra row.
+    /// Whether `key` is a unique key. If not, a changed row is reported as one missing and one
+    /// extra row.
     pub has_unique_key: bool,
     /// Whether other source tables are routed to `target` too.
     pub is_merged: bool,
@@ -51,7 +53,8 @@ pub enum DifferenceState {
     Open,
     /// Open, and an operator has asked for its repair.
     RepairRequested,
-    /// An operator has accepted it. It stays ignored when it is found again; other damage to the row gets a new record.
+    /// An operator has accepted it. It stays ignored when it is found again; other damage to the
+    /// row gets a new record.
     Ignored,
     /// A later comparison found the rows equal, or an operator says that they are.
     Resolved,
@@ -74,7 +77,9 @@ impl Difference {
     /// Whether accepting this difference also accepts `later`: the same row, with no other damage.
     pub fn includes(&self, later: &Self) -> bool {
         let is_known = |known: &[Cell], row: &[Cell]| {
-            row.iter().filter(|cell| later.columns.contains(&cell.column)).all(|cell| known.contains(cell))
+            row.iter()
+                .filter(|cell| later.columns.contains(&cell.column))
+                .all(|cell| known.contains(cell))
         };
         (&self.source, &self.key, self.kind) == (&later.source, &later.key, later.kind)
             && is_known(&self.source_row, &later.source_row)
@@ -99,7 +104,8 @@ impl DifferenceKind {
 }
 
 impl DifferenceState {
-    pub const ALL: [Self; 5] = [Self::Open, Self::RepairRequested, Self::Ignored, Self::Resolved, Self::Repaired];
+    pub const ALL: [Self; 5] =
+        [Self::Open, Self::RepairRequested, Self::Ignored, Self::Resolved, Self::Repaired];
     pub const OPEN: [Self; 2] = [Self::Open, Self::RepairRequested];
 
     pub fn parse(text: &str) -> Option<Self> {
@@ -135,7 +141,9 @@ impl fmt::Debug for Cell {
 /// `id=7, region=north`
 impl fmt::Display for RowKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let show = |cell: &Cell| format!("{}={}", cell.column, cell.to_text().as_deref().unwrap_or("NULL"));
+        let show = |cell: &Cell| {
+            format!("{}={}", cell.column, cell.to_text().as_deref().unwrap_or("NULL"))
+        };
         f.write_str(&self.0.iter().map(show).collect::<Vec<_>>().join(", "))
     }
 }

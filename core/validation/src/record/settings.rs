@@ -22,7 +22,9 @@ pub enum Mode {
 
 impl Mode {
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::None, Self::Once, Self::Fast, Self::Full].into_iter().find(|mode| mode.as_str() == text)
+        [Self::None, Self::Once, Self::Fast, Self::Full]
+            .into_iter()
+            .find(|mode| mode.as_str() == text)
     }
 
     pub fn as_str(self) -> &'static str {
@@ -86,11 +88,12 @@ pub struct Settings {
     pub is_stopped: bool,
     /// Results of passes with a lower number are discarded. Passes count from 1.
     pub min_pass: u64,
-    /// A cutover is waiting: the validator runs in [`Mode::Full`] without a budget, whatever the other settings are,
-    /// and does not scan tables that already have a result.
+    /// A cutover is waiting: the validator runs in [`Mode::Full`] without a budget, whatever the
+    /// other settings are, and does not scan tables that already have a result.
     pub is_urgent: bool,
     /// Set by `validation update`. The validator only shows it in its status.
     pub cutover: Option<Location>,
-    /// A cutover has completed. The target may be newer than the source, so nothing may be repaired.
+    /// A cutover has completed. The target may be newer than the source, so nothing may be
+    /// repaired.
     pub is_cut_over: bool,
 }

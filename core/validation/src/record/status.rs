@@ -1,4 +1,5 @@
-//! How far a validator has come, and what that proves. Nothing here may be logged that is marked as a row value.
+//! How far a validator has come, and what that proves. Nothing here may be logged that is marked as
+//! a row value.
 //!
 //! The validator stores these records in the target for `dmctl validation` and the cutover.
 
@@ -16,7 +17,8 @@ pub struct Status {
     pub budget: Budget,
     pub is_stopped: bool,
     pub cutover: Option<Location>,
-    /// The newest [`Settings::min_pass`](super::Settings::min_pass) that `tables` takes into account.
+    /// The newest [`Settings::min_pass`](super::Settings::min_pass) that `tables` takes into
+    /// account.
     #[serde(rename = "min_round")]
     pub min_pass: u64,
     /// The current or last pass; 0 before the first.
@@ -25,7 +27,8 @@ pub struct Status {
     /// The last pass that has ended.
     #[serde(rename = "finished_round")]
     pub finished_pass: u64,
-    /// The pass that makes up for changes which could not be read from the binlog. It runs in [`Mode::Fast`] too.
+    /// The pass that makes up for changes which could not be read from the binlog. It runs in
+    /// [`Mode::Fast`] too.
     #[serde(rename = "recovery_round")]
     pub recovery_pass: u64,
     /// Rows read in `pass`, and the source's estimate of all rows.
@@ -34,11 +37,13 @@ pub struct Status {
     pub n_estimated_rows: u64,
     /// `None` until the tables have been listed.
     pub tables: Option<TableCounts>,
-    /// In every compared table, each row whose last change is before this location was compared after that change.
+    /// In every compared table, each row whose last change is before this location was compared
+    /// after that change.
     pub validated: Option<Location>,
     /// The UUID of the source server that `validated` refers to.
     pub source_uuid: String,
-    /// Replication's progress, in a mode that follows changes. The progress rows may be seconds behind it.
+    /// Replication's progress, in a mode that follows changes. The progress rows may be seconds
+    /// behind it.
     pub replicated: Option<Replicated>,
     pub target_watch: TargetWatch,
     /// [`TableStatus::other_writer`] accounts for the target's binlog before this position.
@@ -108,7 +113,8 @@ pub struct TableStatus {
     pub compared_at: Option<UnixMillis>,
     /// What the comparison leaves out by design, such as columns that only the target has.
     pub notes: Vec<String>,
-    /// Where an unfinished scan resumes: its traversal, and the last key that is done. Contains row values.
+    /// Where an unfinished scan resumes: its traversal, and the last key that is done. Contains row
+    /// values.
     pub cursor: Option<(usize, Option<RowKey>)>,
     /// The rows that the unfinished scan has read, and when it began.
     pub n_rows_scanned: u64,
@@ -116,7 +122,8 @@ pub struct TableStatus {
     /// Since the last complete scan began, and since the unfinished one began.
     pub other_writer: Option<OtherWriter>,
     pub scan_other_writer: Option<OtherWriter>,
-    /// The address of the replica from which the last complete scan, and the unfinished one, read some or all rows.
+    /// The address of the replica from which the last complete scan, and the unfinished one, read
+    /// some or all rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -129,7 +136,8 @@ pub enum TableState {
     Pending,
     /// Every row was compared. Those that differ are stored as differences.
     Compared,
-    /// The table differs as a whole, for the given reason: the target lacks it, or too many rows differ.
+    /// The table differs as a whole, for the given reason: the target lacks it, or too many rows
+    /// differ.
     Different(String),
     /// Some or all of its migrated data cannot be compared, for the given reason.
     NotCompared(String),
@@ -157,14 +165,17 @@ impl Status {
         self.mode != Mode::None || self.tables.is_some()
     }
 
-    /// Whether no pass has ended since validation began, or since an operator discarded its results.
+    /// Whether no pass has ended since validation began, or since an operator discarded its
+    /// results.
     pub fn is_first_pass(&self) -> bool {
         self.finished_pass < self.min_pass.max(1)
     }
 
-    /// What is missing for a proof up to `end`, or up to `validated` if no end is given. Ignores differences.
+    /// What is missing for a proof up to `end`, or up to `validated` if no end is given. Ignores
+    /// differences.
     pub fn gap(&self, end: Option<&Location>) -> Option<Gap> {
-        let has_reached = |end| self.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
+        let has_reached =
+            |end| self.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
         match self.tables {
             None | Some(TableCounts { n_pending: 1.., .. }) => Some(Gap::TablesPending),
             Some(_) if !end.is_none_or(has_reached) => Some(Gap::ChangesPending),
@@ -221,7 +232,8 @@ impl TableStatus {
         }
     }
 
-    /// Whether the table was compared, but may have changed in the target since. A cutover has it scanned again.
+    /// Whether the table was compared, but may have changed in the target since. A cutover has it
+    /// scanned again.
     pub fn is_outdated(&self) -> bool {
         self.state == TableState::Compared && self.other_writer.is_some()
     }

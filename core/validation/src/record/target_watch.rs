@@ -1,7 +1,8 @@
 //! What the target's binlog says about writers other than DM.
 //!
-//! A scan proves a table equal, and the source's binlog names the rows that change afterwards. Only the target's binlog
-//! shows that somebody else has changed the table since. A verdict does not depend on it, but a cutover does.
+//! A scan proves a table equal, and the source's binlog names the rows that change afterwards. Only
+//! the target's binlog shows that somebody else has changed the table since. A verdict does not
+//! depend on it, but a cutover does.
 
 use dm_model::BinlogPosition;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,8 @@ pub enum TargetWatch {
     #[default]
     Off,
     On,
-    /// The target has no binlog, or one with a database filter, in which DM's transactions cannot be recognized.
+    /// The target has no binlog, or one with a database filter, in which DM's transactions cannot
+    /// be recognized.
     NoBinlog,
     /// DM's user may not read it.
     Denied,
@@ -26,7 +28,8 @@ pub struct TargetPosition {
     pub position: BinlogPosition,
 }
 
-/// Why a target table may have changed outside replication since a scan began. The greater one is reported.
+/// Why a target table may have changed outside replication since a scan began. The greater one is
+/// reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OtherWriter {
     /// A part of the target's binlog was not read.

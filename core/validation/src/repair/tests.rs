@@ -84,8 +84,12 @@ fn a_repair_writes_the_row_at_the_applied_position() {
 
 #[test]
 fn omitting_a_step_writes_a_wrong_row() {
-    for omitted in [RepairStep::ReadUncommitted, RepairStep::AwaitReplication, RepairStep::Hold, RepairStep::ReadWindow]
-    {
+    for omitted in [
+        RepairStep::ReadUncommitted,
+        RepairStep::AwaitReplication,
+        RepairStep::Hold,
+        RepairStep::ReadWindow,
+    ] {
         let steps: Vec<RepairStep> = STEPS.into_iter().filter(|step| *step != omitted).collect();
         assert!(writes(&steps)[1] > 0, "{omitted:?}");
     }
@@ -95,9 +99,13 @@ fn omitting_a_step_writes_a_wrong_row() {
 fn only_rows_without_a_key_may_have_copies() {
     for (wanted, found, action) in [(3, 1, Action::Insert(2)), (1, 2, Action::Delete(1))] {
         let mut seen = Observation::default();
-        (seen.uncommitted, seen.source, seen.target) = (rows(1, wanted), rows(1, wanted), rows(1, found));
+        (seen.uncommitted, seen.source, seen.target) =
+            (rows(1, wanted), rows(1, wanted), rows(1, found));
         assert_eq!(decide(&seen, false, Unlogged::ParentDelete), action);
         assert_eq!(decide(&seen, false, Unlogged::ParentKeyUpdate), Action::Retry);
-        assert_eq!(decide(&seen, true, Unlogged::Nothing), Action::Refuse(RepairRefusal::AmbiguousKey));
+        assert_eq!(
+            decide(&seen, true, Unlogged::Nothing),
+            Action::Refuse(RepairRefusal::AmbiguousKey)
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! Explores every interleaving of a source, replication, damage and the validator's steps for one row.
+//! Explores every interleaving of a source, replication, damage and the validator's steps for one
+//! row.
 //!
-//! A source transaction writes the row, and then rolls back, or is logged and later becomes visible. Cascades are logged
-//! without the row. Replication applies logged transactions at any time, and may lose one.
+//! A source transaction writes the row, and then rolls back, or is logged and later becomes
+//! visible. Cascades are logged without the row. Replication applies logged transactions at any
+//! time, and may lose one.
 
 use std::collections::BTreeSet;
 
@@ -76,8 +78,9 @@ impl World {
                     ]);
                 }
                 writes.retain(|(version, _)| *version != self.visible);
-                let begin =
-                    |(version, cascade)| self.after(|it| it.open = Some((Transaction { version, cascade }, false)));
+                let begin = |(version, cascade)| {
+                    self.after(|it| it.open = Some((Transaction { version, cascade }, false)))
+                };
                 writes.into_iter().map(begin).collect()
             }
             Some((open, false)) => {
@@ -87,18 +90,27 @@ impl World {
                 });
                 vec![logged, self.after(|it| it.open = None)]
             }
-            Some((open, true)) => vec![self.after(|it| (it.visible, it.open) = (open.version, None))],
+            Some((open, true)) => {
+                vec![self.after(|it| (it.visible, it.open) = (open.version, None))]
+            }
         }
     }
 
     fn target_moves(&self) -> Vec<Self> {
         let next = self.binlog.get(self.n_applied);
-        let mut moves = Vec::from_iter(
-            next.map(|next| self.after(|it| (it.n_applied, it.target) = (it.n_applied + 1, next.version))),
-        );
+        let mut moves = Vec::from_iter(next.map(|next| {
+            self.after(|it| (it.n_applied, it.target) = (it.n_applied + 1, next.version))
+        }));
         if !self.has_fault {
-            moves.extend([ABSENT, DAMAGED].map(|version| self.after(|it| (it.target, it.has_fault) = (version, true))));
-            moves.extend(next.map(|_| self.after(|it| (it.n_applied, it.has_fault) = (it.n_applied + 1, true))));
+            moves.extend(
+                [ABSENT, DAMAGED]
+                    .map(|version| self.after(|it| (it.target, it.has_fault) = (version, true))),
+            );
+            moves.extend(
+                next.map(|_| {
+                    self.after(|it| (it.n_applied, it.has_fault) = (it.n_applied + 1, true))
+                }),
+            );
         }
         moves
     }
@@ -140,10 +152,11 @@ impl World {
             match (change.cascade, change.version, mutant) {
                 (Unlogged::Nothing, ABSENT, Some(Mutant::IgnoresDeletes)) => {}
                 (Unlogged::Nothing, ABSENT, _) => seen.on_change(plan, None),
-                (Unlogged::Nothing, _, Some(Mutant::AnyChangeExplains)) => seen.on_change(plan, Some(&[])),
-                (Unlogged::Nothing, version, _) => {
-                    seen.on_change(plan, Some(&[1, version].map(|it| Logged::Value(vec![b'0' + it]))))
+                (Unlogged::Nothing, _, Some(Mutant::AnyChangeExplains)) => {
+                    seen.on_change(plan, Some(&[]))
                 }
+                (Unlogged::Nothing, version, _) => seen
+                    .on_change(plan, Some(&[1, version].map(|it| Logged::Value(vec![b'0' + it])))),
                 (_, _, Some(Mutant::IgnoresCascades)) => {}
                 (_, _, Some(Mutant::KeyUpdateIsLikeDelete)) => unlogged = Unlogged::ParentDelete,
                 (cascade, ..) => unlogged = unlogged.max(cascade),
@@ -163,19 +176,28 @@ impl World {
         match outcome {
             Outcome::Different if self.has_fault => Ok(()),
             Outcome::Different => Err(Violation::FalseAlarm),
-            // However hot the row is, a value that the source never had is reported at the first attempt.
+            // However hot the row is, a value that the source never had is reported at the first
+            // attempt.
             _ if self.read_target == DAMAGED && !has_cascade => Err(Violation::Miss),
             // A wrong row may only pass if a later change brings its key up again.
-            Outcome::Equal | Outcome::Newer if is_wrong && window.is_empty() => Err(Violation::Miss),
+            Outcome::Equal | Outcome::Newer if is_wrong && window.is_empty() => {
+                Err(Violation::Miss)
+            }
             Outcome::Undecided | Outcome::EqualUntilCommit if is_quiet => Err(Violation::Miss),
             _ => Ok(()),
         }
     }
 }
 
-/// Returns the number of states, or the first world that shows a violation for which `is_wanted` holds.
-fn explore(steps: &[Step], mutant: Option<Mutant>, is_wanted: impl Fn(Violation) -> bool) -> Result<usize, Box<World>> {
-    const CHILD: &str = "id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON UPDATE CASCADE";
+/// Returns the number of states, or the first world that shows a violation for which `is_wanted`
+/// holds.
+fn explore(
+    steps: &[Step],
+    mutant: Option<Mutant>,
+    is_wanted: impl Fn(Violation) -> bool,
+) -> Result<usize, Box<World>> {
+    const CHILD: &str =
+        "id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON UPDATE CASCADE";
     let plan = plan(CHILD, CHILD);
     let mut seen = BTreeSet::new();
     let mut stack = vec![World { visible: 1, target: 1, ..World::default() }];
@@ -210,9 +232,14 @@ fn no_interleaving_gives_a_false_alarm_or_a_miss() {
 
 #[test]
 fn every_step_is_needed() {
-    for omitted in [Step::ReadUncommitted, Step::AwaitReplication, Step::RereadSource, Step::ReadWindow] {
+    for omitted in
+        [Step::ReadUncommitted, Step::AwaitReplication, Step::RereadSource, Step::ReadWindow]
+    {
         let steps: Vec<Step> = STEPS.into_iter().filter(|step| *step != omitted).collect();
-        assert!(explore(&steps, None, |it| it == Violation::FalseAlarm).is_err(), "without {omitted:?}");
+        assert!(
+            explore(&steps, None, |it| it == Violation::FalseAlarm).is_err(),
+            "without {omitted:?}"
+        );
     }
 }
 

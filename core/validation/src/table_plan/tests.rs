@@ -8,7 +8,8 @@ use crate::{reader::Chunk, row::Row};
 
 pub(crate) fn side(columns: &str) -> ComparisonSide {
     let (_, _, table_def) =
-        parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default()).unwrap();
+        parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default())
+            .unwrap();
     ComparisonSide {
         name: TableName::new("s", "t"),
         table_def,
@@ -24,7 +25,8 @@ pub(crate) fn plan(source: &str, target: &str) -> TablePlan {
 
 /// Values are separated by commas.
 pub(crate) fn row(plan: &TablePlan, text: &str) -> Row {
-    let values: Vec<_> = text.split(',').map(|value| (value != "NULL").then_some(value.as_bytes())).collect();
+    let values: Vec<_> =
+        text.split(',').map(|value| (value != "NULL").then_some(value.as_bytes())).collect();
     let mut row = Row::default();
     plan.target.read(&values, &mut row);
     row
@@ -34,7 +36,10 @@ pub(crate) fn row(plan: &TablePlan, text: &str) -> Row {
 fn columns_that_are_not_compared_are_listed() {
     let generated = "id INT PRIMARY KEY, s INT AS (id) STORED, v INT AS (id)";
     let plan = plan(&format!("{generated}, lost INT"), &format!("own INT, {generated}"));
-    assert_eq!(plan.target.chunk_query(&Chunk::default()), "SELECT `id`, `s` FROM `s`.`t` WHERE TRUE AND TRUE");
+    assert_eq!(
+        plan.target.chunk_query(&Chunk::default()),
+        "SELECT `id`, `s` FROM `s`.`t` WHERE TRUE AND TRUE"
+    );
     assert_eq!(plan.ignored_columns, ["own", "v"]);
     assert_eq!(plan.unmatched_columns, ["lost"]);
 }
@@ -52,16 +57,31 @@ fn hostile_values_are_quoted() {
 #[test]
 fn keys_that_sort_differently_are_looked_up_from_both_sides() {
     let traversals = |target| {
-        plan("k CHAR(9) PRIMARY KEY", target).traversals().iter().map(|it| (it.driver, it.looks_up)).collect::<Vec<_>>()
+        plan("k CHAR(9) PRIMARY KEY", target)
+            .traversals()
+            .iter()
+            .map(|it| (it.driver, it.looks_up))
+            .collect::<Vec<_>>()
     };
     assert_eq!(traversals("k CHAR(9) PRIMARY KEY"), [(Server::Source, false)]);
-    assert_eq!(traversals("k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY"), [(Server::Source, true), (Server::Target, true)]);
+    assert_eq!(
+        traversals("k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY"),
+        [(Server::Source, true), (Server::Target, true)]
+    );
 }
 
 #[test]
 fn a_shard_is_not_asked_for_the_keys_of_another() {
-    let shard = ComparisonSide { extracted: vec![("n".into(), "01".into())], ..side("id INT PRIMARY KEY, v INT") };
-    let plan = TablePlan::new(Scope::AllShards, &[shard], &side("id INT, v INT, n INT, PRIMARY KEY (n, id)")).unwrap();
+    let shard = ComparisonSide {
+        extracted: vec![("n".into(), "01".into())],
+        ..side("id INT PRIMARY KEY, v INT")
+    };
+    let plan = TablePlan::new(
+        Scope::AllShards,
+        &[shard],
+        &side("id INT, v INT, n INT, PRIMARY KEY (n, id)"),
+    )
+    .unwrap();
     let query = |key| plan.sources[0].lookup_query(&[row(&plan, key).key().to_vec()]);
     assert_eq!(query("1,7").unwrap(), "SELECT '01', `id` FROM `s`.`t` WHERE `id` IN (7)");
     assert_eq!(query("2,7"), None);
@@ -82,6 +102,7 @@ fn composite_keys_share_an_in_list() {
     let keys = ["7,1", "8,2", "9,1"].map(|text| row(&plan, text).key().to_vec());
     assert_eq!(
         plan.target.lookup_query(&keys).unwrap(),
-        "SELECT `id`, `n` FROM `s`.`t` WHERE `id` IN (7,9) AND `n` IN (1) OR `id` IN (8) AND `n` IN (2)"
+        "SELECT `id`, `n` FROM `s`.`t` WHERE `id` IN (7,9) AND `n` IN (1) OR `id` IN (8) \
+         AND `n` IN (2)"
     );
 }

@@ -1,7 +1,7 @@
 //! Follows a cutover until it has ended or needs the operator.
 //!
-//! Polling, the user's commands and the reaction to Ctrl-C run side by side, so that none delays another: the leader
-//! undoes a cutover whose client stops polling.
+//! Polling, the user's commands and the reaction to Ctrl-C run side by side, so that none delays
+//! another: the leader undoes a cutover whose client stops polling.
 
 use std::{
     convert::Infallible,
@@ -9,7 +9,9 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, FollowCutoverRequest, OperateCutoverRequest};
+use dm_proto::pb::{
+    CutoverOp, CutoverStage, CutoverStatus, FollowCutoverRequest, OperateCutoverRequest,
+};
 use dm_traffic::Commands;
 use tokio::sync::watch;
 
@@ -21,9 +23,10 @@ use super::{
 };
 use crate::signals::Interrupts;
 
-/// Returns the last status: the cutover is done or undone, needs a decision, or waits for a command that dmctl cannot run.
-/// A script may switch the application only after dmctl has exited, so the attendant also stops waiting for the steps that
-/// follow the outage when `--max-downtime` has passed.
+/// Returns the last status: the cutover is done or undone, needs a decision, or waits for a command
+/// that dmctl cannot run. A script may switch the application only after dmctl has exited, so the
+/// attendant also stops waiting for the steps that follow the outage when `--max-downtime` has
+/// passed.
 ///
 /// # Errors
 /// The outcome is unknown: no leader has answered for a long time, or the user has left.
@@ -38,7 +41,9 @@ pub(super) async fn run(
     let traffic = Traffic { link: link.clone(), status: rx.clone(), role, commands };
     let outcome = tokio::select! {
         biased;
-        () = Box::pin(until_left(link.clone(), &rx, role, interrupts)) => Err(link.outcome_unknown("dmctl was interrupted")),
+        () = Box::pin(until_left(link.clone(), &rx, role, interrupts)) => {
+            Err(link.outcome_unknown("dmctl was interrupted"))
+        }
         outcome = Box::pin(poll(link.clone(), &tx, role)) => outcome,
         () = Box::pin(traffic.run()) => Ok(()),
     };
@@ -64,7 +69,9 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
     let mut outage_began = None;
     loop {
         progress.show(&status);
-        if status.needs_decision || matches!(status.stage(), CutoverStage::Done | CutoverStage::Undone) {
+        if status.needs_decision
+            || matches!(status.stage(), CutoverStage::Done | CutoverStage::Undone)
+        {
             return Ok(());
         }
         if role == Role::Attendant && status.outage_began_at != 0 {
@@ -78,8 +85,12 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
             }
         }
         let attends = if role == Role::Attendant { id } else { 0 };
-        let request =
-            FollowCutoverRequest { task: link.task.clone(), attends, after_version: status.version, with_files: false };
+        let request = FollowCutoverRequest {
+            task: link.task.clone(),
+            attends,
+            after_version: status.version,
+            with_files: false,
+        };
         status = link.follow(request).await?;
         if status.id != id {
             return Err(link.outcome_unknown("a newer cutover of the task has replaced it"));
@@ -89,7 +100,12 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
 }
 
 /// The attendant aborts the cutover at the first signal, and leaves at a Ctrl-C after it.
-async fn until_left(link: Link<'_>, status: &watch::Receiver<CutoverStatus>, role: Role, mut interrupts: Interrupts) {
+async fn until_left(
+    link: Link<'_>,
+    status: &watch::Receiver<CutoverStatus>,
+    role: Role,
+    mut interrupts: Interrupts,
+) {
     interrupts.any().await;
     if role == Role::Attendant {
         let (id, stage) = (status.borrow().id, status.borrow().stage());
@@ -105,7 +121,8 @@ async fn abort(mut link: Link<'_>, id: u64, mut stage: CutoverStage) -> Infallib
     if matches!(stage, CutoverStage::Preparing | CutoverStage::Blocking) {
         say("Interrupted: aborting the cutover. Another Ctrl-C leaves without waiting for that.");
         let op = CutoverOp::AbortCutover.into();
-        let request = OperateCutoverRequest { task: link.task.clone(), op, id, ..Default::default() };
+        let request =
+            OperateCutoverRequest { task: link.task.clone(), op, id, ..Default::default() };
         let Err(error) = link.operate(request).await else { return std::future::pending().await };
         stage = link.last().await.ok().flatten().map_or(stage, |it| it.stage());
         if matches!(stage, CutoverStage::Preparing | CutoverStage::Blocking) {

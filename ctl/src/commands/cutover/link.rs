@@ -1,6 +1,8 @@
-//! The cutover's requests to whichever master answers. They outlast the loss of a master and an election.
+//! The cutover's requests to whichever master answers. They outlast the loss of a master and an
+//! election.
 //!
-//! A change whose answer is lost is repeated only after a look at the cutover has shown that it had no effect.
+//! A change whose answer is lost is repeated only after a look at the cutover has shown that it had
+//! no effect.
 
 use std::time::Duration;
 
@@ -13,9 +15,9 @@ use dm_model::{
 use dm_proto::{
     error_text,
     pb::{
-        CheckCutoverRequest, CheckCutoverResponse, CheckRollbackRequest, CutoverOp, CutoverResponse, CutoverStage,
-        CutoverStatus, FollowCutoverRequest, ListCutoversRequest, OperateCutoverRequest, RollbackRequest,
-        StartCutoverRequest, master_client::MasterClient,
+        CheckCutoverRequest, CheckCutoverResponse, CheckRollbackRequest, CutoverOp,
+        CutoverResponse, CutoverStage, CutoverStatus, FollowCutoverRequest, ListCutoversRequest,
+        OperateCutoverRequest, RollbackRequest, StartCutoverRequest, master_client::MasterClient,
     },
 };
 use dm_runtime::token::TokenChannel;
@@ -32,7 +34,8 @@ use crate::{
 /// How long requests may fail. It covers several elections, and a restart of `dmctl migrate`.
 const PATIENCE: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The leader undoes a cutover that nobody has attended for 5 s, so another master must be tried before that.
+/// The leader undoes a cutover that nobody has attended for 5 s, so another master must be tried
+/// before that.
 const QUICK_LIMIT: Duration = Duration::from_secs(3);
 /// For requests that connect to the servers or carry files.
 const SLOW_LIMIT: Duration = Duration::from_secs(30);
@@ -42,7 +45,8 @@ const OUTCOME_UNKNOWN: Code = Code::new(
     Class::Dmctl,
     Scope::Internal,
     Level::High,
-    "Do not move the application yet. Make sure that a majority of the masters runs, and run `dmctl cutover status TASK`.",
+    "Do not move the application yet. Make sure that a majority of the masters runs, \
+     and run `dmctl cutover status TASK`.",
 );
 
 type Master = MasterClient<TokenChannel>;
@@ -58,7 +62,8 @@ pub(super) struct Link<'a> {
     pub(super) task: String,
     globals: &'a Globals,
     master: Option<Master>,
-    /// Rotates the addresses, because a master that is cut off from the leader still accepts connections.
+    /// Rotates the addresses, because a master that is cut off from the leader still accepts
+    /// connections.
     n_failures: usize,
     /// Whether a master has accepted the token.
     is_authenticated: bool,
@@ -67,7 +72,13 @@ pub(super) struct Link<'a> {
 impl<'a> Link<'a> {
     /// Fails at once if no master answers: nothing has begun yet.
     pub(super) async fn connect(globals: &'a Globals, task: String) -> Result<Self> {
-        Ok(Self { task, globals, master: Some(connect(globals).await?), n_failures: 0, is_authenticated: false })
+        Ok(Self {
+            task,
+            globals,
+            master: Some(connect(globals).await?),
+            n_failures: 0,
+            is_authenticated: false,
+        })
     }
 
     /// The command line of `cutover` with `verb`, for this task and cluster.
@@ -77,8 +88,11 @@ impl<'a> Link<'a> {
 
     /// The error for a cutover that dmctl leaves while it may still be running.
     pub(super) fn outcome_unknown(&self, reason: &str) -> anyhow::Error {
-        let report = Report::new(OUTCOME_UNKNOWN, Retry::Never, "the outcome of the cutover is unknown");
-        let fix = OUTCOME_UNKNOWN.workaround.replace("dmctl cutover status TASK", &self.command("status"));
+        let report =
+            Report::new(OUTCOME_UNKNOWN, Retry::Never, "the outcome of the cutover is unknown");
+        let fix = OUTCOME_UNKNOWN
+            .workaround
+            .replace("dmctl cutover status TASK", &self.command("status"));
         let reason = printable(&error_text::parse_or_plain(reason).message);
         anyhow!(report.with_cause(reason).with_workaround(fix).to_string())
     }
@@ -86,13 +100,18 @@ impl<'a> Link<'a> {
     /// The task's last cutover or rollback.
     pub(super) async fn last(&mut self) -> Result<Option<CutoverStatus>> {
         let request = ListCutoversRequest { task: self.task.clone() };
-        Ok(self.read(SLOW_LIMIT, async |it| it.list_cutovers(request.clone()).await).await?.cutovers.pop())
+        Ok(self
+            .read(SLOW_LIMIT, async |it| it.list_cutovers(request.clone()).await)
+            .await?
+            .cutovers
+            .pop())
     }
 
     /// What the task's running dry run waits for. It is tried once, and is empty after a failure.
     pub(super) async fn dry_run_waiting_for(&mut self) -> String {
         let request = ListCutoversRequest { task: self.task.clone() };
-        let answer = self.attempt(QUICK_LIMIT, &async |it| it.list_cutovers(request.clone()).await).await;
+        let answer =
+            self.attempt(QUICK_LIMIT, &async |it| it.list_cutovers(request.clone()).await).await;
         answer.map(|response| response.dry_run_waiting_for).unwrap_or_default()
     }
 
@@ -112,44 +131,67 @@ impl<'a> Link<'a> {
     }
 
     /// The method that `request` would use, what it would do, and the task's last cutover.
-    pub(super) async fn plan_rollback(&mut self, request: RollbackRequest) -> Result<CutoverResponse> {
+    pub(super) async fn plan_rollback(
+        &mut self,
+        request: RollbackRequest,
+    ) -> Result<CutoverResponse> {
         let request = RollbackRequest { dry_run: true, ..request };
         self.read(self.globals.rpc_timeout, async |it| it.rollback(request.clone()).await).await
     }
 
     /// `request` has the ID of the task's last cutover.
     pub(super) async fn roll_back(&mut self, request: RollbackRequest) -> Result<CutoverStatus> {
-        let has_effect = |last: Option<&CutoverStatus>| last.is_some_and(|it| it.id > request.id || it.is_taken_back());
+        let has_effect = |last: Option<&CutoverStatus>| {
+            last.is_some_and(|it| it.id > request.id || it.is_taken_back())
+        };
         let limit = self.globals.rpc_timeout;
-        let status = self.change(limit, async |it| it.rollback(request.clone()).await, has_effect).await?;
+        let status =
+            self.change(limit, async |it| it.rollback(request.clone()).await, has_effect).await?;
         status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
     }
 
     /// The status with scripts and commands. It is tried once, and needs the role `admin`.
     pub(super) async fn with_files(&mut self) -> Result<CutoverResponse> {
-        let request = FollowCutoverRequest { task: self.task.clone(), with_files: true, ..Default::default() };
+        let request = FollowCutoverRequest {
+            task: self.task.clone(),
+            with_files: true,
+            ..Default::default()
+        };
         self.attempt(SLOW_LIMIT, &async |it| it.follow_cutover(request.clone()).await).await
     }
 
     /// Returns when the status has changed, or after a second.
     pub(super) async fn follow(&mut self, request: FollowCutoverRequest) -> Result<CutoverStatus> {
-        let answer = self.read(QUICK_LIMIT, async |it| it.follow_cutover(request.clone()).await).await;
+        let answer =
+            self.read(QUICK_LIMIT, async |it| it.follow_cutover(request.clone()).await).await;
         let status = answer.map_err(|error| self.outcome_unknown(&format!("{error:#}")))?.cutover;
         status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
     }
 
     /// `previous` is the ID of the task's last cutover, or 0.
-    pub(super) async fn start(&mut self, request: StartCutoverRequest, previous: u64) -> Result<CutoverStatus> {
+    pub(super) async fn start(
+        &mut self,
+        request: StartCutoverRequest,
+        previous: u64,
+    ) -> Result<CutoverStatus> {
         let has_effect = |last: Option<&CutoverStatus>| last.is_some_and(|it| it.id > previous);
-        let status = self.change(SLOW_LIMIT, async |it| it.start_cutover(request.clone()).await, has_effect).await?;
+        let status = self
+            .change(SLOW_LIMIT, async |it| it.start_cutover(request.clone()).await, has_effect)
+            .await?;
         status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
     }
 
     /// Returns the status after the operation, unless the record is gone.
-    pub(super) async fn operate(&mut self, request: OperateCutoverRequest) -> Result<Option<CutoverStatus>> {
+    pub(super) async fn operate(
+        &mut self,
+        request: OperateCutoverRequest,
+    ) -> Result<Option<CutoverStatus>> {
         let is_slow = request.op() == CutoverOp::AddReverse;
         let send = async |it: &mut Master| it.operate_cutover(request.clone()).await;
-        self.change(if is_slow { SLOW_LIMIT } else { QUICK_LIMIT }, send, |last| has_effect(&request, last)).await
+        self.change(if is_slow { SLOW_LIMIT } else { QUICK_LIMIT }, send, |last| {
+            has_effect(&request, last)
+        })
+        .await
     }
 
     async fn read<T: Answer>(
@@ -165,7 +207,10 @@ impl<'a> Link<'a> {
             };
             let since = failing_since.get_or_insert_with(|| {
                 let reason = error_text::parse_or_plain(&format!("{error:#}")).message;
-                say(&format!("Lost the leader, and retrying for {} s: {reason}", PATIENCE.as_secs()));
+                say(&format!(
+                    "Lost the leader, and retrying for {} s: {reason}",
+                    PATIENCE.as_secs()
+                ));
                 Instant::now()
             });
             if since.elapsed() > PATIENCE {
@@ -191,7 +236,10 @@ impl<'a> Link<'a> {
             // A repetition may be refused because an earlier request has arrived after all.
             is_in_doubt |= !error.is::<Refused>();
             if is_in_doubt {
-                let last = self.last().await.map_err(|error| self.outcome_unknown(&format!("{error:#}")))?;
+                let last = self
+                    .last()
+                    .await
+                    .map_err(|error| self.outcome_unknown(&format!("{error:#}")))?;
                 if has_effect(last.as_ref()) {
                     return Ok(last);
                 }
@@ -206,7 +254,8 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// After any error but [`Refused`], the request may have been carried out, and the next one connects anew.
+    /// After any error but [`Refused`], the request may have been carried out, and the next one
+    /// connects anew.
     async fn attempt<T: Answer>(
         &mut self,
         limit: Duration,
@@ -216,11 +265,17 @@ impl<'a> Link<'a> {
             Some(master) => master,
             None => self.reconnect().await?,
         };
-        let answer = timeout(limit, send(&mut master)).await.map_err(|_| anyhow!("no answer within {limit:?}"))?;
+        let answer = timeout(limit, send(&mut master))
+            .await
+            .map_err(|_| anyhow!("no answer within {limit:?}"))?;
         let outcome = match answer.map(Response::into_inner) {
             Ok(answer) => match answer.refusal() {
                 None => Ok(answer),
-                Some(msg) if LEADERSHIP_ERRORS.contains(&error_text::parse_or_plain(msg).err_code) => bail!("{msg}"),
+                Some(msg)
+                    if LEADERSHIP_ERRORS.contains(&error_text::parse_or_plain(msg).err_code) =>
+                {
+                    bail!("{msg}")
+                }
                 Some(msg) => Err(Refused(msg.to_owned())),
             },
             Err(status) if self.is_refusal(&status) => Err(Refused(status.message().to_owned())),
@@ -232,7 +287,9 @@ impl<'a> Link<'a> {
     }
 
     fn is_refusal(&self, status: &Status) -> bool {
-        use tonic::Code::{InvalidArgument, NotFound, PermissionDenied, Unauthenticated, Unimplemented};
+        use tonic::Code::{
+            InvalidArgument, NotFound, PermissionDenied, Unauthenticated, Unimplemented,
+        };
         // A restarted `dmctl migrate` has a new token, which a new connection reads.
         matches!(status.code(), InvalidArgument | NotFound | PermissionDenied | Unimplemented)
             || (status.code() == Unauthenticated && !self.is_authenticated)
@@ -242,7 +299,9 @@ impl<'a> Link<'a> {
         self.n_failures += 1;
         let mut globals = self.globals.clone();
         globals.master_addrs.rotate_left(self.n_failures % self.globals.master_addrs.len().max(1));
-        connect(&globals).await.map_err(|_| anyhow!("no dm-master answers at {}", self.globals.master_addrs.join(",")))
+        connect(&globals)
+            .await
+            .map_err(|_| anyhow!("no dm-master answers at {}", self.globals.master_addrs.join(",")))
     }
 }
 
@@ -256,11 +315,14 @@ pub(crate) async fn list(master: &mut Master) -> Result<Vec<CutoverStatus>> {
 
 /// Whether the task's `last` cutover shows that `request` is no longer needed.
 fn has_effect(request: &OperateCutoverRequest, last: Option<&CutoverStatus>) -> bool {
-    let Some(status) = last.filter(|it| it.id == request.id) else { return request.op() == CutoverOp::ForgetCutover };
+    let Some(status) = last.filter(|it| it.id == request.id) else {
+        return request.op() == CutoverOp::ForgetCutover;
+    };
     match request.op() {
         CutoverOp::ForgetCutover | CutoverOp::InvalidCutoverOp => false,
         CutoverOp::AbortCutover => {
-            matches!(status.stage(), CutoverStage::Undoing | CutoverStage::Undone) && !status.is_taken_back()
+            matches!(status.stage(), CutoverStage::Undoing | CutoverStage::Undone)
+                && !status.is_taken_back()
         }
         CutoverOp::ContinueCutover => !status.needs_decision,
         CutoverOp::AddReverse => {

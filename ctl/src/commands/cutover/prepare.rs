@@ -1,7 +1,9 @@
-//! `prepare`: shows the leader's plan for the target, asks for what it needs, and has exactly that plan applied.
+//! `prepare`: shows the leader's plan for the target, asks for what it needs, and has exactly that
+//! plan applied.
 //!
-//! The plan and the questions go to standard error unless it is a dry run, and the result to standard output. The exit code
-//! of a dry run is 0 even if there is something to do; otherwise it is 0 only if nothing remains.
+//! The plan and the questions go to standard error unless it is a dry run, and the result to
+//! standard output. The exit code of a dry run is 0 even if there is something to do; otherwise it
+//! is 0 only if nothing remains.
 
 use std::io::{self, IsTerminal};
 
@@ -35,20 +37,30 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
     let mut response = send(globals, request.clone()).await?;
     let is_interactive = !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
     let has_changes = !(response.account_changes.is_empty() && response.object_changes.is_empty());
-    let may_change_settings = !response.setting_changes.is_empty() && (args.change_settings || is_interactive);
+    let may_change_settings =
+        !response.setting_changes.is_empty() && (args.change_settings || is_interactive);
     if !args.dry_run && (has_changes || may_change_settings) {
         out::complain(&format!("{}\n\n", page.preparation(&response, Moment::Before, &[])));
         let omits_settings = !response.setting_changes.is_empty() && !args.change_settings;
-        let for_settings = if omits_settings { ", and --change-settings to change the settings too" } else { "" };
-        ensure!(args.yes || is_interactive, "nothing was changed; add --yes to apply this plan{for_settings}");
+        let for_settings =
+            if omits_settings { ", and --change-settings to change the settings too" } else { "" };
+        ensure!(
+            args.yes || is_interactive,
+            "nothing was changed; add --yes to apply this plan{for_settings}"
+        );
         if is_interactive {
             ensure!(!has_changes || agrees("Type yes to apply this plan")?, "nothing was changed");
             if may_change_settings && !args.change_settings {
-                request.change_settings = agrees("Type yes to change the settings for all applications of the server")?;
+                request.change_settings =
+                    agrees("Type yes to change the settings for all applications of the server")?;
             }
         }
         add_logins(&mut request, args, &response, is_interactive)?;
-        response = send(globals, PrepareRequest { dry_run: false, plan: response.plan.clone(), ..request }).await?;
+        response = send(
+            globals,
+            PrepareRequest { dry_run: false, plan: response.plan.clone(), ..request },
+        )
+        .await?;
     }
     let paths = scripts::write(&args.script_dir, &task, &mut response.scripts, None)?;
     let moment = if args.dry_run { Moment::DryRun } else { Moment::After };
@@ -64,12 +76,15 @@ pub(crate) async fn run(globals: &Globals, args: &PrepareArgs) -> Result<Command
 
 /// A repetition cannot apply anything twice, because the leader compares the servers first.
 async fn send(globals: &Globals, request: PrepareRequest) -> Result<PrepareResponse> {
-    let response = ask_idempotent(globals, request, async |master, request| master.prepare(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.prepare(request).await)
+            .await?;
     ensure!(response.result, "{}", response.msg);
     Ok(response)
 }
 
-/// Adds the administrator's login and the application's passwords, from the arguments or else from the terminal.
+/// Adds the administrator's login and the application's passwords, from the arguments or else from
+/// the terminal.
 fn add_logins(
     request: &mut PrepareRequest,
     args: &PrepareArgs,
@@ -77,7 +92,8 @@ fn add_logins(
     is_interactive: bool,
 ) -> Result<()> {
     let changes_settings = request.change_settings && !plan.setting_changes.is_empty();
-    let needs_login = plan.needs_administrator && (changes_settings || !plan.account_changes.is_empty());
+    let needs_login =
+        plan.needs_administrator && (changes_settings || !plan.account_changes.is_empty());
     request.administrator = match &args.admin {
         Some(user) => user.clone(),
         None if needs_login && is_interactive => {
@@ -96,11 +112,14 @@ fn add_logins(
         };
     }
     if let Some(path) = &args.passwords {
-        let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+        let text =
+            std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
         request.passwords = parse_passwords(&text)?;
     } else if is_interactive {
         for account in &plan.needed_passwords {
-            request.passwords.push(AccountPassword { account: account.clone(), password: secret(account)? });
+            request
+                .passwords
+                .push(AccountPassword { account: account.clone(), password: secret(account)? });
         }
         request.passwords.retain(|given| !given.password.is_empty());
     }
@@ -114,7 +133,8 @@ fn parse_passwords(text: &str) -> Result<Vec<AccountPassword>> {
         let Some((account, password)) = line.split_once('=') else {
             bail!("line {} of --passwords is not USER[@HOST]=PASSWORD", line_idx + 1);
         };
-        passwords.push(AccountPassword { account: account.to_owned(), password: password.to_owned() });
+        passwords
+            .push(AccountPassword { account: account.to_owned(), password: password.to_owned() });
     }
     Ok(passwords)
 }
@@ -143,7 +163,9 @@ mod tests {
     #[test]
     fn a_password_keeps_its_spaces_and_equals_signs_and_is_never_repeated_in_an_error() {
         let parsed = parse_passwords("app@10.%= a=b \n\nreport=x\n").unwrap();
-        let pairs = Vec::from_iter(parsed.iter().map(|given| (given.account.as_str(), given.password.as_str())));
+        let pairs = Vec::from_iter(
+            parsed.iter().map(|given| (given.account.as_str(), given.password.as_str())),
+        );
         assert_eq!(pairs, [("app@10.%", " a=b "), ("report", "x")]);
         assert!(!parse_passwords("s3cret").unwrap_err().to_string().contains("s3cret"));
     }

@@ -1,5 +1,6 @@
-//! Shows a running cutover on standard error. A terminal has one line with the current step, which is redrawn. Only the
-//! sides, the commit point, an undo and each long wait get a line that stays, so a cutover fits on one screen.
+//! Shows a running cutover on standard error. A terminal has one line with the current step, which
+//! is redrawn. Only the sides, the commit point, an undo and each long wait get a line that stays,
+//! so a cutover fits on one screen.
 
 use std::{
     io::{self, IsTerminal},
@@ -42,7 +43,10 @@ impl Progress {
         match status.stage() {
             CutoverStage::Preparing if previous.is_none() => {
                 let verb = if status.rehearsal { "Rehearsing the move of" } else { "Moving" };
-                lines.push(format!("{verb} the application from {} to {}.", status.source_side, status.target_side));
+                lines.push(format!(
+                    "{verb} the application from {} to {}.",
+                    status.source_side, status.target_side
+                ));
             }
             CutoverStage::Committed | CutoverStage::Undoing if previous != self.stage => {
                 lines.push(status.summary.clone());
@@ -56,8 +60,14 @@ impl Progress {
         }
         let text = activity(status);
         let subject = subject(&text);
-        let since = self.wait.take().filter(|(waited, _)| *waited == subject).map_or(now, |(_, since)| since);
-        if !status.waiting_for.is_empty() && now.duration_since(since) >= LONG_WAIT && !self.reported.contains(&subject)
+        let since = self
+            .wait
+            .take()
+            .filter(|(waited, _)| *waited == subject)
+            .map_or(now, |(_, since)| since);
+        if !status.waiting_for.is_empty()
+            && now.duration_since(since) >= LONG_WAIT
+            && !self.reported.contains(&subject)
         {
             self.reported.push(subject.clone());
             lines.push(text);
@@ -124,10 +134,12 @@ mod tests {
 
     #[test]
     fn only_a_long_wait_gets_a_line_and_only_one() {
-        let step = CutoverStep { title: "Check".into(), state: "running".into(), ..Default::default() };
+        let step =
+            CutoverStep { title: "Check".into(), state: "running".into(), ..Default::default() };
         let source_side = "db1:3306/shop".to_owned();
         let target_side = "db2:3306/shop".to_owned();
-        let status = CutoverStatus { steps: vec![step], source_side, target_side, ..Default::default() };
+        let status =
+            CutoverStatus { steps: vec![step], source_side, target_side, ..Default::default() };
         let mut progress = Progress::default();
         let began = Instant::now();
         let mut lines = Vec::new();

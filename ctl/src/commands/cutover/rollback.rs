@@ -1,6 +1,7 @@
 //! `rollback`: says what the leader's plan is, and then asks for exactly that method.
 //!
-//! A target that dies between the two requests therefore fails the rollback, and never turns it into a discard.
+//! A target that dies between the two requests therefore fails the rollback, and never turns it
+//! into a discard.
 
 use std::io::{self, IsTerminal};
 
@@ -31,7 +32,9 @@ impl Invocation<'_> {
         // A discard has no checklist.
         if args.dry_run && is_discard {
             let json = CommandOutput::json(&plan, "pb.CutoverResponse", true)?;
-            return Ok(json.or_view(self.globals, || plan.msg.lines().map(printable).collect::<Vec<_>>().join("\n")));
+            return Ok(json.or_view(self.globals, || {
+                plan.msg.lines().map(printable).collect::<Vec<_>>().join("\n")
+            }));
         }
         plan.msg.lines().for_each(say);
         if args.dry_run {
@@ -41,7 +44,8 @@ impl Invocation<'_> {
             ask_consent()?;
         }
         let id = plan.cutover.map_or(0, |last| last.id);
-        let request = RollbackRequest { method: plan.rollback_method, confirmed: is_discard, id, ..request };
+        let request =
+            RollbackRequest { method: plan.rollback_method, confirmed: is_discard, id, ..request };
         // A Ctrl-C while the request is on its way must abort the rollback that it starts.
         let interrupts = Interrupts::listen()?;
         let started = self.link.roll_back(request).await?;
@@ -55,7 +59,10 @@ impl Invocation<'_> {
 
 fn ask_consent() -> Result<()> {
     let unchanged = |advice: &str| Refused(format!("nothing was changed{advice}"));
-    ensure!(io::stdin().is_terminal() && io::stderr().is_terminal(), unchanged("; add --yes to accept this"));
+    ensure!(
+        io::stdin().is_terminal() && io::stderr().is_terminal(),
+        unchanged("; add --yes to accept this")
+    );
     out::complain("Type yes to accept this: ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;

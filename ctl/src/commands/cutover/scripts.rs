@@ -1,5 +1,5 @@
-//! Writes a cutover's scripts and its validation report into `--script-dir`. Scripts contain password hashes, and their
-//! names come from a master.
+//! Writes a cutover's scripts and its validation report into `--script-dir`. Scripts contain
+//! password hashes, and their names come from a master.
 
 use std::{
     fs::{self, OpenOptions},
@@ -15,21 +15,26 @@ use dm_proto::pb::{CutoverChecklist, CutoverScript, ValidationReportResponse};
 use super::progress::printable;
 use crate::view;
 
-/// Returns the paths. Takes the text out of all `scripts`, also if it fails, so that it cannot be printed.
+/// Returns the paths. Takes the text out of all `scripts`, also if it fails, so that it cannot be
+/// printed.
 pub(super) fn write(
     directory: &Path,
     task: &str,
     scripts: &mut [CutoverScript],
     validation: Option<&ValidationReportResponse>,
 ) -> Result<Vec<String>> {
-    let path_of = |name: &str| directory.join(printable(&format!("{task}-{name}")).replace('/', "%2F"));
-    let mut files: Vec<_> =
-        scripts.iter_mut().map(|it| (path_of(&format!("{}.sql", it.name)), std::mem::take(&mut it.text))).collect();
+    let path_of =
+        |name: &str| directory.join(printable(&format!("{task}-{name}")).replace('/', "%2F"));
+    let mut files: Vec<_> = scripts
+        .iter_mut()
+        .map(|it| (path_of(&format!("{}.sql", it.name)), std::mem::take(&mut it.text)))
+        .collect();
     if let Some(html) = validation.map(view::report::html) {
         // The report of an earlier cutover is evidence for an audit.
         let has_other_report = |path: &Path| {
-            path.symlink_metadata()
-                .is_ok_and(|it| !it.is_file() || !fs::read(path).is_ok_and(|it| it == html.as_bytes()))
+            path.symlink_metadata().is_ok_and(|it| {
+                !it.is_file() || !fs::read(path).is_ok_and(|it| it == html.as_bytes())
+            })
         };
         let mut path = path_of("validation.html");
         let mut number = 1_u64;
@@ -40,18 +45,26 @@ pub(super) fn write(
         files.push((path, html));
     }
     for (path, text) in &files {
-        write_private(path, text).with_context(|| format!("write {} (see --script-dir)", path.display()))?;
+        write_private(path, text)
+            .with_context(|| format!("write {} (see --script-dir)", path.display()))?;
     }
     Ok(files.iter().map(|(path, _)| path.display().to_string()).collect())
 }
 
-/// Makes the fixes that run a script work from the current directory. The master names only the file.
+/// Makes the fixes that run a script work from the current directory. The master names only the
+/// file.
 pub(super) fn locate(directory: &Path, task: &str, checklist: Option<&mut CutoverChecklist>) {
-    let findings = checklist.into_iter().flat_map(|it| &mut it.items).flat_map(|it| &mut it.findings);
-    let runs_script = |line: &str| line.contains("mysql --binary-mode") && line.contains(&format!("{task}-"));
+    let findings =
+        checklist.into_iter().flat_map(|it| &mut it.items).flat_map(|it| &mut it.findings);
+    let runs_script =
+        |line: &str| line.contains("mysql --binary-mode") && line.contains(&format!("{task}-"));
     for finding in findings.filter(|_| directory != Path::new(".")) {
-        let located = |line: &str| format!("(cd {} && {line})", shell_word(&directory.to_string_lossy()));
-        let lines = finding.command.lines().map(|line| if runs_script(line) { located(line) } else { line.to_owned() });
+        let located =
+            |line: &str| format!("(cd {} && {line})", shell_word(&directory.to_string_lossy()));
+        let lines = finding
+            .command
+            .lines()
+            .map(|line| if runs_script(line) { located(line) } else { line.to_owned() });
         finding.command = lines.collect::<Vec<_>>().join("\n");
     }
 }
@@ -60,7 +73,12 @@ pub(super) fn locate(directory: &Path, task: &str, checklist: Option<&mut Cutove
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     path.parent().map(fs::create_dir_all).transpose()?;
     let _absent = fs::remove_file(path);
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+    OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?
+        .write_all(text.as_bytes())
 }
 
 #[cfg(test)]
@@ -84,7 +102,9 @@ mod tests {
     #[test]
     fn only_another_validation_report_gets_another_file() {
         let directory = tempfile::tempdir().unwrap();
-        for (verdict, name) in [("valid", "t-validation.html"), ("different", "t-validation-2.html")].repeat(2) {
+        for (verdict, name) in
+            [("valid", "t-validation.html"), ("different", "t-validation-2.html")].repeat(2)
+        {
             let report = ValidationReportResponse { verdict: verdict.into(), ..Default::default() };
             let paths = write(directory.path(), "t", &mut [], Some(&report)).unwrap();
             assert!(paths[0].ends_with(name), "{paths:?}");

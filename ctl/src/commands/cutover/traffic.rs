@@ -18,7 +18,8 @@ use super::{Role, link::Link, progress::say};
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// After this time, a person must look at the command.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
-/// How long a command that this process lacks may be outstanding. The dmctl that has started the cutover may be running it.
+/// How long a command that this process lacks may be outstanding. The dmctl that has started the
+/// cutover may be running it.
 const OTHERS_LIMIT: Duration = Duration::from_secs(3);
 
 pub(super) struct Traffic<'a> {
@@ -34,13 +35,19 @@ struct Stuck;
 impl Traffic<'_> {
     /// Returns only if a command stays outstanding that dmctl lacks, or has given up.
     pub(super) async fn run(mut self) {
-        while let Ok(due) =
-            self.status.wait_for(|it| !due(it, self.role).is_empty()).await.map(|it| due(&it, self.role))
+        while let Ok(due) = self
+            .status
+            .wait_for(|it| !due(it, self.role).is_empty())
+            .await
+            .map(|it| due(&it, self.role))
         {
-            // The resume does not wait until the switch is reported, which would add a Raft commit or an election to the outage.
+            // The resume does not wait until the switch is reported, which would add a Raft commit
+            // or an election to the outage.
             let mut unreported = None;
             for command in due {
-                let (Ok(has_run), Ok(())) = tokio::join!(self.execute(command), self.report_success(unreported)) else {
+                let (Ok(has_run), Ok(())) =
+                    tokio::join!(self.execute(command), self.report_success(unreported))
+                else {
                     return;
                 };
                 unreported = has_run.then_some(command);
@@ -51,11 +58,14 @@ impl Traffic<'_> {
         }
     }
 
-    /// Returns `false` if the command is no longer outstanding. It is then killed or not started, so that a slow pause
-    /// cannot follow the resume of an undo.
+    /// Returns `false` if the command is no longer outstanding. It is then killed or not started,
+    /// so that a slow pause cannot follow the resume of an undo.
     async fn execute(&self, command: TrafficCommand) -> Result<bool, Stuck> {
         if !self.commands.commands.contains_key(&command) {
-            return timeout(OTHERS_LIMIT, self.until_settled(command)).await.map(|()| false).map_err(|_| Stuck);
+            return timeout(OTHERS_LIMIT, self.until_settled(command))
+                .await
+                .map(|()| false)
+                .map_err(|_| Stuck);
         }
         tokio::select! {
             biased;
@@ -73,13 +83,19 @@ impl Traffic<'_> {
             let reason = Chain(&error).to_string();
             if command == TrafficCommand::Pause {
                 say(&format!("Aborting: {reason}"));
-                return self.report(CutoverOp::CommandFailed, command, error.outcome()).await.map(|()| false);
+                return self
+                    .report(CutoverOp::CommandFailed, command, error.outcome())
+                    .await
+                    .map(|()| false);
             }
             if Instant::now() > deadline {
                 say(&format!("Giving up: {reason}"));
                 // Only for the status: the command stays outstanding.
-                let _unreported =
-                    self.link.clone().operate(self.request(CutoverOp::CommandFailed, command, error.outcome())).await;
+                let _unreported = self
+                    .link
+                    .clone()
+                    .operate(self.request(CutoverOp::CommandFailed, command, error.outcome()))
+                    .await;
                 return Err(Stuck);
             }
             if reason != shown {
@@ -97,19 +113,32 @@ impl Traffic<'_> {
     }
 
     /// Returns when the status no longer lists the command.
-    async fn report(&self, op: CutoverOp, command: TrafficCommand, reason: String) -> Result<(), Stuck> {
+    async fn report(
+        &self,
+        op: CutoverOp,
+        command: TrafficCommand,
+        reason: String,
+    ) -> Result<(), Stuck> {
         let Err(error) = self.link.clone().operate(self.request(op, command, reason)).await else {
             self.until_settled(command).await;
             return Ok(());
         };
         // An undo may have overtaken the report.
         timeout(OTHERS_LIMIT, self.until_settled(command)).await.map_err(|_| {
-            say(&format!("The {} command has run, but its result was not recorded: {error:#}", command.as_str()));
+            say(&format!(
+                "The {} command has run, but its result was not recorded: {error:#}",
+                command.as_str()
+            ));
             Stuck
         })
     }
 
-    fn request(&self, op: CutoverOp, command: TrafficCommand, reason: String) -> OperateCutoverRequest {
+    fn request(
+        &self,
+        op: CutoverOp,
+        command: TrafficCommand,
+        reason: String,
+    ) -> OperateCutoverRequest {
         let task = self.link.task.clone();
         let id = self.status.borrow().id;
         let command = command.as_str().to_owned();
@@ -122,14 +151,17 @@ impl Traffic<'_> {
     }
 }
 
-/// The commands that a dmctl in `role` shall run, in order. Only one process may pause, or a late pause could follow
-/// the resume.
+/// The commands that a dmctl in `role` shall run, in order. Only one process may pause, or a late
+/// pause could follow the resume.
 fn due(status: &CutoverStatus, role: Role) -> Vec<TrafficCommand> {
     if status.master_runs_commands || status.needs_decision {
         return Vec::new();
     }
-    let commands = status.outstanding_commands.iter().filter_map(|name| TrafficCommand::parse(name));
-    commands.filter(|command| *command != TrafficCommand::Pause || role == Role::Attendant).collect()
+    let commands =
+        status.outstanding_commands.iter().filter_map(|name| TrafficCommand::parse(name));
+    commands
+        .filter(|command| *command != TrafficCommand::Pause || role == Role::Attendant)
+        .collect()
 }
 
 fn endpoints(task: &str, status: &CutoverStatus) -> Endpoints {

@@ -1,4 +1,5 @@
-//! `offline-member --master|--worker|--proxy -n name`. The one command of DM that ends with 1 when the masters refuse.
+//! `offline-member --master|--worker|--proxy -n name`. The one command of DM that ends with 1 when
+//! the masters refuse.
 
 use anyhow::{Result, bail};
 use dm_proto::pb::OfflineMemberRequest;
@@ -21,9 +22,15 @@ pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<Comman
         (false, false) => bail!("should give one of --master and --worker"),
     };
     let done = format!("Removed {kind} {} from the cluster.", args.name);
-    let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name, request_id: retry::request_id() };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.offline_member(request).await).await?;
+    let request = OfflineMemberRequest {
+        r#type: kind.to_owned(),
+        name: args.name,
+        request_id: retry::request_id(),
+    };
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.offline_member(request).await
+    })
+    .await?;
     let answer = CommandOutput::json(&response, "pb.OfflineMemberResponse", response.result)?;
     if !answer.ok {
         if !globals.output.is_table() {

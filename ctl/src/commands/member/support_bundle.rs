@@ -1,4 +1,5 @@
-//! `support-bundle`: one archive about all members. It fails only if there is nothing to write, or nowhere to write it.
+//! `support-bundle`: one archive about all members. It fails only if there is nothing to write, or
+//! nowhere to write it.
 
 use std::{
     fs::{self, File},
@@ -32,7 +33,8 @@ const NOTHING_COLLECTED: Code = Code::new(
     Class::Dmctl,
     Scope::Internal,
     Level::Medium,
-    "Check --master-addr and your credentials. If all masters are down, pass their logs with --log-file.",
+    "Check --master-addr and your credentials. If all masters are down, \
+     pass their logs with --log-file.",
 );
 const NOT_WRITTEN: Code = Code::new(
     61451,
@@ -42,23 +44,30 @@ const NOT_WRITTEN: Code = Code::new(
     "Name a new file in a writable folder with --output.",
 );
 
-pub(crate) async fn run(globals: &Globals, output: Option<PathBuf>, log_files: &[PathBuf]) -> Result<CommandOutput> {
+pub(crate) async fn run(
+    globals: &Globals,
+    output: Option<PathBuf>,
+    log_files: &[PathBuf],
+) -> Result<CommandOutput> {
     let created = Timestamp::now();
     let bundle = Box::pin(gather(globals, log_files)).await;
     let missing = bundle.missing();
     ensure!(
         !bundle.is_empty(),
-        Report::new(NOTHING_COLLECTED, Retry::Never, "nothing could be collected").with_cause(missing.join("; "))
+        Report::new(NOTHING_COLLECTED, Retry::Never, "nothing could be collected")
+            .with_cause(missing.join("; "))
     );
     let path = output.unwrap_or_else(|| format!("{}.tar.gz", archive::name(created)).into());
     let file = path.display().to_string();
     let bytes = archive::pack(&bundle, created)?;
     write_new(&path, &bytes).map_err(|error| {
-        Report::new(NOT_WRITTEN, Retry::Never, format!("cannot write {file}")).with_cause(error.to_string())
+        Report::new(NOT_WRITTEN, Retry::Never, format!("cannot write {file}"))
+            .with_cause(error.to_string())
     })?;
     let json = serde_json::json!({ "result": true, "msg": "", "file": file, "missing": missing });
     let done = format!("Support bundle written to {file} ({}).", human::bytes(bytes.len()));
-    Ok(CommandOutput::text(format!("{json:#}")).or_view(globals, || outcome::support_bundle(&done, &missing)))
+    Ok(CommandOutput::text(format!("{json:#}"))
+        .or_view(globals, || outcome::support_bundle(&done, &missing)))
 }
 
 async fn gather(globals: &Globals, log_files: &[PathBuf]) -> Bundle {

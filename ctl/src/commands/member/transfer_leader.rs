@@ -1,4 +1,5 @@
-//! `transfer-leader <master>`: the failover drill. Prints the old leader, the new leader and the measured write gap.
+//! `transfer-leader <master>`: the failover drill. Prints the old leader, the new leader and the
+//! measured write gap.
 
 use anyhow::Result;
 use dm_proto::pb::TransferLeaderRequest;
@@ -11,7 +12,9 @@ use crate::{
 
 pub(crate) async fn run(globals: &Globals, name: String) -> Result<CommandOutput> {
     let request = TransferLeaderRequest { name };
-    let response = ask(globals, request, async |master, request| master.transfer_leader(request).await).await?;
+    let response =
+        ask(globals, request, async |master, request| master.transfer_leader(request).await)
+            .await?;
     let done = format!(
         "Master {} is the leader (before: {}). Metadata writes paused for {:.0} ms.",
         response.new_leader, response.old_leader, response.write_gap_ms

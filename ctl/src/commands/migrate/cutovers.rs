@@ -1,4 +1,5 @@
-//! What a migration's cutover means for `migrate`: whether the task may be started, and what is shown. Pure.
+//! What a migration's cutover means for `migrate`: whether the task may be started, and what is
+//! shown. Pure.
 
 use dm_migration::{Migration, start::Intent};
 use dm_model::{
@@ -18,18 +19,25 @@ const CUT_OVER: Code = Code::new(
     Class::Dmctl,
     Scope::Internal,
     Level::High,
-    "Run the command without --take-over and --start-over to see the migration and how to roll it back.",
+    "Run the command without --take-over and --start-over to see the migration and how to \
+     roll it back.",
 );
 
-/// The newest of `cutovers` that moves the application of `migration`, in either direction. A cutover of the same name
-/// with another target belongs to an earlier migration, and so does one after which the task was started anew.
+/// The newest of `cutovers` that moves the application of `migration`, in either direction. A
+/// cutover of the same name with another target belongs to an earlier migration, and so does one
+/// after which the task was started anew.
 pub(super) fn newest(migration: &Migration, cutovers: Vec<CutoverStatus>) -> Option<CutoverStatus> {
     let target = migration.target.address();
     let has_target = |it: &CutoverStatus| {
-        if it.is_rollback() { it.sources.iter().any(|source| source.address == target) } else { it.target == target }
+        if it.is_rollback() {
+            it.sources.iter().any(|source| source.address == target)
+        } else {
+            it.target == target
+        }
     };
     // The servers are recorded with the checklist.
-    let is_ours = |it: &CutoverStatus| it.task == migration.name && (it.target.is_empty() || has_target(it));
+    let is_ours =
+        |it: &CutoverStatus| it.task == migration.name && (it.target.is_empty() || has_target(it));
     cutovers.into_iter().filter(is_ours).max_by_key(|it| it.id).filter(|it| !it.task_restarted)
 }
 
@@ -46,13 +54,17 @@ pub(super) fn has_ended_task(cutover: &CutoverStatus) -> bool {
         || (cutover.stage() == CutoverStage::Done && !cutover.superseded)
 }
 
-/// Whether `migrate` only runs the cluster and shows it. The servers are then neither checked nor needed: one of them
-/// may be blocked or dead, and only the master can make the other one writable.
+/// Whether `migrate` only runs the cluster and shows it. The servers are then neither checked nor
+/// needed: one of them may be blocked or dead, and only the master can make the other one writable.
 ///
 /// # Errors
-/// `intent` would replicate over what the application writes, disturb a running cutover, or copy from a
-/// source that a cutover keeps blocked.
-pub(super) fn only_shows(migration: &Migration, cutover: &CutoverStatus, intent: Intent) -> Result<bool, Report> {
+/// `intent` would replicate over what the application writes, disturb a running cutover, or copy
+/// from a source that a cutover keeps blocked.
+pub(super) fn only_shows(
+    migration: &Migration,
+    cutover: &CutoverStatus,
+    intent: Intent,
+) -> Result<bool, Report> {
     let state = match (is_running(cutover), has_ended_task(cutover), intent) {
         (false, true, Intent::StartOver) if cutover.can_roll_back => {
             "has been cut over, and its source stays blocked until a rollback"
@@ -60,7 +72,9 @@ pub(super) fn only_shows(migration: &Migration, cutover: &CutoverStatus, intent:
         (false, false, _) | (false, true, Intent::StartOver) => return Ok(false),
         (_, _, Intent::Resume) => return Ok(true),
         (true, _, Intent::TakeOver | Intent::StartOver) => "is being cut over",
-        (false, true, Intent::TakeOver) => "has been cut over, so its checkpoint is no longer valid",
+        (false, true, Intent::TakeOver) => {
+            "has been cut over, so its checkpoint is no longer valid"
+        }
     };
     Err(refusal(migration, state))
 }
@@ -77,18 +91,36 @@ pub(super) struct CutoverNews {
 }
 
 impl CutoverNews {
-    /// Labels and texts that have not been printed yet. `dmctl` is the beginning of a command that reaches the cluster.
-    pub(super) fn update(&mut self, cutover: &CutoverStatus, dmctl: &str) -> Vec<(&'static str, String)> {
-        let command =
-            |text: &str| text.strip_prefix("dmctl ").map_or_else(|| text.to_owned(), |it| format!("{dmctl} {it}"));
+    /// Labels and texts that have not been printed yet. `dmctl` is the beginning of a command that
+    /// reaches the cluster.
+    pub(super) fn update(
+        &mut self,
+        cutover: &CutoverStatus,
+        dmctl: &str,
+    ) -> Vec<(&'static str, String)> {
+        let command = |text: &str| {
+            text.strip_prefix("dmctl ")
+                .map_or_else(|| text.to_owned(), |it| format!("{dmctl} {it}"))
+        };
         let mut lines = Vec::new();
         if !is_running(cutover) || cutover.needs_decision {
-            let advice = cutover.next_steps.iter().flat_map(|it| [&it.msg, &it.command]).flat_map(|text| text.lines());
-            let report = format!("The report: {dmctl} cutover status {}", shell_word(&cutover.task));
-            let text: Vec<_> =
-                [cutover.summary.clone()].into_iter().chain(advice.map(command)).chain([report]).collect();
+            let advice = cutover
+                .next_steps
+                .iter()
+                .flat_map(|it| [&it.msg, &it.command])
+                .flat_map(|text| text.lines());
+            let report =
+                format!("The report: {dmctl} cutover status {}", shell_word(&cutover.task));
+            let text: Vec<_> = [cutover.summary.clone()]
+                .into_iter()
+                .chain(advice.map(command))
+                .chain([report])
+                .collect();
             lines.push((
-                match (cutover.is_rollback() || cutover.is_taken_back(), cutover.stage() == CutoverStage::Done) {
+                match (
+                    cutover.is_rollback() || cutover.is_taken_back(),
+                    cutover.stage() == CutoverStage::Done,
+                ) {
                     (true, _) => "Rollback",
                     (false, true) => "Cut over",
                     (false, false) => "Cutover",
@@ -140,29 +172,50 @@ mod tests {
         let migration = Migration::new(&request).unwrap();
         let cutover = |task: &str, source: &str, target: &str, stage: CutoverStage| CutoverStatus {
             task: task.into(),
-            sources: vec![CutoverSource { address: format!("{source}:3306"), ..Default::default() }],
+            sources: vec![CutoverSource {
+                address: format!("{source}:3306"),
+                ..Default::default()
+            }],
             target: format!("{target}:3306"),
             stage: stage.into(),
             ..Default::default()
         };
-        let rollback = |stage| CutoverStatus { rollback: "reverse".into(), ..cutover("shop", "db2", "db1", stage) };
+        let rollback = |stage| CutoverStatus {
+            rollback: "reverse".into(),
+            ..cutover("shop", "db2", "db1", stage)
+        };
         // By default, with --take-over and with --start-over; `None` is a refusal.
         for (cutover, expected) in [
             (cutover("shop", "db1", "db2", CutoverStage::Blocking), [Some(true), None, None]),
             (cutover("shop", "db1", "db2", CutoverStage::Committed), [Some(true), None, None]),
             (
-                CutoverStatus { can_roll_back: true, ..cutover("shop", "db1", "db2", CutoverStage::Done) },
+                CutoverStatus {
+                    can_roll_back: true,
+                    ..cutover("shop", "db1", "db2", CutoverStage::Done)
+                },
                 [Some(true), None, None],
             ),
             (cutover("shop", "db1", "db2", CutoverStage::Undone), [Some(false); 3]),
-            (CutoverStatus { can_roll_back: true, ..rollback(CutoverStage::Undone) }, [Some(true), None, None]),
+            (
+                CutoverStatus { can_roll_back: true, ..rollback(CutoverStage::Undone) },
+                [Some(true), None, None],
+            ),
             (rollback(CutoverStage::Done), [Some(true), None, Some(false)]),
-            (CutoverStatus { task_restarted: true, ..rollback(CutoverStage::Done) }, [Some(false); 3]),
+            (
+                CutoverStatus { task_restarted: true, ..rollback(CutoverStage::Done) },
+                [Some(false); 3],
+            ),
             (cutover("shop", "db1", "elsewhere", CutoverStage::Done), [Some(false); 3]),
         ] {
             let ours = newest(&migration, vec![cutover.clone()]);
-            let decide = |intent| ours.as_ref().map_or(Some(false), |it| only_shows(&migration, it, intent).ok());
-            assert_eq!([Intent::Resume, Intent::TakeOver, Intent::StartOver].map(decide), expected, "{cutover:?}");
+            let decide = |intent| {
+                ours.as_ref().map_or(Some(false), |it| only_shows(&migration, it, intent).ok())
+            };
+            assert_eq!(
+                [Intent::Resume, Intent::TakeOver, Intent::StartOver].map(decide),
+                expected,
+                "{cutover:?}"
+            );
         }
     }
 }

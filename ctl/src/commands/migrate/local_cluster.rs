@@ -1,10 +1,11 @@
 //! One dm-master and one dm-worker on loopback, as children of dmctl.
 //!
-//! They exit when their standard input is closed, so they never outlive dmctl. They get passwords over gRPC, unless
-//! a URL names a variable or a file. The lock on the state directory is released by the kernel, so nothing is stale
-//! after a crash or a reboot.
+//! They exit when their standard input is closed, so they never outlive dmctl. They get passwords
+//! over gRPC, unless a URL names a variable or a file. The lock on the state directory is released
+//! by the kernel, so nothing is stale after a crash or a reboot.
 //!
-//! Other users of the machine can reach the ports, so each run closes them with new tokens (ADR 49).
+//! Other users of the machine can reach the ports, so each run closes them with new tokens
+//! (ADR 49).
 
 use std::{
     env,
@@ -89,7 +90,11 @@ struct Program {
 
 impl LocalCluster {
     /// Locks the state directory and checks the ports. Starts nothing.
-    pub(super) async fn reserve(migration: &Migration, directory: Option<PathBuf>, port: u16) -> Result<Self> {
+    pub(super) async fn reserve(
+        migration: &Migration,
+        directory: Option<PathBuf>,
+        port: u16,
+    ) -> Result<Self> {
         let task = migration.name.as_str();
         let directory = directory.or_else(|| Some(state_home()?.join("dm/migrate").join(task)));
         let directory = directory.context("there is no home directory; use --state-dir")?;
@@ -98,7 +103,10 @@ impl LocalCluster {
         for port in [port, port + 1] {
             while let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
                 if Instant::now() > deadline {
-                    bail!(refusal(PORT_IN_USE, format!("cannot listen on 127.0.0.1:{port}: {}", error.kind())));
+                    bail!(refusal(
+                        PORT_IN_USE,
+                        format!("cannot listen on 127.0.0.1:{port}: {}", error.kind())
+                    ));
                 }
                 sleep(POLL_INTERVAL).await;
             }
@@ -142,22 +150,32 @@ impl LocalCluster {
 
     /// Whether the master has bound its port, and is still running.
     pub(super) fn is_ready(&mut self) -> bool {
-        self.token_file.is_some() && self.children.first_mut().is_some_and(|it| matches!(it.child.try_wait(), Ok(None)))
+        self.token_file.is_some()
+            && self.children.first_mut().is_some_and(|it| matches!(it.child.try_wait(), Ok(None)))
     }
 
     /// Returns when the master accepts requests.
     pub(super) async fn start_master(&mut self, globals: &Globals) -> Result<Master> {
-        fs::write(self.directory.join(OWNER_FILE), &self.task).context("write to the state directory")?;
+        fs::write(self.directory.join(OWNER_FILE), &self.task)
+            .context("write to the state directory")?;
         let name = format!("migrate-{}", self.task);
         let addr = self.master_addr();
         // It has no peers, so any port will do for Raft.
-        let flags = ["--name", &name, "--master-addr", &addr, "--peer-urls=127.0.0.1:0", "--data-dir=master"];
+        let flags = [
+            "--name",
+            &name,
+            "--master-addr",
+            &addr,
+            "--peer-urls=127.0.0.1:0",
+            "--data-dir=master",
+        ];
         let ready = self.directory.join(READY_FILE);
         if ready.exists() {
             fs::remove_file(&ready).context("write to the state directory")?;
         }
         self.spawn("dm-master", &flags)?;
-        // Somebody else may have taken the port since it was checked, and must not receive the token.
+        // Somebody else may have taken the port since it was checked, and must not receive the
+        // token.
         self.wait_until(async || ready.exists().then_some(())).await?;
         self.token_file = Some(self.share_token()?);
         // An unfinished cutover may be waiting for the proxies of an earlier run.
@@ -171,7 +189,9 @@ impl LocalCluster {
 
     /// Lets this user's other dmctl commands in.
     fn share_token(&self) -> Result<TokenFile> {
-        if let Some(Ok(file)) = local_token::path(self.port).map(|path| TokenFile::create(path, &self.admin_token)) {
+        if let Some(Ok(file)) =
+            local_token::path(self.port).map(|path| TokenFile::create(path, &self.admin_token))
+        {
             return Ok(file);
         }
         let path = self.directory.join("token");
@@ -187,7 +207,13 @@ impl LocalCluster {
     pub(super) async fn start_worker(&mut self, master: &mut Master) -> Result<()> {
         let addr = format!("127.0.0.1:{}", self.port + 1);
         self.spawn("dm-worker", &["--worker-addr", &addr, "--join", &self.master_addr()])?;
-        let is_online = |member: &Member| matches!(member, Member::Worker(list) if list.workers.iter().any(|it| it.addr == addr && it.is_online()));
+        let is_online = |member: &Member| {
+            matches!(
+                member,
+                Member::Worker(list)
+                    if list.workers.iter().any(|it| it.addr == addr && it.is_online())
+            )
+        };
         self.wait_until(async || members(master).await.iter().any(is_online).then_some(())).await
     }
 
@@ -196,13 +222,17 @@ impl LocalCluster {
         for Program { name, child, log, .. } in &mut self.children {
             if let Some(status) = child.try_wait()? {
                 let fix = format!("See {}. The same command resumes the migration.", log.display());
-                bail!(refusal(LOCAL_CLUSTER, format!("{name} has ended with {status}")).with_workaround(fix));
+                bail!(
+                    refusal(LOCAL_CLUSTER, format!("{name} has ended with {status}"))
+                        .with_workaround(fix)
+                );
             }
         }
         Ok(())
     }
 
-    /// Stops the worker first, so that it can close its session. Cancel-safe: a child is killed when it is dropped.
+    /// Stops the worker first, so that it can close its session. Cancel-safe: a child is killed
+    /// when it is dropped.
     pub(super) async fn stop(&mut self) {
         while let Some(mut program) = self.children.pop() {
             if let Some(pid) = program.child.id().and_then(|pid| i32::try_from(pid).ok())
@@ -216,7 +246,8 @@ impl LocalCluster {
     fn spawn(&mut self, name: &'static str, flags: &[&str]) -> Result<()> {
         let path = env::current_exe()?.with_file_name(name);
         let log = self.directory.join(format!("{name}.log"));
-        let file = File::options().create(true).append(true).open(&log).context("open the log file")?;
+        let file =
+            File::options().create(true).append(true).open(&log).context("open the log file")?;
         let environment = env::vars_os().filter(|(key, _)| {
             ![ARGUMENTS_ENV, SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV]
                 .iter()
@@ -225,14 +256,20 @@ impl LocalCluster {
         let mut child = Command::new(&path)
             .args(flags)
             .args(self.passwords.env.iter().map(|name| format!("--allowed-password-env={name}")))
-            .args(self.passwords.paths.iter().map(|path| format!("--allowed-password-paths={path}")))
+            .args(
+                self.passwords.paths.iter().map(|path| format!("--allowed-password-paths={path}")),
+            )
             .current_dir(&self.directory)
             .env_clear()
             .envs(environment)
             .envs(self.passwords.env.iter().filter_map(|name| Some((name, env::var_os(name)?))))
             .env(EXIT_WITH_PARENT_ENV, "1")
             .env(READY_FILE_ENV, READY_FILE)
-            .envs(self.proxy_port.iter().map(|port| (PROXY_PORT_ADDR_ENV, port.listen_addr.to_string())))
+            .envs(
+                self.proxy_port
+                    .iter()
+                    .map(|port| (PROXY_PORT_ADDR_ENV, port.listen_addr.to_string())),
+            )
             .env(PROXY_PORT_CERT_ENV, CERTIFICATE_FILE)
             .env(ADMIN_TOKEN_ENV, &self.admin_token)
             .env(CLUSTER_TOKEN_ENV, &self.cluster_token)
@@ -243,13 +280,18 @@ impl LocalCluster {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| refusal(LOCAL_CLUSTER, format!("cannot start {}: {error}", path.display())))?;
+            .map_err(|error| {
+                refusal(LOCAL_CLUSTER, format!("cannot start {}: {error}", path.display()))
+            })?;
         self.children.push(Program { name, _stdin: child.stdin.take(), child, log });
         Ok(())
     }
 
     async fn wait_until<T>(&mut self, mut ready: impl AsyncFnMut() -> Option<T>) -> Result<T> {
-        let late = refusal(LOCAL_CLUSTER, format!("the cluster in {} did not start in time", self.directory.display()));
+        let late = refusal(
+            LOCAL_CLUSTER,
+            format!("the cluster in {} did not start in time", self.directory.display()),
+        );
         let poll = async {
             loop {
                 self.check()?;
@@ -266,12 +308,16 @@ impl LocalCluster {
 fn lock(directory: &Path, task: &str) -> Result<File> {
     let shown = directory.display();
     let unusable = |error: std::io::Error| {
-        refusal(LOCAL_CLUSTER, format!("cannot use {shown}: {error}")).with_workaround("Choose another --state-dir.")
+        refusal(LOCAL_CLUSTER, format!("cannot use {shown}: {error}"))
+            .with_workaround("Choose another --state-dir.")
     };
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(unusable)?;
-    let file = File::options().create(true).append(true).open(directory.join("lock")).map_err(unusable)?;
+    let file =
+        File::options().create(true).append(true).open(directory.join("lock")).map_err(unusable)?;
     file.try_lock().map_err(|error| match error {
-        TryLockError::WouldBlock => refusal(STATE_IN_USE, format!("another dmctl migrate is running in {shown}")),
+        TryLockError::WouldBlock => {
+            refusal(STATE_IN_USE, format!("another dmctl migrate is running in {shown}"))
+        }
         TryLockError::Error(error) => unusable(error),
     })?;
     let owner = fs::read_to_string(directory.join(OWNER_FILE)).unwrap_or_default();
@@ -283,6 +329,7 @@ fn lock(directory: &Path, task: &str) -> Result<File> {
 
 /// Empty if the master does not answer.
 async fn members(master: &mut Master) -> Vec<Member> {
-    let response = master.list_member(ListMemberRequest { worker: true, ..Default::default() }).await;
+    let response =
+        master.list_member(ListMemberRequest { worker: true, ..Default::default() }).await;
     response.into_iter().flat_map(|it| it.into_inner().members).filter_map(|it| it.member).collect()
 }

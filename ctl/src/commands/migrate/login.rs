@@ -1,4 +1,5 @@
-//! Finds the password of each server and connects to it: from the URL, else the environment, else a prompt.
+//! Finds the password of each server and connects to it: from the URL, else the environment, else a
+//! prompt.
 
 use std::io::IsTerminal;
 
@@ -22,11 +23,13 @@ pub(super) const TARGET_PASSWORD_ENV: &str = "DM_TARGET_PASSWORD";
 pub(super) fn allowed_passwords(migration: &Migration) -> AllowedPasswords {
     let mut allowed = AllowedPasswords::default();
     let urls = migration.sources.iter().map(|source| &source.url).chain([&migration.target]);
-    urls.filter_map(|url| url.external_password.as_ref()).for_each(|password| allowed.add(password));
+    urls.filter_map(|url| url.external_password.as_ref())
+        .for_each(|password| allowed.add(password));
     allowed
 }
 
-/// Connects to every server, and completes `migration` with the passwords and with each source's support for GTIDs.
+/// Connects to every server, and completes `migration` with the passwords and with each source's
+/// support for GTIDs.
 pub(super) async fn connect(migration: &mut Migration) -> Result<Servers> {
     dm_mysql::password::allow(&allowed_passwords(migration));
     let files = migration.files(Passwords::Omit);
@@ -39,21 +42,31 @@ pub(super) async fn connect(migration: &mut Migration) -> Result<Servers> {
         source.enable_gtid = server.facts().has_gtid();
         sources.push(server);
     }
-    let config = TaskConfig::parse(&inline_tls(&files.task)?).map_err(invalid)?.0.target_database(None)?;
+    let config =
+        TaskConfig::parse(&inline_tls(&files.task)?).map_err(invalid)?.0.target_database(None)?;
     let target = log_in("target", &mut migration.target, config, &[TARGET_PASSWORD_ENV]).await?;
     Ok(Servers { sources, target })
 }
 
-async fn log_in(role: &str, url: &mut DatabaseUrl, mut config: DbConfig, variables: &[&str]) -> Result<Server> {
+async fn log_in(
+    role: &str,
+    url: &mut DatabaseUrl,
+    mut config: DbConfig,
+    variables: &[&str],
+) -> Result<Server> {
     let title = format!("the {role} {}", url.address());
     if url.external_password.is_some() {
         return Ok(Server::connect(title, config).await?);
     }
-    url.password = url.password.take().or_else(|| variables.iter().find_map(|it| std::env::var(it).ok()).map(Password));
+    url.password = url
+        .password
+        .take()
+        .or_else(|| variables.iter().find_map(|it| std::env::var(it).ok()).map(Password));
     let terminal = Term::stderr();
     loop {
         config.password = url.password.clone().unwrap_or_default();
-        let can_ask = url.password.is_none() && terminal.is_term() && std::io::stdin().is_terminal();
+        let can_ask =
+            url.password.is_none() && terminal.is_term() && std::io::stdin().is_terminal();
         match Server::connect(title.clone(), config.clone()).await {
             Err(error) if can_ask && error.code == LOGIN_REFUSED.number => {}
             result => return Ok(result?),

@@ -25,10 +25,15 @@ pub(super) async fn run(
         screen.print("Source", &format!("{product} at {address}, {}", amount(&tables, &others)));
         selected.push(tables.into_iter().map(|table| table.name).collect());
     }
-    screen.print("Target", &format!("{} at {}", printable(&servers.target.product()), migration.target.address()));
-    let Passed { has_checkpoint, later_fixes } = dm_preflight::check(migration, servers, &selected, intent).await?;
+    screen.print(
+        "Target",
+        &format!("{} at {}", printable(&servers.target.product()), migration.target.address()),
+    );
+    let Passed { has_checkpoint, later_fixes } =
+        dm_preflight::check(migration, servers, &selected, intent).await?;
     if !later_fixes.is_empty() {
-        let text = format!("The copy can start, but later steps need these changes.\n{later_fixes}");
+        let text =
+            format!("The copy can start, but later steps need these changes.\n{later_fixes}");
         screen.print("Missing", &printable(&text));
     }
     Ok(has_checkpoint)
@@ -39,6 +44,7 @@ fn amount(selected: &[TableEntry], others: &[TableEntry]) -> String {
     let databases: BTreeSet<_> = selected.iter().map(|table| &table.name.schema).collect();
     let n_left_out = others.iter().filter(|table| databases.contains(&table.name.schema)).count();
     let part = if n_left_out > 0 { format!("{} of ", selected.len()) } else { String::new() };
-    let size = human::bytes(selected.iter().map(|table| table.data_bytes).fold(0, u64::saturating_add));
+    let size =
+        human::bytes(selected.iter().map(|table| table.data_bytes).fold(0, u64::saturating_add));
     format!("{part}{}, about {size}", human::plural(selected.len() + n_left_out, "table"))
 }

@@ -1,4 +1,5 @@
-//! Turns successive answers of `query-status` into one status for all sources, and into news that is printed once. Pure.
+//! Turns successive answers of `query-status` into one status for all sources, and into news that
+//! is printed once. Pure.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -23,7 +24,8 @@ use crate::view;
 const RATE_SAMPLES: usize = 20;
 const MAX_TABLE_BARS: usize = 6;
 
-/// The master's phases, grouped by the line that is shown for them. A task is in the first phase that one of its subtasks is in.
+/// The master's phases, grouped by the line that is shown for them. A task is in the first phase
+/// that one of its subtasks is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Paused by an error that needs an operator.
@@ -55,7 +57,8 @@ pub(super) struct Progress {
     dmctl: String,
     /// How to start a dm-proxy; shown once the task is in sync.
     pub(super) proxy_hint: Option<String>,
-    /// The last copy status of each source, so that the totals do not shrink when one of them finishes.
+    /// The last copy status of each source, so that the totals do not shrink when one of them
+    /// finishes.
     copies: BTreeMap<String, LoadStatus>,
     /// Times and the rows copied by then.
     samples: VecDeque<(Duration, i64)>,
@@ -116,12 +119,14 @@ impl Progress {
             for subtask in &one.sub_task_status {
                 phases.push(Phase::of(subtask));
                 let dmctl = format!("`{} ", self.dmctl);
-                let named =
-                    |(label, text): Line| (label, printable(&format!("{source}: {}", text.replace("`dmctl ", &dmctl))));
+                let named = |(label, text): Line| {
+                    (label, printable(&format!("{source}: {}", text.replace("`dmctl ", &dmctl))))
+                };
                 problems.extend(problems_of(subtask).into_iter().map(named));
                 match &subtask.status {
                     Some(Status::Load(load)) => {
-                        // The rows that a source has copied in earlier runs must not count towards the rate.
+                        // The rows that a source has copied in earlier runs must not count towards
+                        // the rate.
                         if !self.copies.contains_key(source) {
                             self.samples.clear();
                         }
@@ -136,7 +141,8 @@ impl Progress {
             }
         }
         let phase = phases.into_iter().min().unwrap_or(Phase::Waiting);
-        let mut news: Vec<Line> = problems.iter().filter(|it| !self.problems.contains(it)).cloned().collect();
+        let mut news: Vec<Line> =
+            problems.iter().filter(|it| !self.problems.contains(it)).cloned().collect();
         self.problems = problems;
         self.is_copying |= matches!(phase, Phase::Copying | Phase::Indexing);
         if phase == Phase::Replicating {
@@ -145,27 +151,43 @@ impl Progress {
             news.extend(self.validated.news(status, &report));
         }
         let text = match phase {
-            Phase::Failed => format!("by an error. When it is fixed: {}", self.command("resume-task")),
-            Phase::Retrying => format!("automatically. To retry now: {}", self.command("resume-task")),
-            Phase::Paused => format!("by an operator. To continue: {}", self.command("resume-task")),
+            Phase::Failed => {
+                format!("by an error. When it is fixed: {}", self.command("resume-task"))
+            }
+            Phase::Retrying => {
+                format!("automatically. To retry now: {}", self.command("resume-task"))
+            }
+            Phase::Paused => {
+                format!("by an operator. To continue: {}", self.command("resume-task"))
+            }
             Phase::Copying => self.copy_text(elapsed),
             Phase::Indexing => self.index_text(),
             Phase::Waiting => "for the dm-worker".to_owned(),
             Phase::Replicating => replication_text(&syncs),
             Phase::Finished if self.is_copying => copied(elapsed),
             Phase::Finished => {
-                "all tables of the earlier run. For a new copy, drop them and add --start-over.".to_owned()
+                "all tables of the earlier run. For a new copy, drop them and add --start-over."
+                    .to_owned()
             }
         };
-        Update { news, phase, text, bars: if phase == Phase::Copying { self.bars() } else { Vec::new() } }
+        Update {
+            news,
+            phase,
+            text,
+            bars: if phase == Phase::Copying { self.bars() } else { Vec::new() },
+        }
     }
 
     fn milestones(&mut self, syncs: &[&SubTaskStatus], elapsed: Duration) -> Vec<Line> {
-        let mut lines = Vec::from_iter(std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))));
-        if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up()) {
+        let mut lines = Vec::from_iter(
+            std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))),
+        );
+        if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up())
+        {
             self.was_in_sync = true;
             let [prepare, mirror, check, cutover, rollback] =
-                ["prepare", "mirror", "check-statements", "cutover", "rollback"].map(|name| self.command(name));
+                ["prepare", "mirror", "check-statements", "cutover", "rollback"]
+                    .map(|name| self.command(name));
             // Only a task that can have a proxy can be mirrored.
             let trial = match self.proxy_hint {
                 Some(_) => format!("{mirror}    # with the proxy below; without it:\n{check}"),
@@ -175,7 +197,8 @@ impl Progress {
                 "the former source has the target's changes".to_owned()
             } else {
                 format!(
-                    "In a second terminal, run the checks, and then move the application:\n{prepare}\n{trial}\n\
+                    "In a second terminal, run the checks, and then move the application:\n\
+                     {prepare}\n{trial}\n\
                      {cutover} --dry-run\n{cutover}\nTo move it back: {rollback}"
                 )
             };
@@ -218,14 +241,22 @@ impl Progress {
         }
         self.samples.push_front((elapsed, n_rows));
         self.samples.truncate(RATE_SAMPLES);
-        parts.extend(left.filter(|seconds| *seconds > 0).map(|seconds| format!("{} left", human::seconds(seconds))));
+        parts.extend(
+            left.filter(|seconds| *seconds > 0)
+                .map(|seconds| format!("{} left", human::seconds(seconds))),
+        );
         parts.extend(self.lag_text());
         parts.join(", ")
     }
 
     /// The lag of the rows that are copied so far.
     fn lag_text(&self) -> Option<String> {
-        let lag = self.copies.values().flat_map(|it| &it.replication).map(|it| it.seconds_behind_master).max()?;
+        let lag = self
+            .copies
+            .values()
+            .flat_map(|it| &it.replication)
+            .map(|it| it.seconds_behind_master)
+            .max()?;
         Some(format!("lag {}", human::seconds(u64::try_from(lag).ok()?)))
     }
 
@@ -241,7 +272,9 @@ impl Progress {
                 human::seconds(build.elapsed_seconds.unsigned_abs())
             ));
             parts.extend((build.percent >= 0).then(|| format!("{}%", build.percent)));
-            parts.extend(build.blockers.first().map(|blocker| format!("may be blocked by {blocker}")));
+            parts.extend(
+                build.blockers.first().map(|blocker| format!("may be blocked by {blocker}")),
+            );
         }
         parts.extend(self.lag_text());
         printable(&parts.join(", "))
@@ -254,16 +287,21 @@ impl Progress {
             human::plural(self.sum(|it| it.total_tables), "table")
         );
         let tables = self.copies.values().flat_map(|load| &load.tables);
-        let running = tables.filter(|it| it.finished_rows > 0 && it.finished_chunks < it.total_chunks).map(|it| Bar {
-            name: printable(&it.table.replace('`', "")),
-            percent: percent(it.finished_rows, it.estimate_total_rows),
-        });
-        std::iter::once(Bar { name, percent: self.percent() }).chain(running.take(MAX_TABLE_BARS)).collect()
+        let running = tables
+            .filter(|it| it.finished_rows > 0 && it.finished_chunks < it.total_chunks)
+            .map(|it| Bar {
+                name: printable(&it.table.replace('`', "")),
+                percent: percent(it.finished_rows, it.estimate_total_rows),
+            });
+        std::iter::once(Bar { name, percent: self.percent() })
+            .chain(running.take(MAX_TABLE_BARS))
+            .collect()
     }
 }
 
 fn complete(load: &mut LoadStatus) {
-    (load.estimate_total_rows, load.completed_tables, load.eta_seconds) = (load.finished_rows, load.total_tables, 0);
+    (load.estimate_total_rows, load.completed_tables, load.eta_seconds) =
+        (load.finished_rows, load.total_tables, 0);
     load.tables.clear();
     load.replication = None;
     if let Some(indexes) = &mut load.indexes {
@@ -288,7 +326,11 @@ fn longest(mut seconds: impl Iterator<Item = i64>) -> Option<u64> {
 
 fn replication_text(syncs: &[&SubTaskStatus]) -> String {
     let sum = |field: fn(&SyncStatus) -> i64| {
-        syncs.iter().filter_map(|it| it.sync()).map(|it| field(it).max(0).unsigned_abs()).sum::<u64>()
+        syncs
+            .iter()
+            .filter_map(|it| it.sync())
+            .map(|it| field(it).max(0).unsigned_abs())
+            .sum::<u64>()
     };
     let lag = longest(syncs.iter().map(|it| it.lag_seconds()));
     let mut parts = vec![
@@ -315,22 +357,45 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
         lines.push(("Error", view::error::of_parts(it)));
     }
     // Without the remaining time, so that the line is printed once.
-    if let Some(it) = subtask.binlog_retention.as_ref().filter(|it| it.state() == Some(Risk::Expiring)) {
-        lines.push(("Warning", format!("the source may purge binlogs that are still needed\n{}", it.advice)));
+    if let Some(it) =
+        subtask.binlog_retention.as_ref().filter(|it| it.state() == Some(Risk::Expiring))
+    {
+        lines.push((
+            "Warning",
+            format!("the source may purge binlogs that are still needed\n{}", it.advice),
+        ));
     }
     if subtask.copy_blocked_on.is_some() {
-        lines.push(("Warning", "the snapshot waits for other sessions or a replica; see query-status".to_owned()));
+        lines.push((
+            "Warning",
+            "the snapshot waits for other sessions or a replica; see query-status".to_owned(),
+        ));
     }
     for it in subtask.throttle.iter().filter(|it| it.limiting && !it.is_rate_limit()) {
-        lines.push(("Throttled", format!("the copy is backing off because of --{}; explain has the details", it.key)));
+        lines.push((
+            "Throttled",
+            format!("the copy is backing off because of --{}; explain has the details", it.key),
+        ));
     }
-    lines.extend(subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| ("Warning", line.to_owned())));
+    lines.extend(
+        subtask
+            .copy_restarts
+            .iter()
+            .flat_map(|it| it.lines())
+            .map(|line| ("Warning", line.to_owned())),
+    );
     for it in &subtask.duplicate_rows {
-        lines.push(("Warning", format!("the copy of {} has replaced rows with duplicate keys", it.table)));
+        lines.push((
+            "Warning",
+            format!("the copy of {} has replaced rows with duplicate keys", it.table),
+        ));
     }
     if let Some(sync) = subtask.replication() {
         for it in &sync.detached_tables {
-            lines.push(("Table", format!("{} is {}\n{}", it.table, it.state().as_str_name(), it.command)));
+            lines.push((
+                "Table",
+                format!("{} is {}\n{}", it.table, it.state().as_str_name(), it.command),
+            ));
         }
     }
     lines
@@ -339,14 +404,20 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
 #[cfg(test)]
 mod tests {
     use dm_proto::pb::{
-        DeferredIndexes, IndexBuild, ProcessError, ProcessResult, QueryStatusResponse, SourceStatus, TaskState,
+        DeferredIndexes, IndexBuild, ProcessError, ProcessResult, QueryStatusResponse,
+        SourceStatus, TaskState,
     };
 
     use super::*;
 
     fn subtask(phase: State, lag_seconds: i64, status: Status) -> SubTaskStatus {
         let caught_up = phase == State::Replicating;
-        let state = TaskState { phase: phase.as_str().to_owned(), lag_seconds, caught_up, ..Default::default() };
+        let state = TaskState {
+            phase: phase.as_str().to_owned(),
+            lag_seconds,
+            caught_up,
+            ..Default::default()
+        };
         SubTaskStatus { state: Some(state), status: Some(status), ..Default::default() }
     }
 
@@ -356,10 +427,23 @@ mod tests {
     }
 
     fn indexing() -> SubTaskStatus {
-        let build = IndexBuild { table: "`d`.`t`".to_owned(), elapsed_seconds: 7, percent: 40, ..Default::default() };
-        let indexes =
-            DeferredIndexes { completed_tables: 1, total_tables: 2, is_current_stage: true, running: vec![build] };
-        subtask(State::Indexing, -1, Status::Load(LoadStatus { indexes: Some(indexes), ..Default::default() }))
+        let build = IndexBuild {
+            table: "`d`.`t`".to_owned(),
+            elapsed_seconds: 7,
+            percent: 40,
+            ..Default::default()
+        };
+        let indexes = DeferredIndexes {
+            completed_tables: 1,
+            total_tables: 2,
+            is_current_stage: true,
+            running: vec![build],
+        };
+        subtask(
+            State::Indexing,
+            -1,
+            Status::Load(LoadStatus { indexes: Some(indexes), ..Default::default() }),
+        )
     }
 
     fn lagging(seconds: i64) -> SubTaskStatus {
@@ -372,17 +456,28 @@ mod tests {
 
     #[test]
     fn a_task_name_cannot_run_a_shell_command() {
-        assert_eq!(Progress::new("x;id", "dmctl".to_owned(), Start::Copy).command("cutover"), "dmctl cutover 'x;id'");
+        assert_eq!(
+            Progress::new("x;id", "dmctl".to_owned(), Start::Copy).command("cutover"),
+            "dmctl cutover 'x;id'"
+        );
     }
 
     #[test]
     fn two_sources_share_one_status_and_news_comes_once() {
-        let result = Some(ProcessResult { errors: vec![ProcessError::default()], ..Default::default() });
-        let failed = SubTaskStatus { result, ..subtask(State::Error, 0, Status::Sync(SyncStatus::default())) };
+        let result =
+            Some(ProcessResult { errors: vec![ProcessError::default()], ..Default::default() });
+        let failed = SubTaskStatus {
+            result,
+            ..subtask(State::Error, 0, Status::Sync(SyncStatus::default()))
+        };
         let paused = "by an error. When it is fixed: dmctl resume-task shop";
         let steps = [
             ([copying(0, -1), copying(0, -1)], "", "0%, 0 rows"),
-            ([copying(1_000, 1), copying(200, 150)], "", "60%, 1,200 rows, 1,200 rows/s, 2 min 30 s left"),
+            (
+                [copying(1_000, 1), copying(200, 150)],
+                "",
+                "60%, 1,200 rows, 1,200 rows/s, 2 min 30 s left",
+            ),
             ([lagging(0), copying(600, -1)], "", "80%, 1,600 rows, 800 rows/s, 1 s left"),
             ([lagging(0), indexing()], "", "1 of 2 tables, d.t for 7 s, 40%"),
             ([lagging(0), lagging(-1)], "Copied", "lag unknown, 0 rows/s"),
@@ -393,12 +488,17 @@ mod tests {
         ];
         let mut progress = Progress::new("shop", "dmctl".to_owned(), Start::Copy);
         for (second, (subtasks, news, text)) in (0..).zip(steps) {
-            let sources = subtasks.into_iter().zip(["a", "b"]).map(|(subtask, source)| QueryStatusResponse {
-                source_status: Some(SourceStatus { source: source.to_owned(), ..Default::default() }),
-                sub_task_status: vec![subtask],
-                ..Default::default()
-            });
-            let status = QueryStatusListResponse { sources: sources.collect(), ..Default::default() };
+            let sources =
+                subtasks.into_iter().zip(["a", "b"]).map(|(subtask, source)| QueryStatusResponse {
+                    source_status: Some(SourceStatus {
+                        source: source.to_owned(),
+                        ..Default::default()
+                    }),
+                    sub_task_status: vec![subtask],
+                    ..Default::default()
+                });
+            let status =
+                QueryStatusListResponse { sources: sources.collect(), ..Default::default() };
             let update = progress.update(&status, Duration::from_secs(second));
             let labels: String = update.news.iter().map(|(label, _)| *label).collect();
             assert_eq!((labels.as_str(), update.text.as_str()), (news, text));

@@ -1,4 +1,5 @@
-//! What `migrate` says about dm-proxy: the command that starts one, with its files, and what Ctrl-C means for it.
+//! What `migrate` says about dm-proxy: the command that starts one, with its files, and what Ctrl-C
+//! means for it.
 
 use std::{fs, io, path::Path};
 
@@ -11,9 +12,11 @@ use dm_proto::{cluster::ProxyState, pb::ProxyInfo};
 use super::{local_cluster::LocalCluster, submit::Master};
 use crate::{app::Globals, client::local_token};
 
-/// The command always names it. A proxy reads the file again at every dry run, but a new flag would need a restart.
+/// The command always names it. A proxy reads the file again at every dry run, but a new flag would
+/// need a restart.
 const PASSWORD_FILE: &str = "proxy-passwords";
-const PASSWORD_FILE_HEADER: &str = "# One USER:PASSWORD on each line. dm-proxy reads this file again at every dry run.";
+const PASSWORD_FILE_HEADER: &str =
+    "# One USER:PASSWORD on each line. dm-proxy reads this file again at every dry run.";
 
 /// What the servers mean for a proxy. The default is for servers that were not examined.
 #[derive(Clone, Copy, Default)]
@@ -24,7 +27,8 @@ pub(super) struct Outlook {
 }
 
 impl Outlook {
-    /// The migration needs no proxy, so a query that fails does not stop it. The leader and the dry run check again.
+    /// The migration needs no proxy, so a query that fails does not stop it. The leader and the dry
+    /// run check again.
     pub(super) async fn of(servers: &mut Servers) -> Self {
         let [source] = servers.sources.as_mut_slice() else { return Self::default() };
         let is_source_replica = source.is_replica().await.unwrap_or(false);
@@ -34,8 +38,8 @@ impl Outlook {
     }
 }
 
-/// `None` if no proxy can move the application. The proxy of a local cluster gets its token here. In another cluster, an
-/// admin decides who gets one.
+/// `None` if no proxy can move the application. The proxy of a local cluster gets its token here.
+/// In another cluster, an admin decides who gets one.
 pub(super) async fn hint(
     migration: &Migration,
     outlook: Outlook,
@@ -47,14 +51,17 @@ pub(super) async fn hint(
         return Ok(None);
     }
     if outlook.is_source_replica {
-        let text = "Do not use dm-proxy: the source is a replica, and would receive the application's writes.";
+        let text = "Do not use dm-proxy: the source is a replica, and would receive the \
+                    application's writes.";
         return Ok(Some(text.to_owned()));
     }
     let task = shell_word(&migration.name);
-    let command =
-        |masters: &str, files: String| format!("dm-proxy {masters} --task {task} --listen 127.0.0.1:6033 {files}");
+    let command = |masters: &str, files: String| {
+        format!("dm-proxy {masters} --task {task} --listen 127.0.0.1:6033 {files}")
+    };
     let masters = format!("--master-addr {}", shell_word(&globals.master_addrs.join(",")));
-    let mut lines = vec!["For a cutover without errors, first point the application at this proxy:".to_owned()];
+    let mut lines =
+        vec!["For a cutover without errors, first point the application at this proxy:".to_owned()];
     let mut passwords = PASSWORD_FILE.to_owned();
     if let Some(local) = local {
         local.proxy_token.issue(master, &migration.name).await?;
@@ -64,12 +71,24 @@ pub(super) async fn hint(
         let token = shell_word(&local.proxy_token.path().display().to_string());
         lines.push(command(&masters, format!("--token-file {token} --password-file {passwords}")));
         if let Some(port) = &local.proxy_port {
-            let masters = format!("--master-addr {} --master-fingerprint {}", shell_word(&port.addr), port.fingerprint);
-            lines.push("On another host, copy these two files into a private directory, and run there:".to_owned());
-            lines.push(command(&masters, format!("--token-file proxy-token --password-file {PASSWORD_FILE}")));
+            let masters = format!(
+                "--master-addr {} --master-fingerprint {}",
+                shell_word(&port.addr),
+                port.fingerprint
+            );
+            lines.push(
+                "On another host, copy these two files into a private directory, and run there:"
+                    .to_owned(),
+            );
+            lines.push(command(
+                &masters,
+                format!("--token-file proxy-token --password-file {PASSWORD_FILE}"),
+            ));
         } else {
             lines.push(
-                "For proxies on other hosts, repeat this migration's command with --proxy-addr HOST:PORT.".to_owned(),
+                "For proxies on other hosts, repeat this migration's command with \
+                 --proxy-addr HOST:PORT."
+                    .to_owned(),
             );
         }
     } else {
@@ -79,8 +98,8 @@ pub(super) async fn hint(
     }
     if outlook.needs_passwords {
         lines.push(format!(
-            "The target lacks mysql_native_password. The sessions of accounts that use it can move only if you add a \
-             line USER:PASSWORD for each to {passwords}"
+            "The target lacks mysql_native_password. The sessions of accounts that use it can move \
+             only if you add a line USER:PASSWORD for each to {passwords}"
         ));
     }
     Ok(Some(lines.join("\n")))
@@ -94,7 +113,8 @@ pub(super) fn without_cluster(proxy: &ProxyInfo) -> String {
             format!("keeps forwarding to the {side} {server}.")
         }
         Some(ProxyState::Holding | ProxyState::Held) => {
-            "has paused the application, whose commands will fail. Run the same command now.".to_owned()
+            "has paused the application, whose commands will fail. Run the same command now."
+                .to_owned()
         }
         Some(ProxyState::Waiting) => "serves nobody until the same command runs again.".to_owned(),
         Some(ProxyState::Silent | ProxyState::Unknown) | None => {
@@ -109,10 +129,12 @@ fn credential(migration: &Migration, globals: &Globals) -> Option<String> {
     let dmctl = globals.dmctl();
     let task = shell_word(&migration.name);
     let name = shell_word(&format!("proxy-{}", migration.name));
-    let tls = if globals.tls.is_some() { "TLS flags with a certificate of its own, and " } else { "" };
+    let tls =
+        if globals.tls.is_some() { "TLS flags with a certificate of its own, and " } else { "" };
     (globals.tls.is_some() || globals.token.is_some()).then(|| {
         format!(
-            "It needs {tls}this token in DM_PROXY_TOKEN:\n{dmctl} access create-token {name} --role proxy --task {task}"
+            "It needs {tls}this token in DM_PROXY_TOKEN:\n\
+             {dmctl} access create-token {name} --role proxy --task {task}"
         )
     })
 }
@@ -122,11 +144,14 @@ fn create_password_file(path: &Path) -> io::Result<()> {
     if fs::exists(path)? { Ok(()) } else { local_token::write(path, PASSWORD_FILE_HEADER) }
 }
 
-/// False if the task only copies, shards are merged, a database is renamed, or a URL has several hosts.
+/// False if the task only copies, shards are merged, a database is renamed, or a URL has several
+/// hosts.
 fn can_move(migration: &Migration) -> bool {
     let [source] = migration.sources.as_slice() else { return false };
     let databases = source.database_patterns();
-    let has_several_hosts = [&source.url, &migration.target].iter().any(|url| url.host.contains(','));
-    let renames = source.target_database_patterns().iter().any(|it| !databases.contains(&it.as_str()));
+    let has_several_hosts =
+        [&source.url, &migration.target].iter().any(|url| url.host.contains(','));
+    let renames =
+        source.target_database_patterns().iter().any(|it| !databases.contains(&it.as_str()));
     !(migration.copy_only || migration.is_merge() || has_several_hosts || renames)
 }

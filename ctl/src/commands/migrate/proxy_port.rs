@@ -1,6 +1,7 @@
 //! The port on which the local master serves proxies of other hosts, and its certificate (ADR 117).
 //!
-//! The certificate stays in the state directory, so the fingerprint in a proxy's command is valid from run to run.
+//! The certificate stays in the state directory, so the fingerprint in a proxy's command is valid
+//! from run to run.
 
 use std::{fs, net::SocketAddr, path::Path};
 
@@ -26,17 +27,28 @@ pub(super) struct ProxyPort {
 }
 
 impl ProxyPort {
-    /// Checks `--proxy-addr`, and creates the certificate if `directory` has none. It does not keep the port.
-    pub(super) async fn reserve(addr: &str, migration: &Migration, directory: &Path) -> Result<Self> {
-        let bad = |message: String, fix: &str| refusal(BAD_OPTION, message).with_workaround(fix.to_owned());
-        let has_port = addr.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0));
+    /// Checks `--proxy-addr`, and creates the certificate if `directory` has none. It does not keep
+    /// the port.
+    pub(super) async fn reserve(
+        addr: &str,
+        migration: &Migration,
+        directory: &Path,
+    ) -> Result<Self> {
+        let bad = |message: String, fix: &str| {
+            refusal(BAD_OPTION, message).with_workaround(fix.to_owned())
+        };
+        let has_port = addr
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0));
         let listen_addr = match serve::listen(addr).await {
             Ok(listener) if has_port => listener.local_addr()?,
             result => {
-                let reason = result.map_or_else(|error| error.source.to_string(), |_| "it has no port".to_owned());
+                let reason = result
+                    .map_or_else(|error| error.source.to_string(), |_| "it has no port".to_owned());
                 bail!(bad(
                     format!("cannot listen on --proxy-addr {addr}: {reason}"),
-                    "Give an address of this host with a free port, such as 10.0.0.5:8263, or 0.0.0.0:8263 for all interfaces."
+                    "Give an address of this host with a free port, such as 10.0.0.5:8263, \
+                     or 0.0.0.0:8263 for all interfaces."
                 ));
             }
         };
@@ -45,11 +57,13 @@ impl ProxyPort {
         if let Some(server) = local_server.filter(|_| !listen_addr.ip().is_loopback()) {
             bail!(bad(
                 format!("a proxy on another host would look for {server} on its own host"),
-                "Write the URLs with addresses that the application's hosts can reach. If the migration has begun, also add --take-over."
+                "Write the URLs with addresses that the application's hosts can reach. \
+                 If the migration has begun, also add --take-over."
             ));
         }
         let addr = if listen_addr.ip().is_unspecified() {
-            let host = fs::read_to_string("/proc/sys/kernel/hostname").context("read this host's name")?;
+            let host =
+                fs::read_to_string("/proc/sys/kernel/hostname").context("read this host's name")?;
             format!("{}:{}", host.trim(), listen_addr.port())
         } else {
             addr.to_owned()

@@ -1,8 +1,9 @@
-//! The token with which a dm-proxy attaches to the local cluster. It has the proxy role for the migration's task.
+//! The token with which a dm-proxy attaches to the local cluster. It has the proxy role for the
+//! migration's task.
 //!
-//! Its rule is in the master's state, and the token in the state directory, so it stays valid from run to run. The file
-//! that a proxy reads is a copy, which exists only while the master has its port: a proxy must not attach to another user
-//! who has taken that port.
+//! Its rule is in the master's state, and the token in the state directory, so it stays valid from
+//! run to run. The file that a proxy reads is a copy, which exists only while the master has its
+//! port: a proxy must not attach to another user who has taken that port.
 
 use std::{
     fs, io,
@@ -42,15 +43,18 @@ impl ProxyToken {
         &self.path
     }
 
-    /// Lets proxies read the stored token, if there is one, until this is dropped. The master must have bound its port.
+    /// Lets proxies read the stored token, if there is one, until this is dropped. The master must
+    /// have bound its port.
     pub(super) fn share(&mut self) -> io::Result<()> {
         // Dropping the earlier copy afterwards would remove the new one.
         self.shared = None;
-        self.shared = self.read().map(|token| TokenFile::create(self.path.clone(), &token)).transpose()?;
+        self.shared =
+            self.read().map(|token| TokenFile::create(self.path.clone(), &token)).transpose()?;
         Ok(())
     }
 
-    /// Creates and shares a token, unless the stored one still has its rule. It may be interrupted at any point.
+    /// Creates and shares a token, unless the stored one still has its rule. It may be interrupted
+    /// at any point.
     pub(super) async fn issue(&mut self, master: &mut Master, task: &str) -> Result<()> {
         let listed = rpc(master.list_access(ListAccessRequest {}).await)?;
         accepted(listed.result, &listed.msg)?;
@@ -63,8 +67,11 @@ impl ProxyToken {
         if has_rule {
             change(master, AccessOp::RevokeAccess, ChangeAccessRequest::default()).await?;
         }
-        let grant =
-            ChangeAccessRequest { role: Role::Proxy.to_string(), proxy_task: task.to_owned(), ..Default::default() };
+        let grant = ChangeAccessRequest {
+            role: Role::Proxy.to_string(),
+            proxy_task: task.to_owned(),
+            ..Default::default()
+        };
         let token = change(master, AccessOp::CreateToken, grant).await?;
         local_token::write(&self.stored, &token)?;
         Ok(self.share()?)

@@ -1,4 +1,5 @@
-//! Labelled lines, and below them a status that a terminal redraws and a pipe gets every few seconds.
+//! Labelled lines, and below them a status that a terminal redraws and a pipe gets every few
+//! seconds.
 
 use std::time::{Duration, Instant};
 
@@ -29,8 +30,10 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn new() -> Self {
-        let template = ProgressStyle::with_template("{msg}").expect("invariant: the template is valid");
-        let live = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout()).with_style(template);
+        let template =
+            ProgressStyle::with_template("{msg}").expect("invariant: the template is valid");
+        let live =
+            ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout()).with_style(template);
         Self { live, last_status: None, conclusion: String::new() }
     }
 
@@ -67,10 +70,14 @@ impl Screen {
 
     pub(super) fn status(&mut self, label: &'static str, text: &str, bars: &[Bar]) {
         if !self.live.is_hidden() {
-            let bars = bars.iter().map(|bar| truncate_str(&draw(bar), text_width(), "").into_owned());
+            let bars =
+                bars.iter().map(|bar| truncate_str(&draw(bar), text_width(), "").into_owned());
             let lines: Vec<String> = std::iter::once(text.to_owned()).chain(bars).collect();
             self.live.set_message(labelled(label, &lines.join("\n")));
-        } else if self.last_status.is_none_or(|(last, at)| last != label || at.elapsed() >= PIPE_INTERVAL) {
+        } else if self
+            .last_status
+            .is_none_or(|(last, at)| last != label || at.elapsed() >= PIPE_INTERVAL)
+        {
             self.last_status = Some((label, Instant::now()));
             self.print(label, text);
         }
@@ -81,15 +88,20 @@ fn text_width() -> usize {
     usize::from(Term::stdout().size().1).saturating_sub(LABEL_WIDTH + 1)
 }
 
-/// Breaks a line between words, with a hanging indent. Commands stay in one piece, so that they can be pasted.
+/// Breaks a line between words, with a hanging indent. Commands stay in one piece, so that they can
+/// be pasted.
 fn wrap(line: &str, width: usize) -> String {
     let text = line.trim_start_matches([' ', '-']);
-    if text.starts_with("dmctl ") || text.starts_with("dm-proxy -") || text.contains(": dmctl ") || text.ends_with(';')
+    if text.starts_with("dmctl ")
+        || text.starts_with("dm-proxy -")
+        || text.contains(": dmctl ")
+        || text.ends_with(';')
     {
         return line.to_owned();
     }
     let indent = line.len() - text.len();
-    line[..indent].to_owned() + &layout::wrap(text, width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
+    line[..indent].to_owned()
+        + &layout::wrap(text, width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
 }
 
 fn draw(Bar { name, percent }: &Bar) -> String {

@@ -1,4 +1,5 @@
-//! The command that copies again after a rollback: this process's own, with `--start-over`. It never has a password.
+//! The command that copies again after a rollback: this process's own, with `--start-over`. It
+//! never has a password.
 
 use dm_model::shell_word;
 
@@ -9,7 +10,8 @@ use crate::args::concealed;
 pub(super) fn advice() -> String {
     let Some(line) = command(&concealed::arguments()) else { return String::new() };
     printable(&format!(
-        "To migrate again afterwards, drop the migrated tables and events in the target, and run:\n{line}"
+        "To migrate again afterwards, drop the migrated tables and events in the target, and run:\n\
+         {line}"
     ))
 }
 
@@ -18,7 +20,9 @@ fn command(words: &[String]) -> Option<String> {
         return None;
     }
     let mut line = vec!["dmctl".to_owned()];
-    for word in words.iter().filter(|word| !["--start-over", "--take-over"].contains(&word.as_str())) {
+    for word in
+        words.iter().filter(|word| !["--start-over", "--take-over"].contains(&word.as_str()))
+    {
         line.push(shell_word(&without_password(word)));
     }
     Some(line.join(" ") + " --start-over")
@@ -39,12 +43,26 @@ mod tests {
 
     #[test]
     fn the_command_keeps_the_arguments_and_drops_the_passwords() {
-        let words =
-            ["migrate", "mysql://dm:hush:p@ss@db1:3306/shop", "tidb://root@db2:4000", "--take-over", "--tables", "a*"];
+        let words = [
+            "migrate",
+            "mysql://dm:hush:p@ss@db1:3306/shop",
+            "tidb://root@db2:4000",
+            "--take-over",
+            "--tables",
+            "a*",
+        ];
         let line = command(&words.map(str::to_owned)).unwrap();
         assert_eq!(
             shlex::split(&line).unwrap(),
-            ["dmctl", "migrate", "mysql://dm@db1:3306/shop", "tidb://root@db2:4000", "--tables", "a*", "--start-over"]
+            [
+                "dmctl",
+                "migrate",
+                "mysql://dm@db1:3306/shop",
+                "tidb://root@db2:4000",
+                "--tables",
+                "a*",
+                "--start-over"
+            ]
         );
         assert_eq!(command(&["--master-addr=:8261".to_owned()]), None);
     }

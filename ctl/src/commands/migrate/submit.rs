@@ -1,4 +1,5 @@
-//! Creates, updates and removes a migration's sources and task, with the requests that other commands use.
+//! Creates, updates and removes a migration's sources and task, with the requests that other
+//! commands use.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,9 +13,10 @@ use dm_migration::{
 use dm_proto::{
     error_text,
     pb::{
-        CheckProgressResponse, ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest,
-        QueryStatusListRequest, QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse, TaskOp,
-        UpdateTaskRequest, master_client::MasterClient,
+        CheckProgressResponse, ListConfigsRequest, ListConfigsResponse, OperateSourceRequest,
+        OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse, SourceOp,
+        StartTaskRequest, StartTaskResponse, TaskOp, UpdateTaskRequest,
+        master_client::MasterClient,
     },
 };
 use dm_runtime::token::TokenChannel;
@@ -43,41 +45,74 @@ pub(super) async fn task_names(master: &mut Master) -> Option<BTreeSet<String>> 
     Some(subtasks.map(|subtask| subtask.name).collect())
 }
 
-/// The files contain passwords, so the audit log records this as an export, unless the cluster is empty.
-pub(super) async fn stored_files(globals: &Globals, master: &mut Master) -> Result<ListConfigsResponse> {
+/// The files contain passwords, so the audit log records this as an export, unless the cluster is
+/// empty.
+pub(super) async fn stored_files(
+    globals: &Globals,
+    master: &mut Master,
+) -> Result<ListConfigsResponse> {
     if all_sources(master).await.is_some_and(|sources| sources.is_empty()) {
         return Ok(ListConfigsResponse::default());
     }
     let request = ListConfigsRequest {};
-    let response = ask_idempotent(globals, request, async |master, request| master.list_configs(request).await).await?;
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.list_configs(request).await
+    })
+    .await?;
     accepted(response.result, &response.msg)?;
     Ok(response)
 }
 
-/// Removes the task and the sources of an earlier run. A source that a person has created is left alone.
-pub(super) async fn remove(globals: &Globals, migration: &Migration, stored: &ListConfigsResponse) -> Result<()> {
+/// Removes the task and the sources of an earlier run. A source that a person has created is left
+/// alone.
+pub(super) async fn remove(
+    globals: &Globals,
+    migration: &Migration,
+    stored: &ListConfigsResponse,
+) -> Result<()> {
     if stored.tasks.contains_key(&migration.name) {
         // The old target may be gone. Otherwise, the new task's takeover fences the old owner.
         let op = TaskOp::Delete.into();
         let name = migration.name.clone();
-        let request =
-            OperateTaskRequest { op, name, force: true, request_id: retry::request_id(), ..Default::default() };
-        let response =
-            ask_idempotent(globals, request, async |master, request| master.operate_task(request).await).await?;
+        let request = OperateTaskRequest {
+            op,
+            name,
+            force: true,
+            request_id: retry::request_id(),
+            ..Default::default()
+        };
+        let response = ask_idempotent(globals, request, async |master, request| {
+            master.operate_task(request).await
+        })
+        .await?;
         accepted(response.result, &response.msg)?;
     }
-    let is_ours = |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());
-    let source_id: Vec<String> = migration.sources.iter().map(|source| source.id.clone()).filter(is_ours).collect();
+    let is_ours =
+        |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());
+    let source_id: Vec<String> =
+        migration.sources.iter().map(|source| source.id.clone()).filter(is_ours).collect();
     if source_id.is_empty() {
         return Ok(());
     }
-    operate_sources(globals, SourceOp::StopSource, OperateSourceRequest { source_id, ..Default::default() }).await
+    operate_sources(
+        globals,
+        SourceOp::StopSource,
+        OperateSourceRequest { source_id, ..Default::default() },
+    )
+    .await
 }
 
-/// Creates the sources and starts the task, which runs the precheck. A refusal leaves nothing in the cluster.
-pub(super) async fn create(globals: &Globals, migration: &Migration, start: Start, screen: &Screen) -> Result<()> {
+/// Creates the sources and starts the task, which runs the precheck. A refusal leaves nothing in
+/// the cluster.
+pub(super) async fn create(
+    globals: &Globals,
+    migration: &Migration,
+    start: Start,
+    screen: &Screen,
+) -> Result<()> {
     let files = migration.files(Passwords::Include);
-    let sources: Vec<String> = files.sources.iter().map(|file| inline_tls(file)).collect::<Result<_>>()?;
+    let sources: Vec<String> =
+        files.sources.iter().map(|file| inline_tls(file)).collect::<Result<_>>()?;
     let request = StartTaskRequest {
         task: inline_tls(&files.task)?,
         remove_meta: start == Start::CopyAgain,
@@ -97,7 +132,10 @@ pub(super) async fn create(globals: &Globals, migration: &Migration, start: Star
         // If this fails, the next attempt removes them.
         let _left = operate_sources(globals, SourceOp::StopSource, sources).await;
         accepted(response.msg.is_empty(), &response.msg)?;
-        bail!("the precheck has failed, and nothing was copied\nFix the problems above, then run the same command.");
+        bail!(
+            "the precheck has failed, and nothing was copied\n\
+             Fix the problems above, then run the same command."
+        );
     }
     if !response.msg.is_empty() {
         screen.print("Note", &printable(&response.msg));
@@ -105,7 +143,8 @@ pub(super) async fn create(globals: &Globals, migration: &Migration, start: Star
     Ok(())
 }
 
-/// A new cluster refuses a shard merge until its leader has raised the cluster version, shortly after the start.
+/// A new cluster refuses a shard merge until its leader has raised the cluster version, shortly
+/// after the start.
 async fn start_task(
     globals: &Globals,
     name: &str,
@@ -114,8 +153,9 @@ async fn start_task(
 ) -> Result<StartTaskResponse> {
     const CLUSTER_VERSION_TOO_LOW: u32 = 60418;
     const N_RETRIES: u32 = 20;
-    let show =
-        |progress: CheckProgressResponse| screen.steps("Checking", progress.finished_steps, progress.known_steps);
+    let show = |progress: CheckProgressResponse| {
+        screen.steps("Checking", progress.finished_steps, progress.known_steps)
+    };
     let send = async || {
         ask_idempotent(globals, request.clone(), async |master, request| {
             follow_precheck(master.clone(), name, master.start_task(request), show).await
@@ -132,14 +172,17 @@ async fn start_task(
     send().await
 }
 
-/// Passes on users, passwords, certificates and replicas that have changed since the last run. Returns the new task file, if any.
+/// Passes on users, passwords, certificates and replicas that have changed since the last run.
+/// Returns the new task file, if any.
 pub(super) async fn update_logins(
     globals: &Globals,
     migration: &Migration,
     stored: &ListConfigsResponse,
 ) -> Result<Option<String>> {
     let files = migration.files(Passwords::Include);
-    let updated = |stored: Option<&String>, fresh: &str| inline_tls(fresh).map(|fresh| with_login_of(stored?, &fresh));
+    let updated = |stored: Option<&String>, fresh: &str| {
+        inline_tls(fresh).map(|fresh| with_login_of(stored?, &fresh))
+    };
     for (source, fresh) in migration.sources.iter().zip(&files.sources) {
         let stored = stored.sources.get(&source.id);
         let with_replica = stored.and_then(|file| with_read_replica_of(file, source));
@@ -148,12 +191,15 @@ pub(super) async fn update_logins(
             operate_sources(globals, SourceOp::UpdateSource, source).await?;
         }
     }
-    let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? else { return Ok(None) };
+    let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? else {
+        return Ok(None);
+    };
     update_task(globals, task.clone()).await?;
     Ok(Some(task))
 }
 
-/// Applies the limits and `--table-ids` to the `stored` task file. Settings without a flag keep their values.
+/// Applies the limits and `--table-ids` to the `stored` task file. Settings without a flag keep
+/// their values.
 pub(super) async fn update_settings(
     globals: &Globals,
     stored: &str,
@@ -167,15 +213,24 @@ pub(super) async fn update_settings(
 
 async fn update_task(globals: &Globals, task: String) -> Result<()> {
     let request = UpdateTaskRequest { task, dry_run: false, request_id: retry::request_id() };
-    let response = ask_idempotent(globals, request, async |master, request| master.update_task(request).await).await?;
+    let response =
+        ask_idempotent(globals, request, async |master, request| master.update_task(request).await)
+            .await?;
     accepted(response.result, &response.msg)
 }
 
 /// `sources` names the sources, or has their files.
-async fn operate_sources(globals: &Globals, op: SourceOp, sources: OperateSourceRequest) -> Result<()> {
-    let request = OperateSourceRequest { op: op.into(), request_id: retry::request_id(), ..sources };
-    let response =
-        ask_idempotent(globals, request, async |master, request| master.operate_source(request).await).await?;
+async fn operate_sources(
+    globals: &Globals,
+    op: SourceOp,
+    sources: OperateSourceRequest,
+) -> Result<()> {
+    let request =
+        OperateSourceRequest { op: op.into(), request_id: retry::request_id(), ..sources };
+    let response = ask_idempotent(globals, request, async |master, request| {
+        master.operate_source(request).await
+    })
+    .await?;
     accepted(response.result, &response.msg)
 }
 

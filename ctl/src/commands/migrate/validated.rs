@@ -2,7 +2,10 @@
 
 use anyhow::{Result, ensure};
 use dm_proto::{
-    pb::{GetValidationStatusRequest, QueryStatusListResponse, ValidationReportRequest, ValidationStatus},
+    pb::{
+        GetValidationStatusRequest, QueryStatusListResponse, ValidationReportRequest,
+        ValidationStatus,
+    },
     validation::ShownVerdict,
 };
 
@@ -22,7 +25,11 @@ pub(super) struct Validated {
 
 impl Validated {
     /// A label and its text. `report` is the command that shows the details.
-    pub(super) fn news(&mut self, status: &QueryStatusListResponse, report: &str) -> Option<(&'static str, String)> {
+    pub(super) fn news(
+        &mut self,
+        status: &QueryStatusListResponse,
+        report: &str,
+    ) -> Option<(&'static str, String)> {
         let subtasks = status.subtasks();
         let validators = subtasks.map(|it| it.validation.clone()).collect::<Option<Vec<_>>>()?;
         let mut comparisons = validators.iter().flat_map(|it| &it.comparison);
@@ -31,9 +38,11 @@ impl Validated {
             ("Validated", summary(&validators))
         } else if validators.iter().any(|it| it.verdict() == Some(ShownVerdict::Different)) {
             ("Different", details())
-        } else if comparisons
-            .all(|it| it.finished_round > 0 && it.pending_tables == 0 && it.verdict() != Some(ShownVerdict::Stale))
-        {
+        } else if comparisons.all(|it| {
+            it.finished_round > 0
+                && it.pending_tables == 0
+                && it.verdict() != Some(ShownVerdict::Stale)
+        }) {
             ("Incomplete", details())
         } else {
             return None;
@@ -42,24 +51,32 @@ impl Validated {
     }
 }
 
-/// The last line of a migration that only copies. Any problem comes with the report, because the cluster is about to stop.
+/// The last line of a migration that only copies. Any problem comes with the report, because the
+/// cluster is about to stop.
 ///
 /// # Errors
 /// The target differs from the source, or the result cannot be read.
 pub(super) async fn of_copy(globals: &Globals, task: &str) -> Result<String> {
     let request = GetValidationStatusRequest { task_name: task.to_owned(), ..Default::default() };
-    let status =
-        ask_idempotent(globals, request, async |master, request| master.get_validation_status(request).await).await?;
+    let status = ask_idempotent(globals, request, async |master, request| {
+        master.get_validation_status(request).await
+    })
+    .await?;
     ensure!(status.result, "{}", view::error::render(&status.msg));
     let text = summary(&status.validators);
     if is_valid(&status.validators) {
         return Ok(labelled("Validated", &text));
     }
     let request = ValidationReportRequest { task_name: task.to_owned() };
-    let report =
-        ask_idempotent(globals, request, async |master, request| master.validation_report(request).await).await?;
+    let report = ask_idempotent(globals, request, async |master, request| {
+        master.validation_report(request).await
+    })
+    .await?;
     out::line(&view::report::text(&report));
-    ensure!(report.verdict() != Some(ShownVerdict::Different), "the copy is complete, but differs from the source");
+    ensure!(
+        report.verdict() != Some(ShownVerdict::Different),
+        "the copy is complete, but differs from the source"
+    );
     Ok(labelled("Incomplete", &text))
 }
 

@@ -1,5 +1,5 @@
-//! Shows the task, its cutover and its reverse task. The local cluster must outlive all three: only its master can
-//! finish or undo a cutover, and it serves the console and a rollback.
+//! Shows the task, its cutover and its reverse task. The local cluster must outlive all three: only
+//! its master can finish or undo a cutover, and it serves the console and a rollback.
 
 use std::time::{Duration, Instant};
 
@@ -7,8 +7,8 @@ use anyhow::{Result, bail, ensure};
 use dm_cutover_rules::rollback_plan::reverse_name;
 use dm_migration::start::Start;
 use dm_proto::pb::{
-    CutoverOp, CutoverStage, CutoverStatus, ListMemberRequest, OperateCutoverRequest, QueryStatusListRequest,
-    members::Member,
+    CutoverOp, CutoverStage, CutoverStatus, ListMemberRequest, OperateCutoverRequest,
+    QueryStatusListRequest, members::Member,
 };
 use tokio::time::{sleep, timeout};
 
@@ -33,18 +33,27 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl MigrationRun {
-    /// Returns the last line when the task is finished or stopped. An error of a replicating task does not end this:
-    /// the commands that fix it need the cluster.
+    /// Returns the last line when the task is finished or stopped. An error of a replicating task
+    /// does not end this: the commands that fix it need the cluster.
     pub(super) async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
         let mut name = self.migration.name.clone();
         let dmctl = self.globals.dmctl();
         let began = Instant::now();
         let mut progress = Progress::new(&name, dmctl.clone(), start);
         // The migration needs no proxy, so it goes on without a token for one.
-        match proxy_command::hint(&self.migration, self.outlook, &self.globals, self.local.as_mut(), &mut master).await
+        match proxy_command::hint(
+            &self.migration,
+            self.outlook,
+            &self.globals,
+            self.local.as_mut(),
+            &mut master,
+        )
+        .await
         {
             Ok(hint) => progress.proxy_hint = hint,
-            Err(error) => self.screen.print("Warning", &printable(&format!("dm-proxy has no token: {error:#}"))),
+            Err(error) => self
+                .screen
+                .print("Warning", &printable(&format!("dm-proxy has no token: {error:#}"))),
         }
         let mut news = CutoverNews::default();
         loop {
@@ -54,7 +63,8 @@ impl MigrationRun {
             let is_refused = matches!(&status, Ok(Ok(status)) if !status.result);
             let others = if is_refused { submit::task_names(&mut master).await } else { None };
             // Asked last, so that it includes a cutover that has just paused or removed the task.
-            let is_current = matches!(status, Ok(Ok(_))) && self.refresh_cutover(&mut master).await.is_ok();
+            let is_current =
+                matches!(status, Ok(Ok(_))) && self.refresh_cutover(&mut master).await.is_ok();
             for (label, text) in self.cutover.iter().flat_map(|it| news.update(it, &dmctl)) {
                 self.screen.print(label, &text);
             }
@@ -73,16 +83,24 @@ impl MigrationRun {
                             return validated::of_copy(&self.globals, &name).await;
                         }
                         Phase::Failed if self.migration.copy_only && self.local.is_some() => {
-                            bail!("the copy has failed\nRemove the cause. The same command then resumes the copy.")
+                            bail!(
+                                "the copy has failed\n\
+                                 Remove the cause. The same command then resumes the copy."
+                            )
                         }
-                        Phase::Failed if self.migration.copy_only => bail!("the copy is paused {}", update.text),
+                        Phase::Failed if self.migration.copy_only => {
+                            bail!("the copy is paused {}", update.text)
+                        }
                         phase => self.screen.status(phase.label(), &update.text, &update.bars),
                     }
                 }
                 (_, Some(others), _) if is_current && !others.contains(&name) => {
                     if others.contains(&reverse_name(&name)) {
                         name = reverse_name(&name);
-                        self.screen.print("Reversed", &format!("task {name} replicates in the other direction"));
+                        self.screen.print(
+                            "Reversed",
+                            &format!("task {name} replicates in the other direction"),
+                        );
                         progress = if name == self.migration.name {
                             Progress::new(&name, dmctl.clone(), Start::Resume)
                         } else {
@@ -104,12 +122,20 @@ impl MigrationRun {
     }
 
     /// Returns the last line if there is no reason to go on.
-    async fn show_without_task(&mut self, master: &mut Master, name: &str) -> Result<Option<String>> {
+    async fn show_without_task(
+        &mut self,
+        master: &mut Master,
+        name: &str,
+    ) -> Result<Option<String>> {
         if self.is_finished() {
-            let is_rolled_back = self.cutover.as_ref().is_some_and(|cutover| !cutover.can_roll_back);
+            let is_rolled_back =
+                self.cutover.as_ref().is_some_and(|cutover| !cutover.can_roll_back);
             let again = if is_rolled_back { start_over::advice() } else { String::new() };
             if self.local.is_none() {
-                return Ok(Some(labelled("Finished", &format!("no task replicates any more\n{again}"))));
+                return Ok(Some(labelled(
+                    "Finished",
+                    &format!("no task replicates any more\n{again}"),
+                )));
             }
             let text = format!("The console and dmctl work until you press Ctrl-C.\n{again}");
             self.screen.conclude("Finished", &text);
@@ -128,7 +154,9 @@ impl MigrationRun {
 
     /// Whether a cutover has ended the migration's task.
     pub(super) fn is_finished(&self) -> bool {
-        self.cutover.as_ref().is_some_and(|it| !cutovers::is_running(it) && cutovers::has_ended_task(it))
+        self.cutover
+            .as_ref()
+            .is_some_and(|it| !cutovers::is_running(it) && cutovers::has_ended_task(it))
     }
 
     pub(super) async fn refresh_cutover(&mut self, master: &mut Master) -> Result<()> {
@@ -149,7 +177,8 @@ impl MigrationRun {
         }
         if !lines.is_empty() {
             lines.push(
-                "A cutover or rollback needs the same command again. The proxies then reconnect by themselves."
+                "A cutover or rollback needs the same command again. \
+                 The proxies then reconnect by themselves."
                     .to_owned(),
             );
             self.screen.print("Proxies", &printable(&lines.join("\n")));
@@ -157,17 +186,24 @@ impl MigrationRun {
         Ok(())
     }
 
-    /// Before the local master stops: aborts a running cutover or lets it finish, so that one side is writable.
+    /// Before the local master stops: aborts a running cutover or lets it finish, so that one side
+    /// is writable.
     pub(super) async fn settle_cutover(&mut self) -> Result<()> {
         let is_active = |it: &&CutoverStatus| cutovers::is_running(it) && !it.needs_decision;
         let mut master = connect(&self.globals).await?;
         self.refresh_cutover(&mut master).await?;
-        let Some(CutoverStatus { task, id, .. }) = self.cutover.as_ref().filter(is_active) else { return Ok(()) };
-        self.screen.print("Stopping", "after the running cutover is undone or finished. Another Ctrl-C stops at once.");
+        let Some(CutoverStatus { task, id, .. }) = self.cutover.as_ref().filter(is_active) else {
+            return Ok(());
+        };
+        self.screen.print(
+            "Stopping",
+            "after the running cutover is undone or finished. Another Ctrl-C stops at once.",
+        );
         let op = CutoverOp::AbortCutover.into();
         let abort = OperateCutoverRequest { task: task.clone(), op, id: *id, ..Default::default() };
         let deadline = Instant::now() + SETTLE_TIMEOUT;
-        let _refused_after_the_commit_point = timeout(STATUS_TIMEOUT, master.operate_cutover(abort)).await;
+        let _refused_after_the_commit_point =
+            timeout(STATUS_TIMEOUT, master.operate_cutover(abort)).await;
         while self.cutover.as_ref().filter(is_active).is_some() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             self.refresh_cutover(&mut master).await?;

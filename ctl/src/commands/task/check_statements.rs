@@ -1,5 +1,6 @@
-//! `check-statements`: starts a check on the leader, and waits for its report. A log is condensed here, so it can have
-//! any size, and need not be on a master. The exit code is 1 for a finding, and for a lack of evidence.
+//! `check-statements`: starts a check on the leader, and waits for its report. A log is condensed
+//! here, so it can have any size, and need not be on a master. The exit code is 1 for a finding,
+//! and for a lack of evidence.
 
 use std::{
     fs::File,
@@ -10,7 +11,10 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use dm_proto::{
-    pb::{CheckStatementsRequest, GetStatementCheckRequest, StatementCheckResponse, master_client::MasterClient},
+    pb::{
+        CheckStatementsRequest, GetStatementCheckRequest, StatementCheckResponse,
+        master_client::MasterClient,
+    },
     statements::StatementCheckState,
 };
 use dm_runtime::token::TokenChannel;
@@ -34,15 +38,23 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const LEADER_WAIT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<CommandOutput> {
-    ensure!(globals.sources.is_empty(), "check-statements takes no -s: it checks all sources of a task");
+    ensure!(
+        globals.sources.is_empty(),
+        "check-statements takes no -s: it checks all sources of a task"
+    );
     let task = files::task_name(&args.task)?;
     let mut master = connect(globals).await?;
-    let log = args.log.as_deref().map(|path| read_log(path).with_context(|| format!("read {}", path.display())));
+    let log = args
+        .log
+        .as_deref()
+        .map(|path| read_log(path).with_context(|| format!("read {}", path.display())));
     let request = CheckStatementsRequest {
         task: task.clone(),
         workload: log.transpose()?.map(encode).transpose()?.unwrap_or_default().into(),
         forget_log: args.forget_log,
-        time_limit_ms: args.time_limit.map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX).max(1)),
+        time_limit_ms: args
+            .time_limit
+            .map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX).max(1)),
         cancel: 0,
     };
     let mut response = rpc(master.check_statements(request).await)?;
@@ -50,7 +62,13 @@ pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<Comm
         response = tokio::select! {
             biased;
             Ok(()) = tokio::signal::ctrl_c() => {
-                rpc(master.check_statements(CheckStatementsRequest { task, cancel: id, ..Default::default() }).await)?;
+                rpc(master
+                    .check_statements(CheckStatementsRequest {
+                        task,
+                        cancel: id,
+                        ..Default::default()
+                    })
+                    .await)?;
                 bail!("interrupted; the check is stopped")
             }
             ended = follow(&mut master, &task, id) => ended?,
@@ -61,7 +79,8 @@ pub(crate) async fn run(globals: &Globals, args: &StatementsArgs) -> Result<Comm
 
 fn read_log(path: &Path) -> Result<Workload> {
     let file = File::open(path)?;
-    let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template("Reading the log: {bytes}")?);
+    let bar = ProgressBar::no_length()
+        .with_style(ProgressStyle::with_template("Reading the log: {bytes}")?);
     let mut input = BufReader::new(bar.wrap_read(file));
     let mut reader = LogReader::default();
     while !input.fill_buf()?.is_empty() {
@@ -87,7 +106,11 @@ fn encode(mut workload: Workload) -> Result<Vec<u8>> {
     }
 }
 
-async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) -> Result<StatementCheckResponse> {
+async fn follow(
+    master: &mut MasterClient<TokenChannel>,
+    task: &str,
+    id: u64,
+) -> Result<StatementCheckResponse> {
     let mut shown_at = Instant::now();
     let mut heard_at = Instant::now();
     loop {
@@ -95,24 +118,37 @@ async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) ->
         let request = GetStatementCheckRequest { task: task.to_owned(), with_statements: true };
         let response = rpc(master.get_statement_check(request).await)?;
         match &response.check {
-            Some(check) if check.id != id => bail!("another check of this task has replaced this one"),
-            Some(check) if check.state() != Some(StatementCheckState::Running) => return Ok(response),
+            Some(check) if check.id != id => {
+                bail!("another check of this task has replaced this one")
+            }
+            Some(check) if check.state() != Some(StatementCheckState::Running) => {
+                return Ok(response);
+            }
             Some(check) => {
                 heard_at = Instant::now();
                 if shown_at.elapsed() >= PROGRESS_INTERVAL {
-                    out::complain(&format!("Waiting for {}\n", check.summary.replace(char::is_control, " ")));
+                    out::complain(&format!(
+                        "Waiting for {}\n",
+                        check.summary.replace(char::is_control, " ")
+                    ));
                     shown_at = heard_at;
                 }
             }
             None if !response.result => return Ok(response),
             None if !response.msg.is_empty() && heard_at.elapsed() < LEADER_WAIT => {}
-            None => bail!("the master that ran the check is no longer the leader; repeat the command"),
+            None => {
+                bail!("the master that ran the check is no longer the leader; repeat the command")
+            }
         }
     }
 }
 
 /// Prints the report also if the command fails.
-fn conclude(globals: &Globals, task: &str, mut response: StatementCheckResponse) -> Result<CommandOutput> {
+fn conclude(
+    globals: &Globals,
+    task: &str,
+    mut response: StatementCheckResponse,
+) -> Result<CommandOutput> {
     if let Some(check) = &response.check {
         response.result = check.state() == Some(StatementCheckState::Ok)
             || (check.findings.is_empty() && check.compared.is_some_and(|it| it.kinds > 0));
@@ -120,7 +156,9 @@ fn conclude(globals: &Globals, task: &str, mut response: StatementCheckResponse)
     }
     let mut output = CommandOutput::json(&response, "pb.StatementCheckResponse", response.result)?;
     if globals.output.is_table() {
-        let Some(check) = response.check.filter(|it| it.state() != Some(StatementCheckState::Failed)) else {
+        let Some(check) =
+            response.check.filter(|it| it.state() != Some(StatementCheckState::Failed))
+        else {
             bail!(response.msg)
         };
         output.text = view::statements::render(&Page::new(globals.dmctl(), task), &check);
@@ -130,7 +168,11 @@ fn conclude(globals: &Globals, task: &str, mut response: StatementCheckResponse)
     }
     out::line(&output.text);
     let is_shown = globals.output.is_table() && io::stdout().is_terminal();
-    Err(if is_shown { Reported.into() } else { anyhow!(response.msg.replace(char::is_control, " ")) })
+    Err(if is_shown {
+        Reported.into()
+    } else {
+        anyhow!(response.msg.replace(char::is_control, " "))
+    })
 }
 
 #[cfg(test)]
@@ -144,10 +186,14 @@ mod tests {
         let mut reader = LogReader::default();
         for idx in 0..400 {
             let value = Alphanumeric.sample_string(&mut rand::rng(), 4000);
-            reader.feed(format!("\t\t     7 Query\tSELECT c{idx} FROM t WHERE v = '{value}'\n").as_bytes());
+            reader.feed(
+                format!("\t\t     7 Query\tSELECT c{idx} FROM t WHERE v = '{value}'\n").as_bytes(),
+            );
         }
         let bytes = encode(reader.finish().unwrap()).unwrap();
-        let sent: Workload = serde_json::from_reader(BufReader::new(flate2::read::GzDecoder::new(&bytes[..]))).unwrap();
+        let sent: Workload =
+            serde_json::from_reader(BufReader::new(flate2::read::GzDecoder::new(&bytes[..])))
+                .unwrap();
         assert!(bytes.len() < 1 << 20 && sent.n_omitted_calls() > 0);
         assert_eq!(sent.n_calls(), 400);
     }

@@ -7,7 +7,9 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_proto::pb::{CheckProgressRequest, CheckProgressResponse, CheckTaskRequest, master_client::MasterClient};
+use dm_proto::pb::{
+    CheckProgressRequest, CheckProgressResponse, CheckTaskRequest, master_client::MasterClient,
+};
 use dm_runtime::token::TokenChannel;
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -20,7 +22,8 @@ use crate::{
 
 /// How often the progress is asked for.
 const PERIOD: Duration = Duration::from_millis(500);
-/// Without a terminal, a precheck that takes this long prints a line, and then one in each `LINE_PERIOD`.
+/// Without a terminal, a precheck that takes this long prints a line, and then one in each
+/// `LINE_PERIOD`.
 const FIRST_LINE: Duration = Duration::from_secs(2);
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 
@@ -42,11 +45,13 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
     if globals.output.is_table() {
         return Ok(CommandOutput { ok: response.result, text: view::precheck::render(&response) });
     }
-    Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(globals, &response.msg))
+    Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?
+        .with_report(globals, &response.msg))
 }
 
-/// Waits for a request that runs the precheck, and shows on standard error how far it has come: on a terminal as a bar, and
-/// otherwise in lines. The lines are omitted if they would precede the JSON, which a script could then not parse.
+/// Waits for a request that runs the precheck, and shows on standard error how far it has come: on
+/// a terminal as a bar, and otherwise in lines. The lines are omitted if they would precede the
+/// JSON, which a script could then not parse.
 pub(crate) async fn with_progress<T>(
     master: MasterClient<TokenChannel>,
     file: &str,
@@ -54,7 +59,8 @@ pub(crate) async fn with_progress<T>(
 ) -> T {
     let Ok(task) = files::task_name(file) else { return request.await };
     let style = ProgressStyle::with_template("checking tables {wide_bar} step {pos} of {len}");
-    let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let bar =
+        ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let is_terminal = std::io::stderr().is_terminal();
     let mut next_line = Instant::now() + FIRST_LINE;
     let show = |CheckProgressResponse { finished_steps, known_steps }| {
@@ -82,14 +88,19 @@ pub(crate) async fn follow_precheck<T>(
     loop {
         let ask = async {
             tokio::time::sleep(PERIOD).await;
-            master.check_progress(CheckProgressRequest { task: task.to_owned() }).await.map(tonic::Response::into_inner)
+            master
+                .check_progress(CheckProgressRequest { task: task.to_owned() })
+                .await
+                .map(tonic::Response::into_inner)
         };
         tokio::select! {
             biased;
             answer = &mut request => return answer,
             // the request itself reports a master that does not answer
-            progress = ask => if let Some(progress) = progress.ok().filter(|progress| progress.known_steps > 0) {
-                show(progress);
+            progress = ask => {
+                if let Some(progress) = progress.ok().filter(|progress| progress.known_steps > 0) {
+                    show(progress);
+                }
             }
         }
     }

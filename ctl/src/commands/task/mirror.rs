@@ -1,5 +1,5 @@
-//! `mirror`: starts a mirror on the leader, and waits for its report. Ctrl-C ends it early, with a report. The exit code is
-//! 1 for a finding, and if nothing was tried.
+//! `mirror`: starts a mirror on the leader, and waits for its report. Ctrl-C ends it early, with a
+//! report. The exit code is 1 for a finding, and if nothing was tried.
 
 use std::{
     io::{self, IsTerminal},
@@ -33,30 +33,47 @@ pub(crate) async fn run(globals: &Globals, args: &MirrorArgs) -> Result<CommandO
     let mut master = connect(globals).await?;
     let request = MirrorRequest {
         task: task.clone(),
-        for_ms: args.duration.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1)),
+        for_ms: args
+            .duration
+            .map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1)),
         percent: args.percent.unwrap_or(0),
         stop: args.stop,
     };
     let response = rpc(master.mirror(request).await)?;
-    let Some(id) = response.mirror.as_ref().map(|mirror| mirror.id) else { return conclude(globals, &task, response) };
+    let Some(id) = response.mirror.as_ref().map(|mirror| mirror.id) else {
+        return conclude(globals, &task, response);
+    };
     if !args.stop {
-        out::complain("The proxies try the application's statements in the target. Ctrl-C ends this with a report.\n");
+        out::complain(
+            "The proxies try the application's statements in the target. \
+             Ctrl-C ends this with a report.\n",
+        );
     }
     let mut ended = Box::pin(follow(&mut master, &task, id)).await?;
     if ended.is_none() {
-        let stopped = rpc(master.mirror(MirrorRequest { task: task.clone(), stop: true, ..Default::default() }).await)?;
+        let stopped = rpc(master
+            .mirror(MirrorRequest { task: task.clone(), stop: true, ..Default::default() })
+            .await)?;
         ensure!(stopped.result, "{}", stopped.msg);
         out::complain("Waiting for the proxies' last results\n");
         ended = Box::pin(follow(&mut master, &task, id)).await?;
     }
     let Some(response) = ended else {
-        bail!("interrupted; `{} mirror {} --stop` prints the report", globals.dmctl(), shell_word(&task))
+        bail!(
+            "interrupted; `{} mirror {} --stop` prints the report",
+            globals.dmctl(),
+            shell_word(&task)
+        )
     };
     conclude(globals, &task, response)
 }
 
 /// The report of the mirror `id` once it has ended, or `None` at Ctrl-C.
-async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) -> Result<Option<MirrorResponse>> {
+async fn follow(
+    master: &mut MasterClient<TokenChannel>,
+    task: &str,
+    id: u64,
+) -> Result<Option<MirrorResponse>> {
     tokio::select! {
         biased;
         Ok(()) = tokio::signal::ctrl_c() => Ok(None),
@@ -64,14 +81,24 @@ async fn follow(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) ->
     }
 }
 
-async fn poll(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) -> Result<MirrorResponse> {
+async fn poll(
+    master: &mut MasterClient<TokenChannel>,
+    task: &str,
+    id: u64,
+) -> Result<MirrorResponse> {
     let mut shown_at = Instant::now();
     let mut heard_at = Instant::now();
     loop {
-        let response = rpc(master.get_mirror(GetMirrorRequest { task: task.to_owned(), with_statements: true }).await)?;
+        let response = rpc(master
+            .get_mirror(GetMirrorRequest { task: task.to_owned(), with_statements: true })
+            .await)?;
         match &response.mirror {
-            Some(mirror) if mirror.id != id => bail!("another mirror of this task has replaced this one"),
-            Some(mirror) if mirror.state() != Some(StatementCheckState::Running) => return Ok(response),
+            Some(mirror) if mirror.id != id => {
+                bail!("another mirror of this task has replaced this one")
+            }
+            Some(mirror) if mirror.state() != Some(StatementCheckState::Running) => {
+                return Ok(response);
+            }
             Some(mirror) => {
                 heard_at = Instant::now();
                 if shown_at.elapsed() >= PROGRESS_INTERVAL {
@@ -81,7 +108,9 @@ async fn poll(master: &mut MasterClient<TokenChannel>, task: &str, id: u64) -> R
             }
             None if !response.result => return Ok(response),
             None if !response.msg.is_empty() && heard_at.elapsed() < LEADER_WAIT => {}
-            None => bail!("the master that ran the mirror is no longer the leader; repeat the command"),
+            None => {
+                bail!("the master that ran the mirror is no longer the leader; repeat the command")
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -95,7 +124,9 @@ fn conclude(globals: &Globals, task: &str, mut response: MirrorResponse) -> Resu
     }
     let mut output = CommandOutput::json(&response, "pb.MirrorResponse", response.result)?;
     if globals.output.is_table() {
-        let Some(mirror) = response.mirror.filter(|mirror| mirror.state() != Some(StatementCheckState::Failed)) else {
+        let Some(mirror) =
+            response.mirror.filter(|mirror| mirror.state() != Some(StatementCheckState::Failed))
+        else {
             bail!(response.msg)
         };
         output.text = view::statements::mirror::render(&Page::new(globals.dmctl(), task), &mirror);
@@ -105,5 +136,9 @@ fn conclude(globals: &Globals, task: &str, mut response: MirrorResponse) -> Resu
     }
     out::line(&output.text);
     let is_shown = globals.output.is_table() && io::stdout().is_terminal();
-    Err(if is_shown { Reported.into() } else { anyhow!(response.msg.replace(char::is_control, " ")) })
+    Err(if is_shown {
+        Reported.into()
+    } else {
+        anyhow!(response.msg.replace(char::is_control, " "))
+    })
 }

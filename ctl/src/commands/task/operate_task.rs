@@ -1,10 +1,13 @@
-//! `stop-task`, `pause-task` and `resume-task`: by task name, task file, or all tasks of one source.
+//! `stop-task`, `pause-task` and `resume-task`: by task name, task file, or all tasks of one
+//! source.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use dm_model::shell_word;
-use dm_proto::pb::{CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, QueryStatusListRequest, TaskOp};
+use dm_proto::pb::{
+    CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, QueryStatusListRequest, TaskOp,
+};
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -17,7 +20,12 @@ use crate::{
     view::{error, outcome},
 };
 
-pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bool) -> Result<CommandOutput> {
+pub(crate) async fn run(
+    globals: &Globals,
+    op: TaskOp,
+    args: TaskArgs,
+    force: bool,
+) -> Result<CommandOutput> {
     match args.task {
         Some(task) => {
             let name = files::task_name(&task)?;
@@ -36,25 +44,38 @@ pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bo
 }
 
 fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
-    let sources = response.sources.iter().map(|it| it.source.as_str()).collect::<Vec<_>>().join(", ");
+    let sources =
+        response.sources.iter().map(|it| it.source.as_str()).collect::<Vec<_>>().join(", ");
     let done = match op {
         TaskOp::Pause => {
-            format!("Task {task} paused on {sources}. Continue it with: dmctl resume-task {}", shell_word(task))
+            format!(
+                "Task {task} paused on {sources}. Continue it with: dmctl resume-task {}",
+                shell_word(task)
+            )
         }
         TaskOp::Resume => format!("Task {task} resumed on {sources}."),
         // The answer to a repeated request cannot name the sources, because the task is gone.
-        _ if sources.is_empty() => format!("Task {task} stopped. Its data and any checkpoint are kept."),
+        _ if sources.is_empty() => {
+            format!("Task {task} stopped. Its data and any checkpoint are kept.")
+        }
         _ => format!("Task {task} stopped on {sources}. Its data and any checkpoint are kept."),
     };
     outcome::per_source(response.result, &response.msg, &response.sources, &done)
 }
 
 /// Acts on the sources of `-s`, or on all sources of the task.
-async fn operate(globals: &Globals, op: TaskOp, task: &str, force: bool) -> Result<OperateTaskResponse> {
+async fn operate(
+    globals: &Globals,
+    op: TaskOp,
+    task: &str,
+    force: bool,
+) -> Result<OperateTaskResponse> {
     let name = task.to_owned();
     let sources = globals.sources.clone();
-    let request = OperateTaskRequest { op: op.into(), name, sources, force, request_id: retry::request_id() };
-    ask_idempotent(globals, request, async |master, request| master.operate_task(request).await).await
+    let request =
+        OperateTaskRequest { op: op.into(), name, sources, force, request_id: retry::request_id() };
+    ask_idempotent(globals, request, async |master, request| master.operate_task(request).await)
+        .await
 }
 
 /// All tasks of a source, in plain JSON sorted by task.
@@ -105,9 +126,13 @@ async fn of_source(
     force: bool,
 ) -> Result<CommandOutput> {
     let request = QueryStatusListRequest { name: String::new(), sources: vec![source.to_owned()] };
-    let status = ask_idempotent(globals, request, async |master, request| master.query_status(request).await).await?;
+    let status = ask_idempotent(globals, request, async |master, request| {
+        master.query_status(request).await
+    })
+    .await?;
     if !status.result {
-        let json = OfSource { result: false, msg: status.msg.clone(), tasks: Vec::new() }.answer()?;
+        let json =
+            OfSource { result: false, msg: status.msg.clone(), tasks: Vec::new() }.answer()?;
         return Ok(json.or_view(globals, || error::failure(&status.msg)));
     }
     let names: BTreeSet<String> = status

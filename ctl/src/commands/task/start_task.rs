@@ -39,19 +39,32 @@ pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOut
 }
 
 /// `task_text` is the content of the task file.
-pub(crate) fn output(globals: &Globals, task_text: &str, response: &StartTaskResponse) -> Result<CommandOutput> {
+pub(crate) fn output(
+    globals: &Globals,
+    task_text: &str,
+    response: &StartTaskResponse,
+) -> Result<CommandOutput> {
     let json = CommandOutput::json(response, "pb.StartTaskResponse", response.result)?
         .with_report(globals, &response.check_result);
     // The master refuses a file that does not parse, and then no name is printed.
-    let name = || TaskConfig::parse(task_text).map(|(task, _)| task.name.to_string()).unwrap_or_default();
+    let name =
+        || TaskConfig::parse(task_text).map(|(task, _)| task.name.to_string()).unwrap_or_default();
     Ok(json.or_view(globals, || outcome::started(&name(), response)))
 }
 
-/// The plan for a takeover from DM is printed before the master may carry it out. It goes to standard error, because the answer
-/// must stay DM's.
-pub(crate) async fn start(globals: &Globals, file: &str, request: StartTaskRequest) -> Result<StartTaskResponse> {
+/// The plan for a takeover from DM is printed before the master may carry it out. It goes to
+/// standard error, because the answer must stay DM's.
+pub(crate) async fn start(
+    globals: &Globals,
+    file: &str,
+    request: StartTaskRequest,
+) -> Result<StartTaskResponse> {
     let send = async |shown: String| {
-        let request = StartTaskRequest { shown_plan: Some(shown), request_id: retry::request_id(), ..request.clone() };
+        let request = StartTaskRequest {
+            shown_plan: Some(shown),
+            request_id: retry::request_id(),
+            ..request.clone()
+        };
         ask_idempotent(globals, request, async |master, request| {
             with_progress(master.clone(), file, master.start_task(request)).await
         })
@@ -61,7 +74,10 @@ pub(crate) async fn start(globals: &Globals, file: &str, request: StartTaskReque
     if error_text::code(&response.msg) != Some(PLAN_NOT_SHOWN) {
         return Ok(response);
     }
-    out::complain(&format!("Taking over from DM. Nothing is written yet.\n{}", response.check_result));
+    out::complain(&format!(
+        "Taking over from DM. Nothing is written yet.\n{}",
+        response.check_result
+    ));
     send(response.check_result).await
 }
 
@@ -72,7 +88,8 @@ mod tests {
     #[test]
     fn the_sample_is_valid_with_and_without_its_optional_keys() {
         // Explanations begin with a capital letter; the other comments are keys.
-        let complete = regex::Regex::new(r"(?m)^( *)# ([a-z ])").unwrap().replace_all(SAMPLE, "$1$2");
+        let complete =
+            regex::Regex::new(r"(?m)^( *)# ([a-z ])").unwrap().replace_all(SAMPLE, "$1$2");
         for (text, is_sharded) in [(SAMPLE, false), (&*complete, true)] {
             let (task, warnings) = TaskConfig::parse(text).unwrap();
             assert_eq!((task.shard_mode.is_some(), warnings), (is_sharded, Vec::new()));

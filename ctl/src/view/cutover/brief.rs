@@ -1,6 +1,7 @@
 //! The report of a cutover or rollback that has succeeded: what the operator must know and do now.
 //!
-//! Nothing is wrapped, and the number of lines does not depend on the number of sources, proxies or findings.
+//! Nothing is wrapped, and the number of lines does not depend on the number of sources, proxies or
+//! findings.
 
 use dm_model::{human, shell_word};
 use dm_proto::{
@@ -11,13 +12,13 @@ use dm_proto::{
 use super::Page;
 use crate::view::layout::{good, notable, one_line, page};
 
-/// With the progress, the traffic commands and the plan of a rollback, dmctl stays within 20 lines. Warnings get the
-/// lines that the rest leaves.
+/// With the progress, the traffic commands and the plan of a rollback, dmctl stays within 20 lines.
+/// Warnings get the lines that the rest leaves.
 const MAX_LINES: usize = 12;
 
 impl Page {
-    /// `None` if the state needs the [full report](Self::report): the application has not moved, or something is wrong
-    /// or unfinished. `paths` are the files that dmctl has written.
+    /// `None` if the state needs the [full report](Self::report): the application has not moved, or
+    /// something is wrong or unfinished. `paths` are the files that dmctl has written.
     pub(crate) fn brief(&self, status: &CutoverStatus, paths: &[String]) -> Option<String> {
         let has_moved = match status.stage() {
             CutoverStage::Committed | CutoverStage::Done => !status.in_outage,
@@ -30,8 +31,9 @@ impl Page {
         }
         // A discard undoes the cutover, whose checklist and block are then history.
         let checklist = status.checklist.as_ref().filter(|_| !status.is_taken_back());
-        let mut lines =
-            Vec::from_iter(checklist.map(|checklist| format!("Checklist: {}", self.line(&checklist.verdict))));
+        let mut lines = Vec::from_iter(
+            checklist.map(|checklist| format!("Checklist: {}", self.line(&checklist.verdict))),
+        );
         let mut rest = Vec::from_iter(block(status).filter(|_| !status.is_taken_back()));
         rest.extend((!paths.is_empty()).then(|| one_line(format!("Files: {}", paths.join(" ")))));
         for advice in &status.next_steps {
@@ -39,28 +41,43 @@ impl Page {
             rest.push(format!("{} {command}", self.line(&advice.msg)).trim_end().to_owned());
         }
 
-        let of_checklist = checklist.into_iter().flat_map(|checklist| &checklist.items).flat_map(|item| &item.findings);
+        let of_checklist = checklist
+            .into_iter()
+            .flat_map(|checklist| &checklist.items)
+            .flat_map(|item| &item.findings);
         let warning: String = FindingSeverity::Warning.into();
-        let warnings: Vec<&CutoverFinding> =
-            status.all_findings().chain(of_checklist.filter(|finding| finding.severity == warning)).collect();
+        let warnings: Vec<&CutoverFinding> = status
+            .all_findings()
+            .chain(of_checklist.filter(|finding| finding.severity == warning))
+            .collect();
         // The pointer to the full report, an empty line and the summary follow.
         let n_free = MAX_LINES.saturating_sub(lines.len() + rest.len() + 3);
         for finding in warnings.iter().take(n_free) {
-            lines.push(format!("{} {} ({})", notable("Warning:"), self.line(&finding.msg), finding.code));
+            lines.push(format!(
+                "{} {} ({})",
+                notable("Warning:"),
+                self.line(&finding.msg),
+                finding.code
+            ));
         }
         lines.extend(rest);
         let more = match warnings.len().saturating_sub(n_free) {
             0 => String::new(),
             n_more => format!(", with {}", human::plural(n_more, "more warning")),
         };
-        lines.push(format!("The full report{more}: {} cutover status {}", self.dmctl, shell_word(&self.task)));
+        lines.push(format!(
+            "The full report{more}: {} cutover status {}",
+            self.dmctl,
+            shell_word(&self.task)
+        ));
         Some(page([lines.join("\n"), good(self.line(&status.summary))]))
     }
 }
 
 /// What keeps the application out of the side that it has left.
 fn block(status: &CutoverStatus) -> Option<String> {
-    let mut restrictions: Vec<&String> = status.sources.iter().flat_map(|source| &source.restrictions).collect();
+    let mut restrictions: Vec<&String> =
+        status.sources.iter().flat_map(|source| &source.restrictions).collect();
     restrictions.sort();
     restrictions.dedup();
     let restrictions = human::short_list(restrictions);

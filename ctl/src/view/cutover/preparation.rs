@@ -18,11 +18,19 @@ pub(crate) enum Moment {
 
 impl Page {
     /// `paths` are the scripts that dmctl has written.
-    pub(crate) fn preparation(&self, plan: &PrepareResponse, moment: Moment, paths: &[String]) -> String {
+    pub(crate) fn preparation(
+        &self,
+        plan: &PrepareResponse,
+        moment: Moment,
+        paths: &[String],
+    ) -> String {
         let server = one_line(&plan.server);
         let remaining = if moment == Moment::After { "Remaining changes" } else { "Changes" };
         let statements = |title: &str, lines: &[String]| {
-            section(&format!("{title} on {server}"), lines.iter().map(|line| format!("  {}", one_line(line))))
+            section(
+                &format!("{title} on {server}"),
+                lines.iter().map(|line| format!("  {}", one_line(line))),
+            )
         };
         page([
             statements(&format!("{remaining} of accounts"), &plan.account_changes),
@@ -46,14 +54,16 @@ impl Page {
             Moment::DryRun | Moment::After if plan.complete => {
                 good(format!("The accounts, views and routines on {server} are up to date."))
             }
-            Moment::DryRun => "Nothing was changed. To apply the plan, run this command without --dry-run.".to_owned(),
-            Moment::After if lacks_login => bad(format!(
-                "Add --admin USER. Or let an administrator run the script on {server} with `mysql --binary-mode`, and \
-                 then run: {dmctl} prepare {task}"
-            )),
-            Moment::After if !plan.needed_passwords.is_empty() => {
-                bad("Give the passwords at the prompt, or with --passwords FILE. Until then, new accounts stay locked.")
+            Moment::DryRun => {
+                "Nothing was changed. To apply the plan, run this command without --dry-run."
+                    .to_owned()
             }
+            Moment::After if lacks_login => bad(format!(
+                "Add --admin USER. Or let an administrator run the script on {server} with \
+                 `mysql --binary-mode`, and then run: {dmctl} prepare {task}"
+            )),
+            Moment::After if !plan.needed_passwords.is_empty() => bad("Give the passwords at the \
+                prompt, or with --passwords FILE. Until then, new accounts stay locked."),
             Moment::After => bad(format!("Fix the findings, and run: {dmctl} prepare {task}")),
         }
     }

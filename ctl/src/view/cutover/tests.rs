@@ -4,7 +4,8 @@ use expect_test::{Expect, expect};
 use super::*;
 
 fn check(render: impl Fn(&Page) -> String, expected: &Expect) {
-    let page = Page { dmctl: "dmctl --master-addr dm1:8261".into(), task: "shop".into(), width: 80 };
+    let page =
+        Page { dmctl: "dmctl --master-addr dm1:8261".into(), task: "shop".into(), width: 80 };
     expected.assert_eq(&console::strip_ansi_codes(&render(&page)));
 }
 
@@ -19,7 +20,9 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
     let finding = CutoverFinding {
         severity: "blocks".into(),
         code: 7,
-        msg: "the account `app\x1b[2J` is locked in the target, so the application cannot log in there".into(),
+        msg: "the account `app\x1b[2J` is locked in the target, so the application cannot \
+              log in there"
+            .into(),
         fix: "Unlock it, and run `dmctl cutover shop --dry-run` again.".into(),
         command: format!("ALTER USER {} ACCOUNT UNLOCK;", ["'app'@'10.0.0.%'"; 4].join(", ")),
         id: "7-0123456789".into(),
@@ -27,13 +30,21 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
     };
     let items = vec![
         item("Data", "ok", "3 tables with 1,200 rows are equal, and replication has caught up."),
-        CutoverItem { findings: vec![finding], ..item("Accounts", "blocks", "1 account uses the source.") },
+        CutoverItem {
+            findings: vec![finding],
+            ..item("Accounts", "blocks", "1 account uses the source.")
+        },
         item("Statistics", "not checked", "No table was examined."),
     ];
     let verdict = "Not ready. What remains: Accounts.".into();
     let checklist = Some(CutoverChecklist { items, verdict, ..Default::default() });
-    let tables = [("shop.orders", TableResult::Equal), ("shop.log", TableResult::NotCompared)]
-        .map(|(table, result)| ComparedTable { table: table.into(), result: result.into(), ..Default::default() });
+    let tables = [("shop.orders", TableResult::Equal), ("shop.log", TableResult::NotCompared)].map(
+        |(table, result)| ComparedTable {
+            table: table.into(),
+            result: result.into(),
+            ..Default::default()
+        },
+    );
     let response = CheckCutoverResponse { checklist, tables: tables.into(), ..Default::default() };
     check(
         |page| page.dry_run(&response, &["./shop-accounts.sql".into()]),
@@ -90,7 +101,10 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
             binlog: "bin.000002:4".into(),
             ..Default::default()
         }],
-        next_steps: vec![CutoverAdvice { msg: "To roll back:".into(), command: "dmctl rollback shop".into() }],
+        next_steps: vec![CutoverAdvice {
+            msg: "To roll back:".into(),
+            command: "dmctl rollback shop".into(),
+        }],
         target_side: "db2:3306/shop".into(),
         ..Default::default()
     };
@@ -124,7 +138,11 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
 
 #[test]
 fn one_command_accepts_the_listed_findings_of_an_item() {
-    let finding = |id: &str| CutoverFinding { severity: "blocks".into(), id: id.into(), ..Default::default() };
+    let finding = |id: &str| CutoverFinding {
+        severity: "blocks".into(),
+        id: id.into(),
+        ..Default::default()
+    };
     let item = CutoverItem {
         findings: vec![finding(""), finding("7-a"), finding("7-b")],
         accept_command: "dmctl cutover --dry-run shop --accept 7-a,7-b".into(),
@@ -132,16 +150,29 @@ fn one_command_accepts_the_listed_findings_of_an_item() {
     };
     check(
         |page| page.item(&item).lines().skip(4).map(str::trim).collect::<Vec<_>>().join(" "),
-        &expect!["To accept these 2 findings: dmctl --master-addr dm1:8261 cutover --dry-run shop --accept 7-a,7-b"],
+        &expect![
+            "To accept these 2 findings: dmctl --master-addr dm1:8261 cutover --dry-run shop \
+             --accept 7-a,7-b"
+        ],
     );
 }
 
 #[test]
 fn the_report_of_a_success_has_twelve_lines_whatever_was_found() {
-    let warning = |code| CutoverFinding { severity: "warning".into(), code, msg: "odd".into(), ..Default::default() };
-    let items = vec![CutoverItem { findings: (2..9).map(warning).collect(), ..item("Data", "warning", "") }];
-    let source = CutoverSource { restrictions: vec!["account app@% locked".into()], ..Default::default() };
-    let advice = |msg: &str, command: &str| CutoverAdvice { msg: msg.into(), command: command.into() };
+    let warning = |code| CutoverFinding {
+        severity: "warning".into(),
+        code,
+        msg: "odd".into(),
+        ..Default::default()
+    };
+    let items = vec![CutoverItem {
+        findings: (2..9).map(warning).collect(),
+        ..item("Data", "warning", "")
+    }];
+    let source =
+        CutoverSource { restrictions: vec!["account app@% locked".into()], ..Default::default() };
+    let advice =
+        |msg: &str, command: &str| CutoverAdvice { msg: msg.into(), command: command.into() };
     let status = CutoverStatus {
         stage: CutoverStage::Done.into(),
         summary: "The primary is now db2:3306/shop.".into(),
@@ -149,7 +180,10 @@ fn the_report_of_a_success_has_twelve_lines_whatever_was_found() {
         findings: vec![warning(1)],
         sources: vec![source; 30],
         source_side: "db1:3306/shop".into(),
-        next_steps: vec![advice("Connect the application to it.", ""), advice("To roll back:", "dmctl rollback shop")],
+        next_steps: vec![
+            advice("Connect the application to it.", ""),
+            advice("To roll back:", "dmctl rollback shop"),
+        ],
         ..Default::default()
     };
     let paths = ["./shop-objects.sql".to_owned(), "./shop-validation.html".to_owned()];

@@ -5,13 +5,14 @@ use std::fmt::{self, Display};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// Among 1,000 findings of one code, two share 40 bits with a probability of less than one in a million.
+/// Among 1,000 findings of one code, two share 40 bits with a probability of less than one in a
+/// million.
 const N_HASH_DIGITS: usize = 10;
 /// The length of the largest `u32`.
 const MAX_CODE_DIGITS: usize = 10;
 
-/// A finding's error code and a hash of its values, as in `61561-3f2a9c1d07`. Every master computes the same id for the
-/// same problem, in every evaluation.
+/// A finding's error code and a hash of its values, as in `61561-3f2a9c1d07`. Every master computes
+/// the same id for the same problem, in every evaluation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FindingId(String);
@@ -19,21 +20,27 @@ pub struct FindingId(String);
 impl FindingId {
     /// The order of `values` does not count, and neither do repetitions.
     pub(super) fn new(code: u32, values: impl IntoIterator<Item: Display>) -> Self {
-        let values: std::collections::BTreeSet<String> = values.into_iter().map(|value| value.to_string()).collect();
+        let values: std::collections::BTreeSet<String> =
+            values.into_iter().map(|value| value.to_string()).collect();
         let mut hasher = Sha256::new();
         for value in values {
             hasher.update(format!("{}:{value}", value.len()));
         }
         let digest = hasher.finalize();
-        let hash = digest.iter().take(N_HASH_DIGITS / 2).fold(0_u64, |hash, byte| (hash << 8) | u64::from(*byte));
+        let hash = digest
+            .iter()
+            .take(N_HASH_DIGITS / 2)
+            .fold(0_u64, |hash, byte| (hash << 8) | u64::from(*byte));
         Self(format!("{code}-{hash:0N_HASH_DIGITS$x}"))
     }
 
     /// `None` unless `text` has the form of an id.
     pub fn parse(text: &str) -> Option<Self> {
         let (code, hash) = text.split_once('-')?;
-        let is_code = (1..=MAX_CODE_DIGITS).contains(&code.len()) && code.bytes().all(|byte| byte.is_ascii_digit());
-        let is_hash = hash.len() == N_HASH_DIGITS && hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        let is_code = (1..=MAX_CODE_DIGITS).contains(&code.len())
+            && code.bytes().all(|byte| byte.is_ascii_digit());
+        let is_hash = hash.len() == N_HASH_DIGITS
+            && hash.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         (is_code && is_hash).then(|| Self(text.to_owned()))
     }
 }

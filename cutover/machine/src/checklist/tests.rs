@@ -24,7 +24,8 @@ fn id(text: &str) -> FindingId {
 
 /// All other items are `ok`.
 fn checklist(item: &Item, accepted: &BTreeSet<FindingId>) -> Checklist {
-    let of_topic = |topic| if topic == item.topic { item.clone() } else { Item::new(topic, "", Vec::new()) };
+    let of_topic =
+        |topic| if topic == item.topic { item.clone() } else { Item::new(topic, "", Vec::new()) };
     Checklist::new(Topic::ALL.map(of_topic).into(), accepted)
 }
 
@@ -42,7 +43,9 @@ fn an_id_depends_on_the_values_and_not_on_their_order_or_the_text() {
     let long = "x".repeat(MAX_TEXT_BYTES + 1);
     assert_ne!(id(&format!("{long}1")), id(&format!("{long}2")));
     assert_eq!(FindingId::parse(&id("a").to_string()), Some(id("a")));
-    for text in ["", "settings", "way-back", "7", "7-", "-0123456789", "7-012345678", "7-012345678G"] {
+    for text in
+        ["", "settings", "way-back", "7", "7-", "-0123456789", "7-012345678", "7-012345678G"]
+    {
         assert_eq!(FindingId::parse(text), None, "{text}");
     }
 }
@@ -70,7 +73,9 @@ fn only_a_blocking_finding_can_be_accepted() {
 
 #[test]
 fn an_acceptance_passes_neither_another_finding_nor_other_values() {
-    let item = |zone| settings(vec![finding(Severity::Blocks, "sql_mode"), finding(Severity::Blocks, zone)]);
+    let item = |zone| {
+        settings(vec![finding(Severity::Blocks, "sql_mode"), finding(Severity::Blocks, zone)])
+    };
     assert!(!checklist(&item("+01:00"), &[id("sql_mode")].into()).may_start());
     let both = [id("sql_mode"), id("+01:00")].into();
     assert!(checklist(&item("+01:00"), &both).is_ready());
@@ -81,7 +86,11 @@ fn an_acceptance_passes_neither_another_finding_nor_other_values() {
 fn a_finding_beyond_the_bound_blocks_until_it_was_shown_and_accepted() {
     let item = settings((0..500).map(|n| finding(Severity::Blocks, &n.to_string())).collect());
     let shown = |list: &Checklist| -> BTreeSet<FindingId> {
-        list.items.iter().flat_map(|item| &item.findings).filter_map(|finding| finding.id.clone()).collect()
+        list.items
+            .iter()
+            .flat_map(|item| &item.findings)
+            .filter_map(|finding| finding.id.clone())
+            .collect()
     };
     let first = shown(&checklist(&item, &BTreeSet::new()).abridged(Audience::Log));
     let stored = checklist(&item, &first).abridged(Audience::Log);
@@ -104,8 +113,9 @@ fn accepted_findings_do_not_displace_a_pending_one() {
 
 #[test]
 fn the_verdict_gives_the_evidence_of_an_item_that_was_checked_in_part() {
-    let verdict =
-        |findings| checklist(&settings(findings).with_evidence("94% of 50 calls"), &BTreeSet::new()).verdict();
+    let verdict = |findings| {
+        checklist(&settings(findings).with_evidence("94% of 50 calls"), &BTreeSet::new()).verdict()
+    };
     assert_eq!(
         verdict(vec![finding(Severity::NotChecked, "x")]),
         "Ready. Checked in part: Settings (94% of 50 calls)."

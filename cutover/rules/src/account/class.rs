@@ -1,8 +1,9 @@
-//! The one definition of *the application's accounts*: those of [`Class::Application`] that reach a migrated database
-//! by any privilege, role or wildcard, and the administrators that `--accounts` names.
+//! The one definition of *the application's accounts*: those of [`Class::Application`] that reach a
+//! migrated database by any privilege, role or wildcard, and the administrators that `--accounts`
+//! names.
 //!
-//! The plan copies all of them, the write block stops those that can write, and a proxy may get the hashes of those
-//! that have no global privilege.
+//! The plan copies all of them, the write block stops those that can write, and a proxy may get the
+//! hashes of those that have no global privilege.
 
 /// Accounts of the server itself, of its package, and of managed services.
 const SYSTEM_USERS: [&str; 12] = [
@@ -26,7 +27,8 @@ pub enum Class {
     Application,
     /// Only if `--accounts` names it.
     Administrator,
-    /// Never. It has the user name of DM's account; the host differs between DM's masters and workers.
+    /// Never. It has the user name of DM's account; the host differs between DM's masters and
+    /// workers.
     Own,
     /// Never.
     System,

@@ -9,18 +9,24 @@ use dm_model::{
 
 use super::{Account, Catalog, Class};
 
-/// The user name and hash, as in `mysql.user`, of each of the application's accounts that was granted privileges in one of the
-/// migrated `databases`.
+/// The user name and hash, as in `mysql.user`, of each of the application's accounts that was
+/// granted privileges in one of the migrated `databases`.
 ///
-/// Omits DM's accounts, of which `target_user` is the one in the target, and all that could read other hashes. These
-/// hashes have no salt, so it also omits an account that shares its password with one of those.
-pub fn application_hashes(source: &Catalog, databases: &[String], target_user: &str) -> Vec<(String, String)> {
+/// Omits DM's accounts, of which `target_user` is the one in the target, and all that could read
+/// other hashes. These hashes have no salt, so it also omits an account that shares its password
+/// with one of those.
+pub fn application_hashes(
+    source: &Catalog,
+    databases: &[String],
+    target_user: &str,
+) -> Vec<(String, String)> {
     let is_privileged = |account: &&Account| {
         source.class(account) != Class::Application
             || account.user == target_user
             || lines(account, source).iter().any(administers)
     };
-    let (privileged, ordinary): (Vec<&Account>, Vec<&Account>) = source.accounts.iter().partition(is_privileged);
+    let (privileged, ordinary): (Vec<&Account>, Vec<&Account>) =
+        source.accounts.iter().partition(is_privileged);
     let withheld: BTreeSet<String> = privileged.into_iter().filter_map(native_hash).collect();
     let is_migrated = |line: &Line| databases.iter().any(|database| grants_in(line, database));
     ordinary
@@ -41,8 +47,8 @@ fn native_hash(account: &Account) -> Option<String> {
     account.login().native_hash().map(str::to_owned)
 }
 
-/// Even SELECT counts, if it is global or on the `mysql` database, because it reads the hashes of all accounts. So does a
-/// line that is not understood, such as GRANT PROXY.
+/// Even SELECT counts, if it is global or on the `mysql` database, because it reads the hashes of
+/// all accounts. So does a line that is not understood, such as GRANT PROXY.
 fn administers(line: &Line) -> bool {
     match line {
         Line::Privileges(grant) if grant.level == Level::Global => {
@@ -54,7 +60,8 @@ fn administers(line: &Line) -> bool {
     }
 }
 
-/// Whether it grants a privilege on `database` or on one of its objects. Case is ignored, as with `lower_case_table_names`.
+/// Whether it grants a privilege on `database` or on one of its objects. Case is ignored, as with
+/// `lower_case_table_names`.
 fn grants_in(line: &Line, database: &str) -> bool {
     let Line::Privileges(grant) = line else { return false };
     let database = database.to_lowercase();
@@ -75,8 +82,12 @@ mod tests {
 
     /// The hash consists of `digit`.
     fn account(user: &str, digit: &str, grants: &[&str]) -> Account {
-        let create_sql = format!("CREATE USER `{user}`@`%` IDENTIFIED BY PASSWORD '*{}'", digit.repeat(40));
-        let grants = ["USAGE ON *.*"].iter().chain(grants).map(|grant| format!("GRANT {grant} TO `{user}`@`%`"));
+        let create_sql =
+            format!("CREATE USER `{user}`@`%` IDENTIFIED BY PASSWORD '*{}'", digit.repeat(40));
+        let grants = ["USAGE ON *.*"]
+            .iter()
+            .chain(grants)
+            .map(|grant| format!("GRANT {grant} TO `{user}`@`%`"));
         Account { user: user.into(), host: "%".into(), create_sql, grants: grants.collect() }
     }
 
@@ -97,7 +108,11 @@ mod tests {
             account("same_password", "6", &[SHOP]),
         ];
         let expected = [("app", "1"), ("report", "2"), ("by_role", "3")];
-        let expected = expected.map(|(user, digit)| (user.to_owned(), format!("*{}", digit.repeat(40))));
-        assert_eq!(application_hashes(&catalog(Product::MySql, &all), &["shop".to_owned()], "mover"), expected);
+        let expected =
+            expected.map(|(user, digit)| (user.to_owned(), format!("*{}", digit.repeat(40))));
+        assert_eq!(
+            application_hashes(&catalog(Product::MySql, &all), &["shop".to_owned()], "mover"),
+            expected
+        );
     }
 }

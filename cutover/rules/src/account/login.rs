@@ -16,9 +16,11 @@ const PASSWORD_PLUGINS: [&str; 3] = [NATIVE, CACHING_SHA2, SHA256];
 /// The words with which the clauses after IDENTIFIED and DEFAULT ROLE begin.
 const CLAUSES: [&str; 4] = ["REQUIRE", "WITH", "PASSWORD", "ACCOUNT"];
 
-/// The parts of CREATE USER. A clause that the account lacks is empty. No `Debug`: it contains a password hash.
+/// The parts of CREATE USER. A clause that the account lacks is empty. No `Debug`: it contains a
+/// password hash.
 pub(super) struct Login<'a> {
-    /// False if the statement cannot be read, or has a clause that could end a statement into which it is copied.
+    /// False if the statement cannot be read, or has a clause that could end a statement into which
+    /// it is copied.
     pub(super) is_understood: bool,
     pub(super) plugin: String,
     /// As in `mysql.user`; empty if there is none.
@@ -41,27 +43,36 @@ impl<'a> Login<'a> {
         let after = |words: &[&str]| tokens.find(0, words).map(|idx| idx + words.len());
         // Of several plugins, the first with a hash counts.
         let with_hash = tokens.find(0, &["USING"]).and_then(|idx| idx.checked_sub(1));
-        let plugin_idx = with_hash.or(after(&["IDENTIFIED", "WITH"])).or(after(&["IDENTIFIED", "VIA"]));
+        let plugin_idx =
+            with_hash.or(after(&["IDENTIFIED", "WITH"])).or(after(&["IDENTIFIED", "VIA"]));
         let hash_idx = match plugin_idx {
-            Some(idx) => (tokens.is(idx + 1, &["AS"]) || tokens.is(idx + 1, &["USING"])).then_some(idx + 2),
+            Some(idx) => {
+                (tokens.is(idx + 1, &["AS"]) || tokens.is(idx + 1, &["USING"])).then_some(idx + 2)
+            }
             None => after(&["IDENTIFIED", "BY", "PASSWORD"]),
         };
         let clause = |start: usize| {
-            let is_next =
-                |idx: &usize| tokens.kind(*idx) == Some(TokenKind::Word) && CLAUSES.contains(&tokens.text(*idx));
+            let is_next = |idx: &usize| {
+                tokens.kind(*idx) == Some(TokenKind::Word) && CLAUSES.contains(&tokens.text(*idx))
+            };
             tokens.slice(start..(start + 1..tokens.len()).find(is_next).unwrap_or(tokens.len()))
         };
-        let needs_tls = |idx: &usize| !tokens.is(idx + 1, &["NONE"]) && !tokens.is(idx + 1, &["CURRENT"]);
-        let has_policy = |idx: &usize| ["DEFAULT", "NEVER", "INTERVAL"].contains(&tokens.text(idx + 2));
-        let is_limit = |idx: &usize| tokens.is(*idx, &["WITH"]) && tokens.text(idx + 1).starts_with("MAX_");
+        let needs_tls =
+            |idx: &usize| !tokens.is(idx + 1, &["NONE"]) && !tokens.is(idx + 1, &["CURRENT"]);
+        let has_policy =
+            |idx: &usize| ["DEFAULT", "NEVER", "INTERVAL"].contains(&tokens.text(idx + 2));
+        let is_limit =
+            |idx: &usize| tokens.is(*idx, &["WITH"]) && tokens.text(idx + 1).starts_with("MAX_");
         let expiry_idx = tokens.find(0, &["PASSWORD", "EXPIRE"]);
         let via = tokens.find(0, &["IDENTIFIED", "VIA"]).map_or("", clause);
         let tls = tokens.find(0, &["REQUIRE"]).filter(needs_tls).map_or("", clause);
         let limits = [(0..tokens.len()).find(is_limit), expiry_idx.filter(has_policy)];
         let limits = limits.map(|start| start.map_or("", clause));
-        let is_plain = |text: &&str| !text.contains(|c: char| c == ';' || c == '\\' || c.is_control());
+        let is_plain =
+            |text: &&str| !text.contains(|c: char| c == ';' || c == '\\' || c.is_control());
         Self {
-            is_understood: tokens.is(0, &["CREATE"]) && [via, tls].iter().chain(&limits).all(is_plain),
+            is_understood: tokens.is(0, &["CREATE"])
+                && [via, tls].iter().chain(&limits).all(is_plain),
             plugin: plugin_idx.map_or(NATIVE.to_owned(), |idx| tokens.unquoted(idx)),
             hash: hash_idx.map(|idx| decode(tokens.text(idx))).unwrap_or_default(),
             via,
@@ -81,7 +92,9 @@ impl<'a> Login<'a> {
     pub(super) fn native_hash(&self) -> Option<&str> {
         let is_valid = |hash: &&str| {
             let digits = hash.strip_prefix('*');
-            digits.is_some_and(|digits| digits.len() == 40 && digits.chars().all(|c| c.is_ascii_hexdigit()))
+            digits.is_some_and(|digits| {
+                digits.len() == 40 && digits.chars().all(|c| c.is_ascii_hexdigit())
+            })
         };
         std::str::from_utf8(&self.hash).ok().filter(|hash| self.plugin == NATIVE && is_valid(hash))
     }
@@ -114,7 +127,8 @@ fn decode(literal: &str) -> Vec<u8> {
     if let Some(bytes) = literal.strip_prefix("0x").and_then(|digits| hex::decode(digits).ok()) {
         return bytes;
     }
-    let inner = literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).unwrap_or(literal);
+    let inner =
+        literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).unwrap_or(literal);
     let mut bytes = Vec::new();
     let mut rest = inner.bytes();
     while let Some(byte) = rest.next() {

@@ -1,8 +1,10 @@
-//! The record that DM has created or adopted an account: a privilege on a database that does not exist (ADR 108).
+//! The record that DM has created or adopted an account: a privilege on a database that does not
+//! exist (ADR 108).
 //!
-//! It is in the grant tables, so an administrator's script writes it too, and it disappears with its account. The name
-//! of that database is `dm:TASK`, with a digest for the task. If the password had to be set anew, the fingerprints of the
-//! hashes that stand for the same password follow: the source's, and the target's once DM has read it.
+//! It is in the grant tables, so an administrator's script writes it too, and it disappears with
+//! its account. The name of that database is `dm:TASK`, with a digest for the task. If the password
+//! had to be set anew, the fingerprints of the hashes that stand for the same password follow: the
+//! source's, and the target's once DM has read it.
 
 use dm_model::{privilege::line::Level, quoting::quote_identifier};
 use sha2::{Digest, Sha256};
@@ -22,14 +24,18 @@ pub(super) struct Mark {
 impl Mark {
     pub(super) fn new(task: &str, fingerprints: Vec<String>) -> Self {
         let forward = reverse_name(task).min(task.to_owned());
-        Self { task: format!("{PREFIX}{}", hex::encode(&Sha256::digest(forward)[..6])), fingerprints }
+        Self {
+            task: format!("{PREFIX}{}", hex::encode(&Sha256::digest(forward)[..6])),
+            fingerprints,
+        }
     }
 
     /// The account's marks of `task`. It has several only after an interrupted change.
     pub(super) fn of(account: &Account, task: &str) -> Vec<Self> {
         let own = Self::new(task, Vec::new()).task;
         let parse = |name: &str| {
-            let fingerprints = name.strip_prefix(&own)?.split(':').skip(1).map(str::to_owned).collect();
+            let fingerprints =
+                name.strip_prefix(&own)?.split(':').skip(1).map(str::to_owned).collect();
             Some(Self { task: own.clone(), fingerprints })
         };
         let marks = account.privileges().filter_map(|grant| match &grant.level {
@@ -52,12 +58,18 @@ impl Mark {
         format!("REVOKE SHOW VIEW ON {}.* FROM {account}", self.database())
     }
 
-    /// The mark as a plan shows it. A fingerprint would let the reader test guesses of the password.
+    /// The mark as a plan shows it. A fingerprint would let the reader test guesses of the
+    /// password.
     pub(super) fn redacted(&self) -> Self {
-        Self { task: self.task.clone(), fingerprints: vec!["<fingerprint>".to_owned(); self.fingerprints.len()] }
+        Self {
+            task: self.task.clone(),
+            fingerprints: vec!["<fingerprint>".to_owned(); self.fingerprints.len()],
+        }
     }
 
     fn database(&self) -> String {
-        quote_identifier(&[std::slice::from_ref(&self.task), self.fingerprints.as_slice()].concat().join(":"))
+        quote_identifier(
+            &[std::slice::from_ref(&self.task), self.fingerprints.as_slice()].concat().join(":"),
+        )
     }
 }

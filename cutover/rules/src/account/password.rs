@@ -1,4 +1,5 @@
-//! Checks a password against a stored hash. A login could not do that for an account that DM's host may not use.
+//! Checks a password against a stored hash. A login could not do that for an account that DM's host
+//! may not use.
 
 use sha2::{Digest, Sha256};
 
@@ -18,7 +19,10 @@ pub(super) fn matches(plugin: &str, hash: &[u8], password: &[u8]) -> Option<bool
         // `$A$`, the thousands of rounds as three hexadecimal digits, `$`, the salt and the digest.
         CACHING_SHA2 => {
             let (digits, rest) = hash.strip_prefix(b"$A$")?.split_at_checked(3)?;
-            (usize::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()? * 1_000, rest.strip_prefix(b"$")?)
+            (
+                usize::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()? * 1_000,
+                rest.strip_prefix(b"$")?,
+            )
         }
         // `$5$`, the salt, `$` and the digest.
         SHA256 => (DEFAULT_ROUNDS, hash.strip_prefix(b"$5$")?),
@@ -26,7 +30,10 @@ pub(super) fn matches(plugin: &str, hash: &[u8], password: &[u8]) -> Option<bool
     };
     let (salt, digest) = salted.split_at_checked(SALT_BYTES)?;
     let digest = digest.strip_prefix(b"$").unwrap_or(digest);
-    Some(password.len() <= MAX_PASSWORD_BYTES && encode(&sha_crypt(password, salt, n_rounds)) == digest)
+    Some(
+        password.len() <= MAX_PASSWORD_BYTES
+            && encode(&sha_crypt(password, salt, n_rounds)) == digest,
+    )
 }
 
 fn native(password: &[u8]) -> String {
@@ -37,7 +44,8 @@ fn native(password: &[u8]) -> String {
 /// Ulrich Drepper, "Unix crypt using SHA-256 and SHA-512", steps 1 to 21.
 fn sha_crypt(password: &[u8], salt: &[u8], n_rounds: usize) -> [u8; 32] {
     let digest = |parts: &[&[u8]]| -> [u8; 32] { Sha256::digest(parts.concat()).into() };
-    let repeated = |block: [u8; 32], len: usize| -> Vec<u8> { block.into_iter().cycle().take(len).collect() };
+    let repeated =
+        |block: [u8; 32], len: usize| -> Vec<u8> { block.into_iter().cycle().take(len).collect() };
     let alternate = digest(&[password, salt, password]);
     let mut input = [password, salt, repeated(alternate, password.len()).as_slice()].concat();
     let mut bits = password.len();
@@ -53,7 +61,8 @@ fn sha_crypt(password: &[u8], salt: &[u8], n_rounds: usize) -> [u8; 32] {
     let nothing = b"".as_slice();
     for round in 0..n_rounds {
         let previous = state.as_slice();
-        let (first, last) = if round.is_multiple_of(2) { (previous, of_password) } else { (of_password, previous) };
+        let (first, last) =
+            if round.is_multiple_of(2) { (previous, of_password) } else { (of_password, previous) };
         let second = if round.is_multiple_of(3) { nothing } else { of_salt };
         let third = if round.is_multiple_of(7) { nothing } else { of_password };
         state = digest(&[first, second, third, last]);
@@ -64,10 +73,16 @@ fn sha_crypt(password: &[u8], salt: &[u8], n_rounds: usize) -> [u8; 32] {
 /// Step 22: a Base64 with an alphabet and a byte order of its own.
 fn encode(digest: &[u8; 32]) -> Vec<u8> {
     let byte = |idx: usize| usize::from(digest[idx]);
-    let triple = |first: usize| (byte(first) << 16) | (byte((first + 10) % 30) << 8) | byte((first + 20) % 30);
+    let triple = |first: usize| {
+        (byte(first) << 16) | (byte((first + 10) % 30) << 8) | byte((first + 20) % 30)
+    };
     let groups = (0..10).map(|group_idx: usize| (triple(group_idx * 21 % 30), 4_usize));
     let groups = groups.chain([((byte(31) << 8) | byte(30), 3)]);
-    groups.flat_map(|(bits, n_digits)| (0..n_digits).map(move |idx| ALPHABET[(bits >> (6 * idx)) & 63])).collect()
+    groups
+        .flat_map(|(bits, n_digits)| {
+            (0..n_digits).map(move |idx| ALPHABET[(bits >> (6 * idx)) & 63])
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -76,10 +91,11 @@ mod tests {
 
     #[test]
     fn the_hashes_that_servers_have_computed_match_only_their_password() {
-        let caching_sha2 = "244124303035244C01523C253E02670A09055206011F371728567F5364455051596A594D6F49635066\
-            516B433356546372626A38783648536877565A76564B4D2E6B396A3230";
-        let sha256 = "243524501050017A4E193360061F4B3560074F7153792224524353752E45496D33774B5065714254\
-            3567572E6865343553646850703367696161355244744462354437";
+        let caching_sha2 = "244124303035244C01523C253E02670A09055206011F371728567F5364455051\
+                            596A594D6F49635066516B433356546372626A38783648536877565A76564B4D\
+                            2E6B396A3230";
+        let sha256 = "243524501050017A4E193360061F4B3560074F7153792224524353752E45496D33774B50\
+                      657142543567572E6865343553646850703367696161355244744462354437";
         for (plugin, hash) in [
             (NATIVE, b"*14E65567ABDB5135D0CFD9A70B3032C179A49EE7".to_vec()),
             (CACHING_SHA2, hex::decode(caching_sha2).unwrap()),

@@ -1,8 +1,10 @@
-//! The plan of accounts: from the catalogs of all servers to the statements for the target, and the faults of its
-//! accounts. The checklist's item Accounts is the faults, and `dmctl prepare` executes the statements.
+//! The plan of accounts: from the catalogs of all servers to the statements for the target, and the
+//! faults of its accounts. The checklist's item Accounts is the faults, and `dmctl prepare`
+//! executes the statements.
 //!
-//! The plan changes only accounts that have DM's mark, or that the operator adopts. It is empty if the accounts are equal,
-//! however their grants are written, so after a cutover the plan for the other direction has only what has changed since.
+//! The plan changes only accounts that have DM's mark, or that the operator adopts. It is empty if
+//! the accounts are equal, however their grants are written, so after a cutover the plan for the
+//! other direction has only what has changed since.
 
 mod credential;
 mod planner;
@@ -28,8 +30,9 @@ pub struct Origin<'a> {
     pub routes: &'a Routes,
     /// The accounts that DM's write blocks have locked there. They count as unlocked.
     pub own_locks: &'a [plan::Account],
-    /// The [`Plan::strangers`] of the cutover that has led to this server. They are not new, so the target need not get
-    /// them, unless they can write: the write block would leave their clients without a server.
+    /// The [`Plan::strangers`] of the cutover that has led to this server. They are not new, so the
+    /// target need not get them, unless they can write: the write block would leave their clients
+    /// without a server.
     pub strangers: &'a [String],
 }
 
@@ -48,7 +51,8 @@ pub struct Destination<'a> {
     pub missing: BTreeSet<TableName>,
     /// Those of them that it cannot take. No account needs a privilege on them.
     pub refused: BTreeSet<TableName>,
-    /// The accounts that DM's write block has locked there. Only the step that opens the server unlocks them.
+    /// The accounts that DM's write block has locked there. Only the step that opens the server
+    /// unlocks them.
     pub own_locks: &'a [plan::Account],
 }
 
@@ -60,7 +64,8 @@ pub struct Request<'a> {
     pub named: &'a [String],
     /// The quoted definers of the migrated views and stored programs.
     pub definers: &'a BTreeSet<String>,
-    /// The target is the application's former server, so it has the originals of the accounts that DM has created.
+    /// The target is the application's former server, so it has the originals of the accounts that
+    /// DM has created.
     pub is_return: bool,
     /// `--adopt`: DM may change the target's accounts that it has not created.
     pub adopts: bool,
@@ -75,8 +80,8 @@ pub struct Plan {
     pub changes: Vec<Change>,
     /// Each with the quoted name of its account in the target.
     pub faults: Vec<(String, Fault)>,
-    /// The accounts whose password is needed, by their names in the target. Each has the index of its source, and the
-    /// account there.
+    /// The accounts whose password is needed, by their names in the target. Each has the index of
+    /// its source, and the account there.
     pub passwords: BTreeMap<String, (usize, Account)>,
     /// The compared accounts, without roles.
     pub n_accounts: usize,
@@ -84,8 +89,8 @@ pub struct Plan {
     pub administrative: BTreeMap<String, String>,
     /// The accounts that reach the migrated databases only in the target, and that are not DM's.
     pub strangers: Vec<String>,
-    /// The migrated objects other than tables on which a compared account has INSERT, UPDATE or DELETE in a source, by
-    /// their names in the target.
+    /// The migrated objects other than tables on which a compared account has INSERT, UPDATE or
+    /// DELETE in a source, by their names in the target.
     pub writable: BTreeSet<TableName>,
     /// The changed accounts and roles that have privileges on data `ON *.*` in a source.
     pub narrowed: BTreeSet<String>,
@@ -114,7 +119,8 @@ pub enum Condition {
     Password,
 }
 
-/// How an account of the target differs from the source's. A text has clauses such as "it lacks SELECT ON …".
+/// How an account of the target differs from the source's. A text has clauses such as "it lacks
+/// SELECT ON …".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     /// The target lacks the account, and the plan's statements create it.
@@ -129,7 +135,8 @@ pub enum Fault {
     Unresolved(String),
     /// TiDB accepts a GRANT on columns, but may ignore it. The text lists the privileges.
     OnlyOnColumns(String),
-    /// The task merges databases, and the account has the privileges that the text lists on only some of them.
+    /// The task merges databases, and the account has the privileges that the text lists on only
+    /// some of them.
     GainsByMerge(String),
     /// The account requires TLS, which the target lacks.
     NeedsTls,
@@ -137,7 +144,8 @@ pub enum Fault {
     OnlyLocal,
     /// The hashes have different salts or plugins, so the passwords may or may not be equal.
     Uncompared,
-    /// The sources have different hashes, which is certain to mean different passwords only for hashes without a salt.
+    /// The sources have different hashes, which is certain to mean different passwords only for
+    /// hashes without a salt.
     SourcesDisagree { is_certain: bool },
 }
 
@@ -145,8 +153,12 @@ impl Plan {
     pub fn new(sources: &[Origin<'_>], target: &Destination<'_>, request: Request<'_>) -> Self {
         let mut own_names = Routes::default();
         for Origin { routes, .. } in sources {
-            own_names.databases.extend(routes.databases.values().map(|name| (name.clone(), name.clone())));
-            own_names.objects.extend(routes.objects.values().map(|name| (name.clone(), name.clone())));
+            own_names
+                .databases
+                .extend(routes.databases.values().map(|name| (name.clone(), name.clone())));
+            own_names
+                .objects
+                .extend(routes.objects.values().map(|name| (name.clone(), name.clone())));
         }
         Planner::new(sources, target, &own_names, request).run()
     }
@@ -158,24 +170,31 @@ impl Plan {
             let refusal = match change.condition {
                 _ if is_unsafe => Some("it has a name that is not safe in a script"),
                 Condition::None => None,
-                Condition::Object => {
-                    Some("the object does not exist yet; `dmctl prepare` creates it after the accounts")
-                }
-                Condition::Password => {
-                    Some("fill in the password, and then run all skipped statements of this account")
-                }
+                Condition::Object => Some(
+                    "the object does not exist yet; `dmctl prepare` creates it after the accounts",
+                ),
+                Condition::Password => Some(
+                    "fill in the password, and then run all skipped statements of this account",
+                ),
             };
             let statements = vec![change.sql.clone()];
-            Section { title: change.account.clone(), statements, refusal: refusal.map(str::to_owned) }
+            Section {
+                title: change.account.clone(),
+                statements,
+                refusal: refusal.map(str::to_owned),
+            }
         };
         self.changes.iter().map(section).collect()
     }
 }
 
 impl Change {
-    /// The statement, which contains a secret. `password_literal` is used only by the one that sets the password.
+    /// The statement, which contains a secret. `password_literal` is used only by the one that sets
+    /// the password.
     pub fn to_sql(&self, password_literal: &str) -> String {
-        self.sql.strip_suffix(PASSWORD).map_or_else(|| self.sql.clone(), |head| format!("{head}{password_literal}"))
+        self.sql
+            .strip_suffix(PASSWORD)
+            .map_or_else(|| self.sql.clone(), |head| format!("{head}{password_literal}"))
     }
 
     /// For a statement without a secret.
@@ -184,7 +203,10 @@ impl Change {
     }
 
     fn marking(account: &str, mark: &Mark) -> Self {
-        let shown = format!("{} -- DM's mark; that database does not exist", mark.redacted().grant(account));
+        let shown = format!(
+            "{} -- DM's mark; that database does not exist",
+            mark.redacted().grant(account)
+        );
         Self::new(account, mark.grant(account)).shown_as(shown)
     }
 

@@ -1,11 +1,19 @@
 //! What an account can do in the migrated databases, by the target's names.
 //!
-//! [`Grants`] decides which of several grants a server uses. Global and wildcard grants count only for the migrated
-//! databases, because the target may have other tenants. Administrative privileges do not count.
+//! [`Grants`] decides which of several grants a server uses. Global and wildcard grants count only
+//! for the migrated databases, because the target may have other tenants. Administrative privileges
+//! do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{TableName, privilege::{Grants, line::{ALL, GRANT_OPTION, Grant, Level, Line, Privilege}}, quoting::unescape_pattern};
+use dm_model::{
+    TableName,
+    privilege::{
+        Grants,
+        line::{ALL, GRANT_OPTION, Grant, Level, Line, Privilege},
+    },
+    quoting::unescape_pattern,
+};
 
 use super::{Account, Catalog, mark::Mark};
 use crate::routes::Routes;
@@ -27,7 +35,8 @@ const ON_TABLES: [&str; 13] = [
     GRANT_OPTION,
 ];
 const ON_ROUTINES: [&str; 3] = ["ALTER ROUTINE", "EXECUTE", GRANT_OPTION];
-const ONLY_ON_DATABASES: [&str; 4] = ["CREATE ROUTINE", "CREATE TEMPORARY TABLES", "EVENT", "LOCK TABLES"];
+const ONLY_ON_DATABASES: [&str; 4] =
+    ["CREATE ROUTINE", "CREATE TEMPORARY TABLES", "EVENT", "LOCK TABLES"];
 /// MariaDB's privilege for system-versioned tables.
 const DELETE_HISTORY: &str = "DELETE HISTORY";
 
@@ -50,7 +59,8 @@ pub(super) struct Right {
     pub(super) column: Option<String>,
 }
 
-/// A set in which a privilege on a database includes that on its objects, and one on a table that on its columns.
+/// A set in which a privilege on a database includes that on its objects, and one on a table that
+/// on its columns.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rights(pub(super) BTreeSet<Right>);
 
@@ -70,11 +80,15 @@ impl Rights {
     }
 
     pub(super) fn covers(&self, right: &Right) -> bool {
-        let has = |place: Place| self.0.contains(&Right { place, privilege: right.privilege, column: None });
+        let has = |place: Place| {
+            self.0.contains(&Right { place, privilege: right.privilege, column: None })
+        };
         self.0.contains(right)
             || match &right.place {
                 Place::Database(_) => false,
-                Place::Object { name, .. } => has(right.place.clone()) || has(Place::Database(name.schema.clone())),
+                Place::Object { name, .. } => {
+                    has(right.place.clone()) || has(Place::Database(name.schema.clone()))
+                }
             }
     }
 
@@ -98,7 +112,8 @@ impl Rights {
 
     /// As in ``INSERT, SELECT ON `shop`.* and UPDATE ON `crm`.`lead` ``.
     pub(super) fn describe(&self) -> String {
-        let lists = self.lists().into_iter().map(|(place, list)| format!("{list} ON {}", place.to_level()));
+        let lists =
+            self.lists().into_iter().map(|(place, list)| format!("{list} ON {}", place.to_level()));
         Vec::from_iter(lists).join(" and ")
     }
 }
@@ -128,37 +143,52 @@ impl Reader<'_> {
         self.of(&self.catalog.with_contained(names))
     }
 
-    /// What a grant gives if it names one migrated database or object exactly, and can therefore be revoked without
-    /// affecting others.
+    /// What a grant gives if it names one migrated database or object exactly, and can therefore be
+    /// revoked without affecting others.
     pub(super) fn of_exact(&self, grant: &Grant) -> Rights {
         let (place, privileges) = match &grant.level {
             Level::Global => return Rights::default(),
             Level::Database(pattern) => {
                 let name = unescape_pattern(pattern);
-                let found = self.routes.databases.iter().find(|(from, _)| self.is_same(from, &name));
+                let found =
+                    self.routes.databases.iter().find(|(from, _)| self.is_same(from, &name));
                 (found.map(|(_, to)| Place::Database(to.clone())), self.on_databases())
             }
             Level::Object { kind, name } => {
-                let place = self.routed(kind, name).map(|name| Place::Object { kind: kind.clone(), name });
+                let place =
+                    self.routed(kind, name).map(|name| Place::Object { kind: kind.clone(), name });
                 (place, if kind.is_empty() { self.on_tables() } else { ON_ROUTINES.to_vec() })
             }
         };
         let Some(place) = place else { return Rights::default() };
         let mut rights = Rights::default();
         for privilege in privileges {
-            let on_columns = grant.privileges.iter().filter(|held| held.name == privilege && held.column.is_some());
-            let columns = on_columns.map(|held| held.column.clone()).chain(grant.includes(privilege).then_some(None));
-            rights.0.extend(columns.map(|column| Right { place: place.clone(), privilege, column }));
+            let on_columns = grant
+                .privileges
+                .iter()
+                .filter(|held| held.name == privilege && held.column.is_some());
+            let columns = on_columns
+                .map(|held| held.column.clone())
+                .chain(grant.includes(privilege).then_some(None));
+            rights.0.extend(columns.map(|column| Right {
+                place: place.clone(),
+                privilege,
+                column,
+            }));
         }
         rights
     }
 
-    /// The privileges on data that the account's own grants give beyond the migrated databases, each with its level.
+    /// The privileges on data that the account's own grants give beyond the migrated databases,
+    /// each with its level.
     pub(super) fn elsewhere(&self, account: &Account) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
-        for grant in account.privileges().filter(|grant| !Mark::is_at(&grant.level) && self.of_exact(grant).is_empty())
+        for grant in account
+            .privileges()
+            .filter(|grant| !Mark::is_at(&grant.level) && self.of_exact(grant).is_empty())
         {
-            let held = self.on_databases().into_iter().filter(|privilege| grant.includes(privilege));
+            let held =
+                self.on_databases().into_iter().filter(|privilege| grant.includes(privilege));
             found.extend(held.map(|privilege| format!("{privilege} ON {}", grant.level)));
         }
         found
@@ -167,23 +197,40 @@ impl Reader<'_> {
     /// The global privileges of the account and its roles that do not concern data.
     pub(super) fn administrative(&self, account: &Account) -> BTreeSet<String> {
         let holders = self.catalog.holders(account, self.catalog.roles(account));
-        let global = holders.into_iter().flat_map(Account::privileges).filter(|grant| grant.level == Level::Global);
+        let global = holders
+            .into_iter()
+            .flat_map(Account::privileges)
+            .filter(|grant| grant.level == Level::Global);
         let on_data = self.on_databases();
         let names = global.flat_map(|grant| grant.privileges).map(|privilege| privilege.name);
         let names = names.filter(|name| name != "USAGE" && !on_data.contains(&name.as_str()));
-        names.map(|name| if name == ALL { format!("the administrative part of {ALL}") } else { name }).collect()
+        names
+            .map(
+                |name| if name == ALL { format!("the administrative part of {ALL}") } else { name },
+            )
+            .collect()
     }
 
     fn of(&self, holders: &[&Account]) -> Rights {
         let mut rights = Rights::default();
         for holder in holders {
-            // With the lines for roles, `Grants` would take the privileges for those of several holders.
-            let lines =
-                Vec::from_iter(holder.grants.iter().filter(|sql| matches!(Line::parse(sql), Line::Privileges(_))));
+            // With the lines for roles, `Grants` would take the privileges for those of several
+            // holders.
+            let lines = Vec::from_iter(
+                holder.grants.iter().filter(|sql| matches!(Line::parse(sql), Line::Privileges(_))),
+            );
             let grants = Grants::parse(self.catalog.platform, "", &lines);
-            let grants = if self.catalog.has_partial_revokes { grants.with_partial_revokes() } else { grants };
+            let grants = if self.catalog.has_partial_revokes {
+                grants.with_partial_revokes()
+            } else {
+                grants
+            };
             let mut add = |database: &str, place: Place, mut privileges: Vec<&'static str>| {
-                let database = if self.catalog.ignores_case { database.to_lowercase() } else { database.to_owned() };
+                let database = if self.catalog.ignores_case {
+                    database.to_lowercase()
+                } else {
+                    database.to_owned()
+                };
                 privileges.retain(|privilege| grants.has_on_database(privilege, &database));
                 let right = |privilege| Right { place: place.clone(), privilege, column: None };
                 rights.0.extend(privileges.into_iter().map(right));
@@ -191,17 +238,27 @@ impl Reader<'_> {
             for (from, to) in &self.routes.databases {
                 add(from, Place::Database(to.clone()), self.on_databases());
             }
-            // A table that is routed out of its database keeps the privileges that it had through the database.
+            // A table that is routed out of its database keeps the privileges that it had through
+            // the database.
             for (from, to) in &self.routes.objects {
                 if self.routes.databases.get(&from.schema) != Some(&to.schema) {
-                    add(&from.schema, Place::Object { kind: String::new(), name: to.clone() }, self.on_tables());
+                    add(
+                        &from.schema,
+                        Place::Object { kind: String::new(), name: to.clone() },
+                        self.on_tables(),
+                    );
                 }
             }
-            let on_objects = holder.privileges().filter(|grant| matches!(grant.level, Level::Object { .. }));
+            let on_objects =
+                holder.privileges().filter(|grant| matches!(grant.level, Level::Object { .. }));
             rights.0.extend(on_objects.flat_map(|grant| self.of_exact(&grant).0));
         }
         // Beside administrative privileges alone, GRANT OPTION allows nothing in a database.
-        if rights.0.iter().all(|right| right.privilege == GRANT_OPTION) { Rights::default() } else { rights }
+        if rights.0.iter().all(|right| right.privilege == GRANT_OPTION) {
+            Rights::default()
+        } else {
+            rights
+        }
     }
 
     /// SHOW GRANTS prints the name of a routine in lower case.
@@ -212,11 +269,16 @@ impl Reader<'_> {
                 && self.is_same(&from.schema, &name.schema)
                 && from.table.to_lowercase() == name.table.to_lowercase()
         };
-        self.routes.objects.get(name).or_else(|| self.routes.objects.iter().find(is_meant).map(|(_, to)| to)).cloned()
+        self.routes
+            .objects
+            .get(name)
+            .or_else(|| self.routes.objects.iter().find(is_meant).map(|(_, to)| to))
+            .cloned()
     }
 
     fn is_same(&self, database: &str, other: &str) -> bool {
-        database == other || (self.catalog.ignores_case && database.to_lowercase() == other.to_lowercase())
+        database == other
+            || (self.catalog.ignores_case && database.to_lowercase() == other.to_lowercase())
     }
 
     fn on_tables(&self) -> Vec<&'static str> {

@@ -6,14 +6,19 @@ use dm_model::TableName;
 use super::{mark::Mark, *};
 use crate::routes::Routes;
 
-const NATIVE: &str = "IDENTIFIED WITH 'mysql_native_password' AS '*B69027D44F6E5EDC07F1AEAD1477967B16F28227'";
-const SHA2: &str = "IDENTIFIED WITH 'caching_sha2_password' AS 0x2441 REQUIRE NONE PASSWORD EXPIRE DEFAULT";
+const NATIVE: &str =
+    "IDENTIFIED WITH 'mysql_native_password' AS '*B69027D44F6E5EDC07F1AEAD1477967B16F28227'";
+const SHA2: &str =
+    "IDENTIFIED WITH 'caching_sha2_password' AS 0x2441 REQUIRE NONE PASSWORD EXPIRE DEFAULT";
 const OTHER_SHA2: &str = "IDENTIFIED WITH 'caching_sha2_password' AS 0x2442";
 const ROLE: &str = "PASSWORD EXPIRE ACCOUNT LOCK";
 
 pub(super) fn catalog(product: Product, accounts: &[Account]) -> Catalog {
     Catalog {
-        platform: Platform::new(product, if product == Product::MariaDb { (10, 11, 0) } else { (8, 4, 0) }),
+        platform: Platform::new(
+            product,
+            if product == Product::MariaDb { (10, 11, 0) } else { (8, 4, 0) },
+        ),
         accounts: accounts.to_vec(),
         own_user: "dm".to_owned(),
         has_partial_revokes: false,
@@ -29,7 +34,12 @@ fn mysql(accounts: &[Account]) -> Catalog {
 
 fn account(user: &str, options: &str, grants: &[&str]) -> Account {
     let grants = grants.iter().map(|grant| format!("GRANT {grant} TO `{user}`@`%`")).collect();
-    Account { user: user.into(), host: "%".into(), create_sql: format!("CREATE USER `{user}`@`%` {options}"), grants }
+    Account {
+        user: user.into(),
+        host: "%".into(),
+        create_sql: format!("CREATE USER `{user}`@`%` {options}"),
+        grants,
+    }
 }
 
 fn app(grants: &[&str]) -> Account {
@@ -38,7 +48,8 @@ fn app(grants: &[&str]) -> Account {
 
 /// With the fingerprints of the accounts that have these `options`.
 fn marked(mut marked: Account, options: &[&str]) -> Account {
-    let fingerprints = options.iter().map(|options| account("x", options, &[]).login().fingerprint()).collect();
+    let fingerprints =
+        options.iter().map(|options| account("x", options, &[]).login().fingerprint()).collect();
     marked.grants.push(Mark::new("shop", fingerprints).grant(&marked.name()));
     marked
 }
@@ -68,13 +79,19 @@ impl Case {
     }
 
     fn plan(&self) -> Plan {
-        let objects = ["t", "v", "Buy"].map(|name| (TableName::new("shop", name), TableName::new("my_shop", name)));
-        let databases = self.databases.iter().map(|name| ((*name).to_owned(), "my_shop".to_owned())).collect();
+        let objects = ["t", "v", "Buy"]
+            .map(|name| (TableName::new("shop", name), TableName::new("my_shop", name)));
+        let databases =
+            self.databases.iter().map(|name| ((*name).to_owned(), "my_shop".to_owned())).collect();
         let routes = Routes { databases, objects: objects.into() };
         let plugins = if self.target.platform.product == Product::MySql { 2 } else { 1 };
         let target = Destination {
             catalog: self.target.clone(),
-            plugins: [login::NATIVE, login::CACHING_SHA2].into_iter().take(plugins).map(str::to_owned).collect(),
+            plugins: [login::NATIVE, login::CACHING_SHA2]
+                .into_iter()
+                .take(plugins)
+                .map(str::to_owned)
+                .collect(),
             has_tls: self.target.platform.product == Product::MySql,
             is_remote: true,
             tables: [TableName::new("my_shop", "t")].into(),
@@ -85,10 +102,20 @@ impl Case {
         let nobody = &BTreeSet::new();
         let Self { is_return, adopts, .. } = self;
         let task = if *is_return { "shop-back" } else { "shop" };
-        let request =
-            Request { task, named: &[], definers: nobody, is_return: *is_return, adopts: *adopts, verified: nobody };
-        let source =
-            Origin { catalog: self.source.clone(), routes: &routes, own_locks: &[], strangers: &self.strangers };
+        let request = Request {
+            task,
+            named: &[],
+            definers: nobody,
+            is_return: *is_return,
+            adopts: *adopts,
+            verified: nobody,
+        };
+        let source = Origin {
+            catalog: self.source.clone(),
+            routes: &routes,
+            own_locks: &[],
+            strangers: &self.strangers,
+        };
         Plan::new(&[source], &target, request)
     }
 
@@ -100,8 +127,9 @@ impl Case {
 
     /// The names of the variants.
     fn faults(&self) -> Vec<String> {
-        let name =
-            |fault: Fault| format!("{fault:?}").chars().take_while(char::is_ascii_alphabetic).collect::<String>();
+        let name = |fault: Fault| {
+            format!("{fault:?}").chars().take_while(char::is_ascii_alphabetic).collect::<String>()
+        };
         self.plan().faults.into_iter().map(|(_, fault)| name(fault)).collect()
     }
 }
@@ -114,10 +142,16 @@ fn global_privileges_are_narrowed_and_administrative_ones_are_only_listed() {
         account("repl", NATIVE, &["REPLICATION SLAVE, GRANT OPTION ON *.*"]),
         account("tenant", NATIVE, &["SELECT ON `crm`.*"]),
     ];
-    let case = Case::new(mysql(&[&[app(&["SELECT, INSERT, PROCESS ON *.*"])][..], &others].concat()), mysql(&[]));
+    let case = Case::new(
+        mysql(&[&[app(&["SELECT, INSERT, PROCESS ON *.*"])][..], &others].concat()),
+        mysql(&[]),
+    );
     assert_eq!(
         case.statements(),
-        ["CREATE USER `app` IDENTIFIED <as in the source>", r"GRANT INSERT, SELECT ON `my\_shop`.* TO `app`"]
+        [
+            "CREATE USER `app` IDENTIFIED <as in the source>",
+            r"GRANT INSERT, SELECT ON `my\_shop`.* TO `app`"
+        ]
     );
     assert_eq!(case.plan().administrative["`app`@`%`"], "PROCESS");
     let Plan { narrowed, writers, .. } = case.plan();
@@ -143,11 +177,18 @@ fn a_view_is_writable_by_a_privilege_on_it_or_on_its_database() {
 
 #[test]
 fn only_the_grant_that_the_source_uses_is_copied() {
-    let source = app(&["SELECT ON `sh%`.*", "INSERT ON `s_op`.*", "EXECUTE ON PROCEDURE `shop`.`buy`"]);
+    let source =
+        app(&["SELECT ON `sh%`.*", "INSERT ON `s_op`.*", "EXECUTE ON PROCEDURE `shop`.`buy`"]);
     for (product, privilege) in [(Product::MySql, "SELECT"), (Product::MariaDb, "INSERT")] {
-        let case = Case::new(catalog(product, std::slice::from_ref(&source)), mysql(&[marked(app(&[]), &[])]));
+        let case = Case::new(
+            catalog(product, std::slice::from_ref(&source)),
+            mysql(&[marked(app(&[]), &[])]),
+        );
         let on_database = format!(r"GRANT {privilege} ON `my\_shop`.* TO `app`");
-        assert_eq!(case.statements(), [on_database.as_str(), "GRANT EXECUTE ON PROCEDURE `my_shop`.`Buy` TO `app`"]);
+        assert_eq!(
+            case.statements(),
+            [on_database.as_str(), "GRANT EXECUTE ON PROCEDURE `my_shop`.`Buy` TO `app`"]
+        );
     }
 }
 
@@ -163,14 +204,18 @@ fn partial_revokes_count_in_the_source_and_switch_patterns_off_in_the_target() {
 #[test]
 fn what_the_source_has_revoked_is_revoked_but_other_databases_are_left_alone() {
     let target = marked(app(&["SELECT, DELETE ON `my_shop`.*", "SELECT ON `crm`.*"]), &[]);
-    let case = Case::new(mysql(&[app(&["SELECT ON `shop`.*", "DELETE ON `shop`.`t`"])]), mysql(&[target]));
+    let case =
+        Case::new(mysql(&[app(&["SELECT ON `shop`.*", "DELETE ON `shop`.`t`"])]), mysql(&[target]));
     assert_eq!(
         case.statements(),
         ["REVOKE DELETE ON `my_shop`.* FROM `app`", "GRANT DELETE ON `my_shop`.`t` TO `app`"]
     );
 
     let global = marked(app(&["SELECT ON `my_shop`.*", "DELETE ON *.*"]), &[]);
-    assert_eq!(Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[global])).faults(), ["Unresolved"]);
+    assert_eq!(
+        Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[global])).faults(),
+        ["Unresolved"]
+    );
 }
 
 #[test]
@@ -184,16 +229,21 @@ fn an_account_that_the_source_has_dropped_is_dropped_only_if_it_is_wholly_dms() 
 
 #[test]
 fn somebody_elses_account_is_used_only_if_it_is_equal_and_changed_only_if_it_is_adopted() {
-    let case = |grants: &[&str]| Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[app(grants)]));
+    let case =
+        |grants: &[&str]| Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[app(grants)]));
     let with_crm = ["SELECT ON `my_shop`.*", "SELECT ON `crm`.*"];
     assert!(case(&with_crm).faults().is_empty());
     let tenant = Case { target: mysql(&[account("app", SHA2, &with_crm)]), ..case(&[]) };
     assert_eq!(tenant.faults(), ["Uncompared", "Taken"]);
-    for grants in [&["SELECT ON `crm`.*"][..], &["SELECT ON *.*"], &["SELECT, DROP ON `my_shop`.*"]] {
+    for grants in [&["SELECT ON `crm`.*"][..], &["SELECT ON *.*"], &["SELECT, DROP ON `my_shop`.*"]]
+    {
         assert_eq!(case(grants).faults(), ["Taken"], "{grants:?}");
         assert!(case(grants).plan().changes.is_empty());
     }
-    assert_eq!(Case { adopts: true, ..case(&[]) }.statements(), [r"GRANT SELECT ON `my\_shop`.* TO `app`"]);
+    assert_eq!(
+        Case { adopts: true, ..case(&[]) }.statements(),
+        [r"GRANT SELECT ON `my\_shop`.* TO `app`"]
+    );
 }
 
 #[test]
@@ -209,7 +259,10 @@ fn roles_that_a_setting_activates_become_default_roles_or_in_mariadb_own_privile
         Vec::from_iter(statements.into_iter().filter(|sql| sql.ends_with("`app`")))
     };
     let memberships = ["GRANT `r` TO `app`", "GRANT `w` TO `app`"];
-    assert_eq!(of_app(Product::MySql), [&memberships[..], &["SET DEFAULT ROLE `r`, `w` TO `app`"]].concat());
+    assert_eq!(
+        of_app(Product::MySql),
+        [&memberships[..], &["SET DEFAULT ROLE `r`, `w` TO `app`"]].concat()
+    );
     let flattened = "GRANT INSERT, SELECT ON `my_shop`.`t` TO `app`";
     assert_eq!(of_app(Product::MariaDb), [&memberships[..], &[flattened]].concat());
 
@@ -219,15 +272,24 @@ fn roles_that_a_setting_activates_become_default_roles_or_in_mariadb_own_privile
 
 #[test]
 fn an_account_whose_hash_is_unusable_stays_locked_until_it_has_its_password() {
-    let case = Case::new(mysql(&[account("app", SHA2, &["SELECT ON `shop`.*"])]), catalog(Product::TiDb, &[]));
+    let case = Case::new(
+        mysql(&[account("app", SHA2, &["SELECT ON `shop`.*"])]),
+        catalog(Product::TiDb, &[]),
+    );
     let plan = case.plan();
     assert_eq!(plan.changes[0].shown, "CREATE USER `app`@`%` ACCOUNT LOCK");
     let mark = &plan.changes[1].shown;
-    assert!(mark.starts_with("GRANT SHOW VIEW ON `dm:") && mark.contains(":<fingerprint>`.* TO `app`"), "{mark}");
+    assert!(
+        mark.starts_with("GRANT SHOW VIEW ON `dm:") && mark.contains(":<fingerprint>`.* TO `app`"),
+        "{mark}"
+    );
     let waiting = plan.changes.iter().filter(|change| change.condition == Condition::Password);
     assert_eq!(
         Vec::from_iter(waiting.map(|change| change.to_sql("'x'"))),
-        ["ALTER USER `app`@`%` IDENTIFIED WITH mysql_native_password BY 'x'", "ALTER USER `app`@`%` ACCOUNT UNLOCK"]
+        [
+            "ALTER USER `app`@`%` IDENTIFIED WITH mysql_native_password BY 'x'",
+            "ALTER USER `app`@`%` ACCOUNT UNLOCK"
+        ]
     );
     assert_eq!(case.faults(), ["Missing", "NeedsPassword"]);
 }
@@ -244,7 +306,11 @@ fn a_password_change_on_either_side_is_noticed_although_the_hashes_cannot_be_com
     ] {
         let source = mysql(&[account("app", in_source, &["SELECT ON `shop`.*"])]);
         let target = marked(account("app", in_target, &["SELECT ON `my_shop`.*"]), recorded);
-        assert_eq!(Case::new(source, catalog(Product::TiDb, &[target])).faults(), expected, "{in_source} {recorded:?}");
+        assert_eq!(
+            Case::new(source, catalog(Product::TiDb, &[target])).faults(),
+            expected,
+            "{in_source} {recorded:?}"
+        );
     }
 }
 
@@ -253,7 +319,11 @@ fn a_rollback_changes_only_what_has_changed_and_keeps_the_locks_of_the_write_blo
     let case = |grants: &[&str]| {
         let original = account("app", &format!("{NATIVE} ACCOUNT LOCK"), &["SELECT ON *.*"]);
         let own_locks = vec![plan::Account { user: "app".into(), host: "%".into() }];
-        Case { own_locks, is_return: true, ..Case::new(mysql(&[marked(app(grants), &[])]), mysql(&[original])) }
+        Case {
+            own_locks,
+            is_return: true,
+            ..Case::new(mysql(&[marked(app(grants), &[])]), mysql(&[original]))
+        }
     };
     assert!(case(&["SELECT ON `shop`.*"]).faults().is_empty());
     let extended = case(&["SELECT, INSERT ON `shop`.*"]);
@@ -265,7 +335,11 @@ fn a_rollback_changes_only_what_has_changed_and_keeps_the_locks_of_the_write_blo
 fn a_rollback_does_not_copy_a_reader_that_only_the_target_had_at_the_cutover() {
     let monitor = |grant| mysql(&[account("monitor", NATIVE, &[grant])]);
     let strangers = Case::new(mysql(&[]), monitor("SELECT ON *.*")).plan().strangers;
-    let back = |grant| Case { strangers: strangers.clone(), is_return: true, ..Case::new(monitor(grant), mysql(&[])) };
+    let back = |grant| Case {
+        strangers: strangers.clone(),
+        is_return: true,
+        ..Case::new(monitor(grant), mysql(&[]))
+    };
     assert!(back("SELECT ON *.*").faults().is_empty());
     assert_eq!(back("SELECT, INSERT ON *.*").faults(), ["Missing"]);
     assert_eq!(Case { strangers: Vec::new(), ..back("SELECT ON *.*") }.faults(), ["Missing"]);
@@ -275,13 +349,19 @@ fn a_rollback_does_not_copy_a_reader_that_only_the_target_had_at_the_cutover() {
 fn no_statement_makes_mariadb_open_a_view() {
     let target = catalog(Product::MariaDb, &[marked(app(&[]), &[])]);
     let case = |grant| Case::new(mysql(&[app(&[grant])]), target.clone());
-    assert_eq!(case("SELECT (`a`) ON `shop`.`t`").statements(), ["GRANT SELECT (`a`) ON `my_shop`.`t` TO `app`"]);
+    assert_eq!(
+        case("SELECT (`a`) ON `shop`.`t`").statements(),
+        ["GRANT SELECT (`a`) ON `my_shop`.`t` TO `app`"]
+    );
     assert_eq!(case("SELECT (`a`) ON `shop`.`v`").faults(), ["Unresolved"]);
 }
 
 #[test]
 fn a_definition_that_cannot_be_read_is_not_taken_for_an_empty_password() {
-    let case = Case::new(mysql(&[account("app", "IDENTIFIED WITH 'x", &["SELECT ON `shop`.*"])]), mysql(&[]));
+    let case = Case::new(
+        mysql(&[account("app", "IDENTIFIED WITH 'x", &["SELECT ON `shop`.*"])]),
+        mysql(&[]),
+    );
     assert!(case.plan().changes.is_empty());
     assert_eq!(case.faults(), ["Unresolved"]);
 }
@@ -301,7 +381,11 @@ fn in_mysql_an_account_waits_for_its_password_with_a_hash_that_no_policy_refuses
 fn an_account_that_requires_tls_cannot_use_a_target_without_it() {
     let secure = |grant| account("app", &format!("{NATIVE} REQUIRE SSL"), &[grant]);
     let faults = |product| {
-        Case::new(mysql(&[secure("SELECT ON `shop`.*")]), catalog(product, &[secure("SELECT ON `my_shop`.*")])).faults()
+        Case::new(
+            mysql(&[secure("SELECT ON `shop`.*")]),
+            catalog(product, &[secure("SELECT ON `my_shop`.*")]),
+        )
+        .faults()
     };
     assert!(faults(Product::MySql).is_empty());
     assert_eq!(faults(Product::TiDb), ["NeedsTls"]);
@@ -310,8 +394,9 @@ fn an_account_that_requires_tls_cannot_use_a_target_without_it() {
 #[test]
 fn a_writer_for_localhost_cannot_reach_a_target_on_another_host() {
     let local = |grant| Account { host: "localhost".into(), ..app(&[grant]) };
-    let is_reported =
-        |accounts: &[Account]| Case::new(mysql(accounts), mysql(&[])).faults().contains(&"OnlyLocal".to_owned());
+    let is_reported = |accounts: &[Account]| {
+        Case::new(mysql(accounts), mysql(&[])).faults().contains(&"OnlyLocal".to_owned())
+    };
     assert!(is_reported(&[local("INSERT ON `shop`.*")]));
     assert!(!is_reported(&[local("SELECT ON `shop`.*")]));
     assert!(!is_reported(&[local("INSERT ON `shop`.*"), app(&["INSERT ON `shop`.*"])]));
@@ -321,18 +406,30 @@ fn a_writer_for_localhost_cannot_reach_a_target_on_another_host() {
 fn a_privilege_on_only_some_shards_of_a_merge_is_reported() {
     let faults = |grants: &[&str]| {
         let case = Case::new(mysql(&[app(grants)]), mysql(&[]));
-        Case { databases: &["shop", "shop2"], ..case }.plan().faults.into_iter().map(|(_, fault)| fault)
+        Case { databases: &["shop", "shop2"], ..case }
+            .plan()
+            .faults
+            .into_iter()
+            .map(|(_, fault)| fault)
     };
     assert!(faults(&["SELECT ON `shop%`.*"]).all(|fault| fault == Fault::Missing));
     let gain = Fault::GainsByMerge("DELETE ON `my_shop`.*".to_owned());
-    assert!(faults(&["SELECT, DELETE ON `shop`.*", "SELECT ON `shop2`.*"]).any(|fault| fault == gain));
+    assert!(
+        faults(&["SELECT, DELETE ON `shop`.*", "SELECT ON `shop2`.*"]).any(|fault| fault == gain)
+    );
 }
 
 #[test]
 fn the_fault_of_somebody_elses_account_changes_with_each_of_its_privileges() {
     let faults = |last| {
-        let grants = ["SELECT ON `my_shop`.*", "SELECT, INSERT, UPDATE, DELETE, ALTER, CREATE ON `crm`.*", last];
-        Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[account("app", SHA2, &grants)])).plan().faults
+        let grants = [
+            "SELECT ON `my_shop`.*",
+            "SELECT, INSERT, UPDATE, DELETE, ALTER, CREATE ON `crm`.*",
+            last,
+        ];
+        Case::new(mysql(&[app(&["SELECT ON `shop`.*"])]), mysql(&[account("app", SHA2, &grants)]))
+            .plan()
+            .faults
     };
     assert_ne!(faults("UPDATE ON `logs`.*"), faults("UPDATE ON `payroll`.*"));
 }

@@ -17,7 +17,9 @@ pub(super) struct Matcher(pub(super) CaseSensitivity);
 
 impl Matcher {
     pub(super) fn is_same(self, one: &str, other: &str) -> bool {
-        one == other || (self.0 == CaseSensitivity::Insensitive && one.to_lowercase() == other.to_lowercase())
+        one == other
+            || (self.0 == CaseSensitivity::Insensitive
+                && one.to_lowercase() == other.to_lowercase())
     }
 
     pub(super) fn is_same_table(self, one: &TableName, other: &TableName) -> bool {
@@ -33,7 +35,8 @@ impl Matcher {
     }
 
     pub(super) fn matches_table(self, pattern: &TablePattern, table: &TableName) -> bool {
-        self.matches(&pattern.db_name, &table.schema) && self.matches(&pattern.tbl_name, &table.table)
+        self.matches(&pattern.db_name, &table.schema)
+            && self.matches(&pattern.tbl_name, &table.table)
     }
 
     /// Whether the pattern matches this table and no other.

@@ -15,24 +15,40 @@ fn texts(words: &str) -> Vec<String> {
 }
 
 fn patterns(words: &str) -> Vec<TablePattern> {
-    words.split_whitespace().map(name).map(|it| TablePattern { db_name: it.schema, tbl_name: it.table }).collect()
+    words
+        .split_whitespace()
+        .map(name)
+        .map(|it| TablePattern { db_name: it.schema, tbl_name: it.table })
+        .collect()
 }
 
 /// From words like `app=moved` and `app.t=app.u`.
 fn routes(words: &str) -> Vec<route::Rule> {
-    let split = |text: &str| text.split_once('.').map_or((text.into(), String::new()), |(a, b)| (a.into(), b.into()));
+    let split = |text: &str| {
+        text.split_once('.').map_or((text.into(), String::new()), |(a, b)| (a.into(), b.into()))
+    };
     let route = |word: &str| {
         let (from, to) = word.split_once('=').unwrap();
         let (schema_pattern, table_pattern) = split(from);
         let (target_schema, target_table) = split(to);
-        route::Rule { schema_pattern, table_pattern, target_schema, target_table, ..route::Rule::default() }
+        route::Rule {
+            schema_pattern,
+            table_pattern,
+            target_schema,
+            target_table,
+            ..route::Rule::default()
+        }
     };
     words.split_whitespace().map(route).collect()
 }
 
 fn catalog(tables: impl IntoIterator<Item = TableName>) -> Catalog {
     let tables: BTreeSet<_> = tables.into_iter().collect();
-    Catalog { databases: tables.iter().map(|it| it.schema.clone()).collect(), tables, lowers_names: false }
+    Catalog {
+        databases: tables.iter().map(|it| it.schema.clone()).collect(),
+        tables,
+        lowers_names: false,
+    }
 }
 
 fn listed(words: &str) -> Catalog {
@@ -40,15 +56,19 @@ fn listed(words: &str) -> Catalog {
 }
 
 fn task(do_dbs: &str, except_tables: &str, route_words: &str) -> Coverage {
-    let list =
-        block_allow::Rule { do_dbs: texts(do_dbs), except_tables: patterns(except_tables), ..Default::default() };
+    let list = block_allow::Rule {
+        do_dbs: texts(do_dbs),
+        except_tables: patterns(except_tables),
+        ..Default::default()
+    };
     Coverage { list, routes: routes(route_words), ..Coverage::default() }
 }
 
 /// Where each covered name of the world goes.
 fn images(coverage: &Coverage) -> BTreeMap<TableName, TableName> {
     let (list, router) = coverage.compile().unwrap();
-    let world = DATABASES.iter().flat_map(|schema| TABLES.map(|table| TableName::new(*schema, table)));
+    let world =
+        DATABASES.iter().flat_map(|schema| TABLES.map(|table| TableName::new(*schema, table)));
     world
         .filter(|it| list.allows_table(it))
         .map(|it| (it.clone(), router.route_table(&it, "").unwrap().table))
@@ -60,7 +80,9 @@ fn all_lists() -> Vec<block_allow::Rule> {
     for (do_dbs, ignore_dbs) in
         [("", ""), ("", "other"), ("", "m*"), ("app", ""), ("app*", "app2"), ("~^app other", "")]
     {
-        for (do_tables, ignore_tables) in [("", ""), ("", "app.history"), ("*.t app.u", "*.t"), ("a*.* m*.u", "")] {
+        for (do_tables, ignore_tables) in
+            [("", ""), ("", "app.history"), ("*.t app.u", "*.t"), ("a*.* m*.u", "")]
+        {
             for except_tables in ["", "*.history", "app.u moved.t", "app*.h*"] {
                 lists.push(block_allow::Rule {
                     do_dbs: texts(do_dbs),
@@ -110,15 +132,21 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
             // A name that a route has taken over leads back to the routed one.
             let (list, router) = task.compile().unwrap();
             let is_renamed_to = |to: &str| {
-                DATABASES.iter().any(|it| *it != to && list.allows_schema(it) && router.route_schema(it).unwrap() == to)
+                DATABASES.iter().any(|it| {
+                    *it != to && list.allows_schema(it) && router.route_schema(it).unwrap() == to
+                })
             };
-            let has_table_route = |it: &TableName| route_words.contains(&format!("{}.{}=", it.schema, it.table));
+            let has_table_route =
+                |it: &TableName| route_words.contains(&format!("{}.{}=", it.schema, it.table));
             let is_shadowed = |from: &TableName, to: &TableName| {
-                let is_taken = there.iter().any(|(other, image)| image == to && has_table_route(other));
-                !has_table_route(from) && (is_taken || (from.schema == to.schema && is_renamed_to(&to.schema)))
+                let is_taken =
+                    there.iter().any(|(other, image)| image == to && has_table_route(other));
+                !has_table_route(from)
+                    && (is_taken || (from.schema == to.schema && is_renamed_to(&to.schema)))
             };
             let kept = || there.iter().filter(|(from, to)| !is_shadowed(from, to));
-            let expected: BTreeMap<_, _> = kept().map(|(from, to)| (to.clone(), from.clone())).collect();
+            let expected: BTreeMap<_, _> =
+                kept().map(|(from, to)| (to.clone(), from.clone())).collect();
             assert_eq!(images(&inverse.coverage), expected, "{task:?}\n{inverse:?}");
 
             let again = invert(
@@ -126,7 +154,8 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
                 &target,
                 &catalog(kept().map(|it| it.0.clone()).filter(|it| source.tables.contains(it))),
             );
-            let expected: BTreeMap<_, _> = kept().map(|(from, to)| (from.clone(), to.clone())).collect();
+            let expected: BTreeMap<_, _> =
+                kept().map(|(from, to)| (from.clone(), to.clone())).collect();
             assert_eq!(
                 images(&again.unwrap_or_else(|_| panic!("{task:?}\n{inverse:?}")).coverage),
                 expected,
@@ -139,8 +168,12 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
 
 #[test]
 fn an_excluded_table_stays_out_and_protects_its_database() {
-    let inverse =
-        invert(&task("app", "*.history", "app=moved"), &listed("app.t app.history"), &listed("moved.t")).unwrap();
+    let inverse = invert(
+        &task("app", "*.history", "app=moved"),
+        &listed("app.t app.history"),
+        &listed("moved.t"),
+    )
+    .unwrap();
     assert_eq!(inverse.coverage, task("moved", "*.history", "moved=app"));
     assert_eq!(inverse.partial_databases, ["moved"]);
     let whole = invert(&task("app", "", ""), &listed("app.t other.t"), &listed("app.t")).unwrap();
@@ -149,7 +182,9 @@ fn an_excluded_table_stays_out_and_protects_its_database() {
 
 #[test]
 fn foreign_objects_stay_out_and_new_ones_are_covered() {
-    let inverse = invert(&task("app*", "", ""), &listed("app.t"), &listed("app.t app.u app2.t other.t")).unwrap();
+    let inverse =
+        invert(&task("app*", "", ""), &listed("app.t"), &listed("app.t app.u app2.t other.t"))
+            .unwrap();
     assert_eq!(inverse.foreign, ["`app2`", "`app`.`u`"]);
     let (list, _) = inverse.coverage.compile().unwrap();
     assert!(!list.allows_schema("app2") && !list.allows_table(&name("app.u")));
@@ -166,7 +201,8 @@ fn the_former_name_of_a_database_is_not_covered() {
 fn names_get_their_spelling_back() {
     let target = Catalog { lowers_names: true, ..listed("shop.orders shop.t") };
     let task = Coverage { case: CaseSensitivity::Sensitive, ..task("Shop", "", "") };
-    let (list, router) = invert(&task, &listed("Shop.Orders Shop.t"), &target).unwrap().coverage.compile().unwrap();
+    let (list, router) =
+        invert(&task, &listed("Shop.Orders Shop.t"), &target).unwrap().coverage.compile().unwrap();
     for (there, here) in [("shop.orders", "Shop.Orders"), ("shop.t", "Shop.t")] {
         assert!(list.allows_table(&name(there)));
         assert_eq!(router.route_table(&name(there), "").unwrap().table, name(here));
@@ -176,7 +212,9 @@ fn names_get_their_spelling_back() {
 #[test]
 fn merges_and_open_routes_have_no_inverse() {
     let error = |do_dbs, routes| {
-        invert(&task(do_dbs, "", routes), &listed("app.t app.u app2.v"), &Catalog::default()).unwrap_err().to_string()
+        invert(&task(do_dbs, "", routes), &listed("app.t app.u app2.v"), &Catalog::default())
+            .unwrap_err()
+            .to_string()
     };
     assert!(error("app", "app.t=app.u").ends_with("into `app`.`u`"));
     assert!(error("app app2", "app*=moved").ends_with("into `moved`"));

@@ -1,7 +1,9 @@
-//! Decides which views and routines DM may replace or drop, and which of them are up to date (ADR 109).
+//! Decides which views and routines DM may replace or drop, and which of them are up to date
+//! (ADR 109).
 //!
-//! Two servers print the same definition differently, so their texts cannot be compared exactly. DM instead records a
-//! hash of each side's text when the two correspond, and later compares each side with its own hash.
+//! Two servers print the same definition differently, so their texts cannot be compared exactly. DM
+//! instead records a hash of each side's text when the two correspond, and later compares each side
+//! with its own hash.
 
 use dm_model::TableName;
 use sha2::{Digest, Sha256};
@@ -13,11 +15,13 @@ use crate::definition::Definition;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
     pub name: TableName,
-    /// Empty while DM changes the object: the target may then have any definition, and it is not up to date.
+    /// Empty while DM changes the object: the target may then have any definition, and it is not up
+    /// to date.
     pub hash: String,
 }
 
-/// What the two sides had when DM last compared or changed an object. `None`: that side had no such object.
+/// What the two sides had when DM last compared or changed an object. `None`: that side had no such
+/// object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub kind: Kind,
@@ -45,9 +49,16 @@ pub struct Baseline {
 }
 
 impl Version {
-    /// The object `name` with this result of SHOW CREATE. It must come from a session without a default database.
+    /// The object `name` with this result of SHOW CREATE. It must come from a session without a
+    /// default database.
     pub fn of(name: TableName, definition: &Definition) -> Self {
-        Self { name, hash: hex::encode(Sha256::digest(format!("{}\n{}", definition.sql_mode, definition.sql))) }
+        Self {
+            name,
+            hash: hex::encode(Sha256::digest(format!(
+                "{}\n{}",
+                definition.sql_mode, definition.sql
+            ))),
+        }
     }
 
     /// The object `name` while DM changes it.
@@ -61,23 +72,30 @@ impl Version {
 }
 
 impl Baseline {
-    /// `opposite` are the entries of the task in the other direction. They let a rollback repeat in the former source what
-    /// has changed in the target since the cutover, and nothing else.
+    /// `opposite` are the entries of the task in the other direction. They let a rollback repeat in
+    /// the former source what has changed in the target since the cutover, and nothing else.
     pub fn new(mut entries: Vec<Entry>, opposite: Vec<Entry>) -> Self {
-        let is_settled = |entry: &Entry| entry.source.iter().chain(&entry.target).all(|side| !side.hash.is_empty());
-        entries.extend(opposite.into_iter().filter(is_settled).map(|Entry { kind, source, target, .. }| Entry {
-            kind,
-            source: target,
-            target: source,
-            is_managed: true,
-        }));
+        let is_settled = |entry: &Entry| {
+            entry.source.iter().chain(&entry.target).all(|side| !side.hash.is_empty())
+        };
+        entries.extend(opposite.into_iter().filter(is_settled).map(
+            |Entry { kind, source, target, .. }| Entry {
+                kind,
+                source: target,
+                target: source,
+                is_managed: true,
+            },
+        ));
         Self { entries }
     }
 
     /// `target` is `None` if the target lacks the object.
     pub fn standing(&self, kind: Kind, source: &Version, target: Option<&Version>) -> Standing {
-        let mut managed = self.entries.iter().filter(|entry| entry.kind == kind && entry.is_managed);
-        if managed.any(|entry| entry.source.as_ref() == Some(source) && entry.target.as_ref() == target) {
+        let mut managed =
+            self.entries.iter().filter(|entry| entry.kind == kind && entry.is_managed);
+        if managed
+            .any(|entry| entry.source.as_ref() == Some(source) && entry.target.as_ref() == target)
+        {
             Standing::Current
         } else if target.is_some_and(|found| self.origin(kind, found).is_some()) {
             Standing::Stale
@@ -86,10 +104,13 @@ impl Baseline {
         }
     }
 
-    /// The name of the source's object from which the target's stems. `None` unless DM may replace or drop the latter.
+    /// The name of the source's object from which the target's stems. `None` unless DM may replace
+    /// or drop the latter.
     pub fn origin(&self, kind: Kind, target: &Version) -> Option<&TableName> {
         let mut entries = self.entries.iter().filter(|entry| {
-            entry.kind == kind && entry.is_managed && entry.target.as_ref().is_some_and(|known| known.covers(target))
+            entry.kind == kind
+                && entry.is_managed
+                && entry.target.as_ref().is_some_and(|known| known.covers(target))
         });
         entries.find_map(|entry| entry.source.as_ref()).map(|source| &source.name)
     }
@@ -109,7 +130,12 @@ mod tests {
     }
 
     fn entry(source: Option<&str>, target: &str, is_managed: bool) -> Vec<Entry> {
-        vec![Entry { kind: Kind::View, source: source.map(version), target: Some(version(target)), is_managed }]
+        vec![Entry {
+            kind: Kind::View,
+            source: source.map(version),
+            target: Some(version(target)),
+            is_managed,
+        }]
     }
 
     fn standing(baseline: &Baseline, source: &str, target: Option<&str>) -> Standing {

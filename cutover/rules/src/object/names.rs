@@ -1,7 +1,9 @@
-//! Finds the tables and routines that a view or stored program names. A server resolves them only when the program runs.
+//! Finds the tables and routines that a view or stored program names. A server resolves them only
+//! when the program runs.
 //!
-//! It works on tokens, so it misses dynamic SQL. It also returns names that are no objects, such as those of built-in
-//! functions, common table expressions and temporary tables; the caller looks them up in the source.
+//! It works on tokens, so it misses dynamic SQL. It also returns names that are no objects, such as
+//! those of built-in functions, common table expressions and temporary tables; the caller looks
+//! them up in the source.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +50,8 @@ impl Name {
         let mut outer = Vec::new();
         let mut names = BTreeSet::new();
         for idx in 0..tokens.len() {
-            let follows = |words: &[&str]| idx > 0 && words.iter().any(|word| tokens.is(idx - 1, &[*word]));
+            let follows =
+                |words: &[&str]| idx > 0 && words.iter().any(|word| tokens.is(idx - 1, &[*word]));
             let is_table = std::mem::take(&mut level.expects_table);
             if follows(&[".", "@"]) {
                 continue;
@@ -56,15 +59,19 @@ impl Name {
             match tokens.text(idx).to_ascii_uppercase().as_str() {
                 "(" => {
                     outer.push(level);
-                    level = Level { expects_table: is_table, is_in_list: is_table, is_query: is_table };
+                    level =
+                        Level { expects_table: is_table, is_in_list: is_table, is_query: is_table };
                 }
                 ")" => level = outer.pop().unwrap_or(level),
                 "," => level.expects_table = level.is_in_list,
-                "INTO" | "TABLE" | "IGNORE" | "DELAYED" | "LOW_PRIORITY" | "HIGH_PRIORITY" if is_table => {
+                "INTO" | "TABLE" | "IGNORE" | "DELAYED" | "LOW_PRIORITY" | "HIGH_PRIORITY"
+                    if is_table =>
+                {
                     level.expects_table = true;
                 }
                 "SELECT" | "DELETE" => (level.is_query, level.is_in_list) = (true, false),
-                ";" | "WHERE" | "SET" | "GROUP" | "ORDER" | "HAVING" | "LIMIT" | "WINDOW" | "INTO" | "DUPLICATE" => {
+                ";" | "WHERE" | "SET" | "GROUP" | "ORDER" | "HAVING" | "LIMIT" | "WINDOW"
+                | "INTO" | "DUPLICATE" => {
                     level.is_in_list = false;
                 }
                 "FROM" if level.is_query => (level.expects_table, level.is_in_list) = (true, true),
@@ -75,7 +82,8 @@ impl Name {
                 "TABLE" => level.expects_table = follows(&["ALTER"]),
                 // With a parenthesis, these are functions.
                 "INSERT" | "REPLACE" | "TRUNCATE" => {
-                    level.expects_table = !tokens.is(idx + 1, &["("]) && !follows(&["BEFORE", "AFTER"]);
+                    level.expects_table =
+                        !tokens.is(idx + 1, &["("]) && !follows(&["BEFORE", "AFTER"]);
                 }
                 _ if matches!(tokens.kind(idx), Some(TokenKind::Word | TokenKind::QuotedName)) => {
                     let database = tokens.is(idx + 1, &["."]).then(|| tokens.unquoted(idx));
@@ -98,19 +106,33 @@ mod tests {
 
     fn names(namespace: Namespace, sql: &str) -> String {
         let all = Name::all_in(&Definition { sql: sql.to_owned(), ..Definition::default() });
-        let found = all.iter().filter(|name| name.namespace == namespace).map(|name| name.resolve("d"));
+        let found =
+            all.iter().filter(|name| name.namespace == namespace).map(|name| name.resolve("d"));
         Vec::from_iter(found.map(|name| format!("{}.{}", name.schema, name.table))).join(" ")
     }
 
     #[test]
     fn tables_are_distinguished_from_columns_and_variables() {
         for (sql, tables) in [
-            ("AFTER INSERT ON t FOR EACH ROW INSERT IGNORE INTO audit (a, b) VALUES (NEW.a, 1)", "d.audit"),
+            (
+                "AFTER INSERT ON t FOR EACH ROW INSERT IGNORE INTO audit (a, b) VALUES (NEW.a, 1)",
+                "d.audit",
+            ),
             ("AFTER UPDATE ON t FOR EACH ROW REPLACE `o`.`log` SET a = 1, b = 2", "o.log"),
-            ("SELECT x, y INTO v, w FROM a p, (b JOIN c ON b.i = c.i), e WHERE f ORDER BY g, h", "d.a d.b d.c d.e"),
-            ("SELECT EXTRACT(DAY FROM t.d), REPLACE(a, b, c) FROM (SELECT i, j FROM t) u FOR UPDATE", "d.t"),
+            (
+                "SELECT x, y INTO v, w FROM a p, (b JOIN c ON b.i = c.i), e WHERE f ORDER BY g, h",
+                "d.a d.b d.c d.e",
+            ),
+            (
+                "SELECT EXTRACT(DAY FROM t.d), REPLACE(a, b, c) FROM \
+                 (SELECT i, j FROM t) u FOR UPDATE",
+                "d.t",
+            ),
             ("INSERT INTO a SELECT * FROM b ON DUPLICATE KEY UPDATE a.n = 1, m = 2", "d.a d.b"),
-            ("UPDATE a, b SET i = 1, j = 2; DELETE FROM c; TRUNCATE TABLE e; DO 'FROM f', g", "d.a d.b d.c d.e"),
+            (
+                "UPDATE a, b SET i = 1, j = 2; DELETE FROM c; TRUNCATE TABLE e; DO 'FROM f', g",
+                "d.a d.b d.c d.e",
+            ),
         ] {
             assert_eq!(names(Namespace::Table, sql), tables, "{sql}");
         }

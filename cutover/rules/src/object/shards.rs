@@ -1,14 +1,19 @@
-//! Chooses the triggers of a table into which shards are merged. Each trigger there fires for the rows of all shards.
+//! Chooses the triggers of a table into which shards are merged. Each trigger there fires for the
+//! rows of all shards.
 
 use super::Creation;
 use crate::tokens::Tokens;
 
-const DIFFERENT: &str = "the shards of its table have different triggers, and each would fire for the rows of all";
+const DIFFERENT: &str =
+    "the shards of its table have different triggers, and each would fire for the rows of all";
 
-/// `shards` has the triggers of each shard, in firing order. If all shards do the same, whatever their triggers are
-/// called, the result has those of one shard: preferably one with a trigger that `is_in_target`. Otherwise it has all
-/// triggers, each with a refusal.
-pub fn merge_triggers(mut shards: Vec<Vec<Creation>>, is_in_target: impl Fn(&Creation) -> bool) -> Vec<Creation> {
+/// `shards` has the triggers of each shard, in firing order. If all shards do the same, whatever
+/// their triggers are called, the result has those of one shard: preferably one with a trigger that
+/// `is_in_target`. Otherwise it has all triggers, each with a refusal.
+pub fn merge_triggers(
+    mut shards: Vec<Vec<Creation>>,
+    is_in_target: impl Fn(&Creation) -> bool,
+) -> Vec<Creation> {
     let behaviours = Vec::from_iter(shards.iter().map(|triggers| behaviour(triggers)));
     if behaviours.windows(2).any(|pair| pair[0] != pair[1]) {
         let mut all = shards.concat();
@@ -17,12 +22,13 @@ pub fn merge_triggers(mut shards: Vec<Vec<Creation>>, is_in_target: impl Fn(&Cre
         }
         return all;
     }
-    let chosen_idx = shards.iter().position(|triggers| triggers.iter().any(&is_in_target)).unwrap_or(0);
+    let chosen_idx =
+        shards.iter().position(|triggers| triggers.iter().any(&is_in_target)).unwrap_or(0);
     shards.get_mut(chosen_idx).map(std::mem::take).unwrap_or_default()
 }
 
-/// The words of each trigger from BEFORE or AFTER on, and its `sql_mode`. The order counts only among the triggers of
-/// one time and event.
+/// The words of each trigger from BEFORE or AFTER on, and its `sql_mode`. The order counts only
+/// among the triggers of one time and event.
 fn behaviour(triggers: &[Creation]) -> Vec<Vec<String>> {
     let of_trigger = |Creation { definition, name, .. }: &Creation| {
         let mut words = Tokens::in_context(&definition.sql, &definition.context()).words();
@@ -59,18 +65,34 @@ mod tests {
         let trigger = |shard_idx: usize, idx: usize, body: &str| {
             let name = format!("g{shard_idx}{idx}");
             let table = TableName::new("s", format!("t{shard_idx}"));
-            let sql = format!("CREATE TRIGGER {name} AFTER INSERT ON t{shard_idx} FOR EACH ROW {body}");
-            let routes = Routes { objects: [(table.clone(), TableName::new("s", "t0"))].into(), ..Routes::default() };
+            let sql =
+                format!("CREATE TRIGGER {name} AFTER INSERT ON t{shard_idx} FOR EACH ROW {body}");
+            let routes = Routes {
+                objects: [(table.clone(), TableName::new("s", "t0"))].into(),
+                ..Routes::default()
+            };
             let name = TableName::new("s", name);
             let table = Some(table);
-            let object = Object { kind: Kind::Trigger, name, table, definer: String::new(), is_active: true };
+            let object = Object {
+                kind: Kind::Trigger,
+                name,
+                table,
+                definer: String::new(),
+                is_active: true,
+            };
             Creation::new(object, Definition { sql, ..Definition::default() }, &routes)
         };
         let shards = shards.iter().enumerate().map(|(shard_idx, bodies)| {
-            Vec::from_iter(bodies.iter().enumerate().map(|(idx, body)| trigger(shard_idx, idx, body)))
+            Vec::from_iter(
+                bodies.iter().enumerate().map(|(idx, body)| trigger(shard_idx, idx, body)),
+            )
         });
         let merged = merge_triggers(shards.collect(), |trigger| trigger.name.table == in_target);
-        merged.into_iter().filter(|trigger| trigger.refusal.is_none()).map(|trigger| trigger.name.table).collect()
+        merged
+            .into_iter()
+            .filter(|trigger| trigger.refusal.is_none())
+            .map(|trigger| trigger.name.table)
+            .collect()
     }
 
     #[test]

@@ -28,13 +28,15 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
             let left = self::faults(shard, column, it);
             left != faults || left.is_some_and(|left| left.is_empty())
         };
-        let sql = shard.translation.as_ref().filter(helps).and_then(|it| it.column_sql(&column.name));
+        let sql =
+            shard.translation.as_ref().filter(helps).and_then(|it| it.column_sql(&column.name));
         let mut position = String::new();
         if order == Order::Kept && positions.get(idx) != Some(&idx) {
             positions.retain(|it| *it != idx);
             positions.insert(idx, idx);
             let previous = source.columns[..idx].last();
-            position = previous.map_or(" FIRST".to_owned(), |it| format!(" AFTER {}", quote_identifier(&it.name)));
+            position = previous
+                .map_or(" FIRST".to_owned(), |it| format!(" AFTER {}", quote_identifier(&it.name)));
             faults.iter_mut().for_each(|it| it.push("at another position".to_owned()));
         }
         let (text, verb) = match faults {
@@ -42,21 +44,29 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Sc
             Some(faults) if faults.is_empty() => continue,
             Some(faults) => (format!("has {name} {}", faults.join(" and ")), "MODIFY"),
         };
-        found.push(SchemaDifference { text, repair: Vec::from_iter(sql.map(|sql| format!("{verb} {sql}{position}"))) });
+        found.push(SchemaDifference {
+            text,
+            repair: Vec::from_iter(sql.map(|sql| format!("{verb} {sql}{position}"))),
+        });
     }
     found
 }
 
 /// The target's own columns for which an INSERT must give a value.
 pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference> {
-    let is_required =
-        |it: &&Column| !it.nullable && it.default.is_none() && it.generated.is_none() && !target.numbers(it);
+    let is_required = |it: &&Column| {
+        !it.nullable && it.default.is_none() && it.generated.is_none() && !target.numbers(it)
+    };
     let added = target.def.columns.iter().filter(|it| shard.table.def.column(&it.name).is_none());
     let difference = |column: &Column| {
-        let is_in_key = target.def.primary_key().is_some_and(|key| super::keys::uses(key, &column.name));
+        let is_in_key =
+            target.def.primary_key().is_some_and(|key| super::keys::uses(key, &column.name));
         let optional = print::column(&Column { nullable: true, ..column.clone() });
         SchemaDifference {
-            text: format!("has a column {} that is NOT NULL and has no default", quote_identifier(&column.name)),
+            text: format!(
+                "has a column {} that is NOT NULL and has no default",
+                quote_identifier(&column.name)
+            ),
             repair: Vec::from_iter((!is_in_key).then(|| format!("MODIFY {optional}"))),
         }
     };
@@ -66,10 +76,15 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
 /// How `other` defines the source's column differently. `None` if it lacks it.
 fn faults(shard: &Shard, own: &Column, other: &ShownTable) -> Option<Vec<String>> {
     let (_, column) = other.def.column(&own.name)?;
-    let translated = shard.translation.as_ref().and_then(|it| it.def.column(&own.name)).map(|(_, column)| column);
+    let translated = shard
+        .translation
+        .as_ref()
+        .and_then(|it| it.def.column(&own.name))
+        .map(|(_, column)| column);
     let mut faults = Vec::new();
     // A BLOB has the bytes of a geometry or vector, but none of its functions.
-    let is_substitute = translated.is_some_and(|it| it.data_type == column.data_type && !it.data_type.is_blob());
+    let is_substitute =
+        translated.is_some_and(|it| it.data_type == column.data_type && !it.data_type.is_blob());
     let is_substitute = is_substitute && own.unsigned == column.unsigned;
     if !(holds(own, column) || is_substitute) || own.zerofill != column.zerofill {
         faults.push(format!("as {} instead of {}", type_sql(column), type_sql(own)));
@@ -111,7 +126,8 @@ fn type_sql(column: &Column) -> String {
 /// Whether the type of `other` takes all values of `own`, and returns them alike.
 fn holds(own: &Column, other: &Column) -> bool {
     use DataType::{Decimal, Enum, Json, LongText, Set};
-    if let (Some(from), Some(to)) = (own.data_type.integer_bytes(), other.data_type.integer_bytes()) {
+    if let (Some(from), Some(to)) = (own.data_type.integer_bytes(), other.data_type.integer_bytes())
+    {
         return if own.unsigned == other.unsigned { from <= to } else { own.unsigned && from < to };
     }
     let is_wider = match (&own.data_type, &other.data_type) {
@@ -124,7 +140,8 @@ fn holds(own: &Column, other: &Column) -> bool {
         }
         (from, to) if from == to => true,
         (from, to) => {
-            from.has_charset() == to.has_charset() && capacity(from).zip(capacity(to)).is_some_and(|(a, b)| a <= b)
+            from.has_charset() == to.has_charset()
+                && capacity(from).zip(capacity(to)).is_some_and(|(a, b)| a <= b)
         }
     };
     is_wider && (own.unsigned || !other.unsigned)
@@ -146,7 +163,9 @@ fn capacity(data_type: &DataType) -> Option<u64> {
 fn has_default_of(own: &Column, other: &Column, dialects: Dialects) -> bool {
     match (own.default_value(), other.default_value()) {
         (None, other) => other.is_none() || !own.nullable,
-        (Some(DefaultValue::Constant(one)), Some(DefaultValue::Constant(other))) => is_same_constant(&one, &other),
+        (Some(DefaultValue::Constant(one)), Some(DefaultValue::Constant(other))) => {
+            is_same_constant(&one, &other)
+        }
         (Some(DefaultValue::Expression(one)), Some(DefaultValue::Expression(two))) => {
             let [own, other] = [own, other].map(|it| it.default.as_deref().unwrap_or_default());
             one == two || (one != "now" && two != "now" && dialects.agree(own, other))
@@ -158,8 +177,8 @@ fn has_default_of(own: &Column, other: &Column, dialects: Dialects) -> bool {
 fn is_same_constant(one: &str, other: &str) -> bool {
     // SHOW CREATE TABLE prints what utf8mb3 cannot express in hexadecimal, or as `?`.
     let is_garbled = |it: &str| it.starts_with("0x") || it.starts_with("x'") || it.contains('?');
-    let [one, other] =
-        [one, other].map(|it| if it.starts_with('_') { it.trim_start_matches(|c| c != '\'') } else { it });
+    let [one, other] = [one, other]
+        .map(|it| if it.starts_with('_') { it.trim_start_matches(|c| c != '\'') } else { it });
     // Servers differ in the padding of BINARY, and in the notation of floating-point numbers.
     let [text, other_text] = [one, other].map(|it| it.trim_matches('\'').trim_end_matches('\0'));
     let is_same_number = text.parse::<f64>().is_ok_and(|it| other_text.parse() == Ok(it));

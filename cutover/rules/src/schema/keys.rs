@@ -1,5 +1,5 @@
-//! Compares the indexes, foreign keys and CHECK constraints of a source table and a target table, by what they do and
-//! not by their names.
+//! Compares the indexes, foreign keys and CHECK constraints of a source table and a target table,
+//! by what they do and not by their names.
 
 use dm_ddl::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, print};
 use dm_model::quoting::quote_identifier;
@@ -12,24 +12,39 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<SchemaDifference
     let translation = shard.translation.as_ref();
     let mut found = Vec::new();
     for index in source.def.indexes.iter().filter(|it| !has_index(shard, it, target)) {
-        let sql = translation.filter(|it| has_index(shard, index, it)).and_then(|it| it.index_sql(index));
+        let sql =
+            translation.filter(|it| has_index(shard, index, it)).and_then(|it| it.index_sql(index));
         let drop = target.def.index(&index.name).map(drop_index);
-        let repair = sql.map(|sql| drop.into_iter().chain([format!("ADD {sql}")]).collect()).unwrap_or_default();
+        let repair = sql
+            .map(|sql| drop.into_iter().chain([format!("ADD {sql}")]).collect())
+            .unwrap_or_default();
         let text = format!("lacks {}", print::index(&Index { invisible: false, ..index.clone() }));
         found.push(SchemaDifference { text, repair });
     }
-    for key in source.def.foreign_keys.iter().filter(|it| find_foreign_key(shard, it, target).is_none()) {
+    for key in
+        source.def.foreign_keys.iter().filter(|it| find_foreign_key(shard, it, target).is_none())
+    {
         // One ALTER cannot drop and add a foreign key of the same name.
         let name = key.name.clone().filter(|name| target.def.foreign_key(name).is_none());
-        let add = |key: &ForeignKey| format!("ADD {}", print::foreign_key(&ForeignKey { name, ..key.clone() }));
-        let repair = Vec::from_iter(translation.and_then(|it| find_foreign_key(shard, key, it)).map(add));
+        let add = |key: &ForeignKey| {
+            format!("ADD {}", print::foreign_key(&ForeignKey { name, ..key.clone() }))
+        };
+        let repair =
+            Vec::from_iter(translation.and_then(|it| find_foreign_key(shard, key, it)).map(add));
         found.push(SchemaDifference { text: format!("lacks {}", print::foreign_key(key)), repair });
     }
     for check in source.checks.iter().filter(|it| find_check(shard, it, target).is_none()) {
         let translated = translation.and_then(|it| find_check(shard, check, it));
-        let is_free = |name: &&String| target.checks.iter().all(|it| it.name.as_ref() != Some(name));
-        let name = check.name.as_ref().filter(is_free).map(|it| format!("CONSTRAINT {it} ")).unwrap_or_default();
-        let repair = Vec::from_iter(translated.map(|it| format!("ADD {name}CHECK ({})", it.condition)));
+        let is_free =
+            |name: &&String| target.checks.iter().all(|it| it.name.as_ref() != Some(name));
+        let name = check
+            .name
+            .as_ref()
+            .filter(is_free)
+            .map(|it| format!("CONSTRAINT {it} "))
+            .unwrap_or_default();
+        let repair =
+            Vec::from_iter(translated.map(|it| format!("ADD {name}CHECK ({})", it.condition)));
         found.push(SchemaDifference { text: format!("lacks CHECK ({})", check.condition), repair });
     }
     found
@@ -42,21 +57,35 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<SchemaDiffere
         IndexOn::Column(name) => source.def.column(name).is_some(),
         IndexOn::Expression(_) => true,
     };
-    let is_implied = |key: &Index| source.def.unique_keys().any(|own| implies(shard, &own.parts, &key.parts));
-    let unique = target.def.unique_keys().filter(|key| key.parts.iter().all(is_shared) && !is_implied(key));
+    let is_implied =
+        |key: &Index| source.def.unique_keys().any(|own| implies(shard, &own.parts, &key.parts));
+    let unique =
+        target.def.unique_keys().filter(|key| key.parts.iter().all(is_shared) && !is_implied(key));
     let unique = unique.map(|key| (print::index(key), Some(drop_index(key))));
-    let foreign =
-        target.def.foreign_keys.iter().filter(|key| find_foreign_key(shard, key, source).is_none()).map(|key| {
+    let foreign = target
+        .def
+        .foreign_keys
+        .iter()
+        .filter(|key| find_foreign_key(shard, key, source).is_none())
+        .map(|key| {
             (
                 print::foreign_key(key),
                 key.name.as_deref().map(|it| format!("DROP FOREIGN KEY {}", quote_identifier(it))),
             )
         });
-    let checks = target.checks.iter().filter(|check| find_check(shard, check, source).is_none()).map(|check| {
-        (format!("CHECK ({})", check.condition), check.name.as_ref().map(|it| format!("DROP CONSTRAINT {it}")))
-    });
-    let difference =
-        |(sql, drop)| SchemaDifference { text: format!("has an additional {sql}"), repair: Vec::from_iter(drop) };
+    let checks =
+        target.checks.iter().filter(|check| find_check(shard, check, source).is_none()).map(
+            |check| {
+                (
+                    format!("CHECK ({})", check.condition),
+                    check.name.as_ref().map(|it| format!("DROP CONSTRAINT {it}")),
+                )
+            },
+        );
+    let difference = |(sql, drop)| SchemaDifference {
+        text: format!("has an additional {sql}"),
+        repair: Vec::from_iter(drop),
+    };
     unique.chain(foreign).chain(checks).map(difference).collect()
 }
 
@@ -67,12 +96,18 @@ pub(super) fn uses(index: &Index, column: &str) -> bool {
 /// Whether `other` has an index for the lookups of `own`, and one that refuses its duplicates.
 fn has_index(shard: &Shard, own: &Index, other: &ShownTable) -> bool {
     let parts = |index: &Index| -> Vec<IndexPart> {
-        index.parts.iter().filter(|part| !shard.extracted.iter().any(|it| is_column(part, it))).cloned().collect()
+        index
+            .parts
+            .iter()
+            .filter(|part| !shard.extracted.iter().any(|it| is_column(part, it)))
+            .cloned()
+            .collect()
     };
     let is_special = |index: &Index| matches!(index.kind, IndexKind::Fulltext | IndexKind::Spatial);
     let serves = |index: &Index| {
         let parts = parts(index);
-        let begins_alike = own.parts.iter().zip(&parts).all(|(one, other)| is_on_same(shard, one, other));
+        let begins_alike =
+            own.parts.iter().zip(&parts).all(|(one, other)| is_on_same(shard, one, other));
         let is_usable = match is_special(own) || is_special(index) {
             true => own.kind == index.kind && parts.len() == own.parts.len(),
             false => parts.len() >= own.parts.len(),
@@ -81,13 +116,16 @@ fn has_index(shard: &Shard, own: &Index, other: &ShownTable) -> bool {
     };
     let is_unique = matches!(own.kind, IndexKind::Primary | IndexKind::Unique);
     (own.invisible || other.def.indexes.iter().any(serves))
-        && (!is_unique || other.def.unique_keys().any(|key| implies(shard, &parts(key), &own.parts)))
+        && (!is_unique
+            || other.def.unique_keys().any(|key| implies(shard, &parts(key), &own.parts)))
 }
 
 /// Whether rows that are unique in `key` are also unique in `other`.
 fn implies(shard: &Shard, key: &[IndexPart], other: &[IndexPart]) -> bool {
     let length = |part: &IndexPart| part.prefix.unwrap_or(u32::MAX);
-    key.iter().all(|part| other.iter().any(|it| is_on_same(shard, part, it) && length(part) <= length(it)))
+    key.iter().all(|part| {
+        other.iter().any(|it| is_on_same(shard, part, it) && length(part) <= length(it))
+    })
 }
 
 fn is_on_same(shard: &Shard, one: &IndexPart, other: &IndexPart) -> bool {
@@ -106,7 +144,11 @@ fn drop_index(index: &Index) -> String {
     format!("DROP INDEX {}", quote_identifier(&index.name))
 }
 
-fn find_foreign_key<'a>(shard: &Shard, own: &ForeignKey, other: &'a ShownTable) -> Option<&'a ForeignKey> {
+fn find_foreign_key<'a>(
+    shard: &Shard,
+    own: &ForeignKey,
+    other: &'a ShownTable,
+) -> Option<&'a ForeignKey> {
     let meaning = |key: &ForeignKey| {
         let mut key = ForeignKey { name: None, ..key.clone() };
         for columns in [&mut key.columns, &mut key.parent_columns] {

@@ -1,5 +1,5 @@
-//! A table definition with the text of its parts. A [`Table`] alone has neither CHECK conditions nor display widths,
-//! and a repair must keep `tinyint(1)`, which drivers read as a boolean.
+//! A table definition with the text of its parts. A [`Table`] alone has neither CHECK conditions
+//! nor display widths, and a repair must keep `tinyint(1)`, which drivers read as a boolean.
 
 use dm_ddl::{
     Capabilities, SqlMode,
@@ -28,7 +28,8 @@ pub(super) struct Check {
 }
 
 impl ShownTable {
-    /// `server` knows the default collations. `parent` gives the target's name for the parent of a foreign key.
+    /// `server` knows the default collations. `parent` gives the target's name for the parent of a
+    /// foreign key.
     ///
     /// # Errors
     /// The text is not a CREATE TABLE that DM understands.
@@ -42,7 +43,9 @@ impl ShownTable {
         for idx in 0..def.columns.len() {
             let charset = def.column_charset(idx).map(standard_name);
             def.columns[idx].collation = match (def.column_collation(idx), &charset) {
-                (Some(name), Some(charset)) if of_collation(name).is_none() => Some(format!("{charset}_{name}")),
+                (Some(name), Some(charset)) if of_collation(name).is_none() => {
+                    Some(format!("{charset}_{name}"))
+                }
                 (Some(name), _) => Some(standard_name(name)),
                 (None, _) => charset.and_then(|charset| server.charsets.get(&charset).cloned()),
             };
@@ -53,12 +56,18 @@ impl ShownTable {
         }
         let text = dm_ddl::lexer::without_comments(sql, &dm_ddl::ParseContext::default())?;
         let tokens = Tokens::new(&text);
-        let elements: Vec<String> = element_runs(&tokens).into_iter().map(|run| tokens.slice(run).to_owned()).collect();
-        let checks = elements.iter().filter(|it| it.contains("CHECK")).filter_map(|it| Check::parse(it)).collect();
+        let elements: Vec<String> =
+            element_runs(&tokens).into_iter().map(|run| tokens.slice(run).to_owned()).collect();
+        let checks = elements
+            .iter()
+            .filter(|it| it.contains("CHECK"))
+            .filter_map(|it| Check::parse(it))
+            .collect();
         // TiDB prints it in a comment of its own, which `text` lacks.
         let shown = Tokens::new(if sql.contains("AUTO_RANDOM") { sql } else { "" });
-        let random_idx =
-            element_runs(&shown).into_iter().position(|mut run| run.any(|idx| shown.is(idx, &["AUTO_RANDOM"])));
+        let random_idx = element_runs(&shown)
+            .into_iter()
+            .position(|mut run| run.any(|idx| shown.is(idx, &["AUTO_RANDOM"])));
         Ok(Self { def, checks, elements, random_idx })
     }
 
@@ -68,23 +77,35 @@ impl ShownTable {
     }
 
     /// Each text column that `target` has, too, with its collation here and there.
-    pub fn collations<'a>(&'a self, target: &'a Self) -> impl Iterator<Item = (&'a str, (String, String))> + 'a {
-        let pair = |own: &Column| own.collation.clone().zip(target.def.column(&own.name)?.1.collation.clone());
+    pub fn collations<'a>(
+        &'a self,
+        target: &'a Self,
+    ) -> impl Iterator<Item = (&'a str, (String, String))> + 'a {
+        let pair = |own: &Column| {
+            own.collation.clone().zip(target.def.column(&own.name)?.1.collation.clone())
+        };
         self.def.columns.iter().filter_map(move |own| Some((own.name.as_str(), pair(own)?)))
     }
 
     /// The JSON columns of a MariaDB table that are LONGTEXT in `target`.
     pub fn json_texts<'a>(&'a self, target: &'a Self) -> impl Iterator<Item = &'a str> + 'a {
-        let is_text =
-            move |name: &str| target.def.column(name).is_some_and(|(_, column)| column.data_type == DataType::LongText);
-        let is_json = |element: &str| Tokens::new(element).find(0, &["CHECK", "(", "json_valid", "("]).is_some();
+        let is_text = move |name: &str| {
+            target
+                .def
+                .column(name)
+                .is_some_and(|(_, column)| column.data_type == DataType::LongText)
+        };
+        let is_json = |element: &str| {
+            Tokens::new(element).find(0, &["CHECK", "(", "json_valid", "("]).is_some()
+        };
         let columns = self.def.columns.iter().zip(&self.elements);
         columns
             .filter(move |(column, element)| is_text(&column.name) && is_json(element))
             .map(|(column, _)| column.name.as_str())
     }
 
-    /// The column as in ADD or MODIFY. It names the collation, because the target's table may have another default.
+    /// The column as in ADD or MODIFY. It names the collation, because the target's table may have
+    /// another default.
     pub(super) fn column_sql(&self, name: &str) -> Option<String> {
         let (idx, column) = self.def.column(name)?;
         let tokens = Tokens::new(self.elements.get(idx)?);
@@ -92,7 +113,9 @@ impl ShownTable {
         let is_named = tokens.is(type_end, &["CHARACTER"]) || tokens.is(type_end, &["COLLATE"]);
         let collation = column.collation.as_ref().filter(|_| !is_named);
         // Older servers know utf8mb3 only as utf8.
-        let collate = collation.map(|it| format!("COLLATE {}", it.replace("utf8mb3", "utf8"))).unwrap_or_default();
+        let collate = collation
+            .map(|it| format!("COLLATE {}", it.replace("utf8mb3", "utf8")))
+            .unwrap_or_default();
         let parts = [tokens.slice(0..type_end), &collate, tokens.slice(type_end..tokens.len())];
         Some(parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" "))
     }
@@ -102,14 +125,19 @@ impl ShownTable {
         let defines = |sql: &&String| {
             let tokens = Tokens::new(sql);
             let is_named = |idx| tokens.is(idx, &["KEY"]) && tokens.unquoted(idx + 1) == index.name;
-            if index.kind == IndexKind::Primary { tokens.is(0, &["PRIMARY"]) } else { is_named(0) || is_named(1) }
+            if index.kind == IndexKind::Primary {
+                tokens.is(0, &["PRIMARY"])
+            } else {
+                is_named(0) || is_named(1)
+            }
         };
         self.elements.iter().skip(self.def.columns.len()).find(defines).map(String::as_str)
     }
 
     /// Whether the server numbers new rows in this column, by AUTO_INCREMENT or TiDB's AUTO_RANDOM.
     pub(super) fn numbers(&self, column: &Column) -> bool {
-        column.auto_increment || self.def.column(&column.name).is_some_and(|(idx, _)| Some(idx) == self.random_idx)
+        column.auto_increment
+            || self.def.column(&column.name).is_some_and(|(idx, _)| Some(idx) == self.random_idx)
     }
 
     pub(super) fn is_partitioned(&self) -> bool {
@@ -131,6 +159,7 @@ impl Check {
         let is_json = tokens.is(start, &["json_valid", "("]) && end == start + 4;
         let name = (tokens.is(0, &["CONSTRAINT"]) && start == 4).then(|| tokens.text(1).to_owned());
         let is_enforced = !tokens.is(end + 1, &["NOT", "ENFORCED"]);
-        (is_enforced && !is_json).then(|| Self { name, condition: tokens.slice(start..end).to_owned() })
+        (is_enforced && !is_json)
+            .then(|| Self { name, condition: tokens.slice(start..end).to_owned() })
     }
 }

@@ -6,8 +6,10 @@ use dm_model::Product;
 use super::*;
 
 fn table(body: &str) -> ShownTable {
-    let sql = format!("CREATE TABLE `t` ({body}) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci");
-    ShownTable::parse(&sql, &TableName::new("s", "t"), &Capabilities::new(Product::MySql), |it| it).unwrap()
+    let sql =
+        format!("CREATE TABLE `t` ({body}) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci");
+    ShownTable::parse(&sql, &TableName::new("s", "t"), &Capabilities::new(Product::MySql), |it| it)
+        .unwrap()
 }
 
 fn shard(source: &str, translation: &str) -> Shard {
@@ -19,13 +21,17 @@ fn shard(source: &str, translation: &str) -> Shard {
 /// The differences, and the clauses of their repair.
 fn outcome(shards: &[Shard], target: &str) -> (String, String) {
     let found = differences(shards, &table(target));
-    let sql = repair(&TableName::new("s", "t"), &found).unwrap_or_default().replace("ALTER TABLE `s`.`t` ", "");
+    let sql = repair(&TableName::new("s", "t"), &found)
+        .unwrap_or_default()
+        .replace("ALTER TABLE `s`.`t` ", "");
     (found.into_iter().map(|it| it.text).collect::<Vec<_>>().join("; "), sql)
 }
 
 #[test]
 fn only_json_of_mariadb_that_stays_text_is_named() {
-    let source = table("`a` longtext CHECK (json_valid(`a`)), `b` longtext CHECK (json_valid(`b`)), `c` longtext");
+    let source = table(
+        "`a` longtext CHECK (json_valid(`a`)), `b` longtext CHECK (json_valid(`b`)), `c` longtext",
+    );
     let target = table("`a` longtext, `b` json, `c` longtext");
     assert_eq!(Vec::from_iter(source.json_texts(&target)), ["a"]);
 }
@@ -33,18 +39,25 @@ fn only_json_of_mariadb_that_stays_text_is_named() {
 #[test]
 fn spellings_and_harmless_additions_are_no_difference() {
     for (source, target) in [
-        ("`a` int(11) DEFAULT 1, KEY `x` (`a`)", "`A` bigint DEFAULT '1', `b` int, KEY `y` (`A`,`b`)"),
+        (
+            "`a` int(11) DEFAULT 1, KEY `x` (`a`)",
+            "`A` bigint DEFAULT '1', `b` int, KEY `y` (`A`,`b`)",
+        ),
         ("`a` datetime DEFAULT current_timestamp()", "`a` datetime DEFAULT CURRENT_TIMESTAMP"),
         ("`a` char(3) COLLATE utf8mb3_bin", "`a` varchar(9) CHARACTER SET utf8 COLLATE utf8_bin"),
         ("`a` json", "`a` longtext COLLATE utf8mb4_bin CHECK (json_valid(`a`))"),
         ("`a` double DEFAULT 1e20", "`a` double DEFAULT '100000000000000000000'"),
         ("`a` text DEFAULT 'x'", "`a` text DEFAULT (_latin1'x')"),
         ("`a` int NOT NULL", "`a` int NOT NULL DEFAULT '0'"),
-        ("`a` text CHECK (lcase(`a`) <> 'x')", "`a` text, CONSTRAINT `c` CHECK ((lower(`a`) <> _utf8mb4'x'))"),
+        (
+            "`a` text CHECK (lcase(`a`) <> 'x')",
+            "`a` text, CONSTRAINT `c` CHECK ((lower(`a`) <> _utf8mb4'x'))",
+        ),
         ("`a` int, CONSTRAINT `c` CHECK ((`a` > 5)) /*!80016 NOT ENFORCED */", "`a` int"),
         (
             "`a` bigint NOT NULL AUTO_INCREMENT, PRIMARY KEY (`a`)",
-            "`a` bigint NOT NULL /*T![auto_rand] AUTO_RANDOM(5) */, PRIMARY KEY (`a`) /*T![clustered_index] CLUSTERED */",
+            "`a` bigint NOT NULL /*T![auto_rand] AUTO_RANDOM(5) */, \
+             PRIMARY KEY (`a`) /*T![clustered_index] CLUSTERED */",
         ),
         ("`a` int, UNIQUE KEY `u` (`a`)", "`a` int, `origin` int, UNIQUE KEY `u` (`origin`,`a`)"),
     ] {
@@ -56,16 +69,31 @@ fn spellings_and_harmless_additions_are_no_difference() {
 fn a_difference_is_repaired_with_the_translated_definition() {
     let foreign = "`a` int, CONSTRAINT `f` FOREIGN KEY (`a`) REFERENCES `p` (`id`)";
     for (source, target, text, sql) in [
-        ("`a` tinyint(1) DEFAULT 1", "`a` tinyint(1)", "has `a` without DEFAULT 1", "MODIFY `a` tinyint(1) DEFAULT 1"),
+        (
+            "`a` tinyint(1) DEFAULT 1",
+            "`a` tinyint(1)",
+            "has `a` without DEFAULT 1",
+            "MODIFY `a` tinyint(1) DEFAULT 1",
+        ),
         ("`a` int", "`a` int unsigned", "has `a` as int unsigned instead of int", "MODIFY `a` int"),
         ("`a` int", "`a` int DEFAULT 3", "has `a` without DEFAULT NULL", "MODIFY `a` int"),
-        ("`a` int, `b` int", "`b` int, `a` int", "has `a` at another position", "MODIFY `a` int FIRST"),
-        ("`a` int, `b` int, `c` int", "`a` int, `c` int", "lacks the column `b`", "ADD `b` int AFTER `a`"),
+        (
+            "`a` int, `b` int",
+            "`b` int, `a` int",
+            "has `a` at another position",
+            "MODIFY `a` int FIRST",
+        ),
+        (
+            "`a` int, `b` int, `c` int",
+            "`a` int, `c` int",
+            "lacks the column `b`",
+            "ADD `b` int AFTER `a`",
+        ),
         (
             "`a` char(3) NOT NULL",
             "`a` char(2) COLLATE utf8mb4_bin",
-            "has `a` as char(2) instead of char(3) and with the collation utf8mb4_bin instead of utf8mb4_general_ci \
-             and without NOT NULL",
+            "has `a` as char(2) instead of char(3) and with the collation utf8mb4_bin instead of \
+             utf8mb4_general_ci and without NOT NULL",
             "MODIFY `a` char(3) COLLATE utf8mb4_general_ci NOT NULL",
         ),
         (
@@ -74,7 +102,12 @@ fn a_difference_is_repaired_with_the_translated_definition() {
             "lacks UNIQUE KEY `u` (`a`)",
             "DROP INDEX `u`, ADD UNIQUE KEY `u` (`a`)",
         ),
-        ("`a` int", "`a` int, UNIQUE KEY `u` (`a`)", "has an additional UNIQUE KEY `u` (`a`)", "DROP INDEX `u`"),
+        (
+            "`a` int",
+            "`a` int, UNIQUE KEY `u` (`a`)",
+            "has an additional UNIQUE KEY `u` (`a`)",
+            "DROP INDEX `u`",
+        ),
         (
             "`a` int",
             "`a` int, `b` int NOT NULL",
@@ -112,13 +145,17 @@ fn a_translation_is_a_difference_only_if_the_application_notices_it() {
             "has `a` with the collation utf8mb4_bin instead of latin1_swedish_ci",
         ),
     ] {
-        assert_eq!(outcome(&[shard(source, translation)], translation), (text.to_owned(), String::new()));
+        assert_eq!(
+            outcome(&[shard(source, translation)], translation),
+            (text.to_owned(), String::new())
+        );
     }
 }
 
 #[test]
 fn a_merged_table_serves_every_shard() {
-    let shards = ["`a` int, `b` int, UNIQUE KEY `u` (`a`)", "`b` int, `a` int, KEY `k` (`b`)"].map(|it| shard(it, it));
+    let shards = ["`a` int, `b` int, UNIQUE KEY `u` (`a`)", "`b` int, `a` int, KEY `k` (`b`)"]
+        .map(|it| shard(it, it));
     let (text, sql) = outcome(&shards, "`a` int, `b` int, UNIQUE KEY `u` (`a`)");
     assert_eq!((text.as_str(), sql.as_str()), ("lacks KEY `k` (`b`)", "ADD KEY `k` (`b`)"));
 }

@@ -1,7 +1,8 @@
 //! What each account of a server can do, computed from the rows of its grant tables.
 //!
-//! Every granted role counts, because a session can activate it. Partial revokes and the precedence of a specific
-//! database grant over a wildcard are ignored. So an account may be taken for a writer wrongly, but none is missed.
+//! Every granted role counts, because a session can activate it. Partial revokes and the precedence
+//! of a specific database grant over a wildcard are ignored. So an account may be taken for a
+//! writer wrongly, but none is missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +64,12 @@ pub struct Login {
 
 impl GrantTables {
     /// `own_users`: DM's user names on this server. `others`: its databases outside the migration.
-    pub fn logins(&self, footprint: &Footprint, others: &[String], own_users: &[&str]) -> Vec<Login> {
+    pub fn logins(
+        &self,
+        footprint: &Footprint,
+        others: &[String],
+        own_users: &[&str],
+    ) -> Vec<Login> {
         let privileges = by_account(&self.privileges);
         let roles = by_account(&self.memberships);
         let login = |(account, is_locked): &(Account, bool)| {
@@ -74,13 +80,17 @@ impl GrantTables {
                     open.extend(roles.get(next).into_iter().flatten());
                 }
             }
-            let held: Vec<&Privilege> = reached.iter().filter_map(|it| privileges.get(it)).flatten().copied().collect();
+            let held: Vec<&Privilege> =
+                reached.iter().filter_map(|it| privileges.get(it)).flatten().copied().collect();
             Login {
                 account: account.clone(),
                 class: Class::of(&account.user, held.contains(&&Privilege::Administer), own_users),
                 is_locked: *is_locked,
                 writes: held.iter().any(|it| it.writes_to(footprint)),
-                uses_others: held.iter().filter_map(|it| it.level()).any(|it| others.iter().any(|db| it.covers(db))),
+                uses_others: held
+                    .iter()
+                    .filter_map(|it| it.level())
+                    .any(|it| others.iter().any(|db| it.covers(db))),
                 passes_read_only: held.contains(&&Privilege::PassReadOnly),
                 is_protected: held.contains(&&Privilege::SystemUser),
             }
@@ -95,8 +105,8 @@ impl Login {
         name == self.account.user || name == self.account.to_string()
     }
 
-    /// Whether every installation has it, so that its existence says nothing about the application. MariaDB creates
-    /// `mysql@localhost` for the owner of its data directory.
+    /// Whether every installation has it, so that its existence says nothing about the application.
+    /// MariaDB creates `mysql@localhost` for the owner of its data directory.
     pub fn is_built_in(&self) -> bool {
         self.account.user == "root" || self.has_name("mysql@localhost")
     }
@@ -121,7 +131,11 @@ impl Privilege {
 
 impl Level {
     fn covers(&self, schema: &str) -> bool {
-        if self.object.is_some() { self.schema == schema } else { matches_pattern(&self.schema, schema) }
+        if self.object.is_some() {
+            self.schema == schema
+        } else {
+            matches_pattern(&self.schema, schema)
+        }
     }
 }
 

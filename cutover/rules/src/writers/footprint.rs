@@ -1,4 +1,5 @@
-//! The part of a server that a task migrates, and the stored programs and views through which a client can write to it.
+//! The part of a server that a task migrates, and the stored programs and views through which a
+//! client can write to it.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,8 @@ use dm_model::{TableName, name::matches_pattern};
 
 use super::statement::Names;
 
-/// The migrated tables of one server. Names are compared without regard to case, which can only add writers.
+/// The migrated tables of one server. Names are compared without regard to case, which can only add
+/// writers.
 #[derive(Debug, Default)]
 pub struct Footprint {
     schemas: BTreeSet<String>,
@@ -49,9 +51,15 @@ impl Footprint {
     /// Follows `code` from the migrated `tables` through any number of calls.
     pub fn new<'a>(tables: impl IntoIterator<Item = &'a TableName>, code: &[Code]) -> Self {
         let tables: BTreeSet<TableName> = tables.into_iter().map(lower_case).collect();
-        let mut this = Self { schemas: tables.iter().map(|it| it.schema.clone()).collect(), tables, ..Self::default() };
-        let mut open: Vec<_> =
-            code.iter().map(|it| (it.kind, lower_case(&it.name), Names::find(&it.body, &it.name.schema))).collect();
+        let mut this = Self {
+            schemas: tables.iter().map(|it| it.schema.clone()).collect(),
+            tables,
+            ..Self::default()
+        };
+        let mut open: Vec<_> = code
+            .iter()
+            .map(|it| (it.kind, lower_case(&it.name), Names::find(&it.body, &it.name.schema)))
+            .collect();
         while let Some(idx) = open.iter().position(|(kind, _, names)| match kind {
             CodeKind::View => names.all.iter().any(|it| this.tables.contains(it)),
             CodeKind::Routine | CodeKind::Trigger => this.is_written_by(names),
@@ -83,7 +91,8 @@ impl Footprint {
         }
     }
 
-    /// Whether a write privilege on these databases, or on one table of them, reaches a migrated table.
+    /// Whether a write privilege on these databases, or on one table of them, reaches a migrated
+    /// table.
     pub(super) fn has_table(&self, pattern: &str, table: Option<&str>) -> bool {
         contains(&self.tables, pattern, table)
     }
@@ -122,7 +131,11 @@ mod tests {
 
     #[test]
     fn a_write_is_followed_through_routines_triggers_and_views() {
-        let code = |kind, name, body: &str| Code { kind, name: TableName::new("ops", name), body: body.to_owned() };
+        let code = |kind, name, body: &str| Code {
+            kind,
+            name: TableName::new("ops", name),
+            body: body.to_owned(),
+        };
         let code = [
             code(CodeKind::Routine, "outer", "BEGIN DO inner_one(); CALL outer; END"),
             code(CodeKind::Routine, "inner_one", "INSERT INTO inbox VALUES (1)"),

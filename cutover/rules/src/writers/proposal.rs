@@ -31,8 +31,8 @@ pub struct Proposal<'a> {
     pub writers: Vec<&'a Login>,
     /// The unlocked accounts that can still write to migrated tables.
     pub passing: Vec<&'a Login>,
-    /// The accounts that may be the application's, and can write again after a restart of the server, because only
-    /// `read_only` or `super_read_only` stops them.
+    /// The accounts that may be the application's, and can write again after a restart of the
+    /// server, because only `read_only` or `super_read_only` stops them.
     pub unlocked: Vec<&'a Login>,
     /// The sessions that use migrated tables and can still write to them, each with its account.
     pub intruders: Vec<(&'a ServerSession, &'a Login)>,
@@ -40,7 +40,8 @@ pub struct Proposal<'a> {
     pub orphans: Vec<&'a ServerSession>,
     /// The administrators among `passing`, unless `--accounts` has said who the application is.
     pub undecided: Vec<&'a Login>,
-    /// `undecided` has a built-in account, and none of `writers` is connected. A write then points to that account.
+    /// `undecided` has a built-in account, and none of `writers` is connected. A write then points
+    /// to that account.
     pub may_be_root: bool,
     /// Whichever account the application uses, it passes.
     pub stops_nobody: bool,
@@ -68,28 +69,42 @@ impl<'a> Situation<'a> {
             BlockKind::External => return Proposal::default(),
         };
         let is_selected = |it: &Login| match it.class {
-            Class::Application => self.is_named(it) || (it.writes && (is_read_only || self.named.is_empty())),
+            Class::Application => {
+                self.is_named(it) || (it.writes && (is_read_only || self.named.is_empty()))
+            }
             Class::Administrator => self.is_named(it),
             Class::Own | Class::System => false,
         };
-        // Only a lock survives a restart of the server, and a rollback switches `super_read_only` off.
-        let needs_lock =
-            |it: &Login| is_selected(it) && (self.has_account_locks || !is_read_only || it.passes_read_only);
+        // Only a lock survives a restart of the server, and a rollback switches `super_read_only`
+        // off.
+        let needs_lock = |it: &Login| {
+            is_selected(it) && (self.has_account_locks || !is_read_only || it.passes_read_only)
+        };
         // The privileges with which DM imposes the block let its own account pass `read_only`.
         let is_stopped = |it: &Login| {
             is_selected(it)
-                || (is_read_only && (self.keeps_super_read_only || !(it.passes_read_only || it.class == Class::Own)))
+                || (is_read_only
+                    && (self.keeps_super_read_only
+                        || !(it.passes_read_only || it.class == Class::Own)))
         };
-        let active = || self.logins.iter().filter(|it| !it.is_locked && it.writes && it.class != Class::System);
-        let has_application = self.logins.iter().any(|it| is_selected(it) && (!it.is_locked || self.is_named(it)));
+        let active = || {
+            self.logins.iter().filter(|it| !it.is_locked && it.writes && it.class != Class::System)
+        };
+        let has_application =
+            self.logins.iter().any(|it| is_selected(it) && (!it.is_locked || self.is_named(it)));
         let seen: Vec<(&ServerSession, &Login)> = self.seen().collect();
         let is_suspected = |login: &Login| {
             seen.iter().any(|(_, it)| it.account == login.account)
-                || (login.class == Class::Own && (self.is_named(login) || (login.writes && !has_application)))
+                || (login.class == Class::Own
+                    && (self.is_named(login) || (login.writes && !has_application)))
         };
-        let locks: Vec<&Login> = self.logins.iter().filter(|it| needs_lock(it) && !it.is_locked).collect();
-        let writers = self.logins.iter().filter(|it| is_selected(it) || (is_stopped(it) && is_suspected(it)));
-        let is_undecided = |it: &&Login| self.named.is_empty() && it.class == Class::Administrator && !is_stopped(it);
+        let locks: Vec<&Login> =
+            self.logins.iter().filter(|it| needs_lock(it) && !it.is_locked).collect();
+        let writers =
+            self.logins.iter().filter(|it| is_selected(it) || (is_stopped(it) && is_suspected(it)));
+        let is_undecided = |it: &&Login| {
+            self.named.is_empty() && it.class == Class::Administrator && !is_stopped(it)
+        };
         let may_be_application = |it: &Login| {
             is_selected(it)
                 || is_suspected(it)
@@ -98,13 +113,21 @@ impl<'a> Situation<'a> {
         // The privileges of a dropped account are unknown, so it may pass `read_only`.
         let stops_all = is_read_only && self.keeps_super_read_only;
         let mut proposal = Proposal {
-            stopped_others: if is_read_only { self.other_databases() } else { self.shared_accounts(&locks) },
+            stopped_others: if is_read_only {
+                self.other_databases()
+            } else {
+                self.shared_accounts(&locks)
+            },
             locks,
             writers: writers.collect(),
             passing: active().filter(|it| !is_stopped(it)).collect(),
-            unlocked: active().filter(|it| is_stopped(it) && !needs_lock(it) && may_be_application(it)).collect(),
+            unlocked: active()
+                .filter(|it| is_stopped(it) && !needs_lock(it) && may_be_application(it))
+                .collect(),
             intruders: seen.iter().copied().filter(|(_, it)| !is_stopped(it)).collect(),
-            stops_nobody: !has_application && active().next().is_some() && !active().any(is_stopped),
+            stops_nobody: !has_application
+                && active().next().is_some()
+                && !active().any(is_stopped),
             orphans: self
                 .sessions
                 .iter()
@@ -113,8 +136,8 @@ impl<'a> Situation<'a> {
             undecided: active().filter(is_undecided).collect(),
             may_be_root: false,
         };
-        proposal.may_be_root =
-            proposal.undecided.iter().any(|it| it.is_built_in()) && !proposal.ends_any(self.sessions, self.logins);
+        proposal.may_be_root = proposal.undecided.iter().any(|it| it.is_built_in())
+            && !proposal.ends_any(self.sessions, self.logins);
         proposal
     }
 
@@ -127,7 +150,9 @@ impl<'a> Situation<'a> {
     pub fn seen(&self) -> impl Iterator<Item = (&'a ServerSession, &'a Login)> + use<'a> {
         let Self { footprint, logins, sessions, .. } = *self;
         let clients = sessions.iter().filter(|it| it.is_client() && it.uses(footprint));
-        clients.flat_map(|session| session.writers(logins).into_iter().map(move |login| (session, login)))
+        clients.flat_map(|session| {
+            session.writers(logins).into_iter().map(move |login| (session, login))
+        })
     }
 
     fn other_databases(&self) -> Vec<String> {
@@ -136,10 +161,13 @@ impl<'a> Situation<'a> {
 
     fn shared_accounts(&self, locks: &[&Login]) -> Vec<String> {
         let elsewhere = self.sessions.iter().filter(|it| self.others.contains(&it.schema));
-        let logins = elsewhere.flat_map(|session| session.candidates(self.logins, |it| &it.account));
+        let logins =
+            elsewhere.flat_map(|session| session.candidates(self.logins, |it| &it.account));
         let busy: BTreeSet<_> = logins.map(|it| &it.account).collect();
         let shared = locks.iter().filter(|it| it.uses_others || busy.contains(&it.account));
-        shared.map(|it| format!("account {}, which also has access to other databases", it.account)).collect()
+        shared
+            .map(|it| format!("account {}, which also has access to other databases", it.account))
+            .collect()
     }
 }
 
@@ -168,10 +196,20 @@ mod tests {
     fn session(user: &str, schema: &str) -> ServerSession {
         let user = user.to_owned();
         let schema = schema.to_owned();
-        ServerSession { user, schema, host: "localhost".into(), command: "Sleep".into(), ..ServerSession::default() }
+        ServerSession {
+            user,
+            schema,
+            host: "localhost".into(),
+            command: "Sleep".into(),
+            ..ServerSession::default()
+        }
     }
 
-    fn situation<'a>(footprint: &'a Footprint, logins: &'a [Login], sessions: &'a [ServerSession]) -> Situation<'a> {
+    fn situation<'a>(
+        footprint: &'a Footprint,
+        logins: &'a [Login],
+        sessions: &'a [ServerSession],
+    ) -> Situation<'a> {
         Situation {
             footprint,
             logins,
@@ -186,7 +224,9 @@ mod tests {
     #[test]
     fn administrators_are_undecided_beside_an_idle_application_until_accounts_are_named() {
         let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
-        let mut logins = ["admin@%", "root@%", "mysql@localhost"].map(|it| login(it, Class::Administrator)).to_vec();
+        let mut logins = ["admin@%", "root@%", "mysql@localhost"]
+            .map(|it| login(it, Class::Administrator))
+            .to_vec();
         logins.extend([
             login("app@%", Class::Application),
             login("dm@%", Class::Own),
@@ -198,7 +238,14 @@ mod tests {
         let idle = situation(&footprint, &logins, &own);
         let check = |situation: Situation<'_>, kind| {
             let Proposal { undecided, may_be_root, .. } = situation.propose(kind);
-            (undecided.iter().filter(|it| !it.is_built_in()).map(|it| it.account.to_string()).collect(), may_be_root)
+            (
+                undecided
+                    .iter()
+                    .filter(|it| !it.is_built_in())
+                    .map(|it| it.account.to_string())
+                    .collect(),
+                may_be_root,
+            )
         };
         let admin = || "admin@%".to_owned();
         let nobody = String::new;
@@ -207,7 +254,10 @@ mod tests {
             assert_eq!(check(Situation { sessions: &pooled, ..idle }, kind), (admin(), false));
             assert_eq!(check(Situation { named: &named, ..idle }, kind), (nobody(), false));
         }
-        assert_eq!(check(Situation { keeps_super_read_only: true, ..idle }, BlockKind::Server), (nobody(), false));
+        assert_eq!(
+            check(Situation { keeps_super_read_only: true, ..idle }, BlockKind::Server),
+            (nobody(), false)
+        );
     }
 
     #[test]
@@ -215,10 +265,18 @@ mod tests {
         let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
         let reader = |name| Login { writes: false, ..login(name, Class::Application) };
         let logins = [login("app@%", Class::Application), reader("report@%"), reader("@%")];
-        let sessions = [("old", "shop"), ("gone", "crm"), ("app", "shop"), ("report", "shop"), ("system user", "shop")]
-            .map(|(user, schema)| session(user, schema));
+        let sessions = [
+            ("old", "shop"),
+            ("gone", "crm"),
+            ("app", "shop"),
+            ("report", "shop"),
+            ("system user", "shop"),
+        ]
+        .map(|(user, schema)| session(user, schema));
         let orphans = |logins: &[Login], keeps_super_read_only, kind| {
-            let found = Situation { keeps_super_read_only, ..situation(&footprint, logins, &sessions) }.propose(kind);
+            let found =
+                Situation { keeps_super_read_only, ..situation(&footprint, logins, &sessions) }
+                    .propose(kind);
             found.orphans.iter().map(|it| it.user.as_str()).collect::<String>()
         };
         assert_eq!(orphans(&logins[..2], true, BlockKind::Accounts), "old");
@@ -239,7 +297,12 @@ mod tests {
         let named = ["app".to_owned()];
         let idle = Situation { keeps_super_read_only: true, ..situation(&footprint, &logins, &[]) };
         let unlocked = |situation: Situation<'_>| {
-            situation.propose(BlockKind::Server).unlocked.iter().map(|it| it.account.user.as_str()).collect::<String>()
+            situation
+                .propose(BlockKind::Server)
+                .unlocked
+                .iter()
+                .map(|it| it.account.user.as_str())
+                .collect::<String>()
         };
         assert_eq!(unlocked(idle), "admin");
         let decided = Situation { named: &named, ..idle };
@@ -253,15 +316,36 @@ mod tests {
     fn a_writer_that_is_seen_is_stopped_or_reported_and_only_the_application_is_locked() {
         let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
         let classes = [Class::Application, Class::Administrator, Class::Own, Class::System];
-        for (class, bits) in classes.into_iter().flat_map(|class| (0..256_u32).map(move |bits| (class, bits))) {
-            let [is_locked, writes, uses_others, passes_read_only, is_seen, is_named, keeps_super_read_only, is_server] =
-                std::array::from_fn(|idx| bits >> idx & 1 == 1);
+        for (class, bits) in
+            classes.into_iter().flat_map(|class| (0..256_u32).map(move |bits| (class, bits)))
+        {
+            let [
+                is_locked,
+                writes,
+                uses_others,
+                passes_read_only,
+                is_seen,
+                is_named,
+                keeps_super_read_only,
+                is_server,
+            ] = std::array::from_fn(|idx| bits >> idx & 1 == 1);
             let account = Account { user: "u".into(), host: "%".into() };
-            let logins =
-                [Login { account, class, is_locked, writes, uses_others, passes_read_only, is_protected: false }];
+            let logins = [Login {
+                account,
+                class,
+                is_locked,
+                writes,
+                uses_others,
+                passes_read_only,
+                is_protected: false,
+            }];
             let schema = if is_seen { "shop" } else { "" }.to_owned();
-            let sessions =
-                [ServerSession { user: "u".into(), schema, command: "Sleep".into(), ..ServerSession::default() }];
+            let sessions = [ServerSession {
+                user: "u".into(),
+                schema,
+                command: "Sleep".into(),
+                ..ServerSession::default()
+            }];
             let named = Vec::from_iter(is_named.then(|| "u@%".to_owned()));
             let others = ["crm".to_owned()];
             let footprint = &footprint;
@@ -278,25 +362,39 @@ mod tests {
                 keeps_super_read_only,
                 has_account_locks: true,
             };
-            let found = situation.propose(if is_server { BlockKind::Server } else { BlockKind::Accounts });
+            let found =
+                situation.propose(if is_server { BlockKind::Server } else { BlockKind::Accounts });
 
             let locks = !found.locks.is_empty();
             let ends = !found.writers.is_empty();
             let case = (class, bits);
-            let may_lock =
-                (class == Class::Application && (writes || is_named)) || (class == Class::Administrator && is_named);
+            let may_lock = (class == Class::Application && (writes || is_named))
+                || (class == Class::Administrator && is_named);
             assert!(!locks || (may_lock && !is_locked && ends), "{case:?}");
-            let is_read_only = is_server && (keeps_super_read_only || (!passes_read_only && class != Class::Own));
+            let is_read_only =
+                is_server && (keeps_super_read_only || (!passes_read_only && class != Class::Own));
             let is_stopped = ends && (locks || is_locked || is_read_only);
             let is_writer = writes && class != Class::System;
-            assert_eq!(!found.intruders.is_empty(), is_writer && is_seen && !is_stopped, "{case:?}");
-            assert_eq!(found.stops_nobody, is_writer && !is_locked && !locks && !is_read_only, "{case:?}");
+            assert_eq!(
+                !found.intruders.is_empty(),
+                is_writer && is_seen && !is_stopped,
+                "{case:?}"
+            );
+            assert_eq!(
+                found.stops_nobody,
+                is_writer && !is_locked && !locks && !is_read_only,
+                "{case:?}"
+            );
             assert!(class != Class::Application || !writes || is_stopped, "{case:?}");
             assert!(class != Class::Application || !writes || locks || is_locked, "{case:?}");
             let is_reported = !found.unlocked.is_empty() || !found.intruders.is_empty();
             assert!(!(is_writer && is_seen) || locks || is_locked || is_reported, "{case:?}");
             assert!(class != Class::Administrator || is_seen || is_named || !ends, "{case:?}");
-            assert_eq!(!found.stopped_others.is_empty(), is_server || (locks && uses_others), "{case:?}");
+            assert_eq!(
+                !found.stopped_others.is_empty(),
+                is_server || (locks && uses_others),
+                "{case:?}"
+            );
         }
     }
 }

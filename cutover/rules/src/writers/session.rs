@@ -38,16 +38,21 @@ impl ServerSession {
         self.user == "unauthenticated user"
     }
 
-    /// Whether it was killed and runs no statement, so that it can only roll back. That can take long, and in MySQL 5.7 the
-    /// thread can miss the KILL and sleep until `wait_timeout`, although its client is disconnected.
+    /// Whether it was killed and runs no statement, so that it can only roll back. That can take
+    /// long, and in MySQL 5.7 the thread can miss the KILL and sleep until `wait_timeout`, although
+    /// its client is disconnected.
     pub fn is_ending(&self) -> bool {
         self.command == "Killed" && self.statement.is_empty()
     }
 
-    /// False for the server's own threads, for events, for replicas, during the login, and while it is ending.
+    /// False for the server's own threads, for events, for replicas, during the login, and while it
+    /// is ending.
     pub fn is_client(&self) -> bool {
         !self.is_ending()
-            && !matches!(self.user.as_str(), "system user" | "event_scheduler" | "unauthenticated user")
+            && !matches!(
+                self.user.as_str(),
+                "system user" | "event_scheduler" | "unauthenticated user"
+            )
             && !matches!(self.command.as_str(), "Connect" | "Daemon")
             && !self.reads_binlog()
     }
@@ -57,34 +62,48 @@ impl ServerSession {
         matches!(self.command.as_str(), "Binlog Dump" | "Binlog Dump GTID")
     }
 
-    /// Whether it may be executing an event of `definer` (`user@host`). The thread of an event has the command
-    /// `Connect`, and the user `event_scheduler` until it has loaded the event.
+    /// Whether it may be executing an event of `definer` (`user@host`). The thread of an event has
+    /// the command `Connect`, and the user `event_scheduler` until it has loaded the event.
     pub fn runs_event_of(&self, definer: &str) -> bool {
         let user = definer.rsplit_once('@').map_or(definer, |(user, _)| user);
-        self.command == "Connect" && (self.user == "event_scheduler" || (self.user == user && !self.schema.is_empty()))
+        self.command == "Connect"
+            && (self.user == "event_scheduler" || (self.user == user && !self.schema.is_empty()))
     }
 
     /// Whether it is the event scheduler, and is starting an event.
     pub fn is_busy_scheduler(&self) -> bool {
         (self.user.as_str(), self.command.as_str()) == ("event_scheduler", "Daemon")
-            && !matches!(self.state.as_str(), "Waiting for next activation" | "Waiting on empty queue")
+            && !matches!(
+                self.state.as_str(),
+                "Waiting for next activation" | "Waiting on empty queue"
+            )
     }
 
     /// Whether its default database is migrated, or its statement writes to a migrated table.
     pub fn uses(&self, footprint: &Footprint) -> bool {
-        footprint.has_schema(&self.schema) || footprint.effect(&self.statement, &self.schema) == Effect::MayWrite
+        footprint.has_schema(&self.schema)
+            || footprint.effect(&self.statement, &self.schema) == Effect::MayWrite
     }
 
-    /// The accounts as which it may have logged in. The process list shows either the client's name or its address, and
-    /// the server matches both. So there can be several; an account is dropped only for a more specific one that matches.
+    /// The accounts as which it may have logged in. The process list shows either the client's name
+    /// or its address, and the server matches both. So there can be several; an account is dropped
+    /// only for a more specific one that matches.
     pub fn candidates<'a, T>(&self, all: &'a [T], account: impl Fn(&T) -> &Account) -> Vec<&'a T> {
         let host = self.host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
         let host = host.map_or(self.host.as_str(), |(host, _)| host).to_lowercase();
-        let named = all.iter().filter(|it| [self.user.as_str(), ""].contains(&account(it).user.as_str()));
-        let matched: Vec<_> =
-            named.map(|it| (it, specificity(account(it)), host_matches(account(it), &host))).collect();
-        let best = matched.iter().filter(|(.., matches)| *matches == Some(true)).map(|(_, rank, _)| *rank).max();
-        let remains = |(_, rank, matches): &(&T, _, Option<bool>)| *matches != Some(false) && Some(*rank) >= best;
+        let named =
+            all.iter().filter(|it| [self.user.as_str(), ""].contains(&account(it).user.as_str()));
+        let matched: Vec<_> = named
+            .map(|it| (it, specificity(account(it)), host_matches(account(it), &host)))
+            .collect();
+        let best = matched
+            .iter()
+            .filter(|(.., matches)| *matches == Some(true))
+            .map(|(_, rank, _)| *rank)
+            .max();
+        let remains = |(_, rank, matches): &(&T, _, Option<bool>)| {
+            *matches != Some(false) && Some(*rank) >= best
+        };
         matched.into_iter().filter(remains).map(|(it, ..)| it).collect()
     }
 
@@ -94,8 +113,9 @@ impl ServerSession {
         candidates.filter(|it| it.writes && it.class != Class::System).collect()
     }
 
-    /// Whether it is a client that uses migrated tables, although its account was dropped or renamed. It keeps its
-    /// privileges until it disconnects. `logins` is empty if DM may not read them.
+    /// Whether it is a client that uses migrated tables, although its account was dropped or
+    /// renamed. It keeps its privileges until it disconnects. `logins` is empty if DM may not read
+    /// them.
     pub fn is_orphan(&self, logins: &[Login], footprint: &Footprint) -> bool {
         // An anonymous account matches every user, also a dropped one.
         let explains = |it: &&Login| it.account.user == self.user || it.writes;
@@ -113,21 +133,29 @@ impl fmt::Display for ServerSession {
 }
 
 impl Transaction {
-    /// Reads the output of SHOW ENGINE INNODB STATUS. `None`: its list of transactions is cut or missing.
+    /// Reads the output of SHOW ENGINE INNODB STATUS. `None`: its list of transactions is cut or
+    /// missing.
     ///
     /// `INNODB_TRX` has the same facts, but is refreshed only after nobody has read it for 100 ms.
     pub fn parse_all(status: &str) -> Option<Vec<Self>> {
         let (_, list) = status.split_once("\nLIST OF TRANSACTIONS FOR EACH SESSION:")?;
         let is_complete = list.contains("\nFILE I/O\n") && !list.contains("\n... truncated...\n");
-        is_complete.then(|| list.split("\n---TRANSACTION ").skip(1).filter_map(Self::parse).collect())
+        is_complete
+            .then(|| list.split("\n---TRANSACTION ").skip(1).filter_map(Self::parse).collect())
     }
 
     fn parse(entry: &str) -> Option<Self> {
         let mut lines = entry.lines();
         let (id, state) = lines.next()?.split_once(", ACTIVE")?;
-        let mut this = Self { id: id.to_owned(), is_prepared: state.starts_with(" (PREPARED)"), ..Self::default() };
+        let mut this = Self {
+            id: id.to_owned(),
+            is_prepared: state.starts_with(" (PREPARED)"),
+            ..Self::default()
+        };
         for line in lines.take_while(|line| !line.starts_with("---")) {
-            if let Some(rest) = line.strip_prefix("MySQL thread id ").or(line.strip_prefix("MariaDB thread id ")) {
+            if let Some(rest) =
+                line.strip_prefix("MySQL thread id ").or(line.strip_prefix("MariaDB thread id "))
+            {
                 this.session = rest.split(',').next()?.parse().ok();
                 // The client's statement follows.
                 break;
@@ -175,10 +203,13 @@ mod tests {
             ("localhost", "app@localhost @localhost", "app@localhost"),
         ] {
             let accounts = accounts.split(' ').filter_map(|it| it.split_once('@'));
-            let accounts: Vec<_> =
-                accounts.map(|(user, host)| Account { user: user.into(), host: host.into() }).collect();
-            let session = ServerSession { user: "app".into(), host: host.into(), ..ServerSession::default() };
-            let found: Vec<_> = session.candidates(&accounts, |it| it).iter().map(ToString::to_string).collect();
+            let accounts: Vec<_> = accounts
+                .map(|(user, host)| Account { user: user.into(), host: host.into() })
+                .collect();
+            let session =
+                ServerSession { user: "app".into(), host: host.into(), ..ServerSession::default() };
+            let found: Vec<_> =
+                session.candidates(&accounts, |it| it).iter().map(ToString::to_string).collect();
             assert_eq!(found.join(" "), expected, "{host}");
         }
     }
@@ -186,22 +217,31 @@ mod tests {
     #[test]
     fn transactions_are_read_from_the_status_unless_it_is_cut() {
         let status = "\nLIST OF TRANSACTIONS FOR EACH SESSION:\n\
-            ---TRANSACTION (0x7fa1), not started\n0 lock struct(s), heap size 1128, 0 row lock(s)\n\
-            ---TRANSACTION 70, ACTIVE 1 sec starting index read\nmysql tables in use 1, locked 1\n\
-            LOCK WAIT 2 lock struct(s), heap size 1128, 1 row lock(s)\n\
-            MariaDB thread id 50, OS thread handle 1, query id 201 localhost root\nupdate t set a = 'undo log entries'\n\
-            ---TRANSACTION 69, ACTIVE 1 sec\n2 lock struct(s), heap size 1128, 2 row lock(s), undo log entries 1\n\
-            MySQL thread id 49, OS thread handle 2, query id 199 localhost root\n\
-            ---TRANSACTION 66, ACTIVE (PREPARED) 1 sec recovered trx\n1 lock struct(s), undo log entries 1\n\
-            --------\nFILE I/O\n";
-        let of = |id: &str, session| Transaction { id: id.into(), session, ..Transaction::default() };
+                      ---TRANSACTION (0x7fa1), not started\n\
+                      0 lock struct(s), heap size 1128, 0 row lock(s)\n\
+                      ---TRANSACTION 70, ACTIVE 1 sec starting index read\n\
+                      mysql tables in use 1, locked 1\n\
+                      LOCK WAIT 2 lock struct(s), heap size 1128, 1 row lock(s)\n\
+                      MariaDB thread id 50, OS thread handle 1, query id 201 localhost root\n\
+                      update t set a = 'undo log entries'\n\
+                      ---TRANSACTION 69, ACTIVE 1 sec\n\
+                      2 lock struct(s), heap size 1128, 2 row lock(s), undo log entries 1\n\
+                      MySQL thread id 49, OS thread handle 2, query id 199 localhost root\n\
+                      ---TRANSACTION 66, ACTIVE (PREPARED) 1 sec recovered trx\n\
+                      1 lock struct(s), undo log entries 1\n\
+                      --------\nFILE I/O\n";
+        let of =
+            |id: &str, session| Transaction { id: id.into(), session, ..Transaction::default() };
         let expected = vec![
             Transaction { waits_for_lock: true, ..of("70", Some(50)) },
             Transaction { has_changes: true, ..of("69", Some(49)) },
             Transaction { has_changes: true, is_prepared: true, ..of("66", None) },
         ];
         assert_eq!(Transaction::parse_all(status), Some(expected));
-        assert_eq!(Transaction::parse_all(&status.replace("mysql tables", "... truncated...\n")), None);
+        assert_eq!(
+            Transaction::parse_all(&status.replace("mysql tables", "... truncated...\n")),
+            None
+        );
         assert_eq!(Transaction::parse_all(&status[..200]), None);
     }
 }

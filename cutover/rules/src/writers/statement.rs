@@ -1,8 +1,9 @@
 //! Finds the tables that SQL text may write to, and the routines that it may call.
 //!
-//! The text comes from `information_schema`, which does not preserve the escapes in strings, or from the process list,
-//! which cuts it. So it is not parsed. Words in strings and comments count as code, which also covers most dynamic SQL.
-//! The result may contain too many names, such as aliases.
+//! The text comes from `information_schema`, which does not preserve the escapes in strings, or
+//! from the process list, which cuts it. So it is not parsed. Words in strings and comments count
+//! as code, which also covers most dynamic SQL. The result may contain too many names, such as
+//! aliases.
 
 use dm_model::TableName;
 
@@ -48,7 +49,9 @@ impl Names {
         let mut names = Self::default();
         let mut clause = Clause::Other;
         let mut depth = 0_usize;
-        for (idx, token) in tokens.iter().enumerate().filter(|(idx, _)| *idx == 0 || !is(idx - 1, '.')) {
+        for (idx, token) in
+            tokens.iter().enumerate().filter(|(idx, _)| *idx == 0 || !is(idx - 1, '.'))
+        {
             let keyword = match token {
                 Token::Word(word) if !is(idx + 1, '.') => word.as_str(),
                 Token::Word(_) | Token::Quoted(_) | Token::Symbol(_) => "",
@@ -57,15 +60,23 @@ impl Names {
                 (Token::Symbol('('), _) => depth += 1,
                 (Token::Symbol(')'), _) => depth = depth.saturating_sub(1),
                 (Token::Symbol(';'), _) => clause = Clause::Other,
-                (Token::Symbol(_), _) | (_, "into" | "ignore" | "low_priority" | "high_priority" | "delayed") => {}
+                (Token::Symbol(_), _)
+                | (_, "into" | "ignore" | "low_priority" | "high_priority" | "delayed") => {}
                 // Functions, FOR UPDATE, and ON DUPLICATE KEY UPDATE.
                 (_, "insert" | "replace" | "truncate") if is(idx + 1, '(') => {}
-                (_, "update") if matches!(idx.checked_sub(1).and_then(text), Some("for" | "key")) => {}
+                (_, "update")
+                    if matches!(idx.checked_sub(1).and_then(text), Some("for" | "key")) => {}
                 (_, "insert" | "replace") if clause == Clause::Other => clause = Clause::Insert,
-                (_, "update" | "delete" | "truncate" | "alter" | "create" | "drop" | "rename" | "load") => {
+                (
+                    _,
+                    "update" | "delete" | "truncate" | "alter" | "create" | "drop" | "rename"
+                    | "load",
+                ) => {
                     clause = Clause::Targets(depth);
                 }
-                (_, "set" | "where" | "select" | "like") if clause == Clause::Targets(depth) => clause = Clause::Other,
+                (_, "set" | "where" | "select" | "like") if clause == Clause::Targets(depth) => {
+                    clause = Clause::Other
+                }
                 (_, "call") => clause = Clause::Call,
                 (_, "prepare" | "immediate") => names.is_dynamic = true,
                 (Token::Word(first) | Token::Quoted(first), _) => {
@@ -97,7 +108,9 @@ fn tokens(sql: &str) -> Vec<Token> {
     while let Some(first) = chars.next() {
         if first == '`' {
             let mut name = String::new();
-            while let Some(next) = chars.next().filter(|it| *it != '`' || chars.next_if_eq(&'`').is_some()) {
+            while let Some(next) =
+                chars.next().filter(|it| *it != '`' || chars.next_if_eq(&'`').is_some())
+            {
                 name.push(next);
             }
             tokens.push(Token::Quoted(name));
@@ -127,14 +140,22 @@ mod tests {
             ("CREATE OR REPLACE TABLE shop.t (n INT)", "ops", true),
             ("LOAD DATA INFILE 'f' REPLACE INTO TABLE shop.t", "ops", true),
             ("INSERT INTO sums SELECT REPLACE(a, b, c) FROM shop.t", "ops", false),
-            ("INSERT INTO sums VALUES (1) ON DUPLICATE KEY UPDATE n = (SELECT n FROM shop.t)", "ops", false),
+            (
+                "INSERT INTO sums VALUES (1) ON DUPLICATE KEY UPDATE n = (SELECT n FROM shop.t)",
+                "ops",
+                false,
+            ),
             ("UPDATE sums SET n = (SELECT n FROM shop.t)", "ops", false),
             ("DELETE FROM sums WHERE n IN (SELECT n FROM shop.t)", "ops", false),
             ("CREATE TABLE copy AS SELECT * FROM shop.t", "ops", false),
             ("TRUNCATE sums; SELECT n FROM shop.t FOR UPDATE", "ops", false),
             ("UPDATE `", "shop", false),
         ] {
-            assert_eq!(Names::find(sql, schema).written.contains(&TableName::new("shop", "t")), is_written, "{sql}");
+            assert_eq!(
+                Names::find(sql, schema).written.contains(&TableName::new("shop", "t")),
+                is_written,
+                "{sql}"
+            );
         }
     }
 }

@@ -3,10 +3,14 @@
 use std::collections::BTreeSet;
 
 use dm_cutover_rules::account::{Account, Catalog};
-use dm_model::{Product, quoting::{literal, quote_identifier}};
+use dm_model::{
+    Product,
+    quoting::{literal, quote_identifier},
+};
 use dm_mysql::{Result, inspector::Inspector};
 
-/// The errors for a row of `mysql.user` that the server ignores, as it does a host name under `skip_name_resolve`.
+/// The errors for a row of `mysql.user` that the server ignores, as it does a host name under
+/// `skip_name_resolve`.
 const UNKNOWN_ACCOUNT: [u16; 3] = [1133, 1141, 1396];
 /// Users that belong to the server, its package or its provider.
 const INTERNAL: [&str; 4] = ["", "mariadb.sys", "debian-sys-maint", "rdsadmin"];
@@ -14,7 +18,8 @@ const INTERNAL: [&str; 4] = ["", "mariadb.sys", "debian-sys-maint", "rdsadmin"];
 /// It needs SELECT on the `mysql` database. `own_user` is DM's user name on this server.
 pub(super) async fn read(server: &mut Inspector, own_user: &str) -> Result<Catalog> {
     let is_mysql = server.facts().product() == Product::MySql;
-    let mandatory: Vec<(String, String)> = server.query("SHOW GLOBAL VARIABLES LIKE 'mandatory_roles'").await?;
+    let mandatory: Vec<(String, String)> =
+        server.query("SHOW GLOBAL VARIABLES LIKE 'mandatory_roles'").await?;
     let has_partial_revokes = server.is_on("partial_revokes").await?;
     let activates_all_roles = is_mysql && server.is_on("activate_all_roles_on_login").await?;
     let accounts = accounts(server).await?;
@@ -25,7 +30,11 @@ pub(super) async fn read(server: &mut Inspector, own_user: &str) -> Result<Catal
         has_partial_revokes,
         ignores_case: server.facts().lower_case_table_names != 0,
         activates_all_roles,
-        mandatory_roles: mandatory.into_iter().filter(|_| is_mysql).map(|(_, roles)| roles).collect(),
+        mandatory_roles: mandatory
+            .into_iter()
+            .filter(|_| is_mysql)
+            .map(|(_, roles)| roles)
+            .collect(),
     })
 }
 
@@ -36,10 +45,14 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
         server.execute("SET print_identified_with_as_hex = ON").await?;
     }
     let mut accounts = Vec::new();
-    for (user, host) in
-        server.query::<(String, String)>("SELECT user, host FROM mysql.user ORDER BY user, host").await?
+    for (user, host) in server
+        .query::<(String, String)>("SELECT user, host FROM mysql.user ORDER BY user, host")
+        .await?
     {
-        if INTERNAL.contains(&user.as_str()) || user.starts_with("mysql.") || (user == "mysql" && host == "localhost") {
+        if INTERNAL.contains(&user.as_str())
+            || user.starts_with("mysql.")
+            || (user == "mysql" && host == "localhost")
+        {
             continue;
         }
         let is_role = product == Product::MariaDb && host.is_empty();
@@ -47,7 +60,8 @@ async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
         let host = if host.is_empty() && !is_role { "%".to_owned() } else { host };
         let mut account = Account { user, host, create_sql: String::new(), grants: Vec::new() };
         match complete(server, &mut account).await {
-            Err(error) if error.number().is_some_and(|number| UNKNOWN_ACCOUNT.contains(&number)) => {}
+            Err(error)
+                if error.number().is_some_and(|number| UNKNOWN_ACCOUNT.contains(&number)) => {}
             outcome => accounts.push(outcome.map(|()| account)?),
         }
     }
@@ -60,24 +74,34 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
     account.create_sql = match account.host.is_empty() {
         true => format!("CREATE ROLE IF NOT EXISTS {name}"),
         // For an expired password, MariaDB has a second row with the policy.
-        false => server.query::<String>(&format!("SHOW CREATE USER {name}")).await?.into_iter().take(1).collect(),
+        false => server
+            .query::<String>(&format!("SHOW CREATE USER {name}"))
+            .await?
+            .into_iter()
+            .take(1)
+            .collect(),
     };
     account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
     if account.host.is_empty() {
         // MariaDB adds the grants of the roles that a role contains.
         let grantees = [format!(" TO {name}"), format!(" TO {}", account.user)];
         account.grants.retain(|line| {
-            let line = line.trim_end_matches(" WITH GRANT OPTION").trim_end_matches(" WITH ADMIN OPTION");
+            let line =
+                line.trim_end_matches(" WITH GRANT OPTION").trim_end_matches(" WITH ADMIN OPTION");
             grantees.iter().any(|grantee| line.ends_with(grantee.as_str()))
         });
     }
     if server.facts().is_tidb {
-        let row = format!("user = {} AND host = {}", literal(&account.user), literal(&account.host));
-        let sql = format!("SELECT IFNULL(HEX(authentication_string), '') FROM mysql.user WHERE {row}");
+        let row =
+            format!("user = {} AND host = {}", literal(&account.user), literal(&account.host));
+        let sql =
+            format!("SELECT IFNULL(HEX(authentication_string), '') FROM mysql.user WHERE {row}");
         let digits = server.query::<String>(&sql).await?.concat();
         account.create_sql = with_hex_hash(&account.create_sql, &digits);
         // Neither statement shows them. MariaDB has this line among the grants.
-        let sql = format!("SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {row}");
+        let sql = format!(
+            "SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {row}"
+        );
         for (user, host) in server.query::<(String, String)>(&sql).await? {
             let user = quote_identifier(&user);
             let host = quote_identifier(&host);
@@ -111,6 +135,11 @@ pub(super) async fn has_tls(server: &mut Inspector) -> Result<bool> {
 
 /// TiDB does not escape the salt of a hash, which may contain quotes.
 fn with_hex_hash(sql: &str, digits: &str) -> String {
-    let parts = sql.split_once("' AS '$").and_then(|(head, rest)| Some((head, rest.rsplit_once("' REQUIRE ")?.1)));
-    parts.map_or_else(|| sql.to_owned(), |(head, tail)| format!("{head}' AS 0x{digits} REQUIRE {tail}"))
+    let parts = sql
+        .split_once("' AS '$")
+        .and_then(|(head, rest)| Some((head, rest.rsplit_once("' REQUIRE ")?.1)));
+    parts.map_or_else(
+        || sql.to_owned(),
+        |(head, tail)| format!("{head}' AS 0x{digits} REQUIRE {tail}"),
+    )
 }

@@ -1,4 +1,5 @@
-//! What the item Accounts can find and what `dmctl prepare` can fail at, each with its code and what to do.
+//! What the item Accounts can find and what `dmctl prepare` can fail at, each with its code and
+//! what to do.
 
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 
@@ -23,7 +24,10 @@ pub(crate) enum AccountProblem {
     Unresolved { account: String, how: String },
     #[error("cannot determine whether {account} has the same password in the target")]
     Uncompared { account: String },
-    #[error("the sources have different password hashes for {account}, and the target gets that of the first source")]
+    #[error(
+        "the sources have different password hashes for {account}, and the target gets that of \
+         the first source"
+    )]
     SourcesDisagree { account: String },
     #[error("the password given for {account} is not its password in the source")]
     WrongPassword { account: String },
@@ -35,7 +39,9 @@ pub(crate) enum AccountProblem {
     PlanChanged,
     #[error("{account} requires TLS, which the target does not offer")]
     NeedsTls { account: String },
-    #[error("{account} can log in only from the server's own host, and the target runs on another one")]
+    #[error(
+        "{account} can log in only from the server's own host, and the target runs on another one"
+    )]
     OnlyLocal { account: String },
     #[error("{account} gains access to the rows of other shards by {privileges}")]
     GainsByMerge { account: String, privileges: String },
@@ -47,43 +53,60 @@ impl Coded for AccountProblem {
             Self::Missing { .. } | Self::Differs { .. } => {
                 (61555, "Run `dmctl prepare`, which shows its plan before it changes anything.")
             }
-            Self::NeedsPassword { .. } => {
-                (61557, "Run `dmctl prepare`, which asks for the password once and does not store it.")
+            Self::NeedsPassword { .. } => (
+                61557,
+                "Run `dmctl prepare`, which asks for the password once and does not store it.",
+            ),
+            Self::Hidden { .. } => {
+                (61560, "Grant the privilege on that server, or check the accounts yourself.")
             }
-            Self::Hidden { .. } => (61560, "Grant the privilege on that server, or check the accounts yourself."),
-            Self::ColumnPrivileges { .. } => {
-                (61566, "Grant them on the whole tables. If your TiDB enforces them, accept this finding.")
-            }
+            Self::ColumnPrivileges { .. } => (
+                61566,
+                "Grant them on the whole tables. If your TiDB enforces them, accept this finding.",
+            ),
             Self::Taken { .. } => (
                 61760,
-                "If it is this application's account, let DM adopt it. If it is somebody else's, rename one of the two.",
+                "If it is this application's account, let DM adopt it. If it is somebody else's, \
+                 rename one of the two.",
             ),
             Self::Unresolved { .. } => (
                 61761,
-                "Change the account yourself, or accept this finding. If you have locked it in order to stop the application, name it with `--accounts`.",
+                "Change the account yourself, or accept this finding. If you have locked it in \
+                 order to stop the application, name it with `--accounts`.",
             ),
-            Self::Uncompared { .. } => {
-                (61762, "Log in to the target with the application's password, or let DM adopt the account and set it.")
+            Self::Uncompared { .. } => (
+                61762,
+                "Log in to the target with the application's password, or let DM adopt the \
+                 account and set it.",
+            ),
+            Self::SourcesDisagree { .. } => (
+                61763,
+                "Make sure that all clients use the password that the account has in the \
+                 first source.",
+            ),
+            Self::WrongPassword { .. } => {
+                (61764, "Repeat the command with the application's current password.")
             }
-            Self::SourcesDisagree { .. } => {
-                (61763, "Make sure that all clients use the password that the account has in the first source.")
-            }
-            Self::WrongPassword { .. } => (61764, "Repeat the command with the application's current password."),
-            Self::NoAdministrator { .. } => {
-                (61765, "Name an account that has CREATE USER, GRANT OPTION and the application's privileges on `*.*`.")
-            }
-            Self::Refused { .. } => {
-                (61766, "Remove the cause, and repeat the command. It continues where it has stopped.")
-            }
+            Self::NoAdministrator { .. } => (
+                61765,
+                "Name an account that has CREATE USER, \
+                 GRANT OPTION and the application's privileges on `*.*`.",
+            ),
+            Self::Refused { .. } => (
+                61766,
+                "Remove the cause, and repeat the command. It continues where it has stopped.",
+            ),
             Self::PlanChanged => (61767, "Repeat the command, and review the new plan."),
             Self::GainsByMerge { .. } => (
                 61770,
-                "If the account may use the rows of all shards, accept this finding. Otherwise lock it in the source before `dmctl prepare`.",
+                "If the account may use the rows of all shards, accept this finding. \
+                 Otherwise lock it in the source before `dmctl prepare`.",
             ),
             Self::NeedsTls { .. } => (61768, "Configure a certificate in the target."),
             Self::OnlyLocal { .. } => (
                 61769,
-                "Give that user an account for the application's host in the source, and run `dmctl prepare`. If its clients move to the target's host, accept this finding.",
+                "Give that user an account for the application's host in the source, and run \
+                 `dmctl prepare`. If its clients move to the target's host, accept this finding.",
             ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)

@@ -1,5 +1,5 @@
-//! Checks that the target has what a view or stored program names and the task does not migrate. A server creates a
-//! program without looking, and the program then fails each time it runs.
+//! Checks that the target has what a view or stored program names and the task does not migrate. A
+//! server creates a program without looking, and the program then fails each time it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ pub(super) struct Catalog {
 /// What the sources' objects need in the target.
 #[derive(Default)]
 pub(super) struct Dependencies {
-    /// The tables, routines and columns that the target lacks, by the title of the object that names them.
+    /// The tables, routines and columns that the target lacks, by the title of the object that
+    /// names them.
     pub(super) lacking: BTreeMap<String, BTreeSet<String>>,
     /// What DM's user may not see in the target, and the privileges with which it could.
     pub(super) unseen: BTreeSet<TableName>,
@@ -57,21 +58,32 @@ impl Catalog {
     /// `None`: DM's user would not see the object.
     fn has(&self, namespace: Namespace, name: &TableName) -> Option<bool> {
         let is_listed = self.names.contains(&self.key(namespace, name));
-        (is_listed || self.grants.allow_on_database(duty_to_list(namespace), &name.schema)).then_some(is_listed)
+        (is_listed || self.grants.allow_on_database(duty_to_list(namespace), &name.schema))
+            .then_some(is_listed)
     }
 
     /// The name of a routine is never case-sensitive.
     fn key(&self, namespace: Namespace, name: &TableName) -> (Namespace, TableName) {
-        let fold = |text: &str, folds: bool| if folds { text.to_lowercase() } else { text.to_owned() };
+        let fold =
+            |text: &str, folds: bool| if folds { text.to_lowercase() } else { text.to_owned() };
         let folds_name = self.ignores_case || namespace == Namespace::Routine;
-        (namespace, TableName::new(fold(&name.schema, self.ignores_case), fold(&name.table, folds_name)))
+        (
+            namespace,
+            TableName::new(fold(&name.schema, self.ignores_case), fold(&name.table, folds_name)),
+        )
     }
 }
 
 impl Dependencies {
-    /// Adds those of one object. A name that the source lacks, too, is a built-in function, a temporary table or an old
-    /// mistake, and does not count.
-    pub(super) fn add(&mut self, creation: &Creation, source: &Catalog, target: &Catalog, inventory: &Inventory) {
+    /// Adds those of one object. A name that the source lacks, too, is a built-in function, a
+    /// temporary table or an old mistake, and does not count.
+    pub(super) fn add(
+        &mut self,
+        creation: &Creation,
+        source: &Catalog,
+        target: &Catalog,
+        inventory: &Inventory,
+    ) {
         let mut lacking = ignored_columns(creation, inventory);
         for used in &creation.unrouted {
             let from = used.resolve(&creation.object.name.schema);
@@ -85,7 +97,8 @@ impl Dependencies {
                 Some(false) => lacking.push(to.to_string()),
                 None => {
                     let database = Databases::named([to.schema.as_str()]);
-                    self.privileges.merge(target.grants.missing(&[duty_to_list(used.namespace)], &database));
+                    self.privileges
+                        .merge(target.grants.missing(&[duty_to_list(used.namespace)], &database));
                     self.unseen.insert(to);
                 }
             }
@@ -96,8 +109,8 @@ impl Dependencies {
     }
 }
 
-/// The columns that `ignore-columns` has kept out of the target, and that a program mentions together with their table.
-/// The target itself checks the columns of a view.
+/// The columns that `ignore-columns` has kept out of the target, and that a program mentions
+/// together with their table. The target itself checks the columns of a view.
 fn ignored_columns(creation: &Creation, inventory: &Inventory) -> Vec<String> {
     let mut lacking = Vec::new();
     if creation.object.kind == Kind::View || inventory.ignored_columns.is_empty() {
@@ -106,7 +119,10 @@ fn ignored_columns(creation: &Creation, inventory: &Inventory) -> Vec<String> {
     for table in inventory.tables.values().filter(|table| creation.needs(&table.name)) {
         let create_sql = table.create_sql.as_deref().unwrap_or_default();
         for prefix in table.shards.iter().map(|shard| format!("{}.`", shard.name)) {
-            let columns = inventory.ignored_columns.iter().filter_map(|it| it.strip_prefix(&prefix)?.strip_suffix('`'));
+            let columns = inventory
+                .ignored_columns
+                .iter()
+                .filter_map(|it| it.strip_prefix(&prefix)?.strip_suffix('`'));
             let absent = columns.filter(|column| !create_sql.contains(&format!("`{column}` ")));
             let used = absent.filter(|column| creation.mentions(column));
             lacking.extend(used.map(|column| format!("{}.`{column}`", table.name)));

@@ -1,9 +1,11 @@
-//! Creates functions, and the views that call them, in a MariaDB where DM's account has no EXECUTE (ADR 98 and 109).
+//! Creates functions, and the views that call them, in a MariaDB where DM's account has no EXECUTE
+//! (ADR 98 and 109).
 //!
-//! CREATE VIEW needs EXECUTE on the functions that the view calls, also through other views, and may run them. Whoever
-//! executes CREATE FUNCTION receives that privilege automatically. So DM creates the functions as stubs, then the views,
-//! and then it replaces each stub and revokes its own privilege. Otherwise whoever may replace the function later could
-//! run code with DM's account. A function that exists and runs as its definer needs no stub.
+//! CREATE VIEW needs EXECUTE on the functions that the view calls, also through other views, and
+//! may run them. Whoever executes CREATE FUNCTION receives that privilege automatically. So DM
+//! creates the functions as stubs, then the views, and then it replaces each stub and revokes its
+//! own privilege. Otherwise whoever may replace the function later could run code with DM's
+//! account. A function that exists and runs as its definer needs no stub.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +24,9 @@ use dm_mysql::inspector::Inspector;
 use super::{current_user, program, update::Step, user::User};
 use crate::{Migration, Result, checklist::definitions};
 
-const RUNS_AS_DM: &str = "it has SQL SECURITY INVOKER, so MariaDB could run it with the privileges of DM's user; \
-    revoke EXECUTE from that user, or set accept-invoker-functions for the target";
+const RUNS_AS_DM: &str = "it has SQL SECURITY INVOKER, so MariaDB could run it with \
+                          the privileges of DM's user; revoke EXECUTE from that user, \
+                          or set accept-invoker-functions for the target";
 
 /// How DM gets, and gives up, the privilege to call functions.
 #[derive(Default)]
@@ -35,16 +38,17 @@ pub(super) struct Functions {
     uncallable: BTreeSet<TableName>,
     /// Those of them that are stubs while the views are created.
     stubbed: BTreeSet<TableName>,
-    /// By view: the functions that it calls and that stay as they are. CREATE FUNCTION IF NOT EXISTS does not change
-    /// them, but grants EXECUTE.
+    /// By view: the functions that it calls and that stay as they are. CREATE FUNCTION IF NOT
+    /// EXISTS does not change them, but grants EXECUTE.
     borrowed: BTreeMap<TableName, Vec<Creation>>,
     /// DM's account in the target, quoted.
     account: String,
 }
 
 impl Functions {
-    /// Also gives a refusal to each of the `wanted` objects that DM cannot create, or not safely, and adds those of the
-    /// `current` functions that a stub must replace for a moment. `stored` are the target's objects.
+    /// Also gives a refusal to each of the `wanted` objects that DM cannot create, or not safely,
+    /// and adds those of the `current` functions that a stub must replace for a moment. `stored`
+    /// are the target's objects.
     pub(super) async fn read(
         migration: &Migration,
         target: &mut Inspector,
@@ -53,8 +57,11 @@ impl Functions {
         wanted: &mut Vec<Creation>,
     ) -> Result<Self> {
         let is_mariadb = target.facts().product() == Product::MariaDb;
-        let mut this =
-            Self { is_mariadb, all: functions(wanted).chain(functions(current)).cloned().collect(), ..Self::default() };
+        let mut this = Self {
+            is_mariadb,
+            all: functions(wanted).chain(functions(current)).cloned().collect(),
+            ..Self::default()
+        };
         if !is_mariadb || wanted.is_empty() {
             return Ok(this);
         }
@@ -74,10 +81,13 @@ impl Functions {
                 }
                 if !is_automatic {
                     wanted[idx].refusal = Some(format!(
-                        "it calls {name}, and DM's user gets no EXECUTE on that while automatic_sp_privileges is off"
+                        "it calls {name}, and DM's user gets no EXECUTE on that while \
+                         automatic_sp_privileges is off"
                     ));
                 } else if let Some(new) = new {
-                    this.stubbed.extend((old.is_none() || new.original.runs_as_invoker()).then_some(new.name));
+                    this.stubbed.extend(
+                        (old.is_none() || new.original.runs_as_invoker()).then_some(new.name),
+                    );
                 } else if let Some(old) = old {
                     let definition = definitions::definition(target, old).await?;
                     if !definition.sql.is_empty() && !definition.runs_as_invoker() {
@@ -88,17 +98,21 @@ impl Functions {
                         wanted.push(own.clone());
                     } else {
                         wanted[idx].refusal = Some(format!(
-                            "it calls {name}, which MariaDB could run with the privileges of DM's user; \
-                             `dmctl prepare --adopt` lets DM replace a migrated function with a stub meanwhile"
+                            "it calls {name}, which MariaDB could run with the privileges of DM's \
+                             user; `dmctl prepare --adopt` lets DM replace a migrated function \
+                             with a stub meanwhile"
                         ));
                     }
                 }
             }
         }
-        for function in wanted.iter_mut().filter(|creation| creation.object.kind == Kind::Function) {
+        for function in wanted.iter_mut().filter(|creation| creation.object.kind == Kind::Function)
+        {
             if !grants.can_call_in(&function.name.schema) {
                 this.uncallable.insert(function.name.clone());
-            } else if function.original.runs_as_invoker() && !migration.target.accept_invoker_functions {
+            } else if function.original.runs_as_invoker()
+                && !migration.target.accept_invoker_functions
+            {
                 function.refusal.get_or_insert_with(|| RUNS_AS_DM.to_owned());
             }
         }
@@ -118,33 +132,45 @@ impl Functions {
         missing
     }
 
-    /// The steps for views and routines, which are in the order of their dependencies. Each comes with the object that
-    /// it replaces.
+    /// The steps for views and routines, which are in the order of their dependencies. Each comes
+    /// with the object that it replaces.
     pub(super) fn steps(&self, passive: &[(&Creation, Option<&Object>)]) -> Vec<Step> {
         let mut steps = Vec::new();
         let mut after_views = Vec::new();
         let views = passive.iter().filter(|(creation, _)| creation.object.kind == Kind::View);
         let borrowed = views.filter_map(|(view, _)| self.borrowed.get(&view.name)).flatten();
-        for function in BTreeMap::from_iter(borrowed.map(|function| (&function.name, function))).into_values() {
+        for function in
+            BTreeMap::from_iter(borrowed.map(|function| (&function.name, function))).into_values()
+        {
             steps.push(defined(function, &function.definition.to_stub().unless_it_exists()));
             after_views.push(self.revocation(function));
         }
         for &(creation, found) in passive {
             let is_function = creation.object.kind == Kind::Function;
             let is_stubbed = is_function && self.stubbed.contains(&creation.name);
-            let first = if is_stubbed { creation.definition.to_stub() } else { creation.definition.clone() };
+            let first = if is_stubbed {
+                creation.definition.to_stub()
+            } else {
+                creation.definition.clone()
+            };
             match found {
                 Some(_) if self.is_mariadb || creation.object.kind == Kind::View => {
                     steps.push(defined(creation, &first.to_replacement()));
                 }
-                Some(_) => steps.extend([Step::Drop(program(Role::Passive, creation)), defined(creation, &first)]),
+                Some(_) => steps.extend([
+                    Step::Drop(program(Role::Passive, creation)),
+                    defined(creation, &first),
+                ]),
                 None => steps.push(defined(creation, &first)),
             }
             if is_stubbed {
-                after_views
-                    .extend([defined(creation, &creation.definition.to_replacement()), self.revocation(creation)]);
+                after_views.extend([
+                    defined(creation, &creation.definition.to_replacement()),
+                    self.revocation(creation),
+                ]);
             } else if is_function && self.uncallable.contains(&creation.name) {
-                // A view may call a function that runs as its definer. It must be unable to call any other.
+                // A view may call a function that runs as its definer. It must be unable to call
+                // any other.
                 let is_safe = found.is_some() && !creation.original.runs_as_invoker();
                 let then = if is_safe { &mut after_views } else { &mut steps };
                 then.push(self.revocation(creation));
@@ -154,8 +180,9 @@ impl Functions {
         steps
     }
 
-    /// The automatic grant is not in the binlog, so a REVOKE alone would stop the target's replicas. Error 1370 means
-    /// that the account has no EXECUTE on the function, as after a first attempt.
+    /// The automatic grant is not in the binlog, so a REVOKE alone would stop the target's
+    /// replicas. Error 1370 means that the account has no EXECUTE on the function, as after a first
+    /// attempt.
     fn revocation(&self, creation: &Creation) -> Step {
         let function = &creation.name;
         let account = &self.account;
@@ -189,7 +216,9 @@ async fn called(
             } else if seen.insert(name.clone()) {
                 match (find(wanted, Kind::View, &name), find_stored(stored, Kind::View, &name)) {
                     (Some(new), _) => pending.push((name.schema, new.definition.clone())),
-                    (None, Some(old)) => pending.push((name.schema, definitions::definition(target, old).await?)),
+                    (None, Some(old)) => {
+                        pending.push((name.schema, definitions::definition(target, old).await?))
+                    }
                     (None, None) => {}
                 }
             }
@@ -199,11 +228,17 @@ async fn called(
 }
 
 fn defined(creation: &Creation, definition: &Definition) -> Step {
-    Step::Create(Program { create: definition.statements(&creation.name.schema), ..program(Role::Passive, creation) })
+    Step::Create(Program {
+        create: definition.statements(&creation.name.schema),
+        ..program(Role::Passive, creation)
+    })
 }
 
 fn functions(creations: &[Creation]) -> impl Iterator<Item = &TableName> {
-    creations.iter().filter(|creation| creation.object.kind == Kind::Function).map(|creation| &creation.name)
+    creations
+        .iter()
+        .filter(|creation| creation.object.kind == Kind::Function)
+        .map(|creation| &creation.name)
 }
 
 fn find<'a>(creations: &'a [Creation], kind: Kind, name: &TableName) -> Option<&'a Creation> {

@@ -1,4 +1,5 @@
-//! Compares the sources' views and routines with the target's, and with what DM has recorded about both.
+//! Compares the sources' views and routines with the target's, and with what DM has recorded about
+//! both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,8 @@ pub(super) struct Comparison {
     pub(super) unmanaged: Vec<Existing>,
     /// What DM manages in the target, and no source has any more.
     pub(super) obsolete: Vec<Object>,
-    /// The entries for the objects that DM does not manage, as far as the baseline lacks them. A rollback needs them.
+    /// The entries for the objects that DM does not manage, as far as the baseline lacks them. A
+    /// rollback needs them.
     pub(super) observed: Vec<Entry>,
 }
 
@@ -47,7 +49,8 @@ impl Comparison {
             let kind = creation.object.kind;
             let source = Version::of(creation.object.name.clone(), &creation.original);
             let Some(found) = unmatched.remove(&(kind, inventory.key(&creation.name))) else {
-                // An object that the former source already lacked at the cutover did not come from there.
+                // An object that the former source already lacked at the cutover did not come from
+                // there.
                 if baseline.standing(kind, &source, None) != Standing::Current {
                     this.wanted.push(creation);
                 }
@@ -60,20 +63,30 @@ impl Comparison {
             let definition = definitions::definition(target, &found).await?;
             let version = Version::of(found.name.clone(), &definition);
             match baseline.standing(kind, &source, Some(&version)) {
-                Standing::Current if creation.refusal.as_deref() != Some(SHARDS_DIFFER) => this.current.push(creation),
+                Standing::Current if creation.refusal.as_deref() != Some(SHARDS_DIFFER) => {
+                    this.current.push(creation)
+                }
                 Standing::Current | Standing::Stale => this.wanted.push(creation),
-                Standing::Unmanaged if adoption == Adoption::Adopt && creation.refusal.is_none() => {
+                Standing::Unmanaged
+                    if adoption == Adoption::Adopt && creation.refusal.is_none() =>
+                {
                     this.wanted.push(creation);
                 }
                 Standing::Unmanaged => {
-                    this.observed.push(Entry { kind, source: Some(source), target: Some(version), is_managed: false });
+                    this.observed.push(Entry {
+                        kind,
+                        source: Some(source),
+                        target: Some(version),
+                        is_managed: false,
+                    });
                     let differs = creation.differs_from(definition, dialects);
                     this.unmanaged.push(Existing { creation, found, differs });
                 }
             }
         }
         for found in unmatched.into_values() {
-            let version = Version::of(found.name.clone(), &definitions::definition(target, &found).await?);
+            let version =
+                Version::of(found.name.clone(), &definitions::definition(target, &found).await?);
             match baseline.origin(found.kind, &version) {
                 Some(origin) if is_gone(sources, found.kind, origin) => this.obsolete.push(found),
                 Some(_) => {}
@@ -99,8 +112,9 @@ fn in_migrated_databases(
     let key = |database: &str| inventory.key(&TableName::new(database, "")).schema;
     let databases = sources.iter().flat_map(|source| source.routes.databases.values());
     let databases: BTreeSet<String> = databases.map(|database| key(database)).collect();
-    let migrated =
-        stored.iter().filter(|found| found.kind.is_passive() && databases.contains(&key(&found.name.schema)));
+    let migrated = stored
+        .iter()
+        .filter(|found| found.kind.is_passive() && databases.contains(&key(&found.name.schema)));
     migrated.map(|found| ((found.kind, inventory.key(&found.name)), found.clone())).collect()
 }
 
@@ -109,7 +123,10 @@ fn distinct(sources: &[SourceObjects], target: &ServerFacts) -> Vec<(Creation, D
     let mut all: Vec<(Creation, Dialects)> = Vec::new();
     for source in sources {
         for new in source.creations.iter().filter(|creation| creation.object.kind.is_passive()) {
-            match all.iter_mut().find(|(known, _)| known.object.kind == new.object.kind && known.name == new.name) {
+            match all
+                .iter_mut()
+                .find(|(known, _)| known.object.kind == new.object.kind && known.name == new.name)
+            {
                 Some((known, _)) if known.definition.sql == new.definition.sql => {}
                 Some((known, _)) => known.refusal = Some(SHARDS_DIFFER.to_owned()),
                 None => all.push((new.clone(), dialects(&source.facts, target))),
@@ -119,8 +136,12 @@ fn distinct(sources: &[SourceObjects], target: &ServerFacts) -> Vec<(Creation, D
     all
 }
 
-/// Whether the sources certainly lack the object. One that a filter or a missing privilege hides is not gone.
+/// Whether the sources certainly lack the object. One that a filter or a missing privilege hides is
+/// not gone.
 fn is_gone(sources: &[SourceObjects], kind: Kind, name: &TableName) -> bool {
-    let may_have = |source: &SourceObjects| source.hidden.is_some() || source.listed.contains(&(kind, name.clone()));
-    sources.iter().any(|source| source.routes.databases.contains_key(&name.schema)) && !sources.iter().any(may_have)
+    let may_have = |source: &SourceObjects| {
+        source.hidden.is_some() || source.listed.contains(&(kind, name.clone()))
+    };
+    sources.iter().any(|source| source.routes.databases.contains_key(&name.schema))
+        && !sources.iter().any(may_have)
 }

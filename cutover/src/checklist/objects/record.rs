@@ -1,7 +1,7 @@
 //! Reads and writes the [`Baseline`] of a task, which is a table in its target's meta schema.
 //!
-//! An account that may not use the meta schema has no baseline. DM then still creates what is missing, but replaces and
-//! drops nothing.
+//! An account that may not use the meta schema has no baseline. DM then still creates what is
+//! missing, but replaces and drops nothing.
 
 use dm_cutover_rules::{
     object::{
@@ -10,7 +10,10 @@ use dm_cutover_rules::{
     },
     rollback_plan::reverse_name,
 };
-use dm_model::{TableName, quoting::{literal, literal_or_null, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{literal, literal_or_null, quote_identifier},
+};
 use dm_mysql::{Result, inspector::Inspector};
 use dm_store::fence::synced_object;
 
@@ -18,27 +21,42 @@ use crate::{Migration, checklist::definitions::unless_denied};
 
 const NO_SUCH_DATABASE: u16 = 1049;
 const NO_SUCH_TABLE: u16 = 1146;
-const COLUMNS: &str = "kind, target_schema, target_name, target_hash, src_schema, src_name, src_hash, is_managed";
+const COLUMNS: &str =
+    "kind, target_schema, target_name, target_hash, src_schema, src_name, src_hash, is_managed";
 /// Keeps a statement far below any `max_allowed_packet`.
 const ROWS_PER_STATEMENT: usize = 200;
 
 type Row = (String, String, String, String, Option<String>, Option<String>, Option<String>, bool);
 
-/// The task's entries, and those of the other direction. Only a task with one source has another direction.
+/// The task's entries, and those of the other direction. Only a task with one source has another
+/// direction.
 pub(super) async fn read(migration: &Migration, target: &mut Inspector) -> Result<Baseline> {
     let own = entries(target, migration, migration.task.as_str()).await?;
     let mut opposite = Vec::new();
     if let [source] = migration.sources.as_slice() {
-        opposite = entries(&mut source.connect().await?, migration, &reverse_name(migration.task.as_str())).await?;
+        opposite = entries(
+            &mut source.connect().await?,
+            migration,
+            &reverse_name(migration.task.as_str()),
+        )
+        .await?;
     }
     Ok(Baseline::new(own, opposite))
 }
 
 /// Stores `entries` in place of the earlier ones for the same objects of the target.
-pub(super) async fn store(migration: &Migration, target: &mut Inspector, entries: &[Entry]) -> Result<()> {
+pub(super) async fn store(
+    migration: &Migration,
+    target: &mut Inspector,
+    entries: &[Entry],
+) -> Result<()> {
     let rows = Vec::from_iter(entries.iter().filter_map(|entry| row(migration, entry)));
     for some in rows.chunks(ROWS_PER_STATEMENT) {
-        let sql = format!("REPLACE INTO {} (task, {COLUMNS}) VALUES {}", table(migration), some.join(", "));
+        let sql = format!(
+            "REPLACE INTO {} (task, {COLUMNS}) VALUES {}",
+            table(migration),
+            some.join(", ")
+        );
         let mut stored = target.execute(&sql).await;
         if stored.as_ref().is_err_and(is_absent) {
             stored = create_table_and_execute(migration, target, &sql).await;
@@ -49,9 +67,15 @@ pub(super) async fn store(migration: &Migration, target: &mut Inspector, entries
 }
 
 /// Removes the entry for an object of the target.
-pub(super) async fn forget(migration: &Migration, target: &mut Inspector, kind: Kind, name: &TableName) -> Result<()> {
+pub(super) async fn forget(
+    migration: &Migration,
+    target: &mut Inspector,
+    kind: Kind,
+    name: &TableName,
+) -> Result<()> {
     let sql = format!(
-        "DELETE FROM {} WHERE task = {} AND kind = '{}' AND target_schema = {} AND target_name = {}",
+        "DELETE FROM {} WHERE task = {} AND kind = '{}' AND target_schema = {} \
+         AND target_name = {}",
         table(migration),
         literal(migration.task.as_str()),
         kind.keyword(),
@@ -73,16 +97,27 @@ async fn entries(server: &mut Inspector, migration: &Migration, task: &str) -> R
     Ok(rows.into_iter().filter_map(entry).collect())
 }
 
-fn entry((kind, schema, name, hash, source_schema, source_name, source_hash, is_managed): Row) -> Option<Entry> {
-    let kind = [Kind::View, Kind::Function, Kind::Procedure].into_iter().find(|known| known.keyword() == kind)?;
-    let source_name = source_schema.zip(source_name).map(|(schema, name)| TableName::new(schema, name));
+fn entry(
+    (kind, schema, name, hash, source_schema, source_name, source_hash, is_managed): Row,
+) -> Option<Entry> {
+    let kind = [Kind::View, Kind::Function, Kind::Procedure]
+        .into_iter()
+        .find(|known| known.keyword() == kind)?;
+    let source_name =
+        source_schema.zip(source_name).map(|(schema, name)| TableName::new(schema, name));
     let source = source_name.zip(source_hash).map(|(name, hash)| Version { name, hash });
-    Some(Entry { kind, source, target: Some(Version { name: TableName::new(schema, name), hash }), is_managed })
+    Some(Entry {
+        kind,
+        source,
+        target: Some(Version { name: TableName::new(schema, name), hash }),
+        is_managed,
+    })
 }
 
 fn row(migration: &Migration, entry: &Entry) -> Option<String> {
     let columns = |side: Option<&Version>| {
-        let texts = side.map(|side| [side.name.schema.as_str(), side.name.table.as_str(), side.hash.as_str()]);
+        let texts = side
+            .map(|side| [side.name.schema.as_str(), side.name.table.as_str(), side.hash.as_str()]);
         texts.map_or([None; 3], |texts| texts.map(Some)).map(literal_or_null).join(", ")
     };
     let target = columns(Some(entry.target.as_ref()?));
@@ -92,7 +127,11 @@ fn row(migration: &Migration, entry: &Entry) -> Option<String> {
     Some(format!("({task}, '{kind}', {target}, {source}, {})", entry.is_managed))
 }
 
-async fn create_table_and_execute(migration: &Migration, target: &mut Inspector, sql: &str) -> Result<()> {
+async fn create_table_and_execute(
+    migration: &Migration,
+    target: &mut Inspector,
+    sql: &str,
+) -> Result<()> {
     let schema = table(migration).schema;
     let create = synced_object::create_sql(&schema);
     match target.execute(&create).await {
@@ -100,7 +139,9 @@ async fn create_table_and_execute(migration: &Migration, target: &mut Inspector,
         Err(error) if is_absent(&error) => {
             let name = quote_identifier(&schema);
             target
-                .execute(&format!("CREATE DATABASE IF NOT EXISTS {name} CHARSET utf8mb4 COLLATE utf8mb4_bin"))
+                .execute(&format!(
+                    "CREATE DATABASE IF NOT EXISTS {name} CHARSET utf8mb4 COLLATE utf8mb4_bin"
+                ))
                 .await?;
             target.execute(&create).await?;
         }

@@ -12,14 +12,16 @@ use crate::checklist::definitions::check_object;
 pub(super) struct Restoration(Creation);
 
 impl Restoration {
-    /// Has `source` parse the text of the script as one statement. Executes nothing, but changes the session as
-    /// [`check_object`] does.
+    /// Has `source` parse the text of the script as one statement. Executes nothing, but changes
+    /// the session as [`check_object`] does.
     pub(super) async fn check(source: &mut Inspector, active: &Creation) -> Result<Self> {
         let mut creation = active.in_source();
         if creation.refusal.is_none() {
-            let objection = check_object(source, &creation.name.schema, &creation.definition).await?;
-            creation.refusal =
-                objection.map(|(number, message)| format!("the source answers with error {number}: {message}"));
+            let objection =
+                check_object(source, &creation.name.schema, &creation.definition).await?;
+            creation.refusal = objection.map(|(number, message)| {
+                format!("the source answers with error {number}: {message}")
+            });
         }
         Ok(Self(creation))
     }

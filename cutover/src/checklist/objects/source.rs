@@ -35,19 +35,26 @@ pub(super) struct SourceObjects {
 }
 
 impl SourceObjects {
-    pub(super) async fn read(source_idx: usize, source: &Source, inventory: &Inventory) -> Result<Self> {
+    pub(super) async fn read(
+        source_idx: usize,
+        source: &Source,
+        inventory: &Inventory,
+    ) -> Result<Self> {
         let mut server = source.connect().await?;
         let user = User::read(&mut server).await?;
         let stored = definitions::stored_objects(&mut server).await?;
-        let listed = Vec::from_iter(stored.iter().filter(|object| is_migrated(source, object)).cloned());
-        let catalog = if listed.is_empty() { None } else { Some(Catalog::read(&mut server, &stored).await?) };
+        let listed =
+            Vec::from_iter(stored.iter().filter(|object| is_migrated(source, object)).cloned());
+        let catalog =
+            if listed.is_empty() { None } else { Some(Catalog::read(&mut server, &stored).await?) };
         let routes = routes(source_idx, source, inventory, &listed);
         let mut kinds = BTreeSet::new();
         let mut needs = Missing::default();
         let mut irreversible = Vec::new();
         for schema in routes.databases.keys() {
             // Views are listed for anybody who may select from them.
-            let has_views = listed.iter().any(|it| it.kind == Kind::View && it.name.schema == *schema);
+            let has_views =
+                listed.iter().any(|it| it.kind == Kind::View && it.name.schema == *schema);
             for kind in [Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event]
                 .into_iter()
                 .chain(has_views.then_some(Kind::View))
@@ -59,7 +66,8 @@ impl SourceObjects {
         }
         let mut hidden = None;
         if !kinds.is_empty() {
-            let names: Vec<String> = kinds.iter().map(|it| format!("{}s", it.keyword().to_lowercase())).collect();
+            let names: Vec<String> =
+                kinds.iter().map(|it| format!("{}s", it.keyword().to_lowercase())).collect();
             let problem = ChecklistProblem::Hidden { side: source.side(), kinds: names.join(", ") };
             irreversible.extend(kinds.contains(&Kind::Trigger).then(|| problem.to_string()));
             hidden = Some(problem.blocks_until(&source.address(), user.grants.statements(&needs)));
@@ -78,8 +86,10 @@ impl SourceObjects {
             .for_each(|it| needs.merge(user.to_restore(&it.in_source())));
         if !needs.is_empty() {
             let grants = user.grants.statements(&needs).join(" ");
-            irreversible
-                .push(format!("DM's user could not restore the triggers of {} without this: {grants}", source.side()));
+            irreversible.push(format!(
+                "DM's user could not restore the triggers of {} without this: {grants}",
+                source.side()
+            ));
         }
         // Last, because it changes the session's `sql_mode`.
         let mut restorations = Vec::new();
@@ -105,7 +115,9 @@ impl SourceObjects {
 fn is_migrated(source: &Source, object: &Object) -> bool {
     let list = &source.rules.block_allow;
     match object.kind {
-        Kind::View | Kind::Trigger => list.allows_table(object.table.as_ref().unwrap_or(&object.name)),
+        Kind::View | Kind::Trigger => {
+            list.allows_table(object.table.as_ref().unwrap_or(&object.name))
+        }
         Kind::Function | Kind::Procedure | Kind::Event => list.allows_schema(&object.name.schema),
     }
 }
@@ -119,8 +131,13 @@ fn routes(source_idx: usize, source: &Source, inventory: &Inventory, objects: &[
     // A database without a route of its own follows its tables, if they all go to the same one.
     let route = |name: &str| {
         let routed = source.rules.router.route_schema(name).unwrap_or_else(|_| name.to_owned());
-        let mut homes = routes.objects.iter().filter(|(from, _)| from.schema == name).map(|(_, to)| &to.schema);
-        homes.next().filter(|first| routed == name && homes.all(|it| it == *first)).cloned().unwrap_or(routed)
+        let mut homes =
+            routes.objects.iter().filter(|(from, _)| from.schema == name).map(|(_, to)| &to.schema);
+        homes
+            .next()
+            .filter(|first| routed == name && homes.all(|it| it == *first))
+            .cloned()
+            .unwrap_or(routed)
     };
     let names = routes.objects.keys().chain(objects.iter().map(|it| &it.name));
     let databases: BTreeSet<&str> = names.map(|name| name.schema.as_str()).collect();

@@ -4,7 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover_machine::checklist::Finding;
 use dm_cutover_rules::object::{Creation, Kind, in_dependency_order};
-use dm_model::{Product, TableName, human::{short_list, short_list_of_clauses}, privilege::Missing, quoting::account_identifier};
+use dm_model::{
+    Product, TableName,
+    human::{short_list, short_list_of_clauses},
+    privilege::Missing,
+    quoting::account_identifier,
+};
 use dm_mysql::inspector::Inspector;
 
 use super::{Occasion, current_user, functions::Functions, is_passive, titles, user::User};
@@ -13,12 +18,14 @@ use crate::{
     checklist::{definitions, prepare_command, problem::ChecklistProblem, settings::set_globally},
 };
 
-/// The errors for a table, column or function that does not exist, for other parameters, and for an invalid view.
+/// The errors for a table, column or function that does not exist, for other parameters, and for an
+/// invalid view.
 const UNKNOWN_OBJECT: [u16; 6] = [1054, 1146, 1305, 1318, INVALID_VIEW, 1630];
 /// MariaDB also answers with it if DM's user may not call a function of another view.
 const INVALID_VIEW: u16 = 1356;
 
-/// Has the target parse each definition, and sorts them for creation. Changes the session's `sql_mode`.
+/// Has the target parse each definition, and sorts them for creation. Changes the session's
+/// `sql_mode`.
 pub(super) async fn with_refusals(
     target: &mut Inspector,
     inventory: &Inventory,
@@ -27,20 +34,29 @@ pub(super) async fn with_refusals(
     let names = names(&objects);
     for creation in objects.iter_mut().filter(|it| it.refusal.is_none()) {
         let key = inventory.key(&creation.name);
-        let is_table =
-            inventory.tables.contains_key(&key) || inventory.foreign_tables.iter().any(|it| inventory.key(it) == key);
+        let is_table = inventory.tables.contains_key(&key)
+            || inventory.foreign_tables.iter().any(|it| inventory.key(it) == key);
         creation.refusal = if creation.object.kind == Kind::View && is_table {
             Some("the target has a table of that name".to_owned())
         } else if creation.object.kind != Kind::View && target.facts().is_tidb {
             Some("TiDB has no stored programs".to_owned())
         } else {
-            let objection = definitions::check_object(target, &creation.name.schema, &creation.definition).await?;
-            // An "unknown object" error is expected if the object depends on another that is yet to be created or replaced.
+            let objection =
+                definitions::check_object(target, &creation.name.schema, &creation.definition)
+                    .await?;
+            // An "unknown object" error is expected if the object depends on another that is yet to
+            // be created or replaced.
             let is_early = creation.needs_any(&names);
-            let lacks_execute = |number: u16| number == INVALID_VIEW && target.facts().product() == Product::MariaDb;
-            let is_expected = |number: u16| (is_early && UNKNOWN_OBJECT.contains(&number)) || lacks_execute(number);
+            let lacks_execute = |number: u16| {
+                number == INVALID_VIEW && target.facts().product() == Product::MariaDb
+            };
+            let is_expected = |number: u16| {
+                (is_early && UNKNOWN_OBJECT.contains(&number)) || lacks_execute(number)
+            };
             let objection = objection.filter(|(number, _)| !is_expected(*number));
-            objection.map(|(number, message)| format!("the target answers with error {number}: {message}"))
+            objection.map(|(number, message)| {
+                format!("the target answers with error {number}: {message}")
+            })
         };
     }
     Ok(in_dependency_order(objects))
@@ -101,15 +117,21 @@ pub(super) async fn creatable(
         findings.push(ChecklistProblem::Refused { objects }.blocks([]).about(all));
     }
     if !orphaned.is_empty() {
-        let definers = short_list(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>());
-        let all = Vec::from_iter(orphaned.iter().map(|it| format!("{} {}", it.title(), it.object.quoted_definer())));
+        let definers = short_list(
+            orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>(),
+        );
+        let all = Vec::from_iter(
+            orphaned.iter().map(|it| format!("{} {}", it.title(), it.object.quoted_definer())),
+        );
         let problem = ChecklistProblem::MissingDefiner { definers, objects: titles(orphaned) };
         findings.push(problem.blocks([prepare_command(migration)]).about(all));
     }
     if !denied.is_empty() {
         let all = Vec::from_iter(denied.iter().map(|creation| creation.title()));
         let finding = match target.facts().provider.filter(|_| needs.has_global()) {
-            Some(provider) => ChecklistProblem::Restricted { objects: titles(denied), provider }.blocks([]),
+            Some(provider) => {
+                ChecklistProblem::Restricted { objects: titles(denied), provider }.blocks([])
+            }
             None => ChecklistProblem::Unprivileged { objects: titles(denied) }
                 .blocks_until(&migration.target_address(), user.grants.statements(&needs)),
         };
@@ -127,15 +149,18 @@ pub(super) async fn creatable(
     Ok((creatable, findings))
 }
 
-/// The routines on which accounts other than DM's have privileges that a replacement would remove. MySQL can replace a
-/// routine only by dropping it. The names are in lower case.
+/// The routines on which accounts other than DM's have privileges that a replacement would remove.
+/// MySQL can replace a routine only by dropping it. The names are in lower case.
 pub(super) async fn granted_routines(target: &mut Inspector) -> Result<BTreeSet<TableName>> {
-    if target.facts().product() != Product::MySql || !target.is_on("automatic_sp_privileges").await? {
+    if target.facts().product() != Product::MySql
+        || !target.is_on("automatic_sp_privileges").await?
+    {
         return Ok(BTreeSet::new());
     }
     let own = current_user(target).await?;
     let rows = target.query("SELECT user, host, db, routine_name FROM mysql.procs_priv").await;
-    let mut rows: Vec<(String, String, String, String)> = definitions::unless_denied(rows)?.unwrap_or_default();
+    let mut rows: Vec<(String, String, String, String)> =
+        definitions::unless_denied(rows)?.unwrap_or_default();
     rows.retain(|(user, host, ..)| account_identifier(user, host) != own);
     Ok(rows
         .into_iter()

@@ -1,7 +1,8 @@
 //! Creates, replaces and drops the target's views and routines, and records that in the baseline.
 //!
-//! DDL cannot commit together with the record. So each object is first recorded as changing, which lets the next update
-//! replace whatever an interrupted one has left under that name. An update is never undone.
+//! DDL cannot commit together with the record. So each object is first recorded as changing, which
+//! lets the next update replace whatever an interrupted one has left under that name. An update is
+//! never undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,29 +71,42 @@ impl ObjectUpdate {
         self.changes.iter().filter(|change| change.verb == Verb::Create).map(|change| &change.name)
     }
 
-    /// Makes the changes on `session`, which is DM's in the target. After a failure, a new plan has what remains.
+    /// Makes the changes on `session`, which is DM's in the target. After a failure, a new plan has
+    /// what remains.
     ///
     /// # Errors
-    /// The target refuses statements, or does not answer. The other statements have run, so no stub remains needlessly.
-    pub async fn apply(&self, migration: &Migration, inventory: &Inventory, session: &mut Inspector) -> Result<()> {
+    /// The target refuses statements, or does not answer. The other statements have run, so no stub
+    /// remains needlessly.
+    pub async fn apply(
+        &self,
+        migration: &Migration,
+        inventory: &Inventory,
+        session: &mut Inspector,
+    ) -> Result<()> {
         if self.changes.is_empty() && self.observed.is_empty() {
             return Ok(());
         }
         // Not `session`: SHOW CREATE VIEW prints names differently once a default database is set.
         let mut target = migration.connect_target().await?;
-        let entries = Vec::from_iter(self.changes.iter().filter_map(Change::announcement).chain(self.observed.clone()));
+        let entries = Vec::from_iter(
+            self.changes.iter().filter_map(Change::announcement).chain(self.observed.clone()),
+        );
         record::store(migration, &mut target, &entries).await?;
         let mut failed = BTreeSet::new();
         let mut findings = Vec::new();
         for step in &self.steps {
             let (Step::Create(program) | Step::Drop(program)) = step;
-            migration.say_held_up(format!("the metadata lock to change {}", program.title), Blockers::Target);
+            migration.say_held_up(
+                format!("the metadata lock to change {}", program.title),
+                Blockers::Target,
+            );
             let outcome = match step {
                 Step::Create(program) => create(session, program).await,
                 Step::Drop(program) => remove(session, program).await,
             };
             if let Err(Failure(causes)) = outcome {
-                // A new function may be a stub by now. Whatever the drop leaves is recorded as stale below.
+                // A new function may be a stub by now. Whatever the drop leaves is recorded as
+                // stale below.
                 if self.creates_function(&program.title) {
                     let _stays_stale = remove(session, program).await;
                 }
@@ -106,12 +120,13 @@ impl ObjectUpdate {
     }
 
     fn creates_function(&self, title: &str) -> bool {
-        self.changes
-            .iter()
-            .any(|change| (change.verb, change.kind) == (Verb::Create, Kind::Function) && change.title() == title)
+        self.changes.iter().any(|change| {
+            (change.verb, change.kind) == (Verb::Create, Kind::Function) && change.title() == title
+        })
     }
 
-    /// Records what the target has now. `failed` are the titles of the objects that are not up to date.
+    /// Records what the target has now. `failed` are the titles of the objects that are not up to
+    /// date.
     async fn record(
         &self,
         migration: &Migration,
@@ -120,15 +135,23 @@ impl ObjectUpdate {
         failed: &BTreeSet<String>,
     ) -> Result<()> {
         let stored = definitions::stored_objects(target).await?;
-        let stored =
-            BTreeMap::from_iter(stored.into_iter().map(|found| ((found.kind, inventory.key(&found.name)), found)));
+        let stored = BTreeMap::from_iter(
+            stored.into_iter().map(|found| ((found.kind, inventory.key(&found.name)), found)),
+        );
         let mut entries = Vec::new();
         for change in &self.changes {
             match (stored.get(&(change.kind, inventory.key(&change.name))), &change.source) {
                 (Some(found), Some(source)) => {
-                    let version = Version::of(found.name.clone(), &definitions::definition(target, found).await?);
+                    let version = Version::of(
+                        found.name.clone(),
+                        &definitions::definition(target, found).await?,
+                    );
                     let is_stale = failed.contains(&change.title());
-                    let source = if is_stale { Version::changing(source.name.clone()) } else { source.clone() };
+                    let source = if is_stale {
+                        Version::changing(source.name.clone())
+                    } else {
+                        source.clone()
+                    };
                     entries.push(Entry {
                         kind: change.kind,
                         source: Some(source),
@@ -155,9 +178,15 @@ impl Change {
 
     /// The removal of an object of the target, with its step.
     pub(super) fn dropping(found: &Object) -> (Self, Step) {
-        let change = Self { verb: Verb::Drop, kind: found.kind, name: found.name.clone(), source: None };
+        let change =
+            Self { verb: Verb::Drop, kind: found.kind, name: found.name.clone(), source: None };
         let drop = format!("DROP {} IF EXISTS {}", found.kind.keyword(), found.name);
-        let step = Step::Drop(Program { role: Role::Passive, title: change.title(), create: Vec::new(), drop });
+        let step = Step::Drop(Program {
+            role: Role::Passive,
+            title: change.title(),
+            create: Vec::new(),
+            drop,
+        });
         (change, step)
     }
 
@@ -167,6 +196,11 @@ impl Change {
 
     fn announcement(&self) -> Option<Entry> {
         let source = Some(Version::changing(self.source.as_ref()?.name.clone()));
-        Some(Entry { kind: self.kind, source, target: Some(Version::changing(self.name.clone())), is_managed: true })
+        Some(Entry {
+            kind: self.kind,
+            source,
+            target: Some(Version::changing(self.name.clone())),
+            is_managed: true,
+        })
     }
 }

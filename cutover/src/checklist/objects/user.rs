@@ -1,7 +1,12 @@
-//! DM's account in a server whose views and stored programs it reads or creates: the duties that each object involves.
+//! DM's account in a server whose views and stored programs it reads or creates: the duties that
+//! each object involves.
 
 use dm_cutover_rules::object::{Creation, Kind};
-use dm_model::{TableName, privilege::{Databases, Duty, Grants, Missing}, quoting::account_identifier};
+use dm_model::{
+    TableName,
+    privilege::{Databases, Duty, Grants, Missing},
+    quoting::account_identifier,
+};
 use dm_mysql::{Result, inspector::Inspector};
 
 use crate::checklist::definitions::{account_names, unless_denied};
@@ -27,24 +32,31 @@ pub(crate) async fn current_user(server: &mut Inspector) -> Result<String> {
 
 impl User {
     pub(super) async fn read(server: &mut Inspector) -> Result<Self> {
-        let sql = "SELECT CONCAT(user, '@', host) FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
+        let sql =
+            "SELECT CONCAT(user, '@', host) FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
         let has_system_users = !Duty::ActOnSystemUsers.needs(server.facts().platform()).is_empty();
         Ok(Self {
             name: current_user(server).await?,
             grants: server.grants().await?,
             accounts: account_names(server).await?,
-            system_users: if has_system_users { unless_denied(server.query(sql).await)? } else { Some(Vec::new()) },
+            system_users: if has_system_users {
+                unless_denied(server.query(sql).await)?
+            } else {
+                Some(Vec::new())
+            },
             distrusts_programs: server.distrusts_creators().await?,
         })
     }
 
-    /// Whether the server is known to have no account for `definer`. It looks a definer up like a client, so an account
-    /// for any host will do.
+    /// Whether the server is known to have no account for `definer`. It looks a definer up like a
+    /// client, so an account for any host will do.
     pub(super) fn is_orphan(&self, definer: &str) -> bool {
         let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
-        let is_definer =
-            |(name, from): &(String, String)| name == user && (from == "%" || from.eq_ignore_ascii_case(host));
-        !definer.is_empty() && self.accounts.as_ref().is_some_and(|accounts| !accounts.iter().any(is_definer))
+        let is_definer = |(name, from): &(String, String)| {
+            name == user && (from == "%" || from.eq_ignore_ascii_case(host))
+        };
+        !definer.is_empty()
+            && self.accounts.as_ref().is_some_and(|accounts| !accounts.iter().any(is_definer))
     }
 
     /// What the user lacks to list and read all objects of this kind in a database.
@@ -86,7 +98,8 @@ impl User {
         self.missing(&duties, &name.schema)
     }
 
-    /// What the user lacks to drop the object and create it again as it is now, even if its DEFINER no longer exists.
+    /// What the user lacks to drop the object and create it again as it is now, even if its DEFINER
+    /// no longer exists.
     pub(super) fn to_restore(&self, creation: &Creation) -> Missing {
         let mut missing = self.to_create(creation);
         if self.is_orphan(&creation.object.definer) {

@@ -1,5 +1,6 @@
-//! The session that changes accounts and settings. An administrator has EXECUTE, so this session never opens a table or
-//! view (ADR 98): it only executes the statements that it is given, and DM's own account does all reading.
+//! The session that changes accounts and settings. An administrator has EXECUTE, so this session
+//! never opens a table or view (ADR 98): it only executes the statements that it is given, and DM's
+//! own account does all reading.
 
 use std::collections::BTreeMap;
 
@@ -21,15 +22,20 @@ pub(super) struct Administrator {
 
 impl Administrator {
     /// Logs in with the user name and password of `login`, or else with DM's account in `config`.
-    pub(super) async fn connect(config: &DbConfig, login: Option<&(String, Password)>) -> Result<Self> {
+    pub(super) async fn connect(
+        config: &DbConfig,
+        login: Option<&(String, Password)>,
+    ) -> Result<Self> {
         let server = Address::of(config);
-        let config = login.map_or_else(|| config.clone(), |(user, password)| with_login(config, user, password));
+        let config = login
+            .map_or_else(|| config.clone(), |(user, password)| with_login(config, user, password));
         let mut session = Box::pin(Inspector::connect(&config)).await?;
         let changes_accounts = session.grants().await?.can_administer_accounts();
         if login.is_some() && !changes_accounts {
             return Err(AccountProblem::NoAdministrator { user: config.user, server }.into());
         }
-        // Otherwise a GRANT for an account that somebody has just dropped would create it without a password.
+        // Otherwise a GRANT for an account that somebody has just dropped would create it without a
+        // password.
         if session.facts().product() != Product::MySql || !session.facts().is_at_least(8, 0) {
             session.execute("SET sql_mode = 'NO_AUTO_CREATE_USER'").await?;
         }
@@ -38,17 +44,25 @@ impl Administrator {
 
     /// An error has `shown` instead of `sql`, which may contain a secret.
     pub(super) async fn execute(&mut self, sql: &str, shown: &str) -> Result<()> {
-        let Some((number, message)) = self.session.try_execute(sql, "change an account or a setting").await? else {
+        let Some((number, message)) =
+            self.session.try_execute(sql, "change an account or a setting").await?
+        else {
             return Ok(());
         };
-        let message = if number == SYNTAX_ERROR { "the server does not know this syntax" } else { message.as_str() };
+        let message = if number == SYNTAX_ERROR {
+            "the server does not know this syntax"
+        } else {
+            message.as_str()
+        };
         let server = self.server.clone();
         let statement = shown.to_owned();
-        Err(AccountProblem::Refused { server, statement, reason: format!("{message} ({number})") }.into())
+        Err(AccountProblem::Refused { server, statement, reason: format!("{message} ({number})") }
+            .into())
     }
 }
 
-/// The same server with another account. The check for invoker's functions is left out, because it reads tables.
+/// The same server with another account. The check for invoker's functions is left out, because it
+/// reads tables.
 pub(super) fn with_login(config: &DbConfig, user: &str, password: &Password) -> DbConfig {
     DbConfig {
         user: user.to_owned(),

@@ -1,7 +1,8 @@
-//! The accounts that are restricted by host, and that a proxy opens to other hosts: a server sees only the proxy's address.
+//! The accounts that are restricted by host, and that a proxy opens to other hosts: a server sees
+//! only the proxy's address.
 //!
-//! The addresses are those that the proxies report. An account is therefore missed if it names the proxy's host by a DNS
-//! name other than `localhost`, or by its address behind NAT.
+//! The addresses are those that the proxies report. An account is therefore missed if it names the
+//! proxy's host by a DNS name other than `localhost`, or by its address behind NAT.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -20,7 +21,8 @@ const INTERNAL: [&str; 4] = ["mysql.sys", "mysql.session", "mysql.infoschema", "
 /// How many accounts a finding names.
 const MAX_NAMED: usize = 20;
 
-/// A warning for each server that has such accounts. The item Accounts reports a server whose accounts DM may not read.
+/// A warning for each server that has such accounts. The item Accounts reports a server whose
+/// accounts DM may not read.
 pub(super) async fn review(
     migration: &Migration,
     source: &Source,
@@ -38,7 +40,10 @@ pub(super) async fn review(
     if ips.is_empty() {
         return Ok(findings);
     }
-    let servers = [("the source", source.connect().await?), ("the target", migration.connect_target().await?)];
+    let servers = [
+        ("the source", source.connect().await?),
+        ("the target", migration.connect_target().await?),
+    ];
     for (server, mut session) in servers {
         let mut accounts = account_names(&mut session).await?.unwrap_or_default();
         let mut clients: Vec<String> = ips.iter().map(IpAddr::to_string).collect();
@@ -49,9 +54,12 @@ pub(super) async fn review(
             clients.iter().any(|client| matches_pattern(&host.to_lowercase(), client))
                 || ips.iter().any(|ip| is_in_network(*ip, host) == Some(true))
         };
-        accounts.retain(|(user, host)| host != "%" && admits(host) && !INTERNAL.contains(&user.as_str()));
+        accounts.retain(|(user, host)| {
+            host != "%" && admits(host) && !INTERNAL.contains(&user.as_str())
+        });
         if !accounts.is_empty() {
-            let accounts = first_of(MAX_NAMED, accounts.iter().map(|(user, host)| format!("{user}@{host}")));
+            let accounts =
+                first_of(MAX_NAMED, accounts.iter().map(|(user, host)| format!("{user}@{host}")));
             let problem = ProxyProblem::Exposed { proxies: short_list(&names), server, accounts };
             findings.push(Finding::new(Severity::Warning, &problem));
         }
@@ -59,7 +67,8 @@ pub(super) async fn review(
     Ok(findings)
 }
 
-/// `None` unless `host` is an IPv4 address with a netmask or prefix length (MySQL manual, "Specifying Account Names").
+/// `None` unless `host` is an IPv4 address with a netmask or prefix length (MySQL manual,
+/// "Specifying Account Names").
 fn is_in_network(ip: IpAddr, host: &str) -> Option<bool> {
     let IpAddr::V4(ip) = ip else { return None };
     let (network, mask) = host.split_once('/')?;

@@ -7,7 +7,9 @@ use dm_model::error::{Class, Code, Coded, Level, Scope};
 pub(super) enum ProxyProblem {
     #[error("dm-proxy {name} has not reported its sessions: {reason}")]
     Silent { name: String, reason: String },
-    #[error("the task has several sources, and dm-proxy moves sessions only from one server to another")]
+    #[error(
+        "the task has several sources, and dm-proxy moves sessions only from one server to another"
+    )]
     SeveralSources,
     #[error("the task merges shards into {tables}, and dm-proxy does not rewrite statements")]
     Merged { tables: String },
@@ -16,10 +18,14 @@ pub(super) enum ProxyProblem {
     #[error("`--block external` would let clients that bypass dm-proxy write to the former source")]
     Unblocked,
     #[error(
-        "through dm-proxy {proxies}, any host can try these accounts of {server}, which are restricted by host: {accounts}"
+        "through dm-proxy {proxies}, any host can try these accounts of {server}, \
+         which are restricted by host: {accounts}"
     )]
     Exposed { proxies: String, server: &'static str, accounts: String },
-    #[error("no client is connected through dm-proxy, so it is unknown whether the application's sessions can move")]
+    #[error(
+        "no client is connected through dm-proxy, so it is unknown whether the application's \
+         sessions can move"
+    )]
     Unused,
     #[error("{sessions} {obstacle}")]
     Sessions { obstacle: Obstacle, sessions: String },
@@ -47,9 +53,11 @@ pub(super) enum Obstacle {
 impl Obstacle {
     pub(super) fn severity(&self) -> Severity {
         match self {
-            Self::StaysBehind(_) | Self::Login(_) | Self::Pinned(_) | Self::IdleTransaction | Self::Plaintext => {
-                Severity::Blocks
-            }
+            Self::StaysBehind(_)
+            | Self::Login(_)
+            | Self::Pinned(_)
+            | Self::IdleTransaction
+            | Self::Plaintext => Severity::Blocks,
             Self::Busy(_) | Self::Closed(_) => Severity::Warning,
         }
     }
@@ -58,28 +66,38 @@ impl Obstacle {
         match self {
             Self::StaysBehind(_) => (
                 61922,
-                "Add these tables to the task, or connect these clients directly to the source. If they no longer need the tables, accept this finding.",
+                "Add these tables to the task, or connect these clients directly to the source. \
+                 If they no longer need the tables, accept this finding.",
             ),
             Self::Login(_) => (
                 61923,
-                "Give the target an unlocked account with the same password, which admits the proxy's host. If the proxy does not know the password, add it to its `--password-file`.",
+                "Give the target an unlocked account with the same password, \
+                 which admits the proxy's host. If the proxy does not know the password, \
+                 add it to its `--password-file`.",
             ),
             Self::Pinned(_) => (
                 61924,
-                "End these sessions, or add `--close-sessions`. If they keep that state only briefly, accept this finding; the proxy then waits until they release it.",
+                "End these sessions, or add `--close-sessions`. If they keep that state only \
+                 briefly, accept this finding; the proxy then waits until they release it.",
             ),
             Self::IdleTransaction => (
                 61925,
-                "Add `--move-idle-transactions`. These transactions then continue on the target with a new snapshot.",
+                "Add `--move-idle-transactions`. These transactions then continue on the target \
+                 with a new snapshot.",
             ),
             Self::Busy(_) => (
                 61926,
-                "Wait until they have finished, or add `--close-sessions`. The cutover waits for a running statement, and gives up after three attempts to pause all sessions.",
+                "Wait until they have finished, or add `--close-sessions`. The cutover waits for a \
+                 running statement, and gives up after three attempts to pause all sessions.",
             ),
-            Self::Closed(_) => (61927, "Make sure that these clients reconnect, or end them before the cutover."),
+            Self::Closed(_) => {
+                (61927, "Make sure that these clients reconnect, or end them before the cutover.")
+            }
             Self::Plaintext => (
                 61950,
-                "Enable TLS in the target. Accept this finding only if the network is trusted and these clients merely prefer TLS: one that requires it cannot connect again, unless the proxy has `--listen-ssl-cert`.",
+                "Enable TLS in the target. Accept this finding only if the network is trusted \
+                 and these clients merely prefer TLS: one that requires it cannot connect again, \
+                 unless the proxy has `--listen-ssl-cert`.",
             ),
         }
     }
@@ -88,16 +106,24 @@ impl Obstacle {
 impl Coded for ProxyProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Silent { .. } => (61904, "Start it again. Remove it only if it will never run again."),
+            Self::Silent { .. } => {
+                (61904, "Start it again. Remove it only if it will never run again.")
+            }
             Self::SeveralSources | Self::Merged { .. } | Self::Renamed { .. } => (
                 61920,
-                "Point the application at the source again, and stop the proxies with SIGINT. Then move the traffic with `--switch-command`.",
+                "Point the application at the source again, and stop the proxies with SIGINT. \
+                 Then move the traffic with `--switch-command`.",
             ),
-            Self::Unblocked => (61921, "Omit `--block`. The sessions of the proxies do not notice the block."),
-            Self::Exposed { .. } => (61930, "Protect the proxy's port with a firewall, or let it listen on loopback."),
+            Self::Unblocked => {
+                (61921, "Omit `--block`. The sessions of the proxies do not notice the block.")
+            }
+            Self::Exposed { .. } => {
+                (61930, "Protect the proxy's port with a firewall, or let it listen on loopback.")
+            }
             Self::Unused => (
                 61971,
-                "Point the application at the proxy. If its connections are short, keep one open with its account during the dry run.",
+                "Point the application at the proxy. If its connections are short, \
+                 keep one open with its account during the dry run.",
             ),
             Self::Sessions { obstacle, .. } => obstacle.code(),
         };

@@ -23,11 +23,15 @@ impl Remainder {
         let mut this = Self { databases: BTreeSet::new(), tables: BTreeSet::new(), ignores_case };
         let mut databases = Vec::new();
         let name = |it: &&[u8]| String::from_utf8_lossy(it).into_owned();
-        server.read_rows("SHOW DATABASES", |row| databases.extend(row.iter().flatten().map(name))).await?;
+        server
+            .read_rows("SHOW DATABASES", |row| databases.extend(row.iter().flatten().map(name)))
+            .await?;
         databases.retain(|it| !is_system_schema(it) && !source.has_schema(it));
         this.databases = databases.iter().map(|it| this.key(it)).collect();
         let mut tables = server.table_names().await?;
-        tables.retain(|it| it.is_table() && source.has_schema(&it.name.schema) && !source.has_table(&it.name));
+        tables.retain(|it| {
+            it.is_table() && source.has_schema(&it.name.schema) && !source.has_table(&it.name)
+        });
         this.tables = tables.iter().map(|it| this.table(&it.name.schema, &it.name.table)).collect();
         Ok(this)
     }
@@ -36,7 +40,8 @@ impl Remainder {
     pub(super) fn used_by(&self, session: &ClientSession) -> Option<String> {
         let databases = session.tables.iter().map(|it| &it.database).chain([&session.database]);
         let databases = databases.map(|it| self.key(it)).filter(|it| self.databases.contains(it));
-        let mut names: BTreeSet<_> = databases.map(|it| format!("database {}", quote_identifier(&it))).collect();
+        let mut names: BTreeSet<_> =
+            databases.map(|it| format!("database {}", quote_identifier(&it))).collect();
         let tables = session.tables.iter().map(|it| self.table(&it.database, &it.name));
         names.extend(tables.filter(|it| self.tables.contains(it)).map(|it| format!("table {it}")));
         // The list is complete, because the finding's id stands for it.

@@ -1,4 +1,5 @@
-//! The events that every kind of block disables. Neither a lock nor `read_only` stops an administrator's event.
+//! The events that every kind of block disables. Neither a lock nor `read_only` stops an
+//! administrator's event.
 
 use dm_cutover_machine::{
     checklist::{Finding, Severity},
@@ -46,14 +47,19 @@ impl Events {
             is_migrated,
         };
         let restrictions = migrated.iter().map(|it| disable(it, true)).collect();
-        let mut this = Self { restrictions, findings: Vec::new(), duties: Vec::new(), may_write: false };
+        let mut this =
+            Self { restrictions, findings: Vec::new(), duties: Vec::new(), may_write: false };
         if !server.is_on("event_scheduler").await? {
-            this.restrictions.retain(|it| user.missing_for(std::slice::from_ref(it), census.logins()).is_empty());
+            this.restrictions.retain(|it| {
+                user.missing_for(std::slice::from_ref(it), census.logins()).is_empty()
+            });
             return Ok(this);
         }
         let side = || source.side();
         let with = |effect| {
-            let found = foreign.iter().filter(|it| census.footprint.effect(&it.body, &it.name.schema) == effect);
+            let found = foreign
+                .iter()
+                .filter(|it| census.footprint.effect(&it.body, &it.name.schema) == effect);
             found.copied().collect::<Vec<_>>()
         };
         let writing = with(Effect::MayWrite);
@@ -63,18 +69,26 @@ impl Events {
             this.restrictions.extend(writing.iter().map(|it| disable(it, false)));
         } else if !writing.is_empty() {
             let statement = |it: &&Event| {
-                format!("ALTER DEFINER = {} EVENT {} DISABLE;", quote_account(&parse_account(&it.definer)), it.name)
+                format!(
+                    "ALTER DEFINER = {} EVENT {} DISABLE;",
+                    quote_account(&parse_account(&it.definer)),
+                    it.name
+                )
             };
-            let problem =
-                BlockProblem::ForeignEvents { side: side(), events: short_list(writing.iter().map(|it| &it.name)) };
+            let problem = BlockProblem::ForeignEvents {
+                side: side(),
+                events: short_list(writing.iter().map(|it| &it.name)),
+            };
             let command = source.address().script(writing.iter().map(statement));
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
         this.duties.extend((!are_all).then_some(Duty::ListAllEvents));
         this.duties.extend((!are_all || !foreign.is_empty()).then_some(Duty::ReadRoutines));
         if !opaque.is_empty() {
-            let problem =
-                BlockProblem::OpaqueEvents { side: side(), events: short_list(opaque.iter().map(|it| &it.name)) };
+            let problem = BlockProblem::OpaqueEvents {
+                side: side(),
+                events: short_list(opaque.iter().map(|it| &it.name)),
+            };
             let events = opaque.iter().map(|it| format!("{} {} {}", side(), it.name, it.body));
             this.findings.push(problem.to_finding(Severity::Blocks).about(events));
         }

@@ -1,4 +1,5 @@
-//! One kind of block for one server: its restrictions, its findings, and how it compares with another kind.
+//! One kind of block for one server: its restrictions, its findings, and how it compares with
+//! another kind.
 
 use std::collections::BTreeSet;
 
@@ -29,10 +30,12 @@ impl<'a> BlockOption<'a> {
     pub(super) fn plan(site: &Site<'a>, kind: BlockKind) -> Self {
         let proposal = site.situation.propose(kind);
         let mut restrictions = site.events.restrictions.clone();
-        restrictions.extend(proposal.locks.iter().map(|it| Restriction::LockedAccount(it.account.clone())));
+        restrictions
+            .extend(proposal.locks.iter().map(|it| Restriction::LockedAccount(it.account.clone())));
         if kind == BlockKind::Server {
             let variables = [Restriction::ReadOnly, Restriction::SuperReadOnly];
-            restrictions.extend(variables.into_iter().filter(|it| site.state.needs(Change::Impose, it)));
+            restrictions
+                .extend(variables.into_iter().filter(|it| site.state.needs(Change::Impose, it)));
         }
         let writers = proposal.writers.iter().map(|it| it.account.clone()).collect();
         let block = WriteBlock { source: site.source.id().clone(), kind, restrictions, writers };
@@ -47,8 +50,8 @@ impl<'a> BlockOption<'a> {
         this
     }
 
-    /// The one that can run now; then the one that can be made to run; then the one that stops nobody else; then the one
-    /// that leaves fewer accounts able to write.
+    /// The one that can run now; then the one that can be made to run; then the one that stops
+    /// nobody else; then the one that leaves fewer accounts able to write.
     pub(super) fn or_better(self, other: Self) -> Self {
         let cost = |it: &Self| {
             let is_fatal = it.findings.iter().any(|it| it.severity == Severity::Fatal);
@@ -60,7 +63,8 @@ impl<'a> BlockOption<'a> {
 
     /// Whether `session` is the application's, and the block ends it.
     pub(super) fn ends(&self, site: &Site<'_>, session: &ServerSession) -> bool {
-        let may_be_own = session.user == site.source.config.from.user && !session.uses(&site.census.footprint);
+        let may_be_own =
+            session.user == site.source.config.from.user && !session.uses(&site.census.footprint);
         !may_be_own && self.proposal.ends_any(std::slice::from_ref(session), site.census.logins())
     }
 
@@ -68,7 +72,8 @@ impl<'a> BlockOption<'a> {
     pub(super) fn summary(&self, site: &Site<'_>) -> String {
         let Self { block, proposal, .. } = self;
         let seen: Vec<_> = site.situation.seen().collect();
-        let n_sessions = |login: &Login| seen.iter().filter(|(_, it)| it.account == login.account).count();
+        let n_sessions =
+            |login: &Login| seen.iter().filter(|(_, it)| it.account == login.account).count();
         let writers = site.census.logins().iter().filter(|it| it.writes && !it.is_locked);
         let writers = short_list(writers.filter_map(|it| match (it.class, n_sessions(it)) {
             (Class::Application, 0) => Some(it.account.to_string()),
@@ -81,7 +86,8 @@ impl<'a> BlockOption<'a> {
             let quiet = dm_model::human::millis(site.migration.options.quiet_ms);
             effects.insert(0, format!("DM waits for {quiet} without a write"));
         }
-        let choice = if site.migration.options.block.is_none() { "recommended block" } else { "block" };
+        let choice =
+            if site.migration.options.block.is_none() { "recommended block" } else { "block" };
         let parts = [
             ("writers", writers),
             (
@@ -91,17 +97,23 @@ impl<'a> BlockOption<'a> {
             ("also stopped", short_list(&proposal.stopped_others)),
             (
                 "can still write",
-                short_list(proposal.passing.iter().map(|it| &it.account.user).collect::<BTreeSet<_>>()),
+                short_list(
+                    proposal.passing.iter().map(|it| &it.account.user).collect::<BTreeSet<_>>(),
+                ),
             ),
         ];
-        let parts = parts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}"));
+        let parts = parts
+            .iter()
+            .filter(|(_, text)| !text.is_empty())
+            .map(|(label, text)| format!("{label}: {text}"));
         format!("In {}, {}.", site.source.side(), parts.collect::<Vec<_>>().join("; "))
     }
 
     fn check_fitness(&mut self, site: &Site<'_>) {
         let side = || site.source.side();
         let Proposal { intruders, orphans, passing, stops_nobody, .. } = &self.proposal;
-        let mut add = |problem: BlockProblem| self.findings.push(problem.to_finding(Severity::Fatal));
+        let mut add =
+            |problem: BlockProblem| self.findings.push(problem.to_finding(Severity::Fatal));
         if site.has_other_primary {
             return add(BlockProblem::Replica { side: side() });
         }
@@ -116,7 +128,8 @@ impl<'a> BlockOption<'a> {
             add(BlockProblem::NoLocks { side: side(), accounts });
         }
         let named = passing.iter().filter(|it| site.situation.is_named(it));
-        let shared = intruders.iter().map(|(_, it)| it).chain(named).find(|it| it.class == Class::Own);
+        let shared =
+            intruders.iter().map(|(_, it)| it).chain(named).find(|it| it.class == Class::Own);
         if let Some(login) = shared {
             add(BlockProblem::SharedAccount { side: side(), account: login.account.to_string() });
         }
@@ -127,7 +140,10 @@ impl<'a> BlockOption<'a> {
         if !sessions.is_empty() {
             self.findings.push(kill::intruders(site.source, &site.user.facts, &sessions));
         } else if *stops_nobody && shared.is_none() {
-            add(BlockProblem::StopsNobody { side: side(), accounts: short_list(passing.iter().map(|it| &it.account)) });
+            add(BlockProblem::StopsNobody {
+                side: side(),
+                accounts: short_list(passing.iter().map(|it| &it.account)),
+            });
         }
     }
 
@@ -146,16 +162,23 @@ impl<'a> BlockOption<'a> {
             };
             self.findings.push(problem.to_finding(Severity::Fatal));
         }
-        let accounts = short_list(passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account));
+        let accounts = short_list(
+            passing.iter().filter(|it| it.class == Class::Application).map(|it| &it.account),
+        );
         if !accounts.is_empty() {
-            self.findings.push(BlockProblem::Omitted { side: side(), accounts }.to_finding(Severity::Warning));
+            self.findings.push(
+                BlockProblem::Omitted { side: side(), accounts }.to_finding(Severity::Warning),
+            );
         }
     }
 
     fn check_restart(&mut self, site: &Site<'_>) {
         let unlocked = || self.proposal.unlocked.iter().map(|login| &login.account);
         if !self.is_unfit && unlocked().next().is_some() {
-            let problem = BlockProblem::Transient { side: site.source.side(), accounts: short_list(unlocked()) };
+            let problem = BlockProblem::Transient {
+                side: site.source.side(),
+                accounts: short_list(unlocked()),
+            };
             let finding = problem.to_finding(Severity::Blocks).about(unlocked());
             self.findings.push(finding);
         }
@@ -165,19 +188,40 @@ impl<'a> BlockOption<'a> {
         let Site { user, census, .. } = site;
         let WriteBlock { kind, restrictions, .. } = &self.block;
         let mut duties: Vec<Duty> = Vec::new();
-        let alters = restrictions.iter().any(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
+        let alters = restrictions
+            .iter()
+            .any(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
         duties.extend((alters && site.state.is_read_only).then_some(Duty::OverrideReadOnly));
         let mut optional = Vec::new();
         if *kind == BlockKind::External {
             let hidden = |what| BlockProblem::Hidden { side: site.source.side(), what };
-            optional.push((vec![Duty::ListSessions], Severity::NotChecked, hidden("open transactions")));
-            optional.push((site.events.duties.clone(), Severity::Blocks, hidden("all events and routines")));
+            optional.push((
+                vec![Duty::ListSessions],
+                Severity::NotChecked,
+                hidden("open transactions"),
+            ));
+            optional.push((
+                site.events.duties.clone(),
+                Severity::Blocks,
+                hidden("all events and routines"),
+            ));
         } else {
             duties.extend(&site.events.duties);
-            duties.extend([Duty::ReadAccounts, Duty::ListDatabases, Duty::ListSessions, Duty::KillSessions]);
+            duties.extend([
+                Duty::ReadAccounts,
+                Duty::ListDatabases,
+                Duty::ListSessions,
+                Duty::KillSessions,
+            ]);
             // So that one GRANT is enough, although the accounts are not known yet.
             duties.extend(census.logins.is_none().then_some(Duty::LockAccounts));
-            duties.extend(self.proposal.writers.iter().any(|it| it.is_protected).then_some(Duty::ActOnSystemUsers));
+            duties.extend(
+                self.proposal
+                    .writers
+                    .iter()
+                    .any(|it| it.is_protected)
+                    .then_some(Duty::ActOnSystemUsers),
+            );
         }
         if alters || (census.logins.is_none() && *kind != BlockKind::External) {
             optional.push((
@@ -191,17 +235,21 @@ impl<'a> BlockOption<'a> {
         missing.merge(user.missing(&duties));
         match user.finding(&missing, site.source.side().to_string(), purpose) {
             Some(finding) => self.findings.push(finding),
-            // The server hides the accounts in spite of the privilege. Such a block would stop nobody.
+            // The server hides the accounts in spite of the privilege. Such a block would stop
+            // nobody.
             None if census.logins.is_none() && *kind != BlockKind::External => {
-                let problem = BlockProblem::Hidden { side: site.source.side(), what: "the grant tables" };
+                let problem =
+                    BlockProblem::Hidden { side: site.source.side(), what: "the grant tables" };
                 self.findings.push(problem.to_finding(Severity::Fatal));
             }
             None => {}
         }
         for (duties, severity, problem) in optional {
             let missing = user.missing(&duties);
-            self.findings
-                .extend((!missing.is_empty()).then(|| problem.to_finding(severity).with_command(user.grant(&missing))));
+            self.findings.extend(
+                (!missing.is_empty())
+                    .then(|| problem.to_finding(severity).with_command(user.grant(&missing))),
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Administrators' accounts that pass the block and may be the application's. A client with short connections is in no
-//! process list, so only the operator can rule it out, by giving `--accounts`.
+//! Administrators' accounts that pass the block and may be the application's. A client with short
+//! connections is in no process list, so only the operator can rule it out, by giving `--accounts`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -28,8 +28,9 @@ use crate::{
 };
 
 /// Each table that was written to in the last hour, with the seconds since then.
-const RECENT_WRITES: &str = "SELECT table_schema, table_name, TIMESTAMPDIFF(SECOND, update_time, NOW()) \
-     FROM information_schema.tables WHERE update_time > NOW() - INTERVAL 1 HOUR";
+const RECENT_WRITES: &str = "SELECT table_schema, table_name, TIMESTAMPDIFF(SECOND, \
+                             update_time, NOW()) FROM information_schema.tables \
+                             WHERE update_time > NOW() - INTERVAL 1 HOUR";
 
 /// Those of one source; at least one.
 pub(super) struct Suspects {
@@ -40,7 +41,8 @@ pub(super) struct Suspects {
 }
 
 impl Suspects {
-    /// Takes up to the quiet time if the source was just written to, and the application is not connected.
+    /// Takes up to the quiet time if the source was just written to, and the application is not
+    /// connected.
     pub(super) async fn find(
         site: &Site<'_>,
         option: &BlockOption<'_>,
@@ -54,22 +56,39 @@ impl Suspects {
         if option.proposal.may_be_root && !site.events.may_write && server.facts().log_bin {
             write = unexplained_write(site, option, server).await?;
         }
-        let suspects = option.proposal.undecided.iter().filter(|it| write.is_some() || !it.is_built_in());
+        let suspects =
+            option.proposal.undecided.iter().filter(|it| write.is_some() || !it.is_built_in());
         let accounts: Vec<Account> = suspects.map(|it| it.account.clone()).collect();
         Ok((!accounts.is_empty()).then(|| Self { side: site.source.side(), accounts, write }))
     }
 
     /// `--accounts` applies to all sources, so each command has the accounts of all.
-    pub(super) fn findings(all: Vec<Self>, migration: &Migration, censuses: &[Census]) -> Vec<Finding> {
+    pub(super) fn findings(
+        all: Vec<Self>,
+        migration: &Migration,
+        censuses: &[Census],
+    ) -> Vec<Finding> {
         // A role of MySQL is a locked account.
-        let is_application = |it: &&Login| it.class == Class::Application && it.writes && !it.is_locked;
-        let others: BTreeSet<&Account> =
-            censuses.iter().flat_map(Census::logins).filter(is_application).map(|it| &it.account).collect();
-        let with_suspects = all.iter().flat_map(|it| &it.accounts).chain(others.iter().copied()).collect();
+        let is_application =
+            |it: &&Login| it.class == Class::Application && it.writes && !it.is_locked;
+        let others: BTreeSet<&Account> = censuses
+            .iter()
+            .flat_map(Census::logins)
+            .filter(is_application)
+            .map(|it| &it.account)
+            .collect();
+        let with_suspects =
+            all.iter().flat_map(|it| &it.accounts).chain(others.iter().copied()).collect();
         let repeat = migration.command();
         let command = |(case, accounts): (&str, BTreeSet<&Account>)| {
-            let names = accounts.iter().map(ToString::to_string).reduce(|all, next| format!("{all},{next}"))?;
-            Some(format!("# If the application {case}:\n{repeat} --dry-run --accounts {}", shell_word(&names)))
+            let names = accounts
+                .iter()
+                .map(ToString::to_string)
+                .reduce(|all, next| format!("{all},{next}"))?;
+            Some(format!(
+                "# If the application {case}:\n{repeat} --dry-run --accounts {}",
+                shell_word(&names)
+            ))
         };
         let cases = [("uses them", with_suspects), ("does not use them", others)];
         let commands = cases.into_iter().filter_map(command).collect::<Vec<_>>().join("\n");
@@ -85,8 +104,8 @@ impl Suspects {
     }
 }
 
-/// Reads the binlog until the last write is a quiet time old, so an idle source costs no wait. A session of the
-/// application explains every write.
+/// Reads the binlog until the last write is a quiet time old, so an idle source costs no wait. A
+/// session of the application explains every write.
 async fn unexplained_write(
     site: &Site<'_>,
     option: &BlockOption<'_>,
@@ -119,7 +138,13 @@ async fn age_of_last_write(site: &Site<'_>, server: &mut Inspector) -> Result<Op
     let age = |[schema, table, seconds]: [String; 3]| {
         let is_migrated = site.census.footprint.has_schema(&schema);
         // It is negative if the clock was set back.
-        (is_migrated && site.source.has_table(&TableName::new(schema, table))).then(|| seconds.parse().unwrap_or(0))
+        (is_migrated && site.source.has_table(&TableName::new(schema, table)))
+            .then(|| seconds.parse().unwrap_or(0))
     };
-    Ok(rows(server, RECENT_WRITES).await?.into_iter().filter_map(age).min().map(Duration::from_secs))
+    Ok(rows(server, RECENT_WRITES)
+        .await?
+        .into_iter()
+        .filter_map(age)
+        .min()
+        .map(Duration::from_secs))
 }

@@ -1,8 +1,8 @@
-//! Computes how many bytes a value needs in a row event, from its text and the comment with its type. Large
-//! transactions are cut by this size.
+//! Computes how many bytes a value needs in a row event, from its text and the comment with its
+//! type. Large transactions are cut by this size.
 //!
-//! It is exact if the text shows the whole value. For JSON, which has another form in the event, it uses the length of
-//! the text.
+//! It is exact if the text shows the whole value. For JSON, which has another form in the event, it
+//! uses the length of the text.
 
 use super::value::unquote;
 
@@ -17,7 +17,8 @@ pub(super) fn of_value(comment: &[u8], value: &[u8]) -> u64 {
     let kind = comment.split(" meta=").next().unwrap_or_default();
     let (name, rest) = kind.split_at(kind.find('(').unwrap_or(kind.len()));
     let first = number(rest.trim_start_matches('(')).unwrap_or_default();
-    let second = rest.split(',').nth(1).and_then(|rest| number(rest.trim_start())).unwrap_or_default();
+    let second =
+        rest.split(',').nth(1).and_then(|rest| number(rest.trim_start())).unwrap_or_default();
     let length = || unquote(value).map_or(value.len(), |bytes| bytes.len()) as u64;
     match name {
         "TINYINT" | "YEAR" => 1,

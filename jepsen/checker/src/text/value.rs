@@ -1,10 +1,12 @@
 //! Converts the texts of values to one format.
 //!
-//! MariaDB's tool writes text between quotes without escaping, except control characters (`\x0a`); MySQL's also escapes
-//! quotes and backslashes and uses short forms. The common format is MariaDB's, in which a line feed and a backslash
-//! followed by `x0a` are the same. Floating-point numbers have six significant digits in both (DOUBLE has twenty).
+//! MariaDB's tool writes text between quotes without escaping, except control characters (`\x0a`);
+//! MySQL's also escapes quotes and backslashes and uses short forms. The common format is
+//! MariaDB's, in which a line feed and a backslash followed by `x0a` are the same. Floating-point
+//! numbers have six significant digits in both (DOUBLE has twenty).
 
-/// Splits a value from its type (` /* TYPE … */`). The value may contain such a text itself, but the type does not.
+/// Splits a value from its type (` /* TYPE … */`). The value may contain such a text itself, but
+/// the type does not.
 pub(super) fn without_type(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let inner = text.strip_suffix(b"*/")?;
     let at = inner.windows(4).rposition(|bytes| bytes == b" /* ")?;
@@ -93,7 +95,8 @@ mod tests {
         assert_eq!(unquote(&mysql).unwrap(), b"a'b\\c\n\x0c\x01\t d");
     }
 
-    /// `mysqlbinlog` 9.7 and `mariadb-binlog` 11.8 print all bytes like this: 0x7f and higher ones are not escaped.
+    /// `mysqlbinlog` 9.7 and `mariadb-binlog` 11.8 print all bytes like this: 0x7f and higher ones
+    /// are not escaped.
     #[test]
     fn every_byte_of_a_committed_above_set_is_read_back() {
         for byte in 0..=u8::MAX {
@@ -111,14 +114,21 @@ mod tests {
             let mariadb = if byte < 0x20 { hex } else { vec![byte] };
             for (text, is_mysql) in [(mysql, true), (mariadb, false)] {
                 let quoted = [b"'a", text.as_slice(), b"b'"].concat();
-                assert_eq!(unquote(&one_form(&quoted, is_mysql)).unwrap(), [b'a', byte, b'b'], "{byte:#x}");
+                assert_eq!(
+                    unquote(&one_form(&quoted, is_mysql)).unwrap(),
+                    [b'a', byte, b'b'],
+                    "{byte:#x}"
+                );
             }
         }
     }
 
     #[test]
     fn a_value_ends_at_the_last_comment() {
-        assert_eq!(without_type(b"'a /* INT */' /* VARSTRING(9) meta=9 */").unwrap().0, b"'a /* INT */'");
+        assert_eq!(
+            without_type(b"'a /* INT */' /* VARSTRING(9) meta=9 */").unwrap().0,
+            b"'a /* INT */'"
+        );
         assert_eq!(
             without_type(b"1.5                  /* FLOAT meta=4 */").unwrap(),
             (&b"1.5"[..], &b"FLOAT meta=4 "[..])

@@ -1,6 +1,7 @@
 //! A copy in two rounds, and two kinds of `table copy` (exactly-once.md rules 11 to 14).
 //!
-//! The table `s1` has the columns `(id, u)`, and two chunks: up to id 1, and above. Transaction `n` ends at `100 + 10 n`.
+//! The table `s1` has the columns `(id, u)`, and two chunks: up to id 1, and above. Transaction `n`
+//! ends at `100 + 10 n`.
 
 use super::*;
 
@@ -91,7 +92,8 @@ impl Run {
         Self { target, is_replicated: true, ..Self::default() }
     }
 
-    /// Only the first chunk is copied. Transaction 6 changes its row, and is committed before the watermark covers `ddl`.
+    /// Only the first chunk is copied. Transaction 6 changes its row, and is committed before the
+    /// watermark covers `ddl`.
     fn overtaking(ddl: Part) -> Self {
         let mut run = Self::first_copy();
         let change = [Delete([1, 12]), Insert([1, 13])];
@@ -108,8 +110,12 @@ impl Run {
     fn chunk(&self, chunk: u64, view: Option<u64>) -> Vec<Vec<u8>> {
         let bound = if self.has_text_key { r"'\x01\x00\x00\x00a'" } else { r"'\x01\x00\x00\x001'" };
         let range = if chunk == 0 { format!("NULL {bound}") } else { format!("{bound} NULL") };
-        let state = view.map_or("1 0 0 '' 0".to_owned(), |n| format!("3 1 0 '{SOURCE}' {}", 100 + 10 * n));
-        of_table(&format!("{chunk} 1 {range} NULL {state} NULL '' 0 0 {}", u8::from(self.is_replicated)))
+        let state =
+            view.map_or("1 0 0 '' 0".to_owned(), |n| format!("3 1 0 '{SOURCE}' {}", 100 + 10 * n));
+        of_table(&format!(
+            "{chunk} 1 {range} NULL {state} NULL '' 0 0 {}",
+            u8::from(self.is_replicated)
+        ))
     }
 
     fn log(&self, table: &str, transactions: &[Vec<Part>]) -> Log {
@@ -121,7 +127,11 @@ impl Run {
             for n in above {
                 done.insert(SequenceNumber(*n));
             }
-            let mut row = applier(*versions.entry(stream).and_modify(|n| *n += 1).or_insert(1), low_watermark, &done);
+            let mut row = applier(
+                *versions.entry(stream).and_modify(|n| *n += 1).or_insert(1),
+                low_watermark,
+                &done,
+            );
             row[2] = number(stream);
             ("dm_applier_progress", stream, row)
         };
@@ -136,18 +146,27 @@ impl Run {
             for part in parts {
                 let (meta, key, row) = match *part {
                     Insert(row) | Delete(row) => {
-                        let (verb, image) =
-                            if let Insert(_) = part { ("INSERT INTO", "SET") } else { ("DELETE FROM", "WHERE") };
+                        let (verb, image) = if let Insert(_) = part {
+                            ("INSERT INTO", "SET")
+                        } else {
+                            ("DELETE FROM", "WHERE")
+                        };
                         text.row(&format!("{verb} {table}"), &[(image, row.map(number).to_vec())]);
                         continue;
                     }
                     Ddl(..) => panic!("a DDL is a transaction of its own"),
                     Progress(stream, low, above) => progress(stream, (low, 100 + 10 * low), above),
                     Fence(stream) => progress(stream, (0, 0), &[]),
-                    Table(Some(stream), since) => ("dm_table_stream", 0, of_table(&format!("{stream} {since}"))),
-                    Table(None, since) => ("dm_table_stream", 0, of_table(&format!("NULL {since}"))),
+                    Table(Some(stream), since) => {
+                        ("dm_table_stream", 0, of_table(&format!("{stream} {since}")))
+                    }
+                    Table(None, since) => {
+                        ("dm_table_stream", 0, of_table(&format!("NULL {since}")))
+                    }
                     Planned(chunk) => ("dm_snapshot_chunk", chunk, self.chunk(chunk, None)),
-                    Done(chunk, view) => ("dm_snapshot_chunk", chunk, self.chunk(chunk, Some(view))),
+                    Done(chunk, view) => {
+                        ("dm_snapshot_chunk", chunk, self.chunk(chunk, Some(view)))
+                    }
                     Stale(chunk, view) => {
                         let mut row = self.chunk(chunk, Some(view));
                         row[9] = number(2);
@@ -155,7 +174,10 @@ impl Run {
                     }
                 };
                 match stored.insert((meta, key), row.clone()) {
-                    Some(before) => text.row(&format!("UPDATE `dm_meta`.`{meta}`"), &[("WHERE", before), ("SET", row)]),
+                    Some(before) => text.row(
+                        &format!("UPDATE `dm_meta`.`{meta}`"),
+                        &[("WHERE", before), ("SET", row)],
+                    ),
                     None => text.row(&format!("INSERT INTO `dm_meta`.`{meta}`"), &[("SET", row)]),
                 }
             }
@@ -168,7 +190,12 @@ impl Run {
         let log = self.log("`app`.`s1`", &[&HISTORY.map(Vec::from)[..], &self.later].concat());
         let config = Config {
             meta_schema: "dm_meta".into(),
-            subtasks: vec![SubtaskLog { task: "t".into(), source: "one".into(), rules: rules(), log }],
+            subtasks: vec![SubtaskLog {
+                task: "t".into(),
+                source: "one".into(),
+                rules: rules(),
+                log,
+            }],
             tables: BTreeMap::from([(TableName::new("there", "m"), TableFacts { key: vec![0] })]),
             tail: if self.later.is_empty() { Tail::Settled } else { Tail::Open },
             is_safe: false,
@@ -180,7 +207,10 @@ impl Run {
     fn notices(mut self, reason: &str, mutate: impl Fn(&mut Vec<Vec<Part>>)) {
         mutate(&mut self.target);
         let verdict = self.check();
-        assert!(verdict.violations.iter().any(|text| text.contains(reason)), "`{reason}` is missing in\n{verdict}");
+        assert!(
+            verdict.violations.iter().any(|text| text.contains(reason)),
+            "`{reason}` is missing in\n{verdict}"
+        );
     }
 }
 
@@ -198,7 +228,10 @@ fn correct_copies_are_proven() {
     ] {
         let it = run.check();
         assert!(it.is_proven(), "{it}");
-        assert_eq!([it.n_confirmed, it.n_skipped_changes, it.n_later_rounds, it.n_table_copies], counts);
+        assert_eq!(
+            [it.n_confirmed, it.n_skipped_changes, it.n_later_rounds, it.n_table_copies],
+            counts
+        );
     }
 }
 
@@ -210,14 +243,18 @@ fn the_stored_progress_is_the_position_of_the_view() {
     Run::first_copy().notices("replication starts at", |log| log[3] = vec![Progress(MAIN, 1, &[])]);
     Run::first_copy().notices("a stream extends", |log| log[4].push(Done(1, 1)));
     Run::table_copy().notices("not the stored progress", |log| log.swap(13, 14));
-    Run::table_copy().notices("not the stored progress", |log| log.insert(12, vec![Fence(CONTROL), Table(None, 3)]));
+    Run::table_copy().notices("not the stored progress", |log| {
+        log.insert(12, vec![Fence(CONTROL), Table(None, 3)])
+    });
 }
 
 #[test]
 fn exactly_the_covered_changes_are_applied() {
     for has_text_key in [false, true] {
-        Run { has_text_key, ..Run::first_copy() }.notices("was never committed", |log| log[4].clear());
-        Run { has_text_key, ..Run::first_copy() }.notices("does not change it", |log| log[4].truncate(1));
+        Run { has_text_key, ..Run::first_copy() }
+            .notices("was never committed", |log| log[4].clear());
+        Run { has_text_key, ..Run::first_copy() }
+            .notices("does not change it", |log| log[4].truncate(1));
     }
     let uncovered = [Progress(MAIN, 1, &[2]), Insert([2, 21])];
     Run::first_copy().notices("in a covered range", |log| log.insert(5, uncovered.to_vec()));
@@ -227,12 +264,17 @@ fn exactly_the_covered_changes_are_applied() {
 
 #[test]
 fn a_change_waits_only_for_ddls_of_its_own_table() {
-    for ddl in [Ddl("other", "CREATE TABLE s1 (id INT)"), Ddl("other", "ALTER TABLE s1 DROP PRIMARY KEY")] {
+    for ddl in
+        [Ddl("other", "CREATE TABLE s1 (id INT)"), Ddl("other", "ALTER TABLE s1 DROP PRIMARY KEY")]
+    {
         let verdict = Run::overtaking(ddl).check();
         assert!(verdict.is_proven(), "{verdict}");
         Run::overtaking(ddl).notices("does not change it", |log| log[7].truncate(1));
     }
-    for ddl in [Ddl("app", "ALTER TABLE s1 DROP PRIMARY KEY"), Ddl("other", "ALTER TABLE app.s1 DROP PRIMARY KEY")] {
+    for ddl in [
+        Ddl("app", "ALTER TABLE s1 DROP PRIMARY KEY"),
+        Ddl("other", "ALTER TABLE app.s1 DROP PRIMARY KEY"),
+    ] {
         Run::overtaking(ddl).notices("in a covered range", |_| ());
     }
 }
@@ -270,6 +312,8 @@ fn a_copy_removes_no_covered_row() {
     Run::overwriting().notices("a chunk removes row (2)", |log| log[4].push(Delete([2, 22])));
     Run { is_replicated: false, ..Run::overwriting() }.notices("a chunk removes row (1)", |_| ());
     for stream in [PREPARES, COPY] {
-        Run::first_copy().notices("commits no transaction", |log| log.insert(6, vec![Fence(stream), Delete([1, 11])]));
+        Run::first_copy().notices("commits no transaction", |log| {
+            log.insert(6, vec![Fence(stream), Delete([1, 11])])
+        });
     }
 }

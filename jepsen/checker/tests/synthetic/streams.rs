@@ -1,7 +1,9 @@
-//! Tables that leave the main stream, and a merged table whose shards differ: one correct log, and its mutants.
+//! Tables that leave the main stream, and a merged table whose shards differ: one correct log, and
+//! its mutants.
 //!
-//! The shards `s1` and `s2` of `m` have the columns `(id, u)`. Transaction 2 adds `w` between them to `s1`. Transactions
-//! 1, 3 and 4 insert a row into each shard. Transaction `n` ends at `100 + 10 n`.
+//! The shards `s1` and `s2` of `m` have the columns `(id, u)`. Transaction 2 adds `w` between them
+//! to `s1`. Transactions 1, 3 and 4 insert a row into each shard. Transaction `n` ends at
+//! `100 + 10 n`.
 
 use super::*;
 
@@ -61,11 +63,15 @@ impl Text {
     }
 
     fn insert(&mut self, table: &str, values: &[u64]) {
-        self.row(&format!("INSERT INTO {table}"), &[("SET", values.iter().copied().map(number).collect())]);
+        self.row(
+            &format!("INSERT INTO {table}"),
+            &[("SET", values.iter().copied().map(number).collect())],
+        );
     }
 
     fn meta(&mut self, table: &str, values: &str) {
-        let values = format!("'t'|'one'|{values}").split('|').map(|it| it.as_bytes().to_vec()).collect();
+        let values =
+            format!("'t'|'one'|{values}").split('|').map(|it| it.as_bytes().to_vec()).collect();
         self.row(&format!("INSERT INTO `dm_meta`.`{table}`"), &[("SET", values)]);
     }
 }
@@ -98,11 +104,17 @@ fn target_log(script: &Script) -> Log {
                     let mut done = CommittedAbove::new();
                     above.iter().for_each(|it| done.insert(SequenceNumber(*it)));
                     let version = rows.get(&stream).map_or(1, |it| it.0 + 1);
-                    let mut row = applier(version, (low, if stream == CONTROL { 0 } else { 100 + 10 * low }), &done);
+                    let mut row = applier(
+                        version,
+                        (low, if stream == CONTROL { 0 } else { 100 + 10 * low }),
+                        &done,
+                    );
                     row[2] = number(stream);
                     let table = "`dm_meta`.`dm_applier_progress`";
                     match rows.insert(stream, (version, row.clone())) {
-                        Some((_, before)) => text.row(&format!("UPDATE {table}"), &[("WHERE", before), ("SET", row)]),
+                        Some((_, before)) => {
+                            text.row(&format!("UPDATE {table}"), &[("WHERE", before), ("SET", row)])
+                        }
                         None => text.row(&format!("INSERT INTO {table}"), &[("SET", row)]),
                     }
                 }
@@ -112,7 +124,10 @@ fn target_log(script: &Script) -> Log {
                 }
                 Row(values) => text.insert("`there`.`m`", values),
                 Intent(state, sql) => {
-                    text.meta("dm_ddl_intent", &format!("99|0|4|1|''|{state}|'{sql}'|'there'|'m'|'structure'|''"));
+                    text.meta(
+                        "dm_ddl_intent",
+                        &format!("99|0|4|1|''|{state}|'{sql}'|'there'|'m'|'structure'|''"),
+                    );
                 }
                 Ddl(sql) => text.ddl(text.end + 10, sql),
             }
@@ -126,10 +141,14 @@ fn target_log(script: &Script) -> Log {
 fn prove(script: &Script, tail: Tail) -> [ProofResult; 2] {
     [vec![0], vec![]].map(|key| {
         let rules = Rules { is_sharded: true, ..rules() };
-        let subtasks = vec![SubtaskLog { task: "t".into(), source: "one".into(), rules, log: source_log() }];
+        let subtasks =
+            vec![SubtaskLog { task: "t".into(), source: "one".into(), rules, log: source_log() }];
         let tables = BTreeMap::from([(TableName::new("there", "m"), TableFacts { key })]);
-        check(Config { meta_schema: "dm_meta".into(), subtasks, tables, tail, is_safe: false }, target_log(script))
-            .unwrap()
+        check(
+            Config { meta_schema: "dm_meta".into(), subtasks, tables, tail, is_safe: false },
+            target_log(script),
+        )
+        .unwrap()
     })
 }
 
@@ -137,11 +156,15 @@ fn prove(script: &Script, tail: Tail) -> [ProofResult; 2] {
 fn accepted(script: &Script) {
     for result in prove(script, Tail::Settled) {
         assert!(result.is_proven(), "{result}");
-        assert_eq!((result.n_changes, result.n_caught_up, result.n_returns, result.n_merged_ddls), (6, 1, 1, 1));
+        assert_eq!(
+            (result.n_changes, result.n_caught_up, result.n_returns, result.n_merged_ddls),
+            (6, 1, 1, 1)
+        );
     }
 }
 
-/// The error is found where it happens, not only at the end. `why` is the text for the table with a key.
+/// The error is found where it happens, not only at the end. `why` is the text for the table with a
+/// key.
 #[track_caller]
 fn rejected(script: &Script, why: &str) {
     let [keyed, keyless] = prove(script, Tail::Open);
@@ -159,14 +182,23 @@ fn a_transaction_may_be_split_over_streams_in_any_order() {
 
 #[test]
 fn a_table_may_leave_in_the_middle_of_a_batch() {
-    let batch = vec![Progress(MAIN, 0, &[1, 2, 3]), Row(&[11, 1]), Row(&[21, 1]), Row(&[23, 3]), Table(None, 3)];
+    let batch = vec![
+        Progress(MAIN, 0, &[1, 2, 3]),
+        Row(&[11, 1]),
+        Row(&[21, 1]),
+        Row(&[23, 3]),
+        Table(None, 3),
+    ];
     accepted(&with([("leave", batch), ("main", vec![])]));
 }
 
 #[test]
 fn a_change_that_two_streams_apply_is_found() {
     let both = vec![Progress(MAIN, 2, &[3]), Row(&[13, 7, 3]), Row(&[23, 0, 3])];
-    rejected(&with([("main", both)]), "row (13) of `there`.`m` changes under transactions 3 that do not");
+    rejected(
+        &with([("main", both)]),
+        "row (13) of `there`.`m` changes under transactions 3 that do not",
+    );
     let too_early = vec![FENCE, Progress(1, 0, &[]), Table(Some(1), 1)];
     let again = vec![Progress(1, 0, &[1, 3]), Row(&[11, 0, 1]), Row(&[13, 7, 3])];
     rejected(&with([("reset", too_early), ("catch up", again)]), "row (11)");
@@ -197,7 +229,10 @@ fn a_table_that_never_returns_is_missed_at_the_end() {
 
 #[test]
 fn only_the_control_stream_resets_and_only_a_stream_without_tables() {
-    rejected(&with([("reset", vec![Progress(1, 1, &[]), Table(Some(1), 3)])]), "low_watermark falls");
+    rejected(
+        &with([("reset", vec![Progress(1, 1, &[]), Table(Some(1), 3)])]),
+        "low_watermark falls",
+    );
     rejected(&with([("close", vec![FENCE, Progress(1, 1, &[])])]), "low_watermark falls");
     rejected(&with([("close", vec![FENCE, Progress(MAIN, 1, &[])])]), "low_watermark falls");
     rejected(&with([("return", vec![Table(Some(MAIN), 4)])]), "changes its stream without a fence");
@@ -205,11 +240,20 @@ fn only_the_control_stream_resets_and_only_a_stream_without_tables() {
 
 #[test]
 fn values_are_compared_by_the_names_of_their_columns() {
-    rejected(&with([("main", vec![Progress(MAIN, 2, &[3]), Row(&[23, 3, 0])])]), "@3 is 3 at the source, 0 in");
-    rejected(&with([("catch up", vec![Progress(1, 2, &[3]), Row(&[13, 0, 3])])]), "@2 is 7 at the source, 0 in");
+    rejected(
+        &with([("main", vec![Progress(MAIN, 2, &[3]), Row(&[23, 3, 0])])]),
+        "@3 is 3 at the source, 0 in",
+    );
+    rejected(
+        &with([("catch up", vec![Progress(1, 2, &[3]), Row(&[13, 0, 3])])]),
+        "@2 is 7 at the source, 0 in",
+    );
     let rename = "ALTER TABLE `there`.`m` RENAME COLUMN u TO v";
     let mut script = correct();
-    script.splice(6..6, [("announce", vec![FENCE, Intent(1, rename)]), ("too early", vec![Ddl(rename)])]);
+    script.splice(
+        6..6,
+        [("announce", vec![FENCE, Intent(1, rename)]), ("too early", vec![Ddl(rename)])],
+    );
     rejected(&script, "lacks the column u");
 }
 

@@ -1,5 +1,5 @@
-//! The program `dm-jepsen`, which makes fault-injection tests; see `dm_drill` and jepsen/README.md. It exits with 0
-//! only if every run passed every checker.
+//! The program `dm-jepsen`, which makes fault-injection tests; see `dm_drill` and jepsen/README.md.
+//! It exits with 0 only if every run passed every checker.
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -75,7 +75,13 @@ struct SetupFlags {
 
 impl From<SetupFlags> for Setup {
     fn from(SetupFlags { time, masters, wan, target }: SetupFlags) -> Self {
-        Self { n_masters: masters.into(), is_wan: wan, target, soak_ms: u64::from(time) * 1000, ..Self::default() }
+        Self {
+            n_masters: masters.into(),
+            is_wan: wan,
+            target,
+            soak_ms: u64::from(time) * 1000,
+            ..Self::default()
+        }
     }
 }
 
@@ -84,7 +90,8 @@ struct Common {
     /// where runs are written to, a folder each
     #[arg(long, default_value = "target/jepsen")]
     out: PathBuf,
-    /// without network namespaces: nothing is cut. A reduced form for machines that allow no namespaces
+    /// without network namespaces: nothing is cut. A reduced form for machines that allow no
+    /// namespaces
     #[arg(long)]
     loopback: bool,
 }
@@ -125,8 +132,8 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     };
-    // Clients and samplers that still run keep the `Environment` alive. Processes and networks end with the last of
-    // them.
+    // Clients and samplers that still run keep the `Environment` alive. Processes and networks end
+    // with the last of them.
     runtime.shutdown_timeout(Duration::from_secs(20));
     code
 }

@@ -1,7 +1,8 @@
 //! Checker 8, rows without a key: each row that was inserted is in the target exactly once.
 //!
-//! It only uses the writers' history, so that it would also notice if a source lost a row. If the writer does not know
-//! whether an insert succeeded, the row may exist once or not at all. Rows that nobody inserted are violations.
+//! It only uses the writers' history, so that it would also notice if a source lost a row. If the
+//! writer does not know whether an insert succeeded, the row may exist once or not at all. Rows
+//! that nobody inserted are violations.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,9 @@ pub fn check(history: &[Operation], target: impl IntoIterator<Item = Row>) -> Fi
             Completion::Info { .. } => {
                 n_open += 1;
                 if found > 1 {
-                    violations.push(format!("row {row:?} was perhaps appended and is there {found} times"));
+                    violations.push(format!(
+                        "row {row:?} was perhaps appended and is there {found} times"
+                    ));
                 }
             }
             Completion::Fail { .. } => {
@@ -48,9 +51,13 @@ pub fn check(history: &[Operation], target: impl IntoIterator<Item = Row>) -> Fi
             }
         }
     }
-    violations
-        .extend(counts.iter().map(|(row, found)| format!("row {row:?} was never appended and is there {found} times")));
-    let looked_at = format!("{n_certain} rows appended, {n_open} perhaps, {n_target} in the target");
+    violations.extend(
+        counts.iter().map(|(row, found)| {
+            format!("row {row:?} was never appended and is there {found} times")
+        }),
+    );
+    let looked_at =
+        format!("{n_certain} rows appended, {n_open} perhaps, {n_target} in the target");
     Finding::new(NAME, n_certain, looked_at, violations)
 }
 
@@ -60,7 +67,13 @@ mod tests {
     use super::*;
 
     fn append(n: u64, completion: Completion) -> Operation {
-        Operation { process: 0, asked: Asked::Append { source: 1, writer: 0, n }, invoked: n, completion, completed: n }
+        Operation {
+            process: 0,
+            asked: Asked::Append { source: 1, writer: 0, n },
+            invoked: n,
+            completion,
+            completed: n,
+        }
     }
 
     fn ok() -> Completion {

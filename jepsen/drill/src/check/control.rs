@@ -1,11 +1,11 @@
 //! Checker 9: the state of masters and fence during the run.
 //!
-//! A leader that was replaced in a term does not lead in it again. Masters have equal states at an equal index. A
-//! process never decreases its term, its committed or its applied index. The newest epoch of a subtask in the target
-//! never decreases.
+//! A leader that was replaced in a term does not lead in it again. Masters have equal states at an
+//! equal index. A process never decreases its term, its committed or its applied index. The newest
+//! epoch of a subtask in the target never decreases.
 //!
-//! A leader is identified by term and node: one term can have several leaders, one after the other, each elected by a
-//! higher vote. So two masters may lead in one term.
+//! A leader is identified by term and node: one term can have several leaders, one after the other,
+//! each elected by a higher vote. So two masters may lead in one term.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ pub struct MasterSample {
     pub master: String,
     /// The process id of this master. It changes with every start.
     pub pid: u32,
-    /// The number of this master's disk. It changes when a master with an empty disk gets the same name.
+    /// The number of this master's disk. It changes when a master with an empty disk gets the same
+    /// name.
     pub disk: u32,
     pub is_leader: bool,
     pub term: u64,
@@ -46,14 +47,28 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
     let mut terms: BTreeMap<(&str, u32), u64> = BTreeMap::new();
     let mut indexes: BTreeMap<(&str, u32), (u64, u64)> = BTreeMap::new();
     for sample in masters {
-        let MasterSample { at_ms, master, pid, disk, is_leader, term, committed, applied, n_differing } = sample;
+        let MasterSample {
+            at_ms,
+            master,
+            pid,
+            disk,
+            is_leader,
+            term,
+            committed,
+            applied,
+            n_differing,
+        } = sample;
         if *n_differing > 0 {
-            violations.push(format!("at {at_ms} ms {master} tells of {n_differing} masters with another state"));
+            violations.push(format!(
+                "at {at_ms} ms {master} tells of {n_differing} masters with another state"
+            ));
         }
         if *is_leader {
             let still_leads = leaders.entry((*term, master, *pid)).or_insert(true);
             if !*still_leads {
-                violations.push(format!("at {at_ms} ms {master} leads again in term {term}, in which it was deposed"));
+                violations.push(format!(
+                    "at {at_ms} ms {master} leads again in term {term}, in which it was deposed"
+                ));
             }
         } else if let Some(still_leads) = leaders.get_mut(&(*term, master.as_str(), *pid)) {
             *still_leads = false;
@@ -67,7 +82,8 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
         let (old_committed, old_applied) = indexes.entry((master, *pid)).or_default();
         if committed < old_committed || applied < old_applied {
             violations.push(format!(
-                "at {at_ms} ms {master} has committed {committed} and applied {applied}, after {old_committed} and {old_applied}"
+                "at {at_ms} ms {master} has committed {committed} and applied {applied}, \
+                 after {old_committed} and {old_applied}"
             ));
         }
         *old_committed = (*old_committed).max(*committed);
@@ -77,12 +93,18 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
     for EpochSample { at_ms, source, epoch } in epochs {
         let newest = owners.entry(source).or_default();
         if epoch < newest {
-            violations.push(format!("at {at_ms} ms the newest epoch of {source} is {epoch}, after {newest}"));
+            violations.push(format!(
+                "at {at_ms} ms the newest epoch of {source} is {epoch}, after {newest}"
+            ));
         }
         *newest = (*newest).max(*epoch);
     }
-    let looked_at =
-        format!("{} answers of masters, {} leaders, {} looks at epochs", masters.len(), leaders.len(), epochs.len());
+    let looked_at = format!(
+        "{} answers of masters, {} leaders, {} looks at epochs",
+        masters.len(),
+        leaders.len(),
+        epochs.len()
+    );
     let n_seen = if leaders.is_empty() { 0 } else { masters.len().min(epochs.len()) };
     Finding::new(NAME, n_seen, looked_at, violations)
 }
@@ -112,7 +134,8 @@ mod tests {
 
     #[test]
     fn each_broken_rule_is_found() {
-        let verdict = |masters: &[MasterSample], epochs: &[EpochSample]| check(masters, epochs).verdict;
+        let verdict =
+            |masters: &[MasterSample], epochs: &[EpochSample]| check(masters, epochs).verdict;
         let good = [
             sample("m1", 1, true, 1, 5),
             sample("m2", 2, false, 1, 4),
@@ -121,9 +144,16 @@ mod tests {
         ];
         assert_eq!(verdict(&good, &[epoch(1), epoch(2)]), CheckOutcome::Pass);
         // a restarted process applies its log again
-        assert_eq!(verdict(&[good[0].clone(), sample("m1", 9, false, 1, 0)], &[epoch(1)]), CheckOutcome::Pass);
+        assert_eq!(
+            verdict(&[good[0].clone(), sample("m1", 9, false, 1, 0)], &[epoch(1)]),
+            CheckOutcome::Pass
+        );
         // two leaders in one term, one after the other
-        let deposed = [sample("m1", 1, true, 2, 5), sample("m2", 2, true, 2, 5), sample("m1", 1, false, 2, 5)];
+        let deposed = [
+            sample("m1", 1, true, 2, 5),
+            sample("m2", 2, true, 2, 5),
+            sample("m1", 1, false, 2, 5),
+        ];
         assert_eq!(verdict(&deposed, &[epoch(1)]), CheckOutcome::Pass);
         let back = [deposed.as_slice(), &[sample("m1", 1, true, 2, 6)]].concat();
         assert_eq!(verdict(&back, &[epoch(1)]), CheckOutcome::Fail);

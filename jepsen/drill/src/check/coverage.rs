@@ -15,16 +15,19 @@ pub fn check_effects(n_planned: usize, happened: &[Happened]) -> Finding {
     for fault in happened {
         match &fault.effect {
             Effect::Proven(_) => {}
-            Effect::NotSeen(why) => {
-                violations.push(format!("{} ({}): nothing was seen of it: {why}", fault.what, fault.whom))
-            }
+            Effect::NotSeen(why) => violations
+                .push(format!("{} ({}): nothing was seen of it: {why}", fault.what, fault.whom)),
             Effect::Skipped(why) => violations.push(format!("{}: was not done: {why}", fault.what)),
         }
     }
     if happened.len() < n_planned {
-        violations.push(format!("{} of {n_planned} planned faults were not reached", n_planned - happened.len()));
+        violations.push(format!(
+            "{} of {n_planned} planned faults were not reached",
+            n_planned - happened.len()
+        ));
     }
-    let n_proven = happened.iter().filter(|fault| matches!(fault.effect, Effect::Proven(_))).count();
+    let n_proven =
+        happened.iter().filter(|fault| matches!(fault.effect, Effect::Proven(_))).count();
     let looked_at = format!("{n_proven} of {n_planned} planned faults took effect");
     let mut finding = Finding::new("coverage: faults took effect", n_proven, looked_at, violations);
     if finding.verdict == CheckOutcome::Fail {
@@ -36,24 +39,31 @@ pub fn check_effects(n_planned: usize, happened: &[Happened]) -> Finding {
 
 /// As [`check_effects`] for a soak, which ends by the clock and repeats a step that had no effect.
 pub fn check_soak_effects(happened: &[Happened]) -> Finding {
-    let last_attempts: BTreeMap<usize, Happened> = happened.iter().map(|fault| (fault.step, fault.clone())).collect();
+    let last_attempts: BTreeMap<usize, Happened> =
+        happened.iter().map(|fault| (fault.step, fault.clone())).collect();
     let steps: Vec<Happened> = last_attempts.into_values().collect();
     let finding = check_effects(steps.len(), &steps);
-    Finding { looked_at: format!("{}, in {} attempts", finding.looked_at, happened.len()), ..finding }
+    Finding {
+        looked_at: format!("{}, in {} attempts", finding.looked_at, happened.len()),
+        ..finding
+    }
 }
 
-/// Checks that most planned backlogs were hit by their fault; concurrent faults prevent some. `None` if none was planned.
+/// Checks that most planned backlogs were hit by their fault; concurrent faults prevent some.
+/// `None` if none was planned.
 pub fn check_backlogs(happened: &[Happened]) -> Option<Finding> {
     let proven = happened.iter().filter(|fault| matches!(fault.effect, Effect::Proven(_)));
     let sizes: Vec<u64> = proven.filter_map(|fault| fault.n_pending).collect();
     let max = sizes.iter().max()?;
     let n_hit = sizes.iter().filter(|size| **size > 0).count();
-    let looked_at = format!("{n_hit} of {} planned backlogs, of up to {max} transactions", sizes.len());
+    let looked_at =
+        format!("{n_hit} of {} planned backlogs, of up to {max} transactions", sizes.len());
     let n_seen = if 2 * n_hit > sizes.len() { n_hit } else { 0 };
     Some(Finding::new("coverage: faults hit a backlog", n_seen, looked_at, Vec::new()))
 }
 
-/// Checks that sources moved between workers during the whole run, in addition to the moves that faults cause.
+/// Checks that sources moved between workers during the whole run, in addition to the moves that
+/// faults cause.
 pub fn check_churn(n_moved: u64) -> Finding {
     let looked_at = format!("{n_moved} ordered moves of a source to another worker");
     Finding::new(
@@ -64,14 +74,20 @@ pub fn check_churn(n_moved: u64) -> Finding {
     )
 }
 
-/// Checks that the target's binlog shows each part of a shard merge. `n_alters` were rolled over all shards of a table.
+/// Checks that the target's binlog shows each part of a shard merge. `n_alters` were rolled over
+/// all shards of a table.
 pub fn check_shards(n_alters: usize, proof: &ProofResult) -> Finding {
     let ProofResult { n_merged_ddls, n_returns, n_caught_up, n_other_columns, .. } = *proof;
     let looked_at = format!(
-        "{n_alters} ALTERs rolled out, {n_merged_ddls} DDLs on merged tables, {n_caught_up} row changes in {n_returns} \
-         catch-ups, {n_other_columns} from shards with other columns than the target"
+        "{n_alters} ALTERs rolled out, {n_merged_ddls} DDLs on merged tables, \
+         {n_caught_up} row changes in {n_returns} catch-ups, {n_other_columns} from shards with \
+         other columns than the target"
     );
-    let n_seen = if [n_merged_ddls, n_returns, n_caught_up, n_other_columns].contains(&0) { 0 } else { n_alters };
+    let n_seen = if [n_merged_ddls, n_returns, n_caught_up, n_other_columns].contains(&0) {
+        0
+    } else {
+        n_alters
+    };
     Finding::new("coverage: shards are altered and catch up", n_seen, looked_at, Vec::new())
 }
 
@@ -90,9 +106,17 @@ pub fn check_copies(n_rounds: usize, n_table_copies: usize) -> Finding {
 pub fn check_recovery(happened: &[Happened]) -> Finding {
     let violations = happened
         .iter()
-        .filter_map(|fault| fault.trouble.as_ref().map(|trouble| format!("{} ({}): {trouble}", fault.what, fault.whom)))
+        .filter_map(|fault| {
+            fault
+                .trouble
+                .as_ref()
+                .map(|trouble| format!("{} ({}): {trouble}", fault.what, fault.whom))
+        })
         .collect();
-    let looked_at = format!("{} faults, each until writes and rows of every source flowed again", happened.len());
+    let looked_at = format!(
+        "{} faults, each until writes and rows of every source flowed again",
+        happened.len()
+    );
     Finding::new("liveness: recovery after each fault", happened.len(), looked_at, violations)
 }
 
@@ -120,8 +144,13 @@ mod tests {
 
     #[test]
     fn shards_that_never_caught_up_are_no_pass() {
-        let all =
-            ProofResult { n_merged_ddls: 1, n_returns: 1, n_caught_up: 1, n_other_columns: 1, ..Default::default() };
+        let all = ProofResult {
+            n_merged_ddls: 1,
+            n_returns: 1,
+            n_caught_up: 1,
+            n_other_columns: 1,
+            ..Default::default()
+        };
         assert!(check_shards(4, &all).passed());
         assert!(!check_shards(4, &ProofResult { n_merged_ddls: 0, ..all.clone() }).passed());
         assert!(!check_shards(4, &ProofResult { n_caught_up: 0, ..all }).passed());
@@ -129,7 +158,10 @@ mod tests {
 
     #[test]
     fn one_round_or_no_table_copy_is_no_pass() {
-        assert_eq!([(2, 1), (1, 1), (2, 0)].map(|(a, b)| check_copies(a, b).passed()), [true, false, false]);
+        assert_eq!(
+            [(2, 1), (1, 1), (2, 0)].map(|(a, b)| check_copies(a, b).passed()),
+            [true, false, false]
+        );
     }
 
     #[test]
@@ -139,7 +171,10 @@ mod tests {
         assert_eq!(check_effects(2, std::slice::from_ref(&proven)).verdict, CheckOutcome::Unknown);
         assert_eq!(check_effects(0, &[]).verdict, CheckOutcome::Unknown);
         for effect in [Effect::NotSeen(String::new()), Effect::Skipped(String::new())] {
-            assert_eq!(check_effects(2, &[proven.clone(), happened(effect)]).verdict, CheckOutcome::Unknown);
+            assert_eq!(
+                check_effects(2, &[proven.clone(), happened(effect)]).verdict,
+                CheckOutcome::Unknown
+            );
         }
     }
 

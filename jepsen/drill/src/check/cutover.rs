@@ -1,7 +1,7 @@
 //! Checker 14: cutovers under faults are complete or undone, and keep every acknowledged write.
 //!
-//! [`check_merged`] judges the cutovers of the task that merges shards. [`check_round_trips`] and [`check_writes`] judge
-//! those of the task that moves to the target and back.
+//! [`check_merged`] judges the cutovers of the task that merges shards. [`check_round_trips`] and
+//! [`check_writes`] judge those of the task that moves to the target and back.
 
 use super::{Finding, append};
 use crate::{
@@ -43,7 +43,9 @@ impl End {
     fn is_acceptable(&self, was_hit: bool) -> bool {
         match self {
             Self::Committed => true,
-            Self::Undone { cause } => was_hit || ["leader-changed", "client-gone"].contains(&cause.as_str()),
+            Self::Undone { cause } => {
+                was_hit || ["leader-changed", "client-gone"].contains(&cause.as_str())
+            }
             Self::Failed { .. } => false,
         }
     }
@@ -60,7 +62,8 @@ pub struct Attempt {
     pub n_read_only: u64,
     /// Whether sources and target had the same rows after a commit.
     pub is_equal: bool,
-    /// Whether new rows reached the target again. After a commit, that takes `dmctl rollback --method discard`.
+    /// Whether new rows reached the target again. After a commit, that takes
+    /// `dmctl rollback --method discard`.
     pub has_recovered: bool,
 }
 
@@ -89,11 +92,19 @@ pub fn check_merged(attempts: &[Attempt]) -> Finding {
             (!it.has_recovered).then_some("replication did not resume")
         }
     };
-    let violations = attempts.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
-    let is_covered = (attempts.iter().any(|it| it.was_hit) || attempts.iter().all(|it| it.fault.is_none()))
+    let violations =
+        attempts.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
+    let is_covered = (attempts.iter().any(|it| it.was_hit)
+        || attempts.iter().all(|it| it.fault.is_none()))
         && attempts.iter().any(|it| it.end == End::Committed);
-    let looked_at: Vec<_> = attempts.iter().map(|it| describe(it.fault.as_ref(), it.was_hit, &it.end)).collect();
-    Finding::new(MERGED, if is_covered { attempts.len() } else { 0 }, looked_at.join("; "), violations)
+    let looked_at: Vec<_> =
+        attempts.iter().map(|it| describe(it.fault.as_ref(), it.was_hit, &it.end)).collect();
+    Finding::new(
+        MERGED,
+        if is_covered { attempts.len() } else { 0 },
+        looked_at.join("; "),
+        violations,
+    )
 }
 
 /// Passes only if every planned fault hit a cutover, and [`MIN_COMMITS`] were committed.
@@ -108,15 +119,23 @@ pub fn check_round_trips(planned: &[Strike], moves: &[Move]) -> Finding {
             (!it.is_writable).then_some("the application cannot write")
         }
     };
-    let violations = moves.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
+    let violations =
+        moves.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
     let has_hit = |strike| moves.iter().any(|it| it.was_hit && it.strike.as_ref() == Some(strike));
     let is_covered = planned.iter().all(has_hit) && n_commits(moves) >= MIN_COMMITS;
-    let looked_at: Vec<_> = moves.iter().map(|it| describe(it.strike.as_ref(), it.was_hit, &it.end)).collect();
-    Finding::new(ROUND_TRIPS, if is_covered { moves.len() } else { 0 }, looked_at.join("; "), violations)
+    let looked_at: Vec<_> =
+        moves.iter().map(|it| describe(it.strike.as_ref(), it.was_hit, &it.end)).collect();
+    Finding::new(
+        ROUND_TRIPS,
+        if is_covered { moves.len() } else { 0 },
+        looked_at.join("; "),
+        violations,
+    )
 }
 
-/// Every table must have each acknowledged write once, and no refused one. A writer tries both sides in turn, so the side
-/// that acknowledges changes exactly once for each commit, unless both are writable. The side is the `source` of a write.
+/// Every table must have each acknowledged write once, and no refused one. A writer tries both
+/// sides in turn, so the side that acknowledges changes exactly once for each commit, unless both
+/// are writable. The side is the `source` of a write.
 pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -> Finding {
     let acknowledged = history.iter().filter_map(|it| match (&it.asked, &it.completion) {
         (Asked::Append { source, .. }, Completion::Ok { .. }) => Some((*source, it)),
@@ -125,8 +144,10 @@ pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -
     let acknowledged: Vec<_> = acknowledged.collect();
     let n_acknowledged = acknowledged.len();
     let n_changes = n_changes(acknowledged);
-    let mut violations =
-        Vec::from_iter((n_changes > n_commits).then(|| format!("{BOTH_WRITABLE}: the side changed {n_changes} times")));
+    let mut violations = Vec::from_iter(
+        (n_changes > n_commits)
+            .then(|| format!("{BOTH_WRITABLE}: the side changed {n_changes} times")),
+    );
     for (name, rows) in tables {
         let found = append::check(history, rows.iter().copied()).violations;
         violations.extend(found.into_iter().map(|violation| format!("{name}: {violation}")));
@@ -139,8 +160,8 @@ pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -
     Finding::new(WRITES, if tables.is_empty() { 0 } else { n_acknowledged }, looked_at, violations)
 }
 
-/// How often the side must have changed, beginning at the source: the longest chain of writes to alternating sides, by any
-/// clients, in which each write begins after the previous one has ended.
+/// How often the side must have changed, beginning at the source: the longest chain of writes to
+/// alternating sides, by any clients, in which each write begins after the previous one has ended.
 fn n_changes(mut writes: Vec<(u64, &Operation)>) -> usize {
     writes.sort_by_key(|(_, it)| it.completed);
     let mut n_changes = 0;
@@ -154,9 +175,14 @@ fn n_changes(mut writes: Vec<(u64, &Operation)>) -> usize {
     n_changes
 }
 
-/// `client` writes through a proxy that no fault hits, so it must see no error and keep its connections.
+/// `client` writes through a proxy that no fault hits, so it must see no error and keep its
+/// connections.
 pub fn check_unnoticed(history: &[Operation], client: u64) -> Finding {
-    let own = || history.iter().filter(|it| matches!(it.asked, Asked::Append { writer, .. } if writer == client));
+    let own = || {
+        history
+            .iter()
+            .filter(|it| matches!(it.asked, Asked::Append { writer, .. } if writer == client))
+    };
     let errors = own().filter_map(|it| match &it.completion {
         Completion::Fail { error } | Completion::Info { error } => {
             (error != OTHER_SIDE).then(|| format!("at {} ms: {error}", it.completed / 1_000_000))
@@ -169,12 +195,19 @@ pub fn check_unnoticed(history: &[Operation], client: u64) -> Finding {
     Finding::new(UNNOTICED, n_seen, looked_at, errors.collect())
 }
 
-/// The negative control. `found` is the result of [`check_writes`] after the test itself has lifted the write block.
+/// The negative control. `found` is the result of [`check_writes`] after the test itself has lifted
+/// the write block.
 pub fn check_control(found: &Finding) -> Finding {
     let expected = [BOTH_WRITABLE, "is there 0 times"];
-    let missed = expected.iter().filter(|text| !found.violations.iter().any(|it| it.contains(*text)));
+    let missed =
+        expected.iter().filter(|text| !found.violations.iter().any(|it| it.contains(*text)));
     let violations = missed.map(|text| format!("not reported: {text}")).collect();
-    Finding::new(CONTROL, 1, "a second writable side, and the writes that it loses".to_owned(), violations)
+    Finding::new(
+        CONTROL,
+        1,
+        "a second writable side, and the writes that it loses".to_owned(),
+        violations,
+    )
 }
 
 /// How often the application has changed sides.
@@ -215,7 +248,10 @@ mod tests {
         };
         let taken_back = || Attempt { n_read_only: 0, end: undone("failed"), ..done() };
         assert!(check_merged(&[done(), taken_back()]).passed());
-        assert_eq!(check_merged(&[Attempt { was_hit: false, ..done() }]).verdict, CheckOutcome::Unknown);
+        assert_eq!(
+            check_merged(&[Attempt { was_hit: false, ..done() }]).verdict,
+            CheckOutcome::Unknown
+        );
         assert_eq!(check_merged(&[taken_back()]).verdict, CheckOutcome::Unknown);
         for broken in [
             Attempt { is_equal: false, ..done() },
@@ -232,13 +268,24 @@ mod tests {
     #[test]
     fn each_broken_rule_of_a_round_trip_is_found() {
         let planned = [Strike { fault: Fault::KillSessions, moment: Moment::AfterCommit }];
-        let done = Move { strike: Some(planned[0].clone()), was_hit: true, end: End::Committed, is_writable: true };
+        let done = Move {
+            strike: Some(planned[0].clone()),
+            was_hit: true,
+            end: End::Committed,
+            is_writable: true,
+        };
         let missed = Move { was_hit: false, ..done.clone() };
         let verdict = |moves: Vec<Move>| check_round_trips(&planned, &moves).verdict;
         let with = |last: Move| verdict([vec![done.clone(); MIN_COMMITS], vec![last]].concat());
-        assert_eq!(with(Move { end: undone("leader-changed"), ..missed.clone() }), CheckOutcome::Pass);
+        assert_eq!(
+            with(Move { end: undone("leader-changed"), ..missed.clone() }),
+            CheckOutcome::Pass
+        );
         assert_eq!(with(Move { end: undone("timed-out"), ..missed.clone() }), CheckOutcome::Fail);
-        assert_eq!(with(Move { end: undone("leader-changed"), ..done.clone() }), CheckOutcome::Fail);
+        assert_eq!(
+            with(Move { end: undone("leader-changed"), ..done.clone() }),
+            CheckOutcome::Fail
+        );
         assert_eq!(with(Move { is_writable: false, ..done.clone() }), CheckOutcome::Fail);
         assert_eq!(verdict(vec![done.clone(); MIN_COMMITS - 1]), CheckOutcome::Unknown);
         assert_eq!(verdict(vec![missed; MIN_COMMITS]), CheckOutcome::Unknown);
@@ -255,10 +302,16 @@ mod tests {
             completed: n,
         };
         let check = |n_commits, copy: &[append::Row]| {
-            check_writes(&rows.map(write), n_commits, &[("a".to_owned(), rows.into()), ("b".to_owned(), copy.into())])
+            check_writes(
+                &rows.map(write),
+                n_commits,
+                &[("a".to_owned(), rows.into()), ("b".to_owned(), copy.into())],
+            )
         };
         assert!(check(2, &rows).passed());
-        for broken in [check(1, &rows), check(2, &rows[1..]), check(2, &[&rows[..], &rows[..1]].concat())] {
+        for broken in
+            [check(1, &rows), check(2, &rows[1..]), check(2, &[&rows[..], &rows[..1]].concat())]
+        {
             assert_eq!(broken.verdict, CheckOutcome::Fail);
             assert!(!check_control(&broken).passed());
         }
@@ -266,8 +319,14 @@ mod tests {
 
         let mut history = rows.map(write);
         history[2].invoked = 1;
-        assert!(check_writes(&history, 1, &[("a".to_owned(), rows.into())]).passed(), "a late answer of the source");
+        assert!(
+            check_writes(&history, 1, &[("a".to_owned(), rows.into())]).passed(),
+            "a late answer of the source"
+        );
         history[1].completion = Completion::Info { error: "closed".to_owned() };
-        assert_eq!([0, 1].map(|it| check_unnoticed(&history, it).verdict), [CheckOutcome::Pass, CheckOutcome::Fail]);
+        assert_eq!(
+            [0, 1].map(|it| check_unnoticed(&history, it).verdict),
+            [CheckOutcome::Pass, CheckOutcome::Fail]
+        );
     }
 }

@@ -32,7 +32,10 @@ mod tests {
     #[test]
     fn a_panic_is_found() {
         assert_eq!(check([("m1", "[INFO] all is well")]).verdict, CheckOutcome::Pass);
-        assert_eq!(check([("m1", "[INFO] well\nthread 'main' panicked at src/x.rs:1")]).verdict, CheckOutcome::Fail);
+        assert_eq!(
+            check([("m1", "[INFO] well\nthread 'main' panicked at src/x.rs:1")]).verdict,
+            CheckOutcome::Fail
+        );
         assert_eq!(check([("m1", "")]).verdict, CheckOutcome::Unknown);
     }
 }

@@ -1,8 +1,10 @@
-//! Checker 1: each register is linearizable (Wing and Gong's search with Lowe's memory of visited states).
+//! Checker 1: each register is linearizable (Wing and Gong's search with Lowe's memory of visited
+//! states).
 //!
-//! Registers are independent, so each is searched separately. An operation whose result is unknown may take effect at
-//! any time after it was requested, or never. The finding names the register without a valid order, and the longest
-//! beginning that has one. A search with more than [`MAX_STEPS`] steps is undecided, which is not a pass.
+//! Registers are independent, so each is searched separately. An operation whose result is unknown
+//! may take effect at any time after it was requested, or never. The finding names the register
+//! without a valid order, and the longest beginning that has one. A search with more than
+//! [`MAX_STEPS`] steps is undecided, which is not a pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,13 +63,17 @@ pub fn check(history: &[Operation]) -> Finding {
         match search(calls) {
             Search::Found => {}
             Search::None { n_ordered } => violations.push(format!(
-                "register {key}: no order of its {} operations explains the answers; at most {n_ordered} of them can be ordered",
+                "register {key}: no order of its {} operations explains the answers; \
+                 at most {n_ordered} of them can be ordered",
                 calls.len()
             )),
-            Search::TooLong => undecided.push(format!("register {key}: undecided after {MAX_STEPS} steps")),
+            Search::TooLong => {
+                undecided.push(format!("register {key}: undecided after {MAX_STEPS} steps"))
+            }
         }
     }
-    let looked_at = format!("{n_calls} operations on {} registers, {n_open} of them open", registers.len());
+    let looked_at =
+        format!("{n_calls} operations on {} registers, {n_open} of them open", registers.len());
     let mut finding = Finding::new(NAME, n_calls, looked_at, violations);
     if !undecided.is_empty() && finding.passed() {
         finding.verdict = CheckOutcome::Unknown;
@@ -92,14 +98,21 @@ fn call(operation: &Operation) -> Option<(u64, Call)> {
             };
             (*key, Step::Cas { expect: *expect, value: *value, swapped })
         }
-        // operations without an effect, reads without an answer, and operations that are not for a register
-        (Asked::Read { .. } | Asked::Write { .. } | Asked::Append { .. } | Asked::Transfer { .. }, _) => return None,
+        // operations without an effect, reads without an answer, and operations that are not for a
+        // register
+        (
+            Asked::Read { .. }
+            | Asked::Write { .. }
+            | Asked::Append { .. }
+            | Asked::Transfer { .. },
+            _,
+        ) => return None,
     };
     Some((key, Call { invoked: operation.invoked, returned, step }))
 }
 
-/// The register after this step, or `None` if the step is not possible now. If the result of a compare-and-swap is not
-/// known, it is only tried where it would succeed.
+/// The register after this step, or `None` if the step is not possible now. If the result of a
+/// compare-and-swap is not known, it is only tried where it would succeed.
 fn apply(state: Option<u64>, step: Step) -> Option<Option<u64>> {
     match step {
         Step::Read { seen } => (seen == state).then_some(state),
@@ -174,8 +187,8 @@ fn search(calls: &[Call]) -> Search {
     Search::None { n_ordered: n_best }
 }
 
-/// Values that an answer contained, or that a compare-and-swap expects. If a write has no answer and its value is not
-/// among these, only one thing matters about it: comparisons fail after it.
+/// Values that an answer contained, or that a compare-and-swap expects. If a write has no answer
+/// and its value is not among these, only one thing matters about it: comparisons fail after it.
 fn wanted(calls: &[Call]) -> BTreeSet<u64> {
     let values = calls.iter().filter_map(|call| match call.step {
         Step::Read { seen } => seen,
@@ -185,18 +198,26 @@ fn wanted(calls: &[Call]) -> BTreeSet<u64> {
     values.collect()
 }
 
-/// A node of the search: the call that was added last, and the calls that may come next. The best one is last.
+/// A node of the search: the call that was added last, and the calls that may come next. The best
+/// one is last.
 struct Node {
     took: Option<usize>,
     options: Vec<(usize, Option<u64>)>,
 }
 
 impl Node {
-    /// Finds the calls that may come next: no call that is left may have ended before they began. Calls with a known
-    /// result are better than those without. Among writes without a known result, whose values nobody saw, all are
-    /// equivalent, so only the first one is tried. The same is true for such compare-and-swaps, because values are
-    /// unique and an old one never comes back.
-    fn new(took: Option<usize>, state: Option<u64>, calls: &[Call], taken: &Taken, wanted: &BTreeSet<u64>) -> Self {
+    /// Finds the calls that may come next: no call that is left may have ended before they began.
+    /// Calls with a known result are better than those without. Among writes without a known
+    /// result, whose values nobody saw, all are equivalent, so only the first one is tried. The
+    /// same is true for such compare-and-swaps, because values are unique and an old one never
+    /// comes back.
+    fn new(
+        took: Option<usize>,
+        state: Option<u64>,
+        calls: &[Call],
+        taken: &Taken,
+        wanted: &BTreeSet<u64>,
+    ) -> Self {
         let mut earliest_return = u64::MAX;
         let mut certain = Vec::new();
         let mut open = Vec::new();
@@ -243,7 +264,12 @@ mod tests {
     }
 
     fn write(value: u64, invoked: u64, completed: u64) -> Operation {
-        operation(Asked::Write { key: 1, value }, invoked, Completion::Ok { read: None, revision: None }, completed)
+        operation(
+            Asked::Write { key: 1, value },
+            invoked,
+            Completion::Ok { read: None, revision: None },
+            completed,
+        )
     }
 
     fn lost_write(value: u64, invoked: u64) -> Operation {
@@ -256,10 +282,21 @@ mod tests {
     }
 
     fn read(seen: Option<u64>, invoked: u64, completed: u64) -> Operation {
-        operation(Asked::Read { key: 1 }, invoked, Completion::Ok { read: seen, revision: None }, completed)
+        operation(
+            Asked::Read { key: 1 },
+            invoked,
+            Completion::Ok { read: seen, revision: None },
+            completed,
+        )
     }
 
-    fn cas(expect: Option<u64>, value: u64, swapped: bool, invoked: u64, completed: u64) -> Operation {
+    fn cas(
+        expect: Option<u64>,
+        value: u64,
+        swapped: bool,
+        invoked: u64,
+        completed: u64,
+    ) -> Operation {
         let completion = if swapped {
             Completion::Ok { read: None, revision: None }
         } else {
@@ -275,7 +312,12 @@ mod tests {
     #[test]
     fn answers_that_an_order_explains_pass() {
         assert_eq!(
-            verdict(&[write(1, 0, 10), read(None, 1, 2), read(Some(1), 3, 4), read(Some(1), 11, 12)]),
+            verdict(&[
+                write(1, 0, 10),
+                read(None, 1, 2),
+                read(Some(1), 3, 4),
+                read(Some(1), 11, 12)
+            ]),
             CheckOutcome::Pass
         );
         assert_eq!(
@@ -286,7 +328,10 @@ mod tests {
 
     #[test]
     fn a_stale_read_is_found() {
-        assert_eq!(verdict(&[write(1, 0, 1), write(2, 2, 3), read(Some(1), 4, 5)]), CheckOutcome::Fail);
+        assert_eq!(
+            verdict(&[write(1, 0, 1), write(2, 2, 3), read(Some(1), 4, 5)]),
+            CheckOutcome::Fail
+        );
     }
 
     #[test]
@@ -311,11 +356,22 @@ mod tests {
     #[test]
     fn a_write_without_an_answer_may_come_late_or_never_but_not_before_it_was_asked() {
         assert_eq!(
-            verdict(&[write(1, 0, 1), lost_write(2, 2), read(Some(1), 50, 51), read(Some(2), 52, 53)]),
+            verdict(&[
+                write(1, 0, 1),
+                lost_write(2, 2),
+                read(Some(1), 50, 51),
+                read(Some(2), 52, 53)
+            ]),
             CheckOutcome::Pass
         );
-        assert_eq!(verdict(&[write(1, 0, 1), lost_write(2, 2), read(Some(1), 50, 51)]), CheckOutcome::Pass);
-        assert_eq!(verdict(&[write(1, 0, 1), read(Some(2), 2, 3), lost_write(2, 5)]), CheckOutcome::Fail);
+        assert_eq!(
+            verdict(&[write(1, 0, 1), lost_write(2, 2), read(Some(1), 50, 51)]),
+            CheckOutcome::Pass
+        );
+        assert_eq!(
+            verdict(&[write(1, 0, 1), read(Some(2), 2, 3), lost_write(2, 5)]),
+            CheckOutcome::Fail
+        );
         assert_eq!(
             verdict(&[
                 write(1, 0, 1),
@@ -336,7 +392,9 @@ mod tests {
     #[test]
     fn many_writes_without_an_answer_are_decided() {
         let mut history: Vec<Operation> = (0..60).map(|n| lost_write(100 + n, n)).collect();
-        history.extend((0..40).map(|n| cas(Some(1000 + n), 2000 + n, false, 200 + 2 * n, 201 + 2 * n)));
+        history.extend(
+            (0..40).map(|n| cas(Some(1000 + n), 2000 + n, false, 200 + 2 * n, 201 + 2 * n)),
+        );
         history.push(write(1, 400, 401));
         history.push(read(Some(130), 402, 403));
         history.push(read(Some(117), 404, 405));
@@ -346,23 +404,32 @@ mod tests {
         assert_eq!(verdict(&history), CheckOutcome::Fail);
     }
 
-    /// What the five clients of the smoke profile do to one register in eight seconds, while nobody answers for the
-    /// time `outage`. Operations without an answer take effect soon, late or never.
+    /// What the five clients of the smoke profile do to one register in eight seconds, while nobody
+    /// answers for the time `outage`. Operations without an answer take effect soon, late or never.
     fn with_an_outage(seed: u64, outage: &std::ops::Range<u64>) -> Vec<Operation> {
         let mut random = Rng::with_seed(seed);
         let mut asked = Vec::new();
         for client in 0..5 {
             let mut now = 0;
             loop {
-                // a client waits 20 to 60 ms between operations, and one in three is for this register
+                // a client waits 20 to 60 ms between operations, and one in three is for this
+                // register
                 now += random.u64(20..=180);
                 if now > 8000 {
                     break;
                 }
                 let is_open = outage.contains(&now);
                 let took = if is_open && random.bool() { 1500 } else { random.u64(1..=60) };
-                let (has_effect, late) = if is_open { (random.u64(..3) == 0, 3000) } else { (true, took) };
-                asked.push((now + random.u64(..late), has_effect, client, is_open, now, now + took));
+                let (has_effect, late) =
+                    if is_open { (random.u64(..3) == 0, 3000) } else { (true, took) };
+                asked.push((
+                    now + random.u64(..late),
+                    has_effect,
+                    client,
+                    is_open,
+                    now,
+                    now + took,
+                ));
                 now += took + if is_open { 300 } else { 0 };
             }
         }
@@ -380,13 +447,22 @@ mod tests {
             if !is_open && (kind == 0 || takes) {
                 seen[client] = state;
             }
-            let asked = if kind == 1 { Asked::Write { key: 1, value } } else { Asked::Cas { key: 1, expect, value } };
+            let asked = if kind == 1 {
+                Asked::Write { key: 1, value }
+            } else {
+                Asked::Cas { key: 1, expect, value }
+            };
             match kind {
                 // a read without an answer says nothing
                 0 if is_open => {}
                 0 => history.push(read(state, invoked, completed)),
                 _ if is_open => {
-                    history.push(operation(asked, invoked, Completion::Info { error: String::new() }, completed));
+                    history.push(operation(
+                        asked,
+                        invoked,
+                        Completion::Info { error: String::new() },
+                        completed,
+                    ));
                 }
                 1 => history.push(write(value, invoked, completed)),
                 _ => history.push(cas(expect, value, takes, invoked, completed)),
@@ -400,13 +476,17 @@ mod tests {
         for seed in 0..60 {
             for outage in [0..0, 3000..5000, 1000..7500] {
                 let finding = check(&with_an_outage(seed, &outage));
-                assert_eq!(finding.verdict, CheckOutcome::Pass, "seed {seed}, {outage:?}: {finding:?}");
+                assert_eq!(
+                    finding.verdict,
+                    CheckOutcome::Pass,
+                    "seed {seed}, {outage:?}: {finding:?}"
+                );
             }
         }
     }
 
-    /// A correct register that several clients use at the same time. With `stale`, some reads get the value from before
-    /// the last change.
+    /// A correct register that several clients use at the same time. With `stale`, some reads get
+    /// the value from before the last change.
     fn simulated(seed: u64, stale: bool) -> Vec<Operation> {
         let mut random = Rng::with_seed(seed);
         let mut state = None;

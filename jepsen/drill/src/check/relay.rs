@@ -1,12 +1,15 @@
-//! Checker 13: every relay log file is a prefix of the source's binlog file, and replication reads the relay log.
+//! Checker 13: every relay log file is a prefix of the source's binlog file, and replication reads
+//! the relay log.
 //!
-//! A subtask falls back to the source if the relay log is damaged, so the checkers of rows would not notice.
+//! A subtask falls back to the source if the relay log is damaged, so the checkers of rows would
+//! not notice.
 
 use std::collections::BTreeMap;
 
 use super::Finding;
 
-/// The end of MariaDB's format description event, whose flags and timestamp the source changes when it sends it.
+/// The end of MariaDB's format description event, whose flags and timestamp the source changes when
+/// it sends it.
 const HEADER_BYTES: usize = 256;
 
 /// What the samples of a relay log showed.
@@ -46,7 +49,9 @@ fn is_artificial_rotate(bytes: &[u8]) -> bool {
     let event_type = header[4];
     let size = &header[9..13];
     let flags = header[17];
-    event_type == ROTATE && flags & ARTIFICIAL != 0 && u32::try_from(bytes.len()).is_ok_and(|n| size == n.to_le_bytes())
+    event_type == ROTATE
+        && flags & ARTIFICIAL != 0
+        && u32::try_from(bytes.len()).is_ok_and(|n| size == n.to_le_bytes())
 }
 
 /// Passes if no file differed, and the subtask read the relay log more often than the source.
@@ -58,7 +63,9 @@ pub fn check(observed: &Observed) -> Finding {
         compared_bytes.len(),
         n_local + n_remote
     );
-    let violations = damaged.iter().map(|(name, offset)| format!("{name} differs from the source at offset {offset}"));
+    let violations = damaged
+        .iter()
+        .map(|(name, offset)| format!("{name} differs from the source at offset {offset}"));
     let n_seen = if n_local > n_remote { n_bytes } else { 0 };
     Finding::new("13 relay log: equals the binlog", n_seen, looked_at, violations.collect())
 }

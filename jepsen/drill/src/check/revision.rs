@@ -1,8 +1,9 @@
 //! Checker 2: answers agree with the log's own numbers.
 //!
-//! It is linear in the length of a history, so it checks everything. Every answer contains the revision that was
-//! written or read. No two writes have the same revision; a read at a revision returns what was written there; and an
-//! operation that ended before another began has no larger revision.
+//! It is linear in the length of a history, so it checks everything. Every answer contains the
+//! revision that was written or read. No two writes have the same revision; a read at a revision
+//! returns what was written there; and an operation that ended before another began has no larger
+//! revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,13 +32,17 @@ pub fn check(history: &[Operation]) -> Finding {
     for operation in history {
         let (key, write, read) = match &operation.asked {
             Asked::Read { key } => (*key, None, true),
-            Asked::Write { key, value } | Asked::Cas { key, value, .. } => (*key, Some(*value), false),
+            Asked::Write { key, value } | Asked::Cas { key, value, .. } => {
+                (*key, Some(*value), false)
+            }
             Asked::Append { .. } | Asked::Transfer { .. } => continue,
         };
         let (revision, is_write) = match (&operation.completion, write) {
             (Completion::Ok { revision: Some(revision), .. }, Some(value)) => {
                 if let Some((other, _)) = written.insert(*revision, (key, value)) {
-                    violations.push(format!("revision {revision} was given to writes of registers {other} and {key}"));
+                    violations.push(format!(
+                        "revision {revision} was given to writes of registers {other} and {key}"
+                    ));
                 }
                 (*revision, true)
             }
@@ -63,7 +68,8 @@ pub fn check(history: &[Operation]) -> Finding {
             (None, Some(seen)) if open.contains(&(*key, *seen)) => {}
             (None, None) if *revision == 0 => {}
             (found, _) => violations.push(format!(
-                "a read of register {key} at revision {revision} saw {seen:?}; written there was {found:?}"
+                "a read of register {key} at revision {revision} saw {seen:?}; \
+                 written there was {found:?}"
             )),
         }
     }
@@ -76,7 +82,8 @@ pub fn check(history: &[Operation]) -> Finding {
 
 /// Finds answers with a lower revision than an answer that was complete before they were requested.
 fn backwards(key: u64, answers: &mut [Answer]) -> Vec<String> {
-    let mut by_completion: Vec<(u64, u64)> = answers.iter().map(|answer| (answer.completed, answer.revision)).collect();
+    let mut by_completion: Vec<(u64, u64)> =
+        answers.iter().map(|answer| (answer.completed, answer.revision)).collect();
     by_completion.sort_unstable();
     answers.sort_by_key(|answer| answer.invoked);
     let mut done = by_completion.into_iter().peekable();
@@ -86,11 +93,13 @@ fn backwards(key: u64, answers: &mut [Answer]) -> Vec<String> {
         while let Some((_, revision)) = done.next_if(|(completed, _)| *completed < answer.invoked) {
             newest = newest.max(Some(revision));
         }
-        let is_behind =
-            newest.is_some_and(|newest| answer.revision < newest || (answer.is_write && answer.revision == newest));
+        let is_behind = newest.is_some_and(|newest| {
+            answer.revision < newest || (answer.is_write && answer.revision == newest)
+        });
         if is_behind {
             found.push(format!(
-                "register {key}: an answer asked at {} ns has revision {}, though {} was complete before",
+                "register {key}: an answer asked at {} ns has revision {}, \
+                 though {} was complete before",
                 answer.invoked,
                 answer.revision,
                 newest.unwrap_or_default()
@@ -107,12 +116,24 @@ mod tests {
 
     fn write(value: u64, revision: u64, invoked: u64) -> Operation {
         let completion = Completion::Ok { read: None, revision: Some(revision) };
-        Operation { process: 0, asked: Asked::Write { key: 1, value }, invoked, completion, completed: invoked + 5 }
+        Operation {
+            process: 0,
+            asked: Asked::Write { key: 1, value },
+            invoked,
+            completion,
+            completed: invoked + 5,
+        }
     }
 
     fn read(seen: Option<u64>, revision: u64, invoked: u64) -> Operation {
         let completion = Completion::Ok { read: seen, revision: Some(revision) };
-        Operation { process: 1, asked: Asked::Read { key: 1 }, invoked, completion, completed: invoked + 5 }
+        Operation {
+            process: 1,
+            asked: Asked::Read { key: 1 },
+            invoked,
+            completion,
+            completed: invoked + 5,
+        }
     }
 
     fn verdict(history: &[Operation]) -> CheckOutcome {
@@ -129,7 +150,10 @@ mod tests {
 
     #[test]
     fn a_number_that_goes_back_is_found() {
-        assert_eq!(verdict(&[write(1, 3, 0), write(2, 4, 10), read(Some(1), 3, 20)]), CheckOutcome::Fail);
+        assert_eq!(
+            verdict(&[write(1, 3, 0), write(2, 4, 10), read(Some(1), 3, 20)]),
+            CheckOutcome::Fail
+        );
         assert_eq!(verdict(&[write(1, 4, 0), write(2, 3, 10)]), CheckOutcome::Fail);
     }
 

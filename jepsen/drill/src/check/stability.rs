@@ -1,6 +1,7 @@
 //! Checker 17: a flood of requests causes no election, and no worker loses its lease.
 //!
-//! It compares the masters' counters before and after each flood, during which no other fault is active.
+//! It compares the masters' counters before and after each flood, during which no other fault is
+//! active.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,10 @@ pub struct Counters {
 }
 
 /// The elections and lost leases between two observations of all masters, by name.
-pub fn disruptions(before: &BTreeMap<String, Counters>, after: &BTreeMap<String, Counters>) -> Vec<String> {
+pub fn disruptions(
+    before: &BTreeMap<String, Counters>,
+    after: &BTreeMap<String, Counters>,
+) -> Vec<String> {
     let mut found = Vec::new();
     for (master, before) in before {
         let Some(after) = after.get(master) else {
@@ -29,7 +33,11 @@ pub fn disruptions(before: &BTreeMap<String, Counters>, after: &BTreeMap<String,
         for (what, before, after) in [
             ("election: the term", before.term, after.term),
             ("election: the number of leaderships", before.n_leaderships, after.n_leaderships),
-            ("lost lease: the number of expired sessions", before.n_expired_sessions, after.n_expired_sessions),
+            (
+                "lost lease: the number of expired sessions",
+                before.n_expired_sessions,
+                after.n_expired_sessions,
+            ),
         ] {
             if before != after {
                 found.push(format!("{what} of {master} went from {before} to {after}"));
@@ -46,7 +54,9 @@ pub fn check(happened: &[Happened]) -> Option<Finding> {
     for fault in happened {
         let Some(disruptions) = &fault.disruptions else { continue };
         n_floods += 1;
-        violations.extend(disruptions.iter().map(|text| format!("flood at {} ms: {text}", fault.begin_ms)));
+        violations.extend(
+            disruptions.iter().map(|text| format!("flood at {} ms: {text}", fault.begin_ms)),
+        );
     }
     (n_floods > 0).then(|| Finding::new(NAME, n_floods, format!("{n_floods} floods"), violations))
 }

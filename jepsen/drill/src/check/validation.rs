@@ -1,7 +1,7 @@
 //! Checker 12: validation reports no false difference.
 //!
-//! Silence alone proves nothing, so validators must also have compared rows during the faults, and must find the damage
-//! that is planted at the end.
+//! Silence alone proves nothing, so validators must also have compared rows during the faults, and
+//! must find the damage that is planted at the end.
 
 use std::collections::BTreeMap;
 
@@ -39,23 +39,39 @@ impl Observed {
 
 /// Checks that nothing was reported.
 pub fn check_silence(observed: &Observed) -> Finding {
-    let violations = observed.reports.iter().map(|(report, at_ms)| format!("at {} s: {report}", at_ms / 1000));
-    let looked_at = format!("{} samples of {} validators", observed.n_samples, observed.progress.len());
-    Finding::new("12 validation: no false difference", observed.n_samples, looked_at, violations.collect())
+    let violations =
+        observed.reports.iter().map(|(report, at_ms)| format!("at {} s: {report}", at_ms / 1000));
+    let looked_at =
+        format!("{} samples of {} validators", observed.n_samples, observed.progress.len());
+    Finding::new(
+        "12 validation: no false difference",
+        observed.n_samples,
+        looked_at,
+        violations.collect(),
+    )
 }
 
 /// Checks that every validator has compared changed rows.
 pub fn check_progress(observed: &Observed) -> Finding {
-    let n_seen = observed.progress.values().map(|it| usize::from(it.n_changes > 0)).min().unwrap_or_default();
-    let describe = |(name, it): (_, &Progress)| format!("{name}: {} passes, {} changes", it.n_passes, it.n_changes);
+    let n_seen = observed
+        .progress
+        .values()
+        .map(|it| usize::from(it.n_changes > 0))
+        .min()
+        .unwrap_or_default();
+    let describe = |(name, it): (_, &Progress)| {
+        format!("{name}: {} passes, {} changes", it.n_passes, it.n_changes)
+    };
     let looked_at = observed.progress.iter().map(describe).collect::<Vec<_>>().join("; ");
     Finding::new("coverage: validation compares during faults", n_seen, looked_at, Vec::new())
 }
 
 /// Checks that exactly the planted differences were reported.
 pub fn check_damage(planted: &[String], reported: &[String]) -> Finding {
-    let missed = planted.iter().filter(|it| !reported.contains(it)).map(|it| format!("not reported: {it}"));
-    let invented = reported.iter().filter(|it| !planted.contains(it)).map(|it| format!("not planted: {it}"));
+    let missed =
+        planted.iter().filter(|it| !reported.contains(it)).map(|it| format!("not reported: {it}"));
+    let invented =
+        reported.iter().filter(|it| !planted.contains(it)).map(|it| format!("not planted: {it}"));
     let looked_at = format!("{} rows damaged, {} reported", planted.len(), reported.len());
     Finding::new(DAMAGE, planted.len(), looked_at, missed.chain(invented).collect())
 }
@@ -89,6 +105,9 @@ mod tests {
     #[test]
     fn exactly_the_planted_damage_must_be_reported() {
         assert!(check_damage(&["a".into()], &["a".into()]).passed());
-        assert_eq!(check_damage(&["a".into()], &["b".into()]).violations, ["not reported: a", "not planted: b"]);
+        assert_eq!(
+            check_damage(&["a".into()], &["b".into()]).violations,
+            ["not reported: a", "not planted: b"]
+        );
     }
 }

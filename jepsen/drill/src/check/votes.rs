@@ -1,7 +1,8 @@
 //! Checker 9, votes: no master forgets a vote.
 //!
-//! It does no I/O: it gets the masters' logs. They contain each vote that was written to disk, and the vote that was
-//! found at each start. If a master continues with an empty disk, the test program writes [`EMPTY_DISK`] into its log.
+//! It does no I/O: it gets the masters' logs. They contain each vote that was written to disk, and
+//! the vote that was found at each start. If a master continues with an empty disk, the test
+//! program writes [`EMPTY_DISK`] into its log.
 
 use super::Finding;
 
@@ -33,12 +34,18 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding 
                 continue;
             };
             if term < newest {
-                violations.push(format!("{name} is in term {term} after a vote in {newest}: {line}"));
+                violations
+                    .push(format!("{name} is in term {term} after a vote in {newest}: {line}"));
             }
             newest = newest.max(term);
         }
     }
-    Finding::new(NAME, n_votes.min(n_starts), format!("{n_votes} votes, {n_starts} starts"), violations)
+    Finding::new(
+        NAME,
+        n_votes.min(n_starts),
+        format!("{n_votes} votes, {n_starts} starts"),
+        violations,
+    )
 }
 
 fn term(line: &str) -> Option<u64> {

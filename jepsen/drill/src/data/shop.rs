@@ -1,7 +1,8 @@
-//! The shop: an application with one source and no routes, so that its cutover starts reverse replication.
+//! The shop: an application with one source and no routes, so that its cutover starts reverse
+//! replication.
 //!
-//! A trigger copies each row of `orders` to `audit`. That table has a generated key, so a trigger that fires twice leaves
-//! two rows, and a counter that is behind refuses writes.
+//! A trigger copies each row of `orders` to `audit`. That table has a generated key, so a trigger
+//! that fires twice leaves two rows, and a counter that is behind refuses writes.
 
 use std::net::Ipv4Addr;
 
@@ -42,7 +43,8 @@ pub fn lift_block() -> Vec<String> {
 
 pub fn task_yaml(host: Ipv4Addr, port: u16) -> String {
     format!(
-        "{}mysql-instances:\n  - {{source-id: {}, block-allow-list: shop, validator-config-name: full, syncer-thread: 2}}\n\
+        "{}mysql-instances:\n  - {{source-id: {}, block-allow-list: shop, \
+         validator-config-name: full, syncer-thread: 2}}\n\
          block-allow-list: {{shop: {{do-dbs: [shop]}}}}\nvalidators: {{full: {{mode: full}}}}\n",
         config_text::task_head(TASKS[0], "all", &config_text::database_at(host, port, "dm")),
         source_id(1),

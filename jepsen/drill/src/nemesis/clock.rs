@@ -1,5 +1,5 @@
-//! Changes wall clocks. The effect is proven if the process itself answers with the wrong time, and with the right time
-//! afterwards.
+//! Changes wall clocks. The effect is proven if the process itself answers with the wrong time, and
+//! with the right time afterwards.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use super::{WHO_LIMIT, resolve};
 use crate::{clock::Clocks, environment::Environment, history::Effect, plan::Role};
 
-/// A new leader may be a process whose clock was changed before. This can happen once for each master.
+/// A new leader may be a process whose clock was changed before. This can happen once for each
+/// master.
 const MAX_FRESH_TRIES: usize = 6;
 
 /// A process reads its clock file about once a second.
@@ -39,7 +40,8 @@ pub(super) async fn shift(env: &Environment, who: Role, offset_s: i64) -> Result
     for name in &names {
         clocks.set(name, offset_s)?;
     }
-    let seen = futures::future::join_all(names.iter().map(|name| sees(env, name, 0, offset_s))).await;
+    let seen =
+        futures::future::join_all(names.iter().map(|name| sees(env, name, 0, offset_s))).await;
     Ok(Moved { names, offset_s, seen: seen.into_iter().filter_map(Result::ok).collect() })
 }
 
@@ -49,7 +51,8 @@ pub(super) async fn set_right(env: &Environment, moved: Moved) -> Result<Effect>
     for name in &names {
         clocks.set(name, 0)?;
     }
-    let right = futures::future::join_all(names.iter().map(|name| sees(env, name, offset_s, 0))).await;
+    let right =
+        futures::future::join_all(names.iter().map(|name| sees(env, name, offset_s, 0))).await;
     let n_right = right.iter().filter(|right| right.is_ok()).count();
     let is_seen = seen.len() == names.len() && n_right == names.len();
     seen.push(format!("{n_right} of {} set right", names.len()));
@@ -57,8 +60,9 @@ pub(super) async fn set_right(env: &Environment, moved: Moved) -> Result<Effect>
     Ok(if is_seen { Effect::Proven(words) } else { Effect::NotSeen(words) })
 }
 
-/// Finds the processes that have a role, and makes sure that their clocks were never changed. A process whose clock was
-/// changed may still answer with an old date, so its answers would prove nothing. Such a process is restarted first.
+/// Finds the processes that have a role, and makes sure that their clocks were never changed. A
+/// process whose clock was changed may still answer with an old date, so its answers would prove
+/// nothing. Such a process is restarted first.
 async fn fresh(env: &Environment, clocks: &Clocks, who: Role) -> Result<Vec<String>> {
     for _ in 0..MAX_FRESH_TRIES {
         let names = resolve(env, who).await?;
@@ -89,16 +93,18 @@ async fn fresh(env: &Environment, clocks: &Clocks, who: Role) -> Result<Vec<Stri
 
 /// Waits until a process shows that its clock has changed, and says how it does.
 ///
-/// Normally the date in its answers is wrong by the offset. A process that has answered before keeps the date that it
-/// has formatted until this date is over. So if its clock is set back, the date does not change for some time.
+/// Normally the date in its answers is wrong by the offset. A process that has answered before
+/// keeps the date that it has formatted until this date is over. So if its clock is set back, the
+/// date does not change for some time.
 async fn sees(env: &Environment, name: &str, from_s: i64, to_s: i64) -> Result<String> {
     let api = env.nodes().api(name)?;
     let before = Mutex::new(None::<(Instant, i64)>);
     wait::until("a moved clock", LIMIT, || async {
         let answer = http::get(api, "/status").await?;
         let date = answer.header("date").and_then(unix_seconds).context("read a date")?;
-        let now =
-            SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(0));
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(0));
         let found = date - now;
         if (found - to_s).abs() <= SLACK_S {
             return Ok(Some(format!("{name} answers with a date {found:+} s off")));
@@ -117,12 +123,15 @@ async fn sees(env: &Environment, name: &str, from_s: i64, to_s: i64) -> Result<S
 
 /// Converts `Tue, 24 Nov 2026 02:48:12 GMT` to seconds since 1970.
 fn unix_seconds(date: &str) -> Option<i64> {
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let words: Vec<&str> = date.split([' ', ':', ',']).filter(|word| !word.is_empty()).collect();
     let [_, day, month, year, hour, minute, second, _] = words[..] else { return None };
     let month = i64::try_from(MONTHS.iter().position(|name| *name == month)?).ok()? + 1;
-    let [day, year, hour, minute, second] = [day, year, hour, minute, second].map(|word| word.parse::<i64>().ok());
-    // Counts days since 1970 in years that begin in March, so that a leap day is the last day of its year.
+    let [day, year, hour, minute, second] =
+        [day, year, hour, minute, second].map(|word| word.parse::<i64>().ok());
+    // Counts days since 1970 in years that begin in March, so that a leap day is the last day of
+    // its year.
     let year = if month <= 2 { year? - 1 } else { year? };
     let day = day?;
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;

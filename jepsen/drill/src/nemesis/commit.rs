@@ -1,5 +1,5 @@
-//! Drops COMMITs, or their answers, between worker and target. The effect is proven if the proxy dropped as many as
-//! planned.
+//! Drops COMMITs, or their answers, between worker and target. The effect is proven if the proxy
+//! dropped as many as planned.
 
 use std::time::Duration;
 
@@ -23,7 +23,9 @@ pub(super) async fn lose(env: &Environment, n: u32, part: LostPart) -> Result<Lo
         LostPart::Answer => Loss::Answer,
     };
     env.proxy.play("COMMIT", (0..n).map(|_| loss));
-    let all = wait::until("COMMITs to be lost", LIMIT, || async { Ok((env.proxy.n_left() == 0).then_some(())) });
+    let all = wait::until("COMMITs to be lost", LIMIT, || async {
+        Ok((env.proxy.n_left() == 0).then_some(()))
+    });
     let n_left = if all.await.is_ok() { 0 } else { env.proxy.n_left() };
     env.proxy.play("COMMIT", []);
     Ok(Lost { n, n_left })

@@ -1,5 +1,5 @@
-//! Kills or freezes a database server, or ends all sessions. The effect is proven by the state of the process, or by
-//! the server's answer.
+//! Kills or freezes a database server, or ends all sessions. The effect is proven by the state of
+//! the process, or by the server's answer.
 
 use anyhow::{Context, Result};
 use dm_tests::Server;
@@ -66,7 +66,8 @@ pub(super) async fn up(env: &Environment, down: Down) -> Result<Effect> {
 /// Ends all sessions of the workers in the target, and returns how many there were.
 pub(super) async fn kill_sessions(env: &Environment) -> Result<u64> {
     let mut conn = environment::connect(env.target_opts()).await?;
-    let ids: Vec<u64> = conn.query("SELECT id FROM information_schema.processlist WHERE user = 'dm'").await?;
+    let ids: Vec<u64> =
+        conn.query("SELECT id FROM information_schema.processlist WHERE user = 'dm'").await?;
     let mut n = 0;
     for id in ids {
         // A session that has ended by itself does not count.

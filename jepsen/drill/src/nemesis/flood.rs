@@ -1,7 +1,9 @@
-//! Floods every master's gRPC API, HTTP API, console and metrics with expensive requests that change nothing.
+//! Floods every master's gRPC API, HTTP API, console and metrics with expensive requests that
+//! change nothing.
 //!
-//! The effect is proven if each kind of request was served, or refused because of the overload. `check-task` and
-//! `list-member` must have been served. Checker 17 decides whether the cluster stayed stable.
+//! The effect is proven if each kind of request was served, or refused because of the overload.
+//! `check-task` and `list-member` must have been served. Checker 17 decides whether the cluster
+//! stayed stable.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,7 +19,8 @@ use tonic::{
 
 use crate::{data, environment::Environment, history::Effect};
 
-/// Each kind of request with its number of clients at each master. Those of `check-task` overflow the leader's queue.
+/// Each kind of request with its number of clients at each master. Those of `check-task` overflow
+/// the leader's queue.
 const CLIENTS: [(Kind, usize); 9] = [
     (Kind::CheckTask, 100),
     (Kind::QueryStatus, 8),
@@ -29,11 +32,14 @@ const CLIENTS: [(Kind, usize); 9] = [
     (Kind::Get("/api/v1/tasks?with_status=true"), 4),
     (Kind::Get("/api/v1/sources?with_status=true"), 4),
 ];
-/// Regular expressions with a Unicode class in each checked task. Compiling them is the expensive part.
+/// Regular expressions with a Unicode class in each checked task. Compiling them is the expensive
+/// part.
 const N_PATTERNS: usize = 4;
-/// Between two requests of a client, so that refused clients do not take the processors from the masters.
+/// Between two requests of a client, so that refused clients do not take the processors from the
+/// masters.
 const PAUSE: Duration = Duration::from_millis(100);
-/// On a slow machine the flood continues for up to this time after its planned end, until its effect is proven.
+/// On a slow machine the flood continues for up to this time after its planned end, until its
+/// effect is proven.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Dropping it stops the clients.
@@ -70,12 +76,14 @@ struct Client {
 }
 
 pub(super) fn begin(env: &Environment) -> Result<Flood> {
-    let task_yaml = data::task_yaml("flood", "optimistic", *env.target_at.ip(), env.target_at.port());
+    let task_yaml =
+        data::task_yaml("flood", "optimistic", *env.target_at.ip(), env.target_at.port());
     let mut clients = JoinSet::new();
     let answers = Answers::default();
     let addrs = env.nodes().api_addrs();
     for addr in addrs {
-        let master = MasterClient::new(Endpoint::from_shared(format!("http://{addr}"))?.connect_lazy());
+        let master =
+            MasterClient::new(Endpoint::from_shared(format!("http://{addr}"))?.connect_lazy());
         let client = Client { addr, master, task_yaml: task_yaml.clone() };
         for (kind, n_clients) in CLIENTS {
             for _ in 0..n_clients {
@@ -89,11 +97,22 @@ pub(super) fn begin(env: &Environment) -> Result<Flood> {
 impl Flood {
     pub(super) async fn end(mut self) -> Effect {
         let answers = &self.answers;
-        let proven = wait::until("answers", ANSWER_LIMIT, || async { Ok(answers.prove_effect().then_some(())) }).await;
+        let proven = wait::until("answers", ANSWER_LIMIT, || async {
+            Ok(answers.prove_effect().then_some(()))
+        })
+        .await;
         self.clients.shutdown().await;
-        let counts: Vec<String> =
-            answers.0.lock().iter().map(|((kind, answer), count)| format!("{kind:?} {answer:?} {count}")).collect();
-        if proven.is_ok() { Effect::Proven(counts.join(", ")) } else { Effect::NotSeen(counts.join(", ")) }
+        let counts: Vec<String> = answers
+            .0
+            .lock()
+            .iter()
+            .map(|((kind, answer), count)| format!("{kind:?} {answer:?} {count}"))
+            .collect();
+        if proven.is_ok() {
+            Effect::Proven(counts.join(", "))
+        } else {
+            Effect::NotSeen(counts.join(", "))
+        }
     }
 }
 
@@ -128,17 +147,29 @@ impl Client {
     async fn ask(&mut self, kind: Kind) -> Result<Answer, Status> {
         let is_served = match kind {
             Kind::CheckTask => {
-                let request = pb::CheckTaskRequest { task: with_new_patterns(&self.task_yaml), ..Default::default() };
-                // An invalid configuration (20xxx) is refused before the work. A failed precheck has done it.
+                let request = pb::CheckTaskRequest {
+                    task: with_new_patterns(&self.task_yaml),
+                    ..Default::default()
+                };
+                // An invalid configuration (20xxx) is refused before the work. A failed precheck
+                // has done it.
                 !self.master.check_task(request).await?.into_inner().msg.starts_with("[code=20")
             }
             Kind::QueryStatus => {
-                self.master.query_status(pb::QueryStatusListRequest::default()).await?.into_inner().result
+                self.master
+                    .query_status(pb::QueryStatusListRequest::default())
+                    .await?
+                    .into_inner()
+                    .result
             }
-            Kind::ListMember => self.master.list_member(pb::ListMemberRequest::default()).await?.into_inner().result,
+            Kind::ListMember => {
+                self.master.list_member(pb::ListMemberRequest::default()).await?.into_inner().result
+            }
             Kind::Get(path) => {
-                let head =
-                    http::get_within(ANSWER_LIMIT, &self.addr, path).await.map(|page| page.head).unwrap_or_default();
+                let head = http::get_within(ANSWER_LIMIT, &self.addr, path)
+                    .await
+                    .map(|page| page.head)
+                    .unwrap_or_default();
                 match head.split(' ').nth(1) {
                     Some("503") => return Ok(Answer::Overloaded),
                     status => status == Some("200"),
@@ -151,6 +182,7 @@ impl Client {
 
 /// Adds patterns that match no database. They differ in each request, so that no cache has them.
 fn with_new_patterns(task_yaml: &str) -> String {
-    let patterns: String = (0..N_PATTERNS).map(|_| format!(r"'~^flood\w+_{}$', ", fastrand::u64(..))).collect();
+    let patterns: String =
+        (0..N_PATTERNS).map(|_| format!(r"'~^flood\w+_{}$', ", fastrand::u64(..))).collect();
     task_yaml.replace("do-dbs: [", &format!("do-dbs: [{patterns}"))
 }

@@ -1,5 +1,5 @@
-//! Transfers the leadership again and again. The effect is proven if it moved at least twice, and more than one master
-//! had it.
+//! Transfers the leadership again and again. The effect is proven if it moved at least twice, and
+//! more than one master had it.
 
 use std::{
     sync::{
@@ -13,7 +13,8 @@ use tokio::task::JoinHandle;
 
 use crate::{environment::Environment, history::Effect};
 
-/// On a slow machine the planned time may be over after one move. Then the storm goes on up to this many tries.
+/// On a slow machine the planned time may be over after one move. Then the storm goes on up to this
+/// many tries.
 const MIN_TRIES: usize = 6;
 
 #[derive(Debug)]

@@ -1,5 +1,5 @@
-//! Replaces masters, and lets masters join and leave. The effect is proven by the leader's number of voters and the
-//! list of members.
+//! Replaces masters, and lets masters join and leave. The effect is proven by the leader's number
+//! of voters and the list of members.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ pub(super) struct Replaced {
     pub(super) proof: String,
 }
 
-/// Kills a follower, deletes its disk and removes it from the members. Then a master with an empty disk joins under its
-/// name.
+/// Kills a follower, deletes its disk and removes it from the members. Then a master with an empty
+/// disk joins under its name.
 pub(super) async fn replace(env: &Environment) -> Result<Replaced> {
     let name = resolve(env, Role::Follower).await?.pop().context("find a follower")?;
     let n_masters = env.nodes().master_names().len();
@@ -47,7 +47,9 @@ pub(super) async fn grow(env: &Environment) -> Result<Vec<String>> {
     }
     if let Err(error) = wait_for_voters(env, n_before + added.len()).await {
         // Otherwise each further attempt would leave two more masters.
-        shrink(env, &added).await.with_context(|| format!("remove the new masters after: {error:#}"))?;
+        shrink(env, &added)
+            .await
+            .with_context(|| format!("remove the new masters after: {error:#}"))?;
         return Err(error);
     }
     Ok(added)
@@ -67,15 +69,20 @@ pub(super) async fn shrink(env: &Environment, added: &[String]) -> Result<Effect
 }
 
 async fn wait_for_voters(env: &Environment, n: usize) -> Result<()> {
-    wait::until(&format!("{n} voters"), LIMIT, || async { Ok((voters(env).await? == n).then_some(())) }).await
+    wait::until(&format!("{n} voters"), LIMIT, || async {
+        Ok((voters(env).await? == n).then_some(()))
+    })
+    .await
 }
 
-/// Removes a member. This is repeated until it succeeds, because it is refused while there may be no majority.
+/// Removes a member. This is repeated until it succeeds, because it is refused while there may be
+/// no majority.
 async fn take_off(env: &Environment, name: &str) -> Result<()> {
     wait::until("a master to be taken off", LIMIT, || async {
         let answer = env.dmctl().json(&["offline-member", "--master", "-n", name]).await?;
         // A request that was interrupted may have succeeded.
-        let is_done = answer["result"] == true || !member_ids(env).await?.iter().any(|(known, _)| known == name);
+        let is_done = answer["result"] == true
+            || !member_ids(env).await?.iter().any(|(known, _)| known == name);
         anyhow::ensure!(is_done, "refused: {answer}");
         Ok(Some(()))
     })
@@ -91,7 +98,8 @@ async fn voters(env: &Environment) -> Result<usize> {
 
 async fn member_ids(env: &Environment) -> Result<Vec<(String, String)>> {
     let answer: Value = env.dmctl().json(&["list-member", "-m"]).await?;
-    let masters = answer["members"][0]["master"]["masters"].as_array().context("read list-member")?;
+    let masters =
+        answer["members"][0]["master"]["masters"].as_array().context("read list-member")?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     Ok(masters.iter().map(|master| (text(&master["name"]), text(&master["memberID"]))).collect())
 }

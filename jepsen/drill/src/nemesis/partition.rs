@@ -1,5 +1,5 @@
-//! Cuts connections in the network. The effect is proven if a new connection fails, packets were dropped, and a
-//! connection succeeds afterwards.
+//! Cuts connections in the network. The effect is proven if a new connection fails, packets were
+//! dropped, and a connection succeeds afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,8 @@ use crate::{
     plan::{self, generate::Ground},
 };
 
-/// How long a connection that is not cut may fail: the master at its other end may be down for a while.
+/// How long a connection that is not cut may fail: the master at its other end may be down for a
+/// while.
 const WAY_LIMIT: Duration = Duration::from_secs(20);
 
 /// A cut that is active.
@@ -50,18 +51,29 @@ struct Map {
 }
 
 pub(super) async fn install(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Cut> {
-    ensure!(env.nodes().network().ground() == Ground::Namespaces, "networks of loopback cannot be cut");
+    ensure!(
+        env.nodes().network().ground() == Ground::Namespaces,
+        "networks of loopback cannot be cut"
+    );
     let map = map(env, cut, random).await?;
     let (whom, blocks) = blocks(cut, &map)?;
     let network = network(env);
     // a connection that no other fault has cut already
-    let first = blocks.iter().find(|block| !network.is_held(block)).context("find a way that is not cut yet")?.clone();
+    let first = blocks
+        .iter()
+        .find(|block| !network.is_held(block))
+        .context("find a way that is not cut yet")?
+        .clone();
     let port = if first.peer == map.target {
         env.target_at.port()
     } else if first.peer == map.source {
         env.sources_at.first().map_or(0, SocketAddrV4::port)
     } else if map.masters.iter().any(|(_, address)| *address == first.peer) {
-        if map.masters.iter().any(|(name, _)| *name == first.node) { nodes::PEER_PORT } else { nodes::API_PORT }
+        if map.masters.iter().any(|(name, _)| *name == first.node) {
+            nodes::PEER_PORT
+        } else {
+            nodes::API_PORT
+        }
     } else {
         nodes::WORKER_PORT
     };
@@ -95,31 +107,38 @@ pub(super) async fn heal(env: &Environment, cut: Cut) -> Result<Effect> {
     })
     .await?;
     Ok(if was_cut && n_lost > 0 {
-        Effect::Proven(format!("{node} could not connect to {to} from begin to end, {n_lost} packets dropped"))
+        Effect::Proven(format!(
+            "{node} could not connect to {to} from begin to end, {n_lost} packets dropped"
+        ))
     } else {
         Effect::NotSeen(format!("{node} to {to} cut: {was_cut}, {n_lost} packets dropped"))
     })
 }
 
-/// Returns a copy of names and addresses, which do not change. So the lock is not held while commands run.
+/// Returns a copy of names and addresses, which do not change. So the lock is not held while
+/// commands run.
 fn network(env: &Environment) -> crate::net::View {
     env.nodes().network().view()
 }
 
 async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map> {
     use plan::Cut::{
-        Bridge, FollowerFromMasters, LeaderDeaf, LeaderFromAll, LeaderFromMasters, LeaderMute, NoMajority, OwnerDeaf,
-        OwnerFromMasters, OwnerFromSource, OwnerFromTarget, OwnerMute, ProxyFromMasters, WorkersFromMasters,
+        Bridge, FollowerFromMasters, LeaderDeaf, LeaderFromAll, LeaderFromMasters, LeaderMute,
+        NoMajority, OwnerDeaf, OwnerFromMasters, OwnerFromSource, OwnerFromTarget, OwnerMute,
+        ProxyFromMasters, WorkersFromMasters,
     };
     let leader = env.leader(WHO_LIMIT).await?;
     let owner = match cut {
-        OwnerFromMasters | OwnerDeaf | OwnerMute | OwnerFromTarget | OwnerFromSource => env.owner(1, WHO_LIMIT).await?,
-        LeaderFromMasters | LeaderFromAll | FollowerFromMasters | NoMajority | Bridge | LeaderDeaf | LeaderMute
-        | ProxyFromMasters | WorkersFromMasters => String::new(),
+        OwnerFromMasters | OwnerDeaf | OwnerMute | OwnerFromTarget | OwnerFromSource => {
+            env.owner(1, WHO_LIMIT).await?
+        }
+        LeaderFromMasters | LeaderFromAll | FollowerFromMasters | NoMajority | Bridge
+        | LeaderDeaf | LeaderMute | ProxyFromMasters | WorkersFromMasters => String::new(),
     };
     let nodes = env.nodes();
     let at = |name: &String| Ok((name.clone(), nodes.network().address(name)?));
-    let masters: Vec<(String, Ipv4Addr)> = nodes.master_names().iter().map(at).collect::<Result<_>>()?;
+    let masters: Vec<(String, Ipv4Addr)> =
+        nodes.master_names().iter().map(at).collect::<Result<_>>()?;
     let workers = nodes.worker_names().iter().map(at).collect::<Result<_>>()?;
     let bridge = random.choice(0..masters.len()).unwrap_or(0);
     let source = *env.sources_at.first().context("find a source")?.ip();
@@ -131,14 +150,16 @@ async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map>
 fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
     let mut blocks = BTreeSet::new();
     let block = |node: &str, side, peer| Block { node: node.to_owned(), side, peer };
-    let leader = map.masters.iter().find(|(name, _)| *name == map.leader).context("find the leader")?;
+    let leader =
+        map.masters.iter().find(|(name, _)| *name == map.leader).context("find the leader")?;
     // Cuts both directions between two nodes, at both ends.
-    let apart = |blocks: &mut BTreeSet<Block>, one: &(String, Ipv4Addr), other: &(String, Ipv4Addr)| {
-        if one.0 != other.0 {
-            blocks.insert(block(&one.0, Side::Deaf, other.1));
-            blocks.insert(block(&other.0, Side::Deaf, one.1));
-        }
-    };
+    let apart =
+        |blocks: &mut BTreeSet<Block>, one: &(String, Ipv4Addr), other: &(String, Ipv4Addr)| {
+            if one.0 != other.0 {
+                blocks.insert(block(&one.0, Side::Deaf, other.1));
+                blocks.insert(block(&other.0, Side::Deaf, one.1));
+            }
+        };
     // A connection to a database server can only be cut at the worker's end.
     let from_server = |blocks: &mut BTreeSet<Block>, node: &str, server| {
         blocks.insert(block(node, Side::Deaf, server));
@@ -146,12 +167,21 @@ fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
     };
     let mut whom = map.leader.clone();
     match cut {
-        plan::Cut::LeaderFromMasters => map.masters.iter().for_each(|other| apart(&mut blocks, leader, other)),
+        plan::Cut::LeaderFromMasters => {
+            map.masters.iter().for_each(|other| apart(&mut blocks, leader, other))
+        }
         plan::Cut::LeaderFromAll => {
-            map.masters.iter().chain(&map.workers).for_each(|other| apart(&mut blocks, leader, other));
+            map.masters
+                .iter()
+                .chain(&map.workers)
+                .for_each(|other| apart(&mut blocks, leader, other));
         }
         plan::Cut::FollowerFromMasters => {
-            let follower = map.masters.iter().find(|(name, _)| *name != map.leader).context("find a follower")?;
+            let follower = map
+                .masters
+                .iter()
+                .find(|(name, _)| *name != map.leader)
+                .context("find a follower")?;
             whom.clone_from(&follower.0);
             map.masters.iter().for_each(|other| apart(&mut blocks, follower, other));
         }
@@ -162,8 +192,11 @@ fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
             }
         }
         plan::Cut::Bridge => {
-            let ends: Vec<_> =
-                (0..).zip(&map.masters).filter(|(at, _)| *at != map.bridge).map(|(_, end)| end).collect();
+            let ends: Vec<_> = (0..)
+                .zip(&map.masters)
+                .filter(|(at, _)| *at != map.bridge)
+                .map(|(_, end)| end)
+                .collect();
             for one in &ends {
                 ends.iter().for_each(|other| apart(&mut blocks, one, other));
             }
@@ -176,7 +209,11 @@ fn blocks(cut: plan::Cut, map: &Map) -> Result<(String, BTreeSet<Block>)> {
         }
         plan::Cut::OwnerFromMasters => {
             whom.clone_from(&map.owner);
-            let owner = map.workers.iter().find(|(name, _)| *name == map.owner).context("find the worker")?;
+            let owner = map
+                .workers
+                .iter()
+                .find(|(name, _)| *name == map.owner)
+                .context("find the worker")?;
             map.masters.iter().for_each(|other| apart(&mut blocks, owner, other));
         }
         plan::Cut::WorkersFromMasters => {

@@ -1,5 +1,5 @@
-//! Kills (SIGKILL) or freezes (SIGSTOP) processes. The effect is proven if the process does not exist any more, or was
-//! frozen during the whole fault.
+//! Kills (SIGKILL) or freezes (SIGSTOP) processes. The effect is proven if the process does not
+//! exist any more, or was frozen during the whole fault.
 
 use std::time::Duration;
 
@@ -25,8 +25,12 @@ pub(super) fn kill(env: &Environment, names: Vec<String>) -> Result<Killed> {
 }
 
 pub(super) fn start(env: &Environment, killed: Killed) -> Result<Effect> {
-    let stayed: Vec<&str> =
-        killed.gone.iter().filter(|(_, pid)| state_of(*pid).is_some()).map(|(name, _)| name.as_str()).collect();
+    let stayed: Vec<&str> = killed
+        .gone
+        .iter()
+        .filter(|(_, pid)| state_of(*pid).is_some())
+        .map(|(name, _)| name.as_str())
+        .collect();
     let mut words = Vec::new();
     for (name, pid) in &killed.gone {
         let mut nodes = env.nodes();
@@ -49,12 +53,14 @@ pub(super) struct Paused {
 pub(super) async fn pause(env: &Environment, names: Vec<String>) -> Result<Paused> {
     let mut stopped = Vec::new();
     for name in names {
-        let pid = env.nodes().signal(&name, Signal::SIGSTOP).with_context(|| format!("stop {name}"))?;
+        let pid =
+            env.nodes().signal(&name, Signal::SIGSTOP).with_context(|| format!("stop {name}"))?;
         stopped.push((name, pid));
     }
     let pids: Vec<u32> = stopped.iter().map(|(_, pid)| *pid).collect();
-    let seen =
-        wait::until("stopped processes", Duration::from_secs(2), || async { Ok(all_stopped(&pids).then_some(())) });
+    let seen = wait::until("stopped processes", Duration::from_secs(2), || async {
+        Ok(all_stopped(&pids).then_some(()))
+    });
     let is_stopped = seen.await.is_ok();
     Ok(Paused { stopped, is_stopped })
 }
@@ -69,7 +75,8 @@ pub(super) fn go_on(env: &Environment, paused: Paused) -> Result<Effect> {
     for (name, _) in &paused.stopped {
         env.nodes().signal(name, Signal::SIGCONT).with_context(|| format!("let {name} go on"))?;
     }
-    let names: Vec<String> = paused.stopped.iter().map(|(name, pid)| format!("{name} pid {pid}")).collect();
+    let names: Vec<String> =
+        paused.stopped.iter().map(|(name, pid)| format!("{name} pid {pid}")).collect();
     let names = names.join(", ");
     Ok(if was_stopped {
         Effect::Proven(format!("{names} in state T from begin to end"))

@@ -1,8 +1,9 @@
-//! Removes what runs have created: its own things at the end of a run, and those of runs that were killed.
+//! Removes what runs have created: its own things at the end of a run, and those of runs that were
+//! killed.
 //!
-//! All names contain the process id of their run. A run is dead if no process with this id is one of our programs. A
-//! process is only ended if it is in the namespace of a dead run, or if a dead run has recorded its id and its command
-//! line still contains the recorded folder.
+//! All names contain the process id of their run. A run is dead if no process with this id is one
+//! of our programs. A process is only ended if it is in the namespace of a dead run, or if a dead
+//! run has recorded its id and its command line still contains the recorded folder.
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +21,8 @@ use super::TAG;
 
 /// The prefix of the runs' folders in the folder for temporary files.
 pub const FOLDER_PREFIX: &str = "dm-jepsen-";
-/// A file in a run's folder. It contains the process ids of servers, each with the folder on its command line.
+/// A file in a run's folder. It contains the process ids of servers, each with the folder on its
+/// command line.
 pub const LEFTOVERS: &str = "leftovers";
 
 /// Removes what dead runs have left, and returns a text for each thing.
@@ -37,17 +39,21 @@ pub fn sweep() -> Vec<String> {
 
 /// Ends every process in a run's namespaces, and removes the namespaces and the bridge.
 pub(super) fn remove(tag: &str) {
-    for namespace in
-        namespaces().into_iter().filter(|name| name.strip_prefix(tag).is_some_and(|rest| rest.starts_with('-')))
+    for namespace in namespaces()
+        .into_iter()
+        .filter(|name| name.strip_prefix(tag).is_some_and(|rest| rest.starts_with('-')))
     {
         // Errors are ignored, because some of it may not exist any more.
-        quietly(&format!("for p in $(ip netns pids {namespace}); do kill -9 $p; done; ip netns del {namespace}"));
+        quietly(&format!(
+            "for p in $(ip netns pids {namespace}); do kill -9 $p; done; ip netns del {namespace}"
+        ));
     }
     quietly(&format!("ip link del {tag}r"));
 }
 
 fn quietly(script: &str) {
-    let _gone_already = super::command(&format!("{{ {script}; }} 2>/dev/null")).stdout(Stdio::null()).status();
+    let _gone_already =
+        super::command(&format!("{{ {script}; }} 2>/dev/null")).stdout(Stdio::null()).status();
 }
 
 fn namespaces() -> Vec<String> {
@@ -68,7 +74,8 @@ fn run_of(namespace: &str) -> Option<u32> {
 /// Whether this process is a program that makes runs: `dm-jepsen`, or a test of it.
 fn is_run(pid: u32) -> bool {
     let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
-    let name = program.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let name =
+        program.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     ["dm-jepsen", "dm_jepsen", "smoke"].iter().any(|ours| name.starts_with(ours))
 }
 
@@ -76,7 +83,9 @@ fn sweep_folders() -> Vec<String> {
     let mut swept = Vec::new();
     for entry in fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let pid = name.strip_prefix(FOLDER_PREFIX).and_then(|rest| rest.split('-').next()?.parse::<u32>().ok());
+        let pid = name
+            .strip_prefix(FOLDER_PREFIX)
+            .and_then(|rest| rest.split('-').next()?.parse::<u32>().ok());
         let Some(pid) = pid.filter(|pid| !is_run(*pid)) else { continue };
         let text = fs::read_to_string(entry.path().join(LEFTOVERS)).unwrap_or_default();
         for (server, folder) in leftovers(&text) {

@@ -1,8 +1,8 @@
 //! Decides which packets a node receives and sends.
 //!
-//! Each node has two sets of addresses. It drops packets that come from the first (the node is deaf) and packets that
-//! go to the second (it is mute). Counters show how many packets were dropped, which proves that a cut took effect. If
-//! the sets are empty, no packet is dropped.
+//! Each node has two sets of addresses. It drops packets that come from the first (the node is
+//! deaf) and packets that go to the second (it is mute). Counters show how many packets were
+//! dropped, which proves that a cut took effect. If the sets are empty, no packet is dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,8 +20,10 @@ pub(super) const RULES: &str = "table inet dmj {
   set mute { type ipv4_addr; }
   counter lost_in { }
   counter lost_out { }
-  chain in { type filter hook input priority 0; policy accept; ip saddr @deaf counter name \"lost_in\" drop; }
-  chain out { type filter hook output priority 0; policy accept; ip daddr @mute counter name \"lost_out\" drop; }
+  chain in { type filter hook input priority 0; policy accept; ip saddr @deaf counter name \
+      \"lost_in\" drop; }
+  chain out { type filter hook output priority 0; policy accept; ip daddr @mute counter name \
+      \"lost_out\" drop; }
 }";
 
 /// One direction that is cut at one node.
@@ -112,7 +114,9 @@ impl View {
         for Block { node, side, peer } in blocks {
             let namespace = self.namespace(&node);
             let set = side.set();
-            script.push_str(&format!("ip netns exec {namespace} nft {verb} element inet dmj {set} '{{ {peer} }}'\n"));
+            script.push_str(&format!(
+                "ip netns exec {namespace} nft {verb} element inet dmj {set} '{{ {peer} }}'\n"
+            ));
         }
         run(&script).await.map(drop)
     }
@@ -122,7 +126,11 @@ impl View {
     /// # Errors
     /// `nft` refuses it.
     pub async fn n_lost(&self, node: &str) -> Result<u64> {
-        let text = run(&format!("ip netns exec {} nft list counters table inet dmj", self.namespace(node))).await?;
+        let text = run(&format!(
+            "ip netns exec {} nft list counters table inet dmj",
+            self.namespace(node)
+        ))
+        .await?;
         Ok(packets(&text))
     }
 
@@ -135,7 +143,8 @@ impl View {
         let ip = to.ip();
         let port = to.port();
         let script = format!(
-            "ip netns exec {namespace} timeout {CONNECT_LIMIT} bash -c 'exec 3<>/dev/tcp/{ip}/{port}' 2>/dev/null && echo yes || echo no"
+            "ip netns exec {namespace} timeout {CONNECT_LIMIT} bash -c 'exec \
+             3<>/dev/tcp/{ip}/{port}' 2>/dev/null && echo yes || echo no"
         );
         Ok(run(&script).await?.trim() == "yes")
     }
@@ -161,7 +170,12 @@ async fn run(script: &str) -> Result<String> {
         .output()
         .await
         .context("start a shell")?;
-    ensure!(output.status.success(), "{}: {}", script.trim(), String::from_utf8_lossy(&output.stderr).trim());
+    ensure!(
+        output.status.success(),
+        "{}: {}",
+        script.trim(),
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -171,7 +185,8 @@ mod tests {
 
     #[test]
     fn packets_of_all_counters_are_added() {
-        let listing = "table inet dmj {\n counter lost_in {\n packets 12 bytes 720\n }\n counter lost_out {\n packets 3 bytes 1\n }\n}";
+        let listing = "table inet dmj {\n counter lost_in {\n packets 12 bytes 720\n }\n \
+                       counter lost_out {\n packets 3 bytes 1\n }\n}";
         assert_eq!(packets(listing), 15);
         assert_eq!(packets(""), 0);
     }

@@ -1,4 +1,5 @@
-//! Creates a plan from a profile, a number, a seed and a setup. The same inputs give the same plan on every machine.
+//! Creates a plan from a profile, a number, a seed and a setup. The same inputs give the same plan
+//! on every machine.
 
 use fastrand::Rng;
 
@@ -27,7 +28,13 @@ pub struct Setup {
 
 impl Default for Setup {
     fn default() -> Self {
-        Self { ground: Ground::Namespaces, n_masters: 3, is_wan: false, target: Target::MariaDb, soak_ms: 3_600_000 }
+        Self {
+            ground: Ground::Namespaces,
+            n_masters: 3,
+            is_wan: false,
+            target: Target::MariaDb,
+            soak_ms: 3_600_000,
+        }
     }
 }
 
@@ -42,7 +49,8 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
     let mut random = random::stream(seed, "plan");
     let is_possible = |fault: &Fault| match fault {
         Fault::Partition { .. } => setup.ground == Ground::Namespaces,
-        // Unlike TiKV, the embedded storage loses parts of committed transactions when it is killed.
+        // Unlike TiKV, the embedded storage loses parts of committed transactions when it is
+        // killed.
         Fault::KillDatabase { which: Database::Target } => setup.target != Target::TiDb,
         _ => true,
     };
@@ -64,11 +72,16 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
             Profile::Ci | Profile::Proxies => 60,
             Profile::Soak => 4,
         },
-        // The masters run at a higher priority, so on a slow machine their clients take CPU time from the workers.
+        // The masters run at a higher priority, so on a slow machine their clients take CPU time
+        // from the workers.
         n_clients: if is_short { 3 } else { 5 },
         move_every_ms: if is_soak { 45_000 } else { 4000 },
         calm_ms: if is_short { 2000 } else { 4000 },
-        steps: if is_soak { soak(faults, setup.soak_ms, &mut random) } else { sequence(faults, is_short, &mut random) },
+        steps: if is_soak {
+            soak(faults, setup.soak_ms, &mut random)
+        } else {
+            sequence(faults, is_short, &mut random)
+        },
         target: setup.target,
         // Faults hit only the first source, so one profile has to read it directly.
         has_relay: is_short || is_soak,
@@ -95,8 +108,8 @@ fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Rng) -> Vec<Step> {
     faults.into_iter().map(step).collect()
 }
 
-/// Enough steps to keep every group busy, even if recovery took no time. The second half, in which memory
-/// is checked, restarts no node and has no flood.
+/// Enough steps to keep every group busy, even if recovery took no time. The second half, in which
+/// memory is checked, restarts no node and has no flood.
 fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
     let mut steps = Vec::new();
     let restarts_end_ms = MAX_RESTART_PHASE_MS.min(soak_ms / 2);
@@ -127,8 +140,8 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
     steps
 }
 
-/// How long a fault lasts. A worker is paused for about as long as its lease, because this is where errors with leases
-/// appear.
+/// How long a fault lasts. A worker is paused for about as long as its lease, because this is where
+/// errors with leases appear.
 fn hold_ms(fault: &Fault, is_short: bool, random: &mut Rng) -> u64 {
     let ttl_ms = KEEPALIVE_TTL_S * 1000;
     match fault {
@@ -158,7 +171,9 @@ fn group_of(fault: &Fault) -> Group {
     match fault {
         Fault::Kill { who } | Fault::Pause { who } | Fault::Clock { who, .. } => match who {
             Role::Leader | Role::Follower | Role::Minority | Role::AllMasters => Group::Masters,
-            Role::FirstOwner | Role::SecondOwner | Role::AllWorkers | Role::FirstProxy => Group::Workers,
+            Role::FirstOwner | Role::SecondOwner | Role::AllWorkers | Role::FirstProxy => {
+                Group::Workers
+            }
         },
         Fault::Partition { cut } => match cut {
             super::Cut::LeaderFromMasters
@@ -176,10 +191,14 @@ fn group_of(fault: &Fault) -> Group {
             | super::Cut::WorkersFromMasters
             | super::Cut::ProxyFromMasters => Group::Workers,
         },
-        Fault::TransferStorm { .. } | Fault::ReplaceMaster | Fault::GrowAndShrink | Fault::Flood => Group::Masters,
-        Fault::LoseCommits { .. } | Fault::KillDatabase { .. } | Fault::PauseDatabase { .. } | Fault::KillSessions => {
-            Group::Databases
-        }
+        Fault::TransferStorm { .. }
+        | Fault::ReplaceMaster
+        | Fault::GrowAndShrink
+        | Fault::Flood => Group::Masters,
+        Fault::LoseCommits { .. }
+        | Fault::KillDatabase { .. }
+        | Fault::PauseDatabase { .. }
+        | Fault::KillSessions => Group::Databases,
     }
 }
 
@@ -204,29 +223,48 @@ mod tests {
             assert_eq!(Plan::from_json(&plan.to_json()).unwrap(), plan);
         }
         assert!(Plan::from_json("{}").is_err());
-        let older =
-            generate(Profile::Smoke, 0, 1, Setup::default()).to_json().replacen("  \"move_every_ms\": 4000,\n", "", 1);
-        assert_eq!(Plan::from_json(&older).unwrap().move_every_ms, 0, "sources stayed where they were");
-        let newer =
-            generate(Profile::Smoke, 0, 1, Setup::default()).to_json().replacen("\"version\": 1", "\"version\": 2", 1);
+        let older = generate(Profile::Smoke, 0, 1, Setup::default()).to_json().replacen(
+            "  \"move_every_ms\": 4000,\n",
+            "",
+            1,
+        );
+        assert_eq!(
+            Plan::from_json(&older).unwrap().move_every_ms,
+            0,
+            "sources stayed where they were"
+        );
+        let newer = generate(Profile::Smoke, 0, 1, Setup::default()).to_json().replacen(
+            "\"version\": 1",
+            "\"version\": 2",
+            1,
+        );
         assert!(Plan::from_json(&newer).unwrap_err().to_string().contains("version 2"));
     }
 
     #[test]
     fn the_four_ci_runs_have_every_family() {
-        let faults: Vec<Fault> =
-            (0..4).flat_map(|n| generate(Profile::Ci, n, n, Setup::default()).steps).map(|step| step.fault).collect();
+        let faults: Vec<Fault> = (0..4)
+            .flat_map(|n| generate(Profile::Ci, n, n, Setup::default()).steps)
+            .map(|step| step.fault)
+            .collect();
         assert!(faults.iter().any(|fault| matches!(fault, Fault::Clock { .. })));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::ReplaceMaster)));
         assert!(faults.contains(&Fault::Flood));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::KillDatabase { .. })));
-        assert_eq!(faults.iter().filter(|fault| matches!(fault, Fault::Partition { .. })).count(), 12);
+        assert_eq!(
+            faults.iter().filter(|fault| matches!(fault, Fault::Partition { .. })).count(),
+            12
+        );
     }
 
     #[test]
     fn the_ci_runs_with_proxies_have_nine_faults_at_three_moments() {
-        let plans = (0..Profile::Ci.n_runs()).map(|n| generate(Profile::Ci, n, n, Setup::default()));
-        let strikes = plans.filter(|it| it.has_proxies).flat_map(|it| it.round_trips).map(|it| it.to_string());
+        let plans =
+            (0..Profile::Ci.n_runs()).map(|n| generate(Profile::Ci, n, n, Setup::default()));
+        let strikes = plans
+            .filter(|it| it.has_proxies)
+            .flat_map(|it| it.round_trips)
+            .map(|it| it.to_string());
         assert_eq!(strikes.collect::<std::collections::BTreeSet<_>>().len(), 27);
     }
 
@@ -246,17 +284,22 @@ mod tests {
     #[test]
     fn a_soak_restarts_nodes_only_in_its_first_half() {
         let plan = generate(Profile::Soak, 0, 1, Setup::default());
-        let (first, second): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.deadline_ms == Some(1_800_000));
+        let (first, second): (Vec<_>, Vec<_>) =
+            plan.steps.iter().partition(|step| step.deadline_ms == Some(1_800_000));
         for fault in Profile::Soak.faults(0) {
             assert!(first.iter().any(|step| step.fault == fault));
-            assert_eq!(second.iter().any(|step| step.fault == fault), !fault.restarts_nodes() && fault != Fault::Flood);
+            assert_eq!(
+                second.iter().any(|step| step.fault == fault),
+                !fault.restarts_nodes() && fault != Fault::Flood
+            );
         }
         assert!([first, second].iter().all(|half| half.iter().any(|step| step.has_backlog)));
     }
 
     #[test]
     fn without_namespaces_nothing_is_cut() {
-        let plan = generate(Profile::Smoke, 0, 1, Setup { ground: Ground::Loopback, ..Setup::default() });
+        let plan =
+            generate(Profile::Smoke, 0, 1, Setup { ground: Ground::Loopback, ..Setup::default() });
         assert!(!plan.steps.iter().any(|step| matches!(step.fault, Fault::Partition { .. })));
         assert!(plan.steps.len() >= 4);
     }

@@ -1,14 +1,15 @@
 //! The profiles: which faults a run has, and how many runs there are.
 //!
-//! These are only tables. The profile says which faults a run must have. The seed decides their order, their duration
-//! and the details.
+//! These are only tables. The profile says which faults a run must have. The seed decides their
+//! order, their duration and the details.
 
 use super::{Cut, Database, Fault, LostPart, Moment, Role, Strike};
 
 /// A kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// One run for CI. It has a fault of each kind except floods and changes of members, which would take another minute.
+    /// One run for CI. It has a fault of each kind except floods and changes of members, which
+    /// would take another minute.
     Smoke,
     /// Every fault once, in a few runs.
     Ci,
@@ -74,7 +75,11 @@ impl Profile {
             partition(Cut::LeaderFromMasters),
             Fault::KillDatabase { which: Database::Target },
         ];
-        (0..).zip(all).filter(|(idx, _)| self == Self::Soak || *idx == n % 4).map(|(_, fault)| fault).collect()
+        (0..)
+            .zip(all)
+            .filter(|(idx, _)| self == Self::Soak || *idx == n % 4)
+            .map(|(_, fault)| fault)
+            .collect()
     }
 
     /// The faults that hit the cutovers of the task that has reverse replication in run number `n`.
@@ -97,13 +102,17 @@ impl Profile {
             partition(Cut::LeaderFromMasters),
             Fault::KillSessions,
         ];
-        let others = (0..).zip(others).filter(|(idx, _)| self == Self::Soak || (self == Self::Ci && *idx == n % 4));
-        let others = others.flat_map(|(_, fault)| [(fault.clone(), BeforeCommit), (fault, AfterCommit)]);
+        let others = (0..)
+            .zip(others)
+            .filter(|(idx, _)| self == Self::Soak || (self == Self::Ci && *idx == n % 4));
+        let others =
+            others.flat_map(|(_, fault)| [(fault.clone(), BeforeCommit), (fault, AfterCommit)]);
         kills.into_iter().chain(others).map(|(fault, moment)| Strike { fault, moment }).collect()
     }
 }
 
-/// A Latin square: each victim is hit in each way and at each moment. Three consecutive seeds have all combinations.
+/// A Latin square: each victim is hit in each way and at each moment. Three consecutive seeds have
+/// all combinations.
 fn through_proxies(seed: u64) -> Vec<Strike> {
     let mut moments = [Moment::Holding, Moment::BeforeCommit, Moment::AfterCommit];
     moments.rotate_left((seed % 3) as usize);
@@ -196,5 +205,12 @@ fn databases() -> Vec<Fault> {
 }
 
 fn everything() -> Vec<Fault> {
-    [elections(), owners(), members_and_clocks(), databases(), vec![Fault::Kill { who: Role::Minority }]].concat()
+    [
+        elections(),
+        owners(),
+        members_and_clocks(),
+        databases(),
+        vec![Fault::Kill { who: Role::Minority }],
+    ]
+    .concat()
 }

@@ -8,9 +8,11 @@ const WIDTH: f64 = 1160.0;
 const LEFT: f64 = 64.0;
 const HEIGHT: f64 = 150.0;
 const TOP: f64 = 14.0;
-/// The largest number of points in a line. If there are more, neighbours are combined, and the largest value is drawn.
+/// The largest number of points in a line. If there are more, neighbours are combined, and the
+/// largest value is drawn.
 const MAX_POINTS: usize = 900;
-/// The largest number of operations that are drawn. All failed ones are drawn, and a part of the others.
+/// The largest number of operations that are drawn. All failed ones are drawn, and a part of the
+/// others.
 const MAX_OPERATIONS: usize = 4000;
 
 /// One line of a chart.
@@ -32,9 +34,10 @@ fn bands(svg: &mut String, happened: &[Happened], end_ms: u64, height: f64) {
         let words = escape(&format!("{n}. {} ({})", fault.what, fault.whom));
         let _ = write!(
             svg,
-            "<g><title>{words}</title><rect class=\"fault\" x=\"{from:.1}\" y=\"{TOP}\" width=\"{:.1}\" height=\"{height:.1}\"/>\
-             <rect class=\"mending\" x=\"{to:.1}\" y=\"{TOP}\" width=\"{:.1}\" height=\"{height:.1}\"/>\
-             <text class=\"mark\" x=\"{:.1}\" y=\"11\">{n}</text></g>",
+            "<g><title>{words}</title><rect class=\"fault\" x=\"{from:.1}\" y=\"{TOP}\" \
+             width=\"{:.1}\" height=\"{height:.1}\"/><rect class=\"mending\" x=\"{to:.1}\" \
+             y=\"{TOP}\" width=\"{:.1}\" height=\"{height:.1}\"/><text class=\"mark\" x=\"{:.1}\" \
+             y=\"11\">{n}</text></g>",
             to - from,
             (recovered - to).max(0.0),
             from + 1.0,
@@ -62,7 +65,13 @@ fn seconds_axis(svg: &mut String, end_ms: u64, bottom: f64) {
 }
 
 /// Draws several lines with the same scale.
-pub(super) fn lines(title: &str, unit: &str, lines: &[Line<'_>], happened: &[Happened], end_ms: u64) -> String {
+pub(super) fn lines(
+    title: &str,
+    unit: &str,
+    lines: &[Line<'_>],
+    happened: &[Happened],
+    end_ms: u64,
+) -> String {
     let top = lines.iter().flat_map(|line| &line.points).map(|(_, y)| *y).fold(1.0, f64::max);
     let bottom = TOP + HEIGHT;
     let mut svg = format!("<h3>{} <small>{}</small>", escape(title), escape(unit));
@@ -85,8 +94,10 @@ pub(super) fn lines(title: &str, unit: &str, lines: &[Line<'_>], happened: &[Hap
     }
     for line in lines {
         let points = thin(&line.points);
-        let points: Vec<String> =
-            points.iter().map(|(at, y)| format!("{:.1},{:.1}", x(*at, end_ms), bottom - HEIGHT * y / top)).collect();
+        let points: Vec<String> = points
+            .iter()
+            .map(|(at, y)| format!("{:.1},{:.1}", x(*at, end_ms), bottom - HEIGHT * y / top))
+            .collect();
         let _ = write!(svg, "<polyline class=\"{}\" points=\"{}\"/>", line.class, points.join(" "));
     }
     svg.push_str("</svg>");
@@ -100,18 +111,28 @@ fn number(value: f64) -> String {
 /// Combines neighbours and keeps their largest value, so that no peak is lost.
 fn thin(points: &[(u64, f64)]) -> Vec<(u64, f64)> {
     let group = points.len().div_ceil(MAX_POINTS).max(1);
-    points.chunks(group).filter_map(|chunk| chunk.iter().copied().max_by(|a, b| a.1.total_cmp(&b.1))).collect()
+    points
+        .chunks(group)
+        .filter_map(|chunk| chunk.iter().copied().max_by(|a, b| a.1.total_cmp(&b.1)))
+        .collect()
 }
 
-/// Draws each client of the registers as a row, and each operation as a bar from request to answer. Returns the drawing
-/// and the number of operations in it.
-pub(super) fn timeline(history: &[Operation], happened: &[Happened], end_ms: u64) -> (String, usize, usize) {
+/// Draws each client of the registers as a row, and each operation as a bar from request to answer.
+/// Returns the drawing and the number of operations in it.
+pub(super) fn timeline(
+    history: &[Operation],
+    happened: &[Happened],
+    end_ms: u64,
+) -> (String, usize, usize) {
     let of_registers: Vec<&Operation> = history
         .iter()
-        .filter(|operation| matches!(operation.asked, Asked::Read { .. } | Asked::Write { .. } | Asked::Cas { .. }))
+        .filter(|operation| {
+            matches!(operation.asked, Asked::Read { .. } | Asked::Write { .. } | Asked::Cas { .. })
+        })
         .collect();
     let odd = of_registers.iter().filter(|operation| !operation.is_certain()).count();
-    let every = (of_registers.len() - odd).div_ceil(MAX_OPERATIONS.saturating_sub(odd).max(1)).max(1);
+    let every =
+        (of_registers.len() - odd).div_ceil(MAX_OPERATIONS.saturating_sub(odd).max(1)).max(1);
     let mut rows: Vec<u64> = Vec::new();
     let mut bars = String::new();
     let mut n_drawn = 0;
@@ -156,15 +177,25 @@ fn bar(operation: &Operation, row: usize, end_ms: u64) -> String {
     let words = match &operation.completion {
         Completion::Ok { .. } | Completion::Differs { .. } => String::new(),
         Completion::Fail { error } | Completion::Info { error } => {
-            format!("<title>{} {}</title>", escape(&format!("{:?}", operation.asked)), escape(error))
+            format!(
+                "<title>{} {}</title>",
+                escape(&format!("{:?}", operation.asked)),
+                escape(error)
+            )
         }
     };
     let y = TOP + 2.0 + row as f64 * 9.0;
     let width = (to - from).max(0.7);
     if words.is_empty() {
-        format!("<rect class=\"{class}\" x=\"{from:.1}\" y=\"{y:.0}\" width=\"{width:.1}\" height=\"6\"/>")
+        format!(
+            "<rect class=\"{class}\" x=\"{from:.1}\" y=\"{y:.0}\" width=\"{width:.1}\" \
+             height=\"6\"/>"
+        )
     } else {
-        format!("<rect class=\"{class}\" x=\"{from:.1}\" y=\"{y:.0}\" width=\"{width:.1}\" height=\"6\">{words}</rect>")
+        format!(
+            "<rect class=\"{class}\" x=\"{from:.1}\" y=\"{y:.0}\" width=\"{width:.1}\" \
+             height=\"6\">{words}</rect>"
+        )
     }
 }
 
@@ -179,7 +210,8 @@ mod tests {
 
     #[test]
     fn a_thinned_line_keeps_its_peaks() {
-        let points: Vec<(u64, f64)> = (0..5000).map(|at| (at, if at == 4321 { 9.0 } else { 1.0 })).collect();
+        let points: Vec<(u64, f64)> =
+            (0..5000).map(|at| (at, if at == 4321 { 9.0 } else { 1.0 })).collect();
         let thinned = thin(&points);
         assert!(thinned.len() <= MAX_POINTS);
         assert!(thinned.contains(&(4321, 9.0)));
@@ -194,8 +226,9 @@ mod tests {
             completion,
             completed: invoked + 5,
         };
-        let mut history: Vec<Operation> =
-            (0..10_000).map(|n| operation(n * 10, Completion::Ok { read: None, revision: None })).collect();
+        let mut history: Vec<Operation> = (0..10_000)
+            .map(|n| operation(n * 10, Completion::Ok { read: None, revision: None }))
+            .collect();
         history.push(operation(7, Completion::Fail { error: "a <timeout>".to_owned() }));
         let (svg, n_drawn, n) = timeline(&history, &[], 100);
         assert!(n_drawn <= MAX_OPERATIONS && n_drawn > MAX_OPERATIONS / 2, "{n_drawn}");

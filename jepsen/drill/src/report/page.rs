@@ -19,16 +19,19 @@ pub fn page(outcome: &Outcome) -> String {
     let (class, word) = if outcome.is_pass() { ("pass", "PASS") } else { ("fail", "NOT A PASS") };
     let title = format!("fault run {} seed {}", plan.profile, plan.seed);
     let mut html = format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{0}</title><style>{STYLE}</style>\
-         <h1>{0} <span class=\"{class}\">{word}</span></h1>",
+        "<!doctype html><html lang=\"en\"><meta \
+         charset=\"utf-8\"><title>{0}</title><style>{STYLE}</style><h1>{0} <span \
+         class=\"{class}\">{word}</span></h1>",
         escape(&title)
     );
-    let counts: Vec<String> = history::count(history).iter().map(|(kind, n)| format!("{n} {kind}")).collect();
+    let counts: Vec<String> =
+        history::count(history).iter().map(|(kind, n)| format!("{n} {kind}")).collect();
     let _ = write!(
         html,
-        "<p>{} masters, {} workers, 2 sources, 1 target; keepalive-ttl {} s; {seconds:.0} s in all, {:.0} s of them under load: {}.</p>\
-         <p class=\"how\">Replay: <code>dm-jepsen replay plan.json</code>. Bands are faults (dark: it holds, light: until writes and rows \
-         of every source flowed again); their numbers are those of the table below. Hover for names.</p>",
+        "<p>{} masters, {} workers, 2 sources, 1 target; keepalive-ttl {} s; {seconds:.0} s in \
+         all, {:.0} s of them under load: {}.</p><p class=\"how\">Replay: <code>dm-jepsen replay \
+         plan.json</code>. Bands are faults (dark: it holds, light: until writes and rows of every \
+         source flowed again); their numbers are those of the table below. Hover for names.</p>",
         plan.n_masters,
         plan.n_workers,
         plan.keepalive_ttl_s,
@@ -57,7 +60,8 @@ pub fn page(outcome: &Outcome) -> String {
     html.push_str("</table><h2>Faults over time</h2>");
     let acks = [Line { name: "acknowledged writes", class: "one", points: series.acks.clone() }];
     html.push_str(&chart::lines("Masters", "writes per second", &acks, happened, *end_ms));
-    let rows = [Line { name: "rows changed in the target", class: "two", points: series.rows.clone() }];
+    let rows =
+        [Line { name: "rows changed in the target", class: "two", points: series.rows.clone() }];
     html.push_str(&chart::lines("Target", "rows per second", &rows, happened, *end_ms));
     let names = ["source-1", "source-2"];
     let lag: Vec<Line<'_>> = series
@@ -76,8 +80,9 @@ pub fn page(outcome: &Outcome) -> String {
     let _ = write!(
         html,
         "<h3>Register operations <small>{n_drawn} of {n} drawn; all without an answer are</small> \
-         <span class=\"key ok\">took effect</span> <span class=\"key differs\">comparison failed</span> \
-         <span class=\"key failed\">failed</span> <span class=\"key open\">nobody knows</span></h3>{timeline}"
+         <span class=\"key ok\">took effect</span> <span class=\"key differs\">comparison \
+         failed</span> <span class=\"key failed\">failed</span> <span class=\"key open\">nobody \
+         knows</span></h3>{timeline}"
     );
     html.push_str(&faults(happened));
     html.push_str(&plan_table(outcome));
@@ -88,7 +93,10 @@ fn memory(outcome: &Outcome) -> String {
     let lines = outcome.series.memory.iter().map(|(name, samples)| Line {
         name,
         class: if name.starts_with("master") { "one" } else { "two" },
-        points: samples.iter().map(|sample| (sample.at_ms, sample.size_kib as f64 / 1024.0)).collect(),
+        points: samples
+            .iter()
+            .map(|sample| (sample.at_ms, sample.size_kib as f64 / 1024.0))
+            .collect(),
     });
     chart::lines("Memory", "MiB", &lines.collect::<Vec<_>>(), &outcome.happened, outcome.end_ms)
 }
@@ -99,11 +107,14 @@ fn ms(value: Option<f64>) -> String {
 
 fn faults(happened: &[Happened]) -> String {
     let mut html = String::from(
-        "<h2>Each fault</h2><table><tr><th>#<th>fault<th>who<th>at, s<th>held, ms<th>write gap, ms<th>row gap, ms<br>source-1 / source-2\
-         <th>first row of a new owner, ms<br>source-1 / source-2<th>recovered after, ms<th>how it was felt</tr>",
+        "<h2>Each fault</h2><table><tr><th>#<th>fault<th>who<th>at, s<th>held, \
+         ms<th>write gap, ms<th>row gap, ms<br>source-1 / source-2<th>first row of a new owner, \
+         ms<br>source-1 / source-2<th>recovered after, ms<th>how it was felt</tr>",
     );
     for (n, fault) in (1..).zip(happened) {
-        let pair = |values: &[Option<f64>]| values.iter().map(|value| ms(*value)).collect::<Vec<_>>().join(" / ");
+        let pair = |values: &[Option<f64>]| {
+            values.iter().map(|value| ms(*value)).collect::<Vec<_>>().join(" / ")
+        };
         let (class, effect) = match &fault.effect {
             Effect::Proven(how) => ("", how),
             Effect::NotSeen(why) => ("unknown", why),
@@ -112,7 +123,8 @@ fn faults(happened: &[Happened]) -> String {
         let recovered = fault.recovered_ms.map(|at| at.saturating_sub(fault.heal_ms) as f64);
         let _ = write!(
             html,
-            "<tr><td>{n}<td>{}<td>{}<td>{:.1}<td>{}<td>{}<td>{}<td>{}<td>{}<td><span class=\"{class}\">{}</span>",
+            "<tr><td>{n}<td>{}<td>{}<td>{:.1}<td>{}<td>{}<td>{}<td>{}<td>{}<td><span \
+             class=\"{class}\">{}</span>",
             escape(&fault.what),
             escape(&fault.whom),
             fault.begin_ms as f64 / 1000.0,
@@ -129,15 +141,18 @@ fn faults(happened: &[Happened]) -> String {
         html.push_str("</tr>");
     }
     html.push_str(
-        "</table><p class=\"how\">Gaps are the longest time without an acknowledged write, or without a new row in the target, from the \
-         fault until recovery; a held fault may make the gap as long as it is held.</p>",
+        "</table><p class=\"how\">Gaps are the longest time without an acknowledged write, \
+         or without a new row in the target, from the fault until recovery; \
+         a held fault may make the gap as long as it is held.</p>",
     );
     html
 }
 
 fn plan_table(outcome: &Outcome) -> String {
-    let mut html =
-        String::from("<h2>The plan</h2><table><tr><th>step<th>applier<th>calm before, ms<th>hold, ms<th>fault</tr>");
+    let mut html = String::from(
+        "<h2>The plan</h2><table><tr><th>step<th>applier<th>calm before, ms<th>hold, \
+         ms<th>fault</tr>",
+    );
     for (n, step) in (0..).zip(&outcome.plan.steps) {
         let n: usize = n;
         let _ = write!(
@@ -167,7 +182,12 @@ mod tests {
             plan: plan::generate(Profile::Smoke, 0, 1, Setup::default()),
             seconds: 90.0,
             end_ms: 60_000,
-            findings: vec![Finding::new("1 <linearizability>", 5, "5 operations".to_owned(), Vec::new())],
+            findings: vec![Finding::new(
+                "1 <linearizability>",
+                5,
+                "5 operations".to_owned(),
+                Vec::new(),
+            )],
             happened: vec![Happened {
                 step: 0,
                 what: "kill the leader".to_owned(),

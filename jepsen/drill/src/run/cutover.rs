@@ -1,7 +1,9 @@
-//! Cuts the bank's task over while its clients write: once for each planned fault, and then until one is committed.
+//! Cuts the bank's task over while its clients write: once for each planned fault, and then until
+//! one is committed.
 //!
-//! A fault begins as soon as the first source is read-only. The task merges shards, so the test returns to the sources
-//! with `dmctl rollback --method discard`, which the last planned fault hits once the first source is writable again.
+//! A fault begins as soon as the first source is read-only. The task merges shards, so the test
+//! returns to the sources with `dmctl rollback --method discard`, which the last planned fault hits
+//! once the first source is writable again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,13 +37,15 @@ pub(super) const HOLD: Duration = Duration::from_secs(3);
 /// How often a cutover is begun that an unplanned election may undo.
 pub(super) const MAX_TRIES: usize = 3;
 
-/// The other task's schemas are on the same servers, and nobody has created the bank's account in the target.
-const COMMAND: [&str; 5] = ["cutover", TASK, "--block=server", "--stop-others", "--accept-items=accounts"];
+/// The other task's schemas are on the same servers, and nobody has created the bank's account in
+/// the target.
+const COMMAND: [&str; 5] =
+    ["cutover", TASK, "--block=server", "--stop-others", "--accept-items=accounts"];
 const DISCARD: [&str; 4] = ["rollback", TASK, "--method=discard", "--yes"];
 
 pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Finding {
-    // The comparison after a cutover includes the other task's shards, which must have caught up. Checker 10 reports it
-    // if they never do.
+    // The comparison after a cutover includes the other task's shards, which must have caught up.
+    // Checker 10 reports it if they never do.
     super::merged::check(&gauges.env).await;
     let mut random = random::stream(plan.seed, "cutover");
     let mut attempts: Vec<Attempt> = Vec::new();
@@ -51,15 +55,24 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
         }
         let attempt = match Box::pin(attempt(gauges, plan, fault, &mut random, say)).await {
             Ok(attempt) => attempt,
-            Err(error) => return super::unknown(cutover::MERGED, &error.context(format!("after {attempts:?}"))),
+            Err(error) => {
+                return super::unknown(
+                    cutover::MERGED,
+                    &error.context(format!("after {attempts:?}")),
+                );
+            }
         };
-        say(&format!("cutover of shards, {}", cutover::describe(fault, attempt.was_hit, &attempt.end)));
+        say(&format!(
+            "cutover of shards, {}",
+            cutover::describe(fault, attempt.was_hit, &attempt.end)
+        ));
         attempts.push(attempt);
     }
     cutover::check_merged(&attempts)
 }
 
-/// Starts `dmctl cutover TASK` or `dmctl rollback TASK` beside the caller. If it hangs, the error says what the cutover waits for.
+/// Starts `dmctl cutover TASK` or `dmctl rollback TASK` beside the caller. If it hangs, the error
+/// says what the cutover waits for.
 pub(super) fn start(env: &Environment, args: &[&str]) -> JoinHandle<Result<Output>> {
     let dmctl = env.dmctl();
     let args = args.iter().map(ToString::to_string).collect::<Vec<_>>();
@@ -69,8 +82,12 @@ pub(super) fn start(env: &Environment, args: &[&str]) -> JoinHandle<Result<Outpu
             Err(error) => error,
             ended => return ended,
         };
-        let status = dmctl.json(&["cutover", "status", args[1]]).await.unwrap_or_default()["cutover"].take();
-        Err(error.context(format!("the cutover is {} and waits for {}", status["stage"], status["waitingFor"])))
+        let status =
+            dmctl.json(&["cutover", "status", args[1]]).await.unwrap_or_default()["cutover"].take();
+        Err(error.context(format!(
+            "the cutover is {} and waits for {}",
+            status["stage"], status["waitingFor"]
+        )))
     })
 }
 
@@ -79,13 +96,20 @@ pub(super) fn end_of(output: &Output, say: &(dyn Fn(&str) + Sync)) -> End {
     if output.code == Some(0) {
         return End::Committed;
     }
-    let answer = json::read::<CutoverResponse>("pb.CutoverResponse", &output.answer().unwrap_or_default());
+    let answer =
+        json::read::<CutoverResponse>("pb.CutoverResponse", &output.answer().unwrap_or_default());
     let status = answer.unwrap_or_default().cutover.unwrap_or_default();
     let items = status.checklist.iter().flat_map(|checklist| &checklist.items);
-    let blocking = items.filter(|item| item.state() == Some(ItemState::Blocks)).flat_map(|item| &item.findings);
-    let findings = Vec::from_iter(blocking.chain(&status.findings).map(|finding| finding.msg.as_str())).join("; ");
+    let blocking = items
+        .filter(|item| item.state() == Some(ItemState::Blocks))
+        .flat_map(|item| &item.findings);
+    let findings =
+        Vec::from_iter(blocking.chain(&status.findings).map(|finding| finding.msg.as_str()))
+            .join("; ");
     match status.cause().filter(|_| status.stage() == CutoverStage::Undone) {
-        Some(UndoCause::NotReady) | None => End::Failed { output: format!("{} {findings}", output.stderr.trim()) },
+        Some(UndoCause::NotReady) | None => {
+            End::Failed { output: format!("{} {findings}", output.stderr.trim()) }
+        }
         Some(cause) => {
             say(&format!("{} {findings}", status.summary));
             End::Undone { cause: cause.into() }
@@ -129,7 +153,8 @@ enum ReadOnly {
     Off,
 }
 
-/// Installs `fault` once `command` has brought the first source to `state`. Returns whether it has hit the command.
+/// Installs `fault` once `command` has brought the first source to `state`. Returns whether it has
+/// hit the command.
 async fn strike(
     env: &Arc<Environment>,
     fault: Option<&Fault>,
@@ -139,7 +164,9 @@ async fn strike(
 ) -> Result<bool> {
     let Some(fault) = fault else { return Ok(false) };
     let mut source = connect(env.source_opts(1)?).await?;
-    while !command.is_finished() && source.query_first("SELECT @@read_only").await? != Some(state == ReadOnly::On) {
+    while !command.is_finished()
+        && source.query_first("SELECT @@read_only").await? != Some(state == ReadOnly::On)
+    {
         tokio::time::sleep(wait::PAUSE).await;
     }
     if command.is_finished() {

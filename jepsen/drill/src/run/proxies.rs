@@ -21,7 +21,8 @@ pub(super) async fn start(env: &Environment) -> Result<Vec<Opts>> {
 }
 
 pub(super) fn login(env: &Environment, name: &str) -> Result<Opts> {
-    let opts = OptsBuilder::default().ip_or_hostname(env.nodes().network().address(name)?.to_string());
+    let opts =
+        OptsBuilder::default().ip_or_hostname(env.nodes().network().address(name)?.to_string());
     Ok(opts.tcp_port(PROXY_PORT).prefer_socket(false).user(Some(shop::USER)).into())
 }
 
@@ -30,7 +31,10 @@ pub(super) async fn await_forwarding(env: &Environment) -> Result<()> {
     wait::until("forwarding proxies", RECOVERY_LIMIT, || async {
         let answer = env.dmctl().json(&["list-member", "--proxy"]).await?;
         let listed = answer["members"][0]["proxy"]["proxies"].as_array().into_iter().flatten();
-        ensure!(listed.map(|it| it["state"].as_str()).eq(PROXIES.map(|_| Some("forwarding"))), "{answer}");
+        ensure!(
+            listed.map(|it| it["state"].as_str()).eq(PROXIES.map(|_| Some("forwarding"))),
+            "{answer}"
+        );
         Ok(Some(()))
     })
     .await

@@ -1,9 +1,10 @@
-//! Moves the shop to the target and back, again and again, while its clients write and faults hit the cutovers and
-//! rollbacks. The last rollback is one by comparison, because no task replicates after it.
+//! Moves the shop to the target and back, again and again, while its clients write and faults hit
+//! the cutovers and rollbacks. The last rollback is one by comparison, because no task replicates
+//! after it.
 //!
-//! The outage is too short to be hit by chance. So an open transaction holds up the trigger's DDL until the fault has
-//! begun: its creation precedes the commit point, and its removal from the former source follows it.
-//! Likewise, an open transaction in the second proxy holds up the hold.
+//! The outage is too short to be hit by chance. So an open transaction holds up the trigger's DDL
+//! until the fault has begun: its creation precedes the commit point, and its removal from the
+//! former source follows it. Likewise, an open transaction in the second proxy holds up the hold.
 
 use std::{sync::Arc, time::Duration};
 
@@ -62,7 +63,11 @@ struct Journey<'a> {
 }
 
 /// Stops the other tasks first, so it must follow their checks.
-pub(super) async fn run(env: &Arc<Environment>, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Vec<Finding> {
+pub(super) async fn run(
+    env: &Arc<Environment>,
+    plan: &Plan,
+    say: &(dyn Fn(&str) + Sync),
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     let record = Record::new(env.begun(), 1);
     if let Err(error) = Box::pin(travel(env, plan, &record, &mut findings, say)).await {
@@ -84,11 +89,21 @@ async fn travel(
     let proxies = if plan.has_proxies { proxies::start(env).await? } else { Vec::new() };
     let writers = clients::start(record, &sides, &proxies);
     let random = random::stream(plan.seed, "round trips");
-    let mut journey =
-        Journey { env, plan, sides: &sides, record, n_writers: writers.len(), random, moves: Vec::new(), say };
+    let mut journey = Journey {
+        env,
+        plan,
+        sides: &sides,
+        record,
+        n_writers: writers.len(),
+        random,
+        moves: Vec::new(),
+        say,
+    };
     for strike in plan.round_trips.iter().map(Some).chain([None; MIN_COMMITS]) {
         for _ in 0..MAX_TRIES {
-            if journey.is_stuck() || (strike.is_none() && cutover::n_commits(&journey.moves) >= MIN_COMMITS) {
+            if journey.is_stuck()
+                || (strike.is_none() && cutover::n_commits(&journey.moves) >= MIN_COMMITS)
+            {
                 break;
             }
             if journey.change_sides(Method::Reverse, strike).await? || strike.is_none() {
@@ -106,9 +121,13 @@ async fn travel(
 
     let mut history = record.operations();
     let n_commits = cutover::n_commits(&moves);
-    findings.extend(plan.has_proxies.then(|| cutover::check_unnoticed(&history, clients::OF_SECOND_PROXY)));
+    findings.extend(
+        plan.has_proxies.then(|| cutover::check_unnoticed(&history, clients::OF_SECOND_PROXY)),
+    );
     let _checked_below = wait::until_every(PACE, "the last writes", RECOVERY_LIMIT, || async {
-        Ok(cutover::check_writes(&history, n_commits, &tables(current).await?).passed().then_some(()))
+        Ok(cutover::check_writes(&history, n_commits, &tables(current).await?)
+            .passed()
+            .then_some(()))
     })
     .await;
     findings.push(cutover::check_writes(&history, n_commits, &tables(current).await?));
@@ -116,7 +135,11 @@ async fn travel(
     // The negative control: no task carries the writes of the side that should be blocked.
     execute(&sides[1 - n_commits % 2], &shop::lift_block()).await?;
     history.extend(clients::write_to_both(env, &sides, n_commits).await);
-    findings.push(cutover::check_control(&cutover::check_writes(&history, n_commits, &tables(&sides).await?)));
+    findings.push(cutover::check_control(&cutover::check_writes(
+        &history,
+        n_commits,
+        &tables(&sides).await?,
+    )));
     Ok(())
 }
 
@@ -147,7 +170,9 @@ impl Journey<'_> {
             (_, false) => &["rollback", shop::TASKS[0], "--method=reverse", "--reverse"],
             (_, true) => &["rollback", shop::TASKS[0], "--method=compare"],
         };
-        let (was_hit, end) = Box::pin(cut_over(env, self.sides, command, from, strike, &mut self.random, say)).await?;
+        let (was_hit, end) =
+            Box::pin(cut_over(env, self.sides, command, from, strike, &mut self.random, say))
+                .await?;
         say(&format!("{}, {}", command.join(" "), cutover::describe(strike, was_hit, &end)));
         let side = if end == End::Committed { 1 - from } else { from };
         let is_writable = await_writes(self.record, side, self.n_writers).await.is_ok();
@@ -155,7 +180,8 @@ impl Journey<'_> {
         Ok(was_hit)
     }
 
-    /// A fault hits its first attempt after the repair. Returns `false` if a move has failed, which the checker reports.
+    /// A fault hits its first attempt after the repair. Returns `false` if a move has failed, which
+    /// the checker reports.
     async fn roll_back_by_comparison(&mut self) -> Result<bool> {
         let plan = self.plan;
         let mut strike = plan.round_trips.iter().find(|it| it.moment == Moment::BeforeCommit);
@@ -178,7 +204,8 @@ async fn set_up(env: &Environment, [source, target]: &Sides) -> Result<()> {
         env.insist(&["stop-task", task], Some("not exist")).await?;
     }
     execute(source, &[shop::account(), shop::schema()].concat()).await?;
-    execute(target, &[shop::account(), vec!["SET GLOBAL read_only = ON".to_owned()]].concat()).await?;
+    execute(target, &[shop::account(), vec!["SET GLOBAL read_only = ON".to_owned()]].concat())
+        .await?;
     env.start_task("shop", &shop::task_yaml(*env.target_at.ip(), env.target_at.port())).await?;
     wait::until_every(PACE, "the end of the copy", RECOVERY_LIMIT, || async {
         let status = env.status_of(shop::TASKS[0]).await?;
@@ -198,10 +225,13 @@ async fn cut_over(
     say: &(dyn Fn(&str) + Sync),
 ) -> Result<(bool, End)> {
     let mut args = [command, &["--block=accounts", "--accounts", shop::USER]].concat();
-    let Some(Strike { fault, moment }) = strike else { return Ok((false, end_of(&start(env, &args).await??, say))) };
+    let Some(Strike { fault, moment }) = strike else {
+        return Ok((false, end_of(&start(env, &args).await??, say)));
+    };
     let held = match moment {
         Moment::Holding => {
-            // The transaction must not fail the checklist, nor the hold before a partition is in place.
+            // The transaction must not fail the checklist, nor the hold before a partition is in
+            // place.
             args.extend(["--accept-items=proxies", "--max-hold=3s"]);
             proxies::login(env, PROXIES[1])?
         }
@@ -228,11 +258,13 @@ async fn cut_over(
 }
 
 async fn has_come(env: &Environment, moment: Moment, observer: &mut Conn) -> Result<bool> {
-    let waiting =
-        "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock' AND info LIKE '%TRIGGER%'";
+    let waiting = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock' \
+                   AND info LIKE '%TRIGGER%'";
     match moment {
         Moment::Holding => proxies::is_first_held(env).await,
-        Moment::BeforeCommit | Moment::AfterCommit => Ok(observer.query_first::<u8, _>(waiting).await?.is_some()),
+        Moment::BeforeCommit | Moment::AfterCommit => {
+            Ok(observer.query_first::<u8, _>(waiting).await?.is_some())
+        }
     }
 }
 
@@ -248,7 +280,8 @@ async fn await_replication(env: &Environment, task: &str) -> Result<()> {
 
 async fn await_writes(record: &Record, side: usize, n_writers: usize) -> Result<()> {
     let since = record.now();
-    let is_written = || async { Ok((clients::n_writing(record, side, since) == n_writers).then_some(())) };
+    let is_written =
+        || async { Ok((clients::n_writing(record, side, since) == n_writers).then_some(())) };
     wait::until("an acknowledged write of each client", RECOVERY_LIMIT, is_written).await
 }
 

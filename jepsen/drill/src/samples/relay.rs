@@ -1,4 +1,5 @@
-//! Samples the relay log of the first source: its files before they are purged, and whether its subtask reads them.
+//! Samples the relay log of the first source: its files before they are purged, and whether its
+//! subtask reads them.
 
 use std::fs;
 
@@ -16,7 +17,8 @@ pub(super) async fn sample(env: &Environment, samples: &Samples) -> Result<()> {
     for file in subdirs.flat_map(|subdir| fs::read_dir(subdir.path())).flatten().flatten() {
         let name = file.file_name().to_string_lossy().into_owned();
         // The copy is read first, because both files may be growing.
-        if let (Ok(copy), Ok(original)) = (fs::read(file.path()), fs::read(binlog_dir.join(&name))) {
+        if let (Ok(copy), Ok(original)) = (fs::read(file.path()), fs::read(binlog_dir.join(&name)))
+        {
             samples.with(|seen| seen.relay.compare(&name, &copy, &original));
         }
     }

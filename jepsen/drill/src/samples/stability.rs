@@ -7,12 +7,13 @@ use dm_tests::{http, wait};
 
 use crate::{check::stability::Counters, environment::Environment};
 
-/// A lease of 2 s that is no longer renewed expires within this time, and the masters refresh their gauges.
+/// A lease of 2 s that is no longer renewed expires within this time, and the masters refresh their
+/// gauges.
 const SETTLE: Duration = Duration::from_secs(3);
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The counters of each master, once the consequences of earlier events are in them: all workers are online, and all
-/// masters are in the same term.
+/// The counters of each master, once the consequences of earlier events are in them: all workers
+/// are online, and all masters are in the same term.
 ///
 /// # Errors
 /// The cluster does not reach that state.
@@ -20,7 +21,10 @@ pub async fn observe(env: &Environment) -> Result<BTreeMap<String, Counters>> {
     tokio::time::sleep(SETTLE).await;
     wait::until("a steady cluster", LIMIT, || async {
         let members = env.dmctl().members().await?;
-        ensure!(members.msg.is_empty() && members.workers().all(|worker| worker.is_online()), "{members:?}");
+        ensure!(
+            members.msg.is_empty() && members.workers().all(|worker| worker.is_online()),
+            "{members:?}"
+        );
         let masters = env.nodes().masters();
         let mut all = BTreeMap::new();
         for master in masters {
@@ -34,12 +38,16 @@ pub async fn observe(env: &Environment) -> Result<BTreeMap<String, Counters>> {
 }
 
 fn counters(metrics: &http::Answer) -> Result<Counters> {
-    let number = |name: &str| metrics.metric(name).map(|value| value as u64).with_context(|| format!("find {name}"));
+    let number = |name: &str| {
+        metrics.metric(name).map(|value| value as u64).with_context(|| format!("find {name}"))
+    };
     // There is one line for each reason that has occurred.
     let expired = metrics.body.lines().filter(|line| line.starts_with("dm_session_expired{"));
     Ok(Counters {
         term: number("dm_raft_term")?,
         n_leaderships: number("dm_master_start_leader_counter")?,
-        n_expired_sessions: expired.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum(),
+        n_expired_sessions: expired
+            .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
+            .sum(),
     })
 }

@@ -7,7 +7,8 @@ use serde_json::Value;
 use super::Samples;
 use crate::{check::validation::Progress, data::TASKS, environment::Environment};
 
-/// Records the progress and the reports of all validators. Returns true if every verdict is `valid`.
+/// Records the progress and the reports of all validators. Returns true if every verdict is
+/// `valid`.
 pub(crate) async fn sample(env: &Environment, samples: &Samples) -> Result<bool> {
     let mut is_valid = true;
     for (task, _) in TASKS {
@@ -15,7 +16,8 @@ pub(crate) async fn sample(env: &Environment, samples: &Samples) -> Result<bool>
         for validator in &answer.validators {
             let name = format!("{task}/{}", validator.source);
             let comparison = validator.comparison.as_ref().context("find the comparison")?;
-            let n_changes = validator.n_processed_changes().context("count the processed changes")?;
+            let n_changes =
+                validator.n_processed_changes().context("count the processed changes")?;
             let progress = Progress { n_passes: comparison.finished_round, n_changes };
             let mut reports = Vec::new();
             if validator.n_differences().context("count the differences")? > 0 {
@@ -34,8 +36,9 @@ pub(crate) async fn sample(env: &Environment, samples: &Samples) -> Result<bool>
 /// The stored differences of a task in any state, each as target table, kind and key.
 pub(crate) async fn differences(env: &Environment, task: &str) -> Result<Vec<String>> {
     let answer = env.dmctl().ok(&["validation", "show-error", task, "--error", "all"]).await?;
-    let describe =
-        |error: &Value| ["dstTable", "kind", "key"].map(|field| text(&error[field])).join(" ").replace('`', "");
+    let describe = |error: &Value| {
+        ["dstTable", "kind", "key"].map(|field| text(&error[field])).join(" ").replace('`', "")
+    };
     Ok(answer["error"].as_array().context("read the differences")?.iter().map(describe).collect())
 }
 

@@ -1,7 +1,8 @@
 //! The random ALTERs that all shards of a table get, in one order. It does no I/O.
 //!
-//! In the terms of the lock, ADD and a wider type expand, DROP and a narrower type contract, and RENAME switches. An
-//! ADD that another shard has made before is of the kind none. No name is used twice, so no operator is needed.
+//! In the terms of the lock, ADD and a wider type expand, DROP and a narrower type contract, and
+//! RENAME switches. An ADD that another shard has made before is of the kind none. No name is used
+//! twice, so no operator is needed.
 
 use fastrand::Rng;
 
@@ -43,7 +44,11 @@ impl Alters {
     pub const N_KINDS: usize = ROUND.len();
 
     pub fn new(random: Rng) -> Self {
-        let first = ["a", "b"].map(|name| Column { name: name.to_owned(), is_wide: false, options: "NULL" });
+        let first = ["a", "b"].map(|name| Column {
+            name: name.to_owned(),
+            is_wide: false,
+            options: "NULL",
+        });
         Self { random, clauses: Vec::new(), columns: vec![first.to_vec()] }
     }
 
@@ -69,8 +74,12 @@ impl Alters {
         let name = format!("c{}", self.clauses.len());
         self.clauses.push(match kind {
             Kind::Add => {
-                let options = self.random.choice(["NULL", "NOT NULL DEFAULT 7", "NOT NULL"]).unwrap_or_default();
-                let position = self.random.choice(["", " AFTER id", " AFTER n"]).unwrap_or_default();
+                let options = self
+                    .random
+                    .choice(["NULL", "NOT NULL DEFAULT 7", "NOT NULL"])
+                    .unwrap_or_default();
+                let position =
+                    self.random.choice(["", " AFTER id", " AFTER n"]).unwrap_or_default();
                 columns.insert(0, Column { name, is_wide: self.random.bool(), options });
                 format!("ADD COLUMN {}{position}", columns[0].definition())
             }
@@ -79,7 +88,10 @@ impl Alters {
                 format!("MODIFY COLUMN {}", columns[0].definition())
             }
             Kind::Rename => {
-                format!("RENAME COLUMN {} TO {name}", std::mem::replace(&mut columns[0].name, name.clone()))
+                format!(
+                    "RENAME COLUMN {} TO {name}",
+                    std::mem::replace(&mut columns[0].name, name.clone())
+                )
             }
             Kind::Drop => format!("DROP COLUMN {}", columns.remove(0).name),
         });

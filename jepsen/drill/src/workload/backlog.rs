@@ -1,7 +1,8 @@
-//! Builds a backlog for a fault to hit: locks the accounts in the target, and writes a burst of transfers to each source.
+//! Builds a backlog for a fault to hit: locks the accounts in the target, and writes a burst of
+//! transfers to each source.
 //!
-//! The lock makes the backlog independent of the machine's speed. The fault begins with queued changes and open target
-//! transactions, and the workers catch up while it lasts.
+//! The lock makes the backlog independent of the machine's speed. The fault begins with queued
+//! changes and open target transactions, and the workers catch up while it lasts.
 
 use std::{pin::pin, time::Duration};
 
@@ -22,8 +23,9 @@ const BURST_LIMIT: Duration = Duration::from_secs(4);
 /// A partition takes longest to start, because it waits for connection attempts to fail.
 const STRIKE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Runs `strike` against a backlog. Returns its output, and how many source transactions the target lacked when it
-/// completed: 0 if that is unknown, for example because a concurrent fault has stopped a server.
+/// Runs `strike` against a backlog. Returns its output, and how many source transactions the target
+/// lacked when it completed: 0 if that is unknown, for example because a concurrent fault has
+/// stopped a server.
 pub async fn during<T>(env: &Environment, strike: impl Future<Output = T>) -> (T, u64) {
     let mut strike = pin!(strike);
     if let Ok(Ok((_lock, n_pending))) = timeout(BURST_LIMIT, Box::pin(build(env))).await
@@ -39,7 +41,8 @@ async fn build(env: &Environment) -> Result<(Conn, u64)> {
     let mut target = connect(env.target_opts()).await?;
     target.query_drop("BEGIN").await?;
     target.query_drop("SELECT id FROM bank.accounts FOR UPDATE").await?;
-    let n_written: u64 = try_join_all((1..=N_SOURCES).map(|k| burst(env, k))).await?.into_iter().sum();
+    let n_written: u64 =
+        try_join_all((1..=N_SOURCES).map(|k| burst(env, k))).await?.into_iter().sum();
     let n_applied = n_transfers(&mut target, "bank").await?;
     Ok((target, n_written.saturating_sub(n_applied)))
 }
@@ -51,8 +54,9 @@ async fn burst(env: &Environment, k: u64) -> Result<u64> {
     let half = N_ACCOUNTS / 2;
     // Each UPDATE is a transaction. Error 1213 is a deadlock with the bank's client.
     let sql = format!(
-        "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR 1213 BEGIN END; FOR i IN 1..{N_TRANSACTIONS} DO \
-         UPDATE bank_{k}.accounts SET balance = balance + IF(id < {first} + {half}, -1, 1), n_changes = n_changes + 1 \
+        "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR 1213 BEGIN END; \
+         FOR i IN 1..{N_TRANSACTIONS} DO UPDATE bank_{k}.accounts \
+         SET balance = balance + IF(id < {first} + {half}, -1, 1), n_changes = n_changes + 1 \
          WHERE id IN ({first} + i % {half}, {first} + {half} + i % {half}); END FOR; END"
     );
     source.query_drop(format!("USE bank_{k}")).await?;

@@ -1,8 +1,8 @@
-//! Measures how long the masters accept no writes. It sends a small write ten times a second, to all masters in
-//! turn, without waiting for earlier answers.
+//! Measures how long the masters accept no writes. It sends a small write ten times a second, to
+//! all masters in turn, without waiting for earlier answers.
 //!
-//! It records when writes were acknowledged. The measured interruption is never shorter than what a client notices, and
-//! at most one interval longer.
+//! It records when writes were acknowledged. The measured interruption is never shorter than what a
+//! client notices, and at most one interval longer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -54,7 +54,8 @@ pub fn start(record: &Record, addrs: &[String]) -> Result<(Acks, JoinHandle<()>)
             let shared = shared.clone();
             tokio::spawn(async move {
                 let key = format!("probe/{}", n % 8);
-                let request = PutRequest { key, value: n.to_string(), client: String::new(), seq: 0 };
+                let request =
+                    PutRequest { key, value: n.to_string(), client: String::new(), seq: 0 };
                 if let Ok(Ok(_)) = tokio::time::timeout(LIMIT, client.put(request)).await {
                     let mut times = shared.0.lock();
                     // The lock is held here, so that the times stay in order.

@@ -1,7 +1,8 @@
-//! The client of one merged table: it writes to the shards of both sources, and alters them one after the other.
+//! The client of one merged table: it writes to the shards of both sources, and alters them one
+//! after the other.
 //!
-//! A transaction changes two shards, so streams have to split it. Every statement is repeated until its source answers.
-//! When the client is stopped, it brings all shards to the same definition.
+//! A transaction changes two shards, so streams have to split it. Every statement is repeated until
+//! its source answers. When the client is stopped, it brings all shards to the same definition.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +30,12 @@ const N_IDS: u64 = 40;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs until the record is stopped. Returns how many ALTERs each shard has got.
-pub fn start(env: &Arc<Environment>, record: &Record, mode: &str, seed: u64) -> JoinHandle<Result<usize>> {
+pub fn start(
+    env: &Arc<Environment>,
+    record: &Record,
+    mode: &str,
+    seed: u64,
+) -> JoinHandle<Result<usize>> {
     let shards = Shard::all(mode);
     let client = Client {
         env: Arc::clone(env),
@@ -103,9 +109,20 @@ impl Client {
     async fn write(&mut self, at: usize) -> Result<()> {
         let k = self.shards[at].k;
         let other = self.pick(|shard, _| shard.k == k).unwrap_or(at);
-        let count = format!("UPDATE {} SET n = n + 1 WHERE id = {}", self.shards[at].name(), self.shards[at].first_id);
+        let count = format!(
+            "UPDATE {} SET n = n + 1 WHERE id = {}",
+            self.shards[at].name(),
+            self.shards[at].first_id
+        );
         let total = format!("UPDATE {}.totals SET n = n + 1", self.shards[at].schema);
-        let statements = ["BEGIN".to_owned(), count, total, self.change(at), self.change(other), "COMMIT".to_owned()];
+        let statements = [
+            "BEGIN".to_owned(),
+            count,
+            total,
+            self.change(at),
+            self.change(other),
+            "COMMIT".to_owned(),
+        ];
         let opts = self.env.source_opts(k)?;
         wait::until("a transaction on shards", LIMIT, || async {
             let mut conn = environment::connect(opts.clone()).await?;
@@ -129,7 +146,9 @@ impl Client {
         match self.random.u64(..4) {
             0 => format!("DELETE FROM {name} WHERE id = {id}"),
             1 => format!("UPDATE {name} SET n = n + 1{values} WHERE id = {id}"),
-            _ => format!("INSERT INTO {name} SET id = {id}, n = 0{values} ON DUPLICATE KEY UPDATE n = n + 1"),
+            _ => format!(
+                "INSERT INTO {name} SET id = {id}, n = 0{values} ON DUPLICATE KEY UPDATE n = n + 1"
+            ),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! W7: the shop's clients know nothing of cutovers. Each tries the source and the target in turn, and so writes to
-//! whichever accepts it, or to both. The client of a proxy does the same with statements that insert a row only on the
-//! side that they are meant for.
+//! W7: the shop's clients know nothing of cutovers. Each tries the source and the target in turn,
+//! and so writes to whichever accepts it, or to both. The client of a proxy does the same with
+//! statements that insert a row only on the side that they are meant for.
 //!
 //! A write is recorded as [`Asked::Append`], with the index of its side as `source`.
 
@@ -40,13 +40,19 @@ pub fn start(record: &Record, sides: &[Opts; 2], proxies: &[Opts]) -> Vec<JoinHa
         }
     };
     let direct = (0..N_WRITERS).map(|id| Writer::new(record, sides, id, LIMIT));
-    let proxied =
-        (N_WRITERS..).zip(proxies).map(|(id, it)| Writer::new(record, &[it.clone(), it.clone()], id, PROXY_LIMIT));
+    let proxied = (N_WRITERS..)
+        .zip(proxies)
+        .map(|(id, it)| Writer::new(record, &[it.clone(), it.clone()], id, PROXY_LIMIT));
     direct.chain(proxied).map(|writer| tokio::spawn(run(writer))).collect()
 }
 
-/// The writes of one more client, which changes sides more often than `n_commits` if both accept it.
-pub async fn write_to_both(env: &Environment, sides: &[Opts; 2], n_commits: usize) -> Vec<Operation> {
+/// The writes of one more client, which changes sides more often than `n_commits` if both accept
+/// it.
+pub async fn write_to_both(
+    env: &Environment,
+    sides: &[Opts; 2],
+    n_commits: usize,
+) -> Vec<Operation> {
     let record = Record::new(env.begun(), 1);
     let mut writer = Writer::new(&record, sides, OF_SECOND_PROXY + 1, LIMIT);
     for _ in 0..=n_commits {
@@ -77,8 +83,11 @@ struct Writer {
 impl Writer {
     fn new(record: &Record, sides: &[Opts; 2], id: u64, limit: Duration) -> Self {
         // A session that loses its state can no longer write.
-        let login =
-            |opts| OptsBuilder::from_opts(opts).user(Some(shop::USER)).init(vec![format!("SET @writer = {id}")]);
+        let login = |opts| {
+            OptsBuilder::from_opts(opts)
+                .user(Some(shop::USER))
+                .init(vec![format!("SET @writer = {id}")])
+        };
         let sides = sides.clone().map(|opts| (login(opts).into(), None));
         Self { record: record.clone(), sides, id, process: record.process(), n: 0, limit }
     }
@@ -90,12 +99,16 @@ impl Writer {
             let n = self.n;
             let invoked = self.record.now();
             let sql = format!(
-                "INSERT INTO shop.orders (side, writer, n) \
-                 SELECT {side}, @writer, {n} FROM DUAL WHERE (@@server_id = {TARGET_SERVER_ID}) = {side}"
+                "INSERT INTO shop.orders (side, writer, n) SELECT {side}, @writer, {n} FROM DUAL \
+                 WHERE (@@server_id = {TARGET_SERVER_ID}) = {side}"
             );
             let completion = execute(opts, conn, &sql, self.limit).await;
-            self.process =
-                self.record.done(self.process, Asked::Append { source: side, writer, n }, invoked, completion);
+            self.process = self.record.done(
+                self.process,
+                Asked::Append { source: side, writer, n },
+                invoked,
+                completion,
+            );
         }
     }
 }
@@ -110,7 +123,9 @@ async fn execute(opts: &Opts, kept: &mut Option<Conn>, sql: &str, limit: Duratio
         },
     };
     let completion = match timeout(limit, conn.query_drop(sql)).await {
-        Ok(Ok(())) if conn.affected_rows() == 0 => Completion::Fail { error: OTHER_SIDE.to_owned() },
+        Ok(Ok(())) if conn.affected_rows() == 0 => {
+            Completion::Fail { error: OTHER_SIDE.to_owned() }
+        }
         Ok(Ok(())) => Completion::Ok { read: None, revision: None },
         Ok(Err(mysql_async::Error::Server(error))) if error.code == READ_ONLY => {
             Completion::Fail { error: error.message }

@@ -1,9 +1,9 @@
-//! W4, W5 and W6 at a source: small numbered transactions, transfers between accounts, and rows for a table without a
-//! key.
+//! W4, W5 and W6 at a source: small numbered transactions, transfers between accounts, and rows for
+//! a table without a key.
 //!
-//! Each writer has a connection and opens a new one after every error. If a transaction gets no answer, its result is
-//! unknown. The small transactions also write the tick with which the lag is measured. All writers know the last tick
-//! that was committed.
+//! Each writer has a connection and opens a new one after every error. If a transaction gets no
+//! answer, its result is unknown. The small transactions also write the tick with which the lag is
+//! measured. All writers know the last tick that was committed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,7 +28,8 @@ const TICK: Duration = Duration::from_millis(50);
 /// Bounds the only table that grows, so that the data cannot explain a growth of memory.
 const N_SOAK_ENTRIES: u64 = 5000;
 
-/// The ticks of a source: each with its number and the time when it was committed, in milliseconds since the run began.
+/// The ticks of a source: each with its number and the time when it was committed, in milliseconds
+/// since the run began.
 #[derive(Debug, Clone, Default)]
 pub struct Ticks(Arc<Mutex<Vec<(u64, u64)>>>);
 
@@ -54,7 +55,8 @@ pub fn start(record: &Record, opts: &Opts, k: u64, plan: &Plan) -> (Ticks, Vec<J
         random: random::stream(plan.seed, &format!("{purpose} {k}")),
     };
     let pace = Duration::from_secs(1) / plan.tx_per_second.max(1);
-    let append_pace = (pace * 2).max(Duration::from_millis(plan.soak_ms.unwrap_or_default() / N_SOAK_ENTRIES));
+    let append_pace =
+        (pace * 2).max(Duration::from_millis(plan.soak_ms.unwrap_or_default() / N_SOAK_ENTRIES));
     let tasks = vec![
         tokio::spawn(writer("tick").tick(ticks.clone())),
         tokio::spawn(writer("bank").transfer(pace)),
@@ -72,7 +74,8 @@ struct Writer {
 }
 
 impl Writer {
-    /// Executes a transaction that is sent in one packet. After an error, the connection is not used again.
+    /// Executes a transaction that is sent in one packet. After an error, the connection is not
+    /// used again.
     async fn execute(&mut self, sql: &str) -> Result<()> {
         let mut conn = match self.conn.take() {
             Some(conn) => conn,
@@ -103,7 +106,8 @@ impl Writer {
             let k = self.k;
             let token = self.random.u64(..N_TOKENS);
             let sql = format!(
-                "BEGIN; UPDATE bank_{k}.tokens SET v = v + 1 WHERE id = {token}; UPDATE bank_{k}.ticks SET n = {n}; COMMIT"
+                "BEGIN; UPDATE bank_{k}.tokens SET v = v + 1 WHERE id = {token}; \
+                 UPDATE bank_{k}.ticks SET n = {n}; COMMIT"
             );
             if let Completion::Ok { .. } = self.completion(&sql).await {
                 let at_ms = self.record.now() / 1_000_000;
@@ -122,12 +126,18 @@ impl Writer {
             let to = data::account(k, self.random.u64(..N_ACCOUNTS));
             let amount = self.random.u64(1..=50);
             let sql = format!(
-                "BEGIN; UPDATE bank_{k}.accounts SET balance = balance - {amount}, n_changes = n_changes + 1 WHERE id = {from}; \
-                 UPDATE bank_{k}.accounts SET balance = balance + {amount}, n_changes = n_changes + 1 WHERE id = {to}; COMMIT"
+                "BEGIN; UPDATE bank_{k}.accounts SET balance = balance - {amount}, \
+                 n_changes = n_changes + 1 WHERE id = {from}; UPDATE bank_{k}.accounts SET balance \
+                 = balance + {amount}, n_changes = n_changes + 1 WHERE id = {to}; COMMIT"
             );
             let invoked = self.record.now();
             let completion = self.completion(&sql).await;
-            process = self.record.done(process, Asked::Transfer { source: k, from, to, amount }, invoked, completion);
+            process = self.record.done(
+                process,
+                Asked::Transfer { source: k, from, to, amount },
+                invoked,
+                completion,
+            );
         }
     }
 
@@ -139,10 +149,16 @@ impl Writer {
             pace.tick().await;
             n += 1;
             let k = self.k;
-            let sql = format!("INSERT INTO bank_{k}.entries VALUES ({k}, 0, {n}, 'entry {n} of {k}')");
+            let sql =
+                format!("INSERT INTO bank_{k}.entries VALUES ({k}, 0, {n}, 'entry {n} of {k}')");
             let invoked = self.record.now();
             let completion = self.completion(&sql).await;
-            process = self.record.done(process, Asked::Append { source: k, writer: 0, n }, invoked, completion);
+            process = self.record.done(
+                process,
+                Asked::Append { source: k, writer: 0, n },
+                invoked,
+                completion,
+            );
         }
     }
 }

@@ -1,7 +1,8 @@
-//! W4: while clients write, sources are moved from worker to worker, whatever other faults there are.
+//! W4: while clients write, sources are moved from worker to worker, whatever other faults there
+//! are.
 //!
-//! It counts the moves. If one is refused, because the other worker is unavailable or nobody leads, the next one
-//! follows soon.
+//! It counts the moves. If one is refused, because the other worker is unavailable or nobody leads,
+//! the next one follows soon.
 
 use std::{sync::Arc, time::Duration};
 
@@ -38,9 +39,17 @@ pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHa
             }
             if let Ok(Ok(())) = tokio::time::timeout(LIMIT, send_on(&env, k)).await {
                 n_moved += 1;
-                // On a busy machine a start may take longer than `every`. Then no subtask would ever replicate.
-                let is_over = || async { Ok((record.is_stopped() || env.replicates().await?).then_some(())) };
-                let _late = wait::until_every(record.pace(START_PACE), "the moved subtasks", LIMIT, is_over).await;
+                // On a busy machine a start may take longer than `every`. Then no subtask would
+                // ever replicate.
+                let is_over =
+                    || async { Ok((record.is_stopped() || env.replicates().await?).then_some(())) };
+                let _late = wait::until_every(
+                    record.pace(START_PACE),
+                    "the moved subtasks",
+                    LIMIT,
+                    is_over,
+                )
+                .await;
             }
         }
         n_moved
@@ -50,6 +59,11 @@ pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHa
 /// Moves a source to a worker that does not have it.
 async fn send_on(env: &Environment, k: u64) -> Result<()> {
     let here = env.owner(k, LIMIT).await?;
-    let there = env.nodes().worker_names().into_iter().find(|name| *name != here).context("find another worker")?;
+    let there = env
+        .nodes()
+        .worker_names()
+        .into_iter()
+        .find(|name| *name != here)
+        .context("find another worker")?;
     env.dmctl().ok(&["transfer-source", &data::source_id(k), &there]).await.map(|_| ())
 }

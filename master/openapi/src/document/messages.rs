@@ -1,4 +1,5 @@
-//! Schemas for protobuf messages, as `dm_proto::json` reads and writes them. Descriptions are the `.proto` comments.
+//! Schemas for protobuf messages, as `dm_proto::json` reads and writes them. Descriptions are the
+//! `.proto` comments.
 
 use dm_proto::json::UnknownFields;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
@@ -39,7 +40,8 @@ pub(super) fn response(message: &MessageDescriptor, schemas: &mut Value) -> Valu
                 Kind::Message(entry) if field.is_map() => entry.map_entry_value_field().kind(),
                 kind => kind,
             };
-            let element = kind.as_message().map_or_else(|| scalar(&kind), |nested| response(nested, schemas));
+            let element =
+                kind.as_message().map_or_else(|| scalar(&kind), |nested| response(nested, schemas));
             schemas[name]["properties"][field.json_name()] = of_field(&field, element);
         }
     }
@@ -48,9 +50,11 @@ pub(super) fn response(message: &MessageDescriptor, schemas: &mut Value) -> Valu
 
 /// The comments before and after the element at `path`, on one line.
 pub(super) fn comment(file: &FileDescriptor, path: &[i32]) -> String {
-    let locations = file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
-    let comments =
-        locations.filter(|it| it.path == path).flat_map(|it| [it.leading_comments(), it.trailing_comments()]);
+    let locations =
+        file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
+    let comments = locations
+        .filter(|it| it.path == path)
+        .flat_map(|it| [it.leading_comments(), it.trailing_comments()]);
     comments.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
 }
 
@@ -71,14 +75,19 @@ fn scalar(kind: &Kind) -> Value {
     match kind {
         Kind::Bool => json!({"type": "boolean"}),
         Kind::Double | Kind::Float => json!({"type": "number"}),
-        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 | Kind::Uint32 | Kind::Fixed32 => json!({"type": "integer"}),
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 | Kind::Uint32 | Kind::Fixed32 => {
+            json!({"type": "integer"})
+        }
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64 => {
             json!({"type": "string", "pattern": "^-?[0-9]+$"})
         }
         Kind::String => json!({"type": "string"}),
         Kind::Bytes => json!({"type": "string", "format": "byte", "nullable": true}),
         Kind::Enum(values) => {
-            json!({"type": "string", "enum": values.values().map(|it| it.name().to_owned()).collect::<Value>()})
+            json!({
+                "type": "string",
+                "enum": values.values().map(|it| it.name().to_owned()).collect::<Value>(),
+            })
         }
         Kind::Message(_) => json!({"type": "object"}),
     }

@@ -35,7 +35,8 @@ pub(super) fn from_section(section: &Db, default_port: u16) -> Value {
     // Parsing the file has resolved the section, unless it is the target of a dump.
     let absent = |_| dm_config::db::DbConfig { port: default_port, ..Default::default() };
     let db = section.resolve("", default_port, None, None).unwrap_or_else(absent);
-    let pem = |bytes: Option<Vec<u8>>| String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
+    let pem =
+        |bytes: Option<Vec<u8>>| String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
     let security = db.tls.map(|tls| {
         json!({
             "ssl_ca_content": pem(tls.ca_pem),

@@ -1,4 +1,5 @@
-//! Converts between source objects and source files. An update keeps the keys for which the object has no field.
+//! Converts between source objects and source files. An update keeps the keys for which the object
+//! has no field.
 
 use dm_config::{SourceConfig, redact::url_credentials};
 use dm_model::Flavor;
@@ -42,7 +43,8 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
     Ok(yaml::render(&keys_of_object(&unmask(object.clone(), &Value::Null)?)?))
 }
 
-/// `file` with the settings of `object`. A missing or masked password keeps its value. Comments are lost.
+/// `file` with the settings of `object`. A missing or masked password keeps its value. Comments are
+/// lost.
 ///
 /// # Errors
 /// As [`to_file`], or `file` is invalid.
@@ -101,7 +103,9 @@ fn keys_of_object(object: &Value) -> Result<Value, Error> {
         return Err(Error::MaskedSecret);
     }
     // Default values stay out of the file.
-    let given = |key: &str| relay.get(key).filter(|value| **value != "" && **value != false && **value != "relay-dir");
+    let given = |key: &str| {
+        relay.get(key).filter(|value| **value != "" && **value != false && **value != "relay-dir")
+    };
     let unless = |key: &str, default: i64| purge.get(key).filter(|value| **value != default);
     Ok(json!({
         "source-id": object["source_name"],
@@ -113,8 +117,13 @@ fn keys_of_object(object: &Value) -> Result<Value, Error> {
         "relay-binlog-gtid": given("relay_binlog_gtid"),
         "relay-dir": given("relay_dir"),
         "from": connection::to_section(object),
-        "read-replica": (!text(&replica["host"]).is_empty())
-            .then(|| json!({"host": replica["host"], "port": replica["port"], "validate": replica["validate"]})),
+        "read-replica": (!text(&replica["host"]).is_empty()).then(|| {
+            json!({
+                "host": replica["host"],
+                "port": replica["port"],
+                "validate": replica["validate"],
+            })
+        }),
         "purge": {
             "interval": unless("interval", 3600),
             "expires": unless("expires", 0),
@@ -125,13 +134,20 @@ fn keys_of_object(object: &Value) -> Result<Value, Error> {
 
 fn keys_of_file(file: &str, parsed: &SourceConfig) -> Result<Value, Error> {
     // The parser's message may quote a password.
-    let unreadable =
-        |_| Error::Invalid("the source file cannot be rewritten; use `dmctl operate-source update`".into());
+    let unreadable = |_| {
+        Error::Invalid(
+            "the source file cannot be rewritten; use `dmctl operate-source update`".into(),
+        )
+    };
     let mut keys = serde_saphyr::from_str(file).map_err(unreadable)?;
     // Untyped YAML would turn a password such as `00123` into a number.
     overlay(
         &mut keys,
-        &json!({"source-id": parsed.source_id.as_str(), "from": parsed.from, "filters": parsed.filters}),
+        &json!({
+            "source-id": parsed.source_id.as_str(),
+            "from": parsed.from,
+            "filters": parsed.filters,
+        }),
     );
     Ok(keys)
 }

@@ -1,7 +1,8 @@
 //! Converts between task objects and task files.
 //!
-//! A file can say more than an object. What a round trip would change is listed in `omitted_settings`, and such an
-//! object never becomes a file: a lost filter would replicate rows that the user has excluded.
+//! A file can say more than an object. What a round trip would change is listed in
+//! `omitted_settings`, and such an object never becomes a file: a lost filter would replicate rows
+//! that the user has excluded.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,8 @@ pub fn from_config(task: &TaskConfig) -> Value {
     // DM's object has no `validator`, so it appears only if the defaults do not apply.
     if omitted.iter().any(|name| name.starts_with("validate.")) {
         for (index, instance) in task.instances.iter().enumerate() {
-            object["source_config"]["source_conf"][index]["validator"] = describe_validator(instance);
+            object["source_config"]["source_conf"][index]["validator"] =
+                describe_validator(instance);
         }
         omitted = omitted_settings(task, &object);
     }
@@ -44,12 +46,15 @@ pub fn from_config(task: &TaskConfig) -> Value {
 
 fn omitted_settings(task: &TaskConfig, object: &Value) -> BTreeSet<String> {
     match to_file(object).and_then(|file| Ok(TaskConfig::parse(&file)?)) {
-        Ok((copy, _)) => settings(task).difference(&settings(&copy)).map(|(name, ..)| name.clone()).collect(),
+        Ok((copy, _)) => {
+            settings(task).difference(&settings(&copy)).map(|(name, ..)| name.clone()).collect()
+        }
         Err(error) => BTreeSet::from([error.to_string()]),
     }
 }
 
-/// Takes a missing `throttle`, and each missing `validator`, from `stored`. Clients written for DM drop these fields.
+/// Takes a missing `throttle`, and each missing `validator`, from `stored`. Clients written for DM
+/// drop these fields.
 pub fn with_stored_extensions(mut object: Value, stored: &Value) -> Value {
     if let Some(throttle) = stored.get("throttle").filter(|_| object["throttle"].is_null()) {
         object["throttle"] = throttle.clone();
@@ -72,10 +77,15 @@ pub fn with_stored_extensions(mut object: Value, stored: &Value) -> Value {
 /// 61001 if it has `omitted_settings`.
 pub fn require_complete(object: &Value) -> Result<(), Error> {
     let omitted: Vec<&str> = items(&object["omitted_settings"]).iter().map(text).collect();
-    if omitted.is_empty() { Ok(()) } else { Err(Error::OmittedSettings { settings: omitted.join(", ") }) }
+    if omitted.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::OmittedSettings { settings: omitted.join(", ") })
+    }
 }
 
-/// The task file for an object that matches the schema `Task`. [`TaskConfig::parse`] checks its values.
+/// The task file for an object that matches the schema `Task`. [`TaskConfig::parse`] checks its
+/// values.
 ///
 /// # Errors
 /// The object is incomplete, or a rule names a filter or a source that the object does not have.
@@ -84,23 +94,30 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
     check_rules(object)?;
     let full = &object["source_config"]["full_migrate_conf"];
     let incremental = &object["source_config"]["incr_migrate_conf"];
-    // Clients must send `on_duplicate`, so `replace` is no consent to lose rows when shards collide.
-    let on_duplicate = full.get("on_duplicate_logical").or(object.get("on_duplicate").filter(|it| *it != "replace"));
+    // Clients must send `on_duplicate`, so `replace` is no consent to lose rows when shards
+    // collide.
+    let on_duplicate = full
+        .get("on_duplicate_logical")
+        .or(object.get("on_duplicate").filter(|it| *it != "replace"));
     let mut file = json!({
         "name": object["name"],
         "task-mode": object["task_mode"],
         "shard-mode": object["shard_mode"],
-        "strict-optimistic-shard-mode": object.get("strict_optimistic_shard_mode").filter(|it| **it == true),
+        "strict-optimistic-shard-mode":
+            object.get("strict_optimistic_shard_mode").filter(|it| **it == true),
         "meta-schema": object["meta_schema"],
         "timezone": object["timezone"],
         "online-ddl": object["enhance_online_schema_change"],
         "ignore-checking-items": object["ignore_checking_items"],
         "target-database": connection::to_section(&object["target_config"]),
         "mysql-instances": [],
-        "mydumpers": {"global": {
-            "threads": full["export_threads"].as_u64().unwrap_or(4),
-            "extra-args": non_empty(text(&full["consistency"])).map(|mode| format!("--consistency {mode}")),
-        }},
+        "mydumpers": {
+            "global": {
+                "threads": full["export_threads"].as_u64().unwrap_or(4),
+                "extra-args": non_empty(text(&full["consistency"]))
+                    .map(|mode| format!("--consistency {mode}")),
+            },
+        },
         "loaders": {"global": {
             "pool-size": full["import_threads"].as_u64().unwrap_or(16),
             "dir": full["data_dir"],
@@ -115,7 +132,8 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
         }},
     });
     let sources = items(&object["source_config"]["source_conf"]).iter();
-    file["mysql-instances"] = sources.map(|source| instance(object, source, &mut file)).collect::<Result<_, _>>()?;
+    file["mysql-instances"] =
+        sources.map(|source| instance(object, source, &mut file)).collect::<Result<_, _>>()?;
     let mut throttle = dm_config::task::throttle::Throttle::default();
     entries(&object["throttle"]).try_for_each(|(key, value)| throttle.set(key, text(value)))?;
     Ok(yaml::render(&file) + &throttle.to_yaml())
@@ -123,7 +141,10 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
 
 /// The names in `source_conf`.
 pub fn sources(object: &Value) -> BTreeSet<&str> {
-    items(&object["source_config"]["source_conf"]).iter().map(|source| text(&source["source_name"])).collect()
+    items(&object["source_config"]["source_conf"])
+        .iter()
+        .map(|source| text(&source["source_name"]))
+        .collect()
 }
 
 fn check_rules(object: &Value) -> Result<(), Error> {
@@ -133,7 +154,8 @@ fn check_rules(object: &Value) -> Result<(), Error> {
         return Err(Error::Invalid("source_conf names a source twice".into()));
     }
     for rule in items(&object["table_migrate_rule"]) {
-        // After a typing error here, the intended source would have no rules and migrate everything.
+        // After a typing error here, the intended source would have no rules and migrate
+        // everything.
         let source = text(&rule["source"]["source_name"]);
         if !sources.contains(source) {
             return Err(Error::Invalid(format!(
@@ -143,7 +165,9 @@ fn check_rules(object: &Value) -> Result<(), Error> {
         for name in items(&rule["binlog_filter_rule"]) {
             filter_bytes += object["binlog_filter_rule"][text(name)].to_string().len();
             if filter_bytes > MAX_FILTER_BYTES {
-                return Err(Error::Invalid(format!("the filters of all rules exceed {MAX_FILTER_BYTES} bytes")));
+                return Err(Error::Invalid(format!(
+                    "the filters of all rules exceed {MAX_FILTER_BYTES} bytes"
+                )));
             }
         }
     }
@@ -158,13 +182,17 @@ fn instance(object: &Value, source: &Value, file: &mut Value) -> Result<Value, E
         file[section][&name] = rule;
         name
     };
-    let list =
-        (!rules.allow_list.do_dbs.is_empty()).then(|| add("block-allow-list", "tables", json!(rules.allow_list)));
-    let routes: Vec<_> = rules.routes.iter().map(|route| add("routes", "route", json!(route))).collect();
-    let filters: Vec<_> = rules.filters.iter().map(|filter| add("filters", "filter", json!(filter))).collect();
-    let validator: Map<String, Value> =
-        entries(&source["validator"]).map(|(key, value)| (key.replace('_', "-"), value.clone())).collect();
-    let validator = (!validator.is_empty()).then(|| add("validators", "validator", Value::Object(validator)));
+    let list = (!rules.allow_list.do_dbs.is_empty())
+        .then(|| add("block-allow-list", "tables", json!(rules.allow_list)));
+    let routes: Vec<_> =
+        rules.routes.iter().map(|route| add("routes", "route", json!(route))).collect();
+    let filters: Vec<_> =
+        rules.filters.iter().map(|filter| add("filters", "filter", json!(filter))).collect();
+    let validator: Map<String, Value> = entries(&source["validator"])
+        .map(|(key, value)| (key.replace('_', "-"), value.clone()))
+        .collect();
+    let validator =
+        (!validator.is_empty()).then(|| add("validators", "validator", Value::Object(validator)));
     Ok(json!({
         "source-id": source["source_name"],
         "meta": {
@@ -184,16 +212,25 @@ fn instance(object: &Value, source: &Value, file: &mut Value) -> Result<Value, E
 
 fn describe(task: &TaskConfig) -> Value {
     let mut target = connection::from_section(&task.target, TaskConfig::DEFAULT_PORT);
-    if task.target.session.iter().flatten().any(|(name, _)| name.eq_ignore_ascii_case("foreign_key_checks")) {
-        let is_on = task.target_database(None).is_ok_and(|db| foreign_key_checks(&db.session).is_some());
+    if task
+        .target
+        .session
+        .iter()
+        .flatten()
+        .any(|(name, _)| name.eq_ignore_ascii_case("foreign_key_checks"))
+    {
+        let is_on =
+            task.target_database(None).is_ok_and(|db| foreign_key_checks(&db.session).is_some());
         target["session"] = json!({"foreign_key_checks": if is_on { "1" } else { "0" }});
     }
     let mut filters = Map::new();
-    let rules: Vec<_> = task.instances.iter().flat_map(|it| rules::of_instance(it, &mut filters)).collect();
+    let rules: Vec<_> =
+        task.instances.iter().flat_map(|it| rules::of_instance(it, &mut filters)).collect();
     let first = task.instances.first();
     let mut source_config = first.map(describe_units).unwrap_or_default();
     source_config["source_conf"] = task.instances.iter().map(describe_source).collect();
-    let on_duplicate = first.map(|it| it.load.on_duplicate_logical).filter(|it| *it != OnDuplicate::Auto);
+    let on_duplicate =
+        first.map(|it| it.load.on_duplicate_logical).filter(|it| *it != OnDuplicate::Auto);
     without_nulls(json!({
         "name": task.name.as_str(),
         "task_mode": if task.mode == TaskMode::LoadAndSync { TaskMode::Load } else { task.mode },
@@ -207,7 +244,8 @@ fn describe(task: &TaskConfig) -> Value {
         "binlog_filter_rule": (!filters.is_empty()).then_some(filters),
         "table_migrate_rule": rules,
         "source_config": source_config,
-        "ignore_checking_items": Some(&task.ignore_checking_items).filter(|items| !items.is_empty()),
+        "ignore_checking_items":
+            Some(&task.ignore_checking_items).filter(|items| !items.is_empty()),
     }))
 }
 
@@ -216,17 +254,19 @@ fn describe_units(Instance { dump, load, sync, .. }: &Instance) -> Value {
         "full_migrate_conf": {
             "export_threads": dump.threads,
             "import_threads": load.pool_size,
-            "consistency": dump.extra_args.strip_prefix("--consistency ").filter(|mode| !mode.contains(' ')),
+            "consistency":
+                dump.extra_args.strip_prefix("--consistency ").filter(|mode| !mode.contains(' ')),
             "data_dir": load.dir,
             "import_mode": load.import_mode,
-            "on_duplicate_logical": Some(load.on_duplicate_logical).filter(|it| *it == OnDuplicate::Replace),
+            "on_duplicate_logical":
+                Some(load.on_duplicate_logical).filter(|it| *it == OnDuplicate::Replace),
         },
         "incr_migrate_conf": {
             "repl_threads": sync.worker_count,
             "repl_batch": sync.batch,
             "safe_mode": sync.safe_mode,
-            "safe_mode_duration":
-                (!sync.safe_mode_duration.is_zero()).then(|| GoDuration(sync.safe_mode_duration).to_string()),
+            "safe_mode_duration": (!sync.safe_mode_duration.is_zero())
+                .then(|| GoDuration(sync.safe_mode_duration).to_string()),
         },
     })
 }
@@ -248,7 +288,8 @@ fn describe_source(instance: &Instance) -> Value {
     source
 }
 
-/// Every setting as its name, its source and a comparable value. New fields of [`TaskConfig`] are included by default.
+/// Every setting as its name, its source and a comparable value. New fields of [`TaskConfig`] are
+/// included by default.
 fn settings(task: &TaskConfig) -> BTreeSet<(String, String, String)> {
     let mut top = json!(task);
     top["instances"] = Value::Null;
@@ -261,14 +302,17 @@ fn settings(task: &TaskConfig) -> BTreeSet<(String, String, String)> {
             fields["load"]["dir"] = Value::Null;
         }
         for unordered in ["routes", "filters"] {
-            fields[unordered] = json!(items(&fields[unordered]).iter().map(Value::to_string).collect::<BTreeSet<_>>());
+            fields[unordered] = json!(
+                items(&fields[unordered]).iter().map(Value::to_string).collect::<BTreeSet<_>>()
+            );
         }
         scopes.push((instance.source_id.as_str(), fields));
     }
     let mut all = BTreeSet::new();
     for (source, fields) in &scopes {
-        let mut add =
-            |name: &str, value: &Value| all.insert((name.replace('_', "-"), source.to_string(), value.to_string()));
+        let mut add = |name: &str, value: &Value| {
+            all.insert((name.replace('_', "-"), source.to_string(), value.to_string()))
+        };
         for (name, value) in entries(fields) {
             if !value.is_object() {
                 add(name, value);

@@ -13,9 +13,15 @@ fn rule(schema: &str, table: &str) -> Value {
 
 fn task_object(rules: &[Value]) -> Value {
     let object = json!({
-        "name": "t", "task_mode": "all", "on_duplicate": "replace", "table_migrate_rule": rules,
+        "name": "t",
+        "task_mode": "all",
+        "on_duplicate": "replace",
+        "table_migrate_rule": rules,
         "target_config": {"host": "h", "port": 1, "user": "u", "password": "secret"},
-        "binlog_filter_rule": {"a": {"ignore_event": ["delete"]}, "b": {"ignore_event": ["drop table"]}},
+        "binlog_filter_rule": {
+            "a": {"ignore_event": ["delete"]},
+            "b": {"ignore_event": ["drop table"]},
+        },
         "source_config": {"source_conf": [{"source_name": "s"}]},
     });
     parse("Task", object.to_string().as_bytes()).unwrap()
@@ -26,14 +32,20 @@ fn config(object: &Value) -> TaskConfig {
 }
 
 fn selected(task: &TaskConfig) -> String {
-    let list = BlockAllowList::compile(&task.instances[0].block_allow_list, CaseSensitivity::Sensitive).unwrap();
+    let list =
+        BlockAllowList::compile(&task.instances[0].block_allow_list, CaseSensitivity::Sensitive)
+            .unwrap();
     let is_allowed = |name: &&str| list.allows_table(&TableName::new(&name[..1], &name[2..]));
     ["a.x", "a.y", "b.x", "b.y"].into_iter().filter(is_allowed).collect::<Vec<_>>().join(" ")
 }
 
 fn of_file(instance: &str, sections: &str) -> TaskConfig {
     let head = "name: t\ntask-mode: all\ntarget-database: {host: h}";
-    TaskConfig::parse(&format!("{head}\nmysql-instances: [{{source-id: s, {instance}}}]\n{sections}")).unwrap().0
+    TaskConfig::parse(&format!(
+        "{head}\nmysql-instances: [{{source-id: s, {instance}}}]\n{sections}"
+    ))
+    .unwrap()
+    .0
 }
 
 #[test]
@@ -50,12 +62,22 @@ fn rules_select_what_they_name() {
 
 #[test]
 fn reading_and_writing_back_changes_no_task_that_the_api_created() {
-    let mut all = [rule("b", "x"), rule("a", ""), rule("a", "x"), rule("b", ""), rule("*", ""), rule("a", "*")];
+    let mut all = [
+        rule("b", "x"),
+        rule("a", ""),
+        rule("a", "x"),
+        rule("b", ""),
+        rule("*", ""),
+        rule("a", "*"),
+    ];
     all[0]["target"] = json!({"schema": "c", "table": "z"});
     all[1]["target"] = json!({"schema": "c"});
     all[2]["binlog_filter_rule"] = json!(["a", "b"]);
     for subset in 0..1 << all.len() {
-        let rules: Vec<_> = (0..all.len()).filter(|bit| subset >> bit & 1 == 1).map(|bit| all[bit].clone()).collect();
+        let rules: Vec<_> = (0..all.len())
+            .filter(|bit| subset >> bit & 1 == 1)
+            .map(|bit| all[bit].clone())
+            .collect();
         let created = config(&task_object(&rules));
         let read = parse("Task", task::from_config(&created).to_string().as_bytes()).unwrap();
         assert_eq!(config(&read), created);
@@ -74,8 +96,10 @@ fn an_object_selects_the_tables_of_its_file_or_is_marked_incomplete() {
         ("do-dbs: [a], do-tables: [{db-name: '*', tbl-name: x}]", false),
         ("ignore-dbs: [b]", false),
     ] {
-        let task =
-            of_file("route-rules: [r], block-allow-list: l", &format!("{route}\nblock-allow-list: {{l: {{{list}}}}}"));
+        let task = of_file(
+            "route-rules: [r], block-allow-list: l",
+            &format!("{route}\nblock-allow-list: {{l: {{{list}}}}}"),
+        );
         let object = task::from_config(&task);
         if is_complete {
             assert_eq!(selected(&config(&object)), selected(&task), "{list}");
@@ -88,7 +112,11 @@ fn an_object_selects_the_tables_of_its_file_or_is_marked_incomplete() {
 #[test]
 fn settings_without_a_field_are_never_dropped() {
     for (instance, sections, omitted) in [
-        ("filter-rules: [f]", "filters: {f: {schema-pattern: a, events: [insert], action: Do}}", "filters"),
+        (
+            "filter-rules: [f]",
+            "filters: {f: {schema-pattern: a, events: [insert], action: Do}}",
+            "filters",
+        ),
         (
             "expression-filters: [e]",
             "expression-filter: {e: {schema: a, table: x, insert-value-expr: c > 1}}",
@@ -96,10 +124,17 @@ fn settings_without_a_field_are_never_dropped() {
         ),
         ("mydumper: {where: c > 1}", "", "dump.condition"),
         ("", "case-sensitive: true", "case-sensitive"),
-        ("", "ignore-columns: [{schema-pattern: a, table-pattern: x, columns: [c]}]", "ignore-columns"),
+        (
+            "",
+            "ignore-columns: [{schema-pattern: a, table-pattern: x, columns: [c]}]",
+            "ignore-columns",
+        ),
     ] {
         let result = task::to_file(&task::from_config(&of_file(instance, sections)));
-        assert!(matches!(&result, Err(Error::OmittedSettings { settings }) if settings == omitted), "{result:?}");
+        assert!(
+            matches!(&result, Err(Error::OmittedSettings { settings }) if settings == omitted),
+            "{result:?}"
+        );
     }
 }
 
@@ -117,11 +152,14 @@ fn any_password_survives_the_file_and_is_redacted_in_it() {
 #[test]
 fn masked_secrets_are_restored_only_for_the_same_target() {
     let mut stored = task_object(&[]);
-    stored["target_config"]["security"] = json!({"ssl_ca_content": "ca", "ssl_key_content": "secret"});
+    stored["target_config"]["security"] =
+        json!({"ssl_ca_content": "ca", "ssl_key_content": "secret"});
     let masked = mask(stored.clone());
     assert!(!masked.to_string().contains("secret"));
     assert_eq!(unmask(masked.clone(), &stored).unwrap(), stored);
-    for (key, value) in [("host", json!("elsewhere")), ("user", json!("root")), ("security", Value::Null)] {
+    for (key, value) in
+        [("host", json!("elsewhere")), ("user", json!("root")), ("security", Value::Null)]
+    {
         let mut changed = masked.clone();
         changed["target_config"][key] = value;
         assert!(matches!(unmask(changed, &stored), Err(Error::MaskedSecret)), "{key}");
@@ -130,19 +168,25 @@ fn masked_secrets_are_restored_only_for_the_same_target() {
 
 #[test]
 fn a_source_keeps_the_keys_that_its_object_lacks() {
-    let file = "source-id: 01\nserver-id: 7\ncase-sensitive: true\nchecker: {backoff-max: 9s, backoff-factor: 1.5}\n\
-        filters: [{schema-pattern: 007, events: [delete], action: Ignore}]\n\
-        enable-gtid: true\n\
-        from: {host: 'h,i:2', port: 1, user: u, password: 00123, session: {a: b}, security: {ssl-skip-verify: true}}";
+    let file = "source-id: 01\nserver-id: 7\ncase-sensitive: true\n\
+                checker: {backoff-max: 9s, backoff-factor: 1.5}\n\
+                filters: [{schema-pattern: 007, events: [delete], action: Ignore}]\n\
+                enable-gtid: true\n\
+                from: {host: 'h,i:2', port: 1, user: u, password: 00123, session: {a: b}, \
+                security: {ssl-skip-verify: true}}";
     let parse = |file: &str| SourceConfig::parse(file).unwrap().0;
     let object = mask(source::from_config(&parse(file)));
     assert_eq!(parse(&source::update_file(file, object).unwrap()), parse(file));
-    assert_eq!(parse(&source::with_enable(file, false).unwrap()), SourceConfig { enable: false, ..parse(file) });
+    assert_eq!(
+        parse(&source::with_enable(file, false).unwrap()),
+        SourceConfig { enable: false, ..parse(file) }
+    );
 }
 
 #[test]
 fn validation_settings_survive_an_update() {
-    let original = of_file("validator-config-name: v", "validators: {v: {mode: full, budget: 50%}}");
+    let original =
+        of_file("validator-config-name: v", "validators: {v: {mode: full, budget: 50%}}");
     let stored = parse("Task", task::from_config(&original).to_string().as_bytes()).unwrap();
     for given in [stored.clone(), task_object(&[])] {
         let updated = config(&task::with_stored_extensions(given, &stored));
@@ -159,9 +203,13 @@ fn an_update_sets_keeps_and_replaces_an_external_password() {
         ("password_env", "A", ["", "A", ""]),
         ("password", "new", ["new", "", ""]),
     ] {
-        file = source::update_file(&file, json!({"source_name": "s", "host": "h", key: value})).unwrap();
+        file = source::update_file(&file, json!({"source_name": "s", "host": "h", key: value}))
+            .unwrap();
         let from = dm_config::SourceConfig::parse(&file).unwrap().0.from;
-        assert_eq!([from.password, from.password_env, from.password_file].map(Option::unwrap_or_default), expected);
+        assert_eq!(
+            [from.password, from.password_env, from.password_file].map(Option::unwrap_or_default),
+            expected
+        );
     }
 }
 
@@ -173,9 +221,13 @@ fn an_update_keeps_the_read_replica_unless_it_names_another() {
     let mut updated = |replica| {
         object["read_replica"] = replica;
         let file = source::update_file(&file, object.clone()).unwrap();
-        source::from_config(&dm_config::SourceConfig::parse(&file).unwrap().0)["read_replica"].clone()
+        source::from_config(&dm_config::SourceConfig::parse(&file).unwrap().0)["read_replica"]
+            .clone()
     };
     assert_eq!(updated(json!(null)), json!({"host": "b", "port": 3307, "validate": true}));
-    assert_eq!(updated(json!({"host": "c", "port": 1})), json!({"host": "c", "port": 1, "validate": false}));
+    assert_eq!(
+        updated(json!({"host": "c", "port": 1})),
+        json!({"host": "c", "port": 1, "validate": false})
+    );
     assert_eq!(updated(json!({"host": ""})), json!(null));
 }

@@ -1,4 +1,5 @@
-//! What the handler of an operation works with: the checked request, and typed access to the master's commands.
+//! What the handler of an operation works with: the checked request, and typed access to the
+//! master's commands.
 
 use dm_proto::{error_text, pb};
 use prost::Message;
@@ -17,8 +18,8 @@ pub(super) type Outcome<T = Value> = Result<T, Failure>;
 pub(super) enum Failure {
     /// The text of an error, with its code if it has one.
     Command(String),
-    /// The request had no effect, because its caller lacks a role or the master is overloaded. DM answers every other
-    /// failure with status 400.
+    /// The request had no effect, because its caller lacks a role or the master is overloaded. DM
+    /// answers every other failure with status 400.
     Refused(RpcError),
     NotFound,
 }
@@ -99,8 +100,8 @@ impl Call<'_> {
         }
     }
 
-    /// For commands that answer from old state without a leader, and say so in `msg`. DM's bodies have no field for
-    /// that warning, so it is a failure here.
+    /// For commands that answer from old state without a leader, and say so in `msg`. DM's bodies
+    /// have no field for that warning, so it is a failure here.
     pub(super) async fn read<C: Command + Clone>(&self, command: C) -> Outcome<C::Response> {
         for _ in 0..READ_ATTEMPTS {
             let response = self.run(command.clone()).await?;
@@ -108,15 +109,28 @@ impl Call<'_> {
                 return Ok(response);
             }
         }
-        Err(Failure::Command("no leader can be reached; `dmctl query-status` shows the last known state".into()))
+        Err(Failure::Command(
+            "no leader can be reached; `dmctl query-status` shows the last known state".into(),
+        ))
     }
 
-    pub(super) async fn objects(&self, command: impl Command<Response = pb::ObjectsResponse>) -> Outcome<Vec<Value>> {
-        self.run(command).await?.objects.iter().map(|json| Ok(serde_json::from_str(json)?)).collect()
+    pub(super) async fn objects(
+        &self,
+        command: impl Command<Response = pb::ObjectsResponse>,
+    ) -> Outcome<Vec<Value>> {
+        self.run(command)
+            .await?
+            .objects
+            .iter()
+            .map(|json| Ok(serde_json::from_str(json)?))
+            .collect()
     }
 
     /// The one object that a command returns; null if it returns none.
-    pub(super) async fn object(&self, command: impl Command<Response = pb::ObjectsResponse>) -> Outcome {
+    pub(super) async fn object(
+        &self,
+        command: impl Command<Response = pb::ObjectsResponse>,
+    ) -> Outcome {
         Ok(self.objects(command).await?.pop().unwrap_or_default())
     }
 }
@@ -128,15 +142,16 @@ pub(super) fn stored(kind: pb::ObjectKind, name: String) -> pb::GetObjectsReques
 
 /// Fails if a command has failed on any source; otherwise returns the output for the last one.
 pub(super) fn on_all_sources(sources: Vec<pb::CommonWorkerResponse>) -> Outcome<String> {
-    sources
-        .into_iter()
-        .try_fold(String::new(), |_, it| if it.result { Ok(it.msg) } else { Err(Failure::Command(it.msg)) })
+    sources.into_iter().try_fold(String::new(), |_, it| {
+        if it.result { Ok(it.msg) } else { Err(Failure::Command(it.msg)) }
+    })
 }
 
 impl From<RpcError> for Failure {
     fn from(error: RpcError) -> Self {
         const OVERLOADED: u32 = 60327;
-        let is_refused = matches!(error.http_status, 401 | 403) || error_text::code(&error.message) == Some(OVERLOADED);
+        let is_refused = matches!(error.http_status, 401 | 403)
+            || error_text::code(&error.message) == Some(OVERLOADED);
         if is_refused { Self::Refused(error) } else { Self::Command(error.message) }
     }
 }

@@ -16,34 +16,60 @@ pub(super) async fn update(call: &Call<'_>) -> Outcome {
 
 pub(super) async fn masters(call: &Call<'_>) -> Outcome {
     let members = members(call).await?;
-    let is_leader = |name: &str| members.iter().any(|it| matches!(it, Member::Leader(leader) if leader.name == name));
+    let is_leader = |name: &str| {
+        members.iter().any(|it| matches!(it, Member::Leader(leader) if leader.name == name))
+    };
     let describe = |master: &pb::MasterInfo| {
         let addr = master.peer_ur_ls.first().map_or("", String::as_str);
-        json!({"name": master.name, "alive": master.alive, "leader": is_leader(&master.name), "addr": addr})
+        json!({
+            "name": master.name,
+            "alive": master.alive,
+            "leader": is_leader(&master.name),
+            "addr": addr,
+        })
     };
-    let lists = members.iter().filter_map(|it| if let Member::Master(list) = it { Some(&list.masters) } else { None });
+    let lists = members
+        .iter()
+        .filter_map(|it| if let Member::Master(list) = it { Some(&list.masters) } else { None });
     Ok(lists.flatten().map(describe).collect())
 }
 
 pub(super) async fn workers(call: &Call<'_>) -> Outcome {
     let members = members(call).await?;
-    let describe = |it: &pb::WorkerInfo| json!({"name": it.name, "addr": it.addr, "bound_stage": it.stage, "bound_source_name": it.source});
-    let lists = members.iter().filter_map(|it| if let Member::Worker(list) = it { Some(&list.workers) } else { None });
+    let describe = |it: &pb::WorkerInfo| {
+        json!({
+            "name": it.name,
+            "addr": it.addr,
+            "bound_stage": it.stage,
+            "bound_source_name": it.source,
+        })
+    };
+    let lists = members
+        .iter()
+        .filter_map(|it| if let Member::Worker(list) = it { Some(&list.workers) } else { None });
     Ok(lists.flatten().map(describe).collect())
 }
 
 pub(super) async fn remove_master(call: &Call<'_>) -> Outcome {
     let name = call.parameter("master-name");
-    call.run(pb::OfflineMemberRequest { r#type: "master".into(), name, ..Default::default() }).await?;
+    call.run(pb::OfflineMemberRequest { r#type: "master".into(), name, ..Default::default() })
+        .await?;
     Ok(Value::Null)
 }
 
 pub(super) async fn remove_worker(call: &Call<'_>) -> Outcome {
     let name = call.parameter("worker-name");
-    call.run(pb::OfflineMemberRequest { r#type: "worker".into(), name, ..Default::default() }).await?;
+    call.run(pb::OfflineMemberRequest { r#type: "worker".into(), name, ..Default::default() })
+        .await?;
     Ok(Value::Null)
 }
 
 async fn members(call: &Call<'_>) -> Outcome<Vec<Member>> {
-    Ok(call.read(pb::ListMemberRequest::default()).await?.members.into_iter().filter_map(|it| it.member).collect())
+    Ok(call
+        .read(pb::ListMemberRequest::default())
+        .await?
+        .members
+        .into_iter()
+        .filter_map(|it| it.member)
+        .collect())
 }

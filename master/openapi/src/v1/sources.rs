@@ -39,7 +39,11 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
 pub(super) async fn get(call: &Call<'_>) -> Outcome {
     let sources = list(call).await?;
     let name = call.parameter(NAME);
-    items(&sources).iter().find(|source| source["source_name"] == name).cloned().ok_or(Failure::NotFound)
+    items(&sources)
+        .iter()
+        .find(|source| source["source_name"] == name)
+        .cloned()
+        .ok_or(Failure::NotFound)
 }
 
 pub(super) async fn status(call: &Call<'_>) -> Outcome {
@@ -47,7 +51,11 @@ pub(super) async fn status(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn update(call: &Call<'_>) -> Outcome {
-    call.run(pb::PutSourceRequest { source: call.parameter(NAME), object: call.body["source"].to_string() }).await?;
+    call.run(pb::PutSourceRequest {
+        source: call.parameter(NAME),
+        object: call.body["source"].to_string(),
+    })
+    .await?;
     Ok(mask(call.body["source"].clone()))
 }
 
@@ -63,7 +71,13 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     for task in items(&with_status(call).await?["task_name_list"]) {
         let op = pb::TaskOp::Delete.into();
         let name = text(task).to_owned();
-        let stop = pb::OperateTaskRequest { op, name, sources: sources.clone(), force: true, ..Default::default() };
+        let stop = pb::OperateTaskRequest {
+            op,
+            name,
+            sources: sources.clone(),
+            force: true,
+            ..Default::default()
+        };
         on_all_sources(call.run(stop).await?.sources)?;
     }
     call.run(remove).await.map(|_| Value::Null)
@@ -79,16 +93,25 @@ pub(super) async fn disable(call: &Call<'_>) -> Outcome {
 
 pub(super) async fn transfer(call: &Call<'_>) -> Outcome {
     let worker = text(&call.body["worker_name"]).to_owned();
-    call.run(pb::TransferSourceRequest { source: call.parameter(NAME), worker }).await.map(|_| Value::Null)
+    call.run(pb::TransferSourceRequest { source: call.parameter(NAME), worker })
+        .await
+        .map(|_| Value::Null)
 }
 
 pub(super) async fn enable_relay(call: &Call<'_>) -> Outcome {
     let [relay_binlog_name, relay_binlog_gtid, relay_dir] =
-        ["relay_binlog_name", "relay_binlog_gtid", "relay_dir"].map(|key| text(&call.body[key]).to_owned());
+        ["relay_binlog_name", "relay_binlog_gtid", "relay_dir"]
+            .map(|key| text(&call.body[key]).to_owned());
     let op = pb::RelayOpV2::StartRelayV2.into();
     let source = call.parameter(NAME);
-    let request =
-        pb::OperateRelayRequest { op, source, worker: Vec::new(), relay_binlog_name, relay_binlog_gtid, relay_dir };
+    let request = pb::OperateRelayRequest {
+        op,
+        source,
+        worker: Vec::new(),
+        relay_binlog_name,
+        relay_binlog_gtid,
+        relay_dir,
+    };
     on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
 }
 
@@ -102,13 +125,18 @@ pub(super) async fn disable_relay(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn purge_relay(call: &Call<'_>) -> Outcome {
-    let [filename, sub_dir] = ["relay_binlog_name", "relay_dir"].map(|key| text(&call.body[key]).to_owned());
-    let request = pb::PurgeWorkerRelayRequest { sources: vec![call.parameter(NAME)], filename, sub_dir };
+    let [filename, sub_dir] =
+        ["relay_binlog_name", "relay_dir"].map(|key| text(&call.body[key]).to_owned());
+    let request =
+        pb::PurgeWorkerRelayRequest { sources: vec![call.parameter(NAME)], filename, sub_dir };
     on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
 }
 
 pub(super) async fn names(call: &Call<'_>) -> Outcome {
-    let request = pb::ListSourceTablesRequest { source: call.parameter(NAME), database: call.parameter("schema-name") };
+    let request = pb::ListSourceTablesRequest {
+        source: call.parameter(NAME),
+        database: call.parameter("schema-name"),
+    };
     Ok(call.objects(request).await?.into())
 }
 
@@ -121,9 +149,11 @@ async fn with_status(call: &Call<'_>) -> Outcome {
 async fn add_status(call: &Call<'_>, sources: &mut [Value]) -> Outcome<()> {
     let reports = call.read(pb::QueryStatusListRequest::default()).await?.sources;
     for source in sources {
-        let report = reports.iter().find(|report| source["source_name"] == status::source_name(report));
+        let report =
+            reports.iter().find(|report| source["source_name"] == status::source_name(report));
         source["status_list"] = report.into_iter().map(status::with_relay).collect();
-        source["task_name_list"] = report.iter().flat_map(|it| &it.sub_task_status).map(|it| json!(it.name)).collect();
+        source["task_name_list"] =
+            report.iter().flat_map(|it| &it.sub_task_status).map(|it| json!(it.name)).collect();
     }
     Ok(())
 }

@@ -36,7 +36,8 @@ fn of_source(report: &pb::QueryStatusResponse) -> Value {
     without_nulls(json!({
         "source_name": source_name(report),
         "worker_name": bound.map_or("", |status| &status.worker),
-        "error_msg": bound.map_or_else(|| Some(report.msg.clone()), |status| errors(status.result.as_ref())),
+        "error_msg":
+            bound.map_or_else(|| Some(report.msg.clone()), |status| errors(status.result.as_ref())),
     }))
 }
 
@@ -51,23 +52,28 @@ pub(super) fn of_subtask(report: &pb::QueryStatusResponse, subtask: &pb::SubTask
         "actor": subtask.actor(),
     });
     if !report.result || subtask.report_age_ms > SILENCE_MS {
-        (status["stage"], status["unit"], status["error_msg"]) = (json!(""), json!(""), json!(report.msg));
+        (status["stage"], status["unit"], status["error_msg"]) =
+            (json!(""), json!(""), json!(report.msg));
         return status;
     }
     // Generated clients reject the transitional stages, which DM's document does not list.
     status["stage"] = json!(match subtask.stage() {
-        Stage::New | Stage::Running | Stage::Resuming | Stage::Pausing | Stage::Stopping => "Running",
+        Stage::New | Stage::Running | Stage::Resuming | Stage::Pausing | Stage::Stopping =>
+            "Running",
         stage @ (Stage::Paused | Stage::Stopped | Stage::Finished) => stage.as_str_name(),
         Stage::InvalidStage => "",
     });
     status["unit"] = json!(subtask.unit().as_str_name());
     status["unresolved_ddl_lock_id"] = json!(subtask.unresolved_ddl_lock_id);
     match &subtask.status {
-        Some(Status::Load(copy)) => (status["dump_status"], status["load_status"]) = (dump(copy), load(copy)),
+        Some(Status::Load(copy)) => {
+            (status["dump_status"], status["load_status"]) = (dump(copy), load(copy))
+        }
         Some(Status::Sync(replication)) => status["sync_status"] = sync(replication),
         Some(Status::Msg(_) | Status::Check(_) | Status::Dump(_)) | None => {}
     }
-    let of_tables = subtask.failed_tables().map(|it| format!("table {}: {}\n", it.table, it.reason));
+    let of_tables =
+        subtask.failed_tables().map(|it| format!("table {}: {}\n", it.table, it.reason));
     let text: String = errors(subtask.result.as_ref()).unwrap_or_else(|| of_tables.collect());
     if !text.is_empty() {
         status["error_msg"] = text.into();
@@ -136,10 +142,23 @@ fn sync(sync: &pb::SyncStatus) -> Value {
 fn errors(result: Option<&pb::ProcessResult>) -> Option<String> {
     let line = |error: &pb::ProcessError| {
         let pb::ProcessError { err_code, err_class, err_scope, err_level, .. } = error;
-        let mut parts = vec![format!("[code={err_code}:class={err_class}:scope={err_scope}:level={err_level}]")];
-        let texts = [("Message", &error.message), ("RawCause", &error.raw_cause), ("Workaround", &error.workaround)];
-        parts.extend(texts.iter().filter(|(_, text)| !text.is_empty()).map(|(title, text)| format!("{title}: {text}")));
+        let mut parts = vec![format!(
+            "[code={err_code}:class={err_class}:scope={err_scope}:level={err_level}]"
+        )];
+        let texts = [
+            ("Message", &error.message),
+            ("RawCause", &error.raw_cause),
+            ("Workaround", &error.workaround),
+        ];
+        parts.extend(
+            texts
+                .iter()
+                .filter(|(_, text)| !text.is_empty())
+                .map(|(title, text)| format!("{title}: {text}")),
+        );
         parts.join(", ") + "\n"
     };
-    result.filter(|result| !result.errors.is_empty()).map(|result| result.errors.iter().map(line).collect())
+    result
+        .filter(|result| !result.errors.is_empty())
+        .map(|result| result.errors.iter().map(line).collect())
 }

@@ -1,4 +1,5 @@
-//! `/api/v1/tasks/{task-name}/sources/{source-name}`: the tables of a subtask, and their tracked definitions.
+//! `/api/v1/tasks/{task-name}/sources/{source-name}`: the tables of a subtask, and their tracked
+//! definitions.
 
 use dm_proto::pb::{self, SchemaOp};
 use serde_json::{Value, json};
@@ -33,9 +34,10 @@ pub(super) async fn update(call: &Call<'_>) -> Outcome {
         (_, sql) => sql.is_none(),
     };
     if !is_valid {
-        return Err(
-            Error::Invalid("sql_content is required with schema_source sql, and not allowed otherwise".into()).into()
-        );
+        return Err(Error::Invalid(
+            "sql_content is required with schema_source sql, and not allowed otherwise".into(),
+        )
+        .into());
     }
     operate(call, SchemaOp::SetSchema).await.map(|_| Value::Null)
 }

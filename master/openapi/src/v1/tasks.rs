@@ -78,7 +78,9 @@ pub(super) async fn stop(call: &Call<'_>) -> Outcome {
     duration(call, "timeout_duration")?;
     let op = pb::TaskOp::Pause.into();
     let name = call.parameter(NAME);
-    let response = call.run(pb::OperateTaskRequest { op, name, sources: call.sources(), ..Default::default() }).await?;
+    let response = call
+        .run(pb::OperateTaskRequest { op, name, sources: call.sources(), ..Default::default() })
+        .await?;
     on_all_sources(response.sources).map(|_| Value::Null)
 }
 
@@ -87,14 +89,23 @@ pub(super) async fn convert(call: &Call<'_>) -> Outcome {
     let (file, given) = match (call.body["task_config_file"].as_str(), call.body.get("task")) {
         (Some(file), _) => (file.to_owned(), None),
         (None, Some(object)) => (task::to_file(object)?, Some(object.clone())),
-        (None, None) => return Err(Error::Invalid("the body needs task or task_config_file".into()).into()),
+        (None, None) => {
+            return Err(Error::Invalid("the body needs task or task_config_file".into()).into());
+        }
     };
     let (config, _) = TaskConfig::parse(&file).map_err(Error::from)?;
-    Ok(json!({"task": given.unwrap_or_else(|| task::from_config(&config)), "task_config_file": file}))
+    Ok(json!({
+        "task": given.unwrap_or_else(|| task::from_config(&config)),
+        "task_config_file": file,
+    }))
 }
 
 async fn put(call: &Call<'_>, op: pb::ObjectOp, task: &Value) -> Outcome {
-    let request = pb::PutTaskRequest { op: op.into(), task: text(&task["name"]).to_owned(), object: task.to_string() };
+    let request = pb::PutTaskRequest {
+        op: op.into(),
+        task: text(&task["name"]).to_owned(),
+        object: task.to_string(),
+    };
     let report = call.run(request).await?.msg;
     Ok(json!({"task": mask(task.clone()), "check_result": report}))
 }
@@ -105,7 +116,10 @@ async fn statuses(call: &Call<'_>) -> Outcome<BTreeMap<String, Vec<Value>>> {
     let mut by_task: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for report in call.read(request).await?.sources {
         for subtask in &report.sub_task_status {
-            by_task.entry(subtask.name.clone()).or_default().push(status::of_subtask(&report, subtask));
+            by_task
+                .entry(subtask.name.clone())
+                .or_default()
+                .push(status::of_subtask(&report, subtask));
         }
     }
     Ok(by_task)

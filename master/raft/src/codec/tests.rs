@@ -1,4 +1,5 @@
-//! Everything that is written can be read again; unknown parts are never skipped; the format does not change.
+//! Everything that is written can be read again; unknown parts are never skipped; the format does
+//! not change.
 
 mod commands;
 mod cutovers;
@@ -31,11 +32,8 @@ impl Fill {
 
 fn fills() -> impl Strategy<Value = Fill> {
     let number = prop_oneof![Just(0), Just(u64::MAX), any::<u64>()];
-    ("\\PC{0,30}", proptest::collection::vec(any::<u8>(), 0..40), number).prop_map(|(text, bytes, number)| Fill {
-        text,
-        bytes,
-        number,
-    })
+    ("\\PC{0,30}", proptest::collection::vec(any::<u8>(), 0..40), number)
+        .prop_map(|(text, bytes, number)| Fill { text, bytes, number })
 }
 
 fn stamped(command: Command, fill: &Fill) -> Entry {
@@ -89,7 +87,9 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_are_no_command_give_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn bytes_that_are_no_command_give_an_error(
+        bytes in proptest::collection::vec(any::<u8>(), 0..200)
+    ) {
         let bytes = Bytes::from(bytes);
         prop_assert!(decode_command(&bytes).is_err());
         prop_assert!(decode_state(&bytes).is_err());
@@ -110,8 +110,14 @@ fn a_command_that_is_not_known_stops_the_reader_with_a_clear_error() {
     assert!(decode_command(&labelled(1, "Bootstrap")).is_ok());
     for since in [1, COMMAND_VERSION + 1] {
         let error = decode_command(&labelled(since, "FlyToTheMoon")).unwrap_err();
-        assert!(matches!(error, Corrupt::UnknownCommand { since: reported, .. } if reported == since));
-        assert!(error.to_string().contains("FlyToTheMoon") && error.to_string().contains("upgrade"), "{error}");
+        assert!(matches!(
+            error,
+            Corrupt::UnknownCommand { since: reported, .. } if reported == since
+        ));
+        assert!(
+            error.to_string().contains("FlyToTheMoon") && error.to_string().contains("upgrade"),
+            "{error}"
+        );
     }
 }
 
@@ -130,7 +136,10 @@ fn an_unknown_field_or_value_is_not_skipped() {
 
     let mut bytes = Vec::new();
     write(&mut bytes, &"Resting");
-    assert!(matches!(read_last::<dm_model::Stage>("stage", &bytes), Err(Corrupt::Unreadable { .. })));
+    assert!(matches!(
+        read_last::<dm_model::Stage>("stage", &bytes),
+        Err(Corrupt::Unreadable { .. })
+    ));
 
     let mut bytes = encode_state(&State::default());
     assert!(decode_state(&bytes).is_ok());

@@ -1,12 +1,14 @@
-//! Records the last acknowledged Raft log index and the last vote in a file beside RocksDB. At startup the log store
-//! compares the two, and refuses to open if RocksDB is behind: a node that forgot what it acknowledged must not vote.
+//! Records the last acknowledged Raft log index and the last vote in a file beside RocksDB. At
+//! startup the log store compares the two, and refuses to open if RocksDB is behind: a node that
+//! forgot what it acknowledged must not vote.
 //!
-//! If a damaged disk has lost the end of the write-ahead log, RocksDB opens as if nothing had happened. This file shows
-//! the loss. It has an index and a vote that were on disk before they were written here; so it may have less than what
-//! was acknowledged, but never more. It is synced now and then and not with every write. Before the log is cut, the
-//! index is lowered and synced.
+//! If a damaged disk has lost the end of the write-ahead log, RocksDB opens as if nothing had
+//! happened. This file shows the loss. It has an index and a vote that were on disk before they
+//! were written here; so it may have less than what was acknowledged, but never more. It is synced
+//! now and then and not with every write. Before the log is cut, the index is lowered and synced.
 //!
-//! There are two slots with a checksum each. They are written in turn, so an interrupted write leaves the other one.
+//! There are two slots with a checksum each. They are written in turn, so an interrupted write
+//! leaves the other one.
 
 use std::{
     fs::{File, OpenOptions},
@@ -21,9 +23,9 @@ const CHECKED: usize = SLOT - 4;
 /// Writes between two syncs of the file.
 const SYNC_EVERY: u32 = 256;
 
-/// A vote as this file has it. Votes are ordered as the fields are. `committed` means that a majority granted the vote.
-/// In openraft a term can have several leaders, one after the other, so a vote for a greater node replaces a committed
-/// one for a smaller.
+/// A vote as this file has it. Votes are ordered as the fields are. `committed` means that a
+/// majority granted the vote. In openraft a term can have several leaders, one after the other, so
+/// a vote for a greater node replaces a committed one for a smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct MarkedVote {
     pub(crate) term: u64,
@@ -41,7 +43,8 @@ pub(crate) struct AckedMark {
 
 impl AckedMark {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file =
+            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut bytes = [0u8; 2 * SLOT];
         let mut n_read = 0;
         while n_read < bytes.len() {
@@ -118,11 +121,17 @@ impl AckedMark {
 }
 
 fn read_slot(slot: &[u8]) -> Option<(u64, u64, MarkedVote)> {
-    let number = |range: std::ops::Range<usize>| slot[range].try_into().ok().map(u64::from_le_bytes);
+    let number =
+        |range: std::ops::Range<usize>| slot[range].try_into().ok().map(u64::from_le_bytes);
     let crc = u32::from_le_bytes(slot[CHECKED..].try_into().ok()?);
     let serial = number(0..8)?;
-    let vote = MarkedVote { term: number(16..24)?, node: number(24..32)?, committed: slot[32] != 0 };
-    (crc == crc32fast::hash(&slot[..CHECKED]) && serial > 0).then_some((serial, number(8..16)?, vote))
+    let vote =
+        MarkedVote { term: number(16..24)?, node: number(24..32)?, committed: slot[32] != 0 };
+    (crc == crc32fast::hash(&slot[..CHECKED]) && serial > 0).then_some((
+        serial,
+        number(8..16)?,
+        vote,
+    ))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! The newest entries, in memory. Entries that are not on disk yet are always here. Others stay until there are too
-//! many bytes; then the oldest are removed. Every entry can be read here or from disk.
+//! The newest entries, in memory. Entries that are not on disk yet are always here. Others stay
+//! until there are too many bytes; then the oldest are removed. Every entry can be read here or
+//! from disk.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,8 @@ impl Cache {
         self.n_bytes += n_bytes;
     }
 
-    /// As [`Cache::insert`], for an entry that was read from disk: older entries are removed for it at once.
+    /// As [`Cache::insert`], for an entry that was read from disk: older entries are removed for it
+    /// at once.
     pub(crate) fn load(&mut self, entry: LogEntry, n_bytes: usize) {
         let index = entry.log_id.index;
         self.insert(entry, n_bytes);
@@ -35,7 +37,10 @@ impl Cache {
     /// Everything up to `index` is on disk.
     pub(crate) fn flushed(&mut self, index: u64) {
         while self.n_bytes > self.max_bytes {
-            let Some(first) = self.entries.first_entry().filter(|first| *first.key() <= index) else { return };
+            let Some(first) = self.entries.first_entry().filter(|first| *first.key() <= index)
+            else {
+                return;
+            };
             self.n_bytes -= first.remove().1;
         }
     }
@@ -58,8 +63,8 @@ impl Cache {
         self.entries.range(index..).next().map(|(index, _)| *index)
     }
 
-    /// The entries from `start` on, below `end`, that are here without a gap. At most `max_bytes`, but always the first
-    /// one. Empty when `start` itself is not here.
+    /// The entries from `start` on, below `end`, that are here without a gap. At most `max_bytes`,
+    /// but always the first one. Empty when `start` itself is not here.
     pub(crate) fn run(&self, start: u64, end: u64, max_bytes: usize) -> Vec<LogEntry> {
         let mut n_bytes = 0usize;
         self.entries
@@ -84,7 +89,13 @@ mod tests {
     fn filled(max_bytes: usize, upto: u64) -> Cache {
         let mut cache = Cache::new(max_bytes);
         for index in 0..=upto {
-            cache.insert(LogEntry { log_id: LogId::new(LeaderId::new(1, 1), index), payload: EntryPayload::Blank }, 10);
+            cache.insert(
+                LogEntry {
+                    log_id: LogId::new(LeaderId::new(1, 1), index),
+                    payload: EntryPayload::Blank,
+                },
+                10,
+            );
         }
         cache
     }

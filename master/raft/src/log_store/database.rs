@@ -1,15 +1,16 @@
-//! Opens and reads the RocksDB database of a Raft node. One column family holds the log entries by index, the other the
-//! vote and further metadata.
+//! Opens and reads the RocksDB database of a Raft node. One column family holds the log entries by
+//! index, the other the vote and further metadata.
 //!
-//! A killed process may leave an incomplete record at the very end of the write-ahead log; recovery accepts it and
-//! refuses any other damage. Both column families are flushed together, so that neither keeps old write-ahead logs.
+//! A killed process may leave an incomplete record at the very end of the write-ahead log; recovery
+//! accepts it and refuses any other damage. Both column families are flushed together, so that
+//! neither keeps old write-ahead logs.
 
 use std::{collections::BTreeMap, io, path::Path};
 
 use bytes::Bytes;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction,
-    ErrorKind, IteratorMode, Options,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
+    DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options,
 };
 
 use crate::{
@@ -48,20 +49,25 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
     DB::open_cf_descriptors(&options, path, families).map_err(|error| match error.kind() {
         ErrorKind::Corruption => Error::DamagedLog(error),
         _ => match unknown_family(&options, path) {
-            Some(name) => Error::IncompatibleStore(Corrupt::Unknown { what: "the log database", field: name }),
+            Some(name) => {
+                Error::IncompatibleStore(Corrupt::Unknown { what: "the log database", field: name })
+            }
             None => Error::OpenLog(error),
         },
     })
 }
 
-/// A column family that a newer version has added. RocksDB does not open a database without all of them.
+/// A column family that a newer version has added. RocksDB does not open a database without all of
+/// them.
 fn unknown_family(options: &Options, path: &Path) -> Option<String> {
     let known = [rocksdb::DEFAULT_COLUMN_FAMILY_NAME, keys::CF_LOG, keys::CF_META];
     DB::list_cf(options, path).ok()?.into_iter().find(|name| !known.contains(&name.as_str()))
 }
 
 pub(crate) fn family<'a>(database: &'a DB, name: &str) -> &'a ColumnFamily {
-    database.cf_handle(name).expect("invariant: both column families are created when the database is opened")
+    database
+        .cf_handle(name)
+        .expect("invariant: both column families are created when the database is opened")
 }
 
 pub(crate) fn get_meta(database: &DB, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
@@ -84,8 +90,10 @@ pub(crate) fn read_peers(database: &DB) -> Result<BTreeMap<u64, String>, Error> 
     for item in database.iterator_cf(family(database, keys::CF_META), IteratorMode::Start) {
         let (key, value) = item.map_err(unreadable)?;
         if let Some(node) = keys::peer_node(&key) {
-            let store = String::from_utf8(value.into_vec())
-                .map_err(|_| Error::Damaged { what: "store of a peer", source: Corrupt::Missing("text") })?;
+            let store = String::from_utf8(value.into_vec()).map_err(|_| Error::Damaged {
+                what: "store of a peer",
+                source: Corrupt::Missing("text"),
+            })?;
             peers.insert(node, store);
         }
     }
@@ -99,7 +107,9 @@ pub(crate) fn for_each_entry(
     mut visit: impl FnMut(u64, Bytes) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let from = keys::entry(start);
-    for item in database.iterator_cf(family(database, keys::CF_LOG), IteratorMode::From(&from, Direction::Forward)) {
+    for item in database
+        .iterator_cf(family(database, keys::CF_LOG), IteratorMode::From(&from, Direction::Forward))
+    {
         let (key, value) = item.map_err(unreadable)?;
         let Some(index) = keys::index(&key) else {
             return Err(Error::Damaged { what: "key of a log entry", source: Corrupt::Short });
@@ -110,11 +120,18 @@ pub(crate) fn for_each_entry(
 }
 
 /// The entries of `[start, end)` that are on disk, up to the first missing one.
-pub(crate) fn read_entries(database: &DB, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
+pub(crate) fn read_entries(
+    database: &DB,
+    start: u64,
+    end: u64,
+    max_bytes: usize,
+) -> io::Result<Vec<LogEntry>> {
     let mut entries = Vec::new();
     let mut n_bytes = 0usize;
     let from = keys::entry(start);
-    for item in database.iterator_cf(family(database, keys::CF_LOG), IteratorMode::From(&from, Direction::Forward)) {
+    for item in database
+        .iterator_cf(family(database, keys::CF_LOG), IteratorMode::From(&from, Direction::Forward))
+    {
         let (key, value) = item.map_err(io::Error::other)?;
         let index = keys::index(&key).ok_or(Corrupt::Short)?;
         if index >= end {

@@ -20,7 +20,9 @@ use crate::{
 struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, Machine, tempfile::TempDir> for Builder {
-    async fn build(&self) -> Result<(tempfile::TempDir, LogStore, Machine), StorageError<TypeConfig>> {
+    async fn build(
+        &self,
+    ) -> Result<(tempfile::TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let store = LogStore::open(dir.path()).unwrap();
         let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
@@ -47,7 +49,13 @@ fn entries(range: std::ops::Range<u64>) -> Vec<LogEntry> {
 }
 
 async fn log_of(store: &mut LogStore) -> Vec<u64> {
-    store.try_get_log_entries(..).await.unwrap().into_iter().map(|entry| entry.log_id.index).collect()
+    store
+        .try_get_log_entries(..)
+        .await
+        .unwrap()
+        .into_iter()
+        .map(|entry| entry.log_id.index)
+        .collect()
 }
 
 #[tokio::test]
@@ -91,7 +99,8 @@ async fn a_leader_that_votes_for_a_greater_node_in_its_term_starts_again() {
 #[test]
 fn marked_votes_are_ordered_as_votes() {
     let committed = |term, node| [Vote::new(term, node), Vote::new_committed(term, node)];
-    let votes: Vec<Vote> = (1..4).flat_map(|term| (1..4).flat_map(move |node| committed(term, node))).collect();
+    let votes: Vec<Vote> =
+        (1..4).flat_map(|term| (1..4).flat_map(move |node| committed(term, node))).collect();
     for one in &votes {
         for other in &votes {
             let order = writer::marked(one).cmp(&writer::marked(other));

@@ -1,14 +1,21 @@
-//! The only thread that writes the Raft log and the vote to RocksDB. It takes all waiting jobs up to a limit, writes
-//! them in one synced batch, and then answers each. So when a job is answered, all earlier jobs are on disk.
+//! The only thread that writes the Raft log and the vote to RocksDB. It takes all waiting jobs up
+//! to a limit, writes them in one synced batch, and then answers each. So when a job is answered,
+//! all earlier jobs are on disk.
 //!
-//! After the first failed write every job gets an error and nothing is written any more. After a failed sync nobody
-//! knows what is on disk, and a second try might report success although data is missing.
+//! After the first failed write every job gets an error and nothing is written any more. After a
+//! failed sync nobody knows what is on disk, and a second try might report success although data is
+//! missing.
 //!
-//! After each batch, the last index and vote also go to `AckedMark`, a separate file that reveals at startup whether
-//! RocksDB lost acknowledged writes. The mark must never be ahead of the database, so it is lowered before a
-//! truncation.
+//! After each batch, the last index and vote also go to `AckedMark`, a separate file that reveals
+//! at startup whether RocksDB lost acknowledged writes. The mark must never be ahead of the
+//! database, so it is lowered before a truncation.
 
-use std::{io, sync::{Arc, mpsc}, thread::JoinHandle, time::{Duration, Instant}};
+use std::{
+    io,
+    sync::{Arc, mpsc},
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
@@ -126,7 +133,14 @@ impl LogWriter {
     ) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
         let samples = Arc::new(Mutex::new(WriteSamples::default()));
-        let mut state = WriterState { database, medium, acked, cache, samples: Arc::clone(&samples), failed: None };
+        let mut state = WriterState {
+            database,
+            medium,
+            acked,
+            cache,
+            samples: Arc::clone(&samples),
+            failed: None,
+        };
         let thread = std::thread::Builder::new().name("raft-wal".to_owned()).spawn(move || {
             dm_runtime::threads::priority::raise();
             while let Ok(first) = queue.recv() {
@@ -154,7 +168,10 @@ impl LogWriter {
         let mut sorted = samples.recent.clone();
         sorted.sort_unstable();
         let at = |percent: usize| {
-            sorted.get((sorted.len() * percent / 100).min(sorted.len().saturating_sub(1))).copied().unwrap_or_default()
+            sorted
+                .get((sorted.len() * percent / 100).min(sorted.len().saturating_sub(1)))
+                .copied()
+                .unwrap_or_default()
         };
         WriteStats {
             n_batches: samples.n_batches,
@@ -278,5 +295,9 @@ impl WriterState {
 }
 
 pub(crate) fn marked(vote: &Vote) -> MarkedVote {
-    MarkedVote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
+    MarkedVote {
+        term: vote.leader_id.term,
+        node: vote.leader_id.node_id,
+        committed: vote.committed,
+    }
 }

@@ -1,10 +1,13 @@
-//! Implements openraft's network traits over gRPC: entries, heartbeats, votes and snapshots for one peer.
+//! Implements openraft's network traits over gRPC: entries, heartbeats, votes and snapshots for one
+//! peer.
 //!
-//! Each kind of `Traffic` has its own connection, so that heartbeats and votes (`Control`) never wait behind entries or
-//! a snapshot. `check_reply` rejects a peer whose data directory is not the one with which it was first seen.
+//! Each kind of `Traffic` has its own connection, so that heartbeats and votes (`Control`) never
+//! wait behind entries or a snapshot. `check_reply` rejects a peer whose data directory is not the
+//! one with which it was first seen.
 //!
-//! openraft never cancels a request, and polls a stream to its end even after it has stopped replicating. So every call
-//! has a time limit here, and the connection's keep-alive ends an idle stream to a peer that is gone.
+//! openraft never cancels a request, and polls a stream to its end even after it has stopped
+//! replicating. So every call has a time limit here, and the connection's keep-alive ends an idle
+//! stream to a peer that is gone.
 #![allow(clippy::result_large_err, reason = "the error types of these answers are openraft's")]
 
 use std::{
@@ -23,10 +26,12 @@ use openraft::{
     OptionalSend, RPCTypes, RaftNetworkFactory,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
-    network::{Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption},
+    network::{
+        Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
+    },
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tonic::{Code, Status};
@@ -120,24 +125,33 @@ impl Peer {
         append_result(reply, sent)
     }
 
-    /// Pipelines AppendEntries requests over one gRPC stream, whose first message carries only the header. `waiting`
-    /// counts unanswered requests, to distinguish an idle stream from a hung peer.
+    /// Pipelines AppendEntries requests over one gRPC stream, whose first message carries only the
+    /// header. `waiting` counts unanswered requests, to distinguish an idle stream from a hung
+    /// peer.
     async fn stream<S>(
         &self,
         input: S,
-    ) -> Result<BoxStream<'static, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>
+    ) -> Result<
+        BoxStream<'static, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+        RPCError<TypeConfig>,
+    >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let mut client = self.client(self.traffic).map_err(failed)?;
         let waiting = Arc::new(AtomicU64::new(0));
-        let opening = pb::AppendRequest { header: Some(self.peers.header(self.target)), ..Default::default() };
+        let opening = pb::AppendRequest {
+            header: Some(self.peers.header(self.target)),
+            ..Default::default()
+        };
         let counter = Arc::clone(&waiting);
         let requests = stream::once(async { opening }).chain(input.map(move |request| {
             counter.fetch_add(1, Ordering::Relaxed);
             append_to(request)
         }));
-        let replies = self.call(RPCTypes::AppendEntries, STREAM_START, client.append_stream(requests)).await?;
+        let replies = self
+            .call(RPCTypes::AppendEntries, STREAM_START, client.append_stream(requests))
+            .await?;
         let late = (self.peers.identity().node_id, self.target);
         let output = stream::unfold(Some(replies), move |replies| {
             let waiting = Arc::clone(&waiting);
@@ -177,7 +191,10 @@ impl NetStreamAppend<TypeConfig> for Peer {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+        Result<
+            BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            RPCError<TypeConfig>,
+        >,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -217,7 +234,9 @@ impl NetVote<TypeConfig> for Peer {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Traffic::Control).map_err(failed)?;
         let message = vote_to(&request, self.peers.header(self.target));
-        vote_result(self.call(RPCTypes::PreVote, option.hard_ttl(), client.pre_vote(message)).await?)
+        vote_result(
+            self.call(RPCTypes::PreVote, option.hard_ttl(), client.pre_vote(message)).await?,
+        )
     }
 }
 
@@ -239,8 +258,10 @@ impl NetSnapshot<TypeConfig> for Peer {
             data: Bytes::new(),
         };
         let data = snapshot.snapshot;
-        // The time limit grows with every 8 MiB, so that a large state can be sent over a slow connection.
-        let limit = option.hard_ttl() * (1 + u32::try_from(data.len() / (8 << 20)).unwrap_or(u32::MAX - 1));
+        // The time limit grows with every 8 MiB, so that a large state can be sent over a slow
+        // connection.
+        let limit =
+            option.hard_ttl() * (1 + u32::try_from(data.len() / (8 << 20)).unwrap_or(u32::MAX - 1));
         let chunks = (0..data.len()).step_by(CHUNK_BYTES).map(move |at| pb::SnapshotChunk {
             data: data.slice(at..data.len().min(at + CHUNK_BYTES)),
             ..Default::default()
@@ -267,17 +288,23 @@ impl NetTransferLeader<TypeConfig> for Peer {
             target: *request.to_node_id(),
             last: request.last_log_id().map(wire::log_id_to),
         };
-        let reply = self.call(RPCTypes::TransferLeader, option.hard_ttl(), client.transfer_leader(message)).await?;
+        let reply = self
+            .call(RPCTypes::TransferLeader, option.hard_ttl(), client.transfer_leader(message))
+            .await?;
         match reply.result {
             Some(pb::transfer_reply::Result::Accepted(_)) => Ok(Ok(())),
-            Some(pb::transfer_reply::Result::VoteChanged(votes)) => Ok(Err(TransferLeaderError::VoteChanged {
-                expected: wire::vote_required(&votes.expected).map_err(malformed)?,
-                actual: wire::vote_required(&votes.actual).map_err(malformed)?,
-            })),
-            Some(pb::transfer_reply::Result::LogNotFlushed(ids)) => Ok(Err(TransferLeaderError::LogNotFlushed {
-                expected: ids.expected.as_ref().map(wire::log_id_of),
-                actual: ids.actual.as_ref().map(wire::log_id_of),
-            })),
+            Some(pb::transfer_reply::Result::VoteChanged(votes)) => {
+                Ok(Err(TransferLeaderError::VoteChanged {
+                    expected: wire::vote_required(&votes.expected).map_err(malformed)?,
+                    actual: wire::vote_required(&votes.actual).map_err(malformed)?,
+                }))
+            }
+            Some(pb::transfer_reply::Result::LogNotFlushed(ids)) => {
+                Ok(Err(TransferLeaderError::LogNotFlushed {
+                    expected: ids.expected.as_ref().map(wire::log_id_of),
+                    actual: ids.actual.as_ref().map(wire::log_id_of),
+                }))
+            }
             None => Err(RPCError::Network(NetworkError::from_string("empty answer to a transfer"))),
         }
     }
@@ -324,7 +351,9 @@ fn append_result(
         Some(pb::append_reply::Result::Conflict(id)) => {
             Ok(Err(AppendError::Conflict { log_id: wire::log_id_of(&id), hint: None }))
         }
-        Some(pb::append_reply::Result::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(wire::vote_of(&vote)))),
+        Some(pb::append_reply::Result::HigherVote(vote)) => {
+            Ok(Err(AppendError::HigherVote(wire::vote_of(&vote))))
+        }
         None => Err(RPCError::Network(NetworkError::from_string("empty answer to entries"))),
     }
 }

@@ -1,4 +1,5 @@
-//! Admits only masters to the peer port, because whoever joins receives the whole state with its passwords.
+//! Admits only masters to the peer port, because whoever joins receives the whole state with its
+//! passwords.
 
 use std::sync::Arc;
 
@@ -23,18 +24,29 @@ impl Gate {
         }
         let state = self.applied.state();
         let cluster_token = token::of_cluster().map(Digest::of);
-        let policy = Policy { rules: state.access_rules(), admin_token: None, cluster_token, has_tls: self.has_tls };
+        let policy = Policy {
+            rules: state.access_rules(),
+            admin_token: None,
+            cluster_token,
+            has_tls: self.has_tls,
+        };
         let identity = token::of_request(request.metadata())
             .and_then(|token| policy.identify(token))
-            .or_else(|| request.extensions().get::<PeerNames>().map(|names| Identity::Certificate(names.0.clone())));
+            .or_else(|| {
+                request
+                    .extensions()
+                    .get::<PeerNames>()
+                    .map(|names| Identity::Certificate(names.0.clone()))
+            });
         policy.require(&identity.unwrap_or(Identity::Anonymous), Role::Master)
     }
 }
 
 impl Interceptor for Gate {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        self.check(&request)
-            .map_err(|denial| Status::permission_denied(Report::of(&denial, Retry::Never).to_string()))?;
+        self.check(&request).map_err(|denial| {
+            Status::permission_denied(Report::of(&denial, Retry::Never).to_string())
+        })?;
         Ok(request)
     }
 }

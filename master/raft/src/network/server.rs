@@ -1,23 +1,26 @@
-//! The gRPC service that other masters call. It passes Raft's RPCs to openraft, and adds its own: `hello` reports what
-//! this node knows about the caller, `ping` reports health, `admit` adds a joining master as a learner, `promote` makes
-//! it a voter, and `register` updates its addresses.
+//! The gRPC service that other masters call. It passes Raft's RPCs to openraft, and adds its own:
+//! `hello` reports what this node knows about the caller, `ping` reports health, `admit` adds a
+//! joining master as a learner, `promote` makes it a voter, and `register` updates its addresses.
 //!
-//! `peers.admit` is unrelated to the RPC of that name: it verifies a message's cluster, recipient and sender's store.
+//! `peers.admit` is unrelated to the RPC of that name: it verifies a message's cluster, recipient
+//! and sender's store.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dm_model::{MasterName, UnixMillis};
 use dm_proto::{raft as pb, raft::raft_peer_server::RaftPeer};
-use dm_state::{Command, Entry, Reply, command::RegisterMaster, record::MasterAddresses, state::DIGEST_FORMAT};
+use dm_state::{
+    Command, Entry, Reply, command::RegisterMaster, record::MasterAddresses, state::DIGEST_FORMAT,
+};
 use futures::{Stream, StreamExt};
 use openraft::{
     ChangeMembers,
     async_runtime::watch::WatchReceiver as _,
     base::BoxStream,
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, ReadPolicy, TransferLeaderError, TransferLeaderRequest,
-        VoteRequest,
+        AppendEntriesRequest, AppendError, AppendResult, ReadPolicy, TransferLeaderError,
+        TransferLeaderRequest, VoteRequest,
     },
 };
 use tokio_util::sync::CancellationToken;
@@ -55,11 +58,14 @@ impl PeerService {
     /// Where the leader is, as far as this node knows; `None` when it is this node, or unknown.
     fn leader_elsewhere(&self) -> Option<MasterNode> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let leader = metrics.current_leader.filter(|leader| *leader != self.peers.identity().node_id)?;
+        let leader =
+            metrics.current_leader.filter(|leader| *leader != self.peers.identity().node_id)?;
         metrics.membership_config.get_node(&leader).cloned()
     }
 
-    fn append_request(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Corrupt> {
+    fn append_request(
+        request: pb::AppendRequest,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, Corrupt> {
         Ok(AppendEntriesRequest {
             vote: wire::vote_required(&request.vote)?,
             prev_log_id: request.prev.as_ref().map(wire::log_id_of),
@@ -68,36 +74,54 @@ impl PeerService {
         })
     }
 
-    async fn vote_request(&self, request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+    async fn vote_request(
+        &self,
+        request: pb::VoteRequest,
+    ) -> Result<VoteRequest<TypeConfig>, Status> {
         self.peers.admit(&request.header).await?;
         let mut vote = VoteRequest::new(
             wire::vote_required(&request.vote).map_err(malformed)?,
             request.last.as_ref().map(wire::log_id_of),
         );
         if request.leadership_transfer {
-            vote.leadership_transfer_from = transferring_leader(&vote.vote, self.raft.metrics().borrow_watched().vote);
+            vote.leadership_transfer_from =
+                transferring_leader(&vote.vote, self.raft.metrics().borrow_watched().vote);
         }
         Ok(vote)
     }
 
-    /// Stores the addresses and the store of a member. The address book exists only after the cluster's first command.
-    /// Before it, and for a master that is not in the address book, this is refused, so that no second id is given out.
-    pub(crate) async fn bring_up_to_date(&self, node: u64, member: &MasterNode) -> Result<(), Status> {
-        let is_listed =
-            self.applied.state().masters().any(|master| master.node.0 == node && master.name.as_str() == member.name);
+    /// Stores the addresses and the store of a member. The address book exists only after the
+    /// cluster's first command. Before it, and for a master that is not in the address book, this
+    /// is refused, so that no second id is given out.
+    pub(crate) async fn bring_up_to_date(
+        &self,
+        node: u64,
+        member: &MasterNode,
+    ) -> Result<(), Status> {
+        let is_listed = self
+            .applied
+            .state()
+            .masters()
+            .any(|master| master.node.0 == node && master.name.as_str() == member.name);
         if !is_listed {
-            return Err(Status::unavailable(format!("{} is not in the address book yet", member.name)));
+            return Err(Status::unavailable(format!(
+                "{} is not in the address book yet",
+                member.name
+            )));
         }
         self.register(member).await.map(|_| ())
     }
 
     async fn register(&self, member: &MasterNode) -> Result<u64, Status> {
-        let name =
-            MasterName::parse(member.name.clone()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let name = MasterName::parse(member.name.clone())
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let command = Command::RegisterMaster(RegisterMaster {
             name,
             store_uuid: member.store_uuid.clone(),
-            addresses: MasterAddresses { peer: member.raft_addr.clone(), client: member.api_addr.clone() },
+            addresses: MasterAddresses {
+                peer: member.raft_addr.clone(),
+                client: member.api_addr.clone(),
+            },
             knows_version: member.knows_version,
         });
         let proposal = codec::encode_command(&Entry::new(now(), command));
@@ -105,23 +129,32 @@ impl PeerService {
         match response.data.0 {
             Some(Reply::MasterRegistered(node)) => Ok(node.0),
             // A master that starts together with the founders asks again.
-            Some(Reply::Rejected(rejection @ dm_state::Rejection::NotBootstrapped)) => Err(unavailable(rejection)),
-            Some(Reply::Rejected(rejection)) => Err(Status::failed_precondition(rejection.to_string())),
-            reply => Err(Status::internal(format!("unexpected reply to a registration: {reply:?}"))),
+            Some(Reply::Rejected(rejection @ dm_state::Rejection::NotBootstrapped)) => {
+                Err(unavailable(rejection))
+            }
+            Some(Reply::Rejected(rejection)) => {
+                Err(Status::failed_precondition(rejection.to_string()))
+            }
+            reply => {
+                Err(Status::internal(format!("unexpected reply to a registration: {reply:?}")))
+            }
         }
     }
 }
 
-/// The vote of the leader that has asked `candidate` to take over, if this node, whose vote is `own`, still follows it.
+/// The vote of the leader that has asked `candidate` to take over, if this node, whose vote is
+/// `own`, still follows it.
 ///
-/// The message has only a flag, but such a candidate stands in the term after that leader's. A request that was delayed
-/// until a later term therefore cannot override the lease of the present leader.
+/// The message has only a flag, but such a candidate stands in the term after that leader's. A
+/// request that was delayed until a later term therefore cannot override the lease of the present
+/// leader.
 fn transferring_leader(candidate: &Vote, own: Vote) -> Option<Vote> {
     (candidate.leader_id.term.checked_sub(1) == Some(own.leader_id.term)).then_some(own)
 }
 
 fn now() -> UnixMillis {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let since =
+        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     UnixMillis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
@@ -143,7 +176,8 @@ fn append_reply(result: AppendResult<TypeConfig>) -> pb::AppendReply {
     pb::AppendReply { result: Some(result) }
 }
 
-/// The requests of a stream, for Raft. An invalid one ends the stream, and the sender starts a new one.
+/// The requests of a stream, for Raft. An invalid one ends the stream, and the sender starts a new
+/// one.
 fn requests(
     peers: Arc<Peers>,
     messages: Streaming<pb::AppendRequest>,
@@ -154,9 +188,9 @@ fn requests(
         let stop = stop.clone();
         async move {
             let message = stop.run_until_cancelled(messages.next()).await??;
-            let request = message
-                .map_err(|status| status.to_string())
-                .and_then(|message| PeerService::append_request(message).map_err(|error| error.to_string()));
+            let request = message.map_err(|status| status.to_string()).and_then(|message| {
+                PeerService::append_request(message).map_err(|error| error.to_string())
+            });
             match request {
                 Ok(request) => {
                     peers.heard_leader();
@@ -173,15 +207,20 @@ fn requests(
 
 #[tonic::async_trait]
 impl RaftPeer for PeerService {
-    async fn hello(&self, request: Request<pb::HelloRequest>) -> Result<Response<pb::HelloReply>, Status> {
+    async fn hello(
+        &self,
+        request: Request<pb::HelloRequest>,
+    ) -> Result<Response<pb::HelloReply>, Status> {
         let request = request.into_inner();
         let identity = self.peers.identity();
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        // The address book has the caller's store even if this node has never exchanged a message with it.
+        // The address book has the caller's store even if this node has never exchanged a message
+        // with it.
         let state = self.applied.state();
         let registered = state.masters().find(|master| master.node.0 == request.node_id);
         let registered = registered.and_then(|master| master.store_uuid.clone());
-        let known_store = registered.or_else(|| self.peers.log().peer_store(request.node_id)).unwrap_or_default();
+        let known_store =
+            registered.or_else(|| self.peers.log().peer_store(request.node_id)).unwrap_or_default();
         Ok(self.peers.reply(pb::HelloReply {
             cluster_id: identity.cluster_id.clone(),
             node_id: identity.node_id,
@@ -192,7 +231,10 @@ impl RaftPeer for PeerService {
         }))
     }
 
-    async fn ping(&self, request: Request<pb::PingRequest>) -> Result<Response<pb::PingReply>, Status> {
+    async fn ping(
+        &self,
+        request: Request<pb::PingRequest>,
+    ) -> Result<Response<pb::PingReply>, Status> {
         self.peers.admit(&request.into_inner().header).await?;
         let stats = self.peers.log().stats();
         Ok(self.peers.reply(pb::PingReply {
@@ -200,7 +242,12 @@ impl RaftPeer for PeerService {
             last_log_index: self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default(),
             free_disk_bytes: self.disk.free(),
             disk_low: self.disk.is_low(),
-            hashes: self.hashes.known().into_iter().map(|(index, hash)| pb::StateHash { index, hash }).collect(),
+            hashes: self
+                .hashes
+                .known()
+                .into_iter()
+                .map(|(index, hash)| pb::StateHash { index, hash })
+                .collect(),
             hash_format: DIGEST_FORMAT,
         }))
     }
@@ -212,15 +259,22 @@ impl RaftPeer for PeerService {
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let mut messages = request.into_inner();
-        let opening = messages.message().await?.ok_or_else(|| Status::invalid_argument("stream without header"))?;
+        let opening = messages
+            .message()
+            .await?
+            .ok_or_else(|| Status::invalid_argument("stream without header"))?;
         self.peers.admit(&opening.header).await?;
-        let results = self.raft.stream_append(requests(Arc::clone(&self.peers), messages, self.stop.clone()));
+        let results =
+            self.raft.stream_append(requests(Arc::clone(&self.peers), messages, self.stop.clone()));
         let replies: Self::AppendStreamStream =
             Box::pin(results.map(|result| result.map(append_reply).map_err(unavailable)));
         Ok(self.peers.reply(replies))
     }
 
-    async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendReply>, Status> {
+    async fn append(
+        &self,
+        request: Request<pb::AppendRequest>,
+    ) -> Result<Response<pb::AppendReply>, Status> {
         let request = request.into_inner();
         self.peers.admit(&request.header).await?;
         let request = Self::append_request(request).map_err(malformed)?;
@@ -231,13 +285,19 @@ impl RaftPeer for PeerService {
         Ok(self.peers.reply(append_reply(result)))
     }
 
-    async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
+    async fn vote(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<Response<pb::VoteReply>, Status> {
         let request = self.vote_request(request.into_inner()).await?;
         let reply = self.raft.vote(request).await.map_err(unavailable)?;
         Ok(self.peers.reply(vote_reply(reply)))
     }
 
-    async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
+    async fn pre_vote(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<Response<pb::VoteReply>, Status> {
         let request = self.vote_request(request.into_inner()).await?;
         let reply = self.raft.pre_vote(request).await.map_err(unavailable)?;
         Ok(self.peers.reply(vote_reply(reply)))
@@ -248,10 +308,14 @@ impl RaftPeer for PeerService {
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotReply>, Status> {
         let mut chunks = request.into_inner();
-        let first = chunks.message().await?.ok_or_else(|| Status::invalid_argument("snapshot without header"))?;
+        let first = chunks
+            .message()
+            .await?
+            .ok_or_else(|| Status::invalid_argument("snapshot without header"))?;
         self.peers.admit(&first.header).await?;
         let vote = wire::vote_required(&first.vote).map_err(malformed)?;
-        let meta = first.meta.as_ref().ok_or(Corrupt::Missing("snapshot metadata")).map_err(malformed)?;
+        let meta =
+            first.meta.as_ref().ok_or(Corrupt::Missing("snapshot metadata")).map_err(malformed)?;
         let meta = wire::snapshot_meta_of(meta).map_err(malformed)?;
         let mut data = first.data.to_vec();
         while let Some(chunk) = chunks.message().await? {
@@ -280,30 +344,48 @@ impl RaftPeer for PeerService {
         let request = request.into_inner();
         self.peers.admit(&request.header).await?;
         let from = wire::vote_required(&request.from_leader).map_err(malformed)?;
-        let request = TransferLeaderRequest::new(from, request.target, request.last.as_ref().map(wire::log_id_of));
+        let request = TransferLeaderRequest::new(
+            from,
+            request.target,
+            request.last.as_ref().map(wire::log_id_of),
+        );
         let result = match self.raft.handle_transfer_leader(request).await.map_err(unavailable)? {
             Ok(()) => Wire::Accepted(true),
-            Err(TransferLeaderError::VoteChanged { expected, actual }) => Wire::VoteChanged(pb::VoteChanged {
-                expected: Some(wire::vote_to(&expected)),
-                actual: Some(wire::vote_to(&actual)),
-            }),
-            Err(TransferLeaderError::LogNotFlushed { expected, actual }) => Wire::LogNotFlushed(pb::LogNotFlushed {
-                expected: expected.as_ref().map(wire::log_id_to),
-                actual: actual.as_ref().map(wire::log_id_to),
-            }),
+            Err(TransferLeaderError::VoteChanged { expected, actual }) => {
+                Wire::VoteChanged(pb::VoteChanged {
+                    expected: Some(wire::vote_to(&expected)),
+                    actual: Some(wire::vote_to(&actual)),
+                })
+            }
+            Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
+                Wire::LogNotFlushed(pb::LogNotFlushed {
+                    expected: expected.as_ref().map(wire::log_id_to),
+                    actual: actual.as_ref().map(wire::log_id_to),
+                })
+            }
         };
         Ok(self.peers.reply(pb::TransferReply { result: Some(result) }))
     }
 
-    async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> Result<Response<pb::ReadIndexReply>, Status> {
+    async fn read_index(
+        &self,
+        request: Request<pb::ReadIndexRequest>,
+    ) -> Result<Response<pb::ReadIndexReply>, Status> {
         self.peers.admit(&request.into_inner().header).await?;
-        let (read, _) = self.raft.get_read_log_id(ReadPolicy::ReadIndex).await.map_err(unavailable)?;
+        let (read, _) =
+            self.raft.get_read_log_id(ReadPolicy::ReadIndex).await.map_err(unavailable)?;
         Ok(self.peers.reply(pb::ReadIndexReply { log_id: Some(wire::log_id_to(read.log_id())) }))
     }
 
-    async fn admit(&self, request: Request<pb::AdmitRequest>) -> Result<Response<pb::AdmitReply>, Status> {
+    async fn admit(
+        &self,
+        request: Request<pb::AdmitRequest>,
+    ) -> Result<Response<pb::AdmitReply>, Status> {
         super::check_protocol(request.get_ref().protocol).map_err(Status::failed_precondition)?;
-        let member = request.into_inner().member.ok_or_else(|| Status::invalid_argument("nobody to admit"))?;
+        let member = request
+            .into_inner()
+            .member
+            .ok_or_else(|| Status::invalid_argument("nobody to admit"))?;
         if let Some(leader) = self.leader_elsewhere() {
             let leader = Some(wire::node_to(&leader));
             return Ok(self.peers.reply(pb::AdmitReply { leader, ..Default::default() }));
@@ -324,18 +406,28 @@ impl RaftPeer for PeerService {
         Ok(self.peers.reply(pb::AdmitReply { leader: None, cluster_id, node_id }))
     }
 
-    async fn register(&self, request: Request<pb::RegisterRequest>) -> Result<Response<pb::RegisterReply>, Status> {
+    async fn register(
+        &self,
+        request: Request<pb::RegisterRequest>,
+    ) -> Result<Response<pb::RegisterReply>, Status> {
         let header = request.into_inner().header;
         let node = self.peers.admit(&header).await?;
         if let Some(leader) = self.leader_elsewhere() {
-            return Ok(self.peers.reply(pb::RegisterReply { leader: Some(wire::node_to(&leader)) }));
+            return Ok(self
+                .peers
+                .reply(pb::RegisterReply { leader: Some(wire::node_to(&leader)) }));
         }
-        let sender = header.and_then(|header| header.sender).ok_or_else(|| Status::invalid_argument("no sender"))?;
+        let sender = header
+            .and_then(|header| header.sender)
+            .ok_or_else(|| Status::invalid_argument("no sender"))?;
         self.bring_up_to_date(node, &wire::node_of(&sender)).await?;
         Ok(self.peers.reply(pb::RegisterReply { leader: None }))
     }
 
-    async fn promote(&self, request: Request<pb::PromoteRequest>) -> Result<Response<pb::PromoteReply>, Status> {
+    async fn promote(
+        &self,
+        request: Request<pb::PromoteRequest>,
+    ) -> Result<Response<pb::PromoteReply>, Status> {
         let node = self.peers.admit(&request.into_inner().header).await?;
         if let Some(leader) = self.leader_elsewhere() {
             let leader = Some(wire::node_to(&leader));

@@ -6,8 +6,8 @@ use super::{Node, ProposeError};
 use crate::backup::{self, About, Backup};
 
 impl Node {
-    /// Everything that was committed before this call, as a backup file. There must be a leader and a majority, but
-    /// this node need not lead. `now`: the time that the file shows to people.
+    /// Everything that was committed before this call, as a backup file. There must be a leader and
+    /// a majority, but this node need not lead. `now`: the time that the file shows to people.
     pub async fn backup(&self, now: UnixMillis) -> Result<Backup, ProposeError> {
         self.read().await?;
         let (meta, state) = self.shared.applied.snapshot_source();
@@ -22,7 +22,8 @@ impl Node {
             made_at: now,
             program: self.shared.peers.me().version.clone(),
         };
-        let encoded = tokio::task::spawn_blocking(move || backup::encode(&about, &meta, &state)).await;
+        let encoded =
+            tokio::task::spawn_blocking(move || backup::encode(&about, &meta, &state)).await;
         encoded
             .map_err(|error| ProposeError::Fatal(error.to_string()))?
             .map_err(|error| ProposeError::Fatal(error.to_string()))

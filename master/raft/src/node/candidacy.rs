@@ -31,7 +31,9 @@ impl early_election::Environment for Candidacy {
     }
 
     async fn is_refused_by(&self, _node: u64, addr: &str) -> bool {
-        TcpStream::connect(addr).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+        TcpStream::connect(addr)
+            .await
+            .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     }
 }
 

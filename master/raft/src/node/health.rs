@@ -1,16 +1,21 @@
-//! Health checks between masters. Once a second each master pings all others for their free disk space, and for the
-//! hashes of their state machines at certain log indexes.
+//! Health checks between masters. Once a second each master pings all others for their free disk
+//! space, and for the hashes of their state machines at certain log indexes.
 //!
-//! If its state differs from that of the others at the same index, it exits, because its answers would be wrong. It
-//! also exits if the others know its node id with another store UUID, which means that it has lost its disk; see
-//! [`super::identity`]. And every master knows what an operator has to know of any of them, such as a full disk; see
-//! [`Node::alarms`].
+//! If its state differs from that of the others at the same index, it exits, because its answers
+//! would be wrong. It also exits if the others know its node id with another store UUID, which
+//! means that it has lost its disk; see [`super::identity`]. And every master knows what an
+//! operator has to know of any of them, such as a full disk; see [`Node::alarms`].
 //!
-//! Masters whose versions compute hashes in different ways are not compared, so an upgrade stops no master.
+//! Masters whose versions compute hashes in different ways are not compared, so an upgrade stops no
+//! master.
 //!
 //! A peer that does not answer is no alarm here: Raft determines who is alive.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_proto::raft as pb;
 use dm_state::state::DIGEST_FORMAT;
@@ -88,7 +93,12 @@ impl GroupHealth {
 
     /// Members that have reported that their disk is nearly full.
     pub(super) fn low_disks(&self) -> BTreeSet<u64> {
-        self.reported.lock().iter().filter(|(_, reported)| reported.disk_low).map(|(node, _)| *node).collect()
+        self.reported
+            .lock()
+            .iter()
+            .filter(|(_, reported)| reported.disk_low)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -105,8 +115,8 @@ enum HashComparison {
     },
 }
 
-/// Decides who is right: a majority of the voters, or the leader if there is no majority. `leader`: the one that this
-/// node knows.
+/// Decides who is right: a majority of the voters, or the leader if there is no majority. `leader`:
+/// the one that this node knows.
 fn evaluate(
     me: u64,
     mine: &StateHashes,
@@ -129,16 +139,23 @@ fn evaluate(
         for (node, hash) in theirs.iter().map(|(node, hash)| (*node, *hash)).chain([(me, *mine)]) {
             groups.entry(hash).or_default().insert(node);
         }
-        let majority = groups.iter().find(|(_, nodes)| nodes.intersection(voters).count() > voters.len() / 2);
+        let majority =
+            groups.iter().find(|(_, nodes)| nodes.intersection(voters).count() > voters.len() / 2);
         let right = majority
             .map(|(hash, _)| *hash)
-            .or_else(|| leader.filter(|leader| *leader != me).and_then(|leader| theirs.get(&leader).copied()))
+            .or_else(|| {
+                leader
+                    .filter(|leader| *leader != me)
+                    .and_then(|leader| theirs.get(&leader).copied())
+            })
             .unwrap_or(*mine);
         if right != *mine {
             let others = groups.remove(&right).unwrap_or_default();
             return HashComparison::Differ { index: *index, mine: *mine, theirs: right, others };
         }
-        agreement.differing.extend(theirs.iter().filter(|(_, hash)| **hash != right).map(|(node, _)| *node));
+        agreement
+            .differing
+            .extend(theirs.iter().filter(|(_, hash)| **hash != right).map(|(node, _)| *node));
     }
     HashComparison::Agree(agreement)
 }
@@ -198,7 +215,13 @@ async fn ask_others(watched: &Watched) {
 
 fn compare(watched: &Watched) -> Result<(), Error> {
     let metrics = watched.raft.metrics().borrow_watched().clone();
-    let others = watched.health.reported.lock().iter().map(|(node, reported)| (*node, reported.hashes.clone())).collect();
+    let others = watched
+        .health
+        .reported
+        .lock()
+        .iter()
+        .map(|(node, reported)| (*node, reported.hashes.clone()))
+        .collect();
     let voters = metrics.membership_config.voter_ids().collect();
     let me = watched.peers.identity().node_id;
     match evaluate(me, &watched.hashes.known(), &others, &voters, metrics.current_leader) {
@@ -206,16 +229,23 @@ fn compare(watched: &Watched) -> Result<(), Error> {
             let mut present = watched.health.agreement.lock();
             agreement.checked = agreement.checked.max(present.checked);
             if agreement.differing != present.differing && !agreement.differing.is_empty() {
-                let nodes = agreement.differing.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-                tracing::error!(nodes, "the state of other masters differs from that of the majority");
+                let nodes =
+                    agreement.differing.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+                tracing::error!(
+                    nodes,
+                    "the state of other masters differs from that of the majority"
+                );
             }
             *present = agreement;
             Ok(())
         }
         HashComparison::Differ { index, mine, theirs, others } => {
             let membership = &metrics.membership_config;
-            let name =
-                |node: &u64| membership.get_node(node).map_or_else(|| node.to_string(), |member| member.name.clone());
+            let name = |node: &u64| {
+                membership
+                    .get_node(node)
+                    .map_or_else(|| node.to_string(), |member| member.name.clone())
+            };
             let others = others.iter().map(name).collect::<Vec<_>>().join(", ");
             Err(Error::Diverged { index, mine, theirs, others })
         }
@@ -235,11 +265,16 @@ impl Node {
         if self.shared.disk.is_low() {
             alarms.push(Alarm { name: name(self.node_id()), text: full(self.shared.disk.free()) });
         }
-        for (node, reported) in self.shared.health.reported.lock().iter().filter(|(_, reported)| reported.disk_low) {
+        for (node, reported) in
+            self.shared.health.reported.lock().iter().filter(|(_, reported)| reported.disk_low)
+        {
             alarms.push(Alarm { name: name(*node), text: full(reported.free_disk_bytes) });
         }
         for node in self.shared.health.agreement().differing {
-            alarms.push(Alarm { name: name(node), text: "state differs from that of the other masters".to_owned() });
+            alarms.push(Alarm {
+                name: name(node),
+                text: "state differs from that of the other masters".to_owned(),
+            });
         }
         alarms
     }
@@ -249,14 +284,17 @@ impl Node {
         self.shared.health.agreement()
     }
 
-    /// Whether another master should lead because the disk here is nearly full. As long as this one leads, commands
-    /// that add to the state are refused. True only while a voter with enough space answers that is not in `left_out`.
+    /// Whether another master should lead because the disk here is nearly full. As long as this one
+    /// leads, commands that add to the state are refused. True only while a voter with enough space
+    /// answers that is not in `left_out`.
     pub fn should_make_way(&self, left_out: &BTreeSet<u64>) -> bool {
         let reported = self.shared.health.reported.lock();
-        let has_room =
-            |node: &u64| reported.get(node).is_some_and(|reported| !reported.disk_low && !reported.is_silent);
+        let has_room = |node: &u64| {
+            reported.get(node).is_some_and(|reported| !reported.disk_low && !reported.is_silent)
+        };
         let membership = self.shared.raft.metrics().borrow_watched().membership_config.clone();
-        self.shared.disk.is_low() && membership.voter_ids().any(|voter| !left_out.contains(&voter) && has_room(&voter))
+        self.shared.disk.is_low()
+            && membership.voter_ids().any(|voter| !left_out.contains(&voter) && has_room(&voter))
     }
 
     /// The other members that have last reported a nearly full disk.
@@ -264,18 +302,23 @@ impl Node {
         self.shared.health.low_disks()
     }
 
-    /// The free bytes of the disk that prevents commands from being written. That is this master's disk, or, if there
-    /// is no majority without masters whose disks are nearly full, the fullest one of those.
+    /// The free bytes of the disk that prevents commands from being written. That is this master's
+    /// disk, or, if there is no majority without masters whose disks are nearly full, the fullest
+    /// one of those.
     pub(super) fn full_disk(&self) -> Option<u64> {
         if self.shared.disk.is_low() {
             return Some(self.shared.disk.free());
         }
-        let voters: BTreeSet<u64> = self.shared.raft.metrics().borrow_watched().membership_config.voter_ids().collect();
+        let voters: BTreeSet<u64> =
+            self.shared.raft.metrics().borrow_watched().membership_config.voter_ids().collect();
         let n_low = self.shared.health.low_disks().intersection(&voters).count();
         let blocks = n_low > 0 && voters.len() - n_low <= voters.len() / 2;
         let reported = self.shared.health.reported.lock();
-        let fullest =
-            reported.values().filter(|reported| reported.disk_low).map(|reported| reported.free_disk_bytes).min();
+        let fullest = reported
+            .values()
+            .filter(|reported| reported.disk_low)
+            .map(|reported| reported.free_disk_bytes)
+            .min();
         fullest.filter(|_| blocks)
     }
 }
@@ -288,7 +331,13 @@ mod tests {
         of.iter().copied().collect()
     }
 
-    fn judged(me: u64, mine: u64, others: &[(u64, u64)], n_voters: u64, leader: Option<u64>) -> Result<Vec<u64>, u64> {
+    fn judged(
+        me: u64,
+        mine: u64,
+        others: &[(u64, u64)],
+        n_voters: u64,
+        leader: Option<u64>,
+    ) -> Result<Vec<u64>, u64> {
         let others = others.iter().map(|(node, hash)| (*node, hashes(&[(64, *hash)]))).collect();
         match evaluate(me, &hashes(&[(64, mine)]), &others, &(1..=n_voters).collect(), leader) {
             HashComparison::Agree(agreement) => Ok(agreement.differing.into_iter().collect()),
@@ -316,7 +365,12 @@ mod tests {
     fn only_hashes_of_the_same_format_are_compared() {
         let reported = |hash_format| {
             let hashes = vec![pb::StateHash { index: 64, hash: 8 }];
-            PeerHealth::from(pb::PingReply { hashes, hash_format, disk_low: true, ..pb::PingReply::default() })
+            PeerHealth::from(pb::PingReply {
+                hashes,
+                hash_format,
+                disk_low: true,
+                ..pb::PingReply::default()
+            })
         };
         assert_eq!(reported(DIGEST_FORMAT).hashes, hashes(&[(64, 8)]));
         // a master of another version, and one from before hashes had formats
@@ -330,6 +384,9 @@ mod tests {
         let mine = hashes(&[(64, 1), (128, 2)]);
         let others = BTreeMap::from([(2, hashes(&[(64, 1), (192, 9)])), (3, hashes(&[(192, 9)]))]);
         let verdict = evaluate(1, &mine, &others, &(1..=3).collect(), Some(1));
-        assert_eq!(verdict, HashComparison::Agree(Agreement { checked: Some(64), differing: BTreeSet::new() }));
+        assert_eq!(
+            verdict,
+            HashComparison::Agree(Agreement { checked: Some(64), differing: BTreeSet::new() })
+        );
     }
 }

@@ -1,14 +1,15 @@
 //! Checks that the other masters know this node id with this store.
 //!
-//! A founder that has lost its disk and is started with the old configuration has an empty store and its old id. It
-//! must not vote a second time under that id, and must not found a second cluster beside the one that continues without
-//! it. Masters that know it with another store refuse its messages, but they may be unreachable or slow while it
-//! starts. So it asks them as long as it runs, and exits when one of them says so.
+//! A founder that has lost its disk and is started with the old configuration has an empty store
+//! and its old id. It must not vote a second time under that id, and must not found a second
+//! cluster beside the one that continues without it. Masters that know it with another store refuse
+//! its messages, but they may be unreachable or slow while it starts. So it asks them as long as it
+//! runs, and exits when one of them says so.
 //!
-//! A master trusts a member whose store is the one that it knows for that member. A master without other members can
-//! only ask those that call it. A caller of the same cluster could also send it entries, so it gains nothing by being
-//! believed. A caller of another cluster is believed only while this master has nothing to lose, see
-//! [`check_before_founding`].
+//! A master trusts a member whose store is the one that it knows for that member. A master without
+//! other members can only ask those that call it. A caller of the same cluster could also send it
+//! entries, so it gains nothing by being believed. A caller of another cluster is believed only
+//! while this master has nothing to lose, see [`check_before_founding`].
 
 use std::time::Duration;
 
@@ -24,8 +25,8 @@ use crate::{
 
 /// Time a peer has to answer.
 const ANSWER: Duration = Duration::from_millis(500);
-/// How long a founder without other founders listens before it founds a cluster. Members that continue without it try
-/// to reach it at least every half second.
+/// How long a founder without other founders listens before it founds a cluster. Members that
+/// continue without it try to reach it at least every half second.
 const LISTEN: Duration = Duration::from_secs(1);
 
 /// Which clusters are believed.
@@ -35,12 +36,16 @@ enum Believe {
     Any,
 }
 
-/// Asks everybody who may know. Fails with [`Error::StoreWasLost`] when one knows this node with another store.
+/// Asks everybody who may know. Fails with [`Error::StoreWasLost`] when one knows this node with
+/// another store.
 pub(super) async fn check(raft: &Raft, peers: &Peers) -> Result<(), Error> {
     let me = peers.identity().node_id;
     let membership = raft.metrics().borrow_watched().membership_config.clone();
-    let members: Vec<String> =
-        membership.nodes().filter(|(node, _)| **node != me).map(|(_, member)| member.raft_addr.clone()).collect();
+    let members: Vec<String> = membership
+        .nodes()
+        .filter(|(node, _)| **node != me)
+        .map(|(_, member)| member.raft_addr.clone())
+        .collect();
     if members.is_empty() {
         return ask_callers(peers, Believe::Own).await;
     }
@@ -51,9 +56,9 @@ pub(super) async fn check(raft: &Raft, peers: &Peers) -> Result<(), Error> {
     ask(peers, clients.collect(), Believe::Own).await
 }
 
-/// For a founder without other founders and with an empty store: there is nobody that it could ask. But masters that
-/// joined it before its disk was lost call it. They may belong to another cluster than the one that it would found now,
-/// because a restored cluster has another id.
+/// For a founder without other founders and with an empty store: there is nobody that it could ask.
+/// But masters that joined it before its disk was lost call it. They may belong to another cluster
+/// than the one that it would found now, because a restored cluster has another id.
 pub(super) async fn check_before_founding(peers: &Peers) -> Result<(), Error> {
     tokio::time::sleep(LISTEN).await;
     ask_callers(peers, Believe::Any).await
@@ -68,7 +73,11 @@ async fn ask_callers(peers: &Peers, believe: Believe) -> Result<(), Error> {
     ask(peers, clients.collect(), believe).await
 }
 
-async fn ask(peers: &Peers, clients: Vec<(String, PeerClient)>, believe: Believe) -> Result<(), Error> {
+async fn ask(
+    peers: &Peers,
+    clients: Vec<(String, PeerClient)>,
+    believe: Believe,
+) -> Result<(), Error> {
     let identity = peers.identity();
     let asked = clients.into_iter().map(|(addr, mut client)| async move {
         let request = pb::HelloRequest {
@@ -86,8 +95,13 @@ async fn ask(peers: &Peers, clients: Vec<(String, PeerClient)>, believe: Believe
         } else {
             believe == Believe::Any
         };
-        if is_believed && !reply.known_store.is_empty() && reply.known_store != identity.store_uuid {
-            return Err(Error::StoreWasLost { peer, cluster: reply.cluster_id, node: identity.node_id });
+        if is_believed && !reply.known_store.is_empty() && reply.known_store != identity.store_uuid
+        {
+            return Err(Error::StoreWasLost {
+                peer,
+                cluster: reply.cluster_id,
+                node: identity.node_id,
+            });
         }
     }
     Ok(())

@@ -1,12 +1,14 @@
-//! Derives from openraft's metrics who leads. The master process watches the result to start and stop the leader's
-//! background tasks, and to forward requests.
+//! Derives from openraft's metrics who leads. The master process watches the result to start and
+//! stop the leader's background tasks, and to forward requests.
 //!
-//! A node counts as leader only after it has applied everything that was committed before, and no longer when it has
-//! lost the majority. A follower knows a leader only while it hears from one.
+//! A node counts as leader only after it has applied everything that was committed before, and no
+//! longer when it has lost the majority. A follower knows a leader only while it hears from one.
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _, raft::ReadPolicy};
+use openraft::{
+    Instant as _, ServerState, async_runtime::watch::WatchReceiver as _, raft::ReadPolicy,
+};
 use tokio::{
     sync::watch,
     time::{Instant, Interval},
@@ -16,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use super::{Node, Profile};
 use crate::{network::Peers, state_machine::Raft};
 
-/// Identifies one term of one leader. With it [`Node::propose_as`] refuses commands that were made under an earlier
-/// one.
+/// Identifies one term of one leader. With it [`Node::propose_as`] refuses commands that were made
+/// under an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaderToken {
     pub term: u64,
@@ -36,7 +38,8 @@ pub struct LeaderHint {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// This node leads, and its state has everything that was committed before. `since`: when this was first so.
+    /// This node leads, and its state has everything that was committed before. `since`: when this
+    /// was first so.
     Leader {
         token: LeaderToken,
         since: Instant,
@@ -63,8 +66,12 @@ impl Leadership {
 
     fn log(&self) {
         match self {
-            Self::Leader { token, .. } => tracing::info!(role = "leader", term = token.term, "leadership changed"),
-            Self::Follower { leader } => tracing::info!(role = "follower", leader = leader.name, "leadership changed"),
+            Self::Leader { token, .. } => {
+                tracing::info!(role = "leader", term = token.term, "leadership changed")
+            }
+            Self::Follower { leader } => {
+                tracing::info!(role = "follower", leader = leader.name, "leadership changed")
+            }
             Self::NoLeader { .. } => tracing::info!(role = "leaderless", "leadership changed"),
         }
     }
@@ -90,14 +97,17 @@ impl Node {
         hint(&self.shared.raft, &self.shared.peers, node)
     }
 
-    /// Whether this node leads and a majority has confirmed it within the lease. This is reported to workers.
+    /// Whether this node leads and a majority has confirmed it within the lease. This is reported
+    /// to workers.
     pub fn has_quorum_lease(&self) -> bool {
         let metrics = self.shared.raft.metrics().borrow_watched().clone();
-        metrics.state == ServerState::Leader && !lost_quorum(&metrics, self.shared.profile.election_max())
+        metrics.state == ServerState::Leader
+            && !lost_quorum(&metrics, self.shared.profile.election_max())
     }
 
-    /// Whether this node has heard its leader, or as the leader a majority, within `limit` or three heartbeat intervals,
-    /// whichever is longer. This notices a frozen peer sooner than [`Node::leadership`] does.
+    /// Whether this node has heard its leader, or as the leader a majority, within `limit` or three
+    /// heartbeat intervals, whichever is longer. This notices a frozen peer sooner than
+    /// [`Node::leadership`] does.
     pub fn has_recent_contact(&self, limit: Duration) -> bool {
         let limit = limit.max(self.shared.profile.heartbeat() * 3);
         let leadership = self.shared.leadership.borrow().clone();
@@ -106,19 +116,27 @@ impl Node {
                 let metrics = self.shared.raft.metrics().borrow_watched().clone();
                 !lost_quorum(&metrics, limit)
             }
-            Leadership::Follower { .. } => self.shared.peers.leader_silence().is_some_and(|ago| ago < limit),
+            Leadership::Follower { .. } => {
+                self.shared.peers.leader_silence().is_some_and(|ago| ago < limit)
+            }
             Leadership::NoLeader { .. } => false,
         }
     }
 }
 
 fn hint(raft: &Raft, peers: &Peers, node: u64) -> Option<LeaderHint> {
-    let known = if node == peers.identity().node_id { Some(peers.me().clone()) } else { peers.known(node) };
+    let known =
+        if node == peers.identity().node_id { Some(peers.me().clone()) } else { peers.known(node) };
     let member = match known {
         Some(known) => known,
         None => raft.metrics().borrow_watched().membership_config.get_node(&node)?.clone(),
     };
-    Some(LeaderHint { node, name: member.name, raft_addr: member.raft_addr, api_addr: member.api_addr })
+    Some(LeaderHint {
+        node,
+        name: member.name,
+        raft_addr: member.raft_addr,
+        api_addr: member.api_addr,
+    })
 }
 
 fn lost_quorum(metrics: &openraft::RaftMetrics<crate::types::TypeConfig>, limit: Duration) -> bool {
@@ -143,7 +161,9 @@ pub(super) async fn watch_leadership(
     loop {
         let now = metrics.borrow_and_update().clone();
         let me = peers.identity().node_id;
-        let leads = now.state == ServerState::Leader && now.vote.committed && now.vote.leader_id.node_id == me;
+        let leads = now.state == ServerState::Leader
+            && now.vote.committed
+            && now.vote.leader_id.node_id == me;
         let mut is_refused = false;
         let next = if leads && !lost_quorum(&now, silence) {
             let token = LeaderToken { term: now.vote.leader_id.term, node: me };
@@ -183,14 +203,18 @@ pub(super) async fn watch_leadership(
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            goes_on = news(async { metrics.changed().await.is_ok() }, &mut tick, is_refused) => if !goes_on { return },
+            goes_on = news(async { metrics.changed().await.is_ok() }, &mut tick, is_refused) => {
+                if !goes_on {
+                    return;
+                }
+            }
         }
     }
 }
 
-/// Waits for a change or the next tick. False when there will be no more changes. After a refused read it waits for the
-/// tick: the refusal is a change itself, and a leader that transfers its leadership would otherwise ask itself without
-/// a pause.
+/// Waits for a change or the next tick. False when there will be no more changes. After a refused
+/// read it waits for the tick: the refusal is a change itself, and a leader that transfers its
+/// leadership would otherwise ask itself without a pause.
 async fn news(changed: impl Future<Output = bool>, tick: &mut Interval, is_refused: bool) -> bool {
     if is_refused {
         tick.tick().await;

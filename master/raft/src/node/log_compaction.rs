@@ -1,9 +1,9 @@
-//! Log compaction by size. Raft itself only counts entries, but some thousand large entries are gigabytes, which every
-//! start would have to read.
+//! Log compaction by size. Raft itself only counts entries, but some thousand large entries are
+//! gigabytes, which every start would have to read.
 //!
-//! The limit is what the log store keeps in memory. When entries that are in no snapshot do not fit any more, a
-//! snapshot is taken. Entries that are in a snapshot and no longer in memory are deleted. A follower that still needs
-//! them gets the snapshot.
+//! The limit is what the log store keeps in memory. When entries that are in no snapshot do not fit
+//! any more, a snapshot is taken. Entries that are in a snapshot and no longer in memory are
+//! deleted. A follower that still needs them gets the snapshot.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,10 +24,12 @@ enum CompactionStep {
     Purge(u64),
 }
 
-/// `in_memory`: the oldest entry there. `snapshot` and `purged`: the last entry in the newest snapshot, and the last
-/// deleted one.
+/// `in_memory`: the oldest entry there. `snapshot` and `purged`: the last entry in the newest
+/// snapshot, and the last deleted one.
 fn step(in_memory: Option<u64>, snapshot: Option<u64>, purged: Option<u64>) -> CompactionStep {
-    let Some(before) = in_memory.and_then(|first| first.checked_sub(1)) else { return CompactionStep::Nothing };
+    let Some(before) = in_memory.and_then(|first| first.checked_sub(1)) else {
+        return CompactionStep::Nothing;
+    };
     if snapshot < Some(before) {
         CompactionStep::Snapshot
     } else if purged < Some(before) {
@@ -46,7 +48,11 @@ pub(super) async fn keep_compact(raft: Raft, peers: Arc<Peers>, stop: Cancellati
         }
         let in_memory = peers.log().first_in_memory();
         let metrics = raft.metrics().borrow_watched().clone();
-        let done = match step(in_memory, metrics.snapshot.map(|id| id.index), metrics.purged.map(|id| id.index)) {
+        let done = match step(
+            in_memory,
+            metrics.snapshot.map(|id| id.index),
+            metrics.purged.map(|id| id.index),
+        ) {
             CompactionStep::Nothing => Ok(()),
             // ignored while a snapshot is being made
             CompactionStep::Snapshot => raft.trigger().snapshot().await,
@@ -74,7 +80,11 @@ mod tests {
             (Some(50), Some(90), Some(49), CompactionStep::Nothing),
             (Some(50), Some(90), None, CompactionStep::Purge(49)),
         ] {
-            assert_eq!(step(in_memory, snapshot, purged), expected, "{in_memory:?} {snapshot:?} {purged:?}");
+            assert_eq!(
+                step(in_memory, snapshot, purged),
+                expected,
+                "{in_memory:?} {snapshot:?} {purged:?}"
+            );
         }
     }
 }

@@ -13,7 +13,8 @@ use crate::types::MasterNode;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftMember {
     pub node: u64,
-    /// As the membership has it. Empty fields are filled with what the master has reported about itself.
+    /// As the membership has it. Empty fields are filled with what the master has reported about
+    /// itself.
     pub master: MasterNode,
     pub voter: bool,
 }
@@ -27,7 +28,11 @@ impl Node {
         membership
             .nodes()
             .map(|(node, master)| {
-                let reported = if *node == self.node_id() { Some(peers.me().clone()) } else { peers.known(*node) };
+                let reported = if *node == self.node_id() {
+                    Some(peers.me().clone())
+                } else {
+                    peers.known(*node)
+                };
                 let mut master = master.clone();
                 if let Some(reported) = reported {
                     master.api_addr = reported.api_addr;
@@ -48,14 +53,21 @@ impl Node {
             return Ok(());
         }
         let voter = membership.voter_ids().any(|voter| voter == node);
-        let change =
-            if voter { ChangeMembers::RemoveVoters([node].into()) } else { ChangeMembers::RemoveNodes([node].into()) };
+        let change = if voter {
+            ChangeMembers::RemoveVoters([node].into())
+        } else {
+            ChangeMembers::RemoveNodes([node].into())
+        };
         let changed = self.shared.raft.change_membership(change, false);
         match tokio::time::timeout(self.shared.timeout * 2, changed).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => Err(self.refused(forward)),
+            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
+                Err(self.refused(forward))
+            }
             Ok(Err(RaftError::Fatal(fatal))) => Err(ProposeError::Fatal(fatal.to_string())),
-            Ok(Err(error)) => Err(ProposeError::Unknown { reason: error.to_string(), leader: self.leader_hint() }),
+            Ok(Err(error)) => {
+                Err(ProposeError::Unknown { reason: error.to_string(), leader: self.leader_hint() })
+            }
             Err(_) => Err(ProposeError::Unknown {
                 reason: "membership change did not end in time".to_owned(),
                 leader: self.leader_hint(),

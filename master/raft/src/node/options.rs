@@ -21,8 +21,8 @@ pub struct NodeOptions {
     pub data_dir: PathBuf,
     /// `host:port` under which peers reach this node.
     pub peer_addr: String,
-    /// `host:port` under which clients and workers reach this master. Other masters redirect them there while this one
-    /// leads.
+    /// `host:port` under which clients and workers reach this master. Other masters redirect them
+    /// there while this one leads.
     pub api_addr: String,
     /// This program's version, for display.
     pub version: String,
@@ -38,8 +38,8 @@ pub struct NodeOptions {
     pub disk: DiskLimits,
     /// TLS between masters.
     pub tls: Option<Tls>,
-    /// Bytes of entries that are kept in memory, and behind a snapshot. When there are more since the last snapshot, a
-    /// new one is taken.
+    /// Bytes of entries that are kept in memory, and behind a snapshot. When there are more since
+    /// the last snapshot, a new one is taken.
     pub(crate) log_bytes: usize,
     /// Tests can replace what the log is written through.
     pub(crate) medium: Option<Box<dyn Medium>>,
@@ -84,7 +84,8 @@ pub enum Listen {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeStart {
     Bootstrap(InitialCluster),
-    /// As `Bootstrap`, but joins the founders if this master is not among them, or if their cluster runs without it.
+    /// As `Bootstrap`, but joins the founders if this master is not among them, or if their cluster
+    /// runs without it.
     BootstrapOrJoin(InitialCluster),
     /// Ask one of these peers (`host:port`) to join.
     Join(Vec<String>),
@@ -104,7 +105,8 @@ impl InitialCluster {
         Self { members: members.into_iter().collect(), token: "dm-cluster".to_owned() }
     }
 
-    /// The id that messages between masters carry, in the form of a UUID. It is equal for equal founders.
+    /// The id that messages between masters carry, in the form of a UUID. It is equal for equal
+    /// founders.
     pub fn cluster_id(&self) -> String {
         let mut hasher = Sha256::new();
         for text in self.members.iter().flat_map(|(name, addr)| [name, addr]).chain([&self.token]) {
@@ -137,8 +139,9 @@ pub enum Profile {
 impl Profile {
     fn milliseconds(self) -> (u64, u64, u64) {
         match self {
-            // A follower waits for the lease of 240 ms, and then for a random time of at least 60 ms. So silence
-            // starts no election before 300 ms, and two followers rarely start one at the same time.
+            // A follower waits for the lease of 240 ms, and then for a random time of at least
+            // 60 ms. So silence starts no election before 300 ms, and two followers rarely start
+            // one at the same time.
             Self::Lan => (50, 60, 240),
             Self::Fast => (25, 75, 150),
             Self::Wan => (300, 1000, 2000),
@@ -223,7 +226,10 @@ mod tests {
         let other = InitialCluster::new(members.into_iter().rev());
         assert_eq!(one.cluster_id(), other.cluster_id());
         assert_eq!(one.cluster_id().len(), 36);
-        assert_eq!((one.node_id("a"), one.node_id("b"), one.node_id("c")), (Some(1), Some(2), None));
+        assert_eq!(
+            (one.node_id("a"), one.node_id("b"), one.node_id("c")),
+            (Some(1), Some(2), None)
+        );
         let token = InitialCluster { token: "x".into(), ..one.clone() };
         assert_ne!(token.cluster_id(), one.cluster_id());
     }

@@ -1,5 +1,5 @@
-//! Proposes commands to the Raft log, and performs linearizable reads of the replicated state with the ReadIndex
-//! protocol.
+//! Proposes commands to the Raft log, and performs linearizable reads of the replicated state with
+//! the ReadIndex protocol.
 
 use std::time::Duration;
 
@@ -50,7 +50,8 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// The command was certainly not carried out and never will be. It may be sent again, to any master.
+    /// The command was certainly not carried out and never will be. It may be sent again, to any
+    /// master.
     pub fn is_before_append(&self) -> bool {
         match self {
             Self::NotLeader { .. }
@@ -64,9 +65,9 @@ impl ProposeError {
 
     pub fn leader(&self) -> Option<&LeaderHint> {
         match self {
-            Self::NotLeader { leader } | Self::Transferring { leader } | Self::Unknown { leader, .. } => {
-                leader.as_ref()
-            }
+            Self::NotLeader { leader }
+            | Self::Transferring { leader }
+            | Self::Unknown { leader, .. } => leader.as_ref(),
             Self::NoQuorum | Self::TooLarge { .. } | Self::DiskFull { .. } | Self::Fatal(_) => None,
         }
     }
@@ -82,44 +83,65 @@ impl Coded for ProposeError {
             Self::NotLeader { .. } | Self::Transferring { .. } => {
                 code(60116, Level::Low, "Repeat the request at the leader.")
             }
-            Self::NoQuorum => {
-                code(60111, Level::High, "Check that a majority of the dm-masters is running and reachable.")
+            Self::NoQuorum => code(
+                60111,
+                Level::High,
+                "Check that a majority of the dm-masters is running and reachable.",
+            ),
+            Self::TooLarge { .. } => {
+                code(60112, Level::Medium, "Split the task or the source config.")
             }
-            Self::TooLarge { .. } => code(60112, Level::Medium, "Split the task or the source config."),
-            Self::DiskFull { .. } => {
-                code(60113, Level::High, "Free disk space on the dm-masters that `list-member --master` names.")
-            }
-            Self::Unknown { .. } => {
-                code(60115, Level::Medium, "Look at the state, or repeat the request as the same client.")
-            }
+            Self::DiskFull { .. } => code(
+                60113,
+                Level::High,
+                "Free disk space on the dm-masters that `list-member --master` names.",
+            ),
+            Self::Unknown { .. } => code(
+                60115,
+                Level::Medium,
+                "Look at the state, or repeat the request as the same client.",
+            ),
             Self::Fatal(_) => code(60106, Level::High, "See the log of this master for the cause."),
         }
     }
 }
 
 fn hint(leader: &Option<LeaderHint>) -> String {
-    leader.as_ref().map(|leader| format!("; the leader is {} at {}", leader.name, leader.api_addr)).unwrap_or_default()
+    leader
+        .as_ref()
+        .map(|leader| format!("; the leader is {} at {}", leader.name, leader.api_addr))
+        .unwrap_or_default()
 }
 
 impl Node {
-    /// Proposes a command and waits until it is applied here. This node may have become leader at any time.
+    /// Proposes a command and waits until it is applied here. This node may have become leader at
+    /// any time.
     pub async fn propose(&self, entry: Entry) -> Result<Committed, ProposeError> {
         self.write(entry, None).await
     }
 
-    /// As [`Node::propose`], but only under the leadership of `token`. A command that was decided under an earlier one
-    /// is refused.
-    pub async fn propose_as(&self, token: LeaderToken, entry: Entry) -> Result<Committed, ProposeError> {
+    /// As [`Node::propose`], but only under the leadership of `token`. A command that was decided
+    /// under an earlier one is refused.
+    pub async fn propose_as(
+        &self,
+        token: LeaderToken,
+        entry: Entry,
+    ) -> Result<Committed, ProposeError> {
         self.write(entry, Some(token)).await
     }
 
-    async fn write(&self, entry: Entry, token: Option<LeaderToken>) -> Result<Committed, ProposeError> {
+    async fn write(
+        &self,
+        entry: Entry,
+        token: Option<LeaderToken>,
+    ) -> Result<Committed, ProposeError> {
         if entry.command.when_nearly_full() == NearlyFull::Refuse
             && let Some(free_bytes) = self.full_disk()
         {
             return Err(ProposeError::DiskFull { free_bytes });
         }
-        // These commands can describe thousands of tables; encoding them here would delay Raft's heartbeats.
+        // These commands can describe thousands of tables; encoding them here would delay Raft's
+        // heartbeats.
         let bytes = if SLOW_KINDS.contains(&entry.command.name()) {
             let encoded = tokio::task::spawn_blocking(move || codec::encode_command(&entry)).await;
             encoded.map_err(|error| ProposeError::Fatal(error.to_string()))?
@@ -147,12 +169,14 @@ impl Node {
                 None => Err(unknown("entry without a command".to_owned())),
             },
             Err(ClientWriteError::ForwardToLeader(forward)) => Err(self.refused(forward)),
-            Err(ClientWriteError::LogEntryDiscarded(forward)) => {
-                Err(ProposeError::Unknown { reason: "leadership was lost".to_owned(), leader: self.hint_of(&forward) })
-            }
-            Err(error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_))) => {
-                Err(unknown(error.to_string()))
-            }
+            Err(ClientWriteError::LogEntryDiscarded(forward)) => Err(ProposeError::Unknown {
+                reason: "leadership was lost".to_owned(),
+                leader: self.hint_of(&forward),
+            }),
+            Err(
+                error @ (ClientWriteError::ChangeMembershipError(_)
+                | ClientWriteError::PreconditionFailed(_)),
+            ) => Err(unknown(error.to_string())),
         }
     }
 
@@ -169,10 +193,13 @@ impl Node {
         forward.leader_id.and_then(|node| self.hint(node)).or_else(|| self.leader_hint())
     }
 
-    /// The state with everything that was committed before this call. A follower asks the leader for the index.
+    /// The state with everything that was committed before this call. A follower asks the leader
+    /// for the index.
     pub async fn read(&self) -> Result<State, ProposeError> {
         let wait = self.shared.timeout;
-        let index = tokio::time::timeout(wait, self.read_index()).await.map_err(|_| ProposeError::NoQuorum)??;
+        let index = tokio::time::timeout(wait, self.read_index())
+            .await
+            .map_err(|_| ProposeError::NoQuorum)??;
         let mut revision = self.shared.applied.revision();
         let caught_up = revision.wait_for(|revision| revision.0 >= index);
         match tokio::time::timeout(wait, caught_up).await {
@@ -186,8 +213,11 @@ impl Node {
     async fn read_index(&self) -> Result<u64, ProposeError> {
         let confirmed = loop {
             match self.shared.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
-                // Raft waits for only one heartbeat interval. While the lease holds, a follower was merely slow.
-                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) if self.has_quorum_lease() => {
+                // Raft waits for only one heartbeat interval. While the lease holds, a follower was
+                // merely slow.
+                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))
+                    if self.has_quorum_lease() =>
+                {
                     tokio::time::sleep(self.shared.profile.heartbeat()).await;
                 }
                 confirmed => break confirmed,
@@ -196,10 +226,14 @@ impl Node {
         match confirmed {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::Fatal(fatal)) => Err(ProposeError::Fatal(fatal.to_string())),
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ProposeError::NoQuorum),
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+                Err(ProposeError::NoQuorum)
+            }
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 let refused = self.refused(forward);
-                let Some(leader) = refused.leader().filter(|leader| leader.node != self.node_id()).cloned() else {
+                let Some(leader) =
+                    refused.leader().filter(|leader| leader.node != self.node_id()).cloned()
+                else {
                     return Err(refused);
                 };
                 self.ask_read_index(&leader).await

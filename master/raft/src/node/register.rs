@@ -1,8 +1,8 @@
-//! Keeps this master's own entry in the replicated address book up to date: the UUID of its data store, its addresses,
-//! and the cluster version that its program knows.
+//! Keeps this master's own entry in the replicated address book up to date: the UUID of its data
+//! store, its addresses, and the cluster version that its program knows.
 //!
-//! Each master registers itself, because no other knows these facts. It sends them to the leader at every start and
-//! after every change, and repeats that until the command is applied here.
+//! Each master registers itself, because no other knows these facts. It sends them to the leader at
+//! every start and after every change, and repeats that until the command is applied here.
 
 use std::time::Duration;
 
@@ -43,8 +43,8 @@ pub(super) async fn keep_registered(service: PeerService, stop: CancellationToke
     }
 }
 
-/// Whether the address book has the right entry for this master. Also true when there is none: a learner is added when
-/// it joins, and a removed master must not come back.
+/// Whether the address book has the right entry for this master. Also true when there is none: a
+/// learner is added when it joins, and a removed master must not come back.
 fn is_registered(service: &PeerService) -> bool {
     let me = service.peers.me();
     let state = service.applied.state();
@@ -71,9 +71,13 @@ pub(super) async fn notify(service: &PeerService) -> Result<(), Status> {
         .get_node(&leader)
         .cloned()
         .ok_or_else(|| Status::unavailable("the leader is not a member"))?;
-    let mut client =
-        peers.client(&node.raft_addr, Traffic::Control).map_err(|error| Status::unavailable(error.to_string()))?;
-    let reply = client.register(pb::RegisterRequest { header: Some(peers.header(leader)) }).await?.into_inner();
+    let mut client = peers
+        .client(&node.raft_addr, Traffic::Control)
+        .map_err(|error| Status::unavailable(error.to_string()))?;
+    let reply = client
+        .register(pb::RegisterRequest { header: Some(peers.header(leader)) })
+        .await?
+        .into_inner();
     match reply.leader {
         None => Ok(()),
         Some(_) => Err(Status::unavailable("the leader is another one by now")),

@@ -1,6 +1,6 @@
-//! Notices that this master was removed from the group: the group no longer contacts it. While it hears no leader, it
-//! asks the others. When a majority of those that it knows says that it is not a member, it exits, because it could
-//! never lead or vote again.
+//! Notices that this master was removed from the group: the group no longer contacts it. While it
+//! hears no leader, it asks the others. When a majority of those that it knows says that it is not
+//! a member, it exits, because it could never lead or vote again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +21,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(3);
 /// Time a peer has to answer.
 const ANSWER: Duration = Duration::from_millis(500);
-/// So many times in a row a majority must say it: a master that is behind may not know a new member yet.
+/// So many times in a row a majority must say it: a master that is behind may not know a new member
+/// yet.
 const SURE: u32 = 3;
 
 /// Becomes `true` when this node is known to be removed.
@@ -41,7 +42,11 @@ pub(super) async fn watch_removal(
         let me = peers.identity().node_id;
         let metrics = raft.metrics().borrow_watched().clone();
         let leads = metrics.current_leader == Some(me);
-        n_times = if !hears_leader && !leads && say_removed(&metrics, &peers).await { n_times + 1 } else { 0 };
+        n_times = if !hears_leader && !leads && say_removed(&metrics, &peers).await {
+            n_times + 1
+        } else {
+            0
+        };
         if n_times >= SURE {
             removed.send_replace(true);
             return;
@@ -49,7 +54,10 @@ pub(super) async fn watch_removal(
     }
 }
 
-async fn say_removed(metrics: &openraft::RaftMetrics<crate::types::TypeConfig>, peers: &Peers) -> bool {
+async fn say_removed(
+    metrics: &openraft::RaftMetrics<crate::types::TypeConfig>,
+    peers: &Peers,
+) -> bool {
     let me = peers.identity().node_id;
     let membership = &metrics.membership_config;
     let others: Vec<(u64, String)> = membership
@@ -64,7 +72,8 @@ async fn say_removed(metrics: &openraft::RaftMetrics<crate::types::TypeConfig>, 
             node_id: me,
             sender: Some(wire::node_to(peers.me())),
         };
-        let reply = tokio::time::timeout(ANSWER, client.hello(request)).await.ok()?.ok()?.into_inner();
+        let reply =
+            tokio::time::timeout(ANSWER, client.hello(request)).await.ok()?.ok()?.into_inner();
         Some(reply.cluster_id == peers.identity().cluster_id && reply.has_log && !reply.member)
     });
     let answers = futures::future::join_all(asked).await;

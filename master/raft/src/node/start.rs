@@ -1,10 +1,11 @@
-//! Opens a node: the identity of its store, founding or joining a cluster, and the tasks beside Raft.
+//! Opens a node: the identity of its store, founding or joining a cluster, and the tasks beside
+//! Raft.
 //!
 //! Node id 0 marks a store that belongs to no cluster yet.
 //!
-//! A *founder* is a master listed in `initial-cluster`. All founders derive the same cluster id, node ids and first
-//! membership from that list. Any other master *joins*: the leader assigns its node id and adds it as a learner, and it
-//! then asks to become a voter.
+//! A *founder* is a master listed in `initial-cluster`. All founders derive the same cluster id,
+//! node ids and first membership from that list. Any other master *joins*: the leader assigns its
+//! node id and adds it as a learner, and it then asks to become a voter.
 
 use std::{collections::BTreeMap, convert::Infallible, path::Path, sync::Arc, time::Duration};
 
@@ -24,14 +25,17 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::{Routes, interceptor::InterceptedService};
 
 use super::{
-    InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, candidacy::Candidacy, health, identity,
-    leadership, log_compaction, options, register, removed as removal_watch, voters,
+    InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, candidacy::Candidacy,
+    health, identity, leadership, log_compaction, options, register, removed as removal_watch,
+    voters,
 };
 use crate::{
     disk::Disk,
     error::Error,
     log_store::{self, LogStore, StoreIdentity, writer},
-    network::{self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, gate::Gate, server::PeerService},
+    network::{
+        self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, gate::Gate, server::PeerService,
+    },
     snapshot_store::SnapshotStore,
     state_machine::{Machine, Raft},
     types::MasterNode,
@@ -43,8 +47,8 @@ const HELLO: Duration = Duration::from_millis(500);
 /// How long joining may take, and becoming a voter.
 const JOIN: Duration = Duration::from_secs(30);
 const JOIN_AGAIN: Duration = Duration::from_millis(200);
-/// How long [`NodeStart::BootstrapOrJoin`] looks for a running cluster once all founders accept connections. A founder
-/// with data answers some time after it starts to listen.
+/// How long [`NodeStart::BootstrapOrJoin`] looks for a running cluster once all founders accept
+/// connections. A founder with data answers some time after it starts to listen.
 const DISCOVERY: Duration = Duration::from_secs(15);
 
 /// What is left to do once Raft runs.
@@ -81,7 +85,8 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     me.store_uuid = store_uuid(&log).await?;
     let (identity, duty) = tokio::select! {
         identified = identify(&log, &options, &me) => identified?,
-        never = close_connections(&listener), if matches!(options.start, NodeStart::BootstrapOrJoin(_)) => match never {},
+        never = close_connections(&listener),
+            if matches!(options.start, NodeStart::BootstrapOrJoin(_)) => match never {},
     };
 
     let peers = Arc::new(Peers::new(identity.clone(), me, log.clone(), options.tls.clone()));
@@ -126,7 +131,12 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         tokio::spawn(candidacy.clone().watch_leader(raft.clone(), identity.node_id, stop.clone())),
         tokio::spawn(answer_peers(listener, service.clone(), options.tls.clone(), stop.clone())),
         tokio::spawn(register::keep_registered(service.clone(), stop.clone())),
-        tokio::spawn(removal_watch::watch_removal(raft.clone(), Arc::clone(&peers), removal, stop.clone())),
+        tokio::spawn(removal_watch::watch_removal(
+            raft.clone(),
+            Arc::clone(&peers),
+            removal,
+            stop.clone(),
+        )),
         tokio::spawn(leadership::watch_leadership(
             raft.clone(),
             Arc::clone(&peers),
@@ -180,7 +190,8 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
 }
 
 impl Node {
-    /// Whether the store in `data_dir` belongs to a cluster. A store that has asked to join without success does not.
+    /// Whether the store in `data_dir` belongs to a cluster. A store that has asked to join without
+    /// success does not.
     ///
     /// # Errors
     /// The store cannot be read, or another process has it open.
@@ -203,7 +214,8 @@ async fn listen(listen: &Listen) -> Result<TcpListener, Error> {
     }
 }
 
-/// Keeps the listen queue from filling up while founders wait for each other, which would make this one unreachable.
+/// Keeps the listen queue from filling up while founders wait for each other, which would make this
+/// one unreachable.
 async fn close_connections(listener: &TcpListener) -> Infallible {
     loop {
         if listener.accept().await.is_err() {
@@ -218,13 +230,18 @@ async fn store_uuid(log: &LogStore) -> Result<String, Error> {
         return Ok(identity.store_uuid);
     }
     let store_uuid = uuid::Uuid::new_v4().to_string();
-    let identity = StoreIdentity { cluster_id: String::new(), node_id: 0, store_uuid: store_uuid.clone() };
+    let identity =
+        StoreIdentity { cluster_id: String::new(), node_id: 0, store_uuid: store_uuid.clone() };
     log.set_identity(identity).await?;
     Ok(store_uuid)
 }
 
 /// Finds out which node of which cluster this is.
-async fn identify(log: &LogStore, options: &NodeOptions, me: &MasterNode) -> Result<(StoreIdentity, Duty), Error> {
+async fn identify(
+    log: &LogStore,
+    options: &NodeOptions,
+    me: &MasterNode,
+) -> Result<(StoreIdentity, Duty), Error> {
     let tls = options.tls.as_ref();
     if let Some(identity) = log.identity().filter(|identity| identity.node_id != 0) {
         let duty = match &options.start {
@@ -235,20 +252,29 @@ async fn identify(log: &LogStore, options: &NodeOptions, me: &MasterNode) -> Res
             {
                 founding(founders, me, tls).await?
             }
-            NodeStart::Bootstrap(_) | NodeStart::BootstrapOrJoin(_) | NodeStart::Join(_) => Duty::Nothing,
+            NodeStart::Bootstrap(_) | NodeStart::BootstrapOrJoin(_) | NodeStart::Join(_) => {
+                Duty::Nothing
+            }
         };
         return Ok((identity, duty));
     }
     let joined = |(cluster_id, node_id): (String, u64)| (cluster_id, node_id, Duty::Nothing);
     let (cluster_id, node_id, duty) = match &options.start {
         NodeStart::Bootstrap(founders) => bootstrap(founders, me, tls).await?,
-        NodeStart::BootstrapOrJoin(founders) => match bootstrap_after_discovery(founders, me, tls).await {
-            Err(Error::NotInInitialCluster { .. } | Error::ClusterExists { .. }) => {
-                let others: Vec<_> = founders.members.values().filter(|addr| **addr != me.raft_addr).cloned().collect();
-                joined(join(&others, me, tls).await?)
+        NodeStart::BootstrapOrJoin(founders) => {
+            match bootstrap_after_discovery(founders, me, tls).await {
+                Err(Error::NotInInitialCluster { .. } | Error::ClusterExists { .. }) => {
+                    let others: Vec<_> = founders
+                        .members
+                        .values()
+                        .filter(|addr| **addr != me.raft_addr)
+                        .cloned()
+                        .collect();
+                    joined(join(&others, me, tls).await?)
+                }
+                outcome => outcome?,
             }
-            outcome => outcome?,
-        },
+        }
         NodeStart::Join(peers) => joined(join(peers, me, tls).await?),
     };
     let identity = StoreIdentity { cluster_id, node_id, store_uuid: me.store_uuid.clone() };
@@ -256,8 +282,8 @@ async fn identify(log: &LogStore, options: &NodeOptions, me: &MasterNode) -> Res
     Ok((identity, duty))
 }
 
-/// As [`bootstrap`], but does not start a new cluster while a founder is unreachable. That one may hold the data, as
-/// after a restore, and the empty founders would form a majority without it.
+/// As [`bootstrap`], but does not start a new cluster while a founder is unreachable. That one may
+/// hold the data, as after a restore, and the empty founders would form a majority without it.
 async fn bootstrap_after_discovery(
     founders: &InitialCluster,
     me: &MasterNode,
@@ -281,10 +307,12 @@ async fn bootstrap_after_discovery(
 
 /// The addresses of the other founders that do not accept a connection.
 async fn unreachable_founders(founders: &InitialCluster, me: &MasterNode) -> Vec<String> {
-    let attempts = founders.members.values().filter(|addr| **addr != me.raft_addr).map(|addr| async move {
-        let connected = tokio::time::timeout(HELLO * 4, TcpStream::connect(addr.as_str())).await;
-        (!matches!(connected, Ok(Ok(_)))).then(|| addr.clone())
-    });
+    let attempts =
+        founders.members.values().filter(|addr| **addr != me.raft_addr).map(|addr| async move {
+            let connected =
+                tokio::time::timeout(HELLO * 4, TcpStream::connect(addr.as_str())).await;
+            (!matches!(connected, Ok(Ok(_)))).then(|| addr.clone())
+        });
     futures::future::join_all(attempts).await.into_iter().flatten().collect()
 }
 
@@ -294,14 +322,18 @@ async fn bootstrap(
     me: &MasterNode,
     tls: Option<&Tls>,
 ) -> Result<(String, u64, Duty), Error> {
-    let node_id = founders.node_id(&me.name).ok_or_else(|| Error::NotInInitialCluster { name: me.name.clone() })?;
+    let node_id = founders
+        .node_id(&me.name)
+        .ok_or_else(|| Error::NotInInitialCluster { name: me.name.clone() })?;
     Ok((founders.cluster_id(), node_id, founding(founders, me, tls).await?))
 }
 
-/// Others connect to the address in the membership. If this process has another one, nobody reaches it.
+/// Others connect to the address in the membership. If this process has another one, nobody reaches
+/// it.
 async fn check_address(raft: &Raft, peers: &Peers) -> Result<(), Error> {
     let me = peers.identity().node_id;
-    let member = raft.with_raft_state(move |state| state.membership_state.effective().get_node(&me).cloned());
+    let member = raft
+        .with_raft_state(move |state| state.membership_state.effective().get_node(&me).cloned());
     let member = member.await.map_err(|fatal| Error::Fatal(fatal.to_string()))?;
     member.map_or(Ok(()), |member| same_address(&member.raft_addr, peers.me()))
 }
@@ -313,14 +345,23 @@ fn same_address(known: &str, me: &MasterNode) -> Result<(), Error> {
     Err(Error::OtherAddress { known: known.to_owned(), given: me.raft_addr.clone() })
 }
 
-/// Whether this empty store may be that of a founder. The others are asked whether they know this node.
-async fn founding(founders: &InitialCluster, me: &MasterNode, tls: Option<&Tls>) -> Result<Duty, Error> {
+/// Whether this empty store may be that of a founder. The others are asked whether they know this
+/// node.
+async fn founding(
+    founders: &InitialCluster,
+    me: &MasterNode,
+    tls: Option<&Tls>,
+) -> Result<Duty, Error> {
     let absent = || Error::NotInInitialCluster { name: me.name.clone() };
     let node_id = founders.node_id(&me.name).ok_or_else(absent)?;
     same_address(founders.members.get(&me.name).ok_or_else(absent)?, me)?;
     let cluster_id = founders.cluster_id();
     let asked = founders.members.iter().filter(|(name, _)| **name != me.name).map(|(_, addr)| {
-        let request = pb::HelloRequest { cluster_id: cluster_id.clone(), node_id, sender: Some(wire::node_to(me)) };
+        let request = pb::HelloRequest {
+            cluster_id: cluster_id.clone(),
+            node_id,
+            sender: Some(wire::node_to(me)),
+        };
         async move { (addr, hello(addr, request, tls).await) }
     });
     let mut initialize = true;
@@ -330,7 +371,11 @@ async fn founding(founders: &InitialCluster, me: &MasterNode, tls: Option<&Tls>)
             return Err(Error::ClusterExists { peer: addr.clone(), cluster: reply.cluster_id });
         }
         if !reply.known_store.is_empty() && reply.known_store != me.store_uuid {
-            return Err(Error::StoreWasLost { peer: addr.clone(), cluster: reply.cluster_id, node: node_id });
+            return Err(Error::StoreWasLost {
+                peer: addr.clone(),
+                cluster: reply.cluster_id,
+                node: node_id,
+            });
         }
         initialize &= !reply.has_log;
     }
@@ -340,28 +385,42 @@ async fn founding(founders: &InitialCluster, me: &MasterNode, tls: Option<&Tls>)
     let members = (1..)
         .zip(&founders.members)
         .map(|(id, (name, addr))| {
-            (id, MasterNode { name: name.clone(), raft_addr: addr.clone(), ..MasterNode::default() })
+            (
+                id,
+                MasterNode { name: name.clone(), raft_addr: addr.clone(), ..MasterNode::default() },
+            )
         })
         .collect();
     Ok(Duty::Initialize(members))
 }
 
 /// `None` when the peer does not answer: it has not started yet.
-async fn hello(addr: &str, request: pb::HelloRequest, tls: Option<&Tls>) -> Result<Option<pb::HelloReply>, Error> {
+async fn hello(
+    addr: &str,
+    request: pb::HelloRequest,
+    tls: Option<&Tls>,
+) -> Result<Option<pb::HelloReply>, Error> {
     let mut client = network::lone_client(addr, tls)?;
     let reply = tokio::time::timeout(HELLO, client.hello(request)).await;
     Ok(reply.ok().and_then(Result::ok).map(tonic::Response::into_inner))
 }
 
 /// Asks to join, one master after the other and the leaders that they name, until one agrees.
-async fn join(peers: &[String], me: &MasterNode, tls: Option<&Tls>) -> Result<(String, u64), Error> {
+async fn join(
+    peers: &[String],
+    me: &MasterNode,
+    tls: Option<&Tls>,
+) -> Result<(String, u64), Error> {
     let until = Instant::now() + JOIN;
     let mut hint: Option<String> = None;
     let mut refusal = None;
     while Instant::now() < until {
         for addr in hint.take().iter().chain(peers) {
             let mut client = network::lone_client(addr, tls)?;
-            let request = pb::AdmitRequest { member: Some(wire::node_to(me)), protocol: crate::network::PROTOCOL };
+            let request = pb::AdmitRequest {
+                member: Some(wire::node_to(me)),
+                protocol: crate::network::PROTOCOL,
+            };
             match tokio::time::timeout(HELLO * 10, client.admit(request)).await {
                 Ok(Ok(reply)) => {
                     let reply = reply.into_inner();
@@ -391,7 +450,9 @@ async fn become_voter(raft: Raft, peers: Arc<Peers>, stop: CancellationToken) {
         if membership.voter_ids().any(|voter| voter == me) {
             return;
         }
-        let leader = metrics.current_leader.and_then(|leader| membership.get_node(&leader).map(|node| (leader, node)));
+        let leader = metrics
+            .current_leader
+            .and_then(|leader| membership.get_node(&leader).map(|node| (leader, node)));
         if membership.get_node(&me).is_some()
             && let Some((leader, node)) = leader
             && let Ok(mut client) = peers.client(&node.raft_addr, Traffic::Control)
@@ -409,13 +470,23 @@ async fn become_voter(raft: Raft, peers: Arc<Peers>, stop: CancellationToken) {
 }
 
 /// Serves peers until `stop`. Then the remaining connections are dropped.
-async fn answer_peers(listener: TcpListener, service: PeerService, tls: Option<Tls>, stop: CancellationToken) {
+async fn answer_peers(
+    listener: TcpListener,
+    service: PeerService,
+    tls: Option<Tls>,
+    stop: CancellationToken,
+) {
     let gate = Gate { applied: Arc::clone(&service.applied), has_tls: tls.is_some() };
     let service = RaftPeerServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let shutdown = Shutdown { drain: stop, kill: CancellationToken::new() };
     let _connections = shutdown.kill.clone().drop_guard();
-    serve::serve_peers(listener, Routes::new(InterceptedService::new(service, gate)).into_axum_router(), tls, shutdown)
-        .await;
+    serve::serve_peers(
+        listener,
+        Routes::new(InterceptedService::new(service, gate)).into_axum_router(),
+        tls,
+        shutdown,
+    )
+    .await;
 }

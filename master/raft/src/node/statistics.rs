@@ -21,7 +21,8 @@ pub struct NodeStats {
     pub snapshot: Option<u64>,
     pub purged: Option<u64>,
     pub n_voters: usize,
-    /// Voters that have answered within twice the election time, including this node; 0 when it does not lead.
+    /// Voters that have answered within twice the election time, including this node; 0 when it
+    /// does not lead.
     pub n_voters_alive: usize,
     /// The time since a majority last confirmed this leader.
     pub quorum_silence: Option<Duration>,
@@ -47,7 +48,9 @@ impl Node {
         let limit = self.shared.profile.election_max() * 2;
         let me = self.node_id();
         let n_voters_alive = if metrics.heartbeat.is_some() {
-            let alive = |node: &u64| *node == me || heard.get(node).copied().flatten().is_some_and(|ago| ago < limit);
+            let alive = |node: &u64| {
+                *node == me || heard.get(node).copied().flatten().is_some_and(|ago| ago < limit)
+            };
             metrics.membership_config.voter_ids().filter(alive).count()
         } else {
             0

@@ -43,13 +43,22 @@ struct Cluster {
 
 impl Cluster {
     fn new(names: &[&str]) -> Self {
-        let listeners: BTreeMap<_, _> =
-            names.iter().map(|name| ((*name).to_owned(), TcpListener::bind("127.0.0.1:0").unwrap())).collect();
-        let initial = InitialCluster::new(
-            listeners.iter().map(|(name, listener)| (name.clone(), listener.local_addr().unwrap().to_string())),
-        );
+        let listeners: BTreeMap<_, _> = names
+            .iter()
+            .map(|name| ((*name).to_owned(), TcpListener::bind("127.0.0.1:0").unwrap()))
+            .collect();
+        let initial =
+            InitialCluster::new(listeners.iter().map(|(name, listener)| {
+                (name.clone(), listener.local_addr().unwrap().to_string())
+            }));
         let dir = tempfile::tempdir().unwrap();
-        Self { dir, listeners, initial, snapshots: SnapshotLimits::default(), nodes: BTreeMap::new() }
+        Self {
+            dir,
+            listeners,
+            initial,
+            snapshots: SnapshotLimits::default(),
+            nodes: BTreeMap::new(),
+        }
     }
 
     async fn started(names: &[&str]) -> Self {
@@ -163,9 +172,10 @@ async fn what_the_leader_commits_is_read_everywhere() {
     let mut changes = leader.changes();
     let committed = leader.propose(put("k", "v")).await.unwrap();
     assert_eq!(committed.reply, Reply::Done);
-    assert!(
-        matches!(changes.recv().await.unwrap(), StateChange::Applied { revision, .. } if revision == committed.revision)
-    );
+    assert!(matches!(
+        changes.recv().await.unwrap(),
+        StateChange::Applied { revision, .. } if revision == committed.revision
+    ));
     for node in cluster.nodes.values() {
         assert_eq!(value(&node.read().await.unwrap(), "k").as_deref(), Some("v"));
     }
@@ -191,7 +201,10 @@ async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
         leader.transfer_leader(leader.node_id(), SlowDisk::Accept).await,
         Err(TransferError::AlreadyLeader(_))
     ));
-    assert!(matches!(leader.transfer_leader(77, SlowDisk::Accept).await, Err(TransferError::NotAVoter(77))));
+    assert!(matches!(
+        leader.transfer_leader(77, SlowDisk::Accept).await,
+        Err(TransferError::NotAVoter(77))
+    ));
     let follower = cluster.followers(&leader).remove(0);
     assert!(matches!(
         follower.transfer_leader(leader.node_id(), SlowDisk::Accept).await,
@@ -205,13 +218,19 @@ async fn leadership_is_handed_over_and_refused_to_who_cannot_take_it() {
                 Ok(transfer) => return (leader, transfer),
                 // The machine is busy: the checks refuse, and nothing has happened.
                 Err(
-                    TransferError::Silent { .. } | TransferError::Lagging { .. } | TransferError::Unreachable { .. },
+                    TransferError::Silent { .. }
+                    | TransferError::Lagging { .. }
+                    | TransferError::Unreachable { .. },
                 ) => {
                     let mut revision = leader.revision();
                     put_somewhere(&cluster, "k", "again").await;
                     revision.changed().await.unwrap();
                 }
-                Err(TransferError::NotLeader | TransferError::NotTakenOver(_) | TransferError::NobodyLeads { .. }) => {}
+                Err(
+                    TransferError::NotLeader
+                    | TransferError::NotTakenOver(_)
+                    | TransferError::NobodyLeads { .. },
+                ) => {}
                 Err(error) => panic!("{error}"),
             }
         }
@@ -239,7 +258,10 @@ async fn a_dead_leader_is_replaced_and_comes_back_from_its_disk() {
     let back = &cluster.nodes[&name];
     applied(back, last.revision).await;
     let state = back.state();
-    assert_eq!(["before", "after", "last"].map(|key| value(&state, key).unwrap()), ["1", "2", "3"].map(str::to_owned));
+    assert_eq!(
+        ["before", "after", "last"].map(|key| value(&state, key).unwrap()),
+        ["1", "2", "3"].map(str::to_owned)
+    );
     cluster.shut_down().await;
 }
 
@@ -262,7 +284,12 @@ async fn a_follower_that_lags_far_gets_a_snapshot() {
     applied(node, last.unwrap().revision).await;
     assert_eq!(value(&node.state(), "k9").as_deref(), Some("299"));
     // Raft reports the snapshot a moment after the state has it.
-    node.shared.raft.wait(Some(LIMIT)).metrics(|it| it.snapshot.is_some(), "a snapshot").await.unwrap();
+    node.shared
+        .raft
+        .wait(Some(LIMIT))
+        .metrics(|it| it.snapshot.is_some(), "a snapshot")
+        .await
+        .unwrap();
     assert_eq!(node.read().await.unwrap(), cluster.leader().await.read().await.unwrap());
 
     // What came by a snapshot is there after a restart.
@@ -280,7 +307,10 @@ async fn a_follower_that_lags_far_gets_a_snapshot() {
     std::fs::write(&file, &bytes[..bytes.len() / 2]).unwrap();
     assert!(matches!(cluster.open(&follower).await, Err(Error::Damaged { what: "snapshot", .. })));
     std::fs::remove_file(&file).unwrap();
-    assert!(matches!(cluster.open(&follower).await, Err(Error::LostSnapshot { snapshot: None, .. })));
+    assert!(matches!(
+        cluster.open(&follower).await,
+        Err(Error::LostSnapshot { snapshot: None, .. })
+    ));
     cluster.shut_down().await;
 }
 
@@ -291,11 +321,20 @@ async fn a_pre_vote_against_a_live_leader_is_refused_and_changes_no_term() {
     let [asking, asked] = <[Node; 2]>::try_from(cluster.followers(&leader)).ok().unwrap();
     applied(&asked, leader.state().applied()).await;
     let term = leader.stats().term;
-    let mut client = asking.shared.peers.client(&asked.peer_addr().to_string(), Traffic::Control).unwrap();
+    let mut client =
+        asking.shared.peers.client(&asked.peer_addr().to_string(), Traffic::Control).unwrap();
     let request = pb::VoteRequest {
         header: Some(asking.shared.peers.header(asked.node_id())),
-        vote: Some(dm_proto::raftlog::Vote { term: term + 1, node: asking.node_id(), committed: false }),
-        last: Some(dm_proto::raftlog::LogId { term: term + 1, node: asking.node_id(), index: 1_000_000 }),
+        vote: Some(dm_proto::raftlog::Vote {
+            term: term + 1,
+            node: asking.node_id(),
+            committed: false,
+        }),
+        last: Some(dm_proto::raftlog::LogId {
+            term: term + 1,
+            node: asking.node_id(),
+            index: 1_000_000,
+        }),
         leadership_transfer: false,
     };
     let reply = client.pre_vote(request).await.unwrap().into_inner();
@@ -316,7 +355,8 @@ async fn messages_of_others_are_refused() {
     other_node.to = 99;
     let mut other_store = good.clone();
     other_store.sender.as_mut().unwrap().store_uuid = "wiped".into();
-    let mut client = leader.shared.peers.client(&follower.peer_addr().to_string(), Traffic::Control).unwrap();
+    let mut client =
+        leader.shared.peers.client(&follower.peer_addr().to_string(), Traffic::Control).unwrap();
     assert!(client.ping(pb::PingRequest { header: Some(good) }).await.is_ok());
     for bad in [other_cluster, other_node, other_store] {
         let status = client.ping(pb::PingRequest { header: Some(bad) }).await.unwrap_err();
@@ -363,7 +403,10 @@ async fn a_master_joins_votes_and_is_removed() {
     put_somewhere(&cluster, "k", "v").await;
     cluster.listeners.insert("m4".into(), TcpListener::bind("127.0.0.1:0").unwrap());
     let peers = cluster.initial.members.values().cloned().collect();
-    let joined = timeout(LIMIT, Node::open(cluster.options("m4", NodeStart::Join(peers)))).await.unwrap().unwrap();
+    let joined = timeout(LIMIT, Node::open(cluster.options("m4", NodeStart::Join(peers))))
+        .await
+        .unwrap()
+        .unwrap();
     wait_until_voter(&joined).await;
     assert!(joined.node_id() > 1000);
     assert_eq!(value(&joined.read().await.unwrap(), "k").as_deref(), Some("v"));
@@ -400,7 +443,10 @@ async fn without_a_majority_nothing_is_promised() {
         cluster.stop(&name).await;
     }
     let mut leadership = leader.leadership();
-    timeout(LIMIT, leadership.wait_for(|leadership| !leadership.is_leader())).await.unwrap().unwrap();
+    timeout(LIMIT, leadership.wait_for(|leadership| !leadership.is_leader()))
+        .await
+        .unwrap()
+        .unwrap();
     let error = leader.propose(put("k", "v")).await.unwrap_err();
     assert!(error.is_before_append(), "{error}");
     assert!(leader.read().await.is_err());

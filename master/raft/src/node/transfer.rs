@@ -1,5 +1,5 @@
-//! Transfers the leadership to another master. What could go wrong is checked before, because a transfer cannot be
-//! taken back and nobody leads until it is over.
+//! Transfers the leadership to another master. What could go wrong is checked before, because a
+//! transfer cannot be taken back and nobody leads until it is over.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,8 +16,8 @@ use crate::{
 
 /// So many entries the next leader may be behind.
 const MAX_LAG: u64 = 16;
-/// If the target has not taken over within an election timeout, openraft lets this node stand again. A target that was
-/// only slow gets a second chance.
+/// If the target has not taken over within an election timeout, openraft lets this node stand
+/// again. A target that was only slow gets a second chance.
 const N_ATTEMPTS: u32 = 2;
 /// How many leases an attempt waits for anybody to be elected.
 const N_LEASES: u32 = 4;
@@ -70,11 +70,16 @@ impl Coded for TransferError {
             Self::NotLeader => (60120, "Repeat the request at the leader."),
             Self::AlreadyLeader(_) => (60121, ""),
             Self::NotAVoter(_) => (60122, "Please use `list-member --master` to see the masters."),
-            Self::Silent { .. } | Self::Lagging { .. } | Self::Unreachable { .. } | Self::NotTakenOver(_) => {
+            Self::Silent { .. }
+            | Self::Lagging { .. }
+            | Self::Unreachable { .. }
+            | Self::NotTakenOver(_) => {
                 (60123, "Choose another master, or wait until this one has caught up.")
             }
             Self::SlowDisk { .. } => (60124, "Choose another master, or look what loads its disk."),
-            Self::NobodyLeads { .. } => (60125, "Check that a majority of the dm-masters is running and reachable."),
+            Self::NobodyLeads { .. } => {
+                (60125, "Check that a majority of the dm-masters is running and reachable.")
+            }
             Self::Fatal(_) => (60106, "See the log of this master for the cause."),
         };
         Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)
@@ -82,8 +87,13 @@ impl Coded for TransferError {
 }
 
 impl Node {
-    /// Transfers the leadership to `to`. Refused, without any effect, when `to` would probably not take it at once.
-    pub async fn transfer_leader(&self, to: u64, slow_disk: SlowDisk) -> Result<Transfer, TransferError> {
+    /// Transfers the leadership to `to`. Refused, without any effect, when `to` would probably not
+    /// take it at once.
+    pub async fn transfer_leader(
+        &self,
+        to: u64,
+        slow_disk: SlowDisk,
+    ) -> Result<Transfer, TransferError> {
         self.check_target(to, slow_disk).await?;
         let started = Instant::now();
         let me = self.node_id();
@@ -93,25 +103,38 @@ impl Node {
             self.shared.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
             match self.wait_for_leader_after(before).await {
                 None => return Err(TransferError::NobodyLeads { waited: started.elapsed() }),
-                Some(leader) if leader != me => return Ok(Transfer { leader, gap: started.elapsed() }),
-                Some(_) => tracing::warn!(to, "leadership transfer failed, and this master was elected again"),
+                Some(leader) if leader != me => {
+                    return Ok(Transfer { leader, gap: started.elapsed() });
+                }
+                Some(_) => tracing::warn!(
+                    to,
+                    "leadership transfer failed, and this master was elected again"
+                ),
             }
         }
         Err(TransferError::NotTakenOver(to))
     }
 
-    /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and has the longest log. `None`
-    /// when there is none.
+    /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and has the
+    /// longest log. `None` when there is none.
     pub fn best_successor(&self, left_out: &BTreeSet<u64>) -> Option<u64> {
         let stats = self.stats();
         let limit = self.shared.profile.election_max();
-        let voters: Vec<u64> =
-            self.members().into_iter().filter(|member| member.voter).map(|member| member.node).collect();
+        let voters: Vec<u64> = self
+            .members()
+            .into_iter()
+            .filter(|member| member.voter)
+            .map(|member| member.node)
+            .collect();
         stats
             .replicated
             .iter()
-            .filter(|(node, _)| **node != self.node_id() && voters.contains(node) && !left_out.contains(node))
-            .filter(|(node, _)| stats.heard.get(node).copied().flatten().is_some_and(|ago| ago < limit))
+            .filter(|(node, _)| {
+                **node != self.node_id() && voters.contains(node) && !left_out.contains(node)
+            })
+            .filter(|(node, _)| {
+                stats.heard.get(node).copied().flatten().is_some_and(|ago| ago < limit)
+            })
             .max_by_key(|(_, index)| **index)
             .map(|(node, _)| *node)
     }
@@ -129,20 +152,29 @@ impl Node {
         }
         // This can only be as new as the last heartbeat.
         let limit = self.shared.profile.heartbeat() * 3;
-        let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&to)).and_then(|at| at.as_ref());
+        let heard =
+            metrics.heartbeat.as_ref().and_then(|heard| heard.get(&to)).and_then(|at| at.as_ref());
         let silence = heard.map_or(Duration::MAX, |at| at.into_inner().elapsed());
         if silence > limit {
             return Err(TransferError::Silent { node: to, silence });
         }
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&to)).copied().flatten();
-        let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index));
+        let lag =
+            metrics.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index));
         if lag > MAX_LAG {
             return Err(TransferError::Lagging { node: to, lag });
         }
         let unreachable = |reason: String| TransferError::Unreachable { node: to, reason };
-        let addr = metrics.membership_config.get_node(&to).map(|node| node.raft_addr.clone()).unwrap_or_default();
-        let mut client =
-            self.shared.peers.client(&addr, Traffic::Control).map_err(|error| unreachable(error.to_string()))?;
+        let addr = metrics
+            .membership_config
+            .get_node(&to)
+            .map(|node| node.raft_addr.clone())
+            .unwrap_or_default();
+        let mut client = self
+            .shared
+            .peers
+            .client(&addr, Traffic::Control)
+            .map_err(|error| unreachable(error.to_string()))?;
         let ping = client.ping(pb::PingRequest { header: Some(self.shared.peers.header(to)) });
         let reply = tokio::time::timeout(self.shared.profile.election_max() * 2, ping)
             .await
@@ -160,9 +192,11 @@ impl Node {
     async fn wait_for_leader_after(&self, before: Vote) -> Option<u64> {
         let limit = self.shared.profile.election_max() * N_LEASES;
         let is_elected = |metrics: &openraft::RaftMetrics<TypeConfig>| {
-            metrics.vote.committed && (metrics.vote != before || metrics.vote.leader_id.node_id != metrics.id)
+            metrics.vote.committed
+                && (metrics.vote != before || metrics.vote.leader_id.node_id != metrics.id)
         };
-        let metrics = self.shared.raft.wait(Some(limit)).metrics(is_elected, "a new leader").await.ok()?;
+        let metrics =
+            self.shared.raft.wait(Some(limit)).metrics(is_elected, "a new leader").await.ok()?;
         Some(metrics.vote.leader_id.node_id)
     }
 }

@@ -1,10 +1,18 @@
-//! Hashes of the state at certain indexes, to compare the masters: equal logs must give equal states.
+//! Hashes of the state at certain indexes, to compare the masters: equal logs must give equal
+//! states.
 //!
-//! Every master computes them at the same indexes, while it continues applying entries. A hash reads the whole state,
-//! so the interval grows with the number of subtasks, and the cost for each entry does not. A hash is left out if another
-//! one is still being computed, except at a multiple of [`ALWAYS`]. Only the last [`KEPT`] are remembered.
+//! Every master computes them at the same indexes, while it continues applying entries. A hash
+//! reads the whole state, so the interval grows with the number of subtasks, and the cost for each
+//! entry does not. A hash is left out if another one is still being computed, except at a multiple
+//! of [`ALWAYS`]. Only the last [`KEPT`] are remembered.
 
-use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicU32, Ordering}}};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+};
 
 use dm_state::State;
 use parking_lot::Mutex;
@@ -32,9 +40,11 @@ impl Hashes {
 
     /// Whether the state after the entry at `index` is hashed, if it has `n_subtasks`.
     pub(crate) fn is_due(&self, index: u64, n_subtasks: usize) -> bool {
-        // Every interval is a multiple of the shorter ones, so masters that choose differently still share indexes.
+        // Every interval is a multiple of the shorter ones, so masters that choose differently
+        // still share indexes.
         let interval = (n_subtasks as u64).clamp(OFTEN, ALWAYS).next_power_of_two();
-        index.is_multiple_of(interval) && (index.is_multiple_of(ALWAYS) || self.under_way.load(Ordering::Relaxed) == 0)
+        index.is_multiple_of(interval)
+            && (index.is_multiple_of(ALWAYS) || self.under_way.load(Ordering::Relaxed) == 0)
     }
 
     /// Computes a hash in a thread that may take its time.
@@ -76,7 +86,8 @@ mod tests {
     #[test]
     fn a_larger_state_is_hashed_less_often() {
         let hashes = Hashes::default();
-        let n_hashes = |n_subtasks| (1..=ALWAYS).filter(|index| hashes.is_due(*index, n_subtasks)).count();
+        let n_hashes =
+            |n_subtasks| (1..=ALWAYS).filter(|index| hashes.is_due(*index, n_subtasks)).count();
         assert_eq!([0, 64, 100, 1_000, 100_000].map(n_hashes), [64, 64, 32, 4, 1]);
     }
 }

@@ -14,9 +14,15 @@ pub(crate) fn get(
     view: &StateView,
     request: pb::GetShardGridRequest,
 ) -> Result<pb::GetShardGridResponse, ApiError> {
-    let task = TaskName::parse(request.task.as_str()).ok().and_then(|name| view.state().task(&name));
+    let task =
+        TaskName::parse(request.task.as_str()).ok().and_then(|name| view.state().task(&name));
     let task = task.ok_or_else(|| ApiError::task_not_found(&request.task))?;
-    let grids = task.locks.iter().flat_map(|locks| locks.grids()).map(|grid| message(&task.name, grid)).collect();
+    let grids = task
+        .locks
+        .iter()
+        .flat_map(|locks| locks.grids())
+        .map(|grid| message(&task.name, grid))
+        .collect();
     Ok(pb::GetShardGridResponse { result: true, msg: view.note(), grids })
 }
 

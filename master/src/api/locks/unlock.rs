@@ -1,10 +1,11 @@
-//! `shard-ddl-lock unlock`: turns the original DM's flags into a decision for the lock, and a decision back into a
-//! command line.
+//! `shard-ddl-lock unlock`: turns the original DM's flags into a decision for the lock, and a
+//! decision back into a command line.
 //!
-//! The answer comes when the decision is in the log. Workers act on it the next time they ask the lock.
+//! The answer comes when the decision is in the log. Workers act on it the next time they ask the
+//! lock.
 //!
-//! A lock's *owner* is the source that executes the DDL in the target. A user unlocks it to execute or skip the DDL
-//! without further waiting, or to declare a shard or a source gone.
+//! A lock's *owner* is the source that executes the DDL in the target. A user unlocks it to execute
+//! or skip the DDL without further waiting, or to declare a shard or a source gone.
 
 use dm_model::{SourceId, TableName, TaskName, shell_word};
 use dm_proto::{
@@ -36,7 +37,10 @@ pub(crate) async fn unlock(
     Ok(UnlockDdlLockResponse { result: true, msg: msg.to_owned(), changes })
 }
 
-async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Result<Vec<String>, Error> {
+async fn try_unlock(
+    leading: &LeaderState,
+    request: &UnlockDdlLockRequest,
+) -> Result<Vec<String>, Error> {
     let state = leading.read().await?;
     let client = client_seq(&request.request_id);
     if let Some(Reply::Unlocked(done)) = client.as_ref().and_then(|client| state.reply_to(client)) {
@@ -47,11 +51,15 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
         }
         return Ok(done);
     }
-    let found = state.tasks().filter(|task| request.id.starts_with(task.name.as_str())).find_map(|task| {
-        let locks = task.locks.as_ref()?;
-        let lock = locks.list().into_iter().find(|lock| lock_id(&task.name, &lock.target) == request.id)?;
-        Some((task.name.clone(), locks, lock))
-    });
+    let found =
+        state.tasks().filter(|task| request.id.starts_with(task.name.as_str())).find_map(|task| {
+            let locks = task.locks.as_ref()?;
+            let lock = locks
+                .list()
+                .into_iter()
+                .find(|lock| lock_id(&task.name, &lock.target) == request.id)?;
+            Some((task.name.clone(), locks, lock))
+        });
     let (task, locks, lock) = found.ok_or_else(|| Error::LockUnknown { id: request.id.clone() })?;
     let owner = request.replace_owner.as_str();
     if !owner.is_empty() && lock.arrived.iter().all(|shard| shard.source.as_str() != owner) {
@@ -66,10 +74,15 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
     info!(lock = request.id, command = command(&request.id, &unlock), "an operator unlocks");
     let is_source_gone = request.gone && request.table.is_empty();
     let owner = lock.owner.filter(|_| !is_source_gone);
-    let unlock = Command::UnlockShards(UnlockShards { task: task.clone(), target: lock.target, unlock });
+    let unlock =
+        Command::UnlockShards(UnlockShards { task: task.clone(), target: lock.target, unlock });
     let done = match leading.cluster.propose_once(leading.token, client, unlock).await?.reply {
         Reply::Unlocked(done) => done,
-        reply => return Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
+        reply => {
+            return Err(Error::Fatal {
+                reason: format!("unexpected reply to an unlock: {reply:?}"),
+            });
+        }
     };
     if let Some(owner) = owner {
         resume(leading, &task, Some(&owner)).await?;
@@ -77,14 +90,21 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
     Ok(done)
 }
 
-/// A refused DDL pauses the lock's owner, which has to carry out the decision. `pause-task` is not overruled.
-/// If the `owner` is not known, every source of the task is resumed.
-async fn resume(leading: &LeaderState, task: &TaskName, owner: Option<&SourceId>) -> Result<(), Error> {
+/// A refused DDL pauses the lock's owner, which has to carry out the decision. `pause-task` is not
+/// overruled. If the `owner` is not known, every source of the task is resumed.
+async fn resume(
+    leading: &LeaderState,
+    task: &TaskName,
+    owner: Option<&SourceId>,
+) -> Result<(), Error> {
     let state = leading.cluster.local();
     let desired_stage = DesiredStage::Running;
     let sources: Vec<SourceId> = state
         .subtasks_of_task(task)
-        .filter(|subtask| subtask.desired_stage == desired_stage && owner.is_none_or(|id| *id == subtask.id.source))
+        .filter(|subtask| {
+            subtask.desired_stage == desired_stage
+                && owner.is_none_or(|id| *id == subtask.id.source)
+        })
         .map(|subtask| subtask.id.source.clone())
         .collect();
     if !sources.is_empty() {
@@ -101,7 +121,11 @@ fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'stat
         [source] => Some(SourceId::parse(source.as_str()).map_err(|_| "`-s` is not a source id")?),
         _ => return Err("give at most one source with `-s`"),
     };
-    if [request.gone, request.force_remove, request.op() != Op::InvalidLockOp].into_iter().filter(|it| *it).count() > 1
+    if [request.gone, request.force_remove, request.op() != Op::InvalidLockOp]
+        .into_iter()
+        .filter(|it| *it)
+        .count()
+        > 1
     {
         return Err("give only one of `--action`, `--force-remove` and `--gone`");
     }
@@ -114,10 +138,15 @@ fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'stat
         _ => return Err("a shard is named by `-s`, `-d` and `-t` together"),
     };
     if request.gone {
-        return member.map(Unlock::TableGone).ok_or("`--gone` needs a source (`-s`) or a shard (`-s`, `-d`, `-t`)");
+        return member
+            .map(Unlock::TableGone)
+            .ok_or("`--gone` needs a source (`-s`) or a shard (`-s`, `-d`, `-t`)");
     }
     if request.force_remove {
-        return member.is_none().then_some(Unlock::ForceRemove).ok_or("`--force-remove` is for all shards of a lock");
+        return member
+            .is_none()
+            .then_some(Unlock::ForceRemove)
+            .ok_or("`--force-remove` is for all shards of a lock");
     }
     match request.op() {
         Op::ExecLock => Ok(Unlock::Execute { member }),
@@ -131,15 +160,23 @@ fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'stat
 /// The command line for a decision, quoted for a shell.
 pub(crate) fn command(id: &str, unlock: &Unlock) -> String {
     let naming = |Shard { source, table }: &Shard| {
-        format!(" -s {} -d {} -t {}", shell_word(source.as_str()), shell_word(&table.schema), shell_word(&table.table))
+        format!(
+            " -s {} -d {} -t {}",
+            shell_word(source.as_str()),
+            shell_word(&table.schema),
+            shell_word(&table.table)
+        )
     };
     let (flag, whom) = match unlock {
         Unlock::Execute { member } => ("--action exec", member.as_ref().map(naming)),
         Unlock::Skip { member } => ("--action skip", member.as_ref().map(naming)),
-        // Only `binlog` commands make this decision. With `unlock`, an operator runs the statements manually.
+        // Only `binlog` commands make this decision. With `unlock`, an operator runs the statements
+        // manually.
         Unlock::Replace { member, .. } => ("--action skip", Some(naming(member))),
         Unlock::TableGone(shard) => ("--gone", Some(naming(shard))),
-        Unlock::SourceGone(source) => ("--gone", Some(format!(" -s {}", shell_word(source.as_str())))),
+        Unlock::SourceGone(source) => {
+            ("--gone", Some(format!(" -s {}", shell_word(source.as_str()))))
+        }
         Unlock::ForceRemove => ("--force-remove", None),
         Unlock::DroppingData(unlock) => return format!("{} --drop-data", command(id, unlock)),
     };
@@ -162,7 +199,10 @@ mod tests {
             op: if flags.contains('x') { Op::ExecLock } else { Op::InvalidLockOp }.into(),
             ..UnlockDdlLockRequest::default()
         };
-        Some(command("`id`", &decision(&request, mode).ok()?).replace("dmctl shard-ddl-lock unlock '`id`' ", ""))
+        Some(
+            command("`id`", &decision(&request, mode).ok()?)
+                .replace("dmctl shard-ddl-lock unlock '`id`' ", ""),
+        )
     }
 
     #[test]

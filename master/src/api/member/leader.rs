@@ -1,6 +1,6 @@
-//! Handles `transfer-leader` and `operate-leader`. During a transfer, a probe keeps proposing a no-op write, so that
-//! the response can report how long the cluster accepted no writes. An *evicted* master is one that an operator has
-//! barred from leading.
+//! Handles `transfer-leader` and `operate-leader`. During a transfer, a probe keeps proposing a
+//! no-op write, so that the response can report how long the cluster accepted no writes. An
+//! *evicted* master is one that an operator has barred from leading.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,13 +13,16 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::{api::ApiError, context::Context, error::Error, leader::evict, leader_state::LeaderState};
+use crate::{
+    api::ApiError, context::Context, error::Error, leader::evict, leader_state::LeaderState,
+};
 
 /// Pause between two probe writes.
 const PROBE_PERIOD: Duration = Duration::from_millis(2);
 /// A probe without an answer after this time is given up, and the next one is sent.
 const PROBE_LIMIT: Duration = Duration::from_millis(100);
-/// Probes are sent for this long before and after the transfer, so that the gap has a beginning and an end.
+/// Probes are sent for this long before and after the transfer, so that the gap has a beginning and
+/// an end.
 const MARGIN: Duration = Duration::from_millis(100);
 /// How long the new leader may take to accept a write.
 const AFTER_LIMIT: Duration = Duration::from_secs(5);
@@ -30,8 +33,8 @@ pub(crate) async fn transfer(
     request: TransferLeaderRequest,
 ) -> Result<TransferLeaderResponse, ApiError> {
     let name = request.name.as_str();
-    let name =
-        MasterName::parse(name).map_err(|_| Error::BadArgument { what: "dm-master name", text: name.to_owned() })?;
+    let name = MasterName::parse(name)
+        .map_err(|_| Error::BadArgument { what: "dm-master name", text: name.to_owned() })?;
     if evict::is_evicted(&leading.read().await?, &name) {
         return Err(Error::Evicted { name }.into());
     }
@@ -69,7 +72,12 @@ pub(crate) async fn transfer(
         .find(|member| member.node == transfer.leader)
         .map(|member| member.master.name)
         .unwrap_or_default();
-    info!(new_leader, gap_ms = gap.as_millis(), raft_gap_ms = transfer.gap.as_millis(), "leadership transferred");
+    info!(
+        new_leader,
+        gap_ms = gap.as_millis(),
+        raft_gap_ms = transfer.gap.as_millis(),
+        "leadership transferred"
+    );
     let response = TransferLeaderResponse {
         result: true,
         msg: note,
@@ -94,8 +102,8 @@ pub(crate) async fn operate(
     request: OperateLeaderRequest,
 ) -> Result<(), ApiError> {
     let name = request.name.clone();
-    let name =
-        MasterName::parse(name.clone()).map_err(|_| Error::BadArgument { what: "dm-master name", text: name })?;
+    let name = MasterName::parse(name.clone())
+        .map_err(|_| Error::BadArgument { what: "dm-master name", text: name })?;
     let evicted = match request.op() {
         LeaderOp::EvictLeaderOp => true,
         LeaderOp::CancelEvictLeaderOp => false,
@@ -135,7 +143,9 @@ impl WriteProbe {
     fn start(context: &Context) -> Self {
         let successes = Arc::new(Mutex::new(Successes::default()));
         let stop = CancellationToken::new();
-        let done = context.tasks.spawn("leader probe", run(context.clone(), Arc::clone(&successes), stop.clone()));
+        let done = context
+            .tasks
+            .spawn("leader probe", run(context.clone(), Arc::clone(&successes), stop.clone()));
         Self { successes, stop, done }
     }
 
@@ -168,7 +178,9 @@ async fn run(context: Context, successes: Arc<Mutex<Successes>>, stop: Cancellat
         let wrote = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            wrote = timeout(PROBE_LIMIT, context.cluster.node().write_own_entry()) => wrote.unwrap_or(false),
+            wrote = timeout(PROBE_LIMIT, context.cluster.node().write_own_entry()) => {
+                wrote.unwrap_or(false)
+            }
         };
         if wrote {
             successes.lock().0.push(Instant::now());

@@ -27,17 +27,28 @@ use crate::{
     tables::LIMIT,
 };
 
-pub(crate) async fn put(context: &Context, leading: &Arc<LeaderState>, request: pb::PutSourceRequest) -> ObjectsResult {
+pub(crate) async fn put(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::PutSourceRequest,
+) -> ObjectsResult {
     let state = leading.read().await?;
     let stored = find(&state, &request.source)?;
     let given = object::parse("Source", request.object.as_bytes())?;
     if given["source_name"] != request.source {
-        return Err(dm_openapi::Error::Invalid("source_name differs from the name in the path".into()).into());
+        return Err(dm_openapi::Error::Invalid(
+            "source_name differs from the name in the path".into(),
+        )
+        .into());
     }
     lifecycle::require_idle(state.subtasks_of_source(&stored.id))?;
     let enables = given["enable"] == true && !config(stored)?.enable;
     let config = vec![object::source::update_file(stored.config.as_str(), given)?];
-    let update = pb::OperateSourceRequest { op: pb::SourceOp::UpdateSource.into(), config, ..Default::default() };
+    let update = pb::OperateSourceRequest {
+        op: pb::SourceOp::UpdateSource.into(),
+        config,
+        ..Default::default()
+    };
     Box::pin(source::operate(context, leading, update)).await?;
     if enables {
         operate_subtasks(context, leading, &stored.id, TaskOp::Resume).await?;
@@ -59,7 +70,11 @@ pub(crate) async fn enable(
     }
     if config(stored)?.enable != enable {
         let config = ConfigText::new(object::source::with_enable(stored.config.as_str(), enable)?);
-        let put = PutSource { source: stored.id.clone(), config, expect: Expect::ChangedAt(stored.config_revision) };
+        let put = PutSource {
+            source: stored.id.clone(),
+            config,
+            expect: Expect::ChangedAt(stored.config_revision),
+        };
         leading.propose(Command::PutSource(put)).await?;
         if enable {
             operate_subtasks(context, leading, &stored.id, TaskOp::Resume).await?;
@@ -79,9 +94,9 @@ pub(crate) async fn tables(
         let mut conn = Connector::new(&db, Purpose::Check).connect().await?;
         let names = match request.database.as_str() {
             "" => schema::schemas(&mut conn).await,
-            database => schema::tables(&mut conn, Some(database))
-                .await
-                .map(|all| all.into_iter().filter(|it| it.is_table()).map(|it| it.name.table).collect()),
+            database => schema::tables(&mut conn, Some(database)).await.map(|all| {
+                all.into_iter().filter(|it| it.is_table()).map(|it| it.name.table).collect()
+            }),
         };
         let _closed = conn.disconnect().await;
         names
@@ -94,7 +109,8 @@ pub(crate) async fn tables(
 }
 
 pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Source, Error> {
-    let source_id = SourceId::parse(name).map_err(|_| Error::BadArgument { what: "source-id", text: name.into() })?;
+    let source_id = SourceId::parse(name)
+        .map_err(|_| Error::BadArgument { what: "source-id", text: name.into() })?;
     Ok(state.source(&source_id).ok_or(Rejection::SourceUnknown { source_id })?)
 }
 
@@ -102,7 +118,8 @@ fn config(source: &Source) -> Result<SourceConfig, Error> {
     Ok(SourceConfig::parse(source.config.as_str())?.0)
 }
 
-/// Pauses or resumes the subtasks that have been started. Errors after a resume belong in the subtask's status.
+/// Pauses or resumes the subtasks that have been started. Errors after a resume belong in the
+/// subtask's status.
 async fn operate_subtasks(
     context: &Context,
     leading: &Arc<LeaderState>,
@@ -110,11 +127,17 @@ async fn operate_subtasks(
     op: TaskOp,
 ) -> Result<(), ApiError> {
     let state = leading.read().await?;
-    let started = state.subtasks_of_source(source).filter(|subtask| subtask.desired_stage != DesiredStage::Stopped);
+    let started = state
+        .subtasks_of_source(source)
+        .filter(|subtask| subtask.desired_stage != DesiredStage::Stopped);
     let names: Vec<_> = started.map(|subtask| subtask.id.task.to_string()).collect();
     for name in names {
-        let request =
-            pb::OperateTaskRequest { op: op.into(), name, sources: vec![source.to_string()], ..Default::default() };
+        let request = pb::OperateTaskRequest {
+            op: op.into(),
+            name,
+            sources: vec![source.to_string()],
+            ..Default::default()
+        };
         let done = Box::pin(task::operate(context, leading, request)).await?;
         if op == TaskOp::Pause {
             lifecycle::require_success(done.sources)?;

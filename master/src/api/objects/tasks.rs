@@ -26,7 +26,11 @@ use crate::{
 };
 
 /// `msg` of the response is the report of the precheck.
-pub(crate) async fn put(context: &Context, leading: &Arc<LeaderState>, request: pb::PutTaskRequest) -> ObjectsResult {
+pub(crate) async fn put(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::PutTaskRequest,
+) -> ObjectsResult {
     let given = object::parse("Task", request.object.as_bytes())?;
     if given["name"] != request.task {
         return Err(Invalid("the object has another name than the request".into()).into());
@@ -39,9 +43,15 @@ pub(crate) async fn put(context: &Context, leading: &Arc<LeaderState>, request: 
             let file = object::task::to_file(&object::unmask(given, &template)?)?;
             Box::pin(lifecycle::define(context, leading, file, Existing::Refuse)).await?
         }
-        ObjectOp::UpdateObject => Box::pin(update(context, leading, &state, &request.task, given)).await?,
+        ObjectOp::UpdateObject => {
+            Box::pin(update(context, leading, &state, &request.task, given)).await?
+        }
         op @ (ObjectOp::InvalidObjectOp | ObjectOp::DeleteObject | ObjectOp::ImportObjects) => {
-            return Err(Error::BadOperation { op: op.as_str_name().into(), expected: "create, update" }.into());
+            return Err(Error::BadOperation {
+                op: op.as_str_name().into(),
+                expected: "create, update",
+            }
+            .into());
         }
     };
     Ok(pb::ObjectsResponse { msg, ..response(Vec::new()) })
@@ -55,7 +65,8 @@ pub(crate) async fn targets(
     let state = leading.read().await?;
     let task = lifecycle::find(&state, &request.task)?;
     let source = sources::find(&state, &request.source)?;
-    let subtask = config_of(context, &state, &SubtaskId::new(task.name.clone(), source.id.clone()))?;
+    let subtask =
+        config_of(context, &state, &SubtaskId::new(task.name.clone(), source.id.clone()))?;
     let regex = |text: &str| Regex::new(text).map_err(|error| Invalid(error.to_string()));
     let schemas = regex(&request.schema_pattern)?;
     let names = regex(&request.table_pattern)?;
@@ -63,11 +74,16 @@ pub(crate) async fn targets(
     let router = subtask.rules()?.router;
     let describe = |from: &TableName| {
         let to = router.route_table(from, &request.source)?.table;
-        Ok(
-            json!({"source_schema": from.schema, "source_table": from.table, "target_schema": to.schema, "target_table": to.table}),
-        )
+        Ok(json!({
+            "source_schema": from.schema,
+            "source_table": from.table,
+            "target_schema": to.schema,
+            "target_table": to.table,
+        }))
     };
-    let wanted = tables.iter().filter(|table| schemas.is_match(&table.schema) && names.is_match(&table.table));
+    let wanted = tables
+        .iter()
+        .filter(|table| schemas.is_match(&table.schema) && names.is_match(&table.table));
     Ok(response(wanted.map(describe).collect::<Result<_, dm_config::Error>>()?))
 }
 
@@ -77,8 +93,10 @@ pub(crate) fn subtask_configs(
     request: pb::GetSubTaskCfgRequest,
 ) -> Result<pb::GetSubTaskCfgResponse, ApiError> {
     let state = view.state();
-    let task = lifecycle::find(state, &request.name).map_err(|_| ApiError::ConfigNotFound { kind: "task" })?;
-    let render = |subtask: &Subtask| Ok(subtask_toml::render(&config_of(context, state, &subtask.id)?));
+    let task = lifecycle::find(state, &request.name)
+        .map_err(|_| ApiError::ConfigNotFound { kind: "task" })?;
+    let render =
+        |subtask: &Subtask| Ok(subtask_toml::render(&config_of(context, state, &subtask.id)?));
     let cfgs = state.subtasks_of_task(&task.name).map(render).collect::<Result<_, Error>>()?;
     Ok(pb::GetSubTaskCfgResponse { result: true, msg: view.note(), cfgs })
 }
@@ -100,9 +118,17 @@ async fn update(
         return lifecycle::define(context, leading, file, Existing::ReplaceUnstarted).await;
     }
     if object::task::sources(&given) != object::task::sources(&stored) {
-        return Err(
-            Error::Unchangeable { key: "source_conf", workaround: "use `start-task -s` or `stop-task -s`" }.into()
-        );
+        return Err(Error::Unchangeable {
+            key: "source_conf",
+            workaround: "use `start-task -s` or `stop-task -s`",
+        }
+        .into());
     }
-    Ok(update_task::update(context, leading, pb::UpdateTaskRequest { task: file, ..Default::default() }).await?.msg)
+    Ok(update_task::update(
+        context,
+        leading,
+        pb::UpdateTaskRequest { task: file, ..Default::default() },
+    )
+    .await?
+    .msg)
 }

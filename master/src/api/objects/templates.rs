@@ -1,4 +1,5 @@
-//! Task templates: objects in the replicated key-value space. They are checked against the schema only.
+//! Task templates: objects in the replicated key-value space. They are checked against the schema
+//! only.
 
 use dm_model::TaskName;
 use dm_openapi::{
@@ -19,16 +20,26 @@ const PREFIX: &str = "dm/template/";
 /// For all templates, which are part of every snapshot.
 const MAX_BYTES: usize = 8 << 20;
 
-pub(crate) async fn operate(_: &Context, leading: &LeaderState, request: pb::OperateTemplateRequest) -> ObjectsResult {
+pub(crate) async fn operate(
+    _: &Context,
+    leading: &LeaderState,
+    request: pb::OperateTemplateRequest,
+) -> ObjectsResult {
     let state = leading.read().await?;
     let name = &request.name;
-    let given = |stored: &Value| object::unmask(object::parse("Task", request.object.as_bytes())?, stored);
+    let given =
+        |stored: &Value| object::unmask(object::parse("Task", request.object.as_bytes())?, stored);
     match request.op() {
         op @ ObjectOp::CreateObject => store(leading, op, name, &given(&Value::Null)?).await?,
-        op @ ObjectOp::UpdateObject => store(leading, op, name, &given(&find(&state, name)?)?).await?,
-        ObjectOp::DeleteObject => drop(leading.propose(Command::DeleteMeta(DeleteMeta { key: key(name) })).await?),
+        op @ ObjectOp::UpdateObject => {
+            store(leading, op, name, &given(&find(&state, name)?)?).await?
+        }
+        ObjectOp::DeleteObject => {
+            drop(leading.propose(Command::DeleteMeta(DeleteMeta { key: key(name) })).await?)
+        }
         ObjectOp::ImportObjects => {
-            let op = if request.overwrite { ObjectOp::UpdateObject } else { ObjectOp::CreateObject };
+            let op =
+                if request.overwrite { ObjectOp::UpdateObject } else { ObjectOp::CreateObject };
             return Ok(response(vec![import(leading, state, op).await?]));
         }
         op @ ObjectOp::InvalidObjectOp => {
@@ -46,7 +57,11 @@ pub(crate) fn find(state: &State, name: &str) -> Result<Value, Error> {
 }
 
 pub(super) fn all(state: &State) -> Result<Vec<Value>, Error> {
-    state.meta_keys().filter_map(|(key, _)| key.strip_prefix(PREFIX)).map(|name| find(state, name)).collect()
+    state
+        .meta_keys()
+        .filter_map(|(key, _)| key.strip_prefix(PREFIX))
+        .map(|name| find(state, name))
+        .collect()
 }
 
 async fn import(leading: &LeaderState, state: State, op: ObjectOp) -> Result<Value, Error> {
@@ -62,7 +77,12 @@ async fn import(leading: &LeaderState, state: State, op: ObjectOp) -> Result<Val
     Ok(json!({"success_task_list": stored, "failed_task_list": failed}))
 }
 
-async fn store(leading: &LeaderState, op: ObjectOp, name: &str, template: &Value) -> Result<(), Error> {
+async fn store(
+    leading: &LeaderState,
+    op: ObjectOp,
+    name: &str,
+    template: &Value,
+) -> Result<(), Error> {
     TaskName::parse(name).map_err(|source| dm_config::Error::TaskName { source })?;
     if template["name"] != name {
         return Err(Invalid("the object has another name than the request".into()).into());

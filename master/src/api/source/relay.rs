@@ -1,5 +1,6 @@
-//! `start-relay`, `stop-relay`, `pause-relay`, `resume-relay` and `purge-relay`. The first four change the replicated
-//! state and wait for the worker's report. A purge is a request to the worker.
+//! `start-relay`, `stop-relay`, `pause-relay`, `resume-relay` and `purge-relay`. The first four
+//! change the replicated state and wait for the worker's report. A purge is a request to the
+//! worker.
 
 use std::time::Duration;
 
@@ -36,13 +37,16 @@ pub(crate) async fn switch(
     let enables = match request.op() {
         RelayOpV2::StartRelayV2 => true,
         RelayOpV2::StopRelayV2 => false,
-        op @ RelayOpV2::InvalidRelayOpV2 => return Err(bad_operation(op.as_str_name(), "StartRelayV2, StopRelayV2")),
+        op @ RelayOpV2::InvalidRelayOpV2 => {
+            return Err(bad_operation(op.as_str_name(), "StartRelayV2, StopRelayV2"));
+        }
     };
     let state = leading.read().await?;
     let source = find(&state, &request.source)?;
     let mut text = with_key(source.config.as_str(), "enable-relay", &enables.to_string());
     if SourceConfig::parse(&text).is_err() || SourceConfig::enables_relay(&text) != enables {
-        let workaround = "the source file is not in block style, so change it with `operate-source update`";
+        let workaround =
+            "the source file is not in block style, so change it with `operate-source update`";
         return Err(Error::Unchangeable { key: "enable-relay", workaround }.into());
     }
     for (key, value) in [
@@ -94,11 +98,14 @@ pub(crate) async fn purge(
     let state = leading.read().await?;
     let mut outcomes = Vec::new();
     for Source { id, .. } in enabled(&state, &request.sources)? {
-        let request = pb::PurgeWorkerRelayRequest { sources: vec![id.to_string()], ..request.clone() };
+        let request =
+            pb::PurgeWorkerRelayRequest { sources: vec![id.to_string()], ..request.clone() };
         let result = match ask_worker(context, &state, id, request).await {
             Ok(answer) if answer.result => Ok(answer.msg),
             Ok(answer) => Err(answer.msg),
-            Err(status) => Err(format!("cannot ask the worker of source {id}: {}", status.message())),
+            Err(status) => {
+                Err(format!("cannot ask the worker of source {id}: {}", status.message()))
+            }
         };
         outcomes.push(outcome(&state, id, result.map_err(|text| ApiError::RelayFailed { text })));
     }
@@ -111,10 +118,14 @@ async fn ask_worker(
     id: &SourceId,
     request: pb::PurgeWorkerRelayRequest,
 ) -> Result<pb::CommonWorkerResponse, Status> {
-    let worker = state.worker_of(id).ok_or_else(|| Status::unavailable("the source is not bound"))?;
+    let worker =
+        state.worker_of(id).ok_or_else(|| Status::unavailable("the source is not bound"))?;
     let mut client = WorkerClient::new(context.worker_channel(&worker.addr)?);
-    let answer = timeout(PURGE_LIMIT, client.purge_relay(to_worker(state, &worker.name, request))).await;
-    Ok(answer.map_err(|_| Status::deadline_exceeded("the purge has not finished; repeat the command"))??.into_inner())
+    let answer =
+        timeout(PURGE_LIMIT, client.purge_relay(to_worker(state, &worker.name, request))).await;
+    Ok(answer
+        .map_err(|_| Status::deadline_exceeded("the purge has not finished; repeat the command"))??
+        .into_inner())
 }
 
 /// Proposes the command, and waits until the worker has carried it out or reports an error.
@@ -132,8 +143,14 @@ async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiErro
             }
             let report = leading.statuses.of_source(&state, &source_id).unwrap_or_default();
             if report.relay_revision >= revision.0 || (!is_enabled && report.relay.is_none()) {
-                let text = heartbeat::errors(&report.relay.and_then(|it| it.result).unwrap_or_default()).join("; ");
-                return if text.is_empty() { Ok(text) } else { Err(ApiError::RelayFailed { text }) };
+                let text =
+                    heartbeat::errors(&report.relay.and_then(|it| it.result).unwrap_or_default())
+                        .join("; ");
+                return if text.is_empty() {
+                    Ok(text)
+                } else {
+                    Err(ApiError::RelayFailed { text })
+                };
             }
             heartbeats.changed().await.map_err(|_| Error::LeadershipLost)?;
         }

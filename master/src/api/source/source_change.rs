@@ -1,4 +1,5 @@
-//! Checks a changed source file against the subtasks of the source, before any of them stops. Nothing is written.
+//! Checks a changed source file against the subtasks of the source, before any of them stops.
+//! Nothing is written.
 //!
 //! `operate-source update` may point a source to another server. Each subtask has stored its
 //! binlog locations in the target, and must be able to resume from them on the new server.
@@ -23,7 +24,11 @@ use crate::{
     tables::{LIMIT, in_target},
 };
 
-pub(super) async fn check(context: &Context, state: &State, source: &SourceConfig) -> Result<(), Error> {
+pub(super) async fn check(
+    context: &Context,
+    state: &State,
+    source: &SourceConfig,
+) -> Result<(), Error> {
     for subtask in state.subtasks_of_source(&source.source_id).filter(|subtask| !subtask.finished) {
         let old = config_of(context, state, &subtask.id)?;
         let (task, _) = TaskConfig::parse(subtask.config.as_str())?;
@@ -39,11 +44,16 @@ pub(super) async fn check(context: &Context, state: &State, source: &SourceConfi
     Ok(())
 }
 
-/// By GTIDs the server must have all transactions that the target has. By position it must be the same server.
+/// By GTIDs the server must have all transactions that the target has. By position it must be the
+/// same server.
 async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
     let read = async {
         let target = meta_tables(old).await?;
-        let mut conn = target.connector().connect().await.map_err(|it| Error::of_database(Scope::Downstream, it))?;
+        let mut conn = target
+            .connector()
+            .connect()
+            .await
+            .map_err(|it| Error::of_database(Scope::Downstream, it))?;
         let positions = source_position::read(&mut conn, &target).await;
         let _closed = conn.disconnect().await;
         Ok(positions?)
@@ -57,7 +67,10 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
         for position in positions {
             match position.requirement(new.enable_gtid.then_some(found.flavor)) {
                 Requirement::HasGtids(gtids) => {
-                    let behind = |report: Report| Error::ServerBehind { task: task.clone(), why: report.message };
+                    let behind = |report: Report| Error::ServerBehind {
+                        task: task.clone(),
+                        why: report.message,
+                    };
                     gtid_check::check(&mut conn, &found, gtids).await.map_err(behind)?;
                     // The relay log may have what the new server has purged.
                     if let Some(GtidSet::MariaDb(place)) =
@@ -79,13 +92,18 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
         let _closed = conn.disconnect().await;
         Ok(())
     };
-    let silent = |_| Error::SourceSilent { source_id: new.id.source.clone(), seconds: LIMIT.as_secs() };
+    let silent =
+        |_| Error::SourceSilent { source_id: new.id.source.clone(), seconds: LIMIT.as_secs() };
     timeout(LIMIT, Box::pin(compare)).await.map_err(silent)?
 }
 
-/// A sentence for each subtask that still replicates by binlog position after the update, although the source has
-/// `enable-gtid`.
-pub(super) async fn without_gtids(context: &Context, state: &State, source: &SourceId) -> Vec<String> {
+/// A sentence for each subtask that still replicates by binlog position after the update, although
+/// the source has `enable-gtid`.
+pub(super) async fn without_gtids(
+    context: &Context,
+    state: &State,
+    source: &SourceId,
+) -> Vec<String> {
     let mut notes = Vec::new();
     for subtask in state.subtasks_of_source(source) {
         let Ok(config) = config_of(context, state, &subtask.id) else { continue };
@@ -103,9 +121,13 @@ pub(super) async fn without_gtids(context: &Context, state: &State, source: &Sou
             Ok(stays)
         };
         // The subtask itself reports a target that cannot be read.
-        if config.enable_gtid && config.mode.has_sync() && in_target(&config, Box::pin(stays)).await.unwrap_or(false) {
+        if config.enable_gtid
+            && config.mode.has_sync()
+            && in_target(&config, Box::pin(stays)).await.unwrap_or(false)
+        {
             notes.push(format!(
-                "task {} still replicates by binlog position: let it catch up until no table is detached, then use `pause-task` and `resume-task`",
+                "task {} still replicates by binlog position: let it catch up until no table is \
+                 detached, then use `pause-task` and `resume-task`",
                 subtask.id.task
             ));
         }

@@ -12,8 +12,11 @@ pub(crate) fn list(
     view: &StateView,
     request: pb::ExplainRequest,
 ) -> Result<pb::ExplainResponse, ApiError> {
-    let status =
-        super::query(context, view, pb::QueryStatusListRequest { name: request.task, sources: request.sources })?;
+    let status = super::query(
+        context,
+        view,
+        pb::QueryStatusListRequest { name: request.task, sources: request.sources },
+    )?;
     let mut subtasks = Vec::new();
     for response in status.sources {
         let source = response.source_status.unwrap_or_default();

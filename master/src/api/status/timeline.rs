@@ -1,4 +1,5 @@
-//! A task's lag samples and events. They are in the replicated state, so any master can answer without a leader.
+//! A task's lag samples and events. They are in the replicated state, so any master can answer
+//! without a leader.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,8 @@ pub(crate) fn get(
     let task = TaskName::parse(request.task.as_str()).ok().and_then(|name| state.task(&name));
     let task = task.ok_or_else(|| ApiError::task_not_found(&request.task))?;
     let timeline = history::timeline(state, &history::timeline_key(task));
-    let events = timeline.iter().flat_map(Timeline::events).filter(|event| event.time.0 > request.since_ms);
+    let events =
+        timeline.iter().flat_map(Timeline::events).filter(|event| event.time.0 > request.since_ms);
     let mut events = Vec::from_iter(events.map(event));
     events.sort_by_key(|event| event.time_ms);
     let missing = state.subtasks_of_task(&task.name).filter_map(|subtask| {

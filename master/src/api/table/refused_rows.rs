@@ -5,7 +5,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_model::{SubtaskId, TableName, TaskName};
-use dm_proto::pb::{RefusedRow, ShowRefusedRowsRequest, ShowRefusedRowsResponse, worker_client::WorkerClient};
+use dm_proto::pb::{
+    RefusedRow, ShowRefusedRowsRequest, ShowRefusedRowsResponse, worker_client::WorkerClient,
+};
 use dm_state::{
     State,
     record::{DesiredStage, TableAction, TableCommand},
@@ -35,7 +37,8 @@ pub(crate) async fn show(
     leading: &LeaderState,
     request: ShowRefusedRowsRequest,
 ) -> Result<ShowRefusedRowsResponse, ApiError> {
-    let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
+    let task = TaskName::parse(request.task.as_str())
+        .map_err(|_| ApiError::task_not_found(&request.task))?;
     let state = leading.read().await?;
     let ids = select(&state, &task, &request.sources)?;
     let answers = join_all(ids.iter().map(|id| fetch(context, &state, id))).await;
@@ -44,14 +47,19 @@ pub(crate) async fn show(
     for (id, answer) in ids.iter().zip(answers) {
         match answer {
             Ok(more) => rows.extend(more),
-            Err(status) => errors.push(format!("cannot ask the worker of source {}: {}", id.source, status.message())),
+            Err(status) => errors.push(format!(
+                "cannot ask the worker of source {}: {}",
+                id.source,
+                status.message()
+            )),
         }
     }
     Ok(ShowRefusedRowsResponse { result: errors.is_empty(), msg: errors.join("; "), rows })
 }
 
-/// Resumes the subtasks and suspended tables that have stopped at a row of one of these target tables. A subtask that an
-/// operator has paused, or whose worker does not answer, is left to `resume-task`.
+/// Resumes the subtasks and suspended tables that have stopped at a row of one of these target
+/// tables. A subtask that an operator has paused, or whose worker does not answer, is left to
+/// `resume-task`.
 pub(crate) async fn retry(
     context: &Context,
     leading: &LeaderState,
@@ -59,18 +67,25 @@ pub(crate) async fn retry(
     targets: &BTreeSet<TableName>,
 ) -> Result<(), ApiError> {
     let state = leading.read().await?;
-    let running = state.subtasks_of_task(task).filter(|it| it.desired_stage == DesiredStage::Running);
+    let running =
+        state.subtasks_of_task(task).filter(|it| it.desired_stage == DesiredStage::Running);
     let ids: Vec<SubtaskId> = running.map(|it| it.id.clone()).collect();
-    for (id, rows) in ids.iter().zip(join_all(ids.iter().map(|id| fetch(context, &state, id))).await) {
+    for (id, rows) in
+        ids.iter().zip(join_all(ids.iter().map(|id| fetch(context, &state, id))).await)
+    {
         let mut rows = rows.unwrap_or_default();
-        rows.retain(|row| targets.iter().any(|it| it.to_string().eq_ignore_ascii_case(&row.target_table)));
+        rows.retain(|row| {
+            targets.iter().any(|it| it.to_string().eq_ignore_ascii_case(&row.target_table))
+        });
         if rows.is_empty() {
             continue;
         }
         let mut suspended = tables::detached(&config_of(context, &state, id)?).await?;
         suspended.retain(|it| rows.iter().any(|row| row.source_table == it.to_string()));
-        let commands: Vec<_> =
-            suspended.into_iter().map(|table| (id, TableCommand { table, action: TableAction::Resume })).collect();
+        let commands: Vec<_> = suspended
+            .into_iter()
+            .map(|table| (id, TableCommand { table, action: TableAction::Resume }))
+            .collect();
         if commands.is_empty() {
             set_stage(leading, std::slice::from_ref(id), DesiredStage::Running).await?;
         }
@@ -79,11 +94,23 @@ pub(crate) async fn retry(
     Ok(())
 }
 
-async fn fetch(context: &Context, state: &State, id: &SubtaskId) -> Result<Vec<RefusedRow>, Status> {
-    let worker = state.worker_of(&id.source).ok_or_else(|| Status::unavailable("the source is not bound"))?;
-    let mut client =
-        WorkerClient::new(context.worker_channel(&worker.addr)?).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-    let request = ShowRefusedRowsRequest { task: id.task.to_string(), sources: vec![id.source.to_string()] };
-    let answer = timeout(WORKER_LIMIT, client.show_refused_rows(to_worker(state, &worker.name, request))).await;
-    Ok(answer.map_err(|_| Status::deadline_exceeded(format!("no answer from {}", worker.addr)))??.into_inner().rows)
+async fn fetch(
+    context: &Context,
+    state: &State,
+    id: &SubtaskId,
+) -> Result<Vec<RefusedRow>, Status> {
+    let worker = state
+        .worker_of(&id.source)
+        .ok_or_else(|| Status::unavailable("the source is not bound"))?;
+    let mut client = WorkerClient::new(context.worker_channel(&worker.addr)?)
+        .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+    let request =
+        ShowRefusedRowsRequest { task: id.task.to_string(), sources: vec![id.source.to_string()] };
+    let answer =
+        timeout(WORKER_LIMIT, client.show_refused_rows(to_worker(state, &worker.name, request)))
+            .await;
+    Ok(answer
+        .map_err(|_| Status::deadline_exceeded(format!("no answer from {}", worker.addr)))??
+        .into_inner()
+        .rows)
 }

@@ -1,11 +1,12 @@
-//! Looks for what the original DM ("DM" below) has left of a task in the target, and plans how each subtask resumes
-//! from it. Nothing is written here.
+//! Looks for what the original DM ("DM" below) has left of a task in the target, and plans how each
+//! subtask resumes from it. Nothing is written here.
 //!
-//! `ignore-checking-items` does not switch this off: without it, a task of DM would be copied again over its own rows.
+//! `ignore-checking-items` does not switch this off: without it, a task of DM would be copied again
+//! over its own rows.
 //!
-//! This module gathers the inputs of `plan::decide`: DM's checkpoint tables (`StoredCheckpoint`, whose `global` row is
-//! the subtask's binlog position), and facts about both servers (`Situation`). `meta` is the start position in the task
-//! file.
+//! This module gathers the inputs of `plan::decide`: DM's checkpoint tables (`StoredCheckpoint`,
+//! whose `global` row is the subtask's binlog position), and facts about both servers
+//! (`Situation`). `meta` is the start position in the task file.
 
 use std::collections::BTreeMap;
 
@@ -45,22 +46,29 @@ pub(super) struct Planned {
     pub(super) plan: ImportPlan,
 }
 
-/// What was found and what will be done, for the user: one line for each subtask. It stays the same while DM's tables do, also if
-/// the source is written.
+/// What was found and what will be done, for the user: one line for each subtask. It stays the same
+/// while DM's tables do, also if the source is written.
 pub(super) fn text(plans: &[Planned]) -> String {
-    let line = |it: &Planned| format!("Task {}, source {}: {}\n", it.subtask.id.task, it.subtask.id.source, it.plan);
+    let line = |it: &Planned| {
+        format!("Task {}, source {}: {}\n", it.subtask.id.task, it.subtask.id.source, it.plan)
+    };
     plans.iter().map(line).collect()
 }
 
-/// Plans for the subtasks in `new`. `subtasks` are all of the task, because they may share target tables.
+/// Plans for the subtasks in `new`. `subtasks` are all of the task, because they may share target
+/// tables.
 pub(super) async fn plans(
     subtasks: &[SubtaskConfig],
     new: &[SubtaskId],
     flags: StartFlags,
 ) -> Result<Vec<Planned>, Error> {
     let mut found = Vec::new();
-    for (idx, subtask) in subtasks.iter().enumerate().filter(|(_, it)| new.contains(&it.id) && it.mode.has_target()) {
-        found.extend(limited(subtask, Box::pin(read(subtask, flags))).await?.map(|left| (idx, left)));
+    for (idx, subtask) in
+        subtasks.iter().enumerate().filter(|(_, it)| new.contains(&it.id) && it.mode.has_target())
+    {
+        found.extend(
+            limited(subtask, Box::pin(read(subtask, flags))).await?.map(|left| (idx, left)),
+        );
     }
     if found.is_empty() {
         return Ok(Vec::new());
@@ -74,22 +82,34 @@ pub(super) async fn plans(
     }
     let mut tracked = Vec::new();
     for (idx, (stored, _)) in found.iter().filter(|(idx, _)| subtasks[*idx].shard_mode.is_some()) {
-        let targets: BTreeMap<_, _> =
-            seen[*idx].0.tables.iter().filter_map(|it| Some((&it.name, it.target.as_ref().ok()?))).collect();
-        tracked.extend(stored.tables.iter().filter_map(|it| Some((*targets.get(&it.table)?, it.table_info.as_str()))));
+        let targets: BTreeMap<_, _> = seen[*idx]
+            .0
+            .tables
+            .iter()
+            .filter_map(|it| Some((&it.name, it.target.as_ref().ok()?)))
+            .collect();
+        tracked.extend(
+            stored
+                .tables
+                .iter()
+                .filter_map(|it| Some((*targets.get(&it.table)?, it.table_info.as_str()))),
+        );
     }
     let unequal = plan::unequal_shards(&tracked);
     let mut plans = Vec::new();
     for (idx, (stored, mut situation)) in found {
         let subtask = &subtasks[idx];
         let (source, target) = &seen[idx];
-        let table_defs =
-            source.tables.iter().filter_map(|table| Some((table.name.clone(), table.table_def.clone().ok()?)));
+        let table_defs = source
+            .tables
+            .iter()
+            .filter_map(|table| Some((table.name.clone(), table.table_def.clone().ok()?)));
         situation.unequal.clone_from(&unequal);
         situation.tables = table_defs.collect();
         situation.server.clone_from(&source.facts.server_uuid);
         let others = seen.iter().enumerate().filter(|(other, _)| *other != idx);
-        situation.shared = others.flat_map(|(_, (_, target))| target.tables.keys().cloned()).collect();
+        situation.shared =
+            others.flat_map(|(_, (_, target))| target.tables.keys().cloned()).collect();
         for (name, table) in &target.tables {
             let shards = shards.get(name).map_or(&[][..], Vec::as_slice);
             if shards.len() > 1 && !table.as_ref().is_ok_and(|table| keys_separate(table, shards)) {
@@ -100,7 +120,8 @@ pub(super) async fn plans(
             }
         }
         limited(subtask, Box::pin(complete(subtask, &stored, target, &mut situation))).await?;
-        let refused = |refusal| Error::DmCheckpoint { source_id: subtask.id.source.clone(), refusal };
+        let refused =
+            |refusal| Error::DmCheckpoint { source_id: subtask.id.source.clone(), refusal };
         let plan = plan::decide(&stored, &situation).map_err(refused)?;
         plans.extend(plan.map(|plan| Planned {
             subtask: SubtaskConfig { flavor: Some(source.facts.flavor), ..subtask.clone() },
@@ -110,7 +131,8 @@ pub(super) async fn plans(
     Ok(plans)
 }
 
-/// Removes `meta` from subtasks that have a checkpoint, DM's or our copy. They do not begin at `meta`, so its binlog may be purged.
+/// Removes `meta` from subtasks that have a checkpoint, DM's or our copy. They do not begin at
+/// `meta`, so its binlog may be purged.
 pub(super) async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
     for subtask in subtasks {
         if subtask.meta.is_none() {
@@ -131,10 +153,14 @@ pub(super) async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
 }
 
 /// `None` when the start has nothing to do with DM.
-async fn read(subtask: &SubtaskConfig, flags: StartFlags) -> Result<Option<(StoredCheckpoint, Situation)>, Error> {
+async fn read(
+    subtask: &SubtaskConfig,
+    flags: StartFlags,
+) -> Result<Option<(StoredCheckpoint, Situation)>, Error> {
     let target = gather::meta_tables(subtask).await?;
     let connector = Connector::new(&subtask.target, Purpose::Check);
-    let mut conn = connector.connect().await.map_err(|error| Error::of_database(Scope::Downstream, error))?;
+    let mut conn =
+        connector.connect().await.map_err(|error| Error::of_database(Scope::Downstream, error))?;
     let mut stored = tables::read(&mut conn, &target).await?;
     stored.global = stored.global.filter(|_| subtask.mode.has_sync());
     stored.load = stored.load.filter(|_| subtask.mode.has_load());
@@ -143,8 +169,13 @@ async fn read(subtask: &SubtaskConfig, flags: StartFlags) -> Result<Option<(Stor
     }
     let StartFlags { accepts_replay, discards_load, has_start_time } = flags;
     let flush_interval_secs = subtask.sync.checkpoint_flush_interval.as_secs();
-    let mut situation =
-        Situation { flush_interval_secs, accepts_replay, discards_load, has_start_time, ..Situation::default() };
+    let mut situation = Situation {
+        flush_interval_secs,
+        accepts_replay,
+        discards_load,
+        has_start_time,
+        ..Situation::default()
+    };
     situation.has_handover = source_position::has_handover(&mut conn, &target).await?;
     if !situation.has_handover && (accepts_replay || plan::is_needed(&stored, &situation)) {
         source_position::add_own_progress(&mut conn, &target, &mut situation).await?;
@@ -174,7 +205,8 @@ async fn complete(
             situation.gtids_before.0.insert(position.clone(), before);
         }
         if plan::needs_earlier_gtids(&global.location, situation) {
-            situation.earlier_gtids = probe::earlier_gtids(&mut conn, &global.location.position).await?;
+            situation.earlier_gtids =
+                probe::earlier_gtids(&mut conn, &global.location.position).await?;
         }
     } else {
         for table in target.tables.keys() {
@@ -202,7 +234,10 @@ async fn look_at(subtask: &SubtaskConfig) -> Result<(GatheredSource, GatheredTar
     Ok((source, target))
 }
 
-async fn limited<T>(subtask: &SubtaskConfig, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+async fn limited<T>(
+    subtask: &SubtaskConfig,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     timeout(LIMIT, work).await.map_err(|_| silent(subtask))?
 }
 

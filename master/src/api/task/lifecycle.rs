@@ -1,7 +1,9 @@
-//! The life of a task in DM's HTTP API: it is created, started, paused and deleted in separate steps.
+//! The life of a task in DM's HTTP API: it is created, started, paused and deleted in separate
+//! steps.
 //!
-//! An unstarted subtask is only a stored task file. It begins to run through the code of `start-task`, never through a
-//! change of its desired stage, so the precheck, the takeover from DM and the start position apply to it.
+//! An unstarted subtask is only a stored task file. It begins to run through the code of
+//! `start-task`, never through a change of its desired stage, so the precheck, the takeover from DM
+//! and the start position apply to it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -48,20 +50,31 @@ pub(crate) async fn define(
     let task = parsed.task.name.clone();
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
-    let remove: Vec<_> = state.subtasks_of_task(&task).map(|subtask| subtask.id.source.clone()).collect();
-    if state.subtasks_of_task(&task).any(|subtask| existing == Existing::Refuse || !subtask.is_unstarted()) {
+    let remove: Vec<_> =
+        state.subtasks_of_task(&task).map(|subtask| subtask.id.source.clone()).collect();
+    if state
+        .subtasks_of_task(&task)
+        .any(|subtask| existing == Existing::Refuse || !subtask.is_unstarted())
+    {
         return Err(Rejection::SubtasksExist { task, sources: remove }.into());
     }
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
-    let verdict = parsed.precheck(context, &state, FindingLimits::default(), Checkpoints::Kept).await?;
+    let verdict =
+        parsed.precheck(context, &state, FindingLimits::default(), Checkpoints::Kept).await?;
     let ids: Vec<_> = parsed.subtasks.iter().map(|subtask| subtask.id.clone()).collect();
-    leading.propose(Command::ReplaceSubtasks(ReplaceSubtasks { remove, create: unstarted(&parsed, &ids) })).await?;
+    leading
+        .propose(Command::ReplaceSubtasks(ReplaceSubtasks {
+            remove,
+            create: unstarted(&parsed, &ids),
+        }))
+        .await?;
     info!(%task, "task stored without starting it");
     Ok(start_position::resumed_copies(&parsed.subtasks).await + &verdict.text())
 }
 
-/// Starts or resumes subtasks. As in DM, an error that a subtask meets afterwards appears only in its status.
+/// Starts or resumes subtasks. As in DM, an error that a subtask meets afterwards appears only in
+/// its status.
 pub(crate) async fn launch(
     context: &Context,
     leading: &Arc<LeaderState>,
@@ -73,15 +86,22 @@ pub(crate) async fn launch(
     let ids = select(&state, &task, &request.sources)?;
     for source in ids.iter().filter_map(|id| state.source(&id.source)) {
         if !SourceConfig::parse(source.config.as_str())?.0.enable {
-            return Err(SourceDisabled { task: request.task, source_id: source.id.to_string() }.into());
+            return Err(
+                SourceDisabled { task: request.task, source_id: source.id.to_string() }.into()
+            );
         }
     }
     let pb::LaunchTaskRequest { remove_meta, start_time, .. } = request;
     if !start_time.is_empty() {
         StartTime::parse(&start_time)?;
     }
-    if remove_meta && state.subtasks_of_task(&task).any(|it| !it.is_unstarted() && !ids.contains(&it.id)) {
-        return Err(Invalid("remove_meta needs all sources on which the task has been started".into()).into());
+    if remove_meta
+        && state.subtasks_of_task(&task).any(|it| !it.is_unstarted() && !ids.contains(&it.id))
+    {
+        return Err(Invalid(
+            "remove_meta needs all sources on which the task has been started".into(),
+        )
+        .into());
     }
     if remove_meta || !start_time.is_empty() {
         Box::pin(reset(context, leading, &state, &ids)).await?;
@@ -91,7 +111,8 @@ pub(crate) async fn launch(
     Ok(pb::ObjectsResponse { result: true, msg, objects: Vec::new() })
 }
 
-/// `stop-task`, followed by the removal of the checkpoints. If only that fails, the task is deleted all the same.
+/// `stop-task`, followed by the removal of the checkpoints. If only that fails, the task is deleted
+/// all the same.
 pub(crate) async fn delete(
     context: &Context,
     leading: &Arc<LeaderState>,
@@ -104,20 +125,27 @@ pub(crate) async fn delete(
         require_idle(state.subtasks_of_task(&task))?;
     }
     let ids = select(&state, &task, &[])?;
-    // The checkpoints under the name of an unstarted task are not its own: the original DM may still be using them.
+    // The checkpoints under the name of an unstarted task are not its own: the original DM may
+    // still be using them.
     let (started, _) = split(&state, ids.clone());
-    let configs = started.iter().map(|id| config_of(context, &state, id)).collect::<Result<Vec<_>, _>>()?;
+    let configs =
+        started.iter().map(|id| config_of(context, &state, id)).collect::<Result<Vec<_>, _>>()?;
     let unfenced = if request.force { Unfenced::Forget } else { Unfenced::Keep };
     require_success(stop(context, leading, &ids, unfenced, None).await?)?;
     if !request.keep_meta
         && let Err(error) = release_name(leading, &configs).await
     {
-        warn!(%task, error = error.text(), "task deleted, but its checkpoints remain in the target");
+        warn!(
+            %task,
+            error = error.text(),
+            "task deleted, but its checkpoints remain in the target"
+        );
     }
     Ok(pb::ObjectsResponse { result: true, ..Default::default() })
 }
 
-/// Starts the unstarted subtasks with the flags of `arguments`, and resumes the others. The caller holds the latch.
+/// Starts the unstarted subtasks with the flags of `arguments`, and resumes the others. The caller
+/// holds the latch.
 pub(super) async fn resume(
     context: &Context,
     leading: &Arc<LeaderState>,
@@ -134,7 +162,8 @@ pub(super) async fn resume(
         let parsed = start_task::parse(context, &state, file.to_owned(), &arguments.start_time)?;
         let sources = ids.iter().map(|id| id.source.to_string()).collect();
         let request = pb::StartTaskRequest { sources, ..arguments.clone() };
-        let new = Box::pin(start_task::start_latched(context, leading, parsed, request)).await?.subtasks;
+        let new =
+            Box::pin(start_task::start_latched(context, leading, parsed, request)).await?.subtasks;
         done.note += &new.note;
         done.sources.extend(new.sources);
     }
@@ -149,13 +178,17 @@ pub(super) fn split(state: &State, ids: Vec<SubtaskId>) -> (Vec<SubtaskId>, Vec<
 }
 
 pub(crate) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Task, Error> {
-    let task = TaskName::parse(name).map_err(|_| Error::BadArgument { what: "task name", text: name.into() })?;
+    let task = TaskName::parse(name)
+        .map_err(|_| Error::BadArgument { what: "task name", text: name.into() })?;
     Ok(state.task(&task).ok_or(Rejection::TaskUnknown { task })?)
 }
 
 /// Refuses subtasks that are meant to run, even if an error has paused them.
-pub(crate) fn require_idle<'a>(mut subtasks: impl Iterator<Item = &'a Subtask>) -> Result<(), Error> {
-    let running = subtasks.find(|subtask| subtask.desired_stage == DesiredStage::Running && !subtask.finished);
+pub(crate) fn require_idle<'a>(
+    mut subtasks: impl Iterator<Item = &'a Subtask>,
+) -> Result<(), Error> {
+    let running = subtasks
+        .find(|subtask| subtask.desired_stage == DesiredStage::Running && !subtask.finished);
     running.map_or(Ok(()), |subtask| Err(TaskRunning { task: subtask.id.task.to_string() }.into()))
 }
 
@@ -163,7 +196,8 @@ pub(crate) fn require_success(outcomes: Vec<SourceOutcome>) -> Result<(), ApiErr
     outcomes.into_iter().try_for_each(|outcome| outcome.result.map(drop))
 }
 
-/// Makes paused subtasks unstarted, as `stop-task` would, but without a moment in which their task file is lost.
+/// Makes paused subtasks unstarted, as `stop-task` would, but without a moment in which their task
+/// file is lost.
 async fn reset(
     context: &Context,
     leading: &Arc<LeaderState>,

@@ -1,7 +1,7 @@
 //! Finds the target tables that another task of this cluster writes to as well.
 //!
-//! A worker knows only its own task, so it takes the other task's rows for extra ones. The master therefore warns at the
-//! start, and refuses the commands that would delete or overwrite them.
+//! A worker knows only its own task, so it takes the other task's rows for extra ones. The master
+//! therefore warns at the start, and refuses the commands that would delete or overwrite them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -33,9 +33,11 @@ const IDENTITY_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct SharedTables(BTreeMap<TableName, TaskName>);
 
-/// The subtasks of other tasks whose servers were asked for one task. `None` stands for another target server.
+/// The subtasks of other tasks whose servers were asked for one task. `None` stands for another
+/// target server.
 ///
-/// All subtasks of the task share the answers. Otherwise two tasks of 100 shards would need 10,000 listings.
+/// All subtasks of the task share the answers. Otherwise two tasks of 100 shards would need 10,000
+/// listings.
 #[derive(Default)]
 struct Neighbours(BTreeMap<SubtaskId, Option<Neighbour>>);
 
@@ -58,7 +60,11 @@ impl Neighbours {
             Entry::Vacant(unknown) => {
                 let other = config_of(context, state, id).ok()?;
                 let is_neighbour = has_same_target(context, own, &other).await;
-                unknown.insert(if is_neighbour { Some(Neighbour { routes: routes(&other).await.ok() }) } else { None })
+                unknown.insert(if is_neighbour {
+                    Some(Neighbour { routes: routes(&other).await.ok() })
+                } else {
+                    None
+                })
             }
         };
         neighbour.as_ref()
@@ -67,7 +73,11 @@ impl Neighbours {
 
 impl SharedTables {
     /// Asks only the servers of tasks whose rules could lead to one of the subtask's target tables.
-    pub(crate) async fn of(context: &Context, state: &State, own: &SubtaskConfig) -> Result<Self, Error> {
+    pub(crate) async fn of(
+        context: &Context,
+        state: &State,
+        own: &SubtaskConfig,
+    ) -> Result<Self, Error> {
         Self::among(&mut Neighbours::default(), context, state, own).await
     }
 
@@ -78,7 +88,11 @@ impl SharedTables {
         own: &SubtaskConfig,
     ) -> Result<Self, Error> {
         let mut shared = Self::default();
-        let others = if own.mode.has_target() { destinations(context, state, &own.id.task).await? } else { Vec::new() };
+        let others = if own.mode.has_target() {
+            destinations(context, state, &own.id.task).await?
+        } else {
+            Vec::new()
+        };
         if others.is_empty() {
             return Ok(shared);
         }
@@ -90,13 +104,17 @@ impl SharedTables {
                 continue;
             }
             let other = &destination.subtask;
-            let Some(neighbour) = neighbours.get(context, state, own, other).await else { continue };
+            let Some(neighbour) = neighbours.get(context, state, own, other).await else {
+                continue;
+            };
             // If its tables cannot be listed, its rules decide.
             if let Some(routes) = &neighbour.routes {
-                // These are our own rows, as when one task has copied a table and the next replicates it.
+                // These are our own rows, as when one task has copied a table and the next
+                // replicates it.
                 let is_same_source = other.source == own.id.source;
-                let foreign =
-                    routes.iter().filter(|&(table, target)| !is_same_source || ours.get(table) != Some(target));
+                let foreign = routes
+                    .iter()
+                    .filter(|&(table, target)| !is_same_source || ours.get(table) != Some(target));
                 let theirs: BTreeSet<String> = foreign.map(|(_, target)| folded(target)).collect();
                 targets.retain(|it| theirs.contains(&folded(it)));
             }
@@ -111,12 +129,19 @@ impl SharedTables {
 
     /// Fails if another task writes to this target table.
     pub(crate) fn require_exclusive(&self, table: &TableName) -> Result<(), Error> {
-        self.0.get(table).map_or(Ok(()), |other| Err(Error::SharedTable { table: table.clone(), other: other.clone() }))
+        self.0.get(table).map_or(Ok(()), |other| {
+            Err(Error::SharedTable { table: table.clone(), other: other.clone() })
+        })
     }
 }
 
-/// The precheck's warning, with one finding for each other task. Other checks report unreachable servers.
-pub(super) async fn warning(context: &Context, state: &State, subtasks: &[SubtaskConfig]) -> Option<Check> {
+/// The precheck's warning, with one finding for each other task. Other checks report unreachable
+/// servers.
+pub(super) async fn warning(
+    context: &Context,
+    state: &State,
+    subtasks: &[SubtaskConfig],
+) -> Option<Check> {
     let mut by_task: BTreeMap<TaskName, BTreeSet<TableName>> = BTreeMap::new();
     let mut neighbours = Neighbours::default();
     for subtask in subtasks {
@@ -125,13 +150,15 @@ pub(super) async fn warning(context: &Context, state: &State, subtasks: &[Subtas
             by_task.entry(other).or_default().insert(table);
         }
     }
-    let findings = by_task
-        .iter()
-        .map(|(other, tables)| Finding::warn(format!("task {other} also writes to {}", human::first_of(1, tables))));
-    let instruction = "Merge shards in one task. Separate tasks do not coordinate DDL. Set `extra-rows: ignore` in \
-                       both, or validation reports the other task's rows, and an automatic table copy may delete them.";
+    let findings = by_task.iter().map(|(other, tables)| {
+        Finding::warn(format!("task {other} also writes to {}", human::first_of(1, tables)))
+    });
+    let instruction = "Merge shards in one task. Separate tasks do not coordinate DDL. \
+                       Set `extra-rows: ignore` in both, or validation reports the other task's \
+                       rows, and an automatic table copy may delete them.";
     let desc = "check whether other tasks write to the same target tables";
-    let check = Check::new("shared target tables", desc, findings.collect(), instruction, String::new());
+    let check =
+        Check::new("shared target tables", desc, findings.collect(), instruction, String::new());
     (!by_task.is_empty()).then_some(Check { is_notice: true, ..check })
 }
 
@@ -142,11 +169,17 @@ pub(crate) fn target_of(subtask: &SubtaskConfig, table: &TableName) -> Result<Ta
 }
 
 /// Where the tasks other than `own` can write.
-async fn destinations(context: &Context, state: &State, own: &TaskName) -> Result<Vec<Arc<Destination>>, Error> {
+async fn destinations(
+    context: &Context,
+    state: &State,
+    own: &TaskName,
+) -> Result<Vec<Arc<Destination>>, Error> {
     let context = context.clone();
     let state = state.clone();
     let own = own.clone();
-    let compile = move || context.destinations.of_other_tasks(&state, &own, |id| config_of(&context, &state, id));
+    let compile = move || {
+        context.destinations.of_other_tasks(&state, &own, |id| config_of(&context, &state, id))
+    };
     spawn_blocking(compile).await.map_err(|error| Error::Fatal { reason: error.to_string() })
 }
 
@@ -160,7 +193,9 @@ async fn routes(subtask: &SubtaskConfig) -> Result<BTreeMap<TableName, TableName
     let router = subtask.rules()?.router;
     let mut routes = BTreeMap::new();
     for name in names {
-        let routed = router.route_table(&name, subtask.id.source.as_str()).map_err(dm_config::Error::from)?;
+        let routed = router
+            .route_table(&name, subtask.id.source.as_str())
+            .map_err(dm_config::Error::from)?;
         routes.insert(name, routed.table);
     }
     Ok(routes)
@@ -176,10 +211,13 @@ async fn has_same_target(context: &Context, own: &SubtaskConfig, other: &Subtask
             return Ok::<_, Error>(is_same);
         }
         // The nodes of one TiDB cluster show the same progress rows.
-        let here = stored_epoch(context, &SubtaskConfig { target: own.target.clone(), ..other.clone() }).await?;
+        let here =
+            stored_epoch(context, &SubtaskConfig { target: own.target.clone(), ..other.clone() })
+                .await?;
         Ok(here.is_some() && here == stored_epoch(context, other).await?)
     };
-    own.target.shares_address(&other.target) || matches!(timeout(IDENTITY_LIMIT, Box::pin(compare)).await, Ok(Ok(true)))
+    own.target.shares_address(&other.target)
+        || matches!(timeout(IDENTITY_LIMIT, Box::pin(compare)).await, Ok(Ok(true)))
 }
 
 /// The target may ignore case.

@@ -1,8 +1,8 @@
-//! The start position of an incremental task without `meta` (the task file's start position) and `--start-time`: the
-//! end of the source's binlog.
+//! The start position of an incremental task without `meta` (the task file's start position) and
+//! `--start-time`: the end of the source's binlog.
 //!
-//! The leader stores it in the target's progress row before the subtask exists, so no worker, retry or failover can
-//! choose a later one. Existing progress is never changed.
+//! The leader stores it in the target's progress row before the subtask exists, so no worker, retry
+//! or failover can choose a later one. Existing progress is never changed.
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
 use dm_model::{Flavor, Location, SubtaskId, error::Scope};
@@ -18,7 +18,8 @@ use crate::{
     tables,
 };
 
-/// Stores the start position of each subtask in `new` that needs one, and returns a line about each for the answer.
+/// Stores the start position of each subtask in `new` that needs one, and returns a line about each
+/// for the answer.
 pub(super) async fn pin(
     leading: &LeaderState,
     task: &TaskConfig,
@@ -29,18 +30,27 @@ pub(super) async fn pin(
     let mut lines = String::new();
     for subtask in subtasks.iter().filter(|subtask| new.contains(&subtask.id)) {
         let source = &subtask.id.source;
-        if task.mode != TaskMode::Incremental || task.instance(source).is_some_and(|it| it.meta.is_some()) {
+        if task.mode != TaskMode::Incremental
+            || task.instance(source).is_some_and(|it| it.meta.is_some())
+        {
             continue;
         }
         let (facts, end) = timeout(LIMIT, binlog_end(subtask))
             .await
-            .map_err(|_| Error::SourceSilent { source_id: source.clone(), seconds: LIMIT.as_secs() })?
+            .map_err(|_| Error::SourceSilent {
+                source_id: source.clone(),
+                seconds: LIMIT.as_secs(),
+            })?
             .map_err(|error| Error::of_database(Scope::Upstream, error))?;
         // The precheck reports a source without a binlog; if that is skipped, the worker does.
         let Some(end) = end else { continue };
-        let subtask = SubtaskConfig { flavor: subtask.flavor.or(Some(facts.flavor)), ..subtask.clone() };
+        let subtask =
+            SubtaskConfig { flavor: subtask.flavor.or(Some(facts.flavor)), ..subtask.clone() };
         lines += &if store_start(leading, &subtask, &end, &facts.server_uuid, foreign).await? {
-            format!("Source {source} has no `meta`, so replication starts at the current end of its binlog: {end}\n")
+            format!(
+                "Source {source} has no `meta`, so replication starts at the current end of its \
+                 binlog: {end}\n"
+            )
         } else {
             format!("Source {source} continues from the checkpoint in the target.\n")
         };
@@ -48,8 +58,8 @@ pub(super) async fn pin(
     Ok(lines)
 }
 
-/// A line that names the subtasks which will not copy from the beginning, because an earlier task of this name has left
-/// a checkpoint. Empty if there are none.
+/// A line that names the subtasks which will not copy from the beginning, because an earlier task
+/// of this name has left a checkpoint. Empty if there are none.
 pub(super) async fn resumed_copies(subtasks: &[SubtaskConfig]) -> String {
     let mut sources = Vec::new();
     for subtask in subtasks.iter().filter(|subtask| subtask.mode.has_load()) {
@@ -63,8 +73,9 @@ pub(super) async fn resumed_copies(subtasks: &[SubtaskConfig]) -> String {
         return String::new();
     }
     format!(
-        "The task continues from an earlier checkpoint in the target for {}, so copied rows are not copied again. To \
-         start over, start it with `--remove-meta` (`remove_meta` in the HTTP API).\n",
+        "The task continues from an earlier checkpoint in the target for {}, \
+         so copied rows are not copied again. To start over, start it with `--remove-meta` \
+         (`remove_meta` in the HTTP API).\n",
         sources.join(", ")
     )
 }

@@ -1,9 +1,10 @@
-//! Handles `start-task` and `check-task`. Both parse the task file, run the precheck, and plan how to continue from a
-//! checkpoint of the original DM, if there is one (`from_dm`). `start-task` then prepares the *meta data* (the progress
-//! tables in the target), commits the task with one subtask per source, and waits for the workers.
+//! Handles `start-task` and `check-task`. Both parse the task file, run the precheck, and plan how
+//! to continue from a checkpoint of the original DM, if there is one (`from_dm`). `start-task` then
+//! prepares the *meta data* (the progress tables in the target), commits the task with one subtask
+//! per source, and waits for the workers.
 //!
-//! `--take-over` claims meta data that another (*foreign*) cluster wrote. The target accepts only the highest epoch, so
-//! this cluster may have to raise its incarnation.
+//! `--take-over` claims meta data that another (*foreign*) cluster wrote. The target accepts only
+//! the highest epoch, so this cluster may have to raise its incarnation.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -62,8 +63,16 @@ impl CheckedTask {
     ) -> Result<PrecheckResult, ApiError> {
         let Self { task, subtasks, warnings, .. } = self;
         let dumps = Dumps { context, task_yaml: &self.text };
-        let verdict =
-            dm_precheck::run(task, subtasks, warnings, limits, checkpoints, &context.prechecks, &dumps).await?;
+        let verdict = dm_precheck::run(
+            task,
+            subtasks,
+            warnings,
+            limits,
+            checkpoints,
+            &context.prechecks,
+            &dumps,
+        )
+        .await?;
         if !verdict.is_passed() {
             return Err(ApiError::PrecheckFailed { report: verdict.text() });
         }
@@ -110,7 +119,10 @@ pub(super) async fn start_latched(
         // The client has lost the answer to an earlier attempt, which has created the subtasks.
         let created: Vec<_> = state
             .subtasks_of_task(&task)
-            .filter(|subtask| sources.contains(&subtask.id.source) && subtask.desired_stage == DesiredStage::Running)
+            .filter(|subtask| {
+                sources.contains(&subtask.id.source)
+                    && subtask.desired_stage == DesiredStage::Running
+            })
             .map(|subtask| subtask.id.clone())
             .collect();
         let mut elements = wait::until_running(leading, &created, Revision::default()).await?;
@@ -123,9 +135,18 @@ pub(super) async fn start_latched(
     if let Some(running) = running
         && config_of(context, &state, &running.id)?.shard_mode != parsed.task.shard_mode
     {
-        return Err(Error::Unchangeable { key: "shard-mode", workaround: "stop the task on all sources first" }.into());
+        return Err(Error::Unchangeable {
+            key: "shard-mode",
+            workaround: "stop the task on all sources first",
+        }
+        .into());
     }
-    let unbound: Vec<_> = new.iter().map(|id| &id.source).filter(|id| state.worker_of(id).is_none()).cloned().collect();
+    let unbound: Vec<_> = new
+        .iter()
+        .map(|id| &id.source)
+        .filter(|id| state.worker_of(id).is_none())
+        .cloned()
+        .collect();
     if !unbound.is_empty() {
         return Err(Error::Rejected(Rejection::SourcesNotBound { sources: unbound }).into());
     }
@@ -141,7 +162,11 @@ pub(super) async fn start_latched(
         discards_load: request.discard_load,
         has_start_time: parsed.start_time.is_some(),
     };
-    let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
+    let plans = if request.remove_meta {
+        Vec::new()
+    } else {
+        from_dm::plans(&parsed.subtasks, &new, flags).await?
+    };
     if !request.remove_meta {
         unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
     }
@@ -149,7 +174,8 @@ pub(super) async fn start_latched(
     if request.shown_plan.is_some_and(|shown| shown != msg) {
         return Err(ApiError::PlanNotConfirmed { plan: msg });
     }
-    let begun: Vec<_> = parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
+    let begun: Vec<_> =
+        parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
     adopt_name(leading, &begun).await;
     if !request.remove_meta && plans.is_empty() {
         if !request.take_over {
@@ -170,20 +196,29 @@ pub(super) async fn start_latched(
     }
     if parsed.start_time.is_none() {
         let own = going_on(&new, &plans);
-        msg += &Box::pin(start_position::pin(leading, &parsed.task, &parsed.subtasks, &own, foreign)).await?;
+        msg +=
+            &Box::pin(start_position::pin(leading, &parsed.task, &parsed.subtasks, &own, foreign))
+                .await?;
     }
-    let start = parsed.start_time.map(|time| StartArguments { start_time: Some(time), safe_mode_duration: None });
+    let start = parsed
+        .start_time
+        .map(|time| StartArguments { start_time: Some(time), safe_mode_duration: None });
     let create = CreateTask {
         task: task.clone(),
         config: ConfigText::new(parsed.text),
         subtasks: new
             .iter()
-            .map(|id| NewSubtask { source: id.source.clone(), start: start.clone(), take_over: request.take_over })
+            .map(|id| NewSubtask {
+                source: id.source.clone(),
+                start: start.clone(),
+                take_over: request.take_over,
+            })
             .collect(),
         desired_stage: DesiredStage::Running,
         sharding: sharding(&parsed.task),
     };
-    let remove: Vec<_> = new.iter().filter(|id| state.subtask(id).is_some()).map(|id| id.source.clone()).collect();
+    let remove: Vec<_> =
+        new.iter().filter(|id| state.subtask(id).is_some()).map(|id| id.source.clone()).collect();
     let command = if remove.is_empty() {
         Command::CreateTask(create)
     } else {
@@ -204,7 +239,10 @@ pub(super) async fn start_latched(
     }
     elements.extend(unknown);
     elements.sort_by(|a, b| a.source.cmp(&b.source));
-    Ok(StartedTask { subtasks: PerSource { note: msg, sources: elements }, check_result: verdict.text() })
+    Ok(StartedTask {
+        subtasks: PerSource { note: msg, sources: elements },
+        check_result: verdict.text(),
+    })
 }
 
 pub(crate) async fn check(
@@ -219,7 +257,8 @@ pub(crate) async fn check(
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     let verdict = parsed.precheck(context, &state, limits, Checkpoints::Kept).await?;
     let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
-    let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none_or(|it| it.is_unstarted())).collect();
+    let new: Vec<SubtaskId> =
+        ids.filter(|id| state.subtask(id).is_none_or(|it| it.is_unstarted())).collect();
     let flags = StartFlags {
         accepts_replay: request.accept_replay,
         discards_load: request.discard_load,
@@ -241,7 +280,10 @@ pub(crate) fn progress(
 
 /// The subtasks that resume from our own meta data, if there is any.
 fn going_on(new: &[SubtaskId], plans: &[from_dm::Planned]) -> Vec<SubtaskId> {
-    new.iter().filter(|id| plans.iter().all(|planned| planned.subtask.id != **id)).cloned().collect()
+    new.iter()
+        .filter(|id| plans.iter().all(|planned| planned.subtask.id != **id))
+        .cloned()
+        .collect()
 }
 
 /// What the locks need from a task file.
@@ -251,11 +293,14 @@ pub(crate) fn sharding(task: &TaskConfig) -> Option<Sharding> {
         ShardMode::Optimistic if task.strict_optimistic_shard_mode => Mode::StrictOptimistic,
         ShardMode::Optimistic => Mode::Optimistic,
     };
-    Some(Sharding { mode, sources: task.instances.iter().map(|instance| instance.source_id.clone()).collect() })
+    Some(Sharding {
+        mode,
+        sources: task.instances.iter().map(|instance| instance.source_id.clone()).collect(),
+    })
 }
 
-/// Names the tables that an earlier run has not seen. They are not copied unasked: the earlier allow list is not known,
-/// and a table that was created or renamed since comes with the binlog.
+/// Names the tables that an earlier run has not seen. They are not copied unasked: the earlier
+/// allow list is not known, and a table that was created or renamed since comes with the binlog.
 async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
     let mut names = Vec::new();
     for subtask in subtasks {
@@ -271,8 +316,8 @@ async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
         return String::new();
     }
     format!(
-        "the task continues from its meta data, which does not know these tables; use `table copy` for those that were \
-         added to the allow list after the full copy: {}",
+        "the task continues from its meta data, which does not know these tables; \
+         use `table copy` for those that were added to the allow list after the full copy: {}",
         names.join(", ")
     )
 }
@@ -282,9 +327,14 @@ fn not_in_file(source: String) -> SourceOutcome {
     SourceOutcome { source, worker: String::new(), result: Err(ApiError::SourceNotInTask) }
 }
 
-/// Makes the epochs of this cluster greater than all that another cluster has left in the targets. If they are not yet,
-/// the incarnation is raised. That ends every session once, and the workers take all subtasks over again.
-async fn outgrow(context: &Context, leading: &Arc<LeaderState>, subtasks: &[SubtaskConfig]) -> Result<(), Error> {
+/// Makes the epochs of this cluster greater than all that another cluster has left in the targets.
+/// If they are not yet, the incarnation is raised. That ends every session once, and the workers
+/// take all subtasks over again.
+async fn outgrow(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    subtasks: &[SubtaskConfig],
+) -> Result<(), Error> {
     let mut newest = None;
     for subtask in subtasks {
         newest = newest.max(stored_epoch(context, subtask).await?);
@@ -295,27 +345,43 @@ async fn outgrow(context: &Context, leading: &Arc<LeaderState>, subtasks: &[Subt
         if Epoch::new(state.incarnation(), state.applied()) > newest {
             return Ok(());
         }
-        info!(stored = %newest, incarnation = %state.incarnation(), "raising the incarnation above another cluster's epochs");
-        leading.propose(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Keep })).await?;
+        info!(
+            stored = %newest,
+            incarnation = %state.incarnation(),
+            "raising the incarnation above another cluster's epochs"
+        );
+        leading
+            .propose(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Keep }))
+            .await?;
     }
 }
 
 /// Everything that can be checked without a database.
-pub(crate) fn parse(context: &Context, state: &State, text: String, start_time: &str) -> Result<CheckedTask, Error> {
+pub(crate) fn parse(
+    context: &Context,
+    state: &State,
+    text: String,
+    start_time: &str,
+) -> Result<CheckedTask, Error> {
     let (task, mut warnings) = TaskConfig::parse(&text)?;
     let mut subtasks = Vec::new();
     for instance in &task.instances {
-        let source = state
-            .source(&instance.source_id)
-            .ok_or_else(|| dm_config::Error::NoSource { source_id: instance.source_id.to_string() })?;
+        let source = state.source(&instance.source_id).ok_or_else(|| {
+            dm_config::Error::NoSource { source_id: instance.source_id.to_string() }
+        })?;
         let (source, of_source) = SourceConfig::parse(source.config.as_str())?;
-        warnings
-            .extend(of_source.into_iter().map(|Warning(text)| Warning(format!("source {}: {text}", source.source_id))));
+        warnings.extend(
+            of_source
+                .into_iter()
+                .map(|Warning(text)| Warning(format!("source {}: {text}", source.source_id))),
+        );
         let subtask = SubtaskConfig::resolve(&task, &source, context.secret_key.as_ref())?;
         if let Some(refusal) = subtask.refusals().into_iter().next() {
             return Err(refusal.into());
         }
-        if !subtask.sync.safe_mode_duration.is_zero() && foreign_key_checks(&subtask.target.session).is_some() {
+        if !subtask.sync.safe_mode_duration.is_zero()
+            && foreign_key_checks(&subtask.target.session).is_some()
+        {
             warnings.push(Warning::no_effect(
                 "safe-mode-duration",
                 "with `foreign_key_checks`, a replaced row would lose its children",
@@ -334,11 +400,14 @@ pub(crate) fn parse(context: &Context, state: &State, text: String, start_time: 
     Ok(CheckedTask { task, text, subtasks, start_time, warnings })
 }
 
-/// The sources to start, and those of `-s` that the file does not have. Without `-s` all sources of the file are
-/// started.
+/// The sources to start, and those of `-s` that the file does not have. Without `-s` all sources of
+/// the file are started.
 fn wanted_sources(task: &TaskConfig, named: &[String]) -> (BTreeSet<SourceId>, Vec<String>) {
     if named.is_empty() {
-        return (task.instances.iter().map(|instance| instance.source_id.clone()).collect(), Vec::new());
+        return (
+            task.instances.iter().map(|instance| instance.source_id.clone()).collect(),
+            Vec::new(),
+        );
     }
     let mut wanted = BTreeSet::new();
     let mut unknown = Vec::new();
@@ -351,16 +420,18 @@ fn wanted_sources(task: &TaskConfig, named: &[String]) -> (BTreeSet<SourceId>, V
     (wanted, unknown)
 }
 
-/// The subtasks that do not exist yet. With `--remove-meta` none may exist, because the meta data of a task in use is
-/// not removed.
+/// The subtasks that do not exist yet. With `--remove-meta` none may exist, because the meta data
+/// of a task in use is not removed.
 fn new_subtasks(
     state: &State,
     task: &TaskName,
     sources: &BTreeSet<SourceId>,
     remove_meta: bool,
 ) -> Result<Vec<SubtaskId>, Error> {
-    let started = state.subtasks_of_task(task).filter(|it| !it.is_unstarted()).map(|it| it.id.source.clone());
-    let existing: Vec<SourceId> = started.filter(|source| remove_meta || sources.contains(source)).collect();
+    let started =
+        state.subtasks_of_task(task).filter(|it| !it.is_unstarted()).map(|it| it.id.source.clone());
+    let existing: Vec<SourceId> =
+        started.filter(|source| remove_meta || sources.contains(source)).collect();
     if (remove_meta && !existing.is_empty()) || existing.len() == sources.len() {
         return Err(Rejection::SubtasksExist { task: task.clone(), sources: existing }.into());
     }
@@ -386,7 +457,11 @@ mod tests {
     fn state() -> State {
         let mut state = State::default();
         let put = |name| {
-            Command::PutSource(PutSource { source: source(name), config: ConfigText::new(""), expect: Expect::Absent })
+            Command::PutSource(PutSource {
+                source: source(name),
+                config: ConfigText::new(""),
+                expect: Expect::Absent,
+            })
         };
         let create = CreateTask {
             task: TaskName::parse("t").unwrap(),
@@ -396,7 +471,10 @@ mod tests {
             sharding: None,
         };
         let commands = [
-            Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }),
+            Command::Bootstrap(Bootstrap {
+                cluster_id: ClusterId("c".into()),
+                founders: Vec::new(),
+            }),
             put("a"),
             put("b"),
             Command::CreateTask(create),
@@ -415,7 +493,13 @@ mod tests {
         let new = new_subtasks(&state, &task, &both, false).unwrap();
         assert_eq!(new, [SubtaskId::new(task.clone(), source("b"))]);
         let number = |result: Result<_, Error>| result.unwrap_err().code().number;
-        assert_eq!(number(new_subtasks(&state, &task, &BTreeSet::from([source("a")]), false)), 46014);
-        assert_eq!(number(new_subtasks(&state, &task, &BTreeSet::from([source("b")]), true)), 46014);
+        assert_eq!(
+            number(new_subtasks(&state, &task, &BTreeSet::from([source("a")]), false)),
+            46014
+        );
+        assert_eq!(
+            number(new_subtasks(&state, &task, &BTreeSet::from([source("b")]), true)),
+            46014
+        );
     }
 }

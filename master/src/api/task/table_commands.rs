@@ -16,13 +16,17 @@ use crate::{
     leader_state::LeaderState,
 };
 
-/// Stores the commands, and waits for the subtasks that run. One that an error has paused is resumed.
-pub(crate) async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableCommand)]) -> Result<(), Error> {
+/// Stores the commands, and waits for the subtasks that run. One that an error has paused is
+/// resumed.
+pub(crate) async fn store(
+    leading: &LeaderState,
+    commands: &[(&SubtaskId, TableCommand)],
+) -> Result<(), Error> {
     store_once(leading, commands, "").await
 }
 
-/// As [`store`], for a request with at most one command for each source. The state remembers it under `request_id`,
-/// unless that is empty.
+/// As [`store`], for a request with at most one command for each source. The state remembers it
+/// under `request_id`, unless that is empty.
 pub(crate) async fn store_once(
     leading: &LeaderState,
     commands: &[(&SubtaskId, TableCommand)],
@@ -33,7 +37,12 @@ pub(crate) async fn store_once(
         let put = PutTableCommands { subtask: id.clone(), commands: vec![command.clone()] };
         let client = client_seq_of_part(request_id, &id.source);
         leading.cluster.propose_once(leading.token, client, Command::PutTableCommands(put)).await?;
-        info!(subtask = %id, table = %command.table, action = command.action.as_str(), "table command stored");
+        info!(
+            subtask = %id,
+            table = %command.table,
+            action = command.action.as_str(),
+            "table command stored"
+        );
         if resume_after_error(leading, id).await? {
             running.push(id);
         }
@@ -41,16 +50,30 @@ pub(crate) async fn store_once(
     admission::release_slot();
     let mut applied = leading.cluster.node().revision();
     let is_waiting = || running.iter().any(|id| is_pending(&leading.cluster.local(), id));
-    let _late = timeout(wait::LIMIT, async { while is_waiting() && applied.changed().await.is_ok() {} }).await;
+    let _late =
+        timeout(wait::LIMIT, async { while is_waiting() && applied.changed().await.is_ok() {} })
+            .await;
     Ok(())
 }
 
-/// Lets the subtask try again if an error has paused it. False if an operator has paused or stopped it.
-pub(crate) async fn resume_after_error(leading: &LeaderState, id: &SubtaskId) -> Result<bool, Error> {
+/// Lets the subtask try again if an error has paused it. False if an operator has paused or stopped
+/// it.
+pub(crate) async fn resume_after_error(
+    leading: &LeaderState,
+    id: &SubtaskId,
+) -> Result<bool, Error> {
     let desired_stage = DesiredStage::Running;
-    let is_wanted = leading.cluster.local().subtask(id).is_some_and(|subtask| subtask.desired_stage == desired_stage);
+    let is_wanted = leading
+        .cluster
+        .local()
+        .subtask(id)
+        .is_some_and(|subtask| subtask.desired_stage == desired_stage);
     if is_wanted {
-        let resume = SetDesiredStage { task: id.task.clone(), sources: vec![id.source.clone()], desired_stage };
+        let resume = SetDesiredStage {
+            task: id.task.clone(),
+            sources: vec![id.source.clone()],
+            desired_stage,
+        };
         leading.propose(Command::SetDesiredStage(resume)).await?;
     }
     Ok(is_wanted)

@@ -1,4 +1,5 @@
-//! `throttle`: changes the `throttle` section in the stored task file. The subtasks keep their epochs and keep running.
+//! `throttle`: changes the `throttle` section in the stored task file. The subtasks keep their
+//! epochs and keep running.
 //!
 //! No database is contacted, so the command also works while the source is overloaded.
 
@@ -38,16 +39,31 @@ pub(crate) async fn set(
     if !request.dry_run && !request.settings.is_empty() {
         let n_sources: usize = files.iter().map(|(_, sources)| sources.len()).sum();
         let is_whole_task = n_sources == state.subtasks_of_task(&task.name).count();
-        let config = if is_whole_task { ConfigText::new(edit(task.config.as_str())?.0) } else { task.config.clone() };
-        let command = ThrottleTask { task: task.name.clone(), expect: task.config_revision, config, files };
+        let config = if is_whole_task {
+            ConfigText::new(edit(task.config.as_str())?.0)
+        } else {
+            task.config.clone()
+        };
+        let command =
+            ThrottleTask { task: task.name.clone(), expect: task.config_revision, config, files };
         leading.propose(Command::ThrottleTask(command)).await?;
-        info!(task = %task.name, settings = request.settings.join(" "), "throttle settings changed");
+        info!(
+            task = %task.name,
+            settings = request.settings.join(" "),
+            "throttle settings changed"
+        );
     }
     Ok(pb::ThrottleResponse { result: true, msg: String::new(), groups })
 }
 
-/// The command for an update that changes the `throttle` section and nothing else. `new` is parsed from `text`.
-pub(super) fn of_update(state: &State, task: &Task, new: &TaskConfig, text: &str) -> Option<Command> {
+/// The command for an update that changes the `throttle` section and nothing else. `new` is parsed
+/// from `text`.
+pub(super) fn of_update(
+    state: &State,
+    task: &Task,
+    new: &TaskConfig,
+    text: &str,
+) -> Option<Command> {
     let mut sources = Vec::new();
     let mut is_changed = false;
     for (file, more) in sources_by_file(state, task, &[]).ok()? {
@@ -57,22 +73,28 @@ pub(super) fn of_update(state: &State, task: &Task, new: &TaskConfig, text: &str
     }
     let config = ConfigText::new(text);
     let files = vec![(config.clone(), sources)];
-    let command = ThrottleTask { task: task.name.clone(), expect: task.config_revision, config, files };
+    let command =
+        ThrottleTask { task: task.name.clone(), expect: task.config_revision, config, files };
     is_changed.then_some(Command::ThrottleTask(command))
 }
 
-/// After `start-task -s` or `throttle -s`, the subtasks have different files. Without `wanted`, all sources are listed.
+/// After `start-task -s` or `throttle -s`, the subtasks have different files. Without `wanted`, all
+/// sources are listed.
 fn sources_by_file<'a>(
     state: &'a State,
     task: &'a Task,
     wanted: &[String],
 ) -> Result<BTreeMap<&'a str, Vec<SourceId>>, Error> {
     let subtasks = || state.subtasks_of_task(&task.name);
-    if let Some(unknown) = wanted.iter().find(|name| subtasks().all(|it| it.id.source.as_str() != *name)) {
+    if let Some(unknown) =
+        wanted.iter().find(|name| subtasks().all(|it| it.id.source.as_str() != *name))
+    {
         return Err(Error::BadArgument { what: "source of this task", text: unknown.clone() });
     }
     let mut files: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for subtask in subtasks().filter(|it| wanted.is_empty() || wanted.contains(&it.id.source.to_string())) {
+    for subtask in
+        subtasks().filter(|it| wanted.is_empty() || wanted.contains(&it.id.source.to_string()))
+    {
         files.entry(subtask.config.as_str()).or_default().push(subtask.id.source.clone());
     }
     Ok(files)

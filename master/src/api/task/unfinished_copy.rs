@@ -1,6 +1,8 @@
-//! Refuses a start with rules that do not fit the rows which an unfinished full copy has written. Nothing is written here.
+//! Refuses a start with rules that do not fit the rows which an unfinished full copy has written.
+//! Nothing is written here.
 //!
-//! `ignore-checking-items` does not switch this off: the target would lack rows, and nothing else would notice.
+//! `ignore-checking-items` does not switch this off: the target would lack rows, and nothing else
+//! would notice.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +16,9 @@ use crate::{error::Error, tables};
 
 /// Checks the subtasks in `new`.
 pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Result<(), Error> {
-    for subtask in subtasks.iter().filter(|subtask| new.contains(&subtask.id) && subtask.mode.has_load()) {
+    for subtask in
+        subtasks.iter().filter(|subtask| new.contains(&subtask.id) && subtask.mode.has_load())
+    {
         let read = async {
             let target = meta_tables(subtask).await?;
             let mut conn = target.connector().connect().await?;
@@ -22,7 +26,9 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
             let _closed = conn.disconnect().await;
             Ok(plan?)
         };
-        let Some(CopyPlan { rules, is_replicating, chunks }) = tables::in_target(subtask, Box::pin(read)).await? else {
+        let Some(CopyPlan { rules, is_replicating, chunks }) =
+            tables::in_target(subtask, Box::pin(read)).await?
+        else {
             continue;
         };
         // Without copied rows, the worker makes a new plan.
@@ -38,7 +44,9 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
         names.extend(chunks.into_iter().map(|chunk| chunk.table));
         while let Some(conflict) = rules.clone().conflict(subtask, names.clone())? {
             // A task update has added it since the rules were stored.
-            if is_replicating && matches!(&conflict, CopyConflict::Added(table) if names.remove(table)) {
+            if is_replicating
+                && matches!(&conflict, CopyConflict::Added(table) if names.remove(table))
+            {
                 continue;
             }
             return Err(Error::CopyRules { source_id: subtask.id.source.clone(), conflict });

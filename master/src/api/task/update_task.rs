@@ -1,8 +1,8 @@
-//! `config task update`: changes the text of an existing task. Settings that decide which rows were copied, and to
-//! which tables, must stay.
+//! `config task update`: changes the text of an existing task. Settings that decide which rows were
+//! copied, and to which tables, must stay.
 //!
-//! Source transactions are numbered before any filter, so a subtask continues at the right position whatever the new
-//! filters are.
+//! Source transactions are numbered before any filter, so a subtask continues at the right position
+//! whatever the new filters are.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,12 +36,13 @@ use crate::{
     tables,
 };
 
-/// An update that has further steps is remembered as this part of its request. Those steps need the former configuration,
-/// so a repeated request cannot complete them.
+/// An update that has further steps is remembered as this part of its request. Those steps need the
+/// former configuration, so a repeated request cannot complete them.
 const WITH_TABLES: &str = "tables";
-const TABLES_UNKNOWN: &str = "the update was stored before the leader changed; check with `query-status` that the tables of \
-                              new `binary-columns` entries, and those that were created during the update, are \
-                              copied, and otherwise use `table copy`.";
+const TABLES_UNKNOWN: &str = "the update was stored before the leader changed; \
+                              check with `query-status` that the tables of new `binary-columns` \
+                              entries, and those that were created during the update, are copied, \
+                              and otherwise use `table copy`.";
 
 pub(crate) async fn update(
     context: &Context,
@@ -53,14 +54,21 @@ pub(crate) async fn update(
     let name = new.task.name.clone();
     let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
-    let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
-    let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
+    let task = state
+        .task(&name)
+        .ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
+    let ids: Vec<SubtaskId> =
+        state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
     let plain = client_seq(&request.request_id);
     let with_tables = client_seq_of_part(&request.request_id, WITH_TABLES);
     for (client, note) in [(&plain, ""), (&with_tables, TABLES_UNKNOWN)] {
         if client.as_ref().is_some_and(|client| state.has_carried_out(client)) {
             let msg = format!("{note} {}", not_running(leading, &ids, Revision::default()).await);
-            return Ok(pb::UpdateTaskResponse { result: true, msg: msg.trim().to_owned(), changes: Vec::new() });
+            return Ok(pb::UpdateTaskResponse {
+                result: true,
+                msg: msg.trim().to_owned(),
+                changes: Vec::new(),
+            });
         }
     }
     let pairs = evaluate(context, leading, &state, &new)?;
@@ -73,18 +81,22 @@ pub(crate) async fn update(
     check_routes(&pairs).await?;
     let added = added_tables(&pairs).await?;
     // After `start-task -s` the subtasks have different texts.
-    let texts: Vec<_> = state.subtasks_of_task(&name).map(|it| (it.id.source.as_str(), it.config.as_str())).collect();
-    let is_same = task.config.as_str() == new.text && texts.iter().all(|(_, text)| *text == new.text);
+    let texts: Vec<_> = state
+        .subtasks_of_task(&name)
+        .map(|it| (it.id.source.as_str(), it.config.as_str()))
+        .collect();
+    let is_same =
+        task.config.as_str() == new.text && texts.iter().all(|(_, text)| *text == new.text);
     let mut changes = differences(&texts, &new.text);
     for (source, tables) in &added {
-        changes.extend(tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")));
+        changes.extend(
+            tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")),
+        );
     }
     let copies = Box::pin(copies_for_binary_columns(context, leading, &state, &pairs)).await?;
-    changes.extend(
-        copies
-            .iter()
-            .map(|(id, copy)| format!("{} of {} is emptied in the target and copied again", copy.table, id.source)),
-    );
+    changes.extend(copies.iter().map(|(id, copy)| {
+        format!("{} of {} is emptied in the target and copied again", copy.table, id.source)
+    }));
     if request.dry_run || is_same {
         let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
@@ -100,14 +112,19 @@ pub(crate) async fn update(
         sharding: start_task::sharding(&new.task),
         added: added.clone(),
     };
-    let keeps_tables = copies.is_empty() && pairs.iter().all(|(old, new)| old.block_allow_list == new.block_allow_list);
+    let keeps_tables = copies.is_empty()
+        && pairs.iter().all(|(old, new)| old.block_allow_list == new.block_allow_list);
     let client = if keeps_tables { plain } else { with_tables };
-    let done = leading.cluster.propose_once(leading.token, client, Command::UpdateTask(command)).await?;
+    let done =
+        leading.cluster.propose_once(leading.token, client, Command::UpdateTask(command)).await?;
     info!(task = %name, "task updated");
     table_commands::store(leading, &copies).await?;
     let mut msg = not_running(leading, &ids, done.revision).await;
     if let Err(error) = add_late_tables(leading, &pairs, &added).await {
-        msg = format!("use `table copy` for tables that were created during the update ({}). {msg}", error.text());
+        msg = format!(
+            "use `table copy` for tables that were created during the update ({}). {msg}",
+            error.text()
+        );
     }
     Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(&msg), changes })
 }
@@ -130,8 +147,8 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
     Ok(added)
 }
 
-/// A `table copy` for each table that a new entry of `binary-columns` names without a wildcard. In its first round, the
-/// full copy restarts such a table itself.
+/// A `table copy` for each table that a new entry of `binary-columns` names without a wildcard. In
+/// its first round, the full copy restarts such a table itself.
 async fn copies_for_binary_columns<'a>(
     context: &Context,
     leading: &LeaderState,
@@ -143,7 +160,9 @@ async fn copies_for_binary_columns<'a>(
         let entries = new.binary_columns.iter().filter(|it| !old.binary_columns.contains(it));
         let names: Vec<&str> = entries.filter_map(|it| Some(it.rsplit_once('.')?.0)).collect();
         if names.is_empty()
-            || state.subtask(&new.id).is_none_or(|it| SubtaskPhase::reported(leading, it, old) == SubtaskPhase::Copying)
+            || state
+                .subtask(&new.id)
+                .is_none_or(|it| SubtaskPhase::reported(leading, it, old) == SubtaskPhase::Copying)
         {
             continue;
         }
@@ -158,15 +177,28 @@ async fn copies_for_binary_columns<'a>(
     Ok(copies)
 }
 
-/// Adds tables that were created after the first look: the old allow list may have dropped their first events.
-async fn add_late_tables(leading: &LeaderState, pairs: &[Pair], added: &Added) -> Result<(), Error> {
+/// Adds tables that were created after the first look: the old allow list may have dropped their
+/// first events.
+async fn add_late_tables(
+    leading: &LeaderState,
+    pairs: &[Pair],
+    added: &Added,
+) -> Result<(), Error> {
     let mut now = added_tables(pairs).await?;
     for (_, new) in pairs {
         let mut late = now.remove(&new.id.source).unwrap_or_default();
         late.retain(|table| added.get(&new.id.source).is_none_or(|added| !added.contains(table)));
         if !late.is_empty() {
-            let commands = late.into_iter().map(|table| TableCommand { table, action: TableAction::Add }).collect();
-            leading.propose(Command::PutTableCommands(PutTableCommands { subtask: new.id.clone(), commands })).await?;
+            let commands = late
+                .into_iter()
+                .map(|table| TableCommand { table, action: TableAction::Add })
+                .collect();
+            leading
+                .propose(Command::PutTableCommands(PutTableCommands {
+                    subtask: new.id.clone(),
+                    commands,
+                }))
+                .await?;
         }
     }
     Ok(())
@@ -181,10 +213,12 @@ async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
         let detached = tables::detached(new).await?;
         let routers = [old.rules()?.router, new.rules()?.router];
         for table in detached {
-            let [before, after] =
-                routers.each_ref().map(|router| router.route_table(&table, new.id.source.as_str()).ok());
+            let [before, after] = routers
+                .each_ref()
+                .map(|router| router.route_table(&table, new.id.source.as_str()).ok());
             if before != after {
-                let why = format!("its route cannot change while it is detached on {}", new.id.source);
+                let why =
+                    format!("its route cannot change while it is detached on {}", new.id.source);
                 return Err(Error::Table { table: table.to_string(), why });
             }
         }
@@ -193,12 +227,16 @@ async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
 }
 
 /// Waits until the subtasks run with their new texts, and returns those that do not.
-pub(crate) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revision: Revision) -> String {
+pub(crate) async fn not_running(
+    leading: &LeaderState,
+    ids: &[SubtaskId],
+    revision: Revision,
+) -> String {
     let state = leading.cluster.local();
     let is_wanted = |id: &&SubtaskId| {
-        state
-            .subtask(id)
-            .is_some_and(|subtask| subtask.desired_stage == DesiredStage::Running && subtask.owner.is_some())
+        state.subtask(id).is_some_and(|subtask| {
+            subtask.desired_stage == DesiredStage::Running && subtask.owner.is_some()
+        })
     };
     let wanted: Vec<SubtaskId> = ids.iter().filter(is_wanted).cloned().collect();
     let outcomes = wait::until(leading, &wanted, revision, Goal::Running).await;
@@ -210,11 +248,19 @@ pub(crate) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revisi
     if late.is_empty() {
         return String::new();
     }
-    format!("not running with the new configuration yet, please see `query-status`: {}", late.join(", "))
+    format!(
+        "not running with the new configuration yet, please see `query-status`: {}",
+        late.join(", ")
+    )
 }
 
 /// Refuses what cannot be changed in an existing task.
-fn evaluate(context: &Context, leading: &LeaderState, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
+fn evaluate(
+    context: &Context,
+    leading: &LeaderState,
+    state: &State,
+    new: &CheckedTask,
+) -> Result<Vec<Pair>, Error> {
     let mut pairs = Vec::new();
     for subtask in state.subtasks_of_task(&new.task.name) {
         let source_id = subtask.id.source.to_string();
@@ -228,12 +274,21 @@ fn evaluate(context: &Context, leading: &LeaderState, state: &State, new: &Check
 }
 
 /// Refuses a change of the source that the subtask cannot follow now.
-pub(crate) fn check_change(subtask: &Subtask, old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
+pub(crate) fn check_change(
+    subtask: &Subtask,
+    old: &SubtaskConfig,
+    new: &SubtaskConfig,
+) -> Result<(), Error> {
     check_in_phase(SubtaskPhase::of(subtask, old), old, new)
 }
 
-fn check_in_phase(phase: SubtaskPhase, old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
-    dm_projection::rule::check_update(&old.ignore_columns, &new.ignore_columns).map_err(dm_config::Error::from)?;
+fn check_in_phase(
+    phase: SubtaskPhase,
+    old: &SubtaskConfig,
+    new: &SubtaskConfig,
+) -> Result<(), Error> {
+    dm_projection::rule::check_update(&old.ignore_columns, &new.ignore_columns)
+        .map_err(dm_config::Error::from)?;
     match refusal(old, new, phase) {
         Some((key, workaround)) => Err(Error::Unchangeable { key, workaround }),
         None => Ok(()),
@@ -255,7 +310,10 @@ impl SubtaskPhase {
     /// Only the worker's report distinguishes the rounds of the copy.
     fn reported(leading: &LeaderState, subtask: &Subtask, config: &SubtaskConfig) -> Self {
         let phase = Self::of(subtask, config);
-        if phase == Self::Copying && config.mode.has_sync() && leading.statuses.replication(&subtask.id).is_some() {
+        if phase == Self::Copying
+            && config.mode.has_sync()
+            && leading.statuses.replication(&subtask.id).is_some()
+        {
             Self::LaterRounds
         } else {
             phase
@@ -263,8 +321,12 @@ impl SubtaskPhase {
     }
 
     fn of(subtask: &Subtask, config: &SubtaskConfig) -> Self {
-        let replicates = subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
-        match (replicates || !(config.mode.has_dump() || config.mode.has_load()), subtask.desired_stage) {
+        let replicates =
+            subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
+        match (
+            replicates || !(config.mode.has_dump() || config.mode.has_load()),
+            subtask.desired_stage,
+        ) {
             (false, _) => Self::Copying,
             (true, DesiredStage::Running) => Self::Replicating,
             (true, DesiredStage::Paused | DesiredStage::Stopped) => Self::Paused,
@@ -275,13 +337,19 @@ impl SubtaskPhase {
 const NEW_TASK: &str = "start a new task for it";
 
 /// The first setting that may not change now, and what to do instead.
-fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Option<(&'static str, &'static str)> {
+fn refusal(
+    old: &SubtaskConfig,
+    new: &SubtaskConfig,
+    phase: SubtaskPhase,
+) -> Option<(&'static str, &'static str)> {
     // Without the column, a change of one shard's row would also find those of the others.
     let changes_shard_column = old.routes.iter().any(|route| {
         let mut same = new
             .routes
             .iter()
-            .filter(|it| (&it.target_schema, &it.target_table) == (&route.target_schema, &route.target_table))
+            .filter(|it| {
+                (&it.target_schema, &it.target_table) == (&route.target_schema, &route.target_table)
+            })
             .peekable();
         same.peek().is_some() && same.all(|it| it.shard_column != route.shard_column)
     });
@@ -307,19 +375,23 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Opt
     match phase {
         SubtaskPhase::Copying | SubtaskPhase::LaterRounds => changed.find_map(|key| {
             if old.mode == TaskMode::All && matches!(key, "block-allow-list" | "filters") {
-                (phase == SubtaskPhase::Copying).then_some((key, "wait until the first round of the copy has ended"))
+                (phase == SubtaskPhase::Copying)
+                    .then_some((key, "wait until the first round of the copy has ended"))
             } else {
                 Some((key, "wait until the full copy has ended"))
             }
         }),
-        // the change would send rows to another table from some position in the binlog on, so somebody has to prepare
-        // that table
-        SubtaskPhase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
+        // the change would send rows to another table from some position in the binlog on, so
+        // somebody has to prepare that table
+        SubtaskPhase::Replicating => {
+            changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first"))
+        }
         SubtaskPhase::Paused => None,
     }
 }
 
-/// How the texts of the subtasks differ from the new one. If they are not all the same, each difference names its sources.
+/// How the texts of the subtasks differ from the new one. If they are not all the same, each
+/// difference names its sources.
 fn differences(texts: &[(&str, &str)], new: &str) -> Vec<String> {
     let mut sources_of: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (source, text) in texts {
@@ -329,14 +401,16 @@ fn differences(texts: &[(&str, &str)], new: &str) -> Vec<String> {
     for (old, sources) in sources_of.iter().filter(|(old, _)| **old != new) {
         changes.extend((sources_of.len() > 1).then(|| format!("on {}:", sources.join(", "))));
         let lines = difference(&redact::secrets(old), &redact::secrets(new));
-        changes.extend(lines.is_empty().then(|| "only a password, a key or the ends of lines".to_owned()));
+        changes.extend(
+            lines.is_empty().then(|| "only a password, a key or the ends of lines".to_owned()),
+        );
         changes.extend(lines);
     }
     changes
 }
 
-/// The lines of two texts that differ, with `-` and `+`: everything between their common beginning and their common
-/// end.
+/// The lines of two texts that differ, with `-` and `+`: everything between their common beginning
+/// and their common end.
 fn difference(old: &str, new: &str) -> Vec<String> {
     let old: Vec<&str> = old.lines().collect();
     let new: Vec<&str> = new.lines().collect();
@@ -359,7 +433,8 @@ mod tests {
     fn config(target: &str, rest: &str) -> SubtaskConfig {
         let source = "source-id: s\nfrom: {host: h, user: u}\n";
         let text = format!(
-            "name: t\ntask-mode: all\ntarget-database: {{host: {target}, port: 4000, user: u}}\nmysql-instances:\n  - source-id: s\n{rest}"
+            "name: t\ntask-mode: all\ntarget-database: {{host: {target}, port: 4000, user: u}}\n\
+             mysql-instances:\n  - source-id: s\n{rest}"
         );
         let (task, _) = TaskConfig::parse(&text).unwrap();
         SubtaskConfig::resolve(&task, &SourceConfig::parse(source).unwrap().0, None).unwrap()
@@ -373,7 +448,13 @@ mod tests {
         let syncer = "    syncer: {worker-count: 3}\n";
         let word = |new: &SubtaskConfig, phase| refusal(&old, new, phase).map(|(key, _)| key);
         for (target, rest, copying, replicating, paused) in [
-            ("b", "", Some("host and port of target-database"), Some("host and port of target-database"), true),
+            (
+                "b",
+                "",
+                Some("host and port of target-database"),
+                Some("host and port of target-database"),
+                true,
+            ),
             ("a", routed, Some("routes"), Some("routes"), false),
             ("a", allowed, Some("block-allow-list"), None, false),
             ("a", syncer, None, None, false),
@@ -385,7 +466,11 @@ mod tests {
         ] {
             let new = config(target, rest);
             assert_eq!(word(&new, SubtaskPhase::Copying), copying, "{rest}");
-            assert_eq!(word(&new, SubtaskPhase::LaterRounds), copying.filter(|_| rest != allowed), "{rest}");
+            assert_eq!(
+                word(&new, SubtaskPhase::LaterRounds),
+                copying.filter(|_| rest != allowed),
+                "{rest}"
+            );
             assert_eq!(word(&new, SubtaskPhase::Replicating), replicating, "{rest}");
             assert_eq!(word(&new, SubtaskPhase::Paused).is_some(), paused, "{rest}");
         }

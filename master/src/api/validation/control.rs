@@ -1,8 +1,9 @@
 //! `validation start`, `stop` and `update`. Each may be repeated after a failure.
 //!
-//! The commands store settings in the target, which each source's validator polls. Mode `once` compares all tables with
-//! the target once, `fast` compares changed rows, and `full` compares changed rows and repeats passes. The
-//! *budget* is the share of time during which the validator may work.
+//! The commands store settings in the target, which each source's validator polls. Mode `once`
+//! compares all tables with the target once, `fast` compares changed rows, and `full` compares
+//! changed rows and repeats passes. The *budget* is the share of time during which the validator
+//! may work.
 
 use dm_config::task::ValidateOptions;
 use dm_model::{BinlogPosition, Location};
@@ -46,8 +47,8 @@ pub(crate) async fn start(
     Ok(PerSource { note: "success".to_owned(), ..outcome(leading, &all, remark) })
 }
 
-/// The mode if none is given. Scripts written for the original DM expect `full` where the task file has no validator,
-/// which means `once` here.
+/// The mode if none is given. Scripts written for the original DM expect `full` where the task file
+/// has no validator, which means `once` here.
 fn default_mode(status: &Status, request: &pb::StartValidationRequest) -> Mode {
     match status.mode {
         Mode::Once if request.again || status.is_stopped => Mode::Once,
@@ -78,11 +79,16 @@ pub(crate) async fn update(
         ValidateOptions::parse_budget(text).and_then(Budget::from_percent)
     })?;
     let mut all = Records::of_task(context, leading, &request.task_name, &request.sources).await?;
-    let cutovers = all.iter().map(|records| cutover(records, &request)).collect::<Result<Vec<_>, _>>()?;
+    let cutovers =
+        all.iter().map(|records| cutover(records, &request)).collect::<Result<Vec<_>, _>>()?;
     for (records, cutover) in all.iter_mut().zip(cutovers) {
         if let Some(budget) = budget {
             records.store.set(Setting::Budget(budget)).await?;
-            info!(subtask = %records.config.id, percent = budget.percent(), "validation budget changed");
+            info!(
+                subtask = %records.config.id,
+                percent = budget.percent(),
+                "validation budget changed"
+            );
         }
         if cutover.is_some() {
             records.store.set(Setting::Cutover(cutover)).await?;
@@ -91,8 +97,15 @@ pub(crate) async fn update(
     Ok(outcome(leading, &all, ""))
 }
 
-fn cutover(records: &Records, request: &pb::UpdateValidationRequest) -> Result<Option<Location>, Error> {
-    let position = optional(&request.binlog_pos, "binlog position (file, offset)", BinlogPosition::parse_given)?;
+fn cutover(
+    records: &Records,
+    request: &pb::UpdateValidationRequest,
+) -> Result<Option<Location>, Error> {
+    let position = optional(
+        &request.binlog_pos,
+        "binlog position (file, offset)",
+        BinlogPosition::parse_given,
+    )?;
     let gtid = optional(&request.binlog_gtid, "GTID set", |text| location_of("", 0, text).gtid)?;
     match (&position, &gtid) {
         (None, None) => Ok(None),
@@ -101,13 +114,19 @@ fn cutover(records: &Records, request: &pb::UpdateValidationRequest) -> Result<O
             what: "cutover position for a source without `enable-gtid`",
             text: request.binlog_gtid.clone(),
         }),
-        _ if records.status.mode.follows_changes() => Ok(Some(Location::new(position.unwrap_or_default(), gtid))),
+        _ if records.status.mode.follows_changes() => {
+            Ok(Some(Location::new(position.unwrap_or_default(), gtid)))
+        }
         _ => Err(Error::ChangesNotValidated { source_id: records.config.id.source.clone() }),
     }
 }
 
 /// Parses an argument that is empty if it was omitted.
-fn optional<T>(text: &str, what: &'static str, parse: fn(&str) -> Option<T>) -> Result<Option<T>, Error> {
+fn optional<T>(
+    text: &str,
+    what: &'static str,
+    parse: fn(&str) -> Option<T>,
+) -> Result<Option<T>, Error> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -133,14 +152,22 @@ async fn replicating(
     let mut all = Vec::new();
     for id in ids {
         let source = id.source.to_string();
-        if (sources.is_empty() || sources.contains(&source)) && config_of(context, &state, &id)?.mode.has_sync() {
+        if (sources.is_empty() || sources.contains(&source))
+            && config_of(context, &state, &id)?.mode.has_sync()
+        {
             all.extend(Records::of_task(context, leading, id.task.as_str(), &[source]).await?);
         }
     }
-    if all.is_empty() { Err(ApiError::ConfigNotFound { kind: "replicating task" }) } else { Ok(all) }
+    if all.is_empty() {
+        Err(ApiError::ConfigNotFound { kind: "replicating task" })
+    } else {
+        Ok(all)
+    }
 }
 
 fn outcome(leading: &LeaderState, all: &[Records], remark: &str) -> PerSource {
     let state = leading.cluster.local();
-    PerSource::new(all.iter().map(|it| wait::element(&state, &it.config.id, Ok(remark.to_owned()))).collect())
+    PerSource::new(
+        all.iter().map(|it| wait::element(&state, &it.config.id, Ok(remark.to_owned()))).collect(),
+    )
 }

@@ -1,4 +1,5 @@
-//! The commands about single differences: `show-error`, `ignore-error`, `resolve-error`, `clear-error` and `repair`.
+//! The commands about single differences: `show-error`, `ignore-error`, `resolve-error`,
+//! `clear-error` and `repair`.
 //!
 //! For a table that differs as a whole (`TableState::Different`), `repair` suggests a new copy.
 
@@ -34,15 +35,23 @@ pub(crate) async fn show(
     request: pb::GetValidationErrorRequest,
 ) -> Result<pb::GetValidationErrorResponse, ApiError> {
     let mut states = DifferenceState::ALL.to_vec();
-    states.retain(|state| [ValidateErrorState::InvalidErr, dm_state_of(*state)].contains(&request.err_state()));
+    states.retain(|state| {
+        [ValidateErrorState::InvalidErr, dm_state_of(*state)].contains(&request.err_state())
+    });
     let mut listing = Listing::<pb::ValidationError>::default();
-    for mut records in Records::of_task(context, leading, &request.task_name, &request.sources).await? {
+    for mut records in
+        Records::of_task(context, leading, &request.task_name, &request.sources).await?
+    {
         let mut selection = Selection { states: Some(&states), ..Selection::default() };
         while let Some(page) = records.next_page(&mut selection).await? {
             for it in &page {
                 let src_data = row_text(&it.difference.source_row);
                 let dst_data = row_text(&it.difference.target_row);
-                let row = std::cmp::max_by_key(&it.difference.source_row, &it.difference.target_row, |row| row.len());
+                let row = std::cmp::max_by_key(
+                    &it.difference.source_row,
+                    &it.difference.target_row,
+                    |row| row.len(),
+                );
                 let data_columns = row.iter().map(|cell| cell.column.clone()).collect();
                 listing.push(pb::ValidationError {
                     src_data,
@@ -67,7 +76,11 @@ pub(crate) async fn operate(
         ValidationErrOp::ResolveErrOp => Some((DifferenceState::Resolved, DECLARED_RESOLVED)),
         ValidationErrOp::ClearErrOp => None,
         ValidationErrOp::InvalidErrOp => {
-            return Err(Error::BadOperation { op: op.to_owned(), expected: "ignore, resolve, clear" }.into());
+            return Err(Error::BadOperation {
+                op: op.to_owned(),
+                expected: "ignore, resolve, clear",
+            }
+            .into());
         }
     };
     let ids = (!request.is_all_error).then_some(std::slice::from_ref(&request.err_id));
@@ -78,8 +91,8 @@ pub(crate) async fn operate(
     let mut msg = "";
     for Records { store, config, .. } in &mut all {
         // Only a comparison may produce the verdict `valid`.
-        let needs_pass =
-            request.op() != ValidationErrOp::IgnoreErrOp && !store.differences(unresolved, 1).await?.is_empty();
+        let needs_pass = request.op() != ValidationErrOp::IgnoreErrOp
+            && !store.differences(unresolved, 1).await?.is_empty();
         if needs_pass {
             store.request_pass().await?;
         }
@@ -88,17 +101,19 @@ pub(crate) async fn operate(
             None => store.clear(named).await?,
         };
         if needs_pass {
-            // The first request covers a crash, but its pass may have read the rows before they were changed.
+            // The first request covers a crash, but its pass may have read the rows before they
+            // were changed.
             store.request_pass().await?;
-            msg = "The rows are compared again, so the verdict is incomplete until the next pass ends.";
+            msg = "The rows are compared again, so the verdict is incomplete until the \
+                   next pass ends.";
         }
         info!(subtask = %config.id, op, n_rows, "differences changed by an operator");
     }
     Ok(pb::OperateValidationErrorResponse { result: true, msg: msg.to_owned() })
 }
 
-/// Marks open differences for repair. The workers repair them later, from the source's current rows. Replication is
-/// resumed if it has stopped at a row of the same table.
+/// Marks open differences for repair. The workers repair them later, from the source's current
+/// rows. Replication is resumed if it has stopped at a row of the same table.
 pub(crate) async fn repair(
     context: &Context,
     leading: &LeaderState,
@@ -121,7 +136,8 @@ pub(crate) async fn repair(
         while !shared.is_empty()
             && let Some(page) = records.next_page(&mut selection).await?
         {
-            let mut existing = page.iter().filter(|it| it.difference.kind != DifferenceKind::Missing);
+            let mut existing =
+                page.iter().filter(|it| it.difference.kind != DifferenceKind::Missing);
             existing.try_for_each(|it| shared.require_exclusive(&it.difference.target))?;
         }
     }
@@ -147,8 +163,12 @@ pub(crate) async fn repair(
             page.iter().for_each(|it| listing.push(planned(&source, it)));
             if !request.dry_run && !page.is_empty() {
                 let ids: Vec<u64> = page.iter().map(|it| it.id).collect();
-                let listed = Selection { ids: Some(&ids), states: open.states, ..Selection::default() };
-                let n_rows = records.store.mark(listed, DifferenceState::RepairRequested, "by an operator").await?;
+                let listed =
+                    Selection { ids: Some(&ids), states: open.states, ..Selection::default() };
+                let n_rows = records
+                    .store
+                    .mark(listed, DifferenceState::RepairRequested, "by an operator")
+                    .await?;
                 info!(subtask = %records.config.id, n_rows, "repair requested");
                 targets.extend(page.into_iter().map(|it| it.difference.target));
             }
@@ -160,7 +180,12 @@ pub(crate) async fn repair(
             Box::pin(refused_rows::retry(context, leading, &task, &targets)).await?;
         }
     }
-    Ok(pb::RepairValidationResponse { result: true, msg: listing.note(), repairs: listing.items, table_copies })
+    Ok(pb::RepairValidationResponse {
+        result: true,
+        msg: listing.note(),
+        repairs: listing.items,
+        table_copies,
+    })
 }
 
 fn planned(source: &SourceId, stored: &StoredDifference) -> pb::RowRepair {

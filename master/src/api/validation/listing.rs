@@ -1,5 +1,5 @@
-//! Converts differences to protobuf messages for the `validation` commands, in lists that fit into one response. No
-//! I/O.
+//! Converts differences to protobuf messages for the `validation` commands, in lists that fit into
+//! one response. No I/O.
 
 use dm_model::{SourceId, UnixMillis};
 use dm_proto::pb::{ValidateErrorState, ValidationError};
@@ -32,7 +32,10 @@ impl<M: prost::Message> Listing<M> {
     pub(super) fn note(&self) -> String {
         match self.n_omitted {
             0 => String::new(),
-            n_rows => format!("Rows not listed: {n_rows}. The meta table dm_validation_difference has all of them."),
+            n_rows => format!(
+                "Rows not listed: {n_rows}. The meta table dm_validation_difference \
+                 has all of them."
+            ),
         }
     }
 }
@@ -77,11 +80,15 @@ pub(super) fn dm_state_of(state: DifferenceState) -> ValidateErrorState {
 
 /// A JSON array, in which NULL, an empty string and a trailing space are distinct.
 pub(super) fn row_text(row: &[Cell]) -> String {
-    let values: Vec<String> = row.iter().map(|cell| serde_json::json!(cell.to_text()).to_string()).collect();
+    let values: Vec<String> =
+        row.iter().map(|cell| serde_json::json!(cell.to_text()).to_string()).collect();
     format!("[{}]", values.join(", "))
 }
 
 /// DM's format, in UTC.
 pub(super) fn time_text(at: UnixMillis) -> String {
-    jiff::Timestamp::from_millisecond(at.0).unwrap_or_default().strftime("%Y-%m-%d %H:%M:%S").to_string()
+    jiff::Timestamp::from_millisecond(at.0)
+        .unwrap_or_default()
+        .strftime("%Y-%m-%d %H:%M:%S")
+        .to_string()
 }

@@ -1,14 +1,17 @@
-//! The validation records of one subtask, with the settings applied that its validator has not seen yet.
+//! The validation records of one subtask, with the settings applied that its validator has not seen
+//! yet.
 //!
-//! The `validation` commands communicate with the validator through the target's meta schema: they write `Settings` and
-//! read `Status`.
-//! The validator discards its results when `min_pass` is raised, or when it begins to follow binlog changes.
+//! The `validation` commands communicate with the validator through the target's meta schema: they
+//! write `Settings` and read `Status`. The validator discards its results when `min_pass` is
+//! raised, or when it begins to follow binlog changes.
 
 use dm_config::SubtaskConfig;
 use dm_model::{Stage, TaskName, error::Scope};
 use dm_proto::{pb, state::State};
 use dm_store::validation::{Selection, ValidationStore, configured_mode};
-use dm_validation::record::{Budget, Mode, Settings, Status, StoredDifference, TableState, TableStatus};
+use dm_validation::record::{
+    Budget, Mode, Settings, Status, StoredDifference, TableState, TableStatus,
+};
 
 use crate::{
     api::{ApiError, task::select},
@@ -43,7 +46,9 @@ impl Records {
         let state = leading.read().await?;
         let mut all = Vec::new();
         for id in select(&state, &task, sources)? {
-            let shown = state.subtask(&id).map(|it| subtask_status::of(&state, it, Some(&leading.statuses)));
+            let shown = state
+                .subtask(&id)
+                .map(|it| subtask_status::of(&state, it, Some(&leading.statuses)));
             let config = config_with_target(context, &state, &id)?;
             let opened = Box::pin(Self::open(config, shown.unwrap_or_default())).await;
             all.push(opened.map_err(|error| Error::of_database(Scope::Downstream, error))?);
@@ -51,12 +56,17 @@ impl Records {
         Ok(all)
     }
 
-    async fn open(config: SubtaskConfig, subtask: pb::SubTaskStatus) -> Result<Self, dm_mysql::Error> {
+    async fn open(
+        config: SubtaskConfig,
+        subtask: pb::SubTaskStatus,
+    ) -> Result<Self, dm_mysql::Error> {
         let mut store = ValidationStore::connect(&config).await?;
         let mut settings = store.settings().await?;
         let mode = settings.mode.unwrap_or(configured_mode(&config));
-        settings.mode = Some(if mode.follows_changes() && !config.mode.has_sync() { Mode::Once } else { mode });
-        settings.budget = settings.budget.or(config.validate.budget_percent.and_then(Budget::from_percent));
+        settings.mode =
+            Some(if mode.follows_changes() && !config.mode.has_sync() { Mode::Once } else { mode });
+        settings.budget =
+            settings.budget.or(config.validate.budget_percent.and_then(Budget::from_percent));
         let stage = dm_proto::convert::stage_of(subtask.stage()).unwrap_or(Stage::New);
         let is_cut_over = settings.is_cut_over;
         let status = with_settings(store.status().await?, settings);
@@ -98,10 +108,13 @@ impl Records {
     }
 }
 
-/// A command must show at once, also in a paused task. Results that the validator will discard count for nothing.
+/// A command must show at once, also in a paused task. Results that the validator will discard
+/// count for nothing.
 fn with_settings(mut status: Status, settings: Settings) -> Status {
     let mode = if settings.is_urgent { Mode::Full } else { settings.mode.unwrap_or_default() };
-    if settings.min_pass > status.min_pass || (mode.follows_changes() && !status.mode.follows_changes()) {
+    if settings.min_pass > status.min_pass
+        || (mode.follows_changes() && !status.mode.follows_changes())
+    {
         (status.tables, status.validated, status.n_pass_rows) = (None, None, 0);
     }
     // Without a budget of the operator's, that of the first pass depends on the source's headroom.
@@ -123,10 +136,16 @@ mod tests {
 
     #[test]
     fn a_result_that_will_be_discarded_is_not_valid() {
-        let status = Status { mode: Mode::Once, tables: Some(TableCounts::default()), ..Status::default() };
-        for (mode, min_pass, is_valid) in [(Mode::Once, 0, true), (Mode::Once, 2, false), (Mode::Full, 0, false)] {
+        let status =
+            Status { mode: Mode::Once, tables: Some(TableCounts::default()), ..Status::default() };
+        for (mode, min_pass, is_valid) in
+            [(Mode::Once, 0, true), (Mode::Once, 2, false), (Mode::Full, 0, false)]
+        {
             let settings = Settings { mode: Some(mode), min_pass, ..Settings::default() };
-            assert_eq!(with_settings(status.clone(), settings).verdict(None) == Verdict::Valid, is_valid);
+            assert_eq!(
+                with_settings(status.clone(), settings).verdict(None) == Verdict::Valid,
+                is_valid
+            );
         }
     }
 }

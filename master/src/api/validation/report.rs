@@ -1,6 +1,7 @@
 //! `validation report`: collects the results of all sources of a task. dmctl renders them.
 //!
-//! The records are read while validation continues, so the verdict is the worst that any of them supports.
+//! The records are read while validation continues, so the verdict is the worst that any of them
+//! supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,9 @@ use dm_proto::{
 };
 use dm_runtime::clock;
 use dm_store::validation::Selection;
-use dm_validation::record::{DifferenceCounts, DifferenceState, Gap, Mode, TableState, TableStatus, Verdict};
+use dm_validation::record::{
+    DifferenceCounts, DifferenceState, Gap, Mode, TableState, TableStatus, Verdict,
+};
 
 use super::{
     differences::DECLARED_RESOLVED,
@@ -21,8 +24,9 @@ use super::{
 use crate::{api::ApiError, context::Context, leader_state::LeaderState};
 
 const GENERAL_CAVEATS: [&str; 2] = [
-    "Changes after a table's last scan that are not in the source's binlog: writes to the target by others, unlogged \
-     writes to the source, and foreign-key cascades. The same holds for rows that a shard's DDL has left in a merged table.",
+    "Changes after a table's last scan that are not in the source's binlog: \
+     writes to the target by others, unlogged writes to the source, and foreign-key cascades. \
+     The same holds for rows that a shard's DDL has left in a merged table.",
     "Tables that the task excludes, indexes, views, triggers, routines, events and users.",
 ];
 
@@ -38,7 +42,10 @@ pub(crate) async fn create(
     for mut records in Records::of_task(context, leading, &request.task_name, &[]).await? {
         if let Some(reason) = records.to_message().stale_reason() {
             is_stale = true;
-            report.caveats.push(format!("{}: its latest changes, because {reason}.", records.config.id.source));
+            report.caveats.push(format!(
+                "{}: its latest changes, because {reason}.",
+                records.config.id.source
+            ));
         }
         verdict = verdict.max(add_subtask(&mut report, &mut listing, &mut records).await?);
     }
@@ -47,7 +54,12 @@ pub(crate) async fn create(
         result: true,
         msg: listing.note(),
         task: request.task_name,
-        verdict: if is_stale && verdict == Verdict::Valid { ShownVerdict::Stale } else { verdict.into() }.into(),
+        verdict: if is_stale && verdict == Verdict::Valid {
+            ShownVerdict::Stale
+        } else {
+            verdict.into()
+        }
+        .into(),
         created_at: time_text(clock::wall()),
         differences: listing.items,
         ..report
@@ -66,23 +78,38 @@ async fn add_subtask(
     while let Some(page) = records.next_page(&mut selection).await? {
         for it in page {
             listing.push(describe(&records.config.id.source, &it));
-            n_accepted += u64::from(it.state == DifferenceState::Ignored || it.note == DECLARED_RESOLVED);
+            n_accepted +=
+                u64::from(it.state == DifferenceState::Ignored || it.note == DECLARED_RESOLVED);
             counts.entry(it.difference.source).or_default().count(it.state, 1);
         }
     }
-    let pb::ValidationStatus { source, mode, validator_binlog, validator_binlog_gtid, .. } = records.to_message();
-    report.caveats.extend(caveats(records, n_accepted).iter().map(|text| format!("{source}: {text}.")));
+    let pb::ValidationStatus { source, mode, validator_binlog, validator_binlog_gtid, .. } =
+        records.to_message();
+    report
+        .caveats
+        .extend(caveats(records, n_accepted).iter().map(|text| format!("{source}: {text}.")));
     let from = &records.config.from;
     let target = &records.config.target;
     let address = from.address();
     report.target = target.address();
     let scans = tables.iter().filter(|it| it.compared_at.is_some());
-    let scanned: BTreeSet<String> = scans.map(|it| it.replica.as_ref().unwrap_or(&address).clone()).collect();
+    let scanned: BTreeSet<String> =
+        scans.map(|it| it.replica.as_ref().unwrap_or(&address).clone()).collect();
     report.caveats.extend(scanned.iter().filter(|it| **it != address).map(|replica| {
-        format!("{source}: rows in which the replica {replica}, which was scanned, differs from {address}.")
+        format!(
+            "{source}: rows in which the replica {replica}, which was scanned, \
+             differs from {address}."
+        )
     }));
     let scanned = Vec::from_iter(scanned);
-    let source = pb::ReportedSource { source, address, mode, validator_binlog, validator_binlog_gtid, scanned };
+    let source = pb::ReportedSource {
+        source,
+        address,
+        mode,
+        validator_binlog,
+        validator_binlog_gtid,
+        scanned,
+    };
     let mut verdict = records.status.verdict(None);
     for table in &tables {
         let counts = counts.get(&table.source).copied().unwrap_or_default();
@@ -105,9 +132,13 @@ fn caveats(records: &Records, n_accepted: u64) -> Vec<String> {
         Mode::Full => "changes after its position",
     };
     let mut caveats = vec![scope.to_owned()];
-    caveats.extend(status.error.iter().map(|error| format!("validation is failing: {}", error.message)));
+    caveats.extend(
+        status.error.iter().map(|error| format!("validation is failing: {}", error.message)),
+    );
     if n_accepted > 0 {
-        caveats.push(format!("differences that an operator has ignored or declared resolved: {n_accepted}"));
+        caveats.push(format!(
+            "differences that an operator has ignored or declared resolved: {n_accepted}"
+        ));
     }
     caveats
 }
@@ -118,13 +149,19 @@ fn judge(state: &TableState, counts: DifferenceCounts) -> (Verdict, ReportedStat
         _ if counts.n_open > 0 => (Verdict::Different, ReportedState::Different),
         TableState::Different(_) => (Verdict::Different, ReportedState::Different),
         TableState::Pending => (Verdict::Incomplete(Gap::TablesPending), ReportedState::Pending),
-        TableState::NotCompared(_) => (Verdict::Incomplete(Gap::TablesNotCompared), ReportedState::NotCompared),
+        TableState::NotCompared(_) => {
+            (Verdict::Incomplete(Gap::TablesNotCompared), ReportedState::NotCompared)
+        }
         TableState::Compared if counts.n_ignored > 0 => (Verdict::Valid, ReportedState::Accepted),
         TableState::Compared => (Verdict::Valid, ReportedState::Equal),
     }
 }
 
-fn reported(source: &pb::ReportedSource, table: &TableStatus, counts: DifferenceCounts) -> pb::ReportedTable {
+fn reported(
+    source: &pb::ReportedSource,
+    table: &TableStatus,
+    counts: DifferenceCounts,
+) -> pb::ReportedTable {
     let mut row = pb::ReportedTable {
         source: source.source.clone(),
         src_table: table.source.to_string(),
@@ -142,7 +179,9 @@ fn reported(source: &pb::ReportedSource, table: &TableStatus, counts: Difference
             (row.rows, row.position) = (table.n_rows, source.validator_binlog.clone());
             row.compared_at = table.compared_at.map(time_text).unwrap_or_default();
         }
-        TableState::Different(reason) | TableState::NotCompared(reason) => row.notes.insert(0, reason.clone()),
+        TableState::Different(reason) | TableState::NotCompared(reason) => {
+            row.notes.insert(0, reason.clone())
+        }
         TableState::Pending => {}
     }
     row

@@ -1,4 +1,5 @@
-//! The wizard's work with servers: the steps of `dmctl migrate`. Only the start changes the cluster, through its API.
+//! The wizard's work with servers: the steps of `dmctl migrate`. Only the start changes the
+//! cluster, through its API.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, secret};
 use dm_migration::{
@@ -59,7 +60,8 @@ async fn connect(context: &Context, wizard: &mut Wizard) {
 
 /// In the order of [`Draft::logins`].
 async fn log_in_all(context: &Context, draft: &Draft) -> Vec<Result<Server, Report>> {
-    let mut logins: Vec<_> = draft.sources.iter().map(|login| log_in(context, "source", login)).collect();
+    let mut logins: Vec<_> =
+        draft.sources.iter().map(|login| log_in(context, "source", login)).collect();
     logins.push(log_in(context, "target", &draft.target));
     join_all(logins).await
 }
@@ -70,16 +72,24 @@ async fn log_in(context: &Context, role: &str, login: &Login) -> Result<Server, 
     Server::connect(format!("the {role} {}", login.address), config).await
 }
 
-async fn add_tables(source: &mut Server, source_idx: usize, catalog: &mut Catalog) -> Result<(), Report> {
+async fn add_tables(
+    source: &mut Server,
+    source_idx: usize,
+    catalog: &mut Catalog,
+) -> Result<(), Report> {
     let mut entries = source.tables().await?;
     entries.retain(|entry| BlockAllowList::default().allows_table(&entry.name));
     if entries.is_empty() {
-        return Err(refusal(NO_SOURCE_TABLES, "the login has succeeded, but the user sees no table"));
+        return Err(refusal(
+            NO_SOURCE_TABLES,
+            "the login has succeeded, but the user sees no table",
+        ));
     }
     let keyed = source.tables_with_key().await?;
     for entry in entries {
         let lacks_key = !keyed.contains(&entry.name);
-        let table = catalog.entry(entry.name.schema).or_default().entry(entry.name.table).or_default();
+        let table =
+            catalog.entry(entry.name.schema).or_default().entry(entry.name.table).or_default();
         table.sources.push(source_idx);
         table.n_rows = table.n_rows.saturating_add(entry.rows);
         table.size_bytes = table.size_bytes.saturating_add(entry.data_bytes);
@@ -94,11 +104,16 @@ async fn review(context: &Context, draft: &Draft) -> Result<Review, Report> {
     let mut review = Review::new(draft, &migration, &context.cluster.client_addresses().join(","))?;
     review.findings = match Box::pin(preflight(context, draft, migration)).await {
         Ok((files, fix)) => {
-            let found =
-                Box::pin(check(context, &files)).await.unwrap_or_else(|error| vec![Finding::parse(&error.text())]);
-            let text =
-                "later steps, such as the cutover, need changes on the servers. You can make them after the start";
-            let later = (!fix.is_empty()).then(|| Finding { severity: Severity::Note, fix, ..Finding::parse(text) });
+            let found = Box::pin(check(context, &files))
+                .await
+                .unwrap_or_else(|error| vec![Finding::parse(&error.text())]);
+            let text = "later steps, such as the cutover, need changes on the servers. \
+                        You can make them after the start";
+            let later = (!fix.is_empty()).then(|| Finding {
+                severity: Severity::Note,
+                fix,
+                ..Finding::parse(text)
+            });
             found.into_iter().chain(later).collect()
         }
         Err(error) => vec![error.into()],
@@ -114,25 +129,40 @@ fn plan(context: &Context, draft: &Draft) -> Result<Migration, Report> {
     if state.tasks().any(|task| task.name.as_str() == migration.name) {
         return Err(refusal(NAME_IN_USE, format!("task `{}` exists already", migration.name)));
     }
-    if let Some(source) = migration.sources.iter().find(|new| state.sources().any(|it| it.id.as_str() == new.id)) {
+    if let Some(source) =
+        migration.sources.iter().find(|new| state.sources().any(|it| it.id.as_str() == new.id))
+    {
         return Err(refusal(NAME_IN_USE, format!("source `{}` exists already", source.id)));
     }
     Ok(migration)
 }
 
-/// Returns the files for the cluster if the migration can begin with a new copy, and [`Passed::later_fixes`].
-async fn preflight(context: &Context, draft: &Draft, mut migration: Migration) -> Result<(Files, String), Report> {
-    let mut sources = log_in_all(context, draft).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+/// Returns the files for the cluster if the migration can begin with a new copy, and
+/// [`Passed::later_fixes`].
+async fn preflight(
+    context: &Context,
+    draft: &Draft,
+    mut migration: Migration,
+) -> Result<(Files, String), Report> {
+    let mut sources =
+        log_in_all(context, draft).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let target = sources.pop().expect("invariant: the last login is that of the target");
     let mut selected: Vec<Vec<TableName>> = Vec::new();
     for (source, server) in migration.sources.iter_mut().zip(&mut sources) {
         source.enable_gtid = server.facts().has_gtid();
         let tables = server.tables().await?;
-        selected.push(tables.into_iter().map(|it| it.name).filter(|name| source.selects(name)).collect());
+        selected.push(
+            tables.into_iter().map(|it| it.name).filter(|name| source.selects(name)).collect(),
+        );
     }
     let Passed { has_checkpoint, later_fixes } =
-        dm_preflight::check(&migration, Servers { sources, target }, &selected, Intent::Resume).await?;
-    decide(&migration, Intent::Resume, History { task: None, has_checkpoint, is_own_cluster: false })?;
+        dm_preflight::check(&migration, Servers { sources, target }, &selected, Intent::Resume)
+            .await?;
+    decide(
+        &migration,
+        Intent::Resume,
+        History { task: None, has_checkpoint, is_own_cluster: false },
+    )?;
     Ok((draft.files(&migration), later_fixes))
 }
 
@@ -141,7 +171,11 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
     let (task, warnings) = TaskConfig::parse(&files.task)?;
     let mut subtasks = Vec::new();
     for file in &files.sources {
-        subtasks.push(SubtaskConfig::resolve(&task, &SourceConfig::parse(file)?.0, context.secret_key.as_ref())?);
+        subtasks.push(SubtaskConfig::resolve(
+            &task,
+            &SourceConfig::parse(file)?.0,
+            context.secret_key.as_ref(),
+        )?);
     }
     let result = dm_precheck::run(
         &task,
@@ -161,7 +195,8 @@ fn findings(check: &Check) -> Vec<Finding> {
     let convert = |it: &dm_precheck::Finding| {
         let mut parts = vec![server, it.short_error.as_str(), it.own.as_str(), it.other.as_str()];
         parts.retain(|part| !part.is_empty());
-        let fix = if it.instruction.is_empty() { check.instruction } else { it.instruction.as_str() };
+        let fix =
+            if it.instruction.is_empty() { check.instruction } else { it.instruction.as_str() };
         let fix = fix.replacen(" run: ", " run:\n", 1);
         let severity = match it.severity {
             CheckState::Fail => Severity::Error,
@@ -174,14 +209,21 @@ fn findings(check: &Check) -> Vec<Finding> {
     check.findings.iter().map(convert).collect()
 }
 
-/// Checks again, because the review may be hours old. If the task is refused, its sources are removed.
+/// Checks again, because the review may be hours old. If the task is refused, its sources are
+/// removed.
 async fn start(visit: &Visit, draft: &Draft) -> Result<(), Finding> {
     let migration = plan(visit.context(), draft)?;
-    let (Files { sources, task }, _) = Box::pin(preflight(visit.context(), draft, migration)).await?;
+    let (Files { sources, task }, _) =
+        Box::pin(preflight(visit.context(), draft, migration)).await?;
     operate_sources(visit, SourceOp::StartSource, sources.clone()).await?;
     // The empty plan never adopts a checkpoint of the original DM.
-    let request = pb::StartTaskRequest { task, shown_plan: Some(String::new()), ..Default::default() };
-    let response = visit.api().start_task(visit.caller.request(request)).await.map(tonic::Response::into_inner);
+    let request =
+        pb::StartTaskRequest { task, shown_plan: Some(String::new()), ..Default::default() };
+    let response = visit
+        .api()
+        .start_task(visit.caller.request(request))
+        .await
+        .map(tonic::Response::into_inner);
     let started = accepted(response.map(|it| (it.result, it.msg)));
     if started.is_err() {
         // If this fails, the next check reports the sources.
@@ -192,14 +234,20 @@ async fn start(visit: &Visit, draft: &Draft) -> Result<(), Finding> {
 
 async fn operate_sources(visit: &Visit, op: SourceOp, config: Vec<String>) -> Result<(), Finding> {
     let request = pb::OperateSourceRequest { op: op.into(), config, ..Default::default() };
-    let response = visit.api().operate_source(visit.caller.request(request)).await.map(tonic::Response::into_inner);
+    let response = visit
+        .api()
+        .operate_source(visit.caller.request(request))
+        .await
+        .map(tonic::Response::into_inner);
     accepted(response.map(|it| (it.result, it.msg)))
 }
 
 fn accepted(response: Result<(bool, String), tonic::Status>) -> Result<(), Finding> {
     match response {
         Ok((true, _)) => Ok(()),
-        Ok((false, msg)) if msg.is_empty() => Err(Finding::parse("the precheck has failed. Check again to see why.")),
+        Ok((false, msg)) if msg.is_empty() => {
+            Err(Finding::parse("the precheck has failed. Check again to see why."))
+        }
         Ok((false, msg)) => Err(Finding::parse(&msg)),
         Err(status) => Err(Finding::parse(status.message())),
     }

@@ -1,7 +1,7 @@
 //! Measures whether a runtime's threads have time for further work.
 //!
-//! That a thread is idle at one instant says little: it also happens many times a second in a runtime that cannot keep
-//! up, whenever all its tasks wait for Raft or for a database.
+//! That a thread is idle at one instant says little: it also happens many times a second in a
+//! runtime that cannot keep up, whenever all its tasks wait for Raft or for a database.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ struct Sample {
     n_transitions: u64,
 }
 
-/// Observes `runtime` for [`INTERVAL`], and returns whether its threads were busy for less than half of their time.
-/// A thread that waits for a processor counts as busy.
+/// Observes `runtime` for [`INTERVAL`], and returns whether its threads were busy for less than
+/// half of their time. A thread that waits for a processor counts as busy.
 pub(super) async fn is_low(runtime: &Handle) -> bool {
     let began = Instant::now();
     let before = sample(runtime);
@@ -31,7 +31,8 @@ pub(super) async fn is_low(runtime: &Handle) -> bool {
     let mut busy = Duration::ZERO;
     let mut capacity = Duration::ZERO;
     for (before, after) in before.into_iter().zip(sample(runtime)) {
-        let has_never_parked = after.n_transitions == before.n_transitions && after.n_transitions.is_multiple_of(2);
+        let has_never_parked =
+            after.n_transitions == before.n_transitions && after.n_transitions.is_multiple_of(2);
         busy += if has_never_parked { elapsed } else { after.busy.saturating_sub(before.busy) };
         capacity += elapsed;
     }

@@ -1,7 +1,9 @@
-//! How a rollback by comparison catches up (ADR 110). `dm_cutover::repair` has the comparison itself.
+//! How a rollback by comparison catches up (ADR 110). `dm_cutover::repair` has the comparison
+//! itself.
 //!
-//! Such a rollback has two migrations. Its own has the sides swapped, and blocks the target like any cutover's source.
-//! The repair works with that of the cutover, whose rules say which tables and columns were migrated.
+//! Such a rollback has two migrations. Its own has the sides swapped, and blocks the target like
+//! any cutover's source. The repair works with that of the cutover, whose rules say which tables
+//! and columns were migrated.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -47,13 +49,19 @@ pub(in crate::cutover) struct Comparison {
 }
 
 /// Why the task of `forward` can never be rolled back by comparison.
-pub(in crate::cutover) async fn obstacle(context: &Context, forward: &Migration) -> Result<Option<Failure>> {
+pub(in crate::cutover) async fn obstacle(
+    context: &Context,
+    forward: &Migration,
+) -> Result<Option<Failure>> {
     let inventory = Box::pin(Inventory::read(forward)).await?;
     Box::pin(reverse::incomparability(forward, &inventory, context.secret_key.as_ref())).await
 }
 
 /// The only subtask of the rollback's record: the target of `record` as a source.
-pub(in crate::cutover) async fn swapped_files(context: &Context, record: &CutoverRecord) -> Result<SubtaskFiles> {
+pub(in crate::cutover) async fn swapped_files(
+    context: &Context,
+    record: &CutoverRecord,
+) -> Result<SubtaskFiles> {
     let forward = revocable::migration(context, record)?;
     let task = Box::pin(reverse::swap_sides(&forward, context.secret_key.as_ref())).await??;
     Ok(SubtaskFiles {
@@ -67,22 +75,36 @@ pub(in crate::cutover) async fn swapped_files(context: &Context, record: &Cutove
 /// The cutover that the rollback with this `migration` takes back.
 fn forward_record(state: &State, migration: &Migration) -> Result<Arc<CutoverRecord>> {
     let name = reverse_name(migration.task.as_str());
-    let record = TaskName::parse(name.as_str()).ok().and_then(|task| state.revocable_cutover(&task).cloned());
+    let record = TaskName::parse(name.as_str())
+        .ok()
+        .and_then(|task| state.revocable_cutover(&task).cloned());
     Ok(record.ok_or(DriverProblem::NotCutOver { task: name })?)
 }
 
-/// Adds the former source's own triggers to the `programs` of the rollback, because the repair drops them. A reverse task
-/// starts only if the target has every trigger, so after one the target's triggers are the current ones.
-pub(super) fn add_triggers(state: &State, migration: &Migration, programs: &mut Vec<Program>) -> Result<()> {
+/// Adds the former source's own triggers to the `programs` of the rollback, because the repair
+/// drops them. A reverse task starts only if the target has every trigger, so after one the
+/// target's triggers are the current ones.
+pub(super) fn add_triggers(
+    state: &State,
+    migration: &Migration,
+    programs: &mut Vec<Program>,
+) -> Result<()> {
     let cutover = &forward_record(state, migration)?.cutover;
-    // The target's own trigger, which the rollback only records, has the same title unless the database was renamed.
+    // The target's own trigger, which the rollback only records, has the same title unless the
+    // database was renamed.
     let is_missing = |trigger: &&Program| {
-        !programs.iter().any(|program| program.role == Role::Trigger && program.title == trigger.title)
+        !programs
+            .iter()
+            .any(|program| program.role == Role::Trigger && program.title == trigger.title)
     };
-    let own =
-        cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger && !cutover.has_entered(Step::Reverse));
-    let own: Vec<_> =
-        own.filter(is_missing).map(|trigger| Program { role: Role::Trigger, ..trigger.clone() }).collect();
+    let own = cutover
+        .programs
+        .iter()
+        .filter(|it| it.role == Role::SourceTrigger && !cutover.has_entered(Step::Reverse));
+    let own: Vec<_> = own
+        .filter(is_missing)
+        .map(|trigger| Program { role: Role::Trigger, ..trigger.clone() })
+        .collect();
     programs.splice(..0, own);
     Ok(())
 }
@@ -97,8 +119,13 @@ impl Comparison {
         let record = forward_record(&status.leading.cluster.local(), migration)?;
         let cutover = &record.cutover;
         let point = record.cutover.commit_point.clone().unwrap_or_default();
-        let forward =
-            run::migration(status.context, &cutover.task, &record.subtasks, cutover.options.clone(), progress)?;
+        let forward = run::migration(
+            status.context,
+            &cutover.task,
+            &record.subtasks,
+            cutover.options.clone(),
+            progress,
+        )?;
         let baseline = cutover.files.get(repair::BASELINE).map_or("", String::as_str);
         let recorded = Recorded { point: &point, programs: &cutover.programs, baseline };
         let repair = Box::pin(Repair::plan(&forward, recorded, &migration.options.losses)).await?;
@@ -107,10 +134,12 @@ impl Comparison {
         let mut summary = "The rows were not compared.".to_owned();
         if findings.iter().all(|finding| finding.severity != Severity::Fatal) {
             let worker = worker(status.context, &record)?;
-            let Measurement { tally, elapsed } = Box::pin(repair.measure(&forward, &worker)).await?;
+            let Measurement { tally, elapsed } =
+                Box::pin(repair.measure(&forward, &worker)).await?;
             let pause = human::duration(elapsed);
             summary = format!(
-                "The former source needs {tally}. The comparison took {pause}; writes will pause about as long."
+                "The former source needs {tally}. The comparison took {pause}; \
+                 writes will pause about as long."
             );
             findings.extend(too_slow(migration, elapsed));
         }
@@ -126,7 +155,8 @@ impl Comparison {
             back.say("reverse replication to stop");
             run.stop_task(&back.task, &reverse_source_id(cutover.task.as_str())).await?;
             // Its worker may not have noticed that, if an earlier attempt has deleted the task.
-            let subtasks: Vec<_> = back.sources.iter().map(|source| source.config.clone()).collect();
+            let subtasks: Vec<_> =
+                back.sources.iter().map(|source| source.config.clone()).collect();
             Box::pin(remove_meta(run.leading, &subtasks, Foreign::Refuse)).await?;
         }
         let block = cutover.plan.blocks.first().ok_or(DriverProblem::Reconfigured)?;
@@ -137,15 +167,27 @@ impl Comparison {
         )
         .await?;
         let worker = worker(run.context, &self.record)?;
-        naming_blockers(&self.forward, Box::pin(self.repair.first_pass(&self.forward, &mut session, &worker)))
-            .await
-            .map(drop)
+        naming_blockers(
+            &self.forward,
+            Box::pin(self.repair.first_pass(&self.forward, &mut session, &worker)),
+        )
+        .await
+        .map(drop)
     }
 
     /// [`Step::Drain`]. `session` is the fenced one on the former source.
-    pub(in crate::cutover) async fn finish(&mut self, run: &Run<'_>, session: &mut Inspector) -> Result<()> {
+    pub(in crate::cutover) async fn finish(
+        &mut self,
+        run: &Run<'_>,
+        session: &mut Inspector,
+    ) -> Result<()> {
         let worker = worker(run.context, &self.record)?;
-        naming_blockers(&self.forward, Box::pin(self.repair.finish(&self.forward, session, &worker))).await.map(drop)
+        naming_blockers(
+            &self.forward,
+            Box::pin(self.repair.finish(&self.forward, session, &worker)),
+        )
+        .await
+        .map(drop)
     }
 }
 
@@ -153,10 +195,12 @@ fn worker<'a>(context: &'a Context, record: &'a CutoverRecord) -> Result<Reconci
     Ok(Reconciler { context, files: record.subtasks.first().ok_or(DriverProblem::Reconfigured)? })
 }
 
-/// The finding if a comparison that takes `elapsed` exceeds `--max-downtime`. It suggests twice that time.
+/// The finding if a comparison that takes `elapsed` exceeds `--max-downtime`. It suggests twice
+/// that time.
 fn too_slow(migration: &Migration, elapsed: Duration) -> Option<Finding> {
     let limit = Duration::from_millis(migration.options.max_downtime_ms);
-    let problem = DriverProblem::TooSlow { took: human::duration(elapsed), limit: human::duration(limit) };
+    let problem =
+        DriverProblem::TooSlow { took: human::duration(elapsed), limit: human::duration(limit) };
     let command = format!("{} --max-downtime {}s", migration.command(), 2 * elapsed.as_secs() + 2);
     (elapsed >= limit).then(|| Finding::new(Severity::Fatal, &problem).with_command(command))
 }

@@ -1,4 +1,5 @@
-//! The verdict of a task's last mirror. It is in the Raft log, so that a refusal still blocks after a change of leader.
+//! The verdict of a task's last mirror. It is in the Raft log, so that a refusal still blocks after
+//! a change of leader.
 
 use dm_cutover::Migration;
 use dm_cutover_machine::checklist::Item;
@@ -10,13 +11,18 @@ use tracing::warn;
 
 use crate::leader_state::LeaderState;
 
-/// Followed by the task's name. The value is the last [`Verdict`]. Like an acceptance, it outlives `stop-task`.
+/// Followed by the task's name. The value is the last [`Verdict`]. Like an acceptance, it outlives
+/// `stop-task`.
 const KEY_PREFIX: &str = "dm/mirror/";
 
-/// The item Mirror, from this leader's last mirror or else a former leader's. `None` if the target was never mirrored.
+/// The item Mirror, from this leader's last mirror or else a former leader's. `None` if the target
+/// was never mirrored.
 pub(super) fn checklist_item(leading: &LeaderState, migration: &Migration) -> Option<Item> {
     let stored = stored_verdict(leading, migration);
-    let own = leading.mirrors.last(&migration.task).map(|mirror| mirror.verdict(&migration.task, stored.as_ref()));
+    let own = leading
+        .mirrors
+        .last(&migration.task)
+        .map(|mirror| mirror.verdict(&migration.task, stored.as_ref()));
     own.or(stored).map(|verdict| verdict.into_item(clock::wall()))
 }
 
@@ -28,7 +34,8 @@ fn stored_verdict(leading: &LeaderState, migration: &Migration) -> Option<Verdic
 pub(crate) async fn store_verdict(leading: &LeaderState, migration: &Migration, mirror: &Mirror) {
     let stored = stored_verdict(leading, migration);
     let Some(verdict) = mirror.verdict_to_store(&migration.task, stored.as_ref()) else { return };
-    let put = PutMeta { key: key(&migration.task), value: verdict.encode(&migration.target.address()) };
+    let put =
+        PutMeta { key: key(&migration.task), value: verdict.encode(&migration.target.address()) };
     if let Err(error) = leading.propose(Command::PutMeta(put)).await {
         warn!(task = %migration.task, error = %Chain(&error), "cannot store the mirror's verdict");
     }

@@ -1,8 +1,9 @@
 //! Decides which `mysql_native_password` hashes a proxy gets (ADR 99).
 //!
-//! With a hash and one login, a proxy can log in as that account. It gets the hash only for a login that it shows, so it
-//! cannot obtain an account that has never used it. Verifying a login also confirms a guessed password. So only the leader
-//! begins this exchange, during a dry run, a mirror or a cutover, and each time it verifies one login for each user name.
+//! With a hash and one login, a proxy can log in as that account. It gets the hash only for a login
+//! that it shows, so it cannot obtain an account that has never used it. Verifying a login also
+//! confirms a guessed password. So only the leader begins this exchange, during a dry run, a mirror
+//! or a cutover, and each time it verifies one login for each user name.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,10 @@ use tracing::info;
 use crate::leader_state::LeaderState;
 
 /// The logins that `proxy` cannot repeat, or why it has not answered.
-pub(in crate::cutover) async fn ask(leading: &LeaderState, proxy: &Proxy) -> Result<Vec<NativeLogin>, String> {
+pub(in crate::cutover) async fn ask(
+    leading: &LeaderState,
+    proxy: &Proxy,
+) -> Result<Vec<NativeLogin>, String> {
     match leading.proxies.ask(proxy, question::Body::Logins(LoginsRequest {})).await {
         answer::Body::Logins(shown) => Ok(shown.logins),
         answer::Body::Error(reason) => Err(reason),
@@ -32,14 +36,21 @@ pub(in crate::cutover) fn hand_out(
 ) -> Vec<NativeHash> {
     let hashes = proven(hashes, logins);
     for hash in &hashes {
-        info!(proxy = proxy.name, addr = proxy.address, user = hash.user, "proxy receives an account's password hash");
+        info!(
+            proxy = proxy.name,
+            addr = proxy.address,
+            user = hash.user,
+            "proxy receives an account's password hash"
+        );
     }
     hashes
 }
 
-/// Those of `hashes`, which are pairs of user name and hash, from whose password one of `logins` was computed.
+/// Those of `hashes`, which are pairs of user name and hash, from whose password one of `logins`
+/// was computed.
 fn proven(hashes: &[(String, String)], logins: &[NativeLogin]) -> Vec<NativeHash> {
-    let by_user: BTreeMap<&[u8], &NativeLogin> = logins.iter().map(|login| (&login.user[..], login)).collect();
+    let by_user: BTreeMap<&[u8], &NativeLogin> =
+        logins.iter().map(|login| (&login.user[..], login)).collect();
     let proof = |login: &NativeLogin| Proof {
         plugin: Plugin::Native,
         nonce: login.nonce.to_vec(),
@@ -47,7 +58,9 @@ fn proven(hashes: &[(String, String)], logins: &[NativeLogin]) -> Vec<NativeHash
     };
     hashes
         .iter()
-        .filter(|(user, hash)| by_user.get(user.as_bytes()).is_some_and(|login| proof(login).is_of_native_hash(hash)))
+        .filter(|(user, hash)| {
+            by_user.get(user.as_bytes()).is_some_and(|login| proof(login).is_of_native_hash(hash))
+        })
         .map(|(user, hash)| NativeHash { user: user.clone(), hash: hash.clone() })
         .collect()
 }
@@ -63,15 +76,24 @@ mod tests {
 
     fn login(user: &str, password: &str) -> NativeLogin {
         let answer = Secret::Password(password.into()).answer(&Plugin::Native, &[7; 20]).unwrap();
-        NativeLogin { user: user.to_owned().into(), nonce: vec![7; 20].into(), answer: answer.into() }
+        NativeLogin {
+            user: user.to_owned().into(),
+            nonce: vec![7; 20].into(),
+            answer: answer.into(),
+        }
     }
 
     #[test]
     fn a_hash_needs_a_login_of_its_user_and_each_user_has_one_attempt() {
         let hashes = ["app", "report"].map(|user| (user.to_owned(), HASH.to_owned()));
-        let users = |logins: &[NativeLogin]| Vec::from_iter(proven(&hashes, logins).into_iter().map(|hash| hash.user));
+        let users = |logins: &[NativeLogin]| {
+            Vec::from_iter(proven(&hashes, logins).into_iter().map(|hash| hash.user))
+        };
         assert_eq!(users(&[login("app", "secret"), login("root", "secret")]), ["app"]);
         assert!(users(&[login("app", "wrong"), login("report", "")]).is_empty());
-        assert!(users(&[login("app", "first"), login("app", "secret"), login("app", "last")]).is_empty());
+        assert!(
+            users(&[login("app", "first"), login("app", "secret"), login("app", "last")])
+                .is_empty()
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Attaches a proxy to the route of its task, and tells it how to reach the servers. It never gets DM's own login.
+//! Attaches a proxy to the route of its task, and tells it how to reach the servers. It never gets
+//! DM's own login.
 
 use std::slice;
 
@@ -30,10 +31,15 @@ pub(super) async fn attach(
     leading: &LeaderState,
     hello: &Hello,
 ) -> Result<(TaskName, Proxy, Welcome), Rejected> {
-    let bad = |what, text: &str| rejected(Error::BadArgument { what, text: format!("{text:.200}") });
+    let bad =
+        |what, text: &str| rejected(Error::BadArgument { what, text: format!("{text:.200}") });
     let word = |what, text: &str| {
         let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "-_.:[]".contains(it));
-        if is_plain && (1..=MAX_WORD_BYTES).contains(&text.len()) { Ok(text.to_owned()) } else { Err(bad(what, text)) }
+        if is_plain && (1..=MAX_WORD_BYTES).contains(&text.len()) {
+            Ok(text.to_owned())
+        } else {
+            Err(bad(what, text))
+        }
     };
     let proxy = Proxy {
         name: word("proxy name", &hello.name)?,
@@ -50,9 +56,9 @@ pub(super) async fn attach(
     let state = leading.read().await.map_err(rejected)?;
     let is_new = hello.cluster_id.is_empty();
     let cluster_id = state.cluster_id().map(ToString::to_string).unwrap_or_default();
-    // A proxy of another cluster is attached like any other, because a cutover must not pass it. Whether it obeys this
-    // cluster is the proxy's decision (ADR 116).
-    // Streams and goodbyes are identified by the UUID alone, so it could be used against another task's proxy.
+    // A proxy of another cluster is attached like any other, because a cutover must not pass it.
+    // Whether it obeys this cluster is the proxy's decision (ADR 116). Streams and goodbyes are
+    // identified by the UUID alone, so it could be used against another task's proxy.
     let is_foreign = |route: &&Route| route.task != task && route.opposite != task;
     if state
         .routes()
@@ -70,30 +76,48 @@ pub(super) async fn attach(
     let servers = servers(context, &state, [&task, &opposite])
         .or_else(|it| if others.is_empty() { Err(it) } else { Ok(None) })?;
     // A proxy that is attached carries traffic already.
-    if let Some(servers) = servers.as_ref().filter(|_| others.iter().all(|other| other.name != proxy.name)) {
+    if let Some(servers) =
+        servers.as_ref().filter(|_| others.iter().all(|other| other.name != proxy.name))
+    {
         match Box::pin(check_source(context, &state, servers)).await {
             Err(rejected) if rejected.permanent || others.is_empty() => return Err(rejected),
             Ok(()) | Err(_) => {}
         }
     }
-    let attach = AttachProxy { task: task.clone(), opposite, proxy: proxy.clone(), is_new, servers };
+    let attach =
+        AttachProxy { task: task.clone(), opposite, proxy: proxy.clone(), is_new, servers };
     leading.propose(Command::AttachProxy(attach)).await.map_err(rejected)?;
 
     let state = leading.cluster.local();
     let route = state.route(&task).ok_or_else(|| rejected(Error::LeadershipLost))?;
-    let [source, target] = databases(context, route).map_err(rejected)?.map(|database| Some(server(database)));
-    Ok((task, proxy, Welcome { cluster_id, master_addrs: context.cluster.client_addresses(), source, target }))
+    let [source, target] =
+        databases(context, route).map_err(rejected)?.map(|database| Some(server(database)));
+    Ok((
+        task,
+        proxy,
+        Welcome { cluster_id, master_addrs: context.cluster.client_addresses(), source, target },
+    ))
 }
 
-/// Refuses a source that is a replica, unless the application has left it. The refusal of a source that does not answer is
-/// not permanent.
-async fn check_source(context: &Context, state: &State, servers: &Direction) -> Result<(), Rejected> {
+/// Refuses a source that is a replica, unless the application has left it. The refusal of a source
+/// that does not answer is not permanent.
+async fn check_source(
+    context: &Context,
+    state: &State,
+    servers: &Direction,
+) -> Result<(), Rejected> {
     let Direction { task, files, .. } = servers;
     if state.cutover_in_force(task).is_some() {
         return Ok(());
     }
-    let migration = run::migration(context, task, slice::from_ref(files), Options::default(), watch::Sender::default())
-        .map_err(rejected)?;
+    let migration = run::migration(
+        context,
+        task,
+        slice::from_ref(files),
+        Options::default(),
+        watch::Sender::default(),
+    )
+    .map_err(rejected)?;
     for source in &migration.sources {
         let is_replica = async { source.connect().await?.is_replica().await }.await;
         let unanswered = |error: dm_mysql::Error| Rejected {
@@ -130,7 +154,8 @@ fn server(database: DbConfig) -> Server {
     Server { address, tls }
 }
 
-/// Only the certificates of a PEM file. `ssl-ca` may name a bundle that also contains a private key.
+/// Only the certificates of a PEM file. `ssl-ca` may name a bundle that also contains a private
+/// key.
 fn certificates(pem: &[u8]) -> String {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----\n";
@@ -151,12 +176,22 @@ pub(super) fn rejected(error: Error) -> Rejected {
 }
 
 fn refused(problem: DriverProblem) -> Rejected {
-    Rejected { message: Failure::from(problem).to_report().to_string(), permanent: true, ..Rejected::default() }
+    Rejected {
+        message: Failure::from(problem).to_report().to_string(),
+        permanent: true,
+        ..Rejected::default()
+    }
 }
 
 /// From the task that exists, or else from the cutover that has ended it.
-fn servers(context: &Context, state: &State, tasks: [&TaskName; 2]) -> Result<Option<Direction>, Rejected> {
-    let (task, files) = if let Some(task) = tasks.into_iter().find(|task| state.task(task).is_some()) {
+fn servers(
+    context: &Context,
+    state: &State,
+    tasks: [&TaskName; 2],
+) -> Result<Option<Direction>, Rejected> {
+    let (task, files) = if let Some(task) =
+        tasks.into_iter().find(|task| state.task(task).is_some())
+    {
         (task, run::files_of(context, state, task).map_err(rejected)?)
     } else if let Some(record) = tasks.into_iter().find_map(|task| state.cutover_in_force(task)) {
         (&record.cutover.task, record.subtasks.clone())
@@ -164,9 +199,12 @@ fn servers(context: &Context, state: &State, tasks: [&TaskName; 2]) -> Result<Op
         return Ok(None);
     };
     let target =
-        run::migration(context, task, &files, Options::default(), watch::Sender::default()).map_err(rejected)?.target;
-    let [files] = <[_; 1]>::try_from(files)
-        .map_err(|all| refused(DriverProblem::SeveralSources { task: task.to_string(), n_sources: all.len() }))?;
+        run::migration(context, task, &files, Options::default(), watch::Sender::default())
+            .map_err(rejected)?
+            .target;
+    let [files] = <[_; 1]>::try_from(files).map_err(|all| {
+        refused(DriverProblem::SeveralSources { task: task.to_string(), n_sources: all.len() })
+    })?;
     let source = SourceConfig::parse(files.source_file.as_str()).and_then(|it| it.0.database(None));
     if target.has_several_addresses() || source.is_ok_and(|it| it.has_several_addresses()) {
         return Err(refused(DriverProblem::SeveralAddresses { task: task.to_string() }));
@@ -182,15 +220,19 @@ mod tests {
 
     #[test]
     fn a_proxy_gets_the_authorities_of_a_bundle_and_no_key() {
-        let block = |kind: &str, body: &str| format!("-----BEGIN {kind}-----\n{body}\n-----END {kind}-----\n");
-        let [first, key, second] = [block("CERTIFICATE", "AA"), block("PRIVATE KEY", "BB"), block("CERTIFICATE", "CC")];
+        let block = |kind: &str, body: &str| {
+            format!("-----BEGIN {kind}-----\n{body}\n-----END {kind}-----\n")
+        };
+        let [first, key, second] =
+            [block("CERTIFICATE", "AA"), block("PRIVATE KEY", "BB"), block("CERTIFICATE", "CC")];
         let tls = TlsConfig {
             ca_pem: Some(format!("{key}{first}{key}{second}").into()),
             key_pem: Some(PrivateKey(key.into())),
             verify_identity: true,
             ..TlsConfig::default()
         };
-        let sent = server(DbConfig { host: "db".into(), port: 7, tls: Some(tls), ..DbConfig::default() });
+        let sent =
+            server(DbConfig { host: "db".into(), port: 7, tls: Some(tls), ..DbConfig::default() });
         let ca_pem = Some(format!("{first}{second}").into());
         let expected = Verification { ca_pem, verify_identity: true, ..Verification::default() };
         assert_eq!(sent, Server { address: "db:7".into(), tls: Some(expected) });

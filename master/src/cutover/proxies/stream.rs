@@ -1,12 +1,14 @@
-//! One proxy's stream to the leader. It pushes the directive whenever the log changes it, and records the reports. The end
-//! of a stream changes nothing in the replicated state: the proxy may still be forwarding.
+//! One proxy's stream to the leader. It pushes the directive whenever the log changes it, and
+//! records the reports. The end of a stream changes nothing in the replicated state: the proxy may
+//! still be forwarding.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_access::audit::Outcome;
 use dm_model::TaskName;
 use dm_proto::proxy::{
-    Answer, Hello, ProxyMessage, Question, Rejected, Report, leader_message::Body as Down, proxy_message::Body as Up,
+    Answer, Hello, ProxyMessage, Question, Rejected, Report, leader_message::Body as Down,
+    proxy_message::Body as Up,
 };
 use dm_proxy_gate::Status;
 use dm_state::{Command, command::DetachProxies, record::Proxy};
@@ -33,8 +35,8 @@ pub(crate) const OUTBOX: usize = 256;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Serves a stream until it ends, the caller's rule is revoked, or this master no longer leads. `audit` is called when the
-/// proxy has attached, or was denied its task.
+/// Serves a stream until it ends, the caller's rule is revoked, or this master no longer leads.
+/// `audit` is called when the proxy has attached, or was denied its task.
 pub(crate) async fn serve(
     context: &Context,
     caller: &Caller,
@@ -42,13 +44,17 @@ pub(crate) async fn serve(
     outbox: mpsc::Sender<Down>,
     audit: impl FnOnce(&Hello, Outcome),
 ) {
-    let Ok(Ok(Some(ProxyMessage { body: Some(Up::Hello(hello)) }))) = timeout(SILENCE, inbox.message()).await else {
+    let Ok(Ok(Some(ProxyMessage { body: Some(Up::Hello(hello)) }))) =
+        timeout(SILENCE, inbox.message()).await
+    else {
         return;
     };
     let reject = |rejected: Rejected| {
-        let leader_addr = context.cluster.leader().map(|leader| leader.api_addr).unwrap_or_default();
+        let leader_addr =
+            context.cluster.leader().map(|leader| leader.api_addr).unwrap_or_default();
         let master_addrs = context.cluster.client_addresses();
-        let _gone = outbox.try_send(Down::Rejected(Rejected { leader_addr, master_addrs, ..rejected }));
+        let _gone =
+            outbox.try_send(Down::Rejected(Rejected { leader_addr, master_addrs, ..rejected }));
     };
     let Some(leading) = context.leading.borrow().clone() else {
         return reject(membership::rejected(Error::LeadershipLost));
@@ -66,7 +72,8 @@ pub(crate) async fn serve(
     audit(&hello, Outcome::Done);
     let _gone = outbox.try_send(Down::Welcome(welcome));
     info!(%task, proxy = proxy.name, addr = proxy.address, "proxy attached");
-    let conversation = converse(&leading, &task, &proxy, hello.version.clone(), inbox, &outbox, &authorize);
+    let conversation =
+        converse(&leading, &task, &proxy, hello.version.clone(), inbox, &outbox, &authorize);
     leading.cancel.run_until_cancelled(conversation).await;
     leading.proxies.0.send_modify(|all| all.retain(|_, link| !link.questions.is_closed()));
     // A stream that just ends confirms a goodbye.
@@ -106,7 +113,8 @@ async fn converse(
         // Every log entry wakes this loop, so a revocation ends the stream at once.
         authorize().ok()?;
         let state = leading.cluster.local();
-        let directive = state.route(task).filter(|route| route.proxies.contains(proxy))?.directive(&state);
+        let directive =
+            state.route(task).filter(|route| route.proxies.contains(proxy))?.directive(&state);
         if sent.replace(directive) != Some(directive) {
             outbox.try_send(Down::Directive(json(&directive))).ok()?;
         }
@@ -143,7 +151,10 @@ async fn converse(
                     }
                     Up::Goodbye(_) => {
                         let instances = vec![proxy.instance_uuid.clone()];
-                        leading.propose(Command::DetachProxies(DetachProxies { instances })).await.ok()?;
+                        leading
+                            .propose(Command::DetachProxies(DetachProxies { instances }))
+                            .await
+                            .ok()?;
                     }
                     Up::Hello(_) => return None,
                 }

@@ -1,4 +1,5 @@
-//! The request of `dmctl prepare`. Its passwords are in no proposal and no audit record, so they reach no disk.
+//! The request of `dmctl prepare`. Its passwords are in no proposal and no audit record, so they
+//! reach no disk.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -41,14 +42,21 @@ pub(crate) async fn prepare(
     request: pb::PrepareRequest,
 ) -> Result<pb::PrepareResponse, ApiError> {
     let state = leading.read().await?;
-    let Subject { task, subtasks, rollback } = Box::pin(subject(context, &state, &request.task)).await?;
+    let Subject { task, subtasks, rollback } =
+        Box::pin(subject(context, &state, &request.task)).await?;
     let options = Options { accounts: request.accounts, rollback, ..Options::default() };
-    let mut migration = run::migration(context, &task, &subtasks, options, watch::Sender::default())?;
-    migration.options.accepted = acceptances::update(leading, &state, &migration, &BTreeSet::new()).await?;
+    let mut migration =
+        run::migration(context, &task, &subtasks, options, watch::Sender::default())?;
+    migration.options.accepted =
+        acceptances::update(leading, &state, &migration, &BTreeSet::new()).await?;
     let own_locks = run::locked_accounts(&state, &migration.target.address());
     let adoption = if request.adopt { Adoption::Adopt } else { Adoption::Refuse };
-    let preparation =
-        Preparation { migration: &migration, own_locks: &own_locks, adoption, is_set_by_sessions: &|_| false };
+    let preparation = Preparation {
+        migration: &migration,
+        own_locks: &own_locks,
+        adoption,
+        is_set_by_sessions: &|_| false,
+    };
     let mut preview = Box::pin(preparation.preview()).await.map_err(failed)?;
     // Reading the application's statements takes time, and matters only if a setting differs.
     let mut recorded = None;
@@ -58,11 +66,18 @@ pub(crate) async fn prepare(
         let last = leading.statements.last(&task);
         let throttles = evaluation::throttles(&state, &task);
         let proxied = leading.proxies.workloads(&state, &task).await;
-        let check =
-            dm_statement_check::checklist_item(&migration, &inventory, &status, throttles, proxied, last.as_deref());
+        let check = dm_statement_check::checklist_item(
+            &migration,
+            &inventory,
+            &status,
+            throttles,
+            proxied,
+            last.as_deref(),
+        );
         recorded = Some(Box::pin(check).await.1);
     }
-    let is_set_by_sessions = |name: &str| recorded.as_ref().is_some_and(|report| report.is_set_by_sessions(name));
+    let is_set_by_sessions =
+        |name: &str| recorded.as_ref().is_some_and(|report| report.is_set_by_sessions(name));
     let preparation = Preparation { is_set_by_sessions: &is_set_by_sessions, ..preparation };
     if request.dry_run {
         if recorded.is_some() {
@@ -75,7 +90,11 @@ pub(crate) async fn prepare(
         plan: request.plan,
         changes_settings: request.change_settings,
         administrator: administrator.map(|user| (user, Password(request.administrator_password))),
-        passwords: request.passwords.into_iter().map(|given| (given.account, Password(given.password))).collect(),
+        passwords: request
+            .passwords
+            .into_iter()
+            .map(|given| (given.account, Password(given.password)))
+            .collect(),
     };
     Ok(response(Box::pin(preparation.apply(&consent)).await.map_err(failed)?))
 }
@@ -83,18 +102,27 @@ pub(crate) async fn prepare(
 /// After a cutover the plan runs the other way, with the same files as the rollback.
 async fn subject(context: &Context, state: &State, name: &str) -> Result<Subject, ApiError> {
     let opposite = reverse_name(name);
-    let tasks = Vec::from_iter([name, opposite.as_str()].into_iter().filter_map(|name| TaskName::parse(name).ok()));
+    let tasks = Vec::from_iter(
+        [name, opposite.as_str()].into_iter().filter_map(|name| TaskName::parse(name).ok()),
+    );
     // The accounts of both sides are in flux while a write block is imposed or lifted.
-    if let Some(task) = tasks.iter().find(|task| state.cutover(task).is_some_and(|record| !record.cutover.is_settled()))
+    if let Some(task) = tasks
+        .iter()
+        .find(|task| state.cutover(task).is_some_and(|record| !record.cutover.is_settled()))
     {
-        return Err(Rejection::CutoverRefuses { task: task.clone(), refusal: EventRefusal::Unsettled }.into());
+        return Err(Rejection::CutoverRefuses {
+            task: task.clone(),
+            refusal: EventRefusal::Unsettled,
+        }
+        .into());
     }
     let in_force = TaskName::parse(name).ok().and_then(|task| state.cutover_in_force(&task));
     let (task, rollback) = match (in_force, existing_task(state, &opposite).ok()) {
         (None, _) => (existing_task(state, name)?, None),
         (Some(_), Some(reverse_task)) => (reverse_task, Some(Method::Reverse)),
         (Some(record), None) => {
-            let files = Box::pin(comparison::swapped_files(context, record)).await.map_err(failed)?;
+            let files =
+                Box::pin(comparison::swapped_files(context, record)).await.map_err(failed)?;
             return Ok(Subject {
                 task: record.opposite.clone(),
                 subtasks: vec![files],
@@ -117,7 +145,8 @@ fn response(preview: Preview) -> pb::PrepareResponse {
         needs_administrator: preview.lacks_privileges,
         findings: preview.findings.iter().map(|finding| status::finding(finding, None)).collect(),
         scripts: Vec::from_iter(
-            has_script.then(|| pb::CutoverScript { name: "accounts".to_owned(), text: preview.script }),
+            has_script
+                .then(|| pb::CutoverScript { name: "accounts".to_owned(), text: preview.script }),
         ),
         account_changes: preview.accounts,
         object_changes: preview.objects,

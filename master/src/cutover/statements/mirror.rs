@@ -1,5 +1,6 @@
-//! The requests of `dmctl mirror`, and the leader's part of a mirror: it repeats the order to the task's proxies, and
-//! collects what they have measured (ADR 120). A proxy that gets no more orders ends its mirror by itself.
+//! The requests of `dmctl mirror`, and the leader's part of a mirror: it repeats the order to the
+//! task's proxies, and collects what they have measured (ADR 120). A proxy that gets no more orders
+//! ends its mirror by itself.
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
@@ -41,7 +42,8 @@ use crate::{
 const DEFAULT_DURATION: Duration = Duration::from_secs(600);
 const MAX_DURATION: Duration = Duration::from_secs(7 * 86_400);
 const ORDER_INTERVAL: Duration = Duration::from_secs(2);
-/// A proxy needs up to 10 seconds to finish. One that hangs must not delay the others' orders for 30 seconds.
+/// A proxy needs up to 10 seconds to finish. One that hangs must not delay the others' orders for
+/// 30 seconds.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 /// How soon the mirror learns of new tables and accounts.
 const BRIEFING_INTERVAL: Duration = Duration::from_secs(60);
@@ -62,14 +64,19 @@ pub(crate) async fn operate(
     let state = leading.read().await?;
     let task = existing_task(&state, &request.task)?;
     if request.stop {
-        let mirror = leading.mirrors.last(&task).ok_or_else(|| Error::NoMirror { task: task.to_string() })?;
+        let mirror = leading
+            .mirrors
+            .last(&task)
+            .ok_or_else(|| Error::NoMirror { task: task.to_string() })?;
         mirror.stop.cancel();
         return Ok(response(&mirror));
     }
     let percent = match request.percent {
         0 => 100,
         percent @ 1..=100 => percent as u32,
-        other => return Err(Error::BadArgument { what: "percentage", text: other.to_string() }.into()),
+        other => {
+            return Err(Error::BadArgument { what: "percentage", text: other.to_string() }.into());
+        }
     };
     let duration = match request.for_ms {
         0 => DEFAULT_DURATION,
@@ -85,16 +92,21 @@ pub(crate) async fn operate(
         return Err(Error::MirrorDuringCopy { task: task.to_string() }.into());
     }
     let files = run::files_of(context, &state, &task)?;
-    let migration = run::migration(context, &task, &files, Options::default(), watch::Sender::default())?;
+    let migration =
+        run::migration(context, &task, &files, Options::default(), watch::Sender::default())?;
     let id = rand::random_range(1..u64::from(u32::MAX));
     let mirror = Arc::new(Mirror::new(id, clock::wall(), duration, leading.cancel.child_token()));
     leading.mirrors.replace(task, Arc::clone(&mirror));
     let started = response(&mirror);
     let leading = Arc::clone(leading);
     context.tasks.spawn("mirror", async move {
-        // A mirror without a verdict counts as running until it is cancelled, so a panic must cancel it.
+        // A mirror without a verdict counts as running until it is cancelled, so a panic must
+        // cancel it.
         let _ends = mirror.cancel.drop_guard_ref();
-        mirror.cancel.run_until_cancelled(Box::pin(conduct(&leading, &migration, &mirror, percent))).await;
+        mirror
+            .cancel
+            .run_until_cancelled(Box::pin(conduct(&leading, &migration, &mirror, percent)))
+            .await;
     });
     Ok(started)
 }
@@ -108,18 +120,27 @@ pub(crate) fn get(
     let task = TaskName::parse(&request.task).ok().filter(|task| view.state().task(task).is_some());
     let task = task.ok_or_else(|| ApiError::task_not_found(&request.task))?;
     let detail = if request.with_statements { Detail::Statements } else { Detail::Causes };
-    let mirror = view.leading().and_then(|leading| leading.mirrors.last(&task)).map(|last| last.to_message(detail));
+    let mirror = view
+        .leading()
+        .and_then(|leading| leading.mirrors.last(&task))
+        .map(|last| last.to_message(detail));
     Ok(pb::MirrorResponse { result: true, msg: view.note(), mirror })
 }
 
 fn response(mirror: &Mirror) -> pb::MirrorResponse {
-    pb::MirrorResponse { result: true, msg: String::new(), mirror: Some(mirror.to_message(Detail::Causes)) }
+    pb::MirrorResponse {
+        result: true,
+        msg: String::new(),
+        mirror: Some(mirror.to_message(Detail::Causes)),
+    }
 }
 
 /// The latencies of tables that lack rows or indexes mean nothing.
 fn is_copying(status: &pb::QueryStatusListResponse) -> bool {
     let mut subtasks = status.sources.iter().flat_map(|source| &source.sub_task_status);
-    subtasks.any(|subtask| matches!(subtask.phase(), State::CheckingDump | State::Copying | State::Indexing))
+    subtasks.any(|subtask| {
+        matches!(subtask.phase(), State::CheckingDump | State::Copying | State::Indexing)
+    })
 }
 
 /// Runs the mirror to its end, and publishes the verdict or the error.
@@ -140,23 +161,32 @@ async fn conduct(leading: &LeaderState, migration: &Migration, mirror: &Mirror, 
 async fn read_briefing(migration: &Migration) -> dm_cutover::Result<Briefing> {
     let source = migration.sources.first().expect("invariant: a migration has a source");
     let catalog = Box::pin(mirror_catalog(migration, source)).await?;
-    Ok(Briefing { catalog, hashes: Box::pin(checklist::application_hashes(migration, source)).await? })
+    Ok(Briefing {
+        catalog,
+        hashes: Box::pin(checklist::application_hashes(migration, source)).await?,
+    })
 }
 
-/// It runs beside the orders, because reading thousands of tables can take longer than a proxy waits for one.
+/// It runs beside the orders, because reading thousands of tables can take longer than a proxy
+/// waits for one.
 async fn refresh(migration: &Migration, briefing: &watch::Sender<Arc<Briefing>>) -> Infallible {
     loop {
         sleep(BRIEFING_INTERVAL).await;
         match Box::pin(read_briefing(migration)).await {
             Ok(fresh) => drop(briefing.send_replace(Arc::new(fresh))),
             Err(failure) => {
-                warn!(task = %migration.task, error = %failure.to_report(), "mirror keeps its list of tables");
+                warn!(
+                    task = %migration.task,
+                    error = %failure.to_report(),
+                    "mirror keeps its list of tables"
+                );
             }
         }
     }
 }
 
-/// Orders the attached proxies until the time is over, an operator stops the mirror, or a cutover begins.
+/// Orders the attached proxies until the time is over, an operator stops the mirror, or a cutover
+/// begins.
 async fn collect(
     leading: &LeaderState,
     migration: &Migration,
@@ -176,15 +206,24 @@ async fn collect(
         }
         let briefing = Arc::clone(&briefings.borrow_and_update());
         let state = leading.cluster.local();
-        let is_cutting_over = state.cutover(task).is_some_and(|record| !record.cutover.is_settled());
-        let finish = is_cutting_over || mirror.stop.is_cancelled() || began.elapsed() >= mirror.duration;
+        let is_cutting_over =
+            state.cutover(task).is_some_and(|record| !record.cutover.is_settled());
+        let finish =
+            is_cutting_over || mirror.stop.is_cancelled() || began.elapsed() >= mirror.duration;
         let proxies = attached(&state, task);
         let orders = proxies.iter().map(|proxy| {
-            let catalog = (!briefed.contains(&proxy.instance_uuid)).then(|| briefing.catalog.clone());
-            send(leading, proxy, MirrorOrder { id: mirror.id, percent, catalog, finish }, &briefing.hashes)
+            let catalog =
+                (!briefed.contains(&proxy.instance_uuid)).then(|| briefing.catalog.clone());
+            send(
+                leading,
+                proxy,
+                MirrorOrder { id: mirror.id, percent, catalog, finish },
+                &briefing.hashes,
+            )
         });
         let answers = join_all(orders).await;
-        let have_ended = !answers.is_empty() && answers.iter().all(|answer| matches!(answer, Ok(it) if it.ended));
+        let have_ended = !answers.is_empty()
+            && answers.iter().all(|answer| matches!(answer, Ok(it) if it.ended));
         for (proxy, answer) in proxies.iter().zip(answers) {
             if answer.is_ok() {
                 briefed.insert(proxy.instance_uuid.clone());
@@ -205,7 +244,8 @@ async fn collect(
     }
 }
 
-/// Sends `order` with those of `hashes` whose logins the proxy shows. Returns its result, or why there is none.
+/// Sends `order` with those of `hashes` whose logins the proxy shows. Returns its result, or why
+/// there is none.
 async fn send(
     leading: &LeaderState,
     proxy: &Proxy,
@@ -214,7 +254,11 @@ async fn send(
 ) -> Result<MirrorResult, String> {
     let exchange = async {
         let hashes = logins::hand_out(proxy, hashes, &logins::ask(leading, proxy).await?);
-        match leading.proxies.ask(proxy, question::Body::Mirror(MirrorRequest { order: Some(order), hashes })).await {
+        match leading
+            .proxies
+            .ask(proxy, question::Body::Mirror(MirrorRequest { order: Some(order), hashes }))
+            .await
+        {
             answer::Body::Mirror(result) => Ok(result),
             answer::Body::Error(reason) => Err(reason),
             answer::Body::Census(_) | answer::Body::Logins(_) | answer::Body::Workload(_) => {
@@ -222,5 +266,7 @@ async fn send(
             }
         }
     };
-    timeout(ANSWER_LIMIT, exchange).await.unwrap_or_else(|_elapsed| Err("it does not answer".to_owned()))
+    timeout(ANSWER_LIMIT, exchange)
+        .await
+        .unwrap_or_else(|_elapsed| Err("it does not answer".to_owned()))
 }

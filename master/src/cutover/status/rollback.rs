@@ -9,26 +9,34 @@ use crate::cutover::completion::CHANGEFEED;
 
 /// The summary if the target is dead. The usual one would direct the application to it.
 pub(super) fn summary(record: &CutoverRecord, status: &pb::CutoverStatus) -> Option<String> {
-    let target = if record.cutover.is_rollback() { &status.source_side } else { &status.target_side };
+    let target =
+        if record.cutover.is_rollback() { &status.source_side } else { &status.target_side };
     let task = shell_word(record.subject().as_str());
     status.target_unreachable.then(|| {
         format!(
-            "The application was moved to {target}, which does not answer. If it is lost, `dmctl rollback {task}` \
-             says which writes are lost with it, and opens the former source."
+            "The application was moved to {target}, which does not answer. If it is lost, `dmctl \
+             rollback {task}` says which writes are lost with it, and opens the former source."
         )
     })
 }
 
-pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::CutoverAdvice> {
+pub(super) fn next_steps(
+    record: &CutoverRecord,
+    status: &pb::CutoverStatus,
+) -> Vec<pb::CutoverAdvice> {
     let cutover = &record.cutover;
     let task = shell_word(record.subject().as_str());
     let mut steps = Vec::new();
-    let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
+    let mut advise =
+        |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
     let can_add_reverse = status.operations().any(|op| op == CutoverOp::AddReverse);
     let roll_back = format!("dmctl rollback {task}");
     let add_reverse = format!("dmctl cutover reverse {task}");
     if status.target_unreachable {
-        advise("If the target is lost, open the former source. DM first says which writes that loses:", roll_back);
+        advise(
+            "If the target is lost, open the former source. DM first says which writes that loses:",
+            roll_back,
+        );
     } else if status.can_roll_back && cutover.is_rollback() {
         if cutover.undo == Some(Cause::NotReady) && !cutover.compares() {
             advise(
@@ -41,24 +49,37 @@ pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> 
     } else if status.can_roll_back {
         advise("To roll back, also if the target dies:", roll_back);
         if !status.reverse_task.is_empty() {
-            advise("To retire the former source:", format!("dmctl stop-task {}", shell_word(&status.reverse_task)));
+            advise(
+                "To retire the former source:",
+                format!("dmctl stop-task {}", shell_word(&status.reverse_task)),
+            );
         } else if can_add_reverse {
-            advise("To keep the former source current, for as long as the target has its binlog:", add_reverse);
+            advise(
+                "To keep the former source current, for as long as the target has its binlog:",
+                add_reverse,
+            );
         } else if let Some(changefeed) = cutover.files.get(CHANGEFEED) {
             advise(changefeed, String::new());
         }
     } else if status.task_restarted {
-        advise("The task has been started again. When it is in sync, cut over:", format!("dmctl cutover {task}"));
+        advise(
+            "The task has been started again. When it is in sync, cut over:",
+            format!("dmctl cutover {task}"),
+        );
     } else if cutover.is_rollback() && cutover.stage() == Stage::Done && !status.superseded {
         if !status.reverse_task.is_empty() {
-            advise("The task replicates to the target again. To cut over once more:", format!("dmctl cutover {task}"));
+            advise(
+                "The task replicates to the target again. To cut over once more:",
+                format!("dmctl cutover {task}"),
+            );
         } else if can_add_reverse {
             advise("No task replicates. To replicate to the target again:", add_reverse);
         } else {
             steps.extend(start_again(cutover, &status.source_side));
         }
     } else if cutover.stage() == Stage::Undone && cutover.undo == Some(Cause::Abandoned) {
-        let msg = "The task replicates to the target again. To overwrite the rows that were changed there:";
+        let msg = "The task replicates to the target again. To overwrite the rows that were \
+                   changed there:";
         advise(msg, format!("dmctl validation repair {task} --all"));
     } else if cutover.stage() == Stage::Undone && cutover.undo == Some(Cause::FellBack) {
         steps.extend(start_again(cutover, &status.target_side));
@@ -66,12 +87,14 @@ pub(super) fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> 
     steps
 }
 
-/// The steps to a new copy in `target`, the side that the application has left. A dropped table takes its triggers with
-/// it, but an event would write to the new copy. The master knows neither the task's file nor the URLs of `migrate`.
+/// The steps to a new copy in `target`, the side that the application has left. A dropped table
+/// takes its triggers with it, but an event would write to the new copy. The master knows neither
+/// the task's file nor the URLs of `migrate`.
 fn start_again(cutover: &Cutover, target: &str) -> Vec<pb::CutoverAdvice> {
     let msg = format!(
-        "No task replicates. To migrate again, drop the migrated tables and events in {target}. Then repeat the \
-         command that started the migration: `migrate` with --start-over, or `start-task` with --remove-meta."
+        "No task replicates. To migrate again, drop the migrated tables and events in {target}. \
+         Then repeat the command that started the migration: `migrate` with --start-over, \
+         or `start-task` with --remove-meta."
     );
     let mut steps = vec![pb::CutoverAdvice { msg, command: String::new() }];
     let mut restrictions = cutover.plan.blocks.iter().flat_map(|block| &block.restrictions);

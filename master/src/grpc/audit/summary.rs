@@ -1,6 +1,7 @@
 //! Describes any request and its result for the audit log, by protobuf reflection.
 //!
-//! A string field is hidden unless it is listed here, so a new field cannot leak a password, a statement or a row value.
+//! A string field is hidden unless it is listed here, so a new field cannot leak a password, a
+//! statement or a row value.
 
 use std::sync::LazyLock;
 
@@ -12,8 +13,10 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescr
 use serde::Deserialize;
 
 /// Fields that are shown as arguments. For a task or source file, that is only its name.
-const ARGUMENTS: &[&str] =
-    &["task", "taskName", "name", "config", "source", "sourceID", "worker", "ID", "key", "errId", "ids"];
+const ARGUMENTS: &[&str] = &[
+    "task", "taskName", "name", "config", "source", "sourceID", "worker", "ID", "key", "errId",
+    "ids",
+];
 /// String fields that are shown as flags, as all numbers and switches are.
 const FLAGS: &[&str] = &[
     "sources",
@@ -41,8 +44,8 @@ const FLAGS: &[&str] = &[
     "filename",
     "subDir",
 ];
-/// dmctl's flag for a field, where it is not the field's name: method (empty for all), field, flag (empty for an
-/// argument).
+/// dmctl's flag for a field, where it is not the field's name: method (empty for all), field, flag
+/// (empty for an argument).
 const FLAG_SPELLINGS: &[(&str, &str, &str)] = &[
     ("", "sources", "source"),
     ("", "confirmed", "yes"),
@@ -118,20 +121,24 @@ const SPELLINGS: &[(&str, &str)] = &[
 /// A request in the audit log and in the console's timeline.
 #[derive(Debug)]
 pub struct Summary {
-    /// The command line without the program's name, statements and files. Some requests have no dmctl command.
+    /// The command line without the program's name, statements and files. Some requests have no
+    /// dmctl command.
     pub command: String,
     pub(super) task: String,
 }
 
-/// Describes an encoded request of `method`, such as `operate_task`. `None` if it neither writes nor exports secrets.
+/// Describes an encoded request of `method`, such as `operate_task`. `None` if it neither writes
+/// nor exports secrets.
 pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
     let mut verb = method.replace('_', "-");
     let mut has_files = false;
     let mut arguments = Vec::new();
     let mut flags = Vec::new();
     let mut task = String::new();
-    let message = descriptor(method).and_then(|method| DynamicMessage::decode(method.input(), request).ok());
-    let options = message.as_ref().and_then(|it| it.get_field_by_name("options")?.as_message().cloned());
+    let message =
+        descriptor(method).and_then(|method| DynamicMessage::decode(method.input(), request).ok());
+    let options =
+        message.as_ref().and_then(|it| it.get_field_by_name("options")?.as_message().cloned());
     for (field, value) in message.iter().chain(&options).flat_map(DynamicMessage::fields) {
         let Some(text) = shown(&field, value) else { continue };
         match field.name() {
@@ -152,13 +159,18 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
                 option(key, limit)
             })),
             name => {
-                if name.starts_with("task") || name == "proxyTask" || (name == "name" && method.ends_with("_task")) {
+                if name.starts_with("task")
+                    || name == "proxyTask"
+                    || (name == "name" && method.ends_with("_task"))
+                {
                     task.clone_from(&text);
                 } else if let ("ID", Some((owner, _))) = (name, text.split_once("-`")) {
                     owner.clone_into(&mut task);
                 }
                 match flag_of(method, name) {
-                    Some(flag) if name.ends_with("Ms") => flags.push(option(&flag, &format!("{text}ms"))),
+                    Some(flag) if name.ends_with("Ms") => {
+                        flags.push(option(&flag, &format!("{text}ms")))
+                    }
                     Some(flag) => flags.push(option(&flag, &text)),
                     None if field.is_list() => arguments.extend(text.split(',').map(shell_word)),
                     None => arguments.push(shell_word(&text)),
@@ -173,15 +185,22 @@ pub fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
     if LISTINGS.contains(&verb.as_str()) || (method == "follow_cutover" && !has_files) {
         return None;
     }
-    let spelled = SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));
+    let spelled =
+        SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));
     // A long list must not push a switch out of a truncated record.
     flags.sort_by_key(String::len);
-    Some(Summary { command: [vec![spelled.unwrap_or(verb)], arguments, flags].concat().join(" "), task })
+    Some(Summary {
+        command: [vec![spelled.unwrap_or(verb)], arguments, flags].concat().join(" "),
+        task,
+    })
 }
 
 /// `None` for a field that is an argument.
 fn flag_of(method: &str, field: &str) -> Option<String> {
-    match FLAG_SPELLINGS.iter().find(|(of, name, _)| *name == field && (of.is_empty() || *of == method)) {
+    match FLAG_SPELLINGS
+        .iter()
+        .find(|(of, name, _)| *name == field && (of.is_empty() || *of == method))
+    {
         Some((.., flag)) => (!flag.is_empty()).then(|| (*flag).to_owned()),
         None => (!ARGUMENTS.contains(&field)).then(|| kebab_case(field.trim_end_matches("Ms"))),
     }
@@ -196,7 +215,8 @@ fn option(flag: &str, value: &str) -> String {
 /// A command has failed if its response, or the part for any source, has `result: false`.
 pub(crate) fn outcome(method: &str, response: &impl Message) -> Outcome {
     let bytes = response.encode_to_vec();
-    let message = descriptor(method).and_then(|method| DynamicMessage::decode(method.output(), &bytes[..]).ok());
+    let message = descriptor(method)
+        .and_then(|method| DynamicMessage::decode(method.output(), &bytes[..]).ok());
     message.as_ref().and_then(first_failure).unwrap_or(Outcome::Done)
 }
 
@@ -207,31 +227,50 @@ fn failure(text: &str) -> Outcome {
 
 fn first_failure(message: &DynamicMessage) -> Option<Outcome> {
     if !message.get_field_by_name("result")?.as_bool()? {
-        return Some(failure(message.get_field_by_name("msg").as_deref().and_then(Value::as_str).unwrap_or_default()));
+        return Some(failure(
+            message.get_field_by_name("msg").as_deref().and_then(Value::as_str).unwrap_or_default(),
+        ));
     }
-    message.get_field_by_name("sources")?.as_list()?.iter().filter_map(Value::as_message).find_map(first_failure)
+    message
+        .get_field_by_name("sources")?
+        .as_list()?
+        .iter()
+        .filter_map(Value::as_message)
+        .find_map(first_failure)
 }
 
 fn descriptor(method: &str) -> Option<MethodDescriptor> {
     static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-        DescriptorPool::decode(dm_proto::DESCRIPTORS).expect("invariant: the build wrote valid descriptors")
+        DescriptorPool::decode(dm_proto::DESCRIPTORS)
+            .expect("invariant: the build wrote valid descriptors")
     });
-    let (service, method) =
-        method.strip_prefix("meta_").map_or(("pb.Master", method), |method| ("dm.meta.Meta", method));
+    let (service, method) = method
+        .strip_prefix("meta_")
+        .map_or(("pb.Master", method), |method| ("dm.meta.Meta", method));
     let name = method.replace('_', "");
-    POOL.get_service_by_name(service)?.methods().find(|method| method.name().eq_ignore_ascii_case(&name))
+    POOL.get_service_by_name(service)?
+        .methods()
+        .find(|method| method.name().eq_ignore_ascii_case(&name))
 }
 
 fn shown(field: &FieldDescriptor, value: &Value) -> Option<String> {
     match value {
         Value::Bool(is_set) => Some(if *is_set { "" } else { "false" }.to_owned()),
         Value::U64(number) => Some(number.to_string()),
-        Value::EnumNumber(number) => Some(kebab_case(field.kind().as_enum()?.get_value(*number)?.name())),
+        Value::EnumNumber(number) => {
+            Some(kebab_case(field.kind().as_enum()?.get_value(*number)?.name()))
+        }
         Value::String(text) if is_file(field) => {
             Some(name_in_file(text).unwrap_or_else(|| "(invalid file)".to_owned()))
         }
-        Value::String(text) if ARGUMENTS.contains(&field.name()) || FLAGS.contains(&field.name()) => Some(text.clone()),
-        Value::List(items) => Some(items.iter().map(|item| shown(field, item)).collect::<Option<Vec<_>>>()?.join(",")),
+        Value::String(text)
+            if ARGUMENTS.contains(&field.name()) || FLAGS.contains(&field.name()) =>
+        {
+            Some(text.clone())
+        }
+        Value::List(items) => {
+            Some(items.iter().map(|item| shown(field, item)).collect::<Option<Vec<_>>>()?.join(","))
+        }
         _ => None,
     }
 }
@@ -241,7 +280,10 @@ fn is_file(field: &FieldDescriptor) -> bool {
     match field.name() {
         "config" => true,
         "task" => {
-            matches!(field.parent_message().name(), "StartTaskRequest" | "UpdateTaskRequest" | "CheckTaskRequest")
+            matches!(
+                field.parent_message().name(),
+                "StartTaskRequest" | "UpdateTaskRequest" | "CheckTaskRequest"
+            )
         }
         _ => false,
     }
@@ -259,7 +301,9 @@ fn name_in_file(text: &str) -> Option<String> {
 fn kebab_case(name: &str) -> String {
     let mut text = String::new();
     for (at, letter) in name.char_indices() {
-        text.extend((letter.is_uppercase() && name[..at].ends_with(char::is_lowercase)).then_some('-'));
+        text.extend(
+            (letter.is_uppercase() && name[..at].ends_with(char::is_lowercase)).then_some('-'),
+        );
         text.push(letter.to_ascii_lowercase());
     }
     text
@@ -286,9 +330,15 @@ mod tests {
     #[test]
     fn files_and_statements_are_hidden() {
         let start = |task: &str| {
-            command("start_task", pb::StartTaskRequest { task: task.into(), remove_meta: true, ..Default::default() })
+            command(
+                "start_task",
+                pb::StartTaskRequest { task: task.into(), remove_meta: true, ..Default::default() },
+            )
         };
-        assert_eq!(start("name: shop\ntarget-database: {password: hush}"), "start-task shop --remove-meta [shop]");
+        assert_eq!(
+            start("name: shop\ntarget-database: {password: hush}"),
+            "start-task shop --remove-meta [shop]"
+        );
         assert!(!start("hush").contains("hush"));
         let binlog = |op: pb::ErrorOp| {
             command(
@@ -306,17 +356,30 @@ mod tests {
         let unlock = |dry_run| {
             command(
                 "unlock_ddl_lock",
-                pb::UnlockDdlLockRequest { id: "a-b-`d`.`t`".into(), dry_run, ..Default::default() },
+                pb::UnlockDdlLockRequest {
+                    id: "a-b-`d`.`t`".into(),
+                    dry_run,
+                    ..Default::default()
+                },
             )
         };
-        assert_eq!([unlock(false), unlock(true)], ["shard-ddl-lock unlock 'a-b-`d`.`t`' [a-b]", ""]);
+        assert_eq!(
+            [unlock(false), unlock(true)],
+            ["shard-ddl-lock unlock 'a-b-`d`.`t`' [a-b]", ""]
+        );
     }
 
     #[test]
     fn a_failure_on_one_source_is_a_failure() {
-        let sources = vec![pb::CommonWorkerResponse { msg: "[code=38033:class=x]".into(), ..Default::default() }];
+        let sources = vec![pb::CommonWorkerResponse {
+            msg: "[code=38033:class=x]".into(),
+            ..Default::default()
+        }];
         let response = pb::OperateTaskResponse { result: true, ..Default::default() };
         assert_eq!(outcome("operate_task", &response), Outcome::Done);
-        assert_eq!(outcome("operate_task", &pb::OperateTaskResponse { sources, ..response }), Outcome::Failed(38033));
+        assert_eq!(
+            outcome("operate_task", &pb::OperateTaskResponse { sources, ..response }),
+            Outcome::Failed(38033)
+        );
     }
 }

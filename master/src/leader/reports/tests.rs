@@ -4,8 +4,8 @@ use dm_state::{
     EntryMetadata, apply,
     apply::session::SessionTakeover,
     command::{
-        Assign, BeginMove, Bootstrap, CreateTask, Expect, NewSubtask, OpenSession, PutOperator, PutSource,
-        RegisterWorker, SetDesiredStage,
+        Assign, BeginMove, Bootstrap, CreateTask, Expect, NewSubtask, OpenSession, PutOperator,
+        PutSource, RegisterWorker, SetDesiredStage,
     },
     record::{ConfigText, OperatorAction, OperatorAt, StartArguments, WatermarkRecord},
 };
@@ -30,10 +30,17 @@ fn run(state: &mut State, command: Command) -> Revision {
 fn state() -> State {
     let mut state = State::default();
     let worker = WorkerName::parse("w").unwrap();
-    run(&mut state, Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }));
     run(
         &mut state,
-        Command::RegisterWorker(RegisterWorker { name: worker.clone(), addr: "h:1".into(), ephemeral: false }),
+        Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }),
+    );
+    run(
+        &mut state,
+        Command::RegisterWorker(RegisterWorker {
+            name: worker.clone(),
+            addr: "h:1".into(),
+            ephemeral: false,
+        }),
     );
     let open = OpenSession {
         worker,
@@ -44,10 +51,18 @@ fn state() -> State {
         keepalive_ms: 0,
     };
     run(&mut state, Command::OpenSession(open));
-    let put = PutSource { source: id().source, config: ConfigText::new("source"), expect: Expect::Absent };
+    let put = PutSource {
+        source: id().source,
+        config: ConfigText::new("source"),
+        expect: Expect::Absent,
+    };
     run(&mut state, Command::PutSource(put));
-    run(&mut state, Command::Assign(Assign { source: id().source, session: SESSION, expect: None }));
-    let start = StartArguments { start_time: Some("2026-01-01 00:00:00".into()), safe_mode_duration: None };
+    run(
+        &mut state,
+        Command::Assign(Assign { source: id().source, session: SESSION, expect: None }),
+    );
+    let start =
+        StartArguments { start_time: Some("2026-01-01 00:00:00".into()), safe_mode_duration: None };
     let create = CreateTask {
         task: id().task,
         config: ConfigText::new("task"),
@@ -109,7 +124,10 @@ fn a_successor_is_told_how_far_its_task_is() {
     let statuses = Statuses::default();
     assert_eq!(reported(&state, &statuses), None, "nobody has run it");
     let progress = progress(&state, SESSION, &heartbeat);
-    run(&mut state, Command::ReportProgress(dm_state::command::ReportProgress { reports: progress }));
+    run(
+        &mut state,
+        Command::ReportProgress(dm_state::command::ReportProgress { reports: progress }),
+    );
     let former = reported(&state, &statuses).unwrap();
     assert_eq!(
         (former.unit(), former.low_watermark_file.as_str(), former.low_watermark_offset),
@@ -117,7 +135,9 @@ fn a_successor_is_told_how_far_its_task_is() {
     );
     assert_eq!(former.seconds_behind, None, "a new leader has not heard it");
     statuses.take(&state, SESSION, &heartbeat);
-    assert!(reported(&state, &statuses).unwrap().seconds_behind.is_some_and(|seconds| seconds >= 70));
+    assert!(
+        reported(&state, &statuses).unwrap().seconds_behind.is_some_and(|seconds| seconds >= 70)
+    );
 }
 
 #[test]
@@ -126,14 +146,19 @@ fn what_is_used_up_is_forgotten_once_and_only_for_the_owner() {
     let operator = *state.subtask(&id()).unwrap().operators.keys().next().unwrap();
     let used = |epoch| {
         let consumed_operators = vec![operator, OperatorId(Revision(999))];
-        let report = ObservedSubtask { consumed_operators, start_time_consumed: true, ..report(epoch) };
+        let report =
+            ObservedSubtask { consumed_operators, start_time_consumed: true, ..report(epoch) };
         commands(&state, SESSION, &heartbeat(0, &[report]), &BTreeMap::new())
     };
     let epoch = owner(&state);
     assert_eq!(
         used(epoch),
         [
-            Command::ConsumeOperators(ConsumeOperators { subtask: id(), epoch, ids: vec![operator] }),
+            Command::ConsumeOperators(ConsumeOperators {
+                subtask: id(),
+                epoch,
+                ids: vec![operator]
+            }),
             Command::ClearStartTime(ClearStartTime { subtask: id(), epoch }),
         ]
     );
@@ -144,16 +169,32 @@ fn what_is_used_up_is_forgotten_once_and_only_for_the_owner() {
 fn a_stopped_subtask_is_released_when_its_worker_knows_and_reports_it_no_more() {
     let mut state = state();
     let epoch = owner(&state);
-    let set = SetDesiredStage { task: id().task, sources: Vec::new(), desired_stage: DesiredStage::Stopped };
+    let set = SetDesiredStage {
+        task: id().task,
+        sources: Vec::new(),
+        desired_stage: DesiredStage::Stopped,
+    };
     let reported = run(&mut state, Command::SetDesiredStage(set)).0;
     let assignments = assignments::for_session(&state, SESSION);
     assert_eq!(assignments.subtasks, []);
     let [ending] = &assignments.ending[..] else { panic!("{assignments:?}") };
-    assert_eq!((ending.task.as_str(), ending.source.as_str(), ending.epoch), ("t", "s", epoch.0), "it is owned still");
+    assert_eq!(
+        (ending.task.as_str(), ending.source.as_str(), ending.epoch),
+        ("t", "s", epoch.0),
+        "it is owned still"
+    );
     let release = [Command::Release(Release { subtask: id(), epoch })];
     let none = BTreeMap::new();
-    assert_eq!(commands(&state, SESSION, &heartbeat(reported - 1, &[]), &none), [], "it does not know yet");
-    assert_eq!(commands(&state, SESSION, &heartbeat(reported, &[report(epoch)]), &none), [], "it is still at it");
+    assert_eq!(
+        commands(&state, SESSION, &heartbeat(reported - 1, &[]), &none),
+        [],
+        "it does not know yet"
+    );
+    assert_eq!(
+        commands(&state, SESSION, &heartbeat(reported, &[report(epoch)]), &none),
+        [],
+        "it is still at it"
+    );
     assert_eq!(commands(&state, SESSION, &heartbeat(reported, &[]), &none), release);
 }
 
@@ -164,11 +205,20 @@ fn a_draining_source_is_released_after_assignments_without_it() {
     let other = WorkerName::parse("other").unwrap();
     run(
         &mut state,
-        Command::RegisterWorker(RegisterWorker { name: other.clone(), addr: "h:2".into(), ephemeral: false }),
+        Command::RegisterWorker(RegisterWorker {
+            name: other.clone(),
+            addr: "h:2".into(),
+            ephemeral: false,
+        }),
     );
-    let reported = run(&mut state, Command::BeginMove(BeginMove { source: id().source, to: Some(other) })).0;
+    let reported =
+        run(&mut state, Command::BeginMove(BeginMove { source: id().source, to: Some(other) })).0;
     assert_eq!(assignments::for_session(&state, SESSION).subtasks, []);
-    assert_eq!(commands(&state, SESSION, &heartbeat(reported, &[]), &BTreeMap::new()), [], "not told yet");
+    assert_eq!(
+        commands(&state, SESSION, &heartbeat(reported, &[]), &BTreeMap::new()),
+        [],
+        "not told yet"
+    );
     let noted = BTreeMap::from([(id().source, reported)]);
     assert_eq!(commands(&state, SESSION, &heartbeat(reported - 1, &[]), &noted), []);
     assert_eq!(
@@ -181,11 +231,20 @@ fn a_draining_source_is_released_after_assignments_without_it() {
 fn a_leaving_worker_releases_what_it_reports_no_more_without_being_told() {
     let state = state();
     let epoch = owner(&state);
-    let leaving = |subtasks: &[ObservedSubtask]| Heartbeat { leaving: true, ..heartbeat(0, subtasks) };
-    assert_eq!(commands(&state, SESSION, &leaving(&[report(epoch)]), &BTreeMap::new()), [], "it is still at it");
+    let leaving =
+        |subtasks: &[ObservedSubtask]| Heartbeat { leaving: true, ..heartbeat(0, subtasks) };
+    assert_eq!(
+        commands(&state, SESSION, &leaving(&[report(epoch)]), &BTreeMap::new()),
+        [],
+        "it is still at it"
+    );
     let release = [Command::Release(Release { subtask: id(), epoch })];
     assert_eq!(commands(&state, SESSION, &leaving(&[]), &BTreeMap::new()), release);
-    assert_eq!(commands(&state, SessionId(77), &leaving(&[]), &BTreeMap::new()), [], "it is not its subtask");
+    assert_eq!(
+        commands(&state, SessionId(77), &leaving(&[]), &BTreeMap::new()),
+        [],
+        "it is not its subtask"
+    );
 }
 
 #[test]
@@ -193,8 +252,10 @@ fn a_new_leader_writes_only_progress_that_the_state_lacks() {
     let mut state = state();
     let epoch = owner(&state);
     let at = |state: &State, sequence_number: u64| {
-        let low_watermark = Some(WatermarkRecord { sequence_number, location: Location::default() });
-        let observed = ObservedSubtask { stage: Some(Stage::Running), low_watermark, ..report(epoch) };
+        let low_watermark =
+            Some(WatermarkRecord { sequence_number, location: Location::default() });
+        let observed =
+            ObservedSubtask { stage: Some(Stage::Running), low_watermark, ..report(epoch) };
         progress(state, SESSION, &heartbeat(0, &[observed]))
     };
     let n_written = |state: &State, sequence_number: u64| {
@@ -236,7 +297,10 @@ fn a_forged_report_hides_nothing_and_is_not_kept() {
     statuses.take(&state, SESSION, &heartbeat(0, &[forged]));
     assert!(statuses.latest(&id()).is_none() && statuses.latest(&unknown).is_none());
     statuses.take(&state, SESSION, &heartbeat(0, &[report(epoch)]));
-    assert_eq!(statuses.latest(&id()).map(|latest| (latest.session, latest.report.epoch)), Some((SESSION, epoch)));
+    assert_eq!(
+        statuses.latest(&id()).map(|latest| (latest.session, latest.report.epoch)),
+        Some((SESSION, epoch))
+    );
 }
 
 #[test]
@@ -252,5 +316,9 @@ fn a_goodbye_does_not_settle_what_a_target_has_not_answered() {
     assert_eq!(close, Command::CloseSession(CloseSession { session: SESSION }));
     let expire = farewell_after(&state, ObservedSubtask { unsettled: true, ..report(epoch) });
     run(&mut state, expire);
-    assert_eq!(state.subtask(&id()).unwrap().unfenced, Some(epoch), "its successor has to fence it");
+    assert_eq!(
+        state.subtask(&id()).unwrap().unfenced,
+        Some(epoch),
+        "its successor has to fence it"
+    );
 }

@@ -1,4 +1,5 @@
-//! One HTTP/1.1 POST per connection. Redirects are not followed, because they would carry the secrets elsewhere.
+//! One HTTP/1.1 POST per connection. Redirects are not followed, because they would carry the
+//! secrets elsewhere.
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
@@ -36,7 +37,8 @@ type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 /// Where and how requests are sent.
 #[derive(Clone)]
 pub(super) struct Endpoint {
-    /// `http://host:port`. The connector gets no more than this, so its errors and logs cannot contain the path.
+    /// `http://host:port`. The connector gets no more than this, so its errors and logs cannot
+    /// contain the path.
     address: Uri,
     path: String,
     headers: HeaderMap,
@@ -58,7 +60,8 @@ pub(super) enum PostError {
 impl Endpoint {
     pub(super) fn new(config: &WebhookConfig) -> Result<Self, Error> {
         let (url, address) = parse_url("url", &config.url)?;
-        let header = |key, value: &str| HeaderValue::from_str(value).map_err(|error| invalid(key, error));
+        let header =
+            |key, value: &str| HeaderValue::from_str(value).map_err(|error| invalid(key, error));
         let mut headers = HeaderMap::from_iter([
             (HOST, header("url", url.authority().map_or("", |authority| authority.as_str()))?),
             (CONTENT_TYPE, HeaderValue::from_static("application/json")),
@@ -77,10 +80,14 @@ impl Endpoint {
             None
         };
         let proxy = match config.proxy.as_ref().map(|text| parse_url("proxy", text)).transpose()? {
-            Some((url, _)) if is_https(&url) => return Err(invalid("proxy", "it must begin with http://")),
+            Some((url, _)) if is_https(&url) => {
+                return Err(invalid("proxy", "it must begin with http://"));
+            }
             proxy => proxy.map(|(_, address)| address),
         };
-        let path = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
+        let path = url
+            .query()
+            .map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
         Ok(Self { address, path, headers, tls, proxy })
     }
 
@@ -97,11 +104,17 @@ impl Endpoint {
         let mut request = Request::post(&self.path).header("idempotency-key", id).body(body)?;
         request.headers_mut().extend(self.headers.clone());
         let stream = match &self.proxy {
-            Some(proxy) => Tunnel::new(proxy.clone(), HttpConnector::new()).oneshot(self.address.clone()).await?,
+            Some(proxy) => {
+                Tunnel::new(proxy.clone(), HttpConnector::new())
+                    .oneshot(self.address.clone())
+                    .await?
+            }
             None => HttpConnector::new().oneshot(self.address.clone()).await?,
         };
         Ok(match &self.tls {
-            Some((tls, name)) => exchange(tls.connect(name.clone(), stream.into_inner()).await?, request).await?,
+            Some((tls, name)) => {
+                exchange(tls.connect(name.clone(), stream.into_inner()).await?, request).await?
+            }
             None => exchange(stream.into_inner(), request).await?,
         })
     }
@@ -121,7 +134,10 @@ pub(super) fn invalid(key: &'static str, reason: impl Display) -> Error {
     Error::Webhook { key, reason: reason.to_string() }
 }
 
-async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<String>) -> hyper::Result<StatusCode> {
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<String>,
+) -> hyper::Result<StatusCode> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let mut response = std::pin::pin!(sender.send_request(request));
     // When the connection ends, the response has either arrived or failed.
@@ -137,15 +153,19 @@ async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request<
 
 /// Returns the URL, and its host and port as `http://host:port`.
 fn parse_url(key: &'static str, text: &str) -> Result<(Uri, Uri), Error> {
-    let url = text.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+    let url =
+        text.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
     let url = url.ok_or_else(|| invalid(key, "it is not an https or http URL"))?;
-    let (host, authority) = url.authority().map_or(("", ""), |authority| (authority.host(), authority.as_str()));
+    let (host, authority) =
+        url.authority().map_or(("", ""), |authority| (authority.host(), authority.as_str()));
     if authority.contains('@') {
         return Err(invalid(key, "it must not contain a user or password"));
     }
-    let port = url.port_u16().or((authority == host).then_some(if is_https(&url) { 443 } else { 80 }));
+    let port =
+        url.port_u16().or((authority == host).then_some(if is_https(&url) { 443 } else { 80 }));
     let port = port.ok_or_else(|| invalid(key, "its port is not a number up to 65535"))?;
-    let address = format!("http://{host}:{port}").parse::<Uri>().map_err(|error| invalid(key, error))?;
+    let address =
+        format!("http://{host}:{port}").parse::<Uri>().map_err(|error| invalid(key, error))?;
     Ok((url, address))
 }
 
@@ -158,14 +178,18 @@ fn tls_connector(ca_path: Option<&str>) -> Result<TlsConnector, Error> {
     match ca_path {
         None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
         Some(path) => {
-            let pem = std::fs::read(path).map_err(|source| Error::ReadFile { path: path.to_owned(), source })?;
-            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
+            let pem = std::fs::read(path)
+                .map_err(|source| Error::ReadFile { path: path.to_owned(), source })?;
+            roots.add_parsable_certificates(
+                CertificateDer::pem_slice_iter(&pem).map_while(Result::ok),
+            );
         }
     }
     if roots.is_empty() {
         return Err(invalid("ssl-ca", "the file has no PEM certificate"));
     }
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| invalid("url", error))?;
+    let builder =
+        builder.with_safe_default_protocol_versions().map_err(|error| invalid("url", error))?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }

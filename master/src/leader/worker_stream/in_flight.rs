@@ -1,7 +1,8 @@
 //! The commands that follow from one worker's heartbeats and are being proposed.
 //!
-//! Every heartbeat asks for a command again until the command is applied. A worker that ends hundreds of subtasks sends a
-//! heartbeat for each, so without this list the number of Raft entries would be quadratic.
+//! Every heartbeat asks for a command again until the command is applied. A worker that ends
+//! hundreds of subtasks sends a heartbeat for each, so without this list the number of Raft entries
+//! would be quadratic.
 
 use std::sync::Arc;
 
@@ -35,8 +36,13 @@ mod tests {
     use super::*;
 
     fn releases(tasks: &[&str]) -> Vec<Command> {
-        let id = |task: &str| SubtaskId::new(TaskName::parse(task).unwrap(), SourceId::parse("s").unwrap());
-        tasks.iter().map(|task| Command::Release(Release { subtask: id(task), epoch: Epoch(1) })).collect()
+        let id = |task: &str| {
+            SubtaskId::new(TaskName::parse(task).unwrap(), SourceId::parse("s").unwrap())
+        };
+        tasks
+            .iter()
+            .map(|task| Command::Release(Release { subtask: id(task), epoch: Epoch(1) }))
+            .collect()
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Ownership: which session has a source, and the epochs of its subtasks.
 //!
-//! A source is placed on one session with all its subtasks. Every subtask that needs an owner gets the epoch of this
-//! entry. Subtasks of one entry share the number, which does no harm: epochs are compared only within a subtask.
+//! A source is placed on one session with all its subtasks. Every subtask that needs an owner gets
+//! the epoch of this entry. Subtasks of one entry share the number, which does no harm: epochs are
+//! compared only within a subtask.
 //!
 //! To *drain* is to finish the transactions in flight and stop.
 
@@ -17,8 +18,8 @@ use crate::{
     reply::{Expired, Grant},
 };
 
-/// Places a source. On a new session all its subtasks that need an owner get new epochs. If it stays on its session,
-/// only subtasks without an epoch get one.
+/// Places a source. On a new session all its subtasks that need an owner get new epochs. If it
+/// stays on its session, only subtasks without an epoch get one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assign {
     pub source: SourceId,
@@ -33,8 +34,9 @@ pub struct Place {
     pub session: SessionId,
 }
 
-/// Ends sessions and places their sources in one entry, so that no source is without an owner in between. The sessions
-/// always end. A source is left out when its new session has ended, or when it was placed elsewhere.
+/// Ends sessions and places their sources in one entry, so that no source is without an owner in
+/// between. The sessions always end. A source is left out when its new session has ended, or when
+/// it was placed elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireAndAssign {
     pub sessions: Vec<SessionId>,
@@ -42,30 +44,33 @@ pub struct ExpireAndAssign {
     pub reason: String,
 }
 
-/// Asks the owner to drain a source, so that it can be placed on another worker. `None` cancels the request.
+/// Asks the owner to drain a source, so that it can be placed on another worker. `None` cancels the
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginMove {
     pub source: SourceId,
     pub to: Option<WorkerName>,
 }
 
-/// The owner has ended a subtask: everything that it did is committed, and nothing follows. Refused for an old epoch.
+/// The owner has ended a subtask: everything that it did is committed, and nothing follows. Refused
+/// for an old epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub subtask: SubtaskId,
     pub epoch: Epoch,
 }
 
-/// Takes subtasks from their owner with a new epoch that belongs to nobody. The leader writes that epoch to the target
-/// before it confirms a stop or a pause for an unresponsive worker. A subtask that does not exist gets an epoch too,
-/// which is not stored: `--remove-meta` writes it to the target before the task exists.
+/// Takes subtasks from their owner with a new epoch that belongs to nobody. The leader writes that
+/// epoch to the target before it confirms a stop or a pause for an unresponsive worker. A subtask
+/// that does not exist gets an epoch too, which is not stored: `--remove-meta` writes it to the
+/// target before the task exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceOff {
     pub subtasks: Vec<SubtaskId>,
 }
 
-/// The target has this epoch, so no transaction of an older one can commit. Refused when it is not above the epoch that
-/// has to be fenced.
+/// The target has this epoch, so no transaction of an older one can commit. Refused when it is not
+/// above the epoch that has to be fenced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmFence {
     pub subtask: SubtaskId,
@@ -98,9 +103,11 @@ impl Transition for ExpireAndAssign {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
-        let mut reply = Expired { sessions: change.end_sessions(self.sessions), ..Expired::default() };
+        let mut reply =
+            Expired { sessions: change.end_sessions(self.sessions), ..Expired::default() };
         for Place { source, session } in self.places {
-            let unplaced = change.state.sources.get(&source).is_some_and(|source| source.placement.is_none());
+            let unplaced =
+                change.state.sources.get(&source).is_some_and(|source| source.placement.is_none());
             if unplaced && change.state.sessions.contains_key(&session) {
                 reply.granted.extend(change.place(&source, session));
             } else {
@@ -123,7 +130,9 @@ impl Transition for BeginMove {
         if source.placement.is_none() {
             return Err(Rejection::SourceNotPlaced { source_id: self.source });
         }
-        if let Some(name) = self.to.as_ref().filter(|name| !change.state.workers.contains_key(*name)) {
+        if let Some(name) =
+            self.to.as_ref().filter(|name| !change.state.workers.contains_key(*name))
+        {
             return Err(Rejection::WorkerUnknown { name: name.clone() });
         }
         let here = change.state.worker_of(&self.source).map(|worker| &worker.name);
@@ -204,12 +213,15 @@ impl StateUpdate<'_> {
     /// Places an existing source on a live session.
     fn place(&mut self, id: &SourceId, session: SessionId) -> Vec<Grant> {
         let index = self.index();
-        let Some(worker) = self.state.sessions.get(&session).map(|session| session.worker.clone()) else {
+        let Some(worker) = self.state.sessions.get(&session).map(|session| session.worker.clone())
+        else {
             return Vec::new();
         };
         // the worker that loses the source has to be informed, too
         self.touch_source(id);
-        let Some(source) = Arc::make_mut(&mut self.state.sources).get_mut(id) else { return Vec::new() };
+        let Some(source) = Arc::make_mut(&mut self.state.sources).get_mut(id) else {
+            return Vec::new();
+        };
         let moved = source.placement.as_ref().map(|placement| placement.session) != Some(session);
         if moved {
             source.placement = Some(Placement { session, since: index });
@@ -217,7 +229,8 @@ impl StateUpdate<'_> {
         source.last_worker = Some(worker);
         source.moving_to = None;
         self.touch_source(id);
-        let subtasks: Vec<_> = self.state.subtasks_of_source(id).map(|subtask| subtask.id.clone()).collect();
+        let subtasks: Vec<_> =
+            self.state.subtasks_of_source(id).map(|subtask| subtask.id.clone()).collect();
         let mut granted = Vec::new();
         for subtask in subtasks {
             if moved {
@@ -228,8 +241,9 @@ impl StateUpdate<'_> {
         granted
     }
 
-    /// Gives the owner of a subtask a new epoch, because its configuration has changed: it finishes its transactions in
-    /// flight and continues with the new one. A subtask that is about to move gets its epoch with the move.
+    /// Gives the owner of a subtask a new epoch, because its configuration has changed: it finishes
+    /// its transactions in flight and continues with the new one. A subtask that is about to move
+    /// gets its epoch with the move.
     pub(super) fn renew(&mut self, id: &SubtaskId) -> Option<Grant> {
         let source = self.state.sources.get(&id.source)?;
         let has_owner = self.state.subtasks.get(id)?.owner.is_some();
@@ -245,7 +259,9 @@ impl StateUpdate<'_> {
     }
 
     fn disown(&mut self, id: &SubtaskId) {
-        let Some(owner) = self.state.subtasks.get(id).and_then(|subtask| subtask.owner) else { return };
+        let Some(owner) = self.state.subtasks.get(id).and_then(|subtask| subtask.owner) else {
+            return;
+        };
         self.touch_subtask(id);
         if let Some(subtask) = self.state.subtasks.get_mut(id) {
             subtask.owner = None;
@@ -253,10 +269,11 @@ impl StateUpdate<'_> {
         }
     }
 
-    /// Gives this entry's epoch to a subtask that needs an owner and has none, if its source is placed and is not being
-    /// moved.
+    /// Gives this entry's epoch to a subtask that needs an owner and has none, if its source is
+    /// placed and is not being moved.
     pub(super) fn grant_if_placed(&mut self, id: &SubtaskId) -> Option<Grant> {
-        let source = self.state.sources.get(&id.source).filter(|source| source.moving_to.is_none())?;
+        let source =
+            self.state.sources.get(&id.source).filter(|source| source.moving_to.is_none())?;
         let session = source.placement.as_ref()?.session;
         let subtask = self.state.subtasks.get(id)?;
         if subtask.owner.is_some() || !subtask.desired_stage.needs_owner() {

@@ -1,5 +1,5 @@
-//! Begins, advances and deletes cutovers. `dm_cutover_machine` has their rules; this module keeps the cutovers of the two
-//! directions of a migration apart.
+//! Begins, advances and deletes cutovers. `dm_cutover_machine` has their rules; this module keeps
+//! the cutovers of the two directions of a migration apart.
 
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ pub struct AdvanceCutover {
 }
 
 impl AdvanceCutover {
-    /// Whether the event has the id of a finding, the evidence of an item or the item Mirror or Readers, which
-    /// older masters cannot read.
+    /// Whether the event has the id of a finding, the evidence of an item or the item Mirror or
+    /// Readers, which older masters cannot read.
     pub(crate) fn has_finding_ids(&self) -> bool {
         let has_id = |finding: &Finding| finding.id.is_some();
         let is_new = |item: &Item| {
@@ -46,8 +46,10 @@ impl AdvanceCutover {
                 || item.evidence.is_some()
                 || item.findings.iter().any(has_id)
         };
-        matches!(&self.event, Event::Checked { checklist, .. } if checklist.items.iter().any(is_new))
-            || matches!(&self.event, Event::Found(findings) if findings.iter().any(has_id))
+        matches!(
+            &self.event,
+            Event::Checked { checklist, .. } if checklist.items.iter().any(is_new)
+        ) || matches!(&self.event, Event::Found(findings) if findings.iter().any(has_id))
     }
 }
 
@@ -71,7 +73,9 @@ impl State {
 
     /// The last cutover or rollback of a task.
     pub fn last_move(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
-        self.cutovers().filter(|record| record.subject() == task).max_by_key(|record| record.cutover.id)
+        self.cutovers()
+            .filter(|record| record.subject() == task)
+            .max_by_key(|record| record.cutover.id)
     }
 
     /// The cutover that a rollback of `task` would take back.
@@ -84,10 +88,12 @@ impl State {
         Some(&self.cutover(&record.opposite)?.cutover).filter(|back| back.id > record.cutover.id)
     }
 
-    /// The cutover that has moved the application to the task's target, unless the application has moved back since.
+    /// The cutover that has moved the application to the task's target, unless the application has
+    /// moved back since.
     pub fn cutover_in_force(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
-        self.cutover(task)
-            .filter(|it| it.cutover.is_committed() && !self.later_opposite(it).is_some_and(Cutover::is_committed))
+        self.cutover(task).filter(|it| {
+            it.cutover.is_committed() && !self.later_opposite(it).is_some_and(Cutover::is_committed)
+        })
     }
 }
 
@@ -99,7 +105,8 @@ impl Transition for BeginCutover {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Self { task, opposite, term, options, subtasks, target_address } = self;
         for name in [&task, &opposite] {
-            if let Some(running) = change.state.cutover(name).filter(|it| !it.cutover.is_settled()) {
+            if let Some(running) = change.state.cutover(name).filter(|it| !it.cutover.is_settled())
+            {
                 return Err(Rejection::CutoverRunning { task: running.subject().clone() });
             }
         }
@@ -134,8 +141,11 @@ impl Transition for AdvanceCutover {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Self { task, id, event } = self;
         let refused = |refusal| Rejection::CutoverRefuses { task: task.clone(), refusal };
-        let record =
-            change.state.cutover(&task).filter(|it| it.cutover.id == id).ok_or(refused(EventRefusal::Outdated))?;
+        let record = change
+            .state
+            .cutover(&task)
+            .filter(|it| it.cutover.id == id)
+            .ok_or(refused(EventRefusal::Outdated))?;
         // A proxy may have attached since the leader has counted them.
         if let (Event::Held { instances, .. }, Some(route)) = (&event, change.state.route(&task))
             && route.proxies.iter().any(|it| !instances.contains(&it.instance_uuid))
@@ -157,7 +167,8 @@ impl Transition for AdvanceCutover {
                 let awaits_target = back.step == Some(Step::Unblock) && back.commit_point.is_none();
                 let needs_no_target = matches!(
                     event,
-                    Event::Undo(Cause::FellBack) | Event::Discard(Discard { cause: Cause::FellBack, .. })
+                    Event::Undo(Cause::FellBack)
+                        | Event::Discard(Discard { cause: Cause::FellBack, .. })
                 );
                 if !(awaits_target && needs_no_target) {
                     return Err(Rejection::CutoverRunning { task: task.clone() });
@@ -176,9 +187,11 @@ impl Transition for AdvanceCutover {
         }
         // The same entry that lets the repair write also keeps the former source from being opened.
         if record.cutover.step == Some(Step::Repair)
-            && let Some(forward) = change.state.cutover(&record.opposite).filter(|it| !it.cutover.has_repair_begun)
+            && let Some(forward) =
+                change.state.cutover(&record.opposite).filter(|it| !it.cutover.has_repair_begun)
         {
-            let mut forward = CutoverRecord { revision: record.revision, ..CutoverRecord::clone(forward) };
+            let mut forward =
+                CutoverRecord { revision: record.revision, ..CutoverRecord::clone(forward) };
             forward.cutover.has_repair_begun = true;
             change.put_cutover(forward);
         }
@@ -193,19 +206,28 @@ impl Transition for ForgetCutover {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
-        let Some(record) = change.state.cutover(&self.task).filter(|it| it.revision == self.revision).cloned() else {
-            return Err(Rejection::CutoverRefuses { task: self.task, refusal: EventRefusal::Outdated });
+        let Some(record) =
+            change.state.cutover(&self.task).filter(|it| it.revision == self.revision).cloned()
+        else {
+            return Err(Rejection::CutoverRefuses {
+                task: self.task,
+                refusal: EventRefusal::Outdated,
+            });
         };
         // An operator has finished or undone it by hand, so the side is unknown.
         if record.cutover.order().is_some() {
             if change.state.route(&self.task).is_some_and(|it| !it.proxies.is_empty()) {
-                return Err(Rejection::CutoverRefuses { task: self.task, refusal: EventRefusal::ProxiesAttached });
+                return Err(Rejection::CutoverRefuses {
+                    task: self.task,
+                    refusal: EventRefusal::ProxiesAttached,
+                });
             }
             change.remove_route(&self.task);
         }
         let cutovers = Arc::make_mut(&mut change.state.cutovers);
         // A cutover that this one has superseded must not come into force again.
-        let is_older = cutovers.get(&record.opposite).is_some_and(|it| it.cutover.id < record.cutover.id);
+        let is_older =
+            cutovers.get(&record.opposite).is_some_and(|it| it.cutover.id < record.cutover.id);
         if is_older && record.cutover.is_committed() {
             cutovers.remove(&record.opposite);
         }
@@ -216,7 +238,8 @@ impl Transition for ForgetCutover {
 }
 
 impl StateUpdate<'_> {
-    /// The servers may have changed in any way since a backup, so no leader continues its cutovers by itself.
+    /// The servers may have changed in any way since a backup, so no leader continues its cutovers
+    /// by itself.
     pub(super) fn suspend_cutovers(&mut self) {
         for record in Arc::make_mut(&mut self.state.cutovers).values_mut() {
             Arc::make_mut(record).cutover.expire();
@@ -225,6 +248,7 @@ impl StateUpdate<'_> {
 
     fn put_cutover(&mut self, record: CutoverRecord) {
         self.touched.cutovers.insert(record.cutover.task.clone());
-        Arc::make_mut(&mut self.state.cutovers).insert(record.cutover.task.clone(), Arc::new(record));
+        Arc::make_mut(&mut self.state.cutovers)
+            .insert(record.cutover.task.clone(), Arc::new(record));
     }
 }

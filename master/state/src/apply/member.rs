@@ -17,8 +17,8 @@ pub const MAX_FOUNDERS: usize = 99;
 /// The first node id of masters that join. It is above those of all founders.
 pub const FIRST_JOINER: u64 = 1000;
 
-/// Creates the cluster's identity and registers the founding masters as nodes 1..n, sorted by name, as Raft does. If it
-/// is repeated with the same id, nothing changes.
+/// Creates the cluster's identity and registers the founding masters as nodes 1..n, sorted by name,
+/// as Raft does. If it is repeated with the same id, nothing changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
     pub cluster_id: ClusterId,
@@ -37,8 +37,8 @@ pub struct SetClusterVersion {
     pub version: u32,
 }
 
-/// The first command after a restore from a backup. All later epochs are greater than those of the lost cluster. Ends
-/// every session.
+/// The first command after a restore from a backup. All later epochs are greater than those of the
+/// lost cluster. Ends every session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BumpIncarnation {
     pub tasks: RestoredTasks,
@@ -51,9 +51,9 @@ pub enum RestoredTasks {
     Keep,
 }
 
-/// Registers a master and gives it a node id: founders have theirs, others get `1000 + index`. The same name with the
-/// same store keeps its id, and its addresses are updated. The same name with another store is refused: an empty store
-/// must not vote again under an old id.
+/// Registers a master and gives it a node id: founders have theirs, others get `1000 + index`. The
+/// same name with the same store keeps its id, and its addresses are updated. The same name with
+/// another store is refused: an empty store must not vote again under an old id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterMaster {
     pub name: MasterName,
@@ -176,12 +176,20 @@ impl Transition for RegisterMaster {
         if change.state.is_store_retired(&self.store_uuid) {
             return Err(Rejection::MasterStoreRetired { store_uuid: self.store_uuid });
         }
-        let holder = change.state.masters().find(|master| master.store_uuid.as_ref() == Some(&self.store_uuid));
+        let holder = change
+            .state
+            .masters()
+            .find(|master| master.store_uuid.as_ref() == Some(&self.store_uuid));
         if let Some(holder) = holder.filter(|holder| holder.name != self.name) {
-            return Err(Rejection::MasterStoreTaken { store_uuid: self.store_uuid, name: holder.name.clone() });
+            return Err(Rejection::MasterStoreTaken {
+                store_uuid: self.store_uuid,
+                name: holder.name.clone(),
+            });
         }
         let known = change.state.masters.get(&self.name);
-        if let Some(known) = known.and_then(|master| master.store_uuid.as_ref()).filter(|u| **u != self.store_uuid) {
+        if let Some(known) =
+            known.and_then(|master| master.store_uuid.as_ref()).filter(|u| **u != self.store_uuid)
+        {
             return Err(Rejection::MasterStoreDiffers {
                 known: known.clone(),
                 name: self.name,

@@ -19,8 +19,8 @@ pub struct PutMeta {
     pub value: Vec<u8>,
 }
 
-/// Writes only if the present value is `expect`; `None` means that there is no such key. Otherwise it is refused, with
-/// the revision of the present value.
+/// Writes only if the present value is `expect`; `None` means that there is no such key. Otherwise
+/// it is refused, with the revision of the present value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CasMeta {
     pub key: String,
@@ -52,7 +52,9 @@ impl Transition for CasMeta {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let present = change.state.meta(&self.key);
         if present.map(|present| &present.value) != self.expect.as_ref() {
-            return Err(Rejection::MetaDiffers { present: present.map(|present| present.revision) });
+            return Err(Rejection::MetaDiffers {
+                present: present.map(|present| present.revision),
+            });
         }
         change.write_meta(self.key, self.value)
     }
@@ -75,7 +77,9 @@ impl Transition for DeleteMeta {
 
 impl StateUpdate<'_> {
     fn write_meta(&mut self, key: String, value: Vec<u8>) -> Result<Reply, Rejection> {
-        for (what, n_bytes, max_bytes) in [("key", key.len(), MAX_KEY_BYTES), ("value", value.len(), MAX_VALUE_BYTES)] {
+        for (what, n_bytes, max_bytes) in
+            [("key", key.len(), MAX_KEY_BYTES), ("value", value.len(), MAX_VALUE_BYTES)]
+        {
             if n_bytes > max_bytes {
                 let n_bytes = n_bytes as u64;
                 let max_bytes = max_bytes as u64;
@@ -84,7 +88,10 @@ impl StateUpdate<'_> {
         }
         let n_keys = self.state.meta.len();
         if n_keys >= MAX_KEYS && !self.state.meta.contains_key(&key) {
-            return Err(Rejection::TooMany { what: "key-value space".to_owned(), present: n_keys as u64 });
+            return Err(Rejection::TooMany {
+                what: "key-value space".to_owned(),
+                present: n_keys as u64,
+            });
         }
         let value = MetaValue { value, revision: self.index() };
         self.state.meta_bytes += n_bytes(&key, Some(&value));

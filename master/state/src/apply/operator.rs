@@ -12,7 +12,8 @@ use crate::{
     state::limits::MAX_OPERATORS,
 };
 
-/// Stores an operator (`binlog skip`, `replace` or `inject`). A second one for the same position replaces the first.
+/// Stores an operator (`binlog skip`, `replace` or `inject`). A second one for the same position
+/// replaces the first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutOperator {
     pub subtask: SubtaskId,
@@ -36,7 +37,8 @@ pub enum Selection {
     All,
 }
 
-/// The owner has used these operators or table commands. Refused for an old epoch; unknown ids are ignored.
+/// The owner has used these operators or table commands. Refused for an old epoch; unknown ids are
+/// ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumeOperators {
     pub subtask: SubtaskId,
@@ -52,14 +54,19 @@ impl Transition for PutOperator {
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let subtask = change.subtask(&self.subtask)?;
         match &self.action {
-            OperatorAction::Replace(statements) | OperatorAction::Inject(statements) if statements.is_empty() => {
+            OperatorAction::Replace(statements) | OperatorAction::Inject(statements)
+                if statements.is_empty() =>
+            {
                 return Err(Rejection::OperatorWithoutStatement { subtask: self.subtask });
             }
             OperatorAction::Skip | OperatorAction::Replace(_) | OperatorAction::Inject(_) => {}
         }
         let n_others = subtask.operators.values().filter(|operator| operator.at != self.at).count();
         if n_others >= MAX_OPERATORS {
-            return Err(Rejection::TooMany { what: "operators".to_owned(), present: n_others as u64 });
+            return Err(Rejection::TooMany {
+                what: "operators".to_owned(),
+                present: n_others as u64,
+            });
         }
         let id = OperatorId(change.index());
         change.touch_subtask(&self.subtask);

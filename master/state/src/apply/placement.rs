@@ -1,4 +1,5 @@
-//! Orders of operators about placement: which workers must be empty, and whether loads are balanced.
+//! Orders of operators about placement: which workers must be empty, and whether loads are
+//! balanced.
 //!
 //! These Raft commands only store the setting; the leader's scheduler then moves the sources.
 
@@ -10,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::{StateUpdate, Transition};
 use crate::{Rejection, Reply};
 
-/// `drain-worker`. It also holds after a restart of the worker, until it is cancelled or the worker is removed from the
-/// cluster.
+/// `drain-worker`. It also holds after a restart of the worker, until it is cancelled or the worker
+/// is removed from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDrained {
     pub worker: WorkerName,

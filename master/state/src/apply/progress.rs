@@ -9,8 +9,9 @@ use crate::{
     record::{Chunks, ReportedProgress, WatermarkRecord},
 };
 
-/// Progress that the leader has collected from workers. Reports of old epochs are ignored. A lower watermark never
-/// replaces a higher one of the same incarnation. If it is repeated, only the time changes.
+/// Progress that the leader has collected from workers. Reports of old epochs are ignored. A lower
+/// watermark never replaces a higher one of the same incarnation. If it is repeated, only the time
+/// changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportProgress {
     pub reports: Vec<ProgressReport>,
@@ -54,12 +55,13 @@ impl StateUpdate<'_> {
         let reported_at = self.metadata.time;
         let Some(subtask) = self.state.subtasks.get_mut(&report.subtask) else { return };
         let known = subtask.progress.take();
-        // after a restore the target decides how far the subtask is, so the watermark of an older incarnation does not
-        // count
+        // after a restore the target decides how far the subtask is, so the watermark of an older
+        // incarnation does not count
         let bound = known
             .filter(|known| known.epoch.incarnation() == report.epoch.incarnation())
             .and_then(|known| known.low_watermark);
-        let holds_target = report.low_watermark.is_some() || report.chunks.total > 0 || report.finished;
+        let holds_target =
+            report.low_watermark.is_some() || report.chunks.total > 0 || report.finished;
         let low = match (bound, report.low_watermark) {
             (Some(bound), Some(low)) if low.sequence_number < bound.sequence_number => Some(bound),
             (bound, low) => low.or(bound),
@@ -72,14 +74,17 @@ impl StateUpdate<'_> {
             chunks: report.chunks,
             reported_at,
         });
-        // this owner has read the target, so it has taken it over: no earlier one can write any more
+        // this owner has read the target, so it has taken it over: no earlier one can write any
+        // more
         if holds_target {
             subtask.unfenced = None;
             subtask.take_over = false;
         }
         if report.finished && !subtask.finished {
             subtask.finished = true;
-            self.touched.workers.extend(self.state.worker_of(&report.subtask.source).map(|worker| worker.name.clone()));
+            self.touched.workers.extend(
+                self.state.worker_of(&report.subtask.source).map(|worker| worker.name.clone()),
+            );
         }
         self.touched.tasks.insert(report.subtask.task.clone());
         self.touched.subtasks.insert(report.subtask);

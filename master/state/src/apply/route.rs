@@ -1,4 +1,5 @@
-//! Attaches and removes proxies, and keeps their route in step with the cutovers of its two tasks (ADR 81).
+//! Attaches and removes proxies, and keeps their route in step with the cutovers of its two tasks
+//! (ADR 81).
 
 use std::sync::Arc;
 
@@ -47,7 +48,9 @@ impl State {
 impl Route {
     /// What `state` demands of the attached proxies.
     pub fn directive(&self, state: &State) -> Directive {
-        let order = [&self.task, &self.opposite].into_iter().find_map(|task| state.cutover(task)?.cutover.order());
+        let order = [&self.task, &self.opposite]
+            .into_iter()
+            .find_map(|task| state.cutover(task)?.cutover.order());
         Directive {
             incarnation: state.incarnation().0,
             revision: self.revision.0,
@@ -66,32 +69,46 @@ impl Transition for AttachProxy {
         let Self { task, opposite, proxy, is_new, servers } = self;
         let state = &*change.state;
         let cutovers = [&task, &opposite].map(|task| state.cutover(task).map(|it| &it.cutover));
-        let running = cutovers.into_iter().flatten().find(|it| it.step.is_some_and(|step| step != Step::Watch));
+        let running = cutovers
+            .into_iter()
+            .flatten()
+            .find(|it| it.step.is_some_and(|step| step != Step::Watch));
         // That cutover would not wait for this proxy.
         if let Some(cutover) = running.filter(|it| it.holds.is_none()) {
             return Err(Rejection::CutoverRunning { task: cutover.task.clone() });
         }
         let is_cut_over = |it: &Direction| state.cutover_in_force(&it.task).is_some();
-        let servers = servers.filter(|it| running.is_none() && (state.task(&it.task).is_some() || is_cut_over(it)));
+        let servers = servers
+            .filter(|it| running.is_none() && (state.task(&it.task).is_some() || is_cut_over(it)));
         let mut route = match (state.route(&task).cloned(), servers) {
             (None, None) => return Err(Rejection::TaskUnknown { task }),
             (Some(route), None) => route,
             (Some(route), Some(servers)) if !route.proxies.is_empty() => {
-                if route.has_servers(&servers) {
-                    Route { servers, ..route }
-                } else {
-                    route
-                }
+                if route.has_servers(&servers) { Route { servers, ..route } } else { route }
             }
             // Without a proxy, the application may have been moved by hand.
             (_, Some(servers)) => {
                 // A reverse task's name is that of its task with a suffix.
-                let (task, opposite) = if task < opposite { (task, opposite) } else { (opposite, task) };
-                let side = if (servers.task == task) == is_cut_over(&servers) { Side::Target } else { Side::Source };
-                Route { task, opposite, servers, side, proxies: Vec::new(), revision: change.index() }
+                let (task, opposite) =
+                    if task < opposite { (task, opposite) } else { (opposite, task) };
+                let side = if (servers.task == task) == is_cut_over(&servers) {
+                    Side::Target
+                } else {
+                    Side::Source
+                };
+                Route {
+                    task,
+                    opposite,
+                    servers,
+                    side,
+                    proxies: Vec::new(),
+                    revision: change.index(),
+                }
             }
         };
-        route.proxies.retain(|it| !(it.instance_uuid == proxy.instance_uuid || (is_new && proxy.succeeds(it))));
+        route.proxies.retain(|it| {
+            !(it.instance_uuid == proxy.instance_uuid || (is_new && proxy.succeeds(it)))
+        });
         if route.proxies.len() >= MAX_PROXIES {
             return Err(Rejection::TooMany {
                 what: "the list of the task's proxies".into(),
@@ -116,7 +133,9 @@ impl Transition for DetachProxies {
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         for route in Arc::make_mut(&mut change.state.routes).values_mut() {
-            if route.proxies.extract_if(.., |it| self.instances.contains(&it.instance_uuid)).count() > 0 {
+            if route.proxies.extract_if(.., |it| self.instances.contains(&it.instance_uuid)).count()
+                > 0
+            {
                 change.touched.routes.insert(route.task.clone());
             }
         }
@@ -130,8 +149,11 @@ impl StateUpdate<'_> {
         let task = record.cutover.task.clone();
         let Some(route) = self.state.route(&task).cloned() else { return Ok(()) };
         let files = record.subtasks.first().filter(|_| record.subtasks.len() == 1).cloned();
-        let servers =
-            files.map(|files| Direction { task: task.clone(), files, target_address: record.target_address.clone() });
+        let servers = files.map(|files| Direction {
+            task: task.clone(),
+            files,
+            target_address: record.target_address.clone(),
+        });
         match servers.filter(|it| route.has_servers(it) && route.side == route.source_of(&task)) {
             Some(servers) => {
                 if !route.proxies.is_empty() {
@@ -149,7 +171,8 @@ impl StateUpdate<'_> {
         Ok(())
     }
 
-    /// Follows an event of a cutover. The commit point changes the side, and so does taking it back.
+    /// Follows an event of a cutover. The commit point changes the side, and so does taking it
+    /// back.
     pub(super) fn advance_route(&mut self, before: &Cutover, after: &Cutover) {
         let Some(mut route) = self.state.route(&after.task).cloned() else { return };
         if before.is_committed() != after.is_committed() {

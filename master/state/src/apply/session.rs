@@ -1,7 +1,7 @@
 //! Workers and their sessions: who is registered, and who is alive.
 //!
-//! If a session ends without the worker's confirmation, its epochs are recorded as `unfenced`, because the process may
-//! still write to the target.
+//! If a session ends without the worker's confirmation, its epochs are recorded as `unfenced`,
+//! because the process may still write to the target.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -33,8 +33,8 @@ pub struct RetireWorker {
 
 /// Opens a session of a registered worker. Its id is the index of this command.
 ///
-/// If the same process has a live session already, it keeps that session and its epochs. If another process has one,
-/// the command is refused, unless `takeover` says to end that session.
+/// If the same process has a live session already, it keeps that session and its epochs. If another
+/// process has one, the command is refused, unless `takeover` says to end that session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSession {
     pub worker: WorkerName,
@@ -86,7 +86,14 @@ impl Transition for RegisterWorker {
             }
             Some(known) if known.ephemeral == ephemeral => return Ok(Reply::Done),
             Some(known) => Worker { ephemeral, ..known.clone() },
-            None => Worker { name, addr, registered: change.index(), session: None, drained: false, ephemeral },
+            None => Worker {
+                name,
+                addr,
+                registered: change.index(),
+                session: None,
+                drained: false,
+                ephemeral,
+            },
         };
         change.touched.workers.insert(worker.name.clone());
         Arc::make_mut(&mut change.state.workers).insert(worker.name.clone(), worker);
@@ -115,8 +122,12 @@ impl Transition for RetireWorker {
                 }
             }
         }
-        let workers: Vec<_> =
-            change.touched.sources.iter().filter_map(|id| Some(change.state.worker_of(id)?.name.clone())).collect();
+        let workers: Vec<_> = change
+            .touched
+            .sources
+            .iter()
+            .filter_map(|id| Some(change.state.worker_of(id)?.name.clone()))
+            .collect();
         change.touched.workers.extend(workers);
         change.touched.workers.insert(self.name);
         Ok(Reply::Done)
@@ -133,14 +144,18 @@ impl Transition for OpenSession {
             return Err(Rejection::WorkerUnknown { name: self.worker });
         };
         if let Some(other) = worker.session {
-            let instance = change.state.sessions.get(&other).map(|session| session.instance_uuid.as_str());
+            let instance =
+                change.state.sessions.get(&other).map(|session| session.instance_uuid.as_str());
             if instance == Some(self.instance_uuid.as_str()) {
                 change.touched.workers.insert(self.worker);
                 return Ok(Reply::SessionOpened { session: other, opened: Opened::Resumed });
             }
             match self.takeover {
                 SessionTakeover::Refuse => {
-                    return Err(Rejection::SessionOfOtherInstance { worker: self.worker, session: other });
+                    return Err(Rejection::SessionOfOtherInstance {
+                        worker: self.worker,
+                        session: other,
+                    });
                 }
                 SessionTakeover::EndOther => change.end_session(other, Letting::Unheard),
             }
@@ -182,22 +197,26 @@ impl Transition for ExpireSessions {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
-        Ok(Reply::Expired(Expired { sessions: change.end_sessions(self.sessions), ..Expired::default() }))
+        Ok(Reply::Expired(Expired {
+            sessions: change.end_sessions(self.sessions),
+            ..Expired::default()
+        }))
     }
 }
 
 impl StateUpdate<'_> {
     /// Ends the sessions that are alive, and returns them.
     pub(super) fn end_sessions(&mut self, sessions: Vec<SessionId>) -> Vec<SessionId> {
-        let live: BTreeSet<_> = sessions.into_iter().filter(|id| self.state.sessions.contains_key(id)).collect();
+        let live: BTreeSet<_> =
+            sessions.into_iter().filter(|id| self.state.sessions.contains_key(id)).collect();
         for session in &live {
             self.end_session(*session, Letting::Unheard);
         }
         live.into_iter().collect()
     }
 
-    /// Ends a session. Its worker is offline, its sources are not placed, and its subtasks have no owner. If the
-    /// session has ended already, nothing changes.
+    /// Ends a session. Its worker is offline, its sources are not placed, and its subtasks have no
+    /// owner. If the session has ended already, nothing changes.
     pub(super) fn end_session(&mut self, id: SessionId, letting: Letting) {
         if !self.state.sessions.contains_key(&id) {
             return;

@@ -1,7 +1,7 @@
 //! The shard-DDL locks of a task: reports of workers, and decisions of operators.
 //!
-//! Every master computes the verdicts with `dm-shard`. So a change of its rules needs a new cluster version.
-//! A task's locks adopt that version with the next report.
+//! Every master computes the verdicts with `dm-shard`. So a change of its rules needs a new cluster
+//! version. A task's locks adopt that version with the next report.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,7 +16,8 @@ use crate::{Rejection, Reply};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sharding {
     pub mode: Mode,
-    /// Also those without a subtask: a source that is stopped, or not started yet, still has rows to write.
+    /// Also those without a subtask: a source that is stopped, or not started yet, still has rows
+    /// to write.
     pub sources: BTreeSet<SourceId>,
 }
 
@@ -69,13 +70,15 @@ impl Transition for UnlockShards {
 
 impl StateUpdate<'_> {
     fn locks(&mut self, task: &TaskName) -> Result<&mut Locks, Rejection> {
-        let locks = Arc::make_mut(&mut self.state.tasks).get_mut(task).and_then(|task| task.locks.as_mut());
+        let locks =
+            Arc::make_mut(&mut self.state.tasks).get_mut(task).and_then(|task| task.locks.as_mut());
         locks.map(Arc::make_mut).ok_or_else(|| Rejection::NotSharded { task: task.clone() })
     }
 
     /// Makes the locks follow a new task file. A subtask from an earlier file still counts.
     pub(super) fn set_sharding(&mut self, task: &TaskName, sharding: Option<Sharding>) {
-        let started: Vec<_> = self.state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect();
+        let started: Vec<_> =
+            self.state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect();
         let Some(task) = Arc::make_mut(&mut self.state.tasks).get_mut(task) else { return };
         let Some(Sharding { mode, mut sources }) = sharding else {
             task.locks = None;

@@ -1,6 +1,7 @@
 //! Source configurations.
 //!
-//! These Raft commands implement `dmctl operate-source`. A new epoch makes a subtask's worker restart it.
+//! These Raft commands implement `dmctl operate-source`. A new epoch makes a subtask's worker
+//! restart it.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::{
     record::{ConfigText, Source},
 };
 
-/// Creates a source or changes its configuration. It stays on its worker. All its subtasks get new epochs and continue
-/// with the new configuration.
+/// Creates a source or changes its configuration. It stays on its worker. All its subtasks get new
+/// epochs and continue with the new configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSource {
     pub source: SourceId,
@@ -66,7 +67,8 @@ impl Transition for SetRelay {
                 present: source.config_revision,
             });
         }
-        (source.config, source.config_revision, source.is_relay_paused) = (self.config, revision, self.is_paused);
+        (source.config, source.config_revision, source.is_relay_paused) =
+            (self.config, revision, self.is_paused);
         change.touch_source(&source_id);
         Ok(Reply::Done)
     }
@@ -82,7 +84,9 @@ impl Transition for PutSource {
         match (self.expect, present) {
             (Expect::Any, _) | (Expect::Absent, None) | (Expect::Present, Some(_)) => {}
             (Expect::ChangedAt(expected), Some(present)) if expected == present => {}
-            (Expect::Absent, Some(_)) => return Err(Rejection::SourceExists { source_id: self.source }),
+            (Expect::Absent, Some(_)) => {
+                return Err(Rejection::SourceExists { source_id: self.source });
+            }
             (Expect::Present | Expect::ChangedAt(_), None) => {
                 return Err(Rejection::SourceUnknown { source_id: self.source });
             }
@@ -92,21 +96,26 @@ impl Transition for PutSource {
         }
         let revision = change.index();
         let time = change.metadata.time;
-        let source = Arc::make_mut(&mut change.state.sources).entry(self.source.clone()).or_insert_with(|| Source {
-            id: self.source.clone(),
-            config: ConfigText::default(),
-            config_revision: revision,
-            created_at: time,
-            placement: None,
-            last_worker: None,
-            moving_to: None,
-            is_relay_paused: false,
-        });
+        let source = Arc::make_mut(&mut change.state.sources)
+            .entry(self.source.clone())
+            .or_insert_with(|| Source {
+                id: self.source.clone(),
+                config: ConfigText::default(),
+                config_revision: revision,
+                created_at: time,
+                placement: None,
+                last_worker: None,
+                moving_to: None,
+                is_relay_paused: false,
+            });
         source.config = self.config;
         source.config_revision = revision;
         change.touch_source(&self.source);
-        let subtasks: Vec<_> =
-            change.state.subtasks_of_source(&self.source).map(|subtask| subtask.id.clone()).collect();
+        let subtasks: Vec<_> = change
+            .state
+            .subtasks_of_source(&self.source)
+            .map(|subtask| subtask.id.clone())
+            .collect();
         for id in subtasks {
             change.renew(&id);
         }
@@ -123,8 +132,11 @@ impl Transition for DeleteSource {
         if !change.state.sources.contains_key(&self.source) {
             return Err(Rejection::SourceUnknown { source_id: self.source });
         }
-        let tasks: Vec<_> =
-            change.state.subtasks_of_source(&self.source).map(|subtask| subtask.id.task.clone()).collect();
+        let tasks: Vec<_> = change
+            .state
+            .subtasks_of_source(&self.source)
+            .map(|subtask| subtask.id.task.clone())
+            .collect();
         if !tasks.is_empty() {
             return Err(Rejection::SourceHasTasks { source_id: self.source, tasks });
         }

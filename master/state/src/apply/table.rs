@@ -1,7 +1,8 @@
-//! Commands about single tables. They are stored until the owner has carried them out (`ConsumeOperators`).
+//! Commands about single tables. They are stored until the owner has carried them out
+//! (`ConsumeOperators`).
 //!
-//! An example is `dmctl table copy`. The owner skips ids up to the last one that it has executed, so ids must only
-//! grow. They are derived from the entry's epoch.
+//! An example is `dmctl table copy`. The owner skips ids up to the last one that it has executed,
+//! so ids must only grow. They are derived from the entry's epoch.
 
 use std::sync::Arc;
 
@@ -38,14 +39,22 @@ impl StateUpdate<'_> {
     pub(super) fn check_room(&self, id: &SubtaskId, n_commands: usize) -> Result<(), Rejection> {
         let n_all = self.subtask(id)?.table_commands.len() + n_commands;
         if n_all > MAX_TABLE_COMMANDS {
-            return Err(Rejection::TooMany { what: "the list of table commands".to_owned(), present: n_all as u64 });
+            return Err(Rejection::TooMany {
+                what: "the list of table commands".to_owned(),
+                present: n_all as u64,
+            });
         }
         Ok(())
     }
 
-    pub(super) fn push_table_commands(&mut self, id: &SubtaskId, commands: impl IntoIterator<Item = TableCommand>) {
+    pub(super) fn push_table_commands(
+        &mut self,
+        id: &SubtaskId,
+        commands: impl IntoIterator<Item = TableCommand>,
+    ) {
         self.touch_subtask(id);
-        // Like epochs, the ids also grow across a restore. The offset keeps them above those of binlog operators.
+        // Like epochs, the ids also grow across a restore. The offset keeps them above those of
+        // binlog operators.
         let floor = self.epoch().0.saturating_add(1 << Epoch::INDEX_BITS);
         let last = &mut Arc::make_mut(&mut self.state.cluster).last_table_command;
         let Some(subtask) = self.state.subtasks.get_mut(id) else { return };

@@ -17,8 +17,9 @@ use crate::{
     reply::TaskCreated,
 };
 
-/// Creates a task, or adds sources to one. Existing subtasks are not changed, and the reply names them; if all exist,
-/// the command is refused. A subtask whose source is placed gets its epoch at once, otherwise with the placement.
+/// Creates a task, or adds sources to one. Existing subtasks are not changed, and the reply names
+/// them; if all exist, the command is refused. A subtask whose source is placed gets its epoch at
+/// once, otherwise with the placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTask {
     pub task: TaskName,
@@ -45,8 +46,8 @@ impl NewSubtask {
     }
 }
 
-/// Replaces the configuration of a task and of all its subtasks, which get new epochs and continue with it. The
-/// proposer has checked that the new text may follow the old one.
+/// Replaces the configuration of a task and of all its subtasks, which get new epochs and continue
+/// with it. The proposer has checked that the new text may follow the old one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateTask {
     pub task: TaskName,
@@ -56,13 +57,14 @@ pub struct UpdateTask {
     /// `None` for a task without `shard-mode`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
-    /// Existing tables that only the new text takes in. No worker gets the text without the commands to copy them.
+    /// Existing tables that only the new text takes in. No worker gets the text without the
+    /// commands to copy them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub added: BTreeMap<SourceId, BTreeSet<TableName>>,
 }
 
-/// Replaces task files without granting new epochs. The proposer has checked that only their `throttle` sections change,
-/// which workers apply to running subtasks.
+/// Replaces task files without granting new epochs. The proposer has checked that only their
+/// `throttle` sections change, which workers apply to running subtasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThrottleTask {
     pub task: TaskName,
@@ -74,14 +76,16 @@ pub struct ThrottleTask {
     pub files: Vec<(ConfigText, Vec<SourceId>)>,
 }
 
-/// Removes subtasks of the named sources, or all when none is named. The task is removed with its last subtask.
+/// Removes subtasks of the named sources, or all when none is named. The task is removed with its
+/// last subtask.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSubtasks {
     pub task: TaskName,
     pub sources: Vec<SourceId>,
 }
 
-/// [`DeleteSubtasks`] and [`CreateTask`] in one step, so that a leader change between them cannot lose the task.
+/// [`DeleteSubtasks`] and [`CreateTask`] in one step, so that a leader change between them cannot
+/// lose the task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaceSubtasks {
     /// The sources whose subtasks are removed; may be none. No other subtask of `create` may exist.
@@ -89,9 +93,9 @@ pub struct ReplaceSubtasks {
     pub create: CreateTask,
 }
 
-/// Sets the desired stage on the named sources, or on all when none is named, and always raises `desired_revision`. A
-/// stopped subtask whose source is placed gets an epoch at once. A finished subtask stays finished. Either all subtasks
-/// change or none. The reply has the new epochs.
+/// Sets the desired stage on the named sources, or on all when none is named, and always raises
+/// `desired_revision`. A stopped subtask whose source is placed gets an epoch at once. A finished
+/// subtask stays finished. Either all subtasks change or none. The reply has the new epochs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDesiredStage {
     pub task: TaskName,
@@ -99,7 +103,8 @@ pub struct SetDesiredStage {
     pub desired_stage: DesiredStage,
 }
 
-/// The owner has used the start arguments. Refused for an old epoch; if there are none, nothing changes.
+/// The owner has used the start arguments. Refused for an old epoch; if there are none, nothing
+/// changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClearStartTime {
     pub subtask: SubtaskId,
@@ -116,8 +121,11 @@ impl Transition for CreateTask {
             return Err(Rejection::NoSources { task: self.task });
         }
         // if a source is named twice, the last arguments count
-        let asked: BTreeMap<_, _> = self.subtasks.into_iter().map(|new| (new.source.clone(), new)).collect();
-        if let Some(source) = asked.keys().find(|source| !change.state.sources.contains_key(*source)) {
+        let asked: BTreeMap<_, _> =
+            self.subtasks.into_iter().map(|new| (new.source.clone(), new)).collect();
+        if let Some(source) =
+            asked.keys().find(|source| !change.state.sources.contains_key(*source))
+        {
             return Err(Rejection::SourceUnknown { source_id: source.clone() });
         }
         let id = |source: SourceId| SubtaskId::new(self.task.clone(), source);
@@ -132,13 +140,16 @@ impl Transition for CreateTask {
         }
         let revision = change.index();
         let time = change.metadata.time;
-        let task = Arc::make_mut(&mut change.state.tasks).entry(self.task.clone()).or_insert_with(|| Task {
-            name: self.task.clone(),
-            config: ConfigText::default(),
-            config_revision: revision,
-            created_at: time,
-            locks: None,
-        });
+        let task =
+            Arc::make_mut(&mut change.state.tasks).entry(self.task.clone()).or_insert_with(|| {
+                Task {
+                    name: self.task.clone(),
+                    config: ConfigText::default(),
+                    config_revision: revision,
+                    created_at: time,
+                    locks: None,
+                }
+            });
         task.config = self.config.clone();
         task.config_revision = revision;
         change.touched.tasks.insert(self.task.clone());
@@ -183,7 +194,8 @@ impl Transition for UpdateTask {
             change.check_room(&SubtaskId::new(self.task.clone(), source.clone()), tables.len())?;
         }
         for (source, tables) in self.added {
-            let commands = tables.into_iter().map(|table| TableCommand { table, action: TableAction::Add });
+            let commands =
+                tables.into_iter().map(|table| TableCommand { table, action: TableAction::Add });
             change.push_table_commands(&SubtaskId::new(self.task.clone(), source), commands);
         }
         change.set_sharding(&self.task, self.sharding);
@@ -237,7 +249,8 @@ impl Transition for ReplaceSubtasks {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
-        // A rejected command changes nothing, so whatever could reject the creation is checked before the removal.
+        // A rejected command changes nothing, so whatever could reject the creation is checked
+        // before the removal.
         let task = self.create.task.clone();
         if self.create.subtasks.is_empty() {
             return Err(Rejection::NoSources { task });
@@ -246,7 +259,8 @@ impl Transition for ReplaceSubtasks {
             if !change.state.sources.contains_key(source) {
                 return Err(Rejection::SourceUnknown { source_id: source.clone() });
             }
-            let exists = change.state.subtasks.contains_key(&SubtaskId::new(task.clone(), source.clone()));
+            let exists =
+                change.state.subtasks.contains_key(&SubtaskId::new(task.clone(), source.clone()));
             if exists && !self.remove.contains(source) {
                 return Err(Rejection::SubtasksExist { task, sources: vec![source.clone()] });
             }
@@ -297,7 +311,11 @@ impl Transition for ClearStartTime {
 }
 
 impl StateUpdate<'_> {
-    fn check_config_revision(&self, task: &TaskName, expect: Option<Revision>) -> Result<(), Rejection> {
+    fn check_config_revision(
+        &self,
+        task: &TaskName,
+        expect: Option<Revision>,
+    ) -> Result<(), Rejection> {
         match (self.state.tasks.get(task).map(|it| it.config_revision), expect) {
             (None, _) => Err(Rejection::TaskUnknown { task: task.clone() }),
             (Some(present), Some(expected)) if present != expected => {
@@ -329,11 +347,19 @@ impl StateUpdate<'_> {
             return Err(Rejection::TaskUnknown { task: task.clone() });
         }
         if sources.is_empty() {
-            return Ok(self.state.subtasks_of_task(task).map(|subtask| subtask.id.clone()).collect());
+            return Ok(self
+                .state
+                .subtasks_of_task(task)
+                .map(|subtask| subtask.id.clone())
+                .collect());
         }
-        let ids: BTreeSet<_> = sources.into_iter().map(|source| SubtaskId::new(task.clone(), source)).collect();
-        let unknown: Vec<_> =
-            ids.iter().filter(|id| !self.state.subtasks.contains_key(id)).map(|id| id.source.clone()).collect();
+        let ids: BTreeSet<_> =
+            sources.into_iter().map(|source| SubtaskId::new(task.clone(), source)).collect();
+        let unknown: Vec<_> = ids
+            .iter()
+            .filter(|id| !self.state.subtasks.contains_key(id))
+            .map(|id| id.source.clone())
+            .collect();
         if unknown.is_empty() {
             Ok(ids.into_iter().collect())
         } else {
@@ -343,10 +369,10 @@ impl StateUpdate<'_> {
 
     /// The subtask, or why there is none.
     pub(super) fn subtask(&self, id: &SubtaskId) -> Result<&Subtask, Rejection> {
-        self.state
-            .subtasks
-            .get(id)
-            .ok_or_else(|| Rejection::SubtasksUnknown { task: id.task.clone(), sources: vec![id.source.clone()] })
+        self.state.subtasks.get(id).ok_or_else(|| Rejection::SubtasksUnknown {
+            task: id.task.clone(),
+            sources: vec![id.source.clone()],
+        })
     }
 
     /// Refuses everybody but the present owner.

@@ -21,7 +21,8 @@ pub struct CutoverRecord {
 }
 
 impl CutoverRecord {
-    /// The task that the operator has named. A rollback is stored under the name of that task's reverse task.
+    /// The task that the operator has named. A rollback is stored under the name of that task's
+    /// reverse task.
     pub fn subject(&self) -> &TaskName {
         if self.cutover.is_rollback() { &self.opposite } else { &self.cutover.task }
     }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterRecord {
     /// `None` until the first `Bootstrap`.
     pub id: Option<ClusterId>,
-    /// The cluster version that every voter is known to understand. It only grows; 0 until it is set.
+    /// The cluster version that every voter is known to understand. It only grows; 0 until it is
+    /// set.
     pub version: u32,
     /// How often the cluster was restored from a backup.
     pub incarnation: Incarnation,
@@ -29,7 +30,8 @@ pub struct MasterAddresses {
     pub client: String,
 }
 
-/// An entry of the address book: the list of masters in the replicated state, which is separate from Raft's membership.
+/// An entry of the address book: the list of masters in the replicated state, which is separate
+/// from Raft's membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Master {
     pub name: MasterName,
@@ -39,7 +41,8 @@ pub struct Master {
     pub addresses: MasterAddresses,
     /// The newest cluster version that its program knows; 0 until it has registered.
     pub knows_version: u32,
-    /// The master must not lead, as an operator has ordered. A new master with the same name does not inherit this.
+    /// The master must not lead, as an operator has ordered. A new master with the same name does
+    /// not inherit this.
     pub evicted: bool,
 }
 

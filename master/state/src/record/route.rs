@@ -42,7 +42,8 @@ pub struct Proxy {
 impl Proxy {
     /// Whether this process can only have started because `other` had freed its port.
     pub fn succeeds(&self, other: &Self) -> bool {
-        (&self.name, &self.address) == (&other.name, &other.address) && self.instance_uuid != other.instance_uuid
+        (&self.name, &self.address) == (&other.name, &other.address)
+            && self.instance_uuid != other.instance_uuid
     }
 }
 
@@ -58,9 +59,11 @@ impl Route {
         if side == self.source_of(task) { &files.address } else { target_address }
     }
 
-    /// Whether `direction` has the servers of this route. A task's name may have been used again for others.
+    /// Whether `direction` has the servers of this route. A task's name may have been used again
+    /// for others.
     pub(crate) fn has_servers(&self, direction: &Direction) -> bool {
         let source = self.source_of(&direction.task);
-        self.address(source) == direction.files.address && self.address(source.other()) == direction.target_address
+        self.address(source) == direction.files.address
+            && self.address(source.other()) == direction.target_address
     }
 }

@@ -5,7 +5,8 @@ use std::{fmt, sync::Arc};
 use dm_model::{Revision, SessionId, SourceId, UnixMillis, WorkerName};
 use serde::{Deserialize, Serialize};
 
-/// The text of a configuration. It may contain passwords, so `Debug` shows only its length. Cheap to clone.
+/// The text of a configuration. It may contain passwords, so `Debug` shows only its length. Cheap
+/// to clone.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ConfigText(pub Arc<str>);

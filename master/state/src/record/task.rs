@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use dm_model::{
-    BinlogPosition, Epoch, Location, Revision, SessionId, Stage, SubtaskId, TableName, TaskName, UnitKind, UnixMillis,
+    BinlogPosition, Epoch, Location, Revision, SessionId, Stage, SubtaskId, TableName, TaskName,
+    UnitKind, UnixMillis,
 };
 use dm_shard::Locks;
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,8 @@ impl DesiredStage {
         }
     }
 
-    /// Whether a worker has to own the subtask. A paused one keeps its owner, a stopped one needs none.
+    /// Whether a worker has to own the subtask. A paused one keeps its owner, a stopped one needs
+    /// none.
     pub fn needs_owner(self) -> bool {
         match self {
             Self::Running | Self::Paused => true,
@@ -48,7 +50,8 @@ impl fmt::Display for DesiredStage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     pub name: TaskName,
-    /// The task file of the last `CreateTask` or `UpdateTask`. A subtask keeps the text with which it was created.
+    /// The task file of the last `CreateTask` or `UpdateTask`. A subtask keeps the text with which
+    /// it was created.
     pub config: ConfigText,
     pub config_revision: Revision,
     pub created_at: UnixMillis,
@@ -60,27 +63,30 @@ pub struct Task {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subtask {
     pub id: SubtaskId,
-    /// The command that has created it. It distinguishes the subtask from an earlier one of the same name.
+    /// The command that has created it. It distinguishes the subtask from an earlier one of the
+    /// same name.
     pub created: Revision,
     pub config: ConfigText,
     pub config_revision: Revision,
     pub desired_stage: DesiredStage,
-    /// The revision of the last `SetDesiredStage`, even if the stage was the same. So a worker notices a resume of a
-    /// subtask that should run but is paused by an error.
+    /// The revision of the last `SetDesiredStage`, even if the stage was the same. So a worker
+    /// notices a resume of a subtask that should run but is paused by an error.
     pub desired_revision: Revision,
     /// Who may write for it. The owner always has the session on which the source is placed.
     pub owner: Option<OwnershipRecord>,
     /// The newest epoch that was ever given out, also to nobody (`FenceOff`). It never goes down.
     pub last_epoch: Epoch,
-    /// The newest epoch that was taken from its owner without the owner's confirmation, while no later epoch is known
-    /// to be in the target. That owner may still be writing, so a stop or a pause needs a fence first.
+    /// The newest epoch that was taken from its owner without the owner's confirmation, while no
+    /// later epoch is known to be in the target. That owner may still be writing, so a stop or a
+    /// pause needs a fence first.
     pub unfenced: Option<Epoch>,
     /// `None` until the first report.
     pub progress: Option<ReportedProgress>,
     /// Set when the full copy of a task in mode `full` is complete. Then nothing runs any more.
     pub finished: bool,
     pub start: Option<StartArguments>,
-    /// The subtask takes over rows that another cluster has left in the target. Cleared when the rows are ours.
+    /// The subtask takes over rows that another cluster has left in the target. Cleared when the
+    /// rows are ours.
     pub take_over: bool,
     /// Operators that were not used yet, oldest first.
     pub operators: BTreeMap<OperatorId, Operator>,
@@ -100,7 +106,8 @@ impl Subtask {
         self.desired_stage == DesiredStage::Stopped && self.desired_revision == self.created
     }
 
-    /// Whether somebody may still write for it: its owner, or a former one that has not confirmed its end.
+    /// Whether somebody may still write for it: its owner, or a former one that has not confirmed
+    /// its end.
     pub fn may_be_written(&self) -> bool {
         self.owner.is_some() || self.unfenced.is_some()
     }
@@ -133,8 +140,8 @@ pub struct ReportedProgress {
     pub reported_at: UnixMillis,
 }
 
-/// Every transaction up to `sequence_number` is committed in the target; `location` is where it ends in the source's
-/// binlog.
+/// Every transaction up to `sequence_number` is committed in the target; `location` is where it
+/// ends in the source's binlog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatermarkRecord {
     /// As in `dm_fence::SequenceNumber`.

@@ -19,13 +19,15 @@ pub struct Worker {
     pub ephemeral: bool,
 }
 
-/// The lease of one worker process with the leader, renewed by heartbeats. Sessions that have ended are removed.
+/// The lease of one worker process with the leader, renewed by heartbeats. Sessions that have ended
+/// are removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "Session")]
 pub struct WorkerSession {
     pub id: SessionId,
     pub worker: WorkerName,
-    /// Every start of the worker process has a new one. It is the token of the worker's port, so it is never displayed.
+    /// Every start of the worker process has a new one. It is the token of the worker's port, so it
+    /// is never displayed.
     pub instance_uuid: String,
     pub addr: String,
     /// The worker program's version text.

@@ -1,7 +1,7 @@
 //! Decides when an offline *ephemeral* worker is removed from the member list.
 //!
-//! Such a worker, for example a pod of a Deployment, usually never returns under its name. A premature removal is
-//! harmless: the worker registers again. A new leader restarts the timers.
+//! Such a worker, for example a pod of a Deployment, usually never returns under its name. A
+//! premature removal is harmless: the worker registers again. A new leader restarts the timers.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use dm_model::WorkerName;
 use super::Millis;
 use crate::record::Worker;
 
-/// A worker that restarts within this time stays drained if it was. One that returns at another address can register
-/// only afterwards, and tries that for 30 s.
+/// A worker that restarts within this time stays drained if it was. One that returns at another
+/// address can register only afterwards, and tries that for 30 s.
 const GRACE: Millis = Millis(10_000);
 
 /// Since when the leader has seen each ephemeral worker without a session.
@@ -21,14 +21,22 @@ pub struct Departures {
 }
 
 impl Departures {
-    /// Takes all registered workers, and returns those to remove. A worker is returned until it is gone or online.
-    pub fn overdue<'a>(&mut self, workers: impl IntoIterator<Item = &'a Worker>, now: Millis) -> Vec<WorkerName> {
+    /// Takes all registered workers, and returns those to remove. A worker is returned until it is
+    /// gone or online.
+    pub fn overdue<'a>(
+        &mut self,
+        workers: impl IntoIterator<Item = &'a Worker>,
+        now: Millis,
+    ) -> Vec<WorkerName> {
         self.offline_since = workers
             .into_iter()
             .filter(|worker| worker.ephemeral && worker.session.is_none())
-            .map(|worker| (worker.name.clone(), self.offline_since.get(&worker.name).copied().unwrap_or(now)))
+            .map(|worker| {
+                (worker.name.clone(), self.offline_since.get(&worker.name).copied().unwrap_or(now))
+            })
             .collect();
-        let overdue = self.offline_since.iter().filter(|(_, since)| now.0.saturating_sub(since.0) >= GRACE.0);
+        let overdue =
+            self.offline_since.iter().filter(|(_, since)| now.0.saturating_sub(since.0) >= GRACE.0);
         overdue.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -50,9 +58,14 @@ mod tests {
             ephemeral: true,
         };
         let online = Worker { session: Some(SessionId(2)), ..offline.clone() };
-        let permanent = Worker { name: WorkerName::parse("host").unwrap(), ephemeral: false, ..offline.clone() };
+        let permanent = Worker {
+            name: WorkerName::parse("host").unwrap(),
+            ephemeral: false,
+            ..offline.clone()
+        };
         let mut departures = Departures::default();
-        for (pod, now) in [(&offline, 0), (&online, 9_000), (&offline, 11_000), (&offline, 20_999)] {
+        for (pod, now) in [(&offline, 0), (&online, 9_000), (&offline, 11_000), (&offline, 20_999)]
+        {
             assert!(departures.overdue([pod, &permanent], Millis(now)).is_empty(), "at {now}");
         }
         assert_eq!(departures.overdue([&offline, &permanent], Millis(21_000)), [offline.name]);

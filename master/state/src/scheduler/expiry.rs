@@ -1,8 +1,9 @@
 //! Decides when a silent session is ended.
 //!
-//! If that is too early, it is still safe, because the fence stops the old owner, and it costs a restart. If it is too
-//! late, the tasks stand still for that time. If a worker's stream has ended and its address refuses connections, the
-//! process is dead, which is known within a moment. All times are those of the leader's monotonic clock.
+//! If that is too early, it is still safe, because the fence stops the old owner, and it costs a
+//! restart. If it is too late, the tasks stand still for that time. If a worker's stream has ended
+//! and its address refuses connections, the process is dead, which is known within a moment. All
+//! times are those of the leader's monotonic clock.
 
 use std::fmt;
 
@@ -27,11 +28,11 @@ pub struct Ttl {
     pub silent: Millis,
     /// After its stream has ended and the worker could not be reached.
     pub broken: Millis,
-    /// After its stream has ended and its address refuses connections. A worker that is alive behind a firewall
-    /// reconnects within this time.
+    /// After its stream has ended and its address refuses connections. A worker that is alive
+    /// behind a firewall reconnects within this time.
     pub refused: Millis,
-    /// How long workers may need to find a new leader. It is added to `silent` for sessions that this leader has not
-    /// heard yet, and counts alone for those whose address refuses connections.
+    /// How long workers may need to find a new leader. It is added to `silent` for sessions that
+    /// this leader has not heard yet, and counts alone for those whose address refuses connections.
     pub grace: Millis,
 }
 
@@ -41,8 +42,8 @@ impl Ttl {
         Self { silent, broken: Millis(2_000).min(silent), refused: Millis(100).min(silent), grace }
     }
 
-    /// Whether the leader itself stood still for so long that it may have missed heartbeats. Then all timers restart,
-    /// as with a new leader.
+    /// Whether the leader itself stood still for so long that it may have missed heartbeats. Then
+    /// all timers restart, as with a new leader.
     pub fn must_restart_timers(&self, own_gap: Millis) -> bool {
         own_gap > Millis(self.silent.0 / 2)
     }
@@ -119,14 +120,17 @@ impl fmt::Display for ExpiryCause {
 
 /// Evaluates one session at `now`.
 ///
-/// A session that this leader has not heard yet has `silent + grace` from the start of the timers, because workers need
-/// time to find the new leader. If its process is known to be dead, because its address refuses connections, it has
-/// only `grace`. The end of a stream counts only if nothing was heard afterwards.
+/// A session that this leader has not heard yet has `silent + grace` from the start of the timers,
+/// because workers need time to find the new leader. If its process is known to be dead, because
+/// its address refuses connections, it has only `grace`. The end of a stream counts only if nothing
+/// was heard afterwards.
 pub fn expire_decision(heard: Heard, silence: Silence, now: Millis, ttl: &Ttl) -> Expiry {
     let (expires_at, cause, is_broken) = match (heard, silence) {
-        (Heard::NotSince(start), Silence::Broken { at, redial: Redial::Refused }) => {
-            (start.plus(ttl.grace.min(ttl.silent)).max(at.plus(ttl.refused)), ExpiryCause::ConnectionRefused, true)
-        }
+        (Heard::NotSince(start), Silence::Broken { at, redial: Redial::Refused }) => (
+            start.plus(ttl.grace.min(ttl.silent)).max(at.plus(ttl.refused)),
+            ExpiryCause::ConnectionRefused,
+            true,
+        ),
         (Heard::NotSince(start), Silence::Quiet | Silence::Broken { .. }) => {
             (start.plus(ttl.silent).plus(ttl.grace), ExpiryCause::NotSeenByNewLeader, false)
         }
@@ -137,11 +141,17 @@ pub fn expire_decision(heard: Heard, silence: Silence, now: Millis, ttl: &Ttl) -
         (Heard::At(at), Silence::Broken { at: broke, redial }) => {
             let (span, cause) = match redial {
                 Redial::Refused => (ttl.refused, ExpiryCause::ConnectionRefused),
-                Redial::Pending | Redial::NoAnswer | Redial::Answered => (ttl.broken, ExpiryCause::StreamBroken),
+                Redial::Pending | Redial::NoAnswer | Redial::Answered => {
+                    (ttl.broken, ExpiryCause::StreamBroken)
+                }
             };
             let by_break = broke.plus(span);
             let by_silence = at.plus(ttl.silent);
-            if by_break <= by_silence { (by_break, cause, true) } else { (by_silence, ExpiryCause::Silent, true) }
+            if by_break <= by_silence {
+                (by_break, cause, true)
+            } else {
+                (by_silence, ExpiryCause::Silent, true)
+            }
         }
     };
     if now >= expires_at {

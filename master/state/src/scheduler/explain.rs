@@ -37,8 +37,12 @@ impl fmt::Display for Move {
             PlacementStep::Assign { source, worker, session, expect: _ } => {
                 write!(f, "place {source} on {worker} (session {session})")?;
             }
-            PlacementStep::BeginMove { source, to: Some(to) } => write!(f, "begin to move {source} to {to}")?,
-            PlacementStep::BeginMove { source, to: None } => write!(f, "take the move of {source} back")?,
+            PlacementStep::BeginMove { source, to: Some(to) } => {
+                write!(f, "begin to move {source} to {to}")?
+            }
+            PlacementStep::BeginMove { source, to: None } => {
+                write!(f, "take the move of {source} back")?
+            }
         }
         write!(f, ": {}", self.reason)
     }
@@ -52,12 +56,18 @@ impl fmt::Display for Reason {
                 write!(f, "lost {}", names.join(", "))
             }
             Self::Unplaced { choice } => write!(f, "it was on no worker; {choice}"),
-            Self::SubtasksWaiting { n_subtasks } => write!(f, "{n_subtasks} subtasks wait for an owner"),
+            Self::SubtasksWaiting { n_subtasks } => {
+                write!(f, "{n_subtasks} subtasks wait for an owner")
+            }
             Self::Drained => f.write_str("the former owner has released it"),
             Self::DrainOverdue => f.write_str("the former owner did not release it in time"),
-            Self::WorkerDraining { worker, choice } => write!(f, "{worker} is being drained; {choice}"),
+            Self::WorkerDraining { worker, choice } => {
+                write!(f, "{worker} is being drained; {choice}")
+            }
             Self::TargetGone { worker } => write!(f, "{worker} can not take it any more"),
-            Self::Uneven { most, least } => write!(f, "one worker carries {most} sources, another {least}"),
+            Self::Uneven { most, least } => {
+                write!(f, "one worker carries {most} sources, another {least}")
+            }
         }
     }
 }
@@ -92,7 +102,9 @@ pub fn explain(view: &SchedulerView, source: &SourceId) -> Explanation {
     let Some(source) = view.sources.get(source) else { return Explanation::UnknownSource };
     let owner = source.on.as_ref().and_then(|on| Some((on.clone(), view.health(on)?)));
     match (owner, &source.moving_to) {
-        (Some((from, _)), Some(to)) => Explanation::Moving { from, to: to.clone(), n_owned: source.n_owned },
+        (Some((from, _)), Some(to)) => {
+            Explanation::Moving { from, to: to.clone(), n_owned: source.n_owned }
+        }
         (Some((worker, health)), None) => Explanation::Assigned { worker, health },
         (None, _) if view.workers.is_empty() => Explanation::NoWorker,
         (None, _) => {
@@ -100,9 +112,11 @@ pub fn explain(view: &SchedulerView, source: &SourceId) -> Explanation {
             if loads.choose(view, source).is_some() {
                 return Explanation::AboutToBePlaced;
             }
-            let count = |health| view.workers.values().filter(|worker| worker.health == health).count();
+            let count =
+                |health| view.workers.values().filter(|worker| worker.health == health).count();
             Explanation::NoRoom {
-                // `choose` would have picked any healthy worker with room, so all healthy ones are at their capacity.
+                // `choose` would have picked any healthy worker with room, so all healthy ones are
+                // at their capacity.
                 n_full: count(Health::Healthy),
                 n_suspect: count(Health::Suspect),
                 n_draining: count(Health::Draining),
@@ -132,7 +146,8 @@ impl fmt::Display for Explanation {
             Self::AboutToBePlaced => f.write_str("about to be placed"),
             Self::NoRoom { n_full, n_suspect, n_draining, n_lost } => write!(
                 f,
-                "no worker can take it: {n_full} are full, {n_suspect} silent, {n_draining} being drained, {n_lost} lost"
+                "no worker can take it: {n_full} are full, {n_suspect} silent, \
+                 {n_draining} being drained, {n_lost} lost"
             ),
         }
     }

@@ -1,7 +1,7 @@
 //! Deadlines for the sources that are being moved to another worker.
 //!
-//! The old owner first *drains*: it finishes its transactions and releases the source's subtasks. After
-//! the deadline the move continues without it, which the fence in the target makes safe.
+//! The old owner first *drains*: it finishes its transactions and releases the source's subtasks.
+//! After the deadline the move continues without it, which the fence in the target makes safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use crate::State;
 
 /// How long an owner may take to drain.
 const LIMIT: Millis = Millis(10_000);
-/// What remains of [`LIMIT`] for a move that an earlier leader began. Restarting the whole limit would prolong the
-/// stall behind a blocked owner with every election.
+/// What remains of [`LIMIT`] for a move that an earlier leader began. Restarting the whole limit
+/// would prolong the stall behind a blocked owner with every election.
 const INHERITED_LIMIT: Millis = Millis(2_000);
 
 /// The sources whose owner has been asked to drain.
@@ -39,11 +39,22 @@ impl Moves {
         self.deadlines.is_empty()
     }
 
-    /// Those of the `moving` sources whose deadline has passed. Moves that have ended are forgotten.
-    pub fn overdue<'a>(&mut self, moving: impl IntoIterator<Item = &'a SourceId>, now: Millis) -> BTreeSet<SourceId> {
-        let deadline = |source| self.deadlines.get(source).copied().unwrap_or(Millis(now.0 + LIMIT.0));
-        self.deadlines = moving.into_iter().map(|source| (source.clone(), deadline(source))).collect();
-        self.deadlines.iter().filter(|(_, deadline)| now.0 >= deadline.0).map(|(source, _)| source.clone()).collect()
+    /// Those of the `moving` sources whose deadline has passed. Moves that have ended are
+    /// forgotten.
+    pub fn overdue<'a>(
+        &mut self,
+        moving: impl IntoIterator<Item = &'a SourceId>,
+        now: Millis,
+    ) -> BTreeSet<SourceId> {
+        let deadline =
+            |source| self.deadlines.get(source).copied().unwrap_or(Millis(now.0 + LIMIT.0));
+        self.deadlines =
+            moving.into_iter().map(|source| (source.clone(), deadline(source))).collect();
+        self.deadlines
+            .iter()
+            .filter(|(_, deadline)| now.0 >= deadline.0)
+            .map(|(source, _)| source.clone())
+            .collect()
     }
 }
 
@@ -58,6 +69,9 @@ mod tests {
         assert!(moves.overdue([&old, &new], Millis(0)).is_empty());
         assert_eq!(moves.overdue([&old, &new], Millis(2_000)), [old.clone()].into());
         assert_eq!(moves.overdue([&new], Millis(10_000)), [new].into());
-        assert!(moves.overdue([&old], Millis(10_001)).is_empty(), "its next move has the whole limit");
+        assert!(
+            moves.overdue([&old], Millis(10_001)).is_empty(),
+            "its next move has the whole limit"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Chooses a worker for a source: the one that an operator has ordered, or the one that had it last, or the least
-//! loaded one. Among equal ones the name decides.
+//! Chooses a worker for a source: the one that an operator has ordered, or the one that had it
+//! last, or the least loaded one. Among equal ones the name decides.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -23,7 +23,9 @@ impl fmt::Display for Choice {
         match self {
             Self::Ordered => f.write_str("a move there was ordered"),
             Self::LastWorker => f.write_str("it carried the source last"),
-            Self::LeastLoaded { n_sources } => write!(f, "it carries the fewest sources ({n_sources})"),
+            Self::LeastLoaded { n_sources } => {
+                write!(f, "it carries the fewest sources ({n_sources})")
+            }
         }
     }
 }
@@ -64,18 +66,32 @@ impl Loads {
     }
 
     /// Healthy workers with room.
-    pub(super) fn open<'a>(&'a self, view: &'a SchedulerView) -> impl Iterator<Item = (&'a WorkerName, usize)> {
-        view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy).filter_map(|(name, worker)| {
-            let load = self.get(name);
-            worker.capacity.is_none_or(|capacity| load < capacity as usize).then_some((name, load))
-        })
+    pub(super) fn open<'a>(
+        &'a self,
+        view: &'a SchedulerView,
+    ) -> impl Iterator<Item = (&'a WorkerName, usize)> {
+        view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy).filter_map(
+            |(name, worker)| {
+                let load = self.get(name);
+                worker
+                    .capacity
+                    .is_none_or(|capacity| load < capacity as usize)
+                    .then_some((name, load))
+            },
+        )
     }
 
     /// The worker for a source that needs a new one; never its present worker.
-    pub(super) fn choose(&self, view: &SchedulerView, source: &SourceView) -> Option<(WorkerName, Choice)> {
+    pub(super) fn choose(
+        &self,
+        view: &SchedulerView,
+        source: &SourceView,
+    ) -> Option<(WorkerName, Choice)> {
         let is_elsewhere = |name: &&WorkerName| source.on.as_ref() != Some(*name);
-        // A pending move is already counted in its destination's load, so capacity is not checked again.
-        let ordered = source.moving_to.as_ref().filter(|name| view.health(name) == Some(Health::Healthy));
+        // A pending move is already counted in its destination's load, so capacity is not checked
+        // again.
+        let ordered =
+            source.moving_to.as_ref().filter(|name| view.health(name) == Some(Health::Healthy));
         if let Some(name) = ordered.filter(is_elsewhere) {
             return Some((name.clone(), Choice::Ordered));
         }

@@ -1,11 +1,11 @@
 //! Computes a placement plan: the next moves, each with its reason.
 //!
-//! A source is moved only if its session was lost, if its worker has to be empty, if an operator has ordered it, or to
-//! balance loads. A move that waits for the old owner is not planned again.
+//! A source is moved only if its session was lost, if its worker has to be empty, if an operator
+//! has ordered it, or to balance loads. A move that waits for the old owner is not planned again.
 //!
-//! The leader proposes each move as a Raft command. A planned move takes two steps: `BeginMove` asks the owner to stop
-//! and *release* the source's subtasks, and `Assign` follows once it has. A `Suspect` worker has missed heartbeats; a
-//! `Lost` one has outlived its lease.
+//! The leader proposes each move as a Raft command. A planned move takes two steps: `BeginMove`
+//! asks the owner to stop and *release* the source's subtasks, and `Assign` follows once it has. A
+//! `Suspect` worker has missed heartbeats; a `Lost` one has outlived its lease.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -17,8 +17,9 @@ use super::{
 };
 use crate::command::{Assign, BeginMove, Command, ExpireAndAssign, Place};
 
-/// A drained worker keeps a source while its destination has this many that do not run yet (ADR 96). A source then waits
-/// for at most so many starts, and a move's round trips to the leader still overlap with other moves.
+/// A drained worker keeps a source while its destination has this many that do not run yet
+/// (ADR 96). A source then waits for at most so many starts, and a move's round trips to the leader
+/// still overlap with other moves.
 const MAX_ARRIVING: usize = 32;
 
 /// Whether sources are moved to balance loads.
@@ -27,8 +28,8 @@ pub enum Balance {
     /// Only new placements are balanced. What runs stays where it is.
     #[default]
     Never,
-    /// One move at a time while the fullest worker has at least this many sources more than the emptiest one. Less than
-    /// 2 counts as 2: with a difference of one, moving would never end.
+    /// One move at a time while the fullest worker has at least this many sources more than the
+    /// emptiest one. Less than 2 counts as 2: with a difference of one, moving would never end.
     AtGap(usize),
 }
 
@@ -53,8 +54,8 @@ pub enum PlacementStep {
         source: SourceId,
         worker: WorkerName,
         session: SessionId,
-        /// The session that had the source when this was planned; `None` if it was unplaced. As in a compare-and-swap,
-        /// the command is rejected if that has changed.
+        /// The session that had the source when this was planned; `None` if it was unplaced. As in
+        /// a compare-and-swap, the command is rejected if that has changed.
         expect: Option<SessionId>,
     },
     /// Asks the current owner to release the source's subtasks.
@@ -119,16 +120,22 @@ impl PlacementPlan {
 impl Move {
     pub fn command(&self) -> Command {
         match &self.step {
-            PlacementStep::Expire { sessions, places } => Command::ExpireAndAssign(ExpireAndAssign {
-                sessions: sessions.clone(),
-                places: places
-                    .iter()
-                    .map(|place| Place { source: place.source.clone(), session: place.session })
-                    .collect(),
-                reason: self.reason.to_string(),
-            }),
+            PlacementStep::Expire { sessions, places } => {
+                Command::ExpireAndAssign(ExpireAndAssign {
+                    sessions: sessions.clone(),
+                    places: places
+                        .iter()
+                        .map(|place| Place { source: place.source.clone(), session: place.session })
+                        .collect(),
+                    reason: self.reason.to_string(),
+                })
+            }
             PlacementStep::Assign { source, worker: _, session, expect } => {
-                Command::Assign(Assign { source: source.clone(), session: *session, expect: *expect })
+                Command::Assign(Assign {
+                    source: source.clone(),
+                    session: *session,
+                    expect: *expect,
+                })
             }
             PlacementStep::BeginMove { source, to } => {
                 Command::BeginMove(BeginMove { source: source.clone(), to: to.clone() })
@@ -137,11 +144,15 @@ impl Move {
     }
 }
 
-/// The next moves. Pure: the same view gives the same plan. When all moves are applied and nothing else changes, the
-/// plan is empty after a few rounds.
+/// The next moves. Pure: the same view gives the same plan. When all moves are applied and nothing
+/// else changes, the plan is empty after a few rounds.
 pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
-    let mut planner =
-        Planner { view, loads: Loads::of(view), arriving: Loads::arriving(view), plan: PlacementPlan::default() };
+    let mut planner = Planner {
+        view,
+        loads: Loads::of(view),
+        arriving: Loads::arriving(view),
+        plan: PlacementPlan::default(),
+    };
     planner.expire();
     for (id, source) in &view.sources {
         match source.on.as_ref().and_then(|name| Some((name, view.workers.get(name)?.health))) {
@@ -162,9 +173,9 @@ pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
 
 struct Planner<'a> {
     view: &'a SchedulerView,
-    /// The number of sources on each worker, including those that are moving there or that this plan puts there.
-    /// `choose` picks a healthy worker: the destination of a pending move, else the source's last worker, else the
-    /// least loaded one.
+    /// The number of sources on each worker, including those that are moving there or that this
+    /// plan puts there. `choose` picks a healthy worker: the destination of a pending move, else
+    /// the source's last worker, else the least loaded one.
     loads: Loads,
     /// The part of `loads` that is moving or starting.
     arriving: Loads,
@@ -180,8 +191,8 @@ impl Planner<'_> {
         self.view.workers.get(worker).map(|worker| worker.session)
     }
 
-    /// Ends the sessions of lost workers and places their sources elsewhere. A source that no worker has room for stays
-    /// unplaced until a later plan.
+    /// Ends the sessions of lost workers and places their sources elsewhere. A source that no
+    /// worker has room for stays unplaced until a later plan.
     fn expire(&mut self) {
         let lost: BTreeMap<&WorkerName, SessionId> = self
             .view
@@ -220,7 +231,8 @@ impl Planner<'_> {
         );
     }
 
-    /// Counts a placement in `loads`. The destination of a pending move (`Ordered`) is counted already.
+    /// Counts a placement in `loads`. The destination of a pending move (`Ordered`) is counted
+    /// already.
     fn take_load(&mut self, worker: &WorkerName, choice: Choice) {
         match choice {
             Choice::Ordered => {}
@@ -228,22 +240,33 @@ impl Planner<'_> {
         }
     }
 
-    /// For a source on the live worker `here`: completes or cancels its pending move, or begins one if `here` is being
-    /// drained, or assigns its subtasks that have no owner.
-    fn keep_or_move(&mut self, id: &SourceId, source: &SourceView, here: &WorkerName, health: Health) {
+    /// For a source on the live worker `here`: completes or cancels its pending move, or begins one
+    /// if `here` is being drained, or assigns its subtasks that have no owner.
+    fn keep_or_move(
+        &mut self,
+        id: &SourceId,
+        source: &SourceView,
+        here: &WorkerName,
+        health: Health,
+    ) {
         let expect = self.session(here);
         if let Some(to) = &source.moving_to {
             return match (self.view.health(to), self.session(to)) {
                 (Some(Health::Healthy), Some(session)) => {
-                    // `n_owned` subtasks are not released yet. After the deadline they move anyway. That is safe,
-                    // because the target database rejects a former owner's commits.
+                    // `n_owned` subtasks are not released yet. After the deadline they move anyway.
+                    // That is safe, because the target database rejects a former owner's commits.
                     let reason = match (source.n_owned, source.move_overdue) {
                         (0, _) => Reason::Drained,
                         (_, true) => Reason::DrainOverdue,
                         (_, false) => return,
                     };
                     self.push(
-                        PlacementStep::Assign { source: id.clone(), worker: to.clone(), session, expect },
+                        PlacementStep::Assign {
+                            source: id.clone(),
+                            worker: to.clone(),
+                            session,
+                            expect,
+                        },
                         reason,
                     );
                 }
@@ -266,10 +289,11 @@ impl Planner<'_> {
             self.loads.add(&worker);
             self.arriving.add(&worker);
             let reason = Reason::WorkerDraining { worker: here.clone(), choice };
-            return self.push(PlacementStep::BeginMove { source: id.clone(), to: Some(worker) }, reason);
+            return self
+                .push(PlacementStep::BeginMove { source: id.clone(), to: Some(worker) }, reason);
         }
-        // Some subtasks have no owner, for example those of a new task. Assigning the source to the same session again
-        // gives them one, and does not affect the others.
+        // Some subtasks have no owner, for example those of a new task. Assigning the source to the
+        // same session again gives them one, and does not affect the others.
         if source.n_waiting > 0
             && let Some(session) = expect
         {
@@ -282,13 +306,22 @@ impl Planner<'_> {
 
     /// Moves one source, and only when nothing else is to be done or going on.
     fn even_out(&mut self, gap: usize) {
-        if !self.plan.is_empty() || self.view.sources.values().any(|source| source.moving_to.is_some()) {
+        if !self.plan.is_empty()
+            || self.view.sources.values().any(|source| source.moving_to.is_some())
+        {
             return;
         }
-        // `open` yields the healthy workers that are below their capacity, each with its number of sources.
-        let Some((to, least)) = self.loads.open(self.view).min_by_key(|(name, load)| (*load, *name)) else { return };
-        let healthy = self.view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy);
-        let Some((from, most)) = healthy.map(|(name, _)| (name, self.loads.get(name))).max_by_key(|(_, load)| *load)
+        // `open` yields the healthy workers that are below their capacity, each with its number of
+        // sources.
+        let Some((to, least)) =
+            self.loads.open(self.view).min_by_key(|(name, load)| (*load, *name))
+        else {
+            return;
+        };
+        let healthy =
+            self.view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy);
+        let Some((from, most)) =
+            healthy.map(|(name, _)| (name, self.loads.get(name))).max_by_key(|(_, load)| *load)
         else {
             return;
         };
@@ -296,10 +329,18 @@ impl Planner<'_> {
             return;
         }
         let to = to.clone();
-        // An `unsettled` source is starting, is in its full copy, or has an error. It is not moved just for balance.
-        let source = self.view.sources.iter().find(|(_, source)| source.on.as_ref() == Some(from) && !source.unsettled);
+        // An `unsettled` source is starting, is in its full copy, or has an error. It is not moved
+        // just for balance.
+        let source = self
+            .view
+            .sources
+            .iter()
+            .find(|(_, source)| source.on.as_ref() == Some(from) && !source.unsettled);
         if let Some((id, _)) = source {
-            self.push(PlacementStep::BeginMove { source: id.clone(), to: Some(to) }, Reason::Uneven { most, least });
+            self.push(
+                PlacementStep::BeginMove { source: id.clone(), to: Some(to) },
+                Reason::Uneven { most, least },
+            );
         }
     }
 }

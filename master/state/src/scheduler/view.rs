@@ -1,4 +1,5 @@
-//! What the scheduler sees: the placements of the state, and what only the leader knows of the sessions.
+//! What the scheduler sees: the placements of the state, and what only the leader knows of the
+//! sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +12,15 @@ use crate::State;
 pub struct LeaderFacts {
     /// A live session that is missing here counts as healthy, without a limit.
     pub sessions: BTreeMap<SessionId, SessionFacts>,
-    /// Ordered moves whose owner has not released the source in time. They continue without it; the fence makes that
-    /// safe.
+    /// Ordered moves whose owner has not released the source in time. They continue without it; the
+    /// fence makes that safe.
     pub overdue_moves: BTreeSet<SourceId>,
     /// Sources that are not moved to balance loads: they are starting, copying, or have an error.
     pub unsettled: BTreeSet<SourceId>,
     /// Sources that were placed a moment ago, and whose subtasks have not all begun to run.
     pub starting: BTreeSet<SourceId>,
-    /// Draining sessions that end all their subtasks by themselves, so that nothing is gained by moving them slowly.
+    /// Draining sessions that end all their subtasks by themselves, so that nothing is gained by
+    /// moving them slowly.
     pub leaving: BTreeSet<SessionId>,
 }
 
@@ -35,7 +37,8 @@ pub enum Health {
     Healthy,
     /// Silent for a while: it keeps its sources and gets no new ones.
     Suspect,
-    /// The worker is being drained: its sources move away as fast as other workers start them, and it gets no new ones.
+    /// The worker is being drained: its sources move away as fast as other workers start them, and
+    /// it gets no new ones.
     Draining,
     /// Its session ends with the next plan, as `expire_decision` says.
     Lost,

@@ -1,8 +1,10 @@
-//! Which requests of clients were carried out, and their answers. So a repeated request changes nothing.
+//! Which requests of clients were carried out, and their answers. So a repeated request changes
+//! nothing.
 //!
-//! The last [`MAX_ANSWERS`] answers of each client are kept, for the last [`MAX_CLIENTS`] clients. An older request is
-//! refused, so that it is not carried out twice. If a client is removed because there are too many, its repeated
-//! requests are not recognized any more. So between two tries of one request there must not be 1024 other new clients.
+//! The last [`MAX_ANSWERS`] answers of each client are kept, for the last [`MAX_CLIENTS`] clients.
+//! An older request is refused, so that it is not carried out twice. If a client is removed because
+//! there are too many, its repeated requests are not recognized any more. So between two tries of
+//! one request there must not be 1024 other new clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +55,10 @@ impl Clients {
             return Some(client.answers[at].1.clone());
         }
         (request.seq <= client.forgotten).then(|| {
-            Reply::Rejected(Rejection::RequestForgotten { client: request.client.0.clone(), seq: request.seq })
+            Reply::Rejected(Rejection::RequestForgotten {
+                client: request.client.0.clone(),
+                seq: request.seq,
+            })
         })
     }
 

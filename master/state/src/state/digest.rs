@@ -1,7 +1,8 @@
 //! Eight bytes that are equal on all masters that have applied the same log, on any machine.
 //!
-//! The state is read through `serde`, so no field can be forgotten. The bytes that are hashed do not depend on word
-//! size or byte order. It finds differences; it is no protection against somebody who wants equal digests.
+//! The state is read through `serde`, so no field can be forgotten. The bytes that are hashed do
+//! not depend on word size or byte order. It finds differences; it is no protection against
+//! somebody who wants equal digests.
 
 use std::fmt;
 
@@ -9,8 +10,9 @@ use serde::{Serialize, ser};
 
 use super::State;
 
-/// Must be raised with every change of what the digest is computed from. If a field of a record is added, renamed or
-/// removed, equal states get other digests. Masters of two versions compare digests only if this number is equal.
+/// Must be raised with every change of what the digest is computed from. If a field of a record is
+/// added, renamed or removed, equal states get other digests. Masters of two versions compare
+/// digests only if this number is equal.
 pub const DIGEST_FORMAT: u32 = 4;
 
 impl State {
@@ -19,8 +21,8 @@ impl State {
         let mut hasher = Fnv(OFFSET_BASIS);
         match self.to_parts().serialize(&mut hasher) {
             Ok(()) => {}
-            // the types of records never fail here; if one did, its digest would still differ from those of healthy
-            // states
+            // the types of records never fail here; if one did, its digest would still differ from
+            // those of healthy states
             Err(Never) => debug_assert!(false, "a record refused to be walked"),
         }
         hasher.0
@@ -45,7 +47,8 @@ impl Fnv {
         Ok(())
     }
 
-    /// The length comes first, so that two neighbouring values cannot exchange bytes without a difference.
+    /// The length comes first, so that two neighbouring values cannot exchange bytes without a
+    /// difference.
     fn bytes(&mut self, bytes: &[u8]) -> Result<(), Never> {
         self.number(bytes.len() as u64)?;
         self.feed(bytes);
@@ -90,8 +93,10 @@ impl ser::Serializer for &mut Fnv {
     type SerializeStructVariant = Self;
 
     numbers!(
-        serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_u8: u8,
-        serialize_u16: u16, serialize_u32: u32, serialize_u64: u64, serialize_f32: f32, serialize_f64: f64,
+        serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64,
+            serialize_u8: u8,
+        serialize_u16: u16, serialize_u32: u32, serialize_u64: u64, serialize_f32: f32,
+            serialize_f64: f64,
     );
 
     fn serialize_bool(self, value: bool) -> Result<(), Never> {
@@ -127,11 +132,20 @@ impl ser::Serializer for &mut Fnv {
         self.number(0)
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<(), Never> {
+    fn serialize_unit_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+    ) -> Result<(), Never> {
         self.bytes(variant.as_bytes())
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Never> {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> Result<(), Never> {
         value.serialize(self)
     }
 
@@ -146,7 +160,8 @@ impl ser::Serializer for &mut Fnv {
         value.serialize(self)
     }
 
-    // an iterator of unknown length is no problem: every element begins with its length or has a fixed form
+    // an iterator of unknown length is no problem: every element begins with its length or has a
+    // fixed form
     fn serialize_seq(self, len: Option<usize>) -> Result<Self, Never> {
         self.number(len.unwrap_or(usize::MAX) as u64)?;
         Ok(self)
@@ -160,7 +175,13 @@ impl ser::Serializer for &mut Fnv {
         Ok(self)
     }
 
-    fn serialize_tuple_variant(self, _: &'static str, _: u32, variant: &'static str, _: usize) -> Result<Self, Never> {
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Self, Never> {
         self.bytes(variant.as_bytes())?;
         Ok(self)
     }
@@ -173,7 +194,13 @@ impl ser::Serializer for &mut Fnv {
         Ok(self)
     }
 
-    fn serialize_struct_variant(self, _: &'static str, _: u32, variant: &'static str, _: usize) -> Result<Self, Never> {
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Self, Never> {
         self.bytes(variant.as_bytes())?;
         Ok(self)
     }
@@ -198,19 +225,25 @@ macro_rules! elements {
 
 macro_rules! fields {
     ($($trait:ident),* $(,)?) => {
-        $(impl ser::$trait for &mut Fnv {
-            type Ok = ();
-            type Error = Never;
+        $(
+            impl ser::$trait for &mut Fnv {
+                type Ok = ();
+                type Error = Never;
 
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Never> {
-                self.bytes(name.as_bytes())?;
-                value.serialize(&mut **self)
-            }
+                fn serialize_field<T: Serialize + ?Sized>(
+                    &mut self,
+                    name: &'static str,
+                    value: &T,
+                ) -> Result<(), Never> {
+                    self.bytes(name.as_bytes())?;
+                    value.serialize(&mut **self)
+                }
 
-            fn end(self) -> Result<(), Never> {
-                Ok(())
+                fn end(self) -> Result<(), Never> {
+                    Ok(())
+                }
             }
-        })*
+        )*
     };
 }
 

@@ -1,4 +1,5 @@
-//! How much the state may hold. Commands refuse what would pass a limit, and [`State::validate`](super::State::validate) checks them all.
+//! How much the state may hold. Commands refuse what would pass a limit, and
+//! [`State::validate`](super::State::validate) checks them all.
 
 use dm_model::{Epoch, Incarnation};
 

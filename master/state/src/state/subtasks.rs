@@ -1,7 +1,7 @@
 //! The subtasks of the state, with an index by task and one by source.
 //!
-//! The indexes are derived: no snapshot and no digest contains them. A subtask's `id` never changes, so only an insertion
-//! or a removal changes them.
+//! The indexes are derived: no snapshot and no digest contains them. A subtask's `id` never
+//! changes, so only an insertion or a removal changes them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,8 @@ use dm_model::{SourceId, SubtaskId, TaskName};
 
 use crate::record::Subtask;
 
-/// Cheap to clone. A change after a clone copies the map's keys, but only the record that is changed.
+/// Cheap to clone. A change after a clone copies the map's keys, but only the record that is
+/// changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Subtasks {
     records: Arc<BTreeMap<SubtaskId, Arc<Subtask>>>,
@@ -71,7 +72,10 @@ impl Subtasks {
         Arc::make_mut(&mut self.records).remove(id);
     }
 
-    fn look_up<'a>(&'a self, ids: Option<&'a BTreeSet<SubtaskId>>) -> impl Iterator<Item = &'a Subtask> {
+    fn look_up<'a>(
+        &'a self,
+        ids: Option<&'a BTreeSet<SubtaskId>>,
+    ) -> impl Iterator<Item = &'a Subtask> {
         ids.into_iter().flatten().filter_map(move |id| self.get(id))
     }
 }

@@ -1,5 +1,5 @@
-//! Invariants of the state, each with a name. They are checked after every command in debug builds, in tests, and
-//! before a snapshot is installed.
+//! Invariants of the state, each with a name. They are checked after every command in debug builds,
+//! in tests, and before a snapshot is installed.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -25,7 +25,8 @@ macro_rules! invariants {
 invariants! {
     /// No key occurs twice in a snapshot's lists.
     KeysUnique,
-    /// Every revision, session, operator and epoch comes from an applied entry of this incarnation or an older one.
+    /// Every revision, session, operator and epoch comes from an applied entry of this incarnation
+    /// or an older one.
     FromTheLog,
     /// An incarnation fits into an epoch.
     IncarnationFits,
@@ -37,7 +38,8 @@ invariants! {
     SessionOfWorker,
     /// A source is placed on live sessions only.
     PlacedOnLiveSession,
-    /// `last_worker` and `moving_to` name registered workers, and a source does not move to where it is.
+    /// `last_worker` and `moving_to` name registered workers, and a source does not move to where
+    /// it is.
     WorkersKnown,
     /// A subtask's task and source exist.
     SubtaskHasParents,
@@ -55,7 +57,8 @@ invariants! {
     OperatorsBounded,
     /// Table commands have ids that were given out, and there are not too many.
     TableCommandsBounded,
-    /// The locks know every subtask of their task, and have no report from an epoch that was never given out.
+    /// The locks know every subtask of their task, and have no report from an epoch that was never
+    /// given out.
     ReportOfGrantedEpoch,
     /// A cutover has a state that its events can produce.
     CutoverValid,
@@ -82,7 +85,11 @@ fn hold(invariant: Invariant, holds: bool, object: impl FnOnce() -> String) -> R
 impl State {
     /// The first invariant that does not hold.
     pub fn validate(&self) -> Result<(), Broken> {
-        hold(Invariant::IncarnationFits, self.cluster.incarnation <= limits::MAX_INCARNATION, || "cluster".to_owned())?;
+        hold(
+            Invariant::IncarnationFits,
+            self.cluster.incarnation <= limits::MAX_INCARNATION,
+            || "cluster".to_owned(),
+        )?;
         self.validate_masters()?;
         self.validate_sessions()?;
         for source in self.sources.values() {
@@ -94,11 +101,17 @@ impl State {
             tasks_seen.insert(&subtask.id.task);
         }
         for task in self.tasks.values() {
-            hold(Invariant::TaskHasSubtask, tasks_seen.contains(&task.name), || task.name.to_string())?;
-            hold(Invariant::FromTheLog, task.config_revision <= self.applied, || task.name.to_string())?;
+            hold(Invariant::TaskHasSubtask, tasks_seen.contains(&task.name), || {
+                task.name.to_string()
+            })?;
+            hold(Invariant::FromTheLog, task.config_revision <= self.applied, || {
+                task.name.to_string()
+            })?;
         }
         for record in self.cutovers.values() {
-            hold(Invariant::CutoverValid, record.cutover.validate().is_ok(), || record.cutover.task.to_string())?;
+            hold(Invariant::CutoverValid, record.cutover.validate().is_ok(), || {
+                record.cutover.task.to_string()
+            })?;
         }
         self.validate_bounds()
     }
@@ -127,7 +140,10 @@ impl State {
         for session in self.sessions.values() {
             let object = || format!("session {}", session.id);
             hold(Invariant::FromTheLog, session.id.0 <= self.applied.0, object)?;
-            let holds = self.workers.get(&session.worker).is_some_and(|worker| worker.session == Some(session.id));
+            let holds = self
+                .workers
+                .get(&session.worker)
+                .is_some_and(|worker| worker.session == Some(session.id));
             hold(Invariant::SessionOfWorker, holds, object)?;
         }
         Ok(())
@@ -156,13 +172,16 @@ impl State {
         let has_parents = source.is_some() && self.tasks.contains_key(&subtask.id.task);
         hold(Invariant::SubtaskHasParents, has_parents, object)?;
         if let Some(owner) = subtask.owner {
-            let placed = source.and_then(|source| source.placement.as_ref()).map(|placement| placement.session);
+            let placed = source
+                .and_then(|source| source.placement.as_ref())
+                .map(|placement| placement.session);
             hold(Invariant::OwnerOnPlacement, placed == Some(owner.session), object)?;
             hold(Invariant::OwnerHasNewestEpoch, owner.epoch == subtask.last_epoch, object)?;
             let ours = owner.epoch.incarnation() == self.cluster.incarnation;
             hold(Invariant::FromTheLog, ours && owner.epoch > Epoch::default(), object)?;
         }
-        // after a restore indexes may be lower, but only epochs of an older incarnation may have a higher index
+        // after a restore indexes may be lower, but only epochs of an older incarnation may have a
+        // higher index
         let newest = Epoch::new(self.cluster.incarnation, self.applied);
         let from_log = subtask.last_epoch <= newest
             && subtask.desired_revision <= self.applied
@@ -170,7 +189,8 @@ impl State {
             && subtask.operators.keys().all(|id| id.0 <= self.applied);
         hold(Invariant::FromTheLog, from_log, object)?;
         if let Some(unfenced) = subtask.unfenced {
-            let holds = unfenced <= subtask.last_epoch && subtask.owner.is_none_or(|owner| owner.epoch > unfenced);
+            let holds = unfenced <= subtask.last_epoch
+                && subtask.owner.is_none_or(|owner| owner.epoch > unfenced);
             hold(Invariant::UnfencedIsOlder, holds, object)?;
         }
         if let Some(progress) = &subtask.progress {
@@ -181,20 +201,26 @@ impl State {
             && subtask.table_commands.len() <= limits::MAX_TABLE_COMMANDS;
         hold(Invariant::TableCommandsBounded, bounded, object)?;
         if let Some(locks) = self.locks(&subtask.id.task) {
-            let is_early = locks.has_report(&subtask.id.source, Epoch(newest.0.saturating_add(1)), 0);
+            let is_early =
+                locks.has_report(&subtask.id.source, Epoch(newest.0.saturating_add(1)), 0);
             hold(Invariant::ReportOfGrantedEpoch, !is_early, object)?;
         }
-        let places: BTreeSet<&OperatorAt> = subtask.operators.values().map(|operator| &operator.at).collect();
-        let bounded = places.len() == subtask.operators.len() && places.len() <= limits::MAX_OPERATORS;
+        let places: BTreeSet<&OperatorAt> =
+            subtask.operators.values().map(|operator| &operator.at).collect();
+        let bounded =
+            places.len() == subtask.operators.len() && places.len() <= limits::MAX_OPERATORS;
         hold(Invariant::OperatorsBounded, bounded, object)
     }
 
     fn validate_bounds(&self) -> Result<(), Broken> {
-        hold(Invariant::MetaBounded, self.meta.len() <= limits::MAX_KEYS, || "key-value space".to_owned())?;
+        hold(Invariant::MetaBounded, self.meta.len() <= limits::MAX_KEYS, || {
+            "key-value space".to_owned()
+        })?;
         let mut n_bytes = 0;
         for (key, value) in self.meta.iter() {
             n_bytes += (key.len() + value.value.len()) as u64;
-            let bounded = key.len() <= limits::MAX_KEY_BYTES && value.value.len() <= limits::MAX_VALUE_BYTES;
+            let bounded =
+                key.len() <= limits::MAX_KEY_BYTES && value.value.len() <= limits::MAX_VALUE_BYTES;
             hold(Invariant::MetaBounded, bounded, || format!("key {key:?}"))?;
             hold(Invariant::FromTheLog, value.revision <= self.applied, || format!("key {key:?}"))?;
         }

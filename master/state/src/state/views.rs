@@ -1,8 +1,8 @@
 //! Functions that read the state.
 
 use dm_model::{
-    ClusterId, Epoch, Incarnation, MasterName, Revision, SessionId, SourceId, Stage, SubtaskId, TaskName, WorkerName,
-    WorkerStage,
+    ClusterId, Epoch, Incarnation, MasterName, Revision, SessionId, SourceId, Stage, SubtaskId,
+    TaskName, WorkerName, WorkerStage,
 };
 use dm_shard::Locks;
 use serde::{Deserialize, Serialize};
@@ -100,9 +100,9 @@ impl State {
     }
 
     pub fn sources_on(&self, session: SessionId) -> impl Iterator<Item = &Source> {
-        self.sources
-            .values()
-            .filter(move |source| source.placement.as_ref().is_some_and(|placement| placement.session == session))
+        self.sources.values().filter(move |source| {
+            source.placement.as_ref().is_some_and(|placement| placement.session == session)
+        })
     }
 
     /// The worker that has a source.
@@ -133,7 +133,12 @@ impl State {
     }
 
     /// The subtask, if this session owns it under this epoch.
-    pub fn subtask_owned_by(&self, id: &SubtaskId, session: SessionId, epoch: Epoch) -> Option<&Subtask> {
+    pub fn subtask_owned_by(
+        &self,
+        id: &SubtaskId,
+        session: SessionId,
+        epoch: Epoch,
+    ) -> Option<&Subtask> {
         let subtask = self.subtasks.get(id)?;
         let owner = subtask.owner?;
         (owner.epoch == epoch && owner.session == session).then_some(subtask)
@@ -147,8 +152,8 @@ impl State {
         self.subtasks.of_source(source)
     }
 
-    /// What a session has to run: its sources in order, each with the subtasks that it owns. Empty when the session has
-    /// ended.
+    /// What a session has to run: its sources in order, each with the subtasks that it owns. Empty
+    /// when the session has ended.
     ///
     /// The worker has to stop every subtask that is not in this list.
     pub fn assignment_for(&self, session: SessionId) -> Vec<SourceAssignment<'_>> {
@@ -164,13 +169,15 @@ impl State {
             .collect()
     }
 
-    /// The stage to show when the owner cannot be asked: the last reported one, or the desired one if there was no
-    /// report.
+    /// The stage to show when the owner cannot be asked: the last reported one, or the desired one
+    /// if there was no report.
     pub fn shown_stage(&self, id: &SubtaskId) -> Option<Stage> {
         let subtask = self.subtasks.get(id)?;
         Some(match &subtask.progress {
             _ if subtask.finished => Stage::Finished,
-            Some(progress) if subtask.owner.is_some_and(|owner| owner.epoch == progress.epoch) => progress.stage,
+            Some(progress) if subtask.owner.is_some_and(|owner| owner.epoch == progress.epoch) => {
+                progress.stage
+            }
             Some(_) | None => match subtask.desired_stage {
                 crate::record::DesiredStage::Running => Stage::New,
                 crate::record::DesiredStage::Paused => Stage::Paused,

@@ -32,15 +32,25 @@ fn begin(t: usize) -> Command {
 
 fn servers(t: usize) -> Direction {
     let file = ConfigText::new("");
-    let files =
-        SubtaskFiles { source: source(t), address: format!("db{t}"), source_file: file.clone(), task_file: file };
+    let files = SubtaskFiles {
+        source: source(t),
+        address: format!("db{t}"),
+        source_file: file.clone(),
+        task_file: file,
+    };
     Direction { task: task(t), files, target_address: format!("db{}", 3 - t) }
 }
 
 /// All proxies have the same name.
 fn attach(instance: &str, address: &str, servers: Option<Direction>) -> Command {
     let proxy = Proxy { name: "p".into(), instance_uuid: instance.into(), address: address.into() };
-    Command::AttachProxy(AttachProxy { task: task(1), opposite: task(2), proxy, is_new: true, servers })
+    Command::AttachProxy(AttachProxy {
+        task: task(1),
+        opposite: task(2),
+        proxy,
+        is_new: true,
+        servers,
+    })
 }
 
 fn held(instances: &[&str]) -> Event {
@@ -68,12 +78,19 @@ impl World {
     }
 
     fn run_until(&mut self, t: usize, end: Option<Step>) {
-        while let Some(step) = self.state.cutover(&task(t)).unwrap().cutover.step.filter(|it| Some(*it) != end) {
+        while let Some(step) =
+            self.state.cutover(&task(t)).unwrap().cutover.step.filter(|it| Some(*it) != end)
+        {
             // A cluster of version 5 has neither the item Mirror nor Readers.
-            let topics = Topic::ALL.into_iter().filter(|topic| !matches!(topic, Topic::Mirror | Topic::Readers));
+            let topics = Topic::ALL
+                .into_iter()
+                .filter(|topic| !matches!(topic, Topic::Mirror | Topic::Readers));
             let items = topics.map(|topic| Item::new(topic, "", vec![])).collect();
             let event = if step == Step::Check {
-                Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan: Plan::default() }
+                Event::Checked {
+                    checklist: Checklist { items, ..Checklist::default() },
+                    plan: Plan::default(),
+                }
             } else if step == Step::Hold {
                 held(&["a"])
             } else if step == Step::HandOver {
@@ -150,7 +167,10 @@ fn an_event_of_an_earlier_attempt_is_refused() {
     let abort = world.advance(1, Event::Undo(Cause::Cancelled));
     world.ok(abort.clone());
     world.ok(begin(1));
-    assert_eq!(world.refused(abort), Rejection::CutoverRefuses { task: task(1), refusal: EventRefusal::Outdated });
+    assert_eq!(
+        world.refused(abort),
+        Rejection::CutoverRefuses { task: task(1), refusal: EventRefusal::Outdated }
+    );
 }
 
 #[test]
@@ -158,8 +178,9 @@ fn a_cutover_from_a_backup_needs_a_decision() {
     let mut world = World::with_both_directions();
     world.ok(begin(1));
     world.run_until(1, Some(Step::Prepare));
-    let needs_decision =
-        |world: &World| world.state.cutover(&task(1)).unwrap().cutover.needs_decision(1, UnixMillis(1 << 40));
+    let needs_decision = |world: &World| {
+        world.state.cutover(&task(1)).unwrap().cutover.needs_decision(1, UnixMillis(1 << 40))
+    };
     assert!(!needs_decision(&world));
     world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Pause }));
     assert!(needs_decision(&world));
@@ -204,7 +225,10 @@ fn a_hold_needs_every_process_except_one_whose_port_a_successor_has_bound() {
 fn a_first_proxy_waits_for_the_end_of_a_cutover_and_is_recalled_when_that_is_abandoned() {
     let mut world = World::with_both_directions();
     world.ok(begin(1));
-    assert_eq!(world.refused(attach("a", "host1", Some(servers(1)))), Rejection::CutoverRunning { task: task(1) });
+    assert_eq!(
+        world.refused(attach("a", "host1", Some(servers(1)))),
+        Rejection::CutoverRunning { task: task(1) }
+    );
     world.finish(1);
     world.ok(attach("a", "host1", Some(servers(1))));
     assert_eq!(world.directive(), (Side::Target, Order::Forward));
@@ -236,7 +260,11 @@ fn a_repair_outlives_its_rollback_and_keeps_the_former_source_closed() {
         Command::BeginCutover(command)
     };
     let discard = |accepts_partial_repair| {
-        Event::Discard(Discard { cause: Cause::FellBack, traffic: Traffic::default(), accepts_partial_repair })
+        Event::Discard(Discard {
+            cause: Cause::FellBack,
+            traffic: Traffic::default(),
+            accepts_partial_repair,
+        })
     };
     let refusal = |refusal| Rejection::CutoverRefuses { task: task(1), refusal };
     let mut world = World::with_both_directions();
@@ -253,7 +281,10 @@ fn a_repair_outlives_its_rollback_and_keeps_the_former_source_closed() {
     }
     assert!(world.state.last_move(&task(1)).unwrap().cutover.compares());
     assert_eq!(world.refused(roll_back(Method::Reverse)), refusal(EventRefusal::PartlyRepaired));
-    assert_eq!(world.refused(world.advance(1, discard(false))), refusal(EventRefusal::PartlyRepaired));
+    assert_eq!(
+        world.refused(world.advance(1, discard(false))),
+        refusal(EventRefusal::PartlyRepaired)
+    );
     world.ok(world.advance(1, discard(true)));
     assert!(world.state.last_move(&task(1)).unwrap().cutover.is_discarded());
 }

@@ -9,7 +9,10 @@ use super::{
 };
 
 fn update(sources: &[usize]) -> UpdateTask {
-    let sharding = Sharding { mode: Mode::Pessimistic, sources: sources.iter().copied().map(source).collect() };
+    let sharding = Sharding {
+        mode: Mode::Pessimistic,
+        sources: sources.iter().copied().map(source).collect(),
+    };
     UpdateTask {
         task: task(1),
         config: ConfigText::new("new"),
@@ -93,7 +96,11 @@ fn a_stopped_source_is_waited_for_until_it_leaves_the_task_file() {
 fn a_snapshot_keeps_a_decision_and_a_restore_forgets_it() {
     let mut world = World::sharded();
     let unlock = |s| {
-        Command::UnlockShards(UnlockShards { task: task(1), target: table(), unlock: Unlock::SourceGone(source(s)) })
+        Command::UnlockShards(UnlockShards {
+            task: task(1),
+            target: table(),
+            unlock: Unlock::SourceGone(source(s)),
+        })
     };
     assert_eq!(world.refused(unlock(9)).code().number, 60621);
     let tasks_before = world.state.to_parts().tasks;
@@ -113,7 +120,11 @@ fn ids_of_table_commands_grow_also_after_a_stop_and_a_restore() {
     world.ok(copies(100));
     let mut ids = world.command_ids();
     let epoch = Epoch(world.epoch(1, 1).unwrap());
-    world.ok(Command::ConsumeOperators(ConsumeOperators { subtask: subtask(1, 1), epoch, ids: ids[..99].to_vec() }));
+    world.ok(Command::ConsumeOperators(ConsumeOperators {
+        subtask: subtask(1, 1),
+        epoch,
+        ids: ids[..99].to_vec(),
+    }));
     assert_eq!(world.command_ids(), ids[99..]);
     world.ok(stop(1));
     world.ok(create(1, &[1], DesiredStage::Running));
@@ -128,7 +139,10 @@ fn ids_of_table_commands_grow_also_after_a_stop_and_a_restore() {
 #[test]
 fn a_new_text_and_its_new_tables_come_together_or_not_at_all() {
     let mut world = World::sharded();
-    let add = Command::UpdateTask(UpdateTask { added: [(source(1), [table()].into())].into(), ..update(&[1, 2]) });
+    let add = Command::UpdateTask(UpdateTask {
+        added: [(source(1), [table()].into())].into(),
+        ..update(&[1, 2])
+    });
     world.ok(add.clone());
     assert_eq!(world.command_ids().len(), 1);
     world.ok(copies(MAX_TABLE_COMMANDS - 1));

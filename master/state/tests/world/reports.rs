@@ -29,6 +29,7 @@ pub(crate) fn waiting(subtask: SubtaskId, epoch: Epoch, version: u64) -> Command
         state: MemberState::Waiting(announcement),
     };
     let table_defs = [before, after].map(|table| (table.hash(), table)).into();
-    let report = ShardReport { version, members: vec![member], table_defs, merged_tables: Vec::new() };
+    let report =
+        ShardReport { version, members: vec![member], table_defs, merged_tables: Vec::new() };
     Command::ReportShards(ReportShards { subtask, epoch, report })
 }

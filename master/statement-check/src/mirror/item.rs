@@ -1,4 +1,5 @@
-//! The checklist's item Mirror. It goes into the Raft log and to viewers, so it has causes and counts, and no statement.
+//! The checklist's item Mirror. It goes into the Raft log and to viewers, so it has causes and
+//! counts, and no statement.
 
 use std::collections::BTreeSet;
 
@@ -24,11 +25,13 @@ const MAX_STORED_FINDINGS: usize = 64;
 /// Their IDs fit into the same value. Of more, a later mirror must try only this sample.
 const MAX_FAILED_DIGESTS: usize = 256;
 
-const NOT_RETRIED: &str = "The errors of an earlier mirror still count, because this one has not tried all their \
-    statements. Run those during a mirror. If the application no longer sends them, mirror at least as many calls as \
-    before.";
+const NOT_RETRIED: &str = "The errors of an earlier mirror still count, \
+                           because this one has not tried all their statements. \
+                           Run those during a mirror. If the application no longer sends them, \
+                           mirror at least as many calls as before.";
 
-/// What a mirror means for a cutover. Unlike its report, it has no values, so it can be stored and outlive the leader.
+/// What a mirror means for a cutover. Unlike its report, it has no values, so it can be stored and
+/// outlive the leader.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Verdict {
     began_at: UnixMillis,
@@ -36,7 +39,8 @@ pub struct Verdict {
     basis: Basis,
 }
 
-/// What the refusals of a verdict rest on. A later mirror must match one of the two to replace them.
+/// What the refusals of a verdict rest on. A later mirror must match one of the two to replace
+/// them.
 #[derive(Debug, PartialEq, Eq)]
 struct Basis {
     /// The IDs of the digests that had an error in the target.
@@ -57,30 +61,39 @@ enum MirrorProblem {
 impl Coded for MirrorProblem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Refused(_) => (63500, "Apply the fix that `dmctl mirror TASK --stop` prints, and mirror again."),
-            Self::Slower(_) => {
-                (63501, "`dmctl mirror TASK --stop` prints the queries, and their plans on both servers.")
+            Self::Refused(_) => {
+                (63500, "Apply the fix that `dmctl mirror TASK --stop` prints, and mirror again.")
             }
-            Self::NotTried(_) => (63502, "Repeat `dmctl mirror TASK` while the application uses dm-proxy."),
+            Self::Slower(_) => (
+                63501,
+                "`dmctl mirror TASK --stop` prints the queries, and their plans on both servers.",
+            ),
+            Self::NotTried(_) => {
+                (63502, "Repeat `dmctl mirror TASK` while the application uses dm-proxy.")
+            }
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
 }
 
 impl Mirror {
-    /// A refused statement blocks, and a slower query is a warning. A running mirror gives its results so far. The
-    /// refusals of `earlier` still count until this mirror has ended, and has tried their digests or as many calls.
+    /// A refused statement blocks, and a slower query is a warning. A running mirror gives its
+    /// results so far. The refusals of `earlier` still count until this mirror has ended, and has
+    /// tried their digests or as many calls.
     pub fn verdict(&self, task: &TaskName, earlier: Option<&Verdict>) -> Verdict {
         Verdict::of(self.to_message(Detail::Causes), task, earlier)
     }
 
-    /// The [verdict](Self::verdict), if it must replace `stored`: it is final, or it has a further refusal.
+    /// The [verdict](Self::verdict), if it must replace `stored`: it is final, or it has a further
+    /// refusal.
     pub fn verdict_to_store(&self, task: &TaskName, stored: Option<&Verdict>) -> Option<Verdict> {
         let report = self.to_message(Detail::Causes);
         let is_final = report.state() != Some(StatementCheckState::Running);
         let mut verdict = Verdict::of(report, task, stored);
         verdict.item.findings.truncate(MAX_STORED_FINDINGS);
-        let is_new = |refusal: &Finding| !stored.is_some_and(|stored| has_id_of(&stored.item.findings, refusal));
+        let is_new = |refusal: &Finding| {
+            !stored.is_some_and(|stored| has_id_of(&stored.item.findings, refusal))
+        };
         let has_new_refusal = verdict.refusals().any(is_new);
         (is_final || has_new_refusal).then_some(verdict)
     }
@@ -95,24 +108,41 @@ impl Verdict {
 
     /// The stored form. `target` is the address of the server that was tried.
     pub fn encode(&self, target: &str) -> Vec<u8> {
-        let stored = (target, self.began_at, &self.item, &self.basis.failed_digests, self.basis.n_tried_calls);
+        let stored = (
+            target,
+            self.began_at,
+            &self.item,
+            &self.basis.failed_digests,
+            self.basis.n_tried_calls,
+        );
         serde_json::to_vec(&stored).expect("invariant: a verdict has only JSON's types")
     }
 
     /// `None` if `bytes` are about another server than `target`.
     pub fn decode(bytes: &[u8], target: &str) -> Option<Self> {
-        let (tried, began_at, item, failed_digests, n_tried_calls): (String, UnixMillis, Item, BTreeSet<String>, u64) =
-            serde_json::from_slice(bytes).ok()?;
-        (tried == target).then_some(Self { began_at, item, basis: Basis { failed_digests, n_tried_calls } })
+        let (tried, began_at, item, failed_digests, n_tried_calls): (
+            String,
+            UnixMillis,
+            Item,
+            BTreeSet<String>,
+            u64,
+        ) = serde_json::from_slice(bytes).ok()?;
+        (tried == target).then_some(Self {
+            began_at,
+            item,
+            basis: Basis { failed_digests, n_tried_calls },
+        })
     }
 
     fn of(report: pb::MirrorReport, task: &TaskName, earlier: Option<&Self>) -> Self {
         let command = format!("dmctl mirror {}", shell_word(task.as_str()));
-        let mut findings = Vec::from_iter(report.findings.iter().map(|group| finding(group, &command)));
+        let mut findings =
+            Vec::from_iter(report.findings.iter().map(|group| finding(group, &command)));
         let earlier = earlier.filter(|earlier| earlier.outlasts(&report));
         let basis = Basis::of(&report, earlier.map(|earlier| &earlier.basis));
         let refusals = earlier.into_iter().flat_map(Self::refusals);
-        let inherited = Vec::from_iter(refusals.filter(|refusal| !has_id_of(&findings, refusal)).cloned());
+        let inherited =
+            Vec::from_iter(refusals.filter(|refusal| !has_id_of(&findings, refusal)).cloned());
         let mut summary = super::report::coverage(&report);
         if !inherited.is_empty() && report.state() != Some(StatementCheckState::Running) {
             summary = format!("{summary} {NOT_RETRIED}");
@@ -124,19 +154,28 @@ impl Verdict {
         }));
         let began_at = UnixMillis(report.began_at);
         if report.tried_calls == 0 {
-            findings.push(Finding::new(Severity::NotChecked, &MirrorProblem::NotTried(report.summary)));
-            return Self { began_at, item: Item::new(Topic::Mirror, "It has tried nothing.", findings), basis };
+            findings
+                .push(Finding::new(Severity::NotChecked, &MirrorProblem::NotTried(report.summary)));
+            return Self {
+                began_at,
+                item: Item::new(Topic::Mirror, "It has tried nothing.", findings),
+                basis,
+            };
         }
-        let evidence = format!("{}% of {}", report.tried_percent, plural(report.calls, "mirrored call"));
+        let evidence =
+            format!("{}% of {}", report.tried_percent, plural(report.calls, "mirrored call"));
         let item = Item::new(Topic::Mirror, summary, findings).with_evidence(evidence);
         Self { began_at, item, basis }
     }
 
-    /// Whether it has refusals that the `later` mirror does not disprove. An application that was fixed no longer sends
-    /// the digests that failed, so a mirror of as many calls disproves them, too.
+    /// Whether it has refusals that the `later` mirror does not disprove. An application that was
+    /// fixed no longer sends the digests that failed, so a mirror of as many calls disproves them,
+    /// too.
     fn outlasts(&self, later: &pb::MirrorReport) -> bool {
-        let has_result = later.state() != Some(StatementCheckState::Running) && later.tried_calls > 0;
-        let is_as_thorough = later.tried_calls >= self.basis.n_tried_calls || self.basis.untried_by(later).is_empty();
+        let has_result =
+            later.state() != Some(StatementCheckState::Running) && later.tried_calls > 0;
+        let is_as_thorough = later.tried_calls >= self.basis.n_tried_calls
+            || self.basis.untried_by(later).is_empty();
         self.refusals().next().is_some() && !(has_result && is_as_thorough)
     }
 
@@ -148,13 +187,16 @@ impl Verdict {
 impl Basis {
     /// That of `report`, with what remains of the `earlier` one.
     fn of(report: &pb::MirrorReport, earlier: Option<&Self>) -> Self {
-        let mut failed_digests = earlier.map(|earlier| earlier.untried_by(report)).unwrap_or_default();
+        let mut failed_digests =
+            earlier.map(|earlier| earlier.untried_by(report)).unwrap_or_default();
         let failed = report.digests.iter().filter(|digest| digest.errors > 0);
         let n_free = MAX_FAILED_DIGESTS.saturating_sub(failed_digests.len());
         failed_digests.extend(failed.map(|digest| digest.id.clone()).take(n_free));
         Self {
             failed_digests,
-            n_tried_calls: report.tried_calls.max(earlier.map_or(0, |earlier| earlier.n_tried_calls)),
+            n_tried_calls: report
+                .tried_calls
+                .max(earlier.map_or(0, |earlier| earlier.n_tried_calls)),
         }
     }
 
@@ -176,9 +218,13 @@ fn finding(group: &pb::StatementGroup, command: &str) -> Finding {
     let finding = if group.effect() == Some(StatementEffect::Slower) {
         Finding::new(Severity::Warning, &MirrorProblem::Slower(with_calls(group)))
     } else {
-        Finding::new(Severity::Blocks, &MirrorProblem::Refused(with_calls(group))).about([&group.msg])
+        Finding::new(Severity::Blocks, &MirrorProblem::Refused(with_calls(group)))
+            .about([&group.msg])
     };
-    let fix = format!("{} `{command} --stop` prints the details. After the fix, repeat `{command}`.", group.fix);
+    let fix = format!(
+        "{} `{command} --stop` prints the details. After the fix, repeat `{command}`.",
+        group.fix
+    );
     Finding { fix, ..finding }
 }
 

@@ -1,12 +1,14 @@
-//! The last answer of each proxy, and their sum for each digest. A proxy's numbers are untrusted, so sums saturate.
+//! The last answer of each proxy, and their sum for each digest. A proxy's numbers are untrusted,
+//! so sums saturate.
 
 use std::collections::BTreeMap;
 
 use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorLatency, MirrorResult};
 use dm_statement::verdict::latency::Histogram;
 
-/// What the proxies have answered during one mirror, by the UUID of their process. A result has the totals since the
-/// start, so it replaces the previous one. That of a proxy which has died or left still counts.
+/// What the proxies have answered during one mirror, by the UUID of their process. A result has the
+/// totals since the start, so it replaces the previous one. That of a proxy which has died or left
+/// still counts.
 #[derive(Default)]
 pub struct Measurements(BTreeMap<String, Contribution>);
 
@@ -42,7 +44,12 @@ pub(super) struct Timing<'a> {
 
 impl Measurements {
     /// Notes the answer of the process `instance_uuid`, or why it has none.
-    pub fn record(&mut self, instance_uuid: &str, name: &str, answer: Result<MirrorResult, String>) {
+    pub fn record(
+        &mut self,
+        instance_uuid: &str,
+        name: &str,
+        answer: Result<MirrorResult, String>,
+    ) {
         let contribution = self.0.entry(instance_uuid.to_owned()).or_default();
         name.clone_into(&mut contribution.name);
         match answer {
@@ -58,7 +65,12 @@ impl Measurements {
     /// The most added time first, and then the most calls.
     pub(super) fn digests(&self) -> Vec<Digest<'_>> {
         let mut by_id: BTreeMap<u64, Digest<'_>> = BTreeMap::new();
-        for part in self.0.values().filter_map(|proxy| proxy.result.as_ref()).flat_map(|result| &result.digests) {
+        for part in self
+            .0
+            .values()
+            .filter_map(|proxy| proxy.result.as_ref())
+            .flat_map(|result| &result.digests)
+        {
             by_id.entry(part.id).or_default().add(part);
         }
         let mut digests = Vec::from_iter(by_id.into_values());
@@ -82,8 +94,11 @@ impl<'a> Digest<'a> {
         self.source.add(part.source.as_ref());
         self.target.add(part.target.as_ref());
         // Both plans must be for the same values, so they come from one proxy.
-        if self.source.plan.is_empty() || !(part.source_plan.is_empty() || part.target_plan.is_empty()) {
-            (self.source.plan, self.target.plan) = (part.source_plan.as_str(), part.target_plan.as_str());
+        if self.source.plan.is_empty()
+            || !(part.source_plan.is_empty() || part.target_plan.is_empty())
+        {
+            (self.source.plan, self.target.plan) =
+                (part.source_plan.as_str(), part.target_plan.as_str());
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Turns the proxies' measurements into findings, gaps and the ranking. Only the `statements` of a group, and the names
-//! and plans of a digest, may contain values.
+//! Turns the proxies' measurements into findings, gaps and the ranking. Only the `statements` of a
+//! group, and the names and plans of a digest, may contain values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +16,12 @@ use super::measurements::{Digest, Measurements, Timing};
 /// The examples of one group.
 const MAX_STATEMENTS: usize = 5;
 
-const COMPARE_PLANS: &str = "Compare the plans. Add a missing index, or run ANALYZE TABLE in the target. If the plans are \
-    alike, the round trip is longer, and the application should combine its many short queries.";
+const COMPARE_PLANS: &str = "Compare the plans. Add a missing index, or run ANALYZE TABLE in \
+                             the target. If the plans are alike, the round trip is longer, \
+                             and the application should combine its many short queries.";
 const MIRROR_LONGER: &str = "Mirror for longer, or repeat the action in the application.";
-const CHECK_LOGIN: &str = "`dmctl prepare TASK` creates the account. If it exists, give dm-proxy its password with \
-    --password-file.";
+const CHECK_LOGIN: &str = "`dmctl prepare TASK` creates the account. If it exists, \
+                           give dm-proxy its password with --password-file.";
 
 /// The findings or the gaps, by their text.
 #[derive(Default)]
@@ -34,7 +35,8 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
     let mut n_calls = 0_u64;
     for proxy in measurements.contributions() {
         if let Some(reason) = &proxy.error {
-            let text = format!("dm-proxy {} has not sent all its measurements: {reason}", proxy.name);
+            let text =
+                format!("dm-proxy {} has not sent all its measurements: {reason}", proxy.name);
             gaps.gap(text, "Check it with `dmctl list-member --proxy`.", 0);
         }
         if let Some(result) = &proxy.result {
@@ -61,7 +63,9 @@ pub(super) fn judge(measurements: &Measurements) -> pb::MirrorReport {
     let (state, verdict) = match (findings.len(), gaps.len(), n_tried) {
         (0, _, 0) => (StatementCheckState::NotChecked, "No verdict.".to_owned()),
         (0, 0, _) => (StatementCheckState::Ok, "No findings.".to_owned()),
-        (0, _, _) => (StatementCheckState::NotChecked, "No findings, but a part was not checked.".to_owned()),
+        (0, _, _) => {
+            (StatementCheckState::NotChecked, "No findings, but a part was not checked.".to_owned())
+        }
         (n_findings, _, _) => (StatementCheckState::Findings, plural(n_findings, "finding") + "."),
     };
     let calls = n_calls.max(n_tried);
@@ -101,14 +105,27 @@ pub(super) fn coverage(report: &pb::MirrorReport) -> String {
 /// Adds the statements that one proxy has not sent to the target.
 fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult) {
     if !result.interruption.is_empty() {
-        gaps.gap(format!("dm-proxy {name} has ended the mirror early: {}", result.interruption), "", 0);
+        gaps.gap(
+            format!("dm-proxy {name} has ended the mirror early: {}", result.interruption),
+            "",
+            0,
+        );
     }
     if result.unsampled > 0 {
-        gaps.gap("The statements were outside the sample".to_owned(), "Raise --percent.", result.unsampled);
+        gaps.gap(
+            "The statements were outside the sample".to_owned(),
+            "Raise --percent.",
+            result.unsampled,
+        );
     }
     if result.dropped > 0 {
-        let fix = "The target may be too slow for this load. A lower --percent gives an unbiased sample.";
-        gaps.gap("The mirror was busy, and has dropped the statements".to_owned(), fix, result.dropped);
+        let fix =
+            "The target may be too slow for this load. A lower --percent gives an unbiased sample.";
+        gaps.gap(
+            "The mirror was busy, and has dropped the statements".to_owned(),
+            fix,
+            result.dropped,
+        );
     }
     for gap in &result.gaps {
         let fix = if gap.refused_user.is_empty() { "" } else { CHECK_LOGIN };
@@ -120,14 +137,32 @@ fn add_untried(gaps: &mut Groups, name: &str, result: &MirrorResult) {
 fn add_errors(refusals: &mut Groups, gaps: &mut Groups, digest: &Digest<'_>) -> u64 {
     let mut n_hindered = 0_u64;
     for error in &digest.errors {
-        let reply = ErrorReply { number: error.number.try_into().unwrap_or(u16::MAX), message: error.message.clone() };
+        let reply = ErrorReply {
+            number: error.number.try_into().unwrap_or(u16::MAX),
+            message: error.message.clone(),
+        };
         let example = (digest, reply.observation());
         if let Some(cause) = reply.of_mirrored(digest.text, &error.user) {
-            refusals.add(StatementEffect::Refused, cause.text, &cause.fix, error.calls, Some(example));
+            refusals.add(
+                StatementEffect::Refused,
+                cause.text,
+                &cause.fix,
+                error.calls,
+                Some(example),
+            );
         } else {
             n_hindered = n_hindered.saturating_add(error.calls);
-            let text = format!("The target was read-only, at a limit, or running DDL (error {})", reply.number);
-            gaps.add(StatementEffect::NotChecked, text, "Repeat the mirror.", error.calls, Some(example));
+            let text = format!(
+                "The target was read-only, at a limit, or running DDL (error {})",
+                reply.number
+            );
+            gaps.add(
+                StatementEffect::NotChecked,
+                text,
+                "Repeat the mirror.",
+                error.calls,
+                Some(example),
+            );
         }
     }
     n_hindered
@@ -136,18 +171,28 @@ fn add_errors(refusals: &mut Groups, gaps: &mut Groups, digest: &Digest<'_>) -> 
 /// Adds a query that was tried, but of which it is unknown whether it is slower.
 fn add_unmeasured(gaps: &mut Groups, digest: &Digest<'_>, speed: Speed) {
     let (text, fix, n_calls) = match speed {
-        Speed::TooFewCalls => {
-            ("The queries took longer in the target, but had too few calls", MIRROR_LONGER, digest.n_calls)
-        }
-        Speed::Comparable if digest.n_timeouts > 0 => {
-            ("The mirror has stopped the queries at its time limit", "Time them in the target.", digest.n_timeouts)
-        }
+        Speed::TooFewCalls => (
+            "The queries took longer in the target, but had too few calls",
+            MIRROR_LONGER,
+            digest.n_calls,
+        ),
+        Speed::Comparable if digest.n_timeouts > 0 => (
+            "The mirror has stopped the queries at its time limit",
+            "Time them in the target.",
+            digest.n_timeouts,
+        ),
         Speed::Comparable | Speed::Slower => return,
     };
-    let [source, target] =
-        [&digest.source, &digest.target].map(|timing| human::micros(timing.histogram.percentile(50)));
+    let [source, target] = [&digest.source, &digest.target]
+        .map(|timing| human::micros(timing.histogram.percentile(50)));
     let observation = format!("median: {source} in the source, {target} in the target");
-    gaps.add(StatementEffect::NotChecked, text.to_owned(), fix, n_calls, Some((digest, observation)));
+    gaps.add(
+        StatementEffect::NotChecked,
+        text.to_owned(),
+        fix,
+        n_calls,
+        Some((digest, observation)),
+    );
 }
 
 fn ranked(digest: &Digest<'_>, speed: Speed) -> pb::MirroredDigest {
@@ -177,7 +222,10 @@ fn slower(ranking: &[pb::MirroredDigest]) -> Option<pb::StatementGroup> {
     let mut count = pb::StatementCount::default();
     let mut added_micros = 0_i64;
     for digest in ranking.iter().filter(|digest| digest.slower) {
-        count = pb::StatementCount { kinds: count.kinds + 1, calls: count.calls.saturating_add(digest.calls) };
+        count = pb::StatementCount {
+            kinds: count.kinds + 1,
+            calls: count.calls.saturating_add(digest.calls),
+        };
         added_micros = added_micros.saturating_add(digest.added_micros);
     }
     (count.kinds > 0).then(|| pb::StatementGroup {
@@ -221,7 +269,13 @@ impl Groups {
             count.kinds += 1;
             let database = digest.database.to_owned();
             let text = digest.text.to_owned();
-            let statement = pb::StatementKind { database, text, calls: n_calls, observation, ..Default::default() };
+            let statement = pb::StatementKind {
+                database,
+                text,
+                calls: n_calls,
+                observation,
+                ..Default::default()
+            };
             group.statements.push(statement);
             group.statements.sort_by_key(|statement| std::cmp::Reverse(statement.calls));
             group.statements.truncate(MAX_STATEMENTS);

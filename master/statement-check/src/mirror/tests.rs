@@ -7,7 +7,9 @@ use dm_proto::proxy::{MirrorDigest, MirrorError, MirrorLatency, MirrorResult};
 use super::*;
 
 fn query(id: u64, calls: u64, source_micros: u64, target_micros: u64) -> MirrorDigest {
-    let latency = |micros: u64| Some(MirrorLatency { total_micros: micros * calls, calls: [(micros, calls)].into() });
+    let latency = |micros: u64| {
+        Some(MirrorLatency { total_micros: micros * calls, calls: [(micros, calls)].into() })
+    };
     let source = latency(source_micros);
     let target = latency(target_micros);
     let text = format!("SELECT secret{id}");
@@ -22,7 +24,11 @@ fn failing(id: u64, text: &str, calls: u64, number: u32) -> MirrorDigest {
 }
 
 fn result(digests: Vec<MirrorDigest>) -> MirrorResult {
-    MirrorResult { statements: digests.iter().map(|digest| digest.calls).sum(), digests, ..Default::default() }
+    MirrorResult {
+        statements: digests.iter().map(|digest| digest.calls).sum(),
+        digests,
+        ..Default::default()
+    }
 }
 
 /// `answers` are in the order of their arrival, each with its proxy.
@@ -48,13 +54,24 @@ fn shop() -> TaskName {
 fn proxies_are_added_up_and_many_short_calls_outrank_a_few_long_ones() {
     let mirror = finished(vec![
         ("a", Ok(result(vec![query(1, 1, 100, 400)]))),
-        ("a", Ok(result(vec![query(1, 1_000, 100, 400), query(2, 2, 100, 90_000), query(3, 5, 900, 100)]))),
+        (
+            "a",
+            Ok(result(vec![
+                query(1, 1_000, 100, 400),
+                query(2, 2, 100, 90_000),
+                query(3, 5, 900, 100),
+            ])),
+        ),
         ("b", Ok(result(vec![query(1, 1_000, 100, 400), query(2, 2, 100, 90_000)]))),
     ]);
     let report = mirror.to_message(Detail::Statements);
-    let ranking = Vec::from_iter(report.digests.iter().map(|it| (it.calls, it.added_micros, it.slower)));
+    let ranking =
+        Vec::from_iter(report.digests.iter().map(|it| (it.calls, it.added_micros, it.slower)));
     assert_eq!(ranking, [(2_000, 600_000, false), (4, 359_600, true), (5, -4_000, false)]);
-    assert_eq!(report.summary, "1 finding. Tried 100% of 2,009 calls from dm-proxy a, b; timed 3 of 3 digests.");
+    assert_eq!(
+        report.summary,
+        "1 finding. Tried 100% of 2,009 calls from dm-proxy a, b; timed 3 of 3 digests."
+    );
     assert_eq!(item(&mirror).severity(), Some(Severity::Warning));
 }
 
@@ -80,7 +97,9 @@ fn refusals_block_and_only_operators_see_values() {
     );
     assert_eq!(report.findings[0].statements[0].observation, "error 1142: secret");
     assert_eq!(item(&mirror).severity(), Some(Severity::Blocks));
-    assert!(!format!("{:?} {:?}", mirror.to_message(Detail::Causes), item(&mirror)).contains("secret"));
+    assert!(
+        !format!("{:?} {:?}", mirror.to_message(Detail::Causes), item(&mirror)).contains("secret")
+    );
 }
 
 #[test]
@@ -95,7 +114,10 @@ fn what_was_not_tried_lowers_the_share_and_is_never_ok() {
 
     let idle = item(&finished(vec![("a", Ok(result(Vec::new())))]));
     assert_eq!((idle.severity(), idle.evidence), (Some(Severity::NotChecked), None));
-    assert_eq!(item(&finished(vec![("a", Ok(result(vec![query(1, 60, 100, 100)])))])).severity(), None);
+    assert_eq!(
+        item(&finished(vec![("a", Ok(result(vec![query(1, 60, 100, 100)])))])).severity(),
+        None
+    );
 }
 
 #[test]
@@ -103,7 +125,8 @@ fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without
     let running = |digest: MirrorDigest| {
         let mut measurements = Measurements::default();
         measurements.record("a", "a", Ok(result(vec![digest])));
-        let mirror = Mirror::new(1, UnixMillis(0), Duration::from_secs(600), CancellationToken::new());
+        let mirror =
+            Mirror::new(1, UnixMillis(0), Duration::from_secs(600), CancellationToken::new());
         mirror.update(&measurements, Duration::ZERO);
         mirror
     };
@@ -114,7 +137,9 @@ fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without
     assert_eq!(stored, Some(first.verdict(&shop(), stored.as_ref())));
     assert_eq!(first.verdict_to_store(&shop(), stored.as_ref()), None);
 
-    let severity = |mirror: Mirror| mirror.verdict(&shop(), stored.as_ref()).into_item(UnixMillis(0)).severity();
+    let severity = |mirror: Mirror| {
+        mirror.verdict(&shop(), stored.as_ref()).into_item(UnixMillis(0)).severity()
+    };
     assert_eq!(severity(running(query(2, 20, 100, 100))), Some(Severity::Blocks));
     assert_eq!(severity(finished(Vec::new())), Some(Severity::Blocks));
     let clean = finished(vec![("a", Ok(result(vec![query(2, 20, 100, 100)])))]);
@@ -126,17 +151,27 @@ fn a_refusal_is_stored_at_once_and_blocks_until_a_later_mirror_has_ended_without
 fn a_shorter_mirror_clears_a_refusal_only_if_it_tries_the_digest() {
     let mirror_of = |digests: Vec<MirrorDigest>| finished(vec![("a", Ok(result(digests)))]);
     let store = |mirror: &Mirror, stored: Option<&Verdict>| {
-        Verdict::decode(&mirror.verdict_to_store(&shop(), stored).unwrap().encode("db2:3306"), "db2:3306")
+        Verdict::decode(
+            &mirror.verdict_to_store(&shop(), stored).unwrap().encode("db2:3306"),
+            "db2:3306",
+        )
     };
-    let first = store(&mirror_of(vec![failing(1, "UPDATE t SET a = ?", 3, 1142), query(2, 97, 100, 100)]), None);
+    let first = store(
+        &mirror_of(vec![failing(1, "UPDATE t SET a = ?", 3, 1142), query(2, 97, 100, 100)]),
+        None,
+    );
 
     let short = mirror_of(vec![query(2, 20, 100, 100)]);
     let second = store(&short, first.as_ref());
-    let item_of = |mirror: &Mirror| mirror.verdict(&shop(), second.as_ref()).into_item(UnixMillis(0));
+    let item_of =
+        |mirror: &Mirror| mirror.verdict(&shop(), second.as_ref()).into_item(UnixMillis(0));
     assert_eq!(item_of(&short).severity(), Some(Severity::Blocks));
     assert!(item_of(&short).summary.contains("an earlier mirror"));
     // The short mirror has not lowered what the next one must try.
-    assert_eq!(item_of(&mirror_of(vec![query(2, 99, 100, 100)])).severity(), Some(Severity::Blocks));
+    assert_eq!(
+        item_of(&mirror_of(vec![query(2, 99, 100, 100)])).severity(),
+        Some(Severity::Blocks)
+    );
 
     assert_eq!(item_of(&mirror_of(vec![query(2, 100, 100, 100)])).severity(), None);
     assert_eq!(item_of(&mirror_of(vec![query(1, 20, 100, 100)])).severity(), None);
@@ -144,7 +179,8 @@ fn a_shorter_mirror_clears_a_refusal_only_if_it_tries_the_digest() {
 
 #[test]
 fn a_query_that_reaches_the_time_limit_is_slower_and_counts_as_tried() {
-    // The slowest query whose timeouts count, with both latencies as a proxy's histogram rounds them.
+    // The slowest query whose timeouts count, with both latencies as a proxy's histogram rounds
+    // them.
     let stopped = MirrorDigest { timeouts: 3, ..query(1, 3, 147_456, 294_912) };
     let report = finished(vec![("a", Ok(result(vec![stopped])))]).to_message(Detail::Causes);
     assert_eq!((report.digests[0].slower, report.digests[0].errors), (true, 0));

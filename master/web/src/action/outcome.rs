@@ -10,7 +10,8 @@ pub struct Outcome {
     /// In DM's text form; empty after success.
     pub errors: Vec<String>,
     pub details: Vec<String>,
-    /// The plan of `prepare` without its script, from which the confirmation takes its further fields.
+    /// The plan of `prepare` without its script, from which the confirmation takes its further
+    /// fields.
     pub plan: Option<Box<pb::PrepareResponse>>,
 }
 
@@ -24,18 +25,24 @@ impl Outcome {
         }
     }
 
-    /// From the answer to `prepare`. It is an error if changes or findings remain after the plan `was_applied`.
+    /// From the answer to `prepare`. It is an error if changes or findings remain after the plan
+    /// `was_applied`.
     pub fn of_preparation(response: pb::PrepareResponse, was_applied: bool) -> Self {
         if !response.result {
             return Self::new(false, response.msg);
         }
         let plan = pb::PrepareResponse { scripts: Vec::new(), ..response };
-        let settings = plan.setting_changes.iter().map(|sql| format!("Only with --change-settings: {sql}"));
-        let findings =
-            plan.findings.iter().map(|finding| format!("{}: {}. {}", finding.severity, finding.msg, finding.fix));
+        let settings =
+            plan.setting_changes.iter().map(|sql| format!("Only with --change-settings: {sql}"));
+        let findings = plan
+            .findings
+            .iter()
+            .map(|finding| format!("{}: {}. {}", finding.severity, finding.msg, finding.fix));
         let changes = plan.account_changes.iter().chain(&plan.object_changes).cloned();
-        let details = changes.chain(settings).chain(findings).chain(plan.notes.iter().cloned()).collect();
-        let remainder = (was_applied && !plan.complete).then(|| format!("The following remains on {}.", plan.server));
+        let details =
+            changes.chain(settings).chain(findings).chain(plan.notes.iter().cloned()).collect();
+        let remainder = (was_applied && !plan.complete)
+            .then(|| format!("The following remains on {}.", plan.server));
         Self { errors: Vec::from_iter(remainder), details, plan: Some(Box::new(plan)) }
     }
 
@@ -83,9 +90,16 @@ outcomes! {
 
 impl From<pb::RepairValidationResponse> for Outcome {
     fn from(response: pb::RepairValidationResponse) -> Self {
-        let copies = response.table_copies.iter().map(|it| format!("{} needs a new copy: {}", it.table, it.reason));
+        let copies = response
+            .table_copies
+            .iter()
+            .map(|it| format!("{} needs a new copy: {}", it.table, it.reason));
         let repairs = response.repairs.iter().map(|it| {
-            let columns = if it.columns.is_empty() { String::new() } else { format!(" ({})", it.columns.join(", ")) };
+            let columns = if it.columns.is_empty() {
+                String::new()
+            } else {
+                format!(" ({})", it.columns.join(", "))
+            };
             format!("{} {}{columns}, row {}", it.action, format::table(&it.table), it.key)
         });
         Self::new(response.result, response.msg).with_details(copies.chain(repairs))
@@ -96,7 +110,11 @@ impl From<pb::ThrottleResponse> for Outcome {
     fn from(response: pb::ThrottleResponse) -> Self {
         let groups = response.groups.into_iter().map(|mut group| {
             group.settings.retain(|it| !it.ends_with("=0"));
-            let limits = if group.settings.is_empty() { "none".to_owned() } else { group.settings.join(", ") };
+            let limits = if group.settings.is_empty() {
+                "none".to_owned()
+            } else {
+                group.settings.join(", ")
+            };
             format!("Limits on {}: {limits}", group.sources.join(", "))
         });
         Self::new(response.result, response.msg).with_details(groups)
@@ -122,7 +140,10 @@ impl From<pb::ShowRefusedRowsResponse> for Outcome {
                 it.error
             )
         });
-        let none = response.rows.is_empty().then(|| "No worker has a refused row of this task.".to_owned());
+        let none = response
+            .rows
+            .is_empty()
+            .then(|| "No worker has a refused row of this task.".to_owned());
         Self::new(response.result, response.msg).with_details(rows.chain(none))
     }
 }

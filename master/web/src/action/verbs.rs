@@ -54,8 +54,8 @@ pub static PAUSE: Verb = Verb {
     arguments: &["task"],
     options: &["source"],
     switches: &[],
-    effect: "The task commits the transactions in flight and stops writing to the target. The source must keep its \
-        binlogs until you resume it.",
+    effect: "The task commits the transactions in flight and stops writing to the target. \
+             The source must keep its binlogs until you resume it.",
     risk: "",
     done: "Task paused.",
     tab: "",
@@ -68,7 +68,8 @@ pub static RESUME: Verb = Verb {
     arguments: &["task"],
     options: &["source"],
     switches: &[],
-    effect: "The task continues from its checkpoint. If the cause of an error is still there, it pauses again.",
+    effect: "The task continues from its checkpoint. If the cause of an error is still there, \
+             it pauses again.",
     risk: "",
     done: "Task resumed.",
     tab: "",
@@ -80,10 +81,13 @@ pub static STOP: Verb = Verb {
     label: "Stop task",
     arguments: &["task"],
     options: &["source"],
-    switches: &[("force", "Stop the task even if the target is unreachable, so that its writers cannot be fenced.")],
+    switches: &[(
+        "force",
+        "Stop the task even if the target is unreachable, so that its writers cannot be fenced.",
+    )],
     effect: "The task is removed from the cluster. Its data and any checkpoint are kept.",
-    risk: "Replication ends. To continue later, you need the task file, and the source must still have the \
-        binlogs.",
+    risk: "Replication ends. To continue later, you need the task file, and the source must still \
+           have the binlogs.",
     done: "Task stopped.",
     tab: "",
     request: |it| task(it, pb::TaskOp::Delete),
@@ -105,8 +109,8 @@ pub static THROTTLE: Verb = Verb {
         "max-replica-lag",
     ],
     switches: &[],
-    effect: "The limits apply to each source at once, and the task keeps running. 0 turns a limit off, and an empty \
-        field leaves it unchanged.",
+    effect: "The limits apply to each source at once, and the task keeps running. \
+             0 turns a limit off, and an empty field leaves it unchanged.",
     risk: "",
     done: "Limits changed.",
     tab: "",
@@ -114,7 +118,12 @@ pub static THROTTLE: Verb = Verb {
         Request::Throttle(pb::ThrottleRequest {
             task: it.get("task").into(),
             sources: list(it, "source"),
-            settings: it.verb.inputs().filter(|key| it.has(key)).map(|key| format!("{key}={}", it.get(key))).collect(),
+            settings: it
+                .verb
+                .inputs()
+                .filter(|key| it.has(key))
+                .map(|key| format!("{key}={}", it.get(key)))
+                .collect(),
             dry_run: false,
         })
     },
@@ -127,8 +136,8 @@ pub static SKIP: Verb = Verb {
     options: &["source", "binlog-pos"],
     switches: &[],
     effect: "The statement is not executed in the target, and replication continues after it.",
-    risk: "This cannot be undone. Unless you have made the same change in the target, it will differ from the \
-        source.",
+    risk: "This cannot be undone. Unless you have made the same change in the target, \
+           it will differ from the source.",
     done: "Skip registered.",
     tab: "",
     request: |it| binlog(it, pb::ErrorOp::Skip),
@@ -140,7 +149,8 @@ pub static REPLACE: Verb = Verb {
     arguments: &["task", "statements"],
     options: &["source", "binlog-pos"],
     switches: &[],
-    effect: "The target executes your statements instead of the source's, and replication continues.",
+    effect: "The target executes your statements instead of the source's, \
+             and replication continues.",
     risk: "DDL cannot be rolled back. The resulting table must fit the source's rows.",
     done: "Replacement registered.",
     tab: "",
@@ -187,8 +197,10 @@ pub static SET_SCHEMA: Verb = Verb {
         ("from-source", "Use the current definition of the source table."),
         ("from-target", "Use the current definition of the target table."),
     ],
-    effect: "The table's next row events are decoded with this definition. Resume the task afterwards.",
-    risk: "If the table had other columns at this binlog position, values are written to the wrong columns.",
+    effect: "The table's next row events are decoded with this definition. \
+             Resume the task afterwards.",
+    risk: "If the table had other columns at this binlog position, values are written to the \
+           wrong columns.",
     done: "Table definition stored.",
     tab: "",
     request: |it| {
@@ -211,8 +223,8 @@ pub static SUSPEND_TABLE: Verb = Verb {
     arguments: &["task", "table"],
     options: &["source"],
     switches: &[],
-    effect: "This table stops replicating while the others continue. The source must keep its binlogs until you \
-        resume it.",
+    effect: "This table stops replicating while the others continue. \
+             The source must keep its binlogs until you resume it.",
     risk: "",
     done: "Suspension requested.",
     tab: "tables",
@@ -253,7 +265,10 @@ pub static UNLOCK: Verb = Verb {
     switches: &[
         ("gone", ""),
         ("force-remove", ""),
-        ("drop-data", "Allow dropping columns or rows in the target, including those of other shards."),
+        (
+            "drop-data",
+            "Allow dropping columns or rows in the target, including those of other shards.",
+        ),
     ],
     effect: "The lock stops waiting for the shards that have not run the DDL.",
     risk: "This cannot be undone. Shards whose rows no longer fit the target need a new copy.",
@@ -268,7 +283,8 @@ pub static VALIDATE: Verb = Verb {
     arguments: &["task"],
     options: &["source", "mode"],
     switches: &[("again", "Discard the results, and compare all rows again.")],
-    effect: "Source and target are compared continuously while the task replicates. This reads all rows of both.",
+    effect: "Source and target are compared continuously while the task replicates. \
+             This reads all rows of both.",
     risk: "",
     done: "Validation started.",
     tab: "differences",
@@ -289,7 +305,8 @@ pub static REPAIR_ALL: Verb = Verb {
     arguments: &["task"],
     options: &["source"],
     switches: &[],
-    effect: "Each row that differs is read from the source again and written to the target. Replication continues.",
+    effect: "Each row that differs is read from the source again and written to the target. \
+             Replication continues.",
     risk: "The target's versions of these rows are overwritten or deleted.",
     done: "Repairs requested.",
     tab: "differences",
@@ -302,7 +319,8 @@ pub static REPAIR: Verb = Verb {
     arguments: &["task", "id"],
     options: &["source"],
     switches: &[],
-    effect: "The row is read from the source again and written to the target. Replication continues.",
+    effect: "The row is read from the source again and written to the target. \
+             Replication continues.",
     risk: "The target's version of the row is overwritten or deleted.",
     done: "Repair requested.",
     tab: "differences",
@@ -336,15 +354,19 @@ pub static CHECK_STATEMENTS: Verb = Verb {
     arguments: &["task"],
     options: &[],
     switches: &[("forget-log", "Discard the log that an earlier check was given.")],
-    effect: "DM runs the application's plain reads on source and target, and only prepares its other statements. It \
-        writes nothing, obeys the throttle, and stops after ten minutes.",
+    effect: "DM runs the application's plain reads on source and target, and only prepares its \
+             other statements. It writes nothing, obeys the throttle, and stops after ten minutes.",
     risk: "",
     done: "Check started.",
     tab: "statements",
     request: |it| {
         let task = it.get("task").to_owned();
         let forget_log = it.has("forget-log");
-        Request::CheckStatements(pb::CheckStatementsRequest { task, forget_log, ..Default::default() })
+        Request::CheckStatements(pb::CheckStatementsRequest {
+            task,
+            forget_log,
+            ..Default::default()
+        })
     },
 };
 
@@ -354,12 +376,15 @@ pub static MIRROR: Verb = Verb {
     arguments: &["task"],
     options: &[],
     switches: &[],
-    effect: "For ten minutes, the task's proxies also run the application's plain reads in the target, and only \
-        prepare its writes there. The report replaces that of the last mirror.",
+    effect: "For ten minutes, the task's proxies also run the application's \
+             plain reads in the target, and only prepare its writes there. \
+             The report replaces that of the last mirror.",
     risk: "",
     done: "Mirror started.",
     tab: "mirror",
-    request: |it| Request::Mirror(pb::MirrorRequest { task: it.get("task").into(), ..Default::default() }),
+    request: |it| {
+        Request::Mirror(pb::MirrorRequest { task: it.get("task").into(), ..Default::default() })
+    },
 };
 
 pub static STOP_MIRROR: Verb = Verb {
@@ -372,7 +397,13 @@ pub static STOP_MIRROR: Verb = Verb {
     risk: "",
     done: "The mirror is ending.",
     tab: "mirror",
-    request: |it| Request::Mirror(pb::MirrorRequest { task: it.get("task").into(), stop: true, ..Default::default() }),
+    request: |it| {
+        Request::Mirror(pb::MirrorRequest {
+            task: it.get("task").into(),
+            stop: true,
+            ..Default::default()
+        })
+    },
 };
 
 pub static LEAD: Verb = Verb {
@@ -381,11 +412,14 @@ pub static LEAD: Verb = Verb {
     arguments: &["master"],
     options: &[],
     switches: &[],
-    effect: "This master becomes the leader. Commands wait for a moment; replication is not interrupted.",
+    effect: "This master becomes the leader. Commands wait for a moment; \
+             replication is not interrupted.",
     risk: "",
     done: "Leadership transferred.",
     tab: "",
-    request: |it| Request::TransferLeader(pb::TransferLeaderRequest { name: it.get("master").into() }),
+    request: |it| {
+        Request::TransferLeader(pb::TransferLeaderRequest { name: it.get("master").into() })
+    },
 };
 
 pub static UNDRAIN: Verb = Verb {
@@ -398,7 +432,9 @@ pub static UNDRAIN: Verb = Verb {
     risk: "",
     done: "Drain cancelled.",
     tab: "",
-    request: |it| Request::DrainWorker(pb::DrainWorkerRequest { name: it.get("worker").into(), cancel: true }),
+    request: |it| {
+        Request::DrainWorker(pb::DrainWorkerRequest { name: it.get("worker").into(), cancel: true })
+    },
 };
 
 pub static DRAIN: Verb = Verb {
@@ -411,7 +447,12 @@ pub static DRAIN: Verb = Verb {
     risk: "",
     done: "Drain started.",
     tab: "",
-    request: |it| Request::DrainWorker(pb::DrainWorkerRequest { name: it.get("worker").into(), cancel: false }),
+    request: |it| {
+        Request::DrainWorker(pb::DrainWorkerRequest {
+            name: it.get("worker").into(),
+            cancel: false,
+        })
+    },
 };
 
 pub static MOVE: Verb = Verb {
@@ -420,8 +461,8 @@ pub static MOVE: Verb = Verb {
     arguments: &["source", "worker"],
     options: &[],
     switches: &[],
-    effect: "The current worker commits the transactions in flight. Then the new one continues all tasks of the \
-        source.",
+    effect: "The current worker commits the transactions in flight. \
+             Then the new one continues all tasks of the source.",
     risk: "",
     done: "Source transferred.",
     tab: "",

@@ -19,22 +19,29 @@ const MAX_DETAILS: usize = 100;
 
 /// The failed statement that an action is about, from the status of its task.
 pub fn failed_statement(action: &Action, status: &pb::QueryStatusListResponse) -> Option<String> {
-    let is_same =
-        |other: &Action| ["source", "binlog-pos"].iter().all(|it| action.has(it) && other.get(it) == action.get(it));
+    let is_same = |other: &Action| {
+        ["source", "binlog-pos"].iter().all(|it| action.has(it) && other.get(it) == action.get(it))
+    };
     let tasks = Task::all(status);
-    let problem = tasks.iter().flat_map(TaskProblem::all).find(|problem| problem.actions.iter().any(is_same))?;
+    let problem = tasks
+        .iter()
+        .flat_map(TaskProblem::all)
+        .find(|problem| problem.actions.iter().any(is_same))?;
     Some(Parts::of(&problem.error).statement.to_owned()).filter(|it| !it.is_empty())
 }
 
-/// Asks for missing arguments and for options, and leads to [`confirm`]. `workers` are the choices for a worker.
+/// Asks for missing arguments and for options, and leads to [`confirm`]. `workers` are the choices
+/// for a worker.
 pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[String]) -> String {
     let statements = action.has("statements").then_some("statements");
     let asked: Vec<&str> = action.missing().chain(statements).collect();
     let is_kept = |name: &str| {
-        !asked.contains(&name) && choices(action).map(|(it, _)| it).chain(action.verb.inputs()).all(|it| it != name)
+        !asked.contains(&name)
+            && choices(action).map(|(it, _)| it).chain(action.verb.inputs()).all(|it| it != name)
     };
     let url = action.url();
-    let draft = statement.filter(|_| action.verb.name == verbs::REPLACE.name && !action.has("statements"));
+    let draft =
+        statement.filter(|_| action.verb.name == verbs::REPLACE.name && !action.has("statements"));
     let value = |name: &str| draft.filter(|_| name == "statements").unwrap_or(action.get(name));
     let body = html! {
         form.card.pad.stack action=(Url::new("action")) {
@@ -45,15 +52,30 @@ pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[
             @for row in Vec::from_iter(action.verb.inputs()).chunks(2) {
                 div.fields { @for name in row { (limit_input(name, action.get(name))) } }
             }
-            @for (name, text) in choices(action) { (form::checkbox(name, action.has(name), html! { (text) small.mono { "--" (name) } })) }
-            div.buttons { button.button.primary data-review { "Review" } a.button href=(action.origin()) { "Cancel" } }
+            @for (name, text) in choices(action) {
+                (form::checkbox(
+                    name,
+                    action.has(name),
+                    html! { (text) small.mono { "--" (name) } },
+                ))
+            }
+            div.buttons {
+                button.button.primary data-review { "Review" }
+                a.button href=(action.origin()) { "Cancel" }
+            }
         }
     };
     document(frame, action, "Nothing changes until you confirm on the next page.", body)
 }
 
-/// Says what will happen, with the result of a dry run if there is one, and has the button that executes the action.
-pub fn confirm(frame: &Frame, action: &Action, statement: Option<&str>, preview: Option<&Outcome>) -> String {
+/// Says what will happen, with the result of a dry run if there is one, and has the button that
+/// executes the action.
+pub fn confirm(
+    frame: &Frame,
+    action: &Action,
+    statement: Option<&str>,
+    preview: Option<&Outcome>,
+) -> String {
     let verb = action.verb;
     let url = action.url();
     let is_possible = frame.offers(action) && preview.is_none_or(|it| it.errors.is_empty());
@@ -63,15 +85,29 @@ pub fn confirm(frame: &Frame, action: &Action, statement: Option<&str>, preview:
             (subject(action, statement))
             h2 { "What will happen" }
             p data-effect { (verb.effect) }
-            ul.lines { @for (_, text) in choices(action).filter(|(name, _)| action.has(name)) { li { (text) } } }
+            ul.lines {
+                @for (_, text) in choices(action).filter(|(name, _)| action.has(name)) {
+                    li { (text) }
+                }
+            }
             @if let Some(preview) = preview { (details(action, preview)) }
-            @if let Some(plan) = preview.and_then(|it| it.plan.as_deref()) { (prepare_fields(plan)) }
-            @if !verb.risk.is_empty() { (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } })) }
-            @if !(frame.allows)(&action.request()) { (ui::notice(Tone::Bad, "Your role does not allow this command.")) }
+            @if let Some(plan) = preview.and_then(|it| it.plan.as_deref()) {
+                (prepare_fields(plan))
+            }
+            @if !verb.risk.is_empty() {
+                (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } }))
+            }
+            @if !(frame.allows)(&action.request()) {
+                (ui::notice(Tone::Bad, "Your role does not allow this command."))
+            }
             h2 { "The same in a terminal" }
             (ui::command(&action.command_line()))
             div.buttons {
-                @if is_possible { button.button.primary.danger[!verb.risk.is_empty()] data-confirm { (verb.label) } }
+                @if is_possible {
+                    button.button.primary.danger[!verb.risk.is_empty()] data-confirm {
+                        (verb.label)
+                    }
+                }
                 (edit_button(action))
                 a.button href=(action.origin()) { "Cancel" }
             }
@@ -96,12 +132,22 @@ pub fn result(frame: &Frame, action: &Action, outcome: &Outcome) -> String {
             }
         }
     };
-    document(frame, action, if is_success { action.verb.done } else { "The command has returned an error." }, body)
+    document(
+        frame,
+        action,
+        if is_success { action.verb.done } else { "The command has returned an error." },
+        body,
+    )
 }
 
 fn document(frame: &Frame, action: &Action, subtitle: &str, body: Markup) -> String {
     let label = action.verb.label;
-    layout::document(frame, Kind::Form, label, html! { (layout::heading(label, subtitle, "")) (body) })
+    layout::document(
+        frame,
+        Kind::Form,
+        label,
+        html! { (layout::heading(label, subtitle, "")) (body) },
+    )
 }
 
 fn choices(action: &Action) -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -110,8 +156,12 @@ fn choices(action: &Action) -> impl Iterator<Item = (&'static str, &'static str)
 
 fn edit_button(action: &Action) -> Markup {
     html! {
-        @if action.has("statements") || choices(action).next().is_some() || action.verb.inputs().next().is_some() {
-            a.button href=(action.url().with("edit", "on")) data-edit { @if action.has("statements") { "Edit" } @else { "Options" } }
+        @if action.has("statements") || choices(action).next().is_some()
+            || action.verb.inputs().next().is_some()
+        {
+            a.button href=(action.url().with("edit", "on")) data-edit {
+                @if action.has("statements") { "Edit" } @else { "Options" }
+            }
         }
     }
 }
@@ -126,10 +176,22 @@ fn subject(action: &Action, statement: Option<&str>) -> Markup {
     };
     html! {
         dl.facts {
-            @for name in action.verb.arguments.iter().chain(action.verb.options).filter(|it| action.has(it)) {
-                dt { (label(name)) } dd.mono { @if *name == "lock" { (action.get(name).replace('`', "")) } @else { (format::table(action.get(name))) } }
+            @for name in
+                action.verb.arguments.iter().chain(action.verb.options).filter(|it| action.has(it))
+            {
+                dt { (label(name)) }
+                dd.mono {
+                    @if *name == "lock" {
+                        (action.get(name).replace('`', ""))
+                    } @else {
+                        (format::table(action.get(name)))
+                    }
+                }
             }
-            @if let Some(statement) = statement { dt { "Statement" } dd.mono data-statement { (statement) } }
+            @if let Some(statement) = statement {
+                dt { "Statement" }
+                dd.mono data-statement { (statement) }
+            }
         }
     }
 }
@@ -166,12 +228,19 @@ fn input(name: &str, value: &str, workers: &[String]) -> Markup {
             "DDL with qualified table names, separated by semicolons.",
             html! { textarea name=(name) rows="5" spellcheck="false" required { (value) } },
         ),
-        "worker" => ("", html! { select name=(name) required { @for it in workers { option value=(it) { (it) } } } }),
+        "worker" => (
+            "",
+            html! {
+                select name=(name) required { @for it in workers { option value=(it) { (it) } } }
+            },
+        ),
         "table" => (
             "As the source names it, with its database unless that is given above.",
             html! { input name=(name) required; },
         ),
-        "max-downtime" => ("Such as 500ms, 30s or 2m.", html! { input name=(name) value=(value) required; }),
+        "max-downtime" => {
+            ("Such as 500ms, 30s or 2m.", html! { input name=(name) value=(value) required; })
+        }
         _ => ("", html! { input name=(name) required; }),
     };
     form::field(&format::sentence(&name.replace('-', " ")), hint, control)
@@ -184,7 +253,11 @@ fn limit_input(name: &str, value: &str) -> Markup {
         _ if name.contains("bytes") => "Such as 20MiB.",
         _ => "Such as 5000.",
     };
-    form::field(&format::sentence(&name.replace('-', " ")), hint, html! { input name=(name) value=(value); })
+    form::field(
+        &format::sentence(&name.replace('-', " ")),
+        hint,
+        html! { input name=(name) value=(value); },
+    )
 }
 
 fn details(action: &Action, outcome: &Outcome) -> Markup {
@@ -193,9 +266,15 @@ fn details(action: &Action, outcome: &Outcome) -> Markup {
         ul.lines data-details {
             @for line in outcome.details.iter().take(MAX_DETAILS) {
                 // Row values must stay exact.
-                @if action.verb.name == verbs::SHOW_ROW.name { li.mono { (line) } } @else { li { (ui::prose(line)) } }
+                @if action.verb.name == verbs::SHOW_ROW.name {
+                    li.mono { (line) }
+                } @else {
+                    li { (ui::prose(line)) }
+                }
             }
-            @if outcome.details.len() > MAX_DETAILS { li { "… and " (count(outcome.details.len() - MAX_DETAILS)) " more" } }
+            @if outcome.details.len() > MAX_DETAILS {
+                li { "… and " (count(outcome.details.len() - MAX_DETAILS)) " more" }
+            }
         }
     }
 }

@@ -44,8 +44,9 @@ impl From<pb::ListMemberResponse> for Members {
 impl Members {
     /// The workers to which a source can move.
     pub fn workers_for(&self, source: &str) -> Vec<String> {
-        let is_free =
-            |it: &&pb::WorkerInfo| it.is_online() && !it.draining && it.source.split(',').all(|id| id != source);
+        let is_free = |it: &&pb::WorkerInfo| {
+            it.is_online() && !it.draining && it.source.split(',').all(|id| id != source)
+        };
         self.workers.iter().filter(is_free).map(|it| it.name.clone()).collect()
     }
 }
@@ -54,27 +55,62 @@ impl Members {
 pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> String {
     let Members { leader, masters, workers, proxies, placement } = members;
     let has_leader = frame.leaderless_since_ms.is_none();
-    let n_alive = if has_leader { count(masters.masters.iter().filter(|it| it.alive).count()) } else { "?".into() };
+    let n_alive = if has_leader {
+        count(masters.masters.iter().filter(|it| it.alive).count())
+    } else {
+        "?".into()
+    };
     let n_online = workers.iter().filter(|it| it.is_online()).count();
     let body = html! {
-        (layout::heading("Cluster", "Masters coordinate; workers move the data.", ui::command("dmctl list-member")))
+        (layout::heading(
+            "Cluster",
+            "Masters coordinate; workers move the data.",
+            ui::command("dmctl list-member"),
+        ))
         @if !masters.msg.is_empty() { (ui::failure(&masters.msg)) }
         dl.stats id="totals" {
-            (ui::stat("Leader", if has_leader { leader.name.as_str() } else { "None" }, format!("Raft term {}", leader.term)))
+            (ui::stat(
+                "Leader",
+                if has_leader { leader.name.as_str() } else { "None" },
+                format!("Raft term {}", leader.term),
+            ))
             (ui::stat("Masters", format!("{n_alive} of {}", masters.masters.len()), "reachable"))
             (ui::stat("Workers", format!("{n_online} of {}", workers.len()), "online"))
-            (ui::stat("Sources", count(status.sources.len()), format!("rebalancing is {}", placement.rebalance)))
+            (ui::stat(
+                "Sources",
+                count(status.sources.len()),
+                format!("rebalancing is {}", placement.rebalance),
+            ))
         }
-        (ui::card("masters", "Masters", "", html! {
-            table.members { (head(["Master", "Role", "Address", "Log lag"])) tbody { @for it in &masters.masters { (master(frame, it, &leader.name)) } } }
-        }))
-        (ui::card("workers", "Workers", "", html! {
-            @if workers.is_empty() {
-                (ui::empty("No workers yet", ui::command(&format!("dm-worker --join {}", leader.addr))))
-            } @else {
-                table.members { (head(["Worker", "State", "Address", "Sources"])) tbody { @for it in workers { (worker(frame, it)) } } }
-            }
-        }))
+        (ui::card(
+            "masters",
+            "Masters",
+            "",
+            html! {
+                table.members {
+                    (head(["Master", "Role", "Address", "Log lag"]))
+                    tbody { @for it in &masters.masters { (master(frame, it, &leader.name)) } }
+                }
+            },
+        ))
+        (ui::card(
+            "workers",
+            "Workers",
+            "",
+            html! {
+                @if workers.is_empty() {
+                    (ui::empty(
+                        "No workers yet",
+                        ui::command(&format!("dm-worker --join {}", leader.addr)),
+                    ))
+                } @else {
+                    table.members {
+                        (head(["Worker", "State", "Address", "Sources"]))
+                        tbody { @for it in workers { (worker(frame, it)) } }
+                    }
+                }
+            },
+        ))
         (super::proxies::card(frame, proxies))
         @if !status.sources.is_empty() { (sources(frame, members, status)) }
     };
@@ -82,7 +118,11 @@ pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResp
 }
 
 pub(super) fn head(labels: [&str; 4]) -> Markup {
-    html! { thead { tr { @for label in labels { th { (label) } } th.state { span.unseen { "Actions" } } } } }
+    html! {
+        thead {
+            tr { @for label in labels { th { (label) } } th.state { span.unseen { "Actions" } } }
+        }
+    }
 }
 
 fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
@@ -94,14 +134,29 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
         None if master.learner => (Tone::Busy, "Learner"),
         None => (Tone::Neutral, "Follower"),
     };
-    let can_lead = frame.leaderless_since_ms.is_none() && master.name != leader && master.alive && !master.learner;
+    let can_lead = frame.leaderless_since_ms.is_none()
+        && master.name != leader
+        && master.alive
+        && !master.learner;
     html! {
         tr data-key=(master.name) data-master=(master.name) data-state=(role) {
             th scope="row" title=(master.name) { (master.name) }
             td data-label="Role" { (ui::badge(tone, role)) }
-            td.mono data-label="Address" { @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) } }
-            td data-label="Log lag" { @if master.log_lag < 0 { (UNKNOWN) } @else { (inflected(master.log_lag, "entry", "entries")) } }
-            td.actions { @if can_lead { (ui::button(frame, &Action::new(&verbs::LEAD).with("master", &master.name))) } }
+            td.mono data-label="Address" {
+                @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) }
+            }
+            td data-label="Log lag" {
+                @if master.log_lag < 0 {
+                    (UNKNOWN)
+                } @else {
+                    (inflected(master.log_lag, "entry", "entries"))
+                }
+            }
+            td.actions {
+                @if can_lead {
+                    (ui::button(frame, &Action::new(&verbs::LEAD).with("master", &master.name)))
+                }
+            }
         }
     }
 }
@@ -110,7 +165,9 @@ fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
     let sources: Vec<&str> = worker.source.split_terminator(',').collect();
     let (tone, state, verb) = match (worker.is_online(), worker.draining) {
         (false, _) => (Tone::Bad, "Offline", &verbs::REMOVE_WORKER),
-        (true, true) => (Tone::Warn, if sources.is_empty() { "Drained" } else { "Draining" }, &verbs::UNDRAIN),
+        (true, true) => {
+            (Tone::Warn, if sources.is_empty() { "Drained" } else { "Draining" }, &verbs::UNDRAIN)
+        }
         (true, false) => (Tone::Good, "Online", &verbs::DRAIN),
     };
     html! {
@@ -119,8 +176,12 @@ fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
             td data-label="State" { (ui::badge(tone, state)) }
             td.mono data-label="Address" { (worker.addr) }
             td data-label="Sources" {
-                @for source in sources.iter().take(MAX_SOURCES_OF_WORKER) { span.tag { (source) } " " }
-                @if sources.len() > MAX_SOURCES_OF_WORKER { "and " (sources.len() - MAX_SOURCES_OF_WORKER) " more" }
+                @for source in sources.iter().take(MAX_SOURCES_OF_WORKER) {
+                    span.tag { (source) } " "
+                }
+                @if sources.len() > MAX_SOURCES_OF_WORKER {
+                    "and " (sources.len() - MAX_SOURCES_OF_WORKER) " more"
+                }
             }
             td.actions { (ui::button(frame, &Action::new(verb).with("worker", &worker.name))) }
         }
@@ -130,21 +191,53 @@ fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
 fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> Markup {
     let listing = Listing::new(&frame.url);
     let all = status.sources.iter().filter_map(|one| Some((one, one.source_status.as_ref()?)));
-    let shown: Vec<_> = all.filter(|(_, it)| listing.matches([it.source.as_str(), it.worker.as_str()])).collect();
+    let shown: Vec<_> =
+        all.filter(|(_, it)| listing.matches([it.source.as_str(), it.worker.as_str()])).collect();
     let table = html! {
         table.members {
             (head(["Source", "Worker", "Tasks", "Why this worker"]))
-            tbody { @for (one, pb::SourceStatus { source, worker, result, relay_status, .. }) in listing.page(&shown) {
-                tr data-key=(source) data-source=(source) {
-                    th scope="row" { (source) }
-                    td data-label="Worker" { @if one.result { (worker) } @else { (ui::badge(Tone::Bad, "No worker")) } }
-                    td data-label="Tasks" { a href=(Url::default().with("q", source)) { (plural(one.sub_task_status.len(), "task")) } }
-                    td.wide data-label="Why this worker" { @for it in members.placement.sources.iter().filter(|it| it.source == *source) { (ui::prose(&it.why)) } }
-                    td.actions { @if !members.workers_for(source).is_empty() { (ui::button(frame, &Action::new(&verbs::MOVE).with("source", source))) } }
+            tbody {
+                @for (one, pb::SourceStatus { source, worker, result, relay_status, .. }) in
+                    listing.page(&shown)
+                {
+                    tr data-key=(source) data-source=(source) {
+                        th scope="row" { (source) }
+                        td data-label="Worker" {
+                            @if one.result {
+                                (worker)
+                            } @else {
+                                (ui::badge(Tone::Bad, "No worker"))
+                            }
+                        }
+                        td data-label="Tasks" {
+                            a href=(Url::default().with("q", source)) {
+                                (plural(one.sub_task_status.len(), "task"))
+                            }
+                        }
+                        td.wide data-label="Why this worker" {
+                            @for it in
+                                members.placement.sources.iter().filter(|it| it.source == *source)
+                            {
+                                (ui::prose(&it.why))
+                            }
+                        }
+                        td.actions {
+                            @if !members.workers_for(source).is_empty() {
+                                (ui::button(
+                                    frame,
+                                    &Action::new(&verbs::MOVE).with("source", source),
+                                ))
+                            }
+                        }
+                    }
+                    @if let Some(relay) = relay_status {
+                        tr data-relay=(source) { td.wide colspan="5" { (relay_log(relay)) } }
+                    }
+                    @for error in result.iter().flat_map(|it| &it.errors) {
+                        tr { td.wide colspan="5" { (ui::notice(Tone::Bad, ui::error(error))) } }
+                    }
                 }
-                @if let Some(relay) = relay_status { tr data-relay=(source) { td.wide colspan="5" { (relay_log(relay)) } } }
-                @for error in result.iter().flat_map(|it| &it.errors) { tr { td.wide colspan="5" { (ui::notice(Tone::Bad, ui::error(error))) } } }
-            } }
+            }
         }
         (listing.pager(shown.len()))
     };
@@ -161,7 +254,9 @@ fn relay_log(relay: &pb::RelayStatus) -> Markup {
     };
     html! {
         (ui::badge(tone, state)) " " (bytes(relay.size_bytes)) " in " code { (relay.storage) }
-        @if !relay.oldest_binlog.is_empty() { ", from " (relay.oldest_binlog) " to " (relay.relay_binlog) }
+        @if !relay.oldest_binlog.is_empty() {
+            ", from " (relay.oldest_binlog) " to " (relay.relay_binlog)
+        }
         @if let Some(error) = error { (ui::notice(Tone::Bad, ui::error(error))) }
     }
 }

@@ -20,15 +20,33 @@ pub fn render(frame: &Frame, audit: &pb::ListAuditResponse) -> String {
             (ui::empty("No commands yet", "Commands appear here as soon as they start."))
         } @else {
             table {
-                thead { tr { th { "Command" } th { "Result" } th { "Task" } th { "Caller" } th { "From" } th.num { "Time (UTC)" } } }
+                thead {
+                    tr {
+                        th { "Command" }
+                        th { "Result" }
+                        th { "Task" }
+                        th { "Caller" }
+                        th { "From" }
+                        th.num { "Time (UTC)" }
+                    }
+                }
                 tbody { @for record in &audit.records { (row(frame, record)) } }
             }
             (listing.pager(audit.total as usize))
         }
     };
     let body = html! {
-        (layout::heading("History", "Every change and every export of secrets, through any interface.", ui::command("dmctl audit")))
-        (ui::card("history", &plural(audit.total, "command"), listing.search("Search history"), records))
+        (layout::heading(
+            "History",
+            "Every change and every export of secrets, through any interface.",
+            ui::command("dmctl audit"),
+        ))
+        (ui::card(
+            "history",
+            &plural(audit.total, "command"),
+            listing.search("Search history"),
+            records,
+        ))
     };
     layout::document(frame, Kind::Live, "History", body)
 }
@@ -47,10 +65,17 @@ fn row(frame: &Frame, record: &pb::AuditRecord) -> Markup {
                 (ui::badge(tone, &format::sentence(&record.outcome)))
                 @if record.error_code != 0 { small { "Error " (record.error_code) } }
             }
-            td data-label="Task" { @if !record.task.is_empty() { a href=(Url::task(&record.task, "")) { (record.task) } } }
+            td data-label="Task" {
+                @if !record.task.is_empty() {
+                    a href=(Url::task(&record.task, "")) { (record.task) }
+                }
+            }
             td data-label="Caller" { (record.caller) small { (record.role) } }
             td data-label="From" { (record.interface) small { (record.address) } }
-            td.num data-label="Time (UTC)" { (format::time(record.time_ms, "%b %-d, %H:%M:%S")) small { (frame.age(record.time_ms)) " ago" } }
+            td.num data-label="Time (UTC)" {
+                (format::time(record.time_ms, "%b %-d, %H:%M:%S"))
+                small { (frame.age(record.time_ms)) " ago" }
+            }
         }
     }
 }

@@ -11,7 +11,9 @@ use crate::{
 
 /// `next` is shown after the login. `error` says why the last attempt failed.
 pub fn render(frame: &Frame, next: &Url, error: Option<&str>) -> String {
-    let token = html! { input type="password" name="token" autocomplete="current-password" required autofocus; };
+    let token = html! {
+        input type="password" name="token" autocomplete="current-password" required autofocus;
+    };
     let body = html! {
         (layout::heading("Log in", "This cluster requires an access token.", ""))
         @match (error, frame.param("reason")) {
@@ -26,7 +28,10 @@ pub fn render(frame: &Frame, next: &Url, error: Option<&str>) -> String {
             button.button.primary data-login { "Log in" }
         }
         div.stack {
-            p.muted { "Open the link that " code { "dmctl migrate" } " has printed, or ask an admin for a token:" }
+            p.muted {
+                "Open the link that " code { "dmctl migrate" }
+                " has printed, or ask an admin for a token:"
+            }
             (ui::command("dmctl access create-token NAME --role viewer"))
             p.muted { "If the cluster has no access rules yet, create an admin token first:" }
             (ui::command("dmctl access create-token admin --role admin"))

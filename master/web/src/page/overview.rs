@@ -30,17 +30,26 @@ const FILTERS: [(&str, Filter); 4] = [
 ];
 
 /// `status` and `cutovers` are the answers for all tasks.
-pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, cutovers: &[pb::CutoverStatus]) -> String {
+pub fn render(
+    frame: &Frame,
+    status: &pb::QueryStatusListResponse,
+    cutovers: &[pb::CutoverStatus],
+) -> String {
     let tasks = Task::all(status);
     let urgent = &tasks[..tasks.partition_point(|task| task.state().needs_attention())];
     let cutovers = cutovers::select(cutovers, &tasks);
     let n_urgent_cutovers = cutovers.iter().filter(|it| it.needs_attention()).count();
     let n_urgent = urgent.len() + n_urgent_cutovers;
-    let subtitle = format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
+    let subtitle =
+        format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
     let body = html! {
         (layout::heading("Tasks", subtitle, new_migration(frame)))
         @if tasks.is_empty() {
-            @if cutovers.is_empty() { div.card { (first_steps(frame)) } } @else { (cutovers::render(frame, &cutovers)) }
+            @if cutovers.is_empty() {
+                div.card { (first_steps(frame)) }
+            } @else {
+                (cutovers::render(frame, &cutovers))
+            }
         } @else {
             (totals(&tasks, urgent.len(), n_urgent_cutovers))
             @if !urgent.is_empty() { (attention(frame, urgent)) }
@@ -62,7 +71,10 @@ fn new_migration(frame: &Frame) -> Markup {
 
 fn first_steps(frame: &Frame) -> Markup {
     let hint = html! {
-        p { "A task copies tables from MySQL or MariaDB, and keeps the target up to date until you cut over." }
+        p {
+            "A task copies tables from MySQL or MariaDB, and keeps the target up to date until \
+             you cut over."
+        }
         (new_migration(frame))
         (ui::command("dmctl migrate mysql://dm@db1:3306/shop mysql://dm@db2:4000"))
     };
@@ -75,9 +87,17 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
         _ => format!("including {}", plural(n_urgent_cutovers, "cutover")),
     };
     // The lag of a full copy rises in every round, and would hide that of the other tasks.
-    let (lag, slowest) =
-        tasks.iter().filter(|task| !task.is_copying()).map(|task| (task.lag(), task.name)).max().unwrap_or((-1, ""));
-    let lag_note = match tasks[..n_urgent].iter().filter(|task| task.lag() < 0 && !task.is_copying()).count() {
+    let (lag, slowest) = tasks
+        .iter()
+        .filter(|task| !task.is_copying())
+        .map(|task| (task.lag(), task.name))
+        .max()
+        .unwrap_or((-1, ""));
+    let lag_note = match tasks[..n_urgent]
+        .iter()
+        .filter(|task| task.lag() < 0 && !task.is_copying())
+        .count()
+    {
         0 if lag > 0 => format!("in {slowest}"),
         0 => "behind the source".to_owned(),
         n_unknown => format!("unknown for {}", plural(n_unknown, "task")),
@@ -90,21 +110,32 @@ fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
             (ui::stat("Need attention", count(n_urgent + n_urgent_cutovers), urgent_note))
             (ui::stat("Highest lag", human::seconds(lag), lag_note))
             (ui::stat("Replication", count(rate), "rows per second"))
-            (ui::stat("Full copies", count(n_copying), if n_copying > 0 { format!("at {copy_rate}/s") } else { "running".into() }))
+            (ui::stat(
+                "Full copies",
+                count(n_copying),
+                if n_copying > 0 { format!("at {copy_rate}/s") } else { "running".into() },
+            ))
         }
     }
 }
 
 fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
     let more = html! {
-        @if urgent.len() > MAX_PROBLEMS { a href={ (Url::default().with("show", "Attention")) "#tasks" } { "All " (count(urgent.len())) } }
+        @if urgent.len() > MAX_PROBLEMS {
+            a href={ (Url::default().with("show", "Attention")) "#tasks" } {
+                "All " (count(urgent.len()))
+            }
+        }
     };
     let items = html! {
         @for task in urgent.iter().take(MAX_PROBLEMS) {
             @if let Some(problem) = TaskProblem::all(task).first() {
                 @let parts = Parts::of(&problem.error);
                 div.urgent data-key=(task.name) data-problem=(problem.state.look().1) {
-                    div { a.name href=(Url::task(task.name, "")) { (task.name) } (problem.state.badge()) }
+                    div {
+                        a.name href=(Url::task(task.name, "")) { (task.name) }
+                        (problem.state.badge())
+                    }
                     div {
                         p.message { (ui::prose(parts.message)) }
                         p.muted { (ui::prose(&problem.error.workaround)) }
@@ -113,7 +144,10 @@ fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
                         @if let Some(it) = problem.main_action() {
                             (ui::fix(ui::button(frame, it), it))
                         } @else {
-                            @let (text, url) = problem.link.clone().unwrap_or(("Show what to do", Url::task(task.name, "")));
+                            @let (text, url) = problem
+                                .link
+                                .clone()
+                                .unwrap_or(("Show what to do", Url::task(task.name, "")));
                             div { a.button href=(url) { (text) } }
                         }
                     }
@@ -126,7 +160,8 @@ fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
 
 fn list(frame: &Frame, tasks: &[Task]) -> Markup {
     let listing = Listing::new(&frame.url);
-    let (current, filter) = FILTERS.into_iter().find(|(name, _)| *name == frame.param("show")).unwrap_or(FILTERS[0]);
+    let (current, filter) =
+        FILTERS.into_iter().find(|(name, _)| *name == frame.param("show")).unwrap_or(FILTERS[0]);
     let matches = |task: &&Task| {
         let sources = task.subtasks.iter().map(|it| it.source.source.as_str());
         filter(task) && listing.matches(sources.chain([task.name, task.state().look().1]))
@@ -139,16 +174,26 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
         _ => {}
     }
     let tools = html! {
-        (ui::segments("Filter", current, FILTERS.map(|(name, _)| (name, listing.link("show", name)))))
+        (ui::segments(
+            "Filter",
+            current,
+            FILTERS.map(|(name, _)| (name, listing.link("show", name))),
+        ))
         (listing.search("Search tasks"))
     };
     let table = html! {
         table.tasks {
-            thead { tr {
-                th { "Task" } th.state { "State" }
-                (listing.sort_header("Lag", "lag")) (listing.sort_header("Rows/s", "rate")) (listing.sort_header("Time left", "left"))
-                th { "Waits for" } th.state { "Who must act" }
-            } }
+            thead {
+                tr {
+                    th { "Task" }
+                    th.state { "State" }
+                    (listing.sort_header("Lag", "lag"))
+                    (listing.sort_header("Rows/s", "rate"))
+                    (listing.sort_header("Time left", "left"))
+                    th { "Waits for" }
+                    th.state { "Who must act" }
+                }
+            }
             tbody { @for task in listing.page(&shown) { (row(task)) } }
         }
         (listing.pager(shown.len()))
@@ -170,17 +215,33 @@ fn row(task: &Task) -> Markup {
         tr data-key=(task.name) data-task=(task.name) data-state=(task.state().look().1) {
             th scope="row" {
                 a.name href=(Url::task(task.name, "")) title=(task.name) { (task.name) }
-                small { @if task.subtasks.len() == 1 { (first.source.source) } @else { (plural(task.subtasks.len(), "source")) } }
+                small {
+                    @if task.subtasks.len() == 1 {
+                        (first.source.source)
+                    } @else {
+                        (plural(task.subtasks.len(), "source"))
+                    }
+                }
             }
             td data-label="State" {
                 (task.state().badge())
-                @if let Some(seconds) = task.staleness() { small data-stale { "Reported " (human::seconds(seconds)) " ago" } }
+                @if let Some(seconds) = task.staleness() {
+                    small data-stale { "Reported " (human::seconds(seconds)) " ago" }
+                }
             }
             td.num data-label="Lag" { (human::seconds(task.lag())) }
             td.num data-label="Rows/s" { (count(task.rate())) }
             td.num data-label="Time left" { (human::seconds(task.time_left())) }
-            td data-label="Waits for" { @if task.state() == State::Copying { (task.copy_progress()) } @else { (ui::prose(waits_for)) } }
-            td data-label="Who must act" { @if actor.is_empty() { span.muted { "Nobody" } } @else { (format::sentence(actor)) } }
+            td data-label="Waits for" {
+                @if task.state() == State::Copying {
+                    (task.copy_progress())
+                } @else {
+                    (ui::prose(waits_for))
+                }
+            }
+            td data-label="Who must act" {
+                @if actor.is_empty() { span.muted { "Nobody" } } @else { (format::sentence(actor)) }
+            }
         }
     }
 }

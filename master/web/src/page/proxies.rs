@@ -13,11 +13,21 @@ use crate::{
 
 /// Empty without proxies.
 pub(super) fn card(frame: &Frame, proxies: &[ProxyInfo]) -> Markup {
-    html! { @if !proxies.is_empty() {
-        (ui::card("proxies", "Proxies", "", html! {
-            table.members { (head(["Proxy", "State", "Address", "Sessions"])) tbody { @for it in proxies { (row(frame, it)) } } }
-        }))
-    } }
+    html! {
+        @if !proxies.is_empty() {
+            (ui::card(
+                "proxies",
+                "Proxies",
+                "",
+                html! {
+                    table.members {
+                        (head(["Proxy", "State", "Address", "Sessions"]))
+                        tbody { @for it in proxies { (row(frame, it)) } }
+                    }
+                },
+            ))
+        }
+    }
 }
 
 fn row(frame: &Frame, proxy: &ProxyInfo) -> Markup {
@@ -32,16 +42,31 @@ fn row(frame: &Frame, proxy: &ProxyInfo) -> Markup {
         Some(ProxyState::Forwarding) => (Tone::Good, "Forwarding"),
         Some(ProxyState::Unknown) | None => (Tone::Neutral, "Unknown"),
     };
-    let is_removable = frame.leaderless_since_ms.is_none() && proxy.state() == Some(ProxyState::Silent);
+    let is_removable =
+        frame.leaderless_since_ms.is_none() && proxy.state() == Some(ProxyState::Silent);
     html! {
         tr data-key={ (proxy.name) " " (proxy.addr) } data-proxy=(proxy.name) data-state=(state) {
-            th scope="row" title=(proxy.name) { (proxy.name) " " span.tag title="Task" { (proxy.task) } }
+            th scope="row" title=(proxy.name) {
+                (proxy.name) " " span.tag title="Task" { (proxy.task) }
+            }
             td data-label="State" { (ui::badge(tone, state)) }
             td.mono data-label="Address" { (proxy.addr) }
-            td data-label="Sessions" { @if proxy.side.is_empty() { (UNKNOWN) } @else {
-                (plural(proxy.sessions as usize, "session")) " on the " (proxy.side) ", " (proxy.server)
-            } }
-            td.actions { @if is_removable { (ui::button(frame, &Action::new(&verbs::REMOVE_PROXY).with("proxy", &proxy.name))) } }
+            td data-label="Sessions" {
+                @if proxy.side.is_empty() {
+                    (UNKNOWN)
+                } @else {
+                    (plural(proxy.sessions as usize, "session")) " on the " (proxy.side) ", "
+                    (proxy.server)
+                }
+            }
+            td.actions {
+                @if is_removable {
+                    (ui::button(
+                        frame,
+                        &Action::new(&verbs::REMOVE_PROXY).with("proxy", &proxy.name),
+                    ))
+                }
+            }
         }
     }
 }

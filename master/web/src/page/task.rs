@@ -126,7 +126,12 @@ pub enum Tab {
 }
 
 /// `status` is the answer for this task. Returns `None` if neither the task nor its cutover exists.
-pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup, tab: &Tab) -> Option<String> {
+pub fn render(
+    frame: &Frame,
+    status: &pb::QueryStatusListResponse,
+    setup: &Setup,
+    tab: &Tab,
+) -> Option<String> {
     let Some(task) = Task::all(status).pop() else {
         let Tab::Cutover(past, details) = tab else { return None };
         return Some(cutover::render_stopped(frame, past.cutover.as_deref()?, details));
@@ -134,19 +139,31 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
     let (current, content) = match tab {
         Tab::Summary(past) => ("", summary::render(frame, &task, setup, past)),
         Tab::Tables(tables) => ("tables", tables::render(frame, &task, tables)),
-        Tab::Differences(rows) => ("differences", differences::render(frame, &task, setup, rows.as_ref())),
+        Tab::Differences(rows) => {
+            ("differences", differences::render(frame, &task, setup, rows.as_ref()))
+        }
         Tab::Shards(locks, grids) => ("shards", shards::render(frame, locks, grids)),
         Tab::Timeline(past) => ("timeline", timeline::render(frame, past)),
-        Tab::Statements(check) => ("statements", statements::render(frame, task.name, check.as_ref())),
+        Tab::Statements(check) => {
+            ("statements", statements::render(frame, task.name, check.as_ref()))
+        }
         Tab::Mirror(report) => ("mirror", mirror::render(frame, task.name, setup, report.as_ref())),
-        Tab::Cutover(past, details) => ("cutover", cutover::render(frame, &task, setup, past, details)),
+        Tab::Cutover(past, details) => {
+            ("cutover", cutover::render(frame, &task, setup, past, details))
+        }
         Tab::Config(text) => {
             let command = ui::command(&format!("dmctl config task {}", shell_word(task.name)));
-            ("config", ui::card("config", "Task file", command, html! { div.pad { (ui::code(text)) } }))
+            (
+                "config",
+                ui::card("config", "Task file", command, html! { div.pad { (ui::code(text)) } }),
+            )
         }
     };
-    let is_cutting_over =
-        matches!(tab, Tab::Cutover(past, _) if past.cutover.as_deref().map(Cutover).is_some_and(Cutover::is_running));
+    let is_cutting_over = matches!(
+        tab,
+        Tab::Cutover(past, _)
+            if past.cutover.as_deref().map(Cutover).is_some_and(Cutover::is_running)
+    );
     // Beside a running cutover, they would compete with Abort.
     let buttons = if is_cutting_over {
         html! {}
@@ -161,12 +178,18 @@ fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
     let from = name_of(setup.servers.sources.values(), &first_of(1, setup.sources.keys()));
     let to = name_of(&setup.servers.target, &setup.target);
     layout::heading(
-        html! { bdi data-task=(task.name) data-state=(task.state().look().1) { (task.name) } " " (task.state().badge()) },
+        html! {
+            bdi data-task=(task.name) data-state=(task.state().look().1) { (task.name) } " "
+            (task.state().badge())
+        },
         html! {
             (from)
             @if task.subtasks.len() > 1 { " (" (plural(task.subtasks.len(), "source")) ")" }
-            " → " (to) @if from == to { " at " (setup.target) }
-            @if let Some(seconds) = task.staleness() { " · " strong data-stale { "Reported " (human::seconds(seconds)) " ago" } }
+            " → " (to)
+            @if from == to { " at " (setup.target) }
+            @if let Some(seconds) = task.staleness() {
+                " · " strong data-stale { "Reported " (human::seconds(seconds)) " ago" }
+            }
         },
         buttons,
     )
@@ -175,16 +198,24 @@ fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
 fn buttons(frame: &Frame, task: &Task) -> Markup {
     let button = |verb| ui::button(frame, &Action::on_task(verb, task.name));
     html! {
-        @if task.is_paused() { (ui::main_button(frame, &Action::on_task(&verbs::RESUME, task.name))) }
-        @else if task.subtasks.iter().any(Subtask::is_paused) { (button(&verbs::RESUME)) }
-        @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) { (button(&verbs::PAUSE)) }
-        @if task.subtasks.iter().any(|it| it.status.stage() != pb::Stage::Finished) { (button(&verbs::THROTTLE)) }
+        @if task.is_paused() {
+            (ui::main_button(frame, &Action::on_task(&verbs::RESUME, task.name)))
+        } @else if task.subtasks.iter().any(Subtask::is_paused) {
+            (button(&verbs::RESUME))
+        }
+        @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) {
+            (button(&verbs::PAUSE))
+        }
+        @if task.subtasks.iter().any(|it| it.status.stage() != pb::Stage::Finished) {
+            (button(&verbs::THROTTLE))
+        }
         (button(&verbs::STOP))
     }
 }
 
 fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
-    let groups = task.subtasks.iter().filter_map(Subtask::sync).flat_map(|it| &it.unresolved_groups);
+    let groups =
+        task.subtasks.iter().filter_map(Subtask::sync).flat_map(|it| &it.unresolved_groups);
     let n_locks = groups.map(|it| &it.target).collect::<BTreeSet<_>>().len() as u64;
     let tabs = [
         Some(("", "Summary", 0)),
@@ -200,8 +231,11 @@ fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
     html! {
         nav.tabs id="tabs" aria-label="Task" {
             @for (tab, text, n_open) in tabs.into_iter().flatten() {
-                a href=(Url::task(task.name, tab)) data-tab=(tab) aria-current=[(tab == current).then_some("page")] {
-                    (text) @if n_open > 0 { " " span.tag { (count(n_open)) } }
+                a href=(Url::task(task.name, tab)) data-tab=(tab)
+                    aria-current=[(tab == current).then_some("page")]
+                {
+                    (text)
+                    @if n_open > 0 { " " span.tag { (count(n_open)) } }
                 }
             }
         }

@@ -37,7 +37,9 @@ impl Cutover<'_> {
             (CutoverStage::Undoing, _) => (Tone::Busy, "Undoing"),
             (CutoverStage::Undone, Some(UndoCause::Rehearsed)) => (Tone::Good, "Rehearsed"),
             (CutoverStage::Undone, Some(UndoCause::Cancelled)) => (Tone::Neutral, "Aborted"),
-            (CutoverStage::Undone, Some(UndoCause::Abandoned | UndoCause::FellBack)) => (Tone::Warn, "Rolled back"),
+            (CutoverStage::Undone, Some(UndoCause::Abandoned | UndoCause::FellBack)) => {
+                (Tone::Warn, "Rolled back")
+            }
             (CutoverStage::Undone, Some(UndoCause::NotReady)) => (Tone::Warn, "Refused"),
             (CutoverStage::Undone, _) => (Tone::Bad, "Undone"),
         }
@@ -51,14 +53,20 @@ impl Cutover<'_> {
             _ if self.has_late_writes() => "Somebody has written to the former primary",
             _ if self.0.target_unreachable => "The target does not answer",
             CutoverStage::Done if self.0.is_reverse_broken() => "Reverse replication is broken",
-            CutoverStage::Done if !self.0.outstanding_commands.is_empty() => "A traffic command is outstanding",
+            CutoverStage::Done if !self.0.outstanding_commands.is_empty() => {
+                "A traffic command is outstanding"
+            }
             CutoverStage::Done if self.0.is_rollback() => "The former source is open for writes",
-            CutoverStage::Undone if self.0.is_rollback() && self.0.cause() == Some(UndoCause::NotReady) => {
+            CutoverStage::Undone
+                if self.0.is_rollback() && self.0.cause() == Some(UndoCause::NotReady) =>
+            {
                 "The rollback was refused"
             }
             CutoverStage::Undone if self.0.is_rollback() => "The rollback was undone",
             _ if self.0.is_rollback() => "The rollback is running",
-            CutoverStage::Preparing | CutoverStage::Blocking if self.0.rehearsal => "The rehearsal is running",
+            CutoverStage::Preparing | CutoverStage::Blocking if self.0.rehearsal => {
+                "The rehearsal is running"
+            }
             CutoverStage::Preparing | CutoverStage::Blocking => "The cutover is running",
             CutoverStage::Committed => "The cutover is finishing",
             CutoverStage::Done => "The target is open for writes",
@@ -72,17 +80,20 @@ impl Cutover<'_> {
         matches!(self.0.stage(), CutoverStage::Committed | CutoverStage::Done) && !self.0.superseded
     }
 
-    /// Whether the migration's target is the primary. The record of a rollback has its sides swapped.
+    /// Whether the migration's target is the primary. The record of a rollback has its sides
+    /// swapped.
     pub(crate) fn is_on_target(self) -> bool {
         self.is_in_force() != self.0.is_rollback()
     }
 
     /// Whether a rollback, by any method, has made the migration's source the primary again.
     pub(crate) fn is_back_on_source(self) -> bool {
-        !self.is_on_target() && (self.0.is_rollback() || self.0.superseded || self.0.is_taken_back())
+        !self.is_on_target()
+            && (self.0.is_rollback() || self.0.superseded || self.0.is_taken_back())
     }
 
-    /// The side of the migration that accepts writes, and its address. `None` while both are blocked.
+    /// The side of the migration that accepts writes, and its address. `None` while both are
+    /// blocked.
     pub(crate) fn primary(self) -> Option<(&'static str, String)> {
         let side = if self.is_on_target() { "Target" } else { "Source" };
         let address = if self.is_in_force() {
@@ -131,9 +142,9 @@ impl Cutover<'_> {
             CutoverOp::ContinueCutover => self.action(&verbs::CONTINUE),
             CutoverOp::ForgetCutover => self.action(&verbs::FORGET),
             CutoverOp::AddReverse => self.action(&verbs::ADD_REVERSE),
-            CutoverOp::CommandSucceeded => {
-                self.action(&verbs::COMMAND_DONE).with("command", self.0.outstanding_commands.first()?)
-            }
+            CutoverOp::CommandSucceeded => self
+                .action(&verbs::COMMAND_DONE)
+                .with("command", self.0.outstanding_commands.first()?),
             CutoverOp::InvalidCutoverOp | CutoverOp::CommandFailed => return None,
         };
         self.0.operations().any(|it| it == op).then_some(action)

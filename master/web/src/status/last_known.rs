@@ -25,24 +25,33 @@ impl LastKnown {
         }
     }
 
-    /// Fills in the subtasks without a report, and sets `report_age_ms` to the age of what was filled in.
+    /// Fills in the subtasks without a report, and sets `report_age_ms` to the age of what was
+    /// filled in.
     pub fn complete(&self, response: &mut pb::QueryStatusListResponse, now_ms: i64) {
         let is_from_leader = response.msg.is_empty();
         for one in &mut response.sources {
-            let Some(known) = one.source_status.as_ref().and_then(|it| self.0.get(&it.source)) else { continue };
+            let Some(known) = one.source_status.as_ref().and_then(|it| self.0.get(&it.source))
+            else {
+                continue;
+            };
             for status in one.sub_task_status.iter_mut().filter(|status| lacks_report(status)) {
                 let Some((time_ms, last)) = known.get(&status.name).cloned() else { continue };
                 if !is_from_leader {
                     *status = last;
                 } else if !one.result {
-                    (status.status, status.validation, status.unit) = (last.status, last.validation, last.unit);
+                    (status.status, status.validation, status.unit) =
+                        (last.status, last.validation, last.unit);
                 } else {
-                    // A new worker or leader has taken over, and the next report is about to arrive.
+                    // A new worker or leader has taken over, and the next report is about to
+                    // arrive.
                     continue;
                 }
                 status.report_age_ms = now_ms - time_ms;
                 status.state.iter_mut().for_each(|it| it.caught_up = false);
-                status.validation.iter_mut().for_each(|it| it.mark_stale("there is no current report"));
+                status
+                    .validation
+                    .iter_mut()
+                    .for_each(|it| it.mark_stale("there is no current report"));
             }
         }
     }

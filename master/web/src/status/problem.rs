@@ -1,4 +1,5 @@
-//! What a person has to do about a task: its errors and waits, each with the actions that its workaround names.
+//! What a person has to do about a task: its errors and waits, each with the actions that its
+//! workaround names.
 
 use dm_model::{
     BinlogPosition,
@@ -31,7 +32,8 @@ static SUGGESTIBLE: [&Verb; 12] = [
     &STOP,
 ];
 
-/// They show or remove the cause of an error, so they come first wherever its workaround names them.
+/// They show or remove the cause of an error, so they come first wherever its workaround names
+/// them.
 static PREFERRED: [&Verb; 3] = [&SHOW_ROW, &REPAIR, &REPLACE];
 
 pub(crate) struct TaskProblem<'a> {
@@ -42,7 +44,8 @@ pub(crate) struct TaskProblem<'a> {
     pub(crate) actions: Vec<Action>,
     /// A page with the details.
     pub(crate) link: Option<(&'static str, Url)>,
-    /// Positive if the worker will retry, negative if it will not, and 0 unless the error has paused the subtask.
+    /// Positive if the worker will retry, negative if it will not, and 0 unless the error has
+    /// paused the subtask.
     pub(crate) retry_seconds: i64,
 }
 
@@ -55,16 +58,23 @@ impl<'a> TaskProblem<'a> {
         all
     }
 
-    /// The action that can help. After an error that is never Resume, which fails again until a person has removed the
-    /// cause, and never an action that the workaround does not name.
+    /// The action that can help. After an error that is never Resume, which fails again until a
+    /// person has removed the cause, and never an action that the workaround does not name.
     pub(crate) fn main_action(&self) -> Option<&Action> {
-        let is_named = |verb: &Verb| self.error.workaround.contains(verb.name.trim_end_matches(" --all"));
+        let is_named =
+            |verb: &Verb| self.error.workaround.contains(verb.name.trim_end_matches(" --all"));
         let helps = |verb: &Verb| verb.name != RESUME.name && is_named(verb);
-        self.actions.first().filter(|it| !matches!(self.state, State::Error | State::Retrying) || helps(it.verb))
+        self.actions
+            .first()
+            .filter(|it| !matches!(self.state, State::Error | State::Retrying) || helps(it.verb))
     }
 
     fn new(state: State, message: String, advice: &str) -> Self {
-        Self::of_error(state, pb::ProcessError { message, workaround: advice.into(), ..Default::default() }, Vec::new())
+        Self::of_error(
+            state,
+            pb::ProcessError { message, workaround: advice.into(), ..Default::default() },
+            Vec::new(),
+        )
     }
 
     fn of_error(state: State, error: pb::ProcessError, actions: Vec<Action>) -> Self {
@@ -72,32 +82,45 @@ impl<'a> TaskProblem<'a> {
     }
 }
 
-/// The actions that a workaround names, [`PREFERRED`] ones first and then in its order; also `fallback`, and skip and
-/// replace for a failed statement. They take their task, source and table from `scope`.
+/// The actions that a workaround names, [`PREFERRED`] ones first and then in its order; also
+/// `fallback`, and skip and replace for a failed statement. They take their task, source and table
+/// from `scope`.
 pub(crate) fn suggested(
     error: &pb::ProcessError,
     scope: &[(&str, &str)],
     fallback: Option<&'static Verb>,
 ) -> Vec<Action> {
-    let mut verbs: Vec<_> = SUGGESTIBLE.iter().filter_map(|it| Some((error.workaround.find(it.name)?, *it))).collect();
+    let mut verbs: Vec<_> =
+        SUGGESTIBLE.iter().filter_map(|it| Some((error.workaround.find(it.name)?, *it))).collect();
     let parts = Parts::of(error);
     let is_unnamed = |verb: &&Verb| !error.workaround.contains(verb.name);
-    verbs.extend(fallback.filter(is_unnamed).map(|verb| (error.workaround.find("resume").unwrap_or(usize::MAX), verb)));
+    verbs.extend(
+        fallback
+            .filter(is_unnamed)
+            .map(|verb| (error.workaround.find("resume").unwrap_or(usize::MAX), verb)),
+    );
     if !parts.statement.is_empty() {
-        verbs.extend([&SKIP, &REPLACE].into_iter().filter(is_unnamed).map(|verb| (usize::MAX, verb)));
+        verbs.extend(
+            [&SKIP, &REPLACE].into_iter().filter(is_unnamed).map(|verb| (usize::MAX, verb)),
+        );
     }
-    verbs.sort_by_key(|(at, verb)| (is_unnamed(verb) || PREFERRED.iter().all(|it| it.name != verb.name), *at));
+    verbs.sort_by_key(|(at, verb)| {
+        (is_unnamed(verb) || PREFERRED.iter().all(|it| it.name != verb.name), *at)
+    });
     // With the position, a click on an outdated page cannot affect a later statement.
-    let position =
-        BinlogPosition::parse(parts.position).map(|at| format!("{}:{}", at.file, at.offset)).unwrap_or_default();
+    let position = BinlogPosition::parse(parts.position)
+        .map(|at| format!("{}:{}", at.file, at.offset))
+        .unwrap_or_default();
     let id = proposed_repair(&error.workaround);
     let action = |verb: &'static Verb| {
         let verb = if verb.name == REPAIR.name && id.is_none() { &REPAIR_ALL } else { verb };
         let takes = |name: &str| verb.arguments.contains(&name) || verb.options.contains(&name);
-        let known = scope.iter().copied().chain([("binlog-pos", position.as_str()), ("mode", "full")]);
+        let known =
+            scope.iter().copied().chain([("binlog-pos", position.as_str()), ("mode", "full")]);
         let known = known.chain(id.filter(|_| verb.name == REPAIR.name).map(|id| ("id", id)));
-        let action =
-            known.filter(|(name, _)| takes(name)).fold(Action::new(verb), |it, (name, value)| it.with(name, value));
+        let action = known
+            .filter(|(name, _)| takes(name))
+            .fold(Action::new(verb), |it, (name, value)| it.with(name, value));
         match proposed_statements(&error.workaround) {
             Some(statements) if verb.name == REPLACE.name => action.with("statements", &statements),
             _ if verb.name == SET_SCHEMA.name => action.with("table", ""),
@@ -107,9 +130,11 @@ pub(crate) fn suggested(
     verbs.into_iter().map(|(_, verb)| verb).map(action).collect()
 }
 
-/// The difference that a `validation repair` command in a workaround names, if it names exactly one.
+/// The difference that a `validation repair` command in a workaround names, if it names exactly
+/// one.
 fn proposed_repair(workaround: &str) -> Option<&str> {
-    let (_task, ids) = workaround.split_once("`dmctl validation repair ")?.1.split_once('`')?.0.split_once(' ')?;
+    let (_task, ids) =
+        workaround.split_once("`dmctl validation repair ")?.1.split_once('`')?.0.split_once(' ')?;
     ids.parse::<u64>().is_ok().then_some(ids)
 }
 
@@ -130,8 +155,10 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
         link: error.workaround.contains("shard-ddl-lock").then(shards),
         ..TaskProblem::of_error(state, error.clone(), suggested(error, &scope, fallback))
     };
-    let errors =
-        subtask.errors().iter().map(|error| TaskProblem { retry_seconds, ..failed(state, error, Some(&RESUME)) });
+    let errors = subtask
+        .errors()
+        .iter()
+        .map(|error| TaskProblem { retry_seconds, ..failed(state, error, Some(&RESUME)) });
     let of_validation = subtask.validation_errors().iter().filter(|_| subtask.errors().is_empty());
     let of_validation = of_validation.map(|error| failed(State::ValidationFailing, error, None));
     let tables = subtask.detached().iter().filter_map(|table| {
@@ -142,13 +169,16 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
         };
         let mut error = error_text::parse_or_plain(&table.reason);
         error.workaround = error.workaround.replace(RESUME.name, verb.name);
-        let actions = suggested(&error, &[scope[0], scope[1], ("table", table.table.as_str())], Some(verb));
+        let actions =
+            suggested(&error, &[scope[0], scope[1], ("table", table.table.as_str())], Some(verb));
         let message = Parts::of(&error).message;
-        error.message = error.message.replacen(message, &format!("{} {what}: {message}", table.table), 1);
+        error.message =
+            error.message.replacen(message, &format!("{} {what}: {message}", table.table), 1);
         Some(TaskProblem::of_error(State::TableStopped, error, actions))
     });
     let binlog = subtask.binlog_at_risk().map(|it| {
-        let resume = (subtask.is_paused() && subtask.errors().is_empty()).then(|| Action::on_task(&RESUME, scope[0].1));
+        let resume = (subtask.is_paused() && subtask.errors().is_empty())
+            .then(|| Action::on_task(&RESUME, scope[0].1));
         TaskProblem {
             actions: Vec::from_iter(resume),
             ..TaskProblem::new(State::BinlogAtRisk, it.summary.clone(), &it.advice)
@@ -161,21 +191,30 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<TaskProblem<'a>> {
 fn of_state(subtask: &Subtask) -> Option<TaskProblem<'static>> {
     let link = Some(("Show workers", Url::new("cluster")));
     if subtask.state == State::NoWorker {
-        let advice = "Start a dm-worker, or cancel the drain of one. The task then continues from its checkpoint.";
+        let advice = "Start a dm-worker, or cancel the drain of one. \
+                      The task then continues from its checkpoint.";
         return Some(TaskProblem {
             link,
             ..TaskProblem::new(State::NoWorker, "no worker runs this source".into(), advice)
         });
     }
     if subtask.state == State::Silent {
-        let message =
-            format!("worker {} has not reported for {}", subtask.source.worker, human::seconds(subtask.staleness()?));
-        let advice = "Check its process and network. Another worker takes over when its session expires.";
+        let message = format!(
+            "worker {} has not reported for {}",
+            subtask.source.worker,
+            human::seconds(subtask.staleness()?)
+        );
+        let advice =
+            "Check its process and network. Another worker takes over when its session expires.";
         return Some(TaskProblem { link, ..TaskProblem::new(State::Silent, message, advice) });
     }
-    let explanation = subtask.status.explanation.as_ref().filter(|_| subtask.state == State::Slow)?;
+    let explanation =
+        subtask.status.explanation.as_ref().filter(|_| subtask.state == State::Slow)?;
     let actions = Action::parse(&explanation.command).into_iter().collect();
-    Some(TaskProblem { actions, ..TaskProblem::new(State::Slow, explanation.summary.clone(), &explanation.advice) })
+    Some(TaskProblem {
+        actions,
+        ..TaskProblem::new(State::Slow, explanation.summary.clone(), &explanation.advice)
+    })
 }
 
 fn differences(task: &Task) -> Option<TaskProblem<'static>> {
@@ -183,23 +222,39 @@ fn differences(task: &Task) -> Option<TaskProblem<'static>> {
     let n_tables = task.compared(|it| it.different_tables);
     let (found, advice, verb, tab) = match (n_rows, n_tables) {
         (0, 0) => return None,
-        (_, 0) => {
-            (plural(n_rows, "row"), "Repair the rows from the source, or ignore them.", &REPAIR_ALL, "differences")
-        }
-        _ => (plural(n_tables, "whole table"), "Copy each of these tables again.", &COPY_TABLE, "tables"),
+        (_, 0) => (
+            plural(n_rows, "row"),
+            "Repair the rows from the source, or ignore them.",
+            &REPAIR_ALL,
+            "differences",
+        ),
+        _ => (
+            plural(n_tables, "whole table"),
+            "Copy each of these tables again.",
+            &COPY_TABLE,
+            "tables",
+        ),
     };
     Some(TaskProblem {
         actions: vec![Action::on_task(verb, task.name)],
         link: Some(("Show differences", Url::task(task.name, tab))),
-        ..TaskProblem::new(State::Differences, format!("source and target differ in {found}"), advice)
+        ..TaskProblem::new(
+            State::Differences,
+            format!("source and target differ in {found}"),
+            advice,
+        )
     })
 }
 
 fn shard_ddl(task: &Task) -> Option<TaskProblem<'static>> {
-    let table =
-        task.subtasks.iter().flat_map(Subtask::detached).find(|it| it.state() == DetachedState::WaitingForLock)?;
+    let table = task
+        .subtasks
+        .iter()
+        .flat_map(Subtask::detached)
+        .find(|it| it.state() == DetachedState::WaitingForLock)?;
     let message = format!("shards of {} wait at a DDL", table.target);
-    let advice = "Run the same DDL on the other shards. The waiting ones then catch up by themselves.";
+    let advice =
+        "Run the same DDL on the other shards. The waiting ones then catch up by themselves.";
     let mut problem = TaskProblem::new(State::ShardDdl, message, advice);
     problem.error.raw_cause = table.reason.replace('`', "");
     Some(TaskProblem { link: Some(("Show shards", Url::task(task.name, "shards"))), ..problem })

@@ -1,4 +1,5 @@
-//! A time series as SVG. Positions are percentages, so the chart fits any width while its text keeps its size.
+//! A time series as SVG. Positions are percentages, so the chart fits any width while its text
+//! keeps its size.
 
 use dm_model::human::{self, count};
 use dm_proto::pb;
@@ -65,13 +66,18 @@ impl Measure {
     fn between(self, series: &[pb::LagSeries], after_ms: i64, until_ms: i64) -> Option<i64> {
         let windows = series.iter().filter_map(|series| {
             let first_idx = series.samples.partition_point(|it| it.time_ms <= after_ms);
-            let end_idx = series.samples.partition_point(|it| it.time_ms.saturating_sub(it.span_ms) < until_ms);
+            let end_idx = series
+                .samples
+                .partition_point(|it| it.time_ms.saturating_sub(it.span_ms) < until_ms);
             series.samples.get(first_idx..end_idx).filter(|samples| !samples.is_empty())
         });
         match self {
             Self::Lag => windows.flatten().map(|it| it.lag_seconds).max().filter(|lag| *lag >= 0),
             Self::Rows => windows
-                .map(|samples| samples.iter().map(|it| it.rows_per_second.max(0)).sum::<i64>() / samples.len() as i64)
+                .map(|samples| {
+                    samples.iter().map(|it| it.rows_per_second.max(0)).sum::<i64>()
+                        / samples.len() as i64
+                })
                 .reduce(i64::saturating_add),
         }
     }
@@ -80,12 +86,18 @@ impl Measure {
 impl Chart {
     /// The shortest span of whole minutes that shows all samples.
     pub(crate) fn whole_span_ms(timeline: &pb::GetTimelineResponse, now_ms: i64) -> i64 {
-        let oldest_ms = timeline.series.iter().filter_map(|it| it.samples.first()).map(|it| it.time_ms).min();
+        let oldest_ms =
+            timeline.series.iter().filter_map(|it| it.samples.first()).map(|it| it.time_ms).min();
         let step_seconds = oldest_ms.map_or(0, |it| now_ms - it) / 1000 / (N_STEPS - 1) + 1;
         step_seconds.max(timeline.interval_ms / 1000).max(1) * 1000 * N_STEPS
     }
 
-    pub(crate) fn new(measure: Measure, timeline: &pb::GetTimelineResponse, now_ms: i64, span_ms: i64) -> Self {
+    pub(crate) fn new(
+        measure: Measure,
+        timeline: &pb::GetTimelineResponse,
+        now_ms: i64,
+        span_ms: i64,
+    ) -> Self {
         let step_ms = span_ms / N_STEPS;
         // Aligned steps keep the shape of the line from one update to the next.
         let start_ms = (now_ms / step_ms + 1 - N_STEPS) * step_ms;
@@ -98,9 +110,11 @@ impl Chart {
     pub(crate) fn render(&self, title: &str, events: &[Event]) -> Markup {
         let peak = self.points.iter().filter_map(|(_, value)| *value).max();
         let top = self.measure.ceiling(peak.unwrap_or(0));
-        let summary = peak.map_or("not measured".to_owned(), |peak| format!("peak {}", self.measure.text(peak)));
+        let summary = peak
+            .map_or("not measured".to_owned(), |peak| format!("peak {}", self.measure.text(peak)));
         let x = |step: i64| format!("{:.2}%", step as f64 * 100.0 / N_STEPS as f64);
-        let pattern = if self.step_ms * N_STEPS > DATED_SPAN_MS { "%b %-d %H:%M" } else { "%H:%M:%S" };
+        let pattern =
+            if self.step_ms * N_STEPS > DATED_SPAN_MS { "%b %-d %H:%M" } else { "%H:%M:%S" };
         let time = |step: i64| format::time(self.start_ms + step * self.step_ms, pattern);
         html! {
             figure.chart data-chart=(title) {
@@ -110,14 +124,20 @@ impl Chart {
                         line.rule x2="100%" y1=(y) y2=(y) {}
                         text x="-8" y=(y) dy="4" text-anchor="end" { (self.measure.text(value)) }
                     }
-                    @for (step, anchor) in [(0, "start"), (N_STEPS / 2, "middle"), (N_STEPS, "end")] {
+                    @for (step, anchor) in
+                        [(0, "start"), (N_STEPS / 2, "middle"), (N_STEPS, "end")]
+                    {
                         text x=(x(step)) y="100%" dy="20" text-anchor=(anchor) { (time(step)) }
                     }
                     (self.curves(top))
-                    @for (step, value) in self.points.iter().filter_map(|(step, value)| Some((*step, (*value)?))) {
+                    @for (step, value) in
+                        self.points.iter().filter_map(|(step, value)| Some((*step, (*value)?)))
+                    {
                         g.probe {
                             line x1=(x(step)) x2=(x(step)) y2="100%" {}
-                            text x="100%" y="-20" text-anchor="end" { (self.measure.text(value)) " at " (time(step)) }
+                            text x="100%" y="-20" text-anchor="end" {
+                                (self.measure.text(value)) " at " (time(step))
+                            }
                         }
                     }
                     @for event in events.iter().filter(|event| event.time_ms >= self.start_ms) {
@@ -139,7 +159,9 @@ impl Chart {
         };
         html! {
             svg viewBox={ "0 0 " (N_STEPS) " 100" } preserveAspectRatio="none" {
-                @for run in self.points.split(|(_, value)| value.is_none()).filter(|run| !run.is_empty()) {
+                @for run in
+                    self.points.split(|(_, value)| value.is_none()).filter(|run| !run.is_empty())
+                {
                     @let line = run.iter().filter_map(point).collect::<String>();
                     path.area d={ "M" (line) "V100H" (run[0].0) "Z" } {}
                     path.curve d={ "M" (line) "h0" } {}

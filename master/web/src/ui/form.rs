@@ -1,4 +1,5 @@
-//! Labelled form controls. Put them into `form.stack`, side by side in `div.fields`, and buttons into `div.buttons`.
+//! Labelled form controls. Put them into `form.stack`, side by side in `div.fields`, and buttons
+//! into `div.buttons`.
 
 use maud::{Markup, Render, html};
 
@@ -9,7 +10,9 @@ pub fn field(label: &str, hint: &str, control: Markup) -> Markup {
 
 /// A checkbox that submits `name=on`.
 pub fn checkbox(name: &str, is_checked: bool, label: impl Render) -> Markup {
-    html! { label.check { input type="checkbox" name=(name) checked[is_checked]; span { (label) } } }
+    html! {
+        label.check { input type="checkbox" name=(name) checked[is_checked]; span { (label) } }
+    }
 }
 
 /// Fields that a form passes on unchanged.

@@ -24,7 +24,8 @@ impl<'a> Listing<'a> {
 
     /// Whether one of an item's texts contains the search term, ignoring case and backticks.
     pub fn matches<'t>(&self, texts: impl IntoIterator<Item = &'t str>) -> bool {
-        self.needle.is_empty() || texts.into_iter().any(|text| normalised(text).contains(&self.needle))
+        self.needle.is_empty()
+            || texts.into_iter().any(|text| normalised(text).contains(&self.needle))
     }
 
     /// The index of the first item shown. A page beyond the end is the last one.
@@ -43,14 +44,21 @@ impl<'a> Listing<'a> {
     pub fn search(&self, label: &str) -> Markup {
         html! {
             form.search role="search" action=(Url::new(&self.url.page)) {
-                (form::hidden(self.url.params.iter().filter(|(name, _)| !["q", "page", "done"].contains(name))))
-                input id="search" type="search" name="q" value=(self.url.params.get("q")) placeholder=(label)
+                (form::hidden(
+                    self.url
+                        .params
+                        .iter()
+                        .filter(|(name, _)| !["q", "page", "done"].contains(name)),
+                ))
+                input id="search" type="search" name="q" value=(self.url.params.get("q"))
+                    placeholder=(label)
                     aria-label=(label) autocomplete="off";
             }
         }
     }
 
-    /// The header of a numeric column, which sorts by `key` in descending order or restores the default order.
+    /// The header of a numeric column, which sorts by `key` in descending order or restores the
+    /// default order.
     pub fn sort_header(&self, label: &str, key: &str) -> Markup {
         let is_active = self.url.params.get("sort") == key;
         html! {
@@ -73,7 +81,10 @@ impl<'a> Listing<'a> {
         let to = |page: usize| self.link("page", &page.to_string());
         html! {
             @if n_items == 0 {
-                (super::empty("Nothing matches", html! { a href=(self.link("q", "").with("show", "")) { "Show all" } }))
+                (super::empty(
+                    "Nothing matches",
+                    html! { a href=(self.link("q", "").with("show", "")) { "Show all" } },
+                ))
             } @else if n_items > PAGE_SIZE {
                 div.pager data-total=(n_items) {
                     span { (count(offset + 1)) "–" (count(end)) " of " (count(n_items)) }

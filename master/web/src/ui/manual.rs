@@ -9,5 +9,9 @@ pub(crate) fn link(path: &str, text: &str) -> Markup {
 
 /// An error's code, as a link to its description.
 pub(crate) fn error_code(code: i32) -> Markup {
-    html! { span.tag data-error=(code) { (link(&format!("reference/error-codes.md#{code}"), &format!("Error {code}"))) } }
+    html! {
+        span.tag data-error=(code) {
+            (link(&format!("reference/error-codes.md#{code}"), &format!("Error {code}")))
+        }
+    }
 }

@@ -7,7 +7,8 @@ use crate::format;
 /// Bounds the search for the end of a shell word.
 const MAX_QUOTES: usize = 64;
 
-/// A message with its backticked parts as code. Backticks remain only in a quoted shell word, which must stay exact.
+/// A message with its backticked parts as code. Backticks remain only in a quoted shell word, which
+/// must stay exact.
 pub fn prose(text: &str) -> Markup {
     let text = format::sentence(text);
     // Plain and backticked parts alternate. A backticked statement can contain backticked names.
@@ -26,7 +27,10 @@ pub fn prose(text: &str) -> Markup {
             }
         } else if character != '`' {
             part.push(character);
-        } else if rest.starts_with("`.`") || rest.starts_with("`@`") || (depth == 1 && rest.starts_with("``")) {
+        } else if rest.starts_with("`.`")
+            || rest.starts_with("`@`")
+            || (depth == 1 && rest.starts_with("``"))
+        {
             part.push_str(&rest[1..2]);
             n_bytes = if rest.starts_with("``") { 2 } else { 3 };
         } else {
@@ -39,14 +43,20 @@ pub fn prose(text: &str) -> Markup {
         rest = &rest[n_bytes..];
     }
     parts.push(part);
-    html! { @for (idx, part) in parts.iter().enumerate() { @if idx % 2 == 1 { code { (part) } } @else { (part) } } }
+    html! {
+        @for (idx, part) in parts.iter().enumerate() {
+            @if idx % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
 }
 
 /// The quoted shell word at the start of `text`, if it contains a backtick.
 fn quoted_sql(text: &str) -> Option<&str> {
     let quotes = text.strip_prefix(['\'', '"'])?.match_indices(['\'', '"']).take(MAX_QUOTES);
     let mut splits = quotes.map(|(at, _)| text.split_at(at + 2));
-    let (word, _) = splits.find(|(word, rest)| !rest.starts_with(['\\', '\'', '"']) && shlex::split(word).is_some())?;
+    let (word, _) = splits.find(|(word, rest)| {
+        !rest.starts_with(['\\', '\'', '"']) && shlex::split(word).is_some()
+    })?;
 
     // A shell word may have parts in double quotes, but its backticks are always in single quotes.
     let (before, _) = word.split_once('`')?;

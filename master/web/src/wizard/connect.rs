@@ -17,7 +17,8 @@ use crate::{
 
 /// Bounds the connections that one form opens.
 const MAX_SOURCES: usize = 64;
-/// Before a login, the server is not known. The statements that every product accepts are written for this one.
+/// Before a login, the server is not known. The statements that every product accepts are written
+/// for this one.
 const ASSUMED: Platform = Platform::new(Product::MySql, (8, 4, 0));
 const TLS_MODES: [(&str, &str); 4] = [
     ("", "Only if a certificate is given"),
@@ -58,7 +59,9 @@ pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
     wizard.connections.clear();
     match form.get("remove").parse::<usize>() {
         Ok(idx) if idx < n_sources && n_sources > 1 => drop(draft.sources.remove(idx)),
-        _ if form.get("do") == "add" && n_sources < MAX_SOURCES => draft.sources.push(Login::default()),
+        _ if form.get("do") == "add" && n_sources < MAX_SOURCES => {
+            draft.sources.push(Login::default())
+        }
         _ => return wizard.begin(Job::Connect),
     }
     wizard.url(Step::Connect)
@@ -93,30 +96,51 @@ fn server(wizard: &Wizard, idx: usize, login: &Login) -> Markup {
             None => { span.muted { (products) } }
         }
         @if idx < n_sources && n_sources > 1 {
-            button.button name="remove" value=(idx) aria-label={ "Remove " (title) } formnovalidate { "Remove" }
+            button.button name="remove" value=(idx) aria-label={ "Remove " (title) }
+                formnovalidate
+            {
+                "Remove"
+            }
         }
     };
     let body = html! {
         div.pad.stack role="group" aria-label=(title) {
             @if let Some(Err(error)) = connection { (refusal(error)) }
             div.fields {
-                (field("Address", "", html! {
-                    input name={ (id) "-address" } value=(login.address) placeholder=(example) autocapitalize="off" spellcheck="false" required;
-                }))
-                (field("User", "", html! {
-                    input name={ (id) "-user" } value=(login.user) autocomplete="off" autocapitalize="off" spellcheck="false" required;
-                }))
+                (field(
+                    "Address",
+                    "",
+                    html! {
+                        input name={ (id) "-address" } value=(login.address) placeholder=(example)
+                            autocapitalize="off" spellcheck="false" required;
+                    },
+                ))
+                (field(
+                    "User",
+                    "",
+                    html! {
+                        input name={ (id) "-user" } value=(login.user) autocomplete="off"
+                            autocapitalize="off" spellcheck="false" required;
+                    },
+                ))
                 // `new-password` keeps a browser from filling in the console's access token.
-                (field("Password", "", html! {
-                    input type="password" name={ (id) "-password" } placeholder=[saved(&login.password.0)] autocomplete="new-password";
-                }))
+                (field(
+                    "Password",
+                    "",
+                    html! {
+                        input type="password" name={ (id) "-password" }
+                            placeholder=[saved(&login.password.0)] autocomplete="new-password";
+                    },
+                ))
             }
             details open[idx == 0 || idx == n_sources] data-grants {
                 summary { "Privileges" }
                 div.stack {
                     @if idx == n_sources { (target_grants()) } @else { (source_grants()) }
                     small {
-                        "Repeat the line with " code { "mydb" } " for each migrated database. These privileges suffice to copy and replicate. "
+                        "Repeat the line with " code { "mydb" }
+                        " for each migrated database. These privileges suffice to copy \
+                         and replicate. "
                         "The review lists those that the cutover needs."
                     }
                 }
@@ -135,7 +159,11 @@ fn source_grants() -> Markup {
     html! {
         (ui::code(&lines.join("\n")))
         (product_grants("MySQL 8.0 and later", ASSUMED, &[Duty::ListPreparedXa]))
-        (product_grants("MariaDB", Platform::new(Product::MariaDb, (10, 11, 0)), &[Duty::ReleaseTables]))
+        (product_grants(
+            "MariaDB",
+            Platform::new(Product::MariaDb, (10, 11, 0)),
+            &[Duty::ReleaseTables],
+        ))
     }
 }
 
@@ -145,32 +173,53 @@ fn target_grants() -> Markup {
     let duties = [Duty::APPLY, &[Duty::TryTables]].concat();
     html! {
         (ui::code(&Grants::none(ASSUMED).statements_for(&duties, &databases).join("\n")))
-        (product_grants("TiDB", Platform::new(Product::TiDb, (8, 5, 0)), &[Duty::FollowDdlJobs, Duty::ListDdlBlockers]))
+        (product_grants(
+            "TiDB",
+            Platform::new(Product::TiDb, (8, 5, 0)),
+            &[Duty::FollowDdlJobs, Duty::ListDdlBlockers],
+        ))
     }
 }
 
 /// The statements that only one product needs, and that the others would refuse.
 fn product_grants(product: &str, platform: Platform, duties: &[Duty]) -> Markup {
     let lines = Grants::none(platform).statements_for(duties, &Databases::default());
-    html! { div data-product=(product) { small { "On " (product) ", also:" } (ui::code(&lines.join("\n"))) } }
+    html! {
+        div data-product=(product) {
+            small { "On " (product) ", also:" }
+            (ui::code(&lines.join("\n")))
+        }
+    }
 }
 
 fn tls(id: &str, login: &Login) -> Markup {
     let pem = |name: &str, text: &str, placeholder: Option<&str>| {
         // A file may contain a certificate together with its key.
         let text = if text.contains("PRIVATE KEY") { "" } else { text };
-        html! { textarea name={ (id) "-" (name) } rows="3" placeholder=(placeholder.unwrap_or("PEM")) spellcheck="false" autocomplete="off" { (text) } }
+        html! {
+            textarea name={ (id) "-" (name) } rows="3" placeholder=(placeholder.unwrap_or("PEM"))
+                spellcheck="false" autocomplete="off"
+            {
+                (text)
+            }
+        }
     };
     let is_used = [&login.tls_mode, &login.ca_pem, &login.cert_pem].iter().any(|it| !it.is_empty());
     html! {
         details open[is_used] {
             summary { "TLS" }
             div.stack {
-                (field("Encryption", "", html! {
-                    select name={ (id) "-tls" } {
-                        @for (mode, text) in TLS_MODES { option value=(mode) selected[mode == login.tls_mode] { (text) } }
-                    }
-                }))
+                (field(
+                    "Encryption",
+                    "",
+                    html! {
+                        select name={ (id) "-tls" } {
+                            @for (mode, text) in TLS_MODES {
+                                option value=(mode) selected[mode == login.tls_mode] { (text) }
+                            }
+                        }
+                    },
+                ))
                 div.fields {
                     (field("CA certificate", "", pem("ca", &login.ca_pem, None)))
                     (field("Client certificate", "", pem("cert", &login.cert_pem, None)))

@@ -1,4 +1,5 @@
-//! The last two steps: the findings of the checks, what goes where, the task file, and the same as a dmctl command.
+//! The last two steps: the findings of the checks, what goes where, the task file, and the same as
+//! a dmctl command.
 
 use dm_migration::{
     Migration, Passwords, Request,
@@ -52,7 +53,8 @@ pub struct Finding {
     /// 0 if it has none.
     pub code: i32,
     pub text: String,
-    /// Advice. Any lines after the first are SQL, except those that end with a colon and introduce another server's.
+    /// Advice. Any lines after the first are SQL, except those that end with a colon and introduce
+    /// another server's.
     pub fix: String,
 }
 
@@ -60,7 +62,11 @@ impl Finding {
     /// From an error in DM's text form, or any other message.
     pub fn parse(text: &str) -> Self {
         let error = error_text::parse_or_plain(text);
-        let text = if error.raw_cause.is_empty() { error.message } else { [error.message, error.raw_cause].join(": ") };
+        let text = if error.raw_cause.is_empty() {
+            error.message
+        } else {
+            [error.message, error.raw_cause].join(": ")
+        };
         Self { severity: Severity::Error, code: error.err_code, text, fix: error.workaround }
     }
 
@@ -71,13 +77,17 @@ impl Finding {
             Severity::Note => (Tone::Neutral, "Note"),
         };
         let lines: Vec<&str> = self.fix.lines().map(str::trim).collect();
-        let parts =
-            lines.chunk_by(|_, next| next.starts_with("--") || !next.ends_with(':')).filter_map(<[_]>::split_first);
+        let parts = lines
+            .chunk_by(|_, next| next.starts_with("--") || !next.ends_with(':'))
+            .filter_map(<[_]>::split_first);
         html! {
             div.pad.finding data-finding=(severity) {
                 div { (ui::badge(tone, severity)) }
                 div.stack {
-                    p.message { (ui::prose(&self.text)) @if self.code != 0 { " " (ui::manual::error_code(self.code)) } }
+                    p.message {
+                        (ui::prose(&self.text))
+                        @if self.code != 0 { " " (ui::manual::error_code(self.code)) }
+                    }
                     @for (advice, sql) in parts {
                         p.muted { (ui::prose(advice)) }
                         @if !sql.is_empty() { (ui::code(&sql.join("\n"))) }
@@ -95,12 +105,15 @@ impl From<Report> for Finding {
 }
 
 impl Review {
-    /// Describes the `migration` of a draft, still without findings. `master_addrs` is the value of `--master-addr`.
+    /// Describes the `migration` of a draft, still without findings. `master_addrs` is the value of
+    /// `--master-addr`.
     ///
     /// # Errors
     /// The merge rules do not fit the selected tables.
     pub fn new(draft: &Draft, migration: &Migration, master_addrs: &str) -> Result<Self, Report> {
-        let of_source = |idx: usize| draft.selected().filter(|it| it.1.sources.contains(&idx)).map(|it| it.0).collect();
+        let of_source = |idx: usize| {
+            draft.selected().filter(|it| it.1.sources.contains(&idx)).map(|it| it.0).collect()
+        };
         let selected: Vec<Vec<TableName>> = (0..draft.sources.len()).map(of_source).collect();
         migration.check_selection(&selected)?;
         let show = |name: &TableName| format::table(&name.to_string());
@@ -110,23 +123,40 @@ impl Review {
             name: migration.name.clone(),
             task_file: migration.files(Passwords::Omit).task,
             command: command(&draft.request(), master_addrs),
-            routes: routes.map(|(target, tables)| (show(&target), tables.into_iter().map(show).collect())).collect(),
+            routes: routes
+                .map(|(target, tables)| (show(&target), tables.into_iter().map(show).collect()))
+                .collect(),
         })
     }
 
     pub(super) fn render(&self, wizard: &Wizard, url: &Url) -> Markup {
-        let n_with = |severity: Severity| self.findings.iter().filter(|it| it.severity == severity).count();
+        let n_with =
+            |severity: Severity| self.findings.iter().filter(|it| it.severity == severity).count();
         let n_errors = n_with(Severity::Error);
         let verdict = match (n_errors, n_with(Severity::Warning)) {
             (0, 0) => ui::badge(Tone::Good, "Passed"),
-            (0, n_warnings) => ui::badge(Tone::Good, &format!("Passed with {}", plural(n_warnings, "warning"))),
+            (0, n_warnings) => {
+                ui::badge(Tone::Good, &format!("Passed with {}", plural(n_warnings, "warning")))
+            }
             _ => ui::badge(Tone::Bad, &plural(n_errors, "error")),
         };
-        let again = html! { (verdict) button.button.primary[n_errors > 0] form="start" name="do" value="check" { "Check again" } };
+        let again = html! {
+            (verdict)
+            button.button.primary[n_errors > 0] form="start" name="do" value="check" {
+                "Check again"
+            }
+        };
         let findings = html! {
-            @if self.findings.is_empty() { p.pad.muted { "Binlog settings, privileges and table definitions are suitable, and no target table has rows." } }
+            @if self.findings.is_empty() {
+                p.pad.muted {
+                    "Binlog settings, privileges and table definitions are suitable, \
+                     and no target table has rows."
+                }
+            }
             @for finding in self.findings.iter().take(MAX_FINDINGS) { (finding.render()) }
-            @if self.findings.len() > MAX_FINDINGS { p.pad.muted { "… and " (count(self.findings.len() - MAX_FINDINGS)) " more" } }
+            @if self.findings.len() > MAX_FINDINGS {
+                p.pad.muted { "… and " (count(self.findings.len() - MAX_FINDINGS)) " more" }
+            }
         };
         let until = if wizard.draft.copy_only {
             "and then finishes."
@@ -136,18 +166,27 @@ impl Review {
         html! {
             (ui::card("checks", "Precheck", again, findings))
             (self.routes(url))
-            details.card.pad { summary { "Task file and dmctl command" } div.stack { (ui::code(&self.task_file)) (ui::command(&self.command)) } }
+            details.card.pad {
+                summary { "Task file and dmctl command" }
+                div.stack { (ui::code(&self.task_file)) (ui::command(&self.command)) }
+            }
             form.stack id="start" method="post" action=(wizard.url(Step::Review)) {
                 input type="hidden" name="revision" value=(wizard.revision);
                 p data-effect {
-                    "Task " strong { (self.name) } " copies " strong data-total { (total(wizard.draft.selected().map(|it| it.1))) }
+                    "Task " strong { (self.name) } " copies "
+                    strong data-total { (total(wizard.draft.selected().map(|it| it.1))) }
                     " into " (plural(self.routes.len(), "table"))
-                    @if let Some(Ok(product)) = wizard.connections.last() { " on " (product) } " at "
+                    @if let Some(Ok(product)) = wizard.connections.last() { " on " (product) }
+                    " at "
                     strong { (wizard.draft.target.address) } ", " (until)
                 }
                 div.buttons.ends {
                     a.button href=(wizard.url(Step::Routes)) data-back { "Back" }
-                    @if n_errors == 0 { button.button.primary name="do" value="start" data-next { "Start the migration" } }
+                    @if n_errors == 0 {
+                        button.button.primary name="do" value="start" data-next {
+                            "Start the migration"
+                        }
+                    }
                 }
             }
         }
@@ -156,14 +195,32 @@ impl Review {
     pub(super) fn render_started(&self) -> Markup {
         let note = |text: &str| html! { span.muted { (text) } };
         html! {
-            (ui::notice(Tone::Good, html! {
-                div.toolbar {
-                    div { strong { "Task " (self.name) " has started." } p { "It keeps running when you close this page." } }
-                    a.button.primary href=(Url::task(&self.name, "")) data-next { "Watch the task" }
-                }
-            }))
-            (ui::card("command", "The same in a terminal", note("Asks for the passwords"), html! { div.pad { (ui::command(&self.command)) } }))
-            (ui::card("file", "Task file", note("Without the password"), html! { div.pad { (ui::code(&self.task_file)) } }))
+            (ui::notice(
+                Tone::Good,
+                html! {
+                    div.toolbar {
+                        div {
+                            strong { "Task " (self.name) " has started." }
+                            p { "It keeps running when you close this page." }
+                        }
+                        a.button.primary href=(Url::task(&self.name, "")) data-next {
+                            "Watch the task"
+                        }
+                    }
+                },
+            ))
+            (ui::card(
+                "command",
+                "The same in a terminal",
+                note("Asks for the passwords"),
+                html! { div.pad { (ui::command(&self.command)) } },
+            ))
+            (ui::card(
+                "file",
+                "Task file",
+                note("Without the password"),
+                html! { div.pad { (ui::code(&self.task_file)) } },
+            ))
         }
     }
 
@@ -172,22 +229,40 @@ impl Review {
         // Tables that keep their names would push the Start button off the screen.
         let is_unfolded = url.params.has("q") || url.params.has("show");
         let (unchanged, mut shown): (Vec<_>, Vec<_>) =
-            self.routes.iter().partition(|(target, tables)| !is_unfolded && tables.len() == 1 && tables[0] == *target);
-        shown.retain(|(target, tables)| listing.matches(tables.iter().chain([target]).map(String::as_str)));
+            self.routes.iter().partition(|(target, tables)| {
+                !is_unfolded && tables.len() == 1 && tables[0] == *target
+            });
+        shown.retain(|(target, tables)| {
+            listing.matches(tables.iter().chain([target]).map(String::as_str))
+        });
         shown.sort_by_key(|(_, tables)| tables.len() == 1);
         let table = html! {
             table.routes {
                 thead { tr { th { "Target table" } th { "From" } } }
-                tbody { @for (target, tables) in listing.page(&shown) {
-                    tr data-route=(target) {
-                        th scope="row" { (target) " " @if tables.len() > 1 { span.tag { (plural(tables.len(), "shard")) } } }
-                        td.wide data-label="From" {
-                            @if tables.len() > MAX_OPEN_SHARDS {
-                                details { summary { (tables[0]) " and " (count(tables.len() - 1)) " more" } (tables[1..].join(", ")) }
-                            } @else { (tables.join(", ")) }
+                tbody {
+                    @for (target, tables) in listing.page(&shown) {
+                        tr data-route=(target) {
+                            th scope="row" {
+                                (target) " "
+                                @if tables.len() > 1 {
+                                    span.tag { (plural(tables.len(), "shard")) }
+                                }
+                            }
+                            td.wide data-label="From" {
+                                @if tables.len() > MAX_OPEN_SHARDS {
+                                    details {
+                                        summary {
+                                            (tables[0]) " and " (count(tables.len() - 1)) " more"
+                                        }
+                                        (tables[1..].join(", "))
+                                    }
+                                } @else {
+                                    (tables.join(", "))
+                                }
+                            }
                         }
                     }
-                } }
+                }
             }
             (listing.pager(shown.len()))
         };
@@ -215,7 +290,9 @@ fn command(request: &Request, master_addrs: &str) -> String {
     ];
     let options = lists.into_iter().chain(request.merge.iter().map(|rule| ("merge", rule.clone())));
     lines.extend(
-        options.filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!("--{flag}={}", shell_word(&value))),
+        options
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(flag, value)| format!("--{flag}={}", shell_word(&value))),
     );
     lines.extend(request.copy_only.then(|| "--copy-only".to_owned()));
     lines.join(" \\\n    ")

@@ -26,33 +26,68 @@ pub(super) fn render(wizard: &Wizard) -> Markup {
             }
             @for it in &proposals {
                 label.check.choice {
-                    input type="checkbox" name="merge" value=(it.pattern) checked[draft.accepted.contains(&it.pattern)];
+                    input type="checkbox" name="merge" value=(it.pattern)
+                        checked[draft.accepted.contains(&it.pattern)];
                     span {
                         "Merge " strong { (it.shards) } " into " strong { (it.target) }
                         small { (plural(it.n_tables, "table")) " · " span.mono { (it.rule()) } }
                     }
                 }
             }
-            (checkbox("shard-keys", draft.shard_column.is_some(), html! {
-                "Add the shard's name to the keys"
-                small { "For shards that use the same IDs. Merged tables get one more column, in their primary and unique keys." }
-            }))
+            (checkbox(
+                "shard-keys",
+                draft.shard_column.is_some(),
+                html! {
+                    "Add the shard's name to the keys"
+                    small {
+                        "For shards that use the same IDs. Merged tables get one more column, \
+                         in their primary and unique keys."
+                    }
+                },
+            ))
             details open[!draft.rules.is_empty() || shard_column != SHARD_COLUMN] {
                 summary { "Your own rules" }
-                (field("One rule on each line", "PATTERN=database.table, or PATTERN=database.* to keep the table names.", html! {
-                    textarea name="rules" rows="3" placeholder="shop_*.orders_*=shop.orders" spellcheck="false" { (draft.rules) }
-                }))
-                (field("Column for the shard's name", "The shards must not have such a column.", html! { input name="shard-column" value=(shard_column); }))
+                (field(
+                    "One rule on each line",
+                    "PATTERN=database.table, or PATTERN=database.* to keep the table names.",
+                    html! {
+                        textarea name="rules" rows="3" placeholder="shop_*.orders_*=shop.orders"
+                            spellcheck="false"
+                        {
+                            (draft.rules)
+                        }
+                    },
+                ))
+                (field(
+                    "Column for the shard's name",
+                    "The shards must not have such a column.",
+                    html! { input name="shard-column" value=(shard_column); },
+                ))
             }
         }
     };
     let task = html! {
         div.pad.stack {
             div.fields {
-                (field("Task name", "Optional. By default, the name of the database.", html! { input name="task" value=(draft.name); }))
-                (field("Target database", "Optional. All tables go into this database.", html! { input name="database" value=(draft.target_database); }))
+                (field(
+                    "Task name",
+                    "Optional. By default, the name of the database.",
+                    html! { input name="task" value=(draft.name); },
+                ))
+                (field(
+                    "Target database",
+                    "Optional. All tables go into this database.",
+                    html! { input name="database" value=(draft.target_database); },
+                ))
             }
-            (checkbox("copy-only", draft.copy_only, html! { "Copy only" small { "Finish after the full copy, and do not replicate later changes." } }))
+            (checkbox(
+                "copy-only",
+                draft.copy_only,
+                html! {
+                    "Copy only"
+                    small { "Finish after the full copy, and do not replicate later changes." }
+                },
+            ))
         }
     };
     html! {

@@ -36,7 +36,10 @@ pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
     let database = url.params.get("db");
     let is_top = database.is_empty();
     let tools = html! {
-        div.search { input type="search" name="q" value=(url.params.get("q")) aria-label="Search by name" placeholder="Search by name"; }
+        div.search {
+            input type="search" name="q" value=(url.params.get("q")) aria-label="Search by name"
+                placeholder="Search by name";
+        }
         button.button name="page" value="1" { "Search" }
         button.button name="do" value="all" { "Select all" }
         button.button name="do" value="none" { "Select none" }
@@ -46,20 +49,29 @@ pub(super) fn render(draft: &Draft, url: &Url) -> Markup {
             (ui::empty("Nothing matches", "Search for another name."))
         } @else {
             table.picks {
-                thead { tr {
-                    th { @if is_top { "Database" } @else { "Table" } } th.num { "Rows (est.)" } th.num { "Size" }
-                    @if is_top { th.actions { "Tables" } }
-                } }
+                thead {
+                    tr {
+                        th { @if is_top { "Database" } @else { "Table" } }
+                        th.num { "Rows (est.)" }
+                        th.num { "Size" }
+                        @if is_top { th.actions { "Tables" } }
+                    }
+                }
                 tbody { @for item in listing.page(&items) { (row(draft, item, database)) } }
             }
         }
-        p.pad.muted data-total { "Listed: " (total(items.iter().flat_map(|it| it.tables.iter().copied()))) }
+        p.pad.muted data-total {
+            "Listed: " (total(items.iter().flat_map(|it| it.tables.iter().copied())))
+        }
         (pager(listing.offset(items.len()), items.len()))
     };
     html! {
         form.stack method="post" action=(url) {
             (ui::card("picks", if is_top { "Databases" } else { database }, tools, list))
-            p.muted { "If at least half of a database is selected, tables that are created in it later are migrated too." }
+            p.muted {
+                "If at least half of a database is selected, tables that are created in it later \
+                 are migrated too."
+            }
             div.buttons.ends {
                 @if is_top {
                     button.button name="do" value="back" { "Back" }
@@ -76,7 +88,9 @@ pub(super) fn submit(wizard: &mut Wizard, url: &Url, form: &Params) -> Url {
     let database = url.params.get("db");
     let command = form.get("do");
     let searched = url.with("q", form.get("q")).with("page", form.get("page"));
-    let values = |field: &str| form.iter().filter(|it| it.0 == field).map(|it| it.1).collect::<BTreeSet<_>>();
+    let values = |field: &str| {
+        form.iter().filter(|it| it.0 == field).map(|it| it.1).collect::<BTreeSet<_>>()
+    };
     let shown = values("shown");
     let picked = values("pick");
     let before = wizard.draft.clone();
@@ -103,8 +117,8 @@ pub(super) fn submit(wizard: &mut Wizard, url: &Url, form: &Params) -> Url {
     }
 }
 
-/// Sets the checkbox of a table, or of the database `name` if `database` is empty. A checked database keeps its
-/// partial selection.
+/// Sets the checkbox of a table, or of the database `name` if `database` is empty. A checked
+/// database keeps its partial selection.
 fn select(draft: &mut Draft, database: &str, name: &str, is_checked: bool) {
     let tables: Vec<TableName> = match draft.catalog.get(name).filter(|_| database.is_empty()) {
         Some(tables) => tables.keys().map(|table| TableName::new(name, table.as_str())).collect(),
@@ -131,7 +145,11 @@ fn items<'a>(draft: &'a Draft, url: &Url) -> Vec<Item<'a>> {
             items.push(Item { name: database, tables: tables.values().collect(), n_selected });
         } else if open == database.as_str() {
             for (name, table) in tables {
-                items.push(Item { name, tables: vec![table], n_selected: is_selected(name).into() });
+                items.push(Item {
+                    name,
+                    tables: vec![table],
+                    n_selected: is_selected(name).into(),
+                });
             }
         }
     }
@@ -140,24 +158,38 @@ fn items<'a>(draft: &'a Draft, url: &Url) -> Vec<Item<'a>> {
 }
 
 fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
-    let sum = |of: fn(&Table) -> u64| item.tables.iter().copied().map(of).fold(0, u64::saturating_add);
+    let sum =
+        |of: fn(&Table) -> u64| item.tables.iter().copied().map(of).fold(0, u64::saturating_add);
     let n_rows = sum(|it| it.n_rows);
     let size_bytes = sum(|it| it.size_bytes);
     let n_keyless = sum(|it| it.lacks_key.into());
-    let sources: BTreeSet<usize> = item.tables.iter().flat_map(|it| it.sources.iter().copied()).collect();
-    let only_source = sources.first().filter(|_| sources.len() == 1).and_then(|idx| draft.sources.get(*idx));
-    let keyless = if database.is_empty() { format!("{} without a key", count(n_keyless)) } else { "No key".to_owned() };
+    let sources: BTreeSet<usize> =
+        item.tables.iter().flat_map(|it| it.sources.iter().copied()).collect();
+    let only_source =
+        sources.first().filter(|_| sources.len() == 1).and_then(|idx| draft.sources.get(*idx));
+    let keyless = if database.is_empty() {
+        format!("{} without a key", count(n_keyless))
+    } else {
+        "No key".to_owned()
+    };
     html! {
         tr data-pick=(item.name) {
             th scope="row" {
                 input type="hidden" name="shown" value=(item.name);
                 label.check {
-                    input type="checkbox" name="pick" value=(item.name) checked[item.n_selected > 0];
+                    input type="checkbox" name="pick" value=(item.name)
+                        checked[item.n_selected > 0];
                     span {
                         (item.name) " "
                         @if n_keyless > 0 { (ui::badge(Tone::Warn, &keyless)) }
                         @if draft.sources.len() > 1 {
-                            small { @if let Some(source) = only_source { (source.address) } @else { (plural(sources.len(), "source")) } }
+                            small {
+                                @if let Some(source) = only_source {
+                                    (source.address)
+                                } @else {
+                                    (plural(sources.len(), "source"))
+                                }
+                            }
                         }
                     }
                 }
@@ -165,10 +197,15 @@ fn row(draft: &Draft, item: &Item<'_>, database: &str) -> Markup {
             td.num data-label="Rows (est.)" { (count(n_rows)) }
             td.num data-label="Size" { (bytes(size_bytes)) }
             @if database.is_empty() {
-                td.actions { button.button name="open" value=(item.name) {
-                    @if (1..item.tables.len()).contains(&item.n_selected) { (count(item.n_selected)) " of " }
-                    (plural(item.tables.len(), "table")) span.unseen { " in " (item.name) }
-                } }
+                td.actions {
+                    button.button name="open" value=(item.name) {
+                        @if (1..item.tables.len()).contains(&item.n_selected) {
+                            (count(item.n_selected)) " of "
+                        }
+                        (plural(item.tables.len(), "table"))
+                        span.unseen { " in " (item.name) }
+                    }
+                }
             }
         }
     }

@@ -29,10 +29,12 @@ impl Feature {
         Self::missing(active.capabilities, active.extended, other).collect()
     }
 
-    /// What `active` offers, and a session keeps on `other` only in form: the proxy fills it in as empty.
+    /// What `active` offers, and a session keeps on `other` only in form: the proxy fills it in as
+    /// empty.
     pub fn emptied(active: &Greeting, other: &Greeting) -> Option<Self> {
         let is_offered = active.extended.contains(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA);
-        (is_offered && Dialect::of(&other.version) != Dialect::MariaDb).then_some(Self::ExtendedMetadata)
+        (is_offered && Dialect::of(&other.version) != Dialect::MariaDb)
+            .then_some(Self::ExtendedMetadata)
     }
 
     /// The first feature that `session` has negotiated, and could not keep on `other`.
@@ -50,15 +52,27 @@ impl Feature {
     /// What a client notices without the feature.
     pub fn consequence(self) -> &'static str {
         match self {
-            Self::ExtendedMetadata => "drivers such as mysql2 return MariaDB's JSON columns as strings, not as objects",
-            Self::BulkExecution => "drivers send batches row by row, and Connector/C cannot bind arrays",
+            Self::ExtendedMetadata => {
+                "drivers such as mysql2 return MariaDB's JSON columns as strings, not as objects"
+            }
+            Self::BulkExecution => {
+                "drivers send batches row by row, and Connector/C cannot bind arrays"
+            }
             Self::BulkUnitResults => "a batch reports its total, and not the result of each row",
-            Self::QueryAttributes => "drivers send no attributes, so mysql_query_attribute_string() returns NULL",
-            Self::SessionTracking => "drivers are not told when a statement changes the database or a variable",
+            Self::QueryAttributes => {
+                "drivers send no attributes, so mysql_query_attribute_string() returns NULL"
+            }
+            Self::SessionTracking => {
+                "drivers are not told when a statement changes the database or a variable"
+            }
         }
     }
 
-    fn missing(flags: Flags, extended: ExtendedFlags, other: &Greeting) -> impl Iterator<Item = Self> {
+    fn missing(
+        flags: Flags,
+        extended: ExtendedFlags,
+        other: &Greeting,
+    ) -> impl Iterator<Item = Self> {
         let flags = flags - other.capabilities;
         let mut extended = extended - other.extended;
         // The proxy adds it to the column definitions of the other products.
@@ -73,9 +87,15 @@ impl Feature {
 
     fn flags(self) -> (Flags, ExtendedFlags) {
         match self {
-            Self::ExtendedMetadata => (Flags::empty(), ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA),
-            Self::BulkExecution => (Flags::empty(), ExtendedFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS),
-            Self::BulkUnitResults => (Flags::empty(), ExtendedFlags::MARIADB_CLIENT_BULK_UNIT_RESULTS),
+            Self::ExtendedMetadata => {
+                (Flags::empty(), ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA)
+            }
+            Self::BulkExecution => {
+                (Flags::empty(), ExtendedFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS)
+            }
+            Self::BulkUnitResults => {
+                (Flags::empty(), ExtendedFlags::MARIADB_CLIENT_BULK_UNIT_RESULTS)
+            }
             Self::QueryAttributes => (Flags::CLIENT_QUERY_ATTRIBUTES, ExtendedFlags::empty()),
             Self::SessionTracking => (Flags::CLIENT_SESSION_TRACK, ExtendedFlags::empty()),
         }

@@ -1,4 +1,5 @@
-//! The server's first packet (`Protocol::HandshakeV10`), and the capabilities that the proxy passes on.
+//! The server's first packet (`Protocol::HandshakeV10`), and the capabilities that the proxy passes
+//! on.
 
 use crate::Dialect;
 use crate::handshake::{CapabilityFlags as Flags, ExtendedFlags, Plugin, fields::Fields};
@@ -13,7 +14,8 @@ const PACKET_FORMAT: Flags = Flags::CLIENT_PROTOCOL_41
     .union(Flags::CLIENT_MULTI_RESULTS)
     .union(Flags::CLIENT_FOUND_ROWS);
 
-/// What the proxy can follow. Of these, it withholds each [`super::Feature`] that the other server lacks.
+/// What the proxy can follow. Of these, it withholds each [`super::Feature`] that the other server
+/// lacks.
 const SUPPORTED: Flags = PACKET_FORMAT
     .union(Flags::CLIENT_LONG_PASSWORD)
     .union(Flags::CLIENT_LONG_FLAG)
@@ -31,7 +33,8 @@ const SUPPORTED: Flags = PACKET_FORMAT
     .union(Flags::CLIENT_SESSION_TRACK)
     .union(Flags::CLIENT_QUERY_ATTRIBUTES);
 
-/// Metadata caching is absent: it changes no result, and the other server could not know what a client has cached.
+/// Metadata caching is absent: it changes no result, and the other server could not know what a
+/// client has cached.
 const SUPPORTED_EXTENDED: ExtendedFlags = ExtendedFlags::MARIADB_CLIENT_PROGRESS
     .union(ExtendedFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS)
     .union(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA)
@@ -67,7 +70,8 @@ impl Greeting {
         let extended = fields.u32()?;
         let tail = fields.bytes(12)?;
         let _nul = fields.u8()?;
-        let capabilities = Flags::from_bits_truncate(u32::from(high) << 16 | u32::from(low)) & SUPPORTED;
+        let capabilities =
+            Flags::from_bits_truncate(u32::from(high) << 16 | u32::from(low)) & SUPPORTED;
         let extended = if Dialect::of(&version) == Dialect::MariaDb {
             decode_extended(capabilities, extended) & SUPPORTED_EXTENDED
         } else {
@@ -109,13 +113,19 @@ impl Greeting {
         fields.concat()
     }
 
-    /// The capabilities that this server lacks to continue a session which has negotiated `session`.
+    /// The capabilities that this server lacks to continue a session which has negotiated
+    /// `session`.
     pub fn lacks(&self, session: Flags) -> Flags {
         (session & PACKET_FORMAT) - self.capabilities
     }
 }
 
-/// MariaDB and its clients clear `CLIENT_LONG_PASSWORD` to say that four bytes of the filler are capabilities.
+/// MariaDB and its clients clear `CLIENT_LONG_PASSWORD` to say that four bytes of the filler are
+/// capabilities.
 pub(super) fn decode_extended(capabilities: Flags, filler: u32) -> ExtendedFlags {
-    ExtendedFlags::from_bits_truncate(if capabilities.contains(Flags::CLIENT_LONG_PASSWORD) { 0 } else { filler })
+    ExtendedFlags::from_bits_truncate(if capabilities.contains(Flags::CLIENT_LONG_PASSWORD) {
+        0
+    } else {
+        filler
+    })
 }

@@ -1,12 +1,16 @@
 //! The passwords and hashes that a proxy knows.
-//! A session gets only the secret that its own client has proved. The user name is not enough: the server may have
-//! matched it to an anonymous account, or to an account of another host with another password.
+//! A session gets only the secret that its own client has proved. The user name is not enough: the
+//! server may have matched it to an anonymous account, or to an account of another host with
+//! another password.
 
 use std::collections::VecDeque;
 
-use crate::handshake::{CapabilityFlags, HandshakeResponse, Plugin, Proof, Secret, secret::decode_native_hash};
+use crate::handshake::{
+    CapabilityFlags, HandshakeResponse, Plugin, Proof, Secret, secret::decode_native_hash,
+};
 
-/// Limit of each list that logins add to. The oldest entry is dropped; open sessions keep their secrets.
+/// Limit of each list that logins add to. The oldest entry is dropped; open sessions keep their
+/// secrets.
 const MAX_ENTRIES: usize = 4096;
 
 /// Secrets by user name. A name may have several.
@@ -24,11 +28,14 @@ pub struct Keyring {
 impl Keyring {
     /// Replaces the `(user, password)` pairs of the password file.
     pub fn set_passwords(&mut self, passwords: Vec<(String, String)>) {
-        self.configured =
-            passwords.into_iter().map(|(user, text)| (user.into(), Secret::Password(text.into()))).collect();
+        self.configured = passwords
+            .into_iter()
+            .map(|(user, text)| (user.into(), Secret::Password(text.into())))
+            .collect();
     }
 
-    /// Adds `(user, authentication_string)` pairs of `mysql.user`. Skips the formats of other plugins.
+    /// Adds `(user, authentication_string)` pairs of `mysql.user`. Skips the formats of other
+    /// plugins.
     pub fn add_native_hashes(&mut self, hashes: Vec<(String, String)>) {
         for (user, hash) in hashes {
             if let Some(stored) = decode_native_hash(&hash) {
@@ -37,8 +44,8 @@ impl Keyring {
         }
     }
 
-    /// Records a login that a server has accepted, and whose secret is unknown. It outlives its session, because the next
-    /// short session of that account will need the hash.
+    /// Records a login that a server has accepted, and whose secret is unknown. It outlives its
+    /// session, because the next short session of that account will need the hash.
     pub fn note_unknown(&mut self, user: &[u8], proof: &Proof) {
         if proof.plugin == Plugin::Native {
             self.unknown.retain(|(name, _)| name != user);
@@ -46,9 +53,14 @@ impl Keyring {
         }
     }
 
-    /// The [noted](Self::note_unknown) logins whose secret is still unknown, at most one for each user name.
+    /// The [noted](Self::note_unknown) logins whose secret is still unknown, at most one for each
+    /// user name.
     pub fn unknown_logins(&self) -> Vec<(Vec<u8>, Proof)> {
-        self.unknown.iter().filter(|(user, proof)| self.find(user, proof).is_none()).cloned().collect()
+        self.unknown
+            .iter()
+            .filter(|(user, proof)| self.find(user, proof).is_none())
+            .cloned()
+            .collect()
     }
 
     /// Remembers a password that a server has accepted.
@@ -60,18 +72,20 @@ impl Keyring {
     pub fn find(&self, user: &[u8], proof: &Proof) -> Option<Secret> {
         let empty = Secret::Password(Vec::new());
         let known = self.configured.iter().chain(&self.learned).filter(|(name, _)| name == user);
-        let password = known.map(|(_, secret)| secret).chain([&empty]).find(|secret| proof.is_of(secret));
+        let password =
+            known.map(|(_, secret)| secret).chain([&empty]).find(|secret| proof.is_of(secret));
         let mut hashes = self.stored_hashes.iter().filter(|(name, _)| name == user);
         password.cloned().or_else(|| hashes.find_map(|(_, stored)| proof.first_hash(stored)))
     }
 
-    /// Records that an authenticated client failed a full authentication which only the proxy wanted.
+    /// Records that an authenticated client failed a full authentication which only the proxy
+    /// wanted.
     pub fn decline(&mut self, login: &HandshakeResponse) {
         remember(&mut self.declined, (login.user.clone(), login.capabilities));
     }
 
-    /// Whether such a client has [declined](Self::decline). Asking it again would lock it out. A client with TLS can
-    /// always send its password, so its failure was an accident.
+    /// Whether such a client has [declined](Self::decline). Asking it again would lock it out. A
+    /// client with TLS can always send its password, so its failure was an accident.
     pub fn has_declined(&self, login: &HandshakeResponse) -> bool {
         !login.capabilities.contains(CapabilityFlags::CLIENT_SSL)
             && self.declined.contains(&(login.user.clone(), login.capabilities))

@@ -67,9 +67,14 @@ impl ErrorPacket {
     pub fn decode(packet: &[u8]) -> Option<Self> {
         let mut fields = Fields(packet.strip_prefix(&[0xff])?);
         let code = fields.u16()?;
-        let state = if fields.0.starts_with(b"#") { fields.bytes(6)?.last_chunk().copied() } else { None };
+        let state =
+            if fields.0.starts_with(b"#") { fields.bytes(6)?.last_chunk().copied() } else { None };
         let text = String::from_utf8_lossy(fields.0);
-        Some(Self { code, state, message: text.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE_CHARS).collect() })
+        Some(Self {
+            code,
+            state,
+            message: text.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE_CHARS).collect(),
+        })
     }
 
     pub fn encode(&self) -> Vec<u8> {

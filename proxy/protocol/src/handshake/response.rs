@@ -1,10 +1,12 @@
 //! A client's request to log in: `Protocol::HandshakeResponse41` or `COM_CHANGE_USER`.
-//! The proxy encodes each one anew, so that it cannot disagree with the server about the user or the capabilities.
+//! The proxy encodes each one anew, so that it cannot disagree with the server about the user or
+//! the capabilities.
 
 use mysql_common::{constants::Command, io::BufMutExt};
 
 use crate::handshake::{
-    CapabilityFlags as Flags, ExtendedFlags, Greeting, Plugin, Proof, Secret, fields::Fields, greeting::decode_extended,
+    CapabilityFlags as Flags, ExtendedFlags, Greeting, Plugin, Proof, Secret, fields::Fields,
+    greeting::decode_extended,
 };
 
 /// Length of `Protocol::SSLRequest`, with which a complete response begins too.
@@ -14,7 +16,8 @@ const EXTENDED_OFFSET: usize = 28;
 const UTF8MB4_GENERAL_CI: u8 = 45;
 /// MariaDB's 128 characters of 4 bytes.
 const MAX_NAME_LEN: usize = 512;
-/// The default of `performance_schema_session_connect_attrs_size`. MySQL logs a warning for each login above it.
+/// The default of `performance_schema_session_connect_attrs_size`. MySQL logs a warning for each
+/// login above it.
 const MAX_ATTRIBUTES_LEN: usize = 512;
 const REQUIRED: Flags = Flags::CLIENT_PROTOCOL_41.union(Flags::CLIENT_SECURE_CONNECTION);
 
@@ -35,7 +38,8 @@ pub struct HandshakeResponse {
 impl HandshakeResponse {
     /// Whether a client's first packet asks for TLS.
     pub fn is_tls_request(packet: &[u8]) -> bool {
-        let has_flag = Fields(packet).u32().is_some_and(|bits| bits & Flags::CLIENT_SSL.bits() != 0);
+        let has_flag =
+            Fields(packet).u32().is_some_and(|bits| bits & Flags::CLIENT_SSL.bits() != 0);
         has_flag && packet.len() == PREAMBLE_LEN
     }
 
@@ -51,18 +55,31 @@ impl HandshakeResponse {
         let is_lenenc = claimed.contains(Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA);
         let len = if is_lenenc { u8::try_from(fields.lenenc_int()?).ok()? } else { fields.u8()? };
         let answer = fields.bytes(len.into())?.to_vec();
-        let database = if claimed.contains(Flags::CLIENT_CONNECT_WITH_DB) { name(&mut fields)? } else { Vec::new() };
+        let database = if claimed.contains(Flags::CLIENT_CONNECT_WITH_DB) {
+            name(&mut fields)?
+        } else {
+            Vec::new()
+        };
         let (plugin, attributes) = decode_tail(fields, claimed);
         let proof = Proof { plugin, nonce: greeting.nonce.to_vec(), answer };
         let capabilities = claimed & greeting.capabilities;
-        let response = Self { capabilities, extended, collation, user, database, proof, max_packet_bytes, attributes };
+        let response = Self {
+            capabilities,
+            extended,
+            collation,
+            user,
+            database,
+            proof,
+            max_packet_bytes,
+            attributes,
+        };
         capabilities.contains(REQUIRED).then_some(response)
     }
 
     /// Decodes a `COM_CHANGE_USER` of the session that logged in with `self`.
     ///
-    /// The client's answer is dropped, because its nonce may be the other server's. The result names a plugin that
-    /// does not exist, which makes every server send a new challenge.
+    /// The client's answer is dropped, because its nonce may be the other server's. The result
+    /// names a plugin that does not exist, which makes every server send a new challenge.
     pub fn decode_change_user(&self, packet: &[u8]) -> Option<Self> {
         let mut fields = Fields(packet.strip_prefix(&[Command::COM_CHANGE_USER as u8])?);
         let user = name(&mut fields)?;
@@ -72,14 +89,19 @@ impl HandshakeResponse {
         let collation = fields.u16().unwrap_or(self.collation);
         let (plugin, attributes) = decode_tail(fields, self.capabilities);
         let proof = if self.capabilities.contains(Flags::CLIENT_PLUGIN_AUTH) {
-            Proof { plugin: Plugin::Other("dm_proxy".to_owned()), nonce: Vec::new(), answer: Vec::new() }
+            Proof {
+                plugin: Plugin::Other("dm_proxy".to_owned()),
+                nonce: Vec::new(),
+                answer: Vec::new(),
+            }
         } else {
             Proof { plugin, nonce: self.proof.nonce.clone(), answer }
         };
         Some(Self { collation, user, database, proof, attributes, ..*self })
     }
 
-    /// The same login for another server, without a default database. An expired password is to be refused there.
+    /// The same login for another server, without a default database. An expired password is to be
+    /// refused there.
     pub fn repeat(&self, greeting: &Greeting, secret: &Secret) -> Self {
         let (plugin, answer) = [&greeting.plugin, &Plugin::Native]
             .into_iter()
@@ -87,7 +109,8 @@ impl HandshakeResponse {
             .expect("invariant: every secret answers mysql_native_password");
         let unwanted = Flags::CLIENT_CONNECT_WITH_DB | Flags::CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS;
         Self {
-            capabilities: (self.capabilities | Flags::CLIENT_PLUGIN_AUTH) & (greeting.capabilities - unwanted),
+            capabilities: (self.capabilities | Flags::CLIENT_PLUGIN_AUTH)
+                & (greeting.capabilities - unwanted),
             extended: self.extended & greeting.extended,
             database: Vec::new(),
             proof: Proof { plugin, nonce: greeting.nonce.to_vec(), answer },
@@ -95,8 +118,8 @@ impl HandshakeResponse {
         }
     }
 
-    /// The same login without any capability that changes the command phase. Its connection cannot run several statements
-    /// in one command, or read a file.
+    /// The same login without any capability that changes the command phase. Its connection cannot
+    /// run several statements in one command, or read a file.
     #[must_use]
     pub fn plain(&self) -> Self {
         let kept = REQUIRED
@@ -107,13 +130,19 @@ impl HandshakeResponse {
             | Flags::CLIENT_PLUGIN_AUTH
             | Flags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA
             | Flags::CLIENT_CONNECT_ATTRS;
-        Self { capabilities: self.capabilities & kept, extended: ExtendedFlags::empty(), ..self.clone() }
+        Self {
+            capabilities: self.capabilities & kept,
+            extended: ExtendedFlags::empty(),
+            ..self.clone()
+        }
     }
 
     /// A login that the server will deny, in place of a client that sent none.
     pub fn placeholder(greeting: &Greeting) -> Self {
         Self {
-            capabilities: REQUIRED | Flags::CLIENT_PLUGIN_AUTH | (greeting.capabilities & Flags::CLIENT_SSL),
+            capabilities: REQUIRED
+                | Flags::CLIENT_PLUGIN_AUTH
+                | (greeting.capabilities & Flags::CLIENT_SSL),
             extended: ExtendedFlags::empty(),
             collation: UTF8MB4_GENERAL_CI.into(),
             user: b"dm-proxy-probe".to_vec(),
@@ -136,7 +165,8 @@ impl HandshakeResponse {
 
     /// Encodes `Protocol::SSLRequest`.
     pub fn encode_preamble(&self) -> Vec<u8> {
-        let mut packet = [self.capabilities.bits().to_le_bytes(), self.max_packet_bytes.to_le_bytes()].concat();
+        let mut packet =
+            [self.capabilities.bits().to_le_bytes(), self.max_packet_bytes.to_le_bytes()].concat();
         packet.push(self.collation.try_into().unwrap_or(UTF8MB4_GENERAL_CI));
         packet.resize(EXTENDED_OFFSET, 0);
         packet.extend(self.extended.bits().to_le_bytes());
@@ -183,7 +213,12 @@ fn name(fields: &mut Fields<'_>) -> Option<Vec<u8>> {
 
 /// The plugin and the connection attributes. Clients omit either, whatever their capabilities say.
 fn decode_tail(mut fields: Fields<'_>, capabilities: Flags) -> (Plugin, Vec<u8>) {
-    let plugin = Plugin::decode(if capabilities.contains(Flags::CLIENT_PLUGIN_AUTH) { fields.string() } else { &[] });
-    let attributes = fields.lenenc_int().filter(|len| *len <= u16::MAX.into()).and_then(|len| fields.bytes(len));
+    let plugin = Plugin::decode(if capabilities.contains(Flags::CLIENT_PLUGIN_AUTH) {
+        fields.string()
+    } else {
+        &[]
+    });
+    let attributes =
+        fields.lenenc_int().filter(|len| *len <= u16::MAX.into()).and_then(|len| fields.bytes(len));
     (plugin, attributes.unwrap_or_default().to_vec())
 }

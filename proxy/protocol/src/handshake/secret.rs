@@ -1,4 +1,5 @@
-//! Authentication plugins, their challenges, and what answers them. `Debug` prints neither secrets nor answers.
+//! Authentication plugins, their challenges, and what answers them. `Debug` prints neither secrets
+//! nor answers.
 
 use std::fmt;
 
@@ -41,7 +42,8 @@ impl Plugin {
             b"caching_sha2_password" => Self::CachingSha2,
             b"client_ed25519" => Self::Ed25519,
             _ => {
-                let printable = |byte: &u8| if byte.is_ascii_graphic() { char::from(*byte) } else { '?' };
+                let printable =
+                    |byte: &u8| if byte.is_ascii_graphic() { char::from(*byte) } else { '?' };
                 Self::Other(name.iter().take(MAX_PLUGIN_NAME_LEN).map(printable).collect())
             }
         }
@@ -78,7 +80,9 @@ impl Plugin {
 impl Proof {
     /// Whether the answer has a length that its plugin can produce.
     pub fn is_well_formed(&self) -> bool {
-        matches!(self.plugin, Plugin::Other(_)) || self.is_empty() || self.answer.len() == self.plugin.answer_len()
+        matches!(self.plugin, Plugin::Other(_))
+            || self.is_empty()
+            || self.answer.len() == self.plugin.answer_len()
     }
 
     /// Whether the client computed its answer from `secret`.
@@ -87,16 +91,18 @@ impl Proof {
         secret.answer(&self.plugin, &self.nonce).is_some_and(|expected| expected == answer)
     }
 
-    /// Whether the client computed its answer from the password whose `mysql_native_password` hash, as in `mysql.user`,
-    /// is `hash`.
+    /// Whether the client computed its answer from the password whose `mysql_native_password` hash,
+    /// as in `mysql.user`, is `hash`.
     pub fn is_of_native_hash(&self, hash: &str) -> bool {
         decode_native_hash(hash).is_some_and(|stored| self.first_hash(&stored).is_some())
     }
 
-    /// Recovers `SHA1(password)` as the server does, from `stored`, which is `SHA1(SHA1(password))`.
+    /// Recovers `SHA1(password)` as the server does, from `stored`, which is
+    /// `SHA1(SHA1(password))`.
     pub(crate) fn first_hash(&self, stored: &[u8]) -> Option<Secret> {
         let hash = xor(&self.answer, &Sha1::digest([&self.nonce, stored].concat()));
-        (self.plugin == Plugin::Native && Sha1::digest(&hash)[..] == *stored).then_some(Secret::FirstHash(hash))
+        (self.plugin == Plugin::Native && Sha1::digest(&hash)[..] == *stored)
+            .then_some(Secret::FirstHash(hash))
     }
 
     /// libmysqlclient sends a NUL for an empty `caching_sha2_password`.
@@ -109,13 +115,21 @@ impl Secret {
     /// The answer to a challenge, or `None` if this secret cannot give one.
     pub fn answer(&self, plugin: &Plugin, nonce: &[u8]) -> Option<Vec<u8>> {
         Some(match (self, plugin) {
-            (Self::Password(text), Plugin::Native) => scramble_native(nonce, text).map_or_else(Vec::new, Vec::from),
+            (Self::Password(text), Plugin::Native) => {
+                scramble_native(nonce, text).map_or_else(Vec::new, Vec::from)
+            }
             (Self::Password(text), Plugin::CachingSha2) => {
                 scramble_sha256(nonce, text).map_or_else(Vec::new, Vec::from)
             }
-            (Self::Password(text), Plugin::Ed25519) => create_response_for_ed25519(text, nonce).into(),
-            (Self::FirstHash(hash), Plugin::Native) => xor(hash, &Sha1::digest([nonce, &Sha1::digest(hash)].concat())),
-            (Self::FirstHash(_), Plugin::CachingSha2 | Plugin::Ed25519) | (_, Plugin::Other(_)) => return None,
+            (Self::Password(text), Plugin::Ed25519) => {
+                create_response_for_ed25519(text, nonce).into()
+            }
+            (Self::FirstHash(hash), Plugin::Native) => {
+                xor(hash, &Sha1::digest([nonce, &Sha1::digest(hash)].concat()))
+            }
+            (Self::FirstHash(_), Plugin::CachingSha2 | Plugin::Ed25519) | (_, Plugin::Other(_)) => {
+                return None;
+            }
         })
     }
 }

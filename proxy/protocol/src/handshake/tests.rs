@@ -43,10 +43,14 @@ fn response() -> HandshakeResponse {
 
 #[test]
 fn client_cannot_claim_what_was_not_offered() {
-    let negotiated = HandshakeResponse::decode(&response().encode(), &greeting()).unwrap().capabilities;
+    let negotiated =
+        HandshakeResponse::decode(&response().encode(), &greeting()).unwrap().capabilities;
     let unsupported = Flags::CLIENT_COMPRESS | Flags::CLIENT_OPTIONAL_RESULTSET_METADATA;
     assert!(!negotiated.intersects(unsupported));
-    let old = Greeting { capabilities: negotiated - Flags::CLIENT_DEPRECATE_EOF - Flags::CLIENT_SSL, ..greeting() };
+    let old = Greeting {
+        capabilities: negotiated - Flags::CLIENT_DEPRECATE_EOF - Flags::CLIENT_SSL,
+        ..greeting()
+    };
     assert_eq!(old.lacks(negotiated), Flags::CLIENT_DEPRECATE_EOF);
 }
 
@@ -62,13 +66,19 @@ fn only_what_the_other_server_lacks_is_lost() {
     assert_eq!(Feature::lost(&old, &mysql), [Feature::BulkExecution]);
     assert_eq!(Feature::lost(&mysql, &old), [Feature::QueryAttributes]);
     assert_eq!(Feature::lost(&mysql, &tidb), [Feature::QueryAttributes, Feature::SessionTracking]);
-    assert_eq!([Feature::emptied(&old, &new), Feature::emptied(&old, &tidb)], [None, Some(Feature::ExtendedMetadata)]);
+    assert_eq!(
+        [Feature::emptied(&old, &new), Feature::emptied(&old, &tidb)],
+        [None, Some(Feature::ExtendedMetadata)]
+    );
 
     let mut client = response();
     (client.capabilities, client.extended) = (of_mariadb, ExtendedFlags::all());
     let mut offer = old;
     let session = HandshakeResponse::decode(&client.encode(), &offer).unwrap();
-    assert_eq!((session.extended.bits(), Feature::obstacle(&session, &mysql)), (0x0d, Some(Feature::BulkExecution)));
+    assert_eq!(
+        (session.extended.bits(), Feature::obstacle(&session, &mysql)),
+        (0x0d, Some(Feature::BulkExecution))
+    );
     Feature::BulkExecution.withhold(&mut offer);
     let session = HandshakeResponse::decode(&client.encode(), &offer).unwrap();
     assert_eq!((session.extended.bits(), Feature::obstacle(&session, &mysql)), (0x09, None));
@@ -86,14 +96,16 @@ fn session_gets_only_the_secret_that_it_proved() {
         assert_eq!(find(b"root", "other"), None);
         assert_eq!(find(b"app", "secret"), None);
     }
-    let unknown = Proof { plugin: Plugin::Other("dialog".into()), nonce: Vec::new(), answer: Vec::new() };
+    let unknown =
+        Proof { plugin: Plugin::Other("dialog".into()), nonce: Vec::new(), answer: Vec::new() };
     assert_eq!(keyring.find(b"root", &unknown), None);
 }
 
 #[test]
 fn stored_hash_and_one_answer_give_all_native_answers() {
     let mut keyring = Keyring::default();
-    keyring.add_native_hashes(["$A$005$", "*", STORED].map(|hash| ("app".into(), hash.into())).into());
+    keyring
+        .add_native_hashes(["$A$005$", "*", STORED].map(|hash| ("app".into(), hash.into())).into());
     let hash = keyring.find(b"app", &proof(Plugin::Native, "secret")).unwrap();
     let password = Secret::Password("secret".into());
     assert_eq!(hash.answer(&Plugin::Native, &[9; 20]), password.answer(&Plugin::Native, &[9; 20]));
@@ -104,7 +116,9 @@ fn stored_hash_and_one_answer_give_all_native_answers() {
 #[test]
 fn the_newest_native_login_of_a_user_is_shown_until_its_hash_is_known() {
     let mut keyring = Keyring::default();
-    for (plugin, password) in [(Plugin::Native, "old"), (Plugin::Native, "secret"), (Plugin::Ed25519, "secret")] {
+    for (plugin, password) in
+        [(Plugin::Native, "old"), (Plugin::Native, "secret"), (Plugin::Ed25519, "secret")]
+    {
         keyring.note_unknown(b"app", &proof(plugin, password));
     }
     assert_eq!(keyring.unknown_logins(), [(b"app".to_vec(), proof(Plugin::Native, "secret"))]);
@@ -126,14 +140,16 @@ proptest! {
     ) {
         let greeting = greeting();
         let session = response();
-        let mut packet = kind.get(&[
-            greeting.encode(),
-            session.encode(),
-            session.encode_change_user(),
-            b"\xfeclient_ed25519\0".to_vec(),
-            b"\xff\x15\x04#28000denied".to_vec(),
-            vec![0, 0, 0, 2, 0, 0, 0],
-        ]).clone();
+        let mut packet = kind
+            .get(&[
+                greeting.encode(),
+                session.encode(),
+                session.encode_change_user(),
+                b"\xfeclient_ed25519\0".to_vec(),
+                b"\xff\x15\x04#28000denied".to_vec(),
+                vec![0, 0, 0, 2, 0, 0, 0],
+            ])
+            .clone();
         for (at, byte) in edits {
             *at.get_mut(&mut packet) = byte;
         }
@@ -146,12 +162,16 @@ proptest! {
         }
         if let Some(read) = HandshakeResponse::decode(&packet, &greeting) {
             let sent = HandshakeResponse::decode(&read.encode(), &greeting).unwrap();
-            prop_assert_eq!((sent.user, sent.database, sent.proof), (read.user, read.database, read.proof));
+            prop_assert_eq!(
+                (sent.user, sent.database, sent.proof),
+                (read.user, read.database, read.proof)
+            );
         }
         if let Some(read) = session.decode_change_user(&packet) {
             prop_assert_eq!(session.decode_change_user(&read.encode_change_user()), Some(read));
         }
-        if let Some(AuthReply::Refused(refusal)) = AuthReply::decode(&packet, &Plugin::CachingSha2) {
+        if let Some(AuthReply::Refused(refusal)) = AuthReply::decode(&packet, &Plugin::CachingSha2)
+        {
             prop_assert!(!refusal.message.contains(char::is_control));
         }
     }

@@ -1,5 +1,6 @@
 //! The commands of a mirror's connection, which has logged in with
-//! [`HandshakeResponse::plain`](crate::handshake::HandshakeResponse::plain). Memory is bounded, whatever a server returns.
+//! [`HandshakeResponse::plain`](crate::handshake::HandshakeResponse::plain). Memory is bounded,
+//! whatever a server returns.
 
 use std::io;
 
@@ -32,7 +33,10 @@ pub type Table = Vec<Vec<String>>;
 ///
 /// # Errors
 /// The connection has failed, and must be closed.
-pub async fn send(link: &mut impl Link, command: Command<'_>) -> Result<Result<Table, ErrorPacket>, Error> {
+pub async fn send(
+    link: &mut impl Link,
+    command: Command<'_>,
+) -> Result<Result<Table, ErrorPacket>, Error> {
     let (code, text) = match command {
         Command::Execute(sql) | Command::Fetch(sql) => (code::QUERY, sql),
         Command::Prepare(sql) => (code::PREPARE, sql),

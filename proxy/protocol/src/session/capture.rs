@@ -20,7 +20,8 @@ const MAX_UNPROBED: usize = 64;
 const AMBIGUOUS_CHARSETS: [&str; 5] = ["'big5'", "'cp932'", "'gb18030'", "'gbk'", "'sjis'"];
 
 impl SessionTracker {
-    /// Reads the whole state of the session from its server. Without a command since the last capture, it sends nothing.
+    /// Reads the whole state of the session from its server. Without a command since the last
+    /// capture, it sends nothing.
     ///
     /// # Errors
     /// [`Error::Pinned`] if the session cannot move now; it continues unharmed.
@@ -33,12 +34,18 @@ impl SessionTracker {
         self.pin(idle_transactions).map_or(Ok(()), Err)?;
         let footprint = programs.state(&self.footprint);
         footprint.untracked().map(Pin::Untracked).map_or(Ok(()), Err)?;
-        let snapshot = match self.snapshot.take().filter(|snapshot| snapshot.0.footprint == footprint) {
-            Some(snapshot) => snapshot,
-            None => Snapshot(Arc::new(
-                self.read_state(&mut Client::new(link, self.capabilities), footprint, idle_transactions).await?,
-            )),
-        };
+        let snapshot =
+            match self.snapshot.take().filter(|snapshot| snapshot.0.footprint == footprint) {
+                Some(snapshot) => snapshot,
+                None => Snapshot(Arc::new(
+                    self.read_state(
+                        &mut Client::new(link, self.capabilities),
+                        footprint,
+                        idle_transactions,
+                    )
+                    .await?,
+                )),
+            };
         self.snapshot = Some(snapshot.clone());
         let reads_lock = snapshot.0.settings.variables["transaction_isolation"] == "'SERIALIZABLE'";
         if self.transaction.is_open() && (reads_lock || programs.may_write(&self.footprint)) {
@@ -59,13 +66,21 @@ impl SessionTracker {
             return Err(Pin::Untracked(Untracked::Charset).into());
         }
         self.probe(client, &footprint).await?.map_or(Ok(()), Err)?;
-        settings.variables.extend(snapshot::variables(client, &footprint, &mut self.footprint).await?);
+        settings
+            .variables
+            .extend(snapshot::variables(client, &footprint, &mut self.footprint).await?);
         let user_variables = snapshot::user_variables(client, &footprint).await?;
         let mut role = None;
         if footprint.has(&Trace::Role) && self.dialect != Dialect::MySql5 {
             let [current] = client.values(["CURRENT_ROLE()"]).await?;
             // MySQL returns a quoted list, MariaDB one name.
-            let quote = |name: Vec<u8>| if self.dialect == Dialect::MariaDb { quoting::client_identifier(&name) } else { name };
+            let quote = |name: Vec<u8>| {
+                if self.dialect == Dialect::MariaDb {
+                    quoting::client_identifier(&name)
+                } else {
+                    name
+                }
+            };
             role = Some(current.bytes.map_or(b"NONE".to_vec(), quote));
         }
         let mut statements = BTreeMap::new();
@@ -77,18 +92,36 @@ impl SessionTracker {
         }
         let capabilities = self.capabilities;
         let option = self.option.clone();
-        Ok(State { capabilities, footprint, settings, user_variables, role, option, last_insert_id, statements })
+        Ok(State {
+            capabilities,
+            footprint,
+            settings,
+            user_variables,
+            role,
+            option,
+            last_insert_id,
+            statements,
+        })
     }
 
     /// Saves the diagnostics, so it precedes every other query. Also returns `LAST_INSERT_ID()`.
-    async fn read_settings(&mut self, client: &mut Client<'_, impl Link>) -> Result<(Settings, u64), Error> {
-        let conditions =
-            if self.diagnostics.begin_saving() { client.rows(b"SHOW WARNINGS").await? } else { Vec::new() };
+    async fn read_settings(
+        &mut self,
+        client: &mut Client<'_, impl Link>,
+    ) -> Result<(Settings, u64), Error> {
+        let conditions = if self.diagnostics.begin_saving() {
+            client.rows(b"SHOW WARNINGS").await?
+        } else {
+            Vec::new()
+        };
         let [isolation, read_only] = ["transaction_isolation", "transaction_read_only"]
             .map(|name| format!("@@session.{}", self.dialect.variable(name)));
         // A login changes it without a statement, by `CLIENT_IGNORE_SPACE` or `init_connect`.
-        let sql_mode =
-            if self.footprint.has_variable("sql_mode") { "@@sql_mode" } else { "NULLIF(@@sql_mode,@@global.sql_mode)" };
+        let sql_mode = if self.footprint.has_variable("sql_mode") {
+            "@@sql_mode"
+        } else {
+            "NULLIF(@@sql_mode,@@global.sql_mode)"
+        };
         let [
             found_rows,
             last_insert_id,
@@ -116,17 +149,26 @@ impl SessionTracker {
             .await?;
         self.transaction.on_status(client.status);
         let results_charset = Some(word(&results)).filter(|name| !name.is_empty());
-        self.diagnostics.save(&found_rows, &conditions, results_charset.as_deref().unwrap_or("utf8"));
-        self.diagnostics.has_ambiguous_charset = AMBIGUOUS_CHARSETS.contains(&setting(&charset).as_str());
+        self.diagnostics.save(
+            &found_rows,
+            &conditions,
+            results_charset.as_deref().unwrap_or("utf8"),
+        );
+        self.diagnostics.has_ambiguous_charset =
+            AMBIGUOUS_CHARSETS.contains(&setting(&charset).as_str());
         (self.database, self.is_database_uncertain) = (database.bytes, false);
         if self.database.as_ref().is_some_and(|name| !name.is_ascii()) {
-            let [converted] = client.values([&format!("CONVERT(DATABASE() USING {})", word(&charset))]).await?;
+            let [converted] =
+                client.values([&format!("CONVERT(DATABASE() USING {})", word(&charset))]).await?;
             self.database = converted.bytes;
         }
         let mut variables = BTreeMap::new();
         let mut keep = |name: &str, literal| variables.insert(name.to_owned(), literal);
         keep("character_set_client", setting(&charset));
-        keep("character_set_results", results_charset.map_or("NULL".to_owned(), |name| format!("'{name}'")));
+        keep(
+            "character_set_results",
+            results_charset.map_or("NULL".to_owned(), |name| format!("'{name}'")),
+        );
         keep("collation_connection", setting(&collation));
         keep("autocommit", setting(&autocommit));
         keep("transaction_isolation", setting(&isolation));
@@ -136,13 +178,20 @@ impl SessionTracker {
         if read_only.to_text() == "1" {
             keep("transaction_read_only", setting(&read_only));
         }
-        let last_insert_id =
-            last_insert_id.to_text().parse::<i128>().map_err(|_| Violation("LAST_INSERT_ID() is no integer"))?;
+        let last_insert_id = last_insert_id
+            .to_text()
+            .parse::<i128>()
+            .map_err(|_| Violation("LAST_INSERT_ID() is no integer"))?;
         Ok((Settings { database: self.database.clone(), variables }, last_insert_id as u64))
     }
 
-    /// Forgets the temporary tables and locks that the session no longer has, and returns one that it has.
-    async fn probe(&mut self, client: &mut Client<'_, impl Link>, footprint: &Footprint) -> Result<Option<Pin>, Error> {
+    /// Forgets the temporary tables and locks that the session no longer has, and returns one that
+    /// it has.
+    async fn probe(
+        &mut self,
+        client: &mut Client<'_, impl Link>,
+        footprint: &Footprint,
+    ) -> Result<Option<Pin>, Error> {
         let mut found = None;
         self.n_unprobed = 0;
         for resource in footprint.resources() {
@@ -155,7 +204,8 @@ impl SessionTracker {
     }
 
     pub(super) fn needs_prelude(&self) -> bool {
-        let is_substituted = self.command.code == code::EXECUTE && self.diagnostics.concern(&self.command.effects);
+        let is_substituted =
+            self.command.code == code::EXECUTE && self.diagnostics.concern(&self.command.effects);
         !matches!(self.command.code, code::QUIT | code::RESET_CONNECTION)
             && (self.transaction.restart.is_some() || self.needs_settings() || is_substituted)
     }
@@ -168,15 +218,22 @@ impl SessionTracker {
 
     fn needs_probe(&self) -> bool {
         // Afterwards, no query could find what these names have meant.
-        let loses_names = self.command.effects.changes_charset && self.footprint.has_non_ascii_resource();
-        (self.n_unprobed > MAX_UNPROBED || loses_names) && self.transaction.pin(IdleTransactions::Wait).is_none()
+        let loses_names =
+            self.command.effects.changes_charset && self.footprint.has_non_ascii_resource();
+        (self.n_unprobed > MAX_UNPROBED || loses_names)
+            && self.transaction.pin(IdleTransactions::Wait).is_none()
     }
 
-    /// Runs the queries that must precede the client's command, and appends the command to `to_server`.
+    /// Runs the queries that must precede the client's command, and appends the command to
+    /// `to_server`.
     ///
     /// # Errors
     /// After any error, the session must be closed.
-    pub async fn prelude(&mut self, link: &mut impl Link, to_server: &mut Vec<u8>) -> Result<(), Error> {
+    pub async fn prelude(
+        &mut self,
+        link: &mut impl Link,
+        to_server: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         if !matches!(self.phase, Phase::Prelude) {
             return Ok(());
         }
@@ -187,7 +244,8 @@ impl SessionTracker {
         }
         if self.needs_settings() {
             match self.refresh(client).await {
-                // The client's command does not depend on it. A context that is lost pins the session.
+                // The client's command does not depend on it. A context that is lost pins the
+                // session.
                 Ok(()) | Err(Error::Pinned(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -198,14 +256,22 @@ impl SessionTracker {
         {
             let definition = &statement.definition;
             let text = &definition.text[..definition.text.len().min(HEAD_BYTES)];
-            let substitute = self.diagnostics.substitute(text, &definition.effects, definition.escapes);
+            let substitute =
+                self.diagnostics.substitute(text, &definition.effects, definition.escapes);
             if substitute != text {
                 // With id 0, the client gets an error instead of a wrong value.
                 let is_elsewhere = definition.effects.uses_tables
-                    && statement.context.as_ref().is_some_and(|context| context.database != self.database);
-                let is_possible = text == definition.text && !statement.has_long_data && !is_elsewhere;
-                let id =
-                    if is_possible { client.run(code::PREPARE, &substitute).await?.outcome.statement_id } else { 0 };
+                    && statement
+                        .context
+                        .as_ref()
+                        .is_some_and(|context| context.database != self.database);
+                let is_possible =
+                    text == definition.text && !statement.has_long_data && !is_elsewhere;
+                let id = if is_possible {
+                    client.run(code::PREPARE, &substitute).await?.outcome.statement_id
+                } else {
+                    0
+                };
                 (statement.substitute_id, statement.server_has_types) = (Some(id), false);
             }
         }
@@ -222,7 +288,8 @@ impl SessionTracker {
             self.probe(client, &self.footprint.clone()).await?;
         }
         // The command was examined with the assumed database.
-        if let Some(database) = self.database.as_ref().filter(|_| self.database != assumed_database) {
+        if let Some(database) = self.database.as_ref().filter(|_| self.database != assumed_database)
+        {
             for resource in self.command.effects.footprint.resources() {
                 if let Trace::TemporaryTable(_, name) = resource {
                     self.footprint.add(Trace::TemporaryTable(database.clone(), name.clone()));

@@ -1,4 +1,5 @@
-//! The life of a command: it is examined, dispatched with the server's ids, and concluded by its response.
+//! The life of a command: it is examined, dispatched with the server's ids, and concluded by its
+//! response.
 
 use std::mem;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ pub(super) struct Command {
     attributes: Vec<u8>,
     /// The length of the first packet, as the client sent it.
     packet_bytes: usize,
-    /// The client's id of the prepared statement that the command creates, uses or removes; otherwise 0.
+    /// The client's id of the prepared statement that the command creates, uses or removes;
+    /// otherwise 0.
     pub(super) statement_id: u32,
     has_long_data: bool,
     pub(super) effects: Arc<Effects>,
@@ -93,22 +95,30 @@ impl SessionTracker {
         to_server: &mut Vec<u8>,
         kill_id: &dyn Fn(u64) -> u64,
     ) -> Result<(), Violation> {
-        let id = Fields(&head[1..]).integer(4).ok_or(Violation("the client sent a command without its id"));
+        let id = Fields(&head[1..])
+            .integer(4)
+            .ok_or(Violation("the client sent a command without its id"));
         let mut command = Command { code: head[0], head, packet_bytes, ..Command::default() };
         match command.code {
             code::BULK_EXECUTE => command.code = code::EXECUTE,
-            code::QUERY if packet::has_attributes(self.capabilities) => command.detach_attributes()?,
+            code::QUERY if packet::has_attributes(self.capabilities) => {
+                command.detach_attributes()?
+            }
             _ => {}
         }
         match command.code {
             code::QUERY | code::PREPARE => self.examine_text(&mut command),
             code::EXECUTE | code::LONG_DATA | code::CLOSE | code::RESET_STATEMENT | code::FETCH => {
-                command.statement_id = Some(id? as u32).filter(|id| *id != u32::MAX).unwrap_or(self.statements.last_id);
+                command.statement_id = Some(id? as u32)
+                    .filter(|id| *id != u32::MAX)
+                    .unwrap_or(self.statements.last_id);
                 self.examine_prepared(&mut command, to_server);
             }
             code::INIT_DB => {
-                let database = Some(packet::take(&mut &command.head[1..], sql::MAX_NAME_BYTES).to_vec());
-                command.effects = Arc::new(Effects { database, changes_context: true, ..Effects::default() });
+                let database =
+                    Some(packet::take(&mut &command.head[1..], sql::MAX_NAME_BYTES).to_vec());
+                command.effects =
+                    Arc::new(Effects { database, changes_context: true, ..Effects::default() });
             }
             code::PROCESS_KILL => command.head[1..]
                 .iter_mut()
@@ -128,17 +138,25 @@ impl SessionTracker {
         }
         // A prepared KILL or BEGIN runs as text; the response is the same.
         let statement = self.statements.by_id.get(&command.statement_id);
-        // In GBK, the tokens of this statement may be others, and a parameter could end up inside a string.
-        let is_ambiguous = statement.is_some() && command.effects.footprint.has(&Trace::DependsOnCharset);
+        // In GBK, the tokens of this statement may be others, and a parameter could end up inside a
+        // string.
+        let is_ambiguous =
+            statement.is_some() && command.effects.footprint.has(&Trace::DependsOnCharset);
         if !is_ambiguous
-            && (command.effects.kills || statement.is_some_and(|statement| statement.definition.is_begin()))
+            && (command.effects.kills
+                || statement.is_some_and(|statement| statement.definition.is_begin()))
             && let Some(text) = command.sql(&self.statements)
         {
-            if let Some(statement) = self.statements.by_id.get_mut(&mem::take(&mut command.statement_id)) {
+            if let Some(statement) =
+                self.statements.by_id.get_mut(&mem::take(&mut command.statement_id))
+            {
                 statement.bind(&mut command.head);
             }
-            command.head =
-                [&[code::QUERY], &sql::redirect_kill(&text, self.transaction.escapes(), kill_id)[..]].concat();
+            command.head = [
+                &[code::QUERY],
+                &sql::redirect_kill(&text, self.transaction.escapes(), kill_id)[..],
+            ]
+            .concat();
             command.code = code::QUERY;
         }
         self.command = command;
@@ -154,9 +172,11 @@ impl SessionTracker {
         let escapes = self.transaction.escapes();
         let mut scanner = self.scanner();
         let has_attributes = packet::has_attributes(self.capabilities);
-        let definition = || Definition { text: text.to_vec(), escapes, has_attributes, ..Definition::default() };
+        let definition =
+            || Definition { text: text.to_vec(), escapes, has_attributes, ..Definition::default() };
         if command.code == code::PREPARE {
-            (command.statement_id, command.definition) = (self.statements.next_id(), Some(definition()));
+            (command.statement_id, command.definition) =
+                (self.statements.next_id(), Some(definition()));
         }
         if !command.is_complete() {
             *command.effects_of_text() = Arc::new(scanner.feed(text).clone());
@@ -165,19 +185,26 @@ impl SessionTracker {
         }
         let mut effects = scanner.finish(text);
         let dynamic = Trace::Untracked(Untracked::DynamicSql);
-        if command.code == code::QUERY && effects.n_statements == 1 && effects.footprint.has(&dynamic) {
+        if command.code == code::QUERY
+            && effects.n_statements == 1
+            && effects.footprint.has(&dynamic)
+        {
             match &sql::tokens(text, escapes)[..] {
                 [verb, name, _, body] if verb.is("prepare") && body.kind == Kind::String => {
-                    // The server drops the former statement of that name even if the new one is invalid.
+                    // The server drops the former statement of that name even if the new one is
+                    // invalid.
                     self.statements.remove(self.statements.id_of(&name.text));
                     command.statement_id = self.statements.next_id();
-                    command.definition = Some(Definition { name: Some(name.text.clone()), ..definition() });
+                    command.definition =
+                        Some(Definition { name: Some(name.text.clone()), ..definition() });
                     effects = self.scanner().finish(&body.text);
                 }
                 [verb, name, ..] if verb.is("execute") && !name.is("immediate") => {
                     let mut arguments = mem::take(&mut effects.footprint);
                     arguments.0.remove(&dynamic);
-                    if let Some(statement) = self.statements.by_id.get(&self.statements.id_of(&name.text)) {
+                    if let Some(statement) =
+                        self.statements.by_id.get(&self.statements.id_of(&name.text))
+                    {
                         effects = Effects::clone(&statement.definition.effects);
                     }
                     effects.footprint.merge(&arguments);
@@ -198,7 +225,8 @@ impl SessionTracker {
             packet::command(code::CLOSE, &id.to_le_bytes(), to_server);
         }
         if command.code == code::EXECUTE {
-            (command.effects, command.has_long_data) = (statement.definition.effects.clone(), statement.has_long_data);
+            (command.effects, command.has_long_data) =
+                (statement.definition.effects.clone(), statement.has_long_data);
             // The name in `GET_LOCK(?, 10)` is known now.
             let computed = Trace::Untracked(Untracked::ComputedLock);
             if command.effects.footprint.has(&computed)
@@ -213,7 +241,10 @@ impl SessionTracker {
 
     pub(super) fn dispatch(&mut self, to_server: &mut Vec<u8>) -> Result<(), Violation> {
         let command = &mut self.command;
-        if matches!(command.code, code::EXECUTE | code::LONG_DATA | code::CLOSE | code::RESET_STATEMENT | code::FETCH) {
+        if matches!(
+            command.code,
+            code::EXECUTE | code::LONG_DATA | code::CLOSE | code::RESET_STATEMENT | code::FETCH
+        ) {
             // For an unknown statement, the server reports the error about id 0.
             let mut server_id = 0;
             if let Some(statement) = self.statements.by_id.get_mut(&command.statement_id) {
@@ -230,15 +261,19 @@ impl SessionTracker {
         self.phase = Phase::Receiving;
         let own_attributes = mem::take(&mut command.attributes);
         let is_counted = command.code == code::QUERY && packet::has_attributes(self.capabilities);
-        let attributes =
-            if is_counted && own_attributes.is_empty() { packet::NO_ATTRIBUTES } else { &own_attributes[..] };
+        let attributes = if is_counted && own_attributes.is_empty() {
+            packet::NO_ATTRIBUTES
+        } else {
+            &own_attributes[..]
+        };
         if !command.is_complete() {
             let head = [&command.head[..1], attributes, body].concat();
             self.phase = Phase::Sending(Tail::after(&head, command.packet_bytes, to_server));
         } else if command.code != code::QUERY {
             packet::command(command.head[0], body, to_server);
         } else if self.diagnostics.concern(&command.effects) {
-            let text = self.diagnostics.substitute(body, &command.effects, self.transaction.escapes());
+            let text =
+                self.diagnostics.substitute(body, &command.effects, self.transaction.escapes());
             packet::query(attributes, &text, to_server);
         } else {
             packet::query(attributes, body, to_server);
@@ -251,7 +286,9 @@ impl SessionTracker {
         let outcome = self.command.response.outcome;
         let has_succeeded = outcome.error.is_none();
         match command {
-            code::SET_OPTION if has_succeeded => self.option = self.command.head.get(1..3).map(<[u8]>::to_vec),
+            code::SET_OPTION if has_succeeded => {
+                self.option = self.command.head.get(1..3).map(<[u8]>::to_vec)
+            }
             code::RESET_CONNECTION if has_succeeded => self.on_reset(),
             _ => {}
         }
@@ -279,14 +316,16 @@ impl SessionTracker {
         let is_refused = !has_succeeded && effects.is_set && effects.n_statements == 1;
         for trace in &effects.footprint.0 {
             if !(self.footprint.has(trace) || (is_refused && matches!(trace, Trace::Variable(_)))) {
-                self.n_unprobed += usize::from(matches!(trace, Trace::TemporaryTable(..) | Trace::Lock(_)));
+                self.n_unprobed +=
+                    usize::from(matches!(trace, Trace::TemporaryTable(..) | Trace::Lock(_)));
                 self.footprint.add(trace.clone());
             }
         }
         if effects.database.is_some() && has_succeeded {
             self.database.clone_from(&effects.database);
         }
-        self.is_database_uncertain |= effects.database.is_some() && !has_succeeded && effects.n_statements > 1;
+        self.is_database_uncertain |=
+            effects.database.is_some() && !has_succeeded && effects.n_statements > 1;
         if effects.changes_charset && self.footprint.has_non_ascii_resource() {
             self.footprint.add(Trace::Untracked(Untracked::Reencoded));
         }
@@ -308,7 +347,8 @@ impl SessionTracker {
             );
         }
         let Some(statement) = self.statements.by_id.get_mut(&id) else { return Ok(()) };
-        let cursor_flags = outcome.status.unwrap_or(0) & (status::CURSOR_EXISTS | status::LAST_ROW_SENT);
+        let cursor_flags =
+            outcome.status.unwrap_or(0) & (status::CURSOR_EXISTS | status::LAST_ROW_SENT);
         let has_cursor = cursor_flags == status::CURSOR_EXISTS;
         match self.command.code {
             code::EXECUTE => {
@@ -316,7 +356,9 @@ impl SessionTracker {
                 statement.server_has_types = has_succeeded && statement.substitute_id.is_none();
             }
             code::FETCH if has_succeeded => statement.has_cursor = has_cursor,
-            code::RESET_STATEMENT if has_succeeded => (statement.has_cursor, statement.has_long_data) = (false, false),
+            code::RESET_STATEMENT if has_succeeded => {
+                (statement.has_cursor, statement.has_long_data) = (false, false)
+            }
             code::LONG_DATA => statement.has_long_data = true,
             code::CLOSE if statement.definition.name.is_none() => self.statements.remove(id),
             _ => {}

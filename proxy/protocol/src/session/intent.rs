@@ -1,5 +1,5 @@
-//! Guesses what a command that waits in a hold would do. A wrong guess can delay or fail the hold, but never lets a
-//! session move with an open transaction: only a capture decides that.
+//! Guesses what a command that waits in a hold would do. A wrong guess can delay or fail the hold,
+//! but never lets a session move with an open transaction: only a capture decides that.
 
 use super::SessionTracker;
 use crate::packet::{self, Fields, code, take};
@@ -18,20 +18,28 @@ pub enum Intent {
 }
 
 impl SessionTracker {
-    /// Examines the first command in `input`, which has not been passed to [`Self::on_client`] and may be incomplete.
+    /// Examines the first command in `input`, which has not been passed to [`Self::on_client`] and
+    /// may be incomplete.
     pub fn intent(&self, input: &[u8]) -> Intent {
         let mut fields = Fields(input);
         let size_bytes = fields.integer(3).unwrap_or(0);
         let _sequence = fields.integer(1);
         match take(&mut fields.0, size_bytes as usize).split_first() {
             Some((&code::QUERY, body)) => {
-                let n_skipped = if packet::has_attributes(self.capabilities) { attribute_bytes(body) } else { Some(0) };
+                let n_skipped = if packet::has_attributes(self.capabilities) {
+                    attribute_bytes(body)
+                } else {
+                    Some(0)
+                };
                 let text = n_skipped.and_then(|n_bytes| body.get(n_bytes..)).unwrap_or_default();
                 self.intent_of(&self.scanner().finish(text))
             }
             Some((&(code::EXECUTE | code::BULK_EXECUTE), body)) => {
-                let statement = Fields(body).integer(4).and_then(|id| self.statements.by_id.get(&(id as u32)));
-                statement.map_or(Intent::Statement, |statement| self.intent_of(&statement.definition.effects))
+                let statement =
+                    Fields(body).integer(4).and_then(|id| self.statements.by_id.get(&(id as u32)));
+                statement.map_or(Intent::Statement, |statement| {
+                    self.intent_of(&statement.definition.effects)
+                })
             }
             _ => Intent::Statement,
         }
@@ -39,7 +47,8 @@ impl SessionTracker {
 
     fn intent_of(&self, effects: &Effects) -> Intent {
         let begins_implicitly = effects.uses_tables && !self.transaction.autocommits();
-        let has_state = effects.footprint.resources().next().is_some() || effects.footprint.untracked().is_some();
+        let has_state = effects.footprint.resources().next().is_some()
+            || effects.footprint.untracked().is_some();
         if effects.xa_steps.first().is_some_and(|step| !step.is_prepare) {
             Intent::XaDecision
         } else if effects.begins_transaction

@@ -1,4 +1,5 @@
-//! Whether a session is in a transaction, and whether that transaction could begin again on another server.
+//! Whether a session is in a transaction, and whether that transaction could begin again on another
+//! server.
 
 use crate::Pin;
 use crate::response::{Outcome, status};
@@ -21,7 +22,8 @@ pub(super) struct Transaction {
     has_written: bool,
     is_next_configured: bool,
     has_table_lock: bool,
-    /// Begins a moved transaction. It runs with the client's next command, when the server has all rows.
+    /// Begins a moved transaction. It runs with the client's next command, when the server has all
+    /// rows.
     pub(super) restart: Option<&'static str>,
 }
 
@@ -69,7 +71,11 @@ impl Transaction {
     pub(super) fn on_switch(&mut self, flags: u16) {
         if self.is_open() {
             let is_read_only = self.status & status::READ_ONLY_TRANSACTION != 0;
-            self.restart = Some(if is_read_only { "START TRANSACTION READ ONLY" } else { "START TRANSACTION" });
+            self.restart = Some(if is_read_only {
+                "START TRANSACTION READ ONLY"
+            } else {
+                "START TRANSACTION"
+            });
         }
         self.on_status(flags);
     }

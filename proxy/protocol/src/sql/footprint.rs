@@ -1,4 +1,5 @@
-//! The names under which a session may have state. Too many names are harmless: the server is asked about each.
+//! The names under which a session may have state. Too many names are harmless: the server is asked
+//! about each.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +71,11 @@ impl Footprint {
     pub(crate) fn has_non_ascii_resource(&self) -> bool {
         self.resources().any(|resource| {
             matches!(resource, Trace::Lock(name) if !name.is_ascii())
-                || matches!(resource, Trace::TemporaryTable(database, name) if !database.is_ascii() || !name.is_ascii())
+                || matches!(
+                    resource,
+                    Trace::TemporaryTable(database, name)
+                        if !database.is_ascii() || !name.is_ascii()
+                )
         })
     }
 }

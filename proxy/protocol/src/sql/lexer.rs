@@ -1,4 +1,5 @@
-//! Splits SQL into tokens while it streams by. Executable comments count as code, whatever their version.
+//! Splits SQL into tokens while it streams by. Executable comments count as code, whatever their
+//! version.
 
 use std::ops::Range;
 
@@ -28,7 +29,8 @@ pub(crate) struct Token {
 
 impl Token {
     pub(crate) fn is(&self, keyword: &str) -> bool {
-        matches!(self.kind, Kind::Word | Kind::Symbol) && self.text.eq_ignore_ascii_case(keyword.as_bytes())
+        matches!(self.kind, Kind::Word | Kind::Symbol)
+            && self.text.eq_ignore_ascii_case(keyword.as_bytes())
     }
 }
 
@@ -43,8 +45,9 @@ pub(crate) fn tokens(text: &[u8], escapes: Escapes) -> Vec<Token> {
     tokens
 }
 
-/// The tokens that are the same in every charset: those before the first backslash or backtick that may be the second
-/// byte of a character, as in GBK. What seems to be code after it may be inside a string.
+/// The tokens that are the same in every charset: those before the first backslash or backtick that
+/// may be the second byte of a character, as in GBK. What seems to be code after it may be inside a
+/// string.
 pub(crate) fn certain_tokens(text: &[u8], escapes: Escapes) -> Vec<Token> {
     let mut lexer = Lexer::new(escapes, 0);
     lexer.feed(text, &mut |_| {});
@@ -75,8 +78,8 @@ enum State {
 
 #[derive(Default)]
 pub(super) struct Lexer {
-    /// From this offset on, the tokens would be different in a charset such as GBK, where the second byte of a
-    /// character may be ASCII.
+    /// From this offset on, the tokens would be different in a charset such as GBK, where the
+    /// second byte of a character may be ASCII.
     pub(super) ambiguous_at: Option<usize>,
     escapes: Escapes,
     max_token_bytes: usize,
@@ -116,11 +119,15 @@ impl Lexer {
                 State::At
             }
             (State::At, b'\'' | b'"' | b'`') => State::Quoted(byte),
-            (State::At | State::Word, _) if is_word(byte) || (byte == b'.' && self.token.kind != Kind::Word) => {
+            (State::At | State::Word, _)
+                if is_word(byte) || (byte == b'.' && self.token.kind != Kind::Word) =>
+            {
                 self.push(byte, State::Word)
             }
             (State::Quoted(quote), _) if byte == quote => State::Closing(quote),
-            (State::Quoted(quote @ (b'\'' | b'"')), b'\\') if self.escapes == Escapes::On => State::Escaped(quote),
+            (State::Quoted(quote @ (b'\'' | b'"')), b'\\') if self.escapes == Escapes::On => {
+                State::Escaped(quote)
+            }
             (State::Quoted(_), _) => self.push(byte, self.state),
             (State::Escaped(quote), b'%' | b'_') => {
                 self.push(b'\\', self.state);
@@ -128,11 +135,16 @@ impl Lexer {
             }
             (State::Escaped(quote), _) => {
                 let control = b"0bnrtZ".iter().position(|letter| *letter == byte);
-                self.push(control.map_or(byte, |letter_idx| b"\0\x08\n\r\t\x1a"[letter_idx]), State::Quoted(quote))
+                self.push(
+                    control.map_or(byte, |letter_idx| b"\0\x08\n\r\t\x1a"[letter_idx]),
+                    State::Quoted(quote),
+                )
             }
             (State::Closing(quote), _) if byte == quote => self.push(byte, State::Quoted(quote)),
             (State::Symbol(b'-') | State::Dashes, b'-') => State::Dashes,
-            (State::Dashes | State::LineComment, b'\n') | (State::CommentStar, b'/') => State::Between,
+            (State::Dashes | State::LineComment, b'\n') | (State::CommentStar, b'/') => {
+                State::Between
+            }
             (State::Dashes, ..=b' ') | (State::LineComment, _) => State::LineComment,
             (State::Symbol(b'/'), b'*') | (State::CommentStart, b'M') => State::CommentStart,
             (State::Symbol(b'*'), b'/') if self.is_in_executable_comment => {

@@ -1,5 +1,5 @@
-//! Determines from the tokens of a command what it may do to its session. It is no parser: in doubt it reports too
-//! much, which costs a query or keeps the session where it is.
+//! Determines from the tokens of a command what it may do to its session. It is no parser: in doubt
+//! it reports too much, which costs a query or keeps the session where it is.
 
 use std::mem;
 
@@ -63,8 +63,9 @@ impl Scanner {
         Self { lexer: Lexer::new(escapes, MAX_NAME_BYTES), reader }
     }
 
-    /// `information_schema` shows a body with its escapes resolved: MySQL has `'it's'` for `'it''s'`. So strings cannot
-    /// be recognized reliably, and the body is also read from each semicolon, and as if it had no strings.
+    /// `information_schema` shows a body with its escapes resolved: MySQL has `'it's'` for
+    /// `'it''s'`. So strings cannot be recognized reliably, and the body is also read from each
+    /// semicolon, and as if it had no strings.
     pub(super) fn program(database: &[u8], body: &str) -> Footprint {
         let scan = |text: &str| {
             let mut scanner = Self::new(database, Escapes::Off);
@@ -72,7 +73,9 @@ impl Scanner {
             scanner.finish(text.as_bytes()).footprint
         };
         let mut footprint = scan(&body.replace(['\'', '"', '#', '/', '-'], " "));
-        footprint.0.retain(|trace| !matches!(trace, Trace::Untracked(cause) if *cause != Untracked::Size));
+        footprint
+            .0
+            .retain(|trace| !matches!(trace, Trace::Untracked(cause) if *cause != Untracked::Size));
         body.split(';').chain([body]).for_each(|part| footprint.merge(&scan(part)));
         footprint
     }
@@ -102,7 +105,9 @@ struct Keyword {
 impl Keyword {
     fn of(token: &Token) -> Self {
         let mut keyword = Self::default();
-        if let (Kind::Word | Kind::Symbol, Some(bytes)) = (token.kind, keyword.bytes.get_mut(..token.text.len())) {
+        if let (Kind::Word | Kind::Symbol, Some(bytes)) =
+            (token.kind, keyword.bytes.get_mut(..token.text.len()))
+        {
             bytes.copy_from_slice(&token.text);
             bytes.make_ascii_lowercase();
             keyword.n_bytes = bytes.len();
@@ -210,13 +215,19 @@ impl Reader {
                 (self.expected, self.set_depth) = (Expected::Variable, Some(self.depth));
             }
             b"use" => self.expected = Expected::Name(Object::Database, None),
-            b"begin" | b"start" => (effects.next_transaction, effects.begins_transaction) = (Some(false), true),
+            b"begin" | b"start" => {
+                (effects.next_transaction, effects.begins_transaction) = (Some(false), true)
+            }
             b"commit" | b"rollback" => effects.next_transaction = Some(false),
             b"kill" => effects.kills = true,
-            b"prepare" | b"execute" | b"deallocate" => self.add(Trace::Untracked(Untracked::DynamicSql)),
+            b"prepare" | b"execute" | b"deallocate" => {
+                self.add(Trace::Untracked(Untracked::DynamicSql))
+            }
             b"handler" => self.add(Trace::Untracked(Untracked::Handler)),
             b"backup" => self.add(Trace::Untracked(Untracked::BackupLock)),
-            b"if" | b"case" | b"loop" | b"while" | b"repeat" | b"for" | b"declare" => self.is_program = true,
+            b"if" | b"case" | b"loop" | b"while" | b"repeat" | b"for" | b"declare" => {
+                self.is_program = true
+            }
             _ => {}
         }
     }
@@ -226,15 +237,23 @@ impl Reader {
         let previous = self.previous;
         let effects = &mut self.effects;
         match (verb.as_bytes(), previous.as_bytes(), word) {
-            (_, _, b";") => (self.verb, self.depth, self.set_depth, self.from_depth) = (None, 0, None, None),
+            (_, _, b";") => {
+                (self.verb, self.depth, self.set_depth, self.from_depth) = (None, 0, None, None)
+            }
             (_, _, b"(") => self.on_parenthesis(),
             (_, _, b")") => {
                 self.depth = self.depth.saturating_sub(1);
                 self.from_depth.take_if(|depth| *depth > self.depth);
             }
-            (_, _, b",") if self.set_depth == Some(self.depth) => self.expected = Expected::Variable,
-            (_, _, b",") if self.from_depth == Some(self.depth) => self.expected = Expected::Name(Object::Table, None),
-            (_, b"previous", b"value") | (_, b".", b"currval") => self.add(Trace::Untracked(Untracked::Sequence)),
+            (_, _, b",") if self.set_depth == Some(self.depth) => {
+                self.expected = Expected::Variable
+            }
+            (_, _, b",") if self.from_depth == Some(self.depth) => {
+                self.expected = Expected::Name(Object::Table, None)
+            }
+            (_, b"previous", b"value") | (_, b".", b"currval") => {
+                self.add(Trace::Untracked(Untracked::Sequence))
+            }
             (_, b"next", b"value") | (_, _, b"nextval" | b"setval") => {
                 (effects.advances_sequence, effects.writes) = (true, true)
             }
@@ -244,9 +263,12 @@ impl Reader {
             (b"set", _, b"collate") => self.add(Trace::Variable("collation_connection".to_owned())),
             (b"begin", _, b"atomic") => (self.is_program, effects.writes) = (true, true),
             (_, before, b"set") if self.is_program && before != b"character" => {
-                (self.expected, self.set_depth, self.from_depth) = (Expected::Variable, Some(self.depth), None);
+                (self.expected, self.set_depth, self.from_depth) =
+                    (Expected::Variable, Some(self.depth), None);
             }
-            (_, _, b"prepare" | b"execute") if self.is_program => self.add(Trace::Untracked(Untracked::DynamicSql)),
+            (_, _, b"prepare" | b"execute") if self.is_program => {
+                self.add(Trace::Untracked(Untracked::DynamicSql))
+            }
             (_, b"drop", b"prepare") => self.add(Trace::Untracked(Untracked::DynamicSql)),
             (_, b"lock", b"instance") => self.add(Trace::Untracked(Untracked::BackupLock)),
             (b"lock", b"lock", _) | (b"flush", _, b"lock" | b"export") => {
@@ -257,11 +279,15 @@ impl Reader {
                 (effects.reads_diagnostics, effects.is_diagnostic) = (true, true)
             }
             (b"start", _, b"snapshot") => effects.writes = true,
-            (_, b"create" | b"replace" | b"global", b"temporary") | (_, _, b"rename") | (b"rename", _, b"to") => {
+            (_, b"create" | b"replace" | b"global", b"temporary")
+            | (_, _, b"rename")
+            | (b"rename", _, b"to") => {
                 self.expected = Expected::Name(Object::TemporaryTable, None);
             }
             (_, _, b"call") => self.expected = Expected::Name(Object::Procedure, None),
-            (_, b"for" | b"key", b"update") | (_, b"for" | b"in", b"share") | (_, _, b"delete") => self.on_write(),
+            (_, b"for" | b"key", b"update") | (_, b"for" | b"in", b"share") | (_, _, b"delete") => {
+                self.on_write()
+            }
             // `INSERT()` and `REPLACE()` are also string functions.
             (_, b"insert" | b"replace", _) | (_, _, b"update") => {
                 self.on_write();
@@ -269,12 +295,15 @@ impl Reader {
             }
             (b"show" | b"prepare", _, _) => {}
             (_, _, b"from") => {
-                (self.expected, self.from_depth) = (Expected::Name(Object::Table, None), Some(self.depth))
+                (self.expected, self.from_depth) =
+                    (Expected::Name(Object::Table, None), Some(self.depth))
             }
             (_, _, b"join" | b"truncate") => self.expected = Expected::Name(Object::Table, None),
-            (_, _, b"where" | b"group" | b"order" | b"limit" | b"select" | b"set" | b"duplicate") => {
-                self.from_depth = None
-            }
+            (
+                _,
+                _,
+                b"where" | b"group" | b"order" | b"limit" | b"select" | b"set" | b"duplicate",
+            ) => self.from_depth = None,
             _ => {}
         }
     }
@@ -289,7 +318,10 @@ impl Reader {
             }
             (_, b";" | b"one") => self.is_in_xid = false,
             _ => {
-                if let Some(step) = steps.last_mut().filter(|step| self.is_in_xid && step.xid.len() < MAX_NAME_BYTES) {
+                if let Some(step) = steps
+                    .last_mut()
+                    .filter(|step| self.is_in_xid && step.xid.len() < MAX_NAME_BYTES)
+                {
                     step.xid.extend_from_slice(&token.text);
                 }
             }
@@ -322,9 +354,12 @@ impl Reader {
         match (mem::take(&mut self.expected), word) {
             (
                 same @ Expected::Name(_, None),
-                b"table" | b"if" | b"not" | b"exists" | b"to" | b"as" | b"into" | b"ignore" | b"low_priority",
+                b"table" | b"if" | b"not" | b"exists" | b"to" | b"as" | b"into" | b"ignore"
+                | b"low_priority",
             ) => self.expected = same,
-            (same @ Expected::Name(..), b"sequence") if self.previous.as_bytes() == b"temporary" => {
+            (same @ Expected::Name(..), b"sequence")
+                if self.previous.as_bytes() == b"temporary" =>
+            {
                 self.expected = same
             }
             (Expected::Name(object, database), _) if is_name && word != b"dual" => {
@@ -335,14 +370,20 @@ impl Reader {
                 // In `EXTRACT(DAY FROM f(x))`, it is a function.
                 return self.previous.as_bytes() == b"into";
             }
-            (Expected::Dot(object, database), b".") => self.expected = Expected::Name(object, Some(database)),
+            (Expected::Dot(object, database), b".") => {
+                self.expected = Expected::Name(object, Some(database))
+            }
             (Expected::Dot(object, name), _) => self.on_object(object, self.database.clone(), name),
             (Expected::Variable, _) => self.on_variable(token, word),
             (Expected::LockName, _) if token.kind == Kind::String => {
                 self.expected = Expected::LockTimeout(token.text.clone())
             }
-            (Expected::LockTimeout(name), b",") if name.len() < MAX_NAME_BYTES => self.add(Trace::Lock(name)),
-            (Expected::LockName | Expected::LockTimeout(_), _) => self.add(Trace::Untracked(Untracked::ComputedLock)),
+            (Expected::LockTimeout(name), b",") if name.len() < MAX_NAME_BYTES => {
+                self.add(Trace::Lock(name))
+            }
+            (Expected::LockName | Expected::LockTimeout(_), _) => {
+                self.add(Trace::Untracked(Untracked::ComputedLock))
+            }
             (Expected::Anything | Expected::Name(..), _) => {}
         }
         false
@@ -368,32 +409,45 @@ impl Reader {
     fn on_variable(&mut self, token: &Token, word: &[u8]) {
         let text = String::from_utf8_lossy(&token.text).to_lowercase();
         let (scope, name) = text.split_once('.').unwrap_or(("", &text));
-        let name =
-            name.replace("tx_isolation", "transaction_isolation").replace("tx_read_only", "transaction_read_only");
+        let name = name
+            .replace("tx_isolation", "transaction_isolation")
+            .replace("tx_read_only", "transaction_read_only");
         // "SET TRANSACTION Statement" in the MySQL manual has the table of these scopes.
         let is_for_next_transaction = match name.as_str() {
             "transaction" => self.previous.as_bytes() == b"set",
-            "transaction_isolation" | "transaction_read_only" => token.kind == Kind::SystemVariable && scope.is_empty(),
+            "transaction_isolation" | "transaction_read_only" => {
+                token.kind == Kind::SystemVariable && scope.is_empty()
+            }
             _ => false,
         };
         if is_for_next_transaction {
-            (self.effects.next_transaction, self.effects.configures_transaction) = (Some(true), true);
+            (self.effects.next_transaction, self.effects.configures_transaction) =
+                (Some(true), true);
         }
         match name.as_str() {
-            _ if token.kind == Kind::UserVariable || !matches!(scope, "" | "session" | "local") => {}
+            _ if token.kind == Kind::UserVariable || !matches!(scope, "" | "session" | "local") => {
+            }
             _ if word == b"." => self.expected = Expected::Variable,
             "" | "session" | "local" => self.expected = Expected::Variable,
             "global" | "persist" | "persist_only" | "password" | "default" => {}
             "statement" | "transaction" => self.set_depth = None,
             "role" => self.add(Trace::Role),
             // In a stored program, these are more likely columns or local variables.
-            "resource" | "authorization" if !self.is_program => self.add(Trace::Untracked(Untracked::Identity)),
+            "resource" | "authorization" if !self.is_program => {
+                self.add(Trace::Untracked(Untracked::Identity))
+            }
             "rand_seed1" | "rand_seed2" => self.add(Trace::Untracked(Untracked::RandomSeed)),
-            "names" | "character" | "char" | "charset" | "character_set_client" | "character_set_connection" => {
+            "names"
+            | "character"
+            | "char"
+            | "charset"
+            | "character_set_client"
+            | "character_set_connection" => {
                 (self.effects.changes_context, self.effects.changes_charset) = (true, true)
             }
             _ if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => {
-                self.effects.changes_context |= name == "sql_mode" || name == "collation_connection";
+                self.effects.changes_context |=
+                    name == "sql_mode" || name == "collation_connection";
                 self.effects.changes_charset |= name == "collation_connection";
                 self.add(Trace::Variable(name));
             }

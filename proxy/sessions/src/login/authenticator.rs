@@ -1,12 +1,15 @@
-//! The three logins of a session: the client's own, its repetition on the other server, and `COM_CHANGE_USER`.
-//! Every step has a time limit. A login that is cancelled instead counts towards the server's `max_connect_errors`.
+//! The three logins of a session: the client's own, its repetition on the other server, and
+//! `COM_CHANGE_USER`. Every step has a time limit. A login that is cancelled instead counts towards
+//! the server's `max_connect_errors`.
 
 use std::{
     fmt,
     sync::{Arc, OnceLock},
 };
 
-use dm_proxy_protocol::handshake::{CapabilityFlags, Feature, Greeting, HandshakeResponse, Proof, Secret};
+use dm_proxy_protocol::handshake::{
+    CapabilityFlags, Feature, Greeting, HandshakeResponse, Proof, Secret,
+};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -47,7 +50,13 @@ impl Authenticator {
         };
         let mark = OnceLock::new();
         let withheld = OnceLock::new();
-        Ok(Self(Arc::new(Shared { certificate, is_self_signed, keys: Keys::new(), mark, withheld })))
+        Ok(Self(Arc::new(Shared {
+            certificate,
+            is_self_signed,
+            keys: Keys::new(),
+            mark,
+            withheld,
+        })))
     }
 
     /// Adds this connection attribute to all later logins. Only the first call has an effect.
@@ -65,7 +74,8 @@ impl Authenticator {
         self.0.keys.keyring().add_native_hashes(hashes);
     }
 
-    /// For each user name, the newest `mysql_native_password` login that cannot be repeated without the account's hash.
+    /// For each user name, the newest `mysql_native_password` login that cannot be repeated without
+    /// the account's hash.
     pub fn unknown_logins(&self) -> Vec<(Vec<u8>, Proof)> {
         self.0.keys.keyring().unknown_logins()
     }
@@ -75,8 +85,9 @@ impl Authenticator {
         self.0.withheld.get_or_init(|| features);
     }
 
-    /// Relays a new client's login to `server`. `announce` maps the server's connection id to the one that the client
-    /// receives; `on_response` is called at the client's first packet. Returns the client's stream, after the OK.
+    /// Relays a new client's login to `server`. `announce` maps the server's connection id to the
+    /// one that the client receives; `on_response` is called at the client's first packet. Returns
+    /// the client's stream, after the OK.
     ///
     /// # Errors
     /// The server refused, or a peer failed. The client has been sent the error.
@@ -92,17 +103,23 @@ impl Authenticator {
             let mut socket = socket;
             let peer = Peer::Client;
             stream::configure(&socket).map_err(|cause| Error::Connection(peer, cause))?;
-            let greeted =
-                Packets { stream: &mut socket, peer, sequence: 0 }.report(Greeted::open(server).await).await?;
-            let offer =
-                Greeting { connection_id: announce(greeted.greeting.connection_id), ..greeted.greeting.clone() };
+            let greeted = Packets { stream: &mut socket, peer, sequence: 0 }
+                .report(Greeted::open(server).await)
+                .await?;
+            let offer = Greeting {
+                connection_id: announce(greeted.greeting.connection_id),
+                ..greeted.greeting.clone()
+            };
             let (mut stream, login) =
-                match limited(peer, async { Ok(self.greet(socket, offer, on_response).await) }).await {
+                match limited(peer, async { Ok(self.greet(socket, offer, on_response).await) })
+                    .await
+                {
                     Ok(Ok(responded)) => responded,
                     Ok(Err(error)) => return greeted.abandon(error).await,
                     Err(timeout) => return greeted.abandon(Error::Connection(peer, timeout)).await,
                 };
-            let mut client = Packets { sequence: 2 + u8::from(stream.is_tls()), stream: &mut stream, peer };
+            let mut client =
+                Packets { sequence: 2 + u8::from(stream.is_tls()), stream: &mut stream, peer };
             let tls = greeted.tls_for(login.capabilities).and_then(|tls| {
                 relay::check(&login.proof)?;
                 if client.stream.is_tls() && tls.is_none() {
@@ -115,18 +132,22 @@ impl Authenticator {
                 Err(error) => return greeted.abandon(error).await,
             };
             let server = Challenge::new(&mut connection.stream, &login.proof);
-            let (identity, status) = Relay { keys: &self.0.keys, client, server, login }.run().await?;
+            let (identity, status) =
+                Relay { keys: &self.0.keys, client, server, login }.run().await?;
             Ok((stream, Connection { status, ..connection }, identity))
         })
         .await
     }
 
-    /// Logs in to `server` with the account, capabilities, collation and attributes of `identity`, and no database.
+    /// Logs in to `server` with the account, capabilities, collation and attributes of `identity`,
+    /// and no database.
     ///
     /// # Errors
     /// The password is unknown, the server refuses it, or the server lacks what the session uses.
     pub async fn connect(&self, identity: &Identity, server: &Server) -> Result<Connection> {
-        let secret = self.secret(identity).ok_or_else(|| Error::cannot_answer(&identity.login.proof.plugin))?;
+        let secret = self
+            .secret(identity)
+            .ok_or_else(|| Error::cannot_answer(&identity.login.proof.plugin))?;
         Box::pin(repeat(&identity.login, &secret, server)).await
     }
 
@@ -141,10 +162,12 @@ impl Authenticator {
         }
     }
 
-    /// Relays a `COM_CHANGE_USER`, whose `payload` the caller has read and not forwarded. Returns the status flags.
+    /// Relays a `COM_CHANGE_USER`, whose `payload` the caller has read and not forwarded. Returns
+    /// the status flags.
     ///
     /// # Errors
-    /// As [`accept`](Self::accept). The caller must close the session, unless MariaDB has refused the login.
+    /// As [`accept`](Self::accept). The caller must close the session, unless MariaDB has refused
+    /// the login.
     pub async fn change_user(
         &self,
         client: &mut Stream,
@@ -160,12 +183,14 @@ impl Authenticator {
         }
         let mut server = Challenge::new(server, &login.proof);
         client.report(server.send(&login.encode_change_user()).await).await?;
-        let (changed, status) = Box::pin(Relay { keys: &self.0.keys, client, server, login }.run()).await?;
+        let (changed, status) =
+            Box::pin(Relay { keys: &self.0.keys, client, server, login }.run()).await?;
         *identity = changed;
         Ok(status)
     }
 
-    /// Sends `offer` and reads the response, whose `CLIENT_SSL` then says whether the client really uses TLS.
+    /// Sends `offer` and reads the response, whose `CLIENT_SSL` then says whether the client really
+    /// uses TLS.
     async fn greet(
         &self,
         mut socket: TcpStream,
@@ -177,7 +202,8 @@ impl Authenticator {
             feature.withhold(&mut offer);
         }
         let server_has_tls = offer.capabilities.contains(CapabilityFlags::CLIENT_SSL);
-        let certificate = self.0.certificate.clone().filter(|_| server_has_tls || !self.0.is_self_signed);
+        let certificate =
+            self.0.certificate.clone().filter(|_| server_has_tls || !self.0.is_self_signed);
         offer.capabilities.set(CapabilityFlags::CLIENT_SSL, certificate.is_some());
         let first = Packets { stream: &mut socket, peer, sequence: 0 }.ask(&offer.encode()).await?;
         on_response();
@@ -190,7 +216,9 @@ impl Authenticator {
         };
         let mut client = Packets { stream: &mut stream, peer, sequence: 2 };
         let packet = if client.stream.is_tls() { client.read().await? } else { first };
-        let mut login = client.report(HandshakeResponse::decode(&packet, &offer).ok_or(Error::Protocol(peer))).await?;
+        let mut login = client
+            .report(HandshakeResponse::decode(&packet, &offer).ok_or(Error::Protocol(peer)))
+            .await?;
         login.capabilities.set(CapabilityFlags::CLIENT_SSL, stream.is_tls());
         if let Some((name, value)) = self.0.mark.get() {
             // No answer of the server depends on this capability, so the client need not have it.
@@ -201,14 +229,21 @@ impl Authenticator {
     }
 }
 
-async fn repeat(original: &HandshakeResponse, secret: &Secret, server: &Server) -> Result<Connection> {
+async fn repeat(
+    original: &HandshakeResponse,
+    secret: &Secret,
+    server: &Server,
+) -> Result<Connection> {
     let greeted = Greeted::open(server).await?;
     if let Some(feature) = Feature::obstacle(original, &greeted.greeting) {
         return greeted.abandon(Error::Feature(feature)).await;
     }
     let lacking = greeted.greeting.lacks(original.capabilities);
-    let tls =
-        if lacking.is_empty() { greeted.tls_for(original.capabilities) } else { Err(Error::Capabilities(lacking)) };
+    let tls = if lacking.is_empty() {
+        greeted.tls_for(original.capabilities)
+    } else {
+        Err(Error::Capabilities(lacking))
+    };
     let login = original.repeat(&greeted.greeting, secret);
     let mut connection = match tls {
         Ok(tls) => greeted.respond(&login, tls).await?,

@@ -26,7 +26,13 @@ impl<'a> Challenge<'a> {
     /// `sent` is the proof in the request that the server replies to.
     pub(crate) fn new(stream: &'a mut Stream, sent: &Proof) -> Self {
         let packets = Packets { stream, peer: Peer::Server, sequence: 0 };
-        Self { packets, plugin: sent.plugin.clone(), nonce: sent.nonce.clone(), turn: Turn::Server, n_replies: 0 }
+        Self {
+            packets,
+            plugin: sent.plugin.clone(),
+            nonce: sent.nonce.clone(),
+            turn: Turn::Server,
+            n_replies: 0,
+        }
     }
 
     /// The server's next reply, and its packet.
@@ -34,7 +40,8 @@ impl<'a> Challenge<'a> {
         self.turn = Turn::Nobody;
         self.n_replies += 1;
         let packet = self.packets.read().await?;
-        let reply = AuthReply::decode(&packet, &self.plugin).filter(|_| self.n_replies <= MAX_REPLIES);
+        let reply =
+            AuthReply::decode(&packet, &self.plugin).filter(|_| self.n_replies <= MAX_REPLIES);
         let reply = reply.ok_or(Error::Protocol(Peer::Server))?;
         self.turn = match &reply {
             AuthReply::Accepted { .. } | AuthReply::Refused(_) => Turn::Nobody,
@@ -76,7 +83,12 @@ impl<'a> Challenge<'a> {
                 AuthReply::Accepted { status } => return Ok(status),
                 AuthReply::Refused(refusal) => return Err(Error::Refused(refusal)),
                 AuthReply::Switch { plugin, nonce } => {
-                    self.send(&secret.answer(&plugin, &nonce).ok_or_else(|| Error::cannot_answer(&plugin))?).await?;
+                    self.send(
+                        &secret
+                            .answer(&plugin, &nonce)
+                            .ok_or_else(|| Error::cannot_answer(&plugin))?,
+                    )
+                    .await?;
                 }
                 AuthReply::FastAuth => {}
                 AuthReply::FullAuth => self.send_password(secret).await?,
@@ -85,8 +97,9 @@ impl<'a> Challenge<'a> {
         }
     }
 
-    /// Ends an unfinished exchange with wrong answers. A server blocks a host after `max_connect_errors` interrupted
-    /// handshakes, which would lock out all clients of the proxy. It does not count denied logins.
+    /// Ends an unfinished exchange with wrong answers. A server blocks a host after
+    /// `max_connect_errors` interrupted handshakes, which would lock out all clients of the proxy.
+    /// It does not count denied logins.
     pub(crate) async fn finish(mut self) {
         loop {
             let _failure_ends_the_exchange = match self.turn {

@@ -1,5 +1,5 @@
-//! Compares the greetings of the two servers once, so that clients are not offered what they would lose in a move
-//! (ADR 115). While a server is unreachable, nothing is withheld.
+//! Compares the greetings of the two servers once, so that clients are not offered what they would
+//! lose in a move (ADR 115). While a server is unreachable, nothing is withheld.
 
 use std::time::Duration;
 
@@ -24,43 +24,75 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Returns when `authenticator` knows what to withhold, or when a server has turned out to be unreachable.
+    /// Returns when `authenticator` knows what to withhold, or when a server has turned out to be
+    /// unreachable.
     pub async fn start(authenticator: Authenticator, source: Server, target: Server) -> Self {
         let attempted = CancellationToken::new();
-        let task = AbortOnDropHandle::new(tokio::spawn(compare(authenticator, source, target, attempted.clone())));
+        let task = AbortOnDropHandle::new(tokio::spawn(compare(
+            authenticator,
+            source,
+            target,
+            attempted.clone(),
+        )));
         let _goes_on_if_late = timeout(FIRST_ATTEMPT_LIMIT, attempted.cancelled()).await;
         Self { _task: task }
     }
 }
 
-async fn compare(authenticator: Authenticator, source: Server, target: Server, attempted: CancellationToken) {
+async fn compare(
+    authenticator: Authenticator,
+    source: Server,
+    target: Server,
+    attempted: CancellationToken,
+) {
     let (source_tx, source_rx) = oneshot::channel::<Greeting>();
     let (target_tx, target_rx) = oneshot::channel::<Greeting>();
     let decide = async {
         let (Ok(of_source), Ok(of_target)) = (source_rx.await, target_rx.await) else { return };
         let mut withheld = Vec::new();
         // The second direction is that of a rollback.
-        for (active, other, lacking) in [(&of_source, &of_target, &target), (&of_target, &of_source, &source)] {
+        for (active, other, lacking) in
+            [(&of_source, &of_target, &target), (&of_target, &of_source, &source)]
+        {
             for feature in Feature::lost(active, other) {
-                warn!("dm-proxy withholds {feature}, which {} lacks: {}", lacking.address, feature.consequence());
+                warn!(
+                    "dm-proxy withholds {feature}, which {} lacks: {}",
+                    lacking.address,
+                    feature.consequence()
+                );
                 withheld.push(feature);
             }
         }
         if let Some(feature) = Feature::emptied(&of_source, &of_target) {
-            warn!("{} has no {feature}: after the cutover, {}", target.address, feature.consequence());
+            warn!(
+                "{} has no {feature}: after the cutover, {}",
+                target.address,
+                feature.consequence()
+            );
         }
         authenticator.withhold(withheld);
         attempted.cancel();
     };
-    tokio::join!(read_greeting(&source, source_tx, &attempted), read_greeting(&target, target_tx, &attempted), decide);
+    tokio::join!(
+        read_greeting(&source, source_tx, &attempted),
+        read_greeting(&target, target_tx, &attempted),
+        decide
+    );
 }
 
-/// Sends the greeting before it completes the handshake, because a server may delay the denial of a login.
-async fn read_greeting(server: &Server, greeting_tx: oneshot::Sender<Greeting>, attempted: &CancellationToken) {
+/// Sends the greeting before it completes the handshake, because a server may delay the denial of a
+/// login.
+async fn read_greeting(
+    server: &Server,
+    greeting_tx: oneshot::Sender<Greeting>,
+    attempted: &CancellationToken,
+) {
     let greeted = loop {
         match Greeted::open(server).await {
             Ok(greeted) => break greeted,
-            Err(error) => debug!(address = %server.address, %error, "cannot read the server's capabilities"),
+            Err(error) => {
+                debug!(address = %server.address, %error, "cannot read the server's capabilities")
+            }
         }
         attempted.cancel();
         sleep(RETRY_PAUSE).await;

@@ -1,4 +1,5 @@
-//! Why a login failed. A message is complete in one line, for a client or the checklist, and contains no secret.
+//! Why a login failed. A message is complete in one line, for a client or the checklist, and
+//! contains no secret.
 
 use std::{fmt, io};
 
@@ -7,7 +8,8 @@ use dm_proxy_protocol::handshake::{CapabilityFlags, ErrorPacket, Feature, Plugin
 const ER_HANDSHAKE_ERROR: u16 = 1043;
 /// `ER_ACCOUNT_HAS_BEEN_LOCKED` of MySQL and TiDB, and of MariaDB.
 const ER_LOCKED: [u16; 2] = [3118, 4151];
-/// `ER_CON_COUNT_ERROR`, `ER_SERVER_SHUTDOWN`, `ER_TOO_MANY_USER_CONNECTIONS` and `ER_USER_LIMIT_REACHED`.
+/// `ER_CON_COUNT_ERROR`, `ER_SERVER_SHUTDOWN`, `ER_TOO_MANY_USER_CONNECTIONS` and
+/// `ER_USER_LIMIT_REACHED`.
 const ER_BUSY: [u16; 4] = [1040, 1053, 1203, 1226];
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -32,18 +34,26 @@ pub enum Error {
     #[error("the server does not offer TLS, which this login requires; enable TLS on the server")]
     NoTls,
     #[error(
-        "the server accepts caching_sha2_password only with TLS; use TLS, or mysql_native_password for the account"
+        "the server accepts caching_sha2_password only with TLS; use TLS, \
+         or mysql_native_password for the account"
     )]
     NoRsaKey,
     #[error("the server lacks protocol features that the session uses: {0:?}")]
     Capabilities(CapabilityFlags),
     #[error(
-        "the server lacks {0}, which the client negotiated while that server was unreachable; reconnect the client"
+        "the server lacks {0}, which the client negotiated while that server was unreachable; \
+         reconnect the client"
     )]
     Feature(Feature),
-    #[error("the client's login did not reveal its password; add the account to dm-proxy's --password-file")]
+    #[error(
+        "the client's login did not reveal its password; add the account to dm-proxy's \
+         --password-file"
+    )]
     PasswordUnknown,
-    #[error("dm-proxy cannot log in with the plugin {0}; use caching_sha2_password or mysql_native_password")]
+    #[error(
+        "dm-proxy cannot log in with the plugin {0}; use caching_sha2_password or \
+         mysql_native_password"
+    )]
     Plugin(String),
     #[error("cannot use a key: {0}")]
     Key(String),
@@ -81,7 +91,11 @@ impl Error {
         if let Self::Refused(refusal) = self {
             return refusal.clone();
         }
-        ErrorPacket { code: ER_HANDSHAKE_ERROR, state: Some(*b"08S01"), message: format!("dm-proxy: {self}") }
+        ErrorPacket {
+            code: ER_HANDSHAKE_ERROR,
+            state: Some(*b"08S01"),
+            message: format!("dm-proxy: {self}"),
+        }
     }
 }
 

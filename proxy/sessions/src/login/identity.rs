@@ -31,10 +31,13 @@ impl Identity {
         Self { login: self.login.plain(), secret: self.secret.clone() }
     }
 
-    /// Whether both get the same session from a server. It sees the proxy's host for both, so one name is one account.
+    /// Whether both get the same session from a server. It sees the proxy's host for both, so one
+    /// name is one account.
     pub fn is_like(&self, other: &Self) -> bool {
         let own = &self.login;
         let other = &other.login;
-        own.user == other.user && own.collation == other.collation && own.capabilities == other.capabilities
+        own.user == other.user
+            && own.collation == other.collation
+            && own.capabilities == other.capabilities
     }
 }

@@ -1,4 +1,5 @@
-//! The secrets that all logins share, and the RSA-OAEP by which `caching_sha2_password` sends a password without TLS.
+//! The secrets that all logins share, and the RSA-OAEP by which `caching_sha2_password` sends a
+//! password without TLS.
 
 use dm_proxy_protocol::handshake::Keyring;
 use getrandom::SysRng;
@@ -42,19 +43,24 @@ impl Keys {
     /// The caller holds `turn`.
     pub(crate) async fn decrypt(&self, ciphertext: Vec<u8>) -> Result<Vec<u8>> {
         let key = self.key().await?.clone();
-        let plaintext = spawn_blocking(move || key.oaep_decrypt_with_rng::<Sha1, _>(&mut SysRng, &ciphertext));
+        let plaintext =
+            spawn_blocking(move || key.oaep_decrypt_with_rng::<Sha1, _>(&mut SysRng, &ciphertext));
         plaintext.await.map_err(Error::key)?.map_err(|_| Error::Protocol(Peer::Client))
     }
 
     async fn key(&self) -> Result<&PrivateKey> {
         let generate = || async {
-            spawn_blocking(|| PrivateKey::new(&mut SysRng, KEY_BITS)).await.map_err(Error::key)?.map_err(Error::key)
+            spawn_blocking(|| PrivateKey::new(&mut SysRng, KEY_BITS))
+                .await
+                .map_err(Error::key)?
+                .map_err(Error::key)
         };
         self.key.get_or_try_init(generate).await
     }
 }
 
-/// Encrypts with a server's key. The function of `mysql_common` panics on a malformed key or a long password.
+/// Encrypts with a server's key. The function of `mysql_common` panics on a malformed key or a long
+/// password.
 pub(crate) fn encrypt(pem: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
     let key = PublicKey::from_public_key_pem(&String::from_utf8_lossy(pem));
     let key = key.map_err(|_| Error::Protocol(Peer::Server))?;

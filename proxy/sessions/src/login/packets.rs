@@ -1,5 +1,6 @@
 //! Whole packets of the connection phase, limited in size and time.
-//! It never reads ahead, so plaintext that follows a request for TLS cannot pass for encrypted data.
+//! It never reads ahead, so plaintext that follows a request for TLS cannot pass for encrypted
+//! data.
 
 use std::{io, time::Duration};
 
@@ -9,7 +10,8 @@ use crate::login::{Error, Peer, Result, Stream};
 
 /// Twice the servers' limit for connection attributes.
 const MAX_PACKET_BYTES: usize = 128 << 10;
-/// Below the servers' default `connect_timeout` of 10 s, so that the proxy can still finish the handshake.
+/// Below the servers' default `connect_timeout` of 10 s, so that the proxy can still finish the
+/// handshake.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Allows for a server's reverse DNS lookup, and for its delay after a failed login.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -35,7 +37,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Packets<'_, S> {
             self.stream.read_exact(&mut packet).await?;
             Ok(Some(packet))
         };
-        limited(peer, read).await.map_err(|cause| Error::Connection(peer, cause))?.ok_or(Error::Protocol(peer))
+        limited(peer, read)
+            .await
+            .map_err(|cause| Error::Connection(peer, cause))?
+            .ok_or(Error::Protocol(peer))
     }
 
     pub(crate) async fn write(&mut self, packet: &[u8]) -> Result<()> {
@@ -65,7 +70,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Packets<'_, S> {
 }
 
 /// Runs one step of a login within the peer's time limit.
-pub(crate) async fn limited<T>(peer: Peer, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(crate) async fn limited<T>(
+    peer: Peer,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     let limit = match peer {
         Peer::Client => CLIENT_TIMEOUT,
         Peer::Server => SERVER_TIMEOUT,

@@ -1,11 +1,15 @@
-//! Relays authentication between a client and a server. The client gets an OK only if the server has sent one.
-//! The proxy takes part only in `caching_sha2_password`, whose full authentication gives it the password.
+//! Relays authentication between a client and a server. The client gets an OK only if the server
+//! has sent one. The proxy takes part only in `caching_sha2_password`, whose full authentication
+//! gives it the password.
 
 use dm_proxy_protocol::handshake::{
-    AuthReply, FAST_AUTH, FULL_AUTH, HandshakeResponse, KEY_REQUEST, MORE_DATA, Plugin, Proof, Secret, xor,
+    AuthReply, FAST_AUTH, FULL_AUTH, HandshakeResponse, KEY_REQUEST, MORE_DATA, Plugin, Proof,
+    Secret, xor,
 };
 
-use crate::login::{Error, Identity, Peer, Result, challenge::Challenge, keys::Keys, packets::Packets};
+use crate::login::{
+    Error, Identity, Peer, Result, challenge::Challenge, keys::Keys, packets::Packets,
+};
 
 /// Four times the limit of `caching_sha2_password`.
 const MAX_PASSWORD_BYTES: usize = 1024;
@@ -26,7 +30,8 @@ enum Password {
 }
 
 impl Relay<'_> {
-    /// Returns who has logged in, and the status flags. The client has then received the OK or the error.
+    /// Returns who has logged in, and the status flags. The client has then received the OK or the
+    /// error.
     pub(crate) async fn run(mut self) -> Result<(Identity, u16)> {
         let result = self.exchange().await;
         let result = self.client.report(result).await;
@@ -55,7 +60,9 @@ impl Relay<'_> {
                         self.server.send_password(&secret).await?;
                     }
                     None => match self.ask_password().await? {
-                        Password::Revealed(secret) => self.server.send_password(revealed.insert(secret)).await?,
+                        Password::Revealed(secret) => {
+                            self.server.send_password(revealed.insert(secret)).await?
+                        }
                         Password::Encrypted(packet) => self.server.send(&packet).await?,
                     },
                 },
@@ -90,13 +97,15 @@ impl Relay<'_> {
         self.server.send(&self.login.proof.answer).await
     }
 
-    /// The server has accepted the client without its password. Asks for it anyway, unless it is known.
+    /// The server has accepted the client without its password. Asks for it anyway, unless it is
+    /// known.
     async fn choose_path(&mut self) -> Result<Option<Secret>> {
         if self.known().is_some() || self.keys.keyring().has_declined(&self.login) {
             self.client.write(FAST_AUTH).await?;
             return Ok(None);
         }
-        let password = self.ask_password().await.inspect_err(|_| self.keys.keyring().decline(&self.login))?;
+        let password =
+            self.ask_password().await.inspect_err(|_| self.keys.keyring().decline(&self.login))?;
         Ok(match password {
             Password::Revealed(secret) => self.login.proof.is_of(&secret).then_some(secret),
             Password::Encrypted(_) => None,
@@ -131,7 +140,8 @@ pub(crate) fn check(proof: &Proof) -> Result<()> {
     if proof.is_well_formed() { Ok(()) } else { Err(Error::Protocol(Peer::Client)) }
 }
 
-/// An unknown plugin may send the password itself if it sees TLS. Its answer must not continue in plaintext.
+/// An unknown plugin may send the password itself if it sees TLS. Its answer must not continue in
+/// plaintext.
 pub(crate) fn check_for_plaintext(proof: &Proof) -> Result<()> {
     if matches!(proof.plugin, Plugin::Other(_)) { Err(Error::NoTls) } else { Ok(()) }
 }

@@ -40,10 +40,13 @@ pub(crate) struct Greeted<'a> {
 impl<'a> Greeted<'a> {
     pub(crate) async fn open(server: &'a Server) -> Result<Self> {
         let failed = |cause| Error::Connection(Peer::Server, cause);
-        let mut socket = limited(Peer::Server, TcpStream::connect(&server.address)).await.map_err(failed)?;
+        let mut socket =
+            limited(Peer::Server, TcpStream::connect(&server.address)).await.map_err(failed)?;
         stream::configure(&socket).map_err(failed)?;
-        let packet = Packets { stream: &mut socket, peer: Peer::Server, sequence: 0 }.read().await?;
-        let refused = || ErrorPacket::decode(&packet).map_or(Error::Protocol(Peer::Server), Error::Refused);
+        let packet =
+            Packets { stream: &mut socket, peer: Peer::Server, sequence: 0 }.read().await?;
+        let refused =
+            || ErrorPacket::decode(&packet).map_or(Error::Protocol(Peer::Server), Error::Refused);
         Ok(Self { server, socket, greeting: Greeting::decode(&packet).ok_or_else(refused)? })
     }
 
@@ -61,14 +64,24 @@ impl<'a> Greeted<'a> {
     }
 
     /// Sends `login`. The caller authenticates the connection.
-    pub(crate) async fn respond(mut self, login: &HandshakeResponse, tls: Option<&ClientConfig>) -> Result<Connection> {
+    pub(crate) async fn respond(
+        mut self,
+        login: &HandshakeResponse,
+        tls: Option<&ClientConfig>,
+    ) -> Result<Connection> {
         let mut login = login.clone();
         login.capabilities.set(CapabilityFlags::CLIENT_SSL, tls.is_some());
         let peer = Peer::Server;
         let (mut stream, sequence) = match tls {
             Some(config) => {
-                Packets { stream: &mut self.socket, peer, sequence: 1 }.write(&login.encode_preamble()).await?;
-                let stream = limited(peer, Box::pin(tls::connect(config, &self.server.address, self.socket))).await;
+                Packets { stream: &mut self.socket, peer, sequence: 1 }
+                    .write(&login.encode_preamble())
+                    .await?;
+                let stream = limited(
+                    peer,
+                    Box::pin(tls::connect(config, &self.server.address, self.socket)),
+                )
+                .await;
                 (stream.map_err(|cause| Error::Tls(peer, cause))?, 2)
             }
             None => (Stream::Plain(self.socket), 1),

@@ -1,5 +1,5 @@
-//! The disk of `master1` becomes full: it warns before, transfers its leadership, loses nothing, and continues when
-//! there is space again. The syncs of `master2` fail: it ends at once.
+//! The disk of `master1` becomes full: it warns before, transfers its leadership, loses nothing,
+//! and continues when there is space again. The syncs of `master2` fail: it ends at once.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,8 @@ use super::super::{
 };
 
 const NAME: &str = "master1";
-/// The largest number of large writes. So many do not fit into the space that log files have reserved.
+/// The largest number of large writes. So many do not fit into the space that log files have
+/// reserved.
 const MAX_LARGE: u32 = 600;
 
 /// The alarms that one master reports.
@@ -53,13 +54,15 @@ async fn lead(bench: &mut Bench, name: &str) -> Result<()> {
 }
 
 async fn put(bench: &Bench, value: &str) -> Result<Option<String>> {
-    let mut meta = MetaClient::connect(format!("http://{}", bench.cluster.master_addr("master2")?)).await?;
-    let request = PutRequest { key: "disk".to_owned(), value: value.to_owned(), ..PutRequest::default() };
+    let mut meta =
+        MetaClient::connect(format!("http://{}", bench.cluster.master_addr("master2")?)).await?;
+    let request =
+        PutRequest { key: "disk".to_owned(), value: value.to_owned(), ..PutRequest::default() };
     Ok(meta.put(request).await.err().map(|status| status.message().to_owned()))
 }
 
-/// Writes a value while `leader` leads, and repeats this until it succeeds: on a busy machine another master may become
-/// the leader between two commands.
+/// Writes a value while `leader` leads, and repeats this until it succeeds: on a busy machine
+/// another master may become the leader between two commands.
 async fn put_led_by(bench: &mut Bench, leader: &str, value: &str) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -88,7 +91,8 @@ pub(super) async fn makes_way(bench: &mut Bench, disk: &SmallDisk) -> Result<()>
     put_led_by(bench, NAME, "after").await
 }
 
-/// Fills the disk completely, including the reserve. The process may end, but what it acknowledged must not be lost.
+/// Fills the disk completely, including the reserve. The process may end, but what it acknowledged
+/// must not be lost.
 pub(super) async fn full(bench: &mut Bench, disk: &SmallDisk) -> Result<()> {
     lead(bench, NAME).await?;
     let writes = Writes::start(bench, 100_000_000);
@@ -112,7 +116,10 @@ pub(super) async fn full(bench: &mut Bench, disk: &SmallDisk) -> Result<()> {
         }
     }
     let process = bench.cluster.process(NAME)?;
-    ensure!(process.wait_exit(SOON)? == Some(1), "{NAME} goes on without room after {n_large} large writes");
+    ensure!(
+        process.wait_exit(SOON)? == Some(1),
+        "{NAME} goes on without room after {n_large} large writes"
+    );
     let tail = process.log_tail(60);
     ensure!(tail.contains("code=601"), "no code in: {tail}");
     let line = tail.lines().rev().find(|line| line.contains("code=601")).unwrap_or_default();
@@ -133,7 +140,8 @@ pub(super) async fn full(bench: &mut Bench, disk: &SmallDisk) -> Result<()> {
     bench.same_rows("flow").await
 }
 
-/// A leader without free space transfers the leadership. Or it has ended, and the others have elected a new one.
+/// A leader without free space transfers the leadership. Or it has ended, and the others have
+/// elected a new one.
 async fn lead_elsewhere(bench: &mut Bench) -> Result<()> {
     let dmctl = bench.dmctl().at(bench.cluster.master_addr("master2")?);
     wait::until("another leader", SOON, || async {
@@ -144,8 +152,8 @@ async fn lead_elsewhere(bench: &mut Bench) -> Result<()> {
     .await
 }
 
-/// The leader's disk accepts writes and loses them. The leader ends at the first sync that reports this. Afterwards no
-/// master lacks anything that it had acknowledged.
+/// The leader's disk accepts writes and loses them. The leader ends at the first sync that reports
+/// this. Afterwards no master lacks anything that it had acknowledged.
 pub(super) async fn sync_fails(bench: &mut Bench, disk: &FailingDisk) -> Result<()> {
     const FAILING: &str = "master2";
     lead(bench, FAILING).await?;
@@ -155,7 +163,10 @@ pub(super) async fn sync_fails(bench: &mut Bench, disk: &FailingDisk) -> Result<
     let process = bench.cluster.process(FAILING)?;
     ensure!(process.wait_exit(SOON)? == Some(1), "{FAILING} goes on after a failed sync");
     let tail = process.log_tail(60);
-    ensure!(tail.contains("a write to the log failed; this master stops") && tail.contains("code=601"), "{tail}");
+    ensure!(
+        tail.contains("a write to the log failed; this master stops") && tail.contains("code=601"),
+        "{tail}"
+    );
     writes.go_on(50).await?;
     disk.mend()?;
     bench.cluster.start_master(FAILING)?;

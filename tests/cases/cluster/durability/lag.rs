@@ -1,4 +1,5 @@
-//! A master is down for longer than log entries are kept. It gets a snapshot when it comes back, while clients write.
+//! A master is down for longer than log entries are kept. It gets a snapshot when it comes back,
+//! while clients write.
 
 use anyhow::{Context, Result, ensure};
 use dm_proto::meta::{PutRequest, meta_client::MetaClient};
@@ -12,10 +13,11 @@ use super::super::{
 };
 
 const N_CLIENTS: u64 = 32;
-/// The number of writes of each client. Together they are more than twice the number of entries that a log keeps.
+/// The number of writes of each client. Together they are more than twice the number of entries
+/// that a log keeps.
 const N_WRITES: u64 = 500;
-/// The largest number of entries in a log: 2000 before a snapshot, 5000 until the next one, and some that are not
-/// deleted yet.
+/// The largest number of entries in a log: 2000 before a snapshot, 5000 until the next one, and
+/// some that are not deleted yet.
 const BOUND: u64 = 7_500;
 
 async fn number(bench: &Bench, master: &str, name: &str) -> Result<u64> {
@@ -31,8 +33,9 @@ pub(super) async fn snapshot(bench: &mut Bench) -> Result<()> {
     // the master has no entry above this one
     let missed = number(bench, &leader, "dm_raft_last_log_index").await?;
     let writes = Writes::start(bench, 300_000_000);
-    let clients: Vec<_> =
-        (0..N_CLIENTS).map(|client| tokio::spawn(write(bench.cluster.master_addrs(), client))).collect();
+    let clients: Vec<_> = (0..N_CLIENTS)
+        .map(|client| tokio::spawn(write(bench.cluster.master_addrs(), client)))
+        .collect();
     for client in clients {
         timeout(SOON * 4, client).await.context("the clients are slow")??;
     }
@@ -44,7 +47,10 @@ pub(super) async fn snapshot(bench: &mut Bench) -> Result<()> {
     wait_applied(bench, &offline, goal).await?;
     // no other master has the next entry that it needs
     let snapshot = number(bench, &offline, "dm_raft_snapshot_index").await?;
-    ensure!(snapshot > missed, "{offline} has a snapshot up to {snapshot}, and missed all from {missed} on");
+    ensure!(
+        snapshot > missed,
+        "{offline} has a snapshot up to {snapshot}, and missed all from {missed} on"
+    );
     writes.go_on(10).await?;
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await
@@ -55,7 +61,10 @@ async fn wait_short_log(bench: &Bench, name: &str, missed: u64) -> Result<()> {
     wait::until(&format!("a short log of {name}"), SOON, || async {
         let n_entries = number(bench, name, "dm_raft_log_entries").await?;
         let last = number(bench, name, "dm_raft_last_log_index").await?;
-        ensure!(n_entries <= BOUND && last - n_entries > missed, "{n_entries} entries up to {last}");
+        ensure!(
+            n_entries <= BOUND && last - n_entries > missed,
+            "{n_entries} entries up to {last}"
+        );
         Ok(Some(()))
     })
     .await
@@ -72,7 +81,8 @@ async fn write(addrs: Vec<String>, client: u64) {
     let mut at = 0;
     let mut seq = 1;
     while seq <= N_WRITES {
-        let Ok(mut meta) = MetaClient::connect(format!("http://{}", addrs[at % addrs.len()])).await else {
+        let Ok(mut meta) = MetaClient::connect(format!("http://{}", addrs[at % addrs.len()])).await
+        else {
             at += 1;
             continue;
         };

@@ -1,6 +1,6 @@
-//! The votes of each master, according to its log. Every vote is logged when it is on disk and before anybody gets it.
-//! Every start logs the vote that was found on disk. If a vote is lower than an earlier one, the master has forgotten a
-//! vote.
+//! The votes of each master, according to its log. Every vote is logged when it is on disk and
+//! before anybody gets it. Every start logs the vote that was found on disk. If a vote is lower
+//! than an earlier one, the master has forgotten a vote.
 
 use std::fs;
 
@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::super::fixture::Bench;
 
-/// Term, node and committed, in the order in which Raft compares votes. One term can have several leaders, one after
-/// the other.
+/// Term, node and committed, in the order in which Raft compares votes. One term can have several
+/// leaders, one after the other.
 type Vote = (u64, u64, bool);
 
 pub(super) async fn never_fall(bench: &Bench) -> Result<()> {
@@ -30,8 +30,15 @@ pub(super) async fn never_fall(bench: &Bench) -> Result<()> {
             n_votes += u32::from(!opened);
             n_starts += u32::from(opened);
         }
-        ensure!(n_votes > 0 && n_starts > 1, "{name}: {n_votes} votes in {n_starts} starts are told");
-        println!("{name}: {n_votes} votes over {n_starts} starts, none forgotten, the last one in term {}", newest.0);
+        ensure!(
+            n_votes > 0 && n_starts > 1,
+            "{name}: {n_votes} votes in {n_starts} starts are told"
+        );
+        println!(
+            "{name}: {n_votes} votes over {n_starts} starts, none forgotten, \
+             the last one in term {}",
+            newest.0
+        );
     }
     Ok(())
 }
@@ -41,5 +48,9 @@ fn vote(line: &str) -> Option<Vote> {
         let (_, rest) = line.split_once(&format!("[{name}="))?;
         rest.split_once(']').map(|(value, _)| value)
     };
-    Some((field("term")?.parse().ok()?, field("node")?.parse().ok()?, field("committed")? == "true"))
+    Some((
+        field("term")?.parse().ok()?,
+        field("node")?.parse().ok()?,
+        field("committed")? == "true",
+    ))
 }

@@ -1,4 +1,5 @@
-//! Texts, codes and fields that scripts for DM look for. The cases in `commands.rs` and `refusals.rs` have the others.
+//! Texts, codes and fields that scripts for DM look for. The cases in `commands.rs` and
+//! `refusals.rs` have the others.
 
 use std::process::Stdio;
 
@@ -18,21 +19,29 @@ use crate::cluster::fixture::{SOON, says};
 async fn answers_about_members() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
-    for (kind, addr) in
-        [("master", bench.cluster.master_addr("master1")?), ("worker", bench.cluster.worker_addr("worker1")?)]
-    {
+    for (kind, addr) in [
+        ("master", bench.cluster.master_addr("master1")?),
+        ("worker", bench.cluster.worker_addr("worker1")?),
+    ] {
         for command in ["config", "get-config"] {
-            says(&dmctl.ok(&[command, kind, &format!("{kind}1")]).await?["cfg"], &[&addr, "secret.key", "log-level"])?;
+            says(
+                &dmctl.ok(&[command, kind, &format!("{kind}1")]).await?["cfg"],
+                &[&addr, "secret.key", "log-level"],
+            )?;
         }
         for path in ["/nothing", "/debug/pprof/"] {
             let answer = http::get_within(SOON, &addr, path).await?;
-            ensure!(answer.head.contains(" 404 ") && answer.body.contains("there is nothing at"), "{answer:?}");
+            ensure!(
+                answer.head.contains(" 404 ") && answer.body.contains("there is nothing at"),
+                "{answer:?}"
+            );
         }
     }
     for kind in ["task", "source", "master", "worker", "task-template"] {
         let answer = dmctl.json(&["config", kind, "nobody"]).await?;
         ensure!(
-            answer["result"] == false && answer["msg"] == format!("{} not found", kind.replace('-', " ")),
+            answer["result"] == false
+                && answer["msg"] == format!("{} not found", kind.replace('-', " ")),
             "{answer}"
         );
     }
@@ -47,12 +56,18 @@ async fn answers_at_the_start() -> Result<()> {
     let file = bench.file("late.yaml", &text)?;
     let late = "--start-time=2037-01-01 00:00:00";
     says(&dmctl.ok(&["check-task", late, &file]).await?, &["matches no table"])?;
-    says(&dmctl.ok(&["check-task", "-e", "0", "-w", "0", late, &file]).await?, &[r#"results\": []"#, "summary"])?;
+    says(
+        &dmctl.ok(&["check-task", "-e", "0", "-w", "0", late, &file]).await?,
+        &[r#"results\": []"#, "summary"],
+    )?;
     says(
         &dmctl.json(&["start-task", "--start-time=x", &file]).await?,
         &["error while parse start-time, expected in the format like"],
     )?;
-    says(&dmctl.json(&["start-task", late, &file]).await?["sources"][0], &[r#""result":false"#, "code=20057"])?;
+    says(
+        &dmctl.json(&["start-task", late, &file]).await?["sources"][0],
+        &[r#""result":false"#, "code=20057"],
+    )?;
     says(
         &dmctl.json(&["start-task", late, &file]).await?,
         &["subtasks with name late for sources [src] already exist"],
@@ -63,11 +78,18 @@ async fn answers_at_the_start() -> Result<()> {
         server.execute_as_root(&["CREATE USER guest@'127.0.0.1' IDENTIFIED BY 'dm'"]).await?;
     }
     let source = |id: &str| bench.file("guest.yaml", &as_guest(&bench.source_text(id)));
-    says(&dmctl.ok(&["operate-source", "create", &source("guest")?]).await?["sources"][0]["msg"], &["REPLICATION"])?;
-    says(&dmctl.json(&["operate-source", "update", &source("src")?]).await?, &[r#""result":false"#, "REPLICATION"])?;
+    says(
+        &dmctl.ok(&["operate-source", "create", &source("guest")?]).await?["sources"][0]["msg"],
+        &["REPLICATION"],
+    )?;
+    says(
+        &dmctl.json(&["operate-source", "update", &source("src")?]).await?,
+        &[r#""result":false"#, "REPLICATION"],
+    )?;
     dmctl.ok(&["operate-source", "stop", "guest"]).await?;
     dmctl.ok(&["stop-task", "late"]).await?;
-    let answer = dmctl.json(&["start-task", late, &bench.file("late.yaml", &as_guest(&text))?]).await?;
+    let answer =
+        dmctl.json(&["start-task", late, &bench.file("late.yaml", &as_guest(&text))?]).await?;
     says(&answer, &[r#""result":false"#, "lack of Update global (*.*) privilege", "`dm_meta`"])
 }
 
@@ -76,22 +98,30 @@ async fn answers_at_the_start() -> Result<()> {
 async fn answers_at_errors() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
-    let source = bench.file("plain.yaml", &bench.source_text("plain").replace("gtid: true", "gtid: false"))?;
+    let source = bench
+        .file("plain.yaml", &bench.source_text("plain").replace("gtid: true", "gtid: false"))?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
     bench.make_rows("texts", 1).await?;
     let text = bench
         .task("texts", "all", &["plain"], "texts")
         .replace("loader-config-name", "filter-rules: [f]\n    loader-config-name")
-        + "filters: {f: {schema-pattern: texts, events: [incompatible ddl changes], action: Error}}\n";
+        + "filters: {f: {schema-pattern: texts, events: [incompatible ddl changes], \
+           action: Error}}\n";
     dmctl.ok(&["start-task", &bench.file("texts.yaml", &text)?]).await?;
     let shows_the_end = async |field: &str| {
-        let end = end_of_log(&bench.source).await?.gtid.map(|set| set.to_string()).unwrap_or_default();
+        let end =
+            end_of_log(&bench.source).await?.gtid.map(|set| set.to_string()).unwrap_or_default();
         ensure!(!end.is_empty());
-        wait::until(field, SOON, || async { Ok((bench.subtask("texts").await?["sync"][field] == end).then_some(())) })
-            .await
+        wait::until(field, SOON, || async {
+            Ok((bench.subtask("texts").await?["sync"][field] == end).then_some(()))
+        })
+        .await
     };
     shows_the_end("syncerBinlogGtid").await?;
-    says(&dmctl.json(&["binlog", "revert", "texts", "-b", "mysql-bin.000009:4"]).await?, &["code=36065"])?;
+    says(
+        &dmctl.json(&["binlog", "revert", "texts", "-b", "mysql-bin.000009:4"]).await?,
+        &["code=36065"],
+    )?;
 
     bench.at_source(&["ALTER TABLE texts.t MODIFY v VARCHAR(32)"]).await?;
     says(&bench.wait_error("texts").await?, &["event value range decrease"])?;
@@ -99,14 +129,35 @@ async fn answers_at_errors() -> Result<()> {
     shows_the_end("masterBinlogGtid").await?;
 
     bench.at_target(&["INSERT INTO texts.t VALUES (2, 'other')"]).await?;
-    dmctl.json(&["binlog", "replace", "texts", "ALTER", "TABLE", "texts.t", "MODIFY", "v", "VARCHAR(32)"]).await?;
+    dmctl
+        .json(&[
+            "binlog",
+            "replace",
+            "texts",
+            "ALTER",
+            "TABLE",
+            "texts.t",
+            "MODIFY",
+            "v",
+            "VARCHAR(32)",
+        ])
+        .await?;
     says(&bench.wait_error("texts").await?["RawCause"], &["\"Error 1062 (23000): "])?;
-    says(&dmctl.json(&["binlog", "skip", "texts"]).await?, &["only support to handle ddl error currently, "])?;
+    says(
+        &dmctl.json(&["binlog", "skip", "texts"]).await?,
+        &["only support to handle ddl error currently, "],
+    )?;
 
     bench.at_target(&["DELETE FROM texts.t WHERE id = 2"]).await?;
     dmctl.ok(&["resume-task", "texts"]).await?;
-    bench.source.execute_as_root(&["SET binlog_row_image = MINIMAL", "UPDATE texts.t SET v = 'new'"]).await?;
-    says(&bench.wait_error("texts").await?, &["11126", "upstream didn't log enough columns in binlog"])?;
+    bench
+        .source
+        .execute_as_root(&["SET binlog_row_image = MINIMAL", "UPDATE texts.t SET v = 'new'"])
+        .await?;
+    says(
+        &bench.wait_error("texts").await?,
+        &["11126", "upstream didn't log enough columns in binlog"],
+    )?;
     dmctl.ok(&["stop-task", "texts"]).await?;
     dmctl.ok(&["operate-source", "stop", "plain"]).await.map(drop)
 }
@@ -118,10 +169,14 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
     let dmctl = bench.dmctl();
     bench.make_rows("slow", 3).await?;
     let file = bench.file("slow.yaml", &bench.task("slow", "all", &["src"], "slow"))?;
-    let master = MasterClient::connect(format!("http://{}", bench.cluster.master_addr("master1")?)).await?;
+    let master =
+        MasterClient::connect(format!("http://{}", bench.cluster.master_addr("master1")?)).await?;
     let steps = async || {
-        let answer =
-            master.clone().check_progress(CheckProgressRequest { task: "slow".to_owned() }).await?.into_inner();
+        let answer = master
+            .clone()
+            .check_progress(CheckProgressRequest { task: "slow".to_owned() })
+            .await?
+            .into_inner();
         anyhow::Ok((answer.finished_steps, answer.known_steps))
     };
     let mut lock = bench.target.root().await?;
@@ -132,20 +187,31 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
-    wait::until("the first step", SOON, || async { Ok((steps().await? == (1, 2)).then_some(())) }).await?;
+    wait::until("the first step", SOON, || async { Ok((steps().await? == (1, 2)).then_some(())) })
+        .await?;
     let mut progress = BufReader::new(check.stderr.take().context("a pipe")?).lines();
     let line = timeout(SOON, progress.next_line()).await??.unwrap_or_default();
     ensure!(line.starts_with("precheck: step "), "{line}");
     lock.query_drop("UNLOCK TABLES").await?;
     let answer = String::from_utf8(timeout(SOON, check.wait_with_output()).await??.stdout)?;
-    ensure!(answer.starts_with('{') && answer.contains("\"result\": true") && !answer.contains(&line), "{answer}");
+    ensure!(
+        answer.starts_with('{') && answer.contains("\"result\": true") && !answer.contains(&line),
+        "{answer}"
+    );
     ensure!(steps().await? == (0, 0));
 
-    bench.at_target(&["CREATE DATABASE slow", "CREATE TABLE slow.t (id INT PRIMARY KEY, v VARCHAR(64))"]).await?;
+    bench
+        .at_target(&[
+            "CREATE DATABASE slow",
+            "CREATE TABLE slow.t (id INT PRIMARY KEY, v VARCHAR(64))",
+        ])
+        .await?;
     lock.query_drop("BEGIN; INSERT INTO slow.t VALUES (1, '')").await?;
     dmctl.ok(&["start-task", &file]).await?;
-    wait::until("the copy", SOON, || async { Ok(bench.subtask("slow").await?["load"].is_object().then_some(())) })
-        .await?;
+    wait::until("the copy", SOON, || async {
+        Ok(bench.subtask("slow").await?["load"].is_object().then_some(()))
+    })
+    .await?;
     says(&dmctl.json(&["binlog", "skip", "slow"]).await?, &["code=40056"])?;
     dmctl.json(&["pause-task", "slow"]).await?;
     says(&bench.wait_stage("slow", "Paused", "Load").await?["load"], &["finishedBytes"])?;

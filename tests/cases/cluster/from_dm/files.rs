@@ -1,4 +1,5 @@
-//! `config export` and `config import`. The files in `exported/` have every key that DM's export writes.
+//! `config export` and `config import`. The files in `exported/` have every key that DM's export
+//! writes.
 
 use std::fs;
 
@@ -13,25 +14,41 @@ async fn export_and_import() -> Result<()> {
     let bench = &super::start_without_source(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let write = |key: u8| {
-        let password =
-            secret::encrypt(&SecretKey::new([key; 32]), [1; 16], if key == 7 { "dm" } else { "some other password" });
+        let password = secret::encrypt(
+            &SecretKey::new([key; 32]),
+            [1; 16],
+            if key == 7 { "dm" } else { "some other password" },
+        );
         for (folder, text, server, password) in [
-            ("sources", include_str!("exported/sources/one.yaml"), &bench.source, password.as_str()),
+            (
+                "sources",
+                include_str!("exported/sources/one.yaml"),
+                &bench.source,
+                password.as_str(),
+            ),
             ("tasks", include_str!("exported/tasks/moved.yaml"), &bench.target, "dm"),
         ] {
             fs::create_dir_all(bench.folder().join("of-dm").join(folder))?;
-            let text = text.replace("PORT", &server.port().to_string()).replace("PASSWORD", password);
+            let text =
+                text.replace("PORT", &server.port().to_string()).replace("PASSWORD", password);
             bench.file(&format!("of-dm/{folder}/file.yaml"), &text)?;
         }
         anyhow::Ok(())
     };
     let config = async |command: &str, folder: &str| {
-        dmctl.run(&["config", command, "-p", &bench.folder().join(folder).display().to_string()]).await
+        dmctl
+            .run(&["config", command, "-p", &bench.folder().join(folder).display().to_string()])
+            .await
     };
     bench.make_rows("moved", 3).await?;
     write(8)?;
     let out = config("import", "of-dm").await?;
-    ensure!(out.code == Some(1) && out.stderr.contains("60567") && out.stderr.contains("secret-key-path"), "{out:?}");
+    ensure!(
+        out.code == Some(1)
+            && out.stderr.contains("60567")
+            && out.stderr.contains("secret-key-path"),
+        "{out:?}"
+    );
     write(7)?;
     for (first, folder) in [(10, "of-dm"), (20, "ours")] {
         for (command, folder) in [("import", folder), ("import", folder), ("export", "ours")] {
@@ -45,7 +62,10 @@ async fn export_and_import() -> Result<()> {
     }
     for file in ["ours/sources/one.yaml", "ours/tasks/moved.yaml"] {
         let text = fs::read_to_string(bench.folder().join(file))?;
-        let password = text.lines().find_map(|line| line.trim().strip_prefix("password: ")).unwrap_or_default();
+        let password = text
+            .lines()
+            .find_map(|line| line.trim().strip_prefix("password: "))
+            .unwrap_or_default();
         ensure!(secret::is_encrypted(password.trim_matches('\'')), "{text}");
     }
     Ok(())
@@ -56,15 +76,17 @@ async fn export_and_import() -> Result<()> {
 async fn a_password_that_looks_encrypted() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
-    let encrypt = |key: u8, plain: &str| secret::encrypt(&SecretKey::new([key; 32]), [1; 16], plain);
+    let encrypt =
+        |key: u8, plain: &str| secret::encrypt(&SecretKey::new([key; 32]), [1; 16], plain);
     let password = encrypt(8, "some other password");
     for server in [&bench.source, &bench.target] {
         let user = format!("CREATE USER odd@'127.0.0.1' IDENTIFIED BY '{password}'");
         server.execute_as_root(&[&user, "GRANT ALL ON *.* TO odd@'127.0.0.1'"]).await?;
     }
     let with = |text: String, password: &str| {
-        let text =
-            text.replace("user: \"dm\"", "user: odd").replace("password: \"dm\"", &format!("password: '{password}'"));
+        let text = text
+            .replace("user: \"dm\"", "user: odd")
+            .replace("password: \"dm\"", &format!("password: '{password}'"));
         bench.file("odd.yaml", &text)
     };
     let task = bench.task("odd", "all", &["odd"], "odd");
@@ -72,7 +94,9 @@ async fn a_password_that_looks_encrypted() -> Result<()> {
         dmctl.ok(&["operate-source", "create", &with(bench.source_text("odd"), &written)?]).await?;
         dmctl.ok(&["check-task", &with(task.clone(), &written)?]).await?;
         refused(
-            &dmctl.json(&["start-task", &with(task.clone(), &encrypt(8, "a third, wrong password"))?]).await?,
+            &dmctl
+                .json(&["start-task", &with(task.clone(), &encrypt(8, "a third, wrong password"))?])
+                .await?,
             60567,
         )?;
         dmctl.ok(&["operate-source", "stop", "odd"]).await?;
@@ -90,13 +114,22 @@ async fn keys_without_effect() -> Result<()> {
         &["`enable: false` has no effect"],
     )?;
     let text = bench.task("keys", "all", &["keys"], "keys") + "ignore-checking-items: [all]\n";
-    let task = |args: &str| bench.file("keys-task.yaml", &text.replace("threads: 2", &format!("extra-args: '{args}'")));
-    says(&dmctl.ok(&["check-task", &task("-F 9")?]).await?, &["`enable: false`", "`timezone`", "`extra-args: -F`"])?;
+    let task = |args: &str| {
+        bench.file("keys-task.yaml", &text.replace("threads: 2", &format!("extra-args: '{args}'")))
+    };
+    says(
+        &dmctl.ok(&["check-task", &task("-F 9")?]).await?,
+        &["`enable: false`", "`timezone`", "`extra-args: -F`"],
+    )?;
     refused(&dmctl.json(&["check-task", &task("--snapshot 9")?]).await?, 60010)?;
     bench.make_rows("keys_in", 1).await?;
-    let table = "CREATE TABLE keys_in.t (id INT PRIMARY KEY, v VARCHAR(64), fine TIMESTAMP DEFAULT NOW(), arrived DATETIME DEFAULT NOW())";
+    let table = "CREATE TABLE keys_in.t (id INT PRIMARY KEY, v VARCHAR(64), \
+                 fine TIMESTAMP DEFAULT NOW(), arrived DATETIME DEFAULT NOW())";
     bench.at_target(&["CREATE DATABASE keys_in", table]).await?;
-    says(&bench.start_task("keys", "all", &["keys"], "keys_in").await?, &["regardless of `timezone`, in `arrived`"])?;
+    says(
+        &bench.start_task("keys", "all", &["keys"], "keys_in").await?,
+        &["regardless of `timezone`, in `arrived`"],
+    )?;
     bench.wait_stage("keys", "Running", "Sync").await?;
     dmctl.ok(&["stop-task", "keys"]).await?;
     dmctl.ok(&["operate-source", "stop", "keys"]).await.map(drop)
@@ -111,12 +144,24 @@ async fn safe_mode_duration() -> Result<()> {
     let at = end_of_log(&bench.source).await?.position;
     bench.add_rows("early", 2, 2).await?;
     let table = "CREATE TABLE early.t (id INT PRIMARY KEY, v VARCHAR(64))";
-    bench.at_target(&["CREATE DATABASE early", table, "INSERT INTO early.t VALUES (1, 'row 1'), (2, 'row 2')"]).await?;
-    let meta = format!("meta: {{binlog-name: {}, binlog-pos: {}}}\n    loader-config-name", at.file, at.offset);
-    let text = bench.task("early", "incremental", &["src"], "early").replace("loader-config-name", &meta);
+    bench
+        .at_target(&[
+            "CREATE DATABASE early",
+            table,
+            "INSERT INTO early.t VALUES (1, 'row 1'), (2, 'row 2')",
+        ])
+        .await?;
+    let meta = format!(
+        "meta: {{binlog-name: {}, binlog-pos: {}}}\n    loader-config-name",
+        at.file, at.offset
+    );
+    let text =
+        bench.task("early", "incremental", &["src"], "early").replace("loader-config-name", &meta);
     let start = async |key: &str| {
         dmctl.run(&["stop-task", "early"]).await?;
-        dmctl.json(&["start-task", &bench.file("early.yaml", &text.replace("batch: 100", key))?]).await
+        dmctl
+            .json(&["start-task", &bench.file("early.yaml", &text.replace("batch: 100", key))?])
+            .await
     };
     says(&start("batch: 100").await?["checkResult"], &["without `safe-mode-duration`", "1062"])?;
     says(&bench.wait_error("early").await?, &["1062", "safe-mode-duration"])?;

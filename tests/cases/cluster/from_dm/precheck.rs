@@ -19,51 +19,91 @@ async fn precheck_items() -> Result<()> {
         ])
         .await?;
     let plain = bench.task("pre", "all", &["src"], "pre");
-    let with = |key: &str| plain.replace("    block-allow-list", &format!("    {key}\n    block-allow-list"));
+    let with = |key: &str| {
+        plain.replace("    block-allow-list", &format!("    {key}\n    block-allow-list"))
+    };
     let route = "schema-pattern: pre, table-pattern: 's?', target-schema: pre, target-table: s";
-    let merged = |more: &str| format!("{}routes: {{r: {{{route}{more}}}}}\n", with("route-rules: [r]"));
-    let extracting =
-        |column: &str| merged(&format!(", extract-table: {{table-regexp: 's(.)', target-column: {column}}}"));
+    let merged =
+        |more: &str| format!("{}routes: {{r: {{{route}{more}}}}}\n", with("route-rules: [r]"));
+    let extracting = |column: &str| {
+        merged(&format!(", extract-table: {{table-regexp: 's(.)', target-column: {column}}}"))
+    };
     let file = end_of_log(&bench.source).await?.position.file;
-    let from =
-        |meta: &str| with(&format!("meta: {{binlog-name: {file}, {meta}}}")).replace("mode: all", "mode: incremental");
+    let from = |meta: &str| {
+        with(&format!("meta: {{binlog-name: {file}, {meta}}}"))
+            .replace("mode: all", "mode: incremental")
+    };
     let filtered = |text: &str| {
-        let filter = format!("expression-filter: {{e: {{schema: pre, table: s2, insert-value-expr: {text}}}}}\n");
+        let filter = format!(
+            "expression-filter: {{e: {{schema: pre, table: s2, insert-value-expr: {text}}}}}\n"
+        );
         with("expression-filters: [e]") + &filter
     };
     let only = |table: &str| {
-        plain.replace("do-dbs:", &format!("do-tables: [{{db-name: pre, tbl-name: {table}}}]\n    do-dbs:"))
+        plain.replace(
+            "do-dbs:",
+            &format!("do-tables: [{{db-name: pre, tbl-name: {table}}}]\n    do-dbs:"),
+        )
     };
     let mut failures = Vec::new();
     for (item, task, text, passes) in [
-        ("schema_of_shard_tables", merged(""), "column `v` is text instead of int in `pre`.`s2`", true),
+        (
+            "schema_of_shard_tables",
+            merged(""),
+            "column `v` is text instead of int in `pre`.`s2`",
+            true,
+        ),
         ("auto_increment_ID", merged(""), "by AUTO_INCREMENT", true),
         ("table_schema", plain.clone(), "`pre`.`z`: no primary key", true),
         ("online_ddl", plain.clone(), "ghost table: `pre`.`_s1_gho`", true),
         ("online_ddl", only("s1"), "ghost table: `pre`.`_s1_gho`", true),
-        ("conn_number", plain.replace("threads: 2", "threads: 900"), "up to 902 connections", false),
-        ("conn_number", plain.replace("worker-count: 2", "worker-count: 900"), "loader_conn_number_checker", true),
+        (
+            "conn_number",
+            plain.replace("threads: 2", "threads: 900"),
+            "up to 902 connections",
+            false,
+        ),
+        (
+            "conn_number",
+            plain.replace("worker-count: 2", "worker-count: 900"),
+            "loader_conn_number_checker",
+            true,
+        ),
         ("table_schema", extracting("shard"), "must exist with this column", false),
         ("table_schema", extracting("v"), "already has such a column", false),
-        ("table_schema", plain.replace("threads: 2", "where: id > 1"), "does not fit `pre`.`u`", false),
+        (
+            "table_schema",
+            plain.replace("threads: 2", "where: id > 1"),
+            "does not fit `pre`.`u`",
+            false,
+        ),
         ("meta_position", from("binlog-pos: 5"), "no event begins at 5", false),
         ("meta_position", from("binlog-pos: 999999999"), "no event begins", false),
         ("meta_position", from("binlog-gtid: nonsense"), "is not valid", false),
-        ("meta_position", from("binlog-gtid: '3e11fa47-71ca-11e1-9e33-c80aa9429562:1'"), "the source lacks", false),
+        (
+            "meta_position",
+            from("binlog-gtid: '3e11fa47-71ca-11e1-9e33-c80aa9429562:1'"),
+            "the source lacks",
+            false,
+        ),
         ("all", filtered("v < 'ä'"), "at character 3", false),
         ("all", filtered("v = 'a'"), "DM compares bytes", true),
         ("all", filtered("gone = 1"), "leaves out nothing", true),
     ] {
-        failures.extend(finds(bench, item, &task, text, passes).await.err().map(|error| format!("{error:#}")));
+        failures.extend(
+            finds(bench, item, &task, text, passes).await.err().map(|error| format!("{error:#}")),
+        );
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
 
-    let answer = bench.dmctl().ok(&["check-task", &bench.file("pre.yaml", &only("z"))?]).await?.to_string();
+    let answer =
+        bench.dmctl().ok(&["check-task", &bench.file("pre.yaml", &only("z"))?]).await?.to_string();
     let findings = answer.split("short_error").skip(1);
     let n_about_keys = findings.filter(|finding| finding.contains("primary key")).count();
     ensure!(n_about_keys == 1 && !answer.contains("ghost table"), "{answer}");
 
-    let conflicting = bench.file("pre.yaml", &format!("{plain}is-sharding: false\nshard-mode: optimistic\n"))?;
+    let conflicting =
+        bench.file("pre.yaml", &format!("{plain}is-sharding: false\nshard-mode: optimistic\n"))?;
     for command in ["check-task", "start-task"] {
         let refused = bench.dmctl().run(&[command, &conflicting]).await?;
         ensure!(refused.code == Some(1) && refused.stderr.contains("code=20033"), "{refused:?}");
@@ -74,9 +114,20 @@ async fn precheck_items() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn precheck_of_binlog_db() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
-    let source = Server::start(ServerKind::MariaDb, ServerOptions::default().with("--binlog-do-db=other")).await?;
-    source.execute(&["CREATE DATABASE unlogged", "CREATE TABLE unlogged.t (id INT PRIMARY KEY)"]).await?;
-    bench.dmctl().ok(&["operate-source", "create", &bench.file("quiet.yaml", &source_text("quiet", &source))?]).await?;
+    let source =
+        Server::start(ServerKind::MariaDb, ServerOptions::default().with("--binlog-do-db=other"))
+            .await?;
+    source
+        .execute(&["CREATE DATABASE unlogged", "CREATE TABLE unlogged.t (id INT PRIMARY KEY)"])
+        .await?;
+    bench
+        .dmctl()
+        .ok(&[
+            "operate-source",
+            "create",
+            &bench.file("quiet.yaml", &source_text("quiet", &source))?,
+        ])
+        .await?;
     finds(
         bench,
         "binlog_db",

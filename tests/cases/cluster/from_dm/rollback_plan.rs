@@ -1,4 +1,5 @@
-//! The trailing copy in DM's format. No real DM runs here (see `real_dm.rs`): the tests write what DM would write.
+//! The trailing copy in DM's format. No real DM runs here (see `real_dm.rs`): the tests write what
+//! DM would write.
 
 use anyhow::{Result, ensure};
 use dm_tests::{contents, pair::end_of_log, wait};
@@ -9,35 +10,51 @@ use crate::cluster::fixture::{Bench, SOON, refused, rows, says};
 /// Starts a task, and waits until it replicates. Returns its file.
 async fn start(bench: &Bench, name: &str) -> Result<String> {
     bench.make_rows(name, 3).await?;
-    let text = bench.task(name, "all", &["src"], name).replace("batch: 100", "checkpoint-flush-interval: 1");
+    let text = bench
+        .task(name, "all", &["src"], name)
+        .replace("batch: 100", "checkpoint-flush-interval: 1");
     let file = bench.file(&format!("{name}.yaml"), &text)?;
     bench.dmctl().ok(&["start-task", &file]).await?;
     until_copied(bench, name).await?;
     Ok(file)
 }
 
-/// Waits until the copy is at the end of the source's binlog. It has no exit point, because the task runs.
+/// Waits until the copy is at the end of the source's binlog. It has no exit point, because the
+/// task runs.
 async fn until_copied(bench: &Bench, name: &str) -> Result<()> {
     let wanted = [end_of_log(&bench.source).await?.position.offset.to_string(), String::new()];
-    let sql = format!("SELECT binlog_pos, exit_safe_binlog_name FROM dm_meta.{name}_syncer_checkpoint WHERE is_global");
-    wait::until("the trailing copy", SOON, || async { Ok((rows(&bench.target, &sql).await? == wanted).then_some(())) })
-        .await
+    let sql = format!(
+        "SELECT binlog_pos, exit_safe_binlog_name FROM dm_meta.{name}_syncer_checkpoint \
+         WHERE is_global"
+    );
+    wait::until("the trailing copy", SOON, || async {
+        Ok((rows(&bench.target, &sql).await? == wanted).then_some(()))
+    })
+    .await
 }
 
 async fn write_as_dm(bench: &Bench, name: &str, more: &str) -> Result<()> {
     bench
-        .at_target(&[&format!("UPDATE dm_meta.{name}_syncer_checkpoint SET table_info = 'null', update_time = NOW() - INTERVAL 1 HOUR{more} \
-             WHERE is_global")])
+        .at_target(&[&format!(
+            "UPDATE dm_meta.{name}_syncer_checkpoint SET table_info = 'null', \
+             update_time = NOW() - INTERVAL 1 HOUR{more} WHERE is_global"
+        )])
         .await
 }
 
-/// The copy alone is enough to go on. Neither server has the table definition of the next rows any more.
+/// The copy alone is enough to go on. Neither server has the table definition of the next rows any
+/// more.
 #[tokio::test(flavor = "multi_thread")]
 async fn to_the_original_dm_and_here_again() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let task = start(bench, "back").await?;
     let dmctl = bench.dmctl();
-    bench.at_source(&["ALTER TABLE back.t ADD w VARCHAR(64) AFTER id", "CREATE TABLE back.gone (id INT)"]).await?;
+    bench
+        .at_source(&[
+            "ALTER TABLE back.t ADD w VARCHAR(64) AFTER id",
+            "CREATE TABLE back.gone (id INT)",
+        ])
+        .await?;
     until_copied(bench, "back").await?;
     bench.at_source(&["DROP TABLE back.gone", "INSERT INTO back.t VALUES (4, 'w', 'v')"]).await?;
     bench.same_rows("back").await?;
@@ -49,22 +66,30 @@ async fn to_the_original_dm_and_here_again() -> Result<()> {
         end.position.offset,
         end.gtid.map(|set| set.to_string()).unwrap_or_default()
     );
-    let global = "SELECT CONCAT_WS(' ', binlog_name, binlog_pos, binlog_gtid), CONCAT_WS(' ', exit_safe_binlog_name, \
-                  exit_safe_binlog_pos, exit_safe_binlog_gtid) FROM dm_meta.back_syncer_checkpoint WHERE is_global";
+    let global = "SELECT CONCAT_WS(' ', binlog_name, binlog_pos, binlog_gtid), CONCAT_WS(' ', \
+                  exit_safe_binlog_name, exit_safe_binlog_pos, exit_safe_binlog_gtid) \
+                  FROM dm_meta.back_syncer_checkpoint WHERE is_global";
     let global = rows(&bench.target, global).await?;
     ensure!(global == [end.as_str(); 2], "{global:?}, and the source is at {end}");
-    let tables =
-        "SELECT JSON_EXTRACT(table_info, '$.cols[*].name.O') FROM dm_meta.back_syncer_checkpoint WHERE NOT is_global";
+    let tables = "SELECT JSON_EXTRACT(table_info, '$.cols[*].name.O') \
+                  FROM dm_meta.back_syncer_checkpoint WHERE NOT is_global";
     let tables = rows(&bench.target, tables).await?;
     ensure!(tables == [r#"["id", "w", "v"]"#], "{tables:?}");
 
     let moved = "ALTER TABLE back.t MODIFY w VARCHAR(64) AFTER v";
     bench
-        .at_source(&["INSERT INTO back.t VALUES (5, 'w', 'v')", moved, "INSERT INTO back.t VALUES (6, 'v', 'w')"])
+        .at_source(&[
+            "INSERT INTO back.t VALUES (5, 'w', 'v')",
+            moved,
+            "INSERT INTO back.t VALUES (6, 'v', 'w')",
+        ])
         .await?;
     bench.at_target(&[moved]).await?;
     write_as_dm(bench, "back", "").await?;
-    says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["of 1 tables", "No change is repeated"])?;
+    says(
+        &dmctl.ok(&["start-task", &task]).await?["msg"],
+        &["of 1 tables", "No change is repeated"],
+    )?;
     until_copied(bench, "back").await?;
     contents::same((&bench.source, "back"), (&bench.target, "back")).await?;
     dmctl.ok(&["stop-task", "back"]).await.map(drop)
@@ -79,7 +104,10 @@ async fn dm_runs_at_the_same_time() -> Result<()> {
     says(&bench.wait_error("twice").await?, &["60560"])?;
     dmctl.ok(&["stop-task", "twice"]).await?;
     refused(&dmctl.json(&["start-task", &task]).await?, 60565)?;
-    let slow = bench.file("slow.yaml", &std::fs::read_to_string(&task)?.replace("interval: 1", "interval: 3600"))?;
+    let slow = bench.file(
+        "slow.yaml",
+        &std::fs::read_to_string(&task)?.replace("interval: 1", "interval: 3600"),
+    )?;
     says(&dmctl.json(&["start-task", &slow]).await?["msg"], &["60560", "seems to run"])?;
     dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
     until_copied(bench, "twice").await?;
@@ -95,8 +123,9 @@ async fn dm_goes_on_before_the_worker_does() -> Result<()> {
     dmctl.ok(&["stop-task", "first"]).await?;
     write_as_dm(bench, "first", "").await?;
     bench.add_rows("first", 10, 1).await?;
-    let resumed = "CREATE TRIGGER dm_meta.resumed AFTER INSERT ON dm_meta.dm_task_fact FOR EACH ROW \
-                   UPDATE dm_meta.first_syncer_checkpoint SET exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
+    let resumed = "CREATE TRIGGER dm_meta.resumed AFTER INSERT ON dm_meta.dm_task_fact \
+                   FOR EACH ROW UPDATE dm_meta.first_syncer_checkpoint \
+                   SET exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
     bench.target.execute_as_root(&[resumed]).await?;
     dmctl.json(&["start-task", &task]).await?;
     let error = bench.wait_error("first").await;
@@ -104,7 +133,11 @@ async fn dm_goes_on_before_the_worker_does() -> Result<()> {
     says(&error?, &["60560"])?;
     ensure!(bench.count_at_target("first").await? == 3);
     ensure!(
-        bench.target.text("SELECT table_info FROM dm_meta.first_syncer_checkpoint WHERE is_global").await? == "null"
+        bench
+            .target
+            .text("SELECT table_info FROM dm_meta.first_syncer_checkpoint WHERE is_global")
+            .await?
+            == "null"
     );
     dmctl.ok(&["stop-task", "first"]).await?;
     bench.at_target(&["DROP TABLE dm_meta.first_syncer_checkpoint"]).await?;
@@ -129,7 +162,8 @@ async fn a_killed_dm_by_gtid() -> Result<()> {
     ];
     bench.at_source(&changes).await?;
     bench.at_target(&changes).await?;
-    write_as_dm(bench, "killed", ", exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''").await?;
+    write_as_dm(bench, "killed", ", exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''")
+        .await?;
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["STILL RUNS", "safe mode"])?;
     says(&bench.wait_error("killed").await?, &["60561", "RENAME"])?;
     dmctl.ok(&["binlog", "skip", "killed"]).await?;
@@ -139,14 +173,20 @@ async fn a_killed_dm_by_gtid() -> Result<()> {
     dmctl.ok(&["stop-task", "killed"]).await.map(drop)
 }
 
-/// Waits until the task has caught up, pauses it, and makes the check of the page "Coming from DM". Then it resumes the task.
+/// Waits until the task has caught up, pauses it, and makes the check of the page "Coming from DM".
+/// Then it resumes the task.
 async fn may_go_back(bench: &Bench, name: &str, row: u32) -> Result<bool> {
     bench.add_rows(name, row, 1).await?;
     let arrived = format!("SELECT COUNT(*) FROM {name}.t WHERE id = {row}");
-    wait::until("the last row", SOON, || async { Ok((bench.target.number(&arrived).await? == 1).then_some(())) })
-        .await?;
+    wait::until("the last row", SOON, || async {
+        Ok((bench.target.number(&arrived).await? == 1).then_some(()))
+    })
+    .await?;
     bench.dmctl().ok(&["pause-task", name]).await?;
-    let sql = format!("SELECT exit_safe_binlog_pos = binlog_pos FROM dm_meta.{name}_syncer_checkpoint WHERE is_global");
+    let sql = format!(
+        "SELECT exit_safe_binlog_pos = binlog_pos FROM dm_meta.{name}_syncer_checkpoint \
+         WHERE is_global"
+    );
     let is_exact = bench.target.number(&sql).await? == 1;
     bench.dmctl().ok(&["resume-task", name]).await?;
     Ok(is_exact)
@@ -160,15 +200,21 @@ async fn to_the_original_dm_with_changes_that_wait() -> Result<()> {
     let position = "SELECT binlog_pos FROM dm_meta.waits_syncer_checkpoint WHERE is_global";
     let before = bench.target.number(position).await?;
     let mut xa = bench.source.connect().await?;
-    for sql in ["XA START 'w'", "INSERT INTO waits.t VALUES (10, 'xa')", "XA END 'w'", "XA PREPARE 'w'"] {
+    for sql in
+        ["XA START 'w'", "INSERT INTO waits.t VALUES (10, 'xa')", "XA END 'w'", "XA PREPARE 'w'"]
+    {
         xa.query_drop(sql).await?;
     }
     ensure!(!may_go_back(bench, "waits", 11).await?, "an XA transaction is undecided");
-    ensure!(bench.target.number(position).await? == before, "the copy has passed the prepared rows");
+    ensure!(
+        bench.target.number(position).await? == before,
+        "the copy has passed the prepared rows"
+    );
     xa.query_drop("XA COMMIT 'w'").await?;
     ensure!(may_go_back(bench, "waits", 12).await?, "the XA transaction is committed");
 
-    let ghost = ["CREATE TABLE waits._t_gho LIKE waits.t", "ALTER TABLE waits._t_gho ADD INDEX (v)"];
+    let ghost =
+        ["CREATE TABLE waits._t_gho LIKE waits.t", "ALTER TABLE waits._t_gho ADD INDEX (v)"];
     bench.at_source(&ghost).await?;
     ensure!(!may_go_back(bench, "waits", 13).await?, "the ALTER is only saved");
     bench.at_source(&["DROP TABLE waits._t_gho"]).await?;
@@ -186,18 +232,27 @@ async fn incomplete_gtids_of_dm() -> Result<()> {
     let task = start(bench, "partial").await?;
     let dmctl = bench.dmctl();
     dmctl.ok(&["stop-task", "partial"]).await?;
-    let last = "CONCAT(SUBSTRING_INDEX(binlog_gtid, ':', 1), ':', SUBSTRING_INDEX(binlog_gtid, '-', -1))";
+    let last =
+        "CONCAT(SUBSTRING_INDEX(binlog_gtid, ':', 1), ':', SUBSTRING_INDEX(binlog_gtid, '-', -1))";
     write_as_dm(bench, "partial", &format!(", binlog_gtid = {last}")).await?;
     let answer = dmctl.json(&["start-task", &task]).await?;
     refused(&answer, 60566)?;
     says(&answer, &["lacks transactions", "operate-source update"])?;
-    let by_position =
-        bench.file("partial-source.yaml", &bench.source_text("src").replace("gtid: true", "gtid: false"))?;
+    let by_position = bench.file(
+        "partial-source.yaml",
+        &bench.source_text("src").replace("gtid: true", "gtid: false"),
+    )?;
     dmctl.ok(&["operate-source", "update", &by_position]).await?;
     dmctl.ok(&["start-task", &task]).await?;
     let server = "SELECT MAX(source_uuid) FROM dm_meta.dm_applier_progress WHERE task = 'partial'";
     ensure!(bench.target.text(server).await? == bench.source.text("SELECT @@server_uuid").await?);
-    dmctl.ok(&["operate-source", "update", &bench.file("partial-source.yaml", &bench.source_text("src"))?]).await?;
+    dmctl
+        .ok(&[
+            "operate-source",
+            "update",
+            &bench.file("partial-source.yaml", &bench.source_text("src"))?,
+        ])
+        .await?;
     bench.add_rows("partial", 10, 1).await?;
     bench.same_rows("partial").await?;
     super::updates::until_all_gtids(&bench.source, &bench.target, "partial", "src").await?;
@@ -209,7 +264,13 @@ async fn incomplete_gtids_of_dm() -> Result<()> {
 async fn sequence_numbers_that_go_back() -> Result<()> {
     let bench = &super::start_without_source(dm_tests::ServerKind::MariaDb).await?;
     let write = async |server: u32, number: u32, sql: &str| {
-        bench.source.execute_as_root(&[&format!("SET SESSION server_id = {server}, gtid_seq_no = {number}"), sql]).await
+        bench
+            .source
+            .execute_as_root(&[
+                &format!("SET SESSION server_id = {server}, gtid_seq_no = {number}"),
+                sql,
+            ])
+            .await
     };
     bench.source.execute_as_root(&["SET GLOBAL gtid_strict_mode = OFF"]).await?;
     bench.create_source("src").await?;
@@ -232,9 +293,13 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     // DM has read a server with other positions.
     dmctl.ok(&["stop-task", "low"]).await?;
     write(79, 101, "INSERT INTO low.t VALUES (8, 'elsewhere')").await?;
-    let elsewhere = ", binlog_name = 'other.000900', exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
+    let elsewhere =
+        ", binlog_name = 'other.000900', exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
     write_as_dm(bench, "low", elsewhere).await?;
-    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60566", "another server", "--accept-replay"])?;
+    says(
+        &dmctl.json(&["start-task", &task]).await?["msg"],
+        &["60566", "another server", "--accept-replay"],
+    )?;
     says(
         &dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"],
         &["sequence numbers determine the order"],
@@ -246,7 +311,9 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     dmctl.ok(&["stop-task", "low"]).await?;
     let progress = async |set: &str| {
         bench
-            .at_target(&[&format!("UPDATE dm_meta.dm_applier_progress SET {set}, row_crc = NULL WHERE task = 'low'")])
+            .at_target(&[&format!(
+                "UPDATE dm_meta.dm_applier_progress SET {set}, row_crc = NULL WHERE task = 'low'"
+            )])
             .await
     };
     let insert = "INSERT INTO low.keyless VALUES (2)";
@@ -254,14 +321,23 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     bench.at_target(&[insert]).await?;
     let end = end_of_log(&bench.source).await?.position;
     let at_end = ["", "exit_safe_"].map(|it| {
-        format!(", {it}binlog_name = '{}', {it}binlog_pos = {}, {it}binlog_gtid = '0-80-5'", end.file, end.offset)
+        format!(
+            ", {it}binlog_name = '{}', {it}binlog_pos = {}, {it}binlog_gtid = '0-80-5'",
+            end.file, end.offset
+        )
     });
     write_as_dm(bench, "low", &at_end.concat()).await?;
     progress("source_uuid = 'former', low_watermark_gtid = '0-81-1;0-80-5'").await?;
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "is before the progress"])?;
     progress("low_watermark_gtid = '0-81-1'").await?;
-    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "cannot be determined", "--accept-replay"])?;
-    says(&dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"], &["No change is repeated"])?;
+    says(
+        &dmctl.json(&["start-task", &task]).await?["msg"],
+        &["60565", "cannot be determined", "--accept-replay"],
+    )?;
+    says(
+        &dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"],
+        &["No change is repeated"],
+    )?;
     until_copied(bench, "low").await?;
     dmctl.ok(&["stop-task", "low"]).await?;
     write_as_dm(bench, "low", &at_end.concat()).await?;
@@ -270,12 +346,17 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     until_copied(bench, "low").await?;
     contents::same((&bench.source, "low"), (&bench.target, "low")).await?;
 
-    // The server at a new address has later transactions of the server id, but not the one at which the task stands.
+    // The server at a new address has later transactions of the server id, but not the one at which
+    // the task stands.
     dmctl.ok(&["pause-task", "low"]).await?;
     write(80, 7, "INSERT INTO low.keyless VALUES (3)").await?;
-    let moved = bench.file("low-source.yaml", &bench.source_text("src").replace("127.0.0.1", "localhost"))?;
+    let moved = bench
+        .file("low-source.yaml", &bench.source_text("src").replace("127.0.0.1", "localhost"))?;
     progress("low_watermark_gtid = '0-80-6'").await?;
-    says(&dmctl.json(&["operate-source", "update", &moved]).await?["msg"], &["60663", "missing the GTID 0-80-6"])?;
+    says(
+        &dmctl.json(&["operate-source", "update", &moved]).await?["msg"],
+        &["60663", "missing the GTID 0-80-6"],
+    )?;
     progress("low_watermark_gtid = '0-80-5'").await?;
     dmctl.ok(&["operate-source", "update", &moved]).await?;
     dmctl.ok(&["stop-task", "low"]).await.map(drop)

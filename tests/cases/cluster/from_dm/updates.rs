@@ -1,4 +1,5 @@
-//! `config task update` and `operate-source update`: what they refuse before anything stops, and what takes effect.
+//! `config task update` and `operate-source update`: what they refuse before anything stops, and
+//! what takes effect.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, gate::Gate, pair::end_of_log, wait};
@@ -8,14 +9,24 @@ use crate::cluster::fixture::{Bench, SOON, refused, rows, says, source_text};
 const INSTANCE: &str = "loader-config-name";
 
 async fn until_target_has(bench: &Bench, sql: &str, wanted: &[&str]) -> Result<()> {
-    wait::until(sql, SOON, || async { Ok((rows(&bench.target, sql).await? == wanted).then_some(())) }).await
+    wait::until(sql, SOON, || async {
+        Ok((rows(&bench.target, sql).await? == wanted).then_some(()))
+    })
+    .await
 }
 
 /// Waits until the subtask's progress has the GTID set of the source's end.
-pub(super) async fn until_all_gtids(source: &Server, target: &Server, task: &str, id: &str) -> Result<()> {
+pub(super) async fn until_all_gtids(
+    source: &Server,
+    target: &Server,
+    task: &str,
+    id: &str,
+) -> Result<()> {
     let wanted = end_of_log(source).await?.gtid.map(|set| set.to_string()).unwrap_or_default();
-    let sql =
-        format!("SELECT low_watermark_gtid FROM dm_meta.dm_applier_progress WHERE task = '{task}' AND source = '{id}'");
+    let sql = format!(
+        "SELECT low_watermark_gtid FROM dm_meta.dm_applier_progress \
+         WHERE task = '{task}' AND source = '{id}'"
+    );
     wait::until(&format!("the GTIDs {wanted}"), SOON, || async {
         let stored = rows(target, &sql).await?;
         ensure!(stored.contains(&wanted), "{stored:?}");
@@ -29,12 +40,18 @@ async fn updates_of_a_task() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let update = async |text: &str, flags: &[&str]| {
-        dmctl.json(&[&["config", "task", "update", &bench.file("changed.yaml", text)?], flags].concat()).await
+        dmctl
+            .json(
+                &[&["config", "task", "update", &bench.file("changed.yaml", text)?], flags]
+                    .concat(),
+            )
+            .await
     };
     bench.create_source("changed").await?;
     bench.make_rows("changed", 3).await?;
     let text = bench.task("changed", "all", &["changed"], "changed");
-    let filter = "filters: [{schema-pattern: changed, table-pattern: t, events: [delete], action: Ignore}]";
+    let filter =
+        "filters: [{schema-pattern: changed, table-pattern: t, events: [delete], action: Ignore}]";
     let filtered = bench.file("changed-source.yaml", &(bench.source_text("changed") + filter))?;
 
     let gate = Gate::close_to_table(&bench.target, "changed", "t").await?;
@@ -46,24 +63,39 @@ async fn updates_of_a_task() -> Result<()> {
         dmctl.ok(&["operate-source", "update", &filtered]).await.map(Some)
     })
     .await?;
-    bench.at_source(&["DELETE FROM changed.t WHERE id = 1", "INSERT INTO changed.t VALUES (4, 'after')"]).await?;
+    bench
+        .at_source(&[
+            "DELETE FROM changed.t WHERE id = 1",
+            "INSERT INTO changed.t VALUES (4, 'after')",
+        ])
+        .await?;
     until_target_has(bench, "SELECT id FROM changed.t ORDER BY id", &["1", "2", "3", "4"]).await?;
 
     let epochs = bench.epochs("changed").await?;
     let mistyped = text.replace(INSTANCE, &format!("expression-filters: [e]\n    {INSTANCE}"))
         + "expression-filter: {e: {schema: changed, table: t, insert-value-expr: 'v > \"ä\"'}}";
     for flags in [&["--dry-run"][..], &[]] {
-        refused(&update(&text.replace("password: \"dm\"", "password: wrong"), flags).await?, 10001)?;
+        refused(
+            &update(&text.replace("password: \"dm\"", "password: wrong"), flags).await?,
+            10001,
+        )?;
         refused(&update(&mistyped, flags).await?, 26005)?;
     }
     ensure!(bench.epochs("changed").await? == epochs, "a refused update has restarted the task");
 
-    let routed =
-        text.replace(INSTANCE, &format!("route-rules: [r]\n    {INSTANCE}")).replace("batch: 100", "safe-mode: true")
-            + "routes: {r: {schema-pattern: changed, table-pattern: t, target-schema: changed, target-table: u}}";
+    let routed = text
+        .replace(INSTANCE, &format!("route-rules: [r]\n    {INSTANCE}"))
+        .replace("batch: 100", "safe-mode: true")
+        + "routes: {r: {schema-pattern: changed, table-pattern: t, target-schema: changed, \
+           target-table: u}}";
     refused(&update(&routed, &[]).await?, 60321)?;
     dmctl.ok(&["pause-task", "changed"]).await?;
-    bench.at_target(&["RENAME TABLE changed.t TO changed.u", "INSERT INTO changed.u VALUES (5, 'in the way')"]).await?;
+    bench
+        .at_target(&[
+            "RENAME TABLE changed.t TO changed.u",
+            "INSERT INTO changed.u VALUES (5, 'in the way')",
+        ])
+        .await?;
     says(&update(&routed, &[]).await?, &[r#""result":true"#])?;
     dmctl.ok(&["resume-task", "changed"]).await?;
     bench.add_rows("changed", 5, 1).await?;
@@ -72,7 +104,8 @@ async fn updates_of_a_task() -> Result<()> {
     // A second source starts with another text, and the first keeps its own.
     let both = routed.replace("safe-mode: true", "batch: 7").replace(
         "block-allow-list:\n",
-        "  - {source-id: src, block-allow-list: none}\nblock-allow-list:\n  none: {do-dbs: [none]}\n",
+        "  - {source-id: src, block-allow-list: none}\n\
+         block-allow-list:\n  none: {do-dbs: [none]}\n",
     );
     dmctl.ok(&["start-task", "-s", "src", &bench.file("changed.yaml", &both)?]).await?;
     says(&update(&both, &[]).await?["changes"], &["on changed:", "batch: 7"])?;
@@ -95,15 +128,19 @@ async fn other_rules_during_a_copy() -> Result<()> {
     for schema in ["half", "half_gone", "half_more"] {
         bench.make_rows(schema, 3).await?;
     }
-    let like = |table: &str| format!("CREATE TABLE {table} (PRIMARY KEY (id)) SELECT * FROM half.t");
+    let like =
+        |table: &str| format!("CREATE TABLE {table} (PRIMARY KEY (id)) SELECT * FROM half.t");
     bench.at_source(&[&like("half.u"), &like("half_gone.u")]).await?;
     let text = bench.task("half", "all", &["src"], "half").replace("threads: 2", "threads: 4");
     let with = |schema: &str| text.replace("[\"half\"]", &format!("[half, {schema}]"));
     let gate = Gate::close_to_table(&bench.target, "half", "u").await?;
-    let fails = "CREATE TRIGGER dm_meta.fails BEFORE INSERT ON dm_meta.dm_snapshot_chunk FOR EACH ROW \
-                 IF NEW.state <> 'planned' AND NEW.src_table = 'u' THEN SIGNAL SQLSTATE '45000'; END IF";
+    let fails = "CREATE TRIGGER dm_meta.fails BEFORE INSERT ON dm_meta.dm_snapshot_chunk \
+                 FOR EACH ROW IF NEW.state <> 'planned' \
+                 AND NEW.src_table = 'u' THEN SIGNAL SQLSTATE '45000'; END IF";
     bench.target.execute_as_root(&[fails]).await?;
-    dmctl.ok(&["start-task", &file(&with("half_gone").replace("pool-size: 2", "pool-size: 4"))?]).await?;
+    dmctl
+        .ok(&["start-task", &file(&with("half_gone").replace("pool-size: 2", "pool-size: 4"))?])
+        .await?;
     until_target_has(bench, "SELECT COUNT(*) FROM half.t", &["3"]).await?;
     gate.open().await?;
     bench.wait_error("half").await?;
@@ -119,17 +156,24 @@ async fn other_rules_during_a_copy() -> Result<()> {
         (&text.replace("threads: 4", "where: 'id > 1'"), "`where` has changed"),
     ] {
         for command in ["check-task", "start-task"] {
-            says(&dmctl.json(&[command, &file(text)?]).await?, &[r#""result":false"#, "60664", why])?;
+            says(
+                &dmctl.json(&[command, &file(text)?]).await?,
+                &[r#""result":false"#, "60664", why],
+            )?;
         }
     }
 
     // A shorter list and a new filter hold from the beginning of replication.
     let filtered = |text: &str| {
         text.replace(INSTANCE, &format!("filter-rules: [f]\n    {INSTANCE}"))
-            + "filters: {f: {schema-pattern: half, table-pattern: t, events: [delete], action: Ignore}}"
+            + "filters: {f: {schema-pattern: half, table-pattern: t, events: [delete], \
+               action: Ignore}}"
     };
-    let changes =
-        ["DELETE FROM half.t WHERE id = 1", "DELETE FROM half.u WHERE id = 1", "INSERT INTO half.t VALUES (4, '')"];
+    let changes = [
+        "DELETE FROM half.t WHERE id = 1",
+        "DELETE FROM half.u WHERE id = 1",
+        "INSERT INTO half.t VALUES (4, '')",
+    ];
     bench.at_source(&changes).await?;
     dmctl.ok(&["start-task", &file(&filtered(&text))?]).await?;
     until_target_has(bench, "SELECT id FROM half.t ORDER BY id", &["1", "2", "3", "4"]).await?;
@@ -138,8 +182,10 @@ async fn other_rules_during_a_copy() -> Result<()> {
 
     // the workarounds
     let longer = file(&filtered(&with("half_more")))?;
-    wait::until("the update", SOON, || async { dmctl.ok(&["config", "task", "update", &longer]).await.map(Some) })
-        .await?;
+    wait::until("the update", SOON, || async {
+        dmctl.ok(&["config", "task", "update", &longer]).await.map(Some)
+    })
+    .await?;
     bench.same_rows("half_more").await?;
     dmctl.ok(&["stop-task", "half"]).await?;
     dmctl.ok(&["start-task", "--remove-meta", &file(&routed)?]).await?;
@@ -152,18 +198,27 @@ async fn other_rules_during_a_copy() -> Result<()> {
 async fn updates_of_the_address() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
-    let other = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
-    let update =
-        async |text: String| dmctl.json(&["operate-source", "update", &bench.file("moving.yaml", &text)?]).await;
+    let other =
+        Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
+    let update = async |text: String| {
+        dmctl.json(&["operate-source", "update", &bench.file("moving.yaml", &text)?]).await
+    };
     let by_gtid = |server| source_text("moving", server);
     let by_position = |server| by_gtid(server).replace("gtid: true", "gtid: false");
     let is_done = [r#""result":true"#, r#""source":"moving""#];
-    dmctl.ok(&["operate-source", "create", &bench.file("moving.yaml", &by_position(&bench.source))?]).await?;
+    dmctl
+        .ok(&["operate-source", "create", &bench.file("moving.yaml", &by_position(&bench.source))?])
+        .await?;
     bench.make_rows("moving", 1).await?;
     bench.start_task("moving", "all", &["moving"], "moving").await?;
     bench.same_rows("moving").await?;
     bench
-        .at_source(&["XA START 'm'", "INSERT INTO moving.t VALUES (2, 'xa')", "XA END 'm'", "XA COMMIT 'm' ONE PHASE"])
+        .at_source(&[
+            "XA START 'm'",
+            "INSERT INTO moving.t VALUES (2, 'xa')",
+            "XA END 'm'",
+            "XA COMMIT 'm' ONE PHASE",
+        ])
         .await?;
     bench.same_rows("moving").await?;
     says(&update(by_position(&bench.source).replace("127.0.0.1", "localhost")).await?, &is_done)?;
@@ -174,25 +229,40 @@ async fn updates_of_the_address() -> Result<()> {
     refused(&update(by_gtid(&other)).await?, 60662)?;
     // The set must be that of the position, not of the source's end.
     bench.add_rows("moving", 3, 1).await?;
-    says(&update(by_gtid(&bench.source)).await?, &["still replicates by binlog position", "resume-task"])?;
+    says(
+        &update(by_gtid(&bench.source)).await?,
+        &["still replicates by binlog position", "resume-task"],
+    )?;
     dmctl.ok(&["resume-task", "moving"]).await?;
     bench.same_rows("moving").await?;
     until_all_gtids(&bench.source, &bench.target, "moving", "moving").await?;
 
     refused(&update(by_gtid(&other)).await?, 60663)?;
     // as a replica that was restored from a backup
-    other.execute(&["CREATE DATABASE moving", "CREATE TABLE moving.t (id INT PRIMARY KEY, v VARCHAR(64))"]).await?;
+    other
+        .execute(&[
+            "CREATE DATABASE moving",
+            "CREATE TABLE moving.t (id INT PRIMARY KEY, v VARCHAR(64))",
+        ])
+        .await?;
     let executed = bench.source.text("SELECT @@gtid_executed").await?;
-    other.execute(&["RESET BINARY LOGS AND GTIDS", &format!("SET GLOBAL gtid_purged = '{executed}'")]).await?;
+    other
+        .execute(&[
+            "RESET BINARY LOGS AND GTIDS",
+            &format!("SET GLOBAL gtid_purged = '{executed}'"),
+        ])
+        .await?;
     says(&update(by_gtid(&other)).await?, &is_done)?;
     other.execute(&["INSERT INTO moving.t VALUES (4, 'other')"]).await?;
     until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["4"]).await?;
 
-    // Asked by GTIDs, MySQL would leave out the file with an anonymous transaction. By position it reports an error.
+    // Asked by GTIDs, MySQL would leave out the file with an anonymous transaction. By position it
+    // reports an error.
     dmctl.ok(&["stop-task", "moving"]).await?;
     says(&update(by_position(&other)).await?, &is_done)?;
     bench.at_target(&["DROP DATABASE moving"]).await?;
-    let task = bench.file("moving-task.yaml", &bench.task("moving", "all", &["moving"], "moving"))?;
+    let task =
+        bench.file("moving-task.yaml", &bench.task("moving", "all", &["moving"], "moving"))?;
     dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
     bench.wait_stage("moving", "Running", "Sync").await?;
     other.execute(&["INSERT INTO moving.t VALUES (5, 'by position')"]).await?;
@@ -200,7 +270,13 @@ async fn updates_of_the_address() -> Result<()> {
     dmctl.ok(&["pause-task", "moving"]).await?;
     let mode = |mode| format!("SET GLOBAL gtid_mode = {mode}");
     other.execute(&[&mode("ON_PERMISSIVE"), &mode("OFF_PERMISSIVE")]).await?;
-    other.execute(&["INSERT INTO moving.t VALUES (6, 'anonymous')", &mode("ON_PERMISSIVE"), &mode("ON")]).await?;
+    other
+        .execute(&[
+            "INSERT INTO moving.t VALUES (6, 'anonymous')",
+            &mode("ON_PERMISSIVE"),
+            &mode("ON"),
+        ])
+        .await?;
     says(&update(by_gtid(&other)).await?, &is_done)?;
     dmctl.json(&["resume-task", "moving"]).await?;
     says(&bench.wait_error("moving").await?, &["36069", "anonymous transaction"])?;

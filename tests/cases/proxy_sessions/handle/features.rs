@@ -44,7 +44,9 @@ async fn exchange_everything(conn: &mut Conn) -> Result<()> {
     assert_eq!(conn.exec_first("SELECT LENGTH(?)", (large,)).await?, Some(LARGE_BYTES));
 
     let line = "x".repeat(9_999) + "\n";
-    conn.set_infile_handler(async { Ok(stream::repeat(line).take(300).map(|line| Ok(line.into())).boxed()) });
+    conn.set_infile_handler(async {
+        Ok(stream::repeat(line).take(300).map(|line| Ok(line.into())).boxed())
+    });
     conn.query_drop("LOAD DATA LOCAL INFILE 'notes' INTO TABLE notes").await?;
     conn.query_drop("DELETE FROM notes WHERE LENGTH(body) = 9999").await?;
     assert_eq!(conn.affected_rows(), 300);
@@ -62,13 +64,18 @@ async fn standby_follows_reset_and_change_of_user(servers: &Servers) -> Result<(
     proxy.move_to(Side::Target).await?;
     for (conn, account) in [(&mut reset, "app@%"), (&mut changed, "clerk@%")] {
         let expected = (true, account.to_owned(), "shop".to_owned(), servers.target.port());
-        assert_eq!(expected, value(conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?);
+        assert_eq!(
+            expected,
+            value(conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?
+        );
     }
     Ok(())
 }
 
 async fn batch_is_one_command_if_both_servers_allow_it(servers: &Servers) -> Result<()> {
-    let has_bulk = [&servers.source, &servers.target].iter().all(|server| server.version().kind == ServerKind::MariaDb);
+    let has_bulk = [&servers.source, &servers.target]
+        .iter()
+        .all(|server| server.version().kind == ServerKind::MariaDb);
     let proxy = servers.proxy().await?;
     let mut conn = proxy.session("DO 1").await?;
     for has_moved in [false, true] {
@@ -86,16 +93,21 @@ async fn batch_is_one_command_if_both_servers_allow_it(servers: &Servers) -> Res
 async fn session_survives_a_refused_change_of_user(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut conn = proxy.session("SET @a = 1; LOCK TABLES notes READ").await?;
-    let wrong = ChangeUserOpts::new().with_user(Some("clerk".into())).with_pass(Some("wrong".into()));
+    let wrong =
+        ChangeUserOpts::new().with_user(Some("clerk".into())).with_pass(Some("wrong".into()));
     assert!(conn.change_user(wrong).await.is_err());
     proxy.move_to(Side::Target).await?;
     let expected = (true, "app@%".to_owned(), "shop".to_owned(), servers.target.port());
-    assert_eq!(expected, value(&mut conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?);
+    assert_eq!(
+        expected,
+        value(&mut conn, "SELECT @a IS NULL, CURRENT_USER(), DATABASE(), @@port").await?
+    );
     Ok(())
 }
 
 async fn kill_finds_a_moved_session(servers: &Servers) -> Result<()> {
-    // The source's ids get ahead, so that the target gives the victim's id to one of the later sessions.
+    // The source's ids get ahead, so that the target gives the victim's id to one of the later
+    // sessions.
     for _ in 0..20 {
         servers.source.root().await?.disconnect().await?;
     }
@@ -147,7 +159,9 @@ async fn pipeline_is_split_after_the_commit(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).await?;
     read(&mut client).await?;
-    let login = [&[5, 0xa2, 0x0f, 0, 0, 0, 0, 1, 45][..], &[0; 23], b"root\0\0mysql_native_password\0"].concat();
+    let login =
+        [&[5, 0xa2, 0x0f, 0, 0, 0, 0, 1, 45][..], &[0; 23], b"root\0\0mysql_native_password\0"]
+            .concat();
     client.write_all(&frame(1, &login)).await?;
     if read(&mut client).await?[0] == 0xfe {
         client.write_all(&frame(3, &[])).await?;

@@ -42,11 +42,15 @@ pub(super) struct Proxy {
 }
 
 impl Servers {
-    pub(super) async fn start(source: impl Into<Version>, target: impl Into<Version>) -> Result<Self> {
+    pub(super) async fn start(
+        source: impl Into<Version>,
+        target: impl Into<Version>,
+    ) -> Result<Self> {
         let (_, n_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, n_files, n_files)?;
         let certificates = Certificates::new()?;
-        let (source, target) = tokio::try_join!(certificates.start(source.into()), certificates.start(target.into()))?;
+        let (source, target) =
+            tokio::try_join!(certificates.start(source.into()), certificates.start(target.into()))?;
         for server in [&source, &target] {
             let statements = [
                 "SET GLOBAL max_connections = 4000, GLOBAL max_allowed_packet = 20971520",
@@ -69,19 +73,30 @@ impl Servers {
     }
 
     pub(super) async fn proxy_with(&self, tap: Option<Tap>) -> Result<Proxy> {
-        let recorder =
-            tap.map(|tap| Arc::new(move || tap.recorder()) as Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync>);
+        let recorder = tap.map(|tap| {
+            Arc::new(move || tap.recorder()) as Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync>
+        });
         let tls = ServerTls::Required(self.certificates.client()?);
-        let [source, target] = [&self.source, &self.target]
-            .map(|server| login::Server { address: format!("127.0.0.1:{}", server.port()), tls: tls.clone() });
+        let [source, target] = [&self.source, &self.target].map(|server| login::Server {
+            address: format!("127.0.0.1:{}", server.port()),
+            tls: tls.clone(),
+        });
         let authenticator = Authenticator::new(ClientTls::SelfSigned)?;
-        authenticator.set_passwords(["app", "clerk", "local"].map(|user| (user.into(), "secret".into())).into());
+        authenticator.set_passwords(
+            ["app", "clerk", "local"].map(|user| (user.into(), "secret".into())).into(),
+        );
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let drain = CancellationToken::new();
-        let (service, handle) = Service::new(listener, Options { source, target, authenticator, recorder });
+        let (service, handle) =
+            Service::new(listener, Options { source, target, authenticator, recorder });
         handle.forward(Side::Source);
-        Ok(Proxy { handle, port, service: AbortOnDropHandle::new(tokio::spawn(service.run(drain.clone()))), drain })
+        Ok(Proxy {
+            handle,
+            port,
+            service: AbortOnDropHandle::new(tokio::spawn(service.run(drain.clone()))),
+            drain,
+        })
     }
 }
 
@@ -102,7 +117,12 @@ impl Proxy {
     }
 
     pub(super) fn hold(&self, policy: Policy) -> impl Future<Output = Result<Held>> + use<> {
-        let hold = self.handle.hold(Hold { cutover: 1, attempt: 1, policy, max_wait_ms: PATIENT.max_hold_ms });
+        let hold = self.handle.hold(Hold {
+            cutover: 1,
+            attempt: 1,
+            policy,
+            max_wait_ms: PATIENT.max_hold_ms,
+        });
         async { hold.await.map_err(|obstacles| anyhow!("the hold waits for {obstacles:?}")) }
     }
 
@@ -123,6 +143,8 @@ pub(super) async fn port(conn: &mut Conn) -> Result<u16> {
 /// Waits until `server` has so many connections that meet `condition`.
 pub(super) async fn connections(server: &Server, condition: &str, n_wanted: u64) -> Result<()> {
     let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE {condition}");
-    let is_met = async || Ok((value::<u64>(&mut server.root().await?, &sql).await? == n_wanted).then_some(()));
+    let is_met = async || {
+        Ok((value::<u64>(&mut server.root().await?, &sql).await? == n_wanted).then_some(()))
+    };
     wait::until(condition, LIMIT, is_met).await
 }

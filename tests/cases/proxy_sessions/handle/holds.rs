@@ -52,8 +52,11 @@ async fn transaction_finishes_first_and_newcomers_wait(servers: &Servers) -> Res
 }
 
 async fn transaction_may_wait_for_another_session(servers: &Servers) -> Result<()> {
-    for inner_sql in ["INSERT INTO notes VALUES ('inner')", "BEGIN; INSERT INTO notes VALUES ('inner'); COMMIT"] {
-        // The hold's patience is a share of its limit, so the limit is short, and a loaded machine repeats it.
+    for inner_sql in
+        ["INSERT INTO notes VALUES ('inner')", "BEGIN; INSERT INTO notes VALUES ('inner'); COMMIT"]
+    {
+        // The hold's patience is a share of its limit, so the limit is short, and a loaded machine
+        // repeats it.
         let completes = async || {
             let proxy = servers.proxy().await?;
             let mut outer = proxy.session("BEGIN; INSERT INTO notes VALUES ('outer')").await?;
@@ -89,10 +92,16 @@ async fn pinned_sessions_are_named_and_closed_only_on_request(servers: &Servers)
     let mut free = proxy.session("SELECT * FROM notes").await?;
     let census = proxy.survey().await;
     for (report, (_, reason)) in census.iter().zip(cases) {
-        assert!(report.obstacle.as_ref().is_some_and(|obstacle| obstacle.reason.contains(reason)), "{report:?}");
+        assert!(
+            report.obstacle.as_ref().is_some_and(|obstacle| obstacle.reason.contains(reason)),
+            "{report:?}"
+        );
         assert!(report.user == "app" && report.standby_connection.is_some(), "{report:?}");
     }
-    assert_eq!((&census[4].obstacle, &census[4].tables), (&None, &vec![("shop".into(), "notes".into())]));
+    assert_eq!(
+        (&census[4].obstacle, &census[4].tables),
+        (&None, &vec![("shop".into(), "notes".into())])
+    );
 
     assert!(proxy.hold(BRIEF).await.is_err());
     proxy.handle.forward(Side::Source);
@@ -113,26 +122,41 @@ async fn pinned_sessions_are_named_and_closed_only_on_request(servers: &Servers)
 async fn idle_transaction_moves_on_request(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut conn = proxy.session("BEGIN; SELECT * FROM notes").await?;
-    assert!(proxy.survey().await[0].obstacle.as_ref().is_some_and(|obstacle| obstacle.is_idle_transaction));
+    assert!(
+        proxy.survey().await[0]
+            .obstacle
+            .as_ref()
+            .is_some_and(|obstacle| obstacle.is_idle_transaction)
+    );
     proxy.hold(Policy { moves_idle_transactions: true, ..PATIENT }).await?;
     proxy.handle.forward(Side::Target);
     conn.query_drop("INSERT INTO notes VALUES ('undone'); ROLLBACK").await?;
     assert_eq!(notes(servers, "undone").await?, [0, 0]);
     // The former connection has released its metadata lock.
-    servers.source.execute(&["SET lock_wait_timeout = 60", "ALTER TABLE shop.notes COMMENT 'free'"]).await
+    servers
+        .source
+        .execute(&["SET lock_wait_timeout = 60", "ALTER TABLE shop.notes COMMENT 'free'"])
+        .await
 }
 
 async fn held_command_expires_unexecuted(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut busy = proxy.session("DO 1").await?;
     let mut idle = proxy.session("DO 1").await?;
-    proxy.handle.hold(Hold { cutover: 1, attempt: 1, policy: PATIENT, max_wait_ms: 50 }).await.unwrap();
+    proxy
+        .handle
+        .hold(Hold { cutover: 1, attempt: 1, policy: PATIENT, max_wait_ms: 50 })
+        .await
+        .unwrap();
     let error = busy.query_drop("INSERT INTO notes VALUES ('expired')").await.unwrap_err();
     assert!(error.to_string().contains("was not executed"), "{error}");
     let error = proxy.session("DO 1").await.unwrap_err();
     assert!(error.to_string().contains("which server is active"), "{error}");
     proxy.handle.forward(Side::Target);
-    assert_eq!((port(&mut idle).await?, notes(servers, "expired").await?), (servers.target.port(), [0, 0]));
+    assert_eq!(
+        (port(&mut idle).await?, notes(servers, "expired").await?),
+        (servers.target.port(), [0, 0])
+    );
     Ok(())
 }
 

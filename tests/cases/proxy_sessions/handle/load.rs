@@ -34,7 +34,10 @@ pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()>
             proxy.survey().await;
             proxy.hold(PATIENT).await?;
             let n_rows = active.number(count).await?;
-            ensure!(passive.number(count).await? == n_passive_rows, "a client has written after its hold");
+            ensure!(
+                passive.number(count).await? == n_passive_rows,
+                "a client has written after its hold"
+            );
             (side, active, passive, n_passive_rows) = (side.other(), passive, active, n_rows);
             proxy.handle.forward(side);
         }
@@ -43,7 +46,8 @@ pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()>
         Ok(())
     };
     let (acknowledged, ()) = tokio::try_join!(writers, cutovers)?;
-    let mut rows: Vec<(u32, u32)> = servers.source.root().await?.query("SELECT * FROM shop.orders").await?;
+    let mut rows: Vec<(u32, u32)> =
+        servers.source.root().await?.query("SELECT * FROM shop.orders").await?;
     rows.append(&mut servers.target.root().await?.query("SELECT * FROM shop.orders").await?);
     rows.sort_unstable();
     ensure!(rows == acknowledged.concat(), "the servers' rows are not the acknowledged ones");
@@ -51,8 +55,14 @@ pub(super) async fn no_write_is_lost_or_doubled(servers: &Servers) -> Result<()>
     Ok(())
 }
 
-/// Returns the acknowledged rows. Their numbers come from the session's state, where the client keeps its connection.
-async fn write(mut conn: Conn, opts: OptsBuilder, client: u32, stop: CancellationToken) -> Result<Vec<(u32, u32)>> {
+/// Returns the acknowledged rows. Their numbers come from the session's state, where the client
+/// keeps its connection.
+async fn write(
+    mut conn: Conn,
+    opts: OptsBuilder,
+    client: u32,
+    stop: CancellationToken,
+) -> Result<Vec<(u32, u32)>> {
     let mut rows = Vec::new();
     conn.query_drop(format!("SET @number = 0, autocommit = {}", u8::from(client % 3 != 2))).await?;
     for number in (1..).take_while(|_| !stop.is_cancelled()) {
@@ -85,7 +95,8 @@ pub(super) async fn slow_reader_slows_its_server(servers: &Servers) -> Result<()
         conns.push(conn);
     }
     connections(&servers.source, "user = 'app'", 0).await?;
-    let sent = "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'BYTES_SENT'";
+    let sent = "SELECT variable_value FROM information_schema.global_status \
+                WHERE variable_name = 'BYTES_SENT'";
     // Each result has 1 GB. The kernel's socket buffers take some of it.
     ensure!(servers.source.number(sent).await? < 200 << 20);
     proxy.session("DO 1").await.map(drop)
@@ -93,7 +104,8 @@ pub(super) async fn slow_reader_slows_its_server(servers: &Servers) -> Result<()
 
 pub(super) async fn idle_connections_move(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
-    let mut conns: Vec<_> = stream::iter(0..N_IDLE).map(|_| proxy.session("DO 1")).buffered(16).try_collect().await?;
+    let mut conns: Vec<_> =
+        stream::iter(0..N_IDLE).map(|_| proxy.session("DO 1")).buffered(16).try_collect().await?;
     proxy.handle.prepare(PATIENT);
     proxy.survey().await;
     assert_eq!(proxy.hold(PATIENT).await?.connections.len(), N_IDLE);
@@ -102,6 +114,9 @@ pub(super) async fn idle_connections_move(servers: &Servers) -> Result<()> {
         assert_eq!(port(conn).await?, servers.target.port());
     }
     drop(conns);
-    wait::until("no session", LIMIT, async || Ok((proxy.handle.counters().n_sessions == 0).then_some(()))).await?;
+    wait::until("no session", LIMIT, async || {
+        Ok((proxy.handle.counters().n_sessions == 0).then_some(()))
+    })
+    .await?;
     connections(&servers.source, "user = 'app'", 0).await
 }

@@ -1,7 +1,10 @@
-//! The mirror (`dm-proxy-mirror`): what it finds, and that it harms neither the target nor a client.
+//! The mirror (`dm-proxy-mirror`): what it finds, and that it harms neither the target nor a
+//! client.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_proto::proxy::{MirrorCatalog, MirrorDigest, MirrorObject, MirrorObjects, MirrorOrder, MirrorResult};
+use dm_proto::proxy::{
+    MirrorCatalog, MirrorDigest, MirrorObject, MirrorObjects, MirrorOrder, MirrorResult,
+};
 use dm_proxy_mirror::{Mirror, Tap};
 use dm_tests::{ServerKind, Version, wait};
 use mysql_async::{Conn, prelude::Queryable};
@@ -34,11 +37,19 @@ pub(super) async fn check_all(servers: &Servers, refused: &[&str]) -> Result<()>
 async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
     let trap = "CREATE FUNCTION shop.trap() RETURNS INT DETERMINISTIC \
                 BEGIN INSERT INTO shop.notes VALUES ('trap'); RETURN 1; END";
-    let mut attacks = vec!["SELECT trap()", "SET @a = shop.trap()", "SELECT * FROM trapped", "DO trap()"];
-    for server in [&servers.source, &servers.target].into_iter().filter(|server| server.version() != Version::TIDB) {
-        server.execute_as_root(&[trap, "CREATE VIEW shop.trapped AS SELECT shop.trap() AS n"]).await?;
+    let mut attacks =
+        vec!["SELECT trap()", "SET @a = shop.trap()", "SELECT * FROM trapped", "DO trap()"];
+    for server in [&servers.source, &servers.target]
+        .into_iter()
+        .filter(|server| server.version() != Version::TIDB)
+    {
+        server
+            .execute_as_root(&[trap, "CREATE VIEW shop.trapped AS SELECT shop.trap() AS n"])
+            .await?;
     }
-    let has_sequence = [&servers.source, &servers.target].iter().all(|server| server.kind() == ServerKind::MariaDb);
+    let has_sequence = [&servers.source, &servers.target]
+        .iter()
+        .all(|server| server.kind() == ServerKind::MariaDb);
     if has_sequence {
         for server in [&servers.source, &servers.target] {
             server.execute_as_root(&["CREATE SEQUENCE shop.numbers NOCACHE"]).await?;
@@ -92,12 +103,16 @@ async fn nothing_is_written_or_locked(servers: &Servers) -> Result<()> {
     connections(target, "user = 'app'", 0).await
 }
 
-async fn refusals_are_found_and_short_sessions_are_tried(servers: &Servers, refused: &[&str]) -> Result<()> {
+async fn refusals_are_found_and_short_sessions_are_tried(
+    servers: &Servers,
+    refused: &[&str],
+) -> Result<()> {
     servers.target.execute_as_root(&["REVOKE INSERT ON shop.* FROM clerk"]).await?;
     let mirrored = Mirrored::idle(servers).await?;
     let mut pooled = Conn::new(mirrored.proxy.opts(plain("clerk"))).await?;
     // The pool has configured its connection before the mirror begins.
-    let (sets, others): (Vec<&str>, Vec<&str>) = refused.iter().copied().partition(|sql| sql.starts_with("SET"));
+    let (sets, others): (Vec<&str>, Vec<&str>) =
+        refused.iter().copied().partition(|sql| sql.starts_with("SET"));
     for sql in sets {
         pooled.query_drop(sql).await?;
     }
@@ -117,10 +132,16 @@ async fn refusals_are_found_and_short_sessions_are_tried(servers: &Servers, refu
 
     let result = mirrored.settled().await?;
     let errors = &digest(&result, "INSERT INTO notes")?.errors;
-    ensure!(matches!(&errors[..], [error] if error.number == 1142 && error.user == "clerk"), "{result:#?}");
+    ensure!(
+        matches!(&errors[..], [error] if error.number == 1142 && error.user == "clerk"),
+        "{result:#?}"
+    );
     let n_refused = result.digests.iter().filter(|digest| !digest.errors.is_empty()).count();
     ensure!(n_refused == 1 + refused.len(), "{result:#?}");
-    ensure!(digest(&result, "WHERE number = ? LIMIT ?")?.calls >= 18 && result.dropped == 0, "{result:#?}");
+    ensure!(
+        digest(&result, "WHERE number = ? LIMIT ?")?.calls >= 18 && result.dropped == 0,
+        "{result:#?}"
+    );
     Ok(pooled.disconnect().await?)
 }
 
@@ -148,7 +169,10 @@ async fn slow_query_does_not_keep_ddl_waiting(servers: &Servers) -> Result<()> {
     let result = mirrored.finish().await?;
     let endless = digest(&result, "endless")?;
     ensure!(endless.timeouts > 0 && endless.errors.is_empty(), "{result:#?}");
-    ensure!(endless.source_plan.contains("select_type") && endless.target_plan.lines().count() > 4, "{result:#?}");
+    ensure!(
+        endless.source_plan.contains("select_type") && endless.target_plan.lines().count() > 4,
+        "{result:#?}"
+    );
     Ok(())
 }
 
@@ -165,7 +189,10 @@ async fn hanging_target_stops_no_client(servers: &Servers) -> Result<()> {
     let ended = || async { Ok(Some(mirrored.poll().await?).filter(|result| result.ended)) };
     let result = wait::until("the end of the mirror", LIMIT, ended).await?;
     servers.target.thaw()?;
-    ensure!(result.interruption == "a cutover has begun" && result.digests.is_empty(), "{result:#?}");
+    ensure!(
+        result.interruption == "a cutover has begun" && result.digests.is_empty(),
+        "{result:#?}"
+    );
     Ok(())
 }
 
@@ -196,7 +223,8 @@ impl Mirrored {
             let result = self.poll().await?;
             let n_tried: u64 = result.digests.iter().map(|digest| digest.calls).sum();
             let n_untried: u64 = result.gaps.iter().map(|gap| gap.calls).sum();
-            Ok((n_tried + n_untried + result.unrelated + result.dropped == result.statements).then_some(result))
+            Ok((n_tried + n_untried + result.unrelated + result.dropped == result.statements)
+                .then_some(result))
         })
         .await
     }
@@ -214,10 +242,15 @@ fn order() -> MirrorOrder {
         relations: vec![object("orders", None), object("notes", None), trapped],
         ..MirrorObjects::default()
     });
-    let catalog = MirrorCatalog { source: objects.clone(), target: objects, ..MirrorCatalog::default() };
+    let catalog =
+        MirrorCatalog { source: objects.clone(), target: objects, ..MirrorCatalog::default() };
     MirrorOrder { id: 1, percent: 100, catalog: Some(catalog), finish: false }
 }
 
 fn digest<'a>(result: &'a MirrorResult, part: &str) -> Result<&'a MirrorDigest> {
-    result.digests.iter().find(|digest| digest.text.contains(part)).with_context(|| format!("{part}: {result:#?}"))
+    result
+        .digests
+        .iter()
+        .find(|digest| digest.text.contains(part))
+        .with_context(|| format!("{part}: {result:#?}"))
 }

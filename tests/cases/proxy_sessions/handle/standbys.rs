@@ -36,7 +36,10 @@ async fn missing_account_is_named(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut conn = Conn::new(proxy.opts(tls("local"))).await?;
     let report = proxy.survey().await.remove(0);
-    assert!(report.user == "local" && report.login_error.is_some() && !report.is_locked, "{report:?}");
+    assert!(
+        report.user == "local" && report.login_error.is_some() && !report.is_locked,
+        "{report:?}"
+    );
     assert!(proxy.hold(BRIEF).await.is_err());
     proxy.handle.forward(Side::Source);
     servers.target.execute_as_root(&account).await?;
@@ -69,16 +72,27 @@ async fn a_move_back_passes_the_write_block(servers: &Servers) -> Result<()> {
     let proxy = servers.proxy().await?;
     let mut conns = vec![Conn::new(proxy.opts(tls("app"))).await?];
     proxy.move_to(Side::Target).await?;
-    servers.source.execute_as_root(&["ALTER USER app ACCOUNT LOCK", "SET GLOBAL read_only = 1"]).await?;
+    servers
+        .source
+        .execute_as_root(&["ALTER USER app ACCOUNT LOCK", "SET GLOBAL read_only = 1"])
+        .await?;
     conns.push(Conn::new(proxy.opts(tls("app"))).await?);
     let insert = "INSERT INTO notes VALUES (?)";
     for conn in &mut conns {
         conn.exec_drop(insert, ("there",)).await?;
     }
-    let census: Vec<_> = proxy.survey().await.into_iter().map(|report| (report.obstacle, report.is_locked)).collect();
+    let census: Vec<_> = proxy
+        .survey()
+        .await
+        .into_iter()
+        .map(|report| (report.obstacle, report.is_locked))
+        .collect();
     assert_eq!(census, [(None, false), (None, true)]);
     proxy.hold(PATIENT).await?;
-    servers.source.execute_as_root(&["ALTER USER app ACCOUNT UNLOCK", "SET GLOBAL read_only = 0"]).await?;
+    servers
+        .source
+        .execute_as_root(&["ALTER USER app ACCOUNT UNLOCK", "SET GLOBAL read_only = 0"])
+        .await?;
     proxy.handle.forward(Side::Source);
     for conn in &mut conns {
         conn.exec_drop(insert, ("back",)).await?;

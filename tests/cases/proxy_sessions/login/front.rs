@@ -3,7 +3,9 @@
 use std::{fs, sync::Arc};
 
 use anyhow::Result;
-use dm_proxy_sessions::login::{self, Authenticator, ClientTls, Comparison, Error, Identity, ServerTls, Stream};
+use dm_proxy_sessions::login::{
+    self, Authenticator, ClientTls, Comparison, Error, Identity, ServerTls, Stream,
+};
 use dm_tests::{
     certificates::{Authority, Signed},
     server::{Server, ServerOptions, Version},
@@ -23,7 +25,11 @@ use tokio_rustls::rustls::{
 const COM_CHANGE_USER: u8 = 0x11;
 
 pub(crate) fn plain(user: &str) -> OptsBuilder {
-    OptsBuilder::default().ip_or_hostname("127.0.0.1").prefer_socket(false).user(Some(user)).pass(Some("secret"))
+    OptsBuilder::default()
+        .ip_or_hostname("127.0.0.1")
+        .prefer_socket(false)
+        .user(Some(user))
+        .pass(Some("secret"))
 }
 
 pub(crate) fn tls(user: &str) -> OptsBuilder {
@@ -44,17 +50,22 @@ impl Certificates {
     }
 
     pub(crate) async fn start(&self, version: Version) -> Result<Server> {
-        let files = [("ca", &self.authority.ca()), ("cert", &self.signed.cert), ("key", &self.signed.key)];
+        let files =
+            [("ca", &self.authority.ca()), ("cert", &self.signed.cert), ("key", &self.signed.key)];
         let mut options = ServerOptions::default();
         if version == Version::TIDB {
             let config = self.folder.path().join("tidb.toml");
             fs::write(
                 &config,
-                files.map(|(name, path)| format!("security.ssl-{name}='{}'\n", path.display())).concat(),
+                files
+                    .map(|(name, path)| format!("security.ssl-{name}='{}'\n", path.display()))
+                    .concat(),
             )?;
             options.extra.push(format!("--config={}", config.display()));
         } else {
-            options.extra.extend(files.map(|(name, path)| format!("--ssl-{name}={}", path.display())));
+            options
+                .extra
+                .extend(files.map(|(name, path)| format!("--ssl-{name}={}", path.display())));
             options.extra.push("--loose-mysql-native-password=ON".into());
         }
         Server::start(version, options).await
@@ -66,7 +77,11 @@ impl Certificates {
         roots.add(CertificateDer::from_pem_file(self.authority.ca())?)?;
         let chain = vec![CertificateDer::from_pem_file(&self.signed.cert)?];
         let key = PrivateKeyDer::from_pem_file(&self.signed.key)?;
-        Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?))
+        Ok(Arc::new(
+            ClientConfig::builder()
+                .with_root_certificates(roots)
+                .with_client_auth_cert(chain, key)?,
+        ))
     }
 }
 
@@ -116,7 +131,12 @@ impl Front {
         let port = listener.local_addr()?.port();
         let login = tokio::spawn(async move {
             if let Some(target) = &target {
-                Comparison::start(front.authenticator.clone(), front.source.clone(), target.clone()).await;
+                Comparison::start(
+                    front.authenticator.clone(),
+                    front.source.clone(),
+                    target.clone(),
+                )
+                .await;
             }
             let (socket, _) = listener.accept().await.unwrap();
             let (client, mut server, identity) =
@@ -130,7 +150,12 @@ impl Front {
         Ok((port, login))
     }
 
-    async fn forward(self, mut client: Stream, mut server: Stream, mut identity: Identity) -> Result<()> {
+    async fn forward(
+        self,
+        mut client: Stream,
+        mut server: Stream,
+        mut identity: Identity,
+    ) -> Result<()> {
         let mut buffer = vec![0; 4096];
         loop {
             tokio::select! {
@@ -144,7 +169,9 @@ impl Front {
                     let mut payload = vec![0; u32::from_le_bytes(header) as usize & 0xff_ffff];
                     client.read_exact(&mut payload).await?;
                     if payload[0] == COM_CHANGE_USER {
-                        self.authenticator.change_user(&mut client, &mut server, &mut identity, &payload).await?;
+                        self.authenticator
+                            .change_user(&mut client, &mut server, &mut identity, &payload)
+                            .await?;
                     } else {
                         server.write_all(&[&header[..], &payload].concat()).await?;
                     }

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use dm_proxy_protocol::handshake::{
-    CapabilityFlags, ExtendedFlags, FAST_AUTH, FULL_AUTH, Greeting, HandshakeResponse, Plugin, Secret,
+    CapabilityFlags, ExtendedFlags, FAST_AUTH, FULL_AUTH, Greeting, HandshakeResponse, Plugin,
+    Secret,
 };
 use dm_proxy_sessions::login::{Error, Identity, ServerTls};
 use dm_tests::server::{Server, Version};
@@ -32,7 +33,8 @@ async fn greeted(
     let (port, login) = front.listen(None).await?;
     let mut socket = TcpStream::connect(("127.0.0.1", port)).await?;
     let greeting = Greeting::decode(&read(&mut socket).await?).unwrap();
-    let mut response = HandshakeResponse::placeholder(&greeting).repeat(&greeting, &Secret::Password("secret".into()));
+    let mut response = HandshakeResponse::placeholder(&greeting)
+        .repeat(&greeting, &Secret::Password("secret".into()));
     response.user = user.into();
     Ok((socket, response, login))
 }
@@ -54,11 +56,12 @@ pub(super) async fn client_without_rsa_is_asked_once(server: &Server) -> Result<
 async fn bad_clients_leave_no_interrupted_handshake_in_mariadb() -> Result<()> {
     let certificates = Certificates::new()?;
     let server = certificates.start(Version::MARIADB_10_11).await?;
-    let setup = ["CREATE USER app IDENTIFIED BY 'secret' REQUIRE SSL", "SET GLOBAL connect_timeout = 120"];
+    let setup =
+        ["CREATE USER app IDENTIFIED BY 'secret' REQUIRE SSL", "SET GLOBAL connect_timeout = 120"];
     server.execute_as_root(&setup).await?;
     let front = Front::new(&server, ServerTls::Preferred(certificates.client()?))?;
-    let sql =
-        "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'ACCESS_DENIED_ERRORS'";
+    let sql = "SELECT variable_value FROM information_schema.global_status \
+               WHERE variable_name = 'ACCESS_DENIED_ERRORS'";
     let n_denied = server.number(sql).await?;
     let (_silent, _, timed_out) = greeted(&front, "app").await?;
 
@@ -113,7 +116,14 @@ async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<(
         (&[&greeting[..30]], "invalid packet"),
         (&[greeting, b"\0"], "invalid packet"),
         (&[greeting, b"\xfemysql_native_password\0short"], "invalid packet"),
-        (&[greeting, FULL_AUTH, b"\x01-----BEGIN PUBLIC KEY-----\nMA==\n-----END PUBLIC KEY-----\n"], "invalid packet"),
+        (
+            &[
+                greeting,
+                FULL_AUTH,
+                b"\x01-----BEGIN PUBLIC KEY-----\nMA==\n-----END PUBLIC KEY-----\n",
+            ],
+            "invalid packet",
+        ),
         (&[&[greeting][..], &[FAST_AUTH; 100]].concat(), "invalid packet"),
         (&[greeting, b"\xfemysql_clear_password\0"], "does not offer TLS"),
     ];
@@ -123,17 +133,21 @@ async fn bad_server_gives_the_client_an_error_and_gets_no_password() -> Result<(
         let server = async {
             let (mut socket, _) = listener.accept().await?;
             let mut received = Vec::new();
-            socket.write_all(&script.iter().flat_map(|packet| frame(0, packet)).collect::<Vec<_>>()).await?;
+            socket
+                .write_all(&script.iter().flat_map(|packet| frame(0, packet)).collect::<Vec<_>>())
+                .await?;
             socket.shutdown().await?;
             let _may_be_reset = socket.read_to_end(&mut received).await;
             io::Result::Ok(received)
         };
-        let (result, received) = tokio::join!(front.stay(tls("app").enable_cleartext_plugin(true)), server);
+        let (result, received) =
+            tokio::join!(front.stay(tls("app").enable_cleartext_plugin(true)), server);
         let error = result.unwrap_err().to_string();
         assert!(error.contains(expected), "{script:?}: {error}");
         assert!(!String::from_utf8_lossy(&received?).contains("secret"));
     }
-    let unreachable = Front::at(1, ServerTls::Off)?.stay(plain("app")).await.unwrap_err().to_string();
+    let unreachable =
+        Front::at(1, ServerTls::Off)?.stay(plain("app")).await.unwrap_err().to_string();
     assert!(unreachable.contains("dm-proxy: the connection to the server failed"), "{unreachable}");
     Ok(())
 }

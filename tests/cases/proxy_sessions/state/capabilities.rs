@@ -63,21 +63,34 @@ fn extended_metadata_keeps_its_format(ports: [u16; 2], capabilities: u32) -> Res
         b"\x03SELECT 1 a; SELECT 2 b",
     ];
     for command in commands {
-        ensure!(extended_metadata(&client.run(command)?)? == ["", ""], "{}", command.escape_ascii());
+        ensure!(
+            extended_metadata(&client.run(command)?)? == ["", ""],
+            "{}",
+            command.escape_ascii()
+        );
     }
-    ensure!(extended_metadata(&client.run(b"\x17\x01\0\0\0\0\x01\0\0\0\0\x01\x01\0\x09")?)? == [""]);
+    ensure!(
+        extended_metadata(&client.run(b"\x17\x01\0\0\0\0\x01\0\0\0\0\x01\x01\0\x09")?)? == [""]
+    );
     ensure!(describe(&client.run(b"\x03SELECT @a + 1 v")?).ends_with("v \\x018"));
     Ok(())
 }
 
 fn a_bulk_execution_keeps_its_types(ports: [u16; 2]) -> Result<()> {
-    let mut client = Client::connect_extended(ports, "app", 0, ExtendedFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS)?;
+    let mut client = Client::connect_extended(
+        ports,
+        "app",
+        0,
+        ExtendedFlags::MARIADB_CLIENT_STMT_BULK_OPERATIONS,
+    )?;
     client.run(b"\x16INSERT INTO one.t VALUES (?, 'bulk')")?;
     // Two rows of one TINYINT, first with its type, and then without.
     client.run(b"\xfa\x01\0\0\0\x80\0\x01\0\0\x0b\0\x0c")?;
     let mut client = moved(client)?;
     client.run(b"\xfa\x01\0\0\0\0\0\0\x0d\0\x0e")?;
-    let ids = describe(&client.run(b"\x03SELECT GROUP_CONCAT(id ORDER BY id) v FROM one.t WHERE name = 'bulk'")?);
+    let ids = describe(
+        &client.run(b"\x03SELECT GROUP_CONCAT(id ORDER BY id) v FROM one.t WHERE name = 'bulk'")?,
+    );
     client.run(b"\x03DELETE FROM one.t WHERE name = 'bulk'")?;
     ensure!(ids.ends_with("11,12,13,14"), "{ids}");
     Ok(())
@@ -89,7 +102,8 @@ fn attributes_hide_neither_text_nor_types(ports: [u16; 2]) -> Result<()> {
     client.run(b"\x03\x01\x01\0\x01\xfe\0\x01a\x01'SET @kept = 7")?;
     client.run(b"\x16SELECT CONCAT(? + 0, @kept) v")?;
     // The parameter 5 and an attribute, with their types. Then only the parameter 6.
-    let before = describe(&client.run(b"\x17\x01\0\0\0\0\x01\0\0\0\x02\0\x01\x01\0\0\xfe\0\x01a\x05\x01z")?);
+    let before =
+        describe(&client.run(b"\x17\x01\0\0\0\0\x01\0\0\0\x02\0\x01\x01\0\0\xfe\0\x01a\x05\x01z")?);
     let after = describe(&moved(client)?.run(b"\x17\x01\0\0\0\0\x01\0\0\0\x01\0\0\x06")?);
     ensure!(before.ends_with("57") && after.ends_with("67"), "{before}; {after}");
     Ok(())

@@ -1,4 +1,5 @@
-//! A client that sends raw commands through a `SessionTracker`, so that a test decides when the session moves.
+//! A client that sends raw commands through a `SessionTracker`, so that a test decides when the
+//! session moves.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -6,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dm_proxy_protocol::handshake::ExtendedFlags;
-use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Pin, Programs, SessionTracker, Standby, Step};
+use dm_proxy_protocol::{
+    Dialect, Error, IdleTransactions, Link, Pin, Programs, SessionTracker, Standby, Step,
+};
 use futures::FutureExt;
 
 pub(super) const DEPRECATE_EOF: u32 = 1 << 24;
@@ -31,7 +34,12 @@ impl Link for Socket {
 
 impl Socket {
     /// The account has no password.
-    fn log_in(port: u16, user: &str, capabilities: u32, extended: ExtendedFlags) -> Result<(Self, Dialect)> {
+    fn log_in(
+        port: u16,
+        user: &str,
+        capabilities: u32,
+        extended: ExtendedFlags,
+    ) -> Result<(Self, Dialect)> {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(120)))?;
@@ -104,7 +112,8 @@ impl Client {
         while !self.session.is_idle() {
             let mut received = Vec::new();
             ensure!(finish(socket.receive(&mut received))? > 0, "the server closed the connection");
-            let (front, last) = received.split_last_mut().map(|(last, front)| (front, last)).unwrap();
+            let (front, last) =
+                received.split_last_mut().map(|(last, front)| (front, last)).unwrap();
             response.extend_from_slice(&self.session.on_server(front)?);
             ensure!(!self.session.is_idle(), "the session is idle before the response has ended");
             response.extend_from_slice(&self.session.on_server(std::slice::from_mut(last))?);
@@ -113,7 +122,10 @@ impl Client {
         let mut packets = Vec::new();
         while !rest.is_empty() {
             let (sequence, packet) = read_packet(&mut rest)?;
-            ensure!(sequence == (payload.len() / MAX_PAYLOAD_BYTES + 1 + packets.len()) as u8, "packets out of order");
+            ensure!(
+                sequence == (payload.len() / MAX_PAYLOAD_BYTES + 1 + packets.len()) as u8,
+                "packets out of order"
+            );
             packets.push(packet);
         }
         Ok(packets)
@@ -121,8 +133,11 @@ impl Client {
 
     /// Captures and restores the session, as a dry run and a hold do.
     pub(super) fn hold(&mut self, programs: &Programs) -> Result<Option<Pin>> {
-        let snapshot = finish(self.session.capture(&mut self.sockets[0], programs, IdleTransactions::Move));
-        match snapshot.and_then(|snapshot| finish(self.standby.restore(&mut self.sockets[1], &snapshot))) {
+        let snapshot =
+            finish(self.session.capture(&mut self.sockets[0], programs, IdleTransactions::Move));
+        match snapshot
+            .and_then(|snapshot| finish(self.standby.restore(&mut self.sockets[1], &snapshot)))
+        {
             Ok(()) => Ok(None),
             Err(Error::Pinned(pin)) => Ok(Some(pin)),
             Err(error) => Err(error.into()),

@@ -1,4 +1,5 @@
-//! Moves that a story cannot express: they need a second client, many commands, or an answer that differs.
+//! Moves that a story cannot express: they need a second client, many commands, or an answer that
+//! differs.
 
 use anyhow::{Result, ensure};
 use dm_proxy_protocol::{Dialect, Pin, Programs};
@@ -13,7 +14,8 @@ pub(super) fn check_all(ports: [u16; 2]) -> Result<()> {
     what_is_lost_gives_an_error(ports)
 }
 
-/// Only the source has the `init_connect` that `programs` describes. The move back uses a connection that was reset.
+/// Only the source has the `init_connect` that `programs` describes. The move back uses a
+/// connection that was reset.
 pub(super) fn state_of_the_login_returns(ports: [u16; 2], programs: &Programs) -> Result<()> {
     /// Node's mysql2 sets it by default.
     const IGNORE_SPACE: u32 = 1 << 8;
@@ -22,7 +24,10 @@ pub(super) fn state_of_the_login_returns(ports: [u16; 2], programs: &Programs) -
         let pin = client.hold(programs)?;
         ensure!(pin.is_none(), "{pin:?}");
         client = client.switch()?;
-        let state = query(&mut client, "SELECT CONCAT_WS(' ', @@time_zone, @tenant, COUNT (*)) s FROM one.t")?;
+        let state = query(
+            &mut client,
+            "SELECT CONCAT_WS(' ', @@time_zone, @tenant, COUNT (*)) s FROM one.t",
+        )?;
         ensure!(state.ends_with("+05:00 7 1"), "{state}");
     }
     Ok(())
@@ -52,8 +57,9 @@ fn released_locks_are_forgotten(ports: [u16; 2]) -> Result<()> {
     query(&mut client, "DO GET_LOCK('kept', 60)")?;
     // More names than a session keeps.
     for batch in 0..42 {
-        let locks: String =
-            (0..100).map(|n| format!(", GET_LOCK('{batch}.{n}', 0), RELEASE_LOCK('{batch}.{n}')")).collect();
+        let locks: String = (0..100)
+            .map(|n| format!(", GET_LOCK('{batch}.{n}', 0), RELEASE_LOCK('{batch}.{n}')"))
+            .collect();
         query(&mut client, &format!("DO 0{locks}"))?;
     }
     ensure!(client.hold(&Programs::default())? == Some(Pin::UserLock));
@@ -86,7 +92,10 @@ fn what_is_lost_gives_an_error(ports: [u16; 2]) -> Result<()> {
             query(&mut client, before)?;
             ensure!(client.hold(&Programs::default())?.is_none());
             let answer = client.switch()?.run(&[b"\x03", after.as_bytes()].concat())?;
-            ensure!(String::from_utf8_lossy(&answer[0]).contains("dm-proxy could not keep"), "{after}");
+            ensure!(
+                String::from_utf8_lossy(&answer[0]).contains("dm-proxy could not keep"),
+                "{after}"
+            );
         }
     }
     Ok(())

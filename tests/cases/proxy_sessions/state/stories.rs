@@ -19,14 +19,24 @@ enum Schedule {
 
 pub(super) fn play_all(ports: [u16; 2], programs: &Programs) -> Result<()> {
     let [from, to] = Client::connect(ports, "app", 0)?.dialects;
-    let facts = [format!("from-{from:?}"), format!("to-{to:?}"), (if from == to { "alike" } else { "" }).to_owned()];
+    let facts = [
+        format!("from-{from:?}"),
+        format!("to-{to:?}"),
+        (if from == to { "alike" } else { "" }).to_owned(),
+    ];
     let mut failures = Vec::new();
     for story in include_str!("stories.txt").split("\n\n").skip(1) {
         let lines: Vec<_> = story.lines().collect();
         let (title, conditions) = lines[0].split_once(" | ").unwrap_or((lines[0], ""));
-        let holds = |condition: &str| facts.contains(&condition.replace('!', "")) != condition.starts_with('!');
+        let holds = |condition: &str| {
+            facts.contains(&condition.replace('!', "")) != condition.starts_with('!')
+        };
         if conditions.split_whitespace().all(holds) {
-            failures.extend(compare(ports, programs, &lines[1..], to).err().map(|error| format!("{title}: {error:#}")));
+            failures.extend(
+                compare(ports, programs, &lines[1..], to)
+                    .err()
+                    .map(|error| format!("{title}: {error:#}")),
+            );
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -41,10 +51,16 @@ fn compare(ports: [u16; 2], programs: &Programs, lines: &[&str], to: Dialect) ->
         schedules.extend((0..lines.len() - 1).map(Schedule::MoveAfter));
         schedules.extend((to != Dialect::TiDb).then_some(Schedule::BackAndForth));
     }
-    for (schedule, capabilities) in schedules.into_iter().zip([DEPRECATE_EOF, 0].into_iter().cycle()) {
-        let answers = play(ports, programs, lines, schedule, capabilities).with_context(|| format!("{schedule:?}"))?;
+    for (schedule, capabilities) in
+        schedules.into_iter().zip([DEPRECATE_EOF, 0].into_iter().cycle())
+    {
+        let answers = play(ports, programs, lines, schedule, capabilities)
+            .with_context(|| format!("{schedule:?}"))?;
         for ((line, answer), expected) in lines.iter().zip(&answers).zip(&expected) {
-            ensure!(answer == expected, "{schedule:?}: `{line}` gave\n  {answer}\ninstead of\n  {expected}");
+            ensure!(
+                answer == expected,
+                "{schedule:?}: `{line}` gave\n  {answer}\ninstead of\n  {expected}"
+            );
         }
     }
     Ok(())
@@ -62,7 +78,8 @@ fn play(
     let mut answers = Vec::new();
     for (line_idx, line) in lines.iter().enumerate() {
         let (line, expected_pin) = line.split_once(" => ").unwrap_or((line, ""));
-        let packets = client.run(&encode(line.trim_start_matches('!'))?).context(line.to_owned())?;
+        let packets =
+            client.run(&encode(line.trim_start_matches('!'))?).context(line.to_owned())?;
         let error = packets.last().filter(|packet| packet.starts_with(&[0xff]));
         ensure!(
             error.is_some() == line.starts_with('!'),
@@ -83,9 +100,14 @@ fn play(
         };
         match holds.then(|| client.hold(programs)).transpose()? {
             Some(Some(pin)) => {
-                ensure!(!expected_pin.is_empty() && pin.to_string().contains(expected_pin), "after `{line}`: {pin}")
+                ensure!(
+                    !expected_pin.is_empty() && pin.to_string().contains(expected_pin),
+                    "after `{line}`: {pin}"
+                )
             }
-            Some(None) if !expected_pin.is_empty() => bail!("after `{line}`, the session would move"),
+            Some(None) if !expected_pin.is_empty() => {
+                bail!("after `{line}`, the session would move")
+            }
             Some(None) if moves => client = client.switch()?,
             _ => {}
         }
@@ -96,7 +118,9 @@ fn play(
 fn encode(line: &str) -> Result<Vec<u8>> {
     let (verb, argument) = line.split_once(' ').unwrap_or((line, ""));
     let id = argument.parse().unwrap_or(1u32).to_le_bytes();
-    let execute = |flags: u8, parameters: &[u8]| [&[0x17][..], &id, &[flags, 1, 0, 0, 0], parameters].concat();
+    let execute = |flags: u8, parameters: &[u8]| {
+        [&[0x17][..], &id, &[flags, 1, 0, 0, 0], parameters].concat()
+    };
     Ok(match verb {
         "\\use" => [b"\x02", argument.as_bytes()].concat(),
         // Each character stands for the byte with its number.
@@ -115,7 +139,10 @@ fn encode(line: &str) -> Result<Vec<u8>> {
         "\\cursor" => execute(1, &[]),
         "\\fetch" => [&[0x1c][..], &id, &[2, 0, 0, 0]].concat(),
         "\\close" => [&[0x19][..], &id].concat(),
-        "\\raw" => argument.split(' ').map(|byte| u8::from_str_radix(byte, 16)).collect::<Result<_, _>>()?,
+        "\\raw" => argument
+            .split(' ')
+            .map(|byte| u8::from_str_radix(byte, 16))
+            .collect::<Result<_, _>>()?,
         _ => [b"\x03", line.as_bytes()].concat(),
     })
 }

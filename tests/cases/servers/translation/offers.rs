@@ -1,7 +1,8 @@
-//! With `auto-table-copy: false`, an ALTER that may give the target other rows stops the task, and each command that its
-//! error offers works.
+//! With `auto-table-copy: false`, an ALTER that may give the target other rows stops the task, and
+//! each command that its error offers works.
 //!
-//! The forms take turns with the offered ways. Into TiDB, or with `DM_WAYS=all`, each form takes each way.
+//! The forms take turns with the offered ways. Into TiDB, or with `DM_WAYS=all`, each form takes
+//! each way.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_model::TableName;
@@ -41,9 +42,9 @@ async fn try_all(source: Version, target: Version) -> Result<()> {
     let mut failures = Vec::new();
     let takes_all = target == Version::TIDB || std::env::var("DM_WAYS").is_ok_and(|it| it == "all");
     let lines = forms::parse(&[include_str!("doubts.txt")]).into_iter().map(|form| form.line);
-    for line in
-        lines.filter(|line| source == Version::MARIADB_10_11 || !(line.contains("IGNORE") || line.contains("UUID()")))
-    {
+    for line in lines.filter(|line| {
+        source == Version::MARIADB_10_11 || !(line.contains("IGNORE") || line.contains("UUID()"))
+    }) {
         // The first error tells how many ways there are.
         let form = Form::parse(line, "t");
         let mut n_taken = 0;
@@ -52,8 +53,11 @@ async fn try_all(source: Version, target: Version) -> Result<()> {
             n_schemas += 1;
             let schema = format!("s{n_schemas}");
             let way = n_ways + n_taken;
-            (run, n_offered) = Box::pin(go_through(&pair, run, &form, &schema, way)).await.context(line)?;
-            if let Err(error) = contents::same((&pair.source, &schema), (&pair.target, &schema)).await {
+            (run, n_offered) =
+                Box::pin(go_through(&pair, run, &form, &schema, way)).await.context(line)?;
+            if let Err(error) =
+                contents::same((&pair.source, &schema), (&pair.target, &schema)).await
+            {
                 failures.push(format!("{line}, in {schema}: {error:#}"));
             }
             n_taken += 1;
@@ -63,15 +67,27 @@ async fn try_all(source: Version, target: Version) -> Result<()> {
         }
         (n_stopped, n_ways) = (n_stopped + n_offered.min(1), n_ways + n_offered.min(n_taken));
     }
-    println!("{source} to {target}: {n_stopped} forms stop the task, {n_ways} offered ways were taken");
+    println!(
+        "{source} to {target}: {n_stopped} forms stop the task, {n_ways} offered ways were taken"
+    );
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     run.drain().await
 }
 
-/// Replicates the form and a later change. Returns how many ways the error has offered; 0 without an error.
-async fn go_through(pair: &Pair, run: Run, form: &Form, schema: &str, way: usize) -> Result<(Run, usize)> {
+/// Replicates the form and a later change. Returns how many ways the error has offered; 0 without
+/// an error.
+async fn go_through(
+    pair: &Pair,
+    run: Run,
+    form: &Form,
+    schema: &str,
+    way: usize,
+) -> Result<(Run, usize)> {
     let mut conn = pair.source.session().await?;
-    conn.query_drop(format!("CREATE DATABASE {schema} COLLATE {COLLATION}; USE {schema}; SET sql_mode = ''")).await?;
+    conn.query_drop(format!(
+        "CREATE DATABASE {schema} COLLATE {COLLATION}; USE {schema}; SET sql_mode = ''"
+    ))
+    .await?;
     for sql in &form.statements {
         conn.query_drop(sql).await?;
     }
@@ -85,8 +101,12 @@ async fn go_through(pair: &Pair, run: Run, form: &Form, schema: &str, way: usize
     let failure = run.failure().await?;
     let report = &failure.report;
     let position = failure.ddl_at.clone().with_context(|| failure.report.to_string())?;
-    let names_manual = report.message.contains("TiDB cannot") && report.message.contains("https://docs.pingcap.com/");
-    ensure!(report.code == 60501 && (names_manual || pair.target.version() != Version::TIDB), "{report}");
+    let names_manual = report.message.contains("TiDB cannot")
+        && report.message.contains("https://docs.pingcap.com/");
+    ensure!(
+        report.code == 60501 && (names_manual || pair.target.version() != Version::TIDB),
+        "{report}"
+    );
     ensure!(report.workaround.contains("dmctl binlog replace <task> '"), "{report}");
     let ways: Vec<&str> = report.workaround.split(" ; or ").collect();
     let (words, commands) = ways[way % ways.len()].split_once(": dmctl ").context("a command")?;
@@ -99,7 +119,9 @@ async fn go_through(pair: &Pair, run: Run, form: &Form, schema: &str, way: usize
         if name == "table copy" {
             copies.push(argument.rsplit('`').nth(1).context("a table")?.to_owned());
         } else {
-            let kind = OperatorKind::Replace(dm_ddl::statements(&argument).into_iter().map(str::to_owned).collect());
+            let kind = OperatorKind::Replace(
+                dm_ddl::statements(&argument).into_iter().map(str::to_owned).collect(),
+            );
             operators.push(Operator { id: 1, kind, position: position.clone() });
         }
     }
@@ -107,7 +129,10 @@ async fn go_through(pair: &Pair, run: Run, form: &Form, schema: &str, way: usize
         // Who forgets the copy gets an error, or has no table at all.
         let run = pair.spawn_with(operators.clone()).await?;
         let _settled_or_stopped = pair.settle(&run).await;
-        ensure!(contents::tables(&pair.target, schema).await?.is_empty(), "a table is there without its copy");
+        ensure!(
+            contents::tables(&pair.target, schema).await?.is_empty(),
+            "a table is there without its copy"
+        );
         if !run.ended.is_finished() {
             run.drain().await?;
         }

@@ -1,11 +1,13 @@
-//! The verdicts of a real TiDB, for machines without one. A recording has the capabilities of both servers, and for each
-//! form the verdict and the statements that TiDB got. If the current translation gives other statements, no TiDB has
-//! seen them.
+//! The verdicts of a real TiDB, for machines without one. A recording has the capabilities of both
+//! servers, and for each form the verdict and the statements that TiDB got. If the current
+//! translation gives other statements, no TiDB has seen them.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_ddl::{CharsetDefaults, ParseContext, Treatment, pieces, table::SchemaDefaults, tracker::Tracker};
+use dm_ddl::{
+    CharsetDefaults, ParseContext, Treatment, pieces, table::SchemaDefaults, tracker::Tracker,
+};
 use dm_tests::Version;
 use dm_translate::{CollationPolicy, Servers, Subject, Translation, Translator};
 
@@ -24,17 +26,23 @@ pub(super) fn translate(
 ) -> Result<Vec<Result<Translation, String>>> {
     let capabilities = &translator.servers.source;
     let version = ParseContext::version_number(source.number);
-    let context = ParseContext { flavor: capabilities.product.flavor(), version, ..ParseContext::default() };
-    let defaults = CharsetDefaults { server: None, utf8mb4: capabilities.charsets.get("utf8mb4").cloned() };
+    let context =
+        ParseContext { flavor: capabilities.product.flavor(), version, ..ParseContext::default() };
+    let defaults =
+        CharsetDefaults { server: None, utf8mb4: capabilities.charsets.get("utf8mb4").cloned() };
     let schema = SchemaDefaults { charset: None, collation: Some(COLLATION.to_owned()) };
     let mut tracker = Tracker::new(true);
     let mut all = Vec::new();
     for sql in &form.statements {
-        for piece in pieces(sql, &context, "d")?.iter().filter(|it| it.kind().treatment() == Treatment::Ddl) {
+        for piece in
+            pieces(sql, &context, "d")?.iter().filter(|it| it.kind().treatment() == Treatment::Ddl)
+        {
             let piece = piece.with_charsets(&defaults, Some(&schema))?;
             let before = piece.target().and_then(|table| tracker.table(&table));
             all.push(
-                translator.translate(&piece, Subject { before, ..Subject::default() }).map_err(|it| it.to_string()),
+                translator
+                    .translate(&piece, Subject { before, ..Subject::default() })
+                    .map_err(|it| it.to_string()),
             );
             tracker.apply(&piece);
         }
@@ -47,7 +55,11 @@ fn path(source: Version) -> PathBuf {
 }
 
 /// `verdicts`: by the line of the form, for those that the source takes.
-fn print(translator: &Translator, source: Version, verdicts: &BTreeMap<&str, String>) -> Result<String> {
+fn print(
+    translator: &Translator,
+    source: Version,
+    verdicts: &BTreeMap<&str, String>,
+) -> Result<String> {
     let Servers { source: from, target: to } = &translator.servers;
     let mut text = format!("{}\n{}\n", serde_json::to_string(from)?, serde_json::to_string(to)?);
     for Form { line, .. } in forms::parse(&[forms::DIALECTS, forms::ALTERS]) {
@@ -57,7 +69,9 @@ fn print(translator: &Translator, source: Version, verdicts: &BTreeMap<&str, Str
         };
         writeln!(text, "\n{line}\n  verdict: {verdict}")?;
         let is_ordinary = !line.contains('|');
-        for translation in translate(translator, source, &Form::parse(line, "t"))?.into_iter().skip(is_ordinary.into())
+        for translation in translate(translator, source, &Form::parse(line, "t"))?
+            .into_iter()
+            .skip(is_ordinary.into())
         {
             let Translation { steps, warnings } = translation.unwrap_or_default();
             for step in steps {
@@ -74,7 +88,11 @@ fn print(translator: &Translator, source: Version, verdicts: &BTreeMap<&str, Str
     Ok(text)
 }
 
-pub(super) fn write(translator: &Translator, source: Version, verdicts: &BTreeMap<&str, String>) -> Result<()> {
+pub(super) fn write(
+    translator: &Translator,
+    source: Version,
+    verdicts: &BTreeMap<&str, String>,
+) -> Result<()> {
     Ok(fs::write(path(source), print(translator, source, verdicts)?)?)
 }
 
@@ -82,7 +100,10 @@ pub(super) fn write(translator: &Translator, source: Version, verdicts: &BTreeMa
 pub(crate) fn recorded_servers(source: Version) -> Result<Servers> {
     let text = fs::read_to_string(path(source))?;
     let mut lines = text.lines().map(serde_json::from_str);
-    Ok(Servers { source: lines.next().context("the source")??, target: lines.next().context("the target")?? })
+    Ok(Servers {
+        source: lines.next().context("the source")??,
+        target: lines.next().context("the target")??,
+    })
 }
 
 #[test]
@@ -96,13 +117,19 @@ fn tidb_gets_the_statements_that_a_real_one_has_taken() -> Result<()> {
             table_ids: Default::default(),
         };
         let entries = recorded.split("\n\n").filter_map(|entry| entry.split_once("\n  verdict: "));
-        let verdicts = entries.filter_map(|(line, rest)| Some((line, rest.lines().next()?.to_owned()))).collect();
+        let verdicts = entries
+            .filter_map(|(line, rest)| Some((line, rest.lines().next()?.to_owned())))
+            .collect();
         let today = print(&translator, source, &verdicts)?;
-        let (old, new) =
-            recorded.split("\n\n").zip(today.split("\n\n")).find(|(old, new)| old != new).unwrap_or_default();
+        let (old, new) = recorded
+            .split("\n\n")
+            .zip(today.split("\n\n"))
+            .find(|(old, new)| old != new)
+            .unwrap_or_default();
         ensure!(
             recorded == today,
-            "from {source}, recorded:\n{old}\ntoday:\n{new}\nRun `translation` with a TiDB and DM_RECORD=1."
+            "from {source}, recorded:\n{old}\ntoday:\n{new}\n\
+             Run `translation` with a TiDB and DM_RECORD=1."
         );
     }
     Ok(())

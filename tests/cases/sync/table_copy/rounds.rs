@@ -7,7 +7,9 @@ use dm_subtask::{
 };
 use dm_tests::ServerKind;
 
-use super::{command, fill, hold, same, script, until_back, until_number, until_reason, while_writing};
+use super::{
+    command, fill, hold, same, script, until_back, until_number, until_reason, while_writing,
+};
 use crate::sync::{
     fixture::{Bench, Run},
     on_pairs,
@@ -22,8 +24,10 @@ const LONG: &str = "1h";
 fn configure(bench: &mut Bench, view_age: &str, ignored: &str) {
     bench.sections = format!(
         "mydumpers: {{d: {{rows: 250, threads: 2, max-view-age: {view_age}}}}}\n\
-         routes: {{u: {{schema-pattern: app, table-pattern: \"u_*\", target-schema: app, target-table: u}}}}\n\
-         block-allow-list: {{b: {{do-dbs: [app], ignore-tables: [{{db-name: app, tbl-name: {ignored}}}]}}}}"
+         routes: {{u: {{schema-pattern: app, table-pattern: \"u_*\", target-schema: app, \
+         target-table: u}}}}\n\
+         block-allow-list: {{b: {{do-dbs: [app], ignore-tables: [{{db-name: app, \
+         tbl-name: {ignored}}}]}}}}"
     );
 }
 
@@ -35,7 +39,8 @@ async fn prepare(bench: &mut Bench, tables: &[&str], more: &str) -> Result<()> {
         script(&bench.source, &format!("{create}; {}; ANALYZE TABLE {table}", fill(table))).await?;
     }
     script(&bench.source, more).await?;
-    (bench.mode, bench.instance) = ("all", "block-allow-list: b, route-rules: [u], mydumper-config-name: d".to_owned());
+    (bench.mode, bench.instance) =
+        ("all", "block-allow-list: b, route-rules: [u], mydumper-config-name: d".to_owned());
     configure(bench, LONG, "added");
     bench.begin().await?.drain().await?;
     configure(bench, SHORT, "none");
@@ -45,7 +50,12 @@ async fn prepare(bench: &mut Bench, tables: &[&str], more: &str) -> Result<()> {
 /// Waits until the table is unfinished, and has rows from at least so many binlog positions.
 async fn until_partial(bench: &Bench, table: &str, n_views: u32) -> Result<()> {
     let condition = format!("COUNT(DISTINCT snap_off) >= {n_views} AND COUNT(snap_off) < COUNT(*)");
-    until_number(&bench.target, &format!("SELECT {condition} FROM {CHUNKS} WHERE src_table = '{table}'"), 1).await
+    until_number(
+        &bench.target,
+        &format!("SELECT {condition} FROM {CHUNKS} WHERE src_table = '{table}'"),
+        1,
+    )
+    .await
 }
 
 async fn suspend_midway(bench: &Bench, run: &Run, table: &str, action: TableAction) -> Result<()> {
@@ -65,27 +75,30 @@ async fn copy_with_a_crash(bench: &mut Bench, table: &str, writes: &str) -> Resu
     let lock = hold(&bench.target, &format!("SELECT 1 FROM {CHUNKS} LOCK IN SHARE MODE")).await?;
     let finish = async {
         let run = bench.begin().await?;
-        let n_waiting =
-            "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'REPLACE%dm_snapshot_chunk%'";
+        let n_waiting = "SELECT COUNT(*) FROM information_schema.processlist \
+                         WHERE info LIKE 'REPLACE%dm_snapshot_chunk%'";
         until_number(&bench.target, n_waiting, 2).await?;
         script(&bench.source, "INSERT INTO other VALUES (1)").await?;
         until_number(&bench.target, "SELECT COUNT(*) FROM app.other", 1).await?;
         lock.disconnect().await?;
         until_back(&run).await.map(|()| run)
     };
-    let run = while_writing(&bench.source, &writes.replace('#', "(# + 50000)"), Box::pin(finish)).await?;
-    let n_owners = format!("SELECT COUNT(DISTINCT epoch) FROM {CHUNKS} WHERE src_table = '{table}'");
+    let run =
+        while_writing(&bench.source, &writes.replace('#', "(# + 50000)"), Box::pin(finish)).await?;
+    let n_owners =
+        format!("SELECT COUNT(DISTINCT epoch) FROM {CHUNKS} WHERE src_table = '{table}'");
     ensure!(bench.number_on_target(&n_owners).await? == 2, "the copy began again");
     Ok(run)
 }
 
 async fn a_parent_and_its_child_resume_after_a_crash(mut bench: Bench) -> Result<()> {
-    let key = "UPDATE child SET v = 10241 - id; \
-               ALTER TABLE child ADD FOREIGN KEY (v) REFERENCES a (id) ON DELETE CASCADE ON UPDATE CASCADE";
+    let key = "UPDATE child SET v = 10241 - id; ALTER TABLE child ADD FOREIGN KEY (v) \
+               REFERENCES a (id) ON DELETE CASCADE ON UPDATE CASCADE";
     prepare(&mut bench, &["a", "child"], key).await?;
     script(&bench.target, "UPDATE a SET v = -1; DELETE FROM child WHERE id % 9 = 0").await?;
-    let writes = "DELETE FROM a WHERE id = # * 997 % 10240; UPDATE a SET id = -id WHERE id = # * 499 % 10240; \
-                  UPDATE a SET v = # WHERE id % 500 = # % 500; UPDATE child SET id = -id WHERE id = # * 251 % 10240";
+    let writes = "DELETE FROM a WHERE id = # * 997 % 10240; UPDATE a SET id = -id \
+                  WHERE id = # * 499 % 10240; UPDATE a SET v = # WHERE id % 500 = # % 500; \
+                  UPDATE child SET id = -id WHERE id = # * 251 % 10240";
     let run = Box::pin(copy_with_a_crash(&mut bench, "child", writes)).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
@@ -97,13 +110,20 @@ on_pairs!(a_parent_and_its_child_resume_after_a_crash:
 );
 
 async fn a_shard_resumes_after_a_crash(mut bench: Bench) -> Result<()> {
-    prepare(&mut bench, &["u_1"], "CREATE TABLE u_2 LIKE u_1; INSERT INTO u_2 VALUES (20000, 0)").await?;
+    prepare(&mut bench, &["u_1"], "CREATE TABLE u_2 LIKE u_1; INSERT INTO u_2 VALUES (20000, 0)")
+        .await?;
     script(&bench.target, "UPDATE u SET v = -1 WHERE id < 20000").await?;
-    let writes = "DELETE FROM u_1 WHERE id = # * 997 % 10240; UPDATE u_1 SET id = -id WHERE id = # * 499 % 10240; \
-                  UPDATE u_1 SET v = # WHERE id % 500 = # % 500; INSERT INTO u_2 VALUES (#, 0)";
+    let writes = "DELETE FROM u_1 WHERE id = # * 997 % 10240; UPDATE u_1 SET id = -id \
+                  WHERE id = # * 499 % 10240; UPDATE u_1 SET v = # WHERE id % 500 = # % 500; \
+                  INSERT INTO u_2 VALUES (#, 0)";
     let run = Box::pin(copy_with_a_crash(&mut bench, "u_1", writes)).await?;
     bench.settle(&run).await?;
-    same(&bench, "SELECT *, 0 FROM app.u_1 UNION ALL SELECT *, 0 FROM app.u_2", "SELECT *, 0 FROM app.u").await?;
+    same(
+        &bench,
+        "SELECT *, 0 FROM app.u_1 UNION ALL SELECT *, 0 FROM app.u_2",
+        "SELECT *, 0 FROM app.u",
+    )
+    .await?;
     run.drain().await
 }
 
@@ -114,7 +134,12 @@ async fn ddl_between_rounds_needs_no_operator(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     let cases = [
         ("added", Add, "ALTER TABLE added DROP PRIMARY KEY, ADD PRIMARY KEY (v, id)", Resume),
-        ("b", Copy, "RENAME TABLE b TO b2; RENAME TABLE b2 TO b3; UPDATE b3 SET v = 0 WHERE id % 99 = 0", Resume),
+        (
+            "b",
+            Copy,
+            "RENAME TABLE b TO b2; RENAME TABLE b2 TO b3; UPDATE b3 SET v = 0 WHERE id % 99 = 0",
+            Resume,
+        ),
         ("c", Copy, "ALTER TABLE c ADD w INT DEFAULT 7; DELETE FROM c WHERE id % 99 = 0", Resume),
         ("d", Copy, "DELETE FROM d WHERE id % 99 = 0", Copy),
         ("e", Copy, "DROP TABLE e", Resume),
@@ -138,7 +163,8 @@ async fn ddl_between_rounds_needs_no_operator(mut bench: Bench) -> Result<()> {
     until_partial(&bench, "d", 1).await?;
     script(
         &bench.source,
-        "DROP DATABASE app; CREATE DATABASE app; CREATE TABLE app.d (n INT); INSERT INTO app.d VALUES (1)",
+        "DROP DATABASE app; CREATE DATABASE app; CREATE TABLE app.d (n INT); \
+         INSERT INTO app.d VALUES (1)",
     )
     .await?;
     bench.settle_same(&run, &["app"]).await?;
@@ -148,7 +174,8 @@ async fn ddl_between_rounds_needs_no_operator(mut bench: Bench) -> Result<()> {
 on_pairs!(ddl_between_rounds_needs_no_operator: mariadb_to_mariadb = (MariaDb, MariaDb, true));
 
 async fn a_partly_overwritten_shard_is_not_forgotten(mut bench: Bench) -> Result<()> {
-    prepare(&mut bench, &["u_1", "u_2"], "UPDATE u_2 SET id = -id; CREATE TABLE u_3 LIKE u_1").await?;
+    prepare(&mut bench, &["u_1", "u_2"], "UPDATE u_2 SET id = -id; CREATE TABLE u_3 LIKE u_1")
+        .await?;
     let run = bench.begin().await?;
     for table in ["u_1", "u_2"] {
         suspend_midway(&bench, &run, table, Copy).await?;
@@ -166,7 +193,9 @@ async fn a_partly_overwritten_shard_is_not_forgotten(mut bench: Bench) -> Result
     run.drain().await
 }
 
-on_pairs!(a_partly_overwritten_shard_is_not_forgotten: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(
+    a_partly_overwritten_shard_is_not_forgotten: mariadb_to_mariadb = (MariaDb, MariaDb, true)
+);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_shards_do_not_wait_for_a_failed_copy() -> Result<()> {

@@ -1,4 +1,5 @@
-//! A worker and a target without foreign keys. Names of tables are their numbers, and a literal is one byte.
+//! A worker and a target without foreign keys. Names of tables are their numbers, and a literal is
+//! one byte.
 
 use std::sync::Arc;
 
@@ -27,7 +28,8 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    pub const ALL: [Self; 4] = [Self::NoCascade, Self::OneLevel, Self::IgnoresSession, Self::NoOrder];
+    pub const ALL: [Self; 4] =
+        [Self::NoCascade, Self::OneLevel, Self::IgnoresSession, Self::NoOrder];
 }
 
 pub(super) struct Replica {
@@ -49,9 +51,11 @@ impl Replica {
         let names = ["0", "1", "2"].map(|name| TableName::new("s", name));
         let tables = schema.map(|key| {
             let sql = "CREATE TABLE t (id INT PRIMARY KEY, up INT REFERENCES t (id))";
-            let (.., mut table) = parse_create(sql, SqlMode::default()).expect("invariant: the text is a table");
+            let (.., mut table) =
+                parse_create(sql, SqlMode::default()).expect("invariant: the text is a table");
             if let (Some(key), Some(it)) = (key, table.foreign_keys.first_mut()) {
-                (it.parent_table, it.on_delete, it.on_update) = (key.parent.to_string(), key.on_delete, key.on_update);
+                (it.parent_table, it.on_delete, it.on_update) =
+                    (key.parent.to_string(), key.on_delete, key.on_update);
             }
             table
         });
@@ -72,9 +76,19 @@ impl Replica {
             let mut uses = vec![(Resource(change.table as u32), Access::Shared)];
             let action = self.action(change).filter(|_| !self.is(Mutant::NoOrder));
             let reach = action.and_then(|action| self.reach(change, &action)).unwrap_or_default();
-            uses.extend(reach.targets.iter().map(|table| (Resource(number(table) as u32), Access::Exclusive)));
+            uses.extend(
+                reach
+                    .targets
+                    .iter()
+                    .map(|table| (Resource(number(table) as u32), Access::Exclusive)),
+            );
             let keys = ids.map(|id| (change.table * 2 + id) as u64).collect();
-            graph.add(SequenceNumber(n), TransactionLoad::Rows { n_rows: 1, n_bytes: 1 }, keys, uses);
+            graph.add(
+                SequenceNumber(n),
+                TransactionLoad::Rows { n_rows: 1, n_bytes: 1 },
+                keys,
+                uses,
+            );
         }
         let mut ends = Vec::new();
         let mut open = vec![(graph, Vec::new(), first)];
@@ -97,12 +111,12 @@ impl Replica {
     }
 
     fn action(&self, change: &Change) -> Option<CascadeAction> {
-        let acts = (change.is_checked || self.is(Mutant::IgnoresSession)) && !self.is(Mutant::NoCascade);
+        let acts =
+            (change.is_checked || self.is(Mutant::IgnoresSession)) && !self.is(Mutant::NoCascade);
         match (change.old.filter(|_| acts)?, change.new) {
             (_, None) => Some(CascadeAction::Delete),
-            (old, Some((new, _))) => {
-                (old != new).then(|| CascadeAction::Set(vec![("id".to_owned(), Some(literal(new)))]))
-            }
+            (old, Some((new, _))) => (old != new)
+                .then(|| CascadeAction::Set(vec![("id".to_owned(), Some(literal(new)))])),
         }
     }
 
@@ -114,7 +128,13 @@ impl Replica {
     fn cascade(&self, change: &Change, rows: &mut Rows) {
         let Some(action) = self.action(change) else { return };
         let old = vec![("id".to_owned(), change.old.map(literal))];
-        let mut walk = Walk::new(Arc::clone(&self.cascades), [].into(), &self.names[change.table], &action, old);
+        let mut walk = Walk::new(
+            Arc::clone(&self.cascades),
+            [].into(),
+            &self.names[change.table],
+            &action,
+            old,
+        );
         while let Some(step) = walk.take_step() {
             let mut found = Vec::new();
             for (id, row) in rows[number(&step.link.target)].iter_mut().enumerate() {
@@ -122,7 +142,9 @@ impl Replica {
                     found.push(vec![Some(literal(id))]);
                     *row = match &step.action {
                         CascadeAction::Delete => None,
-                        CascadeAction::Set(values) => Some(values[0].1.as_ref().map(|up| usize::from(up[0]))),
+                        CascadeAction::Set(values) => {
+                            Some(values[0].1.as_ref().map(|up| usize::from(up[0])))
+                        }
                     };
                 }
             }

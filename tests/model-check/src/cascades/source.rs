@@ -10,7 +10,10 @@ pub(crate) struct Key {
     pub(crate) on_update: ReferentialAction,
 }
 
-pub(crate) const fn key(parent: usize, [on_delete, on_update]: [ReferentialAction; 2]) -> Option<Key> {
+pub(crate) const fn key(
+    parent: usize,
+    [on_delete, on_update]: [ReferentialAction; 2],
+) -> Option<Key> {
     Some(Key { parent, on_delete, on_update })
 }
 
@@ -61,14 +64,19 @@ pub(crate) fn next_changes(schema: &Schema, rows: &Rows) -> Vec<(Change, Rows)> 
         };
         for (id, row) in rows[table].iter().enumerate() {
             let change = |new| Change { table, old: row.map(|_| id), new, is_checked: true };
-            changes.extend(ups.iter().filter(|up| *row != Some(**up)).map(|up| change(Some((id, *up)))));
+            changes.extend(
+                ups.iter().filter(|up| *row != Some(**up)).map(|up| change(Some((id, *up)))),
+            );
             let Some(up) = row else { continue };
             changes.push(change(None));
             changes.extend((table == 0).then_some(Change { is_checked: false, ..change(None) }));
             changes.extend(rows[table][1 - id].is_none().then(|| change(Some((1 - id, *up)))));
         }
     }
-    changes.into_iter().filter_map(|change| Some((change, executed(schema, *rows, change)?))).collect()
+    changes
+        .into_iter()
+        .filter_map(|change| Some((change, executed(schema, *rows, change)?)))
+        .collect()
 }
 
 /// `None` when a key refuses the change.
@@ -80,7 +88,9 @@ fn executed(schema: &Schema, mut rows: Rows, change: Change) -> Option<Rows> {
 /// Changes the children of a row that has changed; `None` when a key refuses that.
 pub(crate) fn cascaded(schema: &Schema, mut rows: Rows, change: Change) -> Option<Rows> {
     let new = change.new.map(|(id, _)| id);
-    let Some(old) = change.old.filter(|old| change.is_checked && Some(*old) != new) else { return Some(rows) };
+    let Some(old) = change.old.filter(|old| change.is_checked && Some(*old) != new) else {
+        return Some(rows);
+    };
     for (table, key) in schema.iter().enumerate() {
         let Some(key) = key.filter(|key| key.parent == change.table) else { continue };
         for id in 0..2 {

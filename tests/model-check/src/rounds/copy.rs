@@ -9,9 +9,14 @@ impl Rounds {
             let is_redefined = state.binlog[view..].iter().any(|it| it.event.redefines(table));
             if plan == Plan::Stale {
                 steps.push(Step::DeleteStale(table));
-            } else if self.may_begin(state, table) && (!is_redefined || self.is(Mutant::ReadsAfterDdl)) {
-                steps
-                    .extend((0..2).filter(|key| !plan.is_done(*key)).map(|key| Step::Send(Chunk { table, key, view })));
+            } else if self.may_begin(state, table)
+                && (!is_redefined || self.is(Mutant::ReadsAfterDdl))
+            {
+                steps.extend(
+                    (0..2)
+                        .filter(|key| !plan.is_done(*key))
+                        .map(|key| Step::Send(Chunk { table, key, view })),
+                );
             }
         }
     }
@@ -20,13 +25,17 @@ impl Rounds {
     pub(super) fn is_inside_one_view(&self, state: &State) -> bool {
         let plans = || self.scenario.one_view.iter().map(|table| state.plans[*table]);
         let has_rounds = self.scenario.is_optimistic && state.restarts != Restarts::Counted;
-        !has_rounds && plans().any(Plan::is_begun) && !plans().all(Plan::is_finished) && !self.is(Mutant::SplitsOneView)
+        !has_rounds
+            && plans().any(Plan::is_begun)
+            && !plans().all(Plan::is_finished)
+            && !self.is(Mutant::SplitsOneView)
     }
 
     fn may_begin(&self, state: &State, table: usize) -> bool {
         let Self { scenario, .. } = self;
         let is_ready = |through: usize| {
-            state.plans[through].is_finished() || [table, through].iter().all(|it| scenario.one_view.contains(it))
+            state.plans[through].is_finished()
+                || [table, through].iter().all(|it| scenario.one_view.contains(it))
         };
         let parent = scenario.schema[table].map(|key| key.parent);
         parent.filter(|parent| scenario.schema[*parent].is_some()).is_none_or(is_ready)
@@ -47,14 +56,20 @@ impl Rounds {
         if self.is(Mutant::RowsBeforeCheckpoint) { Ok(()) } else { self.write_rows(state, chunk) }
     }
 
-    fn write_rows(&self, state: &mut State, Chunk { table, key, view }: Chunk) -> Result<(), &'static str> {
+    fn write_rows(
+        &self,
+        state: &mut State,
+        Chunk { table, key, view }: Chunk,
+    ) -> Result<(), &'static str> {
         let mut rows = self.source_at(state, view);
         if self.is(Mutant::ReadsAfterDdl) {
             // A read view has old rows, but no old table names.
             state.binlog[view..].iter().for_each(|it| it.event.execute_ddl(&mut rows));
         }
         for (id, row) in rows[table].into_iter().enumerate() {
-            let Some(up) = row.filter(|up| self.scenario.chunk_key(table, id, *up) == key) else { continue };
+            let Some(up) = row.filter(|up| self.scenario.chunk_key(table, id, *up) == key) else {
+                continue;
+            };
             if state.plans[table].is_replicated() || self.is(Mutant::CopyReplaces) {
                 state.target[self.scenario.target_of(table)][id] = None;
             }

@@ -154,15 +154,24 @@ pub const SCENARIOS: [Scenario; 11] = [
         ..related("tree", [key(0, [Cascade, Restrict]), key(0, [SetNull, Cascade]), None], &[0])
     },
     related("cycle", [key(1, [Cascade, Restrict]), key(0, [Cascade, Restrict]), None], &[0, 1]),
-    Scenario { is_optimistic: true, chunked_by_parent: Some(1), ..related("cascading chunk key", CHAIN, &[1]) },
-    // The parent has an unused key, so each of the two transactions can move its children to the other chunk.
+    Scenario {
+        is_optimistic: true,
+        chunked_by_parent: Some(1),
+        ..related("cascading chunk key", CHAIN, &[1])
+    },
+    // The parent has an unused key, so each of the two transactions can move its children to the
+    // other chunk.
     Scenario {
         is_optimistic: true,
         chunked_by_parent: Some(1),
         rows: Some([[Some(None), None], [Some(Some(0)); 2], [None; 2]]),
         ..related("two cascades", [None, key(0, [Cascade, Cascade]), None], &[1])
     },
-    Scenario { kind: Kind::AddedForeignKeys, chunked_by_parent: Some(1), ..related("added foreign keys", CHAIN, &[]) },
+    Scenario {
+        kind: Kind::AddedForeignKeys,
+        chunked_by_parent: Some(1),
+        ..related("added foreign keys", CHAIN, &[])
+    },
 ];
 
 /// A transaction of the source. A table that does not exist has no rows, and an INSERT creates it.
@@ -228,25 +237,35 @@ impl Scenario {
             Kind::UniqueKey => [[row(0), None], [None; 2], [None; 2]],
             Kind::Ddl => [[row(0), row(1)], [row(2), None], [None; 2]],
             Kind::ForeignKeys | Kind::AddedForeignKeys => source::first_rows(&self.schema),
-            Kind::Shards | Kind::AddedShard | Kind::OverwrittenShard => [[row(0), None], [None, row(1)], [None; 2]],
+            Kind::Shards | Kind::AddedShard | Kind::OverwrittenShard => {
+                [[row(0), None], [None, row(1)], [None; 2]]
+            }
         }
     }
 
     pub(super) fn first_target(&self) -> ([Plan; 3], Rows) {
         let source = self.first_rows();
         let mut target = Rows::default();
-        let mut plans = source.map(|rows| if rows == [None; 2] { Plan::FINISHED } else { Plan::EMPTY });
+        let mut plans =
+            source.map(|rows| if rows == [None; 2] { Plan::FINISHED } else { Plan::EMPTY });
         if self.is_table_copy() {
             (plans[1], target[0]) = (Plan::FINISHED, source[1]);
         }
         if self.kind == Kind::OverwrittenShard {
-            (plans[0], target[0][0]) = (Plan::Chunks { is_done: [false; 2], is_replicated: true }, Some(None));
+            (plans[0], target[0][0]) =
+                (Plan::Chunks { is_done: [false; 2], is_replicated: true }, Some(None));
         }
         (plans, target)
     }
 
     /// Inserts a row of a source table into the target.
-    pub(super) fn insert(&self, target: &mut Rows, table: usize, id: usize, up: Up) -> Result<(), &'static str> {
+    pub(super) fn insert(
+        &self,
+        target: &mut Rows,
+        table: usize,
+        id: usize,
+        up: Up,
+    ) -> Result<(), &'static str> {
         let rows = &mut target[self.target_of(table)];
         let is_taken = self.kind == Kind::UniqueKey && rows.contains(&Some(up));
         if rows[id].replace(up).is_some() || is_taken { Err(DUPLICATE) } else { Ok(()) }
@@ -260,7 +279,8 @@ impl Scenario {
             Kind::Shards | Kind::AddedShard | Kind::OverwrittenShard => self.next_changes(2, rows),
             Kind::Ddl => self.next_changes(3, rows),
         };
-        let mut events: Vec<_> = changes.into_iter().map(|(change, rows)| (Event::Row(change), rows)).collect();
+        let mut events: Vec<_> =
+            changes.into_iter().map(|(change, rows)| (Event::Row(change), rows)).collect();
         for ddl in if self.kind == Kind::Ddl { next_ddls(binlog) } else { Vec::new() } {
             let mut rows = rows;
             ddl.execute_ddl(&mut rows);
@@ -276,16 +296,22 @@ impl Scenario {
             let row = rows[table][id];
             let change = |new| Change { table, old: row.map(|_| id), new, is_checked: true };
             let values = if self.kind == Kind::UniqueKey { 0..2 } else { 3 + table..4 + table };
-            changes.extend(values.filter(|it| row != Some(Some(*it))).map(|it| change(Some((id, Some(it))))));
+            changes.extend(
+                values.filter(|it| row != Some(Some(*it))).map(|it| change(Some((id, Some(it))))),
+            );
             changes.extend(row.map(|_| change(None)));
-            changes.extend(row.filter(|_| rows[table][1 - id].is_none()).map(|up| change(Some((1 - id, up)))));
+            changes.extend(
+                row.filter(|_| rows[table][1 - id].is_none()).map(|up| change(Some((1 - id, up)))),
+            );
         }
         let executed = |change: Change| {
             let mut rows = rows;
             let mut merged = Rows::default();
             change.write(&mut rows);
             cells()
-                .all(|(table, id)| rows[table][id].is_none_or(|up| self.insert(&mut merged, table, id, up).is_ok()))
+                .all(|(table, id)| {
+                    rows[table][id].is_none_or(|up| self.insert(&mut merged, table, id, up).is_ok())
+                })
                 .then_some((change, rows))
         };
         changes.into_iter().filter_map(executed).collect()
@@ -302,7 +328,8 @@ fn next_ddls(binlog: &[Transaction]) -> Vec<Event> {
             Event::Truncate(_) | Event::ChangeKey(_) | Event::Swap | Event::Exchange => {}
         }
     }
-    let mut ddls = if exists == [true, true, false] { vec![Event::Swap, Event::Exchange] } else { Vec::new() };
+    let mut ddls =
+        if exists == [true, true, false] { vec![Event::Swap, Event::Exchange] } else { Vec::new() };
     for table in (0..3).filter(|table| exists[*table]) {
         ddls.extend([Event::Truncate(table), Event::Drop(table), Event::ChangeKey(table)]);
         ddls.extend((0..3).filter(|to| !exists[*to]).map(|to| Event::Rename(table, to)));

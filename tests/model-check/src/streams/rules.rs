@@ -2,7 +2,9 @@
 
 use std::{cell::RefCell, collections::HashMap, sync::Arc};
 
-use dm_fence::{CommittedAbove, ReadPoint, Resume, SequenceNumber, Slicing, StreamId, TableProgress};
+use dm_fence::{
+    CommittedAbove, ReadPoint, Resume, SequenceNumber, Slicing, StreamId, TableProgress,
+};
 use dm_model::{Flavor, Location, SourceId, TableName, UnixMillis};
 use dm_replication::{
     apply::batch::Metadata,
@@ -89,16 +91,27 @@ impl Rules {
     }
 
     pub(super) fn owner(&self, row: Option<Row>, stream: u8, transaction: u8) -> Owner {
-        let owner = || Owner::of(row.map(|row| expand(0, row)).as_ref(), StreamId(stream.into()), number(transaction));
+        let owner = || {
+            Owner::of(
+                row.map(|row| expand(0, row)).as_ref(),
+                StreamId(stream.into()),
+                number(transaction),
+            )
+        };
         *self.owners.borrow_mut().entry((row, [stream, transaction])).or_insert_with(owner)
     }
 
     pub(super) fn ask(&self, rows: Rows, question: Question) -> Answer {
-        *self.answers.borrow_mut().entry((rows, question)).or_insert_with(|| self.decide(rows, question))
+        *self
+            .answers
+            .borrow_mut()
+            .entry((rows, question))
+            .or_insert_with(|| self.decide(rows, question))
     }
 
     fn decide(&self, rows: Rows, question: Question) -> Answer {
-        let before: Vec<TableStream> = (0..N_TABLES).filter_map(|table| Some(expand(table, rows[table]?))).collect();
+        let before: Vec<TableStream> =
+            (0..N_TABLES).filter_map(|table| Some(expand(table, rows[table]?))).collect();
         let stored = Metadata { table_defs: Vec::new(), suspended: before.clone() };
         let mut core = Coordinator::new(Arc::clone(&self.config), stored, Vec::new());
         let held = |it: Halt| ReaderPause {
@@ -108,9 +121,14 @@ impl Rules {
             waits_for_main: false,
         };
         let (changed, start) = match question {
-            Question::Suspend { table, stream, committed } => {
-                (core.suspended(&[name(table)], &[(StreamId(stream.into()), resume(committed))].into(), NOW), 0)
-            }
+            Question::Suspend { table, stream, committed } => (
+                core.suspended(
+                    &[name(table)],
+                    &[(StreamId(stream.into()), resume(committed))].into(),
+                    NOW,
+                ),
+                0,
+            ),
             Question::CatchUp(stream) => core
                 .catch_up_planner()
                 .catch_up(StreamId(stream.into()), NOW)
@@ -159,11 +177,15 @@ fn resume(committed: Progress) -> Resume {
 }
 
 fn expand(table: usize, row: Row) -> TableStream {
-    let progress = TableProgress { start: point(row.start), ..TableProgress::of_stream(&resume(row.progress)) };
+    let progress = TableProgress {
+        start: point(row.start),
+        ..TableProgress::of_stream(&resume(row.progress))
+    };
     let suspended = if row.partners == 0 { TableState::Ready } else { TableState::AtMultiTableDdl };
     let state = row.stream.map_or(suspended, |stream| TableState::Applied(StreamId(stream.into())));
     let mut expanded = TableStream::new(name(table), progress, state, NOW);
-    (expanded.reason.partners, expanded.reason.is_paused) = (members(row.partners).map(name).collect(), row.waits);
+    (expanded.reason.partners, expanded.reason.is_paused) =
+        (members(row.partners).map(name).collect(), row.waits);
     expanded
 }
 
@@ -181,7 +203,10 @@ fn shrink(row: &TableStream) -> Row {
 
 /// A task without rules.
 fn config() -> Config {
-    let servers = Servers { source: Capabilities::new(Product::MySql), target: Capabilities::new(Product::MySql) };
+    let servers = Servers {
+        source: Capabilities::new(Product::MySql),
+        target: Capabilities::new(Product::MySql),
+    };
     Config {
         source: SourceId::parse("source").expect("invariant: the name is valid"),
         flavor: Flavor::MySql,

@@ -29,7 +29,8 @@ impl Entry {
 pub struct Scenario {
     pub name: &'static str,
     pub(super) log: &'static [Entry],
-    /// How often a stream is ended, or another owner takes over. After each, a table may be suspended from outside.
+    /// How often a stream is ended, or another owner takes over. After each, a table may be
+    /// suspended from outside.
     pub(super) n_faults: u8,
 }
 
@@ -43,9 +44,21 @@ pub const SCENARIOS: [Scenario; 7] = [
         log: &[ShardDdl(A), ShardDdl(B), MultiTableDdl(B | C), Rows(A | C, 0)],
         n_faults: 0,
     },
-    Scenario { name: "multi-table ddl", log: &[ShardDdl(A), MultiTableDdl(A | B), Rows(A | B, 0)], n_faults: 1 },
-    Scenario { name: "shard ddl", log: &[Rows(A, 0), ShardDdl(A), Rows(A | B, 0), Rows(B, 1)], n_faults: 1 },
-    Scenario { name: "second ddl", log: &[ShardDdl(A), Rows(A, 0), ShardDdl(A), Rows(A, 0)], n_faults: 2 },
+    Scenario {
+        name: "multi-table ddl",
+        log: &[ShardDdl(A), MultiTableDdl(A | B), Rows(A | B, 0)],
+        n_faults: 1,
+    },
+    Scenario {
+        name: "shard ddl",
+        log: &[Rows(A, 0), ShardDdl(A), Rows(A | B, 0), Rows(B, 1)],
+        n_faults: 1,
+    },
+    Scenario {
+        name: "second ddl",
+        log: &[ShardDdl(A), Rows(A, 0), ShardDdl(A), Rows(A, 0)],
+        n_faults: 2,
+    },
     Scenario { name: "refusals", log: &[Rows(A | B, 0), Rows(A | B, 1)], n_faults: 2 },
     Scenario { name: "four owners", log: &[Rows(A, 0), Rows(A, 1), Rows(A, 0)], n_faults: 3 },
     Scenario {

@@ -12,7 +12,9 @@ fn the_target_has_the_covered_rows_and_the_copy_can_finish() {
     let outcomes = SCENARIOS.map(|scenario| {
         let report = explore(&Rounds { scenario, mutant: None }, BOUND, !scenario.is_table_copy());
         println!("{}: {report} {}", scenario.name, report.trace());
-        report.outcome == Outcome::Holds && report.n_ends > 0 && report.kinds.contains_key("later round")
+        report.outcome == Outcome::Holds
+            && report.n_ends > 0
+            && report.kinds.contains_key("later round")
     });
     assert!(!outcomes.contains(&false));
 }

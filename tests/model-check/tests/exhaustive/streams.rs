@@ -1,4 +1,5 @@
-//! Tables move between streams in every possible order without a lost or doubled change, unless a rule is broken.
+//! Tables move between streams in every possible order without a lost or doubled change, unless a
+//! rule is broken.
 
 use dm_model_check::{
     explore::{Outcome, explore},
@@ -22,13 +23,15 @@ fn every_mutant_is_caught() {
     let is_caught = |mutant: Mutant| {
         SCENARIOS.iter().any(|scenario| {
             let report = explore(&Streams::new(*scenario, Some(mutant)), BOUND, true);
-            let is_caught = matches!(report.outcome, Outcome::Broken { .. } | Outcome::Stuck { .. });
+            let is_caught =
+                matches!(report.outcome, Outcome::Broken { .. } | Outcome::Stuck { .. });
             if is_caught {
                 println!("{mutant:?} in {}: {report}", scenario.name);
             }
             is_caught
         })
     };
-    let missed: Vec<Mutant> = Mutant::ALL.iter().copied().filter(|mutant| !is_caught(*mutant)).collect();
+    let missed: Vec<Mutant> =
+        Mutant::ALL.iter().copied().filter(|mutant| !is_caught(*mutant)).collect();
     assert_eq!(missed, []);
 }

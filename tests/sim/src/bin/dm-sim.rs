@@ -1,5 +1,5 @@
-//! Runs seeds: `dm-sim --seeds 2000 [--first 0] [--mutant NAME] [--keep-going]`, or one of them with its events:
-//! `dm-sim --seed 17 [--mutant NAME]`. Ends with 1 when an invariant broke.
+//! Runs seeds: `dm-sim --seeds 2000 [--first 0] [--mutant NAME] [--keep-going]`, or one of them
+//! with its events: `dm-sim --seed 17 [--mutant NAME]`. Ends with 1 when an invariant broke.
 
 use std::process::ExitCode;
 
@@ -18,9 +18,11 @@ fn main() -> ExitCode {
             "--first" => number().map(|n| campaign.first = n).is_some(),
             "--seed" => number().map(|n| (campaign.first, campaign.n_seeds) = (n, 1)).is_some(),
             "--threads" => number().map(|n| campaign.n_threads = n.max(1)).is_some(),
-            "--mutant" => {
-                args.next().and_then(|name| Mutant::parse(&name)).map(|it| campaign.mutant = Some(it)).is_some()
-            }
+            "--mutant" => args
+                .next()
+                .and_then(|name| Mutant::parse(&name))
+                .map(|it| campaign.mutant = Some(it))
+                .is_some(),
             "--keep-going" => {
                 campaign.keeps_going = true;
                 true
@@ -28,7 +30,9 @@ fn main() -> ExitCode {
             _ => false,
         };
         if !known {
-            eprintln!("dm-sim: `{arg}` is not understood; see the top of tests/sim/src/bin/dm-sim.rs");
+            eprintln!(
+                "dm-sim: `{arg}` is not understood; see the top of tests/sim/src/bin/dm-sim.rs"
+            );
             return ExitCode::from(2);
         }
     }

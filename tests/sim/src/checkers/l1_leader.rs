@@ -1,4 +1,5 @@
-//! L1: when all masters run and reach each other, one leads within twice the longest election and a second.
+//! L1: when all masters run and reach each other, one leads within twice the longest election and a
+//! second.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -36,6 +37,8 @@ impl Checker for LeaderInTime {
             self.healed = None;
         }
         let limit = ELECTION_MAX * 2 + Duration::from_secs(1);
-        ensure(self.healed.is_none() || at <= healed + limit, || format!("nobody leads {limit:?} after the last fault"))
+        ensure(self.healed.is_none() || at <= healed + limit, || {
+            format!("nobody leads {limit:?} after the last fault")
+        })
     }
 }

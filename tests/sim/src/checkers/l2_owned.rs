@@ -1,4 +1,5 @@
-//! L2: every subtask that should be running is assigned to a live session within keepalive, grace and a second.
+//! L2: every subtask that should be running is assigned to a live session within keepalive, grace
+//! and a second.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -43,7 +44,11 @@ impl Checker for Owned {
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         if applied.is_first {
             let owner = |subtask: &Subtask| subtask.owner.map(|owner| owner.session.0);
-            self.owners = applied.after.subtasks().map(|subtask| (subtask.id.to_string(), owner(subtask))).collect();
+            self.owners = applied
+                .after
+                .subtasks()
+                .map(|subtask| (subtask.id.to_string(), owner(subtask)))
+                .collect();
         }
         Ok(())
     }
@@ -56,8 +61,11 @@ impl Checker for Owned {
         }
         let Some(healed) = self.healed else { return Ok(()) };
         let served = |subtask: &String| self.served.get(subtask).copied().unwrap_or_default();
-        let orphan = self.owners.iter().find(|(subtask, _)| at > served(subtask).max(healed) + LIMIT);
-        ensure(orphan.is_none(), || format!("{orphan:?}: nobody who had it was heard for {LIMIT:?}"))
+        let orphan =
+            self.owners.iter().find(|(subtask, _)| at > served(subtask).max(healed) + LIMIT);
+        ensure(orphan.is_none(), || {
+            format!("{orphan:?}: nobody who had it was heard for {LIMIT:?}")
+        })
     }
 }
 

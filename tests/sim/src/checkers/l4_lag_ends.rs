@@ -26,7 +26,10 @@ impl Checker for LagEnds {
         let written = world::transactions_written();
         let n_whole = self.n_committed.values().filter(|n| **n == written).count() as u64;
         ensure(n_whole == SOURCES, || {
-            format!("each of {SOURCES} sources wrote {written} transactions, committed are {:?}", self.n_committed)
+            format!(
+                "each of {SOURCES} sources wrote {written} transactions, committed are {:?}",
+                self.n_committed
+            )
         })
     }
 }

@@ -1,5 +1,5 @@
-//! L6: a planned change of the leader ends, in success or not: somebody leads within twice the longest election and a
-//! second.
+//! L6: a planned change of the leader ends, in success or not: somebody leads within twice the
+//! longest election and a second.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -34,6 +34,8 @@ impl Checker for TransferEnds {
     fn tick(&mut self, at: Duration) -> Result<(), String> {
         let limit = ELECTION_MAX * 2 + Duration::from_secs(1);
         let is_due = self.asked.is_some_and(|asked| at > asked + limit);
-        ensure(!is_due || !self.leads.is_empty(), || "nobody leads after a planned change of the leader".to_owned())
+        ensure(!is_due || !self.leads.is_empty(), || {
+            "nobody leads after a planned change of the leader".to_owned()
+        })
     }
 }

@@ -19,7 +19,8 @@ use crate::{
 pub(super) struct NotTooEarly {
     /// When each leader heard a session last on a stream that has not broken since.
     heard: BTreeMap<(u64, u64), Duration>,
-    /// Workers that died once: of those it is not asked, a refused connection ends a session at once.
+    /// Workers that died once: of those it is not asked, a refused connection ends a session at
+    /// once.
     dead: BTreeSet<String>,
     /// For how long the proposer had not heard each session, by proposals that end sessions.
     proposed: BTreeMap<u64, BTreeMap<u64, Duration>>,
@@ -43,7 +44,9 @@ impl Checker for NotTooEarly {
             }
             Event::Proposed { id, node, command, .. } if command.starts_with("ExpireAndAssign") => {
                 let heard = self.heard.range((*node, 0)..=(*node, u64::MAX));
-                let silence = heard.map(|((_, session), heard)| (*session, at.saturating_sub(*heard))).collect();
+                let silence = heard
+                    .map(|((_, session), heard)| (*session, at.saturating_sub(*heard)))
+                    .collect();
                 self.proposed.insert(*id, silence);
             }
             _ => {}
@@ -52,14 +55,22 @@ impl Checker for NotTooEarly {
     }
 
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
-        let (Some(entry), Some(Reply::Expired(expired))) = (applied.entry, applied.reply) else { return Ok(()) };
+        let (Some(entry), Some(Reply::Expired(expired))) = (applied.entry, applied.reply) else {
+            return Ok(());
+        };
         let silence = u64::try_from(entry.time.0).ok().and_then(|id| self.proposed.get(&id));
         let Some(silence) = silence.filter(|_| applied.is_first) else { return Ok(()) };
         for id in &expired.sessions {
-            let (Some(session), Some(silent)) = (applied.before.session(*id), silence.get(&id.0)) else { continue };
+            let (Some(session), Some(silent)) = (applied.before.session(*id), silence.get(&id.0))
+            else {
+                continue;
+            };
             let is_early = *silent < Duration::from_millis(TTL.0 * 9 / 20);
             ensure(!is_early || self.dead.contains(session.worker.as_str()), || {
-                format!("session {id} of {} was given up {silent:?} after it was heard", session.worker)
+                format!(
+                    "session {id} of {} was given up {silent:?} after it was heard",
+                    session.worker
+                )
             })?;
         }
         Ok(())
@@ -93,8 +104,15 @@ mod tests {
             keepalive_ms: 0,
         };
         let commands = [
-            Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }),
-            Command::RegisterWorker(RegisterWorker { name: worker, addr: "w1:8262".into(), ephemeral: false }),
+            Command::Bootstrap(Bootstrap {
+                cluster_id: ClusterId("c".into()),
+                founders: Vec::new(),
+            }),
+            Command::RegisterWorker(RegisterWorker {
+                name: worker,
+                addr: "w1:8262".into(),
+                ephemeral: false,
+            }),
             Command::OpenSession(open),
         ];
         let mut state = State::default();
@@ -104,11 +122,21 @@ mod tests {
         state
     }
 
-    /// The session is heard by node 1 at each of these times, its end is proposed there and applied: what is said of it?
+    /// The session is heard by node 1 at each of these times, its end is proposed there and
+    /// applied: what is said of it?
     fn judge(heard_ms: &[u64], proposed_ms: u64, applied_ms: u64) -> Result<(), String> {
-        let expire = ExpireAndAssign { sessions: vec![SessionId(SESSION)], places: Vec::new(), reason: String::new() };
+        let expire = ExpireAndAssign {
+            sessions: vec![SessionId(SESSION)],
+            places: Vec::new(),
+            reason: String::new(),
+        };
         let command = Command::ExpireAndAssign(expire);
-        let proposed = Event::Proposed { id: PROPOSAL, node: 1, leadership: None, command: command.to_string() };
+        let proposed = Event::Proposed {
+            id: PROPOSAL,
+            node: 1,
+            leadership: None,
+            command: command.to_string(),
+        };
         let heard = heard_ms.iter().map(|at| (*at, Event::Heard { node: 1, session: SESSION }));
         let mut events: Vec<(u64, Event)> = heard.chain([(proposed_ms, proposed)]).collect();
         events.sort_by_key(|(at, _)| *at);
@@ -118,7 +146,8 @@ mod tests {
         }
         let before = state();
         let mut after = before.clone();
-        let entry = Entry { time: UnixMillis(PROPOSAL as i64), client: None, command: command.clone() };
+        let entry =
+            Entry { time: UnixMillis(PROPOSAL as i64), client: None, command: command.clone() };
         let reply = apply(&mut after, EntryMetadata::new(Revision(4), entry.time), command).reply;
         assert!(after.session(SessionId(SESSION)).is_none(), "{reply:?}");
         let applied = AppliedEntry {

@@ -1,5 +1,5 @@
-//! S10: registers are linearizable. Every write returns its index and every read the revision it was served at, so the
-//! order is known: it must agree with real time, and values must replay.
+//! S10: registers are linearizable. Every write returns its index and every read the revision it
+//! was served at, so the order is known: it must agree with real time, and values must replay.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,15 +30,25 @@ impl Checker for Linearizable {
                 let began = self.began.remove(op).unwrap_or_default();
                 match what {
                     Op::Put { .. } => ensure(*index > began, || {
-                        format!("write {op} was put at {index}, but when it began {began} had been returned")
+                        format!(
+                            "write {op} was put at {index}, but when it began {began} had \
+                             been returned"
+                        )
                     })?,
                     Op::Read { key } => {
                         ensure(*index >= began, || {
-                            format!("read {op} saw revision {index}, but when it began {began} had been returned")
+                            format!(
+                                "read {op} saw revision {index}, but when it began {began} had \
+                                 been returned"
+                            )
                         })?;
-                        let was = self.values.get(key).and_then(|of| of.range(..=*index).next_back());
+                        let was =
+                            self.values.get(key).and_then(|of| of.range(..=*index).next_back());
                         ensure(was.map(|(_, value)| value) == seen.as_ref(), || {
-                            format!("read {op} of {key} at revision {index} saw {seen:?}, the log says {was:?}")
+                            format!(
+                                "read {op} of {key} at revision {index} saw {seen:?}, \
+                                 the log says {was:?}"
+                            )
                         })?;
                     }
                 }
@@ -52,7 +62,9 @@ impl Checker for Linearizable {
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         if applied.is_first {
             let index = applied.log_id.index;
-            for (key, value) in applied.after.meta_keys().filter(|(_, value)| value.revision.0 == index) {
+            for (key, value) in
+                applied.after.meta_keys().filter(|(_, value)| value.revision.0 == index)
+            {
                 self.values.entry(key.clone()).or_default().insert(index, value.value.clone());
             }
         }

@@ -20,14 +20,19 @@ impl Checker for DedupOnce {
 
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         let Some(entry) = applied.entry.filter(|_| applied.is_first) else { return Ok(()) };
-        let (Some(client), Command::PutMeta(put)) = (&entry.client, &entry.command) else { return Ok(()) };
+        let (Some(client), Command::PutMeta(put)) = (&entry.client, &entry.command) else {
+            return Ok(());
+        };
         let index = applied.log_id.index;
         if applied.after.meta(&put.key).is_none_or(|value| value.revision.0 != index) {
             return Ok(());
         }
         let earlier = self.effects.insert((client.client.0.clone(), client.seq), index);
         ensure(earlier.is_none(), || {
-            format!("request {} of {} took effect at {earlier:?} and again at {index}", client.seq, client.client)
+            format!(
+                "request {} of {} took effect at {earlier:?} and again at {index}",
+                client.seq, client.client
+            )
         })
     }
 }

@@ -24,12 +24,16 @@ impl Checker for LeaderActs {
 
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         let Some(entry) = applied.entry.filter(|_| applied.is_first) else { return Ok(()) };
-        let Some(meant) = u64::try_from(entry.time.0).ok().and_then(|id| self.proposed.remove(&id)) else {
+        let Some(meant) = u64::try_from(entry.time.0).ok().and_then(|id| self.proposed.remove(&id))
+        else {
             return Ok(());
         };
         let was = (applied.log_id.leader_id.term, applied.log_id.leader_id.node_id);
         ensure(meant == was, || {
-            format!("`{}` of leadership {meant:?} was committed at {} in {was:?}", entry.command, applied.log_id.index)
+            format!(
+                "`{}` of leadership {meant:?} was committed at {} in {was:?}",
+                entry.command, applied.log_id.index
+            )
         })
     }
 }

@@ -1,5 +1,5 @@
-//! S14: all nodes apply the same entry at an index and hold the same state after it, also those that installed a
-//! snapshot.
+//! S14: all nodes apply the same entry at an index and hold the same state after it, also those
+//! that installed a snapshot.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,7 +21,9 @@ impl Checker for SameState {
         let Event::Installed { node, index, digest } = event else { return Ok(()) };
         match self.known.get(index) {
             Some((_, state, by)) => ensure(state == digest, || {
-                format!("node {node} installed a snapshot at {index} that is not the state of node {by}")
+                format!(
+                    "node {node} installed a snapshot at {index} that is not the state of node {by}"
+                )
             }),
             None => Ok(()),
         }
@@ -29,7 +31,8 @@ impl Checker for SameState {
 
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         let index = applied.log_id.index;
-        let (entry, state, by) = *self.known.entry(index).or_insert((applied.hash, applied.digest, applied.node));
+        let (entry, state, by) =
+            *self.known.entry(index).or_insert((applied.hash, applied.digest, applied.node));
         ensure(entry == applied.hash, || {
             format!("nodes {by} and {} applied different entries at {index}", applied.node)
         })?;

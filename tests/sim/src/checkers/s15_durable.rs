@@ -31,7 +31,9 @@ impl Checker for Durable {
         match event {
             Event::Returned { op, what: Op::Put { key, value, .. }, .. } => {
                 let Some(index) = self.effects.get(value) else {
-                    return Err(format!("write {op} of {key} was acknowledged, but nobody has applied it"));
+                    return Err(format!(
+                        "write {op} of {key} was acknowledged, but nobody has applied it"
+                    ));
                 };
                 self.times.push((at, *index));
                 self.acked.insert(*index, (key.clone(), value.clone()));
@@ -58,7 +60,10 @@ impl Checker for Durable {
         let Some((key, value)) = self.acked.get(&index) else { return Ok(()) };
         let found = applied.after.meta(key).map(|found| &found.value);
         ensure(found == Some(value), || {
-            format!("the write of {key} acknowledged at {index} is not there: node {} has {found:?}", applied.node)
+            format!(
+                "the write of {key} acknowledged at {index} is not there: node {} has {found:?}",
+                applied.node
+            )
         })
     }
 
@@ -66,9 +71,9 @@ impl Checker for Durable {
         let old = self.times.iter().filter(|(acked, _)| *acked + FOLLOWS < at);
         let newest = old.map(|(_, index)| *index).max().unwrap_or(0);
         match self.applied.iter().find(|(_, index)| **index < newest) {
-            Some((node, index)) => {
-                Err(format!("node {node} has applied {index} in the end, but {newest} was acknowledged"))
-            }
+            Some((node, index)) => Err(format!(
+                "node {node} has applied {index} in the end, but {newest} was acknowledged"
+            )),
             None => Ok(()),
         }
     }

@@ -1,5 +1,5 @@
-//! S16: a store's vote never decreases, also across restarts: it votes at most once for a leadership and never for an
-//! older one.
+//! S16: a store's vote never decreases, also across restarts: it votes at most once for a
+//! leadership and never for an older one.
 
 use std::{collections::BTreeMap, time::Duration};
 

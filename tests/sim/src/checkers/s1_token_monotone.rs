@@ -1,4 +1,5 @@
-//! S1: the newest epoch of a subtask never decreases, and a new owner's epoch is larger than all earlier ones.
+//! S1: the newest epoch of a subtask never decreases, and a new owner's epoch is larger than all
+//! earlier ones.
 
 use std::time::Duration;
 
@@ -17,7 +18,10 @@ impl Checker for TokenMonotone {
         for now in applied.after.subtasks().filter(|_| applied.is_first) {
             let Some(before) = applied.before.subtask(&now.id) else { continue };
             ensure(now.last_epoch >= before.last_epoch, || {
-                format!("the newest token of {} fell from {} to {}", now.id, before.last_epoch, now.last_epoch)
+                format!(
+                    "the newest token of {} fell from {} to {}",
+                    now.id, before.last_epoch, now.last_epoch
+                )
             })?;
             if let Some(owner) = now.owner.filter(|owner| Some(*owner) != before.owner) {
                 ensure(owner.epoch > before.last_epoch, || {

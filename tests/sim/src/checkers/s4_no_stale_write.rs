@@ -1,4 +1,5 @@
-//! S4: a transaction of the target that changes data found the row at (e, q) and leaves it at (e, q + 1).
+//! S4: a transaction of the target that changes data found the row at (e, q) and leaves it at (e,
+//! q + 1).
 
 use std::time::Duration;
 
@@ -14,11 +15,14 @@ impl Checker for NoStaleWrite {
     }
 
     fn event(&mut self, _: Duration, event: &Event) -> Result<(), String> {
-        let Event::Committed { subtask, applier, before, after, transactions, .. } = event else { return Ok(()) };
+        let Event::Committed { subtask, applier, before, after, transactions, .. } = event else {
+            return Ok(());
+        };
         let is_guarded = before.is_some_and(|(epoch, seq)| (epoch, seq + 1) == *after);
         ensure(transactions.is_empty() || is_guarded, || {
             format!(
-                "transactions {transactions:?} of {subtask} were committed through applier {applier}, whose row went {before:?} → {after:?}"
+                "transactions {transactions:?} of {subtask} were committed through applier \
+                 {applier}, whose row went {before:?} → {after:?}"
             )
         })
     }

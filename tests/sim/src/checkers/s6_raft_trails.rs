@@ -27,12 +27,17 @@ impl Checker for RaftTrails {
 
     fn applied(&mut self, _: Duration, applied: &AppliedEntry<'_>) -> Result<(), String> {
         for subtask in applied.after.subtasks().filter(|_| applied.is_first) {
-            let Some(reported) = subtask.progress.as_ref().and_then(|progress| progress.low_watermark.as_ref()) else {
+            let Some(reported) =
+                subtask.progress.as_ref().and_then(|progress| progress.low_watermark.as_ref())
+            else {
                 continue;
             };
             let target = self.lows.get(&subtask.id).copied().unwrap_or_default();
             ensure(reported.sequence_number <= target, || {
-                format!("{} is replicated up to {}, the target has {target}", subtask.id, reported.sequence_number)
+                format!(
+                    "{} is replicated up to {}, the target has {target}",
+                    subtask.id, reported.sequence_number
+                )
             })?;
         }
         Ok(())

@@ -20,7 +20,11 @@ impl Checker for WatermarkMonotone {
         for now in applied.after.subtasks().filter(|_| applied.is_first) {
             let before = applied.before.subtask(&now.id).and_then(low_watermark);
             ensure(before <= low_watermark(now), || {
-                format!("the replicated watermark of {} went from {before:?} to {:?}", now.id, low_watermark(now))
+                format!(
+                    "the replicated watermark of {} went from {before:?} to {:?}",
+                    now.id,
+                    low_watermark(now)
+                )
             })?;
         }
         Ok(())

@@ -24,12 +24,13 @@ use super::{
 use crate::runtime::{self, sleep};
 
 const MAX_DOWNTIME: Duration = Duration::from_secs(1);
-/// The round trips from the limit to a writable side: a commit or an undo, a session whose connection was reset, and a
-/// new session with two proposals, a KILL and its pause. Each may wait for a proposal of every other source and of the
-/// operator.
+/// The round trips from the limit to a writable side: a commit or an undo, a session whose
+/// connection was reset, and a new session with two proposals, a KILL and its pause. Each may wait
+/// for a proposal of every other source and of the operator.
 const MAX_ROUND_TRIPS: u32 = 8 * 4;
 const PACE: Duration = Duration::from_millis(40);
-/// One in this many requests of the last third of the storm decides on a discard, which ends the run.
+/// One in this many requests of the last third of the storm decides on a discard, which ends the
+/// run.
 const DISCARD_EVERY: u32 = 200;
 
 /// Writes each shard to every server that accepts it.
@@ -44,7 +45,10 @@ pub(super) async fn application() {
                     world.coverage.n_writes += 1;
                     world.write(idx, shard, world.acknowledged[shard]);
                     if !world.servers[idx].has_triggers {
-                        world.violate(Invariant::ExactlyOnce, format!("server {idx} accepts a write without triggers"));
+                        world.violate(
+                            Invariant::ExactlyOnce,
+                            format!("server {idx} accepts a write without triggers"),
+                        );
                     }
                 }
             }
@@ -69,7 +73,9 @@ pub(super) async fn worker() {
 
 fn replicate(world: &mut World, state: &State, direction: &Direction) {
     let target = direction.target;
-    for (subtask, source) in state.subtasks_of_task(&direction.task).zip(direction.sources.iter().copied()) {
+    for (subtask, source) in
+        state.subtasks_of_task(&direction.task).zip(direction.sources.iter().copied())
+    {
         let is_fenced = subtask.created.0 < world.servers[target].epoch;
         if subtask.desired_stage != DesiredStage::Running || is_fenced || one_in(3) {
             continue;
@@ -84,12 +90,16 @@ fn replicate(world: &mut World, state: &State, direction: &Direction) {
         let server = &mut world.servers[target];
         (server.checkpoints[source], server.epoch) = (Some(end), subtask.created.0);
         if server.has_triggers && from < end {
-            world.violate(Invariant::ExactlyOnce, format!("replicated rows fire the triggers of server {target}"));
+            world.violate(
+                Invariant::ExactlyOnce,
+                format!("replicated rows fire the triggers of server {target}"),
+            );
         }
     }
 }
 
-/// Sends requests to one leader, also such as the state must refuse. Ends the run once the faults are over.
+/// Sends requests to one leader, also such as the state must refuse. Ends the run once the faults
+/// are over.
 pub(super) async fn operator(leader: Leader) {
     let mut last_cutover = None;
     loop {
@@ -98,13 +108,17 @@ pub(super) async fn operator(leader: Leader) {
         world::with(log::migrate_again);
         let is_discarding = world::with(decide_on_discard);
         let (direction, is_calm, is_changed_by_hand, now) = world::with(|world| {
-            let direction = world.directions[runtime::draw(|rng| rng.usize(..world.directions.len()))].clone();
+            let direction =
+                world.directions[runtime::draw(|rng| rng.usize(..world.directions.len()))].clone();
             (direction, world.is_calm, world.is_changed_by_hand, world.wall())
         });
         let record = leader.local(|state| state.cutover(&direction.task).cloned());
-        let advance = async |record: &Arc<CutoverRecord>, event| leader.advance(&record.cutover, event).await;
+        let advance =
+            async |record: &Arc<CutoverRecord>, event| leader.advance(&record.cutover, event).await;
         let _refused = match &record {
-            Some(record) if record.cutover.needs_decision(leader.term, now) && is_changed_by_hand => {
+            Some(record)
+                if record.cutover.needs_decision(leader.term, now) && is_changed_by_hand =>
+            {
                 let forget = ForgetCutover { task: direction.task, revision: record.revision };
                 leader.propose(Command::ForgetCutover(forget)).await
             }
@@ -112,20 +126,33 @@ pub(super) async fn operator(leader: Leader) {
                 world::with(|world| world.is_over = is_calm);
                 continue;
             }
-            Some(record) if record.cutover.needs_decision(leader.term, now) => advance(record, Event::Continue).await,
-            Some(record) if is_discarding && !record.cutover.is_rollback() && is_in_force(&leader, &direction) => {
+            Some(record) if record.cutover.needs_decision(leader.term, now) => {
+                advance(record, Event::Continue).await
+            }
+            Some(record)
+                if is_discarding
+                    && !record.cutover.is_rollback()
+                    && is_in_force(&leader, &direction) =>
+            {
                 advance(record, discard()).await
             }
-            Some(record) if !is_calm && one_in(12) => advance(record, Event::Undo(Cause::Cancelled)).await,
+            Some(record) if !is_calm && one_in(12) => {
+                advance(record, Event::Undo(Cause::Cancelled)).await
+            }
             Some(record) if !record.cutover.is_settled() => {
-                let Some(command) = record.cutover.next_command(Runner::Client, leader.term, now) else { continue };
+                let Some(command) = record.cutover.next_command(Runner::Client, leader.term, now)
+                else {
+                    continue;
+                };
                 advance(record, Event::CommandSucceeded(command)).await
             }
             _ if is_discarding => {
                 world::with(end_after_discard);
                 continue;
             }
-            Some(record) if record.cutover.check_reverse().is_ok() => advance(record, Event::AddReverse).await,
+            Some(record) if record.cutover.check_reverse().is_ok() => {
+                advance(record, Event::AddReverse).await
+            }
             _ if is_calm && world::with(|world| has_ended(world, last_cutover)) => {
                 if world::with(|world| !world.proxies.is_empty()) {
                     discard_past_proxies(&leader).await;
@@ -139,9 +166,11 @@ pub(super) async fn operator(leader: Leader) {
                 let term = leader.term;
                 let subtasks = vec![servers.files];
                 let target_address = servers.target_address;
-                let begin = BeginCutover { task, opposite, term, options, subtasks, target_address };
+                let begin =
+                    BeginCutover { task, opposite, term, options, subtasks, target_address };
                 let begun = leader.propose(Command::BeginCutover(begin)).await;
-                last_cutover = last_cutover.or(begun.as_ref().ok().filter(|_| is_calm).map(|id| id.0));
+                last_cutover =
+                    last_cutover.or(begun.as_ref().ok().filter(|_| is_calm).map(|id| id.0));
                 begun
             }
         };
@@ -153,13 +182,21 @@ fn is_in_force(leader: &Leader, direction: &Direction) -> bool {
 }
 
 fn discard() -> Event {
-    Event::Discard(Discard { cause: Cause::FellBack, traffic: Traffic::default(), accepts_partial_repair: true })
+    Event::Discard(Discard {
+        cause: Cause::FellBack,
+        traffic: Traffic::default(),
+        accepts_partial_repair: true,
+    })
 }
 
 /// Returns whether the operator has decided to give the target up, now or earlier.
 fn decide_on_discard(world: &mut World) -> bool {
-    let is_due = world.proxies.is_empty() && (STORM * 2 / 3..STORM).contains(&runtime::world_time());
-    if is_due && world.state.cutover_in_force(&world.directions[0].task).is_some() && one_in(DISCARD_EVERY) {
+    let is_due =
+        world.proxies.is_empty() && (STORM * 2 / 3..STORM).contains(&runtime::world_time());
+    if is_due
+        && world.state.cutover_in_force(&world.directions[0].task).is_some()
+        && one_in(DISCARD_EVERY)
+    {
         world.is_discarding = true;
     }
     world.is_discarding
@@ -170,7 +207,8 @@ fn end_after_discard(world: &mut World) {
     let Direction { task, opposite, sources, .. } = world.directions[0].clone();
     let is_settled = world.state.cutovers().all(|it| it.cutover.is_settled());
     if world.is_calm && is_settled && world.state.cutover_in_force(&task).is_none() {
-        let is_open = |idx: &usize| !world.servers[*idx].is_blocked && world.servers[*idx].has_triggers;
+        let is_open =
+            |idx: &usize| !world.servers[*idx].is_blocked && world.servers[*idx].has_triggers;
         if !sources.iter().all(is_open) || world.state.task(&opposite).is_some() {
             world.violate(Invariant::Restored, "a discard has not restored the sources".to_owned());
         }
@@ -178,7 +216,8 @@ fn end_after_discard(world: &mut World) {
     }
 }
 
-/// Takes the last cutover back while a proxy is cut off. All proxies must forward before and afterwards.
+/// Takes the last cutover back while a proxy is cut off. All proxies must forward before and
+/// afterwards.
 async fn discard_past_proxies(leader: &Leader) {
     let is_flowing = |world: &mut World| {
         let side = world.state.routes().next().map(|it| it.side);
@@ -193,7 +232,8 @@ async fn discard_past_proxies(leader: &Leader) {
     };
     flow().await;
     let record = world::with(|world| {
-        (world.is_discarding, world.proxies[0].cut_until) = (true, runtime::world_time() + up_to(MAX_DOWNTIME));
+        (world.is_discarding, world.proxies[0].cut_until) =
+            (true, runtime::world_time() + up_to(MAX_DOWNTIME));
         world.directions.iter().find_map(|it| world.state.cutover_in_force(&it.task)).cloned()
     });
     let record = record.expect("invariant: the last cutover was committed");
@@ -203,9 +243,11 @@ async fn discard_past_proxies(leader: &Leader) {
 
 /// Whether a cutover after the faults has succeeded, or no further one is possible.
 fn has_ended(world: &World, first_calm_id: Option<u64>) -> bool {
-    let is_final = |id| world.directions.len() == 1 || first_calm_id.is_some_and(|first| id >= first);
+    let is_final =
+        |id| world.directions.len() == 1 || first_calm_id.is_some_and(|first| id >= first);
     let cutovers = || world.state.cutovers().map(|it| &it.cutover);
-    cutovers().all(|it| it.is_settled()) && cutovers().any(|it| it.is_committed() && is_final(it.id.0))
+    cutovers().all(|it| it.is_settled())
+        && cutovers().any(|it| it.is_committed() && is_final(it.id.0))
 }
 
 fn options(direction: &Direction, is_calm: bool) -> Options {
@@ -227,7 +269,8 @@ fn options(direction: &Direction, is_calm: bool) -> Options {
     }
 }
 
-/// Checks [`Invariant::BoundedOutage`]. A stalled worker, an idle reader or a deposed leader is no excuse.
+/// Checks [`Invariant::BoundedOutage`]. A stalled worker, an idle reader or a deposed leader is no
+/// excuse.
 pub(super) async fn monitor() {
     let limit = MAX_DOWNTIME + TICK + RETRY + 2 * MAX_LATENCY * MAX_ROUND_TRIPS;
     let mut since = Duration::ZERO;
@@ -236,14 +279,24 @@ pub(super) async fn monitor() {
         let now = runtime::world_time();
         world::with(|world| {
             let leader = world.master(world.term());
-            let is_undecided = world.state.cutovers().any(|it| it.cutover.needs_decision(world.term(), world.wall()));
-            let reachable_since = leader.cut_until.iter().copied().fold(leader.isolated_until, Duration::max);
+            let is_undecided = world
+                .state
+                .cutovers()
+                .any(|it| it.cutover.needs_decision(world.term(), world.wall()));
+            let reachable_since =
+                leader.cut_until.iter().copied().fold(leader.isolated_until, Duration::max);
             if world.is_writable() || leader.is_lost || is_undecided {
                 since = now;
             } else if world.state.cutovers().all(|it| it.cutover.is_settled()) {
-                world.violate(Invariant::BoundedOutage, "no side is writable, and no cutover runs".to_owned());
+                world.violate(
+                    Invariant::BoundedOutage,
+                    "no side is writable, and no cutover runs".to_owned(),
+                );
             } else if now > since.max(reachable_since) + limit {
-                world.violate(Invariant::BoundedOutage, format!("no side has been writable for {limit:?}"));
+                world.violate(
+                    Invariant::BoundedOutage,
+                    format!("no side has been writable for {limit:?}"),
+                );
             }
         });
     }

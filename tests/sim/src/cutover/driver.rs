@@ -1,4 +1,5 @@
-//! The loop of `master/src/cutover/driver.rs`: executes what the state machine decides, and proposes the results.
+//! The loop of `master/src/cutover/driver.rs`: executes what the state machine decides, and
+//! proposes the results.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,8 +27,9 @@ struct Driver<'a> {
 /// Drives the cutovers of one task until the leader's process ends.
 pub(super) async fn supervise(leader: Leader, direction: Direction) {
     loop {
-        let running = leader
-            .local(|state| state.cutover(&direction.task).and_then(|it| it.cutover.step.and(Some(it.cutover.id))));
+        let running = leader.local(|state| {
+            state.cutover(&direction.task).and_then(|it| it.cutover.step.and(Some(it.cutover.id)))
+        });
         match running {
             Some(id) => Driver { leader: &leader, direction: &direction, id }.run_steps().await,
             None => log::changed().await,
@@ -40,7 +42,8 @@ impl Driver<'_> {
         let mut memory = None;
         let mut outage_began = None;
         while let Some(record) = self.record().filter(|it| it.cutover.step.is_some()) {
-            let run = Run { leader: self.leader, direction: self.direction, cutover: &record.cutover };
+            let run =
+                Run { leader: self.leader, direction: self.direction, cutover: &record.cutover };
             if record.cutover.step.is_some_and(Step::is_timed) {
                 outage_began.get_or_insert_with(runtime::world_time);
             }
@@ -62,15 +65,21 @@ impl Driver<'_> {
                 }
             };
             if proposed.is_err() {
-                let _unchanged = timeout(RETRY, self.until(|cutover| cutover.step != record.cutover.step)).await;
+                let _unchanged =
+                    timeout(RETRY, self.until(|cutover| cutover.step != record.cutover.step)).await;
             }
         }
     }
 
     fn decide(&self, cutover: &Cutover, outage_began: Option<Duration>) -> Next {
-        let now = if world::is(Mutant::NoDeadline) { cutover.advanced_at } else { world::with(|world| world.wall()) };
+        let now = if world::is(Mutant::NoDeadline) {
+            cutover.advanced_at
+        } else {
+            world::with(|world| world.wall())
+        };
         let began = outage_began.filter(|_| !world::is(Mutant::NoLimit));
-        let downtime_ms = began.map_or(0, |began| (runtime::world_time() - began).as_millis() as u64);
+        let downtime_ms =
+            began.map_or(0, |began| (runtime::world_time() - began).as_millis() as u64);
         cutover.next(View { term: self.leader.term, now, downtime_ms, is_client_gone: false })
     }
 
@@ -78,7 +87,10 @@ impl Driver<'_> {
     async fn conclude(&self, run: &Run<'_>, step: Step, outcome: Result<Event>) -> Result<()> {
         let propose = async |event| self.leader.advance(run.cutover, event).await.map(drop);
         match async { propose(outcome?).await }.await {
-            Err(_) if step.precedes_commit() && self.record().is_some_and(|it| it.cutover.step == Some(step)) => {
+            Err(_)
+                if step.precedes_commit()
+                    && self.record().is_some_and(|it| it.cutover.step == Some(step)) =>
+            {
                 if world::is(Mutant::UnblockBeforeUndo) {
                     run.unblock().await?;
                 }
@@ -90,7 +102,9 @@ impl Driver<'_> {
     }
 
     fn record(&self) -> Option<Arc<CutoverRecord>> {
-        self.leader.local(|state| state.cutover(&self.direction.task).filter(|it| it.cutover.id == self.id).cloned())
+        self.leader.local(|state| {
+            state.cutover(&self.direction.task).filter(|it| it.cutover.id == self.id).cloned()
+        })
     }
 
     /// Returns when `holds`, or when the record is gone.

@@ -21,14 +21,23 @@ const MAX_RECOVERY: Duration = Duration::from_millis(40);
 
 pub(super) async fn hold(run: &Run<'_>) -> Result<Event> {
     loop {
-        let hold = run.leader.local(|state| state.cutover(&run.cutover.task)?.cutover.hold()).ok_or(Failed)?;
+        let hold = run
+            .leader
+            .local(|state| state.cutover(&run.cutover.task)?.cutover.hold())
+            .ok_or(Failed)?;
         let attempt = hold.attempt;
         let order = Order::Hold(hold);
-        if let Ok(held) =
-            timeout(Duration::from_millis(hold.policy.max_hold_ms) + REPORT_DELAY, stopped(run, order)).await
+        if let Ok(held) = timeout(
+            Duration::from_millis(hold.policy.max_hold_ms) + REPORT_DELAY,
+            stopped(run, order),
+        )
+        .await
         {
             world::with(|world| world.coverage.n_repeated_holds += usize::from(attempt > 1));
-            return Ok(Event::Held { attempt, instances: held.into_iter().map(|it| it.instance_uuid).collect() });
+            return Ok(Event::Held {
+                attempt,
+                instances: held.into_iter().map(|it| it.instance_uuid).collect(),
+            });
         }
         if world::is(Mutant::RemovesSilentProxy) {
             let instances = census(run, order).1.into_iter().map(|it| it.instance_uuid).collect();
@@ -58,8 +67,9 @@ async fn stopped(run: &Run<'_>, order: Order) -> Vec<Proxy> {
 
 /// The attached proxies that have stopped for `order`, and the others.
 fn census(run: &Run<'_>, order: Order) -> (Vec<Proxy>, Vec<Proxy>) {
-    let route =
-        run.leader.local(|state| state.route(&run.cutover.task).map(|it| (it.proxies.clone(), it.directive(state))));
+    let route = run.leader.local(|state| {
+        state.route(&run.cutover.task).map(|it| (it.proxies.clone(), it.directive(state)))
+    });
     let Some((attached, directive)) = route else { return Default::default() };
     let counts = |status: Status| {
         status.has_stopped_for(&Directive { order, ..directive })

@@ -1,4 +1,5 @@
-//! The Raft log as one leader sees it. Its proposals are committed in order, or never; their answers may be late.
+//! The Raft log as one leader sees it. Its proposals are committed in order, or never; their
+//! answers may be late.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +8,8 @@ use dm_model::{ClusterId, Revision};
 use dm_state::{
     Command, EntryMetadata, State,
     command::{
-        AdvanceCutover, Bootstrap, COMMAND_VERSION, CreateTask, Expect, NewSubtask, PutSource, SetClusterVersion,
+        AdvanceCutover, Bootstrap, COMMAND_VERSION, CreateTask, Expect, NewSubtask, PutSource,
+        SetClusterVersion,
     },
     record::{ConfigText, DesiredStage},
 };
@@ -20,7 +22,8 @@ use super::{
 use crate::runtime::{self, timeout};
 
 const PROPOSAL_LIMIT: Duration = Duration::from_secs(1);
-/// One in this many proposals loses the quorum for a while. A fault that is aimed at a step rarely hits a given proposal.
+/// One in this many proposals loses the quorum for a while. A fault that is aimed at a step rarely
+/// hits a given proposal.
 const DELAY_EVERY: u32 = 150;
 /// As in the driver: how late a limit may be noticed.
 pub(super) const TICK: Duration = Duration::from_millis(50);
@@ -46,14 +49,16 @@ impl Leader {
             let isolated_until = move |world: &World| world.master(term).isolated_until;
             while let Some((command, answer)) = queue.recv().await {
                 world::with(|world| {
-                    if world.term() == term && runtime::world_time() < STORM && one_in(DELAY_EVERY) {
+                    if world.term() == term && runtime::world_time() < STORM && one_in(DELAY_EVERY)
+                    {
                         world.note(format!("FAULT delays {command}"));
                         world.isolate_leader(up_to(MAX_FAULT));
                     }
                 });
                 world::transmit(isolated_until).await;
-                let outcome =
-                    world::with(|world| if world.term() == term { commit(world, command) } else { Err(Failed) });
+                let outcome = world::with(|world| {
+                    if world.term() == term { commit(world, command) } else { Err(Failed) }
+                });
                 world::transmit(isolated_until).await;
                 let _abandoned = answer.send(outcome);
             }
@@ -68,15 +73,24 @@ impl Leader {
     }
 
     pub(super) async fn advance(&self, cutover: &Cutover, event: Event) -> Result<Revision> {
-        self.propose(Command::AdvanceCutover(AdvanceCutover { task: cutover.task.clone(), id: cutover.id, event }))
-            .await
+        self.propose(Command::AdvanceCutover(AdvanceCutover {
+            task: cutover.task.clone(),
+            id: cutover.id,
+            event,
+        }))
+        .await
     }
 
-    /// Reads the state that this master has applied. Once deposed, it gets its successor's entries, too.
+    /// Reads the state that this master has applied. Once deposed, it gets its successor's entries,
+    /// too.
     pub(super) fn local<R>(&self, read: impl FnOnce(&State) -> R) -> R {
         world::with(|world| {
             let master = world.master(self.term);
-            read(if master.isolated_until > runtime::world_time() { &master.stale } else { &world.state })
+            read(if master.isolated_until > runtime::world_time() {
+                &master.stale
+            } else {
+                &world.state
+            })
         })
     }
 }
@@ -91,9 +105,16 @@ pub(super) async fn changed() {
 pub(super) fn bootstrap() {
     world::with(|world| {
         let config = ConfigText::new("");
-        let source = |idx| PutSource { source: source_id(idx), config: config.clone(), expect: Expect::Absent };
+        let source = |idx| PutSource {
+            source: source_id(idx),
+            config: config.clone(),
+            expect: Expect::Absent,
+        };
         let mut commands = vec![
-            Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".to_owned()), founders: Vec::new() }),
+            Command::Bootstrap(Bootstrap {
+                cluster_id: ClusterId("c".to_owned()),
+                founders: Vec::new(),
+            }),
             Command::SetClusterVersion(SetClusterVersion { version: COMMAND_VERSION }),
         ];
         commands.extend((0..world.servers.len()).map(source).map(Command::PutSource));
@@ -108,7 +129,9 @@ pub(super) fn bootstrap() {
 pub(super) fn migrate_again(world: &mut World) {
     let forward = world.directions[0].clone();
     let rollback = world.state.cutover_in_force(&forward.opposite).map(|it| &it.cutover);
-    if rollback.is_some_and(|it| it.compares() && it.is_settled()) && world.state.task(&forward.task).is_none() {
+    if rollback.is_some_and(|it| it.compares() && it.is_settled())
+        && world.state.task(&forward.task).is_none()
+    {
         let rows = world.servers[0].rows.clone();
         let offset = world.servers[0].binlog.len();
         let target = &mut world.servers[forward.target];
@@ -137,7 +160,8 @@ fn commit(world: &mut World, command: Command) -> Result<Revision> {
         return Err(Failed);
     }
     world.applied.notify_waiters();
-    let Some(record) = world.state.cutovers().find(|it| it.revision == applied.revision).cloned() else {
+    let Some(record) = world.state.cutovers().find(|it| it.revision == applied.revision).cloned()
+    else {
         world.note(text);
         return Ok(applied.revision);
     };
@@ -145,12 +169,16 @@ fn commit(world: &mut World, command: Command) -> Result<Revision> {
     if let Some(old) = before.iter().map(|it| &it.cutover).find(|it| it.id == cutover.id) {
         let commits = usize::from(cutover.commit_point != old.commit_point);
         world.coverage.n_commits += commits;
-        world.coverage.n_commits_back += if cutover.task == world.directions[0].task { 0 } else { commits };
+        world.coverage.n_commits_back +=
+            if cutover.task == world.directions[0].task { 0 } else { commits };
         world.coverage.n_commits_merged += if world.directions.len() == 1 { commits } else { 0 };
         world.coverage.n_commits_compared += if cutover.compares() { commits } else { 0 };
         world.coverage.n_discards += usize::from(cutover.is_discarded() && !old.is_discarded());
         world.coverage.n_undos += usize::from(cutover.undo != old.undo);
     }
-    world.note(format!("{text}: {:?}, undo {:?}, commands {:?}", cutover.step, cutover.undo, cutover.outstanding));
+    world.note(format!(
+        "{text}: {:?}, undo {:?}, commands {:?}",
+        cutover.step, cutover.undo, cutover.outstanding
+    ));
     Ok(applied.revision)
 }

@@ -39,7 +39,8 @@ pub enum Fault {
     /// An open transaction holds up the DDL of one server.
     IdleReader,
     StallWorker,
-    /// All masters are down until long after the deadline. A DBA may lift the write block meanwhile.
+    /// All masters are down until long after the deadline. A DBA may lift the write block
+    /// meanwhile.
     Blackout,
     /// It starts again, perhaps under another name, or while it reaches no master.
     KillProxy,
@@ -95,7 +96,8 @@ pub(super) async fn run(path: Path) {
     let (faults, aims) = Fault::with_aims(path);
     elect();
     while runtime::world_time() < STORM && !world::with(|world| world.is_changed_by_hand) {
-        let (fault, aim) = runtime::draw(|rng| (faults[rng.usize(..faults.len())], aims[rng.usize(..aims.len())]));
+        let (fault, aim) =
+            runtime::draw(|rng| (faults[rng.usize(..faults.len())], aims[rng.usize(..aims.len())]));
         let aimed = async {
             while !steps().contains(&aim) {
                 log::changed().await;
@@ -124,13 +126,18 @@ async fn strike(fault: Fault, duration: Duration) {
     let until = now + duration;
     let server = runtime::draw(|rng| rng.usize(..n_servers));
     let (process, is_lost) = world::with(|world| {
-        world.note(format!("FAULT {fault:?} in term {} for {duration:.1?}, server {server}", world.term()));
+        world.note(format!(
+            "FAULT {fault:?} in term {} for {duration:.1?}, server {server}",
+            world.term()
+        ));
         if matches!(fault, Fault::Isolate | Fault::Partition | Fault::SlowQuorum) {
             world.isolate_leader(duration);
         }
         let master = world.masters.last_mut().expect("invariant: a leader was elected");
         match fault {
-            Fault::Crash | Fault::Freeze | Fault::Isolate | Fault::Blackout => master.is_lost = true,
+            Fault::Crash | Fault::Freeze | Fault::Isolate | Fault::Blackout => {
+                master.is_lost = true
+            }
             Fault::Partition => {
                 master.cut_until.fill(until);
                 master.is_lost = true;
@@ -179,9 +186,12 @@ async fn black_out() {
     sleep(MAX_FAULT + MAX_UNAWARE).await;
     world::with(|world| {
         world.skipped += Duration::from_millis(2 * GRACE_MS);
-        let is_running = |task| world.state.cutover(task).is_some_and(|it| !it.cutover.is_settled());
+        let is_running =
+            |task| world.state.cutover(task).is_some_and(|it| !it.cutover.is_settled());
         let direction = world.directions.iter().find(|it| is_running(&it.task)).cloned();
-        if let Some(direction) = direction.filter(|_| world.proxies.is_empty() && !world.is_writable() && one_in(2)) {
+        if let Some(direction) =
+            direction.filter(|_| world.proxies.is_empty() && !world.is_writable() && one_in(2))
+        {
             world.note("a DBA lifts the write block".to_owned());
             world.is_changed_by_hand = true;
             direction.sources.into_iter().for_each(|idx| world.set_blocked(idx, false));
@@ -194,7 +204,13 @@ fn elect() {
     let (term, directions) = world::with(|world| {
         let stale = world.state.clone();
         let cut_until = vec![Duration::ZERO; world.servers.len()];
-        world.masters.push(Master { process, stale, isolated_until: runtime::world_time(), cut_until, is_lost: false });
+        world.masters.push(Master {
+            process,
+            stale,
+            isolated_until: runtime::world_time(),
+            cut_until,
+            is_lost: false,
+        });
         world.note(format!("term {} begins", world.term()));
         (world.term(), world.directions.clone())
     });

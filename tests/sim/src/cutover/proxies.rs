@@ -1,4 +1,5 @@
-//! The proxies: the real gate, with sessions that write, and a stream to every master that believes it leads.
+//! The proxies: the real gate, with sessions that write, and a stream to every master that believes
+//! it leads.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -44,7 +45,8 @@ pub(super) struct Host {
 }
 
 impl Host {
-    /// The next process hears a master from `until` on. It starts either then, or at once and from its stored side.
+    /// The next process hears a master from `until` on. It starts either then, or at once and from
+    /// its stored side.
     pub(super) fn kill(&mut self, until: Duration, coverage: &mut Coverage) {
         *self = Self {
             n_kills: self.n_kills + 1,
@@ -84,7 +86,11 @@ pub(super) fn servers(direction: &Direction) -> record::Direction {
         source_file: file.clone(),
         task_file: file,
     };
-    record::Direction { task: direction.task.clone(), files, target_address: direction.target.to_string() }
+    record::Direction {
+        task: direction.task.clone(),
+        files,
+        target_address: direction.target.to_string(),
+    }
 }
 
 /// What the leader of `term` has last heard of a process that is still alive.
@@ -94,7 +100,8 @@ pub(super) fn report(term: u64, proxy: &Proxy) -> Option<Status> {
 
 /// The operator removes the processes that are dead, once no successor depends on their membership.
 pub(super) async fn remove_dead(leader: &Leader) {
-    let members: Vec<_> = leader.local(|state| state.routes().flat_map(|it| it.proxies.clone()).collect());
+    let members: Vec<_> =
+        leader.local(|state| state.routes().flat_map(|it| it.proxies.clone()).collect());
     let is_alive = |proxy: &&Proxy| world::with(|world| host_of(world, proxy).is_some());
     let (alive, mut dead): (Vec<&Proxy>, Vec<&Proxy>) = members.iter().partition(is_alive);
     dead.retain(|proxy| alive.iter().any(|successor| successor.address == proxy.address));
@@ -104,28 +111,41 @@ pub(super) async fn remove_dead(leader: &Leader) {
     }
 }
 
-/// The streams of one host's processes to one leader, as in `master/src/cutover/proxies`. A proxy that has found the next
-/// leader still hears this one, which is worse than reality.
+/// The streams of one host's processes to one leader, as in `master/src/cutover/proxies`. A proxy
+/// that has found the next leader still hears this one, which is worse than reality.
 pub(super) async fn serve(leader: Leader, idx: usize) {
-    let transmit = || world::transmit(move |world| world.proxies[idx].cut_until.max(world.proxies[idx].frozen_until));
+    let transmit = || {
+        world::transmit(move |world| {
+            world.proxies[idx].cut_until.max(world.proxies[idx].frozen_until)
+        })
+    };
     loop {
         transmit().await;
-        let (proxy, is_new, directions) =
-            world::with(|world| (process(world, idx), !world.proxies[idx].has_attached, world.directions.clone()));
+        let (proxy, is_new, directions) = world::with(|world| {
+            (process(world, idx), !world.proxies[idx].has_attached, world.directions.clone())
+        });
         let servers = leader.local(|state| {
             let existing = directions.iter().find(|it| state.task(&it.task).is_some());
-            existing.or_else(|| directions.iter().find(|it| state.cutover_in_force(&it.task).is_some())).map(servers)
+            existing
+                .or_else(|| directions.iter().find(|it| state.cutover_in_force(&it.task).is_some()))
+                .map(servers)
         });
         let Direction { task, opposite, .. } = directions[idx % 2].clone();
-        let attach = AttachProxy { task: task.clone(), opposite, proxy: proxy.clone(), is_new, servers };
+        let attach =
+            AttachProxy { task: task.clone(), opposite, proxy: proxy.clone(), is_new, servers };
         let is_attached = leader.propose(Command::AttachProxy(attach)).await.is_ok();
         let current = || {
-            leader.local(|state| Some(state.route(&task).filter(|it| it.proxies.contains(&proxy))?.directive(state)))
+            leader.local(|state| {
+                Some(state.route(&task).filter(|it| it.proxies.contains(&proxy))?.directive(state))
+            })
         };
         let is_alive = || world::with(|world| process(world, idx) == proxy);
         while let Some(directive) = current().filter(|_| is_attached) {
             transmit().await;
-            let Some(status) = is_alive().then(|| world::with(|world| obey(world, idx, directive))) else { break };
+            let Some(status) = is_alive().then(|| world::with(|world| obey(world, idx, directive)))
+            else {
+                break;
+            };
             transmit().await;
             if is_alive() {
                 world::with(|world| world.proxies[idx].reports.insert(leader.term, status));
@@ -141,7 +161,11 @@ pub(super) async fn serve(leader: Leader, idx: usize) {
 fn process(world: &World, idx: usize) -> Proxy {
     let Host { n_kills, n_renames, .. } = world.proxies[idx];
     // Processes on different hosts share their names.
-    Proxy { name: format!("p{n_renames}"), instance_uuid: format!("{idx}.{n_kills}"), address: idx.to_string() }
+    Proxy {
+        name: format!("p{n_renames}"),
+        instance_uuid: format!("{idx}.{n_kills}"),
+        address: idx.to_string(),
+    }
 }
 
 fn host_of(world: &World, proxy: &Proxy) -> Option<usize> {
@@ -150,14 +174,17 @@ fn host_of(world: &World, proxy: &Proxy) -> Option<usize> {
 
 fn obey(world: &mut World, idx: usize, mut directive: Directive) -> Status {
     let gate = &mut world.proxies[idx].gate;
-    if let (Some(Mutant::ObeysDeposedLeader), Some(last)) = (world.mutant, gate.status().directive) {
+    if let (Some(Mutant::ObeysDeposedLeader), Some(last)) = (world.mutant, gate.status().directive)
+    {
         directive.revision = directive.revision.max(last.revision + 1);
     }
     let actions = gate.on_directive(directive);
     execute(world, idx, actions);
     let host = &mut world.proxies[idx];
     let status = host.gate.status();
-    host.stored = status.resumable().or(host.stored.filter(|_| world.mutant == Some(Mutant::KeepsStoredSide)));
+    host.stored = status
+        .resumable()
+        .or(host.stored.filter(|_| world.mutant == Some(Mutant::KeepsStoredSide)));
     host.has_attached = true;
     status
 }
@@ -172,12 +199,18 @@ fn execute(world: &mut World, idx: usize, actions: Vec<Action>) {
                 let moves = host.side.replace(side) == Some(side.other());
                 world.coverage.n_moves += usize::from(moves);
                 if !std::mem::take(&mut host.is_held) && moves {
-                    world.violate(Invariant::Unnoticed, format!("proxy {idx} moves sessions that are not held"));
+                    world.violate(
+                        Invariant::Unnoticed,
+                        format!("proxy {idx} moves sessions that are not held"),
+                    );
                 }
             }
             Action::Prepare(_) => {}
             Action::Hold(hold) => {
-                host.hold = Some((hold, runtime::world_time() + Duration::from_millis(hold.policy.max_hold_ms)));
+                host.hold = Some((
+                    hold,
+                    runtime::world_time() + Duration::from_millis(hold.policy.max_hold_ms),
+                ));
             }
             Action::Close => {
                 host.side = None;
@@ -215,10 +248,12 @@ fn write(world: &mut World, idx: usize) {
     let Some(side) = world.proxies[idx].forwards_to() else { return };
     let server = usize::from(side == Side::Target);
     if world.proxies.iter().any(|it| it.forwards_to() == Some(side.other())) {
-        world.violate(Invariant::ProxiesAgree, format!("only proxy {idx} forwards to the {side:?}"));
+        world
+            .violate(Invariant::ProxiesAgree, format!("only proxy {idx} forwards to the {side:?}"));
     }
     if world.servers[server].is_blocked {
-        world.violate(Invariant::Unnoticed, format!("proxy {idx} forwards to the blocked {side:?}"));
+        world
+            .violate(Invariant::Unnoticed, format!("proxy {idx} forwards to the blocked {side:?}"));
     }
     world.acknowledged[0] += 1;
     world.coverage.n_writes += 1;

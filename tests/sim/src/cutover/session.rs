@@ -1,6 +1,7 @@
 //! A leader's connection to a server, and the fence of `master/src/cutover/session.rs`.
 //!
-//! The server executes a statement that was sent, whatever has become of its client, unless the session is killed first.
+//! The server executes a statement that was sent, whatever has become of its client, unless the
+//! session is killed first.
 
 use std::time::Duration;
 
@@ -44,22 +45,27 @@ pub(super) struct Answer {
     holder: Option<u64>,
 }
 
-/// Dropping it closes the connection, which the server notices after the statement that is under way.
+/// Dropping it closes the connection, which the server notices after the statement that is under
+/// way.
 pub(super) struct Session {
     id: u64,
     statements: mpsc::UnboundedSender<(Statement, oneshot::Sender<Result<Answer>>)>,
 }
 
 impl Session {
-    /// A session that holds the server's user-level lock. Whoever leads later kills it before changing the server.
+    /// A session that holds the server's user-level lock. Whoever leads later kills it before
+    /// changing the server.
     pub(super) async fn fenced(leader: &Leader, cutover: &Cutover, server: usize) -> Result<Self> {
         let session = Self::connect(leader.term, server);
         loop {
-            let holder = session.execute(Statement::GetLock).await?.holder.filter(|it| *it != session.id);
+            let holder =
+                session.execute(Statement::GetLock).await?.holder.filter(|it| *it != session.id);
             if !world::is(Mutant::NoConfirmation) {
                 leader.advance(cutover, Event::Found(Vec::new())).await?;
             }
-            let Some(holder) = holder.filter(|_| !world::is(Mutant::NoKill)) else { return Ok(session) };
+            let Some(holder) = holder.filter(|_| !world::is(Mutant::NoKill)) else {
+                return Ok(session);
+            };
             session.execute(Statement::Kill(holder)).await?;
             sleep(KILL_POLL).await;
         }
@@ -96,7 +102,13 @@ impl Session {
     }
 }
 
-fn execute(world: &mut World, term: u64, idx: usize, session: u64, statement: Statement) -> Result<Answer> {
+fn execute(
+    world: &mut World,
+    term: u64,
+    idx: usize,
+    session: u64,
+    statement: Statement,
+) -> Result<Answer> {
     if !world.servers[idx].sessions.contains(&session) {
         return Err(Failed);
     }
@@ -112,7 +124,10 @@ fn execute(world: &mut World, term: u64, idx: usize, session: u64, statement: St
         Statement::CreateTriggers => server.has_triggers = true,
         Statement::DropTriggers => server.has_triggers = false,
         Statement::Repair { .. } if server.has_triggers => {
-            world.violate(Invariant::ExactlyOnce, format!("repaired rows fire the triggers of server {idx}"));
+            world.violate(
+                Invariant::ExactlyOnce,
+                format!("repaired rows fire the triggers of server {idx}"),
+            );
         }
         Statement::Repair { last_write } => server.rows[0] = last_write,
         Statement::RemoveCheckpoints { epoch } if epoch < server.epoch => return Err(Failed),

@@ -1,4 +1,5 @@
-//! The steps of a cutover, as in `handover.rs`, `completion.rs` and `undo.rs` of `master/src/cutover`.
+//! The steps of a cutover, as in `handover.rs`, `completion.rs` and `undo.rs` of
+//! `master/src/cutover`.
 
 use std::time::Duration;
 
@@ -54,8 +55,11 @@ impl Run<'_> {
                 return Ok(event);
             }
             (Step::Block, Some(mut prepared)) => {
-                try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Block))).await?;
-                let marks = try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Read))).await?;
+                try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Block)))
+                    .await?;
+                let marks =
+                    try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Read)))
+                        .await?;
                 prepared.ends = marks.iter().map(|it| it.binlog_end).collect();
                 *memory = Some(prepared);
             }
@@ -76,7 +80,9 @@ impl Run<'_> {
             (Step::PauseTraffic | Step::Hold | Step::Block | Step::Drain | Step::HandOver, _) => {
                 return Ok(Event::Undo(Cause::LeaderChanged));
             }
-            (Step::Open, Some(prepared)) => prepared.target.execute(Statement::Unblock).await.map(drop)?,
+            (Step::Open, Some(prepared)) => {
+                prepared.target.execute(Statement::Unblock).await.map(drop)?
+            }
             (Step::Open, None) => {
                 if world::is(Mutant::UndoAfterCommit) && self.leader.term != self.cutover.term {
                     self.unblock().await?;
@@ -98,14 +104,16 @@ impl Run<'_> {
     }
 
     pub(super) async fn unblock(&self) -> Result<()> {
-        let lift = async |idx: usize| self.session(idx).await?.execute(Statement::Unblock).await.map(drop);
+        let lift =
+            async |idx: usize| self.session(idx).await?.execute(Statement::Unblock).await.map(drop);
         join_all(self.direction.sources.iter().copied().map(&lift)).await.into_iter().collect()
     }
 
     fn check(&self) -> Event {
         let items = Topic::ALL.map(|topic| Item::new(topic, "", Vec::new())).into();
         let source_id = source_id(self.direction.target);
-        let reverse = ReverseTask { source_id, source_file: String::new(), task_file: String::new() };
+        let reverse =
+            ReverseTask { source_id, source_file: String::new(), task_file: String::new() };
         let has_reverse = self.direction.sources.len() == 1 && !self.cutover.compares();
         let plan = Plan { reverse: has_reverse.then_some(reverse), ..Plan::default() };
         Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan }
@@ -126,7 +134,8 @@ impl Run<'_> {
 
     async fn prepare(&self) -> Result<Prepared> {
         let target = self.session(self.direction.target).await?;
-        let sources = try_join_all(self.direction.sources.iter().map(|idx| self.session(*idx))).await?;
+        let sources =
+            try_join_all(self.direction.sources.iter().map(|idx| self.session(*idx))).await?;
         Ok(Prepared { sources, target, ends: Vec::new() })
     }
 
@@ -143,8 +152,13 @@ impl Run<'_> {
             obeyed(self.set_stage(DesiredStage::Paused).await?).await;
         }
         prepared.target.execute(Statement::CreateTriggers).await?;
-        let verified = try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Read))).await?;
-        if verified.iter().zip(&prepared.ends).any(|(source, end)| !source.is_blocked || source.binlog_end != *end) {
+        let verified =
+            try_join_all(prepared.sources.iter().map(|it| it.execute(Statement::Read))).await?;
+        if verified
+            .iter()
+            .zip(&prepared.ends)
+            .any(|(source, end)| !source.is_blocked || source.binlog_end != *end)
+        {
             return Err(Failed);
         }
         let offset = prepared.target.execute(Statement::Read).await?.binlog_end as u64;
@@ -157,7 +171,8 @@ impl Run<'_> {
 
     async fn reverse(&self) -> Result<()> {
         let Direction { task, opposite, sources, target } = self.direction.clone();
-        let back = Direction { task: opposite, opposite: task, sources: vec![target], target: sources[0] };
+        let back =
+            Direction { task: opposite, opposite: task, sources: vec![target], target: sources[0] };
         if !world::is(Mutant::StaleTaskList) {
             self.leader.advance(self.cutover, Event::Found(Vec::new())).await?;
         }
@@ -169,11 +184,16 @@ impl Run<'_> {
         self.stop_task(&back.task).await?;
         let mut offset = self.cutover.target_position().ok_or(Failed)?.position.offset as usize;
         if world::is(Mutant::ReverseFromNow) {
-            offset = Session::connect(self.leader.term, target).execute(Statement::Read).await?.binlog_end;
+            offset = Session::connect(self.leader.term, target)
+                .execute(Statement::Read)
+                .await?
+                .binlog_end;
         }
         // `start-task --remove-meta` takes an epoch from the log, and uses a connection of its own.
         let epoch = self.leader.advance(self.cutover, Event::Found(Vec::new())).await?.0;
-        Session::connect(self.leader.term, back.target).execute(Statement::RemoveCheckpoints { epoch }).await?;
+        Session::connect(self.leader.term, back.target)
+            .execute(Statement::RemoveCheckpoints { epoch })
+            .await?;
         obeyed(self.leader.propose(log::create_task(&back, offset)).await?).await;
         Ok(())
     }
@@ -204,7 +224,11 @@ impl Run<'_> {
     }
 
     async fn set_stage(&self, desired_stage: DesiredStage) -> Result<Revision> {
-        let set = SetDesiredStage { task: self.direction.task.clone(), sources: Vec::new(), desired_stage };
+        let set = SetDesiredStage {
+            task: self.direction.task.clone(),
+            sources: Vec::new(),
+            desired_stage,
+        };
         self.leader.propose(Command::SetDesiredStage(set)).await
     }
 

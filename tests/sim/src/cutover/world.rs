@@ -1,4 +1,5 @@
-//! The state of a run that no process owns: the committed log, the servers, the links, and the first violation.
+//! The state of a run that no process owns: the committed log, the servers, the links, and the
+//! first violation.
 
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -17,7 +18,8 @@ pub(super) const MAX_LATENCY: Duration = Duration::from_millis(5);
 pub enum Invariant {
     /// A source and the target never accept writes at the same time.
     OneWritableSide,
-    /// A server that accepts a write has each earlier acknowledged write once, with the effects of its triggers.
+    /// A server that accepts a write has each earlier acknowledged write once, with the effects of
+    /// its triggers.
     ExactlyOnce,
     /// One side becomes writable within the limit while a leader reaches the servers.
     BoundedOutage,
@@ -139,12 +141,15 @@ pub(super) fn one_in(n: u32) -> bool {
 
 /// Waits for the end of a fault, which may be extended meanwhile.
 pub(super) async fn outlast(until: impl Fn(&World) -> Duration) {
-    while let Some(rest) = with(|world| until(world)).checked_sub(runtime::world_time()).filter(|it| !it.is_zero()) {
+    while let Some(rest) =
+        with(|world| until(world)).checked_sub(runtime::world_time()).filter(|it| !it.is_zero())
+    {
         sleep(rest).await;
     }
 }
 
-/// The delay of a message. Like TCP, a link that is down delivers it afterwards, even if its sender has died.
+/// The delay of a message. Like TCP, a link that is down delivers it afterwards, even if its sender
+/// has died.
 pub(super) async fn transmit(down_until: impl Fn(&World) -> Duration) {
     sleep(up_to(MAX_LATENCY)).await;
     outlast(down_until).await;
@@ -160,9 +165,15 @@ impl World {
             checkpoints: vec![None; n_sources + 1],
             ..Server::default()
         };
-        let [task, back] = ["t", "t-back"].map(|name| TaskName::parse(name).expect("invariant: a good name"));
+        let [task, back] =
+            ["t", "t-back"].map(|name| TaskName::parse(name).expect("invariant: a good name"));
         let sources = (0..n_sources).collect();
-        let mut directions = vec![Direction { task: task.clone(), opposite: back.clone(), sources, target: n_sources }];
+        let mut directions = vec![Direction {
+            task: task.clone(),
+            opposite: back.clone(),
+            sources,
+            target: n_sources,
+        }];
         directions.extend((n_sources == 1).then(|| Direction {
             task: back,
             opposite: task,
@@ -170,7 +181,14 @@ impl World {
             target: 0,
         }));
         let servers = (0..=n_sources).map(server).collect();
-        Self { mutant, servers, directions, acknowledged: vec![0; n_sources], coverage, ..Self::default() }
+        Self {
+            mutant,
+            servers,
+            directions,
+            acknowledged: vec![0; n_sources],
+            coverage,
+            ..Self::default()
+        }
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -198,14 +216,20 @@ impl World {
     /// Whether the application can write all its shards to one side.
     pub(super) fn is_writable(&self) -> bool {
         let Direction { sources, target, .. } = &self.directions[0];
-        !self.servers[*target].is_blocked || sources.iter().all(|idx| !self.servers[*idx].is_blocked)
+        !self.servers[*target].is_blocked
+            || sources.iter().all(|idx| !self.servers[*idx].is_blocked)
     }
 
     pub(super) fn set_blocked(&mut self, server: usize, is_blocked: bool) {
         self.servers[server].is_blocked = is_blocked;
         let Direction { sources, target, .. } = &self.directions[0];
-        if !self.servers[*target].is_blocked && sources.iter().any(|idx| !self.servers[*idx].is_blocked) {
-            self.violate(Invariant::OneWritableSide, format!("server {server} is writable, and so is the other side"));
+        if !self.servers[*target].is_blocked
+            && sources.iter().any(|idx| !self.servers[*idx].is_blocked)
+        {
+            self.violate(
+                Invariant::OneWritableSide,
+                format!("server {server} is writable, and so is the other side"),
+            );
         }
     }
 
@@ -228,7 +252,10 @@ impl World {
 
     pub(super) fn violate(&mut self, invariant: Invariant, text: String) {
         let is_waived = self.is_discarding
-            && matches!(invariant, Invariant::OneWritableSide | Invariant::ExactlyOnce | Invariant::BoundedOutage);
+            && matches!(
+                invariant,
+                Invariant::OneWritableSide | Invariant::ExactlyOnce | Invariant::BoundedOutage
+            );
         if self.violation.is_none() && !is_waived {
             self.violation = Some(invariant);
             self.note(text);

@@ -1,4 +1,5 @@
-//! The leader's loops, with the same structure as `dm_master::leader::{reconciler, pusher, progress, search}`.
+//! The leader's loops, with the same structure as
+//! `dm_master::leader::{reconciler, pusher, progress, search}`.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -82,7 +83,9 @@ pub(super) async fn push(leading: Arc<Leading>) {
             Ok(Ok(StateChange::Applied { touched, .. })) => {
                 leading.sessions.wake(&concerned(&leading.service.local(), &touched));
             }
-            Ok(Ok(StateChange::Replaced { .. })) | Ok(Err(RecvError::Lagged(_))) => leading.sessions.wake_all(),
+            Ok(Ok(StateChange::Replaced { .. })) | Ok(Err(RecvError::Lagged(_))) => {
+                leading.sessions.wake_all()
+            }
             Ok(Err(RecvError::Closed)) => return,
             Err(_) => {}
         }
@@ -112,7 +115,8 @@ pub(super) async fn search(leading: Arc<Leading>) {
 
 /// What a worker's address says. Its form is `w1:8262`.
 pub(super) async fn dial(node: u64, addr: &str) -> Redial {
-    let number = addr.trim_start_matches('w').split(':').next().and_then(|number| number.parse().ok());
+    let number =
+        addr.trim_start_matches('w').split(':').next().and_then(|number| number.parse().ok());
     let me = Addr::Master(node);
     let it = Addr::Worker(number.unwrap_or_default());
     let dial = async { network::travel(me, it).await && network::travel(it, me).await };

@@ -1,5 +1,6 @@
-//! One worker's stream at the leader, with the same structure as `dm_master::leader::worker_stream`. Assignments,
-//! commands and progress are computed by production code.
+//! One worker's stream at the leader, with the same structure as
+//! `dm_master::leader::worker_stream`. Assignments, commands and progress are computed by
+//! production code.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,13 +44,16 @@ enum End {
 
 fn rejected(service: &Service, reason: Reason) -> LeaderMessage {
     let leader_addr = service.leader().map(|leader| leader.to_string()).unwrap_or_default();
-    let rejected = wire::Rejected { reason: reason.into(), leader_addr, ..wire::Rejected::default() };
+    let rejected =
+        wire::Rejected { reason: reason.into(), leader_addr, ..wire::Rejected::default() };
     LeaderMessage { body: Some(Down::Rejected(rejected)) }
 }
 
 /// Serves a stream until it ends; refuses it where nobody leads.
 pub async fn serve(service: Arc<Service>, mut inbox: Inbox, outbox: Outbox) {
-    let Ok(Some(WorkerMessage { body: Some(Up::Hello(hello)) })) = timeout(HELLO_LIMIT, inbox.recv()).await else {
+    let Ok(Some(WorkerMessage { body: Some(Up::Hello(hello)) })) =
+        timeout(HELLO_LIMIT, inbox.recv()).await
+    else {
         return;
     };
     let Some(leading) = service.leading() else {
@@ -74,13 +78,18 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<SessionId, Reas
     if hello.session_id != 0 {
         let session = SessionId(hello.session_id);
         return match state.session(session) {
-            Some(known) if known.worker == worker && known.instance_uuid == hello.instance_uuid => Ok(session),
+            Some(known) if known.worker == worker && known.instance_uuid == hello.instance_uuid => {
+                Ok(session)
+            }
             Some(_) | None => Err(Reason::SessionExpired),
         };
     }
     if state.worker(&worker).is_none() {
-        let register =
-            RegisterWorker { name: worker.clone(), addr: hello.advertise_addr.clone(), ephemeral: hello.ephemeral };
+        let register = RegisterWorker {
+            name: worker.clone(),
+            addr: hello.advertise_addr.clone(),
+            ephemeral: hello.ephemeral,
+        };
         leading.propose(Command::RegisterWorker(register)).await.ok_or(Reason::NotReady)?;
     }
     let open = OpenSession {
@@ -97,7 +106,12 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<SessionId, Reas
     }
 }
 
-async fn converse(leading: &Arc<Leading>, stream: &SessionStream, inbox: &mut Inbox, outbox: &Outbox) -> End {
+async fn converse(
+    leading: &Arc<Leading>,
+    stream: &SessionStream,
+    inbox: &mut Inbox,
+    outbox: &Outbox,
+) -> End {
     let welcome = wire::Welcome {
         session_id: stream.session.0,
         cluster_id: "sim".to_owned(),
@@ -128,7 +142,10 @@ async fn converse(leading: &Arc<Leading>, stream: &SessionStream, inbox: &mut In
                 let next = assignments::for_session(&state, stream.session);
                 leading.sessions.mark_notified(&state, stream.session, next.revision);
                 if sent.as_ref().is_none_or(|sent| *sent != next) {
-                    if outbox.send(LeaderMessage { body: Some(Down::Assignments(next.clone())) }).is_err() {
+                    if outbox
+                        .send(LeaderMessage { body: Some(Down::Assignments(next.clone())) })
+                        .is_err()
+                    {
                         return End::Broken;
                     }
                     sent = Some(next);
@@ -137,7 +154,10 @@ async fn converse(leading: &Arc<Leading>, stream: &SessionStream, inbox: &mut In
             message = inbox.recv() => match message.and_then(|message| message.body) {
                 Some(Up::Heartbeat(heartbeat)) => {
                     leading.sessions.heard(stream, now(), heartbeat.leaving);
-                    history::record(Event::Heard { node: leading.service.node, session: stream.session.0 });
+                    history::record(Event::Heard {
+                        node: leading.service.node,
+                        session: stream.session.0,
+                    });
                     if outbox.send(take_heartbeat(leading, stream.session, heartbeat)).is_err() {
                         return End::Broken;
                     }
@@ -150,14 +170,19 @@ async fn converse(leading: &Arc<Leading>, stream: &SessionStream, inbox: &mut In
     }
 }
 
-fn take_heartbeat(leading: &Arc<Leading>, session: SessionId, message: wire::Heartbeat) -> LeaderMessage {
+fn take_heartbeat(
+    leading: &Arc<Leading>,
+    session: SessionId,
+    message: wire::Heartbeat,
+) -> LeaderMessage {
     let state = leading.service.local();
     let seq = message.seq;
     let heartbeat = heartbeat::read(message);
     for report in reports::progress(&state, session, &heartbeat) {
         leading.progress.lock().insert(report.subtask.clone(), report);
     }
-    let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
+    let commands =
+        reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
     if !commands.is_empty() {
         let leading = Arc::clone(leading);
         runtime::spawn(async move {
@@ -179,7 +204,13 @@ fn take_heartbeat(leading: &Arc<Leading>, session: SessionId, message: wire::Hea
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
 
-async fn finish(leading: &Arc<Leading>, stream: &SessionStream, addr: &str, outbox: &Outbox, end: End) {
+async fn finish(
+    leading: &Arc<Leading>,
+    stream: &SessionStream,
+    addr: &str,
+    outbox: &Outbox,
+    end: End,
+) {
     match end {
         End::Goodbye => {
             leading.propose(Command::CloseSession(CloseSession { session: stream.session })).await;
@@ -188,7 +219,10 @@ async fn finish(leading: &Arc<Leading>, stream: &SessionStream, addr: &str, outb
         End::LetGo => {}
         End::Broken => {
             if leading.sessions.broken(stream, now()) {
-                history::record(Event::Broken { node: leading.service.node, session: stream.session.0 });
+                history::record(Event::Broken {
+                    node: leading.service.node,
+                    session: stream.session.0,
+                });
                 let leading = Arc::clone(leading);
                 let stream = stream.clone();
                 let addr = addr.to_owned();

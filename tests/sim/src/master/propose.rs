@@ -40,10 +40,20 @@ pub enum ProposalRefusal {
 
 impl Service {
     /// Proposes a command; with a token only under that leadership.
-    pub async fn propose(&self, token: Option<LeaderToken>, client: Option<ClientSeq>, command: Command) -> Outcome {
+    pub async fn propose(
+        &self,
+        token: Option<LeaderToken>,
+        client: Option<ClientSeq>,
+        command: Command,
+    ) -> Outcome {
         let id = history::next_proposal();
         let leadership = token.map(|token| (token.term, token.node));
-        history::record(Event::Proposed { id, node: self.node, leadership, command: command.to_string() });
+        history::record(Event::Proposed {
+            id,
+            node: self.node,
+            leadership,
+            command: command.to_string(),
+        });
         // what was thought out may be proposed much later
         if token.is_some() && runtime::draw(|rng| rng.u64(..100) < 3) {
             let micros = runtime::draw(|rng| rng.u64(..1_500_000));
@@ -66,11 +76,15 @@ impl Service {
                 Some(reply) => Outcome::Done { index: done.log_id.index, reply },
                 None => Outcome::Unknown,
             },
-            Ok(Some(Err(ClientWriteError::ForwardToLeader(forward)))) => Outcome::Refused(match forward.reason {
-                ForwardReason::NotLeader => ProposalRefusal::NotLeader { leader: forward.leader_id },
-                ForwardReason::LeadershipTransfer => ProposalRefusal::Transferring,
-                ForwardReason::LeaseExpired => ProposalRefusal::NoQuorum,
-            }),
+            Ok(Some(Err(ClientWriteError::ForwardToLeader(forward)))) => {
+                Outcome::Refused(match forward.reason {
+                    ForwardReason::NotLeader => {
+                        ProposalRefusal::NotLeader { leader: forward.leader_id }
+                    }
+                    ForwardReason::LeadershipTransfer => ProposalRefusal::Transferring,
+                    ForwardReason::LeaseExpired => ProposalRefusal::NoQuorum,
+                })
+            }
             Ok(Some(Err(_))) | Ok(None) | Err(_) => Outcome::Unknown,
         }
     }
@@ -80,7 +94,10 @@ impl Service {
         if mutants::is(Mutant::StaleRead) {
             return Some(self.local());
         }
-        let (read, _) = timeout(WAIT_LIMIT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await.ok()?.ok()?;
+        let (read, _) = timeout(WAIT_LIMIT, self.raft.get_read_log_id(ReadPolicy::ReadIndex))
+            .await
+            .ok()?
+            .ok()?;
         let index = read.index();
         let mut revision = self.revision.clone();
         let caught_up = async {

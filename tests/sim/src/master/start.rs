@@ -1,4 +1,5 @@
-//! Starting a master's process on its disk, and what runs beside Raft: showing leadership, dying of a fatal error.
+//! Starting a master's process on its disk, and what runs beside Raft: showing leadership, dying of
+//! a fatal error.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -46,8 +47,14 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
         Ok(raft) => raft,
         Err(fatal) => return fatal.to_string(),
     };
-    let service =
-        Arc::new(Service { node, raft, applied, revision, token: Mutex::default(), leading: Mutex::default() });
+    let service = Arc::new(Service {
+        node,
+        raft,
+        applied,
+        revision,
+        token: Mutex::default(),
+        leading: Mutex::default(),
+    });
     network::listen(Addr::Master(node), Arc::clone(&service) as _);
     history::record(Event::MasterStarted { node });
     if service.raft.is_initialized().await.is_ok_and(|is| !is) {
@@ -97,14 +104,16 @@ async fn fatal(service: &Service) -> String {
     }
 }
 
-/// Mirrors `dm_raft::node::leadership`: shown only after a linearizable read, and no longer without a majority.
+/// Mirrors `dm_raft::node::leadership`: shown only after a linearizable read, and no longer without
+/// a majority.
 async fn show_leadership(service: Arc<Service>) {
     let silence = ELECTION_MAX * 2;
     let mut metrics = service.raft.metrics();
     loop {
         let now = metrics.borrow_and_update().clone();
-        let leads =
-            now.state == ServerState::Leader && now.vote.committed && now.vote.leader_id.node_id == service.node;
+        let leads = now.state == ServerState::Leader
+            && now.vote.committed
+            && now.vote.leader_id.node_id == service.node;
         let mut is_refused = false;
         let next = if leads && !service.lost_quorum(silence) {
             let token = LeaderToken { term: now.vote.leader_id.term, node: service.node };

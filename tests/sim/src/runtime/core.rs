@@ -1,6 +1,13 @@
 //! The executor's state: tasks, the ready queue, timers, processes.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::{Arc, atomic::{AtomicBool, Ordering}}, task::{Wake, Waker}};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Wake, Waker},
+};
 
 use fastrand::Rng;
 use parking_lot::Mutex;
@@ -101,9 +108,11 @@ impl Core {
         SimInstant(self.clock().read(self.now))
     }
 
-    /// The clock of the present process; of the world, while what is left of a killed one is dropped.
+    /// The clock of the present process; of the world, while what is left of a killed one is
+    /// dropped.
     fn clock(&self) -> &Clock {
-        let process = self.processes.get(&self.current).or_else(|| self.processes.get(&ProcessId(0)));
+        let process =
+            self.processes.get(&self.current).or_else(|| self.processes.get(&ProcessId(0)));
         &process.expect("invariant: the world is a process").clock
     }
 
@@ -111,7 +120,8 @@ impl Core {
         let id = ProcessId(self.next_process);
         self.next_process += 1;
         let clock = Clock::new(self.now, rate);
-        self.processes.insert(id, Process { clock, paused: false, held: Vec::new(), tasks: BTreeSet::new() });
+        self.processes
+            .insert(id, Process { clock, paused: false, held: Vec::new(), tasks: BTreeSet::new() });
         id
     }
 
@@ -151,7 +161,11 @@ impl Core {
         let id = self.next_task;
         self.next_task += 1;
         home.tasks.insert(id);
-        let waker = Arc::new(TaskWaker { id, queued: AtomicBool::new(false), woken: Arc::clone(&self.woken) });
+        let waker = Arc::new(TaskWaker {
+            id,
+            queued: AtomicBool::new(false),
+            woken: Arc::clone(&self.woken),
+        });
         waker.wake_by_ref();
         self.tasks.insert(id, Slot { process, future: Some(future), waker });
         None
@@ -190,7 +204,12 @@ impl Core {
             let waker = Waker::from(Arc::clone(&slot.waker));
             self.n_polls += 1;
             self.n_spins += 1;
-            assert!(self.n_spins < SPINS, "task {id} of {:?} spins at {} ns", slot.process, self.now);
+            assert!(
+                self.n_spins < SPINS,
+                "task {id} of {:?} spins at {} ns",
+                slot.process,
+                self.now
+            );
             let now = self.now;
             self.note(id);
             self.note(now);
@@ -200,7 +219,9 @@ impl Core {
             Some(((at, _), _)) if *at <= until => {
                 self.now = *at;
                 self.n_spins = 0;
-                while let Some(first) = self.timers.first_entry().filter(|first| first.key().0 <= self.now) {
+                while let Some(first) =
+                    self.timers.first_entry().filter(|first| first.key().0 <= self.now)
+                {
                     first.remove().wake();
                 }
                 Turn::Moved
@@ -216,8 +237,14 @@ impl Core {
         self.ready.append(&mut self.woken.lock());
     }
 
-    /// Puts a polled task back; gives back what is to be dropped: of a process that was killed meanwhile.
-    pub(super) fn polled(&mut self, id: u64, future: Option<Future_>, waker: Waker) -> (Option<Future_>, Waker) {
+    /// Puts a polled task back; gives back what is to be dropped: of a process that was killed
+    /// meanwhile.
+    pub(super) fn polled(
+        &mut self,
+        id: u64,
+        future: Option<Future_>,
+        waker: Waker,
+    ) -> (Option<Future_>, Waker) {
         self.current = ProcessId(0);
         let Some(slot) = self.tasks.get_mut(&id) else { return (future, waker) };
         match future {

@@ -1,5 +1,6 @@
-//! The executor as openraft's runtime. Channels are tokio's where they need neither its scheduler nor chance; its watch
-//! wakes waiters in an order drawn from the operating system, so there is one of our own.
+//! The executor as openraft's runtime. Channels are tokio's where they need neither its scheduler
+//! nor chance; its watch wakes waiters in an order drawn from the operating system, so there is one
+//! of our own.
 
 use std::{
     fmt,
@@ -14,7 +15,10 @@ use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
 use tokio::sync::oneshot;
 
-use super::{Elapsed, SimInstant, SimWatch, Sleep, Timeout, sleep, sleep::timeout_at, sleep_until, spawn, timeout};
+use super::{
+    Elapsed, SimInstant, SimWatch, Sleep, Timeout, sleep, sleep::timeout_at, sleep_until, spawn,
+    timeout,
+};
 use crate::rng::Shared;
 
 #[derive(Debug)]
@@ -81,7 +85,10 @@ impl AsyncRuntime for SimRuntime {
         timeout(span, future)
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: SimInstant, future: F) -> Timeout<F> {
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: SimInstant,
+        future: F,
+    ) -> Timeout<F> {
         timeout_at(deadline, future)
     }
 

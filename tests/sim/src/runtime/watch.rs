@@ -1,6 +1,11 @@
 //! A watched value whose waiters are woken in the order in which they began to wait.
 
-use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::{Poll, Waker}};
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    sync::Arc,
+    task::{Poll, Waker},
+};
 
 use openraft::{
     OptionalSend, OptionalSync,

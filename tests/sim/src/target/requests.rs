@@ -31,7 +31,8 @@ pub enum Request {
     RollBack,
     Forget(SubtaskId, u64),
     ReadRows(SubtaskId),
-    /// Registers an applier's connection under the row's lock, if the row has this epoch. Gives the row.
+    /// Registers an applier's connection under the row's lock, if the row has this epoch. Gives the
+    /// row.
     OpenApplier {
         key: ApplierKey,
         epoch: Epoch,
@@ -39,15 +40,16 @@ pub enum Request {
     },
     /// BEGIN; one row FOR UPDATE.
     LockRow(ApplierKey),
-    /// BEGIN; the guarded UPDATE of the fence and the transactions' statements behind it. Gives the affected count, and the row
-    /// when it is not 1.
+    /// BEGIN; the guarded UPDATE of the fence and the transactions' statements behind it. Gives the
+    /// affected count, and the row when it is not 1.
     Update {
         key: ApplierKey,
         update: Box<FenceUpdate>,
         crc: u32,
         transactions: Vec<u64>,
     },
-    /// In the transaction that holds the row: `seq + 1`, guarded by epoch and seq, no checksum if asked; COMMIT.
+    /// In the transaction that holds the row: `seq + 1`, guarded by epoch and seq, no checksum if
+    /// asked; COMMIT.
     Probe {
         key: ApplierKey,
         epoch: Epoch,
@@ -71,7 +73,11 @@ pub enum Reply {
 
 impl Target {
     /// Executes one request of a connection.
-    pub async fn execute(self: Arc<Self>, connection: u64, request: Request) -> Result<Reply, SqlError> {
+    pub async fn execute(
+        self: Arc<Self>,
+        connection: u64,
+        request: Request,
+    ) -> Result<Reply, SqlError> {
         let result = self.carry_out(connection, request).await;
         if let Some(open) = self.state.lock().open.get_mut(&connection) {
             open.last = runtime::now();
@@ -88,10 +94,12 @@ impl Target {
                 state.open.insert(id, Open { last: runtime::now(), transaction: None });
                 Ok(Reply::Connected(id))
             }
-            Request::Ping => self.state.lock().open.get(&connection).map(|_| Reply::Done).ok_or(SqlError::Lost),
-            Request::ReadSessions(subtask) => {
-                Ok(Reply::Sessions(self.state.lock().sessions.get(&subtask).cloned().unwrap_or_default()))
+            Request::Ping => {
+                self.state.lock().open.get(&connection).map(|_| Reply::Done).ok_or(SqlError::Lost)
             }
+            Request::ReadSessions(subtask) => Ok(Reply::Sessions(
+                self.state.lock().sessions.get(&subtask).cloned().unwrap_or_default(),
+            )),
             Request::Kill(other) => {
                 if other == connection || self.may_kill {
                     self.end(other);
@@ -100,9 +108,8 @@ impl Target {
             }
             Request::IsGone(other) => Ok(Reply::Gone(!self.state.lock().open.contains_key(&other))),
             Request::LockRows(subtask) => self.lock_rows(connection, &subtask).await,
-            Request::Claim { subtask, cluster_id, epoch, n_rows, insert, slicing, session } => {
-                self.claim(connection, &subtask, &cluster_id, epoch, n_rows, &insert, slicing, session)
-            }
+            Request::Claim { subtask, cluster_id, epoch, n_rows, insert, slicing, session } => self
+                .claim(connection, &subtask, &cluster_id, epoch, n_rows, &insert, slicing, session),
             Request::RollBack => {
                 self.roll_back(connection);
                 Ok(Reply::Done)
@@ -119,7 +126,9 @@ impl Target {
                 self.take(connection, &key).await.inspect_err(|_| self.roll_back(connection))?;
                 let row = self.row(connection, &key);
                 if row.as_ref().is_some_and(|row| row.epoch == epoch) {
-                    self.change(connection, |transaction| transaction.session = Some((key.0.clone(), session)))?;
+                    self.change(connection, |transaction| {
+                        transaction.session = Some((key.0.clone(), session))
+                    })?;
                     self.commit(connection)?;
                 } else {
                     self.roll_back(connection);
@@ -135,8 +144,9 @@ impl Target {
                 self.update(connection, key, *update, crc, transactions).await
             }
             Request::Probe { key, epoch, seq, clear } => {
-                let Some(mut row) =
-                    self.row(connection, &key).filter(|row| row.epoch == epoch && row.row_version == seq)
+                let Some(mut row) = self
+                    .row(connection, &key)
+                    .filter(|row| row.epoch == epoch && row.row_version == seq)
                 else {
                     self.roll_back(connection);
                     return Err(SqlError::Conflict);
@@ -157,13 +167,15 @@ impl Target {
     }
 
     fn rows_of(&self, connection: u64, subtask: &SubtaskId) -> Vec<ProgressRow> {
-        let keys: Vec<ApplierKey> = self.state.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
+        let keys: Vec<ApplierKey> =
+            self.state.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
         keys.iter().filter_map(|key| self.row(connection, key)).collect()
     }
 
     async fn lock_rows(&self, connection: u64, subtask: &SubtaskId) -> Result<Reply, SqlError> {
         self.begin(connection)?;
-        let keys: Vec<ApplierKey> = self.state.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
+        let keys: Vec<ApplierKey> =
+            self.state.lock().rows.keys().filter(|(of, _)| of == subtask).cloned().collect();
         if !mutants::is(Mutant::ReadsWithoutLocks) {
             for key in &keys {
                 self.take(connection, key).await?;
@@ -196,13 +208,12 @@ impl Target {
             row.row_version += 1;
             row.batch_crc = None;
         }
-        rows.extend(
-            insert
-                .iter()
-                .map(|applier| ProgressRow::first(StreamId::MAIN, *applier, cluster_id.clone(), epoch, slicing)),
-        );
+        rows.extend(insert.iter().map(|applier| {
+            ProgressRow::first(StreamId::MAIN, *applier, cluster_id.clone(), epoch, slicing)
+        }));
         self.change(connection, |transaction: &mut Transaction| {
-            transaction.rows = rows.into_iter().map(|row| ((subtask.clone(), row.applier), row)).collect();
+            transaction.rows =
+                rows.into_iter().map(|row| ((subtask.clone(), row.applier), row)).collect();
             transaction.session = Some((subtask.clone(), session));
         })?;
         self.commit(connection)?;
@@ -220,7 +231,9 @@ impl Target {
         self.begin(connection)?;
         self.take(connection, &key).await.inspect_err(|_| self.roll_back(connection))?;
         let row = self.row(connection, &key);
-        let mut matched = row.clone().filter(|row| row.epoch == update.epoch && row.row_version == update.row_version);
+        let mut matched = row
+            .clone()
+            .filter(|row| row.epoch == update.epoch && row.row_version == update.row_version);
         let is_held = matched.is_some();
         if mutants::is(Mutant::NoFence) {
             matched = row.clone();
@@ -233,7 +246,9 @@ impl Target {
             new.apply(&update, Some(crc));
         }
         self.change(connection, |transaction| {
-            transaction.transactions.extend(transactions.into_iter().map(|transaction| (key.clone(), transaction)));
+            transaction
+                .transactions
+                .extend(transactions.into_iter().map(|transaction| (key.clone(), transaction)));
             transaction.rows.insert(key, new);
         })?;
         Ok(Reply::Affected(1, None))

@@ -1,5 +1,5 @@
-//! One applier: the fence's UPDATE, what it answers, COMMIT, and what a lost answer means. Order as in `dm_store::fence`,
-//! judgements `dm-fence`'s.
+//! One applier: the fence's UPDATE, what it answers, COMMIT, and what a lost answer means. Order as
+//! in `dm_store::fence`, judgements `dm-fence`'s.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,7 +43,12 @@ struct Applier {
     old: Vec<u64>,
 }
 
-pub(super) async fn run(me: Addr, life: Arc<Life>, engine: Arc<Mutex<Engine>>, row: ProgressRow) -> End {
+pub(super) async fn run(
+    me: Addr,
+    life: Arc<Life>,
+    engine: Arc<Mutex<Engine>>,
+    row: ProgressRow,
+) -> End {
     let key = (life.subtask.clone(), row.applier);
     let mut applier = Applier { me, life, key, row, connection: None, old: Vec::new() };
     let mut pinged = runtime::now();
@@ -82,7 +87,10 @@ impl Applier {
     /// What an applier leaves open is closed by the system, whether or not the server hears of it.
     fn ended(self, end: End) -> End {
         if end == End::Fenced {
-            history::record(Event::Fenced { subtask: self.life.subtask.clone(), epoch: self.life.epoch });
+            history::record(Event::Fenced {
+                subtask: self.life.subtask.clone(),
+                epoch: self.life.epoch,
+            });
         }
         if let Some(connection) = self.connection {
             runtime::spawn(async move { connection.execute(Request::Kill(connection.id)).await });
@@ -111,7 +119,10 @@ impl Applier {
             for old in self.old.clone() {
                 is_ready &= self.execute(Request::Kill(old)).await.is_ok();
             }
-            if is_ready && let Some(session) = self.connection.as_ref().map(|it| it.session(epoch, Some(self.key.1))) {
+            if is_ready
+                && let Some(session) =
+                    self.connection.as_ref().map(|it| it.session(epoch, Some(self.key.1)))
+            {
                 self.old.clear();
                 let request = Request::OpenApplier { key: self.key.clone(), epoch, session };
                 if let Ok(Reply::Row(row)) = self.execute(request).await {
@@ -127,7 +138,9 @@ impl Applier {
         let row = self.connect().await?;
         match row {
             Some(row) if row.epoch.0 > self.life.epoch => Err(End::Fenced),
-            Some(row) if row.epoch == self.row.epoch && row.row_version == self.row.row_version => Ok(()),
+            Some(row) if row.epoch == self.row.epoch && row.row_version == self.row.row_version => {
+                Ok(())
+            }
             Some(_) | None => Err(End::Broken),
         }
     }
@@ -136,7 +149,8 @@ impl Applier {
         if let Some(connection) = self.connection.take() {
             let _ = connection.execute(Request::RollBack).await;
             let _ = connection.execute(Request::Kill(connection.id)).await;
-            let _ = connection.execute(Request::Forget(self.life.subtask.clone(), connection.id)).await;
+            let _ =
+                connection.execute(Request::Forget(self.life.subtask.clone(), connection.id)).await;
         }
     }
 
@@ -168,13 +182,17 @@ impl Applier {
             transactions: vec![transaction],
         };
         match self.execute(request).await {
-            Ok(Reply::Affected(affected, row)) => match classify_update(&attempt, affected, row.as_ref()) {
-                FenceVerdict::Held => {}
-                FenceVerdict::Fenced { .. } => return Err(End::Fenced),
-                FenceVerdict::RowVersionMismatch { .. } | FenceVerdict::RowMissing | FenceVerdict::Broken(_) => {
-                    return Err(End::Broken);
+            Ok(Reply::Affected(affected, row)) => {
+                match classify_update(&attempt, affected, row.as_ref()) {
+                    FenceVerdict::Held => {}
+                    FenceVerdict::Fenced { .. } => return Err(End::Fenced),
+                    FenceVerdict::RowVersionMismatch { .. }
+                    | FenceVerdict::RowMissing
+                    | FenceVerdict::Broken(_) => {
+                        return Err(End::Broken);
+                    }
                 }
-            },
+            }
             Err(SqlError::LockTimeout | SqlError::Lost | SqlError::Conflict) => return Ok(false),
             Ok(_) => return Err(End::Broken),
         }
@@ -232,7 +250,12 @@ impl Applier {
                 CommitVerdict::Fenced { .. } => return Err(End::Fenced),
                 CommitVerdict::Broken(_) => return Err(End::Broken),
             };
-            let probe = Request::Probe { key: self.key.clone(), epoch: attempt.epoch, seq, clear: !is_committed };
+            let probe = Request::Probe {
+                key: self.key.clone(),
+                epoch: attempt.epoch,
+                seq,
+                clear: !is_committed,
+            };
             match self.execute(probe).await {
                 Ok(_) => {
                     self.row.row_version = seq + 1;

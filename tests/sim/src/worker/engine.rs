@@ -1,7 +1,7 @@
 //! Which transaction an applier writes next, and up to where everything is committed.
 //!
-//! A minimal replacement of `dm-replication`: transactions have one key each, transactions with the same key wait for
-//! each other, and the watermark is the one in acknowledged progress rows.
+//! A minimal replacement of `dm-replication`: transactions have one key each, transactions with the
+//! same key wait for each other, and the watermark is the one in acknowledged progress rows.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,9 @@ impl Engine {
     pub(super) fn take(&mut self, newest: u64) -> Option<u64> {
         let waiting: Vec<u64> = self.in_flight.iter().chain(&self.returned).copied().collect();
         let free = |transaction: u64| {
-            waiting.iter().all(|other| *other >= transaction || key_of(*other) != key_of(transaction))
+            waiting
+                .iter()
+                .all(|other| *other >= transaction || key_of(*other) != key_of(transaction))
         };
         let again = self.returned.iter().copied().find(|transaction| free(*transaction));
         let transaction = match again {

@@ -1,6 +1,12 @@
 //! One run of a subtask: takeover, then its appliers, until it is stopped or finds a later owner.
 
-use std::{sync::{Arc, atomic::{AtomicBool, AtomicU64, Ordering}}, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use dm_model::SubtaskId;
 use parking_lot::Mutex;
@@ -50,7 +56,8 @@ impl Life {
     }
 
     pub(super) fn reported_low(&self) -> u64 {
-        let of = if mutants::is(Mutant::ReportsMemory) { &self.believed } else { &self.low_watermark };
+        let of =
+            if mutants::is(Mutant::ReportsMemory) { &self.believed } else { &self.low_watermark };
         of.load(Ordering::Relaxed)
     }
 
@@ -74,7 +81,14 @@ pub(super) async fn run(me: Addr, life: Arc<Life>) {
                     .rows
                     .into_iter()
                     .filter(|row| row.applier < takeover::N_APPLIERS)
-                    .map(|row| runtime::spawn(applier::run(me, Arc::clone(&life), Arc::clone(&engine), row)))
+                    .map(|row| {
+                        runtime::spawn(applier::run(
+                            me,
+                            Arc::clone(&life),
+                            Arc::clone(&engine),
+                            row,
+                        ))
+                    })
                     .collect();
                 let mut ends = Vec::new();
                 for applier in appliers {

@@ -99,7 +99,9 @@ async fn execute(
     }
     let request = match &step {
         TakeoverStep::ReadSessions => Request::ReadSessions(subtask),
-        TakeoverStep::Kill(session) | TakeoverStep::End(session, KillMethod::Kill) => Request::Kill(session.connection),
+        TakeoverStep::Kill(session) | TakeoverStep::End(session, KillMethod::Kill) => {
+            Request::Kill(session.connection)
+        }
         TakeoverStep::End(session, KillMethod::DeadAlready | KillMethod::WaitOut) => {
             Request::IsGone(session.connection)
         }
@@ -118,7 +120,10 @@ async fn execute(
         TakeoverStep::ReadRows => Request::ReadRows(subtask),
         // this world has no DDL
         TakeoverStep::ReadIntents => return TakeoverAnswer::Intents(Vec::new()),
-        TakeoverStep::Connect | TakeoverStep::EndDdl(_) | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => {
+        TakeoverStep::Connect
+        | TakeoverStep::EndDdl(_)
+        | TakeoverStep::Finished(_)
+        | TakeoverStep::Stopped(_) => {
             return TakeoverAnswer::Lost;
         }
     };
@@ -130,7 +135,9 @@ async fn execute(
         }
         (_, Err(SqlError::LockTimeout)) => TakeoverAnswer::LockTimeout,
         (_, Err(SqlError::Conflict)) => TakeoverAnswer::Conflict,
-        (TakeoverStep::ReadSessions, Ok(Reply::Sessions(sessions))) => TakeoverAnswer::Sessions(sessions),
+        (TakeoverStep::ReadSessions, Ok(Reply::Sessions(sessions))) => {
+            TakeoverAnswer::Sessions(sessions)
+        }
         (TakeoverStep::Kill(_), Ok(_)) => TakeoverAnswer::Killed,
         (TakeoverStep::End(..), Ok(Reply::Gone(false))) => TakeoverAnswer::StillThere,
         (TakeoverStep::End(..), Ok(_)) => TakeoverAnswer::Gone,

@@ -1,11 +1,13 @@
 //! The protocol that keeps a dump's directory consistent (ADR 0061).
 //!
-//! An *attempt* reads one snapshot of the source and *stages* its files in the subfolder `.dm-dump`, under names of its
-//! own. A *journal* of numbered records, each of which can be created only once, orders the attempts. The attempt that
-//! created record N commits by creating record N+1, and a successor aborts it by creating that record first. Only
-//! committed files are *published* under their final names. That step is idempotent, so any worker may repeat it.
+//! An *attempt* reads one snapshot of the source and *stages* its files in the subfolder
+//! `.dm-dump`, under names of its own. A *journal* of numbered records, each of which can be
+//! created only once, orders the attempts. The attempt that created record N commits by creating
+//! record N+1, and a successor aborts it by creating that record first. Only committed files are
+//! *published* under their final names. That step is idempotent, so any worker may repeat it.
 //!
-//! A late write of a former owner therefore reaches only its own staged files. No other files are ever deleted.
+//! A late write of a former owner therefore reaches only its own staged files. No other files are
+//! ever deleted.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -104,14 +106,20 @@ pub async fn open(root: Storage, owner: Owner) -> Result<Opened, Error> {
             }
             // The directory can be used again once the operator has removed the published files.
             Some(_) if directory.staged(last).await?.is_empty() => {}
-            None if is_same_subtask && last.owner.epoch > owner.epoch => return Err(directory.superseded()),
+            None if is_same_subtask && last.owner.epoch > owner.epoch => {
+                return Err(directory.superseded());
+            }
             None if is_same_subtask => {}
             Some(_) | None => return Err(Error::InUse { directory: directory.root.to_string() }),
         }
     }
     directory.require_empty().await?;
-    let record =
-        Record { format: FORMAT, owner, attempt: last.map_or(1, |last| last.number().saturating_add(1)), commit: None };
+    let record = Record {
+        format: FORMAT,
+        owner,
+        attempt: last.map_or(1, |last| last.number().saturating_add(1)),
+        commit: None,
+    };
     directory.append(&record).await?;
     directory.delete_staged(|attempt| attempt < record.attempt).await?;
     Ok(Opened::Begun(Attempt { directory, record, n_stored_bytes: AtomicU64::new(0) }))
@@ -124,22 +132,28 @@ impl Attempt {
     /// The storage fails.
     pub async fn write(&self, file: File) -> Result<(), Error> {
         self.n_stored_bytes.fetch_add(file.content.len() as u64, Ordering::Relaxed);
-        Ok(self.directory.staging.put(&self.record.staged_name(&file.name), file.content.into()).await?)
+        Ok(self
+            .directory
+            .staging
+            .put(&self.record.staged_name(&file.name), file.content.into())
+            .await?)
     }
 
     /// Commits and publishes the staged files, which must include `metadata`.
     ///
     /// # Errors
-    /// A successor has aborted the attempt, other files have appeared, or the storage fails. The attempt may have
-    /// committed nevertheless; [`open`] finds out.
+    /// A successor has aborted the attempt, other files have appeared, or the storage fails. The
+    /// attempt may have committed nevertheless; [`open`] finds out.
     pub async fn commit(&self, summary: Summary) -> Result<(), Error> {
-        // The conditional write below decides. This also covers a directory that was deleted and used again.
+        // The conditional write below decides. This also covers a directory that was deleted and
+        // used again.
         if self.directory.last_record().await?.as_ref() != Some(&self.record) {
             self.discard().await?;
             return Err(self.directory.superseded());
         }
         self.directory.require_empty().await?;
-        let commit = Commit { summary, n_stored_bytes: self.n_stored_bytes.load(Ordering::Relaxed) };
+        let commit =
+            Commit { summary, n_stored_bytes: self.n_stored_bytes.load(Ordering::Relaxed) };
         let record = Record { commit: Some(commit.clone()), ..self.record.clone() };
         self.directory.append(&record).await?;
         self.directory.publish(&record, &commit).await
@@ -151,7 +165,9 @@ impl Attempt {
     /// The storage fails.
     pub async fn discard(&self) -> Result<(), Error> {
         let staged = self.directory.staged(&self.record).await?;
-        self.directory.delete(staged.iter().map(|file| self.record.staged_name(&file.name)).collect()).await
+        self.directory
+            .delete(staged.iter().map(|file| self.record.staged_name(&file.name)).collect())
+            .await
     }
 }
 
@@ -178,7 +194,9 @@ impl Record {
 impl Directory {
     async fn last_record(&self) -> Result<Option<Record>, Error> {
         let entries = self.staging.list().await?;
-        let Some(last) = entries.iter().rfind(|entry| entry.name.starts_with(RECORD)) else { return Ok(None) };
+        let Some(last) = entries.iter().rfind(|entry| entry.name.starts_with(RECORD)) else {
+            return Ok(None);
+        };
         let file = self.staging.describe(&last.name);
         let bytes = self.staging.get(&last.name).await?;
         let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -190,7 +208,8 @@ impl Directory {
 
     async fn append(&self, record: &Record) -> Result<(), Error> {
         let name = format!("{RECORD}{:010}", record.number());
-        let content = serde_json::to_vec(record).map_err(|_| Error::Record { file: self.staging.describe(&name) })?;
+        let content = serde_json::to_vec(record)
+            .map_err(|_| Error::Record { file: self.staging.describe(&name) })?;
         match self.staging.create(&name, content.clone().into()).await {
             // A request that is repeated after a lost response finds its own record.
             Err(error) if error.is_already_exists() => {
@@ -206,22 +225,29 @@ impl Directory {
 
     async fn require_empty(&self) -> Result<(), Error> {
         let entries = self.root.list().await?;
-        entries.first().map_or(Ok(()), |entry| Err(Error::NotEmpty { file: self.root.describe(&entry.name) }))
+        entries
+            .first()
+            .map_or(Ok(()), |entry| Err(Error::NotEmpty { file: self.root.describe(&entry.name) }))
     }
 
     /// The staged files of an attempt, with their final names.
     async fn staged(&self, record: &Record) -> Result<Vec<Entry>, Error> {
         let prefix = record.prefix();
         let entries = self.staging.list().await?;
-        let own =
-            |it: Entry| Some(Entry { name: it.name.strip_prefix(&prefix)?.strip_suffix(STAGED)?.to_owned(), ..it });
+        let own = |it: Entry| {
+            Some(Entry {
+                name: it.name.strip_prefix(&prefix)?.strip_suffix(STAGED)?.to_owned(),
+                ..it
+            })
+        };
         Ok(entries.into_iter().filter_map(own).collect())
     }
 
     async fn publish(&self, record: &Record, commit: &Commit) -> Result<(), Error> {
         let (metadata, others): (Vec<_>, Vec<_>) =
             self.staged(record).await?.into_iter().partition(|file| file.name == METADATA);
-        concurrently(others.iter().map(|file| self.publish_file(record, &file.name)).collect()).await?;
+        concurrently(others.iter().map(|file| self.publish_file(record, &file.name)).collect())
+            .await?;
         let mut files = self.root.list().await?;
         if files.iter().all(|file| file.name != METADATA) {
             files.extend(metadata);
@@ -242,7 +268,8 @@ impl Directory {
     }
 
     async fn delete_staged(&self, is_obsolete: impl Fn(u32) -> bool) -> Result<(), Error> {
-        let mut names: Vec<String> = self.staging.list().await?.into_iter().map(|entry| entry.name).collect();
+        let mut names: Vec<String> =
+            self.staging.list().await?.into_iter().map(|entry| entry.name).collect();
         names.retain(|name| attempt_of(name).is_some_and(&is_obsolete));
         self.delete(names).await
     }
@@ -261,7 +288,9 @@ fn attempt_of(name: &str) -> Option<u32> {
     temporary_file_of(name).unwrap_or(name).strip_suffix(STAGED)?.split_once('-')?.0.parse().ok()
 }
 
-async fn concurrently<F: Future<Output = Result<(), dm_storage::Error>>>(requests: Vec<F>) -> Result<(), Error> {
+async fn concurrently<F: Future<Output = Result<(), dm_storage::Error>>>(
+    requests: Vec<F>,
+) -> Result<(), Error> {
     Ok(stream::iter(requests).buffer_unordered(N_REQUESTS).try_collect::<()>().await?)
 }
 

@@ -7,7 +7,8 @@ const OCCUPIED: Code = Code::new(
     Class::DumpUnit,
     Scope::Internal,
     Level::High,
-    "Set `dir` in `loaders` to a new or empty directory. Or move the existing one away, then run `resume-task`.",
+    "Set `dir` in `loaders` to a new or empty directory. Or move the existing one away, \
+     then run `resume-task`.",
 );
 const DAMAGED: Code = Code::new(
     61264,
@@ -21,7 +22,8 @@ const NEWER: Code = Code::new(
     Class::DumpUnit,
     Scope::Internal,
     Level::High,
-    "Upgrade this worker to the release that began the dump, or set `dir` in `loaders` to a new directory.",
+    "Upgrade this worker to the release that began the dump, or set `dir` in `loaders` to a \
+     new directory.",
 );
 
 /// A failure of the dump's directory.
@@ -38,7 +40,8 @@ pub enum Error {
     #[error("`{file}` is damaged")]
     Record { file: String },
     #[error(
-        "a newer release of DM has written `{file}`: it has format {found}, and this release reads up to format {known}"
+        "a newer release of DM has written `{file}`: it has format {found}, \
+         and this release reads up to format {known}"
     )]
     NewerFormat { file: String, found: u64, known: u64 },
     #[error("another program has changed the files of the dump in `{directory}`")]

@@ -1,6 +1,7 @@
 //! The names and contents of a dump's files, as myloader and TiDB Lightning expect them. Pure.
 //!
-//! myloader ends a statement at a line that ends with `;`. Lightning skips statements that consist of a comment.
+//! myloader ends a statement at a line that ends with `;`. Lightning skips statements that consist
+//! of a comment.
 
 use std::{collections::BTreeMap, io::Write};
 
@@ -14,7 +15,8 @@ pub const METADATA: &str = "metadata";
 /// The version of a dump's files and of its journal.
 pub(crate) const FORMAT: u64 = 1;
 
-/// Dumpling declares `SET NAMES binary`, with which a server stores UTF-8 text unconverted in a latin1 column.
+/// Dumpling declares `SET NAMES binary`, with which a server stores UTF-8 text unconverted in a
+/// latin1 column.
 const SESSION: &str = "/*!40014 SET FOREIGN_KEY_CHECKS=0*/;\n\
                        /*!40101 SET NAMES utf8mb4*/;\n\
                        /*!40103 SET TIME_ZONE='+00:00' */;\n\
@@ -50,22 +52,25 @@ impl File {
         Self::statement(format!("{}-schema.sql", stem(table)), create_sql)
     }
 
-    /// The `metadata` file. It has no position if `location` is empty. `manifest` has the row count of every other file,
-    /// by its name before compression.
+    /// The `metadata` file. It has no position if `location` is empty. `manifest` has the row count
+    /// of every other file, by its name before compression.
     pub fn metadata(
         location: &Location,
         manifest: &BTreeMap<String, u64>,
         started_at: &str,
         finished_at: &str,
     ) -> Self {
-        let mut text = format!("Started dump at: {started_at}\nDM dump format: {FORMAT}\nFLOAT values: exact\n");
+        let mut text = format!(
+            "Started dump at: {started_at}\nDM dump format: {FORMAT}\nFLOAT values: exact\n"
+        );
         if !location.is_empty() {
             let position = &location.position;
             let gtid = location.gtid.as_ref().map(ToString::to_string);
             let file = &position.file;
             let offset = position.offset;
             let gtid = gtid.unwrap_or_default();
-            text += &format!("SHOW MASTER STATUS:\n\tLog: {file}\n\tPos: {offset}\n\tGTID:{gtid}\n\n");
+            text +=
+                &format!("SHOW MASTER STATUS:\n\tLog: {file}\n\tPos: {offset}\n\tGTID:{gtid}\n\n");
         }
         text.extend(manifest.iter().map(|(name, n_rows)| format!("Rows in {name}: {n_rows}\n")));
         text += &format!("Finished dump at: {finished_at}\n");
@@ -93,7 +98,8 @@ impl File {
 }
 
 impl<'a> Inserts<'a> {
-    /// `head` is `INSERT INTO … VALUES`. Only a statement with a single row exceeds `statement_bytes`.
+    /// `head` is `INSERT INTO … VALUES`. Only a statement with a single row exceeds
+    /// `statement_bytes`.
     pub fn new(head: &'a str, statement_bytes: usize) -> Self {
         Self { head, statement_bytes, statement_start: 0, n_rows: 0, content: Vec::new() }
     }
@@ -123,7 +129,11 @@ impl<'a> Inserts<'a> {
     pub fn take(&mut self, name: String) -> File {
         self.content.extend_from_slice(b";\n");
         self.statement_start = 0;
-        File { name, content: std::mem::take(&mut self.content), n_rows: std::mem::take(&mut self.n_rows) }
+        File {
+            name,
+            content: std::mem::take(&mut self.content),
+            n_rows: std::mem::take(&mut self.n_rows),
+        }
     }
 }
 
@@ -140,7 +150,9 @@ fn stem(table: &TableName) -> String {
 fn escape(name: &str) -> String {
     let lower = name.to_ascii_lowercase();
     let escaped = |(at, c): (usize, char)| {
-        let is_special = c.is_ascii_control() || "%\"*./:<>?\\|".contains(c) || lower[at..].starts_with("-schema");
+        let is_special = c.is_ascii_control()
+            || "%\"*./:<>?\\|".contains(c)
+            || lower[at..].starts_with("-schema");
         if is_special { format!("%{:02X}", u32::from(c)) } else { c.to_string() }
     };
     name.char_indices().map(escaped).collect()
@@ -173,9 +185,14 @@ mod tests {
     fn statements_end_before_the_limit_and_every_file_has_the_session() {
         let mut inserts = Inserts::new("I", 10);
         for _ in 0..2 {
-            ["(1)", "(2)", "(3)", "(a long row)", "(4)"].iter().for_each(|row| inserts.push(row.as_bytes()));
+            ["(1)", "(2)", "(3)", "(a long row)", "(4)"]
+                .iter()
+                .for_each(|row| inserts.push(row.as_bytes()));
             let text = String::from_utf8(inserts.take(String::new()).content).unwrap();
-            assert_eq!(text, format!("{SESSION}I\n(1),\n(2);\nI\n(3);\nI\n(a long row);\nI\n(4);\n"));
+            assert_eq!(
+                text,
+                format!("{SESSION}I\n(1),\n(2);\nI\n(3);\nI\n(a long row);\nI\n(4);\n")
+            );
         }
     }
 }

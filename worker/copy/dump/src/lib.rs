@@ -1,7 +1,8 @@
-//! Writes a dump in Dumpling's format to a folder or bucket. The caller reads the source. [`reader`] reads a dump.
+//! Writes a dump in Dumpling's format to a folder or bucket. The caller reads the source.
+//! [`reader`] reads a dump.
 //!
-//! [`files`] has the names and contents of the files. [`directory`] makes sure that only the files of one complete
-//! attempt become visible, whichever workers crash or keep running.
+//! [`files`] has the names and contents of the files. [`directory`] makes sure that only the files
+//! of one complete attempt become visible, whichever workers crash or keep running.
 //!
 //! ```
 //! let table = dm_model::TableName::new("shop", "v1.orders");

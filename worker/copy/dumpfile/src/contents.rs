@@ -26,7 +26,8 @@ pub struct Contents {
     pub sequences: BTreeMap<TableName, Sequence>,
     /// Those of one file are in the order of their offsets.
     pub segments: Vec<(TableName, Segment)>,
-    /// The distinct positions, including an empty one if a file has none. A consistent dump has exactly one.
+    /// The distinct positions, including an empty one if a file has none. A consistent dump has
+    /// exactly one.
     pub positions: Vec<Position>,
     /// The tables that have a data file without any content.
     pub with_empty_files: BTreeSet<TableName>,
@@ -67,14 +68,16 @@ impl Loss {
         match self {
             Self::FloatDigits => (
                 "Dumpling, mydumper and mysqldump round FLOAT values to six digits",
-                "If the values have more digits, use `task-mode: all` or a dump written by `task-mode: dump`.",
+                "If the values have more digits, use `task-mode: all` or a dump written by \
+                 `task-mode: dump`.",
             ),
             Self::Characters => (
                 "the dump has `?` in place of any character that its character set lacks",
                 "Create the dump with --default-character-set=utf8mb4.",
             ),
             Self::RepeatedHour => (
-                "TIMESTAMP values in the repeated hour at the end of daylight saving time may be loaded one hour early",
+                "TIMESTAMP values in the repeated hour at the end of daylight saving time may be \
+                 loaded one hour early",
                 "Create the dump in UTC, for example with `dumpling --params time_zone=+00:00`.",
             ),
         }
@@ -85,11 +88,17 @@ impl Loss {
             return Some(Self::FloatDigits);
         }
         if matches!(column.data_type, DataType::Timestamp { .. }) {
-            return format.time_zone_rules()?.following(Timestamp::UNIX_EPOCH).next().map(|_| Self::RepeatedHour);
+            return format
+                .time_zone_rules()?
+                .following(Timestamp::UNIX_EPOCH)
+                .next()
+                .map(|_| Self::RepeatedHour);
         }
         let charset = name_of(table, column).filter(|_| column.data_type.has_charset())?;
         let is_narrower = match format.encoding {
-            Encoding::Utf8mb3 => ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"].contains(&charset),
+            Encoding::Utf8mb3 => {
+                ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"].contains(&charset)
+            }
             Encoding::Latin1 => !["latin1", "ascii", "binary"].contains(&charset),
             Encoding::Utf8mb4 | Encoding::Binary | Encoding::ByQuote => false,
         };
@@ -113,8 +122,14 @@ impl Contents {
         other.tables.into_iter().try_for_each(|(name, definition)| self.add_table(name, definition))
     }
 
-    pub(crate) fn add_table(&mut self, name: TableName, definition: Arc<Definition>) -> Result<(), FileDefect> {
-        self.tables.insert(name.clone(), definition).map_or(Ok(()), |_| Err(FileDefect::DuplicateTable(name)))
+    pub(crate) fn add_table(
+        &mut self,
+        name: TableName,
+        definition: Arc<Definition>,
+    ) -> Result<(), FileDefect> {
+        self.tables
+            .insert(name.clone(), definition)
+            .map_or(Ok(()), |_| Err(FileDefect::DuplicateTable(name)))
     }
 
     pub(crate) fn add_position(&mut self, position: Position) {
@@ -123,9 +138,11 @@ impl Contents {
         }
     }
 
-    /// A CREATE DATABASE statement with the default character set and collation, as far as the dump has them.
+    /// A CREATE DATABASE statement with the default character set and collation, as far as the dump
+    /// has them.
     pub fn create_database_sql(&self, name: &str) -> String {
-        let SchemaDefaults { charset, collation } = self.databases.get(name).cloned().unwrap_or_default();
+        let SchemaDefaults { charset, collation } =
+            self.databases.get(name).cloned().unwrap_or_default();
         let charset = charset.map(|name| format!(" CHARACTER SET {name}")).unwrap_or_default();
         let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
         format!("CREATE DATABASE {}{charset}{collation}", quote_identifier(name))
@@ -133,7 +150,8 @@ impl Contents {
 
     /// The tables with rows that each kind of loss may affect.
     pub fn losses(&self) -> BTreeMap<Loss, BTreeSet<&TableName>> {
-        let formats: BTreeMap<_, _> = self.segments.iter().map(|(name, segment)| (name, &segment.format)).collect();
+        let formats: BTreeMap<_, _> =
+            self.segments.iter().map(|(name, segment)| (name, &segment.format)).collect();
         let mut losses: BTreeMap<Loss, BTreeSet<&TableName>> = BTreeMap::new();
         for (name, definition) in &self.tables {
             let table = &definition.table_def;

@@ -1,4 +1,5 @@
-//! Dumpling's default CSV dialect: a header line, commas, strings in double quotes, and `\N` for NULL.
+//! Dumpling's default CSV dialect: a header line, commas, strings in double quotes, and `\N` for
+//! NULL.
 
 use std::io::Read;
 
@@ -9,7 +10,11 @@ use crate::{
 };
 
 /// Reads one line. Its terminator is required, because a truncated number would look valid.
-pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<(), FileDefect> {
+pub(crate) fn read_row(
+    input: &mut Input<impl Read>,
+    backslash: Backslash,
+    row: &mut Row,
+) -> Result<(), FileDefect> {
     input.begin_row();
     row.clear();
     loop {
@@ -24,7 +29,11 @@ pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: 
         })?;
         if !input.accept(b",")? {
             let is_complete = input.accept(b"\r\n")? || input.accept(b"\n")?;
-            return if is_complete { Ok(()) } else { input.unexpected("a comma or the end of the line") };
+            return if is_complete {
+                Ok(())
+            } else {
+                input.unexpected("a comma or the end of the line")
+            };
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Checks the values of a row against their columns, and converts them to the form in which the direct copy reads them
-//! from a source: strings in UTF-8, TIMESTAMP in UTC, and ENUM and SET as numbers.
+//! Checks the values of a row against their columns, and converts them to the form in which the
+//! direct copy reads them from a source: strings in UTF-8, TIMESTAMP in UTC, and ENUM and SET as
+//! numbers.
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 
@@ -26,8 +27,9 @@ pub(crate) enum Encoding {
     Latin1,
     /// `SET NAMES binary`: each string has the character set of its column.
     Binary,
-    /// Dumpling and old versions of mydumper have the same layout, and both write `SET NAMES binary`. That is true for
-    /// mydumper, which uses double quotes. Dumpling uses single quotes, and has converted its strings to UTF-8.
+    /// Dumpling and old versions of mydumper have the same layout, and both write
+    /// `SET NAMES binary`. That is true for mydumper, which uses double quotes. Dumpling uses
+    /// single quotes, and has converted its strings to UTF-8.
     ByQuote,
 }
 
@@ -53,7 +55,10 @@ impl Format {
 }
 
 /// Resolves a column list, which may omit only generated columns. An empty list means all columns.
-pub(crate) fn column_runs(table: &Table, names: &[String]) -> Result<Vec<Range<usize>>, FileDefect> {
+pub(crate) fn column_runs(
+    table: &Table,
+    names: &[String],
+) -> Result<Vec<Range<usize>>, FileDefect> {
     let mut is_listed = vec![names.is_empty(); table.columns.len()];
     let mut runs = Vec::from_iter(names.is_empty().then_some(0..table.columns.len()));
     for name in names {
@@ -65,8 +70,11 @@ pub(crate) fn column_runs(table: &Table, names: &[String]) -> Result<Vec<Range<u
             None => runs.push(idx..idx + 1),
         }
     }
-    let missing =
-        table.columns.iter().zip(is_listed).find(|(column, is_listed)| !is_listed && column.generated.is_none());
+    let missing = table
+        .columns
+        .iter()
+        .zip(is_listed)
+        .find(|(column, is_listed)| !is_listed && column.generated.is_none());
     missing.map_or(Ok(runs), |(column, _)| Err(FileDefect::MissingColumn(column.name.clone())))
 }
 
@@ -103,18 +111,29 @@ impl Decoder {
             name: column.name.clone(),
             kind: Kind::of(table, column, format),
             charset: match Charset::of_column(table, column, Dialect::MySql) {
-                charset if charset == Charset::Binary || column.data_type == DataType::Json => Charset::Utf8,
+                charset if charset == Charset::Binary || column.data_type == DataType::Json => {
+                    Charset::Utf8
+                }
                 charset => charset,
             },
             encoding: format.encoding,
         };
-        Self { columns: format.column_indexes().map_while(|idx| table.columns.get(idx)).map(column).collect() }
+        Self {
+            columns: format
+                .column_indexes()
+                .map_while(|idx| table.columns.get(idx))
+                .map(column)
+                .collect(),
+        }
     }
 
     /// Converts the row in place.
     pub(crate) fn decode(&self, row: &mut Row) -> Result<(), FileDefect> {
         if row.values.len() != self.columns.len() {
-            return Err(FileDefect::ValueCount { n_values: row.values.len(), n_columns: self.columns.len() });
+            return Err(FileDefect::ValueCount {
+                n_values: row.values.len(),
+                n_columns: self.columns.len(),
+            });
         }
         for (column, (literal, range)) in self.columns.iter().zip(&mut row.values) {
             if let Some(converted) = column.convert(*literal, &row.bytes[range.clone()])? {
@@ -130,25 +149,35 @@ impl Kind {
     fn of(table: &Table, column: &Column, format: &Format) -> Self {
         use DataType as T;
         // Of two equal members, the server selects the first.
-        let indexes = |members: &[String]| members.iter().cloned().zip(0..u32::from(u16::MAX)).rev().collect();
+        let indexes = |members: &[String]| {
+            members.iter().cloned().zip(0..u32::from(u16::MAX)).rev().collect()
+        };
         match &column.data_type {
             T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt => Self::Number,
             T::Float | T::Double | T::Decimal { .. } | T::Year => Self::Number,
             T::Bit { .. } => Self::Bit,
             T::Timestamp { .. } if format.time_zone.as_deref() == Some("+00:00") => Self::Formatted,
             T::Timestamp { .. } => Self::LocalTimestamp(format.time_zone_rules()),
-            T::Date | T::Time { .. } | T::DateTime { .. } | T::Uuid | T::Inet4 | T::Inet6 => Self::Formatted,
+            T::Date | T::Time { .. } | T::DateTime { .. } | T::Uuid | T::Inet4 | T::Inet6 => {
+                Self::Formatted
+            }
             T::Json => Self::Utf8Text,
-            T::Char { .. } | T::VarChar { .. } | T::TinyText | T::Text | T::MediumText | T::LongText => {
-                match name_of(table, column).map(str::to_ascii_lowercase).as_deref() {
-                    Some("binary") => Self::Binary,
-                    Some("utf8" | "utf8mb3" | "utf8mb4") | None => Self::Utf8Text,
-                    Some(_) => Self::OtherText,
-                }
-            }
-            T::Binary { .. } | T::VarBinary { .. } | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob => {
-                Self::Binary
-            }
+            T::Char { .. }
+            | T::VarChar { .. }
+            | T::TinyText
+            | T::Text
+            | T::MediumText
+            | T::LongText => match name_of(table, column).map(str::to_ascii_lowercase).as_deref() {
+                Some("binary") => Self::Binary,
+                Some("utf8" | "utf8mb3" | "utf8mb4") | None => Self::Utf8Text,
+                Some(_) => Self::OtherText,
+            },
+            T::Binary { .. }
+            | T::VarBinary { .. }
+            | T::TinyBlob
+            | T::Blob
+            | T::MediumBlob
+            | T::LongBlob => Self::Binary,
             T::Geometry { .. } | T::Vector { .. } | T::Other { .. } => Self::Binary,
             T::Enum { members } => Self::Enum(indexes(members)),
             T::Set { members } => Self::Set(indexes(members)),
@@ -161,32 +190,45 @@ impl ColumnDecoder {
     fn convert(&self, literal: Literal, bytes: &[u8]) -> Result<Option<Vec<u8>>, FileDefect> {
         let invalid = || FileDefect::Value(self.name.clone());
         let keep_if = |is_valid: bool| if is_valid { Ok(None) } else { Err(invalid()) };
-        let digits = |number: Option<u64>| number.map(|it| Some(it.to_string().into_bytes())).ok_or_else(invalid);
+        let digits = |number: Option<u64>| {
+            number.map(|it| Some(it.to_string().into_bytes())).ok_or_else(invalid)
+        };
         match (&self.kind, literal) {
             (_, Literal::Null) => Ok(None),
             (Kind::Number, _) => keep_if(literal != Literal::Bytes && is_number(bytes)),
-            (Kind::Bit, Literal::Number) => Ok(Some(parse::<u64>(bytes).ok_or_else(invalid)?.to_be_bytes().to_vec())),
+            (Kind::Bit, Literal::Number) => {
+                Ok(Some(parse::<u64>(bytes).ok_or_else(invalid)?.to_be_bytes().to_vec()))
+            }
             (Kind::Enum(_) | Kind::Set(_), Literal::Number) => digits(parse(bytes)),
             (_, Literal::Number) => Err(invalid()),
             (Kind::Bit, _) => keep_if(bytes.len() <= 8),
             (Kind::Binary, _) => Ok(None),
             (Kind::Formatted, _) => keep_if(is_formatted(bytes)),
-            (Kind::LocalTimestamp(_), _) if bytes.starts_with(b"0000-00-00") => keep_if(is_formatted(bytes)),
+            (Kind::LocalTimestamp(_), _) if bytes.starts_with(b"0000-00-00") => {
+                keep_if(is_formatted(bytes))
+            }
             (Kind::LocalTimestamp(None), _) => Err(FileDefect::TimeZone(self.name.clone())),
-            (Kind::LocalTimestamp(Some(zone)), _) => to_utc(bytes, zone).map(Some).ok_or_else(invalid),
-            (Kind::OtherText, _) if self.file_charset(literal).is_none() => Ok(Some([&[RAW_MARK], bytes].concat())),
+            (Kind::LocalTimestamp(Some(zone)), _) => {
+                to_utc(bytes, zone).map(Some).ok_or_else(invalid)
+            }
+            (Kind::OtherText, _) if self.file_charset(literal).is_none() => {
+                Ok(Some([&[RAW_MARK], bytes].concat()))
+            }
             (Kind::Utf8Text | Kind::OtherText, _) => Ok(match self.text(literal, bytes)? {
                 Cow::Borrowed(_) => None,
                 Cow::Owned(text) => Some(text.into_bytes()),
             }),
             (Kind::Enum(members), _) => {
-                let member = members.get(&*self.text(literal, bytes)?).map(|idx| u64::from(*idx) + 1);
-                // Without strict mode, an invalid value is stored as index 0, which reads as the empty string.
+                let member =
+                    members.get(&*self.text(literal, bytes)?).map(|idx| u64::from(*idx) + 1);
+                // Without strict mode, an invalid value is stored as index 0, which reads as the
+                // empty string.
                 digits(member.or(bytes.is_empty().then_some(0)))
             }
             (Kind::Set(_), _) if bytes.is_empty() => digits(Some(0)),
             (Kind::Set(members), _) => {
-                let add = |bits: u64, name: &str| Some(bits | 1_u64.checked_shl(*members.get(name)?)?);
+                let add =
+                    |bits: u64, name: &str| Some(bits | 1_u64.checked_shl(*members.get(name)?)?);
                 digits(self.text(literal, bytes)?.split(',').try_fold(0, add))
             }
         }
@@ -195,7 +237,9 @@ impl ColumnDecoder {
     /// `None` if the literal has the character set of its column.
     fn file_charset(&self, literal: Literal) -> Option<Charset> {
         match (self.encoding, literal) {
-            (_, Literal::Bytes) | (Encoding::Binary, _) | (Encoding::ByQuote, Literal::DoubleQuoted) => None,
+            (_, Literal::Bytes)
+            | (Encoding::Binary, _)
+            | (Encoding::ByQuote, Literal::DoubleQuoted) => None,
             (Encoding::Latin1, _) => Some(Charset::Latin1),
             (Encoding::Utf8mb4 | Encoding::Utf8mb3 | Encoding::ByQuote, _) => Some(Charset::Utf8),
         }
@@ -213,16 +257,21 @@ fn is_number(bytes: &[u8]) -> bool {
 }
 
 fn is_formatted(bytes: &[u8]) -> bool {
-    !bytes.is_empty() && bytes.iter().all(|byte| byte.is_ascii_hexdigit() || matches!(byte, b'-' | b':' | b'.' | b' '))
+    !bytes.is_empty()
+        && bytes
+            .iter()
+            .all(|byte| byte.is_ascii_hexdigit() || matches!(byte, b'-' | b':' | b'.' | b' '))
 }
 
 fn parse<T: std::str::FromStr>(bytes: &[u8]) -> Option<T> {
     std::str::from_utf8(bytes).ok()?.parse().ok()
 }
 
-/// A time that occurs twice at the end of daylight saving time means its first occurrence, as in MySQL.
+/// A time that occurs twice at the end of daylight saving time means its first occurrence, as in
+/// MySQL.
 fn to_utc(bytes: &[u8], zone: &TimeZone) -> Option<Vec<u8>> {
-    let (seconds, fraction) = bytes.split_at_checked("2000-01-01 00:00:00".len()).filter(|_| is_formatted(bytes))?;
+    let (seconds, fraction) =
+        bytes.split_at_checked("2000-01-01 00:00:00".len()).filter(|_| is_formatted(bytes))?;
     let utc = TimeZone::UTC.to_datetime(zone.to_timestamp(parse::<DateTime>(seconds)?).ok()?);
     Some([format!("{} {}", utc.date(), utc.time()).as_bytes(), fraction].concat())
 }

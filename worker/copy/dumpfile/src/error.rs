@@ -19,42 +19,48 @@ const UNSUPPORTED: Code = Code::new(
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Create the dump with the tool's default output format, or remove this statement or file if you do not need it. Then start or resume the task.",
+    "Create the dump with the tool's default output format, or remove this statement or file if \
+     you do not need it. Then start or resume the task.",
 );
 const CHARSET: Code = Code::new(
     61302,
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "If the file's SET NAMES statement is wrong, correct it. Otherwise create the dump in utf8mb4 or binary. Then start or resume the task.",
+    "If the file's SET NAMES statement is wrong, \
+     correct it. Otherwise create the dump in utf8mb4 or binary. Then start or resume the task.",
 );
 const TIME_ZONE: Code = Code::new(
     61303,
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Set `timezone` in the task file to the time zone of the session that wrote the dump, and start the task again. Dumpling uses the source's global `time_zone` by default.",
+    "Set `timezone` in the task file to the time zone of the session that wrote the dump, \
+     and start the task again. Dumpling uses the source's global `time_zone` by default.",
 );
 const COLUMNS: Code = Code::new(
     61304,
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Old dump tools omit invisible columns and columns with expression defaults. Create the dump with a current tool or `task-mode: dump`, or exclude the table with `block-allow-list`.",
+    "Old dump tools omit invisible columns and columns with expression defaults. Create the dump \
+     with a current tool or `task-mode: dump`, or exclude the table with `block-allow-list`.",
 );
 const CHANGED: Code = Code::new(
     61305,
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Restore the original file and run `resume-task`. To load another dump, run `stop-task`, drop the target tables, and run `start-task --remove-meta`.",
+    "Restore the original file and run `resume-task`. To load another dump, run `stop-task`, \
+     drop the target tables, and run `start-task --remove-meta`.",
 );
 const NEWER: Code = Code::new(
     61424,
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Upgrade the cluster to the release that wrote the dump, or create a new dump with this release.",
+    "Upgrade the cluster to the release that wrote the dump, or create a new dump with \
+     this release.",
 );
 
 /// A problem and where it was found.
@@ -82,7 +88,9 @@ pub enum FileDefect {
     Unsupported(&'static str),
     #[error("the database is unknown; add a USE statement at the top of the file")]
     NoDatabase,
-    #[error("a table with ENGINE={0} stores its rows elsewhere; exclude it with `block-allow-list`")]
+    #[error(
+        "a table with ENGINE={0} stores its rows elsewhere; exclude it with `block-allow-list`"
+    )]
     ExternalEngine(Box<str>),
     #[error("cannot parse the table definition: {0}")]
     Definition(Box<dm_ddl::Error>),
@@ -90,7 +98,9 @@ pub enum FileDefect {
     NoDefinition,
     #[error("the dump contains {0} twice")]
     DuplicateTable(TableName),
-    #[error("the folder also contains this file in another format, so its rows would be loaded twice")]
+    #[error(
+        "the folder also contains this file in another format, so its rows would be loaded twice"
+    )]
     DuplicateFile,
     #[error("the dump has no values for column {0:?}")]
     MissingColumn(String),
@@ -109,7 +119,8 @@ pub enum FileDefect {
     #[error("the file has changed since the load began")]
     Changed,
     #[error(
-        "a newer release of DM has written the dump: it has format {found}, and this release reads up to format {known}"
+        "a newer release of DM has written the dump: it has format {found}, \
+         and this release reads up to format {known}"
     )]
     NewerFormat { found: u64, known: u64 },
 }
@@ -136,7 +147,9 @@ impl Coded for Error {
             | FileDefect::NoDefinition
             | FileDefect::DuplicateTable(_)
             | FileDefect::DuplicateFile => UNSUPPORTED,
-            FileDefect::Encoding(_) | FileDefect::StatementEncoding | FileDefect::Charset(_) => CHARSET,
+            FileDefect::Encoding(_) | FileDefect::StatementEncoding | FileDefect::Charset(_) => {
+                CHARSET
+            }
             FileDefect::TimeZone(_) => TIME_ZONE,
             FileDefect::MissingColumn(_) | FileDefect::ValueCount { .. } => COLUMNS,
             FileDefect::Changed => CHANGED,

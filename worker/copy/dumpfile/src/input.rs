@@ -1,4 +1,5 @@
-//! A buffered byte stream with look-ahead, which tracks the offset and the checksum of what was consumed.
+//! A buffered byte stream with look-ahead, which tracks the offset and the checksum of what was
+//! consumed.
 
 use std::io::Read;
 
@@ -52,9 +53,13 @@ impl<R: Read> Input<R> {
         (self.item_offset, self.max_item_bytes) = (self.offset(), self.limits.statement_bytes);
     }
 
-    /// The offset to report: the exact byte for a syntax error, otherwise the start of the row or statement.
+    /// The offset to report: the exact byte for a syntax error, otherwise the start of the row or
+    /// statement.
     pub(crate) fn offset_of(&self, problem: &FileDefect) -> u64 {
-        let is_exact = matches!(problem, FileDefect::Read(_) | FileDefect::Truncated(_) | FileDefect::Expected(_));
+        let is_exact = matches!(
+            problem,
+            FileDefect::Read(_) | FileDefect::Truncated(_) | FileDefect::Expected(_)
+        );
         if is_exact { self.offset() } else { self.item_offset }
     }
 
@@ -105,7 +110,10 @@ impl<R: Read> Input<R> {
     /// Consumes `text` if it comes next, ignoring ASCII case.
     #[inline]
     pub(crate) fn accept(&mut self, text: &[u8]) -> Result<bool, FileDefect> {
-        let is_next = self.ahead(text.len())?.get(..text.len()).is_some_and(|next| next.eq_ignore_ascii_case(text));
+        let is_next = self
+            .ahead(text.len())?
+            .get(..text.len())
+            .is_some_and(|next| next.eq_ignore_ascii_case(text));
         self.next += if is_next { text.len() } else { 0 };
         Ok(is_next)
     }
@@ -117,13 +125,21 @@ impl<R: Read> Input<R> {
     }
 
     /// Like [`token`](Self::token), but `text` is required.
-    pub(crate) fn require(&mut self, text: &[u8], description: &'static str) -> Result<(), FileDefect> {
+    pub(crate) fn require(
+        &mut self,
+        text: &[u8],
+        description: &'static str,
+    ) -> Result<(), FileDefect> {
         if self.token(text)? { Ok(()) } else { self.unexpected(description) }
     }
 
     /// Fails because something else than `expected` comes next.
     pub(crate) fn unexpected<T>(&mut self, expected: &'static str) -> Result<T, FileDefect> {
-        Err(if self.peek()?.is_some() { FileDefect::Expected(expected) } else { FileDefect::Truncated(expected) })
+        Err(if self.peek()?.is_some() {
+            FileDefect::Expected(expected)
+        } else {
+            FileDefect::Truncated(expected)
+        })
     }
 
     pub(crate) fn skip_space(&mut self) -> Result<(), FileDefect> {
@@ -134,7 +150,11 @@ impl<R: Read> Input<R> {
     }
 
     /// Moves bytes to `out` while they match.
-    pub(crate) fn copy_while(&mut self, matches: impl Fn(u8) -> bool, out: &mut Vec<u8>) -> Result<(), FileDefect> {
+    pub(crate) fn copy_while(
+        &mut self,
+        matches: impl Fn(u8) -> bool,
+        out: &mut Vec<u8>,
+    ) -> Result<(), FileDefect> {
         loop {
             let ahead = self.ahead(1)?;
             let stop = ahead.iter().position(|byte| !matches(*byte));

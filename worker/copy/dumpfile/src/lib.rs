@@ -1,8 +1,10 @@
-//! Parses the dumps of Dumpling, mydumper and mysqldump (ADR 62). The crate opens no file and treats all input as hostile.
+//! Parses the dumps of Dumpling, mydumper and mysqldump (ADR 62). The crate opens no file and
+//! treats all input as hostile.
 //!
-//! A dump is read twice. [`scan`] streams through a file, checks every value, and splits the rows into [`Segment`]s:
-//! byte ranges with a checksum and everything that is needed to parse them in isolation. [`Rows`] later returns the rows
-//! of one segment as the source would have returned them to the direct copy. [`Limits`] bounds the memory.
+//! A dump is read twice. [`scan`] streams through a file, checks every value, and splits the rows
+//! into [`Segment`]s: byte ranges with a checksum and everything that is needed to parse them in
+//! isolation. [`Rows`] later returns the rows of one segment as the source would have returned them
+//! to the direct copy. [`Limits`] bounds the memory.
 //!
 //! ```
 //! use dm_dumpfile::{Contents, Options, Rows, Scope, scan};

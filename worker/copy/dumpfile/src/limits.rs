@@ -1,4 +1,5 @@
-//! Bounds the memory of a scan. A small compressed file can expand to a huge value, or to any number of definitions.
+//! Bounds the memory of a scan. A small compressed file can expand to a huge value, or to any
+//! number of definitions.
 
 use std::sync::{
     Arc,
@@ -36,7 +37,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// For a scan that may end early: exceeding these limits does not mean that the dump is damaged.
+    /// For a scan that may end early: exceeding these limits does not mean that the dump is
+    /// damaged.
     pub fn of_precheck() -> Self {
         Self {
             row_bytes: 8 << 20,
@@ -50,7 +52,12 @@ impl Limits {
     /// Accounts for one more entry of the result, which owns `size_bytes` apart from its names.
     pub(crate) fn reserve(&self, size_bytes: usize) -> Result<(), FileDefect> {
         let size_bytes = ENTRY_BYTES + size_bytes;
-        let used_bytes = self.used_bytes.fetch_add(size_bytes, Ordering::Relaxed).saturating_add(size_bytes);
-        if used_bytes > self.result_bytes { Err(FileDefect::TooLong(self.result_bytes as u64)) } else { Ok(()) }
+        let used_bytes =
+            self.used_bytes.fetch_add(size_bytes, Ordering::Relaxed).saturating_add(size_bytes);
+        if used_bytes > self.result_bytes {
+            Err(FileDefect::TooLong(self.result_bytes as u64))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Determines from the file names in a folder what each file contains.
 //!
-//! A *prefix* is the `database` or `database.table` part of a name. Tools escape or replace unusual names there, so
-//! prefixes only link files to each other; the real names come from the CREATE statements.
+//! A *prefix* is the `database` or `database.table` part of a name. Tools escape or replace unusual
+//! names there, so prefixes only link files to each other; the real names come from the CREATE
+//! statements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,8 +40,13 @@ pub struct Listing {
     pub has_other_objects: bool,
 }
 
-const OTHER_OBJECTS: [&str; 5] =
-    ["-schema-view", "-schema-triggers", "-schema-post", "-schema-create-tablespace", "-placement-policy-create"];
+const OTHER_OBJECTS: [&str; 5] = [
+    "-schema-view",
+    "-schema-triggers",
+    "-schema-post",
+    "-schema-create-tablespace",
+    "-placement-policy-create",
+];
 
 impl Listing {
     /// Ignores hidden files, and files that cannot contain rows.
@@ -55,7 +61,9 @@ impl Listing {
             let (name, _) = Compression::split(file);
             match name.rsplit_once('.') {
                 None if name == "metadata" => listing.metadata = Some(file.to_owned()),
-                Some((stem, "sql")) if OTHER_OBJECTS.iter().any(|suffix| stem.ends_with(suffix)) => {
+                Some((stem, "sql"))
+                    if OTHER_OBJECTS.iter().any(|suffix| stem.ends_with(suffix)) =>
+                {
                     listing.has_other_objects = true;
                     views.extend(stem.strip_suffix("-schema-view"));
                 }
@@ -63,8 +71,13 @@ impl Listing {
                 Some((stem, "txt")) => texts.push((stem, file)),
                 None | Some((_, "md5" | "sha256" | "log")) => {}
                 Some((stem, end)) => {
-                    if stem.ends_with(".sql") || stem.ends_with(".csv") || ["dat", "tsv", "parquet"].contains(&end) {
-                        return Err(FileDefect::Unsupported("this file format or compression").at(file, 0));
+                    if stem.ends_with(".sql")
+                        || stem.ends_with(".csv")
+                        || ["dat", "tsv", "parquet"].contains(&end)
+                    {
+                        return Err(
+                            FileDefect::Unsupported("this file format or compression").at(file, 0)
+                        );
                     }
                 }
             }
@@ -79,12 +92,17 @@ impl Listing {
 
     fn add(&mut self, stem: &str, file: &str) -> Result<(), Error> {
         let table = stem.strip_suffix("-schema").or_else(|| stem.strip_suffix("-schema-sequence"));
-        let (files, key) = match (stem.strip_suffix("-schema-create"), table.filter(|prefix| prefix.contains('.'))) {
+        let (files, key) = match (
+            stem.strip_suffix("-schema-create"),
+            table.filter(|prefix| prefix.contains('.')),
+        ) {
             (Some(prefix), _) => (&mut self.databases, prefix),
             (None, Some(prefix)) => (&mut self.tables, prefix),
             (None, None) => (&mut self.data, stem),
         };
-        files.insert(key.to_owned(), file.to_owned()).map_or(Ok(()), |_| Err(FileDefect::DuplicateFile.at(file, 0)))
+        files
+            .insert(key.to_owned(), file.to_owned())
+            .map_or(Ok(()), |_| Err(FileDefect::DuplicateFile.at(file, 0)))
     }
 
     /// The prefix of the table to which a key of [`data`](Self::data) belongs.
@@ -93,22 +111,26 @@ impl Listing {
             let (rest, number) = key.rsplit_once('.')?;
             number.bytes().all(|byte| byte.is_ascii_digit()).then_some(rest)
         };
-        std::iter::successors(Some(key), without_number).find(|prefix| self.tables.contains_key(*prefix))
+        std::iter::successors(Some(key), without_number)
+            .find(|prefix| self.tables.contains_key(*prefix))
     }
 }
 
-/// Whether `mydumper --build-empty-files` may have written this data file of a table. Its file numbers have five
-/// digits. Dumpling's are longer, and it writes no empty files.
+/// Whether `mydumper --build-empty-files` may have written this data file of a table. Its file
+/// numbers have five digits. Dumpling's are longer, and it writes no empty files.
 pub fn may_be_empty(key: &str, table_prefix: &str) -> bool {
-    key.strip_prefix(table_prefix).is_some_and(|numbers| numbers.split('.').skip(1).all(|number| number.len() == 5))
+    key.strip_prefix(table_prefix)
+        .is_some_and(|numbers| numbers.split('.').skip(1).all(|number| number.len() == 5))
 }
 
-/// The database of a table prefix. `names` has the real names of the database prefixes that have a file. Without
-/// that file, a name that mydumper has replaced by a number is unknown.
+/// The database of a table prefix. `names` has the real names of the database prefixes that have a
+/// file. Without that file, a name that mydumper has replaced by a number is unknown.
 pub fn database_of(table_prefix: &str, names: &BTreeMap<String, String>) -> Option<String> {
-    let known = table_prefix.rmatch_indices('.').find_map(|(end, _)| names.get(&table_prefix[..end]));
+    let known =
+        table_prefix.rmatch_indices('.').find_map(|(end, _)| names.get(&table_prefix[..end]));
     known.cloned().or_else(|| {
-        let escaped = table_prefix.split('.').next().filter(|name| !name.starts_with("mydumper_"))?;
+        let escaped =
+            table_prefix.split('.').next().filter(|name| !name.starts_with("mydumper_"))?;
         Some(percent_encoding::percent_decode_str(escaped).decode_utf8_lossy().into_owned())
     })
 }

@@ -1,5 +1,6 @@
-//! The `metadata` file, in the format of Dumpling and old versions of mydumper, or in the INI format of mydumper 0.14
-//! and later. Only the dumped server's own position is read, never that of a server from which it replicates.
+//! The `metadata` file, in the format of Dumpling and old versions of mydumper, or in the INI
+//! format of mydumper 0.14 and later. Only the dumped server's own position is read, never that of
+//! a server from which it replicates.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,10 @@ impl Position {
     /// # Errors
     /// The GTID set is not valid for this flavor.
     pub fn to_location(&self, flavor: Flavor) -> Result<Location, ParseGtidError> {
-        let gtids = GtidSet::parse(flavor, &self.gtids.replace("\\n", "").replace(char::is_whitespace, ""))?;
+        let gtids = GtidSet::parse(
+            flavor,
+            &self.gtids.replace("\\n", "").replace(char::is_whitespace, ""),
+        )?;
         Ok(Location::new(self.binlog.clone(), Some(gtids).filter(|set| !set.is_empty())))
     }
 }
@@ -35,7 +39,8 @@ impl Position {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Metadata {
     pub position: Position,
-    /// Dumpling's second position. A dump without locks may contain any of the changes between the two.
+    /// Dumpling's second position. A dump without locks may contain any of the changes between the
+    /// two.
     pub after_connecting: Position,
     /// The row counts that mydumper records, by the `database.table` prefix of the file names.
     pub n_rows: BTreeMap<String, u64>,
@@ -60,7 +65,9 @@ impl Metadata {
             if line.starts_with("Finished dump at") {
                 let positions = [&metadata.position.binlog, &metadata.after_connecting.binlog];
                 if positions.iter().any(|it| it.file.is_empty() != (it.offset == 0)) {
-                    return Err(FileDefect::Expected("both a binlog file and a position").at(file, offset));
+                    return Err(
+                        FileDefect::Expected("both a binlog file and a position").at(file, offset)
+                    );
                 }
                 return Ok(metadata);
             }
@@ -78,13 +85,18 @@ impl Metadata {
     }
 
     fn read_line(&mut self, section: &str, line: &str) -> Result<(), FileDefect> {
-        const OWN: [&str; 4] = ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS", "[master]", "[source]"];
+        const OWN: [&str; 4] =
+            ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS", "[master]", "[source]"];
         if let Some(entry) = line.strip_prefix("Rows in ") {
             return self.manifest.add(entry);
         }
         if let Some(format) = line.strip_prefix("DM dump format: ") {
             let found: u64 = format.parse().map_err(|_| FileDefect::Expected("a format number"))?;
-            return if found > FORMAT { Err(FileDefect::NewerFormat { found, known: FORMAT }) } else { Ok(()) };
+            return if found > FORMAT {
+                Err(FileDefect::NewerFormat { found, known: FORMAT })
+            } else {
+                Ok(())
+            };
         }
         let (key, value) = line.split_once([':', '=']).unwrap_or_default();
         let key = key.trim().to_ascii_lowercase();
@@ -95,15 +107,19 @@ impl Metadata {
             }
             return Ok(());
         }
-        let position =
-            if section.contains("AFTER CONNECTION") { &mut self.after_connecting } else { &mut self.position };
+        let position = if section.contains("AFTER CONNECTION") {
+            &mut self.after_connecting
+        } else {
+            &mut self.position
+        };
         match key.as_str() {
             // A GTID set continues on the next line after a comma.
             _ if position.gtids.ends_with(',') => position.gtids += line.trim_matches('"'),
             _ if ["", "(null)"].contains(&value) => {}
             "log" | "file" | "source_log_file" => position.binlog.file = value.to_owned(),
             "pos" | "position" | "source_log_pos" => {
-                position.binlog.offset = value.parse().map_err(|_| FileDefect::Expected("a binlog position"))?;
+                position.binlog.offset =
+                    value.parse().map_err(|_| FileDefect::Expected("a binlog position"))?;
             }
             "gtid" | "executed_gtid_set" => position.gtids = value.to_owned(),
             _ => {}

@@ -26,8 +26,8 @@ pub(crate) enum Backslash {
     #[default]
     Escapes,
     Plain,
-    /// Dumpling escapes by default, but does not record `--escape-backslash=false`. A sequence that it never writes
-    /// reveals that option, and is an error.
+    /// Dumpling escapes by default, but does not record `--escape-backslash=false`. A sequence that
+    /// it never writes reveals that option, and is an error.
     Presumed,
 }
 
@@ -84,7 +84,9 @@ pub(crate) fn read_string(
                 b'Z' => 0x1a,
                 byte @ (b'\\' | b'\'' | b'"') => byte,
                 _ if backslash == Backslash::Presumed => {
-                    return Err(FileDefect::Expected("an escape sequence of Dumpling (see `escape-backslash`)"));
+                    return Err(FileDefect::Expected(
+                        "an escape sequence of Dumpling (see `escape-backslash`)",
+                    ));
                 }
                 b'b' => 0x08,
                 b't' => b'\t',
@@ -92,7 +94,8 @@ pub(crate) fn read_string(
                     out.push(b'\\');
                     byte
                 }
-                // The client library escapes each byte that begins an incomplete multibyte character.
+                // The client library escapes each byte that begins an incomplete multibyte
+                // character.
                 byte => byte,
             };
             out.push(byte);
@@ -105,7 +108,10 @@ pub(crate) fn read_string(
 }
 
 /// Reads the characters of a number. The decoder checks their order.
-pub(crate) fn read_number(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<Literal, FileDefect> {
+pub(crate) fn read_number(
+    input: &mut Input<impl Read>,
+    out: &mut Vec<u8>,
+) -> Result<Literal, FileDefect> {
     let start = out.len();
     input.copy_while(is_in_number, out)?;
     if out.len() == start { input.unexpected("a literal value") } else { Ok(Literal::Number) }

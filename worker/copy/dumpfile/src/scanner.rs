@@ -1,5 +1,5 @@
-//! The first pass over a file: follows its session settings, collects its definitions, checks every row of the included
-//! tables, and splits these rows into segments.
+//! The first pass over a file: follows its session settings, collects its definitions, checks every
+//! row of the included tables, and splits these rows into segments.
 
 use std::{io::Read, sync::Arc};
 
@@ -92,7 +92,17 @@ pub fn scan(
     let input = Input::new(reader, 0, options.limits.clone());
     let row = Row::default();
     let position = Position::default();
-    let mut scanner = Scanner { file, options, contents, scope, input, row, session, position, needs_footer: false };
+    let mut scanner = Scanner {
+        file,
+        options,
+        contents,
+        scope,
+        input,
+        row,
+        session,
+        position,
+        needs_footer: false,
+    };
     scanner.run().map_err(|problem| {
         let offset = scanner.input.offset_of(&problem);
         problem.at(file, offset)
@@ -100,7 +110,8 @@ pub fn scan(
 }
 
 fn parse_definition(sql: &str) -> Result<Table, FileDefect> {
-    let (_, _, table) = parse_create(sql, SqlMode::default()).map_err(|it| FileDefect::Definition(Box::new(it)))?;
+    let (_, _, table) =
+        parse_create(sql, SqlMode::default()).map_err(|it| FileDefect::Definition(Box::new(it)))?;
     if let Some(name) = table.engine.as_deref().filter(|name| dm_ddl::is_external_engine(name)) {
         return Err(FileDefect::ExternalEngine(name.into()));
     }
@@ -108,7 +119,11 @@ fn parse_definition(sql: &str) -> Result<Table, FileDefect> {
 }
 
 fn checked_name(name: String) -> Result<String, FileDefect> {
-    if name.len() > MAX_NAME_BYTES { Err(FileDefect::Expected("a name of at most 64 characters")) } else { Ok(name) }
+    if name.len() > MAX_NAME_BYTES {
+        Err(FileDefect::Expected("a name of at most 64 characters"))
+    } else {
+        Ok(name)
+    }
 }
 
 struct Scanner<'a, R> {
@@ -138,7 +153,9 @@ impl<R: Read> Scanner<'_, R> {
         self.input.accept("\u{feff}".as_bytes())?;
         match self.input.ahead(2)? {
             [] if self.scope.may_be_empty => {
-                self.contents.with_empty_files.extend(self.scope.table.take().map(|(name, _)| name));
+                self.contents
+                    .with_empty_files
+                    .extend(self.scope.table.take().map(|(name, _)| name));
                 Ok(())
             }
             [] => Err(FileDefect::Truncated("all of its content")),
@@ -152,7 +169,8 @@ impl<R: Read> Scanner<'_, R> {
     fn scan_csv(&mut self) -> Result<(), FileDefect> {
         let (table, _) = self.scope.table.clone().ok_or(FileDefect::NoDefinition)?;
         csv::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
-        let header = (0..self.row.values.len()).map(|idx| self.row.value(idx).unwrap_or_default().to_vec());
+        let header =
+            (0..self.row.values.len()).map(|idx| self.row.value(idx).unwrap_or_default().to_vec());
         let mut run = self.begin_run(table, &header.collect::<Vec<_>>())?;
         while self.input.peek()?.is_some() {
             csv::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
@@ -170,8 +188,12 @@ impl<R: Read> Scanner<'_, R> {
                     next = self.scan_inserts(&insert)?;
                     continue;
                 }
-                Item::Comment(bytes) => self.apply(Statement::of_comment(&self.lossy_text(&bytes)), &bytes)?,
-                Item::Statement(bytes) => self.apply(Statement::parse(&self.lossy_text(&bytes))?, &bytes)?,
+                Item::Comment(bytes) => {
+                    self.apply(Statement::of_comment(&self.lossy_text(&bytes)), &bytes)?
+                }
+                Item::Statement(bytes) => {
+                    self.apply(Statement::parse(&self.lossy_text(&bytes))?, &bytes)?
+                }
                 Item::StoredPrograms => self.contents.has_other_objects = true,
             }
             next = sql::read_item(&mut self.input)?;
@@ -184,7 +206,9 @@ impl<R: Read> Scanner<'_, R> {
             return Err(FileDefect::Truncated("the final comment `-- Dump completed`"));
         }
         if !self.contents.tables.is_empty() {
-            self.options.limits.reserve(self.position.binlog.file.len() + self.position.gtids.len())?;
+            self.options
+                .limits
+                .reserve(self.position.binlog.file.len() + self.position.gtids.len())?;
             self.contents.add_position(std::mem::take(&mut self.position));
         }
         Ok(())
@@ -212,13 +236,24 @@ impl<R: Read> Scanner<'_, R> {
     }
 
     fn begin_run(&mut self, table: TableName, columns: &[Vec<u8>]) -> Result<Run, FileDefect> {
-        let of_file = self.scope.table.as_ref().filter(|(name, _)| *name == table).map(|(_, definition)| definition);
-        let table_def = &of_file.or(self.contents.tables.get(&table)).ok_or(FileDefect::NoDefinition)?.table_def;
+        let of_file = self
+            .scope
+            .table
+            .as_ref()
+            .filter(|(name, _)| *name == table)
+            .map(|(_, definition)| definition);
+        let table_def = &of_file
+            .or(self.contents.tables.get(&table))
+            .ok_or(FileDefect::NoDefinition)?
+            .table_def;
         let names: Vec<String> = columns.iter().map(|name| self.lossy_text(name)).collect();
         let format = Format { columns: column_runs(table_def, &names)?, ..self.session.clone() };
         let decoder = Decoder::new(table_def, &format);
-        let mut run =
-            Run { table, decoder, segment: Segment { file: self.file.to_owned(), format, ..Segment::default() } };
+        let mut run = Run {
+            table,
+            decoder,
+            segment: Segment { file: self.file.to_owned(), format, ..Segment::default() },
+        };
         self.split(&mut run)?;
         Ok(run)
     }
@@ -241,7 +276,8 @@ impl<R: Read> Scanner<'_, R> {
         let crc32 = self.input.take_checksum();
         if run.segment.n_rows > 0 {
             self.options.limits.reserve(size_of_val(run.segment.format.columns.as_slice()))?;
-            let segment = Segment { size_bytes: end - run.segment.offset, crc32, ..run.segment.clone() };
+            let segment =
+                Segment { size_bytes: end - run.segment.offset, crc32, ..run.segment.clone() };
             self.contents.segments.push((run.table.clone(), segment));
         }
         (run.segment.offset, run.segment.n_rows) = (end, 0);
@@ -255,7 +291,9 @@ impl<R: Read> Scanner<'_, R> {
                 self.options.limits.reserve(bytes.len())?;
                 self.contents.databases.insert(checked_name(name)?, defaults);
             }
-            Statement::CreateTable { database, table } => self.create_table(self.qualify(database, table)?, bytes)?,
+            Statement::CreateTable { database, table } => {
+                self.create_table(self.qualify(database, table)?, bytes)?
+            }
             Statement::CreateSequence { name, options } => match self.qualify(None, name)? {
                 name if (self.options.includes)(&name) => {
                     self.options.limits.reserve(bytes.len())?;
@@ -265,13 +303,21 @@ impl<R: Read> Scanner<'_, R> {
             },
             Statement::SetSequence { name, next } => {
                 let name = self.qualify(None, name)?;
-                self.contents.sequences.entry(name).and_modify(|sequence| sequence.next_value = Some(next));
+                self.contents
+                    .sequences
+                    .entry(name)
+                    .and_modify(|sequence| sequence.next_value = Some(next));
             }
-            Statement::Set { names, time_zone, sql_mode } => self.set(names, time_zone, sql_mode)?,
+            Statement::Set { names, time_zone, sql_mode } => {
+                self.set(names, time_zone, sql_mode)?
+            }
             Statement::Position(binlog) => self.position.binlog = binlog,
-            // Some versions of mysqldump 5.7 read the GTID set after the rows, when it no longer matches them.
+            // Some versions of mysqldump 5.7 read the GTID set after the rows, when it no longer
+            // matches them.
             Statement::MySqlGtids(_) if !self.contents.tables.is_empty() => {}
-            Statement::MySqlGtids(gtids) | Statement::MariaDbGtids(gtids) => self.position.gtids = gtids,
+            Statement::MySqlGtids(gtids) | Statement::MariaDbGtids(gtids) => {
+                self.position.gtids = gtids
+            }
             // A file may be a concatenation of dumps.
             Statement::Header => {
                 self.end_dump()?;
@@ -319,14 +365,17 @@ impl<R: Read> Scanner<'_, R> {
         let n_elements = bytes.split(|byte| *byte == b',').count();
         self.options.limits.reserve(2 * bytes.len() + n_elements * size_of::<Column>())?;
         let create_sql = self.definition_text(bytes).ok_or(FileDefect::StatementEncoding)?;
-        // The parser refuses CREATE TABLE … SELECT. A comment that only some servers execute must not hide the query.
+        // The parser refuses CREATE TABLE … SELECT. A comment that only some servers execute must
+        // not hide the query.
         if create_sql.contains("/*M!") || create_sql.contains("/*T!") {
             let for_mysql = create_sql.replace("/*T!", "/*  ");
             parse_definition(&for_mysql)?;
             parse_definition(&for_mysql.replace("/*M!", "/*!"))?;
             parse_definition(&create_sql.replace("/*M!", "/*!"))?;
             if has_ambiguous_comment(&create_sql) {
-                return Err(FileDefect::Expected("an executable comment without open quotes or nested comments"));
+                return Err(FileDefect::Expected(
+                    "an executable comment without open quotes or nested comments",
+                ));
             }
         }
         let table_def = parse_definition(&create_sql)?;
@@ -338,19 +387,28 @@ impl<R: Read> Scanner<'_, R> {
         let in_table_charset = || {
             let text = String::from_utf8_lossy(bytes);
             let name = text.split_once(" DEFAULT CHARSET=")?.1.split_whitespace().next()?;
-            Charset::parse(name, Dialect::MySql).decode(bytes).filter(|_| self.session.encoding == Encoding::Binary)
+            Charset::parse(name, Dialect::MySql)
+                .decode(bytes)
+                .filter(|_| self.session.encoding == Encoding::Binary)
         };
         Charset::Utf8.decode(bytes).or_else(in_table_charset).map(String::from)
     }
 
     fn qualify(&self, database: Option<String>, table: String) -> Result<TableName, FileDefect> {
-        let database = database.or_else(|| self.scope.database.clone()).ok_or(FileDefect::NoDatabase)?;
+        let database =
+            database.or_else(|| self.scope.database.clone()).ok_or(FileDefect::NoDatabase)?;
         Ok(TableName::new(checked_name(database)?, checked_name(table)?))
     }
 
-    /// Decodes names and statements. mysqldump writes definitions in UTF-8 even after `SET NAMES latin1`.
+    /// Decodes names and statements. mysqldump writes definitions in UTF-8 even after
+    /// `SET NAMES latin1`.
     fn lossy_text(&self, bytes: &[u8]) -> String {
-        let latin1 = || Charset::Latin1.decode(bytes).filter(|_| self.session.encoding == Encoding::Latin1);
-        Charset::Utf8.decode(bytes).or_else(latin1).unwrap_or_else(|| String::from_utf8_lossy(bytes)).into_owned()
+        let latin1 =
+            || Charset::Latin1.decode(bytes).filter(|_| self.session.encoding == Encoding::Latin1);
+        Charset::Utf8
+            .decode(bytes)
+            .or_else(latin1)
+            .unwrap_or_else(|| String::from_utf8_lossy(bytes))
+            .into_owned()
     }
 }

@@ -15,8 +15,8 @@ use crate::{
 
 /// A byte range of a file that contains rows of one table.
 ///
-/// Begins at a row, possibly within an INSERT statement. The default is an empty segment, for a table without rows.
-/// Segments are stored in the target, so field names must not change.
+/// Begins at a row, possibly within an INSERT statement. The default is an empty segment, for a
+/// table without rows. Segments are stored in the target, so field names must not change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Segment {
     pub file: String,
@@ -57,18 +57,28 @@ impl<'a> Rows<'a> {
     ///
     /// # Errors
     /// A requested column is generated in the source, and the dump omits it.
-    pub fn new(segment: &'a Segment, bytes: &'a [u8], table: &Table, columns: &[usize]) -> Result<Self, Error> {
+    pub fn new(
+        segment: &'a Segment,
+        bytes: &'a [u8],
+        table: &Table,
+        columns: &[usize],
+    ) -> Result<Self, Error> {
         let select = |column: &usize| {
             segment.format.column_indexes().position(|idx| idx == *column).ok_or_else(|| {
                 let name = table.columns.get(*column).map(|column| column.name.clone());
-                FileDefect::MissingColumn(name.unwrap_or_default()).at(&segment.file, segment.offset)
+                FileDefect::MissingColumn(name.unwrap_or_default())
+                    .at(&segment.file, segment.offset)
             })
         };
         Ok(Self {
             segment,
             input: Input::new(bytes, segment.offset, Limits::default()),
             decoder: Decoder::new(table, &segment.format),
-            selected: columns.iter().filter(|_| segment.n_rows > 0).map(select).collect::<Result<_, _>>()?,
+            selected: columns
+                .iter()
+                .filter(|_| segment.n_rows > 0)
+                .map(select)
+                .collect::<Result<_, _>>()?,
             row: Row::default(),
             n_left: segment.n_rows,
             is_in_statement: true,

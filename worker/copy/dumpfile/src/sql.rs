@@ -1,4 +1,5 @@
-//! Splits a SQL file into comments, statements, and the rows of INSERT statements. Rows may contain only literals.
+//! Splits a SQL file into comments, statements, and the rows of INSERT statements. Rows may contain
+//! only literals.
 
 use std::io::Read;
 
@@ -76,8 +77,8 @@ fn skip_stored_programs(input: &mut Input<impl Read>) -> Result<(), FileDefect> 
     Ok(())
 }
 
-/// If the first quoted token has double quotes, the statement was written under ANSI_QUOTES. Its identifiers then get
-/// backticks, as in all other stored definitions.
+/// If the first quoted token has double quotes, the statement was written under ANSI_QUOTES. Its
+/// identifiers then get backticks, as in all other stored definitions.
 fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
     const MISSING: &str = "the end of a statement";
     let mut text = Vec::new();
@@ -93,7 +94,8 @@ fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
             let mut name = Vec::new();
             read_string(input, quote, Backslash::Plain, &mut name)?;
             // Quoting each part between backticks doubles them.
-            name.split(|byte| *byte == b'`').for_each(|part| text.extend([b"`", part, b"`"].concat()));
+            name.split(|byte| *byte == b'`')
+                .for_each(|part| text.extend([b"`", part, b"`"].concat()));
             continue;
         }
         text.push(quote);
@@ -108,7 +110,8 @@ fn read_statement(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> {
     }
 }
 
-/// REPLACE and IGNORE have no effect: the task's `on-duplicate-logical` decides about duplicate keys.
+/// REPLACE and IGNORE have no effect: the task's `on-duplicate-logical` decides about duplicate
+/// keys.
 fn read_insert(input: &mut Input<impl Read>) -> Result<Insert, FileDefect> {
     input.token(b"DELAYED")?;
     input.token(b"IGNORE")?;
@@ -135,13 +138,20 @@ fn read_identifier(input: &mut Input<impl Read>) -> Result<Vec<u8>, FileDefect> 
     } else if input.accept(b"\"")? {
         read_string(input, b'"', Backslash::Plain, &mut name)?;
     } else {
-        input.copy_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..), &mut name)?;
+        input.copy_while(
+            |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..),
+            &mut name,
+        )?;
     }
     if name.is_empty() { input.unexpected("an identifier") } else { Ok(name) }
 }
 
 /// Reads a row and the separator after it. Returns whether the statement has another row.
-pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<bool, FileDefect> {
+pub(crate) fn read_row(
+    input: &mut Input<impl Read>,
+    backslash: Backslash,
+    row: &mut Row,
+) -> Result<bool, FileDefect> {
     input.skip_space()?;
     input.begin_row();
     row.clear();
@@ -159,7 +169,11 @@ pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: 
     input.require(b";", "a comma or the end of the INSERT statement").map(|()| false)
 }
 
-fn read_value(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<u8>) -> Result<Literal, FileDefect> {
+fn read_value(
+    input: &mut Input<impl Read>,
+    backslash: Backslash,
+    out: &mut Vec<u8>,
+) -> Result<Literal, FileDefect> {
     // mydumper wraps JSON values like this.
     if input.token(b"CONVERT(")? {
         let literal = read_literal(input, backslash, out)?;
@@ -176,12 +190,17 @@ fn read_value(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<
     read_literal(input, backslash, out)
 }
 
-fn read_literal(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Vec<u8>) -> Result<Literal, FileDefect> {
+fn read_literal(
+    input: &mut Input<impl Read>,
+    backslash: Backslash,
+    out: &mut Vec<u8>,
+) -> Result<Literal, FileDefect> {
     if input.accept(b"'")? {
         read_string(input, b'\'', backslash, out).map(|()| Literal::SingleQuoted)
     } else if input.accept(b"\"")? {
         // Double quotes identify mydumper.
-        let backslash = if backslash == Backslash::Presumed { Backslash::Escapes } else { backslash };
+        let backslash =
+            if backslash == Backslash::Presumed { Backslash::Escapes } else { backslash };
         read_string(input, b'"', backslash, out).map(|()| Literal::DoubleQuoted)
     } else if input.accept(b"NULL")? {
         Ok(Literal::Null)
@@ -202,12 +221,18 @@ fn read_hex(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), FileD
     let start = out.len();
     input.copy_while(|byte| byte.is_ascii_hexdigit(), &mut digits)?;
     out.resize(start + digits.len() / 2, 0);
-    hex::decode_to_slice(digits, &mut out[start..]).or_else(|_| input.unexpected("a hexadecimal digit"))
+    hex::decode_to_slice(digits, &mut out[start..])
+        .or_else(|_| input.unexpected("a hexadecimal digit"))
 }
 
 fn read_bits(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<(), FileDefect> {
     let mut digits = Vec::new();
     input.copy_while(|byte| matches!(byte, b'0' | b'1'), &mut digits)?;
-    out.extend(digits.rchunks(8).rev().map(|bits| bits.iter().fold(0_u8, |byte, bit| (byte << 1) | (bit & 1))));
+    out.extend(
+        digits
+            .rchunks(8)
+            .rev()
+            .map(|bits| bits.iter().fold(0_u8, |byte, bit| (byte << 1) | (bit & 1))),
+    );
     input.require(b"'", "the end of a bit literal")
 }

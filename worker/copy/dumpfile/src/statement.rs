@@ -1,7 +1,8 @@
-//! Classifies the statements other than INSERT, and the comments of mysqldump that carry information.
+//! Classifies the statements other than INSERT, and the comments of mysqldump that carry
+//! information.
 //!
-//! A statement that no dump tool writes is an error: skipping it might leave the target with other rows than the file's
-//! author intended.
+//! A statement that no dump tool writes is an error: skipping it might leave the target with other
+//! rows than the file's author intended.
 
 use std::sync::LazyLock;
 
@@ -11,7 +12,8 @@ use regex::Regex;
 
 use crate::error::FileDefect;
 
-/// Compiles a case-insensitive pattern once. `NAME` stands for an identifier, and a space for any white space.
+/// Compiles a case-insensitive pattern once. `NAME` stands for an identifier, and a space for any
+/// white space.
 macro_rules! pattern {
     ($text:expr) => {{
         static PATTERN: LazyLock<Regex> = LazyLock::new(|| compile($text));
@@ -64,14 +66,20 @@ impl Statement {
         // Unwraps version comments, but leaves quoted names intact.
         let bare = pattern!(r"((?:`[^`]*`)+)|/\*M?![0-9]*|\*/").replace_all(text, "${1} ");
         let bare = bare.trim();
-        if let Some(statement) = create(text, bare).or_else(|| position(bare)).or_else(|| session(bare)) {
+        if let Some(statement) =
+            create(text, bare).or_else(|| position(bare)).or_else(|| session(bare))
+        {
             return Ok(statement);
         }
         let harmless = pattern!(concat!(
             r"^(?:$|(?:drop|lock|unlock|start|stop|flush|analyze|change|select|prepare|execute|deallocate) ",
             r"|(?:begin|commit)$|alter database |alter table NAME (?:dis|en)able keys$)"
         ));
-        if harmless.is_match(bare) { Ok(Self::Ignored) } else { Err(FileDefect::Unsupported("this kind of statement")) }
+        if harmless.is_match(bare) {
+            Ok(Self::Ignored)
+        } else {
+            Err(FileDefect::Unsupported("this kind of statement"))
+        }
     }
 
     pub(crate) fn of_comment(text: &str) -> Self {
@@ -92,32 +100,55 @@ impl Statement {
 pub(crate) fn has_ambiguous_comment(sql: &str) -> bool {
     let plain = pattern!(r"^(?:[a-z0-9_\s\[\](),=+.]|'[^'\\]*'|`[^`]*`)*$");
     let mut comments = pattern!(r"/\*[MT]!").split(sql).skip(1);
-    comments.any(|rest| rest.split_once("*/").is_none_or(|(body, _)| body.contains("/*") || !plain.is_match(body)))
+    comments.any(|rest| {
+        rest.split_once("*/").is_none_or(|(body, _)| body.contains("/*") || !plain.is_match(body))
+    })
 }
 
 fn create(text: &str, bare: &str) -> Option<Statement> {
-    // Old versions of mysqldump put a placeholder table for each view into a version comment, which `text` still has.
-    if let Some(found) = pattern!(r"^create table (?:if not exists )?(?:(NAME)\.)?(NAME)").captures(text) {
+    // Old versions of mysqldump put a placeholder table for each view into a version comment, which
+    // `text` still has.
+    if let Some(found) =
+        pattern!(r"^create table (?:if not exists )?(?:(NAME)\.)?(NAME)").captures(text)
+    {
         let database = found.get(1).map(|name| unquote(name.as_str()));
         return Some(Statement::CreateTable { database, table: unquote(&found[2]) });
     }
-    if let Some(found) = pattern!("^create (?:database|schema) (?:if not exists )?(NAME)([^']*)").captures(bare) {
+    if let Some(found) =
+        pattern!("^create (?:database|schema) (?:if not exists )?(NAME)([^']*)").captures(bare)
+    {
         let charset = capture(pattern!(r"(?:character set|charset)[\s=]+([a-z0-9_]+)"), &found[2]);
         let collation = capture(pattern!(r"collate[\s=]+([a-z0-9_]+)"), &found[2]);
-        return Some(Statement::CreateDatabase(unquote(&found[1]), SchemaDefaults { charset, collation }));
+        return Some(Statement::CreateDatabase(
+            unquote(&found[1]),
+            SchemaDefaults { charset, collation },
+        ));
     }
-    if let Some(found) = pattern!(r"^create sequence (NAME)((?:[a-z0-9_=\s]|-[0-9])*?)(?:$| comment)").captures(bare) {
-        return Some(Statement::CreateSequence { name: unquote(&found[1]), options: found[2].to_owned() });
+    if let Some(found) =
+        pattern!(r"^create sequence (NAME)((?:[a-z0-9_=\s]|-[0-9])*?)(?:$| comment)").captures(bare)
+    {
+        return Some(Statement::CreateSequence {
+            name: unquote(&found[1]),
+            options: found[2].to_owned(),
+        });
     }
-    if let Some(found) = pattern!(r"^(?:do|select) setval\((NAME)\s*,\s*(-?[0-9]+)").captures(bare) {
-        return Some(Statement::SetSequence { name: unquote(&found[1]), next: found[2].parse().ok()? });
+    if let Some(found) = pattern!(r"^(?:do|select) setval\((NAME)\s*,\s*(-?[0-9]+)").captures(bare)
+    {
+        return Some(Statement::SetSequence {
+            name: unquote(&found[1]),
+            next: found[2].parse().ok()?,
+        });
     }
-    let other = pattern!("^create (?:table|(?:or replace )?(?:algorithm|definer|view|trigger|user|role|logfile))");
+    let other = pattern!(
+        "^create (?:table|(?:or replace )?(?:algorithm|definer|view|trigger|user|role|logfile))"
+    );
     other.is_match(bare).then_some(Statement::OtherObject)
 }
 
 fn position(text: &str) -> Option<Statement> {
-    if let Some(found) = pattern!(r"^change .*_log_file='([^']+)',\s*[a-z]+_log_pos=([0-9]+)").captures(text) {
+    if let Some(found) =
+        pattern!(r"^change .*_log_file='([^']+)',\s*[a-z]+_log_pos=([0-9]+)").captures(text)
+    {
         return Some(Statement::Position(BinlogPosition::new(&found[1], found[2].parse().ok()?)));
     }
     let mysql = capture(pattern!(r"^set @@global.gtid_purged=.*'\+?([^']*)';?$"), text);
@@ -141,5 +172,8 @@ fn capture(pattern: &Regex, text: &str) -> Option<String> {
 }
 
 fn unquote(name: &str) -> String {
-    name.strip_prefix('`').and_then(|name| name.strip_suffix('`')).unwrap_or(name).replace("``", "`")
+    name.strip_prefix('`')
+        .and_then(|name| name.strip_suffix('`'))
+        .unwrap_or(name)
+        .replace("``", "`")
 }

@@ -20,13 +20,19 @@ impl Read for Trickle<'_> {
 
 fn contents(sql: &[u8]) -> Result<Contents, Error> {
     let mut contents = Contents::default();
-    scan("d.sql", Trickle(sql), Scope::default(), &Options::default(), &mut contents).map(|()| contents)
+    scan("d.sql", Trickle(sql), Scope::default(), &Options::default(), &mut contents)
+        .map(|()| contents)
 }
 
 /// Scans a data file of table `t`, and reads each segment on its own from its stored form.
 fn load(columns: &str, file: &str, bytes: &[u8], options: &Options) -> Result<Vec<Values>, Error> {
-    let (name, table) = contents(format!("CREATE TABLE d.t ({columns});").as_bytes())?.tables.pop_first().unwrap();
-    let scope = Scope { database: Some("d".into()), table: Some((name, table.clone())), may_be_empty: false };
+    let (name, table) =
+        contents(format!("CREATE TABLE d.t ({columns});").as_bytes())?.tables.pop_first().unwrap();
+    let scope = Scope {
+        database: Some("d".into()),
+        table: Some((name, table.clone())),
+        may_be_empty: false,
+    };
     let mut found = Contents::default();
     let mut all = Vec::new();
     scan(file, Trickle(bytes), scope, options, &mut found)?;
@@ -45,8 +51,15 @@ fn load(columns: &str, file: &str, bytes: &[u8], options: &Options) -> Result<Ve
 
 /// The converted value in escaped form, or the error code.
 fn value(setting: &str, data_type: &str, literal: &[u8]) -> String {
-    let sql = [format!("/*!40101 SET {setting}*/;\nINSERT INTO `t` VALUES (").as_bytes(), literal, b");"].concat();
-    match load(&format!("c {data_type}"), "d.t.sql", &sql, &Options { may_be_dumpling: true, ..Options::default() }) {
+    let sql =
+        [format!("/*!40101 SET {setting}*/;\nINSERT INTO `t` VALUES (").as_bytes(), literal, b");"]
+            .concat();
+    match load(
+        &format!("c {data_type}"),
+        "d.t.sql",
+        &sql,
+        &Options { may_be_dumpling: true, ..Options::default() },
+    ) {
         Ok(rows) => rows[0][0].as_ref().unwrap().escape_ascii().to_string(),
         Err(error) => error.code().number.to_string(),
     }
@@ -90,21 +103,30 @@ fn the_precheck_stops_before_any_part_of_a_dump_fills_the_memory() {
         format!("INSERT INTO t VALUES ('{}');", "x".repeat(9 << 20)),
         format!("SET a='{}';", "x".repeat(1 << 20)),
         "INSERT INTO t VALUES ('');INSERT INTO t (a) VALUES ('');".repeat(40_000),
-        Vec::from_iter((0..50).map(|n| format!("CREATE TABLE t{n} (a ENUM({members}''));"))).concat(),
+        Vec::from_iter((0..50).map(|n| format!("CREATE TABLE t{n} (a ENUM({members}''));")))
+            .concat(),
     ] {
         let sql = format!("USE d; CREATE TABLE t (a LONGBLOB); {rest}");
         let mut unread = sql.as_bytes();
         let options = Options { limits: Limits::of_precheck(), ..Options::default() };
-        let error = scan("d.sql", &mut unread, Scope::default(), &options, &mut Contents::default()).unwrap_err();
-        assert!(matches!(error.problem, FileDefect::TooLong(_)) && !unread.is_empty(), "{}: {error}", &rest[..30]);
+        let error =
+            scan("d.sql", &mut unread, Scope::default(), &options, &mut Contents::default())
+                .unwrap_err();
+        assert!(
+            matches!(error.problem, FileDefect::TooLong(_)) && !unread.is_empty(),
+            "{}: {error}",
+            &rest[..30]
+        );
     }
 }
 
 #[test]
 fn exact_floats_are_no_loss() {
-    let mut found = contents(b"USE d; CREATE TABLE t (f FLOAT); INSERT INTO t VALUES (1);").unwrap();
+    let mut found =
+        contents(b"USE d; CREATE TABLE t (f FLOAT); INSERT INTO t VALUES (1);").unwrap();
     assert_eq!(found.losses().len(), 1);
-    let metadata = Metadata::parse("metadata", "FLOAT values: exact\nFinished dump at: 2026").unwrap();
+    let metadata =
+        Metadata::parse("metadata", "FLOAT values: exact\nFinished dump at: 2026").unwrap();
     found.has_exact_floats = metadata.has_exact_floats;
     assert!(found.losses().is_empty());
 }
@@ -112,14 +134,16 @@ fn exact_floats_are_no_loss() {
 #[test]
 fn engines_that_store_rows_elsewhere_are_refused() {
     for options in ["ENGINE=MRG_MyISAM UNION=(other.v) INSERT_METHOD=LAST", "ENGINE='connect'"] {
-        let error = contents(format!("CREATE TABLE d.t (a INT) {options};").as_bytes()).unwrap_err();
+        let error =
+            contents(format!("CREATE TABLE d.t (a INT) {options};").as_bytes()).unwrap_err();
         assert!(matches!(error.problem, FileDefect::ExternalEngine(_)), "{options}");
     }
 }
 
 #[test]
 fn executable_comments_cannot_hide_a_query() {
-    let is_accepted = |options: &str| contents(format!("CREATE TABLE d.t (a INT) {options};").as_bytes()).is_ok();
+    let is_accepted =
+        |options: &str| contents(format!("CREATE TABLE d.t (a INT) {options};").as_bytes()).is_ok();
     assert!(is_accepted("/*T! COMMENT 'x' */"));
     assert!(!is_accepted("/*T! COMMENT ' */ SELECT user() a /* ' */"));
     assert!(!is_accepted("/*T! COMMENT ' */ /* ' */"));
@@ -128,25 +152,40 @@ fn executable_comments_cannot_hide_a_query() {
 #[test]
 fn members_and_bits_become_numbers_and_bytes() {
     let of = |data_type, literal: &str| value("NAMES utf8mb4", data_type, literal.as_bytes());
-    assert_eq!(["'1'", "1", "''", "'3'"].map(|it| of("ENUM('2','1')", it)), ["2", "1", "0", "61300"]);
+    assert_eq!(
+        ["'1'", "1", "''", "'3'"].map(|it| of("ENUM('2','1')", it)),
+        ["2", "1", "0", "61300"]
+    );
     assert_eq!(["b'100000010'", "x'0102'"].map(|it| of("BIT(9)", it)), [r"\x01\x02"; 2]);
 }
 
 #[test]
 fn timestamps_are_converted_to_utc_and_their_zone_is_never_guessed() {
-    let berlin = |literal: &str| value("TIME_ZONE='Europe/Berlin'", "TIMESTAMP(2)", literal.as_bytes());
+    let berlin =
+        |literal: &str| value("TIME_ZONE='Europe/Berlin'", "TIMESTAMP(2)", literal.as_bytes());
     assert_eq!(berlin("'2024-01-01 00:00:00.50'"), "2023-12-31 23:00:00.50");
     assert_eq!(berlin("'2024-10-27 02:30:00'"), "2024-10-27 00:30:00");
     assert_eq!(berlin("'0000-00-00 00:00:00'"), "0000-00-00 00:00:00");
-    assert_eq!(value("TIME_ZONE='+08:00'", "DATETIME", b"'2024-01-01 00:00:00'"), "2024-01-01 00:00:00");
+    assert_eq!(
+        value("TIME_ZONE='+08:00'", "DATETIME", b"'2024-01-01 00:00:00'"),
+        "2024-01-01 00:00:00"
+    );
     assert_eq!(value("@OLD_TIME_ZONE='+08:00'", "TIMESTAMP", b"'2024-01-01 00:00:00'"), "61303");
 }
 
 #[test]
 fn nothing_but_literals_and_definitions_is_accepted() {
-    for literal in
-        ["1-1", "e", "--", "'1 OR 1'", "SLEEP(9)", "(SELECT 1)", "@a", "0x31", "1) ON DUPLICATE KEY UPDATE c=(2"]
-    {
+    for literal in [
+        "1-1",
+        "e",
+        "--",
+        "'1 OR 1'",
+        "SLEEP(9)",
+        "(SELECT 1)",
+        "@a",
+        "0x31",
+        "1) ON DUPLICATE KEY UPDATE c=(2",
+    ] {
         assert_eq!(value("NAMES utf8mb4", "INT", literal.as_bytes()), "61300", "{literal}");
     }
     for sql in [
@@ -163,7 +202,8 @@ fn nothing_but_literals_and_definitions_is_accepted() {
         "CREATE TABLE u (a INT) /*M! SELECT 1 a */",
         "\\! rm secret",
     ] {
-        let error = contents(format!("USE d; CREATE TABLE t (a TEXT, b INT); {sql};").as_bytes()).expect_err(sql);
+        let error = contents(format!("USE d; CREATE TABLE t (a TEXT, b INT); {sql};").as_bytes())
+            .expect_err(sql);
         assert!(error.offset >= 39 && !error.to_string().contains("secret"), "{error}");
     }
 }
@@ -171,15 +211,20 @@ fn nothing_but_literals_and_definitions_is_accepted() {
 #[test]
 fn an_endless_statement_does_not_exhaust_memory() {
     let endless = b"SET a='".chain(std::io::repeat(b'x'));
-    let error = scan("d.sql", endless, Scope::default(), &Options::default(), &mut Contents::default()).unwrap_err();
+    let error =
+        scan("d.sql", endless, Scope::default(), &Options::default(), &mut Contents::default())
+            .unwrap_err();
     assert!(matches!(error.problem, FileDefect::TooLong(_)));
 }
 
 const SCRIPT: &str = "-- MySQL dump 10.13\n-- Host: h    Database: d\n\
-    SET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ 'a:1,\nb:2';\n\
-    -- CHANGE REPLICATION SOURCE TO SOURCE_LOG_FILE='bin.000002', SOURCE_LOG_POS=9;\n\
-    CREATE TABLE \"t`;\" (\"a\" TEXT COMMENT ';\"');\n/*!50001 CREATE TABLE v (a INT) */;\n\
-    INSERT INTO `t``;` VALUES ('a\\''),(0x41);\nDELIMITER ;;\nINSERT ';;\nDELIMITER ;\n-- Dump completed";
+                      SET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ 'a:1,\nb:2';\n\
+                      -- CHANGE REPLICATION SOURCE TO SOURCE_LOG_FILE='bin.000002', \
+                      SOURCE_LOG_POS=9;\n\
+                      CREATE TABLE \"t`;\" (\"a\" TEXT COMMENT ';\"');\n\
+                      /*!50001 CREATE TABLE v (a INT) */;\n\
+                      INSERT INTO `t``;` VALUES ('a\\''),(0x41);\nDELIMITER ;;\nINSERT ';;\n\
+                      DELIMITER ;\n-- Dump completed";
 
 #[test]
 fn a_mysqldump_file_is_understood_and_every_truncation_is_noticed() {
@@ -197,14 +242,22 @@ fn all_metadata_formats_give_the_position_of_the_dumped_server() {
     let gtids = "00000000-0000-0000-0000-00000000000a:1-5,\n00000000-0000-0000-0000-00000000000b:1";
     for text in [
         format!(
-            "SHOW MASTER STATUS:\n\tLog: b.1\n\tPos: 7\n\tGTID:{gtids}\n\nSHOW SLAVE STATUS:\n\tLog: x.2\n\tPos: 8\n"
+            "SHOW MASTER STATUS:\n\tLog: b.1\n\tPos: 7\n\tGTID:{gtids}\n\nSHOW SLAVE STATUS:\n\
+             \tLog: x.2\n\tPos: 8\n"
         ),
         format!("SHOW BINARY LOG STATUS:\r\n\tLog: b.1\r\n\tPos: 7\r\n\tGTID:{gtids}\r\n"),
-        format!("[master]\nFile = b.1\nPosition = 7\nExecuted_Gtid_Set = {gtids}\n[replication]\nFile = x.2\n# "),
-        format!("[source]\n# executed_gtid_set = \"{gtids}\"\n# SOURCE_LOG_FILE = \"b.1\"\n# SOURCE_LOG_POS = 7\n# "),
+        format!(
+            "[master]\nFile = b.1\nPosition = 7\nExecuted_Gtid_Set = {gtids}\n[replication]\n\
+             File = x.2\n# "
+        ),
+        format!(
+            "[source]\n# executed_gtid_set = \"{gtids}\"\n# SOURCE_LOG_FILE = \"b.1\"\n\
+             # SOURCE_LOG_POS = 7\n# "
+        ),
     ] {
         assert!(Metadata::parse("metadata", &text).is_err());
-        let metadata = Metadata::parse("metadata", &format!("{text}Finished dump at: 2026")).unwrap();
+        let metadata =
+            Metadata::parse("metadata", &format!("{text}Finished dump at: 2026")).unwrap();
         let location = metadata.position.to_location(Flavor::MySql).unwrap();
         assert_eq!(location.position, BinlogPosition::new("b.1", 7));
         assert_eq!(location.gtid.unwrap().to_string(), gtids.replace('\n', ""));
@@ -213,10 +266,23 @@ fn all_metadata_formats_give_the_position_of_the_dumped_server() {
 
 #[test]
 fn no_file_with_rows_is_ignored_or_listed_twice() {
-    let listing = Listing::new(["d.1-schema.sql.gz", "d.v-schema.sql", "d.v-schema-view.sql", "d.1-metadata"]).unwrap();
+    let listing = Listing::new([
+        "d.1-schema.sql.gz",
+        "d.v-schema.sql",
+        "d.v-schema-view.sql",
+        "d.1-metadata",
+    ])
+    .unwrap();
     assert_eq!(["d.1", "d.1.00001.00002"].map(|key| listing.table_of(key)), [Some("d.1"); 2]);
     assert_eq!(["d.v", "d.1.old"].map(|key| listing.table_of(key)), [None; 2]);
-    for other in ["d.t.0.sql.gz", "d.t.0.csv", "d.t.0.txt", "d.t.1.sql.snappy", "d.t.1.parquet", "d.t.1.dat.zst"] {
+    for other in [
+        "d.t.0.sql.gz",
+        "d.t.0.csv",
+        "d.t.0.txt",
+        "d.t.1.sql.snappy",
+        "d.t.1.parquet",
+        "d.t.1.dat.zst",
+    ] {
         assert_eq!(Listing::new(["d.t.0.sql", other]).unwrap_err().file, other);
     }
 }
@@ -232,13 +298,17 @@ fn quoted(bytes: &[u8], quote: u8) -> Vec<u8> {
 }
 
 fn awkward_bytes() -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(prop_oneof![any::<u8>(), prop::sample::select(&b"'\"`\\\0\n(),;N-/*"[..])], 0..12)
+    prop::collection::vec(
+        prop_oneof![any::<u8>(), prop::sample::select(&b"'\"`\\\0\n(),;N-/*"[..])],
+        0..12,
+    )
 }
 
 proptest! {
     #[test]
     fn every_row_is_in_exactly_one_segment(
-        rows in prop::collection::vec((any::<i64>(), prop::option::of(awkward_bytes()), 0..3), 1..20),
+        rows in
+            prop::collection::vec((any::<i64>(), prop::option::of(awkward_bytes()), 0..3), 1..20),
         segment_bytes in 1..300_u64,
     ) {
         let mut sql = Vec::new();
@@ -255,24 +325,40 @@ proptest! {
             csv.extend(format!(",{number}\r\n").bytes());
         }
         sql.push(b';');
-        let expected = Vec::from_iter(rows.into_iter().map(|(n, blob, _)| vec![Some(n.to_string().into_bytes()), blob]));
+        let expected = Vec::from_iter(
+            rows.into_iter().map(|(n, blob, _)| vec![Some(n.to_string().into_bytes()), blob]),
+        );
         let options = Options { segment_bytes, ..Options::default() };
         for (file, bytes) in [("d.t.sql", sql), ("d.t.csv.gz", csv)] {
             prop_assert_eq!(&load("n BIGINT, b BLOB", file, &bytes, &options).unwrap(), &expected);
-            prop_assert!(load("n BIGINT, b BLOB", file, &bytes[..bytes.len() - 2], &options).is_err());
+            prop_assert!(
+                load("n BIGINT, b BLOB", file, &bytes[..bytes.len() - 2], &options).is_err()
+            );
         }
     }
 
     #[test]
-    fn damage_never_panics(at in 0..SCRIPT.len(), n_removed in 0..5_usize, junk in awkward_bytes()) {
+    fn damage_never_panics(
+        at in 0..SCRIPT.len(),
+        n_removed in 0..5_usize,
+        junk in awkward_bytes()
+    ) {
         let damage = |text: &str| {
             let (head, tail) = text.as_bytes().split_at(at % text.len());
             [head, &junk, tail.get(n_removed..).unwrap_or_default()].concat()
         };
         let script = damage(SCRIPT);
-        prop_assert!(contents(&script).err().is_none_or(|error| error.offset <= script.len() as u64));
-        let _ = Metadata::parse("metadata", &String::from_utf8_lossy(&damage("[master]\nFile = b\nPosition = 4\n")));
-        let rows = damage("SET TIME_ZONE='+01:00';INSERT INTO t VALUES ('2024-01-01 00:00:00','a,b',b'1'),(NULL,3,1);");
+        prop_assert!(
+            contents(&script).err().is_none_or(|error| error.offset <= script.len() as u64)
+        );
+        let _ = Metadata::parse(
+            "metadata",
+            &String::from_utf8_lossy(&damage("[master]\nFile = b\nPosition = 4\n")),
+        );
+        let rows = damage(
+            "SET TIME_ZONE='+01:00';INSERT INTO t \
+             VALUES ('2024-01-01 00:00:00','a,b',b'1'),(NULL,3,1);",
+        );
         let _ = load("t TIMESTAMP, s SET('a','b'), b BIT", "d.t.sql", &rows, &Options::default());
     }
 }

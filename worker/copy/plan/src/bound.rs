@@ -1,7 +1,8 @@
-//! A bound is the key value at which a chunk begins or ends: the 100 in `id <= 100`. It holds one SQL literal per key
-//! column and is stored in `dm_snapshot_chunk`.
+//! A bound is the key value at which a chunk begins or ends: the 100 in `id <= 100`. It holds one
+//! SQL literal per key column and is stored in `dm_snapshot_chunk`.
 //!
-//! DM compares bounds itself only for types whose sort order it knows: integers, dates and binary strings.
+//! DM compares bounds itself only for types whose sort order it knows: integers, dates and binary
+//! strings.
 
 use std::cmp::Ordering;
 
@@ -16,8 +17,9 @@ const DESCENDING: u32 = 1 << 31;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bound {
     pub literals: LiteralRow,
-    /// The positions of the columns in which a smaller value comes later. The bound records them, so that a stored
-    /// range keeps its meaning even if the index or its tracked definition has other directions.
+    /// The positions of the columns in which a smaller value comes later. The bound records them,
+    /// so that a stored range keeps its meaning even if the index or its tracked definition has
+    /// other directions.
     pub descending: Vec<usize>,
 }
 
@@ -39,13 +41,15 @@ impl Bound {
         self.literals.len() == 1 && self.integer_at(0).is_some()
     }
 
-    /// The stored form: for each column the length of its literal (4 bytes, little endian) and the literal. The
-    /// highest bit of the length marks a descending column.
+    /// The stored form: for each column the length of its literal (4 bytes, little endian) and the
+    /// literal. The highest bit of the length marks a descending column.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.literals.n_bytes() + self.literals.len() * 4);
         for (at, literal) in self.literals.iter().enumerate() {
             let direction = if self.descending.contains(&at) { DESCENDING } else { 0 };
-            bytes.extend_from_slice(&(u32::try_from(literal.len()).unwrap_or(u32::MAX) | direction).to_le_bytes());
+            bytes.extend_from_slice(
+                &(u32::try_from(literal.len()).unwrap_or(u32::MAX) | direction).to_le_bytes(),
+            );
             bytes.extend_from_slice(literal);
         }
         bytes
@@ -57,7 +61,8 @@ impl Bound {
         while !bytes.is_empty() {
             let (length, rest) = bytes.split_first_chunk::<4>().ok_or(Error::Bound)?;
             let length = u32::from_le_bytes(*length);
-            let (literal, rest) = rest.split_at_checked((length & !DESCENDING) as usize).ok_or(Error::Bound)?;
+            let (literal, rest) =
+                rest.split_at_checked((length & !DESCENDING) as usize).ok_or(Error::Bound)?;
             if length & DESCENDING != 0 {
                 descending.push(literals.len());
             }
@@ -72,7 +77,8 @@ impl Bound {
 pub(crate) fn compare_literals(one: &[u8], other: &[u8]) -> Ordering {
     match (integer(one), integer(other)) {
         (Some(one), Some(other)) => one.cmp(&other),
-        // Byte order is correct here: dates have a fixed width, and hex digits sort like the bytes they encode.
+        // Byte order is correct here: dates have a fixed width, and hex digits sort like the bytes
+        // they encode.
         _ => content(one).cmp(content(other)),
     }
 }

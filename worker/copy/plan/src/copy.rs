@@ -1,24 +1,31 @@
-//! Builds the SQL that copies a chunk: the SELECT for the source, and the INSERT or REPLACE that writes its result to
-//! the target.
+//! Builds the SQL that copies a chunk: the SELECT for the source, and the INSERT or REPLACE that
+//! writes its result to the target.
 //!
-//! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive in UTF-8, binary
-//! strings unchanged, and numbers as digits. A value that is invalid for its column is an error.
+//! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive
+//! in UTF-8, binary strings unchanged, and numbers as digits. A value that is invalid for its
+//! column is an error.
 //!
-//! A `Mapping` lists the target columns that are written, each from a source column or a constant. Its `verb` may
-//! disable strict SQL mode, and `guard_literal` restores it if a value might be truncated. The SELECT repeats the key
-//! columns at the end of each row, so that the last written key can be stored as a checkpoint.
+//! A `Mapping` lists the target columns that are written, each from a source column or a constant.
+//! Its `verb` may disable strict SQL mode, and `guard_literal` restores it if a value might be
+//! truncated. The SELECT repeats the key columns at the end of each row, so that the last written
+//! key can be stored as a checkpoint.
 
 use std::sync::Arc;
 
 use dm_ddl::{Condition, table::Table};
 use dm_model::quoting::{push_binary, quote_identifier};
-use dm_row::{literal::write_to, mapping::{Mapping, Spec, ValueOrigin}};
+use dm_row::{
+    literal::write_to,
+    mapping::{Mapping, Spec, ValueOrigin},
+};
 
 use super::{
     Chunk, ChunkKey, Error,
     bound::Bound,
     select,
-    text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected_value, write_text},
+    text_protocol::{
+        TextColumn, TextKind, key_bound, key_list, key_plans, selected_value, write_text,
+    },
 };
 
 /// How one table is copied; compiled once.
@@ -67,7 +74,8 @@ impl Copy {
                 ValueOrigin::Constant { literal, .. } => TextColumn::Constant(literal.clone()),
             });
         }
-        let key_columns = key.as_ref().map(|key| key_plans(spec.source_table_def, key)).unwrap_or_default();
+        let key_columns =
+            key.as_ref().map(|key| key_plans(spec.source_table_def, key)).unwrap_or_default();
         select_list.extend(key.iter().flat_map(|key| key_list(spec.source_table_def, key)));
         Self {
             mapping,
@@ -83,7 +91,10 @@ impl Copy {
 
     /// The same copy, but it reads only these partitions, which may be none.
     pub fn of_partitions(&self, partitions: &[String]) -> Self {
-        Self { partitions: Some(partitions.iter().map(|name| quote_identifier(name)).collect()), ..self.clone() }
+        Self {
+            partitions: Some(partitions.iter().map(|name| quote_identifier(name)).collect()),
+            ..self.clone()
+        }
     }
 
     /// The mapping of the rows.
@@ -101,15 +112,26 @@ impl Copy {
         self.key.as_ref().is_some_and(|key| select::is_seekable(&self.table_def, key, chunk))
     }
 
-    /// The SELECT that reads a chunk. `ordered` sorts by key, which is required to checkpoint within the chunk.
+    /// The SELECT that reads a chunk. `ordered` sorts by key, which is required to checkpoint
+    /// within the chunk.
     pub fn select(&self, chunk: &Chunk, filter: Option<&Condition>, ordered: bool) -> Vec<u8> {
         let name = self.mapping.source();
         let from = match self.partitions.as_deref() {
             None => name.to_string(),
-            Some([]) => return format!("SELECT {} FROM {name} WHERE FALSE", self.select_list).into_bytes(),
+            Some([]) => {
+                return format!("SELECT {} FROM {name} WHERE FALSE", self.select_list).into_bytes();
+            }
             Some(partitions) => format!("{name} PARTITION ({})", partitions.join(",")),
         };
-        select::chunk(&from, &self.table_def, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
+        select::chunk(
+            &from,
+            &self.table_def,
+            self.key.as_ref(),
+            &self.select_list,
+            filter,
+            chunk,
+            ordered,
+        )
     }
 
     /// The beginning of a statement that writes rows: everything before the first `(…)`.
@@ -120,7 +142,10 @@ impl Copy {
             Verb::Replace => ("REPLACE", ""),
         };
         let mut sql = Vec::with_capacity(256);
-        write_to(&mut sql, format_args!("{}{ignore} INTO {} (", self.mapping.verb(verb), self.mapping.target()));
+        write_to(
+            &mut sql,
+            format_args!("{}{ignore} INTO {} (", self.mapping.verb(verb), self.mapping.target()),
+        );
         for (index, column) in self.mapping.columns().enumerate() {
             sql.extend_from_slice(if index == 0 { b"" } else { b"," });
             sql.extend_from_slice(column.as_bytes());
@@ -129,8 +154,8 @@ impl Copy {
         sql
     }
 
-    /// Gives a statement that was built with [`Verb::Insert`] another verb. If its rows have restored strict SQL mode,
-    /// it stays strict.
+    /// Gives a statement that was built with [`Verb::Insert`] another verb. If its rows have
+    /// restored strict SQL mode, it stays strict.
     pub fn change_verb(&self, sql: &mut Vec<u8>, verb: Verb) {
         let old = self.insert(Verb::Insert);
         let mut new = self.insert(verb);
@@ -166,9 +191,11 @@ impl Copy {
 
     /// The source's definition, and the indexes of the columns with which the select list begins.
     pub fn selected_columns(&self) -> (&Table, Vec<usize>) {
-        let columns = (0..).map_while(|index| self.mapping.column(index)).filter_map(|column| match column.from {
-            ValueOrigin::Row { column, .. } => Some(column),
-            ValueOrigin::Constant { .. } => None,
+        let columns = (0..).map_while(|index| self.mapping.column(index)).filter_map(|column| {
+            match column.from {
+                ValueOrigin::Row { column, .. } => Some(column),
+                ValueOrigin::Constant { .. } => None,
+            }
         });
         (&self.table_def, columns.collect())
     }
@@ -181,7 +208,8 @@ impl Copy {
         if values.len() != self.n_selected {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
         }
-        let mut sql = format!("{} {} SET", self.mapping.verb("UPDATE"), self.mapping.target()).into_bytes();
+        let mut sql =
+            format!("{} {} SET", self.mapping.verb("UPDATE"), self.mapping.target()).into_bytes();
         for (at, (column, name)) in self.columns.iter().zip(self.mapping.columns()).enumerate() {
             write_to(&mut sql, format_args!("{}{name}=", if at == 0 { ' ' } else { ',' }));
             let start = sql.len();
@@ -192,10 +220,16 @@ impl Copy {
         Ok(sql)
     }
 
-    /// Extends the WHERE condition in `sql`, initially empty, so that it also matches this row in the target. Does
-    /// nothing if the target has no NOT NULL unique key.
-    pub fn add_to_condition(&self, values: &[Option<&[u8]>], sql: &mut Vec<u8>) -> Result<(), Error> {
-        let Some(key) = self.mapping.unique_keys().first().filter(|key| key.not_null) else { return Ok(()) };
+    /// Extends the WHERE condition in `sql`, initially empty, so that it also matches this row in
+    /// the target. Does nothing if the target has no NOT NULL unique key.
+    pub fn add_to_condition(
+        &self,
+        values: &[Option<&[u8]>],
+        sql: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        let Some(key) = self.mapping.unique_keys().first().filter(|key| key.not_null) else {
+            return Ok(());
+        };
         let is_first = sql.pop().is_none();
         for (nth, at) in key.columns.iter().enumerate() {
             let name = self.mapping.columns().nth(*at).unwrap_or_default();
@@ -214,15 +248,16 @@ impl Copy {
         Ok(())
     }
 
-    /// The key of a result row of `chunk`, which is its checkpoint once the row is written. `None` if the table has no
-    /// key.
+    /// The key of a result row of `chunk`, which is its checkpoint once the row is written. `None`
+    /// if the table has no key.
     pub fn key_of(&self, values: &[Option<&[u8]>], chunk: &Chunk) -> Result<Option<Bound>, Error> {
         let Some(key) = &self.key else { return Ok(None) };
         if values.len() != self.n_selected {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
         }
         let start = values.len() - self.key_columns.len();
-        key_bound(&self.key_columns, values.get(start..).unwrap_or_default(), chunk.descending(key)).map(Some)
+        key_bound(&self.key_columns, values.get(start..).unwrap_or_default(), chunk.descending(key))
+            .map(Some)
     }
 }
 

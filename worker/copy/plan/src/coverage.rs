@@ -1,7 +1,9 @@
-//! Which rows of an unfinished table the target holds: those whose chunk key lies in its *covered ranges*. Replication
-//! applies a row image only if its key is covered, because the copy reads the other rows later (ADR 84).
+//! Which rows of an unfinished table the target holds: those whose chunk key lies in its *covered
+//! ranges*. Replication applies a row image only if its key is covered, because the copy reads the
+//! other rows later (ADR 84).
 //!
-//! A [`Locator`] places the key of a binlog row in the ranges, with the same result as the SELECT of a chunk.
+//! A [`Locator`] places the key of a binlog row in the ranges, with the same result as the SELECT
+//! of a chunk.
 
 mod locator;
 
@@ -22,14 +24,15 @@ pub enum Coverage {
     Restart(Restart),
     /// At least one range of the table's [`ChunkKey`]. They are disjoint.
     Ranges(Vec<Chunk>),
-    /// As `Ranges`, but rows of these exchanged partitions may be missing or stale until they are copied again. A binlog
-    /// row does not show its partition, so all covered changes are applied in safe mode.
+    /// As `Ranges`, but rows of these exchanged partitions may be missing or stale until they are
+    /// copied again. A binlog row does not show its partition, so all covered changes are applied
+    /// in safe mode.
     ExceptPartitions { ranges: Vec<Chunk>, partitions: BTreeSet<String> },
 }
 
 impl Coverage {
-    /// What the target holds after it has exchanged `partition` with an unfinished table, or while its own table was
-    /// unfinished. `before` is `None` for a finished table.
+    /// What the target holds after it has exchanged `partition` with an unfinished table, or while
+    /// its own table was unfinished. `before` is `None` for a finished table.
     pub fn after_exchange(before: Option<&Self>, partition: &str) -> Self {
         let (ranges, mut partitions) = match before.cloned() {
             Some(Self::Restart(_)) => return Self::Restart(Restart::Stale),
@@ -53,44 +56,55 @@ impl Coverage {
 /// The source tables whose copy is not finished.
 pub type Unfinished = BTreeMap<TableName, Coverage>;
 
-/// Whether chunk bounds of `before` select the same rows in `after`, as when an INT becomes a BIGINT. True if neither
-/// has a chunk key.
+/// Whether chunk bounds of `before` select the same rows in `after`, as when an INT becomes a
+/// BIGINT. True if neither has a chunk key.
 pub fn has_same_key(before: &Table, after: &Table) -> bool {
-    let [(old, old_prefixes), (new, new_prefixes)] =
-        [before, after].map(|table| ChunkKey::of(table).map(|key| (key.columns, key.prefixes)).unwrap_or_default());
-    let order =
-        |table: &Table, at| [table.column_charset(at), table.column_collation(at)].map(|it| it.map(standard_name));
+    let [(old, old_prefixes), (new, new_prefixes)] = [before, after].map(|table| {
+        ChunkKey::of(table).map(|key| (key.columns, key.prefixes)).unwrap_or_default()
+    });
+    let order = |table: &Table, at| {
+        [table.column_charset(at), table.column_collation(at)].map(|it| it.map(standard_name))
+    };
     old_prefixes == new_prefixes
         && old.into_iter().zip(new).all(|(old, new)| {
-            keeps_values(&before.columns[old], &after.columns[new]) && order(before, old) == order(after, new)
+            keeps_values(&before.columns[old], &after.columns[new])
+                && order(before, old) == order(after, new)
         })
 }
 
-/// Whether every row is inside `ranges` after an ALTER from `before` to `after` exactly if it was before.
+/// Whether every row is inside `ranges` after an ALTER from `before` to `after` exactly if it was
+/// before.
 ///
-/// Beyond [`has_same_key`], an integer may become UNSIGNED. Such an ALTER fails at a negative value, or turns it into 0
-/// without a strict `sql_mode`. That moves no row across a positive bound.
+/// Beyond [`has_same_key`], an integer may become UNSIGNED. Such an ALTER fails at a negative
+/// value, or turns it into 0 without a strict `sql_mode`. That moves no row across a positive
+/// bound.
 pub fn keeps_coverage(before: &Table, after: &Table, ranges: &[Chunk]) -> bool {
     let key = ChunkKey::of(before).map(|key| key.columns).unwrap_or_default();
     let mut widened = before.clone();
     for (column_idx, at) in key.iter().enumerate() {
-        // A bound belongs to the range before it. So it may be 0, unless a later column decides between equal values,
-        // or the negative values come after it.
-        let lowest = |bound: &Bound| i128::from(column_idx + 1 < key.len() || bound.descending.contains(&column_idx));
+        // A bound belongs to the range before it. So it may be 0, unless a later column decides
+        // between equal values, or the negative values come after it.
+        let lowest = |bound: &Bound| {
+            i128::from(column_idx + 1 < key.len() || bound.descending.contains(&column_idx))
+        };
         let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
         let column = &mut widened.columns[*at];
         column.unsigned |= column.data_type.integer_bytes().is_some()
             && after.column(&column.name).is_some_and(|(_, new)| new.unsigned)
-            && bounds.all(|bound| bound.integer_at(column_idx).is_some_and(|value| value >= lowest(bound)));
+            && bounds.all(|bound| {
+                bound.integer_at(column_idx).is_some_and(|value| value >= lowest(bound))
+            });
     }
     has_same_key(&widened, after)
 }
 
-/// Whether an ALTER from `old` to `new` keeps the column's name and all its values. Charsets are not compared.
+/// Whether an ALTER from `old` to `new` keeps the column's name and all its values. Charsets are
+/// not compared.
 pub fn keeps_values(old: &Column, new: &Column) -> bool {
     use DataType as T;
-    let width =
-        |of: &DataType| [T::TinyInt, T::SmallInt, T::MediumInt, T::Int, T::BigInt].iter().position(|it| it == of);
+    let width = |of: &DataType| {
+        [T::TinyInt, T::SmallInt, T::MediumInt, T::Int, T::BigInt].iter().position(|it| it == of)
+    };
     let is_as_wide = match (&old.data_type, &new.data_type) {
         (T::VarChar { n_chars: old }, T::VarChar { n_chars: new })
         | (T::VarBinary { n_bytes: old }, T::VarBinary { n_bytes: new }) => old <= new,

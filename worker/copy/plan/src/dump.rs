@@ -1,20 +1,27 @@
 //! Builds the SELECT for a chunk of a dump, and renders its rows for the data files.
 //!
-//! Unlike the direct copy, it writes only literals that TiDB Lightning's parser knows: NULL, numbers, quoted strings
-//! and `x'…'`. A row never contains a line break, because myloader finds the end of a statement by lines.
+//! Unlike the direct copy, it writes only literals that TiDB Lightning's parser knows: NULL,
+//! numbers, quoted strings and `x'…'`. A row never contains a line break, because myloader finds
+//! the end of a statement by lines.
 
 use dm_ddl::{
     Condition,
     table::{Column, DataType, Table},
 };
-use dm_model::{TableName, quoting::{push_dump_literal, push_hex, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{push_dump_literal, push_hex, quote_identifier},
+};
 use dm_row::literal::Dialect;
 
 use super::{
     Chunk, ChunkKey, Error,
     bound::Bound,
     select,
-    text_protocol::{RAW_MARK, TextColumn, TextKind, key_bound, key_list, key_plans, selected_value, write_number},
+    text_protocol::{
+        RAW_MARK, TextColumn, TextKind, key_bound, key_list, key_plans, selected_value,
+        write_number,
+    },
 };
 
 /// How one table is dumped. Generated columns are left out.
@@ -53,14 +60,19 @@ impl TableDump {
     /// The row does not match the select list.
     pub fn key_of(&self, values: &[Option<&[u8]>], chunk: &Chunk) -> Result<Option<Bound>, Error> {
         let key_values = values.get(self.kinds.len()..).unwrap_or_default();
-        self.key.as_ref().map(|key| key_bound(&self.key_columns, key_values, chunk.descending(key))).transpose()
+        self.key
+            .as_ref()
+            .map(|key| key_bound(&self.key_columns, key_values, chunk.descending(key)))
+            .transpose()
     }
 
     /// The SELECT that reads a chunk in key order. `filter` is the task's `where`.
     pub fn select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
         let table = &self.table_def;
-        let mut values: Vec<String> =
-            stored(table).zip(&self.kinds).map(|(column, kind)| selected_value(table, column, *kind)).collect();
+        let mut values: Vec<String> = stored(table)
+            .zip(&self.kinds)
+            .map(|(column, kind)| selected_value(table, column, *kind))
+            .collect();
         values.extend(self.key.iter().flat_map(|key| key_list(table, key)));
         let list = if values.is_empty() { "NULL".to_owned() } else { values.join(",") };
         select::chunk(&self.name, table, self.key(), &list, filter, chunk, true)
@@ -68,7 +80,8 @@ impl TableDump {
 
     /// `INSERT INTO … VALUES`, without the database, which loaders take from the file name.
     pub fn insert(&self) -> String {
-        let columns: Vec<String> = stored(&self.table_def).map(|column| quote_identifier(&column.name)).collect();
+        let columns: Vec<String> =
+            stored(&self.table_def).map(|column| quote_identifier(&column.name)).collect();
         format!("INSERT INTO {} ({}) VALUES", quote_identifier(&self.name.table), columns.join(","))
     }
 
@@ -87,10 +100,14 @@ impl TableDump {
             }
             match (kind, *value) {
                 (_, None) => out.extend_from_slice(b"NULL"),
-                (TextKind::Number | TextKind::Enum | TextKind::Set, Some(digits)) => write_number(digits, out)?,
+                (TextKind::Number | TextKind::Enum | TextKind::Set, Some(digits)) => {
+                    write_number(digits, out)?
+                }
                 (TextKind::Text, Some([RAW_MARK, raw @ ..])) => push_hex(out, raw, 0),
                 (TextKind::Text | TextKind::Quoted, Some(text)) => push_dump_literal(out, text),
-                (TextKind::Bit | TextKind::Binary { .. } | TextKind::Vector, Some(bytes)) => push_hex(out, bytes, 0),
+                (TextKind::Bit | TextKind::Binary { .. } | TextKind::Vector, Some(bytes)) => {
+                    push_hex(out, bytes, 0)
+                }
             }
         }
         out.push(b')');
@@ -102,12 +119,14 @@ fn stored(table: &Table) -> impl Iterator<Item = &Column> {
     table.columns.iter().filter(|column| column.generated.is_none())
 }
 
-/// ENUM and SET values are written by name, unless a name is ambiguous: an empty one looks like the error value, and
-/// SHOW CREATE TABLE prints `?` for characters outside utf8mb3.
+/// ENUM and SET values are written by name, unless a name is ambiguous: an empty one looks like the
+/// error value, and SHOW CREATE TABLE prints `?` for characters outside utf8mb3.
 fn kind_of(column: &Column, table: &Table) -> TextKind {
     let is_clear = |member: &String| !member.is_empty() && !member.contains('?');
     match &column.data_type {
-        DataType::Enum { members } | DataType::Set { members } if members.iter().all(is_clear) => TextKind::Text,
+        DataType::Enum { members } | DataType::Set { members } if members.iter().all(is_clear) => {
+            TextKind::Text
+        }
         _ => TextKind::of(column, table, Dialect::MySql),
     }
 }

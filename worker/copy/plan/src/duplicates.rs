@@ -1,8 +1,9 @@
 //! Decides how the full copy handles a duplicate key error (ADR 35).
 //!
-//! The existing row may be *outdated*: it predates the task, or it was copied from an earlier snapshot and its key
-//! value has since moved to another row. Otherwise it is a *collision* with a different row that the task has copied,
-//! as when two shards both have `id = 1`. An outdated row may be replaced; replacing in a collision would lose data.
+//! The existing row may be *outdated*: it predates the task, or it was copied from an earlier
+//! snapshot and its key value has since moved to another row. Otherwise it is a *collision* with a
+//! different row that the task has copied, as when two shards both have `id = 1`. An outdated row
+//! may be replaced; replacing in a collision would lose data.
 
 use dm_ddl::{
     Condition,
@@ -15,7 +16,8 @@ use dm_row::mapping::index_columns;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DuplicateAction {
     Stop,
-    /// Stop if another shard in the source has one of the keys ([`CopiedShard::shared_keys`]), else replace.
+    /// Stop if another shard in the source has one of the keys ([`CopiedShard::shared_keys`]), else
+    /// replace.
     ReplaceUnlessShared,
     Replace,
     Ignore,
@@ -28,8 +30,8 @@ pub struct RowOrigins {
     pub has_older_rows: bool,
     /// Some rows were copied from an earlier snapshot, and no binlog has updated them since.
     pub has_earlier_snapshot: bool,
-    /// Querying this source cannot detect every collision: rows may collide with those of another source, or in a
-    /// unique key that only the target has.
+    /// Querying this source cannot detect every collision: rows may collide with those of another
+    /// source, or in a unique key that only the target has.
     pub hides_collisions: bool,
     /// The copy into this table has stopped at a collision before.
     pub has_collided: bool,
@@ -38,8 +40,13 @@ pub struct RowOrigins {
 impl RowOrigins {
     /// The action for a task that does not ask for `replace` or `ignore`.
     pub fn action(self) -> DuplicateAction {
-        let may_be_outdated = self.has_earlier_snapshot || (self.has_older_rows && !self.hides_collisions);
-        if may_be_outdated && !self.has_collided { DuplicateAction::ReplaceUnlessShared } else { DuplicateAction::Stop }
+        let may_be_outdated =
+            self.has_earlier_snapshot || (self.has_older_rows && !self.hides_collisions);
+        if may_be_outdated && !self.has_collided {
+            DuplicateAction::ReplaceUnlessShared
+        } else {
+            DuplicateAction::Stop
+        }
     }
 }
 
@@ -51,9 +58,9 @@ pub fn has_stricter_key(source: &Table, target: &Table) -> bool {
 fn is_unique_in(source: &Table, key: &Index) -> bool {
     let columns = index_columns(key).unwrap_or_default();
     let is_in_key = |name: &&str| columns.iter().any(|column| column.eq_ignore_ascii_case(name));
-    source
-        .unique_keys()
-        .any(|own| own.parts == key.parts || index_columns(own).is_some_and(|it| it.iter().all(is_in_key)))
+    source.unique_keys().any(|own| {
+        own.parts == key.parts || index_columns(own).is_some_and(|it| it.iter().all(is_in_key))
+    })
 }
 
 /// One of the source tables that feed a target table.
@@ -66,9 +73,15 @@ pub struct CopiedShard {
 }
 
 impl CopiedShard {
-    /// For each unique key of `target` that the source can look up by index: its column list, and a WHERE condition for
-    /// the rows of this shard that collide with a row of `other`. `filter` is the task's `where`.
-    pub fn shared_keys(&self, other: &Self, target: &Table, filter: Option<&Condition>) -> Vec<(String, Condition)> {
+    /// For each unique key of `target` that the source can look up by index: its column list, and a
+    /// WHERE condition for the rows of this shard that collide with a row of `other`. `filter` is
+    /// the task's `where`.
+    pub fn shared_keys(
+        &self,
+        other: &Self,
+        target: &Table,
+        filter: Option<&Condition>,
+    ) -> Vec<(String, Condition)> {
         let condition = |key: &Index| {
             let mut columns = Vec::new();
             for name in index_columns(key)? {
@@ -81,10 +94,17 @@ impl CopiedShard {
             let list = Vec::from_iter(columns.iter().map(|name| quote_identifier(name))).join(",");
             Some((list, Condition::occurs_in(&columns, &other.name, filter)))
         };
-        target.unique_keys().filter(|key| is_unique_in(&other.table_def, key)).filter_map(condition).collect()
+        target
+            .unique_keys()
+            .filter(|key| is_unique_in(&other.table_def, key))
+            .filter_map(condition)
+            .collect()
     }
 
     fn extracted_value(&self, column: &str) -> Option<&str> {
-        self.extracted.iter().find(|(name, _)| name.eq_ignore_ascii_case(column)).map(|(_, value)| value.as_str())
+        self.extracted
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(column))
+            .map(|(_, value)| value.as_str())
     }
 }

@@ -1,8 +1,8 @@
-//! The progress of the full copy: an in-memory image of the target's `dm_snapshot_chunk`, which the caller reads and
-//! writes.
+//! The progress of the full copy: an in-memory image of the target's `dm_snapshot_chunk`, which the
+//! caller reads and writes.
 //!
-//! Each row describes a chunk. The ledger computes what is left to copy, splits partially copied chunks, and
-//! determines which key ranges the target has.
+//! Each row describes a chunk. The ledger computes what is left to copy, splits partially copied
+//! chunks, and determines which key ranges the target has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,13 +35,15 @@ pub struct ChunkJob {
     /// The row to store when a part of the chunk is in the target.
     pub row: ChunkRow,
     pub chunk: Chunk,
-    /// The chunk from which this one was split off, to be stored in the same transaction as the first rows of `row`.
+    /// The chunk from which this one was split off, to be stored in the same transaction as the
+    /// first rows of `row`.
     pub split_from: Option<ChunkRow>,
 }
 
 impl ChunkJob {
-    /// Cuts the chunk at `bound`, which must be within it. The job keeps the keys up to the bound, and the result is a
-    /// chunk with the unused `number` for the others. The rows of both must be stored together, before either is copied.
+    /// Cuts the chunk at `bound`, which must be within it. The job keeps the keys up to the bound,
+    /// and the result is a chunk with the unused `number` for the others. The rows of both must be
+    /// stored together, before either is copied.
     pub fn split_off(&mut self, bound: Bound, number: u32) -> Self {
         let row = ChunkRow {
             chunk: number,
@@ -113,7 +115,8 @@ impl Ledger {
     }
 
     pub fn is_done(&self, table: &TableName) -> bool {
-        self.chunks(table).all(|row| row.state == ChunkState::Done) && self.exchanged(table).is_empty()
+        self.chunks(table).all(|row| row.state == ChunkState::Done)
+            && self.exchanged(table).is_empty()
     }
 
     pub fn is_complete(&self) -> bool {
@@ -129,21 +132,30 @@ impl Ledger {
         self.tables.keys().any(|table| self.is_partially_copied(table))
     }
 
-    /// Whether the table must be copied again, because a partially copied chunk has no last key to resume from, or
-    /// because only some [shares](is_extra_share) of its scan are done.
+    /// Whether the table must be copied again, because a partially copied chunk has no last key to
+    /// resume from, or because only some [shares](is_extra_share) of its scan are done.
     pub fn must_begin_again(&self, table: &TableName) -> bool {
-        self.chunks(table).any(|row| row.state == ChunkState::Copying && row.last_key.is_none() && !row.is_replicated)
-            || (self.chunks(table).any(is_extra_share) && self.is_partially_copied(table) && !self.is_done(table))
+        self.chunks(table).any(|row| {
+            row.state == ChunkState::Copying && row.last_key.is_none() && !row.is_replicated
+        }) || (self.chunks(table).any(is_extra_share)
+            && self.is_partially_copied(table)
+            && !self.is_done(table))
     }
 
-    /// A row to store so that the table [must begin again](Self::must_begin_again), whoever continues the copy.
+    /// A row to store so that the table [must begin again](Self::must_begin_again), whoever
+    /// continues the copy.
     pub fn row_to_begin_again(&self, table: &TableName) -> Option<ChunkRow> {
         let copied = self.chunks(table).find(|row| row.state != ChunkState::Planned)?;
-        Some(ChunkRow { state: ChunkState::Copying, last_key: None, is_replicated: false, ..copied.clone() })
+        Some(ChunkRow {
+            state: ChunkState::Copying,
+            last_key: None,
+            is_replicated: false,
+            ..copied.clone()
+        })
     }
 
-    /// The number of rows that were written for a table. The target contains at most this many of them, since others
-    /// may have replaced some.
+    /// The number of rows that were written for a table. The target contains at most this many of
+    /// them, since others may have replaced some.
     pub fn n_written(&self, table: &TableName) -> u64 {
         self.chunks(table).map(|row| row.n_rows).sum()
     }
@@ -158,7 +170,8 @@ impl Ledger {
         ChunkRow::duplicates(self.tables.values().flat_map(BTreeMap::values))
     }
 
-    /// The chunks of a table that are left to copy. A partially copied chunk is split after its last written key.
+    /// The chunks of a table that are left to copy. A partially copied chunk is split after its
+    /// last written key.
     pub fn jobs(&self, table: &TableName) -> Result<Vec<ChunkJob>, CorruptPlan> {
         let mut next = self.chunks(table).map(|row| row.chunk + 1).max().unwrap_or(0);
         let mut jobs = Vec::new();
@@ -169,7 +182,11 @@ impl Ledger {
                     jobs.push(ChunkJob { row: row.clone(), chunk: bounds(row)?, split_from: None });
                 }
                 (ChunkState::Copying, Some(last)) => {
-                    let done = ChunkRow { upper_key: Some(last.clone()), state: ChunkState::Done, ..row.clone() };
+                    let done = ChunkRow {
+                        upper_key: Some(last.clone()),
+                        state: ChunkState::Done,
+                        ..row.clone()
+                    };
                     let left = ChunkRow {
                         chunk: next,
                         lower_key: Some(last.clone()),
@@ -183,7 +200,11 @@ impl Ledger {
                         ..row.clone()
                     };
                     next += 1;
-                    jobs.push(ChunkJob { chunk: bounds(&left)?, row: left, split_from: Some(done) });
+                    jobs.push(ChunkJob {
+                        chunk: bounds(&left)?,
+                        row: left,
+                        split_from: Some(done),
+                    });
                 }
             }
         }
@@ -192,10 +213,13 @@ impl Ledger {
         Ok(jobs)
     }
 
-    /// Whether the copy has read its way up to the chunk's lower bound. A preceding chunk of one row does not count: it
-    /// is the gap between two groups of keys, which is copied ahead of its turn.
+    /// Whether the copy has read its way up to the chunk's lower bound. A preceding chunk of one
+    /// row does not count: it is the gap between two groups of keys, which is copied ahead of its
+    /// turn.
     pub fn has_reached(&self, job: &ChunkJob) -> bool {
-        let precedes = |row: &ChunkRow| row.n_rows > 1 && row.upper_key.is_some() && row.upper_key == job.row.lower_key;
+        let precedes = |row: &ChunkRow| {
+            row.n_rows > 1 && row.upper_key.is_some() && row.upper_key == job.row.lower_key
+        };
         job.split_from.is_some() || self.chunks(&job.row.table).any(precedes)
     }
 
@@ -240,41 +264,58 @@ impl Ledger {
         if self.must_begin_again(table) {
             return Ok(Coverage::Restart(Restart::Stale));
         }
-        // Bounds cannot be sorted here, but adjacent chunks share one. An empty range would hide its successor.
+        // Bounds cannot be sorted here, but adjacent chunks share one. An empty range would hide
+        // its successor.
         let mut covered = self.to_overwrite(table)?;
-        covered.retain(|row| row.is_replicated && (row.lower_key.is_none() || row.lower_key != row.upper_key));
+        covered.retain(|row| {
+            row.is_replicated && (row.lower_key.is_none() || row.lower_key != row.upper_key)
+        });
         let ends: BTreeSet<_> = covered.iter().filter_map(|row| row.upper_key.as_ref()).collect();
         let mut by_lower: BTreeMap<_, _> =
             covered.iter().filter_map(|row| Some((row.lower_key.as_ref()?, row))).collect();
         let mut ranges = Vec::new();
-        for first in covered.iter().filter(|row| row.lower_key.as_ref().is_none_or(|it| !ends.contains(it))) {
+        for first in
+            covered.iter().filter(|row| row.lower_key.as_ref().is_none_or(|it| !ends.contains(it)))
+        {
             let mut last = first;
             while let Some(next) = last.upper_key.as_ref().and_then(|it| by_lower.remove(it)) {
                 last = next;
             }
             ranges.push(Chunk { lower: bounds(first)?.lower, upper: bounds(last)?.upper });
         }
-        let coverage = if ranges.is_empty() { Coverage::Restart(Restart::Empty) } else { Coverage::Ranges(ranges) };
+        let coverage = if ranges.is_empty() {
+            Coverage::Restart(Restart::Empty)
+        } else {
+            Coverage::Ranges(ranges)
+        };
         let to_read = self.chunks(table).filter(|row| row.state != ChunkState::Done);
-        let partitions = to_read.flat_map(|row| row.partitions.iter().flatten()).chain(self.exchanged(table));
-        Ok(partitions.fold(coverage, |coverage, partition| Coverage::after_exchange(Some(&coverage), partition)))
+        let partitions =
+            to_read.flat_map(|row| row.partitions.iter().flatten()).chain(self.exchanged(table));
+        Ok(partitions.fold(coverage, |coverage, partition| {
+            Coverage::after_exchange(Some(&coverage), partition)
+        }))
     }
 
-    /// The partitions that were exchanged since the table's last round. Their rows in the target are stale.
+    /// The partitions that were exchanged since the table's last round. Their rows in the target
+    /// are stale.
     pub fn exchanged(&self, table: &TableName) -> &[String] {
         let marker = self.tables.get(table).and_then(|rows| rows.get(&ChunkRow::EXCHANGED));
         marker.and_then(|row| row.partitions.as_deref()).unwrap_or_default()
     }
 
-    /// The plan that replaces the table's rows once its [exchanged](Self::exchanged) partitions are empty in the target.
-    /// It reads them again in the covered ranges, which stay covered. The other chunks read all partitions anyway.
+    /// The plan that replaces the table's rows once its [exchanged](Self::exchanged) partitions are
+    /// empty in the target. It reads them again in the covered ranges, which stay covered. The
+    /// other chunks read all partitions anyway.
     ///
     /// # Errors
     /// A stored bound is corrupt.
     pub fn to_copy_exchanged(&self, table: &TableName) -> Result<Vec<ChunkRow>, CorruptPlan> {
         let mut rows = self.split_at_last_keys(table)?;
         if rows.is_empty() {
-            rows.push(ChunkRow { state: ChunkState::Done, ..ChunkRow::unplanned(table.clone(), Restart::Empty) });
+            rows.push(ChunkRow {
+                state: ChunkState::Done,
+                ..ChunkRow::unplanned(table.clone(), Restart::Empty)
+            });
         }
         for row in &mut rows {
             if row.state == ChunkState::Done {
@@ -294,7 +335,10 @@ impl Ledger {
     /// The table's chunks, each either done or without a row yet.
     fn split_at_last_keys(&self, table: &TableName) -> Result<Vec<ChunkRow>, CorruptPlan> {
         let done = self.chunks(table).filter(|row| row.state == ChunkState::Done).cloned();
-        let others = self.jobs(table)?.into_iter().flat_map(|job| job.split_from.into_iter().chain([job.row]));
+        let others = self
+            .jobs(table)?
+            .into_iter()
+            .flat_map(|job| job.split_from.into_iter().chain([job.row]));
         Ok(done.chain(others).collect())
     }
 
@@ -320,7 +364,8 @@ impl Ledger {
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for (table, rows) in &self.tables {
-            let first_bound = rows.values().next().and_then(|row| Bound::decode(row.upper_key.as_deref()?).ok());
+            let first_bound =
+                rows.values().next().and_then(|row| Bound::decode(row.upper_key.as_deref()?).ok());
             let mut of_table = TableCounts {
                 table: table.clone(),
                 n_rows: 0,
@@ -331,7 +376,8 @@ impl Ledger {
                 is_split_lazily: first_bound.is_some_and(|bound| !bound.is_integer()),
             };
             for row in rows.values() {
-                // Both parts of a split chunk count as one, because the table's size is estimated from whole chunks.
+                // Both parts of a split chunk count as one, because the table's size is estimated
+                // from whole chunks.
                 let is_split_off = row.state == ChunkState::Done && row.last_key.is_some();
                 of_table.n_chunks += u64::from(!is_split_off);
                 of_table.n_rows += row.n_rows;
@@ -354,12 +400,17 @@ impl Ledger {
 
     /// The chunks of a table, by number.
     pub fn chunks(&self, table: &TableName) -> impl Iterator<Item = &ChunkRow> {
-        self.tables.get(table).into_iter().flat_map(BTreeMap::values).filter(|row| row.chunk != ChunkRow::EXCHANGED)
+        self.tables
+            .get(table)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .filter(|row| row.chunk != ChunkRow::EXCHANGED)
     }
 }
 
-/// Whether the chunk is the second or a later *share* of a table without a key. Such a table is scanned once, at one
-/// snapshot position, and each connection that writes a part of its rows counts them in an unbounded chunk of its own.
+/// Whether the chunk is the second or a later *share* of a table without a key. Such a table is
+/// scanned once, at one snapshot position, and each connection that writes a part of its rows
+/// counts them in an unbounded chunk of its own.
 pub fn is_extra_share(row: &ChunkRow) -> bool {
     row.chunk > 0 && row.lower_key.is_none() && row.upper_key.is_none()
 }
@@ -377,7 +428,10 @@ pub fn planned(table: &TableName, chunks: &[Chunk]) -> Vec<ChunkRow> {
 
 fn bounds(row: &ChunkRow) -> Result<Chunk, CorruptPlan> {
     let bound = |key: &Option<Vec<u8>>| {
-        key.as_deref().map(Bound::decode).transpose().map_err(|_| CorruptPlan { table: row.table.clone() })
+        key.as_deref()
+            .map(Bound::decode)
+            .transpose()
+            .map_err(|_| CorruptPlan { table: row.table.clone() })
     };
     Ok(Chunk { lower: bound(&row.lower_key)?, upper: bound(&row.upper_key)? })
 }

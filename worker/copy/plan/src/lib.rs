@@ -1,13 +1,15 @@
-//! The logic of the full copy: splits each table into [`Chunk`]s, builds the SQL that copies them, and determines which
-//! binlog changes a partially copied table needs.
+//! The logic of the full copy: splits each table into [`Chunk`]s, builds the SQL that copies them,
+//! and determines which binlog changes a partially copied table needs.
 //!
-//! The crate does no I/O: it returns statements and takes their results. A table's *plan* is its list of chunks.
+//! The crate does no I/O: it returns statements and takes their results. A table's *plan* is its
+//! list of chunks.
 //!
-//! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
-//! exactly one chunk. A chunk can be cut in two at any of its keys until its copy begins.
+//! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every
+//! possible key is in exactly one chunk. A chunk can be cut in two at any of its keys until its
+//! copy begins.
 //!
-//! [`probe`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`ledger`] records finished
-//! chunks. Replication applies only the changes within their [`coverage`]:
+//! [`probe`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`ledger`] records
+//! finished chunks. Replication applies only the changes within their [`coverage`]:
 //!
 //! ```
 //! use dm_copy_plan::{bound::Bound, coverage::Coverage, from_bounds, ledger::{Ledger, planned}};
@@ -54,9 +56,13 @@ impl Chunk {
     /// The whole table.
     pub const ALL: Self = Self { lower: None, upper: None };
 
-    /// The descending columns of the order in which the chunk is read: those of its bounds, or else those of the key.
+    /// The descending columns of the order in which the chunk is read: those of its bounds, or else
+    /// those of the key.
     fn descending<'a>(&'a self, key: &'a ChunkKey) -> &'a [usize] {
-        self.lower.as_ref().or(self.upper.as_ref()).map_or(&key.descending, |bound| &bound.descending)
+        self.lower
+            .as_ref()
+            .or(self.upper.as_ref())
+            .map_or(&key.descending, |bound| &bound.descending)
     }
 }
 

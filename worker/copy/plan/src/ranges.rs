@@ -1,17 +1,19 @@
-//! Splits a table with an integer key into chunks of similar size, using the row estimates of EXPLAIN.
+//! Splits a table with an integer key into chunks of similar size, using the row estimates of
+//! EXPLAIN.
 //!
-//! Key ranges of equal width would give unequal chunks, because keys have gaps. So the key range is subdivided into
-//! *cells* of at most half a chunk's rows, and adjacent cells are joined into chunks. `SELECT MIN(id), MAX(id)` trims
-//! the gaps at the ends of a range. The number of queries grows with the number of chunks, not of rows. A missing
-//! estimate is replaced by a proportional share of the enclosing range's estimate.
+//! Key ranges of equal width would give unequal chunks, because keys have gaps. So the key range is
+//! subdivided into *cells* of at most half a chunk's rows, and adjacent cells are joined into
+//! chunks. `SELECT MIN(id), MAX(id)` trims the gaps at the ends of a range. The number of queries
+//! grows with the number of chunks, not of rows. A missing estimate is replaced by a proportional
+//! share of the enclosing range's estimate.
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
 
 use super::{Chunk, ChunkKey, Estimate, MAX_CHUNKS, bound::Bound, from_bounds, select};
 
-/// The queries for one table. Execute [`question`](Self::question) and give the numbers of its only row to
-/// [`answer`](Self::answer), until there is no question.
+/// The queries for one table. Execute [`question`](Self::question) and give the numbers of its only
+/// row to [`answer`](Self::answer), until there is no question.
 #[derive(Debug)]
 pub struct Ranges<'a> {
     name: &'a TableName,
@@ -63,7 +65,13 @@ impl<'a> Ranges<'a> {
     const MAX_PARTS: u64 = 64;
 
     /// `estimate`: the server's estimate for the whole table; `chunk_bytes`: the size of a chunk.
-    pub fn new(name: &'a TableName, table: &'a Table, key: &'a ChunkKey, estimate: Estimate, chunk_bytes: u64) -> Self {
+    pub fn new(
+        name: &'a TableName,
+        table: &'a Table,
+        key: &'a ChunkKey,
+        estimate: Estimate,
+        chunk_bytes: u64,
+    ) -> Self {
         Self {
             name,
             table,
@@ -92,8 +100,8 @@ impl<'a> Ranges<'a> {
         })
     }
 
-    /// Takes the query's result: two values for [`RangeQuestion::MinMax`], one for [`RangeQuestion::Rows`]. `None`
-    /// stands for a value that is not an integer.
+    /// Takes the query's result: two values for [`RangeQuestion::MinMax`], one for
+    /// [`RangeQuestion::Rows`]. `None` stands for a value that is not an integer.
     pub fn answer(&mut self, numbers: &[Option<i128>]) {
         let pair = || match numbers {
             [Some(low), Some(high)] if low <= high => Some(Range { low: *low, high: *high }),
@@ -116,10 +124,16 @@ impl<'a> Ranges<'a> {
                 };
                 // There are never more rows than keys.
                 let n_rows = n_rows.min(range.width());
-                // The first estimate covers the whole table: it may be a single chunk, and its MIN and MAX are known.
+                // The first estimate covers the whole table: it may be a single chunk, and its MIN
+                // and MAX are known.
                 let is_whole = self.cells.is_empty() && self.open.is_empty();
-                let n_rows = if is_whole { n_rows.max(self.estimate.n_rows.min(range.width())) } else { n_rows };
-                let is_small = if is_whole { n_rows <= self.wanted } else { n_rows <= self.cell_rows() };
+                let n_rows = if is_whole {
+                    n_rows.max(self.estimate.n_rows.min(range.width()))
+                } else {
+                    n_rows
+                };
+                let is_small =
+                    if is_whole { n_rows <= self.wanted } else { n_rows <= self.cell_rows() };
                 if is_small || range.width() == 1 || self.is_exhausted() {
                     self.cells.push(EstimatedRange { high: range.high, n_rows });
                 } else if is_whole {
@@ -131,16 +145,18 @@ impl<'a> Ranges<'a> {
             Some(OpenQuestion::Tighten { range, n_rows }) => match pair() {
                 Some(found) => self.split(found, n_rows.min(found.width())),
                 // The estimate included deleted rows, or the answer is missing.
-                None => self
-                    .cells
-                    .push(EstimatedRange { high: range.high, n_rows: if numbers.is_empty() { n_rows } else { 0 } }),
+                None => self.cells.push(EstimatedRange {
+                    high: range.high,
+                    n_rows: if numbers.is_empty() { n_rows } else { 0 },
+                }),
             },
             None => {}
         }
     }
 
     fn split(&mut self, range: Range, n_rows: u64) {
-        let n_parts = n_rows.div_ceil(self.cell_rows()).clamp(2, Self::MAX_PARTS).min(range.width());
+        let n_parts =
+            n_rows.div_ceil(self.cell_rows()).clamp(2, Self::MAX_PARTS).min(range.width());
         let guess = n_rows / n_parts.max(1);
         let n = i128::from(n_parts);
         let width = range.high.saturating_sub(range.low).saturating_add(1);
@@ -166,7 +182,8 @@ impl<'a> Ranges<'a> {
     /// The chunks, once all queries have run. An empty table gets one unbounded chunk.
     pub fn finish(self) -> Vec<Chunk> {
         let n_rows: u64 = self.cells.iter().map(|cell| cell.n_rows).fold(0, u64::saturating_add);
-        // Servers overestimate wide ranges by up to a factor of two, and the table's own estimate may be outdated.
+        // Servers overestimate wide ranges by up to a factor of two, and the table's own estimate
+        // may be outdated.
         let n_believed = self.estimate.n_rows.clamp(n_rows / 2, n_rows.max(1));
         let n_chunks = n_believed.div_ceil(self.wanted).clamp(1, MAX_CHUNKS);
         let wanted = n_rows.div_ceil(n_chunks).max(1);
@@ -179,7 +196,10 @@ impl<'a> Ranges<'a> {
                     bounds.push(so_far.high);
                     *cell
                 }
-                Some(so_far) => EstimatedRange { high: cell.high, n_rows: so_far.n_rows.saturating_add(cell.n_rows) },
+                Some(so_far) => EstimatedRange {
+                    high: cell.high,
+                    n_rows: so_far.n_rows.saturating_add(cell.n_rows),
+                },
                 None => *cell,
             });
         }

@@ -1,9 +1,13 @@
-//! Builds the statements that split a table of TiDB into regions at the bounds of its chunks (ADR 121).
+//! Builds the statements that split a table of TiDB into regions at the bounds of its chunks
+//! (ADR 121).
 //!
 //! A new table has one region, so one store would receive the rows of all chunks.
 
 use dm_ddl::table::{AutoIncrement, IndexKind, IndexOn, Table};
-use dm_model::{TableName, quoting::{binary, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{binary, quote_identifier},
+};
 
 use super::{ChunkKey, bound::Bound};
 
@@ -30,48 +34,62 @@ enum Part {
 }
 
 impl Regions {
-    /// `None` if the target has no index on the chunk key. Also if it is partitioned: each partition has its own region
-    /// already, and TiDB would split every one at every key. `extracted`: the columns that a route fills, with values.
-    pub fn new(source: &Table, target: &TableName, there: &Table, extracted: &[(String, String)]) -> Option<Self> {
+    /// `None` if the target has no index on the chunk key. Also if it is partitioned: each
+    /// partition has its own region already, and TiDB would split every one at every key.
+    /// `extracted`: the columns that a route fills, with values.
+    pub fn new(
+        source: &Table,
+        target: &TableName,
+        there: &Table,
+        extracted: &[(String, String)],
+    ) -> Option<Self> {
         let key = ChunkKey::of(source).filter(|_| there.partitioning().is_empty())?;
         let index = there.index(&key.index)?;
-        let columns: Vec<String> = key.columns.iter().map(|at| source.columns[*at].name.clone()).collect();
+        let columns: Vec<String> =
+            key.columns.iter().map(|at| source.columns[*at].name.clone()).collect();
         let part = |on: &IndexOn| {
             let IndexOn::Column(name) = on else { return None };
             if let Some(at) = columns.iter().position(|column| column.eq_ignore_ascii_case(name)) {
                 return Some(Part::OfBound(at));
             }
-            let (_, value) = extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name))?;
+            let (_, value) =
+                extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name))?;
             Some(Part::Constant(binary(value.as_bytes())))
         };
-        let parts = index.parts.iter().map(|index_part| part(&index_part.on)).collect::<Option<_>>()?;
-        // A definition does not show whether its primary key is clustered. If it is, TiDB refuses the first form.
+        let parts =
+            index.parts.iter().map(|index_part| part(&index_part.on)).collect::<Option<_>>()?;
+        // A definition does not show whether its primary key is clustered. If it is, TiDB refuses
+        // the first form.
         let mut subjects = vec![format!("{target} INDEX {}", quote_identifier(&index.name))];
         subjects.extend((index.kind == IndexKind::Primary).then(|| target.to_string()));
         Some(Self { subjects, columns, parts })
     }
 
-    /// Bounds that divide the IDs below the counter evenly, for a dump, whose keys are not known in advance. There are
-    /// none unless the counter's column is the chunk key.
+    /// Bounds that divide the IDs below the counter evenly, for a dump, whose keys are not known in
+    /// advance. There are none unless the counter's column is the chunk key.
     pub fn even_bounds(&self, counter: &AutoIncrement, n_regions: u64) -> Vec<Bound> {
         if !matches!(self.columns.as_slice(), [only] if *only == counter.column.name) {
             return Vec::new();
         }
         let n_regions = n_regions.min(MAX_REGIONS as u64).min(counter.next);
-        let bound = |number: u64| i128::from(counter.next) * i128::from(number) / i128::from(n_regions);
+        let bound =
+            |number: u64| i128::from(counter.next) * i128::from(number) / i128::from(n_regions);
         (1..n_regions).map(bound).map(Bound::of_integer).collect()
     }
 
-    /// The statements that split at `bounds`, or at every n-th of them if they are too many. They are alternatives:
-    /// execute them until one succeeds. There are none without a bound.
+    /// The statements that split at `bounds`, or at every n-th of them if they are too many. They
+    /// are alternatives: execute them until one succeeds. There are none without a bound.
     pub fn statements(&self, bounds: &[Bound]) -> Vec<Vec<u8>> {
         let step = bounds.len().div_ceil(MAX_REGIONS).max(1);
-        let keys: Vec<Vec<u8>> = bounds.iter().step_by(step).filter_map(|bound| self.key(bound)).collect();
+        let keys: Vec<Vec<u8>> =
+            bounds.iter().step_by(step).filter_map(|bound| self.key(bound)).collect();
         if keys.is_empty() {
             return Vec::new();
         }
         let keys = keys.join(&b","[..]);
-        let statement = |subject: &String| [format!("SPLIT TABLE {subject} BY ").as_bytes(), keys.as_slice()].concat();
+        let statement = |subject: &String| {
+            [format!("SPLIT TABLE {subject} BY ").as_bytes(), keys.as_slice()].concat()
+        };
         self.subjects.iter().map(statement).collect()
     }
 
@@ -93,7 +111,8 @@ mod tests {
 
     use super::*;
 
-    const SOURCE: &str = "CREATE TABLE t (\n  id INT AUTO_INCREMENT PRIMARY KEY\n) AUTO_INCREMENT=900";
+    const SOURCE: &str =
+        "CREATE TABLE t (\n  id INT AUTO_INCREMENT PRIMARY KEY\n) AUTO_INCREMENT=900";
 
     fn regions(target: &str) -> Option<Regions> {
         let table = |sql: &str| parse_create(sql, SqlMode::default()).unwrap().2;
@@ -103,9 +122,11 @@ mod tests {
 
     #[test]
     fn a_split_has_a_value_for_each_column_of_the_targets_key() {
-        let regions = regions("CREATE TABLE t (id INT, shard CHAR(9), PRIMARY KEY (shard, id))").unwrap();
+        let regions =
+            regions("CREATE TABLE t (id INT, shard CHAR(9), PRIMARY KEY (shard, id))").unwrap();
         let bounds = regions.even_bounds(&AutoIncrement::parse(SOURCE).unwrap(), 3);
-        let statements = regions.statements(&bounds).into_iter().map(|sql| String::from_utf8(sql).unwrap());
+        let statements =
+            regions.statements(&bounds).into_iter().map(|sql| String::from_utf8(sql).unwrap());
         assert_eq!(
             Vec::from_iter(statements),
             [
@@ -118,7 +139,10 @@ mod tests {
 
     #[test]
     fn a_table_with_partitions_or_another_key_is_not_split() {
-        assert!(regions("CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY HASH (id) PARTITIONS 4").is_none());
+        assert!(
+            regions("CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY HASH (id) PARTITIONS 4")
+                .is_none()
+        );
         assert!(regions("CREATE TABLE t (id INT, own INT PRIMARY KEY)").is_none());
     }
 }

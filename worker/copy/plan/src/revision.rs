@@ -2,12 +2,13 @@
 
 use dm_ddl::table::{Column, Table};
 
-/// Whether the source's table is the one for which the plan was made. A table that was emptied, or dropped and created
-/// again, has the same name and may have the same columns.
+/// Whether the source's table is the one for which the plan was made. A table that was emptied, or
+/// dropped and created again, has the same name and may have the same columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SameTable {
     Certain,
-    /// Nothing indicates a different table, but the source does not provide enough metadata to be certain.
+    /// Nothing indicates a different table, but the source does not provide enough metadata to be
+    /// certain.
     Likely,
     No,
 }
@@ -16,7 +17,8 @@ pub enum SameTable {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clearing {
     Nothing,
-    /// Drop and re-create the table, because it was created from a source definition that has changed since.
+    /// Drop and re-create the table, because it was created from a source definition that has
+    /// changed since.
     Drop,
     /// Delete the table's rows, which will be copied again.
     Delete,
@@ -52,19 +54,27 @@ pub fn clear(left: &Leftover<'_>) -> Clearing {
     }
 }
 
-/// True when rows that were read with one table definition have the same meaning with the other; options and counters
-/// are ignored.
+/// True when rows that were read with one table definition have the same meaning with the other;
+/// options and counters are ignored.
 pub fn same_rows(a: &Table, b: &Table) -> bool {
-    a.columns == b.columns && a.indexes == b.indexes && a.foreign_keys == b.foreign_keys && a.charset == b.charset
+    a.columns == b.columns
+        && a.indexes == b.indexes
+        && a.foreign_keys == b.foreign_keys
+        && a.charset == b.charset
 }
 
-/// Whether both tables have the same columns (name, type, nullability) and indexes (kind, parts), in the same order.
+/// Whether both tables have the same columns (name, type, nullability) and indexes (kind, parts),
+/// in the same order.
 pub fn same_layout(a: &Table, b: &Table) -> bool {
-    let keys =
-        |table: &Table| -> Vec<_> { table.indexes.iter().map(|index| (index.kind, index.parts.clone())).collect() };
-    let is_like =
-        |(a, b): (&Column, &Column)| a.name == b.name && a.nullable == b.nullable && a.data_type == b.data_type;
-    a.columns.len() == b.columns.len() && a.columns.iter().zip(&b.columns).all(is_like) && keys(a) == keys(b)
+    let keys = |table: &Table| -> Vec<_> {
+        table.indexes.iter().map(|index| (index.kind, index.parts.clone())).collect()
+    };
+    let is_like = |(a, b): (&Column, &Column)| {
+        a.name == b.name && a.nullable == b.nullable && a.data_type == b.data_type
+    };
+    a.columns.len() == b.columns.len()
+        && a.columns.iter().zip(&b.columns).all(is_like)
+        && keys(a) == keys(b)
 }
 
 #[cfg(test)]

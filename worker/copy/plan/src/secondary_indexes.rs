@@ -1,8 +1,8 @@
-//! Chooses the indexes that the full copy builds after loading a table, and writes the ALTER TABLE statements that drop
-//! and restore them (ADR 54).
+//! Chooses the indexes that the full copy builds after loading a table, and writes the ALTER TABLE
+//! statements that drop and restore them (ADR 54).
 //!
-//! InnoDB builds an index by sorting, whereas each INSERT updates a random page of it. Only indexes that enforce nothing
-//! are deferred, so the target refuses the same rows with and without them.
+//! InnoDB builds an index by sorting, whereas each INSERT updates a random page of it. Only indexes
+//! that enforce nothing are deferred, so the target refuses the same rows with and without them.
 
 use dm_ddl::{
     Editor, ParseContext, SqlMode,
@@ -14,8 +14,8 @@ use dm_ddl::{
 use dm_model::{TableName, quoting::quote_identifier};
 use dm_row::mapping::index_columns;
 
-/// The non-unique B-tree indexes of a target table that an ALTER can drop and append without changing their order.
-/// The default has none.
+/// The non-unique B-tree indexes of a target table that an ALTER can drop and append without
+/// changing their order. The default has none.
 #[derive(Debug, Clone, Default)]
 pub struct SecondaryIndexes {
     table_def: Table,
@@ -53,12 +53,15 @@ impl SecondaryIndexes {
                 match def.index.kind {
                     // Servers sort these before or after all others.
                     IndexKind::Primary | IndexKind::Unique | IndexKind::Fulltext => {}
-                    IndexKind::Key if index_columns(&def.index).is_some() => indexes.push(IndexClause {
-                        name: def.index.name.clone(),
-                        sql: Editor::new(&piece).text(run.clone()),
-                        is_deferrable: is_deferrable(&table_def, &def.index),
-                    }),
-                    // Moving a functional or spatial index may rebuild the table, so the indexes before it stay too.
+                    IndexKind::Key if index_columns(&def.index).is_some() => {
+                        indexes.push(IndexClause {
+                            name: def.index.name.clone(),
+                            sql: Editor::new(&piece).text(run.clone()),
+                            is_deferrable: is_deferrable(&table_def, &def.index),
+                        })
+                    }
+                    // Moving a functional or spatial index may rebuild the table, so the indexes
+                    // before it stay too.
                     IndexKind::Key | IndexKind::Spatial => indexes.clear(),
                 }
             }
@@ -73,15 +76,20 @@ impl SecondaryIndexes {
 
     /// The statement that drops the deferrable indexes; `None` if there are none.
     pub fn drop_sql(&self, table: &TableName) -> Option<String> {
-        let drops = Vec::from_iter(self.indexes.iter().filter(|it| it.is_deferrable).map(IndexClause::drop_clause));
+        let drops = Vec::from_iter(
+            self.indexes.iter().filter(|it| it.is_deferrable).map(IndexClause::drop_clause),
+        );
         // Fails for a table that the server can only alter by copying it.
-        (!drops.is_empty()).then(|| format!("ALTER TABLE {table} {}, ALGORITHM=INPLACE", drops.join(", ")))
+        (!drops.is_empty())
+            .then(|| format!("ALTER TABLE {table} {}, ALGORITHM=INPLACE", drops.join(", ")))
     }
 
-    /// The statement that adds the deferrable indexes which the table lacks `now`; `None` if it has them all.
+    /// The statement that adds the deferrable indexes which the table lacks `now`; `None` if it has
+    /// them all.
     ///
-    /// It also drops and adds the existing indexes that follow a missing one. That restores their order, which breaks
-    /// ties in the optimizer. The server recognizes them as unchanged and does not rebuild them.
+    /// It also drops and adds the existing indexes that follow a missing one. That restores their
+    /// order, which breaks ties in the optimizer. The server recognizes them as unchanged and does
+    /// not rebuild them.
     pub fn add_to(&self, table: &TableName, now: &Self) -> Option<AddIndexes> {
         let mut clauses = Vec::new();
         let mut names = Vec::new();
@@ -89,11 +97,16 @@ impl SecondaryIndexes {
             if index.is_missing_in(&now.table_def) {
                 clauses.push(format!("ADD {}", index.sql));
                 names.push(index.name.clone());
-            } else if let Some(kept) = now.indexes.iter().find(|it| !names.is_empty() && it.name == index.name) {
+            } else if let Some(kept) =
+                now.indexes.iter().find(|it| !names.is_empty() && it.name == index.name)
+            {
                 clauses.push(format!("{}, ADD {}", kept.drop_clause(), kept.sql));
             }
         }
-        (!names.is_empty()).then(|| AddIndexes { sql: format!("ALTER TABLE {table} {}", clauses.join(", ")), names })
+        (!names.is_empty()).then(|| AddIndexes {
+            sql: format!("ALTER TABLE {table} {}", clauses.join(", ")),
+            names,
+        })
     }
 
     /// Gives `now` the indexes that [`add_to`](Self::add_to) would add.
@@ -117,20 +130,33 @@ impl IndexClause {
 }
 
 fn is_deferrable(table: &Table, index: &Index) -> bool {
-    // A foreign key and an AUTO_INCREMENT column each need one index that begins with their columns.
-    let counter = table.columns.iter().filter(|it| it.auto_increment).map(|it| std::slice::from_ref(&it.name));
-    let is_needed = table.foreign_keys.iter().map(|key| key.columns.as_slice()).chain(counter).any(|columns| {
-        let prefix = Index::on_columns(IndexKind::Key, columns);
-        table.indexes.iter().find(|it| it.begins_with(&prefix)).is_some_and(|first| first.name == index.name)
-    });
+    // A foreign key and an AUTO_INCREMENT column each need one index that begins with their
+    // columns.
+    let counter = table
+        .columns
+        .iter()
+        .filter(|it| it.auto_increment)
+        .map(|it| std::slice::from_ref(&it.name));
+    let is_needed =
+        table.foreign_keys.iter().map(|key| key.columns.as_slice()).chain(counter).any(|columns| {
+            let prefix = Index::on_columns(IndexKind::Key, columns);
+            table
+                .indexes
+                .iter()
+                .find(|it| it.begins_with(&prefix))
+                .is_some_and(|first| first.name == index.name)
+        });
     // An index makes the server evaluate a virtual column, which may refuse a row.
     let is_virtual = index.parts.iter().any(|part| match &part.on {
-        IndexOn::Column(name) => {
-            table.column(name).and_then(|(_, it)| it.generated.as_ref()).is_some_and(|it| !it.stored)
-        }
+        IndexOn::Column(name) => table
+            .column(name)
+            .and_then(|(_, it)| it.generated.as_ref())
+            .is_some_and(|it| !it.stored),
         IndexOn::Expression(_) => true,
     });
-    !is_needed && !is_virtual && table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
+    !is_needed
+        && !is_virtual
+        && table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
 }
 
 #[cfg(test)]
@@ -138,8 +164,10 @@ mod tests {
     use super::*;
 
     fn with(keys: &str) -> SecondaryIndexes {
-        let columns = "id INT AUTO_INCREMENT, a INT, b INT, v INT AS (a + b), x TEXT, g POINT NOT NULL";
-        SecondaryIndexes::parse(&format!("CREATE TABLE t ({columns}, {keys}) CHARSET=utf8mb4")).unwrap()
+        let columns =
+            "id INT AUTO_INCREMENT, a INT, b INT, v INT AS (a + b), x TEXT, g POINT NOT NULL";
+        SecondaryIndexes::parse(&format!("CREATE TABLE t ({columns}, {keys}) CHARSET=utf8mb4"))
+            .unwrap()
     }
 
     #[test]
@@ -161,8 +189,10 @@ mod tests {
     #[test]
     fn indexes_return_with_their_options_and_in_their_order() {
         let table = TableName::new("d", "t");
-        let complete =
-            with("KEY z (v), KEY `a``;` (a DESC) COMMENT 'x,y' /*!80000 INVISIBLE */, KEY i (id), KEY b (b)");
+        let complete = with(
+            "KEY z (v), KEY `a``;` (a DESC) COMMENT 'x,y' /*!80000 INVISIBLE */, \
+             KEY i (id), KEY b (b)",
+        );
         let mut now = with("KEY z (v), KEY i (id)");
         assert_eq!(
             complete.drop_sql(&table).unwrap(),
@@ -170,7 +200,8 @@ mod tests {
         );
         assert_eq!(
             complete.add_to(&table, &now).unwrap().sql,
-            "ALTER TABLE `d`.`t` ADD KEY `a``;` (a DESC) COMMENT 'x,y' INVISIBLE, DROP KEY `i`, ADD KEY i (id), ADD KEY b (b)"
+            "ALTER TABLE `d`.`t` ADD KEY `a``;` (a DESC) COMMENT 'x,y' INVISIBLE, DROP KEY `i`, \
+             ADD KEY i (id), ADD KEY b (b)"
         );
         assert_eq!((complete.add_to(&table, &complete), now.drop_sql(&table)), (None, None));
         complete.complete(&mut now.table_def);

@@ -1,19 +1,27 @@
-//! Reads values without loss through MySQL's text protocol: chooses each column's select expression, such as `c+0` for
-//! an ENUM, and converts the returned value to a SQL literal.
+//! Reads values without loss through MySQL's text protocol: chooses each column's select
+//! expression, such as `c+0` for an ENUM, and converts the returned value to a SQL literal.
 //!
-//! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive in UTF-8, binary
-//! strings unchanged, and numbers as digits. A value that is invalid for its column is an error.
+//! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive
+//! in UTF-8, binary strings unchanged, and numbers as digits. A value that is invalid for its
+//! column is an error.
 //!
 //! The full copy uses this for the rows that it writes to the target, and for the bounds of chunks.
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType, Table};
 use dm_model::quoting::{push_hex, push_quoted, quote_identifier};
-use dm_row::{change::LiteralRow, literal::{Dialect, LiteralPlan, charset::{Charset, name_of}}};
+use dm_row::{
+    change::LiteralRow,
+    literal::{
+        Dialect, LiteralPlan,
+        charset::{Charset, name_of},
+    },
+};
 
 use super::{ChunkKey, Error, bound::Bound};
 
-/// Prefix of a string that is returned unconverted, in its column's charset. Valid UTF-8 never contains this byte.
+/// Prefix of a string that is returned unconverted, in its column's charset. Valid UTF-8 never
+/// contains this byte.
 pub const RAW_MARK: u8 = 0xFF;
 
 /// A column of a result set, or a constant that is written with each row.
@@ -49,7 +57,12 @@ pub(super) fn key_list(table: &Table, key: &ChunkKey) -> Vec<String> {
         };
         lossless(table, column, kind, expression)
     };
-    key.columns.iter().filter_map(|index| table.columns.get(*index)).zip(&key.prefixes).map(value).collect()
+    key.columns
+        .iter()
+        .filter_map(|index| table.columns.get(*index))
+        .zip(&key.prefixes)
+        .map(value)
+        .collect()
 }
 
 /// How to read a key's own columns, as literals for the source.
@@ -63,14 +76,20 @@ pub(super) fn key_plans(table: &Table, key: &ChunkKey) -> Vec<TextColumn> {
         .collect()
 }
 
-pub(super) fn key_bound(columns: &[TextColumn], row: &[Option<&[u8]>], descending: &[usize]) -> Result<Bound, Error> {
+pub(super) fn key_bound(
+    columns: &[TextColumn],
+    row: &[Option<&[u8]>],
+    descending: &[usize],
+) -> Result<Bound, Error> {
     if row.len() != columns.len() {
         return Err(Error::Answer { n_values: row.len(), n_columns: columns.len() });
     }
     let mut literals = LiteralRow::with_capacity(columns.len(), 32);
     for (column, value) in columns.iter().zip(row) {
         match column {
-            TextColumn::Selected { kind, plan } => literals.push(|out| write_text(*kind, plan, *value, out))?,
+            TextColumn::Selected { kind, plan } => {
+                literals.push(|out| write_text(*kind, plan, *value, out))?
+            }
             TextColumn::Constant(literal) => literals.push_literal(literal),
         }
     }
@@ -131,8 +150,8 @@ impl TextKind {
 pub(super) fn selected(column: &Column, kind: TextKind) -> String {
     let quoted = quote_identifier(&column.name);
     match kind {
-        // As FLOAT, the value would be printed with six digits only; as a double it is exact. (Adding zero would remove
-        // the sign of -0.)
+        // As FLOAT, the value would be printed with six digits only; as a double it is exact.
+        // (Adding zero would remove the sign of -0.)
         TextKind::Number if column.data_type == DataType::Float => format!("{quoted}*1e0"),
         TextKind::Enum | TextKind::Set => format!("{quoted}+0"),
         TextKind::Number
@@ -144,9 +163,9 @@ pub(super) fn selected(column: &Column, kind: TextKind) -> String {
     }
 }
 
-/// Like [`selected`], for a value of the target or of a bound. Conversion to utf8mb4 turns unmapped bytes into `?`
-/// and may map several codes to one character. A string that would not survive the round trip is therefore returned as
-/// raw bytes, prefixed with [`RAW_MARK`].
+/// Like [`selected`], for a value of the target or of a bound. Conversion to utf8mb4 turns unmapped
+/// bytes into `?` and may map several codes to one character. A string that would not survive the
+/// round trip is therefore returned as raw bytes, prefixed with [`RAW_MARK`].
 pub(super) fn selected_value(table: &Table, column: &Column, kind: TextKind) -> String {
     lossless(table, column, kind, selected(column, kind))
 }
@@ -158,11 +177,14 @@ fn lossless(table: &Table, column: &Column, kind: TextKind, name: String) -> Str
             || matches!(Charset::parse(charset, Dialect::MySql), Charset::Other { .. })
     };
     let is_text = kind == TextKind::Text && column.data_type.has_charset();
-    let Some(charset) = name_of(table, column).filter(|_| is_text).filter(may_lose_bytes) else { return name };
+    let Some(charset) = name_of(table, column).filter(|_| is_text).filter(may_lose_bytes) else {
+        return name;
+    };
     let bytes = format!("CAST({name} AS BINARY)");
     let utf8 = format!("CONVERT({name} USING utf8mb4)");
     format!(
-        "IF(CAST(CONVERT({utf8} USING {charset}) AS BINARY)={bytes},CAST({utf8} AS BINARY),CONCAT(x'{RAW_MARK:X}',{bytes}))"
+        "IF(CAST(CONVERT({utf8} USING {charset}) AS BINARY)={bytes},CAST({utf8} AS \
+         BINARY),CONCAT(x'{RAW_MARK:X}',{bytes}))"
     )
 }
 
@@ -204,7 +226,8 @@ pub(super) fn write_text(
 }
 
 pub(super) fn write_number(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-    let is_number = |byte: &u8| byte.is_ascii_digit() || matches!(byte, b'+' | b'-' | b'.' | b'e' | b'E');
+    let is_number =
+        |byte: &u8| byte.is_ascii_digit() || matches!(byte, b'+' | b'-' | b'.' | b'e' | b'E');
     if bytes.is_empty() || !bytes.iter().all(is_number) {
         return Err(unreadable(bytes, "number"));
     }
@@ -218,7 +241,10 @@ pub(super) fn write_number(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error>
 }
 
 fn number(bytes: &[u8]) -> Result<u64, Error> {
-    std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok()).ok_or_else(|| unreadable(bytes, "member number"))
+    std::str::from_utf8(bytes)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .ok_or_else(|| unreadable(bytes, "member number"))
 }
 
 fn unreadable(bytes: &[u8], wanted: &'static str) -> Error {

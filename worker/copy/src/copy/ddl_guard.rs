@@ -1,7 +1,8 @@
-//! Keeps a round from copying a table that a DDL has changed since the view was opened (exactly-once.md rule 11).
+//! Keeps a round from copying a table that a DDL has changed since the view was opened
+//! (exactly-once.md rule 11).
 //!
-//! The view would show the rows of whichever table or partition has the name now. The binlog decides, unless the task
-//! reads none: then [`identity`](crate::identity) guesses.
+//! The view would show the rows of whichever table or partition has the name now. The binlog
+//! decides, unless the task reads none: then [`identity`](crate::identity) guesses.
 
 use std::{pin::pin, time::Duration};
 
@@ -21,8 +22,9 @@ use crate::{
     identity::{CreateTimes, IdCheck, TableIdentity},
 };
 
-/// How long a reader keeps a metadata lock while it waits for the watch. A DDL would wait for that lock, and the
-/// application's queries behind the DDL. The check needs up to two round trips, which must fit even on a slow link.
+/// How long a reader keeps a metadata lock while it waits for the watch. A DDL would wait for that
+/// lock, and the application's queries behind the DDL. The check needs up to two round trips, which
+/// must fit even on a slow link.
 const MAX_LOCKED_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -35,11 +37,14 @@ pub(crate) enum DdlGuard {
 impl DdlGuard {
     /// `watch` is that of the view, if the round has a binlog.
     pub(crate) fn new(watch: Option<DdlWatch>, source: &Source, n_tables: usize) -> Self {
-        watch.map_or_else(|| Self::Identities(CreateTimes::new(source), IdCheck::new(n_tables)), Self::Binlog)
+        watch.map_or_else(
+            || Self::Identities(CreateTimes::new(source), IdCheck::new(n_tables)),
+            Self::Binlog,
+        )
     }
 
-    /// Acquires the table's metadata lock for `reader`. Fails with [`ReadEnd::Changed`] if the view must not be read, and
-    /// with [`ReadEnd::Expired`] if `jobs` expire while the watch lags.
+    /// Acquires the table's metadata lock for `reader`. Fails with [`ReadEnd::Changed`] if the view
+    /// must not be read, and with [`ReadEnd::Expired`] if `jobs` expire while the watch lags.
     pub(super) async fn lock(
         &self,
         reader: &mut Conn,
@@ -56,7 +61,8 @@ impl DdlGuard {
                     }
                 };
                 let logged = lock_and_catch_up(reader, table, watch, expired).await?;
-                // A filtered table keeps its view as long as the server allows. Replication adds the columns later.
+                // A filtered table keeps its view as long as the server allows. Replication adds
+                // the columns later.
                 if *needs_first_view {
                     !logged.may_have_changed_old_columns(table)
                 } else {
@@ -68,7 +74,9 @@ impl DdlGuard {
                     Err(Error::Read(error)) => Err(ReadEnd::of(error)),
                     is_same => is_same.map_err(ReadEnd::Failed),
                 }?;
-                has_same_time && (!ids.is_cheap() || ids.matches(reader, table, identity).await.map_err(ReadEnd::of)?)
+                has_same_time
+                    && (!ids.is_cheap()
+                        || ids.matches(reader, table, identity).await.map_err(ReadEnd::of)?)
             }
         };
         if is_same { Ok(()) } else { Err(ReadEnd::Changed) }
@@ -91,8 +99,9 @@ impl DdlGuard {
     }
 }
 
-/// Returns with the table's metadata lock, and with all DDL that was logged before the lock was granted. If the watch
-/// lags, as it does behind a large transaction, the reader waits for it without the lock and then tries again.
+/// Returns with the table's metadata lock, and with all DDL that was logged before the lock was
+/// granted. If the watch lags, as it does behind a large transaction, the reader waits for it
+/// without the lock and then tries again.
 async fn lock_and_catch_up<'a>(
     reader: &mut Conn,
     table: &TableName,
@@ -101,7 +110,10 @@ async fn lock_and_catch_up<'a>(
 ) -> Result<LoggedDdl<'a>, ReadEnd> {
     let mut expired = pin!(expired);
     loop {
-        reader.query_drop(format!("SELECT 1 FROM {table} WHERE FALSE")).await.map_err(ReadEnd::of)?;
+        reader
+            .query_drop(format!("SELECT 1 FROM {table} WHERE FALSE"))
+            .await
+            .map_err(ReadEnd::of)?;
         let mut caught_up = pin!(watch.catch_up());
         if let Ok(logged) = timeout(MAX_LOCKED_WAIT, &mut caught_up).await {
             return logged.map_err(watch_lost);

@@ -1,10 +1,10 @@
 //! Handles a batch of the full copy that the target has refused for a duplicate key.
 //!
-//! Every batch is first sent as a plain INSERT, so no row is replaced or ignored without passing through here.
-//! `dm_copy_plan::duplicates` has the rules.
+//! Every batch is first sent as a plain INSERT, so no row is replaced or ignored without passing
+//! through here. `dm_copy_plan::duplicates` has the rules.
 //!
-//! The *verb* for the retry is REPLACE or INSERT IGNORE. The existing row may be an outdated one from an interrupted
-//! copy, or belong to another shard, which REPLACE would lose.
+//! The *verb* for the retry is REPLACE or INSERT IGNORE. The existing row may be an outdated one
+//! from an interrupted copy, or belong to another shard, which REPLACE would lose.
 
 use std::collections::BTreeMap;
 
@@ -32,39 +32,58 @@ pub(crate) struct DuplicateRules {
 }
 
 impl DuplicateRules {
-    /// The verb with which the refused batches of a chunk are written again. `message` is the target's refusal.
+    /// The verb with which the refused batches of a chunk are written again. `message` is the
+    /// target's refusal.
     ///
     /// # Errors
     /// [`Error::Collision`], or the source cannot be read.
-    pub(crate) async fn verb(&self, copy: &Copy, chunk: &Chunk, message: String) -> Result<Verb, Error> {
+    pub(crate) async fn verb(
+        &self,
+        copy: &Copy,
+        chunk: &Chunk,
+        message: String,
+    ) -> Result<Verb, Error> {
         let mapping = copy.mapping();
         let message = match self.actions.get(mapping.source()) {
             None | Some((DuplicateAction::Stop, _)) => message,
-            // INSERT IGNORE cannot distinguish the same key from one that is equal only in the target.
+            // INSERT IGNORE cannot distinguish the same key from one that is equal only in the
+            // target.
             Some((DuplicateAction::Ignore, _)) if mapping.may_merge_keys() => message,
             Some((DuplicateAction::Ignore, _)) => return Ok(Verb::InsertIgnore),
             Some((DuplicateAction::Replace, _)) => return Ok(Verb::Replace),
-            Some((DuplicateAction::ReplaceUnlessShared, target)) => match self.shared_key(copy, chunk, target).await? {
-                // The target's refusal may be about another row, which is only outdated.
-                Some((shard, columns)) => format!(": {shard} has the same value in the key ({columns})"),
-                None => return Ok(Verb::Replace),
-            },
+            Some((DuplicateAction::ReplaceUnlessShared, target)) => {
+                match self.shared_key(copy, chunk, target).await? {
+                    // The target's refusal may be about another row, which is only outdated.
+                    Some((shard, columns)) => {
+                        format!(": {shard} has the same value in the key ({columns})")
+                    }
+                    None => return Ok(Verb::Replace),
+                }
+            }
         };
-        Err(Error::Collision { table: mapping.source().clone(), target: mapping.target().clone(), message })
+        Err(Error::Collision {
+            table: mapping.source().clone(),
+            target: mapping.target().clone(),
+            message,
+        })
     }
 
     /// Another shard that has a key of the chunk, and the key's columns.
-    /// Each query sees both shards at one time, so a key that only moves between them is never found.
+    /// Each query sees both shards at one time, so a key that only moves between them is never
+    /// found.
     async fn shared_key(
         &self,
         copy: &Copy,
         chunk: &Chunk,
         target: &Table,
     ) -> Result<Option<(&TableName, String)>, Error> {
-        let Some(shards) = self.shards.get(copy.mapping().target()).filter(|all| all.len() > 1) else {
+        let Some(shards) = self.shards.get(copy.mapping().target()).filter(|all| all.len() > 1)
+        else {
             return Ok(None);
         };
-        let Some(own) = shards.iter().find(|shard| shard.name == *copy.mapping().source()) else { return Ok(None) };
+        let Some(own) = shards.iter().find(|shard| shard.name == *copy.mapping().source()) else {
+            return Ok(None);
+        };
         let mut conn = self.source.connect().await?;
         let mut found = None;
         'shards: for other in shards.iter().filter(|other| other.name != own.name) {

@@ -36,10 +36,14 @@ pub(super) enum Next<'a> {
 
 impl Jobs {
     pub(crate) fn new(jobs: VecDeque<ChunkJob>) -> Self {
-        Self { queue: Mutex::new(Queue { jobs, last: None, is_splitting: false }), expiry: CancellationToken::new() }
+        Self {
+            queue: Mutex::new(Queue { jobs, last: None, is_splitting: false }),
+            expiry: CancellationToken::new(),
+        }
     }
 
-    /// Ends the round after at least one batch. Tables that need one view are finished first if they are begun.
+    /// Ends the round after at least one batch. Tables that need one view are finished first if
+    /// they are begun.
     pub(crate) fn expire(&self) {
         self.expiry.cancel();
     }
@@ -60,8 +64,12 @@ impl Jobs {
         while let Some(job) = jobs.pop_front() {
             let name = &job.row.table;
             let table = &round.tables[&job.row.table];
-            let awaited = Vec::from_iter(table.prerequisites.iter().filter(|it| !round.ledger.lock().is_done(it)));
-            let is_begun = |last: &TableName| table.one_view.is_some() && table.one_view == round.tables[last].one_view;
+            let awaited = Vec::from_iter(
+                table.prerequisites.iter().filter(|it| !round.ledger.lock().is_done(it)),
+            );
+            let is_begun = |last: &TableName| {
+                table.one_view.is_some() && table.one_view == round.tables[last].one_view
+            };
             let is_late = self.is_expired() && !last.as_ref().is_none_or(is_begun);
             if is_late || !round.can_copy(name) {
                 continue;
@@ -71,7 +79,10 @@ impl Jobs {
                 return Next::Wait;
             }
             *last = Some(name.clone());
-            let split = table.split.as_ref().filter(|split| split.is_due(&job, &round.cell.throttle().copy));
+            let split = table
+                .split
+                .as_ref()
+                .filter(|split| split.is_due(&job, &round.cell.throttle().copy));
             *is_splitting = split.is_some();
             return match split {
                 Some(split) => Next::Split(Box::new(job), table, split),
@@ -100,8 +111,14 @@ impl CopyRound {
 
     /// Whether the view can be read for the table, and for each of its unfinished prerequisites.
     fn can_copy(&self, name: &TableName) -> bool {
-        let is_readable = |name: &TableName| self.tables.contains_key(name) && !self.changed.lock().contains(name);
+        let is_readable = |name: &TableName| {
+            self.tables.contains_key(name) && !self.changed.lock().contains(name)
+        };
         let is_done = |name: &TableName| self.ledger.lock().is_done(name);
-        is_readable(name) && self.tables[name].prerequisites.iter().all(|other| is_done(other) || is_readable(other))
+        is_readable(name)
+            && self.tables[name]
+                .prerequisites
+                .iter()
+                .all(|other| is_done(other) || is_readable(other))
     }
 }

@@ -1,6 +1,7 @@
 //! Cuts the next chunk off a large range of keys when a pair is about to copy it (ADR 103).
 //!
-//! The cut is stored before either part is copied. It changes no covered range, so a crash at any point is harmless.
+//! The cut is stored before either part is copied. It changes no covered range, so a crash at any
+//! point is harmless.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,8 @@ impl LazySplit {
         is_unscanned && self.splitter.should_split(&job.chunk, limiter)
     }
 
-    /// Shortens `job` to one chunk, and returns the rest if there is any. After an error, `job` must not be copied.
+    /// Shortens `job` to one chunk, and returns the rest if there is any. After an error, `job`
+    /// must not be copied.
     pub(super) async fn cut(
         &self,
         round: &CopyRound,
@@ -51,7 +53,10 @@ impl LazySplit {
     ) -> Result<Option<ChunkJob>, PairEnd> {
         let find = async {
             let mut reader = readers.lend().await.ok_or(PairEnd::Done)?;
-            let found = self.splitter.first_bound(&mut reader.conn, &job.chunk, &round.cell.throttle().copy).await;
+            let found = self
+                .splitter
+                .first_bound(&mut reader.conn, &job.chunk, &round.cell.throttle().copy)
+                .await;
             let bound = found.map_err(|error| PairEnd::ReaderLost(Error::Read(error)))?;
             reader.give_back();
             Ok::<_, PairEnd>(bound)
@@ -62,7 +67,9 @@ impl LazySplit {
             found = find => found,
         };
         let Some(bound) = found? else { return Ok(None) };
-        if let Some(regions) = round.tables.get(&job.row.table).and_then(|table| table.regions.as_ref()) {
+        if let Some(regions) =
+            round.tables.get(&job.row.table).and_then(|table| table.regions.as_ref())
+        {
             let statements = regions.statements(std::slice::from_ref(&bound));
             target::regions::split(&round.target, &job.row.table, statements).await;
         }

@@ -1,7 +1,8 @@
 //! Lends the source connections of a round's view to its pairs, for one SELECT at a time (ADR 105).
 //!
-//! A connection is lent again only if its borrower returns it. One that is dropped instead may be in the middle of a
-//! query, and would give the next borrower that query's rows. The view is closed when the last pair drops the pool.
+//! A connection is lent again only if its borrower returns it. One that is dropped instead may be
+//! in the middle of a query, and would give the next borrower that query's rows. The view is closed
+//! when the last pair drops the pool.
 
 use mysql_async::Conn;
 use parking_lot::Mutex;
@@ -68,8 +69,9 @@ impl Lease<'_> {
         loan.readers.idle.add_permits(1);
     }
 
-    /// Closes a connection that has unread rows, which also releases its metadata lock. The last connection stays,
-    /// because a table that needs one view may wait for it. Its next query discards these rows.
+    /// Closes a connection that has unread rows, which also releases its metadata lock. The last
+    /// connection stays, because a table that needs one view may wait for it. Its next query
+    /// discards these rows.
     pub(super) fn abandon(mut self) {
         let readers = self.loan.readers;
         let is_last = {

@@ -1,5 +1,5 @@
-//! Copies chunks whose rows come from a dump instead of the source. Such a chunk is a segment of a file, and resumes by
-//! skipping the rows that its checkpoint counts.
+//! Copies chunks whose rows come from a dump instead of the source. Such a chunk is a segment of a
+//! file, and resumes by skipping the rows that its checkpoint counts.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -15,7 +15,10 @@ use tokio::{
     task::coop::consume_budget,
 };
 
-use super::{ChunkBatch, CopyRound, Error, OpenBatch, PairEnd, QUEUE, ReadEnd, SmallChunks, TableCopy, transfer};
+use super::{
+    ChunkBatch, CopyRound, Error, OpenBatch, PairEnd, QUEUE, ReadEnd, SmallChunks, TableCopy,
+    transfer,
+};
 
 /// The segments that are left, in the order of their files and offsets.
 pub(in super::super) struct SegmentQueue {
@@ -23,7 +26,8 @@ pub(in super::super) struct SegmentQueue {
     jobs: Mutex<VecDeque<SegmentJob>>,
 }
 
-/// Each job hands the open file on to the next. So a compressed file is read once, and still feeds all writers.
+/// Each job hands the open file on to the next. So a compressed file is read once, and still feeds
+/// all writers.
 struct SegmentJob {
     row: ChunkRow,
     segment: Segment,
@@ -49,7 +53,8 @@ impl SegmentQueue {
         Self { storage, jobs: Mutex::new(jobs) }
     }
 
-    /// Loads segments through one writer until there is none left, or until something ends the round.
+    /// Loads segments through one writer until there is none left, or until something ends the
+    /// round.
     pub(in super::super) async fn load(
         self: Arc<Self>,
         round: Arc<CopyRound>,
@@ -65,14 +70,22 @@ impl SegmentQueue {
             if round.stop.is_requested() {
                 break PairEnd::Drained;
             }
-            let Some(job) = self.jobs.lock().pop_front() else { break small.finish(&mut writer).await };
+            let Some(job) = self.jobs.lock().pop_front() else {
+                break small.finish(&mut writer).await;
+            };
             let Some((name, table)) = round.tables.get_key_value(&job.row.table) else { continue };
             let (tx, rx) = mpsc::channel(QUEUE);
             let chunk = ChunkJob { row: job.row.clone(), chunk: Chunk::ALL, split_from: None };
-            let read = async { self.read(&round, table, job, tx).await.unwrap_or_else(ReadEnd::Failed) };
+            let read =
+                async { self.read(&round, table, job, tx).await.unwrap_or_else(ReadEnd::Failed) };
             let read = round.cell.copy_activity().converting(Box::pin(read));
-            if let Some(end) =
-                transfer(&round, name, read, Box::pin(small.write(chunk, &table.copy, &mut writer, rx))).await
+            if let Some(end) = transfer(
+                &round,
+                name,
+                read,
+                Box::pin(small.write(chunk, &table.copy, &mut writer, rx)),
+            )
+            .await
             {
                 break end;
             }
@@ -116,10 +129,12 @@ async fn send_rows(
         // The direct copy selects the key a second time, for its checkpoint.
         values.resize(table.copy.select_list().1, None);
         let before = open.n_bytes;
-        open.add(&values, table, round.statement_bytes).map_err(|it| Error::of_row(&chunk.table, chunk.chunk, it))?;
+        open.add(&values, table, round.statement_bytes)
+            .map_err(|it| Error::of_row(&chunk.table, chunk.chunk, it))?;
         let row_bytes = (open.n_bytes - before) as u64;
         pacer.admit(1, row_bytes).await;
-        let is_due = limiter.is_limited() && limiter.batch_rows(row_bytes).is_some_and(|n| open.n_rows as u64 >= n);
+        let is_due = limiter.is_limited()
+            && limiter.batch_rows(row_bytes).is_some_and(|n| open.n_rows as u64 >= n);
         if (is_due || open.is_full(round.n_shrinks))
             && tx.send(std::mem::take(&mut open).finish(None, false)).await.is_err()
         {

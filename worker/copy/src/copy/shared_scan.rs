@@ -1,9 +1,10 @@
-//! Copies a table without a key in parallel: one source connection scans it, and several appliers write its batches
-//! (ADR 54).
+//! Copies a table without a key in parallel: one source connection scans it, and several appliers
+//! write its batches (ADR 54).
 //!
-//! The plan has one unbounded chunk, a share, for each applier. A share counts the rows that its applier has committed.
-//! It is done only when the scan is complete and its own batches are committed, so the table is done exactly when all
-//! shares are. Anything less is copied again from the start.
+//! The plan has one unbounded chunk, a share, for each applier. A share counts the rows that its
+//! applier has committed. It is done only when the scan is complete and its own batches are
+//! committed, so the table is done exactly when all shares are. Anything less is copied again from
+//! the start.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -35,7 +36,8 @@ impl SharedScans {
         Self(jobs.iter().filter(|job| is_extra_share(&job.row)).map(scan).collect())
     }
 
-    /// Sends the batches of a chunk of `table` to `tx`. `read` queries the source; it runs once for all shares.
+    /// Sends the batches of a chunk of `table` to `tx`. `read` queries the source; it runs once for
+    /// all shares.
     pub(super) async fn read<F: Future<Output = ReadEnd>>(
         &self,
         table: &TableName,

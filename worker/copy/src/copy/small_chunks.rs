@@ -1,8 +1,9 @@
-//! Commits many small chunks in one fenced transaction, so that a table does not cost round trips and a log flush of its
-//! own (ADR 55).
+//! Commits many small chunks in one fenced transaction, so that a table does not cost round trips
+//! and a log flush of its own (ADR 55).
 //!
-//! Each chunk's checkpoint still commits with its rows. Chunks that are held when the pair stops remain planned. If the
-//! target refuses the transaction, its chunks are written one by one, which handles duplicates and names the table.
+//! Each chunk's checkpoint still commits with its rows. Chunks that are held when the pair stops
+//! remain planned. If the target refuses the transaction, its chunks are written one by one, which
+//! handles duplicates and names the table.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use tokio::{
 
 use super::{Activity, ChunkBatch, CopyRound, PairEnd, WriteEnd, write_chunk};
 
-/// With fewer tables there is little to gain, and a lock on one target table should not delay the others.
+/// With fewer tables there is little to gain, and a lock on one target table should not delay the
+/// others.
 const MIN_TABLES: usize = 20;
 const MAX_CHUNKS: usize = 200;
 /// The size of the INSERT statements at which a transaction is worth its own commit.
@@ -43,11 +45,14 @@ impl<'a> SmallChunks<'a> {
         Self { round, pair, held: Vec::new(), due_at: Instant::now(), in_progress: None }
     }
 
-    /// Precedes each chunk. If the pair is above the write limit, it commits what it holds, and waits until the limit
-    /// rises or the round is ending. Returns `None` if the pair can continue.
+    /// Precedes each chunk. If the pair is above the write limit, it commits what it holds, and
+    /// waits until the limit rises or the round is ending. Returns `None` if the pair can continue.
     pub(super) async fn wait_until_admitted(&mut self, writer: &mut Writer) -> Option<PairEnd> {
         let round = self.round;
-        if !round.write_limit.admits(self.pair) && !round.ending.is_cancelled() && !round.jobs.is_expired() {
+        if !round.write_limit.admits(self.pair)
+            && !round.ending.is_cancelled()
+            && !round.jobs.is_expired()
+        {
             match self.finish(writer).await {
                 PairEnd::Done => self.in_progress = None,
                 end => return Some(end),
@@ -79,14 +84,17 @@ impl<'a> SmallChunks<'a> {
             self.due_at = Instant::now() + MAX_WAIT;
         }
         let may_share = self.round.tables.len() >= MIN_TABLES && self.round.n_shrinks == 0;
-        let first = if may_share { timeout_at(self.due_at, rx.recv()).await.ok().flatten() } else { None };
+        let first =
+            if may_share { timeout_at(self.due_at, rx.recv()).await.ok().flatten() } else { None };
         match first {
             Some(batch) if batch.is_last && batch.n_bytes < FULL_BYTES => {
                 self.held.push((job, copy, batch));
                 if self.is_due() { self.commit(writer).await } else { WriteEnd::Complete }
             }
             first => match self.commit(writer).await {
-                WriteEnd::Complete => Box::pin(write_chunk(self.round, self.pair, job, copy, writer, first, rx)).await,
+                WriteEnd::Complete => {
+                    Box::pin(write_chunk(self.round, self.pair, job, copy, writer, first, rx)).await
+                }
                 end => end,
             },
         }
@@ -140,7 +148,16 @@ impl<'a> SmallChunks<'a> {
     async fn commit_singly(&mut self, writer: &mut Writer) -> WriteEnd {
         for (job, copy, batch) in std::mem::take(&mut self.held) {
             let (_, no_more) = mpsc::channel(1);
-            let end = Box::pin(write_chunk(self.round, self.pair, job, copy, writer, Some(batch), no_more)).await;
+            let end = Box::pin(write_chunk(
+                self.round,
+                self.pair,
+                job,
+                copy,
+                writer,
+                Some(batch),
+                no_more,
+            ))
+            .await;
             if !matches!(end, WriteEnd::Complete) {
                 return end;
             }

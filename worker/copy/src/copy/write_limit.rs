@@ -1,7 +1,9 @@
-//! Limits how many pairs write at the same time, and lets the appliers' controller choose that number (ADR 105).
+//! Limits how many pairs write at the same time, and lets the appliers' controller choose that
+//! number (ADR 105).
 //!
-//! The limit applies twice. A pair above it begins no chunk, so it needs neither memory nor a connection. And each
-//! transaction waits for a [`Turn`], so that a lower limit takes effect before the chunks in progress end.
+//! The limit applies twice. A pair above it begins no chunk, so it needs neither memory nor a
+//! connection. And each transaction waits for a [`Turn`], so that a lower limit takes effect before
+//! the chunks in progress end.
 
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
@@ -29,7 +31,8 @@ pub(crate) struct WriteLimit {
 #[derive(Debug)]
 struct State {
     concurrency: Concurrency,
-    /// The permits of `turns`, free or not. After the limit has fallen, each turn that ends removes one.
+    /// The permits of `turns`, free or not. After the limit has fallen, each turn that ends removes
+    /// one.
     n_permits: usize,
     n_running: usize,
     /// The pairs that have committed a transaction.
@@ -38,11 +41,12 @@ struct State {
 }
 
 impl State {
-    /// A pair's first transaction includes its login, during which the old pairs work alone. If the controller measured
-    /// that, it would reject every higher limit against a slow target.
+    /// A pair's first transaction includes its login, during which the old pairs work alone. If the
+    /// controller measured that, it would reject every higher limit against a slow target.
     fn is_measurable(&self, pair: u16) -> bool {
         self.warm.contains(&pair)
-            && (self.warm.len() >= self.concurrency.limit() || self.changed_at.elapsed() >= WARM_UP_LIMIT)
+            && (self.warm.len() >= self.concurrency.limit()
+                || self.changed_at.elapsed() >= WARM_UP_LIMIT)
     }
 }
 
@@ -57,7 +61,13 @@ impl WriteLimit {
     pub(crate) fn new(range: RangeInclusive<usize>) -> Self {
         let concurrency = Concurrency::new(range);
         let n_permits = concurrency.limit();
-        let state = State { concurrency, n_permits, n_running: 0, warm: BTreeSet::new(), changed_at: Instant::now() };
+        let state = State {
+            concurrency,
+            n_permits,
+            n_running: 0,
+            warm: BTreeSet::new(),
+            changed_at: Instant::now(),
+        };
         Self {
             state: Mutex::new(state),
             turns: Semaphore::new(n_permits),
@@ -126,8 +136,8 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// A few more pairs than turns. Otherwise a pair that is between two chunks would leave a turn unused, and the
-/// controller raises only a limit that is reached.
+/// A few more pairs than turns. Otherwise a pair that is between two chunks would leave a turn
+/// unused, and the controller raises only a limit that is reached.
 fn n_pairs(limit: usize) -> usize {
     limit + limit / 8
 }
@@ -138,11 +148,14 @@ mod tests {
 
     use super::*;
 
-    /// Takes every free turn, and commits them all after `latency` for each `capacity` of them. Returns their number.
+    /// Takes every free turn, and commits them all after `latency` for each `capacity` of them.
+    /// Returns their number.
     fn run_window(limit: &WriteLimit, latency: Duration, capacity: u32) -> usize {
         let turns = Vec::from_iter((0..).map_while(|pair| limit.turn(pair).now_or_never()));
         let n_turns = turns.len();
-        let end = UnixMillis(limit.now().0 + (latency * (n_turns as u32).div_ceil(capacity)).as_millis() as i64);
+        let end = UnixMillis(
+            limit.now().0 + (latency * (n_turns as u32).div_ceil(capacity)).as_millis() as i64,
+        );
         for turn in &turns {
             limit.state.lock().concurrency.on_committed(end, turn.pair, 1000, n_turns);
         }

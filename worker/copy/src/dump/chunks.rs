@@ -1,6 +1,13 @@
-//! Reads the chunks of a dump on several connections and stages their files. Each connection holds one file in memory.
+//! Reads the chunks of a dump on several connections and stages their files. Each connection holds
+//! one file in memory.
 
-use std::{collections::{BTreeMap, VecDeque}, sync::{Arc, atomic::{AtomicU64, Ordering::Relaxed}}};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
 use dm_config::task::FileOptions;
 use dm_copy_plan::{
@@ -43,7 +50,8 @@ struct QueuedTable {
     source: SourceTable,
     dump: TableDump,
     splitter: Option<Splitter>,
-    /// The ranges that no reader has taken, each with its number. A reader holds the lock while it cuts the first one.
+    /// The ranges that no reader has taken, each with its number. A reader holds the lock while it
+    /// cuts the first one.
     ranges: tokio::sync::Mutex<VecDeque<(usize, Chunk)>>,
     progress: Progress,
 }
@@ -58,8 +66,8 @@ struct Progress {
 }
 
 impl ChunkQueue {
-    /// Plans the tables like the direct copy. Small tables come first, which shortens the time in which DDL on any of them
-    /// would restart the dump.
+    /// Plans the tables like the direct copy. Small tables come first, which shortens the time in
+    /// which DDL on any of them would restart the dump.
     pub(super) async fn plan(
         reader: &mut Conn,
         sources: Vec<SourceTable>,
@@ -69,11 +77,15 @@ impl ChunkQueue {
     ) -> Result<Self, Error> {
         let mut tables = Vec::new();
         for table in sources {
-            let chunks = source::split(reader, &table.entry.name, &table.table_def, &table.entry, options).await?;
+            let chunks =
+                source::split(reader, &table.entry.name, &table.table_def, &table.entry, options)
+                    .await?;
             read_view::release(reader).await.map_err(Error::Read)?;
             let dump = TableDump::new(table.entry.name.clone(), table.table_def.clone());
-            let splitter = Splitter::new(&table.entry.name, &table.table_def, &table.entry, options);
-            let progress = Progress { n_chunks: AtomicU64::new(chunks.len() as u64), ..Progress::default() };
+            let splitter =
+                Splitter::new(&table.entry.name, &table.table_def, &table.entry, options);
+            let progress =
+                Progress { n_chunks: AtomicU64::new(chunks.len() as u64), ..Progress::default() };
             let ranges = tokio::sync::Mutex::new(chunks.into_iter().enumerate().collect());
             tables.push(QueuedTable { source: table, dump, splitter, ranges, progress });
         }
@@ -82,20 +94,35 @@ impl ChunkQueue {
             let table: &QueuedTable = &tables[*table_idx];
             (table.splitter.is_some(), table.progress.n_chunks.load(Relaxed))
         });
-        Ok(Self { attempt, files, filter: options.filter.clone(), tables, order, manifest: Mutex::default() })
+        Ok(Self {
+            attempt,
+            files,
+            filter: options.filter.clone(),
+            tables,
+            order,
+            manifest: Mutex::default(),
+        })
     }
 
     /// Dumps chunks until none is left.
-    pub(super) async fn work(self: Arc<Self>, mut reader: Conn, cell: StatusCell) -> Result<(), Error> {
+    pub(super) async fn work(
+        self: Arc<Self>,
+        mut reader: Conn,
+        cell: StatusCell,
+    ) -> Result<(), Error> {
         let limiter = &cell.throttle().copy;
         for table_idx in &self.order {
             let table = &self.tables[*table_idx];
-            while let Some((chunk_idx, chunk)) = Box::pin(table.next_chunk(&mut reader, limiter)).await? {
+            while let Some((chunk_idx, chunk)) =
+                Box::pin(table.next_chunk(&mut reader, limiter)).await?
+            {
                 if chunk_idx == 0 {
-                    self.store(File::table(&table.source.entry.name, &table.source.create_sql)).await?;
+                    self.store(File::table(&table.source.entry.name, &table.source.create_sql))
+                        .await?;
                 }
                 let pages = Pages::new(&table.dump, &chunk, self.filter.as_ref(), limiter);
-                let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
+                let n_rows =
+                    Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
                 table.progress.n_rows_done.fetch_add(n_rows, Relaxed);
                 table.progress.n_chunks_done.fetch_add(1, Relaxed);
             }
@@ -180,13 +207,19 @@ impl ChunkQueue {
 }
 
 impl QueuedTable {
-    /// Takes the next chunk and its number. A table with a splitter has at most one range, whose beginning is cut off.
-    async fn next_chunk(&self, reader: &mut Conn, limiter: &Limiter) -> Result<Option<(usize, Chunk)>, Error> {
+    /// Takes the next chunk and its number. A table with a splitter has at most one range, whose
+    /// beginning is cut off.
+    async fn next_chunk(
+        &self,
+        reader: &mut Conn,
+        limiter: &Limiter,
+    ) -> Result<Option<(usize, Chunk)>, Error> {
         let mut ranges = self.ranges.lock().await;
         let Some((chunk_idx, mut chunk)) = ranges.pop_front() else { return Ok(None) };
         if let Some(splitter) = &self.splitter
             && splitter.should_split(&chunk, limiter)
-            && let Some(bound) = splitter.first_bound(reader, &chunk, limiter).await.map_err(Error::Read)?
+            && let Some(bound) =
+                splitter.first_bound(reader, &chunk, limiter).await.map_err(Error::Read)?
         {
             let upper = chunk.upper.replace(bound.clone());
             ranges.push_front((chunk_idx + 1, Chunk { lower: Some(bound), upper }));

@@ -1,6 +1,7 @@
 //! The databases and tables of a dump, as they are at the snapshot position.
 //!
-//! Definitions are not part of a snapshot. They are read before and after it is opened, and again after each chunk.
+//! Definitions are not part of a snapshot. They are read before and after it is opened, and again
+//! after each chunk.
 
 use std::sync::Arc;
 
@@ -47,16 +48,20 @@ impl Snapshot {
         n_readers: usize,
         consistency: SnapshotConsistency,
     ) -> Result<Self, Error> {
-        let source = Source::connect(&resolved.config, &context.cluster_id, context.cell.relay().clone()).await?;
+        let source =
+            Source::connect(&resolved.config, &context.cluster_id, context.cell.relay().clone())
+                .await?;
         let mut conn = source.rows.connect().await?;
         if source.facts.log_bin {
-            read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?).await?;
+            read_view::prepared_xa::wait_for_decisions(&mut source.connector.connect().await?)
+                .await?;
         }
         let create_times = Arc::new(CreateTimes::new(&source));
         for _ in 0..TRIES {
             let before = read_tables(&mut conn, resolved, &create_times).await?;
             let databases = read_databases(&mut conn, resolved, &before).await?;
-            let names: Vec<TableName> = before.iter().map(|table| table.entry.name.clone()).collect();
+            let names: Vec<TableName> =
+                before.iter().map(|table| table.entry.name.clone()).collect();
             let view = view::open(&source, &context.cell, n_readers, consistency, &names).await?;
             let tables = read_tables(&mut conn, resolved, &create_times).await?;
             if before.len() == tables.len()
@@ -73,11 +78,14 @@ impl Snapshot {
 }
 
 impl SourceTable {
-    /// Checks that the table is unchanged while `reader` still holds its metadata lock, then releases the lock.
+    /// Checks that the table is unchanged while `reader` still holds its metadata lock, then
+    /// releases the lock.
     pub(super) async fn release(&self, reader: &mut Conn) -> Result<(), Error> {
         let name = &self.entry.name;
         if Box::pin(self.create_times.is_same(reader, name, &self.identity)).await?
-            && source::table_def(reader, name).await?.is_some_and(|(_, def)| same_rows(&def, &self.complete_def))
+            && source::table_def(reader, name)
+                .await?
+                .is_some_and(|(_, def)| same_rows(&def, &self.complete_def))
         {
             read_view::release(reader).await.map_err(Error::Read)
         } else {

@@ -1,10 +1,13 @@
-//! Discards an unfinished load of the original DM, if `start-task` has recorded that (`Handover::Load`).
+//! Discards an unfinished load of the original DM, if `start-task` has recorded that
+//! (`Handover::Load`).
 //!
-//! The target tables are truncated first, and the original DM's record of its load is deleted last: while that record
-//! exists, no copy starts on top of their rows. After a crash, the next worker repeats both steps.
+//! The target tables are truncated first, and the original DM's record of its load is deleted last:
+//! while that record exists, no copy starts on top of their rows. After a crash, the next worker
+//! repeats both steps.
 //!
-//! The *original DM* is the Go implementation from which this tool takes a task over; a *load* is its import of a full
-//! dump. The *handover* is a record in the target that lists the tables to empty.
+//! The *original DM* is the Go implementation from which this tool takes a task over; a *load* is
+//! its import of a full dump. The *handover* is a record in the target that lists the tables to
+//! empty.
 
 use std::collections::BTreeSet;
 
@@ -31,8 +34,11 @@ impl Round<'_> {
         let target = &self.ownership.target;
         let Some(handover) = task_fact::handover(conn, target).await? else { return Ok(()) };
         let Handover::Load { emptied } = &handover else { return Ok(()) };
-        // If the original DM's checkpoint no longer matches the handover, that DM has continued to run the task.
-        if self.ownership.config.mode.has_sync() && !handover.fits(tables::read_global(conn, target).await?.as_ref()) {
+        // If the original DM's checkpoint no longer matches the handover, that DM has continued to
+        // run the task.
+        if self.ownership.config.mode.has_sync()
+            && !handover.fits(tables::read_global(conn, target).await?.as_ref())
+        {
             return Err(Failure::new(Report::of(&ImportRefusal::DmRuns, Retry::Never)).into());
         }
         let mut last = tables::removal(conn, target).await?;
@@ -44,7 +50,11 @@ impl Round<'_> {
     }
 }
 
-async fn discard(writer: &mut Writer, tables: &BTreeSet<TableName>, last: &[SqlWrite]) -> Result<(), WriteRefusal> {
+async fn discard(
+    writer: &mut Writer,
+    tables: &BTreeSet<TableName>,
+    last: &[SqlWrite],
+) -> Result<(), WriteRefusal> {
     for table in tables {
         warn!(%table, "emptying a table into which DM has loaded");
         writer.truncate(table).await?;

@@ -1,4 +1,5 @@
-//! Decides whether `task-mode: full` copies in rounds. It does if replication yields the same rows as one read view.
+//! Decides whether `task-mode: full` copies in rounds. It does if replication yields the same rows
+//! as one read view.
 
 use dm_config::task::OnRefused;
 use dm_copy_plan::position::SnapshotPosition;
@@ -9,30 +10,46 @@ use dm_subtask::{end::EarlyEnd, ownership::Ownership};
 use crate::Round;
 
 impl Round<'_> {
-    /// Why the task keeps one view. Replication would begin at `start`, which is empty before the first row.
-    pub(crate) async fn reason_for_one_view(&self, start: &SnapshotPosition) -> Result<Option<&'static str>, EarlyEnd> {
+    /// Why the task keeps one view. Replication would begin at `start`, which is empty before the
+    /// first row.
+    pub(crate) async fn reason_for_one_view(
+        &self,
+        start: &SnapshotPosition,
+    ) -> Result<Option<&'static str>, EarlyEnd> {
         let Ownership { config, source, takeover, .. } = self.ownership;
         let ledger = self.ledger().clone();
         let facts = &source.facts;
         if !check::full_row_logging(facts).is_empty() {
             return Ok(Some("the source has no binlog with full row images"));
         }
-        if self.options.filter.is_some() || !config.filters.is_empty() || !config.expression_filters.is_empty() {
-            return Ok(Some("`where` and filters make the copy and replication select different rows"));
+        if self.options.filter.is_some()
+            || !config.filters.is_empty()
+            || !config.expression_filters.is_empty()
+        {
+            return Ok(Some(
+                "`where` and filters make the copy and replication select different rows",
+            ));
         }
-        if config.enable_relay || [config.on_refused_row, config.on_refused_ddl].contains(&OnRefused::Suspend) {
+        if config.enable_relay
+            || [config.on_refused_row, config.on_refused_ddl].contains(&OnRefused::Suspend)
+        {
             return Ok(Some("the relay log and suspended tables need `task-mode: all`"));
         }
-        if config.is_sharded() || self.list(&mut source.rows.connect().await?).await?.values().any(|it| !it.is_alone) {
+        if config.is_sharded()
+            || self.list(&mut source.rows.connect().await?).await?.values().any(|it| !it.is_alone)
+        {
             return Ok(Some("tables may be merged"));
         }
-        // The source's binlog may have been enabled since. It would serve an empty file name from its first file.
+        // The source's binlog may have been enabled since. It would serve an empty file name from
+        // its first file.
         if ledger.has_copied_rows() && start.location.is_empty() {
             return Ok(Some("rows were copied while the source had no binlog"));
         }
         let is_newer = |row: &dm_fence::ChunkRow| {
-            let read_at =
-                row.snapshot.clone().map(|location| SnapshotPosition { server: row.server.clone(), location });
+            let read_at = row
+                .snapshot
+                .clone()
+                .map(|location| SnapshotPosition { server: row.server.clone(), location });
             read_at.is_some_and(|it| !it.is_reached(&start.server, &start.location))
         };
         let has_newer_rows = ledger.tables().any(|table| ledger.chunks(table).any(is_newer));
@@ -40,11 +57,17 @@ impl Round<'_> {
             return Ok(Some("rows were copied without replication, or from another server"));
         }
         let read = async {
-            let from = if ledger.has_copied_rows() { start.location.clone() } else { source.end_of_log().await? };
+            let from = if ledger.has_copied_rows() {
+                start.location.clone()
+            } else {
+                source.end_of_log().await?
+            };
             start_time::first_time(source, &from.position.file).await
         };
         match Box::pin(read).await {
-            Err(error) if error.retry == Retry::Backoff && !takeover.taken.resume.location.is_empty() => {
+            Err(error)
+                if error.retry == Retry::Backoff && !takeover.taken.resume.location.is_empty() =>
+            {
                 Err(error.into())
             }
             read => Ok(read.err().map(|_| "the binlog is purged, or the account cannot read it")),

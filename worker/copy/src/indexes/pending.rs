@@ -1,9 +1,13 @@
-//! The target tables whose secondary indexes are deferred, and the fenced statements that drop and build them.
+//! The target tables whose secondary indexes are deferred, and the fenced statements that drop and
+//! build them.
 //!
-//! Every step starts from the table's current definition, so it can be repeated after a crash at any point. An ALTER
-//! that an earlier owner sent keeps running, and is waited for.
+//! Every step starts from the table's current definition, so it can be repeated after a crash at
+//! any point. An ALTER that an earlier owner sent keeps running, and is waited for.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_copy_plan::secondary_indexes::{AddIndexes, SecondaryIndexes};
 use dm_ddl::table::Table;
@@ -12,7 +16,8 @@ use dm_insight::explain::IndexBuild;
 use dm_model::{BinlogPosition, TableName};
 use dm_mysql::{Purpose, schema};
 use dm_store::fence::{
-    DdlPiece, DdlSettings, FenceTarget, RunningDdl, activity::Activity, deferred_index, deferred_index::INTENT_NUMBER,
+    DdlPiece, DdlSettings, FenceTarget, RunningDdl, activity::Activity, deferred_index,
+    deferred_index::INTENT_NUMBER,
 };
 use dm_subtask::{
     end::EarlyEnd,
@@ -28,9 +33,10 @@ use tracing::{info, warn};
 
 use crate::error::Error;
 
-/// MySQL's default of 1 MiB, shared by all threads and indexes of an ALTER, costs several merge passes.
-/// 8 MiB saved a seventh of the target's CPU time, and 64 MiB saved less.
-const SORT_BUFFER: (&str, &str) = ("innodb_ddl_buffer_size", "GREATEST(@@innodb_ddl_buffer_size, 8 << 20)");
+/// MySQL's default of 1 MiB, shared by all threads and indexes of an ALTER, costs several merge
+/// passes. 8 MiB saved a seventh of the target's CPU time, and 64 MiB saved less.
+const SORT_BUFFER: (&str, &str) =
+    ("innodb_ddl_buffer_size", "GREATEST(@@innodb_ddl_buffer_size, 8 << 20)");
 /// Makes the server refuse to drop an index that another table's foreign key refers to.
 const CHECK_FOREIGN_KEYS: (&str, &str) = ("foreign_key_checks", "1");
 
@@ -94,10 +100,16 @@ impl PendingIndexes {
 
     /// The target tables that lack indexes.
     pub fn tables(&self) -> BTreeSet<TableName> {
-        self.tables.lock().iter().filter(|(_, it)| it.is_open()).map(|(table, _)| table.clone()).collect()
+        self.tables
+            .lock()
+            .iter()
+            .filter(|(_, it)| it.is_open())
+            .map(|(table, _)| table.clone())
+            .collect()
     }
 
-    /// Builds a table's indexes without waiting for its remaining rows. Returns whether it has them.
+    /// Builds a table's indexes without waiting for its remaining rows. Returns whether it has
+    /// them.
     pub fn build_now(&self, table: &TableName) -> bool {
         self.tables.lock().get_mut(table).is_none_or(|pending| {
             pending.shards.clear();
@@ -113,7 +125,10 @@ impl PendingIndexes {
     /// # Errors
     /// A build has failed.
     pub fn are_built(&self) -> Result<bool, EarlyEnd> {
-        self.failure.lock().take().map_or_else(|| Ok(!self.tables.lock().values().any(PendingTable::is_open)), Err)
+        self.failure
+            .lock()
+            .take()
+            .map_or_else(|| Ok(!self.tables.lock().values().any(PendingTable::is_open)), Err)
     }
 
     pub(super) fn fail(&self, end: EarlyEnd) {
@@ -144,9 +159,11 @@ impl PendingIndexes {
         Ok(())
     }
 
-    /// Makes this subtask responsible for the table's deferred indexes, and returns whether it has any.
+    /// Makes this subtask responsible for the table's deferred indexes, and returns whether it has
+    /// any.
     pub(super) fn claim(&self, table: &TableName, shards: &[TableName]) -> bool {
-        let is_pending = self.tables.lock().get(table).is_some_and(|it| it.state != BuildState::Built);
+        let is_pending =
+            self.tables.lock().get(table).is_some_and(|it| it.state != BuildState::Built);
         if is_pending {
             self.update(table, |it| {
                 it.shards = shards.to_vec();
@@ -166,7 +183,8 @@ impl PendingIndexes {
         table_def
     }
 
-    /// Drops the deferrable indexes of a table that the copy has just created. If the target refuses, they stay.
+    /// Drops the deferrable indexes of a table that the copy has just created. If the target
+    /// refuses, they stay.
     pub(super) async fn defer(
         &self,
         table: &TableName,
@@ -178,30 +196,44 @@ impl PendingIndexes {
         let Some(sql) = complete.drop_sql(table) else { return Ok(()) };
         let record = deferred_index::put(&self.target, table, &create_sql);
         writer.write(&[record]).await.map_err(WriteRefusal::into_early_end)?;
-        self.update(table, |it| (it.shards, it.complete, it.state) = (shards, complete, BuildState::Waiting));
+        self.update(table, |it| {
+            (it.shards, it.complete, it.state) = (shards, complete, BuildState::Waiting)
+        });
         fail_point::pass("indexes-recorded");
         match writer.ddl_piece(&self.piece(table, sql, CHECK_FOREIGN_KEYS), None, &|_| {}).await {
             Ok(()) => info!(%table, "secondary indexes deferred until the rows are copied"),
-            Err(WriteRefusal::Data { number, .. }) => warn!(%table, number, "the table is loaded with its indexes"),
+            Err(WriteRefusal::Data { number, .. }) => {
+                warn!(%table, number, "the table is loaded with its indexes")
+            }
             Err(WriteRefusal::EarlyEnd(end)) => return Err(end),
         }
         Ok(())
     }
 
-    /// Reserves a waiting table whose source tables are all loaded, for [`build`](Self::build). Unless `takes_any`,
-    /// only one for which replication waits.
-    pub(super) fn take(&self, takes_any: bool, is_loaded: impl Fn(&TableName) -> bool) -> Option<TableName> {
+    /// Reserves a waiting table whose source tables are all loaded, for [`build`](Self::build).
+    /// Unless `takes_any`, only one for which replication waits.
+    pub(super) fn take(
+        &self,
+        takes_any: bool,
+        is_loaded: impl Fn(&TableName) -> bool,
+    ) -> Option<TableName> {
         let mut tables = self.tables.lock();
         let is_due = |it: &PendingTable| {
-            (takes_any || it.shards.is_empty() || it.is_exclusive()) && it.shards.iter().all(&is_loaded)
+            (takes_any || it.shards.is_empty() || it.is_exclusive())
+                && it.shards.iter().all(&is_loaded)
         };
-        let (table, pending) = tables.iter_mut().find(|(_, it)| it.state == BuildState::Waiting && is_due(it))?;
+        let (table, pending) =
+            tables.iter_mut().find(|(_, it)| it.state == BuildState::Waiting && is_due(it))?;
         pending.state = BuildState::Building(IndexBuild::default());
         Some(table.clone())
     }
 
     /// Adds the indexes that the table lacks, if it exists, and then deletes its row.
-    pub(super) async fn build(&self, table: &TableName, writer: &mut Writer) -> Result<(), EarlyEnd> {
+    pub(super) async fn build(
+        &self,
+        table: &TableName,
+        writer: &mut Writer,
+    ) -> Result<(), EarlyEnd> {
         let PendingTable { complete, piece, sent, .. } = self.update(table, |it| it.clone());
         if let Some(sent) = &sent {
             match self.missing(table, &complete).await? {
@@ -232,13 +264,18 @@ impl PendingIndexes {
     ) -> Result<bool, EarlyEnd> {
         let AddIndexes { sql, names } = add;
         info!(%table, indexes = names.join(", "), "building secondary indexes");
-        let show = |ddl| self.update(table, |it| it.state = BuildState::Building(progress(&names, ddl)));
+        let show =
+            |ddl| self.update(table, |it| it.state = BuildState::Building(progress(&names, ddl)));
         match writer.ddl_piece(&self.piece(table, sql, SORT_BUFFER), sent, &show).await {
             Ok(()) => Ok(true),
             Err(WriteRefusal::Data { number: ONLINE_LOG_TOO_BIG, .. })
                 if !self.update(table, |it| it.has_overflowed) =>
             {
-                warn!(%table, "innodb_online_alter_log_max_size is too small: replication waits for the next build");
+                warn!(
+                    %table,
+                    "innodb_online_alter_log_max_size is too small: replication waits for \
+                     the next build"
+                );
                 self.update(table, |it| it.has_overflowed = true);
                 Ok(false)
             }
@@ -249,7 +286,11 @@ impl PendingIndexes {
         }
     }
 
-    async fn missing(&self, table: &TableName, complete: &SecondaryIndexes) -> Result<Option<AddIndexes>, Error> {
+    async fn missing(
+        &self,
+        table: &TableName,
+        complete: &SecondaryIndexes,
+    ) -> Result<Option<AddIndexes>, Error> {
         let Some(now) = self.show_create(table).await? else { return Ok(None) };
         Ok(complete.add_to(table, &parse(table, &now)?))
     }
@@ -263,7 +304,12 @@ impl PendingIndexes {
     }
 
     /// A server that does not know the session `variable` runs the statement without it.
-    fn piece(&self, table: &TableName, statement: String, (variable, value): (&str, &str)) -> DdlPiece {
+    fn piece(
+        &self,
+        table: &TableName,
+        statement: String,
+        (variable, value): (&str, &str),
+    ) -> DdlPiece {
         DdlPiece {
             transaction: INTENT_NUMBER,
             piece: self.update(table, |it| it.piece),
@@ -313,14 +359,19 @@ impl PendingIndexes {
 }
 
 fn parse(table: &TableName, create_sql: &str) -> Result<SecondaryIndexes, Error> {
-    SecondaryIndexes::parse(create_sql).map_err(|source| Error::TableDef { table: table.clone(), source })
+    SecondaryIndexes::parse(create_sql)
+        .map_err(|source| Error::TableDef { table: table.clone(), source })
 }
 
 fn progress(names: &[String], ddl: RunningDdl) -> IndexBuild {
-    let mut build = IndexBuild { indexes: names.to_vec(), elapsed: ddl.age, ..IndexBuild::default() };
+    let mut build =
+        IndexBuild { indexes: names.to_vec(), elapsed: ddl.age, ..IndexBuild::default() };
     if let Activity::Statement { state, percent, older } = ddl.activity {
         (build.state, build.percent) = (state, percent);
-        build.blockers = older.iter().map(|it| format!("connection {} ({})", it.connection, it.account)).collect();
+        build.blockers = older
+            .iter()
+            .map(|it| format!("connection {} ({})", it.connection, it.account))
+            .collect();
     }
     build
 }

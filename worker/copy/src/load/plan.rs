@@ -1,7 +1,7 @@
 //! Checks a whole dump, and stores its segments and table definitions as the plan of the load.
 //!
-//! The plan is made again at every start until the first segment has a checkpoint. So it can be stored in several
-//! transactions, and a damaged dump can simply be replaced.
+//! The plan is made again at every start until the first segment has a checkpoint. So it can be
+//! stored in several transactions, and a damaged dump can simply be replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,9 @@ use dm_fence::{ChunkRow, Existence};
 use dm_model::{TableName, dump::Start, quoting::quote_identifier};
 use dm_mysql::Product;
 use dm_original_checkpoint::replay::Replay;
-use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};
+use dm_store::fence::{
+    SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact,
+};
 use dm_subtask::{
     end::{EarlyEnd, UnitEnd},
     ownership::Ownership,
@@ -54,24 +56,42 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
         () = run.stop.requested() => return Err(EarlyEnd::End(UnitEnd::Drained)),
         inspection = check_dump(ownership, n_threads) => inspection?,
     };
-    let start = inspection.start(&ownership.config, ownership.source.flavor).map_err(Error::from)?;
+    let start =
+        inspection.start(&ownership.config, ownership.source.flavor).map_err(Error::from)?;
     let contents = &inspection.contents;
-    ownership.rules.ignored_columns.check_list(&Vec::from_iter(contents.tables.keys()), &[]).map_err(Error::from)?;
+    ownership
+        .rules
+        .ignored_columns
+        .check_list(&Vec::from_iter(contents.tables.keys()), &[])
+        .map_err(Error::from)?;
     for (loss, tables) in contents.losses() {
-        warn!(n_tables = tables.len(), reason = loss.explanation().0, "the dump may differ from the source");
+        warn!(
+            n_tables = tables.len(),
+            reason = loss.explanation().0,
+            "the dump may differ from the source"
+        );
     }
     let segments = segments_by_table(contents);
-    let tables = super::route(run, segments.iter().flat_map(|(name, all)| all.iter().map(move |it| (*name, it))))?;
+    let tables = super::route(
+        run,
+        segments.iter().flat_map(|(name, all)| all.iter().map(move |it| (*name, it))),
+    )?;
     let mut to = run.target_conn().await?;
     run.known = inspect_targets(&mut to, contents, &tables).await?;
     create_databases(&mut to, ownership, contents, &tables).await?;
     create_sequences(&mut to, ownership, contents).await?;
     let _closed = to.disconnect().await;
 
-    let chunks: Vec<ChunkRow> = segments.iter().flat_map(|(name, all)| chunk_rows(name, all)).collect();
+    let chunks: Vec<ChunkRow> =
+        segments.iter().flat_map(|(name, all)| chunk_rows(name, all)).collect();
     let statements = statements(run, contents, &chunks, &start);
     store(run, &statements).await?;
-    info!(n_tables = tables.len(), n_segments = chunks.len(), location = %start.location, "dump checked");
+    info!(
+        n_tables = tables.len(),
+        n_segments = chunks.len(),
+        location = %start.location,
+        "dump checked"
+    );
     dm_subtask::fail_point::pass("plan");
     *run.ledger() = Ledger::new(chunks);
     let server = ownership.source.facts.server_uuid.clone();
@@ -79,8 +99,8 @@ pub(crate) async fn ensure(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
     Ok(())
 }
 
-/// Drops each unfinished table that was created before its column was added to `binary-columns`, and discards its
-/// checkpoints. A table that may have rows of another origin stays.
+/// Drops each unfinished table that was created before its column was added to `binary-columns`,
+/// and discards its checkpoints. A table that may have rows of another origin stays.
 async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd> {
     let ledger = run.ledger().clone();
     let chunks = super::segments(&ledger)?;
@@ -88,7 +108,8 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
     tables.retain(|name, _| !ledger.is_done(name));
     let mut to = run.target_conn().await?;
     let mut writer = run.writer(0)?;
-    let found = target::inspect(&mut to, tables.values().map(|it| &it.target.table).collect()).await?;
+    let found =
+        target::inspect(&mut to, tables.values().map(|it| &it.target.table).collect()).await?;
     for (name, routed) in &tables {
         let there = found.get(&routed.target.table);
         if let Some(known) = run.known.get(name)
@@ -96,7 +117,10 @@ async fn restart_for_binary_columns(run: &mut Round<'_>) -> Result<(), EarlyEnd>
             && run.owns_rows(name, routed, &mut to).await?
             && run.clear(name, routed, &known.table_def, there, &mut writer).await?
         {
-            let own = chunks.iter().filter(|(row, _)| row.table == *name).map(|(_, segment)| segment.clone());
+            let own = chunks
+                .iter()
+                .filter(|(row, _)| row.table == *name)
+                .map(|(_, segment)| segment.clone());
             let rows = chunk_rows(name, &Vec::from_iter(own));
             let statements = chunk::put_all(&run.ownership.target, &rows);
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
@@ -114,7 +138,10 @@ async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Inspectio
     let mut inspection = Inspection::default();
     let report = async {
         loop {
-            show(&ownership.context.cell, LoadView { dump_check: Some(dump.progress()), ..LoadView::default() });
+            show(
+                &ownership.context.cell,
+                LoadView { dump_check: Some(dump.progress()), ..LoadView::default() },
+            );
             tokio::time::sleep(REPORT_EVERY).await;
         }
     };
@@ -128,7 +155,10 @@ async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Inspectio
 /// A table without rows gets an empty segment, which keeps it in the plan.
 fn segments_by_table(contents: &Contents) -> BTreeMap<&TableName, Vec<Segment>> {
     let mut segments: BTreeMap<&TableName, Vec<Segment>> = BTreeMap::new();
-    contents.segments.iter().for_each(|(name, segment)| segments.entry(name).or_default().push(segment.clone()));
+    contents
+        .segments
+        .iter()
+        .for_each(|(name, segment)| segments.entry(name).or_default().push(segment.clone()));
     for name in contents.tables.keys() {
         segments.entry(name).or_insert_with(|| vec![Segment::default()]);
     }
@@ -145,7 +175,8 @@ async fn inspect_targets(
     contents: &Contents,
     tables: &BTreeMap<TableName, RoutedTable>,
 ) -> Result<BTreeMap<TableName, PlannedTable>, Error> {
-    let targets: BTreeSet<&TableName> = tables.values().map(|routed| &routed.target.table).collect();
+    let targets: BTreeSet<&TableName> =
+        tables.values().map(|routed| &routed.target.table).collect();
     let found = target::inspect(to, targets).await?;
     let mut known = BTreeMap::new();
     for (name, definition) in &contents.tables {
@@ -153,15 +184,26 @@ async fn inspect_targets(
         let table_def = definition.table_def.clone();
         let found_empty = found.get(&routed.target.table).is_none_or(|it| !it.has_rows);
         if ChunkKey::of(&table_def).is_none() && routed.is_alone && !found_empty {
-            return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
+            return Err(Error::NotEmpty {
+                table: name.clone(),
+                target: routed.target.table.clone(),
+            });
         }
-        known.insert(name.clone(), PlannedTable { table_def, identity: TableIdentity::default(), found_empty });
+        known.insert(
+            name.clone(),
+            PlannedTable { table_def, identity: TableIdentity::default(), found_empty },
+        );
     }
     Ok(known)
 }
 
 fn databases(ownership: &Ownership, contents: &Contents) -> Vec<String> {
-    contents.databases.keys().filter(|name| ownership.rules.block_allow.allows_schema(name)).cloned().collect()
+    contents
+        .databases
+        .keys()
+        .filter(|name| ownership.rules.block_allow.allows_schema(name))
+        .cloned()
+        .collect()
 }
 
 async fn create_databases(
@@ -170,29 +212,43 @@ async fn create_databases(
     contents: &Contents,
     tables: &BTreeMap<TableName, RoutedTable>,
 ) -> Result<(), Error> {
-    let targets: Vec<_> =
-        tables.iter().map(|(name, it)| (name.schema.clone(), it.target.table.schema.clone())).collect();
-    let missing = target::missing_schemas(to, ownership, &targets, &databases(ownership, contents)).await?;
+    let targets: Vec<_> = tables
+        .iter()
+        .map(|(name, it)| (name.schema.clone(), it.target.table.schema.clone()))
+        .collect();
+    let missing =
+        target::missing_schemas(to, ownership, &targets, &databases(ownership, contents)).await?;
     let create_sql = |name: &String| {
         // `mysqldump shop` writes no CREATE DATABASE.
         if !contents.databases.contains_key(name) {
             match ownership.source.charsets.schemas.iter().find(|(schema, _)| schema == name) {
-                Some((_, defaults)) => return schema_defaults::to_create_sql(name, &defaults.to_table()),
+                Some((_, defaults)) => {
+                    return schema_defaults::to_create_sql(name, &defaults.to_table());
+                }
                 None => {
-                    warn!(database = %name, "the dump has no CREATE DATABASE: the target's default collation applies")
+                    warn!(
+                        database = %name,
+                        "the dump has no CREATE DATABASE: the target's default collation applies"
+                    )
                 }
             }
         }
         contents.create_database_sql(name)
     };
-    let creates = missing.into_iter().map(|(name, target)| (create_sql(&name), name, target)).collect();
+    let creates =
+        missing.into_iter().map(|(name, target)| (create_sql(&name), name, target)).collect();
     target::create_schemas(to, ownership, creates).await
 }
 
-async fn create_sequences(to: &mut Conn, ownership: &Ownership, contents: &Contents) -> Result<(), Error> {
+async fn create_sequences(
+    to: &mut Conn,
+    ownership: &Ownership,
+    contents: &Contents,
+) -> Result<(), Error> {
     for (name, sequence) in &contents.sequences {
         if ownership.takeover.facts.product() == Product::MariaDb {
-            let create = format!("CREATE SEQUENCE {}{}", quote_identifier(&name.table), sequence.options);
+            let create =
+                format!("CREATE SEQUENCE {}{}", quote_identifier(&name.table), sequence.options);
             target::create_sequence(to, name, &create, sequence.next_value, ownership).await?;
         } else {
             warn!(sequence = %name, "the target has no sequences: this one is left out");
@@ -202,19 +258,38 @@ async fn create_sequences(to: &mut Conn, ownership: &Ownership, contents: &Conte
 }
 
 /// Replaces an earlier plan. Replication starts with these definitions and database defaults.
-fn statements(run: &Round<'_>, contents: &Contents, chunks: &[ChunkRow], start: &Start) -> Vec<SqlWrite> {
+fn statements(
+    run: &Round<'_>,
+    contents: &Contents,
+    chunks: &[ChunkRow],
+    start: &Start,
+) -> Vec<SqlWrite> {
     let Ownership { target, takeover, source, config, .. } = run.ownership;
     let definition = |table, create_sql, copied| {
         let from_sequence_number = takeover.taken.resume.low_watermark;
         table_def::put(
             target,
-            &TableDefRow { existence: Existence::Exists, table, from_sequence_number, create_sql, copied },
+            &TableDefRow {
+                existence: Existence::Exists,
+                table,
+                from_sequence_number,
+                create_sql,
+                copied,
+            },
         )
     };
-    let mut statements: Vec<_> = run.ledger().tables().map(|table| chunk::remove(target, table)).collect();
+    let mut statements: Vec<_> =
+        run.ledger().tables().map(|table| chunk::remove(target, table)).collect();
     statements.push(table_def::clear(target));
-    for name in databases(run.ownership, contents).iter().filter(|name| contents.databases[*name].charset.is_some()) {
-        statements.push(definition(TableName::new(name.as_str(), ""), contents.create_database_sql(name), None));
+    for name in databases(run.ownership, contents)
+        .iter()
+        .filter(|name| contents.databases[*name].charset.is_some())
+    {
+        statements.push(definition(
+            TableName::new(name.as_str(), ""),
+            contents.create_database_sql(name),
+            None,
+        ));
     }
     for (name, table) in &contents.tables {
         statements.push(definition(
@@ -225,10 +300,16 @@ fn statements(run: &Round<'_>, contents: &Contents, chunks: &[ChunkRow], start: 
     }
     statements.extend(chunk::put_all(target, chunks));
     let server = source.facts.server_uuid.clone();
-    let replay =
-        start.consistent_from.clone().map(|until| Replay { server, until, ahead: Vec::new(), is_accepted: false });
-    statements
-        .extend([Fact::Replay(replay), Fact::CopyRules(CopyRules::of(config))].map(|it| task_fact::put(target, &it)));
+    let replay = start.consistent_from.clone().map(|until| Replay {
+        server,
+        until,
+        ahead: Vec::new(),
+        is_accepted: false,
+    });
+    statements.extend(
+        [Fact::Replay(replay), Fact::CopyRules(CopyRules::of(config))]
+            .map(|it| task_fact::put(target, &it)),
+    );
     statements
 }
 

@@ -1,8 +1,9 @@
 //! Lists the chunks that a round copies, so that the copy of a growing table ends (ADR 103).
 //!
-//! An application appends rows after the table's last key, or after the last key of a group such as `(kind, id)`. A
-//! copy that reads towards such an end may never reach it. So a round that resumes a table first copies the *gap* after
-//! the end, which has at most one row in its view. The gap is then covered, and replication inserts all further rows.
+//! An application appends rows after the table's last key, or after the last key of a group such as
+//! `(kind, id)`. A copy that reads towards such an end may never reach it. So a round that resumes
+//! a table first copies the *gap* after the end, which has at most one row in its view. The gap is
+//! then covered, and replication inserts all further rows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -31,8 +32,8 @@ struct Pieces {
 }
 
 impl Round<'_> {
-    /// The unfinished chunks of `tables`, in the order in which they are copied. Also prepares those of `copies` that
-    /// are split during the round.
+    /// The unfinished chunks of `tables`, in the order in which they are copied. Also prepares
+    /// those of `copies` that are split during the round.
     pub(super) async fn chunk_jobs(
         &mut self,
         tables: &[TableName],
@@ -43,7 +44,9 @@ impl Round<'_> {
         for name in tables {
             let jobs = self.ledger().jobs(name).map_err(Error::from)?;
             let is_one_scan = jobs.iter().any(|job| is_extra_share(&job.row));
-            let Some(copy) = copies.get_mut(name).filter(|copy| copy.one_view.is_none() && !is_one_scan) else {
+            let Some(copy) =
+                copies.get_mut(name).filter(|copy| copy.one_view.is_none() && !is_one_scan)
+            else {
                 all.extend(jobs);
                 continue;
             };
@@ -52,25 +55,33 @@ impl Round<'_> {
             let is_resumed = self.follows_binlog && self.ledger().is_partially_copied(name);
             let probe = if is_resumed { Probe::new(name, table_def) } else { None };
             let last_stored = self.ledger().chunks(name).map(|row| row.chunk).max();
-            let mut last_number = jobs.iter().map(|job| job.row.chunk).chain(last_stored).max().unwrap_or(0);
+            let mut last_number =
+                jobs.iter().map(|job| job.row.chunk).chain(last_stored).max().unwrap_or(0);
             let mut ordered = Pieces::default();
             let mut unscanned = BTreeSet::new();
             for job in jobs {
-                // It reads only exchanged partitions again, whereas a query for a bound would scan all of them.
+                // It reads only exchanged partitions again, whereas a query for a bound would scan
+                // all of them.
                 if job.row.partitions.is_some() {
                     ordered.others.push(job);
                     continue;
                 }
-                // If each round scanned the rest of an interrupted chunk again, short rounds would read the table many
-                // times. So that rest is split only after the chunk has proved to be large.
-                let is_large =
-                    |splitter: &Splitter| job.split_from.as_ref().is_none_or(|done| done.n_rows > splitter.chunk_rows);
+                // If each round scanned the rest of an interrupted chunk again, short rounds would
+                // read the table many times. So that rest is split only after the chunk has proved
+                // to be large.
+                let is_large = |splitter: &Splitter| {
+                    job.split_from.as_ref().is_none_or(|done| done.n_rows > splitter.chunk_rows)
+                };
                 let may_be_large = splitter.as_ref().is_some_and(is_large);
                 let pieces = match probe.as_ref().filter(|probe| self.may_grow(probe, &job)) {
-                    Some(probe) => self.cut_and_store(&mut view.readers[0], probe, job, &mut last_number).await?,
+                    Some(probe) => {
+                        self.cut_and_store(&mut view.readers[0], probe, job, &mut last_number)
+                            .await?
+                    }
                     None => Pieces { gaps: Vec::new(), others: vec![job] },
                 };
-                unscanned.extend(pieces.others.iter().filter(|_| may_be_large).map(|job| job.row.chunk));
+                unscanned
+                    .extend(pieces.others.iter().filter(|_| may_be_large).map(|job| job.row.chunk));
                 ordered.gaps.extend(pieces.gaps);
                 ordered.others.extend(pieces.others);
             }
@@ -80,9 +91,11 @@ impl Round<'_> {
         Ok(all)
     }
 
-    /// The ends of groups are sought only where the copy is reading, so that the covered ranges stay few.
+    /// The ends of groups are sought only where the copy is reading, so that the covered ranges
+    /// stay few.
     fn may_grow(&self, probe: &Probe, job: &ChunkJob) -> bool {
-        job.chunk.upper.is_none() || (probe.key().columns.len() > 1 && self.ledger().has_reached(job))
+        job.chunk.upper.is_none()
+            || (probe.key().columns.len() > 1 && self.ledger().has_reached(job))
     }
 
     async fn cut_and_store(
@@ -94,7 +107,9 @@ impl Round<'_> {
     ) -> Result<Pieces, EarlyEnd> {
         let mut pieces = cut_at_ends(reader, probe, job, last_number).await.map_err(Error::Read)?;
         if pieces.gaps.len() + pieces.others.len() > 1 {
-            let rows = Vec::from_iter(pieces.gaps.iter_mut().chain(&mut pieces.others).flat_map(ChunkJob::take_rows));
+            let rows = Vec::from_iter(
+                pieces.gaps.iter_mut().chain(&mut pieces.others).flat_map(ChunkJob::take_rows),
+            );
             let statements = chunk::put_all(&self.ownership.target, &rows);
             self.write(&statements).await?;
             rows.into_iter().for_each(|row| self.ledger().put(row));
@@ -103,8 +118,9 @@ impl Round<'_> {
     }
 }
 
-/// Cuts the chunk at the end of each group in which it begins, from the narrowest group to the whole table. For the
-/// key `(a, b, c)` those are the keys with the same `(a, b)` as its lower bound, those with the same `a`, and all.
+/// Cuts the chunk at the end of each group in which it begins, from the narrowest group to the
+/// whole table. For the key `(a, b, c)` those are the keys with the same `(a, b)` as its lower
+/// bound, those with the same `a`, and all.
 async fn cut_at_ends(
     reader: &mut Conn,
     probe: &Probe,

@@ -1,7 +1,8 @@
 //! Records, applies and reports the [incidents](Incident) of the copy (ADR 102).
 //!
-//! They are stored in the target. So a table that cascades keep restarting gets one view whichever worker copies it,
-//! and the status still names a table whose filters did not hold after the copy has ended.
+//! They are stored in the target. So a table that cascades keep restarting gets one view whichever
+//! worker copies it, and the status still names a table whose filters did not hold after the copy
+//! has ended.
 
 use dm_copy_plan::order::{MAX_CASCADE_RESTARTS, OneView};
 use dm_model::TableName;
@@ -11,10 +12,12 @@ use tracing::warn;
 
 use crate::{Round, RoundKind};
 
-const TOO_LATE: &str = "was not copied completely from the first read view, so its filters did not hold for all rows";
+const TOO_LATE: &str =
+    "was not copied completely from the first read view, so its filters did not hold for all rows";
 
 impl Round<'_> {
-    /// Gives one view to the tables that cascades must not restart. Call it whenever `order` or `known` is renewed.
+    /// Gives one view to the tables that cascades must not restart. Call it whenever `order` or
+    /// `known` is renewed.
     pub(crate) fn limit_cascade_restarts(&mut self) {
         for ((table, incident), n_times) in &self.incidents {
             if *incident == Incident::CascadeRestart && *n_times >= MAX_CASCADE_RESTARTS {
@@ -51,17 +54,24 @@ impl Round<'_> {
             return Ok(());
         }
         let target = &self.ownership.target;
-        let statements = Vec::from_iter(new.iter().map(|(table, kind)| copy_incident::add(target, table, *kind)));
+        let statements = Vec::from_iter(
+            new.iter().map(|(table, kind)| copy_incident::add(target, table, *kind)),
+        );
         self.write(&statements).await?;
         for (table, incident) in new {
-            warn!(%table, effect = describe(incident), "a filtered table is copied from a later read view");
+            warn!(
+                %table,
+                effect = describe(incident),
+                "a filtered table is copied from a later read view"
+            );
             self.incidents.insert((table, incident), 1);
         }
         self.show_incidents();
         Ok(())
     }
 
-    /// Publishes the incidents in the status. Restarts only matter once they have cost an unfinished table its rounds.
+    /// Publishes the incidents in the status. Restarts only matter once they have cost an
+    /// unfinished table its rounds.
     pub(crate) fn show_incidents(&self) {
         let mut lines = Vec::new();
         for ((table, incident), n_times) in &self.incidents {
@@ -79,11 +89,21 @@ impl Round<'_> {
 fn describe(incident: Incident) -> String {
     match incident {
         Incident::RemovedRows => {
-            "may lack rows: a DDL that DM did not replicate removed them from the source before they were copied".into()
+            "may lack rows: a DDL that DM did not replicate removed them from \
+             the source before they were copied"
+                .into()
         }
-        Incident::UnfilteredDeletes => format!("{TOO_LATE}: rows that were deleted during the copy may be missing"),
-        Incident::UnfilteredInserts => format!("{TOO_LATE}: rows that were inserted during the copy may be present"),
-        Incident::UnfilteredUpdates => format!("{TOO_LATE}: updates during the copy may have been applied"),
-        Incident::CascadeRestart => format!("keeps one read view until it is copied, because {}", OneView::Restarts),
+        Incident::UnfilteredDeletes => {
+            format!("{TOO_LATE}: rows that were deleted during the copy may be missing")
+        }
+        Incident::UnfilteredInserts => {
+            format!("{TOO_LATE}: rows that were inserted during the copy may be present")
+        }
+        Incident::UnfilteredUpdates => {
+            format!("{TOO_LATE}: updates during the copy may have been applied")
+        }
+        Incident::CascadeRestart => {
+            format!("keeps one read view until it is copied, because {}", OneView::Restarts)
+        }
     }
 }

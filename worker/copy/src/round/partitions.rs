@@ -1,7 +1,9 @@
-//! Copies a partition again after an EXCHANGE PARTITION, without restarting its table (exactly-once.md rule 13).
+//! Copies a partition again after an EXCHANGE PARTITION, without restarting its table
+//! (exactly-once.md rule 13).
 //!
-//! The round first empties the partition in the target. Then one transaction replaces the stream's marker by a plan that
-//! reads the partition within the covered ranges. After a crash before that, the partition is emptied again.
+//! The round first empties the partition in the target. Then one transaction replaces the stream's
+//! marker by a plan that reads the partition within the covered ranges. After a crash before that,
+//! the partition is emptied again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,8 +25,8 @@ use crate::{Round, RoundKind, error::Error, planned_table::RoutedTable};
 const ER_UNKNOWN_PARTITION: u16 = 1735;
 
 impl Round<'_> {
-    /// Plans the partitions that were exchanged since the table's last round. Returns false if the table has to wait
-    /// for the next round.
+    /// Plans the partitions that were exchanged since the table's last round. Returns false if the
+    /// table has to wait for the next round.
     pub(crate) async fn plan_partitions(
         &self,
         name: &TableName,
@@ -40,23 +42,39 @@ impl Round<'_> {
             && (self.kind == RoundKind::TableCopy || self.owns_rows(name, routed, to).await?);
         if !may_delete {
             // The restart of the whole table reports why the rows cannot be deleted.
-            self.replace_chunks(name, vec![ChunkRow::unplanned(name.clone(), Restart::Stale)], writer).await?;
+            self.replace_chunks(
+                name,
+                vec![ChunkRow::unplanned(name.clone(), Restart::Stale)],
+                writer,
+            )
+            .await?;
             return Ok(false);
         }
         for partition in &exchanged {
             let from = partition_of(&routed.target.table, partition);
-            let has_rows = has_rows(to, &from).await.map_err(dm_mysql::Error::query("read a target partition"))?;
+            let has_rows = has_rows(to, &from)
+                .await
+                .map_err(dm_mysql::Error::query("read a target partition"))?;
             if has_rows && !self.delete_rows(&from, routed, writer).await? {
                 return Ok(false);
             }
         }
         let rows = self.ledger().to_copy_exchanged(name).map_err(Error::from)?;
         self.replace_chunks(name, rows, writer).await?;
-        info!(table = %name, partitions = exchanged.join(", "), "exchanged partitions are copied again");
+        info!(
+            table = %name,
+            partitions = exchanged.join(", "),
+            "exchanged partitions are copied again"
+        );
         Ok(true)
     }
 
-    async fn replace_chunks(&self, name: &TableName, rows: Vec<ChunkRow>, writer: &mut Writer) -> Result<(), EarlyEnd> {
+    async fn replace_chunks(
+        &self,
+        name: &TableName,
+        rows: Vec<ChunkRow>,
+        writer: &mut Writer,
+    ) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut statements = vec![chunk::remove(target, name)];
         statements.extend(chunk::put_all(target, &rows));
@@ -68,9 +86,12 @@ impl Round<'_> {
     }
 }
 
-/// Removes from `jobs` the partitions that are empty in the view of `reader`, or that were dropped. If a DDL after the
-/// view has falsified that, no chunk of the table is written in this round.
-pub(super) async fn skip_empty(jobs: &mut VecDeque<ChunkJob>, reader: &mut Conn) -> Result<(), Error> {
+/// Removes from `jobs` the partitions that are empty in the view of `reader`, or that were dropped.
+/// If a DDL after the view has falsified that, no chunk of the table is written in this round.
+pub(super) async fn skip_empty(
+    jobs: &mut VecDeque<ChunkJob>,
+    reader: &mut Conn,
+) -> Result<(), Error> {
     let mut probed: BTreeMap<String, bool> = BTreeMap::new();
     for job in jobs {
         let Some(partitions) = &mut job.row.partitions else { continue };

@@ -1,7 +1,7 @@
 //! Determines when a round must give up its read view.
 //!
-//! InnoDB cannot purge row versions that an open view may need. They accumulate in the *history list*, and slow down the
-//! source's own queries (MySQL manual, "Purge Configuration").
+//! InnoDB cannot purge row versions that an open view may need. They accumulate in the *history
+//! list*, and slow down the source's own queries (MySQL manual, "Purge Configuration").
 
 use std::time::Duration;
 
@@ -19,24 +19,29 @@ const FILTERED_POLL: Duration = Duration::from_millis(100);
 /// MariaDB has a status variable. MySQL's metric needs the PROCESS privilege.
 const QUERIES: [&str; 2] = [
     "SHOW GLOBAL STATUS LIKE 'Innodb_history_list_length'",
-    "SELECT name, `count` FROM information_schema.innodb_metrics WHERE name = 'trx_rseg_history_len'",
+    "SELECT name, `count` FROM information_schema.innodb_metrics \
+     WHERE name = 'trx_rseg_history_len'",
 ];
 
-/// Returns the name of the setting whose limit is reached. However long the round's preparation took, half of
-/// `max-view-age` remains for rows.
+/// Returns the name of the setting whose limit is reached. However long the round's preparation
+/// took, half of `max-view-age` remains for rows.
 pub(crate) async fn reached(ownership: &Ownership, opened_at: Instant) -> &'static str {
     let dump = &ownership.config.dump;
     let left = dump.max_view_age.saturating_sub(opened_at.elapsed()).max(dump.max_view_age / 2);
-    let grown = timeout(left, history_growth(&ownership.source.rows, dump.max_history_growth)).await;
+    let grown =
+        timeout(left, history_growth(&ownership.source.rows, dump.max_history_growth)).await;
     if grown.is_ok() { "max-history-growth" } else { "max-view-age" }
 }
 
-/// Returns once the round has nothing left to copy of `tables`. No limit applies to them, because their filters would
-/// not hold for the changes between this view and the next (ADR 102).
+/// Returns once the round has nothing left to copy of `tables`. No limit applies to them, because
+/// their filters would not hold for the changes between this view and the next (ADR 102).
 pub(crate) async fn wait_for_filtered(round: &CopyRound, mut tables: Vec<&TableName>) {
     tables.retain(|table| round.is_copying(table));
     if !tables.is_empty() {
-        info!(n_tables = tables.len(), "the read view stays open until the tables with filters are copied");
+        info!(
+            n_tables = tables.len(),
+            "the read view stays open until the tables with filters are copied"
+        );
     }
     for table in tables {
         while round.is_copying(table) {
@@ -45,8 +50,8 @@ pub(crate) async fn wait_for_filtered(round: &CopyRound, mut tables: Vec<&TableN
     }
 }
 
-/// Returns once the history list is longer by `limit` than its minimum since the call. Never returns if the server
-/// does not show the length.
+/// Returns once the history list is longer by `limit` than its minimum since the call. Never
+/// returns if the server does not show the length.
 async fn history_growth(source: &Connector, limit: u64) {
     let mut conn = None;
     let mut shortest = u64::MAX;

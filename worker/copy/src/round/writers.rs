@@ -1,7 +1,8 @@
 //! Provides the appliers of a round's pairs (ADR 105).
 //!
-//! A round has the progress rows of the main stream, or [`N_WRITERS`](crate::N_WRITERS) rows of the stream `COPY`. Only
-//! a large copy needs more, so further rows of `COPY` are created by the round that uses them.
+//! A round has the progress rows of the main stream, or [`N_WRITERS`](crate::N_WRITERS) rows of the
+//! stream `COPY`. Only a large copy needs more, so further rows of `COPY` are created by the round
+//! that uses them.
 
 use dm_fence::{ReadPoint, StreamId};
 use dm_store::fence::stream;
@@ -12,14 +13,22 @@ use crate::{Round, RoundKind};
 /// The copy of less data than this does not pay for a further writer's progress row and connection.
 const BYTES_PER_WRITER: u64 = 1 << 20;
 
-/// One applier for each pair that may come to copy some of `n_chunks`, which have about `n_bytes`. An applier
-/// connects when it first writes.
-pub(crate) async fn provide(round: &mut Round<'_>, n_chunks: usize, n_bytes: u64) -> Result<Vec<Writer>, EarlyEnd> {
+/// One applier for each pair that may come to copy some of `n_chunks`, which have about `n_bytes`.
+/// An applier connects when it first writes.
+pub(crate) async fn provide(
+    round: &mut Round<'_>,
+    n_chunks: usize,
+    n_bytes: u64,
+) -> Result<Vec<Writer>, EarlyEnd> {
     let n_min = *round.options.n_writers.start();
     let n_max = *round.options.n_writers.end();
-    let n_wanted = usize::try_from(n_bytes / BYTES_PER_WRITER).unwrap_or(n_max).clamp(n_min, n_max).min(n_chunks);
+    let n_wanted = usize::try_from(n_bytes / BYTES_PER_WRITER)
+        .unwrap_or(n_max)
+        .clamp(n_min, n_max)
+        .min(n_chunks);
     // A repair that is given up closes only its own stream, so it must not write through another.
-    let n_further = if round.kind == RoundKind::Repair { 0 } else { n_wanted.saturating_sub(round.rows.len()) };
+    let n_further =
+        if round.kind == RoundKind::Repair { 0 } else { n_wanted.saturating_sub(round.rows.len()) };
     let others = further(round, n_further).await?;
     let own = round.rows.iter().take(n_wanted).map(|row| round.ownership.writer(row.clone()));
     Ok(own.chain(others).collect())
@@ -35,7 +44,11 @@ async fn further(round: &mut Round<'_>, n_writers: usize) -> Result<Vec<Writer>,
     let first = round.rows.iter().filter(|row| row.stream == StreamId::COPY).count();
     let appliers = first..first + n_writers;
     let n_rows = u16::try_from(appliers.end).expect("invariant: the number of writers is capped");
-    round.write(&stream::reset(target, StreamId::COPY, n_rows, slicing, &ReadPoint::default())[first..]).await?;
+    round
+        .write(
+            &stream::reset(target, StreamId::COPY, n_rows, slicing, &ReadPoint::default())[first..],
+        )
+        .await?;
     let mut conn = round.target_conn().await?;
     let mut rows = stream::rows(&mut conn, target, StreamId::COPY).await?;
     let _closed = conn.disconnect().await;

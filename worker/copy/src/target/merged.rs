@@ -1,8 +1,9 @@
 //! Adds the columns to a merged table that a shard already has in its first read view.
 //!
-//! The shards are not all read at the same time, so `ADD note INT` may fall between the views of two of them. The
-//! shard-DDL lock cannot run that DDL first: it decides nothing until every source replicates. It then assumes that the
-//! target is the join of its shards, and lets the earlier shards pass their ADD COLUMN without a statement.
+//! The shards are not all read at the same time, so `ADD note INT` may fall between the views of
+//! two of them. The shard-DDL lock cannot run that DDL first: it decides nothing until every source
+//! replicates. It then assumes that the target is the join of its shards, and lets the earlier
+//! shards pass their ADD COLUMN without a statement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,11 @@ pub(crate) struct Shard<'a> {
 }
 
 /// Returns whether the definition of a target table may have changed.
-pub(crate) async fn add_columns(to: &mut Conn, shards: &[Shard<'_>], ownership: &Ownership) -> Result<bool, Error> {
+pub(crate) async fn add_columns(
+    to: &mut Conn,
+    shards: &[Shard<'_>],
+    ownership: &Ownership,
+) -> Result<bool, Error> {
     let mut added: BTreeMap<&TableName, BTreeSet<String>> = BTreeMap::new();
     for shard in shards {
         let Wanted { table, target, .. } = *shard.wanted;
@@ -51,7 +56,8 @@ pub(crate) async fn add_columns(to: &mut Conn, shards: &[Shard<'_>], ownership: 
 }
 
 impl Shard<'_> {
-    /// Whether the shard has all columns of the target, and more. If it also lacked one, a column might have been renamed.
+    /// Whether the shard has all columns of the target, and more. If it also lacked one, a column
+    /// might have been renamed.
     fn is_ahead(&self) -> bool {
         let is_known = |column: &Column| {
             self.table_def.column(&column.name).is_some()
@@ -70,7 +76,8 @@ impl Shard<'_> {
             && !column.is_generated_invisible_key()
     }
 
-    /// The name and the ALTER TABLE of each missing column. Its definition is that of the translated CREATE TABLE.
+    /// The name and the ALTER TABLE of each missing column. Its definition is that of the
+    /// translated CREATE TABLE.
     fn additions(&self, ownership: &Ownership) -> Result<Vec<(String, String)>, Error> {
         if !self.is_ahead() {
             return Ok(Vec::new());
@@ -87,8 +94,10 @@ impl Shard<'_> {
             let quoted = quote_identifier(&def.column.name);
             if self.table_def.column(name).is_some_and(|(_, column)| self.is_missing(column)) {
                 let written = piece.written_column(def);
-                additions
-                    .push((name.clone(), format!("ALTER TABLE {target} ADD COLUMN {quoted} {written} {position}")));
+                additions.push((
+                    name.clone(),
+                    format!("ALTER TABLE {target} ADD COLUMN {quoted} {written} {position}"),
+                ));
             } else if self.target_def.column(name).is_none() {
                 continue;
             }

@@ -1,7 +1,7 @@
 //! Splits a large table of TiDB into regions, which TiDB then scatters over its stores.
 //!
-//! This only affects speed, so a refusal or a lost connection is logged, and the copy continues. A repeated split has
-//! no effect. It is neither a DDL nor a write, and needs no fence.
+//! This only affects speed, so a refusal or a lost connection is logged, and the copy continues. A
+//! repeated split has no effect. It is neither a DDL nor a write, and needs no fence.
 
 use std::time::Duration;
 
@@ -11,18 +11,24 @@ use dm_store::fence::FenceTarget;
 use mysql_async::prelude::Queryable;
 use tracing::info;
 
-/// The copy holds a read view of the source meanwhile, so it does not wait until the regions have moved.
-const SETUP: &str = "SET SESSION tidb_wait_split_region_finish = 0, tidb_wait_split_region_timeout = 5";
+/// The copy holds a read view of the source meanwhile, so it does not wait until the regions have
+/// moved.
+const SETUP: &str =
+    "SET SESSION tidb_wait_split_region_finish = 0, tidb_wait_split_region_timeout = 5";
 /// For the connection and all statements.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Executes the [alternatives](dm_copy_plan::regions::Regions::statements) for the source table `table`.
+/// Executes the [alternatives](dm_copy_plan::regions::Regions::statements) for the source table
+/// `table`.
 pub(crate) async fn split(target: &FenceTarget, table: &TableName, statements: Vec<Vec<u8>>) {
     if statements.is_empty() {
         return;
     }
     // The target's message is not logged, because it may quote a key.
-    if !matches!(tokio::time::timeout(LIMIT, Box::pin(try_each(target, statements))).await, Ok(Some(true))) {
+    if !matches!(
+        tokio::time::timeout(LIMIT, Box::pin(try_each(target, statements))).await,
+        Ok(Some(true))
+    ) {
         info!(%table, "the target has not split the table into regions; it is copied all the same");
     }
 }

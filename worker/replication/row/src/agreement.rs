@@ -1,8 +1,10 @@
-//! Decides when strings that are equal in the target are certainly equal in the source, too (ADR 79).
+//! Decides when strings that are equal in the target are certainly equal in the source, too
+//! (ADR 79).
 //!
-//! A substitute collation may *merge* keys: `'a'` and `'ä'` are two rows in `latin1_swedish_ci`, and one in
-//! `utf8mb4_general_ci`. So a statement finds a row by such a column only if the [`Agreement`] holds as well. Any other
-//! row stays, and causes a duplicate key error. `tests/cases/servers/substitutes.rs` checks the rules on real servers.
+//! A substitute collation may *merge* keys: `'a'` and `'ä'` are two rows in `latin1_swedish_ci`,
+//! and one in `utf8mb4_general_ci`. So a statement finds a row by such a column only if the
+//! [`Agreement`] holds as well. Any other row stays, and causes a duplicate key error.
+//! `tests/cases/servers/substitutes.rs` checks the rules on real servers.
 
 use dm_ddl::table::{Table, is_no_pad, of_collation, standard_name};
 
@@ -10,10 +12,13 @@ use crate::keys::collation::default_collation;
 
 /// Charsets whose collations of one name have the same rules.
 const UNICODE: [&str; 7] = ["utf8mb4", "utf8mb3", "ucs2", "utf16", "utf16le", "utf32", "ascii"];
-/// Versions of the Unicode Collation Algorithm that ignore case and accents, without the rules of a language.
+/// Versions of the Unicode Collation Algorithm that ignore case and accents, without the rules of a
+/// language.
 const ROOT_RULES: [&str; 3] = ["unicode_520_ci", "0900_ai_ci", "uca1400_ai_ci"];
-/// Further rules that ignore only case in printable ASCII. Turkish (`I`) and Czech (`cH`) are counterexamples.
-const PLAIN_RULES: [&str; 5] = ["general_ci", "unicode_ci", "swedish_ci", "0900_as_ci", "uca1400_as_ci"];
+/// Further rules that ignore only case in printable ASCII. Turkish (`I`) and Czech (`cH`) are
+/// counterexamples.
+const PLAIN_RULES: [&str; 5] =
+    ["general_ci", "unicode_ci", "swedish_ci", "0900_as_ci", "uca1400_as_ci"];
 /// Charsets whose `general_ci` respects the case of one letter: `j` and `t`.
 const IRREGULAR: [&str; 2] = ["cp866", "latin7"];
 
@@ -29,7 +34,8 @@ pub enum Agreement {
 }
 
 impl Agreement {
-    /// For two full collation names. `None` if the target merges no strings that the source distinguishes.
+    /// For two full collation names. `None` if the target merges no strings that the source
+    /// distinguishes.
     pub fn of(source: &str, target: &str) -> Option<Self> {
         let (charset, own) = source.split_once('_')?;
         let (other_charset, other) = target.split_once('_')?;
@@ -37,7 +43,8 @@ impl Agreement {
             return Some(Self::Identical);
         }
         let rules = [own, other].map(|it| it.replace("nopad_", ""));
-        let is_related = charset == other_charset || (UNICODE.contains(&charset) && UNICODE.contains(&other_charset));
+        let is_related = charset == other_charset
+            || (UNICODE.contains(&charset) && UNICODE.contains(&other_charset));
         let is_root = |it: &String| ROOT_RULES.contains(&it.as_str());
         if other.ends_with("bin") || (is_related && rules[0] == rules[1]) {
             None
@@ -59,12 +66,17 @@ impl Agreement {
             let charset = standard_name(table.column_charset(at)?);
             let name = table.column_collation(at).unwrap_or_else(|| default_collation(&charset));
             // MariaDB's `uca1400_ai_ci` omits its charset.
-            Some(if of_collation(name).is_some() { standard_name(name) } else { format!("{charset}_{name}") })
+            Some(if of_collation(name).is_some() {
+                standard_name(name)
+            } else {
+                format!("{charset}_{name}")
+            })
         };
         Self::of(&collation(source)?, &collation(target)?)
     }
 
-    /// SQL to append to a comparison of `column` and `value` with BETWEEN, so that it holds only if the source would agree.
+    /// SQL to append to a comparison of `column` and `value` with BETWEEN, so that it holds only if
+    /// the source would agree.
     pub fn condition(self, column: &str, value: &[u8]) -> Vec<u8> {
         let hex = |sql: &[u8]| [b"HEX(CONVERT(", sql, b" USING utf8mb4))"].concat();
         let both = [hex(column.as_bytes()), hex(value)];
@@ -79,8 +91,9 @@ impl Agreement {
     }
 }
 
-/// `column = value` for a WHERE clause that also examines the column's bytes. After `=`, TiDB (8.5) replaces the column
-/// with the constant in all other conditions, even if the collation ignores case. BETWEEN uses the same index.
+/// `column = value` for a WHERE clause that also examines the column's bytes. After `=`, TiDB (8.5)
+/// replaces the column with the constant in all other conditions, even if the collation ignores
+/// case. BETWEEN uses the same index.
 pub(crate) fn between(column: &str, value: &[u8]) -> Vec<u8> {
     [column.as_bytes(), b" BETWEEN ", value, b" AND ", value].concat()
 }

@@ -1,9 +1,11 @@
-//! Replays the referential actions `CASCADE` and `SET NULL` when a parent row is deleted or its key is updated.
+//! Replays the referential actions `CASCADE` and `SET NULL` when a parent row is deleted or its key
+//! is updated.
 //!
-//! Most sources do not log the resulting child changes, and a target with `foreign_key_checks=0` does not perform them.
-//! So the worker executes them right after the parent's change, as in `DELETE FROM child WHERE parent_id IN (1)`. This
-//! module finds the tables that a change can reach; a [`Walk`] finds and changes their rows. The statements are built
-//! from the source's foreign keys, so the target does not need to have them. exactly-once.md has the rules.
+//! Most sources do not log the resulting child changes, and a target with `foreign_key_checks=0`
+//! does not perform them. So the worker executes them right after the parent's change, as in
+//! `DELETE FROM child WHERE parent_id IN (1)`. This module finds the tables that a change can
+//! reach; a [`Walk`] finds and changes their rows. The statements are built from the source's
+//! foreign keys, so the target does not need to have them. exactly-once.md has the rules.
 //!
 //! An *action* is the DELETE or UPDATE that a cascade passes down.
 
@@ -43,7 +45,8 @@ pub struct Reach {
     pub skipped: BTreeSet<TableName>,
 }
 
-/// A cascade must change this table, but the affected rows cannot be determined while a copy is unfinished.
+/// A cascade must change this table, but the affected rows cannot be determined while a copy is
+/// unfinished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undecidable(pub TableName);
 
@@ -64,17 +67,29 @@ impl Cascades {
         self.0.get(parent).map_or(&[], Vec::as_slice)
     }
 
-    /// The foreign keys from `child` to `parent`, to update what they derive from the child's definition.
+    /// The foreign keys from `child` to `parent`, to update what they derive from the child's
+    /// definition.
     pub fn links_mut(&mut self, parent: &TableName, child: &TableName) -> Vec<&mut Link> {
-        self.0.get_mut(parent).into_iter().flatten().filter(|link| link.child == *child).map(Arc::make_mut).collect()
+        self.0
+            .get_mut(parent)
+            .into_iter()
+            .flatten()
+            .filter(|link| link.child == *child)
+            .map(Arc::make_mut)
+            .collect()
     }
 
     /// The columns of `parent` that cascading foreign keys reference.
     pub fn referred(&self, parent: &TableName) -> BTreeSet<&str> {
-        self.links(parent).iter().flat_map(|link| &link.key.parent_columns).map(String::as_str).collect()
+        self.links(parent)
+            .iter()
+            .flat_map(|link| &link.key.parent_columns)
+            .map(String::as_str)
+            .collect()
     }
 
-    /// The foreign keys that `action` on rows of `parent` triggers, each with the resulting action on its child table.
+    /// The foreign keys that `action` on rows of `parent` triggers, each with the resulting action
+    /// on its child table.
     pub fn followers<'a>(
         &'a self,
         parent: &TableName,
@@ -86,8 +101,9 @@ impl Cascades {
     /// Which tables change when this happens to a row of `parent`.
     ///
     /// # Errors
-    /// The target lacks rows of the table through which a child's rows are found. Or it holds only some rows of a child,
-    /// and the action sets a column that determines which ones (`is_chunk_key`).
+    /// The target lacks rows of the table through which a child's rows are found. Or it holds only
+    /// some rows of a child, and the action sets a column that determines which ones
+    /// (`is_chunk_key`).
     pub fn reach(
         &self,
         parent: &TableName,
@@ -103,7 +119,11 @@ impl Cascades {
             for (link, action) in self.followers(&parent, &action) {
                 let of_child = held(link);
                 let moves_rows = of_child == HeldRows::Some
-                    && matches!(&action, CascadeAction::Set(values) if values.iter().any(|(name, _)| is_chunk_key(link, name)));
+                    && matches!(
+                        &action,
+                        CascadeAction::Set(values)
+                            if values.iter().any(|(name, _)| is_chunk_key(link, name))
+                    );
                 if of_child == HeldRows::None {
                     reach.skipped.insert(link.child.clone());
                 } else if of_parent == HeldRows::All && !moves_rows {

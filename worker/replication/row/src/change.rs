@@ -1,4 +1,5 @@
-//! A row change that is ready for the target: its row images as SQL literals, and its conflict [`keys`](crate::keys).
+//! A row change that is ready for the target: its row images as SQL literals, and its conflict
+//! [`keys`](crate::keys).
 //!
 //! A `Mapping` creates changes from binlog rows. `sqlgen` turns them into statements.
 
@@ -44,8 +45,8 @@ pub struct Children {
 }
 
 impl Mapping {
-    /// Renders and hashes a change: `before` alone is a delete, `after` alone an insert, both an update. Images are
-    /// complete rows in the order of the source table definition.
+    /// Renders and hashes a change: `before` alone is a delete, `after` alone an insert, both an
+    /// update. Images are complete rows in the order of the source table definition.
     pub fn change(
         self: &Arc<Self>,
         before: Option<&[Value<'_>]>,
@@ -101,8 +102,8 @@ impl RowChange {
         }
     }
 
-    /// Hashes of everything that the change conflicts with, sorted, without duplicates, never empty. Two changes
-    /// without a common hash may be applied in any order.
+    /// Hashes of everything that the change conflicts with, sorted, without duplicates, never
+    /// empty. Two changes without a common hash may be applied in any order.
     pub fn keys(&self) -> &[u64] {
         &self.keys
     }
@@ -116,7 +117,8 @@ impl RowChange {
             Edit::Delete { before } => row(&before.literals),
         };
         let children = self.children().map_or(0, |children| children.walk.n_bytes());
-        let conditions: usize = self.undecided.iter().flat_map(|it| it.conditions()).map(|it| it.n_bytes()).sum();
+        let conditions: usize =
+            self.undecided.iter().flat_map(|it| it.conditions()).map(|it| it.n_bytes()).sum();
         size_of::<Self>() + self.keys.capacity() * 8 + edit + children + conditions
     }
 }

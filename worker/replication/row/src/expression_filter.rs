@@ -1,15 +1,16 @@
-//! Drops row changes whose values match a SQL expression of the task, such as `c % 2 = 0` (expression-filter.md).
+//! Drops row changes whose values match a SQL expression of the task, such as `c % 2 = 0`
+//! (expression-filter.md).
 //!
-//! Expressions are recompiled when a table definition changes. As in the original DM, a filter drops nothing while the
-//! table lacks a column that it names.
+//! Expressions are recompiled when a table definition changes. As in the original DM, a filter
+//! drops nothing while the table lacks a column that it names.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_binlog::RowsKind;
 use dm_ddl::table::{Column, DataType, Table};
 use dm_expression::{
-    DateTime, Decimal, Expression, FOLDED_COLLATIONS, Filter, FilteredChange, Predicate, SqlValue, TimeZone,
-    Undecidable,
+    DateTime, Decimal, Expression, FOLDED_COLLATIONS, Filter, FilteredChange, Predicate, SqlValue,
+    TimeZone, Undecidable,
 };
 use dm_model::{Flavor, TableName, UnixMillis};
 
@@ -56,7 +57,8 @@ pub struct RowFilter {
     table_def: Table,
     filters: Vec<CompiledFilter>,
     zone: TimeZone,
-    /// For each supported collation, the normalization that maps strings that are equal in it to the same bytes.
+    /// For each supported collation, the normalization that maps strings that are equal in it to
+    /// the same bytes.
     folds: [Fold; FOLDED_COLLATIONS.len()],
 }
 
@@ -78,13 +80,16 @@ impl RowFilter {
         zone: &TimeZone,
         source: Flavor,
     ) -> Result<Self, Error> {
-        let compile = |side: &Option<Expression>| side.as_ref().map(|it| it.compile(table_def)).transpose();
+        let compile =
+            |side: &Option<Expression>| side.as_ref().map(|it| it.compile(table_def)).transpose();
         let mut filters = Vec::new();
         for filter in of_table {
             match compile(&filter.old).and_then(|old| Ok([old, compile(&filter.new)?])) {
-                Ok(predicates) => {
-                    filters.push(CompiledFilter { name: filter.name.clone(), change: filter.change, predicates })
-                }
+                Ok(predicates) => filters.push(CompiledFilter {
+                    name: filter.name.clone(),
+                    change: filter.change,
+                    predicates,
+                }),
                 Err(dm_expression::Error::UnknownColumn { .. }) => {}
                 Err(source) => return Err(Error::Compile { name: filter.name.clone(), source }),
             }
@@ -102,7 +107,8 @@ impl RowFilter {
             .any(|predicate| predicate.columns.contains(&column))
     }
 
-    /// Whether a filter drops the change. `images`: the before and the after image. `now`: the timestamp of its event.
+    /// Whether a filter drops the change. `images`: the before and the after image. `now`: the
+    /// timestamp of its event.
     ///
     /// # Errors
     /// A filter has no result for these values.
@@ -113,7 +119,9 @@ impl RowFilter {
         now: Option<UnixMillis>,
     ) -> Result<bool, Error> {
         for CompiledFilter { name, predicates: [old, new], .. } in self.of(kind) {
-            if self.holds(name, old.as_ref(), images[0], now)? && self.holds(name, new.as_ref(), images[1], now)? {
+            if self.holds(name, old.as_ref(), images[0], now)?
+                && self.holds(name, new.as_ref(), images[1], now)?
+            {
                 return Ok(true);
             }
         }
@@ -166,12 +174,16 @@ fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Opti
             exact(i128::from(value) & ((1 << (8 * width)) - 1))
         }
         Logged::Int { value, .. } => exact(value.into()),
-        Logged::Bit(bytes) => exact(bytes.iter().fold(0, |number, byte| (number << 8) | i128::from(*byte))),
+        Logged::Bit(bytes) => {
+            exact(bytes.iter().fold(0, |number, byte| (number << 8) | i128::from(*byte)))
+        }
         Logged::Year(year) => exact(year.into()),
         Logged::Decimal(text) => SqlValue::Exact(Decimal::parse(text.as_str())?),
         Logged::Float(number) => SqlValue::Double(number.into()),
         Logged::Double(number) => SqlValue::Double(number),
-        Logged::Date { year, month, day } => SqlValue::DateTime(DateTime { year, month, day, ..DateTime::default() }),
+        Logged::Date { year, month, day } => {
+            SqlValue::DateTime(DateTime { year, month, day, ..DateTime::default() })
+        }
         Logged::DateTime { year, month, day, hour, minute, second, micros, .. } => {
             SqlValue::DateTime(DateTime { year, month, day, hour, minute, second, micros })
         }
@@ -180,21 +192,28 @@ fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Opti
         }
         Logged::Time { negative, hours, minutes, seconds, micros, .. } => {
             let seconds = i64::from(hours) * 3600 + i64::from(minutes) * 60 + i64::from(seconds);
-            SqlValue::Time((seconds * 1_000_000 + i64::from(micros)) * if negative { -1 } else { 1 })
+            SqlValue::Time(
+                (seconds * 1_000_000 + i64::from(micros)) * if negative { -1 } else { 1 },
+            )
         }
         Logged::Enum(0) => SqlValue::Dual { text: Vec::new(), number: 0 },
-        Logged::Enum(number) => {
-            SqlValue::Dual { text: members.get(usize::from(number) - 1)?.clone().into_bytes(), number: number.into() }
-        }
+        Logged::Enum(number) => SqlValue::Dual {
+            text: members.get(usize::from(number) - 1)?.clone().into_bytes(),
+            number: number.into(),
+        },
         Logged::Set(bits) => {
-            let chosen =
-                (0..64).zip(members).filter(|(bit, _)| (bits >> bit) & 1 == 1).map(|(_, member)| member.as_str());
+            let chosen = (0..64)
+                .zip(members)
+                .filter(|(bit, _)| (bits >> bit) & 1 == 1)
+                .map(|(_, member)| member.as_str());
             SqlValue::Dual { text: chosen.collect::<Vec<_>>().join(",").into_bytes(), number: bits }
         }
         Logged::Bytes(bytes) => string(table, column, bytes)?,
         Logged::OwnedBytes(ref bytes) => string(table, column, bytes)?,
         Logged::OwnedJsonText(ref text) => string(table, column, text.as_bytes())?,
-        Logged::Json(binary) => string(table, column, dm_binlog::json::to_text(binary).ok()?.as_bytes())?,
+        Logged::Json(binary) => {
+            string(table, column, dm_binlog::json::to_text(binary).ok()?.as_bytes())?
+        }
         Logged::Geometry(_) | Logged::Vector(_) => SqlValue::Other,
         Logged::Null => return None,
     })

@@ -1,12 +1,15 @@
-//! Computes a row's *conflict keys*: a 64-bit hash for each unique key of the target. Changes that share a hash must be
-//! applied in order. Hashes depend only on names and values, so they are the same in every process.
+//! Computes a row's *conflict keys*: a 64-bit hash for each unique key of the target. Changes that
+//! share a hash must be applied in order. Hashes depend only on names and values, so they are the
+//! same in every process.
 //!
-//! Values that the target may consider equal, such as `'a'` and `'A'`, must hash alike; a needless match only reduces
-//! parallelism. So a key part is omitted if it is uncertain how the target compares it. NULL never conflicts. Rows
-//! without a usable key share the hash of their table. A value that does not fit its column is an error.
+//! Values that the target may consider equal, such as `'a'` and `'A'`, must hash alike; a needless
+//! match only reduces parallelism. So a key part is omitted if it is uncertain how the target
+//! compares it. NULL never conflicts. Rows without a usable key share the hash of their table. A
+//! value that does not fit its column is an error.
 //!
-//! Known limitation: if a key column has different types in two shards of one target within one source (for example
-//! INT, and DECIMAL with a smaller scale), equal values of the two types get different hashes.
+//! Known limitation: if a key column has different types in two shards of one target within one
+//! source (for example INT, and DECIMAL with a smaller scale), equal values of the two types get
+//! different hashes.
 
 pub mod collation;
 mod hash;
@@ -48,7 +51,8 @@ struct KeyComponent {
     prefix: Option<usize>,
 }
 
-/// Where a key part's value comes from: a source column, or a constant that the task's route adds to every row.
+/// Where a key part's value comes from: a source column, or a constant that the task's route adds
+/// to every row.
 #[derive(Debug)]
 enum KeyOrigin {
     Row { column: usize, plan: LiteralPlan },
@@ -73,14 +77,16 @@ impl RowKeys {
         let mut keys = Vec::new();
         for index in spec.target_table_def.unique_keys() {
             let Some(columns) = index_columns(index) else {
-                // A functional key part cannot be evaluated here, so all rows share one hash, even those with a NULL.
+                // A functional key part cannot be evaluated here, so all rows share one hash, even
+                // those with a NULL.
                 keys.push(Key { seed: seed(spec.target, &[&index.name]), parts: Vec::new() });
                 continue;
             };
             let prefixes = index.parts.iter().map(|part| part.prefix.map(|n| n as usize));
             keys.push(key(spec, spec.target, &columns, &columns, prefixes));
         }
-        // The target checks foreign keys, so a child row must also keep its order with its parent row.
+        // The target checks foreign keys, so a child row must also keep its order with its parent
+        // row.
         if spec.parent_keys {
             for foreign in &spec.target_table_def.foreign_keys {
                 let schema = foreign.parent_schema.as_ref().unwrap_or(&spec.target.schema);
@@ -97,7 +103,8 @@ impl RowKeys {
         (!self.spans_tables).then_some(self.table)
     }
 
-    /// Appends the hashes of one row to `keys`. An error includes the index of the offending source column.
+    /// Appends the hashes of one row to `keys`. An error includes the index of the offending source
+    /// column.
     pub(crate) fn hash(
         &self,
         row: &[Value<'_>],
@@ -131,7 +138,12 @@ impl RowKeys {
 }
 
 impl KeyComponent {
-    fn normalise(&self, value: &Value<'_>, plan: &LiteralPlan, out: &mut Vec<u8>) -> Result<(), Error> {
+    fn normalise(
+        &self,
+        value: &Value<'_>,
+        plan: &LiteralPlan,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         let bytes = match value {
             Value::Bytes(bytes) => Some(*bytes),
             Value::OwnedBytes(bytes) => Some(bytes.as_slice()),
@@ -139,7 +151,8 @@ impl KeyComponent {
         };
         match (self.normal, bytes) {
             (Normal::Uncertain | Normal::Text(Fold::Uncertain), _) => {}
-            // Invalid bytes are omitted: it is not certain how they are compared, and they equal no valid text.
+            // Invalid bytes are omitted: it is not certain how they are compared, and they equal no
+            // valid text.
             (Normal::Text(fold), Some(bytes)) => {
                 if let Some(text) = plan.charset().unwrap_or(Charset::Utf8).decode(bytes) {
                     push_folded(fold, truncated(&text, self.prefix), out);
@@ -212,8 +225,8 @@ fn seed(table: &TableName, columns: &[&str]) -> Hasher {
     hasher
 }
 
-/// `columns` are the row's own, `named` their names in the key's table. Parts are hashed with these names, so that a
-/// child's foreign key has the same hash as its parent's unique key.
+/// `columns` are the row's own, `named` their names in the key's table. Parts are hashed with these
+/// names, so that a child's foreign key has the same hash as its parent's unique key.
 fn key(
     spec: &Spec<'_>,
     table: &TableName,
@@ -221,17 +234,24 @@ fn key(
     named: &[&str],
     prefixes: impl Iterator<Item = Option<usize>>,
 ) -> Key {
-    let mut order: Vec<(&str, &str, Option<usize>)> =
-        named.iter().zip(columns).zip(prefixes).map(|((named, column), prefix)| (*named, *column, prefix)).collect();
+    let mut order: Vec<(&str, &str, Option<usize>)> = named
+        .iter()
+        .zip(columns)
+        .zip(prefixes)
+        .map(|((named, column), prefix)| (*named, *column, prefix))
+        .collect();
     order.sort_by_key(|(named, ..)| named.to_lowercase());
     let names: Vec<&str> = order.iter().map(|(named, ..)| *named).collect();
-    let parts = order.iter().filter_map(|(_, column, prefix)| part(spec, column, *prefix)).collect();
+    let parts =
+        order.iter().filter_map(|(_, column, prefix)| part(spec, column, *prefix)).collect();
     Key { seed: seed(table, &names), parts }
 }
 
 fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyComponent> {
     let (_, target) = spec.target_table_def.column(name)?;
-    if let Some((_, text)) = spec.extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name)) {
+    if let Some((_, text)) =
+        spec.extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name))
+    {
         let normal = Normal::Text(fold_of(spec.target_table_def, target, spec.dialect));
         return Some(KeyComponent { from: KeyOrigin::Constant(text.clone()), normal, prefix });
     }
@@ -241,15 +261,15 @@ fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyCompone
         return None;
     }
     let plan = LiteralPlan::new(spec.source_table_def, source, target, spec.dialect);
-    // Text in a charset that cannot be decoded here is only comparable with itself, but other shards may use another
-    // charset.
+    // Text in a charset that cannot be decoded here is only comparable with itself, but other
+    // shards may use another charset.
     let unreadable = matches!(plan.charset(), Some(Charset::Other { decode: None, .. }));
     let normal = if unreadable { Normal::Uncertain } else { normal(spec, source, target) };
     Some(KeyComponent { from: KeyOrigin::Row { column, plan }, normal, prefix })
 }
 
-/// Chooses the normalization. If the target converts or rounds the value, distinct source values may become equal
-/// there, so the result is `Uncertain`.
+/// Chooses the normalization. If the target converts or rounds the value, distinct source values
+/// may become equal there, so the result is `Uncertain`.
 fn normal(spec: &Spec<'_>, source: &Column, target: &Column) -> Normal {
     let from = KeyClass::of(&source.data_type);
     let to = KeyClass::of(&target.data_type);
@@ -322,9 +342,10 @@ impl KeyClass {
             | DataType::LongBlob => Self::Bytes,
             DataType::Enum { .. } | DataType::Set { .. } => Self::Member,
             DataType::Uuid | DataType::Inet4 | DataType::Inet6 => Self::Address,
-            DataType::Json | DataType::Geometry { .. } | DataType::Vector { .. } | DataType::Other { .. } => {
-                Self::Unknown
-            }
+            DataType::Json
+            | DataType::Geometry { .. }
+            | DataType::Vector { .. }
+            | DataType::Other { .. } => Self::Unknown,
         }
     }
 }

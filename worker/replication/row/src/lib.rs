@@ -1,9 +1,10 @@
 //! Turns source rows into DML for the target. The crate does no I/O.
 //!
-//! A [`mapping::Mapping`] is compiled once for a source table and its target table. It converts the row images of a
-//! binlog event into a [`change::RowChange`]: exact SQL [literals](literal), and the conflict [`keys`] that order it
-//! among other changes. [`sqlgen`] compacts changes and writes their statements. [`cascade`] repeats the referential
-//! actions that the binlog omits, and [`expression_filter`] drops changes by their values.
+//! A [`mapping::Mapping`] is compiled once for a source table and its target table. It converts the
+//! row images of a binlog event into a [`change::RowChange`]: exact SQL [literals](literal), and
+//! the conflict [`keys`] that order it among other changes. [`sqlgen`] compacts changes and writes
+//! their statements. [`cascade`] repeats the referential actions that the binlog omits, and
+//! [`expression_filter`] drops changes by their values.
 //!
 //! ```
 //! use dm_binlog::Value;

@@ -1,10 +1,12 @@
 //! Renders a binlog value as a SQL literal that stores exactly the source's value in the target.
 //!
-//! This covers signedness, fractional seconds, charsets, ENUM and SET members, and padding. A value that does not fit
-//! the column's type is an error: the row was logged with a different table definition.
+//! This covers signedness, fractional seconds, charsets, ENUM and SET members, and padding. A value
+//! that does not fit the column's type is an error: the row was logged with a different table
+//! definition.
 //!
-//! The same literal is used in VALUES and WHERE. FLOAT is written with double precision, because `WHERE f = 0.1` would
-//! not match the stored value. Only JSON needs a cast in WHERE, which the statement generator adds.
+//! The same literal is used in VALUES and WHERE. FLOAT is written with double precision, because
+//! `WHERE f = 0.1` would not match the stored value. Only JSON needs a cast in WHERE, which the
+//! statement generator adds.
 
 pub mod charset;
 mod member_names;
@@ -28,8 +30,8 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// Whether ALTER DATABASE waits for running DDL in its database, and meanwhile blocks all queries there. If so, DM
-    /// does not send it while such a DDL runs.
+    /// Whether ALTER DATABASE waits for running DDL in its database, and meanwhile blocks all
+    /// queries there. If so, DM does not send it while such a DDL runs.
     pub fn alters_schema_under_lock(self) -> bool {
         self == Self::MySql
     }
@@ -49,7 +51,8 @@ pub enum Error {
     #[error("{n_bytes} bytes are no vector")]
     Vector { n_bytes: usize },
     #[error(
-        "the target's TIMESTAMP cannot represent it: it begins at 1970-01-01 00:00:01 and ends at 2038-01-19 03:14:07 UTC"
+        "the target's TIMESTAMP cannot represent it: it begins at 1970-01-01 00:00:01 and ends at \
+         2038-01-19 03:14:07 UTC"
     )]
     Timestamp,
     #[error("not readable as binary JSON")]
@@ -103,11 +106,15 @@ enum LiteralKind {
 }
 
 impl LiteralPlan {
-    /// `source` is a column of `table`, whose default charset it may inherit; `target` is the column that gets its
-    /// values.
+    /// `source` is a column of `table`, whose default charset it may inherit; `target` is the
+    /// column that gets its values.
     pub fn new(table: &Table, source: &Column, target: &Column, dialect: Dialect) -> Self {
         let kind = match &source.data_type {
-            DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt => {
+            DataType::TinyInt
+            | DataType::SmallInt
+            | DataType::MediumInt
+            | DataType::Int
+            | DataType::BigInt => {
                 LiteralKind::Integer { unsigned: source.unsigned || source.zerofill }
             }
             DataType::Float | DataType::Double => LiteralKind::Real,
@@ -117,7 +124,9 @@ impl LiteralPlan {
             DataType::Date => LiteralKind::Date,
             DataType::Time { .. } => LiteralKind::Time,
             DataType::DateTime { .. } => LiteralKind::DateTime,
-            DataType::Timestamp { .. } => LiteralKind::Timestamp { range: TimestampRange::of(target, dialect) },
+            DataType::Timestamp { .. } => {
+                LiteralKind::Timestamp { range: TimestampRange::of(target, dialect) }
+            }
             DataType::Char { .. }
             | DataType::VarChar { .. }
             | DataType::TinyText
@@ -138,7 +147,8 @@ impl LiteralPlan {
             DataType::Json => LiteralKind::Json,
             DataType::Geometry { .. } => LiteralKind::Geometry,
             DataType::Vector { .. } => LiteralKind::Vector {
-                as_text: dialect == Dialect::TiDb && matches!(target.data_type, DataType::Vector { .. }),
+                as_text: dialect == Dialect::TiDb
+                    && matches!(target.data_type, DataType::Vector { .. }),
             },
             DataType::Uuid => LiteralKind::Uuid,
             DataType::Inet4 => LiteralKind::Inet4,
@@ -148,7 +158,8 @@ impl LiteralPlan {
         Self { kind }
     }
 
-    /// Limits TIMESTAMP values to January 2038. For MariaDB this depends on the version, which the dialect lacks.
+    /// Limits TIMESTAMP values to January 2038. For MariaDB this depends on the version, which the
+    /// dialect lacks.
     pub(crate) fn ending_in_2038(mut self) -> Self {
         if let LiteralKind::Timestamp { range: range @ TimestampRange::MariaDb } = &mut self.kind {
             *range = TimestampRange::MariaDbToYear2038;
@@ -160,19 +171,24 @@ impl LiteralPlan {
     pub fn of_source(table: &Table, column: &Column) -> Self {
         let plan = Self::new(table, column, column, Dialect::MySql);
         match plan.kind {
-            LiteralKind::Timestamp { .. } => Self { kind: LiteralKind::Timestamp { range: TimestampRange::Any } },
+            LiteralKind::Timestamp { .. } => {
+                Self { kind: LiteralKind::Timestamp { range: TimestampRange::Any } }
+            }
             _ => plan,
         }
     }
 
-    /// Like [`write`](Self::write), but a binary string is always hexadecimal, so that literals sort like their values.
+    /// Like [`write`](Self::write), but a binary string is always hexadecimal, so that literals
+    /// sort like their values.
     ///
     /// # Errors
     /// The value is invalid for the column.
     pub fn write_sortable(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
         match (&self.kind, value) {
             (LiteralKind::Binary { pad_to }, Value::Bytes(bytes)) => push_hex(out, bytes, *pad_to),
-            (LiteralKind::Binary { pad_to }, Value::OwnedBytes(bytes)) => push_hex(out, bytes, *pad_to),
+            (LiteralKind::Binary { pad_to }, Value::OwnedBytes(bytes)) => {
+                push_hex(out, bytes, *pad_to)
+            }
             _ => self.write(value, out)?,
         }
         Ok(())
@@ -199,8 +215,16 @@ impl LiteralPlan {
                 plain::fraction(*micros, *fsp, out);
                 out.push(b'\'');
             }
-            (LiteralKind::DateTime, Value::DateTime { year, month, day, hour, minute, second, micros, fsp }) => {
-                write_to(out, format_args!("'{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"));
+            (
+                LiteralKind::DateTime,
+                Value::DateTime { year, month, day, hour, minute, second, micros, fsp },
+            ) => {
+                write_to(
+                    out,
+                    format_args!(
+                        "'{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"
+                    ),
+                );
                 plain::fraction(*micros, *fsp, out);
                 out.push(b'\'');
             }
@@ -210,8 +234,12 @@ impl LiteralPlan {
             }
             (LiteralKind::Text(charset), Value::Bytes(bytes)) => charset.write(bytes, out),
             (LiteralKind::Text(charset), Value::OwnedBytes(bytes)) => charset.write(bytes, out),
-            (LiteralKind::Binary { pad_to }, Value::Bytes(bytes)) => push_binary(out, bytes, *pad_to),
-            (LiteralKind::Binary { pad_to }, Value::OwnedBytes(bytes)) => push_binary(out, bytes, *pad_to),
+            (LiteralKind::Binary { pad_to }, Value::Bytes(bytes)) => {
+                push_binary(out, bytes, *pad_to)
+            }
+            (LiteralKind::Binary { pad_to }, Value::OwnedBytes(bytes)) => {
+                push_binary(out, bytes, *pad_to)
+            }
             (LiteralKind::Enum { literals, n_members }, Value::Enum(number)) => {
                 let number = usize::from(*number);
                 if number > *n_members {
@@ -227,13 +255,18 @@ impl LiteralPlan {
             }
             (LiteralKind::Set { members }, Value::Set(bits)) => push_members(members, *bits, out)?,
             (LiteralKind::Json, Value::Json(binary)) => push_quoted(out, &json_text(binary)?),
-            (LiteralKind::Json | LiteralKind::Text(_), Value::OwnedJsonText(text)) => push_quoted(out, text),
+            (LiteralKind::Json | LiteralKind::Text(_), Value::OwnedJsonText(text)) => {
+                push_quoted(out, text)
+            }
             (LiteralKind::Json, Value::Bytes(bytes)) => Charset::Utf8.write(bytes, out),
             (LiteralKind::Json, Value::OwnedBytes(bytes)) => Charset::Utf8.write(bytes, out),
-            (LiteralKind::Geometry, Value::Geometry(bytes) | Value::Bytes(bytes)) => push_binary(out, bytes, 0),
-            (LiteralKind::Vector { as_text: false }, Value::Vector(bytes) | Value::Bytes(bytes)) => {
+            (LiteralKind::Geometry, Value::Geometry(bytes) | Value::Bytes(bytes)) => {
                 push_binary(out, bytes, 0)
             }
+            (
+                LiteralKind::Vector { as_text: false },
+                Value::Vector(bytes) | Value::Bytes(bytes),
+            ) => push_binary(out, bytes, 0),
             (LiteralKind::Vector { as_text: true }, Value::Vector(bytes) | Value::Bytes(bytes)) => {
                 plain::vector(bytes, out)?
             }
@@ -351,18 +384,22 @@ fn value_name(value: &Value<'_>) -> &'static str {
     }
 }
 
-/// Whether the ENUM or SET members `written` in a DDL match those `shown` by the target. A server stores `?` for a
-/// character that the column's charset lacks.
+/// Whether the ENUM or SET members `written` in a DDL match those `shown` by the target. A server
+/// stores `?` for a character that the column's charset lacks.
 pub(crate) fn same_members(written: &[String], shown: &[String]) -> bool {
     let is_shown_as = |(written, shown): (&String, &String)| {
         written.chars().count() == shown.chars().count()
-            && written.chars().zip(shown.chars()).all(|(own, its)| own == its || (its == '?' && !own.is_ascii()))
+            && written
+                .chars()
+                .zip(shown.chars())
+                .all(|(own, its)| own == its || (its == '?' && !own.is_ascii()))
     };
     written.len() == shown.len() && written.iter().zip(shown).all(is_shown_as)
 }
 
-/// Chooses the literals of an ENUM. The binlog has the member's index, which is renumbered if the target's members
-/// differ, and replaced by the member's name if the target is a string column or lacks the member.
+/// Chooses the literals of an ENUM. The binlog has the member's index, which is renumbered if the
+/// target's members differ, and replaced by the member's name if the target is a string column or
+/// lacks the member.
 fn enum_kind(members: &[String], target: &DataType) -> LiteralKind {
     let literals = match target {
         DataType::Enum { members: theirs } if same_members(members, theirs) => Vec::new(),
@@ -373,7 +410,9 @@ fn enum_kind(members: &[String], target: &DataType) -> LiteralKind {
             };
             std::iter::once(b"0".to_vec()).chain(members.iter().map(literal)).collect()
         }
-        _ if is_text(target) => std::iter::once(b"''".to_vec()).chain(members.iter().map(|m| quoted(m))).collect(),
+        _ if is_text(target) => {
+            std::iter::once(b"''".to_vec()).chain(members.iter().map(|m| quoted(m))).collect()
+        }
         _ => Vec::new(),
     };
     LiteralKind::Enum { literals, n_members: members.len() }
@@ -381,7 +420,9 @@ fn enum_kind(members: &[String], target: &DataType) -> LiteralKind {
 
 fn set_kind(members: &[String], target: &DataType) -> LiteralKind {
     let same_bits = match target {
-        DataType::Set { members: theirs } => theirs.starts_with(members) || same_members(members, theirs),
+        DataType::Set { members: theirs } => {
+            theirs.starts_with(members) || same_members(members, theirs)
+        }
         _ => !is_text(target),
     };
     LiteralKind::Set { members: if same_bits { Vec::new() } else { members.to_vec() } }
@@ -407,7 +448,10 @@ fn quoted(text: &str) -> Vec<u8> {
 
 fn push_members(members: &[String], bits: u64, out: &mut Vec<u8>) -> Result<(), Error> {
     if members.len() < 64 && bits >> members.len() != 0 {
-        return Err(Error::Member { number: u64::from(64 - bits.leading_zeros()), n_members: members.len() });
+        return Err(Error::Member {
+            number: u64::from(64 - bits.leading_zeros()),
+            n_members: members.len(),
+        });
     }
     let chosen: Vec<&str> = members
         .iter()

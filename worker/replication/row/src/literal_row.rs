@@ -1,4 +1,5 @@
-//! Data types for a row as SQL literals in one buffer, and for an INSERT, UPDATE or DELETE of such a row.
+//! Data types for a row as SQL literals in one buffer, and for an INSERT, UPDATE or DELETE of such
+//! a row.
 //!
 //! The `literal` module renders the values, and `sqlgen` builds the statements.
 
@@ -6,8 +7,9 @@ use std::fmt;
 
 use smallvec::SmallVec;
 
-/// The SQL literals of one row, in one buffer. Literals are valid on a session with `SET NAMES utf8mb4`,
-/// `time_zone = '+00:00'` and an `sql_mode` without `NO_BACKSLASH_ESCAPES` and `NO_ZERO_*`.
+/// The SQL literals of one row, in one buffer. Literals are valid on a session with
+/// `SET NAMES utf8mb4`, `time_zone = '+00:00'` and an `sql_mode` without `NO_BACKSLASH_ESCAPES` and
+/// `NO_ZERO_*`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LiteralRow {
     text: Vec<u8>,
@@ -20,7 +22,8 @@ impl LiteralRow {
         Self { text: Vec::with_capacity(n_bytes), ends: SmallVec::with_capacity(n_columns) }
     }
 
-    /// Adds one literal, written by `write` at the end of the buffer. An error leaves the row as it was.
+    /// Adds one literal, written by `write` at the end of the buffer. An error leaves the row as it
+    /// was.
     pub fn push<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<(), E> {
         let start = self.text.len();
         if let Err(error) = write(&mut self.text) {
@@ -88,20 +91,23 @@ impl fmt::Debug for LiteralRow {
 /// How a statement finds its row in the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Identity {
-    /// The columns of a unique key, none of which is NULL in this row: an index into [`Mapping::unique_keys`](crate::mapping::Mapping::unique_keys).
+    /// The columns of a unique key, none of which is NULL in this row: an index into
+    /// [`Mapping::unique_keys`](crate::mapping::Mapping::unique_keys).
     Key(u16),
     /// No usable unique key: the statement compares all columns, NULL-safe, with `LIMIT 1`.
     AllColumns,
 }
 
-/// The part of the before image that the WHERE clause needs: the literals of the identifying columns, in order.
+/// The part of the before image that the WHERE clause needs: the literals of the identifying
+/// columns, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowKey {
     pub identity: Identity,
     pub literals: LiteralRow,
 }
 
-/// What happens to the row. `after` holds one literal for each of [`Mapping::columns`](crate::mapping::Mapping::columns).
+/// What happens to the row. `after` holds one literal for each of
+/// [`Mapping::columns`](crate::mapping::Mapping::columns).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Edit {
     Insert {
@@ -110,7 +116,8 @@ pub enum Edit {
     Update {
         before: RowKey,
         after: LiteralRow,
-        /// The value of some unique key of the target changes (bytes are compared, so `a` to `A` counts).
+        /// The value of some unique key of the target changes (bytes are compared, so `a` to `A`
+        /// counts).
         moves_key: bool,
         /// False if both images have the same values in all columns that are written.
         changes_row: bool,

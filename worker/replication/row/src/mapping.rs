@@ -1,11 +1,12 @@
-//! A *mapping* describes how a source table's rows are written to its target table: which columns are written, how each
-//! value is rendered, which key identifies a row in WHERE, and which changes conflict. It is compiled once per pair of
-//! table definitions and used for every row.
+//! A *mapping* describes how a source table's rows are written to its target table: which columns
+//! are written, how each value is rendered, which key identifies a row in WHERE, and which changes
+//! conflict. It is compiled once per pair of table definitions and used for every row.
 //!
-//! Operators see error 36027 if the two definitions are incompatible, or if a row does not match its definition.
+//! Operators see error 36027 if the two definitions are incompatible, or if a row does not match
+//! its definition.
 //!
-//! Statements for tables with ENUM or generated columns may run without strict SQL mode (`Strictness`), because the
-//! source can hold values that it rejects.
+//! Statements for tables with ENUM or generated columns may run without strict SQL mode
+//! (`Strictness`), because the source can hold values that it rejects.
 
 mod error;
 mod non_strict;
@@ -17,14 +18,26 @@ use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use dm_binlog::Value;
 use dm_ddl::table::DataType;
-use dm_model::{TableName, quoting::{push_quoted, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{push_quoted, quote_identifier},
+};
 
 pub use self::error::{Error, USE_DATETIME};
 use self::non_strict::Strictness;
 pub(crate) use self::non_strict::from_verb;
 pub use crate::mapping_spec::Spec;
 pub use crate::mapping_spec::index_columns;
-use crate::{agreement::Agreement, keys::RowKeys, keys::collation::{fold_of, push_folded}, literal::{Dialect, LiteralPlan, charset::{Charset, CharsetName}}, literal_row::{Edit, Identity, LiteralRow, RowKey}};
+use crate::{
+    agreement::Agreement,
+    keys::RowKeys,
+    keys::collation::{fold_of, push_folded},
+    literal::{
+        Dialect, LiteralPlan,
+        charset::{Charset, CharsetName},
+    },
+    literal_row::{Edit, Identity, LiteralRow, RowKey},
+};
 
 /// A column that is written.
 #[derive(Debug, Clone)]
@@ -41,7 +54,8 @@ pub struct MappedColumn {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ColumnComparison {
     Plain,
-    /// A string whose collation may treat different bytes as equal. Its bytes are compared too, in the given charset.
+    /// A string whose collation may treat different bytes as equal. Its bytes are compared too, in
+    /// the given charset.
     Collated(CharsetName),
     /// The literal needs a cast.
     Json,
@@ -57,7 +71,9 @@ impl ColumnComparison {
         } else if source == Some(&DataType::Json) && is_mariadb && spec.rewrites_json_doubles {
             Self::JsonText
         } else if plan::is_collated(spec.target_table_def, target, spec.dialect) {
-            Self::Collated(Charset::of_column(spec.target_table_def, target, spec.dialect).for_comparison())
+            Self::Collated(
+                Charset::of_column(spec.target_table_def, target, spec.dialect).for_comparison(),
+            )
         } else {
             Self::Plain
         }
@@ -101,7 +117,8 @@ pub struct Mapping {
     target: TableName,
     dialect: Dialect,
     source_columns: Vec<String>,
-    /// For each source column, whether row images may omit it: it is generated, and the target generates or lacks it.
+    /// For each source column, whether row images may omit it: it is generated, and the target
+    /// generates or lacks it.
     spare: Vec<bool>,
     columns: Vec<MappedColumn>,
     unique_keys: Vec<UniqueKey>,
@@ -113,7 +130,8 @@ pub struct Mapping {
     upsertable: bool,
     replaceable: bool,
     strictness: Strictness,
-    /// The number of trailing `columns` that the shard lacks, written only because the target requires a value.
+    /// The number of trailing `columns` that the shard lacks, written only because the target
+    /// requires a value.
     n_filled: usize,
     /// Other source tables may write to the same target.
     is_shard: bool,
@@ -152,13 +170,20 @@ impl Mapping {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Row { column: index, plan },
                 equality: ColumnComparison::of(spec, Some(&source.data_type), target),
-                agreement: Agreement::of_column(spec.source_table_def, spec.target_table_def, &source.name),
+                agreement: Agreement::of_column(
+                    spec.source_table_def,
+                    spec.target_table_def,
+                    &source.name,
+                ),
             });
         }
         for (name, text) in spec.extracted {
             let target = spec.target_table_def.column(name).map(|(_, column)| column);
             let Some(target) = target.filter(|column| column.generated.is_none()) else {
-                return Err(Error::ExtractedMissing { column: name.clone(), target: spec.target.clone() });
+                return Err(Error::ExtractedMissing {
+                    column: name.clone(),
+                    target: spec.target.clone(),
+                });
             };
             let mut literal = Vec::new();
             push_quoted(&mut literal, text);
@@ -170,25 +195,41 @@ impl Mapping {
             });
         }
         if columns.is_empty() {
-            return Err(Error::NothingToWrite { source_table: spec.source.clone(), target: spec.target.clone() });
+            return Err(Error::NothingToWrite {
+                source_table: spec.source.clone(),
+                target: spec.target.clone(),
+            });
         }
         let unique_keys = plan::unique_keys(spec.target_table_def, &columns);
         let keys = RowKeys::new(spec);
         let merging_columns = plan::merging_columns(spec);
-        let upsertable =
-            merging_columns.is_empty() && plan::upsertable(spec.target_table_def, &columns, &unique_keys, spec.dialect);
+        let upsertable = merging_columns.is_empty()
+            && plan::upsertable(spec.target_table_def, &columns, &unique_keys, spec.dialect);
         Ok(Arc::new(Self {
             source: spec.source.clone(),
             target: spec.target.clone(),
             dialect: spec.dialect,
-            source_columns: spec.source_table_def.columns.iter().map(|column| column.name.clone()).collect(),
-            spare: spec.source_table_def.columns.iter().map(|column| is_spare(spec, column)).collect(),
+            source_columns: spec
+                .source_table_def
+                .columns
+                .iter()
+                .map(|column| column.name.clone())
+                .collect(),
+            spare: spec
+                .source_table_def
+                .columns
+                .iter()
+                .map(|column| is_spare(spec, column))
+                .collect(),
             key_columns: plan::key_columns(spec),
-            replaceable: upsertable && !spec.parent_keys && plan::writes_all(spec.target_table_def, &columns),
+            replaceable: upsertable
+                && !spec.parent_keys
+                && plan::writes_all(spec.target_table_def, &columns),
             strictness: Strictness::of(spec, &columns),
             n_filled: 0,
             is_shard: false,
-            has_rising_key: spec.dialect == Dialect::TiDb && plan::has_rising_key(spec.target_table_def),
+            has_rising_key: spec.dialect == Dialect::TiDb
+                && plan::has_rising_key(spec.target_table_def),
             merging_columns,
             upsertable,
             columns,
@@ -199,7 +240,8 @@ impl Mapping {
 
     /// For a target that lacks some rows on purpose: an update of such a row must not insert it.
     pub fn without_upserts(self: Arc<Self>) -> Arc<Self> {
-        let built = Arc::into_inner(self).expect("invariant: a mapping that was just built is not shared");
+        let built =
+            Arc::into_inner(self).expect("invariant: a mapping that was just built is not shared");
         Arc::new(Self { upsertable: false, replaceable: false, ..built })
     }
 
@@ -220,13 +262,15 @@ impl Mapping {
         self.dialect
     }
 
-    /// The beginning of a statement that writes rows, such as `INSERT`, with the options that its values need.
+    /// The beginning of a statement that writes rows, such as `INSERT`, with the options that its
+    /// values need.
     pub fn verb(&self, verb: &'static str) -> Cow<'static, str> {
         self.strictness.verb(verb)
     }
 
-    /// Restores strict mode for the statement if the target might truncate this literal of the written column `at`.
-    /// `sql` begins with [`verb`](Self::verb); `literal` is a byte range in it.
+    /// Restores strict mode for the statement if the target might truncate this literal of the
+    /// written column `at`. `sql` begins with [`verb`](Self::verb); `literal` is a byte range in
+    /// it.
     pub fn guard_literal(&self, sql: &mut [u8], at: usize, literal: Range<usize>) {
         if !self.strictness.allows(at, &sql[literal]) {
             self.strictness.make_strict(sql);
@@ -252,8 +296,8 @@ impl Mapping {
         self.source_columns.len()
     }
 
-    /// Whether a row image may omit this source column. Columns beyond the definition, such as MariaDB's hidden hashes
-    /// of long unique keys, are never needed.
+    /// Whether a row image may omit this source column. Columns beyond the definition, such as
+    /// MariaDB's hidden hashes of long unique keys, are never needed.
     pub fn can_do_without(&self, column: usize) -> bool {
         self.spare.get(column).copied().unwrap_or(true)
     }
@@ -267,7 +311,8 @@ impl Mapping {
         self.columns.get(index)
     }
 
-    /// Unique keys that can identify a row: the primary key, then other NOT NULL keys, then nullable ones.
+    /// Unique keys that can identify a row: the primary key, then other NOT NULL keys, then
+    /// nullable ones.
     pub fn unique_keys(&self) -> &[UniqueKey] {
         &self.unique_keys
     }
@@ -279,40 +324,45 @@ impl Mapping {
         }
     }
 
-    /// True when `INSERT … ON DUPLICATE KEY UPDATE` of an existing row can only find that row: there is one unique key,
-    /// and no column that an INSERT needs and this mapping does not write.
+    /// True when `INSERT … ON DUPLICATE KEY UPDATE` of an existing row can only find that row:
+    /// there is one unique key, and no column that an INSERT needs and this mapping does not write.
     pub(crate) fn upsertable(&self) -> bool {
         self.upsertable
     }
 
-    /// True when deleting a row and inserting one with its key has the same result as an upsert of the new row:
-    /// [`upsertable`](Self::upsertable), no column of the target gets its default, and no foreign key acts on a delete.
+    /// True when deleting a row and inserting one with its key has the same result as an upsert of
+    /// the new row: [`upsertable`](Self::upsertable), no column of the target gets its default, and
+    /// no foreign key acts on a delete.
     pub(crate) fn replaceable(&self) -> bool {
         self.replaceable
     }
 
-    /// Identifies the target table: changes with different scopes never conflict. `None` if the target checks foreign
-    /// keys, which makes tables depend on each other.
+    /// Identifies the target table: changes with different scopes never conflict. `None` if the
+    /// target checks foreign keys, which makes tables depend on each other.
     pub(crate) fn conflict_scope(&self) -> Option<u64> {
         self.keys.scope()
     }
 
-    /// Whether two rows of the source may have one unique key in the target's collation. REPLACE, INSERT IGNORE and
-    /// upserts would then lose a row: use [`make_room`](crate::sqlgen::make_room) and INSERT.
+    /// Whether two rows of the source may have one unique key in the target's collation. REPLACE,
+    /// INSERT IGNORE and upserts would then lose a row: use [`make_room`](crate::sqlgen::make_room)
+    /// and INSERT.
     pub fn may_merge_keys(&self) -> bool {
         !self.merging_columns.is_empty()
     }
 
-    /// Puts the fix for merged keys before the workaround of a duplicate key error, if they may be its cause.
+    /// Puts the fix for merged keys before the workaround of a duplicate key error, if they may be
+    /// its cause.
     pub fn with_collation_hint(&self, workaround: &str) -> String {
         if !self.may_merge_keys() {
             return workaround.to_owned();
         }
-        let pattern = |column: &String| format!("{}.{}.{column}", self.source.schema, self.source.table);
+        let pattern =
+            |column: &String| format!("{}.{}.{column}", self.source.schema, self.source.table);
         let patterns: Vec<String> = self.merging_columns.iter().map(pattern).collect();
         format!(
-            "If the two keys are equal only in the target's collation, add `binary-columns: {patterns:?}` to the task file \
-             and run `dmctl config task update FILE`, which copies the table again. Otherwise: {workaround}"
+            "If the two keys are equal only in the target's collation, \
+             add `binary-columns: {patterns:?}` to the task file and run \
+             `dmctl config task update FILE`, which copies the table again. Otherwise: {workaround}"
         )
     }
 
@@ -321,8 +371,13 @@ impl Mapping {
         self.unique_keys.first().is_some_and(|key| key.not_null)
     }
 
-    /// Renders a change from its row images. Also returns its conflict hashes, sorted and without duplicates.
-    pub fn edit(&self, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>) -> Result<(Edit, Vec<u64>), Error> {
+    /// Renders a change from its row images. Also returns its conflict hashes, sorted and without
+    /// duplicates.
+    pub fn edit(
+        &self,
+        before: Option<&[Value<'_>]>,
+        after: Option<&[Value<'_>]>,
+    ) -> Result<(Edit, Vec<u64>), Error> {
         let mut keys = Vec::with_capacity(4);
         let mut scratch = Vec::new();
         for row in [before, after].into_iter().flatten() {
@@ -364,10 +419,14 @@ impl Mapping {
         }
     }
 
-    /// How WHERE finds this row: by the first unique key in which it has no NULL, or else by all columns.
+    /// How WHERE finds this row: by the first unique key in which it has no NULL, or else by all
+    /// columns.
     fn identity(&self, row: &[Value<'_>]) -> Identity {
-        let has_value = |column: &usize| match self.columns.get(*column).map(|column| &column.from) {
-            Some(ValueOrigin::Row { column, .. }) => row.get(*column).is_some_and(|value| *value != Value::Null),
+        let has_value = |column: &usize| match self.columns.get(*column).map(|column| &column.from)
+        {
+            Some(ValueOrigin::Row { column, .. }) => {
+                row.get(*column).is_some_and(|value| *value != Value::Null)
+            }
             Some(ValueOrigin::Constant { .. }) => true,
             None => false,
         };
@@ -404,7 +463,9 @@ impl Mapping {
             match &column.from {
                 ValueOrigin::Row { column, plan } => {
                     let value = row.get(*column).unwrap_or(&Value::Null);
-                    literals.push(|out| plan.write(value, out)).map_err(|error| self.value_error(*column, error))?;
+                    literals
+                        .push(|out| plan.write(value, out))
+                        .map_err(|error| self.value_error(*column, error))?;
                 }
                 ValueOrigin::Constant { literal, .. } => literals.push_literal(literal),
             }
@@ -421,7 +482,9 @@ impl Mapping {
 
 fn is_spare(spec: &Spec<'_>, source: &dm_ddl::table::Column) -> bool {
     let target = spec.target_table_def.column(&source.name);
-    !spec.logs_generated && source.generated.is_some() && target.is_none_or(|(_, target)| target.generated.is_some())
+    !spec.logs_generated
+        && source.generated.is_some()
+        && target.is_none_or(|(_, target)| target.generated.is_some())
 }
 
 #[cfg(test)]

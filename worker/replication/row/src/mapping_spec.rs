@@ -1,5 +1,5 @@
-//! The input for compiling a [`Mapping`](crate::mapping::Mapping): both table definitions, and the relevant properties
-//! of both servers.
+//! The input for compiling a [`Mapping`](crate::mapping::Mapping): both table definitions, and the
+//! relevant properties of both servers.
 
 use dm_ddl::table::{Index, IndexOn, Table};
 use dm_model::TableName;
@@ -15,17 +15,19 @@ pub struct Spec<'a> {
     pub source_table_def: &'a Table,
     pub target: &'a TableName,
     pub target_table_def: &'a Table,
-    /// The names and values of the columns that the route adds (`extract-table` and similar options), in order.
+    /// The names and values of the columns that the route adds (`extract-table` and similar
+    /// options), in order.
     pub extracted: &'a [(String, String)],
     /// The source columns that are neither written nor compared, even if the target has them.
     pub ignored_columns: &'a IgnoredColumns,
     pub dialect: Dialect,
     /// The target checks foreign keys: a row also conflicts with its parents' rows.
     pub parent_keys: bool,
-    /// All row images of the source have the values of generated columns. MariaDB 11 omits them from updates and deletes.
+    /// All row images of the source have the values of generated columns. MariaDB 11 omits them
+    /// from updates and deletes.
     pub logs_generated: bool,
-    /// The source may print the JSON number `1.0` as `1`, as MySQL 5.7 does. JSON from the full copy then differs
-    /// textually from JSON in the binlog.
+    /// The source may print the JSON number `1.0` as `1`, as MySQL 5.7 does. JSON from the full
+    /// copy then differs textually from JSON in the binlog.
     pub rewrites_json_doubles: bool,
     /// The target's TIMESTAMP ends in January 2038.
     pub ends_in_2038: bool,

@@ -1,5 +1,5 @@
-//! Generates the DML for a batch of row changes: few, large statements such as `INSERT … VALUES (1),(2)`, with the same
-//! effect as one statement per change in binlog order.
+//! Generates the DML for a batch of row changes: few, large statements such as
+//! `INSERT … VALUES (1),(2)`, with the same effect as one statement per change in binlog order.
 //!
 //! Values are already rendered as literals. The caller adds BEGIN, COMMIT and the fence.
 
@@ -20,8 +20,8 @@ use crate::{cascade::Walk, change::RowChange};
 /// How changes become statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WriteMode {
-    /// DM's safe mode: every statement can be repeated on a target that already contains its changes. Switches
-    /// compaction off.
+    /// DM's safe mode: every statement can be repeated on a target that already contains its
+    /// changes. Switches compaction off.
     pub safe: bool,
     /// Several changes of one row in one batch become one.
     pub compact: bool,
@@ -43,8 +43,8 @@ pub const MAX_ROWS: usize = 1000;
 /// The maximum size of one statement's values in bytes, unless a single row is larger.
 pub const MAX_BYTES: usize = 1 << 20;
 
-/// The number of affected rows if the target equals the source; it is the same with and without `CLIENT_FOUND_ROWS`.
-/// Fewer or more mean that source and target have diverged.
+/// The number of affected rows if the target equals the source; it is the same with and without
+/// `CLIENT_FOUND_ROWS`. Fewer or more mean that source and target have diverged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Affected {
     pub min: u64,
@@ -67,12 +67,14 @@ pub struct Dml {
     /// The number of row changes in it, including those that were combined.
     pub n_rows: usize,
     pub affected: Affected,
-    /// A foreign key cascade that has to read rows first. If set, it runs instead of `sql`, which is only for messages.
+    /// A foreign key cascade that has to read rows first. If set, it runs instead of `sql`, which
+    /// is only for messages.
     pub walk: Option<Box<Walk>>,
 }
 
-/// Converts changes, in the order in which they must take effect, to statements for one transaction. The effect equals
-/// that of one statement per change; changes without a common key may be reordered.
+/// Converts changes, in the order in which they must take effect, to statements for one
+/// transaction. The effect equals that of one statement per change; changes without a common key
+/// may be reordered.
 pub fn statements(changes: &[&RowChange], mode: WriteMode) -> Vec<Dml> {
     let steps = compact::compact(changes, mode.compact && !mode.safe);
     let mut groups = group::group(&steps, mode);

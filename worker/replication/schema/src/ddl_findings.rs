@@ -1,5 +1,6 @@
-//! Facts that are needed to replicate a DDL but are missing from its text, so that the binlog reader has to look them
-//! up. For example, MariaDB's `ALTER TABLE IF EXISTS t …` does not say whether `t` existed.
+//! Facts that are needed to replicate a DDL but are missing from its text, so that the binlog
+//! reader has to look them up. For example, MariaDB's `ALTER TABLE IF EXISTS t …` does not say
+//! whether `t` existed.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,16 @@ use dm_ddl::{ForeignKeyFate, table::ForeignKey};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 
-/// The results of the lookups for the DDL that is being read. They are reset for each DDL, and read when its statements
-/// for the target are planned.
+/// The results of the lookups for the DDL that is being read. They are reset for each DDL, and read
+/// when its statements for the target are planned.
 #[derive(Debug, Default)]
 pub struct DdlFindings {
     /// Set to the DDL's sequence number once all lookups are complete.
     pub complete_for: Option<SequenceNumber>,
     pub doubts: BTreeMap<TableName, Doubt>,
     pub unnamed_engine: Option<UnnamedEngine>,
-    /// The foreign keys of tables after the DDL, where the source shows them and the statement does not.
+    /// The foreign keys of tables after the DDL, where the source shows them and the statement does
+    /// not.
     pub foreign_keys_after: BTreeMap<TableName, Vec<ForeignKey>>,
     /// The foreign keys that the source has kept, although the DDL drops them.
     pub ignored_drops: Vec<String>,
@@ -41,6 +43,7 @@ pub enum Doubt {
 pub struct UnnamedEngine {
     /// Whether the source kept them, as InnoDB does, or ignored them, as MyISAM does.
     pub keys: ForeignKeyFate,
-    /// The table still exists, but `keys` was inferred only from the source's default storage engine.
+    /// The table still exists, but `keys` was inferred only from the source's default storage
+    /// engine.
     pub is_guess: bool,
 }

@@ -1,12 +1,14 @@
-//! Derives the definition that a table had at an earlier binlog position; the source shows only the current one.
+//! Derives the definition that a table had at an earlier binlog position; the source shows only the
+//! current one.
 //!
-//! The inputs are the DDL logged after that position ([`LaterStatement`]) and the table map event of the rows. The
-//! current definition applies if no later statement changed the columns. Otherwise the target's definition applies if
-//! replaying the later statements on it yields the current one. Some DDL can also be undone.
+//! The inputs are the DDL logged after that position ([`LaterStatement`]) and the table map event
+//! of the rows. The current definition applies if no later statement changed the columns. Otherwise
+//! the target's definition applies if replaying the later statements on it yields the current one.
+//! Some DDL can also be undone.
 //!
-//! A candidate that may already include a DDL is no evidence of what that DDL replaced (`MODIFY a INT AFTER b`, when
-//! `a` already follows `b`). If the table map cannot decide either, replication stops rather than risk writing values
-//! to the wrong columns.
+//! A candidate that may already include a DDL is no evidence of what that DDL replaced
+//! (`MODIFY a INT AFTER b`, when `a` already follows `b`). If the table map cannot decide either,
+//! replication stops rather than risk writing values to the wrong columns.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -64,24 +66,30 @@ pub struct LaterStatement {
     pub sql: Arc<str>,
     /// The single operations of the statement; `None` if it cannot be parsed.
     pub pieces: Option<Arc<[Piece]>>,
-    /// The statement has IF EXISTS or IF NOT EXISTS ([`Statement::is_guarded`](dm_ddl::Statement::is_guarded)), so it
-    /// may have had no effect. The pieces of a CREATE do not show this, because they always have IF NOT EXISTS.
+    /// The statement has IF EXISTS or IF NOT EXISTS
+    /// ([`Statement::is_guarded`](dm_ddl::Statement::is_guarded)), so it may have had no effect.
+    /// The pieces of a CREATE do not show this, because they always have IF NOT EXISTS.
     pub is_guarded: bool,
-    /// The objects that the statement removes. Needed because DDL on a view or a stored program has no pieces.
+    /// The objects that the statement removes. Needed because DDL on a view or a stored program has
+    /// no pieces.
     pub removed: Arc<[Removed]>,
-    /// If the table that was looked up has been renamed: its current definition under the new name. Set only in the
-    /// last statement of the lookup's result.
+    /// If the table that was looked up has been renamed: its current definition under the new name.
+    /// Set only in the last statement of the lookup's result.
     pub renamed_table: Option<Arc<Table>>,
 }
 
 impl LaterStatement {
-    /// Parses a statement of a session with default settings, in the given default schema. It has no binlog position.
+    /// Parses a statement of a session with default settings, in the given default schema. It has
+    /// no binlog position.
     pub fn parse(sql: &str, schema: &str) -> Self {
         let statement = dm_ddl::parse(sql, &dm_ddl::ParseContext::default()).ok();
         Self {
             end: BinlogPosition::default(),
             sql: sql.into(),
-            pieces: statement.as_ref().and_then(|it| dm_ddl::split(it, schema).ok()).map(Into::into),
+            pieces: statement
+                .as_ref()
+                .and_then(|it| dm_ddl::split(it, schema).ok())
+                .map(Into::into),
             removed: statement.iter().flat_map(|it| it.removed(schema)).collect(),
             is_guarded: statement.is_some_and(|it| it.is_guarded()),
             renamed_table: None,
@@ -95,8 +103,8 @@ impl LaterStatement {
     }
 }
 
-/// A table's name after the later statements, and the number of changes to it. If two scans of the binlog yield equal
-/// values, the table did not change between them.
+/// A table's name after the later statements, and the number of changes to it. If two scans of the
+/// binlog yield equal values, the table did not change between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FinalName {
     /// The table's name after all later statements.
@@ -108,32 +116,40 @@ impl FinalName {
     pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
         let lineage = Lineage::of(table, None, later);
         let names = BTreeSet::from([table.clone(), lineage.last_name.clone()]);
-        let changes = |piece: &&Piece| piece.kind() != StatementKind::TruncateTable && concerns(piece, &names);
-        Self { name: lineage.last_name, n_changes: foreign_keys::pieces(later).filter(changes).count() }
+        let changes = |piece: &&Piece| {
+            piece.kind() != StatementKind::TruncateTable && concerns(piece, &names)
+        };
+        Self {
+            name: lineage.last_name,
+            n_changes: foreign_keys::pieces(later).filter(changes).count(),
+        }
     }
 }
 
 /// What happened to a table since some position in the binlog.
 ///
-/// For example, a task starts at yesterday's position and reads a row of `t` with two columns. The source now has
-/// `t (a, b, c)`, and the binlog has a later `ALTER TABLE t ADD c INT`: that is `Changed`. Replaying the ALTER on the
-/// target's `t (a, b)` yields the current definition, so the row is decoded as `(a, b)`.
+/// For example, a task starts at yesterday's position and reads a row of `t` with two columns. The
+/// source now has `t (a, b, c)`, and the binlog has a later `ALTER TABLE t ADD c INT`: that is
+/// `Changed`. Replaying the ALTER on the target's `t (a, b)` yields the current definition, so the
+/// row is decoded as `(a, b)`.
 #[derive(Debug)]
 pub enum Since {
     /// No later statement changed the table's columns.
     Unchanged,
-    /// The pieces that may have changed the columns or re-created the table, and the SQL of the first such statement.
+    /// The pieces that may have changed the columns or re-created the table, and the SQL of the
+    /// first such statement.
     Changed(Vec<Piece>, String),
     /// The SQL of a statement that mentions the table's name but cannot be parsed.
     Unclear(String),
 }
 
-/// The evidence from which a table's historical definition is derived. `lineage` traces the table through the later DDL
-/// and renames.
+/// The evidence from which a table's historical definition is derived. `lineage` traces the table
+/// through the later DDL and renames.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TableFacts<'a> {
     pub(crate) table: &'a TableName,
-    /// The table map of the rows, and the flavor of the server that logged it. `None` when deriving for a DDL.
+    /// The table map of the rows, and the flavor of the server that logged it. `None` when deriving
+    /// for a DDL.
     pub(crate) rows: Option<(&'a dm_binlog::MappedTable, Flavor)>,
     pub(crate) lineage: &'a Lineage,
     /// The table's current definition in the source.
@@ -142,7 +158,8 @@ pub(crate) struct TableFacts<'a> {
     pub(crate) servers: &'a Servers,
     /// The source's collations by ID.
     pub(crate) collations: &'a BTreeMap<u16, String>,
-    /// The task may filter out a DROP of the table or of a column, so that the target keeps the values.
+    /// The task may filter out a DROP of the table or of a column, so that the target keeps the
+    /// values.
     pub(crate) may_keep_dropped: bool,
 }
 
@@ -160,18 +177,22 @@ impl<'a> TableFacts<'a> {
         self.rows.is_none_or(|(map, flavor)| fits(table_def, map, flavor))
     }
 
-    /// Whether the table is later dropped in the target too, so that wrongly decoded rows do no lasting harm.
+    /// Whether the table is later dropped in the target too, so that wrongly decoded rows do no
+    /// lasting harm.
     fn drops_rows(&self) -> bool {
         self.lineage.is_dropped && !self.may_keep_dropped
     }
 
-    /// The target's definition with the source's types and charsets. `None` if the target has no such table, or if the
-    /// result contradicts the table map or the later statements.
+    /// The target's definition with the source's types and charsets. `None` if the target has no
+    /// such table, or if the result contradicts the table map or the later statements.
     fn target_in_source_terms(&self) -> Result<Option<Table>, String> {
-        let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
+        let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else {
+            return Ok(None);
+        };
         let mut table = self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?;
-        // For a column that later DDL redefined or dropped (not `kept`), only the table map can reveal that the target
-        // has a substitute type, such as CHAR(36) for UUID. `type_behind` returns the source's type then.
+        // For a column that later DDL redefined or dropped (not `kept`), only the table map can
+        // reveal that the target has a substitute type, such as CHAR(36) for UUID. `type_behind`
+        // returns the source's type then.
         for (column, logged) in table.columns.iter_mut().zip(self.logged_columns()) {
             if let Some(own) = substitutes::type_behind(&column.data_type, *logged, self.servers)
                 && self.lineage.kept(column).is_none()
@@ -182,12 +203,13 @@ impl<'a> TableFacts<'a> {
                 column.data_type = own;
             }
         }
-        // `leads_elsewhere`: replaying the later DDL yields other column names, or another order, than the current
-        // ones.
+        // `leads_elsewhere`: replaying the later DDL yields other column names, or another order,
+        // than the current ones.
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
     }
 
-    /// Whether a later statement defines a column that inherits a default charset that the source no longer shows.
+    /// Whether a later statement defines a column that inherits a default charset that the source
+    /// no longer shows.
     fn needs_older_default(&self) -> bool {
         self.lineage.with_same_default().is_none() && self.lineage.uses_default()
     }
@@ -202,11 +224,13 @@ type ColumnTraits = (String, DataType, bool, bool, Option<String>, Option<String
 /// The outcome of replaying the later statements on a candidate definition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Evidence {
-    /// The statements leave the candidate's columns unchanged, and these match the current definition.
+    /// The statements leave the candidate's columns unchanged, and these match the current
+    /// definition.
     Same,
     /// The statements turn the candidate into the current definition, so it predates them.
     Older,
-    /// Another table has taken the name since, so the current definition is no evidence about the candidate.
+    /// Another table has taken the name since, so the current definition is no evidence about the
+    /// candidate.
     Replaced,
     /// The table is dropped before any statement changes the candidate's columns.
     Dropped,
@@ -216,11 +240,13 @@ enum Evidence {
 
 impl Since {
     pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
-        // Online schema change tools alter a copy and rename it, so DDL on such related tables counts too.
+        // Online schema change tools alter a copy and rename it, so DDL on such related tables
+        // counts too.
         let mut related = BTreeSet::from([table.clone()]);
         let mut changes = Vec::new();
         let mut first = None;
-        // Walk backwards, so that a RENAME reveals a related table before that table's earlier DDL is reached.
+        // Walk backwards, so that a RENAME reveals a related table before that table's earlier DDL
+        // is reached.
         for statement in later.iter().rev() {
             let Some(pieces) = &statement.pieces else {
                 if has_word(&statement.sql, &table.table) {
@@ -230,7 +256,8 @@ impl Since {
             };
             for piece in pieces.iter().rev() {
                 // A new default charset matters to the columns that are defined after it.
-                let matters = !changes.is_empty() && piece.alter_changes().any(lineage::sets_default);
+                let matters =
+                    !changes.is_empty() && piece.alter_changes().any(lineage::sets_default);
                 if !concerns(piece, &related) || !(matters || changes_columns(piece)) {
                     continue;
                 }
@@ -249,45 +276,60 @@ impl Since {
 
     /// The table definition at the position. The error says why it cannot be determined.
     pub(crate) fn table_def(&self, known: TableFacts<'_>) -> Result<Table, String> {
-        // First the column order, then the former signedness and charsets, then the indexes and CHECK constraints.
+        // First the column order, then the former signedness and charsets, then the indexes and
+        // CHECK constraints.
         let table = self.with_redefined_columns(self.columns(known)?, known)?;
         let indexes = known.lineage.keys(&table, known.target);
-        Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, check_names: Vec::new(), ..table })
+        Ok(Table {
+            checks: table.checks.max(known.lineage.checks()),
+            indexes,
+            check_names: Vec::new(),
+            ..table
+        })
     }
 
-    /// Determines the columns and their order. Signedness and charsets may still be the current ones or the target's.
+    /// Determines the columns and their order. Signedness and charsets may still be the current
+    /// ones or the target's.
     fn columns(&self, known: TableFacts<'_>) -> Result<Table, String> {
-        // Take the first candidate that the evidence confirms: the current definition, then the target's, then the
-        // current one with the later DDL undone.
+        // Take the first candidate that the evidence confirms: the current definition, then the
+        // target's, then the current one with the later DDL undone.
         if let Some(same) = known.lineage.with_same_columns().filter(|it| known.fits(it)) {
             return Ok(same.clone());
         }
         let now = known.now.filter(|it| known.fits(it));
         // Column names in the table map confirm a candidate, except for its charsets.
-        let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
+        let is_named =
+            known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
         // DDL after a DROP of the table is about another table of the same name.
         let pieces = self.before_drop(known);
-        // `check_columns` fails if a piece may have hidden a column's former position or its ENUM or SET members.
+        // `check_columns` fails if a piece may have hidden a column's former position or its ENUM
+        // or SET members.
         let is_determined = |now: &&Table| known.check_columns(now, pieces).is_ok();
-        let of_now = now.filter(is_determined).map_or(Evidence::Unsure, |now| self.evaluate(now, known));
+        let of_now =
+            now.filter(is_determined).map_or(Evidence::Unsure, |now| self.evaluate(now, known));
         // Without a table map, only the target can show what a column was before MODIFY or CHANGE.
-        let is_same = of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
+        let is_same =
+            of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
         // The target also shows the default charset before a CONVERT TO CHARACTER SET.
         let is_converted = pieces.iter().any(converts);
-        // The target also shows a column's former name: replayed on the current definition, a rename with IF EXISTS
-        // does nothing, although it took effect in the source.
-        let may_rename = pieces.iter().any(|it| it.is_guarded() && it.renamed_columns().next().is_some());
+        // The target also shows a column's former name: replayed on the current definition, a
+        // rename with IF EXISTS does nothing, although it took effect in the source.
+        let may_rename =
+            pieces.iter().any(|it| it.is_guarded() && it.renamed_columns().next().is_some());
         if let Some(now) = now.filter(|_| !known.needs_older_default())
-            && (is_named || matches!(self, Self::Unchanged) || (is_same && !is_converted && !may_rename))
+            && (is_named
+                || matches!(self, Self::Unchanged)
+                || (is_same && !is_converted && !may_rename))
         {
             return Ok(now.clone());
         }
-        // Undoing is tried first: a merged target table may have received a column from another shard already.
+        // Undoing is tried first: a merged target table may have received a column from another
+        // shard already.
         if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
             return Ok(undone);
         }
-        // Next, try the target's definition. If a table created with LIKE has replaced this one, as in an online schema
-        // change, `as_its_copy_shows` takes the unchanged column types from it.
+        // Next, try the target's definition. If a table created with LIKE has replaced this one, as
+        // in an online schema change, `as_its_copy_shows` takes the unchanged column types from it.
         let target = known.target_in_source_terms().and_then(|target| match target {
             Some(target) if is_named => Ok(Some(self.as_its_copy_shows(target, known))),
             Some(target) => self.if_older(self.as_its_copy_shows(target, known), known),
@@ -296,8 +338,8 @@ impl Since {
         if let Ok(Some(target)) = target {
             return Ok(target);
         }
-        // The current definition is still good enough if the rows are dropped later, or if the replay left it
-        // unchanged.
+        // The current definition is still good enough if the rows are dropped later, or if the
+        // replay left it unchanged.
         let is_dropped = of_now == Evidence::Dropped && known.rows.is_some() && known.drops_rows();
         if let Some(now) = now.filter(|now| is_dropped || (is_same && has_plain_members(now))) {
             return Ok(now.clone());
@@ -305,8 +347,8 @@ impl Since {
         self.undone(known).ok_or_else(|| target.err().unwrap_or_else(|| self.why(known)))
     }
 
-    /// Returns `target` if the later statements are consistent with it. Fails if it may already include one of them, so
-    /// that the earlier columns cannot be confirmed.
+    /// Returns `target` if the later statements are consistent with it. Fails if it may already
+    /// include one of them, so that the earlier columns cannot be confirmed.
     fn if_older(&self, target: Table, known: TableFacts<'_>) -> Result<Option<Table>, String> {
         if self.evaluate(&target, known) == Evidence::Unsure {
             return Ok(None);
@@ -315,8 +357,13 @@ impl Since {
     }
 
     /// The table definition at a DDL; `None` when there was no such table.
-    pub(crate) fn table_def_with_keys(&self, known: TableFacts<'_>) -> Result<Option<Table>, String> {
-        if known.lineage.is_created_later || (matches!(self, Self::Unchanged) && known.now.is_none()) {
+    pub(crate) fn table_def_with_keys(
+        &self,
+        known: TableFacts<'_>,
+    ) -> Result<Option<Table>, String> {
+        if known.lineage.is_created_later
+            || (matches!(self, Self::Unchanged) && known.now.is_none())
+        {
             return Ok(None);
         }
         self.table_def(known).map(Some)
@@ -325,8 +372,12 @@ impl Since {
     /// The reason to report when no candidate is confirmed.
     fn why(&self, known: TableFacts<'_>) -> String {
         match (self, known.now) {
-            (Self::Changed(_, sql), _) => format!("the source changed the table later ({})", shorten(sql)),
-            (Self::Unclear(sql), _) => format!("a later statement cannot be read ({})", shorten(sql)),
+            (Self::Changed(_, sql), _) => {
+                format!("the source changed the table later ({})", shorten(sql))
+            }
+            (Self::Unclear(sql), _) => {
+                format!("a later statement cannot be read ({})", shorten(sql))
+            }
             (Self::Unchanged, Some(now)) => {
                 known.rows.and_then(|(map, flavor)| mismatch(now, map, flavor)).unwrap_or_default()
             }
@@ -343,11 +394,13 @@ impl Since {
         }
     }
 
-    /// Replays the later pieces on the candidate `then`, and compares the result with the current definition.
-    /// `Tracked::Stale` means that a piece could not be replayed; `Tracked::Unknown`, that no table has the name.
+    /// Replays the later pieces on the candidate `then`, and compares the result with the current
+    /// definition. `Tracked::Stale` means that a piece could not be replayed; `Tracked::Unknown`,
+    /// that no table has the name.
     fn evaluate(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
         let Self::Changed(pieces, _) = self else { return Evidence::Unsure };
-        // A `Tracker` applies DDL to definitions in memory; `true` makes table names case-sensitive.
+        // A `Tracker` applies DDL to definitions in memory; `true` makes table names
+        // case-sensitive.
         let mut tracker = Tracker::new(true);
         tracker.put(known.table.clone(), then.clone());
         let mut is_older = false;
@@ -355,8 +408,8 @@ impl Since {
             let subject = piece.target().unwrap_or_else(|| known.table.clone());
             tracker.apply(piece);
             match tracker.get(known.table) {
-                // As in `RENAME TABLE t TO old, other TO t`: an unknown table takes the name, and the source still has
-                // ours as `old` (`lineage.last`) to compare with.
+                // As in `RENAME TABLE t TO old, other TO t`: an unknown table takes the name, and
+                // the source still has ours as `old` (`lineage.last`) to compare with.
                 Tracked::Stale
                     if subject != *known.table
                         && known.lineage.last_name != *known.table
@@ -385,7 +438,8 @@ impl Since {
         }
     }
 
-    /// The column properties that the types in a table map do not reveal: names, ENUM and SET members, charsets.
+    /// The column properties that the types in a table map do not reveal: names, ENUM and SET
+    /// members, charsets.
     fn layout<'a>(&self, table: &'a Table) -> Vec<ColumnLayout<'a>> {
         let has_same_charsets = self.keeps_charsets();
         let column = |(idx, column): (usize, &'a Column)| {
@@ -394,7 +448,11 @@ impl Since {
                 _ => None,
             };
             // MariaDB shows JSON as a LONGTEXT in this charset.
-            let charset = if column.data_type == DataType::Json { Some("utf8mb4") } else { table.column_charset(idx) };
+            let charset = if column.data_type == DataType::Json {
+                Some("utf8mb4")
+            } else {
+                table.column_charset(idx)
+            };
             let charset = charset.filter(|_| !has_same_charsets).map(standard_name);
             (column.name.to_lowercase(), members, charset)
         };
@@ -402,8 +460,8 @@ impl Since {
     }
 }
 
-/// Whether the table called `name` after the pieces descends from `then`. The test adds a marker column, replays the
-/// pieces, and checks that the marker survives.
+/// Whether the table called `name` after the pieces descends from `then`. The test adds a marker
+/// column, replays the pieces, and checks that the marker survives.
 fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
     const MARK: &str = "dm's mark";
     let mut marked = then.clone();
@@ -417,7 +475,8 @@ fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
     tracker.table(name).is_some_and(|after| after.column(MARK).is_some())
 }
 
-/// Whether `name` occurs in `sql` as a word, ignoring ASCII case. It needs no parsing, and may report false matches.
+/// Whether `name` occurs in `sql` as a word, ignoring ASCII case. It needs no parsing, and may
+/// report false matches.
 pub fn has_word(sql: &str, name: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || name.contains(c);
     sql.split(|c| !is_part(c)).any(|word| word.eq_ignore_ascii_case(name))
@@ -427,7 +486,8 @@ pub fn has_word(sql: &str, name: &str) -> bool {
 fn concerns(piece: &Piece, tables: &BTreeSet<TableName>) -> bool {
     match piece.database() {
         Some(schema) => {
-            piece.kind() == StatementKind::DropDatabase && tables.iter().any(|table| table.schema == schema)
+            piece.kind() == StatementKind::DropDatabase
+                && tables.iter().any(|table| table.schema == schema)
         }
         None => changed_tables(piece).iter().any(|table| tables.contains(table)),
     }
@@ -440,18 +500,23 @@ fn changes_columns(piece: &Piece) -> bool {
 
 /// Whether the piece is an EXCHANGE PARTITION, which cannot be combined with other clauses.
 fn exchanges(piece: &Piece) -> bool {
-    piece.alter_changes().any(|change| matches!(change, Change::Partition(PartitionChange::Exchange { .. })))
+    piece
+        .alter_changes()
+        .any(|change| matches!(change, Change::Partition(PartitionChange::Exchange { .. })))
 }
 
 fn drops(piece: &Piece) -> bool {
     matches!(piece.kind(), StatementKind::DropTable | StatementKind::DropDatabase)
 }
 
-/// The column attributes that are compared to detect whether an ALTER had an effect. Defaults are normalized, because
-/// one value has many spellings.
+/// The column attributes that are compared to detect whether an ALTER had an effect. Defaults are
+/// normalized, because one value has many spellings.
 fn traits(table: &Table) -> Vec<ColumnTraits> {
     let column = |(idx, column): (usize, &Column)| {
-        let default = column.default.as_deref().map(|text| text.trim_matches(['\'', '(', ')']).to_lowercase());
+        let default = column
+            .default
+            .as_deref()
+            .map(|text| text.trim_matches(['\'', '(', ')']).to_lowercase());
         (
             column.name.to_lowercase(),
             column.data_type.clone(),
@@ -465,17 +530,27 @@ fn traits(table: &Table) -> Vec<ColumnTraits> {
 }
 
 fn is_integer(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
+    matches!(
+        data_type,
+        DataType::TinyInt
+            | DataType::SmallInt
+            | DataType::MediumInt
+            | DataType::Int
+            | DataType::BigInt
+    )
 }
 
 fn has_members(column: &Column) -> bool {
     matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. })
 }
 
-/// Whether all ENUM and SET members are ASCII. On some servers, CONVERT TO CHARACTER SET corrupts other members.
+/// Whether all ENUM and SET members are ASCII. On some servers, CONVERT TO CHARACTER SET corrupts
+/// other members.
 fn has_plain_members(table: &Table) -> bool {
     table.columns.iter().all(|column| match &column.data_type {
-        DataType::Enum { members } | DataType::Set { members } => members.iter().all(|member| member.is_ascii()),
+        DataType::Enum { members } | DataType::Set { members } => {
+            members.iter().all(|member| member.is_ascii())
+        }
         _ => true,
     })
 }

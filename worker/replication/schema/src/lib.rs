@@ -1,9 +1,10 @@
 //! Knows the definition that a source table had at a binlog position. The crate does no I/O.
 //!
-//! Row events cannot be decoded without it. [`table_defs`] is the schema tracker: it follows the DDL in the binlog, and
-//! returns each new version as a [`StoredTableDef`], which is committed together with the rows. For an unknown table,
-//! [`history`] derives the definition from the current one and the DDL since then, and [`table_map_check`] verifies it
-//! against the event. [`online_ddl`] reduces a run of gh-ost or pt-online-schema-change to DDL on the real table.
+//! Row events cannot be decoded without it. [`table_defs`] is the schema tracker: it follows the
+//! DDL in the binlog, and returns each new version as a [`StoredTableDef`], which is committed
+//! together with the rows. For an unknown table, [`history`] derives the definition from the
+//! current one and the DDL since then, and [`table_map_check`] verifies it against the event.
+//! [`online_ddl`] reduces a run of gh-ost or pt-online-schema-change to DDL on the real table.
 //!
 //! After a restart, the tracker resumes with the version that was valid at the checkpoint:
 //!

@@ -1,11 +1,14 @@
-//! Turns the statements of gh-ost, pt-online-schema-change and similar tools into ordinary DDL on the real table.
+//! Turns the statements of gh-ost, pt-online-schema-change and similar tools into ordinary DDL on
+//! the real table.
 //!
-//! A tool creates a *ghost* table, alters it, copies the rows into it, and *swaps* it with the *real* table:
-//! `RENAME TABLE t TO _t_del, _t_gho TO t`. Rows of *tool tables* (here `_t_gho` and `_t_del`) are never replicated.
-//! The DDL on the ghost is saved, and applied to the real table at the swap. The swap may take two statements, so the
-//! target keeps a renamed or dropped real table until it is clear whether a ghost replaces it.
+//! A tool creates a *ghost* table, alters it, copies the rows into it, and *swaps* it with the
+//! *real* table: `RENAME TABLE t TO _t_del, _t_gho TO t`. Rows of *tool tables* (here `_t_gho` and
+//! `_t_del`) are never replicated. The DDL on the ghost is saved, and applied to the real table at
+//! the swap. The swap may take two statements, so the target keeps a renamed or dropped real table
+//! until it is clear whether a ghost replaces it.
 //!
-//! A [`Rewriter`] handles one statement and has no side effects. docs/reference/online-ddl.md lists the cases.
+//! A [`Rewriter`] handles one statement and has no side effects. docs/reference/online-ddl.md lists
+//! the cases.
 
 mod derived;
 mod equivalence;
@@ -34,8 +37,8 @@ use crate::{
     tool_table::{Ghost, GhostDdl, ToolTable},
 };
 
-/// A swap that can be reverted without data loss, because no rows were written since. It is kept only in memory: the
-/// subtask's next owner would not have seen all writes.
+/// A swap that can be reverted without data loss, because no rows were written since. It is kept
+/// only in memory: the subtask's next owner would not have seen all writes.
 #[derive(Debug, Clone)]
 pub struct Undo {
     pub real: TableName,
@@ -50,24 +53,30 @@ pub struct Undo {
 pub struct Rewritten {
     /// The DDL that replaces the statement.
     pub pieces: Vec<Piece>,
-    /// The new state of each tool table that the statement changes. `None`: the table no longer exists.
+    /// The new state of each tool table that the statement changes. `None`: the table no longer
+    /// exists.
     pub tool_tables: BTreeMap<TableName, Option<ToolTable>>,
     pub undos: Vec<Undo>,
-    /// Set if an operator must decide what the target executes. `pieces` then serve only to track table definitions.
+    /// Set if an operator must decide what the target executes. `pieces` then serve only to track
+    /// table definitions.
     pub problem: Option<(TableName, SwapProblem)>,
-    /// Real tables that still exist: `pieces` drop them only to invalidate their tracked definitions.
+    /// Real tables that still exist: `pieces` drop them only to invalidate their tracked
+    /// definitions.
     pub living_on: Vec<TableName>,
-    /// Real tables that take over a target table whose rows are incomplete. They have to be copied again.
+    /// Real tables that take over a target table whose rows are incomplete. They have to be copied
+    /// again.
     pub incomplete: Vec<TableName>,
-    /// If set, the result is invalid: the caller must look up this table's definitions and rewrite the statement again.
+    /// If set, the result is invalid: the caller must look up this table's definitions and rewrite
+    /// the statement again.
     pub needs: Option<TableName>,
 }
 
-/// Rewrites one binlog statement, given as pieces. A tool table is tracked as `Ghost` (with its saved DDL), `Original`
-/// (the real table under a name such as `_t_del`), or `Replaced` (an original whose former name another table has
-/// taken).
+/// Rewrites one binlog statement, given as pieces. A tool table is tracked as `Ghost` (with its
+/// saved DDL), `Original` (the real table under a name such as `_t_del`), or `Replaced` (an
+/// original whose former name another table has taken).
 pub struct Rewriter<'a> {
-    /// The name patterns that classify a table as real, ghost or trash (the old table after a swap).
+    /// The name patterns that classify a table as real, ghost or trash (the old table after a
+    /// swap).
     pub patterns: &'a OnlineDdl,
     pub block_allow: &'a BlockAllowList,
     pub table_defs: &'a TableDefs,
@@ -99,38 +108,50 @@ impl Rewriter<'_> {
         Ok(self.result)
     }
 
-    /// Whether the piece is the `CREATE TABLE t LIKE _t_old` after `RENAME TABLE t TO _t_old`, and so amounts to emptying
-    /// the table that the target has kept. LIKE does not copy foreign keys, so the table must have none.
+    /// Whether the piece is the `CREATE TABLE t LIKE _t_old` after `RENAME TABLE t TO _t_old`, and
+    /// so amounts to emptying the table that the target has kept. LIKE does not copy foreign keys,
+    /// so the table must have none.
     fn is_rotation(&self, table: &TableName, piece: &Piece) -> bool {
-        let model = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).and_then(|(_, it)| self.get(&it));
+        let model = piece
+            .tables()
+            .find(|(role, _)| *role == TableRole::LikeSource)
+            .and_then(|(_, it)| self.get(&it));
         matches!(model, Some(ToolTable::Original { of, is_changed: false, .. }) if of == *table)
             && self.table_defs.table(table).is_some_and(|it| it.foreign_keys.is_empty())
             && (self.truncates_like_drop)(table)
     }
 
-    /// Saves the DDL of a ghost. Only a DROP can reach the target: of the real table that was kept for a swap.
+    /// Saves the DDL of a ghost. Only a DROP can reach the target: of the real table that was kept
+    /// for a swap.
     fn on_tool_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), dm_ddl::Error> {
-        let statement = GhostDdl { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
-        let is_ghost =
-            self.patterns.kind(&table.table) == TableKind::Ghost && self.block_allow.allows_schema(&table.schema);
+        let statement =
+            GhostDdl { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
+        let is_ghost = self.patterns.kind(&table.table) == TableKind::Ghost
+            && self.block_allow.allows_schema(&table.schema);
         match (piece.kind(), self.get(table)) {
             (StatementKind::DropTable, Some(known)) => {
-                // After `RENAME TABLE t TO _t_del`, the target still has `t`, which `keeps` returns. If `_t_del` is
-                // dropped before a ghost takes the name, `t` is really gone.
+                // After `RENAME TABLE t TO _t_del`, the target still has `t`, which `keeps`
+                // returns. If `_t_del` is dropped before a ghost takes the name, `t` is really
+                // gone.
                 if let Some(real) = known.keeps() {
                     self.emit(&format!("DROP TABLE {real}"))?;
                 }
                 self.result.tool_tables.insert(table.clone(), None);
             }
             (StatementKind::CreateTable, None) if is_ghost => {
-                self.put(table, ToolTable::Ghost(Ghost { statements: vec![statement], dropped: None }));
+                self.put(
+                    table,
+                    ToolTable::Ghost(Ghost { statements: vec![statement], dropped: None }),
+                );
             }
-            // The target misses this DDL on the renamed real table, so renaming it back is no longer harmless.
+            // The target misses this DDL on the renamed real table, so renaming it back is no
+            // longer harmless.
             (_, Some(ToolTable::Original { of, is_incomplete, .. })) => {
                 self.put(table, ToolTable::Original { of, is_changed: true, is_incomplete })
             }
             (StatementKind::CreateTable | StatementKind::TruncateTable, _) => {}
-            // An empty list means that the ghost's earlier DDL is unknown or outdated, so saving more is useless.
+            // An empty list means that the ghost's earlier DDL is unknown or outdated, so saving
+            // more is useless.
             (_, Some(ToolTable::Ghost(mut ghost))) if !ghost.statements.is_empty() => {
                 ghost.statements.push(statement);
                 self.put(table, ToolTable::Ghost(ghost));
@@ -140,11 +161,14 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    /// Passes ordinary DDL through, but defers the DROP of a table that has a ghost: it may be the first half of a
-    /// swap.
+    /// Passes ordinary DDL through, but defers the DROP of a table that has a ghost: it may be the
+    /// first half of a swap.
     fn on_real_tables(&mut self, tables: &[TableName], piece: &Piece) -> Result<(), dm_ddl::Error> {
         if piece.kind() == StatementKind::DropDatabase {
-            let gone = self.all().into_keys().filter(|name| Some(name.schema.as_str()) == piece.database());
+            let gone = self
+                .all()
+                .into_keys()
+                .filter(|name| Some(name.schema.as_str()) == piece.database());
             self.result.tool_tables.extend(gone.map(|name| (name, None)));
         }
         for table in tables {
@@ -153,7 +177,10 @@ impl Rewriter<'_> {
             if let (StatementKind::DropTable, Some((name, ghost))) = (piece.kind(), ghosts.first())
                 && self.block_allow.allows_table(table)
             {
-                self.put(name, ToolTable::Ghost(Ghost { dropped: Some(table.clone()), ..ghost.clone() }));
+                self.put(
+                    name,
+                    ToolTable::Ghost(Ghost { dropped: Some(table.clone()), ..ghost.clone() }),
+                );
                 return Ok(());
             }
             self.outdate_ghosts_of(table);
@@ -167,12 +194,25 @@ impl Rewriter<'_> {
         if !self.is_tools(from) {
             // `t TO _t_del`: the target keeps `t` until it is clear what replaces it.
             if self.block_allow.allows_table(from) {
-                self.put(to, ToolTable::Original { of: from.clone(), is_changed: false, is_incomplete: false });
+                self.put(
+                    to,
+                    ToolTable::Original {
+                        of: from.clone(),
+                        is_changed: false,
+                        is_incomplete: false,
+                    },
+                );
             }
             return Ok(());
         }
-        // The target table that `to` gets is that of `from`, or the one that was kept under the name `to`.
-        let is_incomplete = |(name, known): (TableName, ToolTable)| matches!(known, ToolTable::Original { of, is_incomplete: true, .. } if name == *from || of == *to);
+        // The target table that `to` gets is that of `from`, or the one that was kept under the
+        // name `to`.
+        let is_incomplete = |(name, known): (TableName, ToolTable)| {
+            matches!(
+                known,
+                ToolTable::Original { of, is_incomplete: true, .. } if name == *from || of == *to
+            )
+        };
         if !self.is_tools(to) && self.all().into_iter().any(is_incomplete) {
             self.result.incomplete.push(to.clone());
         }
@@ -199,10 +239,17 @@ impl Rewriter<'_> {
     }
 
     /// Handles the swap: the tool table `from` is renamed to the replicated table `real`.
-    fn swap(&mut self, from: &TableName, real: &TableName, known: Option<ToolTable>) -> Result<(), dm_ddl::Error> {
+    fn swap(
+        &mut self,
+        from: &TableName,
+        real: &TableName,
+        known: Option<ToolTable>,
+    ) -> Result<(), dm_ddl::Error> {
         let original = self.release(real);
-        // The ghost's rows were not replicated, so the target must have kept the real table, to alter it instead.
-        let is_in_target = original.is_some() || known.as_ref().and_then(ToolTable::keeps) == Some(real);
+        // The ghost's rows were not replicated, so the target must have kept the real table, to
+        // alter it instead.
+        let is_in_target =
+            original.is_some() || known.as_ref().and_then(ToolTable::keeps) == Some(real);
         let before = self.table_defs.table(real);
         let is_named_ghost = self.patterns.kind(&from.table) == TableKind::Ghost;
         let pieces = match known {
@@ -218,29 +265,38 @@ impl Rewriter<'_> {
         self.outdate_ghosts_of(real);
         let problem = match pieces {
             Ok(pieces) => {
-                // `can_undo`: the DDL loses no values, as with ADD COLUMN, so a reverse ALTER could restore the table.
+                // `can_undo`: the DDL loses no values, as with ADD COLUMN, so a reverse ALTER could
+                // restore the table.
                 if let Some((original, before)) =
                     original.zip(before).filter(|(_, it)| equivalence::can_undo(it, &pieces))
                 {
-                    self.result.undos.push(Undo { real: real.clone(), original, table_def: before.clone() });
+                    self.result.undos.push(Undo {
+                        real: real.clone(),
+                        original,
+                        table_def: before.clone(),
+                    });
                 }
-                // A direct ALTER may yield other values than the tool's row copy, as with `DEFAULT NOW()`.
+                // A direct ALTER may yield other values than the tool's row copy, as with
+                // `DEFAULT NOW()`.
                 let problem = equivalence::check(&pieces).err();
                 self.result.pieces.extend(pieces);
                 problem
             }
             Err(problem) => {
-                // This DROP is never executed. It invalidates the definition, which is then read from the source again.
+                // This DROP is never executed. It invalidates the definition, which is then read
+                // from the source again.
                 self.emit(&format!("DROP TABLE {real}"))?;
                 self.result.living_on.push(real.clone());
                 Some(problem)
             }
         };
-        self.result.problem = self.result.problem.take().or(problem.map(|problem| (real.clone(), problem)));
+        self.result.problem =
+            self.result.problem.take().or(problem.map(|problem| (real.clone(), problem)));
         Ok(())
     }
 
-    /// Derives the ALTER from the definitions before and after the swap, if the ghost's DDL was not saved.
+    /// Derives the ALTER from the definitions before and after the swap, if the ghost's DDL was not
+    /// saved.
     fn derive(&mut self, real: &TableName) -> Result<Vec<Piece>, SwapProblem> {
         let Some(table_defs) = self.looked_up.get(real) else {
             self.result.needs = Some(real.clone());
@@ -256,14 +312,17 @@ impl Rewriter<'_> {
         derived::alter(real, &now.clauses_to(&undo.table_def)?, &self.context)
     }
 
-    /// Emits the deferred DROP of a table that the target kept for a swap, once an ordinary table takes its name.
+    /// Emits the deferred DROP of a table that the target kept for a swap, once an ordinary table
+    /// takes its name.
     fn drop_if_kept(&mut self, real: &TableName) -> Result<(), dm_ddl::Error> {
         self.release(real).map_or(Ok(()), |_| self.emit(&format!("DROP TABLE {real}")))
     }
 
-    /// Stops keeping `real` for a pending swap. Returns the tool table for which the target kept it.
+    /// Stops keeping `real` for a pending swap. Returns the tool table for which the target kept
+    /// it.
     fn release(&mut self, real: &TableName) -> Option<TableName> {
-        let (name, known) = self.all().into_iter().find(|(_, known)| known.keeps() == Some(real))?;
+        let (name, known) =
+            self.all().into_iter().find(|(_, known)| known.keeps() == Some(real))?;
         let released = match known {
             ToolTable::Ghost(ghost) => ToolTable::Ghost(Ghost { dropped: None, ..ghost }),
             ToolTable::Original { .. } | ToolTable::Replaced => ToolTable::Replaced,
@@ -272,16 +331,20 @@ impl Rewriter<'_> {
         Some(name)
     }
 
-    /// Discards the saved DDL of a changed table's ghosts, because it no longer describes how they differ from it.
+    /// Discards the saved DDL of a changed table's ghosts, because it no longer describes how they
+    /// differ from it.
     fn outdate_ghosts_of(&mut self, real: &TableName) {
-        for (name, ghost) in self.ghosts_of(real).into_iter().filter(|(_, ghost)| !ghost.statements.is_empty()) {
+        for (name, ghost) in
+            self.ghosts_of(real).into_iter().filter(|(_, ghost)| !ghost.statements.is_empty())
+        {
             self.put(&name, ToolTable::Ghost(Ghost { statements: Vec::new(), ..ghost }));
         }
     }
 
     fn ghosts_of(&self, real: &TableName) -> Vec<(TableName, Ghost)> {
-        let is_named =
-            |name: &TableName| name.schema == real.schema && self.patterns.is_ghost_of(&name.table, &real.table);
+        let is_named = |name: &TableName| {
+            name.schema == real.schema && self.patterns.is_ghost_of(&name.table, &real.table)
+        };
         let ghosts = self.all().into_iter().filter_map(|(name, known)| match known {
             ToolTable::Ghost(ghost) => is_named(&name).then_some((name, ghost)),
             ToolTable::Original { .. } | ToolTable::Replaced => None,
@@ -296,7 +359,11 @@ impl Rewriter<'_> {
 
     /// The state of a tool table, including the effect of this statement's earlier pieces.
     fn get(&self, table: &TableName) -> Option<ToolTable> {
-        self.result.tool_tables.get(table).cloned().unwrap_or_else(|| self.table_defs.tool_tables().get(table).cloned())
+        self.result
+            .tool_tables
+            .get(table)
+            .cloned()
+            .unwrap_or_else(|| self.table_defs.tool_tables().get(table).cloned())
     }
 
     fn all(&self) -> BTreeMap<TableName, ToolTable> {

@@ -1,11 +1,12 @@
-//! Tracks the table definitions stored in the target's `dm_table_structure`, and finds those that can be deleted.
+//! Tracks the table definitions stored in the target's `dm_table_structure`, and finds those that
+//! can be deleted.
 //!
-//! The subtask's next owner resumes after the highest low watermark of all appliers. For each table it needs the newest
-//! definition at or below that number, unless the table was dropped by then, and all definitions above. A transaction
-//! that writes a watermark may delete the others.
+//! The subtask's next owner resumes after the highest low watermark of all appliers. For each table
+//! it needs the newest definition at or below that number, unless the table was dropped by then,
+//! and all definitions above. A transaction that writes a watermark may delete the others.
 //!
-//! The definitions of the full copy (sequence number 0) are always kept, because its plan refers to them.
-//! After a restart, the state is rebuilt from the stored rows.
+//! The definitions of the full copy (sequence number 0) are always kept, because its plan refers to
+//! them. After a restart, the state is rebuilt from the stored rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,17 +31,17 @@ pub struct SchemaVersions {
     rows: BTreeMap<TableName, BTreeMap<SequenceNumber, Presence>>,
     /// Tables with rows that are not needed, or will not be when the watermark has passed them.
     outdated: BTreeSet<TableName>,
-    /// Tables of the full copy or of a table list. The row that records their DROP must stay, or they would seem to
-    /// exist. In lower case: a case-insensitive source may spell a name differently in its binlog and its data
-    /// dictionary.
+    /// Tables of the full copy or of a table list. The row that records their DROP must stay, or
+    /// they would seem to exist. In lower case: a case-insensitive source may spell a name
+    /// differently in its binlog and its data dictionary.
     listed: BTreeSet<TableName>,
     /// Table definitions that appliers are storing and have not committed yet.
     sent: BTreeMap<u16, Vec<StoredTableDef>>,
 }
 
 impl SchemaVersions {
-    /// The maximum number of tables whose rows one transaction deletes. Thousands may be due after one DROP DATABASE,
-    /// or after an upgrade from a release that deleted none.
+    /// The maximum number of tables whose rows one transaction deletes. Thousands may be due after
+    /// one DROP DATABASE, or after an upgrade from a release that deleted none.
     const AT_ONCE: usize = 100;
 
     pub fn new(rows: &[StoredTableDef]) -> Self {
@@ -52,7 +53,8 @@ impl SchemaVersions {
         stored
     }
 
-    /// Keeps the rows that record a DROP of these tables, because other sources of the task have them in a table list.
+    /// Keeps the rows that record a DROP of these tables, because other sources of the task have
+    /// them in a table list.
     #[must_use]
     pub fn keeping_drops_of(mut self, tables: &[TableName]) -> Self {
         self.listed.extend(tables.iter().map(lower));
@@ -70,21 +72,27 @@ impl SchemaVersions {
         self.sent.iter().flat_map(|(applier, rows)| rows.iter().map(|row| (*applier, row)))
     }
 
-    /// Records that the applier's transaction committed. Returns the definitions that it stored, only once.
+    /// Records that the applier's transaction committed. Returns the definitions that it stored,
+    /// only once.
     pub fn committed(&mut self, applier: u16) -> Vec<StoredTableDef> {
         let rows = self.sent.remove(&applier).unwrap_or_default();
         rows.iter().for_each(|row| self.add(row));
         rows
     }
 
-    /// The versions that the next transaction may delete if it writes this watermark. They are returned only once,
-    /// because a transaction that fails permanently stops replication.
+    /// The versions that the next transaction may delete if it writes this watermark. They are
+    /// returned only once, because a transaction that fails permanently stops replication.
     pub fn take_obsolete(&mut self, low_watermark: SequenceNumber) -> Vec<ObsoleteVersions> {
-        // Skip tables with an uncommitted definition: committed after the DELETE, it could be mistaken for the newest.
-        let is_sent = |table: &TableName| self.sent.values().flatten().any(|row| row.table == *table);
+        // Skip tables with an uncommitted definition: committed after the DELETE, it could be
+        // mistaken for the newest.
+        let is_sent =
+            |table: &TableName| self.sent.values().flatten().any(|row| row.table == *table);
         let found = self.outdated.iter().filter(|table| !is_sent(table));
         let found = found.filter_map(|table| {
-            Some(ObsoleteVersions { before: self.before(table, low_watermark)?, table: table.clone() })
+            Some(ObsoleteVersions {
+                before: self.before(table, low_watermark)?,
+                table: table.clone(),
+            })
         });
         let found: Vec<ObsoleteVersions> = found.take(Self::AT_ONCE).collect();
         for ObsoleteVersions { table, before } in &found {
@@ -114,12 +122,14 @@ impl SchemaVersions {
         }
     }
 
-    /// The sequence number below which the table's rows are obsolete at this watermark; `None` if no row is.
+    /// The sequence number below which the table's rows are obsolete at this watermark; `None` if
+    /// no row is.
     fn before(&self, table: &TableName, low_watermark: SequenceNumber) -> Option<SequenceNumber> {
         let rows = self.rows.get(table)?;
         let (newest, presence) = rows.range(..=low_watermark).next_back()?;
         let before = match presence {
-            // Without any row the table counts as absent, so the row that records the DROP can be deleted too.
+            // Without any row the table counts as absent, so the row that records the DROP can be
+            // deleted too.
             Presence::Dropped if !self.listed.contains(&lower(table)) => newest.next(),
             Presence::Dropped | Presence::Exists => *newest,
         };
@@ -129,7 +139,9 @@ impl SchemaVersions {
 
 /// Converts a name to lower case one character at a time, as the servers do.
 fn lower(table: &TableName) -> TableName {
-    let lower = |name: &str| name.chars().filter_map(|letter| letter.to_lowercase().next()).collect::<String>();
+    let lower = |name: &str| {
+        name.chars().filter_map(|letter| letter.to_lowercase().next()).collect::<String>()
+    };
     TableName::new(lower(&table.schema), lower(&table.table))
 }
 
@@ -141,7 +153,11 @@ mod tests {
 
     fn row(table: &str, from_sequence_number: u64, presence: Presence) -> StoredTableDef {
         let table_def = (presence == Presence::Exists).then(Arc::default);
-        StoredTableDef::new(TableName::new("s", table), SequenceNumber(from_sequence_number), table_def)
+        StoredTableDef::new(
+            TableName::new("s", table),
+            SequenceNumber(from_sequence_number),
+            table_def,
+        )
     }
 
     fn here(table: &str, from_sequence_number: u64) -> StoredTableDef {
@@ -155,12 +171,17 @@ mod tests {
     /// `t<5`: rows of `t` before transaction 5.
     fn take(stored: &mut SchemaVersions, low_watermark: u64) -> String {
         let obsolete = stored.take_obsolete(SequenceNumber(low_watermark));
-        obsolete.iter().map(|it| format!("{}<{}", it.table.table, it.before)).collect::<Vec<_>>().join(" ")
+        obsolete
+            .iter()
+            .map(|it| format!("{}<{}", it.table.table, it.before))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]
     fn of_a_table_the_newest_definition_that_is_passed_stays() {
-        let mut stored = SchemaVersions::new(&[here("t", 3), here("t", 5), here("t", 9), here("u", 4)]);
+        let mut stored =
+            SchemaVersions::new(&[here("t", 3), here("t", 5), here("t", 9), here("u", 4)]);
         assert_eq!(take(&mut stored, 4), "");
         assert_eq!(take(&mut stored, 8), "t<5");
         assert_eq!(take(&mut stored, 8), "", "once");
@@ -181,7 +202,13 @@ mod tests {
 
     #[test]
     fn what_the_copy_stored_stays_and_does_not_count_again() {
-        let mut stored = SchemaVersions::new(&[here("T", 0), here("t", 3), gone("t", 5), here("u", 0), here("u", 2)]);
+        let mut stored = SchemaVersions::new(&[
+            here("T", 0),
+            here("t", 3),
+            gone("t", 5),
+            here("u", 0),
+            here("u", 2),
+        ]);
         assert_eq!(take(&mut stored, 9), "t<5");
         assert_eq!(take(&mut stored, 9), "");
         stored.send(0, &[here("t", 12)]);

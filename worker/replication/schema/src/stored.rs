@@ -1,9 +1,10 @@
-//! Rows of `dm_table_structure`, the table in the target that holds the versions of each source table's definition.
-//! With them, a restarted subtask can decode row events even if the source has altered the table since.
+//! Rows of `dm_table_structure`, the table in the target that holds the versions of each source
+//! table's definition. With them, a restarted subtask can decode row events even if the source has
+//! altered the table since.
 //!
-//! Sequence number 0 is the state before replication. `Existence` says whether the table exists, may exist, or was
-//! dropped. `dm_kept_rows` lists the target tables that keep rows which the source has removed, so that validation does
-//! not take those for damage.
+//! Sequence number 0 is the state before replication. `Existence` says whether the table exists,
+//! may exist, or was dropped. `dm_kept_rows` lists the target tables that keep rows which the
+//! source has removed, so that validation does not take those for damage.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use dm_ddl::table::Table;
 use dm_fence::{Existence, Restart, SequenceNumber};
 use dm_model::TableName;
 
-/// A source table definition that a transaction stores in `dm_table_structure`. With an empty table name: a schema's
-/// defaults.
+/// A source table definition that a transaction stores in `dm_table_structure`. With an empty table
+/// name: a schema's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredTableDef {
     /// The source table.
@@ -24,17 +25,20 @@ pub struct StoredTableDef {
     pub table_def: Option<Arc<Table>>,
     /// Set instead of the definition for a table of an online schema change tool.
     pub tool_table: Option<crate::tool_table::ToolTable>,
-    /// The DDL also adds the table to `dm_table_check`, the list of tables to compare with the source because the
-    /// target computed values for existing rows. Never set in what is read from the target.
+    /// The DDL also adds the table to `dm_table_check`, the list of tables to compare with the
+    /// source because the target computed values for existing rows. Never set in what is read from
+    /// the target.
     pub needs_check: bool,
-    /// The DDL also replaces the table's chunks with this marker. Never set in what is read from the target.
+    /// The DDL also replaces the table's chunks with this marker. Never set in what is read from
+    /// the target.
     pub restarts_copy: Option<Restart>,
-    /// The DDL also marks this partition to be copied again. Never set in what is read from the target.
+    /// The DDL also marks this partition to be copied again. Never set in what is read from the
+    /// target.
     pub exchanged_partition: Option<String>,
     /// What the DDL adds to `dm_kept_rows`. Never set in what is read from the target.
     pub kept_rows: Option<Box<KeptRows>>,
-    /// The target would have kept the rows that the DDL removes, but not all of them were copied yet. Never set in what
-    /// is read from the target.
+    /// The target would have kept the rows that the DDL removes, but not all of them were copied
+    /// yet. Never set in what is read from the target.
     pub loses_rows: bool,
 }
 
@@ -49,7 +53,11 @@ pub enum KeptRows {
 
 impl StoredTableDef {
     /// A `table_def` of `None` records that the table no longer exists.
-    pub fn new(table: TableName, from_sequence_number: SequenceNumber, table_def: Option<Arc<Table>>) -> Self {
+    pub fn new(
+        table: TableName,
+        from_sequence_number: SequenceNumber,
+        table_def: Option<Arc<Table>>,
+    ) -> Self {
         let existence = if table_def.is_some() { Existence::Exists } else { Existence::Gone };
         Self {
             table,
@@ -65,7 +73,11 @@ impl StoredTableDef {
         }
     }
 
-    pub fn without_table_def(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
+    pub fn without_table_def(
+        table: TableName,
+        from_sequence_number: SequenceNumber,
+        existence: Existence,
+    ) -> Self {
         Self {
             table,
             from_sequence_number,
@@ -80,14 +92,15 @@ impl StoredTableDef {
         }
     }
 
-    /// Whether the row only comes from the initial table list, and so is no evidence that the table was replicated.
+    /// Whether the row only comes from the initial table list, and so is no evidence that the table
+    /// was replicated.
     pub fn is_only_listed(&self) -> bool {
         self.from_sequence_number == SequenceNumber(0) && self.table_def.is_none()
     }
 }
 
-/// A table's stored definitions with sequence numbers below `before`, which no future owner of the subtask needs. The
-/// definition that the full copy stored is excluded.
+/// A table's stored definitions with sequence numbers below `before`, which no future owner of the
+/// subtask needs. The definition that the full copy stored is excluded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObsoleteVersions {
     pub table: TableName,

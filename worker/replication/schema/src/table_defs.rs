@@ -1,9 +1,11 @@
-//! The schema tracker: holds the source tables' definitions as of the transaction that is being read.
+//! The schema tracker: holds the source tables' definitions as of the transaction that is being
+//! read.
 //!
-//! A definition is loaded from `dm_table_structure`, or results from applying DDL, one piece at a time. An unknown
-//! definition is requested from the source and derived from its *answer*: the current definition and the DDL logged
-//! since the position being read. Each new definition is stored with the next transaction of any applier, so that the
-//! subtask's next owner can decode the same rows.
+//! A definition is loaded from `dm_table_structure`, or results from applying DDL, one piece at a
+//! time. An unknown definition is requested from the source and derived from its *answer*: the
+//! current definition and the DDL logged since the position being read. Each new definition is
+//! stored with the next transaction of any applier, so that the subtask's next owner can decode the
+//! same rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,8 +42,8 @@ pub const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys late
 #[derive(Debug, Clone)]
 pub enum Knowledge {
     Known(Arc<Table>),
-    /// The source has answered, but the answer has not been checked yet against a table map, the binlog event that
-    /// lists the column types of the rows.
+    /// The source has answered, but the answer has not been checked yet against a table map, the
+    /// binlog event that lists the column types of the rows.
     Answered(Arc<SourceTableDef>),
     /// The definition was requested from the source, and the answer is pending.
     Asked,
@@ -57,20 +59,23 @@ pub struct SourceTableDef {
     pub since: Since,
     /// The foreign keys at the position, as far as the source shows them.
     pub foreign_keys: KeysThen,
-    /// The statements since the position. Empty unless the target is needed to determine the foreign keys.
+    /// The statements since the position. Empty unless the target is needed to determine the
+    /// foreign keys.
     pub later: Vec<LaterStatement>,
     /// The table's later DDL, traced through renames.
     pub lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
     pub change_of_schema: Option<String>,
-    /// Whether the first later statement that removes this name treats it as a view; `None` if there is none.
+    /// Whether the first later statement that removes this name treats it as a view; `None` if
+    /// there is none.
     pub is_removed_as_view: Option<bool>,
     /// Evidence for [`Views::is_view`](crate::views::Views::is_view).
     pub trace: Trace,
 }
 
 impl SourceTableDef {
-    /// `now`: the table in the source. `later`: the statements from the asked position to the end of the binlog.
+    /// `now`: the table in the source. `later`: the statements from the asked position to the end
+    /// of the binlog.
     pub fn new(table: &TableName, now: Option<Table>, later: &[LaterStatement]) -> Self {
         let foreign_keys = KeysThen::of(table, now.as_ref(), later);
         Self {
@@ -85,26 +90,30 @@ impl SourceTableDef {
         }
     }
 
-    /// The definition at the requested position, derived without a table map; `None` if the table did not exist there.
-    /// The error says why the definition cannot be determined.
+    /// The definition at the requested position, derived without a table map; `None` if the table
+    /// did not exist there. The error says why the definition cannot be determined.
     pub fn table_def_without_rows(
         &self,
         table: &TableName,
         target: Option<&Table>,
         settings: Settings<'_>,
     ) -> Result<Option<Arc<Table>>, String> {
-        let Some(mut table_def) = self.columns_and_keys(table, target, settings)? else { return Ok(None) };
+        let Some(mut table_def) = self.columns_and_keys(table, target, settings)? else {
+            return Ok(None);
+        };
         let has_none = table_def.foreign_keys.is_empty();
         match (self.foreign_keys.known(target), &self.foreign_keys) {
             (Some(keys), _) => table_def.foreign_keys = keys.to_vec(),
-            // `Hidden`: later DDL, such as DROP TABLE, erased the evidence. With no sign of a key, assume none.
+            // `Hidden`: later DDL, such as DROP TABLE, erased the evidence. With no sign of a key,
+            // assume none.
             (None, KeysThen::Hidden) if has_none => {}
             (None, _) => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
         }
         Ok(Some(Arc::new(table_def)))
     }
 
-    /// Like `table_def_without_rows`, but does not derive the foreign keys: they may be newer, or the target's.
+    /// Like `table_def_without_rows`, but does not derive the foreign keys: they may be newer, or
+    /// the target's.
     pub fn columns_and_keys(
         &self,
         table: &TableName,
@@ -114,8 +123,8 @@ impl SourceTableDef {
         self.since.table_def_with_keys(self.facts(table, target, settings))
     }
 
-    /// The definition for decoding rows with this table map. `target`: the current definition of their target table.
-    /// The error says why the definition cannot be determined.
+    /// The definition for decoding rows with this table map. `target`: the current definition of
+    /// their target table. The error says why the definition cannot be determined.
     pub fn table_def(
         &self,
         table: &TableName,
@@ -123,8 +132,12 @@ impl SourceTableDef {
         target: Option<&Table>,
         settings: Settings<'_>,
     ) -> Result<Arc<Table>, String> {
-        let facts = TableFacts { rows: Some((map, settings.flavor)), ..self.facts(table, target, settings) };
-        // If no definition matches the table map, its last column may be a hidden row id. Derive without the map then.
+        let facts = TableFacts {
+            rows: Some((map, settings.flavor)),
+            ..self.facts(table, target, settings)
+        };
+        // If no definition matches the table map, its last column may be a hidden row id. Derive
+        // without the map then.
         let with_row_id = |why| {
             let found = self.columns_and_keys(table, target, settings).ok().flatten();
             found.filter(|it| self.confirms_row_id(it, map, settings)).ok_or(why)
@@ -132,13 +145,23 @@ impl SourceTableDef {
         self.since.table_def(facts).or_else(with_row_id).map(Arc::new)
     }
 
-    /// Whether the table map's extra column is the hidden row id of Alibaba Cloud RDS, and not one that `table_def`
-    /// lacks according to the source's current definition.
-    pub fn confirms_row_id(&self, table_def: &Table, map: &dm_binlog::MappedTable, settings: Settings<'_>) -> bool {
+    /// Whether the table map's extra column is the hidden row id of Alibaba Cloud RDS, and not one
+    /// that `table_def` lacks according to the source's current definition.
+    pub fn confirms_row_id(
+        &self,
+        table_def: &Table,
+        map: &dm_binlog::MappedTable,
+        settings: Settings<'_>,
+    ) -> bool {
         fits_with_row_id(table_def, map, settings.flavor) && !self.lineage.contradicts(table_def)
     }
 
-    fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, settings: Settings<'a>) -> TableFacts<'a> {
+    fn facts<'a>(
+        &'a self,
+        table: &'a TableName,
+        target: Option<&'a Table>,
+        settings: Settings<'a>,
+    ) -> TableFacts<'a> {
         let Settings { servers, collations, may_keep_dropped, .. } = settings;
         TableFacts {
             table,
@@ -153,9 +176,9 @@ impl SourceTableDef {
     }
 }
 
-/// The definitions that one binlog reader knows. Each is valid from a sequence number. At a DDL, the reader calls
-/// `begin`, plans on a `trial`, and then calls `follow`. For an unknown table, it calls `ask`, receives the `answer`,
-/// and passes the derived definition to `learn`.
+/// The definitions that one binlog reader knows. Each is valid from a sequence number. At a DDL,
+/// the reader calls `begin`, plans on a `trial`, and then calls `follow`. For an unknown table, it
+/// calls `ask`, receives the `answer`, and passes the derived definition to `learn`.
 #[derive(Debug)]
 pub struct TableDefs {
     /// The known definitions, to which DDL is applied in memory.
@@ -168,7 +191,8 @@ pub struct TableDefs {
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceTableDef>>,
     asked: BTreeSet<TableName>,
-    /// What lookups have determined about the current DDL. A table in its `doubts` has no known definition afterwards.
+    /// What lookups have determined about the current DDL. A table in its `doubts` has no known
+    /// definition afterwards.
     pub found: DdlFindings,
     /// Stored table definitions that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredTableDef>>,
@@ -176,7 +200,8 @@ pub struct TableDefs {
     taken_for: Option<SequenceNumber>,
     /// The tables whose definitions were activated for `taken_for`.
     taken: Vec<TableName>,
-    /// Definitions that were learned outside a DDL's result, and that no transaction has stored yet.
+    /// Definitions that were learned outside a DDL's result, and that no transaction has stored
+    /// yet.
     unsaved: Vec<StoredTableDef>,
     /// Incremented whenever a table definition changes.
     version: u64,
@@ -192,7 +217,8 @@ pub enum Runs {
     Overridden,
 }
 
-/// A scratch view to which a DDL's pieces are applied during planning; the original [`TableDefs`] stay unchanged.
+/// A scratch view to which a DDL's pieces are applied during planning; the original [`TableDefs`]
+/// stay unchanged.
 #[derive(Debug)]
 pub struct Trial<'a> {
     table_defs: &'a TableDefs,
@@ -213,7 +239,11 @@ impl Trial<'_> {
     }
 
     pub fn table(&self, table: &TableName) -> Option<&Table> {
-        if self.named.contains(table) { self.tried.table(table) } else { self.table_defs.table(table) }
+        if self.named.contains(table) {
+            self.tried.table(table)
+        } else {
+            self.table_defs.table(table)
+        }
     }
 
     /// Whether the table definitions include the DDL already.
@@ -235,10 +265,13 @@ impl Trial<'_> {
         self.tried.apply(piece);
     }
 
-    /// Adds working copies of these tables, so that later pieces update them, even by renaming a foreign key's parent.
+    /// Adds working copies of these tables, so that later pieces update them, even by renaming a
+    /// foreign key's parent.
     pub fn include(&mut self, tables: impl IntoIterator<Item = TableName>) {
         for table in tables.into_iter().filter(|_| !self.is_followed) {
-            if let (Some(table_def), true) = (self.table_defs.table(&table), self.named.insert(table.clone())) {
+            if let (Some(table_def), true) =
+                (self.table_defs.table(&table), self.named.insert(table.clone()))
+            {
                 self.tried.put(table, table_def.clone());
             }
         }
@@ -246,9 +279,14 @@ impl Trial<'_> {
 }
 
 impl TableDefs {
-    /// Takes all stored table definitions; those of transactions after `low_watermark` are used when their transaction
-    /// is read. `case_sensitive`: whether the source distinguishes `T` and `t`.
-    pub fn new(mut stored: Vec<StoredTableDef>, low_watermark: SequenceNumber, case_sensitive: bool) -> Self {
+    /// Takes all stored table definitions; those of transactions after `low_watermark` are used
+    /// when their transaction is read. `case_sensitive`: whether the source distinguishes `T` and
+    /// `t`.
+    pub fn new(
+        mut stored: Vec<StoredTableDef>,
+        low_watermark: SequenceNumber,
+        case_sensitive: bool,
+    ) -> Self {
         let mut table_defs = Self {
             tracker: Tracker::new(case_sensitive),
             without_table_def: BTreeMap::new(),
@@ -277,13 +315,17 @@ impl TableDefs {
 
     /// The database's default charset and collation, if known.
     pub fn schema_defaults(&self, schema: &str) -> Option<&SchemaDefaults> {
-        self.tracker.schema_defaults(schema).filter(|defaults| **defaults != SchemaDefaults::default())
+        self.tracker
+            .schema_defaults(schema)
+            .filter(|defaults| **defaults != SchemaDefaults::default())
     }
 
-    /// Activates the stored definitions that are valid from `transaction` or earlier. Returns the affected tables.
+    /// Activates the stored definitions that are valid from `transaction` or earlier. Returns the
+    /// affected tables.
     pub fn begin(&mut self, transaction: SequenceNumber) -> Vec<(TableName, Existence)> {
         let mut tables = Vec::new();
-        while let Some(first) = self.later.first_entry().filter(|first| *first.key() <= transaction) {
+        while let Some(first) = self.later.first_entry().filter(|first| *first.key() <= transaction)
+        {
             self.taken_for = Some(*first.key());
             self.taken = first.get().iter().map(|entry| entry.table.clone()).collect();
             for entry in first.remove() {
@@ -294,9 +336,9 @@ impl TableDefs {
         tables
     }
 
-    /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns the changed
-    /// definitions. `freed`: the names that the piece drops or renames away. `seen`: tables that the caller knows to
-    /// exist, even if they are not tracked here.
+    /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns
+    /// the changed definitions. `freed`: the names that the piece drops or renames away. `seen`:
+    /// tables that the caller knows to exist, even if they are not tracked here.
     pub fn follow(
         &mut self,
         piece: &Piece,
@@ -310,11 +352,13 @@ impl TableDefs {
             return Vec::new();
         }
         self.version += 1;
-        let defaults = |tracker: &Tracker| tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table);
+        let defaults = |tracker: &Tracker| {
+            tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table)
+        };
         let old_defaults = defaults(&self.tracker);
         let mut changed = self.tracker.apply(piece);
-        // An `ALTER TABLE … RENAME TO` may silently lose foreign keys, so those looked up in the source take
-        // precedence.
+        // An `ALTER TABLE … RENAME TO` may silently lose foreign keys, so those looked up in the
+        // source take precedence.
         for (table, foreign_keys) in std::mem::take(&mut self.found.foreign_keys_after) {
             let Some(table_def) = self.tracker.table(&table).cloned() else { continue };
             self.touched.insert(table.clone());
@@ -325,22 +369,27 @@ impl TableDefs {
         }
         let new_defaults = defaults(&self.tracker);
         let of_schema = piece.database().filter(|_| new_defaults != old_defaults);
-        let of_schema =
-            of_schema.map(|it| StoredTableDef::new(TableName::new(it, ""), transaction, new_defaults.map(Arc::new)));
+        let of_schema = of_schema.map(|it| {
+            StoredTableDef::new(TableName::new(it, ""), transaction, new_defaults.map(Arc::new))
+        });
         if runs == Runs::Overridden {
             self.leave_out(&piece.added_columns(), &changed);
         }
         // Tables without a known definition also need an entry when they are dropped or renamed.
-        let named = freed.among(&self.without_table_def).chain(seen).filter(|table| freed.contains(table));
+        let named =
+            freed.among(&self.without_table_def).chain(seen).filter(|table| freed.contains(table));
         let mut unknown: BTreeSet<TableName> = named.cloned().collect();
-        // RENAME TABLE also renames views, so record the new name only if the old one is known to be a table.
+        // RENAME TABLE also renames views, so record the new name only if the old one is known to
+        // be a table.
         unknown.extend(piece.renamed_to().filter(|_| !unknown.is_empty()));
         changed.extend(unknown.difference(&changed.iter().cloned().collect()).cloned());
         let stored = |table: TableName| {
             self.answers.remove(&table);
             let table_def = self.tracker.table(&table).cloned().map(Arc::new);
-            let existence = if freed.contains(&table) { Existence::Gone } else { Existence::Exists };
-            let entry = StoredTableDef { existence, ..StoredTableDef::new(table, transaction, table_def) };
+            let existence =
+                if freed.contains(&table) { Existence::Gone } else { Existence::Exists };
+            let entry =
+                StoredTableDef { existence, ..StoredTableDef::new(table, transaction, table_def) };
             self.note_existence(&entry);
             entry
         };
@@ -351,8 +400,8 @@ impl TableDefs {
         self.with_rows_left.iter()
     }
 
-    /// Updates the two lists of tables without a definition from `entry`. `is_over`: the source no longer has the
-    /// table.
+    /// Updates the two lists of tables without a definition from `entry`. `is_over`: the source no
+    /// longer has the table.
     pub fn note_existence(&mut self, entry: &StoredTableDef) {
         self.touched.insert(entry.table.clone());
         if entry.existence == Existence::RowsLeft {
@@ -377,12 +426,14 @@ impl TableDefs {
         self.without_table_def.get(table).copied()
     }
 
-    /// Marks columns that the target may lack, because the DDL that adds them was skipped or replaced.
+    /// Marks columns that the target may lack, because the DDL that adds them was skipped or
+    /// replaced.
     fn leave_out(&mut self, columns: &[&str], changed: &[TableName]) {
         for table in changed.iter().filter(|_| !columns.is_empty()) {
             let Some(mut after) = self.tracker.table(table).cloned() else { continue };
             for column in &mut after.columns {
-                column.left_out |= columns.iter().any(|name| name.eq_ignore_ascii_case(&column.name));
+                column.left_out |=
+                    columns.iter().any(|name| name.eq_ignore_ascii_case(&column.name));
             }
             self.tracker.put(table.clone(), after);
         }
@@ -402,16 +453,24 @@ impl TableDefs {
         self.version
     }
 
-    /// The tables that a DDL has named, or whose definition or existence has changed, since the last call.
+    /// The tables that a DDL has named, or whose definition or existence has changed, since the
+    /// last call.
     pub fn take_touched(&mut self) -> BTreeSet<TableName> {
         std::mem::take(&mut self.touched)
     }
 
-    /// A copy of the table definitions as of `transaction`, on which the pieces of a statement are tried.
+    /// A copy of the table definitions as of `transaction`, on which the pieces of a statement are
+    /// tried.
     pub fn trial(&self, transaction: SequenceNumber) -> Trial<'_> {
-        // Case-sensitive matching (`true`) suffices: names in DDL were already given the letter case of row events.
+        // Case-sensitive matching (`true`) suffices: names in DDL were already given the letter
+        // case of row events.
         let tried = Tracker::new(true);
-        Trial { table_defs: self, tried, named: BTreeSet::new(), is_followed: self.taken_for == Some(transaction) }
+        Trial {
+            table_defs: self,
+            tried,
+            named: BTreeSet::new(),
+            is_followed: self.taken_for == Some(transaction),
+        }
     }
 
     /// True while an answer from the source is expected.
@@ -431,38 +490,57 @@ impl TableDefs {
         }
     }
 
-    /// Records that the definition is being requested from the source. Returns false if a request is already pending.
+    /// Records that the definition is being requested from the source. Returns false if a request
+    /// is already pending.
     pub fn ask(&mut self, table: &TableName) -> bool {
         self.asked.insert(table.clone())
     }
 
-    /// Records the source's answer. A late or duplicate answer, for which no request is pending, is ignored.
+    /// Records the source's answer. A late or duplicate answer, for which no request is pending, is
+    /// ignored.
     pub fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
         if self.asked.remove(&table) {
             self.answers.insert(table.clone(), Arc::new(SourceTableDef::new(&table, now, later)));
         }
     }
 
-    /// Records a derived definition that is valid from `from_sequence_number` on, and queues it for storing.
-    pub fn learn(&mut self, table: &TableName, table_def: Arc<Table>, from_sequence_number: SequenceNumber) {
+    /// Records a derived definition that is valid from `from_sequence_number` on, and queues it for
+    /// storing.
+    pub fn learn(
+        &mut self,
+        table: &TableName,
+        table_def: Arc<Table>,
+        from_sequence_number: SequenceNumber,
+    ) {
         self.version += 1;
         self.touched.insert(table.clone());
         self.answers.remove(table);
         self.tracker.put(table.clone(), (*table_def).clone());
         self.without_table_def.remove(table);
-        self.unsaved.push(StoredTableDef::new(table.clone(), from_sequence_number, Some(table_def)));
+        self.unsaved.push(StoredTableDef::new(
+            table.clone(),
+            from_sequence_number,
+            Some(table_def),
+        ));
     }
 
-    /// Records a table's definition, or a database's defaults, from before the DDL that is being read. It is stored
-    /// under `earlier`, if given: under the DDL's own sequence number it would count as the DDL's result.
-    pub fn learn_before_ddl(&mut self, table: TableName, table_def: Arc<Table>, earlier: Option<SequenceNumber>) {
+    /// Records a table's definition, or a database's defaults, from before the DDL that is being
+    /// read. It is stored under `earlier`, if given: under the DDL's own sequence number it would
+    /// count as the DDL's result.
+    pub fn learn_before_ddl(
+        &mut self,
+        table: TableName,
+        table_def: Arc<Table>,
+        earlier: Option<SequenceNumber>,
+    ) {
         let from_sequence_number = earlier.unwrap_or_default();
         let entry = StoredTableDef::new(table, from_sequence_number, Some(table_def));
         self.unsaved.extend(earlier.map(|_| entry.clone()));
         self.set(entry);
     }
 
-    /// Discards a definition that does not match the row events, so that it is requested from the source again.
+    /// Discards a definition that does not match the row events, so that it is requested from the
+    /// source again.
     pub fn forget(&mut self, table: &TableName) {
         self.version += 1;
         self.touched.insert(table.clone());
@@ -496,7 +574,8 @@ impl TableDefs {
         &self.tool_tables
     }
 
-    /// Sets the state of an online schema change tool's table; `None` if it no longer exists. Returns the row to store.
+    /// Sets the state of an online schema change tool's table; `None` if it no longer exists.
+    /// Returns the row to store.
     pub fn set_tool_table(
         &mut self,
         table: TableName,
@@ -504,7 +583,10 @@ impl TableDefs {
         from: SequenceNumber,
     ) -> StoredTableDef {
         let existence = if known.is_some() { Existence::Exists } else { Existence::Gone };
-        let entry = StoredTableDef { tool_table: known, ..StoredTableDef::without_table_def(table, from, existence) };
+        let entry = StoredTableDef {
+            tool_table: known,
+            ..StoredTableDef::without_table_def(table, from, existence)
+        };
         self.set(entry.clone());
         entry
     }
@@ -520,14 +602,14 @@ impl TableDefs {
         &self.taken
     }
 
-    /// Lets `follow` apply the current DDL although definitions are stored under its sequence number: they belong to
-    /// another table and are not its result.
+    /// Lets `follow` apply the current DDL although definitions are stored under its sequence
+    /// number: they belong to another table and are not its result.
     pub fn expect_result(&mut self) {
         self.taken_for = None;
     }
 
-    /// The table's tracked state as a row to store, valid from `from_sequence_number` on. It is used, for example, to
-    /// hand the table over to another binlog reader.
+    /// The table's tracked state as a row to store, valid from `from_sequence_number` on. It is
+    /// used, for example, to hand the table over to another binlog reader.
     pub fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredTableDef {
         let table_def = match is_schema(table) {
             true => self.tracker.schema_defaults(&table.schema).map(SchemaDefaults::to_table),
@@ -540,7 +622,11 @@ impl TableDefs {
             false if self.with_rows_left.contains(table) => Existence::RowsLeft,
             false => self.without_table_def.get(table).copied().unwrap_or(Existence::Gone),
         };
-        StoredTableDef { existence, tool_table, ..StoredTableDef::new(table.clone(), from_sequence_number, table_def) }
+        StoredTableDef {
+            existence,
+            tool_table,
+            ..StoredTableDef::new(table.clone(), from_sequence_number, table_def)
+        }
     }
 
     /// Replaces the tracked state of a table with `entry`, without queuing it for storing.
@@ -555,8 +641,10 @@ impl TableDefs {
         match table_def.as_deref() {
             // An empty table name stands for the database's defaults.
             _ if table.table.is_empty() => {
-                let Table { charset, collation, .. } = table_def.as_deref().cloned().unwrap_or_default();
-                self.tracker.set_schema_defaults(&table.schema, SchemaDefaults { charset, collation });
+                let Table { charset, collation, .. } =
+                    table_def.as_deref().cloned().unwrap_or_default();
+                self.tracker
+                    .set_schema_defaults(&table.schema, SchemaDefaults { charset, collation });
             }
             Some(table_def) => self.tracker.put(table, table_def.clone()),
             None => self.tracker.remove(&table),
@@ -586,11 +674,17 @@ mod tests {
 
     #[test]
     fn the_newest_definition_before_the_first_transaction_holds_until_a_later_one_begins() {
-        let mut table_defs =
-            TableDefs::new(vec![stored(20, "later"), stored(1, "old"), stored(9, "held")], SequenceNumber(10), true);
+        let mut table_defs = TableDefs::new(
+            vec![stored(20, "later"), stored(1, "old"), stored(9, "held")],
+            SequenceNumber(10),
+            true,
+        );
         assert_eq!(comment(&table_defs).as_deref(), Some("held"));
         assert!(table_defs.begin(SequenceNumber(19)).is_empty());
-        assert_eq!(table_defs.begin(SequenceNumber(20)), [(TableName::new("s", "t"), Existence::Exists)]);
+        assert_eq!(
+            table_defs.begin(SequenceNumber(20)),
+            [(TableName::new("s", "t"), Existence::Exists)]
+        );
         assert_eq!(comment(&table_defs).as_deref(), Some("later"));
         assert!(table_defs.take_unsaved().is_empty());
     }
@@ -603,7 +697,10 @@ mod tests {
         assert!(matches!(table_defs.knowledge(&name), Knowledge::Unknown));
         assert!(table_defs.ask(&name) && !table_defs.ask(&name));
         table_defs.answer(name.clone(), None, &[]);
-        assert!(matches!(table_defs.knowledge(&name), Knowledge::Answered(answer) if answer.now.is_none()));
+        assert!(matches!(
+            table_defs.knowledge(&name),
+            Knowledge::Answered(answer) if answer.now.is_none()
+        ));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Tracks which names in the source are views. Views are not replicated, but `RENAME TABLE a TO b` also renames a view,
-//! and the statement does not say whether `a` is one.
+//! Tracks which names in the source are views. Views are not replicated, but `RENAME TABLE a TO b`
+//! also renames a view, and the statement does not say whether `a` is one.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -8,8 +8,9 @@ use dm_model::TableName;
 
 use crate::history::LaterStatement;
 
-/// The source's views and tables when replication started, plus the views created in the binlog since. Clones
-/// share the names until one of them changes, because these are the names of the whole server.
+/// The source's views and tables when replication started, plus the views created in the binlog
+/// since. Clones share the names until one of them changes, because these are the names of the
+/// whole server.
 #[derive(Debug, Clone, Default)]
 pub struct Views {
     views: Arc<BTreeSet<TableName>>,
@@ -44,8 +45,9 @@ impl Views {
         Arc::make_mut(&mut self.views).insert(view);
     }
 
-    /// Whether a RENAME TABLE renamed a view. The initial list may be newer than the statement: a renamed view is then
-    /// listed as `to`. If `to` is listed as a table, a view named `from` was created after the rename.
+    /// Whether a RENAME TABLE renamed a view. The initial list may be newer than the statement: a
+    /// renamed view is then listed as `to`. If `to` is listed as a table, a view named `from` was
+    /// created after the rename.
     pub fn has_renamed(&self, from: &TableName, to: &TableName) -> bool {
         self.views.contains(to) || (self.views.contains(from) && !self.others.contains(to))
     }
@@ -71,18 +73,26 @@ impl Trace {
     pub(crate) fn of(name: &TableName, later: &[LaterStatement]) -> Self {
         let mut name = name.clone();
         for statement in later {
-            if statement.removed.iter().any(|removed| matches!(removed, Removed::View(view) if *view == name)) {
+            if statement
+                .removed
+                .iter()
+                .any(|removed| matches!(removed, Removed::View(view) if *view == name))
+            {
                 return Self::RemovedAsView;
             }
             for piece in statement.pieces.as_deref().unwrap_or_default() {
-                name = piece.renamed_to().filter(|_| piece.target().as_ref() == Some(&name)).unwrap_or(name);
+                name = piece
+                    .renamed_to()
+                    .filter(|_| piece.target().as_ref() == Some(&name))
+                    .unwrap_or(name);
             }
         }
         Self::LastName(name)
     }
 }
 
-/// Whether the first later statement that removes the object treats it as a view; `None` if there is none.
+/// Whether the first later statement that removes the object treats it as a view; `None` if there
+/// is none.
 pub(crate) fn is_removed_as_view(name: &TableName, later: &[LaterStatement]) -> Option<bool> {
     later.iter().flat_map(|statement| statement.removed.iter()).find_map(|removed| match removed {
         Removed::View(view) => (view == name).then_some(true),
@@ -99,7 +109,9 @@ mod tests {
     #[test]
     fn a_view_is_known_by_either_name() {
         let name = |table: &str| TableName::new("d", table);
-        let at_start = |objects: &[(&str, bool)]| Views::new(objects.iter().map(|(table, is)| (name(table), *is)));
+        let at_start = |objects: &[(&str, bool)]| {
+            Views::new(objects.iter().map(|(table, is)| (name(table), *is)))
+        };
         let is_view = |views: &Views| views.has_renamed(&name("v"), &name("w"));
         assert!(is_view(&at_start(&[("v", true)])));
         assert!(is_view(&at_start(&[("w", true)])));

@@ -1,7 +1,7 @@
 //! Tracks the appliers: which are open, and what each is doing.
 //!
-//! Each progress row is written only by its applier. The owner of the connection holds the row itself; this module
-//! computes what the next target transaction adds to it.
+//! Each progress row is written only by its applier. The owner of the connection holds the row
+//! itself; this module computes what the next target transaction adds to it.
 
 use std::collections::BTreeSet;
 
@@ -51,24 +51,25 @@ struct ApplierState {
     gtids: Vec<Gtid>,
 }
 
-/// What earlier runs committed above the low watermark: the highest sequence number, and the GTIDs. New progress rows
-/// repeat these GTIDs until the watermark reaches `last`, so that they can still be checked after a failover.
+/// What earlier runs committed above the low watermark: the highest sequence number, and the GTIDs.
+/// New progress rows repeat these GTIDs until the watermark reaches `last`, so that they can still
+/// be checked after a failover.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Inherited {
     last: SequenceNumber,
     gtids: GtidSet,
 }
 
-/// The appliers of one binlog reader. The scheduler calls `start` when it sends work and `finish` when the commit is
-/// acknowledged. A `Reached` is a low watermark with its binlog location.
+/// The appliers of one binlog reader. The scheduler calls `start` when it sends work and `finish`
+/// when the commit is acknowledged. A `Reached` is a low watermark with its binlog location.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Appliers {
     appliers: Vec<ApplierState>,
     n_max: u16,
     n_max_ddls: usize,
     inherited: Option<Inherited>,
-    /// After a source failover: the previous server's UUID, which progress rows keep until the watermark reaches the
-    /// last sequence number assigned from that server's binlog.
+    /// After a source failover: the previous server's UUID, which progress rows keep until the
+    /// watermark reaches the last sequence number assigned from that server's binlog.
     former_server: Option<(String, SequenceNumber)>,
     server_uuid: String,
     /// The newest watermark of an acknowledged progress row.
@@ -79,12 +80,15 @@ pub struct Appliers {
 }
 
 impl Appliers {
-    /// No applier is open. `rows` are the progress rows that takeover found, `reached` is the resume point that they
-    /// give.
+    /// No applier is open. `rows` are the progress rows that takeover found, `reached` is the
+    /// resume point that they give.
     pub fn new(n_max: u16, rows: &[ProgressRow], reached: Reached, server_uuid: String) -> Self {
         let mut inherited: Option<Inherited> = None;
         for row in rows {
-            let (Some(last), Some(gtids)) = (row.committed_above.last(), &row.committed_above_gtid) else { continue };
+            let (Some(last), Some(gtids)) = (row.committed_above.last(), &row.committed_above_gtid)
+            else {
+                continue;
+            };
             match &mut inherited {
                 Some(all) => {
                     all.last = all.last.max(last);
@@ -93,10 +97,12 @@ impl Appliers {
                 None => inherited = Some(Inherited { last, gtids: gtids.clone() }),
             }
         }
-        // A new subtask's start location is in no row yet. `sent` then stays `None`, so that it is written at once.
-        let is_stored = rows
-            .iter()
-            .any(|row| row.low_watermark == reached.low_watermark && row.low_watermark_location == reached.location);
+        // A new subtask's start location is in no row yet. `sent` then stays `None`, so that it is
+        // written at once.
+        let is_stored = rows.iter().any(|row| {
+            row.low_watermark == reached.low_watermark
+                && row.low_watermark_location == reached.location
+        });
         let sent = is_stored.then(|| reached.clone());
         Self {
             appliers: Vec::new(),
@@ -119,7 +125,10 @@ impl Appliers {
     /// The transactions after `last_read` come from this server.
     pub(crate) fn set_server(&mut self, uuid: &str, last_read: SequenceNumber) {
         if !self.server_uuid.is_empty() && self.server_uuid != uuid {
-            let last = self.inherited.as_ref().map_or(last_read, |inherited| inherited.last.max(last_read));
+            let last = self
+                .inherited
+                .as_ref()
+                .map_or(last_read, |inherited| inherited.last.max(last_read));
             self.former_server = Some((self.server_uuid.clone(), last));
         }
         uuid.clone_into(&mut self.server_uuid);
@@ -134,7 +143,10 @@ impl Appliers {
     }
 
     pub(crate) fn n_busy(&self) -> usize {
-        self.appliers.iter().filter(|applier| !matches!(applier.work, ApplierWork::Opening | ApplierWork::Free)).count()
+        self.appliers
+            .iter()
+            .filter(|applier| !matches!(applier.work, ApplierWork::Opening | ApplierWork::Free))
+            .count()
     }
 
     /// Appliers busy with batches.
@@ -143,7 +155,10 @@ impl Appliers {
     }
 
     pub(crate) fn n_with_ddls(&self) -> usize {
-        self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. })).count()
+        self.appliers
+            .iter()
+            .filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. }))
+            .count()
     }
 
     /// DDLs may occupy only some of the appliers, so that waiting DDLs leave some for rows.
@@ -166,19 +181,29 @@ impl Appliers {
 
     /// The free applier with the lowest number.
     pub fn free(&self) -> Option<u16> {
-        self.appliers.iter().position(|applier| applier.work == ApplierWork::Free).map(|idx| idx as u16)
+        self.appliers
+            .iter()
+            .position(|applier| applier.work == ApplierWork::Free)
+            .map(|idx| idx as u16)
     }
 
     /// Asks for one more applier, unless there are enough.
     pub fn open(&mut self) -> Option<u16> {
-        let applier = u16::try_from(self.appliers.len()).ok().filter(|applier| *applier < self.n_max)?;
-        self.appliers.push(ApplierState { work: ApplierWork::Opening, promised: None, gtids: Vec::new() });
+        let applier =
+            u16::try_from(self.appliers.len()).ok().filter(|applier| *applier < self.n_max)?;
+        self.appliers.push(ApplierState {
+            work: ApplierWork::Opening,
+            promised: None,
+            gtids: Vec::new(),
+        });
         Some(applier)
     }
 
     pub fn opened(&mut self, applier: u16) {
-        if let Some(applier) =
-            self.appliers.get_mut(usize::from(applier)).filter(|applier| applier.work == ApplierWork::Opening)
+        if let Some(applier) = self
+            .appliers
+            .get_mut(usize::from(applier))
+            .filter(|applier| applier.work == ApplierWork::Opening)
         {
             applier.work = ApplierWork::Free;
         }
@@ -194,8 +219,8 @@ impl Appliers {
         self.appliers.get(usize::from(applier)).map(|applier| &applier.work)
     }
 
-    /// Gives an applier work, and returns what its row will contain: the current watermark, everything that is known to
-    /// be committed above it, and `transactions` with their GTIDs.
+    /// Gives an applier work, and returns what its row will contain: the current watermark,
+    /// everything that is known to be committed above it, and `transactions` with their GTIDs.
     pub fn start(
         &mut self,
         applier: u16,
@@ -217,7 +242,8 @@ impl Appliers {
         });
         let gtids: Vec<Gtid> = transactions.into_iter().filter_map(|(_, gtid)| gtid).collect();
         if let Some(state) = self.appliers.get_mut(usize::from(applier)) {
-            let reached = Reached { low_watermark, location: location.clone(), src_ts: watermark.src_ts() };
+            let reached =
+                Reached { low_watermark, location: location.clone(), src_ts: watermark.src_ts() };
             *state = ApplierState { work, promised: Some(reached.clone()), gtids };
             self.sent = Some(reached);
         }
@@ -233,13 +259,17 @@ impl Appliers {
         }
     }
 
-    /// The applier's transaction is committed: its row contains what was planned, and the applier is free.
+    /// The applier's transaction is committed: its row contains what was planned, and the applier
+    /// is free.
     pub fn finish(&mut self, applier: u16) {
         let Some(state) = self.appliers.get_mut(usize::from(applier)) else { return };
         state.work = ApplierWork::Free;
-        // Acknowledgements arrive in any order, and an older watermark must not replace a newer one.
-        if let Some(reached) =
-            state.promised.take().filter(|reached| reached.low_watermark >= self.reached.low_watermark)
+        // Acknowledgements arrive in any order, and an older watermark must not replace a newer
+        // one.
+        if let Some(reached) = state
+            .promised
+            .take()
+            .filter(|reached| reached.low_watermark >= self.reached.low_watermark)
         {
             self.reached = reached;
         }
@@ -248,7 +278,8 @@ impl Appliers {
     /// True when the watermark in memory is ahead of everything that was given to appliers.
     pub fn is_behind(&self, watermark: &Watermark) -> bool {
         self.sent.as_ref().is_none_or(|sent| {
-            sent.low_watermark != watermark.low_watermark() || sent.location != *watermark.location()
+            sent.low_watermark != watermark.low_watermark()
+                || sent.location != *watermark.location()
         })
     }
 
@@ -264,7 +295,12 @@ impl Appliers {
 
     /// The applier whose DDL is `transaction`.
     pub(crate) fn applier_of_ddl(&self, transaction: SequenceNumber) -> Option<u16> {
-        let is_it = |applier: &ApplierState| matches!(applier.work, ApplierWork::Ddl { transaction: its, .. } if its == transaction);
+        let is_it = |applier: &ApplierState| {
+            matches!(
+                applier.work,
+                ApplierWork::Ddl { transaction: its, .. } if its == transaction
+            )
+        };
         self.appliers.iter().position(is_it).map(|idx| idx as u16)
     }
 

@@ -1,7 +1,7 @@
 //! The work that appliers execute: batches of row changes, and pieces of DDL.
 //!
-//! A [`Progress`] describes only what the work adds to the applier's progress row, so a batch can be retried with the
-//! same progress and a newer row_version.
+//! A [`Progress`] describes only what the work adds to the applier's progress row, so a batch can
+//! be retried with the same progress and a newer row_version.
 
 mod pick;
 
@@ -30,11 +30,13 @@ pub struct BatchId(pub u64);
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
     pub table_defs: Vec<StoredTableDef>,
-    /// Tables whose changes are skipped from here on, each with the position from which it will catch up later.
+    /// Tables whose changes are skipped from here on, each with the position from which it will
+    /// catch up later.
     pub suspended: Vec<TableStream>,
 }
 
-/// Source transactions that share one target transaction: the fence, the table definitions, the rows, COMMIT.
+/// Source transactions that share one target transaction: the fence, the table definitions, the
+/// rows, COMMIT.
 #[derive(Debug, Clone)]
 pub struct Batch {
     pub id: BatchId,
@@ -42,12 +44,14 @@ pub struct Batch {
     pub table_defs: Vec<StoredTableDef>,
     /// Events of XA transactions that it stores and deletes, in this order.
     pub xa: Vec<StoredEvents>,
-    /// Events of committed XA transactions, saved for lagging tables that may resume after the XA PREPARE.
+    /// Events of committed XA transactions, saved for lagging tables that may resume after the XA
+    /// PREPARE.
     pub archived: Vec<ArchivedEvents>,
-    /// Tables that this commit records as suspended, such as a shard that waits at its ALTER for the other shards.
+    /// Tables that this commit records as suspended, such as a shard that waits at its ALTER for
+    /// the other shards.
     pub suspended: Vec<TableStream>,
-    /// The changes in the order in which they must take effect, in runs; all changes of a run are written in the same
-    /// way.
+    /// The changes in the order in which they must take effect, in runs; all changes of a run are
+    /// written in the same way.
     pub runs: Vec<Run>,
     pub n_rows: usize,
     /// Memory held by the changes.
@@ -65,25 +69,29 @@ pub struct Run {
 }
 
 impl Run {
-    /// Generates the SQL. A change that cascades to child rows is never combined or reordered; the changes between two
-    /// such changes are written according to `mode`.
+    /// Generates the SQL. A change that cascades to child rows is never combined or reordered; the
+    /// changes between two such changes are written according to `mode`.
     fn statements(&self, mode: WriteMode) -> Vec<Dml> {
-        let stand_together = |a: &RowChange, b: &RowChange| a.children().is_none() && b.children().is_none();
+        let stand_together =
+            |a: &RowChange, b: &RowChange| a.children().is_none() && b.children().is_none();
         let mut statements = Vec::new();
         for changes in self.changes.chunk_by(stand_together) {
             let children = changes.first().and_then(RowChange::children);
-            // `only`: the copy has not reached the parent's row, so only its cascade (`walk`) is written.
+            // `only`: the copy has not reached the parent's row, so only its cascade (`walk`) is
+            // written.
             if !children.is_some_and(|children| children.only) {
                 statements.extend(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), mode));
             }
-            statements.extend(children.into_iter().flat_map(|children| sqlgen::of_walk(&children.walk)));
+            statements
+                .extend(children.into_iter().flat_map(|children| sqlgen::of_walk(&children.walk)));
         }
         statements
     }
 }
 
 impl Batch {
-    /// Applies the source's answers to [`undecided::queries`]. `None` if they are invalid; the batch is then unusable.
+    /// Applies the source's answers to [`undecided::queries`]. `None` if they are invalid; the
+    /// batch is then unusable.
     pub fn decide(&mut self, answers: Vec<u8>) -> Option<()> {
         let mut answers = answers.into_iter();
         for run in &mut self.runs {
@@ -93,14 +101,14 @@ impl Batch {
         answers.next().is_none().then_some(())
     }
 
-    /// The statements after the fence, in order. This needs CPU time for each row: call it in the applier's task, not
-    /// in the driver.
+    /// The statements after the fence, in order. This needs CPU time for each row: call it in the
+    /// applier's task, not in the driver.
     pub fn statements(&self) -> Vec<Dml> {
         self.runs.iter().flat_map(|run| run.statements(run.mode)).collect()
     }
 
-    /// The same effect with one statement for each change, in the source's order, for a target that refused the
-    /// combined statements.
+    /// The same effect with one statement for each change, in the source's order, for a target that
+    /// refused the combined statements.
     pub fn single_statements(&self) -> Vec<Dml> {
         self.runs
             .iter()
@@ -113,7 +121,10 @@ impl Batch {
         self.runs.iter().find_map(|run| {
             let mode = WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE };
             let is_it = |change: &&RowChange| {
-                Run { mode, changes: vec![(*change).clone()] }.statements(mode).iter().any(|it| it.sql == sql)
+                Run { mode, changes: vec![(*change).clone()] }
+                    .statements(mode)
+                    .iter()
+                    .any(|it| it.sql == sql)
             };
             run.changes.iter().find(is_it)
         })
@@ -125,10 +136,12 @@ impl Batch {
     }
 }
 
-/// One piece of a DDL: announce, execute, complete. No other work is given to its applier until `DdlDone`.
+/// One piece of a DDL: announce, execute, complete. No other work is given to its applier until
+/// `DdlDone`.
 ///
-/// After a takeover the driver first looks for an intent of (transaction, piece): one in state `done` is answered at
-/// once, an open one that was found to be `Done` only needs the completing transaction, every other one runs again.
+/// After a takeover the driver first looks for an intent of (transaction, piece): one in state
+/// `done` is answered at once, an open one that was found to be `Done` only needs the completing
+/// transaction, every other one runs again.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DdlCommand {
     pub applier: u16,
@@ -143,7 +156,8 @@ pub struct DdlCommand {
     pub session: DdlSession,
     /// Whether the session's time zone matters to this piece.
     pub zone_use: ZoneUse,
-    /// The target tables whose definition is hashed before the piece runs (`pre_hash`), and read again after it.
+    /// The target tables whose definition is hashed before the piece runs (`pre_hash`), and read
+    /// again after it.
     pub targets: Vec<TableName>,
     /// The target schemas it creates, alters or drops.
     pub target_schemas: Vec<String>,
@@ -153,14 +167,15 @@ pub struct DdlCommand {
     pub ignorable: &'static [u16],
     /// What to report if the target answers that it does not support the piece.
     pub if_unsupported: Option<dm_translate::Unsupported>,
-    /// The next pieces do the same in steps, if the answer is [`FallBack`](crate::engine::DdlOutcome::FallBack).
+    /// The next pieces do the same in steps, if the answer is
+    /// [`FallBack`](crate::engine::DdlOutcome::FallBack).
     pub has_fallback: bool,
     /// The statement has a CONVERT TO CHARACTER SET clause.
     pub converts_charset: bool,
     /// Warnings from translating the DDL; only its first piece carries them.
     pub warnings: Vec<String>,
-    /// The progress in the transaction that marks the piece as done. Its `transactions` is empty except for the last
-    /// piece.
+    /// The progress in the transaction that marks the piece as done. Its `transactions` is empty
+    /// except for the last piece.
     pub done: Progress,
     /// Stored in the same transaction.
     pub table_defs: Vec<StoredTableDef>,
@@ -172,7 +187,8 @@ pub struct DdlCommand {
     pub src_ts: Option<UnixMillis>,
 }
 
-/// A DDL that is not executed but must be counted, because the source's table definitions changed with it.
+/// A DDL that is not executed but must be counted, because the source's table definitions changed
+/// with it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SkipDdl {
     pub applier: u16,

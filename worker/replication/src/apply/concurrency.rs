@@ -1,11 +1,12 @@
-//! The limits between which the [`Concurrency`](dm_model::server::Concurrency) of the appliers moves (ADR 0056).
+//! The limits between which the [`Concurrency`](dm_model::server::Concurrency) of the appliers
+//! moves (ADR 0056).
 
 use std::ops::RangeInclusive;
 
 use dm_row::literal::Dialect;
 
-/// The limits that the controller may choose for a `worker-count`. TiDB always gets all appliers: it has many servers,
-/// and each statement spends most of its time waiting for the network.
+/// The limits that the controller may choose for a `worker-count`. TiDB always gets all appliers:
+/// it has many servers, and each statement spends most of its time waiting for the network.
 pub(crate) fn range(worker_count: u16, dialect: Dialect) -> RangeInclusive<usize> {
     let n_max = usize::from(worker_count.max(1));
     match dialect {

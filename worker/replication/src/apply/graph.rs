@@ -1,20 +1,22 @@
 //! The dependency graph of transactions in flight: which must be committed before which.
 //!
-//! A transaction waits for the last writer of each of its keys, and for changes of the table definitions that it uses.
-//! A definition change waits for all transactions that use the table definition. A transaction is ready when all its
-//! predecessors are *acknowledged*, not only sent (exactly-once.md rule 8). Keys are hashes: if two keys have the same
-//! hash, their transactions wait for each other unnecessarily.
+//! A transaction waits for the last writer of each of its keys, and for changes of the table
+//! definitions that it uses. A definition change waits for all transactions that use the table
+//! definition. A transaction is ready when all its predecessors are *acknowledged*, not only sent
+//! (exactly-once.md rule 8). Keys are hashes: if two keys have the same hash, their transactions
+//! wait for each other unnecessarily.
 //!
-//! This lets several target connections commit in parallel. The scheduler calls `add` in binlog order, takes ready
-//! transactions, and calls `commit` when the target acknowledges one. Some keys of a postponed transaction are still
-//! unknown.
+//! This lets several target connections commit in parallel. The scheduler calls `add` in binlog
+//! order, takes ready transactions, and calls `commit` when the target acknowledges one. Some keys
+//! of a postponed transaction are still unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::SequenceNumber;
 use dm_row::keys::KeyMap;
 
-/// Something that transactions share, identified by a number: a target schema, a target table, or a subject of DDLs.
+/// Something that transactions share, identified by a number: a target schema, a target table, or a
+/// subject of DDLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resource(pub u32);
 
@@ -43,8 +45,8 @@ pub enum TransactionLoad {
 /// Which transactions a transaction need not wait for, against the general rule.
 #[derive(Debug, Clone, Default)]
 pub struct Relaxed {
-    /// Keys under which it only inserts rows. It does not wait for others that do the same: two inserts either both
-    /// succeed, as in a table without a key, or one is refused in either order.
+    /// Keys under which it only inserts rows. It does not wait for others that do the same: two
+    /// inserts either both succeed, as in a table without a key, or one is refused in either order.
     pub inserted_keys: BTreeSet<u64>,
 }
 
@@ -54,7 +56,8 @@ pub(crate) struct GraphNode {
     /// Uncommitted predecessors.
     pub(crate) n_waiting: usize,
     pub(crate) successors: Vec<SequenceNumber>,
-    /// It was sent to the target, possibly in the same batch as its predecessors, and must not become ready again.
+    /// It was sent to the target, possibly in the same batch as its predecessors, and must not
+    /// become ready again.
     taken: bool,
     keys: Vec<u64>,
     uses: Vec<(Resource, Access)>,
@@ -134,17 +137,21 @@ impl Graph {
         before.sort_unstable();
         before.dedup();
         let n_waiting = self.put_behind(transaction, before);
-        self.nodes.insert(transaction, GraphNode { load, n_waiting, successors: Vec::new(), taken: false, keys, uses });
+        self.nodes.insert(
+            transaction,
+            GraphNode { load, n_waiting, successors: Vec::new(), taken: false, keys, uses },
+        );
         if n_waiting == 0 {
             self.make_ready(transaction, load);
         }
     }
 
-    /// The changes of a postponed transaction are computed: it waits for the writers of their keys and can be sent
-    /// afterwards.
+    /// The changes of a postponed transaction are computed: it waits for the writers of their keys
+    /// and can be sent afterwards.
     ///
-    /// Transactions with a common key must be completed in ascending order, and none with such a key may be added
-    /// before. If a later transaction has the same key nevertheless, its hash is equal by chance.
+    /// Transactions with a common key must be completed in ascending order, and none with such a
+    /// key may be added before. If a later transaction has the same key nevertheless, its hash is
+    /// equal by chance.
     pub fn complete(&mut self, transaction: SequenceNumber, load: TransactionLoad, keys: Vec<u64>) {
         if self.nodes.get(&transaction).is_none_or(|node| node.load != TransactionLoad::Postponed) {
             return;
@@ -154,7 +161,8 @@ impl Graph {
         let mut before: Vec<SequenceNumber> = Vec::new();
         for key in &keys {
             match self.last_writer.get(*key) {
-                // The transaction itself, or a later one by hash collision. Waiting for either could deadlock.
+                // The transaction itself, or a later one by hash collision. Waiting for either
+                // could deadlock.
                 Some(writer) if writer >= transaction => {}
                 writer => {
                     before.extend(writer);
@@ -175,7 +183,8 @@ impl Graph {
         }
     }
 
-    /// The earlier inserters of a key. `writer` waits for them, so later transactions only need to wait for `writer`.
+    /// The earlier inserters of a key. `writer` waits for them, so later transactions only need to
+    /// wait for `writer`.
     fn take_inserters(&mut self, key: u64, writer: SequenceNumber) -> Vec<SequenceNumber> {
         if self.inserters.is_empty() {
             return Vec::new();
@@ -226,7 +235,8 @@ impl Graph {
         }
     }
 
-    /// The transaction is committed in the target: its successors wait for one less. Unknown numbers are ignored.
+    /// The transaction is committed in the target: its successors wait for one less. Unknown
+    /// numbers are ignored.
     pub fn commit(&mut self, transaction: SequenceNumber) {
         let Some(node) = self.nodes.remove(&transaction) else { return };
         self.ready.remove(&transaction);
@@ -262,8 +272,14 @@ impl Graph {
         self.nodes.get(&transaction).map_or(&[], |node| &node.successors)
     }
 
-    pub(crate) fn uses_any(&self, transaction: SequenceNumber, resources: &BTreeSet<Resource>) -> bool {
-        self.nodes.get(&transaction).is_some_and(|node| node.uses.iter().any(|(it, _)| resources.contains(it)))
+    pub(crate) fn uses_any(
+        &self,
+        transaction: SequenceNumber,
+        resources: &BTreeSet<Resource>,
+    ) -> bool {
+        self.nodes
+            .get(&transaction)
+            .is_some_and(|node| node.uses.iter().any(|(it, _)| resources.contains(it)))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -279,13 +295,17 @@ impl Graph {
         self.n_ready_rows
     }
 
-    /// Checks the invariants: edges point forward, and a transaction without predecessors is ready, sent or postponed.
+    /// Checks the invariants: edges point forward, and a transaction without predecessors is ready,
+    /// sent or postponed.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let mut n_before: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
         for (transaction, node) in &self.nodes {
             for successor in &node.successors {
                 if successor <= transaction {
-                    return Err(format!("transaction {transaction} has the earlier transaction {successor} behind it"));
+                    return Err(format!(
+                        "transaction {transaction} has the earlier transaction \
+                         {successor} behind it"
+                    ));
                 }
                 *n_before.entry(*successor).or_default() += 1;
             }
@@ -297,9 +317,14 @@ impl Graph {
                     node.n_waiting
                 ));
             }
-            let is_ready = self.ready.contains(transaction) || self.ready_solo.contains(transaction);
-            if is_ready != (node.n_waiting == 0 && !node.taken && node.load != TransactionLoad::Postponed) {
-                return Err(format!("transaction {transaction} is ready or not against its predecessors"));
+            let is_ready =
+                self.ready.contains(transaction) || self.ready_solo.contains(transaction);
+            if is_ready
+                != (node.n_waiting == 0 && !node.taken && node.load != TransactionLoad::Postponed)
+            {
+                return Err(format!(
+                    "transaction {transaction} is ready or not against its predecessors"
+                ));
             }
         }
         Ok(())
@@ -367,9 +392,17 @@ mod tests {
     fn a_change_does_not_wait_for_those_that_only_come_after_earlier_ones() {
         let mut graph = Graph::default();
         for (number, access) in [(1, Access::After), (2, Access::Exclusive), (3, Access::After)] {
-            graph.add(transaction(number), TransactionLoad::Solo, vec![], vec![(Resource(0), access)]);
+            graph.add(
+                transaction(number),
+                TransactionLoad::Solo,
+                vec![],
+                vec![(Resource(0), access)],
+            );
         }
-        assert_eq!([(); 3].map(|()| graph.take_solo()), [Some(transaction(1)), Some(transaction(2)), None]);
+        assert_eq!(
+            [(); 3].map(|()| graph.take_solo()),
+            [Some(transaction(1)), Some(transaction(2)), None]
+        );
         graph.commit(transaction(1));
         assert_eq!(graph.take_solo(), None);
         graph.commit(transaction(2));

@@ -1,7 +1,8 @@
 //! Decides when safe mode is on.
 //!
-//! Exactly-once replication does not need it. It is on while there is a reason: the task's setting, a target that does
-//! not support exactly-once, or a part of the stream that may already be in the target.
+//! Exactly-once replication does not need it. It is on while there is a reason: the task's setting,
+//! a target that does not support exactly-once, or a part of the stream that may already be in the
+//! target.
 
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, UnixMillis};
@@ -33,7 +34,12 @@ impl SafeMode {
     }
 
     /// Whether a transaction is written in safe mode. Removes reasons whose end has passed.
-    pub fn covers(&mut self, transaction: SequenceNumber, end: &BinlogPosition, src_ts: Option<UnixMillis>) -> bool {
+    pub fn covers(
+        &mut self,
+        transaction: SequenceNumber,
+        end: &BinlogPosition,
+        src_ts: Option<UnixMillis>,
+    ) -> bool {
         self.holders.retain(|holder| match holder {
             SafeModeReason::Task | SafeModeReason::UntilTime(_) => true,
             SafeModeReason::UntilTransaction(last) => transaction <= *last,
@@ -45,7 +51,8 @@ impl SafeMode {
 
     /// Removes reasons whose time is over.
     pub(crate) fn on_time(&mut self, now: UnixMillis) {
-        self.holders.retain(|holder| !matches!(holder, SafeModeReason::UntilTime(last) if now > *last));
+        self.holders
+            .retain(|holder| !matches!(holder, SafeModeReason::UntilTime(last) if now > *last));
     }
 
     pub fn is_on(&self) -> bool {
@@ -58,13 +65,18 @@ mod tests {
     use super::*;
 
     fn covers(mode: &mut SafeMode, transaction: u64, offset: u64) -> bool {
-        mode.covers(SequenceNumber(transaction), &BinlogPosition::new("b.000001", offset), Some(UnixMillis(5)))
+        mode.covers(
+            SequenceNumber(transaction),
+            &BinlogPosition::new("b.000001", offset),
+            Some(UnixMillis(5)),
+        )
     }
 
     #[test]
     fn it_ends_only_when_every_holder_is_passed() {
         let until = SafeModeReason::UntilPosition(BinlogPosition::new("b.000001", 300));
-        let mut mode = SafeMode::new(vec![SafeModeReason::UntilTransaction(SequenceNumber(2)), until]);
+        let mut mode =
+            SafeMode::new(vec![SafeModeReason::UntilTransaction(SequenceNumber(2)), until]);
         assert!(covers(&mut mode, 2, 200));
         assert!(covers(&mut mode, 3, 300));
         assert!(!covers(&mut mode, 4, 301));

@@ -1,9 +1,10 @@
-//! Tracks the low watermark and its binlog location. Appliers commit out of order, so some transactions above it may be
-//! committed too.
+//! Tracks the low watermark and its binlog location. Appliers commit out of order, so some
+//! transactions above it may be committed too.
 //!
-//! The number and the location must match, or a restart would number the stream differently. Reading cannot resume
-//! between the slices of a large source transaction, so the watermark is always at the end of a source transaction.
-//! What is *reported* is not this value but the contents of an acknowledged progress row (exactly-once.md rule 9).
+//! The number and the location must match, or a restart would number the stream differently.
+//! Reading cannot resume between the slices of a large source transaction, so the watermark is
+//! always at the end of a source transaction. What is *reported* is not this value but the contents
+//! of an acknowledged progress row (exactly-once.md rule 9).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use dm_model::{
     gtid::{Gtid, mariadb},
 };
 
-/// The contents of an acknowledged progress row: the only progress that is ever reported (exactly-once.md rule 9).
+/// The contents of an acknowledged progress row: the only progress that is ever reported
+/// (exactly-once.md rule 9).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Reached {
     pub low_watermark: SequenceNumber,
@@ -48,11 +50,13 @@ struct Pending {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct CommittedRun {
     last: SequenceNumber,
-    /// The last source transaction boundary in the run. Any later numbers are slices of an unfinished transaction.
+    /// The last source transaction boundary in the run. Any later numbers are slices of an
+    /// unfinished transaction.
     end: Option<TransactionEnd>,
 }
 
-/// The binlog position after a source transaction, with the GTIDs that the watermark gains by advancing to it.
+/// The binlog position after a source transaction, with the GTIDs that the watermark gains by
+/// advancing to it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct TransactionEnd {
     number: SequenceNumber,
@@ -87,11 +91,12 @@ impl TransactionEnd {
     }
 }
 
-/// The watermark in memory. The memory above it grows with the number of transactions that are not committed, not of
-/// those that are.
+/// The watermark in memory. The memory above it grows with the number of transactions that are not
+/// committed, not of those that are.
 ///
-/// For example, with transactions 1, 2 and 4 committed, the watermark is 2; the commit of 3 advances it to 4. Each
-/// applier stores this state in its progress row, atomically with the rows that it writes.
+/// For example, with transactions 1, 2 and 4 committed, the watermark is 2; the commit of 3
+/// advances it to 4. Each applier stores this state in its progress row, atomically with the rows
+/// that it writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Watermark {
     low_watermark: SequenceNumber,
@@ -101,14 +106,18 @@ pub struct Watermark {
     pending: BTreeMap<SequenceNumber, Pending>,
     /// Keyed by first sequence number. Adjacent runs are always merged.
     committed: BTreeMap<SequenceNumber, CommittedRun>,
-    /// MariaDB GTID domains that first appeared above the watermark. The next owner must know that uncommitted
-    /// transactions may belong to them.
+    /// MariaDB GTID domains that first appeared above the watermark. The next owner must know that
+    /// uncommitted transactions may belong to them.
     new_domains: mariadb::Set,
 }
 
 impl Watermark {
     /// Everything up to `low_watermark` is committed, and reading resumes at `location`.
-    pub fn new(low_watermark: SequenceNumber, location: Location, src_ts: Option<UnixMillis>) -> Self {
+    pub fn new(
+        low_watermark: SequenceNumber,
+        location: Location,
+        src_ts: Option<UnixMillis>,
+    ) -> Self {
         let pending = BTreeMap::new();
         let committed = BTreeMap::new();
         Self {
@@ -182,8 +191,8 @@ impl Watermark {
         Some(above.minus(low))
     }
 
-    /// Registers the transaction after [`last`](Self::last) and returns its number. `boundary` is only given for the
-    /// last slice of a source transaction.
+    /// Registers the transaction after [`last`](Self::last) and returns its number. `boundary` is
+    /// only given for the last slice of a source transaction.
     pub fn register(
         &mut self,
         outcome: TransactionOutcome,
@@ -191,7 +200,8 @@ impl Watermark {
         src_ts: Option<UnixMillis>,
     ) -> SequenceNumber {
         self.last = self.last.next();
-        if let Some(Gtid::MariaDb(gtid)) = boundary.as_ref().and_then(|boundary| boundary.gtid.as_ref())
+        if let Some(Gtid::MariaDb(gtid)) =
+            boundary.as_ref().and_then(|boundary| boundary.gtid.as_ref())
             && self.location.mariadb_gtids().is_some_and(|low| low.last_in(gtid.domain).is_none())
         {
             self.new_domains.add_later(gtid);
@@ -203,11 +213,12 @@ impl Watermark {
         self.last
     }
 
-    /// Counts a transaction as committed. Numbers at or below `low_watermark`, and unknown or repeated ones, have no
-    /// effect.
+    /// Counts a transaction as committed. Numbers at or below `low_watermark`, and unknown or
+    /// repeated ones, have no effect.
     pub fn commit(&mut self, transaction: SequenceNumber) {
         let Some(pending) = self.pending.remove(&transaction) else { return };
-        let mut run = CommittedRun { last: transaction, end: TransactionEnd::new(transaction, pending) };
+        let mut run =
+            CommittedRun { last: transaction, end: TransactionEnd::new(transaction, pending) };
         let mut first = transaction;
         // Merge with the adjacent runs: committing 5 joins 3-4 and 6-7 into 3-7.
         if let Some((next, behind)) = self.committed.remove_entry(&transaction.next()) {
@@ -225,9 +236,9 @@ impl Watermark {
         self.advance();
     }
 
-    /// The source's binlog advanced to `position` without a transaction (another file, an ignored event between
-    /// transactions). This extends the end of the newest transaction, so the watermark gets there only when everything
-    /// before is committed.
+    /// The source's binlog advanced to `position` without a transaction (another file, an ignored
+    /// event between transactions). This extends the end of the newest transaction, so the
+    /// watermark gets there only when everything before is committed.
     pub fn pass(&mut self, position: BinlogPosition) {
         if self.last == self.low_watermark {
             self.location.position = position;
@@ -236,14 +247,16 @@ impl Watermark {
             if let Some(boundary) = &mut pending.boundary {
                 boundary.position = position;
             }
-        } else if let Some(end) = self.committed.last_entry().and_then(|run| run.into_mut().end.as_mut())
+        } else if let Some(end) =
+            self.committed.last_entry().and_then(|run| run.into_mut().end.as_mut())
             && end.number == self.last
         {
             end.position = position;
         }
     }
 
-    /// Advances the watermark to the last end of a source transaction before which everything is committed.
+    /// Advances the watermark to the last end of a source transaction before which everything is
+    /// committed.
     fn advance(&mut self) {
         #[cfg(test)]
         self.break_rules();
@@ -264,7 +277,8 @@ impl Watermark {
         }
     }
 
-    /// For tests: the watermark is inside a source transaction, or passes transactions that are not committed.
+    /// For tests: the watermark is inside a source transaction, or passes transactions that are not
+    /// committed.
     #[cfg(test)]
     fn break_rules(&mut self) {
         use crate::mutants::{Mutant, is};
@@ -282,7 +296,9 @@ impl Watermark {
         {
             let end = TransactionEnd { number: run.last, position, gtids: None, src_ts };
             run.end = Some(match run.end.take() {
-                Some(before) => TransactionEnd { position: before.position.clone(), ..end }.behind(before),
+                Some(before) => {
+                    TransactionEnd { position: before.position.clone(), ..end }.behind(before)
+                }
                 None => end,
             });
         }
@@ -309,7 +325,11 @@ mod tests {
     }
 
     fn start() -> Watermark {
-        Watermark::new(SequenceNumber(10), Location::new(BinlogPosition::new("b.000001", 4), None), None)
+        Watermark::new(
+            SequenceNumber(10),
+            Location::new(BinlogPosition::new("b.000001", 4), None),
+            None,
+        )
     }
 
     #[test]
@@ -319,9 +339,15 @@ mod tests {
         let b = mark.register(TransactionOutcome::Pending, at(200), Some(UnixMillis(2)));
         mark.register(TransactionOutcome::Committed, at(300), Some(UnixMillis(3)));
         mark.commit(b);
-        assert_eq!((mark.low_watermark(), mark.oldest_pending()), (SequenceNumber(10), Some(UnixMillis(1))));
+        assert_eq!(
+            (mark.low_watermark(), mark.oldest_pending()),
+            (SequenceNumber(10), Some(UnixMillis(1)))
+        );
         mark.commit(a);
-        assert_eq!((mark.low_watermark(), mark.location().position.offset), (SequenceNumber(13), 300));
+        assert_eq!(
+            (mark.low_watermark(), mark.location().position.offset),
+            (SequenceNumber(13), 300)
+        );
         assert!(mark.is_settled());
     }
 
@@ -331,10 +357,16 @@ mod tests {
         let slice = mark.register(TransactionOutcome::Pending, None, None);
         mark.commit(slice);
         mark.pass(BinlogPosition::new("b.000001", 999));
-        assert_eq!((mark.low_watermark(), mark.location().position.offset), (SequenceNumber(10), 4));
+        assert_eq!(
+            (mark.low_watermark(), mark.location().position.offset),
+            (SequenceNumber(10), 4)
+        );
         let last = mark.register(TransactionOutcome::Pending, at(500), None);
         mark.commit(last);
-        assert_eq!((mark.low_watermark(), mark.location().position.offset), (SequenceNumber(12), 500));
+        assert_eq!(
+            (mark.low_watermark(), mark.location().position.offset),
+            (SequenceNumber(12), 500)
+        );
     }
 
     #[test]
@@ -351,16 +383,25 @@ mod tests {
     #[test]
     fn gtids_join_the_set_only_when_low_passes_them() {
         let empty = GtidSet::empty(Flavor::MariaDb);
-        let mut mark =
-            Watermark::new(SequenceNumber(0), Location::new(BinlogPosition::new("b.000001", 4), Some(empty)), None);
+        let mut mark = Watermark::new(
+            SequenceNumber(0),
+            Location::new(BinlogPosition::new("b.000001", 4), Some(empty)),
+            None,
+        );
         let gtid = |seq| {
-            let GtidSet::MariaDb(set) = GtidSet::parse(Flavor::MariaDb, &format!("0-1-{seq}")).unwrap() else {
+            let GtidSet::MariaDb(set) =
+                GtidSet::parse(Flavor::MariaDb, &format!("0-1-{seq}")).unwrap()
+            else {
                 panic!()
             };
             Gtid::MariaDb(*set.iter().next().unwrap())
         };
-        let boundary =
-            |seq, offset| Some(Boundary { position: BinlogPosition::new("b.000001", offset), gtid: Some(gtid(seq)) });
+        let boundary = |seq, offset| {
+            Some(Boundary {
+                position: BinlogPosition::new("b.000001", offset),
+                gtid: Some(gtid(seq)),
+            })
+        };
         let first = mark.register(TransactionOutcome::Pending, boundary(1, 100), None);
         let second = mark.register(TransactionOutcome::Pending, boundary(2, 200), None);
         mark.commit(second);
@@ -368,7 +409,8 @@ mod tests {
         mark.commit(first);
         assert_eq!(mark.location().gtid.as_ref().unwrap().to_string(), "0-1-2");
 
-        // A replica must have the last of the transactions above the watermark, whatever its number.
+        // A replica must have the last of the transactions above the watermark, whatever its
+        // number.
         mark.register(TransactionOutcome::Committed, boundary(900, 300), None);
         mark.register(TransactionOutcome::Pending, boundary(5, 400), None);
         mark.register(TransactionOutcome::Committed, boundary(6, 500), None);
@@ -376,7 +418,11 @@ mod tests {
 
         // A gap of a new domain shows in the GTIDs.
         let gtid = mariadb::parse_gtid("7-2-1").map(Gtid::MariaDb);
-        mark.register(TransactionOutcome::Pending, Some(Boundary { position: BinlogPosition::default(), gtid }), None);
+        mark.register(
+            TransactionOutcome::Pending,
+            Some(Boundary { position: BinlogPosition::default(), gtid }),
+            None,
+        );
         assert!(mark.gtids_above().unwrap().to_stored().ends_with("7-2-0"));
     }
 }

@@ -1,9 +1,9 @@
-//! Schedules the comparison of a table with its source, and acts on the result (internals/table-copy.md, "New
-//! numbers").
+//! Schedules the comparison of a table with its source, and acts on the result
+//! (internals/table-copy.md, "New numbers").
 //!
-//! A DDL such as `ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY` may number existing rows differently in the
-//! target. A table that differs is repaired by a new copy, or suspended for an operator. Only the need for a check is
-//! persisted, so a new owner of the subtask compares again.
+//! A DDL such as `ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY` may number existing rows
+//! differently in the target. A table that differs is repaired by a new copy, or suspended for an
+//! operator. Only the need for a check is persisted, so a new owner of the subtask compares again.
 //!
 //! A table is compared only while the main stream applies it.
 
@@ -59,7 +59,8 @@ pub struct SourceAnswer<'a> {
     pub at: Option<UnixMillis>,
 }
 
-/// The DDL that caused the check, and the table's latest DDL. A result is valid only for the version that was compared.
+/// The DDL that caused the check, and the table's latest DDL. A result is valid only for the
+/// version that was compared.
 type Version = (SequenceNumber, Option<SequenceNumber>);
 
 #[derive(Debug)]
@@ -71,8 +72,8 @@ pub(super) struct Check {
     pauses: Pauses,
 }
 
-/// What a check waits for. Before each step, the main stream must reach the binlog end as read after the previous step,
-/// because a DDL in that range may explain the result.
+/// What a check waits for. Before each step, the main stream must reach the binlog end as read
+/// after the previous step, because a DDL in that range may explain the result.
 #[derive(Debug)]
 enum Wait {
     /// Start and end of a backoff. Setting the clock back before the start ends it.
@@ -95,7 +96,9 @@ impl Check {
         now: UnixMillis,
     ) -> bool {
         match self.wait {
-            Wait::Pause(from, to) if !(from..to).contains(&now) => self.wait = Wait::Answer(source.at),
+            Wait::Pause(from, to) if !(from..to).contains(&now) => {
+                self.wait = Wait::Answer(source.at)
+            }
             Wait::Answer(old) if old != source.at => self.wait = Wait::Main(source.end.clone()),
             Wait::Pause(..) | Wait::Answer(_) | Wait::Main(_) => {}
         }
@@ -117,11 +120,16 @@ impl Coordinator {
         self.checks.iter().map(|(table, check)| (table.clone(), check.ddl)).collect()
     }
 
-    /// The tables of the main stream that wait for their check: since when, and why the last comparison has failed.
-    pub fn open_checks(&self) -> impl Iterator<Item = (&TableName, Option<UnixMillis>, Option<&Report>)> {
-        self.checks.iter().filter(|(table, _)| !self.is_detached(table)).map(|(table, check)| match &check.last {
-            Some((_, CheckResult::Failed(error))) => (table, check.since, Some(error)),
-            Some(_) | None => (table, check.since, None),
+    /// The tables of the main stream that wait for their check: since when, and why the last
+    /// comparison has failed.
+    pub fn open_checks(
+        &self,
+    ) -> impl Iterator<Item = (&TableName, Option<UnixMillis>, Option<&Report>)> {
+        self.checks.iter().filter(|(table, _)| !self.is_detached(table)).map(|(table, check)| {
+            match &check.last {
+                Some((_, CheckResult::Failed(error))) => (table, check.since, Some(error)),
+                Some(_) | None => (table, check.since, None),
+            }
         })
     }
 
@@ -144,14 +152,21 @@ impl Coordinator {
             let target = self.target_of(&table);
             let version = self.version_of(&table)?;
             let is_in_main = self.stream_of(&table) == Some(StreamId::MAIN);
-            // If the table cannot be repaired, an operator decides; `table resume` accepts the target's values.
+            // If the table cannot be repaired, an operator decides; `table resume` accepts the
+            // target's values.
             let state = self.rows.get(&table).map(|row| &row.reason.state);
-            let is_refused = matches!(state, Some(TableState::Refused(error)) if error.code == Error::NO_REPAIR);
+            let is_refused = matches!(
+                state,
+                Some(TableState::Refused(error)) if error.code == Error::NO_REPAIR
+            );
             let check = self.checks.get_mut(&table)?;
             check.since.get_or_insert(now);
-            let Some(target) = target.filter(|_| !is_refused) else { return Some(CheckStep::End(table, check.ddl)) };
+            let Some(target) = target.filter(|_| !is_refused) else {
+                return Some(CheckStep::End(table, check.ddl));
+            };
             // Start over if the table is detached, or a DDL has changed it since the comparison.
-            if !is_in_main || check.last.as_ref().is_some_and(|(compared, _)| *compared != version) {
+            if !is_in_main || check.last.as_ref().is_some_and(|(compared, _)| *compared != version)
+            {
                 *check = Check { since: check.since, ..Check::new(check.ddl) };
             }
             if !is_in_main
@@ -165,22 +180,29 @@ impl Coordinator {
                     return Some(CheckStep::End(table, check.ddl));
                 }
                 Some(CheckResult::Different) => {
-                    // Only a table with its own target and no foreign-key ties is copied automatically. `unrepaired`
-                    // suspends the others for an operator.
+                    // Only a table with its own target and no foreign-key ties is copied
+                    // automatically. `unrepaired` suspends the others for an operator.
                     let state = match self.fk_group(std::slice::from_ref(&table)).len() {
-                        _ if self.merged_targets().contains(&target) => {
-                            unrepaired(&table, "too many rows differ, and other tables share its target")
+                        _ if self.merged_targets().contains(&target) => unrepaired(
+                            &table,
+                            "too many rows differ, and other tables share its target",
+                        ),
+                        0 | 1 => {
+                            TableState::Copy { can_resume: true, is_added: false, is_repair: true }
                         }
-                        0 | 1 => TableState::Copy { can_resume: true, is_added: false, is_repair: true },
                         _ => unrepaired(
                             &table,
-                            "it differs from its source, and foreign keys connect it with other tables",
+                            "it differs from its source, and foreign keys connect it with \
+                             other tables",
                         ),
                     };
                     return Some(CheckStep::Suspend(table, state));
                 }
                 Some(CheckResult::Failed(error)) if error.retry == Retry::Never => {
-                    let state = unrepaired(&table, format!("it cannot be compared with its source: {error}"));
+                    let state = unrepaired(
+                        &table,
+                        format!("it cannot be compared with its source: {error}"),
+                    );
                     return Some(CheckStep::Suspend(table, state));
                 }
                 _ if running.is_none() => {
@@ -193,18 +215,25 @@ impl Coordinator {
         None
     }
 
-    /// Records a result. `check_step` acts on it once the main stream has caught up with the source again.
+    /// Records a result. `check_step` acts on it once the main stream has caught up with the source
+    /// again.
     pub fn compared(&mut self, comparison: &Comparison, result: CheckResult, now: UnixMillis) {
         let Some(check) = self.checks.get_mut(&comparison.table) else { return };
-        let pause =
-            if matches!(result, CheckResult::Failed(_)) { check.pauses.after_failure() } else { Duration::ZERO };
+        let pause = if matches!(result, CheckResult::Failed(_)) {
+            check.pauses.after_failure()
+        } else {
+            Duration::ZERO
+        };
         let pause_ms = i64::try_from(pause.as_millis()).unwrap_or_default();
         check.wait = Wait::Pause(now, UnixMillis(now.0.saturating_add(pause_ms)));
         check.last = Some((comparison.version, result));
     }
 
     fn version_of(&self, table: &TableName) -> Option<Version> {
-        Some((self.checks.get(table)?.ddl, self.table_defs.get(table).map(|it| it.from_sequence_number)))
+        Some((
+            self.checks.get(table)?.ddl,
+            self.table_defs.get(table).map(|it| it.from_sequence_number),
+        ))
     }
 }
 

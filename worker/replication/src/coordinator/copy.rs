@@ -1,8 +1,8 @@
-//! Tracks attempts to copy individual tables while replication continues. Before a shard is copied, it must *join* its
-//! merged table: the shard-DDL lock has to accept its definition.
+//! Tracks attempts to copy individual tables while replication continues. Before a shard is copied,
+//! it must *join* its merged table: the shard-DDL lock has to accept its definition.
 //!
-//! Attempts and join states are not persisted. A new owner of the subtask reports such a shard as `NeedsCopy`, and
-//! restarts its copy.
+//! Attempts and join states are not persisted. A new owner of the subtask reports such a shard as
+//! `NeedsCopy`, and restarts its copy.
 //!
 //! The lock's verdict `Skip` accepts the definition.
 
@@ -24,17 +24,19 @@ use crate::{
     table_stream::{AutoCopy, TableState, TableStream, TargetRows},
 };
 
-/// After this many failures, other shards stop waiting for the table. After this many attempts with rejected rows, the
-/// table needs an operator.
+/// After this many failures, other shards stop waiting for the table. After this many attempts with
+/// rejected rows, the table needs an operator.
 const MAX_TRIES: u32 = 4;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// The caller's next action for table copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyStep {
-    /// End the table's copy if it has one, and write the row that the copy planner's `without_copy` returns.
+    /// End the table's copy if it has one, and write the row that the copy planner's `without_copy`
+    /// returns.
     GiveUp(TableName),
-    /// Suspend these tables and mark them for a copy. They belong to the foreign-key group that is due.
+    /// Suspend these tables and mark them for a copy. They belong to the foreign-key group that is
+    /// due.
     Mark(Vec<TableName>),
     /// Copy this foreign-key group.
     Start(Vec<TableName>),
@@ -52,7 +54,8 @@ pub enum CopyWait<'a> {
     TableDef(&'a str),
 }
 
-/// The retry state of one table's copy. `n_refusals` counts the failures in which the target rejected rows.
+/// The retry state of one table's copy. `n_refusals` counts the failures in which the target
+/// rejected rows.
 #[derive(Debug)]
 pub(super) struct Attempts {
     membership: JoinState,
@@ -64,8 +67,9 @@ pub(super) struct Attempts {
     wait: (UnixMillis, UnixMillis),
 }
 
-/// A shard is `Out` until its copy reports the source's current definition to the lock. It is then `Joining`, until the
-/// lock answers that the merged table accepts such rows (`Joined`) or never will (`Rejected`).
+/// A shard is `Out` until its copy reports the source's current definition to the lock. It is then
+/// `Joining`, until the lock answers that the merged table accepts such rows (`Joined`) or never
+/// will (`Rejected`).
 #[derive(Debug)]
 enum JoinState {
     Out,
@@ -103,8 +107,8 @@ impl Attempts {
 }
 
 impl TableStream {
-    /// Schedules a copy, as for `dmctl table copy`. `can_resume` records whether the table could still continue from
-    /// its binlog position instead.
+    /// Schedules a copy, as for `dmctl table copy`. `can_resume` records whether the table could
+    /// still continue from its binlog position instead.
     pub fn mark_for_copy(&mut self) {
         let can_resume = match self.reason.state {
             TableState::Copy { can_resume, .. } => can_resume,
@@ -125,12 +129,13 @@ impl TableStream {
         self.reason.auto_copy = auto_copy;
     }
 
-    /// Whether the copy may be abandoned. A copy may first replay only key changes (`Keys`, `Replaying`), which leaves
-    /// other columns wrong; such rows must not remain unnoticed in a merged table. A repair never concerns a merged
-    /// table.
+    /// Whether the copy may be abandoned. A copy may first replay only key changes (`Keys`,
+    /// `Replaying`), which leaves other columns wrong; such rows must not remain unnoticed in a
+    /// merged table. A repair never concerns a merged table.
     fn can_give_up_copy(&self) -> bool {
         self.is_to_repair()
-            || (self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying))
+            || (self.is_to_copy()
+                && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying))
     }
 }
 
@@ -140,21 +145,28 @@ impl Coordinator {
         self.between_streams = tables;
     }
 
-    /// Resets the table's attempts, because an operator requested an immediate retry. No copy of the table may be
-    /// running.
+    /// Resets the table's attempts, because an operator requested an immediate retry. No copy of
+    /// the table may be running.
     pub fn forget_attempts(&mut self, table: &TableName) {
         self.revision += u64::from(self.copies.remove(table).is_some());
     }
 
-    /// Records a failed copy and starts the backoff. `Error::ROWS` means that the target rejected rows.
+    /// Records a failed copy and starts the backoff. `Error::ROWS` means that the target rejected
+    /// rows.
     pub fn copy_failed(&mut self, fk_group: &[TableName], error: &Report, now: UnixMillis) {
         self.revision += 1;
-        for table in fk_group.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy)) {
+        for table in
+            fk_group.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy))
+        {
             let attempts = self.copies.entry(table.clone()).or_default();
             let is_refusal = error.code == Error::ROWS;
             attempts.n_failures = attempts.n_failures.saturating_add(1);
             attempts.n_refusals += u32::from(is_refusal);
-            let retry = if is_refusal && attempts.n_refusals >= MAX_TRIES { Retry::Never } else { error.retry };
+            let retry = if is_refusal && attempts.n_refusals >= MAX_TRIES {
+                Retry::Never
+            } else {
+                error.retry
+            };
             attempts.error = Some(Report { retry, ..error.clone() });
             attempts.pause(now);
             if attempts.needs_operator() || attempts.n_failures >= MAX_TRIES {
@@ -163,8 +175,14 @@ impl Coordinator {
         }
     }
 
-    /// Records that these shards ask to join with these definitions. The group's copy is retried after a backoff.
-    pub fn join(&mut self, fk_group: &[TableName], shards: Vec<(TableName, Table)>, now: UnixMillis) {
+    /// Records that these shards ask to join with these definitions. The group's copy is retried
+    /// after a backoff.
+    pub fn join(
+        &mut self,
+        fk_group: &[TableName],
+        shards: Vec<(TableName, Table)>,
+        now: UnixMillis,
+    ) {
         self.revision += 1;
         for table in fk_group {
             let attempts = self.copies.entry(table.clone()).or_default();
@@ -173,8 +191,11 @@ impl Coordinator {
         }
         for (table, table_def) in shards {
             let membership = &mut self.copies.entry(table).or_default().membership;
-            if !matches!(membership, JoinState::Joining { table_def: asked, .. } | JoinState::Rejected { table_def: asked, .. } if *asked == table_def)
-            {
+            if !matches!(
+                membership,
+                JoinState::Joining { table_def: asked, .. }
+                    | JoinState::Rejected { table_def: asked, .. } if *asked == table_def
+            ) {
                 // The lock remembers the numbers that have passed, so each try has a new one.
                 let number = now.0.unsigned_abs();
                 let reason = "it waits for the answer of the shard-DDL lock".to_owned();
@@ -183,10 +204,13 @@ impl Coordinator {
         }
     }
 
-    /// Adds joining and joined shards to the report for the lock. A join is announced as a DDL without statements.
+    /// Adds joining and joined shards to the report for the lock. A join is announced as a DDL
+    /// without statements.
     pub(super) fn report_copies(&self, report: &mut dm_shard::ShardReport) {
         for (table, attempts) in &self.copies {
-            let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else { continue };
+            let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else {
+                continue;
+            };
             let (own, number) = match &attempts.membership {
                 JoinState::Out | JoinState::Rejected { .. } => continue,
                 JoinState::Joining { table_def, number, .. } => (table_def, Some(*number)),
@@ -218,8 +242,8 @@ impl Coordinator {
         }
     }
 
-    /// Applies a verdict of the lock to a table's copy, and adds the rows to write to `rows`. Returns false if the
-    /// caller must handle the verdict as for any other table.
+    /// Applies a verdict of the lock to a table's copy, and adds the rows to write to `rows`.
+    /// Returns false if the caller must handle the verdict as for any other table.
     pub(super) fn take_verdict_for_copy(
         &mut self,
         table: &TableName,
@@ -227,16 +251,22 @@ impl Coordinator {
         rows: &mut Vec<TableStream>,
     ) -> bool {
         let Some(row) = self.rows.get(table) else { return false };
-        // The lock has rejected a new shard (no `before`), for example one created with an outdated definition. It is
-        // copied automatically once its definition fits, unless other tables would have to be copied with it.
-        if let (TableState::AtShardDdl(ddl), Verdict::NeedsCopy { reason }) = (&row.reason.state, verdict)
+        // The lock has rejected a new shard (no `before`), for example one created with an outdated
+        // definition. It is copied automatically once its definition fits, unless other tables
+        // would have to be copied with it.
+        if let (TableState::AtShardDdl(ddl), Verdict::NeedsCopy { reason }) =
+            (&row.reason.state, verdict)
             && ddl.before.is_none()
             && self.copy_planner().copy_fk_group(table).len() == 1
         {
-            let membership = JoinState::Rejected { table_def: ddl.after.clone(), reason: reason.clone() };
+            let membership =
+                JoinState::Rejected { table_def: ddl.after.clone(), reason: reason.clone() };
             self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
             let mut row = row.clone();
-            give_up_binlog(&mut row, TableState::Copy { can_resume: false, is_added: true, is_repair: false });
+            give_up_binlog(
+                &mut row,
+                TableState::Copy { can_resume: false, is_added: true, is_repair: false },
+            );
             rows.push(row);
             return true;
         }
@@ -246,7 +276,9 @@ impl Coordinator {
         let attempts = self.copies.entry(table.clone()).or_default();
         attempts.membership = match (&mut attempts.membership, verdict) {
             (JoinState::Joined(_), Verdict::NeedsCopy { .. }) => return false,
-            (JoinState::Joining { table_def, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
+            (JoinState::Joining { table_def, number: own, .. }, Verdict::Skip { number })
+                if *own == *number =>
+            {
                 // End the backoff, so that the copy starts at once.
                 attempts.wait.1 = attempts.wait.0;
                 JoinState::Joined(table_def.clone())

@@ -1,7 +1,7 @@
 //! The worker's side of the shard-DDL lock.
 //!
-//! The worker reports the definition and pending DDL of each shard. The answer contains verdicts for the shards, and
-//! executions for this worker.
+//! The worker reports the definition and pending DDL of each shard. The answer contains verdicts
+//! for the shards, and executions for this worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use dm_model::TableName;
 use dm_projection::Projection;
 use dm_row::keys::ddl_key;
 use dm_shard::{
-    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, TableDefId, Verdict,
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, TableDefId,
+    Verdict,
 };
 
 use super::Coordinator;
@@ -39,7 +40,8 @@ pub struct LockChanges {
 /// No [`execution_number`] is smaller.
 pub const FIRST_EXECUTION_NUMBER: SequenceNumber = SequenceNumber(1 << 62);
 
-/// The number under which the intents of executions on a target are stored. No transaction ever has it.
+/// The number under which the intents of executions on a target are stored. No transaction ever has
+/// it.
 pub fn execution_number(target: &TableName) -> SequenceNumber {
     SequenceNumber((ddl_key(target) >> 2) | FIRST_EXECUTION_NUMBER.0)
 }
@@ -47,18 +49,25 @@ pub fn execution_number(target: &TableName) -> SequenceNumber {
 impl Coordinator {
     /// Builds this source's report to the lock. The caller sets its version.
     pub fn report(&self) -> ShardReport {
-        let mut report =
-            ShardReport { merged_tables: self.merged.values().cloned().collect(), ..ShardReport::default() };
+        let mut report = ShardReport {
+            merged_tables: self.merged.values().cloned().collect(),
+            ..ShardReport::default()
+        };
         // Shards have few definitions, and it is cheaper to compare than to hash them.
         let mut recent: Vec<(&Table, Projection, TableDefId)> = Vec::new();
         for (table, stored) in self.table_defs.iter().filter(|(_, it)| !it.existence.is_over()) {
             let Some(target) = self.target_of(table) else { continue };
             let table_def = stored.table_def.as_deref();
             let projection = self.config.ignored_columns.of(table);
-            let mut id = |table_def| identify(table_def, &projection, &mut recent, &mut report.table_defs);
-            // A shard at a DDL reports its old definition and announces the new one. A shard that cannot resume from
-            // the binlog reports that it needs a copy.
-            let (table_def, state) = match self.rows.get(table).map(|row| (&row.reason.state, row.reason.since)) {
+            let mut id =
+                |table_def| identify(table_def, &projection, &mut recent, &mut report.table_defs);
+            // A shard at a DDL reports its old definition and announces the new one. A shard that
+            // cannot resume from the binlog reports that it needs a copy.
+            let (table_def, state) = match self
+                .rows
+                .get(table)
+                .map(|row| (&row.reason.state, row.reason.since))
+            {
                 Some((TableState::AtShardDdl(ddl), since)) => {
                     let announcement = Announcement {
                         number: ddl.number.0,
@@ -70,10 +79,14 @@ impl Coordinator {
                     };
                     (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
                 }
-                Some((state @ (TableState::NeedsCopy(_) | TableState::Copy { can_resume: false, .. }), _)) => {
+                Some((
+                    state @ (TableState::NeedsCopy(_) | TableState::Copy { can_resume: false, .. }),
+                    _,
+                )) => {
                     let Some(table_def) = table_def else { continue };
-                    // A new shard has written no rows yet. With a definition, the lock would assume that the target has
-                    // old values in the columns that the shard lacks, and would not let it add them.
+                    // A new shard has written no rows yet. With a definition, the lock would assume
+                    // that the target has old values in the columns that the shard lacks, and would
+                    // not let it add them.
                     let is_new = matches!(state, TableState::Copy { is_added: true, .. });
                     ((!is_new).then(|| id(table_def)), MemberState::NeedsCopy)
                 }
@@ -99,10 +112,10 @@ impl Coordinator {
 
     /// Processes the lock's answer. A repeated or outdated answer changes nothing.
     ///
-    /// For example, `orders_1` is suspended at `ADD c INT` (state `AtShardDdl`). One answer orders the ALTER on
-    /// `orders`. Once the worker has reported it as done, the next has the verdict `Skip`, and the shard is `Ready` to
-    /// resume. Each execution carries a *record*, the lock's new versioned state, which the worker stores in the
-    /// target.
+    /// For example, `orders_1` is suspended at `ADD c INT` (state `AtShardDdl`). One answer orders
+    /// the ALTER on `orders`. Once the worker has reported it as done, the next has the verdict
+    /// `Skip`, and the shard is `Ready` to resume. Each execution carries a *record*, the lock's
+    /// new versioned state, which the worker stores in the target.
     pub fn on_answer(&mut self, answer: LockAnswer) -> LockChanges {
         let mut changes = LockChanges::default();
         for (target, version) in answer.versions {
@@ -113,31 +126,43 @@ impl Coordinator {
             }
         }
         for (table, verdict) in answer.verdicts {
-            // A shard that is to be copied also asks the lock, to have its current definition accepted.
+            // A shard that is to be copied also asks the lock, to have its current definition
+            // accepted.
             if self.take_verdict_for_copy(&table, &verdict, &mut changes.passed) {
                 continue;
             }
             let row = self.rows.get(&table);
             match (verdict, row.map(|row| &row.reason.state)) {
-                (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl))) if ddl.number.0 == number => {
+                (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl)))
+                    if ddl.number.0 == number =>
+                {
                     changes.passed.extend(row.map(|row| row.clone().with_state(TableState::Ready)));
                 }
                 // An outdated or repeated verdict.
-                (Verdict::Skip { .. }, _) | (Verdict::NeedsCopy { .. }, Some(TableState::NeedsCopy(_))) => {}
-                (Verdict::NeedsCopy { reason }, _) => drop(changes.require_copy.insert(table, reason)),
+                (Verdict::Skip { .. }, _)
+                | (Verdict::NeedsCopy { .. }, Some(TableState::NeedsCopy(_))) => {}
+                (Verdict::NeedsCopy { reason }, _) => {
+                    drop(changes.require_copy.insert(table, reason))
+                }
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
             }
         }
-        // Clear a stored execution that has failed or is superseded, once the leader no longer requests one for its
-        // table.
+        // Clear a stored execution that has failed or is superseded, once the leader no longer
+        // requests one for its table.
         let is_unwanted = |merged: &&MergedTable| {
-            let is_over =
-                |it: &Execution| merged.refusal.is_some() || self.versions.get(&it.target) >= Some(&it.record.version);
+            let is_over = |it: &Execution| {
+                merged.refusal.is_some()
+                    || self.versions.get(&it.target) >= Some(&it.record.version)
+            };
             merged.executing.as_ref().is_some_and(is_over)
                 && answer.executions.iter().all(|it| it.target != merged.target)
         };
         let unwanted = self.merged.values().filter(is_unwanted);
-        changes.merged.extend(unwanted.map(|it| MergedTable { executing: None, refusal: None, ..it.clone() }));
+        changes.merged.extend(unwanted.map(|it| MergedTable {
+            executing: None,
+            refusal: None,
+            ..it.clone()
+        }));
         answer.executions.into_iter().for_each(|execution| self.accept(execution, &mut changes));
         changes
     }
@@ -147,7 +172,8 @@ impl Coordinator {
         let known = self.merged.get(&execution.target);
         let record = known.and_then(|known| known.record.clone());
         let is_same = known.is_some_and(|known| known.executing.as_ref() == Some(&execution));
-        let is_done = record.as_ref().is_some_and(|record| record.version >= execution.record.version);
+        let is_done =
+            record.as_ref().is_some_and(|record| record.version >= execution.record.version);
         if is_done {
             return;
         }
@@ -158,7 +184,12 @@ impl Coordinator {
         // Store a new execution before it runs, or clear the error of one that is retried.
         if !is_same || known.is_some_and(|known| known.refusal.is_some()) {
             let target = execution.target.clone();
-            changes.merged.push(MergedTable { target, record, executing: Some(execution.clone()), refusal: None });
+            changes.merged.push(MergedTable {
+                target,
+                record,
+                executing: Some(execution.clone()),
+                refusal: None,
+            });
         }
         changes.to_execute.push(execution);
     }
@@ -167,7 +198,12 @@ impl Coordinator {
     pub fn executed(&self, execution: Execution, refusal: Option<String>) -> MergedTable {
         let target = execution.target.clone();
         if refusal.is_none() {
-            return MergedTable { target, record: Some(execution.record), executing: None, refusal };
+            return MergedTable {
+                target,
+                record: Some(execution.record),
+                executing: None,
+                refusal,
+            };
         }
         let record = self.merged.get(&target).and_then(|known| known.record.clone());
         MergedTable { target, record, executing: Some(execution), refusal }
@@ -196,8 +232,8 @@ impl Coordinator {
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
     }
 
-    /// The merged targets with which a stream starts. A catch-up stream's cascades must not reach the rows of a shard
-    /// that the main stream has created meanwhile.
+    /// The merged targets with which a stream starts. A catch-up stream's cascades must not reach
+    /// the rows of a shard that the main stream has created meanwhile.
     pub fn merged_at_start_of(&self, stream: StreamId) -> BTreeSet<TableName> {
         let merges = &self.config.merges;
         if merges.is_sharded {
@@ -228,8 +264,11 @@ fn identify<'a>(
     all: &mut BTreeMap<TableDefId, Table>,
 ) -> TableDefId {
     const N_RECENT: usize = 4;
-    if let Some((.., id)) =
-        recent.iter().rev().take(N_RECENT).find(|(known, its, _)| *known == table_def && its == projection)
+    if let Some((.., id)) = recent
+        .iter()
+        .rev()
+        .take(N_RECENT)
+        .find(|(known, its, _)| *known == table_def && its == projection)
     {
         return id.clone();
     }

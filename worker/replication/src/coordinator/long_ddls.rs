@@ -1,8 +1,10 @@
-//! Suspends the tables that wait for a long-running DDL in the target, so that the others keep replicating.
+//! Suspends the tables that wait for a long-running DDL in the target, so that the others keep
+//! replicating.
 //!
-//! They are stored as `Ready`, but get no stream while this worker sees the DDL running. The wait is not persisted: the
-//! next owner gives them a catch-up stream, which adopts the running DDL, and then suspends them again. A mistake here
-//! can therefore delay a table, but never lets its rows overtake the DDL.
+//! They are stored as `Ready`, but get no stream while this worker sees the DDL running. The wait
+//! is not persisted: the next owner gives them a catch-up stream, which adopts the running DDL, and
+//! then suspends them again. A mistake here can therefore delay a table, but never lets its rows
+//! overtake the DDL.
 //!
 //! To *adopt* a DDL is to wait for the running statement instead of sending it again.
 
@@ -18,18 +20,21 @@ use crate::{
     tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
 };
 
-/// How long a DDL must run before its tables may be suspended. Suspension has a cost: a source transaction may then
-/// reach the target in two parts.
+/// How long a DDL must run before its tables may be suspended. Suspension has a cost: a source
+/// transaction may then reach the target in two parts.
 pub const LONG_DDL: Duration = Duration::from_secs(5);
 
-/// The DDLs of merged tables that a subtask executes at one time. Each needs a connection to the target.
+/// The DDLs of merged tables that a subtask executes at one time. Each needs a connection to the
+/// target.
 pub const MAX_MERGED_DDLS: usize = 64;
 
-/// Whether the DDL of another merged table may begin beside those that have run for these times. Only a few begin
-/// together, to spare the target. Long ones do not count for that, because they may wait for hours.
+/// Whether the DDL of another merged table may begin beside those that have run for these times.
+/// Only a few begin together, to spare the target. Long ones do not count for that, because they
+/// may wait for hours.
 pub fn has_room_for_merged_ddl(running: &[Duration]) -> bool {
     const MAX_NEW: usize = 3;
-    running.len() < MAX_MERGED_DDLS && running.iter().filter(|age| **age < LONG_DDL).count() < MAX_NEW
+    running.len() < MAX_MERGED_DDLS
+        && running.iter().filter(|age| **age < LONG_DDL).count() < MAX_NEW
 }
 
 /// A running DDL, and the tables that wait for its end.
@@ -41,8 +46,9 @@ pub struct DdlWait {
 }
 
 impl Coordinator {
-    /// The tables that must leave a stream because of its long DDLs. `is_awaited`: another stream waits for this one's
-    /// progress. Tables always leave a catch-up stream, because such streams are few.
+    /// The tables that must leave a stream because of its long DDLs. `is_awaited`: another stream
+    /// waits for this one's progress. Tables always leave a catch-up stream, because such streams
+    /// are few.
     pub fn leaving(&self, stream: StreamId, ddls: &[LongDdl], is_awaited: bool) -> Vec<DdlWait> {
         let must_leave = |ddl: &&LongDdl| {
             (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)
@@ -56,21 +62,32 @@ impl Coordinator {
         ddls.iter().filter(must_leave).map(wait).collect()
     }
 
-    /// The shards that wait for a DDL on their merged target, which any source of the task may have begun.
-    pub fn shards_behind(&self, number: SequenceNumber, statement: String, target: &TableName) -> DdlWait {
-        let shards = self.existing().map(|(table, _)| table).filter(|it| self.target_of(it).as_ref() == Some(target));
+    /// The shards that wait for a DDL on their merged target, which any source of the task may have
+    /// begun.
+    pub fn shards_behind(
+        &self,
+        number: SequenceNumber,
+        statement: String,
+        target: &TableName,
+    ) -> DdlWait {
+        let shards = self
+            .existing()
+            .map(|(table, _)| table)
+            .filter(|it| self.target_of(it).as_ref() == Some(target));
         let tables = self.fk_group(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
         DdlWait { number, statement, tables }
     }
 
-    /// Keeps the tables out of all streams until [`ddl_ended`](Self::ddl_ended). Repeated calls for one DDL add tables.
+    /// Keeps the tables out of all streams until [`ddl_ended`](Self::ddl_ended). Repeated calls for
+    /// one DDL add tables.
     pub fn wait_for_ddl(&mut self, wait: DdlWait) {
-        let (_, tables) = self.ddl_waits.entry(wait.number).or_insert_with(|| (wait.statement, BTreeSet::new()));
+        let (_, tables) =
+            self.ddl_waits.entry(wait.number).or_insert_with(|| (wait.statement, BTreeSet::new()));
         tables.extend(wait.tables);
     }
 
-    /// Releases the DDL's tables. An early call is harmless: a catch-up stream adopts the DDL, and they are suspended
-    /// again.
+    /// Releases the DDL's tables. An early call is harmless: a catch-up stream adopts the DDL, and
+    /// they are suspended again.
     pub fn ddl_ended(&mut self, number: SequenceNumber) {
         self.ddl_waits.remove(&number);
     }
@@ -78,9 +95,13 @@ impl Coordinator {
     /// The statement for whose end the table waits.
     pub fn awaited_ddl(&self, table: &TableName) -> Option<&str> {
         let is_for = |tables: &BTreeSet<TableName>| {
-            tables.contains(table) || (is_schema(table) && tables.iter().any(|it| self.would_lock(table, it)))
+            tables.contains(table)
+                || (is_schema(table) && tables.iter().any(|it| self.would_lock(table, it)))
         };
-        self.ddl_waits.values().find(|(_, tables)| is_for(tables)).map(|(statement, _)| statement.as_str())
+        self.ddl_waits
+            .values()
+            .find(|(_, tables)| is_for(tables))
+            .map(|(statement, _)| statement.as_str())
     }
 
     /// A catch-up stream may be following a long DDL in this schema, which it has adopted.
@@ -96,12 +117,14 @@ impl Coordinator {
             && is_reached_by_schema(&self.config, &schema.schema, table)
     }
 
-    /// The tables and schemas to suspend together with `tables`. Every foreign key counts, because the target may
-    /// reject a parent's DDL that overtakes a DDL of its child.
+    /// The tables and schemas to suspend together with `tables`. Every foreign key counts, because
+    /// the target may reject a parent's DDL that overtakes a DDL of its child.
     fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
         let mut tied = FkGroups::by_keys(&self.config, self.existing(), |_| true).of(tables);
         let schemas = self.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
-        tied.extend(schemas.filter(|schema| tables.iter().any(|it| self.would_lock(schema, it))).cloned());
+        tied.extend(
+            schemas.filter(|schema| tables.iter().any(|it| self.would_lock(schema, it))).cloned(),
+        );
         tied.into_iter().collect()
     }
 }

@@ -1,11 +1,11 @@
 //! Decides how to react when a stream cannot apply a row or a DDL.
 //!
-//! Depending on the error, `on-refused-row` and `on-refused-ddl`, the stream restarts, the affected tables are
-//! suspended while the others continue, or the subtask fails. Tables that only a new copy can bring past a DDL are
-//! copied automatically.
+//! Depending on the error, `on-refused-row` and `on-refused-ddl`, the stream restarts, the affected
+//! tables are suspended while the others continue, or the subtask fails. Tables that only a new
+//! copy can bring past a DDL are copied automatically.
 //!
-//! For a shard of a merged table, a duplicate key is retried for a while, and another rejected row first restarts the
-//! stream.
+//! For a shard of a merged table, a duplicate key is retried for a while, and another rejected row
+//! first restarts the stream.
 
 use std::time::Duration;
 
@@ -18,13 +18,14 @@ use crate::{
     table_stream::TableState,
 };
 
-/// Maximum number of stream restarts per table. A restart rereads the merged table, which other shards may have
-/// altered.
+/// Maximum number of stream restarts per table. A restart rereads the merged table, which other
+/// shards may have altered.
 const MAX_RESTARTS: u32 = 3;
-/// With `on-refused-row: stop`, how long a shard's duplicate key is retried. It outlasts the failover of the worker that
-/// has the other shard.
+/// With `on-refused-row: stop`, how long a shard's duplicate key is retried. It outlasts the
+/// failover of the worker that has the other shard.
 const DUPLICATE_KEY_PATIENCE_MS: i64 = 10_000;
-/// The errors that a copy resolves: the target has no equivalent of a DDL, or another table of the DDL was copied later.
+/// The errors that a copy resolves: the target has no equivalent of a DDL, or another table of the
+/// DDL was copied later.
 const RESOLVED_BY_COPY: [u32; 2] = [dm_translate::Unsupported::CODE, 60701];
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(60));
 
@@ -44,7 +45,8 @@ pub enum Reaction {
     Restart,
     /// These tables leave the stream, and the others continue.
     Suspend { tables: Vec<TableName>, state: TableState },
-    /// These tables leave the stream, and try again when their partners have caught up or are in their stream.
+    /// These tables leave the stream, and try again when their partners have caught up or are in
+    /// their stream.
     Follow { tables: Vec<TableName>, partners: Vec<TableName> },
     /// These tables leave the stream for an [automatic copy](crate::table_stream::AutoCopy).
     Copy(Vec<TableName>),
@@ -74,7 +76,8 @@ pub(super) struct Retries {
     pauses: Pauses,
     /// Start and end of the backoff.
     wait: (UnixMillis, UnixMillis),
-    /// The transaction at which the last try began, and since when nothing has advanced that could free the key.
+    /// The transaction at which the last try began, and since when nothing has advanced that could
+    /// free the key.
     stuck: (Option<SequenceNumber>, UnixMillis),
 }
 
@@ -94,16 +97,21 @@ impl RunError {
 }
 
 impl Coordinator {
-    /// Chooses the reaction, and counts it against the table's retries. A shard's duplicate key is retried because the
-    /// row may be moving from another shard, whose DELETE has not been applied yet.
+    /// Chooses the reaction, and counts it against the table's retries. A shard's duplicate key is
+    /// retried because the row may be moving from another shard, whose DELETE has not been applied
+    /// yet.
     pub fn on_failure(&mut self, failure: StreamFailure<'_>, now: UnixMillis) -> Reaction {
         let StreamFailure { stream, report, refused, suspends_at_row, suspends_at_ddl } = failure;
-        let suspend = |tables| Reaction::Suspend { tables, state: TableState::Refused(Box::new(report.clone())) };
+        let suspend = |tables| Reaction::Suspend {
+            tables,
+            state: TableState::Refused(Box::new(report.clone())),
+        };
         let Some((tables, kind)) = refused else {
             if stream == StreamId::MAIN {
                 return Reaction::Fail;
             }
-            // For example, the catch-up stream's binlog was purged. The main stream can continue without it.
+            // For example, the catch-up stream's binlog was purged. The main stream can continue
+            // without it.
             return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
         };
         if report.code == INCOMPLETE_CASCADE {
@@ -111,19 +119,27 @@ impl Coordinator {
         }
         if RESOLVED_BY_COPY.contains(&report.code) {
             // The tables of an online schema change tool have no target.
-            let copied: Vec<TableName> = tables.iter().filter(|it| self.target_of(it).is_some()).cloned().collect();
-            if !copied.is_empty() && copied.iter().all(|it| self.copy_planner().allows_auto_copy(it)) {
+            let copied: Vec<TableName> =
+                tables.iter().filter(|it| self.target_of(it).is_some()).cloned().collect();
+            if !copied.is_empty()
+                && copied.iter().all(|it| self.copy_planner().allows_auto_copy(it))
+            {
                 return Reaction::Copy(copied);
             }
         }
-        // The source may have freed the constraint name by a DDL on a lagging table, which the target has not seen yet.
-        let partners =
-            if kind == RefusalKind::NameInUse { self.behind_in_schemas(stream, &tables) } else { Vec::new() };
+        // The source may have freed the constraint name by a DDL on a lagging table, which the
+        // target has not seen yet.
+        let partners = if kind == RefusalKind::NameInUse {
+            self.behind_in_schemas(stream, &tables)
+        } else {
+            Vec::new()
+        };
         if !partners.is_empty() {
             return Reaction::Follow { tables, partners };
         }
         let next = tables.first().and_then(|table| self.row(table)?.next_transaction());
-        let may_be_freed = tables.first().is_some_and(|table| self.is_other_shard_catching_up(stream, table));
+        let may_be_freed =
+            tables.first().is_some_and(|table| self.is_other_shard_catching_up(stream, table));
         match (kind, tables.first().and_then(|table| self.retries_of_shard(table, now))) {
             (RefusalKind::DuplicateKey, Some(retries)) => {
                 if may_be_freed || next.is_none() || retries.stuck.0 != next {
@@ -132,9 +148,13 @@ impl Coordinator {
                 if !suspends_at_row && now.0 - retries.stuck.1.0 >= DUPLICATE_KEY_PATIENCE_MS {
                     return Reaction::Fail;
                 }
-                let pause_ms = i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();
+                let pause_ms =
+                    i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();
                 retries.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
-                Reaction::Suspend { tables, state: TableState::DuplicateKey(Box::new(report.clone())) }
+                Reaction::Suspend {
+                    tables,
+                    state: TableState::DuplicateKey(Box::new(report.clone())),
+                }
             }
             (RefusalKind::Row, Some(retries)) if retries.n_restarts < MAX_RESTARTS => {
                 retries.n_restarts += 1;
@@ -142,29 +162,42 @@ impl Coordinator {
             }
             (RefusalKind::Row | RefusalKind::DuplicateKey, _) if suspends_at_row => suspend(tables),
             (RefusalKind::Ddl | RefusalKind::NameInUse, _) if suspends_at_ddl => suspend(tables),
-            (RefusalKind::Row | RefusalKind::DuplicateKey | RefusalKind::Ddl | RefusalKind::NameInUse, _) => {
-                Reaction::Fail
-            }
+            (
+                RefusalKind::Row
+                | RefusalKind::DuplicateKey
+                | RefusalKind::Ddl
+                | RefusalKind::NameInUse,
+                _,
+            ) => Reaction::Fail,
         }
     }
 
     fn is_other_shard_catching_up(&self, stream: StreamId, table: &TableName) -> bool {
-        let mut others = self.rows().filter(|row| row.is_detached() && row.stream().is_some_and(|it| it != stream));
+        let mut others = self
+            .rows()
+            .filter(|row| row.is_detached() && row.stream().is_some_and(|it| it != stream));
         others.any(|row| self.target_of(&row.table) == self.target_of(table))
     }
 
-    /// Tables that are catching up outside the stream, with targets in the same schemas as `tables`. One of their next
-    /// DDLs may free a name.
+    /// Tables that are catching up outside the stream, with targets in the same schemas as
+    /// `tables`. One of their next DDLs may free a name.
     fn behind_in_schemas(&self, stream: StreamId, tables: &[TableName]) -> Vec<TableName> {
-        let schema = |table: &TableName| self.target_of(table).map(|target| target.schema.to_lowercase());
+        let schema =
+            |table: &TableName| self.target_of(table).map(|target| target.schema.to_lowercase());
         let schemas: Vec<String> = tables.iter().filter_map(schema).collect();
-        let behind = self.rows().filter(|row| row.is_detached() && row.is_on_its_way() && row.stream() != Some(stream));
-        behind.map(|row| row.table.clone()).filter(|it| schema(it).is_some_and(|it| schemas.contains(&it))).collect()
+        let behind = self
+            .rows()
+            .filter(|row| row.is_detached() && row.is_on_its_way() && row.stream() != Some(stream));
+        behind
+            .map(|row| row.table.clone())
+            .filter(|it| schema(it).is_some_and(|it| schemas.contains(&it)))
+            .collect()
     }
 
     /// `None` unless a shard-DDL lock guards the table's target.
     fn retries_of_shard(&mut self, table: &TableName, now: UnixMillis) -> Option<&mut Retries> {
-        self.target_of(table).filter(|it| self.config.merges.is_sharded && self.merged_targets().contains(it))?;
+        self.target_of(table)
+            .filter(|it| self.config.merges.is_sharded && self.merged_targets().contains(it))?;
         Some(self.retries.entry(table.clone()).or_insert(Retries {
             n_restarts: 0,
             pauses: PAUSES,

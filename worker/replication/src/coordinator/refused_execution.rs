@@ -1,7 +1,8 @@
-//! Turns a failed execution of the shard-DDL lock into an ordinary DDL error of the subtask that ran it.
+//! Turns a failed execution of the shard-DDL lock into an ordinary DDL error of the subtask that
+//! ran it.
 //!
-//! The error has the binlog position of the shard whose statements ran, and `binlog` commands for that position change
-//! what the next attempt sends.
+//! The error has the binlog position of the shard whose statements ran, and `binlog` commands for
+//! that position change what the next attempt sends.
 
 use dm_model::{
     TableName,
@@ -20,12 +21,12 @@ const REFUSED: Code = Code::new(
     Class::SyncUnit,
     Scope::Downstream,
     Level::High,
-    "Remove the cause in the target and resume, or use `binlog skip`, `binlog replace` or `binlog inject` on this \
-     source. The command counts for all shards that wait at this DDL.",
+    "Remove the cause in the target and resume, or use `binlog skip`, `binlog replace` or \
+     `binlog inject` on this source. The command counts for all shards that wait at this DDL.",
 );
 
-const WITHOUT_EVENT: &str = "Remove the cause in the target and run `shard-ddl-lock unlock` with `--action exec`, or \
-                             leave the statement out with `--action skip`.";
+const WITHOUT_EVENT: &str = "Remove the cause in the target and run `shard-ddl-lock unlock` with \
+                             `--action exec`, or leave the statement out with `--action skip`.";
 
 impl Coordinator {
     /// The error of the execution that this merged table has refused, if there is one.
@@ -34,21 +35,30 @@ impl Coordinator {
         let (execution, cause) = merged.executing.as_ref().zip(merged.refusal.as_ref())?;
         let sql = execution.statements.join("; ");
         let message = format!("cannot execute the shard DDL on {target}");
-        let report = |message: String| Report::new(REFUSED, Retry::Never, message).with_cause(cause);
+        let report =
+            |message: String| Report::new(REFUSED, Retry::Never, message).with_cause(cause);
         let error = match self.ddl_of(execution) {
             Some(ddl) => {
                 let span = EventSpan { start: ddl.start.clone(), end: ddl.end.clone() };
                 RunError::of_ddl_report(report(message), span, &sql)
             }
-            // The lock ordered the statements on its own, so there is no binlog position for a `binlog` command.
-            None => RunError::nowhere(report(format!("{message}: {sql}")).with_workaround(WITHOUT_EVENT)),
+            // The lock ordered the statements on its own, so there is no binlog position for a
+            // `binlog` command.
+            None => RunError::nowhere(
+                report(format!("{message}: {sql}")).with_workaround(WITHOUT_EVENT),
+            ),
         };
         Some(error.about(execution.member.clone()))
     }
 
-    /// The `binlog skip`, `replace` and `inject` commands at the position of the shard's DDL. They do not apply to an
-    /// execution without statements, which `shard-ddl-lock unlock` may already have skipped.
-    pub fn operators_for<'a>(&self, execution: &Execution, operators: &'a Operators) -> OperatorMatch<'a> {
+    /// The `binlog skip`, `replace` and `inject` commands at the position of the shard's DDL. They
+    /// do not apply to an execution without statements, which `shard-ddl-lock unlock` may already
+    /// have skipped.
+    pub fn operators_for<'a>(
+        &self,
+        execution: &Execution,
+        operators: &'a Operators,
+    ) -> OperatorMatch<'a> {
         let ddl = self.ddl_of(execution).filter(|_| !execution.statements.is_empty());
         ddl.map(|ddl| operators.at(&ddl.start.position, &ddl.transaction_start)).unwrap_or_default()
     }

@@ -19,7 +19,8 @@ use crate::{
 };
 
 const NOW: UnixMillis = UnixMillis(1_000);
-const TO_COPY: TableState = TableState::Copy { can_resume: true, is_added: false, is_repair: false };
+const TO_COPY: TableState =
+    TableState::Copy { can_resume: true, is_added: false, is_repair: false };
 
 fn name(table: &str) -> TableName {
     TableName::new("s", table)
@@ -34,7 +35,8 @@ fn refused() -> TableState {
 }
 
 fn row(table: &str, state: TableState, partners: &[&str]) -> TableStream {
-    let mut row = TableStream::new(name(table), TableProgress::at(ReadPoint::default()), state, NOW);
+    let mut row =
+        TableStream::new(name(table), TableProgress::at(ReadPoint::default()), state, NOW);
     row.reason.partners = partners.iter().copied().map(name).collect();
     row
 }
@@ -65,7 +67,13 @@ fn coordinator(rows: Vec<TableStream>) -> Coordinator {
 
 fn failure<'a>(report: &'a Report, table: &str, kind: RefusalKind) -> StreamFailure<'a> {
     let refused = Some((vec![name(table)], kind));
-    StreamFailure { stream: StreamId::MAIN, report, refused, suspends_at_row: false, suspends_at_ddl: false }
+    StreamFailure {
+        stream: StreamId::MAIN,
+        report,
+        refused,
+        suspends_at_row: false,
+        suspends_at_ddl: false,
+    }
 }
 
 #[test]
@@ -75,8 +83,13 @@ fn the_task_says_whether_a_refusal_suspends_its_table() {
     let suspended = Reaction::Suspend { tables: vec![name("a")], state: refused() };
     for kind in [RefusalKind::Row, RefusalKind::DuplicateKey, RefusalKind::Ddl] {
         for (suspends_at_row, suspends_at_ddl) in [(true, false), (false, true)] {
-            let failure = StreamFailure { suspends_at_row, suspends_at_ddl, ..failure(&report, "a", kind) };
-            let wanted = if suspends_at_ddl == (kind == RefusalKind::Ddl) { &suspended } else { &Reaction::Fail };
+            let failure =
+                StreamFailure { suspends_at_row, suspends_at_ddl, ..failure(&report, "a", kind) };
+            let wanted = if suspends_at_ddl == (kind == RefusalKind::Ddl) {
+                &suspended
+            } else {
+                &Reaction::Fail
+            };
             assert_eq!(core.on_failure(failure, NOW), *wanted, "{kind:?}");
         }
     }
@@ -85,20 +98,26 @@ fn the_task_says_whether_a_refusal_suspends_its_table() {
 #[test]
 fn an_error_of_no_table_stops_the_subtask_only_in_the_main_stream() {
     let [one, other] = StreamId::CATCH_UP;
-    let rows = vec![row("a", TableState::Applied(one), &[]), row("b", TableState::Applied(other), &[])];
+    let rows =
+        vec![row("a", TableState::Applied(one), &[]), row("b", TableState::Applied(other), &[])];
     let mut core = coordinator(rows);
     let report = report();
-    let of = |stream| StreamFailure { stream, refused: None, ..failure(&report, "a", RefusalKind::Row) };
+    let of =
+        |stream| StreamFailure { stream, refused: None, ..failure(&report, "a", RefusalKind::Row) };
     assert_eq!(core.on_failure(of(StreamId::MAIN), NOW), Reaction::Fail);
-    assert_eq!(core.on_failure(of(one), NOW), Reaction::Suspend { tables: vec![name("a")], state: refused() });
+    assert_eq!(
+        core.on_failure(of(one), NOW),
+        Reaction::Suspend { tables: vec![name("a")], state: refused() }
+    );
 }
 
 #[test]
 fn a_ddl_whose_name_is_in_use_follows_the_tables_that_are_behind_once() {
     let [one, other] = StreamId::CATCH_UP;
     let report = report();
-    let react =
-        |stream, kind, rows| coordinator(rows).on_failure(StreamFailure { stream, ..failure(&report, "a", kind) }, NOW);
+    let react = |stream, kind, rows| {
+        coordinator(rows).on_failure(StreamFailure { stream, ..failure(&report, "a", kind) }, NOW)
+    };
     let follow = Reaction::Follow { tables: vec![name("a")], partners: vec![name("b")] };
     let b = |state| vec![row("b", state, &[])];
     assert_eq!(react(StreamId::MAIN, RefusalKind::NameInUse, b(TableState::Ready)), follow);
@@ -107,7 +126,8 @@ fn a_ddl_whose_name_is_in_use_follows_the_tables_that_are_behind_once() {
     for state in [TableState::Applied(one), TableState::Applied(StreamId::MAIN), refused()] {
         assert_eq!(react(one, RefusalKind::NameInUse, b(state)), Reaction::Fail);
     }
-    let elsewhere = TableStream { table: TableName::new("d", "b"), ..row("b", TableState::Ready, &[]) };
+    let elsewhere =
+        TableStream { table: TableName::new("d", "b"), ..row("b", TableState::Ready, &[]) };
     assert_eq!(react(StreamId::MAIN, RefusalKind::NameInUse, vec![elsewhere]), Reaction::Fail);
 }
 
@@ -123,8 +143,8 @@ fn a_row_of_a_shard_is_tried_again() {
     let reaction = core.on_failure(failure(&report, "m1", RefusalKind::DuplicateKey), NOW);
     assert_eq!(reaction, Reaction::Suspend { tables: vec![name("m1")], state: state.clone() });
     core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("m1", state, &[])] });
-    let goes_on =
-        [NOW, UnixMillis(60_000)].map(|now| core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], now).is_some());
+    let goes_on = [NOW, UnixMillis(60_000)]
+        .map(|now| core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], now).is_some());
     assert_eq!(goes_on, [false, true]);
 }
 
@@ -135,11 +155,17 @@ fn a_duplicate_key_that_stays_is_a_refused_row() {
     for (suspends_at_row, of_m2, stops) in
         [(false, StreamId::MAIN, true), (true, StreamId::MAIN, false), (false, other, false)]
     {
-        let rows = vec![row("m1", TableState::Applied(stream), &[]), row("m2", TableState::Applied(of_m2), &[])];
+        let rows = vec![
+            row("m1", TableState::Applied(stream), &[]),
+            row("m2", TableState::Applied(of_m2), &[]),
+        ];
         let mut core = coordinator(rows);
         let fails = [0, 9_000, 10_000].map(|now| {
-            let failure =
-                StreamFailure { stream, suspends_at_row, ..failure(&report, "m1", RefusalKind::DuplicateKey) };
+            let failure = StreamFailure {
+                stream,
+                suspends_at_row,
+                ..failure(&report, "m1", RefusalKind::DuplicateKey)
+            };
             core.on_failure(failure, UnixMillis(now)) == Reaction::Fail
         });
         assert_eq!(fails, [false, false, stops]);
@@ -150,8 +176,14 @@ fn a_duplicate_key_that_stays_is_a_refused_row() {
 fn a_fk_group_is_copied_when_all_its_tables_are_marked() {
     let mut core = coordinator(vec![row("child", TO_COPY, &[])]);
     let fk_group = vec![name("child"), name("parent")];
-    assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
-    core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
+    assert_eq!(
+        core.copy_planner().copy_step(None, NOW),
+        Some(CopyStep::Mark(vec![name("parent")]))
+    );
+    core.committed(Metadata {
+        table_defs: Vec::new(),
+        suspended: vec![row("parent", TO_COPY, &[])],
+    });
     assert_eq!(core.copy_planner().copy_step(Some(&[name("a")]), NOW), None);
     assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Start(fk_group)));
 }
@@ -170,14 +202,18 @@ fn automatic_copies_wait_during_an_upgrade_and_then_know_of_each_other() {
 
     // An operator's copy neither waits nor takes automatic ones along.
     core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("c", TO_COPY, &[])] });
-    assert_eq!(core.copy_planner().during_upgrade().copy_step(None, NOW), Some(CopyStep::Start(vec![name("c")])));
+    assert_eq!(
+        core.copy_planner().during_upgrade().copy_step(None, NOW),
+        Some(CopyStep::Start(vec![name("c")]))
+    );
     assert!(core.copy_planner().copy_order(&[name("c")]).unwrap().waiting.is_empty());
 }
 
 #[test]
 fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
     let table = name("m1");
-    let main = Reached { low_watermark: SequenceNumber(5), location: Location::default(), src_ts: None };
+    let main =
+        Reached { low_watermark: SequenceNumber(5), location: Location::default(), src_ts: None };
     let repair = TableState::Copy { can_resume: false, is_added: false, is_repair: true };
     for (state, rows, is_given_up) in [
         (TO_COPY, TargetRows::Partial, true),
@@ -188,12 +224,14 @@ fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
         let mut copied = row("m1", state, &[]);
         copied.reason.rows = rows;
         let mut schema = row("", TableState::Ready, &["m1"]);
-        schema.progress = TableProgress::at(ReadPoint { number: SequenceNumber(3), ..ReadPoint::default() });
+        schema.progress =
+            TableProgress::at(ReadPoint { number: SequenceNumber(3), ..ReadPoint::default() });
         let core = coordinator(vec![copied, schema]);
         let step = core.copy_planner().copy_step(Some(std::slice::from_ref(&table)), NOW);
         assert_eq!(step, is_given_up.then(|| CopyStep::GiveUp(table.clone())));
         let next = core.copy_planner().without_copy(&table, &main);
-        let position = next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
+        let position =
+            next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
         assert_eq!(position, is_given_up.then_some((TableState::Ready, 3, 4)));
     }
 }
@@ -205,11 +243,17 @@ fn no_table_is_copied_into_a_schema_that_is_detached() {
     let other = TableName::new("other", "t");
     assert_eq!(step(vec![row("", TableState::Ready, &[]), new.clone()]), None);
     let beside = TableStream { table: other.clone(), ..row("t", TO_COPY, &[]) };
-    assert_eq!(step(vec![row("", refused(), &[]), new.clone(), beside]), Some(CopyStep::Start(vec![other])));
+    assert_eq!(
+        step(vec![row("", refused(), &[]), new.clone(), beside]),
+        Some(CopyStep::Start(vec![other]))
+    );
     // An operator gives up the DDLs of the schema.
     let schema = row("", TO_COPY, &[]);
     let old = row("old", refused(), &[]);
-    assert_eq!(step(vec![schema.clone(), new.clone(), old]), Some(CopyStep::Mark(vec![name("old")])));
+    assert_eq!(
+        step(vec![schema.clone(), new.clone(), old]),
+        Some(CopyStep::Mark(vec![name("old")]))
+    );
     assert_eq!(step(vec![schema, new]), Some(CopyStep::GiveUp(name(""))));
 }
 
@@ -218,7 +262,10 @@ fn tables_wait_for_their_schema_and_it_waits_only_for_those_that_it_drops() {
     let new = row("new", TableState::Ready, &["", "like"]);
     let like = row("like", TableState::Ready, &[]);
     let schema = |partners| row("", TableState::Ready, partners);
-    assert_eq!(held_back(vec![schema(&["a"]), row("a", refused(), &[]), new.clone(), like]), "<a like<a new<a");
+    assert_eq!(
+        held_back(vec![schema(&["a"]), row("a", refused(), &[]), new.clone(), like]),
+        "<a like<a new<a"
+    );
     assert_eq!(held_back(vec![schema(&[]), new, row("like", refused(), &[])]), "new<like");
     let old = row("a", TableState::Ready, &[]);
     assert_eq!(held_back(vec![schema(&["a"]), old, row("copied", TO_COPY, &["a"])]), "");
@@ -234,7 +281,8 @@ fn a_copy_is_given_up_for_a_table_that_the_task_leaves_out() {
 /// Who waits for whom, as `table<partner`.
 fn held_back(rows: Vec<TableStream>) -> String {
     let held = coordinator(rows).catch_up_planner().held_back(NOW);
-    Vec::from_iter(held.iter().map(|(table, partner)| format!("{}<{}", table.table, partner.table))).join(" ")
+    Vec::from_iter(held.iter().map(|(table, partner)| format!("{}<{}", table.table, partner.table)))
+        .join(" ")
 }
 
 #[test]
@@ -251,7 +299,9 @@ fn a_table_that_is_ready_names_the_partner_that_needs_an_operator() {
     let mut paused = row("d", TableState::Ready, &[]);
     assert_eq!(held_back(chain(paused.clone())), "b<a c<a d<a");
     paused.reason.is_paused = true;
-    for last in [paused, row("d", refused(), &[]), row("d", TableState::NeedsCopy(String::new()), &[])] {
+    for last in
+        [paused, row("d", refused(), &[]), row("d", TableState::NeedsCopy(String::new()), &[])]
+    {
         assert_eq!(held_back(chain(last)), "b<d c<d");
     }
 }
@@ -262,7 +312,10 @@ fn a_table_that_is_marked_for_copy_holds_back_its_fk_group_but_others_only_at_th
     let shard = require_copy("m2", &["m1", "m2"]);
     let child = require_copy("child", &["parent"]);
     assert_eq!(held_back(vec![shard.clone(), row("m1", TableState::Ready, &[])]), "");
-    assert_eq!(held_back(vec![shard, row("m1", TableState::AtMultiTableDdl, &["m1", "m2"])]), "m1<m2");
+    assert_eq!(
+        held_back(vec![shard, row("m1", TableState::AtMultiTableDdl, &["m1", "m2"])]),
+        "m1<m2"
+    );
     assert_eq!(held_back(vec![child, row("parent", TableState::Ready, &[])]), "parent<child");
 }
 
@@ -271,7 +324,16 @@ fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
     let number = SequenceNumber(7);
     let after = table_def("CREATE TABLE t (id INT)");
     let (statements, session, start, end, transaction_start) = Default::default();
-    let ddl = ShardDdl { number, statements, session, before: None, after, start, end, transaction_start };
+    let ddl = ShardDdl {
+        number,
+        statements,
+        session,
+        before: None,
+        after,
+        start,
+        end,
+        transaction_start,
+    };
     let at_lock = row("m2", TableState::AtShardDdl(Arc::new(ddl)), &[]);
     let waiting = |table| row(table, TableState::Ready, &["m2"]);
     let schema = |name| TableStream { table: TableName::new(name, ""), ..waiting("") };
@@ -291,7 +353,8 @@ fn long_ddl(table: &str, holds_back_others: bool) -> [LongDdl; 1] {
 fn a_table_leaves_the_main_stream_for_others_and_a_catch_up_stream_always() {
     let stream = StreamId::CATCH_UP[0];
     let core = coordinator(vec![row("away", TableState::Applied(stream), &[])]);
-    let n_leaving = |stream, ddls: [LongDdl; 1], is_awaited| core.leaving(stream, &ddls, is_awaited).len();
+    let n_leaving =
+        |stream, ddls: [LongDdl; 1], is_awaited| core.leaving(stream, &ddls, is_awaited).len();
     assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", false), false), 0);
     assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", true), false), 1);
     assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", false), true), 1);
@@ -306,7 +369,9 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
     assert_eq!(wait.tables, [name("child"), name("parent")]);
     core.wait_for_ddl(wait);
     core.wait_for_ddl(core.shards_behind(SequenceNumber(8), String::new(), &name("m")));
-    let suspended = ["child", "m1", "m2", "other", "parent"].map(|table| row(table, TableState::Ready, &[])).into();
+    let suspended = ["child", "m1", "m2", "other", "parent"]
+        .map(|table| row(table, TableState::Ready, &[]))
+        .into();
     core.committed(Metadata { table_defs: Vec::new(), suspended });
     let next = |core: &Coordinator| {
         let rows = core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], NOW).unwrap().rows;
@@ -321,31 +386,49 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
 fn in_mysql_a_schema_gets_no_stream_while_a_ddl_may_run_in_it() {
     let [first, second] = StreamId::CATCH_UP;
     for (dialect, waits) in [(Dialect::MySql, true), (Dialect::MariaDb, false)] {
-        let mut core = coordinator(vec![row("", TableState::Ready, &[]), row("a", TableState::Applied(first), &[])]);
+        let mut core = coordinator(vec![
+            row("", TableState::Ready, &[]),
+            row("a", TableState::Applied(first), &[]),
+        ]);
         Arc::make_mut(&mut core.config).dialect = dialect;
         assert_eq!(core.catch_up_planner().catch_up(second, NOW).is_none(), waits);
         let wait = core.leaving(first, &long_ddl("a", false), false).remove(0);
         assert_eq!(wait.tables.contains(&name("")), waits);
         core.wait_for_ddl(DdlWait { tables: vec![name("a")], ..wait });
-        core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("a", TableState::Ready, &[])] });
+        core.committed(Metadata {
+            table_defs: Vec::new(),
+            suspended: vec![row("a", TableState::Ready, &[])],
+        });
         assert_eq!(core.catch_up_planner().catch_up(second, NOW).is_none(), waits);
     }
 }
 
 #[test]
 fn long_ddls_of_merged_tables_make_room_for_others() {
-    let has_room =
-        |n_new, n_long| has_room_for_merged_ddl(&[vec![LONG_DDL / 2; n_new], vec![LONG_DDL; n_long]].concat());
-    assert_eq!([has_room(2, 0), has_room(3, 0), has_room(2, 10), has_room(3, 10)], [true, false, true, false]);
+    let has_room = |n_new, n_long| {
+        has_room_for_merged_ddl(&[vec![LONG_DDL / 2; n_new], vec![LONG_DDL; n_long]].concat())
+    };
+    assert_eq!(
+        [has_room(2, 0), has_room(3, 0), has_room(2, 10), has_room(3, 10)],
+        [true, false, true, false]
+    );
     assert_eq!([has_room(0, MAX_MERGED_DDLS - 1), has_room(0, MAX_MERGED_DDLS)], [true, false]);
 }
 
 #[test]
 fn a_shard_without_a_known_definition_is_reported() {
     let mut core = coordinator(Vec::new());
-    let listed = |table, existence| StoredTableDef::without_table_def(name(table), SequenceNumber(0), existence);
-    let table_defs = vec![listed("m3", dm_fence::Existence::Exists), listed("m4", dm_fence::Existence::RowsLeft)];
+    let listed = |table, existence| {
+        StoredTableDef::without_table_def(name(table), SequenceNumber(0), existence)
+    };
+    let table_defs = vec![
+        listed("m3", dm_fence::Existence::Exists),
+        listed("m4", dm_fence::Existence::RowsLeft),
+    ];
     core.committed(Metadata { table_defs, suspended: Vec::new() });
     let undefined = core.report().members.into_iter().filter(|it| it.table_def.is_none());
-    assert_eq!(Vec::from_iter(undefined.map(|it| (it.table, it.state))), [(name("m3"), dm_shard::MemberState::Active)]);
+    assert_eq!(
+        Vec::from_iter(undefined.map(|it| (it.table, it.state))),
+        [(name("m3"), dm_shard::MemberState::Active)]
+    );
 }

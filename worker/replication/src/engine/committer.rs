@@ -1,8 +1,8 @@
 //! The committing half of the engine: schedules the reader's numbered transactions for the target.
 //!
-//! The committer orders conflicting transactions, groups them into batches for the appliers, and tracks the watermark
-//! up to which all are committed. It does not interpret events, rules or table definitions. A transaction is *in
-//! flight* until an applier acknowledges its commit.
+//! The committer orders conflicting transactions, groups them into batches for the appliers, and
+//! tracks the watermark up to which all are committed. It does not interpret events, rules or table
+//! definitions. A transaction is *in flight* until an applier acknowledges its commit.
 
 mod answers;
 mod dispatch;
@@ -41,7 +41,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Committer {
     config: Arc<Config>,
-    /// Which transactions must wait for which, because they change the same key or table definition.
+    /// Which transactions must wait for which, because they change the same key or table
+    /// definition.
     graph: Graph,
     watermark: Watermark,
     /// The unsent ones. Boxed, because a B-tree moves its values at every removal.
@@ -55,14 +56,18 @@ pub(super) struct Committer {
     concurrency: Concurrency,
     /// Table definitions that the next commit stores.
     unsaved: Vec<StoredTableDef>,
-    /// By applier: a DDL piece that started only recently, with its start time and the definitions that it took from
-    /// `unsaved`. If the piece turns out to be slow, they are queued again so that another applier stores them sooner.
+    /// By applier: a DDL piece that started only recently, with its start time and the definitions
+    /// that it took from `unsaved`. If the piece turns out to be slow, they are queued again so
+    /// that another applier stores them sooner.
     fresh_pieces: BTreeMap<u16, (UnixMillis, Vec<StoredTableDef>)>,
-    /// Which versions of the source's table definitions are saved in the target, or are being saved by an applier.
+    /// Which versions of the source's table definitions are saved in the target, or are being saved
+    /// by an applier.
     stored: SchemaVersions,
-    /// Old table definitions must not be deleted, because a lagging table may resume at an earlier binlog position.
+    /// Old table definitions must not be deleted, because a lagging table may resume at an earlier
+    /// binlog position.
     pub(super) keeps_history: bool,
-    /// By applier: the tables that its running batch records as suspended, so that they can catch up later.
+    /// By applier: the tables that its running batch records as suspended, so that they can catch
+    /// up later.
     suspending: BTreeMap<u16, Vec<TableStream>>,
     /// Committed table definitions and suspensions that `take_committed` has not returned yet.
     committed: Metadata,
@@ -82,14 +87,17 @@ struct Clock {
 }
 
 impl Committer {
-    /// Headroom in `limit_reached`, which runs only between events: one row event may cut a large transaction into
-    /// several separately numbered slices.
+    /// Headroom in `limit_reached`, which runs only between events: one row event may cut a large
+    /// transaction into several separately numbered slices.
     const SLICES_PER_EVENT: u64 = 64;
 
     pub(super) fn new(config: Arc<Config>, start: &Start, stored: SchemaVersions) -> Self {
         let resume = &start.resume;
-        let reached =
-            Reached { low_watermark: resume.low_watermark, location: resume.location.clone(), src_ts: resume.src_ts };
+        let reached = Reached {
+            low_watermark: resume.low_watermark,
+            location: resume.location.clone(),
+            src_ts: resume.src_ts,
+        };
         let limits = concurrency::range(config.limits.n_appliers, config.dialect);
         Self {
             graph: Graph::default(),
@@ -98,8 +106,13 @@ impl Committer {
             postponed: BTreeMap::new(),
             ddls: BTreeMap::new(),
             n_bytes: 0,
-            appliers: Appliers::new(config.limits.n_appliers.max(1), &start.rows, reached, resume.source_uuid.clone())
-                .with_max_ddls(limits.start() / 2),
+            appliers: Appliers::new(
+                config.limits.n_appliers.max(1),
+                &start.rows,
+                reached,
+                resume.source_uuid.clone(),
+            )
+            .with_max_ddls(limits.start() / 2),
             concurrency: Concurrency::new(limits),
             unsaved: Vec::new(),
             fresh_pieces: BTreeMap::new(),
@@ -126,28 +139,37 @@ impl Committer {
         }
     }
 
-    /// Adds a transaction to the watermark and, if it has work, to the graph. `uses` lists its tables and schemas.
+    /// Adds a transaction to the watermark and, if it has work, to the graph. `uses` lists its
+    /// tables and schemas.
     fn register(&mut self, numbered: Numbered) {
         let Numbered { number, boundary, src_ts, work } = numbered;
         self.echoes.register(number, !matches!(work, Work::Nothing));
         let outcome = match &work {
             Work::Nothing => TransactionOutcome::Committed,
-            Work::Rows { .. } | Work::Postponed { .. } | Work::Ddl { .. } => TransactionOutcome::Pending,
+            Work::Rows { .. } | Work::Postponed { .. } | Work::Ddl { .. } => {
+                TransactionOutcome::Pending
+            }
         };
         let registered = self.watermark.register(outcome, boundary, src_ts);
         debug_assert_eq!(registered, number, "numbers follow each other");
         match work {
             Work::Nothing => {}
             Work::Rows { transaction, uses } => {
-                // In TiDB, transactions that only insert under a key need not wait for each other (`Relaxed`). Their
-                // order does matter if they are written as REPLACE (`safe`), or if the target checks foreign keys
-                // (`parent_keys`).
+                // In TiDB, transactions that only insert under a key need not wait for each other
+                // (`Relaxed`). Their order does matter if they are written as REPLACE (`safe`), or
+                // if the target checks foreign keys (`parent_keys`).
                 let Config { dialect, mode, parent_keys, .. } = *self.config;
                 let mut relaxed = Relaxed::default();
                 if dialect == Dialect::TiDb && !(transaction.safe || mode.safe || parent_keys) {
                     relaxed.inserted_keys = transaction.inserted_keys();
                 }
-                self.graph.add_relaxed(number, load(&transaction), transaction.keys(), uses, &relaxed);
+                self.graph.add_relaxed(
+                    number,
+                    load(&transaction),
+                    transaction.keys(),
+                    uses,
+                    &relaxed,
+                );
                 self.n_bytes += transaction.n_bytes;
                 self.transactions.insert(number, Box::new(transaction));
             }
@@ -163,7 +185,8 @@ impl Committer {
         }
     }
 
-    /// Replaces the placeholder of a postponed transaction with its row changes, once the DDL is over.
+    /// Replaces the placeholder of a postponed transaction with its row changes, once the DDL is
+    /// over.
     fn complete(&mut self, number: SequenceNumber, transaction: Transaction) {
         let Some(n_bytes) = self.postponed.remove(&number) else { return };
         self.n_bytes = self.n_bytes.saturating_sub(n_bytes) + transaction.n_bytes;
@@ -171,16 +194,19 @@ impl Committer {
         self.transactions.insert(number, Box::new(transaction));
     }
 
-    /// Why no event may be read at the moment because of limited space. `n_bytes`: memory used by the transaction that
-    /// is being read.
+    /// Why no event may be read at the moment because of limited space. `n_bytes`: memory used by
+    /// the transaction that is being read.
     pub(super) fn limit_reached(&self, n_bytes: usize) -> Option<Blocked> {
-        // The committed-above set must fit into a progress row, in whatever order the waiting transactions commit.
-        let span = self.watermark.last().0 - self.watermark.low_watermark().0 + Self::SLICES_PER_EVENT;
+        // The committed-above set must fit into a progress row, in whatever order the waiting
+        // transactions commit.
+        let span =
+            self.watermark.last().0 - self.watermark.low_watermark().0 + Self::SLICES_PER_EVENT;
         let n_waiting = self.watermark.n_pending() as u64 + Self::SLICES_PER_EVENT;
         if CommittedAbove::max_bytes(n_waiting, span) > CommittedAbove::MAX_BYTES as u64 {
             return Some(Blocked::TooFarAhead);
         }
-        // If nothing is in flight, waiting would free no space, so the transaction is read to its end.
+        // If nothing is in flight, waiting would free no space, so the transaction is read to its
+        // end.
         let is_full = self.n_bytes > 0 && self.n_bytes + n_bytes >= self.config.limits.memory_bytes;
         is_full.then_some(Blocked::Memory)
     }
@@ -215,7 +241,8 @@ impl Committer {
     /// The applier's transaction is committed, with all that it stores.
     fn finish(&mut self, applier: u16) {
         let stored = self.stored.committed(applier);
-        // Drop duplicates queued for a slow DDL piece: writing them again could restore a deleted schema version.
+        // Drop duplicates queued for a slow DDL piece: writing them again could restore a deleted
+        // schema version.
         self.unsaved.retain(|copy| !stored.contains(copy));
         self.committed.table_defs.extend(stored);
         self.committed.suspended.extend(self.suspending.remove(&applier).unwrap_or_default());
@@ -223,8 +250,8 @@ impl Committer {
         self.appliers.finish(applier);
     }
 
-    /// The saved table definitions that no restart from `low_watermark` needs. The transaction that writes this
-    /// watermark deletes them. Each is returned only once.
+    /// The saved table definitions that no restart from `low_watermark` needs. The transaction that
+    /// writes this watermark deletes them. Each is returned only once.
     fn take_obsolete(&mut self, low_watermark: SequenceNumber) -> Vec<ObsoleteVersions> {
         if self.keeps_history { Vec::new() } else { self.stored.take_obsolete(low_watermark) }
     }
@@ -234,7 +261,8 @@ impl Committer {
         self.appliers.set_server(uuid, self.watermark.last());
     }
 
-    /// The newest watermark that is durable in a progress row. `watermark` is the one in memory, and may be ahead.
+    /// The newest watermark that is durable in a progress row. `watermark` is the one in memory,
+    /// and may be ahead.
     pub(super) fn reached(&self) -> &Reached {
         self.appliers.reached()
     }
@@ -291,8 +319,8 @@ impl Committer {
     }
 }
 
-/// The transaction's size for batching. Storing or deleting XA events counts as a row, and so does an empty
-/// transaction, because batches start only when rows are ready.
+/// The transaction's size for batching. Storing or deleting XA events counts as a row, and so does
+/// an empty transaction, because batches start only when rows are ready.
 fn load(transaction: &Transaction) -> TransactionLoad {
     let n_rows = transaction.changes.len() + usize::from(transaction.xa.is_some());
     TransactionLoad::Rows { n_rows: n_rows.max(1), n_bytes: transaction.n_bytes }

@@ -8,9 +8,10 @@
 //! | [`plan`] | What runs in the target, and which tables are suspended for it? | [`PlannedDdl`] |
 //! | [`execute`] | How do the source table definitions change, and what does the DDL wait for? | [`Work`] |
 //!
-//! Only [`DdlPipeline`] calls the stages. If one has to wait, the event starts over later. The DDL of a schema is
-//! assigned after planning, because its stream depends on the target tables that the plan drops. A statement that no
-//! rule covers stops the run with an error that says what an operator can do.
+//! Only [`DdlPipeline`] calls the stages. If one has to wait, the event starts over later. The DDL
+//! of a schema is assigned after planning, because its stream depends on the target tables that the
+//! plan drops. A statement that no rule covers stops the run with an error that says what an
+//! operator can do.
 
 mod assign;
 mod before_copy;
@@ -60,15 +61,20 @@ pub(super) struct DdlPipeline<'a> {
     pub(super) sequencer: &'a mut Sequencer,
     pub(super) unfinished: &'a mut UnfinishedTables,
     pub(super) counters: &'a mut Counters,
-    /// Outgoing requests to the code that drives the engine, such as a warning to log or a table to compare.
+    /// Outgoing requests to the code that drives the engine, such as a warning to log or a table to
+    /// compare.
     pub(super) questions: &'a mut VecDeque<Command>,
 }
 
 impl DdlPipeline<'_> {
     /// Gives the DDL a sequence number of its own, and queues its work for the committer.
-    pub(super) fn handle(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
-        // `is_open`: the DDL is inside a source transaction. Rows that precede it there are committed separately, as a
-        // slice.
+    pub(super) fn handle(
+        &mut self,
+        event: DdlEvent<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<(), Interrupt> {
+        // `is_open`: the DDL is inside a source transaction. Rows that precede it there are
+        // committed separately, as a slice.
         if self.cursor.stream.is_open() && self.cursor.intake.has_rows() {
             self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
@@ -83,21 +89,28 @@ impl DdlPipeline<'_> {
         Ok(())
     }
 
-    fn run_stages(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<Work, Interrupt> {
+    fn run_stages(
+        &mut self,
+        event: DdlEvent<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<Work, Interrupt> {
         // After a reconnect, the source may resend a DDL that the committer already has.
         if self.cursor.numbering.is_handed_over(self.cursor.number()) {
             return Ok(Work::Nothing);
         }
-        // After a restart, activate the definitions that an earlier run stored for the transactions up to this one.
+        // After a restart, activate the definitions that an earlier run stored for the transactions
+        // up to this one.
         self.schemas.take_stored_table_defs(self.cursor);
-        // Before a table is copied again, a stream may replay its key changes up to the copy's snapshot. Such a stream
-        // only tracks definitions, and executes no DDL.
+        // Before a table is copied again, a stream may replay its key changes up to the copy's
+        // snapshot. Such a stream only tracks definitions, and executes no DDL.
         if self.detached.before_copy().is_some() {
             return Ok(self.follow_before_copy(event, src_ts)?);
         }
         let named = named_tables(self.config, &event);
         match self.assigner().by_tables(&named, src_ts)? {
-            Assignment::ThisStream => self.own_ddl(event, &named, src_ts).map_err(|it| it.about(named.tables)),
+            Assignment::ThisStream => {
+                self.own_ddl(event, &named, src_ts).map_err(|it| it.about(named.tables))
+            }
             Assignment::OtherStream(suspended) => Ok(self.executor().hand_off(suspended, src_ts)),
         }
     }
@@ -110,13 +123,21 @@ impl DdlPipeline<'_> {
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, Interrupt> {
         self.lookup().wait_for_indexes(named)?;
-        // With gh-ost and similar tools, the final RENAME is replaced with the ALTER that the tool ran on its copy.
-        let online = &self.online_ddl.online_change(self.cursor, &self.sequencer.pending, self.schemas, &event)?;
+        // With gh-ost and similar tools, the final RENAME is replaced with the ALTER that the tool
+        // ran on its copy.
+        let online = &self.online_ddl.online_change(
+            self.cursor,
+            &self.sequencer.pending,
+            self.schemas,
+            &event,
+        )?;
         let event = &DdlEvent { rewritten: online.pieces(), ..event };
         self.lookup().complete(event)?;
 
         let mut plan = self.plan(event)?;
-        if let Assignment::OtherStream(suspended) = self.assigner().by_schema(named, &mut plan, event, src_ts)? {
+        if let Assignment::OtherStream(suspended) =
+            self.assigner().by_schema(named, &mut plan, event, src_ts)?
+        {
             return Ok(self.executor().hand_off(suspended, src_ts));
         }
         // Shards whose merged target table must be altered first are suspended after this DDL.
@@ -126,8 +147,8 @@ impl DdlPipeline<'_> {
     }
 
     fn plan(&mut self, event: &DdlEvent<'_>) -> Result<DdlPlan, RunError> {
-        // `existing` lists the source tables that feed the same target tables, and `trial` is a scratch copy of the
-        // definitions.
+        // `existing` lists the source tables that feed the same target tables, and `trial` is a
+        // scratch copy of the definitions.
         let planner = DdlPlanner {
             config: self.config,
             catalog: &self.schemas.catalog,
@@ -177,6 +198,11 @@ impl DdlPipeline<'_> {
     }
 
     fn census(&self) -> TableCensus<'_> {
-        TableCensus { config: self.config, cursor: self.cursor, detached: self.detached, schemas: self.schemas }
+        TableCensus {
+            config: self.config,
+            cursor: self.cursor,
+            detached: self.detached,
+            schemas: self.schemas,
+        }
     }
 }

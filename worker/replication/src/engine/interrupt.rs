@@ -1,8 +1,8 @@
 //! The two reasons why handling an event ends early, as one error type so that `?` propagates both.
 //!
-//! The binlog reader does no I/O, so it must often wait: `Blocked` names what for, such as a table definition from a
-//! server or a running DDL. A `RunError` stops the reader; the tables that it names may then be suspended instead of
-//! the whole task.
+//! The binlog reader does no I/O, so it must often wait: `Blocked` names what for, such as a table
+//! definition from a server or a running DDL. A `RunError` stops the reader; the tables that it
+//! names may then be suspended instead of the whole task.
 
 use dm_model::TableName;
 

@@ -54,7 +54,9 @@ impl Slow {
     fn crash(&mut self) {
         let rows: Vec<ProgressRow> = self.rows.values().cloned().collect();
         let fresh = start(Shape::MariaDb, &self.config);
-        let resume = resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()).unwrap_or(fresh.resume);
+        let resume = resume(&rows, StreamId::MAIN)
+            .filter(|resume| !resume.location.is_empty())
+            .unwrap_or(fresh.resume);
         self.waiting.clear();
         self.engine = Engine::new(self.config.clone(), super::Start { resume, rows, ..fresh });
     }
@@ -72,7 +74,9 @@ impl Slow {
             self.most_bytes = self.most_bytes.max(self.engine.status().n_bytes_in_flight);
             while let Some(command) = self.engine.poll() {
                 match command {
-                    Command::OpenApplier { applier } => inputs.push_back(Input::ApplierOpened { applier }),
+                    Command::OpenApplier { applier } => {
+                        inputs.push_back(Input::ApplierOpened { applier })
+                    }
                     Command::Run { applier, batch } => self.waiting.push_back((applier, batch)),
                     Command::IdleProgress { applier, batch, progress, .. } => {
                         self.n_idle += 1;
@@ -97,10 +101,17 @@ impl Slow {
                         });
                     }
                     Command::ReadTarget { table } => {
-                        inputs.push_back(Input::TargetTable { table, table_def: Some(table_def(CREATE)) });
+                        inputs.push_back(Input::TargetTable {
+                            table,
+                            table_def: Some(table_def(CREATE)),
+                        });
                     }
                     Command::ReadRollbacks { start, server_uuid } => {
-                        inputs.push_back(Input::Rollbacks { start, server_uuid, found: Vec::new() });
+                        inputs.push_back(Input::Rollbacks {
+                            start,
+                            server_uuid,
+                            found: Vec::new(),
+                        });
                     }
                     Command::ReadSharing { .. }
                     | Command::ReadConsequences { .. }
@@ -118,7 +129,15 @@ impl Slow {
 
     fn commit(&mut self, applier: u16, progress: dm_fence::Progress) {
         let slicing = self.config.slicing;
-        let first = || ProgressRow::first(StreamId::MAIN, applier, ClusterId("c".to_owned()), Epoch(1), slicing);
+        let first = || {
+            ProgressRow::first(
+                StreamId::MAIN,
+                applier,
+                ClusterId("c".to_owned()),
+                Epoch(1),
+                slicing,
+            )
+        };
         let row = self.rows.entry(applier).or_insert_with(first);
         let update = row.advance(progress).unwrap();
         row.apply(&update, Some(1));
@@ -128,8 +147,11 @@ impl Slow {
     fn commit_newest(&mut self) -> Result<bool, RunError> {
         let Some((applier, batch)) = self.waiting.pop_back() else { return Ok(false) };
         for change in batch.changes() {
-            let dm_row::change::Edit::Insert { after } = change.edit() else { panic!("only inserts here") };
-            *self.written.entry(String::from_utf8_lossy(after.get(0)).into_owned()).or_default() += 1;
+            let dm_row::change::Edit::Insert { after } = change.edit() else {
+                panic!("only inserts here")
+            };
+            *self.written.entry(String::from_utf8_lossy(after.get(0)).into_owned()).or_default() +=
+                1;
         }
         let id = batch.id;
         self.commit(applier, batch.progress);
@@ -137,7 +159,8 @@ impl Slow {
         Ok(true)
     }
 
-    /// Passes in events as a driver does, only while the engine accepts them, and commits when it does not.
+    /// Passes in events as a driver does, only while the engine accepts them, and commits when it
+    /// does not.
     fn feed(&mut self, events: impl IntoIterator<Item = Vec<u8>>) -> Result<(), RunError> {
         for raw in events {
             while !self.engine.wants_events() {
@@ -271,7 +294,10 @@ fn another_server_is_read_only_after_everything_before_is_written_down() {
     assert!(!slow.engine.wants_events(), "a transaction is still on its way");
     while slow.commit_newest().unwrap() {}
     assert!(slow.engine.wants_events());
-    assert_eq!((reached, slow.engine.watermark().low_watermark), (SequenceNumber(0), SequenceNumber(2)));
+    assert_eq!(
+        (reached, slow.engine.watermark().low_watermark),
+        (SequenceNumber(0), SequenceNumber(2))
+    );
     slow.feed(rest.to_vec()).unwrap();
     slow.assert_each_once(4);
 }
@@ -355,5 +381,8 @@ fn traffic_that_is_all_filtered_is_written_down_every_few_seconds_for_an_hour() 
     let behind = slow.engine.status().read_transaction.0 - slow.engine.watermark().low_watermark.0;
     assert!(behind <= 2 && slow.written.is_empty(), "{behind} transactions behind");
     slow.crash();
-    assert!(slow.engine.stream_location().position.offset > binlog.end - 300, "a new owner asks for nothing old");
+    assert!(
+        slow.engine.stream_location().position.offset > binlog.end - 300,
+        "a new owner asks for nothing old"
+    );
 }

@@ -1,13 +1,15 @@
-//! Scans the binlog ahead of the reader, for later DDL or for the rollbacks within one transaction. SHOW CREATE TABLE
-//! returns only the current definition, so the DDL logged since is needed to decode older rows.
+//! Scans the binlog ahead of the reader, for later DDL or for the rollbacks within one transaction.
+//! SHOW CREATE TABLE returns only the current definition, so the DDL logged since is needed to
+//! decode older rows.
 //!
-//! A driver reads the binlog from the rows' position on and gives every event to a [`LookAhead`]. Only statements are
-//! decoded; of all other events the header is enough. [`as_of`](dm_schema::history) decides what the statements mean
-//! for a table.
+//! A driver reads the binlog from the rows' position on and gives every event to a [`LookAhead`].
+//! Only statements are decoded; of all other events the header is enough.
+//! [`as_of`](dm_schema::history) decides what the statements mean for a table.
 //!
-//! The scan can instead collect `FirstEvents`: the first event about each table, which shows whether the table existed
-//! at the starting position. Rollbacks are searched before a large transaction is committed in parts, because a
-//! committed part could not be undone at a later `ROLLBACK TO SAVEPOINT`.
+//! The scan can instead collect `FirstEvents`: the first event about each table, which shows
+//! whether the table existed at the starting position. Rollbacks are searched before a large
+//! transaction is committed in parts, because a committed part could not be undone at a later
+//! `ROLLBACK TO SAVEPOINT`.
 
 use std::sync::Arc;
 
@@ -22,22 +24,25 @@ use crate::{
     tables::table_list::FirstEvents,
 };
 
-/// Parses a statement into pieces. `is_guarded` records an IF EXISTS or IF NOT EXISTS, and `removed` the objects that
-/// it removes, including views, triggers and routines. `None` for a statement that changes no table and removes no
-/// object.
+/// Parses a statement into pieces. `is_guarded` records an IF EXISTS or IF NOT EXISTS, and
+/// `removed` the objects that it removes, including views, triggers and routines. `None` for a
+/// statement that changes no table and removes no object.
 fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<LaterStatement> {
     let parsed = text.statement(config);
     let is_guarded = parsed.as_ref().is_ok_and(Statement::is_guarded);
-    let removed: Arc<[_]> = parsed.iter().flat_map(|statement| statement.removed(&text.schema)).collect();
+    let removed: Arc<[_]> =
+        parsed.iter().flat_map(|statement| statement.removed(&text.schema)).collect();
     let pieces = match parsed {
         Ok(statement) if statement.treatment() == Treatment::Ddl => split(&statement, &text.schema),
         Ok(_) if removed.is_empty() => return None,
         Ok(_) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
-    // Spell out the TIMESTAMP attributes that the session's `explicit_defaults_for_timestamp` implies.
+    // Spell out the TIMESTAMP attributes that the session's `explicit_defaults_for_timestamp`
+    // implies.
     let rule = text.session.timestamps;
-    let pieces = pieces.and_then(|all| all.iter().map(|piece| piece.with_timestamps(rule, None)).collect());
+    let pieces =
+        pieces.and_then(|all| all.iter().map(|piece| piece.with_timestamps(rule, None)).collect());
     Some(LaterStatement {
         end,
         sql: text.sql.as_str().into(),
@@ -48,7 +53,8 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
     })
 }
 
-/// Records a DDL in `events`. An unparsable statement is ignored, so the current state of its tables applies.
+/// Records a DDL in `events`. An unparsable statement is ignored, so the current state of its
+/// tables applies.
 fn note_statement(events: &mut FirstEvents, text: &Text, config: &Config) {
     let statement = text.statement(config).ok().filter(|it| it.treatment() == Treatment::Ddl);
     if let Some(statement) = statement {
@@ -87,7 +93,11 @@ impl LookAhead {
     }
 
     /// Collects the first event about each table, and no statements.
-    pub fn for_first_events(config: Arc<Config>, from: BinlogPosition, until: BinlogPosition) -> Self {
+    pub fn for_first_events(
+        config: Arc<Config>,
+        from: BinlogPosition,
+        until: BinlogPosition,
+    ) -> Self {
         Self { first_events: Some(FirstEvents::default()), ..Self::new(config, from, until) }
     }
 
@@ -99,25 +109,33 @@ impl LookAhead {
     /// Takes the next event, header included.
     pub fn read(&mut self, raw: &[u8]) -> Result<(), dm_binlog::Error> {
         let header = Header::read(raw)?;
-        let names_tables = matches!(header.event_type, EventType::TABLE_MAP | EventType::TRANSACTION_PAYLOAD);
+        let names_tables =
+            matches!(header.event_type, EventType::TABLE_MAP | EventType::TRANSACTION_PAYLOAD);
         let may_defer = header.event_type == EventType::MARIADB_GTID;
-        if matters(header.event_type) || may_defer || (names_tables && self.first_events.is_some()) {
+        if matters(header.event_type) || may_defer || (names_tables && self.first_events.is_some())
+        {
             let event = self.decoder.decode(raw)?;
             match &event.body {
                 Body::Rotate(rotate) => {
                     self.at = BinlogPosition::new(rotate.file_name()?, rotate.position);
                     return Ok(());
                 }
-                // The server has nothing more to send. Beyond 4 GiB, the 32-bit offsets in headers may never show that
-                // `until` was reached.
-                Body::Heartbeat(_) if self.until.offset > u64::from(u32::MAX) => self.at = self.until.clone(),
+                // The server has nothing more to send. Beyond 4 GiB, the 32-bit offsets in headers
+                // may never show that `until` was reached.
+                Body::Heartbeat(_) if self.until.offset > u64::from(u32::MAX) => {
+                    self.at = self.until.clone()
+                }
                 Body::MariaDbGtid(event) => self.is_deferred = event.defers_statement(),
-                Body::Query(query) if !query.is_begin() && !query.is_commit() && !self.is_deferred => {
+                Body::Query(query)
+                    if !query.is_begin() && !query.is_commit() && !self.is_deferred =>
+                {
                     self.advance(&header);
                     let text = Text::of(query, &header, &self.config);
                     match &mut self.first_events {
                         Some(events) => note_statement(events, &text, &self.config),
-                        None => self.found.extend(later_statement(&text, self.at.clone(), &self.config)),
+                        None => {
+                            self.found.extend(later_statement(&text, self.at.clone(), &self.config))
+                        }
                     }
                 }
                 Body::TableMap(map) => self.note_rows(map),
@@ -125,7 +143,8 @@ impl LookAhead {
                     let mut events = payload.events(self.decoder.limits())?;
                     while let Some(raw) = events.next_raw()? {
                         if Header::read(raw)?.event_type == EventType::TABLE_MAP
-                            && let Body::TableMap(map) = &self.decoder.decode_inner(raw, &header)?.body
+                            && let Body::TableMap(map) =
+                                &self.decoder.decode_inner(raw, &header)?.body
                         {
                             self.note_rows(map);
                         }
@@ -144,12 +163,15 @@ impl LookAhead {
         }
     }
 
-    /// Headers have the low 32 bits of offsets. A stream that is opened by GTID may leave out more than 4 GiB at once, but
-    /// its first transaction is not before `from`.
+    /// Headers have the low 32 bits of offsets. A stream that is opened by GTID may leave out more
+    /// than 4 GiB at once, but its first transaction is not before `from`.
     fn advance(&mut self, header: &Header) {
         let is_gtid = matches!(
             header.event_type,
-            EventType::GTID | EventType::ANONYMOUS_GTID | EventType::GTID_TAGGED | EventType::MARIADB_GTID
+            EventType::GTID
+                | EventType::ANONYMOUS_GTID
+                | EventType::GTID_TAGGED
+                | EventType::MARIADB_GTID
         );
         if is_gtid && self.at.file == self.from.file {
             self.at.offset = self.at.offset.max(self.from.offset);
@@ -177,7 +199,8 @@ impl LookAhead {
     }
 }
 
-/// Finds the ROLLBACK and ROLLBACK TO SAVEPOINT statements of one uncompressed transaction, from its first event on.
+/// Finds the ROLLBACK and ROLLBACK TO SAVEPOINT statements of one uncompressed transaction, from
+/// its first event on.
 #[derive(Debug)]
 pub struct RollbackSearch {
     config: Arc<Config>,
@@ -190,7 +213,13 @@ pub struct RollbackSearch {
 impl RollbackSearch {
     pub fn new(config: Arc<Config>) -> Self {
         let decoder = Decoder::new(config.flavor);
-        Self { config, decoder, savepoints: Savepoints::new(()), has_rows: false, found: Vec::new() }
+        Self {
+            config,
+            decoder,
+            savepoints: Savepoints::new(()),
+            has_rows: false,
+            found: Vec::new(),
+        }
     }
 
     /// Takes the next event, header included. Returns the rollbacks when the transaction ends.
@@ -199,9 +228,12 @@ impl RollbackSearch {
         let is_over = match header.event_type {
             EventType::XID | EventType::XA_PREPARE | EventType::TRANSACTION_PAYLOAD => true,
             event_type if matters(event_type) => match &self.decoder.decode(raw)?.body {
-                // After rows, this starts a new binlog file: the transaction was cut off, as by a crash of the source.
+                // After rows, this starts a new binlog file: the transaction was cut off, as by a
+                // crash of the source.
                 Body::FormatDescription(_) => self.has_rows,
-                Body::Query(query) => query.is_commit() || self.statement(&Text::of(query, &header, &self.config)),
+                Body::Query(query) => {
+                    query.is_commit() || self.statement(&Text::of(query, &header, &self.config))
+                }
                 _ => false,
             },
             event_type => {
@@ -216,15 +248,21 @@ impl RollbackSearch {
     fn statement(&mut self, text: &Text) -> bool {
         let kind = text.statement(&self.config).ok().map(|statement| statement.kind);
         match kind {
-            Some(StatementKind::Savepoint) => self.found.extend(self.savepoints.read(&text.sql, ())),
+            Some(StatementKind::Savepoint) => {
+                self.found.extend(self.savepoints.read(&text.sql, ()))
+            }
             Some(StatementKind::Rollback) => self.found.push(self.savepoints.whole()),
             _ => {}
         }
-        matches!(kind, Some(StatementKind::Rollback | StatementKind::Commit | StatementKind::XaPrepare))
+        matches!(
+            kind,
+            Some(StatementKind::Rollback | StatementKind::Commit | StatementKind::XaPrepare)
+        )
     }
 }
 
-/// Whether a scan for statements must decode this event type. Compressed transactions never contain DDL.
+/// Whether a scan for statements must decode this event type. Compressed transactions never contain
+/// DDL.
 fn matters(event_type: EventType) -> bool {
     matches!(
         event_type,
@@ -253,7 +291,8 @@ mod tests {
             let end = BinlogPosition::new(FILE, binlog.end);
             // By position, and by GTID.
             for opened_at in [from.clone(), BinlogPosition::new(FILE, 4)] {
-                let mut ahead = LookAhead::new(Arc::new(config(Shape::MariaDb)), from.clone(), end.clone());
+                let mut ahead =
+                    LookAhead::new(Arc::new(config(Shape::MariaDb)), from.clone(), end.clone());
                 for raw in binlog.stream(&opened_at) {
                     ahead.read(&raw).unwrap();
                 }

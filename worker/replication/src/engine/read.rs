@@ -1,8 +1,8 @@
-//! The messages from the engine's reader, which decodes and numbers transactions, to its committer, which schedules
-//! them for the target.
+//! The messages from the engine's reader, which decodes and numbers transactions, to its committer,
+//! which schedules them for the target.
 //!
-//! `uses` lists the resources that a transaction needs, with shared or exclusive access. The committer orders
-//! transactions by them, much as metadata locks do.
+//! `uses` lists the resources that a transaction needs, with shared or exclusive access. The
+//! committer orders transactions by them, much as metadata locks do.
 
 use dm_ddl::{StatementKind, ZoneUse};
 use dm_fence::{DdlEffect, SequenceNumber};
@@ -54,7 +54,8 @@ pub(super) enum Work {
         transaction: Transaction,
         uses: Vec<(Resource, Access)>,
     },
-    /// Some changes cannot be computed before a DDL is finished, but it is already known which tables they conflict on.
+    /// Some changes cannot be computed before a DDL is finished, but it is already known which
+    /// tables they conflict on.
     Postponed {
         n_bytes: usize,
         keys: Vec<u64>,

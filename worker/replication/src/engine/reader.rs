@@ -1,12 +1,15 @@
-//! The reading half of the engine: it turns events of the source's binlog into numbered transactions.
+//! The reading half of the engine: it turns events of the source's binlog into numbered
+//! transactions.
 //!
-//! It keeps the position in the source's binlog, the numbering, the rules and the tables' definitions. It does not know
-//! when and by which applier a transaction is committed; it only learns when a DDL has changed the target. Its results
-//! are [`Read`](super::read::Read)s, in the order of the source's binlog. An event that has to wait is decoded again later; until then it
+//! It keeps the position in the source's binlog, the numbering, the rules and the tables'
+//! definitions. It does not know when and by which applier a transaction is committed; it only
+//! learns when a DDL has changed the target. Its results are [`Read`](super::read::Read)s, in the
+//! order of the source's binlog. An event that has to wait is decoded again later; until then it
 //! has no effect.
 //!
-//! [`Reader`] owns the [`state`](super::state) and dispatches events. The rules are in [`RowsHandler`], [`XaHandler`] and
-//! [`DdlPipeline`], which borrow parts of that state for one event.
+//! [`Reader`] owns the [`state`](super::state) and dispatches events. The rules are in
+//! [`RowsHandler`], [`XaHandler`] and [`DdlPipeline`], which borrow parts of that state for one
+//! event.
 
 mod backlog;
 mod events;
@@ -69,11 +72,14 @@ pub(super) struct Reader {
     /// Events that were received and not handled yet.
     backlog: Backlog,
     table_maps: TableMaps,
-    /// The binlog position (`stream`), the open transaction's rows (`intake`), and what is committed (`numbering`).
+    /// The binlog position (`stream`), the open transaction's rows (`intake`), and what is
+    /// committed (`numbering`).
     pub(super) cursor: Cursor,
-    /// The tables that the main binlog reader does not apply, because they are suspended, catching up or being copied.
+    /// The tables that the main binlog reader does not apply, because they are suspended, catching
+    /// up or being copied.
     pub(super) detached: DetachedTables,
-    /// Routes and target table definitions (`catalog`), and source table definitions (`table_defs`).
+    /// Routes and target table definitions (`catalog`), and source table definitions
+    /// (`table_defs`).
     pub(super) schemas: Schemas,
     /// Numbers finished transactions and queues them for the target.
     pub(super) sequencer: Sequencer,
@@ -123,8 +129,8 @@ impl Reader {
         }
     }
 
-    /// The source sends its log again from some position, or for the first time. Everything up to `low_watermark` is
-    /// committed.
+    /// The source sends its log again from some position, or for the first time. Everything up to
+    /// `low_watermark` is committed.
     pub(super) fn stream_started(
         &mut self,
         location: &Location,
@@ -139,12 +145,19 @@ impl Reader {
                 let error = Error::OtherServer { expected: known.to_owned(), found: server_uuid };
                 return Err(RunError::nowhere(error::Report::of(&error, error::Retry::Never)));
             }
-            // `replay` is the binlog range that the original DM may have applied before this task took over. If it
-            // cannot be located on this server, restart: the new run determines whether the range was already passed.
+            // `replay` is the binlog range that the original DM may have applied before this task
+            // took over. If it cannot be located on this server, restart: the new run determines
+            // whether the range was already passed.
             if self.config.replay.as_ref().is_some_and(|replay| !replay.fits(&server_uuid)) {
-                return Err(RunError::nowhere(error::Report::of(&Error::ReplayElsewhere, error::Retry::Backoff)));
+                return Err(RunError::nowhere(error::Report::of(
+                    &Error::ReplayElsewhere,
+                    error::Retry::Backoff,
+                )));
             }
-            self.cursor.numbering.change_server(location, low_watermark).map_err(|error| self.cursor.error(&error))?;
+            self.cursor
+                .numbering
+                .change_server(location, low_watermark)
+                .map_err(|error| self.cursor.error(&error))?;
         }
         self.backlog = Backlog::new(self.config.flavor);
         self.blocked_on = None;
@@ -164,7 +177,8 @@ impl Reader {
     /// Reads the next event if possible.
     ///
     /// # Errors
-    /// The event cannot be replicated. What was read before it is among the [`Read`](super::read::Read)s.
+    /// The event cannot be replicated. What was read before it is among the
+    /// [`Read`](super::read::Read)s.
     pub(super) fn read_event(&mut self) -> Result<Turn, RunError> {
         if self.blocked_on.as_ref().is_some_and(|blocked| !self.is_over(blocked)) {
             return Ok(Turn::Idle);
@@ -174,7 +188,8 @@ impl Reader {
         let Some(raw) = next else { return Ok(Turn::Idle) };
         let outcome = self.event(raw);
         self.schemas.move_questions_to(&mut self.questions);
-        // Save newly derived table definitions for the next run, but only for tables that this reader applies.
+        // Save newly derived table definitions for the next run, but only for tables that this
+        // reader applies.
         let mut learned = self.schemas.table_defs.take_unsaved();
         learned.retain(|entry| self.detached.has_table(&entry.table));
         if !learned.is_empty() {
@@ -188,8 +203,9 @@ impl Reader {
         self.questions.pop_front()
     }
 
-    /// Receives a table's current source definition and the DDL logged after the waiting event. The definition at the
-    /// event is derived from both. The DDL also reveals foreign keys that have been dropped since.
+    /// Receives a table's current source definition and the DDL logged after the waiting event. The
+    /// definition at the event is derived from both. The DDL also reveals foreign keys that have
+    /// been dropped since.
     pub(super) fn source_table(
         &mut self,
         table: TableName,
@@ -202,8 +218,13 @@ impl Reader {
         self.schemas.table_defs.answer(table, table_def, &later);
     }
 
-    /// Receives a target table's definition (`None`: no such table), and retries the rows that waited for one.
-    pub(super) fn target_table(&mut self, table: TableName, table_def: Option<dm_ddl::table::Table>) {
+    /// Receives a target table's definition (`None`: no such table), and retries the rows that
+    /// waited for one.
+    pub(super) fn target_table(
+        &mut self,
+        table: TableName,
+        table_def: Option<dm_ddl::table::Table>,
+    ) {
         self.sequencer.pending.wake(&table);
         self.schemas.catalog.answer(table, table_def);
     }
@@ -223,13 +244,15 @@ impl Reader {
         outcome
     }
 
-    /// Resumes applying these tables, with these definitions, after a second binlog reader has caught them up.
+    /// Resumes applying these tables, with these definitions, after a second binlog reader has
+    /// caught them up.
     pub(super) fn take_back(&mut self, tables: Vec<StoredTableDef>) {
         tables.iter().for_each(|entry| self.unfinished.finish(&entry.table));
         self.detached.take_back(&self.cursor, &mut self.schemas, tables);
     }
 
-    /// The current definitions of the tables that this reader is catching up, for the main reader's `take_back`.
+    /// The current definitions of the tables that this reader is catching up, for the main reader's
+    /// `take_back`.
     pub(super) fn own_table_defs(&mut self) -> Vec<StoredTableDef> {
         self.detached.own_table_defs(&self.cursor, &mut self.schemas)
     }
@@ -297,7 +320,8 @@ impl Reader {
             Blocked::TargetTableDef(table) => !self.schemas.catalog.is_asked(table),
             Blocked::OtherSources(object) => !self.schemas.sharing.is_asked(object),
             Blocked::Ddl(table) => {
-                let is_changing = self.sequencer.pending.changes_any(&self.schemas.catalog.uses(table));
+                let is_changing =
+                    self.sequencer.pending.changes_any(&self.schemas.catalog.uses(table));
                 !is_changing && !self.sequencer.pending.has_rows_for(table)
             }
             Blocked::Consequences(_) => !self.tracer.is_waiting(),

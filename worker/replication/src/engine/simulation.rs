@@ -1,10 +1,10 @@
-//! Random tables, histories, appliers and crashes: after every commit, the target must equal a serial execution of what
-//! is committed.
+//! Random tables, histories, appliers and crashes: after every commit, the target must equal a
+//! serial execution of what is committed.
 //!
-//! The target executes the statements that would be sent, enforces its keys like a server, and stores progress rows
-//! together with the rows. Commits of different appliers come in any order, answers are lost when the process dies, the
-//! stream breaks, and a new engine starts from what is stored. When a seed fails, it is reduced to the smallest history
-//! and sizes that still fail.
+//! The target executes the statements that would be sent, enforces its keys like a server, and
+//! stores progress rows together with the rows. Commits of different appliers come in any order,
+//! answers are lost when the process dies, the stream breaks, and a new engine starts from what is
+//! stored. When a seed fails, it is reduced to the smallest history and sizes that still fail.
 
 mod copied;
 mod ddl_order;
@@ -62,7 +62,9 @@ fn run(plan: &Plan, schedule: u64, broken: Option<Broken>) -> Result<(), String>
     });
     caught.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
-        Err(text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default())
+        Err(text
+            .or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+            .unwrap_or_default())
     })
 }
 
@@ -141,7 +143,10 @@ impl<'a> World<'a> {
             let name = &source.name.table;
             source_now.put(source.name.clone(), table_def(&source.table.create(name, usize::MAX)));
             for column in added {
-                apply_ddl(&mut source_now, &format!("ALTER TABLE s.{name} ADD COLUMN {column} INT"));
+                apply_ddl(
+                    &mut source_now,
+                    &format!("ALTER TABLE s.{name} ADD COLUMN {column} INT"),
+                );
             }
         }
         let target = Target::new(plan);
@@ -184,8 +189,9 @@ impl<'a> World<'a> {
             fresh.unfinished = copied.unfinished(self.plan, &self.target);
             fresh.role.stop_at = copied.view(&self.history);
         }
-        let mut resume =
-            resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()).unwrap_or(fresh.resume);
+        let mut resume = resume(&rows, StreamId::MAIN)
+            .filter(|resume| !resume.location.is_empty())
+            .unwrap_or(fresh.resume);
         if self.is(Broken::CommittedAboveForgotten) {
             resume.committed_above = dm_fence::CommittedAbove::new();
             self.target.forget_committed_above();
@@ -201,7 +207,8 @@ impl<'a> World<'a> {
             while let Some(command) = engine.poll() {
                 match command {
                     Command::Drained => {
-                        let writes = |work: &Todo| matches!(work, Todo::Run { .. } | Todo::Ddl { .. });
+                        let writes =
+                            |work: &Todo| matches!(work, Todo::Run { .. } | Todo::Ddl { .. });
                         if todo.iter().any(writes) {
                             return Err("drained with work on its way".to_owned());
                         }
@@ -209,10 +216,14 @@ impl<'a> World<'a> {
                     }
                     Command::Report(reached) => self.report(&engine, reached.low_watermark)?,
                     mut command => {
-                        if let (Command::Run { batch, .. }, false) = (&mut command, self.is(Broken::KeysUndecided)) {
-                            let answers =
-                                dm_row::undecided::queries(batch.changes()).flat_map(|sql| copied::answer(&sql));
-                            batch.decide(answers.collect()).ok_or("the answers do not fit the batch")?;
+                        if let (Command::Run { batch, .. }, false) =
+                            (&mut command, self.is(Broken::KeysUndecided))
+                        {
+                            let answers = dm_row::undecided::queries(batch.changes())
+                                .flat_map(|sql| copied::answer(&sql));
+                            batch
+                                .decide(answers.collect())
+                                .ok_or("the answers do not fit the batch")?;
                         }
                         let work = note(command);
                         if self.is(Broken::ReadyWhenSent)
@@ -226,13 +237,19 @@ impl<'a> World<'a> {
                 }
             }
             if let Some((copied, (view, pause))) = self.copied.as_mut().zip(engine.take_stopped()) {
-                let stored =
-                    dm_fence::resume(&self.target.rows(), StreamId::MAIN).ok_or("no progress row at a view")?;
-                if !view.is_at(&pause.point.source_uuid, &stored.location) || stored.low_watermark != pause.point.number
+                let stored = dm_fence::resume(&self.target.rows(), StreamId::MAIN)
+                    .ok_or("no progress row at a view")?;
+                if !view.is_at(&pause.point.source_uuid, &stored.location)
+                    || stored.low_watermark != pause.point.number
                 {
-                    return Err(format!("the view is at {}, the progress rows at {}", view.location, stored.location));
+                    return Err(format!(
+                        "the view is at {}, the progress rows at {}",
+                        view.location, stored.location
+                    ));
                 }
-                return copied.round(self.plan, &self.history, &mut self.target).map(|()| End::AtView);
+                return copied
+                    .round(self.plan, &self.history, &mut self.target)
+                    .map(|()| End::AtView);
             }
             self.now.0 += self.rng.i64(0..50);
             let input = if may_crash && self.rng.usize(..120) == 0 {
@@ -251,7 +268,9 @@ impl<'a> World<'a> {
                 match events.next() {
                     // As the driver does with events that have arrived together.
                     Some(raw) if self.now.0 % 4 == 0 => {
-                        std::iter::once(raw).chain(events.by_ref().take(5)).for_each(|raw| engine.read_event(raw));
+                        std::iter::once(raw)
+                            .chain(events.by_ref().take(5))
+                            .for_each(|raw| engine.read_event(raw));
                         Some(Input::EventsRead)
                     }
                     Some(raw) => Some(Input::RawEvent(raw)),
@@ -271,7 +290,8 @@ impl<'a> World<'a> {
         Err(format!("no end: {:?}", engine.status()))
     }
 
-    /// The process dies: some of what is in flight arrives, and some DDLs run without being completed.
+    /// The process dies: some of what is in flight arrives, and some DDLs run without being
+    /// completed.
     fn crash(&mut self, todo: Vec<Todo>) -> Result<(), String> {
         for work in todo {
             match (self.rng.usize(..3), &work) {
@@ -287,14 +307,23 @@ impl<'a> World<'a> {
 
     /// S6: what is reported is in a progress row. S7: it never decreases.
     fn report(&mut self, engine: &Engine, low_watermark: SequenceNumber) -> Result<(), String> {
-        let low_watermark =
-            if self.is(Broken::ReportsMemory) { engine.status().read_transaction } else { low_watermark };
-        let stored = self.target.rows().iter().map(|row| row.low_watermark).max().unwrap_or_default();
+        let low_watermark = if self.is(Broken::ReportsMemory) {
+            engine.status().read_transaction
+        } else {
+            low_watermark
+        };
+        let stored =
+            self.target.rows().iter().map(|row| row.low_watermark).max().unwrap_or_default();
         if low_watermark > stored {
-            return Err(format!("S6: transaction {low_watermark} is reported, the progress rows say {stored}"));
+            return Err(format!(
+                "S6: transaction {low_watermark} is reported, the progress rows say {stored}"
+            ));
         }
         if low_watermark < self.reported {
-            return Err(format!("S7: transaction {low_watermark} is reported after {}", self.reported));
+            return Err(format!(
+                "S7: transaction {low_watermark} is reported after {}",
+                self.reported
+            ));
         }
         self.reported = low_watermark;
         Ok(())
@@ -342,16 +371,22 @@ impl<'a> World<'a> {
                     self.target.commit(&self.config, *applier, done, table_defs)?;
                 }
                 self.target.check(&self.history)?;
-                Input::DdlDone { transaction: *transaction, piece: *piece, outcome: DdlOutcome::Committed }
+                Input::DdlDone {
+                    transaction: *transaction,
+                    piece: *piece,
+                    outcome: DdlOutcome::Committed,
+                }
             }
             Todo::Source(table, from) => Input::SourceTable {
                 table: table.clone(),
                 table_def: self.source_now.table(table).cloned(),
                 later: self.look_ahead(from),
             },
-            Todo::Rollbacks(start, server_uuid) => {
-                Input::Rollbacks { start: start.clone(), server_uuid: server_uuid.clone(), found: Vec::new() }
-            }
+            Todo::Rollbacks(start, server_uuid) => Input::Rollbacks {
+                start: start.clone(),
+                server_uuid: server_uuid.clone(),
+                found: Vec::new(),
+            },
             Todo::Target(table) => {
                 let table_def: Option<Table> = self.target.tracker.table(table).cloned();
                 Input::TargetTable { table: table.clone(), table_def }
@@ -372,9 +407,13 @@ impl<'a> World<'a> {
     fn check_end(&self) -> Result<(), String> {
         let all: BTreeSet<SequenceNumber> = self.history.transactions.keys().copied().collect();
         self.target.check_against(&self.history, &all)?;
-        let end = resume(&self.target.rows(), StreamId::MAIN).ok_or("a drained subtask has a progress row")?;
+        let end = resume(&self.target.rows(), StreamId::MAIN)
+            .ok_or("a drained subtask has a progress row")?;
         if end.location.position.offset != self.history.binlog.end {
-            return Err(format!("the stream ends at {}, written down is {}", self.history.binlog.end, end.location));
+            return Err(format!(
+                "the stream ends at {}, written down is {}",
+                self.history.binlog.end, end.location
+            ));
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! A read-only view of an engine for `query-status`, metrics and the coordinator: positions, counters, replication lag,
-//! and what the binlog reader is waiting for.
+//! A read-only view of an engine for `query-status`, metrics and the coordinator: positions,
+//! counters, replication lag, and what the binlog reader is waiting for.
 //!
-//! Names such as `ReadSource` are the lookups that the engine, which does no I/O, requests from its caller.
+//! Names such as `ReadSource` are the lookups that the engine, which does no I/O, requests from its
+//! caller.
 
 use dm_fence::SequenceNumber;
 use dm_insight::profile::{Probe, ReaderState};
@@ -29,7 +30,8 @@ pub struct Status {
     pub safe_mode: bool,
     /// The source had foreign keys when the stream began, or a DDL has added one since.
     pub has_foreign_keys: bool,
-    /// XIDs of the first [`Status::MAX_PREPARED`] XA transactions that are prepared, but not committed or rolled back.
+    /// XIDs of the first [`Status::MAX_PREPARED`] XA transactions that are prepared, but not
+    /// committed or rolled back.
     pub prepared: Vec<String>,
     /// Why no event is being read, if so.
     pub blocked_on: Option<Blocked>,
@@ -68,7 +70,8 @@ pub struct Counters {
     pub n_target_transactions: u64,
     pub n_ddls_executed: u64,
     pub n_ddls_skipped: u64,
-    /// Transactions that were read again and skipped, because an earlier run had committed them out of order.
+    /// Transactions that were read again and skipped, because an earlier run had committed them out
+    /// of order.
     pub n_transactions_resumed: u64,
 }
 
@@ -98,8 +101,8 @@ impl Engine {
         self.reader.counters().plus(self.committer.counters())
     }
 
-    /// The state of the queues, for `explain`. The driver adds what only it knows: the times, and whether binlog events
-    /// are waiting.
+    /// The state of the queues, for `explain`. The driver adds what only it knows: the times, and
+    /// whether binlog events are waiting.
     pub fn probe(&self) -> Probe {
         let appliers = self.committer.appliers();
         let (oldest, n_ready, n_dependent) = self.committer.queues();
@@ -115,7 +118,8 @@ impl Engine {
             n_dependent,
             n_appliers_busy: appliers.n_busy(),
             n_appliers: self.committer.n_appliers_allowed().max(appliers.n_busy()),
-            has_spare_appliers: self.committer.n_appliers_allowed() < self.reader.config.limits.n_appliers.into(),
+            has_spare_appliers: self.committer.n_appliers_allowed()
+                < self.reader.config.limits.n_appliers.into(),
             is_ddl_running: appliers.n_with_ddls() > 0,
             ..Probe::default()
         }
@@ -160,12 +164,12 @@ impl Engine {
     }
 }
 
-/// The basis for computing lag: `now - clock offset - base`. The base is the time of the oldest uncommitted
-/// transaction, or, if there is none, of the last one that was read.
+/// The basis for computing lag: `now - clock offset - base`. The base is the time of the oldest
+/// uncommitted transaction, or, if there is none, of the last one that was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Lag {
-    /// Source time of the oldest transaction that is read and not committed. It stays the same while replication is
-    /// blocked, so the lag grows.
+    /// Source time of the oldest transaction that is read and not committed. It stays the same
+    /// while replication is blocked, so the lag grows.
     pub oldest_uncommitted: Option<UnixMillis>,
     /// Source time of the last transaction before which everything is committed.
     pub last_committed: Option<UnixMillis>,
@@ -178,7 +182,8 @@ pub struct Lag {
 pub enum Blocked {
     /// The table's definition from the source (`ReadSource`).
     SourceTableDef(TableName),
-    /// What a statement-format event changes indirectly through this table, view or routine (`ReadConsequences`).
+    /// What a statement-format event changes indirectly through this table, view or routine
+    /// (`ReadConsequences`).
     Consequences(TableName),
     /// The table's definition from the target (`ReadTarget`).
     TargetTableDef(TableName),
@@ -186,23 +191,27 @@ pub enum Blocked {
     OtherSources(TargetObject),
     /// A DDL in flight changes the target table of the next row event.
     Ddl(TableName),
-    /// The row events of an XA transaction, which the main binlog reader saves for lagging tables (`ReadArchived`).
+    /// The row events of an XA transaction, which the main binlog reader saves for lagging tables
+    /// (`ReadArchived`).
     Archived,
-    /// A scan of a large transaction for ROLLBACK statements, before it is committed in parts (`ReadRollbacks`).
+    /// A scan of a large transaction for ROLLBACK statements, before it is committed in parts
+    /// (`ReadRollbacks`).
     Rollbacks,
     /// A search of older binlog for the XA PREPARE of an XA COMMIT (`FindPrepare`).
     Prepare,
     /// The next DDL is about this table or its schema, and the main stream has to pass it first.
     SchemaDdl(TableName),
-    /// The reader is paused by `ReadUntil`, to meet another binlog reader of the subtask or to stay behind it; or
-    /// by `StopAt`.
+    /// The reader is paused by `ReadUntil`, to meet another binlog reader of the subtask or to stay
+    /// behind it; or by `StopAt`.
     OtherStream,
-    /// The next DDL names this target table, whose deferred indexes must be built first. Only a new run continues.
+    /// The next DDL names this target table, whose deferred indexes must be built first. Only a new
+    /// run continues.
     Indexes(TableName),
     /// Too many bytes are in flight.
     Memory,
-    /// So many transactions wait that a progress row could not contain the set of those that are committed; or the log
-    /// now comes from another server, and everything before is committed first.
+    /// So many transactions wait that a progress row could not contain the set of those that are
+    /// committed; or the log now comes from another server, and everything before is committed
+    /// first.
     TooFarAhead,
     /// `Drain` was asked for, or an error ends the run.
     Ending,

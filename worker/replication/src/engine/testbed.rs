@@ -1,4 +1,5 @@
-//! For tests: a binlog that is built event by event, target tables, and a configuration without rules.
+//! For tests: a binlog that is built event by event, target tables, and a configuration without
+//! rules.
 
 use dm_binlog::EventType;
 use dm_ddl::{
@@ -94,7 +95,8 @@ impl Binlog {
         self.query(schema, sql);
     }
 
-    /// MariaDB's ALTER in phases: `phase` says whether it begins here (2), is done (4) or is given up (8).
+    /// MariaDB's ALTER in phases: `phase` says whether it begins here (2), is done (4) or is given
+    /// up (8).
     pub(super) fn alter(&mut self, phase: u8, schema: &str, sql: &str) {
         self.n_transactions += 1;
         self.seconds += 1;
@@ -174,10 +176,23 @@ impl Binlog {
 
     pub(super) fn update(&mut self, id: u8, rows: &[RowPair]) {
         let images: Vec<&Vec<Cell>> = rows.iter().flat_map(|(old, new)| [old, new]).collect();
-        self.rows(EventType::UPDATE_ROWS, id, 2, &images, rows.first().map_or(0, |(old, _)| old.len()));
+        self.rows(
+            EventType::UPDATE_ROWS,
+            id,
+            2,
+            &images,
+            rows.first().map_or(0, |(old, _)| old.len()),
+        );
     }
 
-    fn rows(&mut self, event_type: EventType, id: u8, n_images: usize, images: &[&Vec<Cell>], n_columns: usize) {
+    fn rows(
+        &mut self,
+        event_type: EventType,
+        id: u8,
+        n_images: usize,
+        images: &[&Vec<Cell>],
+        n_columns: usize,
+    ) {
         let mut body = vec![id, 0, 0, 0, 0, 0, 1, 0, 2, 0, n_columns as u8];
         let n_bitmap = n_columns.div_ceil(8);
         for _ in 0..n_images {
@@ -198,7 +213,8 @@ impl Binlog {
         self.event(event_type, &body);
     }
 
-    /// The same without statements that are not replicated: the result of filtering before counting.
+    /// The same without statements that are not replicated: the result of filtering before
+    /// counting.
     pub(super) fn without_others(&self, position: &BinlogPosition) -> Vec<Vec<u8>> {
         let is_other = |raw: &[u8]| raw.windows(10).any(|bytes| bytes == b"FLUSH LOGS");
         let mut events = self.stream(position);
@@ -225,7 +241,8 @@ impl Binlog {
         body.extend(kinds.iter().map(|kind| if is_text(kind) { 15 } else { 3 }));
         body.extend(vec![3; n_extra]);
         // VARCHAR(8) of four bytes a character.
-        let metadata: Vec<u8> = kinds.iter().filter(|kind| is_text(kind)).flat_map(|_| 32_u16.to_le_bytes()).collect();
+        let metadata: Vec<u8> =
+            kinds.iter().filter(|kind| is_text(kind)).flat_map(|_| 32_u16.to_le_bytes()).collect();
         body.push(metadata.len() as u8);
         body.extend(metadata);
         body.extend(vec![0xff; n_columns.div_ceil(8)]);
@@ -289,7 +306,12 @@ impl Binlog {
         let mut rotate = position.offset.to_le_bytes().to_vec();
         rotate.extend(FILE.as_bytes());
         let mut events = vec![raw(0, EventType::ROTATE, &rotate, 0, 0x20)];
-        events.extend(self.events.iter().filter(|event| event.start >= position.offset).map(|event| event.raw.clone()));
+        events.extend(
+            self.events
+                .iter()
+                .filter(|event| event.start >= position.offset)
+                .map(|event| event.raw.clone()),
+        );
         events
     }
 }
@@ -312,7 +334,11 @@ pub(crate) fn table_def(create: &str) -> Table {
 /// For a MySQL that has every feature.
 fn translator(shape: Shape) -> dm_translate::Translator {
     use dm_translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
-    let source = Capabilities::new(if shape.flavor() == Flavor::MariaDb { Product::MariaDb } else { Product::MySql });
+    let source = Capabilities::new(if shape.flavor() == Flavor::MariaDb {
+        Product::MariaDb
+    } else {
+        Product::MySql
+    });
     let features = Feature::PROBES.map(|(feature, _)| feature).into();
     let target = Capabilities { features, ..Capabilities::new(Product::MySql) };
     Translator {

@@ -96,19 +96,27 @@ impl Script {
             Command::OpenApplier { applier } => Input::ApplierOpened { applier },
             Command::Run { applier, batch } => Input::Ack { applier, batch: batch.id },
             Command::IdleProgress { applier, batch, .. } => Input::Ack { applier, batch },
-            Command::Ddl(ddl) => {
-                Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
-            }
-            Command::SkipDdl(ddl) => {
-                Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
-            }
+            Command::Ddl(ddl) => Input::DdlDone {
+                transaction: ddl.transaction,
+                piece: ddl.piece,
+                outcome: DdlOutcome::Committed,
+            },
+            Command::SkipDdl(ddl) => Input::DdlDone {
+                transaction: ddl.transaction,
+                piece: ddl.piece,
+                outcome: DdlOutcome::Committed,
+            },
             Command::ReadSource { table, .. } => {
                 Input::SourceTable { table, table_def: self.table_def.clone(), later: Vec::new() }
             }
-            Command::ReadTarget { table } => Input::TargetTable { table, table_def: self.table_def.clone() },
+            Command::ReadTarget { table } => {
+                Input::TargetTable { table, table_def: self.table_def.clone() }
+            }
             Command::ReadArchived { number, .. } => Input::Archived { number, events: None },
             Command::FindPrepare(commit) => xa::search(&self.engine, &self.files, commit),
-            Command::ReadSharing { object } => Input::Sharing { object, is_shared: self.others_have_all },
+            Command::ReadSharing { object } => {
+                Input::Sharing { object, is_shared: self.others_have_all }
+            }
             Command::ReadRollbacks { start, server_uuid } => {
                 Input::Rollbacks { start, server_uuid, found: self.rollbacks.clone() }
             }
@@ -127,13 +135,20 @@ impl Script {
         let line = match command {
             Command::OpenApplier { applier } => format!("open applier {applier}"),
             Command::Run { applier, batch } => {
-                self.sql.extend(batch.statements().iter().map(|it| String::from_utf8_lossy(&it.sql).into_owned()));
-                let transactions: Vec<String> = batch.progress.transactions.iter().map(ToString::to_string).collect();
+                self.sql.extend(
+                    batch
+                        .statements()
+                        .iter()
+                        .map(|it| String::from_utf8_lossy(&it.sql).into_owned()),
+                );
+                let transactions: Vec<String> =
+                    batch.progress.transactions.iter().map(ToString::to_string).collect();
                 let stored = batch.xa.iter().map(|stored| match stored {
                     StoredEvents::Store { xid, .. } => format!("store {xid}"),
                     StoredEvents::Delete { xid } => format!("delete {xid}"),
                 });
-                let changes: Vec<String> = stored.chain(batch.changes().map(|change| short(change.edit()))).collect();
+                let changes: Vec<String> =
+                    stored.chain(batch.changes().map(|change| short(change.edit()))).collect();
                 format!(
                     "applier {applier} run transactions {} above {} at {}: {}",
                     transactions.join(" "),
@@ -149,8 +164,10 @@ impl Script {
                 table_defs.len()
             ),
             Command::Ddl(ddl) => {
-                let transactions: Vec<String> = ddl.done.transactions.iter().map(ToString::to_string).collect();
-                let changed: Vec<String> = ddl.table_defs.iter().map(|entry| entry.table.to_string()).collect();
+                let transactions: Vec<String> =
+                    ddl.done.transactions.iter().map(ToString::to_string).collect();
+                let changed: Vec<String> =
+                    ddl.table_defs.iter().map(|entry| entry.table.to_string()).collect();
                 format!(
                     "applier {} ddl {}.{} `{}` done [{}] definitions [{}]",
                     ddl.applier,
@@ -161,13 +178,17 @@ impl Script {
                     changed.join(" ")
                 )
             }
-            Command::SkipDdl(ddl) => format!("applier {} skip ddl {}", ddl.applier, ddl.transaction),
+            Command::SkipDdl(ddl) => {
+                format!("applier {} skip ddl {}", ddl.applier, ddl.transaction)
+            }
             Command::ReadSource { table, .. } => format!("read source {table}"),
             Command::ReadTarget { table } => format!("read target {table}"),
             Command::ReadArchived { number, .. } => format!("read the archive of {number}"),
             Command::FindPrepare(commit) => format!("find the PREPARE of {}", commit.xid),
             Command::ReadSharing { object } => format!("read sharing of {object:?}"),
-            Command::ReadConsequences { effect, .. } => format!("read the consequences of {effect:?}"),
+            Command::ReadConsequences { effect, .. } => {
+                format!("read the consequences of {effect:?}")
+            }
             Command::ReadRollbacks { .. } => return,
             Command::Compare(table) => format!("compare {table}"),
             Command::LeftOut { why } => format!("left out: {why}"),
@@ -248,7 +269,8 @@ fn statements_keep_the_sources_order_if_the_target_checks_foreign_keys() {
         let config = Config { mode, parent_keys: true, ..config(Shape::MariaDb) };
         let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
         script.run(&binlog).unwrap();
-        let rows: Vec<&str> = script.sql.iter().filter_map(|sql| sql.rsplit("VALUES ").next()).collect();
+        let rows: Vec<&str> =
+            script.sql.iter().filter_map(|sql| sql.rsplit("VALUES ").next()).collect();
         assert_eq!(rows, ["(1,NULL)", "(2,NULL)", "(3,NULL)"], "{mode:?}");
     }
 }
@@ -362,7 +384,9 @@ fn a_filtered_stream_is_written_down_every_few_seconds() {
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
-    script.input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }).unwrap();
+    script
+        .input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() })
+        .unwrap();
     script.log.clear();
     for raw in binlog.stream(&location.position) {
         script.input(Input::RawEvent(raw)).unwrap();
@@ -394,7 +418,9 @@ fn the_progress_of_other_subtasks_alone_is_not_written_down() {
         let config = config(Shape::MariaDb);
         let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
         let location = script.engine.stream_location().clone();
-        script.input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }).unwrap();
+        script
+            .input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() })
+            .unwrap();
         for raw in binlog.stream(&location.position) {
             script.input(Input::RawEvent(raw)).unwrap();
         }
@@ -443,8 +469,11 @@ fn without_gtids_another_server_is_refused() {
     let config = config(Shape::MySqlPlain);
     let mut script = Script::new(config.clone(), start(Shape::MySqlPlain, &config), CREATE);
     let location = script.engine.stream_location().clone();
-    script.input(Input::StreamStarted { location: location.clone(), server_uuid: "a".into() }).unwrap();
-    let stop = script.input(Input::StreamStarted { location, server_uuid: "b".into() }).unwrap_err();
+    script
+        .input(Input::StreamStarted { location: location.clone(), server_uuid: "a".into() })
+        .unwrap();
+    let stop =
+        script.input(Input::StreamStarted { location, server_uuid: "b".into() }).unwrap_err();
     assert_eq!(stop.report.code, 60026);
 }
 
@@ -519,7 +548,10 @@ fn a_new_domain_among_committed_numbers_is_not_taken_from_a_replica() {
     let outcome = |gtids| {
         on_replica(|_, start| {
             start.resume.committed_above.insert(dm_fence::SequenceNumber(2));
-            start.resume.committed_above_gtid.extend(dm_model::GtidSet::parse(dm_model::Flavor::MariaDb, gtids));
+            start
+                .resume
+                .committed_above_gtid
+                .extend(dm_model::GtidSet::parse(dm_model::Flavor::MariaDb, gtids));
         })
     };
     assert_eq!(["0-1-2", "7-1-1", "0-1-1;7-1-0"].map(outcome), [Ok(()), Err(60027), Err(60027)]);
@@ -544,7 +576,8 @@ fn a_applier_that_fails_ends_the_run_with_the_place_of_its_rows() {
     let config = config(Shape::MariaDb);
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
-    let mut inputs = vec![Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }];
+    let mut inputs =
+        vec![Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }];
     inputs.extend(binlog.stream(&location.position).into_iter().map(Input::RawEvent));
     let mut batch = None;
     for input in inputs {
@@ -562,9 +595,15 @@ fn a_applier_that_fails_ends_the_run_with_the_place_of_its_rows() {
     let (applier, batch) = batch.unwrap();
     let code = Code::new(10006, Class::Database, Scope::Downstream, Level::High, "");
     let report = Report::new(code, Retry::Never, "duplicate entry");
-    let stop =
-        script.engine.handle(UnixMillis(2), Input::ApplierFailed { applier, batch: Some(batch), report }).unwrap_err();
-    expect!["startLocation: [position: (mysql-bin.000001, 4), gtid-set: ], endLocation: [position: (mysql-bin.000001, 143), gtid-set: ]: duplicate entry (transactions 0-1-1)"].assert_eq(&stop.report.message);
+    let stop = script
+        .engine
+        .handle(UnixMillis(2), Input::ApplierFailed { applier, batch: Some(batch), report })
+        .unwrap_err();
+    expect![
+        "startLocation: [position: (mysql-bin.000001, 4), gtid-set: ], endLocation: \
+         [position: (mysql-bin.000001, 143), gtid-set: ]: duplicate entry (transactions 0-1-1)"
+    ]
+    .assert_eq(&stop.report.message);
 }
 
 #[test]
@@ -577,8 +616,13 @@ fn the_stream_is_held_back_by_bytes_in_flight() {
     config.limits.memory_bytes = 1;
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
-    script.input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }).unwrap();
-    script.engine.handle(UnixMillis(1), Input::TargetTable { table: t(), table_def: None }).unwrap();
+    script
+        .input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() })
+        .unwrap();
+    script
+        .engine
+        .handle(UnixMillis(1), Input::TargetTable { table: t(), table_def: None })
+        .unwrap();
     let mut n_read = 0;
     for raw in binlog.stream(&location.position) {
         if !script.engine.wants_events() {
@@ -620,7 +664,9 @@ fn a_clock_that_is_set_back_does_not_stop_writing_down() {
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.now.0 = 4_000_000;
     let location = script.engine.stream_location().clone();
-    script.input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }).unwrap();
+    script
+        .input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() })
+        .unwrap();
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("mysql", "FLUSH LOGS");
     script.now.0 -= 3_600_000;

@@ -1,7 +1,9 @@
-//! Finds the `binlog skip`, `binlog replace` and `binlog inject` commands that apply to a query event.
+//! Finds the `binlog skip`, `binlog replace` and `binlog inject` commands that apply to a query
+//! event.
 //!
-//! As in DM, such a stored command is called an *operator*. The leader stores them by binlog position and sends them to
-//! every run. The position must be the start of the event or of its transaction.
+//! As in DM, such a stored command is called an *operator*. The leader stores them by binlog
+//! position and sends them to every run. The position must be the start of the event or of its
+//! transaction.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,8 @@ use dm_model::BinlogPosition;
 /// One `binlog` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operator {
-    /// Start of the query event, as the error message's `startLocation` shows it, or start of its transaction.
+    /// Start of the query event, as the error message's `startLocation` shows it, or start of its
+    /// transaction.
     pub position: BinlogPosition,
     pub action: BinlogAction,
 }
@@ -25,8 +28,8 @@ pub enum BinlogAction {
     Inject(Vec<String>),
 }
 
-/// The rules by position. If there are two for one position, the later one is used; but an `inject` is kept in addition
-/// to one of the others.
+/// The rules by position. If there are two for one position, the later one is used; but an `inject`
+/// is kept in addition to one of the others.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Operators {
     instead: BTreeMap<BinlogPosition, Instead>,
@@ -66,7 +69,8 @@ impl Operators {
         all
     }
 
-    /// The rules for the event that starts at `event`, in the transaction that starts at `transaction`.
+    /// The rules for the event that starts at `event`, in the transaction that starts at
+    /// `transaction`.
     pub fn at(&self, event: &BinlogPosition, transaction: &BinlogPosition) -> OperatorMatch<'_> {
         let before = self.before.get(event).or_else(|| self.before.get(transaction));
         let instead = self.instead.get(event).or_else(|| self.instead.get(transaction));
@@ -84,7 +88,8 @@ mod tests {
 
     #[test]
     fn an_operator_matches_the_event_or_its_transaction_and_nothing_else() {
-        let operators = Operators::new(vec![Operator { position: at(100), action: BinlogAction::Skip }]);
+        let operators =
+            Operators::new(vec![Operator { position: at(100), action: BinlogAction::Skip }]);
         assert_eq!(operators.at(&at(100), &at(50)).instead, Some(&Instead::Nothing));
         assert_eq!(operators.at(&at(180), &at(100)).instead, Some(&Instead::Nothing));
         assert_eq!(operators.at(&at(101), &at(101)), OperatorMatch::default());

@@ -1,5 +1,6 @@
 //! The source's session variables that affect a DDL, as recorded in its query event. For example,
-//! `ALTER TABLE t ADD c DATETIME DEFAULT NOW()` fills existing rows according to `timestamp` and `time_zone`.
+//! `ALTER TABLE t ADD c DATETIME DEFAULT NOW()` fills existing rows according to `timestamp` and
+//! `time_zone`.
 
 use dm_ddl::Timestamps;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
 //! Converts the text of a query event from the client's charset to UTF-8.
 //!
-//! Strings, names and comments must end where they ended for the source. So the server's rules decide which bytes form
-//! a character, not those of the Encoding Standard. Text whose meaning is not certain is reported, never guessed.
+//! Strings, names and comments must end where they ended for the source. So the server's rules
+//! decide which bytes form a character, not those of the Encoding Standard. Text whose meaning is
+//! not certain is reported, never guessed.
 
 pub(crate) mod ambiguity;
 
@@ -14,22 +15,30 @@ use dm_row::literal::{
     charset::{self, Charset},
 };
 
-/// The statement's text, and the name of the client's charset if the text is not valid in it. Such a text has replacement
-/// characters, and must not be executed. `collation`: the number of the event's `character_set_client`.
-pub fn decode(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> (String, Option<&'static str>) {
+/// The statement's text, and the name of the client's charset if the text is not valid in it. Such
+/// a text has replacement characters, and must not be executed. `collation`: the number of the
+/// event's `character_set_client`.
+pub fn decode(
+    sql: &[u8],
+    collation: Option<u16>,
+    context: &ParseContext,
+) -> (String, Option<&'static str>) {
     let name = collation.and_then(charset::of_collation_number).unwrap_or("utf8mb4");
     // The dialect only matters for writing literals.
     let charset = if sql.is_ascii() { Charset::Utf8 } else { Charset::parse(name, Dialect::TiDb) };
-    let (text, is_certain) = if matches!(name, "big5" | "cp932" | "gb18030" | "gb2312" | "gbk" | "sjis") {
-        by_character(sql, name, charset, context.sql_mode)
-    } else {
-        match charset.decode(sql) {
-            None => (String::from_utf8_lossy(sql).into_owned(), false),
-            // One character per byte: a single-byte charset such as latin1.
-            Some(text) if !text.is_ascii() && text.chars().count() == sql.len() => with_ascii_spaces(&text, context),
-            Some(text) => (text.into_owned(), true),
-        }
-    };
+    let (text, is_certain) =
+        if matches!(name, "big5" | "cp932" | "gb18030" | "gb2312" | "gbk" | "sjis") {
+            by_character(sql, name, charset, context.sql_mode)
+        } else {
+            match charset.decode(sql) {
+                None => (String::from_utf8_lossy(sql).into_owned(), false),
+                // One character per byte: a single-byte charset such as latin1.
+                Some(text) if !text.is_ascii() && text.chars().count() == sql.len() => {
+                    with_ascii_spaces(&text, context)
+                }
+                Some(text) => (text.into_owned(), true),
+            }
+        };
     // swe7 has Swedish letters at these ASCII codes.
     let has_other_letters = name == "swe7" && sql.iter().any(|byte| br"@[\]^{|}~".contains(byte));
     (text, (!is_certain || has_other_letters).then_some(name))
@@ -38,7 +47,8 @@ pub fn decode(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> (St
 /// The beginning of a statement for a message, with `?` for each literal and without comments.
 pub(crate) fn without_values(sql: &str, context: &ParseContext) -> String {
     const MAX_TOKENS: usize = 100;
-    let tokens = lex(sql, &ParseContext { tidb_comments: false, ..*context }).unwrap_or_default().tokens;
+    let tokens =
+        lex(sql, &ParseContext { tidb_comments: false, ..*context }).unwrap_or_default().tokens;
     let mut out = String::new();
     let mut end = None;
     for Token { kind, span, .. } in tokens.iter().take(MAX_TOKENS) {
@@ -53,25 +63,29 @@ pub(crate) fn without_values(sql: &str, context: &ParseContext) -> String {
     out
 }
 
-/// For charsets in which the second byte of a character may be a backslash or a backtick, and for gb2312, which is
-/// decoded as gbk.
+/// For charsets in which the second byte of a character may be a backslash or a backtick, and for
+/// gb2312, which is decoded as gbk.
 fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode) -> (String, bool) {
     let mut text = String::with_capacity(sql.len());
     let mut is_valid = true;
     let mut is_escaped = false;
     // A backslash escapes one byte, even the first one of a character.
-    while let Some((bytes, rest)) = sql.split_at_checked(if is_escaped { 1 } else { character_len(name, sql) }) {
+    while let Some((bytes, rest)) =
+        sql.split_at_checked(if is_escaped { 1 } else { character_len(name, sql) })
+    {
         let decoded = if bytes.is_ascii() { Charset::Utf8 } else { charset }.decode(bytes);
         is_valid &= decoded.is_some();
         text.push_str(decoded.as_deref().unwrap_or("\u{fffd}"));
-        is_escaped = !is_escaped && bytes == b"\\" && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
+        is_escaped =
+            !is_escaped && bytes == b"\\" && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
         sql = rest;
     }
     (text, is_valid)
 }
 
-/// In single-byte charsets the no-break space separates tokens, whereas in UTF-8 it belongs to a name. Some of them also
-/// count other non-ASCII bytes as control characters, so it is not certain whether `--` before one begins a comment.
+/// In single-byte charsets the no-break space separates tokens, whereas in UTF-8 it belongs to a
+/// name. Some of them also count other non-ASCII bytes as control characters, so it is not certain
+/// whether `--` before one begins a comment.
 fn with_ascii_spaces(text: &str, context: &ParseContext) -> (String, bool) {
     const NO_BREAK_SPACE: char = '\u{a0}';
     // Two spaces keep the byte positions.
@@ -99,7 +113,10 @@ mod tests {
     #[test]
     fn messages_show_no_values() {
         let sql = "/* ann */ INSERT t1 VALUES (1.5e3, N'ann', \"ann\", 0x1f, x'1f') /*T! ann */";
-        assert_eq!(without_values(sql, &ParseContext::default()), "INSERT t1 VALUES (?, ?, ?, ?, ?)");
+        assert_eq!(
+            without_values(sql, &ParseContext::default()),
+            "INSERT t1 VALUES (?, ?, ?, ?, ?)"
+        );
     }
 
     #[test]
@@ -115,13 +132,18 @@ mod tests {
             (b"ENUM('a')", Some(4), "ENUM('a')"),
         ];
         for (bytes, collation, want) in texts {
-            assert_eq!(decode(bytes, collation, &ParseContext::default()), (want.into(), None), "{collation:?}");
+            assert_eq!(
+                decode(bytes, collation, &ParseContext::default()),
+                (want.into(), None),
+                "{collation:?}"
+            );
         }
     }
 
     #[test]
     fn text_that_is_not_valid_is_not_taken_for_text() {
-        for (collation, charset) in [(None, "utf8mb4"), (Some(33), "utf8mb3"), (Some(4), "cp850"), (Some(63), "binary")]
+        for (collation, charset) in
+            [(None, "utf8mb4"), (Some(33), "utf8mb3"), (Some(4), "cp850"), (Some(63), "binary")]
         {
             assert_eq!(
                 decode(b"ENUM('\xe8')", collation, &ParseContext::default()),
@@ -141,7 +163,10 @@ mod tests {
             (b"'\xa0'\xa0--\xa0'", 8, "'\u{a0}' -- '", None),
         ];
         for (bytes, collation, want, unreadable) in texts {
-            assert_eq!(decode(bytes, Some(collation), &ParseContext::default()), (want.into(), unreadable));
+            assert_eq!(
+                decode(bytes, Some(collation), &ParseContext::default()),
+                (want.into(), unreadable)
+            );
         }
     }
 }

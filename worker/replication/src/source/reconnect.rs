@@ -1,7 +1,8 @@
 //! Decides when to reopen a broken binlog connection, and when to give up.
 //!
-//! After giving up, the run ends with the error, and the subtask is retried later or waits for an operator. Receiving
-//! events does not count as progress, because every connection starts with some: the binlog position must advance.
+//! After giving up, the run ends with the error, and the subtask is retried later or waits for an
+//! operator. Receiving events does not count as progress, because every connection starts with
+//! some: the binlog position must advance.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use dm_model::{Location, Pauses, error::Retry};
 pub enum DisconnectCause {
     /// The connection, or the server.
     Connection,
-    /// The contents of the log: transactions are missing, for example on a replica that is still catching up, or an event cannot be read.
+    /// The contents of the log: transactions are missing, for example on a replica that is still
+    /// catching up, or an event cannot be read.
     Contents,
 }
 
@@ -43,7 +45,8 @@ impl Default for Reconnects {
 impl Reconnects {
     const MAX_BROKEN: u32 = 20;
     const MAX_BROKEN_BY_CONTENTS: u32 = 4;
-    /// A connection that lasted longer than this resets the failure count: the event at its position was not the cause.
+    /// A connection that lasted longer than this resets the failure count: the event at its
+    /// position was not the cause.
     const STEADY_MS: u64 = 60_000;
 
     /// A stream is opened.
@@ -52,7 +55,13 @@ impl Reconnects {
     }
 
     /// The stream broke; `at` is where the next one would begin.
-    pub fn broke(&mut self, now_ms: u64, at: &Location, cause: DisconnectCause, retry: Retry) -> ReconnectStep {
+    pub fn broke(
+        &mut self,
+        now_ms: u64,
+        at: &Location,
+        cause: DisconnectCause,
+        retry: Retry,
+    ) -> ReconnectStep {
         if *at != self.broken_at || now_ms.saturating_sub(self.opened_ms) > Self::STEADY_MS {
             self.n_broken = 0;
             self.pauses.reset();
@@ -81,13 +90,25 @@ mod tests {
     }
 
     /// How often a stream is opened again.
-    fn n_opened(reconnects: &mut Reconnects, now_ms: u64, at: &Location, cause: DisconnectCause) -> usize {
-        (0..100).take_while(|_| reconnects.broke(now_ms, at, cause, Retry::Backoff) != ReconnectStep::GiveUp).count()
+    fn n_opened(
+        reconnects: &mut Reconnects,
+        now_ms: u64,
+        at: &Location,
+        cause: DisconnectCause,
+    ) -> usize {
+        (0..100)
+            .take_while(|_| {
+                reconnects.broke(now_ms, at, cause, Retry::Backoff) != ReconnectStep::GiveUp
+            })
+            .count()
     }
 
     #[test]
     fn a_stream_that_breaks_at_one_place_is_given_up() {
-        assert_eq!(n_opened(&mut Reconnects::default(), 0, &at(4), DisconnectCause::Connection), 20);
+        assert_eq!(
+            n_opened(&mut Reconnects::default(), 0, &at(4), DisconnectCause::Connection),
+            20
+        );
         assert_eq!(n_opened(&mut Reconnects::default(), 0, &at(4), DisconnectCause::Contents), 4);
         assert_eq!(
             Reconnects::default().broke(0, &at(4), DisconnectCause::Connection, Retry::Never),
@@ -99,10 +120,21 @@ mod tests {
     fn progress_or_a_long_life_begins_the_count_anew() {
         let mut reconnects = Reconnects::default();
         assert_eq!(n_opened(&mut reconnects, 0, &at(4), DisconnectCause::Contents), 4);
-        assert_eq!(n_opened(&mut reconnects, 0, &at(5), DisconnectCause::Contents), 4, "it is further on");
+        assert_eq!(
+            n_opened(&mut reconnects, 0, &at(5), DisconnectCause::Contents),
+            4,
+            "it is further on"
+        );
         reconnects.opened(1_000);
-        assert_eq!(reconnects.broke(61_000, &at(5), DisconnectCause::Contents, Retry::Backoff), ReconnectStep::GiveUp);
+        assert_eq!(
+            reconnects.broke(61_000, &at(5), DisconnectCause::Contents, Retry::Backoff),
+            ReconnectStep::GiveUp
+        );
         let next = reconnects.broke(61_001, &at(5), DisconnectCause::Contents, Retry::Backoff);
-        assert_eq!(next, ReconnectStep::OpenAfter(Duration::from_millis(200)), "it lived for more than a minute");
+        assert_eq!(
+            next,
+            ReconnectStep::OpenAfter(Duration::from_millis(200)),
+            "it lived for more than a minute"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Tracks the savepoints of one source transaction, and which of them a `ROLLBACK TO` returns to.
 //!
-//! The reader and the look-ahead scan both number savepoint statements here, from 1; 0 is the start of the transaction.
-//! Binlog positions cannot be used, because newer MariaDB servers omit them inside a transaction.
+//! The reader and the look-ahead scan both number savepoint statements here, from 1; 0 is the start
+//! of the transaction. Binlog positions cannot be used, because newer MariaDB servers omit them
+//! inside a transaction.
 
 /// Savepoint statement number `at` undoes everything since statement number `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +39,10 @@ impl<T: Copy> Savepoints<T> {
                 // A savepoint that was set before the first change is not always logged.
                 let known = self.named.iter().position(|(known, ..)| *known == name);
                 self.named.truncate(known.map_or(0, |at| at + 1));
-                Some(Rollback { to: self.named.last().map_or(0, |(_, number, _)| *number), at: self.n_statements })
+                Some(Rollback {
+                    to: self.named.last().map_or(0, |(_, number, _)| *number),
+                    at: self.n_statements,
+                })
             }
             _ => None,
         }
@@ -55,18 +59,25 @@ impl<T: Copy> Savepoints<T> {
         named.map_or(self.beginning, |(.., point)| *point)
     }
 
-    /// Of the transaction's rollbacks, the one that is still to come and undoes most of what was read.
+    /// Of the transaction's rollbacks, the one that is still to come and undoes most of what was
+    /// read.
     pub(crate) fn coming(&self, all: &[Rollback]) -> Option<Rollback> {
-        all.iter().copied().filter(|it| (it.to..it.at).contains(&self.n_statements)).min_by_key(|it| it.to)
+        all.iter()
+            .copied()
+            .filter(|it| (it.to..it.at).contains(&self.n_statements))
+            .min_by_key(|it| it.to)
     }
 
-    /// Moves the savepoint of an upcoming rollback, and all later ones, to `here`, after their rows were removed in
-    /// advance.
+    /// Moves the savepoint of an upcoming rollback, and all later ones, to `here`, after their rows
+    /// were removed in advance.
     pub(crate) fn move_to(&mut self, rollback: Rollback, here: T) {
         if rollback.to == 0 {
             self.beginning = here;
         }
-        self.named.iter_mut().filter(|(_, number, _)| *number >= rollback.to).for_each(|(.., point)| *point = here);
+        self.named
+            .iter_mut()
+            .filter(|(_, number, _)| *number >= rollback.to)
+            .for_each(|(.., point)| *point = here);
     }
 }
 
@@ -88,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_savepoint_is_named_with_and_without_quotes() {
-        let named = |sql| words(sql).map(|(verb, name)| format!("{verb} {name}")).unwrap_or_default();
+        let named =
+            |sql| words(sql).map(|(verb, name)| format!("{verb} {name}")).unwrap_or_default();
         assert_eq!(named("SAVEPOINT `My point`"), "SAVEPOINT my point");
         assert_eq!(named("rollback to savepoint A;"), "ROLLBACK a");
         assert_eq!(named("ROLLBACK TO `a`"), "ROLLBACK a");

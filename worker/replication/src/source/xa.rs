@@ -1,9 +1,10 @@
-//! Holds *undecided* XA transactions: those that are prepared, but neither committed nor rolled back.
+//! Holds *undecided* XA transactions: those that are prepared, but neither committed nor rolled
+//! back.
 //!
-//! At XA PREPARE the events are stored in the target, atomically with the progress, so the binlog may be purged and any
-//! worker can resume. XA COMMIT applies the events at its own binlog position and deletes them; XA ROLLBACK only
-//! deletes them. In between, the source holds the row locks and metadata locks, so no other transaction depends on
-//! them.
+//! At XA PREPARE the events are stored in the target, atomically with the progress, so the binlog
+//! may be purged and any worker can resume. XA COMMIT applies the events at its own binlog position
+//! and deletes them; XA ROLLBACK only deletes them. In between, the source holds the row locks and
+//! metadata locks, so no other transaction depends on them.
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +30,8 @@ impl Xid {
         Self(text)
     }
 
-    /// The transaction that `XA PREPARE`, `XA COMMIT` or `XA ROLLBACK` of a binlog names; `None` where the text has another form.
+    /// The transaction that `XA PREPARE`, `XA COMMIT` or `XA ROLLBACK` of a binlog names; `None`
+    /// where the text has another form.
     pub(crate) fn of_statement(sql: &str) -> Option<Self> {
         let named = sql.trim().trim_end_matches(';');
         // The XID starts one character before the first quote, at the `X` of `X'6162'`.
@@ -65,7 +67,10 @@ fn bytes(literal: &str) -> Option<Vec<u8>> {
     if !digits.is_ascii() || !digits.len().is_multiple_of(2) {
         return None;
     }
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
+    (0..digits.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok())
+        .collect()
 }
 
 /// What a target transaction does with stored events.
@@ -96,7 +101,8 @@ impl StoredEvents {
     }
 }
 
-/// The events of a committed transaction, kept for tables that are detached. Their stream may begin after the PREPARE.
+/// The events of a committed transaction, kept for tables that are detached. Their stream may begin
+/// after the PREPARE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedEvents {
     /// The sequence number of the XA COMMIT.
@@ -114,12 +120,19 @@ pub struct UnknownCommit {
     pub server_uuid: String,
 }
 
-/// Notes among stored events that the rows of a table were left out. The task may replicate the table by the time of the COMMIT.
+/// Notes among stored events that the rows of a table were left out. The task may replicate the
+/// table by the time of the COMMIT.
 pub(crate) fn note_left_out(events: &mut Vec<u8>, table: &TableName) {
     let name = format!("{}\0{}", table.schema, table.table);
     let event_size = (Header::BYTES + name.len()) as u32;
-    let header =
-        Header { timestamp: 0, event_type: EventType::IGNORABLE, server_id: 0, event_size, log_pos: 0, flags: 0 };
+    let header = Header {
+        timestamp: 0,
+        event_type: EventType::IGNORABLE,
+        server_id: 0,
+        event_size,
+        log_pos: 0,
+        flags: 0,
+    };
     events.extend(header.to_bytes());
     events.extend(name.as_bytes());
 }
@@ -141,9 +154,15 @@ pub(crate) fn left_out(mut events: &[u8]) -> Vec<TableName> {
     tables
 }
 
-/// Adds what a later transaction does. What is stored and deleted in one target transaction need not be written at all.
+/// Adds what a later transaction does. What is stored and deleted in one target transaction need
+/// not be written at all.
 pub(crate) fn follow(earlier: &mut Vec<StoredEvents>, next: StoredEvents) {
-    let is_stored_here = |known: &StoredEvents| matches!(known, StoredEvents::Store { xid, .. } if xid == next.xid());
+    let is_stored_here = |known: &StoredEvents| {
+        matches!(
+            known,
+            StoredEvents::Store { xid, .. } if xid == next.xid()
+        )
+    };
     match earlier.iter().position(is_stored_here) {
         Some(at) => drop(earlier.remove(at)),
         None => earlier.push(next),
@@ -214,14 +233,18 @@ mod tests {
     #[test]
     fn event_and_statement_give_one_name() {
         let xid = Xid::new(b"ab", b"", 1);
-        for sql in ["XA COMMIT X'6162',X'',1", "XA ROLLBACK X'6162',X'',1;", "xa prepare x'6162', x'', 1"] {
+        for sql in
+            ["XA COMMIT X'6162',X'',1", "XA ROLLBACK X'6162',X'',1;", "xa prepare x'6162', x'', 1"]
+        {
             assert_eq!(Xid::of_statement(sql).as_ref(), Some(&xid), "{sql}");
         }
         assert_eq!(
             Xid::of_statement("XA COMMIT X'00FF',X'30',4294967295"),
             Some(Xid::new(&[0, 255], b"0", 0xffff_ffff))
         );
-        for sql in ["XA COMMIT", "XA COMMIT X'616',X'',1", "XA COMMIT X'61',X'',1,2", "XA COMMIT 'ab'"] {
+        for sql in
+            ["XA COMMIT", "XA COMMIT X'616',X'',1", "XA COMMIT X'61',X'',1,2", "XA COMMIT 'ab'"]
+        {
             assert_eq!(Xid::of_statement(sql), None, "{sql}");
         }
     }
@@ -229,7 +252,8 @@ mod tests {
     #[test]
     fn what_is_stored_and_deleted_at_once_is_not_written() {
         let xid = |name: &[u8]| Xid::new(name, b"", 1);
-        let store = |name: &[u8]| StoredEvents::Store { xid: xid(name), events: Arc::from([1_u8, 2]) };
+        let store =
+            |name: &[u8]| StoredEvents::Store { xid: xid(name), events: Arc::from([1_u8, 2]) };
         let delete = |name: &[u8]| StoredEvents::Delete { xid: xid(name) };
         let mut all = Vec::new();
         for next in [store(b"a"), delete(b"b"), store(b"b"), delete(b"a")] {
@@ -242,7 +266,8 @@ mod tests {
     fn memory_is_counted() {
         let a = Xid::new(b"a", b"", 1);
         let b = Xid::new(b"b", b"", 1);
-        let mut prepared = PreparedTransactions::new(vec![(a.clone(), vec![0; 10]), (b.clone(), vec![0; 5])]);
+        let mut prepared =
+            PreparedTransactions::new(vec![(a.clone(), vec![0; 10]), (b.clone(), vec![0; 5])]);
         prepared.insert(a.clone(), Arc::from([0_u8; 3]));
         assert_eq!((prepared.len(), prepared.n_bytes()), (2, 8));
         prepared.remove(&a);

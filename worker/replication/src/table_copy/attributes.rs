@@ -1,11 +1,18 @@
-//! Compares the TiDB attributes of a target table with those that the task's `table-ids` gives it (ADR 121).
+//! Compares the TiDB attributes of a target table with those that the task's `table-ids` gives it
+//! (ADR 121).
 
 use dm_ddl::table::AutoIncrement;
 use dm_rules::table_ids::{IdMode, SCATTERED, UNCACHED};
 
-/// How SHOW CREATE TABLE begins the attributes that only TiDB knows (TiDB's manual, "Comment Syntax").
-const MARKS: [&str; 5] =
-    ["/*T![auto_rand]", "/*T![auto_id_cache]", "/*T![placement]", "/*T![ttl]", "/*T! SHARD_ROW_ID_BITS"];
+/// How SHOW CREATE TABLE begins the attributes that only TiDB knows (TiDB's manual, "Comment
+/// Syntax").
+const MARKS: [&str; 5] = [
+    "/*T![auto_rand]",
+    "/*T![auto_id_cache]",
+    "/*T![placement]",
+    "/*T![ttl]",
+    "/*T! SHARD_ROW_ID_BITS",
+];
 
 /// What creating a table again would do to its attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +26,8 @@ pub enum TidbAttributes {
 }
 
 impl TidbAttributes {
-    /// `create_sql` is TiDB's SHOW CREATE TABLE, and `chosen` the mode of the rule that matches the table, if any.
+    /// `create_sql` is TiDB's SHOW CREATE TABLE, and `chosen` the mode of the rule that matches the
+    /// table, if any.
     pub fn of(create_sql: &str, chosen: Option<IdMode>) -> Self {
         let others = create_sql.replace(UNCACHED, "");
         let others = if chosen.is_some() { others.replace(SCATTERED, "") } else { others };
@@ -27,8 +35,8 @@ impl TidbAttributes {
             return Self::SetByUser;
         }
         let Some(mode) = chosen else { return Self::Kept };
-        let has_other_cache =
-            AutoIncrement::parse(create_sql).is_some() && create_sql.contains(UNCACHED) == (mode == IdMode::Cached);
+        let has_other_cache = AutoIncrement::parse(create_sql).is_some()
+            && create_sql.contains(UNCACHED) == (mode == IdMode::Cached);
         let has_other_layout = create_sql.contains(SCATTERED) != (mode == IdMode::Scattered);
         if has_other_cache || has_other_layout { Self::Outdated } else { Self::Kept }
     }

@@ -1,7 +1,8 @@
-//! Decides whether DM may drop, create and copy a table in place of a DDL that the target cannot execute (ADR 80).
+//! Decides whether DM may drop, create and copy a table in place of a DDL that the target cannot
+//! execute (ADR 80).
 //!
-//! No operator has agreed to such a copy. So it is refused if the target table may have rows, columns or indexes that
-//! a new copy would not bring back.
+//! No operator has agreed to such a copy. So it is refused if the target table may have rows,
+//! columns or indexes that a new copy would not bring back.
 
 use std::mem::discriminant;
 
@@ -11,7 +12,7 @@ use dm_row::literal::Dialect;
 use dm_rules::table_ids::IdMode;
 use dm_translate::{Collations, shard_column::ShardKeys};
 
-use super::{DueTable, Error, CopyConditions, TargetKind, attributes::TidbAttributes};
+use super::{CopyConditions, DueTable, Error, TargetKind, attributes::TidbAttributes};
 use crate::{
     config::Config,
     table_stream::{AutoCopy, TargetRows},
@@ -25,8 +26,8 @@ const TEMPORARY: &str = "_dm_";
 pub struct TargetUse {
     /// The application writes to the target.
     pub is_cut_over: bool,
-    /// The table had rows before the full copy, has kept rows that a DDL removed from the source, or validation has
-    /// found extra rows.
+    /// The table had rows before the full copy, has kept rows that a DDL removed from the source,
+    /// or validation has found extra rows.
     pub has_own_rows: bool,
     /// Another task that may write to the table.
     pub other_task: Option<String>,
@@ -40,8 +41,10 @@ impl AutoCopy {
         if !config.allows_auto_copy {
             return Some("the task has `auto-table-copy: false` or `extra-rows: ignore`");
         }
-        // A copy has the effect of all changes up to its snapshot, including those that a filter would omit or refuse.
-        (config.filters_rows_of(table) || config.event_filter.applies_to(table)).then_some("a filter applies to it")
+        // A copy has the effect of all changes up to its snapshot, including those that a filter
+        // would omit or refuse.
+        (config.filters_rows_of(table) || config.event_filter.applies_to(table))
+            .then_some("a filter applies to it")
     }
 
     /// Checks that the target table may be dropped.
@@ -55,7 +58,10 @@ impl AutoCopy {
         found: CopyConditions<'_>,
         used: &TargetUse,
     ) -> Result<(), Error> {
-        let attributes = TidbAttributes::of(&used.create_sql, config.translator.table_ids.chosen(&due.row.table));
+        let attributes = TidbAttributes::of(
+            &used.create_sql,
+            config.translator.table_ids.chosen(&due.row.table),
+        );
         let obstacle = if let Some(why) = Self::obstacle_in_task(config, &due.row.table) {
             Some(why.to_owned())
         } else if used.is_cut_over {
@@ -63,7 +69,8 @@ impl AutoCopy {
         } else if found.kind != TargetKind::Own {
             Some("other tables share it".to_owned())
         } else if due.row.reason.rows == TargetRows::Partial {
-            // An earlier attempt has passed these checks, and may have created the table from any later definition.
+            // An earlier attempt has passed these checks, and may have created the table from any
+            // later definition.
             None
         } else if let Some(task) = used.other_task.as_ref().filter(|_| !found.is_target_empty) {
             Some(format!("task {task} may write to it too"))
@@ -71,10 +78,14 @@ impl AutoCopy {
             Some("it may have rows that the source lacks".to_owned())
         } else if attributes == TidbAttributes::SetByUser {
             // DM may have scattered the table under a former name.
-            let lacks_only_a_rule = TidbAttributes::of(&used.create_sql, Some(IdMode::Scattered)) != attributes;
+            let lacks_only_a_rule =
+                TidbAttributes::of(&used.create_sql, Some(IdMode::Scattered)) != attributes;
             let TableName { schema, table } = &due.row.table;
             Some(if lacks_only_a_rule {
-                format!("it is scattered, but the task's `table-ids` lacks the entry `{schema}.{table}=scattered`")
+                format!(
+                    "it is scattered, but the task's `table-ids` lacks the entry \
+                     `{schema}.{table}=scattered`"
+                )
             } else {
                 "it has attributes that only TiDB knows".to_owned()
             })
@@ -86,9 +97,13 @@ impl AutoCopy {
         obstacle.map_or(Ok(()), |why| Err(Error::NoAutoCopy { table, target, why }))
     }
 
-    /// The tables that must be copied too, because their foreign keys in the target would not fit the new table: the source
-    /// has renamed it, or changed a referenced column.
-    pub fn stale_children(config: &Config, due: &DueTable, found: CopyConditions<'_>) -> Vec<TableName> {
+    /// The tables that must be copied too, because their foreign keys in the target would not fit
+    /// the new table: the source has renamed it, or changed a referenced column.
+    pub fn stale_children(
+        config: &Config,
+        due: &DueTable,
+        found: CopyConditions<'_>,
+    ) -> Vec<TableName> {
         let Some(there) = found.target else { return Vec::new() };
         let now = found.source.map(|it| translated(config, due, it)).unwrap_or_default();
         let shape = |table: &Table, name: &str| {
@@ -99,23 +114,38 @@ impl AutoCopy {
                 config.translator.servers.target.collation_of(table, name),
             ))
         };
-        let stale =
-            due.children.iter().filter(|(_, columns)| columns.iter().any(|it| shape(there, it) != shape(&now, it)));
+        let stale = due
+            .children
+            .iter()
+            .filter(|(_, columns)| columns.iter().any(|it| shape(there, it) != shape(&now, it)));
         stale.map(|(child, _)| child.clone()).collect()
     }
 
     /// Describes a part of the target's definition that no known definition of the source explains.
-    fn own_part(&self, config: &Config, due: &DueTable, now: Option<&Table>, there: &Table) -> Option<String> {
+    fn own_part(
+        &self,
+        config: &Config,
+        due: &DueTable,
+        now: Option<&Table>,
+        there: &Table,
+    ) -> Option<String> {
         let versions = due.stored.as_deref().into_iter().chain(&self.altered).chain(now);
         let versions: Vec<Table> = versions.map(|it| translated(config, due, it)).collect();
         let has_column = |column: &Column| {
             let mut known = versions.iter().filter_map(|it| it.column(&column.name));
             known.any(|(_, it)| is_like(&it.data_type, &column.data_type, config.dialect))
         };
-        if let Some(column) = there.columns.iter().find(|it| !it.name.starts_with(TEMPORARY) && !has_column(it)) {
-            return Some(format!("its column `{}` is missing in the source, or has another type", column.name));
+        if let Some(column) =
+            there.columns.iter().find(|it| !it.name.starts_with(TEMPORARY) && !has_column(it))
+        {
+            return Some(format!(
+                "its column `{}` is missing in the source, or has another type",
+                column.name
+            ));
         }
-        let has_index = |name: &str| name.starts_with(TEMPORARY) || versions.iter().any(|it| it.index(name).is_some());
+        let has_index = |name: &str| {
+            name.starts_with(TEMPORARY) || versions.iter().any(|it| it.index(name).is_some())
+        };
         if let Some(index) = there.indexes.iter().find(|it| !has_index(&it.name)) {
             return Some(format!("its index `{}` is missing in the source", index.name));
         }
@@ -135,9 +165,10 @@ fn translated(config: &Config, due: &DueTable, source: &Table) -> Table {
     config.translator.table_def(&due.row.table, &source).unwrap_or_else(|| source.into_owned())
 }
 
-/// Whether replication may have given the type `there` to a column. Text types grow with each change of the charset,
-/// and MariaDB shows JSON as LONGTEXT.
+/// Whether replication may have given the type `there` to a column. Text types grow with each
+/// change of the charset, and MariaDB shows JSON as LONGTEXT.
 fn is_like(translated: &DataType, there: &DataType, dialect: Dialect) -> bool {
-    let is_text = |it: &DataType| it.has_charset() || (dialect == Dialect::MariaDb && *it == DataType::Json);
+    let is_text =
+        |it: &DataType| it.has_charset() || (dialect == Dialect::MariaDb && *it == DataType::Json);
     discriminant(translated) == discriminant(there) || (is_text(translated) && is_text(there))
 }

@@ -1,13 +1,13 @@
-//! The errors of copying a single table while its task runs. They affect only that table and the tables connected to it
-//! by foreign keys; the others keep replicating.
+//! The errors of copying a single table while its task runs. They affect only that table and the
+//! tables connected to it by foreign keys; the others keep replicating.
 
 use dm_model::{
     TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 
-const REMOVE_CAUSE: &str =
-    "Remove the cause, then run `table copy` again. `show-refused-row` prints a row that the target has refused.";
+const REMOVE_CAUSE: &str = "Remove the cause, then run `table copy` again. \
+                            `show-refused-row` prints a row that the target has refused.";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -20,11 +20,14 @@ pub enum Error {
     #[error("{target} cannot be given the definition of {table}: {why}")]
     TableDef { table: TableName, target: TableName, why: String },
     #[error(
-        "{table} was altered, and its rows may have different values in the target than in the source. \
-         The task cannot repair that automatically: {why}"
+        "{table} was altered, and its rows may have different values in the target than in the \
+         source. The task cannot repair that automatically: {why}"
     )]
     NoRepair { table: TableName, why: String },
-    #[error("{table} needs a new copy because of a DDL, but DM does not drop {target} automatically: {why}")]
+    #[error(
+        "{table} needs a new copy because of a DDL, but DM does not drop {target} automatically: \
+         {why}"
+    )]
     NoAutoCopy { table: TableName, target: TableName, why: String },
     #[error("{0}")]
     NotNow(String),
@@ -34,8 +37,8 @@ impl Error {
     pub const ROWS: u32 = 60712;
     pub const NO_REPAIR: u32 = 60715;
 
-    /// [`Overwrite`](super::Method::Overwrite) deletes the shard's old rows by key. In safe mode, another shard's REPLACE
-    /// may have taken over such a key, and its row would be deleted.
+    /// [`Overwrite`](super::Method::Overwrite) deletes the shard's old rows by key. In safe mode,
+    /// another shard's REPLACE may have taken over such a key, and its row would be deleted.
     pub fn in_safe_mode() -> Self {
         Self::NotNow("a shard is not copied again while the task writes in safe mode".to_owned())
     }
@@ -47,7 +50,10 @@ impl Error {
         if matches!(error.code, ROWS_REFUSED | COLLISION) {
             return Report { code: Self::ROWS, workaround: REMOVE_CAUSE.to_owned(), ..error };
         }
-        Report { workaround: error.workaround.replace("`resume-task`", "`table copy` again"), ..error }
+        Report {
+            workaround: error.workaround.replace("`resume-task`", "`table copy` again"),
+            ..error
+        }
     }
 }
 
@@ -56,24 +62,28 @@ impl Coded for Error {
         let (number, workaround) = match self {
             Self::RowsUnknown { .. } => (
                 60710,
-                "Run `table suspend` for all shards of the target table, in all sources. When they are suspended, delete all its rows. \
-                 Then run `table copy` for each shard.",
+                "Run `table suspend` for all shards of the target table, in all sources. When they \
+                 are suspended, delete all its rows. Then run `table copy` for each shard.",
             ),
-            Self::NotEmpty { .. } => (60711, "`table copy` deletes these rows and copies the table."),
+            Self::NotEmpty { .. } => {
+                (60711, "`table copy` deletes these rows and copies the table.")
+            }
             Self::Rows { .. } => (Self::ROWS, REMOVE_CAUSE),
             Self::TableDef { .. } => {
                 (60713, "Change the target table by hand, or drop it. Then run `table copy` again.")
             }
             Self::NoAutoCopy { .. } => (
                 60716,
-                "Drop the target table, or create it again with the new definition and your additions. Then run `table copy`. \
-                 To keep its rows instead, set `auto-table-copy: false` and run `table resume`: the task then stops at the DDL.",
+                "Drop the target table, or create it again with the new definition and \
+                 your additions. Then run `table copy`. To keep its rows instead, set \
+                 `auto-table-copy: false` and run `table resume`: the task then stops at the DDL.",
             ),
             Self::NotNow(_) => (60714, "The copy begins again by itself."),
             Self::NoRepair { .. } => (
                 Self::NO_REPAIR,
-                "`table copy` deletes the table's rows in the target, and copies it with the tables that foreign keys connect \
-                 with it. If you accept the rows that the target has, run `table resume`.",
+                "`table copy` deletes the table's rows in the target, \
+                 and copies it with the tables that foreign keys connect with it. \
+                 If you accept the rows that the target has, run `table resume`.",
             ),
         };
         Code::new(number, Class::SyncUnit, Scope::Downstream, Level::High, workaround)

@@ -1,10 +1,11 @@
-//! Computes the ALTER TABLE that gives an emptied target table the definition changes that the source has made since
-//! the table was last replicated.
+//! Computes the ALTER TABLE that gives an emptied target table the definition changes that the
+//! source has made since the table was last replicated.
 //!
-//! Columns, indexes and types that a user has chosen stay, unless the source has changed the same ones.
+//! Columns, indexes and types that a user has chosen stay, unless the source has changed the same
+//! ones.
 //!
-//! This is a three-way merge, used by `dmctl table copy`. If the source went from `(a, b)` to `(a, c)` and the target
-//! has `(a, b, note)`, then `b` is dropped, `c` is added and `note` stays.
+//! This is a three-way merge, used by `dmctl table copy`. If the source went from `(a, b)` to
+//! `(a, c)` and the target has `(a, b, note)`, then `b` is dropped, `c` is added and `note` stays.
 
 use dm_ddl::table::{Column, ForeignKey, Index, Table};
 use dm_model::TableName;
@@ -18,33 +19,49 @@ use crate::{config::Config, tables::catalog::is_replicated};
 pub struct Fit {
     pub(super) before: Table,
     pub(super) now: Table,
-    /// The columns in the task's `binary-columns`, which the target may still have with another collation.
+    /// The columns in the task's `binary-columns`, which the target may still have with another
+    /// collation.
     pub(super) binary: Vec<String>,
 }
 
 impl Fit {
     pub fn new(config: &Config, due: &DueTable, now: &Table) -> Self {
-        let route = |table: TableName| match config.router.route_table(&table, config.source.as_str()) {
-            Ok(routed) if is_replicated(config, &table) => routed.table,
-            Ok(_) | Err(_) => table,
-        };
+        let route =
+            |table: TableName| match config.router.route_table(&table, config.source.as_str()) {
+                Ok(routed) if is_replicated(config, &table) => routed.table,
+                Ok(_) | Err(_) => table,
+            };
         let translate = |source: &Table| {
             let source = &*config.ignored_columns.of(&due.row.table).table(source);
             let source = &*ShardKeys::of_source(&config.router, &due.row.table).table(source);
-            let mut table = config.translator.table_def(&due.row.table, source).unwrap_or_else(|| source.clone());
-            // `left_out`: the column's ADD COLUMN was skipped or replaced, so it must not be added now.
-            table.columns.retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
+            let mut table = config
+                .translator
+                .table_def(&due.row.table, source)
+                .unwrap_or_else(|| source.clone());
+            // `left_out`: the column's ADD COLUMN was skipped or replaced, so it must not be added
+            // now.
+            table
+                .columns
+                .retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
             for key in &mut table.foreign_keys {
                 key.set_parent(&due.target.table, &route(key.parent(&due.row.table)));
             }
             table
         };
-        let texts = now.columns.iter().filter(|it| it.data_type.has_charset()).map(|it| it.name.clone());
-        let binary = texts.filter(|it| config.translator.binary_columns.contains(&due.row.table, it)).collect();
-        Self { binary, before: translate(due.stored.as_deref().unwrap_or(now)), now: translate(now) }
+        let texts =
+            now.columns.iter().filter(|it| it.data_type.has_charset()).map(|it| it.name.clone());
+        let binary = texts
+            .filter(|it| config.translator.binary_columns.contains(&due.row.table, it))
+            .collect();
+        Self {
+            binary,
+            before: translate(due.stored.as_deref().unwrap_or(now)),
+            now: translate(now),
+        }
     }
 
-    /// The ALTER TABLE clauses for the target definition `there`. Empty once they have been applied.
+    /// The ALTER TABLE clauses for the target definition `there`. Empty once they have been
+    /// applied.
     pub fn clauses(&self, there: &Table) -> Vec<String> {
         let Self { before, now, .. } = self;
         let is_same_index = |one: &Index, other: &Table| {
@@ -54,7 +71,8 @@ impl Fit {
         let has_key = |table: &Table, key: &ForeignKey| table.foreign_keys.contains(key);
         // First remove what the source has dropped or replaced.
         let mut kept = there.clone();
-        kept.columns.retain(|it| before.column(&it.name).is_none() || now.column(&it.name).is_some());
+        kept.columns
+            .retain(|it| before.column(&it.name).is_none() || now.column(&it.name).is_some());
         kept.indexes.retain(|it| match now.index(&it.name) {
             Some(new) => is_same_index(new, before) || is_same_index(new, there),
             None => before.index(&it.name).is_none(),
@@ -78,24 +96,36 @@ impl Fit {
             position = found.unwrap_or(position) + 1;
         }
         wanted.indexes.extend(
-            now.indexes.iter().filter(|it| !is_same_index(it, before) && kept.index(&it.name).is_none()).cloned(),
+            now.indexes
+                .iter()
+                .filter(|it| !is_same_index(it, before) && kept.index(&it.name).is_none())
+                .cloned(),
         );
-        wanted
-            .foreign_keys
-            .extend(now.foreign_keys.iter().filter(|it| !has_key(before, it) && !has_key(&kept, it)).cloned());
+        wanted.foreign_keys.extend(
+            now.foreign_keys
+                .iter()
+                .filter(|it| !has_key(before, it) && !has_key(&kept, it))
+                .cloned(),
+        );
         if before.default_charset() != now.default_charset()
             || (before.collation.is_some() && before.collation != now.collation)
         {
-            // The table's default changes. Existing columns must keep their charsets instead of inheriting the new one.
+            // The table's default changes. Existing columns must keep their charsets instead of
+            // inheriting the new one.
             wanted.columns = (0..wanted.columns.len()).map(|at| written_out(&wanted, at)).collect();
             (wanted.charset, wanted.collation) = (now.charset.clone(), now.collation.clone());
         }
         let wanted = self.with_binary_columns(wanted, now);
         // One step only removes columns and the other only adds some, so neither is ambiguous.
-        [there.clauses_to(&kept), kept.clauses_to(&wanted)].into_iter().flatten().flatten().collect()
+        [there.clauses_to(&kept), kept.clauses_to(&wanted)]
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
     }
 
-    /// The clause that gives the target the source's partitions. A later DROP PARTITION must remove the same rows in both.
+    /// The clause that gives the target the source's partitions. A later DROP PARTITION must remove
+    /// the same rows in both.
     pub fn partition_clause(&self, there: &Table) -> Option<String> {
         let before = self.before.partitioning();
         let now = self.now.partitioning();
@@ -107,7 +137,8 @@ impl Fit {
         Some(if now.is_empty() { "REMOVE PARTITIONING".to_owned() } else { now })
     }
 
-    /// Whether the target's columns and indexes are only those of the source. Then it may be created again.
+    /// Whether the target's columns and indexes are only those of the source. Then it may be
+    /// created again.
     pub fn is_plain(&self, there: &Table) -> bool {
         is_same(&self.before, &self.with_binary_columns(there.clone(), &self.before))
     }
@@ -115,7 +146,8 @@ impl Fit {
     /// `table` with the collations that the binary columns have in `translated`.
     fn with_binary_columns(&self, mut table: Table, translated: &Table) -> Table {
         for name in &self.binary {
-            if let (Some((at, _)), Some((from, _))) = (table.column(name), translated.column(name)) {
+            if let (Some((at, _)), Some((from, _))) = (table.column(name), translated.column(name))
+            {
                 let Column { charset, collation, .. } = written_out(translated, from);
                 (table.columns[at].charset, table.columns[at].collation) = (charset, collation);
             }
@@ -128,7 +160,8 @@ fn is_same(one: &Table, other: &Table) -> bool {
     one.clauses_to(other).is_ok_and(|clauses| clauses.is_empty())
 }
 
-/// The column at index `at`, with the charset and collation that it inherits from the table made explicit.
+/// The column at index `at`, with the charset and collation that it inherits from the table made
+/// explicit.
 fn written_out(table: &Table, at: usize) -> Column {
     let charset = table.column_charset(at).map(str::to_owned);
     let collation = table.column_collation(at).map(str::to_owned);

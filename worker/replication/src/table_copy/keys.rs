@@ -13,17 +13,24 @@ use dm_ddl::{
 
 use crate::table_stream::{TableState, TableStream, TargetRows};
 
-/// Puts the table into a state that requires a copy. A shard DDL at which it was waiting never runs in the target.
+/// Puts the table into a state that requires a copy. A shard DDL at which it was waiting never runs
+/// in the target.
 ///
-/// `row` is the table's stored state. Its `rows` records what the target then holds: nothing for a new shard, the
-/// replicated rows if the skipped DDL keeps their keys, and otherwise rows that cannot be identified.
+/// `row` is the table's stored state. Its `rows` records what the target then holds: nothing for a
+/// new shard, the replicated rows if the skipped DDL keeps their keys, and otherwise rows that
+/// cannot be identified.
 pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
-    let TableState::AtShardDdl(ddl) = std::mem::replace(&mut row.reason.state, state) else { return };
-    let context =
-        ParseContext { sql_mode: SqlMode(ddl.session.sql_mode.unwrap_or_default()), ..ParseContext::default() };
+    let TableState::AtShardDdl(ddl) = std::mem::replace(&mut row.reason.state, state) else {
+        return;
+    };
+    let context = ParseContext {
+        sql_mode: SqlMode(ddl.session.sql_mode.unwrap_or_default()),
+        ..ParseContext::default()
+    };
     let keeps = |sql: &String| {
         let pieces = dm_ddl::pieces(sql, &context, &row.table.schema);
-        pieces.is_ok_and(|pieces| pieces.iter().all(|piece| are_kept_by(piece, ddl.before.as_ref())))
+        pieces
+            .is_ok_and(|pieces| pieces.iter().all(|piece| are_kept_by(piece, ddl.before.as_ref())))
     };
     row.reason.rows = match ddl.before {
         None => TargetRows::None,
@@ -32,7 +39,8 @@ pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
     };
 }
 
-/// Whether the piece preserves all key values. If the definition `before` is unknown, any column may be part of a key.
+/// Whether the piece preserves all key values. If the definition `before` is unknown, any column
+/// may be part of a key.
 pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
     // Whether the keys survive if column `name` becomes `new`; `None` if it is dropped or renamed.
     let becomes = |name: &str, new: Option<&Column>| {
@@ -43,11 +51,15 @@ pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
         })
     };
     let keeps = |change: &Change| match change {
-        Change::DropColumn { name, .. } | Change::RenameColumn { from: name, .. } => becomes(name, None),
+        Change::DropColumn { name, .. } | Change::RenameColumn { from: name, .. } => {
+            becomes(name, None)
+        }
         Change::ModifyColumn { def, .. } => becomes(&def.column.name, Some(&def.column)),
         Change::ChangeColumn { old, def, .. } => becomes(old, Some(&def.column)),
         Change::Partition(
-            PartitionChange::Drop { .. } | PartitionChange::Truncate | PartitionChange::Exchange { .. },
+            PartitionChange::Drop { .. }
+            | PartitionChange::Truncate
+            | PartitionChange::Exchange { .. },
         )
         | Change::RenameTable { .. }
         | Change::NotModelled => false,
@@ -56,12 +68,16 @@ pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
     match &piece.statement().body {
         // ALTER IGNORE deletes rows with duplicate keys.
         Body::AlterTable(alter) => !alter.ignore && piece.alter_changes().all(keeps),
-        _ => matches!(piece.kind(), StatementKind::CreateTable | StatementKind::CreateIndex | StatementKind::DropIndex),
+        _ => matches!(
+            piece.kind(),
+            StatementKind::CreateTable | StatementKind::CreateIndex | StatementKind::DropIndex
+        ),
     }
 }
 
 pub(super) fn are_kept(before: &Table, after: &Table) -> bool {
-    key_columns(before).all(|old| after.column(&old.name).is_some_and(|(_, new)| keeps_values(old, new)))
+    key_columns(before)
+        .all(|old| after.column(&old.name).is_some_and(|(_, new)| keeps_values(old, new)))
 }
 
 /// The columns of all unique indexes that can identify a row.

@@ -20,10 +20,14 @@ fn a_ddl_that_changes_keys_without_row_events_is_found() {
     for clause in ["ADD w INT", "DROP v", "CHANGE v w TEXT", "MODIFY id BIGINT", "ADD UNIQUE (v)"] {
         assert!(keeps(&format!("ALTER TABLE t {clause}")), "{clause}");
     }
-    for clause in ["DROP id", "CHANGE id k INT", "MODIFY id TINYINT", "DROP PARTITION p", "RENAME TO u"] {
+    for clause in
+        ["DROP id", "CHANGE id k INT", "MODIFY id TINYINT", "DROP PARTITION p", "RENAME TO u"]
+    {
         assert!(!keeps(&format!("ALTER TABLE t {clause}")), "{clause}");
     }
-    for sql in ["TRUNCATE t", "DROP TABLE t", "RENAME TABLE t TO u", "ALTER IGNORE TABLE t ADD UNIQUE (v)"] {
+    for sql in
+        ["TRUNCATE t", "DROP TABLE t", "RENAME TABLE t TO u", "ALTER IGNORE TABLE t ADD UNIQUE (v)"]
+    {
         assert!(!keeps(sql), "{sql}");
     }
 }
@@ -35,26 +39,43 @@ fn only_what_the_source_has_changed_is_changed_in_the_target() {
         before: table("id INT, a INT, b INT, KEY k (a)"),
         now: table("id INT, c INT, b BIGINT, KEY k (c)"),
     };
-    let clauses = fit.clauses(&table("id BIGINT, a INT, b INT, own INT, KEY k (a), KEY mine (own)"));
-    let heads: Vec<String> = clauses.iter().map(|it| it.split(' ').take(3).collect::<Vec<_>>().join(" ")).collect();
-    assert_eq!(heads, ["DROP INDEX `k`", "DROP COLUMN `a`", "ADD COLUMN `c`", "MODIFY COLUMN `b`", "ADD KEY `k`"]);
-    assert!(fit.clauses(&table("id BIGINT, c INT, b BIGINT, own INT, KEY k (c), KEY mine (own)")).is_empty());
+    let clauses =
+        fit.clauses(&table("id BIGINT, a INT, b INT, own INT, KEY k (a), KEY mine (own)"));
+    let heads: Vec<String> =
+        clauses.iter().map(|it| it.split(' ').take(3).collect::<Vec<_>>().join(" ")).collect();
+    assert_eq!(
+        heads,
+        ["DROP INDEX `k`", "DROP COLUMN `a`", "ADD COLUMN `c`", "MODIFY COLUMN `b`", "ADD KEY `k`"]
+    );
+    assert!(
+        fit.clauses(&table("id BIGINT, c INT, b BIGINT, own INT, KEY k (c), KEY mine (own)"))
+            .is_empty()
+    );
 }
 
 #[test]
 fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
     let row = |number, state, since| {
         let point = ReadPoint { number: SequenceNumber(number), ..ReadPoint::default() };
-        TableStream::new(TableName::new("s", "t"), TableProgress::at(point), state, UnixMillis(since))
+        TableStream::new(
+            TableName::new("s", "t"),
+            TableProgress::at(point),
+            state,
+            UnixMillis(since),
+        )
     };
     let mut paused = row(5, TableState::Ready, 1);
     paused.reason.is_paused = true;
     // A round may be copying a table that is ready.
-    let detached =
-        [("a", paused), ("b", row(5, TableState::Applied(StreamId(1)), 1)), ("c", row(5, TableState::Ready, 1))]
-            .map(|(source, row)| (source.to_owned(), row));
+    let detached = [
+        ("a", paused),
+        ("b", row(5, TableState::Applied(StreamId(1)), 1)),
+        ("c", row(5, TableState::Ready, 1)),
+    ]
+    .map(|(source, row)| (source.to_owned(), row));
     let empty = EmptyTarget::new(&detached);
-    let covers = |(source, number, since)| empty.covers(source, &row(number, TableState::Ready, since));
+    let covers =
+        |(source, number, since)| empty.covers(source, &row(number, TableState::Ready, since));
     assert_eq!(
         [("a", 5, 1), ("a", 6, 1), ("a", 5, 2), ("b", 5, 1), ("c", 5, 1)].map(covers),
         [true, false, false, false, false]
@@ -64,5 +85,8 @@ fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
 #[test]
 fn a_repaired_table_resumes_only_with_the_row_count_of_its_source() {
     let state = |n_in_target| state_after_repair(&TableName::new("s", "t"), 3, n_in_target);
-    assert!(matches!([2, 3, 4].map(state), [TableState::Refused(_), TableState::Ready, TableState::Refused(_)]));
+    assert!(matches!(
+        [2, 3, 4].map(state),
+        [TableState::Refused(_), TableState::Ready, TableState::Refused(_)]
+    ));
 }

@@ -1,7 +1,8 @@
-//! Caches each source table's route, target definition and compiled column mapping. Also assigns the resources of
-//! target tables and schemas.
+//! Caches each source table's route, target definition and compiled column mapping. Also assigns
+//! the resources of target tables and schemas.
 //!
-//! Entries are kept until a DDL invalidates them. The catalog does no I/O: the caller fetches missing definitions.
+//! Entries are kept until a DDL invalidates them. The catalog does no I/O: the caller fetches
+//! missing definitions.
 //!
 //! A mapping is checked against the table map event.
 
@@ -50,7 +51,8 @@ impl Route {
 pub struct Routed {
     pub source: TableName,
     pub target: TableName,
-    /// The (column, value) pairs that the route adds to each row, taken from the source, schema or table name.
+    /// The (column, value) pairs that the route adds to each row, taken from the source, schema or
+    /// table name.
     pub extracted: Vec<(String, String)>,
     /// The target's schema and the target table.
     pub uses: [Resource; 2],
@@ -107,15 +109,23 @@ impl Catalog {
         Self { needs_only_keys: true, ..Self::default() }
     }
 
-    /// Routes a source table and caches the result. From then on the table counts as existing, until `source_gone`.
+    /// Routes a source table and caches the result. From then on the table counts as existing,
+    /// until `source_gone`.
     pub fn route(&mut self, config: &Config, source: &TableName) -> Result<Route, Error> {
         if let Some(route) = self.routes.get(source) {
             return Ok(route.clone());
         }
         let route = if is_replicated(config, source) {
-            let target = config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
-            let uses = [self.schema_resource(&target.table.schema), self.table_resource(&target.table)];
-            let routed = Routed { source: source.clone(), target: target.table, extracted: target.extracted, uses };
+            let target =
+                config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
+            let uses =
+                [self.schema_resource(&target.table.schema), self.table_resource(&target.table)];
+            let routed = Routed {
+                source: source.clone(),
+                target: target.table,
+                extracted: target.extracted,
+                uses,
+            };
             self.shards.entry(routed.target.clone()).or_default().insert(source.clone());
             Route::To(Arc::new(routed))
         } else {
@@ -126,13 +136,20 @@ impl Catalog {
     }
 
     /// The target of a source table, without storing it; `None` when it is not replicated.
-    pub fn target_of(&self, config: &Config, source: &TableName) -> Result<Option<TableName>, Error> {
+    pub fn target_of(
+        &self,
+        config: &Config,
+        source: &TableName,
+    ) -> Result<Option<TableName>, Error> {
         match self.routes.get(source) {
             Some(Route::Ignored) => Ok(None),
             Some(Route::To(routed)) => Ok(Some(routed.target.clone())),
             None if !is_replicated(config, source) => Ok(None),
             None => {
-                let routed = config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
+                let routed = config
+                    .router
+                    .route_table(source, config.source.as_str())
+                    .map_err(Error::Route)?;
                 Ok(Some(routed.table))
             }
         }
@@ -178,15 +195,20 @@ impl Catalog {
         !self.is_asked(table) && self.asked.insert(table.clone(), BTreeSet::new()).is_none()
     }
 
-    /// The target's answer. Ignored when nothing was requested, or when a DDL has changed the table or a parent of it
-    /// in the meantime.
+    /// The target's answer. Ignored when nothing was requested, or when a DDL has changed the table
+    /// or a parent of it in the meantime.
     pub fn answer(&mut self, table: TableName, table_def: Option<Table>) {
         let Some(changed) = self.asked.remove(&table) else { return };
-        let is_old =
-            |other: &TableName| *other == table || table_def.as_ref().is_some_and(|it| refers_to(&table, it, other));
+        let is_old = |other: &TableName| {
+            *other == table || table_def.as_ref().is_some_and(|it| refers_to(&table, it, other))
+        };
         if !changed.iter().any(is_old) {
             for key in table_def.iter().flat_map(|it| &it.foreign_keys) {
-                self.dependents.entry(key.parent(&table)).or_default().children.insert(table.clone());
+                self.dependents
+                    .entry(key.parent(&table))
+                    .or_default()
+                    .children
+                    .insert(table.clone());
             }
             self.targets.insert(table, table_def.map(Arc::new));
         }
@@ -198,7 +220,12 @@ impl Catalog {
         let Dependents { children, sources } = self.dependents.remove(table).unwrap_or_default();
         // A rename of the table or its columns also changes the foreign keys of its children.
         for child in &children {
-            if self.targets.get(child).and_then(Option::as_ref).is_some_and(|it| refers_to(child, it, table)) {
+            if self
+                .targets
+                .get(child)
+                .and_then(Option::as_ref)
+                .is_some_and(|it| refers_to(child, it, table))
+            {
                 self.targets.remove(child);
             }
         }
@@ -212,7 +239,8 @@ impl Catalog {
 
     /// As [`target_changed`](Self::target_changed), for all tables of a schema.
     pub(crate) fn target_schema_changed(&mut self, schema: &str) {
-        let cached: Vec<TableName> = in_schema(&self.targets, schema).map(|(table, _)| table.clone()).collect();
+        let cached: Vec<TableName> =
+            in_schema(&self.targets, schema).map(|(table, _)| table.clone()).collect();
         for table in &cached {
             self.targets.remove(table);
         }
@@ -240,7 +268,8 @@ impl Catalog {
         }
     }
 
-    /// As [`source_gone`](Self::source_gone), for the names that a DDL frees. Returns those that were replicated.
+    /// As [`source_gone`](Self::source_gone), for the names that a DDL frees. Returns those that
+    /// were replicated.
     pub(crate) fn take_sources(&mut self, freed: &FreedNames) -> Vec<TableName> {
         let names: Vec<TableName> = freed.among(&self.routes).cloned().collect();
         let gone = names.iter().filter(|table| self.routed(table).is_some()).cloned().collect();
@@ -254,13 +283,23 @@ impl Catalog {
     }
 
     /// The known source tables that go to a target table.
-    pub(crate) fn shards_of<'a>(&'a self, target: &'a TableName) -> impl Iterator<Item = &'a Routed> {
+    pub(crate) fn shards_of<'a>(
+        &'a self,
+        target: &'a TableName,
+    ) -> impl Iterator<Item = &'a Routed> {
         self.shards.get(target).into_iter().flatten().filter_map(|source| self.routed(source))
     }
 
     /// The table definition that was kept for rows with this table map.
-    pub fn table_def(&self, source: &TableName, map: &Arc<dm_binlog::MappedTable>) -> Option<&Arc<Table>> {
-        self.table_defs.get(source).filter(|(_, kept)| Arc::ptr_eq(kept, map)).map(|(table_def, _)| table_def)
+    pub fn table_def(
+        &self,
+        source: &TableName,
+        map: &Arc<dm_binlog::MappedTable>,
+    ) -> Option<&Arc<Table>> {
+        self.table_defs
+            .get(source)
+            .filter(|(_, kept)| Arc::ptr_eq(kept, map))
+            .map(|(table_def, _)| table_def)
     }
 
     /// Keeps a definition while rows of its table are postponed.
@@ -290,14 +329,20 @@ impl Catalog {
             true => Mapping::of_keys(&spec(config, routed, source, target)),
             false => build(config, routed, source, target),
         };
-        let mapping = mapping.map_err(|source| Error::Map { table: routed.source.clone(), source })?;
+        let mapping =
+            mapping.map_err(|source| Error::Map { table: routed.source.clone(), source })?;
         let compiled = Compiled { mapping: Arc::clone(&mapping), map };
-        self.dependents.entry(routed.target.clone()).or_default().sources.insert(routed.source.clone());
+        self.dependents
+            .entry(routed.target.clone())
+            .or_default()
+            .sources
+            .insert(routed.source.clone());
         self.mappings.insert(routed.source.clone(), compiled);
         Ok(mapping)
     }
 
-    /// The target holds rows of several shards, even if all but one are dropped. The lock may have changed it.
+    /// The target holds rows of several shards, even if all but one are dropped. The lock may have
+    /// changed it.
     pub(crate) fn merged_target_changed(&mut self, table: TableName) {
         self.target_changed(&table);
         self.merged.insert(table);
@@ -340,10 +385,14 @@ fn refers_to(child: &TableName, table_def: &Table, parent: &TableName) -> bool {
 pub fn is_replicated(config: &Config, source: &TableName) -> bool {
     !is_schema(source)
         && config.block_allow.allows_table(source)
-        && config.online_ddl.as_ref().is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
+        && config
+            .online_ddl
+            .as_ref()
+            .is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
 }
 
-/// `None` for a table that is not replicated, or has no route. That stops the run at its first change.
+/// `None` for a table that is not replicated, or has no route. That stops the run at its first
+/// change.
 pub(crate) fn target_of(config: &Config, source: &TableName) -> Option<TableName> {
     let routed = config.router.route_table(source, config.source.as_str()).ok()?;
     is_replicated(config, source).then_some(routed.table)
@@ -353,14 +402,19 @@ pub(crate) fn target_of(config: &Config, source: &TableName) -> Option<TableName
 pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> bool {
     let target = match is_schema(name) {
         true => config.router.route_schema(&name.schema).ok(),
-        false => config.router.route_table(name, config.source.as_str()).ok().map(|routed| routed.table.schema),
+        false => config
+            .router
+            .route_table(name, config.source.as_str())
+            .ok()
+            .map(|routed| routed.table.schema),
     };
     let both = target.zip(config.router.route_schema(schema).ok());
-    name.schema == schema || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
+    name.schema == schema
+        || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
 }
 
-/// Builds the mapping from the source's definition to the target's. With an expression filter, the target lacks some
-/// rows on purpose, so an UPDATE must not be written as an upsert.
+/// Builds the mapping from the source's definition to the target's. With an expression filter, the
+/// target lacks some rows on purpose, so an UPDATE must not be written as an upsert.
 pub fn build(
     config: &Config,
     routed: &Routed,
@@ -373,7 +427,12 @@ pub fn build(
         .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })
 }
 
-fn spec<'a>(config: &'a Config, routed: &'a Routed, source: &'a Table, target: &'a Table) -> Spec<'a> {
+fn spec<'a>(
+    config: &'a Config,
+    routed: &'a Routed,
+    source: &'a Table,
+    target: &'a Table,
+) -> Spec<'a> {
     Spec {
         source: &routed.source,
         source_table_def: source,
@@ -384,7 +443,8 @@ fn spec<'a>(config: &'a Config, routed: &'a Routed, source: &'a Table, target: &
         dialect: config.dialect,
         parent_keys: config.parent_keys,
         logs_generated: config.flavor != Flavor::MariaDb,
-        rewrites_json_doubles: config.flavor == Flavor::MySql && config.source_version.is_some_and(|it| it < 80_000),
+        rewrites_json_doubles: config.flavor == Flavor::MySql
+            && config.source_version.is_some_and(|it| it < 80_000),
         ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
     }
 }

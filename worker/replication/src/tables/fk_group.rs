@@ -1,8 +1,8 @@
 //! Computes foreign-key groups: sets of tables that are connected directly or indirectly.
 //!
-//! With `FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE`, changes of both tables must reach the target in
-//! binlog order, so the tables are suspended and copied together. The same graph also groups tables that a DDL
-//! connects.
+//! With `FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE`, changes of both tables must
+//! reach the target in binlog order, so the tables are suspended and copied together. The same
+//! graph also groups tables that a DDL connects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,9 @@ impl FkGroups {
             let keys = table_def.foreign_keys.iter().filter(|key| counts(key));
             keys.map(move |key| (child.clone(), Spelling::new(config).of_table(&key.parent(child))))
         });
-        Self::new(pairs.filter(|(child, parent)| is_replicated(config, child) && is_replicated(config, parent)))
+        Self::new(pairs.filter(|(child, parent)| {
+            is_replicated(config, child) && is_replicated(config, parent)
+        }))
     }
 
     /// All tables with at least one connection.
@@ -56,7 +58,10 @@ impl FkGroups {
     }
 
     /// These tables and all that are connected with them, directly or through others.
-    pub(crate) fn of<'a>(&'a self, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
+    pub(crate) fn of<'a>(
+        &'a self,
+        tables: impl IntoIterator<Item = &'a TableName>,
+    ) -> BTreeSet<TableName> {
         let mut fk_group = BTreeSet::new();
         let mut left = Vec::from_iter(tables);
         while let Some(table) = left.pop() {

@@ -1,12 +1,13 @@
-//! Determines whether other sources of the task write to the same target table or schema. If they do, a `DROP TABLE`
-//! from this source must not drop it.
+//! Determines whether other sources of the task write to the same target table or schema. If they
+//! do, a `DROP TABLE` from this source must not drop it.
 //!
-//! Routes show only where other sources' tables could go; the target's meta tables show which exist. These are reread
-//! for each DDL, because other sources create and drop tables at any time. With `shard-mode` a matching route is
-//! enough, because shards may be created later.
+//! Routes show only where other sources' tables could go; the target's meta tables show which
+//! exist. These are reread for each DDL, because other sources create and drop tables at any time.
+//! With `shard-mode` a matching route is enough, because shards may be created later.
 //!
-//! `Reachability` says how another source's rules could lead to a target object: not at all, by an unrouted table of
-//! the same name, or by a route. `RowsLeft` marks a dropped source table whose rows remain in the target.
+//! `Reachability` says how another source's rules could lead to a target object: not at all, by an
+//! unrouted table of the same name, or by a route. `RowsLeft` marks a dropped source table whose
+//! rows remain in the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,16 +32,20 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    /// Whether other sources write to `object`. Assumes so if their rules allow it and no answer has arrived.
+    /// Whether other sources write to `object`. Assumes so if their rules allow it and no answer
+    /// has arrived.
     pub(crate) fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
         match way(others, object) {
             Reachability::None => false,
-            Reachability::SameName | Reachability::Route => self.answers.get(object).copied().unwrap_or(true),
+            Reachability::SameName | Reachability::Route => {
+                self.answers.get(object).copied().unwrap_or(true)
+            }
         }
     }
 
-    /// Whether replaying a cascade still needs a lookup. As in the precheck, a route that names the table counts as
-    /// sharing without one. A schema-level route does not, or an unshared table would lose its cascades.
+    /// Whether replaying a cascade still needs a lookup. As in the precheck, a route that names the
+    /// table counts as sharing without one. A schema-level route does not, or an unshared table
+    /// would lose its cascades.
     pub fn is_unknown(&self, others: &OtherSources, object: &TargetObject) -> bool {
         let is_named = matches!(object, TargetObject::Table(table) if others.name_table(table));
         way(others, object) != Reachability::None && !is_named && !self.answers.contains_key(object)
@@ -82,8 +87,9 @@ impl Sharing {
 #[derive(Debug, Clone, Default)]
 pub struct SourceTables {
     pub stored: BTreeMap<TableName, Existence>,
-    /// Tables that the source had when its subtask started, and that had no stored definition. A lagging subtask may
-    /// not have reached their CREATE TABLE yet, but can at any moment, so they count as existing.
+    /// Tables that the source had when its subtask started, and that had no stored definition. A
+    /// lagging subtask may not have reached their CREATE TABLE yet, but can at any moment, so they
+    /// count as existing.
     pub unseen: Vec<TableName>,
 }
 
@@ -97,11 +103,17 @@ pub struct OtherTargets<'a> {
 }
 
 impl<'a> OtherTargets<'a> {
-    /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a full copy.
-    pub fn new(others: &'a OtherSources, tables: &BTreeMap<String, SourceTables>, is_copied: bool) -> Self {
+    /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a
+    /// full copy.
+    pub fn new(
+        others: &'a OtherSources,
+        tables: &BTreeMap<String, SourceTables>,
+        is_copied: bool,
+    ) -> Self {
         let mut used = BTreeSet::new();
         let mut not_started = Vec::new();
-        // Route each table of each started source with that source's rules, and collect the targets that are in use.
+        // Route each table of each started source with that source's rules, and collect the targets
+        // that are in use.
         for rules in others.rules() {
             let Some(tables) = tables.get(rules.source.as_str()) else {
                 not_started.push(rules);
@@ -110,13 +122,16 @@ impl<'a> OtherTargets<'a> {
             let mut all: BTreeMap<&TableName, Existence> =
                 tables.unseen.iter().map(|table| (table, Existence::Exists)).collect();
             for (table, existence) in &tables.stored {
-                // The stored state wins, except that an `unseen` table with `RowsLeft` may have been created again.
+                // The stored state wins, except that an `unseen` table with `RowsLeft` may have
+                // been created again.
                 if *existence != Existence::RowsLeft || !all.contains_key(table) {
                     all.insert(table, *existence);
                 }
             }
             for (table, existence) in all {
-                let Ok(routed) = rules.router.route_table(table, rules.source.as_str()) else { continue };
+                let Ok(routed) = rules.router.route_table(table, rules.source.as_str()) else {
+                    continue;
+                };
                 let is_used = match existence {
                     Existence::Exists | Existence::MayExist => true,
                     // The merged table keeps the rows of a dropped shard.
@@ -153,16 +168,20 @@ impl<'a> OtherTargets<'a> {
                 Reachability::Route => true,
             }
         };
-        self.not_started.iter().find(|rules| may_share(rules)).map_or(Ok(false), |rules| Err(&rules.source))
+        self.not_started
+            .iter()
+            .find(|rules| may_share(rules))
+            .map_or(Ok(false), |rules| Err(&rules.source))
     }
 }
 
 fn lower(object: &TargetObject) -> TargetObject {
     match object {
         TargetObject::Schema(schema) => TargetObject::Schema(schema.to_lowercase()),
-        TargetObject::Table(name) => {
-            TargetObject::Table(TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()))
-        }
+        TargetObject::Table(name) => TargetObject::Table(TableName::new(
+            name.schema.to_lowercase(),
+            name.table.to_lowercase(),
+        )),
     }
 }
 
@@ -183,8 +202,11 @@ mod tests {
     fn only_tables_share_a_target_and_a_source_that_has_not_begun_may_have_any() {
         let two = SourceId::parse("two").unwrap();
         let allowed = block_allow::Rule::default();
-        let routes =
-            [route::Rule { schema_pattern: "b".into(), target_schema: "app".into(), ..route::Rule::default() }];
+        let routes = [route::Rule {
+            schema_pattern: "b".into(),
+            target_schema: "app".into(),
+            ..route::Rule::default()
+        }];
         let others = OtherSources::compile([(&two, &allowed, &routes[..])], None).unwrap();
         let table = |schema, table| TargetObject::Table(TableName::new(schema, table));
         let stored = [
@@ -197,9 +219,15 @@ mod tests {
             ("c", "gone", Existence::Gone),
             ("d", "had", Existence::RowsLeft),
         ];
-        let stored = stored.map(|(schema, table, existence)| (TableName::new(schema, table), existence)).into();
+        let stored = stored
+            .map(|(schema, table, existence)| (TableName::new(schema, table), existence))
+            .into();
         let unseen = ["again", "gone", "unseen"].map(|table| TableName::new("c", table)).into();
-        let begun = OtherTargets::new(&others, &[("two".to_owned(), SourceTables { stored, unseen })].into(), false);
+        let begun = OtherTargets::new(
+            &others,
+            &[("two".to_owned(), SourceTables { stored, unseen })].into(),
+            false,
+        );
         for (object, is_shared) in [
             (table("app", "has"), true),
             (table("app", "had"), true),
@@ -221,7 +249,10 @@ mod tests {
             let not_started = OtherTargets::new(&others, &BTreeMap::new(), is_copied);
             assert_eq!(not_started.share(&table("app", "t")), Err(&two));
             assert_eq!(not_started.share(&table("b", "t")), Ok(false));
-            assert_eq!(not_started.share(&table("c", "t")), if is_copied { Ok(false) } else { Err(&two) });
+            assert_eq!(
+                not_started.share(&table("c", "t")),
+                if is_copied { Ok(false) } else { Err(&two) }
+            );
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Determines which tables the source had at the position where replication begins (ADR 30).
 //!
-//! A source lists only its current tables, so the first event for each name after that position decides:
-//! `CREATE TABLE t` shows that `t` did not exist, a row event that it did. Tables without events are unchanged. The
-//! resulting *list* is stored once, and each later DDL updates it.
+//! A source lists only its current tables, so the first event for each name after that position
+//! decides: `CREATE TABLE t` shows that `t` did not exist, a row event that it did. Tables without
+//! events are unchanged. The resulting *list* is stored once, and each later DDL updates it.
 //!
-//! `DROP TABLE IF EXISTS t` proves neither, and yields `MayExist`. A *row* is a table's stored entry in the target.
-//! `Spelling` normalizes the case of table names.
+//! `DROP TABLE IF EXISTS t` proves neither, and yields `MayExist`. A *row* is a table's stored
+//! entry in the target. `Spelling` normalizes the case of table names.
 
 mod history;
 #[cfg(test)]
@@ -37,19 +37,28 @@ pub struct Stored<'a> {
 }
 
 impl Stored<'_> {
-    /// Whether the full copy has stored all tables, so that the binlog need not be read. `now`: the source's tables.
-    pub fn is_listed_by(&self, is_copied_with_same_rules: bool, spelling: Spelling, now: &[TableName]) -> bool {
+    /// Whether the full copy has stored all tables, so that the binlog need not be read. `now`: the
+    /// source's tables.
+    pub fn is_listed_by(
+        &self,
+        is_copied_with_same_rules: bool,
+        spelling: Spelling,
+        now: &[TableName],
+    ) -> bool {
         let gone = self.seem_gone(spelling);
-        is_copied_with_same_rules && !now.iter().any(|table| gone.contains(&spelling.of_table(table)))
+        is_copied_with_same_rules
+            && !now.iter().any(|table| gone.contains(&spelling.of_table(table)))
     }
 
-    /// The tables that are stored as dropped or renamed at the watermark. They may exist nevertheless: a CREATE TABLE
-    /// is not recorded while the rules exclude the table.
+    /// The tables that are stored as dropped or renamed at the watermark. They may exist
+    /// nevertheless: a CREATE TABLE is not recorded while the rules exclude the table.
     fn seem_gone(&self, spelling: Spelling) -> BTreeSet<TableName> {
         let mut rows = newest(spelling, self.table_defs);
         rows.retain(|table, row| {
             let is_detached = || self.detached.iter().any(|it| it.table == *table);
-            row.existence.is_over() && row.from_sequence_number <= self.low_watermark && !is_detached()
+            row.existence.is_over()
+                && row.from_sequence_number <= self.low_watermark
+                && !is_detached()
         });
         rows.into_keys().collect()
     }
@@ -68,15 +77,18 @@ impl FirstEvents {
         self.note(table, Existence::Exists);
     }
 
-    /// Records what a DDL shows about its tables. IF EXISTS and IF NOT EXISTS are taken from `statement`, because
-    /// splitting adds them to `pieces`.
+    /// Records what a DDL shows about its tables. IF EXISTS and IF NOT EXISTS are taken from
+    /// `statement`, because splitting adds them to `pieces`.
     pub(crate) fn ddl(&mut self, statement: &Statement, pieces: &[Piece], views: &Views) {
         let is_guarded = match &statement.body {
             Body::Database(it) => it.guarded || it.or_replace,
             Body::CreateTable(it) => it.if_not_exists || it.or_replace,
             Body::AlterTable(it) => it.if_exists,
             Body::DropTable { if_exists } | Body::RenameTable { if_exists } => *if_exists,
-            Body::TruncateTable | Body::CreateIndex { .. } | Body::DropIndex { .. } | Body::Head => false,
+            Body::TruncateTable
+            | Body::CreateIndex { .. }
+            | Body::DropIndex { .. }
+            | Body::Head => false,
         };
         let unless_guarded = |shown| if is_guarded { Existence::MayExist } else { shown };
         for piece in pieces {
@@ -91,7 +103,11 @@ impl FirstEvents {
             let own = piece.target();
             let new_name = piece.renamed_to();
             // RENAME TABLE also renames views, which are not listed.
-            if own.as_ref().zip(new_name.as_ref()).is_some_and(|(from, to)| views.has_renamed(from, to)) {
+            if own
+                .as_ref()
+                .zip(new_name.as_ref())
+                .is_some_and(|(from, to)| views.has_renamed(from, to))
+            {
                 continue;
             }
             for table in changed_tables(piece) {
@@ -100,21 +116,26 @@ impl FirstEvents {
                     true => piece.kind() == StatementKind::CreateTable,
                     false => new_name.as_ref() == Some(&table),
                 };
-                self.note(table, unless_guarded(if is_new { Existence::Gone } else { Existence::Exists }));
+                self.note(
+                    table,
+                    unless_guarded(if is_new { Existence::Gone } else { Existence::Exists }),
+                );
             }
         }
     }
 
-    /// Records the first evidence about a table. An earlier CREATE or DROP of its database takes precedence.
+    /// Records the first evidence about a table. An earlier CREATE or DROP of its database takes
+    /// precedence.
     fn note(&mut self, table: TableName, shown: Existence) {
         let shown = self.schemas.get(&table.schema).copied().unwrap_or(shown);
         self.tables.entry(table).or_insert(shown);
     }
 
-    /// The entries to store for replicated tables that existed or may have existed, but have no entry or are stored as
-    /// gone.
+    /// The entries to store for replicated tables that existed or may have existed, but have no
+    /// entry or are stored as gone.
     ///
-    /// `now`: the source's tables before the end of the binlog was read. `in_target`: the target's tables.
+    /// `now`: the source's tables before the end of the binlog was read. `in_target`: the target's
+    /// tables.
     pub fn into_list(
         mut self,
         config: &Config,
@@ -127,59 +148,84 @@ impl FirstEvents {
         now.iter().for_each(|table| self.note(spelling.of_table(table), Existence::Exists));
         let known = newest(spelling, stored.table_defs);
         let gone = stored.seem_gone(spelling);
-        let in_target: BTreeSet<TableName> = in_target.iter().map(|it| any_case.of_table(it)).collect();
+        let in_target: BTreeSet<TableName> =
+            in_target.iter().map(|it| any_case.of_table(it)).collect();
         let is_needed = |(table, existence): &(TableName, Existence)| match existence {
             Existence::Exists => true,
             // Without a target table it has no rows to lose.
-            Existence::MayExist => {
-                target_of(config, table).is_some_and(|target| in_target.contains(&any_case.of_table(&target)))
-            }
+            Existence::MayExist => target_of(config, table)
+                .is_some_and(|target| in_target.contains(&any_case.of_table(&target))),
             Existence::Gone | Existence::RowsLeft => false,
         };
         let row = |(table, existence)| {
-            // A correction must supersede the entry that says gone. Other entries apply from the start.
+            // A correction must supersede the entry that says gone. Other entries apply from the
+            // start.
             let from = if gone.contains(&table) { stored.low_watermark } else { SequenceNumber(0) };
             StoredTableDef::without_table_def(table, from, existence)
         };
         let is_open = |table: &TableName| !known.contains_key(table) || gone.contains(table);
-        let unknown = self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && is_open(it));
+        let unknown =
+            self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && is_open(it));
         unknown.filter(is_needed).map(row).collect()
     }
 }
 
-/// The position from which the first events are read in the log of `server`, which ends at `end`. `counted_in`: the server
-/// that the position of `from` belongs to; empty if that is not known. `None`: nothing finds the position in this log.
-pub fn first_position(from: &Location, counted_in: &str, server: &str, end: &BinlogPosition) -> Option<BinlogPosition> {
+/// The position from which the first events are read in the log of `server`, which ends at `end`.
+/// `counted_in`: the server that the position of `from` belongs to; empty if that is not known.
+/// `None`: nothing finds the position in this log.
+pub fn first_position(
+    from: &Location,
+    counted_in: &str,
+    server: &str,
+    end: &BinlogPosition,
+) -> Option<BinlogPosition> {
     let is_here = counted_in.is_empty() || counted_in == server;
     match is_here && from.position <= *end {
         true => Some(from.position.clone()),
-        // The stream reports its own start position. With GTIDs, the task's `meta` may hold a position of any server.
+        // The stream reports its own start position. With GTIDs, the task's `meta` may hold a
+        // position of any server.
         false => (is_here || from.gtid.is_some()).then(BinlogPosition::default),
     }
 }
 
 /// The newest row of each table, by its name in the binlog.
-pub fn newest(spelling: Spelling, stored: &[StoredTableDef]) -> BTreeMap<TableName, &StoredTableDef> {
+pub fn newest(
+    spelling: Spelling,
+    stored: &[StoredTableDef],
+) -> BTreeMap<TableName, &StoredTableDef> {
     let mut in_order = Vec::from_iter(stored);
     in_order.sort_by_key(|it| it.from_sequence_number);
     in_order.into_iter().map(|it| (spelling.of_table(&it.table), it)).collect()
 }
 
 /// The target tables that more than one of these source tables is routed to.
-pub fn merged_targets<'a>(config: &Config, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
+pub fn merged_targets<'a>(
+    config: &Config,
+    tables: impl IntoIterator<Item = &'a TableName>,
+) -> BTreeSet<TableName> {
     repeated_targets(&Vec::from_iter(tables.into_iter().filter_map(|it| target_of(config, it))))
 }
 
-/// The tables whose first definition has to be looked up: those of `now` that are there when replication begins.
+/// The tables whose first definition has to be looked up: those of `now` that are there when
+/// replication begins.
 pub fn without_table_def(config: &Config, now: &[TableName], stored: Stored<'_>) -> Vec<TableName> {
     let spelling = Spelling::new(config);
     let newest = newest(spelling, stored.table_defs);
     let is_there = |table: &TableName| match newest.get(table) {
-        Some(row) if row.table_def.is_some() || row.from_sequence_number > stored.low_watermark => false,
-        // In a sharded task `MayExist` counts too, because a shard DDL has to wait for every possible shard.
-        Some(row) => row.existence == Existence::Exists || (config.merges.is_sharded && !row.existence.is_over()),
+        Some(row) if row.table_def.is_some() || row.from_sequence_number > stored.low_watermark => {
+            false
+        }
+        // In a sharded task `MayExist` counts too, because a shard DDL has to wait for every
+        // possible shard.
+        Some(row) => {
+            row.existence == Existence::Exists
+                || (config.merges.is_sharded && !row.existence.is_over())
+        }
         // A table that a complete list does not name is created later.
         None => !config.merges.is_listed,
     };
-    now.iter().map(|table| spelling.of_table(table)).filter(|it| is_replicated(config, it) && is_there(it)).collect()
+    now.iter()
+        .map(|table| spelling.of_table(table))
+        .filter(|it| is_replicated(config, it) && is_there(it))
+        .collect()
 }

@@ -1,9 +1,10 @@
-//! Rows of tables whose definition in the target is not known yet, because a DDL in flight changes it.
+//! Rows of tables whose definition in the target is not known yet, because a DDL in flight changes
+//! it.
 //!
-//! Such rows are kept as the source wrote them, and reading continues. When the DDL is finished and the new table
-//! definition is known, their changes are computed. For each target table this happens in the order of the source's
-//! binlog, so that later transactions find the keys of earlier ones. So as long as earlier rows of a table are
-//! postponed, all later ones are, too.
+//! Such rows are kept as the source wrote them, and reading continues. When the DDL is finished and
+//! the new table definition is known, their changes are computed. For each target table this
+//! happens in the order of the source's binlog, so that later transactions find the keys of earlier
+//! ones. So as long as earlier rows of a table are postponed, all later ones are, too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,8 +44,8 @@ pub(crate) enum Obstacle {
     Failure,
 }
 
-/// All transactions with missing changes. Each is examined again only when what it waits for has happened, so the cost
-/// of an input does not depend on how many are waiting.
+/// All transactions with missing changes. Each is examined again only when what it waits for has
+/// happened, so the cost of an input does not depend on how many are waiting.
 #[derive(Debug, Default)]
 pub(crate) struct PostponedTransactions {
     transactions: BTreeMap<SequenceNumber, PostponedTransaction>,
@@ -72,7 +73,8 @@ impl PostponedTransaction {
         let mut changes: Vec<RowChange> = Vec::with_capacity(known.len() + rows.len());
         let mut known = known.into_iter();
         let mut n_known = 0;
-        // Restore the binlog order: `row.at` is the number of already computed changes that precede the row.
+        // Restore the binlog order: `row.at` is the number of already computed changes that precede
+        // the row.
         for row in rows {
             changes.extend(known.by_ref().take(row.at - n_known));
             n_known = row.at;
@@ -110,8 +112,8 @@ impl PostponedTransactions {
         self.woken.extend(self.first_of(target));
     }
 
-    /// Removes and returns, in binlog order, the transactions whose tables have no obstacle. One that has to wait keeps
-    /// later ones on its tables waiting.
+    /// Removes and returns, in binlog order, the transactions whose tables have no obstacle. One
+    /// that has to wait keeps later ones on its tables waiting.
     pub(crate) fn take_ready(
         &mut self,
         mut obstacle: impl FnMut(SequenceNumber, &Routed) -> Option<Obstacle>,

@@ -1,5 +1,6 @@
-//! A row whose target table is being altered, so that it cannot be mapped to target columns yet. It is kept as raw row
-//! images, together with the table map and source definition needed to decode it later.
+//! A row whose target table is being altered, so that it cannot be mapped to target columns yet. It
+//! is kept as raw row images, together with the table map and source definition needed to decode it
+//! later.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ pub(crate) struct PostponedRow {
     pub routed: Arc<Routed>,
     /// The source's table definition as of the row.
     pub table_def: Arc<Table>,
-    /// Whether the before image (and, below, the after image) is applied. The copy may have reached only one.
+    /// Whether the before image (and, below, the after image) is applied. The copy may have reached
+    /// only one.
     pub takes_old: bool,
     pub takes_new: bool,
     /// The foreign-key cascades that the change causes.
@@ -48,15 +50,22 @@ impl PostponedRow {
     pub(crate) fn change(&self, mapping: &Arc<Mapping>) -> Result<RowChange, Error> {
         let mut before = Vec::new();
         let mut after = Vec::new();
-        // The row images may omit columns. Only now is it known whether the target needs one of them.
-        if let Some(column) = self.row.missing().into_iter().find(|column| !mapping.can_do_without(*column)) {
+        // The row images may omit columns. Only now is it known whether the target needs one of
+        // them.
+        if let Some(column) =
+            self.row.missing().into_iter().find(|column| !mapping.can_do_without(*column))
+        {
             return Err(Error::Decode(dm_binlog::Error::PartialImage { column }));
         }
         self.row.reader(&self.map.plan).next(&mut before, &mut after).map_err(Error::Decode)?;
         // MariaDB's hashes of long keys come after the columns.
         before.truncate(mapping.n_source_columns());
         after.truncate(mapping.n_source_columns());
-        let change = mapping.change(self.takes_old.then_some(&before), self.takes_new.then_some(&after));
-        Ok(change.map_err(Error::Map)?.with_children(self.children.clone()).with_conditions(self.undecided.clone()))
+        let change =
+            mapping.change(self.takes_old.then_some(&before), self.takes_new.then_some(&after));
+        Ok(change
+            .map_err(Error::Map)?
+            .with_children(self.children.clone())
+            .with_conditions(self.undecided.clone()))
     }
 }

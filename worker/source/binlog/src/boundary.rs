@@ -4,7 +4,8 @@ use dm_model::{BinlogPosition, Flavor, GtidSet, Location, gtid::Gtid};
 
 use crate::{Body, Event};
 
-/// Follows binlog events, and keeps in `end` the position and GTID set after the last complete transaction.
+/// Follows binlog events, and keeps in `end` the position and GTID set after the last complete
+/// transaction.
 #[derive(Debug)]
 pub struct TransactionBoundary {
     pub end: Location,
@@ -20,7 +21,10 @@ pub struct TransactionBoundary {
 impl TransactionBoundary {
     /// At the beginning of a file.
     pub fn new(flavor: Flavor, file: &str) -> Self {
-        Self::at(Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), Some(GtidSet::empty(flavor))))
+        Self::at(Location::new(
+            BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET),
+            Some(GtidSet::empty(flavor)),
+        ))
     }
 
     /// At a location between two transactions.
@@ -62,10 +66,15 @@ impl TransactionBoundary {
             }
             Body::Xid(_) | Body::XaPrepare(_) | Body::TransactionPayload(_) => self.complete(),
             Body::Query(query) if query.is_commit() || query.is_rollback() => self.complete(),
-            Body::Query(query) if query.is_begin() || query.sql.starts_with(b"XA START") => self.in_rows = true,
-            // outside of BEGIN … XID a query is a transaction by itself; MariaDB says so in the GTID event
+            Body::Query(query) if query.is_begin() || query.sql.starts_with(b"XA START") => {
+                self.in_rows = true
+            }
+            // outside of BEGIN … XID a query is a transaction by itself; MariaDB says so in the
+            // GTID event
             Body::Query(_) if self.standalone || !self.in_rows => self.complete(),
-            Body::FormatDescription(_) if self.current.is_none() => self.end.position.offset = self.offset,
+            Body::FormatDescription(_) if self.current.is_none() => {
+                self.end.position.offset = self.offset
+            }
             _ => {}
         }
     }

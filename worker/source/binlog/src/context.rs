@@ -1,14 +1,17 @@
-//! The settings that decoding a binlog event needs besides its bytes: memory limits, the server's flavor (MySQL or
-//! MariaDB), and whether table ids are *short*, that is, 4 bytes as on very old servers instead of 6.
+//! The settings that decoding a binlog event needs besides its bytes: memory limits, the server's
+//! flavor (MySQL or MariaDB), and whether table ids are *short*, that is, 4 bytes as on very old
+//! servers instead of 6.
 
 use dm_model::Flavor;
 
 /// How much memory one event may need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecodeLimits {
-    /// Bytes of one event as sent. Servers write at most `max_allowed_packet`, which is 1 GiB at most.
+    /// Bytes of one event as sent. Servers write at most `max_allowed_packet`, which is 1 GiB at
+    /// most.
     pub event_bytes: u64,
-    /// Bytes of one unpacked part: rows of a compressed rows event, one inner event of a payload, one column.
+    /// Bytes of one unpacked part: rows of a compressed rows event, one inner event of a payload,
+    /// one column.
     pub unpacked_bytes: u64,
 }
 

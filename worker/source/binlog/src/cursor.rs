@@ -60,7 +60,8 @@ impl<'a> Cursor<'a> {
         Some(self.get(n)?.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
-    /// MySQL's packed integer (1, 3, 4 or 9 bytes). The bytes 251 (NULL) and 255 do not begin an integer.
+    /// MySQL's packed integer (1, 3, 4 or 9 bytes). The bytes 251 (NULL) and 255 do not begin an
+    /// integer.
     pub(crate) fn get_packed(&mut self) -> Option<u64> {
         let mut ahead = *self;
         let value = match ahead.get_array::<1>()?[0] {
@@ -117,8 +118,8 @@ impl<'a> Cursor<'a> {
         self.take(len, what)
     }
 
-    /// An unsigned integer of MySQL's serialization library: the count of trailing one bits of the first byte gives how
-    /// many bytes follow.
+    /// An unsigned integer of MySQL's serialization library: the count of trailing one bits of the
+    /// first byte gives how many bytes follow.
     pub(crate) fn varlen(&mut self, what: &'static str) -> Result<u64, Error> {
         let first = *self.rest.first().ok_or(Error::Truncated { what })?;
         let more = first.trailing_ones();
@@ -130,7 +131,8 @@ impl<'a> Cursor<'a> {
         Ok(self.uint_le(n, what)? >> n)
     }
 
-    /// The same for signed integers: the lowest bit is the sign, the others count from 0 or from -1.
+    /// The same for signed integers: the lowest bit is the sign, the others count from 0 or from
+    /// -1.
     pub(crate) fn varlen_signed(&mut self, what: &'static str) -> Result<i64, Error> {
         let value = self.varlen(what)?;
         let magnitude = (value >> 1) as i64;

@@ -1,7 +1,8 @@
-//! Converts MySQL's binary DECIMAL format, used in row images and binary JSON, to text such as `-12.340`.
+//! Converts MySQL's binary DECIMAL format, used in row images and binary JSON, to text such as
+//! `-12.340`.
 //!
-//! Each group of nine digits (a *word*) takes four bytes, big-endian; leftover digits on either side of the point take
-//! fewer. The top bit is inverted, and all bits of a negative number.
+//! Each group of nine digits (a *word*) takes four bytes, big-endian; leftover digits on either
+//! side of the point take fewer. The top bit is inverted, and all bits of a negative number.
 
 use crate::{
     cursor::Cursor,
@@ -11,7 +12,11 @@ use crate::{
 const DIGITS_PER_WORD: usize = 9;
 const BYTES_OF_DIGITS: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
-pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) -> Result<DecimalText, ValueProblem> {
+pub(crate) fn read_decimal(
+    cursor: &mut Cursor<'_>,
+    precision: u8,
+    scale: u8,
+) -> Result<DecimalText, ValueProblem> {
     let precision = usize::from(precision);
     let scale = usize::from(scale);
     let whole = precision.checked_sub(scale).ok_or("its scale is larger than its precision")?;
@@ -19,7 +24,9 @@ pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) ->
     let whole_words = whole / DIGITS_PER_WORD;
     let scale_words = scale / DIGITS_PER_WORD;
     let last_digits = scale % DIGITS_PER_WORD;
-    let n_bytes = BYTES_OF_DIGITS[first_digits] + BYTES_OF_DIGITS[last_digits] + 4 * (whole_words + scale_words);
+    let n_bytes = BYTES_OF_DIGITS[first_digits]
+        + BYTES_OF_DIGITS[last_digits]
+        + 4 * (whole_words + scale_words);
     let mut bytes = Cursor::new(cursor.get(n_bytes).ok_or(SHORT)?);
     let negative = bytes.rest().first().is_some_and(|first| first & 0x80 == 0);
 
@@ -33,7 +40,11 @@ pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) ->
             sign_bit = 0;
             value = value << 8 | u32::from(byte);
         }
-        if value < 10_u32.pow(digits as u32) { Ok(value) } else { Err("it is not a decimal number") }
+        if value < 10_u32.pow(digits as u32) {
+            Ok(value)
+        } else {
+            Err("it is not a decimal number")
+        }
     };
 
     // Sign, 65 digits, point and a leading zero fit.
@@ -44,7 +55,9 @@ pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) ->
         len = 1;
     }
     let start = len;
-    for (count, digits) in [(usize::from(first_digits > 0), first_digits), (whole_words, DIGITS_PER_WORD)] {
+    for (count, digits) in
+        [(usize::from(first_digits > 0), first_digits), (whole_words, DIGITS_PER_WORD)]
+    {
         for _ in 0..count {
             let value = word(digits)?;
             if len == start {
@@ -79,7 +92,12 @@ pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) ->
 
 const TOO_LONG: ValueProblem = "it has too many digits";
 
-fn push_digits(text: &mut [u8], len: &mut usize, mut value: u32, digits: usize) -> Result<(), ValueProblem> {
+fn push_digits(
+    text: &mut [u8],
+    len: &mut usize,
+    mut value: u32,
+    digits: usize,
+) -> Result<(), ValueProblem> {
     let room = text.get_mut(*len..*len + digits).ok_or(TOO_LONG)?;
     for digit in room.iter_mut().rev() {
         *digit = b'0' + (value % 10) as u8;

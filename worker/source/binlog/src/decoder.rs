@@ -1,7 +1,7 @@
 //! Decodes raw events, in the order of a file or stream, into [`Event`]s.
 //!
-//! The decoder only remembers the last format description (checksum, post-header lengths). After an error its state is
-//! unchanged.
+//! The decoder only remembers the last format description (checksum, post-header lengths). After an
+//! error its state is unchanged.
 
 use dm_model::Flavor;
 
@@ -25,7 +25,8 @@ pub struct Decoder {
 #[derive(Debug, Clone)]
 struct EventFormat {
     checksum: ChecksumAlgorithm,
-    /// Very old servers use table ids of 4 bytes in rows events and table maps; a post-header of 6 bytes shows it.
+    /// Very old servers use table ids of 4 bytes in rows events and table maps; a post-header of 6
+    /// bytes shows it.
     table_map_short_ids: bool,
     rows_v1_short_ids: bool,
 }
@@ -48,11 +49,11 @@ impl Decoder {
         self.format.as_ref().map(|format| format.checksum)
     }
 
-    /// Decodes one event: `raw` is header, body and checksum (if the stream has checksums), exactly as the server sends
-    /// it after the OK byte or as it is in a file.
+    /// Decodes one event: `raw` is header, body and checksum (if the stream has checksums), exactly
+    /// as the server sends it after the OK byte or as it is in a file.
     ///
-    /// Before the first format description, only a rotate event (which servers send first) can be checked for a
-    /// checksum; any other event is assumed to have none.
+    /// Before the first format description, only a rotate event (which servers send first) can be
+    /// checked for a checksum; any other event is assumed to have none.
     pub fn decode<'a>(&mut self, raw: &'a [u8]) -> Result<Event<'a>, Error> {
         let header = Header::read(raw)?;
         if raw.len() as u64 > self.limits.event_bytes {
@@ -79,18 +80,23 @@ impl Decoder {
         let covered = match self.checksum() {
             Some(ChecksumAlgorithm::Crc32) => frame::verify(&header, raw)?,
             Some(ChecksumAlgorithm::None) => raw,
-            None if header.event_type == EventType::ROTATE => frame::verify(&header, raw).unwrap_or(raw),
+            None if header.event_type == EventType::ROTATE => {
+                frame::verify(&header, raw).unwrap_or(raw)
+            }
             None => raw,
         };
         self.body(header, covered)
     }
 
-    /// A cheaper [`decode`](Self::decode) for events that are only copied. `header` is that of `raw`.
+    /// A cheaper [`decode`](Self::decode) for events that are only copied. `header` is that of
+    /// `raw`.
     ///
     /// # Errors
     /// The size or the checksum is wrong.
     pub fn verify(&mut self, header: &Header, raw: &[u8]) -> Result<(), Error> {
-        if header.event_type == EventType::FORMAT_DESCRIPTION || header.event_size as usize != raw.len() {
+        if header.event_type == EventType::FORMAT_DESCRIPTION
+            || header.event_size as usize != raw.len()
+        {
             self.decode(raw)?;
         } else if self.checksum() == Some(ChecksumAlgorithm::Crc32) {
             frame::verify(header, raw)?;
@@ -98,7 +104,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Adds an event of the stream to others, as it would stand inside a transaction payload: without its checksum.
+    /// Adds an event of the stream to others, as it would stand inside a transaction payload:
+    /// without its checksum.
     pub fn push_inner(&self, raw: &[u8], events: &mut Vec<u8>) -> Result<(), Error> {
         let mut header = Header::read(raw)?;
         let covered = match self.checksum() {
@@ -112,16 +119,23 @@ impl Decoder {
         Ok(())
     }
 
-    /// Decodes an inner event of a transaction payload: no checksum of its own, and its position is the payload
-    /// event's.
+    /// Decodes an inner event of a transaction payload: no checksum of its own, and its position is
+    /// the payload event's.
     pub fn decode_inner<'a>(&self, raw: &'a [u8], payload: &Header) -> Result<Event<'a>, Error> {
         let mut header = Header::read(raw)?;
         if header.event_size as usize != raw.len() {
-            return Err(Error::Corrupt { what: "the size of an event inside a transaction payload" });
+            return Err(Error::Corrupt {
+                what: "the size of an event inside a transaction payload",
+            });
         }
         header.log_pos = payload.log_pos;
-        if matches!(header.event_type, EventType::FORMAT_DESCRIPTION | EventType::TRANSACTION_PAYLOAD) {
-            return Err(Error::Corrupt { what: "an event inside a transaction payload that cannot be there" });
+        if matches!(
+            header.event_type,
+            EventType::FORMAT_DESCRIPTION | EventType::TRANSACTION_PAYLOAD
+        ) {
+            return Err(Error::Corrupt {
+                what: "an event inside a transaction payload that cannot be there",
+            });
         }
         self.body(header, raw)
     }
@@ -132,7 +146,10 @@ impl Decoder {
         let context = DecodeContext {
             flavor: self.flavor,
             limits: self.limits,
-            table_map_short_ids: self.format.as_ref().is_some_and(|format| format.table_map_short_ids),
+            table_map_short_ids: self
+                .format
+                .as_ref()
+                .is_some_and(|format| format.table_map_short_ids),
             rows_v1_short_ids: self.format.as_ref().is_some_and(|format| format.rows_v1_short_ids),
         };
         Ok(Event { header, body: Body::read(&header, cursor, &context)? })

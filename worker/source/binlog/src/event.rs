@@ -1,7 +1,8 @@
 //! Events as an enum; texts and row bytes borrow from the raw event.
 //!
-//! There is one variant per meaning, not per type number: rows events of all versions are [`Body::Rows`]. Unknown types
-//! are [`Body::Unknown`], with the server's flag that says whether they may be skipped.
+//! There is one variant per meaning, not per type number: rows events of all versions are
+//! [`Body::Rows`]. Unknown types are [`Body::Unknown`], with the server's flag that says whether
+//! they may be skipped.
 
 pub mod format_description;
 pub mod gtid;
@@ -34,8 +35,9 @@ pub struct Event<'a> {
 }
 
 impl Event<'_> {
-    /// Whether reading can resume after this event, so that its position is worth storing. False for events that the
-    /// sending server created itself, and for events that describe the file and not the data.
+    /// Whether reading can resume after this event, so that its position is worth storing. False
+    /// for events that the sending server created itself, and for events that describe the file and
+    /// not the data.
     pub fn moves_position(&self) -> bool {
         !self.header.is_artificial()
             && self.header.log_pos != 0
@@ -77,8 +79,9 @@ pub enum Body<'a> {
     XaPrepare(XaPrepare<'a>),
     Heartbeat(HeartbeatEvent<'a>),
     Incident(Incident<'a>),
-    /// Input of a statement in STATEMENT format: an insert id, the seeds of RAND(), a user variable, or a block of a
-    /// loaded file. Such statements are never replayed, so the content is not decoded.
+    /// Input of a statement in STATEMENT format: an insert id, the seeds of RAND(), a user
+    /// variable, or a block of a loaded file. Such statements are never replayed, so the content is
+    /// not decoded.
     StatementInput,
     /// LOAD DATA in STATEMENT format.
     ExecuteLoadQuery(Query<'a>),
@@ -92,7 +95,11 @@ pub enum Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    pub(crate) fn read(header: &Header, mut cursor: Cursor<'a>, context: &DecodeContext) -> Result<Self, Error> {
+    pub(crate) fn read(
+        header: &Header,
+        mut cursor: Cursor<'a>,
+        context: &DecodeContext,
+    ) -> Result<Self, Error> {
         const FIRST_OF_MARIADB: u8 = 160;
         let event_type = header.event_type;
         let unknown = Self::Unknown { event_type, ignorable: header.is_ignorable() };
@@ -103,8 +110,12 @@ impl<'a> Body<'a> {
             EventType::ROTATE => Self::Rotate(Rotate::read(header, cursor)?),
             EventType::STOP => Self::Stop,
             EventType::QUERY => Self::Query(Query::read(cursor)?),
-            EventType::QUERY_COMPRESSED => Self::Query(Query::read_compressed(cursor, context.limits.unpacked_bytes)?),
-            EventType::XID => Self::Xid(XidEvent(cursor.u64("the transaction number of an XID event")?)),
+            EventType::QUERY_COMPRESSED => {
+                Self::Query(Query::read_compressed(cursor, context.limits.unpacked_bytes)?)
+            }
+            EventType::XID => {
+                Self::Xid(XidEvent(cursor.u64("the transaction number of an XID event")?))
+            }
             EventType::TABLE_MAP => {
                 Self::TableMap(TableMap::read(cursor, context.table_map_short_ids, context.flavor)?)
             }
@@ -135,11 +146,17 @@ impl<'a> Body<'a> {
                 cursor.u8("the length of a rows query")?;
                 Self::RowsQuery(cursor.take_rest())
             }
-            EventType::BINLOG_CHECKPOINT => Self::BinlogCheckpoint(mariadb::read_checkpoint(cursor)?),
+            EventType::BINLOG_CHECKPOINT => {
+                Self::BinlogCheckpoint(mariadb::read_checkpoint(cursor)?)
+            }
             EventType::START_ENCRYPTION => Self::StartEncryption,
-            EventType::TRANSACTION_PAYLOAD => Self::TransactionPayload(TransactionPayload::read(cursor)?),
+            EventType::TRANSACTION_PAYLOAD => {
+                Self::TransactionPayload(TransactionPayload::read(cursor)?)
+            }
             EventType::XA_PREPARE => Self::XaPrepare(XaPrepare::read(cursor)?),
-            EventType::HEARTBEAT => Self::Heartbeat(HeartbeatEvent::read(header, cursor, context.flavor)?),
+            EventType::HEARTBEAT => {
+                Self::Heartbeat(HeartbeatEvent::read(header, cursor, context.flavor)?)
+            }
             EventType::HEARTBEAT_V2 => Self::Heartbeat(HeartbeatEvent::read_v2(cursor)?),
             EventType::INCIDENT => Self::Incident(Incident::read(cursor)?),
             EventType::INTVAR
@@ -149,7 +166,9 @@ impl<'a> Body<'a> {
             | EventType::APPEND_BLOCK
             | EventType::DELETE_FILE => Self::StatementInput,
             EventType::EXECUTE_LOAD_QUERY => Self::ExecuteLoadQuery(Query::read_load(cursor)?),
-            EventType::IGNORABLE | EventType::TRANSACTION_CONTEXT | EventType::VIEW_CHANGE => Self::Ignorable,
+            EventType::IGNORABLE | EventType::TRANSACTION_CONTEXT | EventType::VIEW_CHANGE => {
+                Self::Ignorable
+            }
             _ => unknown,
         })
     }

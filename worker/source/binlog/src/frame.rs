@@ -34,7 +34,8 @@ macro_rules! event_types {
         impl EventType {
             $(pub const $name: Self = Self($number);)*
 
-            /// The name servers and `mysqlbinlog` use, or `None` for a number no server we know writes.
+            /// The name servers and `mysqlbinlog` use, or `None` for a number no server we know
+            /// writes.
             pub fn name(self) -> Option<&'static str> {
                 match self.0 {
                     $($number => Some(stringify!($name)),)*
@@ -111,14 +112,16 @@ impl fmt::Display for EventType {
 /// What stands in front of every event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// Seconds since 1970 UTC at which the statement began on the server it ran on first. 0 in artificial events.
+    /// Seconds since 1970 UTC at which the statement began on the server it ran on first. 0 in
+    /// artificial events.
     pub timestamp: u32,
     pub event_type: EventType,
     /// The server the event comes from originally.
     pub server_id: u32,
     /// Header, body and checksum.
     pub event_size: u32,
-    /// Low 32 bits of the offset behind the event in its file; 0 in artificial events. See [`Header::end_offset`].
+    /// Low 32 bits of the offset behind the event in its file; 0 in artificial events. See
+    /// [`Header::end_offset`].
     pub log_pos: u32,
     pub flags: u16,
 }
@@ -169,24 +172,32 @@ impl Header {
         self.flags & Self::FLAG_IGNORABLE != 0
     }
 
-    /// The 64-bit offset behind this event, when the event before it in the same file ended at `previous_end`: the
-    /// header has the low 32 bits only, and files grow over 4 GiB. `previous_end` for events without a position.
+    /// The 64-bit offset behind this event, when the event before it in the same file ended at
+    /// `previous_end`: the header has the low 32 bits only, and files grow over 4 GiB.
+    /// `previous_end` for events without a position.
     pub fn end_offset(&self, previous_end: u64) -> u64 {
         if self.log_pos == 0 || self.is_artificial() {
             return previous_end;
         }
         let candidate = (previous_end & !u64::from(u32::MAX)) | u64::from(self.log_pos);
-        // An event is smaller than 4 GiB, so the value has wrapped around once at most. A position slightly before the
-        // previous one means that the event is read again, not a wrap.
+        // An event is smaller than 4 GiB, so the value has wrapped around once at most. A position
+        // slightly before the previous one means that the event is read again, not a wrap.
         let wraps = candidate < previous_end && previous_end - candidate > u64::from(u32::MAX / 2);
         if wraps { candidate + (1 << 32) } else { candidate }
     }
 }
 
-/// Restores an event as its server sent it, from the parts into which a transport library has split it: `data` is the
-/// body without what follows it. For a format description, `algorithm` is the byte between body and checksum; for all
-/// other events it is not used. The result replaces `raw`'s content.
-pub fn assemble(raw: &mut Vec<u8>, header: &Header, data: &[u8], algorithm: Option<u8>, checksum: Option<[u8; 4]>) {
+/// Restores an event as its server sent it, from the parts into which a transport library has split
+/// it: `data` is the body without what follows it. For a format description, `algorithm` is the
+/// byte between body and checksum; for all other events it is not used. The result replaces `raw`'s
+/// content.
+pub fn assemble(
+    raw: &mut Vec<u8>,
+    header: &Header,
+    data: &[u8],
+    algorithm: Option<u8>,
+    checksum: Option<[u8; 4]>,
+) {
     raw.clear();
     raw.reserve(Header::BYTES + data.len() + 1 + CHECKSUM_BYTES);
     raw.extend_from_slice(&header.to_bytes());
@@ -197,7 +208,8 @@ pub fn assemble(raw: &mut Vec<u8>, header: &Header, data: &[u8], algorithm: Opti
     raw.extend(checksum.into_iter().flatten());
 }
 
-/// How long the event at the front of `buffer` is, for readers of files; `None` if not all of it is there yet.
+/// How long the event at the front of `buffer` is, for readers of files; `None` if not all of it is
+/// there yet.
 pub fn event_len(buffer: &[u8]) -> Result<Option<usize>, Error> {
     if buffer.len() < Header::BYTES {
         return Ok(None);
@@ -206,8 +218,8 @@ pub fn event_len(buffer: &[u8]) -> Result<Option<usize>, Error> {
     Ok((len <= buffer.len()).then_some(len))
 }
 
-/// CRC32 of an event without its checksum bytes, with the in-use flag of a format description taken as not set, as
-/// servers compute it.
+/// CRC32 of an event without its checksum bytes, with the in-use flag of a format description taken
+/// as not set, as servers compute it.
 pub(crate) fn crc32(event_type: EventType, covered: &[u8]) -> u32 {
     const FLAGS_AT: usize = 17;
     let mut hasher = crc32fast::Hasher::new();
@@ -224,11 +236,18 @@ pub(crate) fn crc32(event_type: EventType, covered: &[u8]) -> u32 {
 
 /// Splits the checksum off and compares it.
 pub(crate) fn verify<'a>(header: &Header, raw: &'a [u8]) -> Result<&'a [u8], Error> {
-    let (covered, found) = raw.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Error::Truncated { what: "the checksum" })?;
+    let (covered, found) = raw
+        .split_last_chunk::<CHECKSUM_BYTES>()
+        .ok_or(Error::Truncated { what: "the checksum" })?;
     let found = u32::from_le_bytes(*found);
     let computed = crc32(header.event_type, covered);
     if found != computed {
-        return Err(Error::Checksum { event_type: header.event_type.0, log_pos: header.log_pos, found, computed });
+        return Err(Error::Checksum {
+            event_type: header.event_type.0,
+            log_pos: header.log_pos,
+            found,
+            computed,
+        });
     }
     Ok(covered)
 }
@@ -238,7 +257,14 @@ mod tests {
     use super::*;
 
     fn at(log_pos: u32, flags: u16) -> Header {
-        Header { timestamp: 1, event_type: EventType::QUERY, server_id: 2, event_size: 30, log_pos, flags }
+        Header {
+            timestamp: 1,
+            event_type: EventType::QUERY,
+            server_id: 2,
+            event_size: 30,
+            log_pos,
+            flags,
+        }
     }
 
     #[test]

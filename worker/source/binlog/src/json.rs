@@ -1,9 +1,9 @@
 //! MySQL's binary JSON: converts it to text, and applies differences to it.
 //!
-//! The text is what the server itself prints: `", "` and `": "` between members, doubles that stay doubles (`1.0`),
-//! decimals as digits, dates as strings, other values as `"base64:typeN:…"`, members in the stored order. Documents
-//! with invalid offsets are refused: the number of visited elements and printed bytes is limited by the size of the
-//! document.
+//! The text is what the server itself prints: `", "` and `": "` between members, doubles that stay
+//! doubles (`1.0`), decimals as digits, dates as strings, other values as `"base64:typeN:…"`,
+//! members in the stored order. Documents with invalid offsets are refused: the number of visited
+//! elements and printed bytes is limited by the size of the document.
 
 mod difference;
 mod node;

@@ -1,11 +1,13 @@
-//! Decodes binlogs: headers, checksums, every event body of MySQL 5.7–9.x and MariaDB 10.x–11.x, row images to typed
-//! values, MySQL's binary JSON to text.
+//! Decodes binlogs: headers, checksums, every event body of MySQL 5.7–9.x and MariaDB 10.x–11.x,
+//! row images to typed values, MySQL's binary JSON to text.
 //!
-//! There is no I/O. The input is what a server sends (or a binlog file contains) and is never trusted: truncated or
-//! corrupt bytes are an [`Error`], never a panic, and never need more memory than [`DecodeLimits`] allows.
+//! There is no I/O. The input is what a server sends (or a binlog file contains) and is never
+//! trusted: truncated or corrupt bytes are an [`Error`], never a panic, and never need more memory
+//! than [`DecodeLimits`] allows.
 //!
-//! [`Decoder::decode`] returns an [`Event`]. A table map is given to [`Tables::learn`], which compiles a
-//! [`rows::DecodePlan`]. With this plan, a rows event is read. A transaction payload contains further events.
+//! [`Decoder::decode`] returns an [`Event`]. A table map is given to [`Tables::learn`], which
+//! compiles a [`rows::DecodePlan`]. With this plan, a rows event is read. A transaction payload
+//! contains further events.
 
 pub mod boundary;
 mod context;

@@ -1,7 +1,7 @@
 //! Compressed events: MySQL's transaction payload, and MariaDB's compressed query text and rows.
 //!
-//! Decompression is limited: a small event cannot need more memory than the limit, and a payload is read as a stream,
-//! one inner event at a time.
+//! Decompression is limited: a small event cannot need more memory than the limit, and a payload is
+//! read as a stream, one inner event at a time.
 
 use std::{
     io::{self, BufRead, Read},
@@ -16,8 +16,8 @@ pub enum Compression {
     Zstd,
 }
 
-/// All events of a transaction except its GTID, compressed. The inner events have no checksums and positions of their
-/// own; those of the payload event apply.
+/// All events of a transaction except its GTID, compressed. The inner events have no checksums and
+/// positions of their own; those of the payload event apply.
 #[derive(Debug, Clone, Copy)]
 pub struct TransactionPayload<'a> {
     pub compression: Compression,
@@ -55,7 +55,11 @@ impl<'a> TransactionPayload<'a> {
             Some(ZSTD) => Compression::Zstd,
             Some(NO_COMPRESSION) => Compression::None,
             Some(method) => return Err(Error::Compression { what, method }),
-            None => return Err(Error::Corrupt { what: "a transaction payload does not say its compression" }),
+            None => {
+                return Err(Error::Corrupt {
+                    what: "a transaction payload does not say its compression",
+                });
+            }
         };
         let data = match size {
             Some(size) => cursor.take(size, what)?,
@@ -77,7 +81,8 @@ impl<'a> TransactionPayload<'a> {
     }
 }
 
-/// Compressed events within the bytes of an event, when the decoded event itself does not exist any more.
+/// Compressed events within the bytes of an event, when the decoded event itself does not exist any
+/// more.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PayloadRange {
     compression: Compression,
@@ -85,8 +90,13 @@ pub struct PayloadRange {
 }
 
 impl PayloadRange {
-    /// As [`TransactionPayload::events`], but it takes the event's own bytes, so that the payload is not copied.
-    pub fn events(self, mut raw: Vec<u8>, limits: DecodeLimits) -> Result<InnerEvents<'static>, Error> {
+    /// As [`TransactionPayload::events`], but it takes the event's own bytes, so that the payload
+    /// is not copied.
+    pub fn events(
+        self,
+        mut raw: Vec<u8>,
+        limits: DecodeLimits,
+    ) -> Result<InnerEvents<'static>, Error> {
         raw.truncate(self.range.end);
         let mut packed = io::Cursor::new(raw);
         packed.set_position(self.range.start as u64);
@@ -146,12 +156,18 @@ impl std::fmt::Debug for InnerEvents<'_> {
 }
 
 impl<'a> InnerEvents<'a> {
-    fn new(compression: Compression, packed: Packed<'a>, limits: DecodeLimits) -> Result<Self, Error> {
+    fn new(
+        compression: Compression,
+        packed: Packed<'a>,
+        limits: DecodeLimits,
+    ) -> Result<Self, Error> {
         let source = match compression {
             Compression::None => PayloadSource::Plain(packed),
             Compression::Zstd => {
                 let decoder = zstd::stream::read::Decoder::with_buffer(packed);
-                PayloadSource::Zstd(Box::new(decoder.map_err(|source| Error::Decompress { what: PAYLOAD, source })?))
+                PayloadSource::Zstd(Box::new(
+                    decoder.map_err(|source| Error::Decompress { what: PAYLOAD, source })?,
+                ))
             }
         };
         Ok(Self { source, raw: Vec::new(), limit: limits.unpacked_bytes })
@@ -162,7 +178,8 @@ impl<'a> InnerEvents<'a> {
         InnerEvents::new(Compression::None, Packed::Owned(io::Cursor::new(events)), limits)
     }
 
-    /// The next event's bytes (header and body), or `None` after the last one. The bytes are valid until the next call.
+    /// The next event's bytes (header and body), or `None` after the last one. The bytes are valid
+    /// until the next call.
     pub fn next_raw(&mut self) -> Result<Option<&[u8]>, Error> {
         self.raw.clear();
         let got = self.fill(Header::BYTES as u64)?;
@@ -172,7 +189,11 @@ impl<'a> InnerEvents<'a> {
         let header = Header::read(&self.raw)?;
         let size = u64::from(header.event_size);
         if size > self.limit {
-            return Err(Error::TooLarge { what: "an event inside a transaction payload", size, limit: self.limit });
+            return Err(Error::TooLarge {
+                what: "an event inside a transaction payload",
+                size,
+                limit: self.limit,
+            });
         }
         let body = size - Header::BYTES as u64;
         if self.fill(body)? < body {
@@ -181,7 +202,8 @@ impl<'a> InnerEvents<'a> {
         Ok(Some(&self.raw))
     }
 
-    /// Appends up to `n` bytes. The memory depends on what really exists, not on the length in a header.
+    /// Appends up to `n` bytes. The memory depends on what really exists, not on the length in a
+    /// header.
     fn fill(&mut self, n: u64) -> Result<u64, Error> {
         let result = match &mut self.source {
             PayloadSource::Plain(data) => data.by_ref().take(n).read_to_end(&mut self.raw),
@@ -191,9 +213,13 @@ impl<'a> InnerEvents<'a> {
     }
 }
 
-/// Unpacks MariaDB's compressed rows or query text: one byte of mark (0x80), method (3 bits) and length of the length
-/// (the low 3 bits), the unpacked length big-endian, the packed bytes.
-pub(crate) fn unpack_mariadb(packed: &[u8], what: &'static str, limit: u64) -> Result<Vec<u8>, Error> {
+/// Unpacks MariaDB's compressed rows or query text: one byte of mark (0x80), method (3 bits) and
+/// length of the length (the low 3 bits), the unpacked length big-endian, the packed bytes.
+pub(crate) fn unpack_mariadb(
+    packed: &[u8],
+    what: &'static str,
+    limit: u64,
+) -> Result<Vec<u8>, Error> {
     const MARK: u8 = 0x80;
     const ZLIB: u8 = 0;
     let mut cursor = Cursor::new(packed);
@@ -211,12 +237,20 @@ pub(crate) fn unpack_mariadb(packed: &[u8], what: &'static str, limit: u64) -> R
 }
 
 /// Reads exactly `size` bytes and expects no more.
-pub(crate) fn unpack(reader: impl Read, size: u64, what: &'static str, limit: u64) -> Result<Vec<u8>, Error> {
+pub(crate) fn unpack(
+    reader: impl Read,
+    size: u64,
+    what: &'static str,
+    limit: u64,
+) -> Result<Vec<u8>, Error> {
     if size > limit {
         return Err(Error::TooLarge { what, size, limit });
     }
     let mut unpacked = Vec::new();
-    reader.take(size + 1).read_to_end(&mut unpacked).map_err(|source| Error::Decompress { what, source })?;
+    reader
+        .take(size + 1)
+        .read_to_end(&mut unpacked)
+        .map_err(|source| Error::Decompress { what, source })?;
     if unpacked.len() as u64 != size {
         return Err(Error::Corrupt { what });
     }

@@ -1,8 +1,8 @@
 //! Rows events: which rows of which table changed, and their values.
 //!
-//! Values borrow from the event; reading a row allocates nothing once the caller's vectors are large enough. Images
-//! without all columns are refused, because a missing column is not a NULL, unless the
-//! caller does not need these columns.
+//! Values borrow from the event; reading a row allocates nothing once the caller's vectors are
+//! large enough. Images without all columns are refused, because a missing column is not a NULL,
+//! unless the caller does not need these columns.
 
 mod compressed;
 mod owned;
@@ -54,7 +54,8 @@ pub struct Present<'a> {
 
 impl Present<'_> {
     pub fn contains(&self, column: usize) -> bool {
-        column < self.n_columns && self.bitmap.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
+        column < self.n_columns
+            && self.bitmap.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
     }
 
     pub fn is_full(&self) -> bool {
@@ -103,7 +104,10 @@ impl<'a> Rows<'a> {
         if version == 2 {
             // NDB's and partitioning's extra data, with a length that counts itself.
             let len = usize::from(cursor.u16(what)?).checked_sub(2);
-            cursor.take(len.ok_or(Error::Corrupt { what: "the extra data of a rows event" })?, what)?;
+            cursor.take(
+                len.ok_or(Error::Corrupt { what: "the extra data of a rows event" })?,
+                what,
+            )?;
         }
         let n_columns = cursor.packed_len(what)?;
         let present = |cursor: &mut Cursor<'a>| -> Result<Present<'a>, Error> {
@@ -122,7 +126,17 @@ impl<'a> Rows<'a> {
             Cow::Borrowed(data)
         };
         let partial_json = event_type == EventType::PARTIAL_UPDATE_ROWS;
-        Ok(Some(Self { kind, table_id, flags, n_columns, before, after, partial_json, data, unpacked_bytes }))
+        Ok(Some(Self {
+            kind,
+            table_id,
+            flags,
+            n_columns,
+            before,
+            after,
+            partial_json,
+            data,
+            unpacked_bytes,
+        }))
     }
 
     pub fn is_statement_end(&self) -> bool {
@@ -151,8 +165,8 @@ impl<'a> Rows<'a> {
         self.reader_without(plan, |_| false)
     }
 
-    /// The same for a caller that can do without some columns: these are NULL where an image lacks them, as MariaDB from 11 on leaves
-    /// generated columns out of updates and deletes.
+    /// The same for a caller that can do without some columns: these are NULL where an image lacks
+    /// them, as MariaDB from 11 on leaves generated columns out of updates and deletes.
     pub fn reader_without<'r>(
         &'r self,
         plan: &'r DecodePlan,
@@ -162,10 +176,13 @@ impl<'a> Rows<'a> {
             return Err(Error::Width { expected: plan.n_columns(), found: self.n_columns });
         }
         let images = [self.before, self.after];
-        if let Some(column) = images.iter().flatten().flat_map(Present::missing).find(|column| !is_spare(*column)) {
+        if let Some(column) =
+            images.iter().flatten().flat_map(Present::missing).find(|column| !is_spare(*column))
+        {
             return Err(Error::PartialImage { column });
         }
         let images = images.map(|image| image.filter(|image| !image.is_full()));
-        Ok(RowReader::new(plan, self.kind, self.partial_json, &self.data, self.unpacked_bytes).with_partial(images))
+        Ok(RowReader::new(plan, self.kind, self.partial_json, &self.data, self.unpacked_bytes)
+            .with_partial(images))
     }
 }

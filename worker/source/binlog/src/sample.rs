@@ -8,7 +8,14 @@ use crate::{
 /// A raw event with or without checksum.
 pub(crate) fn raw(event_type: EventType, flags: u16, body: &[u8], checksum: bool) -> Vec<u8> {
     let event_size = (Header::BYTES + body.len() + if checksum { 4 } else { 0 }) as u32;
-    let header = Header { timestamp: 1_700_000_000, event_type, server_id: 11, event_size, log_pos: 1000, flags };
+    let header = Header {
+        timestamp: 1_700_000_000,
+        event_type,
+        server_id: 11,
+        event_size,
+        log_pos: 1000,
+        flags,
+    };
     let mut raw = header.to_bytes().to_vec();
     raw.extend(body);
     if checksum {

@@ -1,7 +1,7 @@
 //! Table maps: they describe the tables of the rows events after them.
 //!
-//! Reading one is cheap, because it borrows. [`TableMap::columns`] and [`TableMap::metadata`] parse it, which
-//! [`crate::Tables`] does once per distinct map.
+//! Reading one is cheap, because it borrows. [`TableMap::columns`] and [`TableMap::metadata`] parse
+//! it, which [`crate::Tables`] does once per distinct map.
 
 mod column_type;
 mod metadata;
@@ -31,10 +31,15 @@ pub struct TableMap<'a> {
 }
 
 impl<'a> TableMap<'a> {
-    /// More columns than any server allows (MySQL 4096, MariaDB 4096 with hidden ones counted apart).
+    /// More columns than any server allows (MySQL 4096, MariaDB 4096 with hidden ones counted
+    /// apart).
     const MAX_COLUMNS: usize = 1 << 16;
 
-    pub(crate) fn read(mut cursor: Cursor<'a>, short_id: bool, flavor: dm_model::Flavor) -> Result<Self, Error> {
+    pub(crate) fn read(
+        mut cursor: Cursor<'a>,
+        short_id: bool,
+        flavor: dm_model::Flavor,
+    ) -> Result<Self, Error> {
         let what = "a table map event";
         let table_id = cursor.uint_le(if short_id { 4 } else { 6 }, what)?;
         let flags = cursor.u16(what)?;
@@ -49,7 +54,18 @@ impl<'a> TableMap<'a> {
         let type_metadata = cursor.packed_bytes(what)?;
         let nullable = cursor.take(n_columns.div_ceil(8), what)?;
         let optional = cursor.take_rest();
-        Ok(Self { table_id, flags, schema, table, types, type_metadata, nullable, optional, flavor, content })
+        Ok(Self {
+            table_id,
+            flags,
+            schema,
+            table,
+            types,
+            type_metadata,
+            nullable,
+            optional,
+            flavor,
+            content,
+        })
     }
 
     pub fn n_columns(&self) -> usize {
@@ -57,7 +73,8 @@ impl<'a> TableMap<'a> {
     }
 
     pub fn is_nullable(&self, column: usize) -> bool {
-        column < self.types.len() && self.nullable.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
+        column < self.types.len()
+            && self.nullable.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
     }
 
     /// The columns' types with their metadata.
@@ -80,14 +97,17 @@ impl<'a> TableMap<'a> {
         Ok(columns)
     }
 
-    /// What the server adds by `binlog_row_metadata` (MySQL 8, MariaDB 10.5); all absent for older servers.
+    /// What the server adds by `binlog_row_metadata` (MySQL 8, MariaDB 10.5); all absent for older
+    /// servers.
     pub fn metadata(&self, columns: &[ColumnType]) -> Result<OptionalMetadata, Error> {
         OptionalMetadata::read(self.optional, columns, self.flavor)
     }
 
     fn column_label(&self, index: usize) -> String {
         match metadata::names(self.optional) {
-            Ok(Some(names)) => names.get(index).map_or_else(|| index.to_string(), |name| format!("`{name}`")),
+            Ok(Some(names)) => {
+                names.get(index).map_or_else(|| index.to_string(), |name| format!("`{name}`"))
+            }
             Ok(None) | Err(_) => format!("{index} (counted from 0)"),
         }
     }

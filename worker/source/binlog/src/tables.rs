@@ -1,7 +1,8 @@
 //! The tables that rows events refer to by number.
 //!
-//! Servers send a table map before each statement's rows, nearly always with the same bytes. Known bytes are only
-//! compared; new ones are compiled. Tables are shared by `Arc`, so rows can be decoded while later maps are read.
+//! Servers send a table map before each statement's rows, nearly always with the same bytes. Known
+//! bytes are only compared; new ones are compiled. Tables are shared by `Arc`, so rows can be
+//! decoded while later maps are read.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -22,22 +23,24 @@ pub struct MappedTable {
     content: Vec<u8>,
 }
 
-/// Tables by id. Ids are only unique until the end of a statement, so a newer map replaces an older one.
+/// Tables by id. Ids are only unique until the end of a statement, so a newer map replaces an older
+/// one.
 #[derive(Debug, Clone, Default)]
 pub struct Tables {
     by_id: BTreeMap<u64, Arc<MappedTable>>,
 }
 
 impl Tables {
-    /// Servers never stop using new ids (each time a table is opened it gets one). When there are more than this, all
-    /// are removed at the next end of a statement.
+    /// Servers never stop using new ids (each time a table is opened it gets one). When there are
+    /// more than this, all are removed at the next end of a statement.
     const MANY: usize = 1024;
 
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Stores a table map and returns the table. It is the same `Arc` as long as the map does not change.
+    /// Stores a table map and returns the table. It is the same `Arc` as long as the map does not
+    /// change.
     pub fn learn(&mut self, map: &TableMap<'_>) -> Result<Arc<MappedTable>, Error> {
         if let Some(table) = self.by_id.get(&map.table_id)
             && table.content == map.content
@@ -62,7 +65,8 @@ impl Tables {
         self.by_id.get(&table_id).ok_or(Error::UnknownTable { table_id })
     }
 
-    /// Call this after a rows event with [`crate::Rows::FLAG_STATEMENT_END`], and at the end of a transaction.
+    /// Call this after a rows event with [`crate::Rows::FLAG_STATEMENT_END`], and at the end of a
+    /// transaction.
     pub fn statement_end(&mut self) {
         if self.by_id.len() > Self::MANY {
             self.by_id.clear();

@@ -1,17 +1,19 @@
-//! One column's value in a row image, as it was sent: nothing is converted that cannot be converted back. Bytes borrow
-//! from the event.
+//! One column's value in a row image, as it was sent: nothing is converted that cannot be converted
+//! back. Bytes borrow from the event.
 
 /// Why a value cannot be read.
 pub(crate) type ValueProblem = &'static str;
 
 pub(crate) const SHORT: ValueProblem = "the event ends within it";
 
-/// A value as it was sent. The event does not contain (or only optionally) the signedness of integers, charsets, the
-/// members of ENUM and the length of BINARY: whoever renders a value uses the tracked table definition for them.
+/// A value as it was sent. The event does not contain (or only optionally) the signedness of
+/// integers, charsets, the members of ENUM and the length of BINARY: whoever renders a value uses
+/// the tracked table definition for them.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value<'a> {
     Null,
-    /// TINYINT … BIGINT, sign-extended from `width` bytes. An unsigned column re-casts: `(v as u64) & mask(width)`.
+    /// TINYINT … BIGINT, sign-extended from `width` bytes. An unsigned column re-casts:
+    /// `(v as u64) & mask(width)`.
     Int {
         value: i64,
         width: u8,
@@ -59,13 +61,14 @@ pub enum Value<'a> {
     Enum(u16),
     /// Member bitmap.
     Set(u64),
-    /// CHAR, VARCHAR, TEXT, BINARY, VARBINARY, BLOB, UUID, INET, in the column's charset; trailing pad bytes of
-    /// CHAR and BINARY are cut off by the server.
+    /// CHAR, VARCHAR, TEXT, BINARY, VARBINARY, BLOB, UUID, INET, in the column's charset; trailing
+    /// pad bytes of CHAR and BINARY are cut off by the server.
     Bytes(&'a [u8]),
-    /// MySQL's binary JSON; `dm_binlog::json::to_text` renders it. An empty slice is SQL-invalid JSON, seen in old
-    /// servers for NULL-less columns filled by ALTER; rendered as `null`.
+    /// MySQL's binary JSON; `dm_binlog::json::to_text` renders it. An empty slice is SQL-invalid
+    /// JSON, seen in old servers for NULL-less columns filled by ALTER; rendered as `null`.
     Json(&'a [u8]),
-    /// JSON after a partial update was applied, or any value that had to be unpacked (MariaDB compressed columns).
+    /// JSON after a partial update was applied, or any value that had to be unpacked (MariaDB
+    /// compressed columns).
     OwnedBytes(Vec<u8>),
     OwnedJsonText(String),
     /// SRID (4 bytes little endian) and WKB.

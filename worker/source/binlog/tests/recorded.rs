@@ -1,11 +1,13 @@
-//! Binlogs recorded from real servers, compared with the results of SELECT. `binlog/testdata/README.md` describes how they
-//! were made.
+//! Binlogs recorded from real servers, compared with the results of SELECT.
+//! `binlog/testdata/README.md` describes how they were made.
 
 #![allow(clippy::disallowed_methods, reason = "tests read their recorded input")]
 
 use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
 
-use dm_binlog::{Body, DecodeLimits, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, json};
+use dm_binlog::{
+    Body, DecodeLimits, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, json,
+};
 use dm_model::Flavor;
 
 fn testdata(name: &str) -> Vec<u8> {
@@ -78,7 +80,9 @@ fn shown(value: &Value<'_>, unsigned: bool) -> String {
             let fraction = fraction(*micros, *fsp);
             format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}{fraction}")
         }
-        Value::Timestamp { seconds, micros, fsp } => format!("{seconds}{}", fraction(*micros, *fsp)),
+        Value::Timestamp { seconds, micros, fsp } => {
+            format!("{seconds}{}", fraction(*micros, *fsp))
+        }
         Value::Enum(index) => index.to_string(),
         Value::Set(bits) => bits.to_string(),
         Value::Bytes(bytes) | Value::Geometry(bytes) | Value::Vector(bytes) => hex(bytes),
@@ -90,7 +94,8 @@ fn shown(value: &Value<'_>, unsigned: bool) -> String {
 
 type Shown = BTreeMap<i64, Vec<String>>;
 
-/// Applies all rows events to an empty table and returns its rows by id. Before images must match the existing rows.
+/// Applies all rows events to an empty table and returns its rows by id. Before images must match
+/// the existing rows.
 fn replay(flavor: Flavor, file: &[u8], table_name: &str) -> (Shown, Vec<String>) {
     let mut tables = Tables::new();
     let mut rows_by_id = Shown::new();
@@ -144,7 +149,10 @@ fn apply(rows: &dm_binlog::Rows<'_>, table: &MappedTable, rows_by_id: &mut Shown
 
 fn same(shown: &str, expected: &str) -> bool {
     shown == expected
-        || matches!((shown.parse::<f64>(), expected.parse::<f64>()), (Ok(a), Ok(b)) if a.to_bits() == b.to_bits())
+        || matches!(
+            (shown.parse::<f64>(), expected.parse::<f64>()),
+            (Ok(a), Ok(b)) if a.to_bits() == b.to_bits()
+        )
 }
 
 fn compare(flavor: Flavor, name: &str) {
@@ -213,23 +221,44 @@ fn list(flavor: Flavor, name: &str) -> String {
             Body::Gtid(gtid) => {
                 let id = gtid.id.as_ref().expect("recorded with GTIDs");
                 let length = gtid.transaction_length;
-                assert!(gtid.original_commit_micros.is_some_and(|micros| micros > 1_700_000_000_000_000));
+                assert!(
+                    gtid.original_commit_micros
+                        .is_some_and(|micros| micros > 1_700_000_000_000_000)
+                );
                 let clock = (gtid.last_committed, gtid.sequence_number);
                 format!("uuid:{}:{} clock {clock:?} bytes {length:?}", id.sid.tag, id.number)
             }
             Body::MariaDbGtid(gtid) => {
                 let opens = if gtid.opens_transaction() { "opens" } else { "standalone" };
-                format!("{} {opens} xa {:?}", gtid.id, gtid.xa.map(|xa| (xa.completed, xa.format_id, text(xa.gtrid))))
+                format!(
+                    "{} {opens} xa {:?}",
+                    gtid.id,
+                    gtid.xa.map(|xa| (xa.completed, xa.format_id, text(xa.gtrid)))
+                )
             }
             Body::GtidList(list) => format!("{:?}", list.set().to_string()),
             Body::PreviousGtids(set) => format!("{:?}", set.to_string()),
-            Body::TableMap(map) => format!("`{}`.`{}` {} columns", map.schema, map.table, map.n_columns()),
-            Body::Rows(rows) => format!("{:?} flags {:#x} {} bytes", rows.kind, rows.flags, rows.data_bytes()),
+            Body::TableMap(map) => {
+                format!("`{}`.`{}` {} columns", map.schema, map.table, map.n_columns())
+            }
+            Body::Rows(rows) => {
+                format!("{:?} flags {:#x} {} bytes", rows.kind, rows.flags, rows.data_bytes())
+            }
             Body::Rotate(rotate) => format!("{} {}", rotate.file_name().unwrap(), rotate.position),
-            Body::AnnotateRows(sql) | Body::RowsQuery(sql) | Body::BinlogCheckpoint(sql) => text(sql),
-            Body::TransactionPayload(payload) => format!("{:?} {:?}", payload.compression, payload.uncompressed_bytes),
+            Body::AnnotateRows(sql) | Body::RowsQuery(sql) | Body::BinlogCheckpoint(sql) => {
+                text(sql)
+            }
+            Body::TransactionPayload(payload) => {
+                format!("{:?} {:?}", payload.compression, payload.uncompressed_bytes)
+            }
             Body::XaPrepare(xa) => {
-                format!("one phase {} {} {} {}", xa.one_phase, xa.format_id, text(xa.gtrid), text(xa.bqual))
+                format!(
+                    "one phase {} {} {} {}",
+                    xa.one_phase,
+                    xa.format_id,
+                    text(xa.gtrid),
+                    text(xa.bqual)
+                )
             }
             Body::StatementInput | Body::Xid(_) | Body::Stop => String::new(),
             other => format!("{other:?}"),
@@ -241,7 +270,8 @@ fn list(flavor: Flavor, name: &str) -> String {
 
 #[test]
 fn events_of_mysql_in_order() {
-    expect_test::expect_file!["../testdata/events-mysql.events"].assert_eq(&list(Flavor::MySql, "events-mysql.binlog"));
+    expect_test::expect_file!["../testdata/events-mysql.events"]
+        .assert_eq(&list(Flavor::MySql, "events-mysql.binlog"));
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! For any bytes, decoding ends with a value or an error: no panic, no endless loop, no large allocation.
+//! For any bytes, decoding ends with a value or an error: no panic, no endless loop, no large
+//! allocation.
 
 #![allow(clippy::disallowed_methods, reason = "tests read their recorded input")]
 
@@ -52,7 +53,8 @@ fn flavor_of(name: &str) -> Flavor {
     if name.contains("mariadb") { Flavor::MariaDb } else { Flavor::MySql }
 }
 
-const NAMES: [&str; 4] = ["types-mysql.binlog", "types-mariadb.binlog", "events-mysql.binlog", "events-mariadb.binlog"];
+const NAMES: [&str; 4] =
+    ["types-mysql.binlog", "types-mariadb.binlog", "events-mysql.binlog", "events-mariadb.binlog"];
 
 #[test]
 fn every_event_cut_off_anywhere_is_an_error_or_smaller_and_never_a_panic() {
@@ -76,18 +78,32 @@ fn every_event_cut_off_anywhere_is_an_error_or_smaller_and_never_a_panic() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![
+        proptest_config(
+            ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() }
+        )
+    ]
 
     #[test]
     fn random_bodies_of_every_type_do_no_harm(
         event_type in any::<u8>(),
         flags in any::<u16>(),
-        body in prop::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(0xff), any::<u8>()], 0..300),
+        body in prop::collection::vec(
+            prop_oneof![Just(0_u8), Just(1), Just(0xff), any::<u8>()],
+            0..300,
+        ),
         maria in any::<bool>(),
     ) {
         let flavor = if maria { Flavor::MariaDb } else { Flavor::MySql };
         let event_size = (Header::BYTES + body.len()) as u32;
-        let header = Header { timestamp: 1, event_type: EventType(event_type), server_id: 1, event_size, log_pos: 9, flags };
+        let header = Header {
+            timestamp: 1,
+            event_type: EventType(event_type),
+            server_id: 1,
+            event_size,
+            log_pos: 9,
+            flags,
+        };
         let mut raw = header.to_bytes().to_vec();
         raw.extend(body);
         exhaust(&mut Decoder::with_limits(flavor, LIMITS), &mut Tables::new(), &raw);

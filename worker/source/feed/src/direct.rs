@@ -1,4 +1,5 @@
-//! Connects to the source as a replica. Every binlog stream that a worker gets from a server is opened here.
+//! Connects to the source as a replica. Every binlog stream that a worker gets from a server is
+//! opened here.
 
 use std::time::Duration;
 
@@ -20,7 +21,9 @@ impl OpenError {
     pub fn into_cause(self) -> Option<dm_mysql::Error> {
         match self {
             Self::Connect(error) => Some(error),
-            Self::Request(source) => Some(dm_mysql::Error::Query { doing: "open the binlog", source }),
+            Self::Request(source) => {
+                Some(dm_mysql::Error::Query { doing: "open the binlog", source })
+            }
             Self::OtherServer => None,
         }
     }
@@ -42,8 +45,8 @@ pub struct Dump<'a> {
 }
 
 impl<'a> Dump<'a> {
-    /// For the server that `facts` describes, with a heartbeat each second and a random ID above those of replication.
-    /// The connection counts as lost after `silence` without a message.
+    /// For the server that `facts` describes, with a heartbeat each second and a random ID above
+    /// those of replication. The connection counts as lost after `silence` without a message.
     pub fn new(source: &'a Connector, facts: &ServerFacts, silence: Duration) -> Self {
         Self {
             source,
@@ -60,8 +63,10 @@ impl<'a> Dump<'a> {
     /// Opens the stream. If the server does not have `start`, reading the first event fails.
     pub async fn open(self, start: &DumpStart) -> Result<Events, OpenError> {
         let mut replica = self.connect().await?;
-        let sql =
-            format!("SET @master_heartbeat_period = {0}, @source_heartbeat_period = {0}", self.heartbeat.as_nanos());
+        let sql = format!(
+            "SET @master_heartbeat_period = {0}, @source_heartbeat_period = {0}",
+            self.heartbeat.as_nanos()
+        );
         replica.execute(&sql).await.map_err(OpenError::Request)?;
         if self.flavor == Flavor::MariaDb {
             replica.prepare_mariadb(self.mariadb_gtids).await.map_err(OpenError::Request)?;
@@ -80,14 +85,21 @@ impl<'a> Dump<'a> {
 
     async fn connect(&self) -> Result<Replica, OpenError> {
         let source = self.source.for_purpose(Purpose::Replication);
-        let mut replica = Box::pin(source.replica(self.silence)).await.map_err(OpenError::Connect)?;
-        let variables = replica.variables(&ServerIdentity::VARIABLES).await.map_err(OpenError::Request)?;
-        if ServerIdentity::of(&variables) == self.server { Ok(replica) } else { Err(OpenError::OtherServer) }
+        let mut replica =
+            Box::pin(source.replica(self.silence)).await.map_err(OpenError::Connect)?;
+        let variables =
+            replica.variables(&ServerIdentity::VARIABLES).await.map_err(OpenError::Request)?;
+        if ServerIdentity::of(&variables) == self.server {
+            Ok(replica)
+        } else {
+            Err(OpenError::OtherServer)
+        }
     }
 }
 
-/// When the server created a binlog file, in Unix seconds; `None` if another server answers. No statement shows that, so
-/// this reads the file's first event. `server_id` must differ from that of every other replica.
+/// When the server created a binlog file, in Unix seconds; `None` if another server answers. No
+/// statement shows that, so this reads the file's first event. `server_id` must differ from that of
+/// every other replica.
 ///
 /// # Errors
 /// The connection fails, or the server does not have the file.
@@ -98,14 +110,21 @@ pub async fn created_at(
     file: &str,
 ) -> dm_mysql::Result<Option<u64>> {
     const SILENCE: Duration = Duration::from_secs(10);
-    let dump = Dump { server_id, heartbeat: Duration::from_millis(100), ..Dump::new(source, facts, SILENCE) };
+    let dump = Dump {
+        server_id,
+        heartbeat: Duration::from_millis(100),
+        ..Dump::new(source, facts, SILENCE)
+    };
     let start = DumpStart::Position { file: file.to_owned(), offset: BinlogPosition::FIRST_OFFSET };
     let mut events = match dump.open(&start).await {
         Ok(events) => events,
         Err(error) => return error.into_cause().map_or(Ok(None), Err),
     };
-    let failed = |source| dm_mysql::Error::Query { doing: "read the first event of a binlog file", source };
+    let failed =
+        |source| dm_mysql::Error::Query { doing: "read the first event of a binlog file", source };
     let _artificial_rotate = events.next().await.map_err(failed)?;
     let event = events.next().await.map_err(failed)?;
-    Ok(event.and_then(|event| event.first_chunk().map(|timestamp| u32::from_le_bytes(*timestamp).into())))
+    Ok(event.and_then(|event| {
+        event.first_chunk().map(|timestamp| u32::from_le_bytes(*timestamp).into())
+    }))
 }

@@ -1,7 +1,8 @@
 //! Finds the GTID set of a binlog position, by reading its file from the beginning.
 //!
-//! The file starts with the set of all earlier GTIDs, and `TransactionBoundary` adds each complete transaction up to
-//! the position. With the result, a task that began by file and offset can survive a source failover.
+//! The file starts with the set of all earlier GTIDs, and `TransactionBoundary` adds each complete
+//! transaction up to the position. With the result, a task that began by file and offset can
+//! survive a source failover.
 
 use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
 use dm_model::{BinlogPosition, GtidSet, error::Report};
@@ -13,8 +14,9 @@ use crate::{
     start_time::{NextEvent, next, open, undecodable},
 };
 
-/// `None` if a stream that is opened by GTIDs would not begin exactly at the position: it is inside a transaction, or transactions
-/// without GTIDs are before it in its file or right after it. MySQL would silently leave out whole files of those.
+/// `None` if a stream that is opened by GTIDs would not begin exactly at the position: it is inside
+/// a transaction, or transactions without GTIDs are before it in its file or right after it. MySQL
+/// would silently leave out whole files of those.
 pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<GtidSet>, Report> {
     // Asked first: as long as the source has the file, everything that is purged is before it.
     let mut conn = source.check_connection().await.map_err(of_ours)?;
@@ -48,7 +50,10 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
         }
     }
     // The source may have purged transactions after a position that the relay log has.
-    let relayed = source.relay.as_ref().and_then(|it| it.purged_before(&source.facts.server_uuid, &position.file));
+    let relayed = source
+        .relay
+        .as_ref()
+        .and_then(|it| it.purged_before(&source.facts.server_uuid, &position.file));
     let purged = relayed.unwrap_or(purged);
     Ok(boundary.end.gtid.map(|mut set| {
         set.union(&purged);

@@ -1,8 +1,9 @@
-//! Reads the source's binlog as raw events, with header and checksum: from the relay log if that has the location.
+//! Reads the source's binlog as raw events, with header and checksum: from the relay log if that
+//! has the location.
 //!
-//! Events are decoded, and compressed transactions unpacked, by the engine. If the stream breaks, the driver opens it
-//! again where the engine says. If it cannot be opened and only a person can help (the binlogs were purged, a privilege
-//! is missing), the run ends.
+//! Events are decoded, and compressed transactions unpacked, by the engine. If the stream breaks,
+//! the driver opens it again where the engine says. If it cannot be opened and only a person can
+//! help (the binlogs were purged, a privilege is missing), the run ends.
 
 use std::{
     sync::{
@@ -37,11 +38,11 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 /// After this long without any message, the connection counts as lost.
 const SILENCE: Duration = Duration::from_secs(15);
 const OPEN_LIMIT: Duration = Duration::from_secs(30);
-/// The events that are read but not yet taken by the engine have at most this many bytes. A single larger event is let
-/// through alone.
+/// The events that are read but not yet taken by the engine have at most this many bytes. A single
+/// larger event is let through alone.
 const QUEUE_BYTES: u32 = 8 << 20;
-/// Events that have arrived together share a message up to about this size, because a message costs more CPU time than
-/// a small event. The reader never waits to fill one.
+/// Events that have arrived together share a message up to about this size, because a message costs
+/// more CPU time than a small event. The reader never waits to fill one.
 const MESSAGE_BYTES: usize = 64 << 10;
 /// The first of the replica server ids that DM uses: far from what people give their servers.
 const FIRST_SERVER_ID: u32 = 429_496_729;
@@ -55,7 +56,8 @@ pub enum FromSource {
         location: Location,
         server_uuid: String,
     },
-    /// Consecutive events with their share of `QUEUE_BYTES`, which is returned when the permit is dropped.
+    /// Consecutive events with their share of `QUEUE_BYTES`, which is returned when the permit is
+    /// dropped.
     Events(Vec<Vec<u8>>, OwnedSemaphorePermit),
     /// The stream has ended.
     Ended(Report),
@@ -87,11 +89,12 @@ impl BinlogRequest {
     }
 }
 
-/// Every owner of a subtask uses the same id, so that the source ends the stream of a former owner. Two subtasks never
-/// have the same id, not even in two clusters, because each would end the other's stream. So the source's `server-id`
-/// is only one part of it.
+/// Every owner of a subtask uses the same id, so that the source ends the stream of a former owner.
+/// Two subtasks never have the same id, not even in two clusters, because each would end the
+/// other's stream. So the source's `server-id` is only one part of it.
 pub fn server_id(given: u32, cluster: &str, subtask: &SubtaskId, of_source: u32) -> u32 {
-    let offset = u32::try_from(stable_hash(&format!("{given}/{cluster}/{subtask}")) % N_SERVER_IDS).unwrap_or(0);
+    let offset = u32::try_from(stable_hash(&format!("{given}/{cluster}/{subtask}")) % N_SERVER_IDS)
+        .unwrap_or(0);
     let id = FIRST_SERVER_ID + offset;
     if id == of_source { id + 1 } else { id }
 }
@@ -104,7 +107,9 @@ pub(crate) fn replica_uuid(cluster: &str, subtask: &SubtaskId) -> String {
 
 /// FNV-1a: it gives the same on every machine and in every version.
 fn stable_hash(text: &str) -> u64 {
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 /// Reads until the stream ends or the driver has ended. The last message is `Ended`.
@@ -114,7 +119,9 @@ pub fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) -> BoxFutu
         let mut relay_error = None;
         let stream = async {
             let (stream, server_uuid) = Box::pin(open(&request, &mut relay_error)).await?;
-            let _closed = events.send(FromSource::Started { location: request.location.clone(), server_uuid }).await;
+            let _closed = events
+                .send(FromSource::Started { location: request.location.clone(), server_uuid })
+                .await;
             forward(stream, &request.is_relayed, &events).await
         };
         let ended = tokio::select! {
@@ -131,7 +138,11 @@ pub fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) -> BoxFutu
 }
 
 /// Passes events on until the driver has ended.
-async fn forward(mut stream: Stream, is_relayed: &AtomicBool, events: &mpsc::Sender<FromSource>) -> Result<(), Report> {
+async fn forward(
+    mut stream: Stream,
+    is_relayed: &AtomicBool,
+    events: &mpsc::Sender<FromSource>,
+) -> Result<(), Report> {
     let room = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
     loop {
         let raw = stream.next().await?;
@@ -153,9 +164,15 @@ async fn forward(mut stream: Stream, is_relayed: &AtomicBool, events: &mpsc::Sen
     }
 }
 
-/// Returns the events and the UUID of their server. A failure of the relay log goes to `relay_error`.
-async fn open(request: &BinlogRequest, relay_error: &mut Option<Report>) -> Result<(Stream, String), Report> {
-    let late = |_| failed("the source does not open its binlog stream in time", String::new(), Retry::Backoff);
+/// Returns the events and the UUID of their server. A failure of the relay log goes to
+/// `relay_error`.
+async fn open(
+    request: &BinlogRequest,
+    relay_error: &mut Option<Report>,
+) -> Result<(Stream, String), Report> {
+    let late = |_| {
+        failed("the source does not open its binlog stream in time", String::new(), Retry::Backoff)
+    };
     let found = timeout(OPEN_LIMIT, check(request)).await.map_err(late)??;
     match open_relay(request, &found.server_uuid).await {
         Ok(Some(reader)) => {
@@ -167,16 +184,25 @@ async fn open(request: &BinlogRequest, relay_error: &mut Option<Report>) -> Resu
         opened => *relay_error = opened.err(),
     }
     if request.server.as_ref().is_some_and(|server| *server != found.server_uuid) {
-        return Err(failed("the source is another server than before", String::new(), Retry::Backoff));
+        return Err(failed(
+            "the source is another server than before",
+            String::new(),
+            Retry::Backoff,
+        ));
     }
     let events = timeout(OPEN_LIMIT, dump(request, &found)).await.map_err(late)??;
     Ok((Stream::Direct(events), found.server_uuid))
 }
 
-async fn open_relay(request: &BinlogRequest, current: &str) -> Result<Option<Box<dyn RelayReader>>, Report> {
+async fn open_relay(
+    request: &BinlogRequest,
+    current: &str,
+) -> Result<Option<Box<dyn RelayReader>>, Report> {
     let Some(relay) = &request.relay else { return Ok(None) };
     let Some(gtids) = request.gtids() else {
-        return relay.open_at(request.server.as_deref().unwrap_or(current), &request.location.position).await;
+        return relay
+            .open_at(request.server.as_deref().unwrap_or(current), &request.location.position)
+            .await;
     };
     match relay.open_former(current, gtids).await? {
         Some(reader) => Ok(Some(reader)),
@@ -199,15 +225,24 @@ async fn check(request: &BinlogRequest) -> Result<ServerFacts, Report> {
 /// Requests the binlog from the server that [`check`] has found.
 async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Report> {
     let by_gtid = request.gtids().is_some();
-    info!(location = %request.location, by_gtid, server_id = request.server_id, server = %found.server_uuid, "opening the binlog stream");
+    info!(
+        location = %request.location,
+        by_gtid,
+        server_id = request.server_id,
+        server = %found.server_uuid,
+        "opening the binlog stream"
+    );
     let position = &request.location.position;
     let begin = match (&request.location.gtid, by_gtid) {
         (Some(GtidSet::MySql(set)), true) => DumpStart::Gtids(sids(set)?),
         // MariaDB takes the GTID set from a session variable and no file
-        (Some(GtidSet::MariaDb(_)), true) => {
-            DumpStart::Position { file: String::new(), offset: dm_model::BinlogPosition::FIRST_OFFSET }
+        (Some(GtidSet::MariaDb(_)), true) => DumpStart::Position {
+            file: String::new(),
+            offset: dm_model::BinlogPosition::FIRST_OFFSET,
+        },
+        (Some(_) | None, _) => {
+            DumpStart::Position { file: position.file.clone(), offset: position.offset }
         }
-        (Some(_) | None, _) => DumpStart::Position { file: position.file.clone(), offset: position.offset },
     };
     let dump = Dump {
         flavor: request.flavor,
@@ -220,9 +255,11 @@ async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Re
     dump.open(&begin).await.map_err(|error| match error {
         OpenError::Connect(error) => of_ours(error),
         OpenError::Request(error) => of_library(&error),
-        OpenError::OtherServer => {
-            failed("the source is another server from one connection to the next", String::new(), Retry::Backoff)
-        }
+        OpenError::OtherServer => failed(
+            "the source is another server from one connection to the next",
+            String::new(),
+            Retry::Backoff,
+        ),
     })
 }
 
@@ -239,10 +276,14 @@ fn sids(set: &mysql::Set) -> Result<Vec<Sid<'static>>, Report> {
     }
     all.into_iter()
         .map(|(sid, intervals)| {
-            let uuid = uuid::Uuid::parse_str(&sid.uuid).map_err(|_| bad("a source id is not a UUID"))?;
+            let uuid =
+                uuid::Uuid::parse_str(&sid.uuid).map_err(|_| bad("a source id is not a UUID"))?;
             let mut one = Sid::new(*uuid.as_bytes()).with_intervals(intervals);
             if !sid.tag.is_empty() {
-                one = one.with_tag(mysql_common::packets::Tag::new(sid.tag).map_err(|_| bad("a tag is not valid"))?);
+                one = one.with_tag(
+                    mysql_common::packets::Tag::new(sid.tag)
+                        .map_err(|_| bad("a tag is not valid"))?,
+                );
             }
             Ok(one)
         })
@@ -298,7 +339,12 @@ mod tests {
         };
         let id = of(101, "c", "t", 1);
         assert_eq!(id, of(101, "c", "t", 1));
-        for other in [of(101, "c", "u", 1), of(101, "d", "t", 1), of(102, "c", "t", 1), of(101, "c", "t", id)] {
+        for other in [
+            of(101, "c", "u", 1),
+            of(101, "d", "t", 1),
+            of(102, "c", "t", 1),
+            of(101, "c", "t", id),
+        ] {
             assert_ne!(id, other);
         }
         assert!(id >= FIRST_SERVER_ID);

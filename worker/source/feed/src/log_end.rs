@@ -1,7 +1,8 @@
 //! Asks the source regularly where its binlog ends and what time it has, for status and lag only.
 //!
-//! Polling never blocks anything. If the source does not answer in time, the last answer stays, together with the
-//! error. All subtasks of a process that reach the same server with the same configuration share one connection.
+//! Polling never blocks anything. If the source does not answer in time, the last answer stays,
+//! together with the error. All subtasks of a process that reach the same server with the same
+//! configuration share one connection.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,7 +25,8 @@ use crate::{Source, relayed::RelayLog};
 const PERIOD: Duration = Duration::from_secs(1);
 /// DM uses the same limit of five seconds.
 const LIMIT: Duration = Duration::from_secs(5);
-/// The sizes of older files do not change. They are asked for when there is a new file, or after this time.
+/// The sizes of older files do not change. They are asked for when there is a new file, or after
+/// this time.
 const FILES_PERIOD: Duration = Duration::from_secs(60);
 
 /// By configuration, server UUID, and whether the server has GTIDs.
@@ -82,8 +84,8 @@ impl LogEnd {
         }
     }
 
-    /// The last answer. One from before [`follow`](Self::follow) does not count, because a subtask that has just
-    /// started would seem to have caught up with it.
+    /// The last answer. One from before [`follow`](Self::follow) does not count, because a subtask
+    /// that has just started would seem to have caught up with it.
     pub fn last(&mut self) -> SourceEnd {
         let end = {
             let polled = self.polled.values.borrow();
@@ -127,7 +129,11 @@ async fn poll(source: Connector, facts: ServerFacts, publisher: Publisher<Polled
         let report = Report::of(&error, error.retry());
         publisher.values.send_modify(|polled| {
             if polled.end.error.is_none() {
-                info!(%report, address = source.config().address(), "the source does not report the end of its binlog");
+                info!(
+                    %report,
+                    address = source.config().address(),
+                    "the source does not report the end of its binlog"
+                );
             }
             (polled.asked_at, polled.end.error) = (asked_at, Some(report));
         });

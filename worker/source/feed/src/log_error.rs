@@ -10,13 +10,15 @@ const GET_EVENT: Code = Code::new(
     Class::SyncUnit,
     Scope::Upstream,
     Level::High,
-    "Please check if the binlog file could be parsed by `mysqlbinlog`, and whether it still exists on the source. \
-     If a relay log has it, run `start-relay`, or `transfer-source` to the worker that wrote it, then `resume-task`.",
+    "Please check if the binlog file could be parsed by `mysqlbinlog`, \
+     and whether it still exists on the source. If a relay log has it, run `start-relay`, \
+     or `transfer-source` to the worker that wrote it, then `resume-task`.",
 );
 /// The same code when the binlog is not at fault.
 const CONNECTION_LOST: Code = Code {
-    workaround: "The connection to the source was lost or silent, and the task reconnects automatically. If the error \
-        persists, check the source's load and error log, the network, and any proxy in front of the source.",
+    workaround: "The connection to the source was lost or silent, and the task reconnects \
+                 automatically. If the error persists, check the source's load and error log, \
+                 the network, and any proxy in front of the source.",
     ..GET_EVENT
 };
 
@@ -33,14 +35,16 @@ pub(crate) fn of_ours(error: dm_mysql::Error) -> Report {
 /// An error of the connection on which the log is read.
 pub(crate) fn of_library(error: &mysql_async::Error) -> Report {
     let text = error.to_string();
-    let retry = retry(error_number::number(error), &text).unwrap_or_else(|| error_number::retry(error));
+    let retry =
+        retry(error_number::number(error), &text).unwrap_or_else(|| error_number::retry(error));
     let code = if matches!(error, mysql_async::Error::Io(_)) { CONNECTION_LOST } else { GET_EVENT };
     Report::new(code, retry, "get binlog event").with_cause(text)
 }
 
-/// 1236 means that the requested binlog is not there any more, or never was: another try does not help. But servers
-/// also end our stream when a former owner, which does not know yet that it was replaced, opens one under the same id
-/// (1236 on MySQL, 4052 on MariaDB). That owner will be fenced, so we try again.
+/// 1236 means that the requested binlog is not there any more, or never was: another try does not
+/// help. But servers also end our stream when a former owner, which does not know yet that it was
+/// replaced, opens one under the same id (1236 on MySQL, 4052 on MariaDB). That owner will be
+/// fenced, so we try again.
 fn retry(number: Option<u16>, text: &str) -> Option<Retry> {
     match number {
         Some(4052) => Some(Retry::Backoff),
@@ -58,12 +62,15 @@ mod tests {
     fn a_silent_connection_is_not_blamed_on_the_binlog() {
         let report = of_library(&std::io::Error::from(std::io::ErrorKind::TimedOut).into());
         assert_eq!((report.code, report.retry), (36069, Retry::Backoff));
-        assert!(report.workaround.contains("reconnects") && !report.workaround.contains("mysqlbinlog"));
+        assert!(
+            report.workaround.contains("reconnects") && !report.workaround.contains("mysqlbinlog")
+        );
     }
 
     #[test]
     fn a_stream_that_a_former_owner_took_is_opened_again_and_purged_logs_are_not() {
-        let taken = "A replica with the same server_uuid/server_id as this replica has connected to the source";
+        let taken = "A replica with the same server_uuid/server_id as this replica has connected \
+                     to the source";
         assert_eq!(retry(Some(1236), taken), Some(Retry::Backoff));
         assert_eq!(retry(Some(4052), ""), Some(Retry::Backoff));
         assert_eq!(

@@ -1,11 +1,13 @@
-//! A consistent view of the source: several connections that see the same data, and the binlog position of that data.
+//! A consistent view of the source: several connections that see the same data, and the binlog
+//! position of that data.
 //!
-//! Locks are held as shortly as possible. Each lock has a connection of its own, which is closed when anything fails. A
-//! view without a binlog has an empty location.
+//! Locks are held as shortly as possible. Each lock has a connection of its own, which is closed
+//! when anything fails. A view without a binlog has an empty location.
 //!
-//! Each connection runs `START TRANSACTION WITH CONSISTENT SNAPSHOT`. By default that is first tried without a lock:
-//! MariaDB reports each snapshot's position, and in MySQL the snapshots start between two commits, for which DM pauses
-//! the writes if need be. Otherwise they start under a lock that lets the application read (ADR 104).
+//! Each connection runs `START TRANSACTION WITH CONSISTENT SNAPSHOT`. By default that is first
+//! tried without a lock: MariaDB reports each snapshot's position, and in MySQL the snapshots start
+//! between two commits, for which DM pauses the writes if need be. Otherwise they start under a
+//! lock that lets the application read (ADR 104).
 
 mod between_commits;
 mod error;
@@ -18,7 +20,11 @@ mod write_pause;
 use std::time::Duration;
 
 use dm_config::task::extra_args::SnapshotConsistency;
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, error::{Chain, Retry}, quoting};
+use dm_model::{
+    BinlogPosition, Flavor, GtidSet, Location, TableName,
+    error::{Chain, Retry},
+    quoting,
+};
 use dm_mysql::{Connector, ServerFacts, schema, xa};
 use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
@@ -42,11 +48,12 @@ const SAVEPOINT: &str = "dm_view";
 const QUIET_TRIES: u32 = 20;
 const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 
-/// Opens `n` readers, and waits for as long as the source is too busy to be locked. `tables` are the tables that
-/// `LOCK TABLES` names. `show` receives what the lock waits for, and `None` at the end. Cancel safe.
+/// Opens `n` readers, and waits for as long as the source is too busy to be locked. `tables` are
+/// the tables that `LOCK TABLES` names. `show` receives what the lock waits for, and `None` at the
+/// end. Cancel safe.
 ///
-/// With a `read-replica`, the readers and locks are on the replica. The location is still one in the primary's binlog,
-/// at or after its end at the call.
+/// With a `read-replica`, the readers and locks are on the replica. The location is still one in
+/// the primary's binlog, at or after its end at the call.
 pub async fn open(
     source: &Source,
     n: usize,
@@ -81,7 +88,9 @@ async fn try_open(
         readers.push(reader(source).await?);
     }
     let server = one_server(&mut readers).await?;
-    let view = |readers, location| Some(ReadView { readers, server: server.server_uuid.clone(), location });
+    let view = |readers, location| {
+        Some(ReadView { readers, server: server.server_uuid.clone(), location })
+    };
     let without_lock = matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::None);
     let is_reported = facts.flavor == Flavor::MariaDb && facts.log_bin;
     if without_lock && is_reported {
@@ -106,7 +115,8 @@ async fn try_open(
     }
     if is_searched
         && consistency == SnapshotConsistency::Auto
-        && let Some(location) = Box::pin(write_pause::find(source, &mut readers, &server, lock.tables)).await?
+        && let Some(location) =
+            Box::pin(write_pause::find(source, &mut readers, &server, lock.tables)).await?
     {
         info!(%location, "consistent view during a pause of the writes");
         return Ok(view(readers, location));
@@ -128,7 +138,10 @@ async fn try_open(
         LockOutcome::Denied if is_searched => return Err(Error::NoView(None)),
         LockOutcome::Denied => {
             if consistency == SnapshotConsistency::Auto && !is_reported {
-                warn!("the source denies a lock, and does not log all changes: one connection reads all tables");
+                warn!(
+                    "the source denies a lock, and does not log all changes: \
+                     one connection reads all tables"
+                );
                 readers.truncate(1);
             }
             quiet(&mut readers, &server).await?.ok_or(Error::NoView(None))?
@@ -138,8 +151,13 @@ async fn try_open(
     Ok(view(readers, location))
 }
 
-/// The server may end `locker` at any time. Its answers after the views have begun prove that it still had the lock.
-async fn begin_under_lock(mut locker: Conn, readers: &mut [Conn], facts: &ServerFacts) -> Result<Location, Error> {
+/// The server may end `locker` at any time. Its answers after the views have begun prove that it
+/// still had the lock.
+async fn begin_under_lock(
+    mut locker: Conn,
+    readers: &mut [Conn],
+    facts: &ServerFacts,
+) -> Result<Location, Error> {
     begin(readers).await?;
     let location = position(&mut locker, facts).await?;
     locker.query_drop("UNLOCK TABLES").await.map_err(Error::Read)?;
@@ -149,8 +167,8 @@ async fn begin_under_lock(mut locker: Conn, readers: &mut [Conn], facts: &Server
     Ok(location)
 }
 
-/// Checks that all connections lead to the same server. A position means something only on the server that gave it, and
-/// an address may lead to different servers.
+/// Checks that all connections lead to the same server. A position means something only on the
+/// server that gave it, and an address may lead to different servers.
 async fn one_server(conns: &mut [Conn]) -> Result<ServerFacts, Error> {
     let server = dm_mysql::facts(&mut conns[0]).await?;
     for conn in &mut conns[1..] {
@@ -165,8 +183,8 @@ async fn reader(source: &Connector) -> Result<Conn, Error> {
     let mut conn = source.connect().await?;
     // A slow target must not end the readers, including those that wait for their turn.
     let settings = [
-        // MariaDB releases metadata locks at a savepoint only in sessions that write no binlog. This session writes
-        // nothing anyway.
+        // MariaDB releases metadata locks at a savepoint only in sessions that write no binlog.
+        // This session writes nothing anyway.
         "SET SESSION sql_log_bin = 0",
         "SET SESSION net_write_timeout = 86400, net_read_timeout = 86400, wait_timeout = 86400",
         "SET SESSION idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0",
@@ -180,12 +198,15 @@ async fn reader(source: &Connector) -> Result<Conn, Error> {
             Err(error) => return Err(Error::Read(error)),
         }
     }
-    conn.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await.map_err(Error::Read)?;
+    conn.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        .await
+        .map_err(Error::Read)?;
     Ok(conn)
 }
 
-/// Ends the transactions of an earlier try, which the next one would commit. In a session that must write to the binlog,
-/// the savepoint has something to commit: that would wait for our lock, and must not reach the binlog of a replica.
+/// Ends the transactions of an earlier try, which the next one would commit. In a session that must
+/// write to the binlog, the savepoint has something to commit: that would wait for our lock, and
+/// must not reach the binlog of a replica.
 async fn roll_back(readers: &mut [Conn]) -> Result<(), Error> {
     execute(readers, "ROLLBACK").await
 }
@@ -202,14 +223,18 @@ async fn set_savepoints(readers: &mut [Conn]) -> Result<(), Error> {
 
 /// All at once, because the source may be locked meanwhile.
 async fn execute(readers: &mut [Conn], sql: &str) -> Result<(), Error> {
-    try_join_all(readers.iter_mut().map(|conn| conn.query_drop(sql))).await.map(drop).map_err(Error::Read)
+    try_join_all(readers.iter_mut().map(|conn| conn.query_drop(sql)))
+        .await
+        .map(drop)
+        .map_err(Error::Read)
 }
 
-/// False when an `XA COMMIT` may have been running while the views began. One that began earlier is still listed as
-/// prepared, and one that began later is counted.
+/// False when an `XA COMMIT` may have been running while the views began. One that began earlier is
+/// still listed as prepared, and one that began later is counted.
 async fn begin_between_xa_commits(readers: &mut [Conn]) -> Result<bool, Error> {
     let n_before = xa::n_commits(&mut readers[0]).await?;
-    // Without the privilege to list them, only a server that has never run one is certain to run none.
+    // Without the privilege to list them, only a server that has never run one is certain to run
+    // none.
     if xa::prepared(&mut readers[0]).await?.map_or(n_before > 0, |names| !names.is_empty()) {
         return Ok(false);
     }
@@ -217,8 +242,8 @@ async fn begin_between_xa_commits(readers: &mut [Conn]) -> Result<bool, Error> {
     Ok(xa::n_commits(&mut readers[0]).await? == n_before)
 }
 
-/// Releases the metadata locks of tables that were read. So a DDL in the source, and everything that waits behind it,
-/// need not wait for the end of the copy. The view stays.
+/// Releases the metadata locks of tables that were read. So a DDL in the source, and everything
+/// that waits behind it, need not wait for the end of the copy. The view stays.
 pub async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
     conn.query_drop(format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")).await
 }
@@ -231,8 +256,9 @@ async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Erro
     Ok(schema::binlog_status(conn, facts).await?.unwrap_or_default())
 }
 
-/// MariaDB reports the binlog position of each read view. If all positions are equal, no lock is needed. But that
-/// position counts an `XA COMMIT` before views show its rows, so none may be running.
+/// MariaDB reports the binlog position of each read view. If all positions are equal, no lock is
+/// needed. But that position counts an `XA COMMIT` before views show its rows, so none may be
+/// running.
 async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error> {
     const TRIES: u32 = 5;
     for _ in 0..TRIES {
@@ -242,19 +268,29 @@ async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Er
         }
         let mut positions = Vec::with_capacity(readers.len());
         for conn in readers.iter_mut() {
-            let rows: Vec<(String, String)> =
-                conn.query("SHOW SESSION STATUS LIKE 'binlog\\_snapshot\\_%'").await.map_err(Error::Read)?;
+            let rows: Vec<(String, String)> = conn
+                .query("SHOW SESSION STATUS LIKE 'binlog\\_snapshot\\_%'")
+                .await
+                .map_err(Error::Read)?;
             let value = |name: &str| {
-                rows.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.clone())
+                rows.iter()
+                    .find(|(key, _)| key.eq_ignore_ascii_case(name))
+                    .map(|(_, value)| value.clone())
             };
             let file = value("binlog_snapshot_file").filter(|file| !file.is_empty());
             let offset = value("binlog_snapshot_position").and_then(|text| text.parse().ok());
             let (Some(file), Some(offset)) = (file, offset) else { return Ok(None) };
             positions.push(BinlogPosition { file, offset });
         }
-        let (Some(first), Some(conn)) = (positions.first().cloned(), readers.first_mut()) else { return Ok(None) };
+        let (Some(first), Some(conn)) = (positions.first().cloned(), readers.first_mut()) else {
+            return Ok(None);
+        };
         if positions.iter().all(|position| *position == first) {
-            let sql = format!("SELECT BINLOG_GTID_POS({}, {})", quoting::literal(&first.file), first.offset);
+            let sql = format!(
+                "SELECT BINLOG_GTID_POS({}, {})",
+                quoting::literal(&first.file),
+                first.offset
+            );
             let text: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::Read)?;
             let Some(text) = text.flatten() else { return Ok(None) };
             let Ok(set) = GtidSet::parse(Flavor::MariaDb, &text) else { return Ok(None) };

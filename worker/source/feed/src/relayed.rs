@@ -15,7 +15,8 @@ use crate::{
 /// Yields `None` if the relay log is disabled or does not have the location.
 pub type Opening<'a> = BoxFuture<'a, Result<Option<Box<dyn RelayReader>>, Report>>;
 
-/// A copy of the source's binlog files. A *server* is a `server_uuid`; a *former* one was the source before a failover.
+/// A copy of the source's binlog files. A *server* is a `server_uuid`; a *former* one was the
+/// source before a failover.
 pub trait RelayLog: std::fmt::Debug + Send + Sync {
     /// Waits until the files are known.
     fn ready(&self) -> BoxFuture<'_, Result<(), Report>>;
@@ -29,7 +30,8 @@ pub trait RelayLog: std::fmt::Debug + Send + Sync {
     fn open_at<'a>(&'a self, server: &'a str, at: &'a BinlogPosition) -> Opening<'a>;
     /// The transactions after `gtids` in the files of the `current` server.
     fn open_after<'a>(&'a self, current: &'a str, gtids: &'a GtidSet) -> Opening<'a>;
-    /// The transactions after `gtids` in a former server's files, as far as the `current` server has them too.
+    /// The transactions after `gtids` in a former server's files, as far as the `current` server
+    /// has them too.
     fn open_former<'a>(&'a self, current: &'a str, gtids: &'a GtidSet) -> Opening<'a>;
 }
 
@@ -39,7 +41,8 @@ pub trait RelayReader: Send {
     fn server(&self) -> &str;
     /// False while the events come directly from the source.
     fn is_local(&self) -> bool;
-    /// Only a former server's stream ends. `if_missing` classifies the error for a file that nobody has. Not cancel safe.
+    /// Only a former server's stream ends. `if_missing` classifies the error for a file that nobody
+    /// has. Not cancel safe.
     fn next(&mut self, if_missing: Retry) -> BoxFuture<'_, Result<Option<Vec<u8>>, Report>>;
     /// The next event, if it is available without waiting.
     fn try_next(&mut self) -> Option<Vec<u8>>;
@@ -62,8 +65,10 @@ impl Stream {
                 next.ok_or_else(|| ended("the source ended its binlog stream"))
             }
             Self::Relayed { reader, by_gtid } => {
-                // Missing files may have had no transactions. The next request by GTID determines that.
-                let next = reader.next(if *by_gtid { Retry::Backoff } else { Retry::Never }).await?;
+                // Missing files may have had no transactions. The next request by GTID determines
+                // that.
+                let next =
+                    reader.next(if *by_gtid { Retry::Backoff } else { Retry::Never }).await?;
                 next.ok_or_else(|| ended("the relay log continues with another server"))
             }
         }

@@ -1,7 +1,8 @@
-//! The source of a subtask: what kind of server it is, and the ids under which the subtask connects as a replica.
+//! The source of a subtask: what kind of server it is, and the ids under which the subtask connects
+//! as a replica.
 //!
-//! A subtask may have several streams, each with a second connection to look ahead for later DDL. All need distinct
-//! ids, because a source disconnects the older of two replicas with the same id.
+//! A subtask may have several streams, each with a second connection to look ahead for later DDL.
+//! All need distinct ids, because a source disconnects the older of two replicas with the same id.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +27,8 @@ pub const NO_BINLOG: Code = Code::new(
     "Please check that the binlog is enabled on the source and that the user may read its status.",
 );
 
-/// Reading the charsets of all databases is slow on a server with many, and its subtasks often start together.
+/// Reading the charsets of all databases is slow on a server with many, and its subtasks often
+/// start together.
 static DESCRIPTIONS: Answers<DbConfig, Description> = Answers::new();
 
 type Description = (Arc<dm_ddl::Capabilities>, SourceCharsets, ServerFacts);
@@ -62,7 +64,8 @@ pub struct Source {
     by_gtid: bool,
     server_id: u32,
     replica_uuid: String,
-    /// The same for a second stream beside the one that is replicated: a server ends the older of two with one id.
+    /// The same for a second stream beside the one that is replicated: a server ends the older of
+    /// two with one id.
     second_server_id: u32,
     second_replica_uuid: String,
 }
@@ -76,11 +79,19 @@ impl Source {
     ) -> dm_mysql::Result<Self> {
         let connector = Connector::new(&config.from, Purpose::SourceRead);
         let (capabilities, charsets, facts) = if config.mode.has_source() {
-            let described = DESCRIPTIONS.get(config.from.clone(), Duration::ZERO, Box::pin(describe(&connector)));
+            let described = DESCRIPTIONS.get(
+                config.from.clone(),
+                Duration::ZERO,
+                Box::pin(describe(&connector)),
+            );
             Arc::unwrap_or_clone(described.await?)
         } else {
             let facts = ServerFacts::offline(config.flavor);
-            (Arc::new(dm_mysql::capabilities::of_offline_source(&facts)), SourceCharsets::default(), facts)
+            (
+                Arc::new(dm_mysql::capabilities::of_offline_source(&facts)),
+                SourceCharsets::default(),
+                facts,
+            )
         };
         let cluster = cluster.as_str();
         let second = format!("{cluster}/second");
@@ -89,7 +100,12 @@ impl Source {
             by_gtid: config.enable_gtid,
             server_id: log::server_id(config.server_id, cluster, &config.id, facts.server_id),
             replica_uuid: log::replica_uuid(cluster, &config.id),
-            second_server_id: log::server_id(config.server_id, &second, &config.id, facts.server_id),
+            second_server_id: log::server_id(
+                config.server_id,
+                &second,
+                &config.id,
+                facts.server_id,
+            ),
             second_replica_uuid: log::replica_uuid(&second, &config.id),
             relay: Some(Arc::new(relay)),
             server: None,
@@ -137,13 +153,14 @@ impl Source {
         self.connector.for_purpose(Purpose::Check).connect().await
     }
 
-    /// The request to replicate from `location`. `above`: GTIDs that the target has beyond that location.
+    /// The request to replicate from `location`. `above`: GTIDs that the target has beyond that
+    /// location.
     pub fn replicate_from(&self, location: Location, above: Vec<GtidSet>) -> log::BinlogRequest {
         log::BinlogRequest { location, by_gtid: self.by_gtid, above, ..self.request() }
     }
 
-    /// The request to read what comes after `location` while the replicated stream continues. It asks by GTID where
-    /// that is possible.
+    /// The request to read what comes after `location` while the replicated stream continues. It
+    /// asks by GTID where that is possible.
     pub fn look_ahead_from(&self, location: Location) -> log::BinlogRequest {
         log::BinlogRequest {
             by_gtid: self.by_gtid,
@@ -160,8 +177,8 @@ impl Source {
         log::BinlogRequest { location, ..self.request() }
     }
 
-    /// As `read_file`, but on the look-ahead connection, beside the replicated stream. The reader waits for it, so it
-    /// does not look ahead meanwhile.
+    /// As `read_file`, but on the look-ahead connection, beside the replicated stream. The reader
+    /// waits for it, so it does not look ahead meanwhile.
     pub fn search_file(&self, file: &str) -> log::BinlogRequest {
         self.look_ahead_from(self.read_file(file).location)
     }
@@ -193,7 +210,9 @@ impl Source {
             status
         };
         let status = asked.await.map_err(of_ours)?;
-        status.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))
+        status.ok_or_else(|| {
+            Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position")
+        })
     }
 
     /// The names of the binlog files on the server or in the relay log, oldest first.
@@ -208,11 +227,15 @@ impl Source {
     pub async fn log_listing(&self) -> Result<LogListing, Report> {
         let ask = Box::pin(async {
             let mut conn = self.check_connection().await?;
-            let answer = (facts(&mut conn).await?.server_uuid, schema::binary_logs(&mut conn).await?);
+            let answer =
+                (facts(&mut conn).await?.server_uuid, schema::binary_logs(&mut conn).await?);
             let _ = conn.disconnect().await;
             Ok::<_, dm_mysql::Error>(answer)
         });
-        let answer = LOG_FILES.get(self.connector.config().clone(), Duration::ZERO, ask).await.map_err(of_ours)?;
+        let answer = LOG_FILES
+            .get(self.connector.config().clone(), Duration::ZERO, ask)
+            .await
+            .map_err(of_ours)?;
         let (current, mut files) = Arc::unwrap_or_clone(answer);
         let server = self.server.as_ref().unwrap_or(&current);
         if *server != current {

@@ -1,8 +1,9 @@
-//! Finds a start location in the source's binlog: for a `--start-time` by the timestamps of the events.
+//! Finds a start location in the source's binlog: for a `--start-time` by the timestamps of the
+//! events.
 //!
-//! First the file is found by the time of its first event, then the location in it, by reading to the first transaction
-//! that is not older. A time after the last event is error 20057. A time before the oldest file starts at the oldest
-//! file, with a warning.
+//! First the file is found by the time of its first event, then the location in it, by reading to
+//! the first transaction that is not older. A time after the last event is error 20057. A time
+//! before the oldest file starts at the oldest file, with a warning.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ use crate::{
     source::Source,
 };
 
-/// The source's stream does not end while the source writes. So the search ends when nothing comes for this long.
+/// The source's stream does not end while the source writes. So the search ends when nothing comes
+/// for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 const QUEUE: usize = 4;
 
@@ -46,13 +48,17 @@ pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     let Some(first) = files.first() else {
         return Err(too_late("the source has no binlog files"));
     };
-    // the newest file that begins before the start time; of two files that begin within the same second, the first may
-    // contain it, too
+    // the newest file that begins before the start time; of two files that begin within the same
+    // second, the first may contain it, too
     let mut low = 0;
     let mut high = files.len();
     while high - low > 1 {
         let middle = usize::midpoint(low, high);
-        if first_time(source, &files[middle]).await? < wanted { low = middle } else { high = middle }
+        if first_time(source, &files[middle]).await? < wanted {
+            low = middle
+        } else {
+            high = middle
+        }
     }
     if low == 0 && first_time(source, first).await? > wanted {
         warn!(file = %first, "the start time is before the oldest binlog file, starting there");
@@ -66,14 +72,21 @@ async fn resolve_time(source: &Source, text: &str) -> Result<UnixMillis, Report>
     let offset_seconds = match start.local_time() {
         Some(local) => {
             // only this kind of connection keeps the source's own time zone
-            let mut conn = source.connector.for_purpose(Purpose::Replication).connect().await.map_err(of_ours)?;
+            let mut conn = source
+                .connector
+                .for_purpose(Purpose::Replication)
+                .connect()
+                .await
+                .map_err(of_ours)?;
             let offset = time_zone::offset_of_local_time(&mut conn, local).await;
             let _ = conn.disconnect().await;
             offset.map_err(of_ours)?
         }
         None => 0,
     };
-    start.resolve(offset_seconds).ok_or_else(|| too_late(format!("`{text}` is not a valid timestamp")))
+    start
+        .resolve(offset_seconds)
+        .ok_or_else(|| too_late(format!("`{text}` is not a valid timestamp")))
 }
 
 fn too_late(message: impl Into<String>) -> Report {
@@ -121,12 +134,17 @@ pub(super) fn undecodable(error: dm_binlog::Error) -> Report {
 /// The time of the first event that was written to the file.
 ///
 /// # Errors
-/// The stream fails or stays silent. Every file begins with such an event, so silence only shows that the source is slow.
+/// The stream fails or stays silent. Every file begins with such an event, so silence only shows
+/// that the source is slow.
 pub async fn first_time(source: &Source, file: &str) -> Result<UnixMillis, Report> {
     first_timestamp(open(source, file), source.flavor, file).await
 }
 
-async fn first_timestamp(mut events: FileEvents, flavor: Flavor, file: &str) -> Result<UnixMillis, Report> {
+async fn first_timestamp(
+    mut events: FileEvents,
+    flavor: Flavor,
+    file: &str,
+) -> Result<UnixMillis, Report> {
     let mut decoder = Decoder::new(flavor);
     while let NextEvent::Event(raw) = next(&mut events).await? {
         let event = decoder.decode(&raw).map_err(undecodable)?;
@@ -134,7 +152,11 @@ async fn first_timestamp(mut events: FileEvents, flavor: Flavor, file: &str) -> 
             return Ok(UnixMillis(i64::from(event.header.timestamp) * 1_000));
         }
     }
-    Err(failed(&format!("the source has not sent the first event of {file} in time"), String::new(), Retry::Backoff))
+    Err(failed(
+        &format!("the source has not sent the first event of {file} in time"),
+        String::new(),
+        Retry::Backoff,
+    ))
 }
 
 /// Reads to the first transaction that is not older than `wanted`. Returns the end of the
@@ -155,7 +177,10 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
             return Err(after_last());
         }
         let time = UnixMillis(i64::from(event.header.timestamp) * 1_000);
-        if time >= wanted && !event.header.is_artificial() && boundary.begins_transaction(&event.body) {
+        if time >= wanted
+            && !event.header.is_artificial()
+            && boundary.begins_transaction(&event.body)
+        {
             return Ok(boundary.end);
         }
         boundary.pass(&event);
@@ -171,7 +196,8 @@ mod tests {
         let (events_tx, messages) = mpsc::channel(QUEUE);
         drop(events_tx);
         let events = FileEvents { messages, unread: Vec::new().into_iter() };
-        let report = first_timestamp(events, Flavor::MariaDb, "mysql-bin.000002").await.unwrap_err();
+        let report =
+            first_timestamp(events, Flavor::MariaDb, "mysql-bin.000002").await.unwrap_err();
         assert_eq!(report.retry, Retry::Backoff);
     }
 }

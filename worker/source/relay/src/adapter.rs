@@ -68,5 +68,7 @@ impl RelayReader for Reader {
 }
 
 fn boxed(opened: Result<Option<Reader>, Error>) -> Result<Option<Box<dyn RelayReader>>, Report> {
-    Ok(opened.map_err(|error| error.to_report())?.map(|reader| Box::new(reader) as Box<dyn RelayReader>))
+    Ok(opened
+        .map_err(|error| error.to_report())?
+        .map(|reader| Box::new(reader) as Box<dyn RelayReader>))
 }

@@ -1,5 +1,5 @@
-//! Checks that the relay log and the source's binlog have the same history. File names and GTIDs do not prove that: a
-//! server uses them again after a reset.
+//! Checks that the relay log and the source's binlog have the same history. File names and GTIDs do
+//! not prove that: a server uses them again after a reset.
 
 use dm_binlog::Decoder;
 use dm_config::db::DbConfig;
@@ -26,7 +26,11 @@ pub(crate) enum Continuity {
 }
 
 /// `upstream` must not be older than `last`.
-pub(crate) async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -> Result<Continuity> {
+pub(crate) async fn compare(
+    store: &Store,
+    last: &Subdir,
+    upstream: &Upstream,
+) -> Result<Continuity> {
     if last.meta.server != upstream.facts.server_uuid {
         return Ok(Continuity::OtherServer);
     }
@@ -75,8 +79,9 @@ pub(crate) async fn is_reset(shared: &Shared, db: &DbConfig) -> Result<bool> {
     Ok(matches!(continuity, Continuity::Reset))
 }
 
-/// Whether a reader with `gtids` must ignore a former server's files. Unrelated MariaDB servers with one `server_id`
-/// assign the same GTIDs, so such files are read only where the current server's do not go back far enough.
+/// Whether a reader with `gtids` must ignore a former server's files. Unrelated MariaDB servers
+/// with one `server_id` assign the same GTIDs, so such files are read only where the current
+/// server's do not go back far enough.
 pub(crate) async fn is_superseded(
     shared: &Shared,
     store: &Store,

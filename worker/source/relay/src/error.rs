@@ -21,7 +21,8 @@ pub enum Error {
     #[error("relay log file {path} is damaged at offset {offset}: {reason}")]
     Damaged { path: String, offset: u64, reason: String },
     #[error(
-        "a newer release of DM has written {path}: it has format {found}, and this release reads up to format {known}"
+        "a newer release of DM has written {path}: it has format {found}, \
+         and this release reads up to format {known}"
     )]
     NewerFormat { path: String, found: i64, known: u32 },
     #[error("cannot read the source's binlog")]
@@ -70,45 +71,56 @@ impl Error {
 
 impl Coded for Error {
     fn code(&self) -> Code {
-        let code = |number, scope, workaround| Code::new(number, Class::RelayUnit, scope, Level::High, workaround);
+        let code = |number, scope, workaround| {
+            Code::new(number, Class::RelayUnit, scope, Level::High, workaround)
+        };
         match self {
             Self::Folder { .. } | Self::Bucket(_) | Self::Unavailable(_) => code(
                 61220,
                 Scope::Internal,
-                "Make `relay-dir` accessible to the worker, or free space in it. The relay log resumes automatically.",
+                "Make `relay-dir` accessible to the worker, or free space in it. \
+                 The relay log resumes automatically.",
             ),
             Self::Damaged { .. } => code(
                 61221,
                 Scope::Internal,
-                "Restore the file from a backup, then run `resume-relay` and `resume-task`. Without a backup, run \
-                 `stop-relay`, move the file's subdirectory away, and run `start-relay`; a task that needs it requires a new copy.",
+                "Restore the file from a backup, then run `resume-relay` and `resume-task`. \
+                 Without a backup, run `stop-relay`, move the file's subdirectory away, \
+                 and run `start-relay`; a task that needs it requires a new copy.",
             ),
             Self::Source(_) | Self::Interrupted(_) | Self::Event { .. } => code(
                 61222,
                 Scope::Upstream,
-                "DM reconnects automatically. If the error persists, check the source, its binlog, and the privileges \
-                 REPLICATION SLAVE and REPLICATION CLIENT.",
+                "DM reconnects automatically. If the error persists, check the source, its binlog, \
+                 and the privileges REPLICATION SLAVE and REPLICATION CLIENT.",
             ),
             Self::Missing { .. } => code(
                 61223,
                 Scope::Upstream,
-                "If another worker has the file in its local relay log, move the source there with `transfer-source`. \
-                 Otherwise the task requires a new copy.",
+                "If another worker has the file in its local relay log, move the source there with \
+                 `transfer-source`. Otherwise the task requires a new copy.",
             ),
-            Self::NewerFormat { .. } => {
-                code(61422, Scope::Internal, "Upgrade this worker to the release that wrote the relay log.")
-            }
+            Self::NewerFormat { .. } => code(
+                61422,
+                Scope::Internal,
+                "Upgrade this worker to the release that wrote the relay log.",
+            ),
             Self::Reset => code(
                 61227,
                 Scope::Upstream,
-                "Copy the data again: run `stop-task`, drop the target tables, and run `start-task --remove-meta`.",
+                "Copy the data again: run `stop-task`, drop the target tables, \
+                 and run `start-task --remove-meta`.",
             ),
-            Self::Needed { .. } => {
-                code(30037, Scope::Internal, "Purge only up to that file, or let the task catch up first.")
-            }
-            Self::UnknownFile(_) => {
-                code(61224, Scope::Internal, "Name a file in the range that `query-status -s SOURCE` shows.")
-            }
+            Self::Needed { .. } => code(
+                30037,
+                Scope::Internal,
+                "Purge only up to that file, or let the task catch up first.",
+            ),
+            Self::UnknownFile(_) => code(
+                61224,
+                Scope::Internal,
+                "Name a file in the range that `query-status -s SOURCE` shows.",
+            ),
             Self::Disabled => code(61225, Scope::Internal, "Run `start-relay -s SOURCE` first."),
         }
     }

@@ -1,5 +1,6 @@
-//! Fetches the events at a position of one server's binlog from wherever they are: the writer's memory, the store, or
-//! the source. It returns to the relay log as soon as that has the position again.
+//! Fetches the events at a position of one server's binlog from wherever they are: the writer's
+//! memory, the store, or the source. It returns to the relay log as soon as that has the position
+//! again.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ pub(crate) struct Feed {
     pub(crate) detour: Option<Pull>,
     /// A file that the store cannot return, and why.
     unreadable: Option<(String, Error)>,
-    /// The newest subdirectory so far. After another one has begun, the consumer must check the source again.
+    /// The newest subdirectory so far. After another one has begun, the consumer must check the
+    /// source again.
     subdir: Option<String>,
 }
 
@@ -59,9 +61,13 @@ impl Feed {
         }
     }
 
-    /// Complete, verified events of one file, or `None` while the source has no more. `at` must follow the previous
-    /// result, unless `detour` was cleared. Not cancel safe.
-    pub(crate) async fn fetch(&mut self, at: &BinlogPosition, decoder: &Decoder) -> Result<Option<Bytes>> {
+    /// Complete, verified events of one file, or `None` while the source has no more. `at` must
+    /// follow the previous result, unless `detour` was cleared. Not cancel safe.
+    pub(crate) async fn fetch(
+        &mut self,
+        at: &BinlogPosition,
+        decoder: &Decoder,
+    ) -> Result<Option<Bytes>> {
         self.unreadable.take_if(|(file, _)| *file != at.file);
         let mut first_heartbeat = None;
         loop {
@@ -69,14 +75,19 @@ impl Feed {
             self.detour.take_if(|_| !matches!(plan, Plan::Source));
             match plan {
                 Plan::Memory(bytes) => return Ok(Some(bytes)),
-                Plan::Stored { store, path, end } => match Box::pin(store.read(&path, at.offset, end, decoder)).await {
-                    Ok(bytes) => return Ok(Some(bytes)),
-                    Err(error) => {
-                        warn!(error = %Chain(&error), "cannot read the relay log");
-                        self.shared.counters.corruptions.inc_by(matches!(error, Error::Damaged { .. }).into());
-                        self.unreadable = Some((at.file.clone(), error));
+                Plan::Stored { store, path, end } => {
+                    match Box::pin(store.read(&path, at.offset, end, decoder)).await {
+                        Ok(bytes) => return Ok(Some(bytes)),
+                        Err(error) => {
+                            warn!(error = %Chain(&error), "cannot read the relay log");
+                            self.shared
+                                .counters
+                                .corruptions
+                                .inc_by(matches!(error, Error::Damaged { .. }).into());
+                            self.unreadable = Some((at.file.clone(), error));
+                        }
                     }
-                },
+                }
                 Plan::Wait(n) if n != *first_heartbeat.get_or_insert(n) => return Ok(None),
                 Plan::Wait(_) => drop(timeout(STALL, self.state.changed()).await),
                 Plan::Source => return Box::pin(self.fetch_from_source(at)).await,
@@ -86,7 +97,8 @@ impl Feed {
 
     fn plan(&mut self, at: &BinlogPosition) -> Result<Plan> {
         let state = self.state.borrow_and_update();
-        if state.catalog.subdirs.last().is_some_and(|last| Some(&last.name) != self.subdir.as_ref()) {
+        if state.catalog.subdirs.last().is_some_and(|last| Some(&last.name) != self.subdir.as_ref())
+        {
             if self.subdir.as_deref().is_some_and(|name| state.catalog.precedes_reset(name)) {
                 return Err(Error::Reset);
             }
@@ -96,13 +108,22 @@ impl Feed {
             return Ok(Plan::Memory(bytes));
         }
         if let (Some(store), Some((subdir, file))) = (&state.store, state.catalog.find(&self.server, &at.file))
-            // A closed file ends with a rotate event, so a reader at its end has found a truncation.
+            // A closed file ends with a rotate event, so a reader at its end has found a
+            // truncation.
             && (at.offset < file.end || subdir.end.position.file != at.file)
         {
-            let stored = || Plan::Stored { store: store.clone(), path: subdir.path(&at.file), end: file.end };
+            let stored = || Plan::Stored {
+                store: store.clone(),
+                path: subdir.path(&at.file),
+                end: file.end,
+            };
             return Ok(if self.unreadable.is_some() { Plan::Source } else { stored() });
         }
-        Ok(if state.expects(&self.server, at) { Plan::Wait(state.n_heartbeats) } else { Plan::Source })
+        Ok(if state.expects(&self.server, at) {
+            Plan::Wait(state.n_heartbeats)
+        } else {
+            Plan::Source
+        })
     }
 
     async fn fetch_from_source(&mut self, at: &BinlogPosition) -> Result<Option<Bytes>> {
@@ -118,7 +139,10 @@ impl Feed {
                 let is_reset = matches!(check.await, Ok(Ok(true)));
                 // The writer may have begun the next subdirectory meanwhile.
                 if is_reset
-                    || self.subdir.as_deref().is_some_and(|name| self.state.borrow().catalog.precedes_reset(name))
+                    || self
+                        .subdir
+                        .as_deref()
+                        .is_some_and(|name| self.state.borrow().catalog.precedes_reset(name))
                 {
                     return Err(Error::Reset);
                 }

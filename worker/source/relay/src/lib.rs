@@ -1,9 +1,12 @@
-//! The relay log: a copy of a source's binlog files in a folder or a bucket, which all tasks of the source read.
+//! The relay log: a copy of a source's binlog files in a folder or a bucket, which all tasks of the
+//! source read.
 //!
-//! The copy has the source's file names and offsets, so checkpoints mean the same with and without it, and two writers
-//! write the same bytes. A [`Reader`] continues at the source wherever the copy ends or is damaged (ADR 60).
+//! The copy has the source's file names and offsets, so checkpoints mean the same with and without
+//! it, and two writers write the same bytes. A [`Reader`] continues at the source wherever the copy
+//! ends or is damaged (ADR 60).
 //!
-//! `rules` decides without I/O. `service` runs the `writer`, which moves events from `upstream` to the `store`.
+//! `rules` decides without I/O. `service` runs the `writer`, which moves events from `upstream` to
+//! the `store`.
 //!
 //! ```
 //! let relay = dm_relay::Relay::default();

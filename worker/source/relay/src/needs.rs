@@ -1,5 +1,6 @@
-//! Reads from the targets' meta tables which binlogs the tasks of a source still need. These tables are where a task
-//! resumes from, so the answer also holds for a paused task, and for one that has never run on this worker.
+//! Reads from the targets' meta tables which binlogs the tasks of a source still need. These tables
+//! are where a task resumes from, so the answer also holds for a paused task, and for one that has
+//! never run on this worker.
 
 use std::{sync::Arc, time::Duration};
 
@@ -58,13 +59,18 @@ impl Start {
     /// A location as users give it: a file, a GTID set, or both.
     pub(crate) fn given(file: &str, gtids: &str, flavor: Flavor) -> Option<Self> {
         let gtids = GtidSet::parse(flavor, gtids).ok().filter(|set| !set.is_empty());
-        let location = Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), gtids);
+        let location =
+            Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), gtids);
         (!location.is_empty()).then_some(Self::At { server: String::new(), location })
     }
 }
 
 /// A task whose progress cannot be read needs everything.
-pub(crate) async fn read(consumers: Vec<Consumer>, source: &SourceConfig, flavor: Flavor) -> Vec<Need> {
+pub(crate) async fn read(
+    consumers: Vec<Consumer>,
+    source: &SourceConfig,
+    flavor: Flavor,
+) -> Vec<Need> {
     let mut needs = Vec::new();
     for consumer in consumers {
         let task = consumer.task.clone();
@@ -81,36 +87,67 @@ pub(crate) async fn read(consumers: Vec<Consumer>, source: &SourceConfig, flavor
     needs
 }
 
-async fn of_task(consumer: Consumer, source: SourceConfig, flavor: Flavor) -> Result<Vec<Need>, String> {
+async fn of_task(
+    consumer: Consumer,
+    source: SourceConfig,
+    flavor: Flavor,
+) -> Result<Vec<Need>, String> {
     if consumer.has_start_time {
         return Err("it has not found its start time yet".to_owned());
     }
     // This compiles the task's rules.
     let resolve = move || {
-        SubtaskConfig::resolve(&TaskConfig::parse(&consumer.task_yaml).ok()?.0, &source, consumer.key.as_ref()).ok()
+        SubtaskConfig::resolve(
+            &TaskConfig::parse(&consumer.task_yaml).ok()?.0,
+            &source,
+            consumer.key.as_ref(),
+        )
+        .ok()
     };
     let config = spawn_blocking(resolve).await.ok().flatten().ok_or("its task file is invalid")?;
     if !config.mode.has_sync() {
         return Ok(Vec::new());
     }
-    let stored = timeout(LIMIT, Box::pin(stored(&config, flavor))).await.map_err(|_| "its target does not answer")?;
+    let stored = timeout(LIMIT, Box::pin(stored(&config, flavor)))
+        .await
+        .map_err(|_| "its target does not answer")?;
     let mut needs = stored.map_err(|error| Chain(&error).to_string())?;
     if needs.is_empty() {
-        let meta = config.meta.as_ref().and_then(|meta| Start::given(&meta.binlog_name, &meta.binlog_gtid, flavor));
-        let start = if config.mode.has_dump() { Start::Recent } else { meta.unwrap_or(Start::Unknown) };
-        needs.push(Need { holder: format!("task {}, which has no checkpoint yet,", config.id.task), start });
+        let meta = config
+            .meta
+            .as_ref()
+            .and_then(|meta| Start::given(&meta.binlog_name, &meta.binlog_gtid, flavor));
+        let start =
+            if config.mode.has_dump() { Start::Recent } else { meta.unwrap_or(Start::Unknown) };
+        needs.push(Need {
+            holder: format!("task {}, which has no checkpoint yet,", config.id.task),
+            start,
+        });
     }
     Ok(needs)
 }
 
-/// The order of the queries matters: a table that is detached meanwhile needs nothing before the checkpoint read first.
+/// The order of the queries matters: a table that is detached meanwhile needs nothing before the
+/// checkpoint read first.
 async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<Need>> {
     let connector = Connector::new(&config.target, Purpose::Check);
     let nobody = ClusterId(String::new());
-    let target = FenceTarget::new(&connector, &config.meta_schema, config.id.clone(), nobody, Epoch(0), "", flavor);
+    let target = FenceTarget::new(
+        &connector,
+        &config.meta_schema,
+        config.id.clone(),
+        nobody,
+        Epoch(0),
+        "",
+        flavor,
+    );
     let need = |part: &str, server, location: Location| {
-        let location = Location::new(location.position, location.gtid.filter(|_| config.enable_gtid));
-        Need { holder: format!("{part}task {}", config.id.task), start: Start::At { server, location } }
+        let location =
+            Location::new(location.position, location.gtid.filter(|_| config.enable_gtid));
+        Need {
+            holder: format!("{part}task {}", config.id.task),
+            start: Start::At { server, location },
+        }
     };
     let mut conn = connector.connect().await?;
     let mut needs = Vec::new();
@@ -119,19 +156,27 @@ async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<
         let detached = table_stream::detached_tables(&mut conn, &target).await?;
         for (table, progress, IgnoredAny) in table_stream::load(&mut conn, &target).await? {
             if detached.contains(&table) {
-                needs.push(need(&format!("table {table} of "), progress.start.source_uuid, progress.start.location));
+                needs.push(need(
+                    &format!("table {table} of "),
+                    progress.start.source_uuid,
+                    progress.start.location,
+                ));
             }
         }
         let status = ValidationStore::connect(config).await?.status().await?;
         let validated = status.validated.filter(|_| status.mode.follows_changes());
-        needs.extend(
-            validated.map(|at| need("the validator of ", status.source_uuid, Location::new(at.position, None))),
-        );
+        needs.extend(validated.map(|at| {
+            need("the validator of ", status.source_uuid, Location::new(at.position, None))
+        }));
     } else if !source_position::read(&mut conn, &target).await?.is_empty() {
         let chunks = chunk::load(&mut conn, &target).await?;
         let snapshots: std::collections::HashSet<_> =
             chunks.into_iter().filter_map(|chunk| Some((chunk.server, chunk.snapshot?))).collect();
-        needs.extend(snapshots.into_iter().map(|(server, snapshot)| need("the full copy of ", server, snapshot)));
+        needs.extend(
+            snapshots
+                .into_iter()
+                .map(|(server, snapshot)| need("the full copy of ", server, snapshot)),
+        );
     }
     let _closed = conn.disconnect().await;
     Ok(needs)

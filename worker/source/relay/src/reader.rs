@@ -1,5 +1,5 @@
-//! Returns the events that a server would send: an artificial rotate event, the format description, the events from the
-//! requested location on, and heartbeats while there are no more.
+//! Returns the events that a server would send: an artificial rotate event, the format description,
+//! the events from the requested location on, and heartbeats while there are no more.
 
 use std::collections::VecDeque;
 
@@ -52,10 +52,15 @@ impl Reader {
     pub(crate) async fn seek(&mut self, offset: u64) -> Result<()> {
         if offset > FIRST {
             let head = self.feed.fetch(&self.at, &self.decoder).await?.unwrap_or_default();
-            let (header, raw) = events::split(&head).next().ok_or_else(|| invalid(&self.at, "the file is empty"))?;
+            let (header, raw) = events::split(&head)
+                .next()
+                .ok_or_else(|| invalid(&self.at, "the file is empty"))?;
             (self.at.offset, self.feed.detour) = (offset, None);
-            self.ready =
-                [events::artificial_rotate(&self.decoder, &self.at), events::without_position(header, raw)].into();
+            self.ready = [
+                events::artificial_rotate(&self.decoder, &self.at),
+                events::without_position(header, raw),
+            ]
+            .into();
             self.decoder.decode(raw).map_err(|error| invalid(&self.at, error))?;
         }
         Ok(())
@@ -87,7 +92,8 @@ impl Reader {
         self.filter.map(|filter| filter.gtids)
     }
 
-    /// The next event, with header and checksum. Only a former server's stream ends. Not cancel safe.
+    /// The next event, with header and checksum. Only a former server's stream ends. Not cancel
+    /// safe.
     ///
     /// # Errors
     /// Neither the relay log nor the source can return the event. The reader must then be dropped.
@@ -124,10 +130,18 @@ impl Reader {
     }
 
     fn take_event(&mut self) -> Result<()> {
-        let first = events::split(&self.fetched).next().filter(|(it, _)| events::gap_before(it, self.at.offset) == 0);
+        let first = events::split(&self.fetched)
+            .next()
+            .filter(|(it, _)| events::gap_before(it, self.at.offset) == 0);
         let (header, raw) = first.ok_or_else(|| invalid(&self.at, "no event begins there"))?;
-        match self.filter.as_mut().map_or(Ok(Verdict::Deliver), |filter| filter.judge(&header, raw))? {
-            Verdict::Deliver if header.event_type != EventType::ANNOTATE_ROWS => self.ready.push_back(raw.to_vec()),
+        match self
+            .filter
+            .as_mut()
+            .map_or(Ok(Verdict::Deliver), |filter| filter.judge(&header, raw))?
+        {
+            Verdict::Deliver if header.event_type != EventType::ANNOTATE_ROWS => {
+                self.ready.push_back(raw.to_vec())
+            }
             Verdict::Deliver | Verdict::Skip => {}
             Verdict::Lost => self.until = Some(self.at.clone()),
         }

@@ -1,7 +1,7 @@
 //! Builds the catalog from the store, without changing it.
 //!
-//! A subdirectory ends after its last intact transaction. What a killed writer has left beyond that is never read, and
-//! the next writer overwrites it.
+//! A subdirectory ends after its last intact transaction. What a killed writer has left beyond that
+//! is never read, and the next writer overwrites it.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,10 @@ pub(crate) async fn load(store: &Store) -> Result<Catalog> {
     for ((_, name), mut files) in listed {
         files.sort_by_key(|file| number(&file.name));
         let meta = store.meta(&name).await?;
-        let start = Location::new(BinlogPosition::new(&meta.stored.position.file, FIRST), meta.stored.gtid.clone());
+        let start = Location::new(
+            BinlogPosition::new(&meta.stored.position.file, FIRST),
+            meta.stored.gtid.clone(),
+        );
         let mut subdir = Subdir { name, end: start, meta, files };
         find_end(store, &mut subdir).await?;
         subdir.meta.stored.clone_from(&subdir.end);
@@ -47,7 +50,8 @@ async fn find_end(store: &Store, subdir: &mut Subdir) -> Result<()> {
         };
         // `relay.meta` only shortens the scan. It may be a former writer's.
         let stored = &subdir.meta.stored;
-        let is_usable = stored.position.file == last.name && (FIRST..=last.end).contains(&stored.position.offset);
+        let is_usable = stored.position.file == last.name
+            && (FIRST..=last.end).contains(&stored.position.offset);
         let first = Location::new(BinlogPosition::new(&last.name, FIRST), Some(head.previous));
         let start = if is_usable { stored.clone() } else { first };
         subdir.end = scan(store, &subdir.path(&last.name), &last, head.decoder, start).await?;
@@ -60,7 +64,13 @@ async fn find_end(store: &Store, subdir: &mut Subdir) -> Result<()> {
     Ok(())
 }
 
-async fn scan(store: &Store, path: &str, file: &File, decoder: Decoder, start: Location) -> Result<Location> {
+async fn scan(
+    store: &Store,
+    path: &str,
+    file: &File,
+    decoder: Decoder,
+    start: Location,
+) -> Result<Location> {
     let mut tracker = Tracker::new(decoder, start);
     while tracker.end().position.file == file.name && tracker.offset() < file.end {
         let read = store.read(path, tracker.offset(), file.end, &tracker.decoder).await;

@@ -1,5 +1,5 @@
-//! The handle of one source's relay log. A *server* is the `server_uuid` of `ServerFacts`; a *former* server was the
-//! source before a failover.
+//! The handle of one source's relay log. A *server* is the `server_uuid` of `ServerFacts`; a
+//! *former* server was the source before a failover.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,7 +44,8 @@ impl std::fmt::Debug for Relay {
 }
 
 impl Relay {
-    /// Sets the desired state, which [`run`](Self::run) puts into effect. `None` disables the relay log and keeps its files.
+    /// Sets the desired state, which [`run`](Self::run) puts into effect. `None` disables the relay
+    /// log and keeps its files.
     pub fn configure(&self, settings: Option<Settings>, consumers: Vec<Consumer>) {
         // A purge may still be running when the relay log is disabled.
         if settings.is_some() {
@@ -71,10 +72,13 @@ impl Relay {
         &self.shared.counters
     }
 
-    /// Whether the relay log is being written, and has stored the file of this position and received the position.
+    /// Whether the relay log is being written, and has stored the file of this position and
+    /// received the position.
     pub fn is_serving(&self, at: &BinlogPosition) -> bool {
         let state = self.shared.state.borrow();
-        let has = |last: &Subdir| last.stored_files().iter().any(|it| it.name == at.file && at.offset <= it.end);
+        let has = |last: &Subdir| {
+            last.stored_files().iter().any(|it| it.name == at.file && at.offset <= it.end)
+        };
         state.is_writing() && state.catalog.subdirs.last().is_some_and(has)
     }
 
@@ -88,31 +92,45 @@ impl Relay {
         let state = self.shared.state.borrow();
         let last = state.catalog.subdirs.last()?;
         let (former, own) = state.catalog.split_at_failover(&last.meta.server);
-        let renamed = own
-            .windows(2)
-            .rev()
-            .take_while(|pair| pair[0].ends_with_rename() && pair[1].file(&pair[0].end.position.file).is_some());
-        let has = renamed.map(|pair| &pair[0]).chain([last]).chain(former).any(|it| it.file(file).is_some());
+        let renamed = own.windows(2).rev().take_while(|pair| {
+            pair[0].ends_with_rename() && pair[1].file(&pair[0].end.position.file).is_some()
+        });
+        let has = renamed
+            .map(|pair| &pair[0])
+            .chain([last])
+            .chain(former)
+            .any(|it| it.file(file).is_some());
         has.then(|| last.meta.stored.clone())
     }
 
     /// Adds the relay log's files of `server` to those of the source. Oldest first.
     pub fn add_files(&self, server: &str, files: &mut Vec<BinlogFile>) {
         let state = self.shared.state.borrow();
-        let own = state.catalog.readable().iter().filter(|it| it.meta.server == server).flat_map(|it| &it.files);
-        let mut older: Vec<_> = own.map(|file| BinlogFile { name: file.name.clone(), n_bytes: file.end }).collect();
-        let mut names: std::collections::BTreeSet<_> = files.iter().map(|file| file.name.clone()).collect();
-        let mut newer = older.split_off(older.iter().take_while(|file| !names.contains(&file.name)).count());
+        let own = state
+            .catalog
+            .readable()
+            .iter()
+            .filter(|it| it.meta.server == server)
+            .flat_map(|it| &it.files);
+        let mut older: Vec<_> =
+            own.map(|file| BinlogFile { name: file.name.clone(), n_bytes: file.end }).collect();
+        let mut names: std::collections::BTreeSet<_> =
+            files.iter().map(|file| file.name.clone()).collect();
+        let mut newer =
+            older.split_off(older.iter().take_while(|file| !names.contains(&file.name)).count());
         older.retain(|file| names.insert(file.name.clone()));
         newer.retain(|file| names.insert(file.name.clone()));
         *files = older.into_iter().chain(std::mem::take(files)).chain(newer).collect();
         // Numbers order only the files with one base name.
-        for series in files.chunk_by_mut(|a, b| start_of(&a.name).try_cmp(&start_of(&b.name)).is_some()) {
+        for series in
+            files.chunk_by_mut(|a, b| start_of(&a.name).try_cmp(&start_of(&b.name)).is_some())
+        {
             series.sort_by_key(|file| number(&file.name));
         }
     }
 
-    /// A value of `gtid_purged` from when the source still had `file`, if the relay log has that file.
+    /// A value of `gtid_purged` from when the source still had `file`, if the relay log has that
+    /// file.
     pub fn purged_before(&self, server: &str, file: &str) -> Option<GtidSet> {
         Some(self.shared.state.borrow().catalog.find(server, file)?.0.meta.purged.clone())
     }
@@ -129,16 +147,27 @@ impl Relay {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn open_at(&self, server: &str, at: &BinlogPosition) -> Result<Option<Reader>, Error> {
+    pub async fn open_at(
+        &self,
+        server: &str,
+        at: &BinlogPosition,
+    ) -> Result<Option<Reader>, Error> {
         let Some((settings, _)) = self.loaded().await? else { return Ok(None) };
         let flavor = {
             let state = self.shared.state.borrow();
             let has = state.catalog.has(server, at) || state.expects(server, at);
-            let Some((subdir, _)) = state.catalog.find(server, &at.file).filter(|_| has) else { return Ok(None) };
+            let Some((subdir, _)) = state.catalog.find(server, &at.file).filter(|_| has) else {
+                return Ok(None);
+            };
             subdir.meta.flavor()
         };
-        let mut reader =
-            Reader::new(Feed::new(&self.shared, settings.db.clone(), server), flavor, &at.file, None, None);
+        let mut reader = Reader::new(
+            Feed::new(&self.shared, settings.db.clone(), server),
+            flavor,
+            &at.file,
+            None,
+            None,
+        );
         if self.is_obsolete(&settings).await? {
             return Ok(None);
         }
@@ -146,12 +175,16 @@ impl Relay {
         Ok(Some(reader))
     }
 
-    /// Opens a stream of the transactions after `gtids` that the relay log has of the `current` server. `None` if it
-    /// does not have that location.
+    /// Opens a stream of the transactions after `gtids` that the relay log has of the `current`
+    /// server. `None` if it does not have that location.
     ///
     /// # Errors
     /// The store cannot be read.
-    pub async fn open_after(&self, current: &str, gtids: &GtidSet) -> Result<Option<Reader>, Error> {
+    pub async fn open_after(
+        &self,
+        current: &str,
+        gtids: &GtidSet,
+    ) -> Result<Option<Reader>, Error> {
         let Some(loaded) = self.loaded().await? else { return Ok(None) };
         let subdirs = self.shared.state.borrow().catalog.split_at_failover(current).1.to_vec();
         let mut is_growing = self.shared.state.borrow().is_writing();
@@ -166,21 +199,35 @@ impl Relay {
         Ok(None)
     }
 
-    /// Opens a stream of the transactions after `gtids` in a former server's files. It ends with these files, or at the
-    /// first transaction that the `current` server lacks. `None` if it would be empty.
+    /// Opens a stream of the transactions after `gtids` in a former server's files. It ends with
+    /// these files, or at the first transaction that the `current` server lacks. `None` if it would
+    /// be empty.
     ///
     /// # Errors
     /// The store cannot be read, or the source does not answer.
-    pub async fn open_former(&self, current: &str, gtids: &GtidSet) -> Result<Option<Reader>, Error> {
+    pub async fn open_former(
+        &self,
+        current: &str,
+        gtids: &GtidSet,
+    ) -> Result<Option<Reader>, Error> {
         let Some(loaded) = self.loaded().await? else { return Ok(None) };
         let mut subdirs = self.shared.state.borrow().catalog.split_at_failover(current).0.to_vec();
         subdirs.retain(|it| it.reaches(gtids) && it.has_more_than(gtids));
         for subdir in &subdirs {
             let upstream = Upstream::inspect(&loaded.0.db).await?;
-            if Box::pin(continuity::is_superseded(&self.shared, &loaded.1, subdir, &upstream, gtids)).await? {
+            if Box::pin(continuity::is_superseded(
+                &self.shared,
+                &loaded.1,
+                subdir,
+                &upstream,
+                gtids,
+            ))
+            .await?
+            {
                 continue;
             }
-            if let Some(mut reader) = self.open_in(&loaded, subdir, gtids, Some(upstream.executed)).await?
+            if let Some(mut reader) =
+                self.open_in(&loaded, subdir, gtids, Some(upstream.executed)).await?
                 && reader.has_transaction().await?
             {
                 return Ok(Some(reader));
@@ -189,7 +236,8 @@ impl Relay {
         Ok(None)
     }
 
-    /// Deletes the files before `file`. `subdir` is a name, a suffix, or empty for the last subdirectory.
+    /// Deletes the files before `file`. `subdir` is a name, a suffix, or empty for the last
+    /// subdirectory.
     ///
     /// # Errors
     /// A task or validator needs one of them, there is no such file, or the store fails.
@@ -207,16 +255,24 @@ impl Relay {
     ) -> Result<Option<Reader>, Error> {
         let feed = Feed::new(&self.shared, settings.db.clone(), &subdir.meta.server);
         let Some(file) = store.locate(subdir, gtids).await? else { return Ok(None) };
-        if self.is_obsolete(settings).await? || self.shared.state.borrow().catalog.precedes_reset(&subdir.name) {
+        if self.is_obsolete(settings).await?
+            || self.shared.state.borrow().catalog.precedes_reset(&subdir.name)
+        {
             return Ok(None);
         }
         let head = store.head(subdir, file).await?;
         let until = survivors.is_some().then(|| subdir.end.position.clone());
-        let filter = Filter::new(BinlogPosition::new(&file.name, FIRST), &head.previous, gtids.clone(), survivors);
+        let filter = Filter::new(
+            BinlogPosition::new(&file.name, FIRST),
+            &head.previous,
+            gtids.clone(),
+            survivors,
+        );
         Ok(Some(Reader::new(feed, subdir.meta.flavor(), &file.name, Some(filter), until)))
     }
 
-    /// A writer that is paused, failing or still connecting has not noticed a reset of the source's binlog.
+    /// A writer that is paused, failing or still connecting has not noticed a reset of the source's
+    /// binlog.
     async fn is_obsolete(&self, settings: &Settings) -> Result<bool, Error> {
         Ok(!self.is_writing() && Box::pin(continuity::is_reset(&self.shared, &settings.db)).await?)
     }

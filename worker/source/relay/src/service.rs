@@ -1,4 +1,5 @@
-//! Keeps a relay log in its desired state: loads it, restarts the writer after errors, purges, and polls the source.
+//! Keeps a relay log in its desired state: loads it, restarts the writer after errors, purges, and
+//! polls the source.
 
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
@@ -90,14 +91,19 @@ async fn keep_writing(shared: &Shared, settings: &Arc<Settings>) -> Infallible {
         if is_local && settings.source.purge.interval_s > 0 {
             let _reported_above = purge::automatically(shared, settings).await;
         }
-        // Loading again discards an incomplete transaction, and finds what an operator has repaired.
+        // Loading again discards an incomplete transaction, and finds what an operator has
+        // repaired.
         store.take_if(|_| has_received || !matches!(error, Error::Source(_)));
         let is_permanent = error.retry() == Retry::Never && !matches!(error, Error::Missing { .. });
         sleep(if is_permanent { LONG_PAUSE } else { pauses.after_failure() }).await;
     }
 }
 
-async fn attempt(shared: &Shared, settings: &Arc<Settings>, store: &mut Option<Store>) -> Result<Infallible> {
+async fn attempt(
+    shared: &Shared,
+    settings: &Arc<Settings>,
+    store: &mut Option<Store>,
+) -> Result<Infallible> {
     let store = match store {
         Some(store) => store,
         None => store.insert(load(shared, settings).await?),
@@ -114,7 +120,8 @@ async fn load(shared: &Shared, settings: &Arc<Settings>) -> Result<Store> {
     let store = Store::open(&settings.address, &folder_name(settings.source.source_id.as_str()))?;
     let catalog = recovery::load(&store).await?;
     shared.state.send_modify(|state| {
-        (state.settings, state.store, state.catalog) = (Some(Arc::clone(settings)), Some(store.clone()), catalog);
+        (state.settings, state.store, state.catalog) =
+            (Some(Arc::clone(settings)), Some(store.clone()), catalog);
         state.tail.clear();
     });
     Ok(store)
@@ -134,7 +141,9 @@ fn count(shared: &Shared, error: &Error) {
 }
 
 async fn keep_purging(shared: &Shared, settings: &Settings) -> Infallible {
-    let Ok(seconds @ 1..) = u64::try_from(settings.source.purge.interval_s) else { return pending().await };
+    let Ok(seconds @ 1..) = u64::try_from(settings.source.purge.interval_s) else {
+        return pending().await;
+    };
     loop {
         sleep(Duration::from_secs(seconds)).await;
         if let Err(error) = purge::automatically(shared, settings).await {
@@ -157,7 +166,8 @@ async fn poll(shared: &Shared, settings: &Settings) -> dm_mysql::Result<Infallib
     let mut conn = Connector::new(&settings.db, Purpose::Check).connect().await?;
     let facts = timeout(SILENCE, facts(&mut conn)).await.map_err(silent)??;
     loop {
-        let end = timeout(SILENCE, schema::binlog_status(&mut conn, &facts)).await.map_err(silent)??;
+        let end =
+            timeout(SILENCE, schema::binlog_status(&mut conn, &facts)).await.map_err(silent)??;
         let store = shared.state.borrow().store.clone();
         let space = if let Some(store) = store { store.space().await } else { None };
         shared.update(|state| (state.source_end, state.space) = (end.unwrap_or_default(), space));

@@ -21,7 +21,8 @@ use crate::{
     store::{Space, Store},
 };
 
-/// Readers stop waiting for a writer that has received neither an event nor a heartbeat for this long.
+/// Readers stop waiting for a writer that has received neither an event nor a heartbeat for this
+/// long.
 pub(crate) const STALL: Duration = Duration::from_secs(5);
 /// Readers wait for a writer that is at most this far behind them.
 const NEAR_BYTES: u64 = 1 << 20;
@@ -136,7 +137,8 @@ impl State {
         self.error.is_none() && self.heard_at.is_some_and(|at| at.elapsed() < STALL)
     }
 
-    /// Whether the writer is about to receive the event at this position, once the source has logged it.
+    /// Whether the writer is about to receive the event at this position, once the source has
+    /// logged it.
     pub(crate) fn expects(&self, server: &str, at: &BinlogPosition) -> bool {
         let Some(last) = self.catalog.subdirs.last() else { return false };
         let end = last.file(&at.file).map_or(0, |file| file.end);
@@ -148,14 +150,19 @@ impl State {
 
     pub(crate) fn in_tail(&self, server: &str, at: &BinlogPosition) -> Option<Bytes> {
         self.catalog.subdirs.last().filter(|last| last.meta.server == server)?;
-        let search = || self.tail.get(self.tail.partition_point(|it| it.start <= *at).checked_sub(1)?)?.bytes_from(at);
+        let search = || {
+            self.tail
+                .get(self.tail.partition_point(|it| it.start <= *at).checked_sub(1)?)?
+                .bytes_from(at)
+        };
         let newest = self.tail.back()?;
         let is_newest = newest.start.file == at.file && newest.start.offset <= at.offset;
         if is_newest { newest.bytes_from(at) } else { search() }
     }
 
     pub(crate) fn status(&self, settings: &Settings) -> Status {
-        // A new storage may take long to answer. Until then, the catalog is that of the previous one.
+        // A new storage may take long to answer. Until then, the catalog is that of the previous
+        // one.
         if self.settings.as_ref().is_some_and(|loaded| loaded.address != settings.address) {
             return Self::default().status(settings);
         }
@@ -164,7 +171,10 @@ impl State {
             revision: self.settings.as_ref().filter(|_| has_effect).map_or(0, |it| it.revision),
             is_paused: settings.is_paused,
             error: self.error.clone(),
-            storage: self.store.as_ref().map_or_else(|| settings.address.to_string(), |store| store.describe("")),
+            storage: self
+                .store
+                .as_ref()
+                .map_or_else(|| settings.address.to_string(), |store| store.describe("")),
             source_end: self.source_end.clone(),
             size_bytes: self.catalog.files().map(|(_, file)| file.end).sum(),
             space: self.space,
@@ -172,7 +182,8 @@ impl State {
         };
         if let Some(last) = self.catalog.subdirs.last() {
             (status.subdir, status.stored) = (last.name.clone(), last.meta.stored.clone());
-            status.oldest_file = last.files.first().map(|file| file.name.clone()).unwrap_or_default();
+            status.oldest_file =
+                last.files.first().map(|file| file.name.clone()).unwrap_or_default();
             status.is_caught_up = self.error.is_none()
                 && !self.source_end.is_empty()
                 && last.end.position.has_reached(&self.source_end.position);

@@ -1,4 +1,5 @@
-//! Where the relay log is kept. Paths are `subdirectory/file`. Every write may be repeated, also by another process.
+//! Where the relay log is kept. Paths are `subdirectory/file`. Every write may be repeated, also by
+//! another process.
 
 mod bucket;
 mod folder;
@@ -33,7 +34,9 @@ impl Store {
     pub(crate) fn open(address: &Address, name: &str) -> Result<Self> {
         Ok(match address {
             Address::Folder(path) => Self::Folder(Folder::new(path, name)),
-            Address::S3(_) => Self::Bucket(Arc::new(Bucket::new(dm_storage::Storage::open(address)?.child(name)?))),
+            Address::S3(_) => Self::Bucket(Arc::new(Bucket::new(
+                dm_storage::Storage::open(address)?.child(name)?,
+            ))),
         })
     }
 
@@ -65,21 +68,35 @@ impl Store {
         }
     }
 
-    /// One or more verified events between two offsets. `decoder` knows the file's format, unless `offset` is its start.
-    pub(crate) async fn read(&self, path: &str, offset: u64, end: u64, decoder: &Decoder) -> Result<Bytes> {
+    /// One or more verified events between two offsets. `decoder` knows the file's format, unless
+    /// `offset` is its start.
+    pub(crate) async fn read(
+        &self,
+        path: &str,
+        offset: u64,
+        end: u64,
+        decoder: &Decoder,
+    ) -> Result<Bytes> {
         let mut bytes = match self {
-            Self::Folder(folder) => folder.run("read", path, move |path| folder::read(path, offset)).await?,
+            Self::Folder(folder) => {
+                folder.run("read", path, move |path| folder::read(path, offset)).await?
+            }
             Self::Bucket(bucket) => bucket.read(path, offset).await?,
         };
         bytes.truncate(usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX));
-        bytes.truncate(events::intact_len(&bytes, offset, decoder).map_err(|why| self.damaged(path, offset, why))?);
+        bytes.truncate(
+            events::intact_len(&bytes, offset, decoder)
+                .map_err(|why| self.damaged(path, offset, why))?,
+        );
         Ok(bytes)
     }
 
     /// Stores complete events durably.
     pub(crate) async fn write(&self, path: &str, offset: u64, parts: Vec<Bytes>) -> Result<()> {
         match self {
-            Self::Folder(folder) => folder.run("write", path, move |path| folder::write(path, offset, &parts)).await,
+            Self::Folder(folder) => {
+                folder.run("write", path, move |path| folder::write(path, offset, &parts)).await
+            }
             Self::Bucket(bucket) => bucket.write(path, offset, parts.concat().into()).await,
         }
     }
@@ -87,7 +104,9 @@ impl Store {
     pub(crate) async fn meta(&self, subdir: &str) -> Result<Meta> {
         let path = format!("{subdir}/{META}");
         let bytes = match self {
-            Self::Folder(folder) => folder.run("read", &path, |path| std::fs::read(path)).await?.into(),
+            Self::Folder(folder) => {
+                folder.run("read", &path, |path| std::fs::read(path)).await?.into()
+            }
             Self::Bucket(bucket) => bucket.storage.get(&path).await?,
         };
         if let Some(found) = Meta::newer_format(&bytes) {
@@ -99,7 +118,9 @@ impl Store {
     /// Replaces a small file atomically.
     pub(crate) async fn put(&self, path: &str, text: String) -> Result<()> {
         match self {
-            Self::Folder(folder) => folder.run("write", path, move |path| folder::replace(path, &text)).await,
+            Self::Folder(folder) => {
+                folder.run("write", path, move |path| folder::replace(path, &text)).await
+            }
             Self::Bucket(bucket) => Ok(bucket.storage.put(path, Bytes::from(text)).await?),
         }
     }
@@ -124,17 +145,25 @@ impl Store {
         let flavor = subdir.meta.flavor();
         let bytes = self.read(&path, FIRST, file.end, &Decoder::new(flavor)).await?;
         let head = Head::decode(flavor, &bytes);
-        let mut head =
-            head.ok_or_else(|| self.damaged(&path, FIRST + bytes.len() as u64, "the GTID list is missing"))?;
+        let mut head = head.ok_or_else(|| {
+            self.damaged(&path, FIRST + bytes.len() as u64, "the GTID list is missing")
+        })?;
         head.previous.union(&subdir.meta.purged);
         Ok(head)
     }
 
     /// The newest stored file before which a reader with `gtids` needs nothing.
-    pub(crate) async fn locate<'a>(&self, subdir: &'a Subdir, gtids: &GtidSet) -> Result<Option<&'a File>> {
+    pub(crate) async fn locate<'a>(
+        &self,
+        subdir: &'a Subdir,
+        gtids: &GtidSet,
+    ) -> Result<Option<&'a File>> {
         let mut search = FileSearch::new(subdir.stored_files().len());
         while let Some(idx) = search.probe() {
-            search.narrow(may_start_at(&self.head(subdir, &subdir.files[idx]).await?.previous, gtids));
+            search.narrow(may_start_at(
+                &self.head(subdir, &subdir.files[idx]).await?.previous,
+                gtids,
+            ));
         }
         Ok(search.found().map(|idx| &subdir.files[idx]))
     }

@@ -1,4 +1,5 @@
-//! The source server, and binlog connections that return the bytes of its files. Every wait has a time limit.
+//! The source server, and binlog connections that return the bytes of its files. Every wait has a
+//! time limit.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(15);
 const CHUNK_BYTES: usize = 256 << 10;
 /// ER_SOURCE_FATAL_ERROR_READING_BINLOG
 const CANNOT_SEND: u16 = 1236;
-pub(crate) const OTHER_SERVER: Error = Error::Interrupted("the source's address leads to another server now");
+pub(crate) const OTHER_SERVER: Error =
+    Error::Interrupted("the source's address leads to another server now");
 
 /// The source at one moment.
 #[derive(Debug)]
@@ -50,11 +52,15 @@ impl Upstream {
             let executed = schema::gtid_state(&mut conn, facts.flavor).await?;
             let _closed = conn.disconnect().await;
             if files.is_empty() || files.iter().any(|file| number(&file.name).is_none()) {
-                return Err(Error::Interrupted("the source lists no binlog files, or one with an invalid name"));
+                return Err(Error::Interrupted(
+                    "the source lists no binlog files, or one with an invalid name",
+                ));
             }
             Ok(Self { connector, facts, files, purged, executed })
         });
-        timeout(SILENCE, ask).await.map_err(|_| dm_mysql::Error::Timeout { seconds: SILENCE.as_secs() })?
+        timeout(SILENCE, ask)
+            .await
+            .map_err(|_| dm_mysql::Error::Timeout { seconds: SILENCE.as_secs() })?
     }
 
     /// The server's part in the name of a subdirectory.
@@ -62,7 +68,12 @@ impl Upstream {
         if self.facts.flavor == Flavor::MySql {
             return Ok(folder_name(&self.facts.server_uuid));
         }
-        let domain = self.request().variable("gtid_domain_id").await.map_err(not_opened)?.ok_or(OTHER_SERVER)?;
+        let domain = self
+            .request()
+            .variable("gtid_domain_id")
+            .await
+            .map_err(not_opened)?
+            .ok_or(OTHER_SERVER)?;
         Ok(folder_name(&format!("{domain}-{}", self.facts.server_id)))
     }
 
@@ -87,12 +98,14 @@ impl Upstream {
         head.ok_or_else(|| invalid(&start, "the file has no GTID list"))
     }
 
-    /// The index of the newest file before which a reader with `gtids` needs nothing, or else of the oldest.
-    /// The server may lack some of `gtids`, if a failover has lost them.
+    /// The index of the newest file before which a reader with `gtids` needs nothing, or else of
+    /// the oldest. The server may lack some of `gtids`, if a failover has lost them.
     pub(crate) async fn locate(&self, gtids: &GtidSet) -> Result<usize> {
         let mut search = FileSearch::new(self.files.len());
         while let Some(idx) = search.probe() {
-            search.narrow(gtids.contains_set(&self.head(&self.files[idx].name).await?.previous.to_position()));
+            search.narrow(
+                gtids.contains_set(&self.head(&self.files[idx].name).await?.previous.to_position()),
+            );
         }
         Ok(search.found().unwrap_or(0))
     }
@@ -113,12 +126,14 @@ pub(crate) struct Pull {
     mirror: Mirror,
     flavor: Flavor,
     from: BinlogPosition,
-    /// Of the previous chunk. It predicts the next one's, because growing a buffer copies it to new pages.
+    /// Of the previous chunk. It predicts the next one's, because growing a buffer copies it to new
+    /// pages.
     last_len: usize,
 }
 
 impl Pull {
-    /// The events that have arrived; `None` for a heartbeat. A file's header is never split. Not cancel safe.
+    /// The events that have arrived; `None` for a heartbeat. A file's header is never split. Not
+    /// cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Chunk>> {
         loop {
             let Some(chunk) = self.receive().await? else { return Ok(None) };
@@ -141,7 +156,9 @@ impl Pull {
         while step == Step::Continue && bytes.len() < CHUNK_BYTES {
             let raw = match self.events.try_next() {
                 Some(raw) => raw,
-                None if bytes.is_empty() || (start.offset == FIRST && Head::decode(self.flavor, &bytes).is_none()) => {
+                None if bytes.is_empty()
+                    || (start.offset == FIRST && Head::decode(self.flavor, &bytes).is_none()) =>
+                {
                     self.wait().await?
                 }
                 None => break,
@@ -153,7 +170,12 @@ impl Pull {
     }
 
     async fn wait(&mut self) -> Result<Vec<u8>> {
-        match self.events.next().await.map_err(|source| dm_mysql::Error::Query { doing: "read the binlog", source }) {
+        match self
+            .events
+            .next()
+            .await
+            .map_err(|source| dm_mysql::Error::Query { doing: "read the binlog", source })
+        {
             Ok(raw) => raw.ok_or(Error::Interrupted("the source has closed the binlog connection")),
             Err(source) if source.number() == Some(CANNOT_SEND) => {
                 Err(Error::Missing { at: self.mirror.at.clone(), source })

@@ -1,7 +1,8 @@
 //! Copies the source's binlog into the store.
 //!
-//! Received events go to the shared tail, where readers get them at once. They are stored concurrently, so the latency
-//! of the disk or bucket is not part of a task's lag. If the process dies, its successor fetches them again.
+//! Received events go to the shared tail, where readers get them at once. They are stored
+//! concurrently, so the latency of the disk or bucket is not part of a task's lag. If the process
+//! dies, its successor fetches them again.
 
 mod batching;
 mod start;
@@ -91,7 +92,11 @@ fn on_heartbeat(state: &mut State) {
     }
 }
 
-async fn keep_flushing(shared: &Shared, store: &Store, tail_bytes: &watch::Sender<usize>) -> Result<Infallible> {
+async fn keep_flushing(
+    shared: &Shared,
+    store: &Store,
+    tail_bytes: &watch::Sender<usize>,
+) -> Result<Infallible> {
     let mut size = tail_bytes.subscribe();
     loop {
         drop(timeout(store.flush_interval(), size.wait_for(|size| *size >= FLUSH_BYTES)).await);
@@ -103,12 +108,19 @@ async fn keep_flushing(shared: &Shared, store: &Store, tail_bytes: &watch::Sende
     }
 }
 
-/// Stores the tail and then `relay.meta`, and returns the tail's size. Cancel safe: the tail is kept until then.
+/// Stores the tail and then `relay.meta`, and returns the tail's size. Cancel safe: the tail is
+/// kept until then.
 pub(crate) async fn flush(shared: &Shared, store: &Store) -> Result<usize> {
     let (chunks, subdir, meta) = {
         let state = shared.state.borrow();
-        let Some(last) = state.catalog.subdirs.last().filter(|_| !state.tail.is_empty()) else { return Ok(0) };
-        (Vec::from(state.tail.clone()), last.name.clone(), Meta { stored: last.end.clone(), ..last.meta.clone() })
+        let Some(last) = state.catalog.subdirs.last().filter(|_| !state.tail.is_empty()) else {
+            return Ok(0);
+        };
+        (
+            Vec::from(state.tail.clone()),
+            last.name.clone(),
+            Meta { stored: last.end.clone(), ..last.meta.clone() },
+        )
     };
     let began = Instant::now();
     let n_bytes = chunks.iter().map(|it| it.bytes.len()).sum();

@@ -1,5 +1,5 @@
-//! Every code that a worker can report must have a workaround. The codes are read from the source files, so that none
-//! is forgotten.
+//! Every code that a worker can report must have a workaround. The codes are read from the source
+//! files, so that none is forgotten.
 
 use std::{
     collections::BTreeMap,
@@ -54,8 +54,12 @@ fn codes() -> BTreeMap<u32, bool> {
         let text = fs::read_to_string(&file).unwrap();
         let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for call in text.split("Code::new(").skip(1) {
-            let Ok(number) = call.split(',').next().unwrap_or_default().trim().parse::<u32>() else { continue };
-            let arguments: String = call.split(';').next().unwrap_or_default().split_whitespace().collect();
+            let Ok(number) = call.split(',').next().unwrap_or_default().trim().parse::<u32>()
+            else {
+                continue;
+            };
+            let arguments: String =
+                call.split(';').next().unwrap_or_default().split_whitespace().collect();
             let has_text = !arguments.contains(",\"\")") && !arguments.contains(",\"\",)");
             let known = codes.entry(number).or_insert(true);
             *known &= has_text;
@@ -72,7 +76,9 @@ fn declared(text: &str, codes: &mut BTreeMap<u32, bool>) {
     let table = text.split("errors! {").nth(1).unwrap();
     for declaration in table.split(";\n") {
         let words = declaration.split_whitespace().find_map(|word| word.parse::<u32>().ok());
-        let Some(number) = words.filter(|number| (10_000..70_000).contains(number)) else { continue };
+        let Some(number) = words.filter(|number| (10_000..70_000).contains(number)) else {
+            continue;
+        };
         let has_text = !declaration.trim_end().ends_with("\"\"");
         *codes.entry(number).or_insert(true) &= has_text;
     }
@@ -82,11 +88,17 @@ fn declared(text: &str, codes: &mut BTreeMap<u32, bool>) {
 fn every_code_has_a_workaround() {
     let codes = codes();
     for number in [10002, 20003, 32001, 36015, 36067, 36069, 60002, 60050] {
-        assert!(codes.contains_key(&number), "{number} is not found: how codes are declared has changed");
+        assert!(
+            codes.contains_key(&number),
+            "{number} is not found: how codes are declared has changed"
+        );
     }
     assert!(codes.len() > 60, "{} codes", codes.len());
-    let without: Vec<u32> =
-        codes.iter().filter(|(number, has_text)| !**has_text && of(**number).is_none()).map(|it| *it.0).collect();
+    let without: Vec<u32> = codes
+        .iter()
+        .filter(|(number, has_text)| !**has_text && of(**number).is_none())
+        .map(|it| *it.0)
+        .collect();
     assert_eq!(without, Vec::<u32>::new(), "codes without a workaround");
 }
 

@@ -1,6 +1,7 @@
 //! Records the metrics of fencing.
 //!
-//! A *lost commit* is a COMMIT whose reply never arrived; the applier then queries the target for the outcome.
+//! A *lost commit* is a COMMIT whose reply never arrived; the applier then queries the target for
+//! the outcome.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ impl SubtaskMetrics {
         self.add(SESSIONS_KILLED.name, &[], n_killed as u64);
     }
 
-    /// `unresolved` means that only the next owner finds out whether the transaction is in the target.
+    /// `unresolved` means that only the next owner finds out whether the transaction is in the
+    /// target.
     pub fn lost_commit(&self, outcome: &ApplierOutcome) {
         let found = match outcome {
             ApplierOutcome::Committed { .. } => "committed",

@@ -1,8 +1,9 @@
-//! Declares the Prometheus series that a subtask updates while it runs: their names, types, labels and buckets.
+//! Declares the Prometheus series that a subtask updates while it runs: their names, types, labels
+//! and buckets.
 //!
-//! Most names come from the original DM, so that its dashboards keep working. That is why a few series exist but stay
-//! empty. `syncer` means replication; `dumpling` and `loader` mean the reading and writing sides of the full copy. An
-//! applier is labeled as a queue (`q_0`).
+//! Most names come from the original DM, so that its dashboards keep working. That is why a few
+//! series exist but stay empty. `syncer` means replication; `dumpling` and `loader` mean the
+//! reading and writing sides of the full copy. An applier is labeled as a queue (`q_0`).
 
 /// Upper bounds of a histogram's buckets.
 #[derive(Debug, Clone, Copy)]
@@ -16,7 +17,9 @@ pub enum Buckets {
 impl Buckets {
     pub fn bounds(self) -> Vec<f64> {
         match self {
-            Self::Exponential(first, factor, n) => (0..n).map(|i| first * factor.powi(i32::from(i))).collect(),
+            Self::Exponential(first, factor, n) => {
+                (0..n).map(|i| first * factor.powi(i32::from(i))).collect()
+            }
             Self::Linear(first, step, n) => (0..n).map(|i| first + step * f64::from(i)).collect(),
         }
     }
@@ -29,7 +32,8 @@ pub enum SeriesKind {
     Histogram(Buckets),
 }
 
-/// Whether a series is named after DM, or after Dumpling and Lightning, with which the original DM copies data.
+/// Whether a series is named after DM, or after Dumpling and Lightning, with which the original DM
+/// copies data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameOrigin {
     /// Printed with the prefix `dm_`.
@@ -84,7 +88,8 @@ const JOBS: &[&[&str]] = &[
     &["conflict", "q_0", "", ""],
     &["compact", "q_0", "", ""],
 ];
-const JOB_LABELS: &[&str] = &["type", "task", "queueNo", "source_id", "worker", "target_schema", "target_table"];
+const JOB_LABELS: &[&str] =
+    &["type", "task", "queueNo", "source_id", "worker", "target_schema", "target_table"];
 
 const fn counted(
     name: &'static str,
@@ -100,8 +105,13 @@ const fn of_tools(series: Series) -> Series {
     Series { names: NameOrigin::OfTools, ..series }
 }
 
-pub(crate) const TAKEOVERS: Series =
-    counted("fence_takeovers_total", "takeovers of the target by this worker", SeriesKind::Counter, TSW, PLAIN);
+pub(crate) const TAKEOVERS: Series = counted(
+    "fence_takeovers_total",
+    "takeovers of the target by this worker",
+    SeriesKind::Counter,
+    TSW,
+    PLAIN,
+);
 pub(crate) const TAKEOVER_SECONDS: Series = counted(
     "fence_takeover_seconds",
     "time to take the target over, waiting for earlier owners included",
@@ -124,7 +134,8 @@ pub(crate) const LOST_COMMITS: Series = counted(
     &[&["committed"], &["not_committed"], &["unresolved"]],
 );
 
-/// Those with DM's names come first and have to stay as they are: dashboards and alert rules read them.
+/// Those with DM's names come first and have to stay as they are: dashboards and alert rules read
+/// them.
 pub const COUNTED: &[Series] = &[
     counted(
         "dumpling_exit_with_error_count",
@@ -140,7 +151,13 @@ pub const COUNTED: &[Series] = &[
         &["task", "source_id", "resumable_err"],
         EXITS,
     ),
-    counted("syncer_read_binlog_duration", "time spent waiting for the next binlog event", TIMES, TS, PLAIN),
+    counted(
+        "syncer_read_binlog_duration",
+        "time spent waiting for the next binlog event",
+        TIMES,
+        TS,
+        PLAIN,
+    ),
     counted("syncer_binlog_event_size", "bytes of a binlog event", SIZES, TWS, PLAIN),
     counted(
         "syncer_binlog_transform_cost",
@@ -156,7 +173,13 @@ pub const COUNTED: &[Series] = &[
             &["gen-query"],
         ],
     ),
-    counted("syncer_conflict_detect_duration", "not measured separately: part of dispatch", TIMES, TS, PLAIN),
+    counted(
+        "syncer_conflict_detect_duration",
+        "not measured separately: part of dispatch",
+        TIMES,
+        TS,
+        PLAIN,
+    ),
     counted(
         "syncer_add_job_duration",
         "always empty: appliers have no queues",
@@ -178,9 +201,27 @@ pub const COUNTED: &[Series] = &[
         &["type", "task", "source_id"],
         &[&["rows"], &["query"]],
     ),
-    counted("syncer_added_jobs_total", "changes handed to appliers", SeriesKind::Counter, JOB_LABELS, JOBS),
-    counted("syncer_finished_jobs_total", "changes committed", SeriesKind::Counter, JOB_LABELS, JOBS),
-    counted("syncer_ideal_qps", "rows per second if all appliers were busy", SeriesKind::Gauge, TWS, PLAIN),
+    counted(
+        "syncer_added_jobs_total",
+        "changes handed to appliers",
+        SeriesKind::Counter,
+        JOB_LABELS,
+        JOBS,
+    ),
+    counted(
+        "syncer_finished_jobs_total",
+        "changes committed",
+        SeriesKind::Counter,
+        JOB_LABELS,
+        JOBS,
+    ),
+    counted(
+        "syncer_ideal_qps",
+        "rows per second if all appliers were busy",
+        SeriesKind::Gauge,
+        TWS,
+        PLAIN,
+    ),
     counted(
         "syncer_queue_size",
         "1 while the applier executes a transaction",
@@ -195,8 +236,20 @@ pub const COUNTED: &[Series] = &[
         &["worker", "task", "source_id"],
         PLAIN,
     ),
-    counted("syncer_txn_duration_time", "time of a target transaction, retries included", TIMES, TWS, PLAIN),
-    counted("syncer_query_duration_time", "duration of a table definition lookup", TIMES, TWS, PLAIN),
+    counted(
+        "syncer_txn_duration_time",
+        "time of a target transaction, retries included",
+        TIMES,
+        TWS,
+        PLAIN,
+    ),
+    counted(
+        "syncer_query_duration_time",
+        "duration of a table definition lookup",
+        TIMES,
+        TWS,
+        PLAIN,
+    ),
     counted(
         "syncer_stmt_duration_time",
         "duration of the statements, COMMIT or ROLLBACK of a target transaction",
@@ -218,7 +271,13 @@ pub const COUNTED: &[Series] = &[
         TSW,
         PLAIN,
     ),
-    counted("syncer_finished_transaction_total", "target transactions committed", SeriesKind::Counter, TWS, PLAIN),
+    counted(
+        "syncer_finished_transaction_total",
+        "target transactions committed",
+        SeriesKind::Counter,
+        TWS,
+        PLAIN,
+    ),
     counted(
         "syncer_replication_transaction_batch",
         "rows or statements per target transaction",

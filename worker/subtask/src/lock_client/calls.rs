@@ -1,8 +1,8 @@
 //! Makes the gRPC calls to the leader's shard-DDL lock.
 //!
-//! The replication unit of each subtask polls the lock with a report. Reports can be megabytes, so each distinct one
-//! gets a version, and is uploaded only if the leader lacks that version. A failed call is only logged, because the
-//! unit polls again.
+//! The replication unit of each subtask polls the lock with a report. Reports can be megabytes, so
+//! each distinct one gets a version, and is uploaded only if the leader lacks that version. A
+//! failed call is only logged, because the unit polls again.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,7 +23,8 @@ use super::{QueuedRequest, Requests};
 
 /// For one call. It ends earlier when the session loses its leader.
 const CALL_LIMIT: Duration = Duration::from_secs(30);
-/// The pause after a failed call, so that a refused report is not sent and logged many times a second.
+/// The pause after a failed call, so that a refused report is not sent and logged many times a
+/// second.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A subtask that has not asked for this long is forgotten. It is longer than any call.
 const IDLE_LIMIT: Duration = Duration::from_secs(120);
@@ -33,8 +34,8 @@ const IDLE_LIMIT: Duration = Duration::from_secs(120);
 pub struct LockQuestion {
     pub id: SubtaskId,
     pub epoch: Epoch,
-    /// Identifies the report, in place of its own version. It is counted per process, because a paused unit restarts
-    /// under the same epoch, whereas a new process gets a new epoch.
+    /// Identifies the report, in place of its own version. It is counted per process, because a
+    /// paused unit restarts under the same epoch, whereas a new process gets a new epoch.
     pub version: u64,
     pub report: Arc<ShardReport>,
 }
@@ -48,8 +49,12 @@ struct NewestRequest {
 }
 
 /// Answers requests with `ask`, until all clients are dropped.
-pub async fn serve<F: Future<Output = Option<LockAnswer>>>(mut requests: Requests, ask: impl Fn(LockQuestion) -> F) {
-    let call = move |question: LockQuestion| ask(question.clone()).map(move |answer| (question, answer));
+pub async fn serve<F: Future<Output = Option<LockAnswer>>>(
+    mut requests: Requests,
+    ask: impl Fn(LockQuestion) -> F,
+) {
+    let call =
+        move |question: LockQuestion| ask(question.clone()).map(move |answer| (question, answer));
     let mut calls = FuturesUnordered::new();
     let mut subtasks: BTreeMap<SubtaskId, NewestRequest> = BTreeMap::new();
     let mut last_version = 0;
@@ -60,7 +65,9 @@ pub async fn serve<F: Future<Output = Option<LockAnswer>>>(mut requests: Request
                 let Some(QueuedRequest { id, epoch, report, reply }) = request else { return };
                 let before = subtasks.remove(&id);
                 let is_calling = before.as_ref().is_some_and(|before| before.reply.is_some());
-                let same = before.map(|it| it.question).filter(|it| it.epoch == epoch && it.report == report);
+                let same = before
+                    .map(|it| it.question)
+                    .filter(|it| it.epoch == epoch && it.report == report);
                 let question = same.unwrap_or_else(|| {
                     subtasks.retain(|_, asked| asked.at.elapsed() < IDLE_LIMIT);
                     last_version += 1;
@@ -69,11 +76,13 @@ pub async fn serve<F: Future<Output = Option<LockAnswer>>>(mut requests: Request
                 if !is_calling {
                     calls.push(call(question.clone()));
                 }
-                subtasks.insert(id, NewestRequest { question, at: Instant::now(), reply: Some(reply) });
+                subtasks
+                    .insert(id, NewestRequest { question, at: Instant::now(), reply: Some(reply) });
             }
             Some((LockQuestion { id, version, .. }, answer)) = calls.next() => {
                 let Some(asked) = subtasks.get_mut(&id) else { continue };
-                // If the report changed during the call, discard the answer and ask about the new report.
+                // If the report changed during the call, discard the answer and ask about the new
+                // report.
                 if asked.question.version != version {
                     calls.push(call(asked.question.clone()));
                 } else if let (Some(reply), Some(answer)) = (asked.reply.take(), answer) {
@@ -85,7 +94,10 @@ pub async fn serve<F: Future<Output = Option<LockAnswer>>>(mut requests: Request
 }
 
 /// Asks the leader that the session has at present.
-pub async fn ask_leader(mut leader: watch::Receiver<Option<Channel>>, question: LockQuestion) -> Option<LockAnswer> {
+pub async fn ask_leader(
+    mut leader: watch::Receiver<Option<Channel>>,
+    question: LockQuestion,
+) -> Option<LockAnswer> {
     let channel = leader.borrow_and_update().clone()?;
     let asked = async {
         let status = match timeout(CALL_LIMIT, call(channel, &question)).await {
@@ -128,6 +140,7 @@ async fn call(channel: Channel, question: &LockQuestion) -> Result<Option<LockAn
 async fn convert<T: Send + 'static>(
     work: impl FnOnce() -> serde_json::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
-    let converted = spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?;
+    let converted =
+        spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?;
     converted.map_err(|error| Status::internal(error.to_string()))
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dm_feed::read_view::Wait;
-use dm_insight::explain::{Bottleneck, Cause, Copying, DetachedGroup, Measured, Replication, explain};
+use dm_insight::explain::{
+    Bottleneck, Cause, Copying, DetachedGroup, Measured, Replication, explain,
+};
 use dm_model::{Stage, UnixMillis};
 
 use super::view::{DetachedState, Pause, StatusView, SyncView};
@@ -17,16 +19,20 @@ pub fn of(view: &StatusView, now: UnixMillis) -> Bottleneck {
         (None, Stage::Finished) => Measured::Finished,
         (None, Stage::New | Stage::Resuming) => Measured::Starting,
         (None, Stage::Stopping | Stage::Stopped) => Measured::Ending,
-        (None, Stage::Running) => match (view.replication().map(|it| replication(view, it, now)), view.load()) {
-            (None, _) => copy(view),
-            (Some(replication), None) => Measured::Replicating(replication),
-            (Some(replication), Some(load))
-                if view.is_in_round() || load.is_indexing() || view.copy_blocked_on.is_some() =>
-            {
-                Measured::InRound(Box::new(copy(view)), replication)
+        (None, Stage::Running) => {
+            match (view.replication().map(|it| replication(view, it, now)), view.load()) {
+                (None, _) => copy(view),
+                (Some(replication), None) => Measured::Replicating(replication),
+                (Some(replication), Some(load))
+                    if view.is_in_round()
+                        || load.is_indexing()
+                        || view.copy_blocked_on.is_some() =>
+                {
+                    Measured::InRound(Box::new(copy(view)), replication)
+                }
+                (Some(replication), Some(_)) => Measured::BetweenRounds(replication),
             }
-            (Some(replication), Some(_)) => Measured::BetweenRounds(replication),
-        },
+        }
     })
 }
 
@@ -39,7 +45,9 @@ fn copy(view: &StatusView) -> Measured<'_> {
             running: &load.indexes.running,
         },
         (Some(wait @ Wait::Replica { .. }), _) => Measured::CopyAwaitsReplica(wait.to_string()),
-        (Some(wait @ (Wait::Sessions(_) | Wait::Snapshot { .. })), _) => Measured::CopyBlocked(wait.to_string()),
+        (Some(wait @ (Wait::Sessions(_) | Wait::Snapshot { .. })), _) => {
+            Measured::CopyBlocked(wait.to_string())
+        }
         (None, Some(load)) => Measured::Copying(Copying {
             time_left: load.eta_seconds.map(Duration::from_secs),
             profile: load.profile,
@@ -59,7 +67,10 @@ fn replication<'a>(view: &'a StatusView, sync: &'a SyncView, now: UnixMillis) ->
         source_error: view.source_error.as_ref().map(|error| error.message.as_str()),
         throttle: view.gauges(),
         lacks_change_buffering: sync.lacks_change_buffering,
-        detached: DetachedState::ALL.into_iter().filter_map(|state| detached(view, state, now)).collect(),
+        detached: DetachedState::ALL
+            .into_iter()
+            .filter_map(|state| detached(view, state, now))
+            .collect(),
     }
 }
 

@@ -1,6 +1,13 @@
-//! Measures how the chunks of a full copy spend their time, from which `explain` names the bottleneck.
+//! Measures how the chunks of a full copy spend their time, from which `explain` names the
+//! bottleneck.
 
-use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, time::{Duration, Instant}};
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use dm_insight::explain::CopyProfile;
 use parking_lot::{Mutex, MutexGuard};
@@ -56,13 +63,16 @@ impl CopyActivity {
         .await
     }
 
-    /// Summarizes the time since the oldest call within the window. `None` while no chunk is in progress.
+    /// Summarizes the time since the oldest call within the window. `None` while no chunk is in
+    /// progress.
     pub fn profile(&self) -> Option<CopyProfile> {
         let Totals { n_active, spent, moved_at, history, reads_dump, .. } = &mut *self.updated();
         history.retain(|(at, _)| at.elapsed() < WINDOW && n_active[Activity::Pair as usize] > 0);
         history.push_back((Instant::now(), *spent));
         let (_, before) = history.front().filter(|(at, _)| at.elapsed() >= MIN_WINDOW)?;
-        let millis = |activity: Activity| (spent[activity as usize] - before[activity as usize]).as_millis() as u64;
+        let millis = |activity: Activity| {
+            (spent[activity as usize] - before[activity as usize]).as_millis() as u64
+        };
         let percent = |activity| (100 * millis(activity)).checked_div(millis(Activity::Pair));
         Some(CopyProfile {
             writing_percent: percent(Activity::Writing)?,
@@ -77,7 +87,8 @@ impl CopyActivity {
         self.updated().reads_dump = reads_dump;
     }
 
-    /// Forgets the past, so that waits for a limit that has since been lifted are not blamed on the source.
+    /// Forgets the past, so that waits for a limit that has since been lifted are not blamed on the
+    /// source.
     pub fn restart_window(&self) {
         self.updated().history.clear();
     }
@@ -87,7 +98,11 @@ impl CopyActivity {
         let now = Instant::now();
         let n_active = totals.n_active;
         let elapsed = now - totals.updated_at.replace(now).unwrap_or(now);
-        totals.spent.iter_mut().zip(n_active).for_each(|(spent, n_active)| *spent += elapsed * n_active);
+        totals
+            .spent
+            .iter_mut()
+            .zip(n_active)
+            .for_each(|(spent, n_active)| *spent += elapsed * n_active);
         totals
     }
 }

@@ -1,5 +1,6 @@
-//! The DDLs that a subtask has replicated recently. Every heartbeat repeats them, and the leader adds the new ones to
-//! the task's timeline, so neither a lost heartbeat nor a leader change loses one.
+//! The DDLs that a subtask has replicated recently. Every heartbeat repeats them, and the leader
+//! adds the new ones to the task's timeline, so neither a lost heartbeat nor a leader change loses
+//! one.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -25,7 +26,8 @@ impl RecentDdls {
         self.add(text, EventKind::Ddl);
     }
 
-    /// Records how the target differs from a DDL of the source. `text` names the table, and has no user data.
+    /// Records how the target differs from a DDL of the source. `text` names the table, and has no
+    /// user data.
     pub fn push_translation(&self, text: &str) {
         self.add(text.chars().take(MAX_TRANSLATION_CHARS).collect(), EventKind::Translation);
     }
@@ -33,10 +35,12 @@ impl RecentDdls {
     fn add(&self, text: String, kind: EventKind) {
         let now = dm_runtime::clock::wall();
         let mut ddls = self.0.lock();
-        let (number, time) = ddls.back().map_or((1, now), |last| (last.number + 1, last.time.max(now)));
+        let (number, time) =
+            ddls.back().map_or((1, now), |last| (last.number + 1, last.time.max(now)));
         let is_translation = kind == EventKind::Translation;
         let limit = if is_translation { MAX_TRANSLATIONS } else { MAX_DDLS };
-        let mut of_kind = (0..ddls.len()).rev().filter(|at| ddls[*at].is_translation == is_translation);
+        let mut of_kind =
+            (0..ddls.len()).rev().filter(|at| ddls[*at].is_translation == is_translation);
         if let Some(oldest) = of_kind.nth(limit - 1) {
             ddls.remove(oldest);
         }

@@ -1,11 +1,15 @@
 //! The rows that the target has refused, kept in memory for `dmctl show-refused-row` (ADR 40).
 //!
-//! They are not part of the status view, so no heartbeat or metric can contain them, and `Debug` omits their values.
+//! They are not part of the status view, so no heartbeat or metric can contain them, and `Debug`
+//! omits their values.
 //!
-//! An UPDATE or DELETE finds its row by the n-th unique key (`Identity::Key(n)`) or, without a usable key, by all
-//! columns. An INSERT is shown with the first key.
+//! An UPDATE or DELETE finds its row by the n-th unique key (`Identity::Key(n)`) or, without a
+//! usable key, by all columns. An INSERT is shown with the first key.
 
-use std::{fmt::{self, Write}, sync::Arc};
+use std::{
+    fmt::{self, Write},
+    sync::Arc,
+};
 
 use dm_model::{TableName, UnixMillis};
 use dm_row::{
@@ -49,12 +53,24 @@ pub struct RefusedRow {
 
 impl RefusedRow {
     /// An INSERT that was refused just now. `literals` are in the order of [`Mapping::columns`].
-    pub fn of_insert<'a>(mapping: &Mapping, literals: impl IntoIterator<Item = &'a [u8]>, error: String) -> Self {
+    pub fn of_insert<'a>(
+        mapping: &Mapping,
+        literals: impl IntoIterator<Item = &'a [u8]>,
+        error: String,
+    ) -> Self {
         let values = named(mapping.columns(), literals);
         let key = key_columns(mapping, 0).filter_map(|at| values.get(at).cloned()).collect();
         let source = mapping.source().clone();
         let target = mapping.target().clone();
-        Self { source, target, operation: "INSERT", key, values, error, time: dm_runtime::clock::wall() }
+        Self {
+            source,
+            target,
+            operation: "INSERT",
+            key,
+            values,
+            error,
+            time: dm_runtime::clock::wall(),
+        }
     }
 
     /// A change from the binlog that was refused just now.
@@ -66,10 +82,16 @@ impl RefusedRow {
             Edit::Delete { before } => ("DELETE", before, Vec::new()),
         };
         let columns: Vec<&str> = match before.identity {
-            Identity::Key(key) => key_columns(mapping, key.into()).filter_map(|at| mapping.columns().nth(at)).collect(),
+            Identity::Key(key) => key_columns(mapping, key.into())
+                .filter_map(|at| mapping.columns().nth(at))
+                .collect(),
             Identity::AllColumns => mapping.columns().collect(),
         };
-        Self { operation, key: named(columns, before.literals.iter()), ..Self::of_insert(mapping, after, error) }
+        Self {
+            operation,
+            key: named(columns, before.literals.iter()),
+            ..Self::of_insert(mapping, after, error)
+        }
     }
 }
 
@@ -106,7 +128,12 @@ fn named<'a, 'b>(
     literals: impl IntoIterator<Item = &'b [u8]>,
 ) -> Vec<ColumnLiteral> {
     let pairs = columns.into_iter().zip(literals);
-    pairs.map(|(column, literal)| ColumnLiteral { column: column.to_owned(), literal: text(literal) }).collect()
+    pairs
+        .map(|(column, literal)| ColumnLiteral {
+            column: column.to_owned(),
+            literal: text(literal),
+        })
+        .collect()
 }
 
 /// Bytes that are not UTF-8 become `\xNN`.
@@ -115,5 +142,9 @@ fn text(literal: &[u8]) -> String {
     for chunk in literal[..literal.len().min(MAX_LITERAL_BYTES)].utf8_chunks() {
         let _infallible = write!(text, "{}{}", chunk.valid(), chunk.invalid().escape_ascii());
     }
-    if literal.len() > MAX_LITERAL_BYTES { format!("{text}… ({} bytes)", literal.len()) } else { text }
+    if literal.len() > MAX_LITERAL_BYTES {
+        format!("{text}… ({} bytes)", literal.len())
+    } else {
+        text
+    }
 }

@@ -1,5 +1,5 @@
-//! The status of a subtask, as plain data. The full copy (`Load`) and replication (`Sync`), its two units, update it;
-//! `query-status` and `/metrics` are derived from it.
+//! The status of a subtask, as plain data. The full copy (`Load`) and replication (`Sync`), its two
+//! units, update it; `query-status` and `/metrics` are derived from it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,7 +10,9 @@ use dm_insight::{
     retention::Forecast,
     throttle::Gauge,
 };
-use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
+use dm_model::{
+    BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report,
+};
 
 use crate::assignment::Former;
 
@@ -26,7 +28,8 @@ pub enum Pause {
     },
 }
 
-/// Progress of the full copy. Bytes are those of the values in the statements, both in what is done and in the total.
+/// Progress of the full copy. Bytes are those of the values in the statements, both in what is done
+/// and in the total.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LoadView {
     pub finished_bytes: u64,
@@ -47,7 +50,8 @@ pub struct LoadView {
     pub profile: Option<CopyProfile>,
     /// The position of the copy's read view.
     pub location: Location,
-    /// All tables: first those that are being copied, then those that wait, then those that are done.
+    /// All tables: first those that are being copied, then those that wait, then those that are
+    /// done.
     pub tables: Arc<[TableView]>,
     pub indexes: IndexesView,
     /// The bytes read and the total, while a dump is checked before its load.
@@ -89,7 +93,8 @@ pub struct TableView {
 /// Progress of replication.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SyncView {
-    /// The end of the source's binlog when it was last asked; empty while the source does not answer.
+    /// The end of the source's binlog when it was last asked; empty while the source does not
+    /// answer.
     pub source: Location,
     /// Everything before this location is committed in the target.
     pub synced: Location,
@@ -158,12 +163,21 @@ pub enum DetachedState {
 }
 
 impl DetachedState {
-    pub const ALL: [Self; 6] =
-        [Self::NeedsCopy, Self::Suspended, Self::WaitingForLock, Self::WaitingForDdl, Self::Copying, Self::CatchingUp];
+    pub const ALL: [Self; 6] = [
+        Self::NeedsCopy,
+        Self::Suspended,
+        Self::WaitingForLock,
+        Self::WaitingForDdl,
+        Self::Copying,
+        Self::CatchingUp,
+    ];
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-#[allow(clippy::large_enum_variant, reason = "there is one per subtask, and it is nearly always `Sync`")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "there is one per subtask, and it is nearly always `Sync`"
+)]
 pub enum UnitView {
     #[default]
     None,
@@ -172,24 +186,26 @@ pub enum UnitView {
     Sync(SyncView),
 }
 
-/// The committed progress. The DM-master leader stores a copy, which the next owner shows until it reads the target.
+/// The committed progress. The DM-master leader stores a copy, which the next owner shows until it
+/// reads the target.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProgressView {
-    /// Every transaction up to this sequence number is committed, as an acknowledged progress row says; 0 before the
-    /// first one.
+    /// Every transaction up to this sequence number is committed, as an acknowledged progress row
+    /// says; 0 before the first one.
     pub low_watermark: u64,
     pub location: Location,
     pub source_ts_ms: i64,
     pub chunks_done: u64,
     pub chunks_total: u64,
-    /// Everything that the source had committed at this time, by our clock, is in the target, except for detached
-    /// tables.
+    /// Everything that the source had committed at this time, by our clock, is in the target,
+    /// except for detached tables.
     pub applied_until: Option<UnixMillis>,
     /// The same time for each detached table.
     pub detached_until: BTreeMap<TableName, UnixMillis>,
     /// How often each table has started over in the full copy on this worker, and the last reason.
     pub restarted_tables: BTreeMap<TableName, (u32, String)>,
-    /// A sentence for each table that has lost its rounds, or whose filters did not hold during the copy.
+    /// A sentence for each table that has lost its rounds, or whose filters did not hold during the
+    /// copy.
     pub copy_incidents: Vec<String>,
     /// Why the last round of the full copy has failed, until the next one copies rows.
     pub round_error: Option<String>,
@@ -198,17 +214,20 @@ pub struct ProgressView {
 /// Counters that outlive a run of the subtask.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LifetimeCounts {
-    /// Bytes that the full copy of this subtask has written. The number stays when replication follows.
+    /// Bytes that the full copy of this subtask has written. The number stays when replication
+    /// follows.
     pub copied_bytes: u64,
     /// Rows that replication has written, over all runs on this worker.
     pub n_rows_synced: u64,
     /// Bytes of binlog that replication has read, over all runs on this worker.
     pub n_bytes_read: u64,
-    /// Rows that were not in the target as the source's changes expected them, over all runs on this worker.
+    /// Rows that were not in the target as the source's changes expected them, over all runs on
+    /// this worker.
     pub n_rows_diverged: u64,
 }
 
-/// The `host:port` that a run uses. `None` for a database with a single address, or if none could be chosen.
+/// The `host:port` that a run uses. `None` for a database with a single address, or if none could
+/// be chosen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressesInUse {
     pub source: Option<String>,
@@ -220,7 +239,8 @@ pub struct AddressesInUse {
 pub struct OwnershipView {
     /// A higher epoch was found in the target.
     pub fenced: bool,
-    /// Something that was sent to the target has no answer and may still take effect. The next takeover prevents that.
+    /// Something that was sent to the target has no answer and may still take effect. The next
+    /// takeover prevents that.
     pub unsettled: bool,
 }
 
@@ -249,7 +269,8 @@ pub struct StatusView {
     pub copy_blocked_on: Option<Wait>,
     pub addresses: AddressesInUse,
     pub progress: ProgressView,
-    /// How long the source keeps the binlog from [`oldest_needed_binlog`](Self::oldest_needed_binlog) on.
+    /// How long the source keeps the binlog from
+    /// [`oldest_needed_binlog`](Self::oldest_needed_binlog) on.
     pub binlog_retention: Option<Forecast>,
     /// The main stream reads the relay log.
     pub is_relayed: bool,
@@ -292,18 +313,28 @@ impl StatusView {
         }
     }
 
-    /// Shows the progress that earlier owners have reported. It is not sent to the leader as progress, because that
-    /// would mean that this worker has read the target.
+    /// Shows the progress that earlier owners have reported. It is not sent to the leader as
+    /// progress, because that would mean that this worker has read the target.
     pub(super) fn inherit(&mut self, former: &Former, now: UnixMillis) {
         self.unit = Some(former.unit);
         if matches!(former.unit, UnitKind::Dump | UnitKind::Load) {
-            // Scripts expect the field. The measurements are in the target, which a paused subtask does not read.
-            self.unit_view = UnitView::Load(LoadView { location: former.location.clone(), ..LoadView::default() });
+            // Scripts expect the field. The measurements are in the target, which a paused subtask
+            // does not read.
+            self.unit_view = UnitView::Load(LoadView {
+                location: former.location.clone(),
+                ..LoadView::default()
+            });
         }
-        if (former.unit == UnitKind::Sync || former.behind.is_some()) && !former.location.is_empty() {
-            self.show_replication(SyncView { synced: former.location.clone(), ..SyncView::default() });
-            let behind_ms = former.behind.map(|behind| i64::try_from(behind.as_millis()).unwrap_or(i64::MAX));
-            self.progress.applied_until = behind_ms.map(|behind_ms| UnixMillis(now.0.saturating_sub(behind_ms)));
+        if (former.unit == UnitKind::Sync || former.behind.is_some()) && !former.location.is_empty()
+        {
+            self.show_replication(SyncView {
+                synced: former.location.clone(),
+                ..SyncView::default()
+            });
+            let behind_ms =
+                former.behind.map(|behind| i64::try_from(behind.as_millis()).unwrap_or(i64::MAX));
+            self.progress.applied_until =
+                behind_ms.map(|behind_ms| UnixMillis(now.0.saturating_sub(behind_ms)));
         }
     }
 
@@ -335,10 +366,15 @@ impl StatusView {
     }
 
     pub fn replication_mut(&mut self) -> Option<&mut SyncView> {
-        if let UnitView::Sync(sync) = &mut self.unit_view { Some(sync) } else { self.between_rounds.as_mut() }
+        if let UnitView::Sync(sync) = &mut self.unit_view {
+            Some(sync)
+        } else {
+            self.between_rounds.as_mut()
+        }
     }
 
-    /// Publishes the progress of replication: beside that of the full copy while `unit` is `Load`, else in its place.
+    /// Publishes the progress of replication: beside that of the full copy while `unit` is `Load`,
+    /// else in its place.
     pub fn show_replication(&mut self, sync: SyncView) {
         if self.unit == Some(UnitKind::Load) {
             self.between_rounds = Some(sync);
@@ -352,10 +388,11 @@ impl StatusView {
         self.load().is_some() && self.replication().is_none_or(|it| it.probed_at.is_none())
     }
 
-    /// Where replication would begin or resume: the position of the full copy's first read view, or the oldest
-    /// checkpoint of any table. `None` while it is not known.
+    /// Where replication would begin or resume: the position of the full copy's first read view, or
+    /// the oldest checkpoint of any table. `None` while it is not known.
     pub fn oldest_needed_binlog(&self) -> Option<&Location> {
-        let location = self.replication().map(|sync| &sync.synced).or(self.load().map(|load| &load.location));
+        let location =
+            self.replication().map(|sync| &sync.synced).or(self.load().map(|load| &load.location));
         location.filter(|location| !location.position.is_empty())
     }
 
@@ -371,23 +408,32 @@ impl StatusView {
 
     /// The tables that are detached in this state.
     pub fn detached(&self, state: DetachedState) -> impl Iterator<Item = &DetachedTable> {
-        self.replication().into_iter().flat_map(|sync| &sync.detached).filter(move |table| table.state == state)
+        self.replication()
+            .into_iter()
+            .flat_map(|sync| &sync.detached)
+            .filter(move |table| table.state == state)
     }
 
     /// The tables that wait for a shard-DDL lock, by their target.
     pub fn waiting_by_target(&self) -> BTreeMap<&TableName, Vec<&DetachedTable>> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for table in self.detached(DetachedState::WaitingForLock).filter(|table| !table.is_held_back) {
+        for table in
+            self.detached(DetachedState::WaitingForLock).filter(|table| !table.is_held_back)
+        {
             groups.entry(&table.target).or_default().push(table);
         }
         groups
     }
 
-    /// The replication lag in milliseconds: the time since the latest timestamp up to which all changes are in the
-    /// target. `None` while that is not known. It also grows while the subtask is blocked, paused, or hangs.
+    /// The replication lag in milliseconds: the time since the latest timestamp up to which all
+    /// changes are in the target. `None` while that is not known. It also grows while the subtask
+    /// is blocked, paused, or hangs.
     pub fn lag_ms(&self, now: UnixMillis) -> Option<u64> {
-        let of_detached =
-            self.progress.detached_until.values().map(|until| u64::try_from(now.0 - until.0).unwrap_or(0));
+        let of_detached = self
+            .progress
+            .detached_until
+            .values()
+            .map(|until| u64::try_from(now.0 - until.0).unwrap_or(0));
         Some(of_detached.fold(self.main_stream_lag_ms(now)?, u64::max))
     }
 

@@ -1,5 +1,6 @@
-//! Converts a subtask's in-memory status (`StatusView`) to the protobuf report in the worker's heartbeats. The
-//! DM-master leader answers `query-status` from it, so the fields match the original DM's.
+//! Converts a subtask's in-memory status (`StatusView`) to the protobuf report in the worker's
+//! heartbeats. The DM-master leader answers `query-status` from it, so the fields match the
+//! original DM's.
 //!
 //! A value of -1 means unknown; in `resumes_in_seconds`, that there is no automatic retry.
 
@@ -38,7 +39,11 @@ pub(super) fn report(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> sess
         consumed_operators: view.consumed.operators.clone(),
         start_time_consumed: view.consumed.start_time,
         desired_revision: view.desired_revision,
-        error_position: view.error_at.as_ref().map(|at| format!("{}:{}", at.file, at.offset)).unwrap_or_default(),
+        error_position: view
+            .error_at
+            .as_ref()
+            .map(|at| format!("{}:{}", at.file, at.offset))
+            .unwrap_or_default(),
         unsettled: view.ownership.unsettled,
         recent_ddls: Vec::new(),
     }
@@ -71,7 +76,10 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
             .next()
             .map(|target| lock_id(&id.task, target))
             .unwrap_or_default(),
-        validation: view.validation.as_ref().map(|it| dm_proto::validation::status(id, it, view.stage)),
+        validation: view
+            .validation
+            .as_ref()
+            .map(|it| dm_proto::validation::status(id, it, view.stage)),
         delivery: "exactly-once".to_owned(),
         resumes_in_seconds,
         // the leader fills it in: it knows when the report came
@@ -91,21 +99,33 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
 
 fn copy_restarts(view: &StatusView) -> Option<String> {
     let tables = view.progress.restarted_tables.iter().take(MAX_TABLES);
-    let lines = tables
-        .map(|(table, (n_restarts, reason))| format!("{table} started over (attempt {}): {reason}", n_restarts + 1));
-    let failed =
-        view.progress.round_error.iter().map(|error| format!("the copy has failed, and is tried again: {error}"));
+    let lines = tables.map(|(table, (n_restarts, reason))| {
+        format!("{table} started over (attempt {}): {reason}", n_restarts + 1)
+    });
+    let failed = view
+        .progress
+        .round_error
+        .iter()
+        .map(|error| format!("the copy has failed, and is tried again: {error}"));
     let incidents = view.progress.copy_incidents.iter().take(MAX_TABLES).cloned();
-    let more = (view.progress.copy_incidents.len() > MAX_TABLES)
-        .then(|| "more tables are affected: `dm_copy_incident` in the target's meta schema lists all".to_owned());
-    Some(Vec::from_iter(failed.chain(lines).chain(incidents).chain(more)).join("\n")).filter(|text| !text.is_empty())
+    let more = (view.progress.copy_incidents.len() > MAX_TABLES).then(|| {
+        "more tables are affected: `dm_copy_incident` in the target's meta schema lists all"
+            .to_owned()
+    });
+    Some(Vec::from_iter(failed.chain(lines).chain(incidents).chain(more)).join("\n"))
+        .filter(|text| !text.is_empty())
 }
 
 fn duplicate_rows(view: &StatusView) -> Vec<pb::DuplicateRows> {
     let mut tables: Vec<_> = view.duplicate_rows.iter().collect();
     tables.sort_by_key(|(_, n_rows)| std::cmp::Reverse(**n_rows));
     let shown = tables.into_iter().take(MAX_TABLES);
-    shown.map(|(table, n_rows)| pb::DuplicateRows { table: table.to_string(), rows: to_i64(*n_rows) }).collect()
+    shown
+        .map(|(table, n_rows)| pb::DuplicateRows {
+            table: table.to_string(),
+            rows: to_i64(*n_rows),
+        })
+        .collect()
 }
 
 /// Rates of a unit count only while the subtask runs.
@@ -116,11 +136,16 @@ fn moves(view: &StatusView) -> bool {
 fn load(view: &StatusView, load: &LoadView, now: UnixMillis) -> pb::LoadStatus {
     let moves = moves(view);
     // nothing planned yet does not mean that all is done
-    let is_done = load.chunks_done == load.chunks_total && (load.chunks_total > 0 || view.stage == Stage::Finished);
+    let is_done = load.chunks_done == load.chunks_total
+        && (load.chunks_total > 0 || view.stage == Stage::Finished);
     pb::LoadStatus {
         finished_bytes: to_i64(load.finished_bytes),
         total_bytes: to_i64(load.total_bytes),
-        progress: percent_text(load.finished_bytes, load.total_bytes, is_done && !load.is_indexing()),
+        progress: percent_text(
+            load.finished_bytes,
+            load.total_bytes,
+            is_done && !load.is_indexing(),
+        ),
         meta_binlog: position_text(&load.location.position),
         meta_binlog_gtid: gtid_text(&load.location),
         bps: if moves { to_i64(load.bps) } else { 0 },
@@ -134,26 +159,35 @@ fn load(view: &StatusView, load: &LoadView, now: UnixMillis) -> pb::LoadStatus {
             Some(_) | None => -1,
         },
         tables: load.tables.iter().take(MAX_TABLES).map(table).collect(),
-        tables_not_shown: to_i64(load.total_tables.saturating_sub(load.tables.len().min(MAX_TABLES) as u64)),
-        dump_check: load
-            .dump_check
-            .map(|(checked, total)| pb::DumpCheck { checked_bytes: to_i64(checked), total_bytes: to_i64(total) }),
+        tables_not_shown: to_i64(
+            load.total_tables.saturating_sub(load.tables.len().min(MAX_TABLES) as u64),
+        ),
+        dump_check: load.dump_check.map(|(checked, total)| pb::DumpCheck {
+            checked_bytes: to_i64(checked),
+            total_bytes: to_i64(total),
+        }),
         indexes: (load.indexes.total_tables > 0).then(|| deferred_indexes(view, load)),
         replication: view.replication().map(|it| replication_in_copy(view, it, now)),
     }
 }
 
-fn replication_in_copy(view: &StatusView, replication: &SyncView, now: UnixMillis) -> pb::SyncStatus {
+fn replication_in_copy(
+    view: &StatusView,
+    replication: &SyncView,
+    now: UnixMillis,
+) -> pb::SyncStatus {
     let mut status = pb::SyncStatus { synced: false, ..sync(view, replication, now) };
     if moves(view) && view.is_in_round() {
         let is_indexing = view.load().is_some_and(LoadView::is_indexing);
-        status.blocked_on = if is_indexing { "an index build" } else { "the end of the copy's round" }.to_owned();
+        status.blocked_on =
+            if is_indexing { "an index build" } else { "the end of the copy's round" }.to_owned();
         (status.recent_rps, status.recent_tps, status.remaining_seconds) = (0, 0, -1);
     }
     status
 }
 
-/// The estimate of `explain` where it has one, because that also allows for the source's new writes.
+/// The estimate of `explain` where it has one, because that also allows for the source's new
+/// writes.
 fn seconds_to_catch_up(sync: &SyncView) -> Option<u64> {
     match (sync.remaining_seconds?, sync.profile.trend) {
         (seconds @ 0, _) | (seconds, Trend::Steady) => Some(seconds),
@@ -163,14 +197,15 @@ fn seconds_to_catch_up(sync: &SyncView) -> Option<u64> {
 }
 
 fn deferred_indexes(view: &StatusView, load: &LoadView) -> pb::DeferredIndexes {
-    let running = load.indexes.running.iter().filter(|_| moves(view)).map(|(table, build)| pb::IndexBuild {
-        table: table.to_string(),
-        indexes: build.indexes.clone(),
-        elapsed_seconds: to_i64(build.elapsed.as_secs()),
-        percent: build.percent.map_or(-1, to_i64),
-        state: build.state.clone(),
-        blockers: build.blockers.clone(),
-    });
+    let running =
+        load.indexes.running.iter().filter(|_| moves(view)).map(|(table, build)| pb::IndexBuild {
+            table: table.to_string(),
+            indexes: build.indexes.clone(),
+            elapsed_seconds: to_i64(build.elapsed.as_secs()),
+            percent: build.percent.map_or(-1, to_i64),
+            state: build.state.clone(),
+            blockers: build.blockers.clone(),
+        });
     pb::DeferredIndexes {
         completed_tables: to_i64(load.indexes.finished_tables),
         total_tables: to_i64(load.indexes.total_tables),
@@ -233,7 +268,12 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         master_binlog_gtid: if is_asked { gtid_text(&sync.source) } else { String::new() },
         syncer_binlog: position_text(&sync.synced.position),
         syncer_binlog_gtid: gtid_text(&sync.synced),
-        blocking_dd_ls: sync.running_ddls.iter().chain(groups.iter().flat_map(|group| &group.dd_ls)).cloned().collect(),
+        blocking_dd_ls: sync
+            .running_ddls
+            .iter()
+            .chain(groups.iter().flat_map(|group| &group.dd_ls))
+            .cloned()
+            .collect(),
         unresolved_groups: groups,
         block_ddl_owner: String::new(),
         conflict_msg: String::new(),

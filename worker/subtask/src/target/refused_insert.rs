@@ -1,10 +1,11 @@
 //! Finds the row that the target has refused in a copy's multi-row INSERTs.
 //!
-//! Servers report a row number for only some errors, so the transaction is repeated with one statement per row and
-//! rolled back. This is best effort, and never changes the error that the copy reports.
+//! Servers report a row number for only some errors, so the transaction is repeated with one
+//! statement per row and rolled back. This is best effort, and never changes the error that the
+//! copy reports.
 //!
-//! The row is kept for `dmctl show-refused-row`. Other statements of the transaction, such as checkpoints, are repeated
-//! unchanged.
+//! The row is kept for `dmctl show-refused-row`. Other statements of the transaction, such as
+//! checkpoints, are repeated unchanged.
 
 use dm_model::{TaskName, shell_word};
 use dm_row::mapping::Mapping;
@@ -15,16 +16,25 @@ use crate::status::refused_row::RefusedRow;
 
 /// Appends the command that prints the row to an error's workaround.
 pub fn with_hint(workaround: &str, task: &TaskName) -> String {
-    format!("{workaround} To see the row, run `dmctl show-refused-row {}`.", shell_word(task.as_str()))
+    format!(
+        "{workaround} To see the row, run `dmctl show-refused-row {}`.",
+        shell_word(task.as_str())
+    )
 }
 
 /// The first row of `statements` that the target refuses, or `None` if it now accepts them all.
-pub async fn find(writer: &mut Writer, mapping: &Mapping, statements: &[SqlWrite]) -> Option<RefusedRow> {
+pub async fn find(
+    writer: &mut Writer,
+    mapping: &Mapping,
+    statements: &[SqlWrite],
+) -> Option<RefusedRow> {
     let into = format!(" INTO {} (", mapping.target());
     let mut singles = Vec::new();
     let mut rows = Vec::new();
     for statement in statements {
-        match split_insert(&statement.sql).filter(|(head, _)| String::from_utf8_lossy(head).contains(&into)) {
+        match split_insert(&statement.sql)
+            .filter(|(head, _)| String::from_utf8_lossy(head).contains(&into))
+        {
             Some((head, tuples)) => {
                 singles.extend(tuples.iter().map(|tuple| SqlWrite::new([head, tuple].concat())));
                 rows.extend(tuples.into_iter().map(Some));
@@ -40,10 +50,14 @@ pub async fn find(writer: &mut Writer, mapping: &Mapping, statements: &[SqlWrite
     Some(RefusedRow::of_insert(mapping, split(literals, b','), error))
 }
 
-/// The DELETEs that take the place of REPLACE for a copy's `inserts`; see [`dm_row::sqlgen::make_room`].
+/// The DELETEs that take the place of REPLACE for a copy's `inserts`; see
+/// [`dm_row::sqlgen::make_room`].
 pub fn make_room(mapping: &Mapping, inserts: &[SqlWrite]) -> Vec<SqlWrite> {
-    let tuples = inserts.iter().filter_map(|it| split_insert(&it.sql)).flat_map(|(_, tuples)| tuples);
-    let rows: Vec<_> = tuples.filter_map(|it| Some(split(it.strip_prefix(b"(")?.strip_suffix(b")")?, b','))).collect();
+    let tuples =
+        inserts.iter().filter_map(|it| split_insert(&it.sql)).flat_map(|(_, tuples)| tuples);
+    let rows: Vec<_> = tuples
+        .filter_map(|it| Some(split(it.strip_prefix(b"(")?.strip_suffix(b")")?, b',')))
+        .collect();
     dm_row::sqlgen::make_room(mapping, &rows).into_iter().map(SqlWrite::new).collect()
 }
 

@@ -1,7 +1,9 @@
-//! Finds triggers on target tables, so that a copy or replication can refuse to start. The source's binlog already has
-//! the rows that its triggers wrote; if they fired in the target too, their effect would be applied twice.
+//! Finds triggers on target tables, so that a copy or replication can refuse to start. The source's
+//! binlog already has the rows that its triggers wrote; if they fired in the target too, their
+//! effect would be applied twice.
 //!
-//! A user without the TRIGGER privilege cannot see triggers, and there is no other way to detect them.
+//! A user without the TRIGGER privilege cannot see triggers, and there is no other way to detect
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +20,8 @@ const TRIGGERS: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "Keep the text of each trigger (SHOW CREATE TRIGGER), drop it while the task runs, then resume the task. Recreate the triggers when the \
-     application moves to the target.",
+    "Keep the text of each trigger (SHOW CREATE TRIGGER), drop it while the task runs, \
+     then resume the task. Recreate the triggers when the application moves to the target.",
 );
 /// At most this many triggers are named, the others are counted.
 const MAX_NAMED: usize = 20;
@@ -36,10 +38,14 @@ impl Coded for Triggers {
 }
 
 fn named(triggers: &[(TableName, TableName)]) -> String {
-    human::first_of(MAX_NAMED, triggers.iter().map(|(trigger, table)| format!("{trigger} on {table}")))
+    human::first_of(
+        MAX_NAMED,
+        triggers.iter().map(|(trigger, table)| format!("{trigger} on {table}")),
+    )
 }
 
-/// The triggers of these tables; `None` when there are none. `conn` is connected to the target, which `server` describes.
+/// The triggers of these tables; `None` when there are none. `conn` is connected to the target,
+/// which `server` describes.
 pub async fn find(
     conn: &mut Conn,
     targets: &BTreeSet<TableName>,
@@ -51,7 +57,11 @@ pub async fn find(
     };
     let targets: BTreeSet<TableName> = targets.iter().map(spelled).collect();
     let schemas = SelectedSchemas::from_iter(targets.iter().map(|table| &table.schema));
-    let of_ours = schemas.triggers(conn).await?.into_iter().filter(|(table, _)| targets.contains(&spelled(table)));
+    let of_ours = schemas
+        .triggers(conn)
+        .await?
+        .into_iter()
+        .filter(|(table, _)| targets.contains(&spelled(table)));
     let of_ours = of_ours.map(|(table, name)| (TableName::new(table.schema.clone(), name), table));
     let found: Vec<_> = of_ours.collect();
     Ok((!found.is_empty()).then_some(Triggers(found)))
@@ -65,6 +75,9 @@ mod tests {
     fn all_triggers_are_named_up_to_a_limit() {
         let trigger = |n: usize| (TableName::new("s", format!("g{n}")), TableName::new("s", "t"));
         assert_eq!(named(&[trigger(1), trigger(2)]), "`s`.`g1` on `s`.`t`, `s`.`g2` on `s`.`t`");
-        assert!(named(&(0..23).map(trigger).collect::<Vec<_>>()).ends_with("`s`.`g19` on `s`.`t` and 3 more"));
+        assert!(
+            named(&(0..23).map(trigger).collect::<Vec<_>>())
+                .ends_with("`s`.`g19` on `s`.`t` and 3 more")
+        );
     }
 }

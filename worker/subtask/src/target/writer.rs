@@ -1,8 +1,9 @@
-//! A target connection that commits one fenced transaction at a time. The full copy, table copies, metadata updates and
-//! the DDL of merged tables use it.
+//! A target connection that commits one fenced transaction at a time. The full copy, table copies,
+//! metadata updates and the DDL of merged tables use it.
 //!
-//! Decides what each outcome means. A transaction that was not committed is tried again; all other failures are
-//! returned. (Replication has several transactions in flight and uses its own appliers.)
+//! Decides what each outcome means. A transaction that was not committed is tried again; all other
+//! failures are returned. (Replication has several transactions in flight and uses its own
+//! appliers.)
 
 use std::time::Duration;
 
@@ -35,7 +36,8 @@ const PAUSES: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_sec
 pub struct Writer {
     applier: Applier,
     row: ProgressRow,
-    /// Something else than a plain commit has happened, so the row in the target may have a newer version than ours.
+    /// Something else than a plain commit has happened, so the row in the target may have a newer
+    /// version than ours.
     is_doubtful: bool,
 }
 
@@ -45,7 +47,11 @@ enum WriteKind<'a> {
     Rows(&'a [SqlWrite]),
     OptionalRows(&'a [SqlWrite]),
     EndDdl(&'a DdlPiece, &'a Intent),
-    Ddl { piece: &'a DdlPiece, found: Option<&'a Intent>, notify: &'a (dyn Fn(RunningDdl) + Send + Sync) },
+    Ddl {
+        piece: &'a DdlPiece,
+        found: Option<&'a Intent>,
+        notify: &'a (dyn Fn(RunningDdl) + Send + Sync),
+    },
 }
 
 /// Why a transaction is not committed.
@@ -72,22 +78,28 @@ impl Writer {
         self.is_doubtful
     }
 
-    /// Commits one transaction. Returns how many rows each statement has changed, or nothing when the answer was lost
-    /// and the commit was found.
+    /// Commits one transaction. Returns how many rows each statement has changed, or nothing when
+    /// the answer was lost and the commit was found.
     pub async fn write(&mut self, statements: &[SqlWrite]) -> Result<Vec<u64>, WriteRefusal> {
         self.transact(None, statements).await
     }
 
-    /// Makes one attempt at a transaction that the subtask can do without. Whenever it is known not to be committed,
-    /// the error is [`WriteRefusal::Data`], with the number 0 if the server sent none within `limit`.
-    pub async fn write_once(&mut self, statements: &[SqlWrite], limit: Duration) -> Result<(), WriteRefusal> {
+    /// Makes one attempt at a transaction that the subtask can do without. Whenever it is known not
+    /// to be committed, the error is [`WriteRefusal::Data`], with the number 0 if the server sent
+    /// none within `limit`.
+    pub async fn write_once(
+        &mut self,
+        statements: &[SqlWrite],
+        limit: Duration,
+    ) -> Result<(), WriteRefusal> {
         let usual = self.applier.replace_answer_timeout(limit);
         let written = self.attempt(&self.row.touch(), WriteKind::OptionalRows(statements)).await;
         self.applier.replace_answer_timeout(usual);
         written.map(drop)
     }
 
-    /// Executes the statements and rolls them back. Returns the index of the one that the target refuses, and its error.
+    /// Executes the statements and rolls them back. Returns the index of the one that the target
+    /// refuses, and its error.
     pub async fn first_refused(&mut self, statements: &[SqlWrite]) -> Option<(usize, String)> {
         let outcome = self.applier.rehearse(&self.row.touch(), statements).await.err()?;
         let ApplierOutcome::Data { statement, .. } = outcome else {
@@ -98,7 +110,11 @@ impl Writer {
     }
 
     /// Stores where replication begins, together with what has to be true from then on.
-    pub async fn advance(&mut self, progress: Progress, statements: &[SqlWrite]) -> Result<(), WriteRefusal> {
+    pub async fn advance(
+        &mut self,
+        progress: Progress,
+        statements: &[SqlWrite],
+    ) -> Result<(), WriteRefusal> {
         self.transact(Some(progress), statements).await.map(|_| ())
     }
 
@@ -117,9 +133,10 @@ impl Writer {
         self.attempt(&update, WriteKind::Rows(statements)).await
     }
 
-    /// Executes a statement that commits by itself and may be repeated. It is announced under the fence, and runs on a
-    /// connection that the next owner ends before it does anything else. Its intent belongs to no transaction: it is
-    /// only read by whoever executes the same statement again.
+    /// Executes a statement that commits by itself and may be repeated. It is announced under the
+    /// fence, and runs on a connection that the next owner ends before it does anything else. Its
+    /// intent belongs to no transaction: it is only read by whoever executes the same statement
+    /// again.
     pub async fn ddl(&mut self, target: &TableName, statement: String) -> Result<(), WriteRefusal> {
         self.ddl_piece(&self.repeatable(target, statement), None, &|_| {}).await
     }
@@ -151,7 +168,8 @@ impl Writer {
         }
     }
 
-    /// Executes a DDL, or resumes it from the intent that was `found`. `notify` is called while the target executes it.
+    /// Executes a DDL, or resumes it from the intent that was `found`. `notify` is called while the
+    /// target executes it.
     pub async fn ddl_piece(
         &mut self,
         piece: &DdlPiece,
@@ -163,28 +181,39 @@ impl Writer {
         Ok(())
     }
 
-    /// Runs the work, and retries while it is certainly not committed. `Data` means that the server rejected a
-    /// statement, and `resolved` that a COMMIT's reply was lost but the commit was found. If the target's state
-    /// contradicts ours or is unknown (`ends_ownership`), the subtask must take the target over again and reread its
-    /// progress.
-    async fn attempt(&mut self, update: &FenceUpdate, work: WriteKind<'_>) -> Result<Vec<u64>, WriteRefusal> {
+    /// Runs the work, and retries while it is certainly not committed. `Data` means that the server
+    /// rejected a statement, and `resolved` that a COMMIT's reply was lost but the commit was
+    /// found. If the target's state contradicts ours or is unknown (`ends_ownership`), the subtask
+    /// must take the target over again and reread its progress.
+    async fn attempt(
+        &mut self,
+        update: &FenceUpdate,
+        work: WriteKind<'_>,
+    ) -> Result<Vec<u64>, WriteRefusal> {
         let mut pauses = PAUSES;
-        let mut run = DdlRun::new(if let WriteKind::Ddl { found, .. } = work { found.cloned() } else { None });
+        let mut run = DdlRun::new(if let WriteKind::Ddl { found, .. } = work {
+            found.cloned()
+        } else {
+            None
+        });
         for n_tries in 1.. {
             let outcome = match work {
                 WriteKind::Rows(statements) | WriteKind::OptionalRows(statements) => {
                     self.applier.execute(update, statements).await
                 }
-                WriteKind::EndDdl(piece, sent) => self.applier.skip_ddl(piece, Some(sent), update, &[]).await,
+                WriteKind::EndDdl(piece, sent) => {
+                    self.applier.skip_ddl(piece, Some(sent), update, &[]).await
+                }
                 WriteKind::Ddl { piece, notify, .. } => {
                     self.applier.execute_ddl(piece, &mut run, update, &[], notify).await
                 }
             };
             // Refused rows are rolled back, which leaves the progress row as it was.
-            let is_rolled_back = matches!((work, &outcome), (WriteKind::Rows(_), ApplierOutcome::Data { .. }))
-                && self.applier.ahead() == 0;
-            self.is_doubtful |=
-                !is_rolled_back && !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });
+            let is_rolled_back =
+                matches!((work, &outcome), (WriteKind::Rows(_), ApplierOutcome::Data { .. }))
+                    && self.applier.ahead() == 0;
+            self.is_doubtful |= !is_rolled_back
+                && !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });
             let ends = outcome.ends_ownership();
             let report = outcome.report();
             match outcome {
@@ -192,18 +221,28 @@ impl Writer {
                     self.row.apply(update, Some(batch_crc));
                     return Ok(affected);
                 }
-                ApplierOutcome::Fenced { .. } => return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Fenced))),
+                ApplierOutcome::Fenced { .. } => {
+                    return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Fenced)));
+                }
                 ApplierOutcome::Data { number, error, .. } => {
                     return Err(WriteRefusal::Data { number, message: words(&error) });
                 }
-                ApplierOutcome::NotCommitted { error } if matches!(work, WriteKind::OptionalRows(_)) => {
-                    return Err(WriteRefusal::Data { number: error.number().unwrap_or(0), message: words(&error) });
+                ApplierOutcome::NotCommitted { error }
+                    if matches!(work, WriteKind::OptionalRows(_)) =>
+                {
+                    return Err(WriteRefusal::Data {
+                        number: error.number().unwrap_or(0),
+                        message: words(&error),
+                    });
                 }
                 ApplierOutcome::NotCommitted { error } => {
                     if n_tries >= TRIES || error.retry() == Retry::Never {
                         return Err(WriteRefusal::EarlyEnd(Failure::from(error).into()));
                     }
-                    warn!(applier = self.row.applier, %error, n_tries, "transaction not committed; trying again");
+                    warn!(
+                        applier = self.row.applier,
+                        %error, n_tries, "transaction not committed; trying again"
+                    );
                     tokio::time::sleep(pauses.after_failure()).await;
                 }
                 ApplierOutcome::RowVersionMismatch { .. }
@@ -214,9 +253,17 @@ impl Writer {
                 | ApplierOutcome::Unresolved { .. }
                 | ApplierOutcome::Undecided { .. } => {
                     let report = report.unwrap_or_else(|| {
-                        Report::new(dm_store::fence::outcome::OWNERSHIP_ENDED, Retry::Backoff, "the applier ended")
+                        Report::new(
+                            dm_store::fence::outcome::OWNERSHIP_ENDED,
+                            Retry::Backoff,
+                            "the applier ended",
+                        )
                     });
-                    let early_end = if ends { EarlyEnd::TakeOverAgain(report) } else { Failure::new(report).into() };
+                    let early_end = if ends {
+                        EarlyEnd::TakeOverAgain(report)
+                    } else {
+                        Failure::new(report).into()
+                    };
                     return Err(WriteRefusal::EarlyEnd(early_end));
                 }
             }
@@ -244,9 +291,14 @@ impl WriteRefusal {
         match self {
             Self::EarlyEnd(early_end) => early_end,
             Self::Data { number, message } => {
-                let message = format!("the target refused a statement with error {number}{message}");
-                Failure::new(Report::new(workaround::specific(ROWS_REFUSED, Some(number)), Retry::Never, message))
-                    .into()
+                let message =
+                    format!("the target refused a statement with error {number}{message}");
+                Failure::new(Report::new(
+                    workaround::specific(ROWS_REFUSED, Some(number)),
+                    Retry::Never,
+                    message,
+                ))
+                .into()
             }
         }
     }

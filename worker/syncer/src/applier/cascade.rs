@@ -1,9 +1,10 @@
-//! Runs the steps of a foreign key's cascade inside an applier's transaction. The binlog has no row events for the
-//! child rows that `ON DELETE CASCADE` removes, so DM reads and changes them in the target itself.
+//! Runs the steps of a foreign key's cascade inside an applier's transaction. The binlog has no row
+//! events for the child rows that `ON DELETE CASCADE` removes, so DM reads and changes them in the
+//! target itself.
 //!
-//! A `Walk` yields the steps. A step may first read the affected child rows, from which the walk derives the steps for
-//! their own children, and then writes. The applier calls `next_statement` with the previous statement's result until
-//! it returns `None`.
+//! A `Walk` yields the steps. A step may first read the affected child rows, from which the walk
+//! derives the steps for their own children, and then writes. The applier calls `next_statement`
+//! with the previous statement's result until it returns `None`.
 
 use std::sync::Arc;
 
@@ -27,8 +28,8 @@ struct Cascade {
 /// The workaround if a step's check has found a row.
 pub(super) fn workaround_of_check(task: &TaskName, parent: &TableName) -> String {
     format!(
-        "A child row spells its foreign key differently from this row, and the target lacks the collation that decides \
-         whether it cascades. Run `dmctl table copy {} {}`.",
+        "A child row spells its foreign key differently from this row, and the target lacks the \
+         collation that decides whether it cascades. Run `dmctl table copy {} {}`.",
         shell_word(task.as_str()),
         shell_word(&format!("{}.{}", parent.schema, parent.table))
     )
@@ -36,8 +37,9 @@ pub(super) fn workaround_of_check(task: &TaskName, parent: &TableName) -> String
 
 /// What an applier executes for a statement of a batch.
 pub(super) fn statement(dml: Dml) -> SqlWrite {
-    let script =
-        dml.walk.map(|walk| Arc::new(Cascade { walk: *walk, checking: None, reading: None }) as Arc<dyn Script>);
+    let script = dml.walk.map(|walk| {
+        Arc::new(Cascade { walk: *walk, checking: None, reading: None }) as Arc<dyn Script>
+    });
     SqlWrite { sql: dml.sql, script }
 }
 

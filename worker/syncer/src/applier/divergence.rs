@@ -1,6 +1,6 @@
-//! Detects divergence: target rows that do not match what a row event expects, such as a DELETE that finds no row
-//! because another client has removed it. Such rows are always counted. Logging is rate-limited, and shows binlog
-//! positions but never values. Replication continues.
+//! Detects divergence: target rows that do not match what a row event expects, such as a DELETE
+//! that finds no row because another client has removed it. Such rows are always counted. Logging
+//! is rate-limited, and shows binlog positions but never values. Replication continues.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +11,8 @@ use dm_model::{BinlogPosition, TableName};
 use dm_row::sqlgen::Affected;
 use tracing::warn;
 
-/// The minimum interval between warnings. If someone has emptied a table, every transaction finds missing rows.
+/// The minimum interval between warnings. If someone has emptied a table, every transaction finds
+/// missing rows.
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// What was found in one target transaction.
@@ -25,8 +26,8 @@ pub(crate) struct Diverged {
     pub(super) end: BinlogPosition,
 }
 
-/// How many rows were not as expected. `found` has the affected-rows count of each DML statement; it is empty when the
-/// answer was lost.
+/// How many rows were not as expected. `found` has the affected-rows count of each DML statement;
+/// it is empty when the answer was lost.
 pub(super) fn n_rows(expected: &[Affected], found: &[u64]) -> u64 {
     expected.iter().zip(found).map(|(expected, found)| expected.divergence(*found)).sum()
 }
@@ -42,7 +43,12 @@ impl DivergenceLog {
     pub(crate) fn report(&mut self, diverged: &Diverged, now: Instant) {
         if let Some(n_rows) = self.due(diverged.n_rows, now) {
             let Diverged { start, end, .. } = diverged;
-            warn!(n_rows, %start, %end, "the target has diverged: it did not have the rows that the source changed");
+            warn!(
+                n_rows,
+                %start,
+                %end,
+                "the target has diverged: it did not have the rows that the source changed"
+            );
         }
     }
 
@@ -63,7 +69,11 @@ mod tests {
 
     #[test]
     fn rows_too_few_and_too_many_are_off_and_a_lost_answer_says_nothing() {
-        let expected = [Affected { min: 2, max: 2 }, Affected { min: 0, max: 1 }, Affected { min: 1, max: u64::MAX }];
+        let expected = [
+            Affected { min: 2, max: 2 },
+            Affected { min: 0, max: 1 },
+            Affected { min: 1, max: u64::MAX },
+        ];
         assert_eq!(n_rows(&expected, &[2, 1, 7]), 0);
         assert_eq!(n_rows(&expected, &[0, 3, 0]), 2 + 2 + 1);
         assert_eq!(n_rows(&expected, &[]), 0);

@@ -1,5 +1,5 @@
-//! Keeps an applier alive whose stream was stopped while the target executes its DDL. The applier holds its connection
-//! open and only waits for the statement to finish.
+//! Keeps an applier alive whose stream was stopped while the target executes its DDL. The applier
+//! holds its connection open and only waits for the statement to finish.
 //!
 //! Disconnecting could abort the DDL, and would lose its result.
 

@@ -1,5 +1,5 @@
-//! Writes a refused batch with one statement per change. After a duplicate key error, it also deletes the target's row
-//! if an operator has requested that repair (ADR 75).
+//! Writes a refused batch with one statement per change. After a duplicate key error, it also
+//! deletes the target's row if an operator has requested that repair (ADR 75).
 
 use std::collections::BTreeSet;
 
@@ -18,27 +18,42 @@ pub(super) async fn write(task: &mut ApplierTask, batch: &Batch) -> Result<(), A
     task.spent.n_statements += written.len();
     loop {
         let Err(refused) = task.write(batch, written.clone()).await else { return Ok(()) };
-        let (at, mut blockers) = blockers(&task.shared, batch, &written, &refused).await.unwrap_or_default();
+        let (at, mut blockers) =
+            blockers(&task.shared, batch, &written, &refused).await.unwrap_or_default();
         blockers.retain(|it| !tried.contains(&it.id));
-        let (open, requested): (Vec<_>, Vec<_>) = blockers.into_iter().partition(|it| it.removal.is_empty());
+        let (open, requested): (Vec<_>, Vec<_>) =
+            blockers.into_iter().partition(|it| it.removal.is_empty());
         if requested.is_empty() {
-            return Err(with_command(refused.into_end_of(batch, &task.shared), &open, &task.shared));
+            return Err(with_command(
+                refused.into_end_of(batch, &task.shared),
+                &open,
+                &task.shared,
+            ));
         }
         tried.extend(requested.iter().map(|it| it.id));
-        // With `n_rows: 0`, a statement runs without foreign key checks, so the row's children stay.
-        let dml = |sql: String| Dml { sql: sql.into_bytes(), n_rows: 0, affected: Affected::ANY, walk: None };
+        // With `n_rows: 0`, a statement runs without foreign key checks, so the row's children
+        // stay.
+        let dml = |sql: String| Dml {
+            sql: sql.into_bytes(),
+            n_rows: 0,
+            affected: Affected::ANY,
+            walk: None,
+        };
         written.splice(at..at, requested.into_iter().flat_map(|it| it.removal).map(dml));
     }
 }
 
-/// The index of the refused statement in `written`, and the rows that block it. `None` for other errors.
+/// The index of the refused statement in `written`, and the rows that block it. `None` for other
+/// errors.
 async fn blockers(
     shared: &Shared,
     batch: &Batch,
     written: &[Dml],
     refused: &NotCommitted,
 ) -> Option<(usize, Vec<Blocker>)> {
-    let NotCommitted::Refused { outcome: ApplierOutcome::Data { number: DUPLICATE_KEY, .. }, sql } = refused else {
+    let NotCommitted::Refused { outcome: ApplierOutcome::Data { number: DUPLICATE_KEY, .. }, sql } =
+        refused
+    else {
         return None;
     };
     let at = written.iter().position(|it| it.sql == *sql)?;
@@ -56,7 +71,8 @@ fn with_command(mut end: ApplierEnd, blockers: &[Blocker], shared: &Shared) -> A
         let task = shell_word(shared.target.subtask.task.as_str());
         let ids = Vec::from_iter(ids).join(" ");
         report.workaround = format!(
-            "To replace the target's row with the source's and continue, run `dmctl validation repair {task} {ids}`. {}",
+            "To replace the target's row with the source's and continue, \
+             run `dmctl validation repair {task} {ids}`. {}",
             report.workaround
         );
     }

@@ -1,5 +1,6 @@
-//! Asks the source which changes of a batch concern rows that the copy has already written ([`dm_row::undecided`]). The
-//! queries read no table, so their answers do not depend on when they run.
+//! Asks the source which changes of a batch concern rows that the copy has already written
+//! ([`dm_row::undecided`]). The queries read no table, so their answers do not depend on when they
+//! run.
 
 use std::time::Duration;
 
@@ -15,7 +16,11 @@ use crate::config::BUG;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Removes the row images that the target must not get. `idle` is opened on first use.
-pub(super) async fn decide(batch: &mut Batch, source: &Connector, idle: &mut Option<Conn>) -> Result<(), Report> {
+pub(super) async fn decide(
+    batch: &mut Batch,
+    source: &Connector,
+    idle: &mut Option<Conn>,
+) -> Result<(), Report> {
     let mut answers = None::<Vec<u8>>;
     for sql in undecided::queries(batch.changes()) {
         let was_open = idle.is_some();
@@ -24,12 +29,19 @@ pub(super) async fn decide(batch: &mut Batch, source: &Connector, idle: &mut Opt
         if answer.is_err() && was_open {
             answer = ask(&sql, source, idle).await;
         }
-        let answer = answer.map_err(|error| Report { scope: Scope::Upstream, ..Report::of(&error, error.retry()) })?;
+        let answer = answer.map_err(|error| Report {
+            scope: Scope::Upstream,
+            ..Report::of(&error, error.retry())
+        })?;
         answers.get_or_insert_default().extend(answer);
     }
-    answers
-        .map_or(Some(()), |answers| batch.decide(answers))
-        .ok_or_else(|| Report::new(BUG, Retry::Backoff, "the source cannot compare a row's key with the copied ranges"))
+    answers.map_or(Some(()), |answers| batch.decide(answers)).ok_or_else(|| {
+        Report::new(
+            BUG,
+            Retry::Backoff,
+            "the source cannot compare a row's key with the copied ranges",
+        )
+    })
 }
 
 async fn ask(sql: &[u8], source: &Connector, idle: &mut Option<Conn>) -> Result<Vec<u8>, Error> {

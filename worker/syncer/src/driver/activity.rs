@@ -1,6 +1,8 @@
-//! Determines whether a stream is idle, so that a worker with hundreds of idle streams wakes them less often.
+//! Determines whether a stream is idle, so that a worker with hundreds of idle streams wakes them
+//! less often.
 //!
-//! Ticks only refresh the status and let time pass in the engine. Events and answers never wait for one.
+//! Ticks only refresh the status and let time pass in the engine. Events and answers never wait for
+//! one.
 
 use std::time::Duration;
 
@@ -8,7 +10,8 @@ use dm_insight::profile::{Probe, ReaderState};
 use dm_replication::engine::Counters;
 use tokio::time::Instant;
 
-/// A stream is idle after this time without work. By then its rates and its profile no longer change.
+/// A stream is idle after this time without work. By then its rates and its profile no longer
+/// change.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 /// When a stream last had work of its own. Transactions that it only skips do not count.
@@ -31,7 +34,8 @@ impl Activity {
     pub(super) fn observe(&mut self, probe: &Probe, counters: &Counters) {
         let n_applied = counters.n_rows_committed + counters.n_ddls_executed;
         let has_applied = std::mem::replace(&mut self.n_applied, n_applied) != n_applied;
-        if has_applied || probe.reader != ReaderState::Starved || probe.oldest_uncommitted.is_some() {
+        if has_applied || probe.reader != ReaderState::Starved || probe.oldest_uncommitted.is_some()
+        {
             self.note_work();
         }
     }

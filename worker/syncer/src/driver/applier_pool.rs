@@ -15,7 +15,8 @@ use crate::{
     running_ddls::DdlStatuses,
 };
 
-/// Capacity of the channel from the appliers to the driver. Each applier has only a few answers pending.
+/// Capacity of the channel from the appliers to the driver. Each applier has only a few answers
+/// pending.
 const ANSWER_QUEUE: usize = 256;
 /// Capacity of an applier's job channel. The engine sends one job at a time.
 const JOB_QUEUE: usize = 2;
@@ -38,18 +39,34 @@ impl ApplierPool {
     pub(super) fn new(stream: StreamId, rows: &[ProgressRow], shared: Arc<Shared>) -> Self {
         let (answers_tx, answers) = mpsc::channel(ANSWER_QUEUE);
         let rows = rows.iter().map(|row| (row.applier, row.clone())).collect();
-        Self { stream, shared, rows, jobs: BTreeMap::new(), batches: BTreeMap::new(), answers_tx, answers }
+        Self {
+            stream,
+            shared,
+            rows,
+            jobs: BTreeMap::new(),
+            batches: BTreeMap::new(),
+            answers_tx,
+            answers,
+        }
     }
 
     pub(super) fn open(&mut self, number: u16, ownership: &Ownership, tasks: &Tasks) {
         let resume = &ownership.takeover.taken.resume;
         let row = self.rows.get(&number).cloned().unwrap_or_else(|| {
             let target = &ownership.target;
-            ProgressRow::first(self.stream, number, target.cluster_id.clone(), target.epoch, resume.slicing)
+            ProgressRow::first(
+                self.stream,
+                number,
+                target.cluster_id.clone(),
+                target.epoch,
+                resume.slicing,
+            )
         });
-        let applier = Applier::new(Arc::clone(&self.shared.target), row.stream, number, &ownership.takeover);
+        let applier =
+            Applier::new(Arc::clone(&self.shared.target), row.stream, number, &ownership.takeover);
         let (jobs_tx, jobs) = mpsc::channel(JOB_QUEUE);
-        let task = ApplierTask::new(applier, row, Arc::clone(&self.shared), self.answers_tx.clone());
+        let task =
+            ApplierTask::new(applier, row, Arc::clone(&self.shared), self.answers_tx.clone());
         tasks.spawn("applier", task.run(jobs));
         self.jobs.insert(number, jobs_tx);
     }

@@ -1,4 +1,5 @@
-//! The binlog connection of one stream, and its reconnects. The engine decides where each connection starts.
+//! The binlog connection of one stream, and its reconnects. The engine decides where each
+//! connection starts.
 //!
 //! The source must have even those transactions that are committed above the low watermark.
 
@@ -27,7 +28,8 @@ use crate::file_identity::ResetDetector;
 
 /// Capacity of the channel from the binlog reader to the engine, in messages of about 64 KB.
 const EVENT_QUEUE: usize = 16;
-/// Between attempts to replace a direct connection by the relay log. Each makes the source scan a file if it fails.
+/// Between attempts to replace a direct connection by the relay log. Each makes the source scan a
+/// file if it fails.
 const SWITCH_PAUSES: Pauses = Pauses::new(Duration::from_secs(2), Duration::from_secs(3600));
 
 /// Dropping it closes the connection.
@@ -109,7 +111,8 @@ impl BinlogConnection {
                     ConnectionEvent::Started { location, server_uuid }
                 }
                 Some(FromSource::Events(arrived, _room)) => {
-                    if let Err(report) = arrived.iter().try_for_each(|raw| self.resets.observe(raw)) {
+                    if let Err(report) = arrived.iter().try_for_each(|raw| self.resets.observe(raw))
+                    {
                         return ConnectionEvent::Broken(report, DisconnectCause::Contents);
                     }
                     self.unread = arrived.into_iter();
@@ -117,7 +120,11 @@ impl BinlogConnection {
                 }
                 Some(FromSource::Ended(report)) => {
                     let lacks_gtids = report.code == dm_mysql::gtid_check::MISSING.number;
-                    let cause = if lacks_gtids { DisconnectCause::Contents } else { DisconnectCause::Connection };
+                    let cause = if lacks_gtids {
+                        DisconnectCause::Contents
+                    } else {
+                        DisconnectCause::Connection
+                    };
                     ConnectionEvent::Broken(report, cause)
                 }
                 None => ConnectionEvent::Broken(
@@ -150,16 +157,17 @@ impl BinlogConnection {
         self.is_relayed.load(Ordering::Relaxed)
     }
 
-    /// Closes a direct connection if the relay log has the engine's location by now, and returns whether it did. As
-    /// with [`on_broken`](Self::on_broken), the engine must be waiting for events.
+    /// Closes a direct connection if the relay log has the engine's location by now, and returns
+    /// whether it did. As with [`on_broken`](Self::on_broken), the engine must be waiting for
+    /// events.
     pub(super) fn switch_to_relay(&mut self, at: &Location) -> bool {
         if self.is_relayed() {
             self.switch_pauses.reset();
             return false;
         }
         let now = Instant::now();
-        let switches =
-            now >= self.switch_at && self.source.relay.as_ref().is_some_and(|it| it.is_serving(&at.position));
+        let switches = now >= self.switch_at
+            && self.source.relay.as_ref().is_some_and(|it| it.is_serving(&at.position));
         if switches {
             (self.state, self.unread) = (State::Closed { open_at: now }, Vec::new().into_iter());
         }

@@ -28,8 +28,8 @@ pub(super) enum Request {
     ReadUntil { limit: SequenceNumber, held: oneshot::Sender<ReaderPause> },
 }
 
-/// An event that a stream reports. Events arrive in order. `Committed` carries the source table definitions and table
-/// suspensions that are now stored in the target.
+/// An event that a stream reports. Events arrive in order. `Committed` carries the source table
+/// definitions and table suspensions that are now stored in the target.
 #[derive(Debug)]
 pub(crate) enum StreamEvent {
     Committed(Metadata),
@@ -37,7 +37,8 @@ pub(crate) enum StreamEvent {
         status: Box<Status>,
         waits: TargetWaits,
     },
-    /// The stream has stopped at or after the position of [`Input::StopAt`], and has committed all that it has read.
+    /// The stream has stopped at or after the position of [`Input::StopAt`], and has committed all
+    /// that it has read.
     Reached(Box<(SnapshotPosition, ReaderPause)>),
     Ended(Box<StreamEnd>),
 }
@@ -83,7 +84,14 @@ impl Handle {
         last_read: Arc<AtomicU64>,
         status: Status,
     ) -> Self {
-        Self { requests: Some(requests), task: Some(task), kill, last_read, status, waits: TargetWaits::default() }
+        Self {
+            requests: Some(requests),
+            task: Some(task),
+            kill,
+            last_read,
+            status,
+            waits: TargetWaits::default(),
+        }
     }
 
     /// Sends an input to the engine. Ignored if the stream has exited.
@@ -91,8 +99,8 @@ impl Handle {
         self.send(Request::Input(Box::new(input)));
     }
 
-    /// Pauses the reader after transaction `limit`, or at the next transaction boundary if it is already past it. The
-    /// receiver resolves once the reader has paused.
+    /// Pauses the reader after transaction `limit`, or at the next transaction boundary if it is
+    /// already past it. The receiver resolves once the reader has paused.
     pub(crate) fn read_until(&self, limit: SequenceNumber) -> oneshot::Receiver<ReaderPause> {
         let (held, answer) = oneshot::channel();
         self.send(Request::ReadUntil { limit, held });
@@ -107,13 +115,14 @@ impl Handle {
         self.task.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Kills the stream. Its appliers drop their connections, except those that wait for a DDL. A running DDL continues
-    /// in the target.
+    /// Kills the stream. Its appliers drop their connections, except those that wait for a DDL. A
+    /// running DDL continues in the target.
     pub(crate) fn kill(&self) {
         self.kill.cancel();
     }
 
-    /// Stops the stream, and waits until its appliers have finished their current jobs. Cancel safe.
+    /// Stops the stream, and waits until its appliers have finished their current jobs. Cancel
+    /// safe.
     pub(crate) async fn close(&mut self) {
         self.requests = None;
         if let Some(task) = &mut self.task {

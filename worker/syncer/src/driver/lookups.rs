@@ -1,10 +1,11 @@
 //! Answers the engine's questions about the source and the target, in the background.
 //!
-//! Each queue has a resolver, a task with its own connections that answers in order, so a long binlog scan does not delay a query of
-//! another kind. A lookup that fails is answered with its error.
+//! Each queue has a resolver, a task with its own connections that answers in order, so a long
+//! binlog scan does not delay a query of another kind. A lookup that fails is answered with its
+//! error.
 //!
-//! The engine asks, for example, for a table's definition, for the XA PREPARE of a commit, or whether other sources
-//! share a target table.
+//! The engine asks, for example, for a table's definition, for the XA PREPARE of a commit, or
+//! whether other sources share a target table.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -32,27 +33,31 @@ const ANSWER_QUEUE: usize = 256;
 /// A question of the engine. `server_uuid` identifies the server whose binlog a position refers to.
 #[derive(Debug)]
 pub(super) enum Lookup {
-    /// The table's current definition, and the DDL logged after `from`, to derive its definition at `from`.
+    /// The table's current definition, and the DDL logged after `from`, to derive its definition at
+    /// `from`.
     SourceTable { table: TableName, from: Location, server_uuid: String },
-    /// What else a statement-format `INSERT INTO t …` (the `effect`) writes or calls through triggers, views and
-    /// routines.
+    /// What else a statement-format `INSERT INTO t …` (the `effect`) writes or calls through
+    /// triggers, views and routines.
     Consequences { effect: Effect, from: Location, server_uuid: String },
     /// The current definition of a target table.
     TargetTable { table: TableName },
     /// Whether another source of the task also writes to this target table or database.
     Sharing(TargetObject),
-    /// The row events of an XA transaction, as saved in the target for readers that start after its XA PREPARE.
+    /// The row events of an XA transaction, as saved in the target for readers that start after its
+    /// XA PREPARE.
     Archived { number: SequenceNumber, xid: Xid },
     /// The XA PREPARE, in older binlogs, of an XA COMMIT whose row events were never read.
     Prepare(UnknownCommit),
-    /// The rollbacks inside the large transaction at `start`, which is applied before its end is read.
+    /// The rollbacks inside the large transaction at `start`, which is applied before its end is
+    /// read.
     Rollbacks { start: BinlogPosition, server_uuid: String },
 }
 
 /// The engine's input for one [`Lookup`].
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// For a lookup that [reads a schema](Lookup::reads_schema). These arrive in the order of their lookups.
+    /// For a lookup that [reads a schema](Lookup::reads_schema). These arrive in the order of their
+    /// lookups.
     Schema(Result<Input, Report>),
     Other(Result<Input, Report>),
 }
@@ -73,7 +78,9 @@ impl Lookup {
 
     fn queue_id(&self) -> QueueId {
         match self {
-            Self::SourceTable { .. } | Self::Consequences { .. } | Self::TargetTable { .. } => QueueId::Schemas,
+            Self::SourceTable { .. } | Self::Consequences { .. } | Self::TargetTable { .. } => {
+                QueueId::Schemas
+            }
             Self::Sharing(_) => QueueId::Sharing,
             Self::Archived { .. } => QueueId::XaArchive,
             Self::Prepare(_) => QueueId::XaPrepare,
@@ -102,7 +109,11 @@ struct Context {
 impl Lookups {
     pub(super) fn new(ownership: Arc<Ownership>, source: Source, config: Arc<Config>) -> Self {
         let (answers_tx, answers) = mpsc::channel(ANSWER_QUEUE);
-        Self { context: Context { ownership, source, config, answers: answers_tx }, queues: BTreeMap::new(), answers }
+        Self {
+            context: Context { ownership, source, config, answers: answers_tx },
+            queues: BTreeMap::new(),
+            answers,
+        }
     }
 
     /// Queues the lookup. Its resolver is started in `tasks` on first use.
@@ -124,7 +135,8 @@ impl Lookups {
     }
 }
 
-/// Cancels `work` as soon as the driver has ended, which must not wait for a server that does not respond.
+/// Cancels `work` as soon as the driver has ended, which must not wait for a server that does not
+/// respond.
 async fn until_closed(answers: mpsc::Sender<Answer>, work: impl Future<Output = ()>) {
     tokio::select! {
         biased;
@@ -146,7 +158,10 @@ impl Resolver {
     fn new(context: Context) -> Self {
         Self {
             source: TableDefReader::new(context.ownership.source.connector.clone()),
-            target: TableDefReader::new(Connector::new(&context.ownership.config.target, Purpose::Check)),
+            target: TableDefReader::new(Connector::new(
+                &context.ownership.config.target,
+                Purpose::Check,
+            )),
             log: LogAhead::new(context.source.clone(), Arc::clone(&context.config)),
             archive: None,
             context,
@@ -168,18 +183,28 @@ impl Resolver {
             let answer = if lookup.reads_schema() { Answer::Schema } else { Answer::Other };
             let input = match lookup {
                 Lookup::SourceTable { table, from, server_uuid } => {
-                    let found = table_defs::with_later_statements(source, log, &table, (&from, &server_uuid)).await;
+                    let found = table_defs::with_later_statements(
+                        source,
+                        log,
+                        &table,
+                        (&from, &server_uuid),
+                    )
+                    .await;
                     found.map(|(table_def, later)| Input::SourceTable { table, table_def, later })
                 }
                 Lookup::Consequences { effect, from, server_uuid } => {
                     table_defs::consequences_of(source, log, effect, (&from, &server_uuid)).await
                 }
                 Lookup::TargetTable { table } => table_defs::of_target(target, table).await,
-                Lookup::Archived { number, xid } => xa_archive::read(&context.ownership.target, archive, number, &xid)
-                    .await
-                    .map(|events| Input::Archived { number, events })
-                    .map_err(|error| Report::of(&error, error.retry())),
-                Lookup::Prepare(commit) => prepare_search::search(&context.source, &context.config, commit).await,
+                Lookup::Archived { number, xid } => {
+                    xa_archive::read(&context.ownership.target, archive, number, &xid)
+                        .await
+                        .map(|events| Input::Archived { number, events })
+                        .map_err(|error| Report::of(&error, error.retry()))
+                }
+                Lookup::Prepare(commit) => {
+                    prepare_search::search(&context.source, &context.config, commit).await
+                }
                 Lookup::Rollbacks { start, server_uuid } => log.rollbacks(start, server_uuid).await,
                 Lookup::Sharing(object) => {
                     objects.push(object);
@@ -192,9 +217,13 @@ impl Resolver {
             return;
         }
         // A DDL may name thousands of tables, and one read of the meta tables covers them all.
-        let found = sharing::read(&context.ownership.target, &context.ownership.others, &objects).await;
+        let found =
+            sharing::read(&context.ownership.target, &context.ownership.others, &objects).await;
         for (idx, object) in objects.into_iter().enumerate() {
-            let input = found.as_ref().map(|all| Input::Sharing { object, is_shared: all[idx] }).map_err(Report::clone);
+            let input = found
+                .as_ref()
+                .map(|all| Input::Sharing { object, is_shared: all[idx] })
+                .map_err(Report::clone);
             let _ = context.answers.send(Answer::Other(input)).await;
         }
     }

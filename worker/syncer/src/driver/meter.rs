@@ -134,7 +134,8 @@ impl Meter {
         let deletes = counters.n_deletes.saturating_sub(before.n_deletes);
         let n_filtered = counters.n_rows_filtered.saturating_sub(before.n_rows_filtered);
         let n_rows = inserts + updates + deletes;
-        // Timing a table map or a BEGIN costs as much as handling it, so it is timed with the event that follows.
+        // Timing a table map or a BEGIN costs as much as handling it, so it is timed with the event
+        // that follows.
         if n_rows + n_filtered == 0 && counters.n_transactions == before.n_transactions {
             return;
         }
@@ -226,10 +227,18 @@ impl Meter {
         self.metrics.observe("syncer_txn_duration_time", &[], took);
         self.metrics.add("syncer_finished_transaction_total", &[], 1);
         if let Some(last) = self.committed_at.replace(now) {
-            self.metrics.observe("syncer_flush_checkpoints_time_interval", &[], (now - last).as_secs_f64());
+            self.metrics.observe(
+                "syncer_flush_checkpoints_time_interval",
+                &[],
+                (now - last).as_secs_f64(),
+            );
         }
         if given.n_rows > 0 {
-            self.metrics.observe("syncer_replication_transaction_batch", &[&given.queue, "rows"], given.n_rows as f64);
+            self.metrics.observe(
+                "syncer_replication_transaction_batch",
+                &[&given.queue, "rows"],
+                given.n_rows as f64,
+            );
             self.metrics.observe(
                 "syncer_replication_transaction_batch",
                 &[&given.queue, "statements"],
@@ -239,22 +248,30 @@ impl Meter {
             self.n_rows += given.n_rows;
             self.target_times.n_rows += given.n_rows;
             let n_appliers = (self.jobs.len() + 1) as f64;
-            self.metrics.set("syncer_ideal_qps", &[], self.n_rows as f64 / self.busy_secs.max(1e-6) * n_appliers);
+            self.metrics.set(
+                "syncer_ideal_qps",
+                &[],
+                self.n_rows as f64 / self.busy_secs.max(1e-6) * n_appliers,
+            );
         }
     }
 }
 
 impl Meter {
-    /// Completes the engine's probe with the times since the previous one. `n_queued_events` wait for the engine.
+    /// Completes the engine's probe with the times since the previous one. `n_queued_events` wait
+    /// for the engine.
     pub(super) fn probe(&mut self, mut probe: Probe, n_queued_events: usize) -> Probe {
         let interval = std::mem::replace(&mut self.probed_at, Instant::now()).elapsed();
         let was_busy = std::mem::take(&mut self.decoding_secs) * 2.0 > interval.as_secs_f64();
         if probe.reader == ReaderState::Starved && (was_busy || n_queued_events > 0) {
             probe.reader = ReaderState::Decoding;
         }
-        if let Some(oldest) = self.jobs.values().filter(|job| !job.is_ddl).min_by_key(|job| job.since) {
+        if let Some(oldest) =
+            self.jobs.values().filter(|job| !job.is_ddl).min_by_key(|job| job.since)
+        {
             let counts = oldest.counts.iter().filter(|count| !count.table.is_empty());
-            probe.oldest_batch_rows = counts.map(|it| (TableName::new(&it.schema, &it.table), it.n)).collect();
+            probe.oldest_batch_rows =
+                counts.map(|it| (TableName::new(&it.schema, &it.table), it.n)).collect();
             probe.oldest_batch_age = oldest.since.elapsed();
         }
         probe.rising_inserts = std::mem::take(&mut self.rising_inserts);
@@ -297,8 +314,8 @@ impl Count {
     }
 }
 
-/// How many changes of each kind each table has. Changes of one kind and table mostly follow each other, so each costs
-/// one comparison.
+/// How many changes of each kind each table has. Changes of one kind and table mostly follow each
+/// other, so each costs one comparison.
 fn counts(batch: &Batch) -> Vec<Count> {
     let mut counts: Vec<Count> = Vec::new();
     let mut known: HashMap<(*const Mapping, ChangeKind), usize> = HashMap::new();

@@ -1,5 +1,6 @@
-//! Reads older binlogs of the source for a [`PrepareSearch`], on a separate binlog connection. An `XA COMMIT` has no
-//! row events: they are logged at `XA PREPARE`, which may precede the start of replication.
+//! Reads older binlogs of the source for a [`PrepareSearch`], on a separate binlog connection. An
+//! `XA COMMIT` has no row events: they are logged at `XA PREPARE`, which may precede the start of
+//! replication.
 
 use std::sync::Arc;
 
@@ -16,11 +17,19 @@ use tracing::info;
 const EVENT_QUEUE: usize = 4;
 
 /// Scans the binlog files, newest first, for the XA PREPARE that belongs to `commit`.
-pub(super) async fn search(source: &Source, config: &Arc<Config>, commit: UnknownCommit) -> Result<Input, Report> {
+pub(super) async fn search(
+    source: &Source,
+    config: &Arc<Config>,
+    commit: UnknownCommit,
+) -> Result<Input, Report> {
     let source = source.on_server(&commit.server_uuid);
     let mut search = PrepareSearch::new(Arc::clone(config), commit.clone());
     loop {
-        info!(xid = %commit.xid, file = search.file(), "looking for the PREPARE of an XA transaction");
+        info!(
+            xid = %commit.xid,
+            file = search.file(),
+            "looking for the PREPARE of an XA transaction"
+        );
         let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
         // The reader exits when the receiver is dropped.
         let stream = log::read(source.search_file(search.file()), events_tx);
@@ -40,7 +49,9 @@ async fn read_file(
     while !search.is_file_over() {
         match events.recv().await {
             Some(FromSource::Started { server_uuid, .. }) if server_uuid == server => {}
-            Some(FromSource::Started { .. }) => return Err(broken("the source is another server than before")),
+            Some(FromSource::Started { .. }) => {
+                return Err(broken("the source is another server than before"));
+            }
             Some(FromSource::Events(arrived, _room)) => {
                 for raw in arrived {
                     search.read(raw).map_err(|error| Report::of(&error, Retry::Never))?;

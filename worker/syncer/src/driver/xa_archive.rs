@@ -1,7 +1,7 @@
 //! Reads the events of committed XA transactions, which the main stream keeps for catch-up streams.
 //!
-//! A catch-up stream may start between an `XA PREPARE`, which has the row events, and its `XA COMMIT`, so it gets the
-//! events from a table in the target.
+//! A catch-up stream may start between an `XA PREPARE`, which has the row events, and its
+//! `XA COMMIT`, so it gets the events from a table in the target.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Adds the GTID set to a start location that has only a binlog position.
 //!
-//! That happens when `enable-gtid` is switched on for a subtask that has run before, or when `meta` gives no GTIDs. A
-//! position is valid on one server only, so replication needs the GTIDs to continue after a failover of the source.
-//! If they cannot be determined, replication continues by position, and the next start tries again.
+//! That happens when `enable-gtid` is switched on for a subtask that has run before, or when `meta`
+//! gives no GTIDs. A position is valid on one server only, so replication needs the GTIDs to
+//! continue after a failover of the source. If they cannot be determined, replication continues by
+//! position, and the next start tries again.
 
 use dm_feed::gtids_at;
 use dm_fence::{Progress, ProgressRow, Resume};
@@ -15,10 +16,18 @@ use tracing::{info, warn};
 use crate::idle_row;
 
 /// Adds the GTID set to `resume`, and stores it in the progress rows that are at that location.
-pub(super) async fn add(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut Resume) -> Result<(), EarlyEnd> {
+pub(super) async fn add(
+    ownership: &Ownership,
+    rows: &mut [ProgressRow],
+    resume: &mut Resume,
+) -> Result<(), EarlyEnd> {
     let location = resume.location.clone();
     if !can_replace_position(ownership, resume).await? {
-        warn!(%location, "replication continues by position: a later start with nothing committed ahead finds its GTIDs");
+        warn!(
+            %location,
+            "replication continues by position: a later start with nothing committed ahead \
+             finds its GTIDs"
+        );
         return Ok(());
     }
     let gtid = match gtids_at::find(&ownership.source, &location.position).await {
@@ -46,12 +55,15 @@ pub(super) async fn add(ownership: &Ownership, rows: &mut [ProgressRow], resume:
 
 /// Whether the GTID set at the position would describe the whole progress.
 ///
-/// The position must be one of the present server. And no other progress may be stored, such as transactions that are
-/// committed above the low watermark, or a detached table: it has no GTIDs, so a failover would invalidate it.
+/// The position must be one of the present server. And no other progress may be stored, such as
+/// transactions that are committed above the low watermark, or a detached table: it has no GTIDs,
+/// so a failover would invalidate it.
 async fn can_replace_position(ownership: &Ownership, resume: &Resume) -> Result<bool, EarlyEnd> {
     let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
-    let is_all_progress = source_position::is_all_progress(&mut conn, &ownership.target, resume).await;
+    let is_all_progress =
+        source_position::is_all_progress(&mut conn, &ownership.target, resume).await;
     let _closed = conn.disconnect().await;
-    let is_same_server = resume.source_uuid.is_empty() || resume.source_uuid == ownership.source.facts.server_uuid;
+    let is_same_server =
+        resume.source_uuid.is_empty() || resume.source_uuid == ownership.source.facts.server_uuid;
     Ok(is_all_progress? && is_same_server)
 }

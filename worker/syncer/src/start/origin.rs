@@ -25,12 +25,14 @@ const NO_START: Code = Code::new(
     Class::SyncUnit,
     Scope::Downstream,
     Level::High,
-    "Run `stop-task`, set `meta` to the binlog position that the target has reached, and run `start-task --remove-meta`.",
+    "Run `stop-task`, set `meta` to the binlog position that the target has reached, \
+     and run `start-task --remove-meta`.",
 );
 
 /// Where the start location comes from, in the order of precedence.
 pub(super) enum Origin {
-    /// The operator has given a `--start-time` that was not used yet. It overrides the stored progress.
+    /// The operator has given a `--start-time` that was not used yet. It overrides the stored
+    /// progress.
     StartTime(Location),
     /// The subtask has run before, and continues where its progress rows say.
     Stored,
@@ -41,10 +43,14 @@ pub(super) enum Origin {
 }
 
 /// `used_start_time` is the target's record of the `--start-time` that was used last.
-pub(super) async fn choose(ownership: &Ownership, used_start_time: Option<&str>) -> Result<Origin, EarlyEnd> {
+pub(super) async fn choose(
+    ownership: &Ownership,
+    used_start_time: Option<&str>,
+) -> Result<Origin, EarlyEnd> {
     let context = &ownership.context;
-    // The leader sends a start time with every assignment, until a worker reports that it is consumed. That report may
-    // have been lost, so only the target can tell whether the start time is new.
+    // The leader sends a start time with every assignment, until a worker reports that it is
+    // consumed. That report may have been lost, so only the target can tell whether the start time
+    // is new.
     if let Some(text) = &context.assignment.start_time {
         let is_used = used_start_time == context.assignment.start_time_note().as_deref();
         context.cell.update(|view| view.consumed.start_time = is_used);
@@ -63,21 +69,34 @@ pub(super) async fn choose(ownership: &Ownership, used_start_time: Option<&str>)
     if let Some(meta) = &ownership.config.meta {
         return Ok(Origin::Meta(location_of(ownership, meta).await?));
     }
-    // Guessing a position would lose or repeat rows. For a task without `meta`, `start-task` has stored one, unless the
-    // source writes no binlog. So the source is asked first, because its error would name that cause.
+    // Guessing a position would lose or repeat rows. For a task without `meta`, `start-task` has
+    // stored one, unless the source writes no binlog. So the source is asked first, because its
+    // error would name that cause.
     ownership.source.end_of_log().await?;
-    Err(Report::new(NO_START, Retry::Never, "the task has no `meta`, and the target has no checkpoint of it").into())
+    Err(Report::new(
+        NO_START,
+        Retry::Never,
+        "the task has no `meta`, and the target has no checkpoint of it",
+    )
+    .into())
 }
 
 async fn location_of(ownership: &Ownership, meta: &Meta) -> Result<Location, EarlyEnd> {
     if meta.is_empty() {
-        let report = Report::new(BAD_META, Retry::Never, "`meta` is empty, and no start time is given");
+        let report =
+            Report::new(BAD_META, Retry::Never, "`meta` is empty, and no start time is given");
         return Err(Failure::new(report).into());
     }
-    let position = BinlogPosition::new(meta.binlog_name.clone(), meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET));
+    let position = BinlogPosition::new(
+        meta.binlog_name.clone(),
+        meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET),
+    );
     let gtid = if !meta.binlog_gtid.trim().is_empty() {
         Some(GtidSet::parse(ownership.source.flavor, &meta.binlog_gtid).map_err(|error| {
-            Failure::new(Report::new(BAD_META, Retry::Never, "binlog-gtid is not valid").with_cause(error.to_string()))
+            Failure::new(
+                Report::new(BAD_META, Retry::Never, "binlog-gtid is not valid")
+                    .with_cause(error.to_string()),
+            )
         })?)
     } else if ownership.config.enable_gtid {
         query_gtids_at(ownership, &position).await?
@@ -87,15 +106,19 @@ async fn location_of(ownership: &Ownership, meta: &Meta) -> Result<Location, Ear
     Ok(Location::new(position, gtid))
 }
 
-/// Asks the source for the GTID set at a position. Only MariaDB has a function for that. `None` is no failure, because
-/// a later step of the start reads the set from the binlog.
-async fn query_gtids_at(ownership: &Ownership, position: &BinlogPosition) -> Result<Option<GtidSet>, EarlyEnd> {
+/// Asks the source for the GTID set at a position. Only MariaDB has a function for that. `None` is
+/// no failure, because a later step of the start reads the set from the binlog.
+async fn query_gtids_at(
+    ownership: &Ownership,
+    position: &BinlogPosition,
+) -> Result<Option<GtidSet>, EarlyEnd> {
     if ownership.source.flavor != Flavor::MariaDb {
         return Ok(None);
     }
     let mut conn = ownership.source.check_connection().await?;
-    let answer: mysql_async::Result<Option<Option<String>>> =
-        conn.exec_first("SELECT BINLOG_GTID_POS(?, ?)", (position.file.as_str(), position.offset)).await;
+    let answer: mysql_async::Result<Option<Option<String>>> = conn
+        .exec_first("SELECT BINLOG_GTID_POS(?, ?)", (position.file.as_str(), position.offset))
+        .await;
     let _closed = conn.disconnect().await;
     let text = answer.ok().flatten().flatten().unwrap_or_default();
     Ok(GtidSet::parse(ownership.source.flavor, &text).ok().filter(|set| !set.is_empty()))

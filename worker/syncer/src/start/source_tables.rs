@@ -1,6 +1,7 @@
 //! What replication needs to know from the source's catalog, because the binlog does not say it.
 //!
-//! The catalog describes the source as it is now, which may be later than the location that replication starts from.
+//! The catalog describes the source as it is now, which may be later than the location that
+//! replication starts from.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -26,8 +27,8 @@ use dm_subtask::{
 };
 use mysql_async::Conn;
 
-/// By configuration, and whether foreign keys are needed. The server opens every table for these lists, so subtasks that
-/// start together share them.
+/// By configuration, and whether foreign keys are needed. The server opens every table for these
+/// lists, so subtasks that start together share them.
 static CATALOGS: Answers<(DbConfig, bool), Catalog> = Answers::new();
 
 pub(crate) struct SourceTables {
@@ -37,7 +38,8 @@ pub(crate) struct SourceTables {
     pub(super) merges: Merges,
     /// The target tables that the replicated tables are routed to.
     pub(super) targets: BTreeSet<TableName>,
-    /// The tables that have foreign keys. They are listed only if replication applies cascades or merges shards.
+    /// The tables that have foreign keys. They are listed only if replication applies cascades or
+    /// merges shards.
     pub(crate) children: Vec<TableName>,
     /// Names of the time zone that the source calls `SYSTEM`.
     pub(super) source_zone: Vec<String>,
@@ -61,7 +63,8 @@ impl Catalog {
         let needs_foreign_keys = ownership.applies_cascades() || ownership.config.is_sharded();
         let key = (ownership.source.connector.config().clone(), needs_foreign_keys);
         let read = Box::pin(async {
-            // Errors are returned only after the disconnect, so that the server does not count an aborted connection.
+            // Errors are returned only after the disconnect, so that the server does not count an
+            // aborted connection.
             let mut conn = ownership.source.check_connection().await?;
             let catalog = Self::list(&mut conn, needs_foreign_keys).await;
             let _closed = conn.disconnect().await;
@@ -74,10 +77,12 @@ impl Catalog {
         let server = facts(conn).await?;
         // A task that only copies may lack the privilege for this.
         let end = schema::binlog_end_position(conn, &server).await.ok().flatten();
-        let listed_after = end.map(|position| BinlogEnd { server_uuid: server.server_uuid, position });
+        let listed_after =
+            end.map(|position| BinlogEnd { server_uuid: server.server_uuid, position });
         let entries = schema::table_names(conn).await?;
         let source_zone = system_time_zone(conn).await?;
-        let children = if needs_foreign_keys { foreign_keys::children(conn).await? } else { Vec::new() };
+        let children =
+            if needs_foreign_keys { foreign_keys::children(conn).await? } else { Vec::new() };
         let views = Views::new(entries.iter().map(|entry| (entry.name.clone(), entry.is_view())));
         Ok(Self { listed_after, entries, views, children, source_zone })
     }
@@ -90,13 +95,17 @@ struct BinlogEnd {
 }
 
 impl BinlogEnd {
-    /// Whether the server had logged everything before this position in the binlog of `server_uuid`.
+    /// Whether the server had logged everything before this position in the binlog of
+    /// `server_uuid`.
     fn covers(&self, server_uuid: &str, position: &BinlogPosition) -> bool {
-        self.server_uuid == server_uuid && !position.file.is_empty() && self.position.has_reached(position)
+        self.server_uuid == server_uuid
+            && !position.file.is_empty()
+            && self.position.has_reached(position)
     }
 }
 
-/// The stored progress, if replication continues there and the target has nothing from beyond its location.
+/// The stored progress, if replication continues there and the target has nothing from beyond its
+/// location.
 fn exact_resume(ownership: &Ownership) -> Option<&Resume> {
     let Ownership { takeover, source, context, copy, .. } = ownership;
     let resume = &takeover.taken.resume;
@@ -118,9 +127,10 @@ impl SourceTables {
         Self::select(ownership, &catalog)
     }
 
-    /// As [`read`](Self::read), but accepts a listing that was made while this start waited for its turn, so that one
-    /// listing serves all subtasks of a failed worker. The listing must not be older than the stored progress, which
-    /// the previous owner may have advanced meanwhile. Replication then finds every later change in the binlog.
+    /// As [`read`](Self::read), but accepts a listing that was made while this start waited for its
+    /// turn, so that one listing serves all subtasks of a failed worker. The listing must not be
+    /// older than the stored progress, which the previous owner may have advanced meanwhile.
+    /// Replication then finds every later change in the binlog.
     pub(super) async fn read_at_start(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         if let Some(resume) = exact_resume(ownership) {
             let catalog = Catalog::get(ownership, ownership.begun.elapsed()).await?;
@@ -141,7 +151,9 @@ impl SourceTables {
         for entry in entries {
             if entry.is_table() && rules.block_allow.allows_table(&entry.name) {
                 let routed = rules.router.route_table(&entry.name, context.id.source.as_str());
-                let routed = routed.map_err(|error| Failure::new(Report::of(&error as &dyn Coded, Retry::Never)))?;
+                let routed = routed.map_err(|error| {
+                    Failure::new(Report::of(&error as &dyn Coded, Retry::Never))
+                })?;
                 targets.push(routed.table);
                 replicated.push(entry.name.clone());
             }
@@ -166,8 +178,13 @@ mod tests {
 
     #[test]
     fn a_listing_covers_only_earlier_positions_of_its_own_server() {
-        let end = BinlogEnd { server_uuid: "a".to_owned(), position: BinlogPosition::new("log.000002", 500) };
-        let covers = |server: &str, file: &str, offset: u64| end.covers(server, &BinlogPosition::new(file, offset));
+        let end = BinlogEnd {
+            server_uuid: "a".to_owned(),
+            position: BinlogPosition::new("log.000002", 500),
+        };
+        let covers = |server: &str, file: &str, offset: u64| {
+            end.covers(server, &BinlogPosition::new(file, offset))
+        };
         assert!(covers("a", "log.000002", 500));
         assert!(covers("a", "log.000001", 900));
         assert!(!covers("a", "log.000002", 501));

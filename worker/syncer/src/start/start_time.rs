@@ -1,8 +1,9 @@
 //! Moves a subtask to the location of an operator's `--start-time`, exactly once.
 //!
-//! Much of the stored state describes the binlog around the old location, and would be wrong at the new one. It is
-//! discarded here, both in the target and in memory. The target also records that the start time was used. Without that
-//! record, each later takeover would rewind again, and apply changes twice.
+//! Much of the stored state describes the binlog around the old location, and would be wrong at the
+//! new one. It is discarded here, both in the target and in memory. The target also records that
+//! the start time was used. Without that record, each later takeover would rewind again, and apply
+//! changes twice.
 
 use dm_fence::{CommittedAbove, Progress, intent::discard_at_start_time};
 use dm_model::Location;
@@ -34,8 +35,8 @@ pub(super) async fn restart_at(
     abandon_copies(ownership, start).await
 }
 
-/// Deletes the record of a used start time once the leader no longer sends it. The operator can then give the same
-/// time again.
+/// Deletes the record of a used start time once the leader no longer sends it. The operator can
+/// then give the same time again.
 pub(super) async fn forget_used(
     ownership: &Ownership,
     start: &mut EngineStart,
@@ -47,8 +48,8 @@ pub(super) async fn forget_used(
     Ok(())
 }
 
-/// Discards the state of the old location in memory. Returns the statements that do the same in the target, and that
-/// record the start time as used. They must commit together with the new location.
+/// Discards the state of the old location in memory. Returns the statements that do the same in the
+/// target, and that record the start time as used. They must commit together with the new location.
 fn discard_old_state(ownership: &Ownership, start: &mut EngineStart) -> Vec<SqlWrite> {
     let target = &ownership.target;
     let mut statements = Vec::new();
@@ -61,11 +62,16 @@ fn discard_old_state(ownership: &Ownership, start: &mut EngineStart) -> Vec<SqlW
     statements.push(prepared_xa::clear(target));
 
     for row in start.detached.drain(..).filter(|row| row.is_detached()) {
-        warn!(table = %row.table, "the table was detached from the main stream, and begins at the start time like all others");
+        warn!(
+            table = %row.table,
+            "the table was detached from the main stream, and begins at the start time \
+             like all others"
+        );
     }
     statements.push(table_stream::clear(target));
 
-    // The definitions are those at the old location, unless a copy or a dump has only just been loaded with them.
+    // The definitions are those at the old location, unless a copy or a dump has only just been
+    // loaded with them.
     if !follows_fresh_copy(ownership) {
         start.table_defs.clear();
         statements.push(table_def::clear(target));
@@ -76,10 +82,11 @@ fn discard_old_state(ownership: &Ownership, start: &mut EngineStart) -> Vec<SqlW
     statements
 }
 
-/// Forgets the DDL statements that earlier owners have begun, and cancels those that may still run in the target.
+/// Forgets the DDL statements that earlier owners have begun, and cancels those that may still run
+/// in the target.
 ///
-/// An intent names its statement by a sequence number, which another transaction will now get. The DDL of merged tables
-/// is numbered separately, from [`FIRST_EXECUTION_NUMBER`] on, and is kept.
+/// An intent names its statement by a sequence number, which another transaction will now get. The
+/// DDL of merged tables is numbered separately, from [`FIRST_EXECUTION_NUMBER`] on, and is kept.
 async fn end_old_ddls(ownership: &Ownership, start: &mut EngineStart) -> Result<(), EarlyEnd> {
     let sent = discard_at_start_time(&mut start.intents, FIRST_EXECUTION_NUMBER);
     let Some(row) = start.rows.first_mut() else { return Ok(()) };
@@ -92,8 +99,9 @@ async fn end_old_ddls(ownership: &Ownership, start: &mut EngineStart) -> Result<
 
 /// Writes the new location into every progress row, and commits `statements` with the first one.
 ///
-/// A low watermark must never decrease, even if the location does. So the numbering continues after the highest
-/// transaction that any applier has committed, which also empties every committed-above set.
+/// A low watermark must never decrease, even if the location does. So the numbering continues after
+/// the highest transaction that any applier has committed, which also empties every committed-above
+/// set.
 async fn move_progress(
     ownership: &Ownership,
     start: &mut EngineStart,
@@ -118,13 +126,15 @@ async fn move_progress(
     Ok(())
 }
 
-/// Gives up the unfinished table copies. Their rows are those of the old location, so they cannot be continued.
+/// Gives up the unfinished table copies. Their rows are those of the old location, so they cannot
+/// be continued.
 async fn abandon_copies(ownership: &Ownership, start: &mut EngineStart) -> Result<(), EarlyEnd> {
     if !start.unfinished.is_empty()
         && let Some(row) = start.rows.first_mut()
     {
         let abandoned = std::mem::take(&mut start.unfinished);
-        let statements: Vec<SqlWrite> = abandoned.keys().map(|table| chunk::remove(&ownership.target, table)).collect();
+        let statements: Vec<SqlWrite> =
+            abandoned.keys().map(|table| chunk::remove(&ownership.target, table)).collect();
         idle_row::write(ownership, row, &statements).await?;
     }
     Ok(())

@@ -16,14 +16,18 @@ fn at(file: u32, offset: u64) -> Location {
     Location::new(BinlogPosition { file: format!("bin.{file:06}"), offset }, None)
 }
 
-/// Everything up to this location was read and committed. The last transaction was made at 1 000 s of the source's
-/// clock.
+/// Everything up to this location was read and committed. The last transaction was made at 1 000 s
+/// of the source's clock.
 fn status(location: Location) -> Status {
     Status {
         counters: Counters::default(),
         read: location.clone(),
         read_transaction: SequenceNumber(7),
-        reached: Reached { low_watermark: SequenceNumber(7), location, src_ts: Some(UnixMillis(1_000_000)) },
+        reached: Reached {
+            low_watermark: SequenceNumber(7),
+            location,
+            src_ts: Some(UnixMillis(1_000_000)),
+        },
         lag: Lag {
             oldest_uncommitted: None,
             last_committed: Some(UnixMillis(1_000_000)),
@@ -60,7 +64,8 @@ fn look(cell: &StatusCell, status: &Status, source: &SourceEnd, now_secs: i64) -
     cell.read()
 }
 
-/// The status for this answer of the source and this state of the engine, first seen at `now_secs` of our clock.
+/// The status for this answer of the source and this state of the engine, first seen at `now_secs`
+/// of our clock.
 fn shown(status: &Status, source: &SourceEnd, now_secs: i64) -> StatusView {
     look(&cell(), status, source, now_secs)
 }
@@ -92,7 +97,11 @@ fn behind_is_measured_from_the_oldest_transaction_that_is_not_committed() {
     let view = shown(&status, &source(at(1, 2_000)), 1_100);
     assert_eq!(lag_secs(&view, 1_100), 90);
     assert_eq!(lag_secs(&view, 1_200), 190, "it grows with nobody renewing it");
-    assert_eq!(view.sync().unwrap().synced, at(1, 500), "what is in flight is not said to be there");
+    assert_eq!(
+        view.sync().unwrap().synced,
+        at(1, 500),
+        "what is in flight is not said to be there"
+    );
     assert_eq!(view.sync().unwrap().remaining_bytes, Some(1_500));
 }
 
@@ -248,7 +257,15 @@ fn rates_are_recent_and_totals_go_on_over_runs() {
             let mut status = status(at(1, 500));
             // a hundred rows per second for five seconds, then none
             status.counters.n_rows_committed = 100 * second.min(5);
-            show(&mut view, &status, &source(at(1, 500)), UnixMillis(0), second * 1_000, &mut totals, &metrics);
+            show(
+                &mut view,
+                &status,
+                &source(at(1, 500)),
+                UnixMillis(0),
+                second * 1_000,
+                &mut totals,
+                &metrics,
+            );
             let sync = view.sync().unwrap();
             match second {
                 5 => assert_eq!((sync.recent_rps, sync.total_rps), (100, 100)),
@@ -266,7 +283,12 @@ fn the_lag_is_that_of_the_table_that_is_furthest_behind() {
     let cell = cell();
     let end = source(at(1, 900));
     let progress = dm_fence::TableProgress::at(dm_fence::ReadPoint::default());
-    let row = TableStream::new(dm_model::TableName::new("s", "t"), progress, TableState::Ready, UnixMillis(1_500_000));
+    let row = TableStream::new(
+        dm_model::TableName::new("s", "t"),
+        progress,
+        TableState::Ready,
+        UnixMillis(1_500_000),
+    );
     let lag_with = |tables: &[(&TableStream, Option<&Status>)], now_secs| {
         cell.update(|view| show_detached(&mut view.progress, tables.iter().copied(), &end));
         lag_secs(&look(&cell, &status(at(1, 900)), &end, now_secs), now_secs)

@@ -1,7 +1,8 @@
 //! Runs catch-up streams until their tables can return to the main stream.
 //!
-//! A catch-up stream works in laps: each reads as far as the main stream had read when the lap began. After a short
-//! lap the main stream stops reading, and the catch-up stream advances to the same position.
+//! A catch-up stream works in laps: each reads as far as the main stream had read when the lap
+//! began. After a short lap the main stream stops reading, and the catch-up stream advances to the
+//! same position.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use tracing::info;
 
 use super::Streams;
 
-/// How long the main stream waits for a catch-up stream. It grows with every lap, so that tables also return where
-/// the target is far away or busy.
+/// How long the main stream waits for a catch-up stream. It grows with every lap, so that tables
+/// also return where the target is far away or busy.
 const FIRST_HOLD: Duration = Duration::from_millis(200);
 const HOLD_PER_LAP: Duration = Duration::from_millis(20);
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
@@ -38,30 +39,57 @@ impl Streams {
         match (self.running.get(stream).is_some(), has_tables) {
             (true, true) => self.next_lap(stream).await?,
             (true, false) => self.end(stream).await,
-            // The tables are already assigned to this stream, which was stopped, for example by a restart.
-            (false, true) => self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?,
-            // The stream is free: assign it suspended tables that can resume. With `combines` it applies their backlog
-            // as one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel out.
+            // The tables are already assigned to this stream, which was stopped, for example by a
+            // restart.
+            (false, true) => {
+                self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?
+            }
+            // The stream is free: assign it suspended tables that can resume. With `combines` it
+            // applies their backlog as one batch, so that a duplicate-key INSERT and the later
+            // DELETE of its row cancel out.
             (false, false) => {
-                let Some(catch_up) = self.core.catch_up_planner().catch_up(stream, clock::wall()) else {
+                let Some(catch_up) = self.core.catch_up_planner().catch_up(stream, clock::wall())
+                else {
                     return Ok(());
                 };
-                info!(%stream, n_tables = catch_up.rows.len(), location = %catch_up.start.location, "tables catch up");
+                info!(
+                    %stream,
+                    n_tables = catch_up.rows.len(),
+                    location = %catch_up.start.location,
+                    "tables catch up"
+                );
                 let reset = self.reset(stream, &catch_up.start).await?;
                 self.commit(catch_up.rows, reset).await?;
-                self.open_catch_up(StreamRole { stream, combines: catch_up.combines, ..StreamRole::default() }).await?;
+                self.open_catch_up(StreamRole {
+                    stream,
+                    combines: catch_up.combines,
+                    ..StreamRole::default()
+                })
+                .await?;
             }
         }
         Ok(())
     }
 
-    /// The statements that reset a stream to `start`. They cover every progress row that the stream has ever had.
-    pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, EarlyEnd> {
+    /// The statements that reset a stream to `start`. They cover every progress row that the stream
+    /// has ever had.
+    pub(super) async fn reset(
+        &mut self,
+        stream: StreamId,
+        start: &ReadPoint,
+    ) -> Result<Vec<SqlWrite>, EarlyEnd> {
         let mut conn = self.control.connect_reader().await?;
         let target = &self.ownership.target;
-        let n_rows = stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
+        let n_rows =
+            stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
         let _closed = conn.disconnect().await;
-        Ok(stream::reset(target, stream, n_rows.max(n_appliers(&self.ownership.config)), self.config.slicing, start))
+        Ok(stream::reset(
+            target,
+            stream,
+            n_rows.max(n_appliers(&self.ownership.config)),
+            self.config.slicing,
+            start,
+        ))
     }
 
     async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), EarlyEnd> {
@@ -75,19 +103,26 @@ impl Streams {
     pub(super) fn begin_lap(&mut self, stream: StreamId, number: u32) {
         if let Some((main, handle)) = self.running.main().zip(self.running.get(stream)) {
             // A view may lie behind events that have no number, such as a rotation.
-            let stops_earlier =
-                self.rounds.stop_at(stream).is_some_and(|it| main.status.read.has_reached(&it.location));
+            let stops_earlier = self
+                .rounds
+                .stop_at(stream)
+                .is_some_and(|it| main.status.read.has_reached(&it.location));
             let limit = if stops_earlier { SequenceNumber(u64::MAX) } else { main.last_read() };
-            self.laps.insert(stream, Lap { number, since: Instant::now(), held: handle.read_until(limit) });
+            self.laps.insert(
+                stream,
+                Lap { number, since: Instant::now(), held: handle.read_until(limit) },
+            );
         }
     }
 
     /// Only the full copy has rounds in the main stream, because they stop all its tables.
     fn may_return(&self, stream: StreamId) -> bool {
-        self.rounds.is_first_copy() || !self.core.tables_of(stream).any(|row| self.rounds.is_unfinished(&row.table))
+        self.rounds.is_first_copy()
+            || !self.core.tables_of(stream).any(|row| self.rounds.is_unfinished(&row.table))
     }
 
-    /// Once a lap has finished, tries to return the tables if it was short, and otherwise starts the next lap.
+    /// Once a lap has finished, tries to return the tables if it was short, and otherwise starts
+    /// the next lap.
     async fn next_lap(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let Some(lap) = self.laps.get_mut(&stream) else { return Ok(()) };
         let Ok(held) = lap.held.try_recv() else { return Ok(()) };
@@ -95,16 +130,20 @@ impl Streams {
         let hold = (FIRST_HOLD + HOLD_PER_LAP * lap.number).min(LONGEST_HOLD);
         let is_near = lap.since.elapsed() <= hold;
         let Some(main) = self.running.main() else { return Ok(()) };
-        // The stream has stopped at a DDL that the main stream must pass first, so send it the main stream's progress.
+        // The stream has stopped at a DDL that the main stream must pass first, so send it the main
+        // stream's progress.
         if let Some(handle) = self.running.get(stream).filter(|_| held.waits_for_main) {
-            // Sharded tasks with foreign keys also need to know which other tables lag, and how far.
+            // Sharded tasks with foreign keys also need to know which other tables lag, and how
+            // far.
             if let Some(behind) = self.core.behind(&main.status) {
                 handle.feed(behind);
             }
             handle.feed(self.core.main_watermark(main.status.reached.clone()));
         }
         // After a restart the main stream may be behind.
-        let can_meet = main.last_read() >= held.point.number && !held.waits_for_main && self.may_return(stream);
+        let can_meet = main.last_read() >= held.point.number
+            && !held.waits_for_main
+            && self.may_return(stream);
         if is_near && can_meet {
             self.meet(stream, hold).await?;
             // Let the main stream read again.
@@ -116,8 +155,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Pauses both streams at the same position and returns the tables to the main stream. The main stream stays
-    /// paused, whether that succeeds or not.
+    /// Pauses both streams at the same position and returns the tables to the main stream. The main
+    /// stream stays paused, whether that succeeds or not.
     async fn meet(&mut self, stream: StreamId, hold: Duration) -> Result<(), EarlyEnd> {
         let running = &self.running;
         let meeting = async {
@@ -134,7 +173,12 @@ impl Streams {
             let n_tables = rows.len();
             self.commit(rows, Vec::new()).await?;
             self.running.feed_main(Input::Returned(catch_up.table_defs));
-            info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
+            info!(
+                %stream,
+                n_tables,
+                location = %main.point.location,
+                "tables are back in the main stream"
+            );
             if self.rounds.is_first_copy() {
                 // It restarts with the ranges that these tables have now.
                 self.close_stream(StreamId::MAIN).await?;
@@ -144,24 +188,26 @@ impl Streams {
         Ok(())
     }
 
-    /// Deletes the metadata that only returned tables needed, and marks as `NeedsCopy` the tables that can never
-    /// resume.
+    /// Deletes the metadata that only returned tables needed, and marks as `NeedsCopy` the tables
+    /// that can never resume.
     pub(super) async fn clean_up(&mut self) -> Result<(), EarlyEnd> {
         let Some(main) = self.running.main() else { return Ok(()) };
         let watermark = main.status.reached.low_watermark;
         let target = &self.ownership.target;
         let mut statements = Vec::new();
         if self.core.forget_returned(watermark) {
-            // No stream will reread anything before `oldest`, so the XA events and the records of begun DDLs (intents)
-            // that were saved for that purpose can be deleted.
-            let oldest =
-                self.running.oldest_detached(&self.core).map_or(watermark, |(number, _)| number.min(watermark));
+            // No stream will reread anything before `oldest`, so the XA events and the records of
+            // begun DDLs (intents) that were saved for that purpose can be deleted.
+            let oldest = self
+                .running
+                .oldest_detached(&self.core)
+                .map_or(watermark, |(number, _)| number.min(watermark));
             statements.push(table_stream::remove_returned(target, watermark));
             statements.push(prepared_xa::prune_archive(target, oldest));
             statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));
         }
-        // A table is left behind if it waits at `RENAME TABLE a TO b, c TO d`, while another table of that DDL was
-        // copied again and is already past it.
+        // A table is left behind if it waits at `RENAME TABLE a TO b, c TO d`, while another table
+        // of that DDL was copied again and is already past it.
         self.commit(self.core.catch_up_planner().left_behind(watermark), statements).await
     }
 }

@@ -1,5 +1,5 @@
-//! Has the validator compare a table after an ALTER TABLE that may have given its rows different values in the target.
-//! One table is compared at a time, while replication continues.
+//! Has the validator compare a table after an ALTER TABLE that may have given its rows different
+//! values in the target. One table is compared at a time, while replication continues.
 //!
 //! An example is `ADD id INT AUTO_INCREMENT UNIQUE`.
 
@@ -37,12 +37,19 @@ pub(super) struct RunningCheck {
 }
 
 impl Streams {
-    /// Collects the result of a finished comparison, and executes the coordinator's next step for checks.
+    /// Collects the result of a finished comparison, and executes the coordinator's next step for
+    /// checks.
     pub(super) async fn steer_checks(&mut self) -> Result<(), EarlyEnd> {
         if let Some(ended) = self.check.as_mut().and_then(|check| check.task.try_join_next())
             && let Some(RunningCheck { comparison, .. }) = self.check.take()
         {
-            let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the comparison of a table ended unexpectedly"));
+            let panicked = |_| {
+                Err(Report::new(
+                    BUG,
+                    Retry::Backoff,
+                    "the comparison of a table ended unexpectedly",
+                ))
+            };
             let result = ended.unwrap_or_else(panicked).unwrap_or_else(CheckResult::Failed);
             log_result(&comparison.table, &result);
             self.core.compared(&comparison, result, clock::wall());
@@ -61,7 +68,10 @@ impl Streams {
         match step {
             Some(CheckStep::Compare(comparison)) => {
                 let mut task = JoinSet::new();
-                task.spawn(Box::pin(compare(Arc::clone(&self.ownership), comparison.clone())).in_current_span());
+                task.spawn(
+                    Box::pin(compare(Arc::clone(&self.ownership), comparison.clone()))
+                        .in_current_span(),
+                );
                 self.check = Some(RunningCheck { comparison, task });
             }
             Some(CheckStep::End(table, ddl)) => {
@@ -69,11 +79,20 @@ impl Streams {
                 self.end_check(&table, ddl).await?;
             }
             Some(CheckStep::Suspend(table, state)) => {
-                let error = if let TableState::Refused(report) = &state { Some(report.to_string()) } else { None };
-                warn!(%table, repairs = error.is_none(), error, "the table may have different values from its source");
+                let error = if let TableState::Refused(report) = &state {
+                    Some(report.to_string())
+                } else {
+                    None
+                };
+                warn!(
+                    %table,
+                    repairs = error.is_none(),
+                    error,
+                    "the table may have different values from its source"
+                );
                 self.begin_control().await?;
-                // Only a `Ready` table, which waits for nothing else, gets the new state. One that has stopped at a DDL
-                // meanwhile keeps waiting there, and is compared again later.
+                // Only a `Ready` table, which waits for nothing else, gets the new state. One that
+                // has stopped at a DDL meanwhile keeps waiting there, and is compared again later.
                 let change = |row: &mut TableStream| {
                     if row.reason.state == TableState::Ready {
                         row.reason.state = state.clone();
@@ -86,8 +105,13 @@ impl Streams {
         Ok(())
     }
 
-    /// Removes the pending comparison that the ALTER with sequence number `ddl` caused, and cancels it if it runs.
-    pub(super) async fn end_check(&mut self, table: &TableName, ddl: SequenceNumber) -> Result<(), EarlyEnd> {
+    /// Removes the pending comparison that the ALTER with sequence number `ddl` caused, and cancels
+    /// it if it runs.
+    pub(super) async fn end_check(
+        &mut self,
+        table: &TableName,
+        ddl: SequenceNumber,
+    ) -> Result<(), EarlyEnd> {
         self.control.write(&[table_check::remove(&self.ownership.target, table, ddl)]).await?;
         self.core.end_check(table, ddl);
         self.check.take_if(|check| check.comparison.table == *table);
@@ -95,14 +119,15 @@ impl Streams {
         Ok(())
     }
 
-    /// Sends the list of tables that await a comparison to all streams, which need it when they read a RENAME.
+    /// Sends the list of tables that await a comparison to all streams, which need it when they
+    /// read a RENAME.
     pub(super) fn send_checks(&self) {
         self.running.feed_all(&Input::ToCheck(self.core.tables_to_check()));
     }
 }
 
-/// Compares one table. For a shard of a merged table (`is_merged`), differing rows are repaired here, and the rest is
-/// left to the validation report (`Reported`).
+/// Compares one table. For a shard of a merged table (`is_merged`), differing rows are repaired
+/// here, and the rest is left to the validation report (`Reported`).
 async fn compare(
     ownership: Arc<Ownership>,
     Comparison { table, is_merged, .. }: Comparison,
@@ -125,8 +150,14 @@ async fn compare(
     let tables = store.tables().await.map_err(failed)?;
     let names = || tables.iter().map(|it| &it.source);
     let folded = table.to_string().to_lowercase();
-    let name = names().find(|it| **it == table).or_else(|| names().find(|it| it.to_string().to_lowercase() == folded));
-    let open = Selection { table: name.or(Some(&table)), states: Some(&DifferenceState::OPEN), ..Selection::default() };
+    let name = names()
+        .find(|it| **it == table)
+        .or_else(|| names().find(|it| it.to_string().to_lowercase() == folded));
+    let open = Selection {
+        table: name.or(Some(&table)),
+        states: Some(&DifferenceState::OPEN),
+        ..Selection::default()
+    };
     if is_merged {
         return repair_rows(&mut store, open).await.map(|()| CheckResult::Reported).map_err(failed);
     }
@@ -134,13 +165,22 @@ async fn compare(
     Ok(if is_equal { CheckResult::Equal } else { CheckResult::Different })
 }
 
-/// Asks the validator to repair rows whose values differ, and waits for it. Missing and extra rows are left to an
-/// operator.
+/// Asks the validator to repair rows whose values differ, and waits for it. Missing and extra rows
+/// are left to an operator.
 async fn repair_rows(store: &mut ValidationStore, open: Selection<'_>) -> dm_mysql::Result<()> {
     let found = store.differences(open, 2 * MAX_DIFFERENCES).await?;
-    let ids: Vec<u64> =
-        found.iter().filter(|it| it.difference.kind == DifferenceKind::Changed).map(|it| it.id).collect();
-    store.mark(Selection { ids: Some(&ids), ..open }, DifferenceState::RepairRequested, "after a DDL").await?;
+    let ids: Vec<u64> = found
+        .iter()
+        .filter(|it| it.difference.kind == DifferenceKind::Changed)
+        .map(|it| it.id)
+        .collect();
+    store
+        .mark(
+            Selection { ids: Some(&ids), ..open },
+            DifferenceState::RepairRequested,
+            "after a DDL",
+        )
+        .await?;
     let requested = Selection { states: Some(&[DifferenceState::RepairRequested]), ..open };
     while !store.differences(requested, 1).await?.is_empty() {
         sleep(LONG_STEP).await;

@@ -1,6 +1,8 @@
-//! The user's `binlog` and `table` commands, which the leader repeats until the status reports them as consumed.
+//! The user's `binlog` and `table` commands, which the leader repeats until the status reports them
+//! as consumed.
 //!
-//! They arrive in the assignment. A `binlog` command is needed until every stream has passed its position.
+//! They arrive in the assignment. A `binlog` command is needed until every stream has passed its
+//! position.
 
 use dm_model::BinlogPosition;
 use dm_replication::source::binlog_operator::Operator;
@@ -49,7 +51,13 @@ impl UserCommands {
     pub(super) fn consumed(&self, oldest: &BinlogPosition) -> Vec<u64> {
         let desired = self.desired.borrow();
         let mut ids = config::used_up(&desired.operators, oldest);
-        ids.extend(desired.table_commands.iter().map(|command| command.id).filter(|id| Some(*id) <= self.last_done));
+        ids.extend(
+            desired
+                .table_commands
+                .iter()
+                .map(|command| command.id)
+                .filter(|id| Some(*id) <= self.last_done),
+        );
         ids
     }
 }

@@ -1,7 +1,8 @@
-//! Starts and stops the preparation of table copies, one foreign-key group at a time. Rounds then copy the rows.
+//! Starts and stops the preparation of table copies, one foreign-key group at a time. Rounds then
+//! copy the rows.
 //!
-//! Whatever the outcome, the copy's progress rows are closed to further commits, and its rows in `dm_table_stream` are
-//! reloaded. A failed copy stops no other table.
+//! Whatever the outcome, the copy's progress rows are closed to further commits, and its rows in
+//! `dm_table_stream` are reloaded. A failed copy stops no other table.
 //!
 //! `done` holds the statements that mark the user's command as executed.
 
@@ -53,7 +54,8 @@ impl RunningCopy {
         self.fk_group.contains(table).then(|| self.progress.borrow().clone())
     }
 
-    /// Cancels the copy, between two transactions if possible. Only then is its connection closed in an orderly way.
+    /// Cancels the copy, between two transactions if possible. Only then is its connection closed
+    /// in an orderly way.
     pub(super) async fn end(mut self) {
         let between_writes = timeout(GRACE, self.writer.lock()).await.ok();
         self.task.shutdown().await;
@@ -67,7 +69,11 @@ impl RunningCopy {
 
 impl Streams {
     /// `table copy`. The rest of its foreign-key group follows when the copy is due.
-    pub(super) async fn copy_again(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
+    pub(super) async fn copy_again(
+        &mut self,
+        table: TableName,
+        done: Vec<SqlWrite>,
+    ) -> Result<(), EarlyEnd> {
         let change = |row: &mut TableStream| {
             row.mark_for_copy();
             row.reason.is_paused = false;
@@ -77,29 +83,44 @@ impl Streams {
         Ok(())
     }
 
-    /// Schedules the copy of a table that is added to the task. Its parent tables leave the main stream at once,
-    /// because their cascades would miss the table.
-    pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
+    /// Schedules the copy of a table that is added to the task. Its parent tables leave the main
+    /// stream at once, because their cascades would miss the table.
+    pub(super) async fn add_table(
+        &mut self,
+        table: TableName,
+        done: Vec<SqlWrite>,
+    ) -> Result<(), EarlyEnd> {
         // The copy reports why a table definition cannot be read.
-        let table_def = table_defs::TableDefReader::new(self.ownership.source.connector.clone()).read(&table).await;
-        let mut fk_group =
-            table_def.ok().flatten().map(|it| self.core.copy_planner().parents_of(&table, &it)).unwrap_or_default();
+        let table_def = table_defs::TableDefReader::new(self.ownership.source.connector.clone())
+            .read(&table)
+            .await;
+        let mut fk_group = table_def
+            .ok()
+            .flatten()
+            .map(|it| self.core.copy_planner().parents_of(&table, &it))
+            .unwrap_or_default();
         fk_group.push(table.clone());
         // Records what the target already holds of this table, which determines how it is copied.
         let rows = self.core.copy_planner().rows_of_added(&table);
         let change = |row: &mut TableStream| {
             if row.table == table {
-                (row.reason.state, row.reason.rows) =
-                    (TableState::Copy { can_resume: false, is_added: true, is_repair: false }, rows);
+                (row.reason.state, row.reason.rows) = (
+                    TableState::Copy { can_resume: false, is_added: true, is_repair: false },
+                    rows,
+                );
                 row.reason.partners.extend(fk_group.iter().cloned());
             }
         };
         self.suspend(&fk_group, done, change).await
     }
 
-    /// `table resume`. Abandons a copy that was refused before it began; otherwise lets the table catch up from its
-    /// binlog position. Has no effect on a table whose copy is running.
-    pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
+    /// `table resume`. Abandons a copy that was refused before it began; otherwise lets the table
+    /// catch up from its binlog position. Has no effect on a table whose copy is running.
+    pub(super) async fn resume_table(
+        &mut self,
+        table: &TableName,
+        done: Vec<SqlWrite>,
+    ) -> Result<(), EarlyEnd> {
         let mut rows = Vec::new();
         if self.copy.as_ref().is_none_or(|copy| !copy.fk_group.contains(table)) {
             rows = self
@@ -115,24 +136,31 @@ impl Streams {
     /// Handles a finished copy, and executes the copy planner's next step.
     pub(super) async fn steer_copy(&mut self) -> Result<(), EarlyEnd> {
         if let Some(ended) = self.copy.as_mut().and_then(|copy| copy.task.try_join_next()) {
-            let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
+            let panicked = |_| {
+                Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly")
+                    .into())
+            };
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
         }
         let main = self.running.main().map(|main| &main.status);
         self.upgrade.take_if(|upgrade| upgrade.is_over(main));
         let planner = self.core.copy_planner();
         let planner = if self.upgrade.is_some() { planner.during_upgrade() } else { planner };
-        match planner.copy_step(self.copy.as_ref().map(|copy| copy.fk_group.as_slice()), clock::wall()) {
+        match planner
+            .copy_step(self.copy.as_ref().map(|copy| copy.fk_group.as_slice()), clock::wall())
+        {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
             // The rest of the foreign-key group has to be copied from the same snapshot.
             Some(CopyStep::Mark(tables)) => {
                 let mark = self.core.copy_planner().inherited_mark(&tables);
                 self.suspend(&tables, Vec::new(), |row| row.mark_for(mark.clone())).await?;
             }
-            // A copy that was to repair differing values is put off: the table resumes, and is compared again later.
+            // A copy that was to repair differing values is put off: the table resumes, and is
+            // compared again later.
             Some(CopyStep::Postpone(row)) => self.commit(vec![*row], Vec::new()).await?,
             Some(CopyStep::Start(_)) if self.rounds.is_running() => {}
-            Some(CopyStep::Start(fk_group)) => match self.core.copy_planner().copy_order(&fk_group) {
+            Some(CopyStep::Start(fk_group)) => match self.core.copy_planner().copy_order(&fk_group)
+            {
                 Ok(order) => self.start_copy(fk_group, order).await?,
                 Err(error) => self.core.copy_failed(&fk_group, &error, clock::wall()),
             },
@@ -141,20 +169,31 @@ impl Streams {
         Ok(())
     }
 
-    async fn start_copy(&mut self, fk_group: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
-        let targets: Vec<TableName> = fk_group.iter().filter_map(|table| self.core.target_of(table)).collect();
+    async fn start_copy(
+        &mut self,
+        fk_group: Vec<TableName>,
+        order: CopyOrder,
+    ) -> Result<(), EarlyEnd> {
+        let targets: Vec<TableName> =
+            fk_group.iter().filter_map(|table| self.core.target_of(table)).collect();
         if !targets.iter().all(|it| self.rounds.copier.indexes().build_now(it)) {
             return Ok(());
         }
         self.long_ddls.give_up(|target| targets.contains(target)).await;
-        // A DELETE that was sent as a step of an earlier DDL keeps running after its client has disconnected. Revoke
-        // it, so that it cannot remove the copied rows.
-        let revoked: Vec<_> = targets.iter().map(|it| stream::revoke_steps(&self.ownership.target, it)).collect();
+        // A DELETE that was sent as a step of an earlier DDL keeps running after its client has
+        // disconnected. Revoke it, so that it cannot remove the copied rows.
+        let revoked: Vec<_> =
+            targets.iter().map(|it| stream::revoke_steps(&self.ownership.target, it)).collect();
         self.control.write(&revoked).await?;
-        // An interrupted copy may have been applying binlog changes (`Replaying`). Only the progress rows say how far
-        // it got, so save that before they are reset. A later step starts this copy.
-        let replayed: Vec<TableName> =
-            self.core.rows().filter(|it| it.reason.rows == TargetRows::Replaying).map(|it| it.table.clone()).collect();
+        // An interrupted copy may have been applying binlog changes (`Replaying`). Only the
+        // progress rows say how far it got, so save that before they are reset. A later step starts
+        // this copy.
+        let replayed: Vec<TableName> = self
+            .core
+            .rows()
+            .filter(|it| it.reason.rows == TargetRows::Replaying)
+            .map(|it| it.table.clone())
+            .collect();
         if !replayed.is_empty() {
             return self.close_copy(&replayed).await;
         }
@@ -172,7 +211,10 @@ impl Streams {
         let (progress_tx, progress) = watch::channel(String::new());
         let job = CopyJob {
             ownership: Arc::clone(&self.ownership),
-            config: Arc::new(Config { operators: self.commands.operators(), ..(*self.config).clone() }),
+            config: Arc::new(Config {
+                operators: self.commands.operators(),
+                ..(*self.config).clone()
+            }),
             copier: Arc::clone(&self.rounds.copier),
             unfinished: stored.unfinished,
             order,
@@ -186,29 +228,36 @@ impl Streams {
         Ok(())
     }
 
-    /// Stores the outcome of an attempt. It may have stopped early because a shard's definition must first be accepted
-    /// for its merged table (`NeedsLock`), or because other tables must be copied with it (`NeedsTables`).
+    /// Stores the outcome of an attempt. It may have stopped early because a shard's definition
+    /// must first be accepted for its merged table (`NeedsLock`), or because other tables must be
+    /// copied with it (`NeedsTables`).
     async fn on_copy_end(&mut self, ended: Result<CopyEnd, EarlyEnd>) -> Result<(), EarlyEnd> {
         let ended = match ended {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => Err(failure.report),
             ended => Ok(ended?),
         };
         let fk_group = self.copy.as_ref().map(|copy| copy.fk_group.clone()).unwrap_or_default();
-        let recreated = fk_group.iter().filter(|it| self.core.row(it).is_some_and(TableStream::is_to_recreate));
+        let recreated =
+            fk_group.iter().filter(|it| self.core.row(it).is_some_and(TableStream::is_to_recreate));
         let recreated = Vec::from_iter(recreated.cloned());
         self.end_copy_of(&fk_group).await?;
         match ended {
             Ok(CopyEnd::Prepared) => {
                 self.rounds.automatic.extend(recreated);
                 // Freshly copied tables no longer need a pending comparison with the source.
-                for (table, ddl) in self.core.tables_to_check().into_iter().filter(|(it, _)| fk_group.contains(it)) {
+                for (table, ddl) in
+                    self.core.tables_to_check().into_iter().filter(|(it, _)| fk_group.contains(it))
+                {
                     self.end_check(&table, ddl).await?;
                 }
             }
-            // The source has dropped or renamed the table that the copy was to repair, so it resumes without one.
+            // The source has dropped or renamed the table that the copy was to repair, so it
+            // resumes without one.
             Ok(CopyEnd::Unnecessary) => {
-                let rows =
-                    fk_group.iter().filter_map(|table| self.core.copy_planner().without_repair(table, None)).collect();
+                let rows = fk_group
+                    .iter()
+                    .filter_map(|table| self.core.copy_planner().without_repair(table, None))
+                    .collect();
                 self.commit(rows, Vec::new()).await?;
             }
             Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&fk_group, shards, clock::wall()),
@@ -225,22 +274,27 @@ impl Streams {
             Err(error) => {
                 warn!(tables = log_field::list(&fk_group), %error, "the copy of tables has failed");
                 self.core.copy_failed(&fk_group, &error, clock::wall());
-                // After a permanent error, a repair that has not changed any row is abandoned, and its table waits for
-                // an operator.
+                // After a permanent error, a repair that has not changed any row is abandoned, and
+                // its table waits for an operator.
                 let refused = fk_group.iter().filter(|_| error.retry == Retry::Never);
-                let rows =
-                    refused.filter_map(|table| self.core.copy_planner().without_repair(table, Some(&error))).collect();
+                let rows = refused
+                    .filter_map(|table| {
+                        self.core.copy_planner().without_repair(table, Some(&error))
+                    })
+                    .collect();
                 self.commit(rows, Vec::new()).await?;
             }
         }
         Ok(())
     }
 
-    /// Stops the running copy if it includes these tables or their foreign-key groups. Call this before writing their
-    /// rows in `dm_table_stream`.
+    /// Stops the running copy if it includes these tables or their foreign-key groups. Call this
+    /// before writing their rows in `dm_table_stream`.
     pub(super) async fn end_copy_of(&mut self, tables: &[TableName]) -> Result<(), EarlyEnd> {
         let core = &self.core;
-        let Some(copy) = self.copy.take_if(|copy| core.fk_group(tables).iter().any(|it| copy.fk_group.contains(it)))
+        let Some(copy) = self
+            .copy
+            .take_if(|copy| core.fk_group(tables).iter().any(|it| copy.fk_group.contains(it)))
         else {
             return Ok(());
         };
@@ -249,18 +303,25 @@ impl Streams {
         Box::pin(self.close_copy(&fk_group)).await
     }
 
-    /// Blocks further commits of the copy, and reloads its tables' state. A table that was `Replaying` key changes from
-    /// the binlog keeps that progress: the target has its `Keys`, but other columns may be outdated.
+    /// Blocks further commits of the copy, and reloads its tables' state. A table that was
+    /// `Replaying` key changes from the binlog keeps that progress: the target has its `Keys`, but
+    /// other columns may be outdated.
     async fn close_copy(&mut self, fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
-        let mut suspended =
-            table_defs::load_tables(&mut self.control.connect_reader().await?, &self.ownership.target).await?;
+        let mut suspended = table_defs::load_tables(
+            &mut self.control.connect_reader().await?,
+            &self.ownership.target,
+        )
+        .await?;
         let mut stored = self.control.load_stream(StreamId::TABLE_COPY).await?;
         self.rounds.set_unfinished(stored.unfinished);
         suspended.retain(|row| fk_group.contains(&row.table));
         stored.table_defs.retain(|entry| fk_group.contains(&entry.table));
-        let mut replayed: Vec<TableStream> =
-            suspended.iter().filter(|row| row.reason.rows == TargetRows::Replaying).cloned().collect();
+        let mut replayed: Vec<TableStream> = suspended
+            .iter()
+            .filter(|row| row.reason.rows == TargetRows::Replaying)
+            .cloned()
+            .collect();
         for row in &mut replayed {
             row.progress = row.progress.clone().union(&TableProgress::of_stream(&stored.resume));
             row.reason.rows = TargetRows::Keys;
@@ -272,8 +333,14 @@ impl Streams {
     async fn give_up_copy(&mut self, table: &TableName) -> Result<(), EarlyEnd> {
         self.end_copy_of(std::slice::from_ref(table)).await?;
         let Some(main) = self.running.main() else { return Ok(()) };
-        let Some(row) = self.core.copy_planner().without_copy(table, &main.status.reached) else { return Ok(()) };
-        warn!(%table, "the table's pending changes or copy are given up: its schema is dropped, or it has left the task");
+        let Some(row) = self.core.copy_planner().without_copy(table, &main.status.reached) else {
+            return Ok(());
+        };
+        warn!(
+            %table,
+            "the table's pending changes or copy are given up: its schema is dropped, \
+             or it has left the task"
+        );
         self.commit(vec![row], vec![chunk::remove(&self.ownership.target, table)]).await
     }
 }

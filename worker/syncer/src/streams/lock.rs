@@ -1,7 +1,7 @@
 //! Reports this subtask's shards to the leader's shard-DDL lock, and executes its decisions.
 //!
-//! One request is in flight at a time. Without an answer, tables stay suspended and everything else continues. A DDL on
-//! a merged table has an applier of its own, so no stream waits for it.
+//! One request is in flight at a time. Without an answer, tables stay suspended and everything else
+//! continues. A DDL on a merged table has an applier of its own, so no stream waits for it.
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +43,8 @@ use crate::{applier, running_ddls::DdlStatuses};
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
-/// A subtask may begin again within one epoch, so the versions of its reports are counted for the whole process.
+/// A subtask may begin again within one epoch, so the versions of its reports are counted for the
+/// whole process.
 static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
 
 #[derive(Debug)]
@@ -85,8 +86,13 @@ impl LockWork {
     /// What users see of the DDLs that run, and of those that wait for them.
     pub(super) fn texts(&self) -> Vec<String> {
         let mut texts = self.running_ddls.texts();
-        if let Some(target) = self.postponed.first().filter(|_| self.executing.len() >= MAX_MERGED_DDLS) {
-            texts.push(format!("the DDL of {target} waits until one of {MAX_MERGED_DDLS} DDLs of merged tables ends"));
+        if let Some(target) =
+            self.postponed.first().filter(|_| self.executing.len() >= MAX_MERGED_DDLS)
+        {
+            texts.push(format!(
+                "the DDL of {target} waits until one of {MAX_MERGED_DDLS} DDLs of \
+                 merged tables ends"
+            ));
         }
         texts
     }
@@ -96,16 +102,21 @@ impl LockWork {
         let Some(answered_at) = self.answered_at else { return };
         let (revision, last) = &mut self.report;
         let is_changed = *revision != core.revision();
-        if answered_at.elapsed() < if is_changed || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE } {
+        if answered_at.elapsed()
+            < if is_changed || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE }
+        {
             return;
         }
         if is_changed {
             *revision = core.revision();
-            // The leader ignores a version that it has seen, so changed content needs a new one. 0 means never sent.
+            // The leader ignores a version that it has seen, so changed content needs a new one. 0
+            // means never sent.
             let report = dm_shard::ShardReport { version: last.version, ..core.report() };
             if report != **last || report.version == 0 {
-                *last =
-                    Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
+                *last = Arc::new(dm_shard::ShardReport {
+                    version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed),
+                    ..report
+                });
             }
         }
         let ownership = Arc::clone(ownership);
@@ -113,7 +124,9 @@ impl LockWork {
         self.answered_at = None;
         self.tasks.spawn(async move {
             let context = &ownership.context;
-            LockEvent::Answered(context.locks.exchange(&context.id, context.assignment.epoch, &report).await)
+            LockEvent::Answered(
+                context.locks.exchange(&context.id, context.assignment.epoch, &report).await,
+            )
         });
     }
 
@@ -145,48 +158,65 @@ impl Streams {
                 self.lock.executing.remove(&execution.target);
                 let refusal = match outcome {
                     Ok(()) => None,
-                    // A check query before the ALTER found a row whose value the type change may convert differently.
+                    // A check query before the ALTER found a row whose value the type change may
+                    // convert differently.
                     Err(WriteRefusal::Data { number: dm_translate::VALUE_FOUND, .. }) => Some(
-                        "the target may convert existing values differently from the sources: alter the table by hand, \
-                         skip the DDL, and run `table copy` for each shard"
+                        "the target may convert existing values differently from the sources: \
+                         alter the table by hand, skip the DDL, and run `table copy` for each shard"
                             .to_owned(),
                     ),
-                    Err(WriteRefusal::Data { number, message }) => Some(format!("error {number}{message}")),
+                    Err(WriteRefusal::Data { number, message }) => {
+                        Some(format!("error {number}{message}"))
+                    }
                     Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
                 };
                 self.on_executed(*execution, refusal).await
             }
-            LockEvent::Panicked => {
-                Err(Report::new(BUG, Retry::Backoff, "the work for a shard-DDL lock ended unexpectedly").into())
-            }
+            LockEvent::Panicked => Err(Report::new(
+                BUG,
+                Retry::Backoff,
+                "the work for a shard-DDL lock ended unexpectedly",
+            )
+            .into()),
         }
     }
 
-    /// Acts on the leader's answer: releases the shards that may pass their DDL, stops those that need a new copy, and
-    /// starts the executions.
+    /// Acts on the leader's answer: releases the shards that may pass their DDL, stops those that
+    /// need a new copy, and starts the executions.
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
-        // Another worker may have altered these merged tables, so every stream rereads their definitions.
-        changes.changed.into_iter().for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
-        // A running DDL finishes first. The leader repeats any decision that still applies afterwards.
+        // Another worker may have altered these merged tables, so every stream rereads their
+        // definitions.
+        changes
+            .changed
+            .into_iter()
+            .for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
+        // A running DDL finishes first. The leader repeats any decision that still applies
+        // afterwards.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
         self.store(changes.passed, changes.merged).await?;
         if !changes.require_copy.is_empty() {
             let tables: Vec<TableName> = changes.require_copy.keys().cloned().collect();
-            warn!(tables = log_field::list(&tables), "shards are detached until they are copied again");
+            warn!(
+                tables = log_field::list(&tables),
+                "shards are detached until they are copied again"
+            );
             let require_copy = |row: &mut TableStream| {
                 let why = changes.require_copy.get(&row.table).cloned().unwrap_or_default();
-                // The shard no longer resumes from the binlog, and the DDL at which it waits is never run.
+                // The shard no longer resumes from the binlog, and the DDL at which it waits is
+                // never run.
                 give_up_binlog(row, TableState::NeedsCopy(why));
             };
             self.suspend(&tables, Vec::new(), require_copy).await?;
         }
-        // A DDL that the target refused pauses the subtask, but only once a report has carried the refusal: the leader
-        // needs it to accept `shard-ddl-lock unlock`, and a paused subtask sends no reports.
+        // A DDL that the target refused pauses the subtask, but only once a report has carried the
+        // refusal: the leader needs it to accept `shard-ddl-lock unlock`, and a paused subtask
+        // sends no reports.
         let reported = &self.lock.report.1.merged_tables;
         if self.ownership.config.on_refused_ddl != OnRefused::Suspend
-            && let Some(merged) =
-                reported.iter().find(|it| it.refusal.is_some() && changes.refused.contains(&it.target))
+            && let Some(merged) = reported
+                .iter()
+                .find(|it| it.refusal.is_some() && changes.refused.contains(&it.target))
             && let Some(error) = self.core.refusal_of(&merged.target)
         {
             return Err(Failure { ddl_at: error.ddl_position(), report: error.report }.into());
@@ -196,7 +226,9 @@ impl Streams {
             if self.lock.executing.contains_key(&execution.target) {
                 continue;
             }
-            if has_room_for_merged_ddl(&self.lock.executing.values().map(Instant::elapsed).collect::<Vec<_>>()) {
+            if has_room_for_merged_ddl(
+                &self.lock.executing.values().map(Instant::elapsed).collect::<Vec<_>>(),
+            ) {
                 self.execute(execution).await?;
             } else {
                 self.lock.postponed.push(execution.target);
@@ -224,10 +256,11 @@ impl Streams {
         Ok(row)
     }
 
-    /// Translates an execution into target statements and runs them in the background. Their intents show what an
-    /// earlier attempt has done.
+    /// Translates an execution into target statements and runs them in the background. Their
+    /// intents show what an earlier attempt has done.
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
-        // A `binlog skip`, `replace` or `inject` at the position of the shard's DDL also applies to the merged table.
+        // A `binlog skip`, `replace` or `inject` at the position of the shard's DDL also applies to
+        // the merged table.
         let operators = Operators::new(self.commands.operators());
         let operators = self.core.operators_for(&execution, &operators);
         let (steps, warnings) = match merged_steps(&self.config, &execution, &operators) {
@@ -237,13 +270,17 @@ impl Streams {
                 return self.on_executed(execution, Some(refusal)).await;
             }
         };
-        // An execution is not a source transaction, so its intents use a reserved number derived from the table name.
+        // An execution is not a source transaction, so its intents use a reserved number derived
+        // from the table name.
         let transaction = execution_number(&execution.target);
         let session = self.core.session_of(&execution);
         let pieces: Vec<_> = steps
             .into_iter()
             .map(|step| MergedPiece {
-                fallback: Fallback { has_steps: step.n_fallbacks > 0, converts_charset: step.converts_charset },
+                fallback: Fallback {
+                    has_steps: step.n_fallbacks > 0,
+                    converts_charset: step.converts_charset,
+                },
                 n_fallbacks: step.n_fallbacks as usize,
                 piece: DdlPiece {
                     transaction,
@@ -267,23 +304,39 @@ impl Streams {
         self.lock.executing.insert(execution.target.clone(), Instant::now());
         if !pieces.is_empty() {
             let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
-            self.ddl_log.start(transaction, &execution.statements.join("; "), position, [execution.target.clone()]);
+            self.ddl_log.start(
+                transaction,
+                &execution.statements.join("; "),
+                position,
+                [execution.target.clone()],
+            );
         }
         self.ddl_log.translated(transaction, &warnings);
         let executed = async move {
             let outcome = run(&mut writer, &pieces, &intents, &shown).await;
-            LockEvent::Executed { execution: Box::new(execution), row: Box::new(writer.close().await), outcome }
+            LockEvent::Executed {
+                execution: Box::new(execution),
+                row: Box::new(writer.close().await),
+                outcome,
+            }
         };
         self.lock.tasks.spawn(Box::pin(executed).in_current_span());
         Ok(())
     }
 
-    async fn on_executed(&mut self, execution: Execution, refusal: Option<String>) -> Result<(), EarlyEnd> {
+    async fn on_executed(
+        &mut self,
+        execution: Execution,
+        refusal: Option<String>,
+    ) -> Result<(), EarlyEnd> {
         let number = execution_number(&execution.target);
         match &refusal {
             Some(error) => {
                 self.ddl_log.discard(number);
-                warn!(table = %execution.target, %error, "the target refused the DDL of a merged table");
+                warn!(
+                    table = %execution.target,
+                    %error, "the target refused the DDL of a merged table"
+                );
             }
             None => self.ddl_log.finish(number),
         }
@@ -291,15 +344,21 @@ impl Streams {
         self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
     }
 
-    /// Commits the new states of shards (`rows`) and of merged tables together. A merged table without a pending
-    /// execution no longer needs its intents.
-    async fn store(&mut self, rows: Vec<TableStream>, merged: Vec<MergedTable>) -> Result<(), EarlyEnd> {
+    /// Commits the new states of shards (`rows`) and of merged tables together. A merged table
+    /// without a pending execution no longer needs its intents.
+    async fn store(
+        &mut self,
+        rows: Vec<TableStream>,
+        merged: Vec<MergedTable>,
+    ) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut statements = Vec::new();
         for merged in &merged {
             statements.push(merged_table::put(target, &merged.target, merged));
             let number = execution_number(&merged.target);
-            statements.extend(merged.executing.is_none().then(|| stream::remove_intents(target, number, number)));
+            statements.extend(
+                merged.executing.is_none().then(|| stream::remove_intents(target, number, number)),
+            );
         }
         self.commit(rows, statements).await?;
         merged.into_iter().for_each(|merged| self.core.merged_committed(merged));
@@ -324,16 +383,20 @@ async fn run(
 ) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
     let mut rest = pieces.iter();
-    // `continue` enters a piece's fallback, which follows it in the list. After a success, the fallback is skipped.
+    // `continue` enters a piece's fallback, which follows it in the list. After a success, the
+    // fallback is skipped.
     while let Some(MergedPiece { piece, fallback, n_fallbacks }) = rest.next() {
         match fallback.resume_merged(piece.transaction, piece.piece, &piece.statement, intents) {
             Resumption::Done => {}
             Resumption::FallBack => continue,
             Resumption::Execute(found) => {
-                let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
+                let executed =
+                    writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
                 shown.end(applier);
                 match executed {
-                    Err(WriteRefusal::Data { number, .. }) if fallback.follows_error(number) => continue,
+                    Err(WriteRefusal::Data { number, .. }) if fallback.follows_error(number) => {
+                        continue;
+                    }
                     executed => executed?,
                 }
             }

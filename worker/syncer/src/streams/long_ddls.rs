@@ -1,10 +1,11 @@
-//! Suspends tables while the target executes a long DDL on them, such as `ADD INDEX`, so that the other tables keep
-//! replicating. The tables resume when the DDL has finished.
+//! Suspends tables while the target executes a long DDL on them, such as `ADD INDEX`, so that the
+//! other tables keep replicating. The tables resume when the DDL has finished.
 //!
-//! A stream's own DDL is monitored by the applier that the stream has left behind. The DDL of a merged table may belong
-//! to another worker, so it is found by its intent.
+//! A stream's own DDL is monitored by the applier that the stream has left behind. The DDL of a
+//! merged table may belong to another worker, so it is found by its intent.
 //!
-//! Suspending tables restarts the stream, but the applier with the DDL is *left behind* to wait for it.
+//! Suspending tables restarts the stream, but the applier with the DDL is *left behind* to wait for
+//! it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -53,7 +54,8 @@ impl LongDdls {
         }
     }
 
-    /// Adds to `query-status` the DDLs of left-behind appliers, unless a running stream already lists them.
+    /// Adds to `query-status` the DDLs of left-behind appliers, unless a running stream already
+    /// lists them.
     pub(super) fn show(&self, texts: &mut Vec<String>) {
         for ddl in &self.left {
             if !texts.iter().any(|text| text.starts_with(&ddl.shown.statement)) {
@@ -65,23 +67,27 @@ impl LongDdls {
     /// Closes the connections that wait for DDLs of these target tables.
     pub(super) async fn give_up(&mut self, is_given_up: impl Fn(&TableName) -> bool) {
         self.receive();
-        for ddl in self.left.extract_if(.., |ddl| is_given_up(&ddl.shown.target)).collect::<Vec<_>>() {
+        for ddl in
+            self.left.extract_if(.., |ddl| is_given_up(&ddl.shown.target)).collect::<Vec<_>>()
+        {
             ddl.end().await;
         }
     }
 
-    /// Closes all waiting connections. A running DDL continues in the target, and the next owner adopts it.
+    /// Closes all waiting connections. A running DDL continues in the target, and the next owner
+    /// adopts it.
     pub(super) async fn close(&mut self) {
         self.give_up(|_| true).await;
     }
 
-    /// Collects newly left-behind appliers, and drops the finished ones. A restarted stream adopts a running DDL; that
-    /// second waiter is dropped.
+    /// Collects newly left-behind appliers, and drops the finished ones. A restarted stream adopts
+    /// a running DDL; that second waiter is dropped.
     fn receive(&mut self) {
         self.left.retain_mut(|ddl| !ddl.is_over());
         while let Ok(ddl) = self.left_rx.try_recv() {
-            let is_same =
-                |it: &LeftDdl| (it.shown.number, &it.shown.statement) == (ddl.shown.number, &ddl.shown.statement);
+            let is_same = |it: &LeftDdl| {
+                (it.shown.number, &it.shown.statement) == (ddl.shown.number, &ddl.shown.statement)
+            };
             if !(ddl.shown.is_adopted && self.left.iter().any(is_same)) {
                 self.left.push(ddl);
             }
@@ -92,8 +98,10 @@ impl LongDdls {
 impl Streams {
     /// Suspends the tables that a long DDL blocks, and releases those whose DDL has finished.
     pub(super) async fn steer_long_ddls(&mut self) -> Result<(), EarlyEnd> {
-        let is_main_awaited =
-            self.running.handles().any(|it| matches!(it.status.blocked_on, Some(Blocked::SchemaDdl(_))));
+        let is_main_awaited = self
+            .running
+            .handles()
+            .any(|it| matches!(it.status.blocked_on, Some(Blocked::SchemaDdl(_))));
         for stream in self.running.ids() {
             self.leave_stream(stream, is_main_awaited).await?;
         }
@@ -103,20 +111,29 @@ impl Streams {
         self.follow_merged_tables().await
     }
 
-    /// Suspends the tables that the long DDLs of `stream` block, if the coordinator selects any. `is_main_awaited`: a
-    /// catch-up stream is waiting for the main stream's progress, and so for these DDLs too.
-    async fn leave_stream(&mut self, stream: StreamId, is_main_awaited: bool) -> Result<(), EarlyEnd> {
+    /// Suspends the tables that the long DDLs of `stream` block, if the coordinator selects any.
+    /// `is_main_awaited`: a catch-up stream is waiting for the main stream's progress, and so for
+    /// these DDLs too.
+    async fn leave_stream(
+        &mut self,
+        stream: StreamId,
+        is_main_awaited: bool,
+    ) -> Result<(), EarlyEnd> {
         let Some(handle) = self.running.get(stream) else { return Ok(()) };
         let ddls = handle.waits.long_ddls.clone();
         if self.core.leaving(stream, &ddls, is_main_awaited).is_empty() {
             return Ok(());
         }
-        // Suspending needs the control connection. Creating it loads table definitions, which may reveal more foreign
-        // keys, so the tables are selected again.
+        // Suspending needs the control connection. Creating it loads table definitions, which may
+        // reveal more foreign keys, so the tables are selected again.
         self.begin_control().await?;
         let mut tables = Vec::new();
         for wait in self.core.leaving(stream, &ddls, is_main_awaited) {
-            info!(tables = log_field::list(&wait.tables), number = %wait.number, "tables wait alone for a long DDL");
+            info!(
+                tables = log_field::list(&wait.tables),
+                number = %wait.number,
+                "tables wait alone for a long DDL"
+            );
             tables.extend(wait.tables.iter().cloned());
             self.long_ddls.awaited.insert(wait.number);
             self.core.wait_for_ddl(wait);
@@ -124,20 +141,26 @@ impl Streams {
         self.take_out(tables).await
     }
 
-    /// Suspends shards that a DDL on their merged table blocks. In MySQL and MariaDB, its table lock blocks their
-    /// writes and so their whole batches. TiDB only blocks the rows that a step of the DDL has locked.
+    /// Suspends shards that a DDL on their merged table blocks. In MySQL and MariaDB, its table
+    /// lock blocks their writes and so their whole batches. TiDB only blocks the rows that a step
+    /// of the DDL has locked.
     async fn follow_merged_tables(&mut self) -> Result<(), EarlyEnd> {
         let is_held_up = self.running.handles().any(|handle| handle.waits.has_slow_batch);
         let may_be_locked = is_held_up && self.config.merges.is_sharded;
         let is_due = self.long_ddls.looked_at.is_none_or(|at| at.elapsed() >= LOOK_PAUSE);
-        // Poll only if a slow batch suggests a lock, or if suspended shards wait for a DDL to finish.
+        // Poll only if a slow batch suggests a lock, or if suspended shards wait for a DDL to
+        // finish.
         if !is_due || !may_be_locked && self.long_ddls.awaited_merged.is_empty() {
             return Ok(());
         }
         let running = merged_ddls(&self.ownership).await;
         self.long_ddls.looked_at = Some(Instant::now());
         let Some(running) = running else { return Ok(()) };
-        end_waits(&mut self.core, &mut self.long_ddls.awaited_merged, running.iter().map(|it| it.0).collect());
+        end_waits(
+            &mut self.core,
+            &mut self.long_ddls.awaited_merged,
+            running.iter().map(|it| it.0).collect(),
+        );
         let mut tables = Vec::new();
         for (number, target, statement) in running.into_iter().filter(|_| may_be_locked) {
             let wait = self.core.shards_behind(number, statement, &target);
@@ -155,26 +178,44 @@ impl Streams {
     /// Suspends those of `tables` that a stream is still applying.
     async fn take_out(&mut self, mut tables: Vec<TableName>) -> Result<(), EarlyEnd> {
         tables.retain(|table| self.core.stream_of(table).is_some());
-        if tables.is_empty() { Ok(()) } else { Box::pin(self.suspend(&tables, Vec::new(), |_| {})).await }
+        if tables.is_empty() {
+            Ok(())
+        } else {
+            Box::pin(self.suspend(&tables, Vec::new(), |_| {})).await
+        }
     }
 }
 
 /// Lets the tables resume whose `awaited` DDL is no longer `running`.
-fn end_waits(core: &mut Coordinator, awaited: &mut BTreeSet<SequenceNumber>, running: BTreeSet<SequenceNumber>) {
+fn end_waits(
+    core: &mut Coordinator,
+    awaited: &mut BTreeSet<SequenceNumber>,
+    running: BTreeSet<SequenceNumber>,
+) {
     awaited.difference(&running).for_each(|number| core.ddl_ended(*number));
     awaited.retain(|number| running.contains(number));
 }
 
-/// The long-running DDLs of merged tables. `None` if the query fails; handling an outage is left to the appliers.
+/// The long-running DDLs of merged tables. `None` if the query fails; handling an outage is left to
+/// the appliers.
 async fn merged_ddls(ownership: &Ownership) -> Option<Vec<(SequenceNumber, TableName, String)>> {
     let target = &ownership.target;
     let look = async {
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
         let product = ownership.takeover.facts.product();
-        let running = intent::running_in_task(&mut conn, target, product, FIRST_EXECUTION_NUMBER, LONG_DDL / 2).await;
+        let running = intent::running_in_task(
+            &mut conn,
+            target,
+            product,
+            FIRST_EXECUTION_NUMBER,
+            LONG_DDL / 2,
+        )
+        .await;
         let _closed = conn.disconnect().await;
         running
     };
     let looked = timeout(LOOK_PAUSE, look).await.ok()?;
-    looked.inspect_err(|error| debug!(error = %Chain(error), "cannot look for DDLs of merged tables")).ok()
+    looked
+        .inspect_err(|error| debug!(error = %Chain(error), "cannot look for DDLs of merged tables"))
+        .ok()
 }

@@ -1,16 +1,19 @@
 //! Finds the definitions of all tables at the start of a task that had no full copy.
 //!
-//! An engine looks a definition up at the table's first row. That is too late for the shard-DDL lock, which must also
-//! wait for shards without writes, and for finding the tables that a foreign key connects.
+//! An engine looks a definition up at the table's first row. That is too late for the shard-DDL
+//! lock, which must also wait for shards without writes, and for finding the tables that a foreign
+//! key connects.
 //!
-//! Each definition is derived from the source's current one, the DDL logged since, and the target table. It applies at
-//! the main stream's low watermark.
+//! Each definition is derived from the source's current one, the DDL logged since, and the target
+//! table. It applies at the main stream's low watermark.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_fence::{Existence, Resume, SequenceNumber};
 use dm_model::TableName;
-use dm_replication::{engine::Config, name_case::Spelling, table_stream::TableStream, tables::table_list};
+use dm_replication::{
+    engine::Config, name_case::Spelling, table_stream::TableStream, tables::table_list,
+};
 use dm_schema::{StoredTableDef, table_defs::SourceTableDef, without_extracted_columns};
 use dm_subtask::{assignment::TableAction, end::EarlyEnd, ownership::Ownership};
 use tracing::warn;
@@ -35,16 +38,23 @@ pub(super) async fn learn(
 ) -> Result<Vec<StoredTableDef>, EarlyEnd> {
     let resume = begin.resume;
     let server = &ownership.source.facts.server_uuid;
-    // A full copy has stored all table definitions. A binlog position of another server cannot be scanned from.
+    // A full copy has stored all table definitions. A binlog position of another server cannot be
+    // scanned from.
     if begin.is_copied || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         return Ok(Vec::new());
     }
     let spelling = Spelling::new(config);
     // A table that is added gets its definition from its copy.
     let commands = ownership.context.desired.borrow().table_commands.clone();
-    let added = commands.iter().filter(|it| matches!(it.action, TableAction::Add)).map(|it| &it.table);
-    let known: BTreeSet<TableName> =
-        begin.detached.iter().map(|row| &row.table).chain(added).map(|table| spelling.of_table(table)).collect();
+    let added =
+        commands.iter().filter(|it| matches!(it.action, TableAction::Add)).map(|it| &it.table);
+    let known: BTreeSet<TableName> = begin
+        .detached
+        .iter()
+        .map(|row| &row.table)
+        .chain(added)
+        .map(|table| spelling.of_table(table))
+        .collect();
     let mut source = TableDefReader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
     let stored = table_list::Stored {
@@ -60,28 +70,44 @@ pub(super) async fn learn(
     if unknown.is_empty() {
         return Ok(Vec::new());
     }
-    let later =
-        LogAhead::new(ownership.source.clone(), Arc::clone(config)).statements(&resume.location, server).await?;
+    let later = LogAhead::new(ownership.source.clone(), Arc::clone(config))
+        .statements(&resume.location, server)
+        .await?;
     let mut target = TableDefReader::new(ownership.target.connector().clone());
     let mut learned = Vec::new();
     for (now, table) in unknown {
-        let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else { continue };
-        // The target's definition, without the columns that a route adds to hold the source, database or table name.
-        let there = target.read(&routed.table).await?.map(|it| without_extracted_columns(&it, &routed.extracted));
+        let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else {
+            continue;
+        };
+        // The target's definition, without the columns that a route adds to hold the source,
+        // database or table name.
+        let there = target
+            .read(&routed.table)
+            .await?
+            .map(|it| without_extracted_columns(&it, &routed.extracted));
         match SourceTableDef::new(&table, now, &later).table_def_without_rows(
             &table,
             there.as_ref(),
             config.history_settings(),
         ) {
-            // The table was created after the watermark, so the binlog will supply its CREATE TABLE.
+            // The table was created after the watermark, so the binlog will supply its CREATE
+            // TABLE.
             Ok(None) => {}
-            Ok(table_def) => learned.push(StoredTableDef::new(table, resume.low_watermark, table_def)),
+            Ok(table_def) => {
+                learned.push(StoredTableDef::new(table, resume.low_watermark, table_def))
+            }
             Err(why) => {
                 warn!(%table, %why, "the table's definition cannot be determined yet");
-                // The lock must wait for this shard even without a definition, so record that it exists. A task with
-                // routes has normally stored such an entry already.
-                if config.merges.is_sharded && begin.table_defs.iter().all(|it| spelling.of_table(&it.table) != table) {
-                    learned.push(StoredTableDef::without_table_def(table, SequenceNumber(0), Existence::Exists));
+                // The lock must wait for this shard even without a definition, so record that it
+                // exists. A task with routes has normally stored such an entry already.
+                if config.merges.is_sharded
+                    && begin.table_defs.iter().all(|it| spelling.of_table(&it.table) != table)
+                {
+                    learned.push(StoredTableDef::without_table_def(
+                        table,
+                        SequenceNumber(0),
+                        Existence::Exists,
+                    ));
                 }
             }
         }

@@ -1,8 +1,10 @@
-//! Alternates between a stream that has unfinished tables and the rounds that copy them (exactly-once.md rule 11).
+//! Alternates between a stream that has unfinished tables and the rounds that copy them
+//! (exactly-once.md rule 11).
 //!
-//! For the full copy that is the main stream. For `table copy` it is a catch-up stream, so that other tables do not
-//! wait. A stream reads the covered ranges when it opens, and they grow only while it is closed at the round's view.
-//! Nothing here is stored: after a crash the stream simply opens with the ranges that are committed.
+//! For the full copy that is the main stream. For `table copy` it is a catch-up stream, so that
+//! other tables do not wait. A stream reads the covered ranges when it opens, and they grow only
+//! while it is closed at the round's view. Nothing here is stored: after a crash the stream simply
+//! opens with the ranges that are committed.
 
 mod patience;
 mod renamed_away;
@@ -52,7 +54,8 @@ use self::{
 use super::{BUG, Streams, idle_row, table_defs};
 
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
-/// How often a table copy is tried with rows that a merged table refuses. They may be moving between shards.
+/// How often a table copy is tried with rows that a merged table refuses. They may be moving
+/// between shards.
 const MAX_REFUSALS: u32 = 4;
 /// A round that has to end gets this long to finish its transactions.
 const GRACE: Duration = Duration::from_secs(9);
@@ -109,7 +112,10 @@ impl Rounds {
             due_at: Instant::now(),
             pauses: PAUSES,
             to_open: Patience::new("open the read view", ownership.config.dump.max_view_age),
-            to_reach: Patience::new("replicate up to the read view", ownership.config.dump.max_view_age),
+            to_reach: Patience::new(
+                "replicate up to the read view",
+                ownership.config.dump.max_view_age,
+            ),
             failure: None,
         }
     }
@@ -127,12 +133,17 @@ impl Rounds {
         self.unfinished.contains_key(table)
     }
 
-    /// Whether the target has all keys of the table, and rounds have yet to replace some of its rows.
+    /// Whether the target has all keys of the table, and rounds have yet to replace some of its
+    /// rows.
     pub(super) fn overwrites(&self, table: &TableName) -> bool {
-        matches!(self.unfinished.get(table), Some(Coverage::Ranges(ranges)) if *ranges == [Chunk::ALL])
+        matches!(
+            self.unfinished.get(table),
+            Some(Coverage::Ranges(ranges)) if *ranges == [Chunk::ALL]
+        )
     }
 
-    /// Takes what was just read from the target. While chunks are written, that may already be outdated.
+    /// Takes what was just read from the target. While chunks are written, that may already be
+    /// outdated.
     pub(super) fn set_unfinished(&mut self, unfinished: Unfinished) {
         if self.copying().is_none() {
             self.unfinished = unfinished;
@@ -142,7 +153,9 @@ impl Rounds {
     pub(super) fn note_restarts(&mut self, table_defs: &[StoredTableDef]) {
         for StoredTableDef { table, restarts_copy, exchanged_partition, .. } in table_defs {
             let exchanged = |name: &str| Coverage::after_exchange(self.unfinished.get(table), name);
-            let coverage = restarts_copy.map(Coverage::Restart).or(exchanged_partition.as_deref().map(exchanged));
+            let coverage = restarts_copy
+                .map(Coverage::Restart)
+                .or(exchanged_partition.as_deref().map(exchanged));
             self.unfinished.extend(coverage.map(|coverage| (table.clone(), coverage)));
         }
     }
@@ -157,7 +170,11 @@ impl Rounds {
         self.running.as_ref().filter(|round| round.stream == stream)?.stop_at.as_ref()
     }
 
-    pub(super) fn note_pause(&mut self, stream: StreamId, (position, reached): (SnapshotPosition, ReaderPause)) {
+    pub(super) fn note_pause(
+        &mut self,
+        stream: StreamId,
+        (position, reached): (SnapshotPosition, ReaderPause),
+    ) {
         if let Some(Phase::Advancing(request, pause)) = self.phase_of(stream)
             && request.position == position
         {
@@ -174,17 +191,23 @@ impl Rounds {
 
     /// Why the full copy is not advancing, if a round has failed.
     pub(super) fn first_copy_error(&self) -> Option<String> {
-        let (error, _) = self.failure.as_ref().filter(|_| self.is_first_copy && self.copying().is_none())?;
+        let (error, _) =
+            self.failure.as_ref().filter(|_| self.is_first_copy && self.copying().is_none())?;
         Some(format!("{} (error {}). {}", error.message, error.code, error.workaround))
     }
 
     /// A sentence for `query-status`.
     pub(super) fn progress_of(&self, table: &TableName) -> String {
-        let rows = if self.copier.was_finished(table) { (0, 0) } else { self.copier.rows_of(table) };
+        let rows =
+            if self.copier.was_finished(table) { (0, 0) } else { self.copier.rows_of(table) };
         match (rows, &self.failure) {
-            (_, Some((error, _))) if self.copying().is_none() => format!("its copy is tried again: {error}"),
+            (_, Some((error, _))) if self.copying().is_none() => {
+                format!("its copy is tried again: {error}")
+            }
             ((0, 0), _) => "it waits for its copy".to_owned(),
-            ((n_copied, n_all), _) => format!("{n_copied} of about {n_all} rows of {table} are copied"),
+            ((n_copied, n_all), _) => {
+                format!("{n_copied} of about {n_all} rows of {table} are copied")
+            }
         }
     }
 
@@ -219,7 +242,9 @@ impl Rounds {
 
 impl RunningRound {
     async fn join(&mut self) -> Result<bool, EarlyEnd> {
-        let panicked = || Err(Report::new(BUG, Retry::Backoff, "a round of the copy ended unexpectedly").into());
+        let panicked = || {
+            Err(Report::new(BUG, Retry::Backoff, "a round of the copy ended unexpectedly").into())
+        };
         self.task.join_next().await.and_then(Result::ok).unwrap_or_else(panicked)
     }
 }
@@ -242,7 +267,11 @@ pub(super) async fn steer(streams: &mut Streams) -> Result<(), EarlyEnd> {
     for table in automatic.extract_if(.., |it| !unfinished.contains_key(it)) {
         streams.ddl_log.report(&[format!("{table}: the automatic copy is complete")]);
     }
-    if streams.rounds.is_first_copy { steer_first_copy(streams).await } else { steer_table_copies(streams).await }
+    if streams.rounds.is_first_copy {
+        steer_first_copy(streams).await
+    } else {
+        steer_table_copies(streams).await
+    }
 }
 
 /// Starts a round for the unfinished tables of one stream, if one is due.
@@ -255,13 +284,18 @@ pub(super) fn start_next(streams: &mut Streams) {
     if rounds.is_running() || !is_round_due(streams) || is_awaited {
         return;
     }
-    let stream_of = |table| streams.core.stream_of(table).filter(|it| *it == StreamId::MAIN || !rounds.is_first_copy);
+    let stream_of = |table| {
+        streams.core.stream_of(table).filter(|it| *it == StreamId::MAIN || !rounds.is_first_copy)
+    };
     // A table that keeps failing must not starve the others.
     let turn = rounds.failure.as_ref().map_or(0, |(_, n)| n.saturating_sub(MAX_REFUSALS)) as usize;
     let mut applied = rounds.unfinished.keys().filter_map(|it| Some((it, stream_of(it)?))).cycle();
     let Some((first, stream)) = applied.nth(turn) else { return };
-    let mut tables = BTreeSet::from_iter(rounds.unfinished.keys().filter(|it| stream_of(it) == Some(stream)).cloned());
-    // After a failure the groups take turns, so that the error suspends only the one that causes it.
+    let mut tables = BTreeSet::from_iter(
+        rounds.unfinished.keys().filter(|it| stream_of(it) == Some(stream)).cloned(),
+    );
+    // After a failure the groups take turns, so that the error suspends only the one that causes
+    // it.
     if rounds.failure.is_some() && !rounds.is_first_copy {
         tables = &tables & &streams.core.fk_group(std::slice::from_ref(first));
     }
@@ -293,8 +327,13 @@ pub(super) fn start_next(streams: &mut Streams) {
 
 /// Ends the round if it writes chunks of these tables or their foreign-key groups.
 pub(super) async fn end_for(streams: &mut Streams, tables: &[TableName]) -> Result<(), EarlyEnd> {
-    let is_affected = |round: &RunningRound| !round.tables.is_disjoint(&streams.core.fk_group(tables));
-    if streams.rounds.copying().is_some_and(is_affected) { end_round(streams).await } else { Ok(()) }
+    let is_affected =
+        |round: &RunningRound| !round.tables.is_disjoint(&streams.core.fk_group(tables));
+    if streams.rounds.copying().is_some_and(is_affected) {
+        end_round(streams).await
+    } else {
+        Ok(())
+    }
 }
 
 fn is_round_due(streams: &Streams) -> bool {
@@ -303,7 +342,12 @@ fn is_round_due(streams: &Streams) -> bool {
 
 async fn advance_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
     let is_unsafe = streams.running.main().is_some_and(|main| main.status.safe_mode)
-        && streams.rounds.running.iter().flat_map(|it| &it.tables).any(|it| streams.rounds.overwrites(it));
+        && streams
+            .rounds
+            .running
+            .iter()
+            .flat_map(|it| &it.tables)
+            .any(|it| streams.rounds.overwrites(it));
     let Some(round) = &mut streams.rounds.running else { return Ok(()) };
     let stream = round.stream;
     match std::mem::replace(&mut round.phase, Phase::Preparing) {
@@ -318,15 +362,19 @@ async fn advance_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
         Phase::Advancing(request, Some(pause)) => {
             let tables = round.tables.clone();
             if request.is_view
-                && let Some(permit) = close_at_view(streams, stream, tables, &request.position, *pause).await?
+                && let Some(permit) =
+                    close_at_view(streams, stream, tables, &request.position, *pause).await?
                 && let Some(round) = &mut streams.rounds.running
             {
-                (round.phase, round.stop_at, round.tables) = (Phase::Copying, None, permit.tables.clone());
+                (round.phase, round.stop_at, round.tables) =
+                    (Phase::Copying, None, permit.tables.clone());
                 // If the task has given up meanwhile, its end follows.
                 drop(request.reply.send(permit));
             }
         }
-        phase @ (Phase::Preparing | Phase::Advancing(_, None) | Phase::Copying) => round.phase = phase,
+        phase @ (Phase::Preparing | Phase::Advancing(_, None) | Phase::Copying) => {
+            round.phase = phase
+        }
     }
     Ok(())
 }
@@ -340,9 +388,9 @@ fn send_stop_at(streams: &mut Streams, stream: StreamId) {
     }
 }
 
-/// Closes the stream, and stores its position: a change that it has skipped must never be read again, because the
-/// next chunks contain it. Returns `None` if the stream is past the view. A source sends a transaction to replicas
-/// shortly before views show it.
+/// Closes the stream, and stores its position: a change that it has skipped must never be read
+/// again, because the next chunks contain it. Returns `None` if the stream is past the view. A
+/// source sends a transaction to replicas shortly before views show it.
 async fn close_at_view(
     streams: &mut Streams,
     stream: StreamId,
@@ -350,7 +398,8 @@ async fn close_at_view(
     view: &SnapshotPosition,
     ReaderPause { point, resumed, .. }: ReaderPause,
 ) -> Result<Option<Permit>, EarlyEnd> {
-    let newest = streams.core.tables_of(stream).map(|row| row.progress.last()).chain(resumed.last()).max();
+    let newest =
+        streams.core.tables_of(stream).map(|row| row.progress.last()).chain(resumed.last()).max();
     if !view.is_at(&point.source_uuid, &point.location) || newest > Some(point.number) {
         return Ok(None);
     }
@@ -364,12 +413,20 @@ async fn close_at_view(
     let mut conn = streams.control.connect_reader().await?;
     streams
         .control
-        .write(&stream::reset(&target, StreamId::COPY, N_WRITERS, streams.config.slicing, &ReadPoint::default()))
+        .write(&stream::reset(
+            &target,
+            StreamId::COPY,
+            N_WRITERS,
+            streams.config.slicing,
+            &ReadPoint::default(),
+        ))
         .await?;
     let rows = stream::rows(&mut conn, &target, StreamId::COPY).await?;
     let closed = stream::rows(&mut conn, &target, stream).await?;
     let _closed = conn.disconnect().await;
-    let Some(first) = closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch)) else {
+    let Some(first) =
+        closed.first().filter(|_| rows.iter().chain(&closed).all(|row| row.epoch == target.epoch))
+    else {
         return Err(EarlyEnd::End(UnitEnd::Fenced));
     };
     idle_row::store_point(&streams.ownership, first, point.clone()).await?;
@@ -396,14 +453,16 @@ async fn close_running(streams: &mut Streams) -> Result<(), EarlyEnd> {
 /// Ends the task, blocks its late commits, and only then reads which ranges are covered.
 async fn end_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
     streams.rounds.cancel().await;
-    let Some(RunningRound { stream, tables, outcome, phase, .. }) = streams.rounds.running.take() else {
+    let Some(RunningRound { stream, tables, outcome, phase, .. }) = streams.rounds.running.take()
+    else {
         return Ok(());
     };
     if matches!(phase, Phase::Copying) {
         let target = &streams.ownership.target;
         streams.control.write(&[stream::close(target, StreamId::COPY)]).await?;
         streams.rounds.unfinished =
-            table_defs::load_unfinished(&mut streams.control.connect_reader().await?, target).await?;
+            table_defs::load_unfinished(&mut streams.control.connect_reader().await?, target)
+                .await?;
     } else {
         send_stop_at(streams, stream);
     }
@@ -422,7 +481,11 @@ async fn end_round(streams: &mut Streams) -> Result<(), EarlyEnd> {
 }
 
 /// An error of the full copy pauses the subtask. One of a table copy suspends only its tables.
-async fn on_round_failure(streams: &mut Streams, mut tables: Vec<TableName>, error: Report) -> Result<(), EarlyEnd> {
+async fn on_round_failure(
+    streams: &mut Streams,
+    mut tables: Vec<TableName>,
+    error: Report,
+) -> Result<(), EarlyEnd> {
     let rounds = &mut streams.rounds;
     let n_failures = rounds.failure.take().map_or(1, |(_, n)| n.saturating_add(1));
     if rounds.is_first_copy && (error.retry == Retry::Never || n_failures >= MAX_FAILED_ROUNDS) {
@@ -430,18 +493,24 @@ async fn on_round_failure(streams: &mut Streams, mut tables: Vec<TableName>, err
     }
     warn!(%error, n_failures, "a round of the copy has failed");
     let planner = streams.core.copy_planner();
-    let n_tries =
-        if tables.iter().any(|it| planner.is_merged(it)) { MAX_REFUSALS } else { 1 + u32::from(tables.len() > 1) };
+    let n_tries = if tables.iter().any(|it| planner.is_merged(it)) {
+        MAX_REFUSALS
+    } else {
+        1 + u32::from(tables.len() > 1)
+    };
     if error.retry == Retry::Backoff || n_failures < n_tries {
         rounds.failure = Some((error, n_failures));
         rounds.due_at += rounds.pauses.after_failure();
         return Ok(());
     }
     rounds.pauses = PAUSES;
-    tables.retain(|it| rounds.is_unfinished(it) && streams.core.row(it).is_none_or(TableStream::is_on_its_way));
+    tables.retain(|it| {
+        rounds.is_unfinished(it) && streams.core.row(it).is_none_or(TableStream::is_on_its_way)
+    });
     warn!(tables = log_field::list(&tables), "tables are suspended");
     let error = Error::of_round(error);
-    let states = BTreeMap::from_iter(tables.iter().map(|it| (it, planner.state_after_failure(it, &error))));
+    let states =
+        BTreeMap::from_iter(tables.iter().map(|it| (it, planner.state_after_failure(it, &error))));
     // Closing its stream may reveal that a shard has stopped at a DDL. It must keep waiting there.
     let change = |row: &mut TableStream| {
         if row.is_on_its_way() {
@@ -465,7 +534,8 @@ async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
         close_running(streams).await?;
     }
     for stream in streams.running.ids() {
-        if let Some(Blocked::Indexes(table)) = streams.running.get(stream).and_then(|it| it.status.blocked_on.as_ref())
+        if let Some(Blocked::Indexes(table)) =
+            streams.running.get(stream).and_then(|it| it.status.blocked_on.as_ref())
             && copier.indexes().build_now(table)
         {
             streams.close_stream(stream).await?;
@@ -484,7 +554,8 @@ async fn steer_first_copy(streams: &mut Streams) -> Result<(), EarlyEnd> {
     Ok(())
 }
 
-/// Unfinished tables have a stream only on the way to their round, because its other tables cannot return meanwhile.
+/// Unfinished tables have a stream only on the way to their round, because its other tables cannot
+/// return meanwhile.
 async fn steer_table_copies(streams: &mut Streams) -> Result<(), EarlyEnd> {
     let unfinished = &streams.rounds.unfinished;
     let is_stale = |table: &&TableName| {
@@ -492,15 +563,19 @@ async fn steer_table_copies(streams: &mut Streams) -> Result<(), EarlyEnd> {
             && streams.core.row(table).is_none_or(TableStream::is_on_its_way)
     };
     let stale = Vec::from_iter(unfinished.keys().filter(is_stale).cloned());
-    let must_wait = streams.rounds.copying().is_some() || !(streams.rounds.is_running() || is_round_due(streams));
+    let must_wait = streams.rounds.copying().is_some()
+        || !(streams.rounds.is_running() || is_round_due(streams));
     let held = BTreeSet::from_iter(unfinished.keys().filter(|_| must_wait).cloned());
     let applied = Vec::from_iter(
-        held.iter().filter(|it| streams.core.stream_of(it).is_some_and(|it| it != StreamId::MAIN)).cloned(),
+        held.iter()
+            .filter(|it| streams.core.stream_of(it).is_some_and(|it| it != StreamId::MAIN))
+            .cloned(),
     );
     streams.core.hold_for_round(held);
     if !stale.is_empty() {
         let begin_again = |row: &mut TableStream| {
-            row.reason.state = TableState::Copy { can_resume: false, is_added: false, is_repair: false };
+            row.reason.state =
+                TableState::Copy { can_resume: false, is_added: false, is_repair: false };
             row.reason.rows = TargetRows::Partial;
         };
         streams.suspend(&stale, Vec::new(), begin_again).await?;

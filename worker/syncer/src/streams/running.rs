@@ -20,7 +20,8 @@ use crate::driver::{Driver, Handle, Setup, StreamEnd, StreamEvent};
 /// A stream that has to end gets this long to finish what it has sent.
 const GRACE: Duration = Duration::from_millis(300);
 
-/// A stream stays in here after its task has ended, until it is removed. Dropping it kills all streams.
+/// A stream stays in here after its task has ended, until it is removed. Dropping it kills all
+/// streams.
 pub(super) struct RunningStreams {
     handles: BTreeMap<StreamId, Handle>,
     /// Reported, but not handled yet.
@@ -33,7 +34,13 @@ pub(super) struct RunningStreams {
 impl RunningStreams {
     pub(super) fn new() -> Self {
         let (events_tx, events) = mpsc::unbounded_channel();
-        Self { handles: BTreeMap::new(), ended: BTreeMap::new(), drained: BTreeSet::new(), events_tx, events }
+        Self {
+            handles: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            drained: BTreeSet::new(),
+            events_tx,
+            events,
+        }
     }
 
     pub(super) fn spawn(&mut self, ownership: Arc<Ownership>, setup: Setup, stop: &Stop) {
@@ -84,7 +91,8 @@ impl RunningStreams {
         self.ended.insert(stream, end);
     }
 
-    /// Takes an end that has not been handled. A stream that ended without an error counts as drained from now on.
+    /// Takes an end that has not been handled. A stream that ended without an error counts as
+    /// drained from now on.
     pub(super) fn take_end(&mut self) -> Option<(StreamId, StreamEnd)> {
         let (stream, end) = self.ended.pop_first()?;
         if end.outcome.is_ok() {
@@ -103,7 +111,11 @@ impl RunningStreams {
 
     /// The streams whose tasks have exited.
     pub(super) fn finished(&self) -> Vec<StreamId> {
-        self.handles.iter().filter(|(_, handle)| handle.is_finished()).map(|(stream, _)| *stream).collect()
+        self.handles
+            .iter()
+            .filter(|(_, handle)| handle.is_finished())
+            .map(|(stream, _)| *stream)
+            .collect()
     }
 
     /// Stops the stream's task, and kills it after [`GRACE`]. Its events stay queued.
@@ -128,14 +140,24 @@ impl RunningStreams {
     }
 
     /// The oldest position from which the binlog is read again for a table that is detached.
-    pub(super) fn oldest_detached<'a>(&'a self, core: &'a Coordinator) -> Option<(SequenceNumber, &'a Location)> {
-        core.rows().filter(|row| row.is_detached()).map(|row| self.restart_point(row)).min_by_key(|(number, _)| *number)
+    pub(super) fn oldest_detached<'a>(
+        &'a self,
+        core: &'a Coordinator,
+    ) -> Option<(SequenceNumber, &'a Location)> {
+        core.rows()
+            .filter(|row| row.is_detached())
+            .map(|row| self.restart_point(row))
+            .min_by_key(|(number, _)| *number)
     }
 
     /// Where reading would restart for this table.
-    pub(super) fn restart_point<'a>(&'a self, row: &'a TableStream) -> (SequenceNumber, &'a Location) {
+    pub(super) fn restart_point<'a>(
+        &'a self,
+        row: &'a TableStream,
+    ) -> (SequenceNumber, &'a Location) {
         let start = &row.progress.start;
-        match row.stream().and_then(|stream| self.get(stream)).map(|handle| &handle.status.reached) {
+        match row.stream().and_then(|stream| self.get(stream)).map(|handle| &handle.status.reached)
+        {
             // Even if that is before the table's own start: a stream restarts at its watermark.
             Some(reached) => (reached.low_watermark, &reached.location),
             None => (start.number, &start.location),

@@ -1,4 +1,5 @@
-//! Explains for `query-status` why each table outside the main stream waits, and which command ends the wait.
+//! Explains for `query-status` why each table outside the main stream waits, and which command ends
+//! the wait.
 
 use dm_feed::log_end::SourceEnd;
 use dm_model::{BinlogPosition, TableName, error::Retry, shell_word};
@@ -30,29 +31,46 @@ impl SuspendedTables<'_> {
     pub(super) fn list(&self, main: &Status, source: &SourceEnd) -> Vec<DetachedTable> {
         let held = self.core.catch_up_planner().held_back(clock::wall());
         let rows = self.core.rows().filter(|row| row.is_detached());
-        rows.map(|row| self.describe(row, held.get(&row.table), source)).chain(self.describe_checks(main)).collect()
+        rows.map(|row| self.describe(row, held.get(&row.table), source))
+            .chain(self.describe_checks(main))
+            .collect()
     }
 
     /// `held_by` is the partner that keeps this table from resuming, if there is one.
-    fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> DetachedTable {
-        // A copy also waits while its database is detached: a pending DROP DATABASE would drop the copied table.
+    fn describe(
+        &self,
+        row: &TableStream,
+        held_by: Option<&TableName>,
+        source: &SourceEnd,
+    ) -> DetachedTable {
+        // A copy also waits while its database is detached: a pending DROP DATABASE would drop the
+        // copied table.
         let schema = || {
-            self.core.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table)
+            self.core
+                .copy_planner()
+                .schema_before_copy(std::slice::from_ref(&row.table))
+                .filter(|it| **it != row.table)
         };
         let held_by = held_by.or_else(|| row.is_to_copy().then(schema)?);
-        let (state, mut reason, command) = held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
+        let (state, mut reason, command) =
+            held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
         if is_schema(&row.table) {
-            reason.insert_str(0, "this is the schema itself, with its DROP, CREATE or ALTER DATABASE: ");
+            reason.insert_str(
+                0,
+                "this is the schema itself, with its DROP, CREATE or ALTER DATABASE: ",
+            );
         }
         let position = self.running.restart_point(row).1.position.clone();
-        let needs_log = !row.is_to_copy() && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
+        let needs_log = !row.is_to_copy()
+            && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
         let newest = source.files.last().map(|file| BinlogPosition::new(&file.name, file.n_bytes));
         match source.files.iter().position(|file| file.name == position.file) {
             Some(0) if needs_log && source.files.len() > 1 => {
                 reason.push_str("; it needs the source's oldest binlog: do not purge it")
             }
             None if needs_log && newest.is_some_and(|newest| !newest.is_before(&position)) => {
-                reason.push_str("; the binlog that it needs is purged, so it has to be copied again");
+                reason
+                    .push_str("; the binlog that it needs is purged, so it has to be copied again");
             }
             Some(_) | None => {}
         }
@@ -63,13 +81,18 @@ impl SuspendedTables<'_> {
             reason,
             since: row.reason.since,
             position,
-            ddls: if let TableState::AtShardDdl(ddl) = &row.reason.state { ddl.statements.clone() } else { Vec::new() },
+            ddls: if let TableState::AtShardDdl(ddl) = &row.reason.state {
+                ddl.statements.clone()
+            } else {
+                Vec::new()
+            },
             command,
             is_held_back: held_by.is_some(),
         }
     }
 
-    /// Describes the tables that await a comparison: they are in the main stream, but may differ from their source.
+    /// Describes the tables that await a comparison: they are in the main stream, but may differ
+    /// from their source.
     fn describe_checks(&self, main: &Status) -> impl Iterator<Item = DetachedTable> {
         self.core.open_checks().map(|(table, since, error)| {
             let next = match error {
@@ -90,9 +113,11 @@ impl SuspendedTables<'_> {
         })
     }
 
-    /// Explains a table that `partner` holds back. The command that releases the partner releases this table too.
+    /// Explains a table that `partner` holds back. The command that releases the partner releases
+    /// this table too.
     fn explain_partner(&self, partner: &TableName) -> (DetachedState, String, String) {
-        let together = format!("it goes on together with {partner}, because of a foreign key or a DDL");
+        let together =
+            format!("it goes on together with {partner}, because of a foreign key or a DDL");
         let Some(row) = self.core.row(partner).filter(|row| row.is_detached()) else {
             return (DetachedState::CatchingUp, together, String::new());
         };
@@ -108,7 +133,11 @@ impl SuspendedTables<'_> {
     fn command(&self, verb: &str, table: &TableName) -> String {
         let id = &self.ownership.context.id;
         let name = shell_word(&format!("{}.{}", table.schema, table.table));
-        format!("dmctl table {verb} {} {name} -s {}", shell_word(id.task.as_str()), shell_word(id.source.as_str()))
+        format!(
+            "dmctl table {verb} {} {name} -s {}",
+            shell_word(id.task.as_str()),
+            shell_word(id.source.as_str())
+        )
     }
 
     /// The state, the reason, and what an operator can type.
@@ -117,31 +146,50 @@ impl SuspendedTables<'_> {
         let command = |verb| self.command(verb, &row.table);
         match &row.reason.state {
             TableState::NeedsCopy(why) => (DetachedState::NeedsCopy, why.clone(), command("copy")),
-            _ if row.reason.is_paused => {
-                (DetachedState::Suspended, "an operator has suspended it".to_owned(), command("resume"))
-            }
+            _ if row.reason.is_paused => (
+                DetachedState::Suspended,
+                "an operator has suspended it".to_owned(),
+                command("resume"),
+            ),
             TableState::Applied(_) | TableState::Ready
-                if self.rounds.is_unfinished(&row.table) && self.core.awaited_ddl(&row.table).is_none() =>
+                if self.rounds.is_unfinished(&row.table)
+                    && self.core.awaited_ddl(&row.table).is_none() =>
             {
                 (DetachedState::Copying, self.rounds.progress_of(&row.table), String::new())
             }
-            TableState::Applied(stream) => {
-                (DetachedState::CatchingUp, format!("stream {stream} applies its changes"), String::new())
-            }
-            TableState::Ready | TableState::AtMultiTableDdl => match self.core.awaited_ddl(&row.table) {
-                Some(statement) => {
-                    let reason =
-                        format!("it waits for a DDL in the target ({statement}), and then continues automatically");
-                    (DetachedState::WaitingForDdl, reason, String::new())
+            TableState::Applied(stream) => (
+                DetachedState::CatchingUp,
+                format!("stream {stream} applies its changes"),
+                String::new(),
+            ),
+            TableState::Ready | TableState::AtMultiTableDdl => {
+                match self.core.awaited_ddl(&row.table) {
+                    Some(statement) => {
+                        let reason = format!(
+                            "it waits for a DDL in the target ({statement}), \
+                             and then continues automatically"
+                        );
+                        (DetachedState::WaitingForDdl, reason, String::new())
+                    }
+                    None => (
+                        DetachedState::CatchingUp,
+                        "it waits for a catch-up stream".to_owned(),
+                        String::new(),
+                    ),
                 }
-                None => (DetachedState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new()),
-            },
+            }
             TableState::AtShardDdl(_) => {
-                let refusal = self.core.target_of(&row.table).and_then(|target| self.core.refusal_of(&target));
+                let refusal = self
+                    .core
+                    .target_of(&row.table)
+                    .and_then(|target| self.core.refusal_of(&target));
                 if let Some(error) = refusal.filter(|it| it.tables.contains(&row.table)) {
                     return (DetachedState::Suspended, error.to_string(), command("resume"));
                 }
-                let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
+                let reason = self
+                    .core
+                    .waits_for(&row.table)
+                    .unwrap_or("it waits for the answer of the shard-DDL lock");
                 (
                     DetachedState::WaitingForLock,
                     reason.to_owned(),
@@ -149,20 +197,28 @@ impl SuspendedTables<'_> {
                 )
             }
             TableState::DuplicateKey(report) => {
-                let reason = format!("another shard has one of its keys; it is retried automatically: {report}");
+                let reason = format!(
+                    "another shard has one of its keys; it is retried automatically: {report}"
+                );
                 (DetachedState::Suspended, reason, command("resume"))
             }
-            TableState::Refused(report) => (DetachedState::Suspended, report.to_string(), command("resume")),
+            TableState::Refused(report) => {
+                (DetachedState::Suspended, report.to_string(), command("resume"))
+            }
             TableState::Copy { .. } => self.explain_copy(&row.table, command("copy")),
         }
     }
 
-    /// The state, the reason, and what an operator can type. `again` is the command that copies the table.
+    /// The state, the reason, and what an operator can type. `again` is the command that copies the
+    /// table.
     fn explain_copy(&self, table: &TableName, again: String) -> (DetachedState, String, String) {
         let progress = self.copy.and_then(|copy| copy.progress_of(table));
-        match (progress.filter(|text| !text.is_empty()), self.core.copy_planner().copy_wait(table)) {
+        match (progress.filter(|text| !text.is_empty()), self.core.copy_planner().copy_wait(table))
+        {
             (Some(progress), _) => (DetachedState::Copying, progress, String::new()),
-            (None, None) => (DetachedState::Copying, "it waits for its copy".to_owned(), String::new()),
+            (None, None) => {
+                (DetachedState::Copying, "it waits for its copy".to_owned(), String::new())
+            }
             (None, Some(CopyWait::Failed(error))) if error.retry == Retry::Never => {
                 (DetachedState::NeedsCopy, format!("its copy has failed: {error}"), again)
             }
@@ -172,11 +228,16 @@ impl SuspendedTables<'_> {
             (None, Some(CopyWait::Lock(reason))) => (
                 DetachedState::WaitingForLock,
                 reason.to_owned(),
-                format!("dmctl shard-ddl-lock {}", shell_word(self.ownership.context.id.task.as_str())),
+                format!(
+                    "dmctl shard-ddl-lock {}",
+                    shell_word(self.ownership.context.id.task.as_str())
+                ),
             ),
-            (None, Some(CopyWait::TableDef(reason))) => {
-                (DetachedState::NeedsCopy, format!("{reason} It is copied when its definition fits."), again)
-            }
+            (None, Some(CopyWait::TableDef(reason))) => (
+                DetachedState::NeedsCopy,
+                format!("{reason} It is copied when its definition fits."),
+                again,
+            ),
         }
     }
 }

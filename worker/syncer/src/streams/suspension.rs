@@ -1,8 +1,9 @@
-//! Suspends tables while the others keep replicating, for example after the target has refused a change, or for
-//! `table suspend`.
+//! Suspends tables while the others keep replicating, for example after the target has refused a
+//! change, or for `table suspend`.
 //!
-//! The tables' stream is stopped, and its progress rows are closed so that its appliers cannot commit. These rows then
-//! record exactly what is committed for each table. The stream restarts without the suspended tables.
+//! The tables' stream is stopped, and its progress rows are closed so that its appliers cannot
+//! commit. These rows then record exactly what is committed for each table. The stream restarts
+//! without the suspended tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,12 +34,20 @@ use tracing::{info, warn};
 use super::{StreamEnd, Streams, table_defs};
 
 impl Streams {
-    /// Handles a stream that has exited. Returns its error unless a restart, or suspending some tables, lets
-    /// replication continue.
-    pub(super) async fn on_end(&mut self, stream: StreamId, end: StreamEnd) -> Result<(), EarlyEnd> {
+    /// Handles a stream that has exited. Returns its error unless a restart, or suspending some
+    /// tables, lets replication continue.
+    pub(super) async fn on_end(
+        &mut self,
+        stream: StreamId,
+        end: StreamEnd,
+    ) -> Result<(), EarlyEnd> {
         let failure = match end.outcome {
             Ok(_) => return Ok(()),
-            Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
+            Err(EarlyEnd::End(UnitEnd::Failed(failure)))
+                if failure.report.retry == Retry::Never =>
+            {
+                failure
+            }
             Err(early_end) => return Err(early_end),
         };
         let config = &self.ownership.config;
@@ -51,36 +60,58 @@ impl Streams {
         };
         let (tables, state, partners) = match self.core.on_failure(failed, clock::wall()) {
             Reaction::Restart => {
-                info!(%stream, error = %failure.report, "the merged target may have changed: the stream begins again");
+                info!(
+                    %stream,
+                    error = %failure.report,
+                    "the merged target may have changed: the stream begins again"
+                );
                 return self.close_stream(stream).await.map(drop);
             }
             Reaction::Suspend { tables, state } => {
-                let resumable = if matches!(state, TableState::DuplicateKey(_)) { "true" } else { "false" };
-                self.ownership.context.cell.metrics().add("syncer_exit_with_error_count", &[resumable], 1);
+                let resumable =
+                    if matches!(state, TableState::DuplicateKey(_)) { "true" } else { "false" };
+                self.ownership.context.cell.metrics().add(
+                    "syncer_exit_with_error_count",
+                    &[resumable],
+                    1,
+                );
                 (tables, state, Vec::new())
             }
-            // These tables need no operator: they retry once `partners` have caught up or share their stream.
+            // These tables need no operator: they retry once `partners` have caught up or share
+            // their stream.
             Reaction::Follow { tables, partners } => (tables, TableState::Ready, partners),
             Reaction::Copy(tables) => {
                 let names = log_field::list(&tables);
-                info!(tables = names, reason = %failure.report.message, "tables are copied again in place of a DDL");
+                info!(
+                    tables = names,
+                    reason = %failure.report.message,
+                    "tables are copied again in place of a DDL"
+                );
                 Box::pin(self.begin_control()).await?;
                 self.close_stream(stream).await?;
                 let (sql, mark) = end.ddl.unzip();
                 let mark = mark.unwrap_or_default();
                 self.suspend(&tables, Vec::new(), |row| row.mark_for(Some(mark.clone()))).await?;
-                self.upgrade = Some(super::UpgradeWait::after(self.upgrade.take(), &self.ownership.source));
+                self.upgrade =
+                    Some(super::UpgradeWait::after(self.upgrade.take(), &self.ownership.source));
                 let ddl = sql.as_deref().map_or_else(
                     || "a DDL that needs an older state of a copied table".to_owned(),
                     ReplicatedDdl::excerpt,
                 );
-                self.ddl_log.report(&[format!("{names}: needs a new copy, because the target cannot reproduce {ddl}")]);
+                self.ddl_log.report(&[format!(
+                    "{names}: needs a new copy, because the target cannot reproduce {ddl}"
+                )]);
                 return Ok(());
             }
             Reaction::RestartCopy(tables) => {
-                warn!(tables = log_field::list(&tables), reason = %failure.report.message, "tables are copied again");
+                warn!(
+                    tables = log_field::list(&tables),
+                    reason = %failure.report.message,
+                    "tables are copied again"
+                );
                 self.close_stream(stream).await?;
-                // Marker and count commit together. After a crash before that, the stream meets the cascade again.
+                // Marker and count commit together. After a crash before that, the stream meets the
+                // cascade again.
                 let target = &self.ownership.target;
                 let mut statements = Vec::new();
                 for table in &tables {
@@ -93,8 +124,10 @@ impl Streams {
         };
         warn!(tables = log_field::list(&tables), error = %failure.report, "tables are suspended");
         self.close_stream(stream).await?;
-        // Skip tables that the stream itself has suspended meanwhile, such as a shard that waits at a DDL.
-        let tables: Vec<TableName> = tables.into_iter().filter(|it| self.core.stream_of(it) == Some(stream)).collect();
+        // Skip tables that the stream itself has suspended meanwhile, such as a shard that waits at
+        // a DDL.
+        let tables: Vec<TableName> =
+            tables.into_iter().filter(|it| self.core.stream_of(it) == Some(stream)).collect();
         let change = |row: &mut TableStream| {
             row.reason.state = state.clone();
             row.reason.partners.extend_from_slice(&partners);
@@ -108,10 +141,14 @@ impl Streams {
             info!(%table, action = action.as_str(), "command for a table");
             let table = Spelling::new(&self.config).of_table(&table);
             let created = self.ownership.context.assignment.created;
-            // Committed together with the command's effect, so that a restart does not execute it again.
-            let done = vec![task_fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
+            // Committed together with the command's effect, so that a restart does not execute it
+            // again.
+            let done =
+                vec![task_fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
             match action {
-                TableAction::Suspend => self.suspend(&[table], done, |row| row.reason.is_paused = true).await?,
+                TableAction::Suspend => {
+                    self.suspend(&[table], done, |row| row.reason.is_paused = true).await?
+                }
                 TableAction::Resume => self.resume_table(&table, done).await?,
                 TableAction::Copy => self.copy_again(table, done).await?,
                 TableAction::Add => self.add_table(table, done).await?,
@@ -121,8 +158,9 @@ impl Streams {
         Ok(())
     }
 
-    /// Takes tables and their foreign-key groups out of their streams. `change` edits the stored state of each of
-    /// `tables`, typically to say why it waits. `statements` are committed in the same transaction.
+    /// Takes tables and their foreign-key groups out of their streams. `change` edits the stored
+    /// state of each of `tables`, typically to say why it waits. `statements` are committed in the
+    /// same transaction.
     pub(super) async fn suspend(
         &mut self,
         tables: &[TableName],
@@ -133,22 +171,33 @@ impl Streams {
         let mut closed = BTreeMap::new();
         loop {
             // Stopping a stream may reveal another foreign key, which enlarges the group.
-            let streams: BTreeSet<StreamId> =
-                self.core.fk_group(tables).iter().filter_map(|it| self.core.stream_of(it)).collect();
-            let Some(stream) = streams.into_iter().find(|stream| !closed.contains_key(stream)) else { break };
+            let streams: BTreeSet<StreamId> = self
+                .core
+                .fk_group(tables)
+                .iter()
+                .filter_map(|it| self.core.stream_of(it))
+                .collect();
+            let Some(stream) = streams.into_iter().find(|stream| !closed.contains_key(stream))
+            else {
+                break;
+            };
             let resume = self.close_stream(stream).await?;
-            // Keep the records of unfinished DDLs (intents) for the tables' next stream. This stream will skip those
-            // DDLs, and would otherwise delete the records.
-            statements.push(stream::detach_intents(&self.ownership.target, stream, resume.low_watermark));
+            // Keep the records of unfinished DDLs (intents) for the tables' next stream. This
+            // stream will skip those DDLs, and would otherwise delete the records.
+            statements.push(stream::detach_intents(
+                &self.ownership.target,
+                stream,
+                resume.low_watermark,
+            ));
             closed.insert(stream, resume);
         }
         self.end_copy_of(tables).await?;
         let mut rows = self.core.suspended(tables, &closed, clock::wall());
         rows.iter_mut().filter(|row| tables.contains(&row.table)).for_each(change);
         // A later copy must know that an interrupted one has left outdated values.
-        for row in
-            rows.iter_mut().filter(|it| it.reason.rows == TargetRows::Replicated && self.rounds.overwrites(&it.table))
-        {
+        for row in rows.iter_mut().filter(|it| {
+            it.reason.rows == TargetRows::Replicated && self.rounds.overwrites(&it.table)
+        }) {
             row.reason.rows = TargetRows::Keys;
         }
         self.commit(rows, statements).await
@@ -160,12 +209,14 @@ impl Streams {
         // The state that was cached at startup is outdated now.
         self.first = None;
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;
-        // The stream may not have reported its last commits, so reload them. Other streams report their own, in order.
+        // The stream may not have reported its last commits, so reload them. Other streams report
+        // their own, in order.
         let mut conn = self.control.connect_reader().await?;
         let mut suspended = table_defs::load_tables(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
         let mut stored = self.control.load_stream(stream).await?;
-        suspended.retain(|row| row.is_detached() && self.core.stream_of(&row.table) == Some(stream));
+        suspended
+            .retain(|row| row.is_detached() && self.core.stream_of(&row.table) == Some(stream));
         stored.table_defs.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
         self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
         self.tell_validator();

@@ -1,4 +1,5 @@
-//! The status of all streams together. Rates are the main stream's; lag and position are the oldest table's.
+//! The status of all streams together. Rates are the main stream's; lag and position are the oldest
+//! table's.
 //!
 //! A stream's `reached` is the position up to which it has committed everything.
 
@@ -33,7 +34,11 @@ impl LastShown {
         let status = &mut self.status;
         status.read = point.location.clone();
         (status.reached.low_watermark, status.reached.location) = (point.number, point.location);
-        (status.n_transactions_in_flight, status.n_bytes_in_flight, status.lag.oldest_uncommitted) = (0, 0, None);
+        (
+            status.n_transactions_in_flight,
+            status.n_bytes_in_flight,
+            status.lag.oldest_uncommitted,
+        ) = (0, 0, None);
         (status.n_appliers_open, status.n_appliers_busy) = (0, 0);
     }
 }
@@ -41,14 +46,19 @@ impl LastShown {
 impl Streams {
     /// Keeps the lag, the backlog and the detached tables current while no stream reports.
     pub(super) fn show_during_round(&mut self) {
-        if self.rounds.stops_all_streams() && self.last_shown.as_ref().is_some_and(|it| it.at.elapsed() >= REFRESH) {
+        if self.rounds.stops_all_streams()
+            && self.last_shown.as_ref().is_some_and(|it| it.at.elapsed() >= REFRESH)
+        {
             self.show(None);
         }
     }
 
     pub(super) fn on_status(&mut self, stream: StreamId, status: Status, waits: TargetWaits) {
         let Some(handle) = self.running.get_mut(stream) else { return };
-        let n_rows = status.counters.n_rows_committed.saturating_sub(handle.status.counters.n_rows_committed);
+        let n_rows = status
+            .counters
+            .n_rows_committed
+            .saturating_sub(handle.status.counters.n_rows_committed);
         (handle.status, handle.waits) = (status, waits);
         if stream == StreamId::MAIN {
             let probe = handle.waits.probe.take();
@@ -60,13 +70,20 @@ impl Streams {
         cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
     }
 
-    /// Tells the validator how far the target is up to date, and which tables lag, so that it does not mistake lag for
-    /// a difference. Must follow every write that detaches a table.
+    /// Tells the validator how far the target is up to date, and which tables lag, so that it does
+    /// not mistake lag for a difference. Must follow every write that detaches a table.
     pub(super) fn tell_validator(&self) {
-        let location = self.running.main().map(|main| main.status.committed().clone()).unwrap_or_default();
-        let detached = self.core.rows().filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();
-        let prepared = self.running.main().map(|main| main.status.prepared.clone()).unwrap_or_default();
-        self.ownership.validator.set_applied(dm_validator::Applied { location, detached, prepared });
+        let location =
+            self.running.main().map(|main| main.status.committed().clone()).unwrap_or_default();
+        let detached =
+            self.core.rows().filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();
+        let prepared =
+            self.running.main().map(|main| main.status.prepared.clone()).unwrap_or_default();
+        self.ownership.validator.set_applied(dm_validator::Applied {
+            location,
+            detached,
+            prepared,
+        });
     }
 
     /// Updates the status that users and the leader see.
@@ -74,7 +91,10 @@ impl Streams {
         let main = self.running.main();
         let last = self.last_shown.take().map(|it| it.status);
         let Some(mut status) = main.map(|it| it.status.clone()).or(last) else { return };
-        self.last_shown = self.rounds.is_first_copy().then(|| LastShown { status: status.clone(), at: Instant::now() });
+        self.last_shown = self
+            .rounds
+            .is_first_copy()
+            .then(|| LastShown { status: status.clone(), at: Instant::now() });
         let source = self.source.end.last();
         let tables = SuspendedTables {
             ownership: &self.ownership,
@@ -84,30 +104,47 @@ impl Streams {
             rounds: &self.rounds,
         };
         let detached = tables.list(&status, &source);
-        if let Some((number, location)) =
-            self.running.oldest_detached(&self.core).filter(|(number, _)| *number <= status.reached.low_watermark)
+        if let Some((number, location)) = self
+            .running
+            .oldest_detached(&self.core)
+            .filter(|(number, _)| *number <= status.reached.low_watermark)
         {
             (status.reached.low_watermark, status.reached.location) = (number, location.clone());
         }
-        // A catch-up stream reads from its oldest table's position, and needs the `binlog` commands from there on.
-        let positions = self.running.handles().map(|handle| &handle.status.reached.location.position);
-        let used = self.commands.consumed(positions.fold(&status.reached.location.position, Ord::min));
+        // A catch-up stream reads from its oldest table's position, and needs the `binlog` commands
+        // from there on.
+        let positions =
+            self.running.handles().map(|handle| &handle.status.reached.location.position);
+        let used =
+            self.commands.consumed(positions.fold(&status.reached.location.position, Ord::min));
         let mut running_ddls = self.lock.texts();
-        running_ddls.extend(self.running.handles().flat_map(|handle| handle.waits.running_ddls.clone()));
+        running_ddls
+            .extend(self.running.handles().flat_map(|handle| handle.waits.running_ddls.clone()));
         self.long_ddls.show(&mut running_ddls);
         let awaited_ddl = main.and_then(|it| explain_stall(&it.waits));
         let validation = self.ownership.validator.status();
         let behind = self.core.rows().filter(|row| row.is_detached());
-        let behind = behind.map(|row| (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status)));
+        let behind = behind.map(|row| {
+            (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status))
+        });
         let lacks_change_buffering = self.ownership.takeover.facts.lacks_change_buffering;
         let round_error = self.rounds.first_copy_error();
         let cell = &self.ownership.context.cell;
         let totals = &mut self.totals;
         cell.update(|view| {
             status::show_detached(&mut view.progress, behind, &source);
-            status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
+            status::show(
+                view,
+                &status,
+                &source,
+                clock::wall(),
+                clock::monotonic_ms(),
+                totals,
+                cell.metrics(),
+            );
             if let Some(probe) = probe {
-                let is_read = source.location.is_empty() || status.read.has_reached(&source.location);
+                let is_read =
+                    source.location.is_empty() || status.read.has_reached(&source.location);
                 let binlog = if is_read { Binlog::Exhausted } else { Binlog::HasMore };
                 let lag = view.main_stream_lag_ms(clock::wall()).map(Duration::from_millis);
                 totals.profiler.record(clock::monotonic_ms(), *probe, binlog, lag);
@@ -130,14 +167,21 @@ impl Streams {
     }
 }
 
-/// Waits for the end of a run that has failed. If that takes long, the error is shown meanwhile. Afterwards the
-/// supervisor shows it.
-pub(super) async fn show_until(closed: impl Future<Output = ()>, report: &Report, cell: &StatusCell) {
+/// Waits for the end of a run that has failed. If that takes long, the error is shown meanwhile.
+/// Afterwards the supervisor shows it.
+pub(super) async fn show_until(
+    closed: impl Future<Output = ()>,
+    report: &Report,
+    cell: &StatusCell,
+) {
     let mut closed = std::pin::pin!(closed);
     if timeout(SOON, &mut closed).await.is_ok() {
         return;
     }
-    warn!(error = %report, "replication failed and ends when the statements in flight have finished");
+    warn!(
+        error = %report,
+        "replication failed and ends when the statements in flight have finished"
+    );
     let resumes_at = (report.retry == Retry::Backoff).then(clock::wall);
     cell.announce(|view| view.pause = Some(Pause::Error { report: report.clone(), resumes_at }));
     closed.await;

@@ -1,5 +1,6 @@
-//! Inspects the source and the target before a table copy, and chooses each table's copy method. The method depends,
-//! among other things, on whether the target table is empty or shared with other shards. No user rows are changed here.
+//! Inspects the source and the target before a table copy, and chooses each table's copy method.
+//! The method depends, among other things, on whether the target table is empty or shared with
+//! other shards. No user rows are changed here.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use dm_model::{
 use dm_mysql::{schema, schema::TableEntry};
 use dm_replication::{
     name_case::Spelling,
-    table_copy::{DueTable, EmptyTarget, Error, Method, CopyConditions, TargetKind, parents},
+    table_copy::{CopyConditions, DueTable, EmptyTarget, Error, Method, TargetKind, parents},
     table_stream::{AutoCopy, TableStream, TargetRows},
     tables::{catalog::is_replicated, sharing::TargetObject},
 };
@@ -31,15 +32,20 @@ impl CopyJob {
         let known: BTreeSet<TableName> = self.order.known.iter().chain(&listed).cloned().collect();
         let mut conn = self.connect().await?;
         let targets = self.order.tables.iter().map(|due| due.target.table.clone()).collect();
-        if let Some(found) = triggers::find(&mut conn, &targets, &self.ownership.takeover.facts).await? {
+        if let Some(found) =
+            triggers::find(&mut conn, &targets, &self.ownership.takeover.facts).await?
+        {
             return Err(Report::of(&found, Retry::Never).into());
         }
         let detached = table_stream::load_of_task(&mut conn, fence).await?;
         let detached: Vec<_> = detached
             .into_iter()
-            .map(|(source, table, progress, reason)| (source, TableStream { table, progress, reason }))
+            .map(|(source, table, progress, reason)| {
+                (source, TableStream { table, progress, reason })
+            })
             .collect();
-        // Capture the shards' state before checking for emptiness. It is stored if a merged table turns out empty.
+        // Capture the shards' state before checking for emptiness. It is stored if a merged table
+        // turns out empty.
         let if_empty = EmptyTarget::new(&detached);
         let mut from = TableDefReader::new(self.ownership.source.connector.clone());
         let mut to = TableDefReader::new(fence.connector().clone());
@@ -50,15 +56,18 @@ impl CopyJob {
             let now = from.read(&due.row.table).await?;
             let there = to.read(&target).await?;
             let source = now.filter(|_| listed.contains(&due.row.table));
-            let is_detached_elsewhere =
-                detached.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
-            // If another source has not started yet, assume that it shares the target, so that its rows are safe.
-            let others_have =
-                is_detached_elsewhere || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
+            let is_detached_elsewhere = detached
+                .iter()
+                .any(|(source, row)| source != config.source.as_str() && row.table == target);
+            // If another source has not started yet, assume that it shares the target, so that its
+            // rows are safe.
+            let others_have = is_detached_elsewhere
+                || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
             let kind = due.target_kind(config, &known, others_have);
             let is_target_empty = there.is_none() || is_empty(&mut conn, &target).await?;
             if kind == TargetKind::Unmarked {
-                self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty)).await?;
+                self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty))
+                    .await?;
             }
             let found = CopyConditions {
                 kind,
@@ -85,14 +94,20 @@ impl CopyJob {
         Ok(plans)
     }
 
-    /// The waiting tables that refer to `fk_group` in the source. If they were copied later, the group would be copied
-    /// again with them.
-    pub(super) async fn waiting_children(&self, fk_group: &[TableName]) -> Result<Vec<TableName>, EarlyEnd> {
+    /// The waiting tables that refer to `fk_group` in the source. If they were copied later, the
+    /// group would be copied again with them.
+    pub(super) async fn waiting_children(
+        &self,
+        fk_group: &[TableName],
+    ) -> Result<Vec<TableName>, EarlyEnd> {
         let mut source = TableDefReader::new(self.ownership.source.connector.clone());
         let mut children = Vec::new();
         for table in &self.order.waiting {
             let Some(now) = source.read(table).await? else { continue };
-            if parents(&self.config, table, &now, TargetKind::Own).iter().any(|parent| fk_group.contains(parent)) {
+            if parents(&self.config, table, &now, TargetKind::Own)
+                .iter()
+                .any(|parent| fk_group.contains(parent))
+            {
                 children.push(table.clone());
             }
         }
@@ -100,13 +115,17 @@ impl CopyJob {
     }
 
     async fn source_tables(&self) -> Result<BTreeSet<TableName>, EarlyEnd> {
-        let all = schema::tables(&mut self.ownership.source.check_connection().await?, None).await?;
-        let named =
-            all.into_iter().filter(TableEntry::is_table).map(|it| Spelling::new(&self.config).of_table(&it.name));
+        let all =
+            schema::tables(&mut self.ownership.source.check_connection().await?, None).await?;
+        let named = all
+            .into_iter()
+            .filter(TableEntry::is_table)
+            .map(|it| Spelling::new(&self.config).of_table(&it.name));
         Ok(named.filter(|name| is_replicated(&self.config, name)).collect())
     }
 
-    /// Determines whether a merged table was emptied while the shard was detached, so that none of its old rows remain.
+    /// Determines whether a merged table was emptied while the shard was detached, so that none of
+    /// its old rows remain.
     async fn note_emptiness(
         &self,
         conn: &mut Conn,
@@ -115,11 +134,13 @@ impl CopyJob {
     ) -> Result<(), EarlyEnd> {
         let fence = &self.ownership.target;
         let source = self.config.source.as_str();
-        // Store the observation for the other shards: once this one is copied, the table is no longer empty.
+        // Store the observation for the other shards: once this one is copied, the table is no
+        // longer empty.
         if let Some(empty) = empty {
             self.write(&[table_copy::put_empty(fence, &due.target.table, empty)]).await?;
         }
-        let notes: Vec<EmptyTarget> = table_copy::load_empty(conn, fence, &due.target.table).await?;
+        let notes: Vec<EmptyTarget> =
+            table_copy::load_empty(conn, fence, &due.target.table).await?;
         match (self.unfinished.get(&due.row.table), &mut due.row.reason.rows) {
             (Some(Coverage::Restart(Restart::Empty)), rows) => *rows = TargetRows::None,
             (Some(Coverage::Restart(Restart::Stale) | Coverage::ExceptPartitions { .. }), rows) => {
@@ -127,7 +148,8 @@ impl CopyJob {
             }
             (Some(Coverage::Ranges(_)) | None, _) => {}
         }
-        // A note covers a shard that was suspended when the table was empty, and has written nothing since.
+        // A note covers a shard that was suspended when the table was empty, and has written
+        // nothing since.
         if empty.is_some() || notes.iter().any(|note| note.covers(source, &due.row)) {
             due.row.reason.rows = TargetRows::None;
         }

@@ -1,8 +1,9 @@
-//! Reads the binlog up to exactly the snapshot position of a table copy. This determines the snapshot's sequence
-//! number, from which the table later resumes replication.
+//! Reads the binlog up to exactly the snapshot position of a table copy. This determines the
+//! snapshot's sequence number, from which the table later resumes replication.
 //!
-//! Normally the stream only counts transactions. It applies changes only for a shard whose keys in the merged table
-//! must first reflect the inserts and deletes that happened while the shard was detached.
+//! Normally the stream only counts transactions. It applies changes only for a shard whose keys in
+//! the merged table must first reflect the inserts and deletes that happened while the shard was
+//! detached.
 
 use std::sync::Arc;
 
@@ -30,19 +31,28 @@ impl CopyJob {
         let mut conn = self.connect().await?;
         let target = &self.ownership.target;
         let rows = stream::rows(&mut conn, target, StreamId::MAIN).await?;
-        // The watermark may be past a DROP DATABASE that was deferred to a catch-up stream. It would drop the copied
-        // table later, so the copy has to wait for it.
-        for schema in table_defs::load_tables(&mut conn, target).await?.iter().filter(|row| row.is_schema_detached()) {
+        // The watermark may be past a DROP DATABASE that was deferred to a catch-up stream. It
+        // would drop the copied table later, so the copy has to wait for it.
+        for schema in table_defs::load_tables(&mut conn, target)
+            .await?
+            .iter()
+            .filter(|row| row.is_schema_detached())
+        {
             let schema = &schema.table.schema;
-            if self.order.tables.iter().any(|it| is_reached_by_schema(&self.config, schema, &it.row.table)) {
+            if self
+                .order
+                .tables
+                .iter()
+                .any(|it| is_reached_by_schema(&self.config, schema, &it.row.table))
+            {
                 return Err(not_now(format!("a DDL of the schema `{schema}` has to run first")));
             }
         }
         Ok(TableProgress::of_stream(&self.resume(&rows, StreamId::MAIN)?).start)
     }
 
-    /// Returns the snapshot's point in the stream. `main` is the main stream's watermark, read before the snapshot was
-    /// taken.
+    /// Returns the snapshot's point in the stream. `main` is the main stream's watermark, read
+    /// before the snapshot was taken.
     pub(super) async fn read_to_snapshot(
         &self,
         plans: &[TableCopyPlan],
@@ -55,9 +65,11 @@ impl CopyJob {
         let mut statements = Vec::new();
         for plan in plans {
             let mut row = plan.due.row.clone();
-            // This shard's old rows are found by key, so its missed changes are applied first, from its own position.
+            // This shard's old rows are found by key, so its missed changes are applied first, from
+            // its own position.
             if plan.method.replays() {
-                start = std::cmp::min_by_key(start, row.progress.start.clone(), |point| point.number);
+                start =
+                    std::cmp::min_by_key(start, row.progress.start.clone(), |point| point.number);
                 row.reason.rows = TargetRows::Replaying;
                 statements.push(self.put(&row));
                 row.reason.state = TableState::Applied(StreamId::TABLE_COPY);
@@ -89,26 +101,34 @@ impl CopyJob {
                     StreamEvent::Status { status, .. } => {
                         let read = &status.read.position;
                         let end = &limit.snapshot.location.position;
-                        self.notify(format!("it reads the binlog up to its snapshot at {end}, and is at {read}"));
+                        self.notify(format!(
+                            "it reads the binlog up to its snapshot at {end}, and is at {read}"
+                        ));
                     }
                     StreamEvent::Ended(end) => break Err(error_of(*end, plans)),
                 },
-                held = &mut held => break held.map_err(|_| not_now("its stream ended unexpectedly")),
+                held = &mut held => {
+                    break held.map_err(|_| not_now("its stream ended unexpectedly"));
+                }
             }
         };
         handle.close().await;
         let point = reached?.point;
-        // The source sends a transaction to replicas shortly before it becomes visible to snapshots. So replication may
-        // already be past the snapshot, and a new one is needed.
+        // The source sends a transaction to replicas shortly before it becomes visible to
+        // snapshots. So replication may already be past the snapshot, and a new one is needed.
         if !limit.snapshot.is_at(&point.source_uuid, &point.location)
             || plans.iter().any(|it| it.due.row.progress.last() > point.number)
         {
-            return Err(not_now(format!("the binlog does not lead to the snapshot at {}", limit.snapshot.location)));
+            return Err(not_now(format!(
+                "the binlog does not lead to the snapshot at {}",
+                limit.snapshot.location
+            )));
         }
         Ok(point)
     }
 
-    /// Configures the temporary stream. It uses the target connections numbered below `WRITER`, which writes the copy.
+    /// Configures the temporary stream. It uses the target connections numbered below `WRITER`,
+    /// which writes the copy.
     async fn setup(&self, tables: Vec<TableStream>, limit: BeforeCopy) -> Result<Setup, EarlyEnd> {
         let mut conn = self.connect().await?;
         let target = &self.ownership.target;
@@ -116,10 +136,13 @@ impl CopyJob {
         rows.retain(|row| row.applier < WRITER);
         let table_defs = table_defs::load(&mut conn, target).await?;
         let _closed = conn.disconnect().await;
-        // An empty fenced transaction proves that no other owner took over before the rows were read.
+        // An empty fenced transaction proves that no other owner took over before the rows were
+        // read.
         self.write(&[]).await?;
-        // Foreign-key cascades are not applied, because the child tables are copied from the same snapshot.
-        let mut config = Config { cascades: false, safe_mode: Vec::new(), ..(*self.config).clone() };
+        // Foreign-key cascades are not applied, because the child tables are copied from the same
+        // snapshot.
+        let mut config =
+            Config { cascades: false, safe_mode: Vec::new(), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(WRITER);
         let start = Start {
             resume: self.resume(&rows, StreamId::TABLE_COPY)?,
@@ -137,8 +160,8 @@ impl CopyJob {
             role: StreamRole {
                 stream: StreamId::TABLE_COPY,
                 tables,
-                // Every second attempt applies the changes as one batch, in which a conflicting INSERT and the later
-                // DELETE of its row cancel out.
+                // Every second attempt applies the changes as one batch, in which a conflicting
+                // INSERT and the later DELETE of its row cancel out.
                 combines: self.order.n_failures % 2 == 1,
                 before_copy: Some(limit),
                 ..StreamRole::default()
@@ -146,12 +169,19 @@ impl CopyJob {
         };
         // This stream executes no DDL.
         let (left_ddls, _) = mpsc::unbounded_channel();
-        Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new(), left_ddls, ddl_log: Arc::default() })
+        Ok(Setup {
+            config,
+            start,
+            intents: Vec::new(),
+            source_zone: Vec::new(),
+            left_ddls,
+            ddl_log: Arc::default(),
+        })
     }
 
     fn resume(&self, rows: &[ProgressRow], stream: StreamId) -> Result<Resume, EarlyEnd> {
-        let mut resume =
-            dm_fence::resume(rows, stream).ok_or_else(|| not_now(format!("stream {stream} has no progress rows")))?;
+        let mut resume = dm_fence::resume(rows, stream)
+            .ok_or_else(|| not_now(format!("stream {stream} has no progress rows")))?;
         resume.location.gtid.take_if(|_| !self.ownership.config.enable_gtid);
         Ok(resume)
     }
@@ -160,7 +190,9 @@ impl CopyJob {
 /// Converts the stream's failure to the copy's error. `not_now` errors are retried automatically.
 fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
     let report = match end.outcome {
-        Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure.report,
+        Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => {
+            failure.report
+        }
         Err(early_end) => return early_end,
         Ok(_) => return not_now("its stream ended unexpectedly"),
     };
@@ -172,11 +204,15 @@ fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
     match (plans.iter().find(is_meant), kind) {
         // No replayed table caused the error, so the main stream has to deal with that event.
         (None, _) => not_now(format!("the main stream has to pass this first: {why}")),
-        (Some(_), Some(RefusalKind::DuplicateKey)) => not_now(format!("another shard has one of its keys: {why}")),
+        (Some(_), Some(RefusalKind::DuplicateKey)) => {
+            not_now(format!("another shard has one of its keys: {why}"))
+        }
         // Another shard's DDL may have altered the merged table meanwhile, so a retry may succeed.
         (Some(plan), Some(RefusalKind::Row)) => {
             failed(Error::Rows { table: plan.due.row.table.clone(), why, retry: Retry::Backoff })
         }
-        (Some(plan), Some(RefusalKind::Ddl | RefusalKind::NameInUse) | None) => failed(plan.due.refusal(why)),
+        (Some(plan), Some(RefusalKind::Ddl | RefusalKind::NameInUse) | None) => {
+            failed(plan.due.refusal(why))
+        }
     }
 }

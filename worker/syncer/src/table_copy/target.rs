@@ -1,7 +1,8 @@
-//! Prepares one table's target for a table copy: deletes its old rows, and gives it the source's definition.
+//! Prepares one table's target for a table copy: deletes its old rows, and gives it the source's
+//! definition.
 //!
-//! The target is the table's `Own`, or merged from shards whose rows are `Marked` by a column or `Unmarked`. `now` is
-//! the source's definition, and `there` the target's.
+//! The target is the table's `Own`, or merged from shards whose rows are `Marked` by a column or
+//! `Unmarked`. `now` is the source's definition, and `there` the target's.
 
 use dm_copy::View;
 use dm_ddl::table::Table;
@@ -43,11 +44,15 @@ impl CopyJob {
             Method::Insert => TargetRows::None,
             Method::Overwrite | Method::Repair => TargetRows::Keys,
             Method::Leave | Method::Resume => {
-                warn!(%table, "the table is gone from the source: the target keeps the rows that it has");
+                warn!(
+                    %table,
+                    "the table is gone from the source: the target keeps the rows that it has"
+                );
                 return Ok(());
             }
         };
-        // If the source has dropped the table, only remove its target table, or its rows from a merged one.
+        // If the source has dropped the table, only remove its target table, or its rows from a
+        // merged one.
         let Some(now) = plan.table_def() else {
             self.write(&[self.put(&row)]).await?;
             if plan.kind == TargetKind::Own {
@@ -59,7 +64,8 @@ impl CopyJob {
         };
         let there = view.ensure_target(&self.ownership, table, &target.table).await?;
         if plan.kind != TargetKind::Own {
-            // Fail before deleting anything if the shard's columns cannot be mapped to the merged table.
+            // Fail before deleting anything if the shard's columns cannot be mapped to the merged
+            // table.
             self.check_mapping(plan, &now, &there)?;
         }
         self.write(&[self.put(&row)]).await?;
@@ -78,12 +84,19 @@ impl CopyJob {
         self.write(&self.put_table_def(plan, point)).await.map(drop)
     }
 
-    /// Whether the target table is created again for the task's `table-ids`. One that has anything of its own is kept.
-    async fn needs_other_ids(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<bool, EarlyEnd> {
+    /// Whether the target table is created again for the task's `table-ids`. One that has anything
+    /// of its own is kept.
+    async fn needs_other_ids(
+        &self,
+        plan: &TableCopyPlan,
+        now: &Table,
+        there: &Table,
+    ) -> Result<bool, EarlyEnd> {
         let table = &plan.due.row.table;
         let target = &plan.due.target;
         let chosen = self.config.translator.table_ids.chosen(table);
-        if chosen.is_none() || self.config.dialect != Dialect::TiDb || plan.method != Method::Refill {
+        if chosen.is_none() || self.config.dialect != Dialect::TiDb || plan.method != Method::Refill
+        {
             return Ok(false);
         }
         let mut conn = self.connect().await?;
@@ -95,21 +108,38 @@ impl CopyJob {
             && there.partitioning().is_empty() == now.partitioning().is_empty();
         let is_recreated = attributes == TidbAttributes::Outdated && is_plain;
         if attributes != TidbAttributes::Kept && !is_recreated {
-            warn!(%table, "`table-ids` is not applied: the target table is shared, or has parts that the source lacks");
+            warn!(
+                %table,
+                "`table-ids` is not applied: the target table is shared, \
+                 or has parts that the source lacks"
+            );
         }
         Ok(is_recreated)
     }
 
-    fn check_mapping(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
+    fn check_mapping(
+        &self,
+        plan: &TableCopyPlan,
+        now: &Table,
+        there: &Table,
+    ) -> Result<(), EarlyEnd> {
         let spec = plan.due.spec(&self.config, now, there);
-        let mapping = if self.config.merges.is_sharded { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
-        let refused =
-            |error| Error::Rows { table: spec.source.clone(), why: Chain(&error).to_string(), retry: Retry::Never };
+        let mapping = if self.config.merges.is_sharded {
+            Mapping::of_shard(&spec)
+        } else {
+            Mapping::build(&spec)
+        };
+        let refused = |error| Error::Rows {
+            table: spec.source.clone(),
+            why: Chain(&error).to_string(),
+            retry: Retry::Never,
+        };
         mapping.map(drop).map_err(refused).map_err(failed)
     }
 
-    /// Deletes the table's old rows in chunks. `Unmarked` rows cannot be distinguished from those of other shards, so
-    /// they stay. `extracted` are the marking columns, which hold the source, database or table name.
+    /// Deletes the table's old rows in chunks. `Unmarked` rows cannot be distinguished from those
+    /// of other shards, so they stay. `extracted` are the marking columns, which hold the source,
+    /// database or table name.
     async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
         let target = &plan.due.target;
         let condition = match plan.kind {
@@ -118,26 +148,35 @@ impl CopyJob {
             TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
             TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
         };
-        // The target may have rejected a transaction as too large, so each rejection reduces the size to a quarter.
+        // The target may have rejected a transaction as too large, so each rejection reduces the
+        // size to a quarter.
         let limit = ROWS_PER_DELETE >> (2 * self.order.n_refusals);
-        let statements = [SqlWrite::new(format!("DELETE FROM {} WHERE {condition} LIMIT {limit}", target.table))];
-        while self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?.first() != Some(&0) {}
+        let statements = [SqlWrite::new(format!(
+            "DELETE FROM {} WHERE {condition} LIMIT {limit}",
+            target.table
+        ))];
+        while self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?.first()
+            != Some(&0)
+        {}
         Ok(())
     }
 
-    /// Alters the target table to match the source's definition. If the target rejects that during a `Refill`, a table
-    /// without columns or indexes of its own is dropped, to be created again.
+    /// Alters the target table to match the source's definition. If the target rejects that during
+    /// a `Refill`, a table without columns or indexes of its own is dropped, to be created again.
     async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
         let fit = Fit::new(&self.config, &plan.due, now);
         let target = &plan.due.target.table;
         // TiDB refuses many combinations of clauses.
         let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
-        let changes: Vec<String> = fit.clauses(there).chunks(n_together).map(|clauses| clauses.join(", ")).collect();
+        let changes: Vec<String> =
+            fit.clauses(there).chunks(n_together).map(|clauses| clauses.join(", ")).collect();
         for change in changes.into_iter().chain(fit.partition_clause(there)) {
             match self.ddl(target, format!("ALTER TABLE {target} {change}")).await {
                 Ok(()) => {}
                 Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
-                Err(WriteRefusal::Data { .. }) if plan.method == Method::Refill && fit.is_plain(there) => {
+                Err(WriteRefusal::Data { .. })
+                    if plan.method == Method::Refill && fit.is_plain(there) =>
+                {
                     return self.drop_target(plan).await;
                 }
                 Err(WriteRefusal::Data { number, message }) => {
@@ -152,7 +191,9 @@ impl CopyJob {
 
     pub(super) async fn drop_target(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
         let target = &plan.due.target.table;
-        self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_early_end)
+        self.ddl(target, format!("DROP TABLE IF EXISTS {target}"))
+            .await
+            .map_err(WriteRefusal::into_early_end)
     }
 
     async fn ddl(&self, target: &TableName, statement: String) -> Result<(), WriteRefusal> {
@@ -161,15 +202,19 @@ impl CopyJob {
     }
 }
 
-/// Converts a refused write to an error. In a merged table it is retried: a row may be moving between shards, or the
-/// lock may have changed the definition.
+/// Converts a refused write to an error. In a merged table it is retried: a row may be moving
+/// between shards, or the lock may have changed the definition.
 fn of_rows(plan: &TableCopyPlan, refusal: WriteRefusal) -> EarlyEnd {
     match refusal {
         WriteRefusal::EarlyEnd(early_end) => early_end,
         WriteRefusal::Data { number, message } => {
             let may_pass = plan.kind != TargetKind::Own || error_number::is_too_large(number);
             let retry = if may_pass { Retry::Backoff } else { Retry::Never };
-            failed(Error::Rows { table: plan.due.row.table.clone(), why: format!("error {number}{message}"), retry })
+            failed(Error::Rows {
+                table: plan.due.row.table.clone(),
+                why: format!("error {number}{message}"),
+                retry,
+            })
         }
     }
 }

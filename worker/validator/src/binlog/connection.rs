@@ -1,4 +1,5 @@
-//! Where the validator's binlog events come from: the relay log if it has the position, and otherwise the source.
+//! Where the validator's binlog events come from: the relay log if it has the position, and
+//! otherwise the source.
 
 use std::time::Duration;
 
@@ -34,21 +35,30 @@ impl Connection {
         Self::to_server(&subtask.source(source_idx).from, facts, from).await
     }
 
-    pub(super) async fn to_server(db: &DbConfig, facts: &ServerFacts, from: &BinlogPosition) -> Result<Self> {
+    pub(super) async fn to_server(
+        db: &DbConfig,
+        facts: &ServerFacts,
+        from: &BinlogPosition,
+    ) -> Result<Self> {
         let connector = Connector::new(db, Purpose::Replication);
         let start = DumpStart::Position { file: from.file.clone(), offset: from.offset };
         let opened = Dump::new(&connector, facts, SILENCE_LIMIT).open(&start).await;
-        opened
-            .map(Self::Source)
-            .map_err(|error| error.into_cause().map_or(Error::Failover, |cause| Error::of_server("source", cause)))
+        opened.map(Self::Source).map_err(|error| {
+            error.into_cause().map_or(Error::Failover, |cause| Error::of_server("source", cause))
+        })
     }
 
     pub(super) async fn receive(&mut self) -> Result<Vec<u8>> {
         let raw = match self {
             Self::Source(events) => {
-                match events.next().await.map_err(|source| dm_mysql::Error::Query { doing: "read the binlog", source })
+                match events
+                    .next()
+                    .await
+                    .map_err(|source| dm_mysql::Error::Query { doing: "read the binlog", source })
                 {
-                    Err(refusal) if refusal.number().is_some() => return Err(Error::of_server("source", refusal)),
+                    Err(refusal) if refusal.number().is_some() => {
+                        return Err(Error::of_server("source", refusal));
+                    }
                     next => next.ok(),
                 }
             }

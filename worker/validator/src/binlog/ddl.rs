@@ -1,4 +1,5 @@
-//! Which tables a statement in the binlog may have changed. In doubt it names too many, which only costs a scan.
+//! Which tables a statement in the binlog may have changed. In doubt it names too many, which only
+//! costs a scan.
 //!
 //! The validator discards its results for these tables, and scans them again.
 
@@ -16,38 +17,47 @@ use crate::catalog::{Catalog, fold};
 pub(crate) enum Ddl {
     /// No table has changed, but there may be a new one.
     CreateIfMissing,
-    /// An ALTER TABLE that neither renames the table nor removes rows, so the list of tables stays valid.
+    /// An ALTER TABLE that neither renames the table nor removes rows, so the list of tables stays
+    /// valid.
     Redefined(TableName),
     Tables(Vec<TableName>),
     Database(String),
     Unparsed(String),
-    /// The beginning of a row change in statement format, after its default database. Only the target's watch has these.
+    /// The beginning of a row change in statement format, after its default database. Only the
+    /// target's watch has these.
     Dml(String),
 }
 
 impl Ddl {
     pub(super) fn of(query: &Query<'_>, syntax: &ParseContext) -> Option<Self> {
-        use StatementKind::{AlterTable, CreateTable, Dml, DropDatabase, DropTable, RenameTable, TruncateTable};
+        use StatementKind::{
+            AlterTable, CreateTable, Dml, DropDatabase, DropTable, RenameTable, TruncateTable,
+        };
         if query.is_begin() || query.is_commit() {
             return None;
         }
         let sql = String::from_utf8_lossy(&query.sql);
-        let syntax = ParseContext { sql_mode: SqlMode(query.status.sql_mode.unwrap_or(0)), ..*syntax };
-        let Ok(statement) = parse_from_source(&sql, &syntax) else { return Some(Self::Unparsed(sql.to_lowercase())) };
+        let syntax =
+            ParseContext { sql_mode: SqlMode(query.status.sql_mode.unwrap_or(0)), ..*syntax };
+        let Ok(statement) = parse_from_source(&sql, &syntax) else {
+            return Some(Self::Unparsed(sql.to_lowercase()));
+        };
         match (statement.kind, &statement.body) {
             (kind, Body::Database(database)) if kind == DropDatabase || database.or_replace => {
                 statement.database().map(|name| Self::Database(name.to_lowercase()))
             }
             (CreateTable, _) if statement.is_guarded() => Some(Self::CreateIfMissing),
             (CreateTable | AlterTable | DropTable | RenameTable | TruncateTable | Dml, _) => {
-                let changed = statement
-                    .tables
-                    .iter()
-                    .filter(|it| !matches!(it.role, TableRole::LikeSource | TableRole::ForeignKeyParent));
+                let changed = statement.tables.iter().filter(|it| {
+                    !matches!(it.role, TableRole::LikeSource | TableRole::ForeignKeyParent)
+                });
                 let tables: Vec<_> = changed.map(|it| fold(&it.qualified(query.schema))).collect();
                 match tables.as_slice() {
                     [] => None,
-                    [table] if statement.kind == AlterTable && !sql.to_lowercase().contains("partition") => {
+                    [table]
+                        if statement.kind == AlterTable
+                            && !sql.to_lowercase().contains("partition") =>
+                    {
                         Some(Self::Redefined(table.clone()))
                     }
                     _ => Some(Self::Tables(tables)),
@@ -62,7 +72,9 @@ impl Ddl {
         match self {
             Self::CreateIfMissing => Vec::new(),
             Self::Redefined(table) => catalog.spellings(table).iter().collect(),
-            Self::Tables(tables) => tables.iter().flat_map(|table| catalog.spellings(table)).collect(),
+            Self::Tables(tables) => {
+                tables.iter().flat_map(|table| catalog.spellings(table)).collect()
+            }
             Self::Database(_) | Self::Unparsed(_) | Self::Dml(_) => {
                 catalog.tables.keys().filter(|it| self.may_change(it)).collect()
             }
@@ -89,7 +101,7 @@ impl Ddl {
 fn has_word(lower: &str, name: &str) -> bool {
     let is_in_word = |it: char| it.is_alphanumeric() || it == '_';
     let word = escape_identifier(&name.to_lowercase());
-    lower
-        .match_indices(&word)
-        .any(|(at, it)| !lower[..at].ends_with(is_in_word) && !lower[at + it.len()..].starts_with(is_in_word))
+    lower.match_indices(&word).any(|(at, it)| {
+        !lower[..at].ends_with(is_in_word) && !lower[at + it.len()..].starts_with(is_in_word)
+    })
 }

@@ -1,8 +1,8 @@
 //! Converts the values of row images to what the validator's SELECT returns for them.
 //!
-//! The validator can then look up a changed row by its key, and recognize a logged version of it in the target. A value
-//! whose text cannot be reproduced with certainty becomes `Logged::Unknown`, which may match any value. A `Reader`
-//! describes the compared columns (`Field`s) of one table.
+//! The validator can then look up a changed row by its key, and recognize a logged version of it in
+//! the target. A value whose text cannot be reproduced with certainty becomes `Logged::Unknown`,
+//! which may match any value. A `Reader` describes the compared columns (`Field`s) of one table.
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType};
@@ -24,18 +24,24 @@ impl ImageReader<'_> {
     pub(crate) fn row(&self, image: &[Value<'_>]) -> Vec<Logged> {
         self.0
             .image(|field| {
-                self.text(field, image).filter(|text| self.is_certain(field, text)).unwrap_or(Logged::Unknown)
+                self.text(field, image)
+                    .filter(|text| self.is_certain(field, text))
+                    .unwrap_or(Logged::Unknown)
             })
             .collect()
     }
 
-    /// Servers map a few characters of legacy charsets, and print a few addresses, in their own way.
+    /// Servers map a few characters of legacy charsets, and print a few addresses, in their own
+    /// way.
     fn is_certain(&self, field: &Field, text: &Logged) -> bool {
         let table = &self.0.side.table_def;
-        let (Some(column), Logged::Value(text)) = (field.column_idx.map(|at| &table.columns[at]), text) else {
+        let (Some(column), Logged::Value(text)) =
+            (field.column_idx.map(|at| &table.columns[at]), text)
+        else {
             return true;
         };
-        let is_legacy = matches!(Charset::of_column(table, column, Dialect::MySql), Charset::Other { .. });
+        let is_legacy =
+            matches!(Charset::of_column(table, column, Dialect::MySql), Charset::Other { .. });
         column.data_type != DataType::Inet6 && (text.is_ascii() || !is_legacy)
     }
 
@@ -52,12 +58,18 @@ impl ImageReader<'_> {
                 of_members(members.get(usize::from(*number) - 1)?.clone())?
             }
             (Value::Set(bits), DataType::Set { members }) => {
-                let chosen = members.iter().zip(0..64).filter(|(_, at)| bits >> at & 1 == 1).map(|(it, _)| it.as_str());
+                let chosen = members
+                    .iter()
+                    .zip(0..64)
+                    .filter(|(_, at)| bits >> at & 1 == 1)
+                    .map(|(it, _)| it.as_str());
                 of_members(chosen.skip_while(|it| it.is_empty()).collect::<Vec<_>>().join(","))?
             }
             (Value::Json(binary), _) => dm_binlog::json::to_text(binary).ok()?.into_bytes(),
             (Value::OwnedJsonText(text), _) => text.clone().into_bytes(),
-            (Value::Bit(bytes) | Value::Geometry(bytes) | Value::Vector(bytes), _) => bytes.to_vec(),
+            (Value::Bit(bytes) | Value::Geometry(bytes) | Value::Vector(bytes), _) => {
+                bytes.to_vec()
+            }
             (Value::Bytes(bytes), _) => self.string(field, column, bytes)?,
             (Value::OwnedBytes(bytes), _) => self.string(field, column, bytes)?,
             _ => self.unquoted_literal(column, value)?,
@@ -67,12 +79,15 @@ impl ImageReader<'_> {
     fn string(&self, field: &Field, column: &Column, bytes: &[u8]) -> Option<Vec<u8>> {
         // The binlog omits trailing zero bytes of fixed-length values.
         let padded = |len: usize| Some([bytes, &vec![0; len.saturating_sub(bytes.len())]].concat());
-        let is_read_as_bytes = matches!(field.target_type, DataType::Binary { .. } | DataType::VarBinary { .. });
+        let is_read_as_bytes =
+            matches!(field.target_type, DataType::Binary { .. } | DataType::VarBinary { .. });
         match &column.data_type {
             DataType::Binary { n_bytes } => padded(*n_bytes as usize),
             DataType::Uuid | DataType::Inet6 if is_read_as_bytes => padded(16),
             DataType::Inet4 if is_read_as_bytes => padded(4),
-            DataType::Uuid | DataType::Inet4 | DataType::Inet6 => self.unquoted_literal(column, &Value::Bytes(bytes)),
+            DataType::Uuid | DataType::Inet4 | DataType::Inet6 => {
+                self.unquoted_literal(column, &Value::Bytes(bytes))
+            }
             DataType::Other { .. } => None,
             text if text.has_charset() => {
                 let charset = Charset::of_column(&self.0.side.table_def, column, Dialect::MySql);

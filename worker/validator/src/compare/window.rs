@@ -1,8 +1,10 @@
-//! Reads the *window*: the part of each source's binlog that was written during a comparison of rows.
+//! Reads the *window*: the part of each source's binlog that was written during a comparison of
+//! rows.
 //!
-//! The validator reads the target later than the source, so a target row that mismatches may just be newer. Each change
-//! of a compared key is therefore added to its *observation*, the record from which the outcome is decided. Foreign-key
-//! cascades have no row events, so changes of parent tables are reported as `Unlogged`.
+//! The validator reads the target later than the source, so a target row that mismatches may just
+//! be newer. Each change of a compared key is therefore added to its *observation*, the record from
+//! which the outcome is decided. Foreign-key cascades have no row events, so changes of parent
+//! tables are reported as `Unlogged`.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
@@ -35,14 +37,17 @@ impl Window {
         let mut starts = Vec::new();
         if checkout.context.subtask.is_replicating() {
             for source_idx in comparison.source_idxs() {
-                starts.push((source_idx, checkout.servers.sources.get(source_idx).await?.binlog_end().await?.position));
+                starts.push((
+                    source_idx,
+                    checkout.servers.sources.get(source_idx).await?.binlog_end().await?.position,
+                ));
             }
         }
         Ok(Self(starts))
     }
 
-    /// Adds the changes since `open` to `all`, and returns what may have changed rows without a usable row event. Fails
-    /// with `Stale` if a DDL may have changed a compared table.
+    /// Adds the changes since `open` to `all`, and returns what may have changed rows without a
+    /// usable row event. Fails with `Stale` if a DDL may have changed a compared table.
     pub(crate) async fn read(
         &self,
         checkout: &mut Checkout<'_>,
@@ -58,13 +63,19 @@ impl Window {
                 continue;
             }
             let readers: Vec<(TableName, &Reader)> = (comparison.shards.iter().zip(&plan.sources))
-                .filter_map(|(shard, reader)| (shard.source_idx == *source_idx).then_some((fold(&shard.name), reader)))
+                .filter_map(|(shard, reader)| {
+                    (shard.source_idx == *source_idx).then_some((fold(&shard.name), reader))
+                })
                 .collect();
             let ancestors = ancestors(source, &readers).await?;
-            let mut binlog = Binlog::open(&checkout.context.subtask, *source_idx, source.facts(), start.clone()).await?;
+            let mut binlog =
+                Binlog::open(&checkout.context.subtask, *source_idx, source.facts(), start.clone())
+                    .await?;
             while let Some(item) = binlog.next(&end).await? {
                 match item {
-                    Item::Ddl(ddl) if readers.iter().any(|(name, _)| ddl.may_change(name)) => return Err(Error::Stale),
+                    Item::Ddl(ddl) if readers.iter().any(|(name, _)| ddl.may_change(name)) => {
+                        return Err(Error::Stale);
+                    }
                     Item::Ddl(ddl) if ancestors.keys().any(|name| ddl.may_change(name)) => {
                         unlogged = Unlogged::Anything
                     }
@@ -76,7 +87,9 @@ impl Window {
                         }
                         for (_, reader) in readers.iter().filter(|(name, _)| *name == table) {
                             if binlog
-                                .changes(&event, &reader.side.table_def, |it| pass_on(plan, reader, it, all))
+                                .changes(&event, &reader.side.table_def, |it| {
+                                    pass_on(plan, reader, it, all)
+                                })
                                 .is_none()
                             {
                                 unlogged = Unlogged::Anything;
@@ -108,7 +121,12 @@ impl Ancestor {
 }
 
 /// `None` if a key of the change cannot be determined.
-fn pass_on(plan: &TablePlan, reader: &Reader, images: Images<'_>, all: &mut Observations) -> Option<()> {
+fn pass_on(
+    plan: &TablePlan,
+    reader: &Reader,
+    images: Images<'_>,
+    all: &mut Observations,
+) -> Option<()> {
     let reader = ImageReader(reader);
     let [old_key, new_key] = images.map(|image| image.map(|image| reader.key(image)));
     if old_key != new_key
@@ -125,13 +143,18 @@ fn pass_on(plan: &TablePlan, reader: &Reader, images: Images<'_>, all: &mut Obse
     Some(())
 }
 
-/// The tables whose changes can cascade to those of `readers`, directly or indirectly, by name in lower case.
-async fn ancestors(source: &mut Connection, readers: &[(TableName, &Reader)]) -> Result<BTreeMap<TableName, Ancestor>> {
+/// The tables whose changes can cascade to those of `readers`, directly or indirectly, by name in
+/// lower case.
+async fn ancestors(
+    source: &mut Connection,
+    readers: &[(TableName, &Reader)],
+) -> Result<BTreeMap<TableName, Ancestor>> {
     let links = |child: &TableName, table: &Table| -> Vec<(TableName, Vec<String>)> {
         let cascading = table.foreign_keys.iter().filter(|key| key.changes_rows());
         cascading.map(|key| (key.parent(child), key.parent_columns.clone())).collect()
     };
-    let mut next: Vec<_> = readers.iter().flat_map(|(_, it)| links(&it.side.name, &it.side.table_def)).collect();
+    let mut next: Vec<_> =
+        readers.iter().flat_map(|(_, it)| links(&it.side.name, &it.side.table_def)).collect();
     let mut found = BTreeMap::new();
     while let Some((name, columns)) = next.pop() {
         let ancestor = match found.entry(fold(&name)) {
@@ -142,7 +165,9 @@ async fn ancestors(source: &mut Connection, readers: &[(TableName, &Reader)]) ->
                 vacant.insert(Ancestor { table_def, referenced: BTreeSet::new() })
             }
         };
-        ancestor.referenced.extend(columns.iter().filter_map(|name| Some(ancestor.table_def.column(name)?.0)));
+        ancestor
+            .referenced
+            .extend(columns.iter().filter_map(|name| Some(ancestor.table_def.column(name)?.0)));
     }
     Ok(found)
 }

@@ -1,8 +1,8 @@
 //! The connections for one piece of a job's work, and the account of the time that it takes.
 //!
-//! The time for which a job has a checkout is charged to the budget, and the next piece is delayed in proportion. The
-//! budget is meant to limit the load on the servers, so the checkout deducts the time that causes none: network latency,
-//! pauses, and waits for replication.
+//! The time for which a job has a checkout is charged to the budget, and the next piece is delayed
+//! in proportion. The budget is meant to limit the load on the servers, so the checkout deducts the
+//! time that causes none: network latency, pauses, and waits for replication.
 
 use std::time::Duration;
 
@@ -20,8 +20,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Connections to the sources and the target, checked out of the pool for one piece of work.
 ///
-/// A checkout that is dropped closes its connections, because an error or a cancellation may have left a result half read.
-/// A job that has finished its piece calls [`release`](Self::release) instead.
+/// A checkout that is dropped closes its connections, because an error or a cancellation may have
+/// left a result half read. A job that has finished its piece calls [`release`](Self::release)
+/// instead.
 pub(crate) struct Checkout<'a> {
     pub(crate) context: &'a Context,
     pub(crate) servers: Servers,
@@ -31,7 +32,12 @@ pub(crate) struct Checkout<'a> {
 }
 
 impl<'a> Checkout<'a> {
-    pub(super) fn new(context: &'a Context, servers: Servers, turn: Turn, permit: Option<SemaphorePermit<'a>>) -> Self {
+    pub(super) fn new(
+        context: &'a Context,
+        servers: Servers,
+        turn: Turn,
+        permit: Option<SemaphorePermit<'a>>,
+    ) -> Self {
         Self { context, servers, turn, _permit: permit }
     }
 
@@ -47,10 +53,11 @@ impl<'a> Checkout<'a> {
         self.turn.discount(PAUSE);
     }
 
-    /// Waits until the target has every change that a source has logged by now, except those of detached tables.
+    /// Waits until the target has every change that a source has logged by now, except those of
+    /// detached tables.
     ///
-    /// Returns the location at which the source's binlog ended. A subtask that does not replicate has nothing to wait
-    /// for, and gets an empty location.
+    /// Returns the location at which the source's binlog ended. A subtask that does not replicate
+    /// has nothing to wait for, and gets an empty location.
     pub(crate) async fn await_replication(&mut self, source_idx: usize) -> Result<Location> {
         if !self.context.subtask.is_replicating() {
             return Ok(Location::default());
@@ -59,7 +66,8 @@ impl<'a> Checkout<'a> {
         let began = Instant::now();
         let source = self.servers.sources.get(source_idx).await?;
         let end = Box::pin(self.context.replication.until_caught_up(source_idx, source)).await;
-        // The whole wait is deducted. That includes the latency of its queries, which must not be deducted again.
+        // The whole wait is deducted. That includes the latency of its queries, which must not be
+        // deducted again.
         self.turn.discount(began.elapsed());
         let _deducted = self.servers.take_latency();
         end

@@ -1,4 +1,5 @@
-//! Keeps connections between two pieces of work, because a login takes a dozen round trips and a piece only a few.
+//! Keeps connections between two pieces of work, because a login takes a dozen round trips and a
+//! piece only a few.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,8 +15,8 @@ use crate::{
 
 pub(crate) struct Pool {
     subtask: Arc<Subtask>,
-    /// For each source, the UUID of the server that the first connection reached. A binlog position is valid only on
-    /// that server, so all later connections must reach it too.
+    /// For each source, the UUID of the server that the first connection reached. A binlog position
+    /// is valid only on that server, so all later connections must reach it too.
     source_uuids: Arc<[OnceLock<String>]>,
     /// The unused connections, each set with the time at which it was put back. The newest is last.
     idle: Mutex<Vec<(Instant, Servers)>>,
@@ -24,10 +25,15 @@ pub(crate) struct Pool {
 impl Pool {
     pub(super) fn new(subtask: Arc<Subtask>) -> Self {
         let n_sources = 1 + subtask.peers.len();
-        Self { subtask, source_uuids: vec![OnceLock::new(); n_sources].into(), idle: Mutex::default() }
+        Self {
+            subtask,
+            source_uuids: vec![OnceLock::new(); n_sources].into(),
+            idle: Mutex::default(),
+        }
     }
 
-    /// Logs in to the target for all parallel scans at once, so that they do not pay for it one after another.
+    /// Logs in to the target for all parallel scans at once, so that they do not pay for it one
+    /// after another.
     pub(crate) async fn fill(&self) -> Result<()> {
         let logins = (0..self.subtask.parallelism()).map(|_| Servers::connect(self.new_sources()));
         for servers in try_join_all(logins).await? {
@@ -36,7 +42,8 @@ impl Pool {
         Ok(())
     }
 
-    /// The connections that were used last, or new ones. Preferring the newest lets a surplus expire.
+    /// The connections that were used last, or new ones. Preferring the newest lets a surplus
+    /// expire.
     pub(crate) async fn take(&self) -> Result<Servers> {
         self.close_expired();
         let newest = self.idle.lock().pop();
@@ -60,8 +67,8 @@ impl Pool {
 
     /// Connections to the sources that are opened at their first use, and never come from the pool.
     ///
-    /// After a failover, an old connection may still lead to the former primary. Only a new one reveals that the
-    /// source's address now belongs to another server.
+    /// After a failover, an old connection may still lead to the former primary. Only a new one
+    /// reveals that the source's address now belongs to another server.
     pub(crate) fn new_sources(&self) -> Sources {
         Sources::new(Arc::clone(&self.subtask), Arc::clone(&self.source_uuids))
     }

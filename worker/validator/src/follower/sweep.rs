@@ -1,5 +1,6 @@
-//! Glances at the changed rows of many tables in a few round trips, so that an iteration does not take longer with every
-//! table that it touches. It only removes keys whose rows are equal; the follower examines the rest table by table.
+//! Glances at the changed rows of many tables in a few round trips, so that an iteration does not
+//! take longer with every table that it touches. It only removes keys whose rows are equal; the
+//! follower examines the rest table by table.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,10 @@ const MAX_KEYS_PER_TABLE: usize = 50;
 const TABLES_PER_PACKET: usize = 100;
 const MAX_KEY_BYTES: usize = 2 << 10;
 
-pub(super) async fn run(checkout: &mut Checkout<'_>, tables: &mut BTreeMap<TableName, Followed>) -> Result<()> {
+pub(super) async fn run(
+    checkout: &mut Checkout<'_>,
+    tables: &mut BTreeMap<TableName, Followed>,
+) -> Result<()> {
     let is_small = |table: &&mut Followed| {
         (1..=MAX_KEYS_PER_TABLE).contains(&table.pending.len())
             && table.pending.keys().map(Vec::len).sum::<usize>() <= MAX_KEY_BYTES
@@ -42,10 +46,13 @@ pub(super) async fn run(checkout: &mut Checkout<'_>, tables: &mut BTreeMap<Table
 
 /// The steps of [`crate::compare::glance`], each for all tables at once.
 async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Result<()> {
-    let keys: Vec<Vec<Key>> = tables.iter().map(|table| table.pending.keys().cloned().collect()).collect();
+    let keys: Vec<Vec<Key>> =
+        tables.iter().map(|table| table.pending.keys().cloned().collect()).collect();
     let plans = || tables.iter().map(|table| &table.comparison.plan).zip(&keys);
-    let in_source: Vec<Lookup<'_>> = plans().map(|(plan, keys)| Lookup { reader: &plan.sources[0], keys }).collect();
-    let in_target: Vec<Lookup<'_>> = plans().map(|(plan, keys)| Lookup { reader: &plan.target, keys }).collect();
+    let in_source: Vec<Lookup<'_>> =
+        plans().map(|(plan, keys)| Lookup { reader: &plan.sources[0], keys }).collect();
+    let in_target: Vec<Lookup<'_>> =
+        plans().map(|(plan, keys)| Lookup { reader: &plan.target, keys }).collect();
     let source = checkout.servers.sources.get(OWN).await?;
     source.set_isolation(Isolation::Uncommitted).await?;
     let uncommitted = source.look_up_all(&in_source).await?;
@@ -55,13 +62,16 @@ async fn glance(checkout: &mut Checkout<'_>, tables: &mut [&mut Followed]) -> Re
     let reads = uncommitted.into_iter().zip(committed).zip(target);
     for ((table, keys), reads) in tables.iter_mut().zip(keys).zip(reads) {
         let ((Some(uncommitted), Some(committed)), Some(target)) = reads else { continue };
-        let mut all: Observations = keys.into_iter().map(|key| (key, Observation::default())).collect();
+        let mut all: Observations =
+            keys.into_iter().map(|key| (key, Observation::default())).collect();
         record(&mut all, uncommitted, |seen, found| seen.uncommitted = found);
         record(&mut all, committed, |seen, found| seen.source = found);
         record(&mut all, target, |seen, found| seen.target = found);
         for (key, seen) in all {
             let may_be_foreign = seen.source.is_absent() && !seen.target.is_absent();
-            if !may_be_foreign && seen.outcome(&table.comparison.plan, Unlogged::Anything) == Outcome::Equal {
+            if !may_be_foreign
+                && seen.outcome(&table.comparison.plan, Unlogged::Anything) == Outcome::Equal
+            {
                 table.pending.remove(&key);
             }
         }

@@ -1,7 +1,8 @@
 //! The validator's end of the channels to replication.
 //!
-//! After a failure, the validator starts over from what it has stored in the target. Replication's reports and requests
-//! are not stored, so the inbox outlives such restarts and remembers which of them have been handled.
+//! After a failure, the validator starts over from what it has stored in the target. Replication's
+//! reports and requests are not stored, so the inbox outlives such restarts and remembers which of
+//! them have been handled.
 
 use std::{
     collections::BTreeMap,
@@ -14,11 +15,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Progress, ScanRequest};
 
-/// The least time between two scans of a table that divergences cause. Until a missing row is repaired, each update of
-/// it is another divergence, so its table would otherwise be scanned continuously.
+/// The least time between two scans of a table that divergences cause. Until a missing row is
+/// repaired, each update of it is another divergence, so its table would otherwise be scanned
+/// continuously.
 const SUSPECT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The validator's end of the channels to replication. [`Handle::new`](super::Handle::new) creates it.
+/// The validator's end of the channels to replication. [`Handle::new`](super::Handle::new) creates
+/// it.
 #[derive(Debug)]
 pub struct Inbox {
     pub(crate) progress: watch::Receiver<Progress>,
@@ -28,8 +31,9 @@ pub struct Inbox {
     pub(crate) status: watch::Sender<Status>,
     /// Whether a cutover waits for the validator.
     pub(crate) is_urgent: watch::Sender<bool>,
-    /// A server has refused a connection because of a limit. Scans that use headroom take more connections, and would
-    /// fail in the same way after each restart, so they keep to the budget from then on.
+    /// A server has refused a connection because of a limit. Scans that use headroom take more
+    /// connections, and would fail in the same way after each restart, so they keep to the budget
+    /// from then on.
     pub(crate) lacks_connections: bool,
     /// Whether a session has run since the takeover.
     pub(crate) has_had_session: bool,
@@ -46,7 +50,10 @@ struct Suspicion {
 }
 
 impl Inbox {
-    pub(super) fn new(progress: watch::Receiver<Progress>, requests: mpsc::UnboundedReceiver<ScanRequest>) -> Self {
+    pub(super) fn new(
+        progress: watch::Receiver<Progress>,
+        requests: mpsc::UnboundedReceiver<ScanRequest>,
+    ) -> Self {
         Self {
             progress,
             requests,
@@ -60,56 +67,72 @@ impl Inbox {
         }
     }
 
-    /// Waits for replication's first location. Before it, the validator cannot tell what the target should contain.
+    /// Waits for replication's first location. Before it, the validator cannot tell what the target
+    /// should contain.
     pub(crate) async fn replication_started(&mut self) {
-        // The wait fails only if every handle is gone, and then the validator is about to be dropped.
+        // The wait fails only if every handle is gone, and then the validator is about to be
+        // dropped.
         let _ = self.progress.wait_for(|progress| !progress.applied.location.is_empty()).await;
     }
 
-    /// Whether replication has reported something that a session has to handle, or tables are detached.
+    /// Whether replication has reported something that a session has to handle, or tables are
+    /// detached.
     pub(crate) fn has_news(&self) -> bool {
-        !self.requests.is_empty() || is_news(&self.progress.borrow(), &self.seen_detachments, &self.suspicions)
+        !self.requests.is_empty()
+            || is_news(&self.progress.borrow(), &self.seen_detachments, &self.suspicions)
     }
 
-    /// Waits until [`has_news`](Self::has_news). A request is left to the next session in `unanswered`. Cancel safe.
+    /// Waits until [`has_news`](Self::has_news). A request is left to the next session in
+    /// `unanswered`. Cancel safe.
     pub(crate) async fn wait_for_news(&mut self) {
         let Self { progress, requests, unanswered, seen_detachments, suspicions, .. } = self;
         let seen_detachments = &*seen_detachments;
         let suspicions = &*suspicions;
-        let reported =
-            async { progress.wait_for(|progress| is_news(progress, seen_detachments, suspicions)).await.is_ok() };
+        let reported = async {
+            progress
+                .wait_for(|progress| is_news(progress, seen_detachments, suspicions))
+                .await
+                .is_ok()
+        };
         tokio::select! {
-            Some(request) = requests.recv() => unanswered.entry(request.table).or_default().push(request.reply),
+            Some(request) = requests.recv() => {
+                unanswered.entry(request.table).or_default().push(request.reply)
+            }
             _ = reported => {}
         }
     }
 
     /// The tables that need a scan because of new divergences. The caller must request those scans.
     ///
-    /// A request restarts the scan of its table, and a table that diverges often would never be finished. So the
-    /// result is empty while any request is unanswered. The counts remain, and a later call returns the tables.
+    /// A request restarts the scan of its table, and a table that diverges often would never be
+    /// finished. So the result is empty while any request is unanswered. The counts remain, and a
+    /// later call returns the tables.
     pub(crate) fn take_suspects(&mut self) -> Vec<TableName> {
         if !self.unanswered.is_empty() {
             return Vec::new();
         }
         let mut suspects = Vec::new();
         for (table, &n_divergences) in &self.progress.borrow().divergences {
-            let is_due = self
-                .suspicions
-                .get(table)
-                .is_none_or(|last| last.n_divergences != n_divergences && last.raised_at.elapsed() > SUSPECT_INTERVAL);
+            let is_due = self.suspicions.get(table).is_none_or(|last| {
+                last.n_divergences != n_divergences && last.raised_at.elapsed() > SUSPECT_INTERVAL
+            });
             if is_due {
-                self.suspicions.insert(table.clone(), Suspicion { n_divergences, raised_at: Instant::now() });
+                self.suspicions
+                    .insert(table.clone(), Suspicion { n_divergences, raised_at: Instant::now() });
                 suspects.push(table.clone());
             }
         }
         suspects
     }
 
-    /// The tables and databases that have left the main stream since the last call, even if they are back by now.
+    /// The tables and databases that have left the main stream since the last call, even if they
+    /// are back by now.
     pub(crate) fn take_detachments(&mut self) -> Vec<TableName> {
         let progress = self.progress.borrow();
-        let new = progress.detachments.iter().filter(|(table, count)| self.seen_detachments.get(table) != Some(count));
+        let new = progress
+            .detachments
+            .iter()
+            .filter(|(table, count)| self.seen_detachments.get(table) != Some(count));
         let tables: Vec<TableName> = new.map(|(table, _)| table.clone()).collect();
         if !tables.is_empty() {
             self.seen_detachments.clone_from(&progress.detachments);
@@ -123,8 +146,9 @@ fn is_news(
     seen_detachments: &BTreeMap<TableName, u64>,
     suspicions: &BTreeMap<TableName, Suspicion>,
 ) -> bool {
-    let is_handled =
-        |table: &TableName, count: u64| suspicions.get(table).is_some_and(|last| last.n_divergences == count);
+    let is_handled = |table: &TableName, count: u64| {
+        suspicions.get(table).is_some_and(|last| last.n_divergences == count)
+    };
     !progress.applied.detached.is_empty()
         || progress.detachments != *seen_detachments
         || progress.divergences.iter().any(|(table, count)| !is_handled(table, *count))

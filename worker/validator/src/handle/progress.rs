@@ -1,8 +1,9 @@
 //! Everything that replication has reported to the validator, as one value.
 //!
-//! The validator sees only the newest value, and would miss an event that begins and ends between two of its reads. A
-//! table may, for example, be detached, copied again and returned in that time. Such events are therefore counted: a
-//! reader that finds another count than before knows that one has happened.
+//! The validator sees only the newest value, and would miss an event that begins and ends between
+//! two of its reads. A table may, for example, be detached, copied again and returned in that time.
+//! Such events are therefore counted: a reader that finds another count than before knows that one
+//! has happened.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +16,11 @@ use crate::hold::RepairTarget;
 pub struct Applied {
     /// The target has every change before this location, except those of `detached` tables.
     pub location: Location,
-    /// Source tables that are behind the main stream or are being copied. An empty table name stands for a database.
+    /// Source tables that are behind the main stream or are being copied. An empty table name
+    /// stands for a database.
     pub detached: BTreeSet<TableName>,
-    /// The XIDs of the first few XA transactions that are prepared, but neither committed nor rolled back.
+    /// The XIDs of the first few XA transactions that are prepared, but neither committed nor
+    /// rolled back.
     pub prepared: Vec<String>,
 }
 
@@ -28,7 +31,8 @@ pub(crate) struct Progress {
     pub(crate) began_at: Option<Location>,
     /// `None` until replication has offered to write repairs.
     pub(crate) repair_target: Option<RepairTarget>,
-    /// For each table, how often replication has not found a row in the target that the source has changed.
+    /// For each table, how often replication has not found a row in the target that the source has
+    /// changed.
     pub(super) divergences: BTreeMap<TableName, u64>,
     /// For each table or database, how often it has left the main stream.
     pub(super) detachments: BTreeMap<TableName, u64>,
@@ -54,17 +58,21 @@ impl Progress {
         self.applied.detached.iter().any(|detached| covers(detached, table))
     }
 
-    /// How often the table or its database has left the main stream. A comparison reads this before and after its
-    /// queries, and is void if the two counts differ.
+    /// How often the table or its database has left the main stream. A comparison reads this before
+    /// and after its queries, and is void if the two counts differ.
     pub(crate) fn n_detachments(&self, table: &TableName) -> u64 {
-        self.detachments.iter().filter(|(detached, _)| covers(detached, table)).map(|(_, count)| count).sum()
+        self.detachments
+            .iter()
+            .filter(|(detached, _)| covers(detached, table))
+            .map(|(_, count)| count)
+            .sum()
     }
 }
 
 /// Whether `name`, which replication uses for a table or a whole database, may stand for `table`.
 ///
-/// Replication spells names as the binlog does, and the validator as the source's catalog does. The two can differ in
-/// case, so case is ignored. A false match only delays or repeats a comparison.
+/// Replication spells names as the binlog does, and the validator as the source's catalog does. The
+/// two can differ in case, so case is ignored. A false match only delays or repeats a comparison.
 pub(crate) fn covers(name: &TableName, table: &TableName) -> bool {
     let is_whole_database = name.table.is_empty();
     name.schema.eq_ignore_ascii_case(&table.schema)

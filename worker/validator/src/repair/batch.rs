@@ -1,8 +1,9 @@
 //! Executes the steps of the repair rule for some keys of one table, and builds their statements.
 //!
-//! A repair gives the target the source's current row. The steps read the source, wait until replication has applied
-//! that state, pause replication (the hold), and read the target. The window then shows whether the row has changed; if
-//! so, its action is `Retry`. `Unlogged` describes changes without a usable row event, such as foreign-key cascades.
+//! A repair gives the target the source's current row. The steps read the source, wait until
+//! replication has applied that state, pause replication (the hold), and read the target. The
+//! window then shows whether the row has changed; if so, its action is `Retry`. `Unlogged`
+//! describes changes without a usable row event, such as foreign-key cascades.
 //!
 //! If a table is detached meanwhile, the reads are void.
 
@@ -20,7 +21,9 @@ use dm_validation::{
 
 use crate::{
     catalog::Comparison,
-    compare::{Observations, count_detachments, read_source, record, verify_premises, window::Window},
+    compare::{
+        Observations, count_detachments, read_source, record, verify_premises, window::Window,
+    },
     context::Checkout,
     error::{Error, Result},
     hold::{Hold, RepairTarget},
@@ -55,8 +58,13 @@ impl<'a> Batch<'a> {
         keys: &[Key],
     ) -> Result<(Self, Hold)> {
         let seen = keys.iter().map(|key| (key.clone(), Observation::default())).collect();
-        let mut batch =
-            Self { comparison, seen, rows: BTreeMap::new(), hashes: BTreeMap::new(), unlogged: Unlogged::Nothing };
+        let mut batch = Self {
+            comparison,
+            seen,
+            rows: BTreeMap::new(),
+            hashes: BTreeMap::new(),
+            unlogged: Unlogged::Nothing,
+        };
         let n_detachments = count_detachments(checkout, comparison).await?;
         let mut window = Window::default();
         let mut hold = None;
@@ -65,7 +73,8 @@ impl<'a> Batch<'a> {
             match step {
                 RepairStep::OpenWindow => window = Window::open(checkout, comparison).await?,
                 RepairStep::ReadUncommitted => {
-                    let found = read_source(checkout, comparison, keys, Isolation::Uncommitted).await?;
+                    let found =
+                        read_source(checkout, comparison, keys, Isolation::Uncommitted).await?;
                     record(&mut batch.seen, found, |seen, found| seen.uncommitted = found);
                 }
                 RepairStep::ReadSource => batch.read_rows(checkout, target, keys).await?,
@@ -76,22 +85,27 @@ impl<'a> Batch<'a> {
                 }
                 RepairStep::Hold => {
                     hold = Some(
-                        Hold::acquire(target).await.ok_or_else(|| Error::Waiting("replication to pause".to_owned()))?,
+                        Hold::acquire(target)
+                            .await
+                            .ok_or_else(|| Error::Waiting("replication to pause".to_owned()))?,
                     )
                 }
                 RepairStep::ReadTarget => batch.read_target(checkout, keys).await?,
-                RepairStep::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {
-                }
+                RepairStep::RereadSource
+                    if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
                 RepairStep::RereadSource => {
                     for isolation in [Isolation::Uncommitted, Isolation::Committed] {
                         let found = read_source(checkout, comparison, keys, isolation).await?;
                         record(&mut batch.seen, found, |seen, found| seen.on_reread(&found));
                     }
                 }
-                RepairStep::ReadWindow => batch.unlogged = window.read(checkout, comparison, &mut batch.seen).await?,
+                RepairStep::ReadWindow => {
+                    batch.unlogged = window.read(checkout, comparison, &mut batch.seen).await?
+                }
             }
         }
-        // Fails if the servers, the table definitions or the set of shards have changed during the reads.
+        // Fails if the servers, the table definitions or the set of shards have changed during the
+        // reads.
         Box::pin(verify_premises(checkout, comparison, true)).await?;
         if count_detachments(checkout, comparison).await? != n_detachments {
             return Err(Error::Stale);
@@ -106,13 +120,17 @@ impl<'a> Batch<'a> {
     pub(super) fn statements(&self, subtask: &Subtask, key: &Key) -> OrRefusal<Vec<SqlWrite>> {
         let Comparison { entry, plan, .. } = self.comparison;
         let action = self.action(key);
-        // The hold does not pause other sources, which could write a row with this key meanwhile. A unique key prevents
-        // that, unless they are in safe mode and overwrite the row with REPLACE.
-        let is_replaceable = |at| may_use_safe_mode(subtask.source(at)) && !matches!(action, Action::Insert(_));
+        // The hold does not pause other sources, which could write a row with this key meanwhile. A
+        // unique key prevents that, unless they are in safe mode and overwrite the row with
+        // REPLACE.
+        let is_replaceable =
+            |at| may_use_safe_mode(subtask.source(at)) && !matches!(action, Action::Insert(_));
         let mut peers = self.comparison.source_idxs().into_iter().filter(|at| *at != OWN);
         let is_contested = peers.any(|at| !plan.has_unique_key || is_replaceable(at));
         let keeps_extra_rows = entry.reason_for_extra_rows(subtask).is_some();
-        let condition = || plan.target.exact_condition(key, &self.hashes[key]).ok_or(RepairRefusal::AmbiguousKey);
+        let condition = || {
+            plan.target.exact_condition(key, &self.hashes[key]).ok_or(RepairRefusal::AmbiguousKey)
+        };
         match action {
             Action::Nothing | Action::Retry => Ok(Vec::new()),
             Action::Refuse(refusal) => Err(refusal),
@@ -120,12 +138,14 @@ impl<'a> Batch<'a> {
             // The task makes rows differ on purpose, for example with an event filter.
             _ if self.comparison.omission().is_some() => Err(RepairRefusal::Filtered),
             Action::Delete(_) if keeps_extra_rows => Err(RepairRefusal::Filtered),
-            Action::Insert(n_rows) => {
-                self.rows[key].clone().map(|row| (0..n_rows).map(|_| SqlWrite::new(row.insert.clone())).collect())
-            }
+            Action::Insert(n_rows) => self.rows[key]
+                .clone()
+                .map(|row| (0..n_rows).map(|_| SqlWrite::new(row.insert.clone())).collect()),
             Action::Update => {
                 let update = self.rows[key].clone()?.update;
-                Ok(vec![SqlWrite::new([update, format!(" WHERE {}", condition()?).into_bytes()].concat())])
+                Ok(vec![SqlWrite::new(
+                    [update, format!(" WHERE {}", condition()?).into_bytes()].concat(),
+                )])
             }
             Action::Delete(n_rows) => Ok(vec![SqlWrite::new(format!(
                 "DELETE FROM {} WHERE {} LIMIT {n_rows}",
@@ -136,7 +156,11 @@ impl<'a> Batch<'a> {
     }
 
     /// Reads rows back, and returns the keys under which the target has what the source had.
-    pub(super) async fn equal_keys(&self, checkout: &mut Checkout<'_>, keys: &[Key]) -> Result<BTreeSet<Key>> {
+    pub(super) async fn equal_keys(
+        &self,
+        checkout: &mut Checkout<'_>,
+        keys: &[Key],
+    ) -> Result<BTreeSet<Key>> {
         let mut found: BTreeMap<Key, Found> = BTreeMap::new();
         let add = |row: &Row| found.entry(row.key().to_vec()).or_default().add(row);
         checkout.servers.target.look_up(&self.comparison.plan.target, keys, add).await?;
@@ -155,11 +179,21 @@ impl<'a> Batch<'a> {
             let hash = String::from_utf8_lossy(hash.unwrap_or_default()).into_owned();
             self.hashes.entry(row.key().to_vec()).or_default().insert(hash);
         };
-        checkout.servers.target.look_up_with(reader, (reader.key_hash().as_str(), 1), keys, take).await
+        checkout
+            .servers
+            .target
+            .look_up_with(reader, (reader.key_hash().as_str(), 1), keys, take)
+            .await
     }
 
-    /// One SELECT returns each row both as it is compared and as it is copied, so both are the same version.
-    async fn read_rows(&mut self, checkout: &mut Checkout<'_>, target: &RepairTarget, keys: &[Key]) -> Result<()> {
+    /// One SELECT returns each row both as it is compared and as it is copied, so both are the same
+    /// version.
+    async fn read_rows(
+        &mut self,
+        checkout: &mut Checkout<'_>,
+        target: &RepairTarget,
+        keys: &[Key],
+    ) -> Result<()> {
         let Comparison { shards, plan, .. } = self.comparison;
         for (shard, reader) in shards.iter().zip(&plan.sources) {
             let copy = Copy::build(&Spec {
@@ -207,7 +241,8 @@ impl SourceRow {
     }
 }
 
-/// `safe-mode-duration` applies again whenever an incremental subtask restarts, which may happen at any moment.
+/// `safe-mode-duration` applies again whenever an incremental subtask restarts, which may happen at
+/// any moment.
 fn may_use_safe_mode(config: &SubtaskConfig) -> bool {
     config.sync.safe_mode || !(config.sync.safe_mode_duration.is_zero() || config.mode.has_load())
 }

@@ -1,8 +1,8 @@
 //! Repairs a target row that blocks replication with a duplicate key error (ADR 75).
 //!
-//! An ordinary repair waits for replication, so the applier deletes this row itself, just before the refused change. That
-//! needs an operator's request, and evidence that no source had the row at this binlog position. The request stays, so
-//! an ordinary repair compares the key afterwards.
+//! An ordinary repair waits for replication, so the applier deletes this row itself, just before
+//! the refused change. That needs an operator's request, and evidence that no source had the row at
+//! this binlog position. The request stays, so an ordinary repair compares the key afterwards.
 
 use std::{
     collections::BTreeSet,
@@ -42,7 +42,8 @@ const LIMIT: Duration = Duration::from_secs(30);
 pub struct Blocker {
     /// The difference's ID.
     pub id: u64,
-    /// The statements to run just before the change, in its transaction. Empty until an operator requests the repair.
+    /// The statements to run just before the change, in its transaction. Empty until an operator
+    /// requests the repair.
     pub removal: Vec<String>,
 }
 
@@ -55,8 +56,8 @@ struct CollidingRow {
 }
 
 impl Blocker {
-    /// Finds the rows that block `change`, and stores them as differences. Omits rows that may be legitimate, and all if
-    /// a server fails.
+    /// Finds the rows that block `change`, and stores them as differences. Omits rows that may be
+    /// legitimate, and all if a server fails.
     pub async fn find(subtask: Subtask, change: &RowChange) -> Vec<Self> {
         let found = timeout(LIMIT, Box::pin(search(Arc::new(subtask), change))).await;
         found.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
@@ -78,10 +79,14 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
     let uuids = vec![OnceLock::new(); subtask.peers.len() + 1].into();
     let mut servers = Servers::connect(Sources::new(Arc::clone(&subtask), uuids)).await?;
     let catalog = Catalog::list(&subtask, &mut servers).await?;
-    let entry = catalog.find(change.source()).filter(|it| it.reason_for_extra_rows(&subtask).is_none());
+    let entry =
+        catalog.find(change.source()).filter(|it| it.reason_for_extra_rows(&subtask).is_none());
     let Some(entry) = entry else { return Ok(blockers) };
-    let planned = entry.plan_of(entry.own_scope(), entry.group.to_vec(), &subtask, &mut servers).await?;
-    let Some(comparison) = planned.ok().filter(|it| it.plan.has_unique_key && it.omission().is_none()) else {
+    let planned =
+        entry.plan_of(entry.own_scope(), entry.group.to_vec(), &subtask, &mut servers).await?;
+    let Some(comparison) =
+        planned.ok().filter(|it| it.plan.has_unique_key && it.omission().is_none())
+    else {
         return Ok(blockers);
     };
     for collision in collisions(change) {
@@ -89,8 +94,12 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
         if is_in_other_shard(&mut servers, &comparison, &row.key).await? {
             continue;
         }
-        // The only source table has accepted these values under the same key, so it had no such row.
-        let is_proven = row.is_identical && !is_shard && !entry.is_merged() && is_source_key(&comparison, &collision);
+        // The only source table has accepted these values under the same key, so it had no such
+        // row.
+        let is_proven = row.is_identical
+            && !is_shard
+            && !entry.is_merged()
+            && is_source_key(&comparison, &collision);
         let is_evidence = |it: &Difference| {
             let is_foreign = match it.kind {
                 // For a merged table, only the key of an extra row is stored.
@@ -107,18 +116,27 @@ async fn search(subtask: Arc<Subtask>, change: &RowChange) -> Result<Vec<Blocker
             store.report(subtask.epoch, std::slice::from_ref(&row.as_extra)).await?;
             open = open_differences(&mut store, &subtask).await?;
         }
-        let Some((holder, stored)) = open.iter().find(|(_, it)| is_evidence(&it.difference)) else { continue };
+        let Some((holder, stored)) = open.iter().find(|(_, it)| is_evidence(&it.difference)) else {
+            continue;
+        };
         let mut removal = Vec::new();
         if stored.state == DifferenceState::RepairRequested {
-            let scope = RecordScope { meta_schema: subtask.config.meta_schema.clone(), subtask: holder.clone() };
-            removal = vec![row.delete_sql, scope.mark_sql(requested(&[stored.id]), stored.state, UNBLOCKED)];
+            let scope = RecordScope {
+                meta_schema: subtask.config.meta_schema.clone(),
+                subtask: holder.clone(),
+            };
+            removal = vec![
+                row.delete_sql,
+                scope.mark_sql(requested(&[stored.id]), stored.state, UNBLOCKED),
+            ];
         }
         blockers.push(Blocker { id: stored.id, removal });
     }
     Ok(blockers)
 }
 
-/// Of the whole task, because one source stores the extra rows of a merged table. Leaves `store` at the own subtask.
+/// Of the whole task, because one source stores the extra rows of a merged table. Leaves `store` at
+/// the own subtask.
 async fn open_differences(
     store: &mut ValidationStore,
     subtask: &Subtask,
@@ -127,19 +145,32 @@ async fn open_differences(
     let mut all = Vec::new();
     for config in subtask.peers.iter().chain([&subtask.config]) {
         store.switch_to(&config.id);
-        all.extend(store.differences(open, 2 * MAX_DIFFERENCES).await?.into_iter().map(|it| (config.id.clone(), it)));
+        all.extend(
+            store
+                .differences(open, 2 * MAX_DIFFERENCES)
+                .await?
+                .into_iter()
+                .map(|it| (config.id.clone(), it)),
+        );
     }
     Ok(all)
 }
 
-async fn read(servers: &mut Servers, comparison: &Comparison, collision: &Collision) -> Result<Option<CollidingRow>> {
+async fn read(
+    servers: &mut Servers,
+    comparison: &Comparison,
+    collision: &Collision,
+) -> Result<Option<CollidingRow>> {
     let plan = &comparison.plan;
     let Collision { condition, is_identical, .. } = collision;
     let reader = &plan.target;
     let found_at = clock::wall();
     let mut found = None;
-    let sql =
-        reader.select(condition).replacen("SELECT ", &format!("SELECT {}, {is_identical}, ", reader.key_hash()), 1);
+    let sql = reader.select(condition).replacen(
+        "SELECT ",
+        &format!("SELECT {}, {is_identical}, ", reader.key_hash()),
+        1,
+    );
     let take = |values: &[Option<&[u8]>]| {
         let [Some(hash), is_identical, compared @ ..] = values else { return };
         let mut row = Row::default();
@@ -151,15 +182,23 @@ async fn read(servers: &mut Servers, comparison: &Comparison, collision: &Collis
             key: row.key().to_vec(),
             as_extra: seen.to_difference(plan, comparison.name(), row.key(), found_at),
             is_identical: matches!(is_identical, Some(b"1")),
-            // The row must still collide: an earlier change of the same transaction may have freed the value.
-            delete_sql: format!("DELETE FROM {} WHERE {exact} AND {condition} LIMIT 1", reader.side.name),
+            // The row must still collide: an earlier change of the same transaction may have freed
+            // the value.
+            delete_sql: format!(
+                "DELETE FROM {} WHERE {exact} AND {condition} LIMIT 1",
+                reader.side.name
+            ),
         });
     };
     servers.target.query(&sql, take).await?;
     Ok(found)
 }
 
-async fn is_in_other_shard(servers: &mut Servers, comparison: &Comparison, key: &Key) -> Result<bool> {
+async fn is_in_other_shard(
+    servers: &mut Servers,
+    comparison: &Comparison,
+    key: &Key,
+) -> Result<bool> {
     let mut is_found = false;
     for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
         if *shard != comparison.entry.shard {
@@ -172,7 +211,10 @@ async fn is_in_other_shard(servers: &mut Servers, comparison: &Comparison, key: 
 
 /// Whether the columns are unique in the source, too.
 fn is_source_key(comparison: &Comparison, collision: &Collision) -> bool {
-    let has = |name: &&str| collision.columns.iter().any(|it| it.eq_ignore_ascii_case(&quote_identifier(name)));
-    let keys = comparison.plan.sources.iter().flat_map(|reader| reader.side.table_def.unique_keys());
+    let has = |name: &&str| {
+        collision.columns.iter().any(|it| it.eq_ignore_ascii_case(&quote_identifier(name)))
+    };
+    let keys =
+        comparison.plan.sources.iter().flat_map(|reader| reader.side.table_def.unique_keys());
     keys.filter_map(index_columns).any(|names| names.iter().all(has))
 }

@@ -1,8 +1,9 @@
 //! Makes the tables of a former source equal to those of the target, for a rollback (ADR 111).
 //!
-//! It is the validator's scan and repair with the direction of the writes reversed. No replication runs, so it needs
-//! neither a window nor a hold: a suspect is simply read again from both sides, written, and read back. It stores
-//! nothing, and every run derives its writes from the rows, so it can be repeated after any failure.
+//! It is the validator's scan and repair with the direction of the writes reversed. No replication
+//! runs, so it needs neither a window nor a hold: a suspect is simply read again from both sides,
+//! written, and read back. It stores nothing, and every run derives its writes from the rows, so it
+//! can be repeated after any failure.
 
 mod error;
 mod statements;
@@ -26,13 +27,18 @@ use self::{
 };
 use crate::servers::{Connection, Isolation};
 
-const TRIGGERS: &str = "SELECT event_object_schema, event_object_table FROM information_schema.triggers";
+const TRIGGERS: &str =
+    "SELECT event_object_schema, event_object_table FROM information_schema.triggers";
 
-/// Compares the tables of `request`, and gives the source of `config` the target's rows unless it only compares.
+/// Compares the tables of `request`, and gives the source of `config` the target's rows unless it
+/// only compares.
 ///
 /// # Errors
 /// A server fails, the leader has revoked the token, or the source cannot hold a row of the target.
-pub async fn reconcile(mut config: SubtaskConfig, request: Request) -> std::result::Result<Tally, Report> {
+pub async fn reconcile(
+    mut config: SubtaskConfig,
+    request: Request,
+) -> std::result::Result<Tally, Report> {
     config.from = config.from.server_at(&request.source_address).unwrap_or(config.from);
     let failed = |action: String, error: Error| {
         Report::new(error.code(), Retry::Never, format!("cannot {action}: {}", Chain(&error)))
@@ -40,11 +46,15 @@ pub async fn reconcile(mut config: SubtaskConfig, request: Request) -> std::resu
     let rules = config.rules().map_err(|error| Report::of(&error, Retry::Never))?;
     let verb = if request.mode == Mode::Compare { "compare" } else { "repair" };
     let connected = Box::pin(connect(&config, &request)).await;
-    let mut servers = connected.map_err(|error| failed(format!("{verb} the former source"), error))?;
+    let mut servers =
+        connected.map_err(|error| failed(format!("{verb} the former source"), error))?;
     let mut tally = Tally::default();
     for pair in &request.tables {
-        let outcome = Box::pin(reconcile_table(&rules, &request, pair, &mut servers, &mut tally)).await;
-        outcome.map_err(|error| failed(format!("{verb} {} in the former source", pair.source), error))?;
+        let outcome =
+            Box::pin(reconcile_table(&rules, &request, pair, &mut servers, &mut tally)).await;
+        outcome.map_err(|error| {
+            failed(format!("{verb} {} in the former source", pair.source), error)
+        })?;
     }
     info!(task = %config.id.task, action = verb, %tally, "former source compared with the target");
     Ok(tally)
@@ -70,7 +80,10 @@ async fn require_no_trigger(source: &mut Connection, tables: &[TablePair]) -> Re
     let mut with_triggers = BTreeSet::new();
     let add = |row: &[Option<&[u8]>]| {
         if let [Some(schema), Some(table)] = row {
-            with_triggers.insert(TableName::new(String::from_utf8_lossy(schema), String::from_utf8_lossy(table)));
+            with_triggers.insert(TableName::new(
+                String::from_utf8_lossy(schema),
+                String::from_utf8_lossy(table),
+            ));
         }
     };
     source.query(TRIGGERS, add).await?;
@@ -85,12 +98,19 @@ async fn reconcile_table(
     servers: &mut Servers,
     tally: &mut Tally,
 ) -> Result<()> {
-    let (in_source, in_target) =
-        tokio::try_join!(servers.source.create_table(&pair.source), servers.target.create_table(&pair.target))?;
-    let (Some(in_source), Some(in_target)) = (in_source, in_target) else { return Err(Error::Definition) };
+    let (in_source, in_target) = tokio::try_join!(
+        servers.source.create_table(&pair.source),
+        servers.target.create_table(&pair.target)
+    )?;
+    let (Some(in_source), Some(in_target)) = (in_source, in_target) else {
+        return Err(Error::Definition);
+    };
     let table = Table::new(
         pair,
-        [(in_source.as_str(), servers.source.facts()), (in_target.as_str(), servers.target.facts())],
+        [
+            (in_source.as_str(), servers.source.facts()),
+            (in_target.as_str(), servers.target.facts()),
+        ],
         rules.ignored_columns.of(&pair.source),
         request.ends_in_2038,
     )?;

@@ -1,7 +1,8 @@
 //! Scans many small tables at once, in three round trips to each server (ADR 87).
 //!
-//! A *bundle* only proves equality, by the same evidence as a chunk: all committed rows of both sides have the same
-//! sum of hashes. Every other table gets a scan of its own afterwards, and so do all if the bundle fails.
+//! A *bundle* only proves equality, by the same evidence as a chunk: all committed rows of both
+//! sides have the same sum of hashes. Every other table gets a scan of its own afterwards, and so
+//! do all if the bundle fails.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +28,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// Whether `entry` is small, and leaves `bundle` no larger than a chunk, by the source's estimates.
 pub(crate) fn fits(bundle: &[Arc<Entry>], entry: &Entry) -> bool {
-    let total = |size: fn(&Entry) -> u64| bundle.iter().map(|it| size(it)).fold(size(entry), u64::saturating_add);
+    let total = |size: fn(&Entry) -> u64| {
+        bundle.iter().map(|it| size(it)).fold(size(entry), u64::saturating_add)
+    };
     !entry.is_merged()
         && entry.n_rows <= ROW_LIMIT / 2
         && bundle.len() < MAX_TABLES
@@ -40,8 +43,10 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
     let comparisons = limited(plan(&mut checkout, &entries)).await?;
     let Servers { sources, target } = &mut checkout.servers;
     let source = sources.scanned(OWN, job.began_at).await?;
-    let (in_source, in_target) = comparisons.iter().map(|it| (&it.plan.sources[0], &it.plan.target)).unzip();
-    let (of_source, of_target) = tokio::try_join!(limited(sums(source, in_source)), limited(sums(target, in_target)))?;
+    let (in_source, in_target) =
+        comparisons.iter().map(|it| (&it.plan.sources[0], &it.plan.target)).unzip();
+    let (of_source, of_target) =
+        tokio::try_join!(limited(sums(source, in_source)), limited(sums(target, in_target)))?;
     checkout.release();
     let mut equal = Vec::new();
     for (comparison, sums) in comparisons.iter().zip(of_source.into_iter().zip(of_target)) {
@@ -62,19 +67,27 @@ pub(crate) async fn run(job: Job, entries: Vec<Arc<Entry>>) -> Result<()> {
 async fn plan(checkout: &mut Checkout<'_>, entries: &[Arc<Entry>]) -> Result<Vec<Arc<Comparison>>> {
     let source = checkout.servers.sources.get(OWN).await?;
     let target = &mut checkout.servers.target;
-    let (names, targets): (Vec<_>, Vec<_>) = entries.iter().map(|it| (&it.shard.name, &it.shard.target)).unzip();
-    let (of_source, of_target) = tokio::try_join!(source.create_tables(&names), target.create_tables(&targets))?;
-    let planned = entries.iter().zip(of_source).zip(of_target).filter_map(|((entry, of_source), of_target)| {
-        let shards = vec![entry.shard.clone()];
-        let target = (target.facts(), of_target.as_deref());
-        entry.plan_from(Scope::Table, (shards, &[of_source?]), target, &checkout.context.subtask).ok()
-    });
+    let (names, targets): (Vec<_>, Vec<_>) =
+        entries.iter().map(|it| (&it.shard.name, &it.shard.target)).unzip();
+    let (of_source, of_target) =
+        tokio::try_join!(source.create_tables(&names), target.create_tables(&targets))?;
+    let planned = entries.iter().zip(of_source).zip(of_target).filter_map(
+        |((entry, of_source), of_target)| {
+            let shards = vec![entry.shard.clone()];
+            let target = (target.facts(), of_target.as_deref());
+            entry
+                .plan_from(Scope::Table, (shards, &[of_source?]), target, &checkout.context.subtask)
+                .ok()
+        },
+    );
     Ok(planned.filter(|it| it.plan.unmatched_columns.is_empty()).collect())
 }
 
 async fn sums(server: &mut Connection, readers: Vec<&Reader>) -> Result<Vec<Option<Found>>> {
-    let queries: Vec<_> =
-        readers.into_iter().map(|it| (it, format!("{} LIMIT {ROW_LIMIT}", it.select("TRUE")))).collect();
+    let queries: Vec<_> = readers
+        .into_iter()
+        .map(|it| (it, format!("{} LIMIT {ROW_LIMIT}", it.select("TRUE"))))
+        .collect();
     server.set_isolation(Isolation::Committed).await?;
     server.read_all(&queries, |_, sum: &mut Found, row| sum.add(row)).await
 }

@@ -1,6 +1,6 @@
-//! Compares one chunk of a table between source and target. A `Digest` sums the row hashes of each side, and yields the
-//! *suspects*: the keys whose rows mismatch. If the keys do not fit into memory, the chunk is read again for a few hash
-//! buckets at a time.
+//! Compares one chunk of a table between source and target. A `Digest` sums the row hashes of each
+//! side, and yields the *suspects*: the keys whose rows mismatch. If the keys do not fit into
+//! memory, the chunk is read again for a few hash buckets at a time.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +9,7 @@ use dm_validation::{
     reader::{Chunk, Reader},
     row::Key,
     rule::Outcome,
-    table_plan::{Traversal, Server},
+    table_plan::{Server, Traversal},
 };
 
 use crate::{
@@ -37,15 +37,24 @@ enum Rows<'a> {
 }
 
 /// Returns the number of source rows.
-pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, traversal: Traversal, chunk: Chunk) -> Result<u64> {
+pub(super) async fn compare(
+    job: Job,
+    comparison: Arc<Comparison>,
+    traversal: Traversal,
+    chunk: Chunk,
+) -> Result<u64> {
     let mut checkout = job.context.check_out_for_scan().await?;
-    let [source, target] = read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, None).await?;
+    let [source, target] =
+        read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, None).await?;
     if let Some(suspects) = source.suspects(&target) {
         settle(&job, &mut checkout, &comparison, suspects).await?;
     } else {
         for buckets in source.rereads(&target) {
-            let [source, target] = read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, Some(buckets)).await?;
-            settle(&job, &mut checkout, &comparison, source.suspects(&target).unwrap_or_default()).await?;
+            let [source, target] =
+                read(&job, &mut checkout.servers, &comparison, &traversal, &chunk, Some(buckets))
+                    .await?;
+            settle(&job, &mut checkout, &comparison, source.suspects(&target).unwrap_or_default())
+                .await?;
         }
     }
     checkout.release();
@@ -65,8 +74,8 @@ async fn read(
     digests(source, target, traversal, chunk, only).await
 }
 
-/// The digests of the source and of the target. The traversal's `driver` side is read by range. With `looks_up`, the other
-/// side is read by the keys found there, if they fit into memory.
+/// The digests of the source and of the target. The traversal's `driver` side is read by range.
+/// With `looks_up`, the other side is read by the keys found there, if they fit into memory.
 pub(crate) async fn digests(
     mut source: Side<'_>,
     mut target: Side<'_>,
@@ -79,15 +88,22 @@ pub(crate) async fn digests(
     let mut of_target = Digest::new(only);
     match (traversal.looks_up, traversal.driver) {
         (false, _) => {
-            tokio::try_join!(source.read(range, &mut of_source), target.read(range, &mut of_target))?;
+            tokio::try_join!(
+                source.read(range, &mut of_source),
+                target.read(range, &mut of_target)
+            )?;
         }
         (true, Server::Source) => {
             source.read(range, &mut of_source).await?;
-            target.read(of_source.keys().as_deref().map_or(range, Rows::Keys), &mut of_target).await?;
+            target
+                .read(of_source.keys().as_deref().map_or(range, Rows::Keys), &mut of_target)
+                .await?;
         }
         (true, Server::Target) => {
             target.read(range, &mut of_target).await?;
-            source.read(of_target.keys().as_deref().map_or(range, Rows::Keys), &mut of_source).await?;
+            source
+                .read(of_target.keys().as_deref().map_or(range, Rows::Keys), &mut of_source)
+                .await?;
         }
     }
     Ok([of_source, of_target])
@@ -99,7 +115,13 @@ impl Side<'_> {
             Self::Table(server, reader) => add(server, reader, rows, digest).await,
             Self::Shards(job, sources, comparison) => {
                 for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
-                    add(sources.scanned(shard.source_idx, job.began_at).await?, reader, rows, digest).await?;
+                    add(
+                        sources.scanned(shard.source_idx, job.began_at).await?,
+                        reader,
+                        rows,
+                        digest,
+                    )
+                    .await?;
                 }
                 Ok(())
             }
@@ -107,15 +129,21 @@ impl Side<'_> {
     }
 }
 
-async fn add(server: &mut Connection, reader: &Reader, rows: Rows<'_>, digest: &mut Digest) -> Result<()> {
+async fn add(
+    server: &mut Connection,
+    reader: &Reader,
+    rows: Rows<'_>,
+    digest: &mut Digest,
+) -> Result<()> {
     match rows {
         Rows::Range(chunk) => server.scan(reader, chunk, |row| digest.add(row)).await,
         Rows::Keys(keys) => server.look_up(reader, keys, |row| digest.add(row)).await,
     }
 }
 
-/// Decides each suspect, which comes with whether source and target have its key. `glance` simply reads the rows again.
-/// For those that still mismatch, `judge` rules out replication lag and reports the differences.
+/// Decides each suspect, which comes with whether source and target have its key. `glance` simply
+/// reads the rows again. For those that still mismatch, `judge` rules out replication lag and
+/// reports the differences.
 async fn settle(
     job: &Job,
     checkout: &mut Checkout<'_>,
@@ -127,16 +155,26 @@ async fn settle(
         suspects.into_iter().filter(|(_, sides)| plan.covers(*sides)).map(|(key, _)| key).collect();
     for batch in suspects.chunks(MAX_KEYS) {
         let seen = glance(checkout, comparison, batch).await?;
-        let mut keys: Vec<Key> = seen.into_iter().filter(|(_, seen)| !seen.matches(plan)).map(|(key, _)| key).collect();
+        let mut keys: Vec<Key> =
+            seen.into_iter().filter(|(_, seen)| !seen.matches(plan)).map(|(key, _)| key).collect();
         for attempt in 0.. {
             match attempt {
                 _ if keys.is_empty() => break,
                 0 => {}
-                MAX_ATTEMPTS => return Err(Error::Waiting(format!("transactions on {} to end", comparison.name()))),
+                MAX_ATTEMPTS => {
+                    return Err(Error::Waiting(format!(
+                        "transactions on {} to end",
+                        comparison.name()
+                    )));
+                }
                 _ => checkout.pause().await,
             }
             let outcomes = judge(job, checkout, comparison, &keys).await?;
-            keys = outcomes.into_iter().filter(|(_, it)| *it == Outcome::Undecided).map(|(key, _)| key).collect();
+            keys = outcomes
+                .into_iter()
+                .filter(|(_, it)| *it == Outcome::Undecided)
+                .map(|(key, _)| key)
+                .collect();
         }
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! Resolves stored differences whose rows have become equal.
 //!
-//! `glance` reads both sides without waiting for replication, which is enough to show equality. If several source
-//! tables are merged into one target table, a row that is extra or has no unique key may belong to any of them, so all
-//! are read (`AllShards`).
+//! `glance` reads both sides without waiting for replication, which is enough to show equality. If
+//! several source tables are merged into one target table, a row that is extra or has no unique key
+//! may belong to any of them, so all are read (`AllShards`).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -36,23 +36,39 @@ pub(crate) async fn recheck(job: Job, open: Vec<StoredDifference>) -> Result<()>
     Ok(())
 }
 
-/// Also resolves differences under a key that the table no longer has. The scan has reported them under the new one.
-pub(super) async fn after_scan(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference]) -> Result<()> {
+/// Also resolves differences under a key that the table no longer has. The scan has reported them
+/// under the new one.
+pub(super) async fn after_scan(
+    job: &Job,
+    entry: &Arc<Entry>,
+    open: &[StoredDifference],
+) -> Result<()> {
     let obsolete = resolve_equal(job, entry, open).await?;
-    job.send(Event::Resolved(obsolete, "the table has another key now, and was compared again")).await;
+    job.send(Event::Resolved(obsolete, "the table has another key now, and was compared again"))
+        .await;
     Ok(())
 }
 
 /// Returns the IDs of the differences whose key does not fit the table.
-async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference]) -> Result<Vec<u64>> {
-    let (of_group, own): (Vec<_>, Vec<_>) = open.iter().partition(|StoredDifference { difference, .. }| {
-        entry.is_merged() && (difference.kind == DifferenceKind::Extra || !difference.has_unique_key)
-    });
+async fn resolve_equal(
+    job: &Job,
+    entry: &Arc<Entry>,
+    open: &[StoredDifference],
+) -> Result<Vec<u64>> {
+    let (of_group, own): (Vec<_>, Vec<_>) =
+        open.iter().partition(|StoredDifference { difference, .. }| {
+            entry.is_merged()
+                && (difference.kind == DifferenceKind::Extra || !difference.has_unique_key)
+        });
     let mut obsolete = Vec::new();
     for (scope, open) in [(entry.own_scope(), own), (Scope::AllShards, of_group)] {
         for batch in open.chunks(MAX_KEYS) {
             let mut checkout = job.context.check_out_for_scan().await?;
-            let Ok(comparison) = entry.plan(scope, &job.context.subtask, &mut checkout.servers).await? else { break };
+            let Ok(comparison) =
+                entry.plan(scope, &job.context.subtask, &mut checkout.servers).await?
+            else {
+                break;
+            };
             let mut ids: BTreeMap<Key, u64> = BTreeMap::new();
             for stored in batch {
                 match comparison.plan.pack_key(&stored.difference.key) {
@@ -63,29 +79,43 @@ async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference])
             let keys: Vec<Key> = ids.keys().cloned().collect();
             let seen = glance(&mut checkout, &comparison, &keys).await?;
             ids.retain(|key, _| seen[key].matches(&comparison.plan));
-            // If a source now has the key of an extra row, that row may be blocking the source's INSERT.
+            // If a source now has the key of an extra row, that row may be blocking the source's
+            // INSERT.
             let may_block = |key: &Key, id: u64| {
                 !seen[key].source.is_absent()
-                    && batch.iter().any(|it| it.id == id && it.difference.kind == DifferenceKind::Extra)
+                    && batch
+                        .iter()
+                        .any(|it| it.id == id && it.difference.kind == DifferenceKind::Extra)
             };
             if ids.iter().any(|(key, id)| may_block(key, *id)) {
                 match Box::pin(await_shards(&mut checkout, &comparison)).await {
-                    Err(Error::Waiting(_) | Error::Stale) => ids.retain(|key, id| !may_block(key, *id)),
+                    Err(Error::Waiting(_) | Error::Stale) => {
+                        ids.retain(|key, id| !may_block(key, *id))
+                    }
                     applied => applied?,
                 }
             }
             checkout.release();
-            job.send(Event::Resolved(ids.into_values().collect(), "a later comparison found the rows equal")).await;
+            job.send(Event::Resolved(
+                ids.into_values().collect(),
+                "a later comparison found the rows equal",
+            ))
+            .await;
         }
     }
     Ok(obsolete)
 }
 
-/// Waits until the target has all changes that the shards have by now. Fails if one of them is or gets detached.
+/// Waits until the target has all changes that the shards have by now. Fails if one of them is or
+/// gets detached.
 async fn await_shards(checkout: &mut Checkout<'_>, comparison: &Comparison) -> Result<()> {
     let n_detachments = count_detachments(checkout, comparison).await?;
     for source_idx in comparison.source_idxs() {
         checkout.await_replication(source_idx).await?;
     }
-    if count_detachments(checkout, comparison).await? == n_detachments { Ok(()) } else { Err(Error::Stale) }
+    if count_detachments(checkout, comparison).await? == n_detachments {
+        Ok(())
+    } else {
+        Err(Error::Stale)
+    }
 }

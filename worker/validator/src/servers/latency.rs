@@ -1,5 +1,5 @@
-//! Estimates how long a connection has waited for the network. That time puts no load on a server, so it does not
-//! count against the budget. The time for transferring rows still does.
+//! Estimates how long a connection has waited for the network. That time puts no load on a server,
+//! so it does not count against the budget. The time for transferring rows still does.
 
 use std::time::Duration;
 
@@ -14,8 +14,13 @@ pub(crate) struct Latency {
 }
 
 impl Latency {
-    /// Awaits a request of one round trip. Meanwhile it is a reader of `limiter`, and not the application's load.
-    pub(crate) async fn request<T>(&mut self, limiter: &Limiter, request: impl Future<Output = T>) -> T {
+    /// Awaits a request of one round trip. Meanwhile it is a reader of `limiter`, and not the
+    /// application's load.
+    pub(crate) async fn request<T>(
+        &mut self,
+        limiter: &Limiter,
+        request: impl Future<Output = T>,
+    ) -> T {
         let _reader = limiter.pacer();
         let began = Instant::now();
         let reply = request.await;

@@ -1,7 +1,7 @@
 //! Gives scans the source's `read-replica`, if the source file asks for that (ADR 85).
 //!
-//! A scan stands for the changes before it began, so the replica must have those. Later lag does no harm: a stale row
-//! becomes a suspect, and suspects are read from the primary.
+//! A scan stands for the changes before it began, so the replica must have those. Later lag does no
+//! harm: a stale row becomes a suspect, and suspects are read from the primary.
 
 use std::time::Duration;
 
@@ -22,9 +22,13 @@ pub(super) struct Replica {
 }
 
 impl Sources {
-    /// The connection to a source for a scan that `began_at`. An unusable replica gives [`Error::Waiting`], so that
-    /// changed rows are still compared.
-    pub(crate) async fn scanned(&mut self, source_idx: usize, began_at: Instant) -> Result<&mut Connection> {
+    /// The connection to a source for a scan that `began_at`. An unusable replica gives
+    /// [`Error::Waiting`], so that changed rows are still compared.
+    pub(crate) async fn scanned(
+        &mut self,
+        source_idx: usize,
+        began_at: Instant,
+    ) -> Result<&mut Connection> {
         if !self.subtask.source(source_idx).scans_replica {
             return self.get(source_idx).await;
         }
@@ -51,7 +55,8 @@ impl Sources {
         } else {
             let config = self.subtask.source(source_idx);
             let name = format!("read replica of source {}", config.id.source);
-            let mut connection = Connection::open(&self.subtask.config, config.scan_from(), name).await?;
+            let mut connection =
+                Connection::open(&self.subtask.config, config.scan_from(), name).await?;
             connection.limiter = self.subtask.limiter.clone();
             connection.set_isolation(Isolation::Committed).await?;
             connection

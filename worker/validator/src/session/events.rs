@@ -1,10 +1,11 @@
-//! What a session does with the events of its jobs, and with replication's requests to compare a table.
+//! What a session does with the events of its jobs, and with replication's requests to compare a
+//! table.
 //!
-//! The ledger holds each table's result: `reset` discards it, and `doubt` demands another scan. Clearing `is_listed`
-//! makes the session list the tables again.
+//! The ledger holds each table's result: `reset` discards it, and `doubt` demands another scan.
+//! Clearing `is_listed` makes the session list the tables again.
 //!
-//! A scan fails with `Stale` if its table was altered or detached, and must start over. After `Waiting`, it can resume
-//! where it was.
+//! A scan fails with `Stale` if its table was altered or detached, and must start over. After
+//! `Waiting`, it can resume where it was.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -26,9 +27,10 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Session<'_> {
-    /// Replication asks for a fresh scan of `table`, for example because a row that it had to update was missing in the
-    /// target. Tables in `inbox.unanswered` are scanned first, and `finish` sends the result to `reply`. `covers` matches
-    /// names without regard to case, and treats an empty table name as the whole database.
+    /// Replication asks for a fresh scan of `table`, for example because a row that it had to
+    /// update was missing in the target. Tables in `inbox.unanswered` are scanned first, and
+    /// `finish` sends the result to `reply`. `covers` matches names without regard to case, and
+    /// treats an empty table name as the whole database.
     pub(super) fn on_request(&mut self, ScanRequest { table, reply }: ScanRequest) {
         self.reset(|name| covers(&table, name));
         self.inbox.unanswered.entry(table).or_default().push(reply);
@@ -37,8 +39,8 @@ impl Session<'_> {
 
     pub(super) async fn on_event(&mut self, id: JobId, event: Event) -> Result<()> {
         self.note_detachments();
-        // Events of a job that was stopped meanwhile are ignored. `epoch` is this worker's fencing token for writes to
-        // `store`, the validator's tables in the target.
+        // Events of a job that was stopped meanwhile are ignored. `epoch` is this worker's fencing
+        // token for writes to `store`, the validator's tables in the target.
         let Some(kind) = self.jobs.kind(id).cloned() else { return Ok(()) };
         let epoch = self.subtask.epoch;
         match event {
@@ -46,15 +48,21 @@ impl Session<'_> {
                 self.store.report(epoch, &differences).await?;
                 let counts = self.store.difference_counts().await?;
                 // The growth in open differences. A row that was open already does not add to it.
-                let n_new =
-                    counts.n_open.saturating_sub(std::mem::replace(&mut self.status.differences, counts).n_open);
+                let n_new = counts
+                    .n_open
+                    .saturating_sub(std::mem::replace(&mut self.status.differences, counts).n_open);
                 if n_new > 0 {
-                    warn!(%table, n_rows = n_new, "validation found rows that differ; see `dmctl validation show-error`");
+                    warn!(
+                        %table,
+                        n_rows = n_new,
+                        "validation found rows that differ; see `dmctl validation show-error`"
+                    );
                 }
-                // The ledger counts a table's differing rows since its scan began, and gives the table up above a
-                // limit. So a scan counts all that it finds, known or not. The follower may report the same row after
-                // each change, so only its new ones count.
-                let n_rows = if kind == JobKind::Follower { n_new as usize } else { differences.len() };
+                // The ledger counts a table's differing rows since its scan began, and gives the
+                // table up above a limit. So a scan counts all that it finds, known or not. The
+                // follower may report the same row after each change, so only its new ones count.
+                let n_rows =
+                    if kind == JobKind::Follower { n_new as usize } else { differences.len() };
                 if let Some(state) = self.ledger.count_differences(&table, n_rows) {
                     self.finish(&table, state, Vec::new());
                 }
@@ -62,10 +70,17 @@ impl Session<'_> {
             // Stored differences no longer apply, for example because the rows are equal now.
             Event::Resolved(ids, _) if ids.is_empty() => {}
             Event::Resolved(ids, note) => {
-                // A repair records its own outcome, so differences in the state `RepairRequested` are left to it.
-                // Repairs write through replication; without that, the state is not restricted (`None`).
+                // A repair records its own outcome, so differences in the state `RepairRequested`
+                // are left to it. Repairs write through replication; without that, the state is not
+                // restricted (`None`).
                 let states = self.subtask.is_replicating().then_some(&[DifferenceState::Open][..]);
-                self.store.resolve(epoch, Selection { ids: Some(&ids), states, ..Selection::default() }, note).await?;
+                self.store
+                    .resolve(
+                        epoch,
+                        Selection { ids: Some(&ids), states, ..Selection::default() },
+                        note,
+                    )
+                    .await?;
             }
             Event::Scanned { table, cursor, n_rows } => {
                 self.ledger.advance(&table, cursor, n_rows);
@@ -81,11 +96,14 @@ impl Session<'_> {
                     }
                 }
             }
-            // The follower could not compare some changes of these tables, so a new scan has to cover them.
+            // The follower could not compare some changes of these tables, so a new scan has to
+            // cover them.
             Event::Skipped(tables) => tables.iter().for_each(|table| self.ledger.doubt(table)),
             // The follower has read a DDL in the binlog.
             Event::Altered(ddl) => {
-                ddl.tables_in(&self.context.catalog()).into_iter().for_each(|name| self.ledger.reset(name));
+                ddl.tables_in(&self.context.catalog())
+                    .into_iter()
+                    .for_each(|name| self.ledger.reset(name));
                 self.jobs.stop_scans(|name| ddl.may_change(name));
                 self.is_listed &= matches!(ddl, Ddl::Redefined(_));
             }
@@ -112,16 +130,22 @@ impl Session<'_> {
         self.start_scans().await
     }
 
-    /// Discards the results of newly detached tables, which may have been altered or copied again. In a mode without a
-    /// follower, a finished comparison is kept, because it claims nothing about later changes.
+    /// Discards the results of newly detached tables, which may have been altered or copied again.
+    /// In a mode without a follower, a finished comparison is kept, because it claims nothing about
+    /// later changes.
     pub(super) fn note_detachments(&mut self) {
         let detached = self.inbox.take_detachments();
         if detached.is_empty() {
             return;
         }
         let follows = self.status.mode.follows_changes();
-        let tables = self.ledger.tables().filter(|it| follows || it.state != TableState::Compared).map(|it| &it.source);
-        let affected: BTreeSet<_> = tables.filter(|name| detached.iter().any(|it| covers(it, name))).cloned().collect();
+        let tables = self
+            .ledger
+            .tables()
+            .filter(|it| follows || it.state != TableState::Compared)
+            .map(|it| &it.source);
+        let affected: BTreeSet<_> =
+            tables.filter(|name| detached.iter().any(|it| covers(it, name))).cloned().collect();
         self.reset(|name| affected.contains(name));
         self.is_listed = false;
     }
@@ -152,18 +176,25 @@ impl Session<'_> {
                 self.is_listed = false;
                 self.defer(format!("a DDL of {table} to be applied"), table);
             }
-            (JobKind::Scan { table, .. }, _, Error::Waiting(reason)) if self.subtask.is_replicating() => {
+            (JobKind::Scan { table, .. }, _, Error::Waiting(reason))
+                if self.subtask.is_replicating() =>
+            {
                 self.defer(reason, table)
             }
             (JobKind::Follower, _, error @ (Error::BinlogLost | Error::Decode(_))) => {
-                warn!(error = %Chain(&error), "changes cannot be validated, so all tables are compared again");
+                warn!(
+                    error = %Chain(&error),
+                    "changes cannot be validated, so all tables are compared again"
+                );
                 self.reset(|_| true);
-                // Without `validated`, the follower restarts at the binlog's end. `recovery_pass` demands one more
-                // pass to cover the gap, even in the mode that otherwise only follows changes.
+                // Without `validated`, the follower restarts at the binlog's end. `recovery_pass`
+                // demands one more pass to cover the gap, even in the mode that otherwise only
+                // follows changes.
                 (self.status.validated, self.status.recovery_pass) = (None, self.status.pass + 1);
             }
             // A source closes a stream that is not read for a while. The next step opens it again.
-            // The tables of a bundle are scanned one by one, which shows whether the error concerns one of them.
+            // The tables of a bundle are scanned one by one, which shows whether the error concerns
+            // one of them.
             (JobKind::Follower, _, Error::StreamClosed)
             | (JobKind::Bundle { .. }, ..)
             | (JobKind::Recheck, Some(_), _) => {}
@@ -174,7 +205,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Postpones the table's next scan. `reason` says what it waits for, and is shown in the status.
+    /// Postpones the table's next scan. `reason` says what it waits for, and is shown in the
+    /// status.
     fn defer(&mut self, reason: String, table: TableName) {
         self.deferred.insert(table, (Instant::now() + RETRY_PAUSE, reason));
     }

@@ -1,9 +1,10 @@
-//! The running jobs of a session. Removing a job aborts it, and its remaining events no longer count.
+//! The running jobs of a session. Removing a job aborts it, and its remaining events no longer
+//! count.
 //!
-//! A job is a Tokio task that reports to the session. `Follower` compares the rows that the binlog changes. `Scan`
-//! compares a whole table, as part of a pass. `Recheck` compares rows that differed earlier, and `Repair` rewrites
-//! them in the target. `TargetWatch` reads the target's binlog. `Bundle` scans many small tables at once, and
-//! `Headroom` measures the servers' load.
+//! A job is a Tokio task that reports to the session. `Follower` compares the rows that the binlog
+//! changes. `Scan` compares a whole table, as part of a pass. `Recheck` compares rows that differed
+//! earlier, and `Repair` rewrites them in the target. `TargetWatch` reads the target's binlog.
+//! `Bundle` scans many small tables at once, and `Headroom` measures the servers' load.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +31,8 @@ pub(super) enum JobKind {
         table: TableName,
         pass: u64,
     },
-    /// A table whose scan is stopped leaves `tables`, and what the job reports about it no longer counts.
+    /// A table whose scan is stopped leaves `tables`, and what the job reports about it no longer
+    /// counts.
     Bundle {
         tables: BTreeSet<TableName>,
         pass: u64,
@@ -86,7 +88,10 @@ impl Jobs {
     }
 
     pub(super) fn n_scans(&self) -> usize {
-        self.running.values().filter(|(kind, _)| matches!(kind, JobKind::Scan { .. } | JobKind::Bundle { .. })).count()
+        self.running
+            .values()
+            .filter(|(kind, _)| matches!(kind, JobKind::Scan { .. } | JobKind::Bundle { .. }))
+            .count()
     }
 
     /// The pass in which the table's running scan began.
@@ -94,7 +99,11 @@ impl Jobs {
         self.running.values().find_map(|(kind, _)| match kind {
             JobKind::Scan { table, pass } => (table == name).then_some(*pass),
             JobKind::Bundle { tables, pass } => tables.contains(name).then_some(*pass),
-            JobKind::Follower | JobKind::Headroom | JobKind::Recheck | JobKind::Repair | JobKind::TargetWatch => None,
+            JobKind::Follower
+            | JobKind::Headroom
+            | JobKind::Recheck
+            | JobKind::Repair
+            | JobKind::TargetWatch => None,
         })
     }
 
@@ -109,7 +118,11 @@ impl Jobs {
                 tables.retain(|table| !is_affected(table));
                 !tables.is_empty()
             }
-            JobKind::Follower | JobKind::Headroom | JobKind::Recheck | JobKind::Repair | JobKind::TargetWatch => true,
+            JobKind::Follower
+            | JobKind::Headroom
+            | JobKind::Recheck
+            | JobKind::Repair
+            | JobKind::TargetWatch => true,
         });
     }
 }

@@ -1,6 +1,7 @@
 //! Starts the watch of the target's binlog in mode `Full`, and notes in the ledger what it finds.
 //!
-//! The watch is optional: if it keeps failing, the status says so, and validation goes on without it.
+//! The watch is optional: if it keeps failing, the status says so, and validation goes on without
+//! it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -44,15 +45,22 @@ impl Session<'_> {
             Ok(Some(end)) => end,
             Err(error) if error.refusal().is_none() => return Err(error),
             unavailable => {
-                self.give_watch_up(if unavailable.is_ok() { TargetWatch::NoBinlog } else { TargetWatch::Denied });
+                self.give_watch_up(if unavailable.is_ok() {
+                    TargetWatch::NoBinlog
+                } else {
+                    TargetWatch::Denied
+                });
                 return Ok(());
             }
         };
         let server_uuid = target.facts().server_uuid.clone();
-        let from = self.status.watched.clone().filter(|it| it.server_uuid == server_uuid).unwrap_or_else(|| {
-            self.note_other_writer(OtherWriter::Possible, |_| true);
-            TargetPosition { server_uuid, position: end }
-        });
+        let from =
+            self.status.watched.clone().filter(|it| it.server_uuid == server_uuid).unwrap_or_else(
+                || {
+                    self.note_other_writer(OtherWriter::Possible, |_| true);
+                    TargetPosition { server_uuid, position: end }
+                },
+            );
         self.status.watched = Some(from.clone());
         self.jobs.spawn(JobKind::TargetWatch, |job| target_watch::run(job, target, from));
         Ok(())
@@ -61,7 +69,9 @@ impl Session<'_> {
     /// `changes`: those of other writers, in the binlog before `until`.
     pub(super) fn on_watched(&mut self, until: TargetPosition, changes: &BTreeSet<Ddl>) {
         if !changes.is_empty() {
-            self.note_other_writer(OtherWriter::Seen, |target| changes.iter().any(|it| it.may_change(target)));
+            self.note_other_writer(OtherWriter::Seen, |target| {
+                changes.iter().any(|it| it.may_change(target))
+            });
         }
         (self.status.watched, self.status.target_watch) = (Some(until), TargetWatch::On);
         self.watch_failures = WatchFailures::default();
@@ -87,7 +97,11 @@ impl Session<'_> {
         self.watch_failures.retry_at = Some(Instant::now() + RETRY_PAUSE);
     }
 
-    fn note_other_writer(&mut self, writer: OtherWriter, is_target_affected: impl Fn(&TableName) -> bool) {
+    fn note_other_writer(
+        &mut self,
+        writer: OtherWriter,
+        is_target_affected: impl Fn(&TableName) -> bool,
+    ) {
         let affected = self.ledger.tables().filter(|it| is_target_affected(&it.target));
         for name in affected.map(|it| it.source.clone()).collect::<Vec<_>>() {
             self.ledger.note_other_writer(&name, writer);

@@ -2,9 +2,10 @@
 //!
 //! The follower has compared the changed rows up to `validated`.
 //!
-//! `Mode::Full` follows changes and repeats passes. `Mode::Fast` only follows, except for a `recovery_pass` after
-//! changes were missed. An operator requests a pass by raising `min_pass`. While a cutover waits (`is_urgent`),
-//! passes are not repeated, but tables that another writer has outdated are scanned again.
+//! `Mode::Full` follows changes and repeats passes. `Mode::Fast` only follows, except for a
+//! `recovery_pass` after changes were missed. An operator requests a pass by raising `min_pass`.
+//! While a cutover waits (`is_urgent`), passes are not repeated, but tables that another writer has
+//! outdated are scanned again.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -30,7 +31,8 @@ use crate::{
 };
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How many queued tables are considered for a bundle, so that the cost per table does not grow with their number.
+/// How many queued tables are considered for a bundle, so that the cost per table does not grow
+/// with their number.
 const BUNDLE_LOOKAHEAD: usize = 300;
 
 impl Session<'_> {
@@ -49,7 +51,8 @@ impl Session<'_> {
         self.start_recheck().await
     }
 
-    /// Starts the job that rewrites differing rows in the target, if an operator has requested that for any.
+    /// Starts the job that rewrites differing rows in the target, if an operator has requested that
+    /// for any.
     async fn start_repair(&mut self) -> Result<()> {
         if self.status.differences.n_open > 0 && !self.jobs.has(&JobKind::Repair) {
             let selection = Selection { states: Some(repair::REQUESTED), ..Selection::default() };
@@ -64,8 +67,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Starts the follower at `validated` if that is a location of the same source server. Otherwise all results are
-    /// discarded, and it normally starts at the binlog's end.
+    /// Starts the follower at `validated` if that is a location of the same source server.
+    /// Otherwise all results are discarded, and it normally starts at the binlog's end.
     async fn start_follower(&mut self) -> Result<()> {
         if !self.follows() || self.jobs.has(&JobKind::Follower) {
             return Ok(());
@@ -74,21 +77,28 @@ impl Session<'_> {
         match &self.status.validated {
             Some(validated) if uuid == self.status.source_uuid => start.clone_from(validated),
             Some(_) | None => {
-                // The first start in `Fast`: no scan will cover the changes that replication has yet to apply, so begin
-                // at replication's location. A task file's mode also covers what was applied before this session opened.
+                // The first start in `Fast`: no scan will cover the changes that replication has
+                // yet to apply, so begin at replication's location. A task file's mode also covers
+                // what was applied before this session opened.
                 if self.status.mode == Mode::Fast && self.status.source_uuid.is_empty() {
                     let progress = self.inbox.progress.borrow();
-                    let began_at =
-                        progress.began_at.as_ref().filter(|_| configured_mode(&self.subtask.config) == Mode::Fast);
+                    let began_at = progress
+                        .began_at
+                        .as_ref()
+                        .filter(|_| configured_mode(&self.subtask.config) == Mode::Fast);
                     start.clone_from(began_at.unwrap_or(&progress.applied.location));
                 }
                 // The source has failed over.
                 if self.status.validated.is_some() {
                     self.status.recovery_pass = self.status.pass + 1;
                 }
-                info!(location = %start, "validation of changes begins, and earlier results are discarded");
+                info!(
+                    location = %start,
+                    "validation of changes begins, and earlier results are discarded"
+                );
                 self.reset(|_| true);
-                (self.status.validated, self.status.source_uuid, self.is_listed) = (Some(start.clone()), uuid, false);
+                (self.status.validated, self.status.source_uuid, self.is_listed) =
+                    (Some(start.clone()), uuid, false);
             }
         }
         self.list().await?;
@@ -99,23 +109,30 @@ impl Session<'_> {
     /// Ends the pass if it is complete, or begins one if that is due.
     async fn advance_pass(&mut self) -> Result<()> {
         let Status { pass, finished_pass, min_pass, recovery_pass, mode, .. } = self.status;
-        let has_rested = self.pass_ended_at.elapsed() >= self.subtask.config.validate.validate_interval;
+        let has_rested =
+            self.pass_ended_at.elapsed() >= self.subtask.config.validate.validate_interval;
         let repeats = finished_pass == pass && mode == Mode::Full && has_rested && !self.is_urgent;
         if self.runs_passes() && (pass < min_pass.max(recovery_pass).max(1) || repeats) {
             let end = self.source_end().await;
             // A source that is only copied needs neither a binlog nor the privilege to read it.
-            let (uuid, end) = if self.subtask.is_replicating() { Some(end?) } else { end.ok() }.unzip();
+            let (uuid, end) =
+                if self.subtask.is_replicating() { Some(end?) } else { end.ok() }.unzip();
             if !mode.follows_changes() {
-                (self.status.validated, self.status.source_uuid) = (end.clone(), uuid.unwrap_or_default());
+                (self.status.validated, self.status.source_uuid) =
+                    (end.clone(), uuid.unwrap_or_default());
             }
-            // A scan that resumes from a `cursor` read some rows before `end`. Such a pass does not cover all changes
-            // up to `end`, so the follower must not skip them.
-            self.pass_start = end.filter(|_| self.ledger.tables().all(|table| table.cursor.is_none()));
+            // A scan that resumes from a `cursor` read some rows before `end`. Such a pass does not
+            // cover all changes up to `end`, so the follower must not skip them.
+            self.pass_start =
+                end.filter(|_| self.ledger.tables().all(|table| table.cursor.is_none()));
             (self.status.pass, self.is_listed) = (min_pass.max(pass + 1), false);
         } else if finished_pass < pass && self.is_listed && self.is_pass_complete() {
             (self.status.finished_pass, self.pass_ended_at) = (pass, Instant::now());
             if finished_pass == 0 {
-                info!(n_differences = self.status.differences.n_open, "first validation pass finished");
+                info!(
+                    n_differences = self.status.differences.n_open,
+                    "first validation pass finished"
+                );
             }
             self.skip_scanned_changes();
         }
@@ -126,13 +143,18 @@ impl Session<'_> {
     fn is_pass_complete(&self) -> bool {
         let progress = self.inbox.progress.borrow();
         let repeats = self.status.mode == Mode::Full;
-        let mut unfinished = self.ledger.tables().filter(|it| it.pass < self.status.pass).map(|it| &it.source);
-        unfinished.all(|table| repeats && (progress.is_detached(table) || self.ledger.is_stuck(table)))
+        let mut unfinished =
+            self.ledger.tables().filter(|it| it.pass < self.status.pass).map(|it| &it.source);
+        unfinished
+            .all(|table| repeats && (progress.is_detached(table) || self.ledger.is_stuck(table)))
     }
 
     /// A follower that is a whole pass behind skips what the pass has compared.
     fn skip_scanned_changes(&mut self) {
-        let (Some(start), Some(validated)) = (self.pass_start.take(), &self.status.validated) else { return };
+        let (Some(start), Some(validated)) = (self.pass_start.take(), &self.status.validated)
+        else {
+            return;
+        };
         let has_covered_all = self.ledger.tables().all(|table| table.pass >= self.status.pass);
         // Within one binlog file, reading on is cheap.
         if has_covered_all
@@ -150,32 +172,46 @@ impl Session<'_> {
         Ok((source.facts().server_uuid.clone(), source.binlog_end().await?))
     }
 
-    /// Reads the list of tables again unless it is current. Discards the results of tables that are gone, and those
-    /// that depend on a set of merged source tables (`group`) that has changed.
+    /// Reads the list of tables again unless it is current. Discards the results of tables that are
+    /// gone, and those that depend on a set of merged source tables (`group`) that has changed.
     pub(super) async fn list(&mut self) -> Result<()> {
         if self.is_listed {
             return Ok(());
         }
-        let mut servers = Servers { sources: self.context.pool.new_sources(), ..self.context.pool.take().await? };
+        let mut servers =
+            Servers { sources: self.context.pool.new_sources(), ..self.context.pool.take().await? };
         let catalog = Arc::new(Catalog::list(&self.subtask, &mut servers).await?);
         let former = self.context.catalog();
         self.context.pool.put_back(Servers { sources: self.context.pool.new_sources(), ..servers });
         self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
             (Some(old), Some(new)) => {
-                // Of merged tables, only the first (`leads_group`) also compares the group as a whole.
-                (old.leads_group() || new.leads_group() || !new.is_merged()) && old.group != new.group
+                // Of merged tables, only the first (`leads_group`) also compares the group as a
+                // whole.
+                (old.leads_group() || new.leads_group() || !new.is_merged())
+                    && old.group != new.group
             }
             (_, new) => new.is_none(),
         });
-        let routes = catalog.tables.iter().map(|(name, entry)| (name.clone(), entry.shard.target.clone())).collect();
+        let routes = catalog
+            .tables
+            .iter()
+            .map(|(name, entry)| (name.clone(), entry.shard.target.clone()))
+            .collect();
         for table in self.ledger.set_tables(routes) {
             let selection = Selection { table: Some(&table), ..Selection::default() };
-            self.store.resolve(self.subtask.epoch, selection, "the task no longer has this table").await?;
+            self.store
+                .resolve(self.subtask.epoch, selection, "the task no longer has this table")
+                .await?;
             self.store.remove_table(self.subtask.epoch, &table).await?;
         }
         for (table, replies) in std::mem::take(&mut self.inbox.unanswered) {
             match catalog.find(&table) {
-                Some(entry) => self.inbox.unanswered.entry(entry.shard.name.clone()).or_default().extend(replies),
+                Some(entry) => self
+                    .inbox
+                    .unanswered
+                    .entry(entry.shard.name.clone())
+                    .or_default()
+                    .extend(replies),
                 None => replies.into_iter().for_each(|reply| drop(reply.send(None))),
             }
         }
@@ -190,8 +226,10 @@ impl Session<'_> {
         self.finished.clear();
         self.queue = self.inbox.unanswered.keys().cloned().collect();
         if self.runs_passes() {
-            // `due` yields the tables without a result and, given a pass, also those whose result is older.
-            let pass = Some(self.status.pass).filter(|_| !self.is_urgent || !self.subtask.is_replicating());
+            // `due` yields the tables without a result and, given a pass, also those whose result
+            // is older.
+            let pass = Some(self.status.pass)
+                .filter(|_| !self.is_urgent || !self.subtask.is_replicating());
             self.queue.extend(self.ledger.due(pass).cloned());
             if self.is_urgent {
                 self.queue.extend(self.ledger.outdated().cloned());
@@ -202,23 +240,31 @@ impl Session<'_> {
     pub(super) async fn start_scans(&mut self) -> Result<()> {
         let catalog = self.context.catalog();
         let parallelism = self.subtask.parallelism();
-        // Scans that replication has requested (`inbox.unanswered`) may use twice the parallelism, so that they do not
-        // wait for large tables.
+        // Scans that replication has requested (`inbox.unanswered`) may use twice the parallelism,
+        // so that they do not wait for large tables.
         while let Some(next) = self.queue.front()
-            && self.jobs.n_scans() < parallelism * (1 + usize::from(self.inbox.unanswered.contains_key(next)))
+            && self.jobs.n_scans()
+                < parallelism * (1 + usize::from(self.inbox.unanswered.contains_key(next)))
             && let Some(table) = self.queue.pop_front()
         {
-            let Some(entry) = catalog.tables.get(&table).filter(|_| self.is_ready(&table)).cloned() else { continue };
+            let Some(entry) = catalog.tables.get(&table).filter(|_| self.is_ready(&table)).cloned()
+            else {
+                continue;
+            };
             if self.may_join(&[], &entry) {
                 self.start_bundle(&catalog, entry).await?;
                 continue;
             }
             let open = self
-                .open_differences(Selection { table: Some(&table), ..Selection::default() }, 2 * MAX_DIFFERENCES)
+                .open_differences(
+                    Selection { table: Some(&table), ..Selection::default() },
+                    2 * MAX_DIFFERENCES,
+                )
                 .await?;
             let cursor = self.begin_scan(&table);
-            self.jobs
-                .spawn(JobKind::Scan { table, pass: self.status.pass }, |job| scan::run(job, entry, cursor, open));
+            self.jobs.spawn(JobKind::Scan { table, pass: self.status.pass }, |job| {
+                scan::run(job, entry, cursor, open)
+            });
         }
         Ok(())
     }
@@ -239,7 +285,9 @@ impl Session<'_> {
             let differing = self.store.tables_with(&DifferenceState::OPEN).await?;
             entries.retain(|entry| !differing.contains(&entry.shard.name));
         }
-        self.jobs.spawn(JobKind::Bundle { tables, pass: self.status.pass }, |job| bundle::run(job, entries));
+        self.jobs.spawn(JobKind::Bundle { tables, pass: self.status.pass }, |job| {
+            bundle::run(job, entries)
+        });
         Ok(())
     }
 
@@ -248,17 +296,22 @@ impl Session<'_> {
         let cursor = self.ledger.begin_scan(table, clock::wall());
         let config = &self.subtask.config;
         if config.scans_replica {
-            self.ledger.note_replica(table, format!("{}:{}", config.scan_from().host, config.scan_from().port));
+            self.ledger.note_replica(
+                table,
+                format!("{}:{}", config.scan_from().host, config.scan_from().port),
+            );
         }
         cursor
     }
 
     fn is_ready(&self, table: &TableName) -> bool {
-        let must_wait = self.deferred.contains_key(table) || self.inbox.progress.borrow().is_detached(table);
+        let must_wait =
+            self.deferred.contains_key(table) || self.inbox.progress.borrow().is_detached(table);
         !must_wait && !self.finished.contains(table) && self.jobs.pass_of_scan(table).is_none()
     }
 
-    /// A table gets one attempt in a bundle, unless replication waits for it. A bundle could exceed a rate limit.
+    /// A table gets one attempt in a bundle, unless replication waits for it. A bundle could exceed
+    /// a rate limit.
     fn may_join(&self, bundle: &[Arc<Entry>], entry: &Entry) -> bool {
         bundle::fits(bundle, entry)
             && !self.ledger.has_unfinished_scan(&entry.shard.name)
@@ -266,21 +319,31 @@ impl Session<'_> {
             && !self.subtask.limiter.is_limited()
     }
 
-    /// Periodically compares the next page of rows that differed earlier. After the last page, it starts over at ID 0.
+    /// Periodically compares the next page of rows that differed earlier. After the last page, it
+    /// starts over at ID 0.
     async fn start_recheck(&mut self) -> Result<()> {
         let (at, after_id) = self.rechecked;
         if self.rechecks() && at.elapsed() > RECHECK_INTERVAL && !self.jobs.has(&JobKind::Recheck) {
-            let open = self.open_differences(Selection { after_id, ..Selection::default() }, MAX_KEYS).await?;
+            let open = self
+                .open_differences(Selection { after_id, ..Selection::default() }, MAX_KEYS)
+                .await?;
             self.rechecked = (Instant::now(), open.get(MAX_KEYS - 1).map_or(0, |last| last.id));
             self.jobs.spawn(JobKind::Recheck, |job| scan::recheck(job, open));
         }
         Ok(())
     }
 
-    async fn open_differences(&mut self, selection: Selection<'_>, limit: usize) -> Result<Vec<StoredDifference>> {
+    async fn open_differences(
+        &mut self,
+        selection: Selection<'_>,
+        limit: usize,
+    ) -> Result<Vec<StoredDifference>> {
         if self.status.differences.n_open == 0 {
             return Ok(Vec::new());
         }
-        Ok(self.store.differences(Selection { states: Some(&DifferenceState::OPEN), ..selection }, limit).await?)
+        Ok(self
+            .store
+            .differences(Selection { states: Some(&DifferenceState::OPEN), ..selection }, limit)
+            .await?)
     }
 }

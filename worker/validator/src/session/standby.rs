@@ -1,8 +1,9 @@
 //! Waits for work while the validator has no session, and therefore no connection and no timer.
 //!
-//! Work comes from replication through the inbox, or from an operator through the meta tables. All waiting validators
-//! of a process that have the same target share one poll of those tables. If it fails, they open their sessions, which
-//! report the error. If the target is only slow, they keep waiting: hundreds of logins would overload it further.
+//! Work comes from replication through the inbox, or from an operator through the meta tables. All
+//! waiting validators of a process that have the same target share one poll of those tables. If it
+//! fails, they open their sessions, which report the error. If the target is only slow, they keep
+//! waiting: hundreds of logins would overload it further.
 
 use std::time::Duration;
 
@@ -20,9 +21,11 @@ const PERIOD: Duration = Duration::from_millis(500);
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// By target and meta schema.
-static OVERVIEWS: Watches<(DbConfig, String), Option<Overview>> = Watches::new("validation-standby");
+static OVERVIEWS: Watches<(DbConfig, String), Option<Overview>> =
+    Watches::new("validation-standby");
 
-/// Returns when a session may have work. `settings` are those under which the last session had none.
+/// Returns when a session may have work. `settings` are those under which the last session had
+/// none.
 pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mut Inbox) {
     let key = (config.target.clone(), config.meta_schema.clone());
     let mut overviews = OVERVIEWS.subscribe(key, |publisher| poll(config.clone(), publisher));
@@ -34,7 +37,9 @@ pub(crate) async fn wait(config: &SubtaskConfig, settings: &Settings, inbox: &mu
         overview.settings(&config.id) != *settings
             || shown_counts.is_some_and(|shown| shown != overview.difference_counts(&config.id))
     };
-    let changed = async { overviews.values.wait_for(|found| found.as_ref().is_some_and(has_changed)).await.is_ok() };
+    let changed = async {
+        overviews.values.wait_for(|found| found.as_ref().is_some_and(has_changed)).await.is_ok()
+    };
     tokio::select! {
         _ = changed => {}
         () = inbox.wait_for_news() => {}
@@ -55,7 +60,8 @@ async fn poll(config: SubtaskConfig, publisher: Publisher<Option<Overview>>) {
                 publisher.values.send_replace(Some(overview));
             }
             sleep(PERIOD).await;
-            // After a failover, the address may have led a new subscriber to another server than this connection's.
+            // After a failover, the address may have led a new subscriber to another server than
+            // this connection's.
             if publisher.joined.notified().now_or_never().is_some() {
                 break;
             }

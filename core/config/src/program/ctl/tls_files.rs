@@ -1,8 +1,9 @@
-//! TLS files that a source or task file names. They are on the user's machine, where no master can read them, so dmctl
-//! sends their contents instead of their paths.
+//! TLS files that a source or task file names. They are on the user's machine, where no master can
+//! read them, so dmctl sends their contents instead of their paths.
 //!
-//! This module finds the paths and writes the new text; dmctl reads the files. Paths in comments are ignored. A path
-//! that is written in an unusual way is left as it is, and the masters report what is wrong with it.
+//! This module finds the paths and writes the new text; dmctl reads the files. Paths in comments
+//! are ignored. A path that is written in an unusual way is left as it is, and the masters report
+//! what is wrong with it.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -41,17 +42,23 @@ struct Db {
 
 type Security = BTreeMap<String, Spanned<Value>>;
 
-/// The files under `security` of `from` and `target-database`. One whose content is given beside its path is not needed.
+/// The files under `security` of `from` and `target-database`. One whose content is given beside
+/// its path is not needed.
 pub fn find(text: &str) -> Vec<TlsFile> {
     let options = serde_saphyr::options! { with_snippet: false };
-    let Ok(holder) = serde_saphyr::from_str_with_options::<Holder>(text, options) else { return Vec::new() };
+    let Ok(holder) = serde_saphyr::from_str_with_options::<Holder>(text, options) else {
+        return Vec::new();
+    };
     let dbs = [holder.from, holder.target_database].into_iter().flatten();
-    let all = dbs.filter_map(|db| db.security).flat_map(|security| KEYS.map(|key| needed(text, &security, key)));
+    let all = dbs
+        .filter_map(|db| db.security)
+        .flat_map(|security| KEYS.map(|key| needed(text, &security, key)));
     all.flatten().collect()
 }
 
-/// Plans the edit that turns `key: path` into `key-base64: contents`, or that fills an existing empty `key-base64`.
-/// `None` if there is no path, the contents are already given, or the text to replace cannot be located.
+/// Plans the edit that turns `key: path` into `key-base64: contents`, or that fills an existing
+/// empty `key-base64`. `None` if there is no path, the contents are already given, or the text to
+/// replace cannot be located.
 fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile> {
     let path = word(security.get(key)?).filter(|path| !path.value.is_empty())?;
     if security.get(&format!("{key}-bytes")).is_some_and(|bytes| !is_empty(&bytes.value)) {
@@ -60,7 +67,10 @@ fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile>
     let content = format!("{key}-base64");
     let (byte_range, lead) = match security.get(&content) {
         // Files that the original DM exports have this key without a value
-        Some(given) => (position_of_word(text, &word(given).filter(|given| given.value.is_empty())?)?, String::new()),
+        Some(given) => (
+            position_of_word(text, &word(given).filter(|given| given.value.is_empty())?)?,
+            String::new(),
+        ),
         None => {
             let value = position_of_word(text, &path)?;
             (start_of_key(text, value.start, key)?..value.end, format!("{content}: "))
@@ -70,7 +80,9 @@ fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile>
 }
 
 fn is_empty(bytes: &Value) -> bool {
-    bytes.is_null() || bytes.as_str().is_some_and(str::is_empty) || bytes.as_array().is_some_and(Vec::is_empty)
+    bytes.is_null()
+        || bytes.as_str().is_some_and(str::is_empty)
+        || bytes.as_array().is_some_and(Vec::is_empty)
 }
 
 fn word(node: &Spanned<Value>) -> Option<Spanned<String>> {
@@ -91,7 +103,10 @@ pub fn inline(text: &str, contents: Vec<(TlsFile, Vec<u8>)>) -> String {
     let parts: BTreeMap<usize, (Range<usize>, String)> = contents
         .into_iter()
         .map(|(file, bytes)| {
-            (file.byte_range.start, (file.byte_range, format!("{}\"{}\"", file.lead, STANDARD.encode(bytes))))
+            (
+                file.byte_range.start,
+                (file.byte_range, format!("{}\"{}\"", file.lead, STANDARD.encode(bytes))),
+            )
         })
         .collect();
     splice(text, parts.into_values())
@@ -103,7 +118,8 @@ mod tests {
 
     /// Every file has its path as its content.
     fn inlined(text: &str) -> String {
-        let contents = find(text).into_iter().map(|file| (file.clone(), file.path.into_bytes())).collect();
+        let contents =
+            find(text).into_iter().map(|file| (file.clone(), file.path.into_bytes())).collect();
         inline(text, contents)
     }
 
@@ -111,12 +127,15 @@ mod tests {
     fn contents_take_the_place_of_paths_in_every_style() {
         for (text, expected) in [
             (
-                "from:\n  security:\n    ssl-ca: \"/ca\" # mine\n    ssl-cert: \"\"\n    ssl-key: /key\n",
-                "from:\n  security:\n    ssl-ca-base64: \"L2Nh\" # mine\n    ssl-cert: \"\"\n    ssl-key-base64: \"L2tleQ==\"\n",
+                "from:\n  security:\n    ssl-ca: \"/ca\" # mine\n    ssl-cert: \"\"\n    \
+                 ssl-key: /key\n",
+                "from:\n  security:\n    ssl-ca-base64: \"L2Nh\" # mine\n    ssl-cert: \"\"\n    \
+                 ssl-key-base64: \"L2tleQ==\"\n",
             ),
             (
                 "target-database: {security: {\"ssl-key\": '/key', 'ssl-ca' : /ca, x: 1}}",
-                "target-database: {security: {ssl-key-base64: \"L2tleQ==\", ssl-ca-base64: \"L2Nh\", x: 1}}",
+                "target-database: {security: {ssl-key-base64: \"L2tleQ==\", \
+                 ssl-ca-base64: \"L2Nh\", x: 1}}",
             ),
             (
                 "from:\n  security:\n    ssl-ca:\n      /ca\n    ssl-ca-bytes: []\n",
@@ -135,9 +154,11 @@ mod tests {
     fn nothing_else_names_a_file() {
         for text in [
             crate::source::SAMPLE,
-            "from:\n  host: h\n  # security: {ssl-ca: /ca}\n  security:\n    # ssl-key: /key\n    ssl-ca: ''\n",
+            "from:\n  host: h\n  # security: {ssl-ca: /ca}\n  security:\n    # ssl-key: /key\n    \
+             ssl-ca: ''\n",
             "name: 'ssl-ca: /ca'\nssl-ca: /ca\n",
-            "from: {security: {ssl-ca: /ca, ssl-ca-bytes: [65], ssl-key: /key, ssl-key-base64: S0VZ}}",
+            "from: {security: {ssl-ca: /ca, ssl-ca-bytes: [65], ssl-key: /key, \
+             ssl-key-base64: S0VZ}}",
             "from: {security: {ssl-ca: /ca}\n",
             "from: {security: {ssl-ca: # where?\n /ca}}",
         ] {

@@ -18,7 +18,10 @@ fn the_sample_is_a_complete_configuration() {
     assert_eq!(master.name.as_str(), "master-1");
     assert_eq!(master.master_addr, ":8261");
     assert_eq!(master.data_dir, "default.master-1");
-    assert!(matches!(master.membership, InitialMembership::Bootstrap(members) if members.len() == 1));
+    assert!(matches!(
+        master.membership,
+        InitialMembership::Bootstrap(members) if members.len() == 1
+    ));
 }
 
 #[test]
@@ -48,11 +51,14 @@ fn flags_win_over_the_file() {
 
 #[test]
 fn keys_that_tuned_etcd_are_warnings() {
-    let text =
-        "master-addr = 'h:1'\nquota-backend-bytes = 2147483648\nauto-compaction-mode = 'periodic'\nmax-txn-ops = 1";
+    let text = "master-addr = 'h:1'\nquota-backend-bytes = 2147483648\n\
+                auto-compaction-mode = 'periodic'\nmax-txn-ops = 1";
     let (config, warnings) = Config::from_toml(text).unwrap();
     assert_eq!(warnings.len(), 3);
-    assert!(warnings.iter().any(|warning| warning.0.contains("quota-backend-bytes")), "{warnings:?}");
+    assert!(
+        warnings.iter().any(|warning| warning.0.contains("quota-backend-bytes")),
+        "{warnings:?}"
+    );
     assert!(config.finish("box").is_ok());
 }
 
@@ -60,20 +66,26 @@ fn keys_that_tuned_etcd_are_warnings() {
 fn unknown_keys_are_refused_by_name() {
     let error = Config::from_toml("master-adr = 'x'\n[raft]\nprofil = 'lan'").unwrap_err();
     assert_eq!(error.code().number, 38011);
-    assert_eq!(error.to_string(), "the master's configuration has unknown keys: master-adr, raft.profil");
+    assert_eq!(
+        error.to_string(),
+        "the master's configuration has unknown keys: master-adr, raft.profil"
+    );
 }
 
 #[test]
 fn join_and_existing_are_other_ways_into_a_cluster() {
     let master = finish("master-addr = 'h:1'\njoin = 'http://a:8261, b:8261'").unwrap();
     assert_eq!(master.membership, InitialMembership::Join(vec!["a:8261".into(), "b:8261".into()]));
-    let text = "name = 'm'\nmaster-addr = 'h:1'\ninitial-cluster = 'm=h:2'\ninitial-cluster-state = 'existing'";
+    let text = "name = 'm'\nmaster-addr = 'h:1'\ninitial-cluster = 'm=h:2'\n\
+                initial-cluster-state = 'existing'";
     assert!(matches!(finish(text).unwrap().membership, InitialMembership::Existing(_)));
 }
 
 #[test]
 fn profiles_and_openapi_are_read() {
-    let master = finish("master-addr = 'h:1'\n[raft]\nprofile = 'wan'\n[experimental]\nopenapi = false").unwrap();
+    let master =
+        finish("master-addr = 'h:1'\n[raft]\nprofile = 'wan'\n[experimental]\nopenapi = false")
+            .unwrap();
     assert_eq!(master.raft_profile, RaftProfile::Wan);
     assert!(!master.openapi);
 }
@@ -128,8 +140,10 @@ fn long_flags_cover_the_keys() {
 #[test]
 fn keys_without_effect_are_named() {
     assert_eq!(Config::from_toml(SAMPLE).unwrap().0.no_effect(), []);
-    let text = "rpc-timeout = '9s'\nrpc-rate-limit = 1.0\nrpc-rate-burst = 1\nv1-sources-path = 'x'";
+    let text =
+        "rpc-timeout = '9s'\nrpc-rate-limit = 1.0\nrpc-rate-burst = 1\nv1-sources-path = 'x'";
     let warnings = Config::from_toml(text).unwrap().0.no_effect();
-    let names: Vec<_> = warnings.iter().map(|warning| warning.0.split('`').nth(1).unwrap()).collect();
+    let names: Vec<_> =
+        warnings.iter().map(|warning| warning.0.split('`').nth(1).unwrap()).collect();
     assert_eq!(names, ["rpc-timeout", "rpc-rate-limit", "rpc-rate-burst", "v1-sources-path"]);
 }

@@ -80,6 +80,7 @@ fn keys_without_effect_are_named() {
     assert_eq!(Config::from_toml(SAMPLE).unwrap().0.no_effect(), []);
     let text = "relay-dir = 'x'\nredact-info-log = false";
     let warnings = Config::from_toml(text).unwrap().0.no_effect();
-    let names: Vec<_> = warnings.iter().map(|warning| warning.0.split('`').nth(1).unwrap()).collect();
+    let names: Vec<_> =
+        warnings.iter().map(|warning| warning.0.split('`').nth(1).unwrap()).collect();
     assert_eq!(names, ["redact-info-log = false"]);
 }

@@ -1,14 +1,17 @@
-//! Rewrites the `throttle` section of a task file. The result is parsed again, so no other setting can change.
+//! Rewrites the `throttle` section of a task file. The result is parsed again, so no other setting
+//! can change.
 
 use serde_json::{Map, Value};
 
 use super::Throttle;
 use crate::{Error, TaskConfig, yaml};
 
-/// Applies `change` to the section, and returns the new file with the new section. Other lines of a YAML file are kept.
+/// Applies `change` to the section, and returns the new file with the new section. Other lines of a
+/// YAML file are kept.
 ///
 /// # Errors
-/// The file is invalid, `change` fails, or 61171 if the top level is neither a block mapping nor JSON.
+/// The file is invalid, `change` fails, or 61171 if the top level is neither a block mapping nor
+/// JSON.
 pub fn edit_file(
     text: &str,
     change: impl FnOnce(&mut Throttle) -> Result<(), Error>,
@@ -34,13 +37,18 @@ fn in_json(text: &str, section: &str) -> Option<String> {
 
 fn in_block_mapping(text: &str, section: &str) -> String {
     let depth = |line: &str| line.len() - line.trim_start_matches(' ').len();
-    let is_content = |line: &str| line.trim_start().starts_with(|it| it != '#') && !line.starts_with("---");
-    let mut lines: Vec<String> = text.lines().filter(|line| *line != "...").map(str::to_owned).collect();
-    let indent = " ".repeat(lines.iter().find(|line| is_content(line)).map_or(0, |line| depth(line)));
+    let is_content =
+        |line: &str| line.trim_start().starts_with(|it| it != '#') && !line.starts_with("---");
+    let mut lines: Vec<String> =
+        text.lines().filter(|line| *line != "...").map(str::to_owned).collect();
+    let indent =
+        " ".repeat(lines.iter().find(|line| is_content(line)).map_or(0, |line| depth(line)));
     let old = match lines.iter().position(|line| line.starts_with(&format!("{indent}throttle:"))) {
         Some(first) => {
             let later = (first + 1..lines.len()).filter(|idx| is_content(&lines[*idx]));
-            first..later.take_while(|idx| depth(&lines[*idx]) > indent.len()).last().unwrap_or(first) + 1
+            first
+                ..later.take_while(|idx| depth(&lines[*idx]) > indent.len()).last().unwrap_or(first)
+                    + 1
         }
         None => lines.len()..lines.len(),
     };

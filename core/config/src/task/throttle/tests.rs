@@ -2,7 +2,8 @@
 
 use super::*;
 
-const TASK: &str = "name: t\ntask-mode: all\ntarget-database: {host: h}\nmysql-instances: [{source-id: s}]\n";
+const TASK: &str =
+    "name: t\ntask-mode: all\ntarget-database: {host: h}\nmysql-instances: [{source-id: s}]\n";
 
 fn limited(text: &str, bytes: &str) -> Result<String, Error> {
     edit_file(text, |it| it.set("copy-bytes-per-second", bytes)).map(|(text, _)| text)
@@ -27,7 +28,12 @@ fn an_edit_keeps_the_rest_of_the_file() {
 #[test]
 fn unusual_layouts_are_edited_or_refused() {
     let json = crate::yaml::parse::<serde_json::Value>(TASK).unwrap().to_string();
-    for text in [json, format!("{TASK}...\n"), TASK.replace('\n', "\r\n"), format!("\n{TASK}").replace('\n', "\n  ")] {
+    for text in [
+        json,
+        format!("{TASK}...\n"),
+        TASK.replace('\n', "\r\n"),
+        format!("\n{TASK}").replace('\n', "\n  "),
+    ] {
         assert!(limited(&limited(&text, "1m").unwrap(), "2m").unwrap().contains("2MiB"), "{text}");
     }
     let flow = format!("{{{}}}", TASK.replace('\n', ", "));
@@ -36,7 +42,13 @@ fn unusual_layouts_are_edited_or_refused() {
 
 #[test]
 fn mistakes_are_refused() {
-    for (key, value) in [(KEYS[0], "-1"), (KEYS[1], "20"), (KEYS[1], "0.5"), (KEYS[7], "500ms"), ("replicas", "a:1")] {
+    for (key, value) in [
+        (KEYS[0], "-1"),
+        (KEYS[1], "20"),
+        (KEYS[1], "0.5"),
+        (KEYS[7], "500ms"),
+        ("replicas", "a:1"),
+    ] {
         assert!(Throttle::default().set(key, value).is_err(), "{key} {value}");
     }
     assert!(["db", ":1", "u:p@db:1", "db:70000"].iter().all(|it| Replica::parse(it).is_err()));

@@ -52,34 +52,81 @@ fn display_shows_ranges() {
 
 proptest! {
     #[test]
-    fn it_is_a_set(low_watermark in 0..1000_u64, transactions in prop::collection::btree_set(1..900_u64, 0..80),
-                         more in prop::collection::btree_set(1..900_u64, 0..80), cut in 0..2000_u64) {
-        let above: Vec<u64> = transactions.iter().map(|transaction| low_watermark + transaction).collect();
-        let other: Vec<u64> = more.iter().map(|transaction| low_watermark + transaction).collect();
-        let a = committed(&above);
-        let b = committed(&other);
-        let model: BTreeSet<u64> = above.iter().copied().collect();
+    fn it_is_a_set(
+        low_watermark in 0..1000_u64, transactions in prop::collection::btree_set(
+            1..900_u64,
+            0..80
+        ),
+                             more in prop::collection::btree_set(
+                                 1..900_u64,
+                                 0..80
+                             ), cut in 0..2000_u64
+    ) {
+                             let above: Vec<u64> = transactions
+                                 .iter()
+                                 .map(|transaction| low_watermark + transaction)
+                                 .collect();
+                             let other: Vec<u64> = more
+                                 .iter()
+                                 .map(|transaction| low_watermark + transaction)
+                                 .collect();
+                             let a = committed(&above);
+                             let b = committed(&other);
+                             let model: BTreeSet<u64> = above.iter().copied().collect();
 
-        prop_assert_eq!(numbers(&a), model.clone());
-        prop_assert_eq!(a.len(), model.len() as u64);
-        prop_assert_eq!(a.last().map(|transaction| transaction.0), model.last().copied());
-        prop_assert_eq!(CommittedAbove::decode(&a.encode(SequenceNumber(low_watermark)), SequenceNumber(low_watermark)), Ok(a.clone()));
+                             prop_assert_eq!(numbers(&a), model.clone());
+                             prop_assert_eq!(a.len(), model.len() as u64);
+                             prop_assert_eq!(
+                                 a.last().map(|transaction| transaction.0),
+                                 model.last().copied()
+                             );
+                             prop_assert_eq!(
+                                 CommittedAbove::decode(
+                                     &a.encode(SequenceNumber(low_watermark)),
+                                     SequenceNumber(low_watermark)
+                                 ),
+                                 Ok(a.clone())
+                             );
 
-        let n_waiting = above.last().map_or(0, |last| last - low_watermark) - a.len();
-        let n_bytes = a.encode(SequenceNumber(low_watermark)).len() as u64;
-        prop_assert!(n_bytes <= CommittedAbove::max_bytes(n_waiting, above.last().map_or(0, |last| last - low_watermark)));
+                             let n_waiting =
+                                 above.last().map_or(0, |last| last - low_watermark) - a.len();
+                             let n_bytes = a.encode(SequenceNumber(low_watermark)).len() as u64;
+                             prop_assert!(
+                                 n_bytes
+                                     <= CommittedAbove::max_bytes(
+                                         n_waiting,
+                                         above.last().map_or(0, |last| last - low_watermark)
+                                     )
+                             );
 
-        prop_assert_eq!(numbers(&a.minus(&b)), model.difference(&numbers(&b)).copied().collect::<BTreeSet<_>>());
+                             prop_assert_eq!(
+                                 numbers(&a.minus(&b)),
+                                 model.difference(&numbers(&b)).copied().collect::<BTreeSet<_>>()
+                             );
 
-        let mut both = a.clone();
-        both.union(&b);
-        prop_assert_eq!(numbers(&both), numbers(&a).union(&numbers(&b)).copied().collect::<BTreeSet<_>>());
+                             let mut both = a.clone();
+                             both.union(&b);
+                             prop_assert_eq!(
+                                 numbers(&both),
+                                 numbers(&a).union(&numbers(&b)).copied().collect::<BTreeSet<_>>()
+                             );
 
-        let mut kept = a.clone();
-        kept.drop_up_to(SequenceNumber(cut));
-        prop_assert_eq!(numbers(&kept), model.iter().copied().filter(|transaction| *transaction > cut).collect::<BTreeSet<_>>());
-        prop_assert!((0..2000).all(|transaction| a.contains(SequenceNumber(transaction)) == model.contains(&transaction)));
-    }
+                             let mut kept = a.clone();
+                             kept.drop_up_to(SequenceNumber(cut));
+                             prop_assert_eq!(
+                                 numbers(&kept),
+                                 model
+                                     .iter()
+                                     .copied()
+                                     .filter(|transaction| *transaction > cut)
+                                     .collect::<BTreeSet<_>>()
+                             );
+                             prop_assert!(
+                                 (0..2000)
+                                     .all(|transaction| a.contains(SequenceNumber(transaction))
+                                         == model.contains(&transaction))
+                             );
+                         }
 
     #[test]
     fn writing_relative_to_a_higher_watermark_keeps_what_is_above_it(
@@ -88,6 +135,12 @@ proptest! {
         let all = committed(&transactions.iter().copied().collect::<Vec<_>>());
         let mut above = all.clone();
         above.drop_up_to(SequenceNumber(low_watermark));
-        prop_assert_eq!(CommittedAbove::decode(&all.encode(SequenceNumber(low_watermark)), SequenceNumber(low_watermark)), Ok(above));
+        prop_assert_eq!(
+            CommittedAbove::decode(
+                &all.encode(SequenceNumber(low_watermark)),
+                SequenceNumber(low_watermark)
+            ),
+            Ok(above)
+        );
     }
 }

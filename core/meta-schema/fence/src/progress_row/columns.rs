@@ -1,8 +1,9 @@
 //! The columns of a progress row as texts, and the checksum that detects rows that were edited.
 //!
-//! The checksum covers the texts, so that it does not depend on how they are parsed. It does not cover columns that are
-//! changed without writing the others: `row_version`, `batch_crc`, and those that a takeover sets in all rows at once
-//! (`cluster_id`, `epoch`). The fence itself notices when those were edited.
+//! The checksum covers the texts, so that it does not depend on how they are parsed. It does not
+//! cover columns that are changed without writing the others: `row_version`, `batch_crc`, and those
+//! that a takeover sets in all rows at once (`cluster_id`, `epoch`). The fence itself notices when
+//! those were edited.
 
 use dm_model::{GtidSet, UnixMillis};
 
@@ -28,11 +29,13 @@ pub struct ProgressColumns {
 }
 
 impl ProgressColumns {
-    /// Characters that `source_uuid` takes. A server without a UUID is known by its host name, which can be longer; a
-    /// server that is not strict would cut it, and the checksum would not fit any more.
+    /// Characters that `source_uuid` takes. A server without a UUID is known by its host name,
+    /// which can be longer; a server that is not strict would cut it, and the checksum would not
+    /// fit any more.
     pub const SOURCE_UUID_CHARS: usize = 64;
 
-    /// What stands in `row_crc`. Any other value of any field gives another one, but for one chance in 2³².
+    /// What stands in `row_crc`. Any other value of any field gives another one, but for one chance
+    /// in 2³².
     pub fn checksum(&self) -> u32 {
         let Self {
             stream,
@@ -50,7 +53,8 @@ impl ProgressColumns {
         } = self;
         let mut hasher = crc32fast::Hasher::new();
         let mut add = |field: Option<&[u8]>| {
-            // The length comes first, so that moving a character from one field to the next changes the checksum.
+            // The length comes first, so that moving a character from one field to the next changes
+            // the checksum.
             let n_bytes = field.map_or(u64::MAX, |bytes| bytes.len() as u64);
             hasher.update(&n_bytes.to_le_bytes());
             hasher.update(field.unwrap_or_default());
@@ -70,8 +74,8 @@ impl ProgressColumns {
         hasher.finalize()
     }
 
-    /// Whether the row is as it was written, according to its `row_crc`. A row without a `row_crc` was edited on
-    /// purpose and counts as valid.
+    /// Whether the row is as it was written, according to its `row_crc`. A row without a `row_crc`
+    /// was edited on purpose and counts as valid.
     pub fn is_as_written(&self, row_crc: Option<u32>) -> bool {
         row_crc.is_none_or(|row_crc| row_crc == self.checksum())
     }
@@ -109,9 +113,15 @@ mod tests {
 
     prop_compose! {
         fn columns()(
-            (stream, applier, low_watermark, low_watermark_offset, slice_rows) in (0..3_u32, 0..4_u16, 0..100_u64, any::<u64>(), 0..3_u32),
-            (low_watermark_file, low_watermark_gtid, committed_above_gtid, source_uuid) in (text(), option::of(text()), option::of(text()), text()),
-            (committed_above, src_ts, consistency) in (proptest::collection::vec(0..4_u8, 0..6), option::of(-5..5_i64), "row|transaction"),
+            (stream, applier, low_watermark, low_watermark_offset, slice_rows) in
+                (0..3_u32, 0..4_u16, 0..100_u64, any::<u64>(), 0..3_u32),
+            (low_watermark_file, low_watermark_gtid, committed_above_gtid, source_uuid) in
+                (text(), option::of(text()), option::of(text()), text()),
+            (committed_above, src_ts, consistency) in (
+                proptest::collection::vec(0..4_u8, 0..6),
+                option::of(-5..5_i64),
+                "row|transaction",
+            ),
         ) -> ProgressColumns {
             ProgressColumns {
                 stream: StreamId(stream),
@@ -136,15 +146,54 @@ mod tests {
             let edits: [(&str, ProgressColumns); 12] = [
                 ("stream", ProgressColumns { stream: other.stream, ..row.clone() }),
                 ("applier", ProgressColumns { applier: other.applier, ..row.clone() }),
-                ("low_watermark", ProgressColumns { low_watermark: other.low_watermark, ..row.clone() }),
-                ("low_watermark_file", ProgressColumns { low_watermark_file: other.low_watermark_file.clone(), ..row.clone() }),
-                ("low_watermark_offset", ProgressColumns { low_watermark_offset: other.low_watermark_offset, ..row.clone() }),
-                ("low_watermark_gtid", ProgressColumns { low_watermark_gtid: other.low_watermark_gtid.clone(), ..row.clone() }),
-                ("committed_above", ProgressColumns { committed_above: other.committed_above.clone(), ..row.clone() }),
-                ("committed_above_gtid", ProgressColumns { committed_above_gtid: other.committed_above_gtid.clone(), ..row.clone() }),
-                ("source_uuid", ProgressColumns { source_uuid: other.source_uuid.clone(), ..row.clone() }),
+                (
+                    "low_watermark",
+                    ProgressColumns { low_watermark: other.low_watermark, ..row.clone() },
+                ),
+                (
+                    "low_watermark_file",
+                    ProgressColumns {
+                        low_watermark_file: other.low_watermark_file.clone(),
+                        ..row.clone()
+                    },
+                ),
+                (
+                    "low_watermark_offset",
+                    ProgressColumns {
+                        low_watermark_offset: other.low_watermark_offset,
+                        ..row.clone()
+                    },
+                ),
+                (
+                    "low_watermark_gtid",
+                    ProgressColumns {
+                        low_watermark_gtid: other.low_watermark_gtid.clone(),
+                        ..row.clone()
+                    },
+                ),
+                (
+                    "committed_above",
+                    ProgressColumns {
+                        committed_above: other.committed_above.clone(),
+                        ..row.clone()
+                    },
+                ),
+                (
+                    "committed_above_gtid",
+                    ProgressColumns {
+                        committed_above_gtid: other.committed_above_gtid.clone(),
+                        ..row.clone()
+                    },
+                ),
+                (
+                    "source_uuid",
+                    ProgressColumns { source_uuid: other.source_uuid.clone(), ..row.clone() },
+                ),
                 ("src_ts", ProgressColumns { src_ts: other.src_ts, ..row.clone() }),
-                ("consistency", ProgressColumns { consistency: other.consistency.clone(), ..row.clone() }),
+                (
+                    "consistency",
+                    ProgressColumns { consistency: other.consistency.clone(), ..row.clone() },
+                ),
                 ("slice_rows", ProgressColumns { slice_rows: other.slice_rows, ..row.clone() }),
             ];
             let row_crc = Some(row.checksum());

@@ -39,7 +39,10 @@ fn an_inherited_set_stays_until_a_watermark_written_with_it_covers_it() {
     let update = inherited.advance(progress(1, &[6])).unwrap();
     assert_eq!(update.committed_above.to_string(), "3,5-6");
     let update = inherited.advance(progress(3, &[6])).unwrap();
-    assert_eq!((update.low_watermark, update.committed_above.to_string()), (SequenceNumber(3), "5-6".to_owned()));
+    assert_eq!(
+        (update.low_watermark, update.committed_above.to_string()),
+        (SequenceNumber(3), "5-6".to_owned())
+    );
 }
 
 #[test]
@@ -48,10 +51,19 @@ fn a_row_refuses_what_would_double_or_lose_transactions() {
     commit(&mut applier, 2, &[4]);
     assert_eq!(
         applier.advance(progress(1, &[])),
-        Err(AdvanceError::WatermarkRegressed { held: SequenceNumber(2), wanted: SequenceNumber(1) })
+        Err(AdvanceError::WatermarkRegressed {
+            held: SequenceNumber(2),
+            wanted: SequenceNumber(1)
+        })
     );
-    assert_eq!(applier.advance(progress(2, &[4])), Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(4) }));
-    assert_eq!(applier.advance(progress(2, &[1])), Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(1) }));
+    assert_eq!(
+        applier.advance(progress(2, &[4])),
+        Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(4) })
+    );
+    assert_eq!(
+        applier.advance(progress(2, &[1])),
+        Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(1) })
+    );
 }
 
 #[test]
@@ -63,7 +75,10 @@ fn a_row_lists_what_others_have_committed_and_refuses_to_commit_it_again() {
     let update = applier.advance(others).unwrap();
     assert_eq!(update.committed_above.to_string(), "4-9");
     applier.apply(&update, Some(1));
-    assert_eq!(applier.advance(progress(2, &[7])), Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(7) }));
+    assert_eq!(
+        applier.advance(progress(2, &[7])),
+        Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(7) })
+    );
 }
 
 #[test]
@@ -84,7 +99,11 @@ fn resume_starts_after_the_largest_watermark_of_any_row_and_skips_what_is_commit
     let resume = resume(&[a, b, unused], StreamId::MAIN).unwrap();
     assert_eq!((resume.low_watermark, resume.location.clone()), (SequenceNumber(2), at(200)));
     assert_eq!(resume.committed_above.to_string(), "3-4,6,9");
-    assert!(resume.skips(SequenceNumber(2)) && resume.skips(SequenceNumber(9)) && !resume.skips(SequenceNumber(5)));
+    assert!(
+        resume.skips(SequenceNumber(2))
+            && resume.skips(SequenceNumber(9))
+            && !resume.skips(SequenceNumber(5))
+    );
 }
 
 #[test]
@@ -107,8 +126,8 @@ fn of_equal_watermarks_the_later_location_wins() {
 }
 
 proptest! {
-    /// Any interleaving of appliers, with a new owner at any moment and appliers that come and go: what resume says is
-    /// committed is exactly what was committed.
+    /// Any interleaving of appliers, with a new owner at any moment and appliers that come and go:
+    /// what resume says is committed is exactly what was committed.
     #[test]
     fn rows_say_exactly_what_is_committed(
         steps in prop::collection::vec((0..3_usize, 1..4_usize, 0..5_u32), 1..60)
@@ -123,11 +142,16 @@ proptest! {
                 }
                 continue;
             }
-            // The acknowledged watermark, and every other transaction left open so that committed-above sets have holes.
-            let low_watermark = (1..).take_while(|transaction| committed.contains(transaction)).last().unwrap_or(0);
+            // The acknowledged watermark, and every other transaction left open so that
+            // committed-above sets have holes.
+            let low_watermark =
+                (1..).take_while(|transaction| committed.contains(transaction)).last().unwrap_or(0);
             let low_watermark = low_watermark.max(rows[applier].low_watermark.0);
-            let open: Vec<u64> = (low_watermark + 1..).filter(|transaction| !committed.contains(transaction))
-                .step_by(1 + kind as usize % 2).take(n_transactions).collect();
+            let open: Vec<u64> = (low_watermark + 1..)
+                .filter(|transaction| !committed.contains(transaction))
+                .step_by(1 + kind as usize % 2)
+                .take(n_transactions)
+                .collect();
             let update = rows[applier].advance(progress(low_watermark, &open)).unwrap();
             prop_assert_eq!(update.row_version, rows[applier].row_version);
             rows[applier].apply(&update, Some(1));
@@ -135,7 +159,12 @@ proptest! {
 
             let resume = resume(&rows, StreamId::MAIN).unwrap();
             for transaction in 1..committed.last().unwrap() + 5 {
-                prop_assert_eq!(resume.skips(SequenceNumber(transaction)), committed.contains(&transaction), "transaction {}", transaction);
+                prop_assert_eq!(
+                    resume.skips(SequenceNumber(transaction)),
+                    committed.contains(&transaction),
+                    "transaction {}",
+                    transaction
+                );
             }
         }
     }

@@ -1,5 +1,6 @@
-//! Takeover against a small model of a target, exhaustively: two owners take over at the same time while an older
-//! owner tries to commit, and connections break before or after any step takes effect.
+//! Takeover against a small model of a target, exhaustively: two owners take over at the same time
+//! while an older owner tries to commit, and connections break before or after any step takes
+//! effect.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +22,13 @@ fn cluster() -> ClusterId {
 }
 
 fn claim(epoch: u64) -> Claim {
-    Claim { cluster_id: cluster(), epoch: Epoch(epoch), n_appliers: 2, slicing: SLICING, from_foreign_cluster: false }
+    Claim {
+        cluster_id: cluster(),
+        epoch: Epoch(epoch),
+        n_appliers: 2,
+        slicing: SLICING,
+        from_foreign_cluster: false,
+    }
 }
 
 fn session(connection: u64, epoch: u64) -> RegisteredSession {
@@ -34,7 +41,8 @@ fn session(connection: u64, epoch: u64) -> RegisteredSession {
     }
 }
 
-/// The target: committed rows and sessions, and who holds the lock of all rows (connections are told by number).
+/// The target: committed rows and sessions, and who holds the lock of all rows (connections are
+/// told by number).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Target {
     rows: BTreeMap<u16, ProgressRow>,
@@ -55,7 +63,8 @@ impl Target {
     }
 }
 
-/// An old owner in the middle of a transaction through applier 0, holding its lock, registered or not.
+/// An old owner in the middle of a transaction through applier 0, holding its lock, registered or
+/// not.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Zombie {
     connection: u64,
@@ -70,8 +79,14 @@ struct World {
     losses_left: u32,
 }
 
-/// Executes a step on the target as its connection; `None` while it has to wait for a lock beyond its timeout's retry.
-fn execute(target: &mut Target, connection: &mut u64, epoch: u64, step: &TakeoverStep) -> TakeoverAnswer {
+/// Executes a step on the target as its connection; `None` while it has to wait for a lock beyond
+/// its timeout's retry.
+fn execute(
+    target: &mut Target,
+    connection: &mut u64,
+    epoch: u64,
+    step: &TakeoverStep,
+) -> TakeoverAnswer {
     if *step == TakeoverStep::Connect {
         if *connection != 0 {
             target.end(*connection);
@@ -84,7 +99,9 @@ fn execute(target: &mut Target, connection: &mut u64, epoch: u64, step: &Takeove
         return TakeoverAnswer::Lost;
     }
     match step {
-        TakeoverStep::ReadSessions => TakeoverAnswer::Sessions(target.sessions.values().cloned().collect()),
+        TakeoverStep::ReadSessions => {
+            TakeoverAnswer::Sessions(target.sessions.values().cloned().collect())
+        }
         TakeoverStep::Kill(victim) => {
             target.end(victim.connection);
             TakeoverAnswer::Killed
@@ -104,7 +121,10 @@ fn execute(target: &mut Target, connection: &mut u64, epoch: u64, step: &Takeove
             if insert.iter().any(|applier| target.rows.contains_key(applier)) {
                 return TakeoverAnswer::Conflict;
             }
-            assert!(*n_rows == 0 || target.lock == Some(*connection), "rows are claimed only under their lock");
+            assert!(
+                *n_rows == 0 || target.lock == Some(*connection),
+                "rows are claimed only under their lock"
+            );
             assert_eq!(target.rows.len(), *n_rows);
             for row in target.rows.values_mut() {
                 assert!(row.epoch.0 <= epoch, "an epoch never goes back");
@@ -113,9 +133,10 @@ fn execute(target: &mut Target, connection: &mut u64, epoch: u64, step: &Takeove
                 row.batch_crc = None;
             }
             for applier in insert {
-                target
-                    .rows
-                    .insert(*applier, ProgressRow::first(StreamId::MAIN, *applier, cluster(), Epoch(epoch), SLICING));
+                target.rows.insert(
+                    *applier,
+                    ProgressRow::first(StreamId::MAIN, *applier, cluster(), Epoch(epoch), SLICING),
+                );
             }
             target.sessions.insert(*connection, session(*connection, epoch));
             target.lock = None;
@@ -151,7 +172,8 @@ fn is_over(takeover: &Takeover) -> bool {
     matches!(takeover.step(), TakeoverStep::Finished(_) | TakeoverStep::Stopped(_))
 }
 
-/// All successors of a world: the zombie commits, or an owner makes its step, which may be lost before or after.
+/// All successors of a world: the zombie commits, or an owner makes its step, which may be lost
+/// before or after.
 fn successors(world: &World) -> Vec<World> {
     let mut next = Vec::new();
     let zombie_alive = !world.target.dead.contains(&world.zombie.connection);
@@ -204,9 +226,13 @@ fn check(world: &World) {
             assert!(taken.rows.iter().all(|row| row.epoch == epoch));
             // Until a later owner comes, the point where it resumes matches what is in the target.
             if world.target.rows.values().all(|row| row.epoch == epoch) {
-                assert_eq!(taken.resume.skips(SequenceNumber(1)), world.target.data.contains(&1), "{world:#?}");
-                let zombie_may_commit =
-                    world.zombie.update.is_some() && !world.target.dead.contains(&world.zombie.connection);
+                assert_eq!(
+                    taken.resume.skips(SequenceNumber(1)),
+                    world.target.data.contains(&1),
+                    "{world:#?}"
+                );
+                let zombie_may_commit = world.zombie.update.is_some()
+                    && !world.target.dead.contains(&world.zombie.connection);
                 assert!(!zombie_may_commit, "an earlier owner can still commit: {world:#?}");
             }
         }
@@ -216,7 +242,8 @@ fn check(world: &World) {
 /// Two hashes tell states apart: of a million, two share both with a probability below 10^-26.
 fn key(world: &World) -> (u64, u64) {
     // The counters only bound the exploration.
-    let owners: Vec<_> = world.owners.iter().map(|(t, c)| (&t.phase, &t.dead, &t.claimed, c)).collect();
+    let owners: Vec<_> =
+        world.owners.iter().map(|(t, c)| (&t.phase, &t.dead, &t.claimed, c)).collect();
     let half = |seed: u8| {
         let mut hasher = DefaultHasher::new();
         (seed, &world.target, &world.zombie, &owners, world.losses_left).hash(&mut hasher);
@@ -246,7 +273,9 @@ fn explore(first: World) -> (usize, BTreeSet<String>) {
 
 fn world_with_zombie(registered: bool, epochs: &[u64], losses_left: u32) -> World {
     let mut rows: BTreeMap<u16, ProgressRow> = (0..2)
-        .map(|applier| (applier, ProgressRow::first(StreamId::MAIN, applier, cluster(), Epoch(1), SLICING)))
+        .map(|applier| {
+            (applier, ProgressRow::first(StreamId::MAIN, applier, cluster(), Epoch(1), SLICING))
+        })
         .collect();
     let row = rows.get_mut(&0).expect("applier 0");
     row.row_version = 5;
@@ -318,7 +347,13 @@ fn a_holder_nobody_registered_is_waited_for() {
 
 #[test]
 fn rows_of_another_cluster_stop_a_takeover_unless_it_is_ordered() {
-    let rows = vec![ProgressRow::first(StreamId::MAIN, 0, ClusterId("other".to_owned()), Epoch(5), SLICING)];
+    let rows = vec![ProgressRow::first(
+        StreamId::MAIN,
+        0,
+        ClusterId("other".to_owned()),
+        Epoch(5),
+        SLICING,
+    )];
     let run = |epoch: u64, from_foreign_cluster: bool| {
         let mut takeover = Takeover::new(Claim { from_foreign_cluster, ..claim(epoch) });
         takeover.answer(TakeoverAnswer::Connected(session(1, epoch)));
@@ -329,7 +364,9 @@ fn rows_of_another_cluster_stop_a_takeover_unless_it_is_ordered() {
         }
         takeover.step()
     };
-    let foreign = TakeoverStep::Stopped(TakeoverError::ForeignCluster { owner: ClusterId("other".to_owned()) });
+    let foreign = TakeoverStep::Stopped(TakeoverError::ForeignCluster {
+        owner: ClusterId("other".to_owned()),
+    });
     assert_eq!(run(9, false), foreign);
     assert_eq!(run(5, true), foreign, "only from above the epoch that was found");
     assert_eq!(run(9, true), TakeoverStep::Claim { n_rows: 1, insert: vec![1] });
@@ -339,7 +376,10 @@ fn rows_of_another_cluster_stop_a_takeover_unless_it_is_ordered() {
 fn an_answer_that_does_not_fit_stops() {
     let mut takeover = Takeover::new(claim(2));
     takeover.answer(TakeoverAnswer::Claimed);
-    assert_eq!(takeover.step(), TakeoverStep::Stopped(TakeoverError::Unexpected { step: "connect" }));
+    assert_eq!(
+        takeover.step(),
+        TakeoverStep::Stopped(TakeoverError::Unexpected { step: "connect" })
+    );
 }
 
 #[test]
@@ -353,7 +393,10 @@ fn rows_that_another_process_claimed_under_our_epoch_are_claimed_again() {
         for answer in [
             TakeoverAnswer::Connected(session(connection, 2)),
             TakeoverAnswer::Sessions(Vec::new()),
-            TakeoverAnswer::Rows(vec![row(row_version), ProgressRow { applier: 1, ..row(row_version) }]),
+            TakeoverAnswer::Rows(vec![
+                row(row_version),
+                ProgressRow { applier: 1, ..row(row_version) },
+            ]),
             TakeoverAnswer::Claimed,
             TakeoverAnswer::Sessions(Vec::new()),
             TakeoverAnswer::Intents(Vec::new()),
@@ -363,9 +406,11 @@ fn rows_that_another_process_claimed_under_our_epoch_are_claimed_again() {
         }
         takeover.step()
     };
-    // The other process is at the same point and may already have written through an applier that we do not use.
+    // The other process is at the same point and may already have written through an applier that
+    // we do not use.
     assert_eq!(run(&mut takeover, 1, 4, 6), TakeoverStep::Connect);
-    assert!(
-        matches!(run(&mut takeover, 2, 6, 7), TakeoverStep::Finished(taken) if taken.rows.iter().all(|row| row.row_version == 7))
-    );
+    assert!(matches!(
+        run(&mut takeover, 2, 6, 7),
+        TakeoverStep::Finished(taken) if taken.rows.iter().all(|row| row.row_version == 7)
+    ));
 }

@@ -14,7 +14,13 @@ fn row(epoch: u64, row_version: u64, batch_crc: Option<u32>) -> ProgressRow {
 }
 
 fn attempt(row_version: u64, batch_crc: u32) -> Attempt {
-    Attempt { applier: 0, cluster_id: ClusterId("ours".to_owned()), epoch: Epoch(7), row_version, batch_crc }
+    Attempt {
+        applier: 0,
+        cluster_id: ClusterId("ours".to_owned()),
+        epoch: Epoch(7),
+        row_version,
+        batch_crc,
+    }
 }
 
 #[test]
@@ -22,7 +28,10 @@ fn only_one_affected_row_holds_the_fence() {
     let attempt = attempt(4, 1);
     assert_eq!(classify_update(&attempt, 1, None), FenceVerdict::Held);
     assert_eq!(classify_update(&attempt, 0, None), FenceVerdict::RowMissing);
-    assert_eq!(classify_update(&attempt, 0, Some(&row(9, 5, None))), FenceVerdict::Fenced { owner: Epoch(9) });
+    assert_eq!(
+        classify_update(&attempt, 0, Some(&row(9, 5, None))),
+        FenceVerdict::Fenced { owner: Epoch(9) }
+    );
     assert_eq!(
         classify_update(&attempt, 0, Some(&row(7, 5, None))),
         FenceVerdict::RowVersionMismatch { expected: 4, found: 5 }
@@ -42,8 +51,8 @@ fn only_one_affected_row_holds_the_fence() {
     );
 }
 
-/// The batch is in the target or not; every probe's COMMIT may be lost, executed or not, any number of times; between
-/// them a new owner may take over. Whatever is concluded must be true.
+/// The batch is in the target or not; every probe's COMMIT may be lost, executed or not, any number
+/// of times; between them a new owner may take over. Whatever is concluded must be true.
 #[test]
 fn a_lost_commit_is_judged_truly_however_many_probes_are_lost_too() {
     const BATCH: u32 = 77;
@@ -73,26 +82,43 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
             assert_eq!(row_version, row.row_version);
             ProgressRow { row_version: row_version + 1, batch_crc: None, ..row.clone() }
         }
-        CommitVerdict::Fenced { .. } | CommitVerdict::Broken(_) => panic!("{verdict:?} for {row:?}"),
+        CommitVerdict::Fenced { .. } | CommitVerdict::Broken(_) => {
+            panic!("{verdict:?} for {row:?}")
+        }
     };
     // The probe is acknowledged (the verdict stands), or lost before or after it took effect.
-    let superseded = ProgressRow { epoch: Epoch(8), row_version: row.row_version + 1, batch_crc: None, ..row.clone() };
+    let superseded = ProgressRow {
+        epoch: Epoch(8),
+        row_version: row.row_version + 1,
+        batch_crc: None,
+        ..row.clone()
+    };
     assert_eq!(
         classify_unknown_commit(&attempt(10, 77), lost_probes, Some(&superseded)),
         CommitVerdict::Fenced { owner: Epoch(8) }
     );
-    1 + explore(row, lost_probes + 1, batch_committed) + explore(&after_probe, lost_probes + 1, batch_committed)
+    1 + explore(row, lost_probes + 1, batch_committed)
+        + explore(&after_probe, lost_probes + 1, batch_committed)
 }
 
 #[test]
 fn what_our_history_cannot_explain_ends_the_ownership() {
     let attempt = attempt(10, 77);
     let evaluate = |lost, row: ProgressRow| classify_unknown_commit(&attempt, lost, Some(&row));
-    assert_eq!(classify_unknown_commit(&attempt, 0, None), CommitVerdict::Broken(Breach::RowMissing));
+    assert_eq!(
+        classify_unknown_commit(&attempt, 0, None),
+        CommitVerdict::Broken(Breach::RowMissing)
+    );
     let row_version = |found| CommitVerdict::Broken(Breach::RowVersion { expected: 10, found });
     assert_eq!(evaluate(0, row(7, 9, None)), row_version(9));
     assert_eq!(evaluate(0, row(7, 12, Some(77))), row_version(12));
     assert_eq!(evaluate(0, row(7, 11, None)), row_version(11));
-    assert_eq!(evaluate(0, row(7, 11, Some(78))), CommitVerdict::Broken(Breach::ForeignTransaction));
-    assert_eq!(evaluate(0, row(6, 10, None)), CommitVerdict::Broken(Breach::EpochRegressed { found: Epoch(6) }));
+    assert_eq!(
+        evaluate(0, row(7, 11, Some(78))),
+        CommitVerdict::Broken(Breach::ForeignTransaction)
+    );
+    assert_eq!(
+        evaluate(0, row(6, 10, None)),
+        CommitVerdict::Broken(Breach::EpochRegressed { found: Epoch(6) })
+    );
 }

@@ -1,6 +1,6 @@
-//! Converts column types from and to TiDB's `FieldType` JSON, as stored in the original DM's checkpoint. `Tp` is the
-//! type code of MySQL's protocol, `Flen` the length or display width, `Decimal` the digits after the point, and `Elems`
-//! the members of an ENUM or SET.
+//! Converts column types from and to TiDB's `FieldType` JSON, as stored in the original DM's
+//! checkpoint. `Tp` is the type code of MySQL's protocol, `Flen` the length or display width,
+//! `Decimal` the digits after the point, and `Elems` the members of an ENUM or SET.
 
 use dm_ddl::table::{Column, DataType};
 use serde_json::{Value, json};
@@ -9,7 +9,13 @@ pub(super) fn parse(field: &Value) -> Option<DataType> {
     // -1 stands for "not given"
     let length = field["Flen"].as_u64().and_then(|n| u32::try_from(n).ok());
     let digits = u8::try_from(field["Decimal"].as_u64().unwrap_or(0)).ok()?;
-    let members = || field["Elems"].as_array()?.iter().map(|it| it.as_str().map(str::to_owned)).collect::<Option<_>>();
+    let members = || {
+        field["Elems"]
+            .as_array()?
+            .iter()
+            .map(|it| it.as_str().map(str::to_owned))
+            .collect::<Option<_>>()
+    };
     let either = |text, bytes| if field["Charset"] == "binary" { bytes } else { text };
     Some(match field["Tp"].as_u64()? {
         1 => DataType::TinyInt,
@@ -24,7 +30,9 @@ pub(super) fn parse(field: &Value) -> Option<DataType> {
         11 => DataType::Time { fsp: digits },
         12 => DataType::DateTime { fsp: digits },
         13 => DataType::Year,
-        15 | 253 => either(DataType::VarChar { n_chars: length? }, DataType::VarBinary { n_bytes: length? }),
+        15 | 253 => {
+            either(DataType::VarChar { n_chars: length? }, DataType::VarBinary { n_bytes: length? })
+        }
         16 => DataType::Bit { n_bits: length?.try_into().ok()? },
         245 => DataType::Json,
         246 => DataType::Decimal { precision: length?.try_into().ok()?, scale: digits },
@@ -42,8 +50,9 @@ pub(super) fn parse(field: &Value) -> Option<DataType> {
 /// Without charset and flags. `None` for types that DM does not replicate.
 pub(super) fn print(column: &Column) -> Option<Value> {
     let signed = |n_digits: u64| n_digits + u64::from(!column.unsigned);
-    let temporal =
-        |number, length: u64, fsp: u8| (number, length + u64::from(fsp) + u64::from(fsp > 0), i32::from(fsp));
+    let temporal = |number, length: u64, fsp: u8| {
+        (number, length + u64::from(fsp) + u64::from(fsp > 0), i32::from(fsp))
+    };
     let (number, length, digits) = match &column.data_type {
         DataType::TinyInt => (1, signed(3), 0),
         DataType::SmallInt => (2, signed(5), 0),
@@ -57,7 +66,9 @@ pub(super) fn print(column: &Column) -> Option<Value> {
         DataType::Time { fsp } => temporal(11, 10, *fsp),
         DataType::DateTime { fsp } => temporal(12, 19, *fsp),
         DataType::Year => (13, 4, 0),
-        DataType::VarChar { n_chars: n } | DataType::VarBinary { n_bytes: n } => (15, u64::from(*n), 0),
+        DataType::VarChar { n_chars: n } | DataType::VarBinary { n_bytes: n } => {
+            (15, u64::from(*n), 0)
+        }
         DataType::Bit { n_bits } => (16, u64::from(*n_bits), 0),
         DataType::Json => (245, 0xffff_ffff, 0),
         DataType::Decimal { precision, scale } => (246, u64::from(*precision), i32::from(*scale)),
@@ -87,7 +98,16 @@ pub(super) fn is_binary(data_type: &DataType) -> bool {
     use DataType::{BigInt, Bit, Decimal, Double, Float, Int, MediumInt, SmallInt, TinyInt, Year};
     let is_number = matches!(
         data_type,
-        TinyInt | SmallInt | MediumInt | Int | BigInt | Float | Double | Decimal { .. } | Bit { .. } | Year
+        TinyInt
+            | SmallInt
+            | MediumInt
+            | Int
+            | BigInt
+            | Float
+            | Double
+            | Decimal { .. }
+            | Bit { .. }
+            | Year
     );
     !is_number && !data_type.has_charset()
 }

@@ -1,9 +1,10 @@
-//! Fail points that act. A test configures them by environment variables, which are read once when the process starts.
+//! Fail points that act. A test configures them by environment variables, which are read once when
+//! the process starts.
 //!
-//! `DM_FAIL_POINT` is a list `point=action@n`, joined by commas: at the `n`-th pass (from 1) the process sends itself
-//! the action's signal, `kill` (SIGKILL) or `stop` (SIGSTOP; it continues after SIGCONT). Before that, a line
-//! `point=action@n` is appended to the file that `DM_FAIL_POINT_LOG` names, so that a test can check that the point was
-//! reached.
+//! `DM_FAIL_POINT` is a list `point=action@n`, joined by commas: at the `n`-th pass (from 1) the
+//! process sends itself the action's signal, `kill` (SIGKILL) or `stop` (SIGSTOP; it continues
+//! after SIGCONT). Before that, a line `point=action@n` is appended to the file that
+//! `DM_FAIL_POINT_LOG` names, so that a test can check that the point was reached.
 
 use std::{
     fs::OpenOptions,
@@ -63,8 +64,11 @@ pub enum ArmError {
 pub fn arm(points: &[&str]) -> Result<(), ArmError> {
     let text = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
     let traps = text("DM_FAIL_POINT").unwrap_or_default();
-    let traps =
-        traps.split(',').filter(|text| !text.is_empty()).map(|text| parse(text, points)).collect::<Result<_, _>>()?;
+    let traps = traps
+        .split(',')
+        .filter(|text| !text.is_empty())
+        .map(|text| parse(text, points))
+        .collect::<Result<_, _>>()?;
     // a second call changes nothing
     let _ = ARMED.set(Armed { traps, log: text("DM_FAIL_POINT_LOG").map(PathBuf::from) });
     Ok(())
@@ -74,9 +78,16 @@ fn parse(text: &str, points: &[&str]) -> Result<Trap, ArmError> {
     let trap = || {
         let (point, rest) = text.split_once('=')?;
         let (action, nth) = rest.split_once('@')?;
-        let action = [FailAction::Kill, FailAction::Stop].into_iter().find(|known| known.as_str() == action)?;
+        let action = [FailAction::Kill, FailAction::Stop]
+            .into_iter()
+            .find(|known| known.as_str() == action)?;
         let nth = nth.parse().ok().filter(|nth| *nth > 0)?;
-        points.contains(&point).then(|| Trap { point: point.to_owned(), action, nth, n_passed: AtomicU64::new(0) })
+        points.contains(&point).then(|| Trap {
+            point: point.to_owned(),
+            action,
+            nth,
+            n_passed: AtomicU64::new(0),
+        })
     };
     trap().ok_or_else(|| ArmError::Trap { text: text.to_owned() })
 }
@@ -91,7 +102,8 @@ pub fn pass(point: &str) {
     }
 }
 
-/// Awaits `future`. The fail point is where its first bytes were sent, but nothing was answered yet.
+/// Awaits `future`. The fail point is where its first bytes were sent, but nothing was answered
+/// yet.
 pub async fn sent<F: Future>(point: &'static str, future: F) -> F::Output {
     let mut future = std::pin::pin!(future);
     let first = std::future::poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await;
@@ -107,8 +119,11 @@ pub async fn sent<F: Future>(point: &'static str, future: F) -> F::Output {
 fn strike(armed: &Armed, trap: &Trap) {
     let line = format!("{}={}@{}\n", trap.point, trap.action.as_str(), trap.nth);
     if let Some(path) = &armed.log {
-        let written =
-            OpenOptions::new().create(true).append(true).open(path).and_then(|mut f| f.write_all(line.as_bytes()));
+        let written = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(path)
+            .and_then(|mut f| f.write_all(line.as_bytes()));
         if let Err(error) = written {
             eprintln!("cannot write {}: {error}", path.display());
         }
@@ -118,8 +133,8 @@ fn strike(armed: &Armed, trap: &Trap) {
         FailAction::Kill => Signal::SIGKILL,
         FailAction::Stop => Signal::SIGSTOP,
     };
-    // Sent to this thread. If it were sent to the process, another thread could receive it while this one passes the
-    // point.
+    // Sent to this thread. If it were sent to the process, another thread could receive it while
+    // this one passes the point.
     if let Err(error) = raise(signal) {
         eprintln!("cannot strike: {error}");
     }
@@ -139,7 +154,15 @@ mod tests {
     fn a_trap_is_a_known_point_an_action_and_a_count() {
         let trap = parse("acked=stop@7", &["acked"]).unwrap();
         assert_eq!((trap.point.as_str(), trap.action, trap.nth), ("acked", FailAction::Stop, 7));
-        for text in ["", "acked", "acked=kill", "acked=kill@0", "acked=kill@x", "acked=end@1", "other=kill@1"] {
+        for text in [
+            "",
+            "acked",
+            "acked=kill",
+            "acked=kill@0",
+            "acked=kill@x",
+            "acked=end@1",
+            "other=kill@1",
+        ] {
             assert!(parse(text, &["acked"]).is_err(), "{text}");
         }
     }

@@ -1,15 +1,16 @@
 //! One connection to the target that writes under the fence.
 //!
-//! A transaction is `BEGIN; fence; statements` in as few packets as possible. `COMMIT` is sent only after the fence's
-//! UPDATE has changed exactly one row (rule 2). After an error before COMMIT the transaction is rolled back, or its
-//! connection dropped (rule 5). An error at COMMIT is resolved by [`resolve_commit`] (rule 3). Only this
-//! connection writes the applier's progress row.
+//! A transaction is `BEGIN; fence; statements` in as few packets as possible. `COMMIT` is sent only
+//! after the fence's UPDATE has changed exactly one row (rule 2). After an error before COMMIT the
+//! transaction is rolled back, or its connection dropped (rule 5). An error at COMMIT is resolved
+//! by [`resolve_commit`] (rule 3). Only this connection writes the applier's progress row.
 //!
-//! A *probe* is the write that settles an unanswered COMMIT. The rule numbers refer to exactly-once.md.
+//! A *probe* is the write that settles an unanswered COMMIT. The rule numbers refer to
+//! exactly-once.md.
 //!
 //! The applier's caller keeps its own count of `row_version`. Each connection is registered in
-//! the target, so that the next worker can kill it. Each new connection also runs a *comparison* of all progress rows
-//! with the commits acknowledged so far, to detect a target that lost some.
+//! the target, so that the next worker can kill it. Each new connection also runs a *comparison* of
+//! all progress rows with the commits acknowledged so far, to detect a target that lost some.
 
 pub(super) mod ddl_waiting;
 pub mod open;
@@ -21,7 +22,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_fence::{Attempt, ComparisonMark, FenceUpdate, RegisteredSession, ServerRun, StreamId, classify_update};
+use dm_fence::{
+    Attempt, ComparisonMark, FenceUpdate, RegisteredSession, ServerRun, StreamId, classify_update,
+};
 use dm_mysql::{
     Error,
     connector::liveness,
@@ -37,11 +40,13 @@ use super::{
 };
 use crate::fail_point;
 
-/// A statement of a transaction: SQL text in UTF-8, without a semicolon at its end, that returns no rows.
+/// A statement of a transaction: SQL text in UTF-8, without a semicolon at its end, that returns no
+/// rows.
 #[derive(Debug, Clone)]
 pub struct SqlWrite {
     pub sql: Vec<u8>,
-    /// Runs instead of `sql`, which then only stands for it in messages. It counts as 0 affected rows.
+    /// Runs instead of `sql`, which then only stands for it in messages. It counts as 0 affected
+    /// rows.
     pub script: Option<Arc<dyn Script>>,
 }
 
@@ -51,9 +56,9 @@ impl SqlWrite {
     }
 }
 
-/// One connection to the target that commits batches, with its own progress row. It connects when first used, and again
-/// after errors. Dropping it closes the connection but leaves its registration for the next owner; [`Applier::close`]
-/// removes both.
+/// One connection to the target that commits batches, with its own progress row. It connects when
+/// first used, and again after errors. Dropping it closes the connection but leaves its
+/// registration for the next owner; [`Applier::close`] removes both.
 #[derive(Debug)]
 pub struct Applier {
     pub(super) target: Arc<FenceTarget>,
@@ -66,7 +71,8 @@ pub struct Applier {
     pub(super) n_opened: u64,
     /// Earlier connections of this applier that may still be alive on the server.
     pub(super) stale: Vec<RegisteredSession>,
-    /// How far the stored `row_version` is ahead of the caller's count, because of probes, DDL intents and DDLs.
+    /// How far the stored `row_version` is ahead of the caller's count, because of probes, DDL
+    /// intents and DDLs.
     pub(super) ahead: u64,
     pub(super) max_packet_bytes: usize,
     pub(super) answer_timeout: Duration,
@@ -100,22 +106,29 @@ pub(super) enum Fence<'a> {
 impl Applier {
     /// Packets are smaller than this, and than half of what the server accepts.
     pub const PACKET_BYTES: usize = 8 << 20;
-    /// TiDB parses a whole packet first, and keeps all its syntax trees in memory. In packets of 1 MB, a row cost it a
-    /// tenth more.
+    /// TiDB parses a whole packet first, and keeps all its syntax trees in memory. In packets of
+    /// 1 MB, a row cost it a tenth more.
     const TIDB_PACKET_BYTES: usize = 128 << 10;
-    /// How long the server may be silent before the connection counts as lost. It answers after each statement.
+    /// How long the server may be silent before the connection counts as lost. It answers after
+    /// each statement.
     pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 
-    /// An applier of a target that was taken over; it writes through the progress row of this stream and number. Does not
-    /// connect yet.
-    pub fn new(target: Arc<FenceTarget>, stream: StreamId, applier: u16, takeover: &TakeoverReport) -> Self {
+    /// An applier of a target that was taken over; it writes through the progress row of this
+    /// stream and number. Does not connect yet.
+    pub fn new(
+        target: Arc<FenceTarget>,
+        stream: StreamId,
+        applier: u16,
+        takeover: &TakeoverReport,
+    ) -> Self {
         {
             let mut acknowledged = target.acknowledged();
             for row in &takeover.taken.rows {
                 acknowledged.commit(row.stream, row.applier, row.row_version);
             }
         }
-        let half = usize::try_from(takeover.facts.max_allowed_packet / 2).unwrap_or(Self::PACKET_BYTES);
+        let half =
+            usize::try_from(takeover.facts.max_allowed_packet / 2).unwrap_or(Self::PACKET_BYTES);
         Self {
             target,
             stream,
@@ -150,36 +163,54 @@ impl Applier {
         self.applier
     }
 
-    /// A commit that set our row to this row_version was acknowledged. After this returns, others may rely on it.
-    pub(super) async fn acknowledge(&mut self, row_version: u64, mark: ComparisonMark) -> Result<(), ApplierOutcome> {
+    /// A commit that set our row to this row_version was acknowledged. After this returns, others
+    /// may rely on it.
+    pub(super) async fn acknowledge(
+        &mut self,
+        row_version: u64,
+        mark: ComparisonMark,
+    ) -> Result<(), ApplierOutcome> {
         let is_doubtful = {
             let mut acknowledged = self.target.acknowledged();
             acknowledged.commit(self.stream, self.applier, row_version);
             acknowledged.is_doubtful(mark)
         };
-        // A comparison that overlapped our COMMIT may have missed it. If there was one, verify our row here.
+        // A comparison that overlapped our COMMIT may have missed it. If there was one, verify our
+        // row here.
         if !is_doubtful {
             return Ok(());
         }
         let which = Which::One(self.stream, self.applier);
         let read = match &mut self.connected {
             Some(connected) => {
-                row::read(&mut connected.conn, &self.target, which, Lock::Without, RowColumns::Ignored).await
+                row::read(
+                    &mut connected.conn,
+                    &self.target,
+                    which,
+                    Lock::Without,
+                    RowColumns::Ignored,
+                )
+                .await
             }
             None => Err(row::ReadError::Server(closed())),
         };
-        if read.is_ok_and(|found| found.rows.first().is_some_and(|row| row.row_version >= row_version)) {
+        if read
+            .is_ok_and(|found| found.rows.first().is_some_and(|row| row.row_version >= row_version))
+        {
             return Ok(());
         }
         // A new connection compares all rows.
         self.abandon();
         match self.open().await {
-            Err(ApplierOutcome::NotCommitted { error }) => Err(ApplierOutcome::Unresolved { error }),
+            Err(ApplierOutcome::NotCommitted { error }) => {
+                Err(ApplierOutcome::Unresolved { error })
+            }
             opened => opened,
         }
     }
 
-    /// How far the row's row_version is ahead of the count of this applier's owner, because of DDLs and lost answers.
+    /// How far the row's row_version is ahead of the count of this applier's owner, because of DDLs
+    /// and lost answers.
     pub fn ahead(&self) -> u64 {
         self.ahead
     }
@@ -196,23 +227,37 @@ impl Applier {
 
     /// Executes one transaction with the fence's update and these statements.
     ///
-    /// `update` comes from [`dm_fence::ProgressRow::advance`] or `touch` on the row as its owner knows it; after
-    /// `Committed` the owner applies it to that row. Cancelling the future drops the connection and leaves the outcome
-    /// unknown, until the next takeover reads it.
-    pub async fn execute(&mut self, update: &FenceUpdate, statements: &[SqlWrite]) -> ApplierOutcome {
-        debug_assert_eq!((update.stream, update.applier), self.row(), "an update goes through its own applier");
+    /// `update` comes from [`dm_fence::ProgressRow::advance`] or `touch` on the row as its owner
+    /// knows it; after `Committed` the owner applies it to that row. Cancelling the future drops
+    /// the connection and leaves the outcome unknown, until the next takeover reads it.
+    pub async fn execute(
+        &mut self,
+        update: &FenceUpdate,
+        statements: &[SqlWrite],
+    ) -> ApplierOutcome {
+        debug_assert_eq!(
+            (update.stream, update.applier),
+            self.row(),
+            "an update goes through its own applier"
+        );
         let row_version = update.row_version + self.ahead;
         self.transact(Fence::Update(update), row_version, update.row_version, statements).await
     }
 
-    /// Executes the statements under the fence as [`execute`](Self::execute) does, and always rolls them back.
+    /// Executes the statements under the fence as [`execute`](Self::execute) does, and always rolls
+    /// them back.
     ///
     /// # Errors
     /// The outcome that `execute` would have returned before COMMIT.
-    pub async fn rehearse(&mut self, update: &FenceUpdate, statements: &[SqlWrite]) -> Result<(), ApplierOutcome> {
+    pub async fn rehearse(
+        &mut self,
+        update: &FenceUpdate,
+        statements: &[SqlWrite],
+    ) -> Result<(), ApplierOutcome> {
         self.open().await?;
         let attempt = self.attempt_at(update.row_version + self.ahead, checksum(statements));
-        let guard = row::touch_sql(&self.target, self.row(), attempt.row_version, attempt.batch_crc);
+        let guard =
+            row::touch_sql(&self.target, self.row(), attempt.row_version, attempt.batch_crc);
         self.send_in_modes(&attempt, &guard, statements).await?;
         self.roll_back().await;
         Ok(())
@@ -224,13 +269,15 @@ impl Applier {
         Attempt { applier: self.applier, cluster_id, epoch, row_version, batch_crc }
     }
 
-    /// How long the parts of the last transaction took, in their order. A second call returns nothing.
+    /// How long the parts of the last transaction took, in their order. A second call returns
+    /// nothing.
     pub fn take_spent(&mut self) -> Vec<(TimedPart, Duration)> {
         std::mem::take(&mut self.spent)
     }
 
-    /// Keeps an idle connection from reaching its timeouts; call it every [`Self::PING_INTERVAL`] outside transactions.
-    /// A connection that does not answer is closed and opened again when needed.
+    /// Keeps an idle connection from reaching its timeouts; call it every [`Self::PING_INTERVAL`]
+    /// outside transactions. A connection that does not answer is closed and opened again when
+    /// needed.
     pub async fn ping(&mut self) {
         let Some(connected) = &mut self.connected else {
             return;
@@ -240,8 +287,8 @@ impl Applier {
             Ok(Err(_)) | Err(_) => self.abandon(),
         }
         if self.applier == 0 {
-            // One applier also checks while idle whether TiDB was rewound (FLASHBACK CLUSTER). A failure drops the
-            // connection; the next one compares again and reports the loss.
+            // One applier also checks while idle whether TiDB was rewound (FLASHBACK CLUSTER). A
+            // failure drops the connection; the next one compares again and reports the loss.
             let _dropped = self.check_flashback(self.expected_commits()).await;
         }
     }
@@ -254,9 +301,11 @@ impl Applier {
         self.disconnect().await;
     }
 
-    /// As [`close`](Self::close), for an applier that may [`open`](Self::open) another connection later.
+    /// As [`close`](Self::close), for an applier that may [`open`](Self::open) another connection
+    /// later.
     pub async fn disconnect(&mut self) {
-        let Some(ApplierConnection { mut conn, session: registered, .. }) = self.connected.take() else {
+        let Some(ApplierConnection { mut conn, session: registered, .. }) = self.connected.take()
+        else {
             return;
         };
         let forget = session::forget_sql(&self.target, &registered);
@@ -267,7 +316,9 @@ impl Applier {
         });
         match forgotten.await {
             Ok(Ok(())) => return,
-            Ok(Err(error)) => tracing::debug!(applier = self.applier, %error, "an applier's registration stays"),
+            Ok(Err(error)) => {
+                tracing::debug!(applier = self.applier, %error, "an applier's registration stays")
+            }
             Err(_) => {}
         }
         self.stale.push(registered);
@@ -280,7 +331,8 @@ impl Applier {
         }
     }
 
-    /// Runs a transaction. `row_version` is the stored one, `owner_row_version` the one that the caller has counted.
+    /// Runs a transaction. `row_version` is the stored one, `owner_row_version` the one that the
+    /// caller has counted.
     pub(super) async fn transact(
         &mut self,
         fence: Fence<'_>,
@@ -299,8 +351,9 @@ impl Applier {
             Fence::Touch => row::touch_sql(&self.target, self.row(), row_version, batch_crc),
         };
         fail_point::pass("fence");
-        // TiDB's FLASHBACK CLUSTER undoes commits without closing connections. So note what all appliers have committed
-        // before BEGIN, and verify before COMMIT that the target still has it.
+        // TiDB's FLASHBACK CLUSTER undoes commits without closing connections. So note what all
+        // appliers have committed before BEGIN, and verify before COMMIT that the target still has
+        // it.
         let expected = self.expected_commits();
         let affected = match self.send_in_modes(&attempt, &guard, statements).await {
             Ok(affected) => affected,
@@ -311,7 +364,8 @@ impl Applier {
         }
         fail_point::pass("fence-held");
         let since = Instant::now();
-        // From `sent` until `known`, the subtask counts this COMMIT as a write with an unknown outcome.
+        // From `sent` until `known`, the subtask counts this COMMIT as a write with an unknown
+        // outcome.
         self.target.sent();
         // Lets `acknowledge` detect a comparison that overlaps this COMMIT.
         let mark = self.target.acknowledged().mark();
@@ -327,12 +381,17 @@ impl Applier {
                 ApplierOutcome::Committed { affected, batch_crc, resolved: false }
             }
             Err(error) => {
-                tracing::info!(applier = self.applier, error = %dm_model::error::Chain(&error), "COMMIT was not acknowledged");
+                tracing::info!(
+                    applier = self.applier,
+                    error = %dm_model::error::Chain(&error),
+                    "COMMIT was not acknowledged"
+                );
                 fail_point::pass("commit-unknown");
                 let refusal = refusal_at_commit(&error);
                 let outcome = self.resolve(&attempt, owner_row_version, error).await;
                 self.target.lost_commits.notify(&outcome);
-                // After an outcome that ends this worker's right to write, only the next takeover settles the COMMIT.
+                // After an outcome that ends this worker's right to write, only the next takeover
+                // settles the COMMIT.
                 if !outcome.ends_ownership() {
                     self.target.known();
                 }
@@ -344,19 +403,25 @@ impl Applier {
         }
     }
 
-    /// As [`send`](Self::send). A server that ignores hints for the SQL mode gets statements that set it.
+    /// As [`send`](Self::send). A server that ignores hints for the SQL mode gets statements that
+    /// set it.
     async fn send_in_modes(
         &mut self,
         attempt: &Attempt,
         guard: &str,
         statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierOutcome> {
-        let settings = || sql_mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
-        let takes_hints = self.connected.as_ref().is_none_or(|it| !it.facts.is_tidb && it.facts.is_at_least(8, 0));
+        let settings =
+            || sql_mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
+        let takes_hints = self
+            .connected
+            .as_ref()
+            .is_none_or(|it| !it.facts.is_tidb && it.facts.is_at_least(8, 0));
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;
         }
-        // Insert the SETs, and record where each original statement ends up, to map results and errors back.
+        // Insert the SETs, and record where each original statement ends up, to map results and
+        // errors back.
         let mut all = Vec::new();
         let mut positions = Vec::new();
         for (at, setting) in settings().enumerate() {
@@ -372,10 +437,14 @@ impl Applier {
             self.abandon();
         }
         match sent {
-            Ok(affected) => Ok(positions.iter().filter_map(|at| affected.get(*at).copied()).collect()),
-            Err(ApplierOutcome::Data { number, statement, error }) => {
-                Err(ApplierOutcome::Data { number, statement: positions.partition_point(|at| *at < statement), error })
+            Ok(affected) => {
+                Ok(positions.iter().filter_map(|at| affected.get(*at).copied()).collect())
             }
+            Err(ApplierOutcome::Data { number, statement, error }) => Err(ApplierOutcome::Data {
+                number,
+                statement: positions.partition_point(|at| *at < statement),
+                error,
+            }),
             Err(outcome) => Err(outcome),
         }
     }
@@ -407,7 +476,8 @@ impl Applier {
             }
         }
         if affected.len() != statements.len() + lead.len() {
-            // A text that was several statements, or none: something else was executed than intended.
+            // A text that was several statements, or none: something else was executed than
+            // intended.
             self.abandon();
             let source = mysql_async::Error::Driver(mysql_async::DriverError::PacketOutOfOrder);
             return Err(ApplierOutcome::NotCommitted {
@@ -418,17 +488,26 @@ impl Applier {
         Ok(affected)
     }
 
-    /// A server closes the connection when a packet is too large, often before its error can be read.
+    /// A server closes the connection when a packet is too large, often before its error can be
+    /// read.
     fn too_large(&self, statements: &[SqlWrite]) -> Option<ApplierOutcome> {
         let limit = self.connected.as_ref()?.facts.max_allowed_packet;
-        let (at, n_bytes) =
-            statements.iter().map(|statement| statement.sql.len()).enumerate().max_by_key(|(_, n)| *n)?;
+        let (at, n_bytes) = statements
+            .iter()
+            .map(|statement| statement.sql.len())
+            .enumerate()
+            .max_by_key(|(_, n)| *n)?;
         let error = Error::TooLarge { n_bytes, limit };
         // one byte is the command
-        (n_bytes as u64 + 1 > limit).then_some(ApplierOutcome::Data { number: error::TOO_LARGE, statement: at, error })
+        (n_bytes as u64 + 1 > limit).then_some(ApplierOutcome::Data {
+            number: error::TOO_LARGE,
+            statement: at,
+            error,
+        })
     }
 
-    /// Executes one request. `liveness::lost` ends the wait if the server turns out not to have this session any more.
+    /// Executes one request. `liveness::lost` ends the wait if the server turns out not to have
+    /// this session any more.
     async fn run(&mut self, request: RoundTrip<'_>) -> packet::Results {
         let Some(connected) = &mut self.connected else {
             return packet::Results::failed(closed());
@@ -437,7 +516,9 @@ impl Applier {
         let silence = self.answer_timeout;
         let results = async {
             match request {
-                RoundTrip::Packet(packet) => fail_point::sent("rows", packet::run(conn, packet, silence)).await,
+                RoundTrip::Packet(packet) => {
+                    fail_point::sent("rows", packet::run(conn, packet, silence)).await
+                }
                 RoundTrip::Script(script) => match script::run(conn, script, silence).await {
                     Ok(()) => packet::Results { affected: vec![0], error: None },
                     Err(error) => packet::Results::failed(error),
@@ -447,7 +528,9 @@ impl Applier {
         tokio::select! {
             biased;
             results = results => results,
-            error = liveness::lost(self.target.connector(), &connected.facts) => packet::Results::failed(error),
+            error = liveness::lost(self.target.connector(), &connected.facts) => {
+                packet::Results::failed(error)
+            }
         }
     }
 
@@ -474,7 +557,8 @@ impl Applier {
             return;
         };
         let since = Instant::now();
-        let rolled_back = tokio::time::timeout(Self::PING_INTERVAL, connected.conn.query_drop("ROLLBACK")).await;
+        let rolled_back =
+            tokio::time::timeout(Self::PING_INTERVAL, connected.conn.query_drop("ROLLBACK")).await;
         self.spent.push((TimedPart::Rollback, since.elapsed()));
         match rolled_back {
             Ok(Ok(())) => {}
@@ -482,22 +566,31 @@ impl Applier {
         }
     }
 
-    /// The fence did not change exactly one row. Reads the progress row to report why (a newer epoch, for example), and
-    /// rolls back.
-    pub(super) async fn fence_failed(&mut self, attempt: &Attempt, affected: u64) -> ApplierOutcome {
+    /// The fence did not change exactly one row. Reads the progress row to report why (a newer
+    /// epoch, for example), and rolls back.
+    pub(super) async fn fence_failed(
+        &mut self,
+        attempt: &Attempt,
+        affected: u64,
+    ) -> ApplierOutcome {
         let read = match &mut self.connected {
             Some(connected) => {
-                row::owners(&mut connected.conn, &self.target, Which::One(self.stream, self.applier)).await
+                row::owners(
+                    &mut connected.conn,
+                    &self.target,
+                    Which::One(self.stream, self.applier),
+                )
+                .await
             }
             None => Err(row::ReadError::Server(closed())),
         };
         self.roll_back().await;
         match read {
-            Ok(rows) => {
-                ApplierOutcome::of_fence(classify_update(attempt, affected, rows.first())).unwrap_or_else(|| {
-                    ApplierOutcome::RowVersionMismatch { expected: attempt.row_version, found: attempt.row_version }
-                })
-            }
+            Ok(rows) => ApplierOutcome::of_fence(classify_update(attempt, affected, rows.first()))
+                .unwrap_or_else(|| ApplierOutcome::RowVersionMismatch {
+                    expected: attempt.row_version,
+                    found: attempt.row_version,
+                }),
             Err(error) => {
                 self.abandon();
                 ApplierOutcome::NotCommitted { error: error.into() }
@@ -505,8 +598,8 @@ impl Applier {
         }
     }
 
-    /// Rolls back and classifies the error: `Data` if the caller's statement itself is at fault. `statement` is its
-    /// index, or `None` if BEGIN or the fence failed.
+    /// Rolls back and classifies the error: `Data` if the caller's statement itself is at fault.
+    /// `statement` is its index, or `None` if BEGIN or the fence failed.
     async fn statement_failed(
         &mut self,
         source: mysql_async::Error,
@@ -521,14 +614,17 @@ impl Applier {
         let kind = number.map(error_number::kind);
         match (number, kind, statement) {
             (Some(number), Some(error_number::FailureKind::Statement), Some(at)) => {
-                let sql = statements.get(at).map(|statement| statement.sql.as_slice()).unwrap_or_default();
+                let sql = statements
+                    .get(at)
+                    .map(|statement| statement.sql.as_slice())
+                    .unwrap_or_default();
                 ApplierOutcome::Data { number, statement: at, error: Error::write(sql)(source) }
             }
             // The meta table itself is gone.
             (Some(1146 | 1049), _, None) => ApplierOutcome::RowMissing,
-            (_, _, Some(_) | None) => {
-                ApplierOutcome::NotCommitted { error: Error::transaction("apply a transaction")(source) }
-            }
+            (_, _, Some(_) | None) => ApplierOutcome::NotCommitted {
+                error: Error::transaction("apply a transaction")(source),
+            },
         }
     }
 }
@@ -549,7 +645,9 @@ fn requests<'a>(
     let mut plain = lead.to_vec();
     for statement in statements {
         match statement.script.as_deref() {
-            Some(script) => runs.push((std::mem::take(&mut plain), Some(RoundTrip::Script(script)))),
+            Some(script) => {
+                runs.push((std::mem::take(&mut plain), Some(RoundTrip::Script(script))))
+            }
             None => plain.push(&statement.sql),
         }
     }
@@ -559,9 +657,12 @@ fn requests<'a>(
     }))
 }
 
-/// The outcome for a COMMIT that the server refused because of the rows. Another try would fail in the same way.
+/// The outcome for a COMMIT that the server refused because of the rows. Another try would fail in
+/// the same way.
 fn refusal_at_commit(error: &Error) -> Option<ApplierOutcome> {
-    let Error::Query { doing, source: mysql_async::Error::Server(said) } = error else { return None };
+    let Error::Query { doing, source: mysql_async::Error::Server(said) } = error else {
+        return None;
+    };
     error_number::refuses_rows_at_commit(said.code).then(|| ApplierOutcome::Data {
         number: said.code,
         statement: 0,

@@ -1,16 +1,17 @@
-//! Executes one [`DdlPiece`], which cannot commit atomically with the progress (exactly-once.md rule
-//! 7).
+//! Executes one [`DdlPiece`], which cannot commit atomically with the progress
+//! (exactly-once.md rule 7).
 //!
-//! To *announce* it is to commit an intent. It is then executed, and *completed* by marking the intent done. After a
-//! lost response or a change of worker, the applier *looks*: it waits for the statement to end and determines whether
-//! it took effect. These writes pass the fence.
+//! To *announce* it is to commit an intent. It is then executed, and *completed* by marking the
+//! intent done. After a lost response or a change of worker, the applier *looks*: it waits for the
+//! statement to end and determines whether it took effect. These writes pass the fence.
 //!
 //! [`DdlRun`] orders the steps, `packet` sends the statement, and `running_ddl`
-//! detects whether it still runs. The caller waits for the table's earlier transactions, and holds back later ones.
+//! detects whether it still runs. The caller waits for the table's earlier transactions, and holds
+//! back later ones.
 //!
-//! The caller counts the progress row's `row_version`. To *note* is to write or delete an intent in a separate fenced
-//! transaction. An applier is *left behind* when the caller stops using it during a DDL; `left_answers` keeps the
-//! server's responses to such appliers.
+//! The caller counts the progress row's `row_version`. To *note* is to write or delete an intent in
+//! a separate fenced transaction. An applier is *left behind* when the caller stops using it during
+//! a DDL; `left_answers` keeps the server's responses to such appliers.
 
 pub mod activity;
 mod packet;
@@ -20,10 +21,13 @@ use std::time::Duration;
 
 use dm_ddl::SqlMode;
 use dm_fence::{
-    DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber, TableEvidence,
-    as_row_step, classify_sent,
+    DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed,
+    SequenceNumber, TableEvidence, as_row_step, classify_sent,
 };
-use dm_model::{BinlogPosition, Pauses, TableName, quoting::{literal, quote_identifier}};
+use dm_model::{
+    BinlogPosition, Pauses, TableName,
+    quoting::{literal, quote_identifier},
+};
 use dm_mysql::{Error, error_number};
 use mysql_async::prelude::Queryable;
 
@@ -63,8 +67,8 @@ pub struct DdlPiece {
 pub struct DdlSettings {
     /// `USE` before it, where the schema exists.
     pub default_schema: Option<String>,
-    /// Names of one time zone. The target must know one of them, because the zone determines which times the statement
-    /// means. Empty where the zone does not matter.
+    /// Names of one time zone. The target must know one of them, because the zone determines which
+    /// times the statement means. Empty where the zone does not matter.
     pub time_zones: Vec<String>,
     /// The modes in which the statement's text is read.
     pub sql_mode: Option<String>,
@@ -80,7 +84,8 @@ pub struct RunningDdl {
     pub connection: Option<u64>,
     /// How long ago it was announced.
     pub age: Duration,
-    /// Nobody waits for its answer any more. On MySQL and MariaDB it then begins again when somebody ends it.
+    /// Nobody waits for its answer any more. On MySQL and MariaDB it then begins again when
+    /// somebody ends it.
     pub is_adopted: bool,
     pub activity: Activity,
 }
@@ -106,15 +111,17 @@ impl Applier {
 
     /// Announces, executes and completes a piece.
     ///
-    /// `run` is the state of the piece. Its owner keeps it from the first call to the last, because a statement that
-    /// has run must not run again when its completion failed. `finish` is the fence's update in the transaction that
-    /// completes the piece: for the last piece of a transaction it contains the transaction's number, for others it is
-    /// a `touch`. `also` is executed in that transaction (the new source table definition). `notify` is called with a
-    /// statement that the target is executing. After `Committed` the owner applies `finish`; `Data` and `NotCommitted`
-    /// leave the row unchanged, and the call may be repeated with the same `run`.
+    /// `run` is the state of the piece. Its owner keeps it from the first call to the last, because
+    /// a statement that has run must not run again when its completion failed. `finish` is the
+    /// fence's update in the transaction that completes the piece: for the last piece of a
+    /// transaction it contains the transaction's number, for others it is a `touch`. `also` is
+    /// executed in that transaction (the new source table definition). `notify` is called with a
+    /// statement that the target is executing. After `Committed` the owner applies `finish`; `Data`
+    /// and `NotCommitted` leave the row unchanged, and the call may be repeated with the same
+    /// `run`.
     ///
-    /// This takes as long as the statement. If it is cancelled, the statement continues, and the next owner waits for
-    /// it.
+    /// This takes as long as the statement. If it is cancelled, the statement continues, and the
+    /// next owner waits for it.
     pub async fn execute_ddl(
         &mut self,
         piece: &DdlPiece,
@@ -129,7 +136,8 @@ impl Applier {
             if let Err(outcome) = self.open().await {
                 return outcome;
             }
-            // After a reconnect, `run` verifies an executed statement again, because the server may have lost it.
+            // After a reconnect, `run` verifies an executed statement again, because the server may
+            // have lost it.
             run.connected(self.n_opened);
             let answer = match run.step() {
                 DdlStep::Announce if n_tries >= Self::DDL_TRIES => {
@@ -144,16 +152,18 @@ impl Applier {
                     n_tries += 1;
                     self.announce(piece, finish).await.map(DdlAnswer::Announced)
                 }
-                DdlStep::Execute { announced } => match self.run_ddl(piece, announced, finish, notify).await {
-                    Executed::Yes => Ok(DdlAnswer::Executed),
-                    Executed::Never => Ok(DdlAnswer::NotExecuted),
-                    Executed::Unanswered => Ok(DdlAnswer::Unanswered),
-                    Executed::Open(outcome) => Err(outcome),
-                    Executed::No(outcome) => {
-                        run.answer(DdlAnswer::NotExecuted);
-                        return self.withdraw(piece, finish, outcome).await;
+                DdlStep::Execute { announced } => {
+                    match self.run_ddl(piece, announced, finish, notify).await {
+                        Executed::Yes => Ok(DdlAnswer::Executed),
+                        Executed::Never => Ok(DdlAnswer::NotExecuted),
+                        Executed::Unanswered => Ok(DdlAnswer::Unanswered),
+                        Executed::Open(outcome) => Err(outcome),
+                        Executed::No(outcome) => {
+                            run.answer(DdlAnswer::NotExecuted);
+                            return self.withdraw(piece, finish, outcome).await;
+                        }
                     }
-                },
+                }
                 DdlStep::Look { sent } => match self.wait_or_look(piece, sent, notify).await {
                     Err(failed @ ApplierOutcome::Data { .. }) => {
                         run.answer(DdlAnswer::NotExecuted);
@@ -162,7 +172,9 @@ impl Applier {
                     answer => answer,
                 },
                 DdlStep::Complete => return self.complete(piece, finish, also).await,
-                DdlStep::Undecided => return ApplierOutcome::Undecided { statement: piece.statement.clone() },
+                DdlStep::Undecided => {
+                    return ApplierOutcome::Undecided { statement: piece.statement.clone() };
+                }
             };
             match answer {
                 Ok(answer) => run.answer(answer),
@@ -171,13 +183,15 @@ impl Applier {
         }
     }
 
-    /// A handle with which the caller can stop using the applier while it keeps waiting for a running DDL.
+    /// A handle with which the caller can stop using the applier while it keeps waiting for a
+    /// running DDL.
     pub fn ddl_waiting(&self) -> DdlWaiting {
         self.waiting.clone()
     }
 
-    /// Completes a piece without executing it, on a user's request: its intent becomes `skipped`. `found` is the intent
-    /// that takeover found. If its statement still runs, it is ended first, or it would take effect after later rows.
+    /// Completes a piece without executing it, on a user's request: its intent becomes `skipped`.
+    /// `found` is the intent that takeover found. If its statement still runs, it is ended first,
+    /// or it would take effect after later rows.
     pub async fn skip_ddl(
         &mut self,
         piece: &DdlPiece,
@@ -191,17 +205,22 @@ impl Applier {
             return outcome;
         }
         let skipped = self.intent_of(piece, IntentState::Skipped, Observed::default());
-        let mut statements = vec![SqlWrite::new(intent::announce_sql(&self.target, &skipped)), self.prune(finish)];
+        let mut statements =
+            vec![SqlWrite::new(intent::announce_sql(&self.target, &skipped)), self.prune(finish)];
         statements.extend_from_slice(also);
         self.execute(finish, &statements).await
     }
 
-    /// Cancels a statement that nobody wants any more, and removes its intent. `finish` is the owner's next update of
-    /// the row.
+    /// Cancels a statement that nobody wants any more, and removes its intent. `finish` is the
+    /// owner's next update of the row.
     ///
     /// # Errors
     /// The statement still runs, or the intent is not removed. The call may be repeated.
-    pub async fn give_up_ddl(&mut self, sent: &Intent, finish: &FenceUpdate) -> Result<(), ApplierOutcome> {
+    pub async fn give_up_ddl(
+        &mut self,
+        sent: &Intent,
+        finish: &FenceUpdate,
+    ) -> Result<(), ApplierOutcome> {
         self.end_ddl(sent).await?;
         self.note(intent::withdraw_sql(&self.target, sent.transaction, sent.piece), finish).await
     }
@@ -209,7 +228,9 @@ impl Applier {
     async fn end_ddl(&mut self, sent: &Intent) -> Result<(), ApplierOutcome> {
         self.open().await?;
         let ended = match &mut self.connected {
-            Some(ApplierConnection { conn, facts, .. }) => running_ddl::end(conn, &self.target, facts, sent).await,
+            Some(ApplierConnection { conn, facts, .. }) => {
+                running_ddl::end(conn, &self.target, facts, sent).await
+            }
             None => Ok(false),
         };
         match ended {
@@ -226,7 +247,8 @@ impl Applier {
         }
     }
 
-    /// Deletes the intents of earlier DDLs. It runs in the transaction that advances the low watermark past them.
+    /// Deletes the intents of earlier DDLs. It runs in the transaction that advances the low
+    /// watermark past them.
     fn prune(&self, finish: &FenceUpdate) -> SqlWrite {
         SqlWrite::new(intent::prune_sql(&self.target, self.stream, finish.low_watermark))
     }
@@ -249,9 +271,14 @@ impl Applier {
         }
     }
 
-    /// A refused statement leaves no intent. An operator may repair the table now, and the next owner would take the
-    /// table's new definition for the statement's effect.
-    async fn withdraw(&mut self, piece: &DdlPiece, finish: &FenceUpdate, outcome: ApplierOutcome) -> ApplierOutcome {
+    /// A refused statement leaves no intent. An operator may repair the table now, and the next
+    /// owner would take the table's new definition for the statement's effect.
+    async fn withdraw(
+        &mut self,
+        piece: &DdlPiece,
+        finish: &FenceUpdate,
+        outcome: ApplierOutcome,
+    ) -> ApplierOutcome {
         if !matches!(outcome, ApplierOutcome::Data { .. }) {
             return outcome;
         }
@@ -263,15 +290,31 @@ impl Applier {
         }
     }
 
-    async fn announce(&mut self, piece: &DdlPiece, finish: &FenceUpdate) -> Result<Intent, ApplierOutcome> {
+    async fn announce(
+        &mut self,
+        piece: &DdlPiece,
+        finish: &FenceUpdate,
+    ) -> Result<Intent, ApplierOutcome> {
         self.open().await?;
         let before = match &mut self.connected {
             Some(ApplierConnection { conn, facts, .. }) => {
                 async {
-                    let sql_mode = SqlMode::parse(piece.settings.sql_mode.as_deref().unwrap_or_default());
-                    Box::pin(synced_object::free_name(conn, &self.target, facts, &piece.statement, sql_mode)).await?;
-                    let job_floor = if facts.is_tidb { ddl_jobs::newest_id(conn).await? } else { 0 };
-                    Ok((running_ddl::observe(conn, facts, &piece.target, piece.effect).await?, job_floor))
+                    let sql_mode =
+                        SqlMode::parse(piece.settings.sql_mode.as_deref().unwrap_or_default());
+                    Box::pin(synced_object::free_name(
+                        conn,
+                        &self.target,
+                        facts,
+                        &piece.statement,
+                        sql_mode,
+                    ))
+                    .await?;
+                    let job_floor =
+                        if facts.is_tidb { ddl_jobs::newest_id(conn).await? } else { 0 };
+                    Ok((
+                        running_ddl::observe(conn, facts, &piece.target, piece.effect).await?,
+                        job_floor,
+                    ))
                 }
                 .await
             }
@@ -291,13 +334,18 @@ impl Applier {
         Ok(intent)
     }
 
-    /// Writes or deletes an intent in a separate fenced transaction. That increases `row_version` without the owner's
-    /// knowledge, so `ahead` counts how far the stored version exceeds the owner's.
+    /// Writes or deletes an intent in a separate fenced transaction. That increases `row_version`
+    /// without the owner's knowledge, so `ahead` counts how far the stored version exceeds the
+    /// owner's.
     async fn note(&mut self, sql: String, finish: &FenceUpdate) -> Result<(), ApplierOutcome> {
         let row_version = finish.row_version + self.ahead;
-        match self.transact(Fence::Touch, row_version, finish.row_version, &[SqlWrite::new(sql)]).await {
+        match self
+            .transact(Fence::Touch, row_version, finish.row_version, &[SqlWrite::new(sql)])
+            .await
+        {
             ApplierOutcome::Committed { .. } => {
-                // `resolve` counted the owner's next row_version, so the row is one more ahead of the owner.
+                // `resolve` counted the owner's next row_version, so the row is one more ahead of
+                // the owner.
                 self.ahead += 1;
                 Ok(())
             }
@@ -322,11 +370,13 @@ impl Applier {
 
     fn left_behind(&mut self) -> ApplierOutcome {
         self.connected = None;
-        ApplierOutcome::NotCommitted { error: Error::Query { doing: "complete a DDL", source: closed() } }
+        ApplierOutcome::NotCommitted {
+            error: Error::Query { doing: "complete a DDL", source: closed() },
+        }
     }
 
-    /// Waits for a statement that began until it is over. Its connection is not killed: the statement continues without
-    /// its client. `Data` means that its job failed.
+    /// Waits for a statement that began until it is over. Its connection is not killed: the
+    /// statement continues without its client. `Data` means that its job failed.
     async fn look(
         &mut self,
         piece: &DdlPiece,
@@ -343,13 +393,17 @@ impl Applier {
         let is_step = as_row_step(&sent.statement).is_some();
         let waiting = &self.waiting;
         let looked = async {
-            let (connection, activity) = match running_ddl::life(conn, &self.target, facts, sent).await? {
+            let (connection, activity) = match running_ddl::life(conn, &self.target, facts, sent)
+                .await?
+            {
                 StatementState::Runs { connection: Some(id) } => {
                     (Some(id), activity::of_connection(conn, facts.product(), id).await)
                 }
                 StatementState::Runs { connection: None } => (None, Activity::Unknown),
                 StatementState::Unsubmitted(sender) => (None, Activity::Unsubmitted(sender)),
-                StatementState::Job(job) => (None, activity::of_job(conn, &job, &sent.target).await),
+                StatementState::Job(job) => {
+                    (None, activity::of_job(conn, &job, &sent.target).await)
+                }
                 StatementState::Done => return Ok(Ok(DdlAnswer::Executed)),
                 StatementState::Undone { error: None } => return Ok(Ok(DdlAnswer::NotExecuted)),
                 StatementState::Undone { error: Some((number, message)) } => {
@@ -367,14 +421,17 @@ impl Applier {
                         Some(Ok(())) | None => Ok(DdlAnswer::NotExecuted),
                     });
                 }
-                // The statement has ended with an unknown result. Use the response that an applier left behind has
-                // received, unless the server has restarted since (`facts.run()`). Otherwise the table decides:
-                // `classify_sent` compares its state with the one in the intent.
+                // The statement has ended with an unknown result. Use the response that an applier
+                // left behind has received, unless the server has restarted since (`facts.run()`).
+                // Otherwise the table decides: `classify_sent` compares its state with the one in
+                // the intent.
                 StatementState::Over => {
                     let now = running_ddl::observe(conn, facts, &sent.target, sent.effect).await?;
                     return Ok(match self.target.left_answers.of(sent, &facts.run()) {
                         Some(Ok(())) => Ok(DdlAnswer::Executed),
-                        Some(Err((number, message))) if classify_sent(sent, &now) != TableEvidence::Done => {
+                        Some(Err((number, message)))
+                            if classify_sent(sent, &now) != TableEvidence::Done =>
+                        {
                             failed_statement(piece, number, message)
                         }
                         Some(Err(_)) | None => Ok(DdlAnswer::Over(now)),
@@ -382,7 +439,13 @@ impl Applier {
                 }
             };
             let age = intent::age(conn, &self.target, sent).await?;
-            notify(RunningDdl { statement: sent.statement.clone(), connection, age, is_adopted: true, activity });
+            notify(RunningDdl {
+                statement: sent.statement.clone(),
+                connection,
+                age,
+                is_adopted: true,
+                activity,
+            });
             tokio::time::sleep(running_ddl::POLL).await;
             Ok::<_, Error>(Ok(DdlAnswer::Running))
         };
@@ -395,16 +458,24 @@ impl Applier {
         }
     }
 
-    async fn complete(&mut self, piece: &DdlPiece, finish: &FenceUpdate, also: &[SqlWrite]) -> ApplierOutcome {
-        let mut statements =
-            vec![SqlWrite::new(intent::done_sql(&self.target, piece.transaction, piece.piece)), self.prune(finish)];
+    async fn complete(
+        &mut self,
+        piece: &DdlPiece,
+        finish: &FenceUpdate,
+        also: &[SqlWrite],
+    ) -> ApplierOutcome {
+        let mut statements = vec![
+            SqlWrite::new(intent::done_sql(&self.target, piece.transaction, piece.piece)),
+            self.prune(finish),
+        ];
         statements.extend_from_slice(also);
         let outcome = self.execute(finish, &statements).await;
         fail_point::pass("ddl-done");
         outcome
     }
 
-    /// Uses the first name that the target knows. Without a zone, the statement could silently mean other times.
+    /// Uses the first name that the target knows. Without a zone, the statement could silently mean
+    /// other times.
     async fn set_time_zone(&mut self, names: &[String]) -> Result<(), ApplierOutcome> {
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else { return Ok(()) };
         let mut refused = None;
@@ -434,8 +505,8 @@ impl Applier {
             return;
         };
         let mut ok = true;
-        // The session setup does not set these. If the session kept the DDL's time, all later rows and events would
-        // have that time.
+        // The session setup does not set these. If the session kept the DDL's time, all later rows
+        // and events would have that time.
         for (name, _) in &settings.variables {
             let reset = conn.query_drop(format!("SET SESSION {name} = DEFAULT")).await;
             // If the target does not know a variable, it was not set either.
@@ -448,7 +519,11 @@ impl Applier {
 }
 
 /// The error that an applier has got after it was left behind.
-fn failed_statement(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswer, ApplierOutcome> {
+fn failed_statement(
+    piece: &DdlPiece,
+    number: u16,
+    message: String,
+) -> Result<DdlAnswer, ApplierOutcome> {
     match number {
         // An interrupted statement is not retried automatically; otherwise nobody could cancel it.
         INTERRUPTED => Err(refusal(piece, number, message)),
@@ -479,6 +554,8 @@ fn settings_sql(settings: &DdlSettings) -> Vec<String> {
     if let Some(schema) = &settings.default_schema {
         sql.push(format!("USE {}", quote_identifier(schema)));
     }
-    sql.extend(settings.variables.iter().map(|(name, value)| format!("SET SESSION {name} = {value}")));
+    sql.extend(
+        settings.variables.iter().map(|(name, value)| format!("SET SESSION {name} = {value}")),
+    );
     sql
 }

@@ -1,9 +1,13 @@
-//! Reads and writes `dm_ddl_intent`. An intent's state goes from `open` through `sent` to `done`, or is `skipped`.
+//! Reads and writes `dm_ddl_intent`. An intent's state goes from `open` through `sent` to `done`,
+//! or is `skipped`.
 
 use std::time::Duration;
 
 use dm_fence::{DdlEffect, Intent, IntentState, Observed, SequenceNumber, StreamId};
-use dm_model::{BinlogPosition, Epoch, TableName, quoting::{literal, literal_or_null}};
+use dm_model::{
+    BinlogPosition, Epoch, TableName,
+    quoting::{literal, literal_or_null},
+};
 use dm_mysql::{Error, Product, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -13,8 +17,10 @@ use crate::error::StoreError;
 /// Announces a piece, or announces it again with what the target looks like now.
 pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
     format!(
-        "REPLACE INTO {} (task, source, sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, target_table, effect, pre_hash, \
-         pre_table_ids, pos_file, pos_off, job_floor, gtid, started_at) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, NOW(6))",
+        "REPLACE INTO {} (task, source, sequence_number, piece, stream, epoch, uuid, state, \
+         stmt, target_schema, target_table, effect, pre_hash, pre_table_ids, pos_file, pos_off, \
+         job_floor, gtid, started_at) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, \
+         {}, {}, {}, {}, NOW(6))",
         target.table(tables::INTENT),
         target.key(),
         intent.transaction,
@@ -39,7 +45,8 @@ pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
 /// Marks a piece as sent. The statement itself commits this.
 pub(crate) fn sent_sql(target: &FenceTarget, intent: &Intent) -> String {
     format!(
-        "UPDATE {} SET state = 'sent', sender = {THIS_SERVER} WHERE {} AND sequence_number = {} AND piece = {} AND uuid = {}",
+        "UPDATE {} SET state = 'sent', sender = {THIS_SERVER} WHERE {} AND sequence_number = {} \
+         AND piece = {} AND uuid = {}",
         target.table(tables::INTENT),
         target.condition(),
         intent.transaction,
@@ -51,14 +58,19 @@ pub(crate) fn sent_sql(target: &FenceTarget, intent: &Intent) -> String {
 /// Marks a piece as executed.
 pub(crate) fn done_sql(target: &FenceTarget, transaction: SequenceNumber, piece: u32) -> String {
     format!(
-        "UPDATE {} SET state = 'done' WHERE {} AND sequence_number = {transaction} AND piece = {piece}",
+        "UPDATE {} SET state = 'done' WHERE {} AND sequence_number = {transaction} \
+         AND piece = {piece}",
         target.table(tables::INTENT),
         target.condition()
     )
 }
 
 /// Removes a piece that did not run.
-pub(crate) fn withdraw_sql(target: &FenceTarget, transaction: SequenceNumber, piece: u32) -> String {
+pub(crate) fn withdraw_sql(
+    target: &FenceTarget,
+    transaction: SequenceNumber,
+    piece: u32,
+) -> String {
     format!(
         "DELETE FROM {} WHERE {} AND sequence_number = {transaction} AND piece = {piece}",
         target.table(tables::INTENT),
@@ -66,30 +78,45 @@ pub(crate) fn withdraw_sql(target: &FenceTarget, transaction: SequenceNumber, pi
     )
 }
 
-/// Removes the intents of a stream that its watermark covers, except those of statements that may still run.
-pub(crate) fn prune_sql(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNumber) -> String {
+/// Removes the intents of a stream that its watermark covers, except those of statements that may
+/// still run.
+pub(crate) fn prune_sql(
+    target: &FenceTarget,
+    stream: StreamId,
+    low_watermark: SequenceNumber,
+) -> String {
     format!(
-        "DELETE FROM {} WHERE {} AND stream = {stream} AND sequence_number <= {low_watermark} AND state <> 'sent'",
+        "DELETE FROM {} WHERE {} AND stream = {stream} AND sequence_number <= {low_watermark} \
+         AND state <> 'sent'",
         target.table(tables::INTENT),
         target.condition()
     )
 }
 
 /// How long ago a piece was announced, by the target's clock.
-pub(crate) async fn age(conn: &mut Conn, target: &FenceTarget, intent: &Intent) -> Result<Duration> {
+pub(crate) async fn age(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    intent: &Intent,
+) -> Result<Duration> {
     let sql = format!(
-        "SELECT TIMESTAMPDIFF(SECOND, started_at, NOW(6)) FROM {} WHERE {} AND sequence_number = {} AND piece = {}",
+        "SELECT TIMESTAMPDIFF(SECOND, started_at, NOW(6)) FROM {} \
+         WHERE {} AND sequence_number = {} AND piece = {}",
         target.table(tables::INTENT),
         target.condition(),
         intent.transaction,
         intent.piece
     );
-    let seconds: Option<Option<i64>> = conn.query_first(sql).await.map_err(Error::query("read a DDL intent"))?;
-    Ok(Duration::from_secs(u64::try_from(seconds.flatten().unwrap_or_default()).unwrap_or_default()))
+    let seconds: Option<Option<i64>> =
+        conn.query_first(sql).await.map_err(Error::query("read a DDL intent"))?;
+    Ok(Duration::from_secs(
+        u64::try_from(seconds.flatten().unwrap_or_default()).unwrap_or_default(),
+    ))
 }
 
-/// The statements of any source of the task that may have kept rows out for at least `min_age`: steps that write rows,
-/// and in MySQL and MariaDB all from number `first` on. Each with its number and its table.
+/// The statements of any source of the task that may have kept rows out for at least `min_age`:
+/// steps that write rows, and in MySQL and MariaDB all from number `first` on. Each with its number
+/// and its table.
 pub async fn running_in_task(
     conn: &mut Conn,
     target: &FenceTarget,
@@ -102,11 +129,15 @@ pub async fn running_in_task(
     let condition = if is_tidb {
         is_step.to_owned()
     } else {
-        format!("(sequence_number >= {first} OR {is_step}) AND IS_USED_LOCK(CONCAT('dm:', uuid)) IS NOT NULL")
+        format!(
+            "(sequence_number >= {first} OR {is_step}) AND IS_USED_LOCK(CONCAT('dm:', \
+             uuid)) IS NOT NULL"
+        )
     };
     let sql = format!(
-        "SELECT sequence_number, target_schema, target_table, stmt, CONCAT('dm:', uuid) FROM {} WHERE task = {} \
-         AND state = 'sent' AND started_at <= NOW(6) - INTERVAL {} SECOND AND {condition}",
+        "SELECT sequence_number, target_schema, target_table, stmt, CONCAT('dm:', uuid) FROM {} \
+         WHERE task = {} AND state = 'sent' AND started_at <= NOW(6) - INTERVAL {} SECOND \
+         AND {condition}",
         target.table(tables::INTENT),
         literal(target.subtask.task.as_str()),
         min_age.as_secs()
@@ -122,13 +153,16 @@ pub async fn running_in_task(
     Ok(running)
 }
 
-/// Intents of transactions above the main stream's watermark, all of other streams, and all that are sent, in order.
+/// Intents of transactions above the main stream's watermark, all of other streams, and all that
+/// are sent, in order.
 pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> {
     const TABLE: &str = tables::INTENT;
     let sql = format!(
-        "SELECT sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, target_table, effect, pre_hash, pre_table_ids, \
-         pos_file, pos_off, job_floor, gtid FROM {} WHERE {} AND (state = 'sent' OR stream <> 0 OR sequence_number > (SELECT COALESCE(MAX(low_watermark), 0) \
-         FROM {} WHERE {} AND stream = 0)) ORDER BY sequence_number, piece",
+        "SELECT sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, \
+         target_table, effect, pre_hash, pre_table_ids, pos_file, pos_off, job_floor, gtid \
+         FROM {} WHERE {} AND (state = 'sent' OR stream <> 0 OR sequence_number > \
+         (SELECT COALESCE(MAX(low_watermark), 0) FROM {} WHERE {} AND stream = 0)) \
+         ORDER BY sequence_number, piece",
         target.table(TABLE),
         target.condition(),
         target.table(tables::PROGRESS),
@@ -146,7 +180,11 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
                 epoch: Epoch(column::<Option<u64>>(row, TABLE, 3, "epoch")?.unwrap_or_default()),
                 uuid: column::<Option<String>>(row, TABLE, 4, "uuid")?.unwrap_or_default(),
                 state: IntentState::parse(&state).ok_or_else(|| {
-                    Error::from(StoreError::CorruptMeta { table: TABLE, column: "state", text: state })
+                    Error::from(StoreError::CorruptMeta {
+                        table: TABLE,
+                        column: "state",
+                        text: state,
+                    })
                 })?,
                 statement: column(row, TABLE, 6, "stmt")?,
                 target: TableName::new(
@@ -154,7 +192,11 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
                     column::<String>(row, TABLE, 8, "target_table")?,
                 ),
                 effect: DdlEffect::parse(&effect).ok_or_else(|| {
-                    Error::from(StoreError::CorruptMeta { table: TABLE, column: "effect", text: effect })
+                    Error::from(StoreError::CorruptMeta {
+                        table: TABLE,
+                        column: "effect",
+                        text: effect,
+                    })
                 })?,
                 before: Observed {
                     hash: column(row, TABLE, 10, "pre_hash")?,

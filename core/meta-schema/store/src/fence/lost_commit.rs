@@ -1,7 +1,7 @@
 //! Reports the outcome of COMMITs that were not answered, so that they can be counted.
 //!
-//! An applier that loses the response to a COMMIT reconnects, determines whether the transaction committed, and then
-//! calls this listener.
+//! An applier that loses the response to a COMMIT reconnects, determines whether the transaction
+//! committed, and then calls this listener.
 
 use std::{fmt, sync::Arc};
 
@@ -27,9 +27,12 @@ impl Listener {
 }
 
 impl FenceTarget {
-    /// `hear` is called with the outcome of every COMMIT of any applier that was not answered, once it is known or
-    /// given up. It must not block, because the applier waits for it.
-    pub fn on_lost_commit(mut self, hear: impl Fn(&ApplierOutcome) + Send + Sync + 'static) -> Self {
+    /// `hear` is called with the outcome of every COMMIT of any applier that was not answered, once
+    /// it is known or given up. It must not block, because the applier waits for it.
+    pub fn on_lost_commit(
+        mut self,
+        hear: impl Fn(&ApplierOutcome) + Send + Sync + 'static,
+    ) -> Self {
         self.lost_commits = Listener(Some(Arc::new(hear)));
         self
     }

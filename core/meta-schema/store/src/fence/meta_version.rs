@@ -1,7 +1,8 @@
-//! The version of a subtask's rows in the meta tables: the highest `meta_version` of its progress rows (ADR 67).
+//! The version of a subtask's rows in the meta tables: the highest `meta_version` of its progress
+//! rows (ADR 67).
 //!
-//! Version 1 is the column's default. A release that stores something that its predecessor would misread must write a
-//! higher one when it claims the progress rows.
+//! Version 1 is the column's default. A release that stores something that its predecessor would
+//! misread must write a higher one when it claims the progress rows.
 
 use dm_mysql::{Error, Result, catalog::schema, error_number};
 use mysql_async::{Conn, prelude::Queryable};
@@ -12,7 +13,8 @@ use crate::error::StoreError;
 /// The newest version that this program reads.
 pub const META_VERSION: u32 = 1;
 
-/// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR. Creating the meta tables reports or resolves them.
+/// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR. Creating the meta tables reports or
+/// resolves them.
 const NOT_SET_UP: [u16; 2] = [1044, 1142];
 
 /// Refuses a subtask that a newer release has taken over. The meta tables need not exist.
@@ -21,14 +23,22 @@ pub(super) async fn check(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> 
         Lock::ForUpdate => " FOR UPDATE",
         Lock::Without => "",
     };
-    let sql = format!("SELECT meta_version FROM {} WHERE {}{suffix}", target.table(PROGRESS), target.condition());
+    let sql = format!(
+        "SELECT meta_version FROM {} WHERE {}{suffix}",
+        target.table(PROGRESS),
+        target.condition()
+    );
     let rows: Vec<mysql_async::Row> = match conn.query(sql).await {
         Err(error) if schema::is_absent(&error) => return Ok(()),
-        Err(error) if error_number::number(&error).is_some_and(|it| NOT_SET_UP.contains(&it)) => return Ok(()),
+        Err(error) if error_number::number(&error).is_some_and(|it| NOT_SET_UP.contains(&it)) => {
+            return Ok(());
+        }
         rows => rows.map_err(Error::query("read the version of the meta tables"))?,
     };
-    rows.iter().try_for_each(|row| match super::row::column::<u32>(row, PROGRESS, 0, "meta_version")? {
-        ..=META_VERSION => Ok(()),
-        found => Err(Error::from(StoreError::NewerMeta { found, known: META_VERSION })),
+    rows.iter().try_for_each(|row| {
+        match super::row::column::<u32>(row, PROGRESS, 0, "meta_version")? {
+            ..=META_VERSION => Ok(()),
+            found => Err(Error::from(StoreError::NewerMeta { found, known: META_VERSION })),
+        }
     })
 }

@@ -1,7 +1,7 @@
 //! Removes a subtask's rows from the meta tables (`--remove-meta`).
 //!
-//! The caller must have taken the target over with its epoch, so that no earlier owner writes any more; the next try of
-//! an earlier owner finds no row.
+//! The caller must have taken the target over with its epoch, so that no earlier owner writes any
+//! more; the next try of an earlier owner finds no row.
 //!
 //! An intent in the state `Sent` records a DDL that may still be running.
 
@@ -33,8 +33,13 @@ pub async fn remove_meta(target: &FenceTarget) -> Result<()> {
             owner: foreign.cluster_id.clone(),
         })));
     }
-    for sent in intent::read(&mut conn, target).await?.iter().filter(|intent| intent.state == IntentState::Sent) {
-        // Otherwise its intent would be lost, and the DDL could take effect in the middle of a new copy.
+    for sent in intent::read(&mut conn, target)
+        .await?
+        .iter()
+        .filter(|intent| intent.state == IntentState::Sent)
+    {
+        // Otherwise its intent would be lost, and the DDL could take effect in the middle of a new
+        // copy.
         if !running_ddl::end(&mut conn, target, &facts, sent).await? {
             return Err(Error::from(StoreError::Takeover(TakeoverError::DdlStays {
                 statement: sent.statement.clone(),

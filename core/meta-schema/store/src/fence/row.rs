@@ -1,11 +1,16 @@
 //! Reads and writes `dm_applier_progress`, which has one progress row per applier of each stream.
 //!
-//! `batch_crc` identifies the last transaction if the response to its COMMIT is lost; `row_crc` detects manual edits.
+//! `batch_crc` identifies the last transaction if the response to its COMMIT is lost; `row_crc`
+//! detects manual edits.
 
 use dm_fence::{
-    CommittedAbove, Consistency, FenceUpdate, ProgressColumns, ProgressRow, SequenceNumber, Slicing, StreamId,
+    CommittedAbove, Consistency, FenceUpdate, ProgressColumns, ProgressRow, SequenceNumber,
+    Slicing, StreamId,
 };
-use dm_model::{BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Location, UnixMillis, quoting::{binary, literal, literal_or_null}};
+use dm_model::{
+    BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Location, UnixMillis,
+    quoting::{binary, literal, literal_or_null},
+};
 use dm_mysql::{Error, Result};
 use mysql_async::{
     Conn, Row,
@@ -16,8 +21,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{FenceTarget, tables};
 use crate::error::StoreError;
 
-const COLUMNS: &str = "stream, applier, cluster_id, epoch, row_version, low_watermark, low_watermark_file, low_watermark_off, low_watermark_gtid, committed_above, committed_above_gtid, source_uuid, \
-                       src_ts, batch_crc, consistency, slice_rows, row_crc";
+const COLUMNS: &str = "stream, applier, cluster_id, epoch, row_version, low_watermark, \
+                       low_watermark_file, low_watermark_off, low_watermark_gtid, committed_above, \
+                       committed_above_gtid, source_uuid, src_ts, batch_crc, consistency, \
+                       slice_rows, row_crc";
 
 /// Which columns of a progress row are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +37,11 @@ pub enum RowColumns {
 
 /// The newest epoch in a subtask's rows, of any cluster; `None` when there are no rows or no table.
 pub async fn newest_epoch(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Epoch>> {
-    let sql = format!("SELECT MAX(epoch) FROM {} WHERE {}", target.table(tables::PROGRESS), target.condition());
+    let sql = format!(
+        "SELECT MAX(epoch) FROM {} WHERE {}",
+        target.table(tables::PROGRESS),
+        target.condition()
+    );
     match conn.query_first::<Option<u64>, _>(sql).await {
         Ok(newest) => Ok(newest.flatten().map(Epoch)),
         Err(error) if dm_mysql::catalog::schema::is_absent(&error) => Ok(None),
@@ -46,7 +57,8 @@ pub(crate) async fn low_watermark(conn: &mut Conn, target: &FenceTarget) -> Resu
         target.condition(),
         StreamId::MAIN
     );
-    let largest: Option<Option<u64>> = conn.query_first(sql).await.map_err(Error::query("read the watermark"))?;
+    let largest: Option<Option<u64>> =
+        conn.query_first(sql).await.map_err(Error::query("read the watermark"))?;
     Ok(SequenceNumber(largest.flatten().unwrap_or_default()))
 }
 
@@ -61,7 +73,9 @@ pub async fn appliers_present(conn: &mut Conn, target: &FenceTarget) -> Result<V
     match conn.query(sql).await {
         Ok(appliers) => Ok(appliers),
         Err(error) if dm_mysql::catalog::schema::is_absent(&error) => Ok(Vec::new()),
-        Err(source) => Err(dm_mysql::Error::Query { doing: "read which appliers there are", source }),
+        Err(source) => {
+            Err(dm_mysql::Error::Query { doing: "read which appliers there are", source })
+        }
     }
 }
 
@@ -113,7 +127,11 @@ pub(crate) async fn read(
     lock: Lock,
     contents: RowColumns,
 ) -> std::result::Result<FoundRows, ReadError> {
-    let mut sql = format!("SELECT {COLUMNS} FROM {} WHERE {}", target.table(tables::PROGRESS), target.condition());
+    let mut sql = format!(
+        "SELECT {COLUMNS} FROM {} WHERE {}",
+        target.table(tables::PROGRESS),
+        target.condition()
+    );
     if let Which::One(stream, applier) = which {
         sql.push_str(&format!(" AND stream = {stream} AND applier = {applier}"));
     }
@@ -164,11 +182,22 @@ impl From<ReadError> for Error {
 }
 
 /// A column of a meta table, or an error that describes it.
-pub(crate) fn column<T: FromValue>(row: &Row, table: &'static str, at: usize, column: &'static str) -> Result<T> {
+pub(crate) fn column<T: FromValue>(
+    row: &Row,
+    table: &'static str,
+    at: usize,
+    column: &'static str,
+) -> Result<T> {
     match row.get_opt::<T, usize>(at) {
         Some(Ok(value)) => Ok(value),
-        Some(Err(error)) => Err(Error::from(StoreError::CorruptMeta { table, column, text: format!("{:?}", error.0) })),
-        None => Err(Error::from(StoreError::CorruptMeta { table, column, text: "nothing".to_owned() })),
+        Some(Err(error)) => Err(Error::from(StoreError::CorruptMeta {
+            table,
+            column,
+            text: format!("{:?}", error.0),
+        })),
+        None => {
+            Err(Error::from(StoreError::CorruptMeta { table, column, text: "nothing".to_owned() }))
+        }
     }
 }
 
@@ -179,18 +208,26 @@ pub(super) fn json_column<T: DeserializeOwned>(
     at: usize,
     name: &'static str,
 ) -> Result<T> {
-    serde_json::from_str(&column::<String>(row, table, at, name)?)
-        .map_err(|error| Error::from(StoreError::CorruptMeta { table, column: name, text: error.to_string() }))
+    serde_json::from_str(&column::<String>(row, table, at, name)?).map_err(|error| {
+        Error::from(StoreError::CorruptMeta { table, column: name, text: error.to_string() })
+    })
 }
 
 pub(super) fn json_literal(value: &impl Serialize) -> String {
-    literal(&serde_json::to_string(value).expect("invariant: stored values have only texts and numbers as keys"))
+    literal(
+        &serde_json::to_string(value)
+            .expect("invariant: stored values have only texts and numbers as keys"),
+    )
 }
 
-pub(crate) fn gtid(text: Option<String>, flavor: Flavor, table: &'static str) -> Result<Option<GtidSet>> {
-    text.map(|text| GtidSet::parse(flavor, &text))
-        .transpose()
-        .map_err(|error| Error::from(StoreError::CorruptMeta { table, column: "gtid", text: error.text }))
+pub(crate) fn gtid(
+    text: Option<String>,
+    flavor: Flavor,
+    table: &'static str,
+) -> Result<Option<GtidSet>> {
+    text.map(|text| GtidSet::parse(flavor, &text)).transpose().map_err(|error| {
+        Error::from(StoreError::CorruptMeta { table, column: "gtid", text: error.text })
+    })
 }
 
 /// Only the owner of a row.
@@ -214,8 +251,10 @@ fn columns(row: &Row) -> Result<(ProgressColumns, Option<u32>)> {
         stream: StreamId(column(row, TABLE, 0, "stream")?),
         applier: column(row, TABLE, 1, "applier")?,
         low_watermark: SequenceNumber(column(row, TABLE, 5, "low_watermark")?),
-        low_watermark_file: column::<Option<String>>(row, TABLE, 6, "low_watermark_file")?.unwrap_or_default(),
-        low_watermark_offset: column::<Option<u64>>(row, TABLE, 7, "low_watermark_off")?.unwrap_or_default(),
+        low_watermark_file: column::<Option<String>>(row, TABLE, 6, "low_watermark_file")?
+            .unwrap_or_default(),
+        low_watermark_offset: column::<Option<u64>>(row, TABLE, 7, "low_watermark_off")?
+            .unwrap_or_default(),
         low_watermark_gtid: column(row, TABLE, 8, "low_watermark_gtid")?,
         committed_above: column(row, TABLE, 9, "committed_above")?,
         committed_above_gtid: column(row, TABLE, 10, "committed_above_gtid")?,
@@ -235,15 +274,24 @@ fn fill(row: &mut ProgressRow, columns: ProgressColumns, flavor: Flavor) -> Resu
         BinlogPosition::new(columns.low_watermark_file, columns.low_watermark_offset),
         gtid(columns.low_watermark_gtid, flavor, TABLE)?,
     );
-    row.committed_above = CommittedAbove::decode(&columns.committed_above, columns.low_watermark).map_err(|error| {
-        Error::from(StoreError::CorruptMeta { table: TABLE, column: "committed_above", text: error.to_string() })
+    row.committed_above = CommittedAbove::decode(&columns.committed_above, columns.low_watermark)
+        .map_err(|error| {
+        Error::from(StoreError::CorruptMeta {
+            table: TABLE,
+            column: "committed_above",
+            text: error.to_string(),
+        })
     })?;
     row.committed_above_gtid = gtid(columns.committed_above_gtid, flavor, TABLE)?;
     row.source_uuid = columns.source_uuid;
     row.src_ts = columns.src_ts;
     row.slicing = Slicing {
         consistency: Consistency::parse(&columns.consistency).ok_or_else(|| {
-            Error::from(StoreError::CorruptMeta { table: TABLE, column: "consistency", text: columns.consistency })
+            Error::from(StoreError::CorruptMeta {
+                table: TABLE,
+                column: "consistency",
+                text: columns.consistency,
+            })
         })?,
         slice_rows: columns.slice_rows,
     };
@@ -271,15 +319,22 @@ pub(super) fn assignments(update: &FenceUpdate) -> [(&'static str, String); 11] 
 /// The condition in every UPDATE of a progress row.
 fn guard(target: &FenceTarget, (stream, applier): (StreamId, u16), row_version: u64) -> String {
     format!(
-        "WHERE {} AND stream = {stream} AND applier = {applier} AND epoch = {} AND row_version = {row_version}",
+        "WHERE {} AND stream = {stream} AND applier = {applier} AND epoch = {} \
+         AND row_version = {row_version}",
         target.condition(),
         target.epoch
     )
 }
 
 /// The UPDATE at the beginning of a transaction. `row_version` is the row's current one.
-pub(crate) fn update_sql(target: &FenceTarget, update: &FenceUpdate, row_version: u64, batch_crc: u32) -> String {
-    let set: String = assignments(update).iter().map(|(column, value)| format!("{column} = {value}, ")).collect();
+pub(crate) fn update_sql(
+    target: &FenceTarget,
+    update: &FenceUpdate,
+    row_version: u64,
+    batch_crc: u32,
+) -> String {
+    let set: String =
+        assignments(update).iter().map(|(column, value)| format!("{column} = {value}, ")).collect();
     format!(
         "UPDATE {} SET row_version = row_version + 1, {set}batch_crc = {batch_crc} {}",
         target.table(tables::PROGRESS),
@@ -288,7 +343,12 @@ pub(crate) fn update_sql(target: &FenceTarget, update: &FenceUpdate, row_version
 }
 
 /// The UPDATE that changes nothing but `row_version`: an epoch check.
-pub(crate) fn touch_sql(target: &FenceTarget, applier: (StreamId, u16), row_version: u64, batch_crc: u32) -> String {
+pub(crate) fn touch_sql(
+    target: &FenceTarget,
+    applier: (StreamId, u16),
+    row_version: u64,
+    batch_crc: u32,
+) -> String {
     let table = target.table(tables::PROGRESS);
     format!(
         "UPDATE {table} SET row_version = row_version + 1, batch_crc = {batch_crc} {}",
@@ -296,22 +356,38 @@ pub(crate) fn touch_sql(target: &FenceTarget, applier: (StreamId, u16), row_vers
     )
 }
 
-/// The probe after a lost COMMIT. It keeps the checksum if and only if the transaction was committed.
-pub(crate) fn probe_sql(target: &FenceTarget, applier: (StreamId, u16), row_version: u64, committed: bool) -> String {
+/// The probe after a lost COMMIT. It keeps the checksum if and only if the transaction was
+/// committed.
+pub(crate) fn probe_sql(
+    target: &FenceTarget,
+    applier: (StreamId, u16),
+    row_version: u64,
+    committed: bool,
+) -> String {
     let table = target.table(tables::PROGRESS);
     let checksum = if committed { "" } else { ", batch_crc = NULL" };
-    format!("UPDATE {table} SET row_version = row_version + 1{checksum} {}", guard(target, applier, row_version))
+    format!(
+        "UPDATE {table} SET row_version = row_version + 1{checksum} {}",
+        guard(target, applier, row_version)
+    )
 }
 
 /// Sets our epoch in all rows of the subtask, and writes missing checksums.
 pub(crate) fn claim_sql(target: &FenceTarget, unsummed: &[Unsummed]) -> String {
     let cases: String = unsummed
         .iter()
-        .map(|row| format!(" WHEN stream = {} AND applier = {} THEN {}", row.stream, row.applier, row.row_crc))
+        .map(|row| {
+            format!(
+                " WHEN stream = {} AND applier = {} THEN {}",
+                row.stream, row.applier, row.row_crc
+            )
+        })
         .collect();
-    let sums = if cases.is_empty() { cases } else { format!(", row_crc = CASE{cases} ELSE row_crc END") };
+    let sums =
+        if cases.is_empty() { cases } else { format!(", row_crc = CASE{cases} ELSE row_crc END") };
     format!(
-        "UPDATE {} SET cluster_id = {}, epoch = {}, row_version = row_version + 1, batch_crc = NULL{sums} WHERE {}",
+        "UPDATE {} SET cluster_id = {}, epoch = {}, row_version = row_version + 1, \
+         batch_crc = NULL{sums} WHERE {}",
         target.table(tables::PROGRESS),
         literal(target.cluster_id.as_str()),
         target.epoch,
@@ -323,7 +399,8 @@ pub(crate) fn claim_sql(target: &FenceTarget, unsummed: &[Unsummed]) -> String {
 pub(crate) fn insert_sql(target: &FenceTarget, row: &ProgressRow) -> String {
     let (columns, values): (Vec<&str>, Vec<String>) = assignments(&row.touch()).into_iter().unzip();
     format!(
-        "INSERT INTO {} (task, source, stream, applier, cluster_id, epoch, row_version, {}) VALUES ({}, {}, {}, {}, {}, {}, {})",
+        "INSERT INTO {} (task, source, stream, applier, cluster_id, epoch, row_version, {}) \
+         VALUES ({}, {}, {}, {}, {}, {}, {})",
         target.table(tables::PROGRESS),
         columns.join(", "),
         target.key(),

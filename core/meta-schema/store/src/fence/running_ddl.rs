@@ -1,12 +1,13 @@
-//! Determines whether a DDL that was sent still runs, and reads the state of its table afterwards. The DDL is
-//! identified by the UUID of its intent.
+//! Determines whether a DDL that was sent still runs, and reads the state of its table afterwards.
+//! The DDL is identified by the UUID of its intent.
 //!
-//! On MySQL and MariaDB, the sender holds a user lock (`GET_LOCK`) with that UUID. The lock survives commits and DDLs
-//! and lasts until a killed statement is rolled back, but not past a restart. Querying it needs no privilege, whereas
-//! the processlist shows only the same user's connections, and reuses its ids after a restart.
+//! On MySQL and MariaDB, the sender holds a user lock (`GET_LOCK`) with that UUID. The lock
+//! survives commits and DDLs and lasts until a killed statement is rolled back, but not past a
+//! restart. Querying it needs no privilege, whereas the processlist shows only the same user's
+//! connections, and reuses its ids after a restart.
 //!
-//! On TiDB, the DDL job with that UUID decides. The cluster-wide user lock and the [`tidb_server`] only show whether a
-//! job can still appear. A [`row_step`] has no job.
+//! On TiDB, the DDL job with that UUID decides. The cluster-wide user lock and the [`tidb_server`]
+//! only show whether a job can still appear. A [`row_step`] has no job.
 
 use std::time::Duration;
 
@@ -44,13 +45,18 @@ pub(super) enum StatementState {
 }
 
 /// Takes the lock before the statement is sent.
-pub(super) async fn take_lock(conn: &mut Conn, intent: &Intent) -> std::result::Result<(), mysql_async::Error> {
+pub(super) async fn take_lock(
+    conn: &mut Conn,
+    intent: &Intent,
+) -> std::result::Result<(), mysql_async::Error> {
     let taken: Option<Option<u8>> =
         conn.query_first(format!("SELECT GET_LOCK({}, 0)", literal(&intent.lock_name()))).await?;
     match taken.flatten() {
         Some(1) => Ok(()),
         // Nobody else uses this uuid, so the server cannot create user locks.
-        Some(_) | None => Err(mysql_async::Error::Other("the target gives no user lock (GET_LOCK)".into())),
+        Some(_) | None => {
+            Err(mysql_async::Error::Other("the target gives no user lock (GET_LOCK)".into()))
+        }
     }
 }
 
@@ -68,9 +74,12 @@ pub(super) async fn life(
     let sql = format!("SELECT IS_USED_LOCK({})", literal(&intent.lock_name()));
     let holder: Option<Option<u64>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
     let Some(connection) = holder.flatten() else { return Ok(StatementState::Over) };
-    // The statement is over, but its client hangs and would keep the lock until the server's timeout.
-    let sql =
-        format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {connection} AND command = 'Sleep'");
+    // The statement is over, but its client hangs and would keep the lock until the server's
+    // timeout.
+    let sql = format!(
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {connection} \
+         AND command = 'Sleep'"
+    );
     let sleeps: Option<u64> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
     if sleeps.is_some_and(|n| n > 0) {
         kill(conn, connection).await?;
@@ -79,19 +88,30 @@ pub(super) async fn life(
 }
 
 /// Cancels a statement that nobody will continue. Returns false when it still runs.
-pub(super) async fn end(conn: &mut Conn, target: &FenceTarget, facts: &ServerFacts, intent: &Intent) -> Result<bool> {
+pub(super) async fn end(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    facts: &ServerFacts,
+    intent: &Intent,
+) -> Result<bool> {
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
     let mut cancelled = None;
     loop {
         match life(conn, target, facts, intent).await? {
-            StatementState::Over | StatementState::Done | StatementState::Undone { .. } => return Ok(true),
+            StatementState::Over | StatementState::Done | StatementState::Undone { .. } => {
+                return Ok(true);
+            }
             StatementState::Runs { connection: Some(connection) } => kill(conn, connection).await?,
             StatementState::Job(job) if cancelled != Some(job.id) => {
                 cancelled = Some(job.id);
                 ddl_jobs::cancel(conn, job.id).await?;
             }
             StatementState::Unsubmitted(Sender { server, release_sql }) => {
-                tracing::warn!(server, release_sql, "a tidb-server may still submit an earlier DDL");
+                tracing::warn!(
+                    server,
+                    release_sql,
+                    "a tidb-server may still submit an earlier DDL"
+                );
                 tokio::time::sleep(POLL).await;
             }
             StatementState::Runs { connection: None } | StatementState::Job(_) => {}
@@ -121,23 +141,31 @@ pub(super) async fn executors(
 ) -> Result<Vec<u64>> {
     let mut found = Vec::new();
     for intent in intents {
-        if let StatementState::Runs { connection: Some(connection) } = life(conn, target, facts, intent).await? {
+        if let StatementState::Runs { connection: Some(connection) } =
+            life(conn, target, facts, intent).await?
+        {
             found.push(connection);
         }
     }
     Ok(found)
 }
 
-async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) -> Result<StatementState> {
+async fn life_on_tidb(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    intent: &Intent,
+) -> Result<StatementState> {
     let is_step = as_row_step(&intent.statement).is_some();
     if is_step {
-        if let connection @ Some(_) = row_step::connection_on_tidb(conn, &intent.lock_name()).await {
+        if let connection @ Some(_) = row_step::connection_on_tidb(conn, &intent.lock_name()).await
+        {
             return Ok(StatementState::Runs { connection });
         }
     } else if let Some(life) = job(conn, intent).await? {
         return Ok(life);
     }
-    // Older releases lack IS_USED_LOCK. If the sender's client hangs, `wait_timeout` frees the lock.
+    // Older releases lack IS_USED_LOCK. If the sender's client hangs, `wait_timeout` frees the
+    // lock.
     let name = literal(&intent.lock_name());
     let sql = format!("SELECT GET_LOCK({name}, 0)");
     let taken: Option<Option<u8>> = conn.query_first(&sql).await.map_err(Error::execute(&sql))?;
@@ -165,12 +193,14 @@ pub(super) async fn job(conn: &mut Conn, intent: &Intent) -> Result<Option<State
         JobVerdict::Active(job) => Some(StatementState::Job(job)),
         JobVerdict::Done => Some(StatementState::Done),
         JobVerdict::Again => Some(StatementState::Undone { error: None }),
-        JobVerdict::Failed { number, message } => Some(StatementState::Undone { error: Some((number, message)) }),
+        JobVerdict::Failed { number, message } => {
+            Some(StatementState::Undone { error: Some((number, message)) })
+        }
     })
 }
 
-/// The state of a table on which none of our DDLs runs. Ids are only read where the statement's effect cannot be
-/// determined without them.
+/// The state of a table on which none of our DDLs runs. Ids are only read where the statement's
+/// effect cannot be determined without them.
 pub(super) async fn observe(
     conn: &mut Conn,
     facts: &ServerFacts,

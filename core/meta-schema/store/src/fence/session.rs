@@ -1,14 +1,22 @@
-//! Registers DM's writing connections in the target (`dm_fence_session`), and kills those of earlier owners.
+//! Registers DM's writing connections in the target (`dm_fence_session`), and kills those of
+//! earlier owners.
 //!
-//! A worker that hangs may keep a transaction open, whose locks block the next owner of the subtask. So each connection
-//! records its id and its owner's epoch. Ids are reused after a restart, so the
-//! [`ServerRun`] is recorded too.
+//! A worker that hangs may keep a transaction open, whose locks block the next owner of the
+//! subtask. So each connection records its id and its owner's epoch. Ids are reused after a
+//! restart, so the [`ServerRun`] is recorded too.
 
 use std::time::Duration;
 
 use dm_fence::{RegisteredSession, ServerRun, StreamId};
-use dm_model::{Epoch, quoting::{literal, literal_or_null}};
-use dm_mysql::{Error, Result, ServerFacts, connector::{session_setup::APPLIER_WAIT_TIMEOUT, set_if_known}, error_number};
+use dm_model::{
+    Epoch,
+    quoting::{literal, literal_or_null},
+};
+use dm_mysql::{
+    Error, Result, ServerFacts,
+    connector::{session_setup::APPLIER_WAIT_TIMEOUT, set_if_known},
+    error_number,
+};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{FenceTarget, row::column, tables};
@@ -25,7 +33,8 @@ pub(crate) async fn identify(
     applier: Option<(StreamId, u16)>,
 ) -> Result<RegisteredSession> {
     let alias = format!("dm:{}", uuid::Uuid::new_v4());
-    let has_alias = facts.is_tidb && set_if_known(conn, &format!("SET SESSION tidb_session_alias = '{alias}'")).await?;
+    let has_alias = facts.is_tidb
+        && set_if_known(conn, &format!("SET SESSION tidb_session_alias = '{alias}'")).await?;
     Ok(RegisteredSession {
         server: facts.run(),
         connection: facts.connection_id,
@@ -35,7 +44,8 @@ pub(crate) async fn identify(
     })
 }
 
-/// The statement that registers a connection. The same id may have been registered during an earlier run of the server.
+/// The statement that registers a connection. The same id may have been registered during an
+/// earlier run of the server.
 pub(crate) fn register_sql(target: &FenceTarget, session: &RegisteredSession) -> String {
     let (stream, applier) = session.applier.map_or_else(
         || ("NULL".to_owned(), "NULL".to_owned()),
@@ -45,9 +55,11 @@ pub(crate) fn register_sql(target: &FenceTarget, session: &RegisteredSession) ->
     let alias = literal_or_null(session.alias.as_deref());
     let instance = literal(&target.instance);
     format!(
-        "INSERT INTO {} (task, source, server_uuid, conn_id, server_start, epoch, instance, stream, applier, alias, opened_at) \
+        "INSERT INTO {} (task, source, server_uuid, conn_id, \
+         server_start, epoch, instance, stream, applier, alias, opened_at) \
          VALUES ({}, {}, {}, {start}, {}, {instance}, {stream}, {applier}, {alias}, NOW(6)) \
-         ON DUPLICATE KEY UPDATE server_start = {start}, epoch = {}, instance = {instance}, stream = {stream}, applier = {applier}, alias = {alias}, opened_at = NOW(6)",
+         ON DUPLICATE KEY UPDATE server_start = {start}, epoch = {}, instance = {instance}, \
+         stream = {stream}, applier = {applier}, alias = {alias}, opened_at = NOW(6)",
         target.table(tables::SESSION),
         target.key(),
         literal(&session.server.uuid),
@@ -72,17 +84,20 @@ pub(crate) fn forget_sql(target: &FenceTarget, session: &RegisteredSession) -> S
 pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
     const TABLE: &str = tables::SESSION;
     let sql = format!(
-        "SELECT server_uuid, conn_id, server_start, epoch, stream, applier, alias FROM {} WHERE {} ORDER BY epoch, conn_id",
+        "SELECT server_uuid, conn_id, server_start, epoch, stream, applier, alias FROM {} WHERE {} \
+         ORDER BY epoch, conn_id",
         target.table(TABLE),
         target.condition()
     );
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the fence's sessions"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the fence's sessions"))?;
     rows.iter()
         .map(|row| {
             Ok(RegisteredSession {
                 server: ServerRun {
                     uuid: column(row, TABLE, 0, "server_uuid")?,
-                    start: column::<Option<i64>>(row, TABLE, 2, "server_start")?.unwrap_or_default(),
+                    start: column::<Option<i64>>(row, TABLE, 2, "server_start")?
+                        .unwrap_or_default(),
                 },
                 connection: column(row, TABLE, 1, "conn_id")?,
                 alias: column(row, TABLE, 6, "alias")?,
@@ -95,16 +110,21 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Re
         .collect()
 }
 
-/// Those of `sessions` that the server no longer has under our user. A connection of another user has reused the id.
+/// Those of `sessions` that the server no longer has under our user. A connection of another user
+/// has reused the id.
 ///
 /// The server visits all its connections for this, however few are asked for.
-pub(crate) async fn gone(conn: &mut Conn, mut sessions: Vec<RegisteredSession>) -> Result<Vec<RegisteredSession>> {
+pub(crate) async fn gone(
+    conn: &mut Conn,
+    mut sessions: Vec<RegisteredSession>,
+) -> Result<Vec<RegisteredSession>> {
     if sessions.is_empty() {
         return Ok(sessions);
     }
     let ids: Vec<String> = sessions.iter().map(|session| session.connection.to_string()).collect();
     let sql = format!(
-        "SELECT id FROM information_schema.processlist WHERE id IN ({}) AND user = SUBSTRING_INDEX(USER(), '@', 1)",
+        "SELECT id FROM information_schema.processlist WHERE id IN ({}) \
+         AND user = SUBSTRING_INDEX(USER(), '@', 1)",
         ids.join(", ")
     );
     let present: Vec<u64> = conn.query(sql).await.map_err(Error::query("read the processlist"))?;
@@ -116,9 +136,13 @@ async fn is_there(conn: &mut Conn, session: &RegisteredSession) -> Result<bool> 
     Ok(gone(conn, vec![session.clone()]).await?.is_empty())
 }
 
-/// Kills the connection if it exists. It is no error when it is gone or may not be killed: the caller checks whether it
-/// has ended.
-pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &RegisteredSession) -> Result<()> {
+/// Kills the connection if it exists. It is no error when it is gone or may not be killed: the
+/// caller checks whether it has ended.
+pub(crate) async fn kill(
+    conn: &mut Conn,
+    facts: &ServerFacts,
+    session: &RegisteredSession,
+) -> Result<()> {
     if facts.is_tidb {
         return kill_by_alias(conn, session).await;
     }
@@ -138,26 +162,34 @@ async fn kill_by_id(conn: &mut Conn, session: &RegisteredSession) -> Result<()> 
                 );
                 Ok(())
             }
-            Some(_) | None => Err(Error::Query { doing: "kill a connection of an earlier owner", source: error }),
+            Some(_) | None => {
+                Err(Error::Query { doing: "kill a connection of an earlier owner", source: error })
+            }
         },
     }
 }
 
-/// TiDB: the prefix of the lists in `information_schema` that cover all servers. These ask each server's status port and
-/// wait 40 s if it is closed. So a single server is asked directly, and queries need a time limit.
+/// TiDB: the prefix of the lists in `information_schema` that cover all servers. These ask each
+/// server's status port and wait 40 s if it is closed. So a single server is asked directly, and
+/// queries need a time limit.
 pub(super) async fn cluster_prefix(conn: &mut Conn) -> &'static str {
-    match conn.query_first::<u64, _>("SELECT COUNT(*) FROM information_schema.tidb_servers_info").await {
+    match conn
+        .query_first::<u64, _>("SELECT COUNT(*) FROM information_schema.tidb_servers_info")
+        .await
+    {
         Ok(Some(1)) => "",
         Ok(_) | Err(_) => "cluster_",
     }
 }
 
-/// TiDB. A connection without an alias is left to its timeouts, because its id may be somebody else's by now. One that
-/// executes a DDL holds no row locks and is left alone, because some releases would cancel its job.
+/// TiDB. A connection without an alias is left to its timeouts, because its id may be somebody
+/// else's by now. One that executes a DDL holds no row locks and is left alone, because some
+/// releases would cancel its job.
 ///
-/// Only a connection that has been stuck for longer than an applier's timeouts is killed. In TiDB 8.5, KILL also
-/// interrupts the rollback, so row locks would stay for their TTL of 20 s, whereas a timeout releases them at once. Even
-/// an idle connection is spared, because it may begin a transaction before the KILL arrives.
+/// Only a connection that has been stuck for longer than an applier's timeouts is killed. In TiDB
+/// 8.5, KILL also interrupts the rollback, so row locks would stay for their TTL of 20 s, whereas a
+/// timeout releases them at once. Even an idle connection is spared, because it may begin a
+/// transaction before the KILL arrives.
 async fn kill_by_alias(conn: &mut Conn, session: &RegisteredSession) -> Result<()> {
     let Some(alias) = &session.alias else { return Ok(()) };
     let prefix = cluster_prefix(conn).await;
@@ -173,18 +205,27 @@ async fn kill_by_alias(conn: &mut Conn, session: &RegisteredSession) -> Result<(
     };
     match killed {
         Err(mysql_async::Error::Server(error)) => {
-            tracing::warn!(alias, number = error.code, "cannot kill an earlier connection; its timeouts will end it");
+            tracing::warn!(
+                alias,
+                number = error.code,
+                "cannot kill an earlier connection; its timeouts will end it"
+            );
             Ok(())
         }
         killed => killed.map_err(Error::query("kill a connection of an earlier owner")),
     }
 }
 
-/// Kills the connection and waits until it is no longer in the processlist; false when it stays. The entry stays until
-/// a transaction or DDL is rolled back completely.
+/// Kills the connection and waits until it is no longer in the processlist; false when it stays.
+/// The entry stays until a transaction or DDL is rolled back completely.
 ///
-/// On TiDB it does not wait: KILL may have no effect there, and the fence refuses whatever the connection still sends.
-pub(crate) async fn kill_and_wait(conn: &mut Conn, facts: &ServerFacts, session: &RegisteredSession) -> Result<bool> {
+/// On TiDB it does not wait: KILL may have no effect there, and the fence refuses whatever the
+/// connection still sends.
+pub(crate) async fn kill_and_wait(
+    conn: &mut Conn,
+    facts: &ServerFacts,
+    session: &RegisteredSession,
+) -> Result<bool> {
     if facts.is_tidb {
         return kill_by_alias(conn, session).await.map(|()| true);
     }

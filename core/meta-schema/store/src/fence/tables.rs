@@ -1,8 +1,9 @@
-//! Defines and creates the *meta tables*, in which DM keeps its state in the target (control-plane.md, "Meta tables").
-//! Being there, the state commits atomically with the replicated rows.
+//! Defines and creates the *meta tables*, in which DM keeps its state in the target
+//! (control-plane.md, "Meta tables"). Being there, the state commits atomically with the replicated
+//! rows.
 //!
-//! Every row belongs to a subtask, identified by `task` and `source`. Creation is idempotent, and several workers may
-//! run it at the same time.
+//! Every row belongs to a subtask, identified by `task` and `source`. Creation is idempotent, and
+//! several workers may run it at the same time.
 
 use dm_model::quoting;
 use dm_mysql::{Error, Result, catalog::schema, error_number, pipeline};
@@ -28,7 +29,8 @@ pub const VALIDATION_TABLE: &str = "dm_validation_table";
 pub const DIFFERENCE: &str = "dm_validation_difference";
 pub const DEFERRED_INDEX: &str = "dm_deferred_index";
 
-/// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target tables.
+/// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target
+/// tables.
 pub const ALL: [&str; 16] = [
     PROGRESS,
     SESSION,
@@ -55,12 +57,14 @@ const COLUMNS: [(&str, &str); 17] = [
   cluster_id CHAR(36) NOT NULL, epoch BIGINT UNSIGNED NOT NULL,
   row_version BIGINT UNSIGNED NOT NULL,
   low_watermark BIGINT UNSIGNED NOT NULL,
-  low_watermark_file VARCHAR(255), low_watermark_off BIGINT UNSIGNED, low_watermark_gtid MEDIUMTEXT NULL,
+  low_watermark_file VARCHAR(255), low_watermark_off BIGINT UNSIGNED, low_watermark_gtid \
+      MEDIUMTEXT NULL,
   committed_above BLOB NOT NULL,
   committed_above_gtid MEDIUMTEXT NULL,
   source_uuid VARCHAR(64),
   src_ts BIGINT, batch_crc INT UNSIGNED,
-  consistency VARCHAR(16) NOT NULL DEFAULT 'transaction', slice_rows INT UNSIGNED NOT NULL DEFAULT 0,
+  consistency VARCHAR(16) NOT NULL DEFAULT 'transaction', \
+      slice_rows INT UNSIGNED NOT NULL DEFAULT 0,
   row_crc INT UNSIGNED,
   meta_version SMALLINT UNSIGNED NOT NULL DEFAULT 1,
   PRIMARY KEY (task, source, stream, applier)",
@@ -69,14 +73,17 @@ const COLUMNS: [(&str, &str); 17] = [
         SESSION,
         "task VARCHAR(128), source VARCHAR(64), server_uuid VARCHAR(64), conn_id BIGINT UNSIGNED,
   server_start BIGINT,
-  epoch BIGINT UNSIGNED, instance CHAR(36), stream INT UNSIGNED, applier INT, opened_at TIMESTAMP(6) NULL,
+  epoch BIGINT UNSIGNED, instance CHAR(36), stream INT UNSIGNED, applier INT, \
+      opened_at TIMESTAMP(6) NULL,
   alias VARCHAR(64),
   PRIMARY KEY (task, source, server_uuid, conn_id)",
     ),
     (
         INTENT,
-        "task VARCHAR(128), source VARCHAR(64), sequence_number BIGINT UNSIGNED, piece INT, stream INT UNSIGNED,
-  epoch BIGINT UNSIGNED, uuid CHAR(36), state ENUM('open','sent','done','skipped'), stmt MEDIUMTEXT, target_schema VARCHAR(255), target_table VARCHAR(255),
+        "task VARCHAR(128), source VARCHAR(64), sequence_number BIGINT UNSIGNED, piece INT, \
+      stream INT UNSIGNED,
+  epoch BIGINT UNSIGNED, uuid CHAR(36), state ENUM('open','sent','done','skipped'), \
+      stmt MEDIUMTEXT, target_schema VARCHAR(255), target_table VARCHAR(255),
   effect VARCHAR(16) NOT NULL DEFAULT 'structure',
   pre_hash CHAR(64), pre_table_ids CHAR(64),
   pos_file VARCHAR(255), pos_off BIGINT UNSIGNED, started_at TIMESTAMP(6) NULL,
@@ -85,16 +92,20 @@ const COLUMNS: [(&str, &str); 17] = [
     ),
     (
         CHUNK,
-        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), chunk INT,
-  epoch BIGINT UNSIGNED, lower_key VARBINARY(3072), upper_key VARBINARY(3072), last_key VARBINARY(3072) NULL,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), \
+      src_table VARCHAR(255), chunk INT,
+  epoch BIGINT UNSIGNED, lower_key VARBINARY(3072), upper_key VARBINARY(3072), \
+      last_key VARBINARY(3072) NULL,
   state ENUM('planned','copying','done'), row_count BIGINT, byte_count BIGINT,
-  snap_file VARCHAR(255), snap_off BIGINT UNSIGNED, snap_gtid MEDIUMTEXT NULL, snap_server VARCHAR(255) NULL,
+  snap_file VARCHAR(255), snap_off BIGINT UNSIGNED, snap_gtid MEDIUMTEXT NULL, \
+      snap_server VARCHAR(255) NULL,
   duplicate_count BIGINT, has_collided BOOL, is_replicated BOOL, src_partitions TEXT NULL,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), chunk)",
     ),
     (
         TABLE_DEF,
-        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), from_sequence_number BIGINT UNSIGNED,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), \
+      from_sequence_number BIGINT UNSIGNED,
   create_sql MEDIUMTEXT, existence VARCHAR(16),
   src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), from_sequence_number)",
@@ -165,7 +176,8 @@ const COLUMNS: [(&str, &str); 17] = [
     (
         VALIDATION,
         "task VARCHAR(128), source VARCHAR(64),
-  mode VARCHAR(16), budget INT UNSIGNED, is_stopped BOOL NOT NULL DEFAULT 0, min_round BIGINT UNSIGNED NOT NULL DEFAULT 0,
+  mode VARCHAR(16), budget INT UNSIGNED, is_stopped BOOL NOT NULL DEFAULT 0, \
+      min_round BIGINT UNSIGNED NOT NULL DEFAULT 0,
   urgent_until BIGINT NOT NULL DEFAULT 0, cutover MEDIUMTEXT, is_cut_over BOOL NOT NULL DEFAULT 0,
   epoch BIGINT UNSIGNED NOT NULL DEFAULT 0, status MEDIUMTEXT,
   PRIMARY KEY (task, source)",
@@ -179,9 +191,12 @@ const COLUMNS: [(&str, &str); 17] = [
     (
         DIFFERENCE,
         "id BIGINT UNSIGNED AUTO_INCREMENT,
-  task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64), key_hash CHAR(32),
-  state VARCHAR(16) NOT NULL, changed_at BIGINT NOT NULL, note TEXT NOT NULL, detail LONGTEXT NOT NULL,
-  PRIMARY KEY (id), UNIQUE KEY by_row (task, source, src_schema, src_table, key_hash), KEY by_state (task, source, state)",
+  task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64), \
+      key_hash CHAR(32),
+  state VARCHAR(16) NOT NULL, changed_at BIGINT NOT NULL, note TEXT NOT NULL, \
+      detail LONGTEXT NOT NULL,
+  PRIMARY KEY (id), UNIQUE KEY by_row (task, source, src_schema, src_table, key_hash), \
+      KEY by_state (task, source, state)",
     ),
 ];
 
@@ -193,8 +208,11 @@ const ADDED_COLUMNS: [(&str, &str, &str); 1] = [(CHUNK, "src_partitions", "TEXT 
 /// A user without the privilege to create schemas can be used if the schema exists.
 pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
     let schema = quoting::quote_identifier(meta_schema);
-    // A listing of the schema grows with the number of tasks, because each has a table with its trailing copy there.
-    let probe = COLUMNS.map(|(table, _)| format!("SELECT 1 FROM {schema}.`{table}` WHERE FALSE")).join(" UNION ALL ");
+    // A listing of the schema grows with the number of tasks, because each has a table with its
+    // trailing copy there.
+    let probe = COLUMNS
+        .map(|(table, _)| format!("SELECT 1 FROM {schema}.`{table}` WHERE FALSE"))
+        .join(" UNION ALL ");
     let probed = conn.query_drop(probe).await;
     match probed {
         Ok(()) => {}
@@ -213,7 +231,10 @@ async fn create_missing(conn: &mut Conn, meta_schema: &str) -> Result<()> {
     let schema = quoting::quote_identifier(meta_schema);
     let present = schema::names_in(conn, meta_schema).await?;
     if present.is_empty() {
-        let sql = format!("CREATE DATABASE IF NOT EXISTS {schema} DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");
+        let sql = format!(
+            "CREATE DATABASE IF NOT EXISTS {schema} DEFAULT CHARACTER SET utf8mb4 \
+             COLLATE utf8mb4_bin"
+        );
         match conn.query_drop(&sql).await {
             Ok(()) => {}
             Err(error) if error_number::number(&error) == Some(1044) => {
@@ -229,11 +250,13 @@ async fn create_missing(conn: &mut Conn, meta_schema: &str) -> Result<()> {
             continue;
         }
         let sql = format!(
-            "CREATE TABLE IF NOT EXISTS {schema}.`{table}` (\n  {columns}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
+            "CREATE TABLE IF NOT EXISTS {schema}.`{table}` (\n  {columns}\n\
+             ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
         );
         creates.push(vec![sql]);
     }
-    let replies = pipeline::run(conn, &creates).await.map_err(Error::query("create the meta tables"))?;
+    let replies =
+        pipeline::run(conn, &creates).await.map_err(Error::query("create the meta tables"))?;
     for (reply, request) in replies.into_iter().zip(&creates) {
         reply.map_err(|refusal| Error::execute(&request[0])(refusal.into()))?;
         fail_point::pass("meta-table");

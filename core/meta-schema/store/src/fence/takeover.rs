@@ -1,7 +1,8 @@
-//! Executes the steps of a takeover (control-plane.md, "Takeover"). [`dm_fence::Takeover`] decides them.
+//! Executes the steps of a takeover (control-plane.md, "Takeover"). [`dm_fence::Takeover`] decides
+//! them.
 //!
-//! Errors that a retry cannot resolve, such as missing privileges, end it at once. A broken connection is an answer
-//! like any other. Repeating a takeover is harmless.
+//! Errors that a retry cannot resolve, such as missing privileges, end it at once. A broken
+//! connection is an answer like any other. Repeating a takeover is harmless.
 //!
 //! C1 to C5 are step numbers of control-plane.md.
 
@@ -10,8 +11,8 @@ mod regions;
 use std::time::Duration;
 
 use dm_fence::{
-    Claim, Intent, IntentState, KillMethod, ProgressRow, RegisteredSession, Slicing, StreamId, TakenOver, Takeover,
-    TakeoverAnswer, TakeoverStep, without_ddls,
+    Claim, Intent, IntentState, KillMethod, ProgressRow, RegisteredSession, Slicing, StreamId,
+    TakenOver, Takeover, TakeoverAnswer, TakeoverStep, without_ddls,
 };
 use dm_model::{Pauses, error::Retry};
 use dm_mysql::{Error, Result, ServerFacts, connector::session_setup, error_number, facts};
@@ -24,8 +25,9 @@ use super::{
 };
 use crate::{error::StoreError, fail_point};
 
-/// New subtasks with neighbouring names lock the same gap of the progress table in InnoDB, so their INSERTs deadlock.
-/// A victim that locked the gap again at once would keep the survivor's INSERT waiting, and be the next victim.
+/// New subtasks with neighbouring names lock the same gap of the progress table in InnoDB, so their
+/// INSERTs deadlock. A victim that locked the gap again at once would keep the survivor's INSERT
+/// waiting, and be the next victim.
 const CONFLICT_PAUSES: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(500));
 
 /// The state after a successful takeover, as appliers need it.
@@ -35,24 +37,25 @@ pub struct TakeoverReport {
     pub facts: ServerFacts,
 }
 
-/// How many appliers get a progress row, and how a new subtask splits large source transactions (`slicing`).
+/// How many appliers get a progress row, and how a new subtask splits large source transactions
+/// (`slicing`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TakeoverOptions {
     pub n_appliers: u16,
     pub slicing: Slicing,
     /// Take the rows of another cluster, if their epochs are older (`start-task --take-over`).
     pub from_foreign_cluster: bool,
-    /// [`RowColumns::Trusted`] to continue from the rows. A caller that only ends an earlier owner, or removes the
-    /// rows, ignores their contents; `taken.resume` has no meaning then.
+    /// [`RowColumns::Trusted`] to continue from the rows. A caller that only ends an earlier owner,
+    /// or removes the rows, ignores their contents; `taken.resume` has no meaning then.
     pub contents: RowColumns,
 }
 
-/// Takes the target over: creates the meta tables, ends earlier owners, claims all progress rows, evaluates open
-/// intents.
+/// Takes the target over: creates the meta tables, ends earlier owners, claims all progress rows,
+/// evaluates open intents.
 ///
-/// After `Ok`, no earlier owner's transaction can commit any more, and `taken.resume` describes exactly what is in the
-/// target. It waits for an earlier owner's locks for about a minute at most, then returns
-/// [`dm_fence::TakeoverError::Locked`].
+/// After `Ok`, no earlier owner's transaction can commit any more, and `taken.resume` describes
+/// exactly what is in the target. It waits for an earlier owner's locks for about a minute at most,
+/// then returns [`dm_fence::TakeoverError::Locked`].
 pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result<TakeoverReport> {
     let mut run = TakeoverRun {
         target,
@@ -78,14 +81,20 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
             tokio::time::sleep(pauses.after_failure()).await;
         }
         let point = point(&step);
-        tracing::debug!(subtask = %target.subtask, epoch = target.epoch.0, step = point, "takeover");
+        tracing::debug!(
+            subtask = %target.subtask,
+            epoch = target.epoch.0,
+            step = point,
+            "takeover"
+        );
         let answer = match step {
             TakeoverStep::Finished(taken) => {
                 let report = run.finish(*taken).await;
                 fail_point::pass(point);
                 return report;
             }
-            // Too many attempts have failed. Report the last cause, such as a target that is read-only or down.
+            // Too many attempts have failed. Report the last cause, such as a target that is
+            // read-only or down.
             TakeoverStep::Stopped(stop @ dm_fence::TakeoverError::Lost { .. }) => {
                 return Err(run.last_error.unwrap_or(Error::from(StoreError::Takeover(stop))));
             }
@@ -120,7 +129,8 @@ struct TakeoverRun<'a> {
     target: &'a FenceTarget,
     options: TakeoverOptions,
     connected: Option<TakeoverConnection>,
-    /// The session timeout has been waited for once, which covers all sessions that cannot be killed.
+    /// The session timeout has been waited for once, which covers all sessions that cannot be
+    /// killed.
     waited_out: bool,
     /// `None` before the first connection.
     reconnects: Option<Pauses>,
@@ -135,8 +145,8 @@ struct TakeoverConnection {
     session: RegisteredSession,
     /// Locked rows without a checksum.
     unsummed: Vec<Unsummed>,
-    /// Registered connections that were missing from the processlist, as all are after a worker was killed. An ended
-    /// connection never returns, so they need no further look.
+    /// Registered connections that were missing from the processlist, as all are after a worker was
+    /// killed. An ended connection never returns, so they need no further look.
     gone: Vec<RegisteredSession>,
 }
 
@@ -149,47 +159,70 @@ impl TakeoverRun<'_> {
             return Ok(TakeoverAnswer::Lost);
         };
         let done = match step {
-            TakeoverStep::ReadSessions => at.sessions(self.target).await.map(TakeoverAnswer::Sessions),
-            TakeoverStep::Kill(victim) if at.gone.contains(&victim) => Ok(TakeoverAnswer::Killed),
-            TakeoverStep::Kill(victim) => {
-                session::kill(&mut at.conn, &at.facts, &victim).await.map(|()| TakeoverAnswer::Killed)
+            TakeoverStep::ReadSessions => {
+                at.sessions(self.target).await.map(TakeoverAnswer::Sessions)
             }
+            TakeoverStep::Kill(victim) if at.gone.contains(&victim) => Ok(TakeoverAnswer::Killed),
+            TakeoverStep::Kill(victim) => session::kill(&mut at.conn, &at.facts, &victim)
+                .await
+                .map(|()| TakeoverAnswer::Killed),
             TakeoverStep::LockRows => at.lock_rows(self.target, self.options.contents).await,
             TakeoverStep::Claim { n_rows, insert } => {
                 at.claim(self.target, self.options.slicing, n_rows, &insert).await
             }
-            TakeoverStep::RollBack => query(&mut at.conn, "ROLLBACK").await.map(|()| TakeoverAnswer::RolledBack),
-            TakeoverStep::End(victim, KillMethod::Kill) if at.gone.contains(&victim) => Ok(TakeoverAnswer::Gone),
-            TakeoverStep::End(victim, KillMethod::Kill) => session::kill_and_wait(&mut at.conn, &at.facts, &victim)
-                .await
-                .map(|gone| if gone { TakeoverAnswer::Gone } else { TakeoverAnswer::StillThere }),
+            TakeoverStep::RollBack => {
+                query(&mut at.conn, "ROLLBACK").await.map(|()| TakeoverAnswer::RolledBack)
+            }
+            TakeoverStep::End(victim, KillMethod::Kill) if at.gone.contains(&victim) => {
+                Ok(TakeoverAnswer::Gone)
+            }
+            TakeoverStep::End(victim, KillMethod::Kill) => {
+                session::kill_and_wait(&mut at.conn, &at.facts, &victim).await.map(|gone| {
+                    if gone { TakeoverAnswer::Gone } else { TakeoverAnswer::StillThere }
+                })
+            }
             TakeoverStep::End(_, KillMethod::DeadAlready) => Ok(TakeoverAnswer::Gone),
             TakeoverStep::End(victim, KillMethod::WaitOut) => {
                 if !self.waited_out {
-                    tracing::info!(server = victim.server.uuid, "waiting for the sessions of another server to end");
+                    tracing::info!(
+                        server = victim.server.uuid,
+                        "waiting for the sessions of another server to end"
+                    );
                     wait_out(&mut at.conn).await;
                     self.waited_out = true;
                 }
                 Ok(TakeoverAnswer::Gone)
             }
             TakeoverStep::Forget(victim) => {
-                query(&mut at.conn, &session::forget_sql(self.target, &victim)).await.map(|()| TakeoverAnswer::Deleted)
-            }
-            TakeoverStep::ReadIntents => intent::read(&mut at.conn, self.target).await.map(TakeoverAnswer::Intents),
-            TakeoverStep::EndDdl(sent) => at.end_ddl(self.target, &sent).await,
-            TakeoverStep::ReadRows => {
-                row::read(&mut at.conn, self.target, Which::All, Lock::Without, self.options.contents)
+                query(&mut at.conn, &session::forget_sql(self.target, &victim))
                     .await
-                    .map(|found| TakeoverAnswer::Rows(found.rows))
-                    .map_err(Error::from)
+                    .map(|()| TakeoverAnswer::Deleted)
             }
+            TakeoverStep::ReadIntents => {
+                intent::read(&mut at.conn, self.target).await.map(TakeoverAnswer::Intents)
+            }
+            TakeoverStep::EndDdl(sent) => at.end_ddl(self.target, &sent).await,
+            TakeoverStep::ReadRows => row::read(
+                &mut at.conn,
+                self.target,
+                Which::All,
+                Lock::Without,
+                self.options.contents,
+            )
+            .await
+            .map(|found| TakeoverAnswer::Rows(found.rows))
+            .map_err(Error::from),
             TakeoverStep::Connect | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => {
                 return Ok(TakeoverAnswer::Lost);
             }
         };
         done.or_else(|error| match error.retry() {
             Retry::Backoff => {
-                tracing::info!(subtask = %self.target.subtask, error = %dm_model::error::Chain(&error), "takeover begins again");
+                tracing::info!(
+                    subtask = %self.target.subtask,
+                    error = %dm_model::error::Chain(&error),
+                    "takeover begins again"
+                );
                 self.last_error = Some(error);
                 Ok(TakeoverAnswer::Lost)
             }
@@ -238,16 +271,24 @@ impl TakeoverRun<'_> {
     }
 
     async fn finish(&mut self, taken: TakenOver) -> Result<TakeoverReport> {
-        let Some(TakeoverConnection { mut conn, facts, session, .. }) = self.connected.take() else {
-            return Err(Error::from(StoreError::Takeover(dm_fence::TakeoverError::Lost { n_tries: 0 })));
+        let Some(TakeoverConnection { mut conn, facts, session, .. }) = self.connected.take()
+        else {
+            return Err(Error::from(StoreError::Takeover(dm_fence::TakeoverError::Lost {
+                n_tries: 0,
+            })));
         };
-        // This connection has no open transaction any more. If it stayed registered, a successor would have to kill it.
+        // This connection has no open transaction any more. If it stayed registered, a successor
+        // would have to kill it.
         let forgotten = query(&mut conn, &session::forget_sql(self.target, &session)).await;
         if let Err(error) = forgotten {
-            tracing::debug!(error = %dm_model::error::Chain(&error), "the takeover's registration stays");
+            tracing::debug!(
+                error = %dm_model::error::Chain(&error),
+                "the takeover's registration stays"
+            );
         }
         if facts.is_tidb {
-            // Gives each new progress row its own TiKV region, so that the appliers' commits spread over the stores.
+            // Gives each new progress row its own TiKV region, so that the appliers' commits spread
+            // over the stores.
             regions::spread(&mut conn, self.target, &taken.rows).await;
         }
         let _closed = conn.disconnect().await;
@@ -256,26 +297,33 @@ impl TakeoverRun<'_> {
 }
 
 impl TakeoverConnection {
-    /// C1, C5: the connections that owners have registered in the target, and that may be killed. One that executes a
-    /// DDL which the new owner will resume (`is_continued`) is spared, so that the DDL can finish.
+    /// C1, C5: the connections that owners have registered in the target, and that may be killed.
+    /// One that executes a DDL which the new owner will resume (`is_continued`) is spared, so that
+    /// the DDL can finish.
     async fn sessions(&mut self, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
         let sessions = session::read(&mut self.conn, target).await?;
         if self.facts.is_tidb {
             // There, `session::kill` itself spares a connection that executes a DDL.
             return Ok(sessions);
         }
-        let is_unknown = |it: &RegisteredSession| it.connection != self.session.connection && !self.gone.contains(it);
-        let unknown: Vec<RegisteredSession> = sessions.iter().filter(|it| is_unknown(it)).cloned().collect();
+        let is_unknown = |it: &RegisteredSession| {
+            it.connection != self.session.connection && !self.gone.contains(it)
+        };
+        let unknown: Vec<RegisteredSession> =
+            sessions.iter().filter(|it| is_unknown(it)).cloned().collect();
         let gone = session::gone(&mut self.conn, unknown).await?;
         self.gone.extend(gone);
         let low_watermark = row::low_watermark(&mut self.conn, target).await?;
         let mut sent = intent::read(&mut self.conn, target).await?;
-        sent.retain(|intent| intent.state == IntentState::Sent && intent.is_continued(low_watermark));
+        sent.retain(|intent| {
+            intent.state == IntentState::Sent && intent.is_continued(low_watermark)
+        });
         let executors = running_ddl::executors(&mut self.conn, target, &self.facts, &sent).await?;
         Ok(without_ddls(sessions, &self.session.server, &executors))
     }
 
-    /// Cancels an earlier owner's DDL that nobody will resume, and deletes its intent once it has ended.
+    /// Cancels an earlier owner's DDL that nobody will resume, and deletes its intent once it has
+    /// ended.
     async fn end_ddl(&mut self, target: &FenceTarget, sent: &Intent) -> Result<TakeoverAnswer> {
         if !running_ddl::end(&mut self.conn, target, &self.facts, sent).await? {
             return Ok(TakeoverAnswer::StillThere);
@@ -284,8 +332,13 @@ impl TakeoverConnection {
         Ok(TakeoverAnswer::Gone)
     }
 
-    /// C2: begins a transaction and locks all progress rows, which waits for earlier owners' open transactions.
-    async fn lock_rows(&mut self, target: &FenceTarget, contents: RowColumns) -> Result<TakeoverAnswer> {
+    /// C2: begins a transaction and locks all progress rows, which waits for earlier owners' open
+    /// transactions.
+    async fn lock_rows(
+        &mut self,
+        target: &FenceTarget,
+        contents: RowColumns,
+    ) -> Result<TakeoverAnswer> {
         query(&mut self.conn, "BEGIN").await?;
         match row::read(&mut self.conn, target, Which::All, Lock::ForUpdate, contents).await {
             Ok(found) => {
@@ -299,8 +352,9 @@ impl TakeoverConnection {
         }
     }
 
-    /// C4, in the transaction of C2: writes our epoch to the `n_rows` locked rows, creates rows for the appliers in
-    /// `insert`, registers this connection so that a successor can kill it, and commits.
+    /// C4, in the transaction of C2: writes our epoch to the `n_rows` locked rows, creates rows for
+    /// the appliers in `insert`, registers this connection so that a successor can kill it, and
+    /// commits.
     async fn claim(
         &mut self,
         target: &FenceTarget,
@@ -317,9 +371,17 @@ impl TakeoverConnection {
                 return Ok(TakeoverAnswer::Conflict);
             }
         }
-        let first =
-            |it: &u16| ProgressRow::first(StreamId::MAIN, *it, target.cluster_id.clone(), target.epoch, slicing);
-        let mut writes: Vec<String> = insert.iter().map(|applier| row::insert_sql(target, &first(applier))).collect();
+        let first = |it: &u16| {
+            ProgressRow::first(
+                StreamId::MAIN,
+                *it,
+                target.cluster_id.clone(),
+                target.epoch,
+                slicing,
+            )
+        };
+        let mut writes: Vec<String> =
+            insert.iter().map(|applier| row::insert_sql(target, &first(applier))).collect();
         writes.push(session::register_sql(target, &self.session));
         // The server stops at the first error.
         if let Err(error) = self.conn.query_drop(writes.join(";")).await {
@@ -342,8 +404,8 @@ fn contention(error: mysql_async::Error, doing: &'static str) -> Result<Takeover
     }
 }
 
-/// For sessions on a server that cannot be reached: waits until their timeouts have ended them, and keeps our own
-/// session alive.
+/// For sessions on a server that cannot be reached: waits until their timeouts have ended them, and
+/// keeps our own session alive.
 async fn wait_out(conn: &mut Conn) {
     let mut is_connected = true;
     for _ in 0..=session_setup::APPLIER_WAIT_TIMEOUT {

@@ -1,7 +1,8 @@
 //! Finds out whether the tidb-server that received a DDL can still submit its job.
 //!
-//! A server that freezes after the fence's commit loses its user lock, and submits the job when it wakes up. For the rest
-//! of the cluster it looks like a dead one. So the intent names the server, and only that server's own answer counts.
+//! A server that freezes after the fence's commit loses its user lock, and submits the job when it
+//! wakes up. For the rest of the cluster it looks like a dead one. So the intent names the server,
+//! and only that server's own answer counts.
 
 use std::time::Duration;
 
@@ -27,11 +28,16 @@ pub struct Sender {
 }
 
 /// `None` once the server has said that it does not have the statement any more.
-pub(super) async fn pending(conn: &mut Conn, target: &FenceTarget, sent: &Intent) -> Result<Option<Sender>> {
+pub(super) async fn pending(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    sent: &Intent,
+) -> Result<Option<Sender>> {
     let table = target.table(tables::INTENT);
     let row = format!("{} AND uuid = {}", target.condition(), literal(&sent.uuid));
     let sql = format!("SELECT sender FROM {table} WHERE {row} AND sender IS NOT NULL");
-    let Some(server) = conn.query_first::<String, _>(&sql).await.map_err(Error::execute(&sql))? else {
+    let Some(server) = conn.query_first::<String, _>(&sql).await.map_err(Error::execute(&sql))?
+    else {
         return Ok(None);
     };
     if confirms(conn, &server, sent).await? {
@@ -47,16 +53,21 @@ pub(super) async fn pending(conn: &mut Conn, target: &FenceTarget, sent: &Intent
     if matches!(tokio::time::timeout(ANSWER_WAIT, elsewhere).await, Ok(Ok(true))) {
         return Ok(None);
     }
-    Ok(Some(Sender { server, release_sql: format!("UPDATE {table} SET sender = NULL WHERE {row}") }))
+    Ok(Some(Sender {
+        server,
+        release_sql: format!("UPDATE {table} SET sender = NULL WHERE {row}"),
+    }))
 }
 
 /// Whether the connection leads to `server`, and no connection there executes the statement.
 async fn confirms(conn: &mut Conn, server: &str, sent: &Intent) -> Result<bool> {
     // With CONCAT, the query does not find its own text.
     let sql = format!(
-        "SELECT {THIS_SERVER}, COUNT(*) FROM information_schema.processlist WHERE info LIKE CONCAT('%/* ', {}, '%')",
+        "SELECT {THIS_SERVER}, COUNT(*) FROM information_schema.processlist \
+         WHERE info LIKE CONCAT('%/* ', {}, '%')",
         literal(&sent.lock_name())
     );
-    let found: Option<(String, u64)> = conn.query_first(&sql).await.map_err(Error::execute(&sql))?;
+    let found: Option<(String, u64)> =
+        conn.query_first(&sql).await.map_err(Error::execute(&sql))?;
     Ok(found.is_some_and(|(name, n_connections)| name == server && n_connections == 0))
 }

@@ -1,8 +1,10 @@
 //! Initializes the progress of a subtask in the target before any worker runs it, from a start
-//! position or from DM's checkpoint. In this file, "DM" is the original Go tool, whose tables are only read.
+//! position or from DM's checkpoint. In this file, "DM" is the original Go tool, whose tables are
+//! only read.
 //!
-//! An `ImportPlan` continues from the checkpoint (`Import`), discards DM's unfinished load (`CopyFromScratch`), or
-//! keeps our progress and records the user's consent to the replay (`Accept`).
+//! An `ImportPlan` continues from the checkpoint (`Import`), discards DM's unfinished load
+//! (`CopyFromScratch`), or keeps our progress and records the user's consent to the replay
+//! (`Accept`).
 
 use dm_ddl::table::{Checks, Table};
 use dm_fence::{ProgressRow, SequenceNumber, Slicing, StreamId, TakeoverError};
@@ -37,8 +39,9 @@ pub async fn is_unchanged(target: &FenceTarget, import: &Import) -> Result<bool>
     Ok(Handover::of(&import.global).fits(now.as_ref()))
 }
 
-/// Stores the plan in one transaction. The target must have been taken over with the epoch of `target`. Except for
-/// [`ImportPlan::Accept`], the subtask must have nothing but a first progress row.
+/// Stores the plan in one transaction. The target must have been taken over with the epoch of
+/// `target`. Except for [`ImportPlan::Accept`], the subtask must have nothing but a first progress
+/// row.
 pub async fn write(target: &FenceTarget, plan: &ImportPlan) -> Result<()> {
     let mut conn = begin(target).await?;
     let facts = match plan {
@@ -47,7 +50,10 @@ pub async fn write(target: &FenceTarget, plan: &ImportPlan) -> Result<()> {
         }
         ImportPlan::Import(import) => {
             write_progress(&mut conn, target, import).await?;
-            vec![Fact::Handover(Some(Handover::of(&import.global))), Fact::Replay(import.replay.clone())]
+            vec![
+                Fact::Handover(Some(Handover::of(&import.global))),
+                Fact::Replay(import.replay.clone()),
+            ]
         }
         ImportPlan::Accept { replay, .. } => vec![Fact::Replay(Some(replay.clone()))],
     };
@@ -57,18 +63,25 @@ pub async fn write(target: &FenceTarget, plan: &ImportPlan) -> Result<()> {
     commit(conn).await
 }
 
-/// Stores `location` of the source `server` as the start position. Returns false if the progress rows have one already.
+/// Stores `location` of the source `server` as the start position. Returns false if the progress
+/// rows have one already.
 ///
 /// # Errors
 /// The target fails, or was not taken over with the epoch of `target`.
 pub async fn write_start(target: &FenceTarget, location: &Location, server: &str) -> Result<bool> {
     let mut conn = begin(target).await?;
-    let rows = row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Trusted).await?.rows;
+    let rows =
+        row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Trusted).await?.rows;
     let is_new = rows.iter().all(|row| row.low_watermark_location.is_empty());
     if is_new {
         let first = rows.into_iter().find(|row| row.stream == StreamId::MAIN);
-        let first = first.ok_or_else(|| Error::from(StoreError::Takeover(TakeoverError::Lost { n_tries: 1 })))?;
-        let first = ProgressRow { low_watermark_location: location.clone(), source_uuid: server.to_owned(), ..first };
+        let first = first
+            .ok_or_else(|| Error::from(StoreError::Takeover(TakeoverError::Lost { n_tries: 1 })))?;
+        let first = ProgressRow {
+            low_watermark_location: location.clone(),
+            source_uuid: server.to_owned(),
+            ..first
+        };
         execute(&mut conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;
     }
     commit(conn).await?;
@@ -79,7 +92,13 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
     let first = ProgressRow {
         low_watermark_location: import.global.location.clone(),
         source_uuid: import.server.clone(),
-        ..ProgressRow::first(StreamId::MAIN, 0, target.cluster_id.clone(), target.epoch, Slicing::FIRST)
+        ..ProgressRow::first(
+            StreamId::MAIN,
+            0,
+            target.cluster_id.clone(),
+            target.epoch,
+            Slicing::FIRST,
+        )
     };
     execute(conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;
     if conn.affected_rows() != 1 {
@@ -95,7 +114,9 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
             existence: dm_fence::Existence::Exists,
             copied: None,
         };
-        conn.query_drop(table_def::put(target, &row).sql).await.map_err(Error::query("store DM's definitions"))?;
+        conn.query_drop(table_def::put(target, &row).sql)
+            .await
+            .map_err(Error::query("store DM's definitions"))?;
     }
     Ok(())
 }
@@ -104,9 +125,12 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
 async fn begin(target: &FenceTarget) -> Result<Conn> {
     let mut conn = target.connector().connect().await?;
     execute(&mut conn, "BEGIN").await?;
-    let rows = row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Ignored).await?.rows;
+    let rows =
+        row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Ignored).await?.rows;
     match rows.iter().find(|row| row.epoch != target.epoch) {
-        Some(row) => Err(Error::from(StoreError::Takeover(TakeoverError::Superseded { seen: row.epoch }))),
+        Some(row) => {
+            Err(Error::from(StoreError::Takeover(TakeoverError::Superseded { seen: row.epoch })))
+        }
         None => Ok(conn),
     }
 }

@@ -1,13 +1,16 @@
-//! Reads and deletes the checkpoint tables that DM keeps in the target, so that this tool can take its tasks over. In
-//! this file, "DM" is the original Go tool. A missing table counts as empty.
+//! Reads and deletes the checkpoint tables that DM keeps in the target, so that this tool can take
+//! its tasks over. In this file, "DM" is the original Go tool. A missing table counts as empty.
 //!
 //! For each subtask (named by `FenceTarget`), `_syncer_checkpoint` has a *global* row with the
-//! binlog position to resume from, and one row per table with its definition. The *exit* position is the one up to
-//! which DM may have written changes. This tool also writes these rows; `LastWriter` says who did so last.
+//! binlog position to resume from, and one row per table with its definition. The *exit* position
+//! is the one up to which DM may have written changes. This tool also writes these rows;
+//! `LastWriter` says who did so last.
 
 use dm_model::{BinlogPosition, Location, TableName, quoting::literal};
 use dm_mysql::{Error, Result};
-use dm_original_checkpoint::stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint, TablePoint};
+use dm_original_checkpoint::stored::{
+    GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint, TablePoint,
+};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{
@@ -26,7 +29,8 @@ pub(super) struct DmTable {
 }
 
 pub(super) const SYNCER: DmTable = DmTable { ending: "_syncer_checkpoint", source_column: "id" };
-const LOAD: DmTable = DmTable { ending: "_lightning_checkpoint_list", source_column: "source_name" };
+const LOAD: DmTable =
+    DmTable { ending: "_lightning_checkpoint_list", source_column: "source_name" };
 /// The load of DM before 6.0.
 const OLD_LOAD: DmTable = DmTable { ending: "_loader_checkpoint", source_column: "id" };
 const SHARDING: DmTable = DmTable { ending: "_syncer_sharding_meta", source_column: "source_id" };
@@ -36,7 +40,10 @@ pub(super) const GLOBAL_ROW: &str = "cp_schema = '' AND cp_table = ''";
 
 impl DmTable {
     pub(super) fn name(self, target: &FenceTarget) -> TableName {
-        TableName::new(target.meta_schema.clone(), format!("{}{}", target.subtask.task, self.ending))
+        TableName::new(
+            target.meta_schema.clone(),
+            format!("{}{}", target.subtask.task, self.ending),
+        )
     }
 
     pub(super) fn condition(self, target: &FenceTarget) -> String {
@@ -48,45 +55,66 @@ impl DmTable {
         format!("FROM {} WHERE {}", self.name(target), self.condition(target))
     }
 
-    async fn texts(self, conn: &mut Conn, target: &FenceTarget, expression: &str) -> Result<Vec<String>> {
+    async fn texts(
+        self,
+        conn: &mut Conn,
+        target: &FenceTarget,
+        expression: &str,
+    ) -> Result<Vec<String>> {
         if !exists(conn, &self.name(target)).await? {
             return Ok(Vec::new());
         }
-        let rows = select(conn, format!("SELECT DISTINCT {expression} {}", self.rows(target))).await?;
+        let rows =
+            select(conn, format!("SELECT DISTINCT {expression} {}", self.rows(target))).await?;
         rows.iter().map(|row| text(row, 0)).collect()
     }
 }
 
 /// False also for a table that the user may not see, or whose name no table can have.
 pub(crate) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
-    // A task name may contain an emoji, but an identifier cannot, and comparing the two is error 1270.
+    // A task name may contain an emoji, but an identifier cannot, and comparing the two is
+    // error 1270.
     if table.table.chars().any(|character| character.len_utf8() > 3) {
         return Ok(false);
     }
     let same = |column: &str, name: &str| {
         let name = literal(name);
         format!(
-            "{column} IN ({name}, LOWER({name})) AND (@@lower_case_table_names > 0 OR CAST({column} AS BINARY) = {name})"
+            "{column} IN ({name}, LOWER({name})) AND (@@lower_case_table_names > 0 OR \
+             CAST({column} AS BINARY) = {name})"
         )
     };
     let schema = same("table_schema", &table.schema);
     let name = same("table_name", &table.table);
-    Ok(!select(conn, format!("SELECT 1 FROM information_schema.tables WHERE {schema} AND {name}")).await?.is_empty())
+    Ok(!select(conn, format!("SELECT 1 FROM information_schema.tables WHERE {schema} AND {name}"))
+        .await?
+        .is_empty())
 }
 
 /// All that DM has left of the subtask. The rows of tables are read only if DM wrote them.
 pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<StoredCheckpoint> {
-    let mut stored = StoredCheckpoint { global: read_global(conn, target).await?, ..StoredCheckpoint::default() };
+    let mut stored = StoredCheckpoint {
+        global: read_global(conn, target).await?,
+        ..StoredCheckpoint::default()
+    };
     if stored.global.as_ref().is_some_and(|global| global.writer == LastWriter::Dm) {
         stored.tables = table_points(conn, target, "table_info").await?;
-        let ages =
-            SYNCER.texts(conn, target, "IF(is_global, CONCAT(TIMESTAMPDIFF(SECOND, update_time, NOW())), '')").await?;
+        let ages = SYNCER
+            .texts(
+                conn,
+                target,
+                "IF(is_global, CONCAT(TIMESTAMPDIFF(SECOND, update_time, NOW())), '')",
+            )
+            .await?;
         stored.age_secs = ages.iter().find_map(|age| age.parse().ok());
         stored.shard_ddls = SHARDING.texts(conn, target, "target_table_id").await?;
-        stored.ghost_tables = ONLINE_DDL.texts(conn, target, "CONCAT(ghost_schema, '.', ghost_table)").await?;
+        stored.ghost_tables =
+            ONLINE_DDL.texts(conn, target, "CONCAT(ghost_schema, '.', ghost_table)").await?;
     }
     let mut states = LOAD.texts(conn, target, "status").await?;
-    states.extend(OLD_LOAD.texts(conn, target, "IF(`offset` = end_pos, 'finished', 'running')").await?);
+    states.extend(
+        OLD_LOAD.texts(conn, target, "IF(`offset` = end_pos, 'finished', 'running')").await?,
+    );
     states.retain(|state| state != "init");
     if !states.is_empty() {
         stored.load = Some(if states.iter().all(|state| state == "finished") {
@@ -100,26 +128,43 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<StoredCheckpo
 
 /// `None` also for a row without a location, which DM treats like none.
 pub async fn read_global(conn: &mut Conn, target: &FenceTarget) -> Result<Option<GlobalPoint>> {
-    if exists(conn, &SYNCER.name(target)).await? { global_point(conn, target, Lock::Without).await } else { Ok(None) }
+    if exists(conn, &SYNCER.name(target)).await? {
+        global_point(conn, target, Lock::Without).await
+    } else {
+        Ok(None)
+    }
 }
 
-pub(super) async fn global_point(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<Option<GlobalPoint>> {
+pub(super) async fn global_point(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    lock: Lock,
+) -> Result<Option<GlobalPoint>> {
     let sql = format!(
-        "SELECT binlog_name, binlog_pos, binlog_gtid, exit_safe_binlog_name, exit_safe_binlog_pos, exit_safe_binlog_gtid, \
-         table_info {} AND {GLOBAL_ROW}{}",
+        "SELECT binlog_name, binlog_pos, binlog_gtid, exit_safe_binlog_name, exit_safe_binlog_pos, \
+         exit_safe_binlog_gtid, table_info {} AND {GLOBAL_ROW}{}",
         SYNCER.rows(target),
         if lock == Lock::ForUpdate { " FOR UPDATE" } else { "" }
     );
     let Some(row) = select(conn, sql).await?.pop() else { return Ok(None) };
     let exit = Some(location(&row, 3, target)?).filter(|exit| !exit.is_empty());
-    let global = GlobalPoint { location: location(&row, 0, target)?, exit, writer: LastWriter::parse(&text(&row, 6)?) };
+    let global = GlobalPoint {
+        location: location(&row, 0, target)?,
+        exit,
+        writer: LastWriter::parse(&text(&row, 6)?),
+    };
     Ok(Some(global).filter(|global| !global.location.is_empty()))
 }
 
 /// `table_info`: the column, or an expression for a part of it.
-pub(super) async fn table_points(conn: &mut Conn, target: &FenceTarget, table_info: &str) -> Result<Vec<TablePoint>> {
+pub(super) async fn table_points(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    table_info: &str,
+) -> Result<Vec<TablePoint>> {
     let sql = format!(
-        "SELECT binlog_name, binlog_pos, binlog_gtid, cp_schema, cp_table, {table_info} {} AND cp_schema <> ''",
+        "SELECT binlog_name, binlog_pos, binlog_gtid, cp_schema, cp_table, {table_info} {} \
+         AND cp_schema <> ''",
         SYNCER.rows(target)
     );
     let point = |row: &Row| {
@@ -129,7 +174,8 @@ pub(super) async fn table_points(conn: &mut Conn, target: &FenceTarget, table_in
     select(conn, sql).await?.iter().map(point).collect()
 }
 
-/// Deletes the subtask's rows, so that neither DM nor a later start resumes from them. It may be repeated.
+/// Deletes the subtask's rows, so that neither DM nor a later start resumes from them. It may be
+/// repeated.
 pub async fn remove(target: &FenceTarget) -> Result<()> {
     let mut conn = target.connector().connect().await?;
     execute(&mut conn, "BEGIN").await?;
@@ -155,13 +201,20 @@ pub async fn removal(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SqlWri
 /// File, offset and GTID set, from the column `first` on.
 fn location(row: &Row, first: usize, target: &FenceTarget) -> Result<Location> {
     let file = text(row, first)?;
-    let offset = column::<Option<u64>>(row, SYNCER.ending, first + 1, "binlog_pos")?.unwrap_or_default();
+    let offset =
+        column::<Option<u64>>(row, SYNCER.ending, first + 1, "binlog_pos")?.unwrap_or_default();
     // With a relay log, DM adds the number of its folder to the file's name.
-    let position = BinlogPosition::parse_given(&format!("{file}:{offset}")).unwrap_or(BinlogPosition { file, offset });
+    let position = BinlogPosition::parse_given(&format!("{file}:{offset}"))
+        .unwrap_or(BinlogPosition { file, offset });
     // DM has these two spellings for an empty set.
-    let is_empty = |text: &String| ["0-0-0", "00000000-0000-0000-0000-000000000000:0"].contains(&text.as_str());
-    let gtid =
-        row::gtid(Some(text(row, first + 2)?).filter(|text| !is_empty(text)), target.source_flavor, SYNCER.ending)?;
+    let is_empty = |text: &String| {
+        ["0-0-0", "00000000-0000-0000-0000-000000000000:0"].contains(&text.as_str())
+    };
+    let gtid = row::gtid(
+        Some(text(row, first + 2)?).filter(|text| !is_empty(text)),
+        target.source_flavor,
+        SYNCER.ending,
+    )?;
     Ok(Location::new(position, gtid.filter(|set| !set.is_empty())))
 }
 
@@ -174,7 +227,9 @@ pub(super) async fn select(conn: &mut Conn, sql: String) -> Result<Vec<Row>> {
 }
 
 pub(super) async fn store(conn: &mut Conn, target: &FenceTarget, fact: &Fact) -> Result<()> {
-    conn.query_drop(task_fact::put(target, fact).sql).await.map_err(Error::query("store a fact about the subtask"))
+    conn.query_drop(task_fact::put(target, fact).sql)
+        .await
+        .map_err(Error::query("store a fact about the subtask"))
 }
 
 pub(super) async fn execute(conn: &mut Conn, sql: &str) -> Result<()> {

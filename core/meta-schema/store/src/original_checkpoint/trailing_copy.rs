@@ -1,9 +1,10 @@
 //! Copies the progress of a subtask into the checkpoint table of the original Go tool, called
-//! "DM" in this file, so that users can switch back to it. The copy *trails* the real progress, and advances only to
-//! positions from which DM can resume correctly.
+//! "DM" in this file, so that users can switch back to it. The copy *trails* the real progress, and
+//! advances only to positions from which DM can resume correctly.
 //!
-//! Location and definitions are read from our meta tables in the same transaction, so they match and are never ahead of
-//! the rows. No progress row is locked. The epoch in the global row keeps former owners out.
+//! Location and definitions are read from our meta tables in the same transaction, so they match
+//! and are never ahead of the rows. No progress row is locked. The epoch in the global row keeps
+//! former owners out.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +29,11 @@ use crate::fence::{
 };
 
 /// DM's columns. Its unique key is a primary key here, because some targets demand one.
-const DEFINITION: &str = "id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, cp_table VARCHAR(128) NOT NULL,
+const DEFINITION: &str = "id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, \
+      cp_table VARCHAR(128) NOT NULL,
   binlog_name VARCHAR(128), binlog_pos INT UNSIGNED, binlog_gtid TEXT,
-  exit_safe_binlog_name VARCHAR(128) DEFAULT '', exit_safe_binlog_pos INT UNSIGNED DEFAULT 0, exit_safe_binlog_gtid TEXT,
+  exit_safe_binlog_name VARCHAR(128) DEFAULT '', exit_safe_binlog_pos INT UNSIGNED DEFAULT 0, \
+      exit_safe_binlog_gtid TEXT,
   table_info JSON NOT NULL, is_global BOOLEAN,
   create_time TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP,
   update_time TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP,
@@ -66,11 +69,13 @@ pub async fn write(
     let is_readable = execute(&mut conn, &format!("SELECT 1 FROM {table} LIMIT 0")).await.is_ok();
     if !is_readable && !exists(&mut conn, &table).await? {
         let options = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
-        execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}")).await?;
+        execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}"))
+            .await?;
     }
     execute(&mut conn, "BEGIN").await?;
     let outcome = write_rows(&mut conn, target, appliers, is_ghost).await?;
-    execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" }).await?;
+    execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" })
+        .await?;
     let _closed = conn.disconnect().await;
     Ok(outcome)
 }
@@ -84,7 +89,8 @@ async fn write_rows(
 ) -> Result<TrailingCopyOutcome> {
     // Locking a missing row would lock the gap, in which other sources insert their rows.
     let reserve = format!(
-        "INSERT INTO {} (id, cp_schema, cp_table, table_info) VALUES ({}, '', '', 'null') ON DUPLICATE KEY UPDATE id = id",
+        "INSERT INTO {} (id, cp_schema, cp_table, table_info) VALUES ({}, '', '', 'null') \
+         ON DUPLICATE KEY UPDATE id = id",
         SYNCER.name(target),
         literal(target.subtask.source.as_str())
     );
@@ -94,7 +100,9 @@ async fn write_rows(
     match (&handover, before.as_ref().map(|global| global.writer)) {
         (Some(handover), _) if handover.fits(before.as_ref()) => {}
         (Some(_), _) | (None, Some(LastWriter::Dm)) => return Ok(TrailingCopyOutcome::DmRuns),
-        (None, Some(LastWriter::Ours(epoch))) if epoch > target.epoch => return Ok(TrailingCopyOutcome::Skipped),
+        (None, Some(LastWriter::Ours(epoch))) if epoch > target.epoch => {
+            return Ok(TrailingCopyOutcome::Skipped);
+        }
         (None, Some(LastWriter::Ours(_)) | None) => {}
     }
     let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
@@ -110,11 +118,15 @@ async fn write_rows(
     // DM would resume after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
-    // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
+    // Nor would it read the events again that wait in our meta tables: those of an XA transaction,
+    // or the DDL of a ghost table.
     let table_defs = table_def::newest(table_def::load(conn, target).await?, resume.low_watermark);
-    is_ready &= !has_undecided_xa(conn, target).await? && !table_defs.values().any(|text| is_ghost(text));
+    is_ready &=
+        !has_undecided_xa(conn, target).await? && !table_defs.values().any(|text| is_ghost(text));
     match task_fact::replay(conn, target).await? {
-        Some(replay) if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) => {
+        Some(replay)
+            if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) =>
+        {
             store(conn, target, &Fact::Replay(None)).await?;
         }
         Some(_) => is_ready = false,
@@ -129,7 +141,8 @@ async fn write_rows(
         return Ok(TrailingCopyOutcome::Written);
     }
     write_tables(conn, target, &resume, table_defs).await?;
-    // Nothing beyond the location is in the target: no running applier, no later commit, and no DDL that was sent.
+    // Nothing beyond the location is in the target: no running applier, no later commit, and no DDL
+    // that was sent.
     let is_exact = appliers == ApplierActivity::Closed
         && resume.committed_above.is_empty()
         && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
@@ -141,28 +154,37 @@ async fn write_rows(
 async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
     let table = target.table(PREPARED);
     let condition = target.condition();
-    Ok(!select(conn, format!("SELECT 1 FROM {table} WHERE {condition} AND xid NOT LIKE '@%' LIMIT 1"))
-        .await?
-        .is_empty())
+    Ok(!select(
+        conn,
+        format!("SELECT 1 FROM {table} WHERE {condition} AND xid NOT LIKE '@%' LIMIT 1"),
+    )
+    .await?
+    .is_empty())
 }
 
-/// Writes the table definitions that have changed, and deletes the rows of tables without a known definition.
+/// Writes the table definitions that have changed, and deletes the rows of tables without a known
+/// definition.
 async fn write_tables(
     conn: &mut Conn,
     target: &FenceTarget,
     resume: &Resume,
     table_defs: BTreeMap<TableName, String>,
 ) -> Result<()> {
-    let points = table_points(conn, target, &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))")).await?;
+    let points = table_points(
+        conn,
+        target,
+        &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))"),
+    )
+    .await?;
     let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
     let mut changed = Vec::new();
     for (table, create_sql) in table_def::only_tables(table_defs) {
         let digest = hex::encode(Sha256::digest(&create_sql));
-        // After `--start-time` a table's location may be ahead, and DM would leave out the changes before it.
-        if outdated
-            .get(&table)
-            .is_some_and(|point| point.table_info == digest && resume.location.has_reached(&point.location))
-        {
+        // After `--start-time` a table's location may be ahead, and DM would leave out the changes
+        // before it.
+        if outdated.get(&table).is_some_and(|point| {
+            point.table_info == digest && resume.location.has_reached(&point.location)
+        }) {
             outdated.remove(&table);
         } else {
             changed.push((table, create_sql, digest));
@@ -172,11 +194,15 @@ async fn write_tables(
     for table in outdated.into_keys() {
         let schema = literal(&table.schema);
         let name = literal(&table.table);
-        statements.push(format!("DELETE {} AND cp_schema = {schema} AND cp_table = {name}", SYNCER.rows(target)));
+        statements.push(format!(
+            "DELETE {} AND cp_schema = {schema} AND cp_table = {name}",
+            SYNCER.rows(target)
+        ));
     }
     for (table, create_sql, digest) in changed {
         let table_def = parse_create(&create_sql, SqlMode::default()).ok();
-        if let Some(info) = table_def.and_then(|(_, _, table_def)| table_info::print(&table.table, &table_def, &digest))
+        if let Some(info) = table_def
+            .and_then(|(_, _, table_def)| table_info::print(&table.table, &table_def, &digest))
         {
             statements.push(upsert_sql(target, &table, &resume.location, None, &info));
         }
@@ -184,7 +210,8 @@ async fn write_tables(
     execute_all(conn, statements).await
 }
 
-/// Sends many statements in each round trip, and none after an error, which may have ended the transaction.
+/// Sends many statements in each round trip, and none after an error, which may have ended the
+/// transaction.
 async fn execute_all(conn: &mut Conn, statements: Vec<String>) -> Result<()> {
     const PACKET_BYTES: usize = 256 << 10;
     const DOING: &str = "write the checkpoints of tables";
@@ -222,10 +249,16 @@ fn upsert_sql(
     ];
     let values = |location: &Location| {
         let gtid = location.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
-        format!("{}, {}, {}", literal(&location.position.file), location.position.offset, literal(&gtid))
+        format!(
+            "{}, {}, {}",
+            literal(&location.position.file),
+            location.position.offset,
+            literal(&gtid)
+        )
     };
     format!(
-        "INSERT INTO {} (id, cp_schema, cp_table, {}) VALUES ({}, {}, {}, {}, {}) ON DUPLICATE KEY UPDATE {}",
+        "INSERT INTO {} (id, cp_schema, cp_table, {}) VALUES ({}, {}, {}, {}, {}) \
+         ON DUPLICATE KEY UPDATE {}",
         SYNCER.name(target),
         COLUMNS.join(", "),
         [target.subtask.source.as_str(), &table.schema, &table.table].map(literal).join(", "),

@@ -21,7 +21,11 @@ pub struct Selection<'a> {
 
 impl ValidationStore {
     /// At most `limit` differences, ordered by id.
-    pub async fn differences(&mut self, selection: Selection<'_>, limit: usize) -> Result<Vec<StoredDifference>> {
+    pub async fn differences(
+        &mut self,
+        selection: Selection<'_>,
+        limit: usize,
+    ) -> Result<Vec<StoredDifference>> {
         let rest = format!("{} ORDER BY id LIMIT {limit}", selection.to_sql());
         let rows = self.select("id, state, changed_at, note, detail", DIFFERENCE, &rest).await?;
         let read = |(id, state, changed_at, note, detail): (u64, String, i64, String, String)| {
@@ -43,20 +47,28 @@ impl ValidationStore {
     /// The target does not answer.
     pub async fn tables_with(&mut self, states: &[DifferenceState]) -> Result<Vec<TableName>> {
         let selection = Selection { states: Some(states), ..Selection::default() };
-        let rows = self.select("DISTINCT src_schema, src_table", DIFFERENCE, &selection.to_sql()).await?;
+        let rows =
+            self.select("DISTINCT src_schema, src_table", DIFFERENCE, &selection.to_sql()).await?;
         Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
     }
 
     pub async fn difference_counts(&mut self) -> Result<DifferenceCounts> {
         let mut counts = DifferenceCounts::default();
-        for (state, count) in self.select::<(String, u64)>("state, COUNT(*)", DIFFERENCE, "GROUP BY state").await? {
+        for (state, count) in
+            self.select::<(String, u64)>("state, COUNT(*)", DIFFERENCE, "GROUP BY state").await?
+        {
             counts.count(parse_state(state)?, count);
         }
         Ok(counts)
     }
 
     /// Changes the state of differences, and returns their number. `note` says why or by whom.
-    pub async fn mark(&mut self, selection: Selection<'_>, state: DifferenceState, note: &str) -> Result<u64> {
+    pub async fn mark(
+        &mut self,
+        selection: Selection<'_>,
+        state: DifferenceState,
+        note: &str,
+    ) -> Result<u64> {
         let sql = self.scope.mark_sql(selection, state, note);
         self.write(&sql).await
     }
@@ -87,20 +99,32 @@ impl RecordScope {
 impl Selection<'_> {
     pub(super) fn to_sql(self) -> String {
         let one_of = |column: &str, values: Vec<String>| {
-            if values.is_empty() { " AND FALSE".to_owned() } else { format!(" AND {column} IN ({})", values.join(",")) }
+            if values.is_empty() {
+                " AND FALSE".to_owned()
+            } else {
+                format!(" AND {column} IN ({})", values.join(","))
+            }
         };
         let mut sql = format!("AND id > {}", self.after_id);
         sql.extend(self.ids.map(|ids| one_of("id", ids.iter().map(u64::to_string).collect())));
-        sql.extend(self.states.map(|states| one_of("state", states.iter().map(|it| literal(it.as_str())).collect())));
         sql.extend(
-            self.table
-                .map(|it| format!(" AND src_schema = {} AND src_table = {}", literal(&it.schema), literal(&it.table))),
+            self.states.map(|states| {
+                one_of("state", states.iter().map(|it| literal(it.as_str())).collect())
+            }),
         );
+        sql.extend(self.table.map(|it| {
+            format!(
+                " AND src_schema = {} AND src_table = {}",
+                literal(&it.schema),
+                literal(&it.table)
+            )
+        }));
         sql
     }
 }
 
 pub(super) fn parse_state(text: String) -> Result<DifferenceState> {
-    DifferenceState::parse(&text)
-        .ok_or_else(|| Error::from(StoreError::CorruptMeta { table: DIFFERENCE, column: "state", text }))
+    DifferenceState::parse(&text).ok_or_else(|| {
+        Error::from(StoreError::CorruptMeta { table: DIFFERENCE, column: "state", text })
+    })
 }

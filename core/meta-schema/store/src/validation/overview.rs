@@ -1,4 +1,5 @@
-//! Reads what operators can change for all subtasks of a meta schema at once, so that idle validators share one poll.
+//! Reads what operators can change for all subtasks of a meta schema at once, so that idle
+//! validators share one poll.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::fence::tables::{DIFFERENCE, VALIDATION};
 /// The settings and the numbers of differences of all subtasks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Overview {
-    /// By task and source. Default settings are left out, so that a new subtask does not change the overview.
+    /// By task and source. Default settings are left out, so that a new subtask does not change the
+    /// overview.
     settings: BTreeMap<(String, String), Settings>,
     differences: BTreeMap<(String, String), DifferenceCounts>,
 }
@@ -32,22 +34,40 @@ impl Overview {
 impl ValidationStore {
     /// Reads the records of all subtasks in this store's meta schema.
     pub async fn overview(&mut self) -> Result<Overview> {
-        type Row = (String, String, Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
+        type Row =
+            (String, String, Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
         let mut overview = Overview::default();
         let sql = format!(
-            "SELECT task, source, {SETTINGS} FROM {} WHERE mode IS NOT NULL OR budget IS NOT NULL OR is_stopped \
-             OR min_round > 0 OR urgent_until > UNIX_TIMESTAMP() OR cutover IS NOT NULL OR is_cut_over",
+            "SELECT task, source, {SETTINGS} FROM {} WHERE mode IS NOT NULL OR budget IS NOT NULL \
+             OR is_stopped OR min_round > 0 OR urgent_until > UNIX_TIMESTAMP() \
+             OR cutover IS NOT NULL OR is_cut_over",
             self.scope.table(VALIDATION)
         );
         for row in self.rows::<Row>(&sql).await? {
-            let (task, source, mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) = row;
-            let settings = decode_settings((mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over))?;
+            let (task, source, mode, budget, is_stopped, min_pass, is_urgent, cutover, is_cut_over) =
+                row;
+            let settings = decode_settings((
+                mode,
+                budget,
+                is_stopped,
+                min_pass,
+                is_urgent,
+                cutover,
+                is_cut_over,
+            ))?;
             overview.settings.insert((task, source), settings);
         }
         let table = self.scope.table(DIFFERENCE);
-        let sql = format!("SELECT task, source, state, COUNT(*) FROM {table} GROUP BY task, source, state");
-        for (task, source, state, count) in self.rows::<(String, String, String, u64)>(&sql).await? {
-            overview.differences.entry((task, source)).or_default().count(parse_state(state)?, count);
+        let sql = format!(
+            "SELECT task, source, state, COUNT(*) FROM {table} GROUP BY task, source, state"
+        );
+        for (task, source, state, count) in self.rows::<(String, String, String, u64)>(&sql).await?
+        {
+            overview
+                .differences
+                .entry((task, source))
+                .or_default()
+                .count(parse_state(state)?, count);
         }
         Ok(overview)
     }

@@ -1,7 +1,7 @@
 //! The writes of a validator. Each statement checks the epoch in the subtask's `dm_validation` row.
 //!
-//! A takeover writes a higher epoch to the progress rows (`PROGRESS`). Once `claim` has copied it to `dm_validation`,
-//! the writes of earlier validators silently match no row.
+//! A takeover writes a higher epoch to the progress rows (`PROGRESS`). Once `claim` has copied it
+//! to `dm_validation`, the writes of earlier validators silently match no row.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +19,21 @@ const STATEMENT_BYTES: usize = 64 << 10;
 impl ValidationStore {
     /// Locks earlier validators out. Has no effect unless `epoch` has taken the target over.
     pub async fn claim(&mut self, epoch: Epoch) -> Result<()> {
-        // Read first: a validator that is frozen from here on cannot overwrite the claim of its successor.
+        // Read first: a validator that is frozen from here on cannot overwrite the claim of its
+        // successor.
         let former = self.select::<u64>("epoch", VALIDATION, "").await?.pop().unwrap_or(0);
-        if self.select::<u64>("epoch", PROGRESS, &format!("AND epoch = {epoch} LIMIT 1")).await?.is_empty() {
+        if self
+            .select::<u64>("epoch", PROGRESS, &format!("AND epoch = {epoch} LIMIT 1"))
+            .await?
+            .is_empty()
+        {
             return Ok(());
         }
         let table = self.scope.table(VALIDATION);
         let key = self.scope.key();
         let sql = format!(
-            "INSERT INTO {table} (task, source, epoch) VALUES ({key}, {epoch}) \
-             ON DUPLICATE KEY UPDATE epoch = IF(epoch = {former}, {epoch}, GREATEST(epoch, {epoch}))"
+            "INSERT INTO {table} (task, source, epoch) VALUES ({key}, {epoch}) ON DUPLICATE KEY \
+             UPDATE epoch = IF(epoch = {former}, {epoch}, GREATEST(epoch, {epoch}))"
         );
         self.write(&sql).await.map(drop)
     }
@@ -43,11 +48,15 @@ impl ValidationStore {
         let table = self.scope.table(VALIDATION);
         let own = self.scope.condition();
         let status = literal(&encode(status));
-        self.write(&format!("UPDATE {table} SET status = {status} WHERE {own} AND epoch = {epoch}")).await.map(drop)
+        self.write(&format!("UPDATE {table} SET status = {status} WHERE {own} AND epoch = {epoch}"))
+            .await
+            .map(drop)
     }
 
     pub async fn save_tables(&mut self, epoch: Epoch, tables: &[TableStatus]) -> Result<()> {
-        let row = |table: &TableStatus| format!("{}, {} c", name_columns(&table.source), literal(&encode(table)));
+        let row = |table: &TableStatus| {
+            format!("{}, {} c", name_columns(&table.source), literal(&encode(table)))
+        };
         let rows = tables.iter().map(row).collect();
         self.upsert(epoch, VALIDATION_TABLE, "status", rows, "status = VALUES(status)").await
     }
@@ -64,10 +73,11 @@ impl ValidationStore {
         self.write(&sql).await.map(drop)
     }
 
-    /// Stores one difference per table and key. One that was resolved or repaired before it was found is reopened.
-    /// An ignored one is never changed.
+    /// Stores one difference per table and key. One that was resolved or repaired before it was
+    /// found is reopened. An ignored one is never changed.
     pub async fn report(&mut self, epoch: Epoch, differences: &[Difference]) -> Result<()> {
-        const REOPENS: &str = "state IN ('resolved', 'repaired') AND changed_at <= VALUES(changed_at)";
+        const REOPENS: &str =
+            "state IN ('resolved', 'repaired') AND changed_at <= VALUES(changed_at)";
         let row = |it: &Difference| {
             let hash = key_hash(it);
             let name = name_columns(&it.source);
@@ -75,21 +85,23 @@ impl ValidationStore {
             format!("{name}, '{hash}' c, 'open' d, {} e, '' f, {detail} g", it.found_at)
         };
         let update = format!(
-            "detail = IF(state = 'ignored', detail, VALUES(detail)), \
-             note = IF({REOPENS}, CONCAT('found again after it was ', state), note), \
-             changed_at = IF({REOPENS}, VALUES(changed_at), changed_at), state = IF({REOPENS}, 'open', state)"
+            "detail = IF(state = 'ignored', detail, VALUES(detail)), note = IF({REOPENS}, \
+             CONCAT('found again after it was ', state), note), changed_at = IF({REOPENS}, \
+             VALUES(changed_at), changed_at), state = IF({REOPENS}, 'open', state)"
         );
         for of_table in differences.chunk_by(|a, b| a.source == b.source) {
             self.archive_superseded(epoch, of_table).await?;
         }
         let rows = differences.iter().map(row).collect();
-        self.upsert(epoch, DIFFERENCE, "key_hash, state, changed_at, note, detail", rows, &update).await
+        self.upsert(epoch, DIFFERENCE, "key_hash, state, changed_at, note, detail", rows, &update)
+            .await
     }
 
-    /// Frees the keys of ignored differences whose rows have other damage now. Their records remain for the report.
-    /// `found` belongs to one table, and is not empty.
+    /// Frees the keys of ignored differences whose rows have other damage now. Their records remain
+    /// for the report. `found` belongs to one table, and is not empty.
     async fn archive_superseded(&mut self, epoch: Epoch, found: &[Difference]) -> Result<()> {
-        let by_hash: BTreeMap<String, &Difference> = found.iter().map(|it| (key_hash(it), it)).collect();
+        let by_hash: BTreeMap<String, &Difference> =
+            found.iter().map(|it| (key_hash(it), it)).collect();
         let hashes = by_hash.keys().map(|hash| literal(hash)).collect::<Vec<_>>().join(",");
         let ignored = Selection {
             table: Some(&found[0].source),
@@ -104,17 +116,29 @@ impl ValidationStore {
             if by_hash.get(&hash).is_some_and(|later| !accepted.includes(later)) {
                 let table = self.scope.table(DIFFERENCE);
                 let is_owner = self.is_owner(epoch);
-                self.write(&format!("UPDATE {table} SET key_hash = '{id}' WHERE id = {id} AND {is_owner}")).await?;
+                self.write(&format!(
+                    "UPDATE {table} SET key_hash = '{id}' WHERE id = {id} AND {is_owner}"
+                ))
+                .await?;
             }
         }
         Ok(())
     }
 
     /// Resolves the selected differences; by default those in an open state.
-    pub async fn resolve(&mut self, epoch: Epoch, selection: Selection<'_>, note: &str) -> Result<()> {
-        let open = Selection { states: selection.states.or(Some(&DifferenceState::OPEN)), ..selection };
-        let sql =
-            format!("{} AND {}", self.scope.mark_sql(open, DifferenceState::Resolved, note), self.is_owner(epoch));
+    pub async fn resolve(
+        &mut self,
+        epoch: Epoch,
+        selection: Selection<'_>,
+        note: &str,
+    ) -> Result<()> {
+        let open =
+            Selection { states: selection.states.or(Some(&DifferenceState::OPEN)), ..selection };
+        let sql = format!(
+            "{} AND {}",
+            self.scope.mark_sql(open, DifferenceState::Resolved, note),
+            self.is_owner(epoch)
+        );
         self.write(&sql).await.map(drop)
     }
 
@@ -135,8 +159,8 @@ impl ValidationStore {
                 union.extend([" UNION ALL SELECT ", &row]);
             }
             let sql = format!(
-                "INSERT INTO {} (task, source, src_schema, src_table, {columns}) SELECT {}, given.* \
-                 FROM (SELECT {union}) given WHERE {} ON DUPLICATE KEY UPDATE {update}",
+                "INSERT INTO {} (task, source, src_schema, src_table, {columns}) SELECT {}, \
+                 given.* FROM (SELECT {union}) given WHERE {} ON DUPLICATE KEY UPDATE {update}",
                 self.scope.table(table),
                 self.scope.key(),
                 self.is_owner(epoch)
@@ -147,7 +171,11 @@ impl ValidationStore {
     }
 
     fn is_owner(&self, epoch: Epoch) -> String {
-        format!("(SELECT epoch FROM {} WHERE {}) = {epoch}", self.scope.table(VALIDATION), self.scope.condition())
+        format!(
+            "(SELECT epoch FROM {} WHERE {}) = {epoch}",
+            self.scope.table(VALIDATION),
+            self.scope.condition()
+        )
     }
 }
 

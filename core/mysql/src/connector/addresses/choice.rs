@@ -1,4 +1,5 @@
-//! Decides which server to use from what each has answered. Pure, and without memory, so that masters and workers agree.
+//! Decides which server to use from what each has answered. Pure, and without memory, so that
+//! masters and workers agree.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,8 @@ pub(super) enum Choice {
 }
 
 impl Member {
-    /// A primary looks like this, but so does a former one after a restart, and a writable replica that was stopped.
+    /// A primary looks like this, but so does a former one after a restart, and a writable replica
+    /// that was stopped.
     fn may_be_primary(&self) -> bool {
         self.is_writable && self.replication != Replication::Running
     }
@@ -39,25 +41,37 @@ impl Member {
 
 /// A member is `None` if it has not answered. `in_use` only decides between equivalent addresses.
 pub(super) fn choose(members: &[Option<&Member>], in_use: Option<usize>) -> Choice {
-    let mut answered: Vec<_> = members.iter().enumerate().filter_map(|(idx, it)| Some((idx, (*it)?))).collect();
+    let mut answered: Vec<_> =
+        members.iter().enumerate().filter_map(|(idx, it)| Some((idx, (*it)?))).collect();
     answered.sort_by_key(|(idx, _)| Some(*idx) != in_use);
-    if let Some((idx, cluster)) = answered.iter().find_map(|(idx, it)| Some((*idx, it.tidb_servers.as_ref()?))) {
-        let belongs = |it: &Member| it.tidb_servers.as_ref().is_some_and(|ids| !ids.is_disjoint(cluster));
-        return if answered.iter().all(|(_, it)| belongs(it)) { Choice::Use(idx) } else { Choice::SeveralClusters };
+    if let Some((idx, cluster)) =
+        answered.iter().find_map(|(idx, it)| Some((*idx, it.tidb_servers.as_ref()?)))
+    {
+        let belongs =
+            |it: &Member| it.tidb_servers.as_ref().is_some_and(|ids| !ids.is_disjoint(cluster));
+        return if answered.iter().all(|(_, it)| belongs(it)) {
+            Choice::Use(idx)
+        } else {
+            Choice::SeveralClusters
+        };
     }
     // The first address of the only server with a property.
     let only = |has: &dyn Fn(&Member) -> bool| {
         let mut found = answered.iter().filter(|(_, it)| has(it));
         found.next().filter(|(_, first)| found.all(|(_, it)| it.identity == first.identity))
     };
-    // GTIDs cannot rank two of these: a former primary that returns may have more than its successor.
+    // GTIDs cannot rank two of these: a former primary that returns may have more than its
+    // successor.
     if answered.iter().any(|(_, it)| it.may_be_primary()) {
-        return only(&Member::may_be_primary).map_or(Choice::SeveralPrimaries, |(idx, _)| Choice::Use(*idx));
+        return only(&Member::may_be_primary)
+            .map_or(Choice::SeveralPrimaries, |(idx, _)| Choice::Use(*idx));
     }
-    // Weaker evidence counts only if no silent server can be the primary: a primary that a cutover has made read-only,
-    // or the active one of two servers that replicate from each other.
-    let root = only(&|it| it.replication != Replication::Running).filter(|(_, it)| it.replication == Replication::None);
-    let primary = root.or_else(|| only(&|it| it.is_writable)).filter(|_| answered.len() == members.len());
+    // Weaker evidence counts only if no silent server can be the primary: a primary that a cutover
+    // has made read-only, or the active one of two servers that replicate from each other.
+    let root = only(&|it| it.replication != Replication::Running)
+        .filter(|(_, it)| it.replication == Replication::None);
+    let primary =
+        root.or_else(|| only(&|it| it.is_writable)).filter(|_| answered.len() == members.len());
     primary.map_or(Choice::NoPrimary, |(idx, _)| Choice::Use(*idx))
 }
 
@@ -93,7 +107,11 @@ mod tests {
             ("promoted", ["silent", "b rw stopped"], Use(1)),
             ("demoted", ["a ro none", "b rw none"], Use(1)),
             ("returned", ["a rw none", "b rw none"], SeveralPrimaries),
-            ("stopped, or promoted without a reset", ["a rw none", "b rw stopped"], SeveralPrimaries),
+            (
+                "stopped, or promoted without a reset",
+                ["a rw none", "b rw stopped"],
+                SeveralPrimaries,
+            ),
             ("stopped for a backup", ["a rw none", "b ro stopped"], Use(0)),
             ("blocked by a cutover", ["a ro none", "b rw running"], Use(0)),
             ("blocked beside a former primary", ["a ro none", "b ro none"], NoPrimary),

@@ -22,19 +22,25 @@ impl Coded for AddressError {
         let (number, workaround) = match self {
             Self::NoPrimary { .. } => (
                 61860,
-                "Start the server, or promote a replica: STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF. \
-                 A started task resumes automatically.",
+                "Start the server, or promote a replica: STOP REPLICA; RESET REPLICA ALL; \
+                 SET GLOBAL read_only = OFF. A started task resumes automatically.",
             ),
             Self::SeveralPrimaries { .. } => (
                 61861,
-                "Run SET GLOBAL read_only = ON on every server except the primary. A started task resumes automatically.",
+                "Run SET GLOBAL read_only = \
+                 ON on every server except the primary. A started task resumes automatically.",
             ),
-            Self::SeveralClusters { .. } => (61862, "List only the tidb-servers of one cluster in `host`."),
-            Self::NotTidb { .. } => (61863, "Give `target-database` one address that always leads to the primary."),
+            Self::SeveralClusters { .. } => {
+                (61862, "List only the tidb-servers of one cluster in `host`.")
+            }
+            Self::NotTidb { .. } => {
+                (61863, "Give `target-database` one address that always leads to the primary.")
+            }
             Self::Unconfirmed { .. } => (
                 61864,
-                "Run SET GLOBAL read_only = ON on every server except the primary, and remove servers that are gone from \
-                 `host` with `dmctl operate-source update`. Then repeat the command.",
+                "Run SET GLOBAL read_only = ON on every server except the primary, \
+                 and remove servers that are gone from `host` with `dmctl operate-source update`. \
+                 Then repeat the command.",
             ),
         };
         Code::new(number, Class::Database, Scope::NotSet, Level::High, workaround)
@@ -43,6 +49,13 @@ impl Coded for AddressError {
 
 impl From<AddressError> for crate::Error {
     fn from(error: AddressError) -> Self {
-        Self::caller(if matches!(error, AddressError::NotTidb { .. }) { Retry::Never } else { Retry::Backoff }, error)
+        Self::caller(
+            if matches!(error, AddressError::NotTidb { .. }) {
+                Retry::Never
+            } else {
+                Retry::Backoff
+            },
+            error,
+        )
     }
 }

@@ -58,12 +58,14 @@ struct ProbedServer {
 impl RolePoller {
     /// Connects to nothing yet.
     pub fn new(db: &DbConfig) -> Self {
-        let servers = db.servers().into_iter().map(|config| Server { config, state: State::New }).collect();
+        let servers =
+            db.servers().into_iter().map(|config| Server { config, state: State::New }).collect();
         Self { db: db.clone(), servers, requests: JoinSet::new() }
     }
 
-    /// Confirms that no server but the one at `address` can be the primary; that one may be read-only by now. A refused
-    /// connection counts as a stopped server, whereas a silent one may be serving the application.
+    /// Confirms that no server but the one at `address` can be the primary; that one may be
+    /// read-only by now. A refused connection counts as a stopped server, whereas a silent one may
+    /// be serving the application.
     ///
     /// # Errors
     /// [`AddressError::Unconfirmed`].
@@ -78,11 +80,13 @@ impl RolePoller {
             State::Failed(error, _) => is_refusal(error),
             State::New | State::Asked(_) => false,
         };
-        let primary = self.servers.iter().find(|it| it.config.address() == address).and_then(Server::member);
+        let primary =
+            self.servers.iter().find(|it| it.config.address() == address).and_then(Server::member);
         if primary.is_some_and(|primary| self.servers.iter().all(|it| is_harmless(it, primary))) {
             return Ok(());
         }
-        Err(AddressError::Unconfirmed { address: address.to_owned(), servers: self.describe() }.into())
+        Err(AddressError::Unconfirmed { address: address.to_owned(), servers: self.describe() }
+            .into())
     }
 
     /// Asks every server that has no request outstanding, and waits for those.
@@ -92,7 +96,11 @@ impl RolePoller {
             let kept = match std::mem::replace(&mut server.state, State::Asked(now)) {
                 State::Answered(session) => Some(*session),
                 State::New => None,
-                State::Failed(error, at) if error.retry() == Retry::Backoff || at.elapsed() > LOGIN_PAUSE => None,
+                State::Failed(error, at)
+                    if error.retry() == Retry::Backoff || at.elapsed() > LOGIN_PAUSE =>
+                {
+                    None
+                }
                 unchanged @ (State::Asked(_) | State::Failed(..)) => {
                     server.state = unchanged;
                     continue;
@@ -101,7 +109,8 @@ impl RolePoller {
             let asked = Box::pin(ask(server.config.clone(), kept));
             let limit = Connector::CONNECT_TIMEOUT;
             let silent = Error::Timeout { seconds: limit.as_secs() };
-            self.requests.spawn(async move { (idx, timeout(limit, asked).await.unwrap_or(Err(silent))) });
+            self.requests
+                .spawn(async move { (idx, timeout(limit, asked).await.unwrap_or(Err(silent))) });
         }
         self.collect(PATIENCE).await;
     }
@@ -110,13 +119,23 @@ impl RolePoller {
         self.collect(3 * PATIENCE).await;
     }
 
-    pub(super) fn choose(&self, in_use: Option<&str>) -> std::result::Result<DbConfig, AddressError> {
+    pub(super) fn choose(
+        &self,
+        in_use: Option<&str>,
+    ) -> std::result::Result<DbConfig, AddressError> {
         let members: Vec<_> = self.servers.iter().map(Server::member).collect();
-        match choice::choose(&members, self.servers.iter().position(|it| Some(&*it.config.address()) == in_use)) {
+        match choice::choose(
+            &members,
+            self.servers.iter().position(|it| Some(&*it.config.address()) == in_use),
+        ) {
             Choice::Use(idx) => Ok(self.servers[idx].config.clone()),
             Choice::NoPrimary => Err(AddressError::NoPrimary { servers: self.describe() }),
-            Choice::SeveralPrimaries => Err(AddressError::SeveralPrimaries { servers: self.describe() }),
-            Choice::SeveralClusters => Err(AddressError::SeveralClusters { addresses: self.db.address() }),
+            Choice::SeveralPrimaries => {
+                Err(AddressError::SeveralPrimaries { servers: self.describe() })
+            }
+            Choice::SeveralClusters => {
+                Err(AddressError::SeveralClusters { addresses: self.db.address() })
+            }
         }
     }
 
@@ -125,7 +144,8 @@ impl RolePoller {
         let has_answer = self.servers.iter().any(|it| it.member().is_some());
         self.servers.into_iter().find_map(|server| {
             let State::Failed(error, _) = server.state else { return None };
-            (!has_answer && (error.retry() == Retry::Never || matches!(*error, Error::Password(_)))).then_some(*error)
+            (!has_answer && (error.retry() == Retry::Never || matches!(*error, Error::Password(_))))
+                .then_some(*error)
         })
     }
 
@@ -133,7 +153,8 @@ impl RolePoller {
     async fn collect(&mut self, patience: Duration) {
         let asked_at = |it: &Server| if let State::Asked(at) = it.state { Some(at) } else { None };
         while let Some(latest) = self.servers.iter().filter_map(asked_at).max()
-            && let Ok(Some(Ok((idx, answer)))) = timeout_at(latest + patience, self.requests.join_next()).await
+            && let Ok(Some(Ok((idx, answer)))) =
+                timeout_at(latest + patience, self.requests.join_next()).await
         {
             self.servers[idx].state = match answer {
                 Ok(session) => State::Answered(Box::new(session)),
@@ -156,7 +177,11 @@ impl RolePoller {
                 }
             }
         };
-        self.servers.iter().map(|it| format!("{} {}", it.config.address(), state(it))).collect::<Vec<_>>().join("; ")
+        self.servers
+            .iter()
+            .map(|it| format!("{} {}", it.config.address(), state(it)))
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 }
 
@@ -167,8 +192,11 @@ impl Server {
 }
 
 fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::Connect { source: mysql_async::Error::Io(IoError::Io(cause)), .. }
-        if cause.kind() == io::ErrorKind::ConnectionRefused)
+    matches!(
+        error,
+        Error::Connect { source: mysql_async::Error::Io(IoError::Io(cause)), .. }
+            if cause.kind() == io::ErrorKind::ConnectionRefused
+    )
 }
 
 /// A kept connection that was killed says nothing about its server, so a new one is tried at once.
@@ -178,24 +206,34 @@ async fn ask(server: DbConfig, kept: Option<ProbedServer>) -> Result<ProbedServe
     {
         return Ok(session);
     }
-    let mut conn = Connector::new(&server, Purpose::Check).without_function_check().connect_and_set_up().await?;
+    let mut conn = Connector::new(&server, Purpose::Check)
+        .without_function_check()
+        .connect_and_set_up()
+        .await?;
     let facts = facts(&mut conn).await?;
     let mut tidb_servers = None;
     if facts.is_tidb {
-        let ids = typed::rows(&mut conn, "SELECT ddl_id FROM information_schema.tidb_servers_info").await;
-        tidb_servers = Some(ids.map_err(Error::query(DOING))?.into_iter().collect::<BTreeSet<String>>());
+        let ids =
+            typed::rows(&mut conn, "SELECT ddl_id FROM information_schema.tidb_servers_info").await;
+        tidb_servers =
+            Some(ids.map_err(Error::query(DOING))?.into_iter().collect::<BTreeSet<String>>());
     }
-    let member =
-        Member { identity: facts.identity(), is_writable: false, replication: Replication::None, tidb_servers };
+    let member = Member {
+        identity: facts.identity(),
+        is_writable: false,
+        replication: Replication::None,
+        tidb_servers,
+    };
     ProbedServer { conn, facts, member }.refresh().await
 }
 
 impl ProbedServer {
     async fn refresh(mut self) -> Result<Self> {
         // The readers of Aurora have only the second variable on.
-        let sql =
-            "SELECT CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') AND CONCAT(@@GLOBAL.innodb_read_only) IN ('0', 'OFF')";
-        let answer = typed::first(&mut self.conn, if self.facts.is_tidb { "SELECT 1" } else { sql }).await;
+        let sql = "SELECT CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF') \
+                   AND CONCAT(@@GLOBAL.innodb_read_only) IN ('0', 'OFF')";
+        let answer =
+            typed::first(&mut self.conn, if self.facts.is_tidb { "SELECT 1" } else { sql }).await;
         self.member.is_writable = answer.map_err(Error::query(DOING))? == Some(1_u8);
         self.member.replication = replica_status::replication(&mut self.conn, &self.facts).await?;
         Ok(self)

@@ -1,7 +1,8 @@
 //! Reads a password file without leaving the allowed directories.
 //!
-//! Symbolic links are followed, because Kubernetes updates a Secret volume by replacing one. All checks apply to the
-//! file descriptor, so replacing a link between the check and the read has no effect.
+//! Symbolic links are followed, because Kubernetes updates a Secret volume by replacing one. All
+//! checks apply to the file descriptor, so replacing a link between the check and the read has no
+//! effect.
 
 use std::{
     fs::{self, File},
@@ -18,13 +19,17 @@ use nix::{
 /// Several times the size of an IAM token.
 const MAX_BYTES: u64 = 16 << 10;
 
-/// The content of a regular file that is below one of the `allowed` paths, or is listed there itself.
+/// The content of a regular file that is below one of the `allowed` paths, or is listed there
+/// itself.
 pub(super) fn read(path: &Path, allowed: &[String]) -> io::Result<String> {
-    // `O_PATH` only resolves the path: it neither waits for the writer of a FIFO nor opens a device.
+    // `O_PATH` only resolves the path: it neither waits for the writer of a FIFO nor opens a
+    // device.
     let handle = File::from(open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?);
     let descriptor = format!("/proc/self/fd/{}", handle.as_raw_fd());
     let resolved = fs::read_link(&descriptor)?;
-    let contains = |root: &Path| root == path || root.canonicalize().is_ok_and(|root| resolved.starts_with(root));
+    let contains = |root: &Path| {
+        root == path || root.canonicalize().is_ok_and(|root| resolved.starts_with(root))
+    };
     if !allowed.iter().map(Path::new).any(contains) {
         return Err(io::Error::other("a symbolic link leads out of `allowed-password-paths`"));
     }
@@ -55,10 +60,16 @@ mod tests {
         fs::write(at("db/large"), "x".repeat(20_000))?;
         fs::write(at("real-not"), "outside")?;
         nix::unistd::mkfifo(&at("db/fifo"), Mode::S_IRWXU)?;
-        for (link, to) in [("..data", "..1"), ("password", "..data/password"), ("out", "../real-not"), ("up", "..")] {
+        for (link, to) in [
+            ("..data", "..1"),
+            ("password", "..data/password"),
+            ("out", "../real-not"),
+            ("up", ".."),
+        ] {
             symlink(to, at("db").join(link))?;
         }
-        let read = |name: &str, allowed: &str| read(&at(name), &[at(allowed).display().to_string()]);
+        let read =
+            |name: &str, allowed: &str| read(&at(name), &[at(allowed).display().to_string()]);
         assert_eq!(read("db/password", "db")?, "inside");
         assert_eq!(read("db/password", "db/password")?, "inside");
         for (name, reason) in [

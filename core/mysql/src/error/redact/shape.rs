@@ -1,8 +1,9 @@
-//! Computes the *shape* of a statement: its keywords and names, with `?` in place of each value. Error messages show
-//! the shape, so that row data does not reach logs or the task's status.
+//! Computes the *shape* of a statement: its keywords and names, with `?` in place of each value.
+//! Error messages show the shape, so that row data does not reach logs or the task's status.
 //!
-//! This module only parses text that we wrote ourselves, for sessions that we prepared: backslash escapes are on, and
-//! double quotes are strings. It never fails: a value without an end extends to the end of the text.
+//! This module only parses text that we wrote ourselves, for sessions that we prepared: backslash
+//! escapes are on, and double quotes are strings. It never fails: a value without an end extends to
+//! the end of the text.
 
 /// Longer shapes are cut.
 const MAX_CHARS: usize = 512;
@@ -66,7 +67,8 @@ fn quoted(text: &[u8], quote: u8, escapes: bool) -> usize {
 fn number(text: &[u8]) -> usize {
     let mut at = 0;
     while let Some(byte) = text.get(at) {
-        let is_sign = matches!(byte, b'+' | b'-') && at > 0 && matches!(text.get(at - 1), Some(b'e' | b'E'));
+        let is_sign =
+            matches!(byte, b'+' | b'-') && at > 0 && matches!(text.get(at - 1), Some(b'e' | b'E'));
         if !(byte.is_ascii_alphanumeric() || *byte == b'.' || is_sign) {
             break;
         }
@@ -105,7 +107,10 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_text_and_long_statements_do_no_harm() {
-        assert_eq!(shape(b"INSERT INTO `t` VALUES (_binary'\xff\xfe')"), "INSERT INTO `t` VALUES (_binary?)");
+        assert_eq!(
+            shape(b"INSERT INTO `t` VALUES (_binary'\xff\xfe')"),
+            "INSERT INTO `t` VALUES (_binary?)"
+        );
         let long = format!("DELETE FROM `t` WHERE {}", "`k`='secret' OR ".repeat(1000));
         let shown = shape(long.as_bytes());
         assert!(shown.contains("… (") && !shown.contains("secret") && shown.chars().count() < 600);

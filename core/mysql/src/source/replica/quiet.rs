@@ -1,12 +1,14 @@
-//! Distinguishes a MariaDB source that has nothing to send from a lost connection, when heartbeats are missing.
+//! Distinguishes a MariaDB source that has nothing to send from a lost connection, when heartbeats
+//! are missing.
 //!
-//! All dump threads of MariaDB wait on one condition variable, and each wake-up restarts the heartbeat period
-//! (`wait_new_events` in `sql/sql_repl.cc`). Killing one dump thread wakes all of them, and the server kills one whenever
-//! a replica connects with the ID of an earlier stream, as every starting subtask does. While subtasks start and
-//! nobody writes, the other streams therefore get no heartbeat, however short their period is.
+//! All dump threads of MariaDB wait on one condition variable, and each wake-up restarts the
+//! heartbeat period (`wait_new_events` in `sql/sql_repl.cc`). Killing one dump thread wakes all of
+//! them, and the server kills one whenever a replica connects with the ID of an earlier stream, as
+//! every starting subtask does. While subtasks start and nobody writes, the other streams therefore
+//! get no heartbeat, however short their period is.
 //!
-//! That affects all streams of the server at once, so they share their question. Hundreds of logins in each period of
-//! silence would slow down those starts, and so prolong the silence.
+//! That affects all streams of the server at once, so they share their question. Hundreds of logins
+//! in each period of silence would slow down those starts, and so prolong the silence.
 
 use std::time::Duration;
 
@@ -39,14 +41,19 @@ pub(super) struct QuietSource {
     source: Connector,
     /// The low 32 bits of the offset, as in an event's header.
     received: u32,
-    /// The last rotate event, which names the server and the file of `received`. Every stream begins with one.
+    /// The last rotate event, which names the server and the file of `received`. Every stream
+    /// begins with one.
     rotate: Vec<u8>,
 }
 
 impl QuietSource {
     /// For a stream that begins at `offset`.
     pub(super) fn new(source: &Connector, offset: u64) -> Self {
-        Self { source: source.for_purpose(Purpose::Check), received: offset as u32, rotate: Vec::new() }
+        Self {
+            source: source.for_purpose(Purpose::Check),
+            received: offset as u32,
+            rotate: Vec::new(),
+        }
     }
 
     /// Takes every event of the stream. Artificial events have no offset.
@@ -57,10 +64,11 @@ impl QuietSource {
         }
     }
 
-    /// Whether the stream has come to `end` in the binlog of this server. The offset alone does not show that, because
-    /// all files without a transaction end at the same one.
+    /// Whether the stream has come to `end` in the binlog of this server. The offset alone does not
+    /// show that, because all files without a transaction end at the same one.
     pub(super) fn is_at(&self, server_id: u32, end: &BinlogPosition) -> bool {
-        let after_name = self.rotate.get(FILE_FIELD..).and_then(|name| name.strip_prefix(end.file.as_bytes()));
+        let after_name =
+            self.rotate.get(FILE_FIELD..).and_then(|name| name.strip_prefix(end.file.as_bytes()));
         field(&self.rotate, SERVER_ID_FIELD) == Some(server_id)
             && after_name.is_some_and(|rest| rest.is_empty() || rest.len() == CHECKSUM_BYTES)
             && end.offset as u32 == self.received
@@ -88,15 +96,17 @@ impl QuietSource {
         }
     }
 
-    /// It accepts an answer from the last third of the `silence`, which is younger than the stream's last event. A loss
-    /// that only a later event would show is found after the next period.
+    /// It accepts an answer from the last third of the `silence`, which is younger than the
+    /// stream's last event. A loss that only a later event would show is found after the next
+    /// period.
     ///
-    /// An event that was written just before the answer gets another third to arrive, because a saturated server needs
-    /// seconds to send it to hundreds of streams.
+    /// An event that was written just before the answer gets another third to arrive, because a
+    /// saturated server needs seconds to send it to hundreds of streams.
     async fn is_lost(&self, silence: Duration) -> bool {
         let asked = ENDS.get(self.source.config().clone(), silence / 3, self.read_end());
         let end = timeout(ANSWER_LIMIT, asked).await.ok().and_then(Result::ok);
-        let is_at_end = matches!(end.as_deref(), Some(Some((server_id, end))) if self.is_at(*server_id, end));
+        let is_at_end =
+            matches!(end.as_deref(), Some(Some((server_id, end))) if self.is_at(*server_id, end));
         if !is_at_end {
             sleep(silence / 3).await;
         }

@@ -1,7 +1,8 @@
-//! Reads a binlog from an offset that exceeds the 32 bits of COM_BINLOG_DUMP, by reading the file from its first event.
+//! Reads a binlog from an offset that exceeds the 32 bits of COM_BINLOG_DUMP, by reading the file
+//! from its first event.
 //!
-//! The result is the same as for an offset that fits: the file's name and its format, then the events from there on.
-//! Fails when no event ends at the offset.
+//! The result is the same as for an offset that fits: the file's name and its format, then the
+//! events from there on. Fails when no event ends at the offset.
 
 use std::io;
 
@@ -45,7 +46,8 @@ impl Skip {
         if has_no_end || u16::from_le_bytes([flags_low, flags_high]) & ARTIFICIAL != 0 {
             return Ok(Some(event));
         }
-        // Sizes cannot be added up, because MariaDB does not send all events. The header has the low 32 bits of the end.
+        // Sizes cannot be added up, because MariaDB does not send all events. The header has the
+        // low 32 bits of the end.
         self.at += u64::from(u32::from_le_bytes(end).wrapping_sub(self.at as u32));
         // A rotation is the last event of the file.
         if kind == ROTATE && self.is_over() {

@@ -16,14 +16,20 @@ fn part(number: u8, bytes: &[u8]) -> Vec<u8> {
 async fn sent(bytes: Vec<u8>) -> Events {
     let (mut server, client): (DuplexStream, DuplexStream) = tokio::io::duplex(64 << 20);
     server.write_all(&bytes).await.unwrap();
-    Events { packets: PacketStream::new(Box::new(client), SILENCE, 40 << 20), skip: None, quiet: None }
+    Events {
+        packets: PacketStream::new(Box::new(client), SILENCE, 40 << 20),
+        skip: None,
+        quiet: None,
+    }
 }
 
 #[tokio::test]
 async fn an_event_is_joined_from_its_parts() {
     let full = vec![0; 0xff_ffff];
-    let mut events =
-        sent([part(0, &[0, 7, 8]), part(1, &full), part(2, &[9]), part(3, &[0xfe, 0, 0, 0, 0])].concat()).await;
+    let mut events = sent(
+        [part(0, &[0, 7, 8]), part(1, &full), part(2, &[9]), part(3, &[0xfe, 0, 0, 0, 0])].concat(),
+    )
+    .await;
     assert_eq!(events.next().await.unwrap(), Some(vec![7, 8]));
     let large = events.next().await.unwrap().unwrap();
     assert_eq!((large.len(), large.last()), (0xff_ffff, Some(&9)));
@@ -32,7 +38,9 @@ async fn an_event_is_joined_from_its_parts() {
 
 #[tokio::test]
 async fn only_complete_events_are_taken_without_waiting() {
-    for last in [part(2, &[0, 3, 3])[..6].to_vec(), part(2, b"\xff\xd4\x04#HY000gone"), part(7, &[0, 3])] {
+    for last in
+        [part(2, &[0, 3, 3])[..6].to_vec(), part(2, b"\xff\xd4\x04#HY000gone"), part(7, &[0, 3])]
+    {
         let mut events = sent([part(0, &[0, 1]), part(1, &[0, 2]), last].concat()).await;
         assert_eq!(events.next().await.unwrap(), Some(vec![1]));
         assert_eq!([events.try_next(), events.try_next()], [Some(vec![2]), None]);
@@ -43,7 +51,8 @@ async fn only_complete_events_are_taken_without_waiting() {
 #[tokio::test]
 async fn what_a_hostile_server_sends_is_refused_and_costs_no_memory() {
     let cut = part(0, &[0, 1, 2]);
-    let endless = |n: u8| (0..n).flat_map(|number| part(number, &vec![0; 0xff_ffff])).collect::<Vec<u8>>();
+    let endless =
+        |n: u8| (0..n).flat_map(|number| part(number, &vec![0; 0xff_ffff])).collect::<Vec<u8>>();
     for bytes in [
         vec![],
         vec![0],
@@ -63,7 +72,8 @@ async fn what_a_hostile_server_sends_is_refused_and_costs_no_memory() {
 #[tokio::test]
 async fn silence_is_an_error_if_the_source_does_not_confirm_that_it_is_quiet() {
     let (_server, client) = tokio::io::duplex(64);
-    let config = dm_config::db::DbConfig { host: "127.0.0.1".to_owned(), port: 1, ..Default::default() };
+    let config =
+        dm_config::db::DbConfig { host: "127.0.0.1".to_owned(), port: 1, ..Default::default() };
     let quiet = QuietSource::new(&Connector::new(&config, crate::Purpose::Check), FIRST_OFFSET);
     let packets = PacketStream::new(Box::new(client), Duration::ZERO, 64);
     let error = Events { packets, skip: None, quiet: Some(quiet) }.next().await.unwrap_err();
@@ -98,7 +108,8 @@ fn refusals_are_read_with_and_without_a_state() {
         Some(mysql_async::Error::Server(said)) => Some((said.code, said.state, said.message)),
         _ => None,
     };
-    let refused = |code, state: &str, message: &str| Some((code, state.to_owned(), message.to_owned()));
+    let refused =
+        |code, state: &str, message: &str| Some((code, state.to_owned(), message.to_owned()));
     assert_eq!(said(b"\xff\xd4\x04#HY000gone"), refused(1236, "HY000", "gone"));
     assert_eq!(said(b"\xff\x10\x04Too many"), refused(1040, "HY000", "Too many"));
     assert_eq!(said(b"\xff\x10\x04#HY"), refused(1040, "HY000", "HY"));
@@ -124,13 +135,17 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
     let wanted = event(2, 264, 0, 50);
     let all = [&rotate, &format, &before, &event(27, 154, 0, 30), &last, &wanted];
     let sent_by_server = |events: &[&Vec<u8>]| {
-        let parts = events.iter().enumerate().map(|(n, event)| part(n as u8, &[&[0], event.as_slice()].concat()));
+        let parts = events
+            .iter()
+            .enumerate()
+            .map(|(n, event)| part(n as u8, &[&[0], event.as_slice()].concat()));
         parts.collect::<Vec<_>>().concat()
     };
     let mut events = sent(sent_by_server(&all)).await;
     events.skip = Some(Skip::to(214));
     assert_eq!(events.next().await.unwrap().as_ref(), Some(&rotate));
-    // as the server sends it ahead of a position in the middle: with no end of its own, and a checksum that fits
+    // as the server sends it ahead of a position in the middle: with no end of its own, and a
+    // checksum that fits
     assert_eq!(events.next().await.unwrap(), Some(event(15, 0, 0, 100)));
     assert_eq!(events.next().await.unwrap().as_ref(), Some(&wanted));
     let mut events = sent(sent_by_server(&all)).await;
@@ -139,7 +154,8 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
     assert!(events.next().await.is_err(), "in the middle of an event");
 }
 
-/// The header of an event has only the low 32 bits of its end. Between the events are others that the server does not send.
+/// The header of an event has only the low 32 bits of its end. Between the events are others that
+/// the server does not send.
 #[test]
 fn an_offset_beyond_4_gib_is_not_taken_for_its_low_bits() {
     const STEP: u64 = 1 << 24;

@@ -1,4 +1,5 @@
-//! A statement of a corpus with its expected class and names, and the check of what the parser makes of it.
+//! A statement of a corpus with its expected class and names, and the check of what the parser
+//! makes of it.
 
 use dm_ddl::{
     ParseContext, SqlMode, StatementKind,
@@ -31,7 +32,11 @@ pub(crate) struct Entry {
 impl Entry {
     pub(crate) fn check(&self) -> Result<(), String> {
         let flavor = if self.dialect == "mariadb" { Flavor::MariaDb } else { Flavor::MySql };
-        let context = ParseContext { sql_mode: SqlMode::parse(&self.sql_mode), flavor, ..ParseContext::default() };
+        let context = ParseContext {
+            sql_mode: SqlMode::parse(&self.sql_mode),
+            flavor,
+            ..ParseContext::default()
+        };
         let statement = dm_ddl::parse(&self.sql, &context).map_err(|error| error.to_string())?;
         if !kinds_of(&self.class).contains(&statement.kind) {
             return Err(format!("it is read as {:?}", statement.kind));
@@ -49,16 +54,21 @@ impl Entry {
             if !text.contains(table.table.as_str()) && !text.contains(['`', '"']) {
                 return Err(format!("a route would replace {text:?}"));
             }
-            let names = if table.role == TableRole::ForeignKeyParent { &mut parents } else { &mut tables };
+            let names =
+                if table.role == TableRole::ForeignKeyParent { &mut parents } else { &mut tables };
             names.push((table.schema.clone(), table.table.clone()));
         }
         // The corpus lists no names for these classes.
-        let is_listed = !self.tables.is_empty() || !matches!(self.class.as_str(), "sequence" | "flashback");
+        let is_listed =
+            !self.tables.is_empty() || !matches!(self.class.as_str(), "sequence" | "flashback");
         if (is_listed && tables != self.tables)
             || parents != self.fk_tables
             || statement.database() != self.database.as_deref()
         {
-            return Err(format!("it names {tables:?}, parents {parents:?}, database {:?}", statement.database()));
+            return Err(format!(
+                "it names {tables:?}, parents {parents:?}, database {:?}",
+                statement.database()
+            ));
         }
         Ok(())
     }
@@ -70,9 +80,10 @@ fn kinds_of(class: &str) -> &'static [StatementKind] {
         "create_database" => &[K::CreateDatabase],
         "alter_database" => &[K::AlterDatabase],
         "drop_database" => &[K::DropDatabase],
-        "create_table" | "create_table_partitioned" | "create_table_like" | "create_table_select" => {
-            &[K::CreateTable, K::CreateTemporaryTable]
-        }
+        "create_table"
+        | "create_table_partitioned"
+        | "create_table_like"
+        | "create_table_select" => &[K::CreateTable, K::CreateTemporaryTable],
         "drop_table" => &[K::DropTable, K::DropTemporaryTable],
         "rename_table" => &[K::RenameTable],
         "truncate_table" => &[K::TruncateTable],
@@ -100,14 +111,23 @@ fn kinds_of(class: &str) -> &'static [StatementKind] {
 fn is_of_class(change: &Change, class: &str) -> bool {
     match class {
         "alter_add_column" => matches!(change, Change::AddColumn { .. } | Change::AddList { .. }),
-        "alter_add_index" | "alter_add_primary_key" => matches!(change, Change::AddConstraint(Constraint::Index(_))),
-        "alter_add_foreign_key" | "alter_add_check" => matches!(change, Change::AddConstraint(_) | Change::Check),
-        "alter_alter_check" | "alter_drop_check" => matches!(change, Change::Check | Change::DropConstraint { .. }),
+        "alter_add_index" | "alter_add_primary_key" => {
+            matches!(change, Change::AddConstraint(Constraint::Index(_)))
+        }
+        "alter_add_foreign_key" | "alter_add_check" => {
+            matches!(change, Change::AddConstraint(_) | Change::Check)
+        }
+        "alter_alter_check" | "alter_drop_check" => {
+            matches!(change, Change::Check | Change::DropConstraint { .. })
+        }
         "alter_alter_index" => matches!(change, Change::IndexVisibility { .. }),
         "alter_change_column" => matches!(change, Change::ChangeColumn { .. }),
         // The corpus has TiDB's ALTER PARTITION in this class, too.
         "alter_column_default" => {
-            matches!(change, Change::SetDefault { .. } | Change::SetVisibility { .. } | Change::Partition(_))
+            matches!(
+                change,
+                Change::SetDefault { .. } | Change::SetVisibility { .. } | Change::Partition(_)
+            )
         }
         "alter_convert_charset" => matches!(change, Change::ConvertCharset { .. }),
         "alter_drop_column" => matches!(change, Change::DropColumn { .. }),

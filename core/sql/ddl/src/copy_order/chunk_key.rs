@@ -9,12 +9,13 @@ pub enum Order {
     Integer,
     /// Integers, dates and binary strings: DM can determine which chunk contains a key.
     Known,
-    /// Only the server knows the order, for example of a collation: DM cannot determine which chunk contains a key.
+    /// Only the server knows the order, for example of a collation: DM cannot determine which chunk
+    /// contains a key.
     Server,
 }
 
-/// The key by which a table is split into chunks: the first NOT NULL unique key of whole columns, or else a
-/// primary key with a prefix.
+/// The key by which a table is split into chunks: the first NOT NULL unique key of whole columns,
+/// or else a primary key with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkKey {
     /// Indexes into the table definition's columns, in the key's order.
@@ -24,16 +25,19 @@ pub struct ChunkKey {
     pub index: String,
     /// For each of `columns`, the 191 of `url(191)`. The key's value is then `LEFT(url, 191)`.
     pub prefixes: Vec<Option<u32>>,
-    /// The positions in the key of its DESC parts. Empty unless the index mixes ASC and DESC, because a server can
-    /// read any other index in ascending order.
+    /// The positions in the key of its DESC parts. Empty unless the index mixes ASC and DESC,
+    /// because a server can read any other index in ascending order.
     pub descending: Vec<usize>,
 }
 
 impl ChunkKey {
     /// `None` if the table has no suitable key; it is then read in one scan.
     pub fn of(table: &Table) -> Option<Self> {
-        let whole = table.unique_keys().filter(|index| index.parts.iter().all(|part| part.prefix.is_none()));
-        let clustered = table.primary_key().into_iter().filter(|index| orders_rows_by_prefix(table, index));
+        let whole = table
+            .unique_keys()
+            .filter(|index| index.parts.iter().all(|part| part.prefix.is_none()));
+        let clustered =
+            table.primary_key().into_iter().filter(|index| orders_rows_by_prefix(table, index));
         whole.chain(clustered).find_map(|index| Self::of_index(table, index))
     }
 
@@ -47,8 +51,11 @@ impl ChunkKey {
             IndexOn::Column(name) => table.column(name),
             IndexOn::Expression(_) => None,
         });
-        let columns = columns.collect::<Option<Vec<(usize, &Column)>>>().filter(|columns| !columns.is_empty())?;
-        let is_nullable = index.kind != IndexKind::Primary && columns.iter().any(|(_, column)| column.nullable);
+        let columns = columns
+            .collect::<Option<Vec<(usize, &Column)>>>()
+            .filter(|columns| !columns.is_empty())?;
+        let is_nullable =
+            index.kind != IndexKind::Primary && columns.iter().any(|(_, column)| column.nullable);
         if is_nullable || columns.iter().any(|(at, _)| has_two_orders(table, *at)) {
             return None;
         }
@@ -56,28 +63,43 @@ impl ChunkKey {
         let order = match columns.as_slice() {
             _ if prefixes.iter().any(Option::is_some) => Order::Server,
             [(_, column)] if is_integer(&column.data_type) => Order::Integer,
-            columns if columns.iter().all(|(_, column)| has_known_order(&column.data_type)) => Order::Known,
+            columns if columns.iter().all(|(_, column)| has_known_order(&column.data_type)) => {
+                Order::Known
+            }
             _ => Order::Server,
         };
-        let name = if index.kind == IndexKind::Primary { "PRIMARY".to_owned() } else { index.name.clone() };
+        let name = if index.kind == IndexKind::Primary {
+            "PRIMARY".to_owned()
+        } else {
+            index.name.clone()
+        };
         let is_mixed = index.parts.iter().any(|part| !part.descending);
-        let descending = (0..index.parts.len()).filter(|at| is_mixed && index.parts[*at].descending).collect();
-        Some(Self { columns: columns.iter().map(|(at, _)| *at).collect(), order, index: name, prefixes, descending })
+        let descending =
+            (0..index.parts.len()).filter(|at| is_mixed && index.parts[*at].descending).collect();
+        Some(Self {
+            columns: columns.iter().map(|(at, _)| *at).collect(),
+            order,
+            index: name,
+            prefixes,
+            descending,
+        })
     }
 }
 
-/// Whether a SELECT without ORDER BY returns the rows in the order of this primary key, which has a prefix. That holds
-/// for a clustered index in one partition. A CHAR or BINARY prefix is padded in the index, but not by LEFT().
+/// Whether a SELECT without ORDER BY returns the rows in the order of this primary key, which has a
+/// prefix. That holds for a clustered index in one partition. A CHAR or BINARY prefix is padded in
+/// the index, but not by LEFT().
 fn orders_rows_by_prefix(table: &Table, primary: &Index) -> bool {
     let has_variable_length = |name: &str| {
-        table
-            .column(name)
-            .is_some_and(|(_, column)| is_variable_text(&column.data_type) || is_variable_binary(&column.data_type))
+        table.column(name).is_some_and(|(_, column)| {
+            is_variable_text(&column.data_type) || is_variable_binary(&column.data_type)
+        })
     };
     primary.parts.iter().any(|part| part.prefix.is_some())
         && primary.parts.iter().all(|part| {
             !part.descending
-                && (part.prefix.is_none() || matches!(&part.on, IndexOn::Column(name) if has_variable_length(name)))
+                && (part.prefix.is_none()
+                    || matches!(&part.on, IndexOn::Column(name) if has_variable_length(name)))
         })
         && table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
         && table.partitioning().is_empty()
@@ -93,15 +115,22 @@ fn is_variable_binary(data_type: &DataType) -> bool {
     matches!(data_type, T::VarBinary { .. } | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob)
 }
 
-/// MariaDB pads a CHAR with a NO PAD collation in the index, but not in comparisons. So neither `k <= 'a\t'` nor
-/// `k > 'a\t'` finds the row `'a'` (10.11).
+/// MariaDB pads a CHAR with a NO PAD collation in the index, but not in comparisons. So neither
+/// `k <= 'a\t'` nor `k > 'a\t'` finds the row `'a'` (10.11).
 fn has_two_orders(table: &Table, at: usize) -> bool {
     matches!(table.columns[at].data_type, DataType::Char { .. })
         && table.column_collation(at).is_some_and(|name| name.contains("nopad"))
 }
 
 fn is_integer(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
+    matches!(
+        data_type,
+        DataType::TinyInt
+            | DataType::SmallInt
+            | DataType::MediumInt
+            | DataType::Int
+            | DataType::BigInt
+    )
 }
 
 fn has_known_order(data_type: &DataType) -> bool {
@@ -120,24 +149,30 @@ fn has_known_order(data_type: &DataType) -> bool {
 /// The SQL before and after a value that makes the source compare it like its column.
 pub type Cast = (String, String);
 
-/// Whether the table's rows can be placed in ranges of its chunk key. If not, it must be copied from one read view.
+/// Whether the table's rows can be placed in ranges of its chunk key. If not, it must be copied
+/// from one read view.
 pub fn can_locate(table: &Table) -> bool {
     comparisons(table).is_some()
 }
 
-/// The index of each column of the chunk key, with a cast unless DM compares its values itself. `None` if rows cannot
-/// be placed.
+/// The index of each column of the chunk key, with a cast unless DM compares its values itself.
+/// `None` if rows cannot be placed.
 pub fn comparisons(table: &Table) -> Option<Vec<(usize, Option<Cast>)>> {
     let key = ChunkKey::of(table).filter(|key| !is_ambiguous(table, key))?;
-    key.columns.iter().zip(&key.prefixes).map(|(at, prefix)| comparison(table, *at, *prefix)).collect()
+    key.columns
+        .iter()
+        .zip(&key.prefixes)
+        .map(|(at, prefix)| comparison(table, *at, *prefix))
+        .collect()
 }
 
-/// Whether another unique key could be the chunk key. Servers sort unique keys at each DDL, so a tracked definition may
-/// list them in another order than SHOW CREATE TABLE.
+/// Whether another unique key could be the chunk key. Servers sort unique keys at each DDL, so a
+/// tracked definition may list them in another order than SHOW CREATE TABLE.
 fn is_ambiguous(table: &Table, key: &ChunkKey) -> bool {
     let others = || table.indexes.iter().filter(|index| index.name != key.index).cloned().collect();
     table.index(&key.index).is_some_and(|index| index.kind != IndexKind::Primary)
-        && ChunkKey::of(&Table { indexes: others(), ..table.clone() }).is_some_and(|other| !other.has_prefix())
+        && ChunkKey::of(&Table { indexes: others(), ..table.clone() })
+            .is_some_and(|other| !other.has_prefix())
 }
 
 fn comparison(table: &Table, at: usize, prefix: Option<u32>) -> Option<(usize, Option<Cast>)> {
@@ -168,14 +203,18 @@ fn comparison(table: &Table, at: usize, prefix: Option<u32>) -> Option<(usize, O
 fn text_cast(table: &Table, at: usize, prefix: Option<u32>) -> Option<Cast> {
     let charset = table.column_charset(at)?;
     let collation = table.column_collation(at);
-    let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_word =
+        |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if charset == "binary" || !is_word(charset) || !collation.is_none_or(is_word) {
         return None;
     }
-    // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the bound.
+    // Like a column, and unlike a literal, the result of CONVERT imposes its collation on the
+    // bound.
     let collate = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
     Some(match prefix {
-        Some(n_chars) => (format!("LEFT(CONVERT(_{charset} "), format!(" USING {charset}),{n_chars}){collate}")),
+        Some(n_chars) => {
+            (format!("LEFT(CONVERT(_{charset} "), format!(" USING {charset}),{n_chars}){collate}"))
+        }
         None => (format!("CONVERT(_{charset} "), format!(" USING {charset}){collate}")),
     })
 }

@@ -1,7 +1,8 @@
-//! Finds the tables whose rows depend on the time at which they are copied, because a filter omits some of their changes.
+//! Finds the tables whose rows depend on the time at which they are copied, because a filter omits
+//! some of their changes.
 //!
-//! A read view contains every earlier change, filtered or not. So a filter only holds for the changes after the view
-//! from which a row is copied (ADR 102).
+//! A read view contains every earlier change, filtered or not. So a filter only holds for the
+//! changes after the view from which a row is copied (ADR 102).
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ pub struct FilteredChanges {
     pub deletes: bool,
 }
 
-/// The tables that have filtered changes. If a parent's DELETE is omitted, so are its cascades along `links`.
+/// The tables that have filtered changes. If a parent's DELETE is omitted, so are its cascades
+/// along `links`.
 pub(super) fn filtered_tables<'a>(
     tables: impl Iterator<Item = &'a TableName>,
     links: &'a [Link],
@@ -27,7 +29,8 @@ pub(super) fn filtered_tables<'a>(
     links.iter().for_each(|link| by_parent.entry(&link.parent).or_default().push(link));
     let names = tables.chain(links.iter().map(|link| &link.parent));
     let mut found = BTreeMap::from_iter(names.map(|name| (name.clone(), filters(name))));
-    let mut next = Vec::from_iter(by_parent.keys().copied().filter(|parent| found[*parent].deletes));
+    let mut next =
+        Vec::from_iter(by_parent.keys().copied().filter(|parent| found[*parent].deletes));
     while let Some(parent) = next.pop() {
         for &link in by_parent.get(parent).into_iter().flatten() {
             let child = found.entry(link.child.clone()).or_default();

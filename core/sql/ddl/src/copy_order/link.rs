@@ -17,8 +17,8 @@ pub enum CascadeAction {
     Set(Vec<(String, Literal)>),
 }
 
-/// A foreign key with `CASCADE` or `SET NULL`, together with the routing and event filters of its replicated child
-/// table.
+/// A foreign key with `CASCADE` or `SET NULL`, together with the routing and event filters of its
+/// replicated child table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
     pub parent: TableName,
@@ -30,7 +30,8 @@ pub struct Link {
     pub target: TableName,
     /// The extracted columns and values that mark the child's rows in a merged table.
     pub shard: Vec<(String, String)>,
-    /// For each key column: its collation in the source and the target's nearest one, if `=` may compare differently.
+    /// For each key column: its collation in the source and the target's nearest one, if `=` may
+    /// compare differently.
     pub comparisons: Vec<Option<(String, String)>>,
     /// False when an event filter drops the child's deletes.
     pub deletes: bool,
@@ -39,7 +40,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// The table's foreign keys with `CASCADE` or `SET NULL`, before routes and filters are applied.
+    /// The table's foreign keys with `CASCADE` or `SET NULL`, before routes and filters are
+    /// applied.
     pub fn all(child: &TableName, table_def: &Table) -> Vec<Self> {
         if !table_def.has_cascades() {
             return Vec::new();
@@ -59,17 +61,20 @@ impl Link {
         table_def.foreign_keys.iter().filter(|key| key.changes_rows()).map(link).collect()
     }
 
-    /// The action on child rows that `of_parent` causes; `None` if there is none, or if an event filter drops it.
+    /// The action on child rows that `of_parent` causes; `None` if there is none, or if an event
+    /// filter drops it.
     pub fn action(&self, of_parent: &CascadeAction) -> Option<CascadeAction> {
         let key = &self.key;
         let (rule, cascaded) = match of_parent {
             CascadeAction::Delete => (key.on_delete, CascadeAction::Delete),
             CascadeAction::Set(changed) => {
                 let new_value = |(column, referred): (&String, &String)| {
-                    let (_, value) = changed.iter().find(|(name, _)| name.eq_ignore_ascii_case(referred))?;
+                    let (_, value) =
+                        changed.iter().find(|(name, _)| name.eq_ignore_ascii_case(referred))?;
                     Some((column.clone(), value.clone()))
                 };
-                let values: Vec<_> = key.columns.iter().zip(&key.parent_columns).filter_map(new_value).collect();
+                let values: Vec<_> =
+                    key.columns.iter().zip(&key.parent_columns).filter_map(new_value).collect();
                 if values.is_empty() {
                     return None;
                 }
@@ -77,27 +82,34 @@ impl Link {
             }
         };
         let action = match rule {
-            // InnoDB treats SET DEFAULT as RESTRICT: the source has refused the change if there were children.
+            // InnoDB treats SET DEFAULT as RESTRICT: the source has refused the change if there
+            // were children.
             ReferentialAction::Restrict | ReferentialAction::SetDefault => return None,
             ReferentialAction::SetNull => {
                 CascadeAction::Set(key.columns.iter().map(|name| (name.clone(), None)).collect())
             }
             ReferentialAction::Cascade => cascaded,
         };
-        let is_replicated = if action == CascadeAction::Delete { self.deletes } else { self.updates };
+        let is_replicated =
+            if action == CascadeAction::Delete { self.deletes } else { self.updates };
         is_replicated.then_some(action)
     }
 
     /// Sample actions for the key's ON DELETE and ON UPDATE rules, with placeholder values.
     pub fn possible_actions(&self) -> impl Iterator<Item = CascadeAction> {
-        let new_key = self.key.parent_columns.iter().map(|name| (name.clone(), Some(Vec::new()))).collect();
-        [CascadeAction::Delete, CascadeAction::Set(new_key)].into_iter().filter_map(|of_parent| self.action(&of_parent))
+        let new_key =
+            self.key.parent_columns.iter().map(|name| (name.clone(), Some(Vec::new()))).collect();
+        [CascadeAction::Delete, CascadeAction::Set(new_key)]
+            .into_iter()
+            .filter_map(|of_parent| self.action(&of_parent))
     }
 
-    /// Whether the action is harmless for rows that were written after it, when the table's changes are replayed.
+    /// Whether the action is harmless for rows that were written after it, when the table's changes
+    /// are replayed.
     ///
-    /// A newer row that the action matches by mistake has a later row event, whose replay restores it. This fails if
-    /// the row got its value from `ON UPDATE CASCADE`, or if a newer row has replaced it through a unique key.
+    /// A newer row that the action matches by mistake has a later row event, whose replay restores
+    /// it. This fails if the row got its value from `ON UPDATE CASCADE`, or if a newer row has
+    /// replaced it through a unique key.
     pub fn can_replay(&self, action: &CascadeAction) -> bool {
         let is_unique = |name: &str| {
             self.table_def.unique_keys().flat_map(|index| &index.parts).any(|part| match &part.on {
@@ -107,7 +119,9 @@ impl Link {
         };
         match action {
             CascadeAction::Delete => true,
-            CascadeAction::Set(values) => values.iter().all(|(name, value)| value.is_none() && !is_unique(name)),
+            CascadeAction::Set(values) => {
+                values.iter().all(|(name, value)| value.is_none() && !is_unique(name))
+            }
         }
     }
 }

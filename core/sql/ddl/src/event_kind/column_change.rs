@@ -1,11 +1,12 @@
-//! Chooses the `EventKind` of a MODIFY or CHANGE COLUMN: the name, such as `modify default value`, by which a task's
-//! filter rules match the DDL and decide whether it is replicated. A clause with several effects gets the kind of the
-//! most serious one; `AlterTable` is the general kind for all others.
+//! Chooses the `EventKind` of a MODIFY or CHANGE COLUMN: the name, such as `modify default value`,
+//! by which a task's filter rules match the DDL and decide whether it is replicated. A clause with
+//! several effects gets the kind of the most serious one; `AlterTable` is the general kind for all
+//! others.
 //!
-//! Existing rules must keep their meaning, so this follows the original Go tool, called "DM" in this file. DM compares
-//! the new definition with the old column as TiDB parses both, and a definition never says that the column is part of a
-//! key. So any change of a key column that has no more serious effect counts as dropping the key, although the key
-//! stays.
+//! Existing rules must keep their meaning, so this follows the original Go tool, called "DM" in
+//! this file. DM compares the new definition with the old column as TiDB parses both, and a
+//! definition never says that the column is part of a key. So any change of a key column that has
+//! no more serious effect counts as dropping the key, although the key stays.
 
 use std::borrow::Cow;
 
@@ -15,24 +16,35 @@ use crate::syntax::column::ColumnDef;
 use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, of_collation};
 
 /// `name` is the column's name before the change.
-pub(super) fn kind(name: &str, def: &ColumnDef, position: &ColumnPosition, before: Option<&Table>) -> EventKind {
+pub(super) fn kind(
+    name: &str,
+    def: &ColumnDef,
+    position: &ColumnPosition,
+    before: Option<&Table>,
+) -> EventKind {
     use EventKind as E;
     // Without the old definition, the change cannot be shown to be harmless.
     let Some(table) = before else { return E::ModifyColumn };
     let Some((_, old)) = table.column(name) else { return E::AlterTable };
-    // TiDB does not support key attributes in MODIFY, so DM does not classify such a clause further.
+    // TiDB does not support key attributes in MODIFY, so DM does not classify such a clause
+    // further.
     if def.primary || def.unique || def.references.is_some() {
         return E::AlterTable;
     }
-    // `resolve` applies the table's charset, which decides, for example, the actual type of `TEXT(100)`.
+    // `resolve` applies the table's charset, which decides, for example, the actual type of
+    // `TEXT(100)`.
     let Ok(new) = table.resolve(def) else { return E::ModifyColumn };
     if let Some(kind) = type_change::kind(old, &new) {
         return kind;
     }
     let is_in = |index: &Index| {
-        index.parts.iter().any(|part| matches!(&part.on, IndexOn::Column(it) if it.eq_ignore_ascii_case(name)))
+        index
+            .parts
+            .iter()
+            .any(|part| matches!(&part.on, IndexOn::Column(it) if it.eq_ignore_ascii_case(name)))
     };
-    let is_in_own_unique = |index: &Index| index.kind == IndexKind::Unique && index.parts.len() == 1 && is_in(index);
+    let is_in_own_unique =
+        |index: &Index| index.kind == IndexKind::Unique && index.parts.len() == 1 && is_in(index);
     let by_gravity = [
         (old.auto_increment && !new.auto_increment, E::RemoveAutoIncrement),
         (table.primary_key().is_some_and(is_in), E::DropPrimaryKey),
@@ -46,10 +58,12 @@ pub(super) fn kind(name: &str, def: &ColumnDef, position: &ColumnPosition, befor
     by_gravity.into_iter().find_map(|(is_so, kind)| is_so.then_some(kind)).unwrap_or(E::AlterTable)
 }
 
-/// The column's default in a canonical spelling, so that `NOW()` equals `CURRENT_TIMESTAMP` and `'1'` equals `TRUE`.
+/// The column's default in a canonical spelling, so that `NOW()` equals `CURRENT_TIMESTAMP` and
+/// `'1'` equals `TRUE`.
 fn default_value(column: &Column) -> Option<Cow<'_, str>> {
     let text = column.default.as_deref()?;
-    let quoted = ['\'', '"'].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
+    let quoted =
+        ['\'', '"'].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
     if let Some(text) = quoted {
         return Some(match column.data_type {
             // Zeros at the end of a time may be omitted.
@@ -76,7 +90,8 @@ fn charset<'a>(column: &'a Column, table: &'a Table) -> &'a str {
     if !column.data_type.has_charset() {
         return "binary";
     }
-    let own = column.charset.as_deref().or_else(|| column.collation.as_deref().and_then(of_collation));
+    let own =
+        column.charset.as_deref().or_else(|| column.collation.as_deref().and_then(of_collation));
     match own.or_else(|| table.default_charset()) {
         Some("utf8") => "utf8mb3",
         Some(charset) => charset,

@@ -10,7 +10,8 @@ fn check(create: &str, sqls: &[&str], expected: &Expect) {
     for sql in sqls {
         let pieces = pieces(sql, &ParseContext::default(), "d").unwrap();
         let kinds = pieces.iter().map(|piece| {
-            let kinds: Vec<_> = piece.event_kinds(Some(&table)).iter().map(|kind| kind.as_str()).collect();
+            let kinds: Vec<_> =
+                piece.event_kinds(Some(&table)).iter().map(|kind| kind.as_str()).collect();
             kinds.join(" + ")
         });
         out += &format!("{sql}: {}\n", kinds.collect::<Vec<_>>().join("; "));
@@ -21,7 +22,8 @@ fn check(create: &str, sqls: &[&str], expected: &Expect) {
 #[test]
 fn a_statement_has_the_name_that_dm_gives() {
     check(
-        "CREATE TABLE t (id int NOT NULL, v varchar(20), u int, PRIMARY KEY (id), UNIQUE KEY uk (v), KEY k (u),
+        "CREATE TABLE t (id int NOT NULL, v varchar(20), u int, PRIMARY KEY (id), \
+             UNIQUE KEY uk (v), KEY k (u),
          CONSTRAINT fk FOREIGN KEY (u) REFERENCES p (x))",
         &[
             "create database d charset utf8",
@@ -57,7 +59,8 @@ fn a_statement_has_the_name_that_dm_gives() {
 #[test]
 fn a_clause_of_an_alter_without_a_name_of_its_own_is_alter_table() {
     check(
-        "CREATE TABLE t (id int NOT NULL, v varchar(20), u int, PRIMARY KEY (id), UNIQUE KEY uk (v), KEY k (u),
+        "CREATE TABLE t (id int NOT NULL, v varchar(20), u int, PRIMARY KEY (id), \
+             UNIQUE KEY uk (v), KEY k (u),
          CONSTRAINT fk FOREIGN KEY (u) REFERENCES p (x))",
         &[
             "alter table t add c int",
@@ -123,10 +126,14 @@ fn a_clause_of_an_alter_without_a_name_of_its_own_is_alter_table() {
 #[test]
 fn a_changed_column_has_the_name_of_the_gravest_change() {
     check(
-        "CREATE TABLE t (id int NOT NULL AUTO_INCREMENT, n int DEFAULT '1', b tinyint(1) DEFAULT '0', u bigint unsigned,
-         d decimal(10,2), f float, v varchar(20), c char(20), x binary(4), tx text, e enum('a','b'), ts datetime(6),
-         at timestamp NOT NULL DEFAULT '2020-01-01 00:00:00', now timestamp NULL DEFAULT current_timestamp(),
-         l varchar(5) CHARACTER SET latin1, q int, PRIMARY KEY (id), UNIQUE KEY uk (q), KEY k (v, n))
+        "CREATE TABLE t (id int NOT NULL AUTO_INCREMENT, n int DEFAULT '1', \
+             b tinyint(1) DEFAULT '0', u bigint unsigned,
+         d decimal(10,2), f float, v varchar(20), c char(20), x binary(4), tx text, \
+             e enum('a','b'), ts datetime(6),
+         at timestamp NOT NULL DEFAULT '2020-01-01 00:00:00', now timestamp NULL DEFAULT \
+             current_timestamp(),
+         l varchar(5) CHARACTER SET latin1, q int, PRIMARY KEY (id), UNIQUE KEY uk (q), \
+             KEY k (v, n))
          DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
         &[
             "alter table t modify n bigint default 1",
@@ -161,7 +168,8 @@ fn a_changed_column_has_the_name_of_the_gravest_change() {
             "alter table t modify l varchar(5)",
             "alter table t modify v varchar(20) collate utf8mb4_unicode_ci",
             "alter table t modify v varchar(20) character set utf8mb4",
-            "alter table t modify v varchar(20) character set utf8mb4 collate utf8mb4_general_ci not null",
+            "alter table t modify v varchar(20) character set utf8mb4 collate \
+             utf8mb4_general_ci not null",
             "alter table t modify v varchar(20) after u",
             "alter table t change v w varchar(20) first",
             "alter table t change v w varchar(20)",
@@ -230,7 +238,9 @@ fn an_alter_that_cannot_be_parted_has_the_names_of_all_its_clauses() {
 
 #[test]
 fn a_change_of_an_unknown_column_is_not_taken_for_harmless() {
-    let kind = |sql: &str| pieces(sql, &ParseContext::default(), "d").unwrap()[0].event_kind(None).map(|k| k.as_str());
+    let kind = |sql: &str| {
+        pieces(sql, &ParseContext::default(), "d").unwrap()[0].event_kind(None).map(|k| k.as_str())
+    };
     assert_eq!(kind("alter table t modify d decimal(10,2)"), Some("modify column"));
     assert_eq!(kind("alter table t drop index uk"), Some("drop index"));
     assert_eq!(kind("create trigger x before insert on t for each row set @a = 1"), None);

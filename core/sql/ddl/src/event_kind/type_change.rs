@@ -1,9 +1,10 @@
-//! Chooses the `EventKind` of a change of a column's type: the name by which a task's filter rules match the DDL and
-//! decide whether it is replicated. For example, BIGINT to INT is a `value range decrease`; `modify column` covers
-//! conversions between different kinds of types.
+//! Chooses the `EventKind` of a change of a column's type: the name by which a task's filter rules
+//! match the DDL and decide whether it is replicated. For example, BIGINT to INT is a
+//! `value range decrease`; `modify column` covers conversions between different kinds of types.
 //!
-//! Existing rules must keep their meaning, so this follows the original Go tool, called "DM" in this file, even where
-//! it is inaccurate: a shorter CHAR has no special kind, and a longer DECIMAL is a `precision decrease`.
+//! Existing rules must keep their meaning, so this follows the original Go tool, called "DM" in
+//! this file, even where it is inaccurate: a shorter CHAR has no special kind, and a longer DECIMAL
+//! is a `precision decrease`.
 
 use super::EventKind;
 use crate::table::{Column, DataType};
@@ -32,7 +33,9 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
             (Store::Padded, Store::Padded) => {
                 (a != b && matches!(old, DataType::Binary { .. })).then_some(E::PrecisionDecrease)
             }
-            (Store::Padded, Store::Varying) | (Store::Varying, Store::Padded) => Some(E::ModifyColumn),
+            (Store::Padded, Store::Varying) | (Store::Varying, Store::Padded) => {
+                Some(E::ModifyColumn)
+            }
             (Store::Varying, Store::Varying) => (b < a).then_some(E::ValueRangeDecrease),
             (Store::Long, _) | (_, Store::Long) => (b < a).then_some(E::ModifyColumn),
         };
@@ -48,7 +51,9 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
         (DataType::Bit { n_bits: a }, DataType::Bit { n_bits: b })
         | (DataType::Time { fsp: a }, DataType::Time { fsp: b })
         | (DataType::DateTime { fsp: a }, DataType::DateTime { fsp: b })
-        | (DataType::Timestamp { fsp: a }, DataType::Timestamp { fsp: b }) => (b < a).then_some(E::ValueRangeDecrease),
+        | (DataType::Timestamp { fsp: a }, DataType::Timestamp { fsp: b }) => {
+            (b < a).then_some(E::ValueRangeDecrease)
+        }
         (DataType::Vector { dimensions: a }, DataType::Vector { dimensions: b }) => {
             (b.is_some() && b < a).then_some(E::ValueRangeDecrease)
         }
@@ -57,12 +62,16 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
     }
 }
 
-/// The storage class and maximum length of a string type: characters for CHAR and VARCHAR, otherwise bytes. DM compares
-/// the lengths without converting units.
+/// The storage class and maximum length of a string type: characters for CHAR and VARCHAR,
+/// otherwise bytes. DM compares the lengths without converting units.
 fn string(data_type: &DataType) -> Option<(Store, u32)> {
     match data_type {
-        DataType::Char { n_chars: n } | DataType::Binary { n_bytes: n } => Some((Store::Padded, *n)),
-        DataType::VarChar { n_chars: n } | DataType::VarBinary { n_bytes: n } => Some((Store::Varying, *n)),
+        DataType::Char { n_chars: n } | DataType::Binary { n_bytes: n } => {
+            Some((Store::Padded, *n))
+        }
+        DataType::VarChar { n_chars: n } | DataType::VarBinary { n_bytes: n } => {
+            Some((Store::Varying, *n))
+        }
         DataType::TinyText | DataType::TinyBlob => Some((Store::Long, 0xff)),
         DataType::Text | DataType::Blob => Some((Store::Long, 0xffff)),
         DataType::MediumText | DataType::MediumBlob => Some((Store::Long, 0xff_ffff)),

@@ -1,25 +1,30 @@
-//! Equivalence classes: the characters that servers consider equal, for every collation that does not compare bytes.
+//! Equivalence classes: the characters that servers consider equal, for every collation that does
+//! not compare bytes.
 //!
-//! The data in `classes.bin` was read from MySQL and MariaDB themselves (by `tests/examples/collations`;
-//! `tests/cases/servers/collations.rs` checks it). A character becomes a list of tokens: the smallest character of its
-//! class; several for one that expands (`ß` is `ss`); none if the servers ignore it, or if a contraction (`ch` in
-//! Czech) makes its class depend on its neighbours. So equal strings have equal tokens, whatever surrounds them.
+//! The data in `classes.bin` was read from MySQL and MariaDB themselves (by
+//! `tests/examples/collations`; `tests/cases/servers/collations.rs` checks it). A character becomes
+//! a list of tokens: the smallest character of its class; several for one that expands (`ß` is
+//! `ss`); none if the servers ignore it, or if a contraction (`ch` in Czech) makes its class depend
+//! on its neighbours. So equal strings have equal tokens, whatever surrounds them.
 //!
-//! A collation's lookup table is unpacked when it is first used and kept afterwards. The result for an unknown
-//! collation is `None`.
+//! A collation's lookup table is unpacked when it is first used and kept afterwards. The result for
+//! an unknown collation is `None`.
 //!
-//! Replication hashes the tokens of unique key values to detect row changes that conflict in the target.
+//! Replication hashes the tokens of unique key values to detect row changes that conflict in the
+//! target.
 
 use std::sync::OnceLock;
 
 static DATA: &[u8] = include_bytes!("classes.bin");
-/// An upper bound for the number of tables in `classes.bin`. If it is too low, the test against real servers fails.
+/// An upper bound for the number of tables in `classes.bin`. If it is too low, the test against
+/// real servers fails.
 const MAX_TABLES: usize = 256;
 static TABLES: [OnceLock<Option<Classes>>; MAX_TABLES] = [const { OnceLock::new() }; MAX_TABLES];
 
 const PAGE: usize = 256;
 const N_PAGES: usize = 0x11_0000 / PAGE;
-/// Marks an entry that is not a token but a position in `lists`: offset in the middle bits, length in the lowest five.
+/// Marks an entry that is not a token but a position in `lists`: offset in the middle bits, length
+/// in the lowest five.
 const LIST: u32 = 1 << 31;
 
 /// Identifies a lookup table in `classes.bin`.
@@ -74,8 +79,13 @@ fn table(index: usize) -> Option<&'static Classes> {
 
 impl Classes {
     fn entry(&self, c: u32) -> u32 {
-        // The data ends at U+2FFFF. Every collation treats tags and variation selectors like this format character.
-        let c = if matches!(c, 0xE_0001 | 0xE_0020..=0xE_007F | 0xE_0100..=0xE_01EF) { 0x1_D173 } else { c };
+        // The data ends at U+2FFFF. Every collation treats tags and variation selectors like this
+        // format character.
+        let c = if matches!(c, 0xE_0001 | 0xE_0020..=0xE_007F | 0xE_0100..=0xE_01EF) {
+            0x1_D173
+        } else {
+            c
+        };
         match self.pages.get(c as usize / PAGE) {
             Some(Some(page)) => page[c as usize % PAGE],
             Some(None) | None => self.outside.unwrap_or(c),
@@ -101,14 +111,16 @@ impl Classes {
         let outside = self.outside;
         if let Some(page) = self.pages.get_mut(index) {
             let first = (index * PAGE) as u32;
-            let page =
-                page.get_or_insert_with(|| Box::new(std::array::from_fn(|at| outside.unwrap_or(first + at as u32))));
+            let page = page.get_or_insert_with(|| {
+                Box::new(std::array::from_fn(|at| outside.unwrap_or(first + at as u32)))
+            });
             page[c as usize % PAGE] = entry;
         }
     }
 
-    /// Decodes one table. The file has a count and then the length-prefixed tables. Each table starts with the index of
-    /// a base table that it amends and with its `outside` class, both stored plus one, so that 0 means none.
+    /// Decodes one table. The file has a count and then the length-prefixed tables. Each table
+    /// starts with the index of a base table that it amends and with its `outside` class, both
+    /// stored plus one, so that 0 means none.
     fn unpack(index: usize) -> Option<Self> {
         let mut bytes = ClassFileReader(DATA);
         let n_tables = bytes.number()? as usize;
@@ -136,13 +148,14 @@ impl Classes {
         Some(classes)
     }
 
-    /// Decodes a run of consecutive code points and returns its end. A run is stored as its distance from the previous
-    /// run, its length and kind, and its mapping to tokens.
+    /// Decodes a run of consecutive code points and returns its end. A run is stored as its
+    /// distance from the previous run, its length and kind, and its mapping to tokens.
     fn unpack_run(&mut self, at: u32, bytes: &mut ClassFileReader<'_>) -> Option<u32> {
         let first = at + bytes.number()?;
         let head = bytes.number()?;
         let end = first + (head >> 2) + 1;
-        // Each code point maps to: 0, itself; 1, itself plus a constant; 2, one shared token list; 3, its jamo.
+        // Each code point maps to: 0, itself; 1, itself plus a constant; 2, one shared token list;
+        // 3, its jamo.
         match head & 3 {
             0 => (first..end).for_each(|c| self.set(c, &[c])),
             1 => {

@@ -1,5 +1,6 @@
-//! Adds the charsets and collations that a statement inherits from its session, database or server. These defaults
-//! differ between servers, so `CREATE TABLE t (c TEXT)` could otherwise create a different table in the target.
+//! Adds the charsets and collations that a statement inherits from its session, database or server.
+//! These defaults differ between servers, so `CREATE TABLE t (c TEXT)` could otherwise create a
+//! different table in the target.
 //!
 //! An *edit* replaces a byte range of the statement's text.
 
@@ -14,45 +15,55 @@ use crate::syntax::parser::TokenizedText;
 use crate::syntax::statement::{Body, StatementKind, parse};
 use crate::table::{SchemaDefaults, of_collation};
 
-/// The source's defaults when the statement ran, as names of collations. `None`: not known, so the target's defaults
-/// are used.
+/// The source's defaults when the statement ran, as names of collations. `None`: not known, so the
+/// target's defaults are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CharsetDefaults {
     /// `collation_server`: inherited by a database that is created without a charset.
     pub server: Option<String>,
-    /// What `CHARACTER SET utf8mb4` means without a collation. The defaults of the other charsets are the same everywhere.
+    /// What `CHARACTER SET utf8mb4` means without a collation. The defaults of the other charsets
+    /// are the same everywhere.
     pub utf8mb4: Option<String>,
 }
 
-/// The table option CHARSET normally selects the charset's default collation. This says which other clause of the
-/// statement supplies the collation instead.
+/// The table option CHARSET normally selects the charset's default collation. This says which other
+/// clause of the statement supplies the collation instead.
 #[derive(Clone, Copy)]
 enum KeptCollation<'a> {
     /// `COLLATE utf8mb4_bin, CHARSET utf8mb4`.
     OfOption,
-    /// `CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin, CHARSET utf8mb4`, with that collation.
+    /// `CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin, CHARSET utf8mb4`, with that
+    /// collation.
     OfConversion(&'a str),
 }
 
 impl Piece {
-    /// The statement with its charsets and collations made explicit. `schema`: the defaults of the table's database.
+    /// The statement with its charsets and collations made explicit. `schema`: the defaults of the
+    /// table's database.
     ///
     /// # Errors
     /// As [`parse`]; it does not fail for a statement that was parsed before.
-    pub fn with_charsets(&self, defaults: &CharsetDefaults, schema: Option<&SchemaDefaults>) -> Result<Self, Error> {
+    pub fn with_charsets(
+        &self,
+        defaults: &CharsetDefaults,
+        schema: Option<&SchemaDefaults>,
+    ) -> Result<Self, Error> {
         let source = &self.statement.source;
         let mut edits: Vec<(Span, String)> = Vec::new();
         let clauses = CharsetClauses::of(self);
         let options = clauses.charset_options();
         let kept = clauses.kept_collation().filter(|_| !self.names_schema_charset());
-        // Add the source's default collation to each `CHARSET utf8mb4` without one, except to a table option that gets
-        // its collation from another clause.
+        // Add the source's default collation to each `CHARSET utf8mb4` without one, except to a
+        // table option that gets its collation from another clause.
         if let Some(collation) = &defaults.utf8mb4 {
-            let is_option = |token: &Token| options.binary_search_by_key(&token.span.start, |it| it.span.start).is_ok();
+            let is_option = |token: &Token| {
+                options.binary_search_by_key(&token.span.start, |it| it.span.start).is_ok()
+            };
             let bare = bare_utf8mb4(source).filter(|token| kept.is_none() || !is_option(token));
             edits.extend(bare.map(|token| added(source, token, &format!(" COLLATE {collation}"))));
         }
-        if let (Some(KeptCollation::OfConversion(collation)), Some(token)) = (kept, options.last()) {
+        if let (Some(KeptCollation::OfConversion(collation)), Some(token)) = (kept, options.last())
+        {
             edits.push(added(source, token, &format!(" COLLATE {collation}")));
         }
         edits.extend(clauses.missing_default(defaults, schema));
@@ -64,7 +75,8 @@ impl Piece {
         Ok(Self { statement: parse(&self.edited(&edits), &source.context)? })
     }
 
-    /// Whether the statement has `CHARACTER SET DEFAULT` for a table, which means the charset of the table's database.
+    /// Whether the statement has `CHARACTER SET DEFAULT` for a table, which means the charset of
+    /// the table's database.
     pub fn names_schema_charset(&self) -> bool {
         CharsetClauses::of(self).default_words().next().is_some()
     }
@@ -81,7 +93,12 @@ struct CharsetClauses<'a> {
 impl<'a> CharsetClauses<'a> {
     fn of(piece: &'a Piece) -> Self {
         let statement = &piece.statement;
-        Self { kind: statement.kind, source: &statement.source, body: &statement.body, clauses: piece.clauses() }
+        Self {
+            kind: statement.kind,
+            source: &statement.source,
+            body: &statement.body,
+            clauses: piece.clauses(),
+        }
     }
 
     /// The names of charsets in the table's options.
@@ -93,7 +110,8 @@ impl<'a> CharsetClauses<'a> {
                 create.element_runs.last().map(|it| it.end..tokens.len()).into_iter().collect()
             }
             _ => {
-                let options = self.clauses.iter().filter(|it| matches!(it.change, Change::Options(_)));
+                let options =
+                    self.clauses.iter().filter(|it| matches!(it.change, Change::Options(_)));
                 options.map(|it| it.run.clone()).collect()
             }
         };
@@ -101,15 +119,17 @@ impl<'a> CharsetClauses<'a> {
         names.map(|at| &tokens[at]).collect()
     }
 
-    /// The collation that survives a CHARSET option in the same statement. MySQL 5.7 keeps none, and MariaDB only that
-    /// of a COLLATE option.
+    /// The collation that survives a CHARSET option in the same statement. MySQL 5.7 keeps none,
+    /// and MariaDB only that of a COLLATE option.
     fn kept_collation(&self) -> Option<KeptCollation<'_>> {
         let context = &self.source.context;
         let is_mysql = context.flavor != Flavor::MariaDb;
         if is_mysql && context.version.is_some_and(|version| version < 80_000) {
             return None;
         }
-        let has_collation = |options: &[TableOption]| options.iter().any(|it| matches!(it, TableOption::Collation(_)));
+        let has_collation = |options: &[TableOption]| {
+            options.iter().any(|it| matches!(it, TableOption::Collation(_)))
+        };
         if matches!(self.body, Body::CreateTable(create) if has_collation(&create.options))
             || self
                 .clauses
@@ -119,10 +139,11 @@ impl<'a> CharsetClauses<'a> {
         {
             return Some(KeptCollation::OfOption);
         }
-        let mut conversions = self.clauses.iter().map(|it| &it.change).filter_map(|change| match change {
-            Change::ConvertCharset { collation, .. } => Some(collation.as_deref()),
-            _ => None,
-        });
+        let mut conversions =
+            self.clauses.iter().map(|it| &it.change).filter_map(|change| match change {
+                Change::ConvertCharset { collation, .. } => Some(collation.as_deref()),
+                _ => None,
+            });
         conversions.next_back().flatten().filter(|_| is_mysql).map(KeptCollation::OfConversion)
     }
 
@@ -132,7 +153,11 @@ impl<'a> CharsetClauses<'a> {
         let is_of_table = matches!(self.body, Body::AlterTable(_) | Body::CreateTable(_));
         let tokens = if is_of_table { &source.lexed.tokens[..] } else { &[] };
         let is_it = move |at: &usize| {
-            let words = tokens[..*at].iter().rev().take(3).map(|token| source.raw(token).to_ascii_uppercase());
+            let words = tokens[..*at]
+                .iter()
+                .rev()
+                .take(3)
+                .map(|token| source.raw(token).to_ascii_uppercase());
             let before: Vec<String> = words.filter(|word| word != "=").collect();
             let has_equals = source.raw(&tokens[at.saturating_sub(1)]) == "=";
             match before.iter().map(String::as_str).collect::<Vec<_>>()[..] {
@@ -142,22 +167,31 @@ impl<'a> CharsetClauses<'a> {
                 _ => false,
             }
         };
-        (0..tokens.len()).filter(move |at| source.raw(&tokens[*at]).eq_ignore_ascii_case("DEFAULT")).filter(is_it)
+        (0..tokens.len())
+            .filter(move |at| source.raw(&tokens[*at]).eq_ignore_ascii_case("DEFAULT"))
+            .filter(is_it)
     }
 
-    /// Edits that replace `CHARACTER SET DEFAULT` with the source database's charset. The target database may have a
-    /// different charset when the statement runs there.
+    /// Edits that replace `CHARACTER SET DEFAULT` with the source database's charset. The target
+    /// database may have a different charset when the statement runs there.
     fn named_default(&self, schema: &SchemaDefaults) -> Vec<(Span, String)> {
         let source = self.source;
         let collation = schema.collation.as_deref();
-        let Some(charset) = schema.charset.as_deref().or(collation.and_then(of_collation)) else { return Vec::new() };
+        let Some(charset) = schema.charset.as_deref().or(collation.and_then(of_collation)) else {
+            return Vec::new();
+        };
         let edit = |at: usize| {
             let tokens = &source.lexed.tokens;
-            let goes_on = |token: &&Token| !matches!(token.kind, TokenKind::Symbol(',' | '(' | ')' | ';'));
-            let mut clause =
-                tokens[at..].iter().take_while(goes_on).chain(tokens[..at].iter().rev().take_while(goes_on));
+            let goes_on =
+                |token: &&Token| !matches!(token.kind, TokenKind::Symbol(',' | '(' | ')' | ';'));
+            let mut clause = tokens[at..]
+                .iter()
+                .take_while(goes_on)
+                .chain(tokens[..at].iter().rev().take_while(goes_on));
             let text = match collation {
-                Some(collation) if !clause.any(|token| source.raw(token).eq_ignore_ascii_case("COLLATE")) => {
+                Some(collation)
+                    if !clause.any(|token| source.raw(token).eq_ignore_ascii_case("COLLATE")) =>
+                {
                     format!("{charset} COLLATE {collation}")
                 }
                 Some(_) | None => charset.to_owned(),
@@ -167,8 +201,13 @@ impl<'a> CharsetClauses<'a> {
         self.default_words().map(edit).collect()
     }
 
-    /// The edit that adds the inherited default to a CREATE DATABASE or CREATE TABLE without charset and collation.
-    fn missing_default(&self, defaults: &CharsetDefaults, schema: Option<&SchemaDefaults>) -> Option<(Span, String)> {
+    /// The edit that adds the inherited default to a CREATE DATABASE or CREATE TABLE without
+    /// charset and collation.
+    fn missing_default(
+        &self,
+        defaults: &CharsetDefaults,
+        schema: Option<&SchemaDefaults>,
+    ) -> Option<(Span, String)> {
         let source = self.source;
         match self.body {
             Body::Database(database)
@@ -176,12 +215,14 @@ impl<'a> CharsetClauses<'a> {
                     && database.charset.is_none()
                     && database.collation.is_none() =>
             {
-                let name = source.lexed.tokens.iter().find(|token| token.span == database.name_span)?;
+                let name =
+                    source.lexed.tokens.iter().find(|token| token.span == database.name_span)?;
                 Some(added(source, name, &format!(" COLLATE {}", defaults.server.as_ref()?)))
             }
             Body::CreateTable(create) if create.like.is_none() && !create.select => {
-                let is_charset =
-                    |option: &TableOption| matches!(option, TableOption::Charset(_) | TableOption::Collation(_));
+                let is_charset = |option: &TableOption| {
+                    matches!(option, TableOption::Charset(_) | TableOption::Collation(_))
+                };
                 if create.options.iter().any(is_charset) {
                     return None;
                 }
@@ -222,19 +263,26 @@ fn end_of_list(source: &TokenizedText) -> Option<&Token> {
 /// Whether the token is the name after `CHARACTER SET` or `CHARSET`.
 fn follows_charset(source: &TokenizedText, at: usize) -> bool {
     let tokens = &source.lexed.tokens;
-    let is_word = |token: &Token| ["SET", "CHARSET"].iter().any(|word| source.raw(token).eq_ignore_ascii_case(word));
-    source.raw(&tokens[at]) != "=" && tokens[..at].iter().rev().find(|it| source.raw(it) != "=").is_some_and(is_word)
+    let is_word = |token: &Token| {
+        ["SET", "CHARSET"].iter().any(|word| source.raw(token).eq_ignore_ascii_case(word))
+    };
+    source.raw(&tokens[at]) != "="
+        && tokens[..at].iter().rev().find(|it| source.raw(it) != "=").is_some_and(is_word)
 }
 
-/// Each `utf8mb4` after `CHARACTER SET` or `CHARSET` of a definition or an option that names no collation.
+/// Each `utf8mb4` after `CHARACTER SET` or `CHARSET` of a definition or an option that names no
+/// collation.
 fn bare_utf8mb4(source: &TokenizedText) -> impl Iterator<Item = &Token> {
     let tokens = &source.lexed.tokens;
-    let is = |token: &Token, word: &str| token.kind == TokenKind::Word && source.raw(token).eq_ignore_ascii_case(word);
+    let is = |token: &Token, word: &str| {
+        token.kind == TokenKind::Word && source.raw(token).eq_ignore_ascii_case(word)
+    };
     let ends_item = |token: &Token| matches!(token.kind, TokenKind::Symbol(',' | '(' | ')' | ';'));
     let names_collation = move |token: &Token| is(token, "COLLATE") || is(token, "BINARY");
     tokens.iter().enumerate().filter_map(move |(at, token)| {
         let name = unquote_name(source.raw(token));
-        if !follows_charset(source, at) || !name.trim_matches('\'').eq_ignore_ascii_case("utf8mb4") {
+        if !follows_charset(source, at) || !name.trim_matches('\'').eq_ignore_ascii_case("utf8mb4")
+        {
             return None;
         }
         let mut rest = tokens[at + 1..].iter().take_while(|token| !ends_item(token));
@@ -251,11 +299,16 @@ mod tests {
     use crate::{ParseContext, pieces};
 
     fn check(sqls: &[&str], expected: &Expect) {
-        let defaults =
-            CharsetDefaults { server: Some("latin1_bin".to_owned()), utf8mb4: Some("utf8mb4_0900_ai_ci".to_owned()) };
+        let defaults = CharsetDefaults {
+            server: Some("latin1_bin".to_owned()),
+            utf8mb4: Some("utf8mb4_0900_ai_ci".to_owned()),
+        };
         let schema = SchemaDefaults { charset: None, collation: Some("gbk_bin".to_owned()) };
-        let pieces = sqls.iter().flat_map(|sql| pieces(sql, &ParseContext::default(), "d").unwrap());
-        let texts = pieces.map(|piece| format!("{}\n", piece.with_charsets(&defaults, Some(&schema)).unwrap().text()));
+        let pieces =
+            sqls.iter().flat_map(|sql| pieces(sql, &ParseContext::default(), "d").unwrap());
+        let texts = pieces.map(|piece| {
+            format!("{}\n", piece.with_charsets(&defaults, Some(&schema)).unwrap().text())
+        });
         expected.assert_eq(&texts.collect::<String>());
     }
 
@@ -303,8 +356,10 @@ mod tests {
                 "CREATE DATABASE d CHARSET utf8mb4",
                 "CREATE DATABASE d COLLATE utf8mb4_bin",
                 "ALTER DATABASE d CHARACTER SET = utf8mb4",
-                "CREATE TABLE t (a VARCHAR(3) CHARACTER SET utf8mb4 NOT NULL, b INT) ENGINE=InnoDB PARTITION BY HASH (b)",
-                "CREATE TABLE t (a VARCHAR(3) CHARSET 'utf8mb4' COLLATE utf8mb4_bin) DEFAULT CHARSET=utf8mb4 COMMENT='x'",
+                "CREATE TABLE t (a VARCHAR(3) CHARACTER SET utf8mb4 NOT NULL, b INT) ENGINE=InnoDB \
+                 PARTITION BY HASH (b)",
+                "CREATE TABLE t (a VARCHAR(3) CHARSET 'utf8mb4' COLLATE utf8mb4_bin) DEFAULT \
+                 CHARSET=utf8mb4 COMMENT='x'",
                 "CREATE TABLE t (a VARCHAR(3)) COLLATE utf8mb4_bin CHARSET utf8mb4",
                 "CREATE TABLE t LIKE u",
                 "ALTER TABLE t CONVERT TO CHARACTER SET utf8mb4, ADD b CHAR(3) CHARSET latin1",

@@ -1,5 +1,5 @@
-//! Rewrites CREATE INDEX as ALTER TABLE, so that later stages handle only one form. `CREATE INDEX i ON t (c)` becomes
-//! `ALTER TABLE t ADD INDEX i (c)`.
+//! Rewrites CREATE INDEX as ALTER TABLE, so that later stages handle only one form.
+//! `CREATE INDEX i ON t (c)` becomes `ALTER TABLE t ADD INDEX i (c)`.
 
 use dm_model::{TableName, quoting::quote_identifier};
 
@@ -14,20 +14,26 @@ impl Piece {
     }
 }
 
-/// The ALTER TABLE equivalent of a CREATE INDEX, and whether the original is portable: without OR REPLACE, ALGORITHM,
-/// LOCK, WAIT and NOWAIT.
+/// The ALTER TABLE equivalent of a CREATE INDEX, and whether the original is portable: without OR
+/// REPLACE, ALGORITHM, LOCK, WAIT and NOWAIT.
 pub fn alter_for_index(piece: &Piece) -> (String, bool) {
     let mut editor = Editor::new(piece);
     let all = editor.all();
-    let Body::CreateIndex { or_replace, def } = &piece.statement.body else { return (editor.text(all), true) };
-    let kind = editor.find(all.clone(), &["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR", "INDEX"]).unwrap_or(1);
+    let Body::CreateIndex { or_replace, def } = &piece.statement.body else {
+        return (editor.text(all), true);
+    };
+    let kind = editor
+        .find(all.clone(), &["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR", "INDEX"])
+        .unwrap_or(1);
     let on = editor.find(all.clone(), &["ON"]).unwrap_or(all.end);
     let open = editor.find(on..all.end, &["("]).unwrap_or(all.end);
     editor.remove(on..open);
     let mut is_portable = !or_replace;
     for at in editor.group_end(open)..all.end {
         if editor.is(at, &["ALGORITHM", "LOCK", "WAIT", "NOWAIT"]) {
-            editor.remove(at..if editor.is(at, &["NOWAIT"]) { at + 1 } else { editor.value_end(at + 1) });
+            editor.remove(
+                at..if editor.is(at, &["NOWAIT"]) { at + 1 } else { editor.value_end(at + 1) },
+            );
             is_portable = false;
         }
     }

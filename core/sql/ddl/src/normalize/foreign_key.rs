@@ -1,9 +1,10 @@
-//! Removes the parts of foreign key definitions that the source ignored but the target would honour.
+//! Removes the parts of foreign key definitions that the source ignored but the target would
+//! honour.
 //!
-//! Engines other than InnoDB accept a foreign key but only create an index for it. The target table is InnoDB, and the
-//! source table may be converted to InnoDB later; neither must end up with the foreign key. Also, `b` is normally
-//! ignored in `CONSTRAINT a FOREIGN KEY b`, but MariaDB names the key `b` if the ALTER checks no rows, as in the
-//! target.
+//! Engines other than InnoDB accept a foreign key but only create an index for it. The target table
+//! is InnoDB, and the source table may be converted to InnoDB later; neither must end up with the
+//! foreign key. Also, `b` is normally ignored in `CONSTRAINT a FOREIGN KEY b`, but MariaDB names
+//! the key `b` if the ALTER checks no rows, as in the target.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -43,22 +44,24 @@ struct Definitions<'a> {
     attributes: Vec<Range<usize>>,
 }
 
-/// A `Piece` is a parsed statement on one table, and a `run` is a range of its tokens. For example, in a MyISAM table
-/// without an index on `p`, `FOREIGN KEY (p) REFERENCES parent (id)` is rewritten to `KEY (p)`.
+/// A `Piece` is a parsed statement on one table, and a `run` is a range of its tokens. For example,
+/// in a MyISAM table without an index on `p`, `FOREIGN KEY (p) REFERENCES parent (id)` is rewritten
+/// to `KEY (p)`.
 impl Piece {
-    /// Whether the source may have lost foreign keys. MariaDB and MySQL 5.7 drop a table's foreign keys if one ALTER
-    /// both copies and renames it, and child tables keep referencing the old name. The binlog does not record whether
-    /// the table was copied.
+    /// Whether the source may have lost foreign keys. MariaDB and MySQL 5.7 drop a table's foreign
+    /// keys if one ALTER both copies and renames it, and child tables keep referencing the old
+    /// name. The binlog does not record whether the table was copied.
     pub fn may_lose_foreign_keys(&self) -> bool {
         let context = &self.statement.source.context;
-        let has_fault = context.flavor == Flavor::MariaDb || context.version.is_some_and(|version| version < 80_000);
+        let has_fault = context.flavor == Flavor::MariaDb
+            || context.version.is_some_and(|version| version < 80_000);
         has_fault
             && self.renamed_to().is_some()
             && self.alter_changes().any(|it| !matches!(it, Change::RenameTable { .. }))
     }
 
-    /// The foreign keys that the piece drops, but the source may have kept. MariaDB ignores their DROP CONSTRAINT if the
-    /// ALTER copies the table, and the binlog does not say whether it has.
+    /// The foreign keys that the piece drops, but the source may have kept. MariaDB ignores their
+    /// DROP CONSTRAINT if the ALTER copies the table, and the binlog does not say whether it has.
     pub fn foreign_keys_in_doubt<'a>(&self, before: &'a Table) -> Vec<&'a ForeignKey> {
         let has_fault = self.statement.source.context.flavor == Flavor::MariaDb;
         let dropped = self.alter_changes().filter_map(|change| match change {
@@ -73,19 +76,29 @@ impl Piece {
     /// # Errors
     /// As [`pieces`]; it does not fail for a statement that was parsed before.
     pub fn without_drops_of(self, names: &[String]) -> Result<Option<Self>, Error> {
-        let goes = |clause: &&AlterClause| matches!(&clause.change, Change::DropConstraint { name } if names.iter().any(|it| it.eq_ignore_ascii_case(name)));
-        let edits = self.removals(self.clauses().iter().filter(goes).map(|clause| clause.run.clone()));
+        let goes = |clause: &&AlterClause| {
+            matches!(
+                &clause.change,
+                Change::DropConstraint { name }
+                    if names.iter().any(|it| it.eq_ignore_ascii_case(name))
+            )
+        };
+        let edits =
+            self.removals(self.clauses().iter().filter(goes).map(|clause| clause.run.clone()));
         if edits.is_empty() {
             return Ok(Some(self));
         }
         Ok(pieces(&self.edited(&edits), &self.statement.source.context, "")?.pop())
     }
 
-    /// Rewrites an ALTER of `own` for `other`, which has the same foreign keys under different names: a shard's `DROP
-    /// FOREIGN KEY t1_ibfk_1` may have to drop `t_ibfk_1` in the merged table. `None` if no name differs.
+    /// Rewrites an ALTER of `own` for `other`, which has the same foreign keys under different
+    /// names: a shard's `DROP FOREIGN KEY t1_ibfk_1` may have to drop `t_ibfk_1` in the merged
+    /// table. `None` if no name differs.
     pub fn with_foreign_keys_of(&self, own: &Table, other: &Table) -> Option<String> {
         let edit = |clause: &AlterClause| {
-            let (Change::DropForeignKey { name } | Change::DropConstraint { name }) = &clause.change else {
+            let (Change::DropForeignKey { name } | Change::DropConstraint { name }) =
+                &clause.change
+            else {
                 return None;
             };
             let dropped = own.foreign_key(name)?;
@@ -94,7 +107,12 @@ impl Piece {
             // Several foreign keys on the same columns are matched in order.
             let number = own.foreign_keys.iter().filter(is_alike).position(|key| key == dropped)?;
             let namesake = other.foreign_key(name).filter(is_alike);
-            let there = other.foreign_keys.iter().filter(is_alike).nth(number).filter(|_| namesake.is_none())?;
+            let there = other
+                .foreign_keys
+                .iter()
+                .filter(is_alike)
+                .nth(number)
+                .filter(|_| namesake.is_none())?;
             let span = self.statement.source.lexed.tokens.get(clause.run.end - 1)?.span;
             Some((span, quote_identifier(there.name.as_deref()?)))
         };
@@ -102,22 +120,28 @@ impl Piece {
         (!edits.is_empty()).then(|| self.edited(&edits))
     }
 
-    /// The number of foreign keys that the statement defines and that the source may have ignored, because the storage
-    /// engine is unknown. 0 if the statement or `before` names the engine, or the table has foreign keys.
+    /// The number of foreign keys that the statement defines and that the source may have ignored,
+    /// because the storage engine is unknown. 0 if the statement or `before` names the engine, or
+    /// the table has foreign keys.
     pub fn n_keys_without_engine(&self, before: Option<&Table>) -> usize {
         let found = Definitions::of(&self.statement.body, before);
-        let is_shown = found.engine.is_some() || before.is_some_and(|table| !table.foreign_keys.is_empty());
+        let is_shown =
+            found.engine.is_some() || before.is_some_and(|table| !table.foreign_keys.is_empty());
         // An inline REFERENCES creates a foreign key only on some servers.
         if is_shown { 0 } else { found.keys.len().max(self.adds_foreign_key().into()) }
     }
 
-    /// The statement without the foreign keys and names that the source ignored; `None` if no clause of an ALTER
-    /// remains. `before` is the definition of the altered table, if known. `unnamed` applies if neither the statement
-    /// nor `before` names the engine.
+    /// The statement without the foreign keys and names that the source ignored; `None` if no
+    /// clause of an ALTER remains. `before` is the definition of the altered table, if known.
+    /// `unnamed` applies if neither the statement nor `before` names the engine.
     ///
     /// # Errors
     /// As [`pieces`]; it does not fail for a statement that was parsed before.
-    pub fn without_ignored_keys(self, before: Option<&Table>, unnamed: ForeignKeyFate) -> Result<Option<Self>, Error> {
+    pub fn without_ignored_keys(
+        self,
+        before: Option<&Table>,
+        unnamed: ForeignKeyFate,
+    ) -> Result<Option<Self>, Error> {
         let source = &self.statement.source;
         let found = Definitions::of(&self.statement.body, before);
         let is = |at: usize, word: &str| {
@@ -129,14 +153,25 @@ impl Piece {
         let nothing = |run: Range<usize>| run.map(|at| (at, String::new()));
         if found.engine.map_or(unnamed, ForeignKeyFate::in_engine) == ForeignKeyFate::Kept {
             // InnoDB keeps the foreign key. Only remove `b` from `CONSTRAINT a FOREIGN KEY b (…)`.
-            for (_, run, _) in found.keys.iter().filter(|_| matches!(self.statement.body, Body::AlterTable(_))) {
+            for (_, run, _) in
+                found.keys.iter().filter(|_| matches!(self.statement.body, Body::AlterTable(_)))
+            {
                 let Some(at) = run.clone().find(|at| is(*at, "FOREIGN")) else { continue };
-                let has_both_names = is(at.saturating_sub(2), "CONSTRAINT") && is(at + 3, "(") && !is(at + 2, "(");
+                let has_both_names =
+                    is(at.saturating_sub(2), "CONSTRAINT") && is(at + 3, "(") && !is(at + 2, "(");
                 new.extend(nothing(at + 2..at + 3).filter(|_| has_both_names));
             }
         } else {
-            // Other engines: remove each foreign key, or replace it with the index that the source created for it.
-            new.extend(found.attributes.iter().filter(|run| is(run.start, "REFERENCES")).cloned().flat_map(nothing));
+            // Other engines: remove each foreign key, or replace it with the index that the source
+            // created for it.
+            new.extend(
+                found
+                    .attributes
+                    .iter()
+                    .filter(|run| is(run.start, "REFERENCES"))
+                    .cloned()
+                    .flat_map(nothing),
+            );
             for (key, run, may_go) in &found.keys {
                 let has_index = found.has_index(key);
                 if has_index && *may_go {
@@ -146,7 +181,8 @@ impl Piece {
                     let add = if is(run.start, "ADD") { "ADD " } else { "" };
                     let name = key.name.as_ref().or(key.index_name.as_ref()).filter(|_| !has_index);
                     let name = name.map(|it| quote_identifier(it)).unwrap_or_default();
-                    let columns: Vec<String> = key.columns.iter().map(|it| quote_identifier(it)).collect();
+                    let columns: Vec<String> =
+                        key.columns.iter().map(|it| quote_identifier(it)).collect();
                     new.insert(run.start, format!("{add}KEY {name} ({})", columns.join(", ")));
                 }
             }
@@ -154,8 +190,10 @@ impl Piece {
         if new.is_empty() && removed.is_empty() {
             return Ok(Some(self));
         }
-        let mut edits: Vec<_> =
-            new.into_iter().filter_map(|(at, text)| Some((source.lexed.tokens.get(at)?.span, text))).collect();
+        let mut edits: Vec<_> = new
+            .into_iter()
+            .filter_map(|(at, text)| Some((source.lexed.tokens.get(at)?.span, text)))
+            .collect();
         edits.extend(self.removals(removed.into_iter()));
         edits.sort_by_key(|(span, _)| span.start);
         Ok(pieces(&self.edited(&edits), &source.context, "")?.pop())
@@ -176,10 +214,16 @@ impl<'a> Definitions<'a> {
             for clause in &alter.clauses {
                 match &clause.change {
                     Change::Options(options) => found.add_options(options),
-                    Change::AddConstraint(constraint) => found.add_constraint(constraint, &clause.run, true),
-                    Change::AddColumn { def, .. } => found.attributes.extend(def.attribute_runs.iter().cloned()),
+                    Change::AddConstraint(constraint) => {
+                        found.add_constraint(constraint, &clause.run, true)
+                    }
+                    Change::AddColumn { def, .. } => {
+                        found.attributes.extend(def.attribute_runs.iter().cloned())
+                    }
                     Change::AddList { elements, .. } => {
-                        elements.iter().for_each(|it| found.add_element(&it.element, &it.run, false));
+                        elements
+                            .iter()
+                            .for_each(|it| found.add_element(&it.element, &it.run, false));
                     }
                     _ => {}
                 }
@@ -201,7 +245,8 @@ impl<'a> Definitions<'a> {
             Element::Constraint(constraint) => self.add_constraint(constraint, run, may_go),
             Element::Column(def) => {
                 self.attributes.extend(def.attribute_runs.iter().cloned());
-                self.indexed.extend((def.primary || def.unique).then(|| vec![def.column.name.as_str()]));
+                self.indexed
+                    .extend((def.primary || def.unique).then(|| vec![def.column.name.as_str()]));
             }
         }
     }
@@ -238,10 +283,13 @@ mod tests {
 
     /// What is left of a statement about a table of this engine, without quotes and double spaces.
     fn left(engine: &str, sql: &str) -> String {
-        let before =
-            parse_create(&format!("CREATE TABLE t (a INT, b INT, KEY (a)) ENGINE={engine}"), SqlMode::default());
+        let before = parse_create(
+            &format!("CREATE TABLE t (a INT, b INT, KEY (a)) ENGINE={engine}"),
+            SqlMode::default(),
+        );
         let piece = pieces(sql, &ParseContext::default(), "d").unwrap().remove(0);
-        let left = piece.without_ignored_keys(Some(&before.unwrap().2), ForeignKeyFate::Kept).unwrap();
+        let left =
+            piece.without_ignored_keys(Some(&before.unwrap().2), ForeignKeyFate::Kept).unwrap();
         let text = left.map(|it| it.text().replace('`', "")).unwrap_or_default();
         text.split_whitespace().collect::<Vec<_>>().join(" ")
     }
@@ -250,9 +298,13 @@ mod tests {
     fn another_engine_makes_at_most_an_index() {
         for (sql, wanted) in [
             ("ALTER TABLE t ADD FOREIGN KEY (a) REFERENCES p (id)", ""),
-            ("ALTER TABLE t ADD CONSTRAINT k FOREIGN KEY (b) REFERENCES p (id)", "ALTER TABLE d.t ADD KEY k (b)"),
             (
-                "ALTER TABLE t ADD c INT REFERENCES p (id), ADD FOREIGN KEY (a) REFERENCES p (id), ADD FOREIGN KEY (a) REFERENCES q (id)",
+                "ALTER TABLE t ADD CONSTRAINT k FOREIGN KEY (b) REFERENCES p (id)",
+                "ALTER TABLE d.t ADD KEY k (b)",
+            ),
+            (
+                "ALTER TABLE t ADD c INT REFERENCES p (id), ADD FOREIGN KEY (a) \
+                 REFERENCES p (id), ADD FOREIGN KEY (a) REFERENCES q (id)",
                 "ALTER TABLE d.t ADD c INT",
             ),
             (
@@ -260,7 +312,8 @@ mod tests {
                 "ALTER TABLE d.t ADD FOREIGN KEY (a) REFERENCES d.p (id), ENGINE=InnoDB",
             ),
             (
-                "CREATE TABLE t (FOREIGN KEY (a) REFERENCES p (id) /*!40008 ON DELETE CASCADE */, a INT PRIMARY KEY) ENGINE=MyISAM",
+                "CREATE TABLE t (FOREIGN KEY (a) REFERENCES p (id) /*!40008 ON DELETE CASCADE */, \
+                 a INT PRIMARY KEY) ENGINE=MyISAM",
                 "CREATE TABLE IF NOT EXISTS d.t ( /*!40008 */ a INT PRIMARY KEY) ENGINE=MyISAM",
             ),
         ] {

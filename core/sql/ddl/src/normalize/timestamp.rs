@@ -1,7 +1,9 @@
-//! Makes the implicit attributes of TIMESTAMP columns explicit, so that the target creates the same column.
+//! Makes the implicit attributes of TIMESTAMP columns explicit, so that the target creates the same
+//! column.
 //!
-//! With `explicit_defaults_for_timestamp=OFF`, `c TIMESTAMP` is NOT NULL. The first such column of a table gets
-//! `DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP`, and the others default to zero. With ON, it is nullable.
+//! With `explicit_defaults_for_timestamp=OFF`, `c TIMESTAMP` is NOT NULL. The first such column of
+//! a table gets `DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP`, and the others default to
+//! zero. With ON, it is nullable.
 
 use crate::error::Error;
 use crate::piece::Piece;
@@ -18,13 +20,15 @@ pub enum Timestamps {
     /// ON: a TIMESTAMP has no special rules.
     #[default]
     Plain,
-    /// OFF: a TIMESTAMP is NOT NULL; the first one of a table is updated automatically, the others default to zero.
+    /// OFF: a TIMESTAMP is NOT NULL; the first one of a table is updated automatically, the others
+    /// default to zero.
     Automatic,
 }
 
 impl Piece {
-    /// The statement with its TIMESTAMP columns written out by the rule that was in effect. `before` is the definition
-    /// of the altered table; if it is not known, the target chooses the default.
+    /// The statement with its TIMESTAMP columns written out by the rule that was in effect.
+    /// `before` is the definition of the altered table; if it is not known, the target chooses the
+    /// default.
     ///
     /// # Errors
     /// As [`parse`]; it does not fail for a statement that was parsed before.
@@ -36,19 +40,25 @@ impl Piece {
                     Element::Column(def) => Some(def.as_ref()),
                     Element::Constraint(_) => None,
                 });
-                // Charsets have no influence on TIMESTAMP columns, so the schema's charset need not be known.
+                // Charsets have no influence on TIMESTAMP columns, so the schema's charset need not
+                // be known.
                 let mut any = create.as_ref().clone();
                 any.options.insert(0, TableOption::Charset("utf8mb4".to_owned()));
                 (columns.collect::<Vec<_>>(), Table::of_create(&any, &name).ok())
             }
             Body::AlterTable(alter) => {
-                let changes: Vec<&Change> = alter.clauses.iter().map(|clause| &clause.change).collect();
-                let setting = Setting { name: &name, flavor: self.statement.source.context.flavor, schema: None };
+                let changes: Vec<&Change> =
+                    alter.clauses.iter().map(|clause| &clause.change).collect();
+                let setting = Setting {
+                    name: &name,
+                    flavor: self.statement.source.context.flavor,
+                    schema: None,
+                };
                 let altered = before.and_then(|table| table.altered(&changes, setting).ok());
                 let columns = alter.clauses.iter().filter_map(|clause| match &clause.change {
                     Change::AddColumn { def, .. } => Some(def.as_ref()),
-                    // Without the table's definition, leave the column as written: it may be in the primary key, where
-                    // an added NULL would be an error.
+                    // Without the table's definition, leave the column as written: it may be in the
+                    // primary key, where an added NULL would be an error.
                     Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
                         altered.is_some().then_some(def.as_ref())
                     }
@@ -74,8 +84,8 @@ impl Piece {
     }
 }
 
-/// The attributes to add after the column's type; `None` when the definition is complete. `after` is the table after
-/// the statement, which shows the primary key and the first TIMESTAMP column.
+/// The attributes to add after the column's type; `None` when the definition is complete. `after`
+/// is the table after the statement, which shows the primary key and the first TIMESTAMP column.
 fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Option<String> {
     let column = &def.column;
     let DataType::Timestamp { fsp } = column.data_type else { return None };
@@ -85,9 +95,9 @@ fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Optio
     }
     match rule {
         // A column of the primary key is always NOT NULL.
-        Timestamps::Plain => {
-            (column.nullable && !after.is_some_and(|table| is_in_primary_key(table, def))).then(|| " NULL".to_owned())
-        }
+        Timestamps::Plain => (column.nullable
+            && !after.is_some_and(|table| is_in_primary_key(table, def)))
+        .then(|| " NULL".to_owned()),
         // Only MariaDB accepts DEFAULT NULL in this mode, and substitutes another default.
         Timestamps::Automatic if def.default_null => Some(" NULL".to_owned()),
         Timestamps::Automatic => {
@@ -97,7 +107,9 @@ fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Optio
             {
                 let fsp = if fsp == 0 { String::new() } else { format!("({fsp})") };
                 if column.on_update.is_none() && is_first(after, def) {
-                    more += &format!(" DEFAULT CURRENT_TIMESTAMP{fsp} ON UPDATE CURRENT_TIMESTAMP{fsp}");
+                    more += &format!(
+                        " DEFAULT CURRENT_TIMESTAMP{fsp} ON UPDATE CURRENT_TIMESTAMP{fsp}"
+                    );
                 } else {
                     more += " DEFAULT '0000-00-00 00:00:00'";
                 }
@@ -108,12 +120,18 @@ fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Optio
 }
 
 fn is_first(table: &Table, def: &ColumnDef) -> bool {
-    let first = table.columns.iter().find(|column| matches!(column.data_type, DataType::Timestamp { .. }));
+    let first =
+        table.columns.iter().find(|column| matches!(column.data_type, DataType::Timestamp { .. }));
     first.is_some_and(|first| first.name.eq_ignore_ascii_case(&def.column.name))
 }
 
 fn is_in_primary_key(table: &Table, def: &ColumnDef) -> bool {
-    let is_own = |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(&def.column.name));
+    let is_own = |on: &IndexOn| {
+        matches!(
+            on,
+            IndexOn::Column(name) if name.eq_ignore_ascii_case(&def.column.name)
+        )
+    };
     table.primary_key().is_some_and(|key| key.parts.iter().any(|part| is_own(&part.on)))
 }
 
@@ -144,8 +162,10 @@ mod tests {
             Timestamps::Plain,
             None,
             &[
-                "CREATE TABLE t (id INT, a TIMESTAMP, b TIMESTAMP(3) COMMENT 'x', c TIMESTAMP NOT NULL, d TIMESTAMP NULL)",
-                "CREATE TABLE t (a TIMESTAMP, b TIMESTAMP PRIMARY KEY, c TIMESTAMP AS (a), d TIMESTAMP DEFAULT '2020-01-01')",
+                "CREATE TABLE t (id INT, a TIMESTAMP, b TIMESTAMP(3) COMMENT 'x', \
+                 c TIMESTAMP NOT NULL, d TIMESTAMP NULL)",
+                "CREATE TABLE t (a TIMESTAMP, b TIMESTAMP PRIMARY KEY, c TIMESTAMP AS (a), \
+                 d TIMESTAMP DEFAULT '2020-01-01')",
                 "CREATE TABLE t (a TIMESTAMP, b TIMESTAMP, PRIMARY KEY (a))",
                 "ALTER TABLE t ADD a TIMESTAMP FIRST, ADD b DATETIME",
                 "ALTER TABLE t /*!80000 ADD a TIMESTAMP, DROP b */",
@@ -166,8 +186,10 @@ mod tests {
             Timestamps::Automatic,
             None,
             &[
-                "CREATE TABLE t (id INT, a TIMESTAMP(3), b TIMESTAMP, c TIMESTAMP NOT NULL, d TIMESTAMP NULL)",
-                "CREATE TABLE t (a TIMESTAMP NULL, b TIMESTAMP, c TIMESTAMP DEFAULT NULL, d TIMESTAMP DEFAULT '2020-01-01')",
+                "CREATE TABLE t (id INT, a TIMESTAMP(3), b TIMESTAMP, c TIMESTAMP NOT NULL, \
+                 d TIMESTAMP NULL)",
+                "CREATE TABLE t (a TIMESTAMP NULL, b TIMESTAMP, c TIMESTAMP DEFAULT NULL, \
+                 d TIMESTAMP DEFAULT '2020-01-01')",
                 "CREATE TABLE t (a TIMESTAMP ON UPDATE CURRENT_TIMESTAMP, b DATETIME)",
                 "ALTER TABLE t ADD a TIMESTAMP",
             ],

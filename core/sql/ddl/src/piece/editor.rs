@@ -1,5 +1,5 @@
-//! Edits a statement token by token. Unedited tokens keep their original text, so syntax that the parser does not model
-//! survives a rewrite. A `run` is a range of token indexes.
+//! Edits a statement token by token. Unedited tokens keep their original text, so syntax that the
+//! parser does not model survives a rewrite. A `run` is a range of token indexes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,7 +9,8 @@ use crate::syntax::lexer::{Span, TokenKind, unquote_name};
 use crate::syntax::parser::{Parser, TokenizedText};
 use crate::{Error, Piece};
 
-/// A statement and its pending edits. Positions are token indexes, and lookups see the unedited tokens.
+/// A statement and its pending edits. Positions are token indexes, and lookups see the unedited
+/// tokens.
 pub struct Editor<'a> {
     source: &'a TokenizedText,
     replaced: BTreeMap<usize, String>,
@@ -100,8 +101,10 @@ impl<'a> Editor<'a> {
                 continue;
             }
             if let Some(last) = last.replace(at) {
-                let is_edited = last + 1 != at || [last, at].iter().any(|at| self.replaced.contains_key(at));
-                let needs_space = is_edited && !out.ends_with(['(', '=']) && !text.starts_with([',', ')']);
+                let is_edited =
+                    last + 1 != at || [last, at].iter().any(|at| self.replaced.contains_key(at));
+                let needs_space =
+                    is_edited && !out.ends_with(['(', '=']) && !text.starts_with([',', ')']);
                 out.push_str(match self.gap_before(at) {
                     "" if needs_space => " ",
                     gap => gap,
@@ -142,11 +145,15 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// The original text between a token and its predecessor; one space if it has a delimiter of a version comment.
+    /// The original text between a token and its predecessor; one space if it has a delimiter of a
+    /// version comment.
     fn gap_before(&self, at: usize) -> &'a str {
-        let Some([before, token]) = self.source.lexed.tokens.get(at.saturating_sub(1)..=at) else { return "" };
+        let Some([before, token]) = self.source.lexed.tokens.get(at.saturating_sub(1)..=at) else {
+            return "";
+        };
         let gap = self.source.text.get(before.span.end..token.span.start).unwrap_or_default();
-        let has_marks = before.comment != token.comment || ["/*!", "/*M!", "/*T!"].iter().any(|it| gap.contains(it));
+        let has_marks = before.comment != token.comment
+            || ["/*!", "/*M!", "/*T!"].iter().any(|it| gap.contains(it));
         if has_marks { " " } else { gap }
     }
 }

@@ -1,8 +1,9 @@
 //! Chooses a storage engine with transactions for tables in the target, whatever the source uses.
 //!
-//! Rows are written in transactions that may be interrupted and repeated. A table without transactions would keep a
-//! part of them. So MyISAM, Aria, MEMORY and similar engines become InnoDB, and options that only they have are
-//! removed. Engines that do not store the rows themselves have no substitute, and are only detected here.
+//! Rows are written in transactions that may be interrupted and repeated. A table without
+//! transactions would keep a part of them. So MyISAM, Aria, MEMORY and similar engines become
+//! InnoDB, and options that only they have are removed. Engines that do not store the rows
+//! themselves have no substitute, and are only detected here.
 
 use dm_model::quoting::quote_identifier;
 
@@ -16,36 +17,59 @@ const REPLACED: [&str; 6] = ["MYISAM", "ARIA", "MEMORY", "HEAP", "CSV", "ARCHIVE
 /// An option that is accepted everywhere, any number of times, and has no effect.
 const NOTHING: &str = "ROW_FORMAT=DEFAULT";
 
-/// Whether the storage engine has no transactions. As a source, such a table cannot be read in a consistent view. As a
-/// target it cannot roll back, so a worker refuses to write to it.
+/// Whether the storage engine has no transactions. As a source, such a table cannot be read in a
+/// consistent view. As a target it cannot roll back, so a worker refuses to write to it.
 pub fn is_not_transactional(engine: &str) -> bool {
-    const NOT_TRANSACTIONAL: [&str; 9] =
-        ["MyISAM", "Aria", "MEMORY", "CSV", "ARCHIVE", "BLACKHOLE", "MRG_MYISAM", "FEDERATED", "Columnstore"];
+    const NOT_TRANSACTIONAL: [&str; 9] = [
+        "MyISAM",
+        "Aria",
+        "MEMORY",
+        "CSV",
+        "ARCHIVE",
+        "BLACKHOLE",
+        "MRG_MYISAM",
+        "FEDERATED",
+        "Columnstore",
+    ];
     NOT_TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine))
 }
 
-/// Whether a table of this engine could make a server access other tables, its own files, or other servers.
+/// Whether a table of this engine could make a server access other tables, its own files, or other
+/// servers.
 ///
-/// A name that is not a plain word counts as such, because MySQL also reads `MÉRGE` and `'MERG\E '` as MERGE.
+/// A name that is not a plain word counts as such, because MySQL also reads `MÉRGE` and `'MERG\E '`
+/// as MERGE.
 pub fn is_external_engine(name: &str) -> bool {
-    const EXTERNAL: [&str; 8] =
-        ["CONNECT", "FEDERATED", "FEDERATEDX", "MERGE", "MRG_MYISAM", "OQGRAPH", "SPHINX", "SPIDER"];
+    const EXTERNAL: [&str; 8] = [
+        "CONNECT",
+        "FEDERATED",
+        "FEDERATEDX",
+        "MERGE",
+        "MRG_MYISAM",
+        "OQGRAPH",
+        "SPHINX",
+        "SPIDER",
+    ];
     !is_plain_word(name) || EXTERNAL.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// The engines that a CREATE or ALTER TABLE names for the table or its partitions, in upper case. The UNION option
-/// stands for MERGE.
+/// The engines that a CREATE or ALTER TABLE names for the table or its partitions, in upper case.
+/// The UNION option stands for MERGE.
 pub fn named_engines(statement: &Statement) -> Vec<String> {
     let source = &statement.source;
-    let engine = |(name, value, _): (&Token, &Token, u32)| match (word(source, name).as_str(), value.kind) {
-        ("UNION", TokenKind::Symbol('(')) => Some("MERGE".to_owned()),
-        ("ENGINE", TokenKind::Word | TokenKind::QuotedName | TokenKind::Text) => Some(word(source, value)),
-        _ => None,
-    };
+    let engine =
+        |(name, value, _): (&Token, &Token, u32)| match (word(source, name).as_str(), value.kind) {
+            ("UNION", TokenKind::Symbol('(')) => Some("MERGE".to_owned()),
+            ("ENGINE", TokenKind::Word | TokenKind::QuotedName | TokenKind::Text) => {
+                Some(word(source, value))
+            }
+            _ => None,
+        };
     options(statement).into_iter().filter_map(engine).collect()
 }
 
-/// Each `name [=] value` that may be an option of the table or a partition, with its depth in parentheses.
+/// Each `name [=] value` that may be an option of the table or a partition, with its depth in
+/// parentheses.
 fn options(statement: &Statement) -> Vec<(&Token, &Token, u32)> {
     if !matches!(statement.kind, StatementKind::CreateTable | StatementKind::AlterTable) {
         return Vec::new();
@@ -88,7 +112,8 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
             edits.push((value.span, "InnoDB".to_owned()));
             is_replaced = true;
         }
-        // Options of MyISAM and Aria. They are overwritten instead of removed, so that no comma is left dangling.
+        // Options of MyISAM and Aria. They are overwritten instead of removed, so that no comma is
+        // left dangling.
         let is_theirs = match word(source, token).as_str() {
             "ROW_FORMAT" => matches!(text.as_str(), "FIXED" | "PAGE"),
             "PAGE_CHECKSUM" | "TRANSACTIONAL" => true,
@@ -106,8 +131,8 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
     edits
 }
 
-/// The edit that adds an index on the AUTO_INCREMENT column. InnoDB requires an index that begins with this column,
-/// whereas MyISAM also accepts it as a later key part.
+/// The edit that adds an index on the AUTO_INCREMENT column. InnoDB requires an index that begins
+/// with this column, whereas MyISAM also accepts it as a later key part.
 fn key_of_automatic_column(source: &TokenizedText) -> Option<(Span, String)> {
     let (_, _, table) = parse_create(&source.text, source.context.sql_mode).ok()?;
     let column = table.columns.iter().find(|column| column.auto_increment)?;
@@ -167,24 +192,38 @@ mod tests {
     #[test]
     fn tables_that_cannot_roll_back_become_innodb() {
         for (there, here) in [
-            ("CREATE TABLE s.t (a INT) ENGINE=MyISAM", "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB"),
-            ("CREATE TABLE s.t (a INT) engine memory", "CREATE TABLE `s`.`t` (a INT) engine InnoDB"),
             (
-                "CREATE TABLE s.t (a INT) ENGINE='Aria' ROW_FORMAT=PAGE COMMENT='ENGINE=MyISAM' PAGE_CHECKSUM=1",
-                "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB ROW_FORMAT=DEFAULT COMMENT='ENGINE=MyISAM' ROW_FORMAT=DEFAULT",
+                "CREATE TABLE s.t (a INT) ENGINE=MyISAM",
+                "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB",
             ),
             (
-                "CREATE TABLE s.t (a INT) ENGINE=MyISAM PARTITION BY HASH (a) (PARTITION p0 ENGINE = MyISAM)",
-                "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB PARTITION BY HASH (a) (PARTITION p0 ENGINE = InnoDB)",
+                "CREATE TABLE s.t (a INT) engine memory",
+                "CREATE TABLE `s`.`t` (a INT) engine InnoDB",
+            ),
+            (
+                "CREATE TABLE s.t (a INT) \
+                 ENGINE='Aria' ROW_FORMAT=PAGE COMMENT='ENGINE=MyISAM' PAGE_CHECKSUM=1",
+                "CREATE TABLE `s`.`t` (a INT) \
+                 ENGINE=InnoDB ROW_FORMAT=DEFAULT COMMENT='ENGINE=MyISAM' ROW_FORMAT=DEFAULT",
+            ),
+            (
+                "CREATE TABLE s.t (a INT) ENGINE=MyISAM PARTITION BY HASH (a) (PARTITION p0 \
+                 ENGINE = MyISAM)",
+                "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB PARTITION BY HASH (a) (PARTITION p0 \
+                 ENGINE = InnoDB)",
             ),
             ("ALTER TABLE s.t ENGINE=MyISAM", "ALTER TABLE `s`.`t` ENGINE=InnoDB"),
             (
-                "CREATE TABLE s.t (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n)) ENGINE=MyISAM COMMENT 'x'",
-                "CREATE TABLE `s`.`t` (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (`n`)) ENGINE=InnoDB COMMENT 'x'",
+                "CREATE TABLE s.t (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n)) \
+                 ENGINE=MyISAM COMMENT 'x'",
+                "CREATE TABLE `s`.`t` (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (`n`)) \
+                 ENGINE=InnoDB COMMENT 'x'",
             ),
             (
-                "CREATE TABLE s.t (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (n)) ENGINE=MyISAM",
-                "CREATE TABLE `s`.`t` (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (n)) ENGINE=InnoDB",
+                "CREATE TABLE s.t (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (n)) \
+                 ENGINE=MyISAM",
+                "CREATE TABLE `s`.`t` (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (n)) \
+                 ENGINE=InnoDB",
             ),
         ] {
             assert_eq!(in_target(there), here);

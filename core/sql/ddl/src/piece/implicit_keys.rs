@@ -1,11 +1,12 @@
-//! Determines which indexes may be implicit. The server creates an implicit index for a foreign key that has no usable
-//! index, and silently drops it when another index can enforce the foreign key.
+//! Determines which indexes may be implicit. The server creates an implicit index for a foreign key
+//! that has no usable index, and silently drops it when another index can enforce the foreign key.
 //!
-//! SHOW CREATE TABLE does not mark such an index, and it stays implicit after its foreign key is dropped. A definition
-//! read from a server therefore has variants, which differ in the indexes marked implicit. The caller chooses one.
+//! SHOW CREATE TABLE does not mark such an index, and it stays implicit after its foreign key is
+//! dropped. A definition read from a server therefore has variants, which differ in the indexes
+//! marked implicit. The caller chooses one.
 //!
-//! For example, `ADD KEY (a, b)` on a table with `KEY fk (a)` has two variants: `fk` is dropped in one and stays in the
-//! other.
+//! For example, `ADD KEY (a, b)` on a table with `KEY fk (a)` has two variants: `fk` is dropped in
+//! one and stays in the other.
 
 use crate::piece::Piece;
 use crate::table::{Index, IndexKind, KeyChanges, Setting, Table};
@@ -14,20 +15,25 @@ use crate::table::{Index, IndexKind, KeyChanges, Setting, Table};
 const MAX_DOUBTFUL_KEYS: usize = 6;
 
 impl Table {
-    /// One variant for each combination of the indexes that `piece` would drop if they were implicit. The most likely
-    /// variant comes first: in it, an index is implicit if it has exactly the columns of a foreign key.
+    /// One variant for each combination of the indexes that `piece` would drop if they were
+    /// implicit. The most likely variant comes first: in it, an index is implicit if it has exactly
+    /// the columns of a foreign key.
     pub fn variants_before(&self, piece: &Piece) -> Vec<Self> {
         let mut variants = vec![self.clone()];
         let is_in_doubt = |at: &usize| {
             let key = &self.indexes[*at];
             let drops_it = |table: &Self| {
-                piece.effect_on(table).is_some_and(|(_, changes)| changes.replaced.iter().any(|it| it.name == key.name))
+                piece.effect_on(table).is_some_and(|(_, changes)| {
+                    changes.replaced.iter().any(|it| it.name == key.name)
+                })
             };
             self.may_be_implicit(key) && drops_it(&self.with_implicit_key(*at)) && !drops_it(self)
         };
         for at in (0..self.indexes.len()).filter(is_in_doubt).take(MAX_DOUBTFUL_KEYS) {
-            let implicit: Vec<Self> = variants.iter().map(|table| table.with_implicit_key(at)).collect();
-            let position = if self.is_for_foreign_key(&self.indexes[at]) { 0 } else { variants.len() };
+            let implicit: Vec<Self> =
+                variants.iter().map(|table| table.with_implicit_key(at)).collect();
+            let position =
+                if self.is_for_foreign_key(&self.indexes[at]) { 0 } else { variants.len() };
             variants.splice(position..position, implicit);
         }
         variants
@@ -37,10 +43,14 @@ impl Table {
     pub fn leaves_key_names_open(&self, piece: &Piece) -> bool {
         let Some((known, _)) = piece.effect_on(self) else { return false };
         let variants = self.variants_before(piece);
-        variants.iter().filter_map(|table| piece.effect_on(table)).any(|(other, _)| has_other_names(&other, &known))
+        variants
+            .iter()
+            .filter_map(|table| piece.effect_on(table))
+            .any(|(other, _)| has_other_names(&other, &known))
     }
 
-    /// An index that is a leftmost prefix of another cannot be implicit: the server would have dropped it.
+    /// An index that is a leftmost prefix of another cannot be implicit: the server would have
+    /// dropped it.
     fn may_be_implicit(&self, key: &Index) -> bool {
         (key.kind, key.implicit) == (IndexKind::Key, false)
             && key.parts.iter().all(|part| !part.descending && part.prefix.is_none())
@@ -48,7 +58,9 @@ impl Table {
     }
 
     fn is_for_foreign_key(&self, key: &Index) -> bool {
-        self.foreign_keys.iter().any(|it| key.has_parts_of(&Index::on_columns(IndexKind::Key, &it.columns)))
+        self.foreign_keys
+            .iter()
+            .any(|it| key.has_parts_of(&Index::on_columns(IndexKind::Key, &it.columns)))
     }
 
     fn with_implicit_key(&self, at: usize) -> Self {
@@ -63,15 +75,18 @@ impl Piece {
     fn effect_on(&self, before: &Table) -> Option<(Table, KeyChanges)> {
         let of_index = self.index_as_alter();
         let changes = of_index.as_ref().unwrap_or(self).changes_of(before);
-        let setting = Setting { name: &self.target()?, flavor: self.statement.source.context.flavor, schema: None };
+        let setting = Setting {
+            name: &self.target()?,
+            flavor: self.statement.source.context.flavor,
+            schema: None,
+        };
         before.altered_with_keys(&changes, setting).ok().filter(|_| !changes.is_empty())
     }
 }
 
 /// Whether an index of `fewer` is missing from `more`, or has another name there.
 fn has_other_names(fewer: &Table, more: &Table) -> bool {
-    fewer
-        .indexes
-        .iter()
-        .any(|key| more.index(&key.name).is_none_or(|it| (it.kind, &it.parts) != (key.kind, &key.parts)))
+    fewer.indexes.iter().any(|key| {
+        more.index(&key.name).is_none_or(|it| (it.kind, &it.parts) != (key.kind, &key.parts))
+    })
 }

@@ -1,5 +1,5 @@
-//! Parts of a statement as they were written. They preserve what a [`Table`](crate::table::Table) does not keep:
-//! display widths, checks, options of indexes.
+//! Parts of a statement as they were written. They preserve what a [`Table`](crate::table::Table)
+//! does not keep: display widths, checks, options of indexes.
 
 use crate::piece::Piece;
 use crate::syntax::alter::AlterClause;

@@ -1,9 +1,9 @@
-//! Quotes identifiers that are legal in the source but may be reserved words in the target. For example, MySQL 5.7
-//! accepts `ADD rank INT`, whereas 8.0 requires quotes.
+//! Quotes identifiers that are legal in the source but may be reserved words in the target. For
+//! example, MySQL 5.7 accepts `ADD rank INT`, whereas 8.0 requires quotes.
 //!
-//! The list has the words that some servers (MySQL 5.7 and later, MariaDB 10.11 and later, TiDB) accept unquoted and
-//! others reject; `tests/cases/servers/reserved.rs` checks it against real servers. Some are also DDL keywords, which
-//! are recognised by the adjacent tokens.
+//! The list has the words that some servers (MySQL 5.7 and later, MariaDB 10.11 and later, TiDB)
+//! accept unquoted and others reject; `tests/cases/servers/reserved.rs` checks it against real
+//! servers. Some are also DDL keywords, which are recognised by the adjacent tokens.
 
 use crate::piece::Piece;
 use crate::syntax::lexer::{Span, Token, TokenKind};
@@ -81,8 +81,8 @@ const WORDS: [&str; 67] = [
 ];
 
 impl Piece {
-    /// Edits that put backticks around identifiers that some server reserves, in text order. Table names are skipped,
-    /// because they are quoted when they are qualified.
+    /// Edits that put backticks around identifiers that some server reserves, in text order. Table
+    /// names are skipped, because they are quoted when they are qualified.
     pub(crate) fn reserved_name_edits(&self) -> Vec<(Span, String)> {
         let statement = self.statement();
         if matches!(statement.body, Body::Database(_) | Body::Head) {
@@ -93,7 +93,12 @@ impl Piece {
             let next = statement.tables.partition_point(|t| t.span.end < name.end);
             statement.tables.get(next).is_some_and(|t| t.span.start <= name.start)
         };
-        let names = source.lexed.tokens.iter().enumerate().filter(|(at, token)| source.is_reserved_name(*at, token));
+        let names = source
+            .lexed
+            .tokens
+            .iter()
+            .enumerate()
+            .filter(|(at, token)| source.is_reserved_name(*at, token));
         let names = names.filter(|(_, token)| !is_table(token.span));
         names.map(|(_, token)| (token.span, format!("`{}`", source.raw(token)))).collect()
     }
@@ -114,10 +119,13 @@ impl TokenizedText {
         !self.is_of_grammar(&word, before, after)
     }
 
-    /// Whether the word is a keyword in this context, like `STORED` after a generated column's expression.
+    /// Whether the word is a keyword in this context, like `STORED` after a generated column's
+    /// expression.
     fn is_of_grammar(&self, word: &str, before: Option<&Token>, after: Option<&Token>) -> bool {
         let is = |token: Option<&Token>, words: &[&str]| {
-            token.is_some_and(|token| words.iter().any(|word| self.raw(token).eq_ignore_ascii_case(word)))
+            token.is_some_and(|token| {
+                words.iter().any(|word| self.raw(token).eq_ignore_ascii_case(word))
+            })
         };
         match word {
             "ARRAY" => is(after, &[")"]) && !is(before, &["(", ","]),
@@ -132,7 +140,8 @@ impl TokenizedText {
             "VECTOR" => is(after, &["(", "INDEX", "KEY"]),
             "RETURNING" => before.is_some_and(|token| token.kind == TokenKind::Text),
             "PAGE_CHECKSUM" | "STATS_AUTO_RECALC" | "STATS_PERSISTENT" | "STATS_SAMPLE_PAGES" => {
-                is(after, &["=", "DEFAULT"]) || after.is_some_and(|token| token.kind == TokenKind::Number)
+                is(after, &["=", "DEFAULT"])
+                    || after.is_some_and(|token| token.kind == TokenKind::Number)
             }
             _ => false,
         }
@@ -157,8 +166,14 @@ mod tests {
     #[test]
     fn names_are_quoted_and_the_grammars_words_are_not() {
         for (sql, quoted) in [
-            ("ALTER TABLE t ADD rank INT AFTER groups", "ALTER TABLE `d`.`t` ADD `rank` INT AFTER `groups`"),
-            ("ALTER TABLE t ADD INDEX Window (lead, x)", "ALTER TABLE `d`.`t` ADD INDEX `Window` (`lead`, x)"),
+            (
+                "ALTER TABLE t ADD rank INT AFTER groups",
+                "ALTER TABLE `d`.`t` ADD `rank` INT AFTER `groups`",
+            ),
+            (
+                "ALTER TABLE t ADD INDEX Window (lead, x)",
+                "ALTER TABLE `d`.`t` ADD INDEX `Window` (`lead`, x)",
+            ),
             ("ALTER TABLE groups DROP stored", "ALTER TABLE `d`.`groups` DROP `stored`"),
             (
                 "ALTER TABLE t ADD virtual INT GENERATED ALWAYS AS (rank % 2) VIRTUAL",
@@ -168,8 +183,14 @@ mod tests {
                 "ALTER TABLE t ADD stats_persistent INT, STATS_PERSISTENT=1",
                 "ALTER TABLE `d`.`t` ADD `stats_persistent` INT, STATS_PERSISTENT=1",
             ),
-            ("ALTER TABLE t ADD `rank` INT COMMENT 'rank'", "ALTER TABLE `d`.`t` ADD `rank` INT COMMENT 'rank'"),
-            ("ALTER TABLE t ADD v VECTOR(3), ADD vector INT", "ALTER TABLE `d`.`t` ADD v VECTOR(3), ADD `vector` INT"),
+            (
+                "ALTER TABLE t ADD `rank` INT COMMENT 'rank'",
+                "ALTER TABLE `d`.`t` ADD `rank` INT COMMENT 'rank'",
+            ),
+            (
+                "ALTER TABLE t ADD v VECTOR(3), ADD vector INT",
+                "ALTER TABLE `d`.`t` ADD v VECTOR(3), ADD `vector` INT",
+            ),
             ("RENAME TABLE rank TO groups", "RENAME TABLE `d`.`rank` TO `d`.`groups`"),
         ] {
             assert_eq!(renamed(sql), quoted);

@@ -1,7 +1,8 @@
-//! Splits DDL into pieces: one for every table of a DROP or TRUNCATE and for every pair of a RENAME. An ALTER stays
-//! whole, because its clauses may depend on each other; `dm-translate` splits it for TiDB. Only MariaDB's own clauses
-//! about partitions become several statements. Where the grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added,
-//! and every name is qualified with its database. A statement that is not DDL stays one piece with its own text.
+//! Splits DDL into pieces: one for every table of a DROP or TRUNCATE and for every pair of a
+//! RENAME. An ALTER stays whole, because its clauses may depend on each other; `dm-translate`
+//! splits it for TiDB. Only MariaDB's own clauses about partitions become several statements. Where
+//! the grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name is qualified with
+//! its database. A statement that is not DDL stays one piece with its own text.
 
 use std::ops::Range;
 
@@ -13,7 +14,9 @@ use crate::piece::Piece;
 use crate::syntax::alter::{AlterClause, AlterTable, Change};
 use crate::syntax::create_table::CreateTable;
 use crate::syntax::lexer::{ParseContext, Span};
-use crate::syntax::statement::{Body, Database, Statement, StatementKind, TableRef, TableRole, Treatment, parse};
+use crate::syntax::statement::{
+    Body, Database, Statement, StatementKind, TableRef, TableRole, Treatment, parse,
+};
 use crate::table::Table;
 
 mod names;
@@ -26,7 +29,11 @@ mod tests;
 ///
 /// # Errors
 /// As [`parse`] and [`split`].
-pub fn pieces(sql: &str, context: &ParseContext, default_schema: &str) -> Result<Vec<Piece>, Error> {
+pub fn pieces(
+    sql: &str,
+    context: &ParseContext,
+    default_schema: &str,
+) -> Result<Vec<Piece>, Error> {
     split(&parse(sql, context)?, default_schema)
 }
 
@@ -43,23 +50,31 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
     let texts = match &statement.body {
         Body::Database(database) => split.database(database, default_schema)?,
         Body::CreateTable(create) => split.create_table(create),
-        Body::AlterTable(alter) => {
-            split.partitions_in_steps(alter).unwrap_or_else(|| split.alter_table(alter).into_iter().collect())
+        Body::AlterTable(alter) => split
+            .partitions_in_steps(alter)
+            .unwrap_or_else(|| split.alter_table(alter).into_iter().collect()),
+        Body::DropTable { .. } => {
+            split.names.iter().map(|name| format!("DROP TABLE IF EXISTS {name}")).collect()
         }
-        Body::DropTable { .. } => split.names.iter().map(|name| format!("DROP TABLE IF EXISTS {name}")).collect(),
         Body::RenameTable { if_exists } => split
             .names
             .chunks_exact(2)
             .map(|pair| format!("RENAME TABLE {}{} TO {}", guard(*if_exists), pair[0], pair[1]))
             .collect(),
-        Body::TruncateTable => split.names.iter().map(|name| format!("TRUNCATE TABLE {name}")).collect(),
+        Body::TruncateTable => {
+            split.names.iter().map(|name| format!("TRUNCATE TABLE {name}")).collect()
+        }
         Body::DropIndex { name, .. } => split.drop_index(name),
         Body::CreateIndex { .. } | Body::Head => vec![split.whole(&[])],
     };
-    texts.iter().map(|text| Ok(Piece { statement: parse(text, &statement.source.context)? })).collect()
+    texts
+        .iter()
+        .map(|text| Ok(Piece { statement: parse(text, &statement.source.context)? }))
+        .collect()
 }
 
-/// Converts an operator's statement to a piece. Names are qualified, but the statement is not split.
+/// Converts an operator's statement to a piece. Names are qualified, but the statement is not
+/// split.
 ///
 /// # Errors
 /// As [`split`].
@@ -70,7 +85,8 @@ pub fn as_given(statement: &Statement, default_schema: &str) -> Result<Piece, Er
     Ok(Piece { statement: parse(&text, &statement.source.context)? })
 }
 
-/// Rejoins the statements, routed or not, that [`split`] produced from one RENAME TABLE. `None` for other statements.
+/// Rejoins the statements, routed or not, that [`split`] produced from one RENAME TABLE. `None` for
+/// other statements.
 pub fn renames_together(texts: &[&str]) -> Option<String> {
     const RENAME: &str = "RENAME TABLE ";
     let (first, others) = texts.split_first()?;
@@ -84,7 +100,8 @@ pub fn renames_together(texts: &[&str]) -> Option<String> {
     Some(all)
 }
 
-/// `IF EXISTS` in a comment that only MariaDB executes, for statements in which TiDB and MySQL reject it.
+/// `IF EXISTS` in a comment that only MariaDB executes, for statements in which TiDB and MySQL
+/// reject it.
 fn guard(if_exists: bool) -> &'static str {
     if if_exists { "/*M! IF EXISTS */ " } else { "" }
 }
@@ -97,7 +114,8 @@ fn qualify(statement: &Statement, default_schema: &str) -> Result<Vec<TableName>
         .tables
         .iter()
         .map(|t| {
-            let beside_child = if t.role == TableRole::ForeignKeyParent { child.clone() } else { None };
+            let beside_child =
+                if t.role == TableRole::ForeignKeyParent { child.clone() } else { None };
             let schema = own(t).or(beside_child).unwrap_or_else(|| default_schema.to_owned());
             if schema.is_empty() {
                 return Err(Error::NoSchema { name: t.table.clone() });
@@ -107,7 +125,8 @@ fn qualify(statement: &Statement, default_schema: &str) -> Result<Vec<TableName>
         .collect()
 }
 
-/// The clauses other than hints such as ALGORITHM and LOCK; the hints if the statement has nothing else.
+/// The clauses other than hints such as ALGORITHM and LOCK; the hints if the statement has nothing
+/// else.
 fn what(alter: &AlterTable) -> Vec<&AlterClause> {
     let only_hints = alter.clauses.iter().all(|c| c.change == Change::Hint);
     alter.clauses.iter().filter(|c| only_hints || c.change != Change::Hint).collect()
@@ -120,9 +139,10 @@ fn head(alter: &AlterTable, subject: &TableName) -> String {
 }
 
 impl Piece {
-    /// Applies the task's event filter, which may reduce `ADD a INT, DROP b` to `ADD a INT`. `keeps` gets the event
-    /// kinds, such as `drop column`, of each group of inseparable clauses; they depend on the table's definition
-    /// `before` the statement. `None` if everything is filtered out.
+    /// Applies the task's event filter, which may reduce `ADD a INT, DROP b` to `ADD a INT`.
+    /// `keeps` gets the event kinds, such as `drop column`, of each group of inseparable clauses;
+    /// they depend on the table's definition `before` the statement. `None` if everything is
+    /// filtered out.
     ///
     /// # Errors
     /// Those of the filter, and as [`parse`].
@@ -153,7 +173,11 @@ impl Piece {
     /// As [`parse`]; it does not fail for clauses of this statement.
     pub fn with_clauses(&self, kept: &[&AlterClause]) -> Result<Option<Self>, Error> {
         let Body::AlterTable(alter) = &self.statement.body else { return Ok(None) };
-        let split = Split { statement: &self.statement, names: qualify(&self.statement, "")?, default_schema: "" };
+        let split = Split {
+            statement: &self.statement,
+            names: qualify(&self.statement, "")?,
+            default_schema: "",
+        };
         let Some(text) = split.alter_table_with(alter, kept) else { return Ok(None) };
         Ok(Some(Self { statement: parse(&text, &self.statement.source.context)? }))
     }
@@ -167,15 +191,19 @@ struct Split<'a> {
 }
 
 impl Split<'_> {
-    /// The byte-range replacements that qualify all table and sequence names and resolve `sql_mode=ORACLE` types,
-    /// merged in text order with `more`. An edit in `more` overrides the one for the same table name.
+    /// The byte-range replacements that qualify all table and sequence names and resolve
+    /// `sql_mode=ORACLE` types, merged in text order with `more`. An edit in `more` overrides the
+    /// one for the same table name.
     fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
         edits.extend(oracle_types::edits(self.statement));
-        // SQL printed from a table definition has no default database, so the table's database is used.
+        // SQL printed from a table definition has no default database, so the table's database is
+        // used.
         let own_schema = self.names.first().filter(|_| self.default_schema.is_empty());
         let schema = own_schema.map_or(self.default_schema, |table| &table.schema);
-        edits.extend(self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())));
+        edits.extend(
+            self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())),
+        );
         for (position, name) in self.statement.tables.iter().zip(&self.names) {
             if !more.iter().any(|(span, _)| *span == position.span) {
                 edits.push((position.span, name.to_string()));
@@ -188,7 +216,8 @@ impl Split<'_> {
     /// The statement's text with all edits applied, and without surrounding semicolons.
     fn whole(&self, more: &[(Span, String)]) -> String {
         let source = &self.statement.source;
-        let n_tokens = source.lexed.tokens.iter().rev().skip_while(|t| source.raw(t) == ";").count();
+        let n_tokens =
+            source.lexed.tokens.iter().rev().skip_while(|t| source.raw(t) == ";").count();
         let first = source.lexed.tokens.iter().take_while(|t| source.raw(t) == ";").count();
         source.slice_with(first..n_tokens, &self.edits(more))
     }
@@ -196,9 +225,12 @@ impl Split<'_> {
     /// Removes OR REPLACE, which only MariaDB supports for tables and databases.
     fn or_replace(&self) -> Option<(Span, String)> {
         let source = &self.statement.source;
-        let or = source.lexed.tokens.iter().position(|t| source.raw(t).eq_ignore_ascii_case("OR"))?;
+        let or =
+            source.lexed.tokens.iter().position(|t| source.raw(t).eq_ignore_ascii_case("OR"))?;
         match source.lexed.tokens.get(or..or + 2) {
-            Some([or, replace]) => Some((Span { start: or.span.start, end: replace.span.end }, String::new())),
+            Some([or, replace]) => {
+                Some((Span { start: or.span.start, end: replace.span.end }, String::new()))
+            }
             _ => None,
         }
     }
@@ -238,7 +270,9 @@ impl Split<'_> {
         }
         let tokens = &self.statement.source.lexed.tokens;
         // Remove the START TRANSACTION that MySQL appends when it logs CREATE TABLE … SELECT.
-        if let Some([first, .., last]) = create.start_transaction.clone().and_then(|run| tokens.get(run)) {
+        if let Some([first, .., last]) =
+            create.start_transaction.clone().and_then(|run| tokens.get(run))
+        {
             edits.push((Span { start: first.span.start, end: last.span.end }, String::new()));
         }
         if create.or_replace {
@@ -256,16 +290,22 @@ impl Split<'_> {
     fn drop_index(&self, name: &str) -> Vec<String> {
         // MySQL has no IF EXISTS here; TiDB reads the comment.
         let index = quote_identifier(name);
-        self.names.iter().map(|table| format!("DROP INDEX /*T! IF EXISTS */ {index} ON {table}")).collect()
+        self.names
+            .iter()
+            .map(|table| format!("DROP INDEX /*T! IF EXISTS */ {index} ON {table}"))
+            .collect()
     }
 
-    /// The whole ALTER without ALGORITHM and LOCK: the target chooses how to execute it. `ALGORITHM=COPY` stays if the
-    /// session is not strict, because the copy may then change values.
+    /// The whole ALTER without ALGORITHM and LOCK: the target chooses how to execute it.
+    /// `ALGORITHM=COPY` stays if the session is not strict, because the copy may then change
+    /// values.
     fn alter_table(&self, alter: &AlterTable) -> Option<String> {
         let is_strict = self.statement.source.context.sql_mode.is_strict();
         let mut clauses = what(alter);
         if !is_strict {
-            clauses.extend(alter.clauses.iter().filter(|it| it.change == Change::Hint && self.says_copy(it)));
+            clauses.extend(
+                alter.clauses.iter().filter(|it| it.change == Change::Hint && self.says_copy(it)),
+            );
             clauses.sort_by_key(|clause| clause.run.start);
             clauses.dedup();
         }
@@ -274,7 +314,11 @@ impl Split<'_> {
     }
 
     fn says_copy(&self, hint: &AlterClause) -> bool {
-        self.statement.source.slice(hint.run.end - 1..hint.run.end).trim_matches('`').eq_ignore_ascii_case("COPY")
+        self.statement
+            .source
+            .slice(hint.run.end - 1..hint.run.end)
+            .trim_matches('`')
+            .eq_ignore_ascii_case("COPY")
     }
 
     /// The ALTER with these clauses only.

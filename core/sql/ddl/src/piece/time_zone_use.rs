@@ -1,7 +1,8 @@
-//! Determines whether the result of a DDL depends on the session's time zone, as with `ADD c DATETIME DEFAULT NOW()`.
+//! Determines whether the result of a DDL depends on the session's time zone, as with
+//! `ADD c DATETIME DEFAULT NOW()`.
 //!
-//! A time zone in the query event does not prove this, because servers log it whenever they have accessed it. MySQL
-//! does so for every change of a table that has a DATETIME with a default.
+//! A time zone in the query event does not prove this, because servers log it whenever they have
+//! accessed it. MySQL does so for every change of a table that has a DATETIME with a default.
 
 use crate::piece::Piece;
 use crate::syntax::alter::{Change, PartitionChange};
@@ -16,21 +17,27 @@ use crate::table::{DataType, Index, IndexOn};
 pub enum ZoneUse {
     /// None: the zone does not matter.
     Nothing,
-    /// Only the statement's timestamp, which may fill new columns. A fixed UTC offset can replace the named zone.
+    /// Only the statement's timestamp, which may fill new columns. A fixed UTC offset can replace
+    /// the named zone.
     Now,
     /// Arbitrary timestamps, in existing rows or in the statement's literals.
     AnyTimestamp,
 }
 
 impl Piece {
-    /// How this statement depends on the time zone, which decides the `time_zone` that the target's session needs. SQL
-    /// that is not fully parsed (`Head`, `NotModelled`) is assumed to depend on it.
+    /// How this statement depends on the time zone, which decides the `time_zone` that the target's
+    /// session needs. SQL that is not fully parsed (`Head`, `NotModelled`) is assumed to depend on
+    /// it.
     pub fn zone_use(&self) -> ZoneUse {
         match &self.statement.body {
-            Body::AlterTable(alter) => {
-                alter.clauses.iter().map(|clause| of_change(&clause.change)).max().unwrap_or(ZoneUse::Nothing)
-            }
-            // `tail` is the unparsed text after the columns. It includes partition bounds, which may be timestamps.
+            Body::AlterTable(alter) => alter
+                .clauses
+                .iter()
+                .map(|clause| of_change(&clause.change))
+                .max()
+                .unwrap_or(ZoneUse::Nothing),
+            // `tail` is the unparsed text after the columns. It includes partition bounds, which
+            // may be timestamps.
             Body::CreateTable(create) if create.tail.to_ascii_uppercase().contains("PARTITION") => {
                 ZoneUse::AnyTimestamp
             }
@@ -106,11 +113,15 @@ fn of_index(index: &Index) -> ZoneUse {
 fn of_new_column(def: &ColumnDef) -> ZoneUse {
     const CLOCKS: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
     let default = def.column.default.as_deref().unwrap_or("NULL");
-    let word = default.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
+    let word =
+        default.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
     let is_clock = CLOCKS.iter().any(|clock| clock.eq_ignore_ascii_case(word));
     let is_timestamp_literal =
         matches!(def.column.data_type, DataType::Timestamp { .. }) && def.column.default.is_some();
-    if def.column.generated.is_some() || default.starts_with('(') || (is_timestamp_literal && !is_clock) {
+    if def.column.generated.is_some()
+        || default.starts_with('(')
+        || (is_timestamp_literal && !is_clock)
+    {
         ZoneUse::AnyTimestamp
     } else {
         ZoneUse::Now
@@ -148,7 +159,8 @@ mod tests {
             "ALTER TABLE t ADD a TIMESTAMP DEFAULT '2020-01-01'",
             "ALTER TABLE t ADD a DATE DEFAULT (FROM_UNIXTIME(1))",
             "ALTER TABLE t ADD INDEX ((CAST(a AS DATE)))",
-            "ALTER TABLE t ADD PARTITION (PARTITION p VALUES LESS THAN (UNIX_TIMESTAMP('2020-01-01')))",
+            "ALTER TABLE t ADD PARTITION (PARTITION p \
+             VALUES LESS THAN (UNIX_TIMESTAMP('2020-01-01')))",
             "CREATE TABLE t (a TIMESTAMP DEFAULT '2020-01-01')",
             "CREATE TABLE t (a TIMESTAMP) partition by hash (UNIX_TIMESTAMP(a))",
         ] {

@@ -1,5 +1,5 @@
-//! Parses ALTER TABLE into clauses, in text order. Each clause keeps its `run`, the range of its tokens, so that it can
-//! be rewritten or removed on its own.
+//! Parses ALTER TABLE into clauses, in text order. Each clause keeps its `run`, the range of its
+//! tokens, so that it can be rewritten or removed on its own.
 
 use std::ops::Range;
 
@@ -28,7 +28,8 @@ pub struct AlterClause {
 }
 
 impl AlterClause {
-    /// Whether the clause has IF EXISTS or IF NOT EXISTS. MariaDB also logs such a clause if it had no effect.
+    /// Whether the clause has IF EXISTS or IF NOT EXISTS. MariaDB also logs such a clause if it had
+    /// no effect.
     pub fn is_guarded(&self) -> bool {
         self.guard.is_some()
     }
@@ -37,7 +38,8 @@ impl AlterClause {
 /// Where an added or changed column goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ColumnPosition {
-    /// Neither FIRST nor AFTER: an added column comes last, and a changed column keeps its position.
+    /// Neither FIRST nor AFTER: an added column comes last, and a changed column keeps its
+    /// position.
     Same,
     First,
     After(String),
@@ -131,8 +133,8 @@ pub enum Change {
     },
     /// ALGORITHM, LOCK, WITH VALIDATION: these only control how the ALTER is executed.
     Hint,
-    /// Without effect on the table definition: FORCE, ENABLE KEYS, ORDER BY, tablespaces, TiDB's replicas and
-    /// attributes.
+    /// Without effect on the table definition: FORCE, ENABLE KEYS, ORDER BY, tablespaces, TiDB's
+    /// replicas and attributes.
     Inert,
     /// Accepted, but its effect on the table definition is unknown, as with ADD SYSTEM VERSIONING.
     NotModelled,
@@ -188,7 +190,8 @@ impl Parser<'_> {
                 continue;
             }
             let start = self.at;
-            // `if_exists` and `if_not_exists` record their tokens in `guard`, even where their result is unused.
+            // `if_exists` and `if_not_exists` record their tokens in `guard`, even where their
+            // result is unused.
             self.guard = None;
             let change = self.change()?;
             if self.at == start {
@@ -289,8 +292,20 @@ impl Parser<'_> {
     fn options(&mut self) -> Result<Vec<TableOption>, Error> {
         let mut options = vec![self.table_option()?];
         while !self.at_item_end()
-            && !self
-                .is_any(0, &["PARTITION", "REMOVE", "ALGORITHM", "LOCK", "FORCE", "ADD", "DROP", "MODIFY", "CHANGE"])
+            && !self.is_any(
+                0,
+                &[
+                    "PARTITION",
+                    "REMOVE",
+                    "ALGORITHM",
+                    "LOCK",
+                    "FORCE",
+                    "ADD",
+                    "DROP",
+                    "MODIFY",
+                    "CHANGE",
+                ],
+            )
         {
             options.push(self.table_option()?);
         }
@@ -317,7 +332,8 @@ impl Parser<'_> {
         }
         // In MySQL this TiDB keyword can be the name of a column.
         if self.is_word(0, "STATS_EXTENDED")
-            && (self.is_word(1, "IF") || self.is_any(2, &["CARDINALITY", "DEPENDENCY", "CORRELATION"]))
+            && (self.is_word(1, "IF")
+                || self.is_any(2, &["CARDINALITY", "DEPENDENCY", "CORRELATION"]))
         {
             self.skip_item()?;
             return Ok(Change::Inert);
@@ -365,11 +381,16 @@ impl Parser<'_> {
             self.if_exists();
             return Ok(Change::DropConstraint { name: self.name()? });
         }
-        if self.take(&["SYSTEM", "VERSIONING"]) || (self.is_word(0, "PERIOD") && self.is_any(1, &["FOR", "IF"])) {
+        if self.take(&["SYSTEM", "VERSIONING"])
+            || (self.is_word(0, "PERIOD") && self.is_any(1, &["FOR", "IF"]))
+        {
             self.skip_item()?;
             return Ok(Change::NotModelled);
         }
-        if self.is_word(0, "STATS_EXTENDED") && self.is_name(1) && !self.is_any(1, &["RESTRICT", "CASCADE"]) {
+        if self.is_word(0, "STATS_EXTENDED")
+            && self.is_name(1)
+            && !self.is_any(1, &["RESTRICT", "CASCADE"])
+        {
             self.skip_item()?;
             return Ok(Change::Inert);
         }
@@ -442,8 +463,8 @@ impl Parser<'_> {
         self.token(n).is_none() || self.is_symbol(n, ',') || self.is_symbol(n, '.')
     }
 
-    /// Parses CONVERT TO CHARACTER SET, and MariaDB's conversions between a table and a partition. The other table of
-    /// those is recorded like that of an EXCHANGE PARTITION.
+    /// Parses CONVERT TO CHARACTER SET, and MariaDB's conversions between a table and a partition.
+    /// The other table of those is recorded like that of an EXCHANGE PARTITION.
     fn convert(&mut self) -> Result<Change, Error> {
         self.at += 1;
         if self.take(&["TABLE"]) {

@@ -1,5 +1,6 @@
-//! Parses column definitions, such as `c INT NOT NULL DEFAULT 0`. Attributes that the table definition does not keep
-//! are skipped. Unknown attributes are recorded as not modelled: accepted, but with an unknown effect.
+//! Parses column definitions, such as `c INT NOT NULL DEFAULT 0`. Attributes that the table
+//! definition does not keep are skipped. Unknown attributes are recorded as not modelled: accepted,
+//! but with an unknown effect.
 
 use std::ops::Range;
 
@@ -27,7 +28,8 @@ pub struct ColumnDef {
     pub binary_collation: bool,
     /// Whether the definition has an explicit `NULL` attribute.
     pub explicit_null: bool,
-    /// Whether the definition has `DEFAULT NULL`, which [`Column::default`] does not distinguish from no default.
+    /// Whether the definition has `DEFAULT NULL`, which [`Column::default`] does not distinguish
+    /// from no default.
     pub default_null: bool,
     /// Which kind of inline CHECK it has, if any.
     pub(crate) checks: Checks,
@@ -39,11 +41,11 @@ pub struct ColumnDef {
     pub attribute_runs: Vec<Range<usize>>,
 }
 
-/// DM's own keyword in stored table definitions for [`Column::left_out`]: the target may lack the column, because an
-/// operator skipped or replaced its ADD COLUMN.
+/// DM's own keyword in stored table definitions for [`Column::left_out`]: the target may lack the
+/// column, because an operator skipped or replaced its ADD COLUMN.
 pub(crate) const LEFT_OUT: &str = "DM_LEFT_OUT";
-/// DM's own keyword in stored table definitions for [`Column::charset_guessed`]: the column's charset at that binlog
-/// position could not be determined.
+/// DM's own keyword in stored table definitions for [`Column::charset_guessed`]: the column's
+/// charset at that binlog position could not be determined.
 pub(crate) const CHARSET_GUESSED: &str = "DM_CHARSET_GUESSED";
 
 /// Words that end a DEFAULT or ON UPDATE value that is not in parentheses.
@@ -126,7 +128,8 @@ impl Parser<'_> {
         if let Some(token) = self.source.lexed.tokens.get(self.at - 1) {
             def.type_end = token.span;
         }
-        while !self.at_item_end() && !self.is_any(0, &["FIRST", "AFTER"]) && !self.at_partitioning() {
+        while !self.at_item_end() && !self.is_any(0, &["FIRST", "AFTER"]) && !self.at_partitioning()
+        {
             let start = self.at;
             self.attribute(&mut def)?;
             def.attribute_runs.push(start..self.at);
@@ -141,7 +144,9 @@ impl Parser<'_> {
         }
         // AUTO_INCREMENT and PRIMARY KEY imply NOT NULL, whatever the order of the attributes.
         def.column.nullable &= !def.column.auto_increment && !def.primary;
-        if def.column.nullable && def.column.default.as_deref().is_some_and(|d| d.eq_ignore_ascii_case("NULL")) {
+        if def.column.nullable
+            && def.column.default.as_deref().is_some_and(|d| d.eq_ignore_ascii_case("NULL"))
+        {
             def.column.default = None;
             def.default_null = true;
         }
@@ -218,15 +223,22 @@ impl Parser<'_> {
             let mut key = self.references(TableRole::ForeignKeyParent)?;
             key.columns = vec![def.column.name.clone()];
             // MySQL before 9.0 accepts the clause and ignores it.
-            def.references = self.source.context.version.is_none_or(|version| version >= 90_000).then_some(key);
+            def.references =
+                self.source.context.version.is_none_or(|version| version >= 90_000).then_some(key);
         } else if self.take(&["COLUMN_FORMAT"]) || self.take(&["STORAGE"]) || self.take(&["SRID"]) {
             self.skip_one()?;
         } else if self.is_word(0, "CONSTRAINT") || self.is_word(0, "CHECK") {
             let start = self.at;
-            let is_json = self.is_word(2, "JSON_VALID") && def.column.data_type == DataType::LongText;
+            let is_json =
+                self.is_word(2, "JSON_VALID") && def.column.data_type == DataType::LongText;
             self.check()?;
-            // MariaDB shows a JSON column as LONGTEXT with exactly `CHECK (json_valid(name))`, which has seven tokens.
-            def.checks = def.checks.max(if is_json && self.at == start + 7 { Checks::Json } else { Checks::Any });
+            // MariaDB shows a JSON column as LONGTEXT with exactly `CHECK (json_valid(name))`,
+            // which has seven tokens.
+            def.checks = def.checks.max(if is_json && self.at == start + 7 {
+                Checks::Json
+            } else {
+                Checks::Any
+            });
         } else if self.take_any(&["VISIBLE", "SIGNED", "COMPRESSED", "NOT SECONDARY"])
             || self.take(&["NOT", "SECONDARY"])
             || self.take(&["WITH", "SYSTEM", "VERSIONING"])
@@ -235,7 +247,8 @@ impl Parser<'_> {
             if self.take_symbol('=') {
                 self.skip_one()?;
             }
-        } else if self.is_any(0, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE", "REF_SYSTEM_ID"])
+        } else if self
+            .is_any(0, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE", "REF_SYSTEM_ID"])
             || (self.is_name(0) && self.is_symbol(1, '='))
         {
             self.at += 1;
@@ -260,7 +273,10 @@ impl Parser<'_> {
         loop {
             let previous = self.source.lexed.tokens.get(self.at.saturating_sub(1)).map(|t| t.kind);
             let after_operator = matches!(previous, Some(TokenKind::Symbol(c)) if c != ')');
-            if self.at_item_end() || self.at_partitioning() || (!after_operator && self.is_any(0, ATTRIBUTES)) {
+            if self.at_item_end()
+                || self.at_partitioning()
+                || (!after_operator && self.is_any(0, ATTRIBUTES))
+            {
                 break;
             }
             self.skip_one()?;
@@ -269,14 +285,15 @@ impl Parser<'_> {
         Ok(self.source.portable_slice(start..self.at))
     }
 
-    /// Records the sequences, as in `NEXTVAL(s)`, between the token `start` and here, so that their names can be
-    /// qualified and routed like table names.
+    /// Records the sequences, as in `NEXTVAL(s)`, between the token `start` and here, so that their
+    /// names can be qualified and routed like table names.
     fn note_sequences(&mut self, start: usize) {
         let mut scan = Parser::new(self.source);
         for at in start..self.at {
             scan.at = at;
             let is_call = scan.take_any(&["NEXTVAL", "LASTVAL", "SETVAL"]) && scan.take_symbol('(');
-            let is_used = is_call || (scan.take_any(&["NEXT", "PREVIOUS"]) && scan.take(&["VALUE", "FOR"]));
+            let is_used =
+                is_call || (scan.take_any(&["NEXT", "PREVIOUS"]) && scan.take(&["VALUE", "FOR"]));
             if is_used && scan.table(TableRole::Target).is_ok() {
                 self.sequences.append(&mut scan.tables);
             }

@@ -2,14 +2,19 @@
 
 use std::fmt;
 
-use dm_model::{TableName, quoting::{self, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{self, quote_identifier},
+};
 
 use super::lexer::{ParseContext, TokenKind, lex, unquote_text, without_comments};
 
-/// One SQL expression, for a utf8mb4 session with an empty `sql_mode`. It is displayed in parentheses.
+/// One SQL expression, for a utf8mb4 session with an empty `sql_mode`. It is displayed in
+/// parentheses.
 ///
-/// No semicolon of the given text remains, even in a string. So a server finds no second statement in it, whether or
-/// not it agrees with our lexer. The server checks the grammar between the parentheses.
+/// No semicolon of the given text remains, even in a string. So a server finds no second statement
+/// in it, whether or not it agrees with our lexer. The server checks the grammar between the
+/// parentheses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition(String);
 
@@ -60,11 +65,14 @@ impl Condition {
         }
     }
 
-    /// Selects the rows whose values of `columns` also occur in `other`. `filter` applies to both tables.
+    /// Selects the rows whose values of `columns` also occur in `other`. `filter` applies to both
+    /// tables.
     pub fn occurs_in(columns: &[&str], other: &TableName, filter: Option<&Self>) -> Self {
         let columns = Vec::from_iter(columns.iter().map(|name| quote_identifier(name))).join(",");
         let filter = filter.map_or("TRUE", |filter| filter.0.as_str());
-        Self(format!("({filter}) AND ({columns}) IN (SELECT {columns} FROM {other} WHERE ({filter}))"))
+        Self(format!(
+            "({filter}) AND ({columns}) IN (SELECT {columns} FROM {other} WHERE ({filter}))"
+        ))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Parses CREATE TABLE into elements (the columns, indexes and constraints in parentheses) and table options, from
-//! which a `Table` is built.
+//! Parses CREATE TABLE into elements (the columns, indexes and constraints in parentheses) and
+//! table options, from which a `Table` is built.
 
 use std::ops::Range;
 
@@ -49,9 +49,17 @@ pub enum TableOption {
 
 impl Parser<'_> {
     /// Parses what follows `CREATE [OR REPLACE] [TEMPORARY] TABLE`.
-    pub(crate) fn create_table(&mut self, or_replace: bool, temporary: bool) -> Result<CreateTable, Error> {
-        let mut create =
-            CreateTable { or_replace, temporary, if_not_exists: self.if_not_exists(), ..CreateTable::default() };
+    pub(crate) fn create_table(
+        &mut self,
+        or_replace: bool,
+        temporary: bool,
+    ) -> Result<CreateTable, Error> {
+        let mut create = CreateTable {
+            or_replace,
+            temporary,
+            if_not_exists: self.if_not_exists(),
+            ..CreateTable::default()
+        };
         self.table(TableRole::Target)?;
         if self.take(&["LIKE"]) {
             create.like = Some(self.table(TableRole::LikeSource)?);
@@ -91,7 +99,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Whether the query of a CREATE TABLE … SELECT starts `ahead` tokens from here, possibly in parentheses.
+    /// Whether the query of a CREATE TABLE … SELECT starts `ahead` tokens from here, possibly in
+    /// parentheses.
     fn at_query(&self, ahead: usize) -> bool {
         // MySQL 5.7 has `(PARTITION BY … SELECT …)`.
         if self.is_symbol(0, '(') && self.is_word(1, "PARTITION") && self.is_word(2, "BY") {
@@ -193,7 +202,9 @@ impl Parser<'_> {
 
     fn other_option(&mut self) -> Result<(), Error> {
         let two_words = [["DATA", "DIRECTORY"], ["INDEX", "DIRECTORY"], ["PLACEMENT", "POLICY"]];
-        if self.take(&["WITH", "SYSTEM", "VERSIONING"]) || self.take(&["WITHOUT", "SYSTEM", "VERSIONING"]) {
+        if self.take(&["WITH", "SYSTEM", "VERSIONING"])
+            || self.take(&["WITHOUT", "SYSTEM", "VERSIONING"])
+        {
             return Ok(());
         }
         if self.take(&["STORAGE"]) {

@@ -1,9 +1,11 @@
-//! Finds the effects of DML or a stored program: the tables that it writes, and the stored routines that it calls.
+//! Finds the effects of DML or a stored program: the tables that it writes, and the stored routines
+//! that it calls.
 //!
-//! This is a scan of tokens, not a grammar. It may report an effect that the text does not have, but must not miss one.
+//! This is a scan of tokens, not a grammar. It may report an effect that the text does not have,
+//! but must not miss one.
 //!
-//! For DML that the source logged as a statement, the binlog has no rows. Its effects show whether it may have changed
-//! a replicated table.
+//! For DML that the source logged as a statement, the binlog has no rows. Its effects show whether
+//! it may have changed a replicated table.
 
 use std::collections::BTreeSet;
 
@@ -16,28 +18,34 @@ use crate::syntax::statement::{Statement, StatementKind, TableRole};
 #[cfg(test)]
 mod tests;
 
-/// Common built-in functions, and keywords that precede a parenthesis. A word that is missing here is reported as a
-/// routine, which the server then does not have.
-const BUILT_IN: &str = "ABS ADDDATE ADDTIME AES_DECRYPT AES_ENCRYPT AGAINST ALL AND ANY AS ASCII AVG BETWEEN BIGINT \
-    BIN BINARY BIT BIT_AND BIT_COUNT BIT_OR BIT_XOR BY CASE CAST CEIL CEILING CHAR \
-    CHARACTER_LENGTH CHAR_LENGTH COALESCE COMPRESS CONCAT CONCAT_WS CONNECTION_ID CONV CONVERT \
-    CONVERT_TZ COUNT CRC32 CURDATE CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP CURRENT_USER \
-    CURTIME DATABASE DATE DATEDIFF DATETIME DATE_ADD DATE_FORMAT DATE_SUB DAY DAYOFMONTH DAYOFWEEK \
-    DAYOFYEAR DECIMAL DEFAULT DENSE_RANK DISTINCT DIV DOUBLE ELSE ELSEIF ELT ENUM EXISTS EXP \
-    EXTRACT FIELD FIND_IN_SET FLOAT FLOOR FORMAT FROM FROM_BASE64 FROM_DAYS FROM_UNIXTIME GREATEST \
-    GROUP_CONCAT HAVING HEX HOUR IF IFNULL IN INDEX INET_ATON INET_NTOA INSERT INSTR INT INTERVAL \
-    ISNULL JOIN JSON_ARRAY JSON_EXTRACT JSON_OBJECT JSON_SET JSON_UNQUOTE KEY LAG LAST_DAY \
-    LAST_INSERT_ID LCASE LEAD LEAST LEFT LENGTH LIKE LINES LN LOCATE LOG LOWER LPAD LTRIM MATCH \
-    MAX MD5 MICROSECOND MID MIN MINUTE MOD MONTH NAME_CONST NOT NOW NULLIF ON OR OVER PARTITION \
-    POW POWER QUARTER QUOTE RAND RANK REPEAT REPLACE RETURN REVERSE RIGHT ROUND ROW ROW_COUNT \
-    ROW_NUMBER RPAD RTRIM SECOND SEC_TO_TIME SELECT SET SHA SHA1 SHA2 SIGN SMALLINT SQRT STRCMP \
-    STR_TO_DATE SUBDATE SUBSTR SUBSTRING SUBSTRING_INDEX SUM SYSDATE THEN TIME TIMEDIFF TIMESTAMP \
-    TIMESTAMPADD TIMESTAMPDIFF TIME_TO_SEC TINYINT TO_BASE64 TO_DAYS TRIM TRUNCATE UCASE UNHEX \
-    UNION UNIX_TIMESTAMP UPPER USER USING UTC_DATE UTC_TIME UTC_TIMESTAMP UUID UUID_SHORT VALUE \
-    VALUES VARBINARY VARCHAR VERSION WEEK WEEKDAY WHEN WHERE WHILE XOR YEAR YEARWEEK";
+/// Common built-in functions, and keywords that precede a parenthesis. A word that is missing here
+/// is reported as a routine, which the server then does not have.
+const BUILT_IN: &str = "ABS ADDDATE ADDTIME AES_DECRYPT AES_ENCRYPT AGAINST ALL AND ANY AS ASCII \
+                        AVG BETWEEN BIGINT BIN BINARY BIT BIT_AND BIT_COUNT BIT_OR BIT_XOR BY CASE \
+                        CAST CEIL CEILING CHAR CHARACTER_LENGTH CHAR_LENGTH COALESCE COMPRESS \
+                        CONCAT CONCAT_WS CONNECTION_ID CONV CONVERT CONVERT_TZ COUNT CRC32 CURDATE \
+                        CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP CURRENT_USER CURTIME DATABASE \
+                        DATE DATEDIFF DATETIME DATE_ADD DATE_FORMAT DATE_SUB DAY DAYOFMONTH \
+                        DAYOFWEEK DAYOFYEAR DECIMAL DEFAULT DENSE_RANK DISTINCT DIV DOUBLE ELSE \
+                        ELSEIF ELT ENUM EXISTS EXP EXTRACT FIELD FIND_IN_SET FLOAT FLOOR FORMAT \
+                        FROM FROM_BASE64 FROM_DAYS FROM_UNIXTIME GREATEST GROUP_CONCAT \
+                        HAVING HEX HOUR IF IFNULL IN INDEX INET_ATON INET_NTOA INSERT INSTR \
+                        INT INTERVAL ISNULL JOIN JSON_ARRAY JSON_EXTRACT JSON_OBJECT JSON_SET \
+                        JSON_UNQUOTE KEY LAG LAST_DAY LAST_INSERT_ID LCASE LEAD LEAST LEFT \
+                        LENGTH LIKE LINES LN LOCATE LOG LOWER LPAD LTRIM MATCH MAX MD5 \
+                        MICROSECOND MID MIN MINUTE MOD MONTH NAME_CONST NOT NOW NULLIF ON \
+                        OR OVER PARTITION POW POWER QUARTER QUOTE RAND RANK REPEAT REPLACE RETURN \
+                        REVERSE RIGHT ROUND ROW ROW_COUNT ROW_NUMBER RPAD RTRIM SECOND SEC_TO_TIME \
+                        SELECT SET SHA SHA1 SHA2 SIGN SMALLINT SQRT STRCMP STR_TO_DATE SUBDATE \
+                        SUBSTR SUBSTRING SUBSTRING_INDEX SUM SYSDATE THEN TIME TIMEDIFF TIMESTAMP \
+                        TIMESTAMPADD TIMESTAMPDIFF TIME_TO_SEC TINYINT TO_BASE64 TO_DAYS TRIM \
+                        TRUNCATE UCASE UNHEX UNION UNIX_TIMESTAMP UPPER USER USING UTC_DATE \
+                        UTC_TIME UTC_TIMESTAMP UUID UUID_SHORT VALUE VALUES VARBINARY VARCHAR \
+                        VERSION WEEK WEEKDAY WHEN WHERE WHILE XOR YEAR YEARWEEK";
 
 /// Reserved words between a verb and its table.
-const MODIFIERS: [&str; 6] = ["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO", "TABLE"];
+const MODIFIERS: [&str; 6] =
+    ["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO", "TABLE"];
 /// Reserved words that end a list of table references.
 const AFTER_TABLES: [&str; 6] = ["SET", "WHERE", "GROUP", "ORDER", "LIMIT", "SELECT"];
 
@@ -87,31 +95,40 @@ impl Effect {
     }
 }
 
-/// The direct effects of the body in a CREATE TRIGGER, FUNCTION or PROCEDURE of the database `schema`. `None` if the text
-/// is not understood.
+/// The direct effects of the body in a CREATE TRIGGER, FUNCTION or PROCEDURE of the database
+/// `schema`. `None` if the text is not understood.
 pub fn of_program(sql: &str, context: &ParseContext, schema: &str) -> Option<BTreeSet<Effect>> {
     Parser::new(&TokenizedText::new(sql, context).ok()?).effects(schema)
 }
 
-/// The direct effects of a write to the view with this CREATE VIEW. `None` if the text is not understood.
-pub fn of_view(sql: &str, context: &ParseContext, schema: &str, operation: Operation) -> Option<BTreeSet<Effect>> {
+/// The direct effects of a write to the view with this CREATE VIEW. `None` if the text is not
+/// understood.
+pub fn of_view(
+    sql: &str,
+    context: &ParseContext,
+    schema: &str,
+    operation: Operation,
+) -> Option<BTreeSet<Effect>> {
     let source = TokenizedText::new(sql, context).ok()?;
     let mut effects = Parser::new(&source).effects(schema)?;
     let mut parser = Parser::new(&source);
     while !parser.take(&["FROM"]) {
         parser.skip_one().ok()?;
     }
-    effects.extend(parser.table_references(schema)?.into_iter().map(|it| Effect::Write(it.table, operation)));
+    effects.extend(
+        parser.table_references(schema)?.into_iter().map(|it| Effect::Write(it.table, operation)),
+    );
     Some(effects)
 }
 
 impl Statement {
-    /// The direct effects of DML, or of the query of a CREATE TABLE … SELECT. `schema` is the session's database. `None`
-    /// if the text is not understood.
+    /// The direct effects of DML, or of the query of a CREATE TABLE … SELECT. `schema` is the
+    /// session's database. `None` if the text is not understood.
     pub fn effects(&self, schema: &str) -> Option<BTreeSet<Effect>> {
         let mut parser = Parser::new(&self.source);
         if !self.fills_by_query() {
-            // A logged statement has changed something, so an empty result means that the scan missed it.
+            // A logged statement has changed something, so an empty result means that the scan
+            // missed it.
             return parser.effects(schema).filter(|effects| !effects.is_empty());
         }
         // Skip the column definitions of CREATE TABLE … SELECT; only its query can call a routine.
@@ -125,9 +142,13 @@ impl Statement {
     pub fn removed(&self, schema: &str) -> Vec<Removed> {
         let mut parser = Parser::new(&self.source);
         let drops = parser.take(&["DROP"]) || parser.take(&["CREATE", "OR", "REPLACE"]);
-        let named = |role| self.tables.iter().filter(move |it| it.role == role).map(|it| it.qualified(schema));
+        let named = |role| {
+            self.tables.iter().filter(move |it| it.role == role).map(|it| it.qualified(schema))
+        };
         match self.kind {
-            StatementKind::RenameTable => named(TableRole::RenameFrom).map(Removed::Table).collect(),
+            StatementKind::RenameTable => {
+                named(TableRole::RenameFrom).map(Removed::Table).collect()
+            }
             StatementKind::AlterTable if named(TableRole::RenameTo).next().is_some() => {
                 named(TableRole::Target).map(Removed::Table).collect()
             }
@@ -139,7 +160,9 @@ impl Statement {
             StatementKind::DropTable | StatementKind::CreateTable => {
                 named(TableRole::Target).map(Removed::Table).collect()
             }
-            StatementKind::Trigger => Vec::from_iter(parser.program_name(schema).map(Removed::Trigger)),
+            StatementKind::Trigger => {
+                Vec::from_iter(parser.program_name(schema).map(Removed::Trigger))
+            }
             StatementKind::Function | StatementKind::Procedure => {
                 Vec::from_iter(parser.program_name(schema).map(Removed::Routine))
             }
@@ -167,7 +190,10 @@ impl Parser<'_> {
             // ON DUPLICATE KEY UPDATE updates the table of the preceding INSERT.
             if self.take(&["KEY", "UPDATE"]) {
                 write(inserted.as_slice(), Operation::Update);
-            } else if self.at_verb("INSERT") || self.at_verb("REPLACE") || self.are_words(&["INTO", "TABLE"]) {
+            } else if self.at_verb("INSERT")
+                || self.at_verb("REPLACE")
+                || self.are_words(&["INTO", "TABLE"])
+            {
                 let replaces = self.is_word(0, "REPLACE");
                 self.skip_verb();
                 inserted = Some(self.qualified_name(schema)?);
@@ -186,7 +212,11 @@ impl Parser<'_> {
                 self.at += 1;
                 effects.insert(Effect::Call(self.qualified_name(schema)?));
             } else if self.at_stored_function() {
-                effects.extend(Some(self.qualified_name(schema)?).filter(|it| !it.schema.is_empty()).map(Effect::Call));
+                effects.extend(
+                    Some(self.qualified_name(schema)?)
+                        .filter(|it| !it.schema.is_empty())
+                        .map(Effect::Call),
+                );
             } else {
                 self.at += 1;
             }
@@ -196,11 +226,13 @@ impl Parser<'_> {
 
     fn follows(&self, texts: &[&str]) -> bool {
         let previous = self.at.checked_sub(1).and_then(|at| self.source.lexed.tokens.get(at));
-        previous.is_some_and(|token| texts.iter().any(|text| self.source.raw(token).eq_ignore_ascii_case(text)))
+        previous.is_some_and(|token| {
+            texts.iter().any(|text| self.source.raw(token).eq_ignore_ascii_case(text))
+        })
     }
 
-    /// Whether `verb` starts a statement here. False in `t.update`, `REPLACE(s, …)`, `BEFORE INSERT ON`, `ON UPDATE`
-    /// and `OR REPLACE`.
+    /// Whether `verb` starts a statement here. False in `t.update`, `REPLACE(s, …)`,
+    /// `BEFORE INSERT ON`, `ON UPDATE` and `OR REPLACE`.
     fn at_verb(&self, verb: &str) -> bool {
         self.is_word(0, verb)
             && !self.follows(&[".", "@", "ON", "OR"])
@@ -232,8 +264,8 @@ impl Parser<'_> {
         self.qualified_name(schema)
     }
 
-    /// The tables whose columns an UPDATE assigns: only `a` in `UPDATE a JOIN b SET a.x = b.x`. Empty for `SELECT … FOR
-    /// UPDATE`.
+    /// The tables whose columns an UPDATE assigns: only `a` in `UPDATE a JOIN b SET a.x = b.x`.
+    /// Empty for `SELECT … FOR UPDATE`.
     fn updated_tables(&mut self, schema: &str) -> Option<Vec<TableName>> {
         let may_be_lock = self.follows(&["FOR"]);
         self.skip_verb();
@@ -251,7 +283,8 @@ impl Parser<'_> {
         }
     }
 
-    /// The tables that lose rows: `a` in `DELETE FROM a`, `DELETE a FROM a JOIN b` and `DELETE FROM a USING a JOIN b`.
+    /// The tables that lose rows: `a` in `DELETE FROM a`, `DELETE a FROM a JOIN b` and
+    /// `DELETE FROM a USING a JOIN b`.
     fn deleted_tables(&mut self, schema: &str) -> Option<Vec<TableName>> {
         self.skip_verb();
         while self.take_any(&["QUICK", "LOW_PRIORITY", "IGNORE"]) {}
@@ -288,10 +321,16 @@ impl Parser<'_> {
                 (self.at, depth) = (self.at + 1, outer);
             } else if self.take_symbol(',') || self.take_any(&["JOIN", "STRAIGHT_JOIN"]) {
                 expects_table = true;
-            } else if self.is_word(0, "FOR") || self.is_symbol(0, '{') || (!expects_table && self.is_symbol(0, '.')) {
+            } else if self.is_word(0, "FOR")
+                || self.is_symbol(0, '{')
+                || (!expects_table && self.is_symbol(0, '.'))
+            {
                 // `USE INDEX FOR ORDER BY`, `{ OJ`, and a column that is named like a keyword.
                 self.at += 2;
-            } else if expects_table && !self.is_any(1, &["SELECT", "WITH", "VALUES"]) && self.take_symbol('(') {
+            } else if expects_table
+                && !self.is_any(1, &["SELECT", "WITH", "VALUES"])
+                && self.take_symbol('(')
+            {
                 depth += 1;
             } else if std::mem::take(&mut expects_table) && !self.is_symbol(0, '(') {
                 let table = self.qualified_name(schema)?;
@@ -313,10 +352,12 @@ impl Parser<'_> {
 fn written(references: &[Reference], names: &[Option<String>]) -> Option<Vec<TableName>> {
     let is_named = |reference: &Reference, name: &Option<String>| {
         name.as_ref().is_some_and(|it| {
-            it.eq_ignore_ascii_case(&reference.alias) || it.eq_ignore_ascii_case(&reference.table.table)
+            it.eq_ignore_ascii_case(&reference.alias)
+                || it.eq_ignore_ascii_case(&reference.table.table)
         })
     };
     let are_known = names.iter().all(|name| references.iter().any(|it| is_named(it, name)));
-    let written = references.iter().filter(|it| !are_known || names.iter().any(|name| is_named(it, name)));
+    let written =
+        references.iter().filter(|it| !are_known || names.iter().any(|name| is_named(it, name)));
     (!references.is_empty()).then(|| written.map(|it| it.table.clone()).collect())
 }

@@ -1,5 +1,5 @@
-//! Parses index, foreign key and constraint definitions, such as `UNIQUE KEY k (a, b(10))`, in CREATE TABLE and in
-//! ALTER TABLE … ADD.
+//! Parses index, foreign key and constraint definitions, such as `UNIQUE KEY k (a, b(10))`, in
+//! CREATE TABLE and in ALTER TABLE … ADD.
 
 use dm_model::Flavor;
 
@@ -8,8 +8,8 @@ use crate::syntax::parser::Parser;
 use crate::syntax::statement::TableRole;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, ReferentialAction};
 
-/// The word for [`Index::implicit`] in the text of a stored table definition. It marks an index that the server created
-/// for a foreign key.
+/// The word for [`Index::implicit`] in the text of a stored table definition. It marks an index
+/// that the server created for a foreign key.
 pub const IMPLICIT: &str = "DM_IMPLICIT";
 
 /// An index as written; an empty name means that the server chooses one.
@@ -20,7 +20,8 @@ pub struct IndexDef {
 }
 
 impl IndexDef {
-    /// The name that IF NOT EXISTS looks for. Without a name, MariaDB takes that of the first column.
+    /// The name that IF NOT EXISTS looks for. Without a name, MariaDB takes that of the first
+    /// column.
     pub(crate) fn guarded_name(&self) -> &str {
         match self.index.parts.first().map(|part| &part.on) {
             Some(IndexOn::Column(column)) if self.index.name.is_empty() => column,
@@ -78,7 +79,8 @@ impl Parser<'_> {
             }
             let mut key = self.references(TableRole::ForeignKeyParent)?;
             (key.columns, key.if_not_exists) = (columns, if_not_exists);
-            // In `FOREIGN KEY k (a)` without a constraint name, `k` names the index, and in MariaDB the constraint too.
+            // In `FOREIGN KEY k (a)` without a constraint name, `k` names the index, and in MariaDB
+            // the constraint too.
             key.index_name = own.clone().filter(|_| symbol.is_none());
             key.name = symbol.or(own.filter(|_| self.source.context.flavor == Flavor::MariaDb));
             return Ok(Constraint::ForeignKey(key));
@@ -118,9 +120,11 @@ impl Parser<'_> {
     fn index_rest(&mut self, kind: IndexKind) -> Result<IndexDef, Error> {
         let if_not_exists = self.if_not_exists();
         let mut name = String::new();
-        // TYPE is not reserved: it is the index name in `KEY type (a)`, but a keyword in `KEY TYPE BTREE (a)`.
-        let at_type =
-            self.is_any(0, &["USING", "TYPE"]) && !self.is_symbol(1, '(') && !self.is_any(1, &["USING", "TYPE"]);
+        // TYPE is not reserved: it is the index name in `KEY type (a)`, but a keyword in
+        // `KEY TYPE BTREE (a)`.
+        let at_type = self.is_any(0, &["USING", "TYPE"])
+            && !self.is_symbol(1, '(')
+            && !self.is_any(1, &["USING", "TYPE"]);
         if !self.is_symbol(0, '(') && !at_type {
             name = self.column_name()?;
         }
@@ -149,7 +153,10 @@ impl Parser<'_> {
                 self.skip_one()?;
             }
         }
-        Ok(IndexDef { index: Index { name, kind, parts, invisible, implicit }, if_not_exists: false })
+        Ok(IndexDef {
+            index: Index { name, kind, parts, invisible, implicit },
+            if_not_exists: false,
+        })
     }
 
     fn index_parts(&mut self) -> Result<Vec<IndexPart>, Error> {
@@ -227,7 +234,9 @@ impl Parser<'_> {
 
     fn referential_action(&mut self) -> Result<ReferentialAction, Error> {
         match () {
-            () if self.take(&["RESTRICT"]) || self.take(&["NO", "ACTION"]) => Ok(ReferentialAction::Restrict),
+            () if self.take(&["RESTRICT"]) || self.take(&["NO", "ACTION"]) => {
+                Ok(ReferentialAction::Restrict)
+            }
             () if self.take(&["CASCADE"]) => Ok(ReferentialAction::Cascade),
             () if self.take(&["SET", "NULL"]) => Ok(ReferentialAction::SetNull),
             () if self.take(&["SET", "DEFAULT"]) => Ok(ReferentialAction::SetDefault),

@@ -1,8 +1,11 @@
-//! Splits a statement into tokens with byte ranges, as the server would under its `sql_mode` and version: executable
-//! comments are read, plain comments are skipped. The only errors are strings, quoted names and comments that do not
-//! end. It never panics and does not interpret tokens.
+//! Splits a statement into tokens with byte ranges, as the server would under its `sql_mode` and
+//! version: executable comments are read, plain comments are skipped. The only errors are strings,
+//! quoted names and comments that do not end. It never panics and does not interpret tokens.
 
-use dm_model::{Flavor, quoting::{quote_identifier, verbatim_literal}};
+use dm_model::{
+    Flavor,
+    quoting::{quote_identifier, verbatim_literal},
+};
 
 use crate::error::Error;
 use crate::syntax::sql_mode::SqlMode;
@@ -18,22 +21,28 @@ const DEL: u8 = 0x7f;
 pub struct ParseContext {
     pub sql_mode: SqlMode,
     pub flavor: Flavor,
-    /// The server's version as in version comments, `80023` or `101118`. `None` executes all of them, which is right
-    /// for what a server itself prints.
+    /// The server's version as in version comments, `80023` or `101118`. `None` executes all of
+    /// them, which is right for what a server itself prints.
     pub version: Option<u32>,
-    /// Whether `/*T! … */` and `/*T![feature] … */` are executed. Such comments stay in the text either way.
-    /// [`parse_from_source`](crate::parse_from_source) removes a source's own first.
+    /// Whether `/*T! … */` and `/*T![feature] … */` are executed. Such comments stay in the text
+    /// either way. [`parse_from_source`](crate::parse_from_source) removes a source's own first.
     pub tidb_comments: bool,
 }
 
 impl Default for ParseContext {
     fn default() -> Self {
-        Self { sql_mode: SqlMode::default(), flavor: Flavor::MySql, version: None, tidb_comments: true }
+        Self {
+            sql_mode: SqlMode::default(),
+            flavor: Flavor::MySql,
+            version: None,
+            tidb_comments: true,
+        }
     }
 }
 
 impl ParseContext {
-    /// `8.0.36`, `10.11.18-MariaDB-log`, `5.5.5-10.6.4-MariaDB` → the number of version comments; `None` if unreadable.
+    /// `8.0.36`, `10.11.18-MariaDB-log`, `5.5.5-10.6.4-MariaDB` → the number of version comments;
+    /// `None` if unreadable.
     pub fn version_number(text: &str) -> Option<u32> {
         let text = text.strip_prefix("5.5.5-").unwrap_or(text);
         let mut parts = text.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
@@ -93,16 +102,17 @@ pub struct Lexed {
 }
 
 pub fn lex(sql: &str, context: &ParseContext) -> Result<Lexed, Error> {
-    let mut lexer = Lexer { bytes: sql.as_bytes(), at: 0, context, out: Lexed::default(), open: None };
+    let mut lexer =
+        Lexer { bytes: sql.as_bytes(), at: 0, context, out: Lexed::default(), open: None };
     lexer.run()?;
     Ok(lexer.out)
 }
 
-/// The tokens that a MySQL or MariaDB source has executed, without comments and without the delimiters of executable
-/// comments.
+/// The tokens that a MySQL or MariaDB source has executed, without comments and without the
+/// delimiters of executable comments.
 ///
-/// Servers disagree on what a comment is and on which comments they execute. They agree on the result, whatever their
-/// product and version, given the same `sql_mode`.
+/// Servers disagree on what a comment is and on which comments they execute. They agree on the
+/// result, whatever their product and version, given the same `sql_mode`.
 ///
 /// # Errors
 /// A string, a quoted name or a comment does not end.
@@ -145,7 +155,11 @@ impl Lexer<'_> {
     }
 
     fn push(&mut self, kind: TokenKind, start: usize) {
-        self.out.tokens.push(Token { kind, span: Span { start, end: self.at }, comment: self.open });
+        self.out.tokens.push(Token {
+            kind,
+            span: Span { start, end: self.at },
+            comment: self.open,
+        });
     }
 
     fn run(&mut self) -> Result<(), Error> {
@@ -153,10 +167,14 @@ impl Lexer<'_> {
             let start = self.at;
             match b {
                 b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c => self.at += 1,
-                0xef if self.at == 0 && self.rest().starts_with("\u{feff}".as_bytes()) => self.at += 3,
+                0xef if self.at == 0 && self.rest().starts_with("\u{feff}".as_bytes()) => {
+                    self.at += 3
+                }
                 b'[' if self.context.sql_mode.contains(SqlMode::MSSQL) => self.bracketed_name()?,
                 b'#' => self.skip_line(),
-                b'-' if self.byte(1) == Some(b'-') && self.byte(2).is_none_or(|c| c <= b' ' || c == DEL) => {
+                b'-' if self.byte(1) == Some(b'-')
+                    && self.byte(2).is_none_or(|c| c <= b' ' || c == DEL) =>
+                {
                     self.skip_line()
                 }
                 b'/' if self.byte(1) == Some(b'*') => self.comment()?,
@@ -174,7 +192,9 @@ impl Lexer<'_> {
                     self.push(TokenKind::Number, start);
                 }
                 b'0'..=b'9' => self.number_or_word(),
-                b'.' if self.byte(1).is_some_and(|c| c.is_ascii_digit()) && !self.follows_name() => {
+                b'.' if self.byte(1).is_some_and(|c| c.is_ascii_digit())
+                    && !self.follows_name() =>
+                {
                     self.number_or_word();
                 }
                 _ if is_word_byte(b) => {
@@ -188,7 +208,9 @@ impl Lexer<'_> {
             }
         }
         match self.open.and_then(|c| self.out.comments.get(c as usize)) {
-            Some(comment) => Err(Error::Unterminated { what: "an executable comment", at: comment.open.start }),
+            Some(comment) => {
+                Err(Error::Unterminated { what: "an executable comment", at: comment.open.start })
+            }
             None => Ok(()),
         }
     }
@@ -211,18 +233,23 @@ impl Lexer<'_> {
         }
     }
 
-    /// Whether the previous token is a name that ends right here, so that a dot after it is a separator.
+    /// Whether the previous token is a name that ends right here, so that a dot after it is a
+    /// separator.
     fn follows_name(&self) -> bool {
-        self.out
-            .tokens
-            .last()
-            .is_some_and(|t| t.span.end == self.at && matches!(t.kind, TokenKind::Word | TokenKind::QuotedName))
+        self.out.tokens.last().is_some_and(|t| {
+            t.span.end == self.at && matches!(t.kind, TokenKind::Word | TokenKind::QuotedName)
+        })
     }
 
-    /// Reads a number, or an identifier that starts with digits, such as `1st` or the `2` in `db.2`.
+    /// Reads a number, or an identifier that starts with digits, such as `1st` or the `2` in
+    /// `db.2`.
     fn number_or_word(&mut self) {
         let start = self.at;
-        let after_dot = self.out.tokens.last().is_some_and(|t| t.kind == TokenKind::Symbol('.') && t.span.end == start);
+        let after_dot = self
+            .out
+            .tokens
+            .last()
+            .is_some_and(|t| t.kind == TokenKind::Symbol('.') && t.span.end == start);
         if self.byte(0) != Some(b'.') {
             self.skip_word();
             let word = &self.bytes[start..self.at];
@@ -233,9 +260,11 @@ impl Lexer<'_> {
                 return;
             }
             let all_digits = word.iter().all(u8::is_ascii_digit);
-            let prefixed =
-                |p: &[u8], ok: fn(&u8) -> bool| word.len() > 2 && word.starts_with(p) && word.iter().skip(2).all(ok);
-            let number = prefixed(b"0x", u8::is_ascii_hexdigit) || prefixed(b"0b", |b| matches!(b, b'0' | b'1'));
+            let prefixed = |p: &[u8], ok: fn(&u8) -> bool| {
+                word.len() > 2 && word.starts_with(p) && word.iter().skip(2).all(ok)
+            };
+            let number = prefixed(b"0x", u8::is_ascii_hexdigit)
+                || prefixed(b"0b", |b| matches!(b, b'0' | b'1'));
             // `1e+5`: the sign is not part of the word.
             let cut_exponent = word.len() > 1
                 && matches!(word.last(), Some(b'e' | b'E'))
@@ -259,7 +288,9 @@ impl Lexer<'_> {
             self.at += 1;
             self.skip_digits();
             let sign = usize::from(matches!(self.byte(1), Some(b'+' | b'-')));
-            if matches!(self.byte(0), Some(b'e' | b'E')) && self.byte(1 + sign).is_some_and(|b| b.is_ascii_digit()) {
+            if matches!(self.byte(0), Some(b'e' | b'E'))
+                && self.byte(1 + sign).is_some_and(|b| b.is_ascii_digit())
+            {
                 self.at += 1 + sign;
                 self.skip_digits();
             }
@@ -273,8 +304,9 @@ impl Lexer<'_> {
         }
     }
 
-    /// Reads MariaDB's `[name]` under `sql_mode=MSSQL`. Target sessions never have this mode, so the whole name becomes
-    /// one symbol token: the parser neither accepts it as a name nor reads its contents as SQL.
+    /// Reads MariaDB's `[name]` under `sql_mode=MSSQL`. Target sessions never have this mode, so
+    /// the whole name becomes one symbol token: the parser neither accepts it as a name nor reads
+    /// its contents as SQL.
     fn bracketed_name(&mut self) -> Result<(), Error> {
         let start = self.at;
         loop {
@@ -290,7 +322,8 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    /// The length of `x'1f'` or `b'01'`; 0 if no such literal begins here. `t.x'alias'` is a name and a string.
+    /// The length of `x'1f'` or `b'01'`; 0 if no such literal begins here. `t.x'alias'` is a name
+    /// and a string.
     fn quoted_number_len(&self) -> usize {
         let [_, b'\'', digits @ ..] = self.rest() else { return 0 };
         let n_digits = digits.iter().take_while(|b| b.is_ascii_hexdigit()).count();
@@ -346,10 +379,16 @@ impl Lexer<'_> {
             let first_token = self.out.tokens.len();
             self.open = Some(self.out.comments.len() as u32);
             let open = Span { start, end: self.at };
-            self.out.comments.push(Comment { open, close: open, first_token, end_token: first_token });
+            self.out.comments.push(Comment {
+                open,
+                close: open,
+                first_token,
+                end_token: first_token,
+            });
             return Ok(());
         }
-        // An executable comment that is skipped may contain one level of comments; a plain one may not.
+        // An executable comment that is skipped may contain one level of comments; a plain one may
+        // not.
         let nests = mark > 0;
         self.at += 2;
         let mut depth = 1;
@@ -370,8 +409,8 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    /// Length of the opening delimiter of an executable comment (0 for a plain one), and whether this server executes
-    /// it.
+    /// Length of the opening delimiter of an executable comment (0 for a plain one), and whether
+    /// this server executes it.
     fn executable_mark(&self) -> (usize, bool) {
         let rest = self.rest();
         let mariadb = self.context.flavor == Flavor::MariaDb;
@@ -388,15 +427,22 @@ impl Lexer<'_> {
         };
         // MySQL reads a sixth digit since 8.0.34, and only before whitespace.
         let may_have_six = may_be_mariadb
-            || (self.context.version >= Some(80_034) && matches!(rest.get(mark + 6), Some(b' ' | b'\t'..=b'\r')));
-        let digits = rest[mark..].iter().take(5 + usize::from(may_have_six)).take_while(|b| b.is_ascii_digit()).count();
+            || (self.context.version >= Some(80_034)
+                && matches!(rest.get(mark + 6), Some(b' ' | b'\t'..=b'\r')));
+        let digits = rest[mark..]
+            .iter()
+            .take(5 + usize::from(may_have_six))
+            .take_while(|b| b.is_ascii_digit())
+            .count();
         if digits < 5 {
             return (mark, true);
         }
-        let number = rest[mark..mark + digits].iter().fold(0u32, |n, b| n * 10 + u32::from(b - b'0'));
+        let number =
+            rest[mark..mark + digits].iter().fold(0u32, |n, b| n * 10 + u32::from(b - b'0'));
         let active = match self.context.version {
             None => true,
-            // MariaDB skips comments with the version numbers of MySQL 5.7 to 9; its own versions continue at 10.
+            // MariaDB skips comments with the version numbers of MySQL 5.7 to 9; its own versions
+            // continue at 10.
             Some(_) if mariadb && mark == 3 && (50_700..=99_999).contains(&number) => false,
             Some(version) => number <= version,
         };
@@ -407,7 +453,8 @@ impl Lexer<'_> {
         let start = self.at;
         self.at += 2;
         let end_token = self.out.tokens.len();
-        if let Some(comment) = self.open.take().and_then(|c| self.out.comments.get_mut(c as usize)) {
+        if let Some(comment) = self.open.take().and_then(|c| self.out.comments.get_mut(c as usize))
+        {
             comment.close = Span { start, end: start + 2 };
             comment.end_token = end_token;
         }
@@ -419,7 +466,8 @@ fn exponent_form_len(word: &[u8]) -> Option<usize> {
     let n_digits = |from: usize| word.iter().skip(from).take_while(|b| b.is_ascii_digit()).count();
     let mantissa = n_digits(0);
     let exponent = n_digits(mantissa + 1);
-    (matches!(word.get(mantissa), Some(b'e' | b'E')) && exponent > 0).then_some(mantissa + 1 + exponent)
+    (matches!(word.get(mantissa), Some(b'e' | b'E')) && exponent > 0)
+        .then_some(mantissa + 1 + exponent)
 }
 
 /// The identifier without its enclosing quotes, and with doubled quotes unescaped.
@@ -432,8 +480,8 @@ pub fn unquote_name(raw: &str) -> String {
     inner.replace(&format!("{quote}{quote}"), &quote.to_string())
 }
 
-/// Rewrites a quoted token from `sql_mode` to the default mode. Escaped quotes become doubled quotes, so the token ends
-/// at the same place with and without NO_BACKSLASH_ESCAPES.
+/// Rewrites a quoted token from `sql_mode` to the default mode. Escaped quotes become doubled
+/// quotes, so the token ends at the same place with and without NO_BACKSLASH_ESCAPES.
 pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String {
     if kind == TokenKind::QuotedName {
         return quote_identifier(&unquote_name(raw));
@@ -451,16 +499,24 @@ pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String 
     out
 }
 
-/// Rewrites the strings of a printed definition, which are for the default `sql_mode`, so that they have the same values
-/// in `sql_mode`.
+/// Rewrites the strings of a printed definition, which are for the default `sql_mode`, so that they
+/// have the same values in `sql_mode`.
 pub(crate) fn in_sql_mode(printed: &str, sql_mode: SqlMode) -> String {
     let mut out = String::with_capacity(printed.len());
     let mut at = 0;
-    for Token { kind, span, .. } in lex(printed, &ParseContext::default()).unwrap_or_default().tokens {
+    for Token { kind, span, .. } in
+        lex(printed, &ParseContext::default()).unwrap_or_default().tokens
+    {
         let raw = printed[span.start..span.end].trim_start_matches(['n', 'N']);
-        if kind == TokenKind::Text && sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) && raw.contains('\\') {
+        if kind == TokenKind::Text
+            && sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES)
+            && raw.contains('\\')
+        {
             // Servers keep the backslash before a wildcard of LIKE.
-            let parts: Vec<_> = raw.split(r"\\").map(|it| it.replace(r"\%", r"\\%").replace(r"\_", r"\\_")).collect();
+            let parts: Vec<_> = raw
+                .split(r"\\")
+                .map(|it| it.replace(r"\%", r"\\%").replace(r"\_", r"\\_"))
+                .collect();
             let value = unquote_text(&parts.join(r"\\"), SqlMode::default());
             out.extend([&printed[at..span.end - raw.len()], verbatim_literal(&value).as_str()]);
             at = span.end;
@@ -505,8 +561,9 @@ pub(crate) fn unquote_text(raw: &str, sql_mode: SqlMode) -> String {
     out
 }
 
-/// The length of the first character for the server's lexer; 1 for a byte that begins none. It knows gb2312
-/// and the charsets in which a later byte may be ASCII punctuation. In all others, each byte counts by itself.
+/// The length of the first character for the server's lexer; 1 for a byte that begins none. It
+/// knows gb2312 and the charsets in which a later byte may be ASCII punctuation. In all others,
+/// each byte counts by itself.
 pub fn character_len(charset: &str, bytes: &[u8]) -> usize {
     match (charset, bytes) {
         ("big5", [0xa1..=0xf9, 0x40..=0x7e | 0xa1..=0xfe, ..])

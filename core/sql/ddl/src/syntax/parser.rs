@@ -1,11 +1,13 @@
-//! Reads the tokens of one statement: keywords, names, groups in parentheses, and the table names among them. The
-//! grammar is in the modules that use it. Reading past the end gives an "expected …" error, never a panic.
+//! Reads the tokens of one statement: keywords, names, groups in parentheses, and the table names
+//! among them. The grammar is in the modules that use it. Reading past the end gives an "expected
+//! …" error, never a panic.
 
 use std::ops::Range;
 
 use crate::error::Error;
 use crate::syntax::lexer::{
-    Lexed, ParseContext, Span, Token, TokenKind, is_plain_word, lex, requoted, unquote_name, unquote_text,
+    Lexed, ParseContext, Span, Token, TokenKind, is_plain_word, lex, requoted, unquote_name,
+    unquote_text,
 };
 use crate::syntax::statement::{TableRef, TableRole};
 
@@ -26,33 +28,46 @@ impl TokenizedText {
         self.text.get(token.span.start..token.span.end).unwrap_or_default()
     }
 
-    /// The text of a run of tokens, byte-exact where the executable comments in it are whole. A run that cuts through
-    /// a comment is printed token by token, since the comment's marks would no longer match.
+    /// The text of a run of tokens, byte-exact where the executable comments in it are whole. A run
+    /// that cuts through a comment is printed token by token, since the comment's marks would no
+    /// longer match.
     pub(crate) fn slice(&self, run: Range<usize>) -> String {
         self.slice_with(run, &[])
     }
 
-    /// As [`slice`](Self::slice), for text that a table definition keeps, such as a default. That text may later run
-    /// under another `sql_mode`, so `'a\'b'` is rewritten to `'a''b'`: with NO_BACKSLASH_ESCAPES, the string would
-    /// otherwise end early.
+    /// As [`slice`](Self::slice), for text that a table definition keeps, such as a default. That
+    /// text may later run under another `sql_mode`, so `'a\'b'` is rewritten to `'a''b'`: with
+    /// NO_BACKSLASH_ESCAPES, the string would otherwise end early.
     pub(crate) fn portable_slice(&self, run: Range<usize>) -> String {
         let tokens = self.lexed.tokens.get(run.clone()).unwrap_or_default().iter();
         let edits: Vec<(Span, String)> = tokens
-            .filter(|it| matches!(it.kind, TokenKind::Text | TokenKind::QuotedName) && self.raw(it).contains('\\'))
+            .filter(|it| {
+                matches!(it.kind, TokenKind::Text | TokenKind::QuotedName)
+                    && self.raw(it).contains('\\')
+            })
             .map(|it| (it.span, requoted(self.raw(it), it.kind, self.context.sql_mode)))
             .collect();
         self.slice_with(run, &edits)
     }
 
-    /// As [`slice`](Self::slice), with replacements: spans of the text, in order, that do not overlap.
+    /// As [`slice`](Self::slice), with replacements: spans of the text, in order, that do not
+    /// overlap.
     pub(crate) fn slice_with(&self, run: Range<usize>, edits: &[(Span, String)]) -> String {
         let tokens = self.lexed.tokens.get(run.clone()).unwrap_or_default();
-        let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return String::new() };
+        let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else {
+            return String::new();
+        };
         let mut start = first.span.start;
         let mut end = last.span.end;
         let mut cut = false;
-        let one_comment = first.comment.is_some() && tokens.iter().all(|t| t.comment == first.comment);
-        for comment in self.lexed.comments.iter().filter(|c| c.first_token < run.end && c.end_token > run.start) {
+        let one_comment =
+            first.comment.is_some() && tokens.iter().all(|t| t.comment == first.comment);
+        for comment in self
+            .lexed
+            .comments
+            .iter()
+            .filter(|c| c.first_token < run.end && c.end_token > run.start)
+        {
             if comment.first_token >= run.start && comment.end_token <= run.end {
                 start = start.min(comment.open.start);
                 end = end.max(comment.close.end);
@@ -60,14 +75,20 @@ impl TokenizedText {
                 cut = true;
             }
         }
-        if cut && !one_comment { self.joined(tokens, edits) } else { self.replaced(Span { start, end }, edits) }
+        if cut && !one_comment {
+            self.joined(tokens, edits)
+        } else {
+            self.replaced(Span { start, end }, edits)
+        }
     }
 
     fn replaced(&self, span: Span, edits: &[(Span, String)]) -> String {
         let mut out = String::new();
         let mut at = span.start;
         let later = edits.iter().skip(edits.partition_point(|(p, _)| p.start < span.start));
-        for (position, text) in later.take_while(|(p, _)| p.start <= span.end).filter(|(p, _)| p.end <= span.end) {
+        for (position, text) in
+            later.take_while(|(p, _)| p.start <= span.end).filter(|(p, _)| p.end <= span.end)
+        {
             out.push_str(self.text.get(at..position.start).unwrap_or_default());
             out.push_str(text);
             at = position.end;
@@ -79,7 +100,8 @@ impl TokenizedText {
     fn joined(&self, tokens: &[Token], edits: &[(Span, String)]) -> String {
         let mut words: Vec<&str> = Vec::new();
         for token in tokens {
-            match edits.iter().find(|(p, _)| p.start <= token.span.start && token.span.end <= p.end) {
+            match edits.iter().find(|(p, _)| p.start <= token.span.start && token.span.end <= p.end)
+            {
                 Some((position, text)) if position.start == token.span.start => words.push(text),
                 Some(_) => {}
                 None => words.push(self.raw(token)),
@@ -103,7 +125,14 @@ pub(crate) struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     pub(crate) fn new(source: &'a TokenizedText) -> Self {
-        Self { source, at: 0, tables: Vec::new(), sequences: Vec::new(), not_modelled: Vec::new(), guard: None }
+        Self {
+            source,
+            at: 0,
+            tables: Vec::new(),
+            sequences: Vec::new(),
+            not_modelled: Vec::new(),
+            guard: None,
+        }
     }
 
     pub(crate) fn token(&self, ahead: usize) -> Option<&'a Token> {
@@ -124,12 +153,15 @@ impl<'a> Parser<'a> {
 
     pub(crate) fn expected<T>(&self, expected: &'static str) -> Result<T, Error> {
         let at = self.position();
-        let near: String = self.source.text.get(at..).unwrap_or_default().chars().take(40).collect();
+        let near: String =
+            self.source.text.get(at..).unwrap_or_default().chars().take(40).collect();
         Err(Error::Expected { expected, at, near })
     }
 
     pub(crate) fn is_word(&self, ahead: usize, word: &str) -> bool {
-        self.token(ahead).is_some_and(|t| t.kind == TokenKind::Word && self.source.raw(t).eq_ignore_ascii_case(word))
+        self.token(ahead).is_some_and(|t| {
+            t.kind == TokenKind::Word && self.source.raw(t).eq_ignore_ascii_case(word)
+        })
     }
 
     pub(crate) fn is_any(&self, ahead: usize, words: &[&str]) -> bool {
@@ -166,7 +198,11 @@ impl<'a> Parser<'a> {
         there
     }
 
-    pub(crate) fn need_symbol(&mut self, symbol: char, expected: &'static str) -> Result<(), Error> {
+    pub(crate) fn need_symbol(
+        &mut self,
+        symbol: char,
+        expected: &'static str,
+    ) -> Result<(), Error> {
         if self.take_symbol(symbol) { Ok(()) } else { self.expected(expected) }
     }
 
@@ -194,7 +230,8 @@ impl<'a> Parser<'a> {
         Ok(name)
     }
 
-    /// The name of a charset or collation, in lower case. It is a plain word, because other SQL embeds it without quotes.
+    /// The name of a charset or collation, in lower case. It is a plain word, because other SQL
+    /// embeds it without quotes.
     pub(crate) fn charset_name(&mut self) -> Result<String, Error> {
         let start = self.at;
         let name = self.name_or_text()?;
@@ -236,20 +273,29 @@ impl<'a> Parser<'a> {
 
     /// A string, or a hexadecimal or bit literal that stands for one, as in the members of an ENUM.
     pub(crate) fn text_or_hex(&mut self) -> Result<String, Error> {
-        if self.raw(0).starts_with('_') && self.token(1).is_some_and(|t| t.kind == TokenKind::Number) {
+        if self.raw(0).starts_with('_')
+            && self.token(1).is_some_and(|t| t.kind == TokenKind::Number)
+        {
             self.at += 1;
         }
         let raw = self.raw(0);
         let strip = |prefixes: [&str; 3]| prefixes.into_iter().find_map(|p| raw.strip_prefix(p));
-        let (digits, radix, per_byte) = match (strip(["0x", "x'", "X'"]), strip(["0b", "b'", "B'"])) {
+        let (digits, radix, per_byte) = match (strip(["0x", "x'", "X'"]), strip(["0b", "b'", "B'"]))
+        {
             (Some(digits), _) => (Some(digits), 16, 2),
             (None, digits) => (digits, 2, 8),
         };
-        if let Some(digits) = digits.filter(|_| self.token(0).is_some_and(|t| t.kind == TokenKind::Number)) {
-            let digits: Vec<u32> = digits.trim_end_matches('\'').chars().filter_map(|c| c.to_digit(radix)).collect();
+        if let Some(digits) =
+            digits.filter(|_| self.token(0).is_some_and(|t| t.kind == TokenKind::Number))
+        {
+            let digits: Vec<u32> =
+                digits.trim_end_matches('\'').chars().filter_map(|c| c.to_digit(radix)).collect();
             // Whole bytes are counted from the right.
-            let bytes: Vec<u8> =
-                digits.rchunks(per_byte).rev().map(|d| d.iter().fold(0, |n, d| n * radix + d) as u8).collect();
+            let bytes: Vec<u8> = digits
+                .rchunks(per_byte)
+                .rev()
+                .map(|d| d.iter().fold(0, |n, d| n * radix + d) as u8)
+                .collect();
             return match String::from_utf8(bytes) {
                 Ok(text) => {
                     self.at += 1;
@@ -352,7 +398,8 @@ impl<'a> Parser<'a> {
             self.at += 1;
             schema = Some(std::mem::replace(&mut table, self.name()?));
         }
-        let end = self.source.lexed.tokens.get(self.at.saturating_sub(1)).map_or(start, |t| t.span.end);
+        let end =
+            self.source.lexed.tokens.get(self.at.saturating_sub(1)).map_or(start, |t| t.span.end);
         self.tables.push(TableRef { role, schema, table, span: Span { start, end } });
         Ok(self.tables.len() - 1)
     }
@@ -380,7 +427,14 @@ impl<'a> Parser<'a> {
         if self.ended() {
             return Ok(());
         }
-        if self.at > 0 && self.source.lexed.tokens.get(self.at - 1).is_some_and(|t| t.kind == TokenKind::Symbol(';')) {
+        if self.at > 0
+            && self
+                .source
+                .lexed
+                .tokens
+                .get(self.at - 1)
+                .is_some_and(|t| t.kind == TokenKind::Symbol(';'))
+        {
             return Err(Error::SecondStatement { at: self.position() });
         }
         self.expected("the end of the statement")

@@ -1,5 +1,5 @@
-//! Splits a script such as `DROP TABLE a; DROP TABLE b` into statements. Quotes are recognised; comments and compound
-//! statements are not.
+//! Splits a script such as `DROP TABLE a; DROP TABLE b` into statements. Quotes are recognised;
+//! comments and compound statements are not.
 
 /// The statements between semicolons outside quotes, trimmed; empty ones are left out.
 pub fn statements(text: &str) -> Vec<&str> {
@@ -32,7 +32,10 @@ mod tests {
     #[test]
     fn semicolons_in_quotes_end_nothing() {
         let text = "ALTER TABLE a.b COMMENT 'x;\\';y'; ;ALTER TABLE a.b ADD `d;` INT;";
-        assert_eq!(statements(text), ["ALTER TABLE a.b COMMENT 'x;\\';y'", "ALTER TABLE a.b ADD `d;` INT"]);
+        assert_eq!(
+            statements(text),
+            ["ALTER TABLE a.b COMMENT 'x;\\';y'", "ALTER TABLE a.b ADD `d;` INT"]
+        );
         assert_eq!(statements(" ; "), [""; 0]);
     }
 }

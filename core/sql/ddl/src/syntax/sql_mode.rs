@@ -1,5 +1,5 @@
-//! The session's `sql_mode` as the query event contains it. Only the bits that affect how DDL text is parsed or
-//! executed have names here; the others are kept so that the value can be passed on.
+//! The session's `sql_mode` as the query event contains it. Only the bits that affect how DDL text
+//! is parsed or executed have names here; the others are kept so that the value can be passed on.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,8 @@ impl SqlMode {
     /// Only in MariaDB.
     pub const TIME_ROUND_FRACTIONAL: Self = Self(1 << 34);
 
-    /// The value of `@@sql_mode` as text. Names that do not change the reading of DDL text are ignored.
+    /// The value of `@@sql_mode` as text. Names that do not change the reading of DDL text are
+    /// ignored.
     pub fn parse(text: &str) -> Self {
         let mut bits = 0;
         for name in text.split(',') {

@@ -1,5 +1,6 @@
-//! The parser's entry points and their result: a statement's kind, the tables that it names and, for table and database
-//! DDL, its syntax tree. The kind decides how replication treats the statement.
+//! The parser's entry points and their result: a statement's kind, the tables that it names and,
+//! for table and database DDL, its syntax tree. The kind decides how replication treats the
+//! statement.
 
 use crate::error::Error;
 use crate::syntax::alter::AlterTable;
@@ -37,7 +38,10 @@ pub struct TableRef {
 impl TableRef {
     /// The name, in `default_schema` if the text gives it no database.
     pub fn qualified(&self, default_schema: &str) -> dm_model::TableName {
-        dm_model::TableName::new(self.schema.as_deref().unwrap_or(default_schema), self.table.as_str())
+        dm_model::TableName::new(
+            self.schema.as_deref().unwrap_or(default_schema),
+            self.table.as_str(),
+        )
     }
 }
 
@@ -87,8 +91,8 @@ pub enum StatementKind {
     XaPrepare,
     XaCommit,
     XaRollback,
-    /// Changes rows: the session wrote with `binlog_format` STATEMENT or MIXED. SELECT, DO and CALL are included,
-    /// because a server logs them only when a function in them writes.
+    /// Changes rows: the session wrote with `binlog_format` STATEMENT or MIXED. SELECT, DO and CALL
+    /// are included, because a server logs them only when a function in them writes.
     Dml,
     /// SET, USE, SHOW and others that change no rows.
     Session,
@@ -205,8 +209,8 @@ pub struct Statement {
     /// The sequences that column defaults use, in text order.
     pub sequences: Vec<TableRef>,
     pub body: Body,
-    /// Bytes of clauses that were accepted without being understood. The table definition must be read again after
-    /// them.
+    /// Bytes of clauses that were accepted without being understood. The table definition must be
+    /// read again after them.
     pub not_modelled: Vec<Span>,
     pub(crate) source: TokenizedText,
 }
@@ -233,18 +237,23 @@ impl Statement {
         self.kind.treatment()
     }
 
-    /// Whether the statement has IF EXISTS or IF NOT EXISTS for its table or database, and so may have had no effect.
+    /// Whether the statement has IF EXISTS or IF NOT EXISTS for its table or database, and so may
+    /// have had no effect.
     pub fn is_guarded(&self) -> bool {
         match &self.body {
             Body::Database(database) => database.guarded,
             Body::CreateTable(create) => create.if_not_exists,
             Body::AlterTable(alter) => alter.if_exists,
             Body::DropTable { if_exists } | Body::RenameTable { if_exists } => *if_exists,
-            Body::TruncateTable | Body::CreateIndex { .. } | Body::DropIndex { .. } | Body::Head => false,
+            Body::TruncateTable
+            | Body::CreateIndex { .. }
+            | Body::DropIndex { .. }
+            | Body::Head => false,
         }
     }
 
-    /// Under MariaDB's `sql_if_exists` an ALTER or a RENAME has an IF EXISTS that its text does not show.
+    /// Under MariaDB's `sql_if_exists` an ALTER or a RENAME has an IF EXISTS that its text does not
+    /// show.
     pub fn imply_if_exists(&mut self) {
         if let Body::AlterTable(AlterTable { if_exists, .. })
         | Body::RenameTable { if_exists }
@@ -279,14 +288,16 @@ impl Statement {
         Some(dm_model::TableName::new(name.schema?, name.table))
     }
 
-    /// Whether this is CREATE TABLE … SELECT, which only statement-based logging writes to the binlog.
+    /// Whether this is CREATE TABLE … SELECT, which only statement-based logging writes to the
+    /// binlog.
     pub fn fills_by_query(&self) -> bool {
         matches!(&self.body, Body::CreateTable(create) if create.select)
     }
 }
 
-/// Reads a statement that a source has logged or printed. The result has [no comments](without_comments), so no target
-/// executes what the source has skipped, such as `/*T! … */`. Positions refer to that text.
+/// Reads a statement that a source has logged or printed. The result has
+/// [no comments](without_comments), so no target executes what the source has skipped, such as
+/// `/*T! … */`. Positions refer to that text.
 ///
 /// # Errors
 /// As [`parse`].
@@ -294,8 +305,9 @@ pub fn parse_from_source(sql: &str, context: &ParseContext) -> Result<Statement,
     parse(&without_comments(sql, context)?, context)
 }
 
-/// Parses one statement. MariaDB's `SET STATEMENT … FOR` prefix is removed, because its settings only concern the
-/// source; positions and [`Statement::text`] begin after it. Unknown statements and invalid syntax are errors.
+/// Parses one statement. MariaDB's `SET STATEMENT … FOR` prefix is removed, because its settings
+/// only concern the source; positions and [`Statement::text`] begin after it. Unknown statements
+/// and invalid syntax are errors.
 ///
 /// # Errors
 /// [`Error`] with the byte position where the reading stopped.

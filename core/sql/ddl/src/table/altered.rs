@@ -1,8 +1,9 @@
-//! Computes the table after an ALTER TABLE, in the same order as servers do: first the table's options, then its
-//! columns, then its keys. All clauses refer to columns and keys by the names that they had before the statement.
+//! Computes the table after an ALTER TABLE, in the same order as servers do: first the table's
+//! options, then its columns, then its keys. All clauses refer to columns and keys by the names
+//! that they had before the statement.
 //!
-//! Returns [`Unknown`] when a clause does not match the table, or when its effect depends on something that is not
-//! known here.
+//! Returns [`Unknown`] when a clause does not match the table, or when its effect depends on
+//! something that is not known here.
 
 use dm_model::{Flavor, TableName};
 
@@ -31,10 +32,17 @@ struct Conversion {
 
 impl Table {
     /// The table after all of one statement's changes, still under its old name.
-    pub(crate) fn altered(&self, changes: &[&Change], setting: Setting<'_>) -> Result<Self, Unknown> {
-        // The source has dropped a foreign key that this definition may have under another name, so it is unknown which
-        // remain. `altered_with_keys` tolerates that, because the indexes are the same either way.
-        if changes.iter().any(|it| matches!(it, Change::DropForeignKey { name } if self.foreign_key(name).is_none())) {
+    pub(crate) fn altered(
+        &self,
+        changes: &[&Change],
+        setting: Setting<'_>,
+    ) -> Result<Self, Unknown> {
+        // The source has dropped a foreign key that this definition may have under another name, so
+        // it is unknown which remain. `altered_with_keys` tolerates that, because the indexes are
+        // the same either way.
+        if changes.iter().any(
+            |it| matches!(it, Change::DropForeignKey { name } if self.foreign_key(name).is_none()),
+        ) {
             return Err(Unknown);
         }
         self.altered_with_keys(changes, setting).map(|(table, _)| table)
@@ -60,7 +68,9 @@ impl Table {
         for change in changes {
             next.checks = next.checks.max(Checks::of_change(change));
             match change {
-                Change::Partition(PartitionChange::PartitionBy { text }) => next.set_partitioning(text),
+                Change::Partition(PartitionChange::PartitionBy { text }) => {
+                    next.set_partitioning(text)
+                }
                 Change::Partition(PartitionChange::RemovePartitioning) => next.set_partitioning(""),
                 _ => {}
             }

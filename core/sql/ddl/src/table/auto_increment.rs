@@ -14,13 +14,14 @@ pub struct AutoIncrement {
 }
 
 impl AutoIncrement {
-    /// Reads the text of SHOW CREATE TABLE; `information_schema` may be a day old in MySQL. `None` if the table has no
-    /// such column, or cannot be parsed.
+    /// Reads the text of SHOW CREATE TABLE; `information_schema` may be a day old in MySQL. `None`
+    /// if the table has no such column, or cannot be parsed.
     pub fn parse(create_sql: &str) -> Option<Self> {
         let (_, _, table) = parse_create(create_sql, SqlMode::default()).ok()?;
         let column = table.columns.into_iter().find(|column| column.auto_increment)?;
         let options = create_sql.lines().find(|line| line.starts_with(')')).unwrap_or_default();
-        let mut options = options.split([' ', ';']).take_while(|word| !word.starts_with("COMMENT="));
+        let mut options =
+            options.split([' ', ';']).take_while(|word| !word.starts_with("COMMENT="));
         let next = options.find_map(|word| word.strip_prefix("AUTO_INCREMENT=")?.parse().ok());
         Some(Self { column, next: next.unwrap_or(1) })
     }
@@ -37,7 +38,8 @@ impl AutoIncrement {
         u64::MAX >> (64 - n_bits + u32::from(!self.column.unsigned))
     }
 
-    /// Whether the column would soon overflow in a server that skips `n_skipped` IDs at each restart.
+    /// Whether the column would soon overflow in a server that skips `n_skipped` IDs at each
+    /// restart.
     pub fn is_nearly_exhausted(&self, n_skipped: u64) -> bool {
         self.max_id().saturating_sub(self.next) < n_skipped.saturating_mul(N_SKIPS)
     }
@@ -56,9 +58,15 @@ mod tests {
             ("INT", "AUTO_INCREMENT=2147483000", 2_147_483_647, true),
             ("BIGINT UNSIGNED", "AUTO_INCREMENT=2147483000", u64::MAX, false),
         ] {
-            let sql = format!("CREATE TABLE t (\n  id {of} AUTO_INCREMENT PRIMARY KEY\n) ENGINE=InnoDB {options}");
+            let sql = format!(
+                "CREATE TABLE t (\n  id {of} AUTO_INCREMENT PRIMARY KEY\n) ENGINE=InnoDB {options}"
+            );
             let counter = AutoIncrement::parse(&sql).unwrap();
-            assert_eq!((counter.max_id(), counter.is_nearly_exhausted(4_000)), (max_id, is_nearly_exhausted), "{sql}");
+            assert_eq!(
+                (counter.max_id(), counter.is_nearly_exhausted(4_000)),
+                (max_id, is_nearly_exhausted),
+                "{sql}"
+            );
         }
     }
 }

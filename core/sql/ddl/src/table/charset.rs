@@ -1,10 +1,11 @@
-//! Derives properties from charset and collation names without querying a server: `utf8mb4_0900_ai_ci` belongs to
-//! utf8mb4 and is NO PAD. Also resolves the charset and collation that a column inherits from its table.
+//! Derives properties from charset and collation names without querying a server:
+//! `utf8mb4_0900_ai_ci` belongs to utf8mb4 and is NO PAD. Also resolves the charset and collation
+//! that a column inherits from its table.
 
 use crate::table::{DataType, Table};
 
-/// The charset a collation belongs to, from its name. `None` for MariaDB's collations that serve several charsets
-/// (`uca1400_…`) and for `default`.
+/// The charset a collation belongs to, from its name. `None` for MariaDB's collations that serve
+/// several charsets (`uca1400_…`) and for `default`.
 pub fn of_collation(collation: &str) -> Option<&str> {
     let prefix = collation.split('_').next().unwrap_or(collation);
     match prefix {
@@ -25,9 +26,10 @@ pub fn max_bytes_per_char(charset: &str) -> Option<u8> {
         "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" => Some(4),
         "utf8" | "utf8mb3" | "ujis" | "eucjpms" => Some(3),
         "gbk" | "gb2312" | "big5" | "sjis" | "cp932" | "euckr" | "ucs2" => Some(2),
-        "binary" | "ascii" | "latin1" | "latin2" | "latin5" | "latin7" | "armscii8" | "cp1250" | "cp1251"
-        | "cp1256" | "cp1257" | "cp850" | "cp852" | "cp866" | "dec8" | "geostd8" | "greek" | "hebrew" | "hp8"
-        | "keybcs2" | "koi8r" | "koi8u" | "macce" | "macroman" | "swe7" | "tis620" => Some(1),
+        "binary" | "ascii" | "latin1" | "latin2" | "latin5" | "latin7" | "armscii8" | "cp1250"
+        | "cp1251" | "cp1256" | "cp1257" | "cp850" | "cp852" | "cp866" | "dec8" | "geostd8"
+        | "greek" | "hebrew" | "hp8" | "keybcs2" | "koi8r" | "koi8u" | "macce" | "macroman"
+        | "swe7" | "tis620" => Some(1),
         _ => None,
     }
 }
@@ -150,8 +152,9 @@ impl Table {
         self.charset.as_deref().or_else(|| self.collation.as_deref().and_then(of_collation))
     }
 
-    /// The charset of a character column: its own, its collation's, or the table's. `None` for a column that has none,
-    /// or when the definition does not specify it (a CREATE TABLE that relies on the database's default).
+    /// The charset of a character column: its own, its collation's, or the table's. `None` for a
+    /// column that has none, or when the definition does not specify it (a CREATE TABLE that relies
+    /// on the database's default).
     pub fn column_charset(&self, idx: usize) -> Option<&str> {
         let column = self.columns.get(idx).filter(|c| c.data_type.has_charset())?;
         column
@@ -161,13 +164,14 @@ impl Table {
             .or_else(|| self.default_charset())
     }
 
-    /// The collation of a character column if it is known by name: its own, or the table's when the column has no
-    /// charset of its own. `None` also means "the default of the charset".
+    /// The collation of a character column if it is known by name: its own, or the table's when the
+    /// column has no charset of its own. `None` also means "the default of the charset".
     pub fn column_collation(&self, idx: usize) -> Option<&str> {
         let column = self.columns.get(idx).filter(|c| c.data_type.has_charset())?;
         match (&column.collation, &column.charset) {
             (Some(collation), _) => Some(collation),
-            // An explicit charset implies its default collation, even if the table has the same charset.
+            // An explicit charset implies its default collation, even if the table has the same
+            // charset.
             (None, Some(_)) => None,
             (None, None) => self.collation.as_deref(),
         }
@@ -175,7 +179,8 @@ impl Table {
 
     /// Whether the charset of every character column is known.
     pub fn charsets_resolved(&self) -> bool {
-        (0..self.columns.len()).all(|i| !self.columns[i].data_type.has_charset() || self.column_charset(i).is_some())
+        (0..self.columns.len())
+            .all(|i| !self.columns[i].data_type.has_charset() || self.column_charset(i).is_some())
     }
 }
 
@@ -193,13 +198,17 @@ mod tests {
     use crate::SqlMode;
     use crate::table::parse_create;
 
-    /// MySQL 9.7 and MariaDB 10.11 about columns that were made before and after `ALTER TABLE t COLLATE latin1_bin`.
+    /// MySQL 9.7 and MariaDB 10.11 about columns that were made before and after
+    /// `ALTER TABLE t COLLATE latin1_bin`.
     #[test]
     fn a_column_with_a_charset_of_its_own_has_not_the_tables_collation() {
         let options = "ENGINE=InnoDB DEFAULT CHARSET=latin1 COLLATE=latin1_bin";
         for (column, collation) in [
             ("`k` varchar(20) CHARACTER SET latin1 NOT NULL", None),
-            ("`k` varchar(20) CHARACTER SET latin1 COLLATE latin1_swedish_ci NOT NULL", Some("latin1_swedish_ci")),
+            (
+                "`k` varchar(20) CHARACTER SET latin1 COLLATE latin1_swedish_ci NOT NULL",
+                Some("latin1_swedish_ci"),
+            ),
             ("`k` varchar(20) COLLATE latin1_bin NOT NULL", Some("latin1_bin")),
             ("`k` varchar(20) NOT NULL", Some("latin1_bin")),
         ] {

@@ -1,5 +1,5 @@
-//! Tracks whether a table may have CHECK constraints, because ALTER IGNORE deletes the rows that violate them without
-//! logging the deletes.
+//! Tracks whether a table may have CHECK constraints, because ALTER IGNORE deletes the rows that
+//! violate them without logging the deletes.
 //!
 //! Constraint names and conditions are not tracked, so a dropped constraint still counts.
 
@@ -11,7 +11,18 @@ use crate::syntax::lexer::ParseContext;
 use crate::syntax::statement::{Body, parse};
 
 /// The kinds of CHECK constraints that a table may have. Each value includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Default,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub enum Checks {
     #[default]
     None,
@@ -22,10 +33,13 @@ pub enum Checks {
 
 /// The names of the checks in the text of SHOW CREATE TABLE.
 pub fn check_names(sql: &str) -> Vec<String> {
-    let Ok(Body::CreateTable(create)) = parse(sql, &ParseContext::default()).map(|it| it.body) else {
+    let Ok(Body::CreateTable(create)) = parse(sql, &ParseContext::default()).map(|it| it.body)
+    else {
         return Vec::new();
     };
-    let name = |element| if let Element::Constraint(Constraint::Check { name }) = element { name } else { None };
+    let name = |element| {
+        if let Element::Constraint(Constraint::Check { name }) = element { name } else { None }
+    };
     create.elements.into_iter().filter_map(name).collect()
 }
 
@@ -44,12 +58,14 @@ impl Checks {
     /// The kinds of CHECK constraints that the clause adds.
     pub(crate) fn of_change(change: &Change) -> Self {
         match change {
-            Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
-                def.checks
-            }
-            Change::AddList { elements, .. } => {
-                elements.iter().map(|listed| Self::of_element(&listed.element)).max().unwrap_or_default()
-            }
+            Change::AddColumn { def, .. }
+            | Change::ModifyColumn { def, .. }
+            | Change::ChangeColumn { def, .. } => def.checks,
+            Change::AddList { elements, .. } => elements
+                .iter()
+                .map(|listed| Self::of_element(&listed.element))
+                .max()
+                .unwrap_or_default(),
             Change::AddConstraint(constraint) => Self::of_constraint(constraint),
             _ => Self::None,
         }
@@ -61,7 +77,8 @@ impl Checks {
 }
 
 impl Table {
-    /// The version comment after a column that preserves [`Table::checks`] in a printed definition. Servers skip it.
+    /// The version comment after a column that preserves [`Table::checks`] in a printed definition.
+    /// Servers skip it.
     pub(super) fn mark_of_checks(&self, column_idx: usize) -> &'static str {
         match self.checks {
             Checks::Any if column_idx == 0 => " /*!99999 CHECK (TRUE) */",

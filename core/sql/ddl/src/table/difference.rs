@@ -1,8 +1,8 @@
 //! Computes the ALTER TABLE clauses that turn one table definition into another.
 //!
-//! Columns, indexes, foreign keys, the default charset and the comment are compared, ignoring differences in spelling.
-//! Two definitions cannot show whether a column was renamed, so the comparison fails if columns were both dropped and
-//! added, or reordered.
+//! Columns, indexes, foreign keys, the default charset and the comment are compared, ignoring
+//! differences in spelling. Two definitions cannot show whether a column was renamed, so the
+//! comparison fails if columns were both dropped and added, or reordered.
 
 use dm_model::quoting::{definition_literal, quote_identifier};
 
@@ -14,8 +14,8 @@ use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, Tabl
 pub struct AmbiguousColumns;
 
 impl Table {
-    /// The clauses that turn this definition into `after`; empty if both are equal. They can also be executed one by
-    /// one.
+    /// The clauses that turn this definition into `after`; empty if both are equal. They can also
+    /// be executed one by one.
     pub fn clauses_to(&self, after: &Self) -> Result<Vec<String>, AmbiguousColumns> {
         let mut clauses = Vec::new();
         let old_keys = self.foreign_keys_not_in(after).filter_map(|key| key.name.as_deref());
@@ -27,13 +27,17 @@ impl Table {
             }
         }));
         clauses.extend(self.column_clauses(after)?);
-        clauses.extend(after.indexes_not_in(self).map(|index| format!("ADD {}", print::index(index))));
-        clauses.extend(after.foreign_keys_not_in(self).map(|key| format!("ADD {}", print::foreign_key(key))));
+        clauses
+            .extend(after.indexes_not_in(self).map(|index| format!("ADD {}", print::index(index))));
+        clauses.extend(
+            after.foreign_keys_not_in(self).map(|key| format!("ADD {}", print::foreign_key(key))),
+        );
         if let Some(charset) = after.default_charset()
             && (differ(self.default_charset(), Some(charset))
                 || differ(self.collation.as_deref(), after.collation.as_deref()))
         {
-            let collation = after.collation.as_ref().map(|name| format!(" COLLATE={name}")).unwrap_or_default();
+            let collation =
+                after.collation.as_ref().map(|name| format!(" COLLATE={name}")).unwrap_or_default();
             clauses.push(format!("DEFAULT CHARSET={charset}{collation}"));
         }
         let comment = after.comment.as_deref().unwrap_or_default();
@@ -44,11 +48,15 @@ impl Table {
     }
 
     fn column_clauses(&self, after: &Self) -> Result<Vec<String>, AmbiguousColumns> {
-        let kept: Vec<usize> = after.columns.iter().filter_map(|column| Some(self.column(&column.name)?.0)).collect();
-        if !kept.is_sorted() || (kept.len() < self.columns.len() && kept.len() < after.columns.len()) {
+        let kept: Vec<usize> =
+            after.columns.iter().filter_map(|column| Some(self.column(&column.name)?.0)).collect();
+        if !kept.is_sorted()
+            || (kept.len() < self.columns.len() && kept.len() < after.columns.len())
+        {
             return Err(AmbiguousColumns);
         }
-        let dropped = self.columns.iter().rev().filter(|column| after.column(&column.name).is_none());
+        let dropped =
+            self.columns.iter().rev().filter(|column| after.column(&column.name).is_none());
         let mut clauses: Vec<String> =
             dropped.map(|it| format!("DROP COLUMN {}", quote_identifier(&it.name))).collect();
         let mut position = "FIRST".to_owned();
@@ -68,34 +76,56 @@ impl Table {
     pub fn written_out(&self, at: usize) -> Column {
         let charset = self.column_charset(at).map(str::to_owned);
         let collation = self.column_collation(at).map(str::to_owned);
-        Column { charset, collation, left_out: false, charset_guessed: false, ..self.columns[at].clone() }
+        Column {
+            charset,
+            collation,
+            left_out: false,
+            charset_guessed: false,
+            ..self.columns[at].clone()
+        }
     }
 
     fn indexes_not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Index> {
         let traits = |index: &Index| {
             let parts = index.parts.iter().map(|part| match &part.on {
-                IndexOn::Column(text) | IndexOn::Expression(text) => (expression(text), part.prefix),
+                IndexOn::Column(text) | IndexOn::Expression(text) => {
+                    (expression(text), part.prefix)
+                }
             });
             (index.kind, index.invisible, parts.collect::<Vec<_>>())
         };
-        self.indexes.iter().filter(move |index| other.index(&index.name).map(traits) != Some(traits(index)))
+        self.indexes
+            .iter()
+            .filter(move |index| other.index(&index.name).map(traits) != Some(traits(index)))
     }
 
     fn foreign_keys_not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a ForeignKey> {
         // Servers leave out the parent's schema where it is the table's own.
-        let text =
-            |key: &ForeignKey| print::foreign_key(&ForeignKey { parent_schema: None, ..key.clone() }).to_lowercase();
-        self.foreign_keys.iter().filter(move |key| !other.foreign_keys.iter().any(|it| text(it) == text(key)))
+        let text = |key: &ForeignKey| {
+            print::foreign_key(&ForeignKey { parent_schema: None, ..key.clone() }).to_lowercase()
+        };
+        self.foreign_keys
+            .iter()
+            .filter(move |key| !other.foreign_keys.iter().any(|it| text(it) == text(key)))
     }
 }
 
 fn is_same_column(one: &Column, other: &Column) -> bool {
     let traits = |column: &Column| {
         (
-            [column.unsigned, column.zerofill, column.nullable, column.auto_increment, column.invisible],
+            [
+                column.unsigned,
+                column.zerofill,
+                column.nullable,
+                column.auto_increment,
+                column.invisible,
+            ],
             default(column),
             column.on_update.is_some(),
-            column.generated.as_ref().map(|generated| (expression(&generated.expression), generated.stored)),
+            column
+                .generated
+                .as_ref()
+                .map(|generated| (expression(&generated.expression), generated.stored)),
             column.comment.clone().unwrap_or_default(),
         )
     };
@@ -120,13 +150,21 @@ fn default(column: &Column) -> Option<String> {
     let text = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"))?;
     let value = match text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) {
         Some(literal) => literal.to_owned(),
-        None => expression(text).replace("now", "current_timestamp").replace("true", "1").replace("false", "0"),
+        None => expression(text)
+            .replace("now", "current_timestamp")
+            .replace("true", "1")
+            .replace("false", "0"),
     };
     let has_fraction = value.contains('.') && !column.data_type.has_charset();
-    Some(if has_fraction { value.trim_end_matches('0').trim_end_matches('.').to_owned() } else { value })
+    Some(if has_fraction {
+        value.trim_end_matches('0').trim_end_matches('.').to_owned()
+    } else {
+        value
+    })
 }
 
-/// Lower-cases an expression and strips the backticks, parentheses, spaces and utf8mb4 introducers that servers add.
+/// Lower-cases an expression and strips the backticks, parentheses, spaces and utf8mb4 introducers
+/// that servers add.
 fn expression(text: &str) -> String {
     text.to_lowercase().replace(['`', '(', ')', ' '], "").replace("_utf8mb4'", "'")
 }
@@ -149,18 +187,26 @@ mod tests {
         let tables = [
             "(id INT NOT NULL, a CHAR(5)) CHARSET=latin1",
             "(id INT PRIMARY KEY, a CHAR(5)) CHARSET=utf8mb4 COMMENT='it''s'",
-            "(id BIGINT UNSIGNED PRIMARY KEY, b INT DEFAULT 1, a CHAR(9) NOT NULL, KEY k (a, b)) CHARSET=latin1",
-            "(c DATE, id INT, b INT DEFAULT 2, a TEXT, UNIQUE k (b), CONSTRAINT f FOREIGN KEY (b) REFERENCES p (id)) CHARSET=latin1",
+            "(id BIGINT UNSIGNED PRIMARY KEY, b INT DEFAULT 1, a CHAR(9) NOT NULL, \
+             KEY k (a, b)) CHARSET=latin1",
+            "(c DATE, id INT, b INT DEFAULT 2, a TEXT, UNIQUE k (b), CONSTRAINT f FOREIGN KEY (b) \
+             REFERENCES p (id)) CHARSET=latin1",
         ]
         .map(table);
         let name = TableName::new("s", "t");
-        for (before, after) in tables.iter().flat_map(|one| tables.iter().map(move |other| (one, other))) {
+        for (before, after) in
+            tables.iter().flat_map(|one| tables.iter().map(move |other| (one, other)))
+        {
             let clauses = before.clauses_to(after).unwrap();
             assert_eq!(clauses.is_empty(), before == after);
             let mut tracker = Tracker::new(true);
             tracker.put(name.clone(), before.clone());
-            for piece in
-                pieces(&format!("ALTER TABLE t {}", clauses.join(", ")), &ParseContext::default(), "s").unwrap()
+            for piece in pieces(
+                &format!("ALTER TABLE t {}", clauses.join(", ")),
+                &ParseContext::default(),
+                "s",
+            )
+            .unwrap()
             {
                 tracker.apply(&piece);
             }
@@ -174,11 +220,13 @@ mod tests {
 
     #[test]
     fn the_spelling_of_a_server_is_no_difference() {
-        let typed =
-            table("(a DECIMAL(5,2) DEFAULT 1, b DATETIME DEFAULT NOW(), c INT AS (a+1), d CHAR(1)) CHARSET=utf8");
+        let typed = table(
+            "(a DECIMAL(5,2) DEFAULT 1, b DATETIME DEFAULT NOW(), c INT AS (a+1), \
+             d CHAR(1)) CHARSET=utf8",
+        );
         let shown = table(
-            "(a decimal(5,2) DEFAULT '1.00', b datetime DEFAULT CURRENT_TIMESTAMP, c int(11) AS ((`a` + 1)), \
-             d char(1) DEFAULT NULL) CHARSET=utf8mb3 COLLATE=utf8mb3_general_ci",
+            "(a decimal(5,2) DEFAULT '1.00', b datetime DEFAULT CURRENT_TIMESTAMP, c int(11) AS \
+             ((`a` + 1)), d char(1) DEFAULT NULL) CHARSET=utf8mb3 COLLATE=utf8mb3_general_ci",
         );
         assert_eq!(typed.clauses_to(&shown), Ok(Vec::new()));
     }

@@ -1,8 +1,9 @@
-//! Reproduces how a server names the indexes and foreign keys that a statement adds, since later DDL uses these names.
+//! Reproduces how a server names the indexes and foreign keys that a statement adds, since later
+//! DDL uses these names.
 //!
-//! The server first creates an implicit index for each new foreign key: `FOREIGN KEY (a)` implies `KEY (a)`. It then
-//! drops each implicit index, old or new, that is a leftmost prefix of another index. Only then does it name the new
-//! indexes, in text order.
+//! The server first creates an implicit index for each new foreign key: `FOREIGN KEY (a)` implies
+//! `KEY (a)`. It then drops each implicit index, old or new, that is a leftmost prefix of another
+//! index. Only then does it name the new indexes, in text order.
 
 use dm_model::TableName;
 
@@ -27,7 +28,8 @@ pub struct AddedForeignKey {
     pub implicit_key: Option<Index>,
 }
 
-/// Adds the keys of one statement to a table. They have their names only after [`finish`](Self::finish).
+/// Adds the keys of one statement to a table. They have their names only after
+/// [`finish`](Self::finish).
 pub(super) struct NewKeys<'a> {
     pub(super) table: &'a mut Table,
     table_name: &'a TableName,
@@ -40,11 +42,22 @@ pub(super) struct NewKeys<'a> {
 }
 
 impl<'a> NewKeys<'a> {
-    /// `before`: the foreign keys before the statement. Their numbers are not reused, even if the statement drops them.
-    pub(super) fn new(table: &'a mut Table, table_name: &'a TableName, before: &[ForeignKey]) -> Self {
+    /// `before`: the foreign keys before the statement. Their numbers are not reused, even if the
+    /// statement drops them.
+    pub(super) fn new(
+        table: &'a mut Table,
+        table_name: &'a TableName,
+        before: &[ForeignKey],
+    ) -> Self {
         let number = |key: &ForeignKey| key.name_suffix(&table_name.table)?.parse::<u32>().ok();
         let last_number = before.iter().filter_map(number).max().unwrap_or(0);
-        Self { n_old: table.indexes.len(), table, table_name, last_number, foreign_keys: Vec::new() }
+        Self {
+            n_old: table.indexes.len(),
+            table,
+            table_name,
+            last_number,
+            foreign_keys: Vec::new(),
+        }
     }
 
     /// Adds a column's inline PRIMARY KEY, UNIQUE and REFERENCES.
@@ -83,25 +96,32 @@ impl<'a> NewKeys<'a> {
             self.last_number = self.last_number.saturating_add(1);
             ForeignKey::generated_name(&self.table_name.table, &self.last_number.to_string())
         });
-        let added = AddedForeignKey { name: name.clone(), columns: key.columns.clone(), implicit_key: None };
+        let added = AddedForeignKey {
+            name: name.clone(),
+            columns: key.columns.clone(),
+            implicit_key: None,
+        };
         self.foreign_keys.push((added, self.table.indexes.len()));
         self.table.indexes.push(index);
         self.table.foreign_keys.push(key);
     }
 
-    /// Finishes a table from SHOW CREATE TABLE, which already lists every index. Discards the implicit indexes that
-    /// `add_foreign_key` has added, and names the rest.
+    /// Finishes a table from SHOW CREATE TABLE, which already lists every index. Discards the
+    /// implicit indexes that `add_foreign_key` has added, and names the rest.
     pub(super) fn finish_as_shown(self) {
         let is_shown = |at: &usize| self.foreign_keys.iter().all(|(_, position)| position != at);
-        for (_, mut index) in
-            std::mem::take(&mut self.table.indexes).into_iter().enumerate().filter(|(at, _)| is_shown(at))
+        for (_, mut index) in std::mem::take(&mut self.table.indexes)
+            .into_iter()
+            .enumerate()
+            .filter(|(at, _)| is_shown(at))
         {
             index.name = self.table.name_for(&index);
             self.table.indexes.push(index);
         }
     }
 
-    /// Drops redundant implicit indexes and names the new indexes. [`Unknown`] if two indexes have the same name.
+    /// Drops redundant implicit indexes and names the new indexes. [`Unknown`] if two indexes have
+    /// the same name.
     pub(super) fn finish(mut self) -> Result<KeyChanges, Unknown> {
         let all = std::mem::take(&mut self.table.indexes);
         let mut replaced = Vec::new();
@@ -115,12 +135,17 @@ impl<'a> NewKeys<'a> {
                 return Err(Unknown);
             }
             let index = Index { name, ..index.clone() };
-            if let Some((added, _)) = self.foreign_keys.iter_mut().find(|(_, position)| *position == at) {
+            if let Some((added, _)) =
+                self.foreign_keys.iter_mut().find(|(_, position)| *position == at)
+            {
                 added.implicit_key = Some(index.clone());
             }
             self.table.indexes.push(index);
         }
-        Ok(KeyChanges { replaced, added: self.foreign_keys.into_iter().map(|(added, _)| added).collect() })
+        Ok(KeyChanges {
+            replaced,
+            added: self.foreign_keys.into_iter().map(|(added, _)| added).collect(),
+        })
     }
 }
 
@@ -128,25 +153,33 @@ impl ColumnDef {
     /// The column's inline PRIMARY KEY and UNIQUE indexes.
     pub fn keys(&self) -> impl Iterator<Item = Index> {
         let key = |kind| Index::on_columns(kind, std::slice::from_ref(&self.column.name));
-        let primary = self.primary.then(|| Index { name: "PRIMARY".to_owned(), ..key(IndexKind::Primary) });
+        let primary =
+            self.primary.then(|| Index { name: "PRIMARY".to_owned(), ..key(IndexKind::Primary) });
         primary.into_iter().chain(self.unique.then(|| key(IndexKind::Unique)))
     }
 }
 
-/// Whether the server implicitly drops `all[at]`. The first `n_old` indexes existed before the statement.
+/// Whether the server implicitly drops `all[at]`. The first `n_old` indexes existed before the
+/// statement.
 fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
     let key = &all[at];
     // Of two equal implicit keys the later one stays.
     let replaces = |(idx, other): (usize, &Index)| {
         // MySQL adds a key for a foreign key beside an earlier FULLTEXT key.
         let counts = idx > at || (idx < at && other.kind != IndexKind::Fulltext);
-        counts && other.begins_with(key) && (!other.implicit || other.parts.len() > key.parts.len() || idx > at)
+        counts
+            && other.begins_with(key)
+            && (!other.implicit || other.parts.len() > key.parts.len() || idx > at)
     };
-    // SHOW CREATE TABLE does not mark implicit indexes. But if the source accepted `ADD KEY k (a, b)` while `k (a)`
-    // existed, the old `k` must have been implicit.
-    let takes_name =
-        |idx: usize| all[idx].name.eq_ignore_ascii_case(&key.name) && all[idx] != *key && !is_dropped(all, idx, n_old);
-    let was_implicit = || at < n_old && key.kind == IndexKind::Key && (n_old..all.len()).any(takes_name);
+    // SHOW CREATE TABLE does not mark implicit indexes. But if the source accepted
+    // `ADD KEY k (a, b)` while `k (a)` existed, the old `k` must have been implicit.
+    let takes_name = |idx: usize| {
+        all[idx].name.eq_ignore_ascii_case(&key.name)
+            && all[idx] != *key
+            && !is_dropped(all, idx, n_old)
+    };
+    let was_implicit =
+        || at < n_old && key.kind == IndexKind::Key && (n_old..all.len()).any(takes_name);
     (key.implicit || was_implicit()) && all.iter().enumerate().any(replaces)
 }
 
@@ -159,7 +192,9 @@ impl Table {
     /// The name that a server gives to a key without one.
     pub fn free_index_name(&self, index: &Index) -> String {
         let base = match index.parts.first().map(|p| &p.on) {
-            Some(IndexOn::Column(name)) => self.column(name).map_or(name, |(_, column)| &column.name).clone(),
+            Some(IndexOn::Column(name)) => {
+                self.column(name).map_or(name, |(_, column)| &column.name).clone()
+            }
             Some(IndexOn::Expression(_)) | None => "functional_index".to_owned(),
         };
         let taken = |name: &str| name.eq_ignore_ascii_case("PRIMARY") || self.index(name).is_some();

@@ -1,7 +1,8 @@
-//! Normalises expressions and defaults for comparison, because servers do not print them as users wrote them:
-//! `DEFAULT 1.5` may be shown as `DEFAULT '1.50'`.
+//! Normalises expressions and defaults for comparison, because servers do not print them as users
+//! wrote them: `DEFAULT 1.5` may be shown as `DEFAULT '1.50'`.
 //!
-//! Equal results imply equivalent inputs. The converse does not hold, because servers also rewrite functions.
+//! Equal results imply equivalent inputs. The converse does not hold, because servers also rewrite
+//! functions.
 
 use crate::syntax::lexer::{ParseContext, TokenKind, lex, unquote_name, unquote_text};
 use crate::syntax::sql_mode::SqlMode;
@@ -19,16 +20,21 @@ impl Column {
     pub fn default_value(&self) -> Option<DefaultValue> {
         let words = plain_words(self.default.as_deref()?, SqlMode::default());
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let is_literal =
-            |word: &str| word.ends_with('\'') || word.starts_with(|c: char| c.is_ascii_digit() || c == '.');
+        let is_literal = |word: &str| {
+            word.ends_with('\'') || word.starts_with(|c: char| c.is_ascii_digit() || c == '.')
+        };
         let literal = match words[..] {
             ["null"] => return None,
             ["true"] => "1".to_owned(),
             ["false"] => "0".to_owned(),
             ["json_array", "(", ")"] => "'[]'".to_owned(),
             ["json_object", "(", ")"] => "'{}'".to_owned(),
-            [word] | ["+" | "n" | "date" | "time" | "timestamp", word] if is_literal(word) => word.to_owned(),
-            [sign, word] if is_literal(word) && sign.starts_with(['-', '_']) => format!("{sign}{word}"),
+            [word] | ["+" | "n" | "date" | "time" | "timestamp", word] if is_literal(word) => {
+                word.to_owned()
+            }
+            [sign, word] if is_literal(word) && sign.starts_with(['-', '_']) => {
+                format!("{sign}{word}")
+            }
             ["now" | "current_timestamp" | "localtime" | "localtimestamp", ref rest @ ..]
                 if matches!(rest, [] | ["(", ")"] | ["(", _, ")"]) =>
             {
@@ -44,7 +50,10 @@ impl DataType {
     /// Integers, decimals and floating-point numbers.
     pub fn is_number(&self) -> bool {
         use DataType::{BigInt, Decimal, Double, Float, Int, MediumInt, SmallInt, TinyInt};
-        matches!(self, TinyInt | SmallInt | MediumInt | Int | BigInt | Float | Double | Decimal { .. })
+        matches!(
+            self,
+            TinyInt | SmallInt | MediumInt | Int | BigInt | Float | Double | Decimal { .. }
+        )
     }
 
     /// `None` if the type is not an integer.
@@ -60,8 +69,8 @@ impl DataType {
     }
 }
 
-/// The tokens of a text: words and names in lower case and without quotes, strings in single quotes and without escapes,
-/// and no parentheses that change nothing.
+/// The tokens of a text: words and names in lower case and without quotes, strings in single quotes
+/// and without escapes, and no parentheses that change nothing.
 pub fn plain_words(text: &str, sql_mode: SqlMode) -> Vec<String> {
     let Ok(lexed) = lex(text, &ParseContext { sql_mode, ..ParseContext::default() }) else {
         return vec![text.to_owned()];
@@ -74,10 +83,13 @@ pub fn plain_words(text: &str, sql_mode: SqlMode) -> Vec<String> {
             TokenKind::Word | TokenKind::Number | TokenKind::Symbol(_) => raw.to_lowercase(),
         }
     });
-    without_parentheses(words.filter(|word| !["_utf8", "_utf8mb3", "_utf8mb4"].contains(&word.as_str())).collect())
+    without_parentheses(
+        words.filter(|word| !["_utf8", "_utf8mb3", "_utf8mb4"].contains(&word.as_str())).collect(),
+    )
 }
 
-/// The canonical spelling of a literal for this type, such as `1.5` for `'1.50'`. `None` to keep it as written.
+/// The canonical spelling of a literal for this type, such as `1.5` for `'1.50'`. `None` to keep it
+/// as written.
 fn constant(literal: &str, data_type: &DataType) -> Option<String> {
     let text = literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
     match data_type {
@@ -89,10 +101,15 @@ fn constant(literal: &str, data_type: &DataType) -> Option<String> {
         DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => {
             let text = text?;
             let text = if text.contains(':') { without_trailing_zeros(text) } else { text };
-            Some(format!("'{}'", text.strip_suffix(" 00:00:00").filter(|date| date.contains('-')).unwrap_or(text)))
+            Some(format!(
+                "'{}'",
+                text.strip_suffix(" 00:00:00").filter(|date| date.contains('-')).unwrap_or(text)
+            ))
         }
         DataType::Year => text.filter(|text| text.len() == 4).map(str::to_owned),
-        _ if data_type.takes_prefix() => number(literal).filter(|it| it == literal).map(|it| format!("'{it}'")),
+        _ if data_type.takes_prefix() => {
+            number(literal).filter(|it| it == literal).map(|it| format!("'{it}'"))
+        }
         _ => None,
     }
 }
@@ -111,10 +128,11 @@ fn without_trailing_zeros(text: &str) -> &str {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
 }
 
-/// MySQL prints every operation in parentheses. A pair is removed if all operators in it bind more tightly than its
-/// neighbours.
+/// MySQL prints every operation in parentheses. A pair is removed if all operators in it bind more
+/// tightly than its neighbours.
 fn without_parentheses(words: Vec<String>) -> Vec<String> {
-    // A neighbour's precedence. Function names and unranked operators get the maximum, so their parentheses stay.
+    // A neighbour's precedence. Function names and unranked operators get the maximum, so their
+    // parentheses stay.
     let outside = |word: Option<&String>| match word.map(String::as_str) {
         None | Some("(" | ")" | "," | "when" | "then" | "else" | "end") => 0,
         Some(word) => precedence(word).filter(|it| *it > UNKNOWN).unwrap_or(u8::MAX),
@@ -150,8 +168,8 @@ const COMPARISON: u8 = 4;
 fn precedence(word: &str) -> Option<u8> {
     match word {
         "," => Some(0),
-        "|" | "&" | "^" | "~" | "!" | "xor" | "not" | "is" | "in" | "like" | "regexp" | "rlike" | "between"
-        | "member" | "collate" => Some(UNKNOWN),
+        "|" | "&" | "^" | "~" | "!" | "xor" | "not" | "is" | "in" | "like" | "regexp" | "rlike"
+        | "between" | "member" | "collate" => Some(UNKNOWN),
         "or" => Some(2),
         "and" => Some(3),
         "<" | ">" | "=" => Some(COMPARISON),

@@ -1,5 +1,5 @@
-//! Parses SHOW CREATE TABLE output into a table definition. All executable comments are parsed, whatever their version
-//! number, because the server generated them itself.
+//! Parses SHOW CREATE TABLE output into a table definition. All executable comments are parsed,
+//! whatever their version number, because the server generated them itself.
 
 use dm_model::{Flavor, TableName};
 
@@ -9,11 +9,15 @@ use crate::syntax::parser::{Parser, TokenizedText};
 use crate::syntax::sql_mode::SqlMode;
 use crate::table::{Table, Unknown};
 
-/// The table definition in the text of SHOW CREATE TABLE (MySQL, MariaDB, TiDB) or in a CREATE TABLE of a dump: schema
-/// if the text names one, table name, definition. Fails for LIKE, for a table filled by a query, for views and for
-/// sequences.
-pub fn parse_create(sql: &str, sql_mode: SqlMode) -> Result<(Option<String>, String, Table), Error> {
-    let context = ParseContext { sql_mode, flavor: Flavor::MySql, version: None, tidb_comments: true };
+/// The table definition in the text of SHOW CREATE TABLE (MySQL, MariaDB, TiDB) or in a CREATE
+/// TABLE of a dump: schema if the text names one, table name, definition. Fails for LIKE, for a
+/// table filled by a query, for views and for sequences.
+pub fn parse_create(
+    sql: &str,
+    sql_mode: SqlMode,
+) -> Result<(Option<String>, String, Table), Error> {
+    let context =
+        ParseContext { sql_mode, flavor: Flavor::MySql, version: None, tidb_comments: true };
     let source = TokenizedText::new(sql, &context)?;
     let mut parser = Parser::new(&source);
     if !parser.take(&["CREATE"]) {

@@ -1,5 +1,5 @@
-//! The PARTITION BY clause of a table. It is kept as text, in [`Table::tail`], and is not updated for partitions that
-//! are added or dropped later.
+//! The PARTITION BY clause of a table. It is kept as text, in [`Table::tail`], and is not updated
+//! for partitions that are added or dropped later.
 
 use super::Table;
 use crate::syntax::lexer::ParseContext;
@@ -21,7 +21,10 @@ impl Table {
             return (self.tail.clone(), String::new());
         };
         let tokens = &tail.lexed.tokens;
-        let start = tokens.iter().position(|it| tail.raw(it).eq_ignore_ascii_case("PARTITION")).unwrap_or(tokens.len());
+        let start = tokens
+            .iter()
+            .position(|it| tail.raw(it).eq_ignore_ascii_case("PARTITION"))
+            .unwrap_or(tokens.len());
         (tail.slice(0..start), tail.slice(start..tokens.len()))
     }
 }

@@ -1,15 +1,20 @@
-//! Prints a [`Table`] as a CREATE TABLE that both MySQL and MariaDB accept. Display widths, CHECK conditions and index
-//! comments are missing, because the definition does not keep them. Parsing the output yields the same definition; DM's
-//! own flags are preserved in `/*!99999 … */` comments.
+//! Prints a [`Table`] as a CREATE TABLE that both MySQL and MariaDB accept. Display widths, CHECK
+//! conditions and index comments are missing, because the definition does not keep them. Parsing
+//! the output yields the same definition; DM's own flags are preserved in `/*!99999 … */` comments.
 
 use std::fmt::Write as _;
 
-use dm_model::{TableName, quoting::{definition_literal, quote_identifier}};
+use dm_model::{
+    TableName,
+    quoting::{definition_literal, quote_identifier},
+};
 
 use crate::syntax::column::{CHARSET_GUESSED, LEFT_OUT};
 use crate::syntax::index::IMPLICIT;
 use crate::syntax::lexer::is_plain_word;
-use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, ReferentialAction, Table};
+use crate::table::{
+    Column, DataType, ForeignKey, Index, IndexKind, IndexOn, ReferentialAction, Table,
+};
 
 impl Table {
     pub fn to_create_sql(&self, name: &TableName) -> String {
@@ -18,9 +23,15 @@ impl Table {
 
     /// The part of CREATE TABLE after the table name.
     pub(crate) fn definition(&self) -> String {
-        let mut lines: Vec<String> =
-            self.columns.iter().enumerate().map(|(idx, it)| column(it) + self.mark_of_checks(idx)).collect();
-        let mark = |key: &Index| if key.implicit { format!(" /*!99999 {IMPLICIT} */") } else { String::new() };
+        let mut lines: Vec<String> = self
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(idx, it)| column(it) + self.mark_of_checks(idx))
+            .collect();
+        let mark = |key: &Index| {
+            if key.implicit { format!(" /*!99999 {IMPLICIT} */") } else { String::new() }
+        };
         lines.extend(self.indexes.iter().map(|key| index(key) + &mark(key)));
         lines.extend(self.foreign_keys.iter().map(foreign_key));
         let mut out = format!("(\n  {}\n)", lines.join(",\n  "));
@@ -30,7 +41,10 @@ impl Table {
             }
         };
         // Without NO_ENGINE_SUBSTITUTION a server accepts any string as an engine.
-        let engine = self.engine.as_ref().map(|it| if is_plain_word(it) { it.clone() } else { quote_identifier(it) });
+        let engine = self
+            .engine
+            .as_ref()
+            .map(|it| if is_plain_word(it) { it.clone() } else { quote_identifier(it) });
         option("ENGINE", engine.as_deref());
         option("DEFAULT CHARSET", self.charset.as_deref());
         option("COLLATE", self.collation.as_deref());
@@ -117,19 +131,30 @@ pub fn index(index: &Index) -> String {
             format!("{on}{prefix}{}", if part.descending { " DESC" } else { "" })
         })
         .collect();
-    let invisible = if index.invisible { " /*!80000 INVISIBLE */ /*M!100600 IGNORED */" } else { "" };
+    let invisible =
+        if index.invisible { " /*!80000 INVISIBLE */ /*M!100600 IGNORED */" } else { "" };
     format!("{kind} ({}){invisible}", parts.join(","))
 }
 
 pub fn foreign_key(key: &ForeignKey) -> String {
-    let names = |names: &[String]| names.iter().map(|n| quote_identifier(n)).collect::<Vec<_>>().join(",");
-    let symbol = key.name.as_deref().map(|n| format!("CONSTRAINT {} ", quote_identifier(n))).unwrap_or_default();
+    let names =
+        |names: &[String]| names.iter().map(|n| quote_identifier(n)).collect::<Vec<_>>().join(",");
+    let symbol = key
+        .name
+        .as_deref()
+        .map(|n| format!("CONSTRAINT {} ", quote_identifier(n)))
+        .unwrap_or_default();
     let parent = match &key.parent_schema {
-        Some(schema) => format!("{}.{}", quote_identifier(schema), quote_identifier(&key.parent_table)),
+        Some(schema) => {
+            format!("{}.{}", quote_identifier(schema), quote_identifier(&key.parent_table))
+        }
         None => quote_identifier(&key.parent_table),
     };
-    let parent_columns =
-        if key.parent_columns.is_empty() { String::new() } else { format!(" ({})", names(&key.parent_columns)) };
+    let parent_columns = if key.parent_columns.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", names(&key.parent_columns))
+    };
     let action = |on: &str, action: ReferentialAction| match action {
         ReferentialAction::Restrict => String::new(),
         ReferentialAction::Cascade => format!(" ON {on} CASCADE"),
@@ -137,12 +162,18 @@ pub fn foreign_key(key: &ForeignKey) -> String {
         ReferentialAction::SetDefault => format!(" ON {on} SET DEFAULT"),
     };
     let actions = action("DELETE", key.on_delete) + &action("UPDATE", key.on_update);
-    format!("{symbol}FOREIGN KEY ({}) REFERENCES {parent}{parent_columns}{actions}", names(&key.columns))
+    format!(
+        "{symbol}FOREIGN KEY ({}) REFERENCES {parent}{parent_columns}{actions}",
+        names(&key.columns)
+    )
 }
 
 pub fn data_type(data_type: &DataType) -> String {
-    let members = |members: &[String]| members.iter().map(|m| definition_literal(m)).collect::<Vec<_>>().join(",");
-    let fsp = |name: &str, fsp: u8| if fsp == 0 { name.to_owned() } else { format!("{name}({fsp})") };
+    let members = |members: &[String]| {
+        members.iter().map(|m| definition_literal(m)).collect::<Vec<_>>().join(",")
+    };
+    let fsp =
+        |name: &str, fsp: u8| if fsp == 0 { name.to_owned() } else { format!("{name}({fsp})") };
     match data_type {
         DataType::TinyInt => "tinyint".to_owned(),
         DataType::SmallInt => "smallint".to_owned(),

@@ -41,13 +41,20 @@ fn reads_what_mysql_shows() {
     assert!(table.columns[4].unsigned && table.columns[4].zerofill);
     assert_eq!(table.columns[5].on_update.as_deref(), Some("CURRENT_TIMESTAMP(3)"));
     assert!(table.columns[5].nullable);
-    assert_eq!(table.columns[6].data_type, DataType::Enum { members: vec!["a".into(), "b ',c".into()] });
-    assert_eq!(table.columns[7].generated, Some(Generated { expression: "(`a` + 1)".into(), stored: false }));
+    assert_eq!(
+        table.columns[6].data_type,
+        DataType::Enum { members: vec!["a".into(), "b ',c".into()] }
+    );
+    assert_eq!(
+        table.columns[7].generated,
+        Some(Generated { expression: "(`a` + 1)".into(), stored: false })
+    );
     assert_eq!(table.columns[8].default.as_deref(), Some("(uuid())"));
     assert_eq!(table.columns[10].data_type, DataType::Geometry { kind: "point".into() });
     assert_eq!(table.columns[11].data_type, DataType::Vector { dimensions: Some(3) });
     assert_eq!(table.columns[12].data_type, DataType::Bit { n_bits: 9 });
-    let names: Vec<_> = table.indexes.iter().map(|i| (i.name.as_str(), i.kind, i.invisible)).collect();
+    let names: Vec<_> =
+        table.indexes.iter().map(|i| (i.name.as_str(), i.kind, i.invisible)).collect();
     assert_eq!(
         names,
         [
@@ -64,7 +71,8 @@ fn reads_what_mysql_shows() {
     let actions = (table.foreign_keys[0].on_delete, table.foreign_keys[0].on_update);
     assert_eq!(actions, (ReferentialAction::SetNull, ReferentialAction::Cascade));
     let (_, _, again) =
-        parse_create(&table.to_create_sql(&dm_model::TableName::new("s", "t")), SqlMode::default()).unwrap();
+        parse_create(&table.to_create_sql(&dm_model::TableName::new("s", "t")), SqlMode::default())
+            .unwrap();
     assert_eq!(again.foreign_keys, table.foreign_keys);
     assert_eq!(table.charset.as_deref(), Some("utf8mb4"));
     assert_eq!(table.collation.as_deref(), Some("utf8mb4_0900_ai_ci"));
@@ -117,7 +125,9 @@ fn reads_what_mariadb_shows() {
     assert_eq!(table.indexes.len(), 3);
     assert!(table.indexes[2].invisible);
     assert!(
-        table.tail.contains("`encryption_key_id`=2 WITH SYSTEM VERSIONING PARTITION BY SYSTEM_TIME"),
+        table
+            .tail
+            .contains("`encryption_key_id`=2 WITH SYSTEM VERSIONING PARTITION BY SYSTEM_TIME"),
         "{}",
         table.tail
     );

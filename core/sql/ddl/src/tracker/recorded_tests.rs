@@ -1,5 +1,6 @@
-//! Results of real servers: SHOW CREATE TABLE before and after changes, and for the tables of the corpus. The tracker
-//! must arrive at the same table definition as the server, or report that it does not know it.
+//! Results of real servers: SHOW CREATE TABLE before and after changes, and for the tables of the
+//! corpus. The tracker must arrive at the same table definition as the server, or report that it
+//! does not know it.
 
 use dm_model::Flavor;
 
@@ -17,16 +18,20 @@ struct Record {
 }
 
 fn records() -> Vec<Record> {
-    include_str!("../../testdata/servers.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    include_str!("../../testdata/servers.jsonl")
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
 
-/// The parts in which a CREATE TABLE and the server's output must agree. Charsets are resolved, since servers write out
-/// defaults. Indexes that servers create for foreign keys are left out, and so is the order of the others, which
-/// servers choose by their own rules.
+/// The parts in which a CREATE TABLE and the server's output must agree. Charsets are resolved,
+/// since servers write out defaults. Indexes that servers create for foreign keys are left out, and
+/// so is the order of the others, which servers choose by their own rules.
 fn essence(table: &Table) -> Table {
     let mut out = table.clone();
     for (idx, column) in out.columns.iter_mut().enumerate() {
-        column.charset = table.column_charset(idx).map(|c| if c == "utf8" { "utf8mb3" } else { c }.to_owned());
+        column.charset =
+            table.column_charset(idx).map(|c| if c == "utf8" { "utf8mb3" } else { c }.to_owned());
         column.collation = None;
         column.data_type = match &column.data_type {
             // MariaDB stores JSON as text with a check.
@@ -72,14 +77,20 @@ fn changes_end_where_the_servers_ended() {
         }
         let mut name = TableName::new("d", "t");
         let mariadb = record.server.starts_with("mariadb");
-        let (flavor, version) = if mariadb { (Flavor::MariaDb, 101_119) } else { (Flavor::MySql, 90_704) };
-        let context = ParseContext { flavor, version: Some(version), tidb_comments: false, ..ParseContext::default() };
+        let (flavor, version) =
+            if mariadb { (Flavor::MariaDb, 101_119) } else { (Flavor::MySql, 90_704) };
+        let context = ParseContext {
+            flavor,
+            version: Some(version),
+            tidb_comments: false,
+            ..ParseContext::default()
+        };
         for piece in pieces(&record.sql, &context, "d").unwrap() {
             name = piece.target().unwrap();
             tracker.apply(&piece);
         }
-        let (_, _, after) =
-            parse_create(&record.after, SqlMode::default()).unwrap_or_else(|e| panic!("{e}\n{}", record.after));
+        let (_, _, after) = parse_create(&record.after, SqlMode::default())
+            .unwrap_or_else(|e| panic!("{e}\n{}", record.after));
         n += 1;
         match tracker.get(&name) {
             Tracked::Known(table) if essence(table) == essence(&after) => {}
@@ -94,7 +105,9 @@ fn changes_end_where_the_servers_ended() {
                 );
             }
             Tracked::Stale => n_stale += 1,
-            Tracked::Unknown => wrong += &format!("{}: {}\n--- not tracked\n", record.server, record.sql),
+            Tracked::Unknown => {
+                wrong += &format!("{}: {}\n--- not tracked\n", record.server, record.sql)
+            }
         }
         // What a server prints survives printing.
         let (_, _, again) = parse_create(&after.to_create_sql(&name), SqlMode::default()).unwrap();

@@ -33,7 +33,8 @@ fn check(start: &str, changes: &[&str], expected: &str) {
     assert_eq!(tracker.table(&name("t")).unwrap().hash(), expected.hash());
 }
 
-const T: &str = "CREATE TABLE t (a int, b varchar(10), c text, KEY kb (b), KEY kab (a, b)) CHARSET=utf8mb4";
+const T: &str =
+    "CREATE TABLE t (a int, b varchar(10), c text, KEY kb (b), KEY kab (a, b)) CHARSET=utf8mb4";
 
 #[test]
 fn columns_come_go_and_move() {
@@ -46,7 +47,8 @@ fn columns_come_go_and_move() {
             "alter table t rename column a to aa",
             "alter table t modify w varchar(3) not null first",
         ],
-        "CREATE TABLE t (w varchar(3) not null, x int, aa int, c text, z int, yy bigint, KEY kab (aa)) CHARSET=utf8mb4",
+        "CREATE TABLE t (w varchar(3) not null, x int, aa int, c text, z int, yy bigint, \
+         KEY kab (aa)) CHARSET=utf8mb4",
     );
 }
 
@@ -54,18 +56,30 @@ fn columns_come_go_and_move() {
 fn a_column_moves_behind_one_that_moves_later() {
     let after = |sql: &str| {
         let tracker = tracker(&format!("CREATE TABLE t (a INT, b INT, c INT, d INT);\n{sql}"));
-        tracker.table(&name("t")).map(|table| table.columns.iter().map(|it| it.name.as_str()).collect::<String>())
+        tracker
+            .table(&name("t"))
+            .map(|table| table.columns.iter().map(|it| it.name.as_str()).collect::<String>())
     };
-    assert_eq!(after("ALTER TABLE t MODIFY a INT AFTER c, MODIFY c INT AFTER d").as_deref(), Some("badc"));
-    assert_eq!(after("ALTER TABLE t ADD e INT AFTER c, MODIFY c INT FIRST").as_deref(), Some("cabed"));
+    assert_eq!(
+        after("ALTER TABLE t MODIFY a INT AFTER c, MODIFY c INT AFTER d").as_deref(),
+        Some("badc")
+    );
+    assert_eq!(
+        after("ALTER TABLE t ADD e INT AFTER c, MODIFY c INT FIRST").as_deref(),
+        Some("cabed")
+    );
 }
 
 #[test]
 fn defaults_are_set_and_dropped() {
     check(
         T,
-        &["alter table t alter a set default 7", "alter table t alter b set default 'x', alter b drop default"],
-        "CREATE TABLE t (a int default 7, b varchar(10), c text, KEY kb (b), KEY kab (a, b)) CHARSET=utf8mb4",
+        &[
+            "alter table t alter a set default 7",
+            "alter table t alter b set default 'x', alter b drop default",
+        ],
+        "CREATE TABLE t (a int default 7, b varchar(10), c text, KEY kb (b), \
+         KEY kab (a, b)) CHARSET=utf8mb4",
     );
 }
 
@@ -74,12 +88,14 @@ fn keys_are_added_renamed_and_dropped() {
     check(
         T,
         &[
-            "alter table t add primary key (a), add unique (b), rename index kb to kc, drop index kab",
+            "alter table t add primary key (a), add unique (b), rename index kb to kc, \
+             drop index kab",
             "create index i on t (c(10))",
             "drop index kc on t",
             "alter table t modify a bigint",
         ],
-        "CREATE TABLE t (a bigint not null, b varchar(10), c text, PRIMARY KEY (a), UNIQUE KEY b (b), KEY i (c(10))) CHARSET=utf8mb4",
+        "CREATE TABLE t (a bigint not null, b varchar(10), c text, PRIMARY KEY (a), \
+         UNIQUE KEY b (b), KEY i (c(10))) CHARSET=utf8mb4",
     );
 }
 
@@ -98,7 +114,8 @@ fn names_are_exchanged_in_one_statement() {
     let mut tracker = tracker(T);
     run(&mut tracker, "alter table t rename column a to b, rename to u, drop column b");
     assert_eq!(tracker.get(&name("t")), Tracked::Unknown);
-    let names: Vec<_> = tracker.table(&name("u")).unwrap().columns.iter().map(|c| c.name.as_str()).collect();
+    let names: Vec<_> =
+        tracker.table(&name("u")).unwrap().columns.iter().map(|c| c.name.as_str()).collect();
     assert_eq!(names, ["b", "c"]);
 }
 
@@ -140,19 +157,23 @@ fn foreign_keys_are_added_and_dropped() {
     check(
         "CREATE TABLE t (a int)",
         &[
-            "alter table t add constraint f1 foreign key (a) references p (x), add constraint f2 foreign key (a) references q (x)",
+            "alter table t add constraint f1 foreign key (a) references p (x), \
+             add constraint f2 foreign key (a) references q (x)",
             "alter table t drop foreign key f1",
         ],
-        "CREATE TABLE t (a int, key f2 (a) dm_implicit, constraint f2 foreign key (a) references q (x))",
+        "CREATE TABLE t (a int, key f2 (a) dm_implicit, \
+         constraint f2 foreign key (a) references q (x))",
     );
 }
 
 #[test]
 fn if_not_exists_finds_what_the_same_statement_drops() {
     check(
-        "CREATE TABLE t (a int, b int, key (a), key k (b), constraint f foreign key (a) references p (x))",
+        "CREATE TABLE t (a int, b int, key (a), key k (b), \
+         constraint f foreign key (a) references p (x))",
         &[
-            "alter table t drop foreign key if exists f, add constraint f foreign key if not exists (a) references q (x)",
+            "alter table t drop foreign key if exists f, add constraint f foreign key if not \
+             exists (a) references q (x)",
             "alter table t drop key if exists k, add unique if not exists k (b)",
         ],
         "CREATE TABLE t (a int, b int, key (a))",
@@ -161,7 +182,8 @@ fn if_not_exists_finds_what_the_same_statement_drops() {
 
 #[test]
 fn a_fulltext_key_does_not_serve_a_new_foreign_key() {
-    let tracker = tracker("CREATE TABLE t (a varchar(9), fulltext (a), foreign key (a) references p (x))");
+    let tracker =
+        tracker("CREATE TABLE t (a varchar(9), fulltext (a), foreign key (a) references p (x))");
     assert!(tracker.table(&name("t")).unwrap().index("a_2").is_some());
 }
 
@@ -170,7 +192,8 @@ fn foreign_keys_follow_a_renamed_parent_and_stay_with_it_when_the_child_moves() 
     check(
         "CREATE TABLE o.t (a int, constraint f foreign key (a) references o.p (x))",
         &["alter table o.p change x y int", "rename table o.p to o.q", "rename table o.t to t"],
-        "CREATE TABLE t (a int, key f (a) dm_implicit, constraint f foreign key (a) references o.q (y))",
+        "CREATE TABLE t (a int, key f (a) dm_implicit, \
+         constraint f foreign key (a) references o.q (y))",
     );
 }
 
@@ -179,7 +202,10 @@ fn references_in_a_column_make_no_foreign_key_before_mysql_9() {
     for (version, n_keys) in [(80_400, 0), (90_000, 1), (101_100, 1)] {
         let context = ParseContext { version: Some(version), ..ParseContext::default() };
         let mut tracker = Tracker::new(true);
-        tracker.apply(&pieces("CREATE TABLE t (a INT REFERENCES p (x) ON DELETE CASCADE)", &context, "d").unwrap()[0]);
+        tracker.apply(
+            &pieces("CREATE TABLE t (a INT REFERENCES p (x) ON DELETE CASCADE)", &context, "d")
+                .unwrap()[0],
+        );
         assert_eq!(tracker.table(&name("t")).unwrap().foreign_keys.len(), n_keys, "{version}");
     }
 }
@@ -189,7 +215,8 @@ fn a_new_default_charset_leaves_old_columns_alone() {
     check(
         T,
         &["alter table t default charset latin1", "alter table t add n char(3)"],
-        "CREATE TABLE t (a int, b varchar(10) charset utf8mb4, c text charset utf8mb4, n char(3), KEY kb (b), KEY kab (a, b))
+        "CREATE TABLE t (a int, b varchar(10) charset utf8mb4, c text charset utf8mb4, n char(3), \
+             KEY kb (b), KEY kab (a, b))
          CHARSET=latin1",
     );
     let mut unknown = tracker("CREATE TABLE t (a varchar(3))");
@@ -206,7 +233,10 @@ fn conversion_changes_every_text_column() {
     );
     let mut long = tracker("CREATE TABLE t (a text) CHARSET=latin1");
     run(&mut long, "alter table t convert to character set utf8mb4");
-    assert_eq!(long.table(&name("t")).unwrap().columns[0].data_type, crate::table::DataType::MediumText);
+    assert_eq!(
+        long.table(&name("t")).unwrap().columns[0].data_type,
+        crate::table::DataType::MediumText
+    );
 }
 
 #[test]
@@ -215,7 +245,10 @@ fn tables_are_created_renamed_copied_and_dropped() {
     assert_eq!(run(&mut tracker, "create table u like t"), [name("u")]);
     assert_eq!(tracker.table(&name("u")), tracker.table(&name("t")));
     assert_eq!(run(&mut tracker, "rename table t to tmp, u to t, tmp to u").len(), 6);
-    assert_eq!(run(&mut tracker, "alter table u rename to v, drop column c"), [name("u"), name("v")]);
+    assert_eq!(
+        run(&mut tracker, "alter table u rename to v, drop column c"),
+        [name("u"), name("v")]
+    );
     assert_eq!(tracker.table(&name("v")).unwrap().columns.len(), 2);
     assert_eq!(tracker.get(&name("u")), Tracked::Unknown);
     assert!(run(&mut tracker, "truncate v").is_empty());

@@ -1,5 +1,5 @@
-//! CAST to numbers and to DATETIME. A number that its new type cannot hold has no verdict: servers wrap some, and
-//! clamp others.
+//! CAST to numbers and to DATETIME. A number that its new type cannot hold has no verdict: servers
+//! wrap some, and clamp others.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -27,7 +27,8 @@ pub(super) fn integer(terms: &[Term], range: RangeInclusive<i128>) -> Checked<Te
     }))
 }
 
-/// A string is cut at its decimal point, a DECIMAL is rounded away from zero, and a double to the even integer.
+/// A string is cut at its decimal point, a DECIMAL is rounded away from zero, and a double to the
+/// even integer.
 fn to_integer(value: &SqlValue) -> Option<Decimal> {
     let of_text = |text: &[u8]| {
         let whole = numeric_prefix(text).split(['.', 'e', 'E']).next()?;
@@ -57,22 +58,33 @@ pub(super) fn decimal(terms: &[Term]) -> Checked<Term> {
         [precision, scale] => size(precision).zip(size(scale)),
         _ => None,
     };
-    let sizes = sizes.filter(|(precision, scale)| (1..=65).contains(precision) && scale <= precision && *scale <= 30);
+    let sizes = sizes.filter(|(precision, scale)| {
+        (1..=65).contains(precision) && scale <= precision && *scale <= 30
+    });
     let (precision, scale) = sizes.ok_or("the precision or the scale is not valid")?;
     let number = term.to_decimal()?;
     Ok(Term::new(Type::Decimal, move |row| {
-        number(row)?.fitted(precision, scale).or_else(|| row.give_up(OUT_OF_RANGE)).map(SqlValue::Exact)
+        number(row)?
+            .fitted(precision, scale)
+            .or_else(|| row.give_up(OUT_OF_RANGE))
+            .map(SqlValue::Exact)
     }))
 }
 
 /// Rounds to whole seconds.
 pub(super) fn date_time(terms: &[Term]) -> Checked<Term> {
-    let [term] = terms else { return Err("write DATETIME without a precision, or use TIMESTAMP(value)") };
+    let [term] = terms else {
+        return Err("write DATETIME without a precision, or use TIMESTAMP(value)");
+    };
     let time = term.to_date_time()?;
     Ok(Term::new(Type::DateTime(Precision::WHOLE_SECONDS), move |row| {
         let exact = time(row)?;
         let whole = DateTime { micros: 0, ..exact };
-        let next = || DateTime::of_calendar(whole.to_calendar()?.checked_add(SignedDuration::from_secs(1)).ok()?);
+        let next = || {
+            DateTime::of_calendar(
+                whole.to_calendar()?.checked_add(SignedDuration::from_secs(1)).ok()?,
+            )
+        };
         Some(SqlValue::DateTime(if exact.micros < 500_000 { whole } else { next()? }))
     }))
 }

@@ -1,6 +1,7 @@
 //! The current time, and conversions between instants and local times.
 //!
-//! The current time is the timestamp of the binlog event, so an event that is read again gets the same verdict.
+//! The current time is the timestamp of the binlog event, so an event that is read again gets the
+//! same verdict.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -18,7 +19,8 @@ use crate::{
     term::{Row, SqlValue, Term, Type},
 };
 
-/// The instants that UNIX_TIMESTAMP and FROM_UNIXTIME convert, in microseconds: up to January 18, 3001.
+/// The instants that UNIX_TIMESTAMP and FROM_UNIXTIME convert, in microseconds: up to January
+/// 18, 3001.
 const UNIX_RANGE: RangeInclusive<i64> = 0..=32_536_771_199_999_999;
 
 pub(super) fn now(terms: &[Term]) -> Checked<Term> {
@@ -33,7 +35,11 @@ fn current(terms: &[Term], value: fn(i64) -> Option<SqlValue>) -> Checked<Term> 
     match terms {
         [] => {}
         [n_digits] if n_digits.constant_integer() == Some(0) => {}
-        _ => return Err("the timestamp of a binlog event has no fraction of a second; remove the argument"),
+        _ => {
+            return Err(
+                "the timestamp of a binlog event has no fraction of a second; remove the argument",
+            );
+        }
     }
     Ok(Term::new(Type::DateTime(Precision::WHOLE_SECONDS), move |row| match row.now {
         Some(now) => value(now.0.div_euclid(1000).checked_mul(1_000_000)?),
@@ -52,19 +58,22 @@ pub(super) fn unix_timestamp(terms: &[Term]) -> Checked<Term> {
             SqlValue::DateTime(local) => instant(local, row),
             _ => None,
         };
-        let micros = micros.filter(|micros| *micros >= 1_000_000 && UNIX_RANGE.contains(micros)).unwrap_or(0);
+        let micros = micros
+            .filter(|micros| *micros >= 1_000_000 && UNIX_RANGE.contains(micros))
+            .unwrap_or(0);
         let seconds = Decimal::scaled(micros.into(), 6);
         Some(SqlValue::Exact(if micros % 1_000_000 == 0 { seconds.round(0) } else { seconds }))
     }))
 }
 
-/// As in MySQL, a local time that occurs twice means its first occurrence, and one that the clocks skip means the
-/// instant at which they do so.
+/// As in MySQL, a local time that occurs twice means its first occurrence, and one that the clocks
+/// skip means the instant at which they do so.
 fn instant(local: DateTime, row: &Row<'_>) -> Option<i64> {
     let candidates = row.zone.to_ambiguous_timestamp(local.to_calendar()?);
     let is_skipped = matches!(candidates.offset(), AmbiguousOffset::Gap { .. });
     let earlier = candidates.earlier().ok()?;
-    let instant = if is_skipped { row.zone.following(earlier).next()?.timestamp() } else { earlier };
+    let instant =
+        if is_skipped { row.zone.following(earlier).next()?.timestamp() } else { earlier };
     Some(instant.as_microsecond())
 }
 
@@ -73,7 +82,8 @@ pub(super) fn from_unix_time(terms: &[Term]) -> Checked<Term> {
         return date_format::format(&[from_unix_time(&terms[..1])?, format.clone()]);
     }
     let [term] = terms else { return Err(ARGUMENTS) };
-    let precision = if term.of_type.is_integer() { Precision::WHOLE_SECONDS } else { Precision::Unknown };
+    let precision =
+        if term.of_type.is_integer() { Precision::WHOLE_SECONDS } else { Precision::Unknown };
     let seconds = term.to_decimal()?;
     Ok(Term::new(Type::DateTime(precision), move |row| {
         let micros = seconds(row)?.times(&Decimal::from(1_000_000)).round(0).whole();
@@ -90,7 +100,8 @@ pub(super) fn convert_zone(terms: &[Term]) -> Checked<Term> {
     let to = offset(to)?;
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let local = time(row)?.to_calendar()?;
-        let shifted = local.checked_add(SignedDuration::from_secs(i64::from(to.seconds() - from.seconds())));
+        let shifted =
+            local.checked_add(SignedDuration::from_secs(i64::from(to.seconds() - from.seconds())));
         DateTime::of_calendar(shifted.unwrap_or(local)).map(SqlValue::DateTime)
     }))
 }

@@ -1,4 +1,5 @@
-//! The parts of a date. Functions that need a calendar give NULL for a date with a zero month or day.
+//! The parts of a date. Functions that need a calendar give NULL for a date with a zero month or
+//! day.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use crate::{
     term::{Getter, SqlValue, Term, Type},
 };
 
-/// The bit of WEEK's mode by which the first days of January may belong to the last week of the year before.
+/// The bit of WEEK's mode by which the first days of January may belong to the last week of the
+/// year before.
 const NO_WEEK_ZERO: i64 = 2;
 
 pub(super) fn field(terms: &[Term], field: fn(DateTime) -> Option<i32>) -> Checked<Term> {
@@ -52,7 +54,9 @@ pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
 pub(super) fn day(terms: &[Term], day: fn(DateTime) -> Option<DateTime>) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let time = term.to_date_time()?;
-    Ok(Term::new(Type::DateTime(Precision::Day), move |row| Some(SqlValue::DateTime(day(time(row)?)?.date()))))
+    Ok(Term::new(Type::DateTime(Precision::Day), move |row| {
+        Some(SqlValue::DateTime(day(time(row)?)?.date()))
+    }))
 }
 
 pub(super) fn date(terms: &[Term]) -> Checked<Term> {
@@ -68,7 +72,9 @@ pub(super) fn timestamp(terms: &[Term]) -> Checked<Term> {
         Type::DateTime(Precision::Second { .. } | Precision::Unknown) => Ok(term.clone()),
         _ => {
             let time = term.to_date_time()?;
-            Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| time(row).map(SqlValue::DateTime)))
+            Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
+                time(row).map(SqlValue::DateTime)
+            }))
         }
     }
 }
@@ -79,7 +85,10 @@ pub(super) fn time(terms: &[Term]) -> Checked<Term> {
         Some(text) if text.contains(':') => term.to_time()?,
         _ if term.of_type == Type::DateTime(Precision::WHOLE_SECONDS) => time_of_day(term)?,
         // Servers would compare '07:30:00.000' with a string as text.
-        _ => return Err("expected a DATETIME or a TIMESTAMP without fractions of seconds; use TIME_TO_SEC for others"),
+        _ => {
+            return Err("expected a DATETIME or a TIMESTAMP without fractions of seconds; \
+                        use TIME_TO_SEC for others");
+        }
     };
     Ok(Term::new(Type::Time { is_column: false }, move |row| micros(row).map(SqlValue::Time)))
 }
@@ -88,7 +97,9 @@ pub(super) fn days_between(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
     let a = a.to_date_time()?;
     let b = b.to_date_time()?;
-    Ok(Term::integer(move |row| Some((a(row)?.to_calendar()?.date() - b(row)?.to_calendar()?.date()).get_days())))
+    Ok(Term::integer(move |row| {
+        Some((a(row)?.to_calendar()?.date() - b(row)?.to_calendar()?.date()).get_days())
+    }))
 }
 
 pub(super) fn week(terms: &[Term]) -> Checked<Term> {
@@ -99,7 +110,8 @@ pub(super) fn week(terms: &[Term]) -> Checked<Term> {
 pub(super) fn year_week(terms: &[Term]) -> Checked<Term> {
     let (time, mode) = with_mode(terms)?;
     Ok(Term::integer(move |row| {
-        year_and_week(time(row)?, mode | NO_WEEK_ZERO).map(|(year, week)| i32::from(year) * 100 + week)
+        year_and_week(time(row)?, mode | NO_WEEK_ZERO)
+            .map(|(year, week)| i32::from(year) * 100 + week)
     }))
 }
 
@@ -126,7 +138,10 @@ fn year_and_week(time: DateTime, mode: i64) -> Option<(i16, i32)> {
     if mode & NO_WEEK_ZERO == 0 {
         return week_in(date.year());
     }
-    [1, 0, -1].into_iter().filter_map(|distance| week_in(date.year() + distance)).find(|(_, week)| *week > 0)
+    [1, 0, -1]
+        .into_iter()
+        .filter_map(|distance| week_in(date.year() + distance))
+        .find(|(_, week)| *week > 0)
 }
 
 /// Servers would read a string that has only a date as a time, so strings are refused.
@@ -134,7 +149,9 @@ fn time_of_day(term: &Term) -> Checked<Getter<i64>> {
     if term.of_type.is_time() {
         return term.to_time();
     }
-    if term.of_type.is_string() && !term.constant_text().is_some_and(|text| text.contains(':') && text.contains('-')) {
+    if term.of_type.is_string()
+        && !term.constant_text().is_some_and(|text| text.contains(':') && text.contains('-'))
+    {
         return Err("expected a date or a TIME; `CAST(text AS DATETIME)` converts a string");
     }
     let time = term.to_date_time()?;

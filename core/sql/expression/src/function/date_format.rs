@@ -10,15 +10,20 @@ use crate::{
 };
 
 /// A date for which every supported specifier has a value.
-const VALID: DateTime = DateTime { year: 2000, month: 1, day: 1, hour: 0, minute: 0, second: 0, micros: 0 };
+const VALID: DateTime =
+    DateTime { year: 2000, month: 1, day: 1, hour: 0, minute: 0, second: 0, micros: 0 };
 
 pub(super) fn format(terms: &[Term]) -> Checked<Term> {
     let [time, pattern] = terms else { return Err(ARGUMENTS) };
-    let pattern = pattern.constant_text().filter(|text| !text.is_empty() && print(VALID, text).is_some());
-    let pattern = pattern.ok_or("the format must be a constant string without %D, %U, %u, %V, %v, %X and %x")?;
+    let pattern =
+        pattern.constant_text().filter(|text| !text.is_empty() && print(VALID, text).is_some());
+    let pattern = pattern
+        .ok_or("the format must be a constant string without %D, %U, %u, %V, %v, %X and %x")?;
     let time = time.to_date_time()?;
     let pattern = pattern.to_owned();
-    Ok(Term::string(Collation::CONSTANT, move |row| print(time(row)?, &pattern).map(String::into_bytes)))
+    Ok(Term::string(Collation::CONSTANT, move |row| {
+        print(time(row)?, &pattern).map(String::into_bytes)
+    }))
 }
 
 /// MONTHNAME and DAYNAME.
@@ -27,7 +32,8 @@ pub(super) fn name(terms: &[Term], pattern: &str) -> Checked<Term> {
     format(&[time.clone(), Term::text_constant(pattern)])
 }
 
-/// STR_TO_DATE. Servers are lenient about the text, each in its own way, so only what DATE_FORMAT prints is read.
+/// STR_TO_DATE. Servers are lenient about the text, each in its own way, so only what DATE_FORMAT
+/// prints is read.
 pub(super) fn parse(terms: &[Term]) -> Checked<Term> {
     const MISMATCH: &str = "a string does not have exactly the format that STR_TO_DATE was given";
     let [text, pattern] = terms else { return Err(ARGUMENTS) };
@@ -36,7 +42,9 @@ pub(super) fn parse(terms: &[Term]) -> Checked<Term> {
         has_date && print(VALID, pattern).and_then(|sample| read(&sample, pattern)).is_some()
     };
     let pattern = pattern.constant_text().filter(is_supported);
-    let pattern = pattern.ok_or("the format must be a constant with %Y, %m and %d, and may have %H, %i, %s and %T")?;
+    let pattern = pattern.ok_or(
+        "the format must be a constant with %Y, %m and %d, and may have %H, %i, %s and %T",
+    )?;
     if text.constant_text().is_some_and(|constant| read(constant, pattern).is_none()) {
         return Err(MISMATCH);
     }
@@ -49,7 +57,11 @@ pub(super) fn parse(terms: &[Term]) -> Checked<Term> {
 }
 
 fn read(text: &str, pattern: &str) -> Option<DateTime> {
-    if !pattern.split('%').skip(1).all(|part| part.starts_with(['Y', 'm', 'd', 'H', 'i', 's', 'S', 'T'])) {
+    if !pattern
+        .split('%')
+        .skip(1)
+        .all(|part| part.starts_with(['Y', 'm', 'd', 'H', 'i', 's', 'S', 'T']))
+    {
         return None;
     }
     let parsed = strtime::parse(pattern.replace("%i", "%M").replace("%s", "%S"), text).ok()?;

@@ -1,4 +1,5 @@
-//! Arithmetic with dates: INTERVAL, DATE_ADD and TIMESTAMPDIFF. A date with a zero month or day gives NULL.
+//! Arithmetic with dates: INTERVAL, DATE_ADD and TIMESTAMPDIFF. A date with a zero month or day
+//! gives NULL.
 
 use jiff::Span;
 
@@ -16,7 +17,8 @@ const DAY: i128 = 24 * HOUR;
 /// A unit of time.
 struct Unit {
     in_months: bool,
-    /// The length of each of its fields, in months or else in microseconds. HOUR_MINUTE has two fields.
+    /// The length of each of its fields, in months or else in microseconds. HOUR_MINUTE has two
+    /// fields.
     fields: &'static [i128],
 }
 
@@ -48,15 +50,23 @@ impl Unit {
     /// Reads an amount such as `-1 12:30`, which must have all fields of the unit.
     fn parse(&self, text: &str) -> Option<i128> {
         let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
-        let numbers = digits.split([' ', ':', '-']).map(|part| part.parse::<u32>().ok()).collect::<Option<Vec<_>>>()?;
-        let total: i128 = numbers.iter().zip(self.fields).map(|(number, length)| i128::from(*number) * length).sum();
+        let numbers = digits
+            .split([' ', ':', '-'])
+            .map(|part| part.parse::<u32>().ok())
+            .collect::<Option<Vec<_>>>()?;
+        let total: i128 = numbers
+            .iter()
+            .zip(self.fields)
+            .map(|(number, length)| i128::from(*number) * length)
+            .sum();
         (numbers.len() == self.fields.len()).then_some(sign * total)
     }
 }
 
 /// `INTERVAL amount unit`, as a number of months or of microseconds.
 pub(super) fn interval(terms: &[Term]) -> Checked<Term> {
-    const AMOUNT: &str = "the amount must be an integer, or a constant with all fields of the unit, such as '1:30'";
+    const AMOUNT: &str =
+        "the amount must be an integer, or a constant with all fields of the unit, such as '1:30'";
     let [amount, unit] = terms else { return Err(ARGUMENTS) };
     let unit = Unit::of(unit)?;
     let total = match (amount.constant_text(), unit.fields) {
@@ -80,7 +90,9 @@ pub(super) fn has_interval(terms: &[Term]) -> bool {
 /// `date + INTERVAL` or `INTERVAL + date`.
 pub(super) fn sum(terms: &[Term]) -> Checked<Term> {
     match terms {
-        [interval, time] if has_interval(&terms[..1]) => shift(&[time.clone(), interval.clone()], 1),
+        [interval, time] if has_interval(&terms[..1]) => {
+            shift(&[time.clone(), interval.clone()], 1)
+        }
         _ => shift(terms, 1),
     }
 }
@@ -104,7 +116,9 @@ pub(super) fn add(terms: &[Term]) -> Checked<Term> {
 /// DATE_ADD if `sign` is 1, DATE_SUB if it is -1.
 pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
     let [time, interval] = terms else { return Err(ARGUMENTS) };
-    let Type::Interval { in_months } = interval.of_type else { return Err("expected a date, and then an INTERVAL") };
+    let Type::Interval { in_months } = interval.of_type else {
+        return Err("expected a date, and then an INTERVAL");
+    };
     // On a server the result would be a string again, and be compared as one.
     if time.of_type.is_string() && time.constant.is_none() {
         return Err("expected a date; `CAST(text AS DATETIME)` converts a string");
@@ -113,8 +127,13 @@ pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
     let amount = Term { of_type: Type::Integer, ..interval.clone() }.to_integer()?;
     Ok(Term::new(Type::DateTime(Precision::Unknown), move |row| {
         let amount = i64::try_from(amount(row)?).ok()?.checked_mul(sign)?;
-        let span = if in_months { Span::new().try_months(amount) } else { Span::new().try_microseconds(amount) };
-        DateTime::of_calendar(time(row)?.to_calendar()?.checked_add(span.ok()?).ok()?).map(SqlValue::DateTime)
+        let span = if in_months {
+            Span::new().try_months(amount)
+        } else {
+            Span::new().try_microseconds(amount)
+        };
+        DateTime::of_calendar(time(row)?.to_calendar()?.checked_add(span.ok()?).ok()?)
+            .map(SqlValue::DateTime)
     }))
 }
 
@@ -129,7 +148,8 @@ pub(super) fn difference(terms: &[Term]) -> Checked<Term> {
         let from = from(row)?;
         let to = to(row)?;
         let micros = to.to_calendar()?.duration_since(from.to_calendar()?).as_micros();
-        let total = if in_months { micros.signum() * n_months(from.min(to), from.max(to)) } else { micros };
+        let total =
+            if in_months { micros.signum() * n_months(from.min(to), from.max(to)) } else { micros };
         Some(total / length)
     }))
 }

@@ -1,4 +1,5 @@
-//! Functions on JSON documents. A document is a JSON value, or a string that contains one, as in MariaDB's JSON columns.
+//! Functions on JSON documents. A document is a JSON value, or a string that contains one, as in
+//! MariaDB's JSON columns.
 
 use std::sync::Arc;
 
@@ -20,8 +21,10 @@ pub(super) fn extract(terms: &[Term]) -> Checked<Term> {
     let is_list = paths.len() > 1 || paths.iter().any(Path::has_wildcard);
     Ok(of_json(move |row| {
         let document = document(row)?;
-        let mut found: Vec<Value> = paths.iter().flat_map(|path| path.select(&document)).cloned().collect();
-        let result = if is_list && !found.is_empty() { Value::Array(found) } else { found.pop()? };
+        let mut found: Vec<Value> =
+            paths.iter().flat_map(|path| path.select(&document)).cloned().collect();
+        let result =
+            if is_list && !found.is_empty() { Value::Array(found) } else { found.pop()? };
         Some(Arc::new(result))
     }))
 }
@@ -33,7 +36,9 @@ pub(super) fn unquote(terms: &[Term]) -> Checked<Term> {
     Ok(Term::string(Collation::JSON, move |row| {
         let value = value(row)?;
         let text = match value.as_str() {
-            Some(text) if !is_json && text.len() > 1 && text.starts_with('"') && text.ends_with('"') => {
+            Some(text)
+                if !is_json && text.len() > 1 && text.starts_with('"') && text.ends_with('"') =>
+            {
                 serde_json::from_str::<String>(text).ok().or_else(|| row.give_up(INVALID))?
             }
             Some(text) => text.to_owned(),
@@ -49,7 +54,9 @@ pub(super) fn quote(terms: &[Term]) -> Checked<Term> {
         return Err("expected a string");
     }
     let value = term.to_json()?;
-    Ok(Term::string(Collation::JSON, move |row| value(row).map(|value| json::print(&value).into_bytes())))
+    Ok(Term::string(Collation::JSON, move |row| {
+        value(row).map(|value| json::print(&value).into_bytes())
+    }))
 }
 
 /// `CAST(value AS JSON)`.
@@ -62,7 +69,8 @@ pub(super) fn cast(terms: &[Term]) -> Checked<Term> {
 pub(super) fn array(terms: &[Term]) -> Checked<Term> {
     let values = terms.iter().map(Term::to_json).collect::<Checked<Vec<_>>>()?;
     Ok(of_json(move |row| {
-        let elements = values.iter().map(|value| value(row).map_or(Value::Null, Arc::unwrap_or_clone));
+        let elements =
+            values.iter().map(|value| value(row).map_or(Value::Null, Arc::unwrap_or_clone));
         Some(Arc::new(Value::Array(elements.collect())))
     }))
 }
@@ -167,7 +175,11 @@ fn of_json(get: impl Fn(&Row<'_>) -> Option<Arc<Value>> + Send + Sync + 'static)
     Term::new(Type::Json, move |row| get(row).map(SqlValue::Json))
 }
 
-fn relation(a: Getter<Arc<Value>>, b: Getter<Arc<Value>>, holds: fn(&Value, &Value) -> bool) -> Term {
+fn relation(
+    a: Getter<Arc<Value>>,
+    b: Getter<Arc<Value>>,
+    holds: fn(&Value, &Value) -> bool,
+) -> Term {
     Term::condition(move |row| {
         let a = a(row)?;
         let b = b(row)?;
@@ -185,7 +197,8 @@ fn text_or_json(term: &Term) -> Checked<Getter<Arc<Value>>> {
 
 fn document(term: &Term) -> Checked<Getter<Arc<Value>>> {
     if let Some(text) = term.constant_text() {
-        let document = Arc::new(json::parse(text.as_bytes()).ok_or("the constant is not valid JSON")?);
+        let document =
+            Arc::new(json::parse(text.as_bytes()).ok_or("the constant is not valid JSON")?);
         return Ok(Arc::new(move |_| Some(Arc::clone(&document))));
     }
     let value = text_or_json(term)?;
@@ -202,13 +215,16 @@ fn document(term: &Term) -> Checked<Getter<Arc<Value>>> {
 fn part(term: &Term, path: &[Term]) -> Checked<Getter<Arc<Value>>> {
     match path {
         [] => document(term),
-        [_] if paths(path)?.iter().any(Path::has_wildcard) => Err("this function takes no path with a wildcard"),
+        [_] if paths(path)?.iter().any(Path::has_wildcard) => {
+            Err("this function takes no path with a wildcard")
+        }
         [path] => extract(&[term.clone(), path.clone()])?.to_json(),
         _ => Err(ARGUMENTS),
     }
 }
 
 fn paths(terms: &[Term]) -> Checked<Vec<Path>> {
-    let paths: Option<Vec<Path>> = terms.iter().map(|term| Path::parse(term.constant_text()?)).collect();
+    let paths: Option<Vec<Path>> =
+        terms.iter().map(|term| Path::parse(term.constant_text()?)).collect();
     paths.ok_or("a JSON path must be a constant such as '$.a[0]', without `**` and ranges")
 }

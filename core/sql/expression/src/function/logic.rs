@@ -18,7 +18,9 @@ pub(super) fn and(terms: &[Term]) -> Checked<Term> {
 }
 
 /// `WINNER` if one condition has this value; else NULL if one is NULL.
-fn decided_by<const WINNER: bool>(conditions: impl IntoIterator<Item = Checked<Getter<bool>>>) -> Checked<Term> {
+fn decided_by<const WINNER: bool>(
+    conditions: impl IntoIterator<Item = Checked<Getter<bool>>>,
+) -> Checked<Term> {
     let conditions = conditions.into_iter().collect::<Checked<Vec<_>>>()?;
     Ok(Term::condition(move |row| {
         let mut result = Some(!WINNER);
@@ -69,7 +71,9 @@ pub(super) fn null_safe_equal(terms: &[Term]) -> Checked<Term> {
     let is_equal = compare(&converted(a, b), &converted(b, a), Ordering::is_eq)?;
     let a = Arc::clone(&a.get);
     let b = Arc::clone(&b.get);
-    Ok(Term::condition(move |row| Some(is_equal(row).unwrap_or_else(|| a(row).is_none() && b(row).is_none()))))
+    Ok(Term::condition(move |row| {
+        Some(is_equal(row).unwrap_or_else(|| a(row).is_none() && b(row).is_none()))
+    }))
 }
 
 pub(super) fn is_in(terms: &[Term]) -> Checked<Term> {
@@ -79,9 +83,12 @@ pub(super) fn is_in(terms: &[Term]) -> Checked<Term> {
 }
 
 pub(super) fn between(terms: &[Term]) -> Checked<Term> {
-    // Servers have no BETWEEN for JSON values. They convert the operands, and TiDB makes numbers of them.
+    // Servers have no BETWEEN for JSON values. They convert the operands, and TiDB makes numbers of
+    // them.
     let terms = if terms.iter().any(|term| term.of_type == Type::Json) {
-        if terms.iter().any(|term| term.of_type.is_string()) || terms.iter().all(|term| term.of_type == Type::Json) {
+        if terms.iter().any(|term| term.of_type.is_string())
+            || terms.iter().all(|term| term.of_type == Type::Json)
+        {
             return Err("BETWEEN takes a JSON value only beside numbers; `->>` gives it as text");
         }
         terms.iter().map(as_double).collect::<Checked<Vec<_>>>()?
@@ -92,12 +99,17 @@ pub(super) fn between(terms: &[Term]) -> Checked<Term> {
     decided_by::<false>([compare(term, low, Ordering::is_ge), compare(term, high, Ordering::is_le)])
 }
 
-/// The operands of IN and BETWEEN: if the first one is compared as a string, all share one collation.
+/// The operands of IN and BETWEEN: if the first one is compared as a string, all share one
+/// collation.
 fn comparable(terms: &[Term]) -> Checked<Vec<Term>> {
     match terms {
-        [first, rest @ ..] if first.of_type.is_string() && rest.iter().any(|term| term.of_type.is_string()) => {
+        [first, rest @ ..]
+            if first.of_type.is_string() && rest.iter().any(|term| term.of_type.is_string()) =>
+        {
             if rest.iter().any(|term| !term.of_type.is_string() && term.of_type != Type::Null) {
-                return Err("beside a string, the values must all be strings, all numbers, or all dates");
+                return Err(
+                    "beside a string, the values must all be strings, all numbers, or all dates",
+                );
             }
             unify(terms)
         }
@@ -110,12 +122,16 @@ pub(super) fn choose(terms: &[Term]) -> Checked<Term> {
     let [condition, results @ ..] = terms else { return Err(ARGUMENTS) };
     let [yes, no] = <[Term; 2]>::try_from(unify(results)?).map_err(|_| ARGUMENTS)?;
     let condition = condition.to_truth()?;
-    Ok(Term::new(yes.of_type, move |row| if condition(row) == Some(true) { (yes.get)(row) } else { (no.get)(row) }))
+    Ok(Term::new(yes.of_type, move |row| {
+        if condition(row) == Some(true) { (yes.get)(row) } else { (no.get)(row) }
+    }))
 }
 
 pub(super) fn coalesce(terms: &[Term]) -> Checked<Term> {
     let terms = unify(terms)?;
-    Ok(Term::new(terms.first().ok_or(ARGUMENTS)?.of_type, move |row| terms.iter().find_map(|term| (term.get)(row))))
+    Ok(Term::new(terms.first().ok_or(ARGUMENTS)?.of_type, move |row| {
+        terms.iter().find_map(|term| (term.get)(row))
+    }))
 }
 
 /// Converts the terms to one type.
@@ -124,7 +140,11 @@ fn unify(terms: &[Term]) -> Checked<Vec<Term>> {
     let all = |is: fn(Type) -> bool| types().all(is);
     let first = types().next().unwrap_or(Type::Integer);
     let of_type = match () {
-        () if types().all(|of_type| of_type == first) && (first.is_date() || first == Type::Json) => first,
+        () if types().all(|of_type| of_type == first)
+            && (first.is_date() || first == Type::Json) =>
+        {
+            first
+        }
         () if all(|of_type| matches!(of_type, Type::Integer | Type::Boolean)) => Type::Integer,
         () if all(Type::is_exact) => Type::Decimal,
         () if all(|of_type| of_type.is_exact() || of_type == Type::Double) => Type::Double,
@@ -132,7 +152,10 @@ fn unify(terms: &[Term]) -> Checked<Vec<Term>> {
         () if types().any(Type::is_string) && all(|of_type| of_type != Type::Json) => {
             Type::String(common_collation(terms)?)
         }
-        () => return Err("the values must all be numbers, all dates or all JSON, or one of them must be a string"),
+        () => {
+            return Err("the values must all be numbers, all dates or all JSON, \
+                        or one of them must be a string");
+        }
     };
     let convert = |term: &Term| match of_type {
         Type::Double => as_double(term),

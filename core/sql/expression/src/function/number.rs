@@ -13,21 +13,29 @@ pub(super) fn arithmetic(
 ) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
     if let (Ok(a), Ok(b)) = (a.to_exact(), b.to_exact()) {
-        return Ok(Term::new(exact_type(terms), move |row| exact(&a(row)?, &b(row)?).map(SqlValue::Exact)));
+        return Ok(Term::new(exact_type(terms), move |row| {
+            exact(&a(row)?, &b(row)?).map(SqlValue::Exact)
+        }));
     }
     let a = a.to_double()?;
     let b = b.to_double()?;
     Ok(double(move |row| Some(inexact(a(row)?, b(row)?))))
 }
 
-pub(super) fn unary(terms: &[Term], exact: fn(&Decimal) -> Decimal, inexact: fn(f64) -> f64) -> Checked<Term> {
+pub(super) fn unary(
+    terms: &[Term],
+    exact: fn(&Decimal) -> Decimal,
+    inexact: fn(f64) -> f64,
+) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     // `-1` must remain a constant.
     if let Some(SqlValue::Exact(number)) = &term.constant {
         return Ok(Term::constant(exact_type(terms), SqlValue::Exact(exact(number))));
     }
     if let Ok(number) = term.to_exact() {
-        return Ok(Term::new(exact_type(terms), move |row| Some(SqlValue::Exact(exact(&number(row)?)))));
+        return Ok(Term::new(exact_type(terms), move |row| {
+            Some(SqlValue::Exact(exact(&number(row)?)))
+        }));
     }
     let number = term.to_double()?;
     Ok(double(move |row| number(row).map(inexact)))
@@ -75,5 +83,7 @@ fn exact_type(terms: &[Term]) -> Type {
 }
 
 fn double(get: impl Fn(&Row<'_>) -> Option<f64> + Send + Sync + 'static) -> Term {
-    Term::new(Type::Double, move |row| get(row).filter(|number| number.is_finite()).map(SqlValue::Double))
+    Term::new(Type::Double, move |row| {
+        get(row).filter(|number| number.is_finite()).map(SqlValue::Double)
+    })
 }

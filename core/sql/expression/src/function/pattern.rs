@@ -1,5 +1,6 @@
-//! LIKE and REGEXP with MySQL's semantics. LIKE compares character by character in the operands' collation. REGEXP is
-//! translated for the `regex` crate, and ignores case if the collation does (`CollationRule::Folded`).
+//! LIKE and REGEXP with MySQL's semantics. LIKE compares character by character in the operands'
+//! collation. REGEXP is translated for the `regex` crate, and ignores case if the collation does
+//! (`CollationRule::Folded`).
 
 use regex::RegexBuilder;
 
@@ -44,7 +45,9 @@ pub(super) fn like(terms: &[Term]) -> Checked<Term> {
         let text = text(row)?;
         let pattern = pattern(row)?;
         let pieces = pieces(&collation.characters(&pattern), escape);
-        Some(is_like(&collation.characters(&text), &pieces, |a, b| collation.is_same_character(a, b, row.fold)))
+        Some(is_like(&collation.characters(&text), &pieces, |a, b| {
+            collation.is_same_character(a, b, row.fold)
+        }))
     }))
 }
 
@@ -55,7 +58,9 @@ fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<LikeToken<'a>> {
         pieces.push(match character {
             b"%" => LikeToken::Many,
             b"_" => LikeToken::One,
-            _ if character == [escape] => LikeToken::Character(characters.next().unwrap_or(character)),
+            _ if character == [escape] => {
+                LikeToken::Character(characters.next().unwrap_or(character))
+            }
             _ => LikeToken::Character(character),
         });
     }
@@ -63,7 +68,11 @@ fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<LikeToken<'a>> {
 }
 
 /// After a mismatch, the last `%` takes one more character. Earlier ones never have to.
-fn is_like(text: &[&[u8]], pattern: &[LikeToken<'_>], is_same: impl Fn(&[u8], &[u8]) -> bool) -> bool {
+fn is_like(
+    text: &[&[u8]],
+    pattern: &[LikeToken<'_>],
+    is_same: impl Fn(&[u8], &[u8]) -> bool,
+) -> bool {
     let mut at = 0;
     let mut piece = 0;
     let mut retry = None;
@@ -71,7 +80,9 @@ fn is_like(text: &[&[u8]], pattern: &[LikeToken<'_>], is_same: impl Fn(&[u8], &[
         match pattern.get(piece) {
             Some(LikeToken::Many) => (retry, piece) = (Some((at + 1, piece)), piece + 1),
             Some(LikeToken::One) => (at, piece) = (at + 1, piece + 1),
-            Some(LikeToken::Character(wanted)) if is_same(character, wanted) => (at, piece) = (at + 1, piece + 1),
+            Some(LikeToken::Character(wanted)) if is_same(character, wanted) => {
+                (at, piece) = (at + 1, piece + 1)
+            }
             Some(LikeToken::Character(_)) | None => match retry {
                 Some(later) => (at, piece) = later,
                 None => return false,
@@ -92,18 +103,24 @@ pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
             return Err("REGEXP is not supported for binary strings and for this collation");
         }
     };
-    let pattern =
-        pattern.constant_text().filter(|text| !text.is_empty()).ok_or("the pattern must be a constant string")?;
-    let regex =
-        translate(pattern).and_then(|pattern| RegexBuilder::new(&pattern).case_insensitive(ignores_case).build().ok());
+    let pattern = pattern
+        .constant_text()
+        .filter(|text| !text.is_empty())
+        .ok_or("the pattern must be a constant string")?;
+    let regex = translate(pattern).and_then(|pattern| {
+        RegexBuilder::new(&pattern).case_insensitive(ignores_case).build().ok()
+    });
     let regex = regex.ok_or("the regular expression is not valid or not supported")?;
     let text = text.to_text()?;
     Ok(Term::condition(move |row| Some(regex.is_match(&String::from_utf8_lossy(&text(row)?)))))
 }
 
-/// MySQL's pattern for the regex library. `None` for what the library would understand in another way.
+/// MySQL's pattern for the regex library. `None` for what the library would understand in another
+/// way.
 pub(crate) fn translate(pattern: &str) -> Option<String> {
-    let pattern = CLASSES.iter().fold(pattern.to_owned(), |pattern, (class, unicode)| pattern.replace(class, unicode));
+    let pattern = CLASSES
+        .iter()
+        .fold(pattern.to_owned(), |pattern, (class, unicode)| pattern.replace(class, unicode));
     let mut out = String::new();
     let mut characters = pattern.chars();
     let mut is_in_class = false;

@@ -37,7 +37,9 @@ pub(super) fn char_length(terms: &[Term]) -> Checked<Term> {
 pub(super) fn change_case(terms: &[Term], change: fn(char) -> Option<char>) -> Checked<Term> {
     let is_binary = common_collation(terms)? == Collation::BINARY;
     map(terms, move |text| match str::from_utf8(text) {
-        Ok(text) if !is_binary => text.chars().map(|c| change(c).unwrap_or(c)).collect::<String>().into_bytes(),
+        Ok(text) if !is_binary => {
+            text.chars().map(|c| change(c).unwrap_or(c)).collect::<String>().into_bytes()
+        }
         Ok(_) | Err(_) => text.to_vec(),
     })
 }
@@ -47,7 +49,9 @@ pub(super) fn trim_start(terms: &[Term]) -> Checked<Term> {
 }
 
 pub(super) fn trim_end(terms: &[Term]) -> Checked<Term> {
-    map(terms, |text| text[..text.iter().rposition(|byte| *byte != b' ').map_or(0, |last| last + 1)].to_vec())
+    map(terms, |text| {
+        text[..text.iter().rposition(|byte| *byte != b' ').map_or(0, |last| last + 1)].to_vec()
+    })
 }
 
 /// `range` gets the second argument and the length of the string, and gives the characters to keep.

@@ -1,4 +1,5 @@
-//! JSON paths such as `$.items[0].name` (MySQL manual, "JSON Path Syntax"), without `**` and ranges of indexes.
+//! JSON paths such as `$.items[0].name` (MySQL manual, "JSON Path Syntax"), without `**` and ranges
+//! of indexes.
 
 use std::sync::LazyLock;
 
@@ -77,7 +78,9 @@ impl Leg {
         let elements = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         match self {
             Self::Member(key) => Vec::from_iter(value.get(key.as_str())),
-            Self::AllMembers => value.as_object().into_iter().flat_map(|members| members.values()).collect(),
+            Self::AllMembers => {
+                value.as_object().into_iter().flat_map(|members| members.values()).collect()
+            }
             Self::Element(idx) => Vec::from_iter(elements.get(*idx)),
             Self::BeforeLast(distance) => Vec::from_iter(elements.iter().nth_back(*distance)),
             Self::AllElements => value.as_array().into_iter().flatten().collect(),

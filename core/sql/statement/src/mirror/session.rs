@@ -1,8 +1,9 @@
 //! The SET and transaction statements that can change nothing but their own session.
 //!
-//! The forms are an allow-list, because `SET` also begins `SET PASSWORD`, `SET DEFAULT ROLE` and `SET STATEMENT … FOR`.
-//! The variables are not, because a target that does not know one is what the mirror must find.
-//! `dm_workload::SessionStatement` is narrower, because what it accepts is stored, and runs with DM's privileges.
+//! The forms are an allow-list, because `SET` also begins `SET PASSWORD`, `SET DEFAULT ROLE` and
+//! `SET STATEMENT … FOR`. The variables are not, because a target that does not know one is what
+//! the mirror must find. `dm_workload::SessionStatement` is narrower, because what it accepts is
+//! stored, and runs with DM's privileges.
 
 use dm_workload::{Sample, Sql};
 
@@ -10,21 +11,36 @@ use super::trial::{Digest, Method, Trial, Untried};
 use crate::functions::Function;
 use crate::text::{Class, Token, is_at, print};
 
-/// The beginnings of the names whose assignment has effects outside the session, such as taking a GTID. TiDB changes some
-/// variables of its instance even without the word GLOBAL.
-const SHARED_VARIABLES: [&str; 9] =
-    ["password", "gtid_", "pseudo_", "wsrep_", "debug", "tidb_", "tiflash_", "ddl_slow_threshold", "max_connections"];
-const CHARACTERISTICS: &str = "ISOLATION LEVEL REPEATABLE READ COMMITTED UNCOMMITTED SERIALIZABLE ONLY WRITE ,";
+/// The beginnings of the names whose assignment has effects outside the session, such as taking a
+/// GTID. TiDB changes some variables of its instance even without the word GLOBAL.
+const SHARED_VARIABLES: [&str; 9] = [
+    "password",
+    "gtid_",
+    "pseudo_",
+    "wsrep_",
+    "debug",
+    "tidb_",
+    "tiflash_",
+    "ddl_slow_threshold",
+    "max_connections",
+];
+const CHARACTERISTICS: &str =
+    "ISOLATION LEVEL REPEATABLE READ COMMITTED UNCOMMITTED SERIALIZABLE ONLY WRITE ,";
 /// Stands for the client's own, which may belong to a transaction in the target.
 const XID: &str = "'dm-mirror'";
 
 /// The trial of any statement that is neither a query nor DML.
 pub(super) fn trial(tokens: &[Token], sample: &Sample) -> Result<Trial, Untried> {
     let (sql, method) = match tokens {
-        [set, role, names @ ..] if set.is("SET") && role.is("ROLE") && !is_at(tokens, 2, 0, "= :=") => {
+        [set, role, names @ ..]
+            if set.is("SET") && role.is("ROLE") && !is_at(tokens, 2, 0, "= :=") =>
+        {
             // MariaDB accepts `SET ROLE a, DEFAULT ROLE a`, which changes the account.
-            let is_name =
-                |token: &Token| (token.is_name() && !token.is("ROLE")) || token.is(",") || token.class == Class::String;
+            let is_name = |token: &Token| {
+                (token.is_name() && !token.is("ROLE"))
+                    || token.is(",")
+                    || token.class == Class::String
+            };
             (names.iter().all(is_name).then(|| print(tokens)).ok_or(Untried::Set)?, Method::Role)
         }
         [set, rest @ ..] if set.is("SET") => {
@@ -32,7 +48,8 @@ pub(super) fn trial(tokens: &[Token], sample: &Sample) -> Result<Trial, Untried>
         }
         _ => transaction(tokens).ok_or(Untried::Command)?,
     };
-    // An earlier SET may have chosen a charset in which the last byte of a character swallows the next one.
+    // An earlier SET may have chosen a charset in which the last byte of a character swallows the
+    // next one.
     if !sql.is_ascii() {
         return Err(Untried::Set);
     }
@@ -46,15 +63,23 @@ fn transaction(tokens: &[Token]) -> Option<(String, Method)> {
     let before = match rest {
         [start, ..] if verb.is("XA") && start.is("START BEGIN") => {
             let after = vec![format!("XA END {XID}"), format!("XA ROLLBACK {XID}")];
-            return Some((format!("XA START {XID}"), Method::Transaction { before: Vec::new(), after }));
+            return Some((
+                format!("XA START {XID}"),
+                Method::Transaction { before: Vec::new(), after },
+            ));
         }
-        _ if verb.is("BEGIN COMMIT ROLLBACK") && consist_of(rest, "WORK AND NO CHAIN") => Vec::new(),
+        _ if verb.is("BEGIN COMMIT ROLLBACK") && consist_of(rest, "WORK AND NO CHAIN") => {
+            Vec::new()
+        }
         [noun, options @ ..] if verb.is("START") && noun.is("TRANSACTION") => {
             consist_of(options, "READ ONLY WRITE WITH CONSISTENT SNAPSHOT ,").then(Vec::new)?
         }
         [name] if verb.is("SAVEPOINT") && name.is_name() => vec![begin()],
-        [words @ .., name] if verb.is("ROLLBACK RELEASE") && !words.is_empty() && name.is_name() => {
-            consist_of(words, "WORK TO SAVEPOINT").then(|| vec![begin(), format!("SAVEPOINT {}", name.to_sql())])?
+        [words @ .., name]
+            if verb.is("ROLLBACK RELEASE") && !words.is_empty() && name.is_name() =>
+        {
+            consist_of(words, "WORK TO SAVEPOINT")
+                .then(|| vec![begin(), format!("SAVEPOINT {}", name.to_sql())])?
         }
         _ => return None,
     };
@@ -74,7 +99,9 @@ fn changes_only_session(tokens: &[Token]) -> bool {
         depth <= 0 && token.is(",")
     });
     assignments.all(|assignment| match without_scope(assignment) {
-        [variable, operator, value @ ..] if operator.is("= :=") => is_own(variable) && is_harmless(value),
+        [variable, operator, value @ ..] if operator.is("= :=") => {
+            is_own(variable) && is_harmless(value)
+        }
         [noun, names @ ..] if noun.is("NAMES CHARSET CHARACTER") => {
             names.iter().all(|name| name.is_name() || name.class == Class::String)
         }

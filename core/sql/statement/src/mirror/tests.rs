@@ -1,4 +1,5 @@
-//! What is sent for each kind of statement. `tests/cases/proxy_sessions/handle/mirror.rs` sends it to real servers.
+//! What is sent for each kind of statement. `tests/cases/proxy_sessions/handle/mirror.rs` sends it
+//! to real servers.
 
 use dm_ddl::ParseContext;
 use dm_model::TableName;
@@ -12,7 +13,11 @@ struct Shop([Relation; 2]);
 
 impl Catalog for Shop {
     fn relation(&self, _: Side, name: &TableName) -> Option<&Relation> {
-        self.0.get(["users", "trapped"].iter().position(|known| name.schema == "shop" && name.table == *known)?)
+        self.0.get(
+            ["users", "trapped"]
+                .iter()
+                .position(|known| name.schema == "shop" && name.table == *known)?,
+        )
     }
 
     fn route(&self, source: &TableName) -> Option<TableName> {
@@ -31,7 +36,11 @@ impl Catalog for Shop {
 /// The trial of each of `statements`, which one mirror sees in this order.
 fn trials(statements: &[&str]) -> Vec<Option<Trial>> {
     let run = || {
-        let table = Relation::Table { columns: Vec::new(), unique_keys: Vec::new(), exact_numbers: Vec::new() };
+        let table = Relation::Table {
+            columns: Vec::new(),
+            unique_keys: Vec::new(),
+            exact_numbers: Vec::new(),
+        };
         let view = Relation::View { definition: "select `shop`.`trap`()".to_owned() };
         let mut rules = Rules::new(ParseContext::default(), Shop([table, view]));
         let decide = |sql: &&str| match rules.decide(sql, "shop", &Settings::default()) {
@@ -55,12 +64,17 @@ fn calls_of_one_digest_keep_their_own_values() {
     let head = "SELECT id FROM `shop`.`users` WHERE login = ";
     let tails: Vec<_> = calls.iter().map(|call| call.sql().strip_prefix(head).unwrap()).collect();
     assert_eq!(tails, ["'a' LIMIT 1, 2", "'it''s\0' LIMIT 3, 4", "'1e1' LIMIT 5, 10"]);
-    assert!(calls.iter().all(|call| call.digest() == calls[0].digest() && *call.method() == Method::Read));
+    assert!(
+        calls
+            .iter()
+            .all(|call| call.digest() == calls[0].digest() && *call.method() == Method::Read)
+    );
 }
 
 #[test]
 fn writes_and_locking_reads_are_only_prepared() {
-    let statements = ["UPDATE users SET login = 'a'", "SELECT id FROM users FOR UPDATE", "SELECT @a FROM users"];
+    let statements =
+        ["UPDATE users SET login = 'a'", "SELECT id FROM users FOR UPDATE", "SELECT @a FROM users"];
     for trial in trials(&statements) {
         assert_eq!(*trial.unwrap().method(), Method::Prepare { is_inert_on_tidb: true });
     }
@@ -70,7 +84,8 @@ fn writes_and_locking_reads_are_only_prepared() {
 fn what_drivers_set_is_sent() {
     let statements = [
         "SET NAMES 'utf8mb4' COLLATE 'utf8mb4_unicode_520_ci'",
-        "SET NAMES utf8mb4, @@SESSION.sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES'), @@wait_timeout = 60",
+        "SET NAMES utf8mb4, @@SESSION.sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES'), \
+         @@wait_timeout = 60",
         "SET SESSION sql_mode = (SELECT REPLACE(@@sql_mode, 'ONLY_FULL_GROUP_BY', ''))",
         "SET CHARACTER SET latin1",
         "SET @a := 1, autocommit = 0",
@@ -134,7 +149,8 @@ fn nothing_is_sent_that_has_an_effect_outside_the_session() {
 
 #[test]
 fn a_statement_with_a_key_is_marked() {
-    let calls = trials(&["SELECT AES_DECRYPT(login, 'key') FROM users", "SELECT HEX('key') FROM users"]);
+    let calls =
+        trials(&["SELECT AES_DECRYPT(login, 'key') FROM users", "SELECT HEX('key') FROM users"]);
     let marks: Vec<_> = calls.iter().flatten().map(|call| call.digest().has_secrets).collect();
     assert_eq!(marks, [true, false]);
 }

@@ -38,7 +38,8 @@ pub struct Digest {
     /// Empty for SET and transaction statements.
     pub database: String,
     pub text: String,
-    /// Its values include a password or a key, so no error message or plan about it may leave the process.
+    /// Its values include a password or a key, so no error message or plan about it may leave the
+    /// process.
     pub has_secrets: bool,
 }
 
@@ -51,7 +52,9 @@ pub enum Untried {
     MultiTableDelete,
     #[error("the SET statement is not known to change only its session")]
     Set,
-    #[error("the statement is DDL, LOCK TABLES, EXECUTE or another command that the mirror never sends")]
+    #[error(
+        "the statement is DDL, LOCK TABLES, EXECUTE or another command that the mirror never sends"
+    )]
     Command,
 }
 
@@ -71,7 +74,12 @@ impl Trial {
 }
 
 impl Digest {
-    pub(super) fn new(database: &str, text: String, method: &Method, has_secrets: bool) -> Arc<Self> {
+    pub(super) fn new(
+        database: &str,
+        text: String,
+        method: &Method,
+        has_secrets: bool,
+    ) -> Arc<Self> {
         let mut hasher = DefaultHasher::new();
         (database, &text, *method == Method::Read).hash(&mut hasher);
         Arc::new(Self { id: hasher.finish(), database: database.to_owned(), text, has_secrets })

@@ -1,7 +1,8 @@
 //! Compares the answers of two servers whose rows keep changing.
 //!
-//! An [`Answer`] keeps no values, only one number for each [`Aspect`]. An aspect differs if it is constant on each server,
-//! and not the same. So a row that the target never finds is noticed although the application keeps updating it.
+//! An [`Answer`] keeps no values, only one number for each [`Aspect`]. An aspect differs if it is
+//! constant on each server, and not the same. So a row that the target never finds is noticed
+//! although the application keeps updating it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,7 +60,8 @@ pub struct Answer {
     columns: Vec<Column>,
     /// Only those that the statement determines.
     aspects: BTreeMap<Aspect, u64>,
-    /// Those that may depend on the server's choice among strings that its collation treats as equal.
+    /// Those that may depend on the server's choice among strings that its collation treats as
+    /// equal.
     doubtful: BTreeSet<Aspect>,
 }
 
@@ -111,21 +113,28 @@ impl Answer {
             let of_ties = |it| if may_tie { kind(idx).hash_of_ties(it) } else { None };
             Vec::from_iter(values(idx).map(|it| of_ties(it).unwrap_or_else(|| kind(idx).hash(it))))
         };
-        let has_unknown_ties = |idx: &usize| values(*idx).any(|it| kind(*idx).hash_of_ties(it).is_none());
+        let has_unknown_ties =
+            |idx: &usize| values(*idx).any(|it| kind(*idx).hash_of_ties(it).is_none());
         let sum = |hashes: &[u64]| hashes.iter().fold(0, |sum: u64, it| sum.wrapping_add(*it));
         let sort_keys = Vec::from_iter(promise.sort_columns.iter().map(|idx| hashes(*idx, true)));
         let mut aspects = vec![(Aspect::SortKeys, hash(sort_keys))];
-        let mut doubtful =
-            BTreeSet::from_iter(promise.sort_columns.iter().any(has_unknown_ties).then_some(Aspect::SortKeys));
+        let mut doubtful = BTreeSet::from_iter(
+            promise.sort_columns.iter().any(has_unknown_ties).then_some(Aspect::SortKeys),
+        );
         if has_all_rows {
-            let columns = Vec::from_iter((0..n_columns).map(|idx| hashes(idx, promise.merges_rows)));
+            let columns =
+                Vec::from_iter((0..n_columns).map(|idx| hashes(idx, promise.merges_rows)));
             aspects.extend((0..).zip(&columns).map(|(idx, it)| (Aspect::Column(idx), sum(it))));
-            let of_row = |row_idx: usize| hash(Vec::from_iter(columns.iter().map(|it| it[row_idx])));
+            let of_row =
+                |row_idx: usize| hash(Vec::from_iter(columns.iter().map(|it| it[row_idx])));
             let rows = Vec::from_iter((0..rows.len()).map(of_row));
             aspects.push((Aspect::Rows, sum(&rows)));
-            aspects.extend((promise.certainty == Certainty::Sequence).then(|| (Aspect::Order, hash(rows))));
+            aspects.extend(
+                (promise.certainty == Certainty::Sequence).then(|| (Aspect::Order, hash(rows))),
+            );
             let merged = (0..n_columns).filter(|idx| promise.merges_rows && has_unknown_ties(idx));
-            doubtful.extend(merged.flat_map(|idx| [Aspect::Column(idx), Aspect::Rows, Aspect::Order]));
+            doubtful
+                .extend(merged.flat_map(|idx| [Aspect::Column(idx), Aspect::Rows, Aspect::Order]));
         }
         answer.doubtful = doubtful;
         answer.aspects.extend(aspects);
@@ -140,10 +149,12 @@ impl Answer {
 }
 
 impl ColumnKind {
-    /// The same for all values that a collation may treat as equal. `None` if that cannot be determined.
+    /// The same for all values that a collation may treat as equal. `None` if that cannot be
+    /// determined.
     fn hash_of_ties(self, value: Option<&[u8]>) -> Option<u64> {
         let (Self::Text, Some(text)) = (self, value) else { return Some(self.hash(value)) };
-        let is_plain = text.len() <= MAX_SORTED_BYTES && text.iter().all(|it| matches!(it, b' '..=b'~'));
+        let is_plain =
+            text.len() <= MAX_SORTED_BYTES && text.iter().all(|it| matches!(it, b' '..=b'~'));
         is_plain.then(|| self.hash(Some(&text.trim_ascii_end().to_ascii_lowercase())))
     }
 
@@ -151,17 +162,18 @@ impl ColumnKind {
         let text = || str::from_utf8(value?).ok();
         let normalized = match self {
             Self::Float { n_digits } => {
-                let rounded = |it: f64| format!("{it:.*e}", n_digits.saturating_sub(1)).parse::<f64>().ok();
+                let rounded =
+                    |it: f64| format!("{it:.*e}", n_digits.saturating_sub(1)).parse::<f64>().ok();
                 // Adding 0 turns -0 into 0.
                 text().and_then(|it| rounded(it.parse().ok()?)).map(|it| (it + 0.0).to_string())
             }
-            Self::Decimal => {
-                text().filter(|it| it.contains('.')).map(|it| it.trim_end_matches('0').trim_end_matches('.').to_owned())
-            }
+            Self::Decimal => text()
+                .filter(|it| it.contains('.'))
+                .map(|it| it.trim_end_matches('0').trim_end_matches('.').to_owned()),
             // MariaDB sends JSON as text.
-            Self::Text => {
-                text().filter(|it| it.starts_with(['{', '['])).and_then(|it| Some(normalized_json(&it.parse().ok()?)))
-            }
+            Self::Text => text()
+                .filter(|it| it.starts_with(['{', '[']))
+                .and_then(|it| Some(normalized_json(&it.parse().ok()?))),
             Self::Timestamp => None,
         };
         hash(normalized.as_ref().map(String::as_bytes).or(value))
@@ -175,7 +187,9 @@ impl Evidence {
             self.seen = source.aspects.keys().map(|aspect| (*aspect, Default::default())).collect();
         }
         for (side, answer) in [&source, &target].into_iter().enumerate() {
-            self.seen.retain(|aspect, seen| answer.aspects.get(aspect).map(|it| seen[side].insert(*it)).is_some());
+            self.seen.retain(|aspect, seen| {
+                answer.aspects.get(aspect).map(|it| seen[side].insert(*it)).is_some()
+            });
         }
         self.doubtful.extend(source.doubtful.union(&target.doubtful));
         self.columns = source.columns;
@@ -184,12 +198,17 @@ impl Evidence {
     /// A difference means something only if the target has caught up between the answers.
     pub fn compare(&self) -> Comparison {
         // An occasional error leaves no other aspect.
-        let mut comparison = if self.seen.len() > 1 { Comparison::Equal } else { Comparison::Unstable };
-        let mut different = Vec::from_iter(self.seen.iter().filter(|(_, [source, target])| source.is_disjoint(target)));
+        let mut comparison =
+            if self.seen.len() > 1 { Comparison::Equal } else { Comparison::Unstable };
+        let mut different = Vec::from_iter(
+            self.seen.iter().filter(|(_, [source, target])| source.is_disjoint(target)),
+        );
         different.sort_by_key(|(aspect, _)| self.doubtful.contains(aspect));
         for (aspect, [source, target]) in different {
             match (&Vec::from_iter(source)[..], &Vec::from_iter(target)[..]) {
-                ([source], [target]) => return Comparison::Differs(self.difference(*aspect, **source, **target)),
+                ([source], [target]) => {
+                    return Comparison::Differs(self.difference(*aspect, **source, **target));
+                }
                 _ => comparison = Comparison::Unstable,
             }
         }
@@ -204,25 +223,39 @@ impl Evidence {
             Aspect::ColumnCount => counts("columns"),
             Aspect::RowCount => counts("rows"),
             Aspect::FoundRows => counts("FOUND_ROWS()"),
-            Aspect::Column(_) => format!("the values of `{}` differ", column.map_or("", |it| &it.name)),
+            Aspect::Column(_) => {
+                format!("the values of `{}` differ", column.map_or("", |it| &it.name))
+            }
             Aspect::Rows => "the same values form different rows".to_owned(),
             Aspect::SortKeys | Aspect::Order => "the rows come in a different order".to_owned(),
         };
         let is_timestamp = column.is_some_and(|it| it.kind == ColumnKind::Timestamp);
-        Difference { aspect, observation, is_timestamp, may_be_tie: self.doubtful.contains(&aspect) }
+        Difference {
+            aspect,
+            observation,
+            is_timestamp,
+            may_be_tie: self.doubtful.contains(&aspect),
+        }
     }
 }
 
-/// MySQL prints `{"b": 1, "aa": 2.0}` where TiDB prints `{"aa": 2, "b": 1}`. The parser has limited the depth.
+/// MySQL prints `{"b": 1, "aa": 2.0}` where TiDB prints `{"aa": 2, "b": 1}`. The parser has limited
+/// the depth.
 fn normalized_json(value: &Value) -> String {
     match value {
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(normalized_json)).join(",")),
+        Value::Array(items) => {
+            format!("[{}]", Vec::from_iter(items.iter().map(normalized_json)).join(","))
+        }
         Value::Object(members) => {
-            let members =
-                BTreeSet::from_iter(members.iter().map(|(key, it)| format!("{key:?}:{}", normalized_json(it))));
+            let members = BTreeSet::from_iter(
+                members.iter().map(|(key, it)| format!("{key:?}:{}", normalized_json(it))),
+            );
             format!("{{{}}}", Vec::from_iter(members).join(","))
         }
-        _ => value.as_f64().filter(|_| value.is_f64()).map_or_else(|| value.to_string(), |it| it.to_string()),
+        _ => value
+            .as_f64()
+            .filter(|_| value.is_f64())
+            .map_or_else(|| value.to_string(), |it| it.to_string()),
     }
 }
 
@@ -238,12 +271,14 @@ mod tests {
 
     /// Each answer has rows of a text and a FLOAT, as `a,1 b,2`.
     fn compare(certainty: Certainty, reads: &[(&str, &str)]) -> String {
-        let sort_columns = Vec::from_iter(matches!(certainty, Certainty::RowsBelow(_)).then_some(0));
+        let sort_columns =
+            Vec::from_iter(matches!(certainty, Certainty::RowsBelow(_)).then_some(0));
         let promise = Promise { certainty, sort_columns, merges_rows: false };
         let answer = |rows: &str| {
             let columns = [("t", ColumnKind::Text), ("f", ColumnKind::Float { n_digits: 6 })];
             let columns = columns.map(|(name, kind)| Column { name: name.into(), kind }).into();
-            let row = |row: &str| row.split(',').map(|it| (it != "NULL").then(|| it.into())).collect();
+            let row =
+                |row: &str| row.split(',').map(|it| (it != "NULL").then(|| it.into())).collect();
             Answer::new(&promise, columns, &Vec::from_iter(rows.split_whitespace().map(row)))
         };
         let mut evidence = Evidence::default();
@@ -259,12 +294,24 @@ mod tests {
     fn only_what_the_statement_determines_is_compared() {
         assert_eq!(compare(Certainty::Nothing, &[("a,1", "")]), "Equal");
         assert_eq!(compare(Certainty::RowCount, &[("a,1", "b,2")]), "Equal");
-        assert_eq!(compare(Certainty::Rows, &[("a,1.23457 b,1e20", "b,1e+20 a,1.2345679")]), "Equal");
+        assert_eq!(
+            compare(Certainty::Rows, &[("a,1.23457 b,1e20", "b,1e+20 a,1.2345679")]),
+            "Equal"
+        );
         assert_eq!(compare(Certainty::Rows, &[(",1", "NULL,1")]), "the values of `t` differ");
-        assert_eq!(compare(Certainty::Rows, &[("a,1 b,2", "a,2 b,1")]), "the same values form different rows");
-        assert_eq!(compare(Certainty::Sequence, &[("a,1 b,2", "b,2 a,1")]), "the rows come in a different order");
+        assert_eq!(
+            compare(Certainty::Rows, &[("a,1 b,2", "a,2 b,1")]),
+            "the same values form different rows"
+        );
+        assert_eq!(
+            compare(Certainty::Sequence, &[("a,1 b,2", "b,2 a,1")]),
+            "the rows come in a different order"
+        );
         assert_eq!(compare(Certainty::RowsBelow(1), &[("a,1", "A,2")]), "Equal");
-        assert_eq!(compare(Certainty::RowsBelow(1), &[("a,1", "B,2")]), "the rows come in a different order");
+        assert_eq!(
+            compare(Certainty::RowsBelow(1), &[("a,1", "B,2")]),
+            "the rows come in a different order"
+        );
         assert_eq!(compare(Certainty::RowsBelow(2), &[("a,1", "a,2")]), "the values of `f` differ");
     }
 
@@ -279,7 +326,11 @@ mod tests {
     fn json_is_compared_by_value() {
         let of = |text: &str| ColumnKind::Text.hash(Some(text.as_bytes()));
         assert_eq!(of(r#"[{"b": 1, "aa": 2.0}]"#), of(r#"[{"aa":2,"b":1}]"#));
-        for (one, other) in [("[1, 2]", "[2, 1]"), ("[1]", r#"["1"]"#), ("[9007199254740993]", "[9007199254740992]")] {
+        for (one, other) in [
+            ("[1, 2]", "[2, 1]"),
+            ("[1]", r#"["1"]"#),
+            ("[9007199254740993]", "[9007199254740992]"),
+        ] {
             assert_ne!(of(one), of(other));
         }
     }
@@ -289,6 +340,9 @@ mod tests {
         assert_eq!(compare(Certainty::Rows, &[("a,2", "a,1"), ("a,3", "a,2")]), "Equal");
         assert_eq!(compare(Certainty::Rows, &[("a,2", "a,1"), ("a,4", "a,3")]), "Unstable");
         assert_eq!(compare(Certainty::Rows, &[("a,2", "b,1"), ("", "b,1")]), "Unstable");
-        assert_eq!(compare(Certainty::Rows, &[("a,1", ""), ("a,2", "")]), "rows: 1 in the source, 0 in the target");
+        assert_eq!(
+            compare(Certainty::Rows, &[("a,1", ""), ("a,2", "")]),
+            "rows: 1 in the source, 0 in the target"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Names the cause and the fix of a refusal or a different answer.
 //!
-//! Servers quote values in their messages, so a [`Cause`] derives only from error numbers, table definitions, settings
-//! and the statement's text without values.
+//! Servers quote values in their messages, so a [`Cause`] derives only from error numbers, table
+//! definitions, settings and the statement's text without values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ use crate::verdict::{
 };
 
 /// The first words of the statements that change only the session.
-const SESSION_VERBS: [&str; 7] = ["set", "start", "begin", "commit", "rollback", "savepoint", "release"];
+const SESSION_VERBS: [&str; 7] =
+    ["set", "start", "begin", "commit", "rollback", "savepoint", "release"];
 /// The errors for syntax or functions that a server lacks.
 const UNSUPPORTED: [u16; 6] = [1064, 1105, 1191, 1214, 1235, 8108];
 /// Features that some targets lack: the keyword, the name, and the fix.
@@ -24,9 +25,14 @@ const FEATURES: [(&str, &str, &str); 3] = [
     (
         "against",
         "MATCH … AGAINST",
-        "Add the FULLTEXT index if the target has such; in TiDB, search with LIKE or a search engine.",
+        "Add the FULLTEXT index if the target has such; in TiDB, search with LIKE or a \
+         search engine.",
     ),
-    ("returning", "RETURNING", "Use LAST_INSERT_ID() or a separate SELECT. Django does so by itself after a restart."),
+    (
+        "returning",
+        "RETURNING",
+        "Use LAST_INSERT_ID() or a separate SELECT. Django does so by itself after a restart.",
+    ),
     ("share", "this form of shared lock", "Use FOR UPDATE."),
 ];
 
@@ -55,7 +61,8 @@ pub struct Diagnosis<'a> {
     pub names: &'a BTreeSet<String>,
     pub tables: Vec<&'a TablePair>,
     pub target: &'a Target,
-    /// The variables that the application's session sets, so that their global values have no effect.
+    /// The variables that the application's session sets, so that their global values have no
+    /// effect.
     pub own_settings: Vec<&'a str>,
 }
 
@@ -63,9 +70,13 @@ impl ErrorReply {
     /// Why the error says nothing about the application's statement, if so.
     pub fn obstacle(&self) -> Option<Unchecked> {
         match self.number {
-            1044 | 1142 | 1143 | 1227 | 1290 | 1345 | 1370 | 1792 | 1836 | 8121 => Some(Unchecked::Denied),
+            1044 | 1142 | 1143 | 1227 | 1290 | 1345 | 1370 | 1792 | 1836 | 8121 => {
+                Some(Unchecked::Denied)
+            }
             // Limits on time, memory and prepared statements; TiDB's storage is busy.
-            1028 | 1153 | 1205 | 1213 | 1317 | 1461 | 1969 | 3024 | 8175 | 9001..=9005 => Some(Unchecked::OverLimit),
+            1028 | 1153 | 1205 | 1213 | 1317 | 1461 | 1969 | 3024 | 8175 | 9001..=9005 => {
+                Some(Unchecked::OverLimit)
+            }
             // Concurrent DDL.
             1412 | 1615 | 8027 | 8028 => Some(Unchecked::Unstable),
             _ => None,
@@ -75,19 +86,30 @@ impl ErrorReply {
     /// The finding for a session setting of the application that the target refuses.
     pub fn of_setting(&self, sql: &str) -> Cause {
         let text = format!("The target refuses the application's `{sql}` (error {})", self.number);
-        Cause::new(Effect::Refused, text, "Configure the application with a value that the target knows.")
+        Cause::new(
+            Effect::Refused,
+            text,
+            "Configure the application with a value that the target knows.",
+        )
     }
 
-    /// Judges the target's error for the session statement `sql`. `source` is the source's error for it.
+    /// Judges the target's error for the session statement `sql`. `source` is the source's error
+    /// for it.
     pub fn of_session_statement(&self, sql: &str, source: Option<&Self>) -> Outcome {
-        let refused_by_source = source.map(|error| error.obstacle().unwrap_or(Unchecked::RefusedBySource));
-        self.obstacle().or(refused_by_source).map_or_else(|| Outcome::Found(self.of_setting(sql)), Into::into)
+        let refused_by_source =
+            source.map(|error| error.obstacle().unwrap_or(Unchecked::RefusedBySource));
+        self.obstacle()
+            .or(refused_by_source)
+            .map_or_else(|| Outcome::Found(self.of_setting(sql)), Into::into)
     }
 
-    /// The finding for a statement that has succeeded in the source, and that a mirror has sent to the target as the
-    /// application's account `user`. `text` has no values. `None` if the error says nothing about the statement.
+    /// The finding for a statement that has succeeded in the source, and that a mirror has sent to
+    /// the target as the application's account `user`. `text` has no values. `None` if the error
+    /// says nothing about the statement.
     pub fn of_mirrored(&self, text: &str, user: &str) -> Option<Cause> {
-        let cause = |text: &str, fix: &str| Cause::new(Effect::Refused, format!("{text} (error {})", self.number), fix);
+        let cause = |text: &str, fix: &str| {
+            Cause::new(Effect::Refused, format!("{text} (error {})", self.number), fix)
+        };
         let names: BTreeSet<String> = words(text).map(str::to_lowercase).collect();
         let target = Target { tidb: TiDb::of_error(&self.message), ..Target::default() };
         let verb = words(text).next().unwrap_or_default().to_lowercase();
@@ -96,7 +118,8 @@ impl ErrorReply {
             Some(_) if matches!(self.number, 1290 | 1792 | 1836) => return None,
             Some(Unchecked::Denied) => cause(
                 &format!("The account `{user}` lacks a privilege in the target"),
-                "`dmctl prepare TASK` copies the privileges on data. Grant any other that the error names.",
+                "`dmctl prepare TASK` copies the privileges on data. \
+                 Grant any other that the error names.",
             ),
             Some(_) => return None,
             None if SESSION_VERBS.contains(&verb.as_str()) => cause(
@@ -105,10 +128,17 @@ impl ErrorReply {
             ),
             None if matches!(self.number, 1049 | 1146) => cause(
                 "The target lacks a database, table or view",
-                "`dmctl prepare TASK` creates the views. For a table, check the task's filters and routes.",
+                "`dmctl prepare TASK` creates the views. For a table, check the task's \
+                 filters and routes.",
             ),
-            None => Diagnosis { text, names: &names, tables: Vec::new(), target: &target, own_settings: Vec::new() }
-                .of_error(self.number),
+            None => Diagnosis {
+                text,
+                names: &names,
+                tables: Vec::new(),
+                target: &target,
+                own_settings: Vec::new(),
+            }
+            .of_error(self.number),
         })
     }
 
@@ -122,10 +152,13 @@ impl Diagnosis<'_> {
     /// Judges the target's error. `source` is the source's error for the same statement.
     pub fn refusal(&self, target: &ErrorReply, source: Option<&ErrorReply>) -> Outcome {
         // DM usually may not prepare writes in the source, which checks that only after the syntax.
-        let source = source.filter(|it| it.obstacle() != Some(Unchecked::Denied) || !self.is_incompatible(target));
+        let source = source
+            .filter(|it| it.obstacle() != Some(Unchecked::Denied) || !self.is_incompatible(target));
         match (target.obstacle(), source) {
             (Some(obstacle), _) => obstacle.into(),
-            (None, Some(source)) if source.obstacle().is_none() => Unchecked::RefusedBySource.into(),
+            (None, Some(source)) if source.obstacle().is_none() => {
+                Unchecked::RefusedBySource.into()
+            }
             (None, _) if matches!(target.number, 1049 | 1146) => Unchecked::MissingObject.into(),
             (None, source) => source
                 .and_then(ErrorReply::obstacle)
@@ -133,7 +166,8 @@ impl Diagnosis<'_> {
         }
     }
 
-    /// Judges a different answer. What equal servers might show too is a finding only if it has a known cause.
+    /// Judges a different answer. What equal servers might show too is a finding only if it has a
+    /// known cause.
     pub fn difference(&self, difference: &Difference) -> Outcome {
         match self.likely_cause(difference) {
             Some(cause) => Outcome::Found(cause),
@@ -141,7 +175,8 @@ impl Diagnosis<'_> {
             None => Outcome::Found(Cause::new(
                 Effect::DifferentAnswer,
                 "The target answers differently, for a reason that DM cannot determine",
-                "Run the example on both servers. The cutover's checklist shows whether rows or settings differ.",
+                "Run the example on both servers. The cutover's checklist shows whether rows or \
+                 settings differ.",
             )),
         }
     }
@@ -149,15 +184,25 @@ impl Diagnosis<'_> {
     fn likely_cause(&self, difference: &Difference) -> Option<Cause> {
         let cause = |text: &str, fix| Cause::new(Effect::DifferentAnswer, text, fix);
         if difference.aspect == Aspect::FoundRows {
-            let Outcome::Ignored(known) = self.target.tidb.as_ref()?.of_statement(self.text)? else { return None };
+            let Outcome::Ignored(known) = self.target.tidb.as_ref()?.of_statement(self.text)?
+            else {
+                return None;
+            };
             return Some(known);
         }
         if difference.aspect == Aspect::ColumnCount {
-            return Some(cause("The tables have different columns in the target", "Name the columns instead of `*`."));
+            return Some(cause(
+                "The tables have different columns in the target",
+                "Name the columns instead of `*`.",
+            ));
         }
         let time_zone = self.differs("time_zone").then(|| {
-            let fix = "Give the target the source's time_zone, or set it in the application's sessions.";
-            self.aligning("time_zone", cause("The target reads TIMESTAMP values in another time zone", fix))
+            let fix =
+                "Give the target the source's time_zone, or set it in the application's sessions.";
+            self.aligning(
+                "time_zone",
+                cause("The target reads TIMESTAMP values in another time zone", fix),
+            )
         });
         // Conditions and ORDER BY come last, and are more likely to matter than the select list.
         let of_word = |word: &str| {
@@ -177,12 +222,15 @@ impl Diagnosis<'_> {
 
     /// False for errors that a statement from before a schema change gets from the source, too.
     fn is_incompatible(&self, refusal: &ErrorReply) -> bool {
-        let lacks_columns = || self.tables.iter().any(|it| it.columns().count() < it.source.columns.len());
+        let lacks_columns =
+            || self.tables.iter().any(|it| it.columns().count() < it.source.columns.len());
         !matches!(refusal.number, 1054 | 1136) || lacks_columns()
     }
 
     fn of_error(&self, number: u16) -> Cause {
-        let cause = |text: &str, fix: &str| Cause::new(Effect::Refused, format!("{text} (error {number})"), fix);
+        let cause = |text: &str, fix: &str| {
+            Cause::new(Effect::Refused, format!("{text} (error {number})"), fix)
+        };
         if let Some(tidb) = self.target.tidb.as_ref().filter(|_| number == NOT_SUPPORTED)
             && let Some(Outcome::Found(known)) = tidb.of_statement(self.text)
         {
@@ -195,12 +243,17 @@ impl Diagnosis<'_> {
         }
         match number {
             1055 | 1140 | 3029 | 3065 | 8123 => {
-                let fix = "Remove ONLY_FULL_GROUP_BY from sql_mode, or aggregate those columns. \
-                    If the application sets its own sql_mode, only a general log shows that.";
-                let cause = cause("The target refuses columns that are neither grouped nor aggregated", fix);
+                let fix = "Remove ONLY_FULL_GROUP_BY from sql_mode, or aggregate those columns. If \
+                           the application sets its own sql_mode, only a general log shows that.";
+                let cause = cause(
+                    "The target refuses columns that are neither grouped nor aggregated",
+                    fix,
+                );
                 let cause = self.aligning("sql_mode", cause);
-                // If aligning keeps the mode, the source has it too, and knows that the columns depend on grouped ones.
-                let keeps_mode = cause.commands.iter().all(|sql| sql.contains("ONLY_FULL_GROUP_BY"));
+                // If aligning keeps the mode, the source has it too, and knows that the columns
+                // depend on grouped ones.
+                let keeps_mode =
+                    cause.commands.iter().all(|sql| sql.contains("ONLY_FULL_GROUP_BY"));
                 match &self.target.tidb {
                     Some(tidb) if keeps_mode => tidb.with_new_group_by_check(cause),
                     Some(_) | None => cause,
@@ -212,26 +265,47 @@ impl Diagnosis<'_> {
                     "Give the application's connections the collation of the columns{}.",
                     collation.map(|it| format!(", {it}")).unwrap_or_default()
                 );
-                let cause = cause("The target refuses to compare strings of different collations", &fix);
+                let cause =
+                    cause("The target refuses to compare strings of different collations", &fix);
                 self.aligning("collation_connection", cause)
             }
             1292 | 1525 => {
-                let fix = "Use valid values. For zero dates, remove NO_ZERO_DATE and NO_ZERO_IN_DATE from sql_mode.";
-                self.aligning("sql_mode", cause("The target refuses an invalid date or number", fix))
+                let fix = "Use valid values. For zero dates, remove NO_ZERO_DATE and \
+                           NO_ZERO_IN_DATE from sql_mode.";
+                self.aligning(
+                    "sql_mode",
+                    cause("The target refuses an invalid date or number", fix),
+                )
             }
-            // InnoDB takes the logarithm of the table's estimated row count, which is 0 right after a load.
+            // InnoDB takes the logarithm of the table's estimated row count, which is 0 right after
+            // a load.
             1690 if self.names.contains("against") => Cause {
-                commands: self.tables.iter().map(|it| format!("ANALYZE TABLE {};", it.name)).collect(),
-                ..cause("The target computes an infinite relevance for MATCH … AGAINST", "Update its statistics.")
+                commands: self
+                    .tables
+                    .iter()
+                    .map(|it| format!("ANALYZE TABLE {};", it.name))
+                    .collect(),
+                ..cause(
+                    "The target computes an infinite relevance for MATCH … AGAINST",
+                    "Update its statistics.",
+                )
             },
-            1054 | 1176 => cause("The target lacks a column or index", "Add it, or remove it from the statements."),
+            1054 | 1176 => cause(
+                "The target lacks a column or index",
+                "Add it, or remove it from the statements.",
+            ),
             1064 => cause(
                 "The target does not know the syntax",
                 "Rewrite the statements; quote identifiers that are reserved words in the target.",
             ),
             // Without a default database, an unknown function gets 1046.
-            1046 | 1305 => cause("The target lacks a function", "Rewrite the statements without it."),
-            _ => cause("The target refuses the statements", "Rewrite them; the example has the target's message."),
+            1046 | 1305 => {
+                cause("The target lacks a function", "Rewrite the statements without it.")
+            }
+            _ => cause(
+                "The target refuses the statements",
+                "Rewrite them; the example has the target's message.",
+            ),
         }
     }
 
@@ -243,12 +317,19 @@ impl Diagnosis<'_> {
                 fix,
             )
         };
-        let Some((from, to)) = column.collations.filter(|(from, to)| standard_name(from) != standard_name(to)) else {
-            let [from, to] = [column.source, column.target].map(|it| print::data_type(&it.data_type));
-            return (from != to).then(|| cause(&from, &to, "Write values exactly as the target stores them."));
+        let Some((from, to)) =
+            column.collations.filter(|(from, to)| standard_name(from) != standard_name(to))
+        else {
+            let [from, to] =
+                [column.source, column.target].map(|it| print::data_type(&it.data_type));
+            return (from != to)
+                .then(|| cause(&from, &to, "Write values exactly as the target stores them."));
         };
-        let ignoring_case = (from.ends_with("_ci") && !to.ends_with("_ci")).then_some("utf8mb4_general_ci");
-        let is_possible = |it: &&str| self.target.collations.contains(*it) && of_collation(it) == of_collation(to);
+        let ignoring_case =
+            (from.ends_with("_ci") && !to.ends_with("_ci")).then_some("utf8mb4_general_ci");
+        let is_possible = |it: &&str| {
+            self.target.collations.contains(*it) && of_collation(it) == of_collation(to)
+        };
         let Some(wanted) = [from].into_iter().chain(ignoring_case).find(is_possible) else {
             return Some(cause(
                 from,
@@ -256,13 +337,17 @@ impl Diagnosis<'_> {
                 "Add a COLLATE clause with a collation that compares as the application expects.",
             ));
         };
-        // Another collation could merge keys while rows are being replicated, and TiDB refuses it for any index.
+        // Another collation could merge keys while rows are being replicated, and TiDB refuses it
+        // for any index.
         if column.table.target.indexes.iter().any(|it| column.is_in(it)) {
-            let fix =
-                format!("Add COLLATE {wanted} to the comparison, or give the column that collation after the cutover.");
+            let fix = format!(
+                "Add COLLATE {wanted} to the comparison, or give the column that collation \
+                 after the cutover."
+            );
             return Some(cause(from, to, &fix));
         }
-        let changed = print::column(&Column { collation: Some(wanted.to_owned()), ..column.target.clone() });
+        let changed =
+            print::column(&Column { collation: Some(wanted.to_owned()), ..column.target.clone() });
         let commands = vec![format!("ALTER TABLE {} MODIFY {changed};", column.table.name)];
         Some(Cause { commands, ..cause(from, to, "Change the column's collation.") })
     }

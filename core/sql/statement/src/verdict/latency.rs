@@ -1,7 +1,8 @@
 //! Decides whether a query is slower in the target, from its latencies on both servers (ADR 120).
 //!
-//! Noise only adds time: a cold cache, a new connection, a busy CPU. So the rule compares one of the target's *fastest*
-//! calls with the source's median, and demands a larger difference the fewer calls there are.
+//! Noise only adds time: a cold cache, a new connection, a busy CPU. So the rule compares one of
+//! the target's *fastest* calls with the source's median, and demands a larger difference the fewer
+//! calls there are.
 
 use std::collections::BTreeMap;
 
@@ -65,10 +66,12 @@ impl Speed {
     /// Both histograms have the same calls.
     pub fn of(source: &Histogram, target: &Histogram) -> Self {
         let n_calls = target.n_calls().max(1);
-        // This rank approaches the lower quartile, and stays below the 99.9% confidence bound of the median.
+        // This rank approaches the lower quartile, and stays below the 99.9% confidence bound of
+        // the median.
         let fast = target.at_rank(1 + n_calls.saturating_sub(CONFIDENT_CALLS) / 4);
         let median = source.percentile(50);
-        let min_excess = (ONE_CALL_EXCESS_MICROS / n_calls.saturating_pow(2)).max(MIN_EXCESS_MICROS);
+        let min_excess =
+            (ONE_CALL_EXCESS_MICROS / n_calls.saturating_pow(2)).max(MIN_EXCESS_MICROS);
         if fast < median.saturating_mul(MIN_RATIO).max(median.saturating_add(min_excess)) {
             Self::Comparable
         } else if n_calls < MIN_CALLS {
@@ -96,7 +99,10 @@ mod tests {
     #[test]
     fn percentiles_use_the_nearest_rank_of_all_added_calls() {
         let calls = histogram(&[(100, 30), (900, 48), (100, 20), (7_000, 1), (90_000, 1)]);
-        assert_eq!([50, 51, 99, 100].map(|percent| calls.percentile(percent)), [100, 900, 7_000, 90_000]);
+        assert_eq!(
+            [50, 51, 99, 100].map(|percent| calls.percentile(percent)),
+            [100, 900, 7_000, 90_000]
+        );
         assert_eq!(Histogram::default().percentile(50), 0);
     }
 
@@ -110,7 +116,8 @@ mod tests {
 
     #[test]
     fn noise_and_small_differences_are_not() {
-        // A cold start, a CPU that is busy for most calls, three delayed calls, a longer round trip, a long query.
+        // A cold start, a CPU that is busy for most calls, three delayed calls, a longer round
+        // trip, a long query.
         assert_eq!(speed(&[(200, 10)], &[(200, 9), (900_000, 1)]), Speed::Comparable);
         assert_eq!(speed(&[(200, 100)], &[(250, 30), (4_000, 70)]), Speed::Comparable);
         assert_eq!(speed(&[(200, 3)], &[(4_000, 3)]), Speed::Comparable);

@@ -11,7 +11,8 @@ pub struct Report {
     pub origins: Vec<String>,
     /// The application's statements on the task's tables.
     pub total: Count,
-    /// Those with a verdict: compared, or refused or accepted where no more can be known (writes, `RAND()`).
+    /// Those with a verdict: compared, or refused or accepted where no more can be known (writes,
+    /// `RAND()`).
     pub checked: Count,
     /// Those of `checked` that ran on both servers.
     pub compared: Count,
@@ -19,7 +20,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// What was not checked, the most calls first. A gap of unknown size has a count of 0.
     pub gaps: Vec<Gap>,
-    /// The variables that every session had set by itself when it used the task's tables. `None` without such a session.
+    /// The variables that every session had set by itself when it used the task's tables. `None`
+    /// without such a session.
     pub own_variables: Option<Variables>,
     /// Some statements of the application were not recorded.
     pub(super) has_unknown_statements: bool,
@@ -120,16 +122,19 @@ impl Report {
         self.own_variables.is_some_and(|variables| variables.contains(variable))
     }
 
-    /// Whether the report would have a finding if the target refused the application's writes to the table or view with
-    /// this unqualified name: the application's statements were recorded, and no unchecked write mentions the name.
+    /// Whether the report would have a finding if the target refused the application's writes to
+    /// the table or view with this unqualified name: the application's statements were recorded,
+    /// and no unchecked write mentions the name.
     pub fn covers_writes_to(&self, name: &str) -> bool {
-        let is_mentioned = words(&name.to_lowercase()).all(|word| self.untried_words.contains(word));
+        let is_mentioned =
+            words(&name.to_lowercase()).all(|word| self.untried_words.contains(word));
         self.checked.n_kinds > 0 && !self.has_unknown_statements && !is_mentioned
     }
 
     /// The share of the calls that was checked, rounded down. 0 for an empty workload.
     pub fn checked_percent(&self) -> u32 {
-        (u128::from(self.checked.n_calls) * 100).checked_div(self.total.n_calls.into()).unwrap_or(0) as u32
+        (u128::from(self.checked.n_calls) * 100).checked_div(self.total.n_calls.into()).unwrap_or(0)
+            as u32
     }
 }
 
@@ -141,7 +146,8 @@ impl Cause {
 
 impl Count {
     pub(crate) fn add(&mut self, n_kinds: u64, n_calls: u64) {
-        *self = Self { n_kinds: self.n_kinds + n_kinds, n_calls: self.n_calls.saturating_add(n_calls) };
+        *self =
+            Self { n_kinds: self.n_kinds + n_kinds, n_calls: self.n_calls.saturating_add(n_calls) };
     }
 }
 
@@ -153,5 +159,6 @@ impl std::fmt::Debug for Example {
 
 /// The identifiers and keywords of a [`Statement`]'s text.
 pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '$').filter(|it| !it.is_empty())
+    text.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '$')
+        .filter(|it| !it.is_empty())
 }

@@ -23,13 +23,16 @@ pub(crate) struct ColumnPair<'a> {
 impl TablePair {
     /// The collation of each text column: in the source, and in the target.
     pub fn collations(&self) -> impl Iterator<Item = (String, String)> {
-        self.columns().filter_map(|it| it.collations).map(|(from, to)| (from.to_owned(), to.to_owned()))
+        self.columns()
+            .filter_map(|it| it.collations)
+            .map(|(from, to)| (from.to_owned(), to.to_owned()))
     }
 
     pub(crate) fn columns(&self) -> impl Iterator<Item = ColumnPair<'_>> {
         self.source.columns.iter().enumerate().filter_map(|(source_idx, source)| {
             let (target_idx, target) = self.target.column(&source.name)?;
-            let collations = collation(&self.source, source_idx).zip(collation(&self.target, target_idx));
+            let collations =
+                collation(&self.source, source_idx).zip(collation(&self.target, target_idx));
             let collations = collations.filter(|_| source.data_type.has_charset());
             Some(ColumnPair { table: self, source, target, collations })
         })
@@ -42,7 +45,10 @@ impl ColumnPair<'_> {
     }
 
     pub(crate) fn is_in(&self, index: &Index) -> bool {
-        index.parts.iter().any(|it| matches!(&it.on, IndexOn::Column(name) if *name == self.target.name))
+        index
+            .parts
+            .iter()
+            .any(|it| matches!(&it.on, IndexOn::Column(name) if *name == self.target.name))
     }
 }
 
@@ -70,14 +76,26 @@ mod tests {
     #[test]
     fn an_omitted_collation_is_the_default_of_its_charset() {
         let table = |options| {
-            let (.., table) = parse_create(&format!("CREATE TABLE t (k TEXT) {options}"), SqlMode::default()).unwrap();
+            let (.., table) =
+                parse_create(&format!("CREATE TABLE t (k TEXT) {options}"), SqlMode::default())
+                    .unwrap();
             table
         };
         let of = |source, target| {
-            let pair = TablePair { name: TableName::new("d", "t"), source: table(source), target: table(target) };
+            let pair = TablePair {
+                name: TableName::new("d", "t"),
+                source: table(source),
+                target: table(target),
+            };
             let names = &["k".to_owned()].into();
             let target = &Target::default();
-            let diagnosis = Diagnosis { text: "", names, tables: vec![&pair], target, own_settings: Vec::new() };
+            let diagnosis = Diagnosis {
+                text: "",
+                names,
+                tables: vec![&pair],
+                target,
+                own_settings: Vec::new(),
+            };
             let order = Difference {
                 aspect: Aspect::SortKeys,
                 observation: String::new(),
@@ -87,7 +105,13 @@ mod tests {
             diagnosis.difference(&order)
         };
         let changed = of("CHARSET=latin1", "CHARSET=utf8mb4 COLLATE=utf8mb4_bin");
-        assert!(matches!(changed, Outcome::Found(it) if it.text.ends_with("instead of latin1_swedish_ci")));
-        assert_eq!(of("CHARSET=utf8mb3", "CHARSET=utf8 COLLATE=utf8_general_ci"), Unchecked::Ties.into());
+        assert!(matches!(
+            changed,
+            Outcome::Found(it) if it.text.ends_with("instead of latin1_swedish_ci")
+        ));
+        assert_eq!(
+            of("CHARSET=utf8mb3", "CHARSET=utf8 COLLATE=utf8_general_ci"),
+            Unchecked::Ties.into()
+        );
     }
 }

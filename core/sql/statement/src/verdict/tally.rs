@@ -4,7 +4,9 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use dm_workload::Variables;
 
-use crate::verdict::{Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Unchecked, report::words};
+use crate::verdict::{
+    Cause, Count, Effect, Example, Finding, Gap, Report, Statement, Unchecked, report::words,
+};
 
 const N_SHOWN: usize = 5;
 
@@ -16,7 +18,8 @@ pub enum Outcome {
     /// Both servers gave the same answer.
     Equal,
     Found(Cause),
-    /// The target is known to accept the statement without acting on all of it. No answer was compared.
+    /// The target is known to accept the statement without acting on all of it. No answer was
+    /// compared.
     Ignored(Cause),
     Unchecked(Unchecked),
 }
@@ -42,8 +45,9 @@ impl From<Unchecked> for Outcome {
 }
 
 impl Tally {
-    /// Adds a kind with the outcomes of its samples. It counts once for each cause. Without a finding, one unchecked
-    /// sample makes it a gap. Without outcomes it is no part of the workload.
+    /// Adds a kind with the outcomes of its samples. It counts once for each cause. Without a
+    /// finding, one unchecked sample makes it a gap. Without outcomes it is no part of the
+    /// workload.
     pub fn add(&mut self, statement: &Statement, outcomes: Vec<(Outcome, Example)>) {
         if outcomes.is_empty() {
             return;
@@ -67,7 +71,9 @@ impl Tally {
         }
         self.report.total.add(1, statement.n_calls);
         // A plan says nothing about the answer.
-        if let Some((reason, example)) = gap.filter(|_| causes.keys().all(|it| it.effect == Effect::FullScan)) {
+        if let Some((reason, example)) =
+            gap.filter(|_| causes.keys().all(|it| it.effect == Effect::FullScan))
+        {
             self.gaps.entry(reason).or_default().add(statement, example);
             let text = statement.text.to_lowercase();
             if words(&text).next() != Some("select") {
@@ -84,7 +90,8 @@ impl Tally {
         }
     }
 
-    /// Adds calls whose statements are not known. `n_calls` is 0 if their number is not known either.
+    /// Adds calls whose statements are not known. `n_calls` is 0 if their number is not known
+    /// either.
     pub fn add_gap(&mut self, reason: Unchecked, n_calls: u64) {
         self.report.total.add(0, n_calls);
         self.report.has_unknown_statements = true;
@@ -93,7 +100,8 @@ impl Tally {
 
     /// Adds sessions that used the task's tables, and had set the variables `own` by themselves.
     pub fn add_sessions(&mut self, own: Variables) {
-        self.report.own_variables = Some(self.report.own_variables.map_or(own, |others| others.intersection(own)));
+        self.report.own_variables =
+            Some(self.report.own_variables.map_or(own, |others| others.intersection(own)));
     }
 
     /// Adds a finding without statements.
@@ -135,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_full_scan_does_not_hide_that_no_answer_was_compared() {
-        let outcomes = [Outcome::Found(Cause::new(Effect::FullScan, "", "")), Unchecked::OverLimit.into()];
+        let outcomes =
+            [Outcome::Found(Cause::new(Effect::FullScan, "", "")), Unchecked::OverLimit.into()];
         let mut tally = Tally::default();
         tally.add(&Statement::default(), outcomes.map(|it| (it, Example::default())).into());
         let report = tally.into_report(Vec::new());
@@ -181,7 +190,10 @@ mod tests {
             tally.add(&Statement { n_calls, ..Statement::default() }, outcomes);
         }
         let report = tally.into_report(Vec::new());
-        let findings = report.findings.iter().map(|it| (&*it.cause.text, it.count.n_calls, it.statements[0].n_calls));
+        let findings = report
+            .findings
+            .iter()
+            .map(|it| (&*it.cause.text, it.count.n_calls, it.statements[0].n_calls));
         assert_eq!(Vec::from_iter(findings), [("b", 7, 4), ("a", 5, 5)]);
         assert_eq!((report.checked_percent(), report.gaps.len()), (60, 1));
         assert_eq!(Tally::default().into_report(Vec::new()).verdict(), Verdict::NotChecked);

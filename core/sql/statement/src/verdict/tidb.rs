@@ -1,8 +1,9 @@
 //! What TiDB refuses or ignores, depending on its compatibility variables (ADR 122).
 //!
-//! TiDB accepts some clauses and settings without acting on them, so neither PREPARE nor an equal answer shows the
-//! problem. These rules judge the statement's text instead. A variable that keeps a statement's meaning is its first fix.
-//! One that makes TiDB ignore a clause is never a fix: it only changes the finding from "refuses" to "ignores".
+//! TiDB accepts some clauses and settings without acting on them, so neither PREPARE nor an equal
+//! answer shows the problem. These rules judge the statement's text instead. A variable that keeps
+//! a statement's meaning is its first fix. One that makes TiDB ignore a clause is never a fix: it
+//! only changes the finding from "refuses" to "ignores".
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ const CONFIG: &str = "tidb_config";
 const TABLE_LOCKS_ENABLED: &str = r#""enable-table-lock": true"#;
 
 /// The words that can follow a GROUP BY clause.
-const AFTER_GROUP_BY: [&str; 9] = ["having", "order", "limit", "window", "for", "lock", "union", "except", "intersect"];
+const AFTER_GROUP_BY: [&str; 9] =
+    ["having", "order", "limit", "window", "for", "lock", "union", "except", "intersect"];
 
 /// The global variables of a TiDB target.
 #[derive(Debug, Clone)]
@@ -38,7 +40,8 @@ struct Lack {
     name: &'static str,
     /// Continues "The target ignores …, so".
     consequence: &'static str,
-    /// TiDB's error, and the variable that suppresses it. `None` if TiDB always accepts the statement.
+    /// TiDB's error, and the variable that suppresses it. `None` if TiDB always accepts the
+    /// statement.
     refusal: Option<(u16, &'static str)>,
     /// How to change the application.
     fix: &'static str,
@@ -54,13 +57,15 @@ const SKIP_LOCKED: Lack = Lack {
     name: "a locking clause with SKIP LOCKED",
     consequence: "these statements lock no row, and two sessions can take the same one",
     refusal: None,
-    fix: "Remove SKIP LOCKED, or use FOR UPDATE NOWAIT and retry. Job queues often have an option for that.",
+    fix: "Remove SKIP LOCKED, \
+          or use FOR UPDATE NOWAIT and retry. Job queues often have an option for that.",
 };
 const CALC_FOUND_ROWS: Lack = Lack {
     name: "SQL_CALC_FOUND_ROWS",
     consequence: "FOUND_ROWS() is wrong",
     refusal: Some((NOT_SUPPORTED, NOOP_FUNCTIONS)),
-    fix: "Remove SQL_CALC_FOUND_ROWS, and count with a separate SELECT COUNT(*); in WordPress, with the filter `query`.",
+    fix: "Remove SQL_CALC_FOUND_ROWS, and count with a separate SELECT COUNT(*); \
+          in WordPress, with the filter `query`.",
 };
 const SORTED_GROUPS: Lack = Lack {
     name: "ASC and DESC in GROUP BY",
@@ -72,9 +77,10 @@ const TABLE_LOCKS: Lack = Lack {
     name: "LOCK TABLES",
     consequence: "other sessions can read and write those tables meanwhile",
     refusal: None,
-    fix: "Set `enable-table-lock = true` in the configuration of each tidb-server. That feature is experimental, and other \
-        sessions then get error 8020 instead of waiting. Otherwise use a transaction with FOR UPDATE, or GET_LOCK(). Give \
-        mysqldump the option --single-transaction.",
+    fix: "Set `enable-table-lock = true` in the configuration of each tidb-server. \
+          That feature is experimental, and other sessions then get error 8020 \
+          instead of waiting. Otherwise use a transaction with FOR UPDATE, \
+          or GET_LOCK(). Give mysqldump the option --single-transaction.",
 };
 
 impl TiDb {
@@ -83,16 +89,22 @@ impl TiDb {
         Self { variables: variables.into_iter().collect() }
     }
 
-    /// What an error's message reveals if the variables were not read: only TiDB recommends its noop functions, and it
-    /// refuses a shared lock only without promotion.
+    /// What an error's message reveals if the variables were not read: only TiDB recommends its
+    /// noop functions, and it refuses a shared lock only without promotion.
     pub(super) fn of_error(message: &str) -> Option<Self> {
-        message.contains(NOOP_FUNCTIONS).then(|| Self::new([(LOCK_PROMOTION.to_owned(), "OFF".to_owned())]))
+        message
+            .contains(NOOP_FUNCTIONS)
+            .then(|| Self::new([(LOCK_PROMOTION.to_owned(), "OFF".to_owned())]))
     }
 
-    /// The finding for a query or DML statement with a clause that this TiDB refuses or ignores. `text` has neither values
-    /// nor comments.
+    /// The finding for a query or DML statement with a clause that this TiDB refuses or ignores.
+    /// `text` has neither values nor comments.
     pub fn of_statement(&self, text: &str) -> Option<Outcome> {
-        let spaced = text.to_ascii_lowercase().replace('(', " ( ").replace(')', " ) ").replace([',', ';'], " , ");
+        let spaced = text
+            .to_ascii_lowercase()
+            .replace('(', " ( ")
+            .replace(')', " ) ")
+            .replace([',', ';'], " , ");
         let words = Vec::from_iter(spaced.split_whitespace());
         let has = |phrase: &[&str]| words.windows(phrase.len()).any(|window| window == phrase);
         let is_shared = has(&["in", "share", "mode"]) || has(&["for", "share"]);
@@ -101,9 +113,13 @@ impl TiDb {
         } else if has(&["sql_calc_found_rows"]) {
             Some(self.outcome(&CALC_FOUND_ROWS, |cause| cause))
         } else if is_shared && !self.is_on(LOCK_PROMOTION) {
-            let effect = "TiDB 8.3 and later then take exclusive locks instead, so transactions that read the same row wait \
-                for each other";
-            Some(self.outcome(&SHARED_LOCK, |cause| self.switching_on(LOCK_PROMOTION, effect, cause)))
+            let effect = "TiDB 8.3 and later then take exclusive locks instead, \
+                          so transactions that read the same row wait for each other";
+            Some(
+                self.outcome(&SHARED_LOCK, |cause| {
+                    self.switching_on(LOCK_PROMOTION, effect, cause)
+                }),
+            )
         } else {
             sorts_groups(&words).then(|| self.outcome(&SORTED_GROUPS, |cause| cause))
         }
@@ -111,7 +127,8 @@ impl TiDb {
 
     /// The finding for a statement that is neither a query nor DML, given its outline.
     pub fn of_command(&self, text: &str) -> Option<Outcome> {
-        let has_table_locks = self.variables.get(CONFIG).is_some_and(|json| json.contains(TABLE_LOCKS_ENABLED));
+        let has_table_locks =
+            self.variables.get(CONFIG).is_some_and(|json| json.contains(TABLE_LOCKS_ENABLED));
         let locks_tables = text.to_ascii_lowercase().starts_with("lock table");
         (locks_tables && !has_table_locks).then(|| self.outcome(&TABLE_LOCKS, |cause| cause))
     }
@@ -135,7 +152,8 @@ impl TiDb {
                 name: "READ ONLY transactions",
                 consequence: "they can write",
                 refusal: Some((NOT_SUPPORTED, NOOP_FUNCTIONS)),
-                fix: "Use an account that may only read instead. In Connector/J, set readOnlyPropagatesToServer=false.",
+                fix: "Use an account that may only read instead. In Connector/J, \
+                      set readOnlyPropagatesToServer=false.",
             },
             Demand::Serializable => Lack {
                 name: "the isolation level SERIALIZABLE",
@@ -153,17 +171,20 @@ impl TiDb {
         self.outcome(&lack, |cause| cause)
     }
 
-    /// Adds the first fix to a refusal of a GROUP BY that the source accepts in the mode ONLY_FULL_GROUP_BY.
+    /// Adds the first fix to a refusal of a GROUP BY that the source accepts in the mode
+    /// ONLY_FULL_GROUP_BY.
     pub(super) fn with_new_group_by_check(&self, cause: Cause) -> Cause {
-        let effect = "TiDB then recognizes more of the columns that depend on the grouped ones, for example in views. \
-            That changes its check for all applications";
+        let effect = "TiDB then recognizes more of the columns that depend on the grouped ones, \
+                      for example in views. That changes its check for all applications";
         self.switching_on(NEW_GROUP_BY_CHECK, effect, cause)
     }
 
     fn outcome(&self, lack: &Lack, improve: impl FnOnce(Cause) -> Cause) -> Outcome {
         let Lack { name, consequence, refusal, fix } = *lack;
         let fix = match refusal {
-            Some((_, variable)) => format!("{fix} {variable} is no fix, because then {consequence}."),
+            Some((_, variable)) => {
+                format!("{fix} {variable} is no fix, because then {consequence}.")
+            }
             None => fix.to_owned(),
         };
         match refusal.filter(|(_, variable)| !self.is_on(variable)) {
@@ -208,7 +229,9 @@ fn sorts_groups(words: &[&str]) -> bool {
         }
         false
     };
-    (0..words.len()).filter_map(|word_idx| words[word_idx..].strip_prefix(&["group", "by"])).any(is_sorted)
+    (0..words.len())
+        .filter_map(|word_idx| words[word_idx..].strip_prefix(&["group", "by"]))
+        .any(is_sorted)
 }
 
 #[cfg(test)]
@@ -226,20 +249,28 @@ mod tests {
         match outcome {
             Some(Outcome::Found(cause)) => format!("refuses{}", cause.commands.concat()),
             Some(Outcome::Ignored(cause)) => format!("ignores{}", cause.commands.concat()),
-            Some(Outcome::Accepted | Outcome::Equal | Outcome::Unchecked(_)) | None => String::new(),
+            Some(Outcome::Accepted | Outcome::Equal | Outcome::Unchecked(_)) | None => {
+                String::new()
+            }
         }
     }
 
     #[test]
     fn only_promotion_fixes_a_shared_lock() {
         let of = |noop, promotion| {
-            verdict(tidb(&[(NOOP_FUNCTIONS, noop), (LOCK_PROMOTION, promotion)]).of_statement(SHARED))
+            verdict(
+                tidb(&[(NOOP_FUNCTIONS, noop), (LOCK_PROMOTION, promotion)]).of_statement(SHARED),
+            )
         };
         let command = "SET GLOBAL tidb_enable_shared_lock_promotion = ON;";
         assert_eq!(of("OFF", "OFF"), format!("refuses{command}"));
-        assert_eq!([of("ON", "OFF"), of("WARN", "OFF")], [format!("ignores{command}"), format!("ignores{command}")]);
+        assert_eq!(
+            [of("ON", "OFF"), of("WARN", "OFF")],
+            [format!("ignores{command}"), format!("ignores{command}")]
+        );
         assert_eq!([of("OFF", "ON"), of("ON", "ON")], ["", ""]);
-        let mirrored = TiDb::of_error("use tidb_enable_noop_functions to enable these functions").unwrap();
+        let mirrored =
+            TiDb::of_error("use tidb_enable_noop_functions to enable these functions").unwrap();
         assert_eq!(verdict(mirrored.of_statement(SHARED)), format!("refuses{command}"));
         // Older versions lack the variable.
         assert_eq!(verdict(tidb(&[]).of_statement(SHARED)), "refuses");
@@ -270,7 +301,9 @@ mod tests {
 
     #[test]
     fn a_skipped_check_does_not_provide_the_isolation_level() {
-        let of = |value| verdict(Some(tidb(&[(SKIP_LEVEL_CHECK, value)]).of_demand(Demand::Serializable)));
+        let of = |value| {
+            verdict(Some(tidb(&[(SKIP_LEVEL_CHECK, value)]).of_demand(Demand::Serializable)))
+        };
         assert_eq!([of("OFF"), of("ON")], ["refuses", "ignores"]);
     }
 }

@@ -1,6 +1,6 @@
-//! Predicts lookups of UUIDs that will find nothing. No workload of the source shows them, because Django chooses its
-//! spelling by the server: with dashes for MariaDB 10.7 and later, and without for others (Django 5.0 release notes,
-//! "Migrating existing UUIDField on MariaDB 10.7+").
+//! Predicts lookups of UUIDs that will find nothing. No workload of the source shows them, because
+//! Django chooses its spelling by the server: with dashes for MariaDB 10.7 and later, and without
+//! for others (Django 5.0 release notes, "Migrating existing UUIDField on MariaDB 10.7+").
 //!
 //! The fixes change the application. Rewriting the keys in the target would break replication.
 
@@ -13,11 +13,16 @@ const N_SHOWN: usize = 20;
 
 /// The finding for columns of type UUID that are text in the target.
 pub fn type_is_lost(tables: &[&TablePair]) -> Option<Cause> {
-    let columns = names(tables, |it| it.source.data_type == DataType::Uuid && it.target.data_type.has_charset())?;
-    let text = format!("UUID columns are text in the target, where a lookup without dashes finds nothing: {columns}");
+    let columns = names(tables, |it| {
+        it.source.data_type == DataType::Uuid && it.target.data_type.has_charset()
+    })?;
+    let text = format!(
+        "UUID columns are text in the target, where a lookup without dashes finds nothing: \
+         {columns}"
+    );
     let fix = fix("with", "True")
-        + ". Before a Django migration adds a UUIDField, but after the cutover, remove that line, and the dashes with \
-           REPLACE() under foreign_key_checks = 0.";
+        + ". Before a Django migration adds a UUIDField, but after the cutover, remove that line, \
+           and the dashes with REPLACE() under foreign_key_checks = 0.";
     Some(Cause::new(Effect::Schema, text, fix))
 }
 
@@ -26,9 +31,13 @@ pub fn type_is_new(tables: &[&TablePair]) -> Option<Cause> {
     let is_django = tables.iter().any(|it| it.name.table == "django_migrations");
     let may_be_uuid = |it: &ColumnPair| it.target.data_type == DataType::Char { n_chars: 32 };
     let columns = names(tables, |it| {
-        may_be_uuid(it) && (is_django || it.table.target.primary_key().is_some_and(|key| it.is_in(key)))
+        may_be_uuid(it)
+            && (is_django || it.table.target.primary_key().is_some_and(|key| it.is_in(key)))
     })?;
-    let text = format!("Django 5 sends UUIDs with dashes to this MariaDB, and would find none in CHAR(32): {columns}");
+    let text = format!(
+        "Django 5 sends UUIDs with dashes to this MariaDB, and would find none in CHAR(32): \
+         {columns}"
+    );
     Some(Cause::new(Effect::Schema, text, fix("without", "False")))
 }
 

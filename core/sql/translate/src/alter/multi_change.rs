@@ -1,12 +1,14 @@
-//! Decides whether a multi-clause ALTER needs a fallback in TiDB: steps of one change each, which run if TiDB rejects
-//! the whole statement. Without conflicting clauses, steps cannot help, and omitting them keeps a failing ALTER atomic.
+//! Decides whether a multi-clause ALTER needs a fallback in TiDB: steps of one change each, which
+//! run if TiDB rejects the whole statement. Without conflicting clauses, steps cannot help, and
+//! omitting them keeps a failing ALTER atomic.
 //!
-//! TiDB validates each clause against the original table, and rejects a statement that names a column or index twice,
-//! such as `DROP INDEX i, ADD INDEX i (b)`. An unnecessary fallback does not run as long as TiDB accepts the statement.
-//! `tests/cases/servers/translation/together.rs` compares these rules with a real TiDB.
+//! TiDB validates each clause against the original table, and rejects a statement that names a
+//! column or index twice, such as `DROP INDEX i, ADD INDEX i (b)`. An unnecessary fallback does not
+//! run as long as TiDB accepts the statement. `tests/cases/servers/translation/together.rs`
+//! compares these rules with a real TiDB.
 //!
-//! `missing_kind` identifies indexes that the target does not support, and `is_in_the_way` those that make TiDB reject
-//! a change of their columns.
+//! `missing_kind` identifies indexes that the target does not support, and `is_in_the_way` those
+//! that make TiDB reject a change of their columns.
 
 use std::collections::BTreeSet;
 
@@ -39,8 +41,13 @@ struct Whole<'a> {
     keys: BTreeSet<String>,
 }
 
-/// Whether TiDB may refuse the statement but accept its steps. `translated`: the whole ALTER, as TiDB gets it.
-pub(super) fn needs_fallback(ddl: SourceDdl<'_>, implicit_keys: &ImplicitKeys, translated: &Piece) -> bool {
+/// Whether TiDB may refuse the statement but accept its steps. `translated`: the whole ALTER, as
+/// TiDB gets it.
+pub(super) fn needs_fallback(
+    ddl: SourceDdl<'_>,
+    implicit_keys: &ImplicitKeys,
+    translated: &Piece,
+) -> bool {
     let (Some(before), Some(after)) = (ddl.before, ddl.after) else { return true };
     let [named_columns, modified_columns, used_columns, neighbours, keys] = Default::default();
     let mut whole = Whole {
@@ -60,10 +67,9 @@ pub(super) fn needs_fallback(ddl: SourceDdl<'_>, implicit_keys: &ImplicitKeys, t
         && whole.named_columns.is_disjoint(&whole.neighbours)
         && whole.named_columns.is_disjoint(&whole.used_columns)
         && whole.modified_columns.is_disjoint(&whole.used_columns)
-        && !before
-            .indexes
-            .iter()
-            .any(|key| ddl.mapping.missing_kind(key).is_none() && ddl.is_in_the_way(key, before, after));
+        && !before.indexes.iter().any(|key| {
+            ddl.mapping.missing_kind(key).is_none() && ddl.is_in_the_way(key, before, after)
+        });
     !is_taken
 }
 
@@ -101,8 +107,9 @@ fn may_have_company(change: &Change) -> bool {
 }
 
 impl<'a> Whole<'a> {
-    /// Records the columns and indexes that the clause names. Returns false if TiDB may reject it, given the original
-    /// table and the earlier clauses. The caller checks for overlaps between the sets of columns.
+    /// Records the columns and indexes that the clause names. Returns false if TiDB may reject it,
+    /// given the original table and the earlier clauses. The caller checks for overlaps between the
+    /// sets of columns.
     fn takes(&mut self, change: &Change) -> bool {
         let before = self.before;
         match change {
@@ -126,13 +133,18 @@ impl<'a> Whole<'a> {
             }
             Change::RenameColumn { from, to } => self.change(from, to),
             Change::SetDefault { column, .. } => {
-                before.column(column).is_some() && self.modified_columns.insert(column.to_lowercase())
+                before.column(column).is_some()
+                    && self.modified_columns.insert(column.to_lowercase())
             }
             Change::AddConstraint(Constraint::Index(def)) => self.add_key(&def.index),
             Change::AddConstraint(Constraint::ForeignKey(key)) => self.add_foreign_key(key),
-            Change::DropIndex { name, .. } => before.index(name).is_some_and(|key| self.drop_key(key)),
+            Change::DropIndex { name, .. } => {
+                before.index(name).is_some_and(|key| self.drop_key(key))
+            }
             Change::DropPrimaryKey => before.primary_key().is_some_and(|key| self.drop_key(key)),
-            Change::DropForeignKey { .. } => !self.ddl.servers.target_lacks(Feature::DropWithOtherClauses),
+            Change::DropForeignKey { .. } => {
+                !self.ddl.servers.target_lacks(Feature::DropWithOtherClauses)
+            }
             Change::RenameIndex { from, to } => {
                 before.index(to).is_none()
                     && self.keys.insert(from.to_lowercase())
@@ -143,21 +155,23 @@ impl<'a> Whole<'a> {
         }
     }
 
-    /// Records a new column name. False if the original table has it, even if another clause frees it.
+    /// Records a new column name. False if the original table has it, even if another clause frees
+    /// it.
     fn add_name(&mut self, column: &str) -> bool {
         self.before.column(column).is_none() && self.named_columns.insert(column.to_lowercase())
     }
 
     /// Records a MODIFY, CHANGE or RENAME COLUMN. False if TiDB may reject it.
     fn change(&mut self, old: &str, new: &str) -> bool {
-        let column =
-            |table: &'a Table, name| table.column(name).map(|(_, it)| (&it.data_type, it.unsigned, it.nullable));
+        let column = |table: &'a Table, name| {
+            table.column(name).map(|(_, it)| (&it.data_type, it.unsigned, it.nullable))
+        };
         let Some(was) = column(self.before, old) else { return false };
         // A constraint prevents a type change even if the same statement drops the constraint.
         let is_in_dropped_primary_key =
             self.before.primary_key().is_some_and(|key| self.ddl.is_dropped(key) && has(key, old));
-        let is_held =
-            Some(was) != column(self.after, new) && (is_in_dropped_primary_key || self.is_in_foreign_key(old));
+        let is_held = Some(was) != column(self.after, new)
+            && (is_in_dropped_primary_key || self.is_in_foreign_key(old));
         if is_held || self.is_computed_from(old) {
             return false;
         }
@@ -167,7 +181,8 @@ impl<'a> Whole<'a> {
         self.add_name(new) && self.named_columns.insert(old.to_lowercase())
     }
 
-    /// Records the other columns that a definition refers to, in AFTER or in its generation expression.
+    /// Records the other columns that a definition refers to, in AFTER or in its generation
+    /// expression.
     fn define(&mut self, column: &Column, position: &ColumnPosition) {
         if let ColumnPosition::After(other) = position {
             self.neighbours.insert(other.to_lowercase());
@@ -185,8 +200,9 @@ impl<'a> Whole<'a> {
             }
         }
         // TiDB builds the key first, and then refuses to change its collation.
-        let is_reordered =
-            |(old, new): (&Column, &Column)| has(key, &old.name) && self.ddl.gets_other_collation(old, new);
+        let is_reordered = |(old, new): (&Column, &Column)| {
+            has(key, &old.name) && self.ddl.gets_other_collation(old, new)
+        };
         if self.ddl.kept_columns().any(is_reordered) {
             return false;
         }
@@ -194,15 +210,23 @@ impl<'a> Whole<'a> {
         self.before.index(&name).is_none() && self.keys.insert(name.to_lowercase())
     }
 
-    /// False if the name is taken, or if the foreign key depends on an index that another clause adds or drops.
+    /// False if the name is taken, or if the foreign key depends on an index that another clause
+    /// adds or drops.
     fn add_foreign_key(&mut self, key: &ForeignKey) -> bool {
         let is_own = key.parent(&table_of(self.translated)) == table_of(self.translated);
         let parent_columns = if is_own { key.parent_columns.as_slice() } else { &[] };
-        self.used_columns.extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
+        self.used_columns
+            .extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
         let name = key.name.as_deref().unwrap_or_default();
-        // If the original table has no index for the foreign key, TiDB adds one, even if another clause does too.
-        // That is right only if the source created the same index, which `to_build` lists with its foreign key's name.
-        let n_alike = self.after.foreign_keys.iter().filter(|it| it.columns.first() == key.columns.first()).count();
+        // If the original table has no index for the foreign key, TiDB adds one, even if another
+        // clause does too. That is right only if the source created the same index, which
+        // `to_build` lists with its foreign key's name.
+        let n_alike = self
+            .after
+            .foreign_keys
+            .iter()
+            .filter(|it| it.columns.first() == key.columns.first())
+            .count();
         let gets_own_key = n_alike == 1
             && self.before.index(name).is_none()
             && self
@@ -215,14 +239,21 @@ impl<'a> Whole<'a> {
             && (gets_own_key || self.keeps_key_for(&key.columns))
     }
 
-    /// False if a foreign key or an AUTO_INCREMENT column may need the index until another clause has replaced it.
+    /// False if a foreign key or an AUTO_INCREMENT column may need the index until another clause
+    /// has replaced it.
     fn drop_key(&mut self, key: &Index) -> bool {
-        let is_needed_for = |columns: &[String]| begins_with(key, columns) && !self.keeps_key_for(columns);
-        // Foreign keys of other tables are not visible here. A new index with the same first column suggests that one
-        // of them needs this index.
+        let is_needed_for =
+            |columns: &[String]| begins_with(key, columns) && !self.keeps_key_for(columns);
+        // Foreign keys of other tables are not visible here. A new index with the same first column
+        // suggests that one of them needs this index.
         let own = columns(key);
         let is_added = |new: &&Index| !self.before.indexes.contains(new);
-        let is_replaced = self.after.indexes.iter().filter(is_added).any(|new| columns(new).first() == own.first());
+        let is_replaced = self
+            .after
+            .indexes
+            .iter()
+            .filter(is_added)
+            .any(|new| columns(new).first() == own.first());
         let has_counter = self.ddl.servers.target_lacks(Feature::DropWithOtherClauses)
             && self.before.columns.iter().any(|it| it.auto_increment && has(key, &it.name));
         let is_free = !self.before.foreign_keys.iter().any(|it| is_needed_for(&it.columns));
@@ -234,7 +265,9 @@ impl<'a> Whole<'a> {
 
     fn use_expression(&mut self, expression: &str) {
         let all = self.before.columns.iter().chain(&self.after.columns);
-        self.used_columns.extend(all.filter(|it| mentions(expression, &it.name)).map(|it| it.name.to_lowercase()));
+        self.used_columns.extend(
+            all.filter(|it| mentions(expression, &it.name)).map(|it| it.name.to_lowercase()),
+        );
     }
 
     /// Whether a key that begins with these columns exists both before and after the statement.
@@ -244,7 +277,8 @@ impl<'a> Whole<'a> {
 
     /// Whether a generated column or a functional index uses the column.
     fn is_computed_from(&self, column: &str) -> bool {
-        let keys = self.before.indexes.iter().filter(|key| self.ddl.mapping.missing_kind(key).is_none());
+        let keys =
+            self.before.indexes.iter().filter(|key| self.ddl.mapping.missing_kind(key).is_none());
         let mut generated = self.before.columns.iter().filter_map(|it| it.generated.as_ref());
         generated.any(|it| mentions(&it.expression, column))
             || keys
@@ -253,6 +287,10 @@ impl<'a> Whole<'a> {
     }
 
     fn is_in_foreign_key(&self, column: &str) -> bool {
-        self.before.foreign_keys.iter().flat_map(|key| &key.columns).any(|name| name.eq_ignore_ascii_case(column))
+        self.before
+            .foreign_keys
+            .iter()
+            .flat_map(|key| &key.columns)
+            .any(|name| name.eq_ignore_ascii_case(column))
     }
 }

@@ -1,11 +1,12 @@
-//! A doubt is checked by a query that runs before the ALTER and fails with "Subquery returns more than 1 row" if the
-//! table is affected.
+//! A doubt is checked by a query that runs before the ALTER and fails with "Subquery returns more
+//! than 1 row" if the table is affected.
 
 use dm_model::TableName;
 
 use crate::refusal::Unsupported;
 
-/// A reason why an ALTER may produce different rows in the target than in the source, and when it applies.
+/// A reason why an ALTER may produce different rows in the target than in the source, and when it
+/// applies.
 #[derive(Debug)]
 pub(crate) struct Doubt {
     pub(crate) reason: Unsupported,
@@ -26,12 +27,14 @@ impl StopsIf {
         match (self, other) {
             (Self::Always, _) | (_, Self::Always) => Self::Always,
             (Self::HasRows, _) | (_, Self::HasRows) => Self::HasRows,
-            (Self::RowMatches(one), Self::RowMatches(other)) => Self::RowMatches(format!("{one} OR {other}")),
+            (Self::RowMatches(one), Self::RowMatches(other)) => {
+                Self::RowMatches(format!("{one} OR {other}"))
+            }
         }
     }
 
-    /// The check query, which signals a match by failing with [`VALUE_FOUND`](crate::VALUE_FOUND). `target`: the
-    /// table's name in the target.
+    /// The check query, which signals a match by failing with [`VALUE_FOUND`](crate::VALUE_FOUND).
+    /// `target`: the table's name in the target.
     pub(crate) fn query(&self, target: &TableName) -> String {
         let (selected, condition) = match self {
             // COUNT gives a row without reading any.
@@ -44,7 +47,8 @@ impl StopsIf {
     }
 }
 
-/// SQL for the column's value as hexadecimal UTF-8, which can be compared without collations or backslash escapes.
+/// SQL for the column's value as hexadecimal UTF-8, which can be compared without collations or
+/// backslash escapes.
 pub(crate) fn utf8_hex(column: &str) -> String {
     format!("HEX(CONVERT({column} USING utf8mb4))")
 }
@@ -53,7 +57,8 @@ pub(crate) fn hex(text: &str) -> String {
     text.bytes().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat()
 }
 
-/// A condition that matches non-ASCII values of a binary column, or of a column in an ASCII-compatible charset.
+/// A condition that matches non-ASCII values of a binary column, or of a column in an
+/// ASCII-compatible charset.
 pub(crate) fn is_beyond_ascii(column: &str) -> String {
     format!("HEX({column}) REGEXP '^(..)*[89A-F]'")
 }

@@ -1,11 +1,13 @@
-//! Predicts whether the target can execute an ALTER after a check has found values that it may convert differently.
-//! Only then does the error offer to accept the target's own results. When in doubt, the offer is omitted, because
-//! copying the table always works.
+//! Predicts whether the target can execute an ALTER after a check has found values that it may
+//! convert differently. Only then does the error offer to accept the target's own results. When in
+//! doubt, the offer is omitted, because copying the table always works.
 //!
-//! `tests/cases/servers/conversions.rs` and `translation/offers.rs` execute the offers on real servers.
+//! `tests/cases/servers/conversions.rs` and `translation/offers.rs` execute the offers on real
+//! servers.
 //!
-//! A *check* is a query before the ALTER; the columns that it examines are *doubtful*. For example, a target may round
-//! `04:05:06.7` where the source truncated it, which is acceptable unless a constraint could then fail.
+//! A *check* is a query before the ALTER; the columns that it examines are *doubtful*. For example,
+//! a target may round `04:05:06.7` where the source truncated it, which is acceptable unless a
+//! constraint could then fail.
 
 use dm_ddl::alter::Change;
 use dm_ddl::index::Constraint;
@@ -40,9 +42,13 @@ impl<'a> OwnResults<'a> {
     pub(crate) fn may_be_rejected(&self) -> bool {
         use TypeClass::{Date, DateTime, Time};
         let rounds = |old, new| {
-            matches!((TypeClass::of(old), TypeClass::of(new)), (DateTime(_), DateTime(_) | Date) | (Time(_), Time(_)))
+            matches!(
+                (TypeClass::of(old), TypeClass::of(new)),
+                (DateTime(_), DateTime(_) | Date) | (Time(_), Time(_))
+            )
         };
-        self.ddl.is_strict() && self.ddl.kept_columns().any(|(old, new)| self.is_doubtful(old) && !rounds(old, new))
+        self.ddl.is_strict()
+            && self.ddl.kept_columns().any(|(old, new)| self.is_doubtful(old) && !rounds(old, new))
     }
 
     fn is_doubtful(&self, old: &Column) -> bool {
@@ -52,8 +58,8 @@ impl<'a> OwnResults<'a> {
     /// Whether only strict mode can make the ALTER fail.
     pub(crate) fn can_be_tried(&self) -> bool {
         let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) else { return false };
-        // The source's ALTER IGNORE may have deleted rows that violate a constraint. A target that runs a plain ALTER
-        // (`keeps_ignore` is false) still has them, and would fail.
+        // The source's ALTER IGNORE may have deleted rows that violate a constraint. A target that
+        // runs a plain ALTER (`keeps_ignore` is false) still has them, and would fail.
         let has_deleted = self.ddl.piece.is_alter_ignore()
             && !self.ddl.keeps_ignore()
             && (after.checks != Checks::None || !self.ddl.new_unique_keys().is_empty());
@@ -61,8 +67,8 @@ impl<'a> OwnResults<'a> {
             (!self.is_doubtful(old) || self.takes_other_values(after, new))
                 && (!self.ddl.servers.is_to_tidb() || self.tidb_converts(before, old, new))
         };
-        // Only MariaDB is expected to fill a new column from a default like UUID(), and TiDB cannot add an
-        // AUTO_INCREMENT column.
+        // Only MariaDB is expected to fill a new column from a default like UUID(), and TiDB cannot
+        // add an AUTO_INCREMENT column.
         let fills = |column: &Column| {
             let is_random = column.default.as_deref().is_some_and(is_volatile);
             (!is_random || self.ddl.servers.is_to_mariadb())
@@ -84,7 +90,8 @@ impl<'a> OwnResults<'a> {
         }
     }
 
-    /// Whether the target accepts differently converted values. They may collide in a unique key or violate a CHECK.
+    /// Whether the target accepts differently converted values. They may collide in a unique key or
+    /// violate a CHECK.
     fn takes_other_values(&self, after: &Table, new: &Column) -> bool {
         let is_constrained = after.checks != Checks::None
             || after.unique_keys().any(|key| uses(key, &new.name))
@@ -92,12 +99,13 @@ impl<'a> OwnResults<'a> {
         !is_constrained || self.ddl.keeps_ignore()
     }
 
-    /// Whether TiDB is expected to accept the column change. A new type or collation requires that no primary key,
-    /// foreign key, expression or partitioning prevents it, and that TiDB converts between both types and both
-    /// charsets.
+    /// Whether TiDB is expected to accept the column change. A new type or collation requires that
+    /// no primary key, foreign key, expression or partitioning prevents it, and that TiDB converts
+    /// between both types and both charsets.
     fn tidb_converts(&self, before: &Table, old: &Column, new: &Column) -> bool {
         use TypeClass::{
-            Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text, Time, Year,
+            Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text,
+            Time, Year,
         };
         let collations = [self.ddl.collation_before(old), self.ddl.collation_after(new)];
         if (old.nullable && !new.nullable)
@@ -106,17 +114,26 @@ impl<'a> OwnResults<'a> {
         {
             return false;
         }
-        if (&old.data_type, old.unsigned, &collations[0]) == (&new.data_type, new.unsigned, &collations[1]) {
+        if (&old.data_type, old.unsigned, &collations[0])
+            == (&new.data_type, new.unsigned, &collations[1])
+        {
             return true;
         }
-        let is_used = |column: &Column| column.generated.as_ref().is_some_and(|it| mentions(&it.expression, &old.name));
-        let has_expression = |key: &Index| key.parts.iter().any(|part| matches!(part.on, IndexOn::Expression(_)));
+        let is_used = |column: &Column| {
+            column.generated.as_ref().is_some_and(|it| mentions(&it.expression, &old.name))
+        };
+        let has_expression =
+            |key: &Index| key.parts.iter().any(|part| matches!(part.on, IndexOn::Expression(_)));
         let is_held = new.generated.is_some()
             || !before.partitioning().is_empty()
             || before.columns.iter().any(is_used)
             || before.indexes.iter().any(|key| has_expression(key) && uses(key, &old.name))
             || before.primary_key().is_some_and(|key| uses(key, &old.name))
-            || before.foreign_keys.iter().flat_map(|key| &key.columns).any(|it| it.eq_ignore_ascii_case(&old.name));
+            || before
+                .foreign_keys
+                .iter()
+                .flat_map(|key| &key.columns)
+                .any(|it| it.eq_ignore_ascii_case(&old.name));
         let classes = (TypeClass::of(old), TypeClass::of(new));
         let has_conversion = !matches!(
             classes,
@@ -130,10 +147,13 @@ impl<'a> OwnResults<'a> {
  | (Integer | Float, Year | DateTime(_))
         );
         let [from, to] = &collations;
-        let charset = |name: Option<String>| name.map_or_else(|| "binary".to_owned(), |it| charset_of(&it).to_owned());
+        let charset = |name: Option<String>| {
+            name.map_or_else(|| "binary".to_owned(), |it| charset_of(&it).to_owned())
+        };
         let to = charset(to.as_ref().map(|it| self.ddl.mapping.in_target(it, from.as_deref())));
         let from = charset(from.as_ref().map(|it| self.ddl.mapping.in_target(it, None)));
-        let is_converted = self.ddl.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
+        let is_converted =
+            self.ddl.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
         let recodes = from == to
             || (to == "utf8mb4" && ["utf8mb3", "latin1"].contains(&from.as_str()))
             || (self.ddl.rewrites_values(old, new) && !is_converted);

@@ -4,7 +4,8 @@ use dm_ddl::table::{Column, DataType};
 
 use crate::mapping::is_bytes;
 
-/// Types whose values are converted by the same rules. The numbers are the fractional seconds precision.
+/// Types whose values are converted by the same rules. The numbers are the fractional seconds
+/// precision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TypeClass {
     Integer,

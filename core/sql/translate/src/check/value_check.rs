@@ -1,10 +1,11 @@
-//! Stops an ALTER that may give the target other values than it gave the source, unless its table can be repaired
-//! afterwards ([`computed`](super::computed)).
+//! Stops an ALTER that may give the target other values than it gave the source, unless its table
+//! can be repaired afterwards ([`computed`](super::computed)).
 //!
-//! The binlog does not show what an ALTER did to the rows, and servers convert some values differently: MySQL rounds
-//! `04:05:06.7` to whole seconds, and MariaDB truncates it. So a query runs before the ALTER, and fails if the table
-//! has such a value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` tries
-//! the list on real servers, without strict mode and without the types of class `Other`.
+//! The binlog does not show what an ALTER did to the rows, and servers convert some values
+//! differently: MySQL rounds `04:05:06.7` to whole seconds, and MariaDB truncates it. So a query
+//! runs before the ALTER, and fails if the table has such a value. A conversion counts as equal
+//! only if it is listed here. `tests/cases/servers/conversions.rs` tries the list on real servers,
+//! without strict mode and without the types of class `Other`.
 //!
 //! `old` and `new` are a column's source definitions before and after the ALTER.
 
@@ -44,75 +45,111 @@ impl<'a> ValueCheck<'a> {
 
     /// Combines all checks of the ALTER into one. `None` if it needs none.
     pub(crate) fn doubt(&self) -> Option<Doubt> {
-        let ignored = self.ignored_checks().map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
-        let doubts = self.doubtful_defaults().chain(ignored).chain(self.doubtful_columns().unwrap_or_default());
+        let ignored = self
+            .ignored_checks()
+            .map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
+        let doubts = self
+            .doubtful_defaults()
+            .chain(ignored)
+            .chain(self.doubtful_columns().unwrap_or_default());
         let (names, found): (Vec<String>, Vec<StopsIf>) = doubts.unzip();
-        let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
+        let what = format!(
+            "be trusted to compute the same values for {} as the source",
+            names.join(" or ")
+        );
         let page = "sql-statement-modify-column/#mysql-compatibility";
         let reason = Unsupported::cannot(self.ddl.servers.target.product, &what, page);
         Some(Doubt { reason, stops_if: found.into_iter().reduce(StopsIf::or)? })
     }
 
-    /// New columns whose default, such as `UUID()`, gives every row a value that only the source knows.
+    /// New columns whose default, such as `UUID()`, gives every row a value that only the source
+    /// knows.
     fn doubtful_defaults(&self) -> impl Iterator<Item = (String, StopsIf)> {
         let is_doubtful = |column: &&Column| column.default.as_deref().is_some_and(is_volatile);
         let added = self.ddl.piece.added_definitions().into_iter();
         added.filter(is_doubtful).map(|column| (quote_identifier(&column.name), StopsIf::HasRows))
     }
 
-    /// The quoted names of existing columns that may be converted differently, each with its stop condition.
+    /// The quoted names of existing columns that may be converted differently, each with its stop
+    /// condition.
     pub(super) fn doubtful_columns(&self) -> Option<Vec<(String, StopsIf)>> {
         let may_copy = self.may_copy_rows(self.ddl.before?, self.ddl.after?);
         let mut columns = Vec::new();
         for (old, new) in self.ddl.kept_columns().filter(|(_, new)| new.generated.is_none()) {
-            // Conversions from or to a substitute type or charset are checked by `ConvertedColumns`.
-            let mut conditions =
-                if self.ddl.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
-            // Strings that only the source truncates or stores with `?`, because the target's substitute is larger.
+            // Conversions from or to a substitute type or charset are checked by
+            // `ConvertedColumns`.
+            let mut conditions = if self.ddl.converts_otherwise(old, new) {
+                Vec::new()
+            } else {
+                self.doubtful_conversions(old, new)
+            };
+            // Strings that only the source truncates or stores with `?`, because the target's
+            // substitute is larger.
             conditions.extend(self.padded_in_source(old, new));
             conditions.extend(self.kept_by_substitute(old, new));
-            // Copying the table can change dates even in columns that the ALTER does not name. A `left_out` column is
-            // not queried: its ADD COLUMN was skipped or replaced, so the target may lack it.
+            // Copying the table can change dates even in columns that the ALTER does not name. A
+            // `left_out` column is not queried: its ADD COLUMN was skipped or replaced, so the
+            // target may lack it.
             if may_copy && !old.left_out {
                 conditions.extend(self.doubtful_dates(old));
             }
-            let mut doubts: Vec<StopsIf> = conditions.into_iter().map(StopsIf::RowMatches).collect();
-            if !self.ddl.servers.is_to_mariadb() || self.ddl.servers.source.product != Product::MariaDb {
+            let mut doubts: Vec<StopsIf> =
+                conditions.into_iter().map(StopsIf::RowMatches).collect();
+            if !self.ddl.servers.is_to_mariadb()
+                || self.ddl.servers.source.product != Product::MariaDb
+            {
                 doubts.extend(self.doubtful_between_versions(old, new));
             }
-            columns.extend(doubts.into_iter().reduce(StopsIf::or).map(|found| (quote_identifier(&old.name), found)));
+            columns.extend(
+                doubts
+                    .into_iter()
+                    .reduce(StopsIf::or)
+                    .map(|found| (quote_identifier(&old.name), found)),
+            );
         }
         Some(columns)
     }
 
-    /// Conditions that find the values which the new definition may change differently from the source.
+    /// Conditions that find the values which the new definition may change differently from the
+    /// source.
     pub(crate) fn doubtful_conversions(&self, old: &Column, new: &Column) -> Vec<String> {
-        if self.ddl.servers.source.product == self.ddl.servers.target.product && self.rounds_as_source() {
+        if self.ddl.servers.source.product == self.ddl.servers.target.product
+            && self.rounds_as_source()
+        {
             return Vec::new();
         }
         let name = quote_identifier(&old.name);
         let converted = match self.equal_values(&name, old, new) {
             EqualValues::All => None,
-            EqualValues::Where(equal) => Some(format!("({name} IS NOT NULL AND ({equal}) IS NOT TRUE)")),
+            EqualValues::Where(equal) => {
+                Some(format!("({name} IS NOT NULL AND ({equal}) IS NOT TRUE)"))
+            }
             EqualValues::None => Some(format!("{name} IS NOT NULL")),
         };
         // NULL becomes the current time, the zero date or an error.
-        let gets_time = old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. });
+        let gets_time =
+            old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. });
         converted.into_iter().chain(gets_time.then(|| format!("{name} IS NULL"))).collect()
     }
 
-    /// The list of conversions, by old and new type class: which values of column `name` both servers convert equally.
-    /// The first matching arm applies, and an unlisted pair is trusted for no value.
+    /// The list of conversions, by old and new type class: which values of column `name` both
+    /// servers convert equally. The first matching arm applies, and an unlisted pair is trusted for
+    /// no value.
     fn equal_values(&self, name: &str, old: &Column, new: &Column) -> EqualValues {
         use TypeClass::{
-            Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text, Time, Year,
+            Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text,
+            Time, Year,
         };
         let text = |test: &str| EqualValues::Where(format!("CONVERT({name} USING utf8mb4) {test}"));
-        // Matches values with only zeros after `fsp` fractional digits, for which rounding equals truncation.
-        let has_digits = |fsp: u8| text(&format!("NOT REGEXP '[.]{}0*[1-9]'", ".".repeat(fsp.into())));
+        // Matches values with only zeros after `fsp` fractional digits, for which rounding equals
+        // truncation.
+        let has_digits =
+            |fsp: u8| text(&format!("NOT REGEXP '[.]{}0*[1-9]'", ".".repeat(fsp.into())));
         match (TypeClass::of(old), TypeClass::of(new)) {
             // TiDB omits the ZEROFILL padding.
-            (Integer | Decimal | Float, Text | Bytes) if old.zerofill && self.ddl.servers.is_to_tidb() => {
+            (Integer | Decimal | Float, Text | Bytes)
+                if old.zerofill && self.ddl.servers.is_to_tidb() =>
+            {
                 EqualValues::None
             }
             (Integer, Integer | Decimal | Float | Bit | Text | Bytes | Enum | Json)
@@ -128,20 +165,25 @@ impl<'a> ValueCheck<'a> {
             | (Json, Json)
             | (Bytes, Bytes)
             | (Other | Bytes, Other) => EqualValues::All,
-            (DateTime(from), DateTime(to)) | (Time(from), Time(to)) if from <= to => EqualValues::All,
+            (DateTime(from), DateTime(to)) | (Time(from), Time(to)) if from <= to => {
+                EqualValues::All
+            }
             (DateTime(_), DateTime(_)) if self.rounds_as_source() => EqualValues::All,
             (DateTime(_), DateTime(to)) | (Time(_), Time(to)) => has_digits(to),
             // Rounding the fraction could move such a value to the next day.
             (DateTime(_), Date) => text("NOT LIKE '% 23:59:59.%'"),
             // MySQL normalises JSON text, whereas MariaDB stores it verbatim.
             (Text, Json)
-                if self.ddl.servers.source.product == Product::MariaDb || !self.ddl.servers.is_to_mariadb() =>
+                if self.ddl.servers.source.product == Product::MariaDb
+                    || !self.ddl.servers.is_to_mariadb() =>
             {
                 EqualValues::All
             }
             (Float, Integer) => EqualValues::Where(format!("ABS({name}) < 9e18")),
             (Float, Text | Bytes) if !self.ddl.servers.is_to_tidb() => EqualValues::All,
-            (Integer, Year) | (Year, Text | Bytes) => EqualValues::Where(format!("{name} BETWEEN 1901 AND 2155")),
+            (Integer, Year) | (Year, Text | Bytes) => {
+                EqualValues::Where(format!("{name} BETWEEN 1901 AND 2155"))
+            }
             (Text, Integer) if self.ddl.is_strict() => text("REGEXP '^-?[0-9]+$'"),
             (Text, Integer) => text("REGEXP '^-?[0-9]{0,18}$'"),
             (Text, Decimal | Float) => text("REGEXP '^-?[0-9]*([.][0-9]+)?$'"),
@@ -154,18 +196,22 @@ impl<'a> ValueCheck<'a> {
             (Bytes, Text) if self.ddl.is_strict() => EqualValues::All,
             (Bytes, Text) => self.ddl.collation_after(new).map_or(EqualValues::None, |collation| {
                 let collation = self.ddl.mapping.in_target(&collation, None);
-                EqualValues::Where(format!("HEX(CONVERT({name} USING {})) = HEX({name})", charset_of(&collation)))
+                EqualValues::Where(format!(
+                    "HEX(CONVERT({name} USING {})) = HEX({name})",
+                    charset_of(&collation)
+                ))
             }),
             _ => EqualValues::None,
         }
     }
 
-    /// A condition that matches CHAR values whose padding became part of the value under PAD_CHAR_TO_FULL_LENGTH. The
-    /// target's session never has this mode.
+    /// A condition that matches CHAR values whose padding became part of the value under
+    /// PAD_CHAR_TO_FULL_LENGTH. The target's session never has this mode.
     pub(crate) fn padded_in_source(&self, old: &Column, new: &Column) -> Option<String> {
         let DataType::Char { n_chars } = old.data_type else { return None };
-        let keeps_spaces = matches!(TypeClass::of(new), TypeClass::Text | TypeClass::Bytes | TypeClass::Json)
-            && !matches!(new.data_type, DataType::Char { .. });
+        let keeps_spaces =
+            matches!(TypeClass::of(new), TypeClass::Text | TypeClass::Bytes | TypeClass::Json)
+                && !matches!(new.data_type, DataType::Char { .. });
         (keeps_spaces && self.ddl.sql_mode().contains(SqlMode::PAD_CHAR_TO_FULL_LENGTH))
             .then(|| format!("CHAR_LENGTH({}) < {n_chars}", quote_identifier(&old.name)))
     }
@@ -174,26 +220,35 @@ impl<'a> ValueCheck<'a> {
     fn doubtful_between_versions(&self, old: &Column, new: &Column) -> Option<StopsIf> {
         let text = as_text(old);
         match &old.data_type {
-            // Rounding fractional seconds uses date arithmetic, which varies for zero and invalid dates.
+            // Rounding fractional seconds uses date arithmetic, which varies for zero and invalid
+            // dates.
             DataType::DateTime { fsp: 1.. } if old.data_type != new.data_type => {
                 let is_odd = format!("{text} LIKE '%-00%' OR {}", is_invalid_date(&text));
                 Some(StopsIf::RowMatches(format!("({text} REGEXP '[.]0*[1-9]' AND ({is_odd}))")))
             }
-            // If the byte length is unchanged, MySQL 8 keeps the space padding of a CHAR. Other servers pad with zero
-            // bytes.
+            // If the byte length is unchanged, MySQL 8 keeps the space padding of a CHAR. Other
+            // servers pad with zero bytes.
             DataType::Char { n_chars } => {
                 let width = max_bytes_per_char(charset_of(&self.ddl.collation_before(old)?))?;
                 let n_bytes = n_chars * u32::from(width);
                 let is_short = format!("CHAR_LENGTH({}) < {n_bytes}", quote_identifier(&old.name));
-                (new.data_type == DataType::Binary { n_bytes }).then_some(StopsIf::RowMatches(is_short))
+                (new.data_type == DataType::Binary { n_bytes })
+                    .then_some(StopsIf::RowMatches(is_short))
             }
-            // CONVERT TO keeps the bytes of the members, which corrupts those that the new charset encodes differently.
+            // CONVERT TO keeps the bytes of the members, which corrupts those that the new charset
+            // encodes differently.
             DataType::Enum { members } | DataType::Set { members }
-                if self.ddl.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. })) =>
+                if self
+                    .ddl
+                    .piece
+                    .alter_changes()
+                    .any(|it| matches!(it, Change::ConvertCharset { .. })) =>
             {
                 let collations = [self.ddl.collation_before(old)?, self.ddl.collation_after(new)?];
                 let charsets = collations.each_ref().map(|name| charset_of(name));
-                let is_wide = charsets.iter().any(|name| ["ucs2", "utf16", "utf16le", "utf32"].contains(name));
+                let is_wide = charsets
+                    .iter()
+                    .any(|name| ["ucs2", "utf16", "utf16le", "utf32"].contains(name));
                 let keeps_bytes = charsets[0] == charsets[1]
                     || charsets.iter().all(|name| name.starts_with("utf8"))
                     || (!is_wide && members.iter().all(|member| member.is_ascii()));
@@ -203,10 +258,13 @@ impl<'a> ValueCheck<'a> {
         }
     }
 
-    /// Without strict mode, some servers turn dates that the session forbids into zero dates while they copy the rows.
+    /// Without strict mode, some servers turn dates that the session forbids into zero dates while
+    /// they copy the rows.
     fn doubtful_dates(&self, column: &Column) -> Vec<String> {
         let mut doubts = Vec::new();
-        if self.ddl.is_strict() || !matches!(column.data_type, DataType::Date | DataType::DateTime { .. }) {
+        if self.ddl.is_strict()
+            || !matches!(column.data_type, DataType::Date | DataType::DateTime { .. })
+        {
             return doubts;
         }
         let mode = self.ddl.sql_mode();
@@ -225,16 +283,25 @@ impl<'a> ValueCheck<'a> {
 
     /// False where InnoDB executes all clauses without converting the rows.
     fn may_copy_rows(&self, before: &Table, after: &Table) -> bool {
-        let is_innodb = |table: &Table| table.engine.as_deref().is_none_or(|it| it.eq_ignore_ascii_case("InnoDB"));
+        let is_innodb = |table: &Table| {
+            table.engine.as_deref().is_none_or(|it| it.eq_ignore_ascii_case("InnoDB"))
+        };
         let retypes = |old: &str, new: &str| {
-            before.column(old).zip(after.column(new)).is_none_or(|((_, old), (_, new))| !self.is_stored_alike(old, new))
+            before
+                .column(old)
+                .zip(after.column(new))
+                .is_none_or(|((_, old), (_, new))| !self.is_stored_alike(old, new))
         };
         let editor = Editor::new(self.ddl.piece);
         let copies = |clause: &AlterClause| match &clause.change {
             Change::AddColumn { .. } | Change::AddList { .. } => {
-                let is_computed = |it: &Column| it.default.as_deref().is_some_and(|text| text.starts_with('('));
+                let is_computed =
+                    |it: &Column| it.default.as_deref().is_some_and(|text| text.starts_with('('));
                 editor.find(clause.run.clone(), &["STORED", "PERSISTENT", "CHECK"]).is_some()
-                    || after.columns.iter().any(|it| before.column(&it.name).is_none() && is_computed(it))
+                    || after
+                        .columns
+                        .iter()
+                        .any(|it| before.column(&it.name).is_none() && is_computed(it))
             }
             Change::ModifyColumn { def, .. } => retypes(&def.column.name, &def.column.name),
             Change::ChangeColumn { old, def, .. } => retypes(old, &def.column.name),
@@ -252,7 +319,9 @@ impl<'a> ValueCheck<'a> {
             | Change::RenameTable { .. }
             | Change::Options(_)
             | Change::Partition(
-                PartitionChange::Add { .. } | PartitionChange::Drop { .. } | PartitionChange::Truncate,
+                PartitionChange::Add { .. }
+                | PartitionChange::Drop { .. }
+                | PartitionChange::Truncate,
             ) => false,
             _ => true,
         };
@@ -265,8 +334,12 @@ impl<'a> ValueCheck<'a> {
         let keeps_format = match (&old.data_type, &new.data_type) {
             // The length takes one byte up to 255 bytes, and two above that.
             (DataType::VarChar { n_chars: old }, DataType::VarChar { n_chars: new }) => {
-                let width = collation.as_deref().and_then(|name| max_bytes_per_char(charset_of(name))).map(u32::from);
-                old <= new && width.is_some_and(|width| (*old > 255 / width) == (*new > 255 / width))
+                let width = collation
+                    .as_deref()
+                    .and_then(|name| max_bytes_per_char(charset_of(name)))
+                    .map(u32::from);
+                old <= new
+                    && width.is_some_and(|width| (*old > 255 / width) == (*new > 255 / width))
             }
             (DataType::Enum { members: old }, DataType::Enum { members: new }) => {
                 new.starts_with(old) && new.len() < 256
@@ -275,7 +348,8 @@ impl<'a> ValueCheck<'a> {
         };
         keeps_format
             && collation == self.ddl.collation_after(new)
-            && (old.unsigned, old.auto_increment, old.nullable) == (new.unsigned, new.auto_increment, new.nullable)
+            && (old.unsigned, old.auto_increment, old.nullable)
+                == (new.unsigned, new.auto_increment, new.nullable)
             && old.generated == new.generated
     }
 
@@ -284,7 +358,9 @@ impl<'a> ValueCheck<'a> {
         let Servers { source, target } = self.ddl.servers;
         let source_rounds = match source.product {
             Product::MariaDb => self.ddl.sql_mode().contains(SqlMode::TIME_ROUND_FRACTIONAL),
-            Product::MySql | Product::TiDb => !self.ddl.sql_mode().contains(SqlMode::TIME_TRUNCATE_FRACTIONAL),
+            Product::MySql | Product::TiDb => {
+                !self.ddl.sql_mode().contains(SqlMode::TIME_TRUNCATE_FRACTIONAL)
+            }
         };
         source_rounds == (target.product != Product::MariaDb)
     }
@@ -300,7 +376,9 @@ fn is_invalid_date(text: &str) -> String {
 }
 
 fn keeps_members(old: &Column, new: &Column) -> bool {
-    let (DataType::Set { members: old }, DataType::Set { members: new }) = (&old.data_type, &new.data_type) else {
+    let (DataType::Set { members: old }, DataType::Set { members: new }) =
+        (&old.data_type, &new.data_type)
+    else {
         return false;
     };
     old.iter().all(|member| new.contains(member))

@@ -1,5 +1,5 @@
-//! Finds the indexes that the target does not support, or only with shorter prefixes. For example, an index on a latin1
-//! `VARCHAR(1000)` exceeds the limit of 3072 bytes once the column is utf8mb4.
+//! Finds the indexes that the target does not support, or only with shorter prefixes. For example,
+//! an index on a latin1 `VARCHAR(1000)` exceeds the limit of 3072 bytes once the column is utf8mb4.
 
 use dm_ddl::Feature;
 use dm_ddl::table::{Index, IndexKind, IndexOn, IndexPart, Table};
@@ -22,20 +22,27 @@ impl Mapping<'_> {
         let lacks_expression = |part: &IndexPart| match &part.on {
             IndexOn::Column(_) => false,
             IndexOn::Expression(text) => {
-                self.servers.target_lacks(Feature::ExpressionKey) || (self.servers.is_to_tidb() && !tidb_indexes(text))
+                self.servers.target_lacks(Feature::ExpressionKey)
+                    || (self.servers.is_to_tidb() && !tidb_indexes(text))
             }
         };
         match index.kind {
             IndexKind::Fulltext => self.servers.is_to_tidb().then_some("FULLTEXT keys"),
-            IndexKind::Spatial => self.servers.target_lacks(Feature::Geometry).then_some("SPATIAL keys"),
+            IndexKind::Spatial => {
+                self.servers.target_lacks(Feature::Geometry).then_some("SPATIAL keys")
+            }
             IndexKind::Primary => None,
-            IndexKind::Unique => index.parts.iter().any(lacks_expression).then_some("UNIQUE keys on expressions"),
-            IndexKind::Key => index.parts.iter().any(lacks_expression).then_some("keys on expressions"),
+            IndexKind::Unique => {
+                index.parts.iter().any(lacks_expression).then_some("UNIQUE keys on expressions")
+            }
+            IndexKind::Key => {
+                index.parts.iter().any(lacks_expression).then_some("keys on expressions")
+            }
         }
     }
 
-    /// The parts of a secondary key with prefixes that fit; `None` if it fits as it is. Keys grow with their charset, and
-    /// MariaDB has keys of any length.
+    /// The parts of a secondary key with prefixes that fit; `None` if it fits as it is. Keys grow
+    /// with their charset, and MariaDB has keys of any length.
     pub(crate) fn shortened(&self, table: &Table, index: &Index) -> Option<Vec<IndexPart>> {
         let may_be_long = self.servers.is_to_tidb() || self.servers.leaves_mariadb();
         if !may_be_long || !matches!(index.kind, IndexKind::Key | IndexKind::Unique) {
@@ -46,7 +53,11 @@ impl Mapping<'_> {
             let IndexOn::Column(name) = &part.on else { return None };
             let (_, column) = table.column(name)?;
             let data_type = self.type_in_target(Some(table), column);
-            let n_chars = part.prefix.or(data_type.declared_length()).unwrap_or(u32::MAX).min(MAX_KEY_BYTES + 1);
+            let n_chars = part
+                .prefix
+                .or(data_type.declared_length())
+                .unwrap_or(u32::MAX)
+                .min(MAX_KEY_BYTES + 1);
             data_type.takes_prefix().then(|| (n_chars, self.char_bytes_in_target(table, column)))
         };
         let strings: Vec<(u32, u32)> = index.parts.iter().filter_map(size).collect();
@@ -55,7 +66,8 @@ impl Mapping<'_> {
         }
         // Reserve space for the non-string parts, and divide the rest equally among the strings.
         let n_others = (index.parts.len() - strings.len()) as u32;
-        let share = MAX_KEY_BYTES.saturating_sub(n_others * MAX_SCALAR_BYTES) / strings.len() as u32;
+        let share =
+            MAX_KEY_BYTES.saturating_sub(n_others * MAX_SCALAR_BYTES) / strings.len() as u32;
         let shorten = |part: &IndexPart| match size(part) {
             Some((n_chars, width)) if n_chars * width > share => {
                 IndexPart { prefix: Some(share / width), ..part.clone() }

@@ -1,5 +1,5 @@
-//! Translates the clauses of an ALTER TABLE one by one, and collects the additional clauses that they need. For
-//! example, TiDB gets `ADD c INT UNIQUE` as `ADD c INT` and `ADD UNIQUE (c)`.
+//! Translates the clauses of an ALTER TABLE one by one, and collects the additional clauses that
+//! they need. For example, TiDB gets `ADD c INT UNIQUE` as `ADD c INT` and `ADD UNIQUE (c)`.
 
 mod partition;
 
@@ -35,7 +35,8 @@ pub(crate) struct Clauses {
     pub(crate) last: Vec<String>,
 }
 
-/// Translates all clauses of the statement. `doubts` receives the checks for those that remove rows without logging them.
+/// Translates all clauses of the statement. `doubts` receives the checks for those that remove rows
+/// without logging them.
 pub(crate) fn translate_clauses(
     ddl: SourceDdl<'_>,
     warnings: &mut BTreeSet<String>,
@@ -50,8 +51,11 @@ pub(crate) fn extra_clause(
     warnings: &mut BTreeSet<String>,
     clause: &str,
 ) -> Result<String, TranslationRefusal> {
-    let piece = ddl.piece.printed_sibling(&format!("ALTER TABLE {} {clause}", table_of(ddl.piece)))?;
-    Ok(joined(&translate_clauses(SourceDdl { piece: &piece, ..ddl }, warnings, &mut Vec::new())?.main))
+    let piece =
+        ddl.piece.printed_sibling(&format!("ALTER TABLE {} {clause}", table_of(ddl.piece)))?;
+    Ok(joined(
+        &translate_clauses(SourceDdl { piece: &piece, ..ddl }, warnings, &mut Vec::new())?.main,
+    ))
 }
 
 /// A CHANGE that gives the column `name` this definition.
@@ -61,7 +65,8 @@ pub(crate) fn redefine(
     name: &str,
     column: &Column,
 ) -> Result<String, TranslationRefusal> {
-    let definition = print::column(&Column { left_out: false, charset_guessed: false, ..column.clone() });
+    let definition =
+        print::column(&Column { left_out: false, charset_guessed: false, ..column.clone() });
     extra_clause(ddl, warnings, &format!("CHANGE {} {definition}", quote_identifier(name)))
 }
 
@@ -75,8 +80,11 @@ struct ClauseRewrite<'a> {
 impl ClauseRewrite<'_> {
     fn clauses(&mut self) -> Result<Clauses, TranslationRefusal> {
         let all = self.ddl.piece.clauses();
-        self.rewrite
-            .table_options(all.iter().filter(|it| matches!(it.change, Change::Options(_))).map(|it| it.run.clone()))?;
+        self.rewrite.table_options(
+            all.iter()
+                .filter(|it| matches!(it.change, Change::Options(_)))
+                .map(|it| it.run.clone()),
+        )?;
         let mut clauses = Clauses::default();
         for clause in all {
             self.clause(clause, &mut clauses)?;
@@ -86,52 +94,73 @@ impl ClauseRewrite<'_> {
         Ok(clauses)
     }
 
-    /// MySQL takes a dropped column out of a unique key. MariaDB refuses that, so there the key is dropped and added.
+    /// MySQL takes a dropped column out of a unique key. MariaDB refuses that, so there the key is
+    /// dropped and added.
     fn shrunk_unique_keys(&mut self) -> Result<Vec<String>, TranslationRefusal> {
-        let applies =
-            self.ddl.servers.is_to_mariadb() && self.ddl.servers.source.product != self.ddl.servers.target.product;
+        let applies = self.ddl.servers.is_to_mariadb()
+            && self.ddl.servers.source.product != self.ddl.servers.target.product;
         let (Some(before), Some(after), true) = (self.ddl.before, self.ddl.after, applies) else {
             return Ok(Vec::new());
         };
         let mut clauses = Vec::new();
         for key in before.unique_keys() {
-            let loses_column = before
-                .columns
-                .iter()
-                .any(|it| has(key, &it.name) && self.ddl.piece.column_name_after(&it.name).is_none());
-            let is_named = |change: &Change| matches!(change, Change::RenameIndex { from, .. } if from.eq_ignore_ascii_case(&key.name));
+            let loses_column = before.columns.iter().any(|it| {
+                has(key, &it.name) && self.ddl.piece.column_name_after(&it.name).is_none()
+            });
+            let is_named = |change: &Change| {
+                matches!(
+                    change,
+                    Change::RenameIndex { from, .. } if from.eq_ignore_ascii_case(&key.name)
+                )
+            };
             let stays = !self.ddl.is_dropped(key)
                 && !self.ddl.piece.alter_changes().any(is_named)
                 && self.ddl.mapping.missing_kind(key).is_none();
             let is_shrunk = |kept: &&Index| kept.parts.len() < key.parts.len();
-            if let Some(kept) = after.index(&key.name).filter(is_shrunk).filter(|_| loses_column && stays) {
+            if let Some(kept) =
+                after.index(&key.name).filter(is_shrunk).filter(|_| loses_column && stays)
+            {
                 clauses.push(format!("DROP INDEX {}", quote_identifier(&key.name)));
-                clauses.push(extra_clause(self.ddl, self.rewrite.warnings, &format!("ADD {}", print::index(kept)))?);
+                clauses.push(extra_clause(
+                    self.ddl,
+                    self.rewrite.warnings,
+                    &format!("ADD {}", print::index(kept)),
+                )?);
             }
         }
         Ok(clauses)
     }
 
     /// Edits a clause, and adds the further clauses that it needs.
-    fn clause(&mut self, clause: &AlterClause, out: &mut Clauses) -> Result<(), TranslationRefusal> {
+    fn clause(
+        &mut self,
+        clause: &AlterClause,
+        out: &mut Clauses,
+    ) -> Result<(), TranslationRefusal> {
         let servers = self.ddl.servers;
         let run = clause.run.clone();
-        // `run` is the clause's range of tokens. Each arm rewrites or removes what the target would reject or execute
-        // differently; the last arm changes nothing. `missing_kind` identifies indexes that were never created in the
-        // target, so clauses about them are removed.
+        // `run` is the clause's range of tokens. Each arm rewrites or removes what the target would
+        // reject or execute differently; the last arm changes nothing. `missing_kind` identifies
+        // indexes that were never created in the target, so clauses about them are removed.
         match &clause.change {
             Change::AddColumn { def, .. } => self.add_column(def, out)?,
             Change::AddList { elements, if_not_exists } => {
                 for listed in elements {
                     match &listed.element {
                         Element::Column(def) => self.add_column(def, out)?,
-                        Element::Constraint(constraint) => self.rewrite.constraint(constraint, listed.run.clone())?,
+                        Element::Constraint(constraint) => {
+                            self.rewrite.constraint(constraint, listed.run.clone())?
+                        }
                     }
                 }
-                let texts: Vec<String> = elements.iter().map(|it| self.rewrite.editor.text(it.run.clone())).collect();
-                // Split `ADD (a INT, b INT)` into single ADDs for TiDB, or if an element was removed from the list.
+                let texts: Vec<String> =
+                    elements.iter().map(|it| self.rewrite.editor.text(it.run.clone())).collect();
+                // Split `ADD (a INT, b INT)` into single ADDs for TiDB, or if an element was
+                // removed from the list.
                 if !if_not_exists && (servers.is_to_tidb() || texts.iter().any(String::is_empty)) {
-                    out.main.extend(texts.iter().filter(|it| !it.is_empty()).map(|text| format!("ADD {text}")));
+                    out.main.extend(
+                        texts.iter().filter(|it| !it.is_empty()).map(|text| format!("ADD {text}")),
+                    );
                     self.rewrite.editor.remove(run);
                 }
             }
@@ -167,56 +196,82 @@ impl ClauseRewrite<'_> {
             Change::DropIndex { name, .. }
             | Change::RenameIndex { from: name, .. }
             | Change::IndexVisibility { name, .. }
-                if self.ddl.before.and_then(|table| self.ddl.mapping.missing_kind(table.index(name)?)).is_some() =>
+                if self
+                    .ddl
+                    .before
+                    .and_then(|table| self.ddl.mapping.missing_kind(table.index(name)?))
+                    .is_some() =>
             {
                 self.rewrite.editor.remove(run);
             }
             Change::IndexVisibility { name, visible } => {
-                let word = self.rewrite.visibility_words().map(|words| if *visible { words.0 } else { words.1 });
+                let word = self
+                    .rewrite
+                    .visibility_words()
+                    .map(|words| if *visible { words.0 } else { words.1 });
                 if word.is_none() || servers.source.product != servers.target.product {
-                    let text = word.map(|word| format!("ALTER INDEX {} {word}", quote_identifier(name)));
+                    let text =
+                        word.map(|word| format!("ALTER INDEX {} {word}", quote_identifier(name)));
                     self.rewrite.editor.replace(run, text.unwrap_or_default());
                 }
             }
-            // Each DROP runs as a separate statement, whose error is ignored if the object does not exist.
+            // Each DROP runs as a separate statement, whose error is ignored if the object does not
+            // exist.
             Change::DropConstraint { name } if clause.is_guarded() && !servers.is_to_mariadb() => {
                 self.rewrite.editor.remove(run);
-                let kinds =
-                    [("FOREIGN KEY", self.ddl.before.is_none()), ("CONSTRAINT", !servers.target_lacks(Feature::Check))];
+                let kinds = [
+                    ("FOREIGN KEY", self.ddl.before.is_none()),
+                    ("CONSTRAINT", !servers.target_lacks(Feature::Check)),
+                ];
                 let possible = kinds.into_iter().filter(|(_, is_possible)| *is_possible);
-                out.earlier.extend(possible.map(|(kind, _)| format!("DROP {kind} {}", quote_identifier(name))));
+                out.earlier.extend(
+                    possible.map(|(kind, _)| format!("DROP {kind} {}", quote_identifier(name))),
+                );
                 // In TiDB and MySQL 5.7, DROP CONSTRAINT cannot drop a unique key.
-                let needs_index =
-                    self.ddl.before.is_none() && (servers.is_to_tidb() || servers.target_lacks(Feature::Check));
-                out.earlier.extend(needs_index.then(|| format!("DROP INDEX {}", quote_identifier(name))));
+                let needs_index = self.ddl.before.is_none()
+                    && (servers.is_to_tidb() || servers.target_lacks(Feature::Check));
+                out.earlier
+                    .extend(needs_index.then(|| format!("DROP INDEX {}", quote_identifier(name))));
             }
             Change::DropConstraint { name } => self.drop_constraint(name, run, out),
             Change::Check => self.change_check(run),
-            // MySQL applies the last CONVERT TO. TiDB ignores a conversion to the table's old collation.
-            Change::ConvertCharset { .. } if servers.is_to_tidb() && self.has_conversion_behind(clause) => {
+            // MySQL applies the last CONVERT TO. TiDB ignores a conversion to the table's old
+            // collation.
+            Change::ConvertCharset { .. }
+                if servers.is_to_tidb() && self.has_conversion_behind(clause) =>
+            {
                 self.rewrite.editor.remove(run);
             }
             Change::ConvertCharset { charset, collation } => {
                 self.convert((charset.as_deref(), collation.as_deref()), run, out)?
             }
             Change::Partition(change) => self.partitions(change, run)?,
-            // ALGORITHM and LOCK: another product may not support the requested method for this change.
-            Change::Hint if servers.source.product != servers.target.product => self.rewrite.editor.remove(run),
+            // ALGORITHM and LOCK: another product may not support the requested method for this
+            // change.
+            Change::Hint if servers.source.product != servers.target.product => {
+                self.rewrite.editor.remove(run)
+            }
             // `Inert` clauses do not change the table definition.
             Change::Inert
                 if servers.is_to_tidb()
-                    && self.rewrite.editor.is(run.start, &["FORCE", "ENABLE", "DISABLE", "ORDER"]) =>
+                    && self
+                        .rewrite
+                        .editor
+                        .is(run.start, &["FORCE", "ENABLE", "DISABLE", "ORDER"]) =>
             {
                 self.leave_out_clause(run);
             }
-            Change::Inert if self.rewrite.editor.is(run.start, &["SECONDARY_LOAD", "SECONDARY_UNLOAD"]) => {
+            Change::Inert
+                if self.rewrite.editor.is(run.start, &["SECONDARY_LOAD", "SECONDARY_UNLOAD"]) =>
+            {
                 self.leave_out_clause(run)
             }
             Change::DropForeignKey { name }
                 if self.ddl.before.is_some_and(|table| table.foreign_key(name).is_none()) =>
             {
                 self.rewrite.warn(format!(
-                    "no foreign key `{name}` is known; if the target has it under another name, drop it there"
+                    "no foreign key `{name}` is known; if the target has it under another name, \
+                     drop it there"
                 ));
             }
             Change::RenameTable { .. } => self.rename_table(run, out),
@@ -237,16 +292,24 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
-    /// MariaDB and old MySQL versions may lose foreign keys in an ALTER that both renames and copies a table. If only
-    /// the target could, the RENAME runs separately; if only the source could, a warning is added.
+    /// MariaDB and old MySQL versions may lose foreign keys in an ALTER that both renames and
+    /// copies a table. If only the target could, the RENAME runs separately; if only the source
+    /// could, a warning is added.
     fn rename_table(&mut self, run: Range<usize>, out: &mut Clauses) {
-        if self.ddl.piece.clauses().len() == 1 || self.ddl.before.is_none_or(|table| table.foreign_keys.is_empty()) {
+        if self.ddl.piece.clauses().len() == 1
+            || self.ddl.before.is_none_or(|table| table.foreign_keys.is_empty())
+        {
             return;
         }
-        let is_old_mysql = !self.ddl.servers.is_to_tidb() && self.ddl.servers.target_lacks(Feature::RenameColumn);
-        match (self.ddl.piece.may_lose_foreign_keys(), self.ddl.servers.is_to_mariadb() || is_old_mysql) {
+        let is_old_mysql =
+            !self.ddl.servers.is_to_tidb() && self.ddl.servers.target_lacks(Feature::RenameColumn);
+        match (
+            self.ddl.piece.may_lose_foreign_keys(),
+            self.ddl.servers.is_to_mariadb() || is_old_mysql,
+        ) {
             (true, false) => self.rewrite.warn(
-                "the source has dropped the foreign keys if this ALTER has copied the table; the target keeps them",
+                "the source has dropped the foreign keys if this ALTER has copied the table; \
+                 the target keeps them",
             ),
             (false, true) => {
                 out.last.push(self.rewrite.editor.text(run.clone()));
@@ -260,21 +323,33 @@ impl ClauseRewrite<'_> {
         self.rewrite.column(def, None)?;
         self.separate_constraints(def, out);
         // TiDB cannot add a STORED generated column to an existing table.
-        if let Some(run) =
-            self.rewrite.find_attribute(def, &["GENERATED", "AS"]).filter(|_| self.ddl.servers.is_to_tidb())
+        if let Some(run) = self
+            .rewrite
+            .find_attribute(def, &["GENERATED", "AS"])
+            .filter(|_| self.ddl.servers.is_to_tidb())
             && self.rewrite.editor.is(run.end - 1, &["STORED", "PERSISTENT"])
         {
-            self.rewrite.warn(format!("the generated column `{}` is VIRTUAL instead of STORED", def.column.name));
+            self.rewrite.warn(format!(
+                "the generated column `{}` is VIRTUAL instead of STORED",
+                def.column.name
+            ));
             self.rewrite.editor.replace(run.end - 1..run.end, "VIRTUAL");
         }
-        // If the target allows no default for the type, the column starts as a VARCHAR, and a later MODIFY retypes it.
+        // If the target allows no default for the type, the column starts as a VARCHAR, and a later
+        // MODIFY retypes it.
         out.later.extend(self.rewrite.default_of_added(def)?);
         Ok(())
     }
 
-    fn change_column(&mut self, def: &ColumnDef, old: &str, out: &mut Clauses) -> Result<(), TranslationRefusal> {
+    fn change_column(
+        &mut self,
+        def: &ColumnDef,
+        old: &str,
+        out: &mut Clauses,
+    ) -> Result<(), TranslationRefusal> {
         let old = self.ddl.before.and_then(|table| table.column(old)).map(|(_, column)| column);
-        // For example, UUID to BINARY(16): a target that stores UUIDs as CHAR(36) would get every value wrong.
+        // For example, UUID to BINARY(16): a target that stores UUIDs as CHAR(36) would get every
+        // value wrong.
         if let Some(old) = old.filter(|old| self.ddl.cannot_convert_any(old, &def.column)) {
             return Err(TranslationRefusal::Unsupported(self.ddl.cannot_convert(&old.name)));
         }
@@ -284,7 +359,8 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
-    /// Moves the inline keys and checks of an added or changed column into separate clauses, as TiDB requires.
+    /// Moves the inline keys and checks of an added or changed column into separate clauses, as
+    /// TiDB requires.
     fn separate_constraints(&mut self, def: &ColumnDef, out: &mut Clauses) {
         let name = quote_identifier(&def.column.name);
         for run in def.attribute_runs.iter().filter(|_| self.ddl.servers.is_to_tidb()) {
@@ -294,7 +370,9 @@ impl ClauseRewrite<'_> {
                 "PRIMARY" | "KEY" => (format!("ADD PRIMARY KEY ({name})"), "NOT NULL"),
                 "UNIQUE" => (format!("ADD UNIQUE ({name})"), ""),
                 "CONSTRAINT" | "CHECK" => (format!("ADD {text}"), ""),
-                "REFERENCES" if self.ddl.servers.leaves_mariadb() => (format!("ADD FOREIGN KEY ({name}) {text}"), ""),
+                "REFERENCES" if self.ddl.servers.leaves_mariadb() => {
+                    (format!("ADD FOREIGN KEY ({name}) {text}"), "")
+                }
                 _ => continue,
             };
             out.main.push(clause);
@@ -302,7 +380,11 @@ impl ClauseRewrite<'_> {
         }
     }
 
-    fn add_constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), TranslationRefusal> {
+    fn add_constraint(
+        &mut self,
+        constraint: &Constraint,
+        run: Range<usize>,
+    ) -> Result<(), TranslationRefusal> {
         self.rewrite.constraint(constraint, run.start + 1..run.end)?;
         if self.rewrite.editor.text(run.start + 1..run.end).is_empty() {
             self.rewrite.editor.remove(run);
@@ -310,11 +392,13 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
-    /// Translates `ALTER c SET DEFAULT value`. If the target does not support the value, the old default is removed.
+    /// Translates `ALTER c SET DEFAULT value`. If the target does not support the value, the old
+    /// default is removed.
     fn set_default(&mut self, name: &str, run: Range<usize>) -> Result<(), TranslationRefusal> {
         let Some(set) = self.rewrite.editor.find(run.clone(), &["SET"]) else { return Ok(()) };
         let column = self.ddl.column_after(name);
-        let data_type = column.map(|column| self.ddl.mapping.type_in_target(self.ddl.after, column));
+        let data_type =
+            column.map(|column| self.ddl.mapping.type_in_target(self.ddl.after, column));
         match (self.rewrite.default_in_target(name, set + 2..run.end, data_type.as_ref()), column) {
             // Only MariaDB accepts CURRENT_TIMESTAMP in SET DEFAULT.
             (Some(value), Some(column))
@@ -324,28 +408,36 @@ impl ClauseRewrite<'_> {
                 self.rewrite.editor.replace(run, text);
             }
             (Some(value), _) => self.rewrite.editor.replace(set + 2..run.end, value),
-            (None, Some(column)) if column.nullable => self.rewrite.editor.replace(set + 2..run.end, "NULL"),
+            (None, Some(column)) if column.nullable => {
+                self.rewrite.editor.replace(set + 2..run.end, "NULL")
+            }
             (None, _) => self.rewrite.editor.replace(set..run.end, "DROP DEFAULT"),
         }
         Ok(())
     }
 
-    /// Rewrites DROP CONSTRAINT for the specific kind of constraint. TiDB applies it only to checks, and MySQL 5.7
-    /// lacks it.
+    /// Rewrites DROP CONSTRAINT for the specific kind of constraint. TiDB applies it only to
+    /// checks, and MySQL 5.7 lacks it.
     fn drop_constraint(&mut self, name: &str, run: Range<usize>, out: &mut Clauses) {
-        // A foreign key always gets DROP FOREIGN KEY: MariaDB ignores DROP CONSTRAINT for it when copying the table,
-        // and MySQL rejects it if a unique key has the same name.
+        // A foreign key always gets DROP FOREIGN KEY: MariaDB ignores DROP CONSTRAINT for it when
+        // copying the table, and MySQL rejects it if a unique key has the same name.
         let is_foreign_key = self.ddl.before.is_some_and(|table| table.foreign_key(name).is_some());
-        if !is_foreign_key && !self.ddl.servers.is_to_tidb() && !self.ddl.servers.target_lacks(Feature::Check) {
+        if !is_foreign_key
+            && !self.ddl.servers.is_to_tidb()
+            && !self.ddl.servers.target_lacks(Feature::Check)
+        {
             return;
         }
         let [foreign_key, index] =
             ["FOREIGN KEY", "INDEX"].map(|kind| format!("DROP {kind} {}", quote_identifier(name)));
         match self.ddl.before {
             _ if is_foreign_key => self.rewrite.editor.replace(run, foreign_key),
-            Some(table) if table.key_of_constraint(name).is_some() => self.rewrite.editor.replace(run, index),
+            Some(table) if table.key_of_constraint(name).is_some() => {
+                self.rewrite.editor.replace(run, index)
+            }
             Some(_) => self.change_check(run),
-            // The kind of constraint is unknown, so each is tried. Errors about a missing object are ignored.
+            // The kind of constraint is unknown, so each is tried. Errors about a missing object
+            // are ignored.
             None if self.ddl.piece.clauses().len() == 1 => {
                 out.later.extend([foreign_key, index]);
                 self.change_check(run);
@@ -361,36 +453,45 @@ impl ClauseRewrite<'_> {
     fn change_check(&mut self, run: Range<usize>) {
         if self.ddl.servers.is_to_mariadb() && self.rewrite.editor.is(run.start, &["DROP"]) {
             self.rewrite.editor.replace(run.start + 1..run.start + 2, "CONSTRAINT IF EXISTS");
-        } else if self.ddl.servers.is_to_mariadb() || self.ddl.servers.target_lacks(Feature::Check) {
+        } else if self.ddl.servers.is_to_mariadb() || self.ddl.servers.target_lacks(Feature::Check)
+        {
             self.leave_out_clause(run);
         }
     }
 
     /// Whether another CONVERT TO follows this clause.
     fn has_conversion_behind(&self, clause: &AlterClause) -> bool {
-        let mut behind = self.ddl.piece.clauses().iter().filter(|it| it.run.start > clause.run.start);
+        let mut behind =
+            self.ddl.piece.clauses().iter().filter(|it| it.run.start > clause.run.start);
         behind.any(|it| matches!(it.change, Change::ConvertCharset { .. }))
     }
 
-    /// Translates CONVERT TO CHARACTER SET. `said` is the charset and the collation as written in the clause.
+    /// Translates CONVERT TO CHARACTER SET. `said` is the charset and the collation as written in
+    /// the clause.
     fn convert(
         &mut self,
         said: (Option<&str>, Option<&str>),
         run: Range<usize>,
         out: &mut Clauses,
     ) -> Result<(), TranslationRefusal> {
-        if let Some((old, _)) = self.ddl.kept_columns().find(|(old, new)| self.ddl.cannot_convert_any(old, new)) {
+        if let Some((old, _)) =
+            self.ddl.kept_columns().find(|(old, new)| self.ddl.cannot_convert_any(old, new))
+        {
             return Err(TranslationRefusal::Unsupported(self.ddl.cannot_convert(&old.name)));
         }
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
         if let Some(collation) = self.rewrite.collation_to_write(said, old.as_deref())? {
-            // CONVERT TO affects every column, so all get a binary collation if one key column needs it.
+            // CONVERT TO affects every column, so all get a binary collation if one key column
+            // needs it.
             let of_keys = self.ddl.any_key_collation();
-            self.rewrite
-                .editor
-                .replace(run, format!("CONVERT TO {}", charset_clause(of_keys.as_ref().unwrap_or(&collation))));
+            self.rewrite.editor.replace(
+                run,
+                format!("CONVERT TO {}", charset_clause(of_keys.as_ref().unwrap_or(&collation))),
+            );
             match of_keys {
-                Some(binary) if self.ddl.servers.is_to_tidb() => self.rewrite.warn(describe(&collation, &binary)),
+                Some(binary) if self.ddl.servers.is_to_tidb() => {
+                    self.rewrite.warn(describe(&collation, &binary))
+                }
                 Some(_) => out.later.push(self.restore_collations()?),
                 None => {}
             }
@@ -404,11 +505,15 @@ impl ClauseRewrite<'_> {
             out.later.extend(self.retype_json(self.ddl.after, &DataType::Json)?);
         }
         // The source promotes a TEXT type when the new charset has wider characters. TiDB does not.
-        let Some(after) = self.ddl.after.filter(|_| self.ddl.servers.is_to_tidb()) else { return Ok(()) };
+        let Some(after) = self.ddl.after.filter(|_| self.ddl.servers.is_to_tidb()) else {
+            return Ok(());
+        };
         for column in &after.columns {
-            let size = |table, column| self.ddl.mapping.type_in_target(table, column).max_text_bytes();
+            let size =
+                |table, column| self.ddl.mapping.type_in_target(table, column).max_text_bytes();
             let old = self.ddl.before.and_then(|table| table.column(&column.name));
-            if old.is_some_and(|(_, old)| size(self.ddl.before, old) < size(self.ddl.after, column)) {
+            if old.is_some_and(|(_, old)| size(self.ddl.before, old) < size(self.ddl.after, column))
+            {
                 out.later.push(redefine(self.ddl, self.rewrite.warnings, &column.name, column)?);
             }
         }
@@ -429,15 +534,24 @@ impl ClauseRewrite<'_> {
             }
         }
         let default = self.ddl.after.and_then(|table| self.ddl.mapping.table_collation(table));
-        clauses
-            .extend(default.map(|own| format!("DEFAULT {}", charset_clause(&self.ddl.mapping.in_target(&own, None)))));
+        clauses.extend(default.map(|own| {
+            format!("DEFAULT {}", charset_clause(&self.ddl.mapping.in_target(&own, None)))
+        }));
         Ok(joined(&clauses))
     }
 
     /// The clauses that change all JSON columns of the table to the type `to`.
-    fn retype_json(&mut self, table: Option<&Table>, to: &DataType) -> Result<Option<String>, TranslationRefusal> {
+    fn retype_json(
+        &mut self,
+        table: Option<&Table>,
+        to: &DataType,
+    ) -> Result<Option<String>, TranslationRefusal> {
         let mut clauses = Vec::new();
-        for column in table.iter().flat_map(|table| &table.columns).filter(|it| it.data_type == DataType::Json) {
+        for column in table
+            .iter()
+            .flat_map(|table| &table.columns)
+            .filter(|it| it.data_type == DataType::Json)
+        {
             clauses.push(redefine(
                 self.ddl,
                 self.rewrite.warnings,
@@ -449,8 +563,10 @@ impl ClauseRewrite<'_> {
     }
 
     fn leave_out_clause(&mut self, run: Range<usize>) {
-        self.rewrite
-            .warn(format!("{} has no meaning in the target and is left out", self.rewrite.editor.text(run.clone())));
+        self.rewrite.warn(format!(
+            "{} has no meaning in the target and is left out",
+            self.rewrite.editor.text(run.clone())
+        ));
         self.rewrite.editor.remove(run);
     }
 }

@@ -1,5 +1,5 @@
-//! Translates the definition of a column: its type, its charset, and its attributes except the default. For example,
-//! MariaDB's `c INET6` becomes `c VARCHAR(39)` in a target without that type.
+//! Translates the definition of a column: its type, its charset, and its attributes except the
+//! default. For example, MariaDB's `c INET6` becomes `c VARCHAR(39)` in a target without that type.
 
 use std::ops::Range;
 
@@ -15,15 +15,25 @@ use crate::text::write_collation;
 
 impl Rewrite<'_> {
     /// `old`: the column that the definition replaces.
-    pub(super) fn column(&mut self, def: &ColumnDef, old: Option<&Column>) -> Result<(), TranslationRefusal> {
-        // `resolve` yields the column as the source stores it in this table, which may differ from what is written.
-        let column = self.ddl.after.and_then(|table| table.resolve(def).ok()).unwrap_or_else(|| def.column.clone());
+    pub(super) fn column(
+        &mut self,
+        def: &ColumnDef,
+        old: Option<&Column>,
+    ) -> Result<(), TranslationRefusal> {
+        // `resolve` yields the column as the source stores it in this table, which may differ from
+        // what is written.
+        let column = self
+            .ddl
+            .after
+            .and_then(|table| table.resolve(def).ok())
+            .unwrap_or_else(|| def.column.clone());
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &column);
         if data_type != column.data_type {
             let from = print::data_type(&column.data_type);
             let to = print::data_type(&data_type);
             let consequence = if column.data_type == DataType::Uuid {
-                "in which a lookup without dashes, as Django sends it, finds nothing; `dmctl check-statements` prints the fix"
+                "in which a lookup without dashes, as Django sends it, finds nothing; \
+                 `dmctl check-statements` prints the fix"
             } else {
                 "which holds all its values"
             };
@@ -38,16 +48,19 @@ impl Rewrite<'_> {
             if let (Some(binary), Some(own)) = (&of_key, self.ddl.collation_after(&column)) {
                 // Fails if `collation_compatible: strict` forbids a substitute.
                 self.choose(&own, None)?;
-                let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
-                let columns = if has_members { "with equal members" } else { "of `binary-columns`" };
+                let has_members =
+                    matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
+                let columns =
+                    if has_members { "with equal members" } else { "of `binary-columns`" };
                 self.warn(format!("in columns {columns}, {}", describe(&own, binary)));
             }
             if let Some(collation) = of_key.or(nearest) {
                 self.write_collation(def, &collation);
             }
         } else if data_type.has_charset() {
-            // The substitute is a text type. UUIDs and IP addresses must compare case-insensitively, as in the source;
-            // LONGTEXT stands for MariaDB's JSON, which has a binary collation.
+            // The substitute is a text type. UUIDs and IP addresses must compare
+            // case-insensitively, as in the source; LONGTEXT stands for MariaDB's JSON, which has a
+            // binary collation.
             self.write_collation(
                 def,
                 if data_type == DataType::LongText { "utf8mb4_bin" } else { "utf8mb4_general_ci" },
@@ -65,8 +78,8 @@ impl Rewrite<'_> {
         );
     }
 
-    /// Translates the attribute in the token range `run`, by its first keyword. The first arms rewrite it and return;
-    /// the others decide whether it is removed, with a warning.
+    /// Translates the attribute in the token range `run`, by its first keyword. The first arms
+    /// rewrite it and return; the others decide whether it is removed, with a warning.
     fn attribute(&mut self, def: &ColumnDef, run: Range<usize>) -> Result<(), TranslationRefusal> {
         let servers = self.ddl.servers;
         let column = &def.column;
@@ -80,19 +93,26 @@ impl Rewrite<'_> {
                 return self.expression(run);
             }
             "CONSTRAINT" | "CHECK" => {
-                // Remove `CONSTRAINT name` for MariaDB, which names a column's CHECK after the column.
-                let check = self.editor.find(run.clone(), &["CHECK"]).filter(|_| servers.is_to_mariadb());
+                // Remove `CONSTRAINT name` for MariaDB, which names a column's CHECK after the
+                // column.
+                let check =
+                    self.editor.find(run.clone(), &["CHECK"]).filter(|_| servers.is_to_mariadb());
                 self.editor.remove(run.start..check.unwrap_or(run.start));
                 return self.check(run);
             }
             "AUTO_INCREMENT" if self.ddl.mapping.loses_auto_increment(self.ddl.after, column) => {
-                self.warn("AUTO_INCREMENT is left out, because a generated column uses the column: after the cutover the application has to supply the values");
+                self.warn(
+                    "AUTO_INCREMENT is left out, because a generated column uses the column: \
+                     after the cutover the application has to supply the values",
+                );
                 self.editor.replace(run, "NOT NULL");
                 return Ok(());
             }
             "INVISIBLE" => {
-                let needs_default = servers.is_to_mariadb() && !column.nullable && !column.auto_increment;
-                servers.target_lacks(Feature::InvisibleColumn) || (needs_default && column.default.is_none())
+                let needs_default =
+                    servers.is_to_mariadb() && !column.nullable && !column.auto_increment;
+                servers.target_lacks(Feature::InvisibleColumn)
+                    || (needs_default && column.default.is_none())
             }
             "VISIBLE" => servers.target_lacks(Feature::InvisibleColumn) || servers.is_to_mariadb(),
             "NOT" if self.editor.is(run.start + 1, &["SECONDARY"]) => true,
@@ -100,7 +120,8 @@ impl Rewrite<'_> {
             "UNIQUE" => {
                 // Only MariaDB can have a unique key on a whole TEXT or BLOB.
                 let data_type = self.ddl.mapping.type_in_target(self.ddl.after, column);
-                !servers.is_to_mariadb() && (data_type.is_blob() || data_type.max_text_bytes().is_some())
+                !servers.is_to_mariadb()
+                    && (data_type.is_blob() || data_type.max_text_bytes().is_some())
             }
             "SRID" => servers.target_lacks(Feature::Srid),
             "COMPRESSED" | "REF_SYSTEM_ID" => !servers.is_to_mariadb(),
@@ -108,21 +129,29 @@ impl Rewrite<'_> {
             _ => false,
         };
         if is_left_out {
-            let name = if word == "NOT" { format!("NOT {}", self.editor.word(run.start + 1)) } else { word };
+            let name = if word == "NOT" {
+                format!("NOT {}", self.editor.word(run.start + 1))
+            } else {
+                word
+            };
             self.warn(format!("the attribute {name} of column `{}` is left out", column.name));
             self.editor.remove(run);
         }
         Ok(())
     }
 
-    /// The target computes a generated column itself, and `LENGTH(s)` or `s = 'a'` depend on the collation of `s`.
+    /// The target computes a generated column itself, and `LENGTH(s)` or `s = 'a'` depend on the
+    /// collation of `s`.
     fn warn_of_computed_values(&mut self, column: &Column) {
         let (Some(table), Some(generated)) = (self.ddl.after, &column.generated) else { return };
-        let differs =
-            |it: &&Column| mentions(&generated.expression, &it.name) && self.ddl.mapping.compares_otherwise(table, it);
+        let differs = |it: &&Column| {
+            mentions(&generated.expression, &it.name)
+                && self.ddl.mapping.compares_otherwise(table, it)
+        };
         if let Some(used) = table.columns.iter().find(differs) {
             self.warn(format!(
-                "the generated column `{}` may get other values, because `{}` has another collation in the target",
+                "the generated column `{}` may get other values, because `{}` has another \
+                 collation in the target",
                 column.name, used.name
             ));
         }

@@ -1,5 +1,5 @@
-//! Translates CREATE TABLE, and CREATE and ALTER DATABASE. Each column, constraint and option is translated in place,
-//! and elements that the target cannot have are removed with their comma.
+//! Translates CREATE TABLE, and CREATE and ALTER DATABASE. Each column, constraint and option is
+//! translated in place, and elements that the target cannot have are removed with their comma.
 
 use dm_ddl::StatementKind;
 use dm_ddl::create_table::{CreateTable, Element};
@@ -10,7 +10,10 @@ use crate::collation::charset_clause;
 use crate::refusal::TranslationRefusal;
 
 impl Rewrite<'_> {
-    pub(crate) fn create_table(&mut self, create: &CreateTable) -> Result<String, TranslationRefusal> {
+    pub(crate) fn create_table(
+        &mut self,
+        create: &CreateTable,
+    ) -> Result<String, TranslationRefusal> {
         let mut is_first = true;
         for (element, run) in create.elements.iter().zip(&create.element_runs) {
             match element {
@@ -38,27 +41,39 @@ impl Rewrite<'_> {
     }
 
     /// The translated CREATE or ALTER DATABASE; `None` if no option of an ALTER remains.
-    pub(crate) fn database(&mut self, database: &Database) -> Result<Option<String>, TranslationRefusal> {
+    pub(crate) fn database(
+        &mut self,
+        database: &Database,
+    ) -> Result<Option<String>, TranslationRefusal> {
         let first = self.editor.position_after(database.name_span);
-        let collation = self.collation_to_write((database.charset.as_deref(), database.collation.as_deref()), None)?;
+        let collation = self.collation_to_write(
+            (database.charset.as_deref(), database.collation.as_deref()),
+            None,
+        )?;
         let mut start = first;
-        // Each iteration consumes one option, `[DEFAULT] name [=] value`. A name may have two words, as in CHARACTER
-        // SET.
+        // Each iteration consumes one option, `[DEFAULT] name [=] value`. A name may have two
+        // words, as in CHARACTER SET.
         while start < self.editor.all().end {
             let name = start + usize::from(self.editor.is(start, &["DEFAULT"]));
             let n_words = if self.editor.is(name + 1, &["SET", "ONLY", "POLICY"]) { 2 } else { 1 };
             let end = self.editor.value_end(name + n_words);
             match self.editor.word(name).as_str() {
-                "CHARACTER" | "CHAR" | "CHARSET" | "COLLATE" if collation.is_some() => self.editor.remove(start..end),
+                "CHARACTER" | "CHAR" | "CHARSET" | "COLLATE" if collation.is_some() => {
+                    self.editor.remove(start..end)
+                }
                 "ENCRYPTION" => self.leave_out_option("ENCRYPTION", start..end),
-                "COMMENT" if !self.ddl.servers.is_to_mariadb() => self.leave_out_option("COMMENT", start..end),
+                "COMMENT" if !self.ddl.servers.is_to_mariadb() => {
+                    self.leave_out_option("COMMENT", start..end)
+                }
                 "READ" => self.leave_out_option("READ ONLY", start..end),
                 _ => {}
             }
             start = end;
         }
         match collation {
-            Some(collation) => self.editor.append(first.saturating_sub(1), &charset_clause(&collation)),
+            Some(collation) => {
+                self.editor.append(first.saturating_sub(1), &charset_clause(&collation))
+            }
             None if self.ddl.piece.kind() == StatementKind::AlterDatabase
                 && self.editor.text(first..start).is_empty() =>
             {

@@ -1,10 +1,10 @@
 //! Translates the default of a column.
 //!
-//! Replicated rows contain all their values, so a default that the target lacks can be left out. ADD COLUMN is the
-//! exception: there the default is also the value of the existing rows.
+//! Replicated rows contain all their values, so a default that the target lacks can be left out.
+//! ADD COLUMN is the exception: there the default is also the value of the existing rows.
 //!
-//! So if the target allows no default for TEXT, `ADD c TEXT DEFAULT 'x'` adds a VARCHAR with that default, and a second
-//! statement changes its type.
+//! So if the target allows no default for TEXT, `ADD c TEXT DEFAULT 'x'` adds a VARCHAR with that
+//! default, and a second statement changes its type.
 
 use std::ops::Range;
 
@@ -27,10 +27,12 @@ const IN_TIDB: [&str; 4] = ["uuid()", "rand()", "uuid_to_bin(uuid())", "uuid_to_
 const TODAY: [&str; 3] = ["curdate()", "current_date", "current_date()"];
 
 impl Rewrite<'_> {
-    /// Translates DEFAULT and ON UPDATE. If the default is omitted, returns the token range of its value.
+    /// Translates DEFAULT and ON UPDATE. If the default is omitted, returns the token range of its
+    /// value.
     pub(super) fn column_default(&mut self, def: &ColumnDef) -> Option<Range<usize>> {
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &def.column);
-        if let Some(run) = self.find_attribute(def, &["ON"]).filter(|_| self.ddl.servers.leaves_mariadb())
+        if let Some(run) =
+            self.find_attribute(def, &["ON"]).filter(|_| self.ddl.servers.leaves_mariadb())
             && let Some(now) = self.current_timestamp(run.start + 2..run.end, Some(&data_type))
         {
             self.editor.replace(run.start + 2..run.end, now);
@@ -48,9 +50,13 @@ impl Rewrite<'_> {
         None
     }
 
-    /// Translates the default of an added column. If the target does not accept it for this type, returns the MODIFY
-    /// that has to follow the ADD. Fails for an unsupported expression, because existing rows need its value.
-    pub(super) fn default_of_added(&mut self, def: &ColumnDef) -> Result<Option<String>, TranslationRefusal> {
+    /// Translates the default of an added column. If the target does not accept it for this type,
+    /// returns the MODIFY that has to follow the ADD. Fails for an unsupported expression, because
+    /// existing rows need its value.
+    pub(super) fn default_of_added(
+        &mut self,
+        def: &ColumnDef,
+    ) -> Result<Option<String>, TranslationRefusal> {
         let column = &def.column;
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, column);
         let Some(value) = self.column_default(def) else {
@@ -62,7 +68,8 @@ impl Rewrite<'_> {
             "json_object()" => "'{}'".to_owned(),
             _ if self.is_literal(value.clone()) => self.editor.original(value.clone()),
             _ => {
-                let what = format!("fill the new column `{}` with its default expression", column.name);
+                let what =
+                    format!("fill the new column `{}` with its default expression", column.name);
                 return Err(TranslationRefusal::Unsupported(Unsupported::cannot(
                     self.ddl.servers.target.product,
                     &what,
@@ -73,7 +80,8 @@ impl Rewrite<'_> {
         // The column begins as a VARCHAR, which may have a default, and gets its type afterwards.
         let then = format!("MODIFY {} {}", quote_identifier(&column.name), self.column_text(def));
         let written = self.editor.text(def.type_run.clone());
-        let charset = written.find(" CHARACTER SET ").and_then(|at| written.get(at..)).unwrap_or_default();
+        let charset =
+            written.find(" CHARACTER SET ").and_then(|at| written.get(at..)).unwrap_or_default();
         let length = literal.len().max(255);
         let first_type = match data_type {
             DataType::Json => format!("VARCHAR({length}) CHARACTER SET utf8mb4"),
@@ -85,19 +93,22 @@ impl Rewrite<'_> {
         Ok(Some(then))
     }
 
-    /// Existing rows must get the implicit default of the source's type, such as `'0.0.0.0'` for INET4, rather than the
-    /// empty string of the substitute type.
+    /// Existing rows must get the implicit default of the source's type, such as `'0.0.0.0'` for
+    /// INET4, rather than the empty string of the substitute type.
     fn write_implicit_default(&mut self, def: &ColumnDef, data_type: &DataType) {
         let column = &def.column;
         let is_needed = column.default.is_none() && column.generated.is_none() && !column.nullable;
-        if let Some(run) = def.attribute_runs.last().filter(|_| is_needed && data_type.declared_length().is_some())
+        if let Some(run) =
+            def.attribute_runs.last().filter(|_| is_needed && data_type.declared_length().is_some())
             && *data_type != column.data_type
         {
-            self.editor.append(run.end - 1, &format!("DEFAULT {}", implicit_default(&column.data_type)));
+            self.editor
+                .append(run.end - 1, &format!("DEFAULT {}", implicit_default(&column.data_type)));
         }
     }
 
-    /// The default in a form that the target accepts for this type. `None`, with a warning, if there is none.
+    /// The default in a form that the target accepts for this type. `None`, with a warning, if
+    /// there is none.
     pub(super) fn default_in_target(
         &mut self,
         column: &str,
@@ -107,16 +118,21 @@ impl Rewrite<'_> {
         let written = self.editor.text(value.clone());
         let inner = self.without_parentheses(value.clone());
         let bare = self.editor.text(inner.clone());
-        let calls = |names: &[&str]| functions(&bare).iter().any(|name| names.contains(&name.as_str()));
+        let calls =
+            |names: &[&str]| functions(&bare).iter().any(|name| names.contains(&name.as_str()));
         let has_expressions = !self.ddl.servers.target_lacks(Feature::ExpressionDefault);
-        let is_large =
-            data_type.is_some_and(|it| it.is_blob() || it.max_text_bytes().is_some() || *it == DataType::Json);
+        let is_large = data_type.is_some_and(|it| {
+            it.is_blob() || it.max_text_bytes().is_some() || *it == DataType::Json
+        });
         let compact = self.compact(inner.clone());
-        // Keep the source's spelling where the target accepts it. Otherwise write a literal or CURRENT_TIMESTAMP
-        // without parentheses, and any other expression that the target supports with them.
+        // Keep the source's spelling where the target accepts it. Otherwise write a literal or
+        // CURRENT_TIMESTAMP without parentheses, and any other expression that the target supports
+        // with them.
         let text = if self.ddl.servers.is_to_mariadb() {
             (!calls(&ONLY_IN_MYSQL)).then_some(written)
-        } else if !self.ddl.servers.leaves_mariadb() && (has_expressions || (inner == value && !is_large)) {
+        } else if !self.ddl.servers.leaves_mariadb()
+            && (has_expressions || (inner == value && !is_large))
+        {
             Some(written)
         } else if compact == "null" || (self.is_literal(inner.clone()) && !is_large) {
             Some(bare)
@@ -124,7 +140,8 @@ impl Rewrite<'_> {
             Some(now)
         } else if self.ddl.servers.is_to_tidb() {
             let is_today = TODAY.contains(&compact.as_str()) && data_type == Some(&DataType::Date);
-            (is_today || (IN_TIDB.contains(&compact.as_str()) && !is_large)).then(|| format!("({bare})"))
+            (is_today || (IN_TIDB.contains(&compact.as_str()) && !is_large))
+                .then(|| format!("({bare})"))
         } else {
             (has_expressions && !calls(&ONLY_IN_MARIADB)).then(|| format!("({bare})"))
         };
@@ -134,13 +151,21 @@ impl Rewrite<'_> {
         text
     }
 
-    /// CURRENT_TIMESTAMP with the precision of the column, if the value means that. MySQL and TiDB require the explicit
-    /// precision.
-    fn current_timestamp(&self, value: Range<usize>, data_type: Option<&DataType>) -> Option<String> {
-        let (DataType::DateTime { fsp } | DataType::Timestamp { fsp }) = data_type? else { return None };
+    /// CURRENT_TIMESTAMP with the precision of the column, if the value means that. MySQL and TiDB
+    /// require the explicit precision.
+    fn current_timestamp(
+        &self,
+        value: Range<usize>,
+        data_type: Option<&DataType>,
+    ) -> Option<String> {
+        let (DataType::DateTime { fsp } | DataType::Timestamp { fsp }) = data_type? else {
+            return None;
+        };
         let precision = self.compact(value.start + 1..value.end);
-        let is_implied = ["", "()"].contains(&precision.as_str()) && (*fsp == 0 || self.ddl.servers.leaves_mariadb());
-        let is_now = self.editor.is(value.start, &NOW) && (is_implied || precision == format!("({fsp})"));
+        let is_implied = ["", "()"].contains(&precision.as_str())
+            && (*fsp == 0 || self.ddl.servers.leaves_mariadb());
+        let is_now =
+            self.editor.is(value.start, &NOW) && (is_implied || precision == format!("({fsp})"));
         is_now.then(|| if *fsp == 0 { NOW[0].to_owned() } else { format!("{}({fsp})", NOW[0]) })
     }
 
@@ -150,8 +175,8 @@ impl Rewrite<'_> {
         let n_closing = run.clone().rev().take_while(|at| self.editor.is(*at, &[")"])).count();
         let mut depth = n_opening;
         let mut n_pairs = n_opening.min(n_closing);
-        // The lowest depth between the leading and trailing parentheses is the number of enclosing pairs: 0 for
-        // `(a) + (b)`.
+        // The lowest depth between the leading and trailing parentheses is the number of enclosing
+        // pairs: 0 for `(a) + (b)`.
         for at in run.start + n_opening..run.end - n_closing {
             match self.editor.raw(at) {
                 "(" => depth += 1,

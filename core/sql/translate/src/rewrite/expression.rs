@@ -1,5 +1,5 @@
-//! Translates the charsets, collations and operators in an expression. For example, MariaDB gets `c->'$.a'` as
-//! `JSON_EXTRACT(c, '$.a')`.
+//! Translates the charsets, collations and operators in an expression. For example, MariaDB gets
+//! `c->'$.a'` as `JSON_EXTRACT(c, '$.a')`.
 //!
 //! Expressions are not parsed: the code scans their tokens for these patterns.
 
@@ -20,12 +20,17 @@ impl Rewrite<'_> {
                 if let Some(collation) = self.collation_to_write((None, Some(&next)), None)? {
                     self.editor.replace(at + 1..at + 2, collation);
                 }
-            } else if self.editor.is(at, &["CHARSET", "SET", "USING"]) && self.lacks_charset(&next) {
+            } else if self.editor.is(at, &["CHARSET", "SET", "USING"]) && self.lacks_charset(&next)
+            {
                 self.editor.replace(at + 1..at + 2, "utf8mb4");
-            } else if let (Some(charset), Some(TokenKind::Text)) = (introducer, self.editor.kind(at + 1)) {
-                // MySQL prints each string literal with an introducer for the charset of the client that created the
-                // table.
-                if self.lacks_charset(&charset) || (self.ddl.servers.is_to_tidb() && charset.starts_with("gb")) {
+            } else if let (Some(charset), Some(TokenKind::Text)) =
+                (introducer, self.editor.kind(at + 1))
+            {
+                // MySQL prints each string literal with an introducer for the charset of the client
+                // that created the table.
+                if self.lacks_charset(&charset)
+                    || (self.ddl.servers.is_to_tidb() && charset.starts_with("gb"))
+                {
                     self.editor.remove(at..at + 1);
                 }
             } else if self.ddl.servers.is_to_mariadb()
@@ -39,7 +44,8 @@ impl Rewrite<'_> {
     }
 
     fn lacks_charset(&self, name: &str) -> bool {
-        self.ddl.servers.source.charsets.contains_key(name) && !self.ddl.servers.target.charsets.contains_key(name)
+        self.ddl.servers.source.charsets.contains_key(name)
+            && !self.ddl.servers.target.charsets.contains_key(name)
     }
 
     /// MariaDB has `column->'path'` and `column->>'path'` only as functions.
@@ -47,6 +53,9 @@ impl Rewrite<'_> {
         let unquotes = self.editor.is(column + 3, &[">"]);
         let path = column + 3 + usize::from(unquotes);
         let call = format!("JSON_EXTRACT({}, {})", self.editor.raw(column), self.editor.raw(path));
-        self.editor.replace(column..path + 1, if unquotes { format!("JSON_UNQUOTE({call})") } else { call });
+        self.editor.replace(
+            column..path + 1,
+            if unquotes { format!("JSON_UNQUOTE({call})") } else { call },
+        );
     }
 }

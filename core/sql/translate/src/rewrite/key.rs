@@ -1,5 +1,6 @@
-//! Translates indexes and constraints. Those that the target does not support, such as FULLTEXT indexes in TiDB, are
-//! omitted with a warning. This is safe for replicated rows, which the source has already validated.
+//! Translates indexes and constraints. Those that the target does not support, such as FULLTEXT
+//! indexes in TiDB, are omitted with a warning. This is safe for replicated rows, which the source
+//! has already validated.
 //!
 //! An index that exceeds the target's length limit becomes a non-unique prefix index.
 
@@ -18,13 +19,18 @@ use crate::refusal::TranslationRefusal;
 const FIRST_MYSQL_WITH_CHECKS: u32 = 80_016;
 
 impl<'a> Rewrite<'a> {
-    pub(super) fn constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), TranslationRefusal> {
+    pub(super) fn constraint(
+        &mut self,
+        constraint: &Constraint,
+        run: Range<usize>,
+    ) -> Result<(), TranslationRefusal> {
         match constraint {
             Constraint::Index(def) => return self.key(&def.index, run),
             Constraint::Check { .. } => return self.check(run),
             Constraint::ForeignKey(_) => {}
             Constraint::Other => {
-                let lacks_vectors = self.ddl.servers.leaves_mariadb() || self.ddl.servers.target_lacks(Feature::Vector);
+                let lacks_vectors = self.ddl.servers.leaves_mariadb()
+                    || self.ddl.servers.target_lacks(Feature::Vector);
                 if self.editor.is(run.start, &["VECTOR"]) && lacks_vectors {
                     self.warn("VECTOR keys are left out");
                     self.editor.remove(run);
@@ -36,14 +42,23 @@ impl<'a> Rewrite<'a> {
 
     pub(super) fn check(&mut self, run: Range<usize>) -> Result<(), TranslationRefusal> {
         // MariaDB has no ENFORCED keyword.
-        let has_enforced = self.ddl.servers.is_to_mariadb() && self.editor.is(run.end - 1, &["ENFORCED"]);
+        let has_enforced =
+            self.ddl.servers.is_to_mariadb() && self.editor.is(run.end - 1, &["ENFORCED"]);
         let context = self.ddl.piece.statement().context();
-        if context.flavor == Flavor::MySql && context.version.is_some_and(|version| version < FIRST_MYSQL_WITH_CHECKS) {
+        if context.flavor == Flavor::MySql
+            && context.version.is_some_and(|version| version < FIRST_MYSQL_WITH_CHECKS)
+        {
             self.warn("CHECK constraints are left out, because the source has ignored them");
             self.editor.remove(run);
         } else if self.ddl.servers.target_lacks(Feature::Check) {
-            let setting = if self.ddl.servers.is_to_tidb() { " (`tidb_enable_check_constraint` is off)" } else { "" };
-            self.warn(format!("CHECK constraints are left out, because the target ignores them{setting}"));
+            let setting = if self.ddl.servers.is_to_tidb() {
+                " (`tidb_enable_check_constraint` is off)"
+            } else {
+                ""
+            };
+            self.warn(format!(
+                "CHECK constraints are left out, because the target ignores them{setting}"
+            ));
             self.editor.remove(run);
         } else if has_enforced && self.editor.is(run.end - 2, &["NOT"]) {
             self.warn("CHECK constraints that are NOT ENFORCED are left out");
@@ -64,18 +79,29 @@ impl<'a> Rewrite<'a> {
         }
         let Some(open) = self.editor.find(run.clone(), &["("]) else { return Ok(()) };
         let options = self.editor.group_end(open);
-        if let Some(parts) = self.ddl.after.and_then(|table| self.ddl.mapping.shortened(table, index)) {
+        if let Some(parts) =
+            self.ddl.after.and_then(|table| self.ddl.mapping.shortened(table, index))
+        {
             let name = name.unwrap_or(&index.name).to_owned();
-            let loss = if index.kind == IndexKind::Unique { ", and is not unique there" } else { "" };
-            self.warn(format!("key `{name}` is too long for the target: it covers prefixes of its columns{loss}"));
-            let shortened = Index { name, kind: IndexKind::Key, parts, invisible: false, ..index.clone() };
+            let loss =
+                if index.kind == IndexKind::Unique { ", and is not unique there" } else { "" };
+            self.warn(format!(
+                "key `{name}` is too long for the target: it covers prefixes of its columns{loss}"
+            ));
+            let shortened =
+                Index { name, kind: IndexKind::Key, parts, invisible: false, ..index.clone() };
             self.editor.replace(run, print::index(&shortened));
             return Ok(());
         }
-        // Name an unnamed index as the source did, because a later DROP INDEX uses that name. TiDB may generate
-        // another, and so may any target if an omitted index leaves `a` free where the source chose `a_2`.
-        let is_one_missing =
-            self.ddl.after.iter().flat_map(|it| &it.indexes).any(|it| self.ddl.mapping.missing_kind(it).is_some());
+        // Name an unnamed index as the source did, because a later DROP INDEX uses that name. TiDB
+        // may generate another, and so may any target if an omitted index leaves `a` free where the
+        // source chose `a_2`.
+        let is_one_missing = self
+            .ddl
+            .after
+            .iter()
+            .flat_map(|it| &it.indexes)
+            .any(|it| self.ddl.mapping.missing_kind(it).is_some());
         if let Some(name) = name.filter(|_| self.ddl.servers.is_to_tidb() || is_one_missing) {
             let position = self.editor.find(run.start..open, &["USING"]).unwrap_or(open);
             self.editor.append(position - 1, &quote_identifier(name));
@@ -84,14 +110,18 @@ impl<'a> Rewrite<'a> {
         self.expression(open..options)
     }
 
-    /// Translates the options after an index's column list. `IMPLICIT` is DM's own marker for an index that a foreign
-    /// key created, and no server accepts it.
+    /// Translates the options after an index's column list. `IMPLICIT` is DM's own marker for an
+    /// index that a foreign key created, and no server accepts it.
     fn key_options(&mut self, run: Range<usize>) {
         for at in run {
             if self.editor.is(at, &["VISIBLE", "INVISIBLE", "IGNORED"]) {
                 let start = at - usize::from(self.editor.is(at - 1, &["NOT"]));
                 let is_visible = start < at || self.editor.is(at, &["VISIBLE"]);
-                let word = if is_visible { None } else { self.visibility_words().map(|(_, invisible)| invisible) };
+                let word = if is_visible {
+                    None
+                } else {
+                    self.visibility_words().map(|(_, invisible)| invisible)
+                };
                 self.editor.replace(start..at + 1, word.unwrap_or_default());
             } else if self.editor.is(at, &[IMPLICIT]) {
                 self.editor.remove(at..at + 1);
@@ -105,7 +135,8 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// The target's words for a visible and an invisible key. `None`, with a warning, if it has none.
+    /// The target's words for a visible and an invisible key. `None`, with a warning, if it has
+    /// none.
     pub(super) fn visibility_words(&mut self) -> Option<(&'static str, &'static str)> {
         if !self.ddl.servers.target_lacks(Feature::IgnoredKey) {
             return Some(("NOT IGNORED", "IGNORED"));
@@ -120,16 +151,29 @@ impl<'a> Rewrite<'a> {
     /// The name that the source has given to a key without one.
     fn name_in_source(&mut self, index: &Index) -> Option<&'a str> {
         let is_same = |other: &&Index| {
-            other.kind == index.kind && other.parts.iter().map(|it| &it.on).eq(index.parts.iter().map(|it| &it.on))
+            other.kind == index.kind
+                && other.parts.iter().map(|it| &it.on).eq(index.parts.iter().map(|it| &it.on))
         };
         let is_new = |name: &&str| {
             self.ddl.before.is_none_or(|table| table.index(name).is_none())
                 && !self.given_names.contains(name)
-                && !self.ddl.piece.alter_changes().any(|it| matches!(it, Change::RenameIndex { to, .. } if to == name))
+                && !self
+                    .ddl
+                    .piece
+                    .alter_changes()
+                    .any(|it| matches!(it, Change::RenameIndex { to, .. } if to == name))
         };
-        let same: Vec<&str> =
-            self.ddl.after?.indexes.iter().filter(is_same).map(|it| it.name.as_str()).filter(is_new).collect();
-        // If two indexes have the same key parts, the name is ambiguous: one of them may be named explicitly.
+        let same: Vec<&str> = self
+            .ddl
+            .after?
+            .indexes
+            .iter()
+            .filter(is_same)
+            .map(|it| it.name.as_str())
+            .filter(is_new)
+            .collect();
+        // If two indexes have the same key parts, the name is ambiguous: one of them may be named
+        // explicitly.
         let ([name], true) = (same.as_slice(), index.name.is_empty()) else { return None };
         self.given_names.insert(name);
         Some(name)

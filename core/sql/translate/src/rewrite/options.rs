@@ -1,5 +1,6 @@
-//! Translates the options of tables and partitions. Charsets and collations are mapped to the target's, and options
-//! that depend on the source's host or storage engine, such as `DATA DIRECTORY`, are removed.
+//! Translates the options of tables and partitions. Charsets and collations are mapped to the
+//! target's, and options that depend on the source's host or storage engine, such as
+//! `DATA DIRECTORY`, are removed.
 
 use std::ops::Range;
 
@@ -10,8 +11,8 @@ use super::Rewrite;
 use crate::collation::charset_clause;
 use crate::refusal::TranslationRefusal;
 
-/// Options that need files, encryption keys or plugins of the source's machine. The target decides itself how it stores
-/// a table.
+/// Options that need files, encryption keys or plugins of the source's machine. The target decides
+/// itself how it stores a table.
 const STORAGE: [&str; 14] = [
     "AUTOEXTEND_SIZE",
     "COMPRESSION",
@@ -29,7 +30,8 @@ const STORAGE: [&str; 14] = [
     "TABLESPACE",
 ];
 const OF_MARIADB: [&str; 3] = ["IETF_QUOTES", "PAGE_CHECKSUM", "TRANSACTIONAL"];
-/// Options that tune MySQL's storage engines. TiDB ignores them in a CREATE and refuses most of them in an ALTER.
+/// Options that tune MySQL's storage engines. TiDB ignores them in a CREATE and refuses most of
+/// them in an ALTER.
 const TUNING: [&str; 12] = [
     "AVG_ROW_LENGTH",
     "CHECKSUM",
@@ -46,8 +48,8 @@ const TUNING: [&str; 12] = [
 ];
 
 impl Rewrite<'_> {
-    /// Translates all options of a statement at once, because its charset and its collation may be in different
-    /// clauses.
+    /// Translates all options of a statement at once, because its charset and its collation may be
+    /// in different clauses.
     pub(super) fn table_options(
         &mut self,
         lists: impl Iterator<Item = Range<usize>>,
@@ -55,8 +57,8 @@ impl Rewrite<'_> {
         let mut charset = None;
         let mut collation = None;
         let mut runs = Vec::new();
-        // Each list and each run is a range of tokens. Charset and collation options are collected in `runs`, to be
-        // replaced together; other options are handled at once.
+        // Each list and each run is a range of tokens. Charset and collation options are collected
+        // in `runs`, to be replaced together; other options are handled at once.
         for list in lists {
             let mut at = list.start;
             while at < list.end {
@@ -83,14 +85,19 @@ impl Rewrite<'_> {
         }
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
         // `None` if the options already select the right collation in the target.
-        let written = self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
-        // Merge the options into one clause if there are too many. DM may have added a second COLLATE to `CHARSET
-        // utf8mb4, COLLATE x` when it made the source's defaults explicit, and in an ALTER, TiDB evaluates each option
-        // separately.
-        let is_tidb_alter = self.ddl.servers.is_to_tidb() && self.ddl.piece.kind() == StatementKind::AlterTable;
+        let written =
+            self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
+        // Merge the options into one clause if there are too many. DM may have added a second
+        // COLLATE to `CHARSET utf8mb4, COLLATE x` when it made the source's defaults explicit, and
+        // in an ALTER, TiDB evaluates each option separately.
+        let is_tidb_alter =
+            self.ddl.servers.is_to_tidb() && self.ddl.piece.kind() == StatementKind::AlterTable;
         let n_allowed = if is_tidb_alter { 1 } else { 2 };
-        let single =
-            self.ddl.mapping.resolve(charset.as_deref(), collation.as_deref()).filter(|_| runs.len() > n_allowed);
+        let single = self
+            .ddl
+            .mapping
+            .resolve(charset.as_deref(), collation.as_deref())
+            .filter(|_| runs.len() > n_allowed);
         if let Some(collation) = written.or(single) {
             let mut text = format!("DEFAULT {}", charset_clause(&collation));
             // The first option receives the whole clause, and the others become empty.
@@ -104,7 +111,8 @@ impl Rewrite<'_> {
     fn other_option(&mut self, run: Range<usize>) {
         let name = self.option_name(run.start);
         let is_alter = self.ddl.piece.kind() == StatementKind::AlterTable;
-        let is_unknown_to_tidb = name == "INSERT_METHOD" || (is_alter && TUNING.contains(&name.as_str()));
+        let is_unknown_to_tidb =
+            name == "INSERT_METHOD" || (is_alter && TUNING.contains(&name.as_str()));
         if STORAGE.contains(&name.as_str())
             || (self.ddl.servers.leaves_mariadb() && OF_MARIADB.contains(&name.as_str()))
             || (self.ddl.servers.is_to_tidb() && is_unknown_to_tidb)
@@ -123,7 +131,10 @@ impl Rewrite<'_> {
             }
             let name = self.option_name(at);
             if STORAGE.contains(&name.as_str()) {
-                self.leave_out_option(&name, at..self.editor.value_end(at + name.split(' ').count()));
+                self.leave_out_option(
+                    &name,
+                    at..self.editor.value_end(at + name.split(' ').count()),
+                );
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Decides which keys of a table get the shard column, and which foreign keys the target cannot have.
+//! Decides which keys of a table get the shard column, and which foreign keys the target cannot
+//! have.
 
 mod rewrite;
 
@@ -11,11 +12,13 @@ use dm_ddl::{
 use dm_model::{TableName, quoting::quote_identifier};
 use dm_rules::route::{Router, ShardColumn};
 
-/// Holds a source ID of 32 characters, two names of 64, and their separators. The default lets an application that does
-/// not know the column insert rows.
-const COLUMN_TYPE: &str = "VARCHAR(162) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''";
+/// Holds a source ID of 32 characters, two names of 64, and their separators. The default lets an
+/// application that does not know the column insert rows.
+const COLUMN_TYPE: &str =
+    "VARCHAR(162) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''";
 
-/// What the routes' shard columns change in one table. Nothing, if neither it nor a parent table has one.
+/// What the routes' shard columns change in one table. Nothing, if neither it nor a parent table
+/// has one.
 #[derive(Debug, Clone, Copy)]
 pub struct ShardKeys<'a> {
     router: &'a Router,
@@ -53,21 +56,31 @@ impl<'a> ShardKeys<'a> {
         for key in table.foreign_keys.iter_mut().filter(|key| self.fate(key) == Fate::Extended) {
             *key = self.extended(key);
         }
-        let part = Index::on_columns(IndexKind::Key, &Vec::from_iter(self.name().map(str::to_owned))).parts;
+        let part =
+            Index::on_columns(IndexKind::Key, &Vec::from_iter(self.name().map(str::to_owned)))
+                .parts;
         for index in table.indexes.iter_mut().filter(|index| self.extends(index, Some(source))) {
             index.parts.extend(part.clone());
         }
-        let parse = |column| parse_create(&format!("CREATE TABLE t ({column})"), SqlMode::default()).ok();
-        table.columns.extend(self.column_sql().and_then(parse).into_iter().flat_map(|(_, _, it)| it.columns));
+        let parse =
+            |column| parse_create(&format!("CREATE TABLE t ({column})"), SqlMode::default()).ok();
+        table.columns.extend(
+            self.column_sql().and_then(parse).into_iter().flat_map(|(_, _, it)| it.columns),
+        );
         Cow::Owned(table)
     }
 
-    /// The statement for the extended table, or `None` if nothing is left of it, and a warning for each foreign key that
-    /// it no longer adds. `before` is the definition without the column, if it is known.
+    /// The statement for the extended table, or `None` if nothing is left of it, and a warning for
+    /// each foreign key that it no longer adds. `before` is the definition without the column, if
+    /// it is known.
     ///
     /// # Errors
     /// The result cannot be parsed.
-    pub fn statement(&self, piece: &Piece, before: Option<&Table>) -> Result<(Option<Piece>, Vec<String>), Error> {
+    pub fn statement(
+        &self,
+        piece: &Piece,
+        before: Option<&Table>,
+    ) -> Result<(Option<Piece>, Vec<String>), Error> {
         if !self.router.has_shard_columns() {
             return Ok((Some(piece.clone()), Vec::new()));
         }
@@ -89,7 +102,11 @@ impl<'a> ShardKeys<'a> {
     /// The warning for a foreign key of the table; `None` if the target gets that key.
     pub fn warning(&self, key: &ForeignKey) -> Option<String> {
         (self.fate(key) == Fate::LeftOut).then(|| {
-            let why = if resets_columns(key) { "would reset the shard column" } else { "refers to another shard" };
+            let why = if resets_columns(key) {
+                "would reset the shard column"
+            } else {
+                "refers to another shard"
+            };
             format!(
                 "the foreign key on ({}) is left out: it {why}. DM still replicates its cascades",
                 key.columns.join(", ")
@@ -105,9 +122,11 @@ impl<'a> ShardKeys<'a> {
         self.name().map(|name| format!("{} {COLUMN_TYPE}", quote_identifier(name)))
     }
 
-    /// The index of a foreign key grows with it. Otherwise the server would create a second one, often of the same name.
+    /// The index of a foreign key grows with it. Otherwise the server would create a second one,
+    /// often of the same name.
     pub(crate) fn extends(&self, index: &Index, table: Option<&Table>) -> bool {
-        let needs_it = |key: &ForeignKey| self.fate(key) == Fate::Extended && is_index_of(key, index);
+        let needs_it =
+            |key: &ForeignKey| self.fate(key) == Fate::Extended && is_index_of(key, index);
         match index.kind {
             IndexKind::Primary | IndexKind::Unique => true,
             IndexKind::Key => table.is_some_and(|it| it.foreign_keys.iter().any(needs_it)),

@@ -6,12 +6,19 @@ use dm_rules::route::{Router, Rule};
 
 use crate::shard_column::ShardKeys;
 
-/// The databases `s*` are shards of `all`, and within them the tables `part*` are shards of `parts`.
+/// The databases `s*` are shards of `all`, and within them the tables `part*` are shards of
+/// `parts`.
 fn router() -> Router {
     let schema_pattern = "s*".to_owned();
     let target_schema = "all".to_owned();
-    let databases = Rule { schema_pattern, target_schema, shard_column: Some("shard".into()), ..Rule::default() };
-    let tables = Rule { table_pattern: "part*".into(), target_table: "parts".into(), ..databases.clone() };
+    let databases = Rule {
+        schema_pattern,
+        target_schema,
+        shard_column: Some("shard".into()),
+        ..Rule::default()
+    };
+    let tables =
+        Rule { table_pattern: "part*".into(), target_table: "parts".into(), ..databases.clone() };
     Router::compile(&[databases, tables], Default::default()).unwrap()
 }
 
@@ -22,8 +29,10 @@ fn the_target_follows_a_history_of_ddl() {
     let keys = ShardKeys::of_source(&router, &name);
     let shape = |table: &Table| {
         let sql = table.to_create_sql(&name).replace('`', "");
-        let mut lines: Vec<String> =
-            sql.lines().map(|it| it.trim_end_matches(',').replace(" /*!99999 DM_IMPLICIT */", "")).collect();
+        let mut lines: Vec<String> = sql
+            .lines()
+            .map(|it| it.trim_end_matches(',').replace(" /*!99999 DM_IMPLICIT */", ""))
+            .collect();
         lines.sort();
         lines.concat()
     };
@@ -40,20 +49,48 @@ fn the_target_follows_a_history_of_ddl() {
         ("ALTER TABLE t ADD d INT UNIQUE AFTER id", "UNIQUE KEY d (d,shard)", 0),
         ("ALTER TABLE t DROP d", "KEY b (b)", 0),
         ("ALTER TABLE t ADD (e INT UNIQUE KEY, f INT, g INT)", "(e,shard)", 0),
-        ("ALTER TABLE t ADD CONSTRAINT own FOREIGN KEY (a) REFERENCES p (id)", "FOREIGN KEY (a,shard)", 0),
-        ("ALTER TABLE t ADD CONSTRAINT plain FOREIGN KEY (g) REFERENCES common.p (id)", "FOREIGN KEY (g)", 0),
-        ("ALTER TABLE t ADD CONSTRAINT far FOREIGN KEY (f) REFERENCES part1 (id)", "KEY far (f)", 1),
+        (
+            "ALTER TABLE t ADD CONSTRAINT own FOREIGN KEY (a) REFERENCES p (id)",
+            "FOREIGN KEY (a,shard)",
+            0,
+        ),
+        (
+            "ALTER TABLE t ADD CONSTRAINT plain FOREIGN KEY (g) REFERENCES common.p (id)",
+            "FOREIGN KEY (g)",
+            0,
+        ),
+        (
+            "ALTER TABLE t ADD CONSTRAINT far FOREIGN KEY (f) REFERENCES part1 (id)",
+            "KEY far (f)",
+            1,
+        ),
         ("ALTER TABLE t ADD CONSTRAINT other FOREIGN KEY (b) REFERENCES s2.p (id)", "KEY b (b)", 1),
-        ("ALTER TABLE t ADD CONSTRAINT n FOREIGN KEY (b) REFERENCES p (id) ON DELETE SET NULL", "KEY b (b)", 1),
+        (
+            "ALTER TABLE t ADD CONSTRAINT n FOREIGN KEY (b) REFERENCES p (id) ON DELETE SET NULL",
+            "KEY b (b)",
+            1,
+        ),
         ("ALTER TABLE t DROP FOREIGN KEY far, DROP f", "KEY b (b)", 0),
         ("ALTER TABLE t DROP id, ADD n SERIAL", "UNIQUE KEY n (n,shard)", 0),
     ] {
         let piece = pieces(sql, &ParseContext::default(), "s1").unwrap().remove(0);
         let (rewritten, warnings) = keys.statement(&piece, source.as_ref()).unwrap();
-        source = Some(piece.index_as_alter().unwrap_or(piece).table_def_after(source.as_ref(), None).expect(sql).0);
+        source = Some(
+            piece
+                .index_as_alter()
+                .unwrap_or(piece)
+                .table_def_after(source.as_ref(), None)
+                .expect(sql)
+                .0,
+        );
         if let Some(rewritten) = rewritten {
             target = Some(
-                rewritten.index_as_alter().unwrap_or(rewritten).table_def_after(target.as_ref(), None).expect(sql).0,
+                rewritten
+                    .index_as_alter()
+                    .unwrap_or(rewritten)
+                    .table_def_after(target.as_ref(), None)
+                    .expect(sql)
+                    .0,
             );
         }
         let found = shape(target.as_ref().unwrap());

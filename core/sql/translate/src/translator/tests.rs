@@ -6,7 +6,8 @@ use crate::{Capabilities, RenamedTable};
 /// From MariaDB to a TiDB with few collations and no features.
 fn translate(columns: &str, sql: &str) -> Result<Translation, TranslationRefusal> {
     let charsets = [("latin1", "swedish"), ("latin2", "general"), ("utf16", "general")];
-    let charsets = charsets.map(|(name, rules)| (name.to_owned(), format!("{name}_{rules}_ci"))).into();
+    let charsets =
+        charsets.map(|(name, rules)| (name.to_owned(), format!("{name}_{rules}_ci"))).into();
     let source = Capabilities { charsets, ..Capabilities::new(Product::MariaDb) };
     let collations = ["utf8mb4_bin", "utf8mb4_general_ci", "latin1_bin"].map(str::to_owned).into();
     let target = Capabilities { collations, ..Capabilities::new(Product::TiDb) };
@@ -16,8 +17,11 @@ fn translate(columns: &str, sql: &str) -> Result<Translation, TranslationRefusal
         binary_columns: Default::default(),
         table_ids: Default::default(),
     };
-    let before = parse_create(&format!("CREATE TABLE t {columns}"), SqlMode::default()).ok().map(|parsed| parsed.2);
-    let subject = Subject { before: before.as_ref(), schema: None, target: Some(&TableName::new("to", "u")) };
+    let before = parse_create(&format!("CREATE TABLE t {columns}"), SqlMode::default())
+        .ok()
+        .map(|parsed| parsed.2);
+    let subject =
+        Subject { before: before.as_ref(), schema: None, target: Some(&TableName::new("to", "u")) };
     translator.translate(&pieces(sql, &ParseContext::default(), "d").unwrap()[0], subject)
 }
 
@@ -28,11 +32,15 @@ fn what_would_give_other_rows_is_refused() {
         ("(s BLOB) CHARSET utf16", "ALTER TABLE t MODIFY s TEXT"),
         ("(s CHAR(32))", "ALTER TABLE t MODIFY s INET6"),
         ("(s CHAR(3)) CHARSET latin2", "ALTER TABLE t CONVERT TO CHARACTER SET binary"),
-        ("(a INT, s BLOB) CHARSET latin2", "ALTER TABLE t ADD w INT DEFAULT (a + 1), MODIFY s TEXT"),
+        (
+            "(a INT, s BLOB) CHARSET latin2",
+            "ALTER TABLE t ADD w INT DEFAULT (a + 1), MODIFY s TEXT",
+        ),
         ("(id INT PRIMARY KEY, s CHAR(3)) CHARSET latin1", "ALTER IGNORE TABLE t ADD UNIQUE (s)"),
         ("(id INT) PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE t TRUNCATE PARTITION p0"),
         (
-            "(s CHAR(3)) CHARSET latin1 /*!50500 PARTITION BY RANGE COLUMNS (s) (PARTITION p VALUES LESS THAN ('M')) */",
+            "(s CHAR(3)) CHARSET latin1 /*!50500 PARTITION BY RANGE COLUMNS (s) \
+             (PARTITION p VALUES LESS THAN ('M')) */",
             "ALTER TABLE t DROP PARTITION p",
         ),
         ("", "ALTER TABLE t ADD w INT DEFAULT (a + 1)"),
@@ -40,12 +48,17 @@ fn what_would_give_other_rows_is_refused() {
     ] {
         let reason = match translate(columns, sql) {
             Err(TranslationRefusal::Unsupported(reason)) => reason,
-            Ok(Translation { steps, .. }) if steps[0].piece.statement().queried_table().is_some() => {
+            Ok(Translation { steps, .. })
+                if steps[0].piece.statement().queried_table().is_some() =>
+            {
                 steps[0].if_unsupported.clone().unwrap()
             }
             other => panic!("{sql}: {other:?}"),
         };
-        assert!(reason.message.starts_with("TiDB cannot") && reason.message.contains("https://"), "{reason:?}");
+        assert!(
+            reason.message.starts_with("TiDB cannot") && reason.message.contains("https://"),
+            "{reason:?}"
+        );
         assert!(
             reason.advice.contains("'DROP TABLE `d`.`t`' && dmctl table copy <task> '`d`.`t`'"),
             "{sql}: {reason:?}"
@@ -55,7 +68,8 @@ fn what_would_give_other_rows_is_refused() {
 
 #[test]
 fn storage_options_are_left_out_with_one_warning_each() {
-    let sql = "CREATE TABLE t (a INT) /*!50100 TABLESPACE `ts1` */ ENGINE=InnoDB /*!80016 ENCRYPTION='Y' */ \
+    let sql = "CREATE TABLE t (a INT) /*!50100 TABLESPACE `ts1` */ \
+               ENGINE=InnoDB /*!80016 ENCRYPTION='Y' */ \
                PARTITION BY HASH (a) (PARTITION p TABLESPACE = x, PARTITION tablespace)";
     let Translation { steps, warnings } = translate("", sql).unwrap();
     let rest = "(a INT) ENGINE=InnoDB PARTITION BY HASH (a) (PARTITION p, PARTITION tablespace)";
@@ -94,14 +108,18 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
 #[test]
 fn only_alters_that_compute_values_cause_a_comparison() {
     use ComputedValues::{Checked, Numbers, Unchecked};
-    let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::MySql) };
+    let servers = Servers {
+        source: Capabilities::new(Product::MariaDb),
+        target: Capabilities::new(Product::MySql),
+    };
     let translator = Translator {
         servers,
         policy: CollationPolicy::Loose,
         binary_columns: Default::default(),
         table_ids: Default::default(),
     };
-    let create = "CREATE TABLE t (id INT PRIMARY KEY, d TIME(3), u TIME(3) UNIQUE, e ENUM('a','b'), s CHAR(3))";
+    let create = "CREATE TABLE t (id INT PRIMARY KEY, d TIME(3), u TIME(3) UNIQUE, \
+                  e ENUM('a','b'), s CHAR(3))";
     let before = parse_create(create, SqlMode::default()).unwrap().2;
     let context = ParseContext { sql_mode: SqlMode::STRICT, ..ParseContext::default() };
     for (clause, expected) in [
@@ -135,7 +153,8 @@ fn the_partitioning_of_an_earlier_alter_counts() {
         tracker.apply(&pieces(sql, &ParseContext::default(), "d").unwrap()[0]);
         let table = tracker.table(&TableName::new("d", "t")).unwrap();
         assert!(tail.is_none_or(|tail| table.tail == tail), "{}", table.tail);
-        let truncated = translate(&format!("(id INT) {}", table.tail), "ALTER TABLE t TRUNCATE PARTITION p0");
+        let truncated =
+            translate(&format!("(id INT) {}", table.tail), "ALTER TABLE t TRUNCATE PARTITION p0");
         assert_eq!(truncated.unwrap().steps.len() == 2, sql.contains("KEY"), "{sql}");
     }
 }
@@ -145,7 +164,10 @@ fn an_added_column_gets_its_final_definition_at_once() {
     for (clauses, steps) in [
         ("ADD w INT, ALTER w SET DEFAULT 5", "ADD w INT DEFAULT 5"),
         ("ALTER w DROP DEFAULT, ADD w INT DEFAULT 7 FIRST", "ADD w INT FIRST"),
-        ("ADD w INT DEFAULT 7, ADD x INT, MODIFY w BIGINT DEFAULT 9", "ADD x INT, ADD w BIGINT DEFAULT 9"),
+        (
+            "ADD w INT DEFAULT 7, ADD x INT, MODIFY w BIGINT DEFAULT 9",
+            "ADD x INT, ADD w BIGINT DEFAULT 9",
+        ),
         ("ADD w INT, ALTER a SET DEFAULT 5", "ADD w INT, ALTER a SET DEFAULT 5"),
     ] {
         let translation = translate("(a INT)", &format!("ALTER TABLE t {clauses}")).unwrap();
@@ -194,7 +216,10 @@ fn checks_outlast_other_alters_and_the_stored_text() {
         ("ALTER TABLE t ADD CONSTRAINT c CHECK (a > 1)", Checks::Any),
         ("ALTER TABLE t ADD b INT FIRST", Checks::Any),
     ] {
-        assert_eq!(tracker.apply(&pieces(sql, &ParseContext::default(), "d").unwrap()[0]), std::slice::from_ref(&name));
+        assert_eq!(
+            tracker.apply(&pieces(sql, &ParseContext::default(), "d").unwrap()[0]),
+            std::slice::from_ref(&name)
+        );
         let stored = tracker.table(&name).unwrap().to_create_sql(&name);
         assert_eq!(parse_create(&stored, SqlMode::default()).unwrap().2.checks, checks, "{stored}");
     }
@@ -205,7 +230,11 @@ fn a_generated_column_of_text_with_a_substitute_gets_a_warning() {
     for (charset, is_named) in [("latin1", true), ("utf8mb4 COLLATE utf8mb4_bin", false)] {
         let sql = format!("CREATE TABLE t (s CHAR(3), n INT AS (LENGTH(s))) CHARSET {charset}");
         let warnings = translate("", &sql).unwrap().warnings;
-        assert_eq!(warnings.iter().any(|it| it.contains("generated column `n`")), is_named, "{warnings:?}");
+        assert_eq!(
+            warnings.iter().any(|it| it.contains("generated column `n`")),
+            is_named,
+            "{warnings:?}"
+        );
     }
 }
 
@@ -228,7 +257,11 @@ fn the_whole_has_a_fallback_only_if_steps_may_help() {
         ("", "ADD w INT", 0),
     ] {
         let steps = translate(columns, &format!("ALTER TABLE t {clauses}")).unwrap().steps;
-        assert_eq!((steps[0].n_fallbacks, steps.len() as u32), (n_fallbacks, n_fallbacks + 1), "{clauses}");
+        assert_eq!(
+            (steps[0].n_fallbacks, steps.len() as u32),
+            (n_fallbacks, n_fallbacks + 1),
+            "{clauses}"
+        );
     }
 }
 
@@ -244,20 +277,35 @@ fn corrections_follow_the_whole_and_its_fallback() {
     let conversion = "CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin";
     for (columns, clauses, wanted) in [
         ("(a INT, KEY (a))", "DROP KEY a, ADD UNIQUE (a)", &["`t` RENAME INDEX `_dm_key_"][..]),
-        ("(a INT, KEY (a))", "DROP KEY a, ADD UNIQUE (a), RENAME TO n", &["`n` RENAME INDEX `_dm_key_"]),
+        (
+            "(a INT, KEY (a))",
+            "DROP KEY a, ADD UNIQUE (a), RENAME TO n",
+            &["`n` RENAME INDEX `_dm_key_"],
+        ),
         ("(a INT, b INT)", "DROP b, ADD UNIQUE (a), ADD b INT", &[]),
         ("", "DROP b, ADD KEY (a)", &["TO `a`", "ADD KEY (a)", "DROP INDEX `_dm_key_"]),
         ("", "DROP KEY b, ADD KEY (a)", &[]),
-        ("", "ADD KEY (a), ADD FOREIGN KEY (a) REFERENCES p (id)", &["DROP INDEX IF EXISTS `_dm_key_"]),
+        (
+            "",
+            "ADD KEY (a), ADD FOREIGN KEY (a) REFERENCES p (id)",
+            &["DROP INDEX IF EXISTS `_dm_key_"],
+        ),
         ("", "ADD a INT, ADD KEY (a), ADD FOREIGN KEY (a) REFERENCES p (id)", &[]),
         // The source is MariaDB.
-        ("", &format!("COLLATE utf8mb4_general_ci, {conversion}"), &["DEFAULT COLLATE utf8mb4_general_ci"]),
+        (
+            "",
+            &format!("COLLATE utf8mb4_general_ci, {conversion}"),
+            &["DEFAULT COLLATE utf8mb4_general_ci"],
+        ),
     ] {
         let steps = translate(columns, &format!("ALTER TABLE t {clauses}")).unwrap().steps;
         let whole = steps.iter().position(|step| step.n_fallbacks > 0).unwrap();
         let later = &steps[whole + 1 + steps[whole].n_fallbacks as usize..];
         let fits = |(step, wanted): (&Step, &&str)| step.piece.text().contains(wanted);
-        assert!(later.len() == wanted.len() && later.iter().zip(wanted).all(fits), "{clauses}: {later:?}");
+        assert!(
+            later.len() == wanted.len() && later.iter().zip(wanted).all(fits),
+            "{clauses}: {later:?}"
+        );
     }
 }
 
@@ -272,18 +320,24 @@ fn the_targets_own_results_are_offered_only_if_it_computes_them() {
     ] {
         let steps = translate(columns, &format!("ALTER TABLE t {clauses}")).unwrap().steps;
         let advice = &steps[0].if_unsupported.as_ref().unwrap().advice;
-        assert!(advice.contains("table copy") && advice.contains("DIFFER") == is_offered, "{clauses}: {advice}");
+        assert!(
+            advice.contains("table copy") && advice.contains("DIFFER") == is_offered,
+            "{clauses}: {advice}"
+        );
     }
 }
 
 fn texts(steps: &[Step]) -> Vec<String> {
-    steps.iter().map(|step| format!("{} {}", step.n_fallbacks, step.piece.text().replace('`', ""))).collect()
+    steps
+        .iter()
+        .map(|step| format!("{} {}", step.n_fallbacks, step.piece.text().replace('`', "")))
+        .collect()
 }
 
 #[test]
 fn tidb_gets_the_implicit_keys_of_the_source() {
-    let before =
-        "(p INT, q INT, KEY p (p) /*!99999 DM_IMPLICIT */, CONSTRAINT t_ibfk_1 FOREIGN KEY (p) REFERENCES o (id))";
+    let before = "(p INT, q INT, KEY p (p) /*!99999 DM_IMPLICIT */, CONSTRAINT t_ibfk_1 \
+                  FOREIGN KEY (p) REFERENCES o (id))";
     let steps = |sql| texts(&translate(before, sql).unwrap().steps);
     assert_eq!(
         steps("ALTER TABLE t ADD FOREIGN KEY (q) REFERENCES o (id)"),
@@ -300,8 +354,8 @@ fn tidb_gets_the_implicit_keys_of_the_source() {
 
 #[test]
 fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
-    let create =
-        "CREATE TABLE u (p INT, FOREIGN KEY (p) REFERENCES o (id), CONSTRAINT f FOREIGN KEY (p) REFERENCES o (id))";
+    let create = "CREATE TABLE u (p INT, FOREIGN KEY (p) REFERENCES o (id), CONSTRAINT f \
+                  FOREIGN KEY (p) REFERENCES o (id))";
     let table_def = &parse_create(create, SqlMode::default()).unwrap().2;
     let piece = pieces("RENAME TABLE t TO u", &ParseContext::default(), "d").unwrap().remove(0);
     let add = "ADD CONSTRAINT u_ibfk_1 FOREIGN KEY (p) REFERENCES d.o (id)";
@@ -318,8 +372,12 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
         (Product::MariaDb, ["x", "y"], or_nothing("t_ibfk_1")),
         (Product::TiDb, ["t", "u"], in_steps.to_vec()),
     ] {
-        let servers = Servers { source: Capabilities::new(Product::MySql), target: Capabilities::new(product) };
-        let [in_source, in_target] = [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
+        let servers = Servers {
+            source: Capabilities::new(Product::MySql),
+            target: Capabilities::new(product),
+        };
+        let [in_source, in_target] =
+            [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
         let renamed = [RenamedTable { in_source, in_target, table_def }];
         let steps = Translator {
             servers,
@@ -339,8 +397,13 @@ fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
     let long = "u".repeat(60);
     let create = format!("CREATE TABLE {long} (p INT, FOREIGN KEY (p) REFERENCES o (id))");
     let table_def = &parse_create(&create, SqlMode::default()).unwrap().2;
-    let piece = pieces(&format!("RENAME TABLE t TO {long}"), &ParseContext::default(), "d").unwrap().remove(0);
-    let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::TiDb) };
+    let piece = pieces(&format!("RENAME TABLE t TO {long}"), &ParseContext::default(), "d")
+        .unwrap()
+        .remove(0);
+    let servers = Servers {
+        source: Capabilities::new(Product::MariaDb),
+        target: Capabilities::new(Product::TiDb),
+    };
     let names = ["t", &long].map(|it| TableName::new("d", it));
     let renamed = [RenamedTable { in_source: names.clone(), in_target: names, table_def }];
     assert!(
@@ -369,7 +432,10 @@ fn engines_that_store_rows_elsewhere_are_refused_in_every_spelling() {
         "ALTER TABLE d.change ENGINE=MRG_MyISAM",
         "ALTER TABLE t UNION=(o.s)",
     ] {
-        assert!(matches!(translate("(a INT)", sql), Err(TranslationRefusal::Engine { .. })), "{sql}");
+        assert!(
+            matches!(translate("(a INT)", sql), Err(TranslationRefusal::Engine { .. })),
+            "{sql}"
+        );
     }
     for sql in [
         "ALTER TABLE t CHANGE engine spider INT",

@@ -1,5 +1,5 @@
-//! Compares how one account logs in on both sides, and writes the statements that create it or align its password, its
-//! TLS requirement and its lock.
+//! Compares how one account logs in on both sides, and writes the statements that create it or
+//! align its password, its TLS requirement and its lock.
 //!
 //! An account is never unlocked before it has its password.
 
@@ -15,8 +15,8 @@ use crate::account::{
     mark::Mark,
 };
 
-/// The hash of MySQL's own locked accounts, which no password matches. `validate_password` refuses an account without a
-/// password, even a locked one.
+/// The hash of MySQL's own locked accounts, which no password matches. `validate_password` refuses
+/// an account without a password, even a locked one.
 const NO_PASSWORD: &str = "$A$005$THISISACOMBINATIONOFINVALIDSALTANDPASSWORDTHATMUSTNEVERBRBEUSED";
 
 /// Whether an account has the same password on both sides.
@@ -43,7 +43,8 @@ pub(super) struct Credential<'a> {
 impl Credential<'_> {
     /// The marks in the target, and in a rollback those of the copy that the application uses now.
     pub(super) fn marks(&self) -> Vec<Mark> {
-        let holders = self.existing.into_iter().chain(self.request.is_return.then_some(self.wanted.account));
+        let holders =
+            self.existing.into_iter().chain(self.request.is_return.then_some(self.wanted.account));
         holders.flat_map(|account| Mark::of(account, self.request.task)).collect()
     }
 
@@ -59,14 +60,21 @@ impl Credential<'_> {
         }
         let current = [own.fingerprint(), other.fingerprint()];
         let marks = self.marks();
-        let is_current = |mark: &&Mark| mark.fingerprints.iter().all(|recorded| current.contains(recorded));
-        let n_recorded = marks.iter().filter(is_current).map(|mark| mark.fingerprints.len()).max().unwrap_or(0);
-        let is_comparable = own.has_empty_password() || own.native_hash().and(other.native_hash()).is_some();
+        let is_current =
+            |mark: &&Mark| mark.fingerprints.iter().all(|recorded| current.contains(recorded));
+        let n_recorded =
+            marks.iter().filter(is_current).map(|mark| mark.fingerprints.len()).max().unwrap_or(0);
+        let is_comparable =
+            own.has_empty_password() || own.native_hash().and(other.native_hash()).is_some();
         match n_recorded {
             _ if current[0] == current[1] => Password::Same,
-            _ if other.has_empty_password() || other.hash == NO_PASSWORD.as_bytes() => Password::Differs,
+            _ if other.has_empty_password() || other.hash == NO_PASSWORD.as_bytes() => {
+                Password::Differs
+            }
             2 => Password::Same,
-            _ if self.request.adopts && !self.request.verified.contains(self.name) => Password::Differs,
+            _ if self.request.adopts && !self.request.verified.contains(self.name) => {
+                Password::Differs
+            }
             1 => Password::Unknown,
             _ if is_comparable || !marks.is_empty() => Password::Differs,
             _ => Password::Unknown,
@@ -80,18 +88,28 @@ impl Credential<'_> {
 
     /// A clause for each difference of an existing account.
     pub(super) fn differences(&self) -> Vec<String> {
-        let Some(account) = self.existing.filter(|_| !self.wanted.is_role) else { return Vec::new() };
+        let Some(account) = self.existing.filter(|_| !self.wanted.is_role) else {
+            return Vec::new();
+        };
         let is_open = account.can_log_in() || is_listed(self.target.own_locks, account);
         let clauses = [
             (self.password() == Password::Differs, self.password_fault(account)),
             (self.has_other_tls(account), "it has another REQUIRE clause"),
             (self.must_unlock(account), "it is locked"),
-            (is_open && !self.wanted.logs_in, "it can log in, but is locked or expired in the source"),
+            (
+                is_open && !self.wanted.logs_in,
+                "it can log in, but is locked or expired in the source",
+            ),
         ];
-        clauses.into_iter().filter(|(holds, _)| *holds).map(|(_, clause)| clause.to_owned()).collect()
+        clauses
+            .into_iter()
+            .filter(|(holds, _)| *holds)
+            .map(|(_, clause)| clause.to_owned())
+            .collect()
     }
 
-    /// Creates or adopts the account, and marks it. It fails if somebody has taken the name meanwhile.
+    /// Creates or adopts the account, and marks it. It fails if somebody has taken the name
+    /// meanwhile.
     pub(super) fn acquire(&self) -> Vec<Change> {
         let name = self.name;
         match self.existing {
@@ -101,7 +119,10 @@ impl Credential<'_> {
             }
             Some(_) => Vec::new(),
             None if self.wanted.is_role => {
-                vec![self.change(format!("CREATE ROLE {name}")), Change::marking(name, &self.new_mark())]
+                vec![
+                    self.change(format!("CREATE ROLE {name}")),
+                    Change::marking(name, &self.new_mark()),
+                ]
             }
             None => vec![self.creation(), Change::marking(name, &self.new_mark())],
         }
@@ -126,7 +147,10 @@ impl Credential<'_> {
         match self.identified() {
             None if needs_password => opening.push(alter(&self.identified_by(PASSWORD))),
             Some(clause) if self.existing.is_some() && self.password() == Password::Differs => {
-                opening.push(alter(&clause).shown_as(format!("ALTER USER {name} IDENTIFIED <as in the source>")));
+                opening.push(
+                    alter(&clause)
+                        .shown_as(format!("ALTER USER {name} IDENTIFIED <as in the source>")),
+                );
             }
             None | Some(_) => {}
         }
@@ -141,11 +165,14 @@ impl Credential<'_> {
         changes
     }
 
-    /// Records the target's hash of a password that DM has just set, so that a later change on either side is noticed.
+    /// Records the target's hash of a password that DM has just set, so that a later change on
+    /// either side is noticed.
     pub(super) fn record_verified(&self) -> Vec<Change> {
-        let is_due = self.request.verified.contains(self.name) && self.password() == Password::Unknown;
+        let is_due =
+            self.request.verified.contains(self.name) && self.password() == Password::Unknown;
         let Some(account) = self.existing.filter(|_| is_due) else { return Vec::new() };
-        let fingerprints = [self.wanted.account, account].map(|account| account.login().fingerprint());
+        let fingerprints =
+            [self.wanted.account, account].map(|account| account.login().fingerprint());
         self.replace_marks(&Mark::new(self.request.task, fingerprints.to_vec()))
     }
 
@@ -169,16 +196,23 @@ impl Credential<'_> {
         let name = self.name;
         let own = self.wanted.account.login();
         let identified = self.identified().filter(|_| self.wanted.logs_in);
-        let is_same_product = self.wanted.source.catalog.platform.product == self.target.catalog.platform.product;
+        let is_same_product =
+            self.wanted.source.catalog.platform.product == self.target.catalog.platform.product;
         let limits = own.limits.into_iter().filter(|_| is_same_product);
-        let clauses = [own.tls].into_iter().chain(limits).chain(identified.is_none().then_some("ACCOUNT LOCK"));
-        let rest: String = clauses.filter(|clause| !clause.is_empty()).flat_map(|clause| [" ", clause]).collect();
+        let clauses = [own.tls]
+            .into_iter()
+            .chain(limits)
+            .chain(identified.is_none().then_some("ACCOUNT LOCK"));
+        let rest: String =
+            clauses.filter(|clause| !clause.is_empty()).flat_map(|clause| [" ", clause]).collect();
         match identified {
             Some(clause) => self
                 .change(format!("CREATE USER {name} {clause}{rest}"))
                 .shown_as(format!("CREATE USER {name} IDENTIFIED <as in the source>{rest}")),
             None if self.has_caching_sha2() => self
-                .change(format!("CREATE USER {name} IDENTIFIED WITH {CACHING_SHA2} AS '{NO_PASSWORD}'{rest}"))
+                .change(format!(
+                    "CREATE USER {name} IDENTIFIED WITH {CACHING_SHA2} AS '{NO_PASSWORD}'{rest}"
+                ))
                 .shown_as(format!("CREATE USER {name}{rest}")),
             None => self.change(format!("CREATE USER {name}{rest}")),
         }
@@ -192,11 +226,13 @@ impl Credential<'_> {
     /// The new mark comes first, so that the account is never without one.
     fn replace_marks(&self, new: &Mark) -> Vec<Change> {
         let name = self.name;
-        let mut old = self.existing.map(|account| Mark::of(account, self.request.task)).unwrap_or_default();
+        let mut old =
+            self.existing.map(|account| Mark::of(account, self.request.task)).unwrap_or_default();
         // `acquire` has just added that one.
         old.extend(self.marks().is_empty().then(|| Mark::new(self.request.task, Vec::new())));
         let granted = (!old.contains(new)).then(|| Change::marking(name, new));
-        let revoked = old.iter().filter(|mark| *mark != new).map(|mark| Change::unmarking(name, mark));
+        let revoked =
+            old.iter().filter(|mark| *mark != new).map(|mark| Change::unmarking(name, mark));
         granted.into_iter().chain(revoked).collect()
     }
 
@@ -207,8 +243,10 @@ impl Credential<'_> {
         if own.has_empty_password() {
             return Some(self.identified_by("''"));
         }
-        let is_understood = self.wanted.source.catalog.is_mariadb() == is_mariadb || own.native_hash().is_some();
-        (is_understood && self.target.plugins.contains(&own.plugin)).then(|| own.identified(is_mariadb))
+        let is_understood =
+            self.wanted.source.catalog.is_mariadb() == is_mariadb || own.native_hash().is_some();
+        (is_understood && self.target.plugins.contains(&own.plugin))
+            .then(|| own.identified(is_mariadb))
     }
 
     fn identified_by(&self, literal: &str) -> String {
@@ -223,15 +261,19 @@ impl Credential<'_> {
     }
 
     fn has_caching_sha2(&self) -> bool {
-        self.target.catalog.platform.product == Product::MySql && self.target.plugins.contains(CACHING_SHA2)
+        self.target.catalog.platform.product == Product::MySql
+            && self.target.plugins.contains(CACHING_SHA2)
     }
 
     fn has_other_tls(&self, account: &Account) -> bool {
-        self.wanted.logs_in && self.wanted.account.login().tls_words() != account.login().tls_words()
+        self.wanted.logs_in
+            && self.wanted.account.login().tls_words() != account.login().tls_words()
     }
 
     fn must_unlock(&self, account: &Account) -> bool {
-        self.wanted.logs_in && account.login().is_locked && !is_listed(self.target.own_locks, account)
+        self.wanted.logs_in
+            && account.login().is_locked
+            && !is_listed(self.target.own_locks, account)
     }
 
     fn change(&self, sql: String) -> Change {

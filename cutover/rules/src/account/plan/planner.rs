@@ -52,8 +52,10 @@ impl<'a> Planner<'a> {
         own_names: &'a Routes,
         request: Request<'a>,
     ) -> Self {
-        let knows_history = |catalog: &Catalog| catalog.is_mariadb() && catalog.platform.version >= (10, 3, 4);
-        let has_history = knows_history(&target.catalog) && sources.iter().all(|source| knows_history(&source.catalog));
+        let knows_history =
+            |catalog: &Catalog| catalog.is_mariadb() && catalog.platform.version >= (10, 3, 4);
+        let has_history = knows_history(&target.catalog)
+            && sources.iter().all(|source| knows_history(&source.catalog));
         let in_target = Reader { catalog: &target.catalog, routes: own_names, has_history };
         let wanted = wanted::collect(sources, target, in_target, request);
         Self { wanted, shards: Shard::all_in(sources), target, in_target, request }
@@ -65,31 +67,51 @@ impl<'a> Planner<'a> {
         for (name, wanted) in self.wanted.iter().filter(|(_, wanted)| wanted.logs_in) {
             plan.n_accounts += 1;
             let administrative = wanted.source.administrative(wanted.account);
-            plan.administrative
-                .extend((!administrative.is_empty()).then(|| (name.clone(), short_list(administrative))));
+            plan.administrative.extend(
+                (!administrative.is_empty()).then(|| (name.clone(), short_list(administrative))),
+            );
         }
-        for object in self.in_target.routes.objects.values().filter(|name| !self.target.tables.contains(*name)) {
+        for object in self
+            .in_target
+            .routes
+            .objects
+            .values()
+            .filter(|name| !self.target.tables.contains(*name))
+        {
             if self.wanted.values().any(|wanted| wanted.logs_in && wanted.can_write_to(object)) {
                 plan.writable.insert(object.clone());
             }
         }
-        let counterparts = self.wanted.iter().filter_map(|(name, wanted)| self.counterpart(name, wanted));
-        let known: BTreeSet<String> = counterparts.map(Account::name).chain([PUBLIC.to_owned()]).collect();
-        for account in self.target.catalog.accounts.iter().filter(|account| !known.contains(&account.name())) {
+        let counterparts =
+            self.wanted.iter().filter_map(|(name, wanted)| self.counterpart(name, wanted));
+        let known: BTreeSet<String> =
+            counterparts.map(Account::name).chain([PUBLIC.to_owned()]).collect();
+        for account in
+            self.target.catalog.accounts.iter().filter(|account| !known.contains(&account.name()))
+        {
             match self.leftover(account) {
                 Some(outcome) => drop(outcomes.insert(account.name(), outcome)),
                 None => plan.strangers.extend(self.is_stranger(account).then(|| account.name())),
             }
         }
-        plan.changes.extend(outcomes.values().flat_map(|outcome| outcome.acquisition.iter().cloned()));
+        plan.changes
+            .extend(outcomes.values().flat_map(|outcome| outcome.acquisition.iter().cloned()));
         for (name, Outcome { changes, faults, .. }) in outcomes {
-            if let Some(wanted) = self.wanted.get(&name).filter(|_| faults.contains(&Fault::NeedsPassword)) {
+            if let Some(wanted) =
+                self.wanted.get(&name).filter(|_| faults.contains(&Fault::NeedsPassword))
+            {
                 plan.passwords.insert(name.clone(), (wanted.source_idx, wanted.account.clone()));
             }
             if let Some(wanted) = self.wanted.get(&name).filter(|_| !changes.is_empty()) {
                 let is_global = |privilege: &String| privilege.ends_with(" ON *.*");
-                plan.narrowed
-                    .extend(wanted.source.elsewhere(wanted.account).iter().any(is_global).then(|| name.clone()));
+                plan.narrowed.extend(
+                    wanted
+                        .source
+                        .elsewhere(wanted.account)
+                        .iter()
+                        .any(is_global)
+                        .then(|| name.clone()),
+                );
                 let is_open = wanted.logs_in && !is_listed(self.target.own_locks, wanted.account);
                 plan.writers.extend((is_open && wanted.can_write()).then(|| name.clone()));
             }
@@ -110,7 +132,10 @@ impl<'a> Planner<'a> {
         let mut waiting: Vec<&String> = due.map(|(name, _)| name).collect();
         let mut outcomes: BTreeMap<String, Outcome> = BTreeMap::new();
         while let Some(name) = waiting.pop() {
-            let Some(wanted) = self.wanted.get(name).filter(|_| !outcomes.contains_key(name)) else { continue };
+            let Some(wanted) = self.wanted.get(name).filter(|_| !outcomes.contains_key(name))
+            else {
+                continue;
+            };
             let outcome = self.account(name, wanted);
             if outcome.needs_roles {
                 waiting.extend(&wanted.roles);
@@ -120,15 +145,24 @@ impl<'a> Planner<'a> {
         self.settle(outcomes)
     }
 
-    /// Withholds the changes of accounts that would be granted a role which DM cannot align, and says which differences
-    /// no statement removes.
+    /// Withholds the changes of accounts that would be granted a role which DM cannot align, and
+    /// says which differences no statement removes.
     fn settle(&self, mut outcomes: BTreeMap<String, Outcome>) -> BTreeMap<String, Outcome> {
         let names = |holds: fn(&Outcome) -> bool| -> BTreeSet<String> {
-            outcomes.iter().filter(|(_, outcome)| holds(outcome)).map(|(name, _)| name.clone()).collect()
+            outcomes
+                .iter()
+                .filter(|(_, outcome)| holds(outcome))
+                .map(|(name, _)| name.clone())
+                .collect()
         };
-        let refused =
-            names(|outcome| outcome.faults.iter().any(|fault| matches!(fault, Fault::Taken(_) | Fault::Unresolved(_))));
-        let changed = names(|outcome| !outcome.acquisition.is_empty() || !outcome.changes.is_empty());
+        let refused = names(|outcome| {
+            outcome
+                .faults
+                .iter()
+                .any(|fault| matches!(fault, Fault::Taken(_) | Fault::Unresolved(_)))
+        });
+        let changed =
+            names(|outcome| !outcome.acquisition.is_empty() || !outcome.changes.is_empty());
         for (name, outcome) in &mut outcomes {
             let roles = self.with_roles(name);
             if outcome.needs_roles && !roles.is_disjoint(&refused) {
@@ -152,7 +186,13 @@ impl<'a> Planner<'a> {
         let mut waiting = vec![name];
         while let Some(next) = waiting.pop() {
             if found.insert(next.to_owned()) {
-                waiting.extend(self.wanted.get(next).into_iter().flat_map(|wanted| &wanted.roles).map(String::as_str));
+                waiting.extend(
+                    self.wanted
+                        .get(next)
+                        .into_iter()
+                        .flat_map(|wanted| &wanted.roles)
+                        .map(String::as_str),
+                );
             }
         }
         found
@@ -170,7 +210,10 @@ impl<'a> Planner<'a> {
         let credential = Credential { name, wanted, existing, target, request };
         let is_own = existing.is_none() || !credential.marks().is_empty();
         let is_in_use = |other: &Account| other.can_log_in() || is_listed(target.own_locks, other);
-        let is_idle = !(wanted.logs_in || wanted.is_definer || wanted.is_role || existing.is_some_and(is_in_use));
+        let is_idle = !(wanted.logs_in
+            || wanted.is_definer
+            || wanted.is_role
+            || existing.is_some_and(is_in_use));
         if is_idle && !existing.is_some_and(|other| self.is_marked(other)) {
             return Outcome::default();
         }
@@ -189,7 +232,10 @@ impl<'a> Planner<'a> {
         outcome.changes.extend(credential.align().into_iter().chain(credential.record_verified()));
         if let Some(obstacle) = self.obstacle(wanted).filter(|_| !clauses.is_empty() || !is_own) {
             clauses.push(obstacle.to_owned());
-            return Outcome { faults: vec![Fault::Unresolved(clauses.join("; "))], ..Outcome::default() };
+            return Outcome {
+                faults: vec![Fault::Unresolved(clauses.join("; "))],
+                ..Outcome::default()
+            };
         }
         if existing.is_none() {
             outcome.faults.push(Fault::Missing);
@@ -200,17 +246,22 @@ impl<'a> Planner<'a> {
         Outcome { needs_roles, ..outcome }
     }
 
-    /// The target's account that takes the connections of `wanted`: that for its host, or else somebody else's for any.
+    /// The target's account that takes the connections of `wanted`: that for its host, or else
+    /// somebody else's for any.
     fn counterpart(&self, name: &str, wanted: &Wanted<'_>) -> Option<&'a Account> {
         let catalog = &self.target.catalog;
         let for_any_host = quoted(&wanted.account.user, "%");
-        let is_free = |other: &&Account| !self.is_marked(other) && !self.wanted.contains_key(&for_any_host);
-        catalog.find(name).or_else(|| catalog.find(&for_any_host).filter(|other| !wanted.is_role && is_free(other)))
+        let is_free =
+            |other: &&Account| !self.is_marked(other) && !self.wanted.contains_key(&for_any_host);
+        catalog.find(name).or_else(|| {
+            catalog.find(&for_any_host).filter(|other| !wanted.is_role && is_free(other))
+        })
     }
 
     /// Whether `other` is DM's own account or an administrator's, which DM never changes.
     fn is_reserved(&self, wanted: &Wanted<'_>, other: &Account) -> bool {
-        let is_application = wanted.is_application && self.target.catalog.class(other) == Class::Application;
+        let is_application =
+            wanted.is_application && self.target.catalog.class(other) == Class::Application;
         !is_application && !self.is_marked(other)
     }
 
@@ -221,10 +272,13 @@ impl<'a> Planner<'a> {
         }
         let needed = wanted.at_login.only(|right| right.privilege != GRANT_OPTION);
         let lacking = needed.without(&self.in_target.at_login(other));
-        let is_closed = wanted.logs_in && !other.can_log_in() && !is_listed(self.target.own_locks, other);
+        let is_closed =
+            wanted.logs_in && !other.can_log_in() && !is_listed(self.target.own_locks, other);
         let is_same = wanted.account.login().fingerprint() == other.login().fingerprint();
         let fault = if wanted.is_role {
-            Some(Fault::Unresolved("it has administrative privileges, so DM grants it to nobody".to_owned()))
+            Some(Fault::Unresolved(
+                "it has administrative privileges, so DM grants it to nobody".to_owned(),
+            ))
         } else if !lacking.is_empty() {
             Some(Fault::Unresolved(format!("it lacks {}", lacking.describe())))
         } else if is_closed {
@@ -235,14 +289,16 @@ impl<'a> Planner<'a> {
         Outcome { faults: Vec::from_iter(fault), ..Outcome::default() }
     }
 
-    /// Why an account that is not DM's cannot be used as it is, even with the right privileges on the migrated databases.
-    /// The list is complete, because the finding's id stands for it.
+    /// Why an account that is not DM's cannot be used as it is, even with the right privileges on
+    /// the migrated databases. The list is complete, because the finding's id stands for it.
     fn foreign_use(&self, wanted: &Wanted<'_>, other: &Account) -> Option<String> {
         if wanted.is_role {
             return Some("DM would have to grant this role".to_owned());
         }
-        let mut gained = &self.in_target.elsewhere(other) - &wanted.source.elsewhere(wanted.account);
-        // The same hash proves the same owner, whose other databases may have other names in the target.
+        let mut gained =
+            &self.in_target.elsewhere(other) - &wanted.source.elsewhere(wanted.account);
+        // The same hash proves the same owner, whose other databases may have other names in the
+        // target.
         let own = wanted.account.login();
         let found = other.login();
         if !own.hash.is_empty() && own.fingerprint() == found.fingerprint() {
@@ -255,52 +311,70 @@ impl<'a> Planner<'a> {
     /// Why DM writes no statement for an account.
     fn obstacle(&self, wanted: &Wanted<'_>) -> Option<&'static str> {
         let Account { user, host, .. } = wanted.account;
-        // Old servers do not escape these names, so nothing that they print about the account can be trusted.
-        let is_odd = |name: &String| name.contains(|c: char| c.is_control() || "'\"`\\;".contains(c));
+        // Old servers do not escape these names, so nothing that they print about the account can
+        // be trusted.
+        let is_odd =
+            |name: &String| name.contains(|c: char| c.is_control() || "'\"`\\;".contains(c));
         if is_odd(user) || is_odd(host) || !wanted.account.login().is_understood {
             return Some("its name or definition cannot be copied safely");
         }
-        (*user == self.target.catalog.own_user).then_some("it has the user name of DM's own account")
+        (*user == self.target.catalog.own_user)
+            .then_some("it has the user name of DM's own account")
     }
 
     /// The faults that do not depend on whose account it is.
     fn remarks(&self, credential: &Credential<'_>) -> Vec<Fault> {
         let wanted = credential.wanted;
-        let mut faults = Vec::from_iter((credential.password() == Password::Unknown).then_some(Fault::Uncompared));
+        let mut faults = Vec::from_iter(
+            (credential.password() == Password::Unknown).then_some(Fault::Uncompared),
+        );
         let own = wanted.account.login();
         let logins = wanted.namesakes.iter().map(|account| account.login());
-        let others = Vec::from_iter(logins.filter(|login| login.fingerprint() != own.fingerprint()));
+        let others =
+            Vec::from_iter(logins.filter(|login| login.fingerprint() != own.fingerprint()));
         if wanted.logs_in && !others.is_empty() {
-            let is_certain = own.native_hash().is_some() && others.iter().any(|login| login.native_hash().is_some());
+            let is_certain = own.native_hash().is_some()
+                && others.iter().any(|login| login.native_hash().is_some());
             faults.push(Fault::SourcesDisagree { is_certain });
         }
-        let gained = Rights(self.shards.iter().flat_map(|shard| shard.gained_by(wanted).0).collect());
+        let gained =
+            Rights(self.shards.iter().flat_map(|shard| shard.gained_by(wanted).0).collect());
         if wanted.logs_in && !gained.is_empty() {
             faults.push(Fault::GainsByMerge(gained.describe()));
         }
         if wanted.logs_in && !own.tls.is_empty() && !self.target.has_tls {
             faults.push(Fault::NeedsTls);
         }
-        if wanted.logs_in && self.target.is_remote && !self.request.is_return && self.writes_only_locally(wanted) {
+        if wanted.logs_in
+            && self.target.is_remote
+            && !self.request.is_return
+            && self.writes_only_locally(wanted)
+        {
             faults.push(Fault::OnlyLocal);
         }
-        let on_columns = wanted.attainable.without(&wanted.attainable.only(|right| right.column.is_none()));
-        if wanted.logs_in && !on_columns.is_empty() && self.target.catalog.platform.product == Product::TiDb {
+        let on_columns =
+            wanted.attainable.without(&wanted.attainable.only(|right| right.column.is_none()));
+        if wanted.logs_in
+            && !on_columns.is_empty()
+            && self.target.catalog.platform.product == Product::TiDb
+        {
             faults.push(Fault::OnlyOnColumns(on_columns.describe()));
         }
         faults
     }
 
-    /// Whether the account can write, and its user has no account for a remote host. Local readers are usually tools of
-    /// the server's host, such as backups.
+    /// Whether the account can write, and its user has no account for a remote host. Local readers
+    /// are usually tools of the server's host, such as backups.
     fn writes_only_locally(&self, wanted: &Wanted<'_>) -> bool {
         let copied = self.wanted.values().filter(|other| other.logs_in).map(|other| other.account);
         let present = self.target.catalog.accounts.iter().filter(|account| account.can_log_in());
-        let mut of_user = copied.chain(present).filter(|account| account.user == wanted.account.user);
+        let mut of_user =
+            copied.chain(present).filter(|account| account.user == wanted.account.user);
         wanted.can_write() && of_user.all(|account| is_loopback(&account.host))
     }
 
-    /// An account that no source has, and that DM has created, or would unlock in a rollback. `None` for any other.
+    /// An account that no source has, and that DM has created, or would unlock in a rollback.
+    /// `None` for any other.
     fn leftover(&self, account: &Account) -> Option<Outcome> {
         let name = account.name();
         let marks = Mark::of(account, self.request.task);
@@ -309,7 +383,12 @@ impl<'a> Planner<'a> {
             return None;
         }
         let clause = "the source does not have it".to_owned();
-        let grantee = Grantee { name: &name, existing: Some(account), reader: self.in_target, target: self.target };
+        let grantee = Grantee {
+            name: &name,
+            existing: Some(account),
+            reader: self.in_target,
+            target: self.target,
+        };
         let mut changes = grantee.revoke_all();
         changes.extend(marks.iter().map(|mark| Change::unmarking(&name, mark)));
         let fault = if marks.is_empty() && !self.request.adopts {
@@ -323,7 +402,12 @@ impl<'a> Planner<'a> {
         if !marks.is_empty() && !self.serves_others(account, marks.len()) {
             let kind = if account.host.is_empty() { "ROLE" } else { "USER" };
             // A member's REVOKE of this role may come later, and would fail.
-            let is_granted = self.target.catalog.accounts.iter().any(|member| member.granted_roles().contains(&name));
+            let is_granted = self
+                .target
+                .catalog
+                .accounts
+                .iter()
+                .any(|member| member.granted_roles().contains(&name));
             if !is_granted {
                 changes = vec![Change::new(&name, format!("DROP {kind} {name}"))];
             }
@@ -346,7 +430,8 @@ impl<'a> Planner<'a> {
     }
 
     fn has_access(&self, account: &Account) -> bool {
-        self.target.catalog.class(account) == Class::Application && !self.in_target.attainable(account).is_empty()
+        self.target.catalog.class(account) == Class::Application
+            && !self.in_target.attainable(account).is_empty()
     }
 
     fn is_marked(&self, account: &Account) -> bool {

@@ -1,7 +1,7 @@
 //! Compares the privileges and roles of one account, and writes the statements that align them.
 //!
-//! Only grants that name a migrated database or object exactly are revoked, and only roles that reach one. Anything else
-//! may serve another task or application.
+//! Only grants that name a migrated database or object exactly are revoked, and only roles that
+//! reach one. Anything else may serve another task or application.
 
 use std::collections::BTreeSet;
 
@@ -36,9 +36,12 @@ impl Grantee<'_> {
         surplus.0.extend(attainable.without(&wanted.attainable).0);
         let inactive = &wanted.roles - &wanted.active_roles;
         let roles = &inactive - &self.target.catalog.roles(account);
-        let mut clauses = Vec::from_iter(roles.iter().map(|role| format!("it lacks the role {role}")));
+        let mut clauses =
+            Vec::from_iter(roles.iter().map(|role| format!("it lacks the role {role}")));
         clauses.extend((!lacking.is_empty()).then(|| format!("it lacks {}", lacking.describe())));
-        clauses.extend((!surplus.is_empty()).then(|| format!("only there it has {}", surplus.describe())));
+        clauses.extend(
+            (!surplus.is_empty()).then(|| format!("only there it has {}", surplus.describe())),
+        );
         clauses
     }
 
@@ -47,11 +50,21 @@ impl Grantee<'_> {
         let (mut changes, kept) = self.revoke_beyond(&wanted.at_login);
         let (of_roles, has_defaults) = self.align_roles(wanted);
         changes.extend(of_roles);
-        let own = if has_defaults { wanted.at_login.without(&wanted.of_active_roles) } else { wanted.at_login.clone() };
+        let own = if has_defaults {
+            wanted.at_login.without(&wanted.of_active_roles)
+        } else {
+            wanted.at_login.clone()
+        };
         for (place, list) in own.without(&kept).only(|right| !self.opens_view(right)).lists() {
-            let is_late = matches!(place, Place::Object { name, .. } if self.target.missing.contains(name));
-            let change = self.change(format!("GRANT {list} ON {} TO {}", self.level(place), self.name));
-            changes.push(change.waiting_for(if is_late { Condition::Object } else { Condition::None }));
+            let is_late =
+                matches!(place, Place::Object { name, .. } if self.target.missing.contains(name));
+            let change =
+                self.change(format!("GRANT {list} ON {} TO {}", self.level(place), self.name));
+            changes.push(change.waiting_for(if is_late {
+                Condition::Object
+            } else {
+                Condition::None
+            }));
         }
         changes
     }
@@ -61,9 +74,13 @@ impl Grantee<'_> {
         [self.revoke_beyond(&Rights::default()).0, self.revoke_roles(&BTreeSet::new())].concat()
     }
 
-    /// MariaDB opens a view for a GRANT or REVOKE on its columns, and so runs its functions as the administrator (ADR 98).
+    /// MariaDB opens a view for a GRANT or REVOKE on its columns, and so runs its functions as the
+    /// administrator (ADR 98).
     fn opens_view(&self, right: &Right) -> bool {
-        let is_view = matches!(&right.place, Place::Object { name, .. } if !self.target.tables.contains(name));
+        let is_view = matches!(
+            &right.place,
+            Place::Object { name, .. } if !self.target.tables.contains(name)
+        );
         is_view && right.column.is_some() && self.target.catalog.is_mariadb()
     }
 
@@ -74,7 +91,9 @@ impl Grantee<'_> {
         for grant in self.existing.into_iter().flat_map(Account::privileges) {
             let held = self.reader.of_exact(&grant);
             let revoked = held.without(allowed).only(|right| !self.opens_view(right));
-            let revoke = |list: String| self.change(format!("REVOKE {list} ON {} FROM {}", grant.level, self.name));
+            let revoke = |list: String| {
+                self.change(format!("REVOKE {list} ON {} FROM {}", grant.level, self.name))
+            };
             changes.extend(revoked.lists().into_values().map(revoke));
             kept.0.extend(held.without(&revoked).0);
         }
@@ -87,25 +106,37 @@ impl Grantee<'_> {
         revoked.map(|role| self.change(format!("REVOKE {role} FROM {}", self.name))).collect()
     }
 
-    /// Also returns whether the wanted active roles are active afterwards. MariaDB has only one default role.
+    /// Also returns whether the wanted active roles are active afterwards. MariaDB has only one
+    /// default role.
     fn align_roles(&self, wanted: &Wanted<'_>) -> (Vec<Change>, bool) {
         let catalog = &self.target.catalog;
         let name = self.name;
         let mut changes = self.revoke_roles(&wanted.roles);
         let granted = self.existing.map(|account| catalog.roles(account)).unwrap_or_default();
-        changes.extend(wanted.roles.difference(&granted).map(|role| self.change(format!("GRANT {role} TO {name}"))));
+        changes.extend(
+            wanted
+                .roles
+                .difference(&granted)
+                .map(|role| self.change(format!("GRANT {role} TO {name}"))),
+        );
         if wanted.is_role {
             return (changes, true);
         }
         let current = self.existing.map(Account::default_roles).unwrap_or_default();
-        let unrelated = current.iter().filter(|role| granted.contains(*role) && !self.reaches(role));
+        let unrelated =
+            current.iter().filter(|role| granted.contains(*role) && !self.reaches(role));
         let unrelated: BTreeSet<String> = unrelated.cloned().collect();
         let all = &unrelated | &wanted.active_roles;
         let has_defaults = all.len() <= 1 || !catalog.is_mariadb();
         let defaults = if has_defaults { all } else { unrelated };
         if defaults != current {
-            let list = if defaults.is_empty() { "NONE".to_owned() } else { Vec::from_iter(defaults).join(", ") };
-            let preposition = if catalog.platform.product == Product::MariaDb { "FOR" } else { "TO" };
+            let list = if defaults.is_empty() {
+                "NONE".to_owned()
+            } else {
+                Vec::from_iter(defaults).join(", ")
+            };
+            let preposition =
+                if catalog.platform.product == Product::MariaDb { "FOR" } else { "TO" };
             changes.push(self.change(format!("SET DEFAULT ROLE {list} {preposition} {name}")));
         }
         (changes, has_defaults)
@@ -115,12 +146,15 @@ impl Grantee<'_> {
         !self.reader.of_roles([role.to_owned()]).is_empty()
     }
 
-    /// A server uses only one grant for a database, so a new one is spelled as the account's existing one.
+    /// A server uses only one grant for a database, so a new one is spelled as the account's
+    /// existing one.
     fn level(&self, place: &Place) -> Level {
         let Place::Database(name) = place else { return place.to_level() };
         let mut grants = self.existing.into_iter().flat_map(Account::privileges);
         let has_literal_names = self.target.catalog.has_partial_revokes;
-        match grants.find(|grant| self.reader.of_exact(grant).0.iter().any(|right| right.place == *place)) {
+        match grants
+            .find(|grant| self.reader.of_exact(grant).0.iter().any(|right| right.place == *place))
+        {
             _ if has_literal_names => place.to_level(),
             Some(grant) => grant.level,
             None => Level::Database(escape_pattern(name)),

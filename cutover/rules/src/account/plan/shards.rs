@@ -26,7 +26,11 @@ impl<'a> Shard<'a> {
         for Origin { catalog, routes, .. } in sources {
             let mut of_database: BTreeMap<&String, Routes> = BTreeMap::new();
             for (from, to) in &routes.objects {
-                of_database.entry(&from.schema).or_default().objects.insert(from.clone(), to.clone());
+                of_database
+                    .entry(&from.schema)
+                    .or_default()
+                    .objects
+                    .insert(from.clone(), to.clone());
             }
             for (from, to) in &routes.databases {
                 let mut own = of_database.remove(from).unwrap_or_default();
@@ -39,13 +43,19 @@ impl<'a> Shard<'a> {
 
     /// The rights that the account will have on this shard's rows, and lacks in the source.
     pub(super) fn gained_by(&self, wanted: &Wanted<'_>) -> Rights {
-        let reader = Reader { catalog: self.catalog, routes: &self.routes, has_history: wanted.source.has_history };
-        let held = self.catalog.find(&wanted.account.name()).map(|account| reader.attainable(account));
+        let reader = Reader {
+            catalog: self.catalog,
+            routes: &self.routes,
+            has_history: wanted.source.has_history,
+        };
+        let held =
+            self.catalog.find(&wanted.account.name()).map(|account| reader.attainable(account));
         let is_here = |right: &Right| match &right.place {
             Place::Database(name) => self.routes.databases.values().any(|to| to == name),
             Place::Object { name, .. } => self.routes.objects.values().any(|to| to == name),
         };
-        let granted = wanted.attainable.only(|right| right.privilege != GRANT_OPTION && is_here(right));
+        let granted =
+            wanted.attainable.only(|right| right.privilege != GRANT_OPTION && is_here(right));
         granted.without(&held.unwrap_or_default())
     }
 }

@@ -1,4 +1,5 @@
-//! The accounts and roles that the target must have, each with what it can do in all sources together.
+//! The accounts and roles that the target must have, each with what it can do in all sources
+//! together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ pub(super) struct Wanted<'a> {
     /// The same account in later sources.
     pub(super) namesakes: Vec<&'a Account>,
     pub(super) is_role: bool,
-    /// False for a definer that is DM's own account, or an administrator whom `--accounts` does not name.
+    /// False for a definer that is DM's own account, or an administrator whom `--accounts` does not
+    /// name.
     pub(super) is_application: bool,
     pub(super) is_definer: bool,
     pub(super) logs_in: bool,
@@ -45,12 +47,23 @@ pub(super) fn collect<'a>(
     let mut all: BTreeMap<String, Wanted<'a>> = BTreeMap::new();
     for (source_idx, origin) in sources.iter().enumerate() {
         let source = Reader { catalog: &origin.catalog, routes: origin.routes, ..in_target };
-        let selection = Selection { source_idx, source, own_locks: origin.own_locks, target, in_target, request };
+        let selection = Selection {
+            source_idx,
+            source,
+            own_locks: origin.own_locks,
+            target,
+            in_target,
+            request,
+        };
         for account in origin.catalog.accounts.iter().filter(|account| account.name() != PUBLIC) {
             let Some(wanted) = selection.wanted(account) else { continue };
             let name = selection.name_in_target(account);
-            let is_needed = wanted.is_definer || account.is_among(request.named) || wanted.can_write();
-            if origin.strangers.contains(&account.name()) && !is_needed && target.catalog.find(&name).is_none() {
+            let is_needed =
+                wanted.is_definer || account.is_among(request.named) || wanted.can_write();
+            if origin.strangers.contains(&account.name())
+                && !is_needed
+                && target.catalog.find(&name).is_none()
+            {
                 continue;
             }
             match all.get_mut(&name) {
@@ -81,7 +94,9 @@ impl Wanted<'_> {
 
     fn writable_places(&self) -> impl Iterator<Item = &Place> {
         let rights = self.attainable.0.iter();
-        rights.filter(|right| ["INSERT", "UPDATE", "DELETE"].contains(&right.privilege)).map(|right| &right.place)
+        rights
+            .filter(|right| ["INSERT", "UPDATE", "DELETE"].contains(&right.privilege))
+            .map(|right| &right.place)
     }
 
     fn merge(&mut self, other: Self) {
@@ -133,9 +148,12 @@ impl<'a> Selection<'a, '_> {
         }
         let is_carried = |name: &String| {
             let is_role = catalog.find(name).is_some_and(|role| catalog.is_role(role));
-            is_role && has_roles(&self.target.catalog) && !self.source.of_roles([name.clone()]).is_empty()
+            is_role
+                && has_roles(&self.target.catalog)
+                && !self.source.of_roles([name.clone()]).is_empty()
         };
-        let roles: BTreeSet<String> = catalog.roles(account).into_iter().filter(is_carried).collect();
+        let roles: BTreeSet<String> =
+            catalog.roles(account).into_iter().filter(is_carried).collect();
         let active_roles = &roles & &catalog.active_roles(account);
         let at_login = self.possible(&self.source.at_login(account));
         let mut attainable = self.possible(&self.source.of_roles(roles.clone()));
@@ -169,14 +187,18 @@ impl<'a> Selection<'a, '_> {
     }
 
     fn names_in_target(&self, names: &BTreeSet<String>) -> BTreeSet<String> {
-        names.iter().filter_map(|name| self.source.catalog.find(name)).map(|role| self.name_in_target(role)).collect()
+        names
+            .iter()
+            .filter_map(|name| self.source.catalog.find(name))
+            .map(|role| self.name_in_target(role))
+            .collect()
     }
 
     /// Without those on objects that the target cannot have.
     fn possible(&self, rights: &Rights) -> Rights {
-        rights.only(
-            |Right { place, .. }| !matches!(place, Place::Object { name, .. } if self.target.refused.contains(name)),
-        )
+        rights.only(|Right { place, .. }| {
+            !matches!(place, Place::Object { name, .. } if self.target.refused.contains(name))
+        })
     }
 }
 

@@ -1,13 +1,13 @@
-//! Examples of every kind of command: one in which every field is set, and one for each choice inside it. In this order
-//! most of them are accepted.
+//! Examples of every kind of command: one in which every field is set, and one for each choice
+//! inside it. In this order most of them are accepted.
 
 use dm_access::{
     Change, Digest, Role,
     audit::{Outcome, Record},
 };
 use dm_model::{
-    BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Incarnation, Location, MasterName, Revision, SessionId,
-    SourceId, Stage, SubtaskId, TaskName, UnitKind, WorkerName,
+    BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Incarnation, Location, MasterName, Revision,
+    SessionId, SourceId, Stage, SubtaskId, TaskName, UnitKind, WorkerName,
 };
 use dm_state::{
     Command,
@@ -17,8 +17,8 @@ use dm_state::{
     },
     command::*,
     record::{
-        Chunks, ConfigText, DesiredStage, MasterAddresses, OperatorAction, OperatorAt, OperatorId, StartArguments,
-        WatermarkRecord,
+        Chunks, ConfigText, DesiredStage, MasterAddresses, OperatorAction, OperatorAt, OperatorId,
+        StartArguments, WatermarkRecord,
     },
 };
 
@@ -49,19 +49,26 @@ pub(super) fn addresses(fill: &Fill) -> MasterAddresses {
 }
 
 pub(super) fn start() -> StartArguments {
-    StartArguments { start_time: Some("2026-01-02 03:04:05".into()), safe_mode_duration: Some("1s".into()) }
+    StartArguments {
+        start_time: Some("2026-01-02 03:04:05".into()),
+        safe_mode_duration: Some("1s".into()),
+    }
 }
 
 pub(super) fn locations(fill: &Fill) -> [Location; 3] {
     let position = BinlogPosition::new(fill.text.clone(), fill.number);
-    let mysql = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:7:tag:1-3,4e11fa47-71ca-11e1-9e33-c80aa9429562:9";
+    let mysql =
+        "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:7:tag:1-3,4e11fa47-71ca-11e1-9e33-c80aa9429562:9";
     let [mysql, mariadb] = [(Flavor::MySql, mysql), (Flavor::MariaDb, "0-1-5,7-2-9")]
         .map(|(flavor, text)| Some(GtidSet::parse(flavor, text).unwrap()));
     [mysql, mariadb, None].map(|gtid| Location::new(position.clone(), gtid))
 }
 
 pub(super) fn places(fill: &Fill) -> [OperatorAt; 2] {
-    [OperatorAt::Position(BinlogPosition::new(fill.text.clone(), fill.number)), OperatorAt::CurrentError]
+    [
+        OperatorAt::Position(BinlogPosition::new(fill.text.clone(), fill.number)),
+        OperatorAt::CurrentError,
+    ]
 }
 
 pub(super) fn actions(fill: &Fill) -> [OperatorAction; 3] {
@@ -76,7 +83,10 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     let epoch = Epoch::new(Incarnation(1), Revision(3));
     let founder = |n| Founder { name: master(n), addresses: addresses(fill) };
     let mut all = vec![
-        Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: vec![founder(1), founder(2)] }),
+        Command::Bootstrap(Bootstrap {
+            cluster_id: ClusterId("c".into()),
+            founders: vec![founder(1), founder(2)],
+        }),
         Command::SetClusterVersion(SetClusterVersion { version: 1 }),
         Command::RegisterMaster(RegisterMaster {
             name: master(1),
@@ -94,7 +104,8 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         let addr = text();
         let version = text();
         let keepalive_ms = if takeover == SessionTakeover::Refuse { 0 } else { fill.number };
-        let open = OpenSession { worker: worker(1), instance_uuid, addr, version, takeover, keepalive_ms };
+        let open =
+            OpenSession { worker: worker(1), instance_uuid, addr, version, takeover, keepalive_ms };
         all.push(Command::OpenSession(open));
     }
     for expect in [Expect::Absent, Expect::Present, Expect::Any, Expect::ChangedAt(Revision(7))] {
@@ -106,7 +117,11 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         changed_at: Revision(7),
         is_paused: true,
     }));
-    all.push(Command::PutSource(PutSource { source: source(2), config: config(), expect: Expect::Any }));
+    all.push(Command::PutSource(PutSource {
+        source: source(2),
+        config: config(),
+        expect: Expect::Any,
+    }));
     for expect in [None, Some(session)] {
         all.push(Command::Assign(Assign { source: source(1), session: SessionId(5), expect }));
     }
@@ -114,10 +129,18 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         NewSubtask { source: source(1), start: Some(start()), take_over: true },
         NewSubtask { source: source(2), start: Some(start()), take_over: true },
     ];
-    let create =
-        CreateTask { task: task(), config: config(), subtasks, desired_stage: DesiredStage::Running, sharding: None };
+    let create = CreateTask {
+        task: task(),
+        config: config(),
+        subtasks,
+        desired_stage: DesiredStage::Running,
+        sharding: None,
+    };
     all.push(Command::CreateTask(create.clone()));
-    all.push(Command::ReplaceSubtasks(ReplaceSubtasks { remove: vec![source(1), source(2)], create }));
+    all.push(Command::ReplaceSubtasks(ReplaceSubtasks {
+        remove: vec![source(1), source(2)],
+        create,
+    }));
     let subtasks = vec![
         NewSubtask { source: source(1), start: None, take_over: true },
         NewSubtask { source: source(2), start: Some(StartArguments::default()), take_over: true },
@@ -151,7 +174,11 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     all.push(Command::ReportProgress(ReportProgress { reports: reports(fill, epoch) }));
     for at in places(fill) {
         for action in actions(fill) {
-            all.push(Command::PutOperator(PutOperator { subtask: subtask(1), at: at.clone(), action }));
+            all.push(Command::PutOperator(PutOperator {
+                subtask: subtask(1),
+                at: at.clone(),
+                action,
+            }));
         }
         let selection = Selection::At(at);
         all.push(Command::RemoveOperators(RemoveOperators { subtask: subtask(2), selection }));
@@ -170,15 +197,26 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     all.push(Command::FenceOff(FenceOff { subtasks: vec![subtask(2)] }));
     all.push(Command::ConfirmFence(ConfirmFence { subtask: subtask(2), epoch }));
     for expect in [Some(fill.bytes.clone()), None, Some(Vec::new())] {
-        all.push(Command::CasMeta(CasMeta { key: "cas".into(), expect, value: fill.bytes.clone() }));
+        all.push(Command::CasMeta(CasMeta {
+            key: "cas".into(),
+            expect,
+            value: fill.bytes.clone(),
+        }));
     }
     all.push(Command::PutMeta(PutMeta { key: "k".into(), value: fill.bytes.clone() }));
     all.push(Command::DeleteMeta(DeleteMeta { key: "gone".into() }));
     all.push(Command::DeleteSubtasks(DeleteSubtasks { task: task(), sources: vec![source(2)] }));
     all.push(Command::DeleteSource(DeleteSource { source: source(2) }));
     let places = vec![Place { source: source(1), session }];
-    all.push(Command::ExpireAndAssign(ExpireAndAssign { sessions: vec![session], places, reason: text() }));
-    all.push(Command::ExpireSessions(ExpireSessions { sessions: vec![session, SessionId(6)], reason: text() }));
+    all.push(Command::ExpireAndAssign(ExpireAndAssign {
+        sessions: vec![session],
+        places,
+        reason: text(),
+    }));
+    all.push(Command::ExpireSessions(ExpireSessions {
+        sessions: vec![session, SessionId(6)],
+        reason: text(),
+    }));
     all.push(Command::CloseSession(CloseSession { session }));
     all.push(Command::RetireWorker(RetireWorker { name: worker(2) }));
     all.push(Command::RetireMaster(RetireMaster { name: master(2) }));
@@ -198,9 +236,16 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
 fn access(fill: &Fill) -> [Command; 2] {
     let key = Digest::of(&fill.text);
     let changes = vec![Change::Grant { name: "ada".into(), role: Role::Admin, token: Some(key) }];
-    let record =
-        Record { id: fill.number, command: fill.text.clone(), outcome: Outcome::Failed(7), ..Record::default() };
-    [Command::ChangeAccess(ChangeAccess { changes, key }), Command::PutAuditRecord(PutAuditRecord { record })]
+    let record = Record {
+        id: fill.number,
+        command: fill.text.clone(),
+        outcome: Outcome::Failed(7),
+        ..Record::default()
+    };
+    [
+        Command::ChangeAccess(ChangeAccess { changes, key }),
+        Command::PutAuditRecord(PutAuditRecord { record }),
+    ]
 }
 
 fn reports(fill: &Fill, epoch: Epoch) -> Vec<ProgressReport> {
@@ -215,7 +260,8 @@ fn reports(fill: &Fill, epoch: Epoch) -> Vec<ProgressReport> {
     };
     let [location, ..] = locations(fill);
     let units = [UnitKind::Check, UnitKind::Dump, UnitKind::Load, UnitKind::Sync, UnitKind::Relay];
-    let mut reports: Vec<_> = units.map(|unit| report(Stage::Running, unit, location.clone())).into();
+    let mut reports: Vec<_> =
+        units.map(|unit| report(Stage::Running, unit, location.clone())).into();
     reports.extend(Stage::ALL.map(|stage| report(stage, UnitKind::Sync, location.clone())));
     reports
 }

@@ -1,5 +1,5 @@
-//! Bytes as they are written. After an addition, `UPDATE_EXPECT=1` writes the files again. Each release keeps a copy of
-//! them in `tests/releases`, which never changes.
+//! Bytes as they are written. After an addition, `UPDATE_EXPECT=1` writes the files again. Each
+//! release keeps a copy of them in `tests/releases`, which never changes.
 
 use std::{fmt::Write, fs};
 
@@ -28,15 +28,21 @@ fn unescaped(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// An old master must read what a new one writes, so unused new fields must not appear in the bytes.
+/// An old master must read what a new one writes, so unused new fields must not appear in the
+/// bytes.
 #[test]
 fn the_bytes_of_each_release_are_read_and_written_unchanged() {
-    let entries = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/releases")).unwrap();
-    let releases: Vec<_> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
+    let entries =
+        fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/releases")).unwrap();
+    let releases: Vec<_> =
+        entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
     assert!(!releases.is_empty());
     for release in releases {
         for line in fs::read_to_string(release.join("golden_commands.txt")).unwrap().lines() {
-            assert_eq!(escaped(&encode_command(&decode_command(&unescaped(line).into()).unwrap())), line);
+            assert_eq!(
+                escaped(&encode_command(&decode_command(&unescaped(line).into()).unwrap())),
+                line
+            );
         }
         let state = fs::read_to_string(release.join("golden_state.txt")).unwrap().replace('\n', "");
         let mut written = Vec::new();

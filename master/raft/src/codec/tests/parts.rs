@@ -1,13 +1,17 @@
-//! The parts of a state in which every field of every record is set. They need not be a valid state.
+//! The parts of a state in which every field of every record is set. They need not be a valid
+//! state.
 
 use std::collections::BTreeMap;
 
-use dm_model::{ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId, Stage, UnitKind, UnixMillis};
+use dm_model::{
+    ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId, Stage, UnitKind, UnixMillis,
+};
 use dm_state::{
     ClientId, Rejection, Reply,
     record::{
-        Chunks, ClusterRecord, ConfigText, DesiredStage, Master, Operator, OperatorId, OwnershipRecord, Placement,
-        ReportedProgress, Source, Subtask, Task, WatermarkRecord, Worker, WorkerSession,
+        Chunks, ClusterRecord, ConfigText, DesiredStage, Master, Operator, OperatorId,
+        OwnershipRecord, Placement, ReportedProgress, Source, Subtask, Task, WatermarkRecord,
+        Worker, WorkerSession,
     },
     reply::{Expired, Grant, Opened, TaskCreated},
     state::{ClientRequests, MetaValue, Parts},
@@ -15,7 +19,9 @@ use dm_state::{
 
 use super::{
     Fill,
-    commands::{actions, addresses, locations, master, places, source, start, subtask, task, worker},
+    commands::{
+        actions, addresses, locations, master, places, source, start, subtask, task, worker,
+    },
     shards,
 };
 
@@ -83,7 +89,10 @@ pub(super) fn full(fill: &Fill) -> Parts {
             created_at: time,
             locks: Some(shards::locks(fill).into()),
         }],
-        subtasks: DesiredStage::ALL.into_iter().map(|desired_stage| full_subtask(fill, desired_stage)).collect(),
+        subtasks: DesiredStage::ALL
+            .into_iter()
+            .map(|desired_stage| full_subtask(fill, desired_stage))
+            .collect(),
         meta: vec![("key".into(), MetaValue { value: fill.bytes.clone(), revision })],
         clients: vec![ClientRequests {
             id: ClientId(text()),
@@ -97,9 +106,11 @@ pub(super) fn full(fill: &Fill) -> Parts {
 fn full_subtask(fill: &Fill, desired_stage: DesiredStage) -> Subtask {
     let epoch = Epoch(fill.number);
     let [location, ..] = locations(fill);
-    let operators =
-        places(fill).into_iter().flat_map(|at| actions(fill).map(|action| Operator { at: at.clone(), action }));
-    let operators: BTreeMap<_, _> = (1..).map(|id| OperatorId(Revision(id))).zip(operators).collect();
+    let operators = places(fill)
+        .into_iter()
+        .flat_map(|at| actions(fill).map(|action| Operator { at: at.clone(), action }));
+    let operators: BTreeMap<_, _> =
+        (1..).map(|id| OperatorId(Revision(id))).zip(operators).collect();
     Subtask {
         id: subtask(1),
         created: Revision(fill.number),
@@ -122,7 +133,10 @@ fn full_subtask(fill: &Fill, desired_stage: DesiredStage) -> Subtask {
         start: Some(start()),
         take_over: true,
         operators,
-        table_commands: (7..).map(|id| OperatorId(Revision(id))).zip(shards::table_commands()).collect(),
+        table_commands: (7..)
+            .map(|id| OperatorId(Revision(id)))
+            .zip(shards::table_commands())
+            .collect(),
     }
 }
 
@@ -136,8 +150,16 @@ fn replies(fill: &Fill) -> Vec<Reply> {
         Reply::SessionOpened { session, opened: Opened::New },
         Reply::SessionOpened { session, opened: Opened::Resumed },
         Reply::Assigned(granted.clone()),
-        Reply::Expired(Expired { sessions: vec![session], granted: granted.clone(), not_placed: vec![source(1)] }),
-        Reply::TaskCreated(TaskCreated { created: vec![subtask(1)], existed: vec![subtask(2)], granted }),
+        Reply::Expired(Expired {
+            sessions: vec![session],
+            granted: granted.clone(),
+            not_placed: vec![source(1)],
+        }),
+        Reply::TaskCreated(TaskCreated {
+            created: vec![subtask(1)],
+            existed: vec![subtask(2)],
+            granted,
+        }),
         Reply::SubtasksDeleted(vec![subtask(1)]),
         Reply::ProgressTaken { n_taken: fill.number, n_ignored: fill.number },
         Reply::OperatorPut(id),
@@ -187,7 +209,11 @@ fn rejections(fill: &Fill) -> Vec<Rejection> {
         Rejection::SubtasksUnknown { task: task(), sources: sources.clone() },
         Rejection::NoSources { task: task() },
         Rejection::TaskChanged { task: task(), expected, present },
-        Rejection::EpochNotPresent { subtask: subtask(1), shown: Epoch(number), present: Some(Epoch(9)) },
+        Rejection::EpochNotPresent {
+            subtask: subtask(1),
+            shown: Epoch(number),
+            present: Some(Epoch(9)),
+        },
         Rejection::NoOperator { subtask: subtask(1) },
         Rejection::OperatorWithoutStatement { subtask: subtask(1) },
         Rejection::MetaDiffers { present: Some(present) },

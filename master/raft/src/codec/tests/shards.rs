@@ -2,7 +2,8 @@
 
 use dm_model::{BinlogPosition, Epoch, TableName};
 use dm_shard::{
-    Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, Record, Shard, ShardReport, Unlock,
+    Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, Record, Shard,
+    ShardReport, Unlock,
 };
 use dm_state::{
     command::{PutTableCommands, ReportShards, Sharding, UnlockShards, UpdateTask},
@@ -31,7 +32,12 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
         positions: Vec::new(),
     };
     let states = [MemberState::Active, MemberState::Waiting(announcement), MemberState::NeedsCopy];
-    let member = |(n, state)| Member { table: table(n), target: table(0), table_def: Some(id.clone()), state };
+    let member = |(n, state)| Member {
+        table: table(n),
+        target: table(0),
+        table_def: Some(id.clone()),
+        state,
+    };
     let executing = Execution {
         target: table(0),
         member: Some(table(2)),
@@ -75,8 +81,15 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             sharding: Some(Sharding { mode: Mode::Pessimistic, sources: [source(1)].into() }),
             added: [(source(1), [table(1)].into())].into(),
         }),
-        Command::ReportShards(ReportShards { subtask: subtask(1), epoch: Epoch(7), report: report(fill, 3) }),
-        Command::PutTableCommands(PutTableCommands { subtask: subtask(1), commands: table_commands().into() }),
+        Command::ReportShards(ReportShards {
+            subtask: subtask(1),
+            epoch: Epoch(7),
+            report: report(fill, 3),
+        }),
+        Command::PutTableCommands(PutTableCommands {
+            subtask: subtask(1),
+            commands: table_commands().into(),
+        }),
     ];
     let shard = Shard { source: source(1), table: table(1) };
     let unlocks = [
@@ -91,15 +104,20 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             statements: vec![fill.text.clone()],
         },
     ];
-    all.extend(unlocks.map(|unlock| Command::UnlockShards(UnlockShards { task: task(), target: table(0), unlock })));
+    all.extend(unlocks.map(|unlock| {
+        Command::UnlockShards(UnlockShards { task: task(), target: table(0), unlock })
+    }));
     all
 }
 
 #[test]
 fn many_shards_and_long_statements_fit_into_one_entry() {
     let long = (0..60_000).map(|n| format!("ADD c{n} BIGINT, ")).collect();
-    for report in [report(&Fill::plain(), 10_000), report(&Fill { text: long, ..Fill::plain() }, 24)] {
-        let command = Command::ReportShards(ReportShards { subtask: subtask(1), epoch: Epoch(7), report });
+    for report in
+        [report(&Fill::plain(), 10_000), report(&Fill { text: long, ..Fill::plain() }, 24)]
+    {
+        let command =
+            Command::ReportShards(ReportShards { subtask: subtask(1), epoch: Epoch(7), report });
         let entry = Entry::new(UnixMillis(0), command);
         let bytes = encode_command(&entry);
         assert!(bytes.len() < MAX_COMMAND_BYTES, "{}", bytes.len());

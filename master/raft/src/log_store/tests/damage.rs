@@ -1,5 +1,5 @@
-//! Damaged files of the store: either the store is refused, or it is unchanged. It never has other entries, fewer
-//! entries, or an older vote.
+//! Damaged files of the store: either the store is refused, or it is unchanged. It never has other
+//! entries, fewer entries, or an older vote.
 
 use std::{fs, path::PathBuf};
 
@@ -25,7 +25,8 @@ async fn written(directory: &Path) {
 
 fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let all = fs::read_dir(directory.join("db")).unwrap().map(|item| item.unwrap().path());
-    let mut found: Vec<_> = all.filter(|path| path.extension().is_some_and(|found| found == extension)).collect();
+    let mut found: Vec<_> =
+        all.filter(|path| path.extension().is_some_and(|found| found == extension)).collect();
     found.sort();
     found
 }
@@ -59,7 +60,11 @@ async fn refused(good: &Path, file: &Path, bytes: &[u8], what: &str) -> bool {
         }
     };
     assert_eq!(store.read_vote().await.unwrap(), Some(VOTE()), "{what}");
-    assert_eq!(store.identity().map(|identity| identity.store_uuid).as_deref(), Some("s"), "{what}");
+    assert_eq!(
+        store.identity().map(|identity| identity.store_uuid).as_deref(),
+        Some("s"),
+        "{what}"
+    );
     let found = store.try_get_log_entries(..).await;
     assert_eq!(found.unwrap(), entries(0..N_ENTRIES), "{what}");
     store.close();
@@ -77,10 +82,14 @@ async fn damage_of_the_write_ahead_log_is_refused() {
     for at in (0..bytes.len()).rev().step_by(331).chain(bytes.len() - 12..bytes.len()) {
         let mut flipped = bytes.clone();
         flipped[at] ^= 0x10;
-        n_refused += u32::from(refused(good.path(), &file, &flipped, &format!("flipped byte {at}")).await);
+        n_refused +=
+            u32::from(refused(good.path(), &file, &flipped, &format!("flipped byte {at}")).await);
     }
     for length in (0..bytes.len()).rev().step_by(997).chain(bytes.len() - 5..bytes.len()) {
-        assert!(refused(good.path(), &file, &bytes[..length], &format!("cut at {length}")).await, "cut at {length}");
+        assert!(
+            refused(good.path(), &file, &bytes[..length], &format!("cut at {length}")).await,
+            "cut at {length}"
+        );
     }
     assert!(n_refused > 20, "{n_refused}");
     // What a killed process leaves: an incomplete record that was never acknowledged.
@@ -106,7 +115,9 @@ async fn damage_of_a_table_is_refused() {
         for at in (0..bytes.len()).step_by(bytes.len() / 16) {
             let mut flipped = bytes.clone();
             flipped[at] ^= 0x10;
-            n_refused += u32::from(refused(good.path(), &file, &flipped, &format!("flipped byte {at}")).await);
+            n_refused += u32::from(
+                refused(good.path(), &file, &flipped, &format!("flipped byte {at}")).await,
+            );
         }
         let half = &bytes[..bytes.len() / 2];
         assert!(refused(good.path(), &file, half, "half a table").await);

@@ -1,4 +1,5 @@
-//! A failing disk: everything that was acknowledged is still there, and after the failure nothing is acknowledged.
+//! A failing disk: everything that was acknowledged is still there, and after the failure nothing
+//! is acknowledged.
 
 use std::{
     io,
@@ -89,7 +90,10 @@ async fn nothing_is_acknowledged_from_a_failed_sync_on() {
             assert!(store.read_vote().await.unwrap() >= voted, "{left:?} {fails_at}");
             let found = log_of(&mut store).await;
             assert!(found.len() as u64 >= acked, "{left:?} {fails_at}: {found:?}");
-            assert_eq!(store.try_get_log_entries(..).await.unwrap(), entries(0..found.len() as u64));
+            assert_eq!(
+                store.try_get_log_entries(..).await.unwrap(),
+                entries(0..found.len() as u64)
+            );
         }
     }
 }

@@ -21,7 +21,8 @@ fn renewal(tasks: RestoredTasks) -> Renewal {
 async fn with_a_task(cluster: &Cluster) -> Committed {
     let leader = cluster.leader().await;
     let source = SourceId::parse("s").unwrap();
-    let put = PutSource { source: source.clone(), config: ConfigText::new("x"), expect: Expect::Absent };
+    let put =
+        PutSource { source: source.clone(), config: ConfigText::new("x"), expect: Expect::Absent };
     leader.propose(entry(Command::PutSource(put))).await.unwrap();
     let create = CreateTask {
         task: TaskName::parse("t").unwrap(),
@@ -57,12 +58,22 @@ async fn a_restored_cluster_has_what_was_backed_up_and_newer_tokens() {
     let mut cluster = Cluster::new(&["m1", "m2", "m3"]);
     for name in ["m1", "m2", "m3"] {
         let dir = cluster.dir.path().join(name);
-        let (about, made) =
-            disaster_recovery::restore(&backup.bytes, &dir, name, &cluster.initial, &renewal(RestoredTasks::Pause))
-                .unwrap();
+        let (about, made) = disaster_recovery::restore(
+            &backup.bytes,
+            &dir,
+            name,
+            &cluster.initial,
+            &renewal(RestoredTasks::Pause),
+        )
+        .unwrap();
         assert_eq!((about.revision, made.n_paused), (backup.about.revision, 1));
-        let again =
-            disaster_recovery::restore(&backup.bytes, &dir, name, &cluster.initial, &renewal(RestoredTasks::Pause));
+        let again = disaster_recovery::restore(
+            &backup.bytes,
+            &dir,
+            name,
+            &cluster.initial,
+            &renewal(RestoredTasks::Pause),
+        );
         assert!(matches!(again, Err(BackupError::NotPristine { .. })));
     }
     cluster.start_all().await;
@@ -74,7 +85,8 @@ async fn a_restored_cluster_has_what_was_backed_up_and_newer_tokens() {
         assert_eq!(desired_stage(&state), DesiredStage::Paused);
         assert_eq!(state.incarnation().0, 1);
         assert!(
-            Epoch::new(state.incarnation(), state.applied()) > Epoch::new(backup.about.incarnation, newest.revision)
+            Epoch::new(state.incarnation(), state.applied())
+                > Epoch::new(backup.about.incarnation, newest.revision)
         );
         assert_eq!(state.cluster_id(), Some(&backup.about.cluster_id));
     }
@@ -97,7 +109,8 @@ async fn one_is_restored_and_others_join_it() {
     let founders = InitialCluster::new([("m1".to_owned(), cluster.initial.members["m1"].clone())]);
     let dir = cluster.dir.path().join("m1");
     let renewal = Renewal { min_incarnation: 5, ..renewal(RestoredTasks::Keep) };
-    let (_, made) = disaster_recovery::restore(&backup.bytes, &dir, "m1", &founders, &renewal).unwrap();
+    let (_, made) =
+        disaster_recovery::restore(&backup.bytes, &dir, "m1", &founders, &renewal).unwrap();
     assert_eq!((made.incarnation.0, made.n_paused), (5, 0));
     let first = Node::open(cluster.options("m1", NodeStart::Bootstrap(founders))).await.unwrap();
     cluster.nodes.insert("m1".into(), first);
@@ -125,14 +138,24 @@ async fn masters_restored_from_two_backups_are_strangers() {
     let mut cluster = Cluster::new(&["m1", "m2"]);
     for (name, backup) in ["m1", "m2"].iter().zip(&backups) {
         let dir = cluster.dir.path().join(name);
-        disaster_recovery::restore(&backup.bytes, &dir, name, &cluster.initial, &renewal(RestoredTasks::Pause))
-            .unwrap();
+        disaster_recovery::restore(
+            &backup.bytes,
+            &dir,
+            name,
+            &cluster.initial,
+            &renewal(RestoredTasks::Pause),
+        )
+        .unwrap();
     }
     cluster.start_all().await;
     let [one, other] = ["m1", "m2"].map(|name| cluster.nodes[name].clone());
     assert_ne!(one.identity().cluster_id, other.identity().cluster_id);
-    let mut client = one.shared.peers.client(&other.peer_addr().to_string(), Traffic::Control).unwrap();
-    let status = client.ping(pb::PingRequest { header: Some(one.shared.peers.header(2)) }).await.unwrap_err();
+    let mut client =
+        one.shared.peers.client(&other.peer_addr().to_string(), Traffic::Control).unwrap();
+    let status = client
+        .ping(pb::PingRequest { header: Some(one.shared.peers.header(2)) })
+        .await
+        .unwrap_err();
     assert_eq!(status.code(), tonic::Code::FailedPrecondition, "{status}");
     cluster.shut_down().await;
 }
@@ -150,29 +173,41 @@ async fn the_last_master_becomes_a_cluster_of_its_own() {
         node.shutdown().await;
     }
     let dir = lost.dir.path().join(&name);
-    let me = MasterNode { name: name.clone(), raft_addr: lost.initial.members[&name].clone(), ..MasterNode::default() };
+    let me = MasterNode {
+        name: name.clone(),
+        raft_addr: lost.initial.members[&name].clone(),
+        ..MasterNode::default()
+    };
     let (made, kept) =
-        disaster_recovery::unsafe_recover(&dir, &me, &renewal(RestoredTasks::Keep), UnixMillis(1)).await.unwrap();
+        disaster_recovery::unsafe_recover(&dir, &me, &renewal(RestoredTasks::Keep), UnixMillis(1))
+            .await
+            .unwrap();
     assert!(kept.join("db").exists() && made.revision > last.revision && made.node == old.node_id);
     lost.start(&name).await;
     let node = lost.leader().await;
     assert_ne!(node.identity().cluster_id, old.cluster_id);
     let state = node.read().await.unwrap();
     assert_eq!(value(&state, "k").as_deref(), Some("last"));
-    assert_eq!((state.incarnation().0, desired_stage(&state), state.masters().count()), (1, DesiredStage::Running, 1));
+    assert_eq!(
+        (state.incarnation().0, desired_stage(&state), state.masters().count()),
+        (1, DesiredStage::Running, 1)
+    );
     node.propose(put("k", "alone")).await.unwrap();
 
     // if the others come back, they belong to another cluster
     let other = lost.initial.members.keys().find(|other| **other != name).cloned().unwrap();
     lost.start(&other).await;
     let stranger = lost.nodes[&other].clone();
-    let mut client = stranger.shared.peers.client(&node.peer_addr().to_string(), Traffic::Control).unwrap();
+    let mut client =
+        stranger.shared.peers.client(&node.peer_addr().to_string(), Traffic::Control).unwrap();
     let header = stranger.shared.peers.header(node.node_id());
     let status = client.ping(pb::PingRequest { header: Some(header) }).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::FailedPrecondition);
     drop((stranger, node));
     lost.stop(&name).await;
-    let again = disaster_recovery::unsafe_recover(&dir, &me, &renewal(RestoredTasks::Keep), UnixMillis(1)).await;
+    let again =
+        disaster_recovery::unsafe_recover(&dir, &me, &renewal(RestoredTasks::Keep), UnixMillis(1))
+            .await;
     assert!(matches!(again, Err(BackupError::NotLost { .. })), "{again:?}");
     lost.shut_down().await;
 }

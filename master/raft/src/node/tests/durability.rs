@@ -39,7 +39,9 @@ async fn a_leader_whose_sync_fails_ends_and_the_others_have_what_was_acknowledge
         switches.insert(name.clone(), broken);
         Node::open(options)
     });
-    for (name, node) in names.iter().zip(futures::future::join_all(opening.collect::<Vec<_>>()).await) {
+    for (name, node) in
+        names.iter().zip(futures::future::join_all(opening.collect::<Vec<_>>()).await)
+    {
         cluster.nodes.insert(name.clone(), node.unwrap());
     }
     let leader = cluster.leader().await;
@@ -61,7 +63,10 @@ async fn a_leader_whose_sync_fails_ends_and_the_others_have_what_was_acknowledge
     cluster.start(&name).await;
     applied(&cluster.nodes[&name], last.revision).await;
     let state = cluster.nodes[&name].state();
-    assert_eq!(["before", "later"].map(|key| value(&state, key).unwrap()), ["1", "1"].map(str::to_owned));
+    assert_eq!(
+        ["before", "later"].map(|key| value(&state, key).unwrap()),
+        ["1", "1"].map(str::to_owned)
+    );
     assert!(during.is_err() || value(&state, "during").is_some());
     assert_eq!(value(&state, "after"), None);
     cluster.shut_down().await;
@@ -100,7 +105,11 @@ async fn a_state_that_differs_ends_its_master_and_only_that_one() {
         })
         .await
         .unwrap();
-        assert!(node.alarms().iter().any(|alarm| alarm.text.contains("differs")), "{:?}", node.alarms());
+        assert!(
+            node.alarms().iter().any(|alarm| alarm.text.contains("differs")),
+            "{:?}",
+            node.alarms()
+        );
     }
     let name = cluster.name_of(&wrong);
     cluster.stop(&name).await;
@@ -118,7 +127,12 @@ async fn equal_states_are_compared_all_the_time() {
             for node in cluster.nodes.values() {
                 let agreement = node.agreement();
                 assert!(agreement.differing.is_empty(), "{agreement:?}");
-                checked.extend(agreement.checked.filter(|index| *index >= 128).map(|index| (node.node_id(), index)));
+                checked.extend(
+                    agreement
+                        .checked
+                        .filter(|index| *index >= 128)
+                        .map(|index| (node.node_id(), index)),
+                );
             }
             if checked.len() == 3 {
                 break;
@@ -130,8 +144,8 @@ async fn equal_states_are_compared_all_the_time() {
     cluster.shut_down().await;
 }
 
-/// The limits of the test below: what is kept, and twice the entries between two snapshots, because one is made while
-/// further entries arrive.
+/// The limits of the test below: what is kept, and twice the entries between two snapshots, because
+/// one is made while further entries arrive.
 const BOUND: u64 = 10 + 2 * 50;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -166,7 +180,10 @@ async fn snapshots_are_installed_while_writes_go_on_and_logs_stay_short() {
         logs_are_short(&cluster).await;
         let found = cluster.nodes[&follower].read().await.unwrap();
         assert_eq!(found, cluster.leader().await.read().await.unwrap());
-        assert!(cluster.nodes[&follower].stats().snapshot >= Some(missed - 100), "it got no snapshot");
+        assert!(
+            cluster.nodes[&follower].stats().snapshot >= Some(missed - 100),
+            "it got no snapshot"
+        );
     }
     println!("{n} writes, longest log {longest} with one away");
     for node in cluster.nodes.values() {
@@ -205,7 +222,11 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
     leader.propose(bootstrap()).await.unwrap();
     if cluster.name_of(&leader) == "m2" {
         let to = cluster.nodes["m1"].node_id();
-        timeout(LIMIT, async { while leader.transfer_leader(to, SlowDisk::Accept).await.is_err() {} }).await.unwrap();
+        timeout(LIMIT, async {
+            while leader.transfer_leader(to, SlowDisk::Accept).await.is_err() {}
+        })
+        .await
+        .unwrap();
         leader = cluster.leader().await;
     }
     timeout(LIMIT, async {

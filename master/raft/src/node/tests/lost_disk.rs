@@ -1,5 +1,5 @@
-//! A founder that has lost its disk and is started with the old configuration does not take part again, even if the
-//! others notice it late.
+//! A founder that has lost its disk and is started with the old configuration does not take part
+//! again, even if the others notice it late.
 
 use super::*;
 use crate::node::identity;
@@ -8,8 +8,11 @@ impl Cluster {
     /// `m1` alone has founded the cluster, and the others have joined.
     async fn founded_by_one(names: &[&str]) -> (Self, InitialCluster) {
         let mut cluster = Self::new(names);
-        let founders = InitialCluster::new([("m1".to_owned(), cluster.initial.members["m1"].clone())]);
-        let first = Node::open(cluster.options("m1", NodeStart::Bootstrap(founders.clone()))).await.unwrap();
+        let founders =
+            InitialCluster::new([("m1".to_owned(), cluster.initial.members["m1"].clone())]);
+        let first = Node::open(cluster.options("m1", NodeStart::Bootstrap(founders.clone())))
+            .await
+            .unwrap();
         cluster.nodes.insert("m1".into(), first);
         cluster.leader().await.propose(bootstrap()).await.unwrap();
         for name in &names[1..] {
@@ -18,12 +21,13 @@ impl Cluster {
             wait_until_voter(&node).await;
             cluster.nodes.insert((*name).to_owned(), node);
         }
-        // it may vote already while both memberships still have to agree; until that is over, the founder cannot be
-        // spared
+        // it may vote already while both memberships still have to agree; until that is over, the
+        // founder cannot be spared
         for node in cluster.nodes.values() {
             let is_over = |metrics: &openraft::RaftMetrics<crate::types::TypeConfig>| {
                 let membership = metrics.committed_membership_config.membership();
-                membership.get_joint_config().len() == 1 && membership.voter_ids().count() == names.len()
+                membership.get_joint_config().len() == 1
+                    && membership.voter_ids().count() == names.len()
             };
             node.shared.raft.wait(Some(LIMIT)).metrics(is_over, "all to vote").await.unwrap();
         }
@@ -79,8 +83,8 @@ async fn a_wiped_founder_ends_when_the_others_answer_late() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_only_founder_founds_no_second_cluster_beside_the_others() {
     let (mut cluster, founders) = Cluster::founded_by_one(&["m1", "m2", "m3"]).await;
-    // as founder of the same cluster, and of one with another id, which it has when the first one was restored from a
-    // backup
+    // as founder of the same cluster, and of one with another id, which it has when the first one
+    // was restored from a backup
     let renamed = InitialCluster { token: "another".into(), ..founders.clone() };
     for founders in [founders, renamed] {
         let mut found = None;
@@ -107,7 +111,9 @@ async fn a_second_cluster_ends_when_members_of_the_first_return_and_for_no_stran
     cluster.stop("m2").await;
     cluster.lose_disk("m1").await;
     let stranger = InitialCluster { token: "another".into(), ..founders.clone() };
-    let open = |cluster: &Cluster, founders| Node::open(cluster.options("m1", NodeStart::Bootstrap(founders)));
+    let open = |cluster: &Cluster, founders| {
+        Node::open(cluster.options("m1", NodeStart::Bootstrap(founders)))
+    };
 
     // a cluster of its own, at the address of a member of another cluster
     let other = open(&cluster, stranger).await.unwrap();

@@ -1,4 +1,5 @@
-//! How the others reach a node: always under one address, and also when somebody floods it with connections.
+//! How the others reach a node: always under one address, and also when somebody floods it with
+//! connections.
 
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
@@ -17,7 +18,11 @@ async fn a_node_that_was_moved_says_so_instead_of_being_deaf() {
     for start in [NodeStart::Bootstrap(cluster.initial.clone()), NodeStart::Join(Vec::new())] {
         let error = Node::open(moved(start)).await.err().unwrap();
         assert!(
-            matches!(&error, Error::OtherAddress { known, given } if *known == cluster.initial.members["m2"] && given == "127.0.0.1:1"),
+            matches!(
+                &error,
+                Error::OtherAddress { known, given }
+                    if *known == cluster.initial.members["m2"] && given == "127.0.0.1:1"
+            ),
             "{error}"
         );
         assert_eq!(dm_model::error::Coded::code(&error).number, 60110);

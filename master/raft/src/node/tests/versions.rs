@@ -25,7 +25,8 @@ async fn alone() -> Cluster {
 
 /// Commits a command as if a newer program had proposed it. Returns the failure.
 async fn commit(node: &Node, bytes: Bytes) -> std::sync::Arc<Error> {
-    let (_, reason) = tokio::join!(node.shared.raft.client_write(Proposal(bytes)), timeout(LIMIT, node.fatal()));
+    let (_, reason) =
+        tokio::join!(node.shared.raft.client_write(Proposal(bytes)), timeout(LIMIT, node.fatal()));
     reason.unwrap()
 }
 
@@ -37,7 +38,10 @@ fn is_too_old(error: &Error) {
     assert!(matches!(error, Error::TooOld(_)), "{error}");
     assert_eq!(error.code().number, 60109);
     let cause = std::error::Error::source(error).unwrap().to_string();
-    assert!(cause.contains(&format!("version {NEXT}")) && cause.contains("upgrade this dm-master"), "{cause}");
+    assert!(
+        cause.contains(&format!("version {NEXT}")) && cause.contains("upgrade this dm-master"),
+        "{cause}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,9 +91,12 @@ async fn a_snapshot_of_a_newer_cluster_is_not_taken_over() {
 fn a_store_of_a_newer_version_is_not_reported_as_damaged() {
     let changes: [fn(&mut rocksdb::DB); 2] = [
         |db| {
-            let identity = raftlog::StoreIdentity { format: log_store::FORMAT + 1, ..Default::default() };
-            db.put_cf(database::family(db, keys::CF_META), keys::MARKER, identity.encode_to_vec()).unwrap();
-            db.put_cf(database::family(db, keys::CF_META), keys::VOTE, "in another encoding").unwrap();
+            let identity =
+                raftlog::StoreIdentity { format: log_store::FORMAT + 1, ..Default::default() };
+            db.put_cf(database::family(db, keys::CF_META), keys::MARKER, identity.encode_to_vec())
+                .unwrap();
+            db.put_cf(database::family(db, keys::CF_META), keys::VOTE, "in another encoding")
+                .unwrap();
         },
         |db| db.create_cf("later", &rocksdb::Options::default()).unwrap(),
     ];
@@ -109,10 +116,19 @@ async fn messages_of_a_newer_protocol_are_refused() {
     let header = peers.header(peers.identity().node_id);
     let protocol = network::PROTOCOL + 1;
     client.ping(pb::PingRequest { header: Some(header.clone()) }).await.unwrap();
-    let join = client.admit(pb::AdmitRequest { member: header.sender.clone(), protocol }).await.unwrap_err();
-    let ping = client.ping(pb::PingRequest { header: Some(pb::Header { protocol, ..header }) }).await.unwrap_err();
+    let join = client
+        .admit(pb::AdmitRequest { member: header.sender.clone(), protocol })
+        .await
+        .unwrap_err();
+    let ping = client
+        .ping(pb::PingRequest { header: Some(pb::Header { protocol, ..header }) })
+        .await
+        .unwrap_err();
     for refusal in [join, ping] {
-        assert!(refusal.message().contains(&format!("Raft protocol version {protocol}")), "{refusal}");
+        assert!(
+            refusal.message().contains(&format!("Raft protocol version {protocol}")),
+            "{refusal}"
+        );
     }
     cluster.shut_down().await;
 }

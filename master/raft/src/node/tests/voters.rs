@@ -22,7 +22,8 @@ async fn a_change_that_was_left_half_done_ends_by_itself() {
     let ended = |metrics: &openraft::RaftMetrics<crate::types::TypeConfig>| {
         let membership = metrics.committed_membership_config.membership();
         // the member that was to be removed is gone, and did not stay as a learner
-        membership.get_joint_config() == std::slice::from_ref(&two) && membership.nodes().count() == 2
+        membership.get_joint_config() == std::slice::from_ref(&two)
+            && membership.nodes().count() == 2
     };
     raft.wait(Some(LIMIT)).metrics(ended, "two voters").await.unwrap();
     put_somewhere(&cluster, "k", "v").await;

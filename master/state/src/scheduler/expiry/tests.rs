@@ -1,6 +1,11 @@
 use super::*;
 
-const TTL: Ttl = Ttl { silent: Millis(5_000), broken: Millis(2_000), refused: Millis(300), grace: Millis(4_000) };
+const TTL: Ttl = Ttl {
+    silent: Millis(5_000),
+    broken: Millis(2_000),
+    refused: Millis(300),
+    grace: Millis(4_000),
+};
 
 fn evaluate(heard: Heard, silence: Silence, now: u64) -> Expiry {
     expire_decision(heard, silence, Millis(now), &TTL)
@@ -14,7 +19,10 @@ fn broken(at: u64, redial: Redial) -> Silence {
 fn a_silent_session_is_suspect_after_half_and_gone_after_all_of_its_time() {
     let heard = Heard::At(Millis(1_000));
     assert_eq!(evaluate(heard, Silence::Quiet, 3_499), Expiry::Alive { look_again: Millis(3_500) });
-    assert_eq!(evaluate(heard, Silence::Quiet, 3_500), Expiry::Suspect { expires_at: Millis(6_000) });
+    assert_eq!(
+        evaluate(heard, Silence::Quiet, 3_500),
+        Expiry::Suspect { expires_at: Millis(6_000) }
+    );
     assert_eq!(evaluate(heard, Silence::Quiet, 6_000), Expiry::Expired(ExpiryCause::Silent));
 }
 
@@ -45,15 +53,23 @@ fn a_break_never_prolongs_a_life() {
 #[test]
 fn a_break_before_the_last_word_does_not_count() {
     let heard = Heard::At(Millis(2_000));
-    assert_eq!(evaluate(heard, broken(1_000, Redial::Refused), 2_100), Expiry::Alive { look_again: Millis(4_500) });
+    assert_eq!(
+        evaluate(heard, broken(1_000, Redial::Refused), 2_100),
+        Expiry::Alive { look_again: Millis(4_500) }
+    );
 }
 
 #[test]
 fn a_new_leader_expires_nobody_before_all_could_find_it() {
     let heard = Heard::NotSince(Millis(1_000));
-    for silence in [Silence::Quiet, broken(1_000, Redial::Answered), broken(1_000, Redial::NoAnswer)] {
+    for silence in
+        [Silence::Quiet, broken(1_000, Redial::Answered), broken(1_000, Redial::NoAnswer)]
+    {
         assert_eq!(evaluate(heard, silence, 9_999), Expiry::Suspect { expires_at: Millis(10_000) });
-        assert_eq!(evaluate(heard, silence, 10_000), Expiry::Expired(ExpiryCause::NotSeenByNewLeader));
+        assert_eq!(
+            evaluate(heard, silence, 10_000),
+            Expiry::Expired(ExpiryCause::NotSeenByNewLeader)
+        );
     }
 }
 
@@ -70,7 +86,10 @@ fn a_new_leader_gives_up_a_dead_process_as_soon_as_living_ones_had_time_to_come(
 #[test]
 fn heartbeats_within_half_the_time_keep_a_session_free_of_suspicion() {
     for gap in 0..TTL.silent.0 / 2 {
-        assert!(matches!(evaluate(Heard::At(Millis(7)), Silence::Quiet, 7 + gap), Expiry::Alive { .. }));
+        assert!(matches!(
+            evaluate(Heard::At(Millis(7)), Silence::Quiet, 7 + gap),
+            Expiry::Alive { .. }
+        ));
     }
 }
 
@@ -82,8 +101,13 @@ fn a_decision_never_goes_back_while_nothing_is_heard() {
         Expiry::Expired(_) => 2,
     };
     for heard in [Heard::At(Millis(100)), Heard::NotSince(Millis(100))] {
-        for silence in [Silence::Quiet, broken(150, Redial::Refused), broken(3_000, Redial::NoAnswer)] {
-            let ranks: Vec<_> = (3_000..12_000).step_by(10).map(|now| rank(evaluate(heard, silence, now))).collect();
+        for silence in
+            [Silence::Quiet, broken(150, Redial::Refused), broken(3_000, Redial::NoAnswer)]
+        {
+            let ranks: Vec<_> = (3_000..12_000)
+                .step_by(10)
+                .map(|now| rank(evaluate(heard, silence, now)))
+                .collect();
             assert!(ranks.is_sorted());
         }
     }

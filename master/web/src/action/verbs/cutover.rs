@@ -1,20 +1,26 @@
-//! The forms of `dmctl cutover` and `dmctl rollback`. None of them has a traffic command, so no input of a browser reaches a shell.
+//! The forms of `dmctl cutover` and `dmctl rollback`. None of them has a traffic command, so no
+//! input of a browser reaches a shell.
 
 use dm_cutover_machine::rollback::Method;
 use dm_proto::pb::{self, CutoverOp};
 
 use crate::action::{Action, Request, Verb};
 
-/// The parameter with the ID of the cutover that a page has shown. With it, an outdated page cannot affect a later one.
+/// The parameter with the ID of the cutover that a page has shown. With it, an outdated page cannot
+/// affect a later one.
 pub const CUTOVER_ID: &str = "cutover-id";
 
-const OPTIONS: &[&str] = &["block", "accounts", "accept", "revoke", "skip", "max-downtime", "max-hold"];
+const OPTIONS: &[&str] =
+    &["block", "accounts", "accept", "revoke", "skip", "max-downtime", "max-hold"];
 const SWITCHES: &[(&str, &str)] = &[
     ("stop-others", "Allow a write block that also stops clients outside the migration."),
     ("no-reverse", "Start no reverse task."),
     ("recompare", "Compare all rows again first."),
     ("close-sessions", "With dm-proxy: close the sessions that cannot move."),
-    ("move-idle-transactions", "With dm-proxy: move open transactions that have neither written nor locked."),
+    (
+        "move-idle-transactions",
+        "With dm-proxy: move open transactions that have neither written nor locked.",
+    ),
 ];
 
 pub static DRY_RUN: Verb = Verb {
@@ -23,8 +29,8 @@ pub static DRY_RUN: Verb = Verb {
     arguments: &["task"],
     options: OPTIONS,
     switches: SWITCHES,
-    effect: "Checks whether the application can run on the target, and prepares the scripts. The application keeps \
-        writing.",
+    effect: "Checks whether the application can run on the target, and prepares the scripts. \
+             The application keeps writing.",
     risk: "",
     done: "Checklist evaluated.",
     tab: "cutover",
@@ -41,8 +47,8 @@ pub static REHEARSE: Verb = Verb {
     arguments: &["task"],
     options: OPTIONS,
     switches: SWITCHES,
-    effect: "Blocks writes to the source, applies and validates the last changes, and measures that pause. Then the \
-        source is writable again, and the task continues.",
+    effect: "Blocks writes to the source, applies and validates the last changes, \
+             and measures that pause. Then the source is writable again, and the task continues.",
     risk: "The application cannot write during the pause, and its sessions may be ended.",
     done: "Rehearsal started.",
     tab: "cutover",
@@ -55,10 +61,12 @@ pub static CUTOVER: Verb = Verb {
     arguments: &["task"],
     options: OPTIONS,
     switches: SWITCHES,
-    effect: "Evaluates the checklist again, blocks writes to the source, applies and validates the last changes, and \
-        opens the target. If that exceeds the downtime limit, it undoes itself. It continues if you close this page.",
-    risk: "The source stays blocked, and the task is stopped. Without dm-proxy, or a switch command in the masters' \
-        configuration, you must connect the application to the target yourself.",
+    effect: "Evaluates the checklist again, blocks writes to the source, applies and validates \
+             the last changes, and opens the target. If that exceeds the downtime limit, \
+             it undoes itself. It continues if you close this page.",
+    risk: "The source stays blocked, and the task is stopped. Without dm-proxy, \
+           or a switch command in the masters' configuration, you must connect the application to \
+           the target yourself.",
     done: "Cutover started.",
     tab: "cutover",
     request: |it| start(it, options(it)),
@@ -70,7 +78,8 @@ pub static ABORT: Verb = Verb {
     arguments: &["task"],
     options: &[],
     switches: &[],
-    effect: "Undoes the cutover, unless it has passed its commit point. The application stays on the source.",
+    effect: "Undoes the cutover, unless it has passed its commit point. \
+             The application stays on the source.",
     risk: "",
     done: "Undo started.",
     tab: "cutover",
@@ -83,7 +92,8 @@ pub static CONTINUE: Verb = Verb {
     arguments: &["task"],
     options: &[],
     switches: &[],
-    effect: "The leader finishes the cutover if it has passed its commit point, and undoes it otherwise.",
+    effect: "The leader finishes the cutover if it has passed its commit point, \
+             and undoes it otherwise.",
     risk: "If somebody has done the opposite by hand, both sides become writable.",
     done: "The leader continues.",
     tab: "cutover",
@@ -109,10 +119,11 @@ pub static ROLLBACK: Verb = Verb {
     arguments: &["task"],
     options: OPTIONS,
     switches: SWITCHES,
-    effect: "Blocks writes to the target, brings its last changes to the former source, and opens that server. If that \
-        exceeds the downtime limit, it undoes itself. It never discards a write.",
-    risk: "The target stays blocked. Without dm-proxy, or a switch command in the masters' configuration, you must \
-        connect the application to the former source yourself.",
+    effect: "Blocks writes to the target, brings its last changes to the former source, \
+             and opens that server. If that exceeds the downtime limit, it undoes itself. \
+             It never discards a write.",
+    risk: "The target stays blocked. Without dm-proxy, or a switch command in the masters' \
+           configuration, you must connect the application to the former source yourself.",
     done: "Rollback started.",
     tab: "cutover",
     request: |it| Request::Rollback(rollback(it)),
@@ -134,7 +145,12 @@ pub static DISCARD: Verb = Verb {
     request: |it| {
         let method = Method::Discard.as_str().into();
         let accept_partial_repair = it.has("accept-partial-repair");
-        Request::Rollback(pb::RollbackRequest { method, accept_partial_repair, confirmed: true, ..rollback(it) })
+        Request::Rollback(pb::RollbackRequest {
+            method,
+            accept_partial_repair,
+            confirmed: true,
+            ..rollback(it)
+        })
     },
 };
 
@@ -144,8 +160,8 @@ pub static ADD_REVERSE: Verb = Verb {
     arguments: &["task"],
     options: &[],
     switches: &[],
-    effect: "Replicates from the target to the former source, beginning at the commit point. The former source's \
-        triggers are dropped until the application moves back.",
+    effect: "Replicates from the target to the former source, beginning at the commit point. \
+             The former source's triggers are dropped until the application moves back.",
     risk: "",
     done: "Reverse task requested.",
     tab: "cutover",
@@ -164,20 +180,33 @@ pub static COMMAND_DONE: Verb = Verb {
     tab: "cutover",
     request: |it| {
         let command = it.get("command").into();
-        Request::OperateCutover(pb::OperateCutoverRequest { command, ..operation(it, CutoverOp::CommandSucceeded) })
+        Request::OperateCutover(pb::OperateCutoverRequest {
+            command,
+            ..operation(it, CutoverOp::CommandSucceeded)
+        })
     },
 };
 
-/// The option `name` as a whole number of `ms`, `s` or `m`; 0 stands for the default. `None` if it is malformed.
+/// The option `name` as a whole number of `ms`, `s` or `m`; 0 stands for the default. `None` if it
+/// is malformed.
 pub(in crate::action) fn millis(action: &Action, name: &str) -> Option<u64> {
     let text = action.get(name);
-    let in_unit = |(unit, unit_ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(unit_ms);
+    let in_unit =
+        |(unit, unit_ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(unit_ms);
     let given = [("ms", 1), ("s", 1_000), ("m", 60_000)].into_iter().find_map(in_unit);
     given.filter(|ms| *ms > 0).or(text.is_empty().then_some(0))
 }
 
 fn options(action: &Action) -> pb::CutoverOptions {
-    let list = |name| action.get(name).split(',').map(str::trim).filter(|it| !it.is_empty()).map(Into::into).collect();
+    let list = |name| {
+        action
+            .get(name)
+            .split(',')
+            .map(str::trim)
+            .filter(|it| !it.is_empty())
+            .map(Into::into)
+            .collect()
+    };
     pb::CutoverOptions {
         block: action.get("block").into(),
         accounts: list("accounts"),
@@ -198,7 +227,12 @@ fn options(action: &Action) -> pb::CutoverOptions {
 fn start(action: &Action, options: pb::CutoverOptions) -> Request {
     let task = action.get("task").into();
     let options = Some(options);
-    Request::StartCutover(pb::StartCutoverRequest { task, options, attended: false, commands: Vec::new() })
+    Request::StartCutover(pb::StartCutoverRequest {
+        task,
+        options,
+        attended: false,
+        commands: Vec::new(),
+    })
 }
 
 fn rollback(action: &Action) -> pb::RollbackRequest {
@@ -209,7 +243,12 @@ fn rollback(action: &Action) -> pb::RollbackRequest {
 
 fn operation(action: &Action, op: CutoverOp) -> pb::OperateCutoverRequest {
     let id = cutover_id(action);
-    pb::OperateCutoverRequest { task: action.get("task").into(), op: op.into(), id, ..Default::default() }
+    pb::OperateCutoverRequest {
+        task: action.get("task").into(),
+        op: op.into(),
+        id,
+        ..Default::default()
+    }
 }
 
 /// No cutover has the largest ID, so the master rejects a malformed one.

@@ -16,10 +16,13 @@ use crate::{
 /// Further cutovers are folded, so that the tasks stay on the screen.
 const N_OPEN: usize = 5;
 
-/// The most urgent first, then the newest. One that is over is left to the page of its task, if that exists.
+/// The most urgent first, then the newest. One that is over is left to the page of its task, if
+/// that exists.
 pub(super) fn select<'a>(all: &'a [pb::CutoverStatus], tasks: &[Task]) -> Vec<Cutover<'a>> {
     let is_listed = |it: &Cutover| !it.is_over() || tasks.iter().all(|task| task.name != it.0.task);
-    let is_last = |it: &&pb::CutoverStatus| all.iter().all(|other| other.task != it.task || other.id <= it.id);
+    let is_last = |it: &&pb::CutoverStatus| {
+        all.iter().all(|other| other.task != it.task || other.id <= it.id)
+    };
     let mut listed: Vec<_> = all.iter().filter(is_last).map(Cutover).filter(is_listed).collect();
     listed.sort_by_key(|it| Reverse((it.needs_attention(), it.is_running(), it.0.id)));
     listed
@@ -29,7 +32,12 @@ pub(super) fn render(frame: &Frame, cutovers: &[Cutover]) -> Markup {
     let (open, folded) = cutovers.split_at(cutovers.len().min(N_OPEN));
     let body = html! {
         (table(frame, open))
-        @if !folded.is_empty() { details { summary.pad { (plural(folded.len(), "more cutover")) } (table(frame, folded)) } }
+        @if !folded.is_empty() {
+            details {
+                summary.pad { (plural(folded.len(), "more cutover")) }
+                (table(frame, folded))
+            }
+        }
     };
     html! { @if !cutovers.is_empty() { (ui::card("cutovers", "Cutovers", "", body)) } }
 }
@@ -37,17 +45,35 @@ pub(super) fn render(frame: &Frame, cutovers: &[Cutover]) -> Markup {
 fn table(frame: &Frame, cutovers: &[Cutover]) -> Markup {
     html! {
         table.cutovers {
-            thead { tr { th { "Task" } th.state { "State" } th { "Outcome" } th.num { "Downtime" } th.num { "Began" } } }
-            tbody { @for cutover in cutovers {
-                @let (status, (tone, state)) = (cutover.0, cutover.look());
-                tr data-key=(status.task) data-migration=(status.task) data-cutover=(state) {
-                    th scope="row" { a.name href=(Url::task(&status.task, "cutover")) { (status.task) } }
-                    td data-label="State" { (ui::badge(tone, state)) }
-                    td.wide { (ui::prose(&status.summary)) }
-                    td.num data-label="Downtime" { @if status.outage_began_at == 0 { (UNKNOWN) } @else { (millis(status.downtime_ms)) } }
-                    td.num data-label="Began" { (frame.age(cutover.began_at_ms())) " ago" }
+            thead {
+                tr {
+                    th { "Task" }
+                    th.state { "State" }
+                    th { "Outcome" }
+                    th.num { "Downtime" }
+                    th.num { "Began" }
                 }
-            } }
+            }
+            tbody {
+                @for cutover in cutovers {
+                    @let (status, (tone, state)) = (cutover.0, cutover.look());
+                    tr data-key=(status.task) data-migration=(status.task) data-cutover=(state) {
+                        th scope="row" {
+                            a.name href=(Url::task(&status.task, "cutover")) { (status.task) }
+                        }
+                        td data-label="State" { (ui::badge(tone, state)) }
+                        td.wide { (ui::prose(&status.summary)) }
+                        td.num data-label="Downtime" {
+                            @if status.outage_began_at == 0 {
+                                (UNKNOWN)
+                            } @else {
+                                (millis(status.downtime_ms))
+                            }
+                        }
+                        td.num data-label="Began" { (frame.age(cutover.began_at_ms())) " ago" }
+                    }
+                }
+            }
         }
     }
 }

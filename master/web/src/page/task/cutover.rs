@@ -1,4 +1,5 @@
-//! A task's Cutover tab: the checklist with one main button, then the steps with the downtime clock, then the rollback.
+//! A task's Cutover tab: the checklist with one main button, then the steps with the downtime
+//! clock, then the rollback.
 
 mod checklist;
 mod plan;
@@ -44,26 +45,43 @@ pub struct Details {
     pub command: String,
 }
 
-pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past, details: &Details) -> Markup {
+pub(super) fn render(
+    frame: &Frame,
+    task: &Task,
+    setup: &Setup,
+    past: &Past,
+    details: &Details,
+) -> Markup {
     let last = past.cutover.as_deref().map(Cutover);
     if let Some(cutover) = last.filter(|it| !it.is_over() && !it.is_rolled_back()) {
         return record(frame, cutover, details);
     }
     // A dry run says nothing about a task that has been stopped and created again since.
-    let ended_task = last.filter(|it| it.0.superseded || it.0.is_taken_back() || it.0.is_rollback());
-    let dry_run = details.dry_run.as_deref().filter(|it| ended_task.is_none_or(|last| last.began_at_ms() < it.time_ms));
-    let attempt = last.filter(|it| !it.0.superseded && dry_run.is_none_or(|run| run.time_ms < it.began_at_ms()));
+    let ended_task =
+        last.filter(|it| it.0.superseded || it.0.is_taken_back() || it.0.is_rollback());
+    let dry_run = details
+        .dry_run
+        .as_deref()
+        .filter(|it| ended_task.is_none_or(|last| last.began_at_ms() < it.time_ms));
+    let attempt = last
+        .filter(|it| !it.0.superseded && dry_run.is_none_or(|run| run.time_ms < it.began_at_ms()));
     let plan = plan::Plan::new(task.name, past, dry_run, attempt);
     html! {
         @if let Some(attempt) = attempt { (progress::outcome(frame, attempt)) }
         (plan.render(frame, task.state()))
         (proxy::introduction(task.name, setup))
-        @if let Some(earlier) = last.filter(|_| attempt.is_none()) { (progress::outcome(frame, earlier)) }
+        @if let Some(earlier) = last.filter(|_| attempt.is_none()) {
+            (progress::outcome(frame, earlier))
+        }
     }
 }
 
 /// The whole page of a task that its cutover has stopped.
-pub(super) fn render_stopped(frame: &Frame, status: &pb::CutoverStatus, details: &Details) -> String {
+pub(super) fn render_stopped(
+    frame: &Frame,
+    status: &pb::CutoverStatus,
+    details: &Details,
+) -> String {
     let cutover = Cutover(status);
     let (tone, state) = cutover.look();
     let sources = status.sources.iter().map(|it| it.side.as_str());
@@ -85,12 +103,21 @@ fn record(frame: &Frame, cutover: Cutover, details: &Details) -> Markup {
         div.columns id="record" {
             (progress::steps(cutover))
             div {
-                @if cutover.0.can_roll_back && !cutover.0.needs_decision { (rollback::render(frame, cutover)) }
+                @if cutover.0.can_roll_back && !cutover.0.needs_decision {
+                    (rollback::render(frame, cutover))
+                }
                 (report::card(frame, cutover))
             }
         }
-        @if let Some(form) = rollback::checklist_form(frame, cutover) { (form) } @else if let Some(list) = &cutover.0.checklist {
-            (ui::card("checklist", "Checklist", html! { span.muted { (list.verdict) } }, checklist::items(frame, &cutover.0.task, list, None)))
+        @if let Some(form) = rollback::checklist_form(frame, cutover) {
+            (form)
+        } @else if let Some(list) = &cutover.0.checklist {
+            (ui::card(
+                "checklist",
+                "Checklist",
+                html! { span.muted { (list.verdict) } },
+                checklist::items(frame, &cutover.0.task, list, None),
+            ))
         }
     }
 }

@@ -27,8 +27,9 @@ pub(super) fn render(
     rows: Option<&Fetched<pb::GetValidationErrorResponse>>,
 ) -> Markup {
     let validators = || task.subtasks.iter().map(|it| it.status.validation.as_ref());
-    let is_continuous =
-        validators().all(|it| it.is_some_and(|it| it.mode() == Some(Mode::Full) && it.stage() != pb::Stage::Stopped));
+    let is_continuous = validators().all(|it| {
+        it.is_some_and(|it| it.mode() == Some(Mode::Full) && it.stage() != pb::Stage::Stopped)
+    });
     let mode = validators().flatten().next().map_or("none", |it| it.mode.as_str());
     let verdict = match task.n_differences() {
         0 if task.is_valid() => "Valid",
@@ -40,18 +41,35 @@ pub(super) fn render(
     html! {
         dl.stats id="totals" {
             (ui::stat("Verdict", verdict, format!("validation mode: {mode}")))
-            (ui::stat("Rows that differ", count(task.compared(|it| it.open_differences)), format!("{} ignored", count(task.compared(|it| it.ignored_differences)))))
+            (ui::stat(
+                "Rows that differ",
+                count(task.compared(|it| it.open_differences)),
+                format!("{} ignored", count(task.compared(|it| it.ignored_differences))),
+            ))
             (ui::stat("Compared", compared_tables(task), "row by row"))
             (ui::stat("Rows read", count(task.compared(|it| it.rows)), "in the latest pass"))
         }
         @if n_tables > 0 {
-            (ui::notice(Tone::Warn, html! { p { "Different as a whole, or not comparable: " a href=(Url::task(task.name, "tables")) { (plural(n_tables, "table")) } } }))
+            (ui::notice(
+                Tone::Warn,
+                html! {
+                    p {
+                        "Different as a whole, or not comparable: "
+                        a href=(Url::task(task.name, "tables")) { (plural(n_tables, "table")) }
+                    }
+                },
+            ))
         }
         @if let Some(rows) = rows {
             (ui::freshness(frame, "the differences", rows))
             @if rows.time_ms.is_some() { (list(frame, task, &rows.value)) }
         } @else {
-            div.card { (ui::empty("Row values are hidden", "Only operators and admins can see the rows that differ.")) }
+            div.card {
+                (ui::empty(
+                    "Row values are hidden",
+                    "Only operators and admins can see the rows that differ.",
+                ))
+            }
         }
         @if setup.replicates && !task.is_copying() {
             @let start = Action::on_task(&verbs::VALIDATE, task.name);
@@ -60,7 +78,10 @@ pub(super) fn render(
                     p { "Changes are compared as they replicate. To compare all rows again now:" }
                     (ui::fixes(frame, &[start.with("again", "on")]))
                 } @else {
-                    p { "This task is not validated continuously, so new differences can go unnoticed." }
+                    p {
+                        "This task is not validated continuously, so new differences can \
+                         go unnoticed."
+                    }
                     (ui::fixes(frame, &[start.with("mode", "full")]))
                 }
             }
@@ -70,21 +91,38 @@ pub(super) fn render(
 
 fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -> Markup {
     if response.error.is_empty() {
-        return html! { div.card { (ui::empty("No differing rows are recorded", "Rows that are missing, extra or changed in the target appear here.")) } };
+        return html! {
+            div.card {
+                (ui::empty(
+                    "No differing rows are recorded",
+                    "Rows that are missing, extra or changed in the target appear here.",
+                ))
+            }
+        };
     }
     let listing = Listing::new(&frame.url);
     let matches = |it: &&pb::ValidationError| {
-        listing.matches([&it.src_table, &it.source, &it.key, &it.kind, &it.state].map(String::as_str))
+        listing
+            .matches([&it.src_table, &it.source, &it.key, &it.kind, &it.state].map(String::as_str))
     };
     let mut shown: Vec<_> = response.error.iter().filter(matches).collect();
     shown.sort_by_key(|it| it.status);
     let tools = html! {
         (listing.search("Search differences"))
-        @if response.error.iter().any(|it| it.state() == Some(DifferenceState::Open)) { (ui::button(frame, &Action::on_task(&verbs::REPAIR_ALL, task.name))) }
+        @if response.error.iter().any(|it| it.state() == Some(DifferenceState::Open)) {
+            (ui::button(frame, &Action::on_task(&verbs::REPAIR_ALL, task.name)))
+        }
     };
     let table = html! {
         table.differences {
-            thead { tr { th { "Row" } th { "Difference" } th.state { "State" } th.state { span.unseen { "Actions" } } } }
+            thead {
+                tr {
+                    th { "Row" }
+                    th { "Difference" }
+                    th.state { "State" }
+                    th.state { span.unseen { "Actions" } }
+                }
+            }
             tbody { @for it in listing.page(&shown) { (row(frame, task, it)) } }
         }
         (listing.pager(shown.len()))
@@ -94,8 +132,12 @@ fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -
 }
 
 fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
-    let button =
-        |verb| ui::button(frame, &Action::on_task(verb, task.name).with("id", &row.id).with("source", &row.source));
+    let button = |verb| {
+        ui::button(
+            frame,
+            &Action::on_task(verb, task.name).with("id", &row.id).with("source", &row.source),
+        )
+    };
     let tone = match row.state() {
         Some(DifferenceState::Open) => Tone::Bad,
         Some(DifferenceState::RepairRequested) => Tone::Busy,
@@ -104,27 +146,46 @@ fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
     };
     html! {
         tr data-key=(row.id) data-difference=(row.id) data-state=(row.state) {
-            th scope="row" { (format::table(&row.src_table)) small.mono { (row.key) } small { (row.source) } }
+            th scope="row" {
+                (format::table(&row.src_table))
+                small.mono { (row.key) }
+                small { (row.source) }
+            }
             td.wide {
                 p { (format::sentence(&row.kind)) " in the target" }
                 (values(row))
             }
-            td data-label="State" { (ui::badge(tone, &format::sentence(&row.state.replace('-', " ")))) small { (row.message) } }
-            td.actions { @if row.state() == Some(DifferenceState::Open) { (button(&verbs::REPAIR)) (button(&verbs::IGNORE)) } }
+            td data-label="State" {
+                (ui::badge(tone, &format::sentence(&row.state.replace('-', " "))))
+                small { (row.message) }
+            }
+            td.actions {
+                @if row.state() == Some(DifferenceState::Open) {
+                    (button(&verbs::REPAIR))
+                    (button(&verbs::IGNORE))
+                }
+            }
         }
     }
 }
 
 /// The columns that differ, or all columns of a missing or extra row.
 fn values(row: &pb::ValidationError) -> Markup {
-    let sides =
-        [&row.src_data, &row.dst_data].map(|it| serde_json::from_str::<Vec<Option<String>>>(it).unwrap_or_default());
-    let columns =
-        row.data_columns.iter().enumerate().filter(|(_, it)| row.columns.is_empty() || row.columns.contains(it));
+    let sides = [&row.src_data, &row.dst_data]
+        .map(|it| serde_json::from_str::<Vec<Option<String>>>(it).unwrap_or_default());
+    let columns = row
+        .data_columns
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| row.columns.is_empty() || row.columns.contains(it));
     let columns = Vec::from_iter(columns);
     let table = html! {
         div.values role="table" aria-label="Values" {
-            div role="row" { @for title in ["Column", "Source", "Target"] { small role="columnheader" { (title) } } }
+            div role="row" {
+                @for title in ["Column", "Source", "Target"] {
+                    small role="columnheader" { (title) }
+                }
+            }
             @for (idx, column) in &columns {
                 div.mono role="row" data-column=(column) {
                     span role="rowheader" { (column) }
@@ -144,7 +205,11 @@ fn values(row: &pb::ValidationError) -> Markup {
         }
     };
     html! {
-        @if columns.len() > MAX_OPEN_COLUMNS { details { summary { (plural(columns.len(), "column")) } (table) } } @else { (table) }
+        @if columns.len() > MAX_OPEN_COLUMNS {
+            details { summary { (plural(columns.len(), "column")) } (table) }
+        } @else {
+            (table)
+        }
         @if row.src_data == row.dst_data && row.kind() == Some(DifferenceKind::Changed) {
             small { "Long values are shortened, and differ after the part that is shown." }
         } @else if row.src_data == row.dst_data {

@@ -1,4 +1,5 @@
-//! A task's Mirror tab: the running or the last `dmctl mirror`, with a chart of the time that each query takes.
+//! A task's Mirror tab: the running or the last `dmctl mirror`, with a chart of the time that each
+//! query takes.
 
 use dm_model::human::{self, count, plural};
 use dm_proto::{pb, statements::StatementCheckState};
@@ -13,12 +14,19 @@ use crate::{
 
 const MAX_BARS: usize = 10;
 
-pub(super) fn render(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorReport>) -> Markup {
+pub(super) fn render(
+    frame: &Frame,
+    task: &str,
+    setup: &Setup,
+    report: Option<&pb::MirrorReport>,
+) -> Markup {
     html! {
         (verdict(frame, task, setup, report))
         (proxy::introduction(task, setup))
         @if let Some(report) = report {
-            @if report.state() == Some(StatementCheckState::Failed) { (ui::failure(&report.summary)) }
+            @if report.state() == Some(StatementCheckState::Failed) {
+                (ui::failure(&report.summary))
+            }
             (groups("findings", "Findings", &report.findings))
             (chart(report))
             (ranking(report))
@@ -38,28 +46,37 @@ pub(super) fn look(report: &pb::MirrorReport) -> (Tone, &'static str, &'static s
         Some(StatementCheckState::Findings) if report.has_refusals() => {
             (Tone::Bad, "Findings", "The target refuses some of the live traffic")
         }
-        Some(StatementCheckState::Findings) => (Tone::Warn, "Slower", "Some queries are slower in the target"),
+        Some(StatementCheckState::Findings) => {
+            (Tone::Warn, "Slower", "Some queries are slower in the target")
+        }
         Some(StatementCheckState::NotChecked) if report.tried_calls > 0 => {
             (Tone::Neutral, "Partly checked", "What was tried works in the target")
         }
-        Some(StatementCheckState::NotChecked) => (Tone::Neutral, "Not checked", "No statement was tried"),
-        Some(StatementCheckState::Failed) | None => (Tone::Bad, "Failed", "The mirror has no result"),
+        Some(StatementCheckState::NotChecked) => {
+            (Tone::Neutral, "Not checked", "No statement was tried")
+        }
+        Some(StatementCheckState::Failed) | None => {
+            (Tone::Bad, "Failed", "The mirror has no result")
+        }
     }
 }
 
 fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorReport>) -> Markup {
-    let (tone, state, title) =
-        report.map_or((Tone::Neutral, "Not checked", "Will the application work, and be fast enough?"), look);
+    let (tone, state, title) = report.map_or(
+        (Tone::Neutral, "Not checked", "Will the application work, and be fast enough?"),
+        look,
+    );
     let text = match report {
         None => {
-            "dm-proxy tries the live traffic in the target for ten minutes, with the application's own accounts. It \
-             changes nothing there, and no client waits for it."
+            "dm-proxy tries the live traffic in the target for ten minutes, with the application's \
+             own accounts. It changes nothing there, and no client waits for it."
         }
         Some(report) if report.state() == Some(StatementCheckState::Failed) => "",
         Some(report) => report.summary.as_str(),
     };
     let start = Action::on_task(&verbs::MIRROR, task);
-    let action = if tone == Tone::Busy { start.with_verb(&verbs::STOP_MIRROR) } else { start.clone() };
+    let action =
+        if tone == Tone::Busy { start.with_verb(&verbs::STOP_MIRROR) } else { start.clone() };
     let longer = start.command_line().replacen("mirror", "mirror --for 1h --percent 10", 1);
     html! {
         section.card.hero.(tone) id="mirror" data-mirror=(state) aria-labelledby="verdict" {
@@ -68,11 +85,20 @@ fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorR
                     div { (ui::badge(tone, state)) }
                     h2 id="verdict" { (title) }
                     p.muted { (ui::prose(text)) }
-                    @if let Some(report) = report { p.muted { "Started " (frame.age(report.began_at)) " ago." } }
+                    @if let Some(report) = report {
+                        p.muted { "Started " (frame.age(report.began_at)) " ago." }
+                    }
                 }
-                div.buttons { @if setup.n_proxies > 0 || tone == Tone::Busy { (ui::main_button(frame, &action)) } }
+                div.buttons {
+                    @if setup.n_proxies > 0 || tone == Tone::Busy {
+                        (ui::main_button(frame, &action))
+                    }
+                }
             }
-            div.pad.terminal { span.muted { "To mirror a tenth of the load for an hour" } (ui::command(&longer)) }
+            div.pad.terminal {
+                span.muted { "To mirror a tenth of the load for an hour" }
+                (ui::command(&longer))
+            }
         }
     }
 }
@@ -81,10 +107,17 @@ fn verdict(frame: &Frame, task: &str, setup: &Setup, report: Option<&pb::MirrorR
 fn chart(report: &pb::MirrorReport) -> Markup {
     let ranked = (1_usize..).zip(&report.digests);
     let timed = ranked.filter_map(|(rank, digest)| {
-        Some((rank, digest, digest.source.as_ref()?.total_micros, digest.target.as_ref()?.total_micros))
+        Some((
+            rank,
+            digest,
+            digest.source.as_ref()?.total_micros,
+            digest.target.as_ref()?.total_micros,
+        ))
     });
     let rows = Vec::from_iter(timed.take(MAX_BARS));
-    let Some(longest) = rows.iter().map(|(_, _, source, target)| *source.max(target)).max() else { return html! {} };
+    let Some(longest) = rows.iter().map(|(_, _, source, target)| *source.max(target)).max() else {
+        return html! {};
+    };
     let bar = |server: &str, tone: Tone, micros: u64| {
         let width = format!("{:.2}%", (micros as f64 * 100.0 / longest.max(1) as f64).max(0.2));
         html! {
@@ -113,8 +146,11 @@ fn ranking(report: &pb::MirrorReport) -> Markup {
         html! {
             td.num data-label=(label) {
                 @if let Some(side) = side {
-                    (human::micros(side.p50_micros)) small { "p99 " (human::micros(side.p99_micros)) }
-                } @else { (human::UNKNOWN) }
+                    (human::micros(side.p50_micros))
+                    small { "p99 " (human::micros(side.p99_micros)) }
+                } @else {
+                    (human::UNKNOWN)
+                }
             }
         }
     };
@@ -132,7 +168,11 @@ fn ranking(report: &pb::MirrorReport) -> Markup {
                             @if digest.slower { " " (ui::badge(Tone::Warn, "Slower")) }
                         }
                         td.num data-label="Added time" {
-                            @if digest.target.is_some() { (human::added_micros(digest.added_micros)) } @else { (human::UNKNOWN) }
+                            @if digest.target.is_some() {
+                                (human::added_micros(digest.added_micros))
+                            } @else {
+                                (human::UNKNOWN)
+                            }
                         }
                         td.num data-label="Calls" { (count(digest.calls)) }
                         td.num data-label="Errors" { (count(digest.errors)) }
@@ -155,7 +195,9 @@ fn plans(report: &pb::MirrorReport) -> Markup {
                 details open[idx == 0] {
                     summary { code { "#" (rank) " " (name(digest)) } }
                     div.stack {
-                        @for (server, side) in [("Source", &digest.source), ("Target", &digest.target)] {
+                        @for (server, side) in
+                            [("Source", &digest.source), ("Target", &digest.target)]
+                        {
                             @if let Some(side) = side { h3 { (server) } (ui::code(&side.plan)) }
                         }
                     }

@@ -1,4 +1,5 @@
-//! Source, worker and target of each subtask, with the rates between them and the bottleneck marked.
+//! Source, worker and target of each subtask, with the rates between them and the bottleneck
+//! marked.
 
 use dm_model::{
     error::Scope,
@@ -20,13 +21,17 @@ const FEW_SOURCES: usize = 8;
 
 pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> Markup {
     let listing = Listing::new(&frame.url);
-    let shown: Vec<_> = task.subtasks.iter().filter(|it| listing.matches([it.source.source.as_str()])).collect();
+    let shown: Vec<_> =
+        task.subtasks.iter().filter(|it| listing.matches([it.source.source.as_str()])).collect();
     let tools = if task.subtasks.len() > FEW_SOURCES {
         listing.search("Search sources")
     } else {
         ui::command(&format!("dmctl explain {}", shell_word(task.name)))
     };
-    let body = html! { @for it in listing.page(&shown) { (pipeline(it, setup, past)) } (listing.pager(shown.len())) };
+    let body = html! {
+        @for it in listing.page(&shown) { (pipeline(it, setup, past)) }
+        (listing.pager(shown.len()))
+    };
     ui::card("pipeline", "Pipeline", tools, body)
 }
 
@@ -34,10 +39,17 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     let source = &subtask.source.source;
     let sync = subtask.sync();
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
-    let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
-    let read = subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
+    let sample = past
+        .timeline
+        .series
+        .iter()
+        .find(|it| it.source == *source)
+        .and_then(|it| it.samples.last());
+    let read =
+        subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
     let appliers = sync.filter(|it| subtask.load().is_none() || it.busy_appliers > 0);
-    let written = appliers.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
+    let written =
+        appliers.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
     let runs = subtask.errors().is_empty() && !subtask.is_paused() && subtask.staleness().is_none();
     let limit = match subtask.errors().first() {
         Some(error) if error.is_in(Scope::Upstream) => Some(Component::Source),
@@ -48,8 +60,23 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
         let is_limit = limit == Some(component);
         let component = component.as_str();
         html! {
-            div.node.(subtask.state.look().0.min(Tone::Warn)) data-node=(component) data-bottleneck[is_limit] {
-                small { span { (component) } @if is_limit { b { @if subtask.state == State::ShardDdl { "Shards wait" } @else if runs { "Bottleneck" } @else { "Blocked here" } } } }
+            div.node.(subtask.state.look().0.min(Tone::Warn)) data-node=(component)
+                data-bottleneck[is_limit]
+            {
+                small {
+                    span { (component) }
+                    @if is_limit {
+                        b {
+                            @if subtask.state == State::ShardDdl {
+                                "Shards wait"
+                            } @else if runs {
+                                "Bottleneck"
+                            } @else {
+                                "Blocked here"
+                            }
+                        }
+                    }
+                }
                 strong title=(name) { (name) }
                 span { (detail) }
             }
@@ -58,58 +85,119 @@ fn pipeline(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     html! {
         div.pipeline data-key=(source) data-source=(source) data-cause=(explanation.cause) {
             div.flow {
-                (node(Component::Source, &name_of(setup.servers.sources.get(source), source), html! {
-                    (source) " at " (setup.sources.get(source).map_or("", String::as_str))
-                    @if let Some(seconds) = binlog_left(subtask) { br; "Keeps the binlog for another " (human::seconds(seconds)) }
-                }))
+                (node(
+                    Component::Source,
+                    &name_of(setup.servers.sources.get(source), source),
+                    html! {
+                        (source) " at " (setup.sources.get(source).map_or("", String::as_str))
+                        @if let Some(seconds) = binlog_left(subtask) {
+                            br; "Keeps the binlog for another " (human::seconds(seconds))
+                        }
+                    },
+                ))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
-                (node(Component::Worker, if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
-                    @if let Some(sync) = appliers.filter(|_| !subtask.is_paused()) { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
-                    @else { (subtask.state.look().1) }
-                }))
-                div.pipe.moving[runs && written > 0] { @if written >= 0 { (count(written)) " rows/s" } }
-                (node(Component::Target, &name_of(&setup.servers.target, &setup.target), html! {
-                    @if setup.servers.target.is_some() { (setup.target) br; }
-                    @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" @if sync.is_some() { ", " } }
-                    @if let Some(sync) = sync {
-                        @if sync.seconds_behind_master >= 0 { (human::seconds(sync.seconds_behind_master)) " behind, " }
-                        @if let Some(position) = sync.applied_position() { span.word { "at " (position.file) ":" (position.offset) } }
-                    }
-                }))
+                (node(
+                    Component::Worker,
+                    if subtask.has_worker { subtask.source.worker.as_str() } else { "None" },
+                    html! {
+                        @if let Some(sync) = appliers.filter(|_| !subtask.is_paused()) {
+                            (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier"))
+                            " busy"
+                        } @else {
+                            (subtask.state.look().1)
+                        }
+                    },
+                ))
+                div.pipe.moving[runs && written > 0] {
+                    @if written >= 0 { (count(written)) " rows/s" }
+                }
+                (node(
+                    Component::Target,
+                    &name_of(&setup.servers.target, &setup.target),
+                    html! {
+                        @if setup.servers.target.is_some() { (setup.target) br; }
+                        @if let Some(load) = subtask.load() {
+                            (plural(load.finished_rows, "row")) " copied"
+                            @if sync.is_some() { ", " }
+                        }
+                        @if let Some(sync) = sync {
+                            @if sync.seconds_behind_master >= 0 {
+                                (human::seconds(sync.seconds_behind_master)) " behind, "
+                            }
+                            @if let Some(position) = sync.applied_position() {
+                                span.word { "at " (position.file) ":" (position.offset) }
+                            }
+                        }
+                    },
+                ))
             }
             // These problems have their own panels.
             @if subtask.state > State::Retrying && subtask.state != State::Slow {
-                p data-explanation { (ui::prose(&without_estimate(&explanation.summary))) " " span.muted { (ui::prose(&explanation.advice)) } }
+                p data-explanation {
+                    (ui::prose(&without_estimate(&explanation.summary))) " "
+                    span.muted { (ui::prose(&explanation.advice)) }
+                }
             }
-            ul.lines.muted { @for note in explanation.notes.iter().chain(&notes(subtask)) { li { (ui::prose(note)) } } }
+            ul.lines.muted {
+                @for note in explanation.notes.iter().chain(&notes(subtask)) {
+                    li { (ui::prose(note)) }
+                }
+            }
         }
     }
 }
 
-/// The page has one estimate of the time left, for all sources together. An explanation ends with that of its own.
+/// The page has one estimate of the time left, for all sources together. An explanation ends with
+/// that of its own.
 fn without_estimate(summary: &str) -> String {
-    let split = summary.strip_suffix(" left.").and_then(|it| it.rsplit_once(". About ").or(it.rsplit_once(": about ")));
+    let split = summary
+        .strip_suffix(" left.")
+        .and_then(|it| it.rsplit_once(". About ").or(it.rsplit_once(": about ")));
     split.map_or_else(|| summary.to_owned(), |(rest, _)| format!("{rest}."))
 }
 
-/// Seconds until the source may purge a binlog that the subtask or one of its detached tables still needs.
+/// Seconds until the source may purge a binlog that the subtask or one of its detached tables still
+/// needs.
 fn binlog_left(subtask: &Subtask) -> Option<i64> {
-    let retention = subtask.status.binlog_retention.as_ref().filter(|_| subtask.staleness().is_none())?;
-    i64::try_from(retention.seconds_by_settings.into_iter().chain(retention.seconds_by_purges).min()?).ok()
+    let retention =
+        subtask.status.binlog_retention.as_ref().filter(|_| subtask.staleness().is_none())?;
+    i64::try_from(
+        retention.seconds_by_settings.into_iter().chain(retention.seconds_by_purges).min()?,
+    )
+    .ok()
 }
 
 fn notes(subtask: &Subtask) -> Vec<String> {
     let duplicates = subtask.status.duplicate_rows.iter();
     let mut notes: Vec<String> = duplicates
-        .map(|it| format!("The copy of {} replaced or ignored {}.", it.table, plural(it.rows, "duplicate row")))
+        .map(|it| {
+            format!(
+                "The copy of {} replaced or ignored {}.",
+                it.table,
+                plural(it.rows, "duplicate row")
+            )
+        })
         .collect();
-    notes.extend(subtask.status.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| format!("{line}.")));
+    notes.extend(
+        subtask
+            .status
+            .copy_restarts
+            .iter()
+            .flat_map(|it| it.lines())
+            .map(|line| format!("{line}.")),
+    );
     let retention = subtask.status.binlog_retention.iter().filter(|it| it.advice.is_empty());
     notes.extend(retention.map(|it| format!("Retention: {}.", it.summary)));
     let explained = || subtask.status.explanation.iter().flat_map(|it| &it.notes);
-    notes.extend(subtask.status.throttle_notes().filter(|note| !explained().any(|it| it.contains(note))));
+    notes.extend(
+        subtask.status.throttle_notes().filter(|note| !explained().any(|it| it.contains(note))),
+    );
     if let Some(sync) = subtask.sync() {
-        notes.extend(sync.prepared_transactions.iter().map(|xid| format!("XA transaction {xid} is prepared.")));
+        notes.extend(
+            sync.prepared_transactions
+                .iter()
+                .map(|xid| format!("XA transaction {xid} is prepared.")),
+        );
         if sync.diverged_rows > 0 {
             notes.push(format!(
                 "Replication found {} missing or different in the target.",

@@ -13,10 +13,13 @@ pub(super) fn introduction(task: &str, setup: &Setup) -> Markup {
     let body = html! {
         div.pad.stack {
             p {
-                "An application that connects through dm-proxy keeps its connections during a cutover, and its traffic can be mirrored. "
+                "An application that connects through dm-proxy keeps its connections during a \
+                 cutover, and its traffic can be mirrored. "
                 "Start the proxy, and point the application at it:"
             }
-            (ui::command(&format!("dm-proxy --master-addr {masters} --task {task} --listen 127.0.0.1:6033")))
+            (ui::command(&format!(
+                "dm-proxy --master-addr {masters} --task {task} --listen 127.0.0.1:6033"
+            )))
             p.muted {
                 "The source must not be a replica, and the task must not rename tables. "
                 "If the cluster has access rules, the proxy needs a token."
@@ -24,5 +27,9 @@ pub(super) fn introduction(task: &str, setup: &Setup) -> Markup {
         }
     };
     let manual = ui::manual::link("verify/dm-proxy.md", "dm-proxy in the manual");
-    html! { @if setup.n_proxies == 0 && setup.suits_proxy() { (ui::card("proxy", "No proxy is attached", manual, body)) } }
+    html! {
+        @if setup.n_proxies == 0 && setup.suits_proxy() {
+            (ui::card("proxy", "No proxy is attached", manual, body))
+        }
+    }
 }

@@ -1,5 +1,6 @@
-//! The stage bar: where the application is, and the five steps of a migration, each with its state, button and command.
-//! It never calls a task ready for the cutover, because only the checklist can determine that.
+//! The stage bar: where the application is, and the five steps of a migration, each with its state,
+//! button and command. It never calls a task ready for the cutover, because only the checklist can
+//! determine that.
 
 use dm_model::{
     human::{self, count, first_of, plural},
@@ -30,7 +31,14 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
         return ui::steps(&phases(task, setup));
     }
     let last = past.cutover.as_deref().map(Cutover);
-    let bar = Bar { frame, task, setup, past, last, subject: last.map_or(task.name, |last| last.0.task.as_str()) };
+    let bar = Bar {
+        frame,
+        task,
+        setup,
+        past,
+        last,
+        subject: last.map_or(task.name, |last| last.0.task.as_str()),
+    };
     let steps = [
         ("Migrate", bar.migrate()),
         ("Prepare", bar.prepare()),
@@ -44,7 +52,9 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
         div.journey {
             (bar.application())
             (ui::steps(&steps))
-            @if setup.needs_master_addr { p.muted { "Before these commands, run " code { (export) } } }
+            @if setup.needs_master_addr {
+                p.muted { "Before these commands, run " code { (export) } }
+            }
         }
     }
 }
@@ -56,7 +66,8 @@ struct Bar<'a> {
     past: &'a Past,
     /// The last cutover or rollback.
     last: Option<Cutover<'a>>,
-    /// The task that the commands name. On the page of a reverse task, it is the task that was cut over.
+    /// The task that the commands name. On the page of a reverse task, it is the task that was cut
+    /// over.
     subject: &'a str,
 }
 
@@ -69,13 +80,23 @@ impl Bar<'_> {
         let moved = self.last.filter(|last| last.is_on_target() || last.is_running());
         let source = || Some(("Source", first_of(1, self.setup.sources.values())));
         let Some((side, address)) = moved.map_or_else(source, Cutover::primary) else {
-            return html! { p data-application="Blocked" { strong { "Writes are blocked on both sides." } " Do not move the application yet." } };
+            return html! {
+                p data-application="Blocked" {
+                    strong { "Writes are blocked on both sides." }
+                    " Do not move the application yet."
+                }
+            };
         };
-        let has_moved = self.last.is_some_and(|last| last.is_on_target() || last.is_back_on_source());
+        let has_moved =
+            self.last.is_some_and(|last| last.is_on_target() || last.is_back_on_source());
         html! {
             p data-application=(side) {
                 strong {
-                    @if has_moved { "The primary is now the " } @else { "The application uses the " }
+                    @if has_moved {
+                        "The primary is now the "
+                    } @else {
+                        "The application uses the "
+                    }
                     (side.to_lowercase()) ", " (address) "."
                 }
                 " "
@@ -85,7 +106,9 @@ impl Bar<'_> {
                     } @else if has_moved {
                         "The application must connect to that server."
                     } @else if self.setup.suits_proxy() {
-                        "With " a href={ (Url::task(self.subject, "cutover")) "#proxy" } { "dm-proxy" } ", its connections stay open during the cutover."
+                        "With "
+                        a href={ (Url::task(self.subject, "cutover")) "#proxy" } { "dm-proxy" }
+                        ", its connections stay open during the cutover."
                     }
                 }
             }
@@ -99,21 +122,31 @@ impl Bar<'_> {
             Step::Done | Step::Pending => None,
         });
         let note = html! {
-            @if self.setup.is_reverse { "This task replicates from the target to the former source." }
+            @if self.setup.is_reverse {
+                "This task replicates from the target to the former source."
+            }
             @for (title, _, state) in &phases { div { (title) ": " (state) } }
         };
         let command = format!("dmctl query-status {}", shell_word(self.task.name));
-        let button = html! { a.button href=(Url::task(self.task.name, "tables")) { "Show tables" } };
+        let button =
+            html! { a.button href=(Url::task(self.task.name, "tables")) { "Show tables" } };
         (tones.min().map_or(Step::Done, Step::Current), body(note, button, &command))
     }
 
     fn prepare(&self) -> (Step, Markup) {
         let (step, note) = if self.is_on_target() {
-            (Step::Pending, "Copies changed accounts, views and routines to the former source, for a rollback.")
+            (
+                Step::Pending,
+                "Copies changed accounts, views and routines to the former source, for a rollback.",
+            )
         } else if self.past.commands.iter().any(is_applied_preparation) {
             (Step::Done, "Applied. Repeat it after a change of accounts, views or routines.")
         } else {
-            (Step::Pending, "Creates accounts, views and routines in the target. A missing account blocks the cutover.")
+            (
+                Step::Pending,
+                "Creates accounts, views and routines in the target. \
+                 A missing account blocks the cutover.",
+            )
         };
         (step, self.offer(note, &Action::on_task(&PREPARE, self.subject)))
     }
@@ -121,11 +154,18 @@ impl Bar<'_> {
     fn mirror(&self) -> (Step, Markup) {
         let action = Action::on_task(&MIRROR, self.subject);
         if self.is_on_target() {
-            return (Step::Pending, body("Runs only before a cutover.", "", &action.command_line()));
+            return (
+                Step::Pending,
+                body("Runs only before a cutover.", "", &action.command_line()),
+            );
         }
         if !self.setup.suits_proxy() {
-            let note = "dm-proxy cannot serve merged sources. Check the recorded statements instead.";
-            return (Step::Pending, self.offer(note, &Action::on_task(&CHECK_STATEMENTS, self.subject)));
+            let note =
+                "dm-proxy cannot serve merged sources. Check the recorded statements instead.";
+            return (
+                Step::Pending,
+                self.offer(note, &Action::on_task(&CHECK_STATEMENTS, self.subject)),
+            );
         }
         let Some(report) = self.past.mirror.as_deref() else {
             let note = "Optional. Tries the live traffic in the target.";
@@ -135,9 +175,13 @@ impl Bar<'_> {
             };
         };
         let (step, note) = match mirror::look(report) {
-            (Tone::Good | Tone::Neutral, ..) if report.tried_calls > 0 => {
-                (Step::Done, format!("The target accepted all that was tried: {}% of the calls.", report.tried_percent))
-            }
+            (Tone::Good | Tone::Neutral, ..) if report.tried_calls > 0 => (
+                Step::Done,
+                format!(
+                    "The target accepted all that was tried: {}% of the calls.",
+                    report.tried_percent
+                ),
+            ),
             (tone, _, headline) => (Step::Current(tone), format!("{headline}.")),
         };
         (step, self.link(note, ("mirror", "Show the report"), &action))
@@ -150,7 +194,8 @@ impl Bar<'_> {
         if self.is_on_target() {
             return (Step::Done, self.record("The cutover is complete."));
         }
-        let is_in_sync = self.task.state() == State::Replicating && self.past.timeline.missing_for_cutover.is_empty();
+        let is_in_sync = self.task.state() == State::Replicating
+            && self.past.timeline.missing_for_cutover.is_empty();
         let (step, note) = if is_in_sync {
             (Step::Current(Tone::Busy), "The checklist shows whether anything blocks the cutover.")
         } else {
@@ -164,17 +209,26 @@ impl Bar<'_> {
         match self.last {
             Some(last) if last.0.can_roll_back => {
                 let (step, note) = if last.needs_attention() {
-                    (Step::Current(last.look().0), format!("{}. The Cutover tab has the details.", last.headline()))
+                    (
+                        Step::Current(last.look().0),
+                        format!("{}. The Cutover tab has the details.", last.headline()),
+                    )
                 } else {
-                    (Step::Pending, "Optional. Moves the application back to the former source.".to_owned())
+                    (
+                        Step::Pending,
+                        "Optional. Moves the application back to the former source.".to_owned(),
+                    )
                 };
                 (step, self.offer(note, &last.action(verb)))
             }
             Some(last) if last.0.is_rollback() && !last.is_rolled_back() => self.progress(last),
-            Some(last) if last.is_back_on_source() => (Step::Done, self.record("The last cutover was rolled back.")),
+            Some(last) if last.is_back_on_source() => {
+                (Step::Done, self.record("The last cutover was rolled back."))
+            }
             Some(_) | None => {
                 let note = if self.setup.merges_shards {
-                    "Possible after the cutover. With merged shards, it discards the target's writes."
+                    "Possible after the cutover. With merged shards, it discards the \
+                     target's writes."
                 } else {
                     "Possible after the cutover."
                 };
@@ -189,7 +243,11 @@ impl Bar<'_> {
 
     /// The body of a step whose details are on the Cutover tab.
     fn record(&self, note: &str) -> Markup {
-        body(note, html! { a.button href=(Url::task(self.subject, "cutover")) { "Show the details" } }, "")
+        body(
+            note,
+            html! { a.button href=(Url::task(self.subject, "cutover")) { "Show the details" } },
+            "",
+        )
     }
 
     fn offer(&self, note: impl Render, action: &Action) -> Markup {
@@ -197,7 +255,11 @@ impl Bar<'_> {
     }
 
     fn link(&self, note: impl Render, (tab, label): (&str, &str), action: &Action) -> Markup {
-        body(note, html! { a.button href=(Url::task(self.subject, tab)) { (label) } }, &action.command_line())
+        body(
+            note,
+            html! { a.button href=(Url::task(self.subject, tab)) { (label) } },
+            &action.command_line(),
+        )
     }
 }
 
@@ -213,7 +275,10 @@ fn body(note: impl Render, button: impl Render, command: &str) -> Markup {
 fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
     let current = Step::Current(task.state().look().0);
     let is_copied = !setup.copies
-        || task.subtasks.iter().all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
+        || task
+            .subtasks
+            .iter()
+            .all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
     let keeps_up = task.subtasks.iter().all(|it| it.status.is_caught_up());
     let copy = match task.state() {
         _ if is_copied => (Step::Done, "Complete".into()),
@@ -230,7 +295,9 @@ fn phases(task: &Task, setup: &Setup) -> Vec<(&'static str, Step, String)> {
         ),
     };
     let catch_up = match task.state() {
-        _ if !is_copied && task.lag() >= 0 => (Step::Pending, format!("{} behind", human::seconds(task.lag()))),
+        _ if !is_copied && task.lag() >= 0 => {
+            (Step::Pending, format!("{} behind", human::seconds(task.lag())))
+        }
         _ if !is_copied => (Step::Pending, "After the copy".into()),
         _ if keeps_up => (Step::Done, "Caught up".into()),
         State::CatchingUp | State::Slow if task.lag() >= 0 => {
@@ -261,6 +328,7 @@ fn is_applied_preparation(record: &AuditRecord) -> bool {
 /// For example `3 of 4 tables`.
 pub(super) fn compared_tables(task: &Task) -> String {
     let n_tables = task.compared(|it| it.total_tables);
-    let n_done = n_tables.saturating_sub(task.compared(|it| it.pending_tables + it.not_compared_tables));
+    let n_done =
+        n_tables.saturating_sub(task.compared(|it| it.pending_tables + it.not_compared_tables));
     format!("{} of {}", count(n_done), plural(n_tables, "table"))
 }

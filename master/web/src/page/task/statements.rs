@@ -33,14 +33,16 @@ fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Mar
             Tone::Neutral,
             "Not checked",
             "Will the application's statements work on the target?",
-            "DM tries them on both servers, and reports those that the target refuses, answers differently or runs \
-             without an index. It writes nothing.",
+            "DM tries them on both servers, and reports those that the target refuses, \
+             answers differently or runs without an index. It writes nothing.",
         ),
         Some(StatementCheckState::Running) => {
             (Tone::Busy, "Checking", "DM is trying the statements on both servers", summary)
         }
         Some(StatementCheckState::Failed) => (Tone::Bad, "Failed", "The check has no result", ""),
-        Some(StatementCheckState::Ok) => (Tone::Good, "OK", "The recorded statements work on the target", summary),
+        Some(StatementCheckState::Ok) => {
+            (Tone::Good, "OK", "The recorded statements work on the target", summary)
+        }
         Some(StatementCheckState::Findings) => {
             (Tone::Bad, "Findings", "Some statements behave differently on the target", summary)
         }
@@ -52,15 +54,26 @@ fn verdict(frame: &Frame, task: &str, check: Option<&pb::StatementCheck>) -> Mar
         }
     };
     let action = Action::on_task(&verbs::CHECK_STATEMENTS, task);
-    let with_log = action.command_line().replacen("check-statements", "check-statements --log general.log", 1);
+    let with_log =
+        action.command_line().replacen("check-statements", "check-statements --log general.log", 1);
     html! {
-        section.card.hero.(tone) id="statements" data-statements=(state) aria-labelledby="verdict" {
+        section.card.hero.(tone) id="statements" data-statements=(state)
+            aria-labelledby="verdict"
+        {
             div.pad.lead {
                 div.stack {
                     div { (ui::badge(tone, state)) }
                     h2 id="verdict" { (title) }
-                    p.muted { @if tone == Tone::Busy && !text.is_empty() { "Waiting for " (text) } @else { (ui::prose(text)) } }
-                    @if let Some(check) = check { p.muted { "Started " (frame.age(check.began_at)) " ago." } }
+                    p.muted {
+                        @if tone == Tone::Busy && !text.is_empty() {
+                            "Waiting for " (text)
+                        } @else {
+                            (ui::prose(text))
+                        }
+                    }
+                    @if let Some(check) = check {
+                        p.muted { "Started " (frame.age(check.began_at)) " ago." }
+                    }
                 }
                 div.buttons { @if tone != Tone::Busy { (ui::main_button(frame, &action)) } }
             }
@@ -78,7 +91,10 @@ fn group(group: &pb::StatementGroup) -> Markup {
     let tone = match group.effect() {
         Some(StatementEffect::NotChecked) => Tone::Neutral,
         Some(StatementEffect::FullScan | StatementEffect::Slower) => Tone::Warn,
-        Some(StatementEffect::Refused | StatementEffect::DifferentAnswer | StatementEffect::Schema) | None => Tone::Bad,
+        Some(
+            StatementEffect::Refused | StatementEffect::DifferentAnswer | StatementEffect::Schema,
+        )
+        | None => Tone::Bad,
     };
     let pb::StatementCount { kinds, calls } = group.count.unwrap_or_default();
     // The ranking of a mirror shows these statements.
@@ -100,7 +116,9 @@ fn group(group: &pb::StatementGroup) -> Markup {
                         div.stack { @for it in folded { (statement(tone, it)) } }
                     }
                 }
-                @if !group.fix.is_empty() { p data-workaround { strong { "Fix: " } (ui::prose(&group.fix)) } }
+                @if !group.fix.is_empty() {
+                    p data-workaround { strong { "Fix: " } (ui::prose(&group.fix)) }
+                }
                 @if !group.command.is_empty() { (ui::code(&group.command)) }
             }
         }

@@ -28,41 +28,65 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
             @if !folded.is_empty() {
                 details {
                     summary { (plural(folded.len(), "more problem")) }
-                    div.stack { @for it in folded.iter().take(MAX_PROBLEMS) { (problem(frame, it, past)) } }
+                    div.stack {
+                        @for it in folded.iter().take(MAX_PROBLEMS) { (problem(frame, it, past)) }
+                    }
                 }
             }
         }
         section.card id="stages" aria-label="Stages" {
             div.pad { (stages::render(frame, task, setup, past)) }
-            dl.stats { @if task.is_copying() || !setup.replicates { (copy_statistics(task)) } @else { (statistics(frame, task, past)) } }
+            dl.stats {
+                @if task.is_copying() || !setup.replicates {
+                    (copy_statistics(task))
+                } @else {
+                    (statistics(frame, task, past))
+                }
+            }
         }
         (index_builds(task))
         (pipeline::render(frame, task, setup, past))
         (timeline::charts(frame, past, &events))
-        (ui::card("events", "Latest events", all_events, timeline::list(frame, &events[..events.len().min(MAX_EVENTS)])))
+        (ui::card(
+            "events",
+            "Latest events",
+            all_events,
+            timeline::list(frame, &events[..events.len().min(MAX_EVENTS)]),
+        ))
     }
 }
 
 fn problem(frame: &Frame, problem: &TaskProblem, past: &Past) -> Markup {
     let (tone, state) = problem.state.look();
     let main = problem.main_action();
-    let began =
-        past.timeline.events.iter().rfind(|it| it.kind() == Some(EventKind::Error) && it.source == problem.source);
+    let began = past
+        .timeline
+        .events
+        .iter()
+        .rfind(|it| it.kind() == Some(EventKind::Error) && it.source == problem.source);
     html! {
         div.card.problem.(tone) data-problem=(state) {
             header {
                 h2 { (state) @if !problem.source.is_empty() { " on " (problem.source) } }
                 div.tools {
-                    @if let Some(began) = began.filter(|_| problem.retry_seconds != 0) { span data-since { "Began " (frame.age(began.time_ms)) " ago" } }
-                    @if problem.retry_seconds > 0 { span { "Next attempt in " (human::seconds(problem.retry_seconds)) } }
-                    @if let Some((text, url)) = &problem.link { a.button.primary[main.is_none()] href=(url) { (text) } }
+                    @if let Some(began) = began.filter(|_| problem.retry_seconds != 0) {
+                        span data-since { "Began " (frame.age(began.time_ms)) " ago" }
+                    }
+                    @if problem.retry_seconds > 0 {
+                        span { "Next attempt in " (human::seconds(problem.retry_seconds)) }
+                    }
+                    @if let Some((text, url)) = &problem.link {
+                        a.button.primary[main.is_none()] href=(url) { (text) }
+                    }
                 }
             }
             div.pad.stack {
                 (ui::error(&problem.error))
                 div.fixes {
                     @if let Some(it) = main { (ui::fix(ui::main_button(frame, it), it)) }
-                    @for it in problem.actions.iter().skip(usize::from(main.is_some())) { (ui::fix(ui::button(frame, it), it)) }
+                    @for it in problem.actions.iter().skip(usize::from(main.is_some())) {
+                        (ui::fix(ui::button(frame, it), it))
+                    }
                 }
             }
         }
@@ -71,7 +95,9 @@ fn problem(frame: &Frame, problem: &TaskProblem, past: &Past) -> Markup {
 
 fn copy_statistics(task: &Task) -> Markup {
     // A new leader has no report of a finished copy.
-    let sum = |field| if task.subtasks.iter().any(|it| it.load().is_some()) { task.copied(field) } else { -1 };
+    let sum = |field| {
+        if task.subtasks.iter().any(|it| it.load().is_some()) { task.copied(field) } else { -1 }
+    };
     if task.state() == State::CheckingDump {
         let checked = sum(|it| it.dump_check.unwrap_or_default().checked_bytes);
         let total = sum(|it| it.dump_check.unwrap_or_default().total_bytes);
@@ -81,13 +107,29 @@ fn copy_statistics(task: &Task) -> Markup {
         };
     }
     html! {
-        (ui::stat("Copied", bytes(sum(|it| it.finished_bytes)), html! { @if task.is_copying() { (task.copy_progress()) } }))
-        (ui::stat("Rows", count(sum(|it| it.finished_rows)), format!("of about {}", count(sum(|it| it.estimate_total_rows)))))
-        (ui::stat("Time left", human::seconds(task.time_left()), format!("at {}/s", bytes(sum(|it| it.bps)))))
+        (ui::stat(
+            "Copied",
+            bytes(sum(|it| it.finished_bytes)),
+            html! { @if task.is_copying() { (task.copy_progress()) } },
+        ))
+        (ui::stat(
+            "Rows",
+            count(sum(|it| it.finished_rows)),
+            format!("of about {}", count(sum(|it| it.estimate_total_rows))),
+        ))
+        (ui::stat(
+            "Time left",
+            human::seconds(task.time_left()),
+            format!("at {}/s", bytes(sum(|it| it.bps))),
+        ))
         @if task.lag() >= 0 {
             (ui::stat("Lag", human::seconds(task.lag()), "of the rows that are already copied"))
         } @else {
-            (ui::stat("Tables", count(sum(|it| it.completed_tables)), format!("of {}", count(sum(|it| it.total_tables)))))
+            (ui::stat(
+                "Tables",
+                count(sum(|it| it.completed_tables)),
+                format!("of {}", count(sum(|it| it.total_tables))),
+            ))
         }
     }
 }
@@ -100,13 +142,21 @@ fn index_builds(task: &Task) -> Markup {
     let table = html! {
         table {
             thead { tr { th { "Target table" } th { "Progress" } th.num { "Elapsed" } } }
-            tbody { @for build in &running {
-                tr data-key=(build.table) {
-                    th scope="row" { (crate::format::table(&build.table)) small { (build.indexes.join(", ")) } }
-                    td.wide data-label="Progress" { @if build.percent >= 0 { (ui::progress(build.percent, 100)) } small { (build.state) } }
-                    td.num data-label="Elapsed" { (human::seconds(build.elapsed_seconds)) }
+            tbody {
+                @for build in &running {
+                    tr data-key=(build.table) {
+                        th scope="row" {
+                            (crate::format::table(&build.table))
+                            small { (build.indexes.join(", ")) }
+                        }
+                        td.wide data-label="Progress" {
+                            @if build.percent >= 0 { (ui::progress(build.percent, 100)) }
+                            small { (build.state) }
+                        }
+                        td.num data-label="Elapsed" { (human::seconds(build.elapsed_seconds)) }
+                    }
                 }
-            } }
+            }
         }
     };
     let done = html! { span { (count(n_done)) " of " (plural(n_tables, "table")) " done" } };
@@ -115,15 +165,23 @@ fn index_builds(task: &Task) -> Markup {
 
 fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
     let syncs = || task.subtasks.iter().map(Subtask::sync);
-    let backlog: Option<i64> = syncs().map(|it| Some(it?.remaining_bytes).filter(|n_bytes| *n_bytes >= 0)).sum();
-    let last_known = past.timeline.series.iter().filter_map(|it| it.samples.iter().rfind(|it| it.lag_seconds >= 0));
+    let backlog: Option<i64> =
+        syncs().map(|it| Some(it?.remaining_bytes).filter(|n_bytes| *n_bytes >= 0)).sum();
+    let last_known = past
+        .timeline
+        .series
+        .iter()
+        .filter_map(|it| it.samples.iter().rfind(|it| it.lag_seconds >= 0));
     let lag_note = match last_known.min_by_key(|it| it.time_ms) {
         Some(last) if task.lag() < 0 => {
             format!("was {}, {} ago", human::seconds(last.lag_seconds), frame.age(last.time_ms))
         }
         _ => "behind the source".to_owned(),
     };
-    let lacks_source = task.subtasks.iter().any(|it| it.source.result.as_ref().is_some_and(|it| !it.errors.is_empty()));
+    let lacks_source = task
+        .subtasks
+        .iter()
+        .any(|it| it.source.result.as_ref().is_some_and(|it| !it.errors.is_empty()));
     let backlog_note = match task.time_left() {
         _ if lacks_source => "when the source last answered".to_owned(),
         ..0 => "of binlog to apply".to_owned(),
@@ -136,7 +194,11 @@ fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
         @if task.compared(|it| it.total_tables) == 0 {
             (ui::stat("Differences", count(-1), "nothing compared yet"))
         } @else {
-            (ui::stat("Differences", count(task.n_differences()), format!("{} compared", stages::compared_tables(task))))
+            (ui::stat(
+                "Differences",
+                count(task.n_differences()),
+                format!("{} compared", stages::compared_tables(task)),
+            ))
         }
     }
 }

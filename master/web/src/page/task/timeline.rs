@@ -1,4 +1,5 @@
-//! A task's events and the operators' commands in one sequence, as a list and as marks in the charts.
+//! A task's events and the operators' commands in one sequence, as a list and as marks in the
+//! charts.
 
 use std::cmp::Reverse;
 
@@ -21,7 +22,10 @@ pub(super) fn render(frame: &Frame, past: &Past) -> Markup {
     let mut events = events(past);
     events.retain(|it| listing.matches([&it.kind, &it.origin, &it.text].map(String::as_str)));
     let body = html! { (list(frame, listing.page(&events))) (listing.pager(events.len())) };
-    html! { (charts(frame, past, &events)) (ui::card("events", "Events", listing.search("Search events"), body)) }
+    html! {
+        (charts(frame, past, &events))
+        (ui::card("events", "Events", listing.search("Search events"), body))
+    }
 }
 
 /// The newest first.
@@ -29,14 +33,28 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
     let events = past.timeline.events.iter().rev().map(|it| {
         let tone = match it.kind() {
             Some(EventKind::Error | EventKind::Stopped | EventKind::Differences) => Tone::Bad,
-            Some(EventKind::Failover | EventKind::Translation | EventKind::TableSuspended) => Tone::Warn,
-            Some(EventKind::Copied | EventKind::Resumed | EventKind::Finished | EventKind::InSync) => Tone::Good,
+            Some(EventKind::Failover | EventKind::Translation | EventKind::TableSuspended) => {
+                Tone::Warn
+            }
+            Some(
+                EventKind::Copied | EventKind::Resumed | EventKind::Finished | EventKind::InSync,
+            ) => Tone::Good,
             Some(EventKind::Ddl) => Tone::Busy,
-            Some(EventKind::Started | EventKind::Paused | EventKind::Removed) | None => Tone::Neutral,
+            Some(EventKind::Started | EventKind::Paused | EventKind::Removed) | None => {
+                Tone::Neutral
+            }
         };
         let is_ddl = it.kind() == Some(EventKind::Ddl);
-        let kind = if is_ddl { "DDL".to_owned() } else { format::sentence(&it.kind.replace('-', " ")) };
-        Event { time_ms: it.time_ms, tone, kind, is_ddl, origin: it.source.clone(), text: it.text.clone() }
+        let kind =
+            if is_ddl { "DDL".to_owned() } else { format::sentence(&it.kind.replace('-', " ")) };
+        Event {
+            time_ms: it.time_ms,
+            tone,
+            kind,
+            is_ddl,
+            origin: it.source.clone(),
+            text: it.text.clone(),
+        }
     });
     let commands = past.commands.iter().map(|it| Event {
         time_ms: it.time_ms,
@@ -55,11 +73,15 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
 pub(super) fn charts(frame: &Frame, past: &Past, events: &[Event]) -> Markup {
     let whole = ("All", Chart::whole_span_ms(&past.timeline, frame.now_ms));
     let spans = [("5m", 300_000), ("1h", 3_600_000), ("1d", 86_400_000), whole];
-    let (span, span_ms) = spans.into_iter().find(|(it, _)| *it == frame.param("span")).unwrap_or(whole);
+    let (span, span_ms) =
+        spans.into_iter().find(|(it, _)| *it == frame.param("span")).unwrap_or(whole);
     let chart = |measure| Chart::new(measure, &past.timeline, frame.now_ms, span_ms);
     let links = spans.map(|(name, _)| (name, Listing::new(&frame.url).link("span", name)));
     let body = html! {
-        div.charts { (chart(Measure::Lag).render("Lag", events)) (chart(Measure::Rows).render("Rows/s", &[])) }
+        div.charts {
+            (chart(Measure::Lag).render("Lag", events))
+            (chart(Measure::Rows).render("Rows/s", &[]))
+        }
     };
     ui::card(
         "charts",
@@ -76,10 +98,16 @@ pub(super) fn list(frame: &Frame, events: &[Event]) -> Markup {
                 li data-event=(event.kind) {
                     span.pulse.(event.tone) { (event.kind) }
                     p {
-                        @if event.is_ddl { span.mono { (event.text) } } @else { (ui::prose(&event.text)) }
+                        @if event.is_ddl {
+                            span.mono { (event.text) }
+                        } @else {
+                            (ui::prose(&event.text))
+                        }
                         @if !event.origin.is_empty() { " " span.tag { (event.origin) } }
                     }
-                    span.muted title=(format::time(event.time_ms, "%F %T UTC")) { (frame.age(event.time_ms)) " ago" }
+                    span.muted title=(format::time(event.time_ms, "%F %T UTC")) {
+                        (frame.age(event.time_ms)) " ago"
+                    }
                 }
             }
         }

@@ -8,7 +8,13 @@ use super::*;
 const NAMES: [&str; 3] = ["d.t-schema.sql", "d.t.0.sql", METADATA];
 
 fn owner(epoch: u64) -> Owner {
-    Owner { cluster: ClusterId("c".into()), task: "t".into(), source: "s".into(), created: 1, epoch: Epoch(epoch) }
+    Owner {
+        cluster: ClusterId("c".into()),
+        task: "t".into(),
+        source: "s".into(),
+        created: 1,
+        epoch: Epoch(epoch),
+    }
 }
 
 fn storage(folder: &TempDir) -> Storage {
@@ -22,7 +28,9 @@ async fn write(attempt: &Attempt, name: &str) {
 }
 
 async fn stage(folder: &TempDir, owner: Owner) -> Attempt {
-    let Opened::Begun(attempt) = open(storage(folder), owner).await.unwrap() else { panic!("already complete") };
+    let Opened::Begun(attempt) = open(storage(folder), owner).await.unwrap() else {
+        panic!("already complete")
+    };
     for name in NAMES {
         write(&attempt, name).await;
     }
@@ -30,7 +38,10 @@ async fn stage(folder: &TempDir, owner: Owner) -> Attempt {
 }
 
 fn commit_record(attempt: &Attempt) -> Record {
-    Record { commit: Some(Commit { summary: Summary::default(), n_stored_bytes: 3 }), ..attempt.record.clone() }
+    Record {
+        commit: Some(Commit { summary: Summary::default(), n_stored_bytes: 3 }),
+        ..attempt.record.clone()
+    }
 }
 
 /// The contents of all files except the journal, with staged ones in brackets.
@@ -50,7 +61,10 @@ async fn a_former_owner_can_neither_commit_nor_add_files() {
     let successor = stage(folder, owner(2)).await;
     assert_eq!(contents(folder).await, "[2][2][2]");
     // It was frozen after its last look at the journal.
-    assert!(matches!(former.directory.append(&commit_record(&former)).await, Err(Error::Superseded { .. })));
+    assert!(matches!(
+        former.directory.append(&commit_record(&former)).await,
+        Err(Error::Superseded { .. })
+    ));
     assert!(matches!(open(storage(folder), owner(1)).await, Err(Error::Superseded { .. })));
     successor.commit(Summary::default()).await.unwrap();
     write(&former, "d.t.1.sql").await;
@@ -69,7 +83,8 @@ async fn a_successor_completes_an_interrupted_publication() {
         }
         // A rename that was interrupted before its deletion.
         write(&killed, NAMES[0]).await;
-        let (one, other) = tokio::join!(open(storage(folder), owner(2)), open(storage(folder), owner(3)));
+        let (one, other) =
+            tokio::join!(open(storage(folder), owner(2)), open(storage(folder), owner(3)));
         assert!(matches!((one, other), (Ok(Opened::Complete(_)), Ok(Opened::Complete(_)))));
         assert_eq!(contents(folder).await, "111");
     }
@@ -112,6 +127,9 @@ async fn the_journal_of_a_newer_release_is_refused() {
     let folder = &tempdir().unwrap();
     stage(folder, owner(1)).await;
     fs::write(folder.path().join(STAGING).join("journal-0000000002"), r#"{"format": 99}"#).unwrap();
-    assert!(matches!(open(storage(folder), owner(2)).await, Err(Error::NewerFormat { found: 99, .. })));
+    assert!(matches!(
+        open(storage(folder), owner(2)).await,
+        Err(Error::NewerFormat { found: 99, .. })
+    ));
     assert_eq!(contents(folder).await, "[1][1][1]");
 }

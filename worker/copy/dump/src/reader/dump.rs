@@ -1,4 +1,5 @@
-//! Finds the files of a subtask's dump, and scans them: databases first, then table definitions, then rows.
+//! Finds the files of a subtask's dump, and scans them: databases first, then table definitions,
+//! then rows.
 
 use std::{
     collections::BTreeMap,
@@ -56,7 +57,11 @@ impl Dump {
     ///
     /// # Errors
     /// The storage is unavailable, has no dump, or has files in an unsupported format.
-    pub async fn open(subtask: &SubtaskConfig, n_threads: usize, limits: Limits) -> Result<Self, Error> {
+    pub async fn open(
+        subtask: &SubtaskConfig,
+        n_threads: usize,
+        limits: Limits,
+    ) -> Result<Self, Error> {
         let (storage, file) = open_storage(subtask)?;
         let mut entries = storage.list().await?;
         entries.retain(|entry| file.as_ref().is_none_or(|file| entry.name == *file));
@@ -72,7 +77,13 @@ impl Dump {
             ..Options::default()
         };
         let size_bytes = entries.iter().map(|entry| entry.size_bytes).sum();
-        Ok(Self { files: Files::new(storage, CancellationToken::new()), listing, size_bytes, options, n_threads })
+        Ok(Self {
+            files: Files::new(storage, CancellationToken::new()),
+            listing,
+            size_bytes,
+            options,
+            n_threads,
+        })
     }
 
     /// The bytes that the inspection has read and the size of all files, both as stored.
@@ -85,33 +96,43 @@ impl Dump {
         self.files.cancel.cancel();
     }
 
-    /// Reads the whole dump and checks every value of the included tables. Call it once. Dropping the future stops the
-    /// threads.
+    /// Reads the whole dump and checks every value of the included tables. Call it once. Dropping
+    /// the future stops the threads.
     ///
     /// # Errors
-    /// The dump is unreadable, damaged, incomplete or unsupported. `inspection` then has what was read before.
+    /// The dump is unreadable, damaged, incomplete or unsupported. `inspection` then has what was
+    /// read before.
     pub async fn inspect(&self, inspection: &mut Inspection) -> Result<(), Error> {
         let _stop_threads = self.files.cancel.clone().drop_guard();
         let Listing { metadata, tables, data, has_other_objects, .. } = &self.listing;
         inspection.contents.has_other_objects = *has_other_objects;
-        inspection.position_file = metadata.iter().chain(data.values()).next().cloned().unwrap_or_default();
+        inspection.position_file =
+            metadata.iter().chain(data.values()).next().cloned().unwrap_or_default();
         match metadata {
             Some(file) => self.inspect_folder(self.read_metadata(file).await?, inspection).await?,
-            None if !tables.is_empty() => return Err(Error::NoMetadata(self.files.storage.to_string())),
+            None if !tables.is_empty() => {
+                return Err(Error::NoMetadata(self.files.storage.to_string()));
+            }
             None => {
                 let jobs = data.iter().map(|file| Job::new(file, Scope::default())).collect();
                 self.scan_all(jobs, &self.options, inspection, |_, _| Ok(())).await?;
                 inspection.has_all_tables = true;
             }
         }
-        if inspection.contents.tables.is_empty() { Err(Error::NoTables(self.files.storage.to_string())) } else { Ok(()) }
+        if inspection.contents.tables.is_empty() {
+            Err(Error::NoTables(self.files.storage.to_string()))
+        } else {
+            Ok(())
+        }
     }
 
     async fn read_metadata(&self, name: &str) -> Result<Metadata, Error> {
         let file = self.files.open(name, 0).await?;
         let mut bytes = Vec::new();
         let max_bytes = self.options.limits.metadata_bytes;
-        let read = blocking(move || file.take(max_bytes + 1).read_to_end(&mut bytes).map(|_| bytes)).await?;
+        let read =
+            blocking(move || file.take(max_bytes + 1).read_to_end(&mut bytes).map(|_| bytes))
+                .await?;
         let bytes = read.map_err(|it| FileDefect::Read(it).at(name, 0))?;
         if bytes.len() as u64 > max_bytes {
             return Err(FileDefect::TooLong(max_bytes).at(name, 0).into());
@@ -119,7 +140,11 @@ impl Dump {
         Ok(Metadata::parse(name, &String::from_utf8_lossy(&bytes))?)
     }
 
-    async fn inspect_folder(&self, metadata: Metadata, inspection: &mut Inspection) -> Result<(), Error> {
+    async fn inspect_folder(
+        &self,
+        metadata: Metadata,
+        inspection: &mut Inspection,
+    ) -> Result<(), Error> {
         let options = Options { may_be_dumpling: !metadata.is_ini, ..self.options.clone() };
         inspection.contents.has_exact_floats = metadata.has_exact_floats;
         inspection.metadata = Some(metadata.clone());
@@ -128,10 +153,19 @@ impl Dump {
         inspection.has_all_tables = true;
         let mut jobs = Vec::new();
         for (key, file) in &self.listing.data {
-            let prefix = self.listing.table_of(key).ok_or_else(|| FileDefect::NoDefinition.at(file, 0))?;
+            let prefix =
+                self.listing.table_of(key).ok_or_else(|| FileDefect::NoDefinition.at(file, 0))?;
             let Some(name) = tables.get(prefix) else { continue };
-            let table = inspection.contents.tables.get(name).map(|definition| (name.clone(), Arc::clone(definition)));
-            let scope = Scope { database: Some(name.schema.clone()), table, may_be_empty: may_be_empty(key, prefix) };
+            let table = inspection
+                .contents
+                .tables
+                .get(name)
+                .map(|definition| (name.clone(), Arc::clone(definition)));
+            let scope = Scope {
+                database: Some(name.schema.clone()),
+                table,
+                may_be_empty: may_be_empty(key, prefix),
+            };
             jobs.push(Job::new((key, file), scope));
         }
         let scanned: Vec<String> = jobs.iter().map(|job| job.file.clone()).collect();
@@ -149,13 +183,15 @@ impl Dump {
         const NO_CREATE: FileDefect = FileDefect::Truncated("its CREATE statement");
         let mut databases = BTreeMap::new();
         let mut tables = BTreeMap::new();
-        let jobs = self.listing.databases.iter().map(|file| Job::new(file, Scope::default())).collect();
+        let jobs =
+            self.listing.databases.iter().map(|file| Job::new(file, Scope::default())).collect();
         let on_database = |prefix, found: &Contents| {
             databases.insert(prefix, found.databases.keys().next().ok_or(NO_CREATE)?.clone());
             Ok(())
         };
         self.scan_all(jobs, options, inspection, on_database).await?;
-        let scope = |prefix: &str| Scope { database: database_of(prefix, &databases), ..Scope::default() };
+        let scope =
+            |prefix: &str| Scope { database: database_of(prefix, &databases), ..Scope::default() };
         let jobs = self.listing.tables.iter().map(|file| Job::new(file, scope(file.0))).collect();
         let on_table = |prefix, found: &Contents| {
             tables.extend(found.tables.keys().next().map(|name| (prefix, name.clone())));
@@ -169,7 +205,8 @@ impl Dump {
         Ok(tables)
     }
 
-    /// Scans files concurrently. `on_file` gets the key and the contents of each before they are added to `inspection`.
+    /// Scans files concurrently. `on_file` gets the key and the contents of each before they are
+    /// added to `inspection`.
     async fn scan_all(
         &self,
         jobs: Vec<Job>,
@@ -177,7 +214,9 @@ impl Dump {
         inspection: &mut Inspection,
         mut on_file: impl FnMut(String, &Contents) -> Result<(), FileDefect>,
     ) -> Result<(), Error> {
-        let mut scans = stream::iter(jobs).map(|job| self.scan(job, options.clone())).buffer_unordered(self.n_threads);
+        let mut scans = stream::iter(jobs)
+            .map(|job| self.scan(job, options.clone()))
+            .buffer_unordered(self.n_threads);
         while let Some(scanned) = scans.next().await {
             let (job, found, result) = scanned?;
             let added = on_file(job.key, &found).and(inspection.contents.merge(found));
@@ -187,11 +226,16 @@ impl Dump {
         Ok(())
     }
 
-    async fn scan(&self, job: Job, options: Options) -> Result<(Job, Contents, Result<(), dm_dumpfile::Error>), Error> {
+    async fn scan(
+        &self,
+        job: Job,
+        options: Options,
+    ) -> Result<(Job, Contents, Result<(), dm_dumpfile::Error>), Error> {
         let reader = self.files.open(&job.file, 0).await?;
         blocking(move || {
             let mut found = Contents::default();
-            let result = dm_dumpfile::scan(&job.file, reader, job.scope.clone(), &options, &mut found);
+            let result =
+                dm_dumpfile::scan(&job.file, reader, job.scope.clone(), &options, &mut found);
             (job, found, result)
         })
         .await
@@ -218,10 +262,15 @@ fn check_row_counts(
     contents: &Contents,
 ) -> Result<(), Error> {
     let mut counts: BTreeMap<&TableName, u64> = BTreeMap::new();
-    contents.segments.iter().for_each(|(table, segment)| *counts.entry(table).or_default() += segment.n_rows);
+    contents
+        .segments
+        .iter()
+        .for_each(|(table, segment)| *counts.entry(table).or_default() += segment.n_rows);
     for (prefix, table) in tables {
         let n_found = counts.get(table).copied().unwrap_or(0);
-        if let Some(&n_expected) = metadata.n_rows.get(prefix).filter(|n_expected| n_found < **n_expected) {
+        if let Some(&n_expected) =
+            metadata.n_rows.get(prefix).filter(|n_expected| n_found < **n_expected)
+        {
             return Err(Error::MissingRows { table: table.clone(), n_expected, n_found });
         }
     }

@@ -11,21 +11,24 @@ const NOT_FOUND: Code = Code::new(
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Check `dir` in `loaders`. If the dump is on another worker's disk, copy it to the same path here, or move the source back with `transfer-source`. DM retries by itself.",
+    "Check `dir` in `loaders`. If the dump is on another worker's disk, copy it to the same path \
+     here, or move the source back with `transfer-source`. DM retries by itself.",
 );
 const INCOMPLETE: Code = Code::new(
     61311,
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Check that the dump tool has finished, and that `dir` has all files of one dump and no others. Then start or resume the task.",
+    "Check that the dump tool has finished, and that `dir` has all files of one dump and no \
+     others. Then start or resume the task.",
 );
 const NO_TABLES: Code = Code::new(
     61312,
     Class::LoadUnit,
     Scope::Internal,
     Level::High,
-    "Check `dir` and `block-allow-list` in the task file. The list applies to the names in the dump.",
+    "Check `dir` and `block-allow-list` in the task file. The list applies to the names \
+     in the dump.",
 );
 const GTIDS: Code = Code::new(
     61313,
@@ -39,7 +42,9 @@ const NO_POSITION: Code = Code::new(
     Class::Functional,
     Scope::Internal,
     Level::High,
-    "Create one dump that records its position (`mysqldump --single-transaction --source-data=2`, or `--master-data=2`). If you know the position, set `meta` in the task file. To load without replicating, use `task-mode: load`.",
+    "Create one dump that records its position (`mysqldump --single-transaction --source-data=2`, \
+     or `--master-data=2`). If you know the position, set `meta` in the task file. \
+     To load without replicating, use `task-mode: load`.",
 );
 
 /// Addresses in messages have no credentials.
@@ -57,7 +62,10 @@ pub enum Error {
     NotFound(String),
     #[error("the dump at {0} is incomplete: it has no file \"metadata\"")]
     NoMetadata(String),
-    #[error("dump file \"metadata\" records {n_expected} rows for {table}, but the data files have {n_found}")]
+    #[error(
+        "dump file \"metadata\" records {n_expected} rows for {table}, but the data files \
+         have {n_found}"
+    )]
     MissingRows { table: TableName, n_expected: u64, n_found: u64 },
     #[error("the dump at {0} has no table that the task includes")]
     NoTables(String),
@@ -97,7 +105,10 @@ impl Coded for Error {
             Self::Storage(error) => error.code(),
             Self::File(error) => error.code(),
             Self::NotFound(_) => NOT_FOUND,
-            Self::NoMetadata(_) | Self::Manifest(_) | Self::MissingRows { .. } | Self::Interrupted => INCOMPLETE,
+            Self::NoMetadata(_)
+            | Self::Manifest(_)
+            | Self::MissingRows { .. }
+            | Self::Interrupted => INCOMPLETE,
             Self::NoTables(_) => NO_TABLES,
             Self::Gtids(_) => GTIDS,
             Self::NoPosition(_) | Self::SeveralPositions => NO_POSITION,
@@ -109,9 +120,9 @@ impl From<dm_dumpfile::Error> for Error {
     /// Unwraps an error of the reader that has passed through the decompressor and the parser.
     fn from(error: dm_dumpfile::Error) -> Self {
         match error.problem {
-            FileDefect::Read(cause) => cause
-                .downcast()
-                .unwrap_or_else(|cause| Self::File(FileDefect::Read(cause).at(&error.file, error.offset))),
+            FileDefect::Read(cause) => cause.downcast().unwrap_or_else(|cause| {
+                Self::File(FileDefect::Read(cause).at(&error.file, error.offset))
+            }),
             _ => Self::File(error),
         }
     }

@@ -36,21 +36,29 @@ impl Files {
     pub(crate) async fn open(&self, name: &str, offset: u64) -> Result<File, Error> {
         let opened = self.cancel.run_until_cancelled(self.storage.read(name, offset)).await;
         let reader = match opened.ok_or(Error::Interrupted)? {
-            Err(error) if error.is_not_found() => return Err(Error::NotFound(self.storage.describe(name))),
+            Err(error) if error.is_not_found() => {
+                return Err(Error::NotFound(self.storage.describe(name)));
+            }
             reader => reader?,
         };
         let blocks = Blocks { files: self.clone(), reader, block: Bytes::new() };
         Ok(match Compression::split(name).1 {
             Compression::None => Box::new(blocks),
             // The constructor reads the header.
-            Compression::Gzip => Box::new(blocking(|| flate2::read::MultiGzDecoder::new(blocks)).await?),
-            Compression::Zstd => Box::new(zstd::Decoder::new(blocks).map_err(|it| FileDefect::Read(it).at(name, 0))?),
+            Compression::Gzip => {
+                Box::new(blocking(|| flate2::read::MultiGzDecoder::new(blocks)).await?)
+            }
+            Compression::Zstd => {
+                Box::new(zstd::Decoder::new(blocks).map_err(|it| FileDefect::Read(it).at(name, 0))?)
+            }
         })
     }
 }
 
 /// Runs `work` on a thread that may block.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Error::Interrupted)
 }
 
@@ -63,7 +71,8 @@ struct Blocks {
 impl Read for Blocks {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.block.is_empty() || self.files.cancel.is_cancelled() {
-            let next = Handle::current().block_on(self.files.cancel.run_until_cancelled(self.reader.next()));
+            let next = Handle::current()
+                .block_on(self.files.cancel.run_until_cancelled(self.reader.next()));
             let next = next.ok_or(Error::Interrupted).and_then(|block| Ok(block?));
             self.block = next.map_err(io::Error::other)?.unwrap_or_default();
         }

@@ -39,18 +39,27 @@ impl Inspection {
             (None, [_, _, ..]) if subtask.mode.has_sync() => return Err(Error::SeveralPositions),
             (None, _) => None,
         };
-        // mysqldump also writes a GTID set without --source-data, but then it need not match the rows.
+        // mysqldump also writes a GTID set without --source-data, but then it need not match the
+        // rows.
         if let Some(own) = own.filter(|position| !position.binlog.is_empty()) {
             let later = self.metadata.as_ref().map(|metadata| &metadata.after_connecting);
-            let later = later.filter(|it| !it.binlog.is_empty() && it.binlog != own.binlog).map(locate).transpose()?;
+            let later = later
+                .filter(|it| !it.binlog.is_empty() && it.binlog != own.binlog)
+                .map(locate)
+                .transpose()?;
             return Ok(Start { location: locate(own)?, consistent_from: later, is_meta: false });
         }
         let location = match subtask.meta.as_ref().filter(|meta| !meta.is_empty()) {
             Some(meta) => locate(&Position {
-                binlog: BinlogPosition::new(&meta.binlog_name, meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET)),
+                binlog: BinlogPosition::new(
+                    &meta.binlog_name,
+                    meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET),
+                ),
                 gtids: meta.binlog_gtid.clone(),
             })?,
-            None if subtask.mode.has_sync() => return Err(Error::NoPosition(self.position_file.clone())),
+            None if subtask.mode.has_sync() => {
+                return Err(Error::NoPosition(self.position_file.clone()));
+            }
             None => Location::default(),
         };
         Ok(Start { is_meta: !location.is_empty(), location, consistent_from: None })

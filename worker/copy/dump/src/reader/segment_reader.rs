@@ -14,7 +14,8 @@ use crate::reader::{
 /// Reading across a shorter gap is cheaper than opening the file again.
 const MAX_GAP_BYTES: u64 = 4 << 20;
 
-/// Keeps its file open, so that a compressed file is decompressed only once if segments are requested in order.
+/// Keeps its file open, so that a compressed file is decompressed only once if segments are
+/// requested in order.
 pub struct SegmentReader {
     files: Files,
     /// With the offset of its next byte.
@@ -26,7 +27,11 @@ impl SegmentReader {
     /// Opens nothing yet.
     pub fn new(storage: Storage) -> Self {
         let cancel = CancellationToken::new();
-        Self { files: Files::new(storage, cancel.clone()), open: None, _cancel: cancel.drop_guard() }
+        Self {
+            files: Files::new(storage, cancel.clone()),
+            open: None,
+            _cancel: cancel.drop_guard(),
+        }
     }
 
     /// The bytes of a segment. Cancel safe.
@@ -38,9 +43,14 @@ impl SegmentReader {
         if size_bytes == 0 {
             return Ok(Vec::new());
         }
-        let start = if Compression::split(&segment.file).1 == Compression::None { offset } else { 0 };
+        let start =
+            if Compression::split(&segment.file).1 == Compression::None { offset } else { 0 };
         let (mut file, next) = match self.open.take() {
-            Some((file, next)) if (start.saturating_sub(MAX_GAP_BYTES)..=offset).contains(&next) => (file, next),
+            Some((file, next))
+                if (start.saturating_sub(MAX_GAP_BYTES)..=offset).contains(&next) =>
+            {
+                (file, next)
+            }
             Some(_) | None => (self.files.open(&segment.file, start).await?, start),
         };
         let read = blocking(move || {

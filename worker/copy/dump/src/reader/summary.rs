@@ -17,7 +17,8 @@ const READ_LIMIT: Duration = Duration::from_secs(10);
 const N_THREADS: usize = 2;
 const WORKER_CHECKS: &str = "The worker checks the whole dump before it writes the first row.";
 
-/// Reads the subtask's dump for up to ten seconds, within [`Limits::of_precheck`]. `flavor` is the source's.
+/// Reads the subtask's dump for up to ten seconds, within [`Limits::of_precheck`]. `flavor` is the
+/// source's.
 pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
     let mut inspection = Inspection::default();
     let mut summary = Summary::default();
@@ -25,8 +26,12 @@ pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
     let is_folder = matches!(subtask.load.address(), Ok(Address::Folder(_)));
     match read(subtask, &mut inspection).await {
         Ok(()) => {}
-        Err(Error::Interrupted | Error::File(dm_dumpfile::Error { problem: FileDefect::TooLong(_), .. })) => {
-            let text = "the dump or one of its rows is large, so the precheck has read only a part of it";
+        Err(
+            Error::Interrupted
+            | Error::File(dm_dumpfile::Error { problem: FileDefect::TooLong(_), .. }),
+        ) => {
+            let text =
+                "the dump or one of its rows is large, so the precheck has read only a part of it";
             summary.notices.push(notice((text, WORKER_CHECKS), []));
         }
         Err(error @ Error::Storage(_)) => summary.unreachable = Some(report(error)),
@@ -42,8 +47,16 @@ pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {
     summary.notices.extend(notices(&inspection));
     let Inspection { contents, has_all_tables, .. } = inspection;
     Summary {
-        databases: contents.databases.keys().map(|name| (name.clone(), contents.create_database_sql(name))).collect(),
-        tables: contents.tables.into_iter().map(|(name, table)| (name, table.create_sql.clone())).collect(),
+        databases: contents
+            .databases
+            .keys()
+            .map(|name| (name.clone(), contents.create_database_sql(name)))
+            .collect(),
+        tables: contents
+            .tables
+            .into_iter()
+            .map(|(name, table)| (name, table.create_sql.clone()))
+            .collect(),
         has_all_tables,
         ..summary
     }
@@ -69,13 +82,22 @@ fn notices(inspection: &Inspection) -> Vec<Notice> {
         "Unless mydumper ran with --build-empty-files, these files are truncated: copy them again.",
     );
     let contents = &inspection.contents;
-    let losses = contents.losses().into_iter().map(|(loss, tables)| notice(loss.explanation(), tables));
-    let has_counts = inspection.metadata.as_ref().is_some_and(|metadata| !metadata.n_rows.is_empty());
+    let losses =
+        contents.losses().into_iter().map(|(loss, tables)| notice(loss.explanation(), tables));
+    let has_counts =
+        inspection.metadata.as_ref().is_some_and(|metadata| !metadata.n_rows.is_empty());
     let empty = Some(&contents.with_empty_files).filter(|tables| !tables.is_empty() && !has_counts);
     let objects = contents.has_other_objects.then(|| notice(OBJECTS, []));
     losses.chain(empty.map(|tables| notice(EMPTY_FILES, tables))).chain(objects).collect()
 }
 
-fn notice<'a>((text, instruction): (&str, &str), tables: impl IntoIterator<Item = &'a TableName>) -> Notice {
-    Notice { text: text.to_owned(), tables: tables.into_iter().cloned().collect(), instruction: instruction.to_owned() }
+fn notice<'a>(
+    (text, instruction): (&str, &str),
+    tables: impl IntoIterator<Item = &'a TableName>,
+) -> Notice {
+    Notice {
+        text: text.to_owned(),
+        tables: tables.into_iter().cloned().collect(),
+        instruction: instruction.to_owned(),
+    }
 }

@@ -1,8 +1,8 @@
 //! Determines whether the chunk key of a binlog row lies in given ranges.
 //!
-//! DM compares integers, dates and binary strings itself. If the result depends on another column, such as a string
-//! with a collation, it is a [`Condition`] for the source: the comparisons of a chunk's SELECT, with the row's value in
-//! place of the column.
+//! DM compares integers, dates and binary strings itself. If the result depends on another column,
+//! such as a string with a collation, it is a [`Condition`] for the source: the comparisons of a
+//! chunk's SELECT, with the row's value in place of the column.
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -12,7 +12,11 @@ use dm_ddl::{
     table::Table,
 };
 use dm_model::quoting::push_hex;
-use dm_row::{change::LiteralRow, literal::{Error, LiteralPlan}, undecided::Condition};
+use dm_row::{
+    change::LiteralRow,
+    literal::{Error, LiteralPlan},
+    undecided::Condition,
+};
 
 use crate::{
     Chunk,
@@ -39,7 +43,8 @@ pub enum Placement {
 struct KeyColumn {
     at: usize,
     plan: LiteralPlan,
-    /// The SQL before and after a literal that gives it the column's type. `None` if DM knows the order.
+    /// The SQL before and after a literal that gives it the column's type. `None` if DM knows the
+    /// order.
     cast: Option<Cast>,
 }
 
@@ -50,9 +55,14 @@ struct Key {
 }
 
 impl Locator {
-    /// `None` if keys of this table cannot be placed, or if the bounds have another number of columns.
+    /// `None` if keys of this table cannot be placed, or if the bounds have another number of
+    /// columns.
     pub fn new(table: &Table, ranges: &[Chunk]) -> Option<Arc<Self>> {
-        let column = |(at, cast)| KeyColumn { at, plan: LiteralPlan::of_source(table, &table.columns[at]), cast };
+        let column = |(at, cast)| KeyColumn {
+            at,
+            plan: LiteralPlan::of_source(table, &table.columns[at]),
+            cast,
+        };
         let columns = Vec::from_iter(comparisons(table)?.into_iter().map(column));
         let mut bounds = ranges.iter().flat_map(|range| range.lower.iter().chain(&range.upper));
         let fits = bounds.all(|bound| bound.literals.len() == columns.len());
@@ -92,7 +102,9 @@ impl Locator {
 impl KeyColumn {
     fn write(&self, row: &[Value<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
         match (row.get(self.at), self.plan.charset()) {
-            (None | Some(Value::Null), _) => return Err(Error::Type { found: "null", data_type: "of a key" }),
+            (None | Some(Value::Null), _) => {
+                return Err(Error::Type { found: "null", data_type: "of a key" });
+            }
             (Some(Value::Bytes(bytes)), Some(_)) => push_hex(out, bytes, 0),
             (Some(Value::OwnedBytes(bytes)), Some(_)) => push_hex(out, bytes, 0),
             (Some(value), _) => self.plan.write_sortable(value, out)?,

@@ -29,7 +29,9 @@ fn a_fresh_plan_is_all_work() {
     let ledger = plan();
     let jobs = ledger.jobs(&table()).unwrap();
     assert_eq!(jobs.iter().map(|job| job.row.chunk).collect::<Vec<_>>(), [0, 1, 2]);
-    assert!(!ledger.has_copied_rows() && !ledger.is_complete() && ledger.oldest_position().is_none());
+    assert!(
+        !ledger.has_copied_rows() && !ledger.is_complete() && ledger.oldest_position().is_none()
+    );
 }
 
 #[test]
@@ -41,15 +43,22 @@ fn a_half_copied_chunk_is_split_behind_its_last_key() {
     let split = jobs.iter().find(|job| job.split_from.is_some()).expect("a split");
     assert_eq!(split.row.chunk, 3, "a number that is not taken");
     assert_eq!((&split.row.lower_key, &split.row.upper_key), (&Some(key(14)), &Some(key(20))));
-    assert_eq!((split.row.state, split.row.n_rows, &split.row.snapshot), (ChunkState::Planned, 0, &None));
+    assert_eq!(
+        (split.row.state, split.row.n_rows, &split.row.snapshot),
+        (ChunkState::Planned, 0, &None)
+    );
     let done = split.split_from.as_ref().expect("checked above");
     assert_eq!((done.chunk, done.state, done.n_rows), (1, ChunkState::Done, 5));
-    assert_eq!((&done.lower_key, &done.upper_key, &done.snapshot), (&Some(key(10)), &Some(key(14)), &at(100)));
+    assert_eq!(
+        (&done.lower_key, &done.upper_key, &done.snapshot),
+        (&Some(key(10)), &Some(key(14)), &at(100))
+    );
 }
 
 fn assert_covers(ledger: &Ledger, ranges: &[(Option<i128>, Option<i128>)]) {
     let bound = |it: Option<i128>| it.map(Bound::of_integer);
-    let ranges = ranges.iter().map(|&(lower, upper)| Chunk { lower: bound(lower), upper: bound(upper) });
+    let ranges =
+        ranges.iter().map(|&(lower, upper)| Chunk { lower: bound(lower), upper: bound(upper) });
     assert_eq!(ledger.coverage().unwrap()[&table()], Coverage::Ranges(ranges.collect()));
 }
 
@@ -116,7 +125,12 @@ fn snapshot_positions_of_two_servers_are_in_the_order_of_their_gtids() {
     for (row, (server, snapshot)) in
         rows.into_iter().zip([("new", at(300, 9)), ("old", at(700, 5)), ("old", at(700, 5))])
     {
-        ledger.put(ChunkRow { state: ChunkState::Done, snapshot, server: server.to_owned(), ..row });
+        ledger.put(ChunkRow {
+            state: ChunkState::Done,
+            snapshot,
+            server: server.to_owned(),
+            ..row
+        });
     }
     let oldest = SnapshotPosition { server: "old".to_owned(), location: at(700, 5).unwrap() };
     assert_eq!(ledger.oldest_position(), Some((oldest, true)));
@@ -125,13 +139,17 @@ fn snapshot_positions_of_two_servers_are_in_the_order_of_their_gtids() {
 #[test]
 fn a_shared_scan_is_kept_only_if_all_its_shares_are_done() {
     let states = [ChunkState::Planned, ChunkState::Copying, ChunkState::Done];
-    for (first, second) in states.into_iter().flat_map(|first| states.map(|second| (first, second))) {
+    for (first, second) in states.into_iter().flat_map(|first| states.map(|second| (first, second)))
+    {
         let mut ledger = Ledger::new(planned(&table(), &[Chunk::ALL, Chunk::ALL]));
         set(&mut ledger, 0, first, None, 100);
         set(&mut ledger, 1, second, None, 100);
         let is_kept = first == second && first != ChunkState::Copying;
         assert_eq!(ledger.must_begin_again(&table()), !is_kept, "{first:?}, {second:?}");
-        assert_eq!(ledger.coverage().unwrap().get(&table()) == Some(&Coverage::Restart(Restart::Stale)), !is_kept);
+        assert_eq!(
+            ledger.coverage().unwrap().get(&table()) == Some(&Coverage::Restart(Restart::Stale)),
+            !is_kept
+        );
     }
 }
 
@@ -145,7 +163,9 @@ fn exchange(ledger: &mut Ledger, partition: &str) {
 fn partitions_to_read(ledger: &Ledger) -> Vec<String> {
     let mut jobs = ledger.jobs(&table()).unwrap();
     jobs.sort_by_key(|job| job.row.chunk);
-    jobs.into_iter().map(|job| job.row.partitions.map_or("*".to_owned(), |names| names.join(" "))).collect()
+    jobs.into_iter()
+        .map(|job| job.row.partitions.map_or("*".to_owned(), |names| names.join(" ")))
+        .collect()
 }
 
 #[test]
@@ -157,7 +177,10 @@ fn an_exchanged_partition_is_read_again_in_the_covered_ranges_only() {
     exchange(&mut ledger, "p0");
     let mut planned = Ledger::new(ledger.to_copy_exchanged(&table()).unwrap());
     for ledger in [&ledger, &planned] {
-        assert_eq!(ledger.coverage().unwrap()[&table()], Coverage::after_exchange(Some(&covered), "p0"));
+        assert_eq!(
+            ledger.coverage().unwrap()[&table()],
+            Coverage::after_exchange(Some(&covered), "p0")
+        );
     }
     assert_eq!(partitions_to_read(&planned), ["p0", "p0", "*", "*"]);
 
@@ -178,5 +201,8 @@ fn an_exchange_reopens_a_finished_table_without_chunks() {
     let mut ledger = Ledger::default();
     exchange(&mut ledger, "p0");
     assert_eq!(ledger.coverage().unwrap()[&table()], Coverage::after_exchange(None, "p0"));
-    assert_eq!(partitions_to_read(&Ledger::new(ledger.to_copy_exchanged(&table()).unwrap())), ["p0"]);
+    assert_eq!(
+        partitions_to_read(&Ledger::new(ledger.to_copy_exchanged(&table()).unwrap())),
+        ["p0"]
+    );
 }

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::tests::table;
 
-/// A server with these keys, in order. Its counts of wide ranges are wrong by up to `noise` percent, as InnoDB's are.
+/// A server with these keys, in order. Its counts of wide ranges are wrong by up to `noise`
+/// percent, as InnoDB's are.
 struct Server {
     keys: Vec<i128>,
     noise: u64,
@@ -45,7 +46,8 @@ impl Server {
                 RangeQuestion::Rows(sql) => {
                     let n = self.range(std::str::from_utf8(&sql).expect("text")).len() as u64;
                     // The same range has the same error, small ones none.
-                    let wrong = if n < 500 { 0 } else { n * (n * 2_654_435_761 % (self.noise + 1)) / 100 };
+                    let wrong =
+                        if n < 500 { 0 } else { n * (n * 2_654_435_761 % (self.noise + 1)) / 100 };
                     ranges.answer(&[Some(i128::from(n + wrong))]);
                 }
             }
@@ -79,7 +81,8 @@ fn keys(first: i128, n: u64, gap: impl Fn(u64) -> i128) -> Vec<i128> {
         .collect()
 }
 
-/// Largest and median chunk of tables of 40 000 rows in chunks of 1000, and how many questions that took.
+/// Largest and median chunk of tables of 40 000 rows in chunks of 1000, and how many questions that
+/// took.
 fn figures(keys: Vec<i128>, noise: u64) -> (f64, u64, usize) {
     let server = Server { keys, noise };
     let plan = server.plan(server.keys.len() as u64, 1000);
@@ -112,8 +115,11 @@ fn skewed_and_holey_keys_make_balanced_chunks() {
     for (name, keys) in worlds {
         for noise in [0, 100] {
             let (ratio, n_questions, n_chunks) = figures(keys.clone(), noise);
-            lines.push(format!("{name}, {noise} % wrong: {ratio:.2} of {n_chunks} chunks, {n_questions} questions"));
-            // A cell is half a chunk, so a chunk is at most half too large; wrong estimates may double that.
+            lines.push(format!(
+                "{name}, {noise} % wrong: {ratio:.2} of {n_chunks} chunks, {n_questions} questions"
+            ));
+            // A cell is half a chunk, so a chunk is at most half too large; wrong estimates may
+            // double that.
             let limit = if noise == 0 { 1.6 } else { 2.6 };
             assert!(ratio <= limit, "{}", lines.join("\n"));
             assert!(n_questions <= 600, "{}", lines.join("\n"));
@@ -149,10 +155,20 @@ fn a_server_that_does_not_answer_gets_equal_ranges() {
     let table_def = table("CREATE TABLE t (id BIGINT PRIMARY KEY)");
     let key = ChunkKey::of(&table_def).expect("key");
     let name = TableName::new("src", "t");
-    let mut ranges = Ranges::new(&name, &table_def, &key, Estimate { n_rows: 10_000, n_bytes: 1_000_000 }, 100_000);
+    let mut ranges = Ranges::new(
+        &name,
+        &table_def,
+        &key,
+        Estimate { n_rows: 10_000, n_bytes: 1_000_000 },
+        100_000,
+    );
     let mut is_first = true;
     while ranges.question().is_some() {
-        if std::mem::take(&mut is_first) { ranges.answer(&[Some(1), Some(10_000)]) } else { ranges.answer(&[]) }
+        if std::mem::take(&mut is_first) {
+            ranges.answer(&[Some(1), Some(10_000)])
+        } else {
+            ranges.answer(&[])
+        }
     }
     let chunks = ranges.finish();
     assert!((8..=14).contains(&chunks.len()), "{chunks:?}");
@@ -186,6 +202,9 @@ proptest! {
     fn extreme_keys_are_split(n_rows: u64) {
         let server = Server { keys: vec![i128::from(i64::MIN), 0, i128::from(u64::MAX)], noise: 0 };
         let plan = server.plan(n_rows % 1_000_000_000, 1);
-        prop_assert_eq!(plan.chunks.last().and_then(|chunk| chunk.lower.as_ref()).map(integer), Some(i128::from(u64::MAX)));
+        prop_assert_eq!(
+            plan.chunks.last().and_then(|chunk| chunk.lower.as_ref()).map(integer),
+            Some(i128::from(u64::MAX))
+        );
     }
 }

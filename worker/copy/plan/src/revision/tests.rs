@@ -26,7 +26,10 @@ fn a_target_table_of_an_older_definition_is_made_again() {
     };
     assert_eq!(clear(&Leftover { now: &old, needs_binary: true, ..left }), Clearing::Drop);
     assert_eq!(clear(&left), Clearing::Drop);
-    assert_eq!(clear(&Leftover { is_partially_copied: true, is_empty: false, ..left }), Clearing::Drop);
+    assert_eq!(
+        clear(&Leftover { is_partially_copied: true, is_empty: false, ..left }),
+        Clearing::Drop
+    );
     for kept in [
         Leftover { is_empty: false, ..left },
         Leftover { is_alone: false, ..left },
@@ -37,15 +40,20 @@ fn a_target_table_of_an_older_definition_is_made_again() {
     ] {
         assert_eq!(clear(&kept), Clearing::Nothing, "{kept:?}");
     }
-    let copied = Leftover { target: Some(&new), is_partially_copied: true, is_empty: false, ..left };
+    let copied =
+        Leftover { target: Some(&new), is_partially_copied: true, is_empty: false, ..left };
     assert_eq!(clear(&copied), Clearing::Delete);
 }
 
 #[test]
 fn what_one_server_makes_of_another_servers_table_has_its_layout() {
-    let here = table("CREATE TABLE `t` (`a` int NOT NULL, `v` varchar(9), PRIMARY KEY (`a`)) DEFAULT CHARSET=utf8mb4");
+    let here = table(
+        "CREATE TABLE `t` (`a` int NOT NULL, `v` varchar(9), \
+         PRIMARY KEY (`a`)) DEFAULT CHARSET=utf8mb4",
+    );
     let there = table(
-        "CREATE TABLE `t` (`a` int(11) NOT NULL, `v` varchar(9) DEFAULT NULL, PRIMARY KEY (`a`)) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
+        "CREATE TABLE `t` (`a` int(11) NOT NULL, `v` varchar(9) DEFAULT NULL, PRIMARY KEY (`a`)) \
+         ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
     );
     assert!(same_layout(&here, &there));
     for other in [

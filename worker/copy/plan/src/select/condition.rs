@@ -1,4 +1,5 @@
-//! Writes the bounds of a chunk as conditions that MySQL and MariaDB execute as ranges of the key's index.
+//! Writes the bounds of a chunk as conditions that MySQL and MariaDB execute as ranges of the key's
+//! index.
 //!
 //! Each condition has the value of the lexicographic comparison of key and bound, which the
 //! [`Locator`](crate::coverage::Locator) computes too. All other terms only steer the optimizer.
@@ -11,7 +12,8 @@ use dm_model::quoting::quote_identifier;
 use super::pruning::{DayPartitioning, UnsafeDate};
 use crate::{Chunk, ChunkKey, bound::Bound};
 
-/// The largest value of an ENUM or SET whose ranges are written as lists. A SET of ten members has it.
+/// The largest value of an ENUM or SET whose ranges are written as lists. A SET of ten members has
+/// it.
 const MAX_LISTED: u64 = 1023;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,9 +38,11 @@ struct Part<'a> {
 /// The conditions for the lower and the upper bound. That of a missing bound is empty.
 pub(super) fn of_chunk(table: &Table, key: &ChunkKey, chunk: &Chunk) -> [Vec<u8>; 2] {
     use Operator::{AtLeast, AtMost, Greater, Less};
-    [(&chunk.lower, [AtLeast, Greater, Greater]), (&chunk.upper, [AtMost, Less, AtMost])].map(|(bound, operators)| {
-        bound.as_ref().map(|bound| of_bound(table, key, bound, operators)).unwrap_or_default()
-    })
+    [(&chunk.lower, [AtLeast, Greater, Greater]), (&chunk.upper, [AtMost, Less, AtMost])].map(
+        |(bound, operators)| {
+            bound.as_ref().map(|bound| of_bound(table, key, bound, operators)).unwrap_or_default()
+        },
+    )
 }
 
 /// Whether the server can seek to a value of this column in an index.
@@ -46,9 +50,14 @@ pub(super) fn has_ranges(column: &Column) -> bool {
     largest_member_value(column).is_none_or(|largest| largest <= MAX_LISTED)
 }
 
-/// `last` compares the last column, and `strict` the others. A separate comparison of the first column, with `first`,
-/// makes sure that every optimizer recognizes a range.
-fn of_bound(table: &Table, key: &ChunkKey, bound: &Bound, [first, strict, last]: [Operator; 3]) -> Vec<u8> {
+/// `last` compares the last column, and `strict` the others. A separate comparison of the first
+/// column, with `first`, makes sure that every optimizer recognizes a range.
+fn of_bound(
+    table: &Table,
+    key: &ChunkKey,
+    bound: &Bound,
+    [first, strict, last]: [Operator; 3],
+) -> Vec<u8> {
     let columns = key.columns.iter().filter_map(|at| table.columns.get(*at)).zip(&key.prefixes);
     let mut parts = Vec::from_iter(columns.enumerate().map(|(at, (column, prefix))| Part {
         column,
@@ -65,23 +74,28 @@ fn of_bound(table: &Table, key: &ChunkKey, bound: &Bound, [first, strict, last]:
     };
     let mut alternatives = Vec::new();
     for (at, part) in parts.iter().enumerate() {
-        let mut terms = Vec::from_iter(parts[..at].iter().map(|earlier| earlier.compare(Operator::Equal)));
+        let mut terms =
+            Vec::from_iter(parts[..at].iter().map(|earlier| earlier.compare(Operator::Equal)));
         terms.push(part.compare(if at + 1 == parts.len() { last } else { strict }));
         alternatives.push(terms);
     }
     let mut range = vec![vec![leading, any_of(&alternatives)]];
-    // The alternative `c<5 AND c>5` is false, and the range optimizer discards it, but the rest of the server does not.
-    // Without it, the server takes an ENUM or SET of which one member is left for a constant, and sorts all its rows.
+    // The alternative `c<5 AND c>5` is false, and the range optimizer discards it, but the rest of
+    // the server does not. Without it, the server takes an ENUM or SET of which one member is left
+    // for a constant, and sorts all its rows.
     if disables_pruning || parts.iter().any(|part| largest_member_value(part.column).is_some()) {
         let plain = parts.iter().filter(|part| part.is_plain());
-        range.extend(plain.map(|part| vec![part.compare(Operator::Less), part.compare(Operator::Greater)]));
+        range.extend(
+            plain.map(|part| vec![part.compare(Operator::Less), part.compare(Operator::Greater)]),
+        );
     }
     any_of(&range)
 }
 
-/// Keeps the server from [pruning](super::pruning) partitions that have rows of the range. Returns whether a false
-/// alternative can disable pruning, which needs a key column that the partitioning does not use. Otherwise marks the
-/// unsafe dates, whose comparisons then scan up to four further days.
+/// Keeps the server from [pruning](super::pruning) partitions that have rows of the range. Returns
+/// whether a false alternative can disable pruning, which needs a key column that the partitioning
+/// does not use. Otherwise marks the unsafe dates, whose comparisons then scan up to four further
+/// days.
 fn guard_against_pruning(table: &Table, parts: &mut [Part<'_>]) -> bool {
     if parts.iter().all(|part| UnsafeDate::of(part.column, part.literal).is_none()) {
         return false;
@@ -116,39 +130,56 @@ fn largest_member_value(column: &Column) -> Option<u64> {
 }
 
 impl Part<'_> {
-    /// `operator` refers to the order of the key, in which a descending column has its large values first.
+    /// `operator` refers to the order of the key, in which a descending column has its large values
+    /// first.
     fn compare(&self, operator: Operator) -> Vec<u8> {
         let operator = if self.is_descending { operator.mirrored() } else { operator };
         let name = quote_identifier(&self.column.name);
-        let plain = |left: &str| [left.as_bytes(), operator.sql().as_bytes(), self.literal].concat();
+        let plain =
+            |left: &str| [left.as_bytes(), operator.sql().as_bytes(), self.literal].concat();
         match self.prefix {
-            // An upper bound cannot limit the scan: longer values with the bound as their prefix would be lost.
-            Some(length) if operator.accepts(Ordering::Less) => plain(&format!("LEFT({name},{length})")),
-            Some(length) => [self.seek_to_prefix(&name), plain(&format!("LEFT({name},{length})"))].join(&b" AND "[..]),
+            // An upper bound cannot limit the scan: longer values with the bound as their prefix
+            // would be lost.
+            Some(length) if operator.accepts(Ordering::Less) => {
+                plain(&format!("LEFT({name},{length})"))
+            }
+            Some(length) => [self.seek_to_prefix(&name), plain(&format!("LEFT({name},{length})"))]
+                .join(&b" AND "[..]),
             None => match self.safe_range(&name, operator) {
                 // The optimizer derives no range from IF().
-                Some(range) => [range.as_bytes(), b" AND IF(", plain(&name).as_slice(), b",1,0)"].concat(),
+                Some(range) => {
+                    [range.as_bytes(), b" AND IF(", plain(&name).as_slice(), b",1,0)"].concat()
+                }
                 None => self.list(&name, operator).unwrap_or_else(|| plain(&name)),
             },
         }
     }
 
-    /// A range that is pruned correctly, and has all dates that the comparison accepts. `None` if the comparison
-    /// itself is safe.
+    /// A range that is pruned correctly, and has all dates that the comparison accepts. `None` if
+    /// the comparison itself is safe.
     fn safe_range(&self, name: &str, operator: Operator) -> Option<String> {
         let date = String::from_utf8_lossy(self.literal);
         match (self.unsafe_date.as_ref()?, operator) {
-            (UnsafeDate::Invalid { .. }, Operator::Less | Operator::AtMost) => Some(format!("{name}<={date}")),
-            (UnsafeDate::Invalid { earlier }, Operator::Equal) => Some(format!("{name}>={earlier} AND {name}<={date}")),
+            (UnsafeDate::Invalid { .. }, Operator::Less | Operator::AtMost) => {
+                Some(format!("{name}<={date}"))
+            }
+            (UnsafeDate::Invalid { earlier }, Operator::Equal) => {
+                Some(format!("{name}>={earlier} AND {name}<={date}"))
+            }
             (UnsafeDate::Invalid { earlier }, Operator::AtLeast | Operator::Greater) => {
                 Some(format!("{name}>={earlier}"))
             }
-            (UnsafeDate::Early { later }, Operator::Less | Operator::AtMost) => Some(format!("{name}<={later}")),
-            (UnsafeDate::Early { .. }, Operator::Equal | Operator::AtLeast | Operator::Greater) => None,
+            (UnsafeDate::Early { later }, Operator::Less | Operator::AtMost) => {
+                Some(format!("{name}<={later}"))
+            }
+            (UnsafeDate::Early { .. }, Operator::Equal | Operator::AtLeast | Operator::Greater) => {
+                None
+            }
         }
     }
 
-    /// The servers find ENUM and SET values in an index only by equality, so a range is the list of its values.
+    /// The servers find ENUM and SET values in an index only by equality, so a range is the list of
+    /// its values.
     fn list(&self, name: &str, operator: Operator) -> Option<Vec<u8>> {
         let largest = largest_member_value(self.column).filter(|_| has_ranges(self.column))?;
         let bound: u64 = std::str::from_utf8(self.literal).ok()?.parse().ok()?;
@@ -161,8 +192,9 @@ impl Part<'_> {
         })
     }
 
-    /// A range of the index that has all values whose prefix is at least the bound. LIKE adds those that begin with the
-    /// bound and yet sort before it, as `'a\t'` does before `'a'` in a PAD SPACE collation.
+    /// A range of the index that has all values whose prefix is at least the bound. LIKE adds those
+    /// that begin with the bound and yet sort before it, as `'a\t'` does before `'a'` in a PAD
+    /// SPACE collation.
     fn seek_to_prefix(&self, name: &str) -> Vec<u8> {
         let pieces: [&[u8]; 9] = [
             b"(",

@@ -1,16 +1,19 @@
 //! Recognizes the comparisons for which MySQL and MariaDB prune a partition that has matching rows.
 //!
-//! TO_DAYS() and TO_SECONDS() store the invalid date `2023-02-30` in the partition of March 2, but pruning assumes that
-//! they are monotonic. So `d <= '2023-03-01'` misses that row, and `d > '2023-02-30'` misses the rows of March 1.
+//! TO_DAYS() and TO_SECONDS() store the invalid date `2023-02-30` in the partition of March 2, but
+//! pruning assumes that they are monotonic. So `d <= '2023-03-01'` misses that row, and
+//! `d > '2023-02-30'` misses the rows of March 1.
 
 use dm_ddl::table::{Column, DataType, Table};
 
-/// A date whose comparisons are pruned wrongly. Each variant has the literal of a day that is pruned correctly.
+/// A date whose comparisons are pruned wrongly. Each variant has the literal of a day that is
+/// pruned correctly.
 #[derive(Debug)]
 pub(super) enum UnsafeDate {
     /// The date is after the end of its month. `earlier` is the 28th.
     Invalid { earlier: String },
-    /// Invalid dates of the previous month are stored with this day or a later one, but all before `later`.
+    /// Invalid dates of the previous month are stored with this day or a later one, but all before
+    /// `later`.
     Early { later: String },
 }
 
@@ -31,7 +34,8 @@ impl UnsafeDate {
         if day > n_days(month) {
             Some(Self::Invalid { earlier: format!("{start}28'") })
         } else {
-            (day <= n_invalid_before).then(|| Self::Early { later: format!("{start}{:02}'", n_invalid_before + 1) })
+            (day <= n_invalid_before)
+                .then(|| Self::Early { later: format!("{start}{:02}'", n_invalid_before + 1) })
         }
     }
 }

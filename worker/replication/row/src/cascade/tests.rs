@@ -1,11 +1,13 @@
-//! The statements that follow a parent's change. `tests/model-check` checks their effect for all small histories.
+//! The statements that follow a parent's change. `tests/model-check` checks their effect for all
+//! small histories.
 
 use dm_ddl::{SqlMode, table::parse_create};
 
 use super::*;
 
 fn links(child: &str, columns: &str) -> Vec<Link> {
-    let table_def = parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2;
+    let table_def =
+        parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2;
     Link::all(&TableName::new("s", child), &table_def)
 }
 
@@ -13,14 +15,23 @@ fn links(child: &str, columns: &str) -> Vec<Link> {
 fn statements(links: Vec<Link>, action: &CascadeAction, answers: &[&[&str]]) -> Vec<String> {
     let row = [("id", Some("1")), ("tenant", Some("2")), ("code", None)];
     let row = row.map(|(name, value)| (name.to_owned(), value.map(Vec::from))).to_vec();
-    let mut walk = Walk::new(Arc::new(Cascades::new(links)), BTreeSet::new(), &TableName::new("s", "p"), action, row);
+    let mut walk = Walk::new(
+        Arc::new(Cascades::new(links)),
+        BTreeSet::new(),
+        &TableName::new("s", "p"),
+        action,
+        row,
+    );
     let mut answers = answers.iter();
     let mut all = Vec::new();
     while let Some(step) = walk.take_step() {
         if let Some(read) = step.read_sql() {
             all.push(read);
             let found = answers.next().copied().unwrap_or_default();
-            walk.found(&step, &found.iter().map(|id| vec![Some(Vec::from(*id))]).collect::<Vec<_>>());
+            walk.found(
+                &step,
+                &found.iter().map(|id| vec![Some(Vec::from(*id))]).collect::<Vec<_>>(),
+            );
         }
         all.push(step.write_sql());
     }
@@ -30,8 +41,10 @@ fn statements(links: Vec<Link>, action: &CascadeAction, answers: &[&[&str]]) -> 
 #[test]
 fn keys_are_read_before_their_rows_go_and_automatic_timestamps_stay() {
     let child = links("c", "id INT, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE");
-    let grandchild =
-        links("g", "c INT, at TIMESTAMP ON UPDATE NOW(), FOREIGN KEY (c) REFERENCES c (id) ON DELETE SET NULL");
+    let grandchild = links(
+        "g",
+        "c INT, at TIMESTAMP ON UPDATE NOW(), FOREIGN KEY (c) REFERENCES c (id) ON DELETE SET NULL",
+    );
     assert_eq!(
         statements([child, grandchild].concat(), &CascadeAction::Delete, &[&["7", "8"]]),
         [
@@ -44,10 +57,14 @@ fn keys_are_read_before_their_rows_go_and_automatic_timestamps_stay() {
 
 #[test]
 fn only_the_changed_part_of_a_key_is_set_and_only_in_the_own_shard() {
-    let mut child = links("c", "t INT, p INT, FOREIGN KEY (t, p) REFERENCES p (tenant, id) ON UPDATE CASCADE");
+    let mut child =
+        links("c", "t INT, p INT, FOREIGN KEY (t, p) REFERENCES p (tenant, id) ON UPDATE CASCADE");
     child[0].shard = vec![("shard".to_owned(), "01".to_owned())];
     let action = CascadeAction::Set(vec![("TENANT".to_owned(), Some(b"3".to_vec()))]);
-    assert_eq!(statements(child, &action, &[]), ["UPDATE s.c SET t = 3 WHERE (t = 2 AND p = 1) AND shard = '01'"]);
+    assert_eq!(
+        statements(child, &action, &[]),
+        ["UPDATE s.c SET t = 3 WHERE (t = 2 AND p = 1) AND shard = '01'"]
+    );
 }
 
 #[test]
@@ -55,7 +72,8 @@ fn nothing_follows_a_null_key_or_a_filtered_kind_of_change() {
     let by_code = links("c", "p INT, FOREIGN KEY (p) REFERENCES p (code) ON DELETE CASCADE");
     assert!(statements(by_code, &CascadeAction::Delete, &[]).is_empty());
     for (rule, n_statements) in [("CASCADE", 0), ("SET NULL", 1), ("SET DEFAULT", 0)] {
-        let mut child = links("c", &format!("p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE {rule}"));
+        let mut child =
+            links("c", &format!("p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE {rule}"));
         child[0].deletes = false;
         assert_eq!(statements(child, &CascadeAction::Delete, &[]).len(), n_statements, "{rule}");
     }

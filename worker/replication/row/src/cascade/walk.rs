@@ -1,11 +1,13 @@
-//! A walk propagates one change of a parent row through its cascading foreign keys, depth first, as InnoDB does.
+//! A walk propagates one change of a parent row through its cascading foreign keys, depth first, as
+//! InnoDB does.
 //!
-//! Before child rows change, the values that their own children reference are read in the same transaction. The walk
-//! stops where no rows are found, so it also handles self-referencing tables and cycles. Memory use is proportional to
-//! the rows of one read.
+//! Before child rows change, the values that their own children reference are read in the same
+//! transaction. The walk stops where no rows are found, so it also handles self-referencing tables
+//! and cycles. Memory use is proportional to the rows of one read.
 //!
-//! The worker replays cascades in the target because most sources do not log them. It calls `take_step`, executes the
-//! step, and passes the rows that it read to `found`, until no step is left.
+//! The worker replays cascades in the target because most sources do not log them. It calls
+//! `take_step`, executes the step, and passes the rows that it read to `found`, until no step is
+//! left.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -25,12 +27,14 @@ pub struct CascadeStep {
     /// The foreign key values of the rows to change. Never empty, and no value is NULL.
     pub parents: Vec<Vec<Vec<u8>>>,
     pub action: CascadeAction,
-    /// Columns to read before the change and pass to [`Walk::found`]. Empty if the cascade cannot continue further.
+    /// Columns to read before the change and pass to [`Walk::found`]. Empty if the cascade cannot
+    /// continue further.
     pub reads: Vec<String>,
     n_update_levels: usize,
 }
 
-/// The steps that are still to be done. Clone it before the first step if the transaction may be repeated.
+/// The steps that are still to be done. Clone it before the first step if the transaction may be
+/// repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Walk {
     cascades: Arc<Cascades>,
@@ -40,8 +44,8 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// Starts a walk for `action` on a row of `parent`. `row` has the old values of the referenced columns. Child
-    /// tables in `left_alone` are skipped.
+    /// Starts a walk for `action` on a row of `parent`. `row` has the old values of the referenced
+    /// columns. Child tables in `left_alone` are skipped.
     pub fn new(
         cascades: Arc<Cascades>,
         left_alone: BTreeSet<TableName>,
@@ -65,9 +69,11 @@ impl Walk {
         self.stack.pop()
     }
 
-    /// Queues the steps that follow from `step`. `rows`: the values of its [`reads`](CascadeStep::reads).
+    /// Queues the steps that follow from `step`. `rows`: the values of its
+    /// [`reads`](CascadeStep::reads).
     pub fn found(&mut self, step: &CascadeStep, rows: &[Vec<Literal>]) {
-        let n_update_levels = step.n_update_levels + usize::from(step.action != CascadeAction::Delete);
+        let n_update_levels =
+            step.n_update_levels + usize::from(step.action != CascadeAction::Delete);
         if n_update_levels < MAX_UPDATE_LEVELS {
             self.follow(&step.link.child, &step.action, &step.reads, rows, n_update_levels);
         }
@@ -76,11 +82,13 @@ impl Walk {
     /// Approximate memory use in bytes.
     pub fn n_bytes(&self) -> usize {
         let values = self.stack.iter().flat_map(|step| &step.parents).flatten();
-        size_of::<Self>() + self.stack.len() * 2 * size_of::<CascadeStep>() + values.map(Vec::len).sum::<usize>()
+        size_of::<Self>()
+            + self.stack.len() * 2 * size_of::<CascadeStep>()
+            + values.map(Vec::len).sum::<usize>()
     }
 
-    /// Queues the steps for each foreign key that `action` on `rows` of `parent` triggers. `columns` names their
-    /// values.
+    /// Queues the steps for each foreign key that `action` on `rows` of `parent` triggers.
+    /// `columns` names their values.
     fn follow(
         &mut self,
         parent: &TableName,
@@ -89,22 +97,36 @@ impl Walk {
         rows: &[Vec<Literal>],
         n_update_levels: usize,
     ) {
-        let is_followed = |(link, _): &(&Arc<Link>, CascadeAction)| !self.left_alone.contains(&link.child);
+        let is_followed =
+            |(link, _): &(&Arc<Link>, CascadeAction)| !self.left_alone.contains(&link.child);
         let mut steps = Vec::new();
         for (link, action) in self.cascades.followers(parent, action).filter(is_followed) {
             let below = self.cascades.followers(&link.child, &action).filter(is_followed);
-            let reads: BTreeSet<&String> = below.flat_map(|(link, _)| &link.key.parent_columns).collect();
+            let reads: BTreeSet<&String> =
+                below.flat_map(|(link, _)| &link.key.parent_columns).collect();
             // No row refers to a key with a NULL in it.
             let key_of = |row: &Vec<Literal>| {
-                let index_of = |name: &str| columns.iter().position(|column| column.eq_ignore_ascii_case(name));
-                link.key.parent_columns.iter().map(|name| row.get(index_of(name)?)?.clone()).collect()
+                let index_of = |name: &str| {
+                    columns.iter().position(|column| column.eq_ignore_ascii_case(name))
+                };
+                link.key
+                    .parent_columns
+                    .iter()
+                    .map(|name| row.get(index_of(name)?)?.clone())
+                    .collect()
             };
             for rows in rows.chunks(MAX_PARENTS) {
                 let parents: Vec<Vec<Vec<u8>>> = rows.iter().filter_map(key_of).collect();
                 if !parents.is_empty() {
                     let link = Arc::clone(link);
                     let reads = reads.iter().copied().cloned().collect();
-                    steps.push(CascadeStep { link, parents, action: action.clone(), reads, n_update_levels });
+                    steps.push(CascadeStep {
+                        link,
+                        parents,
+                        action: action.clone(),
+                        reads,
+                        n_update_levels,
+                    });
                 }
             }
         }

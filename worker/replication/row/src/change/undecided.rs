@@ -1,7 +1,8 @@
-//! Row changes whose images are applied only under a condition that the source has to evaluate: during a copy, whether
-//! a string key lies in the ranges that the target already holds.
+//! Row changes whose images are applied only under a condition that the source has to evaluate:
+//! during a copy, whether a string key lies in the ranges that the target already holds.
 //!
-//! The applier asks the source with [`queries`], and passes the answers to [`decide`] before it generates SQL.
+//! The applier asks the source with [`queries`], and passes the answers to [`decide`] before it
+//! generates SQL.
 
 use std::{fmt, sync::Arc};
 
@@ -10,7 +11,8 @@ use super::{Edit, RowChange};
 /// A query ends after this many bytes, far below any `max_allowed_packet`.
 const QUERY_BYTES: usize = 256 << 10;
 
-/// A condition on a row image. Its SQL is generated late, because it may be much longer than the row.
+/// A condition on a row image. Its SQL is generated late, because it may be much longer than the
+/// row.
 pub trait Condition: fmt::Debug + Send + Sync {
     /// A constant expression that yields 0 or 1 in the source.
     fn sql(&self) -> Vec<u8>;
@@ -35,9 +37,11 @@ impl Undecided {
     }
 }
 
-/// The queries for the conditions of these changes; usually none. Each returns one string with a digit per condition.
+/// The queries for the conditions of these changes; usually none. Each returns one string with a
+/// digit per condition.
 pub fn queries<'a>(changes: impl Iterator<Item = &'a RowChange>) -> impl Iterator<Item = Vec<u8>> {
-    let conditions: Vec<_> = changes.flat_map(|it| &it.undecided).flat_map(|it| it.conditions()).cloned().collect();
+    let conditions: Vec<_> =
+        changes.flat_map(|it| &it.undecided).flat_map(|it| it.conditions()).cloned().collect();
     let mut conditions = conditions.into_iter();
     std::iter::from_fn(move || {
         let mut sql = [b"SELECT CONCAT(", &conditions.next()?.sql()[..]].concat();
@@ -52,9 +56,12 @@ pub fn queries<'a>(changes: impl Iterator<Item = &'a RowChange>) -> impl Iterato
     })
 }
 
-/// Removes the images whose condition is false, so an UPDATE may become a DELETE or an INSERT. Cascades stay.
-/// `answers` are the digits from [`queries`]. `None` if one is missing or invalid.
-pub fn decide(changes: Vec<RowChange>, answers: &mut impl Iterator<Item = u8>) -> Option<Vec<RowChange>> {
+/// Removes the images whose condition is false, so an UPDATE may become a DELETE or an INSERT.
+/// Cascades stay. `answers` are the digits from [`queries`]. `None` if one is missing or invalid.
+pub fn decide(
+    changes: Vec<RowChange>,
+    answers: &mut impl Iterator<Item = u8>,
+) -> Option<Vec<RowChange>> {
     let mut holds = |condition: &Option<_>| match condition {
         None => Some(true),
         Some(_) => answers.next().filter(|digit| b"01".contains(digit)).map(|digit| digit == b'1'),

@@ -1,5 +1,6 @@
-//! Chooses the [`Fold`] of a key column: a normalization that maps strings that are equal in the target's collation,
-//! such as `'a'` and `'A'` in `utf8mb4_general_ci`, to the same bytes for conflict detection.
+//! Chooses the [`Fold`] of a key column: a normalization that maps strings that are equal in the
+//! target's collation, such as `'a'` and `'A'` in `utf8mb4_general_ci`, to the same bytes for
+//! conflict detection.
 //!
 //! A fold may also merge strings that the collation distinguishes, which only reduces parallelism.
 
@@ -9,26 +10,30 @@ use dm_model::Flavor;
 
 use crate::literal::{Dialect, charset::name_of};
 
-/// The fold of a column of `table`, from its collation, or from its charset's default collation if the table definition
-/// contains none.
+/// The fold of a column of `table`, from its collation, or from its charset's default collation if
+/// the table definition contains none.
 pub fn fold_of(table: &Table, column: &Column, dialect: Dialect) -> Fold {
     let charset = name_of(table, column).map(str::to_ascii_lowercase);
-    // A column with a charset but without a collation has the charset's default, even if the table has the same
-    // charset: MySQL writes it like this when the table's collation was changed later.
+    // A column with a charset but without a collation has the charset's default, even if the table
+    // has the same charset: MySQL writes it like this when the table's collation was changed later.
     let inherited = table.collation.as_deref().filter(|_| column.charset.is_none());
     match (column.collation.as_deref().or(inherited), charset.as_deref()) {
         (Some(collation), charset) => fold_of_collation(collation, charset, dialect),
         (None, Some("binary")) => Fold::Bytes,
-        (None, Some(charset)) => fold_of_collation(default_collation(charset), Some(charset), dialect),
+        (None, Some(charset)) => {
+            fold_of_collation(default_collation(charset), Some(charset), dialect)
+        }
         (None, None) => Fold::Uncertain,
     }
 }
 
-/// Servers omit a collation only if it is the charset's old default (or, on TiDB, a binary one, which distinguishes
-/// more).
+/// Servers omit a collation only if it is the charset's old default (or, on TiDB, a binary one,
+/// which distinguishes more).
 pub(crate) fn default_collation(charset: &str) -> &'static str {
     match charset {
-        "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32" => "utf8mb4_general_ci",
+        "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32" => {
+            "utf8mb4_general_ci"
+        }
         "latin1" => "latin1_swedish_ci",
         "armscii8" => "armscii8_general_ci",
         "ascii" => "ascii_general_ci",
@@ -69,10 +74,15 @@ pub(crate) fn default_collation(charset: &str) -> &'static str {
 
 /// The fold of a collation of the target, see [`Fold::of_collation`].
 pub fn fold_of_collation(collation: &str, charset: Option<&str>, dialect: Dialect) -> Fold {
-    Fold::of_collation(collation, charset, if dialect == Dialect::MariaDb { Flavor::MariaDb } else { Flavor::MySql })
+    Fold::of_collation(
+        collation,
+        charset,
+        if dialect == Dialect::MariaDb { Flavor::MariaDb } else { Flavor::MySql },
+    )
 }
 
-/// Appends the normalized form of `text`, which is the same for all strings that compare equal to it.
+/// Appends the normalized form of `text`, which is the same for all strings that compare equal to
+/// it.
 pub fn push_folded(fold: Fold, text: &str, out: &mut Vec<u8>) {
     fold.push(text, out);
 }

@@ -1,7 +1,9 @@
-//! The hash of keys: 64 bits, fast on short input, not secure against attacks (a collision only reduces parallelism).
+//! The hash of keys: 64 bits, fast on short input, not secure against attacks (a collision only
+//! reduces parallelism).
 //!
-//! Eight bytes at a time: each word is XORed in after a rotation and multiplied by an odd constant. Every input is
-//! followed by its length, so that ("a", "b") and ("ab") differ. The result is mixed once more.
+//! Eight bytes at a time: each word is XORed in after a rotation and multiplied by an odd constant.
+//! Every input is followed by its length, so that ("a", "b") and ("ab") differ. The result is mixed
+//! once more.
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Hasher(u64);

@@ -1,4 +1,5 @@
-//! A hash map by conflict key. Every replicated row is looked up in several of them, which is too slow with a B-tree.
+//! A hash map by conflict key. Every replicated row is looked up in several of them, which is too
+//! slow with a B-tree.
 //!
 //! It has a fixed seed and no iterator, so that its users stay deterministic.
 

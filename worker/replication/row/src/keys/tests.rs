@@ -21,7 +21,10 @@ fn rows_conflict_on_any_unique_key() {
     let sql = "CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT, UNIQUE (a), UNIQUE (b))";
     let first = keys(sql, &[1, 1, 1].map(int));
     let conflicts = |row: [i64; 3]| keys(sql, &row.map(int)).iter().any(|key| first.contains(key));
-    assert_eq!([[1, 2, 2], [2, 1, 2], [2, 2, 1], [2, 2, 2]].map(conflicts), [true, true, true, false]);
+    assert_eq!(
+        [[1, 2, 2], [2, 1, 2], [2, 2, 1], [2, 2, 2]].map(conflicts),
+        [true, true, true, false]
+    );
 }
 
 #[test]
@@ -33,7 +36,8 @@ fn keys_are_compared_by_their_collation() {
 
 #[test]
 fn a_prefix_key_only_sees_its_prefix() {
-    let sql = "CREATE TABLE t (k VARCHAR(20) NOT NULL, UNIQUE (k(2))) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
+    let sql = "CREATE TABLE t (k VARCHAR(20) NOT NULL, \
+               UNIQUE (k(2))) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
     assert_eq!(keys(sql, &[text("äbc")]), keys(sql, &[text("äbd")]));
     assert_ne!(keys(sql, &[text("äbc")]), keys(sql, &[text("äcc")]));
     let sql = "CREATE TABLE t (k VARBINARY(20) NOT NULL, UNIQUE (k(2)))";
@@ -45,10 +49,12 @@ fn a_prefix_key_only_sees_its_prefix() {
 fn a_column_with_a_charset_alone_compares_by_the_charsets_default() {
     let table = |column: &str| {
         format!(
-            "CREATE TABLE t (k VARCHAR(20) {column} NOT NULL PRIMARY KEY) DEFAULT CHARSET=latin1 COLLATE=latin1_bin"
+            "CREATE TABLE t (k VARCHAR(20) {column} NOT NULL PRIMARY KEY) DEFAULT CHARSET=latin1 \
+             COLLATE=latin1_bin"
         )
     };
-    let hashes = |column: &str| (keys(&table(column), &[text("b")]), keys(&table(column), &[text("B")]));
+    let hashes =
+        |column: &str| (keys(&table(column), &[text("b")]), keys(&table(column), &[text("B")]));
     for column in ["CHARACTER SET latin1", "CHARACTER SET latin1 COLLATE latin1_swedish_ci"] {
         let (small, large) = hashes(column);
         assert_eq!(small, large, "{column}");
@@ -59,7 +65,8 @@ fn a_column_with_a_charset_alone_compares_by_the_charsets_default() {
 
 #[test]
 fn uncertain_parts_are_left_out_of_the_key() {
-    let sql = "CREATE TABLE t (a INT NOT NULL, k VARCHAR(20) CHARACTER SET latin2 COLLATE latin2_czech_cs NOT NULL, UNIQUE (a, k))";
+    let sql = "CREATE TABLE t (a INT NOT NULL, \
+               k VARCHAR(20) CHARACTER SET latin2 COLLATE latin2_czech_cs NOT NULL, UNIQUE (a, k))";
     assert_eq!(keys(sql, &[int(1), text("x")]), keys(sql, &[int(1), text("y")]));
     assert_ne!(keys(sql, &[int(1), text("x")]), keys(sql, &[int(2), text("x")]));
 }
@@ -67,20 +74,29 @@ fn uncertain_parts_are_left_out_of_the_key() {
 /// Once, all texts of a script had one conflict key, and each row got its own statement.
 #[test]
 fn rows_with_keys_of_any_script_share_statements() {
-    for collation in ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_0900_ai_ci", "utf8mb4_uca1400_ai_ci"] {
-        let sql =
-            format!("CREATE TABLE t (id INT PRIMARY KEY, k VARCHAR(20) COLLATE {collation} NOT NULL, UNIQUE (k))");
+    for collation in
+        ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_0900_ai_ci", "utf8mb4_uca1400_ai_ci"]
+    {
+        let sql = format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, k VARCHAR(20) COLLATE {collation} NOT NULL, \
+             UNIQUE (k))"
+        );
         let mapping = mapping(Dialect::MySql, &sql);
         for first in ['一', 'а', 'α'] {
             // without letters that contract or equal others
-            let letters: Vec<char> =
-                (0..20).filter_map(|n| char::from_u32(u32::from(first) + n)).filter(|c| !"ийς".contains(*c)).collect();
+            let letters: Vec<char> = (0..20)
+                .filter_map(|n| char::from_u32(u32::from(first) + n))
+                .filter(|c| !"ийς".contains(*c))
+                .collect();
             let names = letters.iter().flat_map(|a| letters.iter().map(move |b| format!("{a}{b}")));
             let changes: Vec<_> = names
                 .enumerate()
-                .map(|(id, name)| mapping.change(None, Some(&[int(id as i64), text(&name)])).expect("change"))
+                .map(|(id, name)| {
+                    mapping.change(None, Some(&[int(id as i64), text(&name)])).expect("change")
+                })
                 .collect();
-            let keys: std::collections::BTreeSet<_> = changes.iter().flat_map(|change| change.keys()).collect();
+            let keys: std::collections::BTreeSet<_> =
+                changes.iter().flat_map(|change| change.keys()).collect();
             assert_eq!(keys.len(), 2 * changes.len(), "{collation} {first}: no two rows conflict");
             let statements = statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL);
             assert_eq!(statements.len(), 1, "{collation} {first}: {} rows", changes.len());
@@ -118,6 +134,7 @@ fn a_functional_key_orders_the_table() {
 
 #[test]
 fn a_charset_that_cannot_be_read_is_uncertain() {
-    let sql = "CREATE TABLE t (k VARCHAR(9) CHARACTER SET cp850 COLLATE cp850_bin NOT NULL PRIMARY KEY)";
+    let sql =
+        "CREATE TABLE t (k VARCHAR(9) CHARACTER SET cp850 COLLATE cp850_bin NOT NULL PRIMARY KEY)";
     assert_eq!(keys(sql, &[Value::Bytes(b"\x82")]), keys(sql, &[text("e")]));
 }

@@ -1,8 +1,9 @@
-//! Converts strings from their column's charset, in which the binlog has them, to SQL literals or to UTF-8 for
-//! comparison.
+//! Converts strings from their column's charset, in which the binlog has them, to SQL literals or
+//! to UTF-8 for comparison.
 //!
-//! Bytes that are invalid, or that the target converts itself, are written in hexadecimal, with an introducer where
-//! needed: `_gbk x'b0a1'`. No character is ever replaced, and rendering cannot fail.
+//! Bytes that are invalid, or that the target converts itself, are written in hexadecimal, with an
+//! introducer where needed: `_gbk x'b0a1'`. No character is ever replaced, and rendering cannot
+//! fail.
 
 mod differences;
 
@@ -19,7 +20,8 @@ use super::Dialect;
 pub enum Charset {
     /// `utf8mb4`, `utf8mb3`, `ascii`: as they are.
     Utf8,
-    /// MySQL's latin1: cp1252, with its five undefined bytes mapped to the code points of the same value.
+    /// MySQL's latin1: cp1252, with its five undefined bytes mapped to the code points of the same
+    /// value.
     Latin1,
     /// `ucs2`, `utf16`.
     Utf16,
@@ -27,7 +29,8 @@ pub enum Charset {
     Utf32,
     /// Not character data.
     Binary,
-    /// Any other charset. `decode`: its decoder, if there is one. `transcode`: DM must convert to UTF-8 for the target.
+    /// Any other charset. `decode`: its decoder, if there is one. `transcode`: DM must convert to
+    /// UTF-8 for the target.
     Other {
         name: CharsetName,
         decode: Option<&'static Encoding>,
@@ -45,7 +48,8 @@ pub struct CharsetName {
 impl CharsetName {
     fn new(text: &str) -> Self {
         let mut name = Self { bytes: [0; 16], len: 0 };
-        for (to, from) in name.bytes.iter_mut().zip(text.bytes().filter(u8::is_ascii_alphanumeric)) {
+        for (to, from) in name.bytes.iter_mut().zip(text.bytes().filter(u8::is_ascii_alphanumeric))
+        {
             *to = from.to_ascii_lowercase();
             name.len += 1;
         }
@@ -81,8 +85,8 @@ pub(crate) fn charset_of_collation(collation: &str) -> &str {
     collation.split('_').next().unwrap_or(collation)
 }
 
-/// The charset of a collation ID, as MySQL and MariaDB share them. `None` for IDs that are not listed here, which
-/// include all those of utf8mb4.
+/// The charset of a collation ID, as MySQL and MariaDB share them. `None` for IDs that are not
+/// listed here, which include all those of utf8mb4.
 pub fn of_collation_number(number: u16) -> Option<&'static str> {
     Some(match number {
         1 | 84 => "big5",
@@ -165,14 +169,20 @@ impl Charset {
             _ => None,
         };
         // MySQL and MariaDB convert the charsets that they have; TiDB takes only UTF-8.
-        let transcode = dialect == Dialect::TiDb || (dialect == Dialect::MariaDb && lower == "gb18030");
+        let transcode =
+            dialect == Dialect::TiDb || (dialect == Dialect::MariaDb && lower == "gb18030");
         Self::Other { name: CharsetName::new(&lower), decode, transcode }
     }
 
-    /// A charset in which the target can compare the column byte by byte. Charsets like gbk have codes without a
-    /// Unicode mapping: MariaDB refuses to convert them (error 1977), and MySQL converts them all to `?`.
+    /// A charset in which the target can compare the column byte by byte. Charsets like gbk have
+    /// codes without a Unicode mapping: MariaDB refuses to convert them (error 1977), and MySQL
+    /// converts them all to `?`.
     pub(crate) fn for_comparison(self) -> CharsetName {
-        if let Self::Other { name, transcode: false, .. } = self { name } else { CharsetName::new("utf8mb4") }
+        if let Self::Other { name, transcode: false, .. } = self {
+            name
+        } else {
+            CharsetName::new("utf8mb4")
+        }
     }
 
     /// Appends the literal of a column's bytes.
@@ -181,7 +191,9 @@ impl Charset {
             Self::Utf8 => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
             Self::Latin1 | Self::Utf16 | Self::Utf16Le | Self::Utf32 => self.decode(bytes),
             Self::Binary => None,
-            Self::Other { .. } if bytes.iter().all(|byte| is_plain_ascii(*byte)) => self.decode(bytes),
+            Self::Other { .. } if bytes.iter().all(|byte| is_plain_ascii(*byte)) => {
+                self.decode(bytes)
+            }
             Self::Other { name, decode, transcode: true } => {
                 differences::decode(name.as_bytes(), decode, bytes).map(Cow::Owned)
             }
@@ -210,11 +222,14 @@ impl Charset {
     pub fn can_write(self, bytes: &[u8]) -> bool {
         let Self::Other { name, decode, transcode: true } = self else { return true };
         // encoding_rs decodes some unmapped bytes as control characters or private-use characters.
-        let is_made_up = |character| matches!(character, '\u{80}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}');
-        differences::decode(name.as_bytes(), decode, bytes).is_some_and(|text| !text.contains(is_made_up))
+        let is_made_up =
+            |character| matches!(character, '\u{80}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}');
+        differences::decode(name.as_bytes(), decode, bytes)
+            .is_some_and(|text| !text.contains(is_made_up))
     }
 
-    /// The text of a column's bytes; `None` when they are invalid in the charset, or when it cannot be decoded here.
+    /// The text of a column's bytes; `None` when they are invalid in the charset, or when it cannot
+    /// be decoded here.
     pub fn decode(self, bytes: &[u8]) -> Option<Cow<'_, str>> {
         match self {
             Self::Utf8 => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
@@ -225,13 +240,17 @@ impl Charset {
                     _ => u16::from_be_bytes(*pair),
                 };
                 let (pairs, rest) = bytes.as_chunks::<2>();
-                let text = char::decode_utf16(pairs.iter().map(unit)).collect::<Result<String, _>>().ok()?;
+                let text = char::decode_utf16(pairs.iter().map(unit))
+                    .collect::<Result<String, _>>()
+                    .ok()?;
                 rest.is_empty().then_some(Cow::Owned(text))
             }
             Self::Utf32 => {
                 let (words, rest) = bytes.as_chunks::<4>();
-                let text =
-                    words.iter().map(|word| char::from_u32(u32::from_be_bytes(*word))).collect::<Option<String>>()?;
+                let text = words
+                    .iter()
+                    .map(|word| char::from_u32(u32::from_be_bytes(*word)))
+                    .collect::<Option<String>>()?;
                 rest.is_empty().then_some(Cow::Owned(text))
             }
             Self::Binary => None,
@@ -239,14 +258,18 @@ impl Charset {
                 _ if bytes.iter().all(|byte| is_plain_ascii(*byte)) => {
                     std::str::from_utf8(bytes).ok().map(Cow::Borrowed)
                 }
-                Some(encoding) => encoding.decode_without_bom_handling_and_without_replacement(bytes),
+                Some(encoding) => {
+                    encoding.decode_without_bom_handling_and_without_replacement(bytes)
+                }
                 None => None,
             },
         }
     }
 }
 
-/// Bytes with the same meaning in every charset whose bytes below 0x80 are ASCII; sjis and swe7 differ in some.
+/// Bytes with the same meaning in every charset whose bytes below 0x80 are ASCII; sjis and swe7
+/// differ in some.
 fn is_plain_ascii(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b' ' | b'_' | b'-' | b'.' | b',' | b':' | b'/' | b'%' | b'+' | b'=')
+    byte.is_ascii_alphanumeric()
+        || matches!(byte, b' ' | b'_' | b'-' | b'.' | b',' | b':' | b'/' | b'%' | b'+' | b'=')
 }

@@ -1,5 +1,6 @@
-//! Writes ENUM and SET values by name where that is unambiguous. The target's definition is cached, so a member's
-//! number would select another member after somebody has reordered them in the target.
+//! Writes ENUM and SET values by name where that is unambiguous. The target's definition is cached,
+//! so a member's number would select another member after somebody has reordered them in the
+//! target.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,9 @@ impl LiteralPlan {
             (DataType::Enum { members }, DataType::Enum { members: theirs })
                 if are_plain(theirs, &fold) && members.iter().all(|it| theirs.contains(it)) =>
             {
-                let literals = std::iter::once(b"0".to_vec()).chain(members.iter().map(|it| quoted(it))).collect();
+                let literals = std::iter::once(b"0".to_vec())
+                    .chain(members.iter().map(|it| quoted(it)))
+                    .collect();
                 self.kind = LiteralKind::Enum { literals, n_members: members.len() };
             }
             (DataType::Set { members }, DataType::Set { members: theirs })
@@ -33,7 +36,8 @@ impl LiteralPlan {
     }
 }
 
-/// Whether every charset has these names, none can be read as a number, and no two are equal in the collation.
+/// Whether every charset has these names, none can be read as a number, and no two are equal in the
+/// collation.
 fn are_plain(members: &[String], fold: impl Fn(&str, &mut Vec<u8>)) -> bool {
     let mut seen = BTreeSet::new();
     members.iter().all(|member| {

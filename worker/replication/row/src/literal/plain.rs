@@ -1,4 +1,5 @@
-//! Renders the types that need no charset as SQL literals: numbers, timestamps, vectors, UUIDs and IP addresses.
+//! Renders the types that need no charset as SQL literals: numbers, timestamps, vectors, UUIDs and
+//! IP addresses.
 //!
 //! A binary value whose length is impossible for its type is an error.
 
@@ -8,7 +9,8 @@ use uuid::Uuid;
 
 use super::{Error, write_to};
 
-/// Appends an integer. The value arrives sign-extended from `width` bytes, so an UNSIGNED one is masked.
+/// Appends an integer. The value arrives sign-extended from `width` bytes, so an UNSIGNED one is
+/// masked.
 pub(super) fn integer(value: i64, width: u8, unsigned: bool, out: &mut Vec<u8>) {
     if unsigned {
         let mask = if width >= 8 { u64::MAX } else { (1u64 << (u32::from(width) * 8)) - 1 };
@@ -35,8 +37,8 @@ fn push_u64(out: &mut Vec<u8>, mut value: u64) {
     out.extend_from_slice(&digits[start..]);
 }
 
-/// The shortest text that gives the same double, always with an exponent: without one, the server would read a decimal
-/// and truncate it to 65 digits.
+/// The shortest text that gives the same double, always with an exponent: without one, the server
+/// would read a decimal and truncate it to 65 digits.
 pub(super) fn real(value: f64, out: &mut Vec<u8>) {
     write_to(out, format_args!("{value:e}"));
 }
@@ -69,7 +71,10 @@ pub(super) fn timestamp(seconds: u32, micros: u32, fsp: u8, out: &mut Vec<u8>) {
         let hour = second / 3600;
         let minute = second / 60 % 60;
         let second = second % 60;
-        write_to(out, format_args!("'{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"));
+        write_to(
+            out,
+            format_args!("'{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"),
+        );
     }
     fraction(micros, fsp, out);
     out.push(b'\'');
@@ -81,7 +86,8 @@ fn civil(days: u32) -> (u32, u32, u32) {
     let days = days + 719_468;
     let era = days / 146_097;
     let day_of_era = days % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let year_of_era =
+        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted_month = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
@@ -127,17 +133,23 @@ pub(super) fn inet4(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 
 pub(super) fn inet6(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let whole: [u8; 16] = padded(bytes)?;
-    // Format exactly as MariaDB does: in a string column, the literal must match the value that the full copy wrote.
+    // Format exactly as MariaDB does: in a string column, the literal must match the value that the
+    // full copy wrote.
     let groups = Ipv6Addr::from(whole).segments();
     let zeros = |start: &usize| groups.iter().skip(*start).take_while(|group| **group == 0).count();
     let start = (0..groups.len()).rev().max_by_key(zeros).unwrap_or(0);
-    let hex = |groups: &[u16]| groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":");
+    let hex = |groups: &[u16]| {
+        groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":")
+    };
     let [.., a, b, c, d] = whole;
     match (start, zeros(&start)) {
         (_, 0) => write_to(out, format_args!("'{}'", hex(&groups))),
         (0, 6) => write_to(out, format_args!("'::{a}.{b}.{c}.{d}'")),
         (0, 5) if groups[5] == 0xffff => write_to(out, format_args!("'::ffff:{a}.{b}.{c}.{d}'")),
-        (_, n) => write_to(out, format_args!("'{}::{}'", hex(&groups[..start]), hex(&groups[start + n..]))),
+        (_, n) => write_to(
+            out,
+            format_args!("'{}::{}'", hex(&groups[..start]), hex(&groups[start + n..])),
+        ),
     }
     Ok(())
 }

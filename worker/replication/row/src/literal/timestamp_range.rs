@@ -1,8 +1,8 @@
 //! Checks that a timestamp is within the range of the target's TIMESTAMP column.
 //!
-//! MariaDB supports the first second of 1970 and, from 11.5 on, timestamps up to 2106; MySQL and TiDB support neither.
-//! Strict mode rejects such values, but DM disables it for tables with ENUM or generated columns. The target would then
-//! silently store the zero date.
+//! MariaDB supports the first second of 1970 and, from 11.5 on, timestamps up to 2106; MySQL and
+//! TiDB support neither. Strict mode rejects such values, but DM disables it for tables with ENUM
+//! or generated columns. The target would then silently store the zero date.
 
 use dm_ddl::table::{Column, DataType};
 
@@ -35,7 +35,10 @@ impl TimestampRange {
 
     /// Checks a timestamp that is given as a string in UTC, such as `2024-05-06 07:08:09.123`.
     pub(super) fn check_text(self, text: &str) -> Result<(), Error> {
-        self.evaluate(!text.starts_with("0000-00-00") && text < "1970-01-01 00:00:01", text >= "2038-01-19 03:14:08")
+        self.evaluate(
+            !text.starts_with("0000-00-00") && text < "1970-01-01 00:00:01",
+            text >= "2038-01-19 03:14:08",
+        )
     }
 
     fn evaluate(self, is_in_first_second: bool, is_late: bool) -> Result<(), Error> {
@@ -66,8 +69,15 @@ mod tests {
             assert_eq!(range.check_text(text).is_ok(), fits, "{text}");
             let older = TimestampRange::MariaDbToYear2038;
             let is_in = fits || seconds == 0;
-            assert_eq!([older.check(seconds, micros).is_ok(), older.check_text(text).is_ok()], [is_in; 2], "{text}");
-            assert!(TimestampRange::Any.check(seconds, micros).is_ok() && TimestampRange::Any.check_text(text).is_ok());
+            assert_eq!(
+                [older.check(seconds, micros).is_ok(), older.check_text(text).is_ok()],
+                [is_in; 2],
+                "{text}"
+            );
+            assert!(
+                TimestampRange::Any.check(seconds, micros).is_ok()
+                    && TimestampRange::Any.check_text(text).is_ok()
+            );
         }
     }
 }

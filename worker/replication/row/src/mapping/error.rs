@@ -1,5 +1,5 @@
-//! Errors in converting a source row for its target table, such as a column that the target lacks, with the error codes
-//! and workarounds that operators see.
+//! Errors in converting a source row for its target table, such as a column that the target lacks,
+//! with the error codes and workarounds that operators see.
 
 use dm_model::{
     TableName,
@@ -8,12 +8,16 @@ use dm_model::{
 
 use crate::literal;
 
-/// Most variants mean that the source definition does not match the logged rows or the target table.
+/// Most variants mean that the source definition does not match the logged rows or the target
+/// table.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("a row of {table} has {n_values} values, its known definition has {n_columns} columns")]
     ColumnCount { table: TableName, n_values: usize, n_columns: usize },
-    #[error("column `{column}` of {source_table} does not exist in {target} (Error 1054: Unknown column)")]
+    #[error(
+        "column `{column}` of {source_table} does not exist in {target} (Error 1054: \
+         Unknown column)"
+    )]
     ColumnMissing { column: String, source_table: TableName, target: TableName },
     #[error("column `{column}`, which the route fills, does not exist in {target} or is generated")]
     ExtractedMissing { column: String, target: TableName },
@@ -41,8 +45,9 @@ const NOT_MATCH: Code = Code::new(
     Class::SyncUnit,
     Scope::Internal,
     Level::High,
-    "compare the definitions of the source and the target table; set the right one with \
-     `binlog-schema update` (`--from-source`, `--from-target` or a file), or add the missing column in the target, then resume the task",
+    "compare the definitions of the source and the target table; \
+     set the right one with `binlog-schema update` (`--from-source`, `--from-target` or a file), \
+     or add the missing column in the target, then resume the task",
 );
 
 const SYSTEM_VERSIONED: Code = Code::new(
@@ -54,13 +59,15 @@ const SYSTEM_VERSIONED: Code = Code::new(
 );
 
 /// The workaround for a source timestamp that is out of range for the target's TIMESTAMP.
-pub const USE_DATETIME: &str =
-    "give the target's column the type DATETIME, which holds it (ALTER TABLE … MODIFY …), then resume the task";
+pub const USE_DATETIME: &str = "give the target's column the type DATETIME, \
+                                which holds it (ALTER TABLE … MODIFY …), then resume the task";
 
 impl Coded for Error {
     fn code(&self) -> Code {
         match self {
-            Self::Value { cause: literal::Error::Timestamp, .. } => Code { workaround: USE_DATETIME, ..NOT_MATCH },
+            Self::Value { cause: literal::Error::Timestamp, .. } => {
+                Code { workaround: USE_DATETIME, ..NOT_MATCH }
+            }
             Self::IgnoredColumns(error) => error.code(),
             Self::SystemVersioned { .. } => SYSTEM_VERSIONED,
             Self::ColumnCount { .. }

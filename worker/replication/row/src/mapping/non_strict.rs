@@ -1,11 +1,13 @@
 //! Decides which statements are *lenient*, that is, run without strict SQL mode.
 //!
-//! A source may contain values that strict mode rejects: the ENUM error value (index 0), or a row whose generated
-//! column is computed with a warning. Native replication copies such rows unchanged. But without strict mode, a value
-//! that is too large for the target's type is silently truncated. So a statement is lenient only if the target's
-//! columns are certain to store all of its values.
+//! A source may contain values that strict mode rejects: the ENUM error value (index 0), or a row
+//! whose generated column is computed with a warning. Native replication copies such rows
+//! unchanged. But without strict mode, a value that is too large for the target's type is silently
+//! truncated. So a statement is lenient only if the target's columns are certain to store all of
+//! its values.
 //!
-//! A statement is built with the lenient option, which is blanked out when a value that may not fit is added.
+//! A statement is built with the lenient option, which is blanked out when a value that may not fit
+//! is added.
 
 use std::borrow::Cow;
 
@@ -48,16 +50,21 @@ impl Strictness {
         let mut narrow = Vec::new();
         for target in targets {
             let quoted = quote_identifier(&target.name);
-            let Some(at) = written.iter().position(|column| column.quoted == quoted) else { continue };
+            let Some(at) = written.iter().position(|column| column.quoted == quoted) else {
+                continue;
+            };
             let source = match &written[at].from {
                 ValueOrigin::Row { column, .. } => spec.source_table_def.columns.get(*column),
                 ValueOrigin::Constant { .. } => None,
             };
-            may_be_rejected |= source.is_some() && matches!(target.data_type, DataType::Enum { .. });
+            may_be_rejected |=
+                source.is_some() && matches!(target.data_type, DataType::Enum { .. });
             let room = match source {
                 Some(source) if holds_all(spec, source, target) => continue,
                 Some(source) if holds_all_but_null(spec, source, target) => Room::All,
-                Some(_) | None => Room::of(spec.target_table_def, target, source.map(|column| &column.data_type)),
+                Some(_) | None => {
+                    Room::of(spec.target_table_def, target, source.map(|column| &column.data_type))
+                }
             };
             narrow.push(NarrowColumn { at, room, is_nullable: target.nullable });
         }
@@ -67,11 +74,14 @@ impl Strictness {
         }
     }
 
-    /// The beginning of a statement, such as `INSERT`, with the option that switches strict mode off.
+    /// The beginning of a statement, such as `INSERT`, with the option that switches strict mode
+    /// off.
     pub(crate) fn verb(&self, verb: &'static str) -> Cow<'static, str> {
         match self {
             Self::Strict => Cow::Borrowed(verb),
-            Self::Lenient { dialect: dialect @ Dialect::MariaDb, .. } => format!("{} {verb}", option(*dialect)).into(),
+            Self::Lenient { dialect: dialect @ Dialect::MariaDb, .. } => {
+                format!("{} {verb}", option(*dialect)).into()
+            }
             Self::Lenient { dialect, .. } => format!("{verb} {}", option(*dialect)).into(),
         }
     }
@@ -80,7 +90,9 @@ impl Strictness {
     pub(crate) fn allows(&self, at: usize, literal: &[u8]) -> bool {
         let Self::Lenient { narrow, .. } = self else { return true };
         let column = narrow.iter().find(|column| column.at == at);
-        column.is_none_or(|column| if literal == b"NULL" { column.is_nullable } else { column.room.holds(literal) })
+        column.is_none_or(|column| {
+            if literal == b"NULL" { column.is_nullable } else { column.room.holds(literal) }
+        })
     }
 
     /// Overwrites the option of [`verb`](Self::verb) with spaces, if the statement still has it.
@@ -88,7 +100,8 @@ impl Strictness {
         let Self::Lenient { dialect, .. } = self else { return };
         let option = option(*dialect);
         // Only the verb can precede the option, and REPLACE is the longest verb.
-        let starts_at = |at: &usize| sql.get(*at..).is_some_and(|rest| rest.starts_with(option.as_bytes()));
+        let starts_at =
+            |at: &usize| sql.get(*at..).is_some_and(|rest| rest.starts_with(option.as_bytes()));
         if let Some(at) = (0..="REPLACE ".len()).find(starts_at) {
             sql[at..at + option.len()].fill(b' ');
         }
@@ -118,7 +131,8 @@ fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool
     }
     let from_charset = charset(spec.source_table_def, source);
     let to_charset = charset(spec.target_table_def, target);
-    // utf8mb4 has every character, but may need more bytes for it, and the limit of a TEXT type is in bytes.
+    // utf8mb4 has every character, but may need more bytes for it, and the limit of a TEXT type is
+    // in bytes.
     let is_widened = to_charset == "utf8mb4"
         && (source.data_type != target.data_type
             || from_charset == "utf8mb3"
@@ -170,9 +184,12 @@ mod tests {
 
     fn strictness(source: &str, target: &str) -> Strictness {
         let table = |columns: &str| {
-            parse_create(&format!("CREATE TABLE t ({columns}) DEFAULT CHARSET=utf8mb4"), SqlMode::default())
-                .expect("a table")
-                .2
+            parse_create(
+                &format!("CREATE TABLE t ({columns}) DEFAULT CHARSET=utf8mb4"),
+                SqlMode::default(),
+            )
+            .expect("a table")
+            .2
         };
         let name = TableName::new("s", "t");
         let spec = Spec {

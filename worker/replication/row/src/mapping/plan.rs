@@ -1,8 +1,9 @@
-//! Analyzes the target's indexes for writing rows: which unique keys can identify a row, which source columns affect a
-//! unique key, and whether an UPDATE may be written as an *upsert* (`INSERT … ON DUPLICATE KEY UPDATE`).
+//! Analyzes the target's indexes for writing rows: which unique keys can identify a row, which
+//! source columns affect a unique key, and whether an UPDATE may be written as an *upsert*
+//! (`INSERT … ON DUPLICATE KEY UPDATE`).
 //!
-//! The results are stored in the table's `Mapping`, from which DML is generated. `columns` are the target columns that
-//! this DML writes.
+//! The results are stored in the table's `Mapping`, from which DML is generated. `columns` are the
+//! target columns that this DML writes.
 
 use dm_ddl::table::{Column as TableColumn, DataType, Table};
 use dm_model::quoting::quote_identifier;
@@ -14,7 +15,8 @@ use crate::{
     literal::Dialect,
 };
 
-/// Whether TiDB stores the rows in the order of their insertion: by a counter, by a time, or by its hidden row ID.
+/// Whether TiDB stores the rows in the order of their insertion: by a counter, by a time, or by its
+/// hidden row ID.
 pub(super) fn has_rising_key(target: &Table) -> bool {
     let is_spread = ["SHARD_ROW_ID_BITS", "PARTITION BY HASH", "PARTITION BY KEY"];
     if is_spread.iter().any(|option| target.tail.contains(option)) {
@@ -24,7 +26,10 @@ pub(super) fn has_rising_key(target: &Table) -> bool {
     let first = index_columns(key).and_then(|names| target.column(names.first()?));
     first.is_some_and(|(_, column)| {
         column.auto_increment
-            || matches!(column.data_type, DataType::Date | DataType::DateTime { .. } | DataType::Timestamp { .. })
+            || matches!(
+                column.data_type,
+                DataType::Date | DataType::DateTime { .. } | DataType::Timestamp { .. }
+            )
     })
 }
 
@@ -39,7 +44,9 @@ pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<Uniqu
                 let quoted = quote_identifier(&column.name);
                 columns.iter().position(|column| column.quoted == quoted)
             };
-            let not_null = names.iter().all(|name| target.column(name).is_some_and(|(_, column)| !column.nullable));
+            let not_null = names
+                .iter()
+                .all(|name| target.column(name).is_some_and(|(_, column)| !column.nullable));
             let primary = index.kind == dm_ddl::table::IndexKind::Primary;
             Some(UniqueKey {
                 columns: names.iter().map(position).collect::<Option<_>>()?,
@@ -52,8 +59,8 @@ pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<Uniqu
     found
 }
 
-/// Source columns that any unique key of the target reads; `None` when an expression is among them, or a generated column that the source
-/// does not have or not always log.
+/// Source columns that any unique key of the target reads; `None` when an expression is among them,
+/// or a generated column that the source does not have or not always log.
 pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     let source = spec.source_table_def;
     let target = spec.target_table_def;
@@ -61,9 +68,16 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     for index in target.unique_keys() {
         for name in index_columns(index)? {
             match source.column(name) {
-                Some((_, column)) if column.generated.is_some() && !spec.logs_generated => return None,
+                Some((_, column)) if column.generated.is_some() && !spec.logs_generated => {
+                    return None;
+                }
                 Some((position, _)) => columns.push(position),
-                None if target.column(name).is_some_and(|(_, column)| column.generated.is_some()) => return None,
+                None if target
+                    .column(name)
+                    .is_some_and(|(_, column)| column.generated.is_some()) =>
+                {
+                    return None;
+                }
                 None => {}
             }
         }
@@ -73,7 +87,8 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     Some(columns)
 }
 
-/// The columns of the target's unique keys whose collation may merge values. An expression may use any column.
+/// The columns of the target's unique keys whose collation may merge values. An expression may use
+/// any column.
 pub(super) fn merging_columns(spec: &Spec<'_>) -> Vec<String> {
     let source = spec.source_table_def;
     let target = spec.target_table_def;
@@ -82,11 +97,14 @@ pub(super) fn merging_columns(spec: &Spec<'_>) -> Vec<String> {
         keys.any(|key| key.is_none_or(|names| names.iter().any(|it| it.eq_ignore_ascii_case(name))))
     };
     let names = source.columns.iter().map(|column| &column.name);
-    names.filter(|name| is_in_key(name) && Agreement::of_column(source, target, name).is_some()).cloned().collect()
+    names
+        .filter(|name| is_in_key(name) && Agreement::of_column(source, target, name).is_some())
+        .cloned()
+        .collect()
 }
 
-/// Whether an upsert can stand in for an UPDATE. The target must have exactly one unique key, NOT NULL, so that no
-/// other row can match, and the INSERT must not lack a required column.
+/// Whether an upsert can stand in for an UPDATE. The target must have exactly one unique key, NOT
+/// NULL, so that no other row can match, and the INSERT must not lack a required column.
 pub(super) fn upsertable(
     target: &Table,
     columns: &[MappedColumn],
@@ -94,17 +112,22 @@ pub(super) fn upsertable(
     dialect: Dialect,
 ) -> bool {
     // In TiDB, `VALUES(column)` reverses the byte order of an eight-byte BIT value.
-    let is_reversed = |column: &TableColumn| matches!(column.data_type, DataType::Bit { n_bits: 57.. });
+    let is_reversed =
+        |column: &TableColumn| matches!(column.data_type, DataType::Bit { n_bits: 57.. });
     if dialect == Dialect::TiDb && target.columns.iter().any(is_reversed) {
         return false;
     }
-    let one_key = target.unique_keys().count() == 1 && unique_keys.first().is_some_and(|key| key.not_null);
+    let one_key =
+        target.unique_keys().count() == 1 && unique_keys.first().is_some_and(|key| key.not_null);
     let given = |column: &TableColumn| {
         let quoted = quote_identifier(&column.name);
         columns.iter().any(|known| known.quoted == quoted)
     };
     let not_needed = |column: &TableColumn| {
-        column.generated.is_some() || column.nullable || column.default.is_some() || column.auto_increment
+        column.generated.is_some()
+            || column.nullable
+            || column.default.is_some()
+            || column.auto_increment
     };
     one_key && target.columns.iter().all(|column| given(column) || not_needed(column))
 }

@@ -1,7 +1,8 @@
-//! Checks whether a target column is certain to store a literal unchanged, so that strict mode may be disabled.
+//! Checks whether a target column is certain to store a literal unchanged, so that strict mode may
+//! be disabled.
 //!
-//! The check also fails if the result cannot be determined. The statement then runs in strict mode and the server
-//! decides.
+//! The check also fails if the result cannot be determined. The statement then runs in strict mode
+//! and the server decides.
 
 use dm_ddl::table::{Column, DataType, Table};
 
@@ -27,7 +28,8 @@ pub(super) enum Room {
         last_char: char,
     },
     Bytes(usize),
-    /// `is_numbered`: the source column is an ENUM too, so an integer literal is the index of a target member.
+    /// `is_numbered`: the source column is an ENUM too, so an integer literal is the index of a
+    /// target member.
     Enum {
         members: Vec<String>,
         is_numbered: bool,
@@ -56,9 +58,11 @@ impl Room {
             _ => ('\u{7f}', false),
         };
         match (&target.data_type, text_size(&target.data_type)) {
-            (_, Some(n_bytes)) => {
-                Self::Text { n_chars: if is_utf8 { n_bytes } else { n_bytes / 4 }, n_bytes, last_char }
-            }
+            (_, Some(n_bytes)) => Self::Text {
+                n_chars: if is_utf8 { n_bytes } else { n_bytes / 4 },
+                n_bytes,
+                last_char,
+            },
             (DataType::Char { n_chars } | DataType::VarChar { n_chars }, _) => {
                 Self::Text { n_chars: *n_chars as usize, n_bytes: usize::MAX, last_char }
             }
@@ -67,28 +71,34 @@ impl Room {
                 scale: (*scale).into(),
                 is_unsigned: is_unsigned(target),
             },
-            (DataType::Enum { members }, _) => {
-                Self::Enum { members: members.clone(), is_numbered: matches!(source, Some(DataType::Enum { .. })) }
-            }
-            (DataType::Set { members }, _) => {
-                Self::Set { members: members.clone(), is_numbered: matches!(source, Some(DataType::Set { .. })) }
-            }
+            (DataType::Enum { members }, _) => Self::Enum {
+                members: members.clone(),
+                is_numbered: matches!(source, Some(DataType::Enum { .. })),
+            },
+            (DataType::Set { members }, _) => Self::Set {
+                members: members.clone(),
+                is_numbered: matches!(source, Some(DataType::Set { .. })),
+            },
             _ => Self::Unknown,
         }
     }
 
     /// Whether the column is certain to store `literal` unchanged. `literal` must not be NULL.
     pub(super) fn holds(&self, literal: &[u8]) -> bool {
-        let text = || between(literal, b"'").and_then(|inner| String::from_utf8(unescaped(inner).collect()).ok());
+        let text = || {
+            between(literal, b"'")
+                .and_then(|inner| String::from_utf8(unescaped(inner).collect()).ok())
+        };
         let number = || std::str::from_utf8(between(literal, b"'").unwrap_or(literal)).ok();
         let is_digits = || !literal.is_empty() && literal.iter().all(u8::is_ascii_digit);
         match self {
             Self::All => true,
-            Self::Integer { min, max } => {
-                number().and_then(|text| text.parse().ok()).is_some_and(|value: i128| (*min..=*max).contains(&value))
-            }
+            Self::Integer { min, max } => number()
+                .and_then(|text| text.parse().ok())
+                .is_some_and(|value: i128| (*min..=*max).contains(&value)),
             Self::Decimal { n_whole_digits, scale, is_unsigned } => number().is_some_and(|text| {
-                let digits = if *is_unsigned { text } else { text.strip_prefix('-').unwrap_or(text) };
+                let digits =
+                    if *is_unsigned { text } else { text.strip_prefix('-').unwrap_or(text) };
                 let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
                 !whole.is_empty()
                     && whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit())
@@ -96,17 +106,25 @@ impl Room {
                     && fraction.trim_end_matches('0').len() <= *scale
             }),
             Self::Text { n_chars, n_bytes, last_char } => text().is_some_and(|text| {
-                text.len() <= *n_bytes && text.chars().count() <= *n_chars && text.chars().all(|c| c <= *last_char)
+                text.len() <= *n_bytes
+                    && text.chars().count() <= *n_chars
+                    && text.chars().all(|c| c <= *last_char)
             }),
             Self::Bytes(n_bytes) => {
                 let escaped = between(literal, b"_binary'").or_else(|| between(literal, b"'"));
                 let size = escaped.map(|inner| unescaped(inner).count());
-                size.or_else(|| between(literal, b"x'").map(|hex| hex.len() / 2)).is_some_and(|size| size <= *n_bytes)
+                size.or_else(|| between(literal, b"x'").map(|hex| hex.len() / 2))
+                    .is_some_and(|size| size <= *n_bytes)
             }
-            Self::Enum { is_numbered: true, .. } | Self::Set { is_numbered: true, .. } if is_digits() => true,
+            Self::Enum { is_numbered: true, .. } | Self::Set { is_numbered: true, .. }
+                if is_digits() =>
+            {
+                true
+            }
             Self::Enum { members, .. } => text().is_some_and(|text| members.contains(&text)),
-            Self::Set { members, .. } => text()
-                .is_some_and(|text| text.split_terminator(',').all(|one| members.iter().any(|member| member == one))),
+            Self::Set { members, .. } => text().is_some_and(|text| {
+                text.split_terminator(',').all(|one| members.iter().any(|member| member == one))
+            }),
             Self::Unknown => false,
         }
     }

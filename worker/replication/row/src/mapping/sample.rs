@@ -51,5 +51,8 @@ pub(crate) fn text(value: &str) -> Value<'_> {
 }
 
 pub(crate) fn show(row: &LiteralRow) -> String {
-    row.iter().map(|literal| String::from_utf8_lossy(literal).into_owned()).collect::<Vec<_>>().join(" | ")
+    row.iter()
+        .map(|literal| String::from_utf8_lossy(literal).into_owned())
+        .collect::<Vec<_>>()
+        .join(" | ")
 }

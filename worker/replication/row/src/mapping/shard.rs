@@ -1,35 +1,44 @@
 //! Maps the rows of a shard to its merged table.
 //!
-//! While a DDL is rolled out across the shards, the target may be ahead of a shard or behind it. After another shard's
-//! `ADD c INT NOT NULL`, for example, this shard's rows are written with the implicit default 0 for `c`.
+//! While a DDL is rolled out across the shards, the target may be ahead of a shard or behind it.
+//! After another shard's `ADD c INT NOT NULL`, for example, this shard's rows are written with the
+//! implicit default 0 for `c`.
 //!
-//! `upsertable` allows an UPDATE to be written as `INSERT … ON DUPLICATE KEY UPDATE`; `replaceable` allows it for a
-//! DELETE followed by an INSERT. Other shards may be in other streams.
+//! `upsertable` allows an UPDATE to be written as `INSERT … ON DUPLICATE KEY UPDATE`; `replaceable`
+//! allows it for a DELETE followed by an INSERT. Other shards may be in other streams.
 
 use std::sync::Arc;
 
 use dm_ddl::table::{self, DataType, Index, IndexKind};
 use dm_model::quoting::quote_identifier;
 
-use super::{Error, MappedColumn, Mapping, RowKeys, Spec, ValueOrigin, index_columns, non_strict::holds_all, plan};
+use super::{
+    Error, MappedColumn, Mapping, RowKeys, Spec, ValueOrigin, index_columns, non_strict::holds_all,
+    plan,
+};
 
 impl Mapping {
     pub fn of_shard(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
         let built = Self::build(spec)?;
-        let mut mapping = Arc::into_inner(built).expect("invariant: a mapping that was just built is not shared");
-        let is_missing = |column: &MappedColumn| mapping.columns.iter().all(|written| written.quoted != column.quoted);
+        let mut mapping =
+            Arc::into_inner(built).expect("invariant: a mapping that was just built is not shared");
+        let is_missing = |column: &MappedColumn| {
+            mapping.columns.iter().all(|written| written.quoted != column.quoted)
+        };
         let filled: Vec<MappedColumn> =
             spec.target_table_def.columns.iter().filter_map(filled).filter(is_missing).collect();
         mapping.n_filled = filled.len();
         mapping.columns.extend(filled);
         mapping.is_shard = true;
 
-        // Another stream may add the shard's unique keys to the target at any time. So they count for conflict
-        // detection, but only keys that the target already has can identify a row.
+        // Another stream may add the shard's unique keys to the target at any time. So they count
+        // for conflict detection, but only keys that the target already has can identify a row.
         let mut target = spec.target_table_def.clone();
         let may_come = |key: &&Index| {
-            let has_columns =
-                index_columns(key).into_iter().flatten().all(|name| spec.target_table_def.column(name).is_some());
+            let has_columns = index_columns(key)
+                .into_iter()
+                .flatten()
+                .all(|name| spec.target_table_def.column(name).is_some());
             key.kind == IndexKind::Unique
                 && has_columns
                 && spec.target_table_def.unique_keys().all(|it| it.parts != key.parts)
@@ -45,15 +54,20 @@ impl Mapping {
         Ok(Arc::new(mapping))
     }
 
-    /// A mapping for a shard whose values a later copy overwrites. Only its key must exist in the target; other columns
-    /// are omitted unless the target can store all their values.
+    /// A mapping for a shard whose values a later copy overwrites. Only its key must exist in the
+    /// target; other columns are omitted unless the target can store all their values.
     pub fn of_keys(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
         let mut source = spec.source_table_def.clone();
-        let keys: Vec<usize> =
-            source.identity_indexes().filter_map(|key| source.index_columns(key)).flatten().collect();
+        let keys: Vec<usize> = source
+            .identity_indexes()
+            .filter_map(|key| source.index_columns(key))
+            .flatten()
+            .collect();
         for (at, column) in source.columns.iter_mut().enumerate() {
             let target = spec.target_table_def.column(&column.name);
-            if !target.is_some_and(|(_, target)| keys.contains(&at) || holds_all(spec, column, target)) {
+            if !target
+                .is_some_and(|(_, target)| keys.contains(&at) || holds_all(spec, column, target))
+            {
                 // An empty name matches no target column, so the column is not written.
                 (column.name, column.left_out) = (String::new(), true);
             }
@@ -63,21 +77,34 @@ impl Mapping {
             ValueOrigin::Row { column, .. } => keys.contains(column),
             ValueOrigin::Constant { .. } => true,
         };
-        if !mapping.unique_keys.first().is_some_and(|key| key.not_null && key.columns.iter().all(is_key)) {
-            return Err(Error::NoKey { source_table: spec.source.clone(), target: spec.target.clone() });
+        if !mapping
+            .unique_keys
+            .first()
+            .is_some_and(|key| key.not_null && key.columns.iter().all(is_key))
+        {
+            return Err(Error::NoKey {
+                source_table: spec.source.clone(),
+                target: spec.target.clone(),
+            });
         }
         Ok(mapping)
     }
 
-    /// Whether other source tables share the target, so that a row with a given key may belong to one of them.
+    /// Whether other source tables share the target, so that a row with a given key may belong to
+    /// one of them.
     pub fn is_shard(&self) -> bool {
         self.is_shard
     }
 }
 
-/// Maps a NOT NULL column without a DEFAULT to its implicit default, for shards that lack the column.
+/// Maps a NOT NULL column without a DEFAULT to its implicit default, for shards that lack the
+/// column.
 fn filled(column: &table::Column) -> Option<MappedColumn> {
-    if column.nullable || column.default.is_some() || column.generated.is_some() || column.auto_increment {
+    if column.nullable
+        || column.default.is_some()
+        || column.generated.is_some()
+        || column.auto_increment
+    {
         return None;
     }
     let from = ValueOrigin::Constant { literal: implicit_default(&column.data_type)?.into() };
@@ -105,10 +132,19 @@ fn implicit_default(data_type: &DataType) -> Option<&'static str> {
         | T::Year => "0",
         T::Date | T::DateTime { .. } | T::Timestamp { .. } => "'0000-00-00'",
         T::Time { .. } => "'00:00:00'",
-        T::Char { .. } | T::VarChar { .. } | T::Binary { .. } | T::VarBinary { .. } | T::Set { .. } => "''",
-        T::TinyText | T::Text | T::MediumText | T::LongText | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob => {
-            "''"
-        }
+        T::Char { .. }
+        | T::VarChar { .. }
+        | T::Binary { .. }
+        | T::VarBinary { .. }
+        | T::Set { .. } => "''",
+        T::TinyText
+        | T::Text
+        | T::MediumText
+        | T::LongText
+        | T::TinyBlob
+        | T::Blob
+        | T::MediumBlob
+        | T::LongBlob => "''",
         T::Enum { .. } => "1",
         T::Json => "'null'",
         T::Uuid => "'00000000-0000-0000-0000-000000000000'",

@@ -1,29 +1,35 @@
 //! Statements for the child rows of foreign keys: those that replay the source's cascades, and the
-//! `SET SESSION foreign_key_checks = 0` that keeps safe mode from triggering unwanted cascades in the target.
+//! `SET SESSION foreign_key_checks = 0` that keeps safe mode from triggering unwanted cascades in
+//! the target.
 //!
 //! A step of a `Walk` has `reads` if it must select the keys for the next level first.
 
 use super::{Affected, Dml};
 use crate::cascade::Walk;
 
-/// The statements of a cascade. If it needs no reads, they are plain DML that can share a packet with other statements.
+/// The statements of a cascade. If it needs no reads, they are plain DML that can share a packet
+/// with other statements.
 pub fn of_walk(walk: &Walk) -> Vec<Dml> {
     let write = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
     match walk.steps().find(|step| !step.reads.is_empty()) {
         Some(step) => vec![Dml { walk: Some(Box::new(walk.clone())), ..write(step.write_sql()) }],
-        None => {
-            walk.steps().flat_map(|step| step.check_sql().into_iter().chain([step.write_sql()])).map(write).collect()
-        }
+        None => walk
+            .steps()
+            .flat_map(|step| step.check_sql().into_iter().chain([step.write_sql()]))
+            .map(write)
+            .collect(),
     }
 }
 
-/// Disables foreign key checks around the statements with which safe mode deletes and reinserts a row, because they
-/// would also delete its children. `on` is the value that enables the checks. It is also set first, because a failed
-/// attempt may have left them disabled.
+/// Disables foreign key checks around the statements with which safe mode deletes and reinserts a
+/// row, because they would also delete its children. `on` is the value that enables the checks. It
+/// is also set first, because a failed attempt may have left them disabled.
 pub fn spare_children(statements: Vec<Dml>, on: &str) -> Vec<Dml> {
-    // A DELETE with `n_rows == 0` is the first half of an UPDATE; the following REPLACE counts the change.
-    let comes_back =
-        |statement: &Dml| crate::mapping::from_verb(&statement.sql).starts_with(b"REPLACE") || statement.n_rows == 0;
+    // A DELETE with `n_rows == 0` is the first half of an UPDATE; the following REPLACE counts the
+    // change.
+    let comes_back = |statement: &Dml| {
+        crate::mapping::from_verb(&statement.sql).starts_with(b"REPLACE") || statement.n_rows == 0
+    };
     if !statements.iter().any(comes_back) {
         return statements;
     }
@@ -50,8 +56,12 @@ mod tests {
 
     #[test]
     fn only_rows_that_come_back_go_without_checks() {
-        let statement =
-            |n_rows, sql: &str| Dml { sql: sql.into(), n_rows, affected: Affected { min: 1, max: 1 }, walk: None };
+        let statement = |n_rows, sql: &str| Dml {
+            sql: sql.into(),
+            n_rows,
+            affected: Affected { min: 1, max: 1 },
+            walk: None,
+        };
         let texts = |statements: Vec<Dml>| -> Vec<String> {
             let text = |statement: Dml| String::from_utf8(statement.sql).unwrap();
             spare_children(statements, "ON").into_iter().map(text).collect()

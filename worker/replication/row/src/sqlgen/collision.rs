@@ -1,13 +1,18 @@
 //! SQL conditions for the target rows on which a change would fail with a duplicate key error.
 //!
-//! Keys on expressions or generated columns are not covered, and a prefix key finds only rows with the whole value.
+//! Keys on expressions or generated columns are not covered, and a prefix key finds only rows with
+//! the whole value.
 
 use dm_model::quoting::push_hex;
 
 use super::text::{push_condition, push_identical};
-use crate::{change::{Edit, LiteralRow, RowChange, RowKey}, mapping::UniqueKey};
+use crate::{
+    change::{Edit, LiteralRow, RowChange, RowKey},
+    mapping::UniqueKey,
+};
 
-/// Finds the other row that has a change's values in one unique key of the target. The conditions contain row values.
+/// Finds the other row that has a change's values in one unique key of the target. The conditions
+/// contain row values.
 pub struct Collision {
     /// The key's columns, quoted.
     pub columns: Vec<String>,
@@ -44,7 +49,8 @@ pub fn collisions(change: &RowChange) -> Vec<Collision> {
             is_identical.extend_from_slice(b" AND ");
             push_identical(&mut is_identical, column, literal, mapping.dialect());
         }
-        let [condition, is_identical] = [condition, is_identical].map(|sql| String::from_utf8(sql).ok());
+        let [condition, is_identical] =
+            [condition, is_identical].map(|sql| String::from_utf8(sql).ok());
         Some(Collision { columns, condition: condition?, is_identical: is_identical? })
     };
     mapping.unique_keys().iter().filter_map(of_key).collect()
@@ -55,7 +61,9 @@ fn as_text(row: &LiteralRow) -> LiteralRow {
     let unescape = |byte| if byte == b'0' { 0 } else { byte };
     let mut text = LiteralRow::with_capacity(row.len(), row.n_bytes());
     for literal in row.iter() {
-        let Some(escaped) = literal.strip_prefix(b"_binary'").and_then(|rest| rest.strip_suffix(b"'")) else {
+        let Some(escaped) =
+            literal.strip_prefix(b"_binary'").and_then(|rest| rest.strip_suffix(b"'"))
+        else {
             text.push_literal(literal);
             continue;
         };

@@ -1,14 +1,16 @@
 //! Combines several changes of one row within a batch into one operation, a *step*.
 //!
-//! INSERT then UPDATE becomes an INSERT; two UPDATEs become one; anything then DELETE becomes a DELETE of the original
-//! row. DELETE then INSERT of the same key becomes a replacement if the table's mapping allows it.
+//! INSERT then UPDATE becomes an INSERT; two UPDATEs become one; anything then DELETE becomes a
+//! DELETE of the original row. DELETE then INSERT of the same key becomes a replacement if the
+//! table's mapping allows it.
 //!
-//! Combining moves a change forward, so no change in between may share a conflict key with it. Only rows with a NOT
-//! NULL unique key are combined, and that key is compared byte by byte.
+//! Combining moves a change forward, so no change in between may share a conflict key with it. Only
+//! rows with a NOT NULL unique key are combined, and that key is compared byte by byte.
 //!
-//! This saves statements in the target. `Identity::Key(0)` means that the row is found by the target table's first
-//! unique key, which is NOT NULL if `has_row_key()`. `moves_key` means that an UPDATE changes the value of a unique
-//! key. A mapping is `replaceable()` if `INSERT … ON DUPLICATE KEY UPDATE` has the same result as DELETE and INSERT.
+//! This saves statements in the target. `Identity::Key(0)` means that the row is found by the
+//! target table's first unique key, which is NOT NULL if `has_row_key()`. `moves_key` means that an
+//! UPDATE changes the value of a unique key. A mapping is `replaceable()` if
+//! `INSERT … ON DUPLICATE KEY UPDATE` has the same result as DELETE and INSERT.
 
 use std::borrow::Cow;
 
@@ -45,7 +47,8 @@ pub(super) enum StepEdit<'a> {
         before: &'a RowKey,
         after: &'a LiteralRow,
     },
-    /// `existed`: false when the row was inserted in this batch, so that there is nothing to delete.
+    /// `existed`: false when the row was inserted in this batch, so that there is nothing to
+    /// delete.
     Delete {
         before: &'a RowKey,
         existed: bool,
@@ -61,7 +64,9 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
         let mapping: &'a Mapping = &change.mapping;
         let edit = match &change.edit {
             Edit::Insert { after } => StepEdit::Insert { after },
-            Edit::Update { before, after, moves_key, .. } => StepEdit::Update { before, after, moves_key: *moves_key },
+            Edit::Update { before, after, moves_key, .. } => {
+                StepEdit::Update { before, after, moves_key: *moves_key }
+            }
             Edit::Delete { before } => StepEdit::Delete { before, existed: true },
         };
         // The change may join only the last step that it conflicts with.
@@ -82,51 +87,74 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             at
         } else {
             let changes_row = matches!(change.edit, Edit::Update { changes_row: true, .. });
-            steps.push(RowOperation { mapping, edit, keys: Cow::Borrowed(change.keys()), n_changes: 1, changes_row });
+            steps.push(RowOperation {
+                mapping,
+                edit,
+                keys: Cow::Borrowed(change.keys()),
+                n_changes: 1,
+                changes_row,
+            });
             steps.len() - 1
         };
         for key in &change.keys {
             touched.insert(*key, at);
         }
     }
-    // Omit the DELETE of a shard's row that was never written: a target row with that key belongs to another shard.
-    steps.retain(|step| !(step.mapping.is_shard() && matches!(step.edit, StepEdit::Delete { existed: false, .. })));
+    // Omit the DELETE of a shard's row that was never written: a target row with that key belongs
+    // to another shard.
+    steps.retain(|step| {
+        !(step.mapping.is_shard() && matches!(step.edit, StepEdit::Delete { existed: false, .. }))
+    });
     steps
 }
 
 /// The net effect of two consecutive edits of one row; `None` if they cannot be combined.
 fn join<'a>(first: StepEdit<'a>, second: StepEdit<'a>) -> Option<StepEdit<'a>> {
     match (first, second) {
-        (StepEdit::Insert { .. }, StepEdit::Update { after, .. }) => Some(StepEdit::Insert { after }),
-        (StepEdit::Insert { .. }, StepEdit::Delete { before, .. }) => Some(StepEdit::Delete { before, existed: false }),
-        (StepEdit::Update { before, moves_key, .. }, StepEdit::Update { after, moves_key: again, .. }) => {
-            Some(StepEdit::Update { before, after, moves_key: moves_key || again })
+        (StepEdit::Insert { .. }, StepEdit::Update { after, .. }) => {
+            Some(StepEdit::Insert { after })
         }
+        (StepEdit::Insert { .. }, StepEdit::Delete { before, .. }) => {
+            Some(StepEdit::Delete { before, existed: false })
+        }
+        (
+            StepEdit::Update { before, moves_key, .. },
+            StepEdit::Update { after, moves_key: again, .. },
+        ) => Some(StepEdit::Update { before, after, moves_key: moves_key || again }),
         (StepEdit::Replace { before, .. }, StepEdit::Update { after, moves_key: false, .. }) => {
             Some(StepEdit::Replace { before, after })
         }
         (StepEdit::Replace { before, .. }, StepEdit::Update { after, moves_key: true, .. }) => {
             Some(StepEdit::Update { before, after, moves_key: true })
         }
-        (StepEdit::Update { before, .. } | StepEdit::Replace { before, .. }, StepEdit::Delete { .. }) => {
-            Some(StepEdit::Delete { before, existed: true })
-        }
+        (
+            StepEdit::Update { before, .. } | StepEdit::Replace { before, .. },
+            StepEdit::Delete { .. },
+        ) => Some(StepEdit::Delete { before, existed: true }),
         (StepEdit::Delete { before, existed: true }, StepEdit::Insert { after }) => {
             Some(StepEdit::Replace { before, after })
         }
-        (StepEdit::Delete { .. }, _) | (_, StepEdit::Insert { .. } | StepEdit::Replace { .. }) => None,
+        (StepEdit::Delete { .. }, _) | (_, StepEdit::Insert { .. } | StepEdit::Replace { .. }) => {
+            None
+        }
     }
 }
 
 /// Whether `next` changes the row that `step` has written, or inserts the one that it has deleted.
 fn is_same_row(step: &RowOperation<'_>, mapping: &Mapping, next: StepEdit<'_>) -> bool {
     let (before, row) = match (step.edit, next) {
-        (StepEdit::Delete { before, .. }, StepEdit::Insert { after }) if mapping.replaceable() => (before, after),
+        (StepEdit::Delete { before, .. }, StepEdit::Insert { after }) if mapping.replaceable() => {
+            (before, after)
+        }
         (
-            StepEdit::Insert { after } | StepEdit::Update { after, .. } | StepEdit::Replace { after, .. },
+            StepEdit::Insert { after }
+            | StepEdit::Update { after, .. }
+            | StepEdit::Replace { after, .. },
             StepEdit::Update { before, .. } | StepEdit::Delete { before, .. },
         ) => (before, after),
-        (StepEdit::Delete { .. }, _) | (_, StepEdit::Insert { .. } | StepEdit::Replace { .. }) => return false,
+        (StepEdit::Delete { .. }, _) | (_, StepEdit::Insert { .. } | StepEdit::Replace { .. }) => {
+            return false;
+        }
     };
     let Some(key) = mapping.unique_keys().first().filter(|key| key.not_null) else { return false };
     std::ptr::eq(step.mapping, mapping)

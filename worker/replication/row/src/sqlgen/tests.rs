@@ -29,7 +29,9 @@ fn change(mapping: &Arc<Mapping>, before: Option<Image>, after: Option<Image>) -
     let row = |image: Image| image.map(int);
     let before = before.map(row);
     let after = after.map(row);
-    mapping.change(before.as_ref().map(|row| &row[..]), after.as_ref().map(|row| &row[..])).expect("change")
+    mapping
+        .change(before.as_ref().map(|row| &row[..]), after.as_ref().map(|row| &row[..]))
+        .expect("change")
 }
 
 /// As on a target that does not check foreign keys.
@@ -56,14 +58,19 @@ fn routed(sql: &str, target: &str, parent_keys: bool) -> Arc<Mapping> {
 
 fn written(sql: &str, mode: WriteMode, changes: &[(Option<Image>, Option<Image>)]) -> String {
     let mapping = mapping(Dialect::MySql, sql);
-    let changes: Vec<RowChange> = changes.iter().map(|(before, after)| change(&mapping, *before, *after)).collect();
+    let changes: Vec<RowChange> =
+        changes.iter().map(|(before, after)| change(&mapping, *before, *after)).collect();
     print(&changes, mode)
 }
 
 fn print(changes: &[RowChange], mode: WriteMode) -> String {
     let line = |statement: super::Dml| {
         let super::Affected { min, max } = statement.affected;
-        format!("{}  -- {} rows, affects {min}..={max}\n", String::from_utf8_lossy(&statement.sql), statement.n_rows)
+        format!(
+            "{}  -- {} rows, affects {min}..={max}\n",
+            String::from_utf8_lossy(&statement.sql),
+            statement.n_rows
+        )
     };
     statements(&changes.iter().collect::<Vec<_>>(), mode).into_iter().map(line).collect()
 }
@@ -96,7 +103,8 @@ fn rows_of_one_kind_share_a_statement() {
 #[test]
 fn tables_are_written_in_a_fixed_order_unless_their_rows_may_conflict() {
     let is_reordered = |targets: [&str; 2], parent_keys| {
-        let [a, b] = targets.map(|target| change(&routed(ONE_KEY, target, parent_keys), None, Some([1, 1, 1])));
+        let [a, b] = targets
+            .map(|target| change(&routed(ONE_KEY, target, parent_keys), None, Some([1, 1, 1])));
         statements(&[&a, &b], WriteMode::NORMAL) == statements(&[&b, &a], WriteMode::NORMAL)
     };
     assert!(is_reordered(["t", "u"], false));
@@ -106,7 +114,11 @@ fn tables_are_written_in_a_fixed_order_unless_their_rows_may_conflict() {
 
 #[test]
 fn the_rows_of_an_upsert_are_sorted_by_key() {
-    let sql = written(ONE_KEY, WriteMode::NORMAL, &[10, 9, 2].map(|id| (Some([id, 0, 0]), Some([id, 0, 1]))));
+    let sql = written(
+        ONE_KEY,
+        WriteMode::NORMAL,
+        &[10, 9, 2].map(|id| (Some([id, 0, 0]), Some([id, 0, 1]))),
+    );
     assert!(sql.contains("(2,0,1),(9,0,1),(10,0,1)"), "{sql}");
 }
 
@@ -179,7 +191,8 @@ fn safe_mode_replaces_and_deletes_first_when_a_key_moves() {
 fn keyless_rows_are_found_by_all_columns_and_by_their_bytes() {
     let mapping = mapping(
         Dialect::MySql,
-        "CREATE TABLE t (a INT, s VARCHAR(9), j JSON, f FLOAT) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
+        "CREATE TABLE t (a INT, s VARCHAR(9), j JSON, \
+         f FLOAT) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
     );
     let row = [Value::Null, text("A"), Value::OwnedJsonText("{}".into()), Value::Float(0.1)];
     let changes = [mapping.change(Some(&row), None).expect("change")];
@@ -203,11 +216,15 @@ fn composite_keys_are_deleted_together() {
 
 #[test]
 fn tidb_gets_composite_keys_as_a_list() {
-    let mapping = mapping(Dialect::TiDb, "CREATE TABLE t (id INT, u INT, v INT, PRIMARY KEY (id, u))");
+    let mapping =
+        mapping(Dialect::TiDb, "CREATE TABLE t (id INT, u INT, v INT, PRIMARY KEY (id, u))");
     expect![[r"
         DELETE FROM `dst`.`t` WHERE (`id`,`u`) IN ((1,2),(3,4))  -- 2 rows, affects 2..=2
     "]]
-    .assert_eq(&print(&[[1, 2, 3], [3, 4, 5]].map(|row| change(&mapping, Some(row), None)), WriteMode::NORMAL));
+    .assert_eq(&print(
+        &[[1, 2, 3], [3, 4, 5]].map(|row| change(&mapping, Some(row), None)),
+        WriteMode::NORMAL,
+    ));
 }
 
 #[test]
@@ -219,14 +236,19 @@ fn keyless_inserts_share_a_statement_and_never_pass_a_delete() {
         DELETE FROM `dst`.`t` WHERE `id`=1 AND `u`=1 AND `v`=1 LIMIT 1  -- 1 rows, affects 1..=1
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1)  -- 1 rows, affects 1..=1
     "]]
-    .assert_eq(&written("CREATE TABLE t (id INT, u INT, v INT)", WriteMode::NORMAL, &[insert, insert, delete, insert]));
+    .assert_eq(&written(
+        "CREATE TABLE t (id INT, u INT, v INT)",
+        WriteMode::NORMAL,
+        &[insert, insert, delete, insert],
+    ));
 }
 
 #[test]
 fn statements_are_bounded() {
     let mapping = mapping(Dialect::MySql, ONE_KEY);
-    let changes: Vec<RowChange> =
-        (0..super::MAX_ROWS as i64 + 1).map(|id| change(&mapping, None, Some([id, 0, 0]))).collect();
+    let changes: Vec<RowChange> = (0..super::MAX_ROWS as i64 + 1)
+        .map(|id| change(&mapping, None, Some([id, 0, 0])))
+        .collect();
     let sizes: Vec<usize> = statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL)
         .iter()
         .map(|statement| statement.n_rows)
@@ -278,13 +300,19 @@ fn execute(model: &mut Model, changes: &[&RowChange], mode: WriteMode) -> Result
                 (StatementShape::Insert | StatementShape::Single, StepEdit::Insert { after }) => {
                     model.insert(image(after))?
                 }
-                (StatementShape::Upsert, StepEdit::Update { after, .. } | StepEdit::Replace { after, .. }) => {
+                (
+                    StatementShape::Upsert,
+                    StepEdit::Update { after, .. } | StepEdit::Replace { after, .. },
+                ) => {
                     model.update(image(after)[0], image(after))?;
                 }
                 (StatementShape::Single, StepEdit::Update { before, after, .. }) => {
                     model.update(number(before.literals.get(0)), image(after))?;
                 }
-                (StatementShape::DeleteByKey | StatementShape::Single, StepEdit::Delete { before, existed }) => {
+                (
+                    StatementShape::DeleteByKey | StatementShape::Single,
+                    StepEdit::Delete { before, existed },
+                ) => {
                     let gone = model.delete(number(before.literals.get(0)));
                     if gone.is_some() != existed {
                         return Err(format!("delete of {before:?}: expected {existed}"));
@@ -309,7 +337,9 @@ proptest! {
         shards in 1usize..3,
     ) {
         let sql = if unique { TWO_KEYS } else { ONE_KEY };
-        let mappings: Vec<_> = (0..shards).map(|_| if checked { mapping(Dialect::MySql, sql) } else { unchecked(sql) }).collect();
+        let mappings: Vec<_> = (0..shards)
+            .map(|_| if checked { mapping(Dialect::MySql, sql) } else { unchecked(sql) })
+            .collect();
         let mut model = Model { unique, ..Model::default() };
         for (id, u) in start {
             let _taken = model.insert([id, u, 0]);
@@ -344,7 +374,9 @@ proptest! {
 fn an_update_with_equal_images_need_not_affect_a_row() {
     let equal = (Some([1, 1, 1]), Some([1, 1, 1]));
     let changed = (Some([2, 2, 2]), Some([2, 2, 3]));
-    for (changes, expected) in [(&[equal][..], "0..=1"), (&[changed], "1..=1"), (&[equal, changed], "2..=4")] {
+    for (changes, expected) in
+        [(&[equal][..], "0..=1"), (&[changed], "1..=1"), (&[equal, changed], "2..=4")]
+    {
         let text = written(ONE_KEY, WriteMode::NORMAL, changes);
         assert!(text.trim_end().ends_with(expected), "{text}");
     }

@@ -1,9 +1,9 @@
-//! Writes the INSERT, REPLACE, UPDATE or DELETE for a group of row operations. Each statement comes with its expected
-//! affected-row count, which detects a target that has diverged from the source.
+//! Writes the INSERT, REPLACE, UPDATE or DELETE for a group of row operations. Each statement comes
+//! with its expected affected-row count, which detects a target that has diverged from the source.
 //!
-//! A row is found by the n-th unique key (`Identity::Key(n)`) or by `AllColumns`. `moves_key` means that an UPDATE
-//! changes the value of a unique key. `Mapping::verb` may disable strict SQL mode, and `guard_row` restores it if a
-//! value might be truncated.
+//! A row is found by the n-th unique key (`Identity::Key(n)`) or by `AllColumns`. `moves_key` means
+//! that an UPDATE changes the value of a unique key. `Mapping::verb` may disable strict SQL mode,
+//! and `guard_row` restores it if a value might be truncated.
 
 use super::{
     Affected, Dml, WriteMode,
@@ -22,7 +22,9 @@ pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml>
     let mapping = first.mapping;
     let n_rows = group.steps.iter().map(|step| step.n_changes).sum();
     match group.shape {
-        StatementShape::Insert => put(mapping, group.steps.iter().filter_map(|step| after(step)), n_rows, mode),
+        StatementShape::Insert => {
+            put(mapping, group.steps.iter().filter_map(|step| after(step)), n_rows, mode)
+        }
         StatementShape::Upsert => vec![upsert(mapping, &group.steps, n_rows)],
         StatementShape::DeleteByKey => vec![delete_by_key(mapping, &group.steps, n_rows, mode)],
         StatementShape::Single => group.steps.iter().flat_map(|step| single(step, mode)).collect(),
@@ -42,14 +44,19 @@ fn put<'a>(
     // With `n_rows: 0` the statements run without foreign key checks, as REPLACE does.
     let delete = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
     let literals: Vec<Vec<&[u8]>> = rows.clone().map(|row| row.iter().collect()).collect();
-    make_room(mapping, &literals).into_iter().map(delete).chain([insert(mapping, rows, 0, false)]).collect()
+    make_room(mapping, &literals)
+        .into_iter()
+        .map(delete)
+        .chain([insert(mapping, rows, 0, false)])
+        .collect()
 }
 
-/// The DELETEs that make a following INSERT of `rows` act as REPLACE, except that a row stays if its key may differ in
-/// the source's collation. So does one that shares only a prefix or an expression. Each row has a literal for each of
-/// the mapping's columns.
+/// The DELETEs that make a following INSERT of `rows` act as REPLACE, except that a row stays if
+/// its key may differ in the source's collation. So does one that shares only a prefix or an
+/// expression. Each row has a literal for each of the mapping's columns.
 pub fn make_room(mapping: &Mapping, rows: &[Vec<&[u8]>]) -> Vec<Vec<u8>> {
-    // One statement per row, because TiDB scans the table for an OR of such conditions on a composite key.
+    // One statement per row, because TiDB scans the table for an OR of such conditions on a
+    // composite key.
     let delete = |key: &UniqueKey, row: &Vec<&[u8]>| {
         let literal = |at: &usize| row.get(*at).copied().filter(|it| *it != b"NULL");
         let literals = key.columns.iter().map(literal).collect::<Option<Vec<_>>>()?;
@@ -57,7 +64,9 @@ pub fn make_room(mapping: &Mapping, rows: &[Vec<&[u8]>]) -> Vec<Vec<u8>> {
         push_key(&mut sql, mapping, key, literals.into_iter());
         Some(sql)
     };
-    rows.iter().flat_map(|row| mapping.unique_keys().iter().filter_map(move |key| delete(key, row))).collect()
+    rows.iter()
+        .flat_map(|row| mapping.unique_keys().iter().filter_map(move |key| delete(key, row)))
+        .collect()
 }
 
 /// One INSERT or REPLACE of rows that hold a literal for each of the mapping's columns.
@@ -103,7 +112,12 @@ fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml 
     statement
 }
 
-fn delete_by_key(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize, mode: WriteMode) -> Dml {
+fn delete_by_key(
+    mapping: &Mapping,
+    steps: &[&RowOperation<'_>],
+    n_rows: usize,
+    mode: WriteMode,
+) -> Dml {
     let mut sql = Vec::with_capacity(64 + steps.len() * 12);
     write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", mapping.target()));
     let keys = || {
@@ -164,7 +178,9 @@ fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
             (false, _) => vec![update(step, before, after)],
             // Without a unique key, REPLACE cannot replace anything.
             (true, false) if before.identity != Identity::AllColumns => replace(after),
-            (true, false | true) => std::iter::once(delete(step, before, 0, mode)).chain(replace(after)).collect(),
+            (true, false | true) => {
+                std::iter::once(delete(step, before, 0, mode)).chain(replace(after)).collect()
+            }
         },
     }
 }
@@ -175,13 +191,20 @@ fn delete(step: &RowOperation<'_>, before: &RowKey, n_rows: usize, mode: WriteMo
     push_condition(&mut sql, step.mapping, before);
     sql.extend_from_slice(b" LIMIT 1");
     let n_existed = u64::from(existed(step));
-    let affected = if mode.safe { Affected { min: 0, max: 1 } } else { Affected { min: n_existed, max: n_existed } };
+    let affected = if mode.safe {
+        Affected { min: 0, max: 1 }
+    } else {
+        Affected { min: n_existed, max: n_existed }
+    };
     Dml { sql, n_rows, affected, walk: None }
 }
 
 fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
     let mut sql = Vec::with_capacity(128 + after.n_bytes());
-    write_to(&mut sql, format_args!("{} {} SET ", step.mapping.verb("UPDATE"), step.mapping.target()));
+    write_to(
+        &mut sql,
+        format_args!("{} {} SET ", step.mapping.verb("UPDATE"), step.mapping.target()),
+    );
     for (index, column) in step.mapping.columns().enumerate() {
         let comma = if index == 0 { "" } else { "," };
         write_to(&mut sql, format_args!("{comma}{column}="));
@@ -197,12 +220,15 @@ fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
 
 fn after<'a>(step: &RowOperation<'a>) -> Option<&'a LiteralRow> {
     match step.edit {
-        StepEdit::Insert { after } | StepEdit::Update { after, .. } | StepEdit::Replace { after, .. } => Some(after),
+        StepEdit::Insert { after }
+        | StepEdit::Update { after, .. }
+        | StepEdit::Replace { after, .. } => Some(after),
         StepEdit::Delete { .. } => None,
     }
 }
 
-/// False for the DELETE of a row that was inserted in the same batch, and so never reached the target.
+/// False for the DELETE of a row that was inserted in the same batch, and so never reached the
+/// target.
 fn existed(step: &RowOperation<'_>) -> bool {
     match step.edit {
         StepEdit::Delete { existed, .. } => existed,
@@ -211,12 +237,23 @@ fn existed(step: &RowOperation<'_>) -> bool {
 }
 
 fn key_columns(mapping: &Mapping, identity: Identity) -> Vec<&str> {
-    let indexes = mapping.unique_key(identity).map(|key| key.columns.as_slice()).unwrap_or_default();
-    indexes.iter().filter_map(|index| mapping.column(*index)).map(|column| column.quoted.as_str()).collect()
+    let indexes =
+        mapping.unique_key(identity).map(|key| key.columns.as_slice()).unwrap_or_default();
+    indexes
+        .iter()
+        .filter_map(|index| mapping.column(*index))
+        .map(|column| column.quoted.as_str())
+        .collect()
 }
 
-fn push_key<'a>(sql: &mut Vec<u8>, mapping: &Mapping, key: &UniqueKey, literals: impl Iterator<Item = &'a [u8]>) {
-    for (index, (column, literal)) in key.columns.iter().filter_map(|at| mapping.column(*at)).zip(literals).enumerate()
+fn push_key<'a>(
+    sql: &mut Vec<u8>,
+    mapping: &Mapping,
+    key: &UniqueKey,
+    literals: impl Iterator<Item = &'a [u8]>,
+) {
+    for (index, (column, literal)) in
+        key.columns.iter().filter_map(|at| mapping.column(*at)).zip(literals).enumerate()
     {
         let and = if index == 0 { "" } else { " AND " };
         sql.extend_from_slice(and.as_bytes());
@@ -249,9 +286,16 @@ pub(super) fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey)
 }
 
 /// Compares a column with a literal other than NULL, whatever its collation.
-pub(super) fn push_identical(sql: &mut Vec<u8>, column: &MappedColumn, literal: &[u8], dialect: Dialect) {
-    /// Arguments of REGEXP_REPLACE that remove `.0` from the ends of numbers, and leave strings alone.
-    const WITHOUT_POINT_ZERO: &str = r#",'"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)|[.]0(?![0-9])','')"#;
+pub(super) fn push_identical(
+    sql: &mut Vec<u8>,
+    column: &MappedColumn,
+    literal: &[u8],
+    dialect: Dialect,
+) {
+    /// Arguments of REGEXP_REPLACE that remove `.0` from the ends of numbers, and leave strings
+    /// alone.
+    const WITHOUT_POINT_ZERO: &str =
+        r#",'"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)|[.]0(?![0-9])','')"#;
     let quoted = &column.quoted;
     let mut compare = |before: std::fmt::Arguments<'_>, after: &str| {
         write_to(sql, before);
@@ -261,11 +305,16 @@ pub(super) fn push_identical(sql: &mut Vec<u8>, column: &MappedColumn, literal: 
     match column.equality {
         ColumnComparison::Json => compare(format_args!("{quoted}=CAST("), " AS JSON)"),
         ColumnComparison::JsonText => compare(
-            format_args!("BINARY REGEXP_REPLACE({quoted}{WITHOUT_POINT_ZERO}=BINARY REGEXP_REPLACE("),
+            format_args!(
+                "BINARY REGEXP_REPLACE({quoted}{WITHOUT_POINT_ZERO}=BINARY REGEXP_REPLACE("
+            ),
             WITHOUT_POINT_ZERO,
         ),
-        // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
-        ColumnComparison::Collated(charset) if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
+        // Rows that the collation considers equal are different rows here, so the bytes are
+        // compared, too.
+        ColumnComparison::Collated(charset)
+            if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") =>
+        {
             if dialect == Dialect::TiDb {
                 // See `between`.
                 compare(format_args!("{quoted} BETWEEN "), "");
@@ -273,10 +322,15 @@ pub(super) fn push_identical(sql: &mut Vec<u8>, column: &MappedColumn, literal: 
             } else {
                 compare(format_args!("{quoted}="), " AND ");
             }
-            compare(format_args!("CAST(CONVERT({quoted} USING {charset}) AS BINARY)=CAST(CONVERT("), "");
+            compare(
+                format_args!("CAST(CONVERT({quoted} USING {charset}) AS BINARY)=CAST(CONVERT("),
+                "",
+            );
             write_to(sql, format_args!(" USING {charset}) AS BINARY)"));
         }
-        ColumnComparison::Plain | ColumnComparison::Collated(_) => compare(format_args!("{quoted}="), ""),
+        ColumnComparison::Plain | ColumnComparison::Collated(_) => {
+            compare(format_args!("{quoted}="), "")
+        }
     }
 }
 

@@ -1,8 +1,9 @@
-//! Derives the foreign keys that a table had at an earlier binlog position from its current definition.
+//! Derives the foreign keys that a table had at an earlier binlog position from its current
+//! definition.
 //!
-//! Later DDL is undone one piece at a time: added keys are removed, and tables and columns get their former names.
-//! `DROP FOREIGN KEY fk` cannot be undone, because the binlog lacks the key's definition; only the target table may
-//! still have it.
+//! Later DDL is undone one piece at a time: added keys are removed, and tables and columns get
+//! their former names. `DROP FOREIGN KEY fk` cannot be undone, because the binlog lacks the key's
+//! definition; only the target table may still have it.
 //!
 //! `now` is the current definition, and `then` the state at the position.
 
@@ -21,9 +22,9 @@ use crate::changed_tables::changed_tables;
 
 /// The foreign keys of a table at an earlier position.
 ///
-/// The binlog omits the rows that `ON DELETE CASCADE` changes, so DM replays cascades itself, and needs the keys that
-/// were in force when a parent row changed. For example, a table that has `fk1` and `fk2` now, and got `fk2` from a
-/// later ALTER, yields `Known` with `fk1`.
+/// The binlog omits the rows that `ON DELETE CASCADE` changes, so DM replays cascades itself, and
+/// needs the keys that were in force when a parent row changed. For example, a table that has `fk1`
+/// and `fk2` now, and got `fk2` from a later ALTER, yields `Known` with `fk1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeysThen {
     Known(Vec<ForeignKey>),
@@ -31,55 +32,70 @@ pub enum KeysThen {
     Dropped {
         n_kept: usize,
     },
-    /// The table had these keys. It may also have had the `doubtful` ones: DROP CONSTRAINT does not say what it removes, and
-    /// a clause with IF EXISTS or IF NOT EXISTS may have done nothing. Only a key that such a clause adds has columns here.
+    /// The table had these keys. It may also have had the `doubtful` ones: DROP CONSTRAINT does not
+    /// say what it removes, and a clause with IF EXISTS or IF NOT EXISTS may have done nothing.
+    /// Only a key that such a clause adds has columns here.
     MayBeDropped {
         kept: Vec<ForeignKey>,
         doubtful: Vec<ForeignKey>,
     },
-    /// The keys cannot be determined from the source: the table was dropped later, may have lost them implicitly, or it
-    /// is unknown whether a later rename updated them.
+    /// The keys cannot be determined from the source: the table was dropped later, may have lost
+    /// them implicitly, or it is unknown whether a later rename updated them.
     Hidden,
 }
 
 /// A name that a statement drops, if it may be that of a foreign key.
 struct DroppedName<'a> {
     name: &'a str,
-    /// False if the name may also belong to a CHECK constraint or a unique key, or may not have existed.
+    /// False if the name may also belong to a CHECK constraint or a unique key, or may not have
+    /// existed.
     is_foreign_key: bool,
     /// The key's columns; empty if the statement does not list them.
     columns: &'a [String],
 }
 
 impl KeysThen {
-    /// Derives the keys of `table` from its current definition and `later`, the DDL logged since the position.
+    /// Derives the keys of `table` from its current definition and `later`, the DDL logged since
+    /// the position.
     pub fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
         let lineage = Lineage::of(table, now, later);
         // If the table was renamed since, start from its current definition under the new name.
-        let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
+        let renamed = lineage
+            .last
+            .as_deref()
+            .filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
         let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
-        let mut then = renamed.or(now).map_or(Self::Hidden, |last| Self::Known(last.foreign_keys.clone()));
-        // The keys that the pieces undone so far drop, and whose ADD has not been reached. Those left at the end
-        // existed, or may have existed, at the position.
+        let mut then =
+            renamed.or(now).map_or(Self::Hidden, |last| Self::Known(last.foreign_keys.clone()));
+        // The keys that the pieces undone so far drop, and whose ADD has not been reached. Those
+        // left at the end existed, or may have existed, at the position.
         let mut dropped = Vec::new();
-        let with_guard =
-            |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded));
+        let with_guard = |it: &'a LaterStatement| {
+            it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded))
+        };
         let all: Vec<(&Piece, bool)> = later.iter().flat_map(with_guard).collect();
-        // Walk backwards from the current definition. After each iteration, `name` and `then` are the table's name and
-        // foreign keys before that piece.
+        // Walk backwards from the current definition. After each iteration, `name` and `then` are
+        // the table's name and foreign keys before that piece.
         for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
-            // After `DROP TABLE p; RENAME TABLE q TO p`, a key that now references `p` may have referenced either
-            // table, because a key keeps the name of a dropped parent.
-            let was_dropped = |parent: &TableName| all[..at].iter().any(|(earlier, _)| drops_table(earlier, parent));
-            if let (Self::Known(keys), Some(to)) = (&then, piece.renamed_to().filter(|to| *to != name))
+            // After `DROP TABLE p; RENAME TABLE q TO p`, a key that now references `p` may have
+            // referenced either table, because a key keeps the name of a dropped parent.
+            let was_dropped = |parent: &TableName| {
+                all[..at].iter().any(|(earlier, _)| drops_table(earlier, parent))
+            };
+            if let (Self::Known(keys), Some(to)) =
+                (&then, piece.renamed_to().filter(|to| *to != name))
                 && keys.iter().any(|key| key.parent(&name) == to)
                 && was_dropped(&to)
             {
                 then = Self::Hidden;
             }
-            then = match piece.target().filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name)) {
-                // The piece renamed this table. Restore its former name, also in generated key names such as `t_ibfk_1`
-                // (`follow_table`). `set_parent` keeps the same parent if the table changed databases.
+            then = match piece
+                .target()
+                .filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name))
+            {
+                // The piece renamed this table. Restore its former name, also in generated key
+                // names such as `t_ibfk_1` (`follow_table`). `set_parent` keeps the same parent if
+                // the table changed databases.
                 Some(former) => {
                     if let Self::Known(keys) = &mut then {
                         for key in keys {
@@ -115,19 +131,27 @@ impl KeysThen {
         match self {
             Self::Known(keys) => Some(keys),
             Self::MayBeDropped { kept, doubtful } => {
-                // A doubtful key did not exist if the target has no index for it, or has a unique key or a CHECK
-                // constraint of that name.
+                // A doubtful key did not exist if the target has no index for it, or has a unique
+                // key or a CHECK constraint of that name.
                 let rules_out = |target: &Table, key: &ForeignKey| {
-                    let has_no_key = !target.indexes.iter().any(|it| key.columns.is_empty() || key.is_served_by(it));
-                    // MariaDB does not let a CHECK share a foreign key's name, and MySQL could not drop such a name.
+                    let has_no_key = !target
+                        .indexes
+                        .iter()
+                        .any(|it| key.columns.is_empty() || key.is_served_by(it));
+                    // MariaDB does not let a CHECK share a foreign key's name, and MySQL could not
+                    // drop such a name.
                     let is_check = |name: &str| {
                         target.foreign_key(name).is_none()
                             && target.check_names.iter().any(|it| it.eq_ignore_ascii_case(name))
                     };
                     has_no_key
-                        || key.name.as_deref().is_some_and(|it| target.key_of_constraint(it).is_some() || is_check(it))
+                        || key.name.as_deref().is_some_and(|it| {
+                            target.key_of_constraint(it).is_some() || is_check(it)
+                        })
                 };
-                target.is_none_or(|target| doubtful.iter().all(|key| rules_out(target, key))).then_some(kept)
+                target
+                    .is_none_or(|target| doubtful.iter().all(|key| rules_out(target, key)))
+                    .then_some(kept)
             }
             Self::Dropped { .. } | Self::Hidden => None,
         }
@@ -143,13 +167,14 @@ impl KeysThen {
         target.foreign_keys.len() >= n_kept.max(1)
     }
 
-    /// Whether the source alone cannot determine the keys, so that the target table must be consulted.
+    /// Whether the source alone cannot determine the keys, so that the target table must be
+    /// consulted.
     pub fn needs_target(&self) -> bool {
         !matches!(self, Self::Known(_))
     }
 
-    /// Undoes one piece: returns the foreign keys before it. `is_guarded`: its statement has IF EXISTS or IF NOT EXISTS
-    /// ([`LaterStatement::is_guarded`]).
+    /// Undoes one piece: returns the foreign keys before it. `is_guarded`: its statement has IF
+    /// EXISTS or IF NOT EXISTS ([`LaterStatement::is_guarded`]).
     fn before<'a>(
         self,
         table: &TableName,
@@ -157,9 +182,12 @@ impl KeysThen {
         is_guarded: bool,
         dropped: &mut Vec<DroppedName<'a>>,
     ) -> Self {
-        let is_own = changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
-        let is_created = piece.kind() == StatementKind::CreateTable && (self.needs_target() || !dropped.is_empty());
-        // `makes`: a CREATE or RENAME brings the name into existence, so there were no keys before it.
+        let is_own =
+            changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
+        let is_created = piece.kind() == StatementKind::CreateTable
+            && (self.needs_target() || !dropped.is_empty());
+        // `makes`: a CREATE or RENAME brings the name into existence, so there were no keys before
+        // it.
         let makes = is_own && (is_created || piece.renamed_to().as_ref() == Some(table));
         if makes && is_guarded {
             // The table may have been there before.
@@ -176,32 +204,45 @@ impl KeysThen {
         }
     }
 
-    /// Undoes the piece's changes to foreign keys and names. The caller handles creation and removal of the table.
-    fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
+    /// Undoes the piece's changes to foreign keys and names. The caller handles creation and
+    /// removal of the table.
+    fn before_change<'a>(
+        self,
+        table: &TableName,
+        piece: &'a Piece,
+        dropped: &mut Vec<DroppedName<'a>>,
+    ) -> Self {
         let is_own = piece.target().as_ref() == Some(table);
         let mut added = piece.added_foreign_keys();
         // With IF NOT EXISTS the key may have been there.
         let is_certain = is_own && !piece.is_guarded();
-        // A key that this piece adds and a later one drops did not exist before, so the ADD and the DROP cancel out.
+        // A key that this piece adds and a later one drops did not exist before, so the ADD and the
+        // DROP cancel out.
         let mut gone = Vec::new();
         if is_certain {
             let is_new = |key: &ForeignKey, gone: &DroppedName<'_>| {
                 key.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(gone.name))
             };
-            (gone, added) = added.into_iter().partition(|key| dropped.iter().any(|it| is_new(key, it)));
+            (gone, added) =
+                added.into_iter().partition(|key| dropped.iter().any(|it| is_new(key, it)));
             dropped.retain(|it| !gone.iter().any(|key| is_new(key, it)));
             // A later DROP CONSTRAINT of a CHECK that this piece adds was not about a foreign key.
             dropped.retain(|it| it.is_foreign_key || !adds_check(piece, it.name));
         }
         let then = match self {
             Self::Known(mut keys) => {
-                // MariaDB may have ignored the later DROP CONSTRAINT, so a cancelled key can still be in the list.
+                // MariaDB may have ignored the later DROP CONSTRAINT, so a cancelled key can still
+                // be in the list.
                 keys.retain(|key| gone.iter().all(|it| it.name != key.name));
                 for new in added.iter().filter(|_| is_own) {
-                    // An unnamed key that is added here and missing now was dropped under its generated name. Cancel
-                    // the DROP with the highest `_ibfk_N`, which is the newest key.
+                    // An unnamed key that is added here and missing now was dropped under its
+                    // generated name. Cancel the DROP with the highest `_ibfk_N`, which is the
+                    // newest key.
                     if !remove(&mut keys, new) && new.name.is_none() && is_certain {
-                        let numbers = dropped.iter().enumerate().filter_map(|(at, it)| Some((number(it.name)?, at)));
+                        let numbers = dropped
+                            .iter()
+                            .enumerate()
+                            .filter_map(|(at, it)| Some((number(it.name)?, at)));
                         if let Some((_, at)) = numbers.max() {
                             dropped.remove(at);
                         }
@@ -210,8 +251,8 @@ impl KeysThen {
                 let renamed = keys.clone();
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
                 let may_not_be_renamed = keys != renamed && piece.is_guarded();
-                // An `ALTER TABLE … RENAME TO` that copies the table may silently lose all its keys. It did not if a
-                // key remains, or if a later statement drops one explicitly.
+                // An `ALTER TABLE … RENAME TO` that copies the table may silently lose all its
+                // keys. It did not if a key remains, or if a later statement drops one explicitly.
                 let may_be_lost = keys.is_empty()
                     && dropped.iter().all(|it| !it.is_foreign_key)
                     && piece.may_lose_foreign_keys()
@@ -234,14 +275,16 @@ impl KeysThen {
 }
 
 impl Lineage {
-    /// Whether the table still has the foreign key after the first later piece. `None` if that cannot be determined.
-    /// That piece is an ALTER with a DROP CONSTRAINT of the key, which MariaDB may have ignored.
+    /// Whether the table still has the foreign key after the first later piece. `None` if that
+    /// cannot be determined. That piece is an ALTER with a DROP CONSTRAINT of the key, which
+    /// MariaDB may have ignored.
     pub fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
         let mut key = key.clone();
-        // Unnamed keys that are added later: the server may have reused this key's `_ibfk_N` name for one of them.
+        // Unnamed keys that are added later: the server may have reused this key's `_ibfk_N` name
+        // for one of them.
         let mut rivals: Vec<&ForeignKey> = Vec::new();
-        // Follow the key's name forwards: a later DROP proves that the key survived, and an ADD of that name proves
-        // that it did not. If neither occurs, the current definition decides.
+        // Follow the key's name forwards: a later DROP proves that the key survived, and an ADD of
+        // that name proves that it did not. If neither occurs, the current definition decides.
         for (at, piece) in self.pieces.iter().enumerate() {
             let name = key.name.as_deref()?;
             let added = piece.added_foreign_keys();
@@ -253,8 +296,13 @@ impl Lineage {
             if added.iter().any(|new| new.name.as_deref().is_some_and(is_it)) {
                 return is_certain.then_some(false);
             }
-            rivals.extend(added.into_iter().filter(|new| at > 0 && new.name.is_none() && number(name).is_some()));
-            // If a later `ALTER TABLE … RENAME TO` may have lost all keys, their absence now proves nothing.
+            rivals.extend(
+                added
+                    .into_iter()
+                    .filter(|new| at > 0 && new.name.is_none() && number(name).is_some()),
+            );
+            // If a later `ALTER TABLE … RENAME TO` may have lost all keys, their absence now proves
+            // nothing.
             let shows_none = self.last.as_ref().is_none_or(|it| it.foreign_keys.is_empty());
             if at > 0 && piece.may_lose_foreign_keys() && shows_none {
                 return None;
@@ -263,14 +311,17 @@ impl Lineage {
                 key.follow_table(&old.table, &new.table);
             }
         }
-        let Some(current) = self.last.as_deref()?.foreign_key(key.name.as_deref()?) else { return Some(false) };
+        let Some(current) = self.last.as_deref()?.foreign_key(key.name.as_deref()?) else {
+            return Some(false);
+        };
         if rivals.is_empty() {
             return Some(true);
         }
-        // The current key of that name is ours or a rival. Its columns decide, unless a rival has the same ones or
-        // columns were renamed.
+        // The current key of that name is ours or a rival. Its columns decide, unless a rival has
+        // the same ones or columns were renamed.
         let renames = self.pieces.iter().any(|piece| piece.renamed_columns().next().is_some());
-        (!renames && !rivals.iter().any(|it| has_same_columns(it, &key))).then(|| has_same_columns(current, &key))
+        (!renames && !rivals.iter().any(|it| has_same_columns(it, &key)))
+            .then(|| has_same_columns(current, &key))
     }
 }
 
@@ -280,14 +331,16 @@ pub fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item = &Piec
 }
 
 fn drops_table(piece: &Piece, table: &TableName) -> bool {
-    drops(piece) && (piece.target().as_ref() == Some(table) || piece.database() == Some(&table.schema))
+    drops(piece)
+        && (piece.target().as_ref() == Some(table) || piece.database() == Some(&table.schema))
 }
 
 pub fn may_drop_key(piece: &Piece) -> bool {
     dropped_names(piece).next().is_some()
 }
 
-/// The names in the piece's DROP FOREIGN KEY and DROP CONSTRAINT clauses that may be those of foreign keys.
+/// The names in the piece's DROP FOREIGN KEY and DROP CONSTRAINT clauses that may be those of
+/// foreign keys.
 fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
     // Recognizes the names that MySQL and MariaDB generate for CHECK constraints.
     let is_check = |name: &str| {
@@ -296,32 +349,49 @@ fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
     };
     let is_certain = !piece.is_guarded();
     piece.alter_changes().filter_map(move |change| match change {
-        Change::DropForeignKey { name } => Some(DroppedName { name, is_foreign_key: is_certain, columns: &[] }),
-        Change::DropConstraint { name } if !is_check(name) && !name.eq_ignore_ascii_case("PRIMARY") => {
-            Some(DroppedName { name, is_foreign_key: is_certain && number(name).is_some(), columns: &[] })
+        Change::DropForeignKey { name } => {
+            Some(DroppedName { name, is_foreign_key: is_certain, columns: &[] })
+        }
+        Change::DropConstraint { name }
+            if !is_check(name) && !name.eq_ignore_ascii_case("PRIMARY") =>
+        {
+            Some(DroppedName {
+                name,
+                is_foreign_key: is_certain && number(name).is_some(),
+                columns: &[],
+            })
         }
         _ => None,
     })
 }
 
-/// Whether the piece adds a check with this name. A unique key proves nothing: a foreign key may have its name, too.
+/// Whether the piece adds a check with this name. A unique key proves nothing: a foreign key may
+/// have its name, too.
 fn adds_check(piece: &Piece, name: &str) -> bool {
-    piece.alter_changes().any(
-        |change| matches!(change, Change::AddConstraint(Constraint::Check { name: Some(it) }) if it.eq_ignore_ascii_case(name)),
-    )
+    piece.alter_changes().any(|change| {
+        matches!(
+            change,
+            Change::AddConstraint(Constraint::Check { name: Some(it) })
+                if it.eq_ignore_ascii_case(name)
+        )
+    })
 }
 
-/// Removes the one key that a statement has added. An older key may have the same columns. False if there is none.
+/// Removes the one key that a statement has added. An older key may have the same columns. False if
+/// there is none.
 fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
-    let has_name =
-        |key: &ForeignKey| key.name.as_ref().zip(added.name.as_ref()).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b));
-    let is_alike =
-        |key: &ForeignKey| added.parent_table.eq_ignore_ascii_case(&key.parent_table) && has_same_columns(added, key);
+    let has_name = |key: &ForeignKey| {
+        key.name.as_ref().zip(added.name.as_ref()).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
+    };
+    let is_alike = |key: &ForeignKey| {
+        added.parent_table.eq_ignore_ascii_case(&key.parent_table) && has_same_columns(added, key)
+    };
     // Among similar keys, the newest has the highest number in its generated name.
     let number = |key: &ForeignKey| number(key.name.as_ref()?);
     let alike = keys.iter().enumerate().filter(|(_, key)| is_alike(key));
-    let newest = alike
-        .max_by_key(|(_, key)| ((key.on_delete, key.on_update) == (added.on_delete, added.on_update), number(key)));
+    let newest = alike.max_by_key(|(_, key)| {
+        ((key.on_delete, key.on_update) == (added.on_delete, added.on_update), number(key))
+    });
     let at = keys.iter().position(has_name).or(newest.map(|(at, _)| at));
     at.map(|at| keys.remove(at)).is_some()
 }
@@ -340,7 +410,9 @@ fn undo_renames(child: &TableName, key: &mut ForeignKey, piece: &Piece) {
     let Some(subject) = piece.target() else { return };
     let former_names = |columns: &mut Vec<String>| {
         for column in columns {
-            if let Some((old, _)) = piece.renamed_columns().find(|(_, new)| new.eq_ignore_ascii_case(column)) {
+            if let Some((old, _)) =
+                piece.renamed_columns().find(|(_, new)| new.eq_ignore_ascii_case(column))
+            {
                 *column = old.to_owned();
             }
         }
@@ -361,13 +433,19 @@ mod tests {
     use super::*;
 
     fn child(key: &str) -> Table {
-        parse_create(&format!("CREATE TABLE c (a INT, CONSTRAINT f FOREIGN KEY {key})"), SqlMode::default()).unwrap().2
+        parse_create(
+            &format!("CREATE TABLE c (a INT, CONSTRAINT f FOREIGN KEY {key})"),
+            SqlMode::default(),
+        )
+        .unwrap()
+        .2
     }
 
     #[test]
     fn the_source_shows_whether_a_table_without_an_engine_has_got_its_key() {
         use dm_ddl::ForeignKeyFate::{Ignored, Kept};
-        let add = "ALTER TABLE c ENGINE=InnoDB; ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id)";
+        let add =
+            "ALTER TABLE c ENGINE=InnoDB; ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id)";
         for (later, engine, n_current_keys, expected) in [
             ("ALTER TABLE c ADD b INT", "Aria", 0, Some(Ignored)),
             ("ALTER TABLE c DROP FOREIGN KEY f", "InnoDB", 0, Some(Kept)),
@@ -379,7 +457,8 @@ mod tests {
             ("DROP TABLE c; CREATE TABLE c (a INT)", "MyISAM", 0, None),
         ] {
             let statements: Vec<_> = later.split("; ").map(LaterStatement::of_sql).collect();
-            let foreign_keys = vec![child("(a) REFERENCES p (id)").foreign_keys.remove(0); n_current_keys];
+            let foreign_keys =
+                vec![child("(a) REFERENCES p (id)").foreign_keys.remove(0); n_current_keys];
             let now = Table { engine: Some(engine.to_owned()), foreign_keys, ..Table::default() };
             let lineage = Lineage::of(&TableName::new("d", "c"), Some(&now), &statements);
             assert_eq!(lineage.foreign_keys(1), expected, "{later}");
@@ -398,21 +477,29 @@ mod tests {
             ("ALTER TABLE c ADD b INT", known("(a) REFERENCES p (id)")),
             ("ALTER TABLE c ADD FOREIGN KEY (A) REFERENCES p (id)", KeysThen::Known(Vec::new())),
             ("ALTER TABLE c CHANGE x a INT", known("(x) REFERENCES p (id)")),
-            ("ALTER TABLE o.q RENAME COLUMN n TO id; RENAME TABLE o.q TO p", known("(a) REFERENCES o.q (n)")),
+            (
+                "ALTER TABLE o.q RENAME COLUMN n TO id; RENAME TABLE o.q TO p",
+                known("(a) REFERENCES o.q (n)"),
+            ),
             ("ALTER TABLE c DROP FOREIGN KEY g", DROPPED),
             ("ALTER TABLE c DROP CONSTRAINT g", unclear),
             ("ALTER TABLE c DROP CONSTRAINT c_ibfk_1", DROPPED),
-            ("ALTER TABLE c DROP CONSTRAINT c_chk_1, DROP CONSTRAINT CONSTRAINT_1", known("(a) REFERENCES p (id)")),
+            (
+                "ALTER TABLE c DROP CONSTRAINT c_chk_1, DROP CONSTRAINT CONSTRAINT_1",
+                known("(a) REFERENCES p (id)"),
+            ),
             (
                 "ALTER TABLE c ADD CONSTRAINT g CHECK (a > 0); ALTER TABLE c DROP CONSTRAINT g",
                 known("(a) REFERENCES p (id)"),
             ),
             (
-                "ALTER TABLE c ADD CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY G",
+                "ALTER TABLE c ADD CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id); \
+                 ALTER TABLE c DROP FOREIGN KEY G",
                 known("(a) REFERENCES p (id)"),
             ),
             (
-                "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
+                "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id); \
+                 ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
                 known("(a) REFERENCES p (id)"),
             ),
             (
@@ -421,24 +508,37 @@ mod tests {
                 DROPPED,
             ),
             (
-                "ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
-                KeysThen::Dropped { n_kept: 0 },
-            ),
-            ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, ADD FOREIGN KEY (b) REFERENCES p (id)", DROPPED),
-            (
-                "ALTER TABLE c DROP FOREIGN KEY f, ADD CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id)",
+                "ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id); \
+                 ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
                 KeysThen::Dropped { n_kept: 0 },
             ),
             (
-                "ALTER TABLE c ADD FOREIGN KEY IF NOT EXISTS g (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY g",
+                "ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, ADD FOREIGN KEY (b) REFERENCES p (id)",
+                DROPPED,
+            ),
+            (
+                "ALTER TABLE c DROP FOREIGN KEY f, ADD CONSTRAINT f FOREIGN KEY (a) \
+                 REFERENCES p (id)",
+                KeysThen::Dropped { n_kept: 0 },
+            ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY IF NOT EXISTS g (a) REFERENCES p (id); \
+                 ALTER TABLE c DROP FOREIGN KEY g",
                 KeysThen::Dropped { n_kept: 0 },
             ),
             ("RENAME TABLE c TO old, new TO c", KeysThen::Hidden),
-            ("CREATE TABLE c (a INT); ALTER TABLE c DROP FOREIGN KEY g", KeysThen::Known(Vec::new())),
+            (
+                "CREATE TABLE c (a INT); ALTER TABLE c DROP FOREIGN KEY g",
+                KeysThen::Known(Vec::new()),
+            ),
         ] {
             let statements: Vec<_> = later.split("; ").map(LaterStatement::of_sql).collect();
             let now = child("(a) REFERENCES p (id)");
-            assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &statements), expected, "{later}");
+            assert_eq!(
+                KeysThen::of(&TableName::new("d", "c"), Some(&now), &statements),
+                expected,
+                "{later}"
+            );
         }
     }
 
@@ -446,7 +546,8 @@ mod tests {
     fn later_statements_show_whether_the_source_has_ignored_a_drop_constraint() {
         const KEY: &str = "FOREIGN KEY (a) REFERENCES p (id)";
         let table = |name: &str| {
-            let key = if name.is_empty() { String::new() } else { format!(", CONSTRAINT {name} {KEY}") };
+            let key =
+                if name.is_empty() { String::new() } else { format!(", CONSTRAINT {name} {KEY}") };
             parse_create(&format!("CREATE TABLE c (a INT{key})"), SqlMode::default()).unwrap().2
         };
         for (later, current, expected) in [
@@ -456,20 +557,37 @@ mod tests {
             ("ALTER TABLE c DROP FOREIGN KEY IF EXISTS c_ibfk_1".to_owned(), "", None),
             (format!("ALTER TABLE c ADD CONSTRAINT c_ibfk_1 {KEY}"), "c_ibfk_1", Some(false)),
             (format!("ALTER TABLE c ADD {KEY}"), "c_ibfk_1", None),
-            ("ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id)".to_owned(), "c_ibfk_1", Some(true)),
-            ("RENAME TABLE c TO d; ALTER TABLE d DROP CONSTRAINT d_ibfk_1".to_owned(), "", Some(true)),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id)".to_owned(),
+                "c_ibfk_1",
+                Some(true),
+            ),
+            (
+                "RENAME TABLE c TO d; ALTER TABLE d DROP CONSTRAINT d_ibfk_1".to_owned(),
+                "",
+                Some(true),
+            ),
             ("RENAME TABLE c TO d; DROP TABLE d".to_owned(), "", None),
         ] {
-            let all = ["ALTER TABLE c DROP CONSTRAINT c_ibfk_1, FORCE"].into_iter().chain(later.split_terminator("; "));
+            let all = ["ALTER TABLE c DROP CONSTRAINT c_ibfk_1, FORCE"]
+                .into_iter()
+                .chain(later.split_terminator("; "));
             let statements: Vec<_> = all.map(LaterStatement::of_sql).collect();
-            let lineage = Lineage::of(&TableName::new("d", "c"), Some(&table(current)), &statements);
-            assert_eq!(lineage.outlives_first_piece(&table("c_ibfk_1").foreign_keys[0]), expected, "{later}");
+            let lineage =
+                Lineage::of(&TableName::new("d", "c"), Some(&table(current)), &statements);
+            assert_eq!(
+                lineage.outlives_first_piece(&table("c_ibfk_1").foreign_keys[0]),
+                expected,
+                "{later}"
+            );
         }
     }
 
     #[test]
     fn the_target_shows_what_a_drop_constraint_removes() {
-        let table = |keys| parse_create(&format!("CREATE TABLE c (a INT {keys})"), SqlMode::default()).unwrap().2;
+        let table = |keys| {
+            parse_create(&format!("CREATE TABLE c (a INT {keys})"), SqlMode::default()).unwrap().2
+        };
         let later = [LaterStatement::of_sql("ALTER TABLE c DROP CONSTRAINT g")];
         let then = KeysThen::of(&TableName::new("d", "c"), Some(&table("")), &later);
         for (keys, is_known, is_shown) in [
@@ -493,25 +611,38 @@ mod tests {
     #[test]
     fn a_target_with_fewer_keys_than_the_source_has_kept_shows_nothing() {
         let target = child("(a) REFERENCES p (id)");
-        assert_eq!([1, 2].map(|n_kept| KeysThen::Dropped { n_kept }.may_be_those_of(&target)), [true, false]);
+        assert_eq!(
+            [1, 2].map(|n_kept| KeysThen::Dropped { n_kept }.may_be_those_of(&target)),
+            [true, false]
+        );
     }
 
     #[test]
     fn a_later_key_does_not_hide_an_equal_older_one() {
-        let keys = |sql| parse_create(&format!("CREATE TABLE c (a INT, {sql})"), SqlMode::default()).unwrap().2;
+        let keys = |sql| {
+            parse_create(&format!("CREATE TABLE c (a INT, {sql})"), SqlMode::default()).unwrap().2
+        };
         let key = "FOREIGN KEY (a) REFERENCES p (id)";
         let then = keys(key.to_owned());
         let now = keys(format!("{key}, {key}"));
         let later = [LaterStatement::of_sql(&format!("ALTER TABLE c ADD {key}"))];
-        assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &later), KeysThen::Known(then.foreign_keys));
+        assert_eq!(
+            KeysThen::of(&TableName::new("d", "c"), Some(&now), &later),
+            KeysThen::Known(then.foreign_keys)
+        );
     }
 
     #[test]
     fn a_renamed_table_shows_its_keys_under_its_last_name() {
-        let later = ["RENAME TABLE c TO o.n", "ALTER TABLE o.n ADD CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)"];
+        let later = [
+            "RENAME TABLE c TO o.n",
+            "ALTER TABLE o.n ADD CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)",
+        ];
         let last = child("(a) REFERENCES d.p (id), CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)");
-        let statements =
-            later.map(|sql| LaterStatement { renamed_table: Some(last.clone().into()), ..LaterStatement::of_sql(sql) });
+        let statements = later.map(|sql| LaterStatement {
+            renamed_table: Some(last.clone().into()),
+            ..LaterStatement::of_sql(sql)
+        });
         let then = KeysThen::of(&TableName::new("d", "c"), None, &statements);
         assert_eq!(then, KeysThen::Known(child("(a) REFERENCES p (id)").foreign_keys));
     }

@@ -1,8 +1,10 @@
-//! Tests a guess about a table's indexes at a binlog position: replaying the later DDL on it must yield the source's
-//! current indexes. This determines which indexes were implicit, which no server reports (ADR 31).
+//! Tests a guess about a table's indexes at a binlog position: replaying the later DDL on it must
+//! yield the source's current indexes. This determines which indexes were implicit, which no server
+//! reports (ADR 31).
 //!
-//! An *implicit* index is one that the server created for `FOREIGN KEY (a)`, and drops silently when another index can
-//! serve that key. The *variants* of a table are the guesses about which of its indexes are implicit.
+//! An *implicit* index is one that the server created for `FOREIGN KEY (a)`, and drops silently
+//! when another index can serve that key. The *variants* of a table are the guesses about which of
+//! its indexes are implicit.
 //!
 //! `then` is the definition at the position. The `Tracker` replays DDL on a definition in memory.
 
@@ -18,21 +20,25 @@ use dm_ddl::{
 
 use super::{from_target::columns, lineage::Lineage};
 
-/// Limits the search: each index that may be implicit doubles the number of variants. Real tables have only a few.
+/// Limits the search: each index that may be implicit doubles the number of variants. Real tables
+/// have only a few.
 const MAX_VARIANTS: usize = 256;
 
 impl Lineage {
-    /// The variant whose replay comes closest to the current indexes; the first one in a tie. `None` if there is no
-    /// evidence for any variant.
+    /// The variant whose replay comes closest to the current indexes; the first one in a tie.
+    /// `None` if there is no evidence for any variant.
     ///
-    /// For example, a table has `KEY fk (a)` for a foreign key, and the binlog continues with `ADD KEY ab (a, b)`. If
-    /// the source now has only `ab`, then `fk` was implicit.
+    /// For example, a table has `KEY fk (a)` for a foreign key, and the binlog continues with
+    /// `ADD KEY ab (a, b)`. If the source now has only `ab`, then `fk` was implicit.
     pub fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
-        let judged = variants.iter().filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
+        let judged = variants
+            .iter()
+            .filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
         let possible: Vec<(usize, &Table)> = judged.collect();
         let &(fewest, best) = possible.iter().min_by_key(|(n_wrong, _)| *n_wrong)?;
         let is_alone = possible.iter().filter(|(n_wrong, _)| *n_wrong == fewest).count() == 1;
-        // A tie is accepted if the current indexes were compared, or if the table is dropped later anyway.
+        // A tie is accepted if the current indexes were compared, or if the table is dropped later
+        // anyway.
         (is_alone || self.last.is_some() || self.is_dropped).then_some(best)
     }
 
@@ -41,52 +47,68 @@ impl Lineage {
         !self.pieces.is_empty()
     }
 
-    /// The target's indexes, if the table has foreign keys and replaying the later DDL yields exactly the current
-    /// indexes. Undoing that DDL instead would not restore an implicit index that was replaced.
+    /// The target's indexes, if the table has foreign keys and replaying the later DDL yields
+    /// exactly the current indexes. Undoing that DDL instead would not restore an implicit index
+    /// that was replaced.
     pub(super) fn keys_of_target(&self, then: &Table, target: &Table) -> Option<Vec<Index>> {
-        let has_foreign_keys = [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty())
-            || self.pieces.iter().any(Piece::adds_foreign_key);
-        let guess =
-            Table { indexes: target.indexes.clone(), foreign_keys: target.foreign_keys.clone(), ..then.clone() };
+        let has_foreign_keys =
+            [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty())
+                || self.pieces.iter().any(Piece::adds_foreign_key);
+        let guess = Table {
+            indexes: target.indexes.clone(),
+            foreign_keys: target.foreign_keys.clone(),
+            ..then.clone()
+        };
         let variants = guess.variants_before(self.pieces.first()?);
         (has_foreign_keys && self.n_wrong_keys(variants) == Some(0)).then_some(guess.indexes)
     }
 
-    /// The later pieces without the IF EXISTS and IF NOT EXISTS clauses that had no effect, given the columns of `then`
-    /// and the target's indexes. Undoing a skipped ADD PRIMARY KEY IF NOT EXISTS would remove the existing primary key.
+    /// The later pieces without the IF EXISTS and IF NOT EXISTS clauses that had no effect, given
+    /// the columns of `then` and the target's indexes. Undoing a skipped ADD PRIMARY KEY IF NOT
+    /// EXISTS would remove the existing primary key.
     pub(super) fn without_idle_clauses(&self, then: &Table, target: Option<&Table>) -> Vec<Piece> {
         let mut table = Table { indexes: target.unwrap_or(then).indexes.clone(), ..then.clone() };
         let mut pieces = Vec::new();
         for piece in &self.pieces {
             let mut effective = Some(piece.clone());
             if piece.is_guarded() {
-                // The piece has IF EXISTS or IF NOT EXISTS. Write CREATE or DROP INDEX as an ALTER, and resolve the
-                // conditions against `table`; `None` means that no clause took effect.
+                // The piece has IF EXISTS or IF NOT EXISTS. Write CREATE or DROP INDEX as an ALTER,
+                // and resolve the conditions against `table`; `None` means that no clause took
+                // effect.
                 let alter = piece.index_as_alter().unwrap_or_else(|| piece.clone());
                 effective = alter.without_guards(Some(&table)).unwrap_or(effective);
             }
-            // If this piece cannot be replayed on the target's indexes, the remaining pieces are still evaluated.
+            // If this piece cannot be replayed on the target's indexes, the remaining pieces are
+            // still evaluated.
             table = after(table.clone(), piece).unwrap_or(table);
             pieces.extend(effective);
         }
         pieces
     }
 
-    /// The smallest number of indexes that differ from the current ones after replaying the later statements. `None` if
-    /// the replay fails for all `variants`, which are the candidates before the first statement.
+    /// The smallest number of indexes that differ from the current ones after replaying the later
+    /// statements. `None` if the replay fails for all `variants`, which are the candidates before
+    /// the first statement.
     fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
-        let mut tables: Vec<(usize, Table)> = variants.into_iter().map(|table| (0, table)).collect();
-        // Replay all candidates in step. Each may branch into variants before a piece, and is discarded if the piece
-        // fails on it. A DROP INDEX of an index that it lacks counts as one difference.
+        let mut tables: Vec<(usize, Table)> =
+            variants.into_iter().map(|table| (0, table)).collect();
+        // Replay all candidates in step. Each may branch into variants before a piece, and is
+        // discarded if the piece fails on it. A DROP INDEX of an index that it lacks counts as one
+        // difference.
         for (at, piece) in self.pieces.iter().enumerate() {
             let mut next = Vec::new();
             for (n_wrong, table) in tables {
-                // DM adds IF EXISTS to every DROP INDEX piece, so the replay would not fail on a missing index.
-                let misses =
-                    matches!(&piece.statement().body, Body::DropIndex { name, .. } if table.index(name).is_none());
+                // DM adds IF EXISTS to every DROP INDEX piece, so the replay would not fail on a
+                // missing index.
+                let misses = matches!(
+                    &piece.statement().body,
+                    Body::DropIndex { name, .. } if table.index(name).is_none()
+                );
                 let variants = if at == 0 { vec![table] } else { table.variants_before(piece) };
                 next.extend(
-                    variants.into_iter().filter_map(|it| Some((n_wrong + usize::from(misses), after(it, piece)?))),
+                    variants
+                        .into_iter()
+                        .filter_map(|it| Some((n_wrong + usize::from(misses), after(it, piece)?))),
                 );
             }
             next.truncate(MAX_VARIANTS);
@@ -105,10 +127,13 @@ pub fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
 
 /// The definition after the piece; `None` if the piece cannot be replayed on it.
 fn after(mut table: Table, piece: &Piece) -> Option<Table> {
-    // Add a placeholder: the tracker gives up on a DROP of a missing foreign key, which does not affect indexes.
+    // Add a placeholder: the tracker gives up on a DROP of a missing foreign key, which does not
+    // affect indexes.
     for change in piece.alter_changes() {
         if let Change::DropForeignKey { name } = change {
-            table.foreign_keys.push(ForeignKey { name: Some(name.clone()), ..ForeignKey::default() });
+            table
+                .foreign_keys
+                .push(ForeignKey { name: Some(name.clone()), ..ForeignKey::default() });
         }
     }
     // `true`: table names are case-sensitive.
@@ -121,8 +146,11 @@ fn after(mut table: Table, piece: &Piece) -> Option<Table> {
 
 /// The number of indexes that only one of the tables has, compared by name, kind and columns.
 fn n_other_keys(one: &Table, other: &Table) -> usize {
-    let traits = |key: &Index| format!("{} {:?} {:?}", key.name, key.kind, Vec::from_iter(columns(key))).to_lowercase();
-    let [one, other]: [BTreeSet<String>; 2] = [one, other].map(|table| table.indexes.iter().map(traits).collect());
+    let traits = |key: &Index| {
+        format!("{} {:?} {:?}", key.name, key.kind, Vec::from_iter(columns(key))).to_lowercase()
+    };
+    let [one, other]: [BTreeSet<String>; 2] =
+        [one, other].map(|table| table.indexes.iter().map(traits).collect());
     one.symmetric_difference(&other).count()
 }
 
@@ -135,14 +163,17 @@ mod tests {
     use crate::history::LaterStatement;
 
     fn table(keys: &str) -> Table {
-        parse_create(&format!("CREATE TABLE t (p INT, q INT, {keys})"), SqlMode::default()).unwrap().2
+        parse_create(&format!("CREATE TABLE t (p INT, q INT, {keys})"), SqlMode::default())
+            .unwrap()
+            .2
     }
 
     #[test]
     fn a_foreign_key_has_its_key_also_if_the_later_statements_cannot_be_followed() {
-        let [target, current] =
-            ["KEY p (p)", "UNIQUE p (p)"].map(|key| table(&format!("{key}, FOREIGN KEY (p) REFERENCES o (id)")));
-        let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"].map(LaterStatement::of_sql);
+        let [target, current] = ["KEY p (p)", "UNIQUE p (p)"]
+            .map(|key| table(&format!("{key}, FOREIGN KEY (p) REFERENCES o (id)")));
+        let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"]
+            .map(LaterStatement::of_sql);
         let lineage = Lineage::of(&TableName::new("d", "t"), Some(&current), &later);
         assert_eq!(lineage.keys(&current, Some(&target)), target.indexes);
     }
@@ -151,8 +182,15 @@ mod tests {
     fn the_key_of_a_later_foreign_key_is_undone_also_if_that_is_gone_again() {
         let target = table("KEY q (q)");
         let current = table("KEY q (q), KEY p (p)");
-        let later = ["ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)", "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1"];
-        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&current), &later.map(LaterStatement::of_sql));
+        let later = [
+            "ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)",
+            "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1",
+        ];
+        let lineage = Lineage::of(
+            &TableName::new("d", "t"),
+            Some(&current),
+            &later.map(LaterStatement::of_sql),
+        );
         assert_eq!(lineage.keys(&current, Some(&target)), target.indexes);
     }
 
@@ -169,12 +207,20 @@ mod tests {
             ("DROP TABLE t", None, Some(false)),
             ("RENAME TABLE t TO old; DROP TABLE old", None, None),
         ] {
-            let statements: Vec<_> =
-                [ADD].into_iter().chain(later.split_terminator("; ")).map(LaterStatement::of_sql).collect();
-            let lineage = Lineage::of(&TableName::new("d", "t"), current.map(table).as_ref(), &statements);
+            let statements: Vec<_> = [ADD]
+                .into_iter()
+                .chain(later.split_terminator("; "))
+                .map(LaterStatement::of_sql)
+                .collect();
+            let lineage =
+                Lineage::of(&TableName::new("d", "t"), current.map(table).as_ref(), &statements);
             let variants = table("KEY p (p)").variants_before(&lineage.pieces[0]);
             assert!(lead_apart(&variants, &lineage.pieces[0]));
-            assert_eq!(lineage.likeliest(&variants).map(|it| it.indexes[0].implicit), is_implicit, "{later}");
+            assert_eq!(
+                lineage.likeliest(&variants).map(|it| it.indexes[0].implicit),
+                is_implicit,
+                "{later}"
+            );
         }
     }
 

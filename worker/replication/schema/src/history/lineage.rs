@@ -1,8 +1,9 @@
 //! Traces a table through all DDL and renames from a binlog position to the end of the binlog.
 //!
-//! Whatever this DDL has not changed can be read from the source's current definition: a column's type and charset, an
-//! index, the default charset. After `ALTER TABLE t MODIFY a BIGINT, RENAME TO u`, table `u` still shows every column
-//! except `a` as it was. Only the rest has to come from the target, whose types and charsets may differ.
+//! Whatever this DDL has not changed can be read from the source's current definition: a column's
+//! type and charset, an index, the default charset. After
+//! `ALTER TABLE t MODIFY a BIGINT, RENAME TO u`, table `u` still shows every column except `a` as
+//! it was. Only the rest has to come from the target, whose types and charsets may differ.
 //!
 //! `then` is a candidate for the definition at the position.
 
@@ -30,12 +31,14 @@ pub struct Lineage {
     pub(super) pieces: Vec<Piece>,
     /// The source's current definition of the table, under `last_name`.
     pub(super) last: Option<Arc<Table>>,
-    /// The table is later dropped under its original name. False for the old table of an online schema change and for a
-    /// table that exchanged a partition, because their rows survive in another table.
+    /// The table is later dropped under its original name. False for the old table of an online
+    /// schema change and for a table that exchanged a partition, because their rows survive in
+    /// another table.
     pub is_dropped: bool,
     /// No table had the name at the position.
     pub is_created_later: bool,
-    /// The first statement about the table is a CREATE TABLE IF NOT EXISTS, or a RENAME TABLE IF EXISTS to its name.
+    /// The first statement about the table is a CREATE TABLE IF NOT EXISTS, or a RENAME TABLE IF
+    /// EXISTS to its name.
     pub may_be_created_later: bool,
 }
 
@@ -49,8 +52,9 @@ pub(super) enum ColumnFate {
 }
 
 impl Lineage {
-    /// Traces `table` through `later`, the DDL logged since the position. `now` is the table that the source currently
-    /// has under that name. Called when replication needs a definition that it has not stored.
+    /// Traces `table` through `later`, the DDL logged since the position. `now` is the table that
+    /// the source currently has under that name. Called when replication needs a definition that it
+    /// has not stored.
     pub fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
         let first_name = table.clone();
         let last_name = table.clone();
@@ -64,8 +68,9 @@ impl Lineage {
             may_be_created_later: false,
         };
         let mut has_exchanged = false;
-        // Collect the pieces (single DDL operations) of the table, following its renames. A DROP, a creation or an
-        // unparsable statement ends the trace without `last`, because the current definition is then no evidence.
+        // Collect the pieces (single DDL operations) of the table, following its renames. A DROP, a
+        // creation or an unparsable statement ends the trace without `last`, because the current
+        // definition is then no evidence.
         for statement in later {
             if statement.pieces.is_none() && has_word(&statement.sql, &lineage.last_name.table) {
                 return lineage;
@@ -77,8 +82,9 @@ impl Lineage {
                     return Self { is_dropped: name == table && !has_exchanged, ..lineage };
                 }
                 has_exchanged |= exchanges(piece) && changed_tables(piece).contains(name);
-                // `makes`: a CREATE or RENAME brings the name into existence, which proves that it was free unless the
-                // statement is guarded. DM adds IF NOT EXISTS to every CREATE piece, so the statement must be asked.
+                // `makes`: a CREATE or RENAME brings the name into existence, which proves that it
+                // was free unless the statement is guarded. DM adds IF NOT EXISTS to every CREATE
+                // piece, so the statement must be asked.
                 let makes = if is_own {
                     piece.kind() == StatementKind::CreateTable
                 } else {
@@ -88,7 +94,12 @@ impl Lineage {
                     return Self { is_created_later: true, ..lineage };
                 }
                 lineage.may_be_created_later |= makes && lineage.pieces.is_empty();
-                if is_own && !matches!(piece.kind(), StatementKind::CreateTable | StatementKind::TruncateTable) {
+                if is_own
+                    && !matches!(
+                        piece.kind(),
+                        StatementKind::CreateTable | StatementKind::TruncateTable
+                    )
+                {
                     lineage.last_name = piece.renamed_to().unwrap_or(lineage.last_name);
                     lineage.pieces.push(piece.clone());
                 }
@@ -110,7 +121,9 @@ impl Lineage {
 
     /// The current definition, if the table has kept its columns.
     pub(super) fn with_same_columns(&self) -> Option<&Table> {
-        let keeps = |change: &Change| change.keeps_columns() || matches!(change, Change::RenameTable { .. });
+        let keeps = |change: &Change| {
+            change.keeps_columns() || matches!(change, Change::RenameTable { .. })
+        };
         self.last.as_deref().filter(|_| self.changes().all(keeps))
     }
 
@@ -119,29 +132,37 @@ impl Lineage {
         self.last.as_deref().filter(|_| !self.changes().any(sets_default))
     }
 
-    /// Whether the source kept the foreign keys of a DDL at the position that names no storage engine; `None` if that
-    /// cannot be determined. InnoDB keeps them and MyISAM ignores them, but the binlog lacks the default engine.
+    /// Whether the source kept the foreign keys of a DDL at the position that names no storage
+    /// engine; `None` if that cannot be determined. InnoDB keeps them and MyISAM ignores them, but
+    /// the binlog lacks the default engine.
     ///
-    /// `n_keys` counts the foreign keys of a CREATE TABLE just before the position. It is 0 for an ALTER TABLE, which
-    /// is itself part of the lineage.
+    /// `n_keys` counts the foreign keys of a CREATE TABLE just before the position. It is 0 for an
+    /// ALTER TABLE, which is itself part of the lineage.
     pub fn foreign_keys(&self, n_keys: usize) -> Option<ForeignKeyFate> {
         let last = self.last.as_deref()?;
         let sets_engine = |change: &Change| match change {
-            Change::Options(options) => options.iter().any(|it| matches!(it, TableOption::Engine(_))),
+            Change::Options(options) => {
+                options.iter().any(|it| matches!(it, TableOption::Engine(_)))
+            }
             other => *other == Change::NotModelled,
         };
         if !self.changes().any(sets_engine) {
             return last.engine.as_deref().map(ForeignKeyFate::in_engine);
         }
-        // The engine was changed later, so count keys instead. An InnoDB table with a foreign key cannot change its
-        // engine, so if keys are missing that no DROP or IF NOT EXISTS explains, the earlier engine ignored them.
-        let drops = |change: &Change| matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. });
-        let may_lack =
-            |piece: &Piece| piece.alter_changes().any(drops) || (piece.adds_foreign_key() && piece.is_guarded());
+        // The engine was changed later, so count keys instead. An InnoDB table with a foreign key
+        // cannot change its engine, so if keys are missing that no DROP or IF NOT EXISTS explains,
+        // the earlier engine ignored them.
+        let drops = |change: &Change| {
+            matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. })
+        };
+        let may_lack = |piece: &Piece| {
+            piece.alter_changes().any(drops) || (piece.adds_foreign_key() && piece.is_guarded())
+        };
         // An inline REFERENCES on a column is not counted, because some servers ignore it.
         let is_key = |it: &&Change| matches!(it, Change::AddConstraint(Constraint::ForeignKey(_)));
         let at_least = (n_keys + self.changes().filter(is_key).count()).max(1);
-        let at_most = n_keys + self.pieces.iter().map(|piece| piece.added_foreign_keys().len()).sum::<usize>();
+        let at_most = n_keys
+            + self.pieces.iter().map(|piece| piece.added_foreign_keys().len()).sum::<usize>();
         let n_current = last.foreign_keys.len();
         if n_current < at_least && !self.pieces.iter().any(may_lack) {
             return Some(ForeignKeyFate::Ignored);
@@ -149,32 +170,42 @@ impl Lineage {
         (n_current >= at_most).then_some(ForeignKeyFate::Kept)
     }
 
-    /// Whether later DDL, such as `ADD c TEXT`, defines a column that inherits the table's default charset as of the
-    /// position.
+    /// Whether later DDL, such as `ADD c TEXT`, defines a column that inherits the table's default
+    /// charset as of the position.
     pub fn uses_default(&self) -> bool {
-        let before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default));
+        let before =
+            self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default));
         before.flat_map(Piece::alter_changes).any(|change| match change {
-            Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
-                inherits_charset(&def.column)
-            }
-            Change::AddList { elements, .. } => {
-                elements.iter().any(|it| matches!(&it.element, Element::Column(def) if inherits_charset(&def.column)))
-            }
+            Change::AddColumn { def, .. }
+            | Change::ModifyColumn { def, .. }
+            | Change::ChangeColumn { def, .. } => inherits_charset(&def.column),
+            Change::AddList { elements, .. } => elements.iter().any(
+                |it| matches!(&it.element, Element::Column(def) if inherits_charset(&def.column)),
+            ),
             _ => false,
         })
     }
 
-    /// The current definition of a column that later DDL defined without a charset, and that is unchanged since. It
-    /// reveals the table's default charset as of the position.
+    /// The current definition of a column that later DDL defined without a charset, and that is
+    /// unchanged since. It reveals the table's default charset as of the position.
     pub(super) fn heir_of_default(&self) -> Option<Column> {
-        let mut before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default)).zip(1..);
+        let mut before = self
+            .pieces
+            .iter()
+            .take_while(|piece| !piece.alter_changes().any(sets_default))
+            .zip(1..);
         before.find_map(|(piece, n)| {
-            // `rest` is the lineage after this piece. Its `kept` returns a column's current definition, unless one of
-            // the remaining pieces redefines or drops it.
+            // `rest` is the lineage after this piece. Its `kept` returns a column's current
+            // definition, unless one of the remaining pieces redefines or drops it.
             let first_name = self.first_name.clone();
             let last_name = self.last_name.clone();
-            let rest =
-                Self { first_name, last_name, pieces: self.pieces[n..].to_vec(), last: self.last.clone(), ..*self };
+            let rest = Self {
+                first_name,
+                last_name,
+                pieces: self.pieces[n..].to_vec(),
+                last: self.last.clone(),
+                ..*self
+            };
             piece.alter_changes().find_map(|change| match change {
                 Change::AddColumn { def, if_not_exists: false, .. }
                 | Change::ModifyColumn { def, if_exists: false, .. }
@@ -207,11 +238,15 @@ impl Lineage {
             }
             name = piece.renamed_columns().find(|(old, _)| is_it(old)).map_or(name, |(_, new)| new);
         }
-        // The target may store JSON, UUID and INET columns as strings, but CONVERT TO does not affect them in the
-        // source.
-        let current = self.last.as_deref().and_then(|last| last.column(name)).map(|(_, it)| &it.data_type);
+        // The target may store JSON, UUID and INET columns as strings, but CONVERT TO does not
+        // affect them in the source.
+        let current =
+            self.last.as_deref().and_then(|last| last.column(name)).map(|(_, it)| &it.data_type);
         let is_text = column.data_type.has_charset()
-            && !matches!(current, Some(DataType::Json | DataType::Uuid | DataType::Inet4 | DataType::Inet6));
+            && !matches!(
+                current,
+                Some(DataType::Json | DataType::Uuid | DataType::Inet4 | DataType::Inet6)
+            );
         if is_redefined || (is_converted && is_text) {
             ColumnFate::Redefined
         } else {
@@ -219,16 +254,19 @@ impl Lineage {
         }
     }
 
-    /// Whether replaying the later statements on `then` yields column names or an order different from the current
-    /// ones, which rules out `then` as the definition at the position.
+    /// Whether replaying the later statements on `then` yields column names or an order different
+    /// from the current ones, which rules out `then` as the definition at the position.
     pub(super) fn leads_elsewhere(&self, then: &Table) -> bool {
-        // A `Tracker` applies DDL to definitions in memory; `true` makes table names case-sensitive.
+        // A `Tracker` applies DDL to definitions in memory; `true` makes table names
+        // case-sensitive.
         let mut tracker = Tracker::new(true);
         tracker.put(self.first_name.clone(), then.clone());
         for piece in self.pieces.iter().filter(|piece| !piece.keeps_columns()) {
             tracker.apply(piece);
         }
-        let names = |table: &Table| table.columns.iter().map(|it| it.name.to_lowercase()).collect::<Vec<_>>();
+        let names = |table: &Table| {
+            table.columns.iter().map(|it| it.name.to_lowercase()).collect::<Vec<_>>()
+        };
         let both = tracker.table(&self.last_name).zip(self.last.as_deref());
         both.is_some_and(|(after, last)| names(after) != names(last))
     }
@@ -243,10 +281,13 @@ pub fn inherits_charset(column: &Column) -> bool {
 }
 
 pub fn names_charset(options: &[TableOption]) -> bool {
-    options.iter().any(|option| matches!(option, TableOption::Charset(_) | TableOption::Collation(_)))
+    options
+        .iter()
+        .any(|option| matches!(option, TableOption::Charset(_) | TableOption::Collation(_)))
 }
 
-/// Whether the clause may change the table's default charset. `NotModelled` is a clause with an unknown effect.
+/// Whether the clause may change the table's default charset. `NotModelled` is a clause with an
+/// unknown effect.
 pub(super) fn sets_default(change: &Change) -> bool {
     match change {
         Change::Options(options) => names_charset(options),
@@ -255,7 +296,8 @@ pub(super) fn sets_default(change: &Change) -> bool {
     }
 }
 
-/// The first later statement that may have changed the database's default charset, truncated for a message.
+/// The first later statement that may have changed the database's default charset, truncated for a
+/// message.
 pub(crate) fn change_of_schema(schema: &str, later: &[LaterStatement]) -> Option<String> {
     let changes = |piece: &Piece| match &piece.statement().body {
         Body::Database(it) if piece.kind() == StatementKind::AlterDatabase => {
@@ -264,7 +306,9 @@ pub(crate) fn change_of_schema(schema: &str, later: &[LaterStatement]) -> Option
         _ => drops(piece),
     };
     let first = later.iter().find(|statement| match &statement.pieces {
-        Some(pieces) => pieces.iter().any(|piece| piece.database() == Some(schema) && changes(piece)),
+        Some(pieces) => {
+            pieces.iter().any(|piece| piece.database() == Some(schema) && changes(piece))
+        }
         None => has_word(&statement.sql, "DATABASE") || has_word(&statement.sql, "SCHEMA"),
     });
     first.map(|statement| super::shorten(&statement.sql))

@@ -1,7 +1,7 @@
 //! Selects the later statements that can matter to one table, without visiting the others.
 //!
-//! A task without a full copy looks up every table. If a schema change was rolled over all of them, each lookup would
-//! otherwise examine all of its statements.
+//! A task without a full copy looks up every table. If a schema change was rolled over all of them,
+//! each lookup would otherwise examine all of its statements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,8 @@ use crate::changed_tables::in_schema;
 #[derive(Debug, Default)]
 pub struct StatementIndex {
     statements: Vec<LaterStatement>,
-    /// The indexes of the statements that say nothing about any other table, by table name in lower case.
+    /// The indexes of the statements that say nothing about any other table, by table name in lower
+    /// case.
     local: BTreeMap<TableName, Vec<usize>>,
     /// The indexes of the rest.
     general: Vec<usize>,
@@ -25,28 +26,38 @@ impl StatementIndex {
     /// Adds the statements that follow those added before.
     pub fn append(&mut self, statements: Vec<LaterStatement>) {
         for statement in statements {
-            let table = if let Some([piece]) = statement.pieces.as_deref() { only_table(piece) } else { None };
+            let table = if let Some([piece]) = statement.pieces.as_deref() {
+                only_table(piece)
+            } else {
+                None
+            };
             match table {
-                Some(table) => self.local.entry(lower(&table)).or_default().push(self.statements.len()),
+                Some(table) => {
+                    self.local.entry(lower(&table)).or_default().push(self.statements.len())
+                }
                 None => self.general.push(self.statements.len()),
             }
             self.statements.push(statement);
         }
     }
 
-    /// The statements that end after `from`. Those in files with another base name must all be later.
+    /// The statements that end after `from`. Those in files with another base name must all be
+    /// later.
     pub fn after(&self, from: &BinlogPosition) -> &[LaterStatement] {
         &self.statements[self.statements.partition_point(|it| from.has_reached(&it.end))..]
     }
 
-    /// As [`after`](Self::after), without the local statements of tables that cannot be related to `table`. Any table
-    /// that another kind of statement names or drops may be related, as the ghost table of an online schema change is.
+    /// As [`after`](Self::after), without the local statements of tables that cannot be related to
+    /// `table`. Any table that another kind of statement names or drops may be related, as the
+    /// ghost table of an online schema change is.
     pub fn about(&self, table: &TableName, from: &BinlogPosition) -> Vec<LaterStatement> {
         let first = self.statements.len() - self.after(from).len();
         let general = &self.general[self.general.partition_point(|idx| *idx < first)..];
         let mut related = BTreeSet::from([lower(table)]);
         for idx in general {
-            let Some(pieces) = &self.statements[*idx].pieces else { return self.after(from).to_vec() };
+            let Some(pieces) = &self.statements[*idx].pieces else {
+                return self.after(from).to_vec();
+            };
             related.extend(pieces.iter().flat_map(Piece::tables).map(|(_, name)| lower(&name)));
             for schema in pieces.iter().filter_map(Piece::database).map(str::to_lowercase) {
                 related.extend(in_schema(&self.local, &schema).map(|(name, _)| name.clone()));
@@ -58,8 +69,8 @@ impl StatementIndex {
     }
 }
 
-/// The piece's table, if the piece says nothing about any other. Renaming a column also changes the foreign keys of
-/// child tables, and dropping a key reveals a former child.
+/// The piece's table, if the piece says nothing about any other. Renaming a column also changes the
+/// foreign keys of child tables, and dropping a key reveals a former child.
 pub fn only_table(piece: &Piece) -> Option<TableName> {
     use StatementKind::{AlterTable, CreateIndex, DropIndex, TruncateTable};
     let is_local = matches!(piece.kind(), AlterTable | CreateIndex | DropIndex | TruncateTable)
@@ -99,7 +110,8 @@ mod tests {
             index.append(vec![LaterStatement { end: at(offset), ..LaterStatement::of_sql(sql) }]);
         }
         let found = index.about(&TableName::new("d", "t"), &at(10));
-        let expected: Vec<&str> = script.iter().filter(|(_, is_kept)| *is_kept).map(|(sql, _)| *sql).collect();
+        let expected: Vec<&str> =
+            script.iter().filter(|(_, is_kept)| *is_kept).map(|(sql, _)| *sql).collect();
         assert_eq!(found.iter().map(|it| &*it.sql).collect::<Vec<_>>(), expected);
     }
 }

@@ -19,7 +19,8 @@ fn map(columns: &[(u8, &[u8])]) -> Arc<dm_binlog::MappedTable> {
 
 fn map_with(columns: &[(u8, &[u8])], optional_metadata: &[u8]) -> Arc<dm_binlog::MappedTable> {
     let types: Vec<u8> = columns.iter().map(|(number, _)| *number).collect();
-    let metadata: Vec<u8> = columns.iter().flat_map(|(_, metadata)| metadata.iter().copied()).collect();
+    let metadata: Vec<u8> =
+        columns.iter().flat_map(|(_, metadata)| metadata.iter().copied()).collect();
     let mut raw = b"\x1d\0\0\0\0\0\x01\0\x01d\0\x01t\0".to_vec();
     raw.push(types.len() as u8);
     raw.extend(types);
@@ -28,10 +29,18 @@ fn map_with(columns: &[(u8, &[u8])], optional_metadata: &[u8]) -> Arc<dm_binlog:
     raw.push(0);
     raw.extend(optional_metadata);
     let event_size = (Header::BYTES + raw.len()) as u32;
-    let header =
-        Header { timestamp: 1, event_type: EventType::TABLE_MAP, server_id: 1, event_size, log_pos: 99, flags: 0 };
+    let header = Header {
+        timestamp: 1,
+        event_type: EventType::TABLE_MAP,
+        server_id: 1,
+        event_size,
+        log_pos: 99,
+        flags: 0,
+    };
     let raw = [&header.to_bytes()[..], &raw].concat();
-    let Body::TableMap(map) = Decoder::new(Flavor::MariaDb).decode(&raw).unwrap().body else { panic!() };
+    let Body::TableMap(map) = Decoder::new(Flavor::MariaDb).decode(&raw).unwrap().body else {
+        panic!()
+    };
     Tables::new().learn(&map).unwrap()
 }
 
@@ -54,7 +63,11 @@ const COLLATIONS: [(u16, &str); 11] = [
 fn servers(target: Product) -> Servers {
     let server = |product, n: usize| {
         let names = COLLATIONS[..n].iter().map(|(_, name)| (*name).to_owned());
-        let charsets = names.clone().rev().map(|name| (name.split('_').next().unwrap().to_owned(), name)).collect();
+        let charsets = names
+            .clone()
+            .rev()
+            .map(|name| (name.split('_').next().unwrap().to_owned(), name))
+            .collect();
         Capabilities { charsets, collations: names.collect(), ..Capabilities::new(product) }
     };
     let n_all = COLLATIONS.len();
@@ -65,7 +78,9 @@ fn servers(target: Product) -> Servers {
 }
 
 fn table_def(columns: &str) -> Table {
-    parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default()).unwrap().2
+    parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default())
+        .unwrap()
+        .2
 }
 
 fn later(changes: &[&str]) -> Vec<LaterStatement> {
@@ -77,7 +92,12 @@ fn since(changes: &[&str]) -> Since {
 }
 
 /// The columns that rows are read with, by name; or why there are none.
-fn read(changes: &[&str], map: &dm_binlog::MappedTable, now: &str, target: Option<&str>) -> Result<String, String> {
+fn read(
+    changes: &[&str],
+    map: &dm_binlog::MappedTable,
+    now: &str,
+    target: Option<&str>,
+) -> Result<String, String> {
     let now = table_def(now);
     let target = target.map(table_def);
     let known = TableFacts {
@@ -131,7 +151,10 @@ fn the_target_has_the_older_definition_if_the_changes_lead_from_it_to_the_newer_
     assert!(read(&swap, &ints, "b INT, x INT", Some("a INT, b INT")).is_err());
     let member = ["ALTER TABLE t MODIFY e ENUM('new', 'old')"];
     let map = map(&[ENUM]);
-    assert_eq!(read(&member, &map, "e ENUM('new', 'old')", Some("e ENUM('old')")).as_deref(), Ok("e"));
+    assert_eq!(
+        read(&member, &map, "e ENUM('new', 'old')", Some("e ENUM('old')")).as_deref(),
+        Ok("e")
+    );
     assert!(read(&member, &map, "e ENUM('new', 'old')", Some("e ENUM('new', 'old')")).is_err());
 }
 
@@ -160,7 +183,11 @@ fn ddl_that_changed_nothing_stops_nobody_where_the_table_map_tells() {
         ("ALTER TABLE t MODIFY v VARCHAR(20) CHARACTER SET utf8mb4 AFTER id", false),
         ("ALTER TABLE t CONVERT TO CHARACTER SET utf8mb4", false),
     ] {
-        assert_eq!(read(&[sql], &with_collation, all[0], Some(all[1])).as_deref(), Ok("id v w"), "{sql}");
+        assert_eq!(
+            read(&[sql], &with_collation, all[0], Some(all[1])).as_deref(),
+            Ok("id v w"),
+            "{sql}"
+        );
         assert_eq!(read(&[sql], &three, all[0], Some(all[1])).is_ok(), keeps_charset, "{sql}");
     }
     // It may have been latin1: 80 characters.
@@ -198,9 +225,10 @@ fn rows_of_a_dropped_table_go_with_it() {
 #[test]
 fn a_table_that_takes_the_name_tells_nothing_of_the_one_before() {
     let ints = map(&[INT, INT]);
-    for changes in
-        [&["RENAME TABLE t TO tmp, u TO t, tmp TO u"][..], &["RENAME TABLE t TO old", "CREATE TABLE t (a INT, b INT)"]]
-    {
+    for changes in [
+        &["RENAME TABLE t TO tmp, u TO t, tmp TO u"][..],
+        &["RENAME TABLE t TO old", "CREATE TABLE t (a INT, b INT)"],
+    ] {
         for target in ["a INT, b INT", "b INT, a INT"] {
             let names = target.replace(" INT", "").replace(',', "");
             assert_eq!(read(changes, &ints, "a INT, b INT", Some(target)), Ok(names));
@@ -252,20 +280,47 @@ fn find_in(
     let rows = map.map(|map| (map, Flavor::MariaDb));
     let servers = &servers(to);
     let collations = &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into();
-    let known =
-        TableFacts { table: &name, rows, lineage, now, target: Some(&target), servers, collations, may_keep_dropped };
+    let known = TableFacts {
+        table: &name,
+        rows,
+        lineage,
+        now,
+        target: Some(&target),
+        servers,
+        collations,
+        may_keep_dropped,
+    };
     Since::of(&name, &later).table_def_with_keys(known)
 }
 
-/// The columns with their charsets, the keys, and the default charset, with TiDB as the target. `?` marks a guess.
-fn then(changes: &str, map: Option<&dm_binlog::MappedTable>, last: &str, target: &str) -> Result<String, String> {
-    let Some(found) = find(changes, map, [last, target], Product::TiDb)? else { return Ok("none".to_owned()) };
+/// The columns with their charsets, the keys, and the default charset, with TiDB as the target. `?`
+/// marks a guess.
+fn then(
+    changes: &str,
+    map: Option<&dm_binlog::MappedTable>,
+    last: &str,
+    target: &str,
+) -> Result<String, String> {
+    let Some(found) = find(changes, map, [last, target], Product::TiDb)? else {
+        return Ok("none".to_owned());
+    };
     let mark = |idx: usize| if found.columns[idx].charset_guessed { "?" } else { "" };
-    let column =
-        |idx: usize| format!("{}:{}{}", found.columns[idx].name, found.column_charset(idx).unwrap_or("-"), mark(idx));
+    let column = |idx: usize| {
+        format!(
+            "{}:{}{}",
+            found.columns[idx].name,
+            found.column_charset(idx).unwrap_or("-"),
+            mark(idx)
+        )
+    };
     let keys = found.indexes.iter().map(|key| format!("key:{}", key.name));
     let default = found.default_charset().map(str::to_owned);
-    Ok((0..found.columns.len()).map(column).chain(keys).chain(default).collect::<Vec<_>>().join(" "))
+    Ok((0..found.columns.len())
+        .map(column)
+        .chain(keys)
+        .chain(default)
+        .collect::<Vec<_>>()
+        .join(" "))
 }
 
 #[test]
@@ -283,17 +338,27 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
             "(v VARCHAR(80) CHARSET latin1, x TEXT CHARSET latin1) CHARSET utf8mb4",
         ),
     ] {
-        assert_eq!(then(changes, Some(&map), last, target).as_deref(), Ok("v:latin1 latin1"), "{changes}");
+        assert_eq!(
+            then(changes, Some(&map), last, target).as_deref(),
+            Ok("v:latin1 latin1"),
+            "{changes}"
+        );
     }
     for (changes, last) in [
         ("ALTER TABLE t MODIFY v TEXT", "(v TEXT) CHARSET latin1"),
-        ("RENAME TABLE t TO u; ALTER TABLE u CONVERT TO CHARSET utf8mb4", "(v VARCHAR(80)) CHARSET utf8mb4"),
+        (
+            "RENAME TABLE t TO u; ALTER TABLE u CONVERT TO CHARSET utf8mb4",
+            "(v VARCHAR(80)) CHARSET utf8mb4",
+        ),
         (
             "ALTER TABLE t ADD x TEXT; ALTER TABLE t CHARSET utf8mb4, MODIFY x TEXT",
             "(v VARCHAR(80) CHARSET latin1, x TEXT) CHARSET utf8mb4",
         ),
     ] {
-        assert!(then(changes, Some(&map), last, target).unwrap_err().contains("which charset"), "{changes}");
+        assert!(
+            then(changes, Some(&map), last, target).unwrap_err().contains("which charset"),
+            "{changes}"
+        );
     }
 }
 
@@ -303,12 +368,16 @@ fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
     let mut collations = Vec::new();
     let mut signs = Vec::new();
     for (idx, column) in table.columns.iter().enumerate() {
-        let width = table.column_charset(idx).map_or(1, |it| dm_ddl::table::max_bytes_per_char(it).unwrap());
+        let width = table
+            .column_charset(idx)
+            .map_or(1, |it| dm_ddl::table::max_bytes_per_char(it).unwrap());
         let varchar = |n: u32| (0x0f, ((n * u32::from(width)) as u16).to_le_bytes().to_vec());
         let logged = match &column.data_type {
             DataType::Int => (3, vec![]),
             DataType::VarChar { n_chars: n } | DataType::VarBinary { n_bytes: n } => varchar(*n),
-            DataType::Char { n_chars: n } | DataType::Binary { n_bytes: n } => (0xfe, vec![0xfe, *n as u8 * width]),
+            DataType::Char { n_chars: n } | DataType::Binary { n_bytes: n } => {
+                (0xfe, vec![0xfe, *n as u8 * width])
+            }
             DataType::Uuid | DataType::Inet6 => (0xfe, vec![0xfe, 16]),
             DataType::Inet4 => (0xfe, vec![0xfe, 4]),
             DataType::Geometry { .. } => (0xff, vec![4]),
@@ -327,22 +396,35 @@ fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
             (Some(collation), _) => name == collation,
             (None, charset) => name.starts_with(charset.unwrap_or("binary")),
         };
-        collations.extend([0xfc, COLLATIONS.iter().find(|(_, name)| is_it(name)).unwrap().0 as u8, 0]);
+        collations.extend([
+            0xfc,
+            COLLATIONS.iter().find(|(_, name)| is_it(name)).unwrap().0 as u8,
+            0,
+        ]);
     }
     let mut metadata = Vec::new();
     if has_metadata && !signs.is_empty() {
-        metadata.extend([1, 1, signs.iter().zip(0..).map(|(unsigned, n)| u8::from(*unsigned) << (7 - n)).sum()]);
+        metadata.extend([
+            1,
+            1,
+            signs.iter().zip(0..).map(|(unsigned, n)| u8::from(*unsigned) << (7 - n)).sum(),
+        ]);
     }
     if has_metadata && !collations.is_empty() {
         metadata.extend([3, collations.len() as u8].into_iter().chain(collations));
     }
-    map_with(&types.iter().map(|(number, bytes)| (*number, &bytes[..])).collect::<Vec<_>>(), &metadata)
+    map_with(
+        &types.iter().map(|(number, bytes)| (*number, &bytes[..])).collect::<Vec<_>>(),
+        &metadata,
+    )
 }
 
 /// What the bytes of each column mean.
 fn meaning(table: &Table) -> Vec<String> {
     let column = |(idx, column): (usize, &Column)| match &column.data_type {
-        it @ (DataType::Uuid | DataType::Inet4 | DataType::Inet6) => format!("{} {it:?}", column.name),
+        it @ (DataType::Uuid | DataType::Inet4 | DataType::Inet6) => {
+            format!("{} {it:?}", column.name)
+        }
         DataType::Geometry { .. } => format!("{} geometry", column.name),
         _ => format!("{} {:?} {}", column.name, table.column_charset(idx), column.unsigned),
     };
@@ -373,28 +455,43 @@ fn translated(table: &Table, to: Product) -> Table {
 
 /// Each type that has a substitute, and some that look like these.
 fn definitions() -> Vec<String> {
-    let collations = ["utf8mb4_general_ci", "utf8mb4_bin", "utf8mb3_general_ci", "utf8mb3_bin"].into_iter().chain([
-        "latin1_swedish_ci",
-        "utf16_general_ci",
-        "ujis_japanese_ci",
-    ]);
-    let texts =
-        collations.flat_map(|it| ["VARCHAR(15)", "TINYTEXT", "TEXT"].map(|text| format!("{text} COLLATE {it}")));
-    let others = ["VARCHAR(20000) CHARSET latin1", "TEXT", "CHAR(36)", "UUID", "INET4", "INET6", "POINT", "BINARY(16)"];
-    texts.chain(others.into_iter().chain(["LONGBLOB", "INT", "INT UNSIGNED"]).map(str::to_owned)).collect()
+    let collations = ["utf8mb4_general_ci", "utf8mb4_bin", "utf8mb3_general_ci", "utf8mb3_bin"]
+        .into_iter()
+        .chain(["latin1_swedish_ci", "utf16_general_ci", "ujis_japanese_ci"]);
+    let texts = collations.flat_map(|it| {
+        ["VARCHAR(15)", "TINYTEXT", "TEXT"].map(|text| format!("{text} COLLATE {it}"))
+    });
+    let others = [
+        "VARCHAR(20000) CHARSET latin1",
+        "TEXT",
+        "CHAR(36)",
+        "UUID",
+        "INET4",
+        "INET6",
+        "POINT",
+        "BINARY(16)",
+    ];
+    texts
+        .chain(others.into_iter().chain(["LONGBLOB", "INT", "INT UNSIGNED"]).map(str::to_owned))
+        .collect()
 }
 
-/// Every definition before and after a statement, both kinds of target, with and without metadata in the binlog. The
-/// target has the table of the position, or today's.
+/// Every definition before and after a statement, both kinds of target, with and without metadata
+/// in the binlog. The target has the table of the position, or today's.
 #[test]
 fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
-    for (old, to) in definitions().iter().flat_map(|old| [(old, Product::TiDb), (old, Product::MariaDb)]) {
+    for (old, to) in
+        definitions().iter().flat_map(|old| [(old, Product::TiDb), (old, Product::MariaDb)])
+    {
         let then = table(&format!("(a {old}, b {old}) COLLATE utf8mb4_general_ci"));
         let older = translated(&then, to);
         let maps = [false, true].map(|it| map_of(&then, it));
-        let redefine = |new: String| [format!("MODIFY a {new}"), format!("CHANGE a a {new} AFTER b")];
+        let redefine =
+            |new: String| [format!("MODIFY a {new}"), format!("CHANGE a a {new} AFTER b")];
         let clauses = definitions().into_iter().flat_map(redefine);
-        for clause in clauses.chain(["latin1", "utf8mb4"].map(|it| format!("CONVERT TO CHARSET {it}"))) {
+        for clause in
+            clauses.chain(["latin1", "utf8mb4"].map(|it| format!("CONVERT TO CHARSET {it}")))
+        {
             let change = format!("ALTER TABLE t {clause}");
             let now = changed(&then, &change);
             let newer = translated(&now, to);
@@ -407,15 +504,18 @@ fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
                 match read(&older) {
                     Ok(found) => assert_eq!(found, meaning(&then), "{case}"),
                     Err(why) => {
-                        let is_unlogged =
-                            !has_metadata || why.contains("after a later") && !then.columns[0].data_type.has_charset();
+                        let is_unlogged = !has_metadata
+                            || why.contains("after a later")
+                                && !then.columns[0].data_type.has_charset();
                         let is_substitute = to == Product::TiDb && why.contains("it may have been");
-                        let may_be_newer = why.contains("after a later") && !clause.contains("AFTER");
+                        let may_be_newer =
+                            why.contains("after a later") && !clause.contains("AFTER");
                         assert!(is_unlogged && (is_substitute || may_be_newer), "{case}: {why}");
                     }
                 }
                 // Bytes that stay bytes arrive whatever they mean.
-                let keeps_bytes = !clause.contains("AFTER") && (clause.contains("BLOB") || clause.contains("BINARY"));
+                let keeps_bytes = !clause.contains("AFTER")
+                    && (clause.contains("BLOB") || clause.contains("BINARY"));
                 if let Some(found) = read(&newer).ok().filter(|_| !keeps_bytes) {
                     assert_eq!(found, meaning(&then), "{case}, into today's table");
                 }
@@ -424,7 +524,8 @@ fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
     }
 }
 
-/// The older table in the target differs from the result in one thing. That shows its age, and so its charset counts.
+/// The older table in the target differs from the result in one thing. That shows its age, and so
+/// its charset counts.
 #[test]
 fn any_sure_difference_shows_that_the_target_is_older() {
     for (old, new) in [
@@ -444,15 +545,25 @@ fn any_sure_difference_shows_that_the_target_is_older() {
             let change = format!("ALTER TABLE t MODIFY v {new}");
             let now = changed(&then, &change);
             let map = map_of(&then, false);
-            let found = find_in(&change, Some(&map), [now.clone(), translated(&then, to)], to, false);
-            let found = found.unwrap_or_else(|why| panic!("{old} becomes {new} in {to}: {why}")).unwrap();
-            assert_eq!((meaning(&found), found.column_collation(0)), (meaning(&then), then.column_collation(0)));
-            assert!(find_in(&change, Some(&map), [now.clone(), translated(&now, to)], to, false).is_err(), "{new}");
+            let found =
+                find_in(&change, Some(&map), [now.clone(), translated(&then, to)], to, false);
+            let found =
+                found.unwrap_or_else(|why| panic!("{old} becomes {new} in {to}: {why}")).unwrap();
+            assert_eq!(
+                (meaning(&found), found.column_collation(0)),
+                (meaning(&then), then.column_collation(0))
+            );
+            assert!(
+                find_in(&change, Some(&map), [now.clone(), translated(&now, to)], to, false)
+                    .is_err(),
+                "{new}"
+            );
         }
     }
 }
 
-/// In each case the statements seem to change the target's table, or seem to leave the order no choice.
+/// In each case the statements seem to change the target's table, or seem to leave the order no
+/// choice.
 #[test]
 fn todays_table_in_the_target_is_not_taken_for_an_older_one() {
     let ints = "(a INT, b INT) CHARSET utf8mb4";
@@ -461,21 +572,41 @@ fn todays_table_in_the_target_is_not_taken_for_an_older_one() {
         (ints, "MODIFY a INT NOT NULL AFTER b; MODIFY a INT", None),
         (ints, "MODIFY a INT AFTER b; ALTER a SET DEFAULT 3", None),
         (ints, "MODIFY a INT AFTER b; ADD PRIMARY KEY (a)", None),
-        (ints, "MODIFY a INT DEFAULT TRUE AFTER b", Some("(b INT, a INT DEFAULT '1') CHARSET utf8mb4")),
+        (
+            ints,
+            "MODIFY a INT DEFAULT TRUE AFTER b",
+            Some("(b INT, a INT DEFAULT '1') CHARSET utf8mb4"),
+        ),
         (ints, "DROP a, ADD a INT", None),
         (ints, "DROP IF EXISTS a, ADD IF NOT EXISTS c INT FIRST", None),
-        ("(c INT, b TEXT, a INT) CHARSET utf8mb4", "MODIFY a INT FIRST, MODIFY c INT AFTER b", None),
+        (
+            "(c INT, b TEXT, a INT) CHARSET utf8mb4",
+            "MODIFY a INT FIRST, MODIFY c INT AFTER b",
+            None,
+        ),
         ("(a INT, b TEXT) CHARSET utf8mb4", "MODIFY a TEXT AFTER b, MODIFY b INT", None),
         // A dump that names no collation, and a table that somebody has converted.
-        (texts, "MODIFY a VARCHAR(9) AFTER b", Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_bin")),
-        (texts, "MODIFY a VARCHAR(9) AFTER b", Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_0900_ai_ci")),
+        (
+            texts,
+            "MODIFY a VARCHAR(9) AFTER b",
+            Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_bin"),
+        ),
+        (
+            texts,
+            "MODIFY a VARCHAR(9) AFTER b",
+            Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_0900_ai_ci"),
+        ),
     ] {
         let then = table(then);
         let changes = format!("ALTER TABLE t {}", changes.replace("; ", "; ALTER TABLE t "));
         let now = changed(&then, &changes);
         let target = by_hand.map_or_else(|| translated(&now, Product::TiDb), table);
-        let found = find_in(&changes, Some(&map_of(&then, true)), [now, target], Product::TiDb, false);
-        assert!(found.as_ref().is_err_and(|why| why.contains("before or after")), "{changes}: {found:?}");
+        let found =
+            find_in(&changes, Some(&map_of(&then, true)), [now, target], Product::TiDb, false);
+        assert!(
+            found.as_ref().is_err_and(|why| why.contains("before or after")),
+            "{changes}: {found:?}"
+        );
     }
 }
 
@@ -486,23 +617,38 @@ fn a_dropped_column_needs_its_charset_only_if_the_target_may_keep_it() {
         for change in ["ALTER TABLE t DROP v", "DROP TABLE t; CREATE TABLE t (id INT)"] {
             let read = |has_metadata, may_keep| {
                 let tables = [changed(&then, change), translated(&then, Product::TiDb)];
-                let found = find_in(change, Some(&map_of(&then, has_metadata)), tables, Product::TiDb, may_keep);
+                let found = find_in(
+                    change,
+                    Some(&map_of(&then, has_metadata)),
+                    tables,
+                    Product::TiDb,
+                    may_keep,
+                );
                 found.map(|it| meaning(&it.unwrap()))
             };
             let found = read(false, false).unwrap();
             // The target would refuse these bytes as UTF-8.
-            assert!(!old.contains("TEXT COLLATE utf16") || found[1].contains("latin1"), "{old}, {change}");
+            assert!(
+                !old.contains("TEXT COLLATE utf16") || found[1].contains("latin1"),
+                "{old}, {change}"
+            );
             assert_eq!(read(true, false), Ok(meaning(&then)), "{change}");
             assert_eq!(read(true, true), Ok(meaning(&then)), "{change}");
-            assert!(read(false, true).ok().is_none_or(|found| found == meaning(&then)), "{old}, {change}");
+            assert!(
+                read(false, true).ok().is_none_or(|found| found == meaning(&then)),
+                "{old}, {change}"
+            );
         }
     }
 }
 
 #[test]
 fn without_rows_a_text_that_may_be_a_uuid_is_a_guess() {
-    let tables = ["(n INT) CHARSET utf8mb4", "(v CHAR(36) COLLATE utf8mb4_0900_ai_ci) CHARSET utf8mb4"];
-    let found = find("ALTER TABLE t ADD n INT; ALTER TABLE t DROP v", None, tables, Product::TiDb).unwrap().unwrap();
+    let tables =
+        ["(n INT) CHARSET utf8mb4", "(v CHAR(36) COLLATE utf8mb4_0900_ai_ci) CHARSET utf8mb4"];
+    let found = find("ALTER TABLE t ADD n INT; ALTER TABLE t DROP v", None, tables, Product::TiDb)
+        .unwrap()
+        .unwrap();
     assert!(found.columns[0].charset_guessed);
 }
 
@@ -510,7 +656,9 @@ fn without_rows_a_text_that_may_be_a_uuid_is_a_guess() {
 fn a_collation_that_is_no_substitute_tells_the_charset() {
     let change = "ALTER TABLE t MODIFY v LONGTEXT";
     let last = "(v LONGTEXT) CHARSET utf8mb4";
-    let with = |map, collation: &str| then(change, map, last, &format!("(v TEXT COLLATE {collation}) CHARSET utf8mb4"));
+    let with = |map, collation: &str| {
+        then(change, map, last, &format!("(v TEXT COLLATE {collation}) CHARSET utf8mb4"))
+    };
     let text = map(&[(0xfc, &[2])]);
     assert_eq!(with(Some(&text), "utf8mb4_0900_ai_ci").as_deref(), Ok("v:utf8mb4 utf8mb4"));
     let error = with(Some(&text), "utf8mb4_general_ci").unwrap_err();
@@ -521,9 +669,16 @@ fn a_collation_that_is_no_substitute_tells_the_charset() {
 #[test]
 fn a_guess_is_stored_and_fits_no_rows() {
     let tables = ["(v LONGTEXT) CHARSET utf8mb4", "(v VARCHAR(20)) CHARSET utf8mb4"];
-    let guess = find("ALTER TABLE t MODIFY v LONGTEXT", None, tables, Product::TiDb).unwrap().unwrap();
-    let stored = parse_create(&guess.to_create_sql(&TableName::new("d", "t")), SqlMode::default()).unwrap().2;
-    assert!(mismatch(&stored, &map(&[VARCHAR_80_BYTES]), Flavor::MariaDb).unwrap().contains("is a guess"));
+    let guess =
+        find("ALTER TABLE t MODIFY v LONGTEXT", None, tables, Product::TiDb).unwrap().unwrap();
+    let stored = parse_create(&guess.to_create_sql(&TableName::new("d", "t")), SqlMode::default())
+        .unwrap()
+        .2;
+    assert!(
+        mismatch(&stored, &map(&[VARCHAR_80_BYTES]), Flavor::MariaDb)
+            .unwrap()
+            .contains("is a guess")
+    );
 }
 
 #[test]
@@ -542,7 +697,9 @@ fn a_new_definition_that_fits_the_old_rows_does_not_give_them_their_meaning() {
     ] {
         let tables = [new, in_target].map(|it| format!("(v {it}) CHARSET utf8mb4"));
         let change = format!("ALTER TABLE t MODIFY v {new}");
-        let found = find(&change, Some(&map(&[logged])), [&tables[0], &tables[1]], Product::TiDb).unwrap().unwrap();
+        let found = find(&change, Some(&map(&[logged])), [&tables[0], &tables[1]], Product::TiDb)
+            .unwrap()
+            .unwrap();
         assert_eq!(traits(&found), traits(&table_def(&format!("v {old}"))), "{old} becomes {new}");
     }
 }
@@ -550,23 +707,48 @@ fn a_new_definition_that_fits_the_old_rows_does_not_give_them_their_meaning() {
 #[test]
 fn a_copy_made_with_like_shows_the_charsets_that_it_has_kept() {
     let changes = |clause: &str| {
-        format!("CREATE TABLE g LIKE t; ALTER TABLE g {clause}; RENAME TABLE t TO old, g TO t; DROP TABLE old")
+        format!(
+            "CREATE TABLE g LIKE t; ALTER TABLE g {clause}; RENAME TABLE t TO old, g TO t; \
+             DROP TABLE old"
+        )
     };
     let map = map(&[VARCHAR_80_BYTES]);
     let target = "(v VARCHAR(20)) CHARSET utf8mb4";
     let last = "(v VARCHAR(20) CHARSET utf16, n INT) CHARSET latin1";
-    assert_eq!(then(&changes("ADD n INT"), Some(&map), last, target).as_deref(), Ok("v:utf16 latin1"));
+    assert_eq!(
+        then(&changes("ADD n INT"), Some(&map), last, target).as_deref(),
+        Ok("v:utf16 latin1")
+    );
     let last = "(v VARCHAR(30)) CHARSET utf8mb4";
-    assert!(then(&changes("MODIFY v VARCHAR(30)"), Some(&map), last, target).unwrap_err().contains("which charset"));
+    assert!(
+        then(&changes("MODIFY v VARCHAR(30)"), Some(&map), last, target)
+            .unwrap_err()
+            .contains("which charset")
+    );
 }
 
 #[test]
 fn a_definition_is_found_without_rows() {
     for (changes, last, target, expected) in [
         ("ALTER TABLE t ADD b INT", "(a INT, b INT)", "(a INT, b INT, shard INT)", Some("a:-")),
-        ("ALTER TABLE t ADD KEY (a); DROP INDEX k ON t", "(a INT, KEY a (a))", "(a INT, KEY k (a))", Some("a:- key:k")),
-        ("ALTER TABLE t DROP b", "(a INT)", "(b INT, a INT, shard INT, KEY k (b))", Some("b:- a:- key:k")),
-        ("ALTER TABLE t MODIFY a BLOB", "(a BLOB) CHARSET gbk", "(a CHAR(3)) CHARSET utf8mb4", Some("a:gbk? gbk")),
+        (
+            "ALTER TABLE t ADD KEY (a); DROP INDEX k ON t",
+            "(a INT, KEY a (a))",
+            "(a INT, KEY k (a))",
+            Some("a:- key:k"),
+        ),
+        (
+            "ALTER TABLE t DROP b",
+            "(a INT)",
+            "(b INT, a INT, shard INT, KEY k (b))",
+            Some("b:- a:- key:k"),
+        ),
+        (
+            "ALTER TABLE t MODIFY a BLOB",
+            "(a BLOB) CHARSET gbk",
+            "(a CHAR(3)) CHARSET utf8mb4",
+            Some("a:gbk? gbk"),
+        ),
         ("CREATE TABLE t (a INT)", "(a INT)", "(a INT)", Some("none")),
         ("RENAME TABLE u TO t", "(a INT)", "(a INT)", Some("none")),
         ("ALTER TABLE t DROP b", "(a INT)", "(a INT)", None),
@@ -594,9 +776,21 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
         let collations = &BTreeMap::new();
         let now = Some(&now);
         let target = Some(&target);
-        let known =
-            TableFacts { table: &name, rows: None, lineage, now, target, servers, collations, may_keep_dropped: false };
-        assert_eq!(Since::of(&name, &later).table_def(known).unwrap().checks, checks, "{changes:?}");
+        let known = TableFacts {
+            table: &name,
+            rows: None,
+            lineage,
+            now,
+            target,
+            servers,
+            collations,
+            may_keep_dropped: false,
+        };
+        assert_eq!(
+            Since::of(&name, &later).table_def(known).unwrap().checks,
+            checks,
+            "{changes:?}"
+        );
     }
 }
 
@@ -604,9 +798,16 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
 fn the_target_shows_whether_a_guard_has_found_its_column() {
     let map = map(&[INT, INT]);
     let now = "a INT, b INT";
-    for change in ["ALTER TABLE t RENAME COLUMN IF EXISTS old TO a", "ALTER TABLE t CHANGE IF EXISTS old a INT"] {
+    for change in [
+        "ALTER TABLE t RENAME COLUMN IF EXISTS old TO a",
+        "ALTER TABLE t CHANGE IF EXISTS old a INT",
+    ] {
         assert_eq!(read(&[change], &map, now, Some(now)).as_deref(), Ok("a b"), "{change}");
-        assert_eq!(read(&[change], &map, now, Some("old INT, b INT")).as_deref(), Ok("old b"), "{change}");
+        assert_eq!(
+            read(&[change], &map, now, Some("old INT, b INT")).as_deref(),
+            Ok("old b"),
+            "{change}"
+        );
     }
 }
 
@@ -618,6 +819,10 @@ fn rows_that_are_exchanged_do_not_go_with_their_table() {
         (&["ALTER TABLE t CONVERT PARTITION p TO TABLE u", "DROP TABLE t"], false),
         (&["ALTER TABLE u CONVERT TABLE t TO PARTITION p VALUES IN (1)"], false),
     ] {
-        assert_eq!(Lineage::of(&TableName::new("d", "t"), None, &later(changes)).is_dropped, is_dropped, "{changes:?}");
+        assert_eq!(
+            Lineage::of(&TableName::new("d", "t"), None, &later(changes)).is_dropped,
+            is_dropped,
+            "{changes:?}"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Computes an earlier table definition by undoing later ALTER TABLE statements on the current one.
 //!
-//! Only unambiguous changes are undone, such as ADD COLUMN and RENAME COLUMN. `MODIFY a BIGINT` does not say what `a`
-//! was, so it needs the table map event of the rows, which has the width and, from MySQL, the signedness of integers.
+//! Only unambiguous changes are undone, such as ADD COLUMN and RENAME COLUMN. `MODIFY a BIGINT`
+//! does not say what `a` was, so it needs the table map event of the rows, which has the width and,
+//! from MySQL, the signedness of integers.
 //!
 //! `known` holds the evidence, including the current definition, `now`.
 
@@ -18,18 +19,21 @@ use dm_ddl::{
 use super::{Evidence, Since, TableFacts, has_members};
 
 impl Since {
-    /// The definition before the later changes. `None` if they cannot be undone, or if the result contradicts the table
-    /// map or does not replay to the current definition.
+    /// The definition before the later changes. `None` if they cannot be undone, or if the result
+    /// contradicts the table map or does not replay to the current definition.
     pub(super) fn undone(&self, known: TableFacts<'_>) -> Option<Table> {
         let Self::Changed(pieces, _) = self else { return None };
-        // Give up if later DDL defines a column that inherits a default charset that the source no longer shows.
+        // Give up if later DDL defines a column that inherits a default charset that the source no
+        // longer shows.
         let mut table = known.now.filter(|_| !known.needs_older_default())?.clone();
         for piece in pieces.iter().rev() {
             undo(&mut table, piece, known)?;
         }
-        // Undoing leaves a modified integer column with its new type, so take its former width from the table map.
+        // Undoing leaves a modified integer column with its new type, so take its former width from
+        // the table map.
         for (column, logged) in table.columns.iter_mut().zip(known.logged_columns()) {
-            if let (Some(_), ColumnType::Int { width }) = (column.data_type.integer_bytes(), logged) {
+            if let (Some(_), ColumnType::Int { width }) = (column.data_type.integer_bytes(), logged)
+            {
                 column.data_type = of_width(*width)?;
             }
         }
@@ -39,8 +43,9 @@ impl Since {
     }
 }
 
-/// Reverts one ALTER on `table`: removes the columns and indexes that it added, and restores former column names.
-/// `None` if the piece is not an ALTER of this table, or has a clause that cannot be undone.
+/// Reverts one ALTER on `table`: removes the columns and indexes that it added, and restores former
+/// column names. `None` if the piece is not an ALTER of this table, or has a clause that cannot be
+/// undone.
 fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
     let Body::AlterTable(alter) = &piece.statement().body else { return None };
     if piece.target().as_ref() != Some(known.table) {
@@ -48,8 +53,9 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
     }
     let mut added: Vec<&str> = Vec::new();
     let mut renamed: Vec<(&str, &str)> = Vec::new();
-    // A clause with IF EXISTS or IF NOT EXISTS may have done nothing, so such a column change cannot be undone. Nor can
-    // a MODIFY with FIRST or AFTER, which does not say where the column was.
+    // A clause with IF EXISTS or IF NOT EXISTS may have done nothing, so such a column change
+    // cannot be undone. Nor can a MODIFY with FIRST or AFTER, which does not say where the column
+    // was.
     for clause in &alter.clauses {
         match &clause.change {
             Change::AddColumn { if_not_exists: false, def, .. } => added.push(&def.column.name),
@@ -70,8 +76,8 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
             {
                 renamed.push((old, &def.column.name));
             }
-            // These are accepted but not reverted. `Hint` (ALGORITHM, LOCK) and `Inert` (FORCE, ORDER BY and the like)
-            // have no effect on the table definition.
+            // These are accepted but not reverted. `Hint` (ALGORITHM, LOCK) and `Inert` (FORCE,
+            // ORDER BY and the like) have no effect on the table definition.
             Change::SetDefault { .. }
             | Change::DropIndex { .. }
             | Change::DropForeignKey { .. }
@@ -108,14 +114,19 @@ fn undo_constraint(table: &mut Table, constraint: &Constraint) {
     }
 }
 
-/// Whether the table map has enough metadata to verify what the column was before it was redefined as `column`.
+/// Whether the table map has enough metadata to verify what the column was before it was redefined
+/// as `column`.
 fn is_determined(column: &Column, known: TableFacts<'_>) -> bool {
     let Some(metadata) = known.map().map(|map| &map.metadata) else { return false };
     match &column.data_type {
         _ if has_members(column) => metadata.members.is_some(),
         DataType::Other { .. } => false,
-        DataType::Date | DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => true,
-        // The former charset is determined in a later step, from the table map or the target's column.
+        DataType::Date
+        | DataType::Time { .. }
+        | DataType::DateTime { .. }
+        | DataType::Timestamp { .. } => true,
+        // The former charset is determined in a later step, from the table map or the target's
+        // column.
         other if other.has_charset() => true,
         _ => metadata.unsigned.is_some(),
     }

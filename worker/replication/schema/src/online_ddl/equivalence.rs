@@ -1,6 +1,7 @@
-//! Checks that a direct ALTER TABLE in the target yields the same rows as an online schema change tool did in the
-//! source. The tool alters an empty table and then copies the rows by column name. With `ADD c DATETIME DEFAULT NOW()`,
-//! for example, each row gets the time at which it was copied, which the target cannot reproduce.
+//! Checks that a direct ALTER TABLE in the target yields the same rows as an online schema change
+//! tool did in the source. The tool alters an empty table and then copies the rows by column name.
+//! With `ADD c DATETIME DEFAULT NOW()`, for example, each row gets the time at which it was copied,
+//! which the target cannot reproduce.
 
 use dm_ddl::{
     Piece,
@@ -41,14 +42,21 @@ const VOLATILE: [&str; 24] = [
     "uuid_v7",
 ];
 
-/// Fails if `pieces`, the tool's DDL, could give the target different values. Called at the tool's final RENAME.
+/// Fails if `pieces`, the tool's DDL, could give the target different values. Called at the tool's
+/// final RENAME.
 pub(super) fn check(pieces: &[Piece]) -> Result<(), SwapProblem> {
     let is_dropped = |column: &Column| {
         let mut all = pieces.iter().flat_map(changes);
-        all.any(|change| matches!(change, Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(&column.name)))
+        all.any(|change| {
+            matches!(
+                change,
+                Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(&column.name)
+            )
+        })
     };
     for piece in pieces {
-        let added = || changes(piece).flat_map(added_columns).filter(|column| column.generated.is_none());
+        let added =
+            || changes(piece).flat_map(added_columns).filter(|column| column.generated.is_none());
         let why = if added().any(is_volatile) {
             "each row got the value of a new column when the tool copied it"
         } else if added().any(is_dropped) {
@@ -79,7 +87,8 @@ pub(super) fn can_undo(before: &Table, pieces: &[Piece]) -> bool {
 }
 
 pub(super) fn changes(piece: &Piece) -> impl Iterator<Item = &Change> {
-    let alter = if let Body::AlterTable(alter) = &piece.statement().body { Some(alter) } else { None };
+    let alter =
+        if let Body::AlterTable(alter) = &piece.statement().body { Some(alter) } else { None };
     alter.into_iter().flat_map(|alter| &alter.clauses).map(|clause| &clause.change)
 }
 
@@ -97,13 +106,20 @@ fn added_columns(change: &Change) -> Vec<&Column> {
     }
 }
 
-/// Whether the value that an existing row gets for this new column depends on when, or in which order, it is copied.
+/// Whether the value that an existing row gets for this new column depends on when, or in which
+/// order, it is copied.
 fn is_volatile(column: &Column) -> bool {
     // A default that ends with a quote is a string literal, such as 'now'.
-    let default =
-        column.default.as_deref().filter(|text| !text.ends_with(['\'', '"'])).unwrap_or_default().to_lowercase();
+    let default = column
+        .default
+        .as_deref()
+        .filter(|text| !text.ends_with(['\'', '"']))
+        .unwrap_or_default()
+        .to_lowercase();
     column.auto_increment
-        || default.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| VOLATILE.contains(&word))
+        || default
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .any(|word| VOLATILE.contains(&word))
 }
 
 fn deletes_rows(change: &Change) -> bool {

@@ -1,11 +1,12 @@
 //! Which ready transactions share one target transaction.
 //!
-//! Transactions are taken in ascending order until there are about `n_rows` rows. A transaction that waits is also
-//! taken if all its uncommitted predecessors are in the same batch before it. A transaction is never split, so a batch
-//! may be larger than requested. When many rows wait, batches grow: in a large commit, a row costs the target half as
-//! much as in a small one.
+//! Transactions are taken in ascending order until there are about `n_rows` rows. A transaction
+//! that waits is also taken if all its uncommitted predecessors are in the same batch before it. A
+//! transaction is never split, so a batch may be larger than requested. When many rows wait,
+//! batches grow: in a large commit, a row costs the target half as much as in a small one.
 //!
-//! If transactions 1 and 2 update the same row, only 1 is ready, but 2 may follow it in the same batch.
+//! If transactions 1 and 2 update the same row, only 1 is ready, but 2 may follow it in the same
+//! batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,23 +28,31 @@ pub struct Limit {
 }
 
 impl Graph {
-    /// Takes the next batch from the ready transactions; they count as sent. Empty when nothing is ready.
+    /// Takes the next batch from the ready transactions; they count as sent. Empty when nothing is
+    /// ready.
     pub fn batch(&mut self, limit: Limit) -> Vec<SequenceNumber> {
         let mut batch = Vec::new();
-        // `n_ahead` counts each waiting transaction's predecessors in this batch. With all of them, it is a *follower*.
+        // `n_ahead` counts each waiting transaction's predecessors in this batch. With all of them,
+        // it is a *follower*.
         let mut followers: BTreeSet<SequenceNumber> = BTreeSet::new();
         let mut n_ahead: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
         let mut n_rows = 0;
         let mut n_bytes = 0;
-        let grown = |n_waiting: usize| (n_waiting / SHARES).min(limit.n_rows.saturating_mul(MAX_GROWTH));
+        let grown =
+            |n_waiting: usize| (n_waiting / SHARES).min(limit.n_rows.saturating_mul(MAX_GROWTH));
         let enough = limit.n_rows.max(grown(self.n_ready_rows()));
-        // No other applier could take a follower, so under a backlog they fill the batch beyond its share.
+        // No other applier could take a follower, so under a backlog they fill the batch beyond its
+        // share.
         let most = enough.max(grown(self.len()));
-        while let Some(transaction) =
-            if n_rows < enough { first_of(&self.ready, &followers) } else { followers.first().copied() }
-        {
+        while let Some(transaction) = if n_rows < enough {
+            first_of(&self.ready, &followers)
+        } else {
+            followers.first().copied()
+        } {
             let Some(node) = self.nodes.get(&transaction) else { break };
-            let TransactionLoad::Rows { n_rows: transaction_rows, n_bytes: transaction_bytes } = node.load else {
+            let TransactionLoad::Rows { n_rows: transaction_rows, n_bytes: transaction_bytes } =
+                node.load
+            else {
                 break;
             };
             let is_full = n_rows >= most || n_bytes + transaction_bytes > limit.n_bytes;
@@ -54,7 +63,9 @@ impl Graph {
                 let Some(next) = self.nodes.get(successor) else { continue };
                 let ahead = n_ahead.entry(*successor).or_default();
                 *ahead += 1;
-                if is_led(*ahead, next.n_waiting) && matches!(next.load, TransactionLoad::Rows { .. }) {
+                if is_led(*ahead, next.n_waiting)
+                    && matches!(next.load, TransactionLoad::Rows { .. })
+                {
                     followers.insert(*successor);
                 }
             }
@@ -81,7 +92,10 @@ fn is_led(n_ahead: usize, n_waiting: usize) -> bool {
     n_ahead == n_waiting
 }
 
-fn first_of(ready: &BTreeSet<SequenceNumber>, followers: &BTreeSet<SequenceNumber>) -> Option<SequenceNumber> {
+fn first_of(
+    ready: &BTreeSet<SequenceNumber>,
+    followers: &BTreeSet<SequenceNumber>,
+) -> Option<SequenceNumber> {
     match (ready.first(), followers.first()) {
         (Some(a), Some(b)) => Some(*a.min(b)),
         (Some(a), None) => Some(*a),
@@ -117,7 +131,10 @@ mod tests {
             add(&mut graph, transaction, 1, &[9]);
         }
         assert_eq!(numbers(graph.batch(LIMIT)), [1, 2, 3]);
-        assert!(graph.batch(LIMIT).is_empty(), "transaction 4 waits until the batch is acknowledged");
+        assert!(
+            graph.batch(LIMIT).is_empty(),
+            "transaction 4 waits until the batch is acknowledged"
+        );
         for transaction in 1..=3 {
             graph.commit(SequenceNumber(transaction));
         }
@@ -180,7 +197,12 @@ mod tests {
             vec![1],
             vec![(table, Access::Shared)],
         );
-        graph.add(SequenceNumber(2), TransactionLoad::Solo, vec![], vec![(table, Access::Exclusive)]);
+        graph.add(
+            SequenceNumber(2),
+            TransactionLoad::Solo,
+            vec![],
+            vec![(table, Access::Exclusive)],
+        );
         graph.add(
             SequenceNumber(3),
             TransactionLoad::Rows { n_rows: 1, n_bytes: 1 },

@@ -24,7 +24,10 @@ fn table() -> TableName {
 }
 
 fn repair() -> CheckStep {
-    CheckStep::Suspend(table(), TableState::Copy { can_resume: true, is_added: false, is_repair: true })
+    CheckStep::Suspend(
+        table(),
+        TableState::Copy { can_resume: true, is_added: false, is_repair: true },
+    )
 }
 
 fn failed(retry: Retry) -> CheckResult {
@@ -33,7 +36,8 @@ fn failed(retry: Retry) -> CheckResult {
 
 impl Bench {
     fn new() -> Self {
-        let core = Coordinator::new(Arc::new(config(Shape::MariaDb)), Metadata::default(), Vec::new());
+        let core =
+            Coordinator::new(Arc::new(config(Shape::MariaDb)), Metadata::default(), Vec::new());
         let mut bench = Self { core, now: 0, is_main_behind: false };
         bench.commit_ddl(1, true);
         bench
@@ -41,7 +45,10 @@ impl Bench {
 
     fn commit_ddl(&mut self, number: u64, needs_check: bool) {
         let after = Some(table_def("CREATE TABLE t (id INT PRIMARY KEY)").into());
-        let entry = StoredTableDef { needs_check, ..StoredTableDef::new(table(), SequenceNumber(number), after) };
+        let entry = StoredTableDef {
+            needs_check,
+            ..StoredTableDef::new(table(), SequenceNumber(number), after)
+        };
         self.core.committed(Metadata { table_defs: vec![entry], suspended: Vec::new() });
     }
 
@@ -55,7 +62,9 @@ impl Bench {
     }
 
     fn compare(&mut self, result: CheckResult) {
-        let Some(CheckStep::Compare(comparison)) = self.next() else { panic!("no comparison is due") };
+        let Some(CheckStep::Compare(comparison)) = self.next() else {
+            panic!("no comparison is due")
+        };
         self.core.compared(&comparison, result, UnixMillis(self.now));
     }
 }
@@ -96,7 +105,9 @@ fn a_ddl_makes_earlier_results_void() {
         [(CheckResult::Equal, false), (CheckResult::Equal, true), (CheckResult::Different, false)]
     {
         let mut bench = Bench::new();
-        let Some(CheckStep::Compare(comparison)) = bench.next() else { panic!("no comparison is due") };
+        let Some(CheckStep::Compare(comparison)) = bench.next() else {
+            panic!("no comparison is due")
+        };
         bench.commit_ddl(2, needs_check);
         bench.core.compared(&comparison, result, UnixMillis(bench.now));
         assert!(matches!(bench.next(), Some(CheckStep::Compare(_))));
@@ -107,8 +118,11 @@ fn a_ddl_makes_earlier_results_void() {
 fn a_comparison_that_cannot_succeed_is_left_to_an_operator() {
     let mut bench = Bench::new();
     bench.compare(failed(Retry::Never));
-    let Some(CheckStep::Suspend(_, state @ TableState::Refused(_))) = bench.next() else { panic!("it goes on") };
-    let row = TableStream::new(table(), TableProgress::at(ReadPoint::default()), state, UnixMillis(0));
+    let Some(CheckStep::Suspend(_, state @ TableState::Refused(_))) = bench.next() else {
+        panic!("it goes on")
+    };
+    let row =
+        TableStream::new(table(), TableProgress::at(ReadPoint::default()), state, UnixMillis(0));
     bench.core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row] });
     assert_eq!(bench.next(), Some(CheckStep::End(table(), SequenceNumber(1))));
 }

@@ -1,7 +1,7 @@
 //! Decides which tables are copied next, and where a table resumes if its copy is abandoned.
 //!
-//! The tables of a foreign-key group are copied together. A schema has a row in `dm_table_stream` too while its DDL,
-//! such as `DROP DATABASE`, waits for tables that are behind.
+//! The tables of a foreign-key group are copied together. A schema has a row in `dm_table_stream`
+//! too while its DDL, such as `DROP DATABASE`, waits for tables that are behind.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,8 @@ use crate::{
     tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
 };
 
-/// A read-only view of the [`Coordinator`]. The rows that it returns take effect when they are committed.
+/// A read-only view of the [`Coordinator`]. The rows that it returns take effect when they are
+/// committed.
 #[derive(Debug)]
 pub struct CopyPlanner<'a> {
     coordinator: &'a Coordinator,
@@ -38,7 +39,8 @@ impl Coordinator {
 }
 
 impl<'a> CopyPlanner<'a> {
-    /// A planner for which no automatic copy is due, because the binlog may hold more DDL of the same upgrade.
+    /// A planner for which no automatic copy is due, because the binlog may hold more DDL of the
+    /// same upgrade.
     #[must_use]
     pub fn during_upgrade(self) -> Self {
         Self { defers_automatic_copies: true, ..self }
@@ -46,8 +48,8 @@ impl<'a> CopyPlanner<'a> {
 
     /// Which rows the target holds of a table that was newly added to the allow list.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
-        // The target may hold stale rows from a time when the table was part of the task. A stored definition shows
-        // that, unless it only comes from the initial table list.
+        // The target may hold stale rows from a time when the table was part of the task. A stored
+        // definition shows that, unless it only comes from the initial table list.
         if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed()) {
             TargetRows::Unknown
         } else {
@@ -57,10 +59,16 @@ impl<'a> CopyPlanner<'a> {
 
     /// The parents in the foreign-key group of a table whose definition is not stored.
     pub fn parents_of(&self, table: &TableName, table_def: &Table) -> Vec<TableName> {
-        let routed = self.coordinator.config.router.route_table(table, self.coordinator.config.source.as_str());
-        // *Unmarked*: the target is merged, and no column filled by the route identifies this shard's rows.
-        let is_unmarked =
-            routed.is_ok_and(|it| it.extracted.is_empty() && self.coordinator.merged_targets().contains(&it.table));
+        let routed = self
+            .coordinator
+            .config
+            .router
+            .route_table(table, self.coordinator.config.source.as_str());
+        // *Unmarked*: the target is merged, and no column filled by the route identifies this
+        // shard's rows.
+        let is_unmarked = routed.is_ok_and(|it| {
+            it.extracted.is_empty() && self.coordinator.merged_targets().contains(&it.table)
+        });
         parents(
             &self.coordinator.config,
             table,
@@ -71,50 +79,74 @@ impl<'a> CopyPlanner<'a> {
 
     /// The next action for table copies. `running`: the foreign-key group that is being copied.
     ///
-    /// `Start` begins a copy, and `Mark` schedules further tables that must be copied with it. `GiveUp` cancels a copy
-    /// that has become pointless, and `Postpone` lets a table replicate on and be repaired later.
+    /// `Start` begins a copy, and `Mark` schedules further tables that must be copied with it.
+    /// `GiveUp` cancels a copy that has become pointless, and `Postpone` lets a table replicate on
+    /// and be repaired later.
     pub fn copy_step(&self, running: Option<&[TableName]>, now: UnixMillis) -> Option<CopyStep> {
-        let can_give_up =
-            |table: &TableName| self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy);
+        let can_give_up = |table: &TableName| {
+            self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy)
+        };
         // A DROP DATABASE waits for this table, so copying it is pointless.
         if let Some((_, table)) = self.awaited_by_schemas().find(|(_, table)| can_give_up(table)) {
             return Some(CopyStep::GiveUp(table.clone()));
         }
-        // Neither the lock nor an operator would end the wait of a table that is no longer replicated.
-        if let Some(row) =
-            self.coordinator.rows().find(|row| !row.goes_on_by_itself() && self.has_left_task(&row.table))
+        // Neither the lock nor an operator would end the wait of a table that is no longer
+        // replicated.
+        if let Some(row) = self
+            .coordinator
+            .rows()
+            .find(|row| !row.goes_on_by_itself() && self.has_left_task(&row.table))
         {
             return Some(CopyStep::GiveUp(row.table.clone()));
         }
         // Copying a schema means skipping its DDLs, so all its detached tables need a copy too.
-        if let Some(schema) =
-            self.coordinator.rows().find(|row| is_schema(&row.table) && row.is_to_copy()).map(|row| &row.table)
+        if let Some(schema) = self
+            .coordinator
+            .rows()
+            .find(|row| is_schema(&row.table) && row.is_to_copy())
+            .map(|row| &row.table)
         {
             let is_left = |row: &&TableStream| {
-                (row.is_detached() && !row.is_to_copy() && self.coordinator.target_of(&row.table).is_some())
+                (row.is_detached()
+                    && !row.is_to_copy()
+                    && self.coordinator.target_of(&row.table).is_some())
                     && is_reached_by_schema(&self.coordinator.config, &schema.schema, &row.table)
             };
-            let left: Vec<TableName> = self.coordinator.rows().filter(is_left).map(|row| row.table.clone()).collect();
-            return Some(if left.is_empty() { CopyStep::GiveUp(schema.clone()) } else { CopyStep::Mark(left) });
+            let left: Vec<TableName> =
+                self.coordinator.rows().filter(is_left).map(|row| row.table.clone()).collect();
+            return Some(if left.is_empty() {
+                CopyStep::GiveUp(schema.clone())
+            } else {
+                CopyStep::Mark(left)
+            });
         }
         let fk_group = running.is_none().then(|| self.due_fk_group(now))??;
         // A table without a target is no longer replicated.
-        if let Some(table) = fk_group.iter().find(|table| self.coordinator.target_of(table).is_none()) {
+        if let Some(table) =
+            fk_group.iter().find(|table| self.coordinator.target_of(table).is_none())
+        {
             return Some(CopyStep::GiveUp(table.clone()));
         }
-        let is_repair = |table: &&TableName| self.coordinator.rows.get(table).is_some_and(TableStream::is_to_repair);
+        let is_repair = |table: &&TableName| {
+            self.coordinator.rows.get(table).is_some_and(TableStream::is_to_repair)
+        };
         let is_asked_for = |table: &TableName| {
             self.coordinator.rows.get(table).is_some_and(|it| it.is_to_copy() && !it.is_to_repair())
         };
         // A repair never causes other tables to be copied.
-        if let Some(table) = fk_group.iter().find(is_repair).filter(|_| !fk_group.iter().any(is_asked_for)) {
+        if let Some(table) =
+            fk_group.iter().find(is_repair).filter(|_| !fk_group.iter().any(is_asked_for))
+        {
             let must_wait = fk_group.len() > 1 || self.schema_before_copy(&fk_group).is_some();
             let postponed = self.without_repair(table, None).filter(|_| must_wait).map(Box::new);
-            return Some(postponed.map_or_else(|| CopyStep::Start(vec![table.clone()]), CopyStep::Postpone));
+            return Some(
+                postponed.map_or_else(|| CopyStep::Start(vec![table.clone()]), CopyStep::Postpone),
+            );
         }
-        // The whole group must be marked before the copy starts. While it waits for a schema, mark only the tables that
-        // hold up that schema's DROP DATABASE.
-        let mut others: Vec<TableName> = fk_group.iter().filter(|it| !is_asked_for(it)).cloned().collect();
+        // The whole group must be marked before the copy starts. While it waits for a schema, mark
+        // only the tables that hold up that schema's DROP DATABASE.
+        let mut others: Vec<TableName> =
+            fk_group.iter().filter(|it| !is_asked_for(it)).cloned().collect();
         if self.schema_before_copy(&fk_group).is_some() {
             others.retain(|table| self.is_before_its_drop(table));
         } else if others.is_empty() {
@@ -123,20 +155,25 @@ impl<'a> CopyPlanner<'a> {
         (!others.is_empty()).then_some(CopyStep::Mark(others))
     }
 
-    /// Whether the task's settings and rules allow an automatic copy of the table. The copy checks the target itself.
+    /// Whether the task's settings and rules allow an automatic copy of the table. The copy checks
+    /// the target itself.
     pub(crate) fn allows_auto_copy(&self, table: &TableName) -> bool {
         let is_own = |target| !self.coordinator.merged_targets().contains(&target);
         AutoCopy::obstacle_in_task(&self.coordinator.config, table).is_none()
             && self.coordinator.target_of(table).is_some_and(is_own)
     }
 
-    /// The state of a table whose round has failed permanently. A shard leaves the shard-DDL lock, so that the others do
-    /// not wait for it, unless `table copy` could not overwrite the rows that it has.
+    /// The state of a table whose round has failed permanently. A shard leaves the shard-DDL lock,
+    /// so that the others do not wait for it, unless `table copy` could not overwrite the rows that
+    /// it has.
     pub fn state_after_failure(&self, table: &TableName, error: &Report) -> TableState {
         let Coordinator { config, table_defs, .. } = self.coordinator;
-        let has_cascades =
-            table_defs.get(table).and_then(|it| it.table_def.as_deref()).is_some_and(Table::has_cascades);
-        let can_overwrite = !has_cascades && !config.filters_rows_of(table) && self.copy_fk_group(table).len() == 1;
+        let has_cascades = table_defs
+            .get(table)
+            .and_then(|it| it.table_def.as_deref())
+            .is_some_and(Table::has_cascades);
+        let can_overwrite =
+            !has_cascades && !config.filters_rows_of(table) && self.copy_fk_group(table).len() == 1;
         if config.merges.is_sharded && self.is_merged(table) && can_overwrite {
             return TableState::NeedsCopy(format!("its copy has failed: {error}"));
         }
@@ -146,44 +183,56 @@ impl<'a> CopyPlanner<'a> {
 
     /// Whether other tables have, or had, the table's target.
     pub fn is_merged(&self, table: &TableName) -> bool {
-        self.coordinator.target_of(table).is_some_and(|it| self.coordinator.merged_targets().contains(&it))
+        self.coordinator
+            .target_of(table)
+            .is_some_and(|it| self.coordinator.merged_targets().contains(&it))
     }
 
-    /// The mark for tables that join the group of `members`: an automatic copy must not pass for an operator's consent.
+    /// The mark for tables that join the group of `members`: an automatic copy must not pass for an
+    /// operator's consent.
     pub fn inherited_mark(&self, members: &[TableName]) -> Option<AutoCopy> {
         let group = self.copy_fk_group(members.first()?);
-        group.iter().filter_map(|it| self.coordinator.row(it)).any(TableStream::is_to_recreate).then(AutoCopy::default)
+        group
+            .iter()
+            .filter_map(|it| self.coordinator.row(it))
+            .any(TableStream::is_to_recreate)
+            .then(AutoCopy::default)
     }
 
-    /// The detached schema that must return before any of these tables is copied, because its pending DROP DATABASE
-    /// would drop the copy.
+    /// The detached schema that must return before any of these tables is copied, because its
+    /// pending DROP DATABASE would drop the copy.
     pub fn schema_before_copy(&self, tables: &[TableName]) -> Option<&'a TableName> {
-        let mut schemas = self.coordinator.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
-        schemas.find(|it| tables.iter().any(|table| is_reached_by_schema(&self.coordinator.config, &it.schema, table)))
+        let mut schemas =
+            self.coordinator.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
+        schemas.find(|it| {
+            tables
+                .iter()
+                .any(|table| is_reached_by_schema(&self.coordinator.config, &it.schema, table))
+        })
     }
 
     /// The schemas that wait at their DROP DATABASE, each paired with a table that was behind.
     fn awaited_by_schemas(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
-        self.coordinator
-            .partners()
-            .filter(|(row, partner)| is_schema(&row.table) && !row.is_to_copy() && !is_schema(partner))
+        self.coordinator.partners().filter(|(row, partner)| {
+            is_schema(&row.table) && !row.is_to_copy() && !is_schema(partner)
+        })
     }
 
-    /// Whether the table's schema waits for it to apply changes from before a DROP DATABASE. Marking the table for a
-    /// copy skips those changes.
+    /// Whether the table's schema waits for it to apply changes from before a DROP DATABASE.
+    /// Marking the table for a copy skips those changes.
     fn is_before_its_drop(&self, table: &TableName) -> bool {
         let Some(row) = self.coordinator.rows.get(table) else { return false };
-        self.awaited_by_schemas().any(|(schema, it)| it == table && row.progress.since < schema.progress.since)
+        self.awaited_by_schemas()
+            .any(|(schema, it)| it == table && row.progress.since < schema.progress.since)
     }
 
-    /// The row with which the table resumes: at its schema's DROP DATABASE or, if it is no longer replicated, at the
-    /// main stream's position. `None` if the copy can no longer be abandoned.
+    /// The row with which the table resumes: at its schema's DROP DATABASE or, if it is no longer
+    /// replicated, at the main stream's position. `None` if the copy can no longer be abandoned.
     pub fn without_copy(&self, table: &TableName, main: &Reached) -> Option<TableStream> {
-        let row = self
-            .coordinator
-            .rows
-            .get(table)
-            .filter(|row| row.can_give_up_copy() || self.coordinator.target_of(table).is_none())?;
+        let row =
+            self.coordinator.rows.get(table).filter(|row| {
+                row.can_give_up_copy() || self.coordinator.target_of(table).is_none()
+            })?;
         let progress = match self.awaited_by_schemas().find(|(_, it)| *it == table) {
             Some((TableStream { progress, .. }, _)) => TableProgress {
                 since: progress.since,
@@ -194,7 +243,11 @@ impl<'a> CopyPlanner<'a> {
                 let number = main.low_watermark;
                 let location = main.location.clone();
                 let start = ReadPoint { number, location, source_uuid: String::new() };
-                TableProgress { since: number.next().max(row.progress.since), gtids: None, ..TableProgress::at(start) }
+                TableProgress {
+                    since: number.next().max(row.progress.since),
+                    gtids: None,
+                    ..TableProgress::at(start)
+                }
             }
             None => return None,
         };
@@ -206,25 +259,29 @@ impl<'a> CopyPlanner<'a> {
         let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
         let rows = self.coordinator.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
         let rows = rows.filter(|row| !(self.defers_automatic_copies && row.is_to_recreate()));
-        let due = rows.map(|row| &row.table).filter(|table| self.coordinator.copies.get(table).is_none_or(is_due));
-        // Tables that wait for a schema come last; the others go by the end of their backoff (`wait.1`).
+        let due = rows
+            .map(|row| &row.table)
+            .filter(|table| self.coordinator.copies.get(table).is_none_or(is_due));
+        // Tables that wait for a schema come last; the others go by the end of their backoff
+        // (`wait.1`).
         let waits = |table| self.schema_before_copy(std::slice::from_ref(table)).is_some();
-        Some(self.copy_fk_group(
-            due.min_by_key(|table| (waits(table), self.coordinator.copies.get(table).map(|it| it.wait.1)))?,
-        ))
+        Some(self.copy_fk_group(due.min_by_key(|table| {
+            (waits(table), self.coordinator.copies.get(table).map(|it| it.wait.1))
+        })?))
     }
 
-    /// The tables to copy together with `table`: its foreign-key group, and tables that wait for it at a multi-table
-    /// DDL, which they could never pass after the copy.
+    /// The tables to copy together with `table`: its foreign-key group, and tables that wait for it
+    /// at a multi-table DDL, which they could never pass after the copy.
     pub(super) fn copy_fk_group(&self, table: &TableName) -> Vec<TableName> {
-        let binds = |row: &&TableStream| row.is_to_copy() || row.reason.state == TableState::AtMultiTableDdl;
-        let pairs = self
-            .coordinator
-            .rows()
-            .filter(binds)
-            .flat_map(|row| row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone())));
-        let partners =
-            FkGroups::new(pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)));
+        let binds = |row: &&TableStream| {
+            row.is_to_copy() || row.reason.state == TableState::AtMultiTableDdl
+        };
+        let pairs = self.coordinator.rows().filter(binds).flat_map(|row| {
+            row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone()))
+        });
+        let partners = FkGroups::new(
+            pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)),
+        );
         let by_keys = self.coordinator.fk_groups();
         let mut fk_group = BTreeSet::from([table.clone()]);
         // Extend the set by partners and by foreign keys in turn, until it stops growing.
@@ -240,8 +297,8 @@ impl<'a> CopyPlanner<'a> {
         }
     }
 
-    /// The row with which a table resumes unrepaired, or waits for an operator after `error`. `None` if the repair has
-    /// already changed rows.
+    /// The row with which a table resumes unrepaired, or waits for an operator after `error`.
+    /// `None` if the repair has already changed rows.
     pub fn without_repair(&self, table: &TableName, error: Option<&Report>) -> Option<TableStream> {
         let row = self
             .coordinator
@@ -250,23 +307,27 @@ impl<'a> CopyPlanner<'a> {
             .filter(|row| row.is_to_repair() && row.reason.rows == TargetRows::Replicated)?;
         let state = match error {
             None => TableState::Ready,
-            Some(error) if error.code == Error::NO_REPAIR => TableState::Refused(Box::new(error.clone())),
+            Some(error) if error.code == Error::NO_REPAIR => {
+                TableState::Refused(Box::new(error.clone()))
+            }
             Some(error) => unrepaired(table, error.to_string()),
         };
         Some(row.clone().with_state(state))
     }
 
-    /// Collects what the copy of this group needs: routes, stored definitions and failure counts. All its tables must
-    /// be in the state `Copy`.
+    /// Collects what the copy of this group needs: routes, stored definitions and failure counts.
+    /// All its tables must be in the state `Copy`.
     pub fn copy_order(&self, fk_group: &[TableName]) -> Result<CopyOrder, Report> {
-        let with_rows = self.coordinator.table_defs.iter().filter(|(_, row)| row.existence != Existence::Gone);
+        let with_rows =
+            self.coordinator.table_defs.iter().filter(|(_, row)| row.existence != Existence::Gone);
         let known = with_rows
             .map(|(table, _)| table)
             .chain(self.coordinator.rows.keys())
             .filter(|it| !self.is_tool_table(it) && !is_schema(it));
         let known = known.cloned().collect();
         let waiting = self.waiting_beside(fk_group);
-        let mut order = CopyOrder { tables: Vec::new(), waiting, known, n_failures: 0, n_refusals: 0 };
+        let mut order =
+            CopyOrder { tables: Vec::new(), waiting, known, n_failures: 0, n_refusals: 0 };
         for row in fk_group.iter().filter_map(|table| self.coordinator.rows.get(table)) {
             if row.reason.is_paused {
                 return Err(Error::NotNow(format!(
@@ -275,22 +336,34 @@ impl<'a> CopyPlanner<'a> {
                 ))
                 .into());
             }
-            let target =
-                self.coordinator.config.router.route_table(&row.table, self.coordinator.config.source.as_str());
+            let target = self
+                .coordinator
+                .config
+                .router
+                .route_table(&row.table, self.coordinator.config.source.as_str());
             let target = target.map_err(|error| Report::of(&error, Retry::Never))?;
             let attempts = self.coordinator.copies.get(&row.table);
             order.n_failures = order.n_failures.max(attempts.map_or(0, |it| it.n_failures));
-            order.n_refusals = order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
+            order.n_refusals =
+                order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
             let is_known_to_lock = self.coordinator.versions.contains_key(&target.table);
             order.tables.push(DueTable {
                 row: row.clone(),
-                stored: self.coordinator.table_defs.get(&row.table).and_then(|it| it.table_def.clone()),
+                stored: self
+                    .coordinator
+                    .table_defs
+                    .get(&row.table)
+                    .and_then(|it| it.table_def.clone()),
                 joined: if let Some(JoinState::Joined(it)) = attempts.map(|it| &it.membership) {
                     Some(it.clone())
                 } else {
                     None
                 },
-                is_merged: self.coordinator.config.merges.is_known_merged(&target.table, is_known_to_lock),
+                is_merged: self
+                    .coordinator
+                    .config
+                    .merges
+                    .is_known_merged(&target.table, is_known_to_lock),
                 target,
                 children: self.children_of(&row.table),
             });
@@ -304,26 +377,35 @@ impl<'a> CopyPlanner<'a> {
             row.is_to_recreate()
                 && !row.reason.is_paused
                 && self.coordinator.target_of(&row.table).is_some()
-                && self.coordinator.copies.get(&row.table).is_none_or(|attempts| !attempts.needs_operator())
+                && self
+                    .coordinator
+                    .copies
+                    .get(&row.table)
+                    .is_none_or(|attempts| !attempts.needs_operator())
                 && self.schema_before_copy(std::slice::from_ref(&row.table)).is_none()
         };
         let tables = self.coordinator.rows().filter(can_begin).map(|row| row.table.clone());
-        let (members, others): (Vec<TableName>, Vec<TableName>) = tables.partition(|table| fk_group.contains(table));
+        let (members, others): (Vec<TableName>, Vec<TableName>) =
+            tables.partition(|table| fk_group.contains(table));
         if members.is_empty() { Vec::new() } else { others }
     }
 
     fn children_of(&self, parent: &TableName) -> Vec<(TableName, Vec<String>)> {
         let spelling = Spelling::new(&self.coordinator.config);
-        let keys =
-            self.coordinator.existing().flat_map(|(child, it)| it.foreign_keys.iter().map(move |key| (child, key)));
+        let keys = self
+            .coordinator
+            .existing()
+            .flat_map(|(child, it)| it.foreign_keys.iter().map(move |key| (child, key)));
         keys.filter(|(child, key)| {
-            spelling.of_table(&key.parent(child)) == *parent && self.coordinator.target_of(child).is_some()
+            spelling.of_table(&key.parent(child)) == *parent
+                && self.coordinator.target_of(child).is_some()
         })
         .map(|(child, key)| (child.clone(), key.parent_columns.clone()))
         .collect()
     }
 
-    /// Whether the block-allow list now excludes the name. A tool table stays as long as its schema is allowed.
+    /// Whether the block-allow list now excludes the name. A tool table stays as long as its schema
+    /// is allowed.
     fn has_left_task(&self, name: &TableName) -> bool {
         let rules = &self.coordinator.config.block_allow;
         let follows_schema = is_schema(name) || self.is_tool_table(name);
@@ -339,7 +421,8 @@ impl<'a> CopyPlanner<'a> {
             .is_some_and(|it| it.kind(&table.table) != dm_rules::online_ddl::TableKind::Real)
     }
 
-    /// Why the table's copy is waiting: it failed, or the shard-DDL lock has not accepted the table's definition.
+    /// Why the table's copy is waiting: it failed, or the shard-DDL lock has not accepted the
+    /// table's definition.
     pub fn copy_wait(&self, table: &TableName) -> Option<CopyWait<'a>> {
         let attempts = self.coordinator.copies.get(table)?;
         match (&attempts.error, &attempts.membership) {
@@ -354,11 +437,9 @@ impl<'a> CopyPlanner<'a> {
     pub fn without_refused_copy(&self, table: &TableName) -> Option<Vec<TableStream>> {
         self.coordinator.copies.get(table).filter(|attempts| attempts.needs_operator())?;
         let resumed = |member: &TableName| {
-            let row = self
-                .coordinator
-                .rows
-                .get(member)
-                .filter(|row| matches!(row.reason.state, TableState::Copy { can_resume: true, .. }))?;
+            let row = self.coordinator.rows.get(member).filter(|row| {
+                matches!(row.reason.state, TableState::Copy { can_resume: true, .. })
+            })?;
             let mut row = row.clone().with_state(TableState::Ready);
             row.reason.is_paused &= member != table;
             Some(row)

@@ -2,7 +2,8 @@
 //!
 //! Late and repeated acknowledgements are ignored.
 //!
-//! A commit advances the `watermark`, and releases the transactions that wait for it in the dependency `graph`.
+//! A commit advances the `watermark`, and releases the transactions that wait for it in the
+//! dependency `graph`.
 
 use dm_fence::SequenceNumber;
 use dm_model::{Location, UnixMillis, error::Report};
@@ -19,11 +20,22 @@ impl Committer {
         self.appliers.opened(applier);
     }
 
-    /// An applier's transaction is committed. Unknown, late and repeated acknowledgements change nothing.
-    pub(in crate::engine) fn acknowledged(&mut self, now: UnixMillis, applier: u16, batch: BatchId) {
+    /// An applier's transaction is committed. Unknown, late and repeated acknowledgements change
+    /// nothing.
+    pub(in crate::engine) fn acknowledged(
+        &mut self,
+        now: UnixMillis,
+        applier: u16,
+        batch: BatchId,
+    ) {
         match self.appliers.work(applier).cloned() {
             Some(ApplierWork::Batch(sent)) if sent.batch == batch => {
-                self.concurrency.on_committed(now, applier, sent.n_rows, self.appliers.n_with_batches());
+                self.concurrency.on_committed(
+                    now,
+                    applier,
+                    sent.n_rows,
+                    self.appliers.n_with_batches(),
+                );
                 for transaction in sent.transactions {
                     self.watermark.commit(transaction);
                     self.graph.commit(transaction);
@@ -46,14 +58,19 @@ impl Committer {
         self.finish(applier);
     }
 
-    /// The applier cannot continue: the run ends at once, and the error names the position of its work.
+    /// The applier cannot continue: the run ends at once, and the error names the position of its
+    /// work.
     pub(in crate::engine) fn applier_failed(&mut self, applier: u16, report: Report) -> RunError {
         match self.appliers.work(applier) {
             Some(ApplierWork::Batch(batch)) => {
-                let at = |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
+                let at =
+                    |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
                 let mut report = report;
                 report.message.push_str(&transactions(self.appliers.gtids(applier)));
-                RunError::of_report(report, EventSpan { start: at(&batch.start), end: at(&batch.end) })
+                RunError::of_report(
+                    report,
+                    EventSpan { start: at(&batch.start), end: at(&batch.end) },
+                )
             }
             Some(ApplierWork::Ddl { transaction, .. }) => match self.ddls.get(transaction) {
                 Some(ddl) => RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql),
@@ -65,8 +82,8 @@ impl Committer {
         }
     }
 
-    /// One piece of a DDL is done: its applier gets the next one, or the transaction is committed. `None` for unknown,
-    /// late and repeated answers, which have no effect.
+    /// One piece of a DDL is done: its applier gets the next one, or the transaction is committed.
+    /// `None` for unknown, late and repeated answers, which have no effect.
     ///
     /// # Errors
     /// The target refused the piece.
@@ -77,18 +94,25 @@ impl Committer {
         outcome: DdlOutcome,
     ) -> Result<Option<PieceResult>, RunError> {
         let Some(applier) = self.appliers.applier_of_ddl(transaction) else { return Ok(None) };
-        if !matches!(self.appliers.work(applier), Some(ApplierWork::Ddl { piece: its, .. }) if *its == piece) {
+        if !matches!(
+            self.appliers.work(applier),
+            Some(ApplierWork::Ddl { piece: its, .. }) if *its == piece
+        ) {
             return Ok(None);
         }
         let Some(ddl) = self.ddls.get(&transaction) else { return Ok(None) };
         if let DdlOutcome::Refused(report) = outcome {
-            let altered = ddl.table_defs.iter().filter_map(|it| it.table_def.as_deref().cloned()).collect();
+            let altered =
+                ddl.table_defs.iter().filter_map(|it| it.table_def.as_deref().cloned()).collect();
             let error = RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql);
             return Err(RunError { altered, ..error.about(ddl.tables.clone()) });
         }
-        // `None` if there was no statement, or if the target rejected it and its fallbacks run next.
-        let done = ddl.pieces.get(piece as usize).filter(|_| outcome == DdlOutcome::Committed).cloned();
-        // Success skips the fallbacks. If they were the last pieces, a command without a statement commits the DDL.
+        // `None` if there was no statement, or if the target rejected it and its fallbacks run
+        // next.
+        let done =
+            ddl.pieces.get(piece as usize).filter(|_| outcome == DdlOutcome::Committed).cloned();
+        // Success skips the fallbacks. If they were the last pieces, a command without a statement
+        // commits the DDL.
         let next = piece + 1 + done.as_ref().map_or(0, |part| part.n_fallbacks);
         let is_last = piece as usize + 1 >= ddl.pieces.len();
         self.counters.n_target_transactions += 1;
@@ -117,7 +141,8 @@ pub(in crate::engine) struct PieceResult {
     pub(in crate::engine) is_last: bool,
 }
 
-/// ` (transactions 0-1-7, 0-1-8, …)`, so that an operator finds them in the source's binlog. Empty without GTIDs.
+/// ` (transactions 0-1-7, 0-1-8, …)`, so that an operator finds them in the source's binlog. Empty
+/// without GTIDs.
 fn transactions<'a>(gtids: impl Iterator<Item = &'a dm_model::gtid::Gtid>) -> String {
     const MAX: usize = 8;
     let mut shown: Vec<String> = gtids.take(MAX + 1).map(ToString::to_string).collect();

@@ -1,10 +1,10 @@
 //! Assigns work to appliers, opens more of them when needed, and reports progress.
 //!
-//! Work is a batch, a piece of a DDL, or *idle progress* (a transaction that records progress without writing
-//! replicated rows).
+//! Work is a batch, a piece of a DDL, or *idle progress* (a transaction that records progress
+//! without writing replicated rows).
 //!
-//! A *solo* transaction in the `graph` is a DDL. Each commit also writes the applier's progress row, and the `unsaved`
-//! source table definitions that the next owner would need after a crash.
+//! A *solo* transaction in the `graph` is a DDL. Each commit also writes the applier's progress
+//! row, and the `unsaved` source table definitions that the next owner would need after a crash.
 
 use dm_fence::SequenceNumber;
 use dm_model::UnixMillis;
@@ -30,14 +30,16 @@ pub(in crate::engine) enum IdleProgress {
 }
 
 impl Committer {
-    /// How long a few ready rows wait for a busy applier before they get another one. It adds to the lag.
+    /// How long a few ready rows wait for a busy applier before they get another one. It adds to
+    /// the lag.
     const LINGER_MS: i64 = 5;
     /// The same under a backlog, when large batches matter more.
     const BACKLOG_LINGER_MS: i64 = 50;
     /// A piece of a DDL is slow after this time.
     const SLOW_DDL_MS: i64 = 250;
 
-    /// Queues commands for all work that can start now. The engine calls it after handling an input.
+    /// Queues commands for all work that can start now. The engine calls it after handling an
+    /// input.
     pub(in crate::engine) fn dispatch(&mut self, now: UnixMillis, idle: IdleProgress) {
         self.clock.dispatch_at = now;
         self.note_slow_pieces(now);
@@ -50,8 +52,9 @@ impl Committer {
         self.report(now);
     }
 
-    /// A piece takes the `unsaved` definitions along, but commits them only when its DDL ends, perhaps hours later. So
-    /// a slow piece is removed from `fresh_pieces`, and its definitions are queued again for another applier.
+    /// A piece takes the `unsaved` definitions along, but commits them only when its DDL ends,
+    /// perhaps hours later. So a slow piece is removed from `fresh_pieces`, and its definitions are
+    /// queued again for another applier.
     fn note_slow_pieces(&mut self, now: UnixMillis) {
         self.fresh_pieces.retain(|_, (since, table_defs)| {
             let is_slow = ms_since(*since, now) >= Self::SLOW_DDL_MS;
@@ -62,29 +65,37 @@ impl Committer {
         });
     }
 
-    /// Whether definitions wait to be saved while a slow piece, one that is not in `fresh_pieces`, is running.
+    /// Whether definitions wait to be saved while a slow piece, one that is not in `fresh_pieces`,
+    /// is running.
     fn has_table_defs_beside_slow_piece(&self) -> bool {
         !self.unsaved.is_empty() && self.appliers.n_with_ddls() > self.fresh_pieces.len()
     }
 
-    /// Whether DDLs must wait until table definitions are saved. How an ALTER is split into pieces depends on the
-    /// table's definition before it, and after a crash between two pieces the next owner must split it the same way.
+    /// Whether DDLs must wait until table definitions are saved. How an ALTER is split into pieces
+    /// depends on the table's definition before it, and after a crash between two pieces the next
+    /// owner must split it the same way.
     fn steps_wait_for_table_defs(&self) -> bool {
         let is_soon_done = |applier: &u16| {
             self.fresh_pieces.contains_key(applier)
                 || !matches!(self.appliers.work(*applier), Some(ApplierWork::Ddl { .. }))
         };
-        // Definitions that appliers are writing now. Those of a slow piece were queued again, and do not count here.
-        let sent = self.stored.sent().filter(|(applier, _)| is_soon_done(applier)).map(|(_, table_def)| table_def);
-        // Definitions under the number of an uncommitted DDL are its result, not its input, and are not waited for.
+        // Definitions that appliers are writing now. Those of a slow piece were queued again, and
+        // do not count here.
+        let sent = self
+            .stored
+            .sent()
+            .filter(|(applier, _)| is_soon_done(applier))
+            .map(|(_, table_def)| table_def);
+        // Definitions under the number of an uncommitted DDL are its result, not its input, and are
+        // not waited for.
         self.graph.has_ready_solo()
             && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
             // Last, because it visits the whole backlog.
             && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
     }
 
-    /// MySQL and MariaDB gain nothing from concurrent short DDLs, so there a DDL starts only if all running ones are
-    /// slow.
+    /// MySQL and MariaDB gain nothing from concurrent short DDLs, so there a DDL starts only if all
+    /// running ones are slow.
     fn may_start_ddl(&self) -> bool {
         self.graph.has_ready_solo()
             && self.appliers.has_room_for_ddl()
@@ -102,8 +113,8 @@ impl Committer {
         true
     }
 
-    /// Sends a piece of a DDL to its applier. Only the last piece records the DDL as committed, and saves the table
-    /// definitions that result from it.
+    /// Sends a piece of a DDL to its applier. Only the last piece records the DDL as committed, and
+    /// saves the table definitions that result from it.
     pub(super) fn start_piece(&mut self, applier: u16, transaction: SequenceNumber, piece: u32) {
         let Some(ddl) = self.ddls.get(&transaction) else { return };
         let n_pieces = ddl.pieces.len() as u32;
@@ -147,7 +158,8 @@ impl Committer {
                 gtid: ddl.gtid.clone(),
                 src_ts: ddl.src_ts,
             })),
-            // No statement is left to execute, but the progress and the definitions must still be committed.
+            // No statement is left to execute, but the progress and the definitions must still be
+            // committed.
             None => Command::SkipDdl(Box::new(SkipDdl {
                 applier,
                 transaction,
@@ -162,8 +174,8 @@ impl Committer {
         self.commands.push_back(command);
     }
 
-    /// Sends a batch if that is worthwhile. With no batch running, any ready row is enough; otherwise it takes a
-    /// quarter of `batch_rows`, or rows that have waited for `LINGER_MS`.
+    /// Sends a batch if that is worthwhile. With no batch running, any ready row is enough;
+    /// otherwise it takes a quarter of `batch_rows`, or rows that have waited for `LINGER_MS`.
     fn start_batch(&mut self, now: UnixMillis) -> bool {
         let Some(applier) = self.appliers.free() else { return false };
         let limits = &self.config.limits;
@@ -186,15 +198,23 @@ impl Committer {
     }
 
     fn send_batch(&mut self, applier: u16, numbers: Vec<SequenceNumber>) {
-        let mut transactions: Vec<(SequenceNumber, Box<Transaction>)> = Vec::with_capacity(numbers.len());
+        let mut transactions: Vec<(SequenceNumber, Box<Transaction>)> =
+            Vec::with_capacity(numbers.len());
         for number in numbers {
-            transactions.extend(self.transactions.remove(&number).map(|transaction| (number, transaction)));
+            transactions
+                .extend(self.transactions.remove(&number).map(|transaction| (number, transaction)));
         }
-        let (Some((_, first)), Some((_, last))) = (transactions.first(), transactions.last()) else { return };
+        let (Some((_, first)), Some((_, last))) = (transactions.first(), transactions.last())
+        else {
+            return;
+        };
         let start = first.start.clone();
         let end = last.end.clone();
         let src_ts = last.src_ts;
-        let marks = transactions.iter_mut().map(|(number, transaction)| (*number, transaction.gtid.take())).collect();
+        let marks = transactions
+            .iter_mut()
+            .map(|(number, transaction)| (*number, transaction.gtid.take()))
+            .collect();
         let id = self.appliers.batch();
         let batch = SentBatch {
             batch: id,
@@ -206,19 +226,23 @@ impl Committer {
         };
         let n_rows = batch.n_rows;
         let n_bytes = batch.n_bytes;
-        let is_full = n_rows >= self.config.limits.batch_rows || n_bytes >= self.config.limits.batch_bytes / 2;
+        let is_full = n_rows >= self.config.limits.batch_rows
+            || n_bytes >= self.config.limits.batch_bytes / 2;
         // A raised limit has no effect until its appliers have connected.
         if is_full && self.appliers.n_opening() == 0 {
             self.concurrency.on_sent(self.clock.dispatch_at, applier);
         }
-        let progress = self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
+        let progress =
+            self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
         let mut runs: Vec<Run> = Vec::new();
-        // Metadata that commits with the rows: events of prepared XA transactions to store or delete (`xa`), events of
-        // committed ones that lagging tables will need (`archived`), and tables whose replication is `suspended`.
+        // Metadata that commits with the rows: events of prepared XA transactions to store or
+        // delete (`xa`), events of committed ones that lagging tables will need (`archived`), and
+        // tables whose replication is `suspended`.
         let mut xa = Vec::new();
         let mut archived = Vec::new();
         let mut suspended = Vec::new();
-        // Row events have the values of ignored columns. If they are not stored, a reader finds them in the binlog.
+        // Row events have the values of ignored columns. If they are not stored, a reader finds
+        // them in the binlog.
         let stores_events = self.config.ignored_columns.is_empty();
         for (_, transaction) in transactions {
             archived.extend(transaction.archived.filter(|_| stores_events).map(|events| *events));
@@ -226,18 +250,25 @@ impl Committer {
                 self.unsaved.extend(metadata.table_defs);
                 suspended.extend(metadata.suspended);
             }
-            if let Some(stored) = transaction.xa.filter(|it| stores_events || matches!(it, StoredEvents::Delete { .. }))
+            if let Some(stored) = transaction
+                .xa
+                .filter(|it| stores_events || matches!(it, StoredEvents::Delete { .. }))
             {
-                // An XA PREPARE and its COMMIT in the same batch cancel out, so the events are not stored.
+                // An XA PREPARE and its COMMIT in the same batch cancel out, so the events are not
+                // stored.
                 crate::source::xa::follow(&mut xa, stored);
             }
             if transaction.changes.is_empty() {
                 continue;
             }
             let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
-            // If the target checks foreign keys (`parent_keys`), its cascades change rows that no conflict key covers.
-            // So each change gets its own statement, in source order.
-            let mode = if self.config.parent_keys { WriteMode { safe: mode.safe, ..WriteMode::SINGLE } } else { mode };
+            // If the target checks foreign keys (`parent_keys`), its cascades change rows that no
+            // conflict key covers. So each change gets its own statement, in source order.
+            let mode = if self.config.parent_keys {
+                WriteMode { safe: mode.safe, ..WriteMode::SINGLE }
+            } else {
+                mode
+            };
             match runs.last_mut() {
                 Some(run) if run.mode == mode => run.changes.extend(transaction.changes),
                 Some(_) | None => runs.push(Run { mode, changes: transaction.changes }),
@@ -246,7 +277,19 @@ impl Committer {
         let table_defs = std::mem::take(&mut self.unsaved);
         self.stored.send(applier, &table_defs);
         self.suspending.insert(applier, suspended.clone());
-        let batch = Batch { id, progress, table_defs, xa, archived, suspended, runs, n_rows, n_bytes, start, end };
+        let batch = Batch {
+            id,
+            progress,
+            table_defs,
+            xa,
+            archived,
+            suspended,
+            runs,
+            n_rows,
+            n_bytes,
+            start,
+            end,
+        };
         self.commands.push_back(Command::Run { applier, batch });
     }
 
@@ -262,15 +305,17 @@ impl Committer {
         self.concurrency.limit().saturating_sub(self.appliers.n_with_batches())
     }
 
-    /// Opens an applier for each full batch that may start, or one if the open ones are busy for long. They connect in
-    /// parallel, because each needs many round trips.
+    /// Opens an applier for each full batch that may start, or one if the open ones are busy for
+    /// long. They connect in parallel, because each needs many round trips.
     fn open_applier_if_it_pays(&mut self, now: UnixMillis) {
         if self.appliers.free().is_some() {
             return;
         }
         let n_waiting = self.graph.n_ready_rows();
-        let is_kept_waiting = n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
-        let n_batches = (n_waiting / self.config.limits.batch_rows.max(1)).max(is_kept_waiting.into());
+        let is_kept_waiting =
+            n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
+        let n_batches =
+            (n_waiting / self.config.limits.batch_rows.max(1)).max(is_kept_waiting.into());
         let has_other_work = self.may_start_ddl() || self.has_table_defs_beside_slow_piece();
         let n_wanted = n_batches.min(self.n_free_slots()).max(has_other_work.into());
         for _ in self.appliers.n_opening()..n_wanted {
@@ -284,13 +329,15 @@ impl Committer {
         }
     }
 
-    /// Idle progress: no progress row contains the current watermark, and none that is being written will. It is
-    /// written at once when no row has a location at all.
+    /// Idle progress: no progress row contains the current watermark, and none that is being
+    /// written will. It is written at once when no row has a location at all.
     fn keep_rows_up_to_date(&mut self, now: UnixMillis, idle: IdleProgress) {
         let last = *self.clock.progress_at.get_or_insert(now);
-        let is_wanted = idle == IdleProgress::WhenSettled && self.graph.is_empty() && self.appliers.is_idle();
+        let is_wanted =
+            idle == IdleProgress::WhenSettled && self.graph.is_empty() && self.appliers.is_idle();
         let age_ms = ms_since(last, now);
-        let is_due = (age_ms >= self.config.limits.idle_progress_ms && !self.has_only_echoes(age_ms))
+        let is_due = (age_ms >= self.config.limits.idle_progress_ms
+            && !self.has_only_echoes(age_ms))
             || self.has_table_defs_beside_slow_piece()
             || (!self.unsaved.is_empty() && self.steps_wait_for_table_defs());
         if !is_wanted && !is_due && self.appliers.has_row() {
@@ -301,21 +348,36 @@ impl Committer {
         }
         let Some(applier) = self.appliers.free() else { return };
         let batch = self.appliers.batch();
-        let progress = self.appliers.start(applier, ApplierWork::Idle { batch }, Vec::new(), None, &self.watermark);
+        let progress = self.appliers.start(
+            applier,
+            ApplierWork::Idle { batch },
+            Vec::new(),
+            None,
+            &self.watermark,
+        );
         let table_defs = std::mem::take(&mut self.unsaved);
         let obsolete = self.take_obsolete(progress.low_watermark);
         self.stored.send(applier, &table_defs);
         self.clock.progress_at = Some(now);
-        self.commands.push_back(Command::IdleProgress { applier, batch, progress, table_defs, obsolete });
+        self.commands.push_back(Command::IdleProgress {
+            applier,
+            batch,
+            progress,
+            table_defs,
+            obsolete,
+        });
     }
 
-    /// Echoes count as progress wherever somebody may wait for the stored watermark: other streams while tables are
-    /// detached, and the validators of the task's other sources.
+    /// Echoes count as progress wherever somebody may wait for the stored watermark: other streams
+    /// while tables are detached, and the validators of the task's other sources.
     fn has_only_echoes(&self, age_ms: i64) -> bool {
         !self.keeps_history
             && self.config.merges.others.rules().is_empty()
             && self.unsaved.is_empty()
-            && self.appliers.sent().is_some_and(|sent| self.echoes.explain(sent, &self.watermark, age_ms))
+            && self
+                .appliers
+                .sent()
+                .is_some_and(|sent| self.echoes.explain(sent, &self.watermark, age_ms))
     }
 
     /// The run ends: the last report.
@@ -325,7 +387,10 @@ impl Committer {
 
     /// Reports the newest durable watermark if it has changed, at most once per `report_ms`.
     fn report(&mut self, now: UnixMillis) {
-        let is_due = self.clock.report_at.is_none_or(|last| ms_since(last, now) >= self.config.limits.report_ms);
+        let is_due = self
+            .clock
+            .report_at
+            .is_none_or(|last| ms_since(last, now) >= self.config.limits.report_ms);
         if is_due && self.clock.reported.as_ref() != Some(self.appliers.reached()) {
             let reached = self.appliers.reached().clone();
             self.clock.report_at = Some(now);
@@ -335,7 +400,8 @@ impl Committer {
     }
 }
 
-/// If the clock was set back, everything is due at once, and counting starts again from the new time.
+/// If the clock was set back, everything is due at once, and counting starts again from the new
+/// time.
 fn ms_since(last: UnixMillis, now: UnixMillis) -> i64 {
     if now < last { i64::MAX } else { now.0 - last.0 }
 }

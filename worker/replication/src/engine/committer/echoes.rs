@@ -1,15 +1,16 @@
 //! Keeps progress writes from causing more progress writes.
 //!
-//! If a source is also a target, its binlog has the transactions in which subtasks store their progress. Skipping such
-//! an *echo* moves the watermark, and storing the watermark is another echo, which every stream of that server has to
-//! read. So a watermark that only echoes have moved is not worth a write, within limits.
+//! If a source is also a target, its binlog has the transactions in which subtasks store their
+//! progress. Skipping such an *echo* moves the watermark, and storing the watermark is another
+//! echo, which every stream of that server has to read. So a watermark that only echoes have moved
+//! is not worth a write, within limits.
 
 use dm_fence::SequenceNumber;
 
 use crate::{apply::watermark::Watermark, engine::Reached};
 
-/// A successor reads at most this many echoes again. It must exceed the number of subtasks on one server, or their
-/// writes would sustain each other.
+/// A successor reads at most this many echoes again. It must exceed the number of subtasks on one
+/// server, or their writes would sustain each other.
 const MAX_UNSTORED: u64 = 5_000;
 /// After a failover, the new source must still have the binlog from the stored location on.
 const MAX_AGE_MS: i64 = 3_600_000;
@@ -35,8 +36,8 @@ impl Echoes {
         }
     }
 
-    /// Whether the watermark need not be stored. `stored` was written `age_ms` ago. A new binlog file is always stored,
-    /// because the source may purge the previous one.
+    /// Whether the watermark need not be stored. `stored` was written `age_ms` ago. A new binlog
+    /// file is always stored, because the source may purge the previous one.
     pub(super) fn explain(&self, stored: &Reached, watermark: &Watermark, age_ms: i64) -> bool {
         let n_unstored = watermark.low_watermark().0.saturating_sub(stored.low_watermark.0);
         (1..MAX_UNSTORED).contains(&n_unstored)

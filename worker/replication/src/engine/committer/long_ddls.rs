@@ -1,7 +1,8 @@
-//! Determines what a long-running DDL in the target blocks, and which tables to suspend so that the rest can continue.
+//! Determines what a long-running DDL in the target blocks, and which tables to suspend so that the
+//! rest can continue.
 //!
-//! For example, during `ALTER TABLE a FORCE`, a transaction that writes both `a` and `b` waits, and so do later changes
-//! to the same rows of `b`.
+//! For example, during `ALTER TABLE a FORCE`, a transaction that writes both `a` and `b` waits, and
+//! so do later changes to the same rows of `b`.
 
 use std::collections::BTreeSet;
 
@@ -28,12 +29,13 @@ struct Behind<'a> {
 }
 
 impl Committer {
-    /// Suspending tables restarts the stream at its oldest uncommitted transaction. To bound the rereading, a DDL's
-    /// tables are suspended once the stream has read this multiple of its memory limit past the DDL.
+    /// Suspending tables restarts the stream at its oldest uncommitted transaction. To bound the
+    /// rereading, a DDL's tables are suspended once the stream has read this multiple of its memory
+    /// limit past the DDL.
     const MAX_READ_AGAIN: u64 = 2;
 
-    /// Describes the DDLs that these appliers are running. `blocked`: what the reader waits for, if anything.
-    /// `n_bytes_read`: the bytes of binlog that it has read so far.
+    /// Describes the DDLs that these appliers are running. `blocked`: what the reader waits for, if
+    /// anything. `n_bytes_read`: the bytes of binlog that it has read so far.
     pub(in crate::engine) fn long_ddls(
         &self,
         appliers: &[u16],
@@ -43,27 +45,40 @@ impl Committer {
         let running = appliers.iter().filter_map(|applier| self.running_ddl(*applier));
         let all: Vec<_> = running.map(|(number, ddl)| (number, ddl, self.behind(number))).collect();
         // While rows are being written, their commit may end the wait as well.
-        let is_stuck = matches!(blocked, Some(Blocked::Memory | Blocked::TooFarAhead | Blocked::Ddl(_)))
-            && self.appliers.n_with_batches() == 0;
-        // A DDL explains the stall if rows queue behind it, or if the reader waits for a table that it changes.
-        // `stops_rows` is false for a DDL that allows concurrent writes, such as a plain ADD INDEX in TiDB.
+        let is_stuck =
+            matches!(blocked, Some(Blocked::Memory | Blocked::TooFarAhead | Blocked::Ddl(_)))
+                && self.appliers.n_with_batches() == 0;
+        // A DDL explains the stall if rows queue behind it, or if the reader waits for a table that
+        // it changes. `stops_rows` is false for a DDL that allows concurrent writes, such as a
+        // plain ADD INDEX in TiDB.
         let is_cause = |behind: &Behind<'_>| {
-            let changes = |ddl: &&Ddl, table| ddl.scope.stops_rows && ddl.targets().any(|it| it == table);
-            behind.has_rows || matches!(blocked, Some(Blocked::Ddl(t)) if behind.ddls.iter().any(|it| changes(it, t)))
+            let changes =
+                |ddl: &&Ddl, table| ddl.scope.stops_rows && ddl.targets().any(|it| it == table);
+            behind.has_rows
+                || matches!(
+                    blocked,
+                    Some(Blocked::Ddl(t)) if behind.ddls.iter().any(|it| changes(it, t))
+                )
         };
-        // A running DDL that is not long yet may be the cause too. If nothing explains the stall, all are blamed.
-        let has_cause = all.iter().any(|(.., behind)| is_cause(behind)) || all.len() < self.appliers.n_with_ddls();
-        // If ready work finds no connection because long DDLs occupy them, one DDL is chosen to give up its own.
+        // A running DDL that is not long yet may be the cause too. If nothing explains the stall,
+        // all are blamed.
+        let has_cause = all.iter().any(|(.., behind)| is_cause(behind))
+            || all.len() < self.appliers.n_with_ddls();
+        // If ready work finds no connection because long DDLs occupy them, one DDL is chosen to
+        // give up its own.
         let lacks_applier = all.len() == self.appliers.n_with_ddls()
             && ((self.graph.has_ready_solo() && !self.appliers.has_room_for_ddl())
                 || (self.graph.n_ready_rows() > 0 && self.appliers.are_all_with_ddls()));
-        // Prefer a DDL that has tables to suspend, and among those one whose rows are blocked anyway.
-        let frees_applier = all.iter().min_by_key(|(_, ddl, _)| (ddl.tables.is_empty(), !ddl.scope.stops_rows));
+        // Prefer a DDL that has tables to suspend, and among those one whose rows are blocked
+        // anyway.
+        let frees_applier =
+            all.iter().min_by_key(|(_, ddl, _)| (ddl.tables.is_empty(), !ddl.scope.stops_rows));
         let frees_applier = frees_applier.map(|(number, ..)| *number).filter(|_| lacks_applier);
         let max_ahead = Self::MAX_READ_AGAIN.saturating_mul(self.config.limits.memory_bytes as u64);
         let describe = |(number, ddl, behind): &(SequenceNumber, &Ddl, Behind<'_>)| {
             let stops_reading = is_stuck && (is_cause(behind) || !has_cause);
-            let is_far_ahead = ddl.scope.stops_rows && n_bytes_read.saturating_sub(ddl.n_bytes_read) > max_ahead;
+            let is_far_ahead =
+                ddl.scope.stops_rows && n_bytes_read.saturating_sub(ddl.n_bytes_read) > max_ahead;
             LongDdl {
                 number: *number,
                 statement: shortened(&ddl.origin_sql),
@@ -79,7 +94,9 @@ impl Committer {
     }
 
     fn running_ddl(&self, applier: u16) -> Option<(SequenceNumber, &Ddl)> {
-        let ApplierWork::Ddl { transaction, .. } = self.appliers.work(applier)? else { return None };
+        let ApplierWork::Ddl { transaction, .. } = self.appliers.work(applier)? else {
+            return None;
+        };
         Some((*transaction, self.ddls.get(transaction)?))
     }
 
@@ -98,10 +115,15 @@ impl Committer {
                 behind.has_strangers |= !self.graph.uses_any(number, &behind.resources);
                 continue;
             };
-            // A DDL with unknown dependencies (`is_guessed`) is ordered against others only as a precaution, and a
-            // database DDL concerns other tables too. Neither joins the group merely because it waits.
-            let is_dependent = dependent.contains(&number) && !ddl.scope.is_guessed() && ddl.schema.is_none();
-            if number == first || is_dependent || ddl.tables.iter().any(|table| tables.contains(table)) {
+            // A DDL with unknown dependencies (`is_guessed`) is ordered against others only as a
+            // precaution, and a database DDL concerns other tables too. Neither joins the group
+            // merely because it waits.
+            let is_dependent =
+                dependent.contains(&number) && !ddl.scope.is_guessed() && ddl.schema.is_none();
+            if number == first
+                || is_dependent
+                || ddl.tables.iter().any(|table| tables.contains(table))
+            {
                 behind.ddls.push(ddl);
                 behind.resources.extend(&ddl.table_resources);
                 tables.extend(&ddl.tables);
@@ -115,8 +137,8 @@ impl Committer {
 
     /// The tables to suspend: those of the running DDL and of the DDLs that depend on it.
     fn leaving(&self, running: &Ddl, behind: &Behind<'_>) -> Vec<TableName> {
-        // If the running DDL names no table or schema, suspend nothing: another stream would not know that the tables
-        // have to wait for it.
+        // If the running DDL names no table or schema, suspend nothing: another stream would not
+        // know that the tables have to wait for it.
         let keeps_position = |_: &&TableName| !running.tables.is_empty();
         let tables: BTreeSet<&TableName> =
             behind.ddls.iter().flat_map(|ddl| &ddl.tables).filter(keeps_position).collect();
@@ -126,5 +148,7 @@ impl Committer {
 
 fn shortened(sql: &str) -> String {
     const MAX_CHARS: usize = 200;
-    sql.char_indices().nth(MAX_CHARS).map_or_else(|| sql.to_owned(), |(end, _)| format!("{}…", &sql[..end]))
+    sql.char_indices()
+        .nth(MAX_CHARS)
+        .map_or_else(|| sql.to_owned(), |(end, _)| format!("{}…", &sql[..end]))
 }

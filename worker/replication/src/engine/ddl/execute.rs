@@ -1,8 +1,8 @@
-//! The execute stage: applies a plan to the tracked source table definitions, and builds the [`Work`] for the
-//! committer.
+//! The execute stage: applies a plan to the tracked source table definitions, and builds the
+//! [`Work`] for the committer.
 //!
-//! The source table definitions change at once, in binlog order; the target changes when the committer runs the work.
-//! Nothing here waits, because these effects cannot be repeated.
+//! The source table definitions change at once, in binlog order; the target changes when the
+//! committer runs the work. Nothing here waits, because these effects cannot be repeated.
 
 mod exchange;
 mod kept_rows;
@@ -45,7 +45,8 @@ pub(super) struct PlannedDdl<'a> {
     /// Its effect on the working tables of online schema change tools such as gh-ost.
     pub(super) online: &'a OnlineChange,
     pub(super) plan: DdlPlan,
-    /// The tables that are suspended after it: shards that wait for the lock, and tables tied to them by foreign keys.
+    /// The tables that are suspended after it: shards that wait for the lock, and tables tied to
+    /// them by foreign keys.
     pub(super) leaving: BTreeSet<TableName>,
 }
 
@@ -64,14 +65,21 @@ pub(super) struct DdlExecutor<'a> {
 }
 
 impl DdlExecutor<'_> {
-    /// Updates the tracked definitions, and returns the statements for the target. If an earlier run has committed the
-    /// DDL, or nothing is left to execute, the work stores at most definitions and suspensions.
-    pub(super) fn execute(&mut self, planned: PlannedDdl<'_>, src_ts: Option<UnixMillis>) -> Result<Work, RunError> {
+    /// Updates the tracked definitions, and returns the statements for the target. If an earlier
+    /// run has committed the DDL, or nothing is left to execute, the work stores at most
+    /// definitions and suspensions.
+    pub(super) fn execute(
+        &mut self,
+        planned: PlannedDdl<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<Work, RunError> {
         let PlannedDdl { event, named, online, mut plan, leaving } = planned;
         let transaction = self.cursor.number();
-        // Discard the cached lookups of which targets other sources write to: they may be outdated by the next DDL.
+        // Discard the cached lookups of which targets other sources write to: they may be outdated
+        // by the next DDL.
         self.schemas.sharing.forget();
-        // The scope lists the target objects on which the DDL conflicts with others. It needs the old definitions.
+        // The scope lists the target objects on which the DDL conflicts with others. It needs the
+        // old definitions.
         let scope = scope_before(self.config, self.schemas, &plan, event);
         let table_defs = self.update_table_defs(event, online, &plan)?;
         if !self.cursor.numbering.was_committed(transaction) {
@@ -82,28 +90,43 @@ impl DdlExecutor<'_> {
         }
         // Whether tables may move between streams, now or at a shard's DDL.
         let has_streams = self.config.merges.is_sharded || self.detached.is_in_use();
-        // An earlier run may have sent this DDL to the target (`was_sent`) before an operator or a new filter skipped
-        // it. It may still be running, so it goes to an applier even without parts, to be ended before later rows.
-        let may_run = self.detached.was_sent(transaction) && !named.tables.is_empty() && leaving.is_empty();
+        // An earlier run may have sent this DDL to the target (`was_sent`) before an operator or a
+        // new filter skipped it. It may still be running, so it goes to an applier even without
+        // parts, to be ended before later rows.
+        let may_run =
+            self.detached.was_sent(transaction) && !named.tables.is_empty() && leaving.is_empty();
         let runs_nothing = plan.parts.is_empty() && plan.warnings.is_empty() && !may_run;
         if has_streams && !(runs_nothing && table_defs.is_empty()) {
-            // Make any later suspension of these tables wait for this DDL, so that their next stream cannot overtake
-            // it. `loose_parents` are parents of new foreign keys that are not among `named.tables`.
+            // Make any later suspension of these tables wait for this DDL, so that their next
+            // stream cannot overtake it. `loose_parents` are parents of new foreign keys that are
+            // not among `named.tables`.
             let tables = named.tables.iter().chain(table_defs.iter().map(|entry| &entry.table));
-            tables.chain(&named.loose_parents).for_each(|table| self.detached.hold_table(self.schemas, table));
+            tables
+                .chain(&named.loose_parents)
+                .for_each(|table| self.detached.hold_table(self.schemas, table));
         }
-        if self.cursor.numbering.was_committed(transaction) || (runs_nothing && (has_streams || table_defs.is_empty()))
+        if self.cursor.numbering.was_committed(transaction)
+            || (runs_nothing && (has_streams || table_defs.is_empty()))
         {
             let suspended = self.suspend_shards(leaving, plan.shards, event, src_ts);
             return Ok(self.metadata_only(Metadata { table_defs, suspended }, src_ts));
         }
         let ddl = Ddl {
             scope: scope_after(self.config, self.schemas, scope, &named.tables, &table_defs),
-            table_resources: named.tables.iter().map(|table| self.schemas.resource_of(table)).collect(),
+            table_resources: named
+                .tables
+                .iter()
+                .map(|table| self.schemas.resource_of(table))
+                .collect(),
             schema: named.schema.clone(),
             n_bytes_read: self.counters.n_bytes,
             pieces: plan.parts,
-            tables: named.tables.iter().cloned().chain(named.schema.iter().map(|(_, it)| schema_name(it))).collect(),
+            tables: named
+                .tables
+                .iter()
+                .cloned()
+                .chain(named.schema.iter().map(|(_, it)| schema_name(it)))
+                .collect(),
             warnings: plan.warnings,
             origin_sql: event.text.sql.clone(),
             session: event.session(),
@@ -114,16 +137,22 @@ impl DdlExecutor<'_> {
         };
         let mut uses = resources(self.schemas, &ddl);
         if has_streams && ddl.drops_schema() {
-            // Wait for the earlier rows of every dropped table, even if its merged target table is kept: a shard must
-            // not be removed from the lock before its last rows are written.
-            uses.extend(ddl.table_defs.iter().map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)));
+            // Wait for the earlier rows of every dropped table, even if its merged target table is
+            // kept: a shard must not be removed from the lock before its last rows are written.
+            uses.extend(
+                ddl.table_defs
+                    .iter()
+                    .map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)),
+            );
         }
-        // A restart marker says what the target holds after the table's earlier changes, even if no statement runs.
+        // A restart marker says what the target holds after the table's earlier changes, even if no
+        // statement runs.
         for entry in ddl.table_defs.iter().filter(|entry| entry.restarts_copy.is_some()) {
             let exclusive = (self.schemas.resource_of(&entry.table), Access::Exclusive);
             uses.extend((!uses.contains(&exclusive)).then_some(exclusive));
         }
-        // Add the ordering against suspensions that was collected for this transaction, as by `hold_table` above.
+        // Add the ordering against suspensions that was collected for this transaction, as by
+        // `hold_table` above.
         uses.extend(self.detached.uses());
         Ok(Work::Ddl { ddl: Box::new(ddl), uses })
     }
@@ -136,21 +165,38 @@ impl DdlExecutor<'_> {
         plan: &DdlPlan,
     ) -> Result<Vec<StoredTableDef>, RunError> {
         let transaction = self.cursor.number();
-        // `instead` is an operator's `binlog skip` or `replace`, after which the target may lack the added columns.
+        // `instead` is an operator's `binlog skip` or `replace`, after which the target may lack
+        // the added columns.
         let runs = if event.instead.is_some() { Runs::Overridden } else { Runs::AsInSource };
         // Tables to compare with the source afterwards, as after adding an AUTO_INCREMENT column.
         let to_check = self.tables_to_check(plan, event);
         let mut restarts = self.restarts(plan, event, online.living_on());
         if !self.cursor.numbering.was_committed(transaction) {
-            restarts.extend(online.incomplete().iter().map(|table| (table.clone(), Restart::Stale)));
+            restarts
+                .extend(online.incomplete().iter().map(|table| (table.clone(), Restart::Stale)));
         }
         let exchange = self.narrow_to_partition(plan, event, &mut restarts);
         let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
-        table_defs.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
+        table_defs.extend(self.online_ddl.follow_online_change(
+            self.cursor,
+            self.schemas,
+            self.foreign_keys,
+            online,
+        ));
         self.add_checks(to_check, &mut table_defs);
-        if !self.schemas.table_defs.is_stored(transaction) && !self.cursor.numbering.was_committed(transaction) {
-            // Record for validation which target tables keep rows that the source removes, as with a filtered TRUNCATE.
-            kept_rows::record(self.schemas, self.unfinished, plan, online.living_on(), transaction, &mut table_defs);
+        if !self.schemas.table_defs.is_stored(transaction)
+            && !self.cursor.numbering.was_committed(transaction)
+        {
+            // Record for validation which target tables keep rows that the source removes, as with
+            // a filtered TRUNCATE.
+            kept_rows::record(
+                self.schemas,
+                self.unfinished,
+                plan,
+                online.living_on(),
+                transaction,
+                &mut table_defs,
+            );
         }
         self.add_restarts(restarts, &mut table_defs);
         if let Some(exchange) = exchange {
@@ -159,43 +205,60 @@ impl DdlExecutor<'_> {
         // Each stream stores only the definitions of its own tables.
         table_defs.retain(|entry| self.detached.applies(&entry.table, transaction));
         if !table_defs.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
-            // This number was committed before a source failover, but not with this DDL's definitions. So the new
-            // server's binlog has the transactions in a different order.
+            // This number was committed before a source failover, but not with this DDL's
+            // definitions. So the new server's binlog has the transactions in a different order.
             return Err(self.cursor.error(&Error::OtherOrder { transaction }));
         }
         Ok(table_defs)
     }
 
     /// This stream executes nothing, and only suspends these tables.
-    pub(super) fn hand_off(&mut self, suspended: Vec<TableStream>, src_ts: Option<UnixMillis>) -> Work {
+    pub(super) fn hand_off(
+        &mut self,
+        suspended: Vec<TableStream>,
+        src_ts: Option<UnixMillis>,
+    ) -> Work {
         self.metadata_only(Metadata { table_defs: Vec::new(), suspended }, src_ts)
     }
 
-    /// The work of a DDL for which this stream executes nothing. Its metadata is committed like rows, after all earlier
-    /// changes of its tables.
+    /// The work of a DDL for which this stream executes nothing. Its metadata is committed like
+    /// rows, after all earlier changes of its tables.
     pub(super) fn metadata_only(&mut self, metadata: Metadata, src_ts: Option<UnixMillis>) -> Work {
-        let tables =
-            metadata.table_defs.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
-        let mut uses: BTreeSet<_> = tables.map(|table| (self.schemas.resource_of(table), Access::Exclusive)).collect();
+        let tables = metadata
+            .table_defs
+            .iter()
+            .map(|it| &it.table)
+            .chain(metadata.suspended.iter().map(|it| &it.table));
+        let mut uses: BTreeSet<_> =
+            tables.map(|table| (self.schemas.resource_of(table), Access::Exclusive)).collect();
         uses.extend(self.detached.uses());
-        // A suspension waits for earlier DDL on the table's database. Otherwise the table's next stream could overtake,
-        // for example, the CREATE DATABASE. With `Access::After`, later DDL does not wait in turn.
+        // A suspension waits for earlier DDL on the table's database. Otherwise the table's next
+        // stream could overtake, for example, the CREATE DATABASE. With `Access::After`, later DDL
+        // does not wait in turn.
         for row in &metadata.suspended {
             if is_schema(&row.table) {
                 let target = self.config.router.route_schema(&row.table.schema);
-                uses.extend(target.map(|target| (self.schemas.catalog.schema_resource(&target), Access::Exclusive)));
+                uses.extend(target.map(|target| {
+                    (self.schemas.catalog.schema_resource(&target), Access::Exclusive)
+                }));
             }
-            let Some(TableName { schema, .. }) = self.schemas.target_name(&row.table) else { continue };
+            let Some(TableName { schema, .. }) = self.schemas.target_name(&row.table) else {
+                continue;
+            };
             uses.insert((self.schemas.catalog.schema_resource(&schema), Access::Shared));
             for subject in [DdlSubject::SchemaCreation, DdlSubject::SchemaDefaults] {
-                uses.insert((self.schemas.catalog.ddl_resource(&subject(schema.to_lowercase())), Access::After));
+                uses.insert((
+                    self.schemas.catalog.ddl_resource(&subject(schema.to_lowercase())),
+                    Access::After,
+                ));
             }
         }
         self.counters.n_ddls_skipped += u64::from(metadata.suspended.is_empty());
         if uses.is_empty() || self.cursor.numbering.was_committed(self.cursor.number()) {
             return Work::Nothing;
         }
-        // A transaction without rows, XA events or archived binlog events: it only carries the metadata.
+        // A transaction without rows, XA events or archived binlog events: it only carries the
+        // metadata.
         let transaction = Transaction {
             changes: Vec::new(),
             n_bytes: 0,
@@ -211,7 +274,8 @@ impl DdlExecutor<'_> {
         Work::Rows { transaction, uses: uses.into_iter().collect() }
     }
 
-    /// Suspends `leaving` after this DDL. Shards wait for the shard-DDL lock, and the other tables for the first shard.
+    /// Suspends `leaving` after this DDL. Shards wait for the shard-DDL lock, and the other tables
+    /// for the first shard.
     fn suspend_shards(
         &mut self,
         mut leaving: BTreeSet<TableName>,
@@ -223,24 +287,44 @@ impl DdlExecutor<'_> {
         let number = self.cursor.number();
         let first = shards.keys().next().cloned();
         let suspend = |table: TableName| {
-            let state = shards.remove(&table).map_or(TableState::Ready, |ShardChange { statements, before, after }| {
-                let session = event.session();
-                let EventSpan { start, end } = self.cursor.stream.span();
-                let transaction_start = self.cursor.stream.transaction_start().clone();
-                let ddl = ShardDdl { number, statements, session, before, after, start, end, transaction_start };
-                TableState::AtShardDdl(Arc::new(ddl))
-            });
-            let mut row = self.detached.suspend(self.cursor, self.schemas, table, number.next(), state, src_ts);
+            let state = shards.remove(&table).map_or(
+                TableState::Ready,
+                |ShardChange { statements, before, after }| {
+                    let session = event.session();
+                    let EventSpan { start, end } = self.cursor.stream.span();
+                    let transaction_start = self.cursor.stream.transaction_start().clone();
+                    let ddl = ShardDdl {
+                        number,
+                        statements,
+                        session,
+                        before,
+                        after,
+                        start,
+                        end,
+                        transaction_start,
+                    };
+                    TableState::AtShardDdl(Arc::new(ddl))
+                },
+            );
+            let mut row = self.detached.suspend(
+                self.cursor,
+                self.schemas,
+                table,
+                number.next(),
+                state,
+                src_ts,
+            );
             row.reason.partners.extend(first.clone().filter(|first| *first != row.table));
             row
         };
         leaving.into_iter().map(suspend).collect()
     }
 
-    /// Applies every piece about a replicated table to the source's definitions, whether it is executed or not. Returns
-    /// what has to be stored: if a table has several new definitions, only the last one, because one row is stored per
-    /// table and transaction. `living_on`: tables that an online schema change replaced with an unknown definition. A
-    /// synthetic DROP TABLE piece discards their old definition, but they still exist.
+    /// Applies every piece about a replicated table to the source's definitions, whether it is
+    /// executed or not. Returns what has to be stored: if a table has several new definitions, only
+    /// the last one, because one row is stored per table and transaction. `living_on`: tables that
+    /// an online schema change replaced with an unknown definition. A synthetic DROP TABLE piece
+    /// discards their old definition, but they still exist.
     pub(super) fn follow(
         &mut self,
         plan: &DdlPlan,
@@ -249,15 +333,16 @@ impl DdlExecutor<'_> {
         runs: Runs,
     ) -> Vec<StoredTableDef> {
         let mut newest: BTreeMap<TableName, StoredTableDef> = BTreeMap::new();
-        // For each piece: forget the names that it drops or renames, update the definitions, and invalidate the cached
-        // column mappings.
+        // For each piece: forget the names that it drops or renames, update the definitions, and
+        // invalidate the cached column mappings.
         for piece in &plan.followed {
             self.foreign_keys.note_foreign_keys(self.schemas, piece);
-            let lives_on = piece.target().is_some_and(|it| living_on.contains(&it)) && piece.renamed_to().is_none();
+            let lives_on = piece.target().is_some_and(|it| living_on.contains(&it))
+                && piece.renamed_to().is_none();
             let freed = if lives_on { FreedNames::None } else { FreedNames::by(piece) };
             let mut gone = self.schemas.catalog.take_sources(&freed);
-            // In `RENAME TABLE ignored TO t`, the old name is not tracked. List it as an existing table, unless it is a
-            // view, so that `t` is recorded as existing.
+            // In `RENAME TABLE ignored TO t`, the old name is not tracked. List it as an existing
+            // table, unless it is a view, so that `t` is recorded as existing.
             if let Some((from, to)) = piece.target().zip(piece.renamed_to())
                 && !is_replicated(self.config, &from)
                 && is_replicated(self.config, &to)
@@ -265,11 +350,12 @@ impl DdlExecutor<'_> {
             {
                 gone.push(from);
             }
-            let mut changed = self.schemas.table_defs.follow(piece, &freed, &gone, transaction, runs);
+            let mut changed =
+                self.schemas.table_defs.follow(piece, &freed, &gone, transaction, runs);
             for (role, table) in piece.tables() {
                 self.schemas.catalog.source_changed(&table);
-                // Caching a route also registers the table as existing. So skip freed names, and the parent of a
-                // foreign key, which may be created only later.
+                // Caching a route also registers the table as existing. So skip freed names, and
+                // the parent of a foreign key, which may be created only later.
                 if role != TableRole::ForeignKeyParent && !freed.contains(&table) {
                     // A missing route was already reported as an error where it matters.
                     let _route = self.schemas.route(&table);
@@ -280,15 +366,20 @@ impl DdlExecutor<'_> {
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredTableDef { table, .. }| {
                 // An entry with an empty table name holds a database's defaults.
-                if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
+                if table.table.is_empty() {
+                    rules.allows_schema(&table.schema)
+                } else {
+                    rules.allows_table(table)
+                }
             });
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
         }
         newest.into_values().collect()
     }
 
-    /// Marks dropped or renamed source tables as `RowsLeft` if their target table stays, as after DROP TABLE of one
-    /// shard. If `parts` do drop a target table, the source tables that left rows in it earlier become `Gone`.
+    /// Marks dropped or renamed source tables as `RowsLeft` if their target table stays, as after
+    /// DROP TABLE of one shard. If `parts` do drop a target table, the source tables that left rows
+    /// in it earlier become `Gone`.
     fn note_rows_left(&mut self, changed: &mut Vec<StoredTableDef>, parts: &[Part], runs: Runs) {
         let mut removed = BTreeMap::new();
         for entry in changed.iter_mut().filter(|entry| entry.existence == Existence::Gone) {

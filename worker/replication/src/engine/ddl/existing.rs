@@ -1,10 +1,12 @@
-//! Determines which tables of this source feed a target table at the binlog position of a DDL (ADR 30). For example,
-//! `DROP TABLE t1` must not drop a target table that also holds the rows of `t2`.
+//! Determines which tables of this source feed a target table at the binlog position of a DDL
+//! (ADR 30). For example, `DROP TABLE t1` must not drop a target table that also holds the rows of
+//! `t2`.
 //!
-//! A stream knows its own tables from the binlog, and the others from what their streams have stored. For a table that
-//! is *behind* this position, existence is still unknown and earlier rows are outstanding. The DDL waits for such a
-//! table, unless the target is shared anyway. CREATE TABLE waits by the same rule, so that a delayed DDL cannot empty
-//! the target after the new table's rows have arrived.
+//! A stream knows its own tables from the binlog, and the others from what their streams have
+//! stored. For a table that is *behind* this position, existence is still unknown and earlier rows
+//! are outstanding. The DDL waits for such a table, unless the target is shared anyway. CREATE
+//! TABLE waits by the same rule, so that a delayed DDL cannot empty the target after the new
+//! table's rows have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +28,8 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     Exists,
-    /// The first statement about the table has IF EXISTS or IF NOT EXISTS, so the binlog does not show whether it
-    /// exists.
+    /// The first statement about the table has IF EXISTS or IF NOT EXISTS, so the binlog does not
+    /// show whether it exists.
     MayExist,
     /// Another stream has yet to apply its changes up to this position.
     Behind,
@@ -37,7 +39,8 @@ pub(super) enum Presence {
     Later,
 }
 
-/// For selected target tables, the source tables that feed each one just before the DDL that is being read.
+/// For selected target tables, the source tables that feed each one just before the DDL that is
+/// being read.
 #[derive(Debug, Default)]
 pub(super) struct Existing {
     by_target: BTreeMap<TableName, BTreeMap<TableName, Presence>>,
@@ -50,33 +53,47 @@ impl Existing {
         self.merged.contains(target)
     }
 
-    pub(super) fn of_target(&self, target: &TableName) -> impl Iterator<Item = (&TableName, Presence)> {
+    pub(super) fn of_target(
+        &self,
+        target: &TableName,
+    ) -> impl Iterator<Item = (&TableName, Presence)> {
         self.by_target.get(target).into_iter().flatten().map(|(table, presence)| (table, *presence))
     }
 
     /// The tables that DROP DATABASE would remove from this source schema, each with its target.
     pub(super) fn of_schema(&self, schema: &str) -> BTreeMap<&TableName, &TableName> {
-        let own = self.all().filter(|(table, _, presence)| table.schema == schema && *presence != Presence::Later);
+        let own = self
+            .all()
+            .filter(|(table, _, presence)| table.schema == schema && *presence != Presence::Later);
         own.map(|(table, target, _)| (table, target)).collect()
     }
 
-    /// Whether the target database `target` holds a merged table, or a table from a source database other than
-    /// `schema`.
+    /// Whether the target database `target` holds a merged table, or a table from a source database
+    /// other than `schema`.
     pub(super) fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
         self.has_merged_in(target) || self.guests(schema, target).next().is_some()
     }
 
-    /// The lagging tables that a DDL on a source table of `target` must wait for. There are none if the target is
-    /// certainly shared: permanently, or with an existing table that the DDL does not name (`is_named`).
-    pub(super) fn awaited(&self, target: &TableName, is_named: impl Fn(&TableName) -> bool) -> Vec<TableName> {
-        let is_certain = |(table, presence): (&TableName, Presence)| presence == Presence::Exists && !is_named(table);
+    /// The lagging tables that a DDL on a source table of `target` must wait for. There are none if
+    /// the target is certainly shared: permanently, or with an existing table that the DDL does not
+    /// name (`is_named`).
+    pub(super) fn awaited(
+        &self,
+        target: &TableName,
+        is_named: impl Fn(&TableName) -> bool,
+    ) -> Vec<TableName> {
+        let is_certain = |(table, presence): (&TableName, Presence)| {
+            presence == Presence::Exists && !is_named(table)
+        };
         let is_shared = self.stays_merged(target) || self.of_target(target).any(is_certain);
         if is_shared { Vec::new() } else { behind(self.of_target(target)) }
     }
 
-    /// The tables of other schemas that a DDL waits for if it drops or alters the target of this schema.
+    /// The tables of other schemas that a DDL waits for if it drops or alters the target of this
+    /// schema.
     pub(super) fn awaited_by_schema(&self, schema: &str, target: &str) -> Vec<TableName> {
-        let is_shared = self.has_merged_in(target) || self.guests(schema, target).any(|(_, it)| it == Presence::Exists);
+        let is_shared = self.has_merged_in(target)
+            || self.guests(schema, target).any(|(_, it)| it == Presence::Exists);
         if is_shared { Vec::new() } else { behind(self.guests(schema, target)) }
     }
 
@@ -85,13 +102,21 @@ impl Existing {
     }
 
     /// The source tables outside `schema` that are routed into `target_schema`.
-    fn guests(&self, schema: &str, target_schema: &str) -> impl Iterator<Item = (&TableName, Presence)> {
-        let all = self.all().filter(move |(table, target, _)| table.schema != schema && target.schema == target_schema);
+    fn guests(
+        &self,
+        schema: &str,
+        target_schema: &str,
+    ) -> impl Iterator<Item = (&TableName, Presence)> {
+        let all = self.all().filter(move |(table, target, _)| {
+            table.schema != schema && target.schema == target_schema
+        });
         all.map(|(table, _, presence)| (table, presence))
     }
 
     fn all(&self) -> impl Iterator<Item = (&TableName, &TableName, Presence)> {
-        self.by_target.keys().flat_map(|target| self.of_target(target).map(move |(table, it)| (table, target, it)))
+        self.by_target
+            .keys()
+            .flat_map(|target| self.of_target(target).map(move |(table, it)| (table, target, it)))
     }
 
     fn tables(&mut self, target: TableName) -> &mut BTreeMap<TableName, Presence> {
@@ -110,8 +135,8 @@ impl Existing {
 
 /// Collects [`Existing`] from what this stream and the others know.
 ///
-/// `cursor` is the reader's position and `schemas` its known tables. `detached` lists the tables that the main stream
-/// does not apply, because they are suspended, catching up or being copied.
+/// `cursor` is the reader's position and `schemas` its known tables. `detached` lists the tables
+/// that the main stream does not apply, because they are suspended, catching up or being copied.
 pub(super) struct TableCensus<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,
@@ -122,12 +147,17 @@ pub(super) struct TableCensus<'a> {
 impl TableCensus<'_> {
     /// Collects the source tables of all targets that these pieces affect.
     pub(super) fn existing_around(&self, pieces: &[Piece]) -> Existing {
-        let needs_all = |it: &Piece| matches!(it.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase);
+        let needs_all = |it: &Piece| {
+            matches!(it.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase)
+        };
         if pieces.iter().any(needs_all) {
             return self.of_all_targets();
         }
-        let targets: BTreeSet<TableName> =
-            pieces.iter().flat_map(changed_tables).filter_map(|table| self.schemas.target_name(&table)).collect();
+        let targets: BTreeSet<TableName> = pieces
+            .iter()
+            .flat_map(changed_tables)
+            .filter_map(|table| self.schemas.target_name(&table))
+            .collect();
         self.of_targets(&targets)
     }
 
@@ -145,9 +175,9 @@ impl TableCensus<'_> {
         self.existing(self.schemas.catalog.replicated(), |_| true)
     }
 
-    /// Collects the source tables of the selected targets: first those that this stream knows, then the stored state of
-    /// the others. In a stream that is catching up, the result is complete only after the main stream has passed the
-    /// DDL.
+    /// Collects the source tables of the selected targets: first those that this stream knows, then
+    /// the stored state of the others. In a stream that is catching up, the result is complete only
+    /// after the main stream has passed the DDL.
     fn existing<'r>(
         &self,
         known: impl Iterator<Item = &'r Routed>,
@@ -158,7 +188,8 @@ impl TableCensus<'_> {
         let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
         existing.merged = self.config.merges.permanently_merged(self.recorded_merges());
         existing.merged.retain(&is_wanted);
-        // A table with a cached route exists. The next loop adds or corrects those that are known only by name.
+        // A table with a cached route exists. The next loop adds or corrects those that are known
+        // only by name.
         for routed in known {
             existing.set(&routed.source, routed.target.clone(), Existence::Exists);
         }
@@ -169,30 +200,38 @@ impl TableCensus<'_> {
             // Everything that the DDL's plan depended on was stored before this stream started.
             return existing;
         }
-        // A catch-up stream tracks only its own tables, and takes the others from `history`, the creations and drops
-        // that other streams have stored. The main stream tracks every table, or receives its state when it returns.
+        // A catch-up stream tracks only its own tables, and takes the others from `history`, the
+        // creations and drops that other streams have stored. The main stream tracks every table,
+        // or receives its state when it returns.
         if self.detached.stream() != StreamId::MAIN {
-            for (table, existence) in
-                self.detached.history().before(number).filter(|(table, _)| !self.detached.has_table(table))
+            for (table, existence) in self
+                .detached
+                .history()
+                .before(number)
+                .filter(|(table, _)| !self.detached.has_table(table))
             {
-                target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
+                target_of(table)
+                    .into_iter()
+                    .for_each(|target| existing.set(table, target, existence));
             }
         }
-        // `elsewhere` lists the detached tables outside this stream. A table being copied, or exists at a later
-        // position, may already have rows in the target.
+        // `elsewhere` lists the detached tables outside this stream. A table being copied, or
+        // exists at a later position, may already have rows in the target.
         let copied = self.detached.elsewhere().filter(|row| row.is_to_copy()).map(|row| &row.table);
         for table in self.detached.history().existing_after(number).chain(copied) {
             let Some(target) = target_of(table) else { continue };
             existing.tables(target).entry(table.clone()).or_insert(Presence::Later);
         }
-        // For a lagging table, whatever was found above may be outdated. Without a position to resume from, it is
-        // stuck.
+        // For a lagging table, whatever was found above may be outdated. Without a position to
+        // resume from, it is stuck.
         for row in self.detached.elsewhere() {
-            let Some(target) = target_of(&row.table).filter(|_| self.detached.is_behind_ddl(self.cursor, &row.table))
+            let Some(target) = target_of(&row.table)
+                .filter(|_| self.detached.is_behind_ddl(self.cursor, &row.table))
             else {
                 continue;
             };
-            let presence = if row.next_transaction().is_some() { Presence::Behind } else { Presence::Stuck };
+            let presence =
+                if row.next_transaction().is_some() { Presence::Behind } else { Presence::Stuck };
             existing.tables(target).insert(row.table.clone(), presence);
         }
         existing
@@ -200,12 +239,18 @@ impl TableCensus<'_> {
 
     /// The targets that the shard-DDL lock knows, or whose shards wait for that lock.
     fn recorded_merges(&self) -> impl Iterator<Item = TableName> {
-        let at_lock = self.detached.elsewhere().filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
+        let at_lock = self
+            .detached
+            .elsewhere()
+            .filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
         let known = self.schemas.catalog.known_to_lock();
         known.cloned().chain(at_lock.filter_map(|row| self.schemas.target_name(&row.table)))
     }
 }
 
 fn behind<'a>(tables: impl Iterator<Item = (&'a TableName, Presence)>) -> Vec<TableName> {
-    tables.filter(|(_, presence)| *presence == Presence::Behind).map(|(table, _)| table.clone()).collect()
+    tables
+        .filter(|(_, presence)| *presence == Presence::Behind)
+        .map(|(table, _)| table.clone())
+        .collect()
 }

@@ -1,8 +1,10 @@
-//! Connects the reader with [`dm_schema::online_ddl`], which replicates an online schema change as plain DDL.
+//! Connects the reader with [`dm_schema::online_ddl`], which replicates an online schema change as
+//! plain DDL.
 //!
 //! This module looks up the table definitions that a swap needs, and tracks the tool tables.
 //!
-//! An *undo* is kept in case the tool swaps the original table back, and is discarded once either table changes.
+//! An *undo* is kept in case the tool swaps the original table back, and is discarded once either
+//! table changes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -43,8 +45,8 @@ impl OnlineChange {
         (self.rewritten.pieces != self.own).then_some(&self.rewritten.pieces)
     }
 
-    /// The real tables whose definition after a swap is unknown ([`Rewritten::living_on`]). They still exist: `pieces`
-    /// has a DROP TABLE for them only to discard the tracked definition.
+    /// The real tables whose definition after a swap is unknown ([`Rewritten::living_on`]). They
+    /// still exist: `pieces` has a DROP TABLE for them only to discard the tracked definition.
     pub(in crate::engine) fn living_on(&self) -> &[TableName] {
         &self.rewritten.living_on
     }
@@ -55,7 +57,8 @@ impl OnlineChange {
     }
 }
 
-/// Follows the tables of gh-ost and similar tools, and replaces their cut-over with DDL on the real table.
+/// Follows the tables of gh-ost and similar tools, and replaces their cut-over with DDL on the real
+/// table.
 #[derive(Debug)]
 pub(in crate::engine) struct OnlineDdl {
     config: Arc<Config>,
@@ -67,10 +70,11 @@ impl OnlineDdl {
         Self { config, undos: Vec::new() }
     }
 
-    /// Rewrites the statement without recording its effect, so the call can be repeated after a wait.
+    /// Rewrites the statement without recording its effect, so the call can be repeated after a
+    /// wait.
     ///
-    /// `cursor` is the reader's position, and `pending` holds the DDLs that the target has not finished.
-    /// `event.instead` is set by `binlog skip` or `replace`.
+    /// `cursor` is the reader's position, and `pending` holds the DDLs that the target has not
+    /// finished. `event.instead` is set by `binlog skip` or `replace`.
     pub(super) fn online_change(
         &self,
         cursor: &Cursor,
@@ -81,20 +85,26 @@ impl OnlineDdl {
         let Some(patterns) = &self.config.online_ddl else { return Ok(OnlineChange::default()) };
         let own = event.ddl_pieces().to_vec();
         if schemas.table_defs.is_stored(cursor.number()) {
-            // An earlier run has committed the statement and its effect on the tool tables. Keep only the pieces that
-            // involve no tool table.
+            // An earlier run has committed the statement and its effect on the tool tables. Keep
+            // only the pieces that involve no tool table.
             let is_real = |piece: &&Piece| {
-                let mut tables = piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
+                let mut tables =
+                    piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
                 tables.all(|(_, it)| patterns.kind(&it.table) == TableKind::Real)
             };
-            let rewritten = Rewritten { pieces: own.iter().filter(is_real).cloned().collect(), ..Rewritten::default() };
+            let rewritten = Rewritten {
+                pieces: own.iter().filter(is_real).cloned().collect(),
+                ..Rewritten::default()
+            };
             return Ok(OnlineChange { own, rewritten });
         }
         // An event filter may tell the two apart, and only a TRUNCATE deletes the rows of a shard.
-        let truncates_like_drop =
-            |table: &TableName| !self.config.merges.is_sharded && !self.config.event_filter.applies_to(table);
+        let truncates_like_drop = |table: &TableName| {
+            !self.config.merges.is_sharded && !self.config.event_filter.applies_to(table)
+        };
         let mut looked_up = BTreeMap::new();
-        // The rewriter names one missing table definition at a time. Look it up and retry until none is missing.
+        // The rewriter names one missing table definition at a time. Look it up and retry until
+        // none is missing.
         let mut rewritten = loop {
             let rewriter = Rewriter {
                 patterns,
@@ -106,17 +116,21 @@ impl OnlineDdl {
                 context: event.text.context,
                 result: Rewritten::default(),
             };
-            let rewritten = rewriter.rewrite(&own).map_err(|cause| cursor.ddl_error(&cause.into(), &event.text.sql))?;
+            let rewritten = rewriter
+                .rewrite(&own)
+                .map_err(|cause| cursor.ddl_error(&cause.into(), &event.text.sql))?;
             let Some(table) = rewritten.needs.clone() else { break rewritten };
             let table_defs = self.swap_table_defs(cursor, pending, schemas, &table)?;
             looked_up.insert(table, table_defs);
         };
-        // A `problem` means that no safe ALTER was found for the swap, so an operator must decide. Once one has, DM
-        // does not know what the target executed, and cannot undo it.
+        // A `problem` means that no safe ALTER was found for the swap, so an operator must decide.
+        // Once one has, DM does not know what the target executed, and cannot undo it.
         if event.instead.is_some() {
             rewritten.undos.clear();
         } else if let Some((table, problem)) = rewritten.problem.take() {
-            return Err(cursor.ddl_error(&Error::OnlineSwap { table, problem }, &event.text.sql).into());
+            return Err(cursor
+                .ddl_error(&Error::OnlineSwap { table, problem }, &event.text.sql)
+                .into());
         }
         if event.parsed.is_err() || event.text.unreadable.is_some() {
             forget_statements(schemas, &event.text.sql, &mut rewritten);
@@ -124,7 +138,8 @@ impl OnlineDdl {
         Ok(OnlineChange { own, rewritten })
     }
 
-    /// Records the effect of a planned statement on the tool tables. Returns what its transaction must store.
+    /// Records the effect of a planned statement on the tool tables. Returns what its transaction
+    /// must store.
     pub(super) fn follow_online_change(
         &mut self,
         cursor: &Cursor,
@@ -135,13 +150,19 @@ impl OnlineDdl {
         for table in change.own.iter().flat_map(changed_tables) {
             self.forbid_undo(&table);
             if change.pieces().is_some() {
-                // A definition that was fetched from the source for this swap is not valid for later positions.
+                // A definition that was fetched from the source for this swap is not valid for
+                // later positions.
                 schemas.table_defs.forget_answer(&table);
             }
-            // A DROP TABLE may have removed this table from the foreign key tracking although the target still has it:
-            // the tool dropped it to free its name for the ghost (`keeps` names such a table), or a swap with a
-            // `problem` produced a synthetic DROP. So its foreign keys must be looked up again.
-            let is_kept = schemas.table_defs.tool_tables().values().any(|known| known.keeps() == Some(&table));
+            // A DROP TABLE may have removed this table from the foreign key tracking although the
+            // target still has it: the tool dropped it to free its name for the ghost (`keeps`
+            // names such a table), or a swap with a `problem` produced a synthetic DROP. So its
+            // foreign keys must be looked up again.
+            let is_kept = schemas
+                .table_defs
+                .tool_tables()
+                .values()
+                .any(|known| known.keeps() == Some(&table));
             if is_kept || change.rewritten.problem.is_some() {
                 foreign_keys.look_up_again(table);
             }
@@ -149,7 +170,9 @@ impl OnlineDdl {
         self.undos.extend(change.rewritten.undos.clone());
         let transaction = cursor.number();
         let changed = change.rewritten.tool_tables.clone().into_iter();
-        changed.map(|(table, known)| schemas.table_defs.set_tool_table(table, known, transaction)).collect()
+        changed
+            .map(|(table, known)| schemas.table_defs.set_tool_table(table, known, transaction))
+            .collect()
     }
 
     /// Notes that rows of a table change, whether they are replicated or not.
@@ -165,8 +188,9 @@ impl OnlineDdl {
         // The rest concerns tool tables, whose rows are never replicated.
         let (Route::Ignored, Some(patterns)) = (route, &self.config.online_ddl) else { return };
         let known = match schemas.table_defs.tool_tables().get(table) {
-            // The real table gets rows while it is named `_t_del`. The target misses them, so renaming it back is no
-            // longer harmless. If its copy is unfinished, that is restarted; otherwise an operator must decide.
+            // The real table gets rows while it is named `_t_del`. The target misses them, so
+            // renaming it back is no longer harmless. If its copy is unfinished, that is restarted;
+            // otherwise an operator must decide.
             Some(ToolTable::Original { of, is_changed: false, is_incomplete: false }) => {
                 let is_incomplete = unfinished.tables().contains_key(of);
                 ToolTable::Original { of: of.clone(), is_changed: !is_incomplete, is_incomplete }
@@ -186,8 +210,8 @@ impl OnlineDdl {
         self.undos.retain(|undo| undo.real != *table && undo.original != *table);
     }
 
-    /// Fetches the definitions from which the tool's ALTER is derived if the task has not seen it: the source's after
-    /// the swap and, unless the earlier one is tracked, the target's.
+    /// Fetches the definitions from which the tool's ALTER is derived if the task has not seen it:
+    /// the source's after the swap and, unless the earlier one is tracked, the target's.
     fn swap_table_defs(
         &self,
         cursor: &Cursor,
@@ -196,7 +220,8 @@ impl OnlineDdl {
         table: &TableName,
     ) -> Result<SwapTableDefs, Interrupt> {
         let mut target = None;
-        // Compared with the target, an ignored column that the tool has renamed would look like a new one.
+        // Compared with the target, an ignored column that the tool has renamed would look like a
+        // new one.
         if schemas.table_defs.table(table).is_none()
             && self.config.ignored_columns.of(table).keeps_all()
             && let Route::To(routed) = schemas.route(table).map_err(|error| cursor.error(&error))?
@@ -204,19 +229,21 @@ impl OnlineDdl {
             if pending.is_postponed(cursor, &routed) {
                 return Err(Blocked::Ddl(routed.target.clone()).into());
             }
-            target =
-                schemas.target_table_def(&routed.target)?.map(|it| without_extracted_columns(&it, &routed.extracted));
+            target = schemas
+                .target_table_def(&routed.target)?
+                .map(|it| without_extracted_columns(&it, &routed.extracted));
         }
         let answer = schemas.answer_from(cursor, table, cursor.stream.span().end)?;
-        // The source's current definition is the one after the swap only if no later DDL changed the columns.
+        // The source's current definition is the one after the swap only if no later DDL changed
+        // the columns.
         let after = answer.now.clone().filter(|_| matches!(answer.since, Since::Unchanged));
         // `is_split`: for TiDB, an ALTER is executed clause by clause.
         Ok(SwapTableDefs { after, target, is_split: self.config.dialect == Dialect::TiDb })
     }
 }
 
-/// Discards the saved DDL of every ghost whose name occurs in an unreadable statement, which may have altered it. The
-/// swap then derives the ALTER by comparing definitions.
+/// Discards the saved DDL of every ghost whose name occurs in an unreadable statement, which may
+/// have altered it. The swap then derives the ALTER by comparing definitions.
 fn forget_statements(schemas: &Schemas, sql: &str, rewritten: &mut Rewritten) {
     let sql = sql.to_lowercase();
     for (name, known) in schemas.table_defs.tool_tables() {

@@ -1,6 +1,8 @@
-//! The parse stage: decodes a query event, splits its statement into pieces, and finds the objects that it names.
+//! The parse stage: decodes a query event, splits its statement into pieces, and finds the objects
+//! that it names.
 //!
-//! The event also carries the session settings (`sql_mode`, charsets, time zone) that determine what its text means.
+//! The event also carries the session settings (`sql_mode`, charsets, time zone) that determine
+//! what its text means.
 
 use dm_binlog::{
     Header,
@@ -49,8 +51,12 @@ impl Text {
     pub(in crate::engine) fn of(query: &Query<'_>, header: &Header, config: &Config) -> Self {
         let status = &query.status;
         let sql_mode = SqlMode(status.sql_mode.unwrap_or_default());
-        let context =
-            ParseContext { sql_mode, flavor: config.flavor, version: config.source_version, tidb_comments: true };
+        let context = ParseContext {
+            sql_mode,
+            flavor: config.flavor,
+            version: config.source_version,
+            tidb_comments: true,
+        };
         let session = DdlSession {
             sql_mode: status.sql_mode,
             time_zone: status.time_zone.map(|zone| String::from_utf8_lossy(zone).into_owned()),
@@ -61,12 +67,14 @@ impl Text {
             auto_increment: status.auto_increment,
             lc_time_names: status.lc_time_names,
         };
-        let (sql, unreadable) = decode(&query.sql, status.charset.map(|triple| triple.client), &context);
+        let (sql, unreadable) =
+            decode(&query.sql, status.charset.map(|triple| triple.client), &context);
         let updated = status.updated_schemas.iter().flatten();
-        let updated_schemas = updated.map(|schema| String::from_utf8_lossy(schema).into_owned()).collect();
+        let updated_schemas =
+            updated.map(|schema| String::from_utf8_lossy(schema).into_owned()).collect();
         let schema = Spelling::new(config).of(query.schema);
-        let implies_if_exists =
-            config.flavor == Flavor::MariaDb && status.flags2.is_some_and(|it| it & StatusVars::FLAG_IF_EXISTS != 0);
+        let implies_if_exists = config.flavor == Flavor::MariaDb
+            && status.flags2.is_some_and(|it| it & StatusVars::FLAG_IF_EXISTS != 0);
         Self {
             sql,
             unreadable,
@@ -76,7 +84,11 @@ impl Text {
             charsets: charsets(config, status),
             updated_schemas,
             implies_if_exists,
-            is_ambiguous: is_ambiguous(&query.sql, status.charset.map(|triple| triple.client), &context),
+            is_ambiguous: is_ambiguous(
+                &query.sql,
+                status.charset.map(|triple| triple.client),
+                &context,
+            ),
         }
     }
 
@@ -84,7 +96,8 @@ impl Text {
     pub(in crate::engine) fn statement(&self, config: &Config) -> Result<Statement, dm_ddl::Error> {
         let mut statement = dm_ddl::parse_from_source(&self.sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
-        // Refuse to guess the meaning of an ambiguous DDL, unless it concerns only databases that are not replicated.
+        // Refuse to guess the meaning of an ambiguous DDL, unless it concerns only databases that
+        // are not replicated.
         if self.is_ambiguous && statement.treatment() == Treatment::Ddl {
             let mut schemas = statement.tables.iter().map(|it| it.qualified(&self.schema).schema);
             if schemas.any(|it| config.block_allow.allows_schema(&it)) {
@@ -97,15 +110,23 @@ impl Text {
         Ok(statement)
     }
 
-    /// Parses an operator's statement in the event's session. Unlike the source, an operator may use `/*T! … */`.
-    pub(in crate::engine) fn parse_given(&self, sql: &str, config: &Config) -> Result<Statement, dm_ddl::Error> {
+    /// Parses an operator's statement in the event's session. Unlike the source, an operator may
+    /// use `/*T! … */`.
+    pub(in crate::engine) fn parse_given(
+        &self,
+        sql: &str,
+        config: &Config,
+    ) -> Result<Statement, dm_ddl::Error> {
         let mut statement = dm_ddl::parse(sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
         Ok(statement)
     }
 
     /// The statements that replace the event, or the event's own.
-    pub(in crate::engine) fn statements<'a>(&'a self, instead: Option<&'a Instead>) -> &'a [String] {
+    pub(in crate::engine) fn statements<'a>(
+        &'a self,
+        instead: Option<&'a Instead>,
+    ) -> &'a [String] {
         match instead {
             None => std::slice::from_ref(&self.sql),
             Some(Instead::Nothing) => &[],
@@ -136,7 +157,10 @@ impl<'a> DdlEvent<'a> {
         before: &'a [String],
         instead: Option<&'a Instead>,
     ) -> Self {
-        let split = parsed.as_ref().map_err(Clone::clone).and_then(|statement| dm_ddl::split(statement, &text.schema));
+        let split = parsed
+            .as_ref()
+            .map_err(Clone::clone)
+            .and_then(|statement| dm_ddl::split(statement, &text.schema));
         Self { text, parsed, split, before, instead, rewritten: None }
     }
 
@@ -145,21 +169,21 @@ impl<'a> DdlEvent<'a> {
         self.rewritten.map_or_else(|| self.split.as_deref().map_err(Clone::clone), Ok)
     }
 
-    /// Like `pieces`, but empty if the statement is not DDL or cannot be parsed. The planner reports parse errors.
+    /// Like `pieces`, but empty if the statement is not DDL or cannot be parsed. The planner
+    /// reports parse errors.
     pub(super) fn ddl_pieces(&self) -> &[Piece] {
-        let is_ddl = self.parsed.as_ref().is_ok_and(|statement| statement.treatment() == Treatment::Ddl);
+        let is_ddl =
+            self.parsed.as_ref().is_ok_and(|statement| statement.treatment() == Treatment::Ddl);
         if is_ddl { self.pieces().unwrap_or_default() } else { &[] }
     }
 
-    /// The session in which the target executes the DDL. ALTER IGNORE truncates values, so strict mode is turned off
-    /// for it.
+    /// The session in which the target executes the DDL. ALTER IGNORE truncates values, so strict
+    /// mode is turned off for it.
     pub(super) fn session(&self) -> DdlSession {
         let mut session = self.text.session.clone();
-        if self
-            .parsed
-            .as_ref()
-            .is_ok_and(|statement| matches!(&statement.body, Body::AlterTable(alter) if alter.ignore))
-        {
+        if self.parsed.as_ref().is_ok_and(
+            |statement| matches!(&statement.body, Body::AlterTable(alter) if alter.ignore),
+        ) {
             session.sql_mode = session.sql_mode.map(|mode| mode & !SqlMode::STRICT.0);
         }
         session
@@ -182,13 +206,14 @@ impl<'a> DdlEvent<'a> {
 /// The source tables or the schema that a DDL names.
 #[derive(Debug, Default)]
 pub(super) struct DdlObjects {
-    /// Replicated tables and those of online schema change tools. It includes the parents of new foreign keys.
+    /// Replicated tables and those of online schema change tools. It includes the parents of new
+    /// foreign keys.
     pub(super) tables: Vec<TableName>,
     /// Those of `tables` that are named only as parents of new foreign keys.
     pub(super) parents: Vec<TableName>,
-    /// The parents of new foreign keys that the target does not check and whose cascades DM does not replay. The target
-    /// resolves a parent by name, so the DDL must still keep its order with the parent's DDLs. For shards, see
-    /// `assign::parent_names`.
+    /// The parents of new foreign keys that the target does not check and whose cascades DM does
+    /// not replay. The target resolves a parent by name, so the DDL must still keep its order with
+    /// the parent's DDLs. For shards, see `assign::parent_names`.
     pub(super) loose_parents: Vec<TableName>,
     pub(super) is_rename: bool,
     pub(super) adds_foreign_key: bool,
@@ -198,28 +223,38 @@ pub(super) struct DdlObjects {
 
 impl DdlObjects {
     pub(super) fn includes(&self, table: &TableName) -> bool {
-        self.tables.contains(table) || self.schema.as_ref().is_some_and(|(_, schema)| *schema == table.schema)
+        self.tables.contains(table)
+            || self.schema.as_ref().is_some_and(|(_, schema)| *schema == table.schema)
     }
 }
 
-/// Collects the objects that the DDL names. They determine which binlog reader executes it, and what it waits for.
+/// Collects the objects that the DDL names. They determine which binlog reader executes it, and
+/// what it waits for.
 pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects {
     let mut named = DdlObjects::default();
     for piece in event.ddl_pieces() {
         // CREATE OR REPLACE DATABASE counts as its first piece, the DROP.
         named.schema = named.schema.or_else(|| Some((piece.kind(), piece.database()?.to_owned())));
-        named.tables.extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
+        named.tables.extend(
+            piece
+                .tables()
+                .filter(|(role, _)| *role != TableRole::ForeignKeyParent)
+                .map(|(_, it)| it),
+        );
         named.is_rename |= renames_table(config, piece);
-        let Some(child) = piece.target().filter(|child| is_followed(config, child)) else { continue };
-        // To get the foreign keys of a CREATE TABLE, apply it to an empty in-memory schema (`true`: case-sensitive).
+        let Some(child) = piece.target().filter(|child| is_followed(config, child)) else {
+            continue;
+        };
+        // To get the foreign keys of a CREATE TABLE, apply it to an empty in-memory schema (`true`:
+        // case-sensitive).
         let mut created = Tracker::new(true);
         created.apply(piece);
         let of_create = created.table(&child).into_iter().flat_map(|table| &table.foreign_keys);
         for key in of_create.chain(piece.added_foreign_keys()) {
             let parent = Spelling::new(config).of_table(&key.parent(&child));
             named.adds_foreign_key = true;
-            // `connects`: the target checks the key or DM replays its cascades, so both tables' rows must stay in
-            // order.
+            // `connects`: the target checks the key or DM replays its cascades, so both tables'
+            // rows must stay in order.
             if connects(config, key) {
                 named.parents.push(parent);
             } else if is_replicated(config, &child) {
@@ -232,36 +267,45 @@ pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects 
     named.tables.extend(named.parents.iter().cloned());
     named.tables.sort();
     named.tables.dedup();
-    named.loose_parents.retain(|parent| is_replicated(config, parent) && !named.tables.contains(parent));
+    named
+        .loose_parents
+        .retain(|parent| is_replicated(config, parent) && !named.tables.contains(parent));
     named.loose_parents.sort();
     named.loose_parents.dedup();
     named
 }
 
-/// Whether DM tracks the table's DDL: it is in the allow list, or belongs to an online schema change in an allowed
-/// schema.
+/// Whether DM tracks the table's DDL: it is in the allow list, or belongs to an online schema
+/// change in an allowed schema.
 pub(super) fn is_followed(config: &Config, table: &TableName) -> bool {
     let rules = &config.block_allow;
-    let is_tool = config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
+    let is_tool =
+        config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
     rules.allows_table(table) || (is_tool && rules.allows_schema(&table.schema))
 }
 
-/// Whether the piece renames a table in the target. The cut-over of an online schema change does not.
+/// Whether the piece renames a table in the target. The cut-over of an online schema change does
+/// not.
 fn renames_table(config: &Config, piece: &Piece) -> bool {
-    let Some(names) = piece.target().zip(piece.renamed_to()).map(<[TableName; 2]>::from) else { return false };
-    let is_tool =
-        |table: &TableName| config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
+    let Some(names) = piece.target().zip(piece.renamed_to()).map(<[TableName; 2]>::from) else {
+        return false;
+    };
+    let is_tool = |table: &TableName| {
+        config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real)
+    };
     !names.iter().any(is_tool) && names.iter().any(|table| is_replicated(config, table))
 }
 
-/// The session's `explicit_defaults_for_timestamp`: `Plain` for ON, `Automatic` for OFF. Since 8.0, MySQL logs it with
-/// statements that define a TIMESTAMP. MariaDB has a flag, reliably since 10.10. Otherwise the server's global setting
-/// applies.
+/// The session's `explicit_defaults_for_timestamp`: `Plain` for ON, `Automatic` for OFF. Since 8.0,
+/// MySQL logs it with statements that define a TIMESTAMP. MariaDB has a flag, reliably since 10.10.
+/// Otherwise the server's global setting applies.
 fn timestamps(config: &Config, status: &StatusVars<'_>) -> Timestamps {
     const WITH_FLAG: u32 = 101_000;
     let has_flag = config.flavor == Flavor::MariaDb && config.source_version >= Some(WITH_FLAG);
     let is_explicit = match status.explicit_defaults_for_timestamp {
-        None if has_flag => status.flags2.map(|flags| flags & StatusVars::FLAG_EXPLICIT_TIMESTAMP != 0),
+        None if has_flag => {
+            status.flags2.map(|flags| flags & StatusVars::FLAG_EXPLICIT_TIMESTAMP != 0)
+        }
         said => said,
     };
     match is_explicit {
@@ -271,13 +315,15 @@ fn timestamps(config: &Config, status: &StatusVars<'_>) -> Timestamps {
     }
 }
 
-/// The session's `collation_server` and its default collation for utf8mb4, which apply where a DDL names none. MySQL
-/// logs the latter as `default_collation_for_utf8mb4`, and MariaDB in `character_set_collations`.
+/// The session's `collation_server` and its default collation for utf8mb4, which apply where a DDL
+/// names none. MySQL logs the latter as `default_collation_for_utf8mb4`, and MariaDB in
+/// `character_set_collations`.
 fn charsets(config: &Config, status: &StatusVars<'_>) -> CharsetDefaults {
     let name = |number: u16| config.charsets.collations.get(&number).cloned();
     let of_session = status.default_collation_for_utf8mb4.or_else(|| {
         let pairs = status.character_set_collations.as_ref()?;
-        let is_utf8mb4 = |(of, _): &&(u16, u16)| charset::of_collation_number(*of) == Some("utf8mb4");
+        let is_utf8mb4 =
+            |(of, _): &&(u16, u16)| charset::of_collation_number(*of) == Some("utf8mb4");
         pairs.iter().find(is_utf8mb4).map(|(_, collation)| *collation)
     });
     CharsetDefaults {

@@ -1,9 +1,11 @@
-//! The plan stage: decides what a source DDL executes in the target, and how it changes the tracked table definitions.
+//! The plan stage: decides what a source DDL executes in the target, and how it changes the tracked
+//! table definitions.
 //!
-//! Planning has no side effects: pieces that depend on an earlier piece are evaluated on a copy of the table
-//! definitions.
+//! Planning has no side effects: pieces that depend on an earlier piece are evaluated on a copy of
+//! the table definitions.
 //!
-//! `event.before` and `event.instead` hold an operator's `binlog inject` and `binlog skip` or `replace`.
+//! `event.before` and `event.instead` hold an operator's `binlog inject` and `binlog skip` or
+//! `replace`.
 
 mod dropped_schema;
 mod merged;
@@ -15,7 +17,9 @@ mod translation;
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
+use dm_ddl::{
+    ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table,
+};
 use dm_model::TableName;
 use dm_schema::{changed_tables::changed_tables, table_defs::Trial, views::Views};
 
@@ -46,7 +50,8 @@ pub(super) struct DdlPlan {
     pub(super) shards: BTreeMap<TableName, ShardChange>,
 }
 
-/// A shard's routed statements, and its definition before and after them. `before` is `None` for a new shard.
+/// A shard's routed statements, and its definition before and after them. `before` is `None` for a
+/// new shard.
 #[derive(Debug)]
 pub(super) struct ShardChange {
     pub(super) statements: Vec<String>,
@@ -85,28 +90,33 @@ impl DdlPlanner<'_> {
         for sql in event.before {
             plan.parts.extend(self.given_parts(sql, event.text)?);
         }
-        self.source_pieces(event, &mut plan).map_err(|error| DdlRefusal { error, sql: event.shown() })?;
+        self.source_pieces(event, &mut plan)
+            .map_err(|error| DdlRefusal { error, sql: event.shown() })?;
         if event.instead.is_some() {
             for sql in event.text.statements(event.instead) {
                 plan.parts.extend(self.given_parts(sql, event.text)?);
             }
         }
-        // A shard's DDL runs later, when the lock orders it, so one event cannot also execute statements now.
+        // A shard's DDL runs later, when the lock orders it, so one event cannot also execute
+        // statements now.
         if let Some(table) = plan.shards.keys().next().cloned()
             && !(plan.parts.is_empty() && plan.warnings.is_empty())
         {
-            let error = Error::ShardDdl { table, why: "other statements would have to run with it" };
+            let error =
+                Error::ShardDdl { table, why: "other statements would have to run with it" };
             return Err(DdlRefusal { error, sql: event.shown() });
         }
         Ok(plan)
     }
 
-    /// Plans the statement that the source executed. If an operator replaced it (`event.instead`), it only changes the
-    /// table definitions. `table_defs.found()` holds what earlier lookups determined about its effect in the source.
+    /// Plans the statement that the source executed. If an operator replaced it (`event.instead`),
+    /// it only changes the table definitions. `table_defs.found()` holds what earlier lookups
+    /// determined about its effect in the source.
     fn source_pieces(&mut self, event: &DdlEvent<'_>, plan: &mut DdlPlan) -> Result<(), Error> {
         let statement = match &event.parsed {
             Ok(statement) => statement,
-            // The operator decides what to execute; the source's table definition has to be read again.
+            // The operator decides what to execute; the source's table definition has to be read
+            // again.
             Err(_) if event.instead.is_some() => return Ok(()),
             // An event filter's SQL pattern can skip even a statement that cannot be parsed.
             Err(_) if self.is_unknown_statement_dropped(&event.text.sql)? => return Ok(()),
@@ -117,9 +127,11 @@ impl DdlPlanner<'_> {
             if statement.treatment() != Treatment::Ddl {
                 return Ok(());
             }
-            // CREATE TABLE … SELECT was logged as a statement, so the binlog lacks the new table's rows.
+            // CREATE TABLE … SELECT was logged as a statement, so the binlog lacks the new table's
+            // rows.
             if statement.fills_by_query()
-                && let Some(table) = statement.tables.first().map(|it| it.qualified(&event.text.schema))
+                && let Some(table) =
+                    statement.tables.first().map(|it| it.qualified(&event.text.schema))
                 && self.config.block_allow.allows_table(&table)
             {
                 return Err(Error::StatementFormat(StatementFormatRefusal::Changes { table }));
@@ -131,15 +143,19 @@ impl DdlPlanner<'_> {
         }
         let pieces = event.pieces().map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
-        // Make scratch copies of all changed tables first, so that renaming a parent also updates its children's keys.
+        // Make scratch copies of all changed tables first, so that renaming a parent also updates
+        // its children's keys.
         self.table_defs.include(named.iter().cloned());
         let n_before = plan.parts.len();
         let mut renames = Vec::new();
-        // Reduce each piece to what took effect in the source, and skip it if the target already includes it. Otherwise
-        // translate what the task's filters keep of it, and apply it to the tracked definitions even if it is filtered.
+        // Reduce each piece to what took effect in the source, and skip it if the target already
+        // includes it. Otherwise translate what the task's filters keep of it, and apply it to the
+        // tracked definitions even if it is filtered.
         for piece in pieces {
             if piece.may_find_no_table()
-                && piece.target().is_some_and(|table| self.table_defs.found().missing_tables.contains(&table))
+                && piece
+                    .target()
+                    .is_some_and(|table| self.table_defs.found().missing_tables.contains(&table))
             {
                 continue;
             }
@@ -151,45 +167,74 @@ impl DdlPlanner<'_> {
                 continue;
             }
             let before = piece.target().and_then(|table| self.table_defs.table(&table));
-            // Spell out the NOT NULL and defaults that `explicit_defaults_for_timestamp=OFF` gives TIMESTAMP columns.
-            let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
-            // Without an ENGINE clause, the statement does not show whether the source ignored its foreign keys.
-            let unnamed = self.table_defs.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
-            let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
-            // Remove the DROP CONSTRAINT clauses that MariaDB ignored. `None` means that nothing is left of the piece.
+            // Spell out the NOT NULL and defaults that `explicit_defaults_for_timestamp=OFF` gives
+            // TIMESTAMP columns.
+            let piece = piece
+                .with_timestamps(event.text.session.timestamps, before)
+                .map_err(Error::ParseDdl)?;
+            // Without an ENGINE clause, the statement does not show whether the source ignored its
+            // foreign keys.
+            let unnamed = self
+                .table_defs
+                .found()
+                .unnamed_engine
+                .map_or(ForeignKeyFate::Kept, |engine| engine.keys);
+            let Some(piece) =
+                piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)?
+            else {
+                continue;
+            };
+            // Remove the DROP CONSTRAINT clauses that MariaDB ignored. `None` means that nothing is
+            // left of the piece.
             let ignored = &self.table_defs.found().ignored_drops;
-            let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
+            let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else {
+                continue;
+            };
             if self.was_executed_by_dm(&piece) {
                 continue;
             }
-            // The target may have different defaults, so spell out the source's implicit charset and collation.
-            let schema = piece.target().and_then(|table| self.table_defs.schema_defaults(&table.schema));
-            let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
+            // The target may have different defaults, so spell out the source's implicit charset
+            // and collation.
+            let schema =
+                piece.target().and_then(|table| self.table_defs.schema_defaults(&table.schema));
+            let written_out =
+                piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             self.check_ignored_columns(&written_out)?;
             if event.instead.is_none() {
-                // The text for the filters' SQL patterns. For an online schema change, it is the DDL on the real table,
-                // not the tool's RENAME.
+                // The text for the filters' SQL patterns. For an online schema change, it is the
+                // DDL on the real table, not the tool's RENAME.
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
                 let parts = match self.kept(&written_out, sql)? {
                     Some(kept) => {
                         let parts = self.parts_of(&kept, &named, plan)?;
-                        renames.extend(Some(kept).filter(|it| it.renamed_to().is_some() && !parts.is_empty()));
+                        renames.extend(
+                            Some(kept).filter(|it| it.renamed_to().is_some() && !parts.is_empty()),
+                        );
                         parts
                     }
                     None => self.rename_shard(&written_out)?,
                 };
-                // Text that is invalid in its charset is an error only if some of it would reach the target.
-                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && plan.shards.is_empty()) {
+                // Text that is invalid in its charset is an error only if some of it would reach
+                // the target.
+                if let (Some(charset), false) =
+                    (event.text.unreadable, parts.is_empty() && plan.shards.is_empty())
+                {
                     return Err(Error::Unreadable { charset });
                 }
                 plan.parts.extend(parts);
             }
-            // Servers also log CREATE DATABASE IF NOT EXISTS for an existing database, whose charset then stays
-            // unchanged.
-            let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
+            // Servers also log CREATE DATABASE IF NOT EXISTS for an existing database, whose
+            // charset then stays unchanged.
+            let is_guarded =
+                matches!(&statement.body, Body::Database(database) if database.guarded);
             let is_known = piece.database().is_some_and(|schema| {
                 self.table_defs.schema_defaults(schema).is_some()
-                    || self.config.charsets.schemas.iter().any(|(name, _)| name.eq_ignore_ascii_case(schema))
+                    || self
+                        .config
+                        .charsets
+                        .schemas
+                        .iter()
+                        .any(|(name, _)| name.eq_ignore_ascii_case(schema))
             });
             if piece.kind() == StatementKind::CreateDatabase && is_guarded && is_known {
                 continue;
@@ -197,15 +242,23 @@ impl DdlPlanner<'_> {
             self.table_defs.follow(&written_out);
             plan.followed.push(written_out);
         }
-        if let Some(engine) = self.table_defs.found().unnamed_engine.filter(|it| it.is_guess && plan.shards.is_empty())
+        if let Some(engine) = self
+            .table_defs
+            .found()
+            .unnamed_engine
+            .filter(|it| it.is_guess && plan.shards.is_empty())
         {
             let done = if engine.keys == ForeignKeyFate::Kept { "created" } else { "left out" };
             plan.warnings.extend(named.last().map(|table| {
-                format!("{table}: the source no longer shows which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
+                format!(
+                    "{table}: the source no longer shows which engine it had; \
+                     its foreign keys are {done}, as for the source's default_storage_engine"
+                )
             }));
         }
-        // With the parts of all pieces known: create the databases that routes need, rejoin the pairs of a RENAME
-        // TABLE, and rename foreign keys that are named after their table. Injected statements stay first.
+        // With the parts of all pieces known: create the databases that routes need, rejoin the
+        // pairs of a RENAME TABLE, and rename foreign keys that are named after their table.
+        // Injected statements stay first.
         let parts = plan.parts.split_off(n_before);
         plan.parts.extend(self.missing_schemas(&plan.followed, &parts)?);
         plan.parts.extend(self.with_renames_joined(parts)?);
@@ -216,22 +269,27 @@ impl DdlPlanner<'_> {
     /// A statement from an operator is executed as it was given. It uses the source's names.
     fn given_parts(&self, sql: &str, text: &Text) -> Result<Option<Part>, DdlRefusal> {
         let refusal = |error| DdlRefusal { error, sql: sql.to_owned() };
-        let statement = text.parse_given(sql, self.config).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
-        let piece = as_given(&statement, &text.schema).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
+        let statement =
+            text.parse_given(sql, self.config).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
+        let piece =
+            as_given(&statement, &text.schema).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
         self.given_part(&piece).map_err(refusal)
     }
 
-    /// Whether the original DM, from which this task was taken over, has already executed the piece.
+    /// Whether the original DM, from which this task was taken over, has already executed the
+    /// piece.
     pub(super) fn was_executed_by_dm(&self, piece: &Piece) -> bool {
         let Some(replay) = &self.config.replay else { return false };
-        changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.stream.event_end(), self.stream.gtid()))
+        changed_tables(piece)
+            .iter()
+            .any(|table| replay.has_ddl(table, self.stream.event_end(), self.stream.gtid()))
     }
 
-    /// Whether the original DM may have executed the statement, and the user has not accepted that it runs twice.
+    /// Whether the original DM may have executed the statement, and the user has not accepted that
+    /// it runs twice.
     pub(super) fn must_not_repeat(&self) -> bool {
-        self.config
-            .replay
-            .as_ref()
-            .is_some_and(|replay| !replay.is_accepted && replay.covers(self.stream.event_end(), self.stream.gtid()))
+        self.config.replay.as_ref().is_some_and(|replay| {
+            !replay.is_accepted && replay.covers(self.stream.event_end(), self.stream.gtid())
+        })
     }
 }

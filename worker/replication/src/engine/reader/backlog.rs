@@ -1,5 +1,6 @@
-//! Queues binlog events that were received but not handled yet. The events inside a compressed transaction
-//! (`binlog_transaction_compression`) are unpacked one at a time, ahead of the rest of the queue.
+//! Queues binlog events that were received but not handled yet. The events inside a compressed
+//! transaction (`binlog_transaction_compression`) are unpacked one at a time, ahead of the rest of
+//! the queue.
 
 use std::collections::VecDeque;
 
@@ -56,7 +57,8 @@ impl Backlog {
         self.payload = None;
     }
 
-    /// The next event: first one that had to wait, then those of an open payload, then what the source sent.
+    /// The next event: first one that had to wait, then those of an open payload, then what the
+    /// source sent.
     pub(super) fn next(&mut self) -> Result<Option<Raw>, Error> {
         if let Some(Raw::Inner(..)) = self.events.front() {
             return Ok(self.events.pop_front());
@@ -77,9 +79,13 @@ impl Backlog {
         }
     }
 
-    /// Queues the saved events of an XA transaction ahead of all others. `header` belongs to the event that commits it.
+    /// Queues the saved events of an XA transaction ahead of all others. `header` belongs to the
+    /// event that commits it.
     pub(super) fn replay(&mut self, events: Vec<u8>, header: Header) -> Result<(), Error> {
-        self.payload = Some(OpenPayload { events: InnerEvents::plain(events, self.decoder.limits())?, header });
+        self.payload = Some(OpenPayload {
+            events: InnerEvents::plain(events, self.decoder.limits())?,
+            header,
+        });
         Ok(())
     }
 
@@ -95,9 +101,15 @@ impl Backlog {
     }
 
     /// A compressed transaction is unpacked event by event, as far as there is space for them.
-    pub(super) fn unpack(&mut self, position: PayloadRange, header: Header, event: Raw) -> Result<(), Error> {
+    pub(super) fn unpack(
+        &mut self,
+        position: PayloadRange,
+        header: Header,
+        event: Raw,
+    ) -> Result<(), Error> {
         let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = event;
-        self.payload = Some(OpenPayload { events: position.events(bytes, self.decoder.limits())?, header });
+        self.payload =
+            Some(OpenPayload { events: position.events(bytes, self.decoder.limits())?, header });
         Ok(())
     }
 }

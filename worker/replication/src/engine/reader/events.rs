@@ -1,9 +1,9 @@
-//! Dispatches each binlog event by its type, and advances the binlog position. An unknown event type stops the run,
-//! unless the event is flagged as ignorable.
+//! Dispatches each binlog event by its type, and advances the binlog position. An unknown event
+//! type stops the run, unless the event is flagged as ignorable.
 //!
-//! `backlog` queues the received events; an *inner* event comes from a compressed or replayed XA transaction. `cursor`
-//! tracks the position and the open transaction, and `sequencer` numbers finished transactions and queues them for the
-//! target.
+//! `backlog` queues the received events; an *inner* event comes from a compressed or replayed XA
+//! transaction. `cursor` tracks the position and the open transaction, and `sequencer` numbers
+//! finished transactions and queues them for the target.
 
 use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
 use dm_model::{GtidSet, UnixMillis, gtid::Gtid};
@@ -44,11 +44,15 @@ impl Reader {
             Flow::Done => Ok(Turn::Read),
             Flow::Unpack(position, header) => {
                 let unpacked = self.backlog.unpack(position, header, raw);
-                unpacked.map(|()| Turn::Read).map_err(|cause| self.cursor.error(&Error::Decode(cause)))
+                unpacked
+                    .map(|()| Turn::Read)
+                    .map_err(|cause| self.cursor.error(&Error::Decode(cause)))
             }
             Flow::Replay(events, header) => {
                 let replayed = self.backlog.replay(events, header);
-                replayed.map(|()| Turn::Read).map_err(|cause| self.cursor.error(&Error::Decode(cause)))
+                replayed
+                    .map(|()| Turn::Read)
+                    .map_err(|cause| self.cursor.error(&Error::Decode(cause)))
             }
             Flow::Wait(blocked) => {
                 self.backlog.put_back(raw);
@@ -62,29 +66,40 @@ impl Reader {
 
     /// Decodes and handles one event, and updates the position and the counters.
     fn decoded(&mut self, raw: &Raw) -> Result<Flow, RunError> {
-        let event = self.backlog.decode(raw).map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
+        let event =
+            self.backlog.decode(raw).map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
         let is_inner = matches!(raw, Raw::Inner(..));
         // Whether the event advances the offset. A rotation sets the position itself, in `body`.
         let moves = match &event.body {
             Body::Rotate(_) => false,
-            // This is the last event of a fresh MySQL binlog file. Without GTIDs, only the position shows that
-            // everything was read.
-            Body::PreviousGtids(_) => self.cursor.stream.read().gtid.as_ref().is_none_or(GtidSet::is_empty),
+            // This is the last event of a fresh MySQL binlog file. Without GTIDs, only the position
+            // shows that everything was read.
+            Body::PreviousGtids(_) => {
+                self.cursor.stream.read().gtid.as_ref().is_none_or(GtidSet::is_empty)
+            }
             _ => event.moves_position(),
         };
         // A commit with neither an offset nor a GTID leaves no location to resume from.
-        if event.header.log_pos == 0 && ends_transaction(&event.body) && self.cursor.stream.read().gtid.is_none() {
+        if event.header.log_pos == 0
+            && ends_transaction(&event.body)
+            && self.cursor.stream.read().gtid.is_none()
+        {
             return Err(self.cursor.error(&Error::NoPosition));
         }
         self.cursor.stream.enter(&event.header, moves);
         let flow = self.body(&event, raw)?;
-        if let (Flow::Done | Flow::Unpack(..) | Flow::Replay(..), Raw::Outer(bytes)) = (&flow, raw) {
+        if let (Flow::Done | Flow::Unpack(..) | Flow::Replay(..), Raw::Outer(bytes)) = (&flow, raw)
+        {
             self.counters.n_events += 1;
             self.counters.n_bytes += bytes.len() as u64;
             self.last_ts = time_of_data(&event).or(self.last_ts);
         }
         // An event between transactions has nothing to apply, so the checkpoint may move past it.
-        if matches!(flow, Flow::Done) && moves && !is_inner && self.cursor.stream.transaction().is_none() {
+        if matches!(flow, Flow::Done)
+            && moves
+            && !is_inner
+            && self.cursor.stream.transaction().is_none()
+        {
             let position = self.cursor.stream.pass();
             self.sequencer.pass(&self.cursor, position);
         }
@@ -105,21 +120,28 @@ impl Reader {
             | Body::Heartbeat(_)
             | Body::Ignorable
             | Body::Unknown { ignorable: true, .. } => Ok(Flow::Done),
-            // It belongs to a statement in STATEMENT format, which is either ignored or stops the run.
+            // It belongs to a statement in STATEMENT format, which is either ignored or stops the
+            // run.
             Body::StatementInput => Ok(Flow::Done),
             Body::Rotate(rotate) => {
-                let file = rotate.file_name().map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
-                if let Some(position) = self.cursor.stream.rotate(file, rotate.position, rotate.artificial) {
+                let file =
+                    rotate.file_name().map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
+                if let Some(position) =
+                    self.cursor.stream.rotate(file, rotate.position, rotate.artificial)
+                {
                     self.sequencer.pass(&self.cursor, position);
                 }
                 Ok(Flow::Done)
             }
-            Body::Gtid(gtid) => self.announce(gtid.id.clone().map(Gtid::MySql)).map(|()| Flow::Done),
+            Body::Gtid(gtid) => {
+                self.announce(gtid.id.clone().map(Gtid::MySql)).map(|()| Flow::Done)
+            }
             Body::MariaDbGtid(gtid) => self.announce_mariadb(gtid).map(|()| Flow::Done),
             Body::Query(query) => self.query(query, &event.header),
-            Body::Xid(_) => {
-                self.sequencer.end_transaction(&mut self.cursor, &mut self.detached, src_ts).map(|()| Flow::Done)
-            }
+            Body::Xid(_) => self
+                .sequencer
+                .end_transaction(&mut self.cursor, &mut self.detached, src_ts)
+                .map(|()| Flow::Done),
             Body::TableMap(map) => {
                 self.table_maps.learn(&mut self.cursor, &mut self.schemas, map)?;
                 if self.cursor.is_xa() {
@@ -128,15 +150,21 @@ impl Reader {
                 Ok(Flow::Done)
             }
             // The rows of an XA transaction are saved, and handled at its XA COMMIT.
-            Body::Rows(rows) if self.cursor.is_xa() => self.xa_handler().keep_rows(rows, raw).map(|()| Flow::Done),
+            Body::Rows(rows) if self.cursor.is_xa() => {
+                self.xa_handler().keep_rows(rows, raw).map(|()| Flow::Done)
+            }
             Body::Rows(rows) => {
-                // A committed slice cannot be undone, so before the first cut the transaction is scanned for ROLLBACK
-                // statements. Inner events need no scan: MySQL logs a rollback only beside changes that it cannot undo,
-                // and does not compress such a transaction.
+                // A committed slice cannot be undone, so before the first cut the transaction is
+                // scanned for ROLLBACK statements. Inner events need no scan: MySQL logs a rollback
+                // only beside changes that it cannot undo, and does not compress such a
+                // transaction.
                 let cuts_slice = || self.table_maps.cuts_slice(&self.cursor, rows);
                 if matches!(raw, Raw::Outer(_))
-                    && let Some(blocked) =
-                        self.sequencer.rollbacks.look_for_rollbacks(&self.cursor, &mut self.questions, cuts_slice)
+                    && let Some(blocked) = self.sequencer.rollbacks.look_for_rollbacks(
+                        &self.cursor,
+                        &mut self.questions,
+                        cuts_slice,
+                    )
                 {
                     return Ok(Flow::Wait(blocked));
                 }
@@ -144,12 +172,16 @@ impl Reader {
             }
             Body::TransactionPayload(payload) => {
                 let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = raw;
+                let payload_range = payload
+                    .range_in(bytes)
+                    .ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });
                 let payload_range =
-                    payload.range_in(bytes).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });
-                let payload_range = payload_range.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
+                    payload_range.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
                 Ok(Flow::Unpack(payload_range, event.header))
             }
-            Body::XaPrepare(prepare) if prepare.one_phase => self.xa_handler().commit_in_one_phase(&event.header),
+            Body::XaPrepare(prepare) if prepare.one_phase => {
+                self.xa_handler().commit_in_one_phase(&event.header)
+            }
             Body::XaPrepare(prepare) => {
                 let xid = Xid::new(prepare.gtrid, prepare.bqual, u64::from(prepare.format_id));
                 self.xa_handler().prepare(xid, src_ts).map(|()| Flow::Done)
@@ -172,8 +204,8 @@ impl Reader {
         Ok(())
     }
 
-    /// MariaDB's GTID event also stands for BEGIN or XA START, and flags the start or rollback of a two-phase ALTER
-    /// (`defers_statement`), whose statement must be skipped.
+    /// MariaDB's GTID event also stands for BEGIN or XA START, and flags the start or rollback of a
+    /// two-phase ALTER (`defers_statement`), whose statement must be skipped.
     fn announce_mariadb(&mut self, event: &MariaDbGtid<'_>) -> Result<(), RunError> {
         self.announce(Some(Gtid::MariaDb(event.id)))?;
         if event.opens_transaction() {
@@ -195,10 +227,11 @@ impl Reader {
     }
 }
 
-/// The event's timestamp, if it dates a data change. Artificial events and file headers do not: the latter are as old
-/// as the file, and are resent on every reconnect.
+/// The event's timestamp, if it dates a data change. Artificial events and file headers do not: the
+/// latter are as old as the file, and are resent on every reconnect.
 fn time_of_data(event: &Event<'_>) -> Option<UnixMillis> {
-    let is_data = event.moves_position() && !matches!(event.body, Body::BinlogCheckpoint(_) | Body::StartEncryption);
+    let is_data = event.moves_position()
+        && !matches!(event.body, Body::BinlogCheckpoint(_) | Body::StartEncryption);
     source_time(&event.header).filter(|_| is_data)
 }
 

@@ -1,9 +1,11 @@
-//! Searches older binlog for the rows of an XA transaction whose `XA COMMIT` was read without its `XA PREPARE`.
+//! Searches older binlog for the rows of an XA transaction whose `XA COMMIT` was read without its
+//! `XA PREPARE`.
 //!
-//! The driver reads the COMMIT's file from its beginning, then older files one by one, and gives every event to a
-//! [`PrepareSearch`]. The search also keeps the other transactions that are *undecided* (prepared, but neither
-//! committed nor rolled back) at that COMMIT, to save further searches. An XID can be reused, so a PREPARE counts only
-//! if no COMMIT or ROLLBACK of that XID lies in between.
+//! The driver reads the COMMIT's file from its beginning, then older files one by one, and gives
+//! every event to a [`PrepareSearch`]. The search also keeps the other transactions that are
+//! *undecided* (prepared, but neither committed nor rolled back) at that COMMIT, to save further
+//! searches. An XID can be reused, so a PREPARE counts only if no COMMIT or ROLLBACK of that XID
+//! lies in between.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +27,8 @@ use crate::{
 pub struct PrepareSearch {
     config: Arc<Config>,
     commit: UnknownCommit,
-    /// The scan has seen the expected XA COMMIT at its position, which shows that it reads the right binlog.
+    /// The scan has seen the expected XA COMMIT at its position, which shows that it reads the
+    /// right binlog.
     is_confirmed: bool,
     /// The undecided transactions from the files that were scanned completely.
     found: PreparedTransactions,
@@ -86,8 +89,8 @@ impl PrepareSearch {
         self.file.is_over
     }
 
-    /// Finishes the current file and moves to its predecessor in `files` (oldest first). Returns false if the search is
-    /// over.
+    /// Finishes the current file and moves to its predecessor in `files` (oldest first). Returns
+    /// false if the search is over.
     pub fn go_back(&mut self, files: &[String]) -> bool {
         for (xid, events) in std::mem::take(&mut self.file.undecided).into_events() {
             if !self.settled.contains(&xid) && self.found.get(&xid).is_none() {
@@ -117,14 +120,17 @@ impl PrepareSearch {
                 self.file.at.offset = event.header.end_offset(self.file.at.offset);
             }
             if let (Body::TransactionPayload(payload), Raw::Outer(bytes)) = (&event.body, &raw) {
-                let position = payload.range_in(bytes).ok_or(Error::Corrupt { what: "a transaction payload" })?;
+                let position = payload
+                    .range_in(bytes)
+                    .ok_or(Error::Corrupt { what: "a transaction payload" })?;
                 let header = event.header;
                 self.file.backlog.unpack(position, header, raw)?;
             } else if self.follow(&event)?
                 && let Some(events) = &mut self.file.open
             {
                 self.file.backlog.keep(&raw, events)?;
-                if events.len() + self.file.undecided.n_bytes() + self.found.n_bytes() > PreparedTransactions::MAX_BYTES
+                if events.len() + self.file.undecided.n_bytes() + self.found.n_bytes()
+                    > PreparedTransactions::MAX_BYTES
                 {
                     self.file.open = None;
                 }
@@ -135,7 +141,8 @@ impl PrepareSearch {
         Ok(())
     }
 
-    /// Tracks where XA transactions begin and end. Returns true if the event must be saved for replay at XA COMMIT.
+    /// Tracks where XA transactions begin and end. Returns true if the event must be saved for
+    /// replay at XA COMMIT.
     fn follow(&mut self, event: &Event<'_>) -> Result<bool, Error> {
         let file = &mut self.file;
         match &event.body {
@@ -143,15 +150,21 @@ impl PrepareSearch {
             // The server has nothing more to send.
             Body::Heartbeat(_) => file.is_over |= file.at.file == self.commit.end.file,
             Body::Gtid(_) => file.open = None,
-            Body::MariaDbGtid(gtid) => file.open = gtid.xa.is_some_and(|xa| !xa.completed).then(Vec::new),
+            Body::MariaDbGtid(gtid) => {
+                file.open = gtid.xa.is_some_and(|xa| !xa.completed).then(Vec::new)
+            }
             Body::XaPrepare(prepare) if prepare.one_phase => file.open = None,
             Body::XaPrepare(prepare) => {
                 self.prepared(Xid::new(prepare.gtrid, prepare.bqual, u64::from(prepare.format_id)));
             }
-            Body::Query(query) if query.sql.starts_with(b"XA ") => self.statement(&String::from_utf8_lossy(&query.sql)),
+            Body::Query(query) if query.sql.starts_with(b"XA ") => {
+                self.statement(&String::from_utf8_lossy(&query.sql))
+            }
             Body::TableMap(map) if file.open.is_some() => {
-                // `Ok(None)`: not replicated. After a routing error the rows are kept, so that their replay reports it.
-                let target = Catalog::default().target_of(&self.config, &TableName::new(map.schema, map.table));
+                // `Ok(None)`: not replicated. After a routing error the rows are kept, so that
+                // their replay reports it.
+                let target = Catalog::default()
+                    .target_of(&self.config, &TableName::new(map.schema, map.table));
                 let is_replicated = !matches!(target, Ok(None));
                 file.tables.insert(map.table_id, is_replicated);
                 return Ok(is_replicated);
@@ -172,8 +185,8 @@ impl PrepareSearch {
                 self.is_confirmed = xid == self.commit.xid
             }
             (Some("COMMIT" | "ROLLBACK"), Some(xid)) => {
-                // This decides a PREPARE in an older file, which must then be ignored. For the wanted XID, any earlier
-                // decision rules out the older files.
+                // This decides a PREPARE in an older file, which must then be ignored. For the
+                // wanted XID, any earlier decision rules out the older files.
                 if self.file.undecided.get(&xid).is_none() || xid == self.commit.xid {
                     self.file.decided.insert(xid.clone());
                 }

@@ -1,9 +1,11 @@
-//! Handles query events: transaction control (BEGIN, COMMIT, SAVEPOINT, XA), DDL, and statement-format DML. Such DML
-//! stops the run if it may change a replicated table. Other statements are skipped.
+//! Handles query events: transaction control (BEGIN, COMMIT, SAVEPOINT, XA), DDL, and
+//! statement-format DML. Such DML stops the run if it may change a replicated table. Other
+//! statements are skipped.
 //!
-//! `before` holds the statements of an operator's `binlog inject` for the event, and `instead` a `binlog skip` or
-//! `replace`. The `tracer` follows DML through triggers, views and routines. The `sequencer` numbers finished
-//! transactions and queues them for the target. After `Flow::Wait`, the event is handled again.
+//! `before` holds the statements of an operator's `binlog inject` for the event, and `instead` a
+//! `binlog skip` or `replace`. The `tracer` follows DML through triggers, views and routines. The
+//! `sequencer` numbers finished transactions and queues them for the target. After `Flow::Wait`,
+//! the event is handled again.
 
 use dm_binlog::{Header, event::Query};
 use dm_ddl::{Statement, StatementKind, Treatment};
@@ -25,8 +27,8 @@ impl Reader {
     pub(super) fn query(&mut self, query: &Query<'_>, header: &Header) -> Result<Flow, RunError> {
         let src_ts = source_time(header);
         if query.is_begin() {
-            // Usually a GTID event has begun the transaction. BEGIN does so if there was none, or if the previous
-            // transaction was left unfinished.
+            // Usually a GTID event has begun the transaction. BEGIN does so if there was none, or
+            // if the previous transaction was left unfinished.
             if self.cursor.stream.transaction().is_none() || self.cursor.stream.is_open() {
                 self.begin_transaction(None)?;
             }
@@ -36,16 +38,20 @@ impl Reader {
         if query.is_commit() {
             return self.end_if_begun(header);
         }
-        // The start or rollback of MariaDB's two-phase ALTER has no effect; only its commit is replicated.
+        // The start or rollback of MariaDB's two-phase ALTER has no effect; only its commit is
+        // replicated.
         if self.cursor.stream.transaction().is_some_and(|transaction| transaction.deferred) {
             return self.skipped_statement(header);
         }
         let text = Text::of(query, header, &self.config);
-        let at = self.operators.at(self.cursor.stream.event_start(), self.cursor.stream.transaction_start());
+        let at = self
+            .operators
+            .at(self.cursor.stream.event_start(), self.cursor.stream.transaction_start());
         let before = at.before.to_vec();
         let instead = at.instead.cloned();
         let parsed = text.statement(&self.config);
-        // `CREATE TABLE … SELECT` (`fills_by_query`) writes rows too. A skipped or replaced statement is not checked.
+        // `CREATE TABLE … SELECT` (`fills_by_query`) writes rows too. A skipped or replaced
+        // statement is not checked.
         if let Ok(statement) = &parsed
             && (statement.kind == StatementKind::Dml || statement.fills_by_query())
             && instead.is_none()
@@ -55,11 +61,14 @@ impl Reader {
         }
         // Discard the cached triggers, views and routines that this statement may have changed.
         self.tracer.follow(parsed.as_ref().ok(), &text.schema, &self.config);
-        // The DDL pipeline also handles unparsable statements, and every statement with an operator's command.
-        let is_ddl = parsed.as_ref().map_or(true, |statement| statement.treatment() == Treatment::Ddl);
+        // The DDL pipeline also handles unparsable statements, and every statement with an
+        // operator's command.
+        let is_ddl =
+            parsed.as_ref().map_or(true, |statement| statement.treatment() == Treatment::Ddl);
         if is_ddl || instead.is_some() || !before.is_empty() {
             if parsed.as_ref().is_ok_and(|it| it.kind == StatementKind::Savepoint) {
-                // This savepoint statement goes uncounted, so the results of a scan for later rollbacks do not apply.
+                // This savepoint statement goes uncounted, so the results of a scan for later
+                // rollbacks do not apply.
                 self.sequencer.rollbacks.miss_savepoint();
             }
             let event = DdlEvent::new(&text, parsed, &before, instead.as_ref());
@@ -71,7 +80,12 @@ impl Reader {
         }
     }
 
-    fn other_statement(&mut self, statement: &Statement, text: &Text, header: &Header) -> Result<Flow, RunError> {
+    fn other_statement(
+        &mut self,
+        statement: &Statement,
+        text: &Text,
+        header: &Header,
+    ) -> Result<Flow, RunError> {
         match statement.kind {
             StatementKind::Begin => self.cursor.stream.open(),
             StatementKind::XaStart => {
@@ -93,8 +107,11 @@ impl Reader {
                 return self.skipped_statement(header);
             }
             StatementKind::XaCommit => return self.xa_handler().commit_prepared(&text.sql, header),
-            StatementKind::XaRollback => return self.xa_handler().roll_back_prepared(&text.sql, header),
-            // Views are not replicated. Their names are recorded so that later DDL does not mistake them for tables.
+            StatementKind::XaRollback => {
+                return self.xa_handler().roll_back_prepared(&text.sql, header);
+            }
+            // Views are not replicated. Their names are recorded so that later DDL does not mistake
+            // them for tables.
             StatementKind::CreateView => {
                 for view in &statement.tables {
                     let schema = view.schema.clone().unwrap_or_else(|| text.schema.clone());
@@ -107,14 +124,21 @@ impl Reader {
         Ok(Flow::Done)
     }
 
-    /// Applies nothing. Outside a transaction the statement still takes a number, so that the checkpoint advances.
+    /// Applies nothing. Outside a transaction the statement still takes a number, so that the
+    /// checkpoint advances.
     fn skipped_statement(&mut self, header: &Header) -> Result<Flow, RunError> {
-        self.sequencer.end_statement(&mut self.cursor, &mut self.detached, source_time(header)).map(|()| Flow::Done)
+        self.sequencer
+            .end_statement(&mut self.cursor, &mut self.detached, source_time(header))
+            .map(|()| Flow::Done)
     }
 
     fn end_if_begun(&mut self, header: &Header) -> Result<Flow, RunError> {
         if self.cursor.stream.transaction().is_some() {
-            self.sequencer.end_transaction(&mut self.cursor, &mut self.detached, source_time(header))?;
+            self.sequencer.end_transaction(
+                &mut self.cursor,
+                &mut self.detached,
+                source_time(header),
+            )?;
         }
         Ok(Flow::Done)
     }
@@ -123,14 +147,16 @@ impl Reader {
     fn check_dml(&mut self, statement: &Statement, text: &Text) -> Result<Flow, RunError> {
         // MySQL's list includes the databases that triggers, views and routines use.
         let schemas = &text.updated_schemas;
-        let is_elsewhere = !schemas.is_empty() && !schemas.iter().any(|it| self.config.block_allow.allows_schema(it));
+        let is_elsewhere = !schemas.is_empty()
+            && !schemas.iter().any(|it| self.config.block_allow.allows_schema(it));
         let filtered = self.config.event_filter.evaluate("", "", None, Some(&text.sql));
         if is_elsewhere || filtered == FilterDecision::Drop {
             return Ok(Flow::Done);
         }
         let error = match (self.tracer.trace(statement, &text.schema, &self.config), filtered) {
             (Verdict::Ignore, _) => return Ok(Flow::Done),
-            // Ask the source what this write or call (`effect`) triggers in turn, and then trace again.
+            // Ask the source what this write or call (`effect`) triggers in turn, and then trace
+            // again.
             (Verdict::LookUp(effect), _) => {
                 let blocked = Blocked::Consequences(effect.object().clone());
                 let from = self.cursor.stream.transaction_location();
@@ -138,8 +164,12 @@ impl Reader {
                 self.questions.push_back(Command::ReadConsequences { effect, from, server_uuid });
                 return Ok(Flow::Wait(blocked));
             }
-            (Verdict::Stop(_), FilterDecision::Error(rule, event)) => Error::Filter { rule: rule.to_owned(), event },
-            (Verdict::Stop(refusal), FilterDecision::Keep | FilterDecision::Drop) => Error::StatementFormat(refusal),
+            (Verdict::Stop(_), FilterDecision::Error(rule, event)) => {
+                Error::Filter { rule: rule.to_owned(), event }
+            }
+            (Verdict::Stop(refusal), FilterDecision::Keep | FilterDecision::Drop) => {
+                Error::StatementFormat(refusal)
+            }
         };
         Err(self.cursor.ddl_error(&error, &without_values(&text.sql, &text.context)))
     }

@@ -2,12 +2,14 @@
 //!
 //! An event passes these steps, and any of them may drop it or make it wait:
 //!
-//! 1. Does this stream apply the table, and do the block-allow list and the event filter keep the event?
+//! 1. Does this stream apply the table, and do the block-allow list and the event filter keep the
+//!    event?
 //! 2. `admit`: does the target have the rows already, or will the copy write them?
 //! 3. `plan_rows`: look up the column mapping, the expression filter and the foreign keys.
 //!
-//! Then each row is decoded, filtered (`select`) and added to the transaction (`collect`). Nothing waits after the
-//! first row is counted. Dropped rows are counted too, so that sequence numbers do not depend on filters.
+//! Then each row is decoded, filtered (`select`) and added to the transaction (`collect`). Nothing
+//! waits after the first row is counted. Dropped rows are counted too, so that sequence numbers do
+//! not depend on filters.
 
 mod cascades;
 mod mapper;
@@ -37,7 +39,10 @@ use crate::{
         Blocked, Config, Counters, Error, RunError,
         ddl::OnlineDdl,
         interrupt::Interrupt,
-        state::{Cursor, DetachedTables, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer, UnfinishedTables},
+        state::{
+            Cursor, DetachedTables, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer,
+            UnfinishedTables,
+        },
     },
     tables::catalog::{Route, Routed},
     transaction::postponed_row::PostponedRow,
@@ -74,7 +79,8 @@ struct Admitted {
 /// What all rows of an event need.
 struct RowsPlan {
     admitted: Admitted,
-    /// Maps rows to the target's columns now, or keeps them until a running DDL has changed the target table.
+    /// Maps rows to the target's columns now, or keeps them until a running DDL has changed the
+    /// target table.
     way: RowConversion,
     filter: Option<Arc<RowFilter>>,
     parent: Option<Parent>,
@@ -103,7 +109,10 @@ impl RowsPlan {
             _ => Ok(Placement::Outside),
         };
         let of_old = place(old)?;
-        let is_same = matches!((&self.locator, old, new), (Some(it), Some(old), Some(new)) if it.is_same_key(old, new));
+        let is_same = matches!(
+            (&self.locator, old, new),
+            (Some(it), Some(old), Some(new)) if it.is_same_key(old, new)
+        );
         let of_new = if is_same { of_old.clone() } else { place(new)? };
         Ok([of_old, of_new])
     }
@@ -138,7 +147,11 @@ pub(super) struct RowsHandler<'a> {
 }
 
 impl RowsHandler<'_> {
-    pub(super) fn handle(&mut self, rows: &Rows<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
+    pub(super) fn handle(
+        &mut self,
+        rows: &Rows<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<(), Interrupt> {
         // A dummy event has no table and no rows; it only ends a statement.
         if rows.is_dummy() {
             self.table_maps.statement_end();
@@ -148,7 +161,8 @@ impl RowsHandler<'_> {
         match table {
             Ok(table) => {
                 let source = TableName::new(table.schema.as_str(), table.name.as_str());
-                // After a source failover, sequence number and GTID must agree on whether this change is committed.
+                // After a source failover, sequence number and GTID must agree on whether this
+                // change is committed.
                 self.detached.check_table_order(self.cursor, &source)?;
                 self.table_rows(rows, &table, &source, src_ts).map_err(|error| match &error {
                     // The error of a cascade names the child.
@@ -157,7 +171,9 @@ impl RowsHandler<'_> {
                 })?
             }
             // The map of an ignored table could not be read.
-            Err(_) if self.table_maps.has_unreadable_map() => self.count_one(rows.data_bytes() as u64, src_ts)?,
+            Err(_) if self.table_maps.has_unreadable_map() => {
+                self.count_one(rows.data_bytes() as u64, src_ts)?
+            }
             Err(_) => return Err(self.cursor.error(&Error::NoTableMap).into()),
         }
         if rows.is_statement_end() {
@@ -173,12 +189,15 @@ impl RowsHandler<'_> {
         source: &TableName,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), Interrupt> {
-        // Skip the rows if another stream applies the table, or has already committed every slice that they span.
+        // Skip the rows if another stream applies the table, or has already committed every slice
+        // that they span.
         let is_elsewhere = |number| !self.detached.applies(source, number);
         if is_elsewhere(self.cursor.number())
-            && (!self.detached.has_table(source) || slices_of(self.cursor, rows, table).all(is_elsewhere))
+            && (!self.detached.has_table(source)
+                || slices_of(self.cursor, rows, table).all(is_elsewhere))
         {
-            // The transaction must not commit before the table's suspension does, or a crash would lose these rows.
+            // The transaction must not commit before the table's suspension does, or a crash would
+            // lose these rows.
             self.detached.pass(source);
             self.count_only(rows, table, src_ts)?;
         } else if let Some(routed) = self.keeps(source, rows.kind)? {
@@ -198,7 +217,11 @@ impl RowsHandler<'_> {
     }
 
     /// Block-allow list, then event filter, then route. `None`: not replicated.
-    fn keeps(&mut self, source: &TableName, kind: RowsKind) -> Result<Option<Arc<Routed>>, RunError> {
+    fn keeps(
+        &mut self,
+        source: &TableName,
+        kind: RowsKind,
+    ) -> Result<Option<Arc<Routed>>, RunError> {
         let route = self.schemas.route(source).map_err(|error| self.cursor.error(&error))?;
         self.online_ddl.note_rows(self.cursor, self.schemas, self.unfinished, source, &route);
         let Route::To(routed) = route else { return Ok(None) };
@@ -223,7 +246,9 @@ impl RowsHandler<'_> {
             Admission::Done => {
                 self.count_only(rows, table, src_ts)?;
             }
-            Admission::Filtered => self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?,
+            Admission::Filtered => {
+                self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?
+            }
             Admission::Apply(admitted) => {
                 let plan = self.plan_rows(event, admitted)?;
                 self.decode_rows(event, &plan)?;
@@ -232,18 +257,23 @@ impl RowsHandler<'_> {
         Ok(())
     }
 
-    fn admit(&mut self, RowsEvent { rows, table, routed, .. }: RowsEvent<'_>) -> Result<Admission, Interrupt> {
+    fn admit(
+        &mut self,
+        RowsEvent { rows, table, routed, .. }: RowsEvent<'_>,
+    ) -> Result<Admission, Interrupt> {
         let is_done = |number| self.is_done(&routed.source, number);
         if is_done(self.cursor.number()) && slices_of(self.cursor, rows, table).all(is_done) {
             return Ok(Admission::Done);
         }
-        // In a task that took over from the original DM, that tool may already have applied this change.
+        // In a task that took over from the original DM, that tool may already have applied this
+        // change.
         let is_replayed = match self.cursor.written_by_dm(self.config, &routed.source) {
             Written::Yes => return Ok(Admission::Filtered),
             Written::Maybe => true,
             Written::No => false,
         };
-        // Whether a change can be repeated depends on the target's unique keys, so wait for the DDL.
+        // Whether a change can be repeated depends on the target's unique keys, so wait for the
+        // DDL.
         if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
             return Err(Blocked::Ddl(routed.target.clone()).into());
         }
@@ -256,22 +286,37 @@ impl RowsHandler<'_> {
         Ok(Admission::Apply(Admitted { held, is_replayed, is_parent }))
     }
 
-    fn plan_rows(&mut self, event: RowsEvent<'_>, admitted: Admitted) -> Result<RowsPlan, Interrupt> {
+    fn plan_rows(
+        &mut self,
+        event: RowsEvent<'_>,
+        admitted: Admitted,
+    ) -> Result<RowsPlan, Interrupt> {
         let routed = event.routed;
         let way = self.mapper().way(event.table, routed)?;
         if admitted.is_replayed && !self.may_repeat(&way) {
-            return Err(self.cursor.error(&Error::KeylessReplay { table: routed.target.clone() }).into());
+            return Err(self
+                .cursor
+                .error(&Error::KeylessReplay { table: routed.target.clone() })
+                .into());
         }
         let filter = self.row_filter(&routed.source).map_err(|error| self.cursor.error(&error))?;
         let parent = admitted.is_parent.then(|| self.cascades().parent(routed)).transpose()?;
         let locator = self.unfinished.locator(&routed.source, &self.schemas.table_defs);
-        Ok(RowsPlan { admitted, way, filter, parent, locator: locator.map_err(|error| self.cursor.error(&error))? })
+        Ok(RowsPlan {
+            admitted,
+            way,
+            filter,
+            parent,
+            locator: locator.map_err(|error| self.cursor.error(&error))?,
+        })
     }
 
     fn decode_rows(&mut self, event: RowsEvent<'_>, plan: &RowsPlan) -> Result<(), RunError> {
         let RowsEvent { rows, table, routed, src_ts } = event;
-        // Row images may omit columns (`binlog_row_image=MINIMAL`). That is an error only if a needed one is missing.
-        let reader = rows.reader_without(&table.plan, |column| plan.can_do_without(rows.kind, column));
+        // Row images may omit columns (`binlog_row_image=MINIMAL`). That is an error only if a
+        // needed one is missing.
+        let reader =
+            rows.reader_without(&table.plan, |column| plan.can_do_without(rows.kind, column));
         let mut reader = reader.map_err(|cause| match cause {
             dm_binlog::Error::PartialImage { .. } => {
                 self.cursor.error(&Error::PartialImage { table: routed.source.clone() })
@@ -281,7 +326,10 @@ impl RowsHandler<'_> {
         let mut before = Vec::new();
         let mut after = Vec::new();
         let mut n_left = reader.remaining_bytes();
-        while reader.next(&mut before, &mut after).map_err(|cause| self.cursor.error(&Error::Decode(cause)))? {
+        while reader
+            .next(&mut before, &mut after)
+            .map_err(|cause| self.cursor.error(&Error::Decode(cause)))?
+        {
             let row_at = (n_left, reader.remaining_bytes());
             let n_bytes = n_left.saturating_sub(reader.remaining_bytes());
             n_left = reader.remaining_bytes();
@@ -300,7 +348,8 @@ impl RowsHandler<'_> {
         Ok(())
     }
 
-    /// Applies the expression filter and the covered ranges to a row, and adds its cascades. `None`: nothing is left.
+    /// Applies the expression filter and the covered ranges to a row, and adds its cascades.
+    /// `None`: nothing is left.
     fn select<'r>(
         &mut self,
         RowsEvent { rows, routed, src_ts, .. }: RowsEvent<'_>,
@@ -308,25 +357,29 @@ impl RowsHandler<'_> {
         before: &'r [Value<'r>],
         after: &'r [Value<'r>],
     ) -> Result<Option<SelectedRow<'r>>, RunError> {
-        let is_dropped =
-            plan.filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [before, after], src_ts));
-        if is_dropped
-            .map_err(|source| self.cursor.error(&Error::Expression { table: routed.source.clone(), source }))?
-        {
+        let is_dropped = plan
+            .filter
+            .as_ref()
+            .map_or(Ok(false), |filter| filter.drops(rows.kind, [before, after], src_ts));
+        if is_dropped.map_err(|source| {
+            self.cursor.error(&Error::Expression { table: routed.source.clone(), source })
+        })? {
             return Ok(None);
         }
         let old = (rows.kind != RowsKind::Insert).then_some(before);
         let new = (rows.kind != RowsKind::Delete).then_some(after);
         let placements = plan.place(old, new).map_err(|cause| {
-            self.cursor.error(&Error::NoTableDef { table: routed.source.clone(), why: cause.to_string() })
+            self.cursor
+                .error(&Error::NoTableDef { table: routed.source.clone(), why: cause.to_string() })
         })?;
         // Replay the foreign-key actions of this row on its children.
         let walk = match (&plan.parent, old) {
             (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
             (None, _) | (_, None) => None,
         };
-        // An UPDATE that moves a row out of the covered ranges becomes a DELETE. One that moves it in becomes an INSERT
-        // whatever the filters say of inserts, because it stands in for the copy, which will not read that row.
+        // An UPDATE that moves a row out of the covered ranges becomes a DELETE. One that moves it
+        // in becomes an INSERT whatever the filters say of inserts, because it stands in for the
+        // copy, which will not read that row.
         let [(has_old, if_old), (has_new, if_new)] = placements.map(|placement| match placement {
             Placement::Inside => (true, None),
             Placement::Outside => (false, None),
@@ -334,8 +387,8 @@ impl RowsHandler<'_> {
         });
         let kept_old = old.filter(|_| has_old);
         let kept_new = new.filter(|_| has_new);
-        let undecided =
-            (if_old.is_some() || if_new.is_some()).then(|| Box::new(Undecided { old: if_old, new: if_new }));
+        let undecided = (if_old.is_some() || if_new.is_some())
+            .then(|| Box::new(Undecided { old: if_old, new: if_new }));
         // The row may belong to an exchanged partition, and then be missing or stale in the target.
         let safe = plan.admitted.is_replayed || self.unfinished.exchanged(&routed.source).is_some();
         // With `only`, the cascade runs but the parent row itself is not written.
@@ -343,16 +396,29 @@ impl RowsHandler<'_> {
         match (kept_old, kept_new) {
             // The target lacks the row itself, but may hold its children.
             (None, None) => {
-                return Ok(children(true).map(|it| SelectedRow { old, new, children: Some(it), undecided, safe }));
+                return Ok(children(true).map(|it| SelectedRow {
+                    old,
+                    new,
+                    children: Some(it),
+                    undecided,
+                    safe,
+                }));
             }
             (Some(_), Some(_)) => self.counters.n_updates += 1,
             (Some(_), None) => self.counters.n_deletes += 1,
             (None, _) => self.counters.n_inserts += 1,
         }
-        Ok(Some(SelectedRow { old: kept_old, new: kept_new, children: children(false), undecided, safe }))
+        Ok(Some(SelectedRow {
+            old: kept_old,
+            new: kept_new,
+            children: children(false),
+            undecided,
+            safe,
+        }))
     }
 
-    /// Adds a row to the transaction. `row_at`: how many bytes of the event remain before and after the row.
+    /// Adds a row to the transaction. `row_at`: how many bytes of the event remain before and after
+    /// the row.
     fn collect(
         &mut self,
         RowsEvent { rows, table, routed, .. }: RowsEvent<'_>,
@@ -363,12 +429,18 @@ impl RowsHandler<'_> {
         match way {
             RowConversion::Now(mapping) => {
                 let change = mapping.change(old, new);
-                let change =
-                    change.map_err(|source| self.cursor.error(&Error::Map { table: routed.source.clone(), source }))?;
-                self.cursor.intake.push(change.with_children(children).with_conditions(undecided), routed.uses, safe);
+                let change = change.map_err(|source| {
+                    self.cursor.error(&Error::Map { table: routed.source.clone(), source })
+                })?;
+                self.cursor.intake.push(
+                    change.with_children(children).with_conditions(undecided),
+                    routed.uses,
+                    safe,
+                );
             }
             RowConversion::Later(table_def) => {
-                // Keep the raw row until the DDL is over. `postpone` sets `at`, its index among the changes.
+                // Keep the raw row until the DDL is over. `postpone` sets `at`, its index among the
+                // changes.
                 let row = PostponedRow {
                     at: 0,
                     row: rows.keep(row_at.0, row_at.1),
@@ -393,27 +465,34 @@ impl RowsHandler<'_> {
         if config.expression_filters_of(table).next().is_none() {
             return Ok(None);
         }
-        if let Some((_, filter)) = self.row_filters.get(table).filter(|(compiled_for, _)| *compiled_for == version) {
+        if let Some((_, filter)) =
+            self.row_filters.get(table).filter(|(compiled_for, _)| *compiled_for == version)
+        {
             return Ok(Some(Arc::clone(filter)));
         }
-        let unknown = || Error::NoTableDef { table: table.clone(), why: "its expression filter needs one".to_owned() };
+        let unknown = || Error::NoTableDef {
+            table: table.clone(),
+            why: "its expression filter needs one".to_owned(),
+        };
         let table_def = self.schemas.table_defs.table(table).ok_or_else(unknown)?;
         let zone = &config.expression_filters.zone;
-        let filter = RowFilter::compile(config.expression_filters_of(table), table_def, zone, config.flavor);
-        let filter = Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
+        let filter =
+            RowFilter::compile(config.expression_filters_of(table), table_def, zone, config.flavor);
+        let filter =
+            Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
         self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));
         Ok(Some(filter))
     }
 
-    /// Whether possibly applied rows may be written again: safe mode needs a key to find the existing row, unless the
-    /// operator has accepted the risk (`is_accepted`).
+    /// Whether possibly applied rows may be written again: safe mode needs a key to find the
+    /// existing row, unless the operator has accepted the risk (`is_accepted`).
     fn may_repeat(&self, way: &RowConversion) -> bool {
         matches!(way, RowConversion::Now(mapping) if mapping.has_row_key())
             || self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted)
     }
 
-    /// Counts one row; if the slice is full, in the next one. An XA transaction (`whole`) is never cut, so its rows are
-    /// not counted.
+    /// Counts one row; if the slice is full, in the next one. An XA transaction (`whole`) is never
+    /// cut, so its rows are not counted.
     fn count_one(&mut self, n_bytes: u64, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         if self.cursor.stream.transaction().is_some_and(|transaction| transaction.whole) {
             return Ok(());

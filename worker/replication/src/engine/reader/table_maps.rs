@@ -1,9 +1,10 @@
-//! Keeps the table map events of the current statement, and computes which slices a row event spans.
+//! Keeps the table map events of the current statement, and computes which slices a row event
+//! spans.
 //!
-//! A table map gives the name and column types for the table id in the following row events. Slices are cut by row
-//! count and size, and commit separately, so after a restart only some of an event's rows may still be needed.
-//! `cursor.intake` counts the rows of the current slice; a `whole` transaction, a replayed XA transaction, is never
-//! cut.
+//! A table map gives the name and column types for the table id in the following row events. Slices
+//! are cut by row count and size, and commit separately, so after a restart only some of an event's
+//! rows may still be needed. `cursor.intake` counts the rows of the current slice; a `whole`
+//! transaction, a replayed XA transaction, is never cut.
 
 use std::sync::Arc;
 
@@ -31,7 +32,10 @@ impl TableMaps {
         Self { tables: Tables::new(), has_unreadable_map: false }
     }
 
-    pub(super) fn get(&self, table_id: u64) -> Result<&Arc<dm_binlog::MappedTable>, dm_binlog::Error> {
+    pub(super) fn get(
+        &self,
+        table_id: u64,
+    ) -> Result<&Arc<dm_binlog::MappedTable>, dm_binlog::Error> {
         self.tables.get(table_id)
     }
 

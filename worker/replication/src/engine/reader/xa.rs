@@ -1,12 +1,12 @@
-//! Handles XA transactions: `XA PREPARE` saves the row events, `XA COMMIT` replays them, and `XA ROLLBACK` discards
-//! them.
+//! Handles XA transactions: `XA PREPARE` saves the row events, `XA COMMIT` replays them, and
+//! `XA ROLLBACK` discards them.
 //!
-//! The PREPARE and the *decision* (commit or rollback) each take one sequence number regardless of the row count, so a
-//! run that starts between them assigns the same numbers.
+//! The PREPARE and the *decision* (commit or rollback) each take one sequence number regardless of
+//! the row count, so a run that starts between them assigns the same numbers.
 //!
-//! Only the main stream stores prepared events in the target. A catch-up stream may start after the PREPARE, so the
-//! main stream *archives* the events for it at the COMMIT. A number `is_known` if its transaction was already read or
-//! committed.
+//! Only the main stream stores prepared events in the target. A catch-up stream may start after the
+//! PREPARE, so the main stream *archives* the events for it at the COMMIT. A number `is_known` if
+//! its transaction was already read or committed.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -48,7 +48,8 @@ pub(in crate::engine) struct XaState {
     /// The tables of the open XA transaction whose rows are not kept.
     left_out: BTreeSet<TableName>,
     lookup: Search,
-    /// Undecided transactions that the last search has found. They are not stored: another run searches again.
+    /// Undecided transactions that the last search has found. They are not stored: another run
+    /// searches again.
     found: PreparedTransactions,
 }
 
@@ -65,13 +66,20 @@ impl XaState {
         matches!(self.lookup, Search::Asked(_))
     }
 
-    /// Receives the archived events for the XA COMMIT with this number; `None` if the main stream saved none.
+    /// Receives the archived events for the XA COMMIT with this number; `None` if the main stream
+    /// saved none.
     pub(in crate::engine) fn archived(&mut self, number: SequenceNumber, events: Option<Vec<u8>>) {
         self.from_archive = Some((number, events));
     }
 
-    /// An answer counts only while the reader waits at that COMMIT: elsewhere other transactions are undecided.
-    pub(super) fn end_search(&mut self, commit: &UnknownCommit, found: PreparedTransactions, is_waiting: bool) {
+    /// An answer counts only while the reader waits at that COMMIT: elsewhere other transactions
+    /// are undecided.
+    pub(super) fn end_search(
+        &mut self,
+        commit: &UnknownCommit,
+        found: PreparedTransactions,
+        is_waiting: bool,
+    ) {
         if is_waiting && self.lookup == Search::Asked(commit.clone()) {
             (self.lookup, self.found) = (Search::Answered(commit.clone()), found);
         } else if self.lookup == Search::Asked(commit.clone()) {
@@ -100,8 +108,10 @@ impl XaHandler<'_> {
 
     /// Saves a row event of a replicated table. Row filters are applied later, at XA COMMIT.
     pub(super) fn keep_rows(&mut self, rows: &Rows<'_>, raw: &Raw) -> Result<(), RunError> {
-        let table =
-            self.table_maps.get(rows.table_id).map(|table| TableName::new(table.schema.as_str(), table.name.as_str()));
+        let table = self
+            .table_maps
+            .get(rows.table_id)
+            .map(|table| TableName::new(table.schema.as_str(), table.name.as_str()));
         let is_kept = match table {
             Ok(table) if self.is_replicated(&table)? => true,
             Ok(table) => {
@@ -124,13 +134,17 @@ impl XaHandler<'_> {
         Ok(self.schemas.replicated(self.cursor, table)?.is_some())
     }
 
-    /// Appends the event to the open XA transaction's buffer. Fails if all undecided ones exceed the memory limit.
+    /// Appends the event to the open XA transaction's buffer. Fails if all undecided ones exceed
+    /// the memory limit.
     fn keep(&mut self, raw: &Raw) -> Result<(), RunError> {
         let kept = self.backlog.keep(raw, self.cursor.intake.kept());
         kept.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
         let n_bytes = self.sequencer.prepared().n_bytes() + self.cursor.intake.n_bytes();
         if n_bytes > PreparedTransactions::MAX_BYTES {
-            return Err(self.cursor.error(&Error::XaTooLarge { n_bytes, max_bytes: PreparedTransactions::MAX_BYTES }));
+            return Err(self.cursor.error(&Error::XaTooLarge {
+                n_bytes,
+                max_bytes: PreparedTransactions::MAX_BYTES,
+            }));
         }
         Ok(())
     }
@@ -138,12 +152,15 @@ impl XaHandler<'_> {
     /// `XA PREPARE`: stores the preceding rows, which take effect when `xid` is committed.
     pub(super) fn prepare(&mut self, xid: Xid, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         let mut events = std::mem::take(self.cursor.intake.kept());
-        // Record the omitted tables: if one is added to the task before the COMMIT, the saved events are incomplete.
+        // Record the omitted tables: if one is added to the task before the COMMIT, the saved
+        // events are incomplete.
         for table in std::mem::take(&mut self.xa.left_out) {
             xa::note_left_out(&mut events, &table);
         }
         self.xa.found.remove(&xid);
-        if self.detached.stream() == StreamId::MAIN && !self.cursor.numbering.is_known(self.cursor.number()) {
+        if self.detached.stream() == StreamId::MAIN
+            && !self.cursor.numbering.is_known(self.cursor.number())
+        {
             self.sequencer.change_xa(StoredEvents::Store { xid, events: events.into() });
         }
         self.sequencer.end_transaction(self.cursor, self.detached, src_ts)
@@ -181,7 +198,9 @@ impl XaHandler<'_> {
 
     /// What PREPARE has stored, unless it lacks a table that was added to the task since.
     fn stored_events(&mut self, xid: &Xid) -> Result<Option<Arc<[u8]>>, RunError> {
-        let Some(events) = self.sequencer.prepared().get(xid).map(Arc::clone) else { return Ok(None) };
+        let Some(events) = self.sequencer.prepared().get(xid).map(Arc::clone) else {
+            return Ok(None);
+        };
         for table in xa::left_out(&events) {
             if self.is_replicated(&table)? {
                 return Ok(None);
@@ -190,12 +209,16 @@ impl XaHandler<'_> {
         Ok(Some(events))
     }
 
-    /// Replays the events. The main stream also deletes the stored copy, and archives them if any table is detached.
+    /// Replays the events. The main stream also deletes the stored copy, and archives them if any
+    /// table is detached.
     fn commit_events(&mut self, xid: Xid, events: &Arc<[u8]>, header: &Header) -> Flow {
         if self.detached.stream() == StreamId::MAIN {
             if self.detached.is_in_use() {
-                let archived =
-                    ArchivedEvents { number: self.cursor.number(), xid: xid.clone(), events: Arc::clone(events) };
+                let archived = ArchivedEvents {
+                    number: self.cursor.number(),
+                    xid: xid.clone(),
+                    events: Arc::clone(events),
+                };
                 self.sequencer.archive_xa(archived);
             }
             self.sequencer.change_xa(StoredEvents::Delete { xid });
@@ -206,8 +229,8 @@ impl XaHandler<'_> {
     /// A catch-up stream takes the events from the main stream.
     fn commit_archived(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let number = self.cursor.number();
-        // None of this stream's tables needs the transaction. It may have rows of a table that was just suspended, so
-        // `pass_all` makes it wait until all suspensions are committed.
+        // None of this stream's tables needs the transaction. It may have rows of a table that was
+        // just suspended, so `pass_all` makes it wait until all suspensions are committed.
         if !self.detached.tables().any(|table| self.detached.applies(table, number)) {
             self.detached.pass_all();
             return self.skip(header);
@@ -228,7 +251,8 @@ impl XaHandler<'_> {
         }
     }
 
-    /// Commits an XA transaction whose rows were not stored, by searching the binlog for its PREPARE.
+    /// Commits an XA transaction whose rows were not stored, by searching the binlog for its
+    /// PREPARE.
     fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         if let Some(events) = self.xa.found.get(&xid).map(Arc::clone) {
             self.xa.lookup = Search::None;
@@ -253,10 +277,16 @@ impl XaHandler<'_> {
     }
 
     /// `XA ROLLBACK`: what was prepared never takes effect.
-    pub(super) fn roll_back_prepared(&mut self, sql: &str, header: &Header) -> Result<Flow, RunError> {
+    pub(super) fn roll_back_prepared(
+        &mut self,
+        sql: &str,
+        header: &Header,
+    ) -> Result<Flow, RunError> {
         let xid = self.xid(sql)?;
         self.xa.found.remove(&xid);
-        if self.sequencer.prepared().get(&xid).is_some() && !self.cursor.numbering.is_known(self.cursor.number()) {
+        if self.sequencer.prepared().get(&xid).is_some()
+            && !self.cursor.numbering.is_known(self.cursor.number())
+        {
             self.sequencer.change_xa(StoredEvents::Delete { xid });
         }
         self.skip(header)
@@ -278,6 +308,8 @@ impl XaHandler<'_> {
     }
 
     fn skip(&mut self, header: &Header) -> Result<Flow, RunError> {
-        self.sequencer.end_statement(self.cursor, self.detached, source_time(header)).map(|()| Flow::Done)
+        self.sequencer
+            .end_statement(self.cursor, self.detached, source_time(header))
+            .map(|()| Flow::Done)
     }
 }

@@ -1,7 +1,7 @@
 //! Rule 11: the tables are copied in rounds, with replication between them (ADR 84).
 //!
-//! Whenever the stream stops at a read view, the target must hold exactly the source's rows in the covered ranges. Some
-//! views are on another server, so only their GTIDs count.
+//! Whenever the stream stops at a read view, the target must hold exactly the source's rows in the
+//! covered ranges. Some views are on another server, so only their GTIDs count.
 
 use dm_copy_plan::{
     Chunk,
@@ -55,18 +55,31 @@ fn key_of(source: &SourceTable, row: &[Datum]) -> Vec<Datum> {
 }
 
 impl SimulatedCopy {
-    pub(super) fn of(plan: &Plan, history: &History, rng: &mut Rng, broken: Option<Broken>) -> Self {
-        let mut views: Vec<usize> = (0..rng.usize(1..=4)).map(|_| rng.usize(..history.ends.len())).collect();
+    pub(super) fn of(
+        plan: &Plan,
+        history: &History,
+        rng: &mut Rng,
+        broken: Option<Broken>,
+    ) -> Self {
+        let mut views: Vec<usize> =
+            (0..rng.usize(1..=4)).map(|_| rng.usize(..history.ends.len())).collect();
         views.sort_unstable();
         let chunks = plan.tables.iter().map(|source| {
             let bound = |_| {
-                let row = source.table.columns.iter().map(|column| column.kind.value(rng.u8(..), plan.n_values));
+                let row = source
+                    .table
+                    .columns
+                    .iter()
+                    .map(|column| column.kind.value(rng.u8(..), plan.n_values));
                 key_of(source, &row.collect::<Vec<_>>())
             };
-            let bounds: std::collections::BTreeSet<_> = (0..3).map(bound).filter(|key| !key.is_empty()).collect();
+            let bounds: std::collections::BTreeSet<_> =
+                (0..3).map(bound).filter(|key| !key.is_empty()).collect();
             let bounds = || bounds.iter().cloned().map(Some);
             let ranges = [None].into_iter().chain(bounds()).zip(bounds().chain([None]));
-            ranges.map(|(lower, upper)| Planned { lower, upper, round: rng.usize(..views.len()) }).collect()
+            ranges
+                .map(|(lower, upper)| Planned { lower, upper, round: rng.usize(..views.len()) })
+                .collect()
         });
         Self { chunks: chunks.collect(), views, n_done: 0, broken }
     }
@@ -75,7 +88,8 @@ impl SimulatedCopy {
     pub(super) fn view(&self, history: &History) -> Option<SnapshotPosition> {
         let end = history.ends[*self.views.get(self.n_done)?].0;
         let gtids = history.binlog.gtids(end);
-        let is_elsewhere = self.n_done % 2 == 1 && gtids.as_ref().is_some_and(|set| !set.is_empty());
+        let is_elsewhere =
+            self.n_done % 2 == 1 && gtids.as_ref().is_some_and(|set| !set.is_empty());
         let (server, offset) = if is_elsewhere { ("other", 5) } else { ("source", end) };
         Some(SnapshotPosition {
             server: server.into(),
@@ -90,9 +104,13 @@ impl SimulatedCopy {
             key.iter().for_each(|value| literals.push_literal(value.literal().as_bytes()));
             Bound { literals, descending: Vec::new() }
         };
-        let range = |it: &Planned| Chunk { lower: it.lower.as_ref().map(bound), upper: it.upper.as_ref().map(bound) };
+        let range = |it: &Planned| Chunk {
+            lower: it.lower.as_ref().map(bound),
+            upper: it.upper.as_ref().map(bound),
+        };
         let coverage = |(source, chunks): (&SourceTable, &Vec<Planned>)| {
-            let ranges: Vec<Chunk> = chunks.iter().filter(|chunk| chunk.round < n_done).map(range).collect();
+            let ranges: Vec<Chunk> =
+                chunks.iter().filter(|chunk| chunk.round < n_done).map(range).collect();
             let coverage = match self.marker(target, source) {
                 Some(restart) => Coverage::Restart(restart),
                 None if ranges.len() == chunks.len() => return None,
@@ -105,14 +123,26 @@ impl SimulatedCopy {
     }
 
     fn marker(&self, target: &Target, source: &SourceTable) -> Option<Restart> {
-        target.restarts.get(&source.name).copied().filter(|_| self.broken != Some(Broken::RestartForgotten))
+        target
+            .restarts
+            .get(&source.name)
+            .copied()
+            .filter(|_| self.broken != Some(Broken::RestartForgotten))
     }
 
     /// Copies the chunks of the next round, and compares all covered rows with the source.
-    pub(super) fn round(&mut self, plan: &Plan, history: &History, target: &mut Target) -> Result<(), String> {
-        let view = self.views[self.n_done].saturating_sub(usize::from(self.broken == Some(Broken::StreamPassesView)));
+    pub(super) fn round(
+        &mut self,
+        plan: &Plan,
+        history: &History,
+        target: &mut Target,
+    ) -> Result<(), String> {
+        let view = self.views[self.n_done]
+            .saturating_sub(usize::from(self.broken == Some(Broken::StreamPassesView)));
         let mut covered = std::collections::BTreeMap::<_, Vec<_>>::new();
-        for ((source, chunks), rows) in plan.tables.iter().zip(&self.chunks).zip(&history.ends[view].1) {
+        for ((source, chunks), rows) in
+            plan.tables.iter().zip(&self.chunks).zip(&history.ends[view].1)
+        {
             let marker = self.marker(target, source);
             if marker == Some(Restart::Stale) {
                 target.empty(&source.target);
@@ -120,7 +150,11 @@ impl SimulatedCopy {
             let covered = covered.entry(&source.target).or_default();
             for row in rows {
                 let key = Some(key_of(source, row));
-                let round = chunks.iter().rfind(|chunk| chunk.lower < key).expect("the first has no bound").round;
+                let round = chunks
+                    .iter()
+                    .rfind(|chunk| chunk.lower < key)
+                    .expect("the first has no bound")
+                    .round;
                 if round == self.n_done || (round < self.n_done && marker.is_some()) {
                     target.insert_row(&source.target, row)?;
                 }
@@ -135,11 +169,14 @@ impl SimulatedCopy {
 
 /// What the source returns for one of [`dm_row::undecided::queries`].
 pub(super) fn answer(sql: &[u8]) -> Vec<u8> {
-    let mut sql = String::from_utf8_lossy(sql).replace("CONVERT(_utf8mb4 x'", "").replace("' USING utf8mb4)", "");
+    let mut sql = String::from_utf8_lossy(sql)
+        .replace("CONVERT(_utf8mb4 x'", "")
+        .replace("' USING utf8mb4)", "");
     // Replace the innermost parentheses with their value, until those of CONCAT are gone.
     while let Some(close) = sql.find(')') {
         let open = sql[..close].rfind('(').expect("balanced parentheses");
-        let digits: String = sql[open + 1..close].split(',').map(|it| if holds(it) { '1' } else { '0' }).collect();
+        let digits: String =
+            sql[open + 1..close].split(',').map(|it| if holds(it) { '1' } else { '0' }).collect();
         sql.replace_range(open..=close, &digits);
     }
     sql.strip_prefix("SELECT CONCAT").expect("a query for digits").into()
@@ -147,9 +184,14 @@ pub(super) fn answer(sql: &[u8]) -> Vec<u8> {
 
 fn holds(condition: &str) -> bool {
     let Some((hex, rest)) = condition.split_once(" COLLATE ") else {
-        return condition.split(" OR ").any(|all| all.split(" AND ").all(|it| ["1", "NOT 0"].contains(&it)));
+        return condition
+            .split(" OR ")
+            .any(|all| all.split(" AND ").all(|it| ["1", "NOT 0"].contains(&it)));
     };
-    let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    let bytes = (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+        .collect();
     let kind = if rest.starts_with("utf8mb4_bin") { Kind::Exact } else { Kind::Folded };
     let texts = [String::from_utf8(bytes).unwrap(), rest.split('\'').nth(1).unwrap().to_owned()];
     let [key, bound] = texts.map(|text| kind.compared(&Datum::Text(text), None));

@@ -1,7 +1,9 @@
-//! Random DDLs that depend on each other, executed in any order that the engine allows, with crashes.
+//! Random DDLs that depend on each other, executed in any order that the engine allows, with
+//! crashes.
 //!
-//! The target refuses what a server refuses: missing tables and schemas, names that are in use, a change of a column to
-//! which a foreign key refers. It must take every statement once, and end like the source.
+//! The target refuses what a server refuses: missing tables and schemas, names that are in use, a
+//! change of a column to which a foreign key refers. It must take every statement once, and end
+//! like the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +70,9 @@ struct Server {
 
 impl Statement {
     fn random(rng: &mut Rng, number: usize) -> Self {
-        let mut table = || TableName::new(["s", "s", "d"][rng.usize(..3)], ["a", "b", "c", "e"][rng.usize(..4)]);
+        let mut table = || {
+            TableName::new(["s", "s", "d"][rng.usize(..3)], ["a", "b", "c", "e"][rng.usize(..4)])
+        };
         let one = table();
         let other = table();
         let key = ["f", "g"][rng.usize(..2)];
@@ -89,23 +93,36 @@ impl Statement {
     }
 
     fn sql(&self) -> String {
-        let key = |name, parent| format!("CONSTRAINT {name} FOREIGN KEY (r) REFERENCES {parent} (id)");
+        let key =
+            |name, parent| format!("CONSTRAINT {name} FOREIGN KEY (r) REFERENCES {parent} (id)");
         match self {
             Self::CreateSchema(schema) => format!("CREATE DATABASE IF NOT EXISTS {schema}"),
-            Self::AlterSchema(schema, charset) => format!("ALTER DATABASE {schema} CHARACTER SET {charset}"),
+            Self::AlterSchema(schema, charset) => {
+                format!("ALTER DATABASE {schema} CHARACTER SET {charset}")
+            }
             Self::DropSchema(schema) => format!("DROP DATABASE {schema}"),
             Self::Create(table, foreign_key, has_check) => {
-                let key = foreign_key.as_ref().map(|(name, parent)| format!(", {}", key(name, parent)));
+                let key =
+                    foreign_key.as_ref().map(|(name, parent)| format!(", {}", key(name, parent)));
                 let check = if *has_check { ", CONSTRAINT k CHECK (r > 0)" } else { "" };
-                format!("CREATE TABLE {table} (id INT PRIMARY KEY, r INT{}{check})", key.unwrap_or_default())
+                format!(
+                    "CREATE TABLE {table} (id INT PRIMARY KEY, r INT{}{check})",
+                    key.unwrap_or_default()
+                )
             }
             Self::CreateLike(table, like) => format!("CREATE TABLE {table} LIKE {like}"),
             Self::Drop(table) => format!("DROP TABLE {table}"),
             Self::Rename(from, to) => format!("RENAME TABLE {from} TO {to}"),
-            Self::AddColumn(table, number) => format!("ALTER TABLE {table} ADD COLUMN c{number} INT"),
+            Self::AddColumn(table, number) => {
+                format!("ALTER TABLE {table} ADD COLUMN c{number} INT")
+            }
             Self::ModifyKey(table) => format!("ALTER TABLE {table} MODIFY id BIGINT NOT NULL"),
-            Self::AddForeignKey(table, name, parent) => format!("ALTER TABLE {table} ADD {}", key(name, parent)),
-            Self::DropForeignKey(table, name) => format!("ALTER TABLE {table} DROP FOREIGN KEY {name}"),
+            Self::AddForeignKey(table, name, parent) => {
+                format!("ALTER TABLE {table} ADD {}", key(name, parent))
+            }
+            Self::DropForeignKey(table, name) => {
+                format!("ALTER TABLE {table} DROP FOREIGN KEY {name}")
+            }
             Self::DropCheck(table) => format!("ALTER TABLE {table} DROP CHECK k"),
         }
     }
@@ -117,7 +134,9 @@ impl Server {
         let mut next = self.clone();
         let require = |is_so: bool| is_so.then_some(());
         match statement.clone() {
-            Statement::CreateSchema(schema) => drop(next.schemas.entry(schema).or_insert("utf8mb4")),
+            Statement::CreateSchema(schema) => {
+                drop(next.schemas.entry(schema).or_insert("utf8mb4"))
+            }
             Statement::AlterSchema(schema, charset) => *next.schemas.get_mut(&schema)? = charset,
             Statement::DropSchema(schema) => {
                 next.schemas.remove(&schema)?;
@@ -131,7 +150,8 @@ impl Server {
             }
             Statement::CreateLike(table, like) => {
                 let like = self.tables.get(&like)?.clone();
-                let created = Definition { foreign_keys: BTreeMap::new(), has_check: false, ..like };
+                let created =
+                    Definition { foreign_keys: BTreeMap::new(), has_check: false, ..like };
                 require(next.tables.insert(table, created).is_none())?;
             }
             Statement::Drop(table) => drop(next.tables.remove(&table)?),
@@ -141,7 +161,9 @@ impl Server {
                 let parents = next.tables.values_mut().flat_map(|it| it.foreign_keys.values_mut());
                 parents.filter(|parent| **parent == from).for_each(|parent| *parent = to.clone());
             }
-            Statement::AddColumn(table, number) => next.tables.get_mut(&table)?.changes.push(number),
+            Statement::AddColumn(table, number) => {
+                next.tables.get_mut(&table)?.changes.push(number)
+            }
             Statement::ModifyKey(table) => {
                 require(self.parents().all(|parent| *parent != table))?;
                 next.tables.get_mut(&table)?.changes.push(0);
@@ -149,8 +171,12 @@ impl Server {
             Statement::AddForeignKey(table, name, parent) => {
                 require(next.tables.get_mut(&table)?.foreign_keys.insert(name, parent).is_none())?;
             }
-            Statement::DropForeignKey(table, name) => drop(next.tables.get_mut(&table)?.foreign_keys.remove(name)?),
-            Statement::DropCheck(table) => require(std::mem::take(&mut next.tables.get_mut(&table)?.has_check))?,
+            Statement::DropForeignKey(table, name) => {
+                drop(next.tables.get_mut(&table)?.foreign_keys.remove(name)?)
+            }
+            Statement::DropCheck(table) => {
+                require(std::mem::take(&mut next.tables.get_mut(&table)?.has_check))?
+            }
         }
         next.is_valid().then_some(next)
     }
@@ -164,7 +190,8 @@ impl Server {
         self.parents().all(|parent| self.tables.contains_key(parent))
             && self.tables.iter().all(|(table, it)| {
                 let mut own = it.foreign_keys.keys().copied().chain(it.has_check.then_some("k"));
-                self.schemas.contains_key(&table.schema) && own.all(|name| names.insert((&table.schema, name)))
+                self.schemas.contains_key(&table.schema)
+                    && own.all(|name| names.insert((&table.schema, name)))
             })
     }
 }
@@ -184,12 +211,15 @@ struct World {
 impl World {
     fn new(seed: u32) -> Self {
         let mut rng = Rng::with_seed(seed.into());
-        let mut config = Config { dialect: [Dialect::MySql, Dialect::TiDb][rng.usize(..2)], ..config(SHAPE) };
+        let mut config =
+            Config { dialect: [Dialect::MySql, Dialect::TiDb][rng.usize(..2)], ..config(SHAPE) };
         config.limits.n_appliers = N_APPLIERS;
         let parent = TableName::new("s", "a");
         let child = TableName::new("d", "b");
-        let mut source =
-            Server { schemas: ["s", "d"].map(|it| (it.to_owned(), "utf8mb4")).into(), ..Server::default() };
+        let mut source = Server {
+            schemas: ["s", "d"].map(|it| (it.to_owned(), "utf8mb4")).into(),
+            ..Server::default()
+        };
         let mut table_defs = Vec::new();
         for (table, key) in [(parent.clone(), None), (child, Some(("f", parent)))] {
             let create = Statement::Create(table.clone(), key, true);
@@ -211,8 +241,15 @@ impl World {
                 history.push(statement);
             }
         }
-        let row =
-            |applier| ProgressRow::first(StreamId::MAIN, applier, ClusterId("c".into()), Epoch(1), config.slicing);
+        let row = |applier| {
+            ProgressRow::first(
+                StreamId::MAIN,
+                applier,
+                ClusterId("c".into()),
+                Epoch(1),
+                config.slicing,
+            )
+        };
         let rows = (0..N_APPLIERS).map(row).collect();
         Self { rng, config, history, source, target, executed: Vec::new(), rows, table_defs }
     }
@@ -221,25 +258,34 @@ impl World {
         let mut binlog = Binlog::new(SHAPE);
         self.history.iter().for_each(|statement| binlog.statement("s", &statement.sql()));
         while !self.ownership(&binlog)? {}
-        if self.target == self.source { Ok(()) } else { Err(format!("{:?} instead of {:?}", self.target, self.source)) }
+        if self.target == self.source {
+            Ok(())
+        } else {
+            Err(format!("{:?} instead of {:?}", self.target, self.source))
+        }
     }
 
     /// False: it has crashed.
     fn ownership(&mut self, binlog: &Binlog) -> Result<bool, String> {
         let fresh = start(SHAPE, &self.config);
-        let stored = dm_fence::resume(&self.rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty());
+        let stored = dm_fence::resume(&self.rows, StreamId::MAIN)
+            .filter(|resume| !resume.location.is_empty());
         let resume = stored.unwrap_or(fresh.resume.clone());
         let location = resume.location.clone();
         let rows = self.rows.clone();
         let table_defs = self.table_defs.clone();
-        let mut engine = Engine::new(self.config.clone(), Start { resume, rows, table_defs, ..fresh });
-        let mut inputs: Vec<Input> = binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
+        let mut engine =
+            Engine::new(self.config.clone(), Start { resume, rows, table_defs, ..fresh });
+        let mut inputs: Vec<Input> =
+            binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
         inputs.push(Input::StreamStarted { location, server_uuid: "source".into() });
         let mut commands = Vec::new();
         let mut now = UnixMillis(0);
         for _ in 0..10_000 {
             now.0 += 300;
-            engine.handle(now, inputs.pop().unwrap_or(Input::Tick)).map_err(|stop| stop.to_string())?;
+            engine
+                .handle(now, inputs.pop().unwrap_or(Input::Tick))
+                .map_err(|stop| stop.to_string())?;
             for command in std::iter::from_fn(|| engine.poll()) {
                 match command {
                     Command::Ddl(_) => commands.push(command),
@@ -262,7 +308,11 @@ impl World {
             }
             if !commands.is_empty() && self.rng.bool() {
                 // The newest one mostly ends first.
-                let at = if self.rng.usize(..3) == 0 { self.rng.usize(..commands.len()) } else { commands.len() - 1 };
+                let at = if self.rng.usize(..3) == 0 {
+                    self.rng.usize(..commands.len())
+                } else {
+                    commands.len() - 1
+                };
                 inputs.extend(self.answer(commands.remove(at))?);
             }
         }
@@ -276,14 +326,24 @@ impl World {
                 let transaction = ddl.transaction;
                 let piece = ddl.piece;
                 let outcome = DdlOutcome::Committed;
-                (ddl.applier, ddl.done, ddl.table_defs, Input::DdlDone { transaction, piece, outcome })
+                (
+                    ddl.applier,
+                    ddl.done,
+                    ddl.table_defs,
+                    Input::DdlDone { transaction, piece, outcome },
+                )
             }
             // The end of a DDL whose fallback was not needed.
             Command::SkipDdl(ddl) if self.executed.contains(&ddl.transaction.0) => {
                 let transaction = ddl.transaction;
                 let piece = ddl.piece;
                 let outcome = DdlOutcome::Committed;
-                (ddl.applier, ddl.done, ddl.table_defs, Input::DdlDone { transaction, piece, outcome })
+                (
+                    ddl.applier,
+                    ddl.done,
+                    ddl.table_defs,
+                    Input::DdlDone { transaction, piece, outcome },
+                )
             }
             Command::IdleProgress { applier, batch, progress, table_defs, .. } => {
                 (applier, progress, table_defs, Input::Ack { applier, batch })
@@ -293,7 +353,9 @@ impl World {
             Command::ReadSource { table, .. } => {
                 return Ok(Some(Input::SourceTable { table, table_def: None, later: Vec::new() }));
             }
-            Command::ReadTarget { table } => return Ok(Some(Input::TargetTable { table, table_def: None })),
+            Command::ReadTarget { table } => {
+                return Ok(Some(Input::TargetTable { table, table_def: None }));
+            }
             Command::Report(_) => return Ok(None),
             other => return Err(format!("unexpected: {other:?}")),
         };
@@ -308,7 +370,10 @@ impl World {
         if !self.executed.contains(&number) {
             self.executed.push(number);
             let statement = &self.history[number as usize - 1];
-            self.target = self.target.after(statement).ok_or_else(|| format!("refused: {}", statement.sql()))?;
+            self.target = self
+                .target
+                .after(statement)
+                .ok_or_else(|| format!("refused: {}", statement.sql()))?;
         }
         Ok(())
     }

@@ -78,7 +78,8 @@ pub(super) struct Plan {
     pub(super) slice_rows: u32,
     pub(super) batch_rows: usize,
     pub(super) memory_bytes: usize,
-    /// The target has an additional column, and the source's table definitions are stored from the start.
+    /// The target has an additional column, and the source's table definitions are stored from the
+    /// start.
     pub(super) wide_target: bool,
     /// The target has only the first of the keys.
     pub(super) fewer_keys: bool,
@@ -119,8 +120,13 @@ impl Plan {
             wide_target: rng.bool(),
             fewer_keys: rng.usize(..5) == 0,
             n_values: 3 + rng.u8(..12),
-            mode: [WriteMode::NORMAL, WriteMode::NORMAL, WriteMode::NORMAL, WriteMode::SINGLE, WriteMode::SAFE]
-                [rng.usize(..5)],
+            mode: [
+                WriteMode::NORMAL,
+                WriteMode::NORMAL,
+                WriteMode::NORMAL,
+                WriteMode::SINGLE,
+                WriteMode::SAFE,
+            ][rng.usize(..5)],
             tables,
             copied: false,
             is_tidb: seed % 3 == 2,
@@ -172,7 +178,8 @@ pub(super) struct History {
     /// Columns that were added to each source table.
     pub(super) added: Vec<Vec<String>>,
     pub(super) transactions: BTreeMap<SequenceNumber, Vec<Effect>>,
-    /// Where the binlog ended, and the contents of the tables at that time: before the first step, and after each.
+    /// Where the binlog ended, and the contents of the tables at that time: before the first step,
+    /// and after each.
     pub(super) ends: Vec<(u64, Vec<Vec<Vec<Datum>>>)>,
     slice_rows: usize,
     /// Effects of the transaction that is being made.
@@ -200,7 +207,9 @@ impl History {
     }
 
     fn next_transaction(&self) -> SequenceNumber {
-        self.transactions.last_key_value().map_or(SequenceNumber(1), |(transaction, _)| transaction.next())
+        self.transactions
+            .last_key_value()
+            .map_or(SequenceNumber(1), |(transaction, _)| transaction.next())
     }
 
     fn step(&mut self, plan: &Plan, step: &Step) {
@@ -211,9 +220,11 @@ impl History {
                     self.op(plan, op);
                 }
                 self.binlog.commit();
-                // A slice ends before the row that does not fit; every transaction has at least one slice.
+                // A slice ends before the row that does not fit; every transaction has at least one
+                // slice.
                 let effects = std::mem::take(&mut self.open);
-                let mut slices: Vec<Vec<Effect>> = effects.chunks(self.slice_rows).map(<[Effect]>::to_vec).collect();
+                let mut slices: Vec<Vec<Effect>> =
+                    effects.chunks(self.slice_rows).map(<[Effect]>::to_vec).collect();
                 if slices.is_empty() {
                     slices.push(Vec::new());
                 }
@@ -231,19 +242,29 @@ impl History {
                 let source = &plan.tables[*table];
                 let name = format!("extra{}", self.added[*table].len());
                 // ALTER IGNORE restarts an unfinished copy.
-                let alter = if plan.copied && self.ends.len().is_multiple_of(2) { "ALTER IGNORE" } else { "ALTER" };
-                self.binlog.statement("s", &format!("{alter} TABLE {} ADD COLUMN {name} INT", source.name.table));
+                let alter = if plan.copied && self.ends.len().is_multiple_of(2) {
+                    "ALTER IGNORE"
+                } else {
+                    "ALTER"
+                };
+                self.binlog.statement(
+                    "s",
+                    &format!("{alter} TABLE {} ADD COLUMN {name} INT", source.name.table),
+                );
                 self.rows[*table].iter_mut().for_each(|row| row.push(Datum::Null));
                 self.added[*table].push(name.clone());
                 let target = source.target.clone();
-                self.transactions.insert(self.next_transaction(), vec![Effect::AddColumn { target, name }]);
+                self.transactions
+                    .insert(self.next_transaction(), vec![Effect::AddColumn { target, name }]);
             }
             Step::Truncate(table) => {
                 let source = &plan.tables[*table];
                 self.binlog.statement("s", &format!("TRUNCATE TABLE {}", source.name.table));
                 self.rows[*table].clear();
-                self.transactions
-                    .insert(self.next_transaction(), vec![Effect::Truncate { target: source.target.clone() }]);
+                self.transactions.insert(
+                    self.next_transaction(),
+                    vec![Effect::Truncate { target: source.target.clone() }],
+                );
             }
         }
     }
@@ -279,7 +300,11 @@ impl History {
                 }
             }
             Op::Swap { table, first, second, column, between } => {
-                let (Some(first), Some(second)) = (self.at(*table, *first), self.at(*table, *second)) else { return };
+                let (Some(first), Some(second)) =
+                    (self.at(*table, *first), self.at(*table, *second))
+                else {
+                    return;
+                };
                 let column = column % plan.tables[*table].table.columns.len();
                 let between = self.row(plan, *table, &[*between; 12])[column].clone();
                 let values = [first, second].map(|at| self.rows[*table][at][column].clone());
@@ -303,8 +328,9 @@ impl History {
             }
             Op::Move { table, at } => {
                 let target = &plan.tables[*table].target;
-                let other =
-                    (0..plan.tables.len()).rev().find(|other| other != table && plan.tables[*other].target == *target);
+                let other = (0..plan.tables.len())
+                    .rev()
+                    .find(|other| other != table && plan.tables[*other].target == *target);
                 let (Some(to), Some(at)) = (other, self.at(*table, *at)) else { return };
                 let row = self.rows[*table][at].clone();
                 self.delete(plan, *table, at);
@@ -324,7 +350,11 @@ impl History {
     fn row(&self, plan: &Plan, table: usize, choices: &[u8]) -> Vec<Datum> {
         let columns = &plan.tables[table].table.columns;
         let base = columns.iter().zip(choices).map(|(column, choice)| {
-            if column.nullable && choice % 5 == 0 { Datum::Null } else { column.kind.value(choice / 5, plan.n_values) }
+            if column.nullable && choice % 5 == 0 {
+                Datum::Null
+            } else {
+                column.kind.value(choice / 5, plan.n_values)
+            }
         });
         let extra = choices.iter().rev().take(self.added[table].len());
         base.chain(extra.map(|choice| Datum::Int(i32::from(*choice)))).collect()
@@ -360,14 +390,21 @@ impl History {
     }
 
     /// Replaces, adds or removes a row, unless it conflicts with another row of the same target.
-    fn put(&mut self, plan: &Plan, table: usize, at: Option<usize>, new: Option<Vec<Datum>>) -> bool {
+    fn put(
+        &mut self,
+        plan: &Plan,
+        table: usize,
+        at: Option<usize>,
+        new: Option<Vec<Datum>>,
+    ) -> bool {
         let source = &plan.tables[table];
         if let Some(new) = &new {
             for (other, rows) in self.rows.iter().enumerate() {
                 let in_way = |(idx, row): (usize, &Vec<Datum>)| {
                     !(other == table && Some(idx) == at) && source.table.collide(row, new)
                 };
-                if plan.tables[other].target == source.target && rows.iter().enumerate().any(in_way) {
+                if plan.tables[other].target == source.target && rows.iter().enumerate().any(in_way)
+                {
                     return false;
                 }
             }

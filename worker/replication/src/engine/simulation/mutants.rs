@@ -32,8 +32,13 @@ pub(super) enum Broken {
 
 /// The first seed that fails. It must pass when nothing is broken.
 fn caught_at(n_seeds: u64, plan: fn(u64) -> Plan, broken: Option<Broken>) -> Option<(u64, String)> {
-    let (seed, what) = (0..n_seeds).find_map(|seed| run(&plan(seed), seed, broken).err().map(|what| (seed, what)))?;
-    assert_eq!(mutants::with(None, || run(&plan(seed), seed, None)).err(), None, "seed {seed} fails by itself");
+    let (seed, what) = (0..n_seeds)
+        .find_map(|seed| run(&plan(seed), seed, broken).err().map(|what| (seed, what)))?;
+    assert_eq!(
+        mutants::with(None, || run(&plan(seed), seed, None)).err(),
+        None,
+        "seed {seed} fails by itself"
+    );
     Some((seed, what))
 }
 
@@ -59,7 +64,9 @@ fn every_broken_rule_is_seen() {
         .map(|broken| (broken, Plan::copied as fn(u64) -> Plan));
     for (broken, plan) in random.into_iter().chain(copied) {
         match caught_at(500, plan, Some(broken)) {
-            Some((seed, what)) => println!("{:<22} seed {seed:>4}  {}", format!("{broken:?}"), first_line(&what)),
+            Some((seed, what)) => {
+                println!("{:<22} seed {seed:>4}  {}", format!("{broken:?}"), first_line(&what))
+            }
             None => missed.push(format!("{broken:?}")),
         }
     }
@@ -69,11 +76,14 @@ fn every_broken_rule_is_seen() {
 #[test]
 fn every_mutant_of_the_core_is_seen() {
     use Mutant::*;
-    let all = [NoKeys, NoBarrier, BatchesEarly, BatchesBackwards, LowPassesPending, LowInsideTransaction];
+    let all =
+        [NoKeys, NoBarrier, BatchesEarly, BatchesBackwards, LowPassesPending, LowInsideTransaction];
     let mut missed = Vec::new();
     for mutant in all {
         match mutants::with(Some(mutant), || caught_at(500, Plan::random, None)) {
-            Some((seed, what)) => println!("{:<22} seed {seed:>4}  {}", format!("{mutant:?}"), first_line(&what)),
+            Some((seed, what)) => {
+                println!("{:<22} seed {seed:>4}  {}", format!("{mutant:?}"), first_line(&what))
+            }
             None => missed.push(format!("{mutant:?}")),
         }
     }

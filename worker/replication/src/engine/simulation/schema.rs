@@ -40,7 +40,9 @@ impl Kind {
     pub(super) fn value(self, choice: u8, n_values: u8) -> Datum {
         match self {
             Self::Int => Datum::Int(i32::from(choice % n_values)),
-            Self::Folded | Self::Exact => Datum::Text(TEXTS[usize::from(choice) % TEXTS.len()].to_owned()),
+            Self::Folded | Self::Exact => {
+                Datum::Text(TEXTS[usize::from(choice) % TEXTS.len()].to_owned())
+            }
         }
     }
 
@@ -54,7 +56,9 @@ impl Kind {
 
     /// What two equal values in a key have in common; `None` for NULL, which equals nothing.
     pub(super) fn compared(self, value: &Datum, prefix: Option<usize>) -> Option<Datum> {
-        let Datum::Text(text) = value else { return (*value != Datum::Null).then(|| value.clone()) };
+        let Datum::Text(text) = value else {
+            return (*value != Datum::Null).then(|| value.clone());
+        };
         let text: String = text.chars().take(prefix.unwrap_or(usize::MAX)).collect();
         let text = text.trim_end_matches(' ');
         Some(Datum::Text(match self {
@@ -88,7 +92,11 @@ impl Table {
     pub(super) fn random(rng: &mut Rng) -> Self {
         let n_columns = rng.usize(2..=4);
         let mut columns: Vec<Column> = (0..n_columns)
-            .map(|idx| Column { name: format!("c{idx}"), kind: Kind::random(rng), nullable: rng.bool() })
+            .map(|idx| Column {
+                name: format!("c{idx}"),
+                kind: Kind::random(rng),
+                nullable: rng.bool(),
+            })
             .collect();
         let mut keys = Vec::new();
         // One table in five has no key, one has only keys that may be NULL.
@@ -101,13 +109,17 @@ impl Table {
             for idx in &primary {
                 columns[*idx].nullable = false;
             }
-            keys.push(Key { primary: true, parts: primary.iter().map(|idx| (*idx, None)).collect() });
+            keys.push(Key {
+                primary: true,
+                parts: primary.iter().map(|idx| (*idx, None)).collect(),
+            });
         }
         for _ in 0..rng.usize(..3) {
             let mut parts: Vec<(usize, Option<usize>)> = Vec::new();
             for _ in 0..rng.usize(1..=2) {
                 let idx = rng.usize(..n_columns);
-                let prefix = (columns[idx].kind != Kind::Int && rng.bool()).then(|| rng.usize(1..=2));
+                let prefix =
+                    (columns[idx].kind != Kind::Int && rng.bool()).then(|| rng.usize(1..=2));
                 if parts.iter().all(|(other, _)| *other != idx) {
                     parts.push((idx, prefix));
                 }
@@ -143,14 +155,18 @@ impl Table {
                 format!("UNIQUE KEY u{idx} ({columns})")
             });
         }
-        format!("CREATE TABLE `{name}` ({}) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci", parts.join(", "))
+        format!(
+            "CREATE TABLE `{name}` ({}) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
+            parts.join(", ")
+        )
     }
 
     /// The values of a row in each key; none where a part is NULL.
     pub(super) fn claims(&self, row: &[Datum]) -> Vec<(usize, Vec<Datum>)> {
         let claim = |(idx, key): (usize, &Key)| {
-            let values =
-                key.parts.iter().map(|(column, prefix)| self.columns[*column].kind.compared(&row[*column], *prefix));
+            let values = key.parts.iter().map(|(column, prefix)| {
+                self.columns[*column].kind.compared(&row[*column], *prefix)
+            });
             Some((idx, values.collect::<Option<Vec<Datum>>>()?))
         };
         self.keys.iter().enumerate().filter_map(claim).collect()

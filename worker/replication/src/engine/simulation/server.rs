@@ -20,16 +20,22 @@ pub(super) struct ServerTable {
 }
 
 impl ServerTable {
-    /// Takes the columns and keys of a table definition; rows get NULL for columns they do not have.
+    /// Takes the columns and keys of a table definition; rows get NULL for columns they do not
+    /// have.
     pub(super) fn follow(&mut self, table_def: &dm_ddl::table::Table) {
-        let kind = |column: &dm_ddl::table::Column| match (&column.data_type, column.collation.as_deref()) {
-            (DataType::Int, _) => Kind::Int,
-            (_, Some("utf8mb4_bin")) => Kind::Exact,
-            _ => Kind::Folded,
-        };
-        self.columns = table_def.columns.iter().map(|column| (column.name.clone(), kind(column))).collect();
+        let kind =
+            |column: &dm_ddl::table::Column| match (&column.data_type, column.collation.as_deref())
+            {
+                (DataType::Int, _) => Kind::Int,
+                (_, Some("utf8mb4_bin")) => Kind::Exact,
+                _ => Kind::Folded,
+            };
+        self.columns =
+            table_def.columns.iter().map(|column| (column.name.clone(), kind(column))).collect();
         let at = |on: &IndexOn| match on {
-            IndexOn::Column(name) => self.columns.iter().position(|(column, _)| column == name).unwrap_or_default(),
+            IndexOn::Column(name) => {
+                self.columns.iter().position(|(column, _)| column == name).unwrap_or_default()
+            }
             IndexOn::Expression(_) => 0,
         };
         let parts = |index: &dm_ddl::table::Index| {
@@ -41,16 +47,23 @@ impl ServerTable {
     }
 
     fn column(&self, name: &str) -> Result<usize, String> {
-        self.columns.iter().position(|(column, _)| column == name).ok_or_else(|| format!("no column {name}"))
+        self.columns
+            .iter()
+            .position(|(column, _)| column == name)
+            .ok_or_else(|| format!("no column {name}"))
     }
 
     /// Rows that conflict with this one, except the one that it replaces.
     fn in_way(&self, row: &[Datum], except: Option<usize>) -> Vec<usize> {
         let claim = |row: &[Datum], key: &[(usize, Option<usize>)]| -> Option<Vec<Datum>> {
-            key.iter().map(|(column, prefix)| self.columns[*column].1.compared(&row[*column], *prefix)).collect()
+            key.iter()
+                .map(|(column, prefix)| self.columns[*column].1.compared(&row[*column], *prefix))
+                .collect()
         };
         let collides = |other: &[Datum]| {
-            self.keys.iter().any(|key| matches!((claim(row, key), claim(other, key)), (Some(a), Some(b)) if a == b))
+            self.keys.iter().any(
+                |key| matches!((claim(row, key), claim(other, key)), (Some(a), Some(b)) if a == b),
+            )
         };
         let is_other = |idx: &usize| Some(*idx) != except;
         (0..self.rows.len()).filter(is_other).filter(|idx| collides(&self.rows[*idx])).collect()
@@ -73,7 +86,8 @@ impl Server {
                     rows.push(parser.list(Parser::literal)?);
                 }
                 let upsert = parser.takes("ON");
-                let columns = names.iter().map(|name| table.column(name)).collect::<Result<Vec<_>, _>>()?;
+                let columns =
+                    names.iter().map(|name| table.column(name)).collect::<Result<Vec<_>, _>>()?;
                 let mut n_affected = 0;
                 for values in rows {
                     let mut row = vec![Datum::Null; table.columns.len()];
@@ -91,7 +105,10 @@ impl Server {
                         }
                         (_, [first, ..]) if upsert => {
                             if let [other, ..] = table.in_way(&row, Some(*first)).as_slice() {
-                                return Err(format!("1062: {row:?} against {:?}", table.rows[*other]));
+                                return Err(format!(
+                                    "1062: {row:?} against {:?}",
+                                    table.rows[*other]
+                                ));
                             }
                             n_affected += if table.rows[*first] == row { 1 } else { 2 };
                             // Columns that are not given keep their values.
@@ -99,7 +116,9 @@ impl Server {
                                 table.rows[*first][*column] = row[*column].clone();
                             }
                         }
-                        (_, [first, ..]) => return Err(format!("1062: {row:?} against {:?}", table.rows[*first])),
+                        (_, [first, ..]) => {
+                            return Err(format!("1062: {row:?} against {:?}", table.rows[*first]));
+                        }
                     }
                 }
                 Ok(n_affected)
@@ -173,14 +192,20 @@ fn lex(sql: &str) -> Result<Vec<Token>, String> {
                 while let Some(digit) = chars.next_if(char::is_ascii_digit) {
                     digits.push(digit);
                 }
-                tokens.push(Token::Literal(Datum::Int(digits.parse().map_err(|_| format!("no number: {digits}"))?)));
+                tokens.push(Token::Literal(Datum::Int(
+                    digits.parse().map_err(|_| format!("no number: {digits}"))?,
+                )));
             }
             c if c.is_ascii_alphabetic() => {
                 let mut word = c.to_string();
                 while let Some(c) = chars.next_if(|c| c.is_ascii_alphanumeric()) {
                     word.push(c);
                 }
-                tokens.push(if word == "NULL" { Token::Literal(Datum::Null) } else { Token::Word(word) });
+                tokens.push(if word == "NULL" {
+                    Token::Literal(Datum::Null)
+                } else {
+                    Token::Word(word)
+                });
             }
             sign => tokens.push(Token::Word(sign.to_string())),
         }
@@ -217,7 +242,11 @@ impl Parser {
     }
 
     fn expect(&mut self, word: &str) -> Result<(), String> {
-        if self.takes(word) { Ok(()) } else { Err(format!("1064: {word} expected, {:?}", self.tokens.get(self.at))) }
+        if self.takes(word) {
+            Ok(())
+        } else {
+            Err(format!("1064: {word} expected, {:?}", self.tokens.get(self.at)))
+        }
     }
 
     fn word(&mut self) -> Result<String, String> {
@@ -268,12 +297,17 @@ impl Parser {
                 Test::Null => *value == Datum::Null,
                 Test::Same(wanted) => value == wanted,
                 Test::Equal(list) => list.iter().any(|wanted| {
-                    matches!((kind.compared(value, None), kind.compared(wanted, None)), (Some(a), Some(b)) if a == b)
+                    matches!(
+                        (kind.compared(value, None), kind.compared(wanted, None)),
+                        (Some(a), Some(b)) if a == b
+                    )
                 }),
             }
         };
-        let is_found = |row: &[Datum]| any.iter().any(|all| all.iter().all(|test| is_met(row, test)));
-        let mut found: Vec<usize> = (0..table.rows.len()).filter(|idx| is_found(&table.rows[*idx])).collect();
+        let is_found =
+            |row: &[Datum]| any.iter().any(|all| all.iter().all(|test| is_met(row, test)));
+        let mut found: Vec<usize> =
+            (0..table.rows.len()).filter(|idx| is_found(&table.rows[*idx])).collect();
         if self.takes("LIMIT") {
             found.truncate(1);
         }
@@ -289,8 +323,9 @@ impl Parser {
         };
         let columns = names.iter().map(|name| table.column(name)).collect::<Result<Vec<_>, _>>()?;
         self.expect("IN")?;
-        let tests =
-            |row: Vec<Datum>| columns.iter().zip(row).map(|(at, value)| (*at, Test::Equal(vec![value]))).collect();
+        let tests = |row: Vec<Datum>| {
+            columns.iter().zip(row).map(|(at, value)| (*at, Test::Equal(vec![value]))).collect()
+        };
         Ok(Some(self.list(|parser| parser.list(Self::literal))?.into_iter().map(tests).collect()))
     }
 
@@ -308,11 +343,17 @@ impl Parser {
 
     fn test(&mut self, table: &ServerTable) -> Result<(usize, Test), String> {
         if self.takes("CAST") {
-            // CAST(CONVERT(column USING utf8mb4) AS BINARY)=CAST(CONVERT(literal USING utf8mb4) AS BINARY)
-            let converted = |parser: &mut Self, words: &[&str]| words.iter().try_for_each(|word| parser.expect(word));
+            // CAST(CONVERT(column USING utf8mb4) AS BINARY)=CAST(CONVERT(literal USING utf8mb4) AS
+            // BINARY)
+            let converted = |parser: &mut Self, words: &[&str]| {
+                words.iter().try_for_each(|word| parser.expect(word))
+            };
             converted(self, &["(", "CONVERT", "("])?;
             let column = table.column(&self.ident()?)?;
-            converted(self, &["USING", "utf8mb4", ")", "AS", "BINARY", ")", "=", "CAST", "(", "CONVERT", "("])?;
+            converted(
+                self,
+                &["USING", "utf8mb4", ")", "AS", "BINARY", ")", "=", "CAST", "(", "CONVERT", "("],
+            )?;
             let value = self.literal()?;
             converted(self, &["USING", "utf8mb4", ")", "AS", "BINARY", ")"])?;
             return Ok((column, Test::Same(value)));

@@ -43,11 +43,14 @@ pub(super) fn shrink(mut plan: Plan, schedule: u64, broken: Option<Broken>) -> S
     let tables: Vec<String> = plan
         .tables
         .iter()
-        .map(|source| format!("{} -> {}", source.table.create(&source.name.table, usize::MAX), source.target))
+        .map(|source| {
+            format!("{} -> {}", source.table.create(&source.name.table, usize::MAX), source.target)
+        })
         .collect();
     let (schedule, what) = found.unwrap_or_default();
     format!(
-        "shrunk to {} steps, schedule {schedule}: {what}\n{}\n{:#?}\n{} appliers, {} rows a batch, {} rows a slice, {:?}",
+        "shrunk to {} steps, schedule {schedule}: {what}\n{}\n{:#?}\n\
+         {} appliers, {} rows a batch, {} rows a slice, {:?}",
         plan.steps.len(),
         tables.join("\n"),
         plan.steps,
@@ -59,5 +62,6 @@ pub(super) fn shrink(mut plan: Plan, schedule: u64, broken: Option<Broken>) -> S
 }
 
 fn fails(plan: &Plan, schedule: u64, broken: Option<Broken>) -> Option<(u64, String)> {
-    (schedule..schedule + SCHEDULES).find_map(|schedule| run(plan, schedule, broken).err().map(|what| (schedule, what)))
+    (schedule..schedule + SCHEDULES)
+        .find_map(|schedule| run(plan, schedule, broken).err().map(|what| (schedule, what)))
 }

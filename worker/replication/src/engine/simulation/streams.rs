@@ -1,9 +1,11 @@
-//! Real engines and the real coordinator move tables between streams: each change arrives once and in order.
+//! Real engines and the real coordinator move tables between streams: each change arrives once and
+//! in order.
 //!
-//! This module plays the worker's shell and an operator. Commits and their answers come in any order, streams are ended
-//! and refused, DDLs take long, the worker dies, and the source fails over. Only after a failover may a run end with a refusal.
-//! In some seeds, no long DDL of one schema ends before the other schema has all its changes.
-//! The steps of a seed that fails are printed.
+//! This module plays the worker's shell and an operator. Commits and their answers come in any
+//! order, streams are ended and refused, DDLs take long, the worker dies, and the source fails
+//! over. Only after a failover may a run end with a refusal. In some seeds, no long DDL of one
+//! schema ends before the other schema has all its changes. The steps of a seed that fails are
+//! printed.
 
 mod routed;
 mod source;
@@ -71,7 +73,14 @@ fn tables_share_their_target_as_in_a_task_without_lag() {
     play(
         World::routed,
         n_seeds() / 3,
-        &["crash", "refusal", "multi-table DDL", "return", "DDL of a schema that is detached", "long DDL again"],
+        &[
+            "crash",
+            "refusal",
+            "multi-table DDL",
+            "return",
+            "DDL of a schema that is detached",
+            "long DDL again",
+        ],
     );
 }
 
@@ -163,11 +172,13 @@ impl World {
         Self { may_fail_over: seed % 2 == 1, ..Self::of(rng, config, source, target) }
     }
 
-    /// With `shard-mode` no target has two tables at one time, because the lock would keep it merged.
+    /// With `shard-mode` no target has two tables at one time, because the lock would keep it
+    /// merged.
     fn routed(seed: u32) -> Self {
         let mut rng = Rng::with_seed(seed.into());
         let mut config = config(SHAPE);
-        config.router = route::Router::compile(&routed::routes(), CaseSensitivity::Sensitive).unwrap();
+        config.router =
+            route::Router::compile(&routed::routes(), CaseSensitivity::Sensitive).unwrap();
         config.dialect = [Dialect::MySql, Dialect::MariaDb][rng.usize(..2)];
         (config.merges.is_listed, config.merges.is_sharded) = (true, seed.is_multiple_of(3));
         (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, rng.usize(1..=4));
@@ -180,12 +191,19 @@ impl World {
 
     fn of(rng: Rng, config: Config, source: Source, mut target: Target) -> Self {
         let config = Arc::new(config);
-        target.reset(MAIN, &TableProgress::of_stream(&start(SHAPE, &config).resume).start, config.slicing);
+        target.reset(
+            MAIN,
+            &TableProgress::of_stream(&start(SHAPE, &config).resume).start,
+            config.slicing,
+        );
         Self {
             core: Coordinator::new(Arc::clone(&config), target.metadata(), Vec::new()),
             may_fail_over: false,
             n_faults: 8,
-            trace: vec![("start", format!("slices of {} rows, {}", config.slicing.slice_rows, source.describe()))],
+            trace: vec![(
+                "start",
+                format!("slices of {} rows, {}", config.slicing.slice_rows, source.describe()),
+            )],
             rng,
             now: UnixMillis(0),
             config,
@@ -208,28 +226,42 @@ impl World {
             if self.rng.usize(..8) == 0 {
                 self.steer()?;
             }
-            self.target.step(&self.source)?.into_iter().for_each(|number| self.core.ddl_ended(number));
+            self.target
+                .step(&self.source)?
+                .into_iter()
+                .for_each(|number| self.core.ddl_ended(number));
             for stream in self.streams() {
                 self.turn(stream, laziness)?;
             }
             let is_read = self.running.get(&MAIN).is_some_and(|main| {
-                main.events.is_empty() && main.engine.wants_events() && main.engine.committer.is_settled()
+                main.events.is_empty()
+                    && main.engine.wants_events()
+                    && main.engine.committer.is_settled()
             });
             if self.patience == 0 {
                 self.trace.push(("given up", String::new()));
                 return Ok(());
             }
             if is_read && self.target.tables.is_empty() {
-                if let Some((found, wanted)) = self.target.contents.as_ref().zip(self.source.wanted.as_ref()) {
+                if let Some((found, wanted)) =
+                    self.target.contents.as_ref().zip(self.source.wanted.as_ref())
+                {
                     found.compare(wanted)?;
                 }
                 let found = self.target.versions;
                 let wanted = self.source.versions;
-                return if found == wanted { Ok(()) } else { Err(format!("{found:?} instead of {wanted:?}")) };
+                return if found == wanted {
+                    Ok(())
+                } else {
+                    Err(format!("{found:?} instead of {wanted:?}"))
+                };
             }
         }
-        let streams: Vec<_> =
-            self.running.values().map(|it| (it.engine.last_read().0, it.engine.reader.blocked_on())).collect();
+        let streams: Vec<_> = self
+            .running
+            .values()
+            .map(|it| (it.engine.last_read().0, it.engine.reader.blocked_on()))
+            .collect();
         Err(format!("no end: {streams:?} {}", describe(self.core.rows())))
     }
 
@@ -266,9 +298,13 @@ impl World {
     }
 
     fn feed(&mut self, stream: StreamId, input: Input) {
-        let Some(run) = self.running.get_mut(&stream).filter(|run| run.error.is_none()) else { return };
+        let Some(run) = self.running.get_mut(&stream).filter(|run| run.error.is_none()) else {
+            return;
+        };
         run.error = run.engine.handle(self.now, input).err();
-        run.commands.extend(std::iter::from_fn(|| run.engine.poll()).filter(|it| !matches!(it, Command::Report(_))));
+        run.commands.extend(
+            std::iter::from_fn(|| run.engine.poll()).filter(|it| !matches!(it, Command::Report(_))),
+        );
         self.core.committed(run.engine.take_committed());
     }
 
@@ -279,8 +315,12 @@ impl World {
         self.trace.push(("other order", format!("{stream} {}", report.message)));
         self.patience = self.patience.saturating_sub(1);
         self.close(stream)?;
-        let tables: Vec<TableName> =
-            self.core.tables_of(stream).filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();
+        let tables: Vec<TableName> = self
+            .core
+            .tables_of(stream)
+            .filter(|row| row.is_detached())
+            .map(|row| row.table.clone())
+            .collect();
         tables.into_iter().try_for_each(|table| self.refuse(table, report.clone()))
     }
 
@@ -288,11 +328,13 @@ impl World {
         let kind = self.rng.usize(..5);
         if kind > 1 {
             let table = self.source.any_table(&mut self.rng);
-            return self.refuse(table.clone(), Report::of(&Error::TargetMissing { table }, Retry::Never));
+            return self
+                .refuse(table.clone(), Report::of(&Error::TargetMissing { table }, Retry::Never));
         }
         if kind == 0 {
             self.streams().into_iter().try_for_each(|stream| self.close(stream))?;
-            self.core = Coordinator::new(Arc::clone(&self.config), self.target.metadata(), Vec::new());
+            self.core =
+                Coordinator::new(Arc::clone(&self.config), self.target.metadata(), Vec::new());
             self.trace.push(("crash", String::new()));
         }
         if std::mem::take(&mut self.may_fail_over) {
@@ -307,7 +349,11 @@ impl World {
         let Some(stream) = self.core.stream_of(&table) else { return Ok(()) };
         self.close(stream)?;
         if self.core.stream_of(&table) == Some(stream) {
-            let mut rows = self.core.suspended(&[table], &[(stream, self.target.resume(stream))].into(), self.now);
+            let mut rows = self.core.suspended(
+                &[table],
+                &[(stream, self.target.resume(stream))].into(),
+                self.now,
+            );
             rows[0].reason.state = TableState::Refused(Box::new(report));
             self.commit("refusal", rows);
         }
@@ -335,7 +381,10 @@ impl World {
         }
         let target = &self.target;
         let resume = self.target.resume(stream);
-        self.trace.push(("open", format!("{stream} at {} + {}", resume.low_watermark, resume.committed_above)));
+        self.trace.push((
+            "open",
+            format!("{stream} at {} + {}", resume.low_watermark, resume.committed_above),
+        ));
         let start = Start {
             resume,
             rows: target.progress[&stream].clone(),
@@ -356,7 +405,13 @@ impl World {
         let engine = Engine::new(config, start);
         self.running.insert(
             stream,
-            Running { engine, events: VecDeque::new(), commands: Vec::new(), answers: Vec::new(), error: None },
+            Running {
+                engine,
+                events: VecDeque::new(),
+                commands: Vec::new(),
+                answers: Vec::new(),
+                error: None,
+            },
         );
         self.connect(stream);
     }
@@ -416,8 +471,11 @@ impl World {
             self.commit("catch up", catch_up.rows);
         }
         if self.core.forget_returned(watermark) {
-            self.target.tables.retain(|_, row| row.is_detached() || row.progress.since > watermark.next());
-            let oldest = self.core.rows().map(|row| row.progress.start.number).fold(watermark, Ord::min);
+            self.target
+                .tables
+                .retain(|_, row| row.is_detached() || row.progress.since > watermark.next());
+            let oldest =
+                self.core.rows().map(|row| row.progress.start.number).fold(watermark, Ord::min);
             self.target.archive.retain(|(number, _), _| *number > oldest);
         }
         for row in self.core.catch_up_planner().left_behind(watermark) {
@@ -426,7 +484,8 @@ impl World {
         let table = self.source.any_table(&mut self.rng);
         self.end_wait(table);
         // These names exist only inside a RENAME.
-        let spare: Vec<TableName> = self.target.tables.keys().filter(|it| it.table.starts_with('x')).cloned().collect();
+        let spare: Vec<TableName> =
+            self.target.tables.keys().filter(|it| it.table.starts_with('x')).cloned().collect();
         spare.into_iter().for_each(|table| self.end_wait(table));
         Ok(())
     }
@@ -439,13 +498,19 @@ impl World {
             _ => None,
         };
         let ddls = run.engine.long_ddls(&Vec::from_iter(run.commands.iter().filter_map(applier)));
-        let is_awaited = self.running.values().any(|it| matches!(it.engine.blocked_on(), Some(Blocked::SchemaDdl(_))));
+        let is_awaited = self
+            .running
+            .values()
+            .any(|it| matches!(it.engine.blocked_on(), Some(Blocked::SchemaDdl(_))));
         // Otherwise a transaction of both schemas could wait in memory.
         let is_awaited = is_awaited || self.target.blocks_d;
         for wait in self.core.leaving(stream, &ddls, is_awaited) {
             let mut closed = BTreeMap::new();
-            while let Some(stream) =
-                wait.tables.iter().filter_map(|it| self.core.stream_of(it)).find(|it| !closed.contains_key(it))
+            while let Some(stream) = wait
+                .tables
+                .iter()
+                .filter_map(|it| self.core.stream_of(it))
+                .find(|it| !closed.contains_key(it))
             {
                 self.close(stream)?;
                 closed.insert(stream, self.target.resume(stream));
@@ -501,8 +566,10 @@ fn describe<'a>(rows: impl IntoIterator<Item = &'a TableStream>) -> String {
 fn traced(stream: StreamId, command: &Command) -> Option<(&'static str, String)> {
     match command {
         Command::Run { batch, .. } => {
-            let is_multi_table = batch.suspended.iter().any(|row| row.reason.state == TableState::AtMultiTableDdl);
-            let numbers: Vec<u64> = batch.progress.transactions.iter().map(|number| number.0).collect();
+            let is_multi_table =
+                batch.suspended.iter().any(|row| row.reason.state == TableState::AtMultiTableDdl);
+            let numbers: Vec<u64> =
+                batch.progress.transactions.iter().map(|number| number.0).collect();
             Some((
                 if is_multi_table { "multi-table DDL" } else { "rows" },
                 format!("{stream} {numbers:?} {}", describe(&batch.suspended)),

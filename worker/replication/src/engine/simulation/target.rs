@@ -1,5 +1,5 @@
-//! The target, with everything that survives a crash: tables, progress rows, definitions; and the reference with which
-//! it is compared.
+//! The target, with everything that survives a crash: tables, progress rows, definitions; and the
+//! reference with which it is compared.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,8 @@ pub(super) struct Target {
     executed: BTreeSet<(SequenceNumber, u32)>,
     /// Columns that every table of the source has from the start.
     base: BTreeMap<TableName, Vec<String>>,
-    /// With slices, a target may contain a part of a source transaction, which the reference includes as well.
+    /// With slices, a target may contain a part of a source transaction, which the reference
+    /// includes as well.
     forgets_committed_above: bool,
     /// It is copied in rounds, so it is compared only after each round and at the end.
     is_copy: bool,
@@ -57,13 +58,21 @@ impl Target {
             let names = source.table.columns.iter().map(|column| column.name.clone()).collect();
             target.base.insert(source.target.clone(), names);
             if plan.wide_target || plan.copied {
-                let stored = Some(Arc::new(table_def(&source.table.create(&source.name.table, usize::MAX))));
-                target.table_defs.push(StoredTableDef::new(source.name.clone(), SequenceNumber(0), stored));
+                let stored =
+                    Some(Arc::new(table_def(&source.table.create(&source.name.table, usize::MAX))));
+                target.table_defs.push(StoredTableDef::new(
+                    source.name.clone(),
+                    SequenceNumber(0),
+                    stored,
+                ));
             }
         }
         for name in target.base.keys() {
             if plan.wide_target {
-                apply_ddl(&mut target.tracker, &format!("ALTER TABLE s.{} ADD COLUMN pad INT", name.table));
+                apply_ddl(
+                    &mut target.tracker,
+                    &format!("ALTER TABLE s.{} ADD COLUMN pad INT", name.table),
+                );
             }
             let table = target.server.tables.entry(name.clone()).or_default();
             if let Some(table_def) = target.tracker.table(name) {
@@ -87,9 +96,13 @@ impl Target {
     pub(super) fn write(&mut self, statements: &[Dml]) -> Result<(), String> {
         for statement in statements {
             let sql = String::from_utf8_lossy(&statement.sql);
-            let n_affected = self.server.execute(&sql).map_err(|error| format!("{error}, for {sql}"))?;
+            let n_affected =
+                self.server.execute(&sql).map_err(|error| format!("{error}, for {sql}"))?;
             if statement.affected.divergence(n_affected) != 0 {
-                return Err(format!("{n_affected} rows affected, {:?} expected, for {sql}", statement.affected));
+                return Err(format!(
+                    "{n_affected} rows affected, {:?} expected, for {sql}",
+                    statement.affected
+                ));
             }
         }
         Ok(())
@@ -97,13 +110,22 @@ impl Target {
 
     /// The columns that the source's table has too.
     fn columns(&self, table: &TableName) -> Vec<String> {
-        self.server.tables[table].columns.iter().map(|(name, _)| name.clone()).filter(|name| name != "pad").collect()
+        self.server.tables[table]
+            .columns
+            .iter()
+            .map(|(name, _)| name.clone())
+            .filter(|name| name != "pad")
+            .collect()
     }
 
     /// A row of the copy.
     pub(super) fn insert_row(&mut self, table: &TableName, row: &[Datum]) -> Result<(), String> {
         let values: Vec<String> = row.iter().map(Datum::literal).collect();
-        let sql = format!("INSERT INTO {table} (`{}`) VALUES ({})", self.columns(table).join("`,`"), values.join(","));
+        let sql = format!(
+            "INSERT INTO {table} (`{}`) VALUES ({})",
+            self.columns(table).join("`,`"),
+            values.join(",")
+        );
         self.server.execute(&sql).map(drop).map_err(|error| format!("{error}, for {sql}"))
     }
 
@@ -111,10 +133,18 @@ impl Target {
         self.server.tables.get_mut(table).expect("a table of the plan").rows.clear();
     }
 
-    pub(super) fn check_rows(&self, table: &TableName, mut wanted: Vec<Vec<Datum>>) -> Result<(), String> {
+    pub(super) fn check_rows(
+        &self,
+        table: &TableName,
+        mut wanted: Vec<Vec<Datum>>,
+    ) -> Result<(), String> {
         let found = project(&self.server.tables[table], &self.columns(table))?;
         wanted.sort();
-        if found == wanted { Ok(()) } else { Err(format!("{table} has {found:?}, its covered rows are {wanted:?}")) }
+        if found == wanted {
+            Ok(())
+        } else {
+            Err(format!("{table} has {found:?}, its covered rows are {wanted:?}"))
+        }
     }
 
     /// The fence of a transaction.
@@ -125,19 +155,33 @@ impl Target {
         progress: &Progress,
         table_defs: &TableDefs,
     ) -> Result<(), String> {
-        let first = || ProgressRow::first(StreamId::MAIN, applier, ClusterId("c".into()), Epoch(1), config.slicing);
+        let first = || {
+            ProgressRow::first(
+                StreamId::MAIN,
+                applier,
+                ClusterId("c".into()),
+                Epoch(1),
+                config.slicing,
+            )
+        };
         let row = self.appliers.entry(applier).or_insert_with(first);
         for transaction in &progress.transactions {
             if !self.committed.insert(*transaction) {
                 return Err(format!("S5: transaction {transaction} is committed twice"));
             }
         }
-        let update = row.advance(progress.clone()).map_err(|error| format!("a progress row refuses: {error}"))?;
+        let update = row
+            .advance(progress.clone())
+            .map_err(|error| format!("a progress row refuses: {error}"))?;
         row.apply(&update, None);
-        self.restarts.extend(table_defs.stored.iter().filter_map(|it| Some((it.table.clone(), it.restarts_copy?))));
+        self.restarts.extend(
+            table_defs.stored.iter().filter_map(|it| Some((it.table.clone(), it.restarts_copy?))),
+        );
         self.table_defs.extend(table_defs.stored.iter().cloned());
         let is_obsolete = |row: &StoredTableDef| {
-            let is_named = |it: &ObsoleteVersions| it.table == row.table && row.from_sequence_number < it.before;
+            let is_named = |it: &ObsoleteVersions| {
+                it.table == row.table && row.from_sequence_number < it.before
+            };
             row.from_sequence_number > SequenceNumber(0) && table_defs.obsolete.iter().any(is_named)
         };
         self.table_defs.retain(|row| !is_obsolete(row));
@@ -151,10 +195,10 @@ impl Target {
         sql: &str,
         history: &History,
     ) -> Result<(), String> {
-        let pieces =
-            dm_ddl::pieces(sql, &dm_ddl::ParseContext::default(), "").map_err(|error| format!("{error}, for {sql}"))?;
-        // Takeover concludes from the table definition's hash that it has already run. A TRUNCATE is repeated, which
-        // must be harmless.
+        let pieces = dm_ddl::pieces(sql, &dm_ddl::ParseContext::default(), "")
+            .map_err(|error| format!("{error}, for {sql}"))?;
+        // Takeover concludes from the table definition's hash that it has already run. A TRUNCATE
+        // is repeated, which must be harmless.
         if !self.executed.insert((transaction, piece)) && !sql.starts_with("TRUNCATE") {
             return Ok(());
         }
@@ -181,13 +225,18 @@ impl Target {
         transactions.extend(self.executed.iter().map(|(transaction, _)| *transaction));
         self.check_against(history, &transactions)?;
         // S5: the contents of the progress rows.
-        let Some(resume) = dm_fence::resume(&self.rows(), StreamId::MAIN).filter(|_| !self.forgets_committed_above)
+        let Some(resume) = dm_fence::resume(&self.rows(), StreamId::MAIN)
+            .filter(|_| !self.forgets_committed_above)
         else {
             return Ok(());
         };
         for (transaction, effects) in &history.transactions {
-            if !effects.is_empty() && resume.skips(*transaction) != self.committed.contains(transaction) {
-                return Err(format!("S5: transaction {transaction} is committed or not against the progress rows"));
+            if !effects.is_empty()
+                && resume.skips(*transaction) != self.committed.contains(transaction)
+            {
+                return Err(format!(
+                    "S5: transaction {transaction} is committed or not against the progress rows"
+                ));
             }
         }
         Ok(())
@@ -200,12 +249,16 @@ impl Target {
     ) -> Result<(), String> {
         let serial = Serial::of(self.base.clone(), history, transactions)?;
         for (name, (columns, rows)) in &serial.tables {
-            let Some(table) = self.server.tables.get(name) else { return Err(format!("1146: {name}")) };
+            let Some(table) = self.server.tables.get(name) else {
+                return Err(format!("1146: {name}"));
+            };
             let found = project(table, columns)?;
             let mut wanted = rows.clone();
             wanted.sort();
             if found != wanted {
-                return Err(format!("{name} has {found:?}, serial execution of {transactions:?} has {wanted:?}"));
+                return Err(format!(
+                    "{name} has {found:?}, serial execution of {transactions:?} has {wanted:?}"
+                ));
             }
         }
         Ok(())
@@ -214,7 +267,8 @@ impl Target {
 
 fn project(table: &ServerTable, columns: &[String]) -> Result<Vec<Vec<Datum>>, String> {
     let at = |name: &String| table.columns.iter().position(|(column, _)| column == name);
-    let at: Vec<usize> = columns.iter().map(at).collect::<Option<_>>().ok_or("a column is missing")?;
+    let at: Vec<usize> =
+        columns.iter().map(at).collect::<Option<_>>().ok_or("a column is missing")?;
     let mut rows: Vec<Vec<Datum>> =
         table.rows.iter().map(|row| at.iter().map(|idx| row[*idx].clone()).collect()).collect();
     rows.sort();
@@ -232,15 +286,20 @@ impl Serial {
         history: &History,
         transactions: &BTreeSet<SequenceNumber>,
     ) -> Result<Self, String> {
-        let tables = base.into_iter().map(|(name, columns)| (name, (columns, Vec::new()))).collect();
+        let tables =
+            base.into_iter().map(|(name, columns)| (name, (columns, Vec::new()))).collect();
         let mut serial = Self { tables };
-        for (transaction, effects) in
-            history.transactions.iter().filter(|(transaction, _)| transactions.contains(transaction))
+        for (transaction, effects) in history
+            .transactions
+            .iter()
+            .filter(|(transaction, _)| transactions.contains(transaction))
         {
             for effect in effects {
-                serial
-                    .apply(effect)
-                    .ok_or_else(|| format!("transaction {transaction} is applied without what it needs: {effect:?}"))?;
+                serial.apply(effect).ok_or_else(|| {
+                    format!(
+                        "transaction {transaction} is applied without what it needs: {effect:?}"
+                    )
+                })?;
             }
         }
         Ok(serial)

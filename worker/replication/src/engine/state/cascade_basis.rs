@@ -15,17 +15,21 @@ use crate::name_case::Spelling;
 pub(super) struct CascadeBasis {
     /// The definitions' keys with `CASCADE` or `SET NULL`, by child table.
     keys: BTreeMap<TableName, Vec<ForeignKey>>,
-    /// The targets of these tables, in lower case. Another shard that comes or goes there may decide whether a cascade
-    /// can be replayed.
+    /// The targets of these tables, in lower case. Another shard that comes or goes there may
+    /// decide whether a cascade can be replayed.
     targets: BTreeSet<TableName>,
 }
 
 impl CascadeBasis {
-    /// `None` if a key names no parent columns, because it then depends on the parent's definition too.
+    /// `None` if a key names no parent columns, because it then depends on the parent's definition
+    /// too.
     pub(super) fn of(links: &[Link]) -> Option<Self> {
         let mut basis = Self::default();
         for link in links {
-            basis.keys.entry(link.child.clone()).or_insert_with(|| cascading(&link.table_def).cloned().collect());
+            basis
+                .keys
+                .entry(link.child.clone())
+                .or_insert_with(|| cascading(&link.table_def).cloned().collect());
             basis.targets.insert(lower(&link.target));
         }
         let names_columns = basis.keys.values().flatten().all(|key| !key.parent_columns.is_empty());
@@ -33,7 +37,12 @@ impl CascadeBasis {
     }
 
     /// Whether the graph stays the same if `table` has this definition, or none.
-    pub(super) fn holds_with(&self, table: &TableName, target: &TableName, table_def: Option<&Table>) -> bool {
+    pub(super) fn holds_with(
+        &self,
+        table: &TableName,
+        target: &TableName,
+        table_def: Option<&Table>,
+    ) -> bool {
         let mut keys = table_def.into_iter().flat_map(cascading);
         match self.keys.get(table) {
             Some(known) => keys.eq(known),
@@ -55,7 +64,8 @@ mod tests {
     use super::*;
     use crate::engine::testbed::table_def;
 
-    const CASCADE: &str = "p INT, CONSTRAINT k FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE";
+    const CASCADE: &str =
+        "p INT, CONSTRAINT k FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE";
 
     #[test]
     fn only_cascading_keys_and_shards_of_child_tables_change_the_graph() {

@@ -1,10 +1,11 @@
-//! Where the reader is: the binlog position, the sequence number, and whether that number is already committed.
+//! Where the reader is: the binlog position, the sequence number, and whether that number is
+//! already committed.
 //!
-//! After a source failover the order of transactions may differ, so numbers from the previous server are checked
-//! against GTIDs.
+//! After a source failover the order of transactions may differ, so numbers from the previous
+//! server are checked against GTIDs.
 //!
-//! A transaction is *handed over* once it is passed to the committer. `intake` collects the rows of the current
-//! transaction.
+//! A transaction is *handed over* once it is passed to the committer. `intake` collects the rows of
+//! the current transaction.
 
 use dm_fence::{ReadPoint, Resume, SequenceNumber, TableProgress};
 use dm_model::{GtidSet, Location, TableName, gtid::Gtid};
@@ -44,14 +45,16 @@ impl Cursor {
         self.number() == self.numbering.handed_over.next()
     }
 
-    /// After a MySQL failover: whether it is uncertain which slices of this transaction are committed. All slices share
-    /// one GTID, so GTIDs cannot confirm their numbers. They are certain only if this is the first transaction after
-    /// the low watermark, and no other has commits above it.
+    /// After a MySQL failover: whether it is uncertain which slices of this transaction are
+    /// committed. All slices share one GTID, so GTIDs cannot confirm their numbers. They are
+    /// certain only if this is the first transaction after the low watermark, and no other has
+    /// commits above it.
     pub(super) fn has_ambiguous_slices(&self) -> bool {
         let transaction = self.intake.transaction_first();
         let Numbering { resume, elsewhere, .. } = &self.numbering;
         let is_alone = || {
-            // `read`: all GTIDs up to and including this transaction. `named`: the GTIDs of `committed_above`.
+            // `read`: all GTIDs up to and including this transaction. `named`: the GTIDs of
+            // `committed_above`.
             let read = self.stream.span().end.gtid;
             let named = &resume.committed_above_gtid;
             transaction == resume.low_watermark.next()
@@ -59,7 +62,8 @@ impl Cursor {
                 && self.stream.gtid().is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
                 && read.is_some_and(|read| named.iter().all(|set| read.contains_set(set)))
         };
-        let is_among_committed = transaction <= *elsewhere && resume.committed_above.last() >= Some(transaction);
+        let is_among_committed =
+            transaction <= *elsewhere && resume.committed_above.last() >= Some(transaction);
         is_among_committed && !is_alone()
     }
 
@@ -68,8 +72,8 @@ impl Cursor {
         SequenceNumber(self.intake.transaction_first().0.saturating_sub(1))
     }
 
-    /// Whether reading can pause here. After a reconnect inside a large transaction none is open, but its first slices
-    /// are already handed over, so it must be finished first.
+    /// Whether reading can pause here. After a reconnect inside a large transaction none is open,
+    /// but its first slices are already handed over, so it must be finished first.
     pub(in crate::engine) fn is_between_transactions(&self) -> bool {
         self.stream.transaction().is_none() && !self.numbering.is_handed_over(self.number())
     }
@@ -80,8 +84,8 @@ impl Cursor {
         ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
     }
 
-    /// The location after the current event. It has no GTID set, because the rows of a CREATE TABLE … SELECT follow
-    /// under the same GTID.
+    /// The location after the current event. It has no GTID set, because the rows of a CREATE TABLE
+    /// … SELECT follow under the same GTID.
     pub(in crate::engine) fn after_event(&self) -> Location {
         Location::new(self.stream.span().end.position, None)
     }
@@ -91,15 +95,17 @@ impl Cursor {
         self.stream.transaction().is_some_and(|transaction| transaction.xa)
     }
 
-    /// In a task that took over from the original DM: whether that has already applied the current change of `table`.
+    /// In a task that took over from the original DM: whether that has already applied the current
+    /// change of `table`.
     pub(in crate::engine) fn written_by_dm(&self, config: &Config, table: &TableName) -> Written {
         let end = self.stream.event_end();
         let gtid = self.stream.gtid();
         config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, end, gtid))
     }
 
-    /// All servers count the same rows, but the bytes of their images may differ. So if the target contains slices that
-    /// were cut by bytes on another server, their numbers cannot be matched here.
+    /// All servers count the same rows, but the bytes of their images may differ. So if the target
+    /// contains slices that were cut by bytes on another server, their numbers cannot be matched
+    /// here.
     pub(in crate::engine) fn check_cut(&self) -> Result<(), RunError> {
         let transaction = self.intake.transaction_first();
         if self.intake.is_full_of_bytes() && transaction <= self.numbering.elsewhere {
@@ -125,7 +131,8 @@ pub(in crate::engine) struct Numbering {
     resume: Resume,
     /// The newest transaction that was passed to the committer.
     handed_over: SequenceNumber,
-    /// Numbers up to this one may have been assigned from the previous server's binlog. 0 without a failover.
+    /// Numbers up to this one may have been assigned from the previous server's binlog. 0 without a
+    /// failover.
     elsewhere: SequenceNumber,
 }
 
@@ -153,7 +160,8 @@ impl Numbering {
         self.resume.committed_above.contains(transaction)
     }
 
-    /// Whether a former run committed the transaction under a number assigned from another server's binlog.
+    /// Whether a former run committed the transaction under a number assigned from another server's
+    /// binlog.
     pub(in crate::engine) fn was_committed_elsewhere(&self, transaction: SequenceNumber) -> bool {
         transaction <= self.elsewhere && self.was_committed(transaction)
     }
@@ -163,8 +171,8 @@ impl Numbering {
         self.is_handed_over(transaction) || self.was_committed(transaction)
     }
 
-    /// Notes a source failover. Fails if MariaDB's replication domains may have reordered transactions that are
-    /// committed above the low watermark.
+    /// Notes a source failover. Fails if MariaDB's replication domains may have reordered
+    /// transactions that are committed above the low watermark.
     pub(in crate::engine) fn change_server(
         &mut self,
         location: &Location,
@@ -172,30 +180,41 @@ impl Numbering {
     ) -> Result<(), Error> {
         let last = self.resume.committed_above.last().unwrap_or_default();
         self.elsewhere = last.max(self.handed_over);
-        let has_several_domains = matches!(&location.gtid, Some(set @ GtidSet::MariaDb(_)) if set.may_be_reordered());
+        let has_several_domains =
+            matches!(&location.gtid, Some(set @ GtidSet::MariaDb(_)) if set.may_be_reordered());
         if has_several_domains && last > low_watermark {
             return Err(Error::OtherOrder { transaction: self.handed_over.next() });
         }
         Ok(())
     }
 
-    /// After a MariaDB failover, fails if GTID and number disagree on whether the transaction is committed. Another
-    /// server may interleave replication domains differently.
-    pub(super) fn check_domain(&self, transaction: SequenceNumber, gtid: Option<&Gtid>) -> Result<(), Error> {
-        let is_among_committed =
-            transaction <= self.elsewhere && self.resume.committed_above.last() >= Some(transaction);
+    /// After a MariaDB failover, fails if GTID and number disagree on whether the transaction is
+    /// committed. Another server may interleave replication domains differently.
+    pub(super) fn check_domain(
+        &self,
+        transaction: SequenceNumber,
+        gtid: Option<&Gtid>,
+    ) -> Result<(), Error> {
+        let is_among_committed = transaction <= self.elsewhere
+            && self.resume.committed_above.last() >= Some(transaction);
         match gtid {
-            Some(gtid @ Gtid::MariaDb(_)) if is_among_committed && !self.committed().agrees(transaction, gtid) => {
+            Some(gtid @ Gtid::MariaDb(_))
+                if is_among_committed && !self.committed().agrees(transaction, gtid) =>
+            {
                 Err(Error::OtherOrder { transaction })
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// Numbers are only valid while the order of the log is the same. Where the GTIDs of the committed-above set are
-    /// known, the number and the GTID of a transaction must agree. They do not after a change to a server with another
-    /// order.
-    pub(super) fn check_order(&self, transaction: SequenceNumber, gtid: &Gtid) -> Result<(), Error> {
+    /// Numbers are only valid while the order of the log is the same. Where the GTIDs of the
+    /// committed-above set are known, the number and the GTID of a transaction must agree. They do
+    /// not after a change to a server with another order.
+    pub(super) fn check_order(
+        &self,
+        transaction: SequenceNumber,
+        gtid: &Gtid,
+    ) -> Result<(), Error> {
         let Resume { committed_above, committed_above_gtid, .. } = &self.resume;
         let is_past_all = committed_above.last().is_none_or(|last| transaction > last);
         if is_past_all || committed_above_gtid.is_empty() || self.is_handed_over(transaction) {

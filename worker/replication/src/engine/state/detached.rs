@@ -1,8 +1,9 @@
 //! Tracks which tables this stream applies.
 //!
-//! The reader skips a table's changes as soon as it has read the DDL that suspends the table. Every transaction with a
-//! skipped change waits until the suspension is committed. Otherwise the next owner could find the transaction
-//! committed but the table not suspended, and the change would be lost.
+//! The reader skips a table's changes as soon as it has read the DDL that suspends the table. Every
+//! transaction with a skipped change waits until the suspension is committed. Otherwise the next
+//! owner could find the transaction committed but the table not suspended, and the change would be
+//! lost.
 //!
 //! Progress is kept in sequence numbers; after a source failover they are checked against GTIDs.
 
@@ -26,8 +27,9 @@ use crate::{
 
 /// The rows of `dm_table_stream` as of the transaction that is being read.
 ///
-/// For example, the main stream suspends a shard at its ALTER, transaction 100, and skips its rows from then on. The
-/// row's `progress.since` is 101, the first transaction that a catch-up stream has to apply for it.
+/// For example, the main stream suspends a shard at its ALTER, transaction 100, and skips its rows
+/// from then on. The row's `progress.since` is 101, the first transaction that a catch-up stream
+/// has to apply for it.
 #[derive(Debug)]
 pub(in crate::engine) struct DetachedTables {
     stream: StreamId,
@@ -42,8 +44,8 @@ pub(in crate::engine) struct DetachedTables {
     main_watermark: Option<Reached>,
     /// What all streams had stored when this one began, or when it got `main_watermark`.
     history: Arc<History>,
-    /// In a catch-up stream: the detached tables, each with its next transaction, as last reported. It also has tables
-    /// that were detached after `rows` was filled.
+    /// In a catch-up stream: the detached tables, each with its next transaction, as last reported.
+    /// It also has tables that were detached after `rows` was filled.
     behind: Vec<(TableName, SequenceNumber)>,
     /// The source has foreign keys, or a DDL has added one.
     has_foreign_keys: bool,
@@ -56,7 +58,11 @@ pub(in crate::engine) struct DetachedTables {
 }
 
 impl DetachedTables {
-    pub(in crate::engine) fn new(role: StreamRole, history: History, has_foreign_keys: bool) -> Self {
+    pub(in crate::engine) fn new(
+        role: StreamRole,
+        history: History,
+        has_foreign_keys: bool,
+    ) -> Self {
         let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
         Self {
             stream: role.stream,
@@ -99,7 +105,8 @@ impl DetachedTables {
         (self.behind, self.has_foreign_keys) = (tables, true);
     }
 
-    /// Whether an earlier stream sent a statement of this DDL that the target may still be executing.
+    /// Whether an earlier stream sent a statement of this DDL that the target may still be
+    /// executing.
     pub(in crate::engine) fn was_sent(&self, ddl: SequenceNumber) -> bool {
         self.sent_ddls.contains(&ddl)
     }
@@ -114,13 +121,17 @@ impl DetachedTables {
         !self.rows.is_empty() || self.stream != StreamId::MAIN
     }
 
-    /// Who applies the table's changes in `transaction`: this stream, another one, or nobody because they are
-    /// committed.
+    /// Who applies the table's changes in `transaction`: this stream, another one, or nobody
+    /// because they are committed.
     pub(in crate::engine) fn owner(&self, table: &TableName, transaction: SequenceNumber) -> Owner {
         Owner::of(self.rows.get(table), self.stream, transaction)
     }
 
-    pub(in crate::engine) fn applies(&self, table: &TableName, transaction: SequenceNumber) -> bool {
+    pub(in crate::engine) fn applies(
+        &self,
+        table: &TableName,
+        transaction: SequenceNumber,
+    ) -> bool {
         self.owner(table, transaction) == Owner::This
     }
 
@@ -140,13 +151,18 @@ impl DetachedTables {
     }
 
     /// The tables that are detached and may still execute a DDL before this transaction.
-    pub(in crate::engine) fn behind(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
-        let known = self.rows.values().filter_map(|row| Some((&row.table, row.next_transaction()?)));
+    pub(in crate::engine) fn behind(
+        &self,
+        transaction: SequenceNumber,
+    ) -> impl Iterator<Item = &TableName> {
+        let known =
+            self.rows.values().filter_map(|row| Some((&row.table, row.next_transaction()?)));
         let all = known.chain(self.behind.iter().map(|(table, next)| (table, *next)));
         all.filter(move |(_, next)| *next <= transaction).map(|(table, _)| table)
     }
 
-    /// Notes that a change of the table is skipped, so the transaction waits for the table's suspension to commit.
+    /// Notes that a change of the table is skipped, so the transaction waits for the table's
+    /// suspension to commit.
     pub(in crate::engine) fn pass(&mut self, table: &TableName) {
         self.waits_for.extend(self.unsaved.get(table));
     }
@@ -165,13 +181,15 @@ impl DetachedTables {
         self.waits_for.clear();
     }
 
-    /// The table's suspension is committed, so transactions that skip its rows no longer wait for it.
+    /// The table's suspension is committed, so transactions that skip its rows no longer wait for
+    /// it.
     pub(in crate::engine) fn saved(&mut self, table: &TableName) {
         self.unsaved.remove(table);
     }
 
-    /// In a catch-up stream: records the main stream's progress, and refreshes the rows of other streams' tables. Rows
-    /// that name this stream are not taken over, because the sender may not know its latest suspensions yet.
+    /// In a catch-up stream: records the main stream's progress, and refreshes the rows of other
+    /// streams' tables. Rows that name this stream are not taken over, because the sender may not
+    /// know its latest suspensions yet.
     pub(in crate::engine) fn main_has_reached(
         &mut self,
         reached: Reached,
@@ -187,23 +205,29 @@ impl DetachedTables {
         (self.main_watermark, self.history) = (Some(reached), history);
     }
 
-    /// Drops the rows of tables that are back in the main stream, once it has committed everything that they record.
+    /// Drops the rows of tables that are back in the main stream, once it has committed everything
+    /// that they record.
     pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {
         self.rows.retain(|_, row| row.is_detached() || row.progress.last() > low_watermark);
     }
 
-    /// Notes whether the progress of one of this stream's tables was counted on another server than `uuid`.
+    /// Notes whether the progress of one of this stream's tables was counted on another server than
+    /// `uuid`.
     pub(in crate::engine) fn set_server(&mut self, uuid: &str) {
         let mut own = self.rows.values().filter(|row| row.stream() == Some(self.stream));
         self.has_other_order |= own.any(|row| row.progress.may_disagree_with(uuid));
     }
 
-    /// Whether the table is detached in another stream or in none, and has not committed all up to the DDL being read.
-    /// The DDL's own number says nothing: a stream that has nothing to do for it commits it before earlier ones.
+    /// Whether the table is detached in another stream or in none, and has not committed all up to
+    /// the DDL being read. The DDL's own number says nothing: a stream that has nothing to do for
+    /// it commits it before earlier ones.
     pub(in crate::engine) fn is_behind_ddl(&self, cursor: &Cursor, table: &TableName) -> bool {
-        let is_elsewhere = |row: &&TableStream| row.is_detached() && row.stream() != Some(self.stream);
+        let is_elsewhere =
+            |row: &&TableStream| row.is_detached() && row.stream() != Some(self.stream);
         let row = self.rows.get(table).filter(is_elsewhere);
-        row.is_some_and(|row| row.progress.since <= cursor.number() || self.check_passed(cursor, table).is_err())
+        row.is_some_and(|row| {
+            row.progress.since <= cursor.number() || self.check_passed(cursor, table).is_err()
+        })
     }
 
     /// Whether the main stream has committed the DDL being read, or has left it to another stream.
@@ -221,36 +245,56 @@ impl DetachedTables {
         self.waits_for.insert(resource);
     }
 
-    /// After a failover: the progress of the tables for which every transaction must keep its number, even one that
-    /// does not change them. These are tables back in the main stream, whose rows are removed by number, and tables
-    /// with out-of-order commits still ahead, which may be slices that GTIDs cannot identify.
+    /// After a failover: the progress of the tables for which every transaction must keep its
+    /// number, even one that does not change them. These are tables back in the main stream, whose
+    /// rows are removed by number, and tables with out-of-order commits still ahead, which may be
+    /// slices that GTIDs cannot identify.
     fn fixed_orders(&self, cursor: &Cursor) -> impl Iterator<Item = &TableProgress> {
         let first = cursor.intake.transaction_first();
         let is_fixed = move |row: &&TableStream| {
             row.stream() == Some(self.stream)
                 && (!row.is_detached() || row.progress.committed_above.last() >= Some(first))
         };
-        self.rows.values().take_while(|_| self.has_other_order).filter(is_fixed).map(|row| &row.progress)
+        self.rows
+            .values()
+            .take_while(|_| self.has_other_order)
+            .filter(is_fixed)
+            .map(|row| &row.progress)
     }
 
-    /// At the start of a source transaction, checks that its number and GTID agree with `fixed_orders`.
-    pub(super) fn check_fixed_orders(&self, cursor: &Cursor, gtid: Option<&Gtid>) -> Result<(), RunError> {
+    /// At the start of a source transaction, checks that its number and GTID agree with
+    /// `fixed_orders`.
+    pub(super) fn check_fixed_orders(
+        &self,
+        cursor: &Cursor,
+        gtid: Option<&Gtid>,
+    ) -> Result<(), RunError> {
         let transaction = cursor.number();
-        if gtid.is_none_or(|gtid| self.fixed_orders(cursor).all(|progress| progress.agrees(transaction, gtid))) {
+        if gtid.is_none_or(|gtid| {
+            self.fixed_orders(cursor).all(|progress| progress.agrees(transaction, gtid))
+        }) {
             return Ok(());
         }
         Err(cursor.error(&Error::OtherOrder { transaction }))
     }
 
-    /// Whether a table may have some slices of this source transaction under the numbers of another server.
+    /// Whether a table may have some slices of this source transaction under the numbers of another
+    /// server.
     pub(super) fn has_uncertain_slices(&self, cursor: &Cursor) -> bool {
         self.fixed_orders(cursor).any(|progress| !progress.committed_above.is_empty())
     }
 
     /// Refuses a change of a table if its number and its GTID disagree on whether it is committed.
-    pub(in crate::engine) fn check_table_order(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
+    pub(in crate::engine) fn check_table_order(
+        &self,
+        cursor: &Cursor,
+        table: &TableName,
+    ) -> Result<(), RunError> {
         let transaction = cursor.number();
-        let row = self.rows.get(table).filter(|row| self.has_other_order && row.stream() == Some(self.stream));
+        let row = self
+            .rows
+            .get(table)
+            .filter(|row| self.has_other_order && row.stream() == Some(self.stream));
         match row.zip(cursor.stream.gtid()) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
                 Err(cursor.error(&Error::OtherOrder { transaction }))
@@ -259,10 +303,18 @@ impl DetachedTables {
         }
     }
 
-    /// For a table that has passed this transaction by sequence number, checks after a failover that its GTIDs agree.
-    pub(in crate::engine) fn check_passed(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
+    /// For a table that has passed this transaction by sequence number, checks after a failover
+    /// that its GTIDs agree.
+    pub(in crate::engine) fn check_passed(
+        &self,
+        cursor: &Cursor,
+        table: &TableName,
+    ) -> Result<(), RunError> {
         let transaction = cursor.number();
-        let row = self.rows.get(table).filter(|row| row.progress.may_disagree_with(cursor.stream.server_uuid()));
+        let row = self
+            .rows
+            .get(table)
+            .filter(|row| row.progress.may_disagree_with(cursor.stream.server_uuid()));
         match row.zip(cursor.stream.gtid()) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
                 Err(cursor.error(&Error::OtherOrder { transaction }))
@@ -271,8 +323,8 @@ impl DetachedTables {
         }
     }
 
-    /// Stops applying the table from transaction `since` on: the DDL being read, or the transaction after it. Returns
-    /// the row to commit, from which a catch-up stream later resumes the table.
+    /// Stops applying the table from transaction `since` on: the DDL being read, or the transaction
+    /// after it. Returns the row to commit, from which a catch-up stream later resumes the table.
     pub(in crate::engine) fn suspend(
         &mut self,
         cursor: &Cursor,
@@ -287,7 +339,8 @@ impl DetachedTables {
         if since > cursor.number() {
             progress.gtids = cursor.stream.span().end.gtid;
         }
-        // An earlier run may have committed later transactions out of order. They must not be applied again.
+        // An earlier run may have committed later transactions out of order. They must not be
+        // applied again.
         let resumed = cursor.numbering.committed();
         if resumed.last() >= since {
             progress = progress.union(&resumed);
@@ -302,21 +355,36 @@ impl DetachedTables {
         row
     }
 
-    /// Whether the table's row names this stream, also if its changes in this transaction are committed. A table
-    /// without a row belongs to the main stream. `u64::MAX` stands for a transaction that cannot be committed yet.
+    /// Whether the table's row names this stream, also if its changes in this transaction are
+    /// committed. A table without a row belongs to the main stream. `u64::MAX` stands for a
+    /// transaction that cannot be committed yet.
     pub(in crate::engine) fn has_table(&self, table: &TableName) -> bool {
         self.applies(table, SequenceNumber(u64::MAX))
     }
 
-    /// The definitions of the tables whose rows name this stream, as of the last transaction that was read.
-    pub(in crate::engine) fn own_table_defs(&self, cursor: &Cursor, schemas: &mut Schemas) -> Vec<StoredTableDef> {
+    /// The definitions of the tables whose rows name this stream, as of the last transaction that
+    /// was read.
+    pub(in crate::engine) fn own_table_defs(
+        &self,
+        cursor: &Cursor,
+        schemas: &mut Schemas,
+    ) -> Vec<StoredTableDef> {
         let number = cursor.last_read();
         schemas.take_table_defs_until(number);
-        self.tables().filter(|table| self.has_table(table)).map(|it| schemas.table_defs.entry(it, number)).collect()
+        self.tables()
+            .filter(|table| self.has_table(table))
+            .map(|it| schemas.table_defs.entry(it, number))
+            .collect()
     }
 
-    /// Takes tables back from a catch-up stream, which may have changed their source and target definitions.
-    pub(in crate::engine) fn take_back(&mut self, cursor: &Cursor, schemas: &mut Schemas, tables: Vec<StoredTableDef>) {
+    /// Takes tables back from a catch-up stream, which may have changed their source and target
+    /// definitions.
+    pub(in crate::engine) fn take_back(
+        &mut self,
+        cursor: &Cursor,
+        schemas: &mut Schemas,
+        tables: Vec<StoredTableDef>,
+    ) {
         schemas.take_stored_table_defs(cursor);
         let mut targets = BTreeSet::new();
         for entry in tables {
@@ -334,17 +402,20 @@ impl DetachedTables {
         targets.iter().for_each(|target| schemas.catalog.target_changed(target));
     }
 
-    /// Checks that a begun DDL still has the same sequence number. The target records its progress under that number,
-    /// so otherwise it would run twice, and another DDL would be mistaken for it.
+    /// Checks that a begun DDL still has the same sequence number. The target records its progress
+    /// under that number, so otherwise it would run twice, and another DDL would be mistaken for
+    /// it.
     pub(in crate::engine) fn check_begun_ddls(&self, cursor: &Cursor) -> Result<(), RunError> {
         let begun = &self.begun_ddls;
         let transaction = cursor.number();
-        let Some(gtid) = cursor.stream.gtid().filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
+        let Some(gtid) = cursor.stream.gtid().filter(|_| !begun.is_empty()).map(Gtid::to_string)
+        else {
             return Ok(());
         };
         let known = begun.get(&transaction).and_then(Option::as_ref);
         let is_other = known.is_some_and(|own| *own != gtid);
-        // This GTID was begun under a later number. That is normal inside a transaction, whose slices share a GTID.
+        // This GTID was begun under a later number. That is normal inside a transaction, whose
+        // slices share a GTID.
         let is_early = !cursor.stream.is_open()
             && known.is_none()
             && begun.range(transaction..).any(|(_, own)| own.as_ref() == Some(&gtid));
@@ -354,10 +425,11 @@ impl DetachedTables {
         Ok(())
     }
 
-    /// Whether a stream that prepares a table copy has read up to the binlog position of the copy's snapshot.
+    /// Whether a stream that prepares a table copy has read up to the binlog position of the copy's
+    /// snapshot.
     pub(in crate::engine) fn has_reached_snapshot(&self, cursor: &Cursor) -> bool {
-        self.before_copy
-            .as_ref()
-            .is_some_and(|it| it.snapshot.is_reached(cursor.stream.server_of_read(), cursor.stream.read()))
+        self.before_copy.as_ref().is_some_and(|it| {
+            it.snapshot.is_reached(cursor.stream.server_of_read(), cursor.stream.read())
+        })
     }
 }

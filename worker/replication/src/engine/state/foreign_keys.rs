@@ -1,8 +1,9 @@
-//! Tracks the source's foreign keys as of the binlog position being read. DM needs them to replay actions such as
-//! `ON DELETE CASCADE`, and to keep a foreign-key group in one stream.
+//! Tracks the source's foreign keys as of the binlog position being read. DM needs them to replay
+//! actions such as `ON DELETE CASCADE`, and to keep a foreign-key group in one stream.
 //!
-//! They are part of the children's table definitions. A child may never have a row in the binlog, so the definitions of
-//! all tables that may have foreign keys are looked up before the first update or delete.
+//! They are part of the children's table definitions. A child may never have a row in the binlog,
+//! so the definitions of all tables that may have foreign keys are looked up before the first
+//! update or delete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,8 +32,8 @@ use dm_schema::{
 };
 
 use super::{
-    cascade_basis::CascadeBasis, cursor::Cursor, detached::DetachedTables, parents, pending::PendingWork,
-    schemas::Schemas,
+    cascade_basis::CascadeBasis, cursor::Cursor, detached::DetachedTables, parents,
+    pending::PendingWork, schemas::Schemas,
 };
 use crate::{
     engine::{Blocked, Config, Error, RunError, interrupt::Interrupt},
@@ -56,7 +57,8 @@ pub(in crate::engine) struct ForeignKeys {
     dropped_schemas: BTreeSet<String>,
     /// Tables whose name, or the name of a column, a DDL of this run has changed.
     renamed: BTreeSet<TableName>,
-    /// Tables of which only the keys are certain, not the columns. Valid until a DDL may concern them.
+    /// Tables of which only the keys are certain, not the columns. Valid until a DDL may concern
+    /// them.
     looked_up: BTreeMap<TableName, Arc<Table>>,
     /// The version of the table definitions from which `cascades` was made.
     version: Option<u64>,
@@ -97,29 +99,32 @@ impl ForeignKeys {
         self.children.iter()
     }
 
-    /// Makes the next `refresh_cascades` look up the table's foreign keys, unless its definition is known.
+    /// Makes the next `refresh_cascades` look up the table's foreign keys, unless its definition is
+    /// known.
     pub(in crate::engine) fn look_up_again(&mut self, table: TableName) {
         self.dropped.insert(table);
         (self.version, self.basis) = (None, None);
     }
 
-    /// Finds tables that may have foreign keys at this position but not in the source's current state. Walks the later
-    /// DDL backwards, so that renames lead to the names at this position.
+    /// Finds tables that may have foreign keys at this position but not in the source's current
+    /// state. Walks the later DDL backwards, so that renames lead to the names at this position.
     pub(in crate::engine) fn look_ahead(&mut self, later: &[LaterStatement]) {
         let n_before = self.n_candidates();
         for piece in foreign_keys::pieces(later).rev() {
-            // A later DROP FOREIGN KEY, or a rename to a known child, marks a child. Other DDL only hides whether the
-            // table had keys: DROP TABLE, or an ALTER that both copies and renames it, which loses them in MariaDB and
-            // MySQL 5.7 (`may_lose_foreign_keys`).
-            if foreign_keys::may_drop_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
+            // A later DROP FOREIGN KEY, or a rename to a known child, marks a child. Other DDL only
+            // hides whether the table had keys: DROP TABLE, or an ALTER that both copies and
+            // renames it, which loses them in MariaDB and MySQL 5.7 (`may_lose_foreign_keys`).
+            if foreign_keys::may_drop_key(piece)
+                || piece.renamed_to().is_some_and(|to| self.children.contains(&to))
+            {
                 self.children.extend(piece.target());
             } else if piece.kind() == StatementKind::DropDatabase {
                 self.dropped_schemas.extend(piece.database().map(str::to_owned));
             } else if piece.kind() == StatementKind::DropTable
                 || piece.may_lose_foreign_keys()
-                || piece
-                    .renamed_to()
-                    .is_some_and(|to| self.dropped.contains(&to) || self.dropped_schemas.contains(&to.schema))
+                || piece.renamed_to().is_some_and(|to| {
+                    self.dropped.contains(&to) || self.dropped_schemas.contains(&to.schema)
+                })
             {
                 self.dropped.extend(piece.target());
             }
@@ -134,8 +139,8 @@ impl ForeignKeys {
         self.children.len() + self.dropped.len() + self.dropped_schemas.len()
     }
 
-    /// Updates the set of child tables for a DDL piece. Call it before the piece is applied to the table definitions,
-    /// because the table's definition may be unknown afterwards.
+    /// Updates the set of child tables for a DDL piece. Call it before the piece is applied to the
+    /// table definitions, because the table's definition may be unknown afterwards.
     pub(in crate::engine) fn note_foreign_keys(&mut self, schemas: &Schemas, piece: &Piece) {
         if let Some(table) = only_table(piece) {
             self.looked_up.remove(&table);
@@ -150,7 +155,8 @@ impl ForeignKeys {
         }
         self.dropped.remove(&table);
         let was_listed = self.children.remove(&table);
-        let had_keys = schemas.table_defs.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
+        let had_keys =
+            schemas.table_defs.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
         if piece.kind() != StatementKind::DropTable && (had_keys || piece.adds_foreign_key()) {
             self.children.insert(piece.renamed_to().unwrap_or(table));
         }
@@ -158,8 +164,9 @@ impl ForeignKeys {
 
     /// The table definition with the foreign keys that its table had at this position.
     ///
-    /// They come from the answer if the later DDL can be undone, and otherwise, as after a later DROP FOREIGN KEY, from
-    /// the target table. Fails if cascades are replayed and the target was evidently created without the keys.
+    /// They come from the answer if the later DDL can be undone, and otherwise, as after a later
+    /// DROP FOREIGN KEY, from the target table. Fails if cascades are replayed and the target was
+    /// evidently created without the keys.
     pub(in crate::engine) fn with_foreign_keys(
         &self,
         cursor: &Cursor,
@@ -169,27 +176,39 @@ impl ForeignKeys {
         answer: &SourceTableDef,
         target: Option<&Table>,
     ) -> Result<Arc<Table>, RunError> {
-        // After a later `DROP TABLE t; CREATE TABLE t …`, `children` may list `t` for the new table's keys. The source
-        // no longer shows those of the old one (`Hidden`).
+        // After a later `DROP TABLE t; CREATE TABLE t …`, `children` may list `t` for the new
+        // table's keys. The source no longer shows those of the old one (`Hidden`).
         let is_other_table = answer.lineage.is_dropped && answer.foreign_keys == KeysThen::Hidden;
         let had_keys = self.children.contains(&routed.source) && !is_other_table;
         let foreign_keys = match (answer.foreign_keys.known(target), target) {
             (Some(keys), _) => keys.to_vec(),
-            // The target has no keys, or fewer than the source certainly had, so it cannot supply the dropped ones.
-            (_, Some(target)) if !answer.foreign_keys.may_be_those_of(target) && had_keys && self.config.cascades => {
+            // The target has no keys, or fewer than the source certainly had, so it cannot supply
+            // the dropped ones.
+            (_, Some(target))
+                if !answer.foreign_keys.may_be_those_of(target)
+                    && had_keys
+                    && self.config.cascades =>
+            {
                 let table = routed.source.clone();
                 return Err(cursor.error(&match &answer.foreign_keys {
-                    // A later `DROP CONSTRAINT c`, for example, does not say whether `c` was a foreign key.
+                    // A later `DROP CONSTRAINT c`, for example, does not say whether `c` was a
+                    // foreign key.
                     KeysThen::MayBeDropped { doubtful, .. } => {
-                        let names: BTreeSet<&str> = doubtful.iter().filter_map(|key| key.name.as_deref()).collect();
-                        Error::ConstraintUnknown { table, names: Vec::from_iter(names).join(" or ") }
+                        let names: BTreeSet<&str> =
+                            doubtful.iter().filter_map(|key| key.name.as_deref()).collect();
+                        Error::ConstraintUnknown {
+                            table,
+                            names: Vec::from_iter(names).join(" or "),
+                        }
                     }
                     _ => Error::ForeignKeysUnknown { table },
                 }));
             }
             (_, Some(target)) => {
-                let keys =
-                    target.foreign_keys.iter().map(|key| self.in_source_names(cursor, schemas, routed, key, answer));
+                let keys = target
+                    .foreign_keys
+                    .iter()
+                    .map(|key| self.in_source_names(cursor, schemas, routed, key, answer));
                 keys.collect::<Result<_, _>>()?
             }
             (_, None) => Vec::new(),
@@ -197,8 +216,9 @@ impl ForeignKeys {
         Ok(Arc::new(Table { foreign_keys, ..table_def.clone() }))
     }
 
-    /// Translates a foreign key of the target table to source names: with a route from `shop` to `dw`,
-    /// `REFERENCES dw.users` becomes `shop.users`. An unknown parent is an error only if DM must replay cascades.
+    /// Translates a foreign key of the target table to source names: with a route from `shop` to
+    /// `dw`, `REFERENCES dw.users` becomes `shop.users`. An unknown parent is an error only if DM
+    /// must replay cascades.
     fn in_source_names(
         &self,
         cursor: &Cursor,
@@ -214,21 +234,30 @@ impl ForeignKeys {
         let parent = match parents::source_of(&target, seen, &answer.later, &self.config) {
             Some(parent) => parent,
             None if self.config.cascades && key.changes_rows() => {
-                return Err(cursor.error(&Error::ParentUnknown { table: child.source.clone(), parent: target }));
+                return Err(cursor
+                    .error(&Error::ParentUnknown { table: child.source.clone(), parent: target }));
             }
-            // Without cascades the key only orders DDLs, by target names. Any table routed to the parent will do.
+            // Without cascades the key only orders DDLs, by target names. Any table routed to the
+            // parent will do.
             None => {
                 let same_name = key.parent(&child.source);
                 let shards = schemas.catalog.shards_of(&target).map(|routed| routed.source.clone());
-                let leads_there = |it: &TableName| schemas.target_of(it).is_ok_and(|to| to.as_ref() == Some(&target));
-                [same_name].into_iter().chain(shards).find(leads_there).unwrap_or_else(|| target.clone())
+                let leads_there = |it: &TableName| {
+                    schemas.target_of(it).is_ok_and(|to| to.as_ref() == Some(&target))
+                };
+                [same_name]
+                    .into_iter()
+                    .chain(shards)
+                    .find(leads_there)
+                    .unwrap_or_else(|| target.clone())
             }
         };
         key.set_parent(&child.source, &parent);
         Ok(key)
     }
 
-    /// The target's keys cannot be read while a DDL there gives a new name to their parent or to its columns.
+    /// The target's keys cannot be read while a DDL there gives a new name to their parent or to
+    /// its columns.
     pub(in crate::engine) fn renamed_parent(
         &self,
         schemas: &Schemas,
@@ -241,15 +270,20 @@ impl ForeignKeys {
             .filter(|answer| self.config.cascades && answer.foreign_keys.needs_target())?;
         let target_of = |table: &TableName| schemas.target_name(table);
         let child = target_of(child)?;
-        let TargetKnowledge::Known(Some(table_def)) = schemas.catalog.target(&child) else { return None };
+        let TargetKnowledge::Known(Some(table_def)) = schemas.catalog.target(&child) else {
+            return None;
+        };
         let is_running = |table: &TableName| pending.changes_any(&schemas.catalog.uses(table));
         let mut parents = table_def.foreign_keys.iter().map(|key| key.parent(&child));
-        let is_renamed = |parent: &TableName| self.renamed.iter().any(|it| target_of(it).as_ref() == Some(parent));
+        let is_renamed = |parent: &TableName| {
+            self.renamed.iter().any(|it| target_of(it).as_ref() == Some(parent))
+        };
         parents.find(|parent| is_running(parent) && is_renamed(parent)).map(Blocked::Ddl)
     }
 }
 
-/// Looks up the child tables that are still unknown, and derives the cascades from their foreign keys.
+/// Looks up the child tables that are still unknown, and derives the cascades from their foreign
+/// keys.
 pub(in crate::engine) struct ForeignKeyResolver<'a> {
     pub(in crate::engine) config: &'a Config,
     pub(in crate::engine) cursor: &'a Cursor,
@@ -260,15 +294,23 @@ pub(in crate::engine) struct ForeignKeyResolver<'a> {
 }
 
 impl ForeignKeyResolver<'_> {
-    /// These tables and all that have to stay in one stream with them, as of the DDL that is being read.
-    pub(in crate::engine) fn fk_group(&mut self, tables: &[TableName]) -> Result<BTreeSet<TableName>, Interrupt> {
-        // `parent_keys`: the target checks foreign keys itself. `cascades`: DM replays their actions.
+    /// These tables and all that have to stay in one stream with them, as of the DDL that is being
+    /// read.
+    pub(in crate::engine) fn fk_group(
+        &mut self,
+        tables: &[TableName],
+    ) -> Result<BTreeSet<TableName>, Interrupt> {
+        // `parent_keys`: the target checks foreign keys itself. `cascades`: DM replays their
+        // actions.
         if self.config.parent_keys {
-            return Ok(FkGroups::by_foreign_keys(self.config, self.schemas.table_defs.tables()).of(tables));
+            return Ok(
+                FkGroups::by_foreign_keys(self.config, self.schemas.table_defs.tables()).of(tables)
+            );
         }
         if self.config.cascades {
             let refreshed = self.refresh_cascades();
-            // Do not store the looked-up definitions: under the DDL's sequence number they would count as its result.
+            // Do not store the looked-up definitions: under the DDL's sequence number they would
+            // count as its result.
             self.schemas.table_defs.take_unsaved();
             refreshed?;
         }
@@ -294,11 +336,15 @@ impl ForeignKeyResolver<'_> {
 
     /// Whether the same foreign keys cascade as before these tables changed.
     fn keeps_graph(&self, touched: &BTreeSet<TableName>) -> bool {
-        let ForeignKeys { basis: Some(basis), children, dropped, .. } = &*self.foreign_keys else { return false };
+        let ForeignKeys { basis: Some(basis), children, dropped, .. } = &*self.foreign_keys else {
+            return false;
+        };
         touched.iter().all(|table| {
             let table_def = self.schemas.table_defs.table(table);
-            let needs_lookup = table_def.is_none() && (children.contains(table) || dropped.contains(table));
-            let holds = |target: TableName| !needs_lookup && basis.holds_with(table, &target, table_def);
+            let needs_lookup =
+                table_def.is_none() && (children.contains(table) || dropped.contains(table));
+            let holds =
+                |target: TableName| !needs_lookup && basis.holds_with(table, &target, table_def);
             self.schemas.target_of(table).is_ok_and(|target| target.is_none_or(holds))
         })
     }
@@ -318,13 +364,17 @@ impl ForeignKeyResolver<'_> {
     /// Derives the cascades from all tables.
     fn derive_cascades(&mut self) -> Result<(), Interrupt> {
         let keys = &*self.foreign_keys;
-        let is_unknown =
-            |it: &&TableName| self.schemas.table_defs.table(it).is_none() && !keys.looked_up.contains_key(it);
-        let unknown: Vec<TableName> = keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
+        let is_unknown = |it: &&TableName| {
+            self.schemas.table_defs.table(it).is_none() && !keys.looked_up.contains_key(it)
+        };
+        let unknown: Vec<TableName> =
+            keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
         // Request all lookups before waiting for any.
         let mut waits_for = None;
         for table in unknown {
-            if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, &table) {
+            if let Some(blocked) =
+                self.foreign_keys.renamed_parent(self.schemas, self.pending, &table)
+            {
                 waits_for = Some(blocked);
                 continue;
             }
@@ -337,56 +387,71 @@ impl ForeignKeyResolver<'_> {
             return Err(blocked.into());
         }
         let links = self.links()?;
-        // DROP DATABASE does not name its tables, so they are discovered as parents. They may be children too: repeat
-        // until no new one appears.
+        // DROP DATABASE does not name its tables, so they are discovered as parents. They may be
+        // children too: repeat until no new one appears.
         let n_dropped = self.foreign_keys.dropped.len();
         let keys = &mut *self.foreign_keys;
-        let parents = links.iter().map(|link| &link.parent).filter(|it| keys.dropped_schemas.contains(&it.schema));
+        let parents = links
+            .iter()
+            .map(|link| &link.parent)
+            .filter(|it| keys.dropped_schemas.contains(&it.schema));
         keys.dropped.extend(parents.cloned());
         if keys.dropped.len() > n_dropped {
             return self.derive_cascades();
         }
-        let is_ours = |link: &Link| self.config.merges.others.way_to(&link.target) == Reachability::None;
+        let is_ours =
+            |link: &Link| self.config.merges.others.way_to(&link.target) == Reachability::None;
         let needs_no_lookup = keys.dropped_schemas.is_empty() && links.iter().all(is_ours);
         let basis = needs_no_lookup.then(|| CascadeBasis::of(&links)).flatten();
         let links = self.without_unmarked_shards(links)?;
-        let acting = links.iter().filter(|link| crate::tables::catalog::is_replicated(self.config, &link.parent));
-        self.foreign_keys.fk_groups = FkGroups::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
+        let acting = links
+            .iter()
+            .filter(|link| crate::tables::catalog::is_replicated(self.config, &link.parent));
+        self.foreign_keys.fk_groups =
+            FkGroups::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
         self.foreign_keys.cascades = Arc::new(Cascades::new(links));
         self.foreign_keys.basis = basis;
         Ok(())
     }
 
-    /// Derives the foreign keys of one possible child table. Returns `Wait` while a query or a DDL on its target is
-    /// outstanding; the event is then handled again.
+    /// Derives the foreign keys of one possible child table. Returns `Wait` while a query or a DDL
+    /// on its target is outstanding; the event is then handled again.
     fn look_up(&mut self, table: &TableName) -> Result<(), Interrupt> {
         let Some(routed) = self.schemas.replicated(self.cursor, table)? else { return Ok(()) };
         let Knowledge::Answered(answer) = self.schemas.table_defs.knowledge(table) else {
             return Err(self.schemas.ask_source(self.cursor, table).into());
         };
-        // A later CREATE TABLE IF NOT EXISTS leaves open whether the table exists here. It may if there is no complete
-        // table list (`is_listed`), if the list names it, or if this stream does not track it.
+        // A later CREATE TABLE IF NOT EXISTS leaves open whether the table exists here. It may if
+        // there is no complete table list (`is_listed`), if the list names it, or if this stream
+        // does not track it.
         let may_exist = || {
             !self.config.merges.is_listed
                 || self.schemas.table_defs.existence_without_def(table).is_some()
                 || !self.detached.applies(table, self.cursor.number())
         };
-        // A table that does not exist yet gets no keys. Otherwise it would already count as feeding its target.
-        if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist()) {
+        // A table that does not exist yet gets no keys. Otherwise it would already count as feeding
+        // its target.
+        if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist())
+        {
             self.keep_looked_up(table, Arc::default());
             return Ok(());
         }
-        // The current source definition is valid here if no DDL has changed its columns since. Otherwise, and for
-        // dropped indexes or foreign keys, consult the target table, which has not seen the later DDL.
+        // The current source definition is valid here if no DDL has changed its columns since.
+        // Otherwise, and for dropped indexes or foreign keys, consult the target table, which has
+        // not seen the later DDL.
         let certain = answer.now.as_ref().filter(|_| matches!(answer.since, Since::Unchanged));
         let mut target = None;
-        if certain.is_none() || answer.foreign_keys.needs_target() || answer.lineage.changes_keys() {
+        if certain.is_none() || answer.foreign_keys.needs_target() || answer.lineage.changes_keys()
+        {
             if self.pending.changes_any(&routed.uses) {
                 return Err(Blocked::Ddl(routed.target.clone()).into());
             }
             target = self.schemas.target_table_def(&routed.target)?;
         }
-        let certain = certain.map(|now| Table { indexes: answer.lineage.keys(now, target.as_deref()), ..now.clone() });
+        let certain = certain.map(|now| Table {
+            indexes: answer.lineage.keys(now, target.as_deref()),
+            ..now.clone()
+        });
         let table_def = match certain.as_ref().or(target.as_deref()) {
             Some(table_def) => self.foreign_keys.with_foreign_keys(
                 self.cursor,
@@ -407,8 +472,8 @@ impl ForeignKeyResolver<'_> {
         Ok(())
     }
 
-    /// Keeps a definition only for its foreign keys. Discards the answer, which is not valid for later rows, and the
-    /// cached route, which would count as evidence that the table exists.
+    /// Keeps a definition only for its foreign keys. Discards the answer, which is not valid for
+    /// later rows, and the cached route, which would count as evidence that the table exists.
     fn keep_looked_up(&mut self, table: &TableName, table_def: Arc<Table>) {
         self.schemas.table_defs.forget(table);
         self.schemas.catalog.source_gone(table);
@@ -417,21 +482,32 @@ impl ForeignKeyResolver<'_> {
 
     /// The keys of all replicated tables, with their routes and filters.
     fn links(&mut self) -> Result<Vec<Link>, RunError> {
-        let looked_up =
-            self.foreign_keys.looked_up.iter().filter(|(name, _)| self.schemas.table_defs.table(name).is_none());
-        let tables = self.schemas.table_defs.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
+        let looked_up = self
+            .foreign_keys
+            .looked_up
+            .iter()
+            .filter(|(name, _)| self.schemas.table_defs.table(name).is_none());
+        let tables =
+            self.schemas.table_defs.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
         let all: Vec<Link> = tables
-            .flat_map(|(name, table)| Link::all(name, &self.config.ignored_columns.of(name).masked(table)))
+            .flat_map(|(name, table)| {
+                Link::all(name, &self.config.ignored_columns.of(name).masked(table))
+            })
             .collect();
         let mut links = Vec::new();
         for mut link in all {
             let Some(routed) = self.schemas.replicated(self.cursor, &link.child)? else { continue };
             link.parent = Spelling::new(self.config).of_table(&link.parent);
             if link.key.parent_columns.is_empty() {
-                link.key.parent_columns = self.primary_key(&link.parent).unwrap_or_else(|| link.key.columns.clone());
+                link.key.parent_columns =
+                    self.primary_key(&link.parent).unwrap_or_else(|| link.key.columns.clone());
             }
-            let keeps =
-                |event| matches!(self.config.event_filter.evaluate_dml(&routed.source, event), FilterDecision::Keep);
+            let keeps = |event| {
+                matches!(
+                    self.config.event_filter.evaluate_dml(&routed.source, event),
+                    FilterDecision::Keep
+                )
+            };
             let deletes = keeps(EventName::Delete);
             let updates = keeps(EventName::Update);
             links.push(Link {
@@ -446,7 +522,8 @@ impl ForeignKeyResolver<'_> {
         Ok(links)
     }
 
-    /// What `REFERENCES parent` without columns means in MySQL. In MariaDB it means columns of the same names.
+    /// What `REFERENCES parent` without columns means in MySQL. In MariaDB it means columns of the
+    /// same names.
     fn primary_key(&self, table: &TableName) -> Option<Vec<String>> {
         let key = self
             .schemas
@@ -454,15 +531,18 @@ impl ForeignKeyResolver<'_> {
             .table(table)?
             .primary_key()
             .filter(|_| self.config.flavor == dm_model::Flavor::MySql)?;
-        let name = |on: &IndexOn| if let IndexOn::Column(name) = on { Some(name.clone()) } else { None };
+        let name =
+            |on: &IndexOn| if let IndexOn::Column(name) = on { Some(name.clone()) } else { None };
         key.parts.iter().map(|part| name(&part.on)).collect()
     }
 
-    /// Removes the links whose cascade could reach another shard's rows: the child shares its target table, and no
-    /// extracted column (a source, schema or table name added by the route) distinguishes its rows.
+    /// Removes the links whose cascade could reach another shard's rows: the child shares its
+    /// target table, and no extracted column (a source, schema or table name added by the route)
+    /// distinguishes its rows.
     fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Result<Vec<Link>, Blocked> {
         let merges = &self.config.merges;
-        // Collect each child's extracted columns, and ask whether other sources write to its target.
+        // Collect each child's extracted columns, and ask whether other sources write to its
+        // target.
         let mut marks = ShardMarks::default();
         let mut waits_for = None;
         for link in &links {
@@ -480,10 +560,17 @@ impl ForeignKeyResolver<'_> {
         let mut shards: BTreeMap<TableName, Vec<&TableName>> =
             links.iter().map(|link| (link.target.clone(), Vec::new())).collect();
         let unknown = self.schemas.table_defs.without_table_def().map(|(name, _)| name);
-        for table in
-            self.schemas.table_defs.tables().map(|(name, _)| name).chain(unknown).take_while(|_| !links.is_empty())
+        for table in self
+            .schemas
+            .table_defs
+            .tables()
+            .map(|(name, _)| name)
+            .chain(unknown)
+            .take_while(|_| !links.is_empty())
         {
-            if let Some(all) = self.schemas.target_name(table).and_then(|target| shards.get_mut(&target)) {
+            if let Some(all) =
+                self.schemas.target_name(table).and_then(|target| shards.get_mut(&target))
+            {
                 all.push(table);
             }
         }
@@ -505,7 +592,8 @@ impl ForeignKeyResolver<'_> {
     }
 }
 
-/// If a key column has another collation in the target, cascades must still compare as the source does.
+/// If a key column has another collation in the target, cascades must still compare as the source
+/// does.
 fn comparisons(config: &Config, link: &Link) -> Vec<Option<(String, String)>> {
     link.key
         .columns

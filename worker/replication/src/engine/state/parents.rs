@@ -1,7 +1,9 @@
-//! Finds the source parent table of a foreign key that is known only from the target's table definition.
+//! Finds the source parent table of a foreign key that is known only from the target's table
+//! definition.
 //!
-//! The key references a target table, so the routes must be inverted by trying every table that the source may have had
-//! at this binlog position. There is no answer if several tables match, or if an unknown table might.
+//! The key references a target table, so the routes must be inverted by trying every table that the
+//! source may have had at this binlog position. There is no answer if several tables match, or if
+//! an unknown table might.
 //!
 //! For example, with a route from `shop` to `dw`, `REFERENCES dw.users` leads back to `shop.users`.
 
@@ -34,18 +36,29 @@ pub(super) fn source_of<'a>(
     let lower = |name: &TableName| Spelling::with_case(false).of_table(name);
     // A key keeps the name of a parent that is not replicated.
     let leads_there = |name: &TableName| match is_replicated(config, name) {
-        true => config.router.route_table(name, "").is_ok_and(|to| lower(&to.table) == lower(parent)),
+        true => {
+            config.router.route_table(name, "").is_ok_and(|to| lower(&to.table) == lower(parent))
+        }
         false => lower(name) == lower(parent),
     };
-    // Candidates: the tables met so far, those that the source listed, and those that later DDL changes.
-    let names = seen.cloned().chain(config.views.tables().cloned()).chain(pieces(later).flat_map(changed_tables));
-    let mut found: BTreeSet<_> = names.map(|it| Spelling::new(config).of_table(&it)).filter(leads_there).collect();
-    // DROP DATABASE does not name its tables. If a database that is dropped later could have held the parent, assume a
-    // table of the same name there, and give up if that is not routed to `parent`.
-    let dropped = pieces(later).filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database);
+    // Candidates: the tables met so far, those that the source listed, and those that later DDL
+    // changes.
+    let names = seen
+        .cloned()
+        .chain(config.views.tables().cloned())
+        .chain(pieces(later).flat_map(changed_tables));
+    let mut found: BTreeSet<_> =
+        names.map(|it| Spelling::new(config).of_table(&it)).filter(leads_there).collect();
+    // DROP DATABASE does not name its tables. If a database that is dropped later could have held
+    // the parent, assume a table of the same name there, and give up if that is not routed to
+    // `parent`.
+    let dropped = pieces(later)
+        .filter(|it| it.kind() == StatementKind::DropDatabase)
+        .filter_map(Piece::database);
     for schema in dropped.filter(|schema| may_lead_from(schema, parent, config)) {
         if !found.iter().any(|name| name.schema == schema) {
-            let same_name = Spelling::new(config).of_table(&TableName::new(schema, parent.table.as_str()));
+            let same_name =
+                Spelling::new(config).of_table(&TableName::new(schema, parent.table.as_str()));
             found.insert(Some(same_name).filter(leads_there)?);
         }
     }
@@ -54,9 +67,11 @@ pub(super) fn source_of<'a>(
         (Some(only), true) => Some(only).filter(|only| !gets_name_later(only, later)),
         // Several source tables are routed to `parent`.
         (Some(_), false) => None,
-        // The parent does not exist in the source. Unless a route leads to it, it can only be created under this name.
+        // The parent does not exist in the source. Unless a route leads to it, it can only be
+        // created under this name.
         (None, _) => {
-            let is_routed = config.router.way_to(parent, &config.block_allow) == Reachability::Route;
+            let is_routed =
+                config.router.way_to(parent, &config.block_allow) == Reachability::Route;
             (!is_routed && leads_there(parent)).then(|| parent.clone())
         }
     }
@@ -65,17 +80,22 @@ pub(super) fn source_of<'a>(
 /// Whether a table of this source schema can have this target.
 fn may_lead_from(schema: &str, target: &TableName, config: &Config) -> bool {
     // Ask the router whether anything could reach `target` if only this schema were replicated.
-    let rule = block_allow::Rule { do_dbs: vec![schema.to_owned()], ..block_allow::Rule::default() };
+    let rule =
+        block_allow::Rule { do_dbs: vec![schema.to_owned()], ..block_allow::Rule::default() };
     let is_apart = |only: BlockAllowList| config.router.way_to(target, &only) == Reachability::None;
     config.block_allow.allows_schema(schema)
         && !BlockAllowList::compile(&rule, CaseSensitivity::Insensitive).is_ok_and(is_apart)
 }
 
-/// Whether the first later DDL on this name is `RENAME TABLE other TO table`, so that the name is still unused here.
-/// MariaDB's ALTER or RENAME with IF EXISTS (`may_find_no_table`) proves nothing, and is ignored.
+/// Whether the first later DDL on this name is `RENAME TABLE other TO table`, so that the name is
+/// still unused here. MariaDB's ALTER or RENAME with IF EXISTS (`may_find_no_table`) proves
+/// nothing, and is ignored.
 fn gets_name_later(table: &TableName, later: &[LaterStatement]) -> bool {
-    let first = pieces(later).find(|piece| changed_tables(piece).contains(table) && !piece.may_find_no_table());
-    first.is_some_and(|it| it.renamed_to().as_ref() == Some(table) && it.target().as_ref() != Some(table))
+    let first = pieces(later)
+        .find(|piece| changed_tables(piece).contains(table) && !piece.may_find_no_table());
+    first.is_some_and(|it| {
+        it.renamed_to().as_ref() == Some(table) && it.target().as_ref() != Some(table)
+    })
 }
 
 #[cfg(test)]
@@ -130,14 +150,18 @@ mod tests {
             ("b>ignored", "ignored.p b.p", "", "ignored.p", None),
         ] {
             let rules: Vec<_> = routes.split_whitespace().map(route).collect();
-            let allowed = block_allow::Rule { ignore_dbs: vec!["ignored".into()], ..block_allow::Rule::default() };
+            let allowed = block_allow::Rule {
+                ignore_dbs: vec!["ignored".into()],
+                ..block_allow::Rule::default()
+            };
             let config = Config {
                 router: Router::compile(&rules, CaseSensitivity::Sensitive).unwrap(),
                 block_allow: BlockAllowList::compile(&allowed, CaseSensitivity::Sensitive).unwrap(),
                 views: Views::new(current.split_whitespace().map(|table| (name(table), false))),
                 ..config(Shape::MariaDb)
             };
-            let statements: Vec<_> = later.split_terminator("; ").map(|sql| LaterStatement::parse(sql, "d")).collect();
+            let statements: Vec<_> =
+                later.split_terminator("; ").map(|sql| LaterStatement::parse(sql, "d")).collect();
             let found = source_of(&name(parent), [].iter(), &statements, &config);
             assert_eq!(found, expected.map(name), "{routes}; {current}; {later}; {parent}");
         }

@@ -1,11 +1,13 @@
 //! Discards rows that the source logged but rolled back.
 //!
-//! Servers log such rows when the transaction also contains something that cannot be rolled back, such as
-//! `CREATE TEMPORARY TABLE`: the binlog has the rows, followed by ROLLBACK or ROLLBACK TO SAVEPOINT.
+//! Servers log such rows when the transaction also contains something that cannot be rolled back,
+//! such as `CREATE TEMPORARY TABLE`: the binlog has the rows, followed by ROLLBACK or ROLLBACK TO
+//! SAVEPOINT.
 //!
-//! A large transaction is cut into slices, which commit separately and cannot be undone. So before the first cut, the
-//! driver scans the transaction for rollbacks, and each slice omits the rows that they undo. No earlier event announces
-//! a rollback: MariaDB flags such a transaction like any other.
+//! A large transaction is cut into slices, which commit separately and cannot be undone. So before
+//! the first cut, the driver scans the transaction for rollbacks, and each slice omits the rows
+//! that they undo. No earlier event announces a rollback: MariaDB flags such a transaction like any
+//! other.
 
 use std::collections::VecDeque;
 
@@ -18,7 +20,8 @@ use crate::{
     transaction::Savepoint,
 };
 
-/// The rollbacks of the last transaction that had several slices. They are kept if the source sends it again.
+/// The rollbacks of the last transaction that had several slices. They are kept if the source sends
+/// it again.
 #[derive(Debug)]
 struct RollbacksAhead {
     server_uuid: String,
@@ -31,14 +34,19 @@ struct RollbacksAhead {
 #[derive(Debug)]
 pub(in crate::engine) struct Rollbacks {
     savepoints: Savepoints<Savepoint>,
-    /// False once a `binlog` command has intercepted a savepoint statement, which invalidates the numbers in `ahead`.
+    /// False once a `binlog` command has intercepted a savepoint statement, which invalidates the
+    /// numbers in `ahead`.
     are_savepoints_counted: bool,
     ahead: Option<RollbacksAhead>,
 }
 
 impl Rollbacks {
     pub(super) fn new(cursor: &Cursor) -> Self {
-        Self { savepoints: Savepoints::new(cursor.intake.beginning()), are_savepoints_counted: true, ahead: None }
+        Self {
+            savepoints: Savepoints::new(cursor.intake.beginning()),
+            are_savepoints_counted: true,
+            ahead: None,
+        }
     }
 
     pub(super) fn begin_transaction(&mut self, cursor: &Cursor) {
@@ -55,8 +63,8 @@ impl Rollbacks {
         self.savepoints.move_to(rollback, cursor.intake.savepoint());
     }
 
-    /// Requests the scan for rollbacks if this row event ends the first slice. Returns `Some` while the scan is
-    /// running.
+    /// Requests the scan for rollbacks if this row event ends the first slice. Returns `Some` while
+    /// the scan is running.
     pub(in crate::engine) fn look_for_rollbacks(
         &mut self,
         cursor: &Cursor,
@@ -68,7 +76,10 @@ impl Rollbacks {
         }
         let server_uuid = cursor.stream.server_uuid().to_owned();
         let start = cursor.stream.transaction_start().clone();
-        questions.push_back(Command::ReadRollbacks { start: start.clone(), server_uuid: server_uuid.clone() });
+        questions.push_back(Command::ReadRollbacks {
+            start: start.clone(),
+            server_uuid: server_uuid.clone(),
+        });
         self.ahead = Some(RollbacksAhead { server_uuid, start, found: None });
         Some(Blocked::Rollbacks)
     }
@@ -84,18 +95,29 @@ impl Rollbacks {
         server_uuid: &str,
         found: Vec<Rollback>,
     ) {
-        if let Some(ahead) = self.ahead.as_mut().filter(|it| it.start == *start && it.server_uuid == server_uuid) {
+        if let Some(ahead) =
+            self.ahead.as_mut().filter(|it| it.start == *start && it.server_uuid == server_uuid)
+        {
             ahead.found = Some(found);
         }
     }
 
     /// A slice ends: removes the rows that a later statement undoes. Returns that rollback.
-    pub(super) fn roll_back_ahead(&self, cursor: &mut Cursor, schemas: &Schemas) -> Result<Option<Rollback>, RunError> {
+    pub(super) fn roll_back_ahead(
+        &self,
+        cursor: &mut Cursor,
+        schemas: &Schemas,
+    ) -> Result<Option<Rollback>, RunError> {
         let found = self.rollbacks_of_transaction(cursor).and_then(|it| it.found.as_deref());
-        // For example, the slice ends between `SAVEPOINT a` and `ROLLBACK TO a`: the rows since `a` are dropped now.
-        let coming = found.filter(|_| self.are_savepoints_counted).and_then(|all| self.savepoints.coming(all));
+        // For example, the slice ends between `SAVEPOINT a` and `ROLLBACK TO a`: the rows since `a`
+        // are dropped now.
+        let coming = found
+            .filter(|_| self.are_savepoints_counted)
+            .and_then(|all| self.savepoints.coming(all));
         coming
-            .map(|rollback| roll_back(cursor, schemas, self.savepoints.point_of(rollback)).map(|()| rollback))
+            .map(|rollback| {
+                roll_back(cursor, schemas, self.savepoints.point_of(rollback)).map(|()| rollback)
+            })
             .transpose()
     }
 
@@ -113,11 +135,17 @@ impl Rollbacks {
         sql: &str,
     ) -> Result<(), RunError> {
         let rollback = self.savepoints.read(sql, cursor.intake.savepoint());
-        rollback.map_or(Ok(()), |rollback| roll_back(cursor, schemas, self.savepoints.point_of(rollback)))
+        rollback.map_or(Ok(()), |rollback| {
+            roll_back(cursor, schemas, self.savepoints.point_of(rollback))
+        })
     }
 
     /// `ROLLBACK`.
-    pub(in crate::engine) fn roll_back_all(&self, cursor: &mut Cursor, schemas: &Schemas) -> Result<(), RunError> {
+    pub(in crate::engine) fn roll_back_all(
+        &self,
+        cursor: &mut Cursor,
+        schemas: &Schemas,
+    ) -> Result<(), RunError> {
         roll_back(cursor, schemas, self.savepoints.point_of(self.savepoints.whole()))
     }
 }
@@ -131,9 +159,11 @@ fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Re
     let Some(mut changed) = cursor.intake.changed_since(savepoint) else {
         return Err(cursor.error(&Error::RolledBackTooLate));
     };
-    // Rows of nontransactional tables are logged in separate transactions, unless one statement changes both kinds.
+    // Rows of nontransactional tables are logged in separate transactions, unless one statement
+    // changes both kinds.
     let remains = changed.find(|table| {
-        let engine = schemas.table_defs.table(table).and_then(|table_def| table_def.engine.as_deref());
+        let engine =
+            schemas.table_defs.table(table).and_then(|table_def| table_def.engine.as_deref());
         engine.is_some_and(|engine| !is_transactional(engine))
     });
     if let Some(table) = remains.cloned() {
@@ -145,5 +175,7 @@ fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Re
 }
 
 fn is_transactional(engine: &str) -> bool {
-    ["InnoDB", "RocksDB", "TokuDB", "NDB", "NDBCLUSTER"].iter().any(|known| known.eq_ignore_ascii_case(engine))
+    ["InnoDB", "RocksDB", "TokuDB", "NDB", "NDBCLUSTER"]
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(engine))
 }

@@ -1,5 +1,5 @@
-//! Tracks the DDLs that were read but are not committed yet, and the resources that each changes. The reader must not
-//! rely on the target's definition of those until the DDL commits.
+//! Tracks the DDLs that were read but are not committed yet, and the resources that each changes.
+//! The reader must not rely on the target's definition of those until the DDL commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,20 +15,27 @@ pub(super) struct RunningDdls {
 }
 
 impl RunningDdls {
-    /// Registers a DDL. It changes the resources that it uses exclusively, and only depends on the others.
+    /// Registers a DDL. It changes the resources that it uses exclusively, and only depends on the
+    /// others.
     pub(super) fn begin(&mut self, transaction: SequenceNumber, uses: &[(Resource, Access)]) {
-        let changed = uses.iter().filter(|(_, access)| *access == Access::Exclusive).map(|(resource, _)| *resource);
+        let changed = uses
+            .iter()
+            .filter(|(_, access)| *access == Access::Exclusive)
+            .map(|(resource, _)| *resource);
         self.by_resource.extend(changed.clone().map(|resource| (resource, transaction)));
         self.changes.insert(transaction, changed.collect());
     }
 
-    /// The last transaction before this one that is not a running DDL. `None` if only running DDLs precede it. A table
-    /// definition from before a DDL is saved under this number, because under a DDL's number it would count as that
-    /// DDL's result.
+    /// The last transaction before this one that is not a running DDL. `None` if only running DDLs
+    /// precede it. A table definition from before a DDL is saved under this number, because under a
+    /// DDL's number it would count as that DDL's result.
     pub(super) fn last_other_before(&self, transaction: SequenceNumber) -> Option<SequenceNumber> {
-        let found = (0..transaction.0).rev().map(SequenceNumber).find(|number| !self.changes.contains_key(number));
-        // Numbers start at 1, and 0 stands for the state at the start of replication. That is the state before
-        // transaction 1, but not before a later one, which running DDLs precede.
+        let found = (0..transaction.0)
+            .rev()
+            .map(SequenceNumber)
+            .find(|number| !self.changes.contains_key(number));
+        // Numbers start at 1, and 0 stands for the state at the start of replication. That is the
+        // state before transaction 1, but not before a later one, which running DDLs precede.
         found.filter(|number| number.0 > 0 || transaction.0 == 1)
     }
 
@@ -45,7 +52,9 @@ impl RunningDdls {
         transaction: SequenceNumber,
         resources: &[Resource],
     ) -> Option<SequenceNumber> {
-        let last = |it: &Resource| self.by_resource.range((*it, SequenceNumber(0))..(*it, transaction)).next_back();
+        let last = |it: &Resource| {
+            self.by_resource.range((*it, SequenceNumber(0))..(*it, transaction)).next_back()
+        };
         resources.iter().filter_map(last).map(|(_, ddl)| *ddl).max()
     }
 

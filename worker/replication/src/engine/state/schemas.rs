@@ -1,7 +1,7 @@
 //! Holds the routes and the source and target table definitions at the current binlog position.
 //!
-//! This code does no I/O. A missing definition becomes a *question*, a command for the driver. The caller gets a
-//! [`Blocked`], and handles its event again when the reply arrives.
+//! This code does no I/O. A missing definition becomes a *question*, a command for the driver. The
+//! caller gets a [`Blocked`], and handles its event again when the reply arrives.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -36,7 +36,8 @@ pub(in crate::engine) struct Schemas {
     /// Whether other sources of the task write to a target table or schema.
     pub(in crate::engine) sharing: Sharing,
     pub(in crate::engine) views: Views,
-    /// Tables that must be compared with the source, because a DDL has generated values for their rows.
+    /// Tables that must be compared with the source, because a DDL has generated values for their
+    /// rows.
     pub(in crate::engine) unchecked: Unchecked,
     /// The target tables that still lack deferred indexes.
     pub(in crate::engine) deferred_indexes: BTreeSet<TableName>,
@@ -44,11 +45,20 @@ pub(in crate::engine) struct Schemas {
 }
 
 impl Schemas {
-    pub(in crate::engine) fn new(config: &Arc<Config>, table_defs: TableDefs, role: &StreamRole) -> Self {
+    pub(in crate::engine) fn new(
+        config: &Arc<Config>,
+        table_defs: TableDefs,
+        role: &StreamRole,
+    ) -> Self {
         let mut schemas = Self {
             config: Arc::clone(config),
-            // A reader that prepares a table copy maps only key columns, because the copy overwrites the others.
-            catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
+            // A reader that prepares a table copy maps only key columns, because the copy
+            // overwrites the others.
+            catalog: if role.before_copy.is_some() {
+                Catalog::for_keys()
+            } else {
+                Catalog::default()
+            },
             table_defs,
             sharing: Sharing::default(),
             views: config.views.clone(),
@@ -57,8 +67,8 @@ impl Schemas {
             questions: VecDeque::new(),
         };
         schemas.route_known_tables();
-        // `unseen` tables were in the source at startup, but have no stored definition. Without a complete stored table
-        // list (`is_listed`), assume that they exist at this position too.
+        // `unseen` tables were in the source at startup, but have no stored definition. Without a
+        // complete stored table list (`is_listed`), assume that they exist at this position too.
         for table in config.merges.unseen.iter().filter(|_| !config.merges.is_listed) {
             // A table without a route stops the run at its first change.
             let _route = schemas.route(table);
@@ -79,7 +89,10 @@ impl Schemas {
     }
 
     /// The target of a source table, or `None` if it is not replicated. Records nothing.
-    pub(in crate::engine) fn target_of(&self, table: &TableName) -> Result<Option<TableName>, Error> {
+    pub(in crate::engine) fn target_of(
+        &self,
+        table: &TableName,
+    ) -> Result<Option<TableName>, Error> {
         self.catalog.target_of(&self.config, table)
     }
 
@@ -95,7 +108,8 @@ impl Schemas {
         self.target_of(table).ok().flatten()
     }
 
-    /// As `route`, with `None` for a table that is not replicated, and the current binlog position in errors.
+    /// As `route`, with `None` for a table that is not replicated, and the current binlog position
+    /// in errors.
     pub(in crate::engine) fn replicated(
         &mut self,
         cursor: &Cursor,
@@ -113,23 +127,32 @@ impl Schemas {
         self.catalog.table_resource(target.as_ref().unwrap_or(table))
     }
 
-    /// Whether `parts`, the target statements of a DDL that removes `table`, also remove its target table. A shared
-    /// target table is kept.
+    /// Whether `parts`, the target statements of a DDL that removes `table`, also remove its target
+    /// table. A shared target table is kept.
     pub(in crate::engine) fn is_dropped(&self, table: &TableName, parts: &[Part]) -> bool {
         let Some(target) = self.target_name(table) else { return false };
-        parts.iter().any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
+        parts.iter().any(|part| {
+            part.target_schemas.contains(&target.schema) || part.targets.contains(&target)
+        })
     }
 
-    /// Routes every existing table, even one without rows in this run, so that the catalog knows which share a target.
+    /// Routes every existing table, even one without rows in this run, so that the catalog knows
+    /// which share a target.
     pub(super) fn route_known_tables(&mut self) {
-        let listed = self.table_defs.without_table_def().filter(|(_, existence)| *existence == Existence::Exists);
-        for table in self.table_defs.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)) {
+        let listed = self
+            .table_defs
+            .without_table_def()
+            .filter(|(_, existence)| *existence == Existence::Exists);
+        for table in
+            self.table_defs.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name))
+        {
             // A table without a route stops the run at its first change.
             let _route = self.catalog.route(&self.config, table);
         }
     }
 
-    /// The cached definition, or `None` if the target has no such table. If nothing is cached, requests it once.
+    /// The cached definition, or `None` if the target has no such table. If nothing is cached,
+    /// requests it once.
     pub(in crate::engine) fn target_table_def(
         &mut self,
         table: &TableName,
@@ -156,17 +179,23 @@ impl Schemas {
         }
     }
 
-    /// Requests, once, the source's current table definition and the DDL logged since this transaction.
+    /// Requests, once, the source's current table definition and the DDL logged since this
+    /// transaction.
     pub(in crate::engine) fn ask_source(&mut self, cursor: &Cursor, table: &TableName) -> Blocked {
         if self.table_defs.ask(table) {
             let from = cursor.stream.transaction_location();
             let server_uuid = cursor.stream.server_uuid().to_owned();
-            self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
+            self.questions.push_back(Command::ReadSource {
+                table: table.clone(),
+                from,
+                server_uuid,
+            });
         }
         Blocked::SourceTableDef(table.clone())
     }
 
-    /// The cached answer for the table. If there is none, requests it once, with the DDL logged since `from`.
+    /// The cached answer for the table. If there is none, requests it once, with the DDL logged
+    /// since `from`.
     pub(in crate::engine) fn answer_from(
         &mut self,
         cursor: &Cursor,
@@ -178,18 +207,24 @@ impl Schemas {
         }
         if self.table_defs.ask(table) {
             let server_uuid = cursor.stream.server_uuid().to_owned();
-            self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
+            self.questions.push_back(Command::ReadSource {
+                table: table.clone(),
+                from,
+                server_uuid,
+            });
         }
         Err(Blocked::SourceTableDef(table.clone()))
     }
 
-    /// Loads the table definitions that a former owner stored for transactions up to the current one.
+    /// Loads the table definitions that a former owner stored for transactions up to the current
+    /// one.
     pub(in crate::engine) fn take_stored_table_defs(&mut self, cursor: &Cursor) {
         self.take_table_defs_until(cursor.number());
     }
 
-    /// Activates the stored definitions up to `transaction`, and updates the catalog. They include those that other
-    /// binlog readers stored for lagging tables: only so does this reader learn that one was dropped (`is_over`).
+    /// Activates the stored definitions up to `transaction`, and updates the catalog. They include
+    /// those that other binlog readers stored for lagging tables: only so does this reader learn
+    /// that one was dropped (`is_over`).
     pub(super) fn take_table_defs_until(&mut self, transaction: SequenceNumber) {
         for (table, existence) in self.table_defs.begin(transaction) {
             self.catalog.source_changed(&table);

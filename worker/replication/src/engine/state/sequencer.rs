@@ -1,8 +1,9 @@
-//! Assigns numbers to transactions, checks whether they are already committed, and passes them to the committer when
-//! they end.
+//! Assigns numbers to transactions, checks whether they are already committed, and passes them to
+//! the committer when they end.
 //!
-//! Every source transaction and DDL is counted before any filter, so that numbers are the same after a restart. If
-//! GTIDs show that a number now belongs to another transaction than before, the run stops.
+//! Every source transaction and DDL is counted before any filter, so that numbers are the same
+//! after a restart. If GTIDs show that a number now belongs to another transaction than before, the
+//! run stops.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -10,7 +11,10 @@ use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Flavor, UnixMillis, gtid::Gtid};
 use dm_schema::StoredTableDef;
 
-use super::{cursor::Cursor, detached::DetachedTables, pending::PendingWork, rollback::Rollbacks, schemas::Schemas};
+use super::{
+    cursor::Cursor, detached::DetachedTables, pending::PendingWork, rollback::Rollbacks,
+    schemas::Schemas,
+};
 use crate::{
     apply::{safe_mode::SafeMode, watermark::Boundary},
     engine::{
@@ -28,14 +32,15 @@ pub(in crate::engine) struct Sequencer {
     safe_mode: SafeMode,
     pub(in crate::engine) rollbacks: Rollbacks,
     pub(in crate::engine) pending: PendingWork,
-    /// The GTID of the open transaction, if slices of it were already passed on: it must be read to its end.
-    /// `Some(None)` if it has no GTID.
+    /// The GTID of the open transaction, if slices of it were already passed on: it must be read to
+    /// its end. `Some(None)` if it has no GTID.
     cut: Option<Option<Gtid>>,
     /// The undecided XA transactions, as of the last transaction that was queued.
     prepared: PreparedTransactions,
     /// How the current transaction changes `prepared`.
     xa_change: Option<StoredEvents>,
-    /// At an XA COMMIT: its row events, to be saved for lagging tables, whose reader may start after the XA PREPARE.
+    /// At an XA COMMIT: its row events, to be saved for lagging tables, whose reader may start
+    /// after the XA PREPARE.
     to_archive: Option<Box<ArchivedEvents>>,
     counters: Counters,
     queue: VecDeque<Read>,
@@ -43,7 +48,11 @@ pub(in crate::engine) struct Sequencer {
 
 impl Sequencer {
     /// `prepared`: the XA transactions that are prepared but undecided at the starting position.
-    pub(in crate::engine) fn new(config: &Config, cursor: &Cursor, prepared: PreparedTransactions) -> Self {
+    pub(in crate::engine) fn new(
+        config: &Config,
+        cursor: &Cursor,
+        prepared: PreparedTransactions,
+    ) -> Self {
         Self {
             flavor: config.flavor,
             safe_mode: SafeMode::new(config.safe_mode.clone()),
@@ -88,7 +97,8 @@ impl Sequencer {
         self.to_archive = Some(Box::new(events));
     }
 
-    /// Maps and queues the postponed transactions whose DDL has finished. Fails if a row does not fit the new table.
+    /// Maps and queues the postponed transactions whose DDL has finished. Fails if a row does not
+    /// fit the new table.
     pub(in crate::engine) fn complete_postponed(
         &mut self,
         config: &Config,
@@ -111,18 +121,33 @@ impl Sequencer {
         self.cut = None;
         let boundary = cursor.stream.finish();
         let (number, collected) = cursor.intake.end();
-        self.hand_over_rows(cursor, detached, number, collected, Some(boundary), Ends { start, gtid, src_ts });
+        self.hand_over_rows(
+            cursor,
+            detached,
+            number,
+            collected,
+            Some(boundary),
+            Ends { start, gtid, src_ts },
+        );
         detached.end_transaction();
         Ok(())
     }
 
-    /// At the end of a source transaction, fails if its GTID contradicts what earlier runs recorded under its number,
-    /// as may happen after a failover. Slices are checked in `check_slices`, and MariaDB's commits in `begin`.
-    pub(in crate::engine) fn check_order(&self, cursor: &Cursor, detached: &DetachedTables) -> Result<(), RunError> {
+    /// At the end of a source transaction, fails if its GTID contradicts what earlier runs recorded
+    /// under its number, as may happen after a failover. Slices are checked in `check_slices`, and
+    /// MariaDB's commits in `begin`.
+    pub(in crate::engine) fn check_order(
+        &self,
+        cursor: &Cursor,
+        detached: &DetachedTables,
+    ) -> Result<(), RunError> {
         detached.check_begun_ddls(cursor)?;
         let is_whole = cursor.number() == cursor.intake.transaction_first();
         if let (true, Some(gtid), Flavor::MySql) = (is_whole, cursor.stream.gtid(), self.flavor) {
-            cursor.numbering.check_order(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
+            cursor
+                .numbering
+                .check_order(cursor.number(), gtid)
+                .map_err(|error| cursor.error(&error))?;
         }
         Ok(())
     }
@@ -139,35 +164,47 @@ impl Sequencer {
         let gtid = cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone());
         self.check_slices(cursor, detached)?;
         detached.check_begun_ddls(cursor)?;
-        // A committed slice cannot be undone, so drop the rows now that a later ROLLBACK TO SAVEPOINT will undo.
+        // A committed slice cannot be undone, so drop the rows now that a later ROLLBACK TO
+        // SAVEPOINT will undo.
         let coming = self.rollbacks.roll_back_ahead(cursor, schemas)?;
         self.cut = Some(gtid.clone());
         let (number, collected) = cursor.intake.cut();
         if let Some(rollback) = coming {
             self.rollbacks.carry_over(cursor, rollback);
         }
-        self.hand_over_rows(cursor, detached, number, collected, None, Ends { start, gtid, src_ts });
+        self.hand_over_rows(
+            cursor,
+            detached,
+            number,
+            collected,
+            None,
+            Ends { start, gtid, src_ts },
+        );
         Ok(())
     }
 
     /// Fails if a failover has made it uncertain which slices of this transaction are committed.
     fn check_slices(&self, cursor: &Cursor, detached: &DetachedTables) -> Result<(), RunError> {
-        if self.flavor == Flavor::MySql && (cursor.has_ambiguous_slices() || detached.has_uncertain_slices(cursor)) {
-            return Err(cursor.error(&Error::OtherOrder { transaction: cursor.intake.transaction_first() }));
+        if self.flavor == Flavor::MySql
+            && (cursor.has_ambiguous_slices() || detached.has_uncertain_slices(cursor))
+        {
+            return Err(
+                cursor.error(&Error::OtherOrder { transaction: cursor.intake.transaction_first() })
+            );
         }
         Ok(())
     }
 
-    /// Lets the checkpoint move past an event between transactions, such as a rotation. Does nothing after a reconnect
-    /// while slices that were already handed over have yet to be reread.
+    /// Lets the checkpoint move past an event between transactions, such as a rotation. Does
+    /// nothing after a reconnect while slices that were already handed over have yet to be reread.
     pub(in crate::engine) fn pass(&mut self, cursor: &Cursor, position: BinlogPosition) {
         if cursor.is_next_to_hand_over() {
             self.queue.push_back(Read::Passed(position));
         }
     }
 
-    /// Numbers a DDL. Inside a transaction, as in `CREATE TABLE … SELECT`, it becomes a slice, and the rows follow. A
-    /// DDL that is reread after a reconnect is not handed over again.
+    /// Numbers a DDL. Inside a transaction, as in `CREATE TABLE … SELECT`, it becomes a slice, and
+    /// the rows follow. A DDL that is reread after a reconnect is not handed over again.
     pub(in crate::engine) fn end_ddl(
         &mut self,
         cursor: &mut Cursor,
@@ -193,9 +230,9 @@ impl Sequencer {
         self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
     }
 
-    /// Queues the rows of a transaction or slice with its XA change, unless `number` was already handed over. If some
-    /// rows are postponed, a placeholder is queued and the whole transaction waits in `pending`. `boundary` is `None`
-    /// for a slice that does not end its transaction.
+    /// Queues the rows of a transaction or slice with its XA change, unless `number` was already
+    /// handed over. If some rows are postponed, a placeholder is queued and the whole transaction
+    /// waits in `pending`. `boundary` is `None` for a slice that does not end its transaction.
     fn hand_over_rows(
         &mut self,
         cursor: &mut Cursor,
@@ -215,8 +252,9 @@ impl Sequencer {
         let end = cursor.stream.event_end().clone();
         let is_in_safe_mode = self.safe_mode.covers(number, &end, src_ts);
         let Collected { changes, postponed, n_bytes, mut uses, safe: has_replayed_changes } = rows;
-        // If rows of a newly suspended table were skipped, the transaction must wait until the suspension is committed,
-        // or a crash would lose them. With such extra `uses`, even an empty transaction is scheduled.
+        // If rows of a newly suspended table were skipped, the transaction must wait until the
+        // suspension is committed, or a crash would lose them. With such extra `uses`, even an
+        // empty transaction is scheduled.
         let n_own = uses.len();
         if !cursor.numbering.was_committed(number) {
             uses.extend(detached.uses());
@@ -224,7 +262,9 @@ impl Sequencer {
         let safe = is_in_safe_mode || has_replayed_changes;
         let xa = self.xa_change.take();
         match &xa {
-            Some(StoredEvents::Store { xid, events }) => self.prepared.insert(xid.clone(), Arc::clone(events)),
+            Some(StoredEvents::Store { xid, events }) => {
+                self.prepared.insert(xid.clone(), Arc::clone(events))
+            }
             Some(StoredEvents::Delete { xid }) => self.prepared.remove(xid),
             None => {}
         }
@@ -255,8 +295,8 @@ impl Sequencer {
         self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
     }
 
-    /// Starts a transaction and discards an unfinished previous one. If slices of that one were already passed to the
-    /// committer, only the same transaction may follow.
+    /// Starts a transaction and discards an unfinished previous one. If slices of that one were
+    /// already passed to the committer, only the same transaction may follow.
     pub(in crate::engine) fn begin(
         &mut self,
         cursor: &mut Cursor,
@@ -271,8 +311,12 @@ impl Sequencer {
         }
         self.rewind(cursor);
         self.rollbacks.begin_transaction(cursor);
-        // After a failover, number and GTID must agree on what is committed, for the reader and for detached tables.
-        cursor.numbering.check_domain(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
+        // After a failover, number and GTID must agree on what is committed, for the reader and for
+        // detached tables.
+        cursor
+            .numbering
+            .check_domain(cursor.number(), gtid)
+            .map_err(|error| cursor.error(&error))?;
         detached.check_fixed_orders(cursor, gtid)
     }
 
@@ -290,7 +334,11 @@ impl Sequencer {
         detached: &mut DetachedTables,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), RunError> {
-        if cursor.stream.is_open() { Ok(()) } else { self.end_transaction(cursor, detached, src_ts) }
+        if cursor.stream.is_open() {
+            Ok(())
+        } else {
+            self.end_transaction(cursor, detached, src_ts)
+        }
     }
 
     /// Passes a numbered transaction to the committer.

@@ -1,4 +1,5 @@
-//! The tables whose copy is not finished, and what the target holds of each as of the event being read (ADR 84).
+//! The tables whose copy is not finished, and what the target holds of each as of the event being
+//! read (ADR 84).
 //!
 //! A stream only takes coverage away, at a DDL. Ranges grow between its runs.
 
@@ -57,16 +58,20 @@ impl UnfinishedTables {
         table: &TableName,
         table_defs: &TableDefs,
     ) -> Result<Option<Arc<Locator>>, Error> {
-        let (Some(ranges), HeldRows::Some) = (self.tables.get(table).and_then(Coverage::ranges), self.held(table))
+        let (Some(ranges), HeldRows::Some) =
+            (self.tables.get(table).and_then(Coverage::ranges), self.held(table))
         else {
             return Ok(None);
         };
-        if let Some((_, locator)) = self.locators.get(table).filter(|(version, _)| *version == table_defs.version()) {
+        if let Some((_, locator)) =
+            self.locators.get(table).filter(|(version, _)| *version == table_defs.version())
+        {
             return Ok(Some(Arc::clone(locator)));
         }
         let locator = table_defs.table(table).and_then(|table_def| Locator::new(table_def, ranges));
         let why = "it lacks the key by which the table is being copied";
-        let locator = locator.ok_or_else(|| Error::NoTableDef { table: table.clone(), why: why.to_owned() })?;
+        let locator = locator
+            .ok_or_else(|| Error::NoTableDef { table: table.clone(), why: why.to_owned() })?;
         self.locators.insert(table.clone(), (table_defs.version(), Arc::clone(&locator)));
         Ok(Some(locator))
     }

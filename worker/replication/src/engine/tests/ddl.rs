@@ -1,4 +1,5 @@
-//! Scripts for DDL with expected output: what runs in the target, what is left out, and what stops the run.
+//! Scripts for DDL with expected output: what runs in the target, what is left out, and what stops
+//! the run.
 
 use super::*;
 use crate::engine::testbed;
@@ -136,7 +137,8 @@ fn a_merged_target_is_created_and_never_dropped_and_other_ddl_stops() {
 fn a_table_created_from_a_query_is_a_ddl_and_rows_in_one_transaction() {
     let mut binlog = Binlog::new(Shape::MySqlGtid);
     binlog.begin();
-    binlog.query("s", "CREATE TABLE t (id INT NOT NULL, v INT, PRIMARY KEY (id)) START TRANSACTION");
+    binlog
+        .query("s", "CREATE TABLE t (id INT NOT NULL, v INT, PRIMARY KEY (id)) START TRANSACTION");
     binlog.table_map(1, &t(), 2);
     binlog.insert(1, &[vec![Some(1), None]]);
     binlog.commit();
@@ -161,10 +163,13 @@ fn a_table_created_from_a_query_is_a_ddl_and_rows_in_one_transaction() {
 fn a_statement_between_replicated_and_filtered_tables_waits_for_a_person() {
     let config = || {
         let mut config = config(Shape::MariaDb);
-        let rule = dm_rules::block_allow::Rule { do_dbs: vec!["s".to_owned()], ..Default::default() };
-        config.block_allow =
-            dm_rules::block_allow::BlockAllowList::compile(&rule, dm_rules::CaseSensitivity::Sensitive)
-                .expect("a rule");
+        let rule =
+            dm_rules::block_allow::Rule { do_dbs: vec!["s".to_owned()], ..Default::default() };
+        config.block_allow = dm_rules::block_allow::BlockAllowList::compile(
+            &rule,
+            dm_rules::CaseSensitivity::Sensitive,
+        )
+        .expect("a rule");
         config
     };
     for sql in [
@@ -184,10 +189,15 @@ fn a_statement_between_replicated_and_filtered_tables_waits_for_a_person() {
     binlog.statement("s", "DROP TABLE t, staging.t");
     let mut script = Script::new(config(), start(Shape::MariaDb, &config()), CREATE);
     script.run(&binlog).expect("each of these is about one side");
-    assert!(script.log.contains("DROP TABLE IF EXISTS `s`.`t`") && !script.log.contains("staging"), "{}", script.log);
+    assert!(
+        script.log.contains("DROP TABLE IF EXISTS `s`.`t`") && !script.log.contains("staging"),
+        "{}",
+        script.log
+    );
 }
 
-/// The DDLs that run in the target under an event filter, when `t` has the columns `id` and `v` at first.
+/// The DDLs that run in the target under an event filter, when `t` has the columns `id` and `v` at
+/// first.
 fn filtered(events: &str, action: &str, sqls: &[&str]) -> Result<Vec<String>, RunError> {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", CREATE);
@@ -203,11 +213,16 @@ fn filtered(events: &str, action: &str, sqls: &[&str]) -> Result<Vec<String>, Ru
     };
     let mut config = config(Shape::MariaDb);
     config.event_filter =
-        dm_rules::event_filter::EventFilter::compile(&[rule], dm_rules::CaseSensitivity::Sensitive).expect("a rule");
+        dm_rules::event_filter::EventFilter::compile(&[rule], dm_rules::CaseSensitivity::Sensitive)
+            .expect("a rule");
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     script.run(&binlog)?;
-    let of_ddl =
-        |line: &str| line.split_once("ALTER TABLE `s`.`t` ")?.1.split_once("` done").map(|(sql, _)| sql.to_owned());
+    let of_ddl = |line: &str| {
+        line.split_once("ALTER TABLE `s`.`t` ")?
+            .1
+            .split_once("` done")
+            .map(|(sql, _)| sql.to_owned())
+    };
     Ok(script.log.lines().filter_map(of_ddl).collect())
 }
 
@@ -230,7 +245,10 @@ fn a_filter_of_incompatible_changes_lets_harmless_ones_through() {
 #[test]
 fn a_filter_of_alter_table_is_about_changes_without_a_name_of_their_own() {
     let run = filtered("alter table", "Ignore", ALTERS).expect("nothing to stop for");
-    assert_eq!(run, ["DROP v", "MODIFY w VARCHAR(10)", "ADD INDEX i (w)", "ADD INDEX i (id), DROP INDEX i"]);
+    assert_eq!(
+        run,
+        ["DROP v", "MODIFY w VARCHAR(10)", "ADD INDEX i (w)", "ADD INDEX i (id), DROP INDEX i"]
+    );
 }
 
 #[test]
@@ -387,7 +405,8 @@ fn only_rows_of_a_table_with_a_running_ddl_wait_for_it() {
     script.held = Some(Vec::new());
     script.run(&binlog).unwrap();
     script.log.push_str("the ALTER is through\n");
-    script.table_def = Some(table_def("CREATE TABLE t (id INT NOT NULL, v INT, w INT, PRIMARY KEY (id))"));
+    script.table_def =
+        Some(table_def("CREATE TABLE t (id INT NOT NULL, v INT, w INT, PRIMARY KEY (id))"));
     for answer in script.held.take().unwrap_or_default() {
         script.input(answer).unwrap();
     }

@@ -13,11 +13,13 @@ use crate::engine::{
 
 fn into_tidb() -> Config {
     let mut config = Config { dialect: Dialect::TiDb, ..config(Shape::MariaDb) };
-    std::sync::Arc::make_mut(&mut config.translator).servers.target.product = dm_translate::Product::TiDb;
+    std::sync::Arc::make_mut(&mut config.translator).servers.target.product =
+        dm_translate::Product::TiDb;
     config
 }
 
-/// What a reader makes of an ALTER with a fallback of two steps, as transaction 2, on a table that it does not know.
+/// What a reader makes of an ALTER with a fallback of two steps, as transaction 2, on a table that
+/// it does not know.
 fn reads_of_alter() -> Vec<Read> {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "FLUSH LOGS");
@@ -30,8 +32,12 @@ fn reads_of_alter() -> Vec<Read> {
     loop {
         while reader.read_event().unwrap() == Turn::Read {}
         match reader.poll() {
-            Some(Command::ReadTarget { table }) => reader.target_table(table, Some(table_def(CREATE))),
-            Some(Command::ReadSource { table, .. }) => reader.source_table(table, Some(table_def(CREATE)), Vec::new()),
+            Some(Command::ReadTarget { table }) => {
+                reader.target_table(table, Some(table_def(CREATE)))
+            }
+            Some(Command::ReadSource { table, .. }) => {
+                reader.source_table(table, Some(table_def(CREATE)), Vec::new())
+            }
             _ => return std::iter::from_fn(|| reader.sequencer.next_read()).collect(),
         }
     }
@@ -52,8 +58,11 @@ fn the_reader_stores_the_definitions_before_and_after_an_alter_under_different_n
 
 #[test]
 fn the_committer_begins_the_steps_of_a_ddl_only_when_their_definition_is_stored() {
-    let mut committer =
-        Committer::new(into_tidb().into(), &start(Shape::MariaDb, &into_tidb()), SchemaVersions::default());
+    let mut committer = Committer::new(
+        into_tidb().into(),
+        &start(Shape::MariaDb, &into_tidb()),
+        SchemaVersions::default(),
+    );
     reads_of_alter().into_iter().for_each(|read| committer.accept(read));
     let next_work = |committer: &mut Committer| loop {
         committer.dispatch(UnixMillis(0), IdleProgress::EveryFewSeconds);
@@ -63,7 +72,10 @@ fn the_committer_begins_the_steps_of_a_ddl_only_when_their_definition_is_stored(
             other => return other,
         }
     };
-    let Some(Command::IdleProgress { applier, batch, table_defs, .. }) = next_work(&mut committer) else { panic!() };
+    let Some(Command::IdleProgress { applier, batch, table_defs, .. }) = next_work(&mut committer)
+    else {
+        panic!()
+    };
     assert_eq!(table_defs.len(), 1);
     assert!(next_work(&mut committer).is_none());
     committer.acknowledged(UnixMillis(0), applier, batch);

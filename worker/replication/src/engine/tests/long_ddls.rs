@@ -1,4 +1,5 @@
-//! What waits for a DDL that does not end, on every kind of target, and which tables have to leave because of it.
+//! What waits for a DDL that does not end, on every kind of target, and which tables have to leave
+//! because of it.
 
 use dm_fence::SequenceNumber;
 use dm_row::literal::Dialect;
@@ -16,8 +17,9 @@ fn of(dialect: Dialect) -> Config {
     config
 }
 
-/// The first DDL does not end. A step is a DDL, or a transaction with a row for each of its tables, such as `+t+u`.
-/// The definitions of `t`, `u`, `w`, `parent` and `child` are known. All rows have the same key.
+/// The first DDL does not end. A step is a DDL, or a transaction with a row for each of its tables,
+/// such as `+t+u`. The definitions of `t`, `u`, `w`, `parent` and `child` are known. All rows have
+/// the same key.
 fn run(config: Config, steps: &[&str]) -> Script {
     let mut binlog = Binlog::new(SHAPE);
     for step in steps {
@@ -41,8 +43,10 @@ fn run(config: Config, steps: &[&str]) -> Script {
         )
     };
     let key = ", CONSTRAINT f FOREIGN KEY (v) REFERENCES parent (id)";
-    let table_defs = [("t", ""), ("u", ""), ("w", ""), ("parent", ""), ("child", key)].map(stored).into();
-    let mut script = Script::new(config.clone(), Start { table_defs, ..start(SHAPE, &config) }, CREATE);
+    let table_defs =
+        [("t", ""), ("u", ""), ("w", ""), ("parent", ""), ("child", key)].map(stored).into();
+    let mut script =
+        Script::new(config.clone(), Start { table_defs, ..start(SHAPE, &config) }, CREATE);
     script.held = Some(Vec::new());
     let location = script.engine.stream_location().clone();
     let events = binlog.stream(&location.position);
@@ -52,8 +56,12 @@ fn run(config: Config, steps: &[&str]) -> Script {
         script.now.0 += 1_000;
         script.input(Input::Tick).unwrap();
         let answers = script.held.replace(Vec::new()).unwrap();
-        let is_first = |it: &Input| matches!(it, Input::DdlDone { transaction: SequenceNumber(1), .. });
-        answers.into_iter().filter(|it| !is_first(it)).for_each(|answer| script.input(answer).unwrap());
+        let is_first =
+            |it: &Input| matches!(it, Input::DdlDone { transaction: SequenceNumber(1), .. });
+        answers
+            .into_iter()
+            .filter(|it| !is_first(it))
+            .for_each(|answer| script.input(answer).unwrap());
     }
     script
 }
@@ -61,7 +69,12 @@ fn run(config: Config, steps: &[&str]) -> Script {
 fn last_step_is_committed(config: Config, steps: &[&str]) -> bool {
     let script = run(config, steps);
     assert_eq!(script.engine.status().blocked_on, None, "{steps:?}");
-    script.engine.committer.watermark().committed_above().contains(SequenceNumber(steps.len() as u64))
+    script
+        .engine
+        .committer
+        .watermark()
+        .committed_above()
+        .contains(SequenceNumber(steps.len() as u64))
 }
 
 #[test]
@@ -85,7 +98,9 @@ fn what_does_not_depend_on_a_long_ddl_passes_it() {
         &["ALTER DATABASE s CHARACTER SET latin1", "+u"],
         &["ALTER TABLE parent ADD UNIQUE (v)", "+child"],
     ];
-    for (dialect, steps) in DIALECTS.into_iter().flat_map(|dialect| all.map(|steps| (dialect, steps))) {
+    for (dialect, steps) in
+        DIALECTS.into_iter().flat_map(|dialect| all.map(|steps| (dialect, steps)))
+    {
         assert!(last_step_is_committed(of(dialect), steps), "{dialect:?}: {steps:?}");
     }
 }
@@ -106,11 +121,16 @@ fn what_depends_on_a_long_ddl_waits_for_it() {
         &["CREATE DATABASE d", "RENAME TABLE u TO d.u"],
         &["DROP DATABASE d", "CREATE DATABASE D"],
         &["ALTER DATABASE s CHARACTER SET latin1", "CREATE TABLE x (v TEXT)"],
-        &["ALTER TABLE t CONVERT TO CHARACTER SET DEFAULT", "ALTER DATABASE s CHARACTER SET latin1"],
+        &[
+            "ALTER TABLE t CONVERT TO CHARACTER SET DEFAULT",
+            "ALTER DATABASE s CHARACTER SET latin1",
+        ],
         &["CREATE SEQUENCE q", "ALTER TABLE u ALTER v SET DEFAULT (NEXTVAL(q))"],
         &[LONG, "DROP SEQUENCE q"],
     ];
-    for (dialect, steps) in DIALECTS.into_iter().flat_map(|dialect| all.map(|steps| (dialect, steps))) {
+    for (dialect, steps) in
+        DIALECTS.into_iter().flat_map(|dialect| all.map(|steps| (dialect, steps)))
+    {
         assert!(!last_step_is_committed(of(dialect), steps), "{dialect:?}: {steps:?}");
     }
 }
@@ -118,7 +138,10 @@ fn what_depends_on_a_long_ddl_waits_for_it() {
 #[test]
 fn only_mysql_gets_no_alter_database_beside_a_ddl_of_its_schema() {
     let steps = [LONG, "ALTER DATABASE s CHARACTER SET latin1"];
-    assert_eq!(DIALECTS.map(|dialect| last_step_is_committed(of(dialect), &steps)), [true, false, true]);
+    assert_eq!(
+        DIALECTS.map(|dialect| last_step_is_committed(of(dialect), &steps)),
+        [true, false, true]
+    );
 }
 
 #[test]
@@ -152,10 +175,16 @@ fn tables_leave_with_a_long_ddl_when_others_wait_for_it() {
         assert_eq!(roomy(&[LONG, "+t+u", "+u"]), "t!");
         assert_eq!(roomy(&[LONG, "+t+u", "TRUNCATE u"]), "t!");
         assert_eq!(roomy(&[LONG, "RENAME TABLE t TO x, u TO t", "+t", "+x"]), "t u x");
-        assert_eq!(roomy(&["DROP TABLE child", "ALTER TABLE parent MODIFY id BIGINT"]), "child parent");
+        assert_eq!(
+            roomy(&["DROP TABLE child", "ALTER TABLE parent MODIFY id BIGINT"]),
+            "child parent"
+        );
         assert_eq!(roomy(&["DROP TABLE unknown", "TRUNCATE u"]), "unknown!");
         assert_eq!(roomy(&[LONG, "+t+u", "+u", "DROP DATABASE s"]), "t!");
-        assert_eq!(roomy(&["DROP DATABASE d", "CREATE DATABASE d", "CREATE TABLE d.x LIKE u"]), " x u");
+        assert_eq!(
+            roomy(&["DROP DATABASE d", "CREATE DATABASE d", "CREATE TABLE d.x LIKE u"]),
+            " x u"
+        );
 
         let mut small = of(dialect);
         small.limits.memory_bytes = 1_000;

@@ -46,7 +46,10 @@ fn fate(sql: &str, own: &[route::Rule], others: &[route::Rule], others_have_all:
             let ran = script.log.lines().find_map(|line| line.split_once(" ddl 1.0 `"));
             let is_silent = ran.is_none() && !script.log.contains("left out: ");
             assert!(!is_silent || sql.contains("orders_"), "{sql} is left out without a warning");
-            ran.map_or_else(|| "nothing".to_owned(), |(_, text)| text.split_once("` done").unwrap().0.to_owned())
+            ran.map_or_else(
+                || "nothing".to_owned(),
+                |(_, text)| text.split_once("` done").unwrap().0.to_owned(),
+            )
         }
     }
 }
@@ -62,13 +65,25 @@ fn what_others_share_is_emptied_and_changed_by_none_alone() {
         ("RENAME TABLE t TO u", "RENAME TABLE `s`.`t` TO `s`.`u`", "stop"),
         ("CREATE INDEX i ON t (v)", "CREATE INDEX i ON `s`.`t` (v)", "stop"),
         ("DROP DATABASE s", "DROP DATABASE IF EXISTS `s`", "nothing"),
-        ("CREATE DATABASE s", "CREATE DATABASE IF NOT EXISTS `s`", "CREATE DATABASE IF NOT EXISTS `s`"),
+        (
+            "CREATE DATABASE s",
+            "CREATE DATABASE IF NOT EXISTS `s`",
+            "CREATE DATABASE IF NOT EXISTS `s`",
+        ),
     ];
     for (sql, alone, shared) in statements {
         for others_have_all in [false, true] {
             let expected = if others_have_all { shared } else { alone };
-            assert_eq!(fate(sql, &[], &to_s, others_have_all), expected, "{sql}: a route of others leads there");
-            assert_eq!(fate(sql, &[], &elsewhere, others_have_all), alone, "{sql}: theirs go elsewhere");
+            assert_eq!(
+                fate(sql, &[], &to_s, others_have_all),
+                expected,
+                "{sql}: a route of others leads there"
+            );
+            assert_eq!(
+                fate(sql, &[], &elsewhere, others_have_all),
+                alone,
+                "{sql}: theirs go elsewhere"
+            );
         }
         assert_eq!(fate(sql, &[], &[], false), alone, "{sql}: others have no table of that name");
         assert_eq!(fate(sql, &[], &[], true), shared, "{sql}: others have a table of that name");
@@ -108,7 +123,10 @@ fn names_that_change_within_one_target_change_nothing_there() {
         fate("CREATE TABLE a LIKE orders_1", &own, &[], false),
         "CREATE TABLE IF NOT EXISTS `s`.`a` LIKE `s`.`orders`"
     );
-    assert_eq!(fate("RENAME TABLE orders_1 TO a", &own, &[], false), "RENAME TABLE `s`.`orders` TO `s`.`a`");
+    assert_eq!(
+        fate("RENAME TABLE orders_1 TO a", &own, &[], false),
+        "RENAME TABLE `s`.`orders` TO `s`.`a`"
+    );
     assert_eq!(fate("RENAME TABLE orders_1 TO a", &own, &to_orders, true), "stop");
 }
 
@@ -127,16 +145,19 @@ fn a_table_that_is_gone_shares_nothing() {
     assert!(script.log.contains("`TRUNCATE TABLE `s`.`orders``"), "{}", script.log);
 }
 
-/// A run that has just begun. It knows `stored` from their definitions, and `unseen` from the source's list.
+/// A run that has just begun. It knows `stored` from their definitions, and `unseen` from the
+/// source's list.
 fn restarted(routes: &[route::Rule], stored: &[&str], unseen: &[&str]) -> (Config, Start) {
-    let name = |text: &&str| text.split_once('.').map(|(schema, table)| TableName::new(schema, table)).unwrap();
+    let name = |text: &&str| {
+        text.split_once('.').map(|(schema, table)| TableName::new(schema, table)).unwrap()
+    };
     let mut config = config(Shape::MariaDb);
     config.router = route::Router::compile(routes, CaseSensitivity::Sensitive).unwrap();
     config.merges.unseen = unseen.iter().map(name).collect();
     let mut start = start(Shape::MariaDb, &config);
-    start.table_defs.extend(
-        stored.iter().map(|text| StoredTableDef::new(name(text), SequenceNumber(0), Some(table_def(CREATE).into()))),
-    );
+    start.table_defs.extend(stored.iter().map(|text| {
+        StoredTableDef::new(name(text), SequenceNumber(0), Some(table_def(CREATE).into()))
+    }));
     (config, start)
 }
 
@@ -153,8 +174,17 @@ fn read((config, start): (Config, Start), statements: &[&str]) -> Script {
 
 /// What the target has executed, without quotes.
 fn executed(script: &Script) -> Vec<String> {
-    let text =
-        |line: &str| Some(line.split_once(" ddl ")?.1.split_once(" `")?.1.split_once("` done")?.0.replace('`', ""));
+    let text = |line: &str| {
+        Some(
+            line.split_once(" ddl ")?
+                .1
+                .split_once(" `")?
+                .1
+                .split_once("` done")?
+                .0
+                .replace('`', ""),
+        )
+    };
     script.log.lines().filter_map(text).collect()
 }
 
@@ -171,22 +201,42 @@ fn a_dropped_schema_takes_its_own_tables_and_no_others() {
     let schema = "DROP DATABASE IF EXISTS s";
     check(&["s.u"], &[drop_s], &[schema]);
     check(&["s.u", "s.out"], &[drop_s], &["DROP TABLE IF EXISTS o.out", schema]);
-    check(&["a.t", "s.u", "s.v"], &[drop_s], &["DROP TABLE IF EXISTS s.u", "DROP TABLE IF EXISTS s.v"]);
+    check(
+        &["a.t", "s.u", "s.v"],
+        &[drop_s],
+        &["DROP TABLE IF EXISTS s.u", "DROP TABLE IF EXISTS s.v"],
+    );
     check(&["a.t", "s.t"], &["TRUNCATE s.t", drop_s], &[]);
     check(&["a.t", "s.u"], &["DROP TABLE a.t", drop_s], &["DROP TABLE IF EXISTS s.t", schema]);
-    check(&["a.t"], &["DROP DATABASE a", drop_s], &["DROP TABLE IF EXISTS s.t", "DROP DATABASE IF EXISTS a", schema]);
+    check(
+        &["a.t"],
+        &["DROP DATABASE a", drop_s],
+        &["DROP TABLE IF EXISTS s.t", "DROP DATABASE IF EXISTS a", schema],
+    );
 }
 
 #[test]
 fn a_table_that_is_detached_is_dropped_only_after_its_last_changes() {
     let (config, mut start) = restarted(&[route("s", "t", ("o", "t"))], &[], &[]);
-    start.role.tables =
-        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
-    let statements = ["DROP DATABASE s", "CREATE DATABASE s", "CREATE TABLE s.n (id INT)", "DROP DATABASE IF EXISTS d"];
+    start.role.tables = vec![TableStream::new(
+        t(),
+        TableProgress::of_stream(&start.resume),
+        TableState::Ready,
+        UnixMillis(0),
+    )];
+    let statements = [
+        "DROP DATABASE s",
+        "CREATE DATABASE s",
+        "CREATE TABLE s.n (id INT)",
+        "DROP DATABASE IF EXISTS d",
+    ];
     let script = read((config, start), &statements);
     assert_eq!(script.engine.status().blocked_on, None);
     assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS d"]);
-    assert_eq!(Vec::from_iter(script.engine.reader.detached.tables().map(|it| it.table.as_str())), ["", "n", "t"]);
+    assert_eq!(
+        Vec::from_iter(script.engine.reader.detached.tables().map(|it| it.table.as_str())),
+        ["", "n", "t"]
+    );
 }
 
 #[test]
@@ -195,15 +245,24 @@ fn with_shard_mode_a_route_keeps_the_target_for_later_shards() {
     config.merges.others = other_source(&[route("shard_*", "", ("s", ""))]);
     config.merges.is_sharded = true;
     let script = read((config, start), &["DROP TABLE t"]);
-    assert!(executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`t`"), "{}", script.log);
+    assert!(
+        executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`t`"),
+        "{}",
+        script.log
+    );
 }
 
-/// A run whose list has these tables of the schema `s`, all with one target. The source has `later` today.
+/// A run whose list has these tables of the schema `s`, all with one target. The source has `later`
+/// today.
 fn listed(tables: &[(&str, Existence)]) -> (Config, Start) {
     let (mut config, mut start) = restarted(&[route("s", "*", ("o", "t"))], &[], &["s.later"]);
     config.merges.is_listed = true;
     let row = |(table, existence): &(&str, Existence)| {
-        StoredTableDef::without_table_def(TableName::new("s", *table), SequenceNumber(0), *existence)
+        StoredTableDef::without_table_def(
+            TableName::new("s", *table),
+            SequenceNumber(0),
+            *existence,
+        )
     };
     start.table_defs.extend(tables.iter().map(row));
     (config, start)
@@ -223,10 +282,18 @@ fn only_tables_of_that_place_share_a_target() {
     check(&[one, two], &["TRUNCATE one", "DROP TABLE one"], &[]);
     check(&[one, ("two", Existence::Gone)], &["TRUNCATE one"], &[truncate]);
     check(&[one, two], &["RENAME TABLE two TO three", "TRUNCATE one"], &[]);
-    check(&[one, ("two", Existence::MayExist)], &["DROP TABLE IF EXISTS two", "TRUNCATE one"], &[truncate]);
+    check(
+        &[one, ("two", Existence::MayExist)],
+        &["DROP TABLE IF EXISTS two", "TRUNCATE one"],
+        &[truncate],
+    );
     let child = "ALTER TABLE one ADD FOREIGN KEY (v) REFERENCES later (id)";
     assert_eq!(executed(&read(listed(&[one]), &[child, "TRUNCATE one"])).last().unwrap(), truncate);
-    check(&[("one", Existence::MayExist)], &["DROP DATABASE s"], &[drop, "DROP DATABASE IF EXISTS s"]);
+    check(
+        &[("one", Existence::MayExist)],
+        &["DROP DATABASE s"],
+        &[drop, "DROP DATABASE IF EXISTS s"],
+    );
 }
 
 #[test]
@@ -236,12 +303,19 @@ fn a_table_that_may_exist_stops_a_task_without_a_lock() {
         let mut binlog = Binlog::new(Shape::MariaDb);
         binlog.statement("s", sql);
         let stop = Script::new(config, start, CREATE).run(&binlog).unwrap_err();
-        assert!(stop.report.code == 60038 && stop.report.message.contains("whether `s`.`two` exists"), "{stop}");
+        assert!(
+            stop.report.code == 60038 && stop.report.message.contains("whether `s`.`two` exists"),
+            "{stop}"
+        );
     }
     let (mut config, start) = listed(&[("one", Existence::Exists), ("two", Existence::MayExist)]);
     config.merges.is_sharded = true;
     let script = read((config, start), &["DROP TABLE one"]);
-    assert!(executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`one`"), "{}", script.log);
+    assert!(
+        executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`one`"),
+        "{}",
+        script.log
+    );
 }
 
 #[test]
@@ -249,24 +323,41 @@ fn a_schema_stays_if_a_table_that_may_exist_goes_there() {
     let (mut config, mut start) = restarted(&[route("a", "t", ("s", "t"))], &["s.u"], &["a.t"]);
     config.merges.is_listed = true;
     let table = TableName::new("a", "t");
-    start.table_defs.push(StoredTableDef::without_table_def(table, SequenceNumber(0), Existence::MayExist));
-    assert_eq!(executed(&read((config, start), &["DROP DATABASE s"])), ["DROP TABLE IF EXISTS s.u"]);
+    start.table_defs.push(StoredTableDef::without_table_def(
+        table,
+        SequenceNumber(0),
+        Existence::MayExist,
+    ));
+    assert_eq!(
+        executed(&read((config, start), &["DROP DATABASE s"])),
+        ["DROP TABLE IF EXISTS s.u"]
+    );
 }
 
 #[test]
 fn a_shard_that_is_behind_keeps_its_target_after_its_schema_is_dropped() {
     let (config, mut start) = restarted(&[route("*", "t", ("o", "t"))], &["a.t", "s.t"], &[]);
-    start.role.tables =
-        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
+    start.role.tables = vec![TableStream::new(
+        t(),
+        TableProgress::of_stream(&start.resume),
+        TableState::Ready,
+        UnixMillis(0),
+    )];
     let script = read((config, start), &["DROP DATABASE s", "DROP TABLE a.t"]);
     assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS s"]);
 }
 
 /// `two` is detached since transaction `since`, in this state.
-fn with_two_detached(tables: &[(&str, Existence)], since: u64, state: TableState) -> (Config, Start) {
+fn with_two_detached(
+    tables: &[(&str, Existence)],
+    since: u64,
+    state: TableState,
+) -> (Config, Start) {
     let (config, mut start) = listed(tables);
-    let progress = TableProgress { since: SequenceNumber(since), ..TableProgress::of_stream(&start.resume) };
-    start.role.tables = vec![TableStream::new(TableName::new("s", "two"), progress, state, UnixMillis(0))];
+    let progress =
+        TableProgress { since: SequenceNumber(since), ..TableProgress::of_stream(&start.resume) };
+    start.role.tables =
+        vec![TableStream::new(TableName::new("s", "two"), progress, state, UnixMillis(0))];
     (config, start)
 }
 
@@ -280,9 +371,15 @@ fn a_ddl_waits_only_if_all_other_tables_of_its_target_are_behind() {
             !script.engine.take_committed().suspended.is_empty()
         };
         assert!(waits(&[one, two], TableState::Ready), "{sql}");
-        assert!(waits(&[one, ("two", Existence::Gone)], TableState::Ready), "{sql}: it may have been created again");
+        assert!(
+            waits(&[one, ("two", Existence::Gone)], TableState::Ready),
+            "{sql}: it may have been created again"
+        );
         assert!(!waits(&[one, two, three], TableState::Ready), "{sql}");
-        assert!(!waits(&[one, two], TableState::NeedsCopy(String::new())), "{sql}: it would wait for ever");
+        assert!(
+            !waits(&[one, two], TableState::NeedsCopy(String::new())),
+            "{sql}: it would wait for ever"
+        );
     }
 }
 
@@ -292,13 +389,21 @@ fn rows_that_a_later_copy_has_brought_are_not_removed() {
     assert_eq!(executed(&read(first(), &["TRUNCATE one"])), ["TRUNCATE TABLE o.t"]);
     let (config, mut start) = first();
     let two = TableName::new("s", "two");
-    start.table_defs.push(StoredTableDef::new(two, SequenceNumber(5), Some(table_def(CREATE).into())));
+    start.table_defs.push(StoredTableDef::new(
+        two,
+        SequenceNumber(5),
+        Some(table_def(CREATE).into()),
+    ));
     assert!(executed(&read((config, start), &["TRUNCATE one"])).is_empty());
 }
 
 #[test]
 fn a_merged_table_keeps_the_schema_that_has_all_its_shards() {
-    let (mut config, start) = restarted(&[route("s", "t?", ("s", "t"))], &["s.t1", "s.t2", "s.u"], &[]);
+    let (mut config, start) =
+        restarted(&[route("s", "t?", ("s", "t"))], &["s.t1", "s.t2", "s.u"], &[]);
     config.merges.is_listed = true;
-    assert_eq!(executed(&read((config, start), &["DROP DATABASE s"])), ["DROP TABLE IF EXISTS s.u"]);
+    assert_eq!(
+        executed(&read((config, start), &["DROP DATABASE s"])),
+        ["DROP TABLE IF EXISTS s.u"]
+    );
 }

@@ -15,7 +15,10 @@ fn a_cascade_that_the_replay_cannot_correct_stops_unless_it_is_accepted() {
         ("CASCADE", 4, false, None),
         ("SET NULL", binlog.end, false, None),
     ] {
-        let until = dm_model::Location::new(dm_model::BinlogPosition::new(crate::engine::testbed::FILE, until), None);
+        let until = dm_model::Location::new(
+            dm_model::BinlogPosition::new(crate::engine::testbed::FILE, until),
+            None,
+        );
         let replay = Some(dm_original_checkpoint::replay::Replay {
             server: String::new(),
             until,
@@ -24,8 +27,14 @@ fn a_cascade_that_the_replay_cannot_correct_stops_unless_it_is_accepted() {
         });
         let config = Config { cascades: true, replay, ..config(Shape::MariaDb) };
         let start = Start { children: vec![t()], ..start(Shape::MariaDb, &config) };
-        let create = format!("CREATE TABLE t (id INT KEY, v INT, FOREIGN KEY (v) REFERENCES t (id) ON UPDATE {rule})");
+        let create = format!(
+            "CREATE TABLE t (id INT KEY, v INT, FOREIGN KEY (v) REFERENCES t (id) ON UPDATE {rule})"
+        );
         let ended = Script::new(config, start, &create).run(&binlog);
-        assert_eq!(ended.err().map(|stop| stop.report.code), code, "{rule}, accepted: {is_accepted}");
+        assert_eq!(
+            ended.err().map(|stop| stop.report.code),
+            code,
+            "{rule}, accepted: {is_accepted}"
+        );
     }
 }

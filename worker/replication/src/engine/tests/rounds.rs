@@ -1,4 +1,5 @@
-//! A stream beside an unfinished copy: which DDL restarts a table, cascades, stops at a view, and deferred indexes.
+//! A stream beside an unfinished copy: which DDL restarts a table, cascades, stops at a view, and
+//! deferred indexes.
 
 use dm_copy_plan::{Chunk, bound::Bound, coverage::Coverage, position::SnapshotPosition};
 use dm_fence::{Existence, Restart, SequenceNumber};
@@ -15,18 +16,28 @@ fn name(table: &str) -> TableName {
     TableName::new("s", table)
 }
 
-/// `t` and `named` are copied up to key 10, `fresh` is not begun, `stale` must be emptied, and `done` is finished.
+/// `t` and `named` are copied up to key 10, `fresh` is not begun, `stale` must be emptied, and
+/// `done` is finished.
 fn during_copy(config: &Config) -> Start {
-    let half = || Some(Coverage::Ranges(vec![Chunk { lower: None, upper: Some(Bound::of_integer(10)) }]));
+    let half =
+        || Some(Coverage::Ranges(vec![Chunk { lower: None, upper: Some(Bound::of_integer(10)) }]));
     let mut start = start(SHAPE, config);
     for (table, create, coverage) in [
         ("t", CREATE, half()),
-        ("named", "CREATE TABLE t (k VARCHAR(9) NOT NULL UNIQUE, v INT UNIQUE) COLLATE utf8mb4_bin", half()),
+        (
+            "named",
+            "CREATE TABLE t (k VARCHAR(9) NOT NULL UNIQUE, v INT UNIQUE) COLLATE utf8mb4_bin",
+            half(),
+        ),
         ("fresh", CREATE, Some(Coverage::Restart(Restart::Empty))),
         ("stale", CREATE, Some(Coverage::Restart(Restart::Stale))),
         ("done", CREATE, None),
     ] {
-        start.table_defs.push(StoredTableDef::new(name(table), SequenceNumber(0), Some(table_def(create).into())));
+        start.table_defs.push(StoredTableDef::new(
+            name(table),
+            SequenceNumber(0),
+            Some(table_def(create).into()),
+        ));
         start.unfinished.extend(coverage.map(|coverage| (name(table), coverage)));
     }
     start
@@ -52,23 +63,28 @@ fn binlog(statements: &str) -> Binlog {
 fn effects(config: Config, start: Start, statements: &str) -> String {
     let mut script = Script::new(config, start, CREATE);
     let error = script.run(&binlog(statements)).err();
-    let error =
-        error.map(|it| format!("{} {:?}", it.report.code, Vec::from_iter(it.tables.iter().map(|it| &it.table))));
+    let error = error.map(|it| {
+        format!("{} {:?}", it.report.code, Vec::from_iter(it.tables.iter().map(|it| &it.table)))
+    });
     let mut stored = script.engine.take_committed().table_defs;
     stored.sort_by_key(|it| (it.from_sequence_number, it.table.clone()));
     let markers = stored.iter().filter_map(|it| {
-        let marker = it.restarts_copy.map(|restart| format!("{restart:?}")).or(it.exchanged_partition.clone())?;
+        let marker = it
+            .restarts_copy
+            .map(|restart| format!("{restart:?}"))
+            .or(it.exchanged_partition.clone())?;
         Some(format!("{} {marker}", it.table.table))
     });
-    let rows = script
-        .sql
-        .iter()
-        .map(|sql| format!("{} {}", &sql[..6], sql.split("`s`.`").nth(1).unwrap().split('`').next().unwrap()));
+    let rows = script.sql.iter().map(|sql| {
+        format!("{} {}", &sql[..6], sql.split("`s`.`").nth(1).unwrap().split('`').next().unwrap())
+    });
     markers.chain(rows).chain(error).collect::<Vec<_>>().join(", ")
 }
 
 fn check_all(config: &Config, cases: &[(&str, &str)]) {
-    let found = cases.iter().map(|(sql, wanted)| (sql, wanted, effects(config.clone(), during_copy(config), sql)));
+    let found = cases
+        .iter()
+        .map(|(sql, wanted)| (sql, wanted, effects(config.clone(), during_copy(config), sql)));
     let wrong: Vec<_> = found.filter(|(_, wanted, found)| *wanted != found).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
@@ -76,7 +92,10 @@ fn check_all(config: &Config, cases: &[(&str, &str)]) {
 #[test]
 fn a_ddl_restarts_a_copy_unless_it_keeps_the_values_and_the_order_of_the_key() {
     let swap = |clause| {
-        format!("CREATE TABLE _t_gho LIKE t; ALTER TABLE _t_gho {clause}; RENAME TABLE t TO _t_del, _t_gho TO t")
+        format!(
+            "CREATE TABLE _t_gho LIKE t; ALTER TABLE _t_gho {clause}; \
+             RENAME TABLE t TO _t_del, _t_gho TO t"
+        )
     };
     check_all(
         &Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) },
@@ -90,20 +109,33 @@ fn a_ddl_restarts_a_copy_unless_it_keeps_the_values_and_the_order_of_the_key() {
             (&swap("ADD KEY k (v)"), ""),
             (&swap("MODIFY id SMALLINT NOT NULL"), "t Stale"),
             ("ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (v); move t", "t Stale"),
-            ("ALTER TABLE t CHANGE id v INT, CHANGE v id INT, DROP PRIMARY KEY, ADD PRIMARY KEY (id)", "t Stale"),
+            (
+                "ALTER TABLE t CHANGE id v INT, CHANGE v id INT, DROP PRIMARY KEY, \
+                 ADD PRIMARY KEY (id)",
+                "t Stale",
+            ),
             ("ALTER TABLE t MODIFY id BIGINT UNSIGNED NOT NULL", ""),
             ("ALTER TABLE t MODIFY id SMALLINT UNSIGNED NOT NULL", "t Stale"),
             ("ALTER TABLE t ADD n INT AUTO_INCREMENT UNIQUE", "t Stale"),
             ("ALTER IGNORE TABLE t ADD w INT", "t Stale"),
-            ("ALTER TABLE named MODIFY k VARCHAR(9) COLLATE utf8mb4_general_ci NOT NULL", "named Stale"),
+            (
+                "ALTER TABLE named MODIFY k VARCHAR(9) COLLATE utf8mb4_general_ci NOT NULL",
+                "named Stale",
+            ),
             ("ALTER TABLE named MODIFY v INT NOT NULL", "named Stale"),
-            ("ALTER TABLE fresh DROP PRIMARY KEY; ALTER TABLE done DROP PRIMARY KEY", "fresh Empty"),
+            (
+                "ALTER TABLE fresh DROP PRIMARY KEY; ALTER TABLE done DROP PRIMARY KEY",
+                "fresh Empty",
+            ),
             ("DROP TABLE t, done; CREATE TABLE t LIKE fresh; move t", "t Empty, t Empty"),
             ("DROP DATABASE s", "fresh Empty, named Empty, stale Empty, t Empty"),
             ("RENAME TABLE t TO u; move u", "t Empty, u Stale"),
             ("RENAME TABLE stale TO u", "stale Empty, u Stale"),
             ("ALTER TABLE fresh RENAME TO u", "fresh Empty, u Empty"),
-            ("RENAME TABLE fresh TO u, done TO fresh, u TO done", "done Empty, fresh Stale, u Empty"),
+            (
+                "RENAME TABLE fresh TO u, done TO fresh, u TO done",
+                "done Empty, fresh Stale, u Empty",
+            ),
         ],
     );
 }
@@ -114,21 +146,30 @@ fn an_unsigned_key_restarts_a_copy_whose_ranges_end_at_a_negative_value() {
     let mut start = during_copy(&config);
     let negative = Chunk { lower: None, upper: Some(Bound::of_integer(-1)) };
     start.unfinished.insert(name("t"), Coverage::Ranges(vec![negative]));
-    assert_eq!(effects(config, start, "ALTER TABLE t MODIFY id BIGINT UNSIGNED NOT NULL"), "t Stale");
+    assert_eq!(
+        effects(config, start, "ALTER TABLE t MODIFY id BIGINT UNSIGNED NOT NULL"),
+        "t Stale"
+    );
 }
 
 #[test]
 fn an_exchange_restarts_only_the_partition_and_the_other_table() {
-    let exchange = |table, other| format!("ALTER TABLE {table} EXCHANGE PARTITION P1 WITH TABLE {other}");
+    let exchange =
+        |table, other| format!("ALTER TABLE {table} EXCHANGE PARTITION P1 WITH TABLE {other}");
     let then = |sql: &str| format!("{}; ALTER TABLE t {sql}", exchange("t", "fresh"));
-    let reorganize = |name| then(&format!("REORGANIZE PARTITION {name} INTO (PARTITION q VALUES LESS THAN (9))"));
+    let reorganize = |name| {
+        then(&format!("REORGANIZE PARTITION {name} INTO (PARTITION q VALUES LESS THAN (9))"))
+    };
     check_all(
         &config(SHAPE),
         &[
             (&exchange("t", "done"), "done Stale, t p1"),
             (&exchange("fresh", "done"), "done Stale, fresh Stale"),
             // The UPDATE is written in safe mode.
-            (&(exchange("done", "fresh") + "; move done"), "done p1, fresh Stale, DELETE done, REPLAC done"),
+            (
+                &(exchange("done", "fresh") + "; move done"),
+                "done p1, fresh Stale, DELETE done, REPLAC done",
+            ),
             (&then("DROP PARTITION p1"), "fresh Stale, t p1"),
             (&reorganize("p10"), "fresh Stale, t p1"),
             (&reorganize("`p1`"), "fresh Stale, t p1, t Stale"),
@@ -142,14 +183,16 @@ fn an_exchange_restarts_only_the_partition_and_the_other_table() {
 
 #[test]
 fn a_table_that_returns_from_a_trash_name_is_restarted_if_its_copy_was_given_up() {
-    let config = Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) };
+    let config =
+        Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) };
     for (is_incomplete, sql, wanted) in [
         (false, "RENAME TABLE _done_old TO done", ""),
         (true, "RENAME TABLE _done_old TO done; move done", "done Stale"),
         (true, "RENAME TABLE _done_old TO _done_del; RENAME TABLE _done_del TO u", "u Stale"),
         (
             true,
-            "CREATE TABLE _done_gho LIKE done; ALTER TABLE _done_gho ADD KEY k (v); RENAME TABLE _done_gho TO done",
+            "CREATE TABLE _done_gho LIKE done; ALTER TABLE _done_gho ADD KEY k (v); \
+             RENAME TABLE _done_gho TO done",
             "done Stale",
         ),
         (true, "CREATE TABLE done LIKE t; move done", "UPDATE done"),
@@ -157,8 +200,13 @@ fn a_table_that_returns_from_a_trash_name_is_restarted_if_its_copy_was_given_up(
         (true, "move _done_old; RENAME TABLE _done_old TO done; move done", "done Stale"),
     ] {
         let mut start = during_copy(&config);
-        let tool_table = Some(ToolTable::Original { of: name("done"), is_changed: false, is_incomplete });
-        let trash = StoredTableDef::without_table_def(name("_done_old"), SequenceNumber(0), Existence::Exists);
+        let tool_table =
+            Some(ToolTable::Original { of: name("done"), is_changed: false, is_incomplete });
+        let trash = StoredTableDef::without_table_def(
+            name("_done_old"),
+            SequenceNumber(0),
+            Existence::Exists,
+        );
         start.table_defs.push(StoredTableDef { tool_table, ..trash });
         assert_eq!(effects(config.clone(), start, sql), wanted, "{sql}");
     }
@@ -166,8 +214,11 @@ fn a_table_that_returns_from_a_trash_name_is_restarted_if_its_copy_was_given_up(
 
 #[test]
 fn an_unfinished_table_with_a_trash_name_needs_an_operator_only_after_a_ddl() {
-    let config = Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) };
-    let after = |sql: &str| effects(config.clone(), during_copy(&config), &format!("RENAME TABLE t TO _t_old; {sql}"));
+    let config =
+        Config { online_ddl: Some(OnlineDdl::compile(&[], &[]).unwrap()), ..config(SHAPE) };
+    let after = |sql: &str| {
+        effects(config.clone(), during_copy(&config), &format!("RENAME TABLE t TO _t_old; {sql}"))
+    };
     assert_eq!(after("CREATE TABLE t LIKE _t_old; move t"), "DELETE t");
     assert_eq!(after("move _t_old; RENAME TABLE _t_old TO t; move t"), "t Stale");
     let altered = after("move _t_old; ALTER TABLE _t_old ADD w INT; RENAME TABLE _t_old TO t");
@@ -176,15 +227,20 @@ fn an_unfinished_table_with_a_trash_name_needs_an_operator_only_after_a_ddl() {
 
 #[test]
 fn a_skipped_ddl_restarts_a_copy_too() {
-    let operators = vec![Operator { position: BinlogPosition::new(FILE, 4), action: BinlogAction::Skip }];
-    let cases =
-        [("ALTER TABLE t DROP PRIMARY KEY", "t Stale"), ("ALTER TABLE t ADD (", "t Stale"), ("DROP TABLE stale", "")];
+    let operators =
+        vec![Operator { position: BinlogPosition::new(FILE, 4), action: BinlogAction::Skip }];
+    let cases = [
+        ("ALTER TABLE t DROP PRIMARY KEY", "t Stale"),
+        ("ALTER TABLE t ADD (", "t Stale"),
+        ("DROP TABLE stale", ""),
+    ];
     check_all(&Config { operators, ..config(SHAPE) }, &cases);
 }
 
 #[test]
 fn a_skipped_ddl_loses_rows_only_of_an_unfinished_table() {
-    let skip = vec![Operator { position: BinlogPosition::new(FILE, 4), action: BinlogAction::Skip }];
+    let skip =
+        vec![Operator { position: BinlogPosition::new(FILE, 4), action: BinlogAction::Skip }];
     for (sql, operators, expected) in [
         ("TRUNCATE t", skip.clone(), true),
         ("DROP TABLE fresh", skip.clone(), true),
@@ -194,7 +250,11 @@ fn a_skipped_ddl_loses_rows_only_of_an_unfinished_table() {
         let config = Config { operators, ..config(SHAPE) };
         let mut script = Script::new(config.clone(), during_copy(&config), CREATE);
         script.run(&binlog(sql)).unwrap();
-        assert_eq!(script.engine.take_committed().table_defs.iter().any(|it| it.loses_rows), expected, "{sql}");
+        assert_eq!(
+            script.engine.take_committed().table_defs.iter().any(|it| it.loses_rows),
+            expected,
+            "{sql}"
+        );
     }
 }
 
@@ -205,7 +265,10 @@ fn a_shard_is_restarted_when_it_begins_to_wait_for_the_lock() {
     let mut script = Script::new(config.clone(), during_copy(&config), CREATE);
     script.run(&binlog("ALTER TABLE t MODIFY id SMALLINT NOT NULL")).unwrap();
     let committed = script.engine.take_committed();
-    assert_eq!((committed.suspended.len(), committed.table_defs[0].restarts_copy), (1, Some(Restart::Stale)));
+    assert_eq!(
+        (committed.suspended.len(), committed.table_defs[0].restarts_copy),
+        (1, Some(Restart::Stale))
+    );
 }
 
 #[test]
@@ -226,12 +289,15 @@ fn a_returned_table_is_finished() {
 }
 
 fn refers(child: &str, column: &str, parent: &str) -> String {
-    format!("ALTER TABLE {child} ADD FOREIGN KEY ({column}) REFERENCES {parent} (id) ON UPDATE CASCADE")
+    format!(
+        "ALTER TABLE {child} ADD FOREIGN KEY ({column}) REFERENCES {parent} (id) ON UPDATE CASCADE"
+    )
 }
 
 #[test]
 fn a_cascade_changes_covered_rows_or_names_the_child_that_it_cannot_reach() {
-    let through_fresh = format!("{}; {}; move done", refers("fresh", "id", "done"), refers("t", "v", "fresh"));
+    let through_fresh =
+        format!("{}; {}; move done", refers("fresh", "id", "done"), refers("t", "v", "fresh"));
     check_all(
         &Config { cascades: true, ..config(SHAPE) },
         &[
@@ -260,16 +326,20 @@ fn read(script: &mut Script, binlog: &Binlog) {
 #[test]
 fn each_stop_is_reported_once_with_the_server_of_its_position() {
     let mut start = during_copy(&config(SHAPE));
-    (start.resume.source_uuid, start.role.stop_at) = ("former".into(), Some(SnapshotPosition::default()));
+    (start.resume.source_uuid, start.role.stop_at) =
+        ("former".into(), Some(SnapshotPosition::default()));
     let mut script = Script::new(config(SHAPE), start, CREATE);
     read(&mut script, &binlog("move t; move done"));
-    let stopped =
-        |script: &mut Script| script.engine.take_stopped().map(|(_, it)| (it.point.number.0, it.point.source_uuid));
+    let stopped = |script: &mut Script| {
+        script.engine.take_stopped().map(|(_, it)| (it.point.number.0, it.point.source_uuid))
+    };
     assert_eq!([stopped(&mut script), stopped(&mut script)], [Some((0, "former".into())), None]);
 
     // inside the first transaction
-    let view =
-        SnapshotPosition { server: "uuid-a".into(), location: Location::new(BinlogPosition::new(FILE, 9), None) };
+    let view = SnapshotPosition {
+        server: "uuid-a".into(),
+        location: Location::new(BinlogPosition::new(FILE, 9), None),
+    };
     script.input(Input::StopAt(Some(view))).unwrap();
     assert_eq!(stopped(&mut script), Some((1, "uuid-a".into())));
     assert_eq!((script.engine.watermark().low_watermark, script.sql.len()), (SequenceNumber(1), 1));
@@ -280,12 +350,21 @@ fn each_stop_is_reported_once_with_the_server_of_its_position() {
 
 #[test]
 fn a_ddl_waits_for_the_deferred_indexes_of_the_tables_that_it_names() {
-    for sql in ["ALTER TABLE done DROP v", "CREATE TABLE u LIKE done", "DROP DATABASE s", &refers("t", "v", "done")] {
+    for sql in [
+        "ALTER TABLE done DROP v",
+        "CREATE TABLE u LIKE done",
+        "DROP DATABASE s",
+        &refers("t", "v", "done"),
+    ] {
         let mut start = during_copy(&config(SHAPE));
         start.role.deferred_indexes = [name("done")].into();
         let mut script = Script::new(config(SHAPE), start, CREATE);
         read(&mut script, &binlog(&format!("TRUNCATE t; move done; {sql}")));
-        assert_eq!(script.engine.status().blocked_on, Some(Blocked::Indexes(name("done"))), "{sql}");
+        assert_eq!(
+            script.engine.status().blocked_on,
+            Some(Blocked::Indexes(name("done"))),
+            "{sql}"
+        );
         script.input(Input::Drain).unwrap();
         assert!(script.log.ends_with("report 2\ndrained\n"), "{}", script.log);
     }

@@ -1,4 +1,5 @@
-//! Single rules by which a table leaves its stream: what is committed before that, and what has to wait for it.
+//! Single rules by which a table leaves its stream: what is committed before that, and what has to
+//! wait for it.
 
 use dm_fence::{SequenceNumber, TableProgress};
 use dm_schema::StoredTableDef;
@@ -12,7 +13,10 @@ use crate::{
 const SHAPE: Shape = Shape::MySqlGtid;
 
 fn sharded() -> Config {
-    Config { merges: Merges { targets: [t()].into(), is_sharded: true, ..Merges::default() }, ..config(SHAPE) }
+    Config {
+        merges: Merges { targets: [t()].into(), is_sharded: true, ..Merges::default() },
+        ..config(SHAPE)
+    }
 }
 
 /// Reads the whole binlog. No DDL gets its answer.
@@ -30,9 +34,16 @@ fn finish_ddls(script: &mut Script) -> Result<(), RunError> {
     script.held.take().unwrap().into_iter().try_for_each(|answer| script.input(answer))
 }
 
-/// The tables that have left since the last call, each with its first transaction that is not committed.
+/// The tables that have left since the last call, each with its first transaction that is not
+/// committed.
 fn suspended(script: &mut Script) -> Vec<(TableName, u64)> {
-    script.engine.take_committed().suspended.into_iter().map(|row| (row.table, row.progress.since.0)).collect()
+    script
+        .engine
+        .take_committed()
+        .suspended
+        .into_iter()
+        .map(|row| (row.table, row.progress.since.0))
+        .collect()
 }
 
 #[test]
@@ -44,12 +55,21 @@ fn a_transaction_that_lacks_rows_of_a_shard_waits_for_its_suspension() {
     one_insert(&mut binlog, &t(), 4);
     one_insert(&mut binlog, &TableName::new("s", "u"), 5);
     let mut script = read(sharded(), start(SHAPE, &sharded()), &binlog);
-    assert_eq!(script.engine.committer.watermark().committed_above().to_string(), "5", "{}", script.log);
+    assert_eq!(
+        script.engine.committer.watermark().committed_above().to_string(),
+        "5",
+        "{}",
+        script.log
+    );
     assert_eq!(suspended(&mut script), []);
     finish_ddls(&mut script).unwrap();
     assert_eq!(suspended(&mut script), [(t(), 4)]);
     assert_eq!(script.engine.committer.watermark().low_watermark(), SequenceNumber(5));
-    assert!(!script.log.contains(r#"+["4""#) && !script.log.contains("ADD INDEX"), "{}", script.log);
+    assert!(
+        !script.log.contains(r#"+["4""#) && !script.log.contains("ADD INDEX"),
+        "{}",
+        script.log
+    );
 }
 
 #[test]
@@ -59,8 +79,12 @@ fn a_table_leaves_at_a_multi_table_ddl_only_after_the_ddls_of_its_schema() {
         binlog.statement("s", sql);
     }
     let mut start = start(SHAPE, &config(SHAPE));
-    start.role.tables =
-        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
+    start.role.tables = vec![TableStream::new(
+        t(),
+        TableProgress::of_stream(&start.resume),
+        TableState::Ready,
+        UnixMillis(0),
+    )];
     let mut script = read(config(SHAPE), start, &binlog);
     assert_eq!(suspended(&mut script), []);
     finish_ddls(&mut script).unwrap();
@@ -81,13 +105,24 @@ fn a_new_table_waits_for_a_former_table_of_its_target_that_is_behind() {
         target_table: "t".into(),
         ..Default::default()
     };
-    let router = dm_rules::route::Router::compile(&[rule], dm_rules::CaseSensitivity::Sensitive).unwrap();
+    let router =
+        dm_rules::route::Router::compile(&[rule], dm_rules::CaseSensitivity::Sensitive).unwrap();
     let mut start = start(SHAPE, &config(SHAPE));
-    start.role.tables =
-        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
+    start.role.tables = vec![TableStream::new(
+        t(),
+        TableProgress::of_stream(&start.resume),
+        TableState::Ready,
+        UnixMillis(0),
+    )];
     let mut script = read(Config { router, ..config(SHAPE) }, start, &binlog);
     let rows = script.engine.take_committed().suspended;
-    assert!(matches!(&rows[..], [row] if row.table.table == "t2" && row.reason.partners.contains(&t())), "{rows:?}");
+    assert!(
+        matches!(
+            &rows[..],
+            [row] if row.table.table == "t2" && row.reason.partners.contains(&t())
+        ),
+        "{rows:?}"
+    );
     assert!(!script.log.contains("CREATE"), "{}", script.log);
 }
 
@@ -101,7 +136,8 @@ fn a_new_table_waits_for_a_schema_that_has_only_passed_its_ddl_out_of_order() {
     let mut start = start(SHAPE, &config(SHAPE));
     let mut progress = TableProgress::of_stream(&start.resume);
     progress.committed_above.insert(SequenceNumber(2));
-    start.role.tables = vec![TableStream::new(TableName::new("d", ""), progress, TableState::Ready, UnixMillis(0))];
+    start.role.tables =
+        vec![TableStream::new(TableName::new("d", ""), progress, TableState::Ready, UnixMillis(0))];
     let mut script = read(config(SHAPE), start, &binlog);
     assert_eq!(suspended(&mut script), [(TableName::new("d", "t"), 2)], "{}", script.log);
 }
@@ -114,8 +150,12 @@ fn a_new_foreign_key_keeps_its_place_among_the_ddls_of_its_parent() {
     let child = TableName::new("s", "child");
     let with_detached = |table: &TableName, since| {
         let mut start = start(SHAPE, &config(SHAPE));
-        let progress = TableProgress { since: SequenceNumber(since), ..TableProgress::of_stream(&start.resume) };
-        start.role.tables = vec![TableStream::new(table.clone(), progress, TableState::Ready, UnixMillis(0))];
+        let progress = TableProgress {
+            since: SequenceNumber(since),
+            ..TableProgress::of_stream(&start.resume)
+        };
+        start.role.tables =
+            vec![TableStream::new(table.clone(), progress, TableState::Ready, UnixMillis(0))];
         let mut script = read(config(SHAPE), start, &binlog);
         (suspended(&mut script), script.log.contains("CREATE"))
     };
@@ -155,12 +195,16 @@ fn committed_ddls_that_change_places_in_a_replica_stop_the_run() {
     let outcome = |order: [&str; 2]| {
         let mut binlog = Binlog::new(SHAPE);
         one_insert(&mut binlog, &TableName::new("s", "other"), 1);
-        order.iter().for_each(|table| binlog.statement("s", &format!("ALTER TABLE {table} MODIFY v INT FIRST")));
+        order.iter().for_each(|table| {
+            binlog.statement("s", &format!("ALTER TABLE {table} MODIFY v INT FIRST"))
+        });
         let mut start = start(SHAPE, &config(SHAPE));
         start.resume.source_uuid = "primary".to_owned();
         for (table, number) in [("t", 2), ("u", 3)] {
             start.resume.committed_above.insert(SequenceNumber(number));
-            for (from, create) in [(0, CREATE), (number, "CREATE TABLE t (v INT, id INT PRIMARY KEY)")] {
+            for (from, create) in
+                [(0, CREATE), (number, "CREATE TABLE t (v INT, id INT PRIMARY KEY)")]
+            {
                 start.table_defs.push(StoredTableDef::new(
                     TableName::new("s", table),
                     SequenceNumber(from),
@@ -172,7 +216,10 @@ fn committed_ddls_that_change_places_in_a_replica_stop_the_run() {
         let location = script.engine.stream_location().clone();
         let events = binlog.stream(&location.position);
         script.input(Input::StreamStarted { location, server_uuid: "replica".into() }).unwrap();
-        events.into_iter().try_for_each(|raw| script.input(Input::RawEvent(raw))).map_err(|stop| stop.report.code)
+        events
+            .into_iter()
+            .try_for_each(|raw| script.input(Input::RawEvent(raw)))
+            .map_err(|stop| stop.report.code)
     };
     assert_eq!(outcome(["t", "u"]), Ok(()));
     assert_eq!(outcome(["u", "t"]), Err(60027));
@@ -189,14 +236,19 @@ fn a_multi_table_ddl_that_a_replica_has_logged_earlier_is_not_taken_for_one_befo
         let mut progress = TableProgress::of_stream(&start.resume);
         (progress.since, progress.gtids) = (SequenceNumber(3), binlog.gtids(end));
         progress.start.source_uuid = "primary".to_owned();
-        start.role.tables =
-            vec![TableStream::new(TableName::new("s", "u"), progress, TableState::Ready, UnixMillis(0))];
+        start.role.tables = vec![TableStream::new(
+            TableName::new("s", "u"),
+            progress,
+            TableState::Ready,
+            UnixMillis(0),
+        )];
         let mut script = Script::new(config(SHAPE), start, CREATE);
         assert_eq!(script.run(&binlog).unwrap_err().report.code, code, "{}", script.log);
     }
 }
 
-/// The tables that leave at the last DDL, each with the table that it waits for. `behind` is detached since the start.
+/// The tables that leave at the last DDL, each with the table that it waits for. `behind` is
+/// detached since the start.
 fn waiting_in_sharded_task(behind: &str, ddls: &[&str]) -> Vec<String> {
     let mut binlog = Binlog::new(SHAPE);
     for sql in ddls {
@@ -208,19 +260,31 @@ fn waiting_in_sharded_task(behind: &str, ddls: &[&str]) -> Vec<String> {
     start.role.tables = vec![TableStream::new(behind, progress, TableState::Ready, UnixMillis(0))];
     let mut script = read(sharded(), start, &binlog);
     finish_ddls(&mut script).unwrap();
-    let text = |row: TableStream| format!("{} for {}", row.table.table, row.reason.partners.last().unwrap().table);
+    let text = |row: TableStream| {
+        format!("{} for {}", row.table.table, row.reason.partners.last().unwrap().table)
+    };
     script.engine.take_committed().suspended.into_iter().map(text).collect()
 }
 
 #[test]
 fn with_shards_only_the_later_one_of_a_new_key_and_a_rename_waits() {
-    let key = |child, parent| format!("CREATE TABLE {child} (id INT, FOREIGN KEY (id) REFERENCES {parent} (id))");
+    let key = |child, parent| {
+        format!("CREATE TABLE {child} (id INT, FOREIGN KEY (id) REFERENCES {parent} (id))")
+    };
     let rename = "RENAME TABLE p TO q";
     let nothing = Vec::<String>::new();
     assert_eq!(waiting_in_sharded_task("p", &[&key("c", "p")]), ["c for p"]);
     assert_eq!(waiting_in_sharded_task("c", &[&key("c", "p"), rename]), ["p for c", "q for p"]);
-    assert_eq!(waiting_in_sharded_task("c", &[&key("c", "p")]), nothing, "the next shard may need the parent");
-    assert_eq!(waiting_in_sharded_task("t", &[&key("c", "t")]), nothing, "a merged table keeps its name");
+    assert_eq!(
+        waiting_in_sharded_task("c", &[&key("c", "p")]),
+        nothing,
+        "the next shard may need the parent"
+    );
+    assert_eq!(
+        waiting_in_sharded_task("t", &[&key("c", "t")]),
+        nothing,
+        "a merged table keeps its name"
+    );
     assert_eq!(waiting_in_sharded_task("c", &[rename]), nothing, "the source has no foreign keys");
 }
 
@@ -240,9 +304,18 @@ fn a_catch_up_stream_hears_of_a_parent_that_has_left_after_its_start() {
         let mut script = read(sharded(), start, &binlog);
         script.input(Input::ReadUntil(None)).unwrap();
         assert_eq!(script.engine.blocked_on(), Some(Blocked::SchemaDdl(child.clone())));
-        script.input(Input::Behind(vec![(parent.clone(), SequenceNumber(parent_goes_on_at))])).unwrap();
-        let main = Reached { low_watermark: SequenceNumber(1), ..script.engine.watermark().clone() };
-        script.input(Input::MainWatermark { reached: main, tables: Vec::new(), history: Default::default() }).unwrap();
+        script
+            .input(Input::Behind(vec![(parent.clone(), SequenceNumber(parent_goes_on_at))]))
+            .unwrap();
+        let main =
+            Reached { low_watermark: SequenceNumber(1), ..script.engine.watermark().clone() };
+        script
+            .input(Input::MainWatermark {
+                reached: main,
+                tables: Vec::new(),
+                history: Default::default(),
+            })
+            .unwrap();
         finish_ddls(&mut script).unwrap();
         assert_eq!(suspended(&mut script) == [(child.clone(), 1)], waits, "{}", script.log);
         assert_eq!(script.log.contains("REFERENCES"), !waits, "{}", script.log);

@@ -23,7 +23,12 @@ fn a_waiting_ddl_stops_only_what_depends_on_it() {
     script.held = Some(Vec::new());
     script.run(&binlog).unwrap();
     let work = ["ddl 1.0", "transactions 2", "ddl 3.0", "ddl 4.0", "transactions 5", "ddl 6.0"];
-    assert_eq!(work.map(|it| script.log.contains(it)), [true, true, false, true, false, false], "{}", script.log);
+    assert_eq!(
+        work.map(|it| script.log.contains(it)),
+        [true, true, false, true, false, false],
+        "{}",
+        script.log
+    );
     for answer in script.held.take().unwrap_or_default() {
         script.input(answer).unwrap();
     }
@@ -38,7 +43,8 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
         (0..1_600).for_each(|id| one_insert(&mut binlog, &t(), id));
         let mut script = script(create);
         let location = script.engine.stream_location().clone();
-        let mut inputs: Vec<Input> = binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
+        let mut inputs: Vec<Input> =
+            binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
         inputs.push(Input::StreamStarted { location, server_uuid: "uuid-a".into() });
         let mut n_statements = Vec::new();
         let mut n_rows = 0;
@@ -60,7 +66,8 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
 #[test]
 fn steps_follow_a_whole_alter_only_if_the_target_refuses_it() {
     use dm_translate::Product;
-    for (outcome, wanted) in [(DdlOutcome::Committed, &[][..]), (DdlOutcome::FallBack, &[1, 2, 3])] {
+    for (outcome, wanted) in [(DdlOutcome::Committed, &[][..]), (DdlOutcome::FallBack, &[1, 2, 3])]
+    {
         let mut config = config(Shape::MariaDb);
         std::sync::Arc::make_mut(&mut config.translator).servers.target.product = Product::TiDb;
         let mut binlog = Binlog::new(Shape::MariaDb);
@@ -70,9 +77,15 @@ fn steps_follow_a_whole_alter_only_if_the_target_refuses_it() {
         script.held = Some(Vec::new());
         script.run(&binlog).unwrap();
         let mut steps = Vec::new();
-        while let Some(Input::DdlDone { transaction, piece, .. }) = script.held.as_mut().and_then(Vec::pop) {
+        while let Some(Input::DdlDone { transaction, piece, .. }) =
+            script.held.as_mut().and_then(Vec::pop)
+        {
             steps.extend(Some(piece).filter(|piece| *piece > 0));
-            let outcome = if (transaction.0, piece) == (2, 0) { outcome.clone() } else { DdlOutcome::Committed };
+            let outcome = if (transaction.0, piece) == (2, 0) {
+                outcome.clone()
+            } else {
+                DdlOutcome::Committed
+            };
             script.input(Input::DdlDone { transaction, piece, outcome }).unwrap();
         }
         assert!(steps == wanted && script.log.ends_with("drained\n"), "{}", script.log);

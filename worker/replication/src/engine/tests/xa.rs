@@ -90,7 +90,9 @@ fn a_later_run_commits_what_an_earlier_one_stored() {
         while let Some(command) = engine.poll() {
             match command {
                 Command::OpenApplier { applier } => inputs.push(Input::ApplierOpened { applier }),
-                Command::IdleProgress { applier, batch, .. } => inputs.push(Input::Ack { applier, batch }),
+                Command::IdleProgress { applier, batch, .. } => {
+                    inputs.push(Input::Ack { applier, batch })
+                }
                 Command::Run { batch, .. } => stored.extend(batch.xa),
                 _ => {}
             }
@@ -135,7 +137,11 @@ fn a_transaction_that_nobody_saw_prepared_stops_the_run() {
 }
 
 /// Answers as the driver does.
-pub(super) fn search(engine: &Engine, files: &[(String, Vec<Vec<u8>>)], commit: UnknownCommit) -> Input {
+pub(super) fn search(
+    engine: &Engine,
+    files: &[(String, Vec<Vec<u8>>)],
+    commit: UnknownCommit,
+) -> Input {
     let mut search = PrepareSearch::new(Arc::clone(&engine.reader.config), commit.clone());
     let names: Vec<String> = files.iter().map(|(name, _)| name.clone()).collect();
     while let Some((_, events)) = files.iter().find(|(name, _)| name == search.file()) {
@@ -155,7 +161,12 @@ fn decide(binlog: &mut Binlog, verb: &str, xid: u8) {
 }
 
 /// Replicates `binlog` from `offset` on. Returns the searches, the rows and the error's code.
-fn replicate_from(older: &Binlog, binlog: &Binlog, offset: u64, prepared: Vec<(Xid, Vec<u8>)>) -> String {
+fn replicate_from(
+    older: &Binlog,
+    binlog: &Binlog,
+    offset: u64,
+    prepared: Vec<(Xid, Vec<u8>)>,
+) -> String {
     let config = config(SHAPE);
     let mut start = start(SHAPE, &config);
     start.resume.location.position = BinlogPosition::new(FILE, offset);
@@ -163,11 +174,18 @@ fn replicate_from(older: &Binlog, binlog: &Binlog, offset: u64, prepared: Vec<(X
     let mut script = Script::new(config, start, CREATE);
     let mut older = older.clone();
     older.event(EventType::ROTATE, &[&4_u64.to_le_bytes(), FILE.as_bytes()].concat());
-    let file = |name: &str, binlog: &Binlog| (name.to_owned(), binlog.events.iter().map(|it| it.raw.clone()).collect());
+    let file = |name: &str, binlog: &Binlog| {
+        (name.to_owned(), binlog.events.iter().map(|it| it.raw.clone()).collect())
+    };
     script.files = vec![file("mysql-bin.000000", &older), file(FILE, binlog)];
     let code = script.run(binlog).err().map(|stop| stop.report.code.to_string());
-    let lines = script.log.lines().filter(|line| line.starts_with("find") || line.contains(" run "));
-    lines.map(|line| line.rsplit(": ").next().unwrap().to_owned()).chain(code).collect::<Vec<_>>().join("\n")
+    let lines =
+        script.log.lines().filter(|line| line.starts_with("find") || line.contains(" run "));
+    lines
+        .map(|line| line.rsplit(": ").next().unwrap().to_owned())
+        .chain(code)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[test]

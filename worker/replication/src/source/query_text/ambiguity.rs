@@ -1,8 +1,10 @@
-//! Detects DDL whose quoted strings and identifiers the source may have tokenized differently from DM (ADR 33).
+//! Detects DDL whose quoted strings and identifiers the source may have tokenized differently from
+//! DM (ADR 33).
 //!
-//! An event records the `sql_mode` and client charset at execution, but with PREPARE or `SET STATEMENT` the source may
-//! have parsed the text under others. `ALTER TABLE t COMMENT 'x\', DROP v -- '` drops a column only under
-//! NO_BACKSLASH_ESCAPES. Ordinary escaped quotes are unambiguous, because the text is invalid SQL under other settings.
+//! An event records the `sql_mode` and client charset at execution, but with PREPARE or
+//! `SET STATEMENT` the source may have parsed the text under others.
+//! `ALTER TABLE t COMMENT 'x\', DROP v -- '` drops a column only under NO_BACKSLASH_ESCAPES.
+//! Ordinary escaped quotes are unambiguous, because the text is invalid SQL under other settings.
 
 use dm_ddl::{
     ParseContext, SqlMode,
@@ -19,21 +21,30 @@ const CHARSETS: [&str; 5] = ["binary", "big5", "gbk", "gb18030", "sjis"];
 /// One mode for each way to quote names.
 const QUOTING: [u64; 3] = [0, SqlMode::ANSI_QUOTES.0, SqlMode::ANSI_QUOTES.0 | SqlMode::MSSQL.0];
 
-/// Whether the text could be a different statement under settings other than the event's `collation` and `context`.
+/// Whether the text could be a different statement under settings other than the event's
+/// `collation` and `context`.
 pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> bool {
     let has_backslash = sql.contains(&b'\\');
-    // Readings can differ only at a backslash, or at a backtick that may be the second byte of a character.
+    // Readings can differ only at a backslash, or at a backtick that may be the second byte of a
+    // character.
     if !has_backslash && !sql.windows(2).any(|it| matches!(it, [0x80..=0xff, b'`'])) {
         return false;
     }
     let context = ParseContext { tidb_comments: false, ..*context };
-    let logged = masked(sql, collation.and_then(charset::of_collation_number).unwrap_or("binary"), context.sql_mode);
+    let logged = masked(
+        sql,
+        collation.and_then(charset::of_collation_number).unwrap_or("binary"),
+        context.sql_mode,
+    );
     let logged_spans = spans(&logged, &context);
     let logged_tables = tables(&logged, &context).unwrap_or_default();
-    // This begins a comment in some charsets, and could hide the very quote that makes a reading impossible.
+    // This begins a comment in some charsets, and could hide the very quote that makes a reading
+    // impossible.
     let may_have_comment = sql.windows(3).any(|it| matches!(it, [b'-', b'-', 0x80..=0xff]));
-    // Tokenize under every other mode and charset, and look for a valid reading with different quoted ranges.
-    let mut modes = QUOTING.into_iter().flat_map(|it| [it, it | SqlMode::NO_BACKSLASH_ESCAPES.0]).map(SqlMode);
+    // Tokenize under every other mode and charset, and look for a valid reading with different
+    // quoted ranges.
+    let mut modes =
+        QUOTING.into_iter().flat_map(|it| [it, it | SqlMode::NO_BACKSLASH_ESCAPES.0]).map(SqlMode);
     modes.any(|sql_mode| {
         let context = ParseContext { sql_mode, ..context };
         CHARSETS.iter().take(if sql.is_ascii() { 1 } else { CHARSETS.len() }).any(|charset| {
@@ -43,9 +54,11 @@ pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseCo
                 None => has_same_backticks && may_have_comment,
                 Some(spans) if logged_spans.as_ref() == Some(&spans) => false,
                 Some(_) if has_same_backticks => true,
-                // Many Chinese names in UTF-8 swallow their backtick in gbk, so only an additional table counts.
+                // Many Chinese names in UTF-8 swallow their backtick in gbk, so only an additional
+                // table counts.
                 Some(_) => tables(&other, &context).is_some_and(|tables| {
-                    tables.get(1..).unwrap_or_default() != logged_tables.get(1..).unwrap_or_default()
+                    tables.get(1..).unwrap_or_default()
+                        != logged_tables.get(1..).unwrap_or_default()
                 }),
             }
         })
@@ -56,16 +69,21 @@ pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseCo
 fn masked(mut sql: &[u8], charset: &str, sql_mode: SqlMode) -> String {
     let mut text = String::with_capacity(sql.len());
     let mut is_escaped = false;
-    while let Some((bytes, rest)) = sql.split_at_checked(if is_escaped { 1 } else { character_len(charset, sql) }) {
-        text.extend(bytes.iter().map(|byte| if bytes.is_ascii() { char::from(*byte) } else { 'z' }));
-        is_escaped = !is_escaped && bytes == b"\\" && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
+    while let Some((bytes, rest)) =
+        sql.split_at_checked(if is_escaped { 1 } else { character_len(charset, sql) })
+    {
+        text.extend(
+            bytes.iter().map(|byte| if bytes.is_ascii() { char::from(*byte) } else { 'z' }),
+        );
+        is_escaped =
+            !is_escaped && bytes == b"\\" && !sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES);
         sql = rest;
     }
     text
 }
 
-/// The strings and quoted names. `None` if no server accepts the text: a quote or parenthesis stays open, or a backslash
-/// other than that of `\N` is outside quotes.
+/// The strings and quoted names. `None` if no server accepts the text: a quote or parenthesis stays
+/// open, or a backslash other than that of `\N` is outside quotes.
 fn spans(text: &str, context: &ParseContext) -> Option<Vec<Span>> {
     let mut spans = Vec::new();
     let mut depth = 0_usize;
@@ -83,7 +101,13 @@ fn spans(text: &str, context: &ParseContext) -> Option<Vec<Span>> {
 
 fn tables(text: &str, context: &ParseContext) -> Option<Vec<TableName>> {
     let tables = dm_ddl::parse(text, context).ok()?.tables;
-    Some(tables.iter().filter(|it| it.role != TableRole::ForeignKeyParent).map(|it| it.qualified("")).collect())
+    Some(
+        tables
+            .iter()
+            .filter(|it| it.role != TableRole::ForeignKeyParent)
+            .map(|it| it.qualified(""))
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -91,7 +115,11 @@ mod tests {
     use super::*;
 
     fn check(sql: &[u8], collation: u16, mode: &str) -> bool {
-        is_ambiguous(sql, Some(collation), &ParseContext { sql_mode: SqlMode::parse(mode), ..ParseContext::default() })
+        is_ambiguous(
+            sql,
+            Some(collation),
+            &ParseContext { sql_mode: SqlMode::parse(mode), ..ParseContext::default() },
+        )
     }
 
     #[test]
@@ -115,9 +143,15 @@ mod tests {
     fn ordinary_escapes_and_names_have_one_reading() {
         for (sql, mode) in [
             (r"ALTER TABLE t ADD a INT COMMENT 'user\'s [id]'", ""),
-            (r"CREATE TABLE t (a INT COMMENT 'it\'s #1', b CHAR DEFAULT '\'', c CHAR DEFAULT '\\')", ""),
+            (
+                r"CREATE TABLE t (a INT COMMENT 'it\'s #1', b CHAR DEFAULT '\'', c CHAR DEFAULT '\\')",
+                "",
+            ),
             (r#"ALTER TABLE t COMMENT "{\"a\": 1}", ADD a INT AS (j ->> _utf8mb4'$.\"a\"')"#, ""),
-            (r"CREATE TABLE t (a TEXT DEFAULT 'C:\', b TEXT DEFAULT 'D:\')", "NO_BACKSLASH_ESCAPES"),
+            (
+                r"CREATE TABLE t (a TEXT DEFAULT 'C:\', b TEXT DEFAULT 'D:\')",
+                "NO_BACKSLASH_ESCAPES",
+            ),
             (r"ALTER TABLE t CHANGE `中` `文` INT COMMENT '中--文\n'", ""),
             ("RENAME TABLE `中` TO `文`", ""),
             ("DROP TABLE `中`,`a`,`文`", ""),

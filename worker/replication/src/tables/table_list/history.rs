@@ -1,6 +1,8 @@
-//! Records at which sequence numbers each source table existed, according to the stored table definitions.
+//! Records at which sequence numbers each source table existed, according to the stored table
+//! definitions.
 //!
-//! A stream tracks only the DDL of the tables that it applies, and consults this history for the others.
+//! A stream tracks only the DDL of the tables that it applies, and consults this history for the
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +22,9 @@ pub struct History {
 impl History {
     pub(crate) fn of(stored: &[StoredTableDef]) -> Self {
         let mut history = Self::default();
-        stored.iter().for_each(|it| history.note(it.table.clone(), it.from_sequence_number, it.existence));
+        stored
+            .iter()
+            .for_each(|it| history.note(it.table.clone(), it.from_sequence_number, it.existence));
         history
     }
 
@@ -32,16 +36,30 @@ impl History {
     }
 
     /// Every table that is known at any time, as it was before this transaction.
-    pub(crate) fn before(&self, transaction: SequenceNumber) -> impl Iterator<Item = (&TableName, Existence)> {
+    pub(crate) fn before(
+        &self,
+        transaction: SequenceNumber,
+    ) -> impl Iterator<Item = (&TableName, Existence)> {
         self.tables.iter().map(move |(table, entries)| {
-            (table, entries.range(..transaction).next_back().map_or(Existence::Gone, |(_, existence)| *existence))
+            (
+                table,
+                entries
+                    .range(..transaction)
+                    .next_back()
+                    .map_or(Existence::Gone, |(_, existence)| *existence),
+            )
         })
     }
 
     /// The tables of which a later transaction has stored that they exist.
-    pub(crate) fn existing_after(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
+    pub(crate) fn existing_after(
+        &self,
+        transaction: SequenceNumber,
+    ) -> impl Iterator<Item = &TableName> {
         let later = move |entries: &BTreeMap<_, _>| {
-            entries.range(transaction.next()..).any(|(_, existence)| *existence == Existence::Exists)
+            entries
+                .range(transaction.next()..)
+                .any(|(_, existence)| *existence == Existence::Exists)
         };
         self.tables.iter().filter(move |(_, entries)| later(entries)).map(|(table, _)| table)
     }
@@ -50,7 +68,8 @@ impl History {
         !self.with_old_entries.is_empty()
     }
 
-    /// Drops the entries superseded at or before `transaction`. No stream may read that part of the binlog again.
+    /// Drops the entries superseded at or before `transaction`. No stream may read that part of the
+    /// binlog again.
     pub(crate) fn forget_up_to(&mut self, transaction: SequenceNumber) {
         self.with_old_entries.retain(|table| {
             let Some(entries) = self.tables.get_mut(table) else { return false };

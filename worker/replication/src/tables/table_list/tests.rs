@@ -37,7 +37,12 @@ impl Event {
                 Self::Rename(one, other),
             ]
         };
-        let of_schema = [Self::Swap, Self::DropSchema, Self::CreateSchema(""), Self::CreateSchema("IF NOT EXISTS")];
+        let of_schema = [
+            Self::Swap,
+            Self::DropSchema,
+            Self::CreateSchema(""),
+            Self::CreateSchema("IF NOT EXISTS"),
+        ];
         [("a", "b"), ("b", "a")].into_iter().flat_map(of_table).chain(of_schema).collect()
     }
 
@@ -45,7 +50,11 @@ impl Event {
         match self {
             Self::Create(guard, _) | Self::Drop(guard, _) => !guard.is_empty(),
             Self::Replace(_) | Self::DropSchema => true,
-            Self::Rows(_) | Self::Alter(_) | Self::Rename(..) | Self::Swap | Self::CreateSchema(_) => false,
+            Self::Rows(_)
+            | Self::Alter(_)
+            | Self::Rename(..)
+            | Self::Swap
+            | Self::CreateSchema(_) => false,
         }
     }
 
@@ -68,8 +77,12 @@ impl Event {
     fn log(self, events: &mut FirstEvents) {
         let sql = match self {
             Self::Rows(table) => return events.rows(name(table)),
-            Self::Alter(table) => format!("ALTER TABLE {table} ADD FOREIGN KEY (v) REFERENCES missing (v)"),
-            Self::Create(guard, table) => format!("CREATE TABLE {guard} {table} (v INT COMMENT 'if not exists')"),
+            Self::Alter(table) => {
+                format!("ALTER TABLE {table} ADD FOREIGN KEY (v) REFERENCES missing (v)")
+            }
+            Self::Create(guard, table) => {
+                format!("CREATE TABLE {guard} {table} (v INT COMMENT 'if not exists')")
+            }
             Self::Drop(guard, table) => format!("DROP TABLE {guard} {table}"),
             Self::Replace(table) => format!("CREATE OR REPLACE TABLE {table} (v INT)"),
             Self::Rename(from, to) => format!("ALTER TABLE {from} RENAME TO {to}"),
@@ -87,7 +100,12 @@ fn name(table: &str) -> TableName {
     TableName::new("s", table)
 }
 
-fn list(config: &Config, history: &[Event], now: &Source, in_target: &[TableName]) -> BTreeMap<String, Existence> {
+fn list(
+    config: &Config,
+    history: &[Event],
+    now: &Source,
+    in_target: &[TableName],
+) -> BTreeMap<String, Existence> {
     let mut events = FirstEvents::default();
     history.iter().for_each(|event| event.log(&mut events));
     let now = Vec::from_iter(now.iter().flatten().copied().map(name));
@@ -102,20 +120,29 @@ fn list(config: &Config, history: &[Event], now: &Source, in_target: &[TableName
 fn the_list_has_the_tables_of_the_start() {
     let config = config(Shape::MariaDb);
     let all = Event::all();
-    let firsts = [None, Some(&[][..]), Some(&["a"]), Some(&NAMES)].map(|it| it.map(|it| it.iter().copied().collect()));
+    let firsts = [None, Some(&[][..]), Some(&["a"]), Some(&NAMES)]
+        .map(|it| it.map(|it| it.iter().copied().collect()));
     for first in firsts {
         let mut histories: Vec<(Vec<Event>, Source)> = vec![(Vec::new(), first.clone())];
         while let Some((history, now)) = histories.pop() {
             let found = list(&config, &history, &now, &["a", "b", "c", "missing"].map(name));
-            let was_there = |table: &str| first.as_ref().is_some_and(|tables| tables.contains(table));
+            let was_there =
+                |table: &str| first.as_ref().is_some_and(|tables| tables.contains(table));
             for (table, existence) in &found {
-                let is_open = *existence == Existence::MayExist && history.iter().any(|it| it.is_ambiguous());
-                assert!(is_open || (*existence == Existence::Exists && was_there(table)), "{table}: {history:?}");
+                let is_open =
+                    *existence == Existence::MayExist && history.iter().any(|it| it.is_ambiguous());
+                assert!(
+                    is_open || (*existence == Existence::Exists && was_there(table)),
+                    "{table}: {history:?}"
+                );
             }
             // No server tells the tables of a schema that it has dropped.
             let has_all = !history.iter().any(|it| matches!(it, Event::DropSchema));
             for table in NAMES.into_iter().filter(|it| was_there(it) && !found.contains_key(*it)) {
-                assert!(!has_all && !now.as_ref().is_some_and(|it| it.contains(table)), "{table}: {history:?}");
+                assert!(
+                    !has_all && !now.as_ref().is_some_and(|it| it.contains(table)),
+                    "{table}: {history:?}"
+                );
             }
             for event in all.iter().filter(|_| history.len() < 3) {
                 let mut next = now.clone();
@@ -131,7 +158,11 @@ fn the_list_has_the_tables_of_the_start() {
 fn a_table_that_may_exist_counts_only_if_its_target_does() {
     let config = config(Shape::MariaDb);
     let now = Some(NAMES.into());
-    let history = [Event::Create("IF NOT EXISTS", "a"), Event::Drop("IF EXISTS", "b"), Event::Create("", "b")];
+    let history = [
+        Event::Create("IF NOT EXISTS", "a"),
+        Event::Drop("IF EXISTS", "b"),
+        Event::Create("", "b"),
+    ];
     let found = list(&config, &history, &now, &[TableName::new("S", "B")]);
     assert_eq!(found, [("b".to_owned(), Existence::MayExist)].into());
 }
@@ -140,8 +171,12 @@ fn a_table_that_may_exist_counts_only_if_its_target_does() {
 fn what_is_stored_is_not_listed() {
     let table_defs = [StoredTableDef::new(name("a"), SequenceNumber(7), None)];
     let stored = Stored { table_defs: &table_defs, ..Stored::default() };
-    let found = FirstEvents::default().into_list(&config(Shape::MariaDb), &NAMES.map(name), stored, &[]);
-    assert_eq!(found, [StoredTableDef::without_table_def(name("b"), SequenceNumber(0), Existence::Exists)]);
+    let found =
+        FirstEvents::default().into_list(&config(Shape::MariaDb), &NAMES.map(name), stored, &[]);
+    assert_eq!(
+        found,
+        [StoredTableDef::without_table_def(name("b"), SequenceNumber(0), Existence::Exists)]
+    );
 }
 
 #[test]
@@ -158,7 +193,9 @@ fn a_copy_is_the_list_only_if_it_knows_every_table() {
 fn only_a_position_in_this_log_says_where_the_first_events_begin() {
     let at = |offset| BinlogPosition::new("b.000001", offset);
     let gtids = dm_model::GtidSet::empty(dm_model::Flavor::MySql);
-    let first = |offset, gtid, counted_in| first_position(&Location::new(at(offset), gtid), counted_in, "one", &at(90));
+    let first = |offset, gtid, counted_in| {
+        first_position(&Location::new(at(offset), gtid), counted_in, "one", &at(90))
+    };
     assert_eq!([first(50, None, "one"), first(50, None, "")], [Some(at(50)), Some(at(50))]);
     assert_eq!(first(99, Some(gtids.clone()), ""), Some(BinlogPosition::default()));
     assert_eq!(first(50, Some(gtids), "two"), Some(BinlogPosition::default()));

@@ -1,7 +1,7 @@
-//! Decodes a committed-above set for a watermark that the first eight bytes give. Encoding the result must give the
-//! same set again.
+//! Decodes a committed-above set for a watermark that the first eight bytes give. Encoding the
+//! result must give the same set again.
 
-use dm_fence::{SequenceNumber, CommittedAbove};
+use dm_fence::{CommittedAbove, SequenceNumber};
 
 pub fn run(bytes: &[u8]) {
     let Some((low_watermark, bytes)) = bytes.split_first_chunk::<8>() else { return };

@@ -1,5 +1,5 @@
-//! Parses the text of a statement; the first byte chooses flavor and modes. The pieces of a statement that was parsed
-//! must be parseable again.
+//! Parses the text of a statement; the first byte chooses flavor and modes. The pieces of a
+//! statement that was parsed must be parseable again.
 
 use dm_ddl::{ParseContext, SqlMode, parse, split};
 use dm_model::Flavor;

@@ -1,5 +1,6 @@
-//! Decodes a stream of events: for each a type, flags, the length of its body in two bytes, and the body. The header
-//! and checksum are computed here, so that mutated bytes are not rejected early. The first byte chooses the flavor.
+//! Decodes a stream of events: for each a type, flags, the length of its body in two bytes, and the
+//! body. The header and checksum are computed here, so that mutated bytes are not rejected early.
+//! The first byte chooses the flavor.
 
 #[path = "exhaust.rs"]
 mod exhaust;

@@ -1,9 +1,15 @@
-//! Reads everything that an event contains: rows, JSON in them, events inside a payload. Every error must have a code.
+//! Reads everything that an event contains: rows, JSON in them, events inside a payload. Every
+//! error must have a code.
 
 use dm_binlog::{Body, DecodeLimits, Decoder, Tables, json};
 use dm_model::error::Coded;
 
-pub(crate) fn exhaust(decoder: &mut Decoder, tables: &mut Tables, raw: &[u8], limits: DecodeLimits) {
+pub(crate) fn exhaust(
+    decoder: &mut Decoder,
+    tables: &mut Tables,
+    raw: &[u8],
+    limits: DecodeLimits,
+) {
     let event = match decoder.decode(raw) {
         Ok(event) => event,
         Err(error) => {

@@ -1,5 +1,6 @@
-//! A hostile client and a hostile server talk through a session of dm-proxy, which is captured and moved in between.
-//! Nothing may panic, and the forwarded bytes must not depend on how they are split into reads.
+//! A hostile client and a hostile server talk through a session of dm-proxy, which is captured and
+//! moved in between. Nothing may panic, and the forwarded bytes must not depend on how they are
+//! split into reads.
 //!
 //! The input is a list of lines. The first byte of a line says what the rest is.
 
@@ -8,7 +9,9 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use dm_proxy_protocol::handshake::ExtendedFlags;
-use dm_proxy_protocol::{Dialect, Error, IdleTransactions, Link, Programs, SessionTracker, Standby, Step};
+use dm_proxy_protocol::{
+    Dialect, Error, IdleTransactions, Link, Programs, SessionTracker, Standby, Step,
+};
 
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 const EOF: &[u8] = &[0xfe, 0, 0, 2, 0];
@@ -18,17 +21,21 @@ pub fn run(input: &[u8]) {
 }
 
 fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
-    // Empty lines at the start add CLIENT_DEPRECATE_EOF, extended metadata and query attributes, in that order.
-    let capabilities = u32::from(input.starts_with(b"\n")) << 24 | u32::from(input.starts_with(b"\n\n\n")) << 27;
+    // Empty lines at the start add CLIENT_DEPRECATE_EOF, extended metadata and query attributes, in
+    // that order.
+    let capabilities =
+        u32::from(input.starts_with(b"\n")) << 24 | u32::from(input.starts_with(b"\n\n\n")) << 27;
     let mut extended = ExtendedFlags::empty();
     extended.set(ExtendedFlags::MARIADB_CLIENT_EXTENDED_METADATA, input.starts_with(b"\n\n"));
-    let mut session = SessionTracker::new(capabilities, Dialect::MariaDb, None).with_extended(extended);
+    let mut session =
+        SessionTracker::new(capabilities, Dialect::MariaDb, None).with_extended(extended);
     let mut standby = Standby::new(Dialect::MySql);
     let mut server = Server::default();
     let mut programs = Programs::default();
     let mut output = Vec::new();
     server.has_eof_packets = capabilities == 0;
-    for (kind, data) in input.split(|byte| *byte == b'\n').filter_map(<[u8]>::split_first).take(32) {
+    for (kind, data) in input.split(|byte| *byte == b'\n').filter_map(<[u8]>::split_first).take(32)
+    {
         let (from_client, mut from_server) = match kind {
             b'C' => (data.to_vec(), Vec::new()),
             b'c' => (frame(data), Vec::new()),
@@ -49,18 +56,26 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
         for chunk in from_server.chunks_mut(read_bytes) {
             output.extend_from_slice(&session.on_server(chunk)?);
         }
-        output.extend(session.last_statement().and_then(|statement| statement.sql()).unwrap_or_default());
+        output.extend(
+            session.last_statement().and_then(|statement| statement.sql()).unwrap_or_default(),
+        );
         match kind {
             b'v' => server.value = data.iter().copied().take(40).collect(),
             b'r' => server.replies.push(data.to_vec()),
             b'p' => {
-                let trigger =
-                    ("TRIGGER".into(), String::new(), String::new(), Some(String::from_utf8_lossy(data).into()));
+                let trigger = (
+                    "TRIGGER".into(),
+                    String::new(),
+                    String::new(),
+                    Some(String::from_utf8_lossy(data).into()),
+                );
                 programs = Programs::new([trigger], &["x".to_owned()].into());
             }
             b'h' | b'm' => {
-                let snapshot = finish(session.capture(&mut server, &programs, IdleTransactions::Move));
-                match snapshot.and_then(|snapshot| finish(standby.restore(&mut server, &snapshot))) {
+                let snapshot =
+                    finish(session.capture(&mut server, &programs, IdleTransactions::Move));
+                match snapshot.and_then(|snapshot| finish(standby.restore(&mut server, &snapshot)))
+                {
                     Ok(()) if *kind == b'm' => standby = session.switch(standby),
                     Err(Error::Pinned(pin)) => output.extend(pin.to_string().bytes()),
                     other => other?,
@@ -72,7 +87,8 @@ fn converse(input: &[u8], read_bytes: usize) -> Result<Vec<u8>, Error> {
     Ok(output)
 }
 
-/// Answers the proxy's own commands: with the next of `replies` unless that is empty, or else plausibly.
+/// Answers the proxy's own commands: with the next of `replies` unless that is empty, or else
+/// plausibly.
 #[derive(Default)]
 struct Server {
     has_eof_packets: bool,
@@ -84,17 +100,27 @@ struct Server {
 
 impl Link for Server {
     async fn send(&mut self, command: &[u8]) -> io::Result<()> {
-        let count = |text: &[u8]| command.windows(text.len()).filter(|window| *window == text).count();
+        let count =
+            |text: &[u8]| command.windows(text.len()).filter(|window| *window == text).count();
         let eof = frame(EOF).repeat(self.has_eof_packets.into());
         let n_columns = 2 * count(b"BINARY) v") + 3 * count(b"SHOW ");
         self.pending = if let Some(reply) = self.replies.pop().filter(|reply| !reply.is_empty()) {
             reply
         } else if command[4] == 0x16 {
-            [frame(&[0, 7, 0, 0, 0, 0, 0, count(b"?") as u8, 0]), frame(b"").repeat(count(b"?")), eof].concat()
+            [
+                frame(&[0, 7, 0, 0, 0, 0, 0, count(b"?") as u8, 0]),
+                frame(b"").repeat(count(b"?")),
+                eof,
+            ]
+            .concat()
         } else if n_columns > 0 {
-            let (column_type, value) =
-                self.value.split_first().filter(|_| count(b"LAST_INSERT") == 0).unwrap_or((&8, b"1"));
-            let columns = frame(&[&[0; 13][..], &[*column_type, 0, 0, 0, 0, 0]].concat()).repeat(n_columns);
+            let (column_type, value) = self
+                .value
+                .split_first()
+                .filter(|_| count(b"LAST_INSERT") == 0)
+                .unwrap_or((&8, b"1"));
+            let columns =
+                frame(&[&[0; 13][..], &[*column_type, 0, 0, 0, 0, 0]].concat()).repeat(n_columns);
             let row = [&[value.len() as u8], value].concat().repeat(n_columns);
             [frame(&[n_columns as u8]), columns, eof, frame(&row), frame(EOF)].concat()
         } else {

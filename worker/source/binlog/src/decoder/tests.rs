@@ -33,7 +33,10 @@ fn a_corrupt_format_description_changes_nothing() {
     corrupt[30] ^= 1;
     assert!(decoder.decode(&corrupt).is_err());
     assert_eq!(decoder.checksum(), Some(ChecksumAlgorithm::None));
-    assert!(matches!(decoder.decode(&format_description("8.4.0", 9)), Err(Error::ChecksumAlgorithm { algorithm: 9 })));
+    assert!(matches!(
+        decoder.decode(&format_description("8.4.0", 9)),
+        Err(Error::ChecksumAlgorithm { algorithm: 9 })
+    ));
 }
 
 #[test]
@@ -49,15 +52,21 @@ fn the_first_rotate_is_read_with_and_without_checksum() {
     content.extend(b"mysql-bin.000007");
     for checksum in [false, true] {
         let event = raw(EventType::ROTATE, Header::FLAG_ARTIFICIAL, &content, checksum);
-        let decoded = Decoder::new(Flavor::MySql).decode(&event).map(|event| (event.moves_position(), event.body));
+        let decoded = Decoder::new(Flavor::MySql)
+            .decode(&event)
+            .map(|event| (event.moves_position(), event.body));
         let Ok((false, Body::Rotate(rotate))) = decoded else { panic!("{decoded:?}") };
-        assert_eq!((rotate.file_name().unwrap(), rotate.position, rotate.artificial), ("mysql-bin.000007", 4, true));
+        assert_eq!(
+            (rotate.file_name().unwrap(), rotate.position, rotate.artificial),
+            ("mysql-bin.000007", 4, true)
+        );
     }
 }
 
 #[test]
 fn sizes_must_agree() {
-    let mut decoder = Decoder::with_limits(Flavor::MySql, DecodeLimits { event_bytes: 40, unpacked_bytes: 40 });
+    let mut decoder =
+        Decoder::with_limits(Flavor::MySql, DecodeLimits { event_bytes: 40, unpacked_bytes: 40 });
     let event = raw(EventType::XID, 0, &[0; 8], false);
     assert!(matches!(decoder.decode(&event[..20]), Err(Error::Truncated { .. })));
     let mut longer = event.clone();
@@ -72,7 +81,10 @@ fn unknown_events_say_whether_they_may_be_skipped() {
     let mut decoder = decoder(Flavor::MySql);
     for (flags, expected) in [(0, false), (Header::FLAG_IGNORABLE, true)] {
         let event = raw(EventType(99), flags, b"?", false);
-        let Body::Unknown { event_type: EventType(99), ignorable } = body(&mut decoder, &event) else { panic!() };
+        let Body::Unknown { event_type: EventType(99), ignorable } = body(&mut decoder, &event)
+        else {
+            panic!()
+        };
         assert_eq!(ignorable, expected);
     }
     // Event types of MariaDB are unknown in a stream of MySQL.
@@ -97,7 +109,9 @@ fn mariadb_gtids_of_every_shape() {
     assert!(gtid.is_standalone() && !gtid.opens_transaction() && gtid.commit_id.is_none());
 
     // Events of MariaDB 10.11 for an ALTER that begins, is completed, and is given up.
-    for (extra, is_deferred) in [([2, 0, 0, 0, 0, 0], true), ([4, 6, 0, 0, 0, 0], false), ([8, 4, 0, 0, 0, 0], true)] {
+    for (extra, is_deferred) in
+        [([2, 0, 0, 0, 0, 0], true), ([4, 6, 0, 0, 0, 0], false), ([8, 4, 0, 0, 0, 0], true)]
+    {
         let mut phase = head(0x29);
         phase.extend(extra);
         let phase = raw(EventType::MARIADB_GTID, 0, &phase, false);
@@ -130,7 +144,12 @@ fn mariadb_gtids_of_every_shape() {
 #[test]
 fn heartbeats_of_all_kinds_tell_file_and_position() {
     let old = raw(EventType::HEARTBEAT, 0, b"bin.000001", false);
-    let new = raw(EventType::HEARTBEAT_V2, 0, b"\x01\x0abin.000001\x02\x09\xfe\0\0\0\0\x01\0\0\0\0", false);
+    let new = raw(
+        EventType::HEARTBEAT_V2,
+        0,
+        b"\x01\x0abin.000001\x02\x09\xfe\0\0\0\0\x01\0\0\0\0",
+        false,
+    );
     let mut far = raw(EventType::HEARTBEAT, 0, b"\0\0\0\0\x01\0\0\0bin.000001", false);
     far[13..17].fill(0);
     for (flavor, event, expected) in
@@ -253,7 +272,10 @@ fn an_unknown_column_type_is_named() {
     let event = raw(EventType::TABLE_MAP, 0, &content, false);
     let Body::TableMap(map) = body(&mut decoder(Flavor::MySql), &event) else { panic!() };
     let error = Tables::new().learn(&map).unwrap_err();
-    assert_eq!(error.to_string(), "column `c` of `d`.`t` has binlog type 143, which is not supported");
+    assert_eq!(
+        error.to_string(),
+        "column `c` of `d`.`t` has binlog type 143, which is not supported"
+    );
 }
 
 #[test]
@@ -264,7 +286,9 @@ fn a_payload_may_not_unpack_to_more_than_the_limit() {
     let mut content = vec![1, 3, 252, size[0], size[1], 2, 1, 0, 0];
     content.extend(packed);
     let event = raw(EventType::TRANSACTION_PAYLOAD, 0, &content, false);
-    let Body::TransactionPayload(payload) = body(&mut decoder(Flavor::MySql), &event) else { panic!() };
+    let Body::TransactionPayload(payload) = body(&mut decoder(Flavor::MySql), &event) else {
+        panic!()
+    };
     let limits = |unpacked_bytes| DecodeLimits { unpacked_bytes, ..DecodeLimits::default() };
     let mut events = payload.events(limits(200_000)).unwrap();
     assert_eq!(events.next_raw().unwrap().map(<[u8]>::len), Some(inner.len()));
@@ -276,7 +300,8 @@ fn a_payload_may_not_unpack_to_more_than_the_limit() {
 #[test]
 fn assembled_parts_are_the_bytes_the_server_sent() {
     let mut again = Vec::new();
-    for (event, algorithm) in [(format_description("8.4.0", 1), Some(1)), (raw(EventType::XID, 0, &[0; 8], true), None)]
+    for (event, algorithm) in
+        [(format_description("8.4.0", 1), Some(1)), (raw(EventType::XID, 0, &[0; 8], true), None)]
     {
         let header = Header::read(&event).unwrap();
         let end = event.len() - 4 - usize::from(algorithm.is_some());

@@ -18,7 +18,8 @@ pub struct FormatDescription<'a> {
 impl<'a> FormatDescription<'a> {
     const VERSION_BYTES: usize = 50;
 
-    /// Reads and verifies a whole raw event. Its checksum bytes are there even if the file's other events have none.
+    /// Reads and verifies a whole raw event. Its checksum bytes are there even if the file's other
+    /// events have none.
     pub(crate) fn read(header: &Header, raw: &'a [u8]) -> Result<Self, Error> {
         let what = "the format description";
         let mut cursor = Cursor::new(raw);
@@ -36,7 +37,8 @@ impl<'a> FormatDescription<'a> {
         }
         let rest = cursor.take_rest();
         let (post_header_lengths, checksum) = if has_checksum_byte(server_version) {
-            let (before, _) = rest.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Error::Truncated { what })?;
+            let (before, _) =
+                rest.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Error::Truncated { what })?;
             let (algorithm, lengths) = before.split_last().ok_or(Error::Truncated { what })?;
             let algorithm = ChecksumAlgorithm::of(*algorithm)?;
             if algorithm == ChecksumAlgorithm::Crc32 {
@@ -58,10 +60,13 @@ impl<'a> FormatDescription<'a> {
 
 /// Checksums came with MySQL 5.6.1 and MariaDB 5.3.
 fn has_checksum_byte(server_version: &str) -> bool {
-    let mut parts = server_version.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse::<u32>().unwrap_or(0));
+    let mut parts = server_version
+        .split(|c: char| !c.is_ascii_digit())
+        .map(|part| part.parse::<u32>().unwrap_or(0));
     let mut next = || parts.next().unwrap_or(0);
     let version = (next(), next(), next());
-    let first = if server_version.to_ascii_lowercase().contains("mariadb") { (5, 3, 0) } else { (5, 6, 1) };
+    let first =
+        if server_version.to_ascii_lowercase().contains("mariadb") { (5, 3, 0) } else { (5, 6, 1) };
     version >= first
 }
 

@@ -1,4 +1,5 @@
-//! MySQL's transaction ids: the event that opens each transaction, and the set at each file's start.
+//! MySQL's transaction ids: the event that opens each transaction, and the set at each file's
+//! start.
 
 use dm_model::gtid::mysql::{Gtid as Id, Set, Sid};
 use uuid::Uuid;
@@ -15,8 +16,9 @@ pub struct GtidEvent {
     pub id: Option<Id>,
     /// Bit 0: the transaction may hold statements in statement format.
     pub flags: u8,
-    /// Logical clock of the writing server: all transactions with a smaller or equal `sequence_number` than
-    /// `last_committed` must be done before this one starts. Both 0 when not logged.
+    /// Logical clock of the writing server: all transactions with a smaller or equal
+    /// `sequence_number` than `last_committed` must be done before this one starts. Both 0 when not
+    /// logged.
     pub last_committed: u64,
     pub sequence_number: u64,
     /// Microseconds since 1970 UTC on the server that sends; `None` from servers before 8.0.
@@ -45,15 +47,16 @@ impl GtidEvent {
             original_commit_micros: None,
             transaction_length: None,
         };
-        // Each of the following parts was added in a later version; the event ends before the first one that is
-        // missing.
+        // Each of the following parts was added in a later version; the event ends before the first
+        // one that is missing.
         if cursor.get(1).is_none_or(|kind| kind[0] != LOGICAL_CLOCK) {
             return Ok(gtid);
         }
         gtid.last_committed = cursor.u64(what)?;
         gtid.sequence_number = cursor.u64(what)?;
         if let Some(immediate) = cursor.get_uint_le(7) {
-            let original = if immediate & HAS_ORIGINAL == 0 { immediate } else { cursor.uint_le(7, what)? };
+            let original =
+                if immediate & HAS_ORIGINAL == 0 { immediate } else { cursor.uint_le(7, what)? };
             gtid.immediate_commit_micros = Some(immediate & !HAS_ORIGINAL);
             gtid.original_commit_micros = Some(original);
         }
@@ -61,8 +64,8 @@ impl GtidEvent {
         Ok(gtid)
     }
 
-    /// The tagged format (8.3 and later): numbered fields. Unknown ones may only be skipped if they come after the last
-    /// one that readers must know.
+    /// The tagged format (8.3 and later): numbered fields. Unknown ones may only be skipped if they
+    /// come after the last one that readers must know.
     pub(crate) fn read_tagged(cursor: Cursor<'_>) -> Result<Self, Error> {
         const VERSION: u64 = 1;
         let what = "a tagged GTID event";
@@ -95,7 +98,8 @@ impl GtidEvent {
                 1 => {
                     let mut bytes = [0; 16];
                     for byte in &mut bytes {
-                        *byte = u8::try_from(cursor.varlen(what)?).map_err(|_| Error::Corrupt { what })?;
+                        *byte = u8::try_from(cursor.varlen(what)?)
+                            .map_err(|_| Error::Corrupt { what })?;
                     }
                     uuid = Some(bytes);
                 }
@@ -109,7 +113,9 @@ impl GtidEvent {
                 // Versions of the two servers, and the ticket of the commit group.
                 9..=11 => drop(cursor.varlen(what)?),
                 _ if field <= last_required => {
-                    return Err(Error::Corrupt { what: "a tagged GTID event has an unknown field" });
+                    return Err(Error::Corrupt {
+                        what: "a tagged GTID event has an unknown field",
+                    });
                 }
                 // The length of an unknown field cannot be determined.
                 _ => break,
@@ -125,7 +131,8 @@ impl GtidEvent {
 }
 
 fn unsigned(value: i64) -> Result<u64, Error> {
-    u64::try_from(value).map_err(|_| Error::Corrupt { what: "a number of a tagged GTID event is negative" })
+    u64::try_from(value)
+        .map_err(|_| Error::Corrupt { what: "a number of a tagged GTID event is negative" })
 }
 
 fn read_tag<'a>(cursor: &mut Cursor<'a>) -> Result<&'a str, Error> {

@@ -39,19 +39,31 @@ impl<'a> MariaDbGtid<'a> {
         let sequence = cursor.u64(what)?;
         let domain = cursor.u32(what)?;
         let flags = cursor.u8(what)?;
-        let commit_id = if flags & Self::FLAG_GROUP_COMMIT_ID != 0 { Some(cursor.u64(what)?) } else { None };
+        let commit_id =
+            if flags & Self::FLAG_GROUP_COMMIT_ID != 0 { Some(cursor.u64(what)?) } else { None };
         let xa = if flags & (Self::FLAG_PREPARED_XA | Self::FLAG_COMPLETED_XA) != 0 {
             let format_id = cursor.u32(what)?;
             let gtrid_len = cursor.u8(what)?;
             let bqual_len = cursor.u8(what)?;
             let gtrid = cursor.take(usize::from(gtrid_len), what)?;
             let bqual = cursor.take(usize::from(bqual_len), what)?;
-            Some(XaState { completed: flags & Self::FLAG_COMPLETED_XA != 0, format_id, gtrid, bqual })
+            Some(XaState {
+                completed: flags & Self::FLAG_COMPLETED_XA != 0,
+                format_id,
+                gtrid,
+                bqual,
+            })
         } else {
             None
         };
         let extra_flags = cursor.get(1).map_or(0, |flags| flags[0]);
-        Ok(Self { id: Id { domain, server: header.server_id, sequence }, flags, commit_id, xa, extra_flags })
+        Ok(Self {
+            id: Id { domain, server: header.server_id, sequence },
+            flags,
+            commit_id,
+            xa,
+            extra_flags,
+        })
     }
 
     /// One query event follows and is the whole transaction, without XID or COMMIT.
@@ -59,21 +71,22 @@ impl<'a> MariaDbGtid<'a> {
         self.flags & Self::FLAG_STANDALONE != 0
     }
 
-    /// The statement that follows has no effect. With `binlog_alter_two_phase`, a server logs an ALTER when it begins,
-    /// and again when it is completed or given up; rows in between have the old table definition. Only the completed
-    /// one counts.
+    /// The statement that follows has no effect. With `binlog_alter_two_phase`, a server logs an
+    /// ALTER when it begins, and again when it is completed or given up; rows in between have the
+    /// old table definition. Only the completed one counts.
     pub fn defers_statement(&self) -> bool {
         self.extra_flags & (Self::EXTRA_FLAG_START_ALTER | Self::EXTRA_FLAG_ROLLBACK_ALTER) != 0
     }
 
-    /// A transaction begins here (there is no BEGIN query event) and an XID event, a COMMIT query or an XA PREPARE query
-    /// ends it.
+    /// A transaction begins here (there is no BEGIN query event) and an XID event, a COMMIT query
+    /// or an XA PREPARE query ends it.
     pub fn opens_transaction(&self) -> bool {
         !self.is_standalone()
     }
 }
 
-/// The last transaction per domain and server at the file's start. Artificial in a stream begun by GTID.
+/// The last transaction per domain and server at the file's start. Artificial in a stream begun by
+/// GTID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GtidList {
     pub ids: Vec<Id>,

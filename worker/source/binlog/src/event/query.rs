@@ -1,5 +1,6 @@
-//! Decodes the binlog's query event: the text of a DDL, of BEGIN or COMMIT, or of statement-format DML, with the
-//! session settings (*status variables*) that are needed to parse and replay it as the source did.
+//! Decodes the binlog's query event: the text of a DDL, of BEGIN or COMMIT, or of statement-format
+//! DML, with the session settings (*status variables*) that are needed to parse and replay it as
+//! the source did.
 
 use std::borrow::Cow;
 
@@ -15,7 +16,8 @@ pub struct Query<'a> {
     pub thread_id: u32,
     /// Seconds it took there.
     pub exec_time: u32,
-    /// The error it ended with, 0 for none. Others were logged because they may have changed something.
+    /// The error it ended with, 0 for none. Others were logged because they may have changed
+    /// something.
     pub error_code: u16,
     /// The session's default schema, empty for none.
     pub schema: &'a str,
@@ -33,10 +35,12 @@ pub struct CharsetTriple {
     pub server: u16,
 }
 
-/// Session variables a statement depends on. `None`: not logged, so it makes no difference or the server is too old.
+/// Session variables a statement depends on. `None`: not logged, so it makes no difference or the
+/// server is too old.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StatusVars<'a> {
-    /// Bits of OPTION_AUTO_IS_NULL, OPTION_NOT_AUTOCOMMIT, OPTION_NO_FOREIGN_KEY_CHECKS, OPTION_RELAXED_UNIQUE_CHECKS.
+    /// Bits of OPTION_AUTO_IS_NULL, OPTION_NOT_AUTOCOMMIT, OPTION_NO_FOREIGN_KEY_CHECKS,
+    /// OPTION_RELAXED_UNIQUE_CHECKS.
     pub flags2: Option<u32>,
     /// Bits of `sql_mode`.
     pub sql_mode: Option<u64>,
@@ -98,8 +102,8 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// The event of LOAD DATA. Its fixed part also has the file's number, the position of its name in the text, and the
-    /// handling of duplicates.
+    /// The event of LOAD DATA. Its fixed part also has the file's number, the position of its name
+    /// in the text, and the handling of duplicates.
     pub(crate) fn read_load(mut cursor: Cursor<'a>) -> Result<Self, Error> {
         let head = Self::read_head(&mut cursor)?;
         cursor.take(4 + 4 + 4 + 1, "an execute load query event")?;
@@ -119,10 +123,14 @@ impl<'a> Query<'a> {
 
     fn read_tail(head: Head, mut cursor: Cursor<'a>) -> Result<Self, Error> {
         let what = "a query event";
-        let status = StatusVars::read(Cursor::new(cursor.take(usize::from(head.status_len), what)?))?;
-        let schema = text(cursor.take(usize::from(head.schema_len), what)?, "a schema name is not text")?;
+        let status =
+            StatusVars::read(Cursor::new(cursor.take(usize::from(head.status_len), what)?))?;
+        let schema =
+            text(cursor.take(usize::from(head.schema_len), what)?, "a schema name is not text")?;
         if cursor.u8(what)? != 0 {
-            return Err(Error::Corrupt { what: "the schema name of a query event has no end mark" });
+            return Err(Error::Corrupt {
+                what: "the schema name of a query event has no end mark",
+            });
         }
         Ok(Self {
             thread_id: head.thread_id,
@@ -148,7 +156,8 @@ impl<'a> Query<'a> {
         self.is_word("COMMIT")
     }
 
-    /// Ends a transaction that changed a non-transactional table and was then rolled back; its events count.
+    /// Ends a transaction that changed a non-transactional table and was then rolled back; its
+    /// events count.
     pub fn is_rollback(&self) -> bool {
         self.is_word("ROLLBACK")
     }
@@ -186,8 +195,11 @@ impl<'a> StatusVars<'a> {
                 12 => {
                     let n = cursor.u8(what)?;
                     if n != TOO_MANY_SCHEMAS {
-                        vars.updated_schemas =
-                            Some((0..n).map(|_| null_terminated(&mut cursor)).collect::<Result<_, _>>()?);
+                        vars.updated_schemas = Some(
+                            (0..n)
+                                .map(|_| null_terminated(&mut cursor))
+                                .collect::<Result<_, _>>()?,
+                        );
                     }
                 }
                 13 => vars.microseconds = Some(cursor.uint_le(3, what)? as u32),
@@ -202,7 +214,8 @@ impl<'a> StatusVars<'a> {
                 128 => vars.microseconds = Some(cursor.uint_le(3, what)? as u32),
                 129 => vars.ddl_xid = Some(cursor.u64(what)?),
                 130 => {
-                    // Two-phase ALTER: its commit and rollback name the sequence number of their start.
+                    // Two-phase ALTER: its commit and rollback name the sequence number of their
+                    // start.
                     const COMMIT_OR_ROLLBACK_ALTER: u8 = 4 | 8;
                     if cursor.u8(what)? & COMMIT_OR_ROLLBACK_ALTER != 0 {
                         cursor.u64(what)?;
@@ -211,7 +224,8 @@ impl<'a> StatusVars<'a> {
                 131 => {
                     let n = cursor.u8(what)?;
                     let pair = |_| Ok((cursor.u16(what)?, cursor.u16(what)?));
-                    vars.character_set_collations = Some((0..n).map(pair).collect::<Result<_, Error>>()?);
+                    vars.character_set_collations =
+                        Some((0..n).map(pair).collect::<Result<_, Error>>()?);
                 }
                 unknown => {
                     vars.unread_from = Some(unknown);

@@ -9,8 +9,8 @@ use crate::{Error, cursor::Cursor, frame::Header};
 pub struct Rotate<'a> {
     pub file: &'a [u8],
     pub position: u64,
-    /// Sent at the start of a stream and of each file, but not part of a file. Such a rotate to the current file has no
-    /// effect.
+    /// Sent at the start of a stream and of each file, but not part of a file. Such a rotate to the
+    /// current file has no effect.
     pub artificial: bool,
 }
 
@@ -62,8 +62,13 @@ pub struct HeartbeatEvent<'a> {
 }
 
 impl<'a> HeartbeatEvent<'a> {
-    /// MariaDB puts a position that does not fit into the header in front of the name, and 0 into the header.
-    pub(crate) fn read(header: &Header, mut cursor: Cursor<'a>, flavor: Flavor) -> Result<Self, Error> {
+    /// MariaDB puts a position that does not fit into the header in front of the name, and 0 into
+    /// the header.
+    pub(crate) fn read(
+        header: &Header,
+        mut cursor: Cursor<'a>,
+        flavor: Flavor,
+    ) -> Result<Self, Error> {
         let position = match (header.log_pos, flavor) {
             (0, Flavor::MariaDb) => cursor.u64("the position of a heartbeat event")?,
             (position, Flavor::MySql | Flavor::MariaDb) => u64::from(position),

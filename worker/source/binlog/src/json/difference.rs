@@ -1,9 +1,10 @@
 //! Applies the JSON diffs that MySQL logs instead of a column's new value under
-//! `binlog_row_value_options=PARTIAL_JSON`. Replication writes whole values, so the new document is rebuilt from the
-//! row's before image, in a mutable `Tree`.
+//! `binlog_row_value_options=PARTIAL_JSON`. Replication writes whole values, so the new document is
+//! rebuilt from the row's before image, in a mutable `Tree`.
 //!
-//! Each is an operation (replace, insert, remove), a path and, except for remove, a binary document. If a difference
-//! does not fit the document, the before image is not what the server had, which is an error.
+//! Each is an operation (replace, insert, remove), a path and, except for remove, a binary
+//! document. If a difference does not fit the document, the before image is not what the server
+//! had, which is an error.
 
 use std::borrow::Cow;
 
@@ -17,7 +18,8 @@ use crate::{
     cursor::{Cursor, text},
 };
 
-/// Applies all differences in `differences` to the binary document and gives the resulting document's text.
+/// Applies all differences in `differences` to the binary document and gives the resulting
+/// document's text.
 pub fn apply_differences(document: &[u8], differences: &[u8]) -> Result<String, Error> {
     const REPLACE: u8 = 0;
     const INSERT: u8 = 1;
@@ -27,7 +29,10 @@ pub fn apply_differences(document: &[u8], differences: &[u8]) -> Result<String, 
     let mut cursor = Cursor::new(differences);
     while !cursor.is_empty() {
         let operation = cursor.u8(what)?;
-        let path = parse_path(text(cursor.packed_bytes(what)?, "the path of a JSON difference is not UTF-8")?)?;
+        let path = parse_path(text(
+            cursor.packed_bytes(what)?,
+            "the path of a JSON difference is not UTF-8",
+        )?)?;
         let value = match operation {
             REPLACE | INSERT => {
                 let value = cursor.packed_bytes(what)?;
@@ -58,9 +63,11 @@ const BAD_PATH: Error = Error::JsonDiff { reason: "a path is not one" };
 
 fn seek<'t, 'a>(tree: &'t mut Tree<'a>, path: &[Leg<'_>]) -> Result<&'t mut Tree<'a>, Error> {
     path.iter().try_fold(tree, |tree, leg| match (tree, leg) {
-        (Tree::Object(members), Leg::Member(name)) => {
-            members.iter_mut().find(|(key, _)| key == name).map(|(_, value)| value).ok_or(NO_SUCH_PATH)
-        }
+        (Tree::Object(members), Leg::Member(name)) => members
+            .iter_mut()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value)
+            .ok_or(NO_SUCH_PATH),
         (Tree::Array(elements), Leg::Cell(index)) => elements.get_mut(*index).ok_or(NO_SUCH_PATH),
         // A value that is no array counts as an array with one element.
         (tree @ (Tree::Scalar(_) | Tree::Object(_)), Leg::Cell(0)) => Ok(tree),
@@ -169,7 +176,8 @@ fn escaped_char(chars: &mut std::str::CharIndices<'_>) -> Result<char, Error> {
     if chars.next().map(|(_, c)| c) != Some('\\') || chars.next().map(|(_, c)| c) != Some('u') {
         return Err(BAD_PATH);
     }
-    let second = escaped_unit(chars)?.checked_sub(0xdc00).filter(|low| *low < 0x400).ok_or(BAD_PATH)?;
+    let second =
+        escaped_unit(chars)?.checked_sub(0xdc00).filter(|low| *low < 0x400).ok_or(BAD_PATH)?;
     char::from_u32(0x1_0000 + ((first - 0xd800) << 10 | second)).ok_or(BAD_PATH)
 }
 

@@ -1,8 +1,9 @@
 //! Reads MySQL's binary JSON format, in which row events carry JSON columns, without copying it.
 //!
-//! A container is: number of elements, size, then (objects) an entry of offset and length per key, then an entry of
-//! type and offset per value, where small scalars are stored instead of the offset. Offsets count from the container's
-//! start. The large format has 4 bytes where the small one has 2.
+//! A container is: number of elements, size, then (objects) an entry of offset and length per key,
+//! then an entry of type and offset per value, where small scalars are stored instead of the
+//! offset. Offsets count from the container's start. The large format has 4 bytes where the small
+//! one has 2.
 
 use crate::{
     Error,
@@ -38,8 +39,8 @@ pub(super) struct Container<'a> {
     pub(super) len: usize,
 }
 
-/// Limits the work for a document. In a valid document each element has its own entry, and each text its own bytes. One
-/// whose entries point to the same bytes repeatedly exceeds the budget.
+/// Limits the work for a document. In a valid document each element has its own entry, and each
+/// text its own bytes. One whose entries point to the same bytes repeatedly exceeds the budget.
 pub(super) struct Budget {
     nodes: usize,
     bytes: usize,
@@ -171,7 +172,8 @@ impl<'a> Container<'a> {
         let entries = 2 * self.width() + self.len * self.key_entry_bytes();
         let mut entry = self.at(entries + index * self.value_entry_bytes())?;
         let kind = entry.u8(what)?;
-        // Literals and short integers stand in the entry, four-byte integers only in the large form.
+        // Literals and short integers stand in the entry, four-byte integers only in the large
+        // form.
         let inline = matches!(kind, 4..=6) || (self.large && matches!(kind, 7 | 8));
         if inline {
             return read_kind(kind, entry.take(self.width(), what)?);

@@ -1,5 +1,5 @@
-//! Prints MySQL's binary JSON, as found in row events, as the text that the server itself would return. Replication
-//! writes this text to the target.
+//! Prints MySQL's binary JSON, as found in row events, as the text that the server itself would
+//! return. Replication writes this text to the target.
 //!
 //! An *opaque* scalar is a SQL value without a JSON type, such as a DECIMAL or a DATE.
 
@@ -11,7 +11,12 @@ use super::{
 };
 use crate::{Error, cursor::Cursor, decimal::read_decimal};
 
-pub(super) fn write_node(node: JsonNode<'_>, budget: &mut Budget, depth: usize, out: &mut String) -> Result<(), Error> {
+pub(super) fn write_node(
+    node: JsonNode<'_>,
+    budget: &mut Budget,
+    depth: usize,
+    out: &mut String,
+) -> Result<(), Error> {
     budget.node()?;
     let container = match node {
         JsonNode::Scalar(scalar) => {
@@ -96,14 +101,15 @@ pub(super) fn write_string(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// Shortest digits that read back as the same number; plain notation from 1e-15 to below 1e15 and for larger numbers
-/// with a fraction, else an exponent.
+/// Shortest digits that read back as the same number; plain notation from 1e-15 to below 1e15 and
+/// for larger numbers with a fraction, else an exponent.
 fn write_double(value: f64, out: &mut String) {
     const PLAIN: std::ops::RangeInclusive<i32> = -15..=14;
-    // Of two shortest texts that are equally close, servers choose the even one, like rounding to that number of
-    // digits.
+    // Of two shortest texts that are equally close, servers choose the even one, like rounding to
+    // that number of digits.
     let shortest = format!("{:e}", value.abs());
-    let n_digits = shortest.split('e').next().unwrap_or_default().bytes().filter(u8::is_ascii_digit).count();
+    let n_digits =
+        shortest.split('e').next().unwrap_or_default().bytes().filter(u8::is_ascii_digit).count();
     let scientific = format!("{:.*e}", n_digits.saturating_sub(1), value.abs());
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -154,7 +160,8 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
     match column_type {
         DECIMAL => {
             let [precision, scale] = cursor.array(what)?;
-            let decimal = read_decimal(&mut cursor, precision, scale).map_err(|_| Error::Corrupt { what })?;
+            let decimal =
+                read_decimal(&mut cursor, precision, scale).map_err(|_| Error::Corrupt { what })?;
             out.push_str(decimal.as_str());
         }
         DATE | DATETIME | TIMESTAMP => {
@@ -172,7 +179,10 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
                 write_display(format_args!("\"{year:04}-{month:02}-{day:02}\""), out);
             } else {
                 let date = format_args!("\"{year:04}-{month:02}-{day:02}");
-                write_display(format_args!("{date} {hour:02}:{minute:02}:{second:02}.{micros:06}\""), out);
+                write_display(
+                    format_args!("{date} {hour:02}:{minute:02}:{second:02}.{micros:06}\""),
+                    out,
+                );
             }
         }
         TIME => {
@@ -183,7 +193,10 @@ fn write_opaque(column_type: u8, data: &[u8], out: &mut String) -> Result<(), Er
             let hours = (whole >> 12) & 0x3ff;
             let minute = (whole >> 6) & 63;
             let second = whole & 63;
-            write_display(format_args!("\"{sign}{hours:02}:{minute:02}:{second:02}.{micros:06}\""), out);
+            write_display(
+                format_args!("\"{sign}{hours:02}:{minute:02}:{second:02}.{micros:06}\""),
+                out,
+            );
         }
         _ => {
             write_display(format_args!("\"base64:type{column_type}:"), out);

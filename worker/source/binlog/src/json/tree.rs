@@ -1,5 +1,5 @@
-//! A mutable form of a binary JSON document, to which the diffs of MySQL's partial JSON updates are applied. Strings
-//! still borrow from the original.
+//! A mutable form of a binary JSON document, to which the diffs of MySQL's partial JSON updates are
+//! applied. Strings still borrow from the original.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,11 @@ pub(super) enum Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    pub(super) fn read(node: JsonNode<'a>, budget: &mut Budget, depth: usize) -> Result<Self, Error> {
+    pub(super) fn read(
+        node: JsonNode<'a>,
+        budget: &mut Budget,
+        depth: usize,
+    ) -> Result<Self, Error> {
         budget.node()?;
         let container = match node {
             JsonNode::Scalar(scalar) => {
@@ -36,7 +40,10 @@ impl<'a> Tree<'a> {
             for index in 0..container.len {
                 let key = container.key(index)?;
                 budget.bytes(key.len())?;
-                members.push((Cow::Borrowed(key), Self::read(container.value(index)?, budget, depth + 1)?));
+                members.push((
+                    Cow::Borrowed(key),
+                    Self::read(container.value(index)?, budget, depth + 1)?,
+                ));
             }
             Ok(Self::Object(members))
         } else {

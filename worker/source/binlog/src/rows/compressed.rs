@@ -1,7 +1,8 @@
 //! Values of MariaDB's `COMPRESSED` columns.
 //!
-//! One byte: method in the high half (0 = stored, 8 = deflate), bit 3 = no zlib header, low three bits = bytes of the
-//! length that follows, big-endian; then the packed bytes. An empty value has not even that byte.
+//! One byte: method in the high half (0 = stored, 8 = deflate), bit 3 = no zlib header, low three
+//! bits = bytes of the length that follows, big-endian; then the packed bytes. An empty value has
+//! not even that byte.
 
 use crate::{
     cursor::Cursor,

@@ -1,5 +1,6 @@
-//! Copies the undecoded bytes of one row out of a binlog rows event, so that the row can be decoded after the event is
-//! freed. A `DecodePlan` lists the table's column types, and `Present` is the bitmap of the columns in a row image.
+//! Copies the undecoded bytes of one row out of a binlog rows event, so that the row can be decoded
+//! after the event is freed. A `DecodePlan` lists the table's column types, and `Present` is the
+//! bitmap of the columns in a row image.
 
 use super::{DecodePlan, Present, RowReader, Rows, RowsKind};
 
@@ -17,9 +18,11 @@ pub struct KeptRow {
 }
 
 impl KeptRow {
-    /// Reads the row by the plan that its event was read with. Columns that an image lacks are NULL.
+    /// Reads the row by the plan that its event was read with. Columns that an image lacks are
+    /// NULL.
     pub fn reader<'r>(&'r self, plan: &'r DecodePlan) -> RowReader<'r> {
-        let reader = RowReader::new(plan, self.kind, self.partial_json, &self.data, self.unpacked_bytes);
+        let reader =
+            RowReader::new(plan, self.kind, self.partial_json, &self.data, self.unpacked_bytes);
         reader.with_partial([self.present(0), self.present(1)])
     }
 
@@ -29,7 +32,9 @@ impl KeptRow {
     }
 
     pub fn n_bytes(&self) -> usize {
-        size_of::<Self>() + self.data.len() + self.partial.iter().flatten().map(|bitmap| bitmap.len()).sum::<usize>()
+        size_of::<Self>()
+            + self.data.len()
+            + self.partial.iter().flatten().map(|bitmap| bitmap.len()).sum::<usize>()
     }
 
     fn present(&self, image: usize) -> Option<Present<'_>> {
@@ -39,13 +44,14 @@ impl KeptRow {
 }
 
 impl Rows<'_> {
-    /// Copies the row between two positions, given by the results of [`RowReader::remaining_bytes`] before and after
-    /// it.
+    /// Copies the row between two positions, given by the results of [`RowReader::remaining_bytes`]
+    /// before and after it.
     pub fn keep(&self, left_before: usize, left_after: usize) -> KeptRow {
         let end = self.data.len().saturating_sub(left_after);
         let start = self.data.len().saturating_sub(left_before);
-        let partial =
-            |image: Option<Present<'_>>| image.filter(|image| !image.is_full()).map(|image| image.bitmap.into());
+        let partial = |image: Option<Present<'_>>| {
+            image.filter(|image| !image.is_full()).map(|image| image.bitmap.into())
+        };
         KeptRow {
             kind: self.kind,
             partial_json: self.partial_json,

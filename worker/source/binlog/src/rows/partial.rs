@@ -1,7 +1,8 @@
 //! After images of MySQL's partial updates: JSON values as differences to the before image.
 //!
-//! MySQL logs these under `binlog_row_value_options=PARTIAL_JSON`. The image begins with option flags and, if they say
-//! so, one bit per JSON column that marks its value as a diff. The NULL bitmap and the values follow as usual.
+//! MySQL logs these under `binlog_row_value_options=PARTIAL_JSON`. The image begins with option
+//! flags and, if they say so, one bit per JSON column that marks its value as a diff. The NULL
+//! bitmap and the values follow as usual.
 
 use super::{
     DecodePlan,
@@ -20,7 +21,11 @@ pub(super) fn read_after_image<'r>(
     const PARTIAL_JSON: u64 = 1;
     let what = "a partial update";
     let options = cursor.packed(what)?;
-    let partial_bits = if options & PARTIAL_JSON != 0 { cursor.take(plan.n_json().div_ceil(8), what)? } else { &[] };
+    let partial_bits = if options & PARTIAL_JSON != 0 {
+        cursor.take(plan.n_json().div_ceil(8), what)?
+    } else {
+        &[]
+    };
     let columns = plan.columns();
     if columns.is_empty() {
         return Err(Error::Corrupt { what: "a rows event has rows of no columns" });
@@ -42,7 +47,9 @@ pub(super) fn read_after_image<'r>(
             let differences = cursor.take(len as usize, what)?;
             match before.get(index) {
                 Some(Value::Json(document)) if differences.is_empty() => Value::Json(document),
-                Some(Value::Json(document)) => Value::OwnedJsonText(json::apply_differences(document, differences)?),
+                Some(Value::Json(document)) => {
+                    Value::OwnedJsonText(json::apply_differences(document, differences)?)
+                }
                 _ => return Err(Error::JsonDiff { reason: "the before image has no JSON value" }),
             }
         } else {

@@ -1,5 +1,6 @@
-//! Decodes the column values of binlog row images. An image has no type information, so a `DecodePlan` keeps the column
-//! types from the preceding table map event. `SHORT` is the error for a value that the end of the event cuts off.
+//! Decodes the column values of binlog row images. An image has no type information, so a
+//! `DecodePlan` keeps the column types from the preceding table map event. `SHORT` is the error for
+//! a value that the end of the event cuts off.
 
 use super::{compressed, temporal};
 use crate::{
@@ -19,7 +20,8 @@ pub struct DecodePlan {
 
 impl DecodePlan {
     pub fn new(columns: Vec<ColumnType>) -> Self {
-        let n_json = columns.iter().filter(|column| matches!(column, ColumnType::Json { .. })).count();
+        let n_json =
+            columns.iter().filter(|column| matches!(column, ColumnType::Json { .. })).count();
         Self { columns, n_json }
     }
 
@@ -60,8 +62,12 @@ pub(super) fn read_value<'a>(
         }
         ColumnType::Float => Value::Float(f32::from_le_bytes(cursor.get_array().ok_or(SHORT)?)),
         ColumnType::Double => Value::Double(f64::from_le_bytes(cursor.get_array().ok_or(SHORT)?)),
-        ColumnType::Decimal { precision, scale } => Value::Decimal(read_decimal(cursor, precision, scale)?),
-        ColumnType::Bit { bits } => Value::Bit(cursor.get(usize::from(bits).div_ceil(8)).ok_or(SHORT)?),
+        ColumnType::Decimal { precision, scale } => {
+            Value::Decimal(read_decimal(cursor, precision, scale)?)
+        }
+        ColumnType::Bit { bits } => {
+            Value::Bit(cursor.get(usize::from(bits).div_ceil(8)).ok_or(SHORT)?)
+        }
         ColumnType::Year => match cursor.get_array::<1>().ok_or(SHORT)? {
             [0] => Value::Year(0),
             [year] => Value::Year(1900 + u16::from(year)),
@@ -76,11 +82,15 @@ pub(super) fn read_value<'a>(
             Value::Timestamp { seconds, micros: 0, fsp: 0 }
         }
         ColumnType::Timestamp { fsp } => temporal::timestamp(cursor, fsp)?,
-        ColumnType::Enum { width } => Value::Enum(cursor.get_uint_le(usize::from(width)).ok_or(SHORT)? as u16),
-        ColumnType::Set { width } => Value::Set(cursor.get_uint_le(usize::from(width)).ok_or(SHORT)?),
-        ColumnType::String { prefix, .. } | ColumnType::Varchar { prefix, .. } | ColumnType::Blob { prefix } => {
-            Value::Bytes(counted(cursor, prefix)?)
+        ColumnType::Enum { width } => {
+            Value::Enum(cursor.get_uint_le(usize::from(width)).ok_or(SHORT)? as u16)
         }
+        ColumnType::Set { width } => {
+            Value::Set(cursor.get_uint_le(usize::from(width)).ok_or(SHORT)?)
+        }
+        ColumnType::String { prefix, .. }
+        | ColumnType::Varchar { prefix, .. }
+        | ColumnType::Blob { prefix } => Value::Bytes(counted(cursor, prefix)?),
         ColumnType::Json { prefix } => Value::Json(counted(cursor, prefix)?),
         ColumnType::Geometry { prefix } => Value::Geometry(counted(cursor, prefix)?),
         ColumnType::Vector { prefix } => Value::Vector(counted(cursor, prefix)?),
@@ -107,5 +117,9 @@ pub(super) fn bit(bitmap: &[u8], index: usize) -> bool {
 
 #[cold]
 pub(super) fn failed(column: usize, reason: ValueProblem) -> Error {
-    if reason == SHORT { Error::Truncated { what: "a value of a row" } } else { Error::Value { column, reason } }
+    if reason == SHORT {
+        Error::Truncated { what: "a value of a row" }
+    } else {
+        Error::Value { column, reason }
+    }
 }

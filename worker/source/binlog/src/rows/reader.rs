@@ -1,8 +1,8 @@
-//! Decodes the rows of a binlog rows event one at a time. Each row has a before image, an after image or both; an image
-//! is a NULL bitmap followed by the non-NULL values.
+//! Decodes the rows of a binlog rows event one at a time. Each row has a before image, an after
+//! image or both; an image is a NULL bitmap followed by the non-NULL values.
 //!
-//! `partial_json` means that after images may hold JSON diffs instead of documents. `unpacked_bytes` limits the size of
-//! a decompressed value.
+//! `partial_json` means that after images may hold JSON diffs instead of documents.
+//! `unpacked_bytes` limits the size of a decompressed value.
 
 use super::{
     DecodePlan, Present, RowsKind, partial,
@@ -30,16 +30,27 @@ impl<'r> RowReader<'r> {
         data: &'r [u8],
         unpacked_bytes: u64,
     ) -> Self {
-        Self { plan, kind, partial_json, cursor: Cursor::new(data), unpacked_bytes, partial: [None, None] }
+        Self {
+            plan,
+            kind,
+            partial_json,
+            cursor: Cursor::new(data),
+            unpacked_bytes,
+            partial: [None, None],
+        }
     }
 
     pub(super) fn with_partial(self, partial: [Option<Present<'r>>; 2]) -> Self {
         Self { partial, ..self }
     }
 
-    /// Reads the next row and says whether there was one. Both vectors are cleared first; `before` stays empty for
-    /// inserts and `after` for deletes. After an error reading must not continue.
-    pub fn next(&mut self, before: &mut Vec<Value<'r>>, after: &mut Vec<Value<'r>>) -> Result<bool, Error> {
+    /// Reads the next row and says whether there was one. Both vectors are cleared first; `before`
+    /// stays empty for inserts and `after` for deletes. After an error reading must not continue.
+    pub fn next(
+        &mut self,
+        before: &mut Vec<Value<'r>>,
+        after: &mut Vec<Value<'r>>,
+    ) -> Result<bool, Error> {
         before.clear();
         after.clear();
         if self.cursor.is_empty() {
@@ -52,7 +63,13 @@ impl<'r> RowReader<'r> {
             RowsKind::Update => {
                 self.image(old, before)?;
                 if self.partial_json {
-                    partial::read_after_image(self.plan, &mut self.cursor, before, after, self.unpacked_bytes)?;
+                    partial::read_after_image(
+                        self.plan,
+                        &mut self.cursor,
+                        before,
+                        after,
+                        self.unpacked_bytes,
+                    )?;
                 } else {
                     self.image(new, after)?;
                 }
@@ -67,7 +84,11 @@ impl<'r> RowReader<'r> {
     }
 
     #[inline]
-    fn image(&mut self, partial: Option<Present<'r>>, values: &mut Vec<Value<'r>>) -> Result<(), Error> {
+    fn image(
+        &mut self,
+        partial: Option<Present<'r>>,
+        values: &mut Vec<Value<'r>>,
+    ) -> Result<(), Error> {
         if let Some(present) = partial {
             return self.partial_image(present, values);
         }
@@ -83,7 +104,8 @@ impl<'r> RowReader<'r> {
             let value = if bit(nulls, index) {
                 Value::Null
             } else {
-                read_value(*column, &mut cursor, self.unpacked_bytes).map_err(|reason| failed(index, reason))?
+                read_value(*column, &mut cursor, self.unpacked_bytes)
+                    .map_err(|reason| failed(index, reason))?
             };
             values.push(value);
         }
@@ -95,7 +117,11 @@ impl<'r> RowReader<'r> {
 impl<'r> RowReader<'r> {
     /// An image that lacks columns: neither values nor NULL bits of them are there.
     #[cold]
-    fn partial_image(&mut self, present: Present<'r>, values: &mut Vec<Value<'r>>) -> Result<(), Error> {
+    fn partial_image(
+        &mut self,
+        present: Present<'r>,
+        values: &mut Vec<Value<'r>>,
+    ) -> Result<(), Error> {
         let columns = self.plan.columns();
         let n_present = (0..columns.len()).filter(|column| present.contains(*column)).count();
         let nulls = self.cursor.take(n_present.div_ceil(8), "the NULL bits of a row")?;
@@ -107,7 +133,8 @@ impl<'r> RowReader<'r> {
             values.push(if is_null {
                 Value::Null
             } else {
-                read_value(*column, &mut self.cursor, self.unpacked_bytes).map_err(|reason| failed(index, reason))?
+                read_value(*column, &mut self.cursor, self.unpacked_bytes)
+                    .map_err(|reason| failed(index, reason))?
             });
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Dates and times of row images, in old and new formats. Fields are returned as they are, without checking whether a
-//! day exists.
+//! Dates and times of row images, in old and new formats. Fields are returned as they are, without
+//! checking whether a day exists.
 
 use crate::{
     cursor::Cursor,
@@ -27,7 +27,11 @@ fn read_micros(cursor: &mut Cursor<'_>, fsp: u8) -> Result<u32, ValueProblem> {
 
 pub(super) fn date<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, ValueProblem> {
     let packed = cursor.get_uint_le(3).ok_or(SHORT)?;
-    Ok(Value::Date { year: (packed >> 9) as u16, month: (packed >> 5) as u8 & 15, day: packed as u8 & 31 })
+    Ok(Value::Date {
+        year: (packed >> 9) as u16,
+        month: (packed >> 5) as u8 & 15,
+        day: packed as u8 & 31,
+    })
 }
 
 /// Decimal digits HHMMSS, signed.
@@ -45,7 +49,8 @@ pub(super) fn old_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, ValuePr
     })
 }
 
-/// Big-endian with the sign bit inverted; a negative time is the complement over the whole value, fraction included.
+/// Big-endian with the sign bit inverted; a negative time is the complement over the whole value,
+/// fraction included.
 pub(super) fn time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, ValueProblem> {
     let (n, unit) = fraction(fsp);
     let packed = cursor.get_uint_be(3 + n).ok_or(SHORT)? as i64;
@@ -88,7 +93,8 @@ pub(super) fn old_date_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, Va
 
 /// Five bytes big-endian with the top bit set, then the fraction.
 pub(super) fn date_time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, ValueProblem> {
-    let packed = cursor.get_uint_be(5).ok_or(SHORT)?.checked_sub(1 << 39).ok_or("it is negative")?;
+    let packed =
+        cursor.get_uint_be(5).ok_or(SHORT)?.checked_sub(1 << 39).ok_or("it is negative")?;
     let micros = read_micros(cursor, fsp)?;
     let months = packed >> 22;
     Ok(Value::DateTime {

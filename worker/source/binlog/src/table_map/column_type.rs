@@ -1,6 +1,7 @@
-//! Decodes the column types of a table map event, which determine how values are laid out in the rows events after it.
-//! The numbers are the server's `enum_field_types` (`MYSQL_TYPE_*`). `fsp` is the fractional seconds precision, and
-//! `prefix` is the size in bytes of the length that precedes a value.
+//! Decodes the column types of a table map event, which determine how values are laid out in the
+//! rows events after it. The numbers are the server's `enum_field_types` (`MYSQL_TYPE_*`). `fsp` is
+//! the fractional seconds precision, and `prefix` is the size in bytes of the length that precedes
+//! a value.
 
 use crate::{Error, cursor::Cursor};
 
@@ -42,7 +43,8 @@ pub enum ColumnType {
     Set {
         width: u8,
     },
-    /// CHAR, BINARY, UUID, INET with their maximal bytes; `prefix` is the width of a value's length.
+    /// CHAR, BINARY, UUID, INET with their maximal bytes; `prefix` is the width of a value's
+    /// length.
     String {
         max_bytes: u16,
         prefix: u8,
@@ -140,8 +142,8 @@ impl ColumnType {
             255 => Self::Geometry { prefix: blob_prefix(metadata.u8(what)?)? },
             STRING => {
                 let [first, second] = metadata.array(what)?;
-                // For lengths over 255, the two high bits are stored inverted in bits 4 and 5 of the type's byte, which
-                // are always set otherwise.
+                // For lengths over 255, the two high bits are stored inverted in bits 4 and 5 of
+                // the type's byte, which are always set otherwise.
                 let (real, len) = if first & 0x30 == 0x30 {
                     (first, u16::from(second))
                 } else {
@@ -157,10 +159,13 @@ impl ColumnType {
         }))
     }
 
-    /// Whether the signedness list has an entry for the column. YEAR has one, always set; BIT has none (seen on MySQL 9.7
-    /// and MariaDB 10.11).
+    /// Whether the signedness list has an entry for the column. YEAR has one, always set; BIT has
+    /// none (seen on MySQL 9.7 and MariaDB 10.11).
     pub(crate) fn has_sign_bit(self) -> bool {
-        matches!(self, Self::Int { .. } | Self::Float | Self::Double | Self::Decimal { .. } | Self::Year)
+        matches!(
+            self,
+            Self::Int { .. } | Self::Float | Self::Double | Self::Decimal { .. } | Self::Year
+        )
     }
 }
 
@@ -172,7 +177,8 @@ fn blob_prefix(prefix: u8) -> Result<u8, Error> {
     if prefix == 0 { Err(OUT_OF_RANGE) } else { checked(prefix, 4) }
 }
 
-const OUT_OF_RANGE: Error = Error::Corrupt { what: "the column metadata of a table map event is out of range" };
+const OUT_OF_RANGE: Error =
+    Error::Corrupt { what: "the column metadata of a table map event is out of range" };
 
 fn checked<T: PartialOrd>(value: T, max: T) -> Result<T, Error> {
     if value <= max { Ok(value) } else { Err(OUT_OF_RANGE) }

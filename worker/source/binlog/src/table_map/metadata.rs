@@ -1,8 +1,8 @@
 //! The optional part of a table map: signedness, collations, names, members, keys, visibility.
 //!
-//! Servers append it according to `binlog_row_metadata`. It is a sequence of fields, each with a type number, a length
-//! and a value. Many fields list only the columns to which they apply; signedness, collations and ENUM or SET members
-//! are mapped back to column indexes here.
+//! Servers append it according to `binlog_row_metadata`. It is a sequence of fields, each with a
+//! type number, a length and a value. Many fields list only the columns to which they apply;
+//! signedness, collations and ENUM or SET members are mapped back to column indexes here.
 
 use dm_model::Flavor;
 
@@ -12,14 +12,14 @@ use crate::{
     cursor::{Cursor, text},
 };
 
-/// Properties by column index. What the server did not log is `None`; a column to which a property does not apply has
-/// an entry `None`.
+/// Properties by column index. What the server did not log is `None`; a column to which a property
+/// does not apply has an entry `None`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OptionalMetadata {
     /// `Some(true)`: UNSIGNED.
     pub unsigned: Option<Vec<Option<bool>>>,
-    /// The source's numbers of collations, for CHAR, VARCHAR, TEXT and their binary kinds. Columns after MySQL's
-    /// vector have none, because we have not seen whether its lists count this type.
+    /// The source's numbers of collations, for CHAR, VARCHAR, TEXT and their binary kinds. Columns
+    /// after MySQL's vector have none, because we have not seen whether its lists count this type.
     pub collations: Option<Vec<Option<u64>>>,
     pub names: Option<Vec<String>>,
     /// Member texts of ENUM and SET columns, in the column's character set.
@@ -42,7 +42,11 @@ const WHAT: &str = "the optional metadata of a table map event";
 const NAMES: u8 = 4;
 
 impl OptionalMetadata {
-    pub(crate) fn read(optional: &[u8], columns: &[ColumnType], flavor: Flavor) -> Result<Self, Error> {
+    pub(crate) fn read(
+        optional: &[u8],
+        columns: &[ColumnType],
+        flavor: Flavor,
+    ) -> Result<Self, Error> {
         let mut metadata = Self::default();
         let mut cursor = Cursor::new(optional);
         while !cursor.is_empty() {
@@ -61,36 +65,55 @@ impl OptionalMetadata {
                 2 => {
                     // The most common one, then pairs of a position in the list and another one.
                     let list = read_list(&mut value)?;
-                    let (common, others) = list.split_first().ok_or(Error::Truncated { what: WHAT })?;
-                    let other =
-                        |at: usize| others.chunks_exact(2).find(|pair| pair[0] == at as u64).map(|pair| pair[1]);
-                    metadata.collations = Some(by_column(columns, flavor, |at| other(at).or(Some(*common))));
+                    let (common, others) =
+                        list.split_first().ok_or(Error::Truncated { what: WHAT })?;
+                    let other = |at: usize| {
+                        others.chunks_exact(2).find(|pair| pair[0] == at as u64).map(|pair| pair[1])
+                    };
+                    metadata.collations =
+                        Some(by_column(columns, flavor, |at| other(at).or(Some(*common))));
                 }
                 3 => {
                     let list = read_list(&mut value)?;
-                    metadata.collations = Some(by_column(columns, flavor, |at| list.get(at).copied()));
+                    metadata.collations =
+                        Some(by_column(columns, flavor, |at| list.get(at).copied()));
                 }
                 NAMES => metadata.names = Some(read_names(&mut value)?),
-                5 => read_members(&mut value, columns, |c| matches!(c, ColumnType::Set { .. }), &mut metadata.members)?,
-                6 => {
-                    read_members(&mut value, columns, |c| matches!(c, ColumnType::Enum { .. }), &mut metadata.members)?
-                }
+                5 => read_members(
+                    &mut value,
+                    columns,
+                    |c| matches!(c, ColumnType::Set { .. }),
+                    &mut metadata.members,
+                )?,
+                6 => read_members(
+                    &mut value,
+                    columns,
+                    |c| matches!(c, ColumnType::Enum { .. }),
+                    &mut metadata.members,
+                )?,
                 7 => metadata.geometry_types = Some(read_list(&mut value)?),
                 8 => {
                     let list = read_list(&mut value)?;
-                    metadata.primary_key =
-                        Some(list.into_iter().map(|column| PrimaryKeyPart { column, prefix: 0 }).collect());
+                    metadata.primary_key = Some(
+                        list.into_iter()
+                            .map(|column| PrimaryKeyPart { column, prefix: 0 })
+                            .collect(),
+                    );
                 }
                 9 => {
                     let mut parts = Vec::new();
                     while !value.is_empty() {
-                        parts.push(PrimaryKeyPart { column: value.packed(WHAT)?, prefix: value.packed(WHAT)? });
+                        parts.push(PrimaryKeyPart {
+                            column: value.packed(WHAT)?,
+                            prefix: value.packed(WHAT)?,
+                        });
                     }
                     metadata.primary_key = Some(parts);
                 }
                 12 => {
                     let mut bits = Bits { bytes: value.rest(), at: 0 };
-                    metadata.visible = Some(columns.iter().map(|_| bits.next()).collect::<Result<_, _>>()?);
+                    metadata.visible =
+                        Some(columns.iter().map(|_| bits.next()).collect::<Result<_, _>>()?);
                 }
                 13 => metadata.vector_dimensions = Some(read_list(&mut value)?),
                 // Collations of members, and what newer servers may add: its length is known.
@@ -114,15 +137,24 @@ pub(super) fn names(optional: &[u8]) -> Result<Option<Vec<String>>, Error> {
     Ok(None)
 }
 
-/// `listed` gives the collation at a position in the list of columns that have one. Only MariaDB counts a geometry.
-fn by_column(columns: &[ColumnType], flavor: Flavor, listed: impl Fn(usize) -> Option<u64>) -> Vec<Option<u64>> {
+/// `listed` gives the collation at a position in the list of columns that have one. Only MariaDB
+/// counts a geometry.
+fn by_column(
+    columns: &[ColumnType],
+    flavor: Flavor,
+    listed: impl Fn(usize) -> Option<u64>,
+) -> Vec<Option<u64>> {
     use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Geometry, String, Varchar, Vector};
     let mut collations = vec![None; columns.len()];
     let certain = columns.iter().take_while(|column| !matches!(column, Vector { .. }));
     let texts = collations.iter_mut().zip(certain).filter(|(_, column)| {
         matches!(
             column,
-            String { .. } | Varchar { .. } | Blob { .. } | CompressedVarchar { .. } | CompressedBlob { .. }
+            String { .. }
+                | Varchar { .. }
+                | Blob { .. }
+                | CompressedVarchar { .. }
+                | CompressedBlob { .. }
         ) || (matches!(column, Geometry { .. }) && flavor == Flavor::MariaDb)
     });
     for (at, (collation, _)) in texts.enumerate() {
@@ -184,13 +216,16 @@ fn read_members(
 mod tests {
     use super::*;
 
-    /// The bytes that MySQL 9.7 and MariaDB 10.11 write for `(YEAR, INT)` and `(BIT(1), INT)`. If one bit were missed,
-    /// every later column would get the sign of its neighbour.
+    /// The bytes that MySQL 9.7 and MariaDB 10.11 write for `(YEAR, INT)` and `(BIT(1), INT)`. If
+    /// one bit were missed, every later column would get the sign of its neighbour.
     #[test]
     fn a_year_has_a_sign_bit_and_a_bit_column_has_none() {
         let int = ColumnType::Int { width: 4 };
         let signs = |bits: u8, first| {
-            OptionalMetadata::read(&[1, 1, bits], &[first, int], Flavor::MySql).unwrap().unsigned.unwrap()
+            OptionalMetadata::read(&[1, 1, bits], &[first, int], Flavor::MySql)
+                .unwrap()
+                .unsigned
+                .unwrap()
         };
         assert_eq!(signs(0x80, ColumnType::Year), [None, Some(false)]);
         assert_eq!(signs(0x00, ColumnType::Bit { bits: 1 }), [None, Some(false)]);
@@ -200,16 +235,18 @@ mod tests {
     #[test]
     fn both_lists_of_collations_count_only_strings() {
         let text = ColumnType::Varchar { max_bytes: 36, prefix: 1 };
-        let columns = [text, ColumnType::Enum { width: 1 }, ColumnType::Json { prefix: 4 }, text, text];
+        let columns =
+            [text, ColumnType::Enum { width: 1 }, ColumnType::Json { prefix: 4 }, text, text];
         for list in [[2, 3, 45, 1, 8], [3, 3, 45, 8, 45]] {
-            let found = OptionalMetadata::read(&list, &columns, Flavor::MySql).unwrap().collations.unwrap();
+            let found =
+                OptionalMetadata::read(&list, &columns, Flavor::MySql).unwrap().collations.unwrap();
             assert_eq!(found, [Some(45), None, None, Some(8), Some(45)]);
         }
     }
 
-    /// For `p (id INT PRIMARY KEY, pos POINT, a VARCHAR(9), b VARCHAR(9), c VARCHAR(9), d VARCHAR(9), raw BLOB)`, as
-    /// MariaDB 10.11 writes it with MINIMAL and FULL. It counts the point among the columns with a character set, so
-    /// `raw` is the sixth.
+    /// For `p (id INT PRIMARY KEY, pos POINT, a VARCHAR(9), b VARCHAR(9), c VARCHAR(9), d
+    /// VARCHAR(9), raw BLOB)`, as MariaDB 10.11 writes it with MINIMAL and FULL. It counts the
+    /// point among the columns with a character set, so `raw` is the sixth.
     #[test]
     fn only_mariadb_counts_a_geometry_among_the_strings() {
         const MINIMAL: &[u8] = b"\x01\x01\x00\x02\x05\x2d\x00\x3f\x05\x3f\x07\x01\x01";
@@ -220,11 +257,22 @@ mod tests {
         let blob = ColumnType::Blob { prefix: 2 };
         let columns = [int, point, text, text, text, text, blob];
         let minimal = OptionalMetadata::read(MINIMAL, &columns, Flavor::MariaDb).unwrap();
-        assert_eq!(minimal.collations.unwrap(), [None, Some(63), Some(45), Some(45), Some(45), Some(45), Some(63)]);
-        let of_mysql = OptionalMetadata::read(b"\x02\x03\x2d\x04\x3f", &columns, Flavor::MySql).unwrap();
-        assert_eq!(of_mysql.collations.unwrap(), [None, None, Some(45), Some(45), Some(45), Some(45), Some(63)]);
-        assert_eq!((minimal.unsigned.unwrap()[0], minimal.geometry_types), (Some(false), Some(vec![1])));
-        let full = OptionalMetadata::read(&[MINIMAL, MORE].concat(), &columns, Flavor::MariaDb).unwrap();
+        assert_eq!(
+            minimal.collations.unwrap(),
+            [None, Some(63), Some(45), Some(45), Some(45), Some(45), Some(63)]
+        );
+        let of_mysql =
+            OptionalMetadata::read(b"\x02\x03\x2d\x04\x3f", &columns, Flavor::MySql).unwrap();
+        assert_eq!(
+            of_mysql.collations.unwrap(),
+            [None, None, Some(45), Some(45), Some(45), Some(45), Some(63)]
+        );
+        assert_eq!(
+            (minimal.unsigned.unwrap()[0], minimal.geometry_types),
+            (Some(false), Some(vec![1]))
+        );
+        let full =
+            OptionalMetadata::read(&[MINIMAL, MORE].concat(), &columns, Flavor::MariaDb).unwrap();
         assert_eq!(full.names.unwrap(), ["id", "pos", "a", "b", "c", "d", "raw"]);
     }
 }

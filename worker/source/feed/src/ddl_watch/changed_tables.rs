@@ -1,7 +1,8 @@
 //! Collects the tables that statements of the binlog change.
 //!
-//! A table that is listed by mistake only waits for the next read view. So names are compared without case, and a
-//! statement whose meaning is uncertain counts for every table that it may name.
+//! A table that is listed by mistake only waits for the next read view. So names are compared
+//! without case, and a statement whose meaning is uncertain counts for every table that it may
+//! name.
 
 use std::collections::BTreeSet;
 
@@ -30,23 +31,35 @@ impl ChangedTables {
         let text = String::from_utf8_lossy(sql);
         let pieces = match parse_from_source(&text, context) {
             Ok(statement) if statement.treatment() != Treatment::Ddl => return,
-            // It has no effect on an existing table, and some applications send it with every request.
-            Ok(statement) if statement.kind == StatementKind::CreateTable && statement.is_guarded() => return,
-            // In GBK and SJIS, the second byte of a character may look like a backslash or a backtick.
+            // It has no effect on an existing table, and some applications send it with every
+            // request.
+            Ok(statement)
+                if statement.kind == StatementKind::CreateTable && statement.is_guarded() =>
+            {
+                return;
+            }
+            // In GBK and SJIS, the second byte of a character may look like a backslash or a
+            // backtick.
             Ok(statement) if str::from_utf8(sql).is_ok() => split(&statement, schema).ok(),
             Ok(_) | Err(_) => None,
         };
-        let Some(pieces) = pieces.filter(|pieces| sql.is_ascii() || pieces.iter().all(has_ascii_names)) else {
+        let Some(pieces) =
+            pieces.filter(|pieces| sql.is_ascii() || pieces.iter().all(has_ascii_names))
+        else {
             self.uncertain.insert(text.to_lowercase());
             return;
         };
         for piece in pieces {
             let dropped = piece.database().filter(|_| piece.kind() == StatementKind::DropDatabase);
             self.dropped_schemas.extend(dropped.map(str::to_lowercase));
-            let changed =
-                piece.tables().filter(|(role, _)| !matches!(role, TableRole::LikeSource | TableRole::ForeignKeyParent));
-            let tables =
-                if only_adds_columns(piece.statement()) { &mut self.with_new_columns } else { &mut self.tables };
+            let changed = piece.tables().filter(|(role, _)| {
+                !matches!(role, TableRole::LikeSource | TableRole::ForeignKeyParent)
+            });
+            let tables = if only_adds_columns(piece.statement()) {
+                &mut self.with_new_columns
+            } else {
+                &mut self.tables
+            };
             tables.extend(changed.map(|(_, table)| lower_case(&table)));
         }
     }
@@ -58,10 +71,12 @@ impl ChangedTables {
     /// As [`may_contain`](Self::may_contain), without the statements that only add columns.
     pub(super) fn may_have_other_change(&self, table: &TableName) -> bool {
         let table = lower_case(table);
-        let may_name = |sql: &str, name: &str| sql.contains(name) || (!name.is_ascii() && !sql.is_ascii());
+        let may_name =
+            |sql: &str, name: &str| sql.contains(name) || (!name.is_ascii() && !sql.is_ascii());
         let may_change = |sql: &String| {
             may_name(sql, &table.table)
-                || (may_name(sql, &table.schema) && (sql.contains("database") || sql.contains("schema")))
+                || (may_name(sql, &table.schema)
+                    && (sql.contains("database") || sql.contains("schema")))
         };
         self.tables.contains(&table)
             || self.dropped_schemas.contains(&table.schema)
@@ -69,7 +84,8 @@ impl ChangedTables {
     }
 }
 
-/// Such names are the same in every client charset, whatever the statement's comments and defaults contain.
+/// Such names are the same in every client charset, whatever the statement's comments and defaults
+/// contain.
 fn has_ascii_names(piece: &Piece) -> bool {
     piece.database().is_none_or(str::is_ascii)
         && piece.tables().all(|(_, name)| name.schema.is_ascii() && name.table.is_ascii())
@@ -77,7 +93,11 @@ fn has_ascii_names(piece: &Piece) -> bool {
 
 fn only_adds_columns(statement: &Statement) -> bool {
     let Body::AlterTable(alter) = &statement.body else { return false };
-    !alter.ignore && alter.clauses.iter().all(|clause| matches!(clause.change, Change::AddColumn { .. } | Change::Hint))
+    !alter.ignore
+        && alter
+            .clauses
+            .iter()
+            .all(|clause| matches!(clause.change, Change::AddColumn { .. } | Change::Hint))
 }
 
 fn lower_case(name: &TableName) -> TableName {
@@ -126,7 +146,11 @@ mod tests {
             let mut changed = ChangedTables::default();
             let table = TableName::new("shop", "t");
             changed.add(sql.as_bytes(), "shop", &ParseContext::default());
-            assert_eq!((changed.may_contain(&table), changed.may_have_other_change(&table)), (true, is_other), "{sql}");
+            assert_eq!(
+                (changed.may_contain(&table), changed.may_have_other_change(&table)),
+                (true, is_other),
+                "{sql}"
+            );
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Begins the snapshots of a MySQL view in a moment without commits, which takes no lock (ADR 104).
 //!
-//! MySQL writes a transaction to the binlog first. Until the transaction is visible, after a sync of the disk and after
-//! the answers of semi-synchronous replicas, it owns its GTID or counts as an ongoing anonymous transaction. So if there
-//! is no such transaction after the end of the binlog was read, and the end is still the same after the snapshots have
-//! begun, then they have exactly the transactions before that end.
+//! MySQL writes a transaction to the binlog first. Until the transaction is visible, after a sync
+//! of the disk and after the answers of semi-synchronous replicas, it owns its GTID or counts as an
+//! ongoing anonymous transaction. So if there is no such transaction after the end of the binlog
+//! was read, and the end is still the same after the snapshots have begun, then they have exactly
+//! the transactions before that end.
 
 use std::time::Duration;
 
@@ -18,9 +19,13 @@ use super::{Error, begin, begin_between_xa_commits, position, set_savepoints};
 const SEARCH_LIMIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Whether every change to `tables` moves the end of the server's binlog. A dump may read a server of which that is not
-/// true, such as a replica without `log_replica_updates`.
-pub(super) async fn is_provable(conn: &mut Conn, server: &ServerFacts, tables: &[TableName]) -> Result<bool, Error> {
+/// Whether every change to `tables` moves the end of the server's binlog. A dump may read a server
+/// of which that is not true, such as a replica without `log_replica_updates`.
+pub(super) async fn is_provable(
+    conn: &mut Conn,
+    server: &ServerFacts,
+    tables: &[TableName],
+) -> Result<bool, Error> {
     if !server.log_bin {
         return Ok(false);
     }
@@ -29,9 +34,12 @@ pub(super) async fn is_provable(conn: &mut Conn, server: &ServerFacts, tables: &
     Ok(!is_filtered && settings.replica_gap(conn, server).await?.is_none())
 }
 
-/// Begins the snapshots, and returns their location. `None`: the server has committed without a pause for
-/// [`SEARCH_LIMIT`].
-pub(super) async fn find(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Location>, Error> {
+/// Begins the snapshots, and returns their location. `None`: the server has committed without a
+/// pause for [`SEARCH_LIMIT`].
+pub(super) async fn find(
+    readers: &mut [Conn],
+    server: &ServerFacts,
+) -> Result<Option<Location>, Error> {
     find_within(readers, server, SEARCH_LIMIT).await
 }
 
@@ -60,8 +68,8 @@ async fn attempt(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Lo
     if server.version_number >= (8, 0, 30) {
         begin(readers).await?;
     } else if !begin_between_xa_commits(readers).await? {
-        // Older versions log the COMMIT of an XA transaction whose session has ended before they commit it in the
-        // storage engine.
+        // Older versions log the COMMIT of an XA transaction whose session has ended before they
+        // commit it in the storage engine.
         return Ok(None);
     }
     let after = position(&mut readers[0], server).await?;
@@ -71,8 +79,9 @@ async fn attempt(readers: &mut [Conn], server: &ServerFacts) -> Result<Option<Lo
 /// Whether a transaction may be in the binlog without being visible.
 async fn is_committing(conn: &mut Conn, server: &ServerFacts) -> mysql_async::Result<bool> {
     if !server.has_gtid() {
-        let n_anonymous: Option<(String, u64)> =
-            conn.query_first("SHOW GLOBAL STATUS LIKE 'Ongoing_anonymous_transaction_count'").await?;
+        let n_anonymous: Option<(String, u64)> = conn
+            .query_first("SHOW GLOBAL STATUS LIKE 'Ongoing_anonymous_transaction_count'")
+            .await?;
         if n_anonymous.is_none_or(|(_, n_anonymous)| n_anonymous > 0) {
             return Ok(true);
         }

@@ -10,10 +10,14 @@ pub enum Error {
     Read(#[source] mysql_async::Error),
     #[error("a table was dropped before it could be locked")]
     TableDropped,
-    #[error("XA transactions are prepared in the source, and neither committed nor rolled back: {}", names.join(", "))]
+    #[error(
+        "XA transactions are prepared in the source, and neither committed nor rolled back: {}",
+        names.join(", ")
+    )]
     Prepared { names: Vec<String> },
     #[error(
-        "no consistent snapshot of the source: locks are denied, and it is written to all the time or has prepared XA transactions"
+        "no consistent snapshot of the source: locks are denied, and it is written to all the time \
+         or has prepared XA transactions"
     )]
     NoView(#[source] Option<mysql_async::Error>),
     #[error("connections to the source lead to several servers")]
@@ -26,7 +30,9 @@ impl Error {
         match self {
             Self::Database(error) => error.retry(),
             Self::Read(error) => dm_mysql::retry(error),
-            Self::TableDropped | Self::Prepared { .. } | Self::NoView(_) | Self::SeveralServers => Retry::Backoff,
+            Self::TableDropped | Self::Prepared { .. } | Self::NoView(_) | Self::SeveralServers => {
+                Retry::Backoff
+            }
         }
     }
 }

@@ -1,14 +1,19 @@
-//! Opens a view on the source's `read-replica`, and gives it its location in the primary's binlog (ADR 85).
+//! Opens a view on the source's `read-replica`, and gives it its location in the primary's binlog
+//! (ADR 85).
 //!
-//! The replica first executes everything before the primary's current position. The view's location is therefore at or
-//! after that position, and is found by reading the primary's binlog from there.
+//! The replica first executes everything before the primary's current position. The view's location
+//! is therefore at or after that position, and is found by reading the primary's binlog from there.
 
 use std::time::Duration;
 
 use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
 use dm_config::{SubtaskConfig, task::extra_args::SnapshotConsistency};
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location, error::Retry, quoting::literal};
-use dm_mysql::{Connector, inspector::Inspector, read_replica::{Pair, Prefix, ReplicaProblem}};
+use dm_mysql::{
+    Connector,
+    inspector::Inspector,
+    read_replica::{Pair, Prefix, ReplicaProblem},
+};
 use tracing::info;
 
 use super::{Error, ReadLock, ReadView, Wait};
@@ -19,7 +24,8 @@ use crate::{
 
 /// A replica that always lags by more cannot be used.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(300);
-/// MariaDB's domains, and the channels of a replica, commit independently. Another view may find them in order.
+/// MariaDB's domains, and the channels of a replica, commit independently. Another view may find
+/// them in order.
 const TRIES: u32 = 10;
 const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 /// A heartbeat marks the end of an idle binlog.
@@ -39,15 +45,21 @@ pub(super) async fn try_open(
     let mut pair = Pair { primary: &mut primary, replica: &mut replica, config };
     pair.check().await?;
     // The caller lists the tables on the replica, and would not miss one that only the primary has.
-    let listed = pair.primary.table_names().await?.into_iter().filter(|it| it.is_table()).map(|it| it.name);
-    let tables = Vec::from_iter(subtask.taken_in(listed).map_err(|it| dm_mysql::Error::caller(Retry::Never, it))?);
+    let listed =
+        pair.primary.table_names().await?.into_iter().filter(|it| it.is_table()).map(|it| it.name);
+    let tables = Vec::from_iter(
+        subtask.taken_in(listed).map_err(|it| dm_mysql::Error::caller(Retry::Never, it))?,
+    );
     let mut gtids = GtidSet::empty(source.flavor);
     for _ in 0..TRIES {
         let start = start(&mut pair).await?;
-        let show = || lock.show(Wait::Replica { address: format!("{}:{}", config.host, config.port) });
+        let show =
+            || lock.show(Wait::Replica { address: format!("{}:{}", config.host, config.port) });
         pair.catch_up(CATCH_UP_LIMIT, show).await?;
         pair.check_tables(&tables).await?;
-        let opened = Box::pin(super::try_open(&source.rows, pair.replica.facts(), n, consistency, lock)).await?;
+        let opened =
+            Box::pin(super::try_open(&source.rows, pair.replica.facts(), n, consistency, lock))
+                .await?;
         let Some(ReadView { mut readers, location, .. }) = opened else { return Ok(None) };
         if dm_mysql::facts(&mut readers[0]).await?.identity() != pair.replica.facts().identity() {
             return Err(Error::SeveralServers);
@@ -59,7 +71,11 @@ pub(super) async fn try_open(
         Box::pin(read_binlog(&source.connector, &mut pair, start.position, &mut prefix)).await?;
         if let Some(location) = prefix.into_location() {
             info!(%location, "the replica's view was found in the primary's binlog");
-            return Ok(Some(ReadView { readers, server: pair.primary.facts().server_uuid.clone(), location }));
+            return Ok(Some(ReadView {
+                readers,
+                server: pair.primary.facts().server_uuid.clone(),
+                location,
+            }));
         }
     }
     Err(pair.refusal(ReplicaProblem::Reordered(gtids.to_string())).into())
@@ -77,7 +93,12 @@ async fn start(pair: &mut Pair<'_>) -> Result<Location, Error> {
 }
 
 async fn end(pair: &mut Pair<'_>) -> Result<BinlogPosition, Error> {
-    Ok(pair.primary.binlog_end().await?.ok_or_else(|| pair.refusal(ReplicaProblem::NoGtids))?.position)
+    Ok(pair
+        .primary
+        .binlog_end()
+        .await?
+        .ok_or_else(|| pair.refusal(ReplicaProblem::NoGtids))?
+        .position)
 }
 
 /// Passes the primary's transactions from `start` to the current end of its binlog to `prefix`.
@@ -93,14 +114,17 @@ async fn read_binlog(
     }
     let facts = pair.primary.facts();
     let dump = Dump { heartbeat: HEARTBEAT, ..Dump::new(primary, facts, SILENCE_LIMIT) };
-    let opened = dump.open(&DumpStart::Position { file: start.file.clone(), offset: start.offset }).await;
-    let mut events = opened.map_err(|error| error.into_cause().map_or(Error::SeveralServers, Error::from))?;
+    let opened =
+        dump.open(&DumpStart::Position { file: start.file.clone(), offset: start.offset }).await;
+    let mut events =
+        opened.map_err(|error| error.into_cause().map_or(Error::SeveralServers, Error::from))?;
     let mut decoder = Decoder::new(facts.flavor);
     let mut boundary = TransactionBoundary::at(Location::new(start, None));
     while !boundary.end.position.has_reached(&end) {
         let closed = || Error::Read(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
         let raw = events.next().await.map_err(Error::Read)?.ok_or_else(closed)?;
-        let event = decoder.decode(&raw).map_err(|error| dm_mysql::Error::caller(Retry::Never, error))?;
+        let event =
+            decoder.decode(&raw).map_err(|error| dm_mysql::Error::caller(Retry::Never, error))?;
         // What the primary cannot send yet, the replica cannot have.
         if matches!(event.body, Body::Heartbeat(_)) {
             break;

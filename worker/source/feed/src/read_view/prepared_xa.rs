@@ -1,7 +1,9 @@
-//! Waits for the source's prepared XA transactions to commit or roll back before the full copy takes its snapshot.
+//! Waits for the source's prepared XA transactions to commit or roll back before the full copy
+//! takes its snapshot.
 //!
-//! A snapshot does not show their rows, so replication would have to find their `XA PREPARE` in an earlier binlog,
-//! which may be purged. Transactions that are prepared during the wait are not awaited: a busy source always has some.
+//! A snapshot does not show their rows, so replication would have to find their `XA PREPARE` in an
+//! earlier binlog, which may be purged. Transactions that are prepared during the wait are not
+//! awaited: a busy source always has some.
 
 use std::time::Duration;
 
@@ -21,7 +23,10 @@ const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(50);
 /// [`Error::Prepared`] names those that stay undecided.
 pub async fn wait_for_decisions(conn: &mut Conn) -> Result<(), Error> {
     let Some(mut names) = xa::prepared(conn).await? else {
-        warn!("cannot ask for prepared XA transactions: one whose binlog is purged stops the task at its COMMIT");
+        warn!(
+            "cannot ask for prepared XA transactions: one whose binlog is purged stops the task \
+             at its COMMIT"
+        );
         return Ok(());
     };
     for _ in 0..TRIES {

@@ -1,10 +1,12 @@
 //! Locks the source against writes while a view is opened, for less than 2 s at a time (ADR 0034).
 //!
-//! Writes queue behind a lock request as they do behind the lock. So a lock is not requested while it would have to
-//! wait, a request is killed after [`ACQUIRE_LIMIT`], and the server itself releases a lock whose holder stalls.
+//! Writes queue behind a lock request as they do behind the lock. So a lock is not requested while
+//! it would have to wait, a request is killed after [`ACQUIRE_LIMIT`], and the server itself
+//! releases a lock whose holder stalls.
 //!
-//! The lock, `FLUSH TABLES WITH READ LOCK` or `LOCK TABLES … READ`, lets several connections start the same snapshot at
-//! a known binlog position. *Blockers* are the sessions that it would wait for.
+//! The lock, `FLUSH TABLES WITH READ LOCK` or `LOCK TABLES … READ`, lets several connections start
+//! the same snapshot at a known binlog position. *Blockers* are the sessions that it would wait
+//! for.
 
 use std::time::Duration;
 
@@ -24,8 +26,8 @@ const SERVER_LIMITS: &str = "lock_wait_timeout = 1, innodb_lock_wait_timeout = 1
 /// After a failed request, the writes that queued behind it have this long before the next one.
 const RECOVERY: Duration = Duration::from_secs(1);
 const PAUSES: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(15));
-/// Which tables a transaction has locked cannot be determined on every server. It may not concern the task, so
-/// LOCK TABLES is tried in spite of it after so many attempts.
+/// Which tables a transaction has locked cannot be determined on every server. It may not concern
+/// the task, so LOCK TABLES is tried in spite of it after so many attempts.
 const ATTEMPTS_BEHIND_TRANSACTIONS: u32 = 2;
 /// The status is part of every heartbeat.
 const MAX_BLOCKERS_SHOWN: usize = 5;
@@ -45,7 +47,8 @@ enum LockKind {
     Tables,
 }
 
-/// The attempts to lock the source for one view. Until it is dropped, the status shows whom they wait for.
+/// The attempts to lock the source for one view. Until it is dropped, the status shows whom they
+/// wait for.
 pub(super) struct ReadLock<'a> {
     source: &'a Connector,
     consistency: SnapshotConsistency,
@@ -65,10 +68,16 @@ impl<'a> ReadLock<'a> {
         Self { source, consistency, tables, show, pauses: PAUSES, n_failed: 0 }
     }
 
-    /// Tries each kind of lock that the task allows, once. `observer` is an idle connection to `server`.
-    pub(super) async fn acquire(&self, observer: &mut Conn, server: &ServerFacts) -> Result<LockOutcome, Error> {
+    /// Tries each kind of lock that the task allows, once. `observer` is an idle connection to
+    /// `server`.
+    pub(super) async fn acquire(
+        &self,
+        observer: &mut Conn,
+        server: &ServerFacts,
+    ) -> Result<LockOutcome, Error> {
         let kinds: &[LockKind] = match self.consistency {
-            // After MySQL's FLUSH TABLES, every reader of a table waits for the statements that have it open.
+            // After MySQL's FLUSH TABLES, every reader of a table waits for the statements that
+            // have it open.
             SnapshotConsistency::Auto if server.flavor == Flavor::MySql => &[LockKind::Tables],
             SnapshotConsistency::Auto => &[LockKind::Global, LockKind::Tables],
             SnapshotConsistency::Flush => &[LockKind::Global],
@@ -86,19 +95,26 @@ impl<'a> ReadLock<'a> {
                 return Ok(LockOutcome::Held(locker));
             }
             let mut found = match kind {
-                // Never tried in spite of them: even after FLUSH TABLES was killed, MySQL keeps everybody out of a
-                // table until the statement that had it open ends.
+                // Never tried in spite of them: even after FLUSH TABLES was killed, MySQL keeps
+                // everybody out of a table until the statement that had it open ends.
                 LockKind::Global => blockers::long_statements(observer).await?,
-                LockKind::Tables => blockers::long_transactions(observer).await?.unwrap_or_default(),
+                LockKind::Tables => {
+                    blockers::long_transactions(observer).await?.unwrap_or_default()
+                }
             };
-            if found.is_empty() || (kind == LockKind::Tables && self.n_failed >= ATTEMPTS_BEHIND_TRANSACTIONS) {
+            if found.is_empty()
+                || (kind == LockKind::Tables && self.n_failed >= ATTEMPTS_BEHIND_TRANSACTIONS)
+            {
                 match self.request(kind, locker, facts.connection_id, observer).await? {
                     held @ LockOutcome::Held(_) => return Ok(held),
                     LockOutcome::Denied => continue,
                     LockOutcome::Busy => sleep(RECOVERY).await,
                 }
                 if found.is_empty() {
-                    found.push("a session that holds a lock (see SHOW PROCESSLIST and SHOW OPEN TABLES)".to_owned());
+                    found.push(
+                        "a session that holds a lock (see SHOW PROCESSLIST and SHOW OPEN TABLES)"
+                            .to_owned(),
+                    );
                 }
             }
             blockers.append(&mut found);
@@ -134,13 +150,21 @@ impl<'a> ReadLock<'a> {
         let (settings, sql) = match kind {
             LockKind::Global => ("", "FLUSH TABLES WITH READ LOCK".to_owned()),
             LockKind::Tables => {
-                let names: Vec<String> = self.tables.iter().map(|table| format!("{table} READ")).collect();
-                // Without autocommit InnoDB locks the tables, too. Only that lock waits for a prepared XA transaction
-                // whose session has ended, which could otherwise be committed while the tables are locked.
-                (", autocommit = 0, innodb_table_locks = 1", format!("LOCK TABLES {}", names.join(", ")))
+                let names: Vec<String> =
+                    self.tables.iter().map(|table| format!("{table} READ")).collect();
+                // Without autocommit InnoDB locks the tables, too. Only that lock waits for a
+                // prepared XA transaction whose session has ended, which could otherwise be
+                // committed while the tables are locked.
+                (
+                    ", autocommit = 0, innodb_table_locks = 1",
+                    format!("LOCK TABLES {}", names.join(", ")),
+                )
             }
         };
-        locker.query_drop(format!("SET SESSION {SERVER_LIMITS}{settings}")).await.map_err(Error::Read)?;
+        locker
+            .query_drop(format!("SET SESSION {SERVER_LIMITS}{settings}"))
+            .await
+            .map_err(Error::Read)?;
         let error = match timeout(ACQUIRE_LIMIT, locker.query_drop(sql)).await {
             Ok(Ok(())) => return Ok(LockOutcome::Held(locker)),
             Ok(Err(error)) => error,
@@ -159,7 +183,9 @@ impl<'a> ReadLock<'a> {
             Some(1205 | 1213 | 1969 | 3024) => Ok(LockOutcome::Busy),
             // A database or table was dropped after it was listed.
             Some(1049 | 1146) => Err(Error::TableDropped),
-            Some(1044 | 1045 | 1142 | 1227 | 1235 | 1290) if self.consistency == SnapshotConsistency::Auto => {
+            Some(1044 | 1045 | 1142 | 1227 | 1235 | 1290)
+                if self.consistency == SnapshotConsistency::Auto =>
+            {
                 warn!(%error, global = kind == LockKind::Global, "the source denies a read lock");
                 Ok(LockOutcome::Denied)
             }

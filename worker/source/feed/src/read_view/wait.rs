@@ -17,7 +17,9 @@ impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Sessions(sessions) => f.write_str(&sessions.join(", ")),
-            Self::Snapshot { cause } => write!(f, "a snapshot that starts within 1 s of the read lock ({cause})"),
+            Self::Snapshot { cause } => {
+                write!(f, "a snapshot that starts within 1 s of the read lock ({cause})")
+            }
             Self::Replica { address } => write!(f, "the replica {address}, which is catching up"),
         }
     }

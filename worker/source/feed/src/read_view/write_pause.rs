@@ -1,9 +1,11 @@
-//! Makes a moment without commits in a MySQL server that has none, without blocking a read (ADR 104).
+//! Makes a moment without commits in a MySQL server that has none, without blocking a read
+//! (ADR 104).
 //!
-//! `FLUSH TABLES WITH READ LOCK` first requests the global read lock, and flushes the tables only once it has that lock.
-//! Only the flush blocks readers. While the request waits, new write statements queue behind it, but transactions can
-//! still commit. So one connection, the *holder*, runs a statement that counts as a write and keeps the request of a
-//! second connection waiting. The commits in progress end, the snapshots begin, and the request is withdrawn.
+//! `FLUSH TABLES WITH READ LOCK` first requests the global read lock, and flushes the tables only
+//! once it has that lock. Only the flush blocks readers. While the request waits, new write
+//! statements queue behind it, but transactions can still commit. So one connection, the *holder*,
+//! runs a statement that counts as a write and keeps the request of a second connection waiting.
+//! The commits in progress end, the snapshots begin, and the request is withdrawn.
 //!
 //! The view does not depend on any of this: [`between_commits`] alone proves that it is exact.
 
@@ -22,7 +24,8 @@ use tracing::info;
 use super::{Error, between_commits};
 
 const ATTEMPTS: u32 = 3;
-/// For the holder to begin, for the commits to end, and for the queued writes before the next attempt.
+/// For the holder to begin, for the commits to end, and for the queued writes before the next
+/// attempt.
 const STEP_LIMIT: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(5);
 /// If the worker freezes or is cut off, the server ends the request before the holder's statement.
@@ -39,8 +42,8 @@ enum Outcome {
     Denied(mysql_async::Error),
 }
 
-/// Begins the snapshots while the writes pause, and returns their location. `None`: the server allows no pause, or its
-/// commits do not end during one.
+/// Begins the snapshots while the writes pause, and returns their location. `None`: the server
+/// allows no pause, or its commits do not end during one.
 pub(super) async fn find(
     source: &Connector,
     readers: &mut [Conn],
@@ -62,10 +65,14 @@ pub(super) async fn find(
 }
 
 /// Other storage engines would lock the holder's table against readers.
-async fn innodb_table<'a>(conn: &mut Conn, tables: &'a [TableName]) -> Result<Option<&'a TableName>, Error> {
+async fn innodb_table<'a>(
+    conn: &mut Conn,
+    tables: &'a [TableName],
+) -> Result<Option<&'a TableName>, Error> {
     for table in tables.iter().take(MAX_CANDIDATES) {
         let sql = format!(
-            "SELECT 1 FROM information_schema.tables WHERE table_schema = {} AND table_name = {} AND engine = 'InnoDB'",
+            "SELECT 1 FROM information_schema.tables WHERE table_schema = {} AND table_name = {} \
+             AND engine = 'InnoDB'",
             literal(&table.schema),
             literal(&table.table)
         );
@@ -86,7 +93,9 @@ async fn attempt(
     let (mut holder, holder_id) = connect(source, server).await?;
     let (mut requester, requester_id) = connect(source, server).await?;
     // It locks no row.
-    let hold = |seconds: u32| format!("DO SLEEP({seconds}), (SELECT 1 FROM {table} WHERE FALSE FOR UPDATE)");
+    let hold = |seconds: u32| {
+        format!("DO SLEEP({seconds}), (SELECT 1 FROM {table} WHERE FALSE FOR UPDATE)")
+    };
     holder.query_drop(SERVER_LIMITS).await.map_err(Error::Read)?;
     if let Err(error) = holder.query_drop(hold(0)).await {
         return Ok(failure(error));
@@ -107,7 +116,8 @@ async fn attempt(
     outcome
 }
 
-/// Looks for a moment without commits while the request waits. If it succeeds, the request has ended.
+/// Looks for a moment without commits while the request waits. If it succeeds, the request has
+/// ended.
 async fn search(
     mut requester: Conn,
     requester_id: u64,
@@ -150,7 +160,10 @@ async fn connect(source: &Connector, server: &ServerFacts) -> Result<(Conn, u64)
 
 /// Whether the holder reaches its `SLEEP` in time. A statement takes its locks before that.
 async fn falls_asleep(observer: &mut Conn, holder_id: u64) -> Result<bool, Error> {
-    let sql = format!("SELECT 1 FROM information_schema.processlist WHERE id = {holder_id} AND state = 'User sleep'");
+    let sql = format!(
+        "SELECT 1 FROM information_schema.processlist WHERE id = {holder_id} \
+         AND state = 'User sleep'"
+    );
     let since = Instant::now();
     while since.elapsed() < STEP_LIMIT {
         let found: Option<u64> = observer.query_first(sql.as_str()).await.map_err(Error::Read)?;

@@ -1,7 +1,8 @@
 //! Which files the relay log has, and which of them holds a binlog position.
 //!
-//! A *subdirectory* is a gapless series of one server's files. A new one begins after a failover of the source, and
-//! when the source no longer has the end of the last one, or has changed the base name of its files.
+//! A *subdirectory* is a gapless series of one server's files. A new one begins after a failover of
+//! the source, and when the source no longer has the end of the last one, or has changed the base
+//! name of its files.
 
 use std::time::SystemTime;
 
@@ -44,7 +45,10 @@ impl Subdir {
 
     /// Whether all of `gtids` are in this subdirectory or before it.
     pub(crate) fn reaches(&self, gtids: &GtidSet) -> bool {
-        self.end.gtid.as_ref().is_some_and(|end| end.contains_set(&gtids.to_position().minus(&self.meta.purged)))
+        self.end
+            .gtid
+            .as_ref()
+            .is_some_and(|end| end.contains_set(&gtids.to_position().minus(&self.meta.purged)))
     }
 
     pub(crate) fn has_more_than(&self, gtids: &GtidSet) -> bool {
@@ -59,13 +63,18 @@ impl Subdir {
         }
     }
 
-    /// Whether the last file rotates to one with another base name, which belongs in the next subdirectory.
+    /// Whether the last file rotates to one with another base name, which belongs in the next
+    /// subdirectory.
     pub(crate) fn ends_with_rename(&self) -> bool {
-        self.files.last().is_some_and(|last| start_of(&last.name).try_cmp(&self.end.position).is_none())
+        self.files
+            .last()
+            .is_some_and(|last| start_of(&last.name).try_cmp(&self.end.position).is_none())
     }
 
     fn begins_by(&self, file: &str) -> bool {
-        start_of(file).has_reached(&start_of(self.files.first().map_or(&self.end.position.file, |first| &first.name)))
+        start_of(file).has_reached(&start_of(
+            self.files.first().map_or(&self.end.position.file, |first| &first.name),
+        ))
     }
 }
 
@@ -92,9 +101,11 @@ impl Catalog {
         all.split_at(all.iter().rposition(|it| it.meta.server != server).map_or(0, |idx| idx + 1))
     }
 
-    /// A later subdirectory supersedes the files from its first one on: a crash of the source may have truncated them.
+    /// A later subdirectory supersedes the files from its first one on: a crash of the source may
+    /// have truncated them.
     pub(crate) fn find(&self, server: &str, file: &str) -> Option<(&Subdir, &File)> {
-        let subdir = self.readable().iter().rfind(|it| it.meta.server == server && it.begins_by(file))?;
+        let subdir =
+            self.readable().iter().rfind(|it| it.meta.server == server && it.begins_by(file))?;
         Some((subdir, subdir.file(file)?))
     }
 
@@ -107,15 +118,20 @@ impl Catalog {
         self.subdirs.iter().flat_map(|subdir| subdir.files.iter().map(move |file| (subdir, file)))
     }
 
-    /// How many of [`files`](Self::files) precede the first that a reader at `file` will need. An empty `server` is
-    /// unknown, and matches all.
+    /// How many of [`files`](Self::files) precede the first that a reader at `file` will need. An
+    /// empty `server` is unknown, and matches all.
     pub(crate) fn n_files_before(&self, server: &str, file: &str) -> usize {
         let is_readable = |subdir: &Subdir| self.readable().iter().any(|it| it.name == subdir.name);
-        let is_own = |subdir: &Subdir| (server.is_empty() || subdir.meta.server == server) && is_readable(subdir);
+        let is_own = |subdir: &Subdir| {
+            (server.is_empty() || subdir.meta.server == server) && is_readable(subdir)
+        };
         // Only the file's place in the catalog shows that files with another base name are older.
         let is_listed = self.files().any(|(subdir, it)| it.name == file && is_own(subdir));
         let is_needed = |subdir: &Subdir, it: &File| {
-            start_of(&it.name).try_cmp(&start_of(file)).map_or(!is_listed, std::cmp::Ordering::is_ge) && is_own(subdir)
+            start_of(&it.name)
+                .try_cmp(&start_of(file))
+                .map_or(!is_listed, std::cmp::Ordering::is_ge)
+                && is_own(subdir)
         };
         self.files().take_while(|(subdir, it)| !is_needed(subdir, it)).count()
     }

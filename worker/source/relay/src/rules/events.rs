@@ -25,14 +25,23 @@ pub(crate) fn invalid(at: &BinlogPosition, reason: impl ToString) -> Error {
     Error::Event { at: at.clone(), reason: reason.to_string() }
 }
 
-/// How many bytes are missing between `offset` and the event. Headers have the low 32 bits of the event's end, and
-/// MariaDB 11.4 has none inside a transaction.
+/// How many bytes are missing between `offset` and the event. Headers have the low 32 bits of the
+/// event's end, and MariaDB 11.4 has none inside a transaction.
 pub(crate) fn gap_before(header: &Header, offset: u64) -> u32 {
-    if header.log_pos == 0 { 0 } else { header.log_pos.wrapping_sub(header.event_size).wrapping_sub(offset as u32) }
+    if header.log_pos == 0 {
+        0
+    } else {
+        header.log_pos.wrapping_sub(header.event_size).wrapping_sub(offset as u32)
+    }
 }
 
-/// The length of the intact events at the front of `bytes`, which were read at `offset`, or why the first is damaged.
-pub(crate) fn intact_len(bytes: &[u8], offset: u64, decoder: &Decoder) -> std::result::Result<usize, String> {
+/// The length of the intact events at the front of `bytes`, which were read at `offset`, or why the
+/// first is damaged.
+pub(crate) fn intact_len(
+    bytes: &[u8],
+    offset: u64,
+    decoder: &Decoder,
+) -> std::result::Result<usize, String> {
     let mut decoder = decoder.clone();
     let mut len = 0;
     for (header, raw) in split(bytes) {
@@ -49,11 +58,18 @@ pub(crate) fn intact_len(bytes: &[u8], offset: u64, decoder: &Decoder) -> std::r
     if len > 0 {
         return Ok(len);
     }
-    Err(frame::event_len(bytes).map_or_else(|error| error.to_string(), |_| "the file is truncated".to_owned()))
+    Err(frame::event_len(bytes)
+        .map_or_else(|error| error.to_string(), |_| "the file is truncated".to_owned()))
 }
 
 /// An event that is not in the source's file, with the checksum that `decoder` expects.
-pub(crate) fn build(decoder: &Decoder, event_type: EventType, log_pos: u32, flags: u16, body: &[u8]) -> Vec<u8> {
+pub(crate) fn build(
+    decoder: &Decoder,
+    event_type: EventType,
+    log_pos: u32,
+    flags: u16,
+    body: &[u8],
+) -> Vec<u8> {
     let event_size = (overhead(decoder) + body.len()) as u32;
     let header = Header { timestamp: 0, event_type, server_id: 0, event_size, log_pos, flags };
     let mut raw = [&header.to_bytes()[..], body].concat();
@@ -65,7 +81,8 @@ pub(crate) fn build(decoder: &Decoder, event_type: EventType, log_pos: u32, flag
 
 /// The size of an event without a body.
 pub(crate) fn overhead(decoder: &Decoder) -> usize {
-    Header::BYTES + if decoder.checksum() == Some(ChecksumAlgorithm::None) { 0 } else { CHECKSUM_BYTES }
+    Header::BYTES
+        + if decoder.checksum() == Some(ChecksumAlgorithm::None) { 0 } else { CHECKSUM_BYTES }
 }
 
 pub(crate) fn artificial_rotate(decoder: &Decoder, to: &BinlogPosition) -> Vec<u8> {
@@ -141,7 +158,8 @@ impl Tracker {
         self.boundary.end.position.offset == self.boundary.offset
     }
 
-    /// Takes the next event. Returns its body, except for the frequent types that cannot end a transaction.
+    /// Takes the next event. Returns its body, except for the frequent types that cannot end a
+    /// transaction.
     pub(crate) fn pass<'a>(&mut self, header: &Header, raw: &'a [u8]) -> Result<Option<Body<'a>>> {
         let was_between = self.is_between_transactions();
         let boundary = &mut self.boundary;
@@ -151,7 +169,8 @@ impl Tracker {
         if [EventType::TABLE_MAP, EventType::ANNOTATE_ROWS].contains(&kind)
             || (EventType::WRITE_ROWS_V1..=EventType::DELETE_ROWS_V1).contains(&kind)
             || (EventType::ROWS_QUERY..=EventType::DELETE_ROWS).contains(&kind)
-            || (EventType::WRITE_ROWS_COMPRESSED_V1..=EventType::DELETE_ROWS_COMPRESSED).contains(&kind)
+            || (EventType::WRITE_ROWS_COMPRESSED_V1..=EventType::DELETE_ROWS_COMPRESSED)
+                .contains(&kind)
         {
             return Ok(None);
         }
@@ -162,7 +181,11 @@ impl Tracker {
                 let next = BinlogPosition::new(rotate.file_name().map_err(fail)?, FIRST);
                 *boundary = TransactionBoundary::at(Location::new(next, boundary.end.gtid.take()));
             }
-            Body::PreviousGtids(_) | Body::GtidList(_) | Body::BinlogCheckpoint(_) | Body::Stop | Body::Ignorable
+            Body::PreviousGtids(_)
+            | Body::GtidList(_)
+            | Body::BinlogCheckpoint(_)
+            | Body::Stop
+            | Body::Ignorable
                 if was_between =>
             {
                 boundary.pass(&event);

@@ -1,4 +1,5 @@
-//! Positions a reader by a GTID set, as a server does: which file it starts with, and which transactions it skips.
+//! Positions a reader by a GTID set, as a server does: which file it starts with, and which
+//! transactions it skips.
 
 use dm_binlog::{Body, Decoder, EventType, Header};
 use dm_model::{
@@ -9,13 +10,13 @@ use dm_model::{
 use super::events::{Tracker, invalid};
 use crate::error::Result;
 
-/// Whether a reader that has `gtids` needs nothing before a file whose header has `previous`. The server must have
-/// logged `gtids`.
+/// Whether a reader that has `gtids` needs nothing before a file whose header has `previous`. The
+/// server must have logged `gtids`.
 pub(crate) fn may_start_at(previous: &GtidSet, gtids: &GtidSet) -> bool {
     match (previous, gtids) {
-        (GtidSet::MariaDb(previous), GtidSet::MariaDb(gtids)) => previous
-            .iter()
-            .all(|last| gtids.last_in(last.domain).is_some_and(|own| own == last || !previous.contains(own))),
+        (GtidSet::MariaDb(previous), GtidSet::MariaDb(gtids)) => previous.iter().all(|last| {
+            gtids.last_in(last.domain).is_some_and(|own| own == last || !previous.contains(own))
+        }),
         _ => gtids.contains_set(previous),
     }
 }
@@ -61,7 +62,8 @@ pub(crate) struct Filter {
     tracker: Tracker,
     /// The reader's GTIDs, including the delivered ones.
     pub(crate) gtids: GtidSet,
-    /// MariaDB's sequence numbers may decrease, so each domain is skipped up to exactly this transaction.
+    /// MariaDB's sequence numbers may decrease, so each domain is skipped up to exactly this
+    /// transaction.
     awaited: Vec<mariadb::Gtid>,
     /// While a former server's files are read: the GTIDs of the current server.
     survivors: Option<GtidSet>,
@@ -71,11 +73,18 @@ pub(crate) struct Filter {
 
 impl Filter {
     /// `start` is the beginning of a file whose header has `previous`.
-    pub(crate) fn new(start: BinlogPosition, previous: &GtidSet, gtids: GtidSet, survivors: Option<GtidSet>) -> Self {
+    pub(crate) fn new(
+        start: BinlogPosition,
+        previous: &GtidSet,
+        gtids: GtidSet,
+        survivors: Option<GtidSet>,
+    ) -> Self {
         let awaited = match (&gtids, previous) {
-            (GtidSet::MariaDb(own), GtidSet::MariaDb(previous)) => {
-                own.iter().filter(|gtid| previous.last_in(gtid.domain) != Some(gtid)).copied().collect()
-            }
+            (GtidSet::MariaDb(own), GtidSet::MariaDb(previous)) => own
+                .iter()
+                .filter(|gtid| previous.last_in(gtid.domain) != Some(gtid))
+                .copied()
+                .collect(),
             _ => Vec::new(),
         };
         let tracker = Tracker::new(Decoder::new(gtids.flavor()), Location::new(start, None));
@@ -93,9 +102,9 @@ impl Filter {
     pub(crate) fn judge(&mut self, header: &Header, raw: &[u8]) -> Result<Verdict> {
         let gtid = match self.tracker.pass(header, raw)? {
             Some(Body::MariaDbGtid(event)) => Some(Gtid::MariaDb(event.id)),
-            Some(Body::Gtid(event)) => Some(Gtid::MySql(
-                event.id.ok_or_else(|| invalid(&self.tracker.end().position, "the transaction has no GTID"))?,
-            )),
+            Some(Body::Gtid(event)) => Some(Gtid::MySql(event.id.ok_or_else(|| {
+                invalid(&self.tracker.end().position, "the transaction has no GTID")
+            })?)),
             Some(_) | None => None,
         };
         if let Some(gtid) = gtid {
@@ -114,9 +123,14 @@ impl Filter {
 
     fn is_known(&mut self, gtid: &Gtid) -> Result<bool> {
         let Gtid::MariaDb(gtid) = gtid else { return Ok(self.gtids.contains(gtid)) };
-        let Some(own) = self.awaited.iter().find(|own| own.domain == gtid.domain) else { return Ok(false) };
+        let Some(own) = self.awaited.iter().find(|own| own.domain == gtid.domain) else {
+            return Ok(false);
+        };
         if own.server == gtid.server && own.sequence < gtid.sequence {
-            return Err(invalid(&self.tracker.end().position, format!("the binlog has {gtid}, but lacks {own}")));
+            return Err(invalid(
+                &self.tracker.end().position,
+                format!("the binlog has {gtid}, but lacks {own}"),
+            ));
         }
         self.awaited.retain(|own| own != gtid);
         Ok(true)

@@ -11,15 +11,20 @@ pub(crate) const FORMAT: u32 = 1;
 
 /// Escapes a name so that it is one path component.
 pub fn folder_name(name: &str) -> String {
-    let is_plain = |idx, byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || (byte == b'.' && idx > 0);
-    let escape = |(idx, byte)| if is_plain(idx, byte) { char::from(byte).to_string() } else { format!("={byte:02x}") };
+    let is_plain = |idx, byte: u8| {
+        byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || (byte == b'.' && idx > 0)
+    };
+    let escape = |(idx, byte)| {
+        if is_plain(idx, byte) { char::from(byte).to_string() } else { format!("={byte:02x}") }
+    };
     name.bytes().enumerate().map(escape).collect()
 }
 
-/// The number in `base.000123`, the form of binlog files and subdirectories. `None` for any other name, and for one
-/// that is unsafe in a path or a terminal.
+/// The number in `base.000123`, the form of binlog files and subdirectories. `None` for any other
+/// name, and for one that is unsafe in a path or a terminal.
 pub(crate) fn number(name: &str) -> Option<u64> {
-    let is_unsafe = name.starts_with('.') || name.contains(|it: char| it == '/' || it == '\\' || it.is_control());
+    let is_unsafe = name.starts_with('.')
+        || name.contains(|it: char| it == '/' || it == '\\' || it.is_control());
     name.rsplit_once('.').filter(|_| !is_unsafe)?.1.parse().ok()
 }
 
@@ -35,7 +40,8 @@ pub(crate) struct Meta {
     pub(crate) stored: Location,
     /// The server's identity, as in checkpoints.
     pub(crate) server: String,
-    /// `gtid_purged` when the subdirectory was created. MySQL's file headers lack the GTIDs of a restored backup.
+    /// `gtid_purged` when the subdirectory was created. MySQL's file headers lack the GTIDs of a
+    /// restored backup.
     pub(crate) purged: GtidSet,
     /// The server has reused file names and GTIDs, so the earlier subdirectories must not be read.
     pub(crate) follows_reset: bool,
@@ -71,7 +77,10 @@ impl Meta {
         number(&keys.binlog_name)?;
         let gtids = GtidSet::parse(keys.flavor, &keys.binlog_gtid).ok()?;
         Some(Self {
-            stored: Location::new(BinlogPosition::new(keys.binlog_name, keys.binlog_pos), Some(gtids)),
+            stored: Location::new(
+                BinlogPosition::new(keys.binlog_name, keys.binlog_pos),
+                Some(gtids),
+            ),
             server: keys.server,
             purged: GtidSet::parse(keys.flavor, &keys.gtid_purged).ok()?,
             follows_reset: keys.follows_reset,

@@ -1,7 +1,9 @@
-//! Turns a binlog stream back into the bytes of the source's files. The result does not depend on where the stream began.
+//! Turns a binlog stream back into the bytes of the source's files. The result does not depend on
+//! where the stream began.
 //!
-//! There are two differences from the source. An ignorable event replaces MariaDB's encryption header. And a file that
-//! a shutdown or crash has ended gets an artificial rotate event, so a closed file without one is known to be truncated.
+//! There are two differences from the source. An ignorable event replaces MariaDB's encryption
+//! header. And a file that a shutdown or crash has ended gets an artificial rotate event, so a
+//! closed file without one is known to be truncated.
 
 use bytes::Bytes;
 use dm_binlog::{Body, Decoder, EventType, Header};
@@ -30,7 +32,8 @@ impl Chunk {
 
     /// Its bytes from `at` on, if it has any.
     pub(crate) fn bytes_from(&self, at: &BinlogPosition) -> Option<Bytes> {
-        let has = self.start.file == at.file && (self.start.offset..self.end()).contains(&at.offset);
+        let has =
+            self.start.file == at.file && (self.start.offset..self.end()).contains(&at.offset);
         has.then(|| self.bytes.slice((at.offset - self.start.offset) as usize..))
     }
 }
@@ -64,7 +67,8 @@ impl Mirror {
             EventType::ROTATE => return self.rotate(raw, file),
             _ => self.decoder.verify(&header, raw).map_err(|error| invalid(&self.at, error))?,
         }
-        let is_repeated = header.event_type == EventType::FORMAT_DESCRIPTION && self.at.offset != FIRST;
+        let is_repeated =
+            header.event_type == EventType::FORMAT_DESCRIPTION && self.at.offset != FIRST;
         if !is_repeated && !header.is_artificial() {
             self.append(&header, raw, file)?;
         }
@@ -94,9 +98,14 @@ impl Mirror {
         let gap = events::gap_before(header, self.at.offset);
         let start = self.at.offset + u64::from(gap);
         if gap > 0 {
-            let n_body =
-                (gap as usize).checked_sub(events::overhead(&self.decoder)).filter(|_| start <= MAX_HEADER_BYTES);
-            let body = vec![0; n_body.ok_or_else(|| invalid(&self.at, "its header has another position"))?];
+            let n_body = (gap as usize)
+                .checked_sub(events::overhead(&self.decoder))
+                .filter(|_| start <= MAX_HEADER_BYTES);
+            let body =
+                vec![
+                    0;
+                    n_body.ok_or_else(|| invalid(&self.at, "its header has another position"))?
+                ];
             file.extend(events::build(
                 &self.decoder,
                 EventType::IGNORABLE,

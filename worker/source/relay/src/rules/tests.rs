@@ -37,9 +37,16 @@ fn verdicts(own: &str, survivors: Option<&str>, binlog: &[(u32, u64)]) -> Option
     let mut filter = Filter::new(at(FIRST), &gtids("0-1-1"), gtids(own), survivors.map(gtids));
     let mut judge = |raw: Vec<u8>| filter.judge(&Header::read(&raw).unwrap(), &raw).ok();
     let transaction = |&(server, sequence): &(u32, u64)| {
-        let first =
-            judge(event(EventType::MARIADB_GTID, server, 0, &[&sequence.to_le_bytes()[..], &[0; 11]].concat()))?;
-        assert!(first == Verdict::Lost || judge(event(EventType::XID, server, 0, &[0; 8])) == Some(first));
+        let first = judge(event(
+            EventType::MARIADB_GTID,
+            server,
+            0,
+            &[&sequence.to_le_bytes()[..], &[0; 11]].concat(),
+        ))?;
+        assert!(
+            first == Verdict::Lost
+                || judge(event(EventType::XID, server, 0, &[0; 8])) == Some(first)
+        );
         Some(first)
     };
     binlog.iter().map(transaction).collect()
@@ -47,7 +54,12 @@ fn verdicts(own: &str, survivors: Option<&str>, binlog: &[(u32, u64)]) -> Option
 
 fn subdir(name: &str, server: &str, files: &[&str]) -> Subdir {
     let end = Location::new(at(FIRST), Some(gtids("0-2-9;0-1-5")));
-    let meta = Meta { stored: end.clone(), server: server.to_owned(), purged: gtids(""), follows_reset: false };
+    let meta = Meta {
+        stored: end.clone(),
+        server: server.to_owned(),
+        purged: gtids(""),
+        follows_reset: false,
+    };
     let mut subdir = Subdir { name: name.to_owned(), meta, files: Vec::new(), end };
     files.iter().for_each(|file| subdir.extend(file, 100, SystemTime::UNIX_EPOCH));
     subdir
@@ -56,7 +68,10 @@ fn subdir(name: &str, server: &str, files: &[&str]) -> Subdir {
 #[test]
 fn a_domain_is_skipped_up_to_the_exact_gtid() {
     use Verdict::{Deliver, Lost, Skip};
-    assert_eq!(verdicts("0-1-3", None, &[(2, 900), (1, 3), (3, 1)]).unwrap(), [Skip, Skip, Deliver]);
+    assert_eq!(
+        verdicts("0-1-3", None, &[(2, 900), (1, 3), (3, 1)]).unwrap(),
+        [Skip, Skip, Deliver]
+    );
     assert_eq!(verdicts("0-1-1", Some("0-2-7;0-1-2"), &[(1, 2), (1, 3)]).unwrap(), [Deliver, Lost]);
     assert_eq!(verdicts("0-1-3", None, &[(1, 2), (1, 4)]), None, "the binlog has a hole");
 }
@@ -85,7 +100,10 @@ fn offsets_pass_four_gib_and_a_missing_event_is_noticed() {
     assert_eq!(mirror.at, at(start + 54));
     assert!(mirror.push(&xid(start + 81), &mut file).is_err());
     for len in 0..=file.len() {
-        assert_eq!(events::intact_len(&file[..len], start, &Decoder::new(FLAVOR)).unwrap_or(0), len / 27 * 27);
+        assert_eq!(
+            events::intact_len(&file[..len], start, &Decoder::new(FLAVOR)).unwrap_or(0),
+            len / 27 * 27
+        );
     }
 }
 
@@ -99,23 +117,32 @@ fn a_gap_in_the_header_is_filled() {
 #[test]
 fn names_cannot_leave_the_folder() {
     let rotate = |name: &str| {
-        let raw = events::artificial_rotate(&Decoder::new(FLAVOR), &BinlogPosition::new(name, FIRST));
+        let raw =
+            events::artificial_rotate(&Decoder::new(FLAVOR), &BinlogPosition::new(name, FIRST));
         Mirror::new(FLAVOR, at(900)).push(&raw, &mut Vec::new()).ok()
     };
     assert_eq!(rotate("b.000002"), Some(Step::FileEnded));
-    assert_eq!(["../b.000002", "/etc/b.000002", "relay.meta", "b\x1b.000002"].map(rotate), [None; 4]);
+    assert_eq!(
+        ["../b.000002", "/etc/b.000002", "relay.meta", "b\x1b.000002"].map(rotate),
+        [None; 4]
+    );
     assert_eq!(folder_name("../a.b"), "=2e.=2fa.b");
 }
 
 #[test]
 fn later_subdirectories_supersede_earlier_ones() {
-    let subdirs = vec![subdir("a.1", "a", &["b.1", "b.2"]), subdir("a.2", "a", &["b.2"]), subdir("z.3", "z", &["b.1"])];
+    let subdirs = vec![
+        subdir("a.1", "a", &["b.1", "b.2"]),
+        subdir("a.2", "a", &["b.2"]),
+        subdir("z.3", "z", &["b.1"]),
+    ];
     let mut catalog = Catalog { subdirs };
-    let found =
-        [("a", "b.1"), ("a", "b.2"), ("z", "b.1")].map(|(server, file)| &catalog.find(server, file).unwrap().0.name);
+    let found = [("a", "b.1"), ("a", "b.2"), ("z", "b.1")]
+        .map(|(server, file)| &catalog.find(server, file).unwrap().0.name);
     assert_eq!(found, ["a.1", "a.2", "z.3"]);
     assert_eq!(
-        [("a", "b.2"), ("z", "b.1"), ("", "b.1")].map(|(server, file)| catalog.n_files_before(server, file)),
+        [("a", "b.2"), ("z", "b.1"), ("", "b.1")]
+            .map(|(server, file)| catalog.n_files_before(server, file)),
         [1, 3, 0]
     );
     catalog.subdirs[1].meta.follows_reset = true;
@@ -132,7 +159,12 @@ fn a_truncated_meta_file_is_refused() {
 
 #[test]
 fn files_are_found_and_kept_across_a_change_of_the_base_name() {
-    let catalog = Catalog { subdirs: vec![subdir("a.1", "a", &["b.7", "b.8"]), subdir("a.2", "a", &["n.1", "n.2"])] };
+    let catalog = Catalog {
+        subdirs: vec![subdir("a.1", "a", &["b.7", "b.8"]), subdir("a.2", "a", &["n.1", "n.2"])],
+    };
     assert_eq!(["b.8", "n.1"].map(|file| &catalog.find("a", file).unwrap().0.name), ["a.1", "a.2"]);
-    assert_eq!(["b.8", "b.9", "n.1", "n.2", "x.9"].map(|file| catalog.n_files_before("a", file)), [1, 2, 2, 3, 0]);
+    assert_eq!(
+        ["b.8", "b.9", "n.1", "n.2", "x.9"].map(|file| catalog.n_files_before("a", file)),
+        [1, 2, 2, 3, 0]
+    );
 }

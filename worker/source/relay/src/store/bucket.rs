@@ -1,5 +1,6 @@
-//! Binlog files in object storage, which cannot append. A file is a series of *segments* named `file/start-end`, each
-//! with complete events. The segments of two writers may overlap, and agree where they do.
+//! Binlog files in object storage, which cannot append. A file is a series of *segments* named
+//! `file/start-end`, each with complete events. The segments of two writers may overlap, and agree
+//! where they do.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -29,9 +30,15 @@ impl Bucket {
         for entry in self.storage.list_all().await? {
             let (path, range) = parse_segment(&entry.name).unwrap_or((&entry.name, 0..0));
             let Some((subdir, name)) = path.split_once('/') else { continue };
-            let new = || (subdir.to_owned(), File { name: name.to_owned(), end: 0, modified: entry.modified });
+            let new = || {
+                (
+                    subdir.to_owned(),
+                    File { name: name.to_owned(), end: 0, modified: entry.modified },
+                )
+            };
             let (_, file) = files.entry(path.to_owned()).or_insert_with(new);
-            (file.end, file.modified) = (file.end.max(range.end), file.modified.max(entry.modified));
+            (file.end, file.modified) =
+                (file.end.max(range.end), file.modified.max(entry.modified));
             if !range.is_empty() {
                 segments.entry(path.to_owned()).or_default().push(range);
             }
@@ -43,7 +50,9 @@ impl Bucket {
     /// The rest of a segment that has `offset`; empty if there is none.
     pub(super) async fn read(&self, path: &str, offset: u64) -> Result<Bytes> {
         let find = |all: &Vec<Range<u64>>| all.iter().rfind(|it| it.contains(&offset)).cloned();
-        let Some(range) = self.segments.lock().get(path).and_then(find) else { return Ok(Bytes::new()) };
+        let Some(range) = self.segments.lock().get(path).and_then(find) else {
+            return Ok(Bytes::new());
+        };
         let bytes = self.storage.get(&segment_name(path, &range)).await?;
         Ok(bytes.slice(bytes.len().min((offset - range.start) as usize)..))
     }
@@ -57,7 +66,9 @@ impl Bucket {
 
     /// Deletes the newest segment first, so that an interrupted purge leaves the file's header.
     pub(super) async fn delete(&self, path: &str) -> Result<()> {
-        let Some(ranges) = self.segments.lock().get(path).cloned() else { return Ok(self.storage.delete(path).await?) };
+        let Some(ranges) = self.segments.lock().get(path).cloned() else {
+            return Ok(self.storage.delete(path).await?);
+        };
         for range in ranges.iter().rev() {
             self.storage.delete(&segment_name(path, range)).await?;
         }

@@ -1,5 +1,5 @@
-//! Binlog files in a local or shared folder. Files are written at explicit offsets and never truncated, so a former
-//! writer that is still running cannot harm its successor.
+//! Binlog files in a local or shared folder. Files are written at explicit offsets and never
+//! truncated, so a former writer that is still running cannot harm its successor.
 
 use std::{
     fs::{self, DirBuilder, OpenOptions},
@@ -69,7 +69,10 @@ pub(super) fn list(root: &Path) -> io::Result<Vec<(String, File)>> {
             let name = entry.file_name().to_string_lossy().into_owned();
             if !name.starts_with('.') {
                 let metadata = entry.metadata()?;
-                files.push((subdir.clone(), File { name, end: metadata.len(), modified: metadata.modified()? }));
+                files.push((
+                    subdir.clone(),
+                    File { name, end: metadata.len(), modified: metadata.modified()? },
+                ));
             }
         }
     }
@@ -82,8 +85,10 @@ pub(super) fn read(path: &Path, offset: u64) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity(READ_BYTES);
     file.seek(SeekFrom::Start(offset))?;
     (&file).take(READ_BYTES as u64).read_to_end(&mut bytes)?;
-    let header = Header::read(&bytes).ok().filter(|it| crate::rules::events::gap_before(it, offset) == 0);
-    let n_missing = header.map_or(0, |it| u64::from(it.event_size).saturating_sub(bytes.len() as u64));
+    let header =
+        Header::read(&bytes).ok().filter(|it| crate::rules::events::gap_before(it, offset) == 0);
+    let n_missing =
+        header.map_or(0, |it| u64::from(it.event_size).saturating_sub(bytes.len() as u64));
     file.take(n_missing).read_to_end(&mut bytes)?;
     Ok(bytes.into())
 }
@@ -101,7 +106,10 @@ pub(super) fn write(path: &Path, offset: u64, parts: &[Bytes]) -> io::Result<()>
     out.flush()?;
     file.sync_data()?;
     if is_new {
-        path.ancestors().skip(1).take(2).try_for_each(|folder| fs::File::open(folder)?.sync_all())?;
+        path.ancestors()
+            .skip(1)
+            .take(2)
+            .try_for_each(|folder| fs::File::open(folder)?.sync_all())?;
     }
     Ok(())
 }
@@ -111,12 +119,16 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_file_name(format!(".{:x}.tmp", rand::random::<u64>()));
     let mut file = fs::File::create_new(&temporary)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_data());
-    written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))
+    written
+        .and_then(|()| fs::rename(&temporary, path))
+        .inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 /// Also removes the subdirectory with its last file.
 pub(super) fn delete(path: &Path) -> io::Result<()> {
-    fs::remove_file(path).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
+    fs::remove_file(path).or_else(|error| {
+        if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
+    })?;
     let _not_empty = path.parent().map(fs::remove_dir);
     Ok(())
 }
@@ -124,7 +136,10 @@ pub(super) fn delete(path: &Path) -> io::Result<()> {
 pub(super) fn space(root: &Path) -> io::Result<Space> {
     let stat = nix::sys::statvfs::statvfs(root)?;
     let block = stat.fragment_size();
-    Ok(Space { capacity_bytes: stat.blocks() * block, available_bytes: stat.blocks_available() * block })
+    Ok(Space {
+        capacity_bytes: stat.blocks() * block,
+        available_bytes: stat.blocks_available() * block,
+    })
 }
 
 fn create_folder(path: &Path) -> io::Result<()> {

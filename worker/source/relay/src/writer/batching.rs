@@ -1,5 +1,5 @@
-//! Receives the transactions of a lightly loaded source in batches. Waking the writer and then each reader, which runs on
-//! another thread, costs more CPU time than copying a small transaction.
+//! Receives the transactions of a lightly loaded source in batches. Waking the writer and then each
+//! reader, which runs on another thread, costs more CPU time than copying a small transaction.
 
 use std::{pin::pin, time::Duration};
 
@@ -25,7 +25,8 @@ impl Batching {
         Self { interval_end: Instant::now(), recent_bytes: 0 }
     }
 
-    /// Like [`Pull::next`], but leaves a drained socket alone until the interval ends. Not cancel safe.
+    /// Like [`Pull::next`], but leaves a drained socket alone until the interval ends. Not cancel
+    /// safe.
     pub(super) async fn receive(&mut self, pull: &mut Pull) -> Result<Option<Chunk>> {
         let mut next = pin!(pull.next());
         // This registers a no-op waker, so arriving events do not wake the task during the pause.
@@ -75,7 +76,9 @@ mod tests {
     fn a_backlog_suspends_the_pauses() {
         let mut batching = Batching::new();
         let start = Instant::now();
-        for (idx, n_bytes, pauses) in [(0_u32, 2 * BUSY_BYTES, false), (1, 100, false), (2, 100, true)] {
+        for (idx, n_bytes, pauses) in
+            [(0_u32, 2 * BUSY_BYTES, false), (1, 100, false), (2, 100, true)]
+        {
             let now = start + INTERVAL * idx;
             batching.record(n_bytes, now);
             assert_eq!(batching.should_pause(now), pauses);

@@ -1,4 +1,5 @@
-//! Finds where the writer continues: at the end of the last subdirectory, or at the first file of a new one.
+//! Finds where the writer continues: at the end of the last subdirectory, or at the first file of a
+//! new one.
 
 use dm_binlog::Decoder;
 use dm_model::{BinlogPosition, Location};
@@ -18,7 +19,12 @@ use crate::{
     upstream::Upstream,
 };
 
-pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, upstream: &Upstream) -> Result<Tracker> {
+pub(super) async fn find(
+    shared: &Shared,
+    settings: &Settings,
+    store: &Store,
+    upstream: &Upstream,
+) -> Result<Tracker> {
     let last = shared.state.borrow().catalog.subdirs.last().cloned();
     let flavor = upstream.facts.flavor;
     let mut starts = Vec::new();
@@ -29,8 +35,13 @@ pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, up
         if let Continuity::Intact(decoder) = continuity {
             return Ok(Tracker::new(decoder, last.end));
         }
-        warn!(reason = ?continuity, end = %last.end, "the relay log continues in a new subdirectory");
-        (follows_reset, suffix) = (matches!(continuity, Continuity::Reset), number(&last.name).unwrap_or(0) + 1);
+        warn!(
+            reason = ?continuity,
+            end = %last.end,
+            "the relay log continues in a new subdirectory"
+        );
+        (follows_reset, suffix) =
+            (matches!(continuity, Continuity::Reset), number(&last.name).unwrap_or(0) + 1);
         starts.push(if follows_reset {
             Start::Unknown
         } else {
@@ -40,18 +51,27 @@ pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, up
         let source = &settings.source;
         let consumers = shared.consumers.borrow().clone();
         starts.extend(Start::given(&source.relay_binlog_name, &source.relay_binlog_gtid, flavor));
-        starts.extend(needs::read(consumers, source, flavor).await.into_iter().map(|need| need.start));
+        starts.extend(
+            needs::read(consumers, source, flavor).await.into_iter().map(|need| need.start),
+        );
     }
     let mut first_idx = upstream.files.len() - 1;
     for start in &starts {
         first_idx = first_idx.min(file_idx(upstream, start).await?);
     }
-    let end = Location::new(BinlogPosition::new(&upstream.files[first_idx].name, FIRST), Some(upstream.purged.clone()));
+    let end = Location::new(
+        BinlogPosition::new(&upstream.files[first_idx].name, FIRST),
+        Some(upstream.purged.clone()),
+    );
     let server = upstream.facts.server_uuid.clone();
     let purged = upstream.purged.clone();
     let meta = Meta { stored: end.clone(), server, purged, follows_reset };
-    let subdir =
-        Subdir { name: format!("{}.{suffix:06}", upstream.label().await?), meta, files: Vec::new(), end: end.clone() };
+    let subdir = Subdir {
+        name: format!("{}.{suffix:06}", upstream.label().await?),
+        meta,
+        files: Vec::new(),
+        end: end.clone(),
+    };
     let index = format!("{}{}\n", shared.state.borrow().catalog.index_text(), subdir.name);
     store.put(INDEX, index).await?;
     store.put(&subdir.path(META), subdir.meta.to_toml()).await?;
@@ -71,7 +91,8 @@ async fn file_idx(upstream: &Upstream, start: &Start) -> Result<usize> {
         Some(gtids) if !is_here => upstream.locate(gtids).await,
         _ if is_here || server.is_empty() => {
             let listed = upstream.files.iter().position(|it| it.name == position.file);
-            let older = upstream.files.iter().rposition(|it| start_of(&it.name).is_before(position));
+            let older =
+                upstream.files.iter().rposition(|it| start_of(&it.name).is_before(position));
             Ok(listed.or(older.map(|idx| idx + 1)).unwrap_or(0))
         }
         _ => Ok(usize::MAX),

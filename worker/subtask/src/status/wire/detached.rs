@@ -1,5 +1,6 @@
-//! Converts detached tables to protobuf for `query-status`. The result is part of every heartbeat to the DM-master
-//! leader. There may be thousands of tables, with statements of any length, so lists and strings are truncated.
+//! Converts detached tables to protobuf for `query-status`. The result is part of every heartbeat
+//! to the DM-master leader. There may be thousands of tables, with statements of any length, so
+//! lists and strings are truncated.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use crate::status::view::{DetachedState, DetachedTable, Pause, StatusView};
 const MAX_DDLS: usize = 5;
 const MAX_TEXT_CHARS: usize = 1_000;
 
-/// Scripts extract an error's `startLocation` with grep, so a reason omits one that the status already contains.
+/// Scripts extract an error's `startLocation` with grep, so a reason omits one that the status
+/// already contains.
 pub(super) fn tables(detached: &[DetachedTable], pause: Option<&Pause>) -> Vec<pb::DetachedTable> {
     let mut sorted: Vec<&DetachedTable> = detached.iter().collect();
     sorted.sort_by_key(|table| (table.state, table.is_held_back, table.since.0));
@@ -22,7 +24,8 @@ pub(super) fn tables(detached: &[DetachedTable], pause: Option<&Pause>) -> Vec<p
         shown.extend(start_location(&report.message));
     }
     let tables = sorted.into_iter().take(MAX_TABLES).map(|it| {
-        let is_repeated = start_location(&it.reason).is_some_and(|location| !shown.insert(location));
+        let is_repeated =
+            start_location(&it.reason).is_some_and(|location| !shown.insert(location));
         if is_repeated { table(it, &without_locations(&it.reason)) } else { table(it, &it.reason) }
     });
     tables.collect()
@@ -32,8 +35,8 @@ fn start_location(text: &str) -> Option<&str> {
     text.split_once("startLocation: [")?.1.split(']').next()
 }
 
-/// One entry per merged target table whose shards wait at a DDL, with the earliest such DDL. The leader adds which
-/// shards have reached it and which have not.
+/// One entry per merged target table whose shards wait at a DDL, with the earliest such DDL. The
+/// leader adds which shards have reached it and which have not.
 pub(super) fn groups(view: &StatusView) -> Vec<pb::ShardingGroup> {
     let group = |tables: Vec<&DetachedTable>| {
         let first = tables.into_iter().min_by(|a, b| a.position.cmp(&b.position))?;
@@ -61,7 +64,9 @@ fn table(table: &DetachedTable, reason: &str) -> pb::DetachedTable {
         target: table.target.to_string(),
         state: state.into(),
         reason: cut(reason),
-        since: Timestamp::from_second(table.since.0 / 1_000).map(|time| time.to_string()).unwrap_or_default(),
+        since: Timestamp::from_second(table.since.0 / 1_000)
+            .map(|time| time.to_string())
+            .unwrap_or_default(),
         binlog: position_text(&table.position),
         dd_ls: ddls(table),
         command: table.command.clone(),
@@ -74,5 +79,7 @@ fn ddls(table: &DetachedTable) -> Vec<String> {
 }
 
 fn cut(text: &str) -> String {
-    text.char_indices().nth(MAX_TEXT_CHARS).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+    text.char_indices()
+        .nth(MAX_TEXT_CHARS)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }

@@ -64,7 +64,10 @@ fn a_running_subtask_that_is_caught_up() {
         (sync.master_binlog.as_str(), sync.syncer_binlog.as_str()),
         ("(bin.000003, 1234)", "(bin.000003, 1234)")
     );
-    assert_eq!((sync.total_rows, sync.total_events, sync.recent_rps, sync.recent_tps), (12, 12, 3, 3));
+    assert_eq!(
+        (sync.total_rows, sync.total_events, sync.recent_rps, sync.recent_tps),
+        (12, 12, 3, 3)
+    );
     assert_eq!((sync.seconds_behind_master, sync.binlog_type.as_str()), (0, "remote"));
 }
 
@@ -84,17 +87,25 @@ fn a_paused_subtask_falls_behind_and_its_rates_are_none() {
 #[test]
 fn a_successor_that_never_ran_shows_what_others_have_left() {
     let position = Location::new(BinlogPosition { file: "bin.000003".into(), offset: 1234 }, None);
-    let former =
-        |behind| Former { unit: UnitKind::Sync, location: position.clone(), behind: Some(Duration::from_secs(behind)) };
+    let former = |behind| Former {
+        unit: UnitKind::Sync,
+        location: position.clone(),
+        behind: Some(Duration::from_secs(behind)),
+    };
     let board = Board::new();
     let view = board.succeed(id(), Epoch(3), 1, Some(&former(70)), UnixMillis(100_000)).read();
     let sync = sync_of(&view, 110);
-    assert_eq!((sync.syncer_binlog.as_str(), sync.master_binlog.as_str()), ("(bin.000003, 1234)", ""));
+    assert_eq!(
+        (sync.syncer_binlog.as_str(), sync.master_binlog.as_str()),
+        ("(bin.000003, 1234)", "")
+    );
     assert_eq!((sync.seconds_behind_master, sync.synced), (80, false));
     let report = report(&id(), &view, UnixMillis(0));
     assert_eq!(report.status.unwrap().unit(), pb::UnitType::Sync);
     assert_eq!(report.progress, Some(session::Progress::default()), "it has not seen the target");
-    let unknown = board.succeed(id(), Epoch(3), 1, Some(&Former { behind: None, ..former(0) }), UnixMillis(0)).read();
+    let unknown = board
+        .succeed(id(), Epoch(3), 1, Some(&Former { behind: None, ..former(0) }), UnixMillis(0))
+        .read();
     assert_eq!(sync_of(&unknown, 110).seconds_behind_master, -1);
 }
 
@@ -111,7 +122,10 @@ fn a_pause_by_an_error_says_what_and_when_it_is_tried_again() {
     let soon = shown(Some(UnixMillis(12_500)));
     assert_eq!(soon.resumes_in_seconds, 7);
     let error = &soon.result.unwrap().errors[0];
-    assert_eq!((error.err_code, error.err_class.as_str(), error.err_scope.as_str()), (10002, "database", "downstream"));
+    assert_eq!(
+        (error.err_code, error.err_class.as_str(), error.err_scope.as_str()),
+        (10002, "database", "downstream")
+    );
     assert_eq!((error.err_level.as_str(), error.message.as_str()), ("high", "no answer"));
     assert_eq!((error.raw_cause.as_str(), error.workaround.as_str()), ("timeout", "check it"));
     assert_eq!(shown(None).resumes_in_seconds, -1);
@@ -164,7 +178,10 @@ fn a_copy_shows_its_rate_its_end_and_its_tables() {
     assert_eq!((load.completed_tables, load.total_tables), (3, 25));
     assert_eq!((load.finished_rows, load.estimate_total_rows), (10, 20));
     assert_eq!((load.tables.len(), load.tables_not_shown), (20, 5));
-    assert_eq!((load.tables[0].table.as_str(), load.tables[0].progress.as_str()), ("`s`.`t0`", "25.00 %"));
+    assert_eq!(
+        (load.tables[0].table.as_str(), load.tables[0].progress.as_str()),
+        ("`s`.`t0`", "25.00 %")
+    );
 }
 
 #[test]
@@ -228,7 +245,10 @@ fn of_many_tables_that_are_detached_those_come_first_that_need_an_operator() {
         ..SyncView::default()
     }));
     let sync = sync_of(&view, 0);
-    assert_eq!((sync.detached_table_count, sync.detached_tables.len(), sync.unresolved_groups.len()), (2_000, 20, 20));
+    assert_eq!(
+        (sync.detached_table_count, sync.detached_tables.len(), sync.unresolved_groups.len()),
+        (2_000, 20, 20)
+    );
     assert_eq!(
         (sync.detached_tables[0].table.as_str(), sync.detached_tables[0].since.as_str()),
         ("`s`.`t1999`", "1970-01-01T00:00:01Z")

@@ -1,8 +1,9 @@
 //! Limits how long a round may take to open its view, and then to bring its stream there.
 //!
-//! The stream stands still during the first step, and the view ages during the second, so neither may last without
-//! limit. But a fixed limit would repeat a step for ever if it always needs longer, as with thousands of tables or a
-//! lagging read replica. So the limit doubles whenever it is exceeded.
+//! The stream stands still during the first step, and the view ages during the second, so neither
+//! may last without limit. But a fixed limit would repeat a step for ever if it always needs
+//! longer, as with thousands of tables or a lagging read replica. So the limit doubles whenever it
+//! is exceeded.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +30,8 @@ impl Patience {
         Self { step, shortest: max_view_age.max(MIN_LIMIT), last: Arc::default() }
     }
 
-    /// Returns `None` if `attempt` exceeds both `max-view-age` and twice the duration of the last attempt.
+    /// Returns `None` if `attempt` exceeds both `max-view-age` and twice the duration of the last
+    /// attempt.
     pub(super) async fn wait<T>(&self, attempt: impl Future<Output = T>) -> Option<T> {
         let last = *self.last.lock();
         let since = Instant::now();
@@ -38,7 +40,10 @@ impl Patience {
         *self.last.lock() = since.elapsed();
         if result.is_none() {
             let limit_ms = log_field::millis(limit);
-            warn!(step = self.step, limit_ms, "a round of the copy is given up; the next one may take twice as long");
+            warn!(
+                step = self.step,
+                limit_ms, "a round of the copy is given up; the next one may take twice as long"
+            );
         }
         result
     }

@@ -1,8 +1,9 @@
-//! Gives up the copy of a table that the source has renamed to a trash name, as in `RENAME TABLE logs TO _logs_old`.
+//! Gives up the copy of a table that the source has renamed to a trash name, as in
+//! `RENAME TABLE logs TO _logs_old`.
 //!
-//! Replication takes that for the first half of a swap, and keeps the target table. But without a ghost no swap is to be
-//! expected, and the copy would wait for ever. The trash table records that the target's rows are incomplete, so a RENAME
-//! that brings it back restarts the copy.
+//! Replication takes that for the first half of a swap, and keeps the target table. But without a
+//! ghost no swap is to be expected, and the copy would wait for ever. The trash table records that
+//! the target's rows are incomplete, so a RENAME that brings it back restarts the copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +16,9 @@ use tracing::warn;
 
 use crate::{streams::Streams, table_defs};
 
-/// Removes the chunks of those unfinished `tables` that have a trash name as of transaction `at`. Their stream must be
-/// closed with that position stored, because a change that it has skipped must not be read again for a finished table.
+/// Removes the chunks of those unfinished `tables` that have a trash name as of transaction `at`.
+/// Their stream must be closed with that position stored, because a change that it has skipped must
+/// not be read again for a finished table.
 pub(super) async fn give_up(
     streams: &mut Streams,
     tables: &BTreeSet<TableName>,
@@ -44,9 +46,21 @@ pub(super) async fn give_up(
             && streams.rounds.is_unfinished(of)
             && !has_ghost(of)
         {
-            warn!(table = %of, renamed_to = %entry.table, "the table has a trash name; its copy stays incomplete");
-            let tool_table = Some(ToolTable::Original { of: of.clone(), is_changed: *is_changed, is_incomplete: true });
-            statements.extend(table_defs::put(target, &[StoredTableDef { tool_table, ..entry.clone() }], &[]));
+            warn!(
+                table = %of,
+                renamed_to = %entry.table,
+                "the table has a trash name; its copy stays incomplete"
+            );
+            let tool_table = Some(ToolTable::Original {
+                of: of.clone(),
+                is_changed: *is_changed,
+                is_incomplete: true,
+            });
+            statements.extend(table_defs::put(
+                target,
+                &[StoredTableDef { tool_table, ..entry.clone() }],
+                &[],
+            ));
             statements.push(chunk::remove(target, of));
         }
     }

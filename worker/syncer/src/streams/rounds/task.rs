@@ -1,4 +1,5 @@
-//! The task of one round: asks for its stream to catch up, opens a view, asks for the stream to stop there, and copies.
+//! The task of one round: asks for its stream to catch up, opens a view, asks for the stream to
+//! stop there, and copies.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,18 +20,21 @@ use tracing::info;
 
 use super::patience::Patience;
 
-/// The stream is near enough for a view once it reaches the end of the binlog this fast, or after so many attempts.
+/// The stream is near enough for a view once it reaches the end of the binlog this fast, or after
+/// so many attempts.
 const NEAR: Duration = Duration::from_secs(1);
 const MAX_CATCH_UPS: u32 = 5;
 
-/// Asks for the round's stream to stop at `position`. The reply is dropped if it stops there without being closed.
+/// Asks for the round's stream to stop at `position`. The reply is dropped if it stops there
+/// without being closed.
 pub(super) struct Advance {
     pub(super) position: SnapshotPosition,
     pub(super) is_view: bool,
     pub(super) reply: oneshot::Sender<Permit>,
 }
 
-/// The tables whose stored position is the view's, and the progress rows through which their chunks are written.
+/// The tables whose stored position is the view's, and the progress rows through which their chunks
+/// are written.
 pub(super) struct Permit {
     pub(super) tables: BTreeSet<TableName>,
     pub(super) rows: Vec<ProgressRow>,
@@ -52,8 +56,13 @@ impl RoundTask {
     pub(super) async fn run(self) -> Result<bool, EarlyEnd> {
         let round = Round::new(&self.copier, &self.ownership, &self.stop, self.kind)?;
         let reached = self.stop.drain.run_until_cancelled(Box::pin(self.reach_view(&round))).await;
-        let Some((view, Permit { tables, rows })) = reached.ok_or(EarlyEnd::End(UnitEnd::Drained))?? else {
-            info!("replication has not reached the view exactly and in time; the copy needs another one");
+        let Some((view, Permit { tables, rows })) =
+            reached.ok_or(EarlyEnd::End(UnitEnd::Drained))??
+        else {
+            info!(
+                "replication has not reached the view exactly and in time; \
+                 the copy needs another one"
+            );
             return Ok(false);
         };
         let copied = round.copy(view, &tables, rows).await;
@@ -66,13 +75,19 @@ impl RoundTask {
         for _ in 0..MAX_CATCH_UPS {
             let since = Instant::now();
             let location = source.end_of_log().await?;
-            self.advance(SnapshotPosition { server: source.facts.server_uuid.clone(), location }, false).await;
+            self.advance(
+                SnapshotPosition { server: source.facts.server_uuid.clone(), location },
+                false,
+            )
+            .await;
             if since.elapsed() <= NEAR {
                 break;
             }
         }
         // The stream stands still meanwhile, so that it cannot pass the view.
-        let Some(view) = self.to_open.wait(round.open_view(Some(&self.tables))).await else { return Ok(None) };
+        let Some(view) = self.to_open.wait(round.open_view(Some(&self.tables))).await else {
+            return Ok(None);
+        };
         let view = view?;
         fail_point::pass("round-view");
         let permit = self.to_reach.wait(self.advance(view.position.clone(), true)).await;

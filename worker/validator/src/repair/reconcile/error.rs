@@ -25,7 +25,10 @@ pub(super) enum Error {
     ValueNotKept,
     #[error("several rows of the target have the same value of a unique key in the former source")]
     Duplicate,
-    #[error("rows have exchanged unique values, and DM cannot rewrite them without losing their ignored columns")]
+    #[error(
+        "rows have exchanged unique values, and DM cannot rewrite them without losing their \
+         ignored columns"
+    )]
     Exchange,
     #[error("a row has disappeared during the comparison, although writes were blocked")]
     Vanished,
@@ -51,16 +54,22 @@ impl Coded for Error {
             }
             Self::Write(_) | Self::Value(_) | Self::ValueNotKept => (
                 62661,
-                "If a value does not fit, change it in the target, or alter its column in the former source. Then repeat the rollback.",
+                "If a value does not fit, change it in the target, or alter its column in the \
+                 former source. Then repeat the rollback.",
             ),
             Self::Duplicate => (
                 62662,
-                "Change these rows in the target, or give the key's columns in the former source the collation that they have in the target. Then repeat the rollback.",
+                "Change these rows in the target, or give the key's columns in the former source \
+                 the collation that they have in the target. Then repeat the rollback.",
             ),
-            Self::Exchange => {
-                (62663, "Drop the table's secondary unique keys in the former source, roll back, and add them again.")
+            Self::Exchange => (
+                62663,
+                "Drop the table's secondary unique keys in the former source, roll back, \
+                 and add them again.",
+            ),
+            Self::Vanished => {
+                (62664, "Stop the client that still writes, and repeat the rollback.")
             }
-            Self::Vanished => (62664, "Stop the client that still writes, and repeat the rollback."),
         };
         Code::new(number, Class::Validator, Scope::Internal, Level::High, workaround)
     }

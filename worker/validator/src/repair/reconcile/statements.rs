@@ -1,7 +1,9 @@
-//! How one table is compared, and the statements that give the former source a row of the target. No I/O.
+//! How one table is compared, and the statements that give the former source a row of the target.
+//! No I/O.
 //!
-//! The comparison is the one that the validator has made before the cutover. The statements are those of a full copy from
-//! the target to the former source. They name only the migrated columns; the former source's others are *kept*.
+//! The comparison is the one that the validator has made before the cutover. The statements are
+//! those of a full copy from the target to the former source. They name only the migrated columns;
+//! the former source's others are *kept*.
 
 use std::collections::BTreeSet;
 
@@ -77,11 +79,13 @@ impl Table {
             })
             .map_err(Error::from)
         };
-        let is_migrated =
-            |name: &str| in_source.table_def.column(name).is_some() && !in_source.projection.ignores(name);
+        let is_migrated = |name: &str| {
+            in_source.table_def.column(name).is_some() && !in_source.projection.ignores(name)
+        };
         let mut migrated = columns(&in_target);
         migrated.retain(|column| is_migrated(&column.name));
-        let is_vector = |column: &Column| target.is_tidb && matches!(column.data_type, DataType::Vector { .. });
+        let is_vector =
+            |column: &Column| target.is_tidb && matches!(column.data_type, DataType::Vector { .. });
         let are_vectors: Vec<bool> = migrated.iter().map(is_vector).collect();
         for column in migrated.iter_mut().filter(|column| is_vector(column)) {
             column.data_type = DataType::LongBlob;
@@ -92,15 +96,21 @@ impl Table {
 
         let mut own = columns(&in_source);
         own.retain(|column| {
-            let is_supplied = migrated.iter().any(|other| other.name.eq_ignore_ascii_case(&column.name));
+            let is_supplied =
+                migrated.iter().any(|other| other.name.eq_ignore_ascii_case(&column.name));
             !is_supplied && column.generated.is_none() && !column.is_generated_invisible_key()
         });
         let kept = if own.is_empty() {
             None
         } else {
             let updated = own.iter().filter(|column| column.on_update.is_some());
-            let assignments = updated.map(|column| format!(",{0}={0}", quote_identifier(&column.name))).collect();
-            Some(Kept { selection: copy_of(own.clone())?, insertion: copy_of([migrated, own].concat())?, assignments })
+            let assignments =
+                updated.map(|column| format!(",{0}={0}", quote_identifier(&column.name))).collect();
+            Some(Kept {
+                selection: copy_of(own.clone())?,
+                insertion: copy_of([migrated, own].concat())?,
+                assignments,
+            })
         };
         Ok(Self { plan: plan.ok_or(Error::Definition)?, copy, vector_idxs, kept })
     }
@@ -118,7 +128,8 @@ impl Table {
         self.copy.select_list()
     }
 
-    /// What to select from the former source to write a row's kept columns again. `None` if there are none.
+    /// What to select from the former source to write a row's kept columns again. `None` if there
+    /// are none.
     pub(super) fn kept_list(&self) -> Option<(&str, usize)> {
         self.kept.as_ref().map(|kept| kept.selection.select_list())
     }
@@ -133,9 +144,14 @@ impl Table {
         selected.iter().enumerate().map(value).collect()
     }
 
-    /// `kept` is a row of [`kept_list`](Self::kept_list). If it is empty, those columns get their defaults.
+    /// `kept` is a row of [`kept_list`](Self::kept_list). If it is empty, those columns get their
+    /// defaults.
     pub(super) fn insert(&self, values: &Values, kept: &Values, n_times: u64) -> Result<Write> {
-        let copy = self.kept.as_ref().filter(|_| !kept.is_empty()).map_or(&self.copy, |kept| &kept.insertion);
+        let copy = self
+            .kept
+            .as_ref()
+            .filter(|_| !kept.is_empty())
+            .map_or(&self.copy, |kept| &kept.insertion);
         let row: Vec<Option<&[u8]>> = values.iter().chain(kept).map(Option::as_deref).collect();
         let mut sql = copy.insert(Verb::Insert);
         copy.row(&row, &mut sql)?;
@@ -143,7 +159,12 @@ impl Table {
     }
 
     /// `hashes` are the former source's hashes of `key`.
-    pub(super) fn update(&self, key: &Key, hashes: &BTreeSet<String>, values: &Values) -> Result<Write> {
+    pub(super) fn update(
+        &self,
+        key: &Key,
+        hashes: &BTreeSet<String>,
+        values: &Values,
+    ) -> Result<Write> {
         let row: Vec<Option<&[u8]>> = values.iter().map(Option::as_deref).collect();
         let condition = self.in_source().exact_condition(key, hashes).ok_or(Error::Definition)?;
         let assignments = self.kept.as_ref().map_or("", |kept| kept.assignments.as_str());
@@ -151,9 +172,14 @@ impl Table {
         Ok(Write { sql: [self.copy.update(&row)?, rest.into_bytes()].concat(), n_times: 1 })
     }
 
-    /// Deletes `n_rows` of the rows with `keys`, whose hashes are `hashes`. One statement serves many keys, because each
-    /// reads the whole table if it has no index.
-    pub(super) fn delete(&self, keys: &[Key], hashes: &BTreeSet<String>, n_rows: u64) -> Result<Write> {
+    /// Deletes `n_rows` of the rows with `keys`, whose hashes are `hashes`. One statement serves
+    /// many keys, because each reads the whole table if it has no index.
+    pub(super) fn delete(
+        &self,
+        keys: &[Key],
+        hashes: &BTreeSet<String>,
+        n_rows: u64,
+    ) -> Result<Write> {
         let reader = self.in_source();
         let condition = reader.exact_condition_of_all(keys, hashes).ok_or(Error::Definition)?;
         let sql = format!("DELETE FROM {} WHERE {condition} LIMIT {n_rows}", reader.side.name);
@@ -161,20 +187,38 @@ impl Table {
     }
 }
 
-fn side(name: &TableName, sql: &str, server: &ServerFacts, projection: Projection) -> Result<ComparisonSide> {
+fn side(
+    name: &TableName,
+    sql: &str,
+    server: &ServerFacts,
+    projection: Projection,
+) -> Result<ComparisonSide> {
     let (.., table_def) = parse_create(sql, SqlMode::default()).map_err(|_| Error::Definition)?;
-    Ok(ComparisonSide { name: name.clone(), table_def, extracted: Vec::new(), projection, is_tidb: server.is_tidb })
+    Ok(ComparisonSide {
+        name: name.clone(),
+        table_def,
+        extracted: Vec::new(),
+        projection,
+        is_tidb: server.is_tidb,
+    })
 }
 
-/// The columns of a side, each with its own charset. TiDB returns all text as Unicode, whatever the column declares.
+/// The columns of a side, each with its own charset. TiDB returns all text as Unicode, whatever the
+/// column declares.
 fn columns(side: &ComparisonSide) -> Vec<Column> {
     let table_def = &side.table_def;
     let column = |(at, column): (usize, &Column)| {
         let (charset, collation) = match table_def.column_charset(at) {
-            Some(charset) if side.is_tidb && charset != "binary" => (Some("utf8mb4"), Some("utf8mb4_bin")),
+            Some(charset) if side.is_tidb && charset != "binary" => {
+                (Some("utf8mb4"), Some("utf8mb4_bin"))
+            }
             charset => (charset, table_def.column_collation(at)),
         };
-        Column { charset: charset.map(str::to_owned), collation: collation.map(str::to_owned), ..column.clone() }
+        Column {
+            charset: charset.map(str::to_owned),
+            collation: collation.map(str::to_owned),
+            ..column.clone()
+        }
     };
     table_def.columns.iter().enumerate().map(column).collect()
 }

@@ -1,12 +1,12 @@
 //! Walks through one table in chunks, and repairs the suspects of each chunk in batches.
 //!
-//! Every statement changes only the rows of its own keys, and those are read back. So one walk both repairs the table and
-//! proves it equal.
+//! Every statement changes only the rows of its own keys, and those are read back. So one walk both
+//! repairs the table and proves it equal.
 //!
-//! A write fails with a duplicate key while another row still has the unique value that it needs. Such a key is *blocked*.
-//! At the end of the walk only blocked rows are wrong, so they can only be in each other's way. One transaction then
-//! deletes them all and inserts them again. If there are too many for the memory, they are deleted at once, and a second
-//! walk inserts them.
+//! A write fails with a duplicate key while another row still has the unique value that it needs.
+//! Such a key is *blocked*. At the end of the walk only blocked rows are wrong, so they can only be
+//! in each other's way. One transaction then deletes them all and inserts them again. If there are
+//! too many for the memory, they are deleted at once, and a second walk inserts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use dm_validation::{
     record::RowKey,
     repair::{Action, correction},
     row::{Found, Key, Row},
-    table_plan::{Traversal, Server},
+    table_plan::{Server, Traversal},
 };
 
 use super::{
@@ -33,7 +33,8 @@ use crate::{
     servers::Connection,
 };
 
-/// The most keys of one transaction. Without a unique key, each batch reads the whole table, so it has more.
+/// The most keys of one transaction. Without a unique key, each batch reads the whole table, so it
+/// has more.
 const BATCH_KEYS: usize = 1_000;
 const BATCH_KEYS_WITHOUT_INDEX: usize = 10_000;
 /// A batch whose values are larger is halved.
@@ -94,7 +95,8 @@ enum Detail {
 
 impl<'a> Walk<'a> {
     pub(super) fn new(table: &'a Table, servers: &'a mut Servers, tally: &'a mut Tally) -> Self {
-        let n_batch_keys = if table.plan.has_unique_key { BATCH_KEYS } else { BATCH_KEYS_WITHOUT_INDEX };
+        let n_batch_keys =
+            if table.plan.has_unique_key { BATCH_KEYS } else { BATCH_KEYS_WITHOUT_INDEX };
         let blocked = BTreeSet::new();
         let eviction = Eviction::None;
         Self { table, servers, tally, n_batch_keys, blocked, n_blocked_bytes: 0, eviction }
@@ -134,12 +136,19 @@ impl<'a> Walk<'a> {
     }
 
     /// `None` if the rest of the table is one chunk.
-    async fn bound(&mut self, traversal: &Traversal, driver: Server, lower: Option<&RowKey>) -> Result<Option<RowKey>> {
+    async fn bound(
+        &mut self,
+        traversal: &Traversal,
+        driver: Server,
+        lower: Option<&RowKey>,
+    ) -> Result<Option<RowKey>> {
         let server = match driver {
             Server::Source => &mut self.servers.source,
             Server::Target => &mut self.servers.target,
         };
-        Ok(server.bound(&self.table.plan.readers(driver)[0], &traversal.order, lower, CHUNK_ROWS).await?)
+        Ok(server
+            .bound(&self.table.plan.readers(driver)[0], &traversal.order, lower, CHUNK_ROWS)
+            .await?)
     }
 
     async fn chunk(&mut self, traversal: &Traversal, chunk: &Chunk) -> Result<()> {
@@ -157,18 +166,29 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    async fn digests(&mut self, traversal: &Traversal, chunk: &Chunk, only: Option<BTreeSet<usize>>) -> Result<[Digest; 2]> {
+    async fn digests(
+        &mut self,
+        traversal: &Traversal,
+        chunk: &Chunk,
+        only: Option<BTreeSet<usize>>,
+    ) -> Result<[Digest; 2]> {
         let source = Side::Table(&mut self.servers.source, self.table.in_source());
         let target = Side::Table(&mut self.servers.target, &self.table.plan.target);
         Ok(Box::pin(digests(source, target, traversal, chunk, only)).await?)
     }
 
-    /// Repairs the suspects, each of which comes with whether the former source and the target have its key.
-    async fn settle(&mut self, traversal: &Traversal, suspects: Vec<(Key, [bool; 2])>) -> Result<()> {
+    /// Repairs the suspects, each of which comes with whether the former source and the target have
+    /// its key.
+    async fn settle(
+        &mut self,
+        traversal: &Traversal,
+        suspects: Vec<(Key, [bool; 2])>,
+    ) -> Result<()> {
         // An earlier traversal has covered the keys of the former source.
         let wants_only_missing = traversal.looks_up && traversal.driver == Server::Target;
         let mut suspects = BTreeMap::from_iter(suspects);
-        suspects.retain(|key, sides| !((wants_only_missing && sides[0]) || self.blocked.contains(key)));
+        suspects
+            .retain(|key, sides| !((wants_only_missing && sides[0]) || self.blocked.contains(key)));
         let keys: Vec<Key> = suspects.keys().cloned().collect();
         let detail = if self.servers.writer.is_some() { Detail::Target } else { Detail::None };
         let mut n_done = 0;
@@ -179,7 +199,8 @@ impl<'a> Walk<'a> {
             let n_read = batch.len();
             batch.retain(|key, versions| {
                 let [in_source, in_target] = suspects[key];
-                !((in_source && versions.in_source.is_absent()) || (in_target && versions.in_target.is_absent()))
+                !((in_source && versions.in_source.is_absent())
+                    || (in_target && versions.in_target.is_absent()))
             });
             if self.servers.is_final && batch.len() < n_read {
                 return Err(Error::Vanished);
@@ -212,9 +233,12 @@ impl<'a> Walk<'a> {
 
         let keys: Vec<Key> = batch.keys().cloned().collect();
         let mut stored: BTreeMap<Key, Found> = BTreeMap::new();
-        let add = |row: &Row, _: &[Option<&[u8]>]| stored.entry(row.key().to_vec()).or_default().add(row);
+        let add =
+            |row: &Row, _: &[Option<&[u8]>]| stored.entry(row.key().to_vec()).or_default().add(row);
         self.servers.source.look_up_with(self.table.in_source(), ("NULL", 1), &keys, add).await?;
-        let is_equal = batch.iter().all(|(key, versions)| stored.remove(key).unwrap_or_default() == versions.in_target);
+        let is_equal = batch
+            .iter()
+            .all(|(key, versions)| stored.remove(key).unwrap_or_default() == versions.in_target);
         if is_equal { Ok(()) } else { Err(Error::ValueNotKept) }
     }
 
@@ -235,9 +259,11 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// The deletes, which free unique values and so come first; the other statements; and the key of each of those.
+    /// The deletes, which free unique values and so come first; the other statements; and the key
+    /// of each of those.
     fn statements(&self, batch: &Batch) -> Result<(Vec<Write>, Vec<Write>, Vec<Key>)> {
-        let mut deletes = Vec::from_iter(self.delete_all(batch, |versions| versions.in_target.is_absent())?);
+        let mut deletes =
+            Vec::from_iter(self.delete_all(batch, |versions| versions.in_target.is_absent())?);
         let mut writes = Vec::new();
         let mut keys = Vec::new();
         for (key, versions) in batch {
@@ -258,7 +284,11 @@ impl<'a> Walk<'a> {
     }
 
     /// The statement that deletes all rows of the selected keys, if the former source has any.
-    fn delete_all(&self, batch: &Batch, is_selected: impl Fn(&Versions) -> bool) -> Result<Option<Write>> {
+    fn delete_all(
+        &self,
+        batch: &Batch,
+        is_selected: impl Fn(&Versions) -> bool,
+    ) -> Result<Option<Write>> {
         let mut keys = Vec::new();
         let mut hashes = BTreeSet::new();
         let mut n_rows = 0;
@@ -272,7 +302,8 @@ impl<'a> Walk<'a> {
         if keys.is_empty() { Ok(None) } else { self.table.delete(&keys, &hashes, n_rows).map(Some) }
     }
 
-    /// Rewrites the blocked rows in one transaction. The reading connection sees their kept columns until it commits.
+    /// Rewrites the blocked rows in one transaction. The reading connection sees their kept columns
+    /// until it commits.
     async fn exchange(&mut self) -> Result<()> {
         if self.blocked.is_empty() {
             return Ok(());
@@ -293,7 +324,8 @@ impl<'a> Walk<'a> {
             }
             if !self.writer()?.execute(&inserts).await?.is_empty() {
                 self.writer()?.roll_back().await?;
-                // While the target changes, rows that were read at different times may well conflict.
+                // While the target changes, rows that were read at different times may well
+                // conflict.
                 return if self.servers.is_final { Err(Error::Duplicate) } else { Ok(()) };
             }
         }
@@ -322,7 +354,8 @@ impl<'a> Walk<'a> {
         Ok(self.writer()?.commit().await?)
     }
 
-    /// Begins a transaction, deletes the blocked rows in it, and returns their keys, which are no longer blocked.
+    /// Begins a transaction, deletes the blocked rows in it, and returns their keys, which are no
+    /// longer blocked.
     async fn begin_deleting_blocked(&mut self) -> Result<Vec<Key>> {
         let keys = Vec::from_iter(std::mem::take(&mut self.blocked));
         let mut n_done = 0;
@@ -340,7 +373,8 @@ impl<'a> Walk<'a> {
     async fn begin(&mut self) -> Result<&mut Writer> {
         let has_transactions = self.table.has_transactions();
         let writer = self.writer()?;
-        let is_granted = if has_transactions { writer.begin().await? } else { writer.begin_unmarked().await? };
+        let is_granted =
+            if has_transactions { writer.begin().await? } else { writer.begin_unmarked().await? };
         if is_granted { Ok(writer) } else { Err(Error::Revoked) }
     }
 
@@ -348,20 +382,25 @@ impl<'a> Walk<'a> {
         self.servers.writer.as_mut().ok_or(Error::Revoked)
     }
 
-    /// Reads both sides for as many of the first of `keys` as fit into a batch, at least one. The keys are distinct.
+    /// Reads both sides for as many of the first of `keys` as fit into a batch, at least one. The
+    /// keys are distinct.
     async fn read(&mut self, keys: &[Key], detail: Detail) -> Result<Batch> {
         let table = self.table;
         let in_source = self.table.in_source();
         let key_hash = in_source.key_hash();
         loop {
             let keys = &keys[..in_source.batch_len(keys, self.n_batch_keys).min(self.n_batch_keys)];
-            let mut batch: Batch = keys.iter().map(|key| (key.clone(), Versions::default())).collect();
+            let mut batch: Batch =
+                keys.iter().map(|key| (key.clone(), Versions::default())).collect();
             let mut budget = Budget { n_bytes: 0, is_limited: keys.len() > 1 };
 
             let list = if detail == Detail::None { ("NULL", 1) } else { table.select_list() };
             let add = |row: &Row, selected: &[Option<&[u8]>]| {
                 let Some(versions) = batch.get_mut(row.key()) else { return };
-                if versions.in_target.is_absent() && detail != Detail::None && budget.admits(selected) {
+                if versions.in_target.is_absent()
+                    && detail != Detail::None
+                    && budget.admits(selected)
+                {
                     versions.values = table.values(selected);
                 }
                 versions.in_target.add(row);
@@ -372,7 +411,8 @@ impl<'a> Walk<'a> {
                     if let Some(versions) = batch.get_mut(row.key())
                         && budget.admits(selected)
                     {
-                        versions.kept = selected.iter().map(|value| value.map(<[u8]>::to_vec)).collect();
+                        versions.kept =
+                            selected.iter().map(|value| value.map(<[u8]>::to_vec)).collect();
                     }
                 };
                 self.servers.source.look_up_with(in_source, list, keys, add).await?;
@@ -383,7 +423,9 @@ impl<'a> Walk<'a> {
             }
 
             let add = |row: &Row, selected: &[Option<&[u8]>]| {
-                let (Some(versions), [Some(hash)]) = (batch.get_mut(row.key()), selected) else { return };
+                let (Some(versions), [Some(hash)]) = (batch.get_mut(row.key()), selected) else {
+                    return;
+                };
                 versions.in_source.add(row);
                 versions.hashes.insert(String::from_utf8_lossy(hash).into_owned());
             };

@@ -1,12 +1,18 @@
 //! Keeps an applier waiting for its DDL after its binlog reader has stopped.
 //! Such an applier is *left behind*, and never writes again.
 //!
-//! MySQL and MariaDB abort a statement that waits for a lock when its client disconnects. And only the client learns
-//! why a statement failed, or whether one ran that leaves the table definition unchanged. So the applier keeps its
-//! connection until the response arrives, and stores it for the applier that *adopts* (takes over) the DDL. The key is
-//! the UUID of the DDL's intent.
+//! MySQL and MariaDB abort a statement that waits for a lock when its client disconnects. And only
+//! the client learns why a statement failed, or whether one ran that leaves the table definition
+//! unchanged. So the applier keeps its connection until the response arrives, and stores it for the
+//! applier that *adopts* (takes over) the DDL. The key is the UUID of the DDL's intent.
 
-use std::{collections::BTreeMap, sync::{Arc, atomic::{AtomicBool, Ordering}}};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use dm_fence::{Intent, ServerRun};
 use dm_mysql::error_number;
@@ -20,8 +26,9 @@ pub struct DdlWaiting {
 }
 
 impl DdlWaiting {
-    /// Call it while the applier's future is not being polled. True: polling it further is safe, and it returns from
-    /// [`execute_ddl`](crate::fence::Applier::execute_ddl) when the statement is over. False: drop it.
+    /// Call it while the applier's future is not being polled. True: polling it further is safe,
+    /// and it returns from [`execute_ddl`](crate::fence::Applier::execute_ddl) when the statement
+    /// is over. False: drop it.
     pub fn leave(&self) -> bool {
         self.is_left.store(true, Ordering::SeqCst);
         self.is_waiting.load(Ordering::SeqCst)
@@ -40,8 +47,8 @@ impl DdlWaiting {
 /// What the server has answered to a statement: nothing, or the number and the text of an error.
 pub(in crate::fence) type Answer = Result<(), (u16, String)>;
 
-/// `None` if the error does not show how the statement has ended. A server that closes the connection may have executed
-/// it.
+/// `None` if the error does not show how the statement has ended. A server that closes the
+/// connection may have executed it.
 pub(in crate::fence) fn answer(error: Option<mysql_async::Error>) -> Option<Answer> {
     match error {
         None => Some(Ok(())),
@@ -64,7 +71,9 @@ impl LeftAnswers {
     /// `None` after a restart of the server, which may have lost the statement's effect.
     pub(in crate::fence) fn of(&self, sent: &Intent, now: &ServerRun) -> Option<Answer> {
         let all = self.0.lock();
-        all.get(&sent.uuid).filter(|(server, _)| server.is_same_run(now)).map(|(_, answer)| answer.clone())
+        all.get(&sent.uuid)
+            .filter(|(server, _)| server.is_same_run(now))
+            .map(|(_, answer)| answer.clone())
     }
 }
 
@@ -75,7 +84,8 @@ mod tests {
     #[test]
     fn a_closed_connection_does_not_say_that_a_statement_has_failed() {
         let said = |code| {
-            let error = mysql_async::ServerError { code, message: String::new(), state: String::new() };
+            let error =
+                mysql_async::ServerError { code, message: String::new(), state: String::new() };
             answer(Some(mysql_async::Error::Server(error)))
         };
         assert_eq!([1053, 1927, 3169].map(said), [None, None, None]);

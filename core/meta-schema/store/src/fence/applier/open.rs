@@ -1,11 +1,12 @@
-//! Opens an applier's connection (control-plane.md D0): checks that the target still has every acknowledged commit,
-//! kills the applier's earlier connections, and registers the new one under the epoch check.
+//! Opens an applier's connection (control-plane.md D0): checks that the target still has every
+//! acknowledged commit, kills the applier's earlier connections, and registers the new one under
+//! the epoch check.
 //!
-//! The registration is committed before anything else is written: a successor could not kill a connection whose id is
-//! only in an open transaction.
+//! The registration is committed before anything else is written: a successor could not kill a
+//! connection whose id is only in an open transaction.
 //!
-//! A progress row's `row_version` below an acknowledged one shows that the target lost commits (exactly-once.md, rule
-//! 4).
+//! A progress row's `row_version` below an acknowledged one shows that the target lost commits
+//! (exactly-once.md, rule 4).
 
 use std::time::Duration;
 
@@ -52,16 +53,22 @@ impl Applier {
         let facts = facts(&mut conn).await.map_err(not_committed)?;
         let now = facts.run();
         if now.uuid != self.server.uuid {
-            // The other server may still have sessions of ours: takeover waits until they have ended.
-            return Err(ApplierOutcome::TargetChanged { before: self.server.uuid.clone(), now: now.uuid });
+            // The other server may still have sessions of ours: takeover waits until they have
+            // ended.
+            return Err(ApplierOutcome::TargetChanged {
+                before: self.server.uuid.clone(),
+                now: now.uuid,
+            });
         }
         self.check_commits(&mut conn).await?;
-        // Kill this applier's earlier connections, unless the server has restarted and may have reused their ids.
+        // Kill this applier's earlier connections, unless the server has restarted and may have
+        // reused their ids.
         for stale in self.stale.iter().filter(|stale| stale.server.is_same_run(&now)) {
             session::kill(&mut conn, &facts, stale).await.map_err(not_committed)?;
         }
-        let session =
-            session::identify(&mut conn, &facts, self.target.epoch, Some(self.row())).await.map_err(not_committed)?;
+        let session = session::identify(&mut conn, &facts, self.target.epoch, Some(self.row()))
+            .await
+            .map_err(not_committed)?;
         self.n_opened += 1;
         self.connected = Some(ApplierConnection { conn, session, facts });
         let registered = self.register().await;
@@ -73,7 +80,8 @@ impl Applier {
 
     /// Rule 4: checks whether the target still has all acknowledged commits of all appliers.
     async fn check_commits(&self, conn: &mut Conn) -> Result<(), ApplierOutcome> {
-        // What is known is read before the rows: a commit in between makes the rows newer, never older.
+        // What is known is read before the rows: a commit in between makes the rows newer, never
+        // older.
         let comparison = ComparisonGuard::begin(&self.target);
         compare(conn, &self.target, &comparison.known).await
     }
@@ -84,15 +92,20 @@ impl Applier {
         is_tidb.then(|| self.target.acknowledged().clone())
     }
 
-    /// Rule 4 for a target that can go back in time while its connections stay open (FLASHBACK CLUSTER). The fence alone
-    /// would let an applier pass that was idle since that time, and its watermark would cover the lost commits of the
-    /// others. Drops the connection on failure.
+    /// Rule 4 for a target that can go back in time while its connections stay open (FLASHBACK
+    /// CLUSTER). The fence alone would let an applier pass that was idle since that time, and its
+    /// watermark would cover the lost commits of the others. Drops the connection on failure.
     pub(in crate::fence) async fn check_flashback(
         &mut self,
         expected: Option<Acknowledged>,
     ) -> Result<(), ApplierOutcome> {
-        let (Some(expected), Some(connected)) = (expected, &mut self.connected) else { return Ok(()) };
-        let compared = tokio::time::timeout(self.answer_timeout, compare(&mut connected.conn, &self.target, &expected));
+        let (Some(expected), Some(connected)) = (expected, &mut self.connected) else {
+            return Ok(());
+        };
+        let compared = tokio::time::timeout(
+            self.answer_timeout,
+            compare(&mut connected.conn, &self.target, &expected),
+        );
         let error = Error::Timeout { seconds: self.answer_timeout.as_secs() };
         let compared = compared.await.unwrap_or(Err(ApplierOutcome::NotCommitted { error }));
         if compared.is_err() {
@@ -109,7 +122,8 @@ impl Applier {
             row_version: 0,
             batch_crc: 0,
         };
-        // Lock the progress row, retrying on lock wait timeouts, and register only if it still has our epoch.
+        // Lock the progress row, retrying on lock wait timeouts, and register only if it still has
+        // our epoch.
         for n_tries in 1.. {
             let Some(ApplierConnection { conn, session, .. }) = &mut self.connected else {
                 break;
@@ -118,19 +132,23 @@ impl Applier {
                 error: Error::Query { doing: "register an applier's connection", source },
             };
             conn.query_drop("BEGIN").await.map_err(not_committed)?;
-            let rows = match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier)).await {
-                Ok(rows) => rows,
-                Err(row::ReadError::Server(error))
-                    if n_tries < Self::REGISTER_TRIES
-                        && error_number::number(&error).is_some_and(error_number::is_lock_timeout) =>
+            let rows =
+                match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier))
+                    .await
                 {
-                    // The transaction of an earlier connection is still being rolled back.
-                    conn.query_drop("ROLLBACK").await.map_err(not_committed)?;
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                    continue;
-                }
-                Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
-            };
+                    Ok(rows) => rows,
+                    Err(row::ReadError::Server(error))
+                        if n_tries < Self::REGISTER_TRIES
+                            && error_number::number(&error)
+                                .is_some_and(error_number::is_lock_timeout) =>
+                    {
+                        // The transaction of an earlier connection is still being rolled back.
+                        conn.query_drop("ROLLBACK").await.map_err(not_committed)?;
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                        continue;
+                    }
+                    Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
+                };
             if let Some(row) = rows.first()
                 && row.epoch == attempt.epoch
                 && row.cluster_id == attempt.cluster_id
@@ -147,7 +165,8 @@ impl Applier {
                 fail_point::pass("registered");
                 return Ok(());
             }
-            // The row is missing or not ours. Report that like an epoch check whose UPDATE matched 0 rows.
+            // The row is missing or not ours. Report that like an epoch check whose UPDATE matched
+            // 0 rows.
             let verdict = classify_update(&attempt, 0, rows.first());
             return Err(ApplierOutcome::of_fence(verdict).unwrap_or(ApplierOutcome::RowMissing));
         }
@@ -156,15 +175,22 @@ impl Applier {
 }
 
 /// Fails if a progress row is older than `known` says.
-async fn compare(conn: &mut Conn, target: &FenceTarget, known: &Acknowledged) -> Result<(), ApplierOutcome> {
-    let rows = match row::read(conn, target, row::Which::All, row::Lock::Without, RowColumns::Ignored).await {
-        Ok(found) => found.rows,
-        // The meta tables are gone.
-        Err(row::ReadError::Server(error)) if dm_mysql::catalog::schema::is_absent(&error) => {
-            return Err(ApplierOutcome::RowMissing);
-        }
-        Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
-    };
+async fn compare(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    known: &Acknowledged,
+) -> Result<(), ApplierOutcome> {
+    let rows =
+        match row::read(conn, target, row::Which::All, row::Lock::Without, RowColumns::Ignored)
+            .await
+        {
+            Ok(found) => found.rows,
+            // The meta tables are gone.
+            Err(row::ReadError::Server(error)) if dm_mysql::catalog::schema::is_absent(&error) => {
+                return Err(ApplierOutcome::RowMissing);
+            }
+            Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
+        };
     match known.lost(&rows) {
         None => Ok(()),
         Some(lost) if lost.found == 0 => Err(ApplierOutcome::RowMissing),

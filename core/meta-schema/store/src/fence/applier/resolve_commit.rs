@@ -1,11 +1,12 @@
 //! Determines the outcome of a COMMIT whose response was lost.
 //!
-//! Every transaction of an applier increments `row_version` in its progress row in the target, and stores a checksum
-//! there. So the applier reconnects, kills the old connection, and locks and reads that row. It then commits a *probe*,
-//! an UPDATE that increments the version again, so that the old transaction cannot commit later.
+//! Every transaction of an applier increments `row_version` in its progress row in the target, and
+//! stores a checksum there. So the applier reconnects, kills the old connection, and locks and
+//! reads that row. It then commits a *probe*, an UPDATE that increments the version again, so that
+//! the old transaction cannot commit later.
 //!
-//! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the probe's own COMMIT was
-//! acknowledged.
+//! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the probe's own
+//! COMMIT was acknowledged.
 
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ impl Applier {
     /// Tries before it gives up, with growing pauses: about 15 s if connecting fails at once.
     const RESOLVE_TRIES: u32 = 20;
 
-    /// Finds out the outcome of `attempt`. `owner_row_version` is the one that its owner expected before it.
+    /// Finds out the outcome of `attempt`. `owner_row_version` is the one that its owner expected
+    /// before it.
     pub(in crate::fence) async fn resolve(
         &mut self,
         attempt: &Attempt,
@@ -44,7 +46,8 @@ impl Applier {
         let mut lost_probes = 0;
         let mut last = lost;
         let mut pauses = Pauses::new(Duration::from_millis(80), Duration::from_secs(1));
-        // A probe's response may be lost too. Count such probes, because each may have incremented the version.
+        // A probe's response may be lost too. Count such probes, because each may have incremented
+        // the version.
         for n_tries in 0..Self::RESOLVE_TRIES {
             if n_tries > 0 {
                 tokio::time::sleep(pauses.after_failure()).await;
@@ -69,16 +72,27 @@ impl Applier {
         ApplierOutcome::Unresolved { error: last }
     }
 
-    async fn probe(&mut self, attempt: &Attempt, owner_row_version: u64, lost_probes: u64) -> ProbeResult {
+    async fn probe(
+        &mut self,
+        attempt: &Attempt,
+        owner_row_version: u64,
+        lost_probes: u64,
+    ) -> ProbeResult {
         let row = self.row();
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
-            return ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source: closed() });
+            return ProbeResult::Failed(Error::Query {
+                doing: "resolve a lost commit",
+                source: closed(),
+            });
         };
-        let failed = |source| ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source });
+        let failed =
+            |source| ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source });
         if let Err(source) = conn.query_drop("BEGIN").await {
             return failed(source);
         }
-        let rows = match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier)).await {
+        let rows = match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier))
+            .await
+        {
             Ok(rows) => rows,
             Err(error) => return ProbeResult::Failed(error.into()),
         };
@@ -95,7 +109,9 @@ impl Applier {
                 return ProbeResult::Ended(ApplierOutcome::Broken(breach));
             }
         };
-        if let Err(source) = conn.query_drop(row::probe_sql(&self.target, row, row_version, committed)).await {
+        if let Err(source) =
+            conn.query_drop(row::probe_sql(&self.target, row, row_version, committed)).await
+        {
             return failed(source);
         }
         if conn.affected_rows() != 1 {
@@ -110,7 +126,8 @@ impl Applier {
             return ProbeResult::Ended(outcome);
         }
         fail_point::pass("resolved");
-        // The stored version is now `row_version + 1`. The caller increments its own count only after a commit.
+        // The stored version is now `row_version + 1`. The caller increments its own count only
+        // after a commit.
         let counted = if committed {
             CommitVerdict::Committed { row_version }
         } else {
@@ -118,7 +135,11 @@ impl Applier {
         };
         self.ahead = counted.ahead(owner_row_version).unwrap_or_default();
         ProbeResult::Ended(if committed {
-            ApplierOutcome::Committed { affected: Vec::new(), batch_crc: attempt.batch_crc, resolved: true }
+            ApplierOutcome::Committed {
+                affected: Vec::new(),
+                batch_crc: attempt.batch_crc,
+                resolved: true,
+            }
         } else {
             let source = closed();
             ApplierOutcome::NotCommitted { error: Error::Query { doing: "commit", source } }

@@ -1,9 +1,11 @@
 //! What a running DDL is doing in the target, and what it waits for.
 //!
-//! This is only shown to users; no decision depends on it. What the target does not report is left out.
+//! This is only shown to users; no decision depends on it. What the target does not report is left
+//! out.
 //!
-//! MySQL and MariaDB show the statement in the processlist. TiDB runs it as a *job* in a cluster-wide queue. A *step
-//! that writes rows* is an INSERT or DELETE that DM executes as part of a DDL.
+//! MySQL and MariaDB show the statement in the processlist. TiDB runs it as a *job* in a
+//! cluster-wide queue. A *step that writes rows* is an INSERT or DELETE that DM executes as part of
+//! a DDL.
 
 use dm_fence::{DdlJob, JobState};
 use dm_model::{TableName, quoting::literal};
@@ -26,8 +28,8 @@ pub enum Activity {
         state: String,
         /// MySQL reports it only if `performance_schema` records stages.
         percent: Option<u64>,
-        /// While it waits for a metadata lock: connections whose transactions are older than the statement. While it
-        /// waits for a row: those that may have locked it.
+        /// While it waits for a metadata lock: connections whose transactions are older than the
+        /// statement. While it waits for a row: those that may have locked it.
         older: Vec<TargetClient>,
     },
     /// TiDB has no job for it, but one may still appear.
@@ -42,7 +44,8 @@ pub enum Activity {
         n_table_rows: u64,
         /// While it is queued: the first job before it, preferably one of the same table.
         behind: Option<(u64, JobState)>,
-        /// Connections whose transactions block it, or the job before it. `None`: the user may not see them.
+        /// Connections whose transactions block it, or the job before it. `None`: the user may not
+        /// see them.
         blockers: Option<Vec<TargetClient>>,
     },
 }
@@ -58,31 +61,49 @@ pub struct TargetClient {
 /// The status names at most this many connections.
 const MAX_CLIENTS: usize = 5;
 
-pub(in crate::fence) async fn of_connection(conn: &mut Conn, product: Product, id: u64) -> Activity {
+pub(in crate::fence) async fn of_connection(
+    conn: &mut Conn,
+    product: Product,
+    id: u64,
+) -> Activity {
     if let Some(older) = row_lock_holders(conn, product, id).await {
-        return Activity::Statement { state: "waiting for a row lock".to_owned(), percent: None, older };
+        return Activity::Statement {
+            state: "waiting for a row lock".to_owned(),
+            percent: None,
+            older,
+        };
     }
     if product == Product::TiDb {
         return Activity::Unknown;
     }
-    let sql = format!("SELECT COALESCE(state, ''), time FROM information_schema.processlist WHERE id = {id}");
-    let Some((state, seconds)) = first::<(String, i64)>(conn, sql).await else { return Activity::Unknown };
+    let sql = format!(
+        "SELECT COALESCE(state, ''), time FROM information_schema.processlist WHERE id = {id}"
+    );
+    let Some((state, seconds)) = first::<(String, i64)>(conn, sql).await else {
+        return Activity::Unknown;
+    };
     let sql = if product == Product::MariaDb {
-        format!("SELECT FLOOR(progress) FROM information_schema.processlist WHERE id = {id} AND progress > 0")
+        format!(
+            "SELECT FLOOR(progress) FROM information_schema.processlist \
+             WHERE id = {id} AND progress > 0"
+        )
     } else {
         format!(
-            "SELECT FLOOR(100 * work_completed / work_estimated) FROM performance_schema.events_stages_current \
-             JOIN performance_schema.threads USING (thread_id) WHERE processlist_id = {id} AND work_estimated > 0"
+            "SELECT FLOOR(100 * work_completed / work_estimated) \
+             FROM performance_schema.events_stages_current JOIN performance_schema.threads USING \
+             (thread_id) WHERE processlist_id = {id} AND work_estimated > 0"
         )
     };
     let percent = first(conn, sql).await;
     let mut older = Vec::new();
     if state.contains("metadata lock") {
-        // `trx_started` is in the time zone of the server's machine. Both times are rounded to seconds.
+        // `trx_started` is in the time zone of the server's machine. Both times are rounded to
+        // seconds.
         let sql = format!(
             "SELECT id, CONCAT(user, '@', host) FROM information_schema.processlist \
-             JOIN information_schema.innodb_trx ON trx_mysql_thread_id = id WHERE id <> {id} \
-             AND trx_started <= CONVERT_TZ(NOW(), '+00:00', 'SYSTEM') - INTERVAL {seconds} - 1 SECOND ORDER BY trx_started"
+             JOIN information_schema.innodb_trx ON trx_mysql_thread_id = id \
+             WHERE id <> {id} AND trx_started <= CONVERT_TZ(NOW(), '+00:00', \
+             'SYSTEM') - INTERVAL {seconds} - 1 SECOND ORDER BY trx_started"
         );
         older = clients(conn, sql).await.unwrap_or_default();
     }
@@ -96,36 +117,45 @@ async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<
         let prefix = cluster_prefix(conn).await;
         let select = "SELECT /*+ MAX_EXECUTION_TIME(2000) */";
         let transactions = format!("information_schema.{prefix}tidb_trx");
-        let sql = format!("{select} id FROM {transactions} WHERE session_id = {id} AND state = 'LockWaiting'");
+        let sql = format!(
+            "{select} id FROM {transactions} WHERE session_id = {id} AND state = 'LockWaiting'"
+        );
         let waiting: u64 = first(conn, sql).await?;
         let sql = format!(
             "{select} DISTINCT {account} FROM information_schema.data_lock_waits w \
              JOIN {transactions} t ON t.id = w.current_holding_trx_id \
-             JOIN information_schema.{prefix}processlist p ON p.id = t.session_id WHERE w.trx_id = {waiting}"
+             JOIN information_schema.{prefix}processlist p ON p.id = t.session_id \
+             WHERE w.trx_id = {waiting}"
         );
         return Some(clients(conn, sql).await.unwrap_or_default());
     }
     let transactions = "information_schema.innodb_trx";
-    let sql = format!("SELECT trx_id FROM {transactions} WHERE trx_mysql_thread_id = {id} AND trx_state = 'LOCK WAIT'");
+    let sql = format!(
+        "SELECT trx_id FROM {transactions} WHERE trx_mysql_thread_id = {id} \
+         AND trx_state = 'LOCK WAIT'"
+    );
     let waiting: u64 = first(conn, sql).await?;
     // The first is that of MariaDB and MySQL 5.7.
-    for (waits, trx) in
-        [("information_schema.innodb_lock_waits", "trx"), ("performance_schema.data_lock_waits", "engine_transaction")]
-    {
+    for (waits, trx) in [
+        ("information_schema.innodb_lock_waits", "trx"),
+        ("performance_schema.data_lock_waits", "engine_transaction"),
+    ] {
         let sql = format!(
-            "SELECT DISTINCT {account} FROM {waits} w JOIN {transactions} t ON t.trx_id = w.blocking_{trx}_id \
-             JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE w.requesting_{trx}_id = {waiting}"
+            "SELECT DISTINCT {account} FROM {waits} w JOIN {transactions} t \
+             ON t.trx_id = w.blocking_{trx}_id JOIN information_schema.processlist p \
+             ON p.id = t.trx_mysql_thread_id WHERE w.requesting_{trx}_id = {waiting}"
         );
         if let holders @ Some(_) = clients(conn, sql).await.filter(|all| !all.is_empty()) {
             return holders;
         }
     }
-    // The lock wait tables are inaccessible or disabled. List all transactions that hold row locks and predate the
-    // wait.
+    // The lock wait tables are inaccessible or disabled. List all transactions that hold row locks
+    // and predate the wait.
     let sql = format!(
-        "SELECT {account} FROM {transactions} t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
-         JOIN {transactions} ours ON ours.trx_id = {waiting} \
-         WHERE p.id <> {id} AND t.trx_rows_locked > 0 AND t.trx_started <= ours.trx_wait_started ORDER BY t.trx_started"
+        "SELECT {account} FROM {transactions} t JOIN information_schema.processlist p \
+         ON p.id = t.trx_mysql_thread_id JOIN {transactions} ours ON ours.trx_id = {waiting} \
+         WHERE p.id <> {id} AND t.trx_rows_locked > 0 AND t.trx_started <= ours.trx_wait_started \
+         ORDER BY t.trx_started"
     );
     Some(clients(conn, sql).await.unwrap_or_default())
 }
@@ -136,8 +166,9 @@ pub(in crate::fence) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &Tabl
     if state == JobState::Queued {
         let sql = format!(
             "SELECT other.job_id, JSON_EXTRACT(CAST(other.job_meta AS CHAR), '$.state') \
-             FROM mysql.tidb_ddl_job other JOIN mysql.tidb_ddl_job ours ON other.job_id < ours.job_id \
-             WHERE ours.job_id = {id} ORDER BY other.table_ids = ours.table_ids DESC, other.job_id LIMIT 1"
+             FROM mysql.tidb_ddl_job other JOIN mysql.tidb_ddl_job ours \
+             ON other.job_id < ours.job_id WHERE ours.job_id = {id} \
+             ORDER BY other.table_ids = ours.table_ids DESC, other.job_id LIMIT 1"
         );
         behind = first(conn, sql).await.map(|(id, state)| (id, JobState::of_number(state)));
     }
@@ -146,7 +177,8 @@ pub(in crate::fence) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &Tabl
         let schema = literal(&table.schema);
         let table = literal(&table.table);
         let sql = format!(
-            "SELECT table_rows FROM information_schema.tables WHERE table_schema = {schema} AND table_name = {table}"
+            "SELECT table_rows FROM information_schema.tables WHERE table_schema = {schema} \
+             AND table_name = {table}"
         );
         n_table_rows = first(conn, sql).await.unwrap_or_default();
     }
@@ -155,12 +187,12 @@ pub(in crate::fence) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &Tabl
     Activity::Job { id, state, is_stopped_by_system, n_rows, n_table_rows, behind, blockers }
 }
 
-/// The query for the connections that block a job of TiDB. Short transactions come and go, and are not named.
-/// `prefix` is `cluster_` to ask all servers, or empty.
+/// The query for the connections that block a job of TiDB. Short transactions come and go, and are
+/// not named. `prefix` is `cluster_` to ask all servers, or empty.
 pub fn blockers_sql(job: u64, prefix: &str) -> String {
     format!(
-        "SELECT /*+ MAX_EXECUTION_TIME(2000) */ DISTINCT p.id, CONCAT(p.user, '@', p.host) FROM mysql.tidb_mdl_info m \
-         JOIN information_schema.{prefix}tidb_trx t \
+        "SELECT /*+ MAX_EXECUTION_TIME(2000) */ DISTINCT p.id, CONCAT(p.user, '@', p.host) \
+         FROM mysql.tidb_mdl_info m JOIN information_schema.{prefix}tidb_trx t \
          ON JSON_OVERLAPS(CONCAT('[', m.table_ids, ']'), CONCAT('[', t.related_table_ids, ']')) \
          JOIN information_schema.{prefix}processlist p ON p.id = t.session_id \
          WHERE m.job_id = {job} AND TIDB_PARSE_TSO(t.id) < NOW(3) - INTERVAL 1 SECOND ORDER BY p.id"

@@ -1,20 +1,26 @@
-//! Sends a DDL in one multi-statement packet that has no effect if another worker has taken over, however late it
-//! arrives: `BEGIN; fence; check; mark the intent as sent; DDL`.
+//! Sends a DDL in one multi-statement packet that has no effect if another worker has taken over,
+//! however late it arrives: `BEGIN; fence; check; mark the intent as sent; DDL`.
 //!
 //! The *check* raises an error if the fence matched no row. The DDL's implicit commit commits
 //! both UPDATEs before it runs. `GET_LOCK` shows other workers that it is still running.
 //!
-//! A *step* that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit; [`row_step`] has
-//! the rules for one that writes. The statement's text enters the packet only as a [`SingleStatement`].
+//! A *step* that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit;
+//! [`row_step`] has the rules for one that writes. The statement's text enters the packet only as a
+//! [`SingleStatement`].
 //!
-//! `ahead` counts increments of the progress row's `row_version` that the caller does not count. An applier that is
-//! left behind only stores the response for its successor.
+//! `ahead` counts increments of the progress row's `row_version` that the caller does not count. An
+//! applier that is left behind only stores the response for its successor.
 
 use std::time::{Duration, Instant};
 
-use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, as_row_step, classify_sent};
+use dm_fence::{
+    Attempt, FenceUpdate, Intent, IntentState, TableEvidence, as_row_step, classify_sent,
+};
 use dm_model::{Flavor, quoting::literal};
-use dm_mysql::{Error, Product, ServerFacts, SingleStatement, error_number, query::{packet, single_statement}};
+use dm_mysql::{
+    Error, Product, ServerFacts, SingleStatement, error_number,
+    query::{packet, single_statement},
+};
 use mysql_async::prelude::Queryable;
 
 use super::{DdlPiece, Executed, INTERRUPTED, RunningDdl, settings_sql, watch::watch};
@@ -57,8 +63,9 @@ impl DdlPacket {
         let dml = sql.strip_suffix("; COMMIT");
         let is_step = as_row_step(sql).is_some();
         let check = check_sql(facts);
-        // `mark` is an SQL comment with the intent's UUID. On TiDB, a worker that takes over does not kill marked
-        // statements. A read-only step stays unmarked, because that worker could not get its result anyway.
+        // `mark` is an SQL comment with the intent's UUID. On TiDB, a worker that takes over does
+        // not kill marked statements. A read-only step stays unmarked, because that worker could
+        // not get its result anyway.
         let mark = if facts.is_tidb && dml.is_some() && !is_step { "" } else { mark };
         let statement = SingleStatement::marked(mark, dml.unwrap_or(sql));
         let mut packet = Self::default();
@@ -87,7 +94,12 @@ impl DdlPacket {
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        self.statements.iter().map(|(_, sql)| sql.as_str()).collect::<Vec<_>>().join(";").into_bytes()
+        self.statements
+            .iter()
+            .map(|(_, sql)| sql.as_str())
+            .collect::<Vec<_>>()
+            .join(";")
+            .into_bytes()
     }
 
     /// What has failed if the error `number` follows `n_results` results.
@@ -95,7 +107,9 @@ impl DdlPacket {
         match self.statements.get(n_results) {
             // TiDB parses the whole packet before it executes the first statement.
             _ if n_results == 0 && product == Product::TiDb => Failed::Ddl,
-            Some((Failed::StepEnd, _)) if error_number::refuses_rows_at_commit(number) => Failed::Ddl,
+            Some((Failed::StepEnd, _)) if error_number::refuses_rows_at_commit(number) => {
+                Failed::Ddl
+            }
             Some((part, _)) => *part,
             // A query can also fail after its result has begun.
             None => Failed::Ddl,
@@ -103,11 +117,12 @@ impl DdlPacket {
     }
 }
 
-/// Fails unless the UPDATE before it changed one row. MariaDB's DO ignores errors, so a block is used there. It also
-/// rolls back, so that the row is unlocked even if the client does not return.
+/// Fails unless the UPDATE before it changed one row. MariaDB's DO ignores errors, so a block is
+/// used there. It also rolls back, so that the row is unlocked even if the client does not return.
 fn check_sql(facts: &ServerFacts) -> &'static str {
     if facts.flavor == Flavor::MariaDb && !facts.is_tidb {
-        "BEGIN NOT ATOMIC IF ROW_COUNT() <> 1 THEN ROLLBACK; SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'fenced'; END IF; END"
+        "BEGIN NOT ATOMIC IF ROW_COUNT() <> 1 THEN ROLLBACK; SIGNAL SQLSTATE '45000' \
+         SET MESSAGE_TEXT = 'fenced'; END IF; END"
     } else {
         "DO IF(ROW_COUNT() = 1, 1, JSON_LENGTH(CONCAT('fenced', CONNECTION_ID())))"
     }
@@ -122,7 +137,8 @@ impl Applier {
         finish: &FenceUpdate,
         notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Executed {
-        // Skip CREATE DATABASE for an existing schema: it would wait for all running DDLs there, and block later ones.
+        // Skip CREATE DATABASE for an existing schema: it would wait for all running DDLs there,
+        // and block later ones.
         if piece.ignorable == [SCHEMA_EXISTS]
             && (announced.before.hash.is_some() || self.has_schema(&piece.target.schema).await)
         {
@@ -155,24 +171,41 @@ impl Applier {
         let show = |activity| {
             let connection = (product != Product::TiDb || step.is_some()).then_some(id);
             let statement = piece.statement.clone();
-            notify(RunningDdl { statement, connection, age: since.elapsed(), is_adopted: false, activity });
+            notify(RunningDdl {
+                statement,
+                connection,
+                age: since.elapsed(),
+                is_adopted: false,
+                activity,
+            });
         };
         show(Activity::Unknown);
-        // From `sent` until `known`, the subtask counts this packet as a write with an unknown outcome.
+        // From `sent` until `known`, the subtask counts this packet as a write with an unknown
+        // outcome.
         self.target.sent();
         self.waiting.set(true);
         let results = tokio::select! {
             biased;
-            results = fail_point::sent("ddl", packet::run(conn, all.to_bytes(), FOR_EVER)) => results,
-            never = Box::pin(watch(self.target.connector(), (product, id), announced, &show)) => match never {},
-            error = dm_mysql::connector::liveness::lost(self.target.connector(), facts) => packet::Results::failed(error),
+            results = fail_point::sent("ddl", packet::run(conn, all.to_bytes(), FOR_EVER)) => {
+                results
+            }
+            never = Box::pin(watch(self.target.connector(), (product, id), announced, &show)) => {
+                match never {}
+            }
+            error = dm_mysql::connector::liveness::lost(self.target.connector(), facts) => {
+                packet::Results::failed(error)
+            }
         };
         self.waiting.set(false);
         if self.waiting.is_left() {
-            // Store only a conclusive response. After an error at a step's end, its intent shows whether it committed.
-            let is_at_step_end = |number| all.failed(results.affected.len(), product, number) == Failed::StepEnd;
+            // Store only a conclusive response. After an error at a step's end, its intent shows
+            // whether it committed.
+            let is_at_step_end =
+                |number| all.failed(results.affected.len(), product, number) == Failed::StepEnd;
             let answer = crate::fence::applier::ddl_waiting::answer(results.error);
-            if let Some(answer) = answer.filter(|it| !it.as_ref().is_err_and(|(number, _)| is_at_step_end(*number))) {
+            if let Some(answer) =
+                answer.filter(|it| !it.as_ref().is_err_and(|(number, _)| is_at_step_end(*number)))
+            {
                 self.target.left_answers.put(announced, facts.run(), answer);
                 self.target.known();
             }
@@ -185,7 +218,8 @@ impl Applier {
             self.leave(piece, announced).await;
             return Executed::Yes;
         };
-        let number = error_number::number(&source).filter(|number| !error_number::ends_connection(*number));
+        let number =
+            error_number::number(&source).filter(|number| !error_number::ends_connection(*number));
         let error = Error::execute(&piece.statement)(source);
         let executed = match number {
             None => self.unanswered(&attempt, finish, error).await,
@@ -194,7 +228,9 @@ impl Applier {
                 let affected = results.affected.last().copied().unwrap_or_default();
                 match all.failed(results.affected.len(), product, number) {
                     Failed::Check => Executed::Open(self.fence_failed(&attempt, affected).await),
-                    failed => self.refused(piece, announced, &attempt, failed, (number, error)).await,
+                    failed => {
+                        self.refused(piece, announced, &attempt, failed, (number, error)).await
+                    }
                 }
             }
         };
@@ -204,11 +240,15 @@ impl Applier {
         executed
     }
 
-    /// Whether the schema exists. False if the query fails; the following statement then reports the error.
+    /// Whether the schema exists. False if the query fails; the following statement then reports
+    /// the error.
     async fn has_schema(&mut self, schema: &str) -> bool {
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else { return false };
-        let answer =
-            tokio::time::timeout(self.answer_timeout, dm_mysql::catalog::schema::create_schema(conn, schema)).await;
+        let answer = tokio::time::timeout(
+            self.answer_timeout,
+            dm_mysql::catalog::schema::create_schema(conn, schema),
+        )
+        .await;
         if answer.is_err() {
             self.abandon();
         }
@@ -216,7 +256,11 @@ impl Applier {
     }
 
     /// The session's settings and the user lock.
-    async fn prepare(&mut self, piece: &DdlPiece, announced: &Intent) -> Result<(), ApplierOutcome> {
+    async fn prepare(
+        &mut self,
+        piece: &DdlPiece,
+        announced: &Intent,
+    ) -> Result<(), ApplierOutcome> {
         self.set_time_zone(&piece.settings.time_zones).await?;
         let sql_mode = piece.settings.sql_mode.as_deref().map(literal);
         let mut settings = settings_sql(&piece.settings);
@@ -228,9 +272,14 @@ impl Applier {
             for sql in &settings {
                 match conn.query_drop(sql).await {
                     Ok(()) => {}
-                    // The statement may create the schema itself, or set a variable that the target does not know.
+                    // The statement may create the schema itself, or set a variable that the target
+                    // does not know.
                     Err(mysql_async::Error::Server(error)) => {
-                        tracing::debug!(sql, %error, "the target does not take a setting of the source");
+                        tracing::debug!(
+                            sql,
+                            %error,
+                            "the target does not take a setting of the source"
+                        );
                     }
                     Err(source) => return Err(source),
                 }
@@ -250,10 +299,13 @@ impl Applier {
         }
     }
 
-    /// Releases the user lock and restores the session, so that the connection can write rows again.
+    /// Releases the user lock and restores the session, so that the connection can write rows
+    /// again.
     async fn leave(&mut self, piece: &DdlPiece, announced: &Intent) {
         if let Some(ApplierConnection { conn, .. }) = &mut self.connected {
-            let released = conn.query_drop(format!("DO RELEASE_LOCK({})", literal(&announced.lock_name()))).await;
+            let released = conn
+                .query_drop(format!("DO RELEASE_LOCK({})", literal(&announced.lock_name())))
+                .await;
             if released.is_err() || single_statement::release(conn).await.is_err() {
                 self.abandon();
             }
@@ -261,15 +313,25 @@ impl Applier {
         self.restore(&piece.settings).await;
     }
 
-    /// The connection broke. The server may not have read the packet yet, or may be executing the statement, so the
-    /// connection is not killed. A write to the progress row shows whether the packet was committed, and prevents that
-    /// it is committed later.
-    async fn unanswered(&mut self, attempt: &Attempt, finish: &FenceUpdate, error: Error) -> Executed {
-        tracing::info!(applier = self.applier, error = %dm_model::error::Chain(&error), "a DDL was not answered");
+    /// The connection broke. The server may not have read the packet yet, or may be executing the
+    /// statement, so the connection is not killed. A write to the progress row shows whether the
+    /// packet was committed, and prevents that it is committed later.
+    async fn unanswered(
+        &mut self,
+        attempt: &Attempt,
+        finish: &FenceUpdate,
+        error: Error,
+    ) -> Executed {
+        tracing::info!(
+            applier = self.applier,
+            error = %dm_model::error::Chain(&error),
+            "a DDL was not answered"
+        );
         self.connected = None;
         match self.resolve(attempt, finish.row_version, error).await {
             ApplierOutcome::Committed { .. } => {
-                // `resolve` counted the owner's next row_version, but the owner does not count this one.
+                // `resolve` counted the owner's next row_version, but the owner does not count this
+                // one.
                 self.ahead += 1;
                 Executed::Unanswered
             }
@@ -278,8 +340,8 @@ impl Applier {
         }
     }
 
-    /// The server answered with an error. A syntax error comes before the fence's commit, an error about the table
-    /// after it.
+    /// The server answered with an error. A syntax error comes before the fence's commit, an error
+    /// about the table after it.
     async fn refused(
         &mut self,
         piece: &DdlPiece,
@@ -303,8 +365,16 @@ impl Applier {
         }
         self.leave(piece, announced).await;
         let kind = error_number::kind(number);
-        if failed == Failed::Ddl && kind == error_number::FailureKind::Statement && piece.ignorable.contains(&number) {
-            tracing::warn!(applier = self.applier, number, transaction = %piece.transaction, "the DDL has its effect already");
+        if failed == Failed::Ddl
+            && kind == error_number::FailureKind::Statement
+            && piece.ignorable.contains(&number)
+        {
+            tracing::warn!(
+                applier = self.applier,
+                number,
+                transaction = %piece.transaction,
+                "the DDL has its effect already"
+            );
             return Executed::Yes;
         }
         match kind {
@@ -315,16 +385,20 @@ impl Applier {
             error_number::FailureKind::Statement
             | error_number::FailureKind::Conflict
             | error_number::FailureKind::Full
-            | error_number::FailureKind::Unavailable => Executed::No(ApplierOutcome::NotCommitted { error }),
+            | error_number::FailureKind::Unavailable => {
+                Executed::No(ApplierOutcome::NotCommitted { error })
+            }
         }
     }
 
-    /// On TiDB no error proves that a DDL failed: its job continues after KILL QUERY, and when its server shuts down.
+    /// On TiDB no error proves that a DDL failed: its job continues after KILL QUERY, and when its
+    /// server shuts down.
     async fn job_may_succeed(&mut self, sent: &Intent) -> bool {
         match &mut self.connected {
-            Some(ApplierConnection { conn, facts, .. }) if facts.is_tidb => {
-                !matches!(running_ddl::job(conn, sent).await, Ok(None | Some(StatementState::Undone { .. })))
-            }
+            Some(ApplierConnection { conn, facts, .. }) if facts.is_tidb => !matches!(
+                running_ddl::job(conn, sent).await,
+                Ok(None | Some(StatementState::Undone { .. }))
+            ),
             Some(_) | None => false,
         }
     }
@@ -338,7 +412,8 @@ impl Applier {
             }
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
-        // The KILL may have come too late: compare the table with its prior state, which the intent has.
+        // The KILL may have come too late: compare the table with its prior state, which the intent
+        // has.
         match now.map(|now| classify_sent(&sent, &now)) {
             Ok(TableEvidence::Done) => Executed::Yes,
             Ok(TableEvidence::Again | TableEvidence::Unclear) => {
@@ -359,7 +434,9 @@ impl Applier {
             Ok(rows) => match rows.first().map(|row| row.row_version) {
                 Some(found) if found == attempt.row_version + 1 => Ok(true),
                 Some(found) if found == attempt.row_version => Ok(false),
-                Some(found) => Err(ApplierOutcome::RowVersionMismatch { expected: attempt.row_version, found }),
+                Some(found) => {
+                    Err(ApplierOutcome::RowVersionMismatch { expected: attempt.row_version, found })
+                }
                 None => Err(ApplierOutcome::RowMissing),
             },
             Err(error) => {

@@ -1,7 +1,7 @@
 //! Follows a DDL on a second connection while its own connection waits for the answer.
 //!
-//! This only feeds the status display, so the loop reconnects after any error. `sent` is the DDL's intent. TiDB runs
-//! DDL as a *job*, except for a *row step*, which is DML.
+//! This only feeds the status display, so the loop reconnects after any error. `sent` is the DDL's
+//! intent. TiDB runs DDL as a *job*, except for a *row step*, which is DML.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -32,7 +32,9 @@ pub(super) async fn watch(
             while conn.ping().await.is_ok() {
                 if product != Product::TiDb || as_row_step(&sent.statement).is_some() {
                     notify(activity::of_connection(&mut conn, product, id).await);
-                } else if let Some(StatementState::Job(job)) = running_ddl::job(&mut conn, sent).await? {
+                } else if let Some(StatementState::Job(job)) =
+                    running_ddl::job(&mut conn, sent).await?
+                {
                     notify(activity::of_job(&mut conn, &job, &sent.target).await);
                 }
                 tokio::time::sleep(INTERVAL).await;

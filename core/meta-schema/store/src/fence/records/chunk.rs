@@ -1,12 +1,15 @@
 //! Plan and checkpoints of the full copy (`dm_snapshot_chunk`).
 //!
-//! A checkpoint is written by the applier transaction that carries the chunk's rows, so it is in the target exactly when they
-//! are. Keys are opaque bytes of the snapshot planner.
+//! A checkpoint is written by the applier transaction that carries the chunk's rows, so it is in
+//! the target exactly when they are. Keys are opaque bytes of the snapshot planner.
 //!
 //! The `snap_*` columns hold a chunk's snapshot position.
 
 use dm_fence::{ChunkRow, ChunkState, Restart};
-use dm_model::{BinlogPosition, GtidSet, Location, TableName, quoting::{binary, literal, literal_or_null}};
+use dm_model::{
+    BinlogPosition, GtidSet, Location, TableName,
+    quoting::{binary, literal, literal_or_null},
+};
 use dm_mysql::{Error, Result};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -22,7 +25,8 @@ use crate::{
 /// Separates the names in `src_partitions`. No identifier may contain it.
 const SEPARATOR: &str = "\0";
 
-/// A statement for each chunk would keep a slow target busy for minutes with the plan of a large table.
+/// A statement for each chunk would keep a slow target busy for minutes with the plan of a large
+/// table.
 const ROWS_PER_STATEMENT: usize = 100;
 
 /// Writes a chunk's row, whole.
@@ -38,9 +42,9 @@ pub fn put_all(target: &FenceTarget, chunks: &[ChunkRow]) -> Vec<SqlWrite> {
 
 fn replace(target: &FenceTarget, rows: &[String]) -> SqlWrite {
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
-         row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, duplicate_count, has_collided, \
-         is_replicated, src_partitions) VALUES {}",
+        "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, \
+         last_key, state, row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, \
+         duplicate_count, has_collided, is_replicated, src_partitions) VALUES {}",
         target.table(tables::CHUNK),
         rows.join(", ")
     ))
@@ -49,7 +53,8 @@ fn replace(target: &FenceTarget, rows: &[String]) -> SqlWrite {
 fn values(target: &FenceTarget, chunk: &ChunkRow) -> String {
     let key = |key: &Option<Vec<u8>>| key.as_deref().map_or_else(|| "NULL".to_owned(), binary);
     let position = chunk.snapshot.as_ref().map(|location| &location.position);
-    let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
+    let snap_gtid =
+        chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
     format!(
         "({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.key(),
@@ -90,11 +95,13 @@ pub fn restart(target: &FenceTarget, table: &TableName, restart: Restart) -> [Sq
     [remove(target, table), put(target, &ChunkRow::unplanned(table.clone(), restart))]
 }
 
-/// Adds `partition` to the table's [`ChunkRow::EXCHANGED`] marker, and leaves its chunks as they are.
+/// Adds `partition` to the table's [`ChunkRow::EXCHANGED`] marker, and leaves its chunks as they
+/// are.
 pub fn exchange(target: &FenceTarget, table: &TableName, partition: &str) -> SqlWrite {
     SqlWrite::new(format!(
-        "INSERT INTO {} (task, source, src_schema, src_table, chunk, epoch, state, duplicate_count, has_collided, \
-         is_replicated, src_partitions) VALUES ({}, {}, {}, {}, {}, {}, 0, FALSE, FALSE, {partition}) \
+        "INSERT INTO {} (task, source, src_schema, src_table, chunk, epoch, \
+         state, duplicate_count, has_collided, is_replicated, src_partitions) \
+         VALUES ({}, {}, {}, {}, {}, {}, 0, FALSE, FALSE, {partition}) \
          ON DUPLICATE KEY UPDATE src_partitions = CONCAT_WS({}, src_partitions, {partition})",
         target.table(tables::CHUNK),
         target.key(),
@@ -117,7 +124,8 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>
 pub async fn load_unfinished(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
     let name = target.table(tables::CHUNK);
     let own = target.condition();
-    let unfinished = format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND state <> 'done'");
+    let unfinished =
+        format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND state <> 'done'");
     select(conn, target, &format!("(src_schema, src_table) IN ({unfinished})")).await
 }
 
@@ -125,8 +133,11 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
     const TABLE: &str = tables::CHUNK;
     let name = target.table(TABLE);
     let own = target.condition();
-    let sql = format!("SELECT * FROM {name} WHERE {own} AND {condition} ORDER BY src_schema, src_table, chunk");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
+    let sql = format!(
+        "SELECT * FROM {name} WHERE {own} AND {condition} ORDER BY src_schema, src_table, chunk"
+    );
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
     rows.iter()
         .map(|row| {
             let state: String = column(row, TABLE, 9, "state")?;
@@ -136,7 +147,9 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
             // A master may read the table before a worker has added this column.
             let partitions: Option<String> =
                 if row.len() > 19 { column(row, TABLE, 19, "src_partitions")? } else { None };
-            let split = |names: String| Vec::from_iter(names.split_terminator(SEPARATOR).map(str::to_owned));
+            let split = |names: String| {
+                Vec::from_iter(names.split_terminator(SEPARATOR).map(str::to_owned))
+            };
             Ok(ChunkRow {
                 table: TableName::new(
                     column::<String>(row, TABLE, 2, "src_schema")?,
@@ -147,7 +160,11 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
                 upper_key: column(row, TABLE, 7, "upper_key")?,
                 last_key: column(row, TABLE, 8, "last_key")?,
                 state: ChunkState::parse(&state).ok_or_else(|| {
-                    Error::from(StoreError::CorruptMeta { table: TABLE, column: "state", text: state })
+                    Error::from(StoreError::CorruptMeta {
+                        table: TABLE,
+                        column: "state",
+                        text: state,
+                    })
                 })?,
                 n_rows: column::<Option<u64>>(row, TABLE, 10, "row_count")?.unwrap_or_default(),
                 n_bytes: column::<Option<u64>>(row, TABLE, 11, "byte_count")?.unwrap_or_default(),
@@ -155,8 +172,11 @@ async fn select(conn: &mut Conn, target: &FenceTarget, condition: &str) -> Resul
                 has_collided: column(row, TABLE, 17, "has_collided")?,
                 is_replicated: column(row, TABLE, 18, "is_replicated")?,
                 partitions: partitions.map(split),
-                snapshot: file.map(|file| Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)),
-                server: column::<Option<String>>(row, TABLE, 15, "snap_server")?.unwrap_or_default(),
+                snapshot: file.map(|file| {
+                    Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)
+                }),
+                server: column::<Option<String>>(row, TABLE, 15, "snap_server")?
+                    .unwrap_or_default(),
             })
         })
         .collect()

@@ -1,6 +1,7 @@
 //! Counts what has happened to tables while they were being copied (`dm_copy_incident`, ADR 102).
 //!
-//! The counts are kept apart from the chunks, because they must outlive a restart of the table's copy.
+//! The counts are kept apart from the chunks, because they must outlive a restart of the table's
+//! copy.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use crate::fence::{FenceTarget, SqlWrite, row::column, tables::COPY_INCIDENT};
 /// An event that changes how a table is copied, or which rows it has afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Incident {
-    /// A DDL that the target did not execute has removed rows from the source before they were copied.
+    /// A DDL that the target did not execute has removed rows from the source before they were
+    /// copied.
     RemovedRows,
     /// A filter ignores deletes, and rows were read from a later view than the first.
     UnfilteredDeletes,
@@ -51,8 +53,8 @@ impl Incident {
 /// Counts one incident. It must commit with its effect, or before it.
 pub fn add(target: &FenceTarget, table: &TableName, incident: Incident) -> SqlWrite {
     SqlWrite::new(format!(
-        "INSERT INTO {} (task, source, src_schema, src_table, incident, n_times) VALUES ({}, {}, {}, {}, 1) \
-         ON DUPLICATE KEY UPDATE n_times = n_times + 1",
+        "INSERT INTO {} (task, source, src_schema, src_table, incident, n_times) \
+         VALUES ({}, {}, {}, {}, 1) ON DUPLICATE KEY UPDATE n_times = n_times + 1",
         target.table(COPY_INCIDENT),
         target.key(),
         literal(&table.schema),
@@ -66,13 +68,16 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Incidents> {
     let name = target.table(COPY_INCIDENT);
     let own = target.condition();
     let sql = format!("SELECT src_schema, src_table, incident, n_times FROM {name} WHERE {own}");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the incidents of the copy"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the incidents of the copy"))?;
     let mut incidents = Incidents::new();
     for row in &rows {
         let text = |at, name| column::<String>(row, COPY_INCIDENT, at, name);
         let table = TableName::new(text(0, "src_schema")?, text(1, "src_table")?);
         let stored = text(2, "incident")?;
-        if let Some(incident) = Incident::ALL.into_iter().find(|incident| incident.as_str() == stored) {
+        if let Some(incident) =
+            Incident::ALL.into_iter().find(|incident| incident.as_str() == stored)
+        {
             incidents.insert((table, incident), column::<u32>(row, COPY_INCIDENT, 3, "n_times")?);
         }
     }

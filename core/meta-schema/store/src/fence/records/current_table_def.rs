@@ -1,6 +1,7 @@
 //! The stored table definitions with which a subtask resumes, for `binlog-schema`.
 //!
-//! An owner reads them only when it begins or resumes, so they may be changed only while the subtask is paused.
+//! An owner reads them only when it begins or resumes, so they may be changed only while the
+//! subtask is paused.
 //!
 //! Definitions are versioned by sequence number.
 
@@ -31,7 +32,8 @@ const DOING: &str = "change the stored definition";
 #[must_use]
 pub enum TableDefOutcome {
     Replaced,
-    /// The full copy, or a transaction that is committed above the low watermark, depends on what is stored.
+    /// The full copy, or a transaction that is committed above the low watermark, depends on what
+    /// is stored.
     InUse,
 }
 
@@ -43,8 +45,13 @@ pub async fn list(target: &FenceTarget) -> Result<BTreeMap<TableName, String>> {
     Ok(table_def::as_of(rows, resume.map(|resume| resume.low_watermark).unwrap_or_default()))
 }
 
-/// With an empty `create_sql` the table is not known any more, and replication asks the source for it.
-pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<TableDefOutcome> {
+/// With an empty `create_sql` the table is not known any more, and replication asks the source for
+/// it.
+pub async fn replace(
+    target: &FenceTarget,
+    table: &TableName,
+    create_sql: String,
+) -> Result<TableDefOutcome> {
     let mut conn = target.connector().connect().await?;
     meta_version::check(&mut conn, target, Lock::Without).await?;
     // The subtask may have paused before its first takeover.
@@ -53,7 +60,8 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         return Ok(TableDefOutcome::InUse);
     };
     let low = resume.low_watermark;
-    let replaced = || rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
+    let replaced =
+        || rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
     if replaced().any(|row| resume.committed_above.contains(row.from_sequence_number)) {
         return Ok(TableDefOutcome::InUse);
     }
@@ -62,12 +70,16 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
     // The bounds of an unfinished table's chunks are values of its current key.
     let current = rows.iter().rfind(|row| row.table == *table && row.from_sequence_number <= low);
     if current.is_some_and(|row| chunk_key(&row.create_sql) != chunk_key(&create_sql))
-        && chunk::load_unfinished(&mut conn, target).await?.iter().any(|chunk| chunk.table == *table)
+        && chunk::load_unfinished(&mut conn, target)
+            .await?
+            .iter()
+            .any(|chunk| chunk.table == *table)
     {
         return Ok(TableDefOutcome::InUse);
     }
     let delete_later = format!(
-        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > {low}",
+        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} \
+         AND from_sequence_number > {low}",
         target.table(tables::TABLE_DEF),
         target.condition(),
         literal(&table.schema),
@@ -91,10 +103,18 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
 fn chunk_key(create_sql: &str) -> Option<Vec<(String, DataType, bool)>> {
     let (_, _, table) = parse_create(create_sql, SqlMode::default()).ok()?;
     let columns = table.identity()?.into_iter().filter_map(|idx| table.columns.get(idx));
-    Some(columns.map(|column| (column.name.to_lowercase(), column.data_type.clone(), column.unsigned)).collect())
+    Some(
+        columns
+            .map(|column| (column.name.to_lowercase(), column.data_type.clone(), column.unsigned))
+            .collect(),
+    )
 }
 
-async fn begin(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<(Option<Resume>, Vec<TableDefRow>)> {
+async fn begin(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    lock: Lock,
+) -> Result<(Option<Resume>, Vec<TableDefRow>)> {
     conn.query_drop("BEGIN").await.map_err(Error::execute("BEGIN"))?;
     let progress = row::read(conn, target, Which::All, lock, RowColumns::Trusted).await?.rows;
     let rows = table_def::load(conn, target).await?;

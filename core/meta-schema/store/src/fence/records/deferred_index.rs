@@ -1,7 +1,9 @@
-//! The target tables from which a full copy has dropped secondary indexes (`dm_deferred_index`, ADR 54).
+//! The target tables from which a full copy has dropped secondary indexes (`dm_deferred_index`,
+//! ADR 54).
 //!
-//! A row is written before the indexes are dropped, and deleted once they exist again. It outlives `--remove-meta`:
-//! the next copy into the table would otherwise take it for the user's, and leave it without them.
+//! A row is written before the indexes are dropped, and deleted once they exist again. It outlives
+//! `--remove-meta`: the next copy into the table would otherwise take it for the user's, and leave
+//! it without them.
 
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, quoting::literal};
@@ -14,8 +16,9 @@ use crate::fence::{
     tables::{DEFERRED_INDEX, INTENT},
 };
 
-/// The sequence number of the DDL intents that drop and add deferred indexes. It is above every watermark, so a
-/// takeover lets these statements finish, and below the numbers of merged tables' DDL.
+/// The sequence number of the DDL intents that drop and add deferred indexes. It is above every
+/// watermark, so a takeover lets these statements finish, and below the numbers of merged tables'
+/// DDL.
 pub const INTENT_NUMBER: SequenceNumber = SequenceNumber(1 << 61);
 
 /// A target table that may lack indexes.
@@ -31,7 +34,8 @@ pub struct DeferredTable {
 /// Records a table's complete definition.
 pub fn put(target: &FenceTarget, table: &TableName, create_sql: &str) -> SqlWrite {
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, target_schema, target_table, create_sql) VALUES ({}, {}, {}, {})",
+        "REPLACE INTO {} (task, source, target_schema, target_table, create_sql) VALUES ({}, \
+         {}, {}, {})",
         target.table(DEFERRED_INDEX),
         target.key(),
         literal(&table.schema),
@@ -49,7 +53,10 @@ pub fn remove(target: &FenceTarget, table: &TableName, piece: u32) -> [SqlWrite;
     let intents = target.table(INTENT);
     [
         format!("DELETE FROM {tables} WHERE target_schema = {schema} AND target_table = {name}"),
-        format!("DELETE FROM {intents} WHERE {own} AND sequence_number = {INTENT_NUMBER} AND piece = {piece}"),
+        format!(
+            "DELETE FROM {intents} WHERE {own} AND sequence_number = {INTENT_NUMBER} \
+             AND piece = {piece}"
+        ),
     ]
     .map(SqlWrite::new)
 }
@@ -62,7 +69,8 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<DeferredT
     let name = target.table(DEFERRED_INDEX);
     let own = target.condition();
     let sql = format!("SELECT target_schema, target_table, create_sql, {own} FROM {name}");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the deferred indexes"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the deferred indexes"))?;
     let read = |row: &Row| {
         let text = |at, name| column::<String>(row, DEFERRED_INDEX, at, name);
         Ok(DeferredTable {

@@ -1,7 +1,7 @@
 //! The target tables that keep rows which a DDL has removed from the source (`dm_kept_rows`).
 //!
-//! Replication writes an entry in the transaction that completes the DDL, and never removes it. Validation reads the
-//! entries of all sources, so that it neither reports nor deletes those rows.
+//! Replication writes an entry in the transaction that completes the DDL, and never removes it.
+//! Validation reads the entries of all sources, so that it neither reports nor deletes those rows.
 //!
 //! Validation would otherwise take such rows for surplus ones.
 
@@ -42,10 +42,13 @@ pub fn query(config: &SubtaskConfig) -> String {
 /// The target does not answer, or lacks the meta schema.
 pub async fn load(conn: &mut Conn, config: &SubtaskConfig) -> Result<Vec<TableName>> {
     let name = |(schema, table)| TableName { schema, table };
-    conn.query_map(query(config), name).await.map_err(Error::query("read the tables with kept rows"))
+    conn.query_map(query(config), name)
+        .await
+        .map_err(Error::query("read the tables with kept rows"))
 }
 
-/// The statement with which an operator makes validation report the kept rows of the target table `table`.
+/// The statement with which an operator makes validation report the kept rows of the target table
+/// `table`.
 pub fn delete_sql(config: &SubtaskConfig, table: &TableName) -> String {
     format!(
         "DELETE FROM {} WHERE task = {} AND target_schema = {} AND target_table = {};",

@@ -15,7 +15,8 @@ use crate::fence::{
 
 pub fn put(target: &FenceTarget, table: &TableName, lock_state: &impl Serialize) -> SqlWrite {
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, target_schema, target_table, lock_state) VALUES ({}, {}, {}, {})",
+        "REPLACE INTO {} (task, source, target_schema, target_table, lock_state) VALUES ({}, \
+         {}, {}, {})",
         target.table(MERGED_TABLE),
         target.key(),
         literal(&table.schema),
@@ -25,7 +26,12 @@ pub fn put(target: &FenceTarget, table: &TableName, lock_state: &impl Serialize)
 }
 
 pub async fn load<S: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<S>> {
-    let sql = format!("SELECT lock_state FROM {} WHERE {}", target.table(MERGED_TABLE), target.condition());
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the state of merged tables"))?;
+    let sql = format!(
+        "SELECT lock_state FROM {} WHERE {}",
+        target.table(MERGED_TABLE),
+        target.condition()
+    );
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the state of merged tables"))?;
     rows.iter().map(|row| json_column(row, MERGED_TABLE, 0, "lock_state")).collect()
 }

@@ -1,10 +1,11 @@
-//! Stores the binlog events of undecided XA transactions in the target (`dm_prepared_transaction`). Their rows are
-//! logged at `XA PREPARE` but applied at `XA COMMIT`, and a restart in between does not reread them.
+//! Stores the binlog events of undecided XA transactions in the target (`dm_prepared_transaction`).
+//! Their rows are logged at `XA PREPARE` but applied at `XA COMMIT`, and a restart in between does
+//! not reread them.
 //!
-//! The events are written atomically with the progress past the PREPARE, and deleted with the commit or rollback. While
-//! tables are detached from the main stream to catch up later, the events of committed transactions
-//! are *archived* for them. An archive name is `@`, the transaction's number in binlog order, and a checksum of its
-//! XID.
+//! The events are written atomically with the progress past the PREPARE, and deleted with the
+//! commit or rollback. While tables are detached from the main stream to catch up later, the events
+//! of committed transactions are *archived* for them. An archive name is `@`, the transaction's
+//! number in binlog order, and a checksum of its XID.
 
 use dm_fence::SequenceNumber;
 use dm_model::quoting::{binary, literal};
@@ -13,7 +14,8 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::fence::{FenceTarget, SqlWrite, row::column, tables};
 
-/// A row has at most so many bytes of events, which take twice as many in its statement: every target takes a packet of that size.
+/// A row has at most so many bytes of events, which take twice as many in its statement: every
+/// target takes a packet of that size.
 const PIECE_BYTES: usize = 400_000;
 
 /// Stores the events of a transaction. One without events is stored, too: its decision will come.
@@ -27,7 +29,8 @@ pub fn put(target: &FenceTarget, xid: &str, events: &[u8]) -> Vec<SqlWrite> {
             binary(events)
         ))
     };
-    let pieces: Vec<&[u8]> = if events.is_empty() { vec![events] } else { events.chunks(PIECE_BYTES).collect() };
+    let pieces: Vec<&[u8]> =
+        if events.is_empty() { vec![events] } else { events.chunks(PIECE_BYTES).collect() };
     pieces.into_iter().enumerate().map(insert).collect()
 }
 
@@ -40,11 +43,20 @@ pub fn delete(target: &FenceTarget, xid: &str) -> SqlWrite {
 
 /// Replication begins again at another position.
 pub fn clear(target: &FenceTarget) -> SqlWrite {
-    SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::PREPARED), target.condition()))
+    SqlWrite::new(format!(
+        "DELETE FROM {} WHERE {}",
+        target.table(tables::PREPARED),
+        target.condition()
+    ))
 }
 
 /// Keeps the events of a transaction that is committed under this number.
-pub fn archive(target: &FenceTarget, number: SequenceNumber, xid: &str, events: &[u8]) -> Vec<SqlWrite> {
+pub fn archive(
+    target: &FenceTarget,
+    number: SequenceNumber,
+    xid: &str,
+    events: &[u8],
+) -> Vec<SqlWrite> {
     put(target, &archive_name(number, xid), events)
 }
 
@@ -52,7 +64,10 @@ pub fn archive(target: &FenceTarget, number: SequenceNumber, xid: &str, events: 
 pub fn prune_archive(target: &FenceTarget, last: SequenceNumber) -> SqlWrite {
     let table = target.table(tables::PREPARED);
     let condition = target.condition();
-    SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND xid >= '@' AND xid < '@{:020}'", last.next().0))
+    SqlWrite::new(format!(
+        "DELETE FROM {table} WHERE {condition} AND xid >= '@' AND xid < '@{:020}'",
+        last.next().0
+    ))
 }
 
 /// What the archive has of a transaction.
@@ -64,13 +79,23 @@ pub enum Archived {
     Never,
 }
 
-pub async fn archived(conn: &mut Conn, target: &FenceTarget, number: SequenceNumber, xid: &str) -> Result<Archived> {
+pub async fn archived(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    number: SequenceNumber,
+    xid: &str,
+) -> Result<Archived> {
     let is_passed = crate::fence::row::low_watermark(conn, target).await? >= number;
-    Ok(match select(conn, target, &format!("xid = {}", literal(&archive_name(number, xid)))).await?.pop() {
-        Some((_, events)) => Archived::Events(events),
-        None if is_passed => Archived::Never,
-        None => Archived::NotYet,
-    })
+    Ok(
+        match select(conn, target, &format!("xid = {}", literal(&archive_name(number, xid))))
+            .await?
+            .pop()
+        {
+            Some((_, events)) => Archived::Events(events),
+            None if is_passed => Archived::Never,
+            None => Archived::NotYet,
+        },
+    )
 }
 
 fn archive_name(number: SequenceNumber, xid: &str) -> String {
@@ -82,14 +107,19 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<(String, 
     select(conn, target, "xid NOT LIKE '@%'").await
 }
 
-async fn select(conn: &mut Conn, target: &FenceTarget, which: &str) -> Result<Vec<(String, Vec<u8>)>> {
+async fn select(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    which: &str,
+) -> Result<Vec<(String, Vec<u8>)>> {
     const TABLE: &str = tables::PREPARED;
     let sql = format!(
         "SELECT xid, events FROM {} WHERE {} AND {which} ORDER BY xid, piece",
         target.table(TABLE),
         target.condition()
     );
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the prepared transactions"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the prepared transactions"))?;
     let mut transactions: Vec<(String, Vec<u8>)> = Vec::new();
     for row in &rows {
         let xid: String = column(row, TABLE, 0, "xid")?;

@@ -1,8 +1,9 @@
-//! The views and routines that `dmctl prepare` or a cutover has compared or created in this server (`dm_synced_object`,
-//! ADR 109).
+//! The views and routines that `dmctl prepare` or a cutover has compared or created in this server
+//! (`dm_synced_object`, ADR 109).
 //!
-//! The master creates the table when it first needs it, and writes its rows. `--remove-meta` keeps them, because the
-//! objects stay. A worker reads them only to drop a view whose name a replicated table needs.
+//! The master creates the table when it first needs it, and writes its rows. `--remove-meta` keeps
+//! them, because the objects stay. A worker reads them only to drop a view whose name a replicated
+//! table needs.
 
 use dm_ddl::{ParseContext, SqlMode, StatementKind};
 use dm_model::{TableName, quoting::literal};
@@ -18,23 +19,27 @@ pub fn table(meta_schema: &str) -> TableName {
     TableName::new(meta_schema, "dm_synced_object")
 }
 
-/// Creates the table unless it exists. The names are in lower case if their server ignores case, and a hash is that of
-/// SHOW CREATE. The `src_` columns are NULL for an object that only this server has.
+/// Creates the table unless it exists. The names are in lower case if their server ignores case,
+/// and a hash is that of SHOW CREATE. The `src_` columns are NULL for an object that only this
+/// server has.
 pub fn create_sql(meta_schema: &str) -> String {
     format!(
         "CREATE TABLE IF NOT EXISTS {} (task VARCHAR(128), kind VARCHAR(16), \
          target_schema VARCHAR(64), target_name VARCHAR(64), target_hash VARCHAR(64) NOT NULL, \
-         src_schema VARCHAR(64), src_name VARCHAR(64), src_hash VARCHAR(64), is_managed BOOL NOT NULL, \
-         PRIMARY KEY (task, kind, target_schema, target_name)) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin",
+         src_schema VARCHAR(64), src_name VARCHAR(64), src_hash VARCHAR(64), \
+         is_managed BOOL NOT NULL, PRIMARY KEY (task, kind, target_schema, target_name)) \
+         ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin",
         table(meta_schema)
     )
 }
 
-/// Drops the task's view if `ddl` gives its name to a table. DROP VIEW is not replicated, so the view has outlived the
-/// source's. CREATE TABLE would otherwise count as done, because the name exists.
+/// Drops the task's view if `ddl` gives its name to a table. DROP VIEW is not replicated, so the
+/// view has outlived the source's. CREATE TABLE would otherwise count as done, because the name
+/// exists.
 ///
 /// # Errors
-/// [`StoreError::ViewHasName`] if DM has neither created nor adopted the view, or a statement fails.
+/// [`StoreError::ViewHasName`] if DM has neither created nor adopted the view, or a statement
+/// fails.
 pub(crate) async fn free_name(
     conn: &mut Conn,
     target: &FenceTarget,
@@ -47,10 +52,16 @@ pub(crate) async fn free_name(
         if !schema::is_view(conn, &view).await? {
             continue;
         }
-        let key =
-            |name: &str| if facts.lower_case_table_names == 0 { literal(name) } else { literal(&name.to_lowercase()) };
+        let key = |name: &str| {
+            if facts.lower_case_table_names == 0 {
+                literal(name)
+            } else {
+                literal(&name.to_lowercase())
+            }
+        };
         let sql = format!(
-            "SELECT 1 FROM {} WHERE task = {} AND kind = 'VIEW' AND target_schema = {} AND target_name = {} AND is_managed",
+            "SELECT 1 FROM {} WHERE task = {} AND kind = 'VIEW' AND target_schema = {} \
+             AND target_name = {} AND is_managed",
             table(&target.meta_schema),
             literal(target.subtask.task.as_str()),
             key(&view.schema),

@@ -1,4 +1,5 @@
-//! The tables that have to be compared with their source (`dm_table_check`), each with the DDL that has made it necessary.
+//! The tables that have to be compared with their source (`dm_table_check`), each with the DDL that
+//! has made it necessary.
 //!
 //! The list is stored in the target, so that a pending comparison survives a restart.
 
@@ -14,7 +15,8 @@ use crate::fence::{FenceTarget, SqlWrite, row::column, tables::TABLE_CHECK};
 /// Belongs into the transaction that completes the DDL.
 pub fn put(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> SqlWrite {
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, src_schema, src_table, sequence_number) VALUES ({}, {}, {}, {ddl})",
+        "REPLACE INTO {} (task, source, src_schema, src_table, sequence_number) VALUES ({}, \
+         {}, {}, {ddl})",
         target.table(TABLE_CHECK),
         target.key(),
         literal(&table.schema),
@@ -25,7 +27,8 @@ pub fn put(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> SqlW
 /// The row stays if another DDL has written it meanwhile.
 pub fn remove(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> SqlWrite {
     SqlWrite::new(format!(
-        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND sequence_number = {ddl}",
+        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} \
+         AND sequence_number = {ddl}",
         target.table(TABLE_CHECK),
         target.condition(),
         literal(&table.schema),
@@ -33,11 +36,15 @@ pub fn remove(target: &FenceTarget, table: &TableName, ddl: SequenceNumber) -> S
     ))
 }
 
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<TableName, SequenceNumber>> {
+pub async fn load(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<BTreeMap<TableName, SequenceNumber>> {
     let name = target.table(TABLE_CHECK);
     let own = target.condition();
     let sql = format!("SELECT src_schema, src_table, sequence_number FROM {name} WHERE {own}");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables have to be compared"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read which tables have to be compared"))?;
     let read = |row: &Row| {
         let text = |at, name| column::<String>(row, TABLE_CHECK, at, name);
         let table = TableName::new(text(0, "src_schema")?, text(1, "src_table")?);

@@ -14,7 +14,8 @@ use crate::fence::{
 /// Stores what follows from an empty target table, as JSON.
 pub fn put_empty(target: &FenceTarget, table: &TableName, note: &impl Serialize) -> SqlWrite {
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, table_schema, table_name, contents) VALUES ({}, {}, {}, {})",
+        "REPLACE INTO {} (task, source, table_schema, table_name, contents) VALUES ({}, \
+         {}, {}, {})",
         target.table(TABLE_COPY),
         target.key(),
         literal(&table.schema),
@@ -31,8 +32,13 @@ pub async fn load_empty<N: DeserializeOwned>(
 ) -> Result<Vec<N>> {
     let name = target.table(TABLE_COPY);
     let task = literal(target.subtask.task.as_str());
-    let about = format!("table_schema = {} AND table_name = {}", literal(&table.schema), literal(&table.table));
+    let about = format!(
+        "table_schema = {} AND table_name = {}",
+        literal(&table.schema),
+        literal(&table.table)
+    );
     let sql = format!("SELECT contents FROM {name} WHERE task = {task} AND {about}");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables were found empty"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read which tables were found empty"))?;
     rows.iter().map(|row| json_column(row, TABLE_COPY, 0, "contents")).collect()
 }

@@ -1,13 +1,18 @@
-//! Stores the versions of source table definitions in the target (`dm_table_structure`). A restarted worker needs them
-//! to decode row events, because the source shows only its current definitions.
+//! Stores the versions of source table definitions in the target (`dm_table_structure`). A
+//! restarted worker needs them to decode row events, because the source shows only its current
+//! definitions.
 //!
-//! Each version applies from a sequence number. It is written atomically with the full copy's plan, or with the
-//! progress of replication. `RowsLeft` marks a dropped source table whose rows remain in the target.
+//! Each version applies from a sequence number. It is written atomically with the full copy's plan,
+//! or with the progress of replication. `RowsLeft` marks a dropped source table whose rows remain
+//! in the target.
 
 use std::collections::BTreeMap;
 
 use dm_fence::{Existence, SequenceNumber};
-use dm_model::{TableName, quoting::{literal, literal_or_null}};
+use dm_model::{
+    TableName,
+    quoting::{literal, literal_or_null},
+};
 use dm_mysql::{Error, Result};
 use dm_validation::record::TableStatus;
 use mysql_async::{
@@ -20,23 +25,26 @@ use crate::{
     fence::{FenceTarget, SqlWrite, row::column, tables},
 };
 
-/// The definition of a source table from a transaction on; `create_sql` is empty when the table does not exist from
-/// there on, or when its definition is not known. For a table of an online schema change tool it is a JSON object.
+/// The definition of a source table from a transaction on; `create_sql` is empty when the table
+/// does not exist from there on, or when its definition is not known. For a table of an online
+/// schema change tool it is a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableDefRow {
     pub table: TableName,
     pub from_sequence_number: SequenceNumber,
     pub create_sql: String,
     pub existence: Existence,
-    /// Set for a table that the full copy reads, and only in the table definition with which the copy was planned.
+    /// Set for a table that the full copy reads, and only in the table definition with which the
+    /// copy was planned.
     pub copied: Option<CopiedTable>,
 }
 
-/// Identifies the table that the full copy reads, and describes its target at that time. Neither is part of a
-/// table definition.
+/// Identifies the table that the full copy reads, and describes its target at that time. Neither is
+/// part of a table definition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CopiedTable {
-    /// When the source created the table or last changed its definition, in the source's own format.
+    /// When the source created the table or last changed its definition, in the source's own
+    /// format.
     pub created: Option<String>,
     /// The storage engine's id of the table. It changes with TRUNCATE and with a swap of names.
     pub table_id: Option<u64>,
@@ -49,8 +57,9 @@ pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
     let copied = table_def.copied.as_ref();
     let table_id = copied.and_then(|copied| copied.table_id);
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, existence, \
-         src_created, src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {})",
+        "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, \
+         existence, src_created, src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, \
+         {}, {}, {}, {})",
         target.table(tables::TABLE_DEF),
         target.key(),
         literal(&table_def.table.schema),
@@ -64,11 +73,12 @@ pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
     ))
 }
 
-/// Removes a table's definitions before a transaction, except the one of the full copy, which is stored before the
-/// first transaction.
+/// Removes a table's definitions before a transaction, except the one of the full copy, which is
+/// stored before the first transaction.
 pub fn prune(target: &FenceTarget, table: &TableName, before: SequenceNumber) -> SqlWrite {
     SqlWrite::new(format!(
-        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > 0 AND from_sequence_number < {before}",
+        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} \
+         AND from_sequence_number > 0 AND from_sequence_number < {before}",
         target.table(tables::TABLE_DEF),
         target.condition(),
         literal(&table.schema),
@@ -78,7 +88,11 @@ pub fn prune(target: &FenceTarget, table: &TableName, before: SequenceNumber) ->
 
 /// Removes all table definitions of the subtask.
 pub fn clear(target: &FenceTarget) -> SqlWrite {
-    SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::TABLE_DEF), target.condition()))
+    SqlWrite::new(format!(
+        "DELETE FROM {} WHERE {}",
+        target.table(tables::TABLE_DEF),
+        target.condition()
+    ))
 }
 
 /// The tables of one source that have stored definitions.
@@ -89,8 +103,12 @@ pub struct StoredTables {
     pub is_copied: bool,
 }
 
-/// The tables of all sources of the task. They come from the plan of a full copy, or from a table's first row or DDL.
-pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, StoredTables>> {
+/// The tables of all sources of the task. They come from the plan of a full copy, or from a table's
+/// first row or DDL.
+pub async fn tables_of_task(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<BTreeMap<String, StoredTables>> {
     const TABLE: &str = tables::TABLE_DEF;
     let sql = format!(
         "SELECT source, src_schema, src_table, target_was_empty IS NOT NULL, existence FROM {} \
@@ -98,12 +116,15 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
         target.table(TABLE),
         literal(target.subtask.task.as_str()),
     );
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the tables of other sources"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the tables of other sources"))?;
     let mut all: BTreeMap<String, StoredTables> = BTreeMap::new();
     for row in &rows {
         let text = |at, name| column::<String>(row, TABLE, at, name);
         let stored = all.entry(text(0, "source")?).or_default();
-        stored.tables.insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), existence(row)?);
+        stored
+            .tables
+            .insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), existence(row)?);
         stored.is_copied |= column::<bool>(row, TABLE, 3, "target_was_empty")?;
     }
     Ok(all)
@@ -113,36 +134,52 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
 pub async fn had_rows(conn: &mut Conn, target: &FenceTarget, table: &TableName) -> Result<bool> {
     let stored = target.table(tables::TABLE_DEF);
     let own = target.condition();
-    let sql = format!("SELECT 1 FROM {stored} WHERE {own} AND {} AND NOT target_was_empty", is_table(table));
-    Ok(conn.query_first::<u8, _>(sql).await.map_err(Error::query("read the stored definitions"))?.is_some())
+    let sql = format!(
+        "SELECT 1 FROM {stored} WHERE {own} AND {} AND NOT target_was_empty",
+        is_table(table)
+    );
+    Ok(conn
+        .query_first::<u8, _>(sql)
+        .await
+        .map_err(Error::query("read the stored definitions"))?
+        .is_some())
 }
 
-/// Another task in this meta schema that may write to the target table `routed`. Only validators store where a table is
-/// routed, so a table that none has listed may be routed anywhere.
-pub async fn other_task(conn: &mut Conn, target: &FenceTarget, routed: &TableName) -> Result<Option<String>> {
+/// Another task in this meta schema that may write to the target table `routed`. Only validators
+/// store where a table is routed, so a table that none has listed may be routed anywhere.
+pub async fn other_task(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    routed: &TableName,
+) -> Result<Option<String>> {
     let stored = target.table(tables::TABLE_DEF);
     let validated = target.table(tables::VALIDATION_TABLE);
     let task = literal(target.subtask.task.as_str());
     let key = "task, source, src_schema, src_table";
     let sql = format!(
-        "SELECT task, status FROM (SELECT {key} FROM {stored} WHERE task <> {task} GROUP BY {key} \
-         HAVING MAX(from_sequence_number) = MAX(IF(existence = 'gone', NULL, from_sequence_number))) existing \
-         LEFT JOIN {validated} USING ({key})"
+        "SELECT task, status FROM (SELECT {key} FROM {stored} WHERE task <> {task} \
+         GROUP BY {key} HAVING MAX(from_sequence_number) = MAX(IF(existence = 'gone', NULL, \
+         from_sequence_number))) existing LEFT JOIN {validated} USING ({key})"
     );
     let rows: Vec<(String, Option<String>)> =
         conn.query(sql).await.map_err(Error::query("read the tables of other tasks"))?;
     let name = routed.to_string().to_lowercase();
     let is_elsewhere = |status: &str| {
-        serde_json::from_str::<TableStatus>(status).is_ok_and(|it| it.target.to_string().to_lowercase() != name)
+        serde_json::from_str::<TableStatus>(status)
+            .is_ok_and(|it| it.target.to_string().to_lowercase() != name)
     };
-    Ok(rows.into_iter().find(|(_, status)| !status.as_deref().is_some_and(is_elsewhere)).map(|(task, _)| task))
+    Ok(rows
+        .into_iter()
+        .find(|(_, status)| !status.as_deref().is_some_and(is_elsewhere))
+        .map(|(task, _)| task))
 }
 
 fn is_table(table: &TableName) -> String {
     format!("src_schema = {} AND src_table = {}", literal(&table.schema), literal(&table.table))
 }
 
-/// The CREATE TABLE of each table that is known after a transaction. `rows` are in the order of [`load`].
+/// The CREATE TABLE of each table that is known after a transaction. `rows` are in the order of
+/// [`load`].
 pub fn as_of(rows: Vec<TableDefRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
     only_tables(newest(rows, transaction))
 }
@@ -175,10 +212,14 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
         target.table(TABLE),
         target.condition()
     );
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the stored definitions"))?;
+    let rows: Vec<Row> =
+        conn.query(sql).await.map_err(Error::query("read the stored definitions"))?;
     let read = |row: &Row| {
         Ok(TableDefRow {
-            table: TableName::new(named::<String>(row, "src_schema")?, named::<String>(row, "src_table")?),
+            table: TableName::new(
+                named::<String>(row, "src_schema")?,
+                named::<String>(row, "src_table")?,
+            ),
             from_sequence_number: SequenceNumber(named(row, "from_sequence_number")?),
             existence: existence(row)?,
             create_sql: named::<Option<String>>(row, "create_sql")?.unwrap_or_default(),
@@ -197,8 +238,9 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
 
 fn existence(row: &Row) -> Result<Existence> {
     let text: String = named(row, "existence")?;
-    Existence::parse(&text)
-        .ok_or_else(|| Error::from(StoreError::CorruptMeta { table: tables::TABLE_DEF, column: "existence", text }))
+    Existence::parse(&text).ok_or_else(|| {
+        Error::from(StoreError::CorruptMeta { table: tables::TABLE_DEF, column: "existence", text })
+    })
 }
 
 fn named<T: FromValue>(row: &Row, name: &'static str) -> Result<T> {

@@ -1,8 +1,9 @@
-//! Reads and writes `dm_table_stream`, the table in the target that records the progress of detached tables.
+//! Reads and writes `dm_table_stream`, the table in the target that records the progress of
+//! detached tables.
 //!
 //! The main stream applies every table that has no row here. A detached table is either suspended
-//! (`stream` is NULL) or applied by another stream until it catches up. It then *returns* (`stream` is 0). A table's
-//! changes before transaction number `since` are committed.
+//! (`stream` is NULL) or applied by another stream until it catches up. It then *returns* (`stream`
+//! is 0). A table's changes before transaction number `since` are committed.
 
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, quoting::literal};
@@ -25,7 +26,8 @@ pub fn put(
     reason: &impl Serialize,
 ) -> SqlWrite {
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, src_schema, src_table, stream, since, progress, reason) VALUES ({}, {}, {}, {}, {}, {}, {})",
+        "REPLACE INTO {} (task, source, src_schema, src_table, stream, since, progress, \
+         reason) VALUES ({}, {}, {}, {}, {}, {}, {})",
         target.table(TABLE_STREAM),
         target.key(),
         literal(&table.schema),
@@ -37,17 +39,25 @@ pub fn put(
     ))
 }
 
-/// Removes the rows of returned tables once the main stream has committed everything before `since`. Until then, a
-/// restart needs the row to skip changes that another stream has applied.
+/// Removes the rows of returned tables once the main stream has committed everything before
+/// `since`. Until then, a restart needs the row to skip changes that another stream has applied.
 pub fn remove_returned(target: &FenceTarget, low_watermark: SequenceNumber) -> SqlWrite {
     let table = target.table(TABLE_STREAM);
     let condition = target.condition();
-    SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND stream = 0 AND since <= {}", low_watermark.next()))
+    SqlWrite::new(format!(
+        "DELETE FROM {table} WHERE {condition} AND stream = 0 AND since <= {}",
+        low_watermark.next()
+    ))
 }
 
-/// Removes all rows of the subtask, for when replication restarts at another position for all tables.
+/// Removes all rows of the subtask, for when replication restarts at another position for all
+/// tables.
 pub fn clear(target: &FenceTarget) -> SqlWrite {
-    SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(TABLE_STREAM), target.condition()))
+    SqlWrite::new(format!(
+        "DELETE FROM {} WHERE {}",
+        target.table(TABLE_STREAM),
+        target.condition()
+    ))
 }
 
 /// All rows of the subtask, each with its reason.
@@ -56,7 +66,11 @@ pub async fn load<R: DeserializeOwned>(
     target: &FenceTarget,
 ) -> Result<Vec<(TableName, TableProgress, R)>> {
     let read = |row: &Row| {
-        Ok((name(row)?, json_column(row, TABLE_STREAM, 2, "progress")?, json_column(row, TABLE_STREAM, 3, "reason")?))
+        Ok((
+            name(row)?,
+            json_column(row, TABLE_STREAM, 2, "progress")?,
+            json_column(row, TABLE_STREAM, 3, "reason")?,
+        ))
     };
     select(conn, target, ", progress, reason", "").await?.iter().map(read).collect()
 }
@@ -68,8 +82,13 @@ pub async fn load_of_task<R: DeserializeOwned>(
 ) -> Result<Vec<(String, TableName, TableProgress, R)>> {
     let table = target.table(TABLE_STREAM);
     let task = literal(target.subtask.task.as_str());
-    let sql = format!("SELECT src_schema, src_table, progress, reason, source FROM {table} WHERE task = {task}");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables of the task are detached"))?;
+    let sql = format!(
+        "SELECT src_schema, src_table, progress, reason, source FROM {table} WHERE task = {task}"
+    );
+    let rows: Vec<Row> = conn
+        .query(sql)
+        .await
+        .map_err(Error::query("read which tables of the task are detached"))?;
     let read = |row: &Row| {
         let source = column(row, TABLE_STREAM, 4, "source")?;
         let progress = json_column(row, TABLE_STREAM, 2, "progress")?;
@@ -88,10 +107,20 @@ pub async fn is_empty(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
     Ok(select(conn, target, "", " LIMIT 1").await?.is_empty())
 }
 
-async fn select(conn: &mut Conn, target: &FenceTarget, more_columns: &str, tail: &str) -> Result<Vec<Row>> {
+async fn select(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    more_columns: &str,
+    tail: &str,
+) -> Result<Vec<Row>> {
     let table = target.table(TABLE_STREAM);
     let condition = target.condition();
-    match conn.query(format!("SELECT src_schema, src_table{more_columns} FROM {table} WHERE {condition}{tail}")).await {
+    match conn
+        .query(format!(
+            "SELECT src_schema, src_table{more_columns} FROM {table} WHERE {condition}{tail}"
+        ))
+        .await
+    {
         Err(error) if schema::is_absent(&error) => Ok(Vec::new()),
         rows => rows.map_err(Error::query("read which tables are detached from the main stream")),
     }
@@ -106,7 +135,9 @@ fn name(row: &Row) -> Result<TableName> {
 pub async fn detached(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableName>> {
     let name = target.table(crate::fence::tables::TABLE_STREAM);
     let own = target.condition();
-    let sql = format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND NOT (stream <=> 0)");
-    let rows: Vec<(String, String)> = conn.query(sql).await.map_err(Error::query("read the detached tables"))?;
+    let sql =
+        format!("SELECT src_schema, src_table FROM {name} WHERE {own} AND NOT (stream <=> 0)");
+    let rows: Vec<(String, String)> =
+        conn.query(sql).await.map_err(Error::query("read the detached tables"))?;
     Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
 }

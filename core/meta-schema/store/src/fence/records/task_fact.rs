@@ -1,12 +1,15 @@
 //! Stores miscellaneous state of a subtask in the target: one row of `dm_task_fact`.
 //!
-//! Each *fact* is written in the transaction that makes it true. `Replay` and `Handover` concern a task that was taken
-//! over from the original DM.
+//! Each *fact* is written in the transaction that makes it true. `Replay` and `Handover` concern a
+//! task that was taken over from the original DM.
 
 use std::collections::BTreeMap;
 
 use dm_config::subtask::copy_rules::CopyRules;
-use dm_model::{TableName, quoting::{literal, literal_or_null}};
+use dm_model::{
+    TableName,
+    quoting::{literal, literal_or_null},
+};
 use dm_mysql::{Result, catalog::schema};
 use dm_original_checkpoint::{handover::Handover, replay::Replay};
 use mysql_async::{Conn, Row, prelude::Queryable};
@@ -18,8 +21,8 @@ use crate::fence::{
     tables,
 };
 
-/// Distinguishes binlog files with the same name, for example after RESET, by the time at which the server created
-/// them.
+/// Distinguishes binlog files with the same name, for example after RESET, by the time at which the
+/// server created them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BinlogFileIdentity {
     pub file: String,
@@ -32,8 +35,8 @@ pub struct BinlogFileIdentity {
 /// What is stored about a subtask; empty when nothing is.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TaskFacts {
-    /// The number of progress rows at the beginning of the main stream. It shows when the last ones were deleted, which
-    /// leaves no gap.
+    /// The number of progress rows at the beginning of the main stream. It shows when the last ones
+    /// were deleted, which leaves no gap.
     pub n_appliers: u16,
     /// The last `--start-time` that was used. It must not be used again after a crash.
     pub start_time: Option<String>,
@@ -47,10 +50,11 @@ pub enum Fact {
     Appliers(u16),
     StartTime(Option<String>),
     BinlogFile(BinlogFileIdentity),
-    /// The source's replicated tables that had no stored definition at the last start. Other sources of the task read
-    /// them.
+    /// The source's replicated tables that had no stored definition at the last start. Other
+    /// sources of the task read them.
     UnseenTables(Vec<TableName>),
-    /// The last command for a table that was executed, and the revision in which its subtask was created.
+    /// The last command for a table that was executed, and the revision in which its subtask was
+    /// created.
     TableCommand {
         created: u64,
         id: u64,
@@ -72,7 +76,9 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
     let columns = match fact {
         Fact::Appliers(number) => vec![("n_appliers", number.to_string())],
         Fact::StartTime(text) => vec![("start_time", literal_or_null(text.as_deref()))],
-        Fact::TableCommand { created, id } => vec![("table_command", literal(&format!("{created} {id}")))],
+        Fact::TableCommand { created, id } => {
+            vec![("table_command", literal(&format!("{created} {id}")))]
+        }
         Fact::UnseenTables(tables) => vec![("unseen_tables", json_literal(tables))],
         Fact::Replay(replay) => vec![("replay", json_or_null(replay.as_ref()))],
         Fact::Handover(handover) => vec![("handover", json_or_null(handover.as_ref()))],
@@ -85,8 +91,10 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
             ("binlog_file_server", literal(&identity.server)),
         ],
     };
-    let (names, values): (Vec<&str>, Vec<String>) = columns.iter().map(|(name, value)| (*name, value.clone())).unzip();
-    let set: Vec<String> = columns.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+    let (names, values): (Vec<&str>, Vec<String>) =
+        columns.iter().map(|(name, value)| (*name, value.clone())).unzip();
+    let set: Vec<String> =
+        columns.iter().map(|(name, value)| format!("{name} = {value}")).collect();
     SqlWrite::new(format!(
         "INSERT INTO {} (task, source, {}) VALUES ({}, {}) ON DUPLICATE KEY UPDATE {}",
         target.table(tables::FACT),
@@ -105,14 +113,20 @@ fn json_or_null(value: Option<&impl Serialize>) -> String {
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
     const TABLE: &str = tables::FACT;
     let sql = format!(
-        "SELECT n_appliers, start_time, binlog_file, binlog_file_created, binlog_file_server FROM {} WHERE {}",
+        "SELECT n_appliers, start_time, binlog_file, binlog_file_created, binlog_file_server \
+         FROM {} WHERE {}",
         target.table(TABLE),
         target.condition()
     );
     let row: Option<Row> = match conn.query_first(sql).await {
         Ok(row) => row,
         Err(error) if schema::is_absent(&error) => None,
-        Err(source) => return Err(dm_mysql::Error::Query { doing: "read the facts about the subtask", source }),
+        Err(source) => {
+            return Err(dm_mysql::Error::Query {
+                doing: "read the facts about the subtask",
+                source,
+            });
+        }
     };
     let Some(row) = row else { return Ok(TaskFacts::default()) };
     let file: Option<String> = column(&row, TABLE, 2, "binlog_file")?;
@@ -121,30 +135,51 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
     Ok(TaskFacts {
         n_appliers: column::<Option<u16>>(&row, TABLE, 0, "n_appliers")?.unwrap_or_default(),
         start_time: column(&row, TABLE, 1, "start_time")?,
-        binlog_file: file.zip(created).zip(server).map(|((file, created), server)| BinlogFileIdentity {
-            file,
-            created,
-            server,
-        }),
+        binlog_file: file
+            .zip(created)
+            .zip(server)
+            .map(|((file, created), server)| BinlogFileIdentity { file, created, server }),
     })
 }
 
 /// [`Fact::UnseenTables`] of all sources of the task that have stored it.
-pub async fn unseen_tables(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, Vec<TableName>>> {
+pub async fn unseen_tables(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<BTreeMap<String, Vec<TableName>>> {
     const TABLE: &str = tables::FACT;
     let facts = target.table(TABLE);
     let task = literal(target.subtask.task.as_str());
-    let sql = format!("SELECT source, unseen_tables FROM {facts} WHERE task = {task} AND unseen_tables IS NOT NULL");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(dm_mysql::Error::query("read the tables of other sources"))?;
-    let read = |row: &Row| Ok((column(row, TABLE, 0, "source")?, json_column(row, TABLE, 1, "unseen_tables")?));
+    let sql = format!(
+        "SELECT source, unseen_tables FROM {facts} WHERE task = {task} \
+         AND unseen_tables IS NOT NULL"
+    );
+    let rows: Vec<Row> = conn
+        .query(sql)
+        .await
+        .map_err(dm_mysql::Error::query("read the tables of other sources"))?;
+    let read = |row: &Row| {
+        Ok((column(row, TABLE, 0, "source")?, json_column(row, TABLE, 1, "unseen_tables")?))
+    };
     rows.iter().map(read).collect()
 }
 
-/// The id of the last [`Fact::TableCommand`], unless it was for an earlier subtask of the same name.
-pub async fn last_table_command(conn: &mut Conn, target: &FenceTarget, created: u64) -> Result<Option<u64>> {
-    let sql = format!("SELECT table_command FROM {} WHERE {}", target.table(tables::FACT), target.condition());
-    let text: Option<Option<String>> =
-        conn.query_first(sql).await.map_err(dm_mysql::Error::query("read the last command for a table"))?;
+/// The id of the last [`Fact::TableCommand`], unless it was for an earlier subtask of the same
+/// name.
+pub async fn last_table_command(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    created: u64,
+) -> Result<Option<u64>> {
+    let sql = format!(
+        "SELECT table_command FROM {} WHERE {}",
+        target.table(tables::FACT),
+        target.condition()
+    );
+    let text: Option<Option<String>> = conn
+        .query_first(sql)
+        .await
+        .map_err(dm_mysql::Error::query("read the last command for a table"))?;
     Ok(text.flatten().and_then(|text| text.strip_prefix(&format!("{created} "))?.parse().ok()))
 }
 
@@ -169,17 +204,26 @@ pub async fn listed_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Optio
 }
 
 /// [`Fact::IgnoredColumns`]. The meta tables must exist.
-pub async fn ignored_columns(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<dm_projection::Rule>> {
+pub async fn ignored_columns(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<Vec<dm_projection::Rule>> {
     Ok(json(conn, target, "ignored_columns").await?.unwrap_or_default())
 }
 
-async fn json<T: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget, name: &'static str) -> Result<Option<T>> {
+async fn json<T: DeserializeOwned>(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    name: &'static str,
+) -> Result<Option<T>> {
     let sql = format!(
         "SELECT {name} FROM {} WHERE {} AND {name} IS NOT NULL",
         target.table(tables::FACT),
         target.condition()
     );
-    let row: Option<Row> =
-        conn.query_first(sql).await.map_err(dm_mysql::Error::query("read the facts about the subtask"))?;
+    let row: Option<Row> = conn
+        .query_first(sql)
+        .await
+        .map_err(dm_mysql::Error::query("read the facts about the subtask"))?;
     row.map(|row| json_column(&row, tables::FACT, 0, name)).transpose()
 }

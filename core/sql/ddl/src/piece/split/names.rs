@@ -1,9 +1,10 @@
-//! Finds the clauses of an ALTER TABLE that cannot be separated. Within one statement, all clauses refer to the columns
-//! and keys as they were before it. If the clauses are executed one after the other, a later one may refer to a name
-//! that an earlier one has already given to something else, as in `RENAME COLUMN a TO b, RENAME COLUMN b TO a` and `ADD
-//! INDEX i (b), DROP INDEX i`.
+//! Finds the clauses of an ALTER TABLE that cannot be separated. Within one statement, all clauses
+//! refer to the columns and keys as they were before it. If the clauses are executed one after the
+//! other, a later one may refer to a name that an earlier one has already given to something else,
+//! as in `RENAME COLUMN a TO b, RENAME COLUMN b TO a` and `ADD INDEX i (b), DROP INDEX i`.
 //!
-//! A task's filter rules may drop single clauses of an ALTER; they keep or drop each such group, a *run*, as a whole.
+//! A task's filter rules may drop single clauses of an ALTER; they keep or drop each such group, a
+//! *run*, as a whole.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,8 @@ enum ElementName {
     Constraint(String),
 }
 
-/// The names that a clause removes or refers to in the old table (`taken`), and those that it adds to the new one
-/// (`given`).
+/// The names that a clause removes or refers to in the old table (`taken`), and those that it adds
+/// to the new one (`given`).
 #[derive(Debug, Default)]
 struct ClauseNames {
     taken: Vec<ElementName>,
@@ -32,16 +33,21 @@ struct ClauseNames {
 
 /// The clauses in their order, grouped into runs that must stay together.
 pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b AlterClause]> {
-    let names: Vec<ClauseNames> = clauses.iter().map(|clause| ClauseNames::of(&clause.change)).collect();
-    let last_taker: BTreeMap<&ElementName, usize> =
-        names.iter().enumerate().flat_map(|(at, it)| it.taken.iter().map(move |name| (name, at))).collect();
+    let names: Vec<ClauseNames> =
+        clauses.iter().map(|clause| ClauseNames::of(&clause.change)).collect();
+    let last_taker: BTreeMap<&ElementName, usize> = names
+        .iter()
+        .enumerate()
+        .flat_map(|(at, it)| it.taken.iter().map(move |name| (name, at)))
+        .collect();
     let last_primary_key = names.iter().rposition(|it| it.given.contains(&ElementName::PrimaryKey));
     let mut runs = Vec::new();
     let mut start = 0;
     let mut last = 0;
     for (at, own) in names.iter().enumerate() {
-        // A run extends to the last clause that refers to a name which one of its clauses gives out. DROP PRIMARY KEY
-        // also stays with the new primary key, because servers refuse an AUTO_INCREMENT column without a key.
+        // A run extends to the last clause that refers to a name which one of its clauses gives
+        // out. DROP PRIMARY KEY also stays with the new primary key, because servers refuse an
+        // AUTO_INCREMENT column without a key.
         let new_key = last_primary_key.filter(|_| own.taken.contains(&ElementName::PrimaryKey));
         let takers = own.given.iter().filter_map(|name| last_taker.get(name).copied());
         last = takers.chain(new_key).fold(last, usize::max);
@@ -83,7 +89,9 @@ impl ClauseNames {
             | Change::SetDefault { column: name, .. }
             | Change::SetVisibility { column: name, .. } => names.taken.push(column(name)),
             Change::ModifyColumn { def, .. } => names.taken.push(column(&def.column.name)),
-            Change::DropIndex { name, .. } | Change::IndexVisibility { name, .. } => names.taken.push(index(name)),
+            Change::DropIndex { name, .. } | Change::IndexVisibility { name, .. } => {
+                names.taken.push(index(name))
+            }
             Change::DropPrimaryKey => names.taken.push(ElementName::PrimaryKey),
             Change::RenameIndex { from, to } => {
                 names.taken.push(index(from));
@@ -114,10 +122,13 @@ impl ClauseNames {
         match constraint {
             Constraint::Index(def) => self.given.extend(index_name(def)),
             Constraint::ForeignKey(key) => {
-                self.given.extend(key.name.iter().map(|name| ElementName::Constraint(name.to_lowercase())));
+                self.given.extend(
+                    key.name.iter().map(|name| ElementName::Constraint(name.to_lowercase())),
+                );
             }
             Constraint::Check { name } => {
-                self.given.extend(name.iter().map(|name| ElementName::Constraint(name.to_lowercase())));
+                self.given
+                    .extend(name.iter().map(|name| ElementName::Constraint(name.to_lowercase())));
             }
             Constraint::Other => {}
         }
@@ -125,7 +136,11 @@ impl ClauseNames {
 }
 
 fn index(name: &str) -> ElementName {
-    if name.eq_ignore_ascii_case("PRIMARY") { ElementName::PrimaryKey } else { ElementName::Index(name.to_lowercase()) }
+    if name.eq_ignore_ascii_case("PRIMARY") {
+        ElementName::PrimaryKey
+    } else {
+        ElementName::Index(name.to_lowercase())
+    }
 }
 
 /// An unnamed index is named after its first column.

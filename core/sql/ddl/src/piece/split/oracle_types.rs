@@ -1,5 +1,5 @@
-//! With `sql_mode=ORACLE`, MariaDB reads DATE as DATETIME and BLOB as LONGBLOB. This module substitutes the effective
-//! types, so that the statement means the same in any `sql_mode`.
+//! With `sql_mode=ORACLE`, MariaDB reads DATE as DATETIME and BLOB as LONGBLOB. This module
+//! substitutes the effective types, so that the statement means the same in any `sql_mode`.
 
 use dm_model::Flavor;
 
@@ -13,13 +13,16 @@ use crate::syntax::statement::{Body, Statement};
 /// The replacements, in text order.
 pub(super) fn edits(statement: &Statement) -> Vec<(Span, String)> {
     let source = &statement.source;
-    if source.context.flavor != Flavor::MariaDb || !source.context.sql_mode.contains(SqlMode::ORACLE) {
+    if source.context.flavor != Flavor::MariaDb
+        || !source.context.sql_mode.contains(SqlMode::ORACLE)
+    {
         return Vec::new();
     }
     let edit = |def: &ColumnDef| {
         let [word] = source.lexed.tokens.get(def.type_run.clone())? else { return None };
         let meanings = [("DATE", "DATETIME"), ("BLOB", "LONGBLOB")];
-        let (_, meant) = meanings.iter().find(|(said, _)| source.raw(word).eq_ignore_ascii_case(said))?;
+        let (_, meant) =
+            meanings.iter().find(|(said, _)| source.raw(word).eq_ignore_ascii_case(said))?;
         Some((word.span, (*meant).to_owned()))
     };
     columns(&statement.body).into_iter().filter_map(edit).collect()
@@ -35,7 +38,9 @@ fn columns(body: &Body) -> Vec<&ColumnDef> {
     } else if let Body::AlterTable(alter) = body {
         for clause in &alter.clauses {
             match &clause.change {
-                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+                Change::AddColumn { def, .. }
+                | Change::ModifyColumn { def, .. }
+                | Change::ChangeColumn { def, .. } => {
                     found.push(def);
                 }
                 Change::AddList { elements, .. } => {

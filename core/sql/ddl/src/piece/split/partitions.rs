@@ -1,8 +1,9 @@
-//! Expands MariaDB-specific partition clauses into statements that are tracked and replicated like any other DDL. For
-//! example, `CONVERT TABLE x TO PARTITION p …` becomes ADD PARTITION, EXCHANGE PARTITION and DROP TABLE.
+//! Expands MariaDB-specific partition clauses into statements that are tracked and replicated like
+//! any other DDL. For example, `CONVERT TABLE x TO PARTITION p …` becomes ADD PARTITION, EXCHANGE
+//! PARTITION and DROP TABLE.
 //!
-//! `Split` holds the parsed statement and its qualified table names. A clause's `run` is its range of tokens, and its
-//! `guard` that of IF EXISTS. The parser reports CONVERT as `NotModelled`.
+//! `Split` holds the parsed statement and its qualified table names. A clause's `run` is its range
+//! of tokens, and its `guard` that of IF EXISTS. The parser reports CONVERT as `NotModelled`.
 
 use super::{Split, head};
 use crate::syntax::alter::{AlterClause, AlterTable, Change, PartitionChange};
@@ -13,12 +14,18 @@ impl Split<'_> {
         // `what` returns the clauses other than ALGORITHM and LOCK.
         let [clause] = super::what(alter)[..] else { return None };
         match &clause.change {
-            // `DROP PARTITION IF EXISTS p0, p1` becomes one statement per partition, so that a missing one does not
-            // keep the others from being dropped. Every second token is a comma.
+            // `DROP PARTITION IF EXISTS p0, p1` becomes one statement per partition, so that a
+            // missing one does not keep the others from being dropped. Every second token is a
+            // comma.
             Change::Partition(PartitionChange::Drop { n_partitions: 2.. }) => {
                 let head = head(alter, self.names.first()?);
                 let names = clause.guard.as_ref()?.end..clause.run.end;
-                Some(names.step_by(2).map(|at| format!("{head} DROP PARTITION IF EXISTS {}", self.word(at))).collect())
+                Some(
+                    names
+                        .step_by(2)
+                        .map(|at| format!("{head} DROP PARTITION IF EXISTS {}", self.word(at)))
+                        .collect(),
+                )
             }
             Change::NotModelled if !alter.if_exists => self.conversion(clause),
             _ => None,
@@ -31,7 +38,9 @@ impl Split<'_> {
         let start = clause.run.start;
         let end = clause.run.end;
         let is = |at: usize, word: &str| self.word(at).eq_ignore_ascii_case(word);
-        let exchange = |at| format!("ALTER TABLE {table} EXCHANGE PARTITION {} WITH TABLE {other}", self.word(at));
+        let exchange = |at| {
+            format!("ALTER TABLE {table} EXCHANGE PARTITION {} WITH TABLE {other}", self.word(at))
+        };
         if is(start + 1, "PARTITION") {
             return Some(vec![
                 format!("CREATE TABLE IF NOT EXISTS {other} LIKE {table}"),
@@ -42,7 +51,8 @@ impl Split<'_> {
         }
         let partition = (start + 3..end).find(|at| is(*at, "TO") && is(at + 1, "PARTITION"))? + 1;
         let end = if is(end - 1, "VALIDATION") { end - 2 } else { end };
-        let unchecked = if end < clause.run.end && is(end, "WITHOUT") { " WITHOUT VALIDATION" } else { "" };
+        let unchecked =
+            if end < clause.run.end && is(end, "WITHOUT") { " WITHOUT VALIDATION" } else { "" };
         Some(vec![
             format!("ALTER TABLE {table} ADD PARTITION ({})", self.slice(&(partition..end))),
             exchange(partition + 1) + unchecked,

@@ -56,7 +56,8 @@ fn tables_are_guarded_and_qualified() {
         &[
             "create table t (a int, b int REFERENCES p (x));",
             "CREATE TABLE s.t (a int, foreign key (a) references p(x))",
-            "CREATE TABLE /*!32312 IF NOT EXISTS*/ `t` (a int) /*!50100 PARTITION BY HASH (`a`) PARTITIONS 4 */",
+            "CREATE TABLE /*!32312 IF NOT EXISTS*/ `t` (a int) /*!50100 \
+             PARTITION BY HASH (`a`) PARTITIONS 4 */",
             "CREATE TABLE t LIKE s.u",
             "CREATE OR REPLACE TABLE t (a int)",
             "CREATE TABLE `t` (`a` int NOT NULL) START TRANSACTION",
@@ -89,8 +90,10 @@ fn tables_are_guarded_and_qualified() {
 fn alter_stays_whole_without_hints() {
     check(
         &[
-            "ALTER TABLE s.t ADD COLUMN (a INT, b INT DEFAULT (1+2), KEY k (a)), ALGORITHM=INPLACE, LOCK=NONE",
-            "alter table t add column c1 int, rename to t2, drop column c2, add foreign key (x) references p(y)",
+            "ALTER TABLE s.t ADD COLUMN (a INT, b INT DEFAULT (1+2), KEY k (a)), \
+             ALGORITHM=INPLACE, LOCK=NONE",
+            "alter table t add column c1 int, rename to t2, drop column c2, \
+             add foreign key (x) references p(y)",
             "ALTER TABLE t ADD a INT /*!80023 INVISIBLE */, MODIFY b INT AFTER a",
             "ALTER TABLE t ADD a INT /*!80000 , ADD b INT */",
             "ALTER TABLE t /*!80000 ADD a INT, ADD b INT */",
@@ -133,7 +136,8 @@ fn clauses_that_give_and_take_one_name_stay_together() {
             "alter table t drop primary key, add primary key (id, x)",
             "alter table t rename column a to b, rename to t2, drop column b, add index (b)",
             "alter table t add constraint f foreign key (a) references p (x), drop foreign key f",
-            "alter table t add a int, add index (a), add b int after a, rename column c to d, rename column d2 to c",
+            "alter table t add a int, add index (a), add b int after a, rename column c to d, \
+             rename column d2 to c",
         ],
         &expect![[r"
             ALTER TABLE `def`.`t` rename column a to b, rename column b to a
@@ -169,18 +173,25 @@ fn names_without_schema_need_a_default() {
 
 #[test]
 fn rename_replaces_names_and_nothing_else() {
-    let sql =
-        "create  table if not exists `a``b`.t /* `a``b`.t */ (x int comment 'a``b.t', foreign key(x) references t(y))";
+    let sql = "create  table if not exists `a``b`.t /* `a``b`.t */ (x int comment 'a``b.t', \
+               foreign key(x) references t(y))";
     let pieces = pieces(sql, &ParseContext::default(), "def").unwrap();
     assert_eq!(
-        pieces[0].rename(&|name| TableName::new(format!("{}!", name.schema), name.table.to_uppercase())),
-        "create  table if not exists `a``b!`.`T` /* `a``b`.t */ (x int comment 'a``b.t', foreign key(x) references `a``b!`.`T`(y))"
+        pieces[0]
+            .rename(&|name| TableName::new(format!("{}!", name.schema), name.table.to_uppercase())),
+        "create  table if not exists `a``b!`.`T` /* `a``b`.t */ (x int comment 'a``b.t', \
+         foreign key(x) references `a``b!`.`T`(y))"
     );
     let ansi = ParseContext { sql_mode: SqlMode::ANSI_QUOTES, ..ParseContext::default() };
-    let pieces = crate::pieces(r#"alter table "s"."t" add "c" varchar(3) default 'x'"#, &ansi, "").unwrap();
+    let pieces =
+        crate::pieces(r#"alter table "s"."t" add "c" varchar(3) default 'x'"#, &ansi, "").unwrap();
     assert_eq!(pieces[0].text(), r#"ALTER TABLE `s`.`t` add "c" varchar(3) default 'x'"#);
-    let pieces = crate::pieces("create database d charset utf8", &ParseContext::default(), "").unwrap();
-    assert_eq!(pieces[0].rename_database(&|d| format!("{d}2")), "create database IF NOT EXISTS `d2` charset utf8");
+    let pieces =
+        crate::pieces("create database d charset utf8", &ParseContext::default(), "").unwrap();
+    assert_eq!(
+        pieces[0].rename_database(&|d| format!("{d}2")),
+        "create database IF NOT EXISTS `d2` charset utf8"
+    );
 }
 
 #[test]
@@ -209,8 +220,15 @@ fn mariadbs_clauses_about_partitions_become_those_of_all_servers() {
 
 #[test]
 fn the_types_of_oracle_mode_are_written_out() {
-    let context =
-        ParseContext { flavor: dm_model::Flavor::MariaDb, sql_mode: SqlMode::ORACLE, ..ParseContext::default() };
-    let text = texts_in("alter table t add date date, modify b blob, add (c blob(9), d date)", &context);
-    assert_eq!(text, "ALTER TABLE `def`.`t` add date DATETIME, modify b LONGBLOB, add (c blob(9), d DATETIME)\n");
+    let context = ParseContext {
+        flavor: dm_model::Flavor::MariaDb,
+        sql_mode: SqlMode::ORACLE,
+        ..ParseContext::default()
+    };
+    let text =
+        texts_in("alter table t add date date, modify b blob, add (c blob(9), d date)", &context);
+    assert_eq!(
+        text,
+        "ALTER TABLE `def`.`t` add date DATETIME, modify b LONGBLOB, add (c blob(9), d DATETIME)\n"
+    );
 }

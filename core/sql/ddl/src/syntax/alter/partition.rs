@@ -1,5 +1,5 @@
-//! Parses the partition clauses of ALTER TABLE, such as `DROP PARTITION p0, p1`. Every server requires such a clause to
-//! come last, so the remaining tokens belong to it.
+//! Parses the partition clauses of ALTER TABLE, such as `DROP PARTITION p0, p1`. Every server
+//! requires such a clause to come last, so the remaining tokens belong to it.
 
 use super::PartitionChange as P;
 use crate::error::Error;
@@ -48,7 +48,8 @@ impl Parser<'_> {
         };
         if matches!(change, P::Add { .. } | P::Drop { .. }) {
             self.at += 2;
-            // Called for their side effect: they record the tokens of IF EXISTS or IF NOT EXISTS for the clause.
+            // Called for their side effect: they record the tokens of IF EXISTS or IF NOT EXISTS
+            // for the clause.
             let _is_guarded = self.if_exists() || self.if_not_exists();
         }
         self.skip_to_end()?;
@@ -66,7 +67,8 @@ impl Parser<'_> {
         Ok(P::Exchange { partition, with })
     }
 
-    /// Counts the comma-separated items at parenthesis level `depth`, up to the end of the statement.
+    /// Counts the comma-separated items at parenthesis level `depth`, up to the end of the
+    /// statement.
     fn n_items(&self, depth: usize) -> usize {
         let mut at_depth = 0usize;
         let mut n_commas = 0;

@@ -1,5 +1,5 @@
-//! Parses the data types of MySQL, MariaDB and TiDB, and resolves synonyms such as `INT8` for BIGINT. An unknown type
-//! becomes [`DataType::Other`] with its text.
+//! Parses the data types of MySQL, MariaDB and TiDB, and resolves synonyms such as `INT8` for
+//! BIGINT. An unknown type becomes [`DataType::Other`] with its text.
 
 use super::ColumnDef;
 use crate::error::Error;
@@ -9,7 +9,11 @@ use crate::table::DataType;
 impl Parser<'_> {
     pub(super) fn data_type(&mut self, def: &mut ColumnDef) -> Result<(), Error> {
         let start = self.at;
-        let word = if self.is_name(0) { self.name()?.to_ascii_uppercase() } else { return self.expected("a type") };
+        let word = if self.is_name(0) {
+            self.name()?.to_ascii_uppercase()
+        } else {
+            return self.expected("a type");
+        };
         let national = word == "NATIONAL";
         let word = if national { self.name()?.to_ascii_uppercase() } else { word };
         if national || matches!(word.as_str(), "NCHAR" | "NVARCHAR") {
@@ -46,7 +50,10 @@ impl Parser<'_> {
                 let (precision, scale) = self.precision()?.unwrap_or((10, None));
                 // A precision of 0 means the default.
                 let precision = if precision == 0 { 10 } else { precision };
-                DataType::Decimal { precision: self.small(precision)?, scale: self.small(scale.unwrap_or(0))? }
+                DataType::Decimal {
+                    precision: self.small(precision)?,
+                    scale: self.small(scale.unwrap_or(0))?,
+                }
             }
             "BIT" => {
                 let n_bits = self.length()?.unwrap_or(1).max(1);
@@ -108,11 +115,15 @@ impl Parser<'_> {
             "ENUM" => DataType::Enum { members: self.members()? },
             "SET" => DataType::Set { members: self.members()? },
             "JSON" => DataType::Json,
-            "GEOMETRY" | "POINT" | "LINESTRING" | "POLYGON" | "MULTIPOINT" | "MULTILINESTRING" | "MULTIPOLYGON"
-            | "GEOMETRYCOLLECTION" | "GEOMCOLLECTION" => {
+            "GEOMETRY" | "POINT" | "LINESTRING" | "POLYGON" | "MULTIPOINT" | "MULTILINESTRING"
+            | "MULTIPOLYGON" | "GEOMETRYCOLLECTION" | "GEOMCOLLECTION" => {
                 let kind = word.to_ascii_lowercase();
                 DataType::Geometry {
-                    kind: if kind == "geomcollection" { "geometrycollection".to_owned() } else { kind },
+                    kind: if kind == "geomcollection" {
+                        "geometrycollection".to_owned()
+                    } else {
+                        kind
+                    },
                 }
             }
             "VECTOR" => {

@@ -5,7 +5,9 @@ use super::*;
 
 fn words(sql: &str, context: &ParseContext) -> Vec<String> {
     match lex(sql, context) {
-        Ok(lexed) => lexed.tokens.iter().map(|t| sql[t.span.start..t.span.end].to_owned()).collect(),
+        Ok(lexed) => {
+            lexed.tokens.iter().map(|t| sql[t.span.start..t.span.end].to_owned()).collect()
+        }
         Err(error) => vec![format!("error: {error}")],
     }
 }
@@ -16,7 +18,8 @@ fn mysql(version: u32) -> ParseContext {
 
 #[test]
 fn executable_comments_open_by_version_and_server() {
-    let sql = "a /*!80023 b */ /*!50700 c */ /*M! d */ /*M!100301 e */ /*T! f */ /*T![x] g */ /*! h */ /* i */ j";
+    let sql = "a /*!80023 b */ /*!50700 c */ /*M! d */ /*M!100301 e */ /*T! f */ /*T![x] g */ /*! \
+               h */ /* i */ j";
     let maria = ParseContext { flavor: Flavor::MariaDb, ..mysql(101_118) };
     assert_eq!(words(sql, &mysql(80_100)), ["a", "b", "c", "h", "j"]);
     assert_eq!(words(sql, &mysql(50_744)), ["a", "c", "h", "j"]);
@@ -69,17 +72,22 @@ fn version_numbers_are_read() {
 }
 
 fn contexts() -> impl Strategy<Value = ParseContext> {
-    (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>()).prop_map(|(ansi, plain, maria, tidb)| ParseContext {
-        sql_mode: SqlMode(u64::from(ansi) << 2 | u64::from(plain) << 20),
-        flavor: if maria { Flavor::MariaDb } else { Flavor::MySql },
-        version: None,
-        tidb_comments: tidb,
-    })
+    (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>()).prop_map(
+        |(ansi, plain, maria, tidb)| ParseContext {
+            sql_mode: SqlMode(u64::from(ansi) << 2 | u64::from(plain) << 20),
+            flavor: if maria { Flavor::MariaDb } else { Flavor::MySql },
+            version: None,
+            tidb_comments: tidb,
+        },
+    )
 }
 
 proptest! {
     #[test]
-    fn any_text_gives_tokens_in_order_or_an_error(sql in "[-a-z0-9.*/!`'\"\\\\ éMT\\[\\]();,#\n]{0,60}", context in contexts()) {
+    fn any_text_gives_tokens_in_order_or_an_error(
+        sql in "[-a-z0-9.*/!`'\"\\\\ éMT\\[\\]();,#\n]{0,60}",
+        context in contexts()
+    ) {
         if let Ok(lexed) = lex(&sql, &context) {
             let mut at = 0;
             for token in lexed.tokens {
@@ -93,14 +101,76 @@ proptest! {
     #[test]
     fn random_statements_never_panic(
         head in prop::sample::select(vec![
-            "CREATE TABLE t (", "ALTER TABLE t ", "CREATE ", "DROP ", "RENAME TABLE ", "ALTER DATABASE ", "CREATE INDEX i ON t ", "",
+            "CREATE TABLE t (",
+            "ALTER TABLE t ",
+            "CREATE ",
+            "DROP ",
+            "RENAME TABLE ",
+            "ALTER DATABASE ",
+            "CREATE INDEX i ON t ",
+            "",
         ]),
-        words in prop::collection::vec(prop::sample::select(vec![
-            "a", "`b`", "'c'", "1", "(", ")", ",", ".", ";", "int", "varchar(3)", "enum('x')", "add", "drop", "column", "modify",
-            "change", "default", "null", "not", "primary", "key", "unique", "references", "t", "rename", "to", "partition", "by",
-            "/*!80000", "*/", "first", "after", "collate", "charset", "=", "check", "constraint", "foreign", "like", "select", "if", "exists",
-            "table", "database", "index", "on", "comment", "as", "generated", "always", "\"q\"", "-", "0x41", "text(3)", "decimal(300)",
-        ]), 0..24),
+        words in prop::collection::vec(
+            prop::sample::select(vec![
+                "a",
+                "`b`",
+                "'c'",
+                "1",
+                "(",
+                ")",
+                ",",
+                ".",
+                ";",
+                "int",
+                "varchar(3)",
+                "enum('x')",
+                "add",
+                "drop",
+                "column",
+                "modify",
+                "change",
+                "default",
+                "null",
+                "not",
+                "primary",
+                "key",
+                "unique",
+                "references",
+                "t",
+                "rename",
+                "to",
+                "partition",
+                "by",
+                "/*!80000",
+                "*/",
+                "first",
+                "after",
+                "collate",
+                "charset",
+                "=",
+                "check",
+                "constraint",
+                "foreign",
+                "like",
+                "select",
+                "if",
+                "exists",
+                "table",
+                "database",
+                "index",
+                "on",
+                "comment",
+                "as",
+                "generated",
+                "always",
+                "\"q\"",
+                "-",
+                "0x41",
+                "text(3)",
+                "decimal(300)",
+            ]),
+            0..24,
+        ),
         context in contexts(),
     ) {
         let sql = format!("{head}{}", words.join(" "));

@@ -1,8 +1,9 @@
-//! Classifies a statement by its head, the leading keywords such as `CREATE TRIGGER`. Table, index and database DDL is
-//! then parsed in full; the rest of any other statement is skipped.
+//! Classifies a statement by its head, the leading keywords such as `CREATE TRIGGER`. Table, index
+//! and database DDL is then parsed in full; the rest of any other statement is skipped.
 //!
-//! A skipped statement gets `Body::Head` instead of a syntax tree. The kind decides what replication does with a binlog
-//! query event; `Kind::Session` collects statements that change no rows and are ignored.
+//! A skipped statement gets `Body::Head` instead of a syntax tree. The kind decides what
+//! replication does with a binlog query event; `Kind::Session` collects statements that change no
+//! rows and are ignored.
 
 use super::{Body, Database, StatementKind as Kind, TableRole};
 use crate::error::Error;
@@ -30,11 +31,15 @@ impl Parser<'_> {
                 self.skip_lock_wait()?;
                 return Ok((Kind::TruncateTable, Body::TruncateTable));
             }
-            "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "IMPORT" | "SELECT" | "WITH" | "DO" | "CALL" => {
-                Kind::Dml
-            }
+            "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "IMPORT" | "SELECT" | "WITH"
+            | "DO" | "CALL" => Kind::Dml,
             // MariaDB's ANALYZE runs the statement that follows it.
-            "ANALYZE" if self.is_any(1, &["UPDATE", "DELETE", "INSERT", "REPLACE", "SELECT", "FORMAT", "WITH"]) => {
+            "ANALYZE"
+                if self.is_any(
+                    1,
+                    &["UPDATE", "DELETE", "INSERT", "REPLACE", "SELECT", "FORMAT", "WITH"],
+                ) =>
+            {
                 Kind::Dml
             }
             "BEGIN" => Kind::Begin,
@@ -60,15 +65,19 @@ impl Parser<'_> {
                 self.maintained_tables()?;
                 Kind::MaintainTable
             }
-            "SET" if self.is_word(1, "PASSWORD") || (self.is_word(1, "DEFAULT") && self.is_word(2, "ROLE")) => {
+            "SET"
+                if self.is_word(1, "PASSWORD")
+                    || (self.is_word(1, "DEFAULT") && self.is_word(2, "ROLE")) =>
+            {
                 Kind::User
             }
             "RECOVER" | "FLASHBACK" => Kind::Recover,
             "LOCK" | "UNLOCK" => Kind::LockTables,
-            "SET" | "USE" | "SHOW" | "DESC" | "DESCRIBE" | "EXPLAIN" | "KILL" | "RESET" | "PURGE" | "CHANGE"
-            | "PREPARE" | "EXECUTE" | "DEALLOCATE" | "HANDLER" | "INSTALL" | "UNINSTALL" | "ADMIN" | "VALUES"
-            | "TABLE" | "CACHE" | "CHECKSUM" | "BINLOG" | "SIGNAL" | "RESIGNAL" | "GET" | "HELP" | "STOP" | "START"
-            | "SHUTDOWN" | "RESTART" | "CLONE" | "SPLIT" | "TRACE" | "BACKUP" | "RESTORE" => Kind::Session,
+            "SET" | "USE" | "SHOW" | "DESC" | "DESCRIBE" | "EXPLAIN" | "KILL" | "RESET"
+            | "PURGE" | "CHANGE" | "PREPARE" | "EXECUTE" | "DEALLOCATE" | "HANDLER" | "INSTALL"
+            | "UNINSTALL" | "ADMIN" | "VALUES" | "TABLE" | "CACHE" | "CHECKSUM" | "BINLOG"
+            | "SIGNAL" | "RESIGNAL" | "GET" | "HELP" | "STOP" | "START" | "SHUTDOWN"
+            | "RESTART" | "CLONE" | "SPLIT" | "TRACE" | "BACKUP" | "RESTORE" => Kind::Session,
             _ => return self.unknown(),
         };
         self.skip_rest();
@@ -81,8 +90,8 @@ impl Parser<'_> {
         Err(Error::UnknownStatement { near: near.chars().take(40).collect() })
     }
 
-    /// Skips the rest of a statement that is only known by its leading keywords. Semicolons of a routine's body are
-    /// part of it.
+    /// Skips the rest of a statement that is only known by its leading keywords. Semicolons of a
+    /// routine's body are part of it.
     fn skip_rest(&mut self) {
         self.at = self.source.lexed.tokens.len();
     }
@@ -124,7 +133,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `DEFINER = …`, `ALGORITHM = …`, `SQL SECURITY …` and adjectives such as `AGGREGATE` before the noun.
+    /// `DEFINER = …`, `ALGORITHM = …`, `SQL SECURITY …` and adjectives such as `AGGREGATE` before
+    /// the noun.
     fn skip_definition_prefix(&mut self) -> Result<(), Error> {
         loop {
             if self.take(&["SQL", "SECURITY"]) {
@@ -138,11 +148,20 @@ impl Parser<'_> {
                 if self.take_symbol('@') {
                     self.skip_one()?;
                     // A host without quotes is several tokens.
-                    while self.raw(0).starts_with('.') || self.source.text[..self.position()].ends_with('.') {
+                    while self.raw(0).starts_with('.')
+                        || self.source.text[..self.position()].ends_with('.')
+                    {
                         self.skip_one()?;
                     }
                 }
-            } else if !self.take_any(&["AGGREGATE", "MATERIALIZED", "JSON", "RELATIONAL", "DUALITY", "EXTERNAL"]) {
+            } else if !self.take_any(&[
+                "AGGREGATE",
+                "MATERIALIZED",
+                "JSON",
+                "RELATIONAL",
+                "DUALITY",
+                "EXTERNAL",
+            ]) {
                 return Ok(());
             }
         }
@@ -169,7 +188,10 @@ impl Parser<'_> {
             self.table(TableRole::Target)?;
             return self.head(Kind::CreateView);
         }
-        if self.is_any(0, &["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR", "COLUMNAR", "INDEX", "ONLINE", "OFFLINE"]) {
+        if self.is_any(
+            0,
+            &["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR", "COLUMNAR", "INDEX", "ONLINE", "OFFLINE"],
+        ) {
             return self.create_index(or_replace);
         }
         if self.take(&["SEQUENCE"]) || self.take(&["TEMPORARY", "SEQUENCE"]) {
@@ -180,7 +202,8 @@ impl Parser<'_> {
         self.other_noun()
     }
 
-    /// Classifies CREATE, ALTER or DROP of the remaining object types, whose definitions are not parsed.
+    /// Classifies CREATE, ALTER or DROP of the remaining object types, whose definitions are not
+    /// parsed.
     fn other_noun(&mut self) -> Result<(Kind, Body), Error> {
         let kind = match self.raw(0).to_ascii_uppercase().as_str() {
             "TRIGGER" => Kind::Trigger,
@@ -192,15 +215,17 @@ impl Parser<'_> {
             "SERVER" => Kind::Server,
             "RESOURCE" => Kind::ResourceGroup,
             "PLACEMENT" => Kind::PlacementPolicy,
-            "SPATIAL" | "LIBRARY" | "INSTANCE" | "BINDING" | "GLOBAL" | "SESSION" | "STATISTICS" | "PREPARE"
-            | "RANGE" | "MASKING" => Kind::Session,
+            "SPATIAL" | "LIBRARY" | "INSTANCE" | "BINDING" | "GLOBAL" | "SESSION"
+            | "STATISTICS" | "PREPARE" | "RANGE" | "MASKING" => Kind::Session,
             _ => return self.unknown_from_start(),
         };
         self.head(kind)
     }
 
     fn unknown_from_start<T>(&self) -> Result<T, Error> {
-        Err(Error::UnknownStatement { near: self.source.text.trim_start().chars().take(40).collect() })
+        Err(Error::UnknownStatement {
+            near: self.source.text.trim_start().chars().take(40).collect(),
+        })
     }
 
     fn create_index(&mut self, or_replace: bool) -> Result<(Kind, Body), Error> {
@@ -215,14 +240,19 @@ impl Parser<'_> {
             _ => IndexKind::Key,
         };
         let start = self.at;
-        // Table definitions cannot represent these index types, so the statement's effect is marked as unknown below.
+        // Table definitions cannot represent these index types, so the statement's effect is marked
+        // as unknown below.
         let foreign = self.take_any(&["VECTOR", "COLUMNAR"]);
         self.take_any(&["UNIQUE", "FULLTEXT", "SPATIAL"]);
         if !self.take(&["INDEX"]) {
             return self.expected("INDEX");
         }
         let if_not_exists = self.if_not_exists();
-        let name = if self.is_word(0, "ON") && !self.is_word(1, "ON") { String::new() } else { self.name()? };
+        let name = if self.is_word(0, "ON") && !self.is_word(1, "ON") {
+            String::new()
+        } else {
+            self.name()?
+        };
         if self.take_any(&["USING", "TYPE"]) {
             self.skip_one()?;
         }
@@ -235,7 +265,10 @@ impl Parser<'_> {
         if foreign {
             self.not_modelled.push(start..self.at);
         }
-        Ok((Kind::CreateIndex, Body::CreateIndex { or_replace, def: IndexDef { if_not_exists, ..def } }))
+        Ok((
+            Kind::CreateIndex,
+            Body::CreateIndex { or_replace, def: IndexDef { if_not_exists, ..def } },
+        ))
     }
 
     fn alter(&mut self) -> Result<(Kind, Body), Error> {
@@ -286,7 +319,10 @@ impl Parser<'_> {
             self.dropped_names()?;
             return self.head(Kind::Sequence);
         }
-        if self.take(&["INDEX"]) || self.take(&["ONLINE", "INDEX"]) || self.take(&["OFFLINE", "INDEX"]) {
+        if self.take(&["INDEX"])
+            || self.take(&["ONLINE", "INDEX"])
+            || self.take(&["OFFLINE", "INDEX"])
+        {
             let if_exists = self.if_exists();
             let name = self.name()?;
             if !self.take(&["ON"]) {
@@ -335,11 +371,12 @@ impl Parser<'_> {
         }
     }
 
-    /// ALTER DATABASE may leave out the name. Some words of its options are not reserved, so they can also be the name.
+    /// ALTER DATABASE may leave out the name. Some words of its options are not reserved, so they
+    /// can also be the name.
     fn at_database_option(&self) -> bool {
         const RESERVED: [&str; 6] = ["CHARACTER", "CHAR", "COLLATE", "DEFAULT", "READ", "SET"];
-        let is_option_next =
-            self.is_any(1, &RESERVED) || self.is_any(1, &["CHARSET", "ENCRYPTION", "COMMENT", "UPGRADE"]);
+        let is_option_next = self.is_any(1, &RESERVED)
+            || self.is_any(1, &["CHARSET", "ENCRYPTION", "COMMENT", "UPGRADE"]);
         self.is_any(0, &RESERVED)
             || self.is_symbol(1, '=')
             || self.is_text(1)
@@ -348,7 +385,12 @@ impl Parser<'_> {
     }
 
     /// Parses the database name and options.
-    fn database(&mut self, kind: Kind, or_replace: bool, guarded: bool) -> Result<(Kind, Body), Error> {
+    fn database(
+        &mut self,
+        kind: Kind,
+        or_replace: bool,
+        guarded: bool,
+    ) -> Result<(Kind, Body), Error> {
         let here = self.position();
         let mut database = Database {
             name: None,

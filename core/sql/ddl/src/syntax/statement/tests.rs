@@ -15,14 +15,24 @@ struct Entry {
 /// The committed part, and the whole corpus where `DM_DDL_CORPUS` names it.
 #[allow(clippy::disallowed_methods, reason = "the whole corpus is outside the repository")]
 fn corpus() -> Vec<Entry> {
-    let whole = std::env::var("DM_DDL_CORPUS").ok().and_then(|path| std::fs::read_to_string(path).ok());
+    let whole =
+        std::env::var("DM_DDL_CORPUS").ok().and_then(|path| std::fs::read_to_string(path).ok());
     let text = whole.unwrap_or_else(|| include_str!("../../../testdata/ddl.jsonl").to_owned());
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 fn context(entry: &Entry) -> ParseContext {
-    let flavor = if entry.dialect == "mariadb" { dm_model::Flavor::MariaDb } else { dm_model::Flavor::MySql };
-    ParseContext { sql_mode: SqlMode::parse(&entry.sql_mode), flavor, version: None, tidb_comments: true }
+    let flavor = if entry.dialect == "mariadb" {
+        dm_model::Flavor::MariaDb
+    } else {
+        dm_model::Flavor::MySql
+    };
+    ParseContext {
+        sql_mode: SqlMode::parse(&entry.sql_mode),
+        flavor,
+        version: None,
+        tidb_comments: true,
+    }
 }
 
 #[test]
@@ -41,17 +51,19 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
         };
         for piece in &pieces {
             n += 1;
-            let again =
-                crate::pieces(piece.text(), &context, "").map(|p| p.iter().map(|p| p.text().to_owned()).collect());
+            let again = crate::pieces(piece.text(), &context, "")
+                .map(|p| p.iter().map(|p| p.text().to_owned()).collect());
             if again != Ok(vec![piece.text().to_owned()]) {
                 writeln!(wrong, "{}\n    {}\n    {again:?}", entry.sql, piece.text()).unwrap();
             }
             let is_as_written = piece.statement().treatment() == Treatment::Ddl
                 && crate::piece::engine_option::edits(piece.statement()).is_empty();
-            // The only name in the committed corpus that some server reserves. No keyword may get quotes.
+            // The only name in the committed corpus that some server reserves. No keyword may get
+            // quotes.
             let quoted = piece.text().replace(" vector INT", " `vector` INT");
             if is_as_written && piece.rename(&|name| name.clone()) != quoted {
-                writeln!(wrong, "{}\n    {}", piece.text(), piece.rename(&|name| name.clone())).unwrap();
+                writeln!(wrong, "{}\n    {}", piece.text(), piece.rename(&|name| name.clone()))
+                    .unwrap();
             }
             // The filter has a name for every change of a table.
             if piece.kind() == StatementKind::AlterTable && piece.event_kind(None).is_none() {
@@ -67,7 +79,9 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
 fn definitions_of_the_corpus_survive_printing() {
     let mut n = 0;
     for entry in corpus().iter().filter(|e| e.class.starts_with("create_table")) {
-        let Ok((_, _, table)) = crate::table::parse_create(&entry.sql, SqlMode::parse(&entry.sql_mode)) else {
+        let Ok((_, _, table)) =
+            crate::table::parse_create(&entry.sql, SqlMode::parse(&entry.sql_mode))
+        else {
             continue;
         };
         let sql = table.to_create_sql(&dm_model::TableName::new("s", "t"));
@@ -147,7 +161,8 @@ fn what_is_skipped_and_what_must_stop_is_told_by_kind() {
 
 #[test]
 fn errors_name_the_position() {
-    let error = parse("ALTER TABLE t ADD COLUMN a INT, DROP", &ParseContext::default()).unwrap_err();
+    let error =
+        parse("ALTER TABLE t ADD COLUMN a INT, DROP", &ParseContext::default()).unwrap_err();
     assert_eq!(error.position(), 36);
     let error = parse("CREATE TABLE t (a int b'", &ParseContext::default()).unwrap_err();
     assert_eq!(error.position(), 23);
@@ -155,9 +170,18 @@ fn errors_name_the_position() {
 
 #[test]
 fn settings_for_one_statement_are_cut_off() {
-    let pieces =
-        crate::pieces("SET STATEMENT a=1, b='for' FOR alter table t add c int", &ParseContext::default(), "d").unwrap();
+    let pieces = crate::pieces(
+        "SET STATEMENT a=1, b='for' FOR alter table t add c int",
+        &ParseContext::default(),
+        "d",
+    )
+    .unwrap();
     assert_eq!(pieces[0].text(), "ALTER TABLE `d`.`t` add c int");
-    let pieces = crate::pieces("SET STATEMENT a=1 FOR create index i on t (c)", &ParseContext::default(), "d").unwrap();
+    let pieces = crate::pieces(
+        "SET STATEMENT a=1 FOR create index i on t (c)",
+        &ParseContext::default(),
+        "d",
+    )
+    .unwrap();
     assert_eq!(pieces[0].text(), "create index i on `d`.`t` (c)");
 }

@@ -1,5 +1,5 @@
-//! Applies charset changes to a table definition. `CONVERT TO CHARACTER SET` converts the existing columns, whereas
-//! `DEFAULT CHARSET` only changes what new columns inherit.
+//! Applies charset changes to a table definition. `CONVERT TO CHARACTER SET` converts the existing
+//! columns, whereas `DEFAULT CHARSET` only changes what new columns inherit.
 //!
 //! A column without a charset or collation of its own *relies* on the table's default.
 
@@ -11,8 +11,8 @@ use crate::syntax::create_table::TableOption;
 use crate::table::{DataType, Table, Unknown, max_bytes_per_char, of_collation};
 
 impl Table {
-    /// Applies the table's options and CONVERT TO. Of several defaults MySQL uses the last one; in MariaDB the option
-    /// has precedence over the conversion, wherever it stands.
+    /// Applies the table's options and CONVERT TO. Of several defaults MySQL uses the last one; in
+    /// MariaDB the option has precedence over the conversion, wherever it stands.
     pub(super) fn apply_charsets(
         &mut self,
         changes: &[&Change],
@@ -30,8 +30,8 @@ impl Table {
                     for option in options {
                         self.change_option(option)?;
                         has_collation |= matches!(option, TableOption::Collation(_));
-                        // `CHARSET x` resets the collation to the default of `x`, unless this statement has already set
-                        // one.
+                        // `CHARSET x` resets the collation to the default of `x`, unless this
+                        // statement has already set one.
                         if matches!(option, TableOption::Charset(_)) && !has_collation {
                             self.collation = None;
                         }
@@ -48,7 +48,8 @@ impl Table {
         Ok(last)
     }
 
-    /// Every text column gets the new charset, and a TEXT grows to the type that holds as many characters as before.
+    /// Every text column gets the new charset, and a TEXT grows to the type that holds as many
+    /// characters as before.
     fn convert(&mut self, to: &Conversion, flavor: Flavor) -> Result<(), Unknown> {
         let new_width = max_bytes_per_char(&to.charset);
         for idx in 0..self.columns.len() {
@@ -81,7 +82,10 @@ impl Table {
         let new = match option {
             TableOption::Charset(charset) => Some(charset.as_str()),
             TableOption::Collation(collation) => of_collation(collation),
-            TableOption::Engine(_) | TableOption::Comment(_) | TableOption::AutoIncrement | TableOption::Other(_) => {
+            TableOption::Engine(_)
+            | TableOption::Comment(_)
+            | TableOption::AutoIncrement
+            | TableOption::Other(_) => {
                 self.set_option(option);
                 return Ok(());
             }
@@ -90,19 +94,21 @@ impl Table {
             let column = &table.columns[idx];
             column.data_type.has_charset() && column.charset.is_none() && column.collation.is_none()
         };
-        let relying: Vec<usize> = (0..self.columns.len()).filter(|&idx| relies(self, idx)).collect();
+        let relying: Vec<usize> =
+            (0..self.columns.len()).filter(|&idx| relies(self, idx)).collect();
         if !relying.is_empty() {
             let Some(old) = self.default_charset().map(str::to_owned) else { return Err(Unknown) };
             let collation = self.collation.clone();
-            // Write the old default into these columns. Repeating the same charset also needs that if the table has an
-            // explicit collation, which the option may reset.
+            // Write the old default into these columns. Repeating the same charset also needs that
+            // if the table has an explicit collation, which the option may reset.
             if new != Some(old.as_str()) || collation.is_some() {
                 for idx in relying {
                     self.columns[idx].charset = Some(old.clone());
                     self.columns[idx].collation.clone_from(&collation);
                 }
             } else if matches!(option, TableOption::Collation(_)) {
-                // Only the collation is new. An explicit charset keeps these columns at its default collation.
+                // Only the collation is new. An explicit charset keeps these columns at its default
+                // collation.
                 for idx in relying {
                     self.columns[idx].charset = Some(old.clone());
                 }
@@ -114,7 +120,11 @@ impl Table {
 }
 
 /// Resolves the charset and collation of CONVERT TO. DEFAULT means those of the database.
-fn conversion(charset: Option<&str>, collation: Option<&str>, setting: Setting<'_>) -> Result<Conversion, Unknown> {
+fn conversion(
+    charset: Option<&str>,
+    collation: Option<&str>,
+    setting: Setting<'_>,
+) -> Result<Conversion, Unknown> {
     let schema = setting.schema;
     let (charset, collation) = match charset {
         Some(charset) => (charset, collation),

@@ -1,7 +1,8 @@
-//! Computes the columns of a table after ALTER TABLE. Unchanged and changed columns keep their order; then columns are
-//! added and moved in the order of the clauses.
+//! Computes the columns of a table after ALTER TABLE. Unchanged and changed columns keep their
+//! order; then columns are added and moved in the order of the clauses.
 //!
-//! A `Change` is one parsed clause, and a `Conversion` is the charset of a CONVERT TO in the same statement.
+//! A `Change` is one parsed clause, and a `Conversion` is the charset of a CONVERT TO in the same
+//! statement.
 
 use dm_model::Flavor;
 
@@ -36,10 +37,14 @@ pub(super) fn altered(
 ) -> Result<Vec<Slot>, Unknown> {
     let resolve = |definition: &Defined<'_>| {
         let Some(conversion) = conversion else { return next.resolve(definition.def) };
-        // For `MODIFY c TEXT, CONVERT TO …`, MySQL derives the type from both the old and the new column. That is not
-        // reproduced here.
-        let is_long = |data_type: &DataType| data_type.max_text_bytes().is_some() || data_type.is_blob();
-        if is_long(&definition.def.column.data_type) && definition.old.is_some() && flavor == Flavor::MySql {
+        // For `MODIFY c TEXT, CONVERT TO …`, MySQL derives the type from both the old and the new
+        // column. That is not reproduced here.
+        let is_long =
+            |data_type: &DataType| data_type.max_text_bytes().is_some() || data_type.is_blob();
+        if is_long(&definition.def.column.data_type)
+            && definition.old.is_some()
+            && flavor == Flavor::MySql
+        {
             return Err(Unknown);
         }
         next.resolve(&converted(definition.def, conversion, flavor))
@@ -53,7 +58,10 @@ pub(super) fn altered(
     let mut slots = Vec::new();
     for column in &next.columns {
         let is_own = |name: &str| name.eq_ignore_ascii_case(&column.name);
-        if changes.iter().any(|change| matches!(change, Change::DropColumn { name, .. } if is_own(name))) {
+        if changes
+            .iter()
+            .any(|change| matches!(change, Change::DropColumn { name, .. } if is_own(name)))
+        {
             continue;
         }
         let was = Some(column.name.clone());
@@ -62,16 +70,24 @@ pub(super) fn altered(
             None => slots.push(Slot { column: kept(column, changes), was }),
         }
     }
-    let moves = |definition: &&Defined<'_>| definition.old.is_none() || *definition.position != ColumnPosition::Same;
+    let moves = |definition: &&Defined<'_>| {
+        definition.old.is_none() || *definition.position != ColumnPosition::Same
+    };
     for definition in defined.iter().filter(moves) {
-        // A column keeps its old position until its own clause is applied, so an earlier AFTER refers to that position.
-        slots.retain(|slot| !slot.was.as_deref().zip(definition.old).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b)));
+        // A column keeps its old position until its own clause is applied, so an earlier AFTER
+        // refers to that position.
+        slots.retain(|slot| {
+            !slot.was.as_deref().zip(definition.old).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
+        });
         let at = match definition.position {
             ColumnPosition::Same => slots.len(),
             ColumnPosition::First => 0,
             ColumnPosition::After(name) => position(&slots, name).ok_or(Unknown)? + 1,
         };
-        slots.insert(at, Slot { column: resolve(definition)?, was: definition.old.map(str::to_owned) });
+        slots.insert(
+            at,
+            Slot { column: resolve(definition)?, was: definition.old.map(str::to_owned) },
+        );
     }
     check(before, &slots, changes)?;
     Ok(slots)
@@ -95,28 +111,36 @@ fn definitions<'a>(before: &Table, changes: &[&'a Change]) -> Vec<Defined<'a>> {
     let mut defined: Vec<Defined<'a>> = Vec::new();
     let is_there = |name: &str| before.column(name).is_some();
     let is_added = |defined: &[Defined<'_>], name: &str| {
-        defined.iter().any(|earlier| earlier.old.is_none() && earlier.def.column.name.eq_ignore_ascii_case(name))
+        defined.iter().any(|earlier| {
+            earlier.old.is_none() && earlier.def.column.name.eq_ignore_ascii_case(name)
+        })
     };
     for change in changes {
         match change {
             Change::AddColumn { if_not_exists, def, position }
-                if !(*if_not_exists && (is_there(&def.column.name) || is_added(&defined, &def.column.name))) =>
+                if !(*if_not_exists
+                    && (is_there(&def.column.name) || is_added(&defined, &def.column.name))) =>
             {
                 defined.push(Defined { old: None, def, position });
             }
             Change::AddList { if_not_exists, elements } => {
                 for listed in elements {
                     if let Element::Column(def) = &listed.element
-                        && !(*if_not_exists && (is_there(&def.column.name) || is_added(&defined, &def.column.name)))
+                        && !(*if_not_exists
+                            && (is_there(&def.column.name) || is_added(&defined, &def.column.name)))
                     {
                         defined.push(Defined { old: None, def, position: &ColumnPosition::Same });
                     }
                 }
             }
-            Change::ModifyColumn { def, position, if_exists } if !*if_exists || is_there(&def.column.name) => {
+            Change::ModifyColumn { def, position, if_exists }
+                if !*if_exists || is_there(&def.column.name) =>
+            {
                 defined.push(Defined { old: Some(&def.column.name), def, position });
             }
-            Change::ChangeColumn { old, def, position, if_exists } if !*if_exists || is_there(old) => {
+            Change::ChangeColumn { old, def, position, if_exists }
+                if !*if_exists || is_there(old) =>
+            {
                 defined.push(Defined { old: Some(old), def, position });
             }
             _ => {}
@@ -130,12 +154,19 @@ fn kept(column: &Column, changes: &[&Change]) -> Column {
     let mut kept = column.clone();
     for change in changes {
         match change {
-            Change::RenameColumn { from, to } if from.eq_ignore_ascii_case(&column.name) => kept.name.clone_from(to),
-            Change::SetDefault { column: name, value } if name.eq_ignore_ascii_case(&column.name) => {
-                let is_null = value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("NULL"));
+            Change::RenameColumn { from, to } if from.eq_ignore_ascii_case(&column.name) => {
+                kept.name.clone_from(to)
+            }
+            Change::SetDefault { column: name, value }
+                if name.eq_ignore_ascii_case(&column.name) =>
+            {
+                let is_null =
+                    value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("NULL"));
                 kept.default = value.clone().filter(|_| !(is_null && kept.nullable));
             }
-            Change::SetVisibility { column: name, visible } if name.eq_ignore_ascii_case(&column.name) => {
+            Change::SetVisibility { column: name, visible }
+                if name.eq_ignore_ascii_case(&column.name) =>
+            {
                 kept.invisible = !visible;
             }
             _ => {}
@@ -158,5 +189,9 @@ fn check(before: &Table, slots: &[Slot], changes: &[&Change]) -> Result<(), Unkn
         | Change::SetVisibility { column: name, .. } => before.column(name).is_none(),
         _ => false,
     };
-    if slots.iter().enumerate().any(is_twice) || changes.iter().any(is_missing) { Err(Unknown) } else { Ok(()) }
+    if slots.iter().enumerate().any(is_twice) || changes.iter().any(is_missing) {
+        Err(Unknown)
+    } else {
+        Ok(())
+    }
 }

@@ -1,5 +1,5 @@
-//! Computes the indexes and foreign keys of an altered table: the old ones first, under the new names of their columns,
-//! then the new ones in the order of the text.
+//! Computes the indexes and foreign keys of an altered table: the old ones first, under the new
+//! names of their columns, then the new ones in the order of the text.
 
 use dm_model::{Flavor, TableName};
 
@@ -10,12 +10,16 @@ use crate::syntax::create_table::Element;
 use crate::syntax::index::{Constraint, IndexDef};
 use crate::table::new_keys::NewKeys;
 use crate::table::{
-    DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown, max_bytes_per_char,
+    DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown,
+    max_bytes_per_char,
 };
 
-/// The column that an existing key means by `name`: the first that had this name before, or is added under it.
+/// The column that an existing key means by `name`: the first that had this name before, or is
+/// added under it.
 fn slot_of<'a>(columns: &'a [Slot], name: &str) -> Option<&'a Slot> {
-    columns.iter().find(|slot| slot.was.as_deref().unwrap_or(&slot.column.name).eq_ignore_ascii_case(name))
+    columns
+        .iter()
+        .find(|slot| slot.was.as_deref().unwrap_or(&slot.column.name).eq_ignore_ascii_case(name))
 }
 
 pub(super) fn kept_indexes(
@@ -29,58 +33,88 @@ pub(super) fn kept_indexes(
         let is_missing = match change {
             Change::DropIndex { name, if_exists } => !if_exists && !is_there(name),
             Change::DropPrimaryKey => before.primary_key().is_none() && changes.len() == 1,
-            Change::RenameIndex { from: name, .. } | Change::IndexVisibility { name, .. } => !is_there(name),
+            Change::RenameIndex { from: name, .. } | Change::IndexVisibility { name, .. } => {
+                !is_there(name)
+            }
             _ => false,
         };
         if is_missing {
             return Err(Unknown);
         }
     }
-    Ok(before.indexes.iter().filter_map(|index| kept_index(before, index, columns, changes, flavor)).collect())
+    Ok(before
+        .indexes
+        .iter()
+        .filter_map(|index| kept_index(before, index, columns, changes, flavor))
+        .collect())
 }
 
-fn kept_index(before: &Table, index: &Index, columns: &[Slot], changes: &[&Change], flavor: Flavor) -> Option<Index> {
+fn kept_index(
+    before: &Table,
+    index: &Index,
+    columns: &[Slot],
+    changes: &[&Change],
+    flavor: Flavor,
+) -> Option<Index> {
     let is_own = |name: &str| name.eq_ignore_ascii_case(&index.name);
     let mut kept = index.clone();
     for change in changes {
         match change {
             Change::DropIndex { name, .. } if is_own(name) => return None,
-            Change::DropConstraint { name } if before.key_of_constraint(name) == Some(index) => return None,
+            Change::DropConstraint { name } if before.key_of_constraint(name) == Some(index) => {
+                return None;
+            }
             Change::DropPrimaryKey if index.kind == IndexKind::Primary => return None,
             Change::RenameIndex { from, to } if is_own(from) => {
-                // A renamed index counts as explicit, so the server no longer drops it automatically.
+                // A renamed index counts as explicit, so the server no longer drops it
+                // automatically.
                 (kept.name, kept.implicit) = (to.clone(), false);
             }
             Change::IndexVisibility { name, visible } if is_own(name) => kept.invisible = !visible,
             _ => {}
         }
     }
-    kept.parts = index.parts.iter().filter_map(|part| kept_part(before, part, columns, flavor)).collect();
+    kept.parts =
+        index.parts.iter().filter_map(|part| kept_part(before, part, columns, flavor)).collect();
     (!kept.parts.is_empty()).then_some(kept)
 }
 
 /// `None` for a part whose column is dropped.
-fn kept_part(before: &Table, part: &IndexPart, columns: &[Slot], flavor: Flavor) -> Option<IndexPart> {
+fn kept_part(
+    before: &Table,
+    part: &IndexPart,
+    columns: &[Slot],
+    flavor: Flavor,
+) -> Option<IndexPart> {
     let IndexOn::Column(name) = &part.on else { return Some(part.clone()) };
     let slot = slot_of(columns, name)?;
     let (idx, old) = before.column(name)?;
     let new = &slot.column.data_type;
-    // After `DROP c, ADD c VARCHAR(20)`, the new column inherits the old one's indexes with their key length: an index
-    // on an INT becomes `c(4)`.
+    // After `DROP c, ADD c VARCHAR(20)`, the new column inherits the old one's indexes with their
+    // key length: an index on an INT becomes `c(4)`.
     let prefix = match slot.was {
         None => part.prefix.or(length_in_keys(&old.data_type)),
-        Some(_) if flavor == Flavor::MySql && matches!(old.data_type, DataType::Enum { .. } | DataType::Set { .. }) => {
+        Some(_)
+            if flavor == Flavor::MySql
+                && matches!(old.data_type, DataType::Enum { .. } | DataType::Set { .. }) =>
+        {
             prefix_after_members(before, idx)
         }
         Some(_) => part.prefix.filter(|_| old.data_type.takes_prefix()),
     };
-    // A prefix that is not shorter than the new column is dropped, and so is one for a type without prefixes.
-    let prefix = prefix.filter(|n| new.takes_prefix() && new.declared_length().is_none_or(|max| *n < max));
-    Some(IndexPart { on: IndexOn::Column(slot.column.name.clone()), prefix, descending: part.descending })
+    // A prefix that is not shorter than the new column is dropped, and so is one for a type without
+    // prefixes.
+    let prefix =
+        prefix.filter(|n| new.takes_prefix() && new.declared_length().is_none_or(|max| *n < max));
+    Some(IndexPart {
+        on: IndexOn::Column(slot.column.name.clone()),
+        prefix,
+        descending: part.descending,
+    })
 }
 
-/// When an ENUM or SET becomes a string type, MySQL uses its storage size as the index prefix length, unless its
-/// longest value has exactly that size.
+/// When an ENUM or SET becomes a string type, MySQL uses its storage size as the index prefix
+/// length, unless its longest value has exactly that size.
 fn prefix_after_members(before: &Table, idx: usize) -> Option<u32> {
     let data_type = &before.columns[idx].data_type;
     let n_chars = match data_type {
@@ -106,10 +140,15 @@ fn length_in_keys(data_type: &DataType) -> Option<u32> {
         DataType::DateTime { fsp } => Some(5 + u32::from(*fsp).div_ceil(2)),
         DataType::Bit { n_bits } => Some(u32::from(*n_bits).div_ceil(8)),
         DataType::Enum { members } => Some(if members.len() < 256 { 1 } else { 2 }),
-        DataType::Set { members } => Some(if members.len() > 32 { 8 } else { members.len().div_ceil(8) as u32 }),
+        DataType::Set { members } => {
+            Some(if members.len() > 32 { 8 } else { members.len().div_ceil(8) as u32 })
+        }
         // Nine digits take four bytes, before and after the point.
         DataType::Decimal { precision, scale } => Some(
-            [precision.saturating_sub(*scale), *scale].map(|n| u32::from(n / 9 * 4 + (n % 9).div_ceil(2))).iter().sum(),
+            [precision.saturating_sub(*scale), *scale]
+                .map(|n| u32::from(n / 9 * 4 + (n % 9).div_ceil(2)))
+                .iter()
+                .sum(),
         ),
         other => other.declared_length(),
     }
@@ -152,7 +191,8 @@ pub(super) fn add(
     let mut keys = NewKeys::new(next, table, &before.foreign_keys);
     for change in changes {
         match change {
-            // MariaDB adds some keys of a column even when IF NOT EXISTS found that the column exists.
+            // MariaDB adds some keys of a column even when IF NOT EXISTS found that the column
+            // exists.
             Change::AddColumn { if_not_exists: true, def, .. }
                 if was_there(def) && (def.primary || def.unique || def.references.is_some()) =>
             {
@@ -169,7 +209,9 @@ pub(super) fn add(
                 for listed in elements {
                     match &listed.element {
                         Element::Column(def) => add_of_column(&mut keys, def)?,
-                        Element::Constraint(constraint) => add_constraint(&mut keys, before, constraint)?,
+                        Element::Constraint(constraint) => {
+                            add_constraint(&mut keys, before, constraint)?
+                        }
                     }
                 }
             }
@@ -188,15 +230,22 @@ fn add_of_column(keys: &mut NewKeys<'_>, def: &ColumnDef) -> Result<(), Unknown>
     Ok(())
 }
 
-fn add_constraint(keys: &mut NewKeys<'_>, before: &Table, constraint: &Constraint) -> Result<(), Unknown> {
+fn add_constraint(
+    keys: &mut NewKeys<'_>,
+    before: &Table,
+    constraint: &Constraint,
+) -> Result<(), Unknown> {
     match constraint {
-        // IF NOT EXISTS is evaluated on the old table: `DROP KEY k, ADD KEY IF NOT EXISTS k (a)` adds nothing.
-        Constraint::Index(def) if def.if_not_exists && before.index(def.guarded_name()).is_some() => {}
+        // IF NOT EXISTS is evaluated on the old table: `DROP KEY k, ADD KEY IF NOT EXISTS k (a)`
+        // adds nothing.
+        Constraint::Index(def)
+            if def.if_not_exists && before.index(def.guarded_name()).is_some() => {}
         Constraint::ForeignKey(ForeignKey { if_not_exists: true, name: Some(name), .. })
             if before.foreign_key(name).is_some() => {}
         Constraint::Index(def) => return add_index(keys, def),
         // A server accepts a duplicate name only with IF NOT EXISTS, and then ignores the clause.
-        Constraint::ForeignKey(key) if key.name.as_ref().is_some_and(|it| keys.table.foreign_key(it).is_some()) => {}
+        Constraint::ForeignKey(key)
+            if key.name.as_ref().is_some_and(|it| keys.table.foreign_key(it).is_some()) => {}
         Constraint::ForeignKey(key) => keys.add_foreign_key(key.clone()),
         Constraint::Check { .. } => {}
         Constraint::Other => return Err(Unknown),
@@ -208,7 +257,12 @@ fn add_index(keys: &mut NewKeys<'_>, def: &IndexDef) -> Result<(), Unknown> {
     if def.if_not_exists && keys.table.index(def.guarded_name()).is_some() {
         return Ok(());
     }
-    let is_missing = |part: &IndexPart| matches!(&part.on, IndexOn::Column(name) if keys.table.column(name).is_none());
+    let is_missing = |part: &IndexPart| {
+        matches!(
+            &part.on,
+            IndexOn::Column(name) if keys.table.column(name).is_none()
+        )
+    };
     if def.index.parts.iter().any(is_missing) {
         return Err(Unknown);
     }

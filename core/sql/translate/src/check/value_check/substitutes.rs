@@ -1,9 +1,9 @@
-//! Finds strings that the source changed but the target would preserve. In non-strict mode, the source truncates a
-//! string that exceeds its new type, and stores `?` for characters that its new charset lacks. The target does not if
-//! it uses a larger substitute type or charset.
+//! Finds strings that the source changed but the target would preserve. In non-strict mode, the
+//! source truncates a string that exceeds its new type, and stores `?` for characters that its new
+//! charset lacks. The target does not if it uses a larger substitute type or charset.
 //!
-//! The conditions built here go into a query that stops the ALTER if a row matches. `old` and `new` are the column's
-//! source definitions before and after the ALTER.
+//! The conditions built here go into a query that stops the ALTER if a row matches. `old` and `new`
+//! are the column's source definitions before and after the ALTER.
 
 use dm_ddl::table::{Column, max_bytes_per_char};
 use dm_model::quoting::quote_identifier;
@@ -22,30 +22,42 @@ impl ValueCheck<'_> {
     pub(super) fn kept_by_substitute(&self, old: &Column, new: &Column) -> Vec<String> {
         let from = self.ddl.collation_before(old);
         let to = self.ddl.collation_after(new);
-        let Some(to) = to.filter(|_| !self.ddl.is_strict() && TypeClass::of(new) == TypeClass::Text) else {
+        let Some(to) =
+            to.filter(|_| !self.ddl.is_strict() && TypeClass::of(new) == TypeClass::Text)
+        else {
             return Vec::new();
         };
         let keeps_charset = from.as_deref().map(charset_of) == Some(charset_of(&to));
-        let lost = from.filter(|_| !keeps_charset).and_then(|from| self.has_lost_character(old, &from, &to));
+        let lost = from
+            .filter(|_| !keeps_charset)
+            .and_then(|from| self.has_lost_character(old, &from, &to));
         let own = new.data_type.max_text_bytes();
         let grown = old.data_type.max_text_bytes();
-        let grows = old.data_type == new.data_type || grown.is_some_and(|old| own.is_some_and(|own| old < own));
-        lost.into_iter().chain(self.is_cut(old, new, &to).filter(|_| !(keeps_charset && grows))).collect()
+        let grows = old.data_type == new.data_type
+            || grown.is_some_and(|old| own.is_some_and(|own| old < own));
+        lost.into_iter()
+            .chain(self.is_cut(old, new, &to).filter(|_| !(keeps_charset && grows)))
+            .collect()
     }
 
-    /// A condition that matches strings which may exceed the source's new type. `None` if all fit, or if the target has
-    /// the same type and so truncates them too.
+    /// A condition that matches strings which may exceed the source's new type. `None` if all fit,
+    /// or if the target has the same type and so truncates them too.
     fn is_cut(&self, old: &Column, new: &Column, collation: &str) -> Option<String> {
         let width = u64::from(max_bytes_per_char(charset_of(collation)).unwrap_or(4));
-        let n_chars =
-            new.data_type.declared_length().map(u64::from).or(new.data_type.max_text_bytes().map(|n| n / width))?;
-        let always_fits = old.data_type.declared_length().is_some_and(|old| u64::from(old) <= n_chars);
+        let n_chars = new
+            .data_type
+            .declared_length()
+            .map(u64::from)
+            .or(new.data_type.max_text_bytes().map(|n| n / width))?;
+        let always_fits =
+            old.data_type.declared_length().is_some_and(|old| u64::from(old) <= n_chars);
         (!always_fits && self.ddl.mapping.type_in_target(self.ddl.after, new) != new.data_type)
             .then(|| format!("CHAR_LENGTH({}) > {n_chars}", quote_identifier(&old.name)))
     }
 
-    /// A condition that matches characters which the source's new charset may lack. It tests the value's UTF-8 in hex,
-    /// where a byte `F…` starts a four-byte character. `from` and `to` are the source's collations.
+    /// A condition that matches characters which the source's new charset may lack. It tests the
+    /// value's UTF-8 in hex, where a byte `F…` starts a four-byte character. `from` and `to` are
+    /// the source's collations.
     fn has_lost_character(&self, old: &Column, from: &str, to: &str) -> Option<String> {
         let name = quote_identifier(&old.name);
         let charset = charset_of(to);
@@ -60,7 +72,8 @@ impl ValueCheck<'_> {
             "utf8mb3" | "ucs2" if !COMPLETE.contains(&charset_of(from)) => return None,
             "utf8mb3" | "ucs2" => format!("{text} REGEXP '^(..)*F'"),
             "latin1" => {
-                let special: Vec<String> = LATIN1_FROM_0X80.chars().map(|it| hex(&it.to_string())).collect();
+                let special: Vec<String> =
+                    LATIN1_FROM_0X80.chars().map(|it| hex(&it.to_string())).collect();
                 format!("{text} NOT REGEXP '^([0-7].|C2[AB].|C3..|{})*$'", special.join("|"))
             }
             "gbk" if self.ddl.servers.target.charsets.contains_key(charset) => {

@@ -1,6 +1,8 @@
-//! Edits the text of a statement, so that it turns the extended old definition into the extended new one.
+//! Edits the text of a statement, so that it turns the extended old definition into the extended
+//! new one.
 //!
-//! A `run` is a range of token indexes. `add` is `"ADD "` for a clause of an ALTER, and empty within a list.
+//! A `run` is a range of token indexes. `add` is `"ADD "` for a clause of an ALTER, and empty
+//! within a list.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -35,7 +37,8 @@ pub(super) fn statement<'a>(
 ) -> Result<(Option<Piece>, Vec<String>), Error> {
     let after = piece.table_def_after(before, None).map(|(table, _)| table);
     let (removed, replaced, warnings) = Default::default();
-    let mut rewrite = Rewrite { keys, tokens: Editor::new(piece), before, after, removed, replaced, warnings };
+    let mut rewrite =
+        Rewrite { keys, tokens: Editor::new(piece), before, after, removed, replaced, warnings };
     match &piece.statement().body {
         Body::CreateTable(create) => {
             let mut elements = create.elements.iter().zip(&create.element_runs);
@@ -47,7 +50,8 @@ pub(super) fn statement<'a>(
         Body::AlterTable(alter) => {
             alter.clauses.iter().for_each(|clause| rewrite.clause(clause));
             rewrite.drop_emptied_indexes(piece);
-            let is_void = |it: &AlterClause| it.change == Change::Hint || rewrite.removed.contains(&it.run);
+            let is_void =
+                |it: &AlterClause| it.change == Change::Hint || rewrite.removed.contains(&it.run);
             if !rewrite.removed.is_empty() && alter.clauses.iter().all(is_void) {
                 return Ok((None, rewrite.warnings));
             }
@@ -67,14 +71,20 @@ pub(super) fn statement<'a>(
 impl Rewrite<'_> {
     fn clause(&mut self, AlterClause { change, run, .. }: &AlterClause) {
         match change {
-            Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+            Change::AddColumn { def, .. }
+            | Change::ModifyColumn { def, .. }
+            | Change::ChangeColumn { def, .. } => {
                 self.column(def, run, "ADD ");
             }
-            Change::AddList { elements, .. } => elements.iter().for_each(|it| self.element(&it.element, &it.run)),
+            Change::AddList { elements, .. } => {
+                elements.iter().for_each(|it| self.element(&it.element, &it.run))
+            }
             Change::AddConstraint(constraint) => self.constraint(constraint, run, "ADD "),
             Change::DropForeignKey { name } | Change::DropConstraint { name } => {
                 let key = self.before.and_then(|table| table.foreign_key(name));
-                self.removed.extend(key.filter(|it| self.keys.fate(it) == Fate::LeftOut).map(|_| run.clone()));
+                self.removed.extend(
+                    key.filter(|it| self.keys.fate(it) == Fate::LeftOut).map(|_| run.clone()),
+                );
             }
             _ => {}
         }
@@ -87,11 +97,13 @@ impl Rewrite<'_> {
         }
     }
 
-    /// A key in the definition of a column cannot have a second part, so it becomes a separate constraint.
+    /// A key in the definition of a column cannot have a second part, so it becomes a separate
+    /// constraint.
     fn column(&mut self, def: &ColumnDef, run: &Range<usize>, add: &str) {
         let mut constraints = Vec::new();
         if let Some(shard) = self.keys.name().filter(|_| def.primary || def.unique) {
-            let parts = format!("({}, {})", quote_identifier(&def.column.name), quote_identifier(shard));
+            let parts =
+                format!("({}, {})", quote_identifier(&def.column.name), quote_identifier(shard));
             constraints.extend(def.primary.then(|| format!("PRIMARY KEY {parts}")));
             constraints.extend(def.unique.then(|| format!("UNIQUE {parts}")));
             self.replace_attributes(def, &["PRIMARY", "KEY"], "NOT NULL");
@@ -101,7 +113,9 @@ impl Rewrite<'_> {
                 self.replace(def.type_run.clone(), "BIGINT UNSIGNED NOT NULL AUTO_INCREMENT");
             }
         }
-        if let Some(key) = def.references.as_ref().filter(|key| self.keys.fate(key) != Fate::Unchanged) {
+        if let Some(key) =
+            def.references.as_ref().filter(|key| self.keys.fate(key) != Fate::Unchanged)
+        {
             self.replace_attributes(def, &["REFERENCES"], "");
             if self.keys.fate(key) == Fate::Extended {
                 constraints.push(print::foreign_key(&self.keys.extended(key)));
@@ -120,7 +134,8 @@ impl Rewrite<'_> {
             Constraint::ForeignKey(key) => match self.keys.fate(key) {
                 Fate::Unchanged => {}
                 Fate::Extended => {
-                    let references = self.tokens.find(run.clone(), &["REFERENCES"]).unwrap_or(run.end);
+                    let references =
+                        self.tokens.find(run.clone(), &["REFERENCES"]).unwrap_or(run.end);
                     self.extend_list(run.clone());
                     self.extend_list(references..run.end);
                 }
@@ -139,23 +154,40 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Warns, and returns the index that the source has created for the key. Replicated cascades need it.
+    /// Warns, and returns the index that the source has created for the key. Replicated cascades
+    /// need it.
     fn leave_out(&mut self, key: &ForeignKey) -> Option<String> {
         self.warnings.extend(self.keys.warning(key));
-        let is_new = |index: &Index| index.implicit && self.before.is_none_or(|it| it.index(&index.name).is_none());
-        self.after.as_ref()?.indexes.iter().find(|it| is_new(it) && is_index_of(key, it)).map(print::index)
+        let is_new = |index: &Index| {
+            index.implicit && self.before.is_none_or(|it| it.index(&index.name).is_none())
+        };
+        self.after
+            .as_ref()?
+            .indexes
+            .iter()
+            .find(|it| is_new(it) && is_index_of(key, it))
+            .map(print::index)
     }
 
-    /// The source drops an index together with its last column. The target would keep it on the shard column alone.
+    /// The source drops an index together with its last column. The target would keep it on the
+    /// shard column alone.
     fn drop_emptied_indexes(&mut self, piece: &Piece) {
         let drop = piece.clauses().iter().find(|it| matches!(it.change, Change::DropColumn { .. }));
-        let (Some(drop), Some(before), Some(_)) = (drop, self.before, self.keys.name()) else { return };
+        let (Some(drop), Some(before), Some(_)) = (drop, self.before, self.keys.name()) else {
+            return;
+        };
         let added = piece.added_columns();
         let is_gone = |on: &IndexOn| {
-            matches!(on, IndexOn::Column(name)
-                if piece.column_name_after(name).is_none() && !added.iter().any(|it| it.eq_ignore_ascii_case(name)))
+            matches!(
+                on,
+                IndexOn::Column(name)
+                    if piece.column_name_after(name).is_none()
+                        && !added.iter().any(|it| it.eq_ignore_ascii_case(name))
+            )
         };
-        for index in before.indexes.iter().filter(|it| it.parts.iter().all(|part| is_gone(&part.on))) {
+        for index in
+            before.indexes.iter().filter(|it| it.parts.iter().all(|part| is_gone(&part.on)))
+        {
             let drops_it = |change: &Change| match change {
                 Change::DropIndex { name, .. } | Change::DropConstraint { name } => {
                     name.eq_ignore_ascii_case(&index.name)
@@ -165,7 +197,9 @@ impl Rewrite<'_> {
             let clause = match index.kind {
                 IndexKind::Primary => "DROP PRIMARY KEY, ".to_owned(),
                 // A plain index stays extended after its foreign key is dropped.
-                IndexKind::Unique | IndexKind::Key => format!("DROP INDEX {}, ", quote_identifier(&index.name)),
+                IndexKind::Unique | IndexKind::Key => {
+                    format!("DROP INDEX {}, ", quote_identifier(&index.name))
+                }
                 IndexKind::Fulltext | IndexKind::Spatial => continue,
             };
             if !piece.alter_changes().any(drops_it) {
@@ -177,7 +211,8 @@ impl Rewrite<'_> {
     /// Appends the shard column to the first list in parentheses.
     fn extend_list(&mut self, run: Range<usize>) {
         if let Some((open, name)) = self.tokens.find(run, &["("]).zip(self.keys.name()) {
-            self.token(self.tokens.group_end(open) - 1).insert_str(0, &format!(", {}", quote_identifier(name)));
+            self.token(self.tokens.group_end(open) - 1)
+                .insert_str(0, &format!(", {}", quote_identifier(name)));
         }
     }
 

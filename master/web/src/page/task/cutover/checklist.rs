@@ -22,7 +22,12 @@ const N_OPEN_FINDINGS: usize = 3;
 const NEED_CONSENT: [u32; 2] = [61501, 61506];
 
 /// `options`: the cutover that the surrounding form plans. Without it, the items have no controls.
-pub(super) fn items(frame: &Frame, task: &str, list: &pb::CutoverChecklist, options: Option<&Action>) -> Markup {
+pub(super) fn items(
+    frame: &Frame,
+    task: &str,
+    list: &pb::CutoverChecklist,
+    options: Option<&Action>,
+) -> Markup {
     html! { ul.checklist { @for it in &list.items { (item(frame, task, it, options)) } } }
 }
 
@@ -35,9 +40,15 @@ pub(super) fn needs_consent(item: &pb::CutoverItem) -> bool {
 pub(super) fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
     let actions: Option<Vec<Action>> = finding.command.lines().map(Action::parse).collect();
     html! {
-        p.message { (ui::prose(&finding.msg)) " " span.tag data-error=(finding.code) { (finding.code) } }
+        p.message {
+            (ui::prose(&finding.msg)) " " span.tag data-error=(finding.code) { (finding.code) }
+        }
         p.muted data-workaround { (ui::prose(&finding.fix)) }
-        @if let Some(actions) = actions { (ui::fixes(frame, &actions)) } @else { (ui::code(&finding.command)) }
+        @if let Some(actions) = actions {
+            (ui::fixes(frame, &actions))
+        } @else {
+            (ui::code(&finding.command))
+        }
     }
 }
 
@@ -54,7 +65,9 @@ fn badge(item: &pb::CutoverItem) -> Markup {
     match item.state() {
         Some(ItemState::Ok) => ui::badge(Tone::Good, "OK"),
         Some(ItemState::Blocks) => ui::badge(Tone::Bad, &state),
-        Some(ItemState::Warning | ItemState::Partial | ItemState::Accepted) => ui::badge(Tone::Warn, &state),
+        Some(ItemState::Warning | ItemState::Partial | ItemState::Accepted) => {
+            ui::badge(Tone::Warn, &state)
+        }
         Some(ItemState::NotChecked) | None => ui::badge(Tone::Neutral, &state),
     }
 }
@@ -67,10 +80,23 @@ fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Acti
     let shown = |it: &pb::CutoverFinding| {
         let tone = finding_tone(it);
         // Only the fixes of Data are commands on this task.
-        let workaround =
-            if item.name == Topic::Data.name() && it.command.is_empty() { it.fix.clone() } else { String::new() };
-        let actions = suggested(&pb::ProcessError { workaround, ..Default::default() }, &[("task", task)], None);
-        html! { div.found.(tone) { (finding(frame, it)) (ui::fixes(frame, &actions)) (acceptance(it, options)) } }
+        let workaround = if item.name == Topic::Data.name() && it.command.is_empty() {
+            it.fix.clone()
+        } else {
+            String::new()
+        };
+        let actions = suggested(
+            &pb::ProcessError { workaround, ..Default::default() },
+            &[("task", task)],
+            None,
+        );
+        html! {
+            div.found.(tone) {
+                (finding(frame, it))
+                (ui::fixes(frame, &actions))
+                (acceptance(it, options))
+            }
+        }
     };
     html! {
         li data-key=(item.name) data-item=(item.name) data-state=(item.state) {
@@ -80,22 +106,32 @@ fn item(frame: &Frame, task: &str, item: &pb::CutoverItem, options: Option<&Acti
                 p { (ui::prose(&item.summary)) }
                 @for it in open { (shown(it)) }
                 @if !folded.is_empty() {
-                    details { summary { (plural(folded.len(), "more finding")) } div.stack { @for it in folded { (shown(it)) } } }
+                    details {
+                        summary { (plural(folded.len(), "more finding")) }
+                        div.stack { @for it in folded { (shown(it)) } }
+                    }
                 }
-                @if item.omitted_findings > 0 { p.muted { "Not listed: " (plural(item.omitted_findings, "finding")) "." } }
+                @if item.omitted_findings > 0 {
+                    p.muted { "Not listed: " (plural(item.omitted_findings, "finding")) "." }
+                }
                 @if let Some(options) = options { (decisions(item, options)) }
             }
         }
     }
 }
 
-/// The checkbox that accepts a finding, or revokes that. Either takes effect with the form's next request.
+/// The checkbox that accepts a finding, or revokes that. Either takes effect with the form's next
+/// request.
 fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Markup {
     let is_accepted = finding.severity() == Some(FindingSeverity::Accepted);
     html! {
         @if is_accepted { div { (ui::badge(Tone::Warn, "Accepted")) } }
         @if options.is_some() && !finding.id.is_empty() {
-            @let (name, label) = if is_accepted { ("revoke", "Revoke the acceptance, so that this finding blocks again.") } else { ("accept", "Accept this, although the application may break.") };
+            @let (name, label) = if is_accepted {
+                ("revoke", "Revoke the acceptance, so that this finding blocks again.")
+            } else {
+                ("accept", "Accept this, although the application may break.")
+            };
             label.check data-key=(format!("{name}-{}", finding.id)) {
                 input type="checkbox" name=(name) value=(finding.id);
                 span { (label) small { "--" (name) " " (finding.id) } }
@@ -105,14 +141,20 @@ fn acceptance(finding: &pb::CutoverFinding, options: Option<&Action>) -> Markup 
 }
 
 fn decisions(item: &pb::CutoverItem, options: &Action) -> Markup {
-    let consent = CUTOVER.switches.iter().filter(|(name, _)| *name == "stop-others" && needs_consent(item));
+    let consent =
+        CUTOVER.switches.iter().filter(|(name, _)| *name == "stop-others" && needs_consent(item));
     let ids = item.open_ids();
     html! {
-        @for (name, label) in consent { (form::checkbox(name, options.has(name), html! { (label) small { "--" (name) } })) }
+        @for (name, label) in consent {
+            (form::checkbox(name, options.has(name), html! { (label) small { "--" (name) } }))
+        }
         @if ids.len() > 1 {
             label.check data-key="accept-listed" {
                 input type="checkbox" name="accept" value=(ids.join(","));
-                span { "Accept the " (plural(ids.len(), "listed finding")) ", although the application may break." }
+                span {
+                    "Accept the " (plural(ids.len(), "listed finding"))
+                    ", although the application may break."
+                }
             }
         }
     }

@@ -39,10 +39,18 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     /// `attempt`: an undone cutover that is newer than `dry_run`.
-    pub(super) fn new(task: &str, past: &'a Past, dry_run: Option<&'a DryRun>, attempt: Option<Cutover<'a>>) -> Self {
+    pub(super) fn new(
+        task: &str,
+        past: &'a Past,
+        dry_run: Option<&'a DryRun>,
+        attempt: Option<Cutover<'a>>,
+    ) -> Self {
         let checked = dry_run.and_then(|it| Some((it.response.checklist.as_ref()?, it.time_ms)));
-        let refused = attempt.and_then(|it| Some((it.0.checklist.as_ref().filter(|it| !it.ready)?, it.began_at_ms())));
-        let action = dry_run.map_or_else(|| Action::on_task(&CUTOVER, task), |it| it.action.with_verb(&CUTOVER));
+        let refused = attempt.and_then(|it| {
+            Some((it.0.checklist.as_ref().filter(|it| !it.ready)?, it.began_at_ms()))
+        });
+        let action = dry_run
+            .map_or_else(|| Action::on_task(&CUTOVER, task), |it| it.action.with_verb(&CUTOVER));
         Self {
             past,
             dry_run,
@@ -57,7 +65,8 @@ impl<'a> Plan<'a> {
     pub(super) fn render(&self, frame: &Frame, state: State) -> Markup {
         let task = self.action.get("task");
         let is_allowed = frame.offers(&self.action);
-        let scripts = self.dry_run.iter().flat_map(|it| &it.response.scripts).map(|it| it.name.as_str());
+        let scripts =
+            self.dry_run.iter().flat_map(|it| &it.response.scripts).map(|it| it.name.as_str());
         html! {
             form.sections id="plan" method="post" action=(Url::new("action")) {
                 (form::hidden([("task", task)]))
@@ -65,9 +74,19 @@ impl<'a> Plan<'a> {
                 @if let Some((list, time_ms)) = self.checklist {
                     @let tools = html! {
                         span.muted { "Evaluated " (frame.age(time_ms)) " ago" }
-                        (report::scripts(frame, &Url::new("cutover/script").with("dry-run", "on"), task, scripts))
+                        (report::scripts(
+                            frame,
+                            &Url::new("cutover/script").with("dry-run", "on"),
+                            task,
+                            scripts,
+                        ))
                     };
-                    (ui::card("checklist", "Checklist", tools, checklist::items(frame, task, list, is_allowed.then_some(&self.action))))
+                    (ui::card(
+                        "checklist",
+                        "Checklist",
+                        tools,
+                        checklist::items(frame, task, list, is_allowed.then_some(&self.action)),
+                    ))
                 }
                 @if is_allowed { (self.options()) }
             }
@@ -78,64 +97,117 @@ impl<'a> Plan<'a> {
         let waiting_for = self.dry_run.map_or("", |it| it.response.waiting_for.as_str());
         let (tone, state, title, text) = match self.checklist.map(|(list, _)| list) {
             Some(list) if self.may_start && list.ready && task_state != State::Replicating => {
-                let text = format!("The checklist has passed, but the task's state is now: {}.", task_state.look().1);
+                let text = format!(
+                    "The checklist has passed, but the task's state is now: {}.",
+                    task_state.look().1
+                );
                 (Tone::Warn, "Outdated", "Check again before the cutover", text)
             }
-            Some(list) if self.may_start && list.ready => {
-                (Tone::Good, "Ready", "The application can move to the target", list.verdict.clone())
-            }
+            Some(list) if self.may_start && list.ready => (
+                Tone::Good,
+                "Ready",
+                "The application can move to the target",
+                list.verdict.clone(),
+            ),
             Some(list) if self.may_start => {
-                let text = format!("{} The cutover waits for that before it blocks writes.", list.verdict);
+                let text =
+                    format!("{} The cutover waits for that before it blocks writes.", list.verdict);
                 (Tone::Busy, "Almost ready", "The cutover can start", text)
             }
-            Some(list) => (Tone::Bad, "Not ready", "Fix the blocking findings, and check again", list.verdict.clone()),
+            Some(list) => (
+                Tone::Bad,
+                "Not ready",
+                "Fix the blocking findings, and check again",
+                list.verdict.clone(),
+            ),
             None if waiting_for.is_empty() => (
                 Tone::Neutral,
                 "Not checked",
                 "Can the application run on the target?",
-                "The checklist compares data, schema, objects, accounts, settings and statements, and finds out who \
-                 writes. It changes nothing."
+                "The checklist compares data, schema, objects, accounts, settings and statements, \
+                 and finds out who writes. It changes nothing."
                     .to_owned(),
             ),
-            None => (Tone::Busy, "Comparing", "Check again later", format!("DM waits for {waiting_for}.")),
+            None => (
+                Tone::Busy,
+                "Comparing",
+                "Check again later",
+                format!("DM waits for {waiting_for}."),
+            ),
         };
-        let check = if self.dry_run.is_some() || self.checklist.is_some() { "Check again" } else { DRY_RUN.label };
-        let behind = self.past.timeline.missing_for_cutover.iter().filter(|_| self.checklist.is_none());
+        let check = if self.dry_run.is_some() || self.checklist.is_some() {
+            "Check again"
+        } else {
+            DRY_RUN.label
+        };
+        let behind =
+            self.past.timeline.missing_for_cutover.iter().filter(|_| self.checklist.is_none());
         html! {
-            section.card.hero.(tone) id="readiness" data-readiness=(state) aria-labelledby="verdict" {
+            section.card.hero.(tone) id="readiness" data-readiness=(state)
+                aria-labelledby="verdict"
+            {
                 div.pad.lead {
                     div.stack {
                         div { (ui::badge(tone, state)) }
                         h2 id="verdict" { (title) }
-                        p.muted { (text.strip_prefix("Ready.").or(text.strip_prefix("Not ready.")).unwrap_or(&text).trim()) }
+                        p.muted {
+                            (text
+                                .strip_prefix("Ready.")
+                                .or(text.strip_prefix("Not ready."))
+                                .unwrap_or(&text)
+                                .trim())
+                        }
                         ul.lines.muted { @for line in behind { li { (ui::prose(line)) } } }
                     }
-                    div.buttons { @if is_allowed {
-                        button.button.primary[!self.may_start] name="do" value=(DRY_RUN.name) data-action=(DRY_RUN.name) { (check) }
-                        (review_button(&PREPARE, ""))
-                        @if self.may_start { (review_button(&REHEARSE, "")) (review_button(&CUTOVER, "primary")) }
-                    } }
+                    div.buttons {
+                        @if is_allowed {
+                            button.button.primary[!self.may_start] name="do" value=(DRY_RUN.name)
+                                data-action=(DRY_RUN.name)
+                            {
+                                (check)
+                            }
+                            (review_button(&PREPARE, ""))
+                            @if self.may_start {
+                                (review_button(&REHEARSE, ""))
+                                (review_button(&CUTOVER, "primary"))
+                            }
+                        }
+                    }
                 }
-                div.pad.terminal { span.muted { "The cutover in a terminal" } (ui::command(&self.action.command_line())) }
+                div.pad.terminal {
+                    span.muted { "The cutover in a terminal" }
+                    (ui::command(&self.action.command_line()))
+                }
             }
         }
     }
 
     fn options(&self) -> Markup {
         let action = &self.action;
-        let text = |name: &str, example: &str| html! { input name=(name) value=(action.get(name)) placeholder=(example) spellcheck="false"; };
+        let text = |name: &str, example: &str| {
+            html! {
+                input name=(name) value=(action.get(name)) placeholder=(example) spellcheck="false";
+            }
+        };
         let blocks = html! {
-            select name="block" { @for (kind, text) in BLOCKS { option value=(kind) selected[action.get("block") == kind] { (text) } } }
+            select name="block" {
+                @for (kind, text) in BLOCKS {
+                    option value=(kind) selected[action.get("block") == kind] { (text) }
+                }
+            }
         };
         let duration = |name: &str, default: &str| {
             html! {
-                input name=(name) value=(action.get(name)) placeholder=(default) pattern="[1-9][0-9]*(ms|s|m)" title="Such as 500ms, 30s or 2m";
+                input name=(name) value=(action.get(name)) placeholder=(default)
+                    pattern="[1-9][0-9]*(ms|s|m)" title="Such as 500ms, 30s or 2m";
             }
         };
         // The item Writers asks for this consent if it needs it.
-        let asks_consent = self.checklist.is_some_and(|(list, _)| list.items.iter().any(checklist::needs_consent));
-        let has_proxies =
-            self.checklist.is_some_and(|(list, _)| list.items.iter().any(|it| it.name == Topic::Proxies.name()));
+        let asks_consent =
+            self.checklist.is_some_and(|(list, _)| list.items.iter().any(checklist::needs_consent));
+        let has_proxies = self
+            .checklist
+            .is_some_and(|(list, _)| list.items.iter().any(|it| it.name == Topic::Proxies.name()));
         let switches = CUTOVER.switches.iter().filter(|(name, _)| match *name {
             "stop-others" => !asks_consent,
             "close-sessions" | "move-idle-transactions" => has_proxies,
@@ -145,22 +217,49 @@ impl<'a> Plan<'a> {
             div.pad.stack {
                 div.fields {
                     (form::field("Write block", "--block", blocks))
-                    (form::field("The application's accounts", "--accounts", text("accounts", "DM determines them")))
-                    (form::field("Downtime limit", "--max-downtime", duration("max-downtime", "30s")))
-                    @if has_proxies { (form::field("Wait for open transactions", "--max-hold", duration("max-hold", "1s"))) }
+                    (form::field(
+                        "The application's accounts",
+                        "--accounts",
+                        text("accounts", "DM determines them"),
+                    ))
+                    (form::field(
+                        "Downtime limit",
+                        "--max-downtime",
+                        duration("max-downtime", "30s"),
+                    ))
+                    @if has_proxies {
+                        (form::field(
+                            "Wait for open transactions",
+                            "--max-hold",
+                            duration("max-hold", "1s"),
+                        ))
+                    }
                     (form::field("Tables that are not compared", "--skip", text("skip", "None")))
                 }
-                div.fields { @for (name, label) in switches {
-                    (form::checkbox(name, action.has(name), html! { (label) small { "--" (name) } }))
-                } }
+                div.fields {
+                    @for (name, label) in switches {
+                        (form::checkbox(
+                            name,
+                            action.has(name),
+                            html! { (label) small { "--" (name) } },
+                        ))
+                    }
+                }
             }
         };
-        let apply = html! { button.button name="do" value=(DRY_RUN.name) { "Check with these options" } };
+        let apply =
+            html! { button.button name="do" value=(DRY_RUN.name) { "Check with these options" } };
         ui::card("options", "Options", apply, body)
     }
 }
 
 /// Leads to the confirmation, with the options that the form has now.
 fn review_button(verb: &Verb, class: &str) -> Markup {
-    html! { button.button.(class) formmethod="get" name="do" value=(verb.name) data-action=(verb.name) { (verb.label) } }
+    html! {
+        button.button.(class) formmethod="get" name="do" value=(verb.name)
+            data-action=(verb.name)
+        {
+            (verb.label)
+        }
+    }
 }

@@ -1,4 +1,5 @@
-//! A cutover that has begun: its state with the downtime clock, what it needs from a person, and its steps.
+//! A cutover that has begun: its state with the downtime clock, what it needs from a person, and
+//! its steps.
 
 use dm_cutover_machine::{
     Step,
@@ -20,7 +21,8 @@ use crate::{
     url::Url,
 };
 
-/// The head of the page. `command`: the text of the outstanding traffic command, if it may be shown.
+/// The head of the page. `command`: the text of the outstanding traffic command, if it may be
+/// shown.
 pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
     let status = cutover.0;
     let (tone, state) = cutover.look();
@@ -40,9 +42,15 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
             dl.stats { (measurements(frame, cutover)) }
         }
         div.stack id="problems" {
-            @if status.needs_decision { (decision(frame, cutover)) } @else { (outstanding(frame, cutover, command)) }
+            @if status.needs_decision {
+                (decision(frame, cutover))
+            } @else {
+                (outstanding(frame, cutover, command))
+            }
             @for it in status.all_findings() {
-                div.card.pad.problem.(checklist::finding_tone(it)) data-finding=(it.code) { (finding(frame, it)) }
+                div.card.pad.problem.(checklist::finding_tone(it)) data-finding=(it.code) {
+                    (finding(frame, it))
+                }
             }
         }
     }
@@ -55,9 +63,14 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
     let body = html! {
         div.pad.stack data-cutover=(state) {
             p.message { (ui::prose(&status.summary)) }
-            @for it in status.next_steps.iter().filter(|it| it.command.is_empty()) { p { (ui::prose(&it.msg)) } }
+            @for it in status.next_steps.iter().filter(|it| it.command.is_empty()) {
+                p { (ui::prose(&it.msg)) }
+            }
             @for it in status.all_findings() { (finding(frame, it)) }
-            details { summary { "Steps and report" } div.columns { (step_list(status)) (report::evidence(frame, cutover)) } }
+            details {
+                summary { "Steps and report" }
+                div.columns { (step_list(status)) (report::evidence(frame, cutover)) }
+            }
         }
     };
     let title = if status.rehearsal {
@@ -71,22 +84,36 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
 }
 
 pub(super) fn steps(cutover: Cutover) -> Markup {
-    let hint = html! { @if cutover.0.is_rollback() { span.muted { "In a rollback, source and target swap roles." } } };
+    let hint = html! {
+        @if cutover.0.is_rollback() {
+            span.muted { "In a rollback, source and target swap roles." }
+        }
+    };
     ui::card("steps", "Steps", hint, html! { div.pad { (step_list(cutover.0)) } })
 }
 
 fn began(frame: &Frame, cutover: Cutover) -> Markup {
     let time_ms = cutover.began_at_ms();
-    html! { span.muted title=(format::time(time_ms, "%F %T UTC")) { "Began " (frame.age(time_ms)) " ago" } }
+    html! {
+        span.muted title=(format::time(time_ms, "%F %T UTC")) {
+            "Began " (frame.age(time_ms)) " ago"
+        }
+    }
 }
 
 /// It has no confirmation, because every second of an outage counts, and an abort loses nothing.
 fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
     html! {
-        @if let Some(action) = cutover.offered(CutoverOp::AbortCutover).filter(|it| frame.offers(it)) {
+        @if let Some(action)
+            = cutover.offered(CutoverOp::AbortCutover).filter(|it| frame.offers(it))
+        {
             form method="post" action=(Url::new("action")) {
                 (form::hidden(action.url().params.iter()))
-                button.button.primary.danger data-action=(action.verb.name) title=(action.command_line()) { (action.verb.label) }
+                button.button.primary.danger data-action=(action.verb.name)
+                    title=(action.command_line())
+                {
+                    (action.verb.label)
+                }
             }
         }
     }
@@ -94,31 +121,48 @@ fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
 
 fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     let status = cutover.0;
-    let (side, address) = cutover.primary().unwrap_or_else(|| ("None", "until the outcome is decided".to_owned()));
+    let (side, address) =
+        cutover.primary().unwrap_or_else(|| ("None", "until the outcome is decided".to_owned()));
     let is_ticking = status.in_outage && frame.leaderless_since_ms.is_none();
     let clock = html! {
-        @if status.outage_began_at == 0 { "None yet" } @else {
-            span data-clock=[is_ticking.then_some(status.downtime_ms)] { (millis(status.downtime_ms)) }
+        @if status.outage_began_at == 0 {
+            "None yet"
+        } @else {
+            span data-clock=[is_ticking.then_some(status.downtime_ms)] {
+                (millis(status.downtime_ms))
+            }
         }
     };
     let limit = html! {
         @if status.stage() == CutoverStage::Blocking {
             span.meter {
-                progress max=(status.max_downtime_ms) value=(status.downtime_ms) aria-label="Share of the limit" {}
+                progress max=(status.max_downtime_ms) value=(status.downtime_ms)
+                    aria-label="Share of the limit" {}
                 span { "of " (millis(status.max_downtime_ms)) }
             }
-        } @else { "the limit is " (millis(status.max_downtime_ms)) }
+        } @else {
+            "the limit is " (millis(status.max_downtime_ms))
+        }
     };
-    let (block, means) = match status.sources.first().and_then(|source| BlockKind::parse(&source.block)) {
-        None => (UNKNOWN, "not planned yet"),
-        _ if cutover.is_over() && cutover.is_on_target() => ("Former source", "only the target is writable"),
-        _ if cutover.is_over() => ("Lifted", "the source is writable"),
-        _ if status.sources.windows(2).any(|pair| pair[0].block != pair[1].block) => ("Mixed", "differs by source"),
-        Some(BlockKind::Accounts) => ("Accounts", "locks the application's accounts"),
-        Some(BlockKind::Server) => ("Server", "makes the source read-only"),
-        Some(BlockKind::External) => ("External", "you stop the application"),
-    };
-    let watch = status.steps.iter().rfind(|step| step.name == Step::Watch.as_str()).and_then(pb::CutoverStep::state);
+    let (block, means) =
+        match status.sources.first().and_then(|source| BlockKind::parse(&source.block)) {
+            None => (UNKNOWN, "not planned yet"),
+            _ if cutover.is_over() && cutover.is_on_target() => {
+                ("Former source", "only the target is writable")
+            }
+            _ if cutover.is_over() => ("Lifted", "the source is writable"),
+            _ if status.sources.windows(2).any(|pair| pair[0].block != pair[1].block) => {
+                ("Mixed", "differs by source")
+            }
+            Some(BlockKind::Accounts) => ("Accounts", "locks the application's accounts"),
+            Some(BlockKind::Server) => ("Server", "makes the source read-only"),
+            Some(BlockKind::External) => ("External", "you stop the application"),
+        };
+    let watch = status
+        .steps
+        .iter()
+        .rfind(|step| step.name == Step::Watch.as_str())
+        .and_then(pb::CutoverStep::state);
     let (late, note) = match watch {
         _ if cutover.has_late_writes() => ("Found", "on the former primary"),
         Some(StepState::Running) => ("None so far", "DM watches the former primary"),
@@ -141,7 +185,12 @@ fn decision(frame: &Frame, cutover: Cutover) -> Markup {
         p { "If you have finished or undone it by hand, delete its record." }
         (ui::fixes(frame, cutover.offered(CutoverOp::ForgetCutover).as_slice()))
     };
-    html! { div.card.problem.bad data-decision { header { h2 { "Check both servers first" } } div.pad.stack { (body) } } }
+    html! {
+        div.card.problem.bad data-decision {
+            header { h2 { "Check both servers first" } }
+            div.pad.stack { (body) }
+        }
+    }
 }
 
 fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
@@ -151,11 +200,20 @@ fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
             header { h2 { "The " (name) " command is outstanding" } }
             div.pad.stack {
                 @if cutover.0.master_runs_commands {
-                    p { "The leader runs it from its configuration. If it cannot succeed, do its work yourself, and report that." }
+                    p {
+                        "The leader runs it from its configuration. If it cannot succeed, \
+                         do its work yourself, and report that."
+                    }
                 } @else if TrafficCommand::parse(name) == Some(TrafficCommand::Pause) {
-                    p { "The dmctl that started the cutover runs it. If that dmctl is gone, the cutover undoes itself." }
+                    p {
+                        "The dmctl that started the cutover runs it. If that dmctl is gone, \
+                         the cutover undoes itself."
+                    }
                 } @else {
-                    p { "The dmctl that started the cutover runs it. If that dmctl is gone, run the command yourself, and report that." }
+                    p {
+                        "The dmctl that started the cutover runs it. If that dmctl is gone, \
+                         run the command yourself, and report that."
+                    }
                 }
                 @if !text.is_empty() { (ui::code(text)) }
                 (ui::fixes(frame, cutover.offered(CutoverOp::CommandSucceeded).as_slice()))
@@ -165,10 +223,15 @@ fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
 }
 
 fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
-    html! { div.found.(checklist::finding_tone(finding)) {
-        (checklist::finding(frame, finding))
-        @if !finding.accept_command.is_empty() { p.muted { "To accept it for the next attempt:" } (ui::command(&finding.accept_command)) }
-    } }
+    html! {
+        div.found.(checklist::finding_tone(finding)) {
+            (checklist::finding(frame, finding))
+            @if !finding.accept_command.is_empty() {
+                p.muted { "To accept it for the next attempt:" }
+                (ui::command(&finding.accept_command))
+            }
+        }
+    }
 }
 
 /// Consecutive steps of the outage form one group.
@@ -194,8 +257,11 @@ fn step_row(status: &pb::CutoverStatus, step: &pb::CutoverStep) -> Markup {
     html! {
         li.(tone) data-step=(step.name) data-state=(step.state) {
             div {
-                (step.title) span.unseen { ", " (step.state) }
-                @if step.state() == Some(StepState::Running) && !status.waiting_for.is_empty() { small data-waiting { "Waits for " (status.waiting_for) } }
+                (step.title)
+                span.unseen { ", " (step.state) }
+                @if step.state() == Some(StepState::Running) && !status.waiting_for.is_empty() {
+                    small data-waiting { "Waits for " (status.waiting_for) }
+                }
             }
             span.num.muted { @if step.has_begun() { (millis(step.duration_ms)) } }
         }

@@ -1,4 +1,5 @@
-//! The evidence that a cutover leaves: its write blocks, its commit point, its scripts and its validation report.
+//! The evidence that a cutover leaves: its write blocks, its commit point, its scripts and its
+//! validation report.
 
 use dm_model::human::{count, plural};
 use dm_proto::{
@@ -28,7 +29,8 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
     let table_tone = |table: &pb::ReportedTable| match table.state() {
         Some(ReportedState::Equal) => Tone::Good,
         Some(ReportedState::Different) => Tone::Bad,
-        Some(ReportedState::Accepted | ReportedState::Pending | ReportedState::NotCompared) | None => Tone::Warn,
+        Some(ReportedState::Accepted | ReportedState::Pending | ReportedState::NotCompared)
+        | None => Tone::Warn,
     };
     let tables = html! {
         table {
@@ -48,7 +50,9 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
     };
     let body = html! {
         (layout::heading(
-            html! { "Validation report " (ui::badge(verdict_tone, &format::sentence(&report.verdict))) },
+            html! {
+                "Validation report " (ui::badge(verdict_tone, &format::sentence(&report.verdict)))
+            },
             html! { bdi { (task) } " at its commit point, " (report.created_at) },
             html! { a.button href=(Url::task(task, "cutover")) { "Back" } },
         ))
@@ -82,28 +86,51 @@ pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
                     dt { (from) }
                     dd {
                         (source.side)
-                        @if !source.binlog.is_empty() { small.mono { (source.binlog) " " (source.binlog_gtid) } }
-                        @if !source.restrictions.is_empty() { small { "Write block: " (source.restrictions.join("; ")) } }
+                        @if !source.binlog.is_empty() {
+                            small.mono { (source.binlog) " " (source.binlog_gtid) }
+                        }
+                        @if !source.restrictions.is_empty() {
+                            small { "Write block: " (source.restrictions.join("; ")) }
+                        }
                     }
                 }
                 dt { (to) }
-                dd { (status.target_side) @if !status.target_position.is_empty() { small.mono { (status.target_position) } } }
+                dd {
+                    (status.target_side)
+                    @if !status.target_position.is_empty() {
+                        small.mono { (status.target_position) }
+                    }
+                }
             }
             div.buttons {
                 @if is_committed && may_download(frame) {
-                    a.button href=(Url::new("cutover/validation").with("task", task)) data-report { "Validation report" }
+                    a.button href=(Url::new("cutover/validation").with("task", task)) data-report {
+                        "Validation report"
+                    }
                 }
-                (scripts(frame, &Url::new("cutover/script"), task, status.scripts.iter().map(String::as_str)))
+                (scripts(
+                    frame,
+                    &Url::new("cutover/script"),
+                    task,
+                    status.scripts.iter().map(String::as_str),
+                ))
             }
         }
     }
 }
 
 /// Download links, with the file names that the fixes use.
-pub(super) fn scripts<'a>(frame: &Frame, url: &Url, task: &str, names: impl Iterator<Item = &'a str>) -> Markup {
+pub(super) fn scripts<'a>(
+    frame: &Frame,
+    url: &Url,
+    task: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Markup {
     html! {
         @for name in names.filter(|_| may_download(frame)) {
-            a.button href=(url.with("task", task).with("script", name)) download={ (task) "-" (name) ".sql" } data-script=(name) {
+            a.button href=(url.with("task", task).with("script", name))
+                download={ (task) "-" (name) ".sql" } data-script=(name)
+            {
                 "↓ " (name) ".sql"
             }
         }

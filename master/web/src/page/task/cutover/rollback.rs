@@ -20,26 +20,52 @@ use crate::{
 
 pub(super) fn render(frame: &Frame, cutover: Cutover) -> Markup {
     let back = &cutover.0.reverse_task;
-    let row = |text: &str, action: Action| html! { div.way { p { (text) } (ui::fixes(frame, &[action])) } };
+    let row = |text: &str, action: Action| {
+        html! {
+            div.way { p { (text) } (ui::fixes(frame, &[action])) }
+        }
+    };
     let body = html! {
         div.pad.ways {
             @if !cutover.0.target_unreachable {
-                (row("Move the application back and keep all writes. DM first shows the method, and how long writes will pause.", cutover.action(&ROLLBACK)))
+                (row(
+                    "Move the application back and keep all writes. DM first shows the method, \
+                     and how long writes will pause.",
+                    cutover.action(&ROLLBACK),
+                ))
             }
-            (row("If the target is dead, or its writes are not wanted, open the former source. DM first shows which writes will be lost.", cutover.action(&DISCARD)))
+            (row(
+                "If the target is dead, or its writes are not wanted, open the former source. \
+                 DM first shows which writes will be lost.",
+                cutover.action(&DISCARD),
+            ))
             @if let Some(action) = cutover.offered(CutoverOp::AddReverse) {
-                (row("Replicate the target's changes to the former source. The target must still have its binlog since the cutover.", action))
+                (row(
+                    "Replicate the target's changes to the former source. \
+                     The target must still have its binlog since the cutover.",
+                    action,
+                ))
             }
-            @if !back.is_empty() { (row("When you no longer need the former source, stop reverse replication.", Action::on_task(&STOP, back))) }
+            @if !back.is_empty() {
+                (row(
+                    "When you no longer need the former source, stop reverse replication.",
+                    Action::on_task(&STOP, back),
+                ))
+            }
         }
     };
     let replication = html! {
-        @if back.is_empty() { span.muted { "No reverse replication" } } @else { a href=(Url::task(back, "")) { "Reverse replication" } }
+        @if back.is_empty() {
+            span.muted { "No reverse replication" }
+        } @else {
+            a href=(Url::task(back, "")) { "Reverse replication" }
+        }
     };
     ui::card("rollback", "Rollback", replication, body)
 }
 
-/// The checklist that has refused a rollback, as a form that repeats it with the findings that the user accepts.
+/// The checklist that has refused a rollback, as a form that repeats it with the findings that the
+/// user accepts.
 pub(super) fn checklist_form(frame: &Frame, cutover: Cutover) -> Option<Markup> {
     let status = cutover.0;
     let action = cutover.action(&ROLLBACK);
@@ -49,7 +75,12 @@ pub(super) fn checklist_form(frame: &Frame, cutover: Cutover) -> Option<Markup> 
     Some(html! {
         form method="get" action=(Url::new("action")) {
             (form::hidden(action.url().params.iter()))
-            (ui::card("checklist", "Checklist", tools, checklist::items(frame, &status.task, list, Some(&action))))
+            (ui::card(
+                "checklist",
+                "Checklist",
+                tools,
+                checklist::items(frame, &status.task, list, Some(&action)),
+            ))
         }
     })
 }

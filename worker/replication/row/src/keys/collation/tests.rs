@@ -16,7 +16,11 @@ fn folded(collation: &str, text: &str) -> Vec<u8> {
 #[track_caller]
 fn equal(collation: &str, pairs: &[(&str, &str)]) {
     for (left, right) in pairs {
-        assert_eq!(folded(collation, left), folded(collation, right), "{collation}: {left} {right}");
+        assert_eq!(
+            folded(collation, left),
+            folded(collation, right),
+            "{collation}: {left} {right}"
+        );
     }
 }
 
@@ -60,8 +64,13 @@ fn what_unicode_collations_call_equal_folds_alike() {
 
 #[test]
 fn letters_of_every_script_tell_rows_apart() {
-    for collation in ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_0900_ai_ci", "uca1400_ai_ci"] {
-        different(collation, &["中国", "中文", "日本", "лес", "лис", "θεα", "θεο", "가", "나", "ab", "ac"]);
+    for collation in
+        ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_0900_ai_ci", "uca1400_ai_ci"]
+    {
+        different(
+            collation,
+            &["中国", "中文", "日本", "лес", "лис", "θεα", "θεο", "가", "나", "ab", "ac"],
+        );
     }
     different("gbk_chinese_ci", &["中国", "中文", "国中"]);
     different("cp1251_general_ci", &["лес", "лис"]);
@@ -114,7 +123,13 @@ proptest! {
     #[test]
     fn plain_texts_stay_apart(left in "[a-z0-9_.-]{1,10}", right in "[a-z0-9_.-]{1,10}") {
         prop_assume!(left != right);
-        for collation in ["utf8mb4_general_ci", "utf8mb4_0900_ai_ci", "uca1400_ai_ci", "ascii_general_ci", "utf8mb4_bin"] {
+        for collation in [
+            "utf8mb4_general_ci",
+            "utf8mb4_0900_ai_ci",
+            "uca1400_ai_ci",
+            "ascii_general_ci",
+            "utf8mb4_bin",
+        ] {
             prop_assert_ne!(folded(collation, &left), folded(collation, &right));
         }
     }

@@ -1,9 +1,11 @@
-//! In a sharded task, keeps `ADD FOREIGN KEY … REFERENCES p` in binlog order with `RENAME TABLE p TO q` when different
-//! streams apply child and parent. The order matters because the target resolves a parent by name.
+//! In a sharded task, keeps `ADD FOREIGN KEY … REFERENCES p` in binlog order with
+//! `RENAME TABLE p TO q` when different streams apply child and parent. The order matters because
+//! the target resolves a parent by name.
 //!
-//! Without shards, both tables join one stream at the DDL that adds the key. With shards that could deadlock: one shard
-//! waits for the shard-DDL lock, the parent for that shard, and the next shard for the parent. So here only the later
-//! DDL waits, until the lagging table has passed the earlier one.
+//! Without shards, both tables join one stream at the DDL that adds the key. With shards that could
+//! deadlock: one shard waits for the shard-DDL lock, the parent for that shard, and the next shard
+//! for the parent. So here only the later DDL waits, until the lagging table has passed the earlier
+//! one.
 
 use dm_fence::StreamId;
 use dm_model::TableName;
@@ -12,33 +14,49 @@ use super::DdlAssigner;
 use crate::engine::{Blocked, ddl::parse::DdlObjects};
 
 impl DdlAssigner<'_> {
-    /// A table that must reach this DDL first. `own` is a table of the DDL that this stream applies.
+    /// A table that must reach this DDL first. `own` is a table of the DDL that this stream
+    /// applies.
     ///
-    /// Only one table is returned, because partners wait for each other, and two shards of one lock must not.
+    /// Only one table is returned, because partners wait for each other, and two shards of one lock
+    /// must not.
     ///
     /// The caller suspends the DDL's tables, with the returned one as their partner.
-    pub(super) fn table_to_wait_for(&self, named: &DdlObjects, own: &TableName) -> Result<Option<TableName>, Blocked> {
-        // Only a parent in another stream can be renamed out of order, and only if it is not a shard: a merged target
-        // table is never renamed.
+    pub(super) fn table_to_wait_for(
+        &self,
+        named: &DdlObjects,
+        own: &TableName,
+    ) -> Result<Option<TableName>, Blocked> {
+        // Only a parent in another stream can be renamed out of order, and only if it is not a
+        // shard: a merged target table is never renamed.
         let can_be_renamed = |parent: &&TableName| {
-            let is_merged =
-                |target| self.config.merges.is_known_merged(&target, self.schemas.catalog.is_known_to_lock(&target));
-            !self.detached.has_table(parent) && !self.schemas.target_name(parent).is_some_and(is_merged)
+            let is_merged = |target| {
+                self.config
+                    .merges
+                    .is_known_merged(&target, self.schemas.catalog.is_known_to_lock(&target))
+            };
+            !self.detached.has_table(parent)
+                && !self.schemas.target_name(parent).is_some_and(is_merged)
         };
         let parents: Vec<&TableName> = named.loose_parents.iter().filter(can_be_renamed).collect();
         if !self.config.merges.is_sharded || (parents.is_empty() && !named.is_rename) {
             return Ok(None);
         }
-        // Once the main stream has passed this DDL, it has no earlier DDL left and has reported which tables are
-        // behind.
-        if self.detached.stream() != StreamId::MAIN && !self.detached.has_main_passed_ddl(self.cursor) {
+        // Once the main stream has passed this DDL, it has no earlier DDL left and has reported
+        // which tables are behind.
+        if self.detached.stream() != StreamId::MAIN
+            && !self.detached.has_main_passed_ddl(self.cursor)
+        {
             // The event is handled again when the main stream has passed it.
             return Err(Blocked::SchemaDdl(own.clone()));
         }
-        // A new key waits for its lagging parent. A RENAME waits for any lagging table if the source uses foreign keys,
-        // because this stream cannot see whether that table has yet to add a key that references the old name.
+        // A new key waits for its lagging parent. A RENAME waits for any lagging table if the
+        // source uses foreign keys, because this stream cannot see whether that table has yet to
+        // add a key that references the old name.
         let may_add_key = named.is_rename && self.detached.has_foreign_keys();
-        let mut behind = self.detached.behind(self.cursor.number()).filter(|table| !self.detached.has_table(table));
+        let mut behind = self
+            .detached
+            .behind(self.cursor.number())
+            .filter(|table| !self.detached.has_table(table));
         Ok(behind.find(|table| may_add_key || parents.contains(table)).cloned())
     }
 }

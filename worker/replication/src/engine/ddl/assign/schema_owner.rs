@@ -1,8 +1,9 @@
 //! Decides which stream executes CREATE, ALTER or DROP DATABASE (ADR 29).
 //!
-//! A schema belongs to one stream, like a table. A stream never blocks at DROP DATABASE for a lagging table: the schema
-//! and its tables are suspended before the statement, and resume together. A catch-up stream decides only after the
-//! main stream has passed the DDL, because only then does it know all tables that left the main stream earlier.
+//! A schema belongs to one stream, like a table. A stream never blocks at DROP DATABASE for a
+//! lagging table: the schema and its tables are suspended before the statement, and resume
+//! together. A catch-up stream decides only after the main stream has passed the DDL, because only
+//! then does it know all tables that left the main stream earlier.
 //!
 //! A schema is tracked under a pseudo table name.
 
@@ -31,9 +32,10 @@ use crate::{
 impl DdlAssigner<'_> {
     /// Assigns the DDL of a schema, and removes from the plan what another stream executes.
     ///
-    /// For example, the main stream reads `DROP DATABASE shop` while `shop.t` is still catching up. Executing it now
-    /// would remove the table that those rows need, so `shop` is suspended with `shop.t` as its partner. `plan.parts`
-    /// are the statements for the target; `plan.left_out` describes those omitted because the target is shared.
+    /// For example, the main stream reads `DROP DATABASE shop` while `shop.t` is still catching up.
+    /// Executing it now would remove the table that those rows need, so `shop` is suspended with
+    /// `shop.t` as its partner. `plan.parts` are the statements for the target; `plan.left_out`
+    /// describes those omitted because the target is shared.
     pub(in crate::engine::ddl) fn by_schema(
         &mut self,
         named: &DdlObjects,
@@ -42,15 +44,21 @@ impl DdlAssigner<'_> {
         src_ts: Option<UnixMillis>,
     ) -> Result<Assignment, Interrupt> {
         let number = self.cursor.number();
-        // There is nothing to decide if this stream applies every table, or if the DDL is already committed.
+        // There is nothing to decide if this stream applies every table, or if the DDL is already
+        // committed.
         let is_open = self.detached.is_in_use() && !self.cursor.numbering.was_committed(number);
-        let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(Assignment::ThisStream) };
+        let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else {
+            return Ok(Assignment::ThisStream);
+        };
         let name = schema_name(schema);
         let is_drop = *kind == StatementKind::DropDatabase;
         let mut own = self.known_in(schema);
-        // Fail if a source failover has changed the order of transactions since these names were detached.
+        // Fail if a source failover has changed the order of transactions since these names were
+        // detached.
         self.detached.check_table_order(self.cursor, &name)?;
-        own.iter().filter(|_| is_drop).try_for_each(|table| self.detached.check_table_order(self.cursor, table))?;
+        own.iter()
+            .filter(|_| is_drop)
+            .try_for_each(|table| self.detached.check_table_order(self.cursor, table))?;
         // From here on, `own` holds the schema's tables that this stream applies.
         own.retain(|table| self.detached.applies(table, number));
         let has_schema = self.detached.applies(&name, number);
@@ -61,76 +69,97 @@ impl DdlAssigner<'_> {
             return Err(Blocked::SchemaDdl(name).into());
         }
         if !is_drop && !scope_before(self.config, self.schemas, plan, event).stops_rows {
-            // This CREATE or ALTER DATABASE does not conflict with row changes, so the tables need not be suspended.
-            // Their own later DDLs wait for the schema anyway.
+            // This CREATE or ALTER DATABASE does not conflict with row changes, so the tables need
+            // not be suspended. Their own later DDLs wait for the schema anyway.
             own.clear();
         }
-        // Collect what must reach the DDL first. If another stream has the schema, that stream executes the DDL, and
-        // our tables wait for the schema if it lags. Otherwise the DDL waits for lagging schemas and tables that it
-        // affects or depends on.
+        // Collect what must reach the DDL first. If another stream has the schema, that stream
+        // executes the DDL, and our tables wait for the schema if it lags. Otherwise the DDL waits
+        // for lagging schemas and tables that it affects or depends on.
         let mut partners = Vec::new();
         let mut may_meet_ddl = false;
         let is_replicated = !plan.parts.is_empty() || !plan.left_out.is_empty();
-        let awaited = if has_schema && is_replicated { self.awaited_by_schema(*kind, schema) } else { Vec::new() };
+        let awaited = if has_schema && is_replicated {
+            self.awaited_by_schema(*kind, schema)
+        } else {
+            Vec::new()
+        };
         if !has_schema {
             plan.parts.clear();
             plan.left_out.clear();
             partners.extend(
-                Some(name.clone()).filter(|name| self.detached.is_behind_ddl(self.cursor, name) && !own.is_empty()),
+                Some(name.clone()).filter(|name| {
+                    self.detached.is_behind_ddl(self.cursor, name) && !own.is_empty()
+                }),
             );
         } else if !plan.parts.is_empty() || !awaited.is_empty() {
             partners = self.schemas_behind(std::slice::from_ref(&name));
-            let behind = self
-                .detached
-                .tables()
-                .filter(|it| is_drop && it.schema == *schema && self.detached.is_behind_ddl(self.cursor, it));
+            let behind = self.detached.tables().filter(|it| {
+                is_drop && it.schema == *schema && self.detached.is_behind_ddl(self.cursor, it)
+            });
             partners.extend(behind.filter(|it| self.schemas.is_dropped(it, &plan.parts)).cloned());
             partners.extend(awaited);
             partners.sort();
             partners.dedup();
-            // In a MySQL target, ALTER DATABASE waits for running DDL in the database and blocks all queries there
-            // meanwhile. A catch-up stream may be running such a DDL, so the schema is suspended. The coordinator,
-            // which assigns tables to streams, resumes it when none is running.
+            // In a MySQL target, ALTER DATABASE waits for running DDL in the database and blocks
+            // all queries there meanwhile. A catch-up stream may be running such a DDL, so the
+            // schema is suspended. The coordinator, which assigns tables to streams, resumes it
+            // when none is running.
             may_meet_ddl = *kind == StatementKind::AlterDatabase
                 && self.config.dialect.alters_schema_under_lock()
                 && self.detached.stream() == StreamId::MAIN
                 && self.detached.catching_up().any(|it| {
-                    self.detached.is_behind_ddl(self.cursor, it) && is_reached_by_schema(self.config, schema, it)
+                    self.detached.is_behind_ddl(self.cursor, it)
+                        && is_reached_by_schema(self.config, schema, it)
                 });
         }
         if partners.is_empty() && !may_meet_ddl {
             return Ok(Assignment::ThisStream);
         }
-        // Instead of blocking, suspend our tables, those that foreign keys connect to them, and the schema if it is
-        // ours.
+        // Instead of blocking, suspend our tables, those that foreign keys connect to them, and the
+        // schema if it is ours.
         let mut leaving = self.foreign_key_resolver().fk_group(&Vec::from_iter(own))?;
         leaving.extend(has_schema.then(|| name.clone()));
         leaving.retain(|table| self.detached.has_table(table));
-        // Link them as partners so that all resume in one stream: the schema names what it waits for, and each table
-        // names the schema and the previous table.
+        // Link them as partners so that all resume in one stream: the schema names what it waits
+        // for, and each table names the schema and the previous table.
         let mut suspended = Vec::new();
         let mut previous = None;
         for table in leaving {
-            let mut row =
-                self.detached.suspend(self.cursor, self.schemas, table.clone(), number, TableState::Ready, src_ts);
+            let mut row = self.detached.suspend(
+                self.cursor,
+                self.schemas,
+                table.clone(),
+                number,
+                TableState::Ready,
+                src_ts,
+            );
             row.reason.partners = match is_schema(&table) {
                 true => std::mem::take(&mut partners),
                 false => previous.replace(table).into_iter().chain([name.clone()]).collect(),
             };
             suspended.push(row);
         }
-        // Discard the cached lookups of which targets other sources write to: they may be outdated by the next DDL.
+        // Discard the cached lookups of which targets other sources write to: they may be outdated
+        // by the next DDL.
         self.schemas.sharing.forget();
         Ok(Assignment::OtherStream(suspended))
     }
 
-    /// The tables of the schema, whichever stream has them. Those of online schema change tools count.
+    /// The tables of the schema, whichever stream has them. Those of online schema change tools
+    /// count.
     fn known_in(&self, schema: &str) -> BTreeSet<TableName> {
         let routed = self.schemas.catalog.tables_of(schema).map(|routed| &routed.source);
-        let stored =
-            self.schemas.table_defs.tables().map(|(name, _)| name).chain(self.schemas.table_defs.tool_tables().keys());
+        let stored = self
+            .schemas
+            .table_defs
+            .tables()
+            .map(|(name, _)| name)
+            .chain(self.schemas.table_defs.tool_tables().keys());
         let all = routed.chain(stored).chain(self.detached.tables());
-        all.filter(|it| it.schema == schema && !is_schema(it) && is_followed(self.config, it)).cloned().collect()
+        all.filter(|it| it.schema == schema && !is_schema(it) && is_followed(self.config, it))
+            .cloned()
+            .collect()
     }
 
     /// The lagging tables whose existence determines what the DDL drops or alters in the target.
@@ -140,14 +169,21 @@ impl DdlAssigner<'_> {
             return Vec::new();
         }
         let existing = self.census().of_all_targets();
-        // A target that other sources write to is spared in any case, so there is no need to wait for its tables.
-        let is_ours = |object| !self.schemas.sharing.with_others(&self.config.merges.others, &object);
+        // A target that other sources write to is spared in any case, so there is no need to wait
+        // for its tables.
+        let is_ours =
+            |object| !self.schemas.sharing.with_others(&self.config.merges.others, &object);
         let mut awaited = Vec::new();
         if is_ours(TargetObject::Schema(target_schema.clone())) {
             awaited = existing.awaited_by_schema(schema, &target_schema);
         }
-        let dropped = existing.of_schema(schema).into_values().filter(|_| kind == StatementKind::DropDatabase);
-        for target in BTreeSet::from_iter(dropped.filter(|it| is_ours(TargetObject::Table((*it).clone())))) {
+        let dropped = existing
+            .of_schema(schema)
+            .into_values()
+            .filter(|_| kind == StatementKind::DropDatabase);
+        for target in
+            BTreeSet::from_iter(dropped.filter(|it| is_ours(TargetObject::Table((*it).clone()))))
+        {
             awaited.extend(existing.awaited(target, |table| table.schema == schema));
         }
         awaited

@@ -1,7 +1,9 @@
-//! Limits the restart that an EXCHANGE PARTITION causes to that partition (exactly-once.md rule 13).
+//! Limits the restart that an EXCHANGE PARTITION causes to that partition
+//! (exactly-once.md rule 13).
 //!
-//! The partitioned table keeps its ranges. Until a round has copied the partition again, its changes are applied in safe
-//! mode. That cannot harm other partitions, because every unique key contains the partitioning columns.
+//! The partitioned table keeps its ranges. Until a round has copied the partition again, its
+//! changes are applied in safe mode. That cannot harm other partitions, because every unique key
+//! contains the partitioning columns.
 
 use dm_copy_plan::{ChunkKey, coverage::can_locate};
 use dm_ddl::{
@@ -24,8 +26,8 @@ pub(super) struct Exchange {
 }
 
 impl DdlExecutor<'_> {
-    /// Takes the partitioned table of an EXCHANGE PARTITION out of `restarts`, if copying the partition suffices. Call it
-    /// before the DDL is applied to the table definitions.
+    /// Takes the partitioned table of an EXCHANGE PARTITION out of `restarts`, if copying the
+    /// partition suffices. Call it before the DDL is applied to the table definitions.
     pub(super) fn narrow_to_partition(
         &self,
         plan: &DdlPlan,
@@ -33,7 +35,8 @@ impl DdlExecutor<'_> {
         restarts: &mut Restarts,
     ) -> Option<Exchange> {
         let exchange = plan.followed.iter().find_map(|piece| {
-            let Some(Change::Partition(PartitionChange::Exchange { partition, .. })) = piece.alter_changes().next()
+            let Some(Change::Partition(PartitionChange::Exchange { partition, .. })) =
+                piece.alter_changes().next()
             else {
                 return None;
             };
@@ -42,10 +45,14 @@ impl DdlExecutor<'_> {
         let table = &exchange.table;
         // Otherwise the target may have other partitions, or none.
         let is_executed = event.instead.is_none() && !plan.parts.is_empty();
-        // Safe mode covers whole transactions. Its REPLACE must neither cascade in the target, nor hit another shard's row.
+        // Safe mode covers whole transactions. Its REPLACE must neither cascade in the target, nor
+        // hit another shard's row.
         let allows_safe_mode = !self.config.parent_keys && !self.config.merges.is_sharded;
-        let has_key =
-            self.schemas.table_defs.table(table).is_some_and(|it| ChunkKey::of(it).is_some() && can_locate(it));
+        let has_key = self
+            .schemas
+            .table_defs
+            .table(table)
+            .is_some_and(|it| ChunkKey::of(it).is_some() && can_locate(it));
         let has_ranges = self.is_own(table) && self.unfinished.held(table) != HeldRows::None;
         if !(is_executed && allows_safe_mode && has_key && has_ranges) {
             return None;
@@ -53,21 +60,35 @@ impl DdlExecutor<'_> {
         restarts.remove(table).map(|_| exchange)
     }
 
-    /// Applies the marker, and attaches it to the definitions that the DDL stores. Call it after the DDL is applied.
-    pub(super) fn add_exchange(&mut self, Exchange { table, partition }: Exchange, stored: &mut Vec<StoredTableDef>) {
+    /// Applies the marker, and attaches it to the definitions that the DDL stores. Call it after
+    /// the DDL is applied.
+    pub(super) fn add_exchange(
+        &mut self,
+        Exchange { table, partition }: Exchange,
+        stored: &mut Vec<StoredTableDef>,
+    ) {
         self.unfinished.exchange(table.clone(), &partition);
         let exchanged_partition = Some(partition);
         if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
             entry.exchanged_partition = exchanged_partition;
         } else {
             let entry = self.schemas.table_defs.entry(&table, self.cursor.number());
-            stored.push(StoredTableDef { existence: Existence::Exists, exchanged_partition, ..entry });
+            stored.push(StoredTableDef {
+                existence: Existence::Exists,
+                exchanged_partition,
+                ..entry
+            });
         }
     }
 
-    /// Whether the piece may move rows out of a partition that has yet to be copied again. Its name would then no longer
-    /// identify the rows to copy.
-    pub(super) fn may_move_exchanged_rows(&self, piece: &Piece, table: &TableName, before: &Table) -> bool {
+    /// Whether the piece may move rows out of a partition that has yet to be copied again. Its name
+    /// would then no longer identify the rows to copy.
+    pub(super) fn may_move_exchanged_rows(
+        &self,
+        piece: &Piece,
+        table: &TableName,
+        before: &Table,
+    ) -> bool {
         let Some(exchanged) = self.unfinished.exchanged(table) else { return false };
         piece.alter_changes().any(|change| {
             let Change::Partition(change) = change else { return false };
@@ -96,6 +117,7 @@ impl DdlExecutor<'_> {
 fn has_word(sql: &str, word: &str) -> bool {
     let sql = sql.to_lowercase();
     let is_in_name = |it: char| it.is_alphanumeric() || it == '_';
-    sql.match_indices(word)
-        .any(|(at, _)| !sql[..at].ends_with(is_in_name) && !sql[at + word.len()..].starts_with(is_in_name))
+    sql.match_indices(word).any(|(at, _)| {
+        !sql[..at].ends_with(is_in_name) && !sql[at + word.len()..].starts_with(is_in_name)
+    })
 }

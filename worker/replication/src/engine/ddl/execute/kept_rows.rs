@@ -1,9 +1,10 @@
-//! Finds the target tables that keep rows which a DDL removes from the source: because of an event filter, a `binlog
-//! skip`, or other shards in the same table. Validation must not take those rows for damage.
+//! Finds the target tables that keep rows which a DDL removes from the source: because of an event
+//! filter, a `binlog skip`, or other shards in the same table. Validation must not take those rows
+//! for damage.
 //!
-//! For example, a filtered `TRUNCATE t` yields `KeptRows::In` for the target of `t`. An executed rename yields `Moved`,
-//! so that any such mark follows the rows to the new name. `RowsLeft` marks a table that was dropped only in the
-//! source.
+//! For example, a filtered `TRUNCATE t` yields `KeptRows::In` for the target of `t`. An executed
+//! rename yields `Moved`, so that any such mark follows the rows to the new name. `RowsLeft` marks
+//! a table that was dropped only in the source.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,8 @@ use crate::engine::{
     state::{Schemas, UnfinishedTables},
 };
 
-/// Attaches the marks to `stored`, the table definitions that are committed with the DDL, adding entries where needed.
-/// `living_on`: tables that an online schema change only replaces.
+/// Attaches the marks to `stored`, the table definitions that are committed with the DDL, adding
+/// entries where needed. `living_on`: tables that an online schema change only replaces.
 pub(super) fn record(
     schemas: &Schemas,
     unfinished: &UnfinishedTables,
@@ -28,30 +29,54 @@ pub(super) fn record(
     ddl: SequenceNumber,
     stored: &mut Vec<StoredTableDef>,
 ) {
-    for (table, kept) in find(schemas, plan, stored).into_iter().filter(|(table, _)| !living_on.contains(table)) {
-        let loses_rows = matches!(kept, KeptRows::In(_)) && unfinished.held(&table) != HeldRows::All;
+    for (table, kept) in
+        find(schemas, plan, stored).into_iter().filter(|(table, _)| !living_on.contains(table))
+    {
+        let loses_rows =
+            matches!(kept, KeptRows::In(_)) && unfinished.held(&table) != HeldRows::All;
         let kept_rows = Some(Box::new(kept));
         if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
             (entry.kept_rows, entry.loses_rows) = (kept_rows, loses_rows);
         } else if plan.followed.iter().all(empties) {
             // TRUNCATE changes no definition, so store the unchanged one to carry the mark.
             let entry = schemas.table_defs.entry(&table, ddl);
-            stored.push(StoredTableDef { existence: Existence::Exists, kept_rows, loses_rows, ..entry });
+            stored.push(StoredTableDef {
+                existence: Existence::Exists,
+                kept_rows,
+                loses_rows,
+                ..entry
+            });
         } else if plan.followed.iter().all(|piece| piece.kind() == StatementKind::DropTable) {
             // The dropped table was not tracked, so it has no entry yet.
-            stored.push(StoredTableDef { kept_rows, loses_rows, ..schemas.table_defs.entry(&table, ddl) });
+            stored.push(StoredTableDef {
+                kept_rows,
+                loses_rows,
+                ..schemas.table_defs.entry(&table, ddl)
+            });
         }
     }
 }
 
 /// The mark for each source table whose rows the DDL removes or moves.
-fn find(schemas: &Schemas, plan: &DdlPlan, stored: &[StoredTableDef]) -> BTreeMap<TableName, KeptRows> {
+fn find(
+    schemas: &Schemas,
+    plan: &DdlPlan,
+    stored: &[StoredTableDef],
+) -> BTreeMap<TableName, KeptRows> {
     let mut found = BTreeMap::new();
     for piece in &plan.followed {
         let mut tables = changed_tables(piece);
         if piece.kind() == StatementKind::DropDatabase {
-            tables.extend(stored.iter().filter(|it| it.existence == Existence::RowsLeft).map(|it| it.table.clone()));
-        } else if piece.kind() != StatementKind::DropTable && piece.renamed_to().is_none() && !empties(piece) {
+            tables.extend(
+                stored
+                    .iter()
+                    .filter(|it| it.existence == Existence::RowsLeft)
+                    .map(|it| it.table.clone()),
+            );
+        } else if piece.kind() != StatementKind::DropTable
+            && piece.renamed_to().is_none()
+            && !empties(piece)
+        {
             continue;
         }
         for table in tables.iter().filter(|table| Some(*table) != piece.renamed_to().as_ref()) {
@@ -59,13 +84,20 @@ fn find(schemas: &Schemas, plan: &DdlPlan, stored: &[StoredTableDef]) -> BTreeMa
             let receiver = changed_tables(piece).into_iter().find(|other| other != table);
             let to = receiver.as_ref().and_then(|it| schemas.target_name(it));
             // Skip tables that are not replicated, and moves within one target table.
-            let Some(mut from) = schemas.target_name(table).filter(|it| Some(it) != to.as_ref()) else { continue };
-            // `is_dropped` is true if any executed statement changes the target table, including TRUNCATE and RENAME.
+            let Some(mut from) = schemas.target_name(table).filter(|it| Some(it) != to.as_ref())
+            else {
+                continue;
+            };
+            // `is_dropped` is true if any executed statement changes the target table, including
+            // TRUNCATE and RENAME.
             if !schemas.is_dropped(table, &plan.parts) && !plan.shards.contains_key(table) {
                 found.insert(table.clone(), KeptRows::In(from));
             } else if let Some((receiver, to)) = receiver.zip(to) {
-                // In `RENAME TABLE a TO tmp, b TO a, tmp TO b`, the rows that reach `b` come from `a`, not `tmp`.
-                if let (Some(KeptRows::Moved { from: origin, .. }), false) = (found.get(table), empties(piece)) {
+                // In `RENAME TABLE a TO tmp, b TO a, tmp TO b`, the rows that reach `b` come from
+                // `a`, not `tmp`.
+                if let (Some(KeptRows::Moved { from: origin, .. }), false) =
+                    (found.get(table), empties(piece))
+                {
                     from = TableName::clone(origin);
                 }
                 found.insert(receiver, KeptRows::Moved { from, to });
@@ -79,5 +111,8 @@ fn find(schemas: &Schemas, plan: &DdlPlan, stored: &[StoredTableDef]) -> BTreeMa
 fn empties(piece: &Piece) -> bool {
     use EventKind::{DropTablePartition, ExchangePartition, TruncateTable, TruncateTablePartition};
     let kind = piece.event_kind(None);
-    matches!(kind, Some(TruncateTable | TruncateTablePartition | DropTablePartition | ExchangePartition))
+    matches!(
+        kind,
+        Some(TruncateTable | TruncateTablePartition | DropTablePartition | ExchangePartition)
+    )
 }

@@ -1,6 +1,6 @@
-//! Marks tables for comparison with the source after a DDL that generates values for existing rows, such as `ALTER
-//! TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY`. The binlog lacks those values, and the target may generate different
-//! ones (internals/table-copy.md, "New numbers").
+//! Marks tables for comparison with the source after a DDL that generates values for existing rows,
+//! such as `ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY`. The binlog lacks those values,
+//! and the target may generate different ones (internals/table-copy.md, "New numbers").
 //!
 //! `unchecked` carries pending comparisons through renames.
 
@@ -23,9 +23,13 @@ use crate::{
 };
 
 impl DdlExecutor<'_> {
-    /// The tables to compare with the source after this DDL. Call it before the DDL is applied to the table
-    /// definitions.
-    pub(super) fn tables_to_check(&mut self, plan: &DdlPlan, event: &DdlEvent<'_>) -> BTreeSet<TableName> {
+    /// The tables to compare with the source after this DDL. Call it before the DDL is applied to
+    /// the table definitions.
+    pub(super) fn tables_to_check(
+        &mut self,
+        plan: &DdlPlan,
+        event: &DdlEvent<'_>,
+    ) -> BTreeSet<TableName> {
         let ddl = self.cursor.number();
         let config = self.config;
         let table_defs = &self.schemas.table_defs;
@@ -33,41 +37,49 @@ impl DdlExecutor<'_> {
         if table_defs.is_stored(ddl) || self.cursor.numbering.was_committed(ddl) {
             return BTreeSet::new();
         }
-        // After `binlog skip` or `replace` (`instead`), the operator is responsible for the rows. `plan.shards` holds
-        // DDL that runs later, on a merged target table.
-        let is_executed = event.instead.is_none() && !(plan.parts.is_empty() && plan.shards.is_empty());
+        // After `binlog skip` or `replace` (`instead`), the operator is responsible for the rows.
+        // `plan.shards` holds DDL that runs later, on a merged target table.
+        let is_executed =
+            event.instead.is_none() && !(plan.parts.is_empty() && plan.shards.is_empty());
         let needs_check = |piece: &Piece| {
             let Some(table) = piece.target().filter(|_| is_executed) else { return false };
-            // `Numbers` are AUTO_INCREMENT values. `Checked` conversions are verified by a query before the ALTER;
-            // `Unchecked` values can only be verified by a comparison.
+            // `Numbers` are AUTO_INCREMENT values. `Checked` conversions are verified by a query
+            // before the ALTER; `Unchecked` values can only be verified by a comparison.
             match config.translator.computed_values(piece, table_defs.table(&table)) {
                 None => false,
                 // The copy has yet to read the values, or begins again because of the numbers.
                 Some(_) if self.unfinished.held(&table) == HeldRows::None => false,
                 Some(ComputedValues::Numbers) => !self.unfinished.tables().contains_key(&table),
-                // A table with a row filter differs on purpose. The validator compares it, but replication does not
-                // depend on the result.
-                Some(ComputedValues::Unchecked | ComputedValues::Checked) if config.filters_rows_of(&table) => {
+                // A table with a row filter differs on purpose. The validator compares it, but
+                // replication does not depend on the result.
+                Some(ComputedValues::Unchecked | ComputedValues::Checked)
+                    if config.filters_rows_of(&table) =>
+                {
                     self.questions.push_back(Command::Compare(piece.renamed_to().unwrap_or(table)));
                     false
                 }
                 Some(ComputedValues::Unchecked) => true,
-                // A shard's ALTER is translated again for the merged table, where a failure of that query may be
-                // ignored. So a shard is always compared.
+                // A shard's ALTER is translated again for the merged table, where a failure of that
+                // query may be ignored. So a shard is always compared.
                 Some(ComputedValues::Checked) => plan.shards.contains_key(&table),
             }
         };
         self.schemas.unchecked.follow(&plan.followed, ddl, needs_check)
     }
 
-    /// Sets `needs_check` on the definitions that the DDL stores, so that the pending comparison survives a restart.
+    /// Sets `needs_check` on the definitions that the DDL stores, so that the pending comparison
+    /// survives a restart.
     pub(super) fn add_checks(&self, tables: BTreeSet<TableName>, stored: &mut Vec<StoredTableDef>) {
         for table in tables.into_iter().filter(|table| is_replicated(self.config, table)) {
             match stored.iter_mut().find(|entry| entry.table == table) {
                 Some(entry) => entry.needs_check = true,
                 None => {
                     let entry = self.schemas.table_defs.entry(&table, self.cursor.number());
-                    stored.push(StoredTableDef { existence: Existence::Exists, needs_check: true, ..entry });
+                    stored.push(StoredTableDef {
+                        existence: Existence::Exists,
+                        needs_check: true,
+                        ..entry
+                    });
                 }
             }
         }

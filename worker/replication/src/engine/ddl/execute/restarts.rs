@@ -1,7 +1,8 @@
 //! Decides whose unfinished copy a DDL restarts (ADR 84).
 //!
-//! The DDL is replicated as always. If the covered ranges then no longer describe the target's rows, its transaction
-//! replaces them with a [`Restart`] marker, and the stream skips the table's rows from there on.
+//! The DDL is replicated as always. If the covered ranges then no longer describe the target's
+//! rows, its transaction replaces them with a [`Restart`] marker, and the stream skips the table's
+//! rows from there on.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +30,8 @@ use crate::{
 pub(super) type Restarts = BTreeMap<TableName, Restart>;
 
 impl DdlExecutor<'_> {
-    /// The markers that the DDL causes. Call it before the DDL is applied to the table definitions. `living_on`: tables
-    /// that an online schema change replaces with an unknown definition.
+    /// The markers that the DDL causes. Call it before the DDL is applied to the table definitions.
+    /// `living_on`: tables that an online schema change replaces with an unknown definition.
     pub(in crate::engine::ddl) fn restarts(
         &self,
         plan: &DdlPlan,
@@ -52,7 +53,9 @@ impl DdlExecutor<'_> {
         if event.parsed.is_err() {
             let sql = event.text.sql.to_lowercase();
             let named = unfinished.keys().filter(|table| sql.contains(&table.table.to_lowercase()));
-            return named.filter_map(|table| Some((table.clone(), marker(&found, table)?))).collect();
+            return named
+                .filter_map(|table| Some((table.clone(), marker(&found, table)?)))
+                .collect();
         }
         let mut trial = self.schemas.table_defs.trial(self.cursor.number());
         for piece in &plan.followed {
@@ -76,7 +79,8 @@ impl DdlExecutor<'_> {
                     }
                 }
                 (Some(table), ..) => {
-                    let after = trial.table(&table).filter(|_| !trial.found().doubts.contains_key(&table));
+                    let after =
+                        trial.table(&table).filter(|_| !trial.found().doubts.contains_key(&table));
                     let keeps = |(before, after): (Table, &Table)| {
                         self.keeps_ranges(piece, &table, &before, after)
                             && !self.may_move_exchanged_rows(piece, &table, &before)
@@ -87,26 +91,39 @@ impl DdlExecutor<'_> {
                 }
                 (None, ..) => {}
             }
-            let gone = freed.among(unfinished).chain(freed.among(&found)).filter(|it| !living_on.contains(it));
+            let gone = freed
+                .among(unfinished)
+                .chain(freed.among(&found))
+                .filter(|it| !living_on.contains(it));
             for table in gone.cloned().collect::<Vec<_>>() {
-                // A filtered DROP leaves the rows on purpose, as for a finished table. Stale ones must still be deleted,
-                // and so must those of a shard that was being overwritten.
+                // A filtered DROP leaves the rows on purpose, as for a finished table. Stale ones
+                // must still be deleted, and so must those of a shard that was being overwritten.
                 let is_outdated = |it: &Coverage| {
-                    matches!(it, Coverage::Restart(Restart::Stale) | Coverage::ExceptPartitions { .. })
-                        || self.unfinished.held(&table) == HeldRows::All
+                    matches!(
+                        it,
+                        Coverage::Restart(Restart::Stale) | Coverage::ExceptPartitions { .. }
+                    ) || self.unfinished.held(&table) == HeldRows::All
                 };
-                let is_stale =
-                    unfinished.get(&table).is_some_and(is_outdated) && !self.schemas.is_dropped(&table, &plan.parts);
+                let is_stale = unfinished.get(&table).is_some_and(is_outdated)
+                    && !self.schemas.is_dropped(&table, &plan.parts);
                 found.insert(table, if is_stale { Restart::Stale } else { Restart::Empty });
             }
         }
         found
     }
 
-    /// Applies the markers, and attaches them to the definitions that the DDL stores. Call it after the DDL is applied.
-    pub(super) fn add_restarts(&mut self, mut restarts: Restarts, stored: &mut Vec<StoredTableDef>) {
-        while let Some((table, restart)) = restarts.pop_first().or_else(|| Some((self.orphan()?, Restart::Stale))) {
-            let was_stale = self.unfinished.tables().get(&table) == Some(&Coverage::Restart(Restart::Stale));
+    /// Applies the markers, and attaches them to the definitions that the DDL stores. Call it after
+    /// the DDL is applied.
+    pub(super) fn add_restarts(
+        &mut self,
+        mut restarts: Restarts,
+        stored: &mut Vec<StoredTableDef>,
+    ) {
+        while let Some((table, restart)) =
+            restarts.pop_first().or_else(|| Some((self.orphan()?, Restart::Stale)))
+        {
+            let was_stale =
+                self.unfinished.tables().get(&table) == Some(&Coverage::Restart(Restart::Stale));
             if !self.is_own(&table) || (was_stale && restart == Restart::Stale) {
                 continue;
             }
@@ -114,7 +131,8 @@ impl DdlExecutor<'_> {
                 entry.restarts_copy = Some(restart);
             } else {
                 let entry = self.schemas.table_defs.entry(&table, self.cursor.number());
-                let existence = if restart == Restart::Stale { Existence::Exists } else { entry.existence };
+                let existence =
+                    if restart == Restart::Stale { Existence::Exists } else { entry.existence };
                 stored.push(StoredTableDef { existence, restarts_copy: Some(restart), ..entry });
             }
             self.unfinished.restart(table, restart);
@@ -123,33 +141,55 @@ impl DdlExecutor<'_> {
 
     /// An earlier run has stored the markers of the DDLs that it has committed.
     fn may_restart(&self) -> bool {
-        !self.unfinished.tables().is_empty() && !self.cursor.numbering.was_committed(self.cursor.number())
+        !self.unfinished.tables().is_empty()
+            && !self.cursor.numbering.was_committed(self.cursor.number())
     }
 
     pub(super) fn is_own(&self, table: &TableName) -> bool {
         is_replicated(self.config, table) && self.detached.applies(table, self.cursor.number())
     }
 
-    /// Whether the piece has the same effect on the rows of a range, whichever other rows the table has.
-    fn keeps_ranges(&self, piece: &Piece, table: &TableName, before: &Table, after: &Table) -> bool {
-        let ranges = self.unfinished.tables().get(table).and_then(Coverage::ranges).unwrap_or_default();
-        let mut key = ChunkKey::of(before).into_iter().flat_map(|key| key.columns).map(|at| &before.columns[at].name);
+    /// Whether the piece has the same effect on the rows of a range, whichever other rows the table
+    /// has.
+    fn keeps_ranges(
+        &self,
+        piece: &Piece,
+        table: &TableName,
+        before: &Table,
+        after: &Table,
+    ) -> bool {
+        let ranges =
+            self.unfinished.tables().get(table).and_then(Coverage::ranges).unwrap_or_default();
+        let mut key = ChunkKey::of(before)
+            .into_iter()
+            .flat_map(|key| key.columns)
+            .map(|at| &before.columns[at].name);
         keeps_coverage(before, after, ranges)
             && can_locate(before) == can_locate(after)
-            && key.all(|name| piece.column_name_after(name).is_some_and(|it| it.eq_ignore_ascii_case(name)))
+            && key.all(|name| {
+                piece.column_name_after(name).is_some_and(|it| it.eq_ignore_ascii_case(name))
+            })
             && !piece.is_alter_ignore()
-            && !matches!(self.config.translator.computed_values(piece, Some(before)), Some(ComputedValues::Numbers))
+            && !matches!(
+                self.config.translator.computed_values(piece, Some(before)),
+                Some(ComputedValues::Numbers)
+            )
     }
 
-    /// If the target checks foreign keys: a table with covered rows whose parent rows may be missing. The target would
-    /// refuse its changes, and miss cascades.
+    /// If the target checks foreign keys: a table with covered rows whose parent rows may be
+    /// missing. The target would refuse its changes, and miss cascades.
     fn orphan(&self) -> Option<TableName> {
         if !self.config.parent_keys || !self.may_restart() {
             return None;
         }
-        let is_partial = |parent: TableName| self.is_own(&parent) && self.unfinished.held(&parent) != HeldRows::All;
+        let is_partial = |parent: TableName| {
+            self.is_own(&parent) && self.unfinished.held(&parent) != HeldRows::All
+        };
         let is_orphan = |(child, table_def): &(&TableName, &Table)| {
-            table_def.foreign_keys.iter().any(|key| is_partial(Spelling::new(self.config).of_table(&key.parent(child))))
+            table_def
+                .foreign_keys
+                .iter()
+                .any(|key| is_partial(Spelling::new(self.config).of_table(&key.parent(child))))
                 && self.unfinished.held(child) != HeldRows::None
                 && self.is_own(child)
         };

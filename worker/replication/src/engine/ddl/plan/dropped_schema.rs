@@ -1,11 +1,12 @@
 //! Plans DROP DATABASE, given that routes can move tables into and out of the target database.
 //!
-//! The target database is dropped only if all its tables come from the dropped source database. Any other target table
-//! that is fed by one dropped table alone gets a DROP TABLE, so that a later table of that name starts empty.
+//! The target database is dropped only if all its tables come from the dropped source database. Any
+//! other target table that is fed by one dropped table alone gets a DROP TABLE, so that a later
+//! table of that name starts empty.
 //!
-//! For example, if `shop.t` is routed to `dw.t`, `DROP DATABASE shop` also drops `dw.t`. A table is spared if the
-//! original DM is already past the statement (`was_executed_by_dm`). `kept` applies the task's filters, and
-//! `plan.left_out` collects warnings about what is not dropped.
+//! For example, if `shop.t` is routed to `dw.t`, `DROP DATABASE shop` also drops `dw.t`. A table is
+//! spared if the original DM is already past the statement (`was_executed_by_dm`). `kept` applies
+//! the task's filters, and `plan.left_out` collects warnings about what is not dropped.
 
 use dm_ddl::{ParseContext, Piece};
 use dm_fence::DdlEffect;
@@ -15,18 +16,28 @@ use crate::engine::{Error, ddl::existing::Presence, read::Part};
 
 impl DdlPlanner<'_> {
     /// The target's statements for `piece`, the DROP DATABASE of the source database `schema`.
-    pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, plan: &mut DdlPlan) -> Result<Vec<Part>, Error> {
+    pub(super) fn drop_schema(
+        &self,
+        piece: &Piece,
+        schema: &str,
+        plan: &mut DdlPlan,
+    ) -> Result<Vec<Part>, Error> {
         let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let mut drops = Vec::new();
         let mut schema_stays = self.is_schema_shared(schema)?;
-        // Prepare a DROP TABLE for each table, and determine whether one of them forces the target database to stay.
+        // Prepare a DROP TABLE for each table, and determine whether one of them forces the target
+        // database to stay.
         for (table, target) in self.existing.of_schema(schema) {
             // A merged table stays, also if all its shards are in this schema.
             let is_shard = |(other, presence)| other != table && presence == Presence::Exists;
-            schema_stays |= target.schema == target_schema && self.existing.of_target(target).any(is_shard);
-            for drop in dm_ddl::pieces(&format!("DROP TABLE {table}"), &ParseContext::default(), schema)? {
+            schema_stays |=
+                target.schema == target_schema && self.existing.of_target(target).any(is_shard);
+            for drop in
+                dm_ddl::pieces(&format!("DROP TABLE {table}"), &ParseContext::default(), schema)?
+            {
                 if self.was_executed_by_dm(&drop) {
-                    // The source re-created the table after this DROP, and the target already holds the new one.
+                    // The source re-created the table after this DROP, and the target already holds
+                    // the new one.
                     schema_stays |= target.schema == target_schema;
                 } else {
                     drops.push((table, target, drop));
@@ -41,14 +52,15 @@ impl DdlPlanner<'_> {
             if self.is_shared(table, target, &[])? {
                 plan.left_out.push(stays("DROP", table, target));
             } else if let Some(drop) = self.kept(drop, drop.text())? {
-                // Progress is recorded by statement number. After a restart, DM may know different tables and number
-                // the DROPs differently, so each must be safe to run again.
+                // Progress is recorded by statement number. After a restart, DM may know different
+                // tables and number the DROPs differently, so each must be safe to run again.
                 parts.push(Part { effect: DdlEffect::Repeatable, ..self.routed(&drop)? });
             }
         }
         if schema_stays {
             plan.left_out.push(format!(
-                "DROP DATABASE `{schema}`: `{target_schema}` holds other tables, too; only the tables that the task knows are dropped"
+                "DROP DATABASE `{schema}`: `{target_schema}` holds other tables, too; \
+                 only the tables that the task knows are dropped"
             ));
         } else {
             parts.extend(self.translated(piece, &mut plan.warnings)?);

@@ -1,7 +1,8 @@
 //! Plans DDL on a shard.
 //!
-//! The first shard creates the target table, and no shard drops or empties it. Other changes, such as
-//! `ALTER TABLE orders_1 ADD c INT`, go to the shard-DDL lock. In a task without `shard-mode` they stop the run.
+//! The first shard creates the target table, and no shard drops or empties it. Other changes, such
+//! as `ALTER TABLE orders_1 ADD c INT`, go to the shard-DDL lock. In a task without `shard-mode`
+//! they stop the run.
 
 use std::collections::BTreeMap;
 
@@ -28,13 +29,15 @@ use crate::{
     },
 };
 
-/// An operator's statements are numbered below this, so that `binlog inject` does not renumber steps that are done.
+/// An operator's statements are numbered below this, so that `binlog inject` does not renumber
+/// steps that are done.
 const FIRST_LOCK_STEP: u32 = 1 << 20;
 
 /// One statement of an [`Execution`], in the target's dialect.
 #[derive(Debug, Clone)]
 pub struct MergedStep {
-    /// Identifies the step's intent, the row in the target that records that it was begun. Increases with each step.
+    /// Identifies the step's intent, the row in the target that records that it was begun.
+    /// Increases with each step.
     pub number: u32,
     pub sql: String,
     /// The table that it changes.
@@ -66,8 +69,8 @@ impl MergedStep {
     }
 }
 
-/// Translates what the lock has decided. Also returns the warnings of the translation. An operator's statements are
-/// routed and not translated, as for any DDL.
+/// Translates what the lock has decided. Also returns the warnings of the translation. An
+/// operator's statements are routed and not translated, as for any DDL.
 ///
 /// # Errors
 /// A statement cannot be parsed, or the target has no equivalent for it.
@@ -78,39 +81,50 @@ pub fn merged_steps(
 ) -> Result<(Vec<MergedStep>, Vec<String>), Error> {
     let target = &execution.target;
     let sql_mode = SqlMode(execution.sql_mode);
-    let context = ParseContext { sql_mode, flavor: config.flavor, version: config.source_version, tidb_comments: true };
-    // Track the merged table in memory (`true`: case-sensitive names), so that each piece is translated against the
-    // result of the previous one.
+    let context = ParseContext {
+        sql_mode,
+        flavor: config.flavor,
+        version: config.source_version,
+        tidb_comments: true,
+    };
+    // Track the merged table in memory (`true`: case-sensitive names), so that each piece is
+    // translated against the result of the previous one.
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), execution.from.clone());
     let mut steps = Vec::new();
     let mut warnings = Vec::new();
-    // `instead` is an operator's `binlog skip` (`Nothing`) or `binlog replace`; `before` is `binlog inject`.
+    // `instead` is an operator's `binlog skip` (`Nothing`) or `binlog replace`; `before` is
+    // `binlog inject`.
     let (replacement, own): (&[String], &[String]) = match operators.instead {
         None => (&[], &execution.statements),
         Some(Instead::Nothing) => (&[], &[]),
         Some(Instead::Statements(given)) => (given, &[]),
     };
     // An operator may also name the merged table itself, which is not routed.
-    let route =
-        |table: &TableName| target_of(config, table).filter(|_| table != target).unwrap_or_else(|| table.clone());
+    let route = |table: &TableName| {
+        target_of(config, table).filter(|_| table != target).unwrap_or_else(|| table.clone())
+    };
     for (number, sql) in (0..).zip(operators.before.iter().chain(replacement)) {
         let piece = dm_ddl::as_given(&dm_ddl::parse(sql, &context)?, &target.schema)?;
         steps.push(MergedStep::new(number, &piece, &route));
     }
-    // A repairable step is a query that fails if the ALTER could compute other values than in the source. That failure
-    // is ignored if each shard is compared and repaired afterwards, which expression filters or the task's `where`
-    // (`has_condition`) rule out.
+    // A repairable step is a query that fails if the ALTER could compute other values than in the
+    // source. That failure is ignored if each shard is compared and repaired afterwards, which
+    // expression filters or the task's `where` (`has_condition`) rule out.
     let is_compared = config.expression_filters.filters.is_empty() && !config.has_condition;
     let mut numbers = FIRST_LOCK_STEP..;
     for sql in own {
         for piece in dm_ddl::split(&dm_ddl::parse(sql, &context)?, &target.schema)? {
-            let subject = Subject { before: tracker.table(target), schema: None, target: Some(target) };
-            let translation = translate(config, ShardKeys::of_target(&config.router, target), &piece, subject)?;
-            warnings.extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
+            let subject =
+                Subject { before: tracker.table(target), schema: None, target: Some(target) };
+            let translation =
+                translate(config, ShardKeys::of_target(&config.router, target), &piece, subject)?;
+            warnings
+                .extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
             for (step, number) in translation.steps.iter().zip(&mut numbers) {
                 let merged = MergedStep::new(number, &step.piece, &TableName::clone);
-                let ignorable = if step.is_repairable && is_compared { REPAIRABLE } else { merged.ignorable };
+                let ignorable =
+                    if step.is_repairable && is_compared { REPAIRABLE } else { merged.ignorable };
                 steps.push(MergedStep { n_fallbacks: step.n_fallbacks, ignorable, ..merged });
             }
             tracker.apply(&piece);
@@ -120,32 +134,50 @@ pub fn merged_steps(
 }
 
 impl DdlPlanner<'_> {
-    /// What this stream executes for a piece that the rules have kept. `named`: the tables that its statement changes.
-    pub(super) fn parts_of(&self, piece: &Piece, named: &[TableName], plan: &mut DdlPlan) -> Result<Vec<Part>, Error> {
+    /// What this stream executes for a piece that the rules have kept. `named`: the tables that its
+    /// statement changes.
+    pub(super) fn parts_of(
+        &self,
+        piece: &Piece,
+        named: &[TableName],
+        plan: &mut DdlPlan,
+    ) -> Result<Vec<Part>, Error> {
         match (piece.kind(), piece.database()) {
             (StatementKind::CreateDatabase, _) | (_, None) => {}
-            (StatementKind::DropDatabase, Some(schema)) => return self.drop_schema(piece, schema, plan),
+            (StatementKind::DropDatabase, Some(schema)) => {
+                return self.drop_schema(piece, schema, plan);
+            }
             (_, Some(schema)) if self.is_schema_shared(schema)? => {
-                plan.left_out.push(format!("ALTER DATABASE `{schema}`: other schemas have the same target"));
+                plan.left_out
+                    .push(format!("ALTER DATABASE `{schema}`: other schemas have the same target"));
                 return Ok(Vec::new());
             }
             (_, Some(_)) => {}
         }
-        // The first changed table with a shared target decides. Without one, the piece is translated as usual.
+        // The first changed table with a shared target decides. Without one, the piece is
+        // translated as usual.
         for table in changed_tables(piece) {
             let Some(target) = self.target_of(&table)? else { continue };
             let is_sharded = self.config.merges.is_sharded;
-            // Without a shard-DDL lock, every shard sends its CREATE TABLE, and only the first takes effect.
-            if (piece.kind() == StatementKind::CreateTable && !is_sharded) || !self.is_shared(&table, &target, named)? {
+            // Without a shard-DDL lock, every shard sends its CREATE TABLE, and only the first
+            // takes effect.
+            if (piece.kind() == StatementKind::CreateTable && !is_sharded)
+                || !self.is_shared(&table, &target, named)?
+            {
                 continue;
             }
-            let has_target = matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
+            let has_target =
+                matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
             match piece.kind() {
                 // The first shard creates the target table like an ordinary one.
                 StatementKind::CreateTable if !has_target => break,
-                StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, plan)),
+                StatementKind::TruncateTable if is_sharded => {
+                    return Ok(self.truncate_shard(&table, target, plan));
+                }
                 StatementKind::DropTable => plan.left_out.push(stays("DROP", &table, &target)),
-                StatementKind::TruncateTable => plan.left_out.push(stays("TRUNCATE", &table, &target)),
+                StatementKind::TruncateTable => {
+                    plan.left_out.push(stays("TRUNCATE", &table, &target))
+                }
                 _ if is_sharded => self.for_lock(piece, table, plan)?,
                 _ => return Err(Error::Merged { table, target }),
             }
@@ -156,13 +188,19 @@ impl DdlPlanner<'_> {
             router.shard_column(table)?;
             router.route_table(table, source.as_str()).ok().map(|it| it.extracted)
         };
-        if let Some((table, _)) = piece.target().zip(piece.renamed_to()).filter(|(from, to)| mark(from) != mark(to)) {
-            return Err(Error::ShardDdl { table, why: "its rows would need another value in the shard column" });
+        if let Some((table, _)) =
+            piece.target().zip(piece.renamed_to()).filter(|(from, to)| mark(from) != mark(to))
+        {
+            return Err(Error::ShardDdl {
+                table,
+                why: "its rows would need another value in the shard column",
+            });
         }
         self.translated(piece, &mut plan.warnings)
     }
 
-    /// Adds the piece and the shard's resulting definition to `plan.shards`, for the lock to decide on.
+    /// Adds the piece and the shard's resulting definition to `plan.shards`, for the lock to decide
+    /// on.
     fn for_lock(&self, piece: &Piece, table: TableName, plan: &mut DdlPlan) -> Result<(), Error> {
         let refusal = |why| Error::ShardDdl { table: table.clone(), why };
         // An earlier run has already committed this DDL and stored the shard's new definition.
@@ -176,26 +214,34 @@ impl DdlPlanner<'_> {
         let before = self.projected_table(&table);
         let before = before.as_deref();
         if is_new {
-            // Fail if the new shard's definition, such as its inherited charset, could not be determined.
+            // Fail if the new shard's definition, such as its inherited charset, could not be
+            // determined.
             self.refuse_guess(&table)?;
         }
         // Compute the shard's new definition in memory, on top of the statement's earlier pieces.
         let mut tracker = Tracker::new(true);
         for (_, name) in piece.tables() {
             let tracked = self.projected_table(&name);
-            if let Some(table_def) = plan.shards.get(&name).map(|it| &it.after).or(tracked.as_deref()) {
+            if let Some(table_def) =
+                plan.shards.get(&name).map(|it| &it.after).or(tracked.as_deref())
+            {
                 tracker.put(name, table_def.clone());
             }
         }
         tracker.apply(piece);
-        let after =
-            tracker.table(&table).ok_or_else(|| refusal("the table's definition afterwards is not known"))?.clone();
+        let after = tracker
+            .table(&table)
+            .ok_or_else(|| refusal("the table's definition afterwards is not known"))?
+            .clone();
         if is_new && before == Some(&after) {
             // CREATE TABLE IF NOT EXISTS was a no-op.
             return Ok(());
         }
-        let first =
-            ShardChange { statements: Vec::new(), before: before.filter(|_| !is_new).cloned(), after: after.clone() };
+        let first = ShardChange {
+            statements: Vec::new(),
+            before: before.filter(|_| !is_new).cloned(),
+            after: after.clone(),
+        };
         let change = plan.shards.entry(table).or_insert(first);
         change.after = after;
         if !is_new {
@@ -204,31 +250,52 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
-    /// Turns TRUNCATE of a shard into a DELETE of its rows. Skips it with a warning unless extracted columns identify
-    /// them.
-    fn truncate_shard(&self, table: &TableName, target: TableName, plan: &mut DdlPlan) -> Vec<Part> {
+    /// Turns TRUNCATE of a shard into a DELETE of its rows. Skips it with a warning unless
+    /// extracted columns identify them.
+    fn truncate_shard(
+        &self,
+        table: &TableName,
+        target: TableName,
+        plan: &mut DdlPlan,
+    ) -> Vec<Part> {
         let Some(own) = self.own_mark(table, &target) else {
-            plan.warnings
-                .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
+            plan.warnings.push(format!(
+                "TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"
+            ));
             return Vec::new();
         };
-        vec![repeatable_dml(&format!("DELETE FROM {target} WHERE {}", mark_condition(&own)), target.clone())]
+        vec![repeatable_dml(
+            &format!("DELETE FROM {target} WHERE {}", mark_condition(&own)),
+            target.clone(),
+        )]
     }
 
-    /// Turns a RENAME within one target into an UPDATE of the shard's mark, by which later changes find its rows.
+    /// Turns a RENAME within one target into an UPDATE of the shard's mark, by which later changes
+    /// find its rows.
     pub(super) fn rename_shard(&self, piece: &Piece) -> Result<Vec<Part>, Error> {
         let names = piece.target().zip(piece.renamed_to());
-        let Some((from, to)) = names.filter(|_| !self.is_view(piece)) else { return Ok(Vec::new()) };
-        let (Some(target), Some(_)) = (self.target_of(&from)?, self.target_of(&to)?) else { return Ok(Vec::new()) };
+        let Some((from, to)) = names.filter(|_| !self.is_view(piece)) else {
+            return Ok(Vec::new());
+        };
+        let (Some(target), Some(_)) = (self.target_of(&from)?, self.target_of(&to)?) else {
+            return Ok(Vec::new());
+        };
         let marks = self.own_mark(&from, &target).zip(self.mark(&to, &target));
-        let Some((old, new)) = marks.filter(|(old, new)| old != new && !new.is_empty()) else { return Ok(Vec::new()) };
+        let Some((old, new)) = marks.filter(|(old, new)| old != new && !new.is_empty()) else {
+            return Ok(Vec::new());
+        };
         // The target's own timestamps must not change with the mark.
         let kept = self.projected_table(&from).into_iter().flat_map(|table| {
             let automatic = table.columns.iter().filter(|column| column.on_update.is_some());
-            Vec::from_iter(automatic.map(|column| format!("{0} = {0}", quote_identifier(&column.name))))
+            Vec::from_iter(
+                automatic.map(|column| format!("{0} = {0}", quote_identifier(&column.name))),
+            )
         });
         let set = Vec::from_iter(new.chunks(1).map(mark_condition).chain(kept)).join(", ");
-        Ok(vec![repeatable_dml(&format!("UPDATE {target} SET {set} WHERE {}", mark_condition(&old)), target.clone())])
+        Ok(vec![repeatable_dml(
+            &format!("UPDATE {target} SET {set} WHERE {}", mark_condition(&old)),
+            target.clone(),
+        )])
     }
 
     /// A shard's mark is the values of its extracted columns.
@@ -245,13 +312,21 @@ impl DdlPlanner<'_> {
         for shard in self.table_defs.names().chain(known).chain([table]) {
             self.mark(shard, target).into_iter().for_each(|mark| marks.add(shard, target, &mark));
         }
-        let in_other_sources =
-            self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone())).then_some(&merges.others);
-        let is_own = marks.distinguish(router, table, target, OtherWriters { in_this_source: true, in_other_sources });
+        let in_other_sources = self
+            .sharing
+            .with_others(&merges.others, &TargetObject::Table(target.clone()))
+            .then_some(&merges.others);
+        let is_own = marks.distinguish(
+            router,
+            table,
+            target,
+            OtherWriters { in_this_source: true, in_other_sources },
+        );
         self.mark(table, target).filter(|_| is_own)
     }
 
-    /// Whether the target database of `schema` also holds a merged table, or tables of other sources or databases.
+    /// Whether the target database of `schema` also holds a merged table, or tables of other
+    /// sources or databases.
     pub(super) fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
         let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let merges = &self.config.merges;
@@ -263,8 +338,14 @@ impl DdlPlanner<'_> {
     ///
     /// # Errors
     ///
-    /// The answer depends on a table that may or may not exist. With `shard-mode`, such a table counts as a shard.
-    pub(super) fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
+    /// The answer depends on a table that may or may not exist. With `shard-mode`, such a table
+    /// counts as a shard.
+    pub(super) fn is_shared(
+        &self,
+        table: &TableName,
+        target: &TableName,
+        named: &[TableName],
+    ) -> Result<bool, Error> {
         let merges = &self.config.merges;
         if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
             || self.existing.stays_merged(target)
@@ -272,7 +353,8 @@ impl DdlPlanner<'_> {
             return Ok(true);
         }
         let mut others: BTreeMap<&TableName, Presence> = self.existing.of_target(target).collect();
-        // The statement's other tables count too, as in `DROP TABLE t1, t2` with both routed to `target`.
+        // The statement's other tables count too, as in `DROP TABLE t1, t2` with both routed to
+        // `target`.
         for other in named {
             if self.target_of(other)?.as_ref() == Some(target) {
                 others.entry(other).or_insert(Presence::Exists);
@@ -281,10 +363,14 @@ impl DdlPlanner<'_> {
         others.remove(table);
         match others.first_key_value() {
             None => Ok(false),
-            Some(_) if merges.is_sharded || others.values().any(|it| *it != Presence::MayExist) => Ok(true),
-            Some((other, _)) => {
-                Err(Error::MaybeMerged { table: table.clone(), target: target.clone(), other: (*other).clone() })
+            Some(_) if merges.is_sharded || others.values().any(|it| *it != Presence::MayExist) => {
+                Ok(true)
             }
+            Some((other, _)) => Err(Error::MaybeMerged {
+                table: table.clone(),
+                target: target.clone(),
+                other: (*other).clone(),
+            }),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Applies `ignore-columns` to a piece of a DDL. The translation and the shard-DDL lock see only the result, while the
-//! tracked definitions follow the complete statement.
+//! Applies `ignore-columns` to a piece of a DDL. The translation and the shard-DDL lock see only
+//! the result, while the tracked definitions follow the complete statement.
 
 use std::borrow::Cow;
 
@@ -11,11 +11,15 @@ use super::DdlPlanner;
 use crate::{engine::Error, tables::catalog::is_replicated};
 
 impl DdlPlanner<'_> {
-    /// Fails if the piece takes a column out of the rules' reach. Neither a filter nor `binlog skip` overrides this.
+    /// Fails if the piece takes a column out of the rules' reach. Neither a filter nor
+    /// `binlog skip` overrides this.
     pub(super) fn check_ignored_columns(&self, piece: &Piece) -> Result<(), Error> {
-        let Some(ddl) = self.source_ddl(piece).filter(|_| !self.table_defs.is_followed()) else { return Ok(()) };
+        let Some(ddl) = self.source_ddl(piece).filter(|_| !self.table_defs.is_followed()) else {
+            return Ok(());
+        };
         ddl.check_renames(|table| is_replicated(self.config, table))?;
-        // A new shard that only the route's pattern matches would add the column to the merged table.
+        // A new shard that only the route's pattern matches would add the column to the merged
+        // table.
         if let Some(table) = piece.target().filter(|_| piece.kind() == StatementKind::CreateTable)
             && let Some(target) = self.target_of(&table)?
         {
@@ -31,7 +35,8 @@ impl DdlPlanner<'_> {
     pub(super) fn projected(&self, piece: &Piece) -> Result<Option<Piece>, Error> {
         let Some(ddl) = self.source_ddl(piece) else { return Ok(Some(piece.clone())) };
         match ddl.projected() {
-            // An earlier run has committed the statement, so the tracked definition is not the one before it.
+            // An earlier run has committed the statement, so the tracked definition is not the one
+            // before it.
             Err(_) if self.table_defs.is_followed() => Ok(None),
             projected => Ok(projected?),
         }
@@ -46,8 +51,14 @@ impl DdlPlanner<'_> {
     fn source_ddl<'a>(&'a self, piece: &'a Piece) -> Option<SourceDdl<'a>> {
         let rules = &self.config.ignored_columns;
         let table = piece.target().filter(|_| !rules.is_empty())?;
-        let model = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
+        let model =
+            piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
         let before = self.table_defs.table(model.as_ref().unwrap_or(&table));
-        Some(SourceDdl { rules, piece, before, schema: self.table_defs.schema_defaults(&table.schema) })
+        Some(SourceDdl {
+            rules,
+            piece,
+            before,
+            schema: self.table_defs.schema_defaults(&table.schema),
+        })
     }
 }

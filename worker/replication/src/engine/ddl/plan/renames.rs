@@ -1,8 +1,9 @@
-//! Plans table renames. The pairs of `RENAME TABLE a TO b, c TO a` are routed separately and then rejoined, so that the
-//! rename stays atomic where the target allows it. Foreign keys that are named after their table are renamed
-//! afterwards.
+//! Plans table renames. The pairs of `RENAME TABLE a TO b, c TO a` are routed separately and then
+//! rejoined, so that the rename stays atomic where the target allows it. Foreign keys that are
+//! named after their table are renamed afterwards.
 //!
-//! `DdlEffect::Identity` marks a swap, after which the table definitions may not show whether it ran.
+//! `DdlEffect::Identity` marks a swap, after which the table definitions may not show whether it
+//! ran.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,8 @@ use crate::engine::{Error, read::Part};
 impl DdlPlanner<'_> {
     /// The parts of one statement, as the target gets them.
     ///
-    /// Fails for a swap that the original DM may have executed before this task took over from it (`must_not_repeat`):
-    /// a second run would swap the tables back.
+    /// Fails for a swap that the original DM may have executed before this task took over from it
+    /// (`must_not_repeat`): a second run would swap the tables back.
     pub(super) fn with_renames_joined(&self, parts: Vec<Part>) -> Result<Vec<Part>, Error> {
         let joined = together(parts.clone());
         if joined.iter().any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat() {
@@ -28,13 +29,16 @@ impl DdlPlanner<'_> {
         Ok(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined })
     }
 
-    /// The statements that rename generated foreign key names (`a_ibfk_1` to `b_ibfk_1`) as the source did, where the
-    /// target does not do so itself. The table definitions must already reflect `renames`.
+    /// The statements that rename generated foreign key names (`a_ibfk_1` to `b_ibfk_1`) as the
+    /// source did, where the target does not do so itself. The table definitions must already
+    /// reflect `renames`.
     pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
         let Some(first) = renames.first() else { return Ok(Vec::new()) };
         let mut old_names: BTreeMap<TableName, TableName> = BTreeMap::new();
-        // Collapse chains such as `a TO tmp, tmp TO b`, so that each final name maps to the original one.
-        for (from, to) in renames.iter().filter_map(|piece| piece.target().zip(piece.renamed_to())) {
+        // Collapse chains such as `a TO tmp, tmp TO b`, so that each final name maps to the
+        // original one.
+        for (from, to) in renames.iter().filter_map(|piece| piece.target().zip(piece.renamed_to()))
+        {
             let old = old_names.remove(&from).unwrap_or(from);
             old_names.insert(to, old);
         }
@@ -42,17 +46,22 @@ impl DdlPlanner<'_> {
         for (new, old) in old_names {
             let in_target = self.target_of(&old)?.zip(self.target_of(&new)?);
             if let (Some(table_def), Some(in_target)) = (self.table_defs.table(&new), in_target) {
-                tables.push(RenamedTable { in_source: [old, new], in_target: in_target.into(), table_def });
+                tables.push(RenamedTable {
+                    in_source: [old, new],
+                    in_target: in_target.into(),
+                    table_def,
+                });
             }
         }
         // `n_fallbacks`: how many of the following steps run only if the target rejects this one.
-        let part = |step: Step| Ok(Part { n_fallbacks: step.n_fallbacks, ..self.routed(&step.piece)? });
+        let part =
+            |step: Step| Ok(Part { n_fallbacks: step.n_fallbacks, ..self.routed(&step.piece)? });
         self.config.translator.after_renames(first, &tables)?.into_iter().map(part).collect()
     }
 }
 
-/// Joins several renames into one RENAME TABLE, so that readers of the target see no table missing in between. Any
-/// other parts are returned unchanged.
+/// Joins several renames into one RENAME TABLE, so that readers of the target see no table missing
+/// in between. Any other parts are returned unchanged.
 fn together(mut parts: Vec<Part>) -> Vec<Part> {
     let texts: Vec<&str> = parts.iter().map(|part| part.sql.as_str()).collect();
     let (Some(sql), false) = (renames_together(&texts), parts.len() < 2) else { return parts };
@@ -68,10 +77,14 @@ fn together(mut parts: Vec<Part>) -> Vec<Part> {
     vec![whole]
 }
 
-/// Whether one statement renames a table twice. TiDB then leaves the children's foreign keys pointing at the
-/// intermediate name, and across schemas may reuse hidden row IDs, so the pairs are sent one by one. The decision
-/// ignores which children are known, because the next owner must compute the same steps.
+/// Whether one statement renames a table twice. TiDB then leaves the children's foreign keys
+/// pointing at the intermediate name, and across schemas may reuse hidden row IDs, so the pairs are
+/// sent one by one. The decision ignores which children are known, because the next owner must
+/// compute the same steps.
 fn confuses_tidb(parts: &[Part]) -> bool {
     // The `targets` of a rename are its old name and its new name.
-    parts.iter().enumerate().any(|(at, part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first()))
+    parts
+        .iter()
+        .enumerate()
+        .any(|(at, part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first()))
 }

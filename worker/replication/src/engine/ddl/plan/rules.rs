@@ -1,6 +1,7 @@
 //! Applies the block-allow list, the event filter and the routes to one piece of a DDL.
 //!
-//! Also determines how to recognize after a crash that the piece has run, and which server errors count as success.
+//! Also determines how to recognize after a crash that the piece has run, and which server errors
+//! count as success.
 
 use dm_ddl::{
     EventKind, Piece, StatementKind,
@@ -18,8 +19,8 @@ use super::DdlPlanner;
 use crate::engine::{Error, read::Part};
 
 impl DdlPlanner<'_> {
-    /// The piece without the clauses that the task's filters remove; `None` if nothing is left to execute. `sql` is the
-    /// text that the event filter's patterns are matched against.
+    /// The piece without the clauses that the task's filters remove; `None` if nothing is left to
+    /// execute. `sql` is the text that the event filter's patterns are matched against.
     pub(super) fn kept(&self, piece: &Piece, sql: &str) -> Result<Option<Piece>, Error> {
         if self.is_ignored(piece) {
             return Ok(None);
@@ -28,10 +29,14 @@ impl DdlPlanner<'_> {
         let is_allowed = |table: &TableName| self.config.block_allow.allows_table(table);
         let (replicated, filtered): (Vec<TableName>, Vec<TableName>) =
             changed_tables(piece).into_iter().partition(is_allowed);
-        // Recognized steps of an online schema change were rewritten earlier. Any other use of a tool's table cannot
-        // run, because the target has no such table.
+        // Recognized steps of an online schema change were rewritten earlier. Any other use of a
+        // tool's table cannot run, because the target has no such table.
         for (_, table) in piece.tables() {
-            let kind = self.config.online_ddl.as_ref().map_or(TableKind::Real, |rules| rules.kind(&table.table));
+            let kind = self
+                .config
+                .online_ddl
+                .as_ref()
+                .map_or(TableKind::Real, |rules| rules.kind(&table.table));
             match kind {
                 TableKind::Real => {}
                 TableKind::Ghost | TableKind::Trash => return Err(Error::OnlineDdl { table }),
@@ -42,7 +47,10 @@ impl DdlPlanner<'_> {
             return Err(Error::HalfFiltered { table: table.clone(), filtered: filtered.clone() });
         }
         if let Some(table) = piece.target().filter(|_| piece.adds_system_versioning()) {
-            return Err(Error::Map { table: table.clone(), source: dm_row::mapping::Error::SystemVersioned { table } });
+            return Err(Error::Map {
+                table: table.clone(),
+                source: dm_row::mapping::Error::SystemVersioned { table },
+            });
         }
         if self.stays_within_one_target(piece)? || self.is_view(piece) {
             return Ok(None);
@@ -58,7 +66,8 @@ impl DdlPlanner<'_> {
         self.routed(piece).map(Some)
     }
 
-    /// For a statement that cannot be parsed: only rules for all tables, by SQL pattern, can drop it.
+    /// For a statement that cannot be parsed: only rules for all tables, by SQL pattern, can drop
+    /// it.
     pub(super) fn is_unknown_statement_dropped(&self, sql: &str) -> Result<bool, Error> {
         is_dropped_by(self.config.event_filter.evaluate("", "", None, Some(sql)))
     }
@@ -82,26 +91,36 @@ impl DdlPlanner<'_> {
             None => (piece.database().unwrap_or_default(), ""),
         };
         piece.filtered(before, |kinds| {
-            let events: Vec<EventName> = kinds.iter().filter_map(|kind| kind.as_str().parse().ok()).collect();
-            is_dropped_by(self.config.event_filter.evaluate_together(schema, name, &events, Some(sql)))
-                .map(|drops| !drops)
+            let events: Vec<EventName> =
+                kinds.iter().filter_map(|kind| kind.as_str().parse().ok()).collect();
+            is_dropped_by(self.config.event_filter.evaluate_together(
+                schema,
+                name,
+                &events,
+                Some(sql),
+            ))
+            .map(|drops| !drops)
         })
     }
 
     /// Whether the piece is a RENAME TABLE of a view. Views are not replicated.
     pub(super) fn is_view(&self, piece: &Piece) -> bool {
-        let (StatementKind::RenameTable, Some(from), Some(to)) = (piece.kind(), piece.target(), piece.renamed_to())
+        let (StatementKind::RenameTable, Some(from), Some(to)) =
+            (piece.kind(), piece.target(), piece.renamed_to())
         else {
             return false;
         };
         self.table_defs.table(&from).is_none() && self.views.has_renamed(&from, &to)
     }
 
-    /// Whether the piece is a RENAME or CREATE TABLE … LIKE between tables with the same target, and so a no-op there.
+    /// Whether the piece is a RENAME or CREATE TABLE … LIKE between tables with the same target,
+    /// and so a no-op there.
     fn stays_within_one_target(&self, piece: &Piece) -> Result<bool, Error> {
         let is_rename = match &piece.statement().body {
             Body::RenameTable { .. } => true,
-            Body::AlterTable(alter) => alter.clauses.iter().all(|it| matches!(it.change, Change::RenameTable { .. })),
+            Body::AlterTable(alter) => {
+                alter.clauses.iter().all(|it| matches!(it.change, Change::RenameTable { .. }))
+            }
             Body::CreateTable(_)
             | Body::Database(_)
             | Body::DropTable { .. }
@@ -153,10 +172,11 @@ impl DdlPlanner<'_> {
     }
 }
 
-/// The statement that the target executes for a piece on tables. `route` maps each table name to the target's.
+/// The statement that the target executes for a piece on tables. `route` maps each table name to
+/// the target's.
 pub(super) fn table_part(piece: &Piece, route: &impl Fn(&TableName) -> TableName) -> Part {
-    // Before each statement, the worker checks in the target that it still owns the subtask, which opens a transaction.
-    // DDL commits it implicitly; DML needs a COMMIT.
+    // Before each statement, the worker checks in the target that it still owns the subtask, which
+    // opens a transaction. DDL commits it implicitly; DML needs a COMMIT.
     let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
     let statement = piece.statement();
     Part {
@@ -185,7 +205,8 @@ fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
     }
 }
 
-/// How to recover if the piece's outcome is unknown: repeat it, or compare the table's identity or definition.
+/// How to recover if the piece's outcome is unknown: repeat it, or compare the table's identity or
+/// definition.
 fn effect(piece: &Piece) -> DdlEffect {
     match piece.event_kind(None) {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
@@ -197,12 +218,16 @@ fn effect(piece: &Piece) -> DdlEffect {
     }
 }
 
-/// Server errors that mean that the piece already had its effect: what it creates exists, or what it drops or renames
-/// is missing. Only errors that cannot have another cause: 1060 means that a new column exists, but for a rename it
-/// means that the new name was in use and nothing was done.
+/// Server errors that mean that the piece already had its effect: what it creates exists, or what
+/// it drops or renames is missing. Only errors that cannot have another cause: 1060 means that a
+/// new column exists, but for a rename it means that the new name was in use and nothing was done.
 pub(super) fn ignorable(piece: &Piece) -> &'static [u16] {
     match &piece.statement().body {
-        Body::Database(database) if piece.kind() == StatementKind::CreateDatabase && !database.or_replace => &[1007],
+        Body::Database(database)
+            if piece.kind() == StatementKind::CreateDatabase && !database.or_replace =>
+        {
+            &[1007]
+        }
         Body::Database(_) if piece.kind() == StatementKind::DropDatabase => &[1008],
         Body::CreateTable(_) => &[1050],
         Body::DropTable { .. } => &[1051],
@@ -217,12 +242,15 @@ pub(super) fn ignorable(piece: &Piece) -> &'static [u16] {
     }
 }
 
-/// The ignorable errors of one ALTER clause. Already exists: 1060 (column), 1068 (primary key), 1061 and 1831 (index),
-/// 1517 (partition). Missing: 1091 (object to drop), 1054 (column), 1176 (index), 1507 (partition).
+/// The ignorable errors of one ALTER clause. Already exists: 1060 (column), 1068 (primary key),
+/// 1061 and 1831 (index), 1517 (partition). Missing: 1091 (object to drop), 1054 (column), 1176
+/// (index), 1507 (partition).
 fn of_change(change: &Change) -> &'static [u16] {
     match change {
         Change::AddColumn { .. } => &[1060],
-        Change::AddConstraint(Constraint::Index(def)) if def.index.kind == IndexKind::Primary => &[1068],
+        Change::AddConstraint(Constraint::Index(def)) if def.index.kind == IndexKind::Primary => {
+            &[1068]
+        }
         Change::AddConstraint(Constraint::Index(_)) => &[1061, 1831],
         Change::DropColumn { .. }
         | Change::DropIndex { .. }
@@ -230,13 +258,14 @@ fn of_change(change: &Change) -> &'static [u16] {
         | Change::DropForeignKey { .. }
         | Change::DropConstraint { .. } => &[1091],
         Change::RenameColumn { .. } => &[1054],
-        // For `CHANGE a b …`, "unknown column" proves that `a` was renamed only if the clause names no other column, in
-        // AFTER or in an expression.
-        Change::ChangeColumn { old, def, position: ColumnPosition::Same | ColumnPosition::First, .. }
-            if !old.eq_ignore_ascii_case(&def.column.name) && is_simple(&def.column) =>
-        {
-            &[1054]
-        }
+        // For `CHANGE a b …`, "unknown column" proves that `a` was renamed only if the clause names
+        // no other column, in AFTER or in an expression.
+        Change::ChangeColumn {
+            old,
+            def,
+            position: ColumnPosition::Same | ColumnPosition::First,
+            ..
+        } if !old.eq_ignore_ascii_case(&def.column.name) && is_simple(&def.column) => &[1054],
         Change::RenameIndex { .. } | Change::IndexVisibility { .. } => &[1176],
         Change::Partition(PartitionChange::Add { n_partitions: 1 }) => &[1517],
         Change::Partition(PartitionChange::Drop { n_partitions: 1 }) => &[1507],
@@ -260,7 +289,8 @@ fn of_change(change: &Change) -> &'static [u16] {
 
 /// Whether the definition has no expression that could refer to another column.
 fn is_simple(column: &Column) -> bool {
-    column.generated.is_none() && !column.default.as_ref().is_some_and(|default| default.starts_with('('))
+    column.generated.is_none()
+        && !column.default.as_ref().is_some_and(|default| default.starts_with('('))
 }
 
 #[cfg(test)]
@@ -286,7 +316,11 @@ mod tests {
             ("ALTER TABLE t RENAME COLUMN a TO b, RENAME COLUMN b TO a", &[]),
             ("ALTER TABLE t ADD INDEX i (b), DROP INDEX i", &[]),
             ("ALTER TABLE t ADD PARTITION (PARTITION p VALUES IN (1, 2))", &[1517]),
-            ("ALTER TABLE t ADD PARTITION (PARTITION p VALUES IN (1), PARTITION q VALUES IN (2))", &[]),
+            (
+                "ALTER TABLE t ADD PARTITION (PARTITION p VALUES IN (1), PARTITION q \
+                 VALUES IN (2))",
+                &[],
+            ),
             ("ALTER TABLE t DROP PARTITION p", &[1507]),
             ("ALTER TABLE t DROP PARTITION p, q", &[]),
             ("ALTER TABLE t ADD FOREIGN KEY (a) REFERENCES p (x)", &[]),

@@ -1,6 +1,8 @@
-//! A random history in which tables with one target come and go, and what a task without lag makes of it.
+//! A random history in which tables with one target come and go, and what a task without lag makes
+//! of it.
 //!
-//! Whichever streams have the tables, the target must be emptied by the same statements, and end with the same rows.
+//! Whichever streams have the tables, the target must be emptied by the same statements, and end
+//! with the same rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +12,18 @@ use fastrand::Rng;
 
 use super::source::{Source, TABLES, name};
 
-/// They come after [`TABLES`]. Those of one letter have one target, and that of `u` is in a schema that is dropped.
-pub(super) const ROUTED: [(&str, &str); 8] =
-    [("p", "t0"), ("p", "t1"), ("q", "t0"), ("q", "t1"), ("p", "u"), ("q", "u"), ("p", ""), ("q", "")];
+/// They come after [`TABLES`]. Those of one letter have one target, and that of `u` is in a schema
+/// that is dropped.
+pub(super) const ROUTED: [(&str, &str); 8] = [
+    ("p", "t0"),
+    ("p", "t1"),
+    ("q", "t0"),
+    ("q", "t1"),
+    ("p", "u"),
+    ("q", "u"),
+    ("p", ""),
+    ("q", ""),
+];
 const N_TABLES: usize = 6;
 
 /// What the target tables hold, and what has emptied them.
@@ -26,7 +37,8 @@ pub(super) struct Contents {
 
 impl Contents {
     pub(super) fn row(&mut self, id: usize, version: i32) -> Result<(), String> {
-        let rows = self.tables.get_mut(&target(id / 2)).ok_or(format!("row {id} finds no table"))?;
+        let rows =
+            self.tables.get_mut(&target(id / 2)).ok_or(format!("row {id} finds no table"))?;
         rows.insert((id, version));
         Ok(())
     }
@@ -34,7 +46,9 @@ impl Contents {
     pub(super) fn ddl(&mut self, sql: &str, origin: &str) -> Result<(), String> {
         let sql = sql.replace('`', "").replace(" IF NOT EXISTS", "").replace(" IF EXISTS", "");
         let words = Vec::from_iter(sql.split(' '));
-        let table_at = |at: usize| words[at].split_once('.').map(|(schema, table)| TableName::new(schema, table));
+        let table_at = |at: usize| {
+            words[at].split_once('.').map(|(schema, table)| TableName::new(schema, table))
+        };
         let missing = format!("{sql} finds no table");
         match (words[0], table_at(2)) {
             ("CREATE", Some(table)) => drop(self.tables.entry(table).or_default()),
@@ -97,11 +111,14 @@ pub(super) fn history(rng: &mut Rng, may_merge: bool) -> Source {
     for _ in 0..40 {
         let table = TABLES.len() + rng.usize(..N_TABLES);
         let others = author.others(table);
-        let old = if author.existing.contains(&table) { Some(table) } else { others.first().copied() };
+        let old =
+            if author.existing.contains(&table) { Some(table) } else { others.first().copied() };
         let stranger = author.existing.iter().copied().find(|it| target(*it) != target(table));
         let stranger = stranger.filter(|it| author.others(*it).is_empty());
         match (old, rng.usize(..10)) {
-            (None, 0..=2) if stranger.is_some() && !author.wanted.tables.contains_key(&target(table)) => {
+            (None, 0..=2)
+                if stranger.is_some() && !author.wanted.tables.contains_key(&target(table)) =>
+            {
                 author.rename(stranger.unwrap(), table);
             }
             (Some(old), 9) if stranger.is_some() => author.drop_tables(&[old, stranger.unwrap()]),
@@ -113,12 +130,14 @@ pub(super) fn history(rng: &mut Rng, may_merge: bool) -> Source {
             (Some(old), 3) if old != table => author.rename(old, table),
             (Some(_), 4) => author.renew_schema(&name(table).schema),
             (Some(old), 5) if author.others(old).is_empty() => {
-                // A second ascending key could replace an implicit one, and the task would ask the source.
+                // A second ascending key could replace an implicit one, and the task would ask the
+                // source.
                 author.statement(format!("ALTER TABLE {} ADD INDEX (v DESC)", name(old)));
             }
             (Some(old), kind) if old == table || !may_merge || kind < 7 => author.rows(old),
             (_, _) => {
-                author.statement(format!("CREATE TABLE {} (id INT PRIMARY KEY, v INT)", name(table)));
+                author
+                    .statement(format!("CREATE TABLE {} (id INT PRIMARY KEY, v INT)", name(table)));
                 author.existing.insert(table);
                 author.wanted.tables.entry(target(table)).or_default();
                 author.rows(table);
@@ -132,7 +151,11 @@ pub(super) fn history(rng: &mut Rng, may_merge: bool) -> Source {
 impl Author {
     /// The tables that share the target of this one.
     fn others(&self, table: usize) -> Vec<usize> {
-        self.existing.iter().copied().filter(|other| *other != table && target(*other) == target(table)).collect()
+        self.existing
+            .iter()
+            .copied()
+            .filter(|other| *other != table && target(*other) == target(table))
+            .collect()
     }
 
     fn statement(&mut self, sql: String) -> String {
@@ -149,7 +172,9 @@ impl Author {
 
     fn rename(&mut self, old: usize, new: usize) {
         let origin = self.statement(format!("RENAME TABLE {} TO {}", name(old), name(new)));
-        self.wanted.ddl(&format!("RENAME TABLE {} TO {}", target(old), target(new)), &origin).unwrap();
+        self.wanted
+            .ddl(&format!("RENAME TABLE {} TO {}", target(old), target(new)), &origin)
+            .unwrap();
         self.existing.remove(&old);
         self.existing.insert(new);
     }
@@ -169,7 +194,8 @@ impl Author {
 
     fn renew_schema(&mut self, schema: &str) {
         let origin = self.statement(format!("DROP DATABASE {schema}"));
-        let (own, others): (Vec<usize>, Vec<usize>) = self.existing.iter().partition(|it| name(**it).schema == schema);
+        let (own, others): (Vec<usize>, Vec<usize>) =
+            self.existing.iter().partition(|it| name(**it).schema == schema);
         let stays = others.iter().any(|other| target(*other).schema == schema);
         for table in own.into_iter().filter(|table| stays || target(*table).schema != schema) {
             self.remove_if_alone("DROP", table, &origin);

@@ -1,4 +1,5 @@
-//! A random history of six tables. Every change gives a row its next version; a DDL counts as a change of all its rows.
+//! A random history of six tables. Every change gives a row its next version; a DDL counts as a
+//! change of all its rows.
 
 use dm_binlog::EventType;
 use dm_model::{Flavor, GtidSet, Location, TableName};
@@ -8,13 +9,14 @@ use super::routed::{Contents, ROUTED};
 use crate::engine::testbed::{Binlog, Shape};
 
 pub(super) const SHAPE: Shape = Shape::MySqlGtid;
-/// Two shards of `s.m`, two tables that swap their names, and two in a schema that is dropped. The last one stands for
-/// that schema: only its DDLs change it.
+/// Two shards of `s.m`, two tables that swap their names, and two in a schema that is dropped. The
+/// last one stands for that schema: only its DDLs change it.
 pub(super) const TABLES: [(&str, &str); 7] =
     [("s", "m0"), ("s", "m1"), ("s", "a"), ("s", "b"), ("d", "c"), ("d", "e"), ("d", "")];
 /// The tables before this one are in `s`.
 pub(super) const FIRST_OF_D: usize = 4;
-/// The tables before this one exist at the start. It is only created with its schema, and not each time.
+/// The tables before this one exist at the start. It is only created with its schema, and not each
+/// time.
 pub(super) const LATE_TABLE: usize = 5;
 const SCHEMA: usize = 6;
 /// Table `t` has the ids `2t` and `2t + 1`.
@@ -72,7 +74,10 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn random(rng: &mut Rng, Variant { joins_schemas, moves_late_table }: Variant) -> Self {
+    pub(super) fn random(
+        rng: &mut Rng,
+        Variant { joins_schemas, moves_late_table }: Variant,
+    ) -> Self {
         let mut source = Self::default();
         let mut n_tables = LATE_TABLE;
         for number in 0..24 {
@@ -81,11 +86,19 @@ impl Source {
                 0..=3 if 2 + source.n_added_columns[table] < MAX_COLUMNS => {
                     // The statement of a shard is found again by its number of columns.
                     let number = if table < 2 { 0 } else { number };
-                    source.ddl(add_column(&name(table), 2 + source.n_added_columns[table], number), &[table], &[]);
+                    source.ddl(
+                        add_column(&name(table), 2 + source.n_added_columns[table], number),
+                        &[table],
+                        &[],
+                    );
                     source.n_added_columns[table] += 1;
                 }
                 4 => {
-                    source.ddl(format!("RENAME TABLE a TO x{number}, b TO a, x{number} TO b"), &[2, 3], &[]);
+                    source.ddl(
+                        format!("RENAME TABLE a TO x{number}, b TO a, x{number} TO b"),
+                        &[2, 3],
+                        &[],
+                    );
                     source.n_added_columns.swap(2, 3);
                 }
                 5 | 16 => {
@@ -93,7 +106,11 @@ impl Source {
                     let created = &all[..3 - usize::from(moves_late_table)];
                     let dropped = if n_tables > LATE_TABLE { &all } else { created };
                     if rng.usize(..4) == 0 {
-                        source.ddl(format!("CREATE OR REPLACE DATABASE d /* {number} */"), dropped, &[]);
+                        source.ddl(
+                            format!("CREATE OR REPLACE DATABASE d /* {number} */"),
+                            dropped,
+                            &[],
+                        );
                     } else {
                         source.ddl(format!("DROP DATABASE d /* {number} */"), dropped, &[]);
                         source.ddl(format!("CREATE DATABASE d /* {number} */"), created, &[]);
@@ -101,21 +118,33 @@ impl Source {
                     n_tables = LATE_TABLE + rng.usize(..2);
                     for table in FIRST_OF_D..n_tables {
                         let like = (joins_schemas && rng.bool()).then(|| rng.usize(2..=3));
-                        let body = like.map_or("(id INT PRIMARY KEY, v INT)".into(), |it| format!("LIKE {}", name(it)));
+                        let body = like.map_or("(id INT PRIMARY KEY, v INT)".into(), |it| {
+                            format!("LIKE {}", name(it))
+                        });
                         let sql = format!("CREATE TABLE {} {body} /* {number} */", name(table));
                         source.ddl(sql, &[table], &[like.as_slice(), &[SCHEMA]].concat());
-                        source.n_added_columns[table] = like.map_or(0, |like| source.n_added_columns[like]);
+                        source.n_added_columns[table] =
+                            like.map_or(0, |like| source.n_added_columns[like]);
                     }
                 }
-                17 => source.ddl(format!("ALTER DATABASE d CHARACTER SET latin1 /* {number} */"), &[SCHEMA], &[]),
+                17 => source.ddl(
+                    format!("ALTER DATABASE d CHARACTER SET latin1 /* {number} */"),
+                    &[SCHEMA],
+                    &[],
+                ),
                 6 | 7 => {
                     let xid = source.log.len() + 1;
                     source.push(Kind::Prepare, &[2 * table], &[]);
                     source.push(Kind::Rows, &[2 * table + 1], &[]);
-                    source.push(Kind::Statement(format!("XA COMMIT X'{xid:02x}',X'',1")), &[], &[table]);
+                    source.push(
+                        Kind::Statement(format!("XA COMMIT X'{xid:02x}',X'',1")),
+                        &[],
+                        &[table],
+                    );
                 }
                 _ => {
-                    let ids: Vec<usize> = (0..=rng.usize(..4)).map(|_| rng.usize(..2 * n_tables)).collect();
+                    let ids: Vec<usize> =
+                        (0..=rng.usize(..4)).map(|_| rng.usize(..2 * n_tables)).collect();
                     source.push(Kind::Rows, &ids, &[]);
                 }
             }
@@ -125,7 +154,11 @@ impl Source {
 
     /// One of the tables and schemas of this history.
     pub(super) fn any_table(&self, rng: &mut Rng) -> TableName {
-        name(if self.wanted.is_some() { TABLES.len() + rng.usize(..ROUTED.len()) } else { rng.usize(..TABLES.len()) })
+        name(if self.wanted.is_some() {
+            TABLES.len() + rng.usize(..ROUTED.len())
+        } else {
+            rng.usize(..TABLES.len())
+        })
     }
 
     pub(super) fn rows(&mut self, id: usize) {
@@ -168,7 +201,12 @@ impl Source {
 
     pub(super) fn changes_of(&self, sql: &str) -> Vec<Change> {
         let kind = Kind::Statement(sql.to_owned());
-        self.log.iter().find(|it| it.kind == kind).expect("a statement of the history").changes.clone()
+        self.log
+            .iter()
+            .find(|it| it.kind == kind)
+            .expect("a statement of the history")
+            .changes
+            .clone()
     }
 
     /// The events of all transactions that the location's GTID set lacks.
@@ -177,7 +215,12 @@ impl Source {
         binlog.end = from.position.offset;
         for transaction in &self.log {
             let gtid = format!("11111111-1111-1111-1111-111111111111:{}", transaction.gtid);
-            if !from.gtid.as_ref().unwrap().contains_set(&GtidSet::parse(Flavor::MySql, &gtid).unwrap()) {
+            if !from
+                .gtid
+                .as_ref()
+                .unwrap()
+                .contains_set(&GtidSet::parse(Flavor::MySql, &gtid).unwrap())
+            {
                 transaction.write(&mut binlog);
             }
         }
@@ -198,7 +241,10 @@ impl Transaction {
             Kind::Prepare => {
                 binlog.statement("s", &format!("XA START X'{:02x}',X'',1", self.gtid));
                 self.write_rows(binlog);
-                binlog.event(EventType::XA_PREPARE, &[0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, self.gtid as u8]);
+                binlog.event(
+                    EventType::XA_PREPARE,
+                    &[0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, self.gtid as u8],
+                );
             }
         }
     }
@@ -208,7 +254,8 @@ impl Transaction {
             [vec![Some(change.id as i32), Some(version)], vec![None; change.n_columns - 2]].concat()
         };
         for changes in self.changes.chunk_by(|a, b| a.id / 2 == b.id / 2) {
-            let rows: Vec<_> = changes.iter().map(|it| (row(it, it.version - 1), row(it, it.version))).collect();
+            let rows: Vec<_> =
+                changes.iter().map(|it| (row(it, it.version - 1), row(it, it.version))).collect();
             binlog.table_map(1, &name(changes[0].id / 2), changes[0].n_columns);
             binlog.update(1, &rows);
         }

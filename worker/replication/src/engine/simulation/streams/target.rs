@@ -30,7 +30,8 @@ pub(super) struct Target {
     pub(super) table_defs: Vec<StoredTableDef>,
     pub(super) prepared: BTreeMap<Xid, Vec<u8>>,
     pub(super) archive: BTreeMap<(SequenceNumber, Xid), Vec<u8>>,
-    /// The intents of DDLs that take long: the statement and how many steps it still runs, or `None` when it is over.
+    /// The intents of DDLs that take long: the statement and how many steps it still runs, or
+    /// `None` when it is over.
     pub(super) long_ddls: BTreeMap<SequenceNumber, Option<(String, usize)>>,
     /// Every so many statements of the history, one takes long. 0: none does.
     pub(super) long_ddl_period: u64,
@@ -44,11 +45,16 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new() -> Self {
-        let create = |more: &str| table_def(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})"));
+        let create =
+            |more: &str| table_def(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})"));
         let first = Some(Arc::new(create("")));
         let stored = |table| StoredTableDef::new(name(table), SequenceNumber(0), first.clone());
         let added: String = (2..MAX_COLUMNS).map(|column| format!(", c{column} INT")).collect();
-        Self { table_defs: (0..LATE_TABLE).map(stored).collect(), widest: create(&added), ..Self::default() }
+        Self {
+            table_defs: (0..LATE_TABLE).map(stored).collect(),
+            widest: create(&added),
+            ..Self::default()
+        }
     }
 
     pub(super) fn reset(&mut self, stream: StreamId, start: &ReadPoint, slicing: Slicing) {
@@ -66,7 +72,10 @@ impl Target {
     }
 
     pub(super) fn metadata(&self) -> Metadata {
-        Metadata { table_defs: self.table_defs.clone(), suspended: self.tables.values().cloned().collect() }
+        Metadata {
+            table_defs: self.table_defs.clone(),
+            suspended: self.tables.values().cloned().collect(),
+        }
     }
 
     /// `None`: the answer is not known yet.
@@ -89,7 +98,8 @@ impl Target {
             }
             Command::Ddl(ddl) => {
                 let is_long = ddl.transaction.0.checked_rem(self.long_ddl_period) == Some(0)
-                    && (!self.blocks_d || source.changes_of(&ddl.origin_sql)[0].id >= 2 * FIRST_OF_D);
+                    && (!self.blocks_d
+                        || source.changes_of(&ddl.origin_sql)[0].id >= 2 * FIRST_OF_D);
                 if ddl.piece + 1 < ddl.n_pieces {
                     // A successor may repeat it, so only the last piece counts as the change.
                 } else if !is_long {
@@ -104,25 +114,44 @@ impl Target {
                 }
                 self.contents.iter_mut().try_for_each(|it| it.ddl(&ddl.sql, &ddl.origin_sql))?;
                 self.commit((stream, ddl.applier), ddl.done, ddl.table_defs, &ddl.obsolete)?;
-                Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
+                Input::DdlDone {
+                    transaction: ddl.transaction,
+                    piece: ddl.piece,
+                    outcome: DdlOutcome::Committed,
+                }
             }
             Command::SkipDdl(ddl) if self.contents.is_some() => {
                 self.commit((stream, ddl.applier), ddl.done, ddl.table_defs, &ddl.obsolete)?;
-                Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
+                Input::DdlDone {
+                    transaction: ddl.transaction,
+                    piece: ddl.piece,
+                    outcome: DdlOutcome::Committed,
+                }
             }
             Command::SkipDdl(ddl) => return Err(format!("{} is left out", ddl.origin_sql)),
-            Command::ReadSource { table, .. } => return Err(format!("the definition of {table} is lost")),
-            Command::ReadTarget { table } => Input::TargetTable { table, table_def: Some(self.widest.clone()) },
-            Command::ReadRollbacks { start, server_uuid } => Input::Rollbacks { start, server_uuid, found: Vec::new() },
+            Command::ReadSource { table, .. } => {
+                return Err(format!("the definition of {table} is lost"));
+            }
+            Command::ReadTarget { table } => {
+                Input::TargetTable { table, table_def: Some(self.widest.clone()) }
+            }
+            Command::ReadRollbacks { start, server_uuid } => {
+                Input::Rollbacks { start, server_uuid, found: Vec::new() }
+            }
             Command::ReadConsequences { .. } => unreachable!("the source logs only rows"),
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: false },
             // As if the binlog were purged: the archive must be enough.
             Command::FindPrepare(commit) => Input::Prepared { commit, found: Default::default() },
-            Command::ReadArchived { number, xid } => match self.archive.get(&(number, xid)).cloned() {
-                None if self.resume(StreamId::MAIN).low_watermark < number => return Ok(None),
-                events => Input::Archived { number, events },
-            },
-            Command::LeftOut { .. } | Command::Compare(_) | Command::Report(_) | Command::Drained => Input::Tick,
+            Command::ReadArchived { number, xid } => {
+                match self.archive.get(&(number, xid)).cloned() {
+                    None if self.resume(StreamId::MAIN).low_watermark < number => return Ok(None),
+                    events => Input::Archived { number, events },
+                }
+            }
+            Command::LeftOut { .. }
+            | Command::Compare(_)
+            | Command::Report(_)
+            | Command::Drained => Input::Tick,
         }))
     }
 
@@ -134,9 +163,14 @@ impl Target {
         }
         for (number, running) in &mut self.long_ddls {
             running.iter_mut().for_each(|(_, n_steps)| *n_steps -= 1);
-            ended.extend(running.take_if(|(_, n_steps)| *n_steps == 0).map(|(sql, _)| (*number, sql)));
+            ended.extend(
+                running.take_if(|(_, n_steps)| *n_steps == 0).map(|(sql, _)| (*number, sql)),
+            );
         }
-        ended.into_iter().map(|(number, sql)| self.execute_ddl(&sql, source).map(|()| number)).collect()
+        ended
+            .into_iter()
+            .map(|(number, sql)| self.execute_ddl(&sql, source).map(|()| number))
+            .collect()
     }
 
     pub(super) fn is_running(&self, ddl: SequenceNumber) -> bool {
@@ -160,11 +194,15 @@ impl Target {
         }
         for stored in &batch.xa {
             match stored {
-                StoredEvents::Store { xid, events } => self.prepared.insert(xid.clone(), events.to_vec()),
+                StoredEvents::Store { xid, events } => {
+                    self.prepared.insert(xid.clone(), events.to_vec())
+                }
                 StoredEvents::Delete { xid } => self.prepared.remove(xid),
             };
         }
-        self.archive.extend(batch.archived.iter().map(|it| ((it.number, it.xid.clone()), it.events.to_vec())));
+        self.archive.extend(
+            batch.archived.iter().map(|it| ((it.number, it.xid.clone()), it.events.to_vec())),
+        );
         Ok(())
     }
 
@@ -179,7 +217,11 @@ impl Target {
     fn change(&mut self, id: usize, version: i32) -> Result<(), String> {
         self.contents.iter_mut().try_for_each(|it| it.row(id, version))?;
         let before = std::mem::replace(&mut self.versions[id], version);
-        if version == before + 1 { Ok(()) } else { Err(format!("row {id} gets version {version} after {before}")) }
+        if version == before + 1 {
+            Ok(())
+        } else {
+            Err(format!("row {id} gets version {version} after {before}"))
+        }
     }
 
     fn commit(
@@ -194,7 +236,9 @@ impl Target {
         row.apply(&update, None);
         self.table_defs.extend(table_defs);
         for ObsoleteVersions { table, before } in obsolete {
-            self.table_defs.retain(|it| it.table != *table || !(1..before.0).contains(&it.from_sequence_number.0));
+            self.table_defs.retain(|it| {
+                it.table != *table || !(1..before.0).contains(&it.from_sequence_number.0)
+            });
         }
         Ok(())
     }
